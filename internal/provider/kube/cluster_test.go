@@ -335,8 +335,8 @@ func (p *testNamespace) account(t *testing.T, name, namespace string, rules []rb
 	return p.cluster.kubeconfig(namespace+"-"+name, token.Status.Token, namespace)
 }
 
-// clear deletes the workloads and pods, so that the controllers are not busy with them. The
-// namespace itself remains.
+// clear deletes the workloads and pods, so that the controllers are not busy with them, and the
+// Leases, because a claim for all namespaces would affect later tests. The namespace itself remains.
 func (p *testNamespace) clear(t *testing.T) {
 	ctx := context.Background()
 	background := metav1.DeletePropagationBackground
@@ -346,6 +346,7 @@ func (p *testNamespace) clear(t *testing.T) {
 		p.admin.AppsV1().StatefulSets(p.namespace).DeleteCollection(ctx, options, metav1.ListOptions{}),
 		p.admin.AppsV1().ReplicaSets(p.namespace).DeleteCollection(ctx, options, metav1.ListOptions{}),
 		p.admin.CoreV1().Pods(p.namespace).DeleteCollection(ctx, options, metav1.ListOptions{}),
+		p.admin.CoordinationV1().Leases(p.namespace).DeleteCollection(ctx, options, metav1.ListOptions{}),
 	} {
 		if err != nil {
 			t.Error(err)

@@ -100,8 +100,9 @@ func TestInvalidConfig(t *testing.T) {
 	}
 }
 
+// This test must not run in parallel: its provider would also serve the namespaces of other tests,
+// and send Events about their functions.
 func TestAllNamespaces(t *testing.T) {
-	t.Parallel()
 	p, q := newTestNamespace(t, deployments), newTestNamespace(t, deployments)
 	meta := metav1.ObjectMeta{Name: "weir-" + p.namespace}
 	_, err := p.admin.RbacV1().ClusterRoles().Create(t.Context(), &rbacv1.ClusterRole{ObjectMeta: meta, Rules: functionRules(p.namespace, "weir")}, metav1.CreateOptions{})
