@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -155,5 +156,25 @@ CMD ["fwatchdog"]
 	want := map[string]string{"one": "1", "two": "a b", "level": "high", "files": "/build/public"}
 	if err != nil || !maps.Equal(env, want) {
 		t.Errorf("%v %v, want %v", env, err, want)
+	}
+}
+
+// Handlers do not get the user's PYTHONPATH, so a package in it must not count as installed.
+func TestPythonPathIsIgnored(t *testing.T) {
+	if testing.Short() {
+		t.Skip("installing pip takes seconds")
+	}
+	if err := exec.Command("python3", "-c", "import ensurepip").Run(); err != nil {
+		t.Skipf("python3 cannot install pip: %v", err)
+	}
+	sources, packages := t.TempDir(), t.TempDir()
+	write(t, packages, "sample-1.dist-info/METADATA", "Metadata-Version: 2.1\nName: sample\nVersion: 1\n")
+	t.Setenv("PYTHONPATH", packages)
+	write(t, sources, "stack.yaml", "functions:\n  hello: {lang: py, handler: ./hello}\n",
+		"template/py/template.yml", "language: py\n", "template/py/index.py", "",
+		"template/py/Dockerfile", strings.Replace(shellDockerfile, "sh ./index.sh", "python index.py", 1),
+		"hello/requirements.txt", "--no-index\nsample\n")
+	if _, output := buildProject(t, sources); !strings.Contains(output, "No matching distribution found for sample") {
+		t.Errorf("pip did not look for the package:\n%s", output)
 	}
 }

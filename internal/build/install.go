@@ -70,6 +70,8 @@ func (b *builder) run(ctx context.Context, dir, program string, args ...string) 
 	}
 	cmd := exec.CommandContext(ctx, path, args...)
 	cmd.Dir, cmd.WaitDelay = dir, time.Second
+	// pip would skip the packages that it finds in PYTHONPATH, but handlers do not get this variable.
+	cmd.Env = append(cmd.Environ(), "PYTHONPATH=")
 	if output, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%s %s: %w\n%s", filepath.Base(program), args[0], err, bytes.TrimSpace(output))
 	}
