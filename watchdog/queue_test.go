@@ -126,16 +126,17 @@ func (b *busyWatchdog) awaitDrain() {
 // closeAndWait closes the connection and waits until the kernel has told the watchdog's side.
 func (c *client) closeAndWait() {
 	c.t.Helper()
-	_, port, _ := net.SplitHostPort(c.conn.LocalAddr().String())
-	number, _ := strconv.Atoi(port)
-	const remotePort, state = 2, 3 // fields of /proc/net/tcp
+	// Connections to other servers may have the same client port.
+	hexPort := func(addr net.Addr) string { return fmt.Sprintf(":%04X", addr.(*net.TCPAddr).Port) }
+	clientPort, serverPort := hexPort(c.conn.LocalAddr()), hexPort(c.conn.RemoteAddr())
+	const local, remote, state = 1, 2, 3 // fields of /proc/net/tcp
 	c.conn.Close()
 	programtest.Eventually(c.t, "the watchdog's side is closed", func() bool {
 		for _, file := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
 			table, _ := os.ReadFile(file)
 			for line := range strings.Lines(string(table)) {
 				fields := strings.Fields(line)
-				if strings.HasSuffix(fields[remotePort], fmt.Sprintf(":%04X", number)) && fields[state] == "01" {
+				if strings.HasSuffix(fields[local], serverPort) && strings.HasSuffix(fields[remote], clientPort) && fields[state] == "01" {
 					return false // established
 				}
 			}

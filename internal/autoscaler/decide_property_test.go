@@ -211,7 +211,10 @@ func checkMonotonic(t *testing.T, r source, m arguments, got Decision) {
 	t.Helper()
 	more := *m.d
 	for _, load := range []*float64{&more.Running, &more.Rejected, &more.Queued, &more.Waiting, &more.Backlog, &more.Rate, &more.CPU, &more.Arrivals} {
-		if *load = validAmount(*load); r.IntN(2) == 0 {
+		if math.IsNaN(*load) || *load < 0 { // +Inf stays: it is no valid load, but counts as activity
+			*load = 0
+		}
+		if r.IntN(2) == 0 {
 			*load += float64(r.IntN(50))
 		}
 	}

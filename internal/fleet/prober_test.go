@@ -439,7 +439,9 @@ func TestNewPodAmongMany(t *testing.T) {
 		}
 		return response(200, "ready"), time.Millisecond
 	}, func(f *Fleet, pods *fakePods) {
-		for i := range programtest.Rounds(1500, 5000, 50_000) {
+		// A pod leaves the class urgent after its first timeout. Within urgentFor, the slots of
+		// that class are enough for 5,120 timeouts; with more, a new pod waits for them.
+		for i := range programtest.Rounds(1500, 5000, 14_000) {
 			info := podOf(i)
 			info.Addr = []string{"timeout", "refused", "full"}[i%3]
 			f.Put(functionOf(refOf(i), info))
