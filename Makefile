@@ -29,7 +29,7 @@ PLATFORM  ?= linux/$(shell $(GO) env GOHOSTARCH)
 # The one that e2e-deps builds, else the one that is installed.
 HELM      ?= $(firstword $(wildcard bin/kube/helm) helm)
 
-.PHONY: help build samples check test browser soak lint e2e-deps e2e e2e-long bench sweep plots sim fuzz run image image-weir release-snapshot release-check deploy docs screenshot clean
+.PHONY: help build samples check test browser soak faults lint e2e-deps e2e e2e-long bench sweep plots sim fuzz run image image-weir release-snapshot release-check deploy docs screenshot clean
 
 help: ## Print this
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  %-16s %s\n", $$1, $$2}'
@@ -60,6 +60,9 @@ test/browser/node_modules: test/browser/package-lock.json
 soak: ## Run the load, crash and random tests with many rounds; an hour, before a release and after changes of concurrent code
 	SOAK=1 $(TEST) -race -count=1 -timeout 3h $(IN_PROCESS) $(NATS)
 	SOAK=1 $(TEST) -count=1 -timeout 3h $(BLACK_BOX)
+
+faults: ## Inject the faults of test/faults one at a time, and check that tests find each; after make e2e-deps
+	WEIR_KUBE_BIN=$(CURDIR)/bin/kube $(GO) run ./test/faults
 
 lint: ## gofmt, go vet and staticcheck
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); echo 'run gofmt -w on these'; exit 1; }

@@ -152,8 +152,8 @@ func TestContextEndsWhileSlotIsGranted(t *testing.T) {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		var both sync.WaitGroup
-		both.Go(func() {
+		var waiter sync.WaitGroup
+		waiter.Go(func() {
 			if l.Acquire(ctx) == nil {
 				l.Release()
 			}
@@ -161,9 +161,9 @@ func TestContextEndsWhileSlotIsGranted(t *testing.T) {
 		for l.Stats().Waiting == 0 {
 			runtime.Gosched()
 		}
-		both.Go(cancel)
+		cancel() // wakes the waiter, which usually has not left the queue before the next line
 		l.Release()
-		both.Wait()
+		waiter.Wait()
 		if s := l.Stats(); s.Running != 0 || s.Waiting != 0 {
 			t.Fatalf("%+v", s)
 		}

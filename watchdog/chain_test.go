@@ -98,15 +98,14 @@ func TestPanicFreesTheSlotAndAbortsTheResponse(t *testing.T) {
 func TestXTimeoutCanOnlyShortenExecTimeout(t *testing.T) {
 	t.Parallel()
 	w := startInproc(t, func(w http.ResponseWriter, r *http.Request) {
-		d, ok := r.Context().Deadline()
-		fmt.Fprintf(w, "%v %v", ok, time.Until(d) > 30*time.Minute)
-	}, "exec_timeout=1h", "write_timeout=1h")
+		deadline, _ := r.Context().Deadline()
+		fmt.Fprint(w, time.Until(deadline).Round(10*time.Minute).Minutes())
+	}, "exec_timeout=1h", "write_timeout=20h")
 	for value, want := range map[string]string{
-		"": "true true", "10m": "true false", "0s": "true true", "-1s": "true true",
-		"10h": "true true", "soon": "true true", "5": "true true",
+		"": "60", "10m": "10", "0s": "60", "-1s": "60", "10h": "60", "soon": "60", "5": "60",
 	} {
 		if _, body := get(t, w.url, contract.HeaderTimeout, value); body != want {
-			t.Errorf("X-Timeout %q: %q, want %q", value, body, want)
+			t.Errorf("X-Timeout %q: the handler has %s minutes, want %s", value, body, want)
 		}
 	}
 }

@@ -19,6 +19,8 @@ import (
 // cluster is a provider of one function whose pods start immediately. Tests run it
 // in a synctest bubble.
 type cluster struct {
+	onProtect func() // called by ProtectPods; may be nil
+
 	t     *testing.T
 	fleet *fleet.Fleet
 	fn    function.Function
@@ -132,6 +134,9 @@ func (c *cluster) ProtectPods(_ context.Context, _ function.Ref, busy map[string
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.busy = append(c.busy, busy)
+	if c.onProtect != nil {
+		c.onProtect()
+	}
 	return nil
 }
 
@@ -636,6 +641,23 @@ func TestBacklogWakes(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Protecting busy pods takes time, in which another instance may become the leader.
+func TestLostLeadershipCancelsScalingDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, zeroSpec(), 1)
+		c.onProtect = func() { c.leading.Store(false) }
+		c.run(func(*Autoscaler) {
+			wait(3 * time.Minute)
+			if c.IsLeader() {
+				t.Fatal("the autoscaler did not begin to scale down")
+			}
+			if c.written() != "" {
+				t.Errorf("no longer the leader, but wrote %s", c.written())
+			}
+		})
+	})
 }
 
 // An async call that arrives between the decision to scale to zero and its write
