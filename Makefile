@@ -57,7 +57,7 @@ screenshot: samples test/browser/node_modules ## Write docs/dashboard.png
 test/browser/node_modules: test/browser/package-lock.json
 	cd test/browser && npm ci --no-audit --no-fund
 
-soak: ## Run the load, crash and random tests with many rounds; an hour, before a release and after changes of concurrent code
+soak: ## Run the load, crash and random tests with many rounds; half an hour, before a release and after changes of concurrent code
 	SOAK=1 $(TEST) -race -count=1 -timeout 3h $(IN_PROCESS) $(NATS)
 	SOAK=1 $(TEST) -count=1 -timeout 3h $(BLACK_BOX)
 

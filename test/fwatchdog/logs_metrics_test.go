@@ -83,9 +83,9 @@ func (e *exes) Write(p []byte) (int, error) {
 }
 
 // A long line in the handler's output neither blocks the function nor is kept in
-// memory.
+// memory. The test does not run in parallel: next to the load tests of make soak, copying the
+// line takes longer than exec_timeout.
 func TestLongLogLines(t *testing.T) {
-	t.Parallel()
 	long := programtest.Rounds(300_000, 300_000, 100<<20)
 	var log exes
 	cmd := exec.Command(fwatchdogPath(t))
