@@ -93,6 +93,7 @@ func (n *node) apiserver() []string {
 		"--requestheader-extra-headers-prefix=X-Remote-Extra-",
 		"--audit-policy-file=" + n.setting("audit-policy.yaml"),
 		"--audit-log-path=" + n.file("audit.log"),
+		"--audit-log-maxsize=10000", // MB; tests keep positions in the file, so it must not be rotated at the default of 100
 		"--audit-log-mode=blocking", // a test that got its response finds the line
 		// Both features compare caches with etcd continuously, and the first one
 		// needs a newer etcd than Debian's.
