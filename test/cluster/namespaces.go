@@ -75,6 +75,11 @@ func join(netns string, binds map[string]string) error {
 	if err := unix.Mount("tmpfs", "/run", "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, "mode=755"); err != nil {
 		return fmt.Errorf("private /run: %w", err)
 	}
+	// The host's name servers are unreachable, so each image pull would wait for a timeout and
+	// delay the next one. With an empty or missing file, lookups go to localhost and fail at once.
+	if err := unix.Mount(os.DevNull, "/etc/resolv.conf", "", unix.MS_BIND, ""); err != nil && err != unix.ENOENT {
+		return fmt.Errorf("hide /etc/resolv.conf: %w", err)
+	}
 	for host, own := range binds {
 		if err := errors.Join(os.MkdirAll(host, 0o755), os.MkdirAll(own, 0o755)); err != nil {
 			return err

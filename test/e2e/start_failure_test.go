@@ -61,6 +61,9 @@ func TestPodsThatCannotStart(t *testing.T) {
 			description := send(t, "GET", w.url+"/system/function/"+tc.name, "admin:"+password, nil).body
 			contains("description", description, tc.reason)
 			contains("description", description, tc.message)
+			if strings.Contains(description, "i/o timeout") {
+				t.Errorf("%s: image pulls on the node must fail at once, or they can exceed WEIR_HOLD_TIMEOUT: %s", tc.name, description)
+			}
 			eventually(t, "an Event for "+tc.name, func() error {
 				events, err := c.kubectl("", "-n", r.namespace, "get", "events", "-o", "jsonpath={.items[*].message}",
 					"--field-selector", "reason=NotStarted,involvedObject.kind=Deployment,involvedObject.name="+tc.name)
