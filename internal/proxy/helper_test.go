@@ -466,14 +466,3 @@ func status(res *http.Response) string {
 	}
 	return res.Status
 }
-
-// withGrowingTimeout repeats a test with longer and longer timeouts until it returns
-// true. On a busy machine, a short timeout may expire before the tested event.
-func withGrowingTimeout(t testing.TB, test func(timeout time.Duration) (longEnough bool)) {
-	t.Helper()
-	for timeout := 50 * time.Millisecond; !test(timeout); timeout *= 2 {
-		if timeout > maxWait {
-			t.Fatalf("%v was too short", timeout)
-		}
-	}
-}

@@ -20,6 +20,7 @@ import (
 	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/httpserver/httpservertest"
 	"github.com/weir-run/weir/internal/requestbody"
+	"github.com/weir-run/weir/test/programtest"
 )
 
 func TestNew(t *testing.T) {
@@ -198,7 +199,7 @@ func TestExecDeadline(t *testing.T) {
 	if err := f.wait(t); !errors.Is(err, context.DeadlineExceeded) {
 		t.Error(err)
 	}
-	withGrowingTimeout(t, func(timeout time.Duration) bool {
+	programtest.WithGrowingTimeout(t, func(timeout time.Duration) bool {
 		f.timeout = timeout
 		res, body, err := get(t, f.Server, "/started")
 		if err := f.wait(t); !errors.Is(err, context.DeadlineExceeded) {
@@ -288,7 +289,7 @@ func TestWriteDeadline(t *testing.T) {
 				}
 			}))
 			t.Cleanup(front.Close)
-			withGrowingTimeout(t, func(d time.Duration) bool {
+			programtest.WithGrowingTimeout(t, func(d time.Duration) bool {
 				timeout = d
 				res, body, err := get(t, front, "/")
 				end := f.wait(t)

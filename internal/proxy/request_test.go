@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/requestbody"
+	"github.com/weir-run/weir/test/programtest"
 )
 
 func TestStages(t *testing.T) {
@@ -78,13 +79,13 @@ func TestHeaderTimeout(t *testing.T) {
 			}))
 			g := newGateway(t, func(req *Request) (err error) {
 				var attempt *AttemptError
-				withGrowingTimeout(t, func(d time.Duration) bool {
+				programtest.WithGrowingTimeout(t, func(d time.Duration) bool {
 					req.HeaderTimeout = d
 					err = req.SendTo(silent)
 					return !errors.As(err, &attempt) || attempt.Stage != NotSent
 				})
 				wantAttempt(t, "silent", err, Sent, context.DeadlineExceeded)
-				withGrowingTimeout(t, func(d time.Duration) bool {
+				programtest.WithGrowingTimeout(t, func(d time.Duration) bool {
 					req.HeaderTimeout = d
 					timeout.Store(int64(d))
 					err = req.SendTo(slow)

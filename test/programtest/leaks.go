@@ -10,7 +10,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/weir-run/weir/internal/socket"
 )
@@ -62,16 +61,18 @@ func inUse() resources {
 
 // wait waits until no more resources are in use than before.
 func (before resources) wait() error {
-	for deadline := time.Now().Add(WaitTimeout); ; time.Sleep(5 * time.Millisecond) {
+	err := Poll(func() error {
 		now := inUse()
-		if now.goroutines <= before.goroutines && now.descriptors <= before.descriptors && now.children <= before.children {
-			return nil
+		if now.goroutines > before.goroutines || now.descriptors > before.descriptors || now.children > before.children {
+			return fmt.Errorf("%+v before, %+v now", before, now)
 		}
-		if time.Now().After(deadline) {
-			stacks := make([]byte, 1<<20)
-			return fmt.Errorf("%+v before, %+v now\n%s", before, now, stacks[:runtime.Stack(stacks, true)])
-		}
+		return nil
+	})
+	if err != nil {
+		stacks := make([]byte, 1<<20)
+		return fmt.Errorf("%w\n%s", err, stacks[:runtime.Stack(stacks, true)])
 	}
+	return nil
 }
 
 // Descriptors returns how many descriptors this process has open. Those of Go's

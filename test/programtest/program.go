@@ -48,7 +48,8 @@ func Clip(s string) string {
 // Program is a program that a test has started.
 type Program struct {
 	*exec.Cmd
-	// Log contains the output, except for a stream that the Cmd sends elsewhere.
+	// Log contains the output, except for a stream that the Cmd sends elsewhere. The programs
+	// buffer their logs, so its last lines may be missing: read it with WaitLog, LogUpTo or FinalLog.
 	Log *Log
 	// Ended is closed when the program has exited.
 	Ended <-chan struct{}
@@ -102,8 +103,7 @@ func Start(t testing.TB, cmd *exec.Cmd) *Program {
 }
 
 // WaitLog waits until the log contains text. The programs buffer their logs, so a line can arrive after
-// the response that it describes, and is lost if they are killed. Use Log itself only for lines before
-// one that has arrived, or after a normal exit.
+// the response that it describes, and is lost if they are killed.
 func (p *Program) WaitLog(text string) {
 	p.t.Helper()
 	Eventually(p.t, "the log contains "+strconv.Quote(text), func() bool {
@@ -114,6 +114,31 @@ func (p *Program) WaitLog(text string) {
 		}
 		return found
 	})
+}
+
+// LogUpTo waits until the log contains text, and returns it up to the end of that line. No
+// earlier line is missing.
+func (p *Program) LogUpTo(text string) string {
+	p.t.Helper()
+	p.WaitLog(text)
+	before, after, _ := strings.Cut(p.Log.String(), text)
+	rest, _, _ := strings.Cut(after, "\n")
+	return before + text + rest
+}
+
+// FinalLog stops the program with SIGTERM if it still runs, and returns its whole log. Use it to
+// check that something was not logged. It fails the test if a signal has killed the program,
+// because lines may then be lost.
+func (p *Program) FinalLog() string {
+	p.t.Helper()
+	_ = p.Process.Signal(syscall.SIGTERM) // fails if it has exited
+	if p.Wait() == -1 {
+		p.t.FailNow()
+	}
+	if !p.ProcessState.Exited() {
+		p.t.Fatalf("the log of %s may be incomplete: %v", filepath.Base(p.Path), p.ProcessState)
+	}
+	return p.Log.String()
 }
 
 // Pid returns the process ID.

@@ -1,6 +1,8 @@
 package programtest
 
 import (
+	"errors"
+	"fmt"
 	"net/http"
 	"os"
 	"os/signal"
@@ -19,13 +21,54 @@ var WaitTimeout = func() time.Duration {
 	return 90 * time.Second
 }()
 
-// Eventually waits until ok returns true, and fails the test if that takes longer
-// than WaitTimeout. what names the condition.
+// Poll calls check until it returns nil. After WaitTimeout, it returns the last error of
+// check. The pause between calls grows from 1 ms to 20 ms.
+func Poll(check func() error) error {
+	for start := time.Now(); ; {
+		// Read first: if the process is descheduled, check still gets a turn after the deadline.
+		waited := time.Since(start)
+		err := check()
+		if err == nil {
+			return nil
+		}
+		if waited > WaitTimeout {
+			return fmt.Errorf("timed out after %v: %w", WaitTimeout, err)
+		}
+		time.Sleep(min(time.Millisecond+waited/20, 20*time.Millisecond))
+	}
+}
+
+// WaitFor is Poll that fails the test. what names the condition, and the error of check
+// says what it has found instead.
+func WaitFor(t testing.TB, what string, check func() error) {
+	t.Helper()
+	if err := Poll(check); err != nil {
+		t.Fatalf("%s: %v", what, err)
+	}
+}
+
+// Eventually is WaitFor for a condition that has nothing to report.
 func Eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(WaitTimeout); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out after %v: %s", WaitTimeout, what)
+	WaitFor(t, what, func() error {
+		t.Helper()
+		if !ok() {
+			return errNotMet
+		}
+		return nil
+	})
+}
+
+var errNotMet = errors.New("the condition is not met")
+
+// WithGrowingTimeout tests a timeout of the product that must not expire before some event.
+// On a busy machine a short one can, so it repeats test with twice the timeout, from 50 ms,
+// until test returns true. It fails the test when the timeout would exceed WaitTimeout.
+func WithGrowingTimeout(t testing.TB, test func(timeout time.Duration) (longEnough bool)) {
+	t.Helper()
+	for timeout := 50 * time.Millisecond; !test(timeout); timeout *= 2 {
+		if 2*timeout > WaitTimeout {
+			t.Fatalf("the test failed with every timeout up to %v", timeout)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package programtest
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -10,7 +11,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 )
 
 // Weir is an instance of weir that tests can start, stop, and start again in the same
@@ -142,18 +142,19 @@ func (w *Weir) finish(p *Program) {
 // temporary directories are removed. Otherwise it fails the test.
 func (w *Weir) CheckLeftovers() {
 	w.t.Helper()
-	for deadline := time.Now().Add(WaitTimeout); ; time.Sleep(10 * time.Millisecond) {
-		left := w.Processes("")
+	var left map[int]string
+	err := Poll(func() error {
+		left = w.Processes("")
 		directories, _ := filepath.Glob(filepath.Join(w.Dir, "tmp", "*"))
-		if len(left) == 0 && len(directories) == 0 {
-			return
+		if len(left) > 0 || len(directories) > 0 {
+			return fmt.Errorf("left behind: processes %v, directories %v", left, directories)
 		}
-		if time.Now().After(deadline) {
-			w.t.Errorf("left behind: processes %v, directories %v", left, directories)
-			for pid := range left {
-				_ = syscall.Kill(pid, syscall.SIGKILL)
-			}
-			return
+		return nil
+	})
+	if err != nil {
+		w.t.Error(err)
+		for pid := range left {
+			_ = syscall.Kill(pid, syscall.SIGKILL)
 		}
 	}
 }

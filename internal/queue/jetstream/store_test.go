@@ -16,6 +16,7 @@ import (
 	"github.com/weir-run/weir/internal/function"
 	"github.com/weir-run/weir/internal/queue"
 	"github.com/weir-run/weir/internal/wait"
+	"github.com/weir-run/weir/test/programtest"
 )
 
 var lane = queue.LaneOf(function.Ref{Namespace: "default", Name: "echo"})
@@ -102,14 +103,7 @@ func checkBacklog(t testing.TB, s *Store, want queue.Backlog) {
 	}
 }
 
-func waitFor(t testing.TB, what string, condition func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(60 * time.Second); !condition(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited a minute for: %s", what)
-		}
-	}
-}
+var waitFor = programtest.Eventually
 
 func newID(seq uint64) queue.ID {
 	id := queue.ID{Seq: seq}

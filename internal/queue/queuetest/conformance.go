@@ -44,14 +44,17 @@ func TestStore(t *testing.T, open func(t *testing.T) queue.Store) {
 	} {
 		t.Run(part.name, func(t *testing.T) {
 			t.Parallel()
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			ctx, cancel := context.WithTimeout(t.Context(), partTimeout)
 			defer cancel()
 			part.test(&storeTest{t, open(t), ctx})
 		})
 	}
 }
 
-// maxWait is enough for a busy machine.
+// partTimeout is the deadline for all that one part of TestStore waits for.
+const partTimeout = 3 * time.Minute
+
+// maxWait is a wait that the store must not use up. Half of it is enough for a busy machine.
 const maxWait = 20 * time.Second
 
 var (
@@ -92,14 +95,12 @@ func (c *storeTest) put(lane queue.Lane, data string) uint64 {
 // fetch repeats Fetch until it has n items.
 func (c *storeTest) fetch(lane queue.Lane, n int) (got []queue.Delivery) {
 	c.Helper()
-	for start := time.Now(); len(got) < n; {
+	c.waitFor(fmt.Sprintf("Fetch has returned %d items", n), func() bool {
 		more, err := c.Fetch(c.ctx, lane, n-len(got), time.Second)
-		c.noError("Fetch", err)
+		c.noError(fmt.Sprintf("Fetch after %d of %d items", len(got), n), err)
 		got = append(got, more...)
-		if time.Since(start) > maxWait {
-			c.Fatalf("Fetch: got %d items within %v, want %d", len(got), maxWait, n)
-		}
-	}
+		return len(got) >= n
+	})
 	if len(got) > n {
 		c.Fatalf("Fetch: got %d items, want %d", len(got), n)
 	}
@@ -117,10 +118,8 @@ func (c *storeTest) wantNothing(what string, lane queue.Lane, wait time.Duration
 
 func (c *storeTest) waitFor(what string, cond func() bool) {
 	c.Helper()
-	for start := time.Now(); !cond(); time.Sleep(10 * time.Millisecond) {
-		if time.Since(start) > maxWait {
-			c.Fatalf("waiting until %s: not within %v", what, maxWait)
-		}
+	for ; !cond(); time.Sleep(10 * time.Millisecond) {
+		c.noError("waiting until "+what, c.ctx.Err())
 	}
 }
 
