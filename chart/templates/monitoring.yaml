@@ -1,3 +1,4 @@
+{{- include "weir.completeValues" . -}}
 {{- if .Values.serviceMonitor.enabled }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor

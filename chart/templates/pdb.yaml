@@ -1,3 +1,4 @@
+{{- include "weir.completeValues" . -}}
 {{- if and .Values.podDisruptionBudget.enabled (gt (include "weir.replicas" . | int) 1) }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget

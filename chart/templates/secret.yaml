@@ -1,3 +1,4 @@
+{{- include "weir.completeValues" . -}}
 {{- if not .Values.auth.existingSecret }}
 {{- $name := include "weir.secret" . }}
 {{- $old := lookup "v1" "Secret" .Release.Namespace $name }}

@@ -1,3 +1,4 @@
+{{- include "weir.completeValues" . -}}
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,3 +1,4 @@
+{{- include "weir.completeValues" . -}}
 {{- if .Values.services.enabled }}
 {{- /*
 After weir is uninstalled, its EndpointSlices would lead callers to addresses that nobody has. This Job

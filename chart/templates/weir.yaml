@@ -1,3 +1,4 @@
+{{- include "weir.completeValues" . -}}
 apiVersion: apps/v1
 kind: {{ if .Values.store.embedded }}StatefulSet{{ else }}Deployment{{ end }}
 metadata:

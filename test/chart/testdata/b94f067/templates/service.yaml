@@ -1,0 +1,29 @@
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "weir.name" . }}
+  labels:
+    {{- include "weir.labels" . | nindent 4 }}
+  {{- with .Values.service.annotations }}
+  annotations: {{ toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  type: {{ .Values.service.type }}
+  selector:
+    {{- include "weir.selector" . | nindent 4 }}
+  ports:
+    - {name: http, port: {{ .Values.service.port }}, targetPort: http}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "weir.name" . }}-metrics
+  labels:
+    {{- include "weir.labels" . | nindent 4 }}
+    app.kubernetes.io/component: metrics
+spec:
+  clusterIP: None
+  selector:
+    {{- include "weir.selector" . | nindent 4 }}
+  ports:
+    - {name: metrics, port: 8082, targetPort: metrics}
