@@ -19,8 +19,11 @@ IN_PROCESS = ./internal/provider/kube $(filter-out $(shell $(GO) list $(BLACK_BO
 # Most tests wait for processes and timers: more than two can run at a time on
 # two processors. Tests of the provider use an API server if `make e2e-deps` built one.
 TEST       = WEIR_KUBE_BIN=$(if $(wildcard bin/kube/kube-apiserver),$(CURDIR)/bin/kube) $(GO) test -ldflags=-w -p $(TEST_JOBS) -parallel 8
-# The number of packages that are tested at a time.
-TEST_JOBS ?= 3
+# The number of packages that are tested at a time, also in CI. With more, the load tests of one
+# package disturb those of another.
+TEST_JOBS ?= 2
+# The race detector needs cgo, which Go turns off if there is no C compiler.
+RACE       = $(if $(filter 1,$(shell $(GO) env CGO_ENABLED)),-race)
 FUZZTIME  ?= 20s
 IMAGE      ?= ghcr.io/weir-run/fwatchdog:latest
 IMAGE_WEIR ?= ghcr.io/weir-run/weir:latest
@@ -29,7 +32,7 @@ PLATFORM  ?= linux/$(shell $(GO) env GOHOSTARCH)
 # The one that e2e-deps builds, else the one that is installed.
 HELM      ?= $(firstword $(wildcard bin/kube/helm) helm)
 
-.PHONY: help build samples check test browser soak faults lint e2e-deps e2e e2e-long bench sweep plots sim fuzz run image image-weir release-snapshot release-check deploy docs screenshot clean
+.PHONY: help build samples check test browser soak faults lint lint-deps e2e-smoke-deps e2e-deps e2e-smoke e2e e2e-long cluster-test bench sweep plots sim fuzz run image image-weir release-snapshot release-check deploy docs screenshot clean
 
 help: ## Print this
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  %-16s %s\n", $$1, $$2}'
@@ -43,8 +46,9 @@ check: ## Vet the code and run the quick tests: under a minute, for every change
 	$(GO) vet $(PACKAGES)
 	$(GO) test -short -ldflags=-w -p 4 -parallel 8 $(PACKAGES) # without debug information, linking is faster
 
-test: ## Run all tests but the long ones, with the race detector where the test shares a process with the code
-	$(TEST) -race $(IN_PROCESS)
+test: ## Run the tests that need no node and no browser; with the race detector if there is a C compiler
+	@$(if $(RACE),:,echo 'Testing without the race detector: it needs cgo and a C compiler.')
+	$(TEST) $(RACE) $(IN_PROCESS)
 	$(TEST) $(NATS) $(BLACK_BOX)
 	cd test/cluster && $(GO) test .
 
@@ -66,25 +70,48 @@ soak: ## Run the load, crash and random tests with many rounds; half an hour, be
 faults: ## Inject the faults of test/faults one at a time, and check that tests find each; after make e2e-deps
 	WEIR_KUBE_BIN=$(CURDIR)/bin/kube $(GO) run ./test/faults
 
-lint: ## gofmt, go vet and staticcheck
-	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); echo 'run gofmt -w on these'; exit 1; }
+lint: ## Check Go, JavaScript, Python, shell and the workflows; after make lint-deps
+	.ci/lint/run.sh
+	@files=$$(gofmt -l $$(git ls-files --cached --others --exclude-standard '*.go')); \
+	  test -z "$$files" || { echo "$$files"; echo 'run gofmt -w on these'; exit 1; }
 	$(GO) vet $(PACKAGES)
 	cd test/cluster && $(GO) vet .
 	GOOS=darwin GOARCH=arm64 CGO_ENABLED=0 $(GO) build -trimpath . ./cmd/weir
 	$(GO) run honnef.co/go/tools/cmd/staticcheck@v0.7.0 $(PACKAGES)
 
-e2e-deps: ## Install and build what a Kubernetes node needs (as root; 10 minutes the first time)
+lint-deps: .ci/lint/node_modules bin/lint/bin/ruff ## Install the linters into the checkout, with npm and micromamba
+
+.ci/lint/node_modules: .ci/lint/package-lock.json
+	@command -v npm >/dev/null || { echo 'ESLint and tsc need Node and npm: apt-get install nodejs npm' >&2; exit 1; }
+	cd .ci/lint && npm ci --no-audit --no-fund
+
+bin/lint/bin/ruff: .ci/lint/environment.yml
+	@command -v micromamba >/dev/null || { echo 'Ruff, mypy, ShellCheck and actionlint need micromamba: see https://mamba.readthedocs.io' >&2; exit 1; }
+	rm -rf bin/lint
+	micromamba create -q -y -p "$(CURDIR)/bin/lint" -f $<
+	touch $@
+
+e2e-smoke-deps: ## Install and build a Kubernetes node, kubectl and helm (as root; 10 minutes the first time)
 	cd test/cluster && $(GO) build -o ../../bin/cluster .
 	bin/cluster deps
+	bin/cluster build -bin bin/kube -only pause,kube-apiserver,kubelet,kube-controller-manager,kube-scheduler,kube-proxy,kubectl,helm
+
+e2e-deps: e2e-smoke-deps ## The same, and the other programs that make e2e needs
 	bin/cluster build -bin bin/kube
 	@# For the test of examples/hpa. Debian's Prometheus cannot discover pods.
 	[ -x bin/conda/bin/prometheus ] || ! command -v micromamba || micromamba create -q -y -p $(CURDIR)/bin/conda -c conda-forge prometheus=2.34
+
+e2e-smoke: ## Try the main features on a real Kubernetes node in five minutes, as root, after make e2e-smoke-deps
+	E2E=1 $(GO) test -count=1 -v -timeout 10m -run '^TestSmoke' ./test/e2e
 
 e2e: ## Try weir on a real Kubernetes node on this machine, as root, after make e2e-deps
 	E2E=1 $(GO) test -count=1 -v -timeout 50m ./test/e2e
 
 e2e-long: ## The same with the long loops
 	E2E=1 E2E_LONG=1 $(GO) test -count=1 -v -timeout 90m ./test/e2e
+
+cluster-test: ## Test the Kubernetes node itself, as root, after make e2e-deps
+	cd test/cluster && $(GO) test -count=1 -v -timeout 20m . -cluster
 
 bench: ## Measure the table of docs/PERFORMANCE.md; OF_WATCHDOG=path adds of-watchdog
 	$(GO) run ./bench $(if $(OF_WATCHDOG),-of-watchdog $(OF_WATCHDOG))

@@ -23,5 +23,5 @@ jobs:
           check-latest: true
           cache: false # the tests run as root, with another cache
       - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
-      - name: Run all checks and tests
+      - name: Run the checks and tests
         run: sudo env "PATH=$PATH" CI=true bash .ci/run

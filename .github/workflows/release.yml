@@ -13,8 +13,11 @@ jobs:
   test:
     uses: ./.github/workflows/ci.yml
 
+  long-tests:
+    uses: ./.github/workflows/nightly.yml
+
   release:
-    needs: test
+    needs: [test, long-tests]
     runs-on: ubuntu-24.04 # has buildah, helm and jq
     timeout-minutes: 60
     permissions:
