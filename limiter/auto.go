@@ -24,6 +24,15 @@ type AutoLimit struct {
 	// whether a resource guard currently rejects requests.
 	GuardTripped func() bool
 
+	// Changed is called like OnChange, and after it if both are set.
+	//
+	// Deprecated: Use OnChange.
+	Changed func(Change)
+	// Tripped is called like GuardTripped. If both are set, either one counts.
+	//
+	// Deprecated: Use GuardTripped.
+	Tripped func() bool
+
 	l      *Limiter
 	search limitSearch
 
@@ -47,6 +56,10 @@ type Change struct {
 	// timed out count towards the duration of the successful ones.
 	InFlight float64
 	Duration time.Duration
+	// Took has the value of Duration.
+	//
+	// Deprecated: Use Duration.
+	Took time.Duration
 }
 
 // Cause is the reason for a change of the limit.
@@ -126,7 +139,7 @@ func (a *AutoLimit) Run(ctx context.Context) {
 		s := a.takeSample()
 		s.seconds, s.running = now.Sub(last).Seconds(), running-lastRunning
 		last, lastRunning = now, running
-		a.apply(a.search.tick(s, a.GuardTripped != nil && a.GuardTripped()))
+		a.apply(a.search.tick(s, a.guardTripped()))
 	}
 }
 
@@ -153,13 +166,11 @@ func (a *AutoLimit) apply(d decision) {
 		return
 	}
 	a.l.Resize(d.limit)
-	if a.OnChange != nil {
-		a.OnChange(Change{
-			From: from, To: d.limit, Cause: d.cause,
-			InFlight: d.seen.inFlight(),
-			Duration: time.Duration(d.seen.cost() * float64(time.Second)),
-		})
-	}
+	a.notify(Change{
+		From: from, To: d.limit, Cause: d.cause,
+		InFlight: d.seen.inFlight(),
+		Duration: time.Duration(d.seen.cost() * float64(time.Second)),
+	})
 }
 
 // sample contains the measurements of a period of time under one limit. Samples of

@@ -94,6 +94,13 @@ type Config struct {
 	LogCallID     bool   `envconfig:"log_callid" alias:"log_call_id" default:"false" desc:"Add the request's 'X-Call-Id' to the access log."`
 	LogFormat     string `envconfig:"log_format" default:"text" desc:"Format of the watchdog's own log lines: 'text' or 'json'."`
 	LogLevel      string `envconfig:"log_level" default:"info" desc:"'info', or 'debug' to also log each change of an 'auto' limit."`
+	// LogDebug has the effect of LogLevel "debug". FromEnv sets both for log_level=debug; a program
+	// can then change either one to turn debug logging off.
+	//
+	// Deprecated: Use LogLevel.
+	LogDebug bool `ignored:"true"`
+	// debugFromEnv is true if FromEnv has set both LogLevel and LogDebug.
+	debugFromEnv bool
 
 	JWTAuth      bool `envconfig:"jwt_auth" default:"false" desc:"Require a token of OpenFaaS's issuer for each request. Needs 'OPENFAAS_NAME' and 'OPENFAAS_NAMESPACE'."`
 	JWTAuthDebug bool `envconfig:"jwt_auth_debug" default:"false" desc:"Log the checks of each token."`
@@ -119,13 +126,13 @@ type ConfigError = settings.Error
 func (c *Config) Validate() error {
 	var invalid []error
 	c.check(func(name, value, expected string) {
-		invalid = append(invalid, &ConfigError{Name: name, Value: value, Expected: expected})
+		invalid = append(invalid, settings.NewError(name, value, expected))
 	})
 	if c.Mode == ModeInproc && c.Handler == nil {
-		invalid = append(invalid, &ConfigError{Name: "Config.Handler", Expected: "an http.Handler in mode inproc"})
+		invalid = append(invalid, settings.NewError("Config.Handler", "", "an http.Handler in mode inproc"))
 	}
 	if !c.SuppressLock && c.LockPath == "" {
-		invalid = append(invalid, &ConfigError{Name: "Config.LockPath", Expected: "a path, unless SuppressLock is true"})
+		invalid = append(invalid, settings.NewError("Config.LockPath", "", "a path, unless SuppressLock is true"))
 	}
 	return errors.Join(invalid...)
 }
@@ -154,7 +161,7 @@ func (c *Config) check(report reportFunc) {
 	if c.LogFormat != "text" && c.LogFormat != "json" {
 		report("log_format", c.LogFormat, "text or json")
 	}
-	if c.LogLevel != "info" && c.LogLevel != "debug" {
+	if c.LogLevel != "" && c.LogLevel != "info" && c.LogLevel != "debug" {
 		report("log_level", c.LogLevel, "info or debug")
 	}
 	if strings.ContainsFunc(c.ContentType, func(r rune) bool { return r < ' ' || r == 0x7f }) {

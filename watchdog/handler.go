@@ -377,7 +377,7 @@ func (w *Watchdog) startHandler() error {
 		Path: w.cfg.Command[0], Args: w.cfg.Command[1:], Env: w.cfg.Environ,
 		Stdin: childStdin, Stdout: childStdout, Stderr: childStderr,
 	}
-	if w.OwnsProcess && process.IsControllingTerminal(os.Stdin) {
+	if w.ownsProcess() && process.IsControllingTerminal(os.Stdin) {
 		spec.Terminal, spec.Stdin = os.Stdin, os.Stdin
 	}
 	child, err := w.reaper.Start(spec)
@@ -404,7 +404,7 @@ func (w *Watchdog) startHandler() error {
 
 // afterStart is called when requests can be served.
 func (w *Watchdog) afterStart() {
-	if w.OwnsProcess {
+	if w.ownsProcess() {
 		releaseStartupMemory()
 	}
 }
@@ -540,7 +540,7 @@ func (w *Watchdog) hasDescendants() bool {
 	if !errors.Is(w.child.Signal(0), os.ErrProcessDone) {
 		return true
 	}
-	return w.OwnsProcess && len(ownChildren()) > 0
+	return w.ownsProcess() && len(ownChildren()) > 0
 }
 
 // ownChildren returns the running processes whose parent is this process.
@@ -560,7 +560,7 @@ const maxKillRounds = 20
 // killOrphans kills the processes that the handler has left. If this process is PID 1 of a container,
 // the kernel does that.
 func (w *Watchdog) killOrphans() {
-	if !w.OwnsProcess || os.Getpid() == 1 {
+	if !w.ownsProcess() || os.Getpid() == 1 {
 		return
 	}
 	for range maxKillRounds {

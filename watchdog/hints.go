@@ -21,7 +21,7 @@ func (w *Watchdog) upstreamHint() string {
 		return ""
 	}
 	root := w.child.Pid()
-	if w.OwnsProcess { // includes background processes whose parent has exited
+	if w.ownsProcess() { // includes background processes whose parent has exited
 		root = os.Getpid()
 	}
 	found := listening(root)

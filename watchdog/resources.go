@@ -74,7 +74,7 @@ func (w *Watchdog) newAutoLimit() *limiter.AutoLimit {
 		_, _, tripped := w.resources.Tripped()
 		return tripped
 	}
-	if w.cfg.LogLevel == "debug" {
+	if w.cfg.logsDebug() {
 		a.OnChange = func(c limiter.Change) {
 			w.log.printf("max_inflight: %d, was %d: %s; %.1f in flight on average, mean duration %s", c.To, c.From, c.Cause, c.InFlight, c.Duration.Round(time.Microsecond))
 		}

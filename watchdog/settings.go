@@ -83,6 +83,7 @@ func FromEnv(environ []string, defaultMode Mode) (Config, error) {
 	var v variables
 	used, invalid := settings.Load(&v, prefix, true, env)
 	cfg := v.config(used, defaultMode)
+	cfg.fillLogDebug()
 	cfg.Environ = slices.Clone(environ)
 	cfg.LockPath = LockPath(environ)
 	if cfg.DiskPath == "" {
@@ -167,7 +168,7 @@ func checkSettings(cfg *Config, used map[string]settings.Variable, invalid []*Co
 		if v, ok := used[key]; ok {
 			name, value = v.Name, v.Value
 		}
-		errs = append(errs, &ConfigError{Name: name, Value: value, Expected: expected})
+		errs = append(errs, settings.NewError(name, value, expected))
 	}
 	for _, e := range invalid {
 		errs = append(errs, e)

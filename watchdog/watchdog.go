@@ -96,6 +96,10 @@ type Watchdog struct {
 	//   - gives the terminal to the handler if there is one,
 	//   - releases the memory of code that was only needed to start the program.
 	OwnsProcess bool
+	// ReapOrphans has the effect of OwnsProcess.
+	//
+	// Deprecated: Use OwnsProcess.
+	ReapOrphans bool
 
 	cfg             Config
 	health          *health.Health
@@ -187,7 +191,7 @@ func (w *Watchdog) Listen() error {
 }
 
 func (w *Watchdog) prepare() error {
-	w.reaper = process.NewReaper(w.OwnsProcess)
+	w.reaper = process.NewReaper(w.ownsProcess())
 	w.resources = w.newResources()
 	w.autoLimit = w.newAutoLimit()
 	w.metrics = newMetrics(gauges{
@@ -288,7 +292,7 @@ func (w *Watchdog) Run(ctx context.Context) error {
 
 func (w *Watchdog) serve(ctx context.Context) error {
 	w.logSettings()
-	if w.OwnsProcess {
+	if w.ownsProcess() {
 		defer process.CatchForwarded()()
 	}
 	defer w.startLimits()()
@@ -357,7 +361,7 @@ func (w *Watchdog) logSettings() {
 	if c.SuppressLock {
 		w.log.printf("suppress_lock is set: no lock file is written, so exec probes fail; use %s", contract.HealthPath)
 	}
-	if w.OwnsProcess && os.Getpid() != 1 {
+	if w.ownsProcess() && os.Getpid() != 1 {
 		if err := process.BecomeSubreaper(); err != nil {
 			w.log.printf("this process is neither PID 1 nor a subreaper (%v): orphaned processes of the handler are left to init", err)
 		} else {

@@ -85,20 +85,30 @@ type Error struct {
 	Name     string // of the variable, or of the setting if none is set
 	Value    string // "" if the setting is missing
 	Expected string // describes valid values
+	// Want has the value of Expected, and replaces it in the message if Expected is empty.
+	//
+	// Deprecated: Use Expected.
+	Want string
+}
+
+// NewError returns an Error with all fields set.
+func NewError(name, value, expected string) *Error {
+	return &Error{Name: name, Value: value, Expected: expected, Want: expected}
 }
 
 // maxErrorValue is the maximum length in bytes of a value in an error message.
 const maxErrorValue = 100
 
 func (e *Error) Error() string {
+	expected := cmp.Or(e.Expected, e.Want)
 	if e.Value == "" {
-		return fmt.Sprintf("%s is not set: expected %s", e.Name, e.Expected)
+		return fmt.Sprintf("%s is not set: expected %s", e.Name, expected)
 	}
 	value, more := e.Value, ""
 	if len(value) > maxErrorValue {
 		value, more = value[:maxErrorValue], "…"
 	}
-	return fmt.Sprintf("%s=%q%s: expected %s", e.Name, value, more, e.Expected)
+	return fmt.Sprintf("%s=%q%s: expected %s", e.Name, value, more, expected)
 }
 
 // environLock is held while Load changes the environment of this process.
@@ -125,7 +135,7 @@ func Load(spec any, prefix string, lowerCase bool, env map[string]string) (used 
 		if v, ok := s.find(env, prefix, lowerCase); ok {
 			used[name] = v
 			if value, err := s.translate(v.Value); err != nil {
-				invalid = append(invalid, &Error{v.Name, v.Value, err.Error()})
+				invalid = append(invalid, NewError(v.Name, v.Value, err.Error()))
 			} else {
 				text = value
 			}

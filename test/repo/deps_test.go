@@ -35,6 +35,7 @@ var layers = map[string]struct {
 	"internal/manifest":                  {1, []string{"k8s.io/", "github.com/openfaas/faas-provider/"}},
 	"internal/fleet":                     {1, nil},
 	"internal/proxy":                     {1, nil},
+	"limiter/guard":                      {1, nil},
 	"internal/fork":                      {1, nil},
 	"internal/resource":                  {0, []string{"github.com/shirou/gopsutil/v3/"}},
 	"internal/process":                   {0, nil},
