@@ -72,7 +72,7 @@ var (
 )
 
 // routes is the routing table, the most frequent routes first. It does not apply
-// to requests whose Host names a function.
+// to requests whose Host names a function and its namespace.
 var routes = []route{
 	{functionPath, nil, true, true, withFunction((*api).invoke)},
 	{"/async-function/", nil, true, true, submitOrCancel},
@@ -153,6 +153,25 @@ func (t *route) allows(method string) bool {
 	return false
 }
 
+// isOwn reports whether weir itself responds to preflights and sets the CORS headers of the route.
+func (t *route) isOwn() bool { return t.public && t.path != functionPath }
+
+// answersPreflight reports whether r is a preflight for the route that weir responds to itself.
+func (t *route) answersPreflight(r *http.Request) bool {
+	return t.isOwn() && isPreflight(r) && t.allows(r.Header.Get(headerRequestMethod))
+}
+
+// hasRoute reports whether a route serves the method and target of a request.
+func hasRoute(r *http.Request, target string) bool {
+	for i := range routes {
+		t := &routes[i]
+		if _, _, ok := t.match(target); ok && (t.allows(r.Method) || t.answersPreflight(r)) {
+			return true
+		}
+	}
+	return false
+}
+
 // ServeHTTP routes a request to the function that its Host names, else to the
 // first route that matches its path and method. Paths are compared as they were
 // sent. They are not decoded, cleaned or redirected, so a protected path has
@@ -164,7 +183,7 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	req := &request{Request: r}
-	if req.entry = a.byHost(r.Host); req.entry != nil {
+	if req.entry = a.byHost(r, target); req.entry != nil {
 		req.rest = target
 		a.invoke(w, req)
 		return
@@ -179,8 +198,7 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if !t.public && !a.auth.authorize(w, r) {
 			return
 		}
-		own := t.public && t.path != functionPath
-		if own && isPreflight(r) && t.allows(r.Header.Get(headerRequestMethod)) {
+		if t.answersPreflight(r) {
 			a.g.writePreflight(w, r)
 			return
 		}
@@ -188,7 +206,7 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			allow = append(allow, t.methods...)
 			continue
 		}
-		if own {
+		if t.isOwn() {
 			a.g.setCORSHeaders(w.Header(), r)
 		}
 		req.name, req.rest = name, rest
@@ -265,10 +283,11 @@ func parseHost(host string) (ref function.Ref, ok bool) {
 
 // hostRef returns the function that a Host names, whether it exists or not. ok is
 // false for the names of weir itself: they never lead to a function, which could
-// otherwise get requests that are meant for weir.
-func (a *api) hostRef(host string) (ref function.Ref, ok bool) {
-	ref, ok = parseHost(host)
-	if !ok || a.own[ref] || ref.Namespace == "localhost" {
+// otherwise get requests that are meant for weir. A name without a namespace may be
+// one that weir does not know to be its own, so ok is also false if a route serves the request.
+func (a *api) hostRef(r *http.Request, target string) (ref function.Ref, ok bool) {
+	ref, ok = parseHost(r.Host)
+	if !ok || a.own[ref] || ref.Namespace == "localhost" || ref.Namespace == "" && hasRoute(r, target) {
 		return function.Ref{}, false
 	}
 	ref.Namespace = cmp.Or(ref.Namespace, a.g.cfg.Namespace)
@@ -276,8 +295,8 @@ func (a *api) hostRef(host string) (ref function.Ref, ok bool) {
 }
 
 // byHost returns the function that the Host names, or nil.
-func (a *api) byHost(host string) *fleet.Entry {
-	ref, ok := a.hostRef(host)
+func (a *api) byHost(r *http.Request, target string) *fleet.Entry {
+	ref, ok := a.hostRef(r, target)
 	if !ok {
 		return nil
 	}
@@ -291,7 +310,7 @@ func (a *api) handleUnsynced(w http.ResponseWriter, r *http.Request, target stri
 	if a.synced() {
 		return false
 	}
-	ref, ok := a.hostRef(r.Host)
+	ref, ok := a.hostRef(r, target)
 	if !ok {
 		return false
 	}

@@ -51,6 +51,7 @@ func FuzzHandler(f *testing.F) {
 		"POST /system/scale-function/echo HTTP/1.1\r\nHost: x\r\nContent-Length: 14\r\n\r\n{\"replicas\":0}",
 		"GET http://echo.fn/system/info HTTP/1.1\r\nHost: y\r\n",
 		"GET / HTTP/1.1\r\nHost: ECHO.fn:80\r\nX-Call-Id: \x7f\r\n",
+		"POST /async-function/asleep HTTP/1.1\r\nHost: echo\r\n",
 		"OPTIONS * HTTP/1.1\r\nHost: echo.fn\r\n",
 		"CONNECT echo.fn:80 HTTP/1.1\r\nHost: echo.fn\r\n",
 		"GET /wake-function/asleep HTTP/1.1\r\nHost: x\r\n",
@@ -96,7 +97,9 @@ func FuzzHandler(f *testing.F) {
 			}()
 			a.handler.ServeHTTP(rec, r)
 		}()
-		byHost := functionHost.MatchString(r.Host)
+		host := functionHost.FindStringSubmatch(r.Host)
+		// Without a namespace in the Host, weir's routes come first.
+		byHost := host != nil && (host[2] != "" || !asyncTarget.MatchString(target))
 		if rec.Header().Get("X-Pod") != "" && !byHost && !echoTarget.MatchString(target) {
 			t.Errorf("%q reached a pod", text)
 		}

@@ -87,8 +87,8 @@ func TestFunctionByHost(t *testing.T) {
 		{"echo.fn", "http://echo.fn/healthz", "GET /healthz "},
 		{"echo.fn", "http://echo.fn", "GET / "},
 		{"echo.fn", "http://echo.fn?q", "GET /?q "},
-		{"echo", "/healthz", "GET /healthz "},
-		{"Echo.:80", "/healthz", "GET /healthz "},
+		{"echo", "/x", "GET /x "},
+		{"Echo.:80", "/x", "GET /x "},
 		{"echo.fn.", "/healthz", "GET /healthz "},
 		{"echo.fn.svc", "/healthz", "GET /healthz "},
 		{"echo.fn.svc.cluster.local", "/healthz", "GET /healthz "},
@@ -118,6 +118,53 @@ func TestFunctionByHost(t *testing.T) {
 	}
 }
 
+// TestHostWithoutNamespaceKeepsRoutes: a client may call weir by a name that a function has too.
+func TestHostWithoutNamespaceKeepsRoutes(t *testing.T) {
+	t.Parallel()
+	a := newAPIFixture(t, nil)
+	for _, c := range []struct {
+		method, target string
+		weirs          bool
+	}{
+		{"GET", "/function/echo.far/x", true},
+		{"GET", "/function/none", true},
+		{"POST", "/async-function/echo", true},
+		{"GET", "/status-functions?x", true},
+		{"OPTIONS", "/status-functions", true},
+		{"HEAD", "/healthz", true},
+		{"GET", "/system/functions", true},
+		{"DELETE", "/system/functions", true},
+		{"GET", "/", false},
+		{"GET", "/functions", false},
+		{"GET", "/healthz/deep", false},
+		{"POST", "/healthz", false},
+		{"GET", "/system/none", false},
+		{"OPTIONS", "/system/functions", false},
+	} {
+		send := func(host string) *httptest.ResponseRecorder {
+			return a.request(c.method, c.target, "", func(r *http.Request) {
+				r.Host = host
+				r.Header.Set("Origin", "https://a.example")
+				r.Header.Set(headerRequestMethod, "GET")
+			})
+		}
+		fromFunction := c.method + " " + c.target + " "
+		wantCode, wantBody := 200, fromFunction
+		if c.weirs {
+			rec := send("nobody")
+			wantCode, wantBody = rec.Code, rec.Body.String()
+		}
+		for _, host := range []string{"echo", "Echo.:80"} {
+			if rec := send(host); rec.Code != wantCode || rec.Body.String() != wantBody {
+				t.Errorf("Host %s, %s %s: %d %q, want %d %q", host, c.method, c.target, rec.Code, rec.Body, wantCode, wantBody)
+			}
+		}
+		if rec := send("echo.fn"); rec.Code != 200 || c.method != "HEAD" && rec.Body.String() != fromFunction {
+			t.Errorf("Host echo.fn, %s %s: %d %q, want the function's response", c.method, c.target, rec.Code, rec.Body)
+		}
+	}
+}
+
 // TestWeirsOwnHosts: a function that is called like weir does not get requests that are
 // meant for weir.
 func TestWeirsOwnHosts(t *testing.T) {
@@ -132,7 +179,7 @@ func TestWeirsOwnHosts(t *testing.T) {
 		"echo.far": true, "localhost:8080": true, "localhost": true, "weir.localhost": true, "10.0.0.1": true,
 		"echo": false, "localhost.fn": false,
 	} {
-		if rec := a.request("GET", "/system/info", "", func(r *http.Request) { r.Host = host }); (rec.Code == 401) != own {
+		if rec := a.request("GET", "/system/none", "", func(r *http.Request) { r.Host = host }); (rec.Code == 401) != own {
 			t.Errorf("Host %s: %d %s", host, rec.Code, rec.Body)
 		}
 	}
@@ -232,6 +279,8 @@ func TestNo404BeforeSynced(t *testing.T) {
 		// The Host may be the name of a function.
 		{"echo.fn", "GET", "/", 503},
 		{"echo.fn", "GET", "/system/info", 503},
+		{"echo", "GET", "/", 503},
+		{"echo", "GET", "/system/info", 200},
 		{"weir", "GET", "/nowhere", 404},
 		{"gateway.example.com", "GET", "/nowhere", 404},
 	} {
