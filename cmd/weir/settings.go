@@ -81,15 +81,29 @@ type config struct {
 	Services   string `envconfig:"SERVICES" oneof:"off,annotated,all" default:"off" desc:"With WEIR_PROVIDER=kubernetes: which functions are scaled from zero by connections to their own Services. annotated: those with weir/service; all: all but those with weir/service: none. weir needs the permission to write EndpointSlices, see docs/SERVICE.md."`
 	PullPolicy string `envconfig:"IMAGE_PULL_POLICY" oneof:"Always,IfNotPresent,Never" default:"Always" desc:"With WEIR_PROVIDER=kubernetes: how the nodes pull the images of functions that are deployed with faas-cli. It does not apply to images named by digest. Use IfNotPresent if images are loaded into the nodes, as with kind."`
 
-	LogFormat string     `envconfig:"LOG_FORMAT" oneof:"text,json" default:"text" desc:"text or json."`
-	LogLevel  slog.Level `envconfig:"LOG_LEVEL" oneof:"debug,info,warn,error" default:"info" desc:"debug, info, warn or error. debug logs every request."`
+	LogFormat string `envconfig:"LOG_FORMAT" oneof:"text,json" default:"text" desc:"text or json."`
+	LogLevel  level  `envconfig:"LOG_LEVEL" default:"info" desc:"debug, info, warn or error, in any case. debug logs every request."`
+}
+
+// level is a slog.Level whose error describes the valid values.
+type level slog.Level
+
+func (l level) Level() slog.Level { return slog.Level(l) }
+
+func (l *level) UnmarshalText(text []byte) error {
+	if (*slog.Level)(l).UnmarshalText(text) != nil {
+		return errors.New("one of debug, info, warn, error")
+	}
+	return nil
 }
 
 // readSettings reads the environment. The error has a line for every invalid
 // variable, with its value and what was expected.
 func readSettings() (*config, error) {
 	s := new(config)
-	used, invalid := settings.Load(s, prefix, false, settings.Environ(os.Environ()))
+	env := settings.Environ(os.Environ())
+	settings.Saturate(s, prefix, env)
+	used, invalid := settings.Load(s, prefix, false, env)
 	if used["drain_interval"].Value == "" && s.Provider == "kubernetes" {
 		s.DrainInterval = defaultDrainInterval
 	}

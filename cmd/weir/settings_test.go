@@ -102,6 +102,7 @@ func TestValidate(t *testing.T) {
 		{"HOLD_TIMEOUT=0", `WEIR_HOLD_TIMEOUT="0": expected at least 1ms`},
 		{"HOLD_TIMEOUT=soon", `WEIR_HOLD_TIMEOUT="soon": expected seconds such as 30, or a duration`},
 		{"ASYNC_MAX_BODY=1Gi", `WEIR_ASYNC_MAX_BODY="1Gi": expected 1 to 32Mi`},
+		{"ASYNC_MAX_BODY=8000000000Gi", `WEIR_ASYNC_MAX_BODY="8000000000Gi": expected`},
 		{"ASYNC_MAX_STORE=1", `WEIR_ASYNC_MAX_STORE="1": expected at least 64Mi`},
 		{"ASYNC_MAX_AGE=0", `WEIR_ASYNC_MAX_AGE="0": expected at least 1s`},
 		{"CALLBACK_ATTEMPTS=0", `WEIR_CALLBACK_ATTEMPTS="0": expected at least 1`},
@@ -146,6 +147,36 @@ func TestValidate(t *testing.T) {
 				t.Errorf("more than one error: %v", err)
 			}
 		})
+	}
+}
+
+// TestSpellings: each value is accepted, and means the same as the usual spelling.
+func TestSpellings(t *testing.T) {
+	read := func(env string) config {
+		t.Helper()
+		setSettings(t, "NATS_URL=nats://a:4222 "+env)
+		s, err := readSettings()
+		if err != nil {
+			t.Error(err)
+		}
+		return *s
+	}
+	for spelling, usual := range map[string]string{
+		"LOG_LEVEL=DEBUG":   "LOG_LEVEL=debug",
+		"LOG_LEVEL=Warn":    "LOG_LEVEL=warn",
+		"LOG_LEVEL=info+8":  "LOG_LEVEL=error",
+		"NATS_REPLICAS=03":  "NATS_REPLICAS=3",
+		"NATS_REPLICAS=+5":  "NATS_REPLICAS=5",
+		"HOLD_REQUESTS=010": "HOLD_REQUESTS=10",
+		"HOLD_BYTES=+010Ki": "HOLD_BYTES=10240",
+		// Users write very large values for "no limit".
+		"ASYNC_MAX_CALLS=9999999999":   "ASYNC_MAX_CALLS=2147483647",
+		"MAX_BODY=9223372036854775807": "MAX_BODY=4611686018427387903",
+		"ASYNC_MAX_AGE=2562047h":       "ASYNC_MAX_AGE=4611686018427387903ns",
+	} {
+		if got, want := read(spelling), read(usual); got != want || got == read("") {
+			t.Errorf("%s does not mean %s", spelling, usual)
+		}
 	}
 }
 

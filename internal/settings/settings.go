@@ -61,7 +61,7 @@ func Markdown(desc string) string {
 func (s *Setting) Kind() string {
 	name := s.Type.Name()
 	return cmp.Or(map[string]string{
-		"string": "text", "Mode": "text", "Level": "text", "int": "number", "int64": "bytes", "inflight": "number or auto",
+		"string": "text", "Mode": "text", "level": "choice", "int": "number", "int64": "bytes", "inflight": "number or auto",
 	}[name], strings.ToLower(name))
 }
 
@@ -202,6 +202,9 @@ func isServiceLink(v Variable) bool {
 func (s *Setting) translate(text string) (string, error) {
 	if strings.ContainsRune(text, 0) {
 		return "", errors.New("text without a zero byte")
+	}
+	if n, err := strconv.Atoi(text); err == nil && s.Type.Kind() == reflect.Int {
+		text = strconv.Itoa(n) // for oneof: 03 is 3
 	}
 	if words := s.Tag.Get("oneof"); words != "" && !slices.Contains(strings.Split(words, ","), text) {
 		return "", errors.New("one of " + strings.ReplaceAll(words, ",", ", "))
