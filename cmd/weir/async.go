@@ -38,7 +38,9 @@ type async struct {
 	triedOnce sync.Once
 	// wrapStore, if not nil, wraps the store in tests.
 	wrapStore func(queue.Store) queue.Store
-	stopped   chan struct{} // closed when Run returns
+	// callbackMaxAge, if not zero, lets tests send the callbacks of old fixtures.
+	callbackMaxAge time.Duration
+	stopped        chan struct{} // closed when Run returns
 }
 
 func newAsync(w *weir) *async {
@@ -79,7 +81,9 @@ func (a *async) Run(ctx context.Context, pods queue.Pods) error {
 	if a.wrapStore != nil {
 		store = a.wrapStore(store)
 	}
-	q, err := queue.New(a.w.queueConfig(store))
+	config := a.w.queueConfig(store)
+	config.Callbacks.MaxAge = a.callbackMaxAge
+	q, err := queue.New(config)
 	if err != nil {
 		return err
 	}

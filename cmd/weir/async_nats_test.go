@@ -27,8 +27,14 @@ type natsServer struct {
 // newNats starts a server. config contains additional lines for its configuration.
 func newNats(t testing.TB, name, config string) *natsServer {
 	t.Helper()
-	dir, client, monitor := t.TempDir(), programtest.FreePort(t), programtest.FreePort(t)
-	s := &natsServer{t: t, name: name, config: filepath.Join(dir, "nats.conf"),
+	return newNatsIn(t, t.TempDir(), name, config)
+}
+
+// newNatsIn is newNats with a directory for the streams.
+func newNatsIn(t testing.TB, dir, name, config string) *natsServer {
+	t.Helper()
+	client, monitor := programtest.FreePort(t), programtest.FreePort(t)
+	s := &natsServer{t: t, name: name, config: filepath.Join(t.TempDir(), "nats.conf"),
 		url: fmt.Sprintf("nats://127.0.0.1:%d", client), monitor: fmt.Sprintf("http://127.0.0.1:%d", monitor)}
 	text := fmt.Sprintf("listen: 127.0.0.1:%d\nhttp: 127.0.0.1:%d\nserver_name: %s\njetstream { store_dir: %q, max_file_store: 100GB }\n%s\n", client, monitor, name, dir, config)
 	if err := os.WriteFile(s.config, []byte(text), 0o600); err != nil {

@@ -66,6 +66,7 @@ type Queue struct {
 	random    func() float64
 	callbacks *callbacks
 	secret    atomic.Pointer[[32]byte] // of the store
+	callIDs   *callIDIndex
 
 	// fetchCtx ends when no more calls may be fetched.
 	fetchCtx    context.Context
@@ -91,6 +92,8 @@ type Queue struct {
 	// sweepAt is when the oldest call of a lane may have expired.
 	sweepAt  map[Lane]time.Time
 	sweeping map[Lane]bool
+	// newerLoggedAt is when the log has last reported data of a newer version.
+	newerLoggedAt time.Time
 }
 
 // New returns a Queue. Submit and Call work immediately; Run processes the calls.
@@ -107,7 +110,7 @@ func New(cfg Config) (*Queue, error) {
 	cfg.ResultSize = max(0, cmp.Or(cfg.ResultSize, DefaultResultSize))
 	cfg.Window = cmp.Or(max(0, cfg.Window), DefaultWindow)
 	q := &Queue{
-		cfg: cfg, random: rand.Float64,
+		cfg: cfg, random: rand.Float64, callIDs: newCallIDIndex(cfg.Store),
 		workers: map[Lane]*worker{}, jobs: map[uint64]*job{}, ready: map[Lane]int{}, notifiedAt: map[Lane]time.Time{},
 		cancelled: map[uint64]time.Time{}, sweepAt: map[Lane]time.Time{}, sweeping: map[Lane]bool{},
 	}

@@ -18,6 +18,8 @@ type DeadLetter struct {
 	Call
 	// Number is its position among the dead letters, which are listed in this order.
 	Number uint64 `json:"number"`
+	// Place is Number, for clients that know it by this name.
+	Place  uint64 `json:"place"`
 	Method string `json:"method,omitempty"`
 	Path   string `json:"path,omitempty"`
 	Host   string `json:"host,omitempty"`
@@ -40,8 +42,13 @@ func encodeLetter(rec *record, message []byte) []byte {
 
 func decodeLetter(data []byte) (*record, []byte, error) {
 	head, message, ok := bytes.Cut(data, []byte{'\n'})
+	if version := binaryVersion(data); version > 1 {
+		return nil, nil, newerError("dead letter", version)
+	} else if version == 1 {
+		head, message, ok = cutLetter1(data)
+	}
 	if !ok {
-		return nil, nil, errors.New("dead letter: stored by a different version of weir")
+		return nil, nil, errors.New("dead letter: the data is incomplete")
 	}
 	rec, err := decodeRecord(head)
 	return rec, message, err
@@ -102,7 +109,7 @@ func (q *Queue) DeadLetter(ctx context.Context, id ID) (DeadLetter, error) {
 
 // deadLetter decodes a stored dead letter. m is nil if its message cannot be read.
 func deadLetter(letter *StoredLetter) (d DeadLetter, m *Message) {
-	d.Number = letter.Seq
+	d.Number, d.Place = letter.Seq, letter.Seq
 	rec, data, err := decodeLetter(letter.Data)
 	if err != nil {
 		ref, _ := refOf(letter.Lane)
@@ -112,10 +119,8 @@ func deadLetter(letter *StoredLetter) (d DeadLetter, m *Message) {
 	}
 	d.Call = rec.Call
 	d.Callback = nil // its state is outdated; Call returns the current one
-	if !rec.Undecodable {
-		m, err = Decode(data)
-	}
-	if m == nil || err != nil {
+	// Also if rec.Undecodable is set: another version of weir may have failed to read a valid message.
+	if m, err = decodeItem(Item{Lane: letter.Lane, Seq: letter.ID.Seq, Data: data}); err != nil {
 		d.Body, d.BodySize = data, len(data)
 		return d, nil
 	}
@@ -139,13 +144,13 @@ func (q *Queue) Resend(ctx context.Context, id ID) (ID, error) {
 	if m == nil {
 		return ID{}, fmt.Errorf("%w: %s", ErrUndecodable, d.Reason)
 	}
-	if q.cfg.Fleet.Get(m.Function) == nil {
+	if !q.canDeliver(m.lane()) {
 		return ID{}, fmt.Errorf("%w: %s", function.ErrNotFound, m.Function)
 	}
 	again := *m
 	again.Accepted, again.Resent, again.Keyed = time.Now(), id, false
 	if again.CallID == "" {
-		again.CallID = d.CallID
+		again.CallID = ID{Nonce: m.Nonce}.CallID()
 	}
 	if again.Nonce, err = q.nonce(ctx, "resend", id.String()); err != nil {
 		return ID{}, err

@@ -68,6 +68,9 @@ func withCause(reason, why string) string {
 }
 
 func (j *job) undecodable(err error) decision {
+	if errors.Is(err, ErrNewer) {
+		return j.leaveToNewer(err)
+	}
 	rec := *j.record()
 	rec.State, rec.Reason, rec.Next, rec.Ended = Dead, withCause(reasonUndecodable, err.Error()), time.Time{}, time.Now()
 	rec.Undecodable = true

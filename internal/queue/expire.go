@@ -69,11 +69,14 @@ func (q *Queue) sweepOnce(lane Lane) (expired bool) {
 		q.cfg.Log.Debug("expired asynchronous calls not fetched", "lane", string(lane), "error", err)
 	}
 	for _, d := range got {
-		j, r := q.newJob(d)
-		if j == nil {
+		j, unreadable := q.newJob(d)
+		var r decision
+		switch {
+		case j == nil:
 			continue
-		}
-		if r.rec == nil {
+		case unreadable != nil:
+			r = j.undecodable(unreadable)
+		default:
 			r = j.decideWithoutRun()
 		}
 		expired = expired || r.action == endDead

@@ -3,7 +3,7 @@ package queue
 import (
 	"bytes"
 	"context"
-	"fmt"
+	"errors"
 	"io"
 	"net/http"
 	"strconv"
@@ -263,10 +263,16 @@ func (j *job) prepare() (r decision, ok bool) {
 	if redelivered || j.waited && instances > 1 || j.isCallback() {
 		rec, err := j.q.load(j.q.runCtx, j.recordID())
 		switch {
+		case errors.Is(err, ErrNewer):
+			return j.leaveToNewer(err), false
 		case err != nil:
 			// Without the record it is not known whether the call has ended.
 			return decision{action: handBack, delay: loadRetryWait}, false
 		case rec != nil:
+			if rec.ID == "" { // the record of a callback in format 1
+				known := j.record()
+				rec.ID, rec.CallID, rec.Function, rec.Accepted = known.ID, known.CallID, known.Function, known.Accepted
+			}
 			j.setRecord(rec)
 		}
 	}
@@ -337,16 +343,13 @@ func (j *job) saveRunning() {
 func (j *job) stopSaving() { <-j.saveToken }
 
 // newJob creates a job for a delivery. It returns nil if there is one already, which then uses the
-// new delivery. If the item cannot be read, r says what happens to it.
-func (q *Queue) newJob(d Delivery) (j *job, r decision) {
+// new delivery. If the item cannot be read, unreadable is the reason.
+func (q *Queue) newJob(d Delivery) (j *job, unreadable error) {
 	it := d.Item()
 	j = &job{q: q, lane: it.Lane, taken: time.Now(), delivery: d, done: make(chan struct{}), saveToken: make(chan struct{}, 1)}
 	j.saveToken <- struct{}{}
-	m, err := Decode(it.Data)
-	if err == nil {
-		err = validate(m, it)
-	}
-	if err != nil {
+	m, unreadable := decodeItem(it)
+	if unreadable != nil {
 		j.m = &Message{Accepted: it.Stored}
 		j.m.Function, _ = refOf(it.Lane)
 		j.id = ID{hashed(it.Data), it.Seq}
@@ -354,7 +357,6 @@ func (q *Queue) newJob(d Delivery) (j *job, r decision) {
 		if it.Lane == Callbacks {
 			j.rec.Function = ""
 		}
-		r = j.undecodable(err)
 	} else {
 		j.m, j.id = m, ID{m.Nonce, it.Seq}
 		j.rec = newRecord(j.id, m)
@@ -370,13 +372,13 @@ func (q *Queue) newJob(d Delivery) (j *job, r decision) {
 		here.mu.Lock()
 		here.delivery = d
 		here.mu.Unlock()
-		return nil, decision{}
+		return nil, nil
 	}
 	if _, cancelled := q.cancelled[it.Seq]; cancelled {
 		j.cancelled = true
 	}
 	q.jobs[it.Seq] = j
-	return j, r
+	return j, unreadable
 }
 
 // lane returns the lane that the message belongs to.
@@ -385,17 +387,6 @@ func (m *Message) lane() Lane {
 		return Callbacks
 	}
 	return LaneOf(m.Function)
-}
-
-// validate checks that the message fits its item.
-func validate(m *Message, it Item) error {
-	if lane := m.lane(); lane != it.Lane {
-		return fmt.Errorf("a call of %s in the lane %s", m.Function, it.Lane)
-	}
-	if year := m.Accepted.Year(); year < 1970 || year > 9000 {
-		return fmt.Errorf("accepted in the year %d", year)
-	}
-	return nil
 }
 
 // release ends the work of this instance on the call.

@@ -107,7 +107,8 @@ func appendLine(b []byte, name, value string) []byte {
 	return append(b, "\r\n"...)
 }
 
-// Decode parses the result of Encode. Body is a part of data, not a copy.
+// Decode parses the result of Encode. Body is a part of data, not a copy. The error wraps ErrNewer if the
+// message has a line that this weir does not know.
 func Decode(data []byte) (*Message, error) {
 	m, err := decode(data)
 	if err != nil {
@@ -119,7 +120,7 @@ func Decode(data []byte) (*Message, error) {
 func decode(data []byte) (*Message, error) {
 	n, complete := http1.HeadEnd(data, 0)
 	if !complete {
-		return nil, errors.New("not an HTTP request; a different version of weir may have stored it")
+		return nil, errors.New("not an HTTP request")
 	}
 	m := &Message{Header: http.Header{}}
 	line, rest := http1.CutLine(string(data[:n]))
@@ -184,7 +185,10 @@ func (m *Message) setDetail(name, value string) (err error) {
 	case lineHost:
 		m.Host = value
 	default:
-		err = errors.New("unknown; a newer version of weir may have stored it")
+		err = errors.New("unknown")
+		if strings.HasPrefix(name, "Weir-") {
+			err = ErrNewer
+		}
 	}
 	return err
 }

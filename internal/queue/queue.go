@@ -45,8 +45,8 @@ type Store interface {
 	Get(ctx context.Context, seq uint64) (Item, error)
 	// Remove removes an item. If it was delivered already, it is not delivered again.
 	Remove(ctx context.Context, seq uint64) error
-	// Oldest returns the oldest item of a lane with a sequence number above after. It may have been
-	// delivered.
+	// Oldest returns the oldest item of a lane, or of all lanes if lane is empty, with a sequence number
+	// above after. It may have been delivered.
 	Oldest(ctx context.Context, lane Lane, after uint64) (Item, error)
 	// Fetch delivers up to n items of a lane, oldest first. It waits at most wait for the first
 	// one. Fewer items, or none, are not an error. Each item is delivered to one instance. An item
@@ -65,6 +65,9 @@ type Store interface {
 	Load(ctx context.Context, id ID) ([]byte, error)
 	// Find returns the ID of a call that has a record, by its nonce.
 	Find(ctx context.Context, nonce Nonce) (ID, error)
+	// OldestRecord returns the oldest record with a number above after. Each Save gives its record a
+	// higher number than all before.
+	OldestRecord(ctx context.Context, after uint64) (number uint64, record []byte, err error)
 
 	// AddDeadLetter stores a dead letter until it is deleted. A second one of the same call is
 	// ignored.
@@ -85,6 +88,8 @@ type Store interface {
 
 	// Secret returns random bytes that are the same for all instances and never change.
 	Secret(ctx context.Context) ([32]byte, error)
+	// SharedFormat returns the highest format that all instances which may use the store can read.
+	SharedFormat() int
 	// MaxData returns the maximum size for Put, in bytes.
 	MaxData() int
 	// Lease returns how long a delivered item may go without Extend.
@@ -116,6 +121,8 @@ type Item struct {
 	Seq    uint64
 	Data   []byte
 	Stored time.Time
+	// Format is that of the weir that has stored the item, or 0 if it is not known.
+	Format int
 }
 
 // Delivery is an item that this instance is to process.

@@ -1,7 +1,6 @@
 package queue
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 )
@@ -15,7 +14,7 @@ type record struct {
 	Call
 	// Refusals counts consecutive deliveries that no handler has started.
 	Refusals int `json:"refusals,omitempty"`
-	// Undecodable is set for a dead letter whose message could not be read.
+	// Undecodable is set for a dead letter whose message could not be read when it was stored.
 	Undecodable bool `json:"undecodable,omitempty"`
 	// Became is the ID of the call that a callback to one of weir's own functions has become.
 	Became string `json:"became,omitempty"`
@@ -34,12 +33,19 @@ func (r *record) encode() []byte {
 
 func decodeRecord(data []byte) (*record, error) {
 	r := &record{}
-	d := json.NewDecoder(bytes.NewReader(data))
-	if err := d.Decode(r); err != nil {
-		return nil, fmt.Errorf("record of a call: %w", err)
+	err := json.Unmarshal(data, r)
+	if err != nil { // the other fields of a newer record may have any type
+		_ = json.Unmarshal(data, &struct {
+			Version *int `json:"v"`
+		}{&r.Version})
 	}
-	if r.Version != recordVersion {
-		return nil, fmt.Errorf("record of a call: version %d, expected %d; a newer version of weir may have stored it", r.Version, recordVersion)
+	switch {
+	case r.Version > recordVersion:
+		return nil, newerError("record of a call", r.Version)
+	case err != nil:
+		return nil, fmt.Errorf("record of a call: %w", err)
+	case r.Version == 0:
+		return decodeCallbackState1(data)
 	}
 	return r, nil
 }

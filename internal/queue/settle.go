@@ -112,17 +112,21 @@ func (j *job) retry(delay time.Duration) (later time.Time) {
 }
 
 // saveProgress stores the record of a call that has not ended. If another instance has canceled or finished
-// the call meanwhile, its result stays, and the job is abandoned.
+// the call meanwhile, its result stays, and the job is abandoned. A record in a newer format stays too.
 func (j *job) saveProgress(ctx context.Context) error {
+	newer := false
 	err := j.q.cfg.Store.SaveUnless(ctx, j.recordID(), j.record().encode(), j.q.openRecordTime(), func(stored []byte) bool {
 		rec, err := decodeRecord(stored)
-		return err == nil && rec.State.Ended()
+		newer = errors.Is(err, ErrNewer)
+		return newer || err == nil && rec.State.Ended()
 	})
-	if errors.Is(err, ErrEnded) {
-		j.abandon()
-		return nil
+	if !errors.Is(err, ErrEnded) {
+		return err
 	}
-	return err
+	if !newer {
+		j.abandon()
+	}
+	return nil
 }
 
 // persist repeats a call of the store until it succeeds or the Queue has ended. The lease is
@@ -162,10 +166,10 @@ func (q *Queue) load(ctx context.Context, id ID) (*record, error) {
 		return nil, err
 	}
 	rec, err := decodeRecord(data)
-	if err != nil {
+	if err != nil && !errors.Is(err, ErrNewer) {
 		// Only the number of attempts is lost.
 		q.cfg.Log.Warn("record of an asynchronous call cannot be read", "item", id.Seq, "error", err)
 		return nil, nil
 	}
-	return rec, nil
+	return rec, err
 }

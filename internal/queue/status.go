@@ -24,7 +24,7 @@ func (q *Queue) Call(ctx context.Context, id ID) (Call, error) {
 		return Call{}, err
 	}
 	if rec.Callback != nil {
-		state, err := q.callbacks.state(ctx, id, rec.Callback.URL)
+		state, err := q.callbacks.state(ctx, id, withoutSecrets(rec.Callback.URL))
 		if err != nil {
 			return Call{}, err
 		}
@@ -60,15 +60,15 @@ func (q *Queue) Calls(ctx context.Context, ref function.Ref, after uint64, n int
 			return page, nil
 		}
 		after = it.Seq
-		m, err := Decode(it.Data)
+		m, err := decodeItem(it)
 		if err != nil {
-			continue // it will become a dead letter
+			continue // it will become a dead letter, or is for a newer instance
 		}
 		switch call, err := q.Call(ctx, ID{m.Nonce, it.Seq}); {
 		case err == nil && !call.State.Ended():
 			call.Result = nil
 			page.Calls = append(page.Calls, call)
-		case err != nil && !errors.Is(err, ErrNotFound):
+		case err != nil && !errors.Is(err, ErrNotFound) && !errors.Is(err, ErrNewer):
 			return CallPage{}, err
 		}
 	}
@@ -127,8 +127,11 @@ func (q *Queue) queued(ctx context.Context, id ID) (*Message, error) {
 	if _, ok := refOf(it.Lane); !ok {
 		return nil, nil
 	}
-	m, err := Decode(it.Data)
-	if err != nil || m.Nonce != id.Nonce || validate(m, it) != nil {
+	m, err := decodeItem(it)
+	if errors.Is(err, ErrNewer) {
+		return nil, err
+	}
+	if err != nil || m.Nonce != id.Nonce {
 		// No client has the ID of an item that cannot be read.
 		return nil, nil
 	}

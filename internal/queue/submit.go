@@ -51,11 +51,11 @@ func (q *Queue) Submit(ctx context.Context, m *Message, key string) (id ID, dupl
 
 // put stores a message, and wakes the instances.
 func (q *Queue) put(ctx context.Context, m *Message, key string) (ID, bool, error) {
-	data := m.Encode()
+	data := q.encodeCall(m)
 	if most := q.cfg.Store.MaxData() - letterRoom; len(data) > most {
 		return ID{}, false, fmt.Errorf("%w: it has %d bytes with its headers, the maximum is %d", ErrTooLarge, len(data), most)
 	}
-	lane := LaneOf(m.Function)
+	lane := m.lane()
 	q.addReady(lane, 1) // before Put, because a fetch subtracts the call
 	seq, duplicate, err := q.cfg.Store.Put(ctx, lane, data, key)
 	if err != nil || duplicate {

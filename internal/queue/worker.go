@@ -17,6 +17,8 @@ const (
 	fetchWait = time.Second
 	// fetchRetryWait is the wait after an error of the store.
 	fetchRetryWait = time.Second
+	// maxQuietFailures is how many fetches in a row may fail without an error in the log.
+	maxQuietFailures = 2
 	// maxHeldTime is how long a call waits here. Then it is handed back, because another instance may have a
 	// free slot.
 	maxHeldTime = time.Second
@@ -49,13 +51,14 @@ type worker struct {
 	// Only the goroutine of the worker uses the fields below, except flow.waiting.
 	flow
 	// mayHaveMore is true if the store may have more items. held are the fetched items that have not started.
-	mayHaveMore bool
-	fetching    bool
-	fetchAfter  time.Time
-	held        []*job
-	heldBytes   int
-	settling    int
-	delayed     dueTimes
+	mayHaveMore   bool
+	fetching      bool
+	fetchAfter    time.Time
+	failedFetches int // in a row
+	held          []*job
+	heldBytes     int
+	settling      int
+	delayed       dueTimes
 	// refusedInRow counts consecutive refused calls. After two, no call starts before pausedUntil. lastStart is
 	// when a handler last started one.
 	pausedUntil  time.Time
@@ -317,10 +320,17 @@ func (w *worker) itemsFetched(f fetched) {
 	w.fetching = false
 	if f.err != nil {
 		w.fetchAfter = time.Now().Add(fetchRetryWait)
-		w.q.cfg.Log.Debug("no asynchronous calls fetched", "function", w.ref.String(), "error", f.err)
-	}
-	if len(f.got) == 0 && f.err == nil {
-		w.mayHaveMore = false
+		if w.failedFetches++; w.failedFetches == maxQuietFailures+1 {
+			w.q.cfg.Log.Error("queued calls cannot be fetched from the store, and do not run until they can", "lane", string(w.lane), "error", f.err)
+		}
+	} else {
+		if w.failedFetches > maxQuietFailures {
+			w.q.cfg.Log.Info("queued calls can be fetched again", "lane", string(w.lane))
+		}
+		w.failedFetches = 0
+		if len(f.got) == 0 {
+			w.mayHaveMore = false
+		}
 	}
 	for _, d := range f.got {
 		w.addItem(d)
@@ -329,11 +339,11 @@ func (w *worker) itemsFetched(f fetched) {
 }
 
 func (w *worker) addItem(d Delivery) {
-	j, r := w.q.newJob(d)
+	j, unreadable := w.q.newJob(d)
 	switch {
 	case j == nil:
-	case r.rec != nil:
-		w.finish(j, func() decision { return r })
+	case unreadable != nil:
+		w.finish(j, func() decision { return j.undecodable(unreadable) })
 	default:
 		w.addSize(len(d.Item().Data))
 		w.held = append(w.held, j)

@@ -54,6 +54,9 @@ func startEmbedded(ctx context.Context, cfg Config) (*embeddedServer, error) {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, err
 	}
+	if err := updateDirectory(cfg.Dir, e.streamDir(cfg.queueName())); err != nil {
+		return nil, err
+	}
 	markerPath := filepath.Join(cfg.Dir, marker)
 	if _, err := os.Stat(markerPath); err == nil {
 		e.killed = true

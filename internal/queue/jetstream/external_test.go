@@ -242,23 +242,29 @@ func TestKilledServerForgetsDeliveries(t *testing.T) {
 	})
 }
 
-func TestKilledClusterMemberLosesNothing(t *testing.T) {
-	t.Parallel()
+// startCluster starts three servers, and returns their URLs for Config.
+func startCluster(t testing.TB) (url string, servers []*natsServer) {
+	t.Helper()
 	var routes []string
 	var ports []int
 	for range 3 {
 		ports = append(ports, programtest.FreePort(t))
 		routes = append(routes, fmt.Sprintf("nats://127.0.0.1:%d", ports[len(ports)-1]))
 	}
-	var servers []*natsServer
 	var urls []string
 	for i := range 3 {
 		servers = append(servers, startNATS(t, fmt.Sprintf("cluster { name: c, listen: 127.0.0.1:%d, routes: [%s] }", ports[i], strings.Join(routes, ", "))))
 		urls = append(urls, servers[i].url)
 	}
+	return strings.Join(urls, ","), servers
+}
+
+func TestKilledClusterMemberLosesNothing(t *testing.T) {
+	t.Parallel()
+	url, servers := startCluster(t)
 	var stores []*Store
 	for range 2 {
-		stores = append(stores, openAt(t, Config{URL: strings.Join(urls, ","), Replicas: 3, Lease: 3 * time.Second}))
+		stores = append(stores, openAt(t, Config{URL: url, Replicas: 3, Lease: 3 * time.Second}))
 	}
 	secret1, _ := stores[0].Secret(t.Context())
 	if secret2, err := stores[1].Secret(t.Context()); err != nil || secret1 != secret2 {
@@ -476,7 +482,7 @@ func TestStreamSettingsAreUpdated(t *testing.T) {
 	if _, err := js.AddStream(&nats.StreamConfig{Name: "other-queue", Subjects: []string{"other.>"}}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Open(t.Context(), Config{URL: server.url, Name: "other"}); err == nil || !strings.Contains(err.Error(), "another name") {
+	if _, err := Open(t.Context(), Config{URL: server.url, Name: "other"}); err == nil || !strings.Contains(err.Error(), "another prefix") {
 		t.Fatalf("stream of another program: got %v, want an error", err)
 	}
 }

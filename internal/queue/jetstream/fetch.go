@@ -258,7 +258,7 @@ func (s *Store) newDelivery(msg *nats.Msg) (*delivery, error) {
 		times = max(times, 2)
 	}
 	d := &delivery{store: s, msg: msg, times: times, item: queue.Item{
-		Lane: s.laneOf(msg.Subject), Seq: seq, Data: msg.Data, Stored: time.Unix(0, stored),
+		Lane: s.laneOf(msg.Subject), Seq: seq, Data: msg.Data, Stored: time.Unix(0, stored), Format: itemFormat(msg.Header),
 	}}
 	d.leases = &s.lanes.get(d.item.Lane).leases
 	d.leases.add(seq, time.Now().Add(s.cfg.Lease))

@@ -143,6 +143,9 @@ type Store struct {
 
 	queue, records, letters, meta jetstream.Stream
 
+	// oldQueue is true while the queue is a stream of format 1 on external servers.
+	oldQueue atomic.Bool
+
 	lanes           lanes
 	redelivery      redelivery
 	loaded          loadedBlocks
@@ -198,6 +201,7 @@ func (s *Store) open(ctx context.Context) error {
 	if s.server != nil {
 		s.running.Go(func() { s.server.watch(background) })
 	}
+	s.running.Go(func() { s.replaceOldQueue(background) })
 	return nil
 }
 

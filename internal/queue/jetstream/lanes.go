@@ -50,10 +50,12 @@ func (l *lanes) get(lane queue.Lane) *laneState {
 	return state
 }
 
+const consumerPrefix = "lane-"
+
 // consumerName returns the name of a lane's consumer. It must not contain dots.
 func consumerName(lane queue.Lane) string {
 	sum := sha256.Sum256([]byte(lane))
-	return "lane-" + hex.EncodeToString(sum[:16])
+	return consumerPrefix + hex.EncodeToString(sum[:16])
 }
 
 func (s *Store) consumerConfig(lane queue.Lane) jetstream.ConsumerConfig {

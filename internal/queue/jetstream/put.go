@@ -33,12 +33,12 @@ func (s *Store) Put(ctx context.Context, lane queue.Lane, data []byte, key strin
 			return 0, false, fmt.Errorf("%s: %w", action, err)
 		}
 	}
-	msg := &nats.Msg{Subject: s.subject(lane), Data: data}
+	msg := &nats.Msg{Subject: s.subject(lane), Data: data, Header: nats.Header{formatHeader: {formatText}}}
 	switch {
 	case key != "":
-		msg.Header = nats.Header{jetstream.MsgIDHeader: {messageID(lane, key)}}
+		msg.Header.Set(jetstream.MsgIDHeader, messageID(lane, key))
 	case s.server == nil:
-		msg.Header = nats.Header{jetstream.MsgIDHeader: {rand.Text()}}
+		msg.Header.Set(jetstream.MsgIDHeader, rand.Text())
 	}
 	ack, err := s.publish(ctx, msg)
 	if err != nil {
@@ -97,7 +97,9 @@ func (s *Store) Get(ctx context.Context, seq uint64) (queue.Item, error) {
 
 // Oldest implements queue.Store.
 func (s *Store) Oldest(ctx context.Context, lane queue.Lane, after uint64) (queue.Item, error) {
-	if err := checkLane(lane); err != nil {
+	if lane == "" {
+		lane = ">"
+	} else if err := checkLane(lane); err != nil {
 		return queue.Item{}, err
 	}
 	msg, err := getMsg(ctx, s.queue, after+1, jetstream.WithGetMsgSubject(s.subject(lane)))
@@ -119,7 +121,7 @@ func getMsg(ctx context.Context, stream jetstream.Stream, seq uint64, opts ...je
 }
 
 func (s *Store) item(msg *jetstream.RawStreamMsg) queue.Item {
-	return queue.Item{Lane: s.laneOf(msg.Subject), Seq: msg.Sequence, Data: msg.Data, Stored: msg.Time}
+	return queue.Item{Lane: s.laneOf(msg.Subject), Seq: msg.Sequence, Data: msg.Data, Stored: msg.Time, Format: itemFormat(msg.Header)}
 }
 
 // Subjects: NAME.q.LANE for items, NAME.r.NONCE.SEQ for records, NAME.d.LANE.ID for dead letters

@@ -81,6 +81,15 @@ func (s *Store) Find(ctx context.Context, nonce queue.Nonce) (queue.ID, error) {
 	return queue.ID{Nonce: nonce, Seq: seq}, nil
 }
 
+// OldestRecord implements queue.Store.
+func (s *Store) OldestRecord(ctx context.Context, after uint64) (uint64, []byte, error) {
+	msg, err := getMsg(ctx, s.records, after+1, jetstream.WithGetMsgSubject(s.cfg.Name+".r.>"))
+	if err != nil {
+		return 0, nil, wrapError("oldest record", err)
+	}
+	return msg.Sequence, msg.Data, nil
+}
+
 func (s *Store) lastMessage(ctx context.Context, stream jetstream.Stream, subject string) (*jetstream.RawStreamMsg, error) {
 	return retry(ctx, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
 		return stream.GetLastMsgForSubject(ctx, subject)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -11,13 +12,21 @@ import (
 	"github.com/weir-run/weir/internal/queue"
 )
 
-func (s *Store) queueName() string { return s.cfg.Name + "-queue" }
+func (c *Config) queueName() string { return c.Name + "-queue" }
 
-// streams creates missing streams and updates the settings of existing ones.
-func (s *Store) streams(ctx context.Context) error {
+func (s *Store) queueName() string { return s.cfg.queueName() }
+
+// baseConfig returns the settings that all streams have.
+func (s *Store) baseConfig() jetstream.StreamConfig {
 	base := jetstream.StreamConfig{Storage: jetstream.FileStorage, Replicas: s.cfg.Replicas}
-	items, records, letters, meta := base, base, base, base
+	if s.server == nil {
+		base.Metadata = map[string]string{formatKey: formatText}
+	}
+	return base
+}
 
+func (s *Store) queueConfig() jetstream.StreamConfig {
+	items := s.baseConfig()
 	items.Name, items.Subjects = s.queueName(), []string{s.cfg.Name + ".q.>"}
 	items.Description = "weir: calls that are queued"
 	items.Discard, items.DiscardNewPerSubject = jetstream.DiscardNew, true
@@ -26,6 +35,12 @@ func (s *Store) streams(ctx context.Context) error {
 	}
 	items.MaxBytes, items.MaxMsgsPerSubject = s.cfg.MaxBytes, s.cfg.MaxLane
 	items.Duplicates = s.cfg.Window
+	return items
+}
+
+// streams creates missing streams and updates the settings of existing ones.
+func (s *Store) streams(ctx context.Context) (err error) {
+	items, records, letters, meta := s.queueConfig(), s.baseConfig(), s.baseConfig(), s.baseConfig()
 
 	records.Name, records.Subjects = s.cfg.Name+"-records", []string{s.cfg.Name + ".r.>"}
 	records.Description = "weir: the records of asynchronous calls"
@@ -40,15 +55,47 @@ func (s *Store) streams(ctx context.Context) error {
 	meta.Description = "weir: state that all weir instances share"
 	meta.MaxMsgsPerSubject, meta.MaxBytes = 1, 1<<20
 
-	for _, one := range []struct {
-		stream *jetstream.Stream
-		config jetstream.StreamConfig
-	}{{&s.queue, items}, {&s.records, records}, {&s.letters, letters}, {&s.meta, meta}} {
-		stream, err := s.stream(ctx, one.config)
-		if err != nil {
+	if err := s.checkStreams(ctx, items, records, letters, meta); err != nil {
+		return err
+	}
+	if s.meta, err = s.stream(ctx, meta); err != nil {
+		return err
+	}
+	if s.server == nil {
+		s.queue, err = s.openOldQueue(ctx)
+	}
+	if err == nil && s.queue == nil {
+		s.queue, err = s.stream(ctx, items)
+	}
+	if err == nil {
+		s.records, err = s.stream(ctx, records)
+	}
+	if err == nil {
+		s.letters, err = s.stream(ctx, letters)
+	}
+	return err
+}
+
+// checkStreams returns an error if one of the streams has a newer format, or is not weir's. Then none may be
+// changed.
+func (s *Store) checkStreams(ctx context.Context, all ...jetstream.StreamConfig) error {
+	ctx, cancel := withTimeout(ctx)
+	defer cancel()
+	for _, want := range all {
+		stream, err := s.js.Stream(ctx, want.Name)
+		if errors.Is(err, jetstream.ErrStreamNotFound) {
+			continue
+		} else if err != nil {
+			return s.explainError("stream "+want.Name, err)
+		}
+		current := stream.CachedInfo().Config
+		if err := checkFormat("stream "+want.Name, current.Metadata[formatKey]); err != nil {
 			return err
 		}
-		*one.stream = stream
+		if !isSameKind(current, want) && !s.isOldQueue(current) {
+			return fmt.Errorf("stream %s was not created by weir (retention %s, storage %s, subjects %s), and is left unchanged: give weir's streams another prefix with WEIR_NATS_PREFIX",
+				want.Name, current.Retention, current.Storage, current.Subjects)
+		}
 	}
 	return nil
 }
@@ -76,18 +123,18 @@ func (s *Store) stream(ctx context.Context, want jetstream.StreamConfig) (jetstr
 			return nil, err
 		}
 	}
-	current := stream.CachedInfo().Config
-	if current.Retention != want.Retention || current.Storage != want.Storage || !slices.Contains(current.Subjects, want.Subjects[0]) {
-		return nil, fmt.Errorf("stream %s was not created by weir (retention %s, storage %s, subjects %s): use another name for weir's streams, or delete it with `nats stream rm %s`",
-			want.Name, current.Retention, current.Storage, current.Subjects, want.Name)
-	}
-	changed, differs := mergeConfig(current, want)
+	changed, differs := mergeConfig(stream.CachedInfo().Config, want)
 	if !differs {
 		return stream, nil
 	}
 	s.log.Info("updating the settings of a stream", "stream", want.Name)
 	stream, err = s.js.UpdateStream(ctx, changed)
 	return stream, s.explainError("change settings of stream "+want.Name, err)
+}
+
+// isSameKind reports whether a stream has the wanted subject, and the settings that cannot be changed.
+func isSameKind(current, want jetstream.StreamConfig) bool {
+	return current.Retention == want.Retention && current.Storage == want.Storage && slices.Contains(current.Subjects, want.Subjects[0])
 }
 
 // mergeConfig returns the current settings of a stream, changed to those that weir needs, and
@@ -100,6 +147,9 @@ func mergeConfig(current, want jetstream.StreamConfig) (jetstream.StreamConfig, 
 	merged.MaxMsgs, merged.MaxAge = want.MaxMsgs, 0
 	merged.AllowMsgTTL, merged.AllowDirect = want.AllowMsgTTL, false
 	merged.Replicas = want.Replicas
+	merged.Metadata = map[string]string{}
+	maps.Copy(merged.Metadata, current.Metadata)
+	maps.Copy(merged.Metadata, want.Metadata)
 	if want.Duplicates > 0 {
 		merged.Duplicates = want.Duplicates
 	}
@@ -115,7 +165,8 @@ func mergeConfig(current, want jetstream.StreamConfig) (jetstream.StreamConfig, 
 		unlimited(current.MaxMsgsPerSubject) == unlimited(merged.MaxMsgsPerSubject) &&
 		unlimited(current.MaxMsgs) == unlimited(merged.MaxMsgs) && current.MaxAge == 0 &&
 		current.AllowMsgTTL == merged.AllowMsgTTL && !current.AllowDirect &&
-		current.Replicas == merged.Replicas && current.Duplicates == merged.Duplicates
+		current.Replicas == merged.Replicas && current.Duplicates == merged.Duplicates &&
+		maps.Equal(current.Metadata, merged.Metadata)
 	return merged, !same
 }
 

@@ -151,8 +151,13 @@ func removedIsNotDelivered(c *storeTest) {
 func oldest(c *storeTest) {
 	_, err := c.Oldest(c.ctx, laneA, 0)
 	c.wantError("Oldest of an empty lane", err, queue.ErrNotFound)
-	c.put(laneB, "b")
+	other := c.put(laneB, "b")
 	first, second := c.put(laneA, "1"), c.put(laneA, "2")
+	for after, want := range map[uint64]uint64{0: other, other: first} {
+		if it, err := c.Oldest(c.ctx, "", after); err != nil || it.Seq != want || it.Format != queue.Format {
+			c.Errorf("item of any lane after %d: got number %d in format %d, %v, want %d", after, it.Seq, it.Format, err, want)
+		}
+	}
 	check := func(seq uint64) {
 		c.Helper()
 		it, err := c.Oldest(c.ctx, laneA, 0)

@@ -27,6 +27,15 @@ func saveAndLoad(c *storeTest) {
 			c.Errorf("Find: got %v, %v, want %v", found, err, id)
 		}
 	}
+	var after uint64
+	for _, want := range []string{"2", "1 again"} {
+		var data []byte
+		if after, data, err = c.OldestRecord(c.ctx, after); err != nil || string(data) != want {
+			c.Errorf("OldestRecord: got %q, %v, want %q", data, err, want)
+		}
+	}
+	_, _, err = c.OldestRecord(c.ctx, after)
+	c.wantError("OldestRecord after the last record", err, queue.ErrNotFound)
 	_, err = c.Load(c.ctx, queue.ID{Nonce: one.Nonce, Seq: 8})
 	c.wantError("Load with another number", err, queue.ErrNotFound)
 }

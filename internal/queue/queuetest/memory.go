@@ -21,6 +21,8 @@ type Config struct {
 	// MaxData limits the size of an item. The default is 1 MiB. MaxItems limits the number of items, and
 	// MaxLane that of one lane. 0 means no limit.
 	MaxData, MaxItems, MaxLane int
+	// SharedFormat is that of queue.Store. Format is that of its items. The default of both is queue.Format.
+	SharedFormat, Format int
 	// FailBefore is called before a method of the store does anything. If it returns an error, the method
 	// returns that error and does nothing.
 	FailBefore func(method string, lane queue.Lane) error
@@ -41,6 +43,7 @@ type Memory struct {
 	records    map[queue.Nonce]record
 	letters    []queue.StoredLetter // by Seq
 	lastLetter uint64
+	lastRecord uint64
 	stores     []*Store
 	now        func() time.Time
 }
@@ -68,9 +71,10 @@ type storedKey struct {
 }
 
 type record struct {
-	id    queue.ID
-	data  []byte
-	until time.Time // zero means forever
+	id     queue.ID
+	number uint64
+	data   []byte
+	until  time.Time // zero means forever
 }
 
 // NewMemory returns an empty Memory.
@@ -78,6 +82,7 @@ func NewMemory(cfg Config) *Memory {
 	cfg.Lease = cmp.Or(cfg.Lease, 15*time.Second)
 	cfg.Window = cmp.Or(cfg.Window, 2*time.Minute)
 	cfg.MaxData = cmp.Or(cfg.MaxData, 1<<20)
+	cfg.SharedFormat, cfg.Format = cmp.Or(cfg.SharedFormat, queue.Format), cmp.Or(cfg.Format, queue.Format)
 	m := &Memory{
 		cfg: cfg, items: map[uint64]*item{}, lanes: map[queue.Lane]*lane{}, keys: map[string]storedKey{},
 		records: map[queue.Nonce]record{}, now: time.Now,
@@ -153,7 +158,7 @@ func (m *Memory) put(name queue.Lane, data []byte, key string) (uint64, bool, er
 		return 0, false, fmt.Errorf("%w: lane %s has %d items", queue.ErrFull, name, l.items)
 	}
 	m.seq++
-	it := &item{Item: queue.Item{Lane: name, Seq: m.seq, Data: slices.Clone(data), Stored: now}}
+	it := &item{Item: queue.Item{Lane: name, Seq: m.seq, Data: slices.Clone(data), Stored: now, Format: m.cfg.Format}}
 	m.items[it.Seq] = it
 	l.queued = append(l.queued, it)
 	l.items++

@@ -58,25 +58,13 @@ func (s *Store) Remove(ctx context.Context, seq uint64) error {
 // Oldest implements queue.Store.
 func (s *Store) Oldest(ctx context.Context, name queue.Lane, after uint64) (found queue.Item, err error) {
 	err = s.m.call(ctx, "Oldest", name, func() error {
-		var first *item
-		for _, it := range s.m.lane(name).delivered {
-			if it.Seq > after && (first == nil || it.Seq < first.Seq) {
-				first = it
+		for seq := after + 1; seq <= s.m.seq; seq++ {
+			if it := s.m.items[seq]; it != nil && (name == "" || it.Lane == name) {
+				found = it.Item
+				return nil
 			}
 		}
-		for _, it := range s.m.lane(name).queued {
-			if it.Seq > after && s.m.items[it.Seq] == it {
-				if first == nil || it.Seq < first.Seq {
-					first = it
-				}
-				break
-			}
-		}
-		if first == nil {
-			return queue.ErrNotFound
-		}
-		found = first.Item
-		return nil
+		return queue.ErrNotFound
 	})
 	return found, err
 }
@@ -146,7 +134,8 @@ func (s *Store) SaveUnless(ctx context.Context, id queue.ID, data []byte, keep t
 		if stored, err := s.m.record(id.Nonce); err == nil && stored.id == id && ended(stored.data) {
 			return queue.ErrEnded
 		}
-		r := record{id: id, data: slices.Clone(data)}
+		s.m.lastRecord++
+		r := record{id: id, number: s.m.lastRecord, data: slices.Clone(data)}
 		if keep > 0 {
 			r.until = s.m.now().Add(keep)
 		}
@@ -194,6 +183,22 @@ func (s *Store) Find(ctx context.Context, nonce queue.Nonce) (id queue.ID, err e
 		return err
 	})
 	return id, err
+}
+
+// OldestRecord implements queue.Store.
+func (s *Store) OldestRecord(ctx context.Context, after uint64) (number uint64, data []byte, err error) {
+	err = s.m.call(ctx, "OldestRecord", "", func() error {
+		for nonce := range s.m.records {
+			if r, err := s.m.record(nonce); err == nil && r.number > after && (number == 0 || r.number < number) {
+				number, data = r.number, r.data
+			}
+		}
+		if number == 0 {
+			return queue.ErrNotFound
+		}
+		return nil
+	})
+	return number, data, err
 }
 
 // letter returns the index of a dead letter. The caller holds mu.
@@ -283,6 +288,9 @@ func (s *Store) Secret(ctx context.Context) (secret [32]byte, err error) {
 	})
 	return secret, err
 }
+
+// SharedFormat implements queue.Store.
+func (s *Store) SharedFormat() int { return s.m.cfg.SharedFormat }
 
 // MaxData implements queue.Store.
 func (s *Store) MaxData() int { return s.m.cfg.MaxData }

@@ -1,0 +1,83 @@
+package queue
+
+import (
+	"errors"
+	"fmt"
+	"time"
+)
+
+// Format is the version of the stored formats that this weir writes; it reads all earlier ones. A new
+// version needs a reader for this one, and a fixture in cmd/weir/testdata/stores.
+//
+// The Store keeps the version next to each item, because released versions of weir reject a message with
+// a line that they do not know, and still run during a rolling update.
+const Format = 2
+
+// ErrNewer: the data has a format that this weir does not know. It is not changed or removed.
+var ErrNewer = errors.New("a newer version of weir has stored it")
+
+const (
+	// newerWait is the delay of an item that only a newer instance can process.
+	newerWait = 5 * time.Second
+	// newerLogInterval is the minimum time between two log lines about such items.
+	newerLogInterval = time.Minute
+)
+
+// decodeItem returns the call or callback of an item in any format up to Format.
+func decodeItem(it Item) (m *Message, err error) {
+	switch version := binaryVersion(it.Data); {
+	case it.Format > Format || version > 1:
+		return nil, newerError("message", max(it.Format, version))
+	case version == 1 && it.Lane == Callbacks:
+		m, err = decodeCallback1(it.Data)
+	case version == 1:
+		m, err = decodeCall1(it.Data, it.Seq)
+	default:
+		m, err = Decode(it.Data)
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case m.lane() != it.Lane:
+		return nil, fmt.Errorf("a call of %s in the lane %s", m.Function, it.Lane)
+	case m.Accepted.Year() < 1970 || m.Accepted.Year() > 9000:
+		return nil, fmt.Errorf("accepted in the year %d", m.Accepted.Year())
+	}
+	return m, nil
+}
+
+// binaryVersion returns the version of binary data, which is its first byte, or 0 for text.
+func binaryVersion(data []byte) int {
+	if len(data) == 0 || data[0] >= ' ' {
+		return 0
+	}
+	return int(data[0])
+}
+
+func newerError(what string, version int) error {
+	return fmt.Errorf("%s: version %d: %w", what, version, ErrNewer)
+}
+
+// encodeCall returns a call in a format that all instances with this store can read.
+func (q *Queue) encodeCall(m *Message) []byte {
+	if q.cfg.Store.SharedFormat() == 1 && m.lane() != Callbacks {
+		return encodeCall1(m)
+	}
+	return m.Encode()
+}
+
+// leaveToNewer returns the decision for a call whose message or record has a newer format.
+func (j *job) leaveToNewer(err error) decision {
+	q := j.q
+	q.mu.Lock()
+	log := time.Since(q.newerLoggedAt) >= newerLogInterval
+	if log {
+		q.newerLoggedAt = time.Now()
+	}
+	q.mu.Unlock()
+	if log {
+		q.cfg.Log.Warn("asynchronous calls of a newer version of weir stay in the queue; update this instance to run them",
+			"lane", string(j.lane), "item", j.id.Seq, "error", err)
+	}
+	return decision{action: handBack, delay: newerWait}
+}
