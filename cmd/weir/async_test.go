@@ -154,6 +154,15 @@ func TestCancel(t *testing.T) {
 	// SlimFaas's clients use this route.
 	id := p.submitAccepted("one?ms=600000", "")
 	p.request(http.MethodDelete, "/async-function/"+id, "").check(t, http.StatusOK, `"reason":"cancelled"`)
+	// OpenFaaS's clients use it with the X-Call-Id of the 202.
+	running, queued = p.submitAccepted("one?ms=600000", ""), p.submitAccepted("one?ms=600000", "", "X-Call-Id: order-17")
+	p.waitCall(running, "is running", func(c queue.Call) bool { return c.State == queue.Running })
+	for _, call := range [][2]string{{queued, "order-17"}, {running, callIDOf(running)}} {
+		p.request(http.MethodDelete, "/async-function/"+call[1], "").check(t, http.StatusOK, `"reason":"cancelled"`, call[0])
+		p.request(http.MethodDelete, "/async-function/"+call[1], "").check(t, http.StatusConflict, "has ended")
+	}
+	p.request(http.MethodDelete, "/async-function/"+callIDOf(next), "").check(t, http.StatusConflict, "has ended")
+	p.request(http.MethodDelete, "/async-function/order-18", "").check(t, http.StatusNotFound, "no such call")
 }
 
 func TestAsyncShutdownTimeout(t *testing.T) {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/weir-run/weir/internal/contract"
@@ -23,6 +22,7 @@ type Async interface {
 	Submit(ctx context.Context, m *queue.Message, key string) (id queue.ID, duplicate bool, err error)
 	Call(ctx context.Context, id queue.ID) (queue.Call, error)
 	Cancel(ctx context.Context, id queue.ID) (queue.Call, error)
+	CancelByCallID(ctx context.Context, callID string) (queue.Call, error)
 	Calls(ctx context.Context, ref function.Ref, after uint64, n int) (queue.CallPage, error)
 	DeadLetters(ctx context.Context, ref function.Ref, after uint64, n int) ([]queue.DeadLetter, error)
 	DeadLetter(ctx context.Context, id queue.ID) (queue.DeadLetter, error)
@@ -53,28 +53,6 @@ const (
 )
 
 const noQueueText = "weir has no queue for asynchronous calls, because neither WEIR_DATA_DIR nor WEIR_NATS_URL is set"
-
-// submitOrCancel serves /async-function/. Clients of SlimFaas also cancel calls
-// there, by DELETE with the ID of a call. It is authorized like other
-// cancellations, and a function with that name takes precedence.
-func submitOrCancel(a *api, w http.ResponseWriter, r *request) {
-	if r.Method == http.MethodDelete && !strings.HasPrefix(r.rest, "/") && a.g.cfg.Async != nil {
-		if _, err := queue.ParseID(r.name); err == nil && !a.mayBeFunction(r) {
-			if a.auth.authorize(w, r.Request) {
-				withCall((*api).cancelCall)(a, w, r)
-			}
-			return
-		}
-	}
-	withFunction((*api).submit)(a, w, r)
-}
-
-// mayBeFunction reports whether r.name is the name of a function, or may be one
-// because the fleet is not synced.
-func (a *api) mayBeFunction(r *request) bool {
-	ref, err := function.ParseRef(r.name, a.g.cfg.Namespace)
-	return err == nil && (!a.awaitSync(r.Request) || a.g.cfg.Fleet.Get(ref) != nil)
-}
 
 // submit stores an asynchronous call and responds with 202. It does not wake the
 // function; the delivery does.
@@ -304,11 +282,6 @@ func (a *api) showCall(ctx context.Context, q Async, w http.ResponseWriter, _ *r
 	a.writeResult(w, call, err)
 }
 
-func (a *api) cancelCall(ctx context.Context, q Async, w http.ResponseWriter, _ *request, id queue.ID) {
-	call, err := q.Cancel(ctx, id)
-	a.writeResult(w, call, err)
-}
-
 func (a *api) writeResult(w http.ResponseWriter, v any, err error) {
 	if err != nil {
 		a.writeError(w, a.lookupError(err))
@@ -460,6 +433,8 @@ func (a *api) queueError(err error) *errorResponse {
 		return &errorResponse{http.StatusRequestEntityTooLarge, "body", "the call with its headers is too large for the store of asynchronous calls", 0}
 	case errors.Is(err, queue.ErrFull):
 		return &errorResponse{http.StatusServiceUnavailable, "queue_full", "the call was not accepted because the queue is full (WEIR_ASYNC_MAX_CALLS for each function, WEIR_ASYNC_MAX_STORE, or the disk); try again later", retryAfterStore}
+	case errors.Is(err, queue.ErrNewer) && !errors.Is(err, queue.ErrNotOpen):
+		return &errorResponse{http.StatusServiceUnavailable, "queue_away", "a newer version of weir has stored the call, and this instance cannot read it; try again when all instances are updated", retryAfterStore}
 	case errors.Is(err, queue.ErrUndecodable):
 		return &errorResponse{http.StatusConflict, "undecodable", "the dead letter cannot be decoded; GET shows it, DELETE deletes it", 0}
 	case errors.Is(err, function.ErrNotFound):

@@ -90,6 +90,10 @@ func (a *fakeAsync) Cancel(_ context.Context, id queue.ID) (queue.Call, error) {
 	return queue.Call{ID: id.String(), State: queue.Failed, Reason: "cancelled"}, a.record("cancel %s", id)
 }
 
+func (a *fakeAsync) CancelByCallID(_ context.Context, callID string) (queue.Call, error) {
+	return queue.Call{CallID: callID, State: queue.Failed, Reason: "cancelled"}, a.record("search %s", callID)
+}
+
 func (a *fakeAsync) DeadLetters(_ context.Context, ref function.Ref, after uint64, n int) ([]queue.DeadLetter, error) {
 	err := a.record("letters %s %d %d", ref, after, n)
 	return a.letters[:min(n, len(a.letters))], err
@@ -297,7 +301,7 @@ func TestSubmitError(t *testing.T) {
 func TestAsyncCall(t *testing.T) {
 	t.Parallel()
 	a, async := newAsyncFixture(t, nil)
-	id := fakeID.String()
+	id, callID := fakeID.String(), fakeID.CallID()
 	nameLikeID := strings.Repeat("b", 26) + "-7"
 	a.put(function.Ref{Name: nameLikeID, Namespace: "fn"}, false)
 	for _, c := range []struct {
@@ -319,7 +323,15 @@ func TestAsyncCall(t *testing.T) {
 		{"POST", "/async-call/" + id, nil, 405, "", "GET, DELETE"},
 		{"DELETE", "/async-call/" + id, nil, 200, "cancel " + id, `"reason":"cancelled"`},
 		{"DELETE", "/async-call/" + id, queue.ErrEnded, 409, "cancel " + id, "has ended"},
-		{"DELETE", "/async-call/" + id, queue.ErrNotFound, 404, "cancel " + id, "no such call"},
+		{"DELETE", "/async-call/" + id, queue.ErrNotFound, 404, "cancel " + id + "; search " + id, "no such call"},
+		{"DELETE", "/async-call/" + callID, nil, 200, "search " + callID, `"reason":"cancelled"`},
+		{"GET", "/async-call/" + callID, nil, 404, "", "expected the ID"},
+		{"GET", "/async-call/" + id, queue.ErrNewer, 503, "status " + id, "a newer version"},
+		{"DELETE", "/async-function/" + callID, nil, 200, "search " + callID, `"reason":"cancelled"`},
+		{"DELETE", "/async-function/" + callID, queue.ErrEnded, 409, "search " + callID, "has ended"},
+		{"DELETE", "/async-function/105445aa%2F0;o=1", nil, 200, "search 105445aa/0;o=1", `"reason":"cancelled"`},
+		{"DELETE", "/async-function/order-17", queue.ErrNotFound, 404, "search order-17", "no such call"},
+		{"DELETE", "/async-function/" + nameLikeID + ".openfaas-fn", nil, 202, "", ""},
 		{"DELETE", "/async-function/" + id, nil, 200, "cancel " + id, `"reason":"cancelled"`},
 		{"DELETE", "/async-function/" + id, queue.ErrEnded, 409, "cancel " + id, "has ended"},
 		{"GET", "/async-function/" + id, nil, 404, "", "no such function"},
@@ -327,8 +339,12 @@ func TestAsyncCall(t *testing.T) {
 		{"DELETE", "/async-function/" + nameLikeID, nil, 202, "", ""},
 	} {
 		async.fail(c.err)
-		if strings.HasPrefix(c.call, "cancel ") {
-			if rec := a.request(c.method, c.target, "", nil); rec.Code != 401 || async.takeCalls() != "" {
+		if c.method == "DELETE" && c.call != "" {
+			want := 401
+			if !strings.HasSuffix(c.target, id) && !strings.HasSuffix(c.target, callID) {
+				want = 404 // no such function
+			}
+			if rec := a.request(c.method, c.target, "", nil); rec.Code != want && (want == 401 || rec.Code != 400) || async.takeCalls() != "" {
 				t.Errorf("%s %s without credentials: %d", c.method, c.target, rec.Code)
 			}
 		}

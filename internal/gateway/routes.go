@@ -83,7 +83,7 @@ var routes = []route{
 	{"/status-functions-stream", get, true, false, (*api).stream},
 	{"/healthz", get, true, false, (*api).healthz},
 
-	{"/async-call/", []string{http.MethodDelete}, false, false, withCall((*api).cancelCall)},
+	{"/async-call/", []string{http.MethodDelete}, false, false, cancelCall},
 	{"/system/functions", get, false, false, (*api).listFunctions},
 	{"/system/functions", []string{http.MethodPost, http.MethodPut}, false, false, withDeployer((*api).deployFunction, deployInstead)},
 	{"/system/functions", []string{http.MethodDelete}, false, false, withDeployer((*api).deleteFunction, deployInstead)},
