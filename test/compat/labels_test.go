@@ -1,0 +1,42 @@
+package compat
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/weir-run/weir/internal/function"
+)
+
+const labelPattern = `^(weir/[a-z][a-z-]*|com\.openfaas\.[a-z._-]+|SlimFaas/\w+|faas_function)$`
+
+// TestLabels lists the labels and annotations that weir reads or writes.
+func TestLabels(t *testing.T) {
+	t.Parallel()
+	l, today := newLoader(t), surface{}
+	for key := range l.constants(labelPattern, "internal/function") {
+		if _, isFunction, _ := function.Parse(function.Sources{Labels: map[string]string{key: "true"}}); isFunction {
+			today.add("%s marks a function", key)
+		} else if isSetting(key) {
+			today.add("%s is a setting", key)
+		}
+	}
+	for key := range l.constants(labelPattern, "internal/manifest") {
+		today.add("%s is used by deployments", key)
+	}
+	for key := range l.constants(labelPattern, "internal/gateway") {
+		today.add("%s is used by the gateway", key)
+	}
+	check(t, "testdata/labels.txt", today)
+}
+
+// isSetting reports whether weir checks the value of a key. Unknown keys are either never
+// reported, or also without a value.
+func isSetting(key string) bool {
+	reported := func(value string) bool {
+		_, _, invalid := function.Parse(function.Sources{
+			Labels: map[string]string{"faas_function": "f"}, Annotations: map[string]string{key: value},
+		})
+		return slices.ContainsFunc(invalid, func(s function.InvalidSetting) bool { return s.Key == key })
+	}
+	return !reported("") && (reported("?! ?") || reported("private"))
+}

@@ -1,0 +1,100 @@
+package compat
+
+import (
+	"log/slog"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/common/expfmt"
+	"github.com/prometheus/common/model"
+
+	"github.com/weir-run/weir/internal/autoscaler"
+	"github.com/weir-run/weir/internal/fleet"
+	"github.com/weir-run/weir/internal/gateway"
+	"github.com/weir-run/weir/internal/provider/local"
+	"github.com/weir-run/weir/test/programtest"
+)
+
+// rareMetrics have series only after events that TestRunningPrograms does not cause. Their labels
+// are read from their collectors.
+var rareMetrics = []string{"weir_pod_refusals_total", "weir_repeats_total", "weir_scale_decisions_total"}
+
+// checkMetrics lists the metrics of programs that have been used, with their types and labels.
+func checkMetrics(t *testing.T, urls map[string]string) {
+	const list = "testdata/metrics.txt"
+	released, today := readList(t, list), surface{}
+	addRareMetrics(t, today)
+	// Some series appear a moment after the response that causes them.
+	for deadline := time.Now().Add(programtest.WaitTimeout); ; time.Sleep(20 * time.Millisecond) {
+		for program, url := range urls {
+			scrape(t, today, program, url)
+		}
+		if len(released.without(today)) == 0 || time.Now().After(deadline) {
+			break
+		}
+	}
+	check(t, list, today)
+
+	const pattern = `^(weir|gateway|queue_worker|watchdog)_[a-z_]*[a-z]$`
+	for name := range newLoader(t).constants(pattern, "cmd/weir", "internal/autoscaler", "internal/gateway", "internal/queue", "watchdog") {
+		if !today["weir "+name] && !today["fwatchdog "+name] {
+			t.Errorf("the metric %s has no series: cause one in TestRunningPrograms, or add it to rareMetrics", name)
+		}
+	}
+}
+
+func scrape(t *testing.T, to surface, program, url string) {
+	t.Helper()
+	parser := expfmt.NewTextParser(model.LegacyValidation)
+	families, err := parser.TextToMetricFamilies(strings.NewReader(send(t, "GET", url).body))
+	if err != nil {
+		t.Fatalf("%s: %v", url, err)
+	}
+	for name, family := range families {
+		// The first two depend on the version of Go and on the operating system.
+		if strings.HasPrefix(name, "go_") || strings.HasPrefix(name, "process_") || slices.Contains(rareMetrics, name) {
+			continue
+		}
+		to.add("%s %s", program, name)
+		to.add("%s %s type %s", program, name, strings.ToLower(family.GetType().String()))
+		for _, series := range family.GetMetric() {
+			for _, label := range series.GetLabel() {
+				to.add("%s %s label %s", program, name, label.GetName())
+			}
+		}
+	}
+}
+
+// description matches the name and the labels in the text of a prometheus.Desc, which has no accessors.
+var description = regexp.MustCompile(`fqName: "(\w+)".*variableLabels: \{([\w,]*)\}`)
+
+func addRareMetrics(t *testing.T, to surface) {
+	t.Helper()
+	log := slog.New(slog.DiscardHandler)
+	g, err := gateway.New(gateway.Config{Fleet: fleet.New(fleet.Config{Log: log}), Provider: new(local.Provider), Log: log})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer g.Close()
+	descriptions := make(chan *prometheus.Desc)
+	go func() {
+		defer close(descriptions)
+		for _, c := range append(autoscaler.New(autoscaler.Config{}).Metrics(), g.Metrics()) {
+			c.Describe(descriptions)
+		}
+	}()
+	for d := range descriptions {
+		found := description.FindStringSubmatch(d.String())
+		if found == nil || !slices.Contains(rareMetrics, found[1]) {
+			continue
+		}
+		to.add("weir %s", found[1])
+		for _, label := range strings.FieldsFunc(found[2], func(r rune) bool { return r == ',' }) {
+			to.add("weir %s label %s", found[1], label)
+		}
+	}
+}

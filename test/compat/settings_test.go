@@ -1,0 +1,113 @@
+package compat
+
+import (
+	"errors"
+	"go/types"
+	"os/exec"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/watchdog"
+)
+
+// settingTags returns the struct tags of the settings in a package; internal/settings explains them.
+func settingTags(l *loader, dir string) (tags []reflect.StructTag) {
+	_, expressions := l.source(dir)
+	seen := map[*types.Struct]bool{}
+	for _, e := range expressions {
+		s, ok := e.Type.(*types.Struct)
+		if !ok || seen[s] {
+			continue
+		}
+		seen[s] = true
+		for i := range s.NumFields() {
+			if tag := reflect.StructTag(s.Tag(i)); tag.Get("envconfig") != "" {
+				tags = append(tags, tag)
+			}
+		}
+	}
+	return tags
+}
+
+func settingNames(tag reflect.StructTag) []string {
+	return strings.Fields(tag.Get("envconfig") + " " + tag.Get("alias"))
+}
+
+// TestSettings lists the environment variables of both programs, with their defaults and choices.
+func TestSettings(t *testing.T) {
+	t.Parallel()
+	l, today := newLoader(t), surface{}
+	add := func(program, variable string, tag reflect.StructTag) {
+		today.add("%s %s", program, variable)
+		if value := tag.Get("default"); value != "" {
+			today.add("%s %s defaults to %s", program, variable, value)
+		}
+		for _, word := range strings.FieldsFunc(tag.Get("oneof"), func(r rune) bool { return r == ',' }) {
+			today.add("%s %s accepts %s", program, variable, word)
+		}
+	}
+	for _, tag := range settingTags(l, "cmd/weir") {
+		for _, name := range settingNames(tag) {
+			add("weir", "WEIR_"+strings.ToUpper(name), tag)
+		}
+	}
+	for _, tag := range settingTags(l, "watchdog") {
+		for _, name := range settingNames(tag) {
+			if watchdogReads(name) {
+				add("fwatchdog", name, tag)
+			}
+			if upper := "WATCHDOG_" + strings.ToUpper(name); watchdogReads(upper) {
+				today.add("fwatchdog %s", upper)
+			}
+		}
+	}
+	cfg, _ := watchdog.FromEnv([]string{"jwt_auth=true", "OPENFAAS_NAME=a", "OPENFAAS_NAMESPACE=b"}, watchdog.ModeInproc)
+	if cfg.FunctionName == "a" && cfg.FunctionNamespace == "b" {
+		today.add("fwatchdog OPENFAAS_NAME")
+		today.add("fwatchdog OPENFAAS_NAMESPACE")
+	}
+	check(t, "testdata/settings.txt", today)
+}
+
+// watchdogReads reports whether fwatchdog rejects a value of a variable that no setting accepts.
+func watchdogReads(variable string) bool {
+	_, err := watchdog.FromEnv([]string{variable + "=\x00"}, watchdog.ModeInproc)
+	invalid, ok := errors.AsType[*watchdog.ConfigError](err)
+	return ok && invalid.Name == variable
+}
+
+// helpEntry matches a flag or a command in the output of -h.
+var helpEntry = regexp.MustCompile(`(?m)^  (-?[a-z][a-z-]*)`)
+
+// TestFlags lists the commands and flags that the help of a program names, and that it accepts.
+func TestFlags(t *testing.T) {
+	t.Parallel()
+	today := surface{}
+	var visit func(program, binary string, args ...string)
+	visit = func(program, binary string, args ...string) {
+		// -h ends the program with 0 after it has accepted the arguments before it. The first -h may be
+		// taken as the value of a flag.
+		cmd := exec.Command(binary, slices.Concat(args, []string{"-h", "-h"})...)
+		cmd.Dir, cmd.Env = t.TempDir(), []string{}
+		p := programtest.Start(t, cmd)
+		if p.Wait() != 0 {
+			return
+		}
+		today.add("%s", strings.Join(append([]string{program}, args...), " "))
+		if len(args) > 0 && strings.HasPrefix(args[len(args)-1], "-") {
+			return
+		}
+		for _, entry := range helpEntry.FindAllStringSubmatch(p.Log.String(), -1) {
+			if !slices.Contains(args, entry[1]) {
+				visit(program, binary, slices.Concat(args, entry[1:])...)
+			}
+		}
+	}
+	visit("weir", programtest.BuildWeir(t))
+	visit("fwatchdog", programtest.BuildFwatchdog(t))
+	check(t, "testdata/flags.txt", today)
+}
