@@ -2,12 +2,14 @@ package watchdog
 
 import (
 	"bufio"
+	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -75,11 +77,14 @@ func TestPanicFreesTheSlotAndAbortsTheResponse(t *testing.T) {
 			io.WriteString(w, "half")
 			http.NewResponseController(w).Flush()
 		}
+		if r.URL.Path == "/abort" {
+			panic(http.ErrAbortHandler) // as a proxy does
+		}
 		if r.URL.Path != "/ok" {
 			panic("on purpose")
 		}
 	}, "max_inflight=1")
-	for _, path := range []string{"/at-once", "/begun", "/at-once", "/begun"} {
+	for _, path := range []string{"/at-once", "/begun", "/abort", "/at-once", "/begun"} {
 		resp, err := http.Get(w.url + path)
 		if err == nil {
 			_, err = io.ReadAll(resp.Body)
@@ -90,7 +95,7 @@ func TestPanicFreesTheSlotAndAbortsTheResponse(t *testing.T) {
 		}
 	}
 	if resp, _ := get(t, w.url+"/ok"); resp.StatusCode != http.StatusOK {
-		t.Errorf("after four panics with max_inflight=1: %d", resp.StatusCode)
+		t.Errorf("after five panics with max_inflight=1: %d", resp.StatusCode)
 	}
 	programtest.Eventually(t, "the panic is logged", func() bool { return strings.Contains(w.output.String(), "on purpose") })
 }
@@ -114,42 +119,30 @@ func TestXTimeoutCanOnlyShortenExecTimeout(t *testing.T) {
 // would be served as the next request.
 func TestRejectedBodyCannotSmuggleARequest(t *testing.T) {
 	t.Parallel()
-	const readTimeout = 300 * time.Millisecond
-	entered, leave := make(chan struct{}), make(chan struct{})
-	var smuggled atomic.Int32
-	w := startInproc(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/smuggled" {
-			smuggled.Add(1)
-			return
-		}
-		entered <- struct{}{}
-		<-leave
-	}, "max_inflight=1", "read_timeout="+readTimeout.String())
-	wait := occupy(t, w.url, 1, entered)
-	t.Cleanup(func() {
-		close(leave)
-		wait()
-		if smuggled.Load() > 0 {
-			t.Error("the handler received a body as a request")
-		}
-	})
-	for _, header := range []string{"Content-Length: 100", "Content-Length: 1000000", "Transfer-Encoding: chunked"} {
-		t.Run(header, func(t *testing.T) {
+	const smuggled = "GET /smuggled HTTP/1.1\r\nHost: x\r\n\r\n"
+	const last = "GET " + contract.HealthPath + " HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
+	b := startBusy(t, echo, "max_queue=0")
+	for name, c := range map[string]struct{ header, rest string }{
+		"short":   {fmt.Sprint("Content-Length: ", len(smuggled)), smuggled + last},
+		"long":    {"Content-Length: 1000000", smuggled},
+		"chunked": {"Transfer-Encoding: chunked", fmt.Sprintf("%x\r\n%s\r\n0\r\n\r\n%s", len(smuggled), smuggled, last)},
+		// The body could come at any later time, so the connection must be closed.
+		"short, late":   {"Content-Length: 100", ""},
+		"chunked, late": {"Transfer-Encoding: chunked", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := w.dial(t)
-			fmt.Fprintf(c, "POST / HTTP/1.1\r\nHost: x\r\n%s\r\n\r\n", header)
-			in := bufio.NewReader(c)
-			resp, err := http.ReadResponse(in, nil)
-			if err != nil || resp.StatusCode != http.StatusTooManyRequests {
-				t.Fatalf("%v %v", resp, err)
+			conn := b.dial(t)
+			rejected := &client{t, conn, bufio.NewReader(conn)}
+			fmt.Fprintf(conn, "POST / HTTP/1.1\r\nHost: x\r\n%s\r\n\r\n", c.header)
+			rejected.want(http.StatusTooManyRequests, "")
+			io.WriteString(conn, c.rest)
+			rest, err := io.ReadAll(rejected.in)
+			if errors.Is(err, os.ErrDeadlineExceeded) {
+				t.Error("the connection stays open")
 			}
-			time.Sleep(readTimeout + 100*time.Millisecond) // send the body too late
-			fmt.Fprint(c, "GET /smuggled HTTP/1.1\r\nHost: x\r\n\r\n")
-			if _, err := io.ReadAll(resp.Body); err != nil {
-				t.Error(err)
-			}
-			if next, err := http.ReadResponse(in, nil); err == nil {
-				t.Errorf("the body got a response: %d", next.StatusCode)
+			if len(rest) > 0 && !bytes.HasPrefix(rest, []byte("HTTP/1.1 200 ")) { // only last can get a 200
+				t.Errorf("the body got a response: %q", rest)
 			}
 		})
 	}
@@ -159,16 +152,23 @@ func TestRejectedBodyCannotSmuggleARequest(t *testing.T) {
 // incomplete.
 func TestAbortedHTTP10ResponseEndsWithAReset(t *testing.T) {
 	t.Parallel()
-	w := startInproc(t, func(w http.ResponseWriter, r *http.Request) {
-		io.WriteString(w, "half")
-		http.NewResponseController(w).Flush()
-		<-r.Context().Done()
-	}, "exec_timeout=100ms")
-	c := w.dial(t)
-	fmt.Fprint(c, "GET / HTTP/1.0\r\n\r\n")
-	if response, err := io.ReadAll(c); err == nil {
-		t.Errorf("the response looks complete: %q", response)
-	}
+	programtest.WithGrowingTimeout(t, func(timeout time.Duration) bool {
+		w := startInproc(t, func(w http.ResponseWriter, r *http.Request) {
+			io.WriteString(w, "half")
+			http.NewResponseController(w).Flush()
+			<-r.Context().Done()
+		}, "exec_timeout="+timeout.String())
+		c := w.dial(t)
+		fmt.Fprint(c, "GET / HTTP/1.0\r\n\r\n")
+		response, err := io.ReadAll(c)
+		if bytes.Contains(response, []byte(" 504 ")) {
+			return false // it expired before the response began
+		}
+		if err == nil {
+			t.Errorf("the response looks complete: %q", response)
+		}
+		return true
+	})
 }
 
 func TestRetryAfter(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/socket"
 	"github.com/weir-run/weir/test/programtest"
 )
 
@@ -28,21 +29,49 @@ type busyWatchdog struct {
 	*instance
 	t       testing.TB
 	release func()
+	// A request to /hold sends to entered, and runs until leave is closed.
+	entered, leave chan struct{}
 
 	mu       sync.Mutex
 	received []string // X-Id of the requests that the handler received
 }
 
-// startBusy serves h with max_inflight=1 and max_queue=20.
+// startBusy serves h with max_inflight=1 and max_queue=20. A request has the slot.
 func startBusy(t testing.TB, h http.HandlerFunc, env ...string) *busyWatchdog {
 	t.Helper()
-	b := &busyWatchdog{t: t}
-	entered, leave := make(chan struct{}), make(chan struct{})
+	b := startWithOneSlot(t, h, env...)
+	conn := b.dial(t)
+	fmt.Fprintf(conn, "GET /hold HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+	<-b.entered
+	b.release = sync.OnceFunc(func() {
+		close(b.leave)
+		conn.Close()
+	})
+	t.Cleanup(b.release)
+	return b
+}
+
+// startReserved is startBusy for tests with short timeouts. It takes the slot without a request,
+// which would be subject to them.
+func startReserved(t testing.TB, h http.HandlerFunc, env ...string) *busyWatchdog {
+	t.Helper()
+	b := startWithOneSlot(t, h, env...)
+	if err := b.limiter.Try(1); err != nil {
+		t.Fatal(err)
+	}
+	b.release = sync.OnceFunc(b.limiter.Release)
+	t.Cleanup(b.release)
+	return b
+}
+
+func startWithOneSlot(t testing.TB, h http.HandlerFunc, env ...string) *busyWatchdog {
+	t.Helper()
+	b := &busyWatchdog{t: t, entered: make(chan struct{}), leave: make(chan struct{})}
 	b.instance = startInproc(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/hold" {
-			entered <- struct{}{}
+			b.entered <- struct{}{}
 			select {
-			case <-leave:
+			case <-b.leave:
 			case <-r.Context().Done():
 			}
 			return
@@ -52,14 +81,6 @@ func startBusy(t testing.TB, h http.HandlerFunc, env ...string) *busyWatchdog {
 		b.mu.Unlock()
 		h(w, r)
 	}, append([]string{"max_inflight=1", "max_queue=20", "read_timeout=1h", "write_timeout=1h", "exec_timeout=1h"}, env...)...)
-	conn := b.dial(t)
-	fmt.Fprintf(conn, "GET /hold HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
-	<-entered
-	b.release = sync.OnceFunc(func() {
-		close(leave)
-		conn.Close()
-	})
-	t.Cleanup(b.release)
 	return b
 }
 
@@ -91,13 +112,30 @@ func (b *busyWatchdog) enqueue(n int, raw string) *client {
 	return c
 }
 
+// tryEnqueue sends a request and waits until it is the only one in the queue. ok is false if
+// read_timeout has expired before.
+func (b *busyWatchdog) tryEnqueue(raw string) (c *client, ok bool) {
+	b.t.Helper()
+	c = b.send(raw)
+	peer, err := socket.New(c.conn)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	programtest.Eventually(b.t, "the request waits or has ended", func() bool {
+		ok = b.limiter.Waiting() == 1
+		return ok || peer.Readable()
+	})
+	return c, ok
+}
+
 func (b *busyWatchdog) awaitWaiting(n int) {
 	b.t.Helper()
-	for end := time.Now().Add(programtest.WaitTimeout); b.limiter.Waiting() != n; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			b.t.Fatalf("%d requests wait, want %d", b.limiter.Waiting(), n)
+	programtest.WaitFor(b.t, "the queue has its length", func() error {
+		if got := b.limiter.Waiting(); got != n {
+			return fmt.Errorf("%d requests wait, want %d", got, n)
 		}
-	}
+		return nil
+	})
 }
 
 func (b *busyWatchdog) handlerReceived() []string {
@@ -143,6 +181,13 @@ func (c *client) closeAndWait() {
 		}
 		return true
 	})
+}
+
+// getsResponse waits for the first byte of a response. There is none if read_timeout has expired
+// before the first byte of the request.
+func (c *client) getsResponse() bool {
+	_, err := c.in.Peek(1)
+	return err == nil
 }
 
 func (c *client) response() (*http.Response, string) {
@@ -539,87 +584,116 @@ func TestDeadlineAfterWaiting(t *testing.T) {
 	}
 }
 
-// read_timeout and write_timeout do not include the time in the queue, and
-// read_timeout does not limit the handler once the body is read.
-func TestTimeoutsExcludeTheQueue(t *testing.T) {
+// read_timeout does not include the time in the queue, and does not limit the handler once the
+// body is read.
+func TestReadTimeoutExcludesTheQueue(t *testing.T) {
 	t.Parallel()
-	const readTimeout = time.Second // enough for the bodies on a busy machine
-	var slow sync.Once
-	b := startBusy(t, func(w http.ResponseWriter, r *http.Request) {
-		body, err := io.ReadAll(r.Body)
-		if err != nil {
-			http.Error(w, err.Error(), http.StatusBadRequest)
-			return
-		}
-		if len(body) > 0 {
-			slow.Do(func() {
-				select {
-				case <-time.After(readTimeout + 50*time.Millisecond):
-				case <-r.Context().Done():
-					http.Error(w, "canceled", http.StatusInternalServerError)
+	// Only a read that has to wait notices a deadline. The client therefore sends each byte when
+	// the handler is about to read it.
+	const body = "one byte after the other"
+	programtest.WithGrowingTimeout(t, func(timeout time.Duration) bool {
+		reading := make(chan struct{}, len(body))
+		b := startReserved(t, func(w http.ResponseWriter, r *http.Request) {
+			defer close(reading)
+			got := make([]byte, len(body))
+			for i := range got {
+				reading <- struct{}{}
+				if _, err := io.ReadFull(r.Body, got[i:i+1]); err != nil {
+					http.Error(w, err.Error(), http.StatusRequestTimeout)
+					return
 				}
-			})
+			}
+			select {
+			case <-time.After(2 * timeout):
+				_, _ = w.Write(got)
+			case <-r.Context().Done():
+				t.Error("the request was canceled after its body had arrived")
+			}
+		}, "read_timeout="+timeout.String())
+		c, ok := b.tryEnqueue("POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n")
+		if !ok {
+			return false
 		}
-		_, _ = w.Write(body)
-	}, "read_timeout="+readTimeout.String(), "write_timeout=10s")
-	rnd := rand.New(rand.NewPCG(5, 6))
-	long := unique(300_000)
-	var clients []*client
-	var bodies []string
-	for i, c := range []struct{ raw, body string }{
-		{"GET / HTTP/1.1\r\nHost: x\r\n\r\n", ""},
-		{post("", long), long},
-		{chunked("", long, true, rnd), long},
-	} {
-		clients = append(clients, b.enqueue(i+1, c.raw))
-		bodies = append(bodies, c.body)
-	}
-	time.Sleep(readTimeout + 50*time.Millisecond) // must not count
-	b.awaitWaiting(len(clients))
-	b.release()
-	for i, c := range clients {
-		c.wantNextRequestServed(c.want(200, bodies[i]))
-	}
+		time.Sleep(timeout) // it began before the request was in the queue, so it has expired now
+		b.release()
+		rest := body
+		for range reading {
+			fmt.Fprintf(c.conn, "1\r\n%c\r\n", rest[0])
+			if rest = rest[1:]; rest == "" {
+				io.WriteString(c.conn, "0\r\n\r\n")
+			}
+		}
+		resp, got := c.response()
+		t.Logf("read_timeout=%v: %d %q", timeout, resp.StatusCode, got)
+		return got == body
+	})
+}
+
+// write_timeout does not include the time in the queue.
+func TestWriteTimeoutExcludesTheQueue(t *testing.T) {
+	t.Parallel()
+	long := make([]byte, 16<<20) // only a write that has to wait notices a deadline
+	programtest.WithGrowingTimeout(t, func(timeout time.Duration) bool {
+		timeout *= 10
+		b := startReserved(t, func(w http.ResponseWriter, r *http.Request) { _, _ = w.Write(long) }, "write_timeout="+timeout.String())
+		c := b.enqueue(1, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
+		time.Sleep(timeout + writeGrace) // it began before the request was in the queue
+		b.release()
+		var n int64
+		resp, err := http.ReadResponse(c.in, nil)
+		if err == nil {
+			n, err = io.Copy(io.Discard, resp.Body)
+		}
+		t.Logf("write_timeout=%v: %d bytes, %v", timeout, n, err)
+		return err == nil && n == int64(len(long))
+	})
 }
 
 // A request that has waited longer than write_timeout still gets its rejection.
 func TestRejectionAfterWriteTimeout(t *testing.T) {
 	t.Parallel()
-	b := &busyWatchdog{t: t, instance: startInproc(t, echo, "max_inflight=1", "max_queue=1",
-		"write_timeout=10ms", "queue_timeout="+(writeGrace+200*time.Millisecond).String())}
-	if err := b.limiter.Try(1); err != nil {
-		t.Fatal(err)
-	}
-	defer b.limiter.Release()
+	b := startReserved(t, echo, "write_timeout=10ms", "queue_timeout="+(writeGrace+200*time.Millisecond).String())
 	b.send(post("", "5byte")).want(503, "")
 }
 
 // read_timeout applies to the rest of the body after the request got its slot.
 func TestRestOfTheBodyTimesOut(t *testing.T) {
 	t.Parallel()
-	b := startBusy(t, func(w http.ResponseWriter, r *http.Request) {
-		body, err := io.ReadAll(r.Body)
-		if string(body) != "5byte" || !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("body %q, %v", body, err)
+	programtest.WithGrowingTimeout(t, func(timeout time.Duration) bool {
+		b := startReserved(t, func(w http.ResponseWriter, r *http.Request) {
+			body, err := io.ReadAll(r.Body)
+			if string(body) != "5byte" || !errors.Is(err, os.ErrDeadlineExceeded) {
+				t.Errorf("body %q, %v", body, err)
+			}
+			w.WriteHeader(http.StatusRequestTimeout)
+		}, "read_timeout="+timeout.String())
+		c, ok := b.tryEnqueue("POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n5\r\n5byte\r\n")
+		if !ok {
+			return false
 		}
-		w.WriteHeader(http.StatusRequestTimeout)
-	}, "read_timeout=250ms")
-	c := b.enqueue(1, "POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n5\r\n5byte\r\n")
-	b.release()
-	if resp := c.want(408, ""); !resp.Close {
-		t.Error("the connection stays open")
-	}
+		b.release()
+		if resp := c.want(408, ""); !resp.Close {
+			t.Error("the connection stays open")
+		}
+		return true
+	})
 }
 
 // read_timeout applies to a body that does not arrive before its request can wait.
 func TestBodyTimesOutBeforeTheQueue(t *testing.T) {
 	t.Parallel()
-	b := startBusy(t, echo, "read_timeout=50ms")
-	c := b.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\n5byte")
-	if resp := c.want(408, "request body: not received within read_timeout\n"); !resp.Close {
-		t.Error("the connection stays open")
-	}
-	b.wantNothingReceived()
+	programtest.WithGrowingTimeout(t, func(timeout time.Duration) bool {
+		b := startReserved(t, echo, "read_timeout="+timeout.String())
+		c := b.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\n5byte")
+		if !c.getsResponse() {
+			return false
+		}
+		if resp := c.want(408, "request body: not received within read_timeout\n"); !resp.Close {
+			t.Error("the connection stays open")
+		}
+		b.wantNothingReceived()
+		return true
+	})
 }
 
 // If the handler does not read the complete body, the rest is never served as a request:
@@ -653,12 +727,16 @@ func TestBodyThatTheHandlerDoesNotRead(t *testing.T) {
 						return
 					}
 					h(w, r)
-				}, "read_timeout=1s")
-				c := b.send(raw)
-				if shape != "partial" { // its body never arrives
-					b.awaitWaiting(1)
+				})
+				var c *client
+				if shape == "partial" { // it could not enter the queue, because its body never arrives
+					b.release()
+					programtest.Eventually(t, "the slot is free", func() bool { return b.limiter.Running() == 0 })
+					c = b.send(raw)
+				} else {
+					c = b.enqueue(1, raw)
+					b.release()
 				}
-				b.release()
 				resp, err := http.ReadResponse(c.in, nil)
 				if err == nil {
 					if _, err := io.Copy(io.Discard, resp.Body); err != nil {
