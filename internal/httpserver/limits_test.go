@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -137,87 +138,106 @@ func TestContextEndsWithTheRequest(t *testing.T) {
 // TestReadTimeout: whoever does not complete a request in time gets a 408.
 func TestReadTimeout(t *testing.T) {
 	t.Parallel()
-	_, addr := startServer(t, func(w http.ResponseWriter, r *http.Request) {
-		if _, err := io.ReadAll(r.Body); !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("%v", err)
+	programtest.WithGrowingTimeout(t, func(timeout time.Duration) bool {
+		_, addr := startServer(t, func(w http.ResponseWriter, r *http.Request) {
+			if _, err := io.ReadAll(r.Body); !errors.Is(err, os.ErrDeadlineExceeded) {
+				t.Errorf("%v", err)
+			}
+			w.WriteHeader(http.StatusRequestTimeout)
+		}, func(s *Server) { s.HeaderTimeout, s.ReadTimeout = timeout, timeout })
+		for _, data := range []string{"G", "GET / HTTP/1.1\r\nHost: h\r\n", "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\n\r\na"} {
+			c := dial(t, addr)
+			io.WriteString(c, data)
+			r, err := http.ReadResponse(bufio.NewReader(c), nil)
+			if err != nil { // the timeout may have expired before the first byte
+				t.Logf("%q with a timeout of %v: %v", data, timeout, err)
+				return false
+			}
+			if r.StatusCode != http.StatusRequestTimeout {
+				t.Errorf("%q: %d", data, r.StatusCode)
+			}
 		}
-		w.WriteHeader(http.StatusRequestTimeout)
-	}, func(s *Server) { s.HeaderTimeout, s.ReadTimeout = 100*time.Millisecond, 100*time.Millisecond })
-	for _, data := range []string{"G", "GET / HTTP/1.1\r\nHost: h\r\n", "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\n\r\na"} {
-		c := dial(t, addr)
-		io.WriteString(c, data)
-		if got := status(t, c); got != http.StatusRequestTimeout {
-			t.Errorf("%q: %d", data, got)
+		if n, err := dial(t, addr).Read(make([]byte, 1)); err != io.EOF {
+			t.Errorf("without a request: %d bytes, %v", n, err)
 		}
-	}
-	c := dial(t, addr)
-	if n, err := c.Read(make([]byte, 1)); err != io.EOF {
-		t.Errorf("without a request: %d bytes, %v", n, err)
-	}
+		return true
+	})
 }
 
 // TestStalledClients: clients that do not read or send for StallTimeout are disconnected. Slow
 // handlers and clients are not.
 func TestStalledClients(t *testing.T) {
 	t.Parallel()
-	const stall = 300 * time.Millisecond
-	results := make(chan error, 1)
-	_, addr := startServer(t, func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case "/slow":
-			time.Sleep(2 * stall)
-			io.Copy(w, r.Body)
-		case "/upload":
-			_, err := io.ReadAll(r.Body)
-			results <- err
-		case "/download":
+	// The handler waits for twice StallTimeout before it reads. The client then needs as long for
+	// 8 of its 9 bytes, and never sends the last.
+	t.Run("upload", func(t *testing.T) {
+		t.Parallel()
+		programtest.WithGrowingTimeout(t, func(stall time.Duration) bool {
+			reading := make(chan struct{})
+			_, addr := startServer(t, func(w http.ResponseWriter, r *http.Request) {
+				time.Sleep(2 * stall)
+				close(reading)
+				body, err := io.ReadAll(r.Body)
+				if !errors.Is(err, os.ErrDeadlineExceeded) {
+					t.Errorf("the upload ended with %v", err)
+				}
+				w.Header().Set("Received", string(body))
+			}, func(s *Server) { s.StallTimeout = stall })
+			c := dial(t, addr)
+			io.WriteString(c, "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 9\r\n\r\n")
+			<-reading
+			for range 8 {
+				time.Sleep(stall / 4)
+				io.WriteString(c, "a")
+			}
+			r, err := http.ReadResponse(bufio.NewReader(c), nil)
+			if err != nil {
+				t.Logf("StallTimeout of %v: %v", stall, err)
+				return false
+			}
+			received := len(r.Header.Get("Received"))
+			t.Logf("StallTimeout of %v: %d of 8 bytes arrived", stall, received)
+			return received == 8
+		})
+	})
+	t.Run("download", func(t *testing.T) {
+		t.Parallel()
+		result := make(chan error, 1)
+		_, addr := startServer(t, func(w http.ResponseWriter, r *http.Request) {
 			var err error
 			for i := 0; i < 1000 && err == nil; i++ {
 				_, err = w.Write(make([]byte, 1<<20))
 			}
-			results <- err
+			result <- err
+		}, func(s *Server) { s.StallTimeout = 50 * time.Millisecond })
+		io.WriteString(dial(t, addr), "GET / HTTP/1.1\r\nHost: h\r\n\r\n")
+		if err := <-result; !errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Errorf("the download ended with %v", err)
 		}
-	}, func(s *Server) { s.StallTimeout = stall })
-	c := dial(t, addr)
-	io.WriteString(c, "POST /slow HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na")
-	if got := status(t, c); got != http.StatusOK {
-		t.Errorf("slow handler: %d", got)
-	}
-	c = dial(t, addr)
-	io.WriteString(c, "POST /upload HTTP/1.1\r\nHost: h\r\nContent-Length: 9\r\n\r\n")
-	for range 8 {
-		time.Sleep(stall / 4)
-		io.WriteString(c, "a")
-	}
-	if err := <-results; !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("upload: %v", err)
-	}
-	c = dial(t, addr)
-	io.WriteString(c, "GET /download HTTP/1.1\r\nHost: h\r\n\r\n")
-	if err := <-results; !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("download: %v", err)
-	}
+	})
 }
 
 // TestPendingHeaders: many unfinished headers do not fill the memory.
 func TestPendingHeaders(t *testing.T) {
 	t.Parallel()
-	s, addr := startServer(t, echo, func(s *Server) { s.MaxPendingBytes = 1 << 20 })
-	rejected := 0
-	conns := make([]net.Conn, 100)
-	for i := range conns {
-		conns[i] = dial(t, addr)
-		io.WriteString(conns[i], "GET / HTTP/1.1\r\nHost: h\r\nA: "+strings.Repeat("a", 50_000))
+	const conns, size, limit = 100, 50_000, 1 << 20
+	s, addr := startServer(t, echo, func(s *Server) { s.MaxPendingBytes = limit })
+	var rejected atomic.Int32
+	for range conns {
+		c := dial(t, addr)
+		io.WriteString(c, "GET / HTTP/1.1\r\nHost: h\r\nA: "+strings.Repeat("a", size))
+		go func() {
+			if r, err := http.ReadResponse(bufio.NewReader(c), nil); err == nil && r.StatusCode == http.StatusServiceUnavailable {
+				rejected.Add(1)
+			}
+		}()
 	}
-	for _, c := range conns {
-		_ = c.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
-		if r, err := http.ReadResponse(bufio.NewReader(c), nil); err == nil && r.StatusCode == http.StatusServiceUnavailable {
-			rejected++
+	programtest.WaitFor(t, "the headers that do not fit are rejected", func() error {
+		if n, reserved := rejected.Load(), s.pending.Load(); n < conns-limit/size || reserved > limit {
+			return fmt.Errorf("%d bytes reserved, %d of %d rejected", reserved, n, conns)
 		}
-	}
-	if n := s.pending.Load(); n > 1<<20 || rejected < len(conns)/2 {
-		t.Errorf("%d bytes reserved, %d of %d rejected", n, rejected, len(conns))
-	}
+		return nil
+	})
 }
 
 func TestHijack(t *testing.T) {
@@ -458,12 +478,13 @@ func TestAwaitBody(t *testing.T) {
 		read int
 	}
 	began, results := make(chan struct{}), make(chan result)
-	_, addr := startServer(t, func(w http.ResponseWriter, r *http.Request) {
+	handler := func(w http.ResponseWriter, r *http.Request) {
 		began <- struct{}{}
 		err := AwaitBody(struct{ *wrapped }{&wrapped{w}})
 		n, _ := io.Copy(io.Discard, r.Body)
 		results <- result{err, int(n)}
-	}, func(s *Server) { s.StallTimeout = time.Second })
+	}
+	_, addr := startServer(t, handler)
 	send := func(length, first int) *net.TCPConn {
 		c := dial(t, addr)
 		fmt.Fprintf(c, "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n", length)
@@ -489,16 +510,17 @@ func TestAwaitBody(t *testing.T) {
 	if r := <-results; r.err != io.ErrUnexpectedEOF {
 		t.Errorf("half of a body: %v", r)
 	}
-	send(10, 5)
-	if r := <-results; !errors.Is(r.err, os.ErrDeadlineExceeded) {
-		t.Errorf("stalled body: %v", r)
-	}
 	c := dial(t, addr)
 	io.WriteString(c, "POST / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n")
 	<-began
 	io.WriteString(c, "0\r\n\r\n")
 	if r := <-results; r.err != nil {
 		t.Errorf("chunked: %v", r)
+	}
+	_, addr = startServer(t, handler, func(s *Server) { s.StallTimeout = 50 * time.Millisecond })
+	send(10, 5)
+	if r := <-results; !errors.Is(r.err, os.ErrDeadlineExceeded) {
+		t.Errorf("stalled body: %v", r)
 	}
 }
 

@@ -420,7 +420,7 @@ func TestEarlyResponseIsNotDelayed(t *testing.T) {
 			}
 		})))
 		shortest := time.Hour
-		for range 5 {
+		for i := 0; i < 50 && shortest >= lingerTimeout; i++ { // the fault delays every response
 			start := time.Now()
 			c := send(t, f.Server, "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 1000000\r\n\r\nx")
 			if _, body, err := readResponse(bufio.NewReader(c), "POST"); err != nil || body != "ok" {

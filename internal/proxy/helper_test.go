@@ -14,6 +14,7 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -34,16 +35,16 @@ func TestMain(m *testing.M) {
 }
 
 func checkLeaks(before int) int {
-	for end := time.Now().Add(maxWait); ; time.Sleep(5 * time.Millisecond) {
-		stacks, open := proxyGoroutines(), sockets()
-		if len(stacks) == 0 && len(open) <= before {
-			return 0
+	if err := programtest.Poll(func() error {
+		if stacks, open := proxyGoroutines(), sockets(); len(stacks) > 0 || len(open) > before {
+			return fmt.Errorf("leaked goroutines:\n%s\nopen sockets: %v, %d before the tests", strings.Join(stacks, "\n\n"), open, before)
 		}
-		if time.Now().After(end) {
-			fmt.Printf("leaked goroutines:\n%s\nopen sockets: %v, %d before the tests\n", strings.Join(stacks, "\n\n"), open, before)
-			return 1
-		}
+		return nil
+	}); err != nil {
+		fmt.Println(err)
+		return 1
 	}
+	return 0
 }
 
 // proxyGoroutines returns the stacks of the goroutines of exchanges.
@@ -110,6 +111,8 @@ type proxyServer struct {
 	// timeout limits the complete request with Serve, and the time until the head of
 	// the response with SendTo.
 	timeout time.Duration
+	// prepare, if set, changes each request before the Proxy gets it.
+	prepare func(*http.Request) *http.Request
 	errs    chan error // of each request
 }
 
@@ -125,6 +128,9 @@ func newProxyServer(t testing.TB, via entryPoint, p *Proxy) *proxyServer {
 }
 
 func (f *proxyServer) serve(w http.ResponseWriter, r *http.Request) {
+	if f.prepare != nil {
+		r = f.prepare(r)
+	}
 	rec := &recorder{ResponseWriter: w}
 	var exec time.Time
 	if f.timeout > 0 {
@@ -172,6 +178,50 @@ func statusOf(err error) int {
 func (f *proxyServer) wait(t testing.TB) error {
 	t.Helper()
 	return receive(t, f.errs)
+}
+
+// observeWatching returns a function that waits until the exchange of the latest request
+// watches its client, which a short one does only after watchDelay. Call that function after the
+// upstream has received the request, because a dial also watches the client.
+func (f *proxyServer) observeWatching(t testing.TB) (await func()) {
+	var latest atomic.Pointer[watchedContext]
+	f.prepare = func(r *http.Request) *http.Request {
+		ctx := &watchedContext{Context: r.Context()}
+		latest.Store(ctx)
+		return r.WithContext(ctx)
+	}
+	return func() {
+		t.Helper()
+		programtest.Eventually(t, "the exchange watches its client", func() bool { return latest.Load().watchers.Load() > 0 })
+	}
+}
+
+// watchedContext counts the functions that context.AfterFunc has registered with it.
+type watchedContext struct {
+	context.Context
+	watchers atomic.Int32
+}
+
+// Value hides the parent from package context, which would otherwise bypass AfterFunc.
+func (*watchedContext) Value(any) any { return nil }
+
+func (c *watchedContext) AfterFunc(f func()) func() bool {
+	stop := context.AfterFunc(c.Context, f)
+	c.watchers.Add(1)
+	return func() bool {
+		c.watchers.Add(-1)
+		return stop()
+	}
+}
+
+// outlastContinueTimeout returns when continueTimeout has expired for a new request, and
+// therefore for all earlier ones.
+func outlastContinueTimeout(t testing.TB) {
+	t.Helper()
+	g := newGateway(t, sendTo(newProxy(t, rawUpstream(t, respondOnce(okResponse)))))
+	if res, _, err := exchangeRaw(t, g.Server, postN(DefaultMaxBuffered+1)); err != nil || res.StatusCode != http.StatusOK {
+		t.Errorf("an upstream that sends no 100 Continue: %s %v", status(res), err)
+	}
 }
 
 // recorder records whether the final response has begun.

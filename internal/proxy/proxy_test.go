@@ -309,20 +309,33 @@ func TestWriteDeadline(t *testing.T) {
 	}
 }
 
-// The head and the rest of the body each take longer than watchDelay.
+// The head, or the rest of the body, takes longer than watchDelay.
 func TestSlowResponse(t *testing.T) {
 	forBothEntryPoints(t, func(t *testing.T, via entryPoint) {
+		paused, resume := make(chan struct{}, 1), make(chan struct{})
+		defer close(resume)
+		pauseFor := func(r *http.Request, path string) {
+			if r.URL.Path == path {
+				paused <- struct{}{}
+				<-resume
+			}
+		}
 		f := httpUpstream(t, via, func(w http.ResponseWriter, r *http.Request) {
-			time.Sleep(3 * watchDelay)
+			pauseFor(r, "/head")
 			w.Header().Set("Content-Length", "4")
 			io.WriteString(w, "ok")
 			http.NewResponseController(w).Flush()
-			time.Sleep(3 * watchDelay)
+			pauseFor(r, "/body")
 			io.WriteString(w, "ay")
 		})
-		for range 2 {
-			if _, body, err := get(t, f.Server, "/"); err != nil || body != "okay" {
-				t.Errorf("%q %v", body, err)
+		awaitWatching := f.observeWatching(t)
+		for _, path := range []string{"/head", "/head", "/body"} { // on a new connection, then on a used one
+			c := send(t, f.Server, "GET "+path+" HTTP/1.1\r\nHost: h\r\n\r\n")
+			receive(t, paused)
+			awaitWatching()
+			resume <- struct{}{}
+			if _, body, err := readResponse(bufio.NewReader(c), "GET"); err != nil || body != "okay" {
+				t.Errorf("%s: %q %v", path, body, err)
 			}
 		}
 	})
@@ -340,6 +353,7 @@ func TestClientDisconnects(t *testing.T) {
 			}
 			ended <- struct{}{}
 		})
+		awaitWatching := f.observeWatching(t)
 		for i, request := range []string{
 			getX,
 			getX,
@@ -349,7 +363,9 @@ func TestClientDisconnects(t *testing.T) {
 		} {
 			c := send(t, f.Server, request)
 			<-started
-			time.Sleep(time.Duration(i%2) * 3 * watchDelay)
+			if i%2 == 1 {
+				awaitWatching()
+			}
 			c.Close()
 			receive(t, ended)
 			err := f.wait(t)
@@ -381,18 +397,25 @@ func TestNoResponse(t *testing.T) {
 					br.Peek(1)
 				})))
 				defer close(release)
-				if c.name == "silent" {
-					f.timeout = 100 * time.Millisecond
-				}
 				for _, n := range []int{0, 10, maxInlineBody, 8 << 20} {
-					res, _, err := do(t, f.Server, post(f.Server, strings.NewReader(strings.Repeat("x", n)), false))
-					// The client may see a broken connection while it sends a long body.
-					if n <= maxInlineBody && (err != nil || res.StatusCode != c.status) {
-						t.Errorf("%d bytes: %v %v", n, status(res), err)
-					}
-					if err := f.wait(t); !errors.Is(err, c.err) {
-						t.Errorf("%d bytes: %v", n, err)
-					}
+					programtest.WithGrowingTimeout(t, func(timeout time.Duration) bool {
+						if c.name == "silent" {
+							f.timeout = timeout
+						}
+						res, _, err := do(t, f.Server, post(f.Server, strings.NewReader(strings.Repeat("x", n)), false))
+						end := f.wait(t)
+						if c.name == "silent" && statusOf(end) == http.StatusRequestTimeout {
+							return false // it expired while the client was sending
+						}
+						// The client may see a broken connection while it sends a long body.
+						if n <= maxInlineBody && (err != nil || res.StatusCode != c.status) {
+							t.Errorf("%d bytes: %v %v", n, status(res), err)
+						}
+						if !errors.Is(end, c.err) {
+							t.Errorf("%d bytes: %v", n, end)
+						}
+						return true
+					})
 				}
 			})
 		}

@@ -82,13 +82,12 @@ func TestLongBodyWaitsForAdmission(t *testing.T) {
 	const n = 8 << 20
 	for _, chunked := range []bool{false, true} {
 		parallel(t, fmt.Sprintf("chunked=%v", chunked), func(t *testing.T) {
-			reject := make(chan struct{})
 			var received atomic.Int64
 			full := newProxy(t, rawUpstream(t, func(c net.Conn, br *bufio.Reader) {
 				if _, err := http.ReadRequest(br); err != nil {
 					return
 				}
-				<-reject
+				outlastContinueTimeout(t)
 				received.Add(int64(br.Buffered()))
 				io.WriteString(c, rejection)
 			}))
@@ -97,7 +96,6 @@ func TestLongBodyWaitsForAdmission(t *testing.T) {
 			g := newGateway(t, func(req *Request) error {
 				req.AcceptResponse, req.Watchdog = notRejected, true
 				req.OnBuffer = func(n int) error { buffered += n; return nil }
-				time.AfterFunc(continueTimeout+200*time.Millisecond, func() { close(reject) })
 				wantAttempt(t, "full", req.SendTo(full), Rejected, nil)
 				if buffered != 0 || received.Load() != 0 {
 					t.Errorf("%d bytes buffered, %d received", buffered, received.Load())
@@ -271,15 +269,24 @@ func TestClientDisconnectsWhileWaiting(t *testing.T) {
 	}
 }
 
+// slowBody delays each read for longer than the deadline that watchDelay causes.
+type slowBody struct{ io.ReadCloser }
+
+func (b slowBody) Read(p []byte) (int, error) {
+	time.Sleep(3 * watchDelay)
+	return b.ReadCloser.Read(p)
+}
+
 // The body arrives so late that a deadline from the start of the request would have passed.
 func TestBodyAfterWatchDelay(t *testing.T) {
 	forBothEntryPoints(t, func(t *testing.T, via entryPoint) {
 		f := newProxyServer(t, via, newProxy(t, rawUpstream(t, respond(okResponse))))
+		f.prepare = func(r *http.Request) *http.Request {
+			r.Body = slowBody{r.Body}
+			return r
+		}
 		for range 2 {
-			c := send(t, f.Server, "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\n\r\n")
-			time.Sleep(3 * watchDelay)
-			io.WriteString(c, "hello")
-			if res, _, err := readResponse(bufio.NewReader(c), "POST"); err != nil || res.StatusCode != http.StatusOK {
+			if res, _, err := exchangeRaw(t, f.Server, postX); err != nil || res.StatusCode != http.StatusOK {
 				t.Errorf("%s %v", status(res), err)
 			}
 		}

@@ -74,6 +74,7 @@ func TestHeaderTimeout(t *testing.T) {
 			slow := newProxy(t, rawUpstream(t, func(c net.Conn, br *bufio.Reader) {
 				readRequest(br)
 				io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\no")
+				// The timeout began before the request was sent, so the rest always comes after it.
 				time.Sleep(time.Duration(timeout.Load()) + 50*time.Millisecond)
 				io.WriteString(c, "k")
 			}))

@@ -267,8 +267,9 @@ func TestNoDelayedAcknowledgement(t *testing.T) {
 				io.WriteString(c, "ok")
 			}
 		})))
+		const delay = 30 * time.Millisecond // a delayed acknowledgement takes 40 ms
 		shortest := time.Hour
-		for i := range 50 {
+		for i := 0; i < 500 && shortest > delay; i++ { // the fault delays every request
 			start := time.Now()
 			if _, body, err := get(t, f.Server, "/"); err != nil || body != "ok" {
 				t.Fatal(body, err)
@@ -277,7 +278,7 @@ func TestNoDelayedAcknowledgement(t *testing.T) {
 				shortest = min(shortest, time.Since(start))
 			}
 		}
-		if shortest > 30*time.Millisecond {
+		if shortest > delay {
 			t.Errorf("each request took at least %v", shortest)
 		}
 	})

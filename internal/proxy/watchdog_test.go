@@ -178,7 +178,16 @@ func TestWatchdogAsksAfterAdmission(t *testing.T) {
 		defer close(responded)
 		postQuick(t, g, 4<<20, false)
 	}()
-	time.Sleep(continueTimeout + 500*time.Millisecond) // other upstreams would have received the body
+	programtest.Eventually(t, "the request is in the queue", func() bool {
+		res, err := http.Get(p.watchdog.MetricsURL)
+		if err != nil {
+			return false
+		}
+		defer res.Body.Close()
+		metrics, _ := io.ReadAll(res.Body)
+		return bytes.Contains(metrics, []byte("\nwatchdog_queue_depth 1\n"))
+	})
+	outlastContinueTimeout(t)
 	if buffered.Load() != 0 || p.received.Load() != 1 {
 		t.Errorf("%d bytes were read of the waiting request, %d requests received", buffered.Load(), p.received.Load())
 	}

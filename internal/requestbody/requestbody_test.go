@@ -23,12 +23,13 @@ func readRequest(t *testing.T, maxSize int64, readTimeout time.Duration, send fu
 		err  error
 	}
 	results := make(chan result, 1)
-	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if readTimeout > 0 { // only for the body: the head may take any time
+			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(readTimeout))
+		}
 		body, err := ReadAll(r, maxSize)
 		results <- result{body, err}
 	}))
-	server.Config.ReadTimeout = readTimeout
-	server.Start()
 	defer server.Close()
 	c, err := net.Dial("tcp", server.Listener.Addr().String())
 	if err != nil {
@@ -72,7 +73,7 @@ func TestReadAll(t *testing.T) {
 			t.Parallel()
 			readTimeout := time.Duration(0)
 			if c.status == http.StatusRequestTimeout {
-				readTimeout = 500 * time.Millisecond
+				readTimeout = 10 * time.Millisecond
 			}
 			body, err := readRequest(t, c.max, readTimeout, func(conn net.Conn) {
 				fmt.Fprintf(conn, "POST / HTTP/1.1\r\nHost: x\r\n%s\r\n%s", c.head, c.body)
