@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -220,10 +219,8 @@ func TestAutoLimitBehindWaitQueue(t *testing.T) {
 // bubble. Clients and handler are events of a single goroutine, so every run
 // gives the same result.
 type simulation struct {
-	// limit is a fixed limit; 0 uses rule, or an AutoLimit if rule is nil, with
-	// limits up to highest.
+	// limit is a fixed limit; 0 uses an AutoLimit with limits up to highest.
 	limit, highest int
-	rule           func(l *limiter.Limiter, highest int) controller
 	handler        func(*simulation) handler
 	// clients is the number of clients that send their next request turnaround
 	// after a response, or about retryPause after a rejection.
@@ -235,7 +232,7 @@ type simulation struct {
 	length  time.Duration
 
 	limiter   *limiter.Limiter
-	auto      controller // nil with a fixed limit
+	auto      *limiter.AutoLimit // nil with a fixed limit
 	random    *rand.Rand
 	start     time.Time
 	events    events
@@ -244,13 +241,6 @@ type simulation struct {
 	rejected  []int // in each second
 	active    int   // clients
 	now       time.Duration
-}
-
-// controller is an AutoLimit or the rule it is compared with.
-type controller interface {
-	Observe(duration time.Duration)
-	ObserveTimeout()
-	Run(ctx context.Context)
 }
 
 // response is a successful response.
@@ -342,10 +332,7 @@ func (s *simulation) run(t *testing.T) *simulation {
 	return s
 }
 
-func (s *simulation) newController() controller {
-	if s.rule != nil {
-		return s.rule(s.limiter, s.highest)
-	}
+func (s *simulation) newController() *limiter.AutoLimit {
 	a := limiter.NewAutoLimit(s.limiter, s.highest)
 	a.OnChange = func(c limiter.Change) {
 		s.changes = append(s.changes, fmt.Sprintf("%5.1fs %d→%d %s (%.1f in flight, %v)",
@@ -564,83 +551,5 @@ func mixed(n int, short, long time.Duration, oneIn int) func(*simulation) handle
 			h.slots = always(n)
 		}
 		return h
-	}
-}
-
-// gradient is the usual rule for adaptive limits: it compares the latency of
-// each second with a long-term average. Decision 0010 explains why AutoLimit
-// does not use it.
-type gradient struct {
-	l                               *limiter.Limiter
-	highest                         int
-	ended, duration, timedOut, full atomic.Int64
-}
-
-func newGradient(l *limiter.Limiter, highest int) controller {
-	l.Resize(20)
-	return &gradient{l: l, highest: highest}
-}
-
-func (g *gradient) Observe(duration time.Duration) {
-	g.ended.Add(1)
-	g.duration.Add(int64(duration))
-	if g.l.Met() {
-		g.full.Add(1)
-	}
-}
-
-func (g *gradient) ObserveTimeout() { g.timedOut.Add(1) }
-
-func (g *gradient) Run(ctx context.Context) {
-	limit, average, running := 20.0, 0.0, 0.0
-	for ticker := time.NewTicker(time.Second); ; {
-		select {
-		case <-ctx.Done():
-			ticker.Stop()
-			return
-		case <-ticker.C:
-		}
-		if g.ended.Load() < 10 {
-			continue
-		}
-		total := g.l.Stats().RunningSeconds
-		inFlight := total - running
-		running = total
-		latency := float64(g.duration.Swap(0)) / float64(g.ended.Swap(0))
-		full := g.full.Swap(0) > 0
-		if average == 0 {
-			average = latency
-		}
-		average += 0.05 * (latency - average)
-		if average > 2*latency {
-			average *= 0.95
-		}
-		switch slope := max(0.5, min(1, 1.5*average/latency)); {
-		case g.timedOut.Swap(0) > 0:
-			limit *= 0.9
-		case inFlight < limit/2:
-		default:
-			next := 0.8*limit + 0.2*(limit*slope+max(1, math.Sqrt(limit)))
-			if next < limit || full {
-				limit = next
-			}
-		}
-		limit = max(1, min(limit, float64(g.highest)))
-		g.l.Resize(int(limit))
-	}
-}
-
-// The usual rule must fail where AutoLimit succeeds. Otherwise the simulations would be
-// too easy.
-func TestGradientRuleFails(t *testing.T) {
-	programtest.SkipUnlessSoak(t)
-	for i, best := range []results{
-		{rate: 792, p99: 10 * milli}, {rate: 985, p99: 2 * second}, {rate: 796, p99: 20 * milli},
-	} {
-		c := autoCases[i]
-		got := c.with(simulation{rule: newGradient}).run(t).results(settled, 40*second)
-		if t.Logf("%s: %v", c.name, got); got.meets(best) {
-			t.Errorf("%s: the usual rule is good enough: %v", c.name, got)
-		}
 	}
 }

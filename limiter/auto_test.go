@@ -2,6 +2,7 @@ package limiter_test
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"runtime"
 	"sync"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/limiter"
+	"github.com/weir-run/weir/test/programtest"
 )
 
 func TestAutoLimitStart(t *testing.T) {
@@ -144,7 +146,7 @@ func TestAutoLimitConcurrently(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var running, clients sync.WaitGroup
 	running.Go(func() { a.Run(ctx) })
-	deadline := time.Now().Add(30 * time.Second)
+	deadline := time.Now().Add(programtest.WaitTimeout)
 	for i := range 20 {
 		clients.Go(func() {
 			random := rand.New(rand.NewPCG(7, uint64(i)))
@@ -171,11 +173,12 @@ func TestAutoLimitConcurrently(t *testing.T) {
 	if changes.Load() < 2 || l.Running() != 0 {
 		t.Errorf("%d changes, %d still running", changes.Load(), l.Running())
 	}
-	for deadline = time.Now().Add(10 * time.Second); runtime.NumGoroutine() > before; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("%d goroutines, %d before", runtime.NumGoroutine(), before)
+	programtest.WaitFor(t, "all goroutines have returned", func() error {
+		if n := runtime.NumGoroutine(); n > before {
+			return fmt.Errorf("%d goroutines, %d before", n, before)
 		}
-	}
+		return nil
+	})
 }
 
 func TestAutoLimitDoesNotAllocate(t *testing.T) {

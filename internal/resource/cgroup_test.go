@@ -13,7 +13,6 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
-	"time"
 
 	"github.com/weir-run/weir/test/programtest"
 )
@@ -398,15 +397,13 @@ func newNestedCgroups(t *testing.T, controller, v1limit, v2limit string) nestedC
 
 // removeCgroup removes a cgroup. That fails until its last process has been reaped.
 func removeCgroup(t *testing.T, dir string) {
-	for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(10 * time.Millisecond) {
-		err := os.Remove(dir)
-		if err == nil || errors.Is(err, os.ErrNotExist) {
-			return
+	if err := programtest.Poll(func() error {
+		if err := os.Remove(dir); !errors.Is(err, os.ErrNotExist) {
+			return err
 		}
-		if time.Now().After(deadline) {
-			t.Error(err)
-			return
-		}
+		return nil
+	}); err != nil {
+		t.Error(err)
 	}
 }
 

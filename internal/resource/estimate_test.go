@@ -178,6 +178,7 @@ func (m *containerModel) meanRunning() float64 {
 
 // Each request needs 50 MiB, and the container has 256 MiB: four requests fit.
 func TestEstimatePreventsOutOfMemory(t *testing.T) {
+	const unpredictable = "10 or 40 MiB"
 	growing := func(r *modelRequest, age time.Duration) float64 {
 		return r.size * min(1, age.Seconds()/(r.end-r.start).Seconds())
 	}
@@ -199,7 +200,7 @@ func TestEstimatePreventsOutOfMemory(t *testing.T) {
 				return r.size * max(0, min(1, (age.Seconds()-0.3)/0.05))
 			}
 		}, 2},
-		"10 or 40 MiB": {func(m *containerModel) {
+		unpredictable: {func(m *containerModel) {
 			n := 0
 			m.duration = func() time.Duration { return time.Duration(300+m.random.IntN(400)) * time.Millisecond }
 			m.size = func() float64 {
@@ -222,7 +223,13 @@ func TestEstimatePreventsOutOfMemory(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			for seed := range programtest.Rounds(1, 1, 20) {
+			seeds, tolerated := programtest.Rounds(1, 1, 20), 0
+			if name == unpredictable { // the rate of decision 0011
+				programtest.SkipIfShort(t)
+				seeds, tolerated = 20, 2
+			}
+			var exceeded []int
+			for seed := range seeds {
 				m := newContainerModel(256*mib, 22*mib, 100, uint64(seed))
 				if c.set != nil {
 					c.set(m)
@@ -230,12 +237,15 @@ func TestEstimatePreventsOutOfMemory(t *testing.T) {
 				m.run(12 * time.Second)
 				t.Logf("seed %d: peak %.0f MiB, mean running %.2f, %d responses, %d rejections",
 					seed, m.peak/mib, m.meanRunning(), m.finished, m.rejected)
-				if m.peak > m.limit && (seed == 0 || name != "10 or 40 MiB") { // decision 0011: unpredictable sizes can exceed the limit
-					t.Errorf("seed %d: peak of %.0f MiB, the limit is %.0f", seed, m.peak/mib, m.limit/mib)
+				if m.peak > m.limit {
+					exceeded = append(exceeded, seed)
 				}
 				if m.meanRunning() < c.minMean {
 					t.Errorf("seed %d: %.2f running on average, want at least %.1f", seed, m.meanRunning(), c.minMean)
 				}
+			}
+			if len(exceeded) > tolerated {
+				t.Errorf("the limit was exceeded with the seeds %v, want at most %d of %d", exceeded, tolerated, seeds)
 			}
 		})
 	}
