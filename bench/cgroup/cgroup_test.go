@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/weir-run/weir/test/programtest"
 )
 
 // With CGROUP_TEST_OWNER this is the process that TestRemovedAfterKill kills.
@@ -95,14 +97,25 @@ func TestMemoryAndPids(t *testing.T) {
 func TestCPU(t *testing.T) {
 	t.Parallel()
 	c := newGroup(t, Limits{CPU: 0.2})
+	var quota []byte
+	for _, file := range []string{"cpu.max", "cpu.cfs_quota_us", "cpu.cfs_period_us"} { // of v2, or of v1
+		text, _ := os.ReadFile(filepath.Join(c.cpu.dir, file))
+		quota = append(quota, text...)
+	}
+	var allowed, period int
+	if _, err := fmt.Sscan(string(quota), &allowed, &period); err != nil || 5*allowed != period {
+		t.Errorf("the kernel has the quota and period %q, want a fifth: %v", quota, err)
+	}
 	began := time.Now()
 	cmd := c.Command("sh", "-c", "i=0; while [ $i -lt 100000 ]; do i=$((i + 1)); done")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
+	used, took := cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime(), time.Since(began)
+	t.Logf("%v of CPU time in %v", used, took)
 	// 50 % more are possible because the first and last periods are incomplete.
-	if used, took := cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime(), time.Since(began); used.Seconds() > 0.3*took.Seconds()+0.02 {
-		t.Errorf("%v of CPU time in %v", used, took)
+	if programtest.Soak && used.Seconds() > 0.3*took.Seconds()+0.02 {
+		t.Error("that is more than the quota")
 	}
 }
 
@@ -119,14 +132,7 @@ func TestCloseKillsProcesses(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	for end := time.Now().Add(10 * time.Second); ; time.Sleep(5 * time.Millisecond) {
-		if n, _ := c.Pids(); n == 3 {
-			break
-		}
-		if time.Now().After(end) {
-			t.Fatal("the processes do not start")
-		}
-	}
+	programtest.Eventually(t, "three processes run", func() bool { n, _ := c.Pids(); return n == 3 })
 	if err := c.Close(); err != nil {
 		t.Error(err)
 	}
@@ -166,14 +172,7 @@ func TestRemovedAfterKill(t *testing.T) {
 	}
 	_ = owner.Wait()
 	for _, dir := range dirs {
-		for end := time.Now().Add(10 * time.Second); ; time.Sleep(5 * time.Millisecond) {
-			if _, err := os.Stat(dir); os.IsNotExist(err) {
-				break
-			}
-			if time.Now().After(end) {
-				t.Fatalf("%s still exists", dir)
-			}
-		}
+		programtest.Eventually(t, dir+" is removed", func() bool { _, err := os.Stat(dir); return os.IsNotExist(err) })
 	}
 }
 

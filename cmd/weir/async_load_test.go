@@ -142,7 +142,7 @@ func TestAsyncUsesAllSlots(t *testing.T) {
 	ended := p.waitAllEnded(ids)
 	all := requests.read()
 	last := checkProcessedOnce(t, ids, ended, all)
-	if n := maxConcurrent(all); n > slots {
+	if n := maxConcurrent(all); n != slots {
 		t.Errorf("%d calls ran at the same time in %d slots", n, slots)
 	}
 	if share := p.rejectedShare("slow"); share >= .01 {
@@ -151,7 +151,7 @@ func TestAsyncUsesAllSlots(t *testing.T) {
 	// Compare with the time in the handlers, which is longer on a busy machine.
 	took, ideal := last.Sub(first), handlerTime(all)/slots
 	t.Logf("%d calls of 1 s in %d slots: %v, %.2f times the ideal %v", calls, slots, took, took.Seconds()/ideal.Seconds(), ideal)
-	if took > ideal*3/2 {
+	if programtest.Soak && took > ideal*3/2 {
 		t.Errorf("%v is more than 1.5 times the ideal %v", took, ideal)
 	}
 }
@@ -195,8 +195,13 @@ func TestBacklogScalesUp(t *testing.T) {
 		t.Errorf("%+v: want %d replicas", e, min(want, maxReplicas))
 	}
 	// If replicas start slowly, the backlog has shrunk before the maximum is needed.
-	if reached < maxReplicas/2 {
-		t.Errorf("%d replicas for 500 calls, want at least %d", reached, maxReplicas/2)
+	least := 2
+	if programtest.Soak {
+		least = maxReplicas / 2
+	}
+	t.Logf("up to %d replicas", reached)
+	if reached < least {
+		t.Errorf("%d replicas for 500 calls, want at least %d", reached, least)
 	}
 	if share := p.rejectedShare("many"); share >= .01 {
 		t.Errorf("pods rejected %.1f %% of the deliveries", 100*share)

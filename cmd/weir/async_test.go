@@ -176,7 +176,7 @@ func TestAsyncShutdownTimeout(t *testing.T) {
 	if code := p.Wait(); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
-	log := p.Log.String()
+	log := p.FinalLog()
 	if !strings.Contains(log, "asynchronous calls aborted") || strings.Contains(log, "upgraded connections closed") {
 		t.Error(log)
 	}
@@ -280,7 +280,7 @@ func TestCallbacks(t *testing.T) {
 		t.Errorf("%+v", next)
 	}
 	p.WaitLog("trace-2") // the X-Call-Id
-	if log := p.Log.String(); strings.Contains(log, "confidential") || strings.Contains(log, id) {
+	if log := p.FinalLog(); strings.Contains(log, "confidential") || strings.Contains(log, id) {
 		t.Error("the log contains the query of the callback URL or the ID that gives access to the result")
 	}
 	chained := slices.DeleteFunc(requests.read(), func(e entry) bool { return e.URI != "/from/echo?n=3" || e.Event != eventStarted })

@@ -17,7 +17,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -133,15 +132,14 @@ func TestBurstFromZero(t *testing.T) {
 		})
 	}
 	all.Wait()
-	p.WaitLog(`msg=woken function=echo.default`)
-	if n := strings.Count(p.Log.String(), `msg=woken function=echo.default`); n != 1 {
-		t.Errorf("%d wake-ups in the log, want 1", n)
-	}
 	if n := p.metric(`weir_wakes_total{function_name="echo.default",result="done"}`); n != 1 {
 		t.Errorf("%v wake-ups in the metrics, want 1", n)
 	}
 	if n := p.metric(`gateway_function_invocation_total{code="200",function_name="echo.default"}`); n != 300 {
 		t.Errorf("%v requests in the metrics, want 300", n)
+	}
+	if n := strings.Count(p.FinalLog(), `msg=woken function=echo.default`); n != 1 {
+		t.Errorf("%d wake-ups in the log, want 1", n)
 	}
 }
 
@@ -310,11 +308,9 @@ func TestProtectedRoutes(t *testing.T) {
 			if r := p.get("/function/echo/dump", credentials, "X-Other: 1"); !strings.Contains(r.text, "X-Other") || strings.Contains(r.text, "Authorization") {
 				t.Errorf("the function got %s", r.text)
 			}
-			if strings.Contains(p.Log.String(), string(password)) {
+			if strings.Contains(p.FinalLog(), string(password)) {
 				t.Error("the password is in the log")
 			}
-			p.Signal(syscall.SIGTERM)
-			p.Wait()
 		}
 	})
 	t.Run("with a data directory", func(t *testing.T) {
@@ -349,7 +345,7 @@ func TestProtectedRoutes(t *testing.T) {
 				t.Errorf("password %q: %s, want %d", password, response.Status, status)
 			}
 		}
-		if strings.Contains(p.Log.String(), "secret words") {
+		if strings.Contains(p.FinalLog(), "secret words") {
 			t.Error("the password is in the log")
 		}
 	})

@@ -88,7 +88,7 @@ func TestShutdownTimeout(t *testing.T) {
 	if code := p.Wait(); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
-	if !strings.Contains(p.Log.String(), "upgraded connections closed: still open after WEIR_SHUTDOWN_TIMEOUT") {
+	if !strings.Contains(p.FinalLog(), "upgraded connections closed: still open after WEIR_SHUTDOWN_TIMEOUT") {
 		t.Error("the log does not say that a connection was closed")
 	}
 	p.CheckLeftovers()

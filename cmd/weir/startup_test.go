@@ -20,7 +20,7 @@ func runToExit(t *testing.T, p *program, code int) string {
 		t.Errorf("exit code %d, want %d", got, code)
 	}
 	p.CheckLeftovers()
-	return p.Log.String()
+	return p.FinalLog()
 }
 
 // expectLines checks that log has a line for each of the texts.
@@ -114,7 +114,7 @@ func TestUnknownSetting(t *testing.T) {
 	t.Parallel()
 	p := startLocal(t, "functions: {remote: {url: http://127.0.0.1:1}}", "WEIR_HOLD_TIME=1s", "WEIR_PORT=tcp://10.0.0.1:80")
 	p.WaitLog("variable=WEIR_HOLD_TIME")
-	if strings.Contains(p.Log.String(), "variable=WEIR_PORT") {
+	if strings.Contains(p.FinalLog(), "variable=WEIR_PORT") {
 		t.Error("weir warns of a variable that Kubernetes sets")
 	}
 }
@@ -208,7 +208,7 @@ users: [{name: u, user: {token: confidential}}]
 	})
 	warning := regexp.MustCompile(`level=WARN .*` + regexp.QuoteMeta(server) + `.*connection refused`)
 	p.Until("the log has the address and the reason", func() bool { return warning.MatchString(p.Log.String()) })
-	if strings.Contains(p.Log.String(), "confidential") {
+	if strings.Contains(p.FinalLog(), "confidential") {
 		t.Error("the token is in the log")
 	}
 }

@@ -137,7 +137,7 @@ func TestTraceHeaderWithoutTracing(t *testing.T) {
 		p.get("/function/f/dump", traceparent(trace)).check(t, http.StatusOK, traceparent(trace))
 	}
 	p.WaitLog("trace_id=" + warmTrace)
-	if n := strings.Count(p.Log.String(), "trace_id="); n != 1 {
+	if n := strings.Count(p.FinalLog(), "trace_id="); n != 1 {
 		t.Errorf("%d trace IDs in the log, want only the valid one", n)
 	}
 }

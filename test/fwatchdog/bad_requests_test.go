@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/weir-run/weir/test/programtest"
 )
@@ -142,20 +143,27 @@ func TestMaxBody(t *testing.T) {
 func TestSlowClients(t *testing.T) {
 	programtest.SkipIfShort(t)
 	t.Parallel()
-	w := startHTTP(t, "read_timeout=300ms")
-	silent, head := w.send(""), w.send("GET /x HTTP/1.1\r\nHost:")
-	body := w.send(rawHead("POST", "/x", "slow", "Content-Length: 10") + "half")
-	for _, c := range []*conn{silent, head} {
-		if got := c.rest(); got != "" && !regexp.MustCompile(`^HTTP/1\.1 (400|408) `).MatchString(got) {
-			t.Errorf("response %q, want 408", got)
+	programtest.WithGrowingTimeout(t, func(timeout time.Duration) bool {
+		w := startHTTP(t, "read_timeout="+timeout.String())
+		silent, head := w.send(""), w.send("GET /x HTTP/1.1\r\nHost:")
+		r, err := w.send(rawHead("POST", "/x", "slow", "Content-Length: 10") + "half").next()
+		if err != nil { // the timeout may have expired before the first byte
+			t.Logf("read_timeout=%v: %v", timeout, err)
+			return false
 		}
-	}
-	if r := body.response(); r.StatusCode != 408 || !r.Close {
-		t.Errorf("status %d, close %v; want 408 and a closed connection", r.StatusCode, r.Close)
-	}
-	for _, r := range w.requests() {
-		if r.ID == "slow" && r.BodyErr == "" {
-			t.Errorf("the handler received a complete request: %+v", r)
+		if r.StatusCode != 408 || !r.Close {
+			t.Errorf("status %d, close %v; want 408 and a closed connection", r.StatusCode, r.Close)
 		}
-	}
+		for _, c := range []*conn{silent, head} {
+			if got := c.rest(); got != "" && !regexp.MustCompile(`^HTTP/1\.1 (400|408) `).MatchString(got) {
+				t.Errorf("response %q, want 408", got)
+			}
+		}
+		for _, r := range w.requests() {
+			if r.ID == "slow" && r.BodyErr == "" {
+				t.Errorf("the handler received a complete request: %+v", r)
+			}
+		}
+		return true
+	})
 }

@@ -56,7 +56,7 @@ func TestForkModes(t *testing.T) {
 				wantBody(t, run("stderr words", ""), "out")
 				w.WaitLog(" stderr: words\n")
 			}
-			if line := regexp.MustCompile(`(?m)^\S+ \S+ POST / - 200 - ContentLength: 5B \(\d+\.\d{4}s\)$`); mode != "classic" && !line.MatchString(w.Log.String()) {
+			if line := regexp.MustCompile(`(?m)^\S+ \S+ POST / - 200 - ContentLength: 5B \(\d+\.\d{4}s\)$`); mode != "classic" && !line.MatchString(w.LogUpTo(" 499 ")) {
 				t.Error("the first request is not logged as by OpenFaaS")
 			}
 			w.wantNoLeak(before)

@@ -157,9 +157,9 @@ func (w *fwatchdog) wantExit(code int) {
 	}
 }
 
-// logLines counts the lines of the log that contain all texts.
+// logLines stops fwatchdog if it still runs, and counts the lines of its log that contain all texts.
 func (w *fwatchdog) logLines(texts ...string) (n int) {
-	for line := range strings.Lines(w.Log.String()) {
+	for line := range strings.Lines(w.FinalLog()) {
 		if !slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(line, text) }) {
 			n++
 		}

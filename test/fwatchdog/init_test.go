@@ -81,7 +81,7 @@ func TestSignals(t *testing.T) {
 		wantBody(t, running.response(), "done")
 		w.wantExit(0)
 		wantGone(t, group)
-		log := w.Log.String()
+		log := w.FinalLog()
 		if answer, term := strings.Index(log, "handler answers\n"), strings.Index(log, "handler SIGTERM\n"); answer < 0 || term < answer || !strings.Contains(log, "grandchild SIGTERM\n") {
 			t.Error("the group did not receive SIGTERM after the last response")
 		}
@@ -296,7 +296,7 @@ func TestTerminal(t *testing.T) {
 		w.Signal(syscall.SIGWINCH)                      // the size of the terminal has changed
 		w.WaitLog("handler SIGWINCH\n")
 		wantStatus(t, w.do("GET", "/_/ready", ""), 200)
-		if log := w.Log.String(); strings.Contains(log, "handler SIGHUP") || strings.Contains(log, "handler SIGCONT") {
+		if log := w.LogUpTo("handler SIGWINCH"); strings.Contains(log, "handler SIGHUP") || strings.Contains(log, "handler SIGCONT") {
 			t.Error("the handler received signals because its terminal was handed over")
 		}
 		terminal.Close()

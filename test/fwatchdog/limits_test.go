@@ -37,7 +37,7 @@ func TestHealthAndReady(t *testing.T) {
 	}
 	release()
 	w.ready()
-	if w.logLines("/_/ready", "405") > 0 || w.metric(`http_requests_total{code="405",method="post"}`) > 0 {
+	if w.metric(`http_requests_total{code="405",method="post"}`) > 0 || w.logLines("/_/ready", "405") > 0 {
 		t.Error("requests to /_/ready are logged or counted")
 	}
 

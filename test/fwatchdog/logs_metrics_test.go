@@ -31,7 +31,7 @@ func TestAccessLog(t *testing.T) {
 	w.do("GET", "/"+strings.Repeat("z", 100_000), "")
 	w.Signal(sigterm)
 	w.wantExit(0) // the log is complete then
-	log := w.Log.String()
+	log := w.FinalLog()
 	if first, _, _ := strings.Cut(log, "\n"); !strings.Contains(first, programtest.Version) || !strings.Contains(first, programtest.Commit) {
 		t.Errorf("first line %q, want version and commit", first)
 	}
@@ -60,7 +60,7 @@ func TestAccessLogAsJSON(t *testing.T) {
 	w.Signal(sigterm)
 	w.wantExit(0)
 	requests := 0
-	for line := range strings.Lines(w.Log.String()) {
+	for line := range strings.Lines(w.FinalLog()) {
 		var fields map[string]any
 		if err := json.Unmarshal([]byte(line), &fields); err != nil {
 			t.Errorf("line %q: %v", line, err)

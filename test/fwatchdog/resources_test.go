@@ -103,7 +103,8 @@ func (w *fwatchdog) wantExhausted(resource string) {
 func TestMemoryRunsOut(t *testing.T) {
 	programtest.SkipIfShort(t)
 	t.Parallel()
-	w := startLimited(t, cgroup.Limits{Memory: 256 * mib, Pids: 200}, "stuck_timeout=1s")
+	const stuckTimeout = time.Second
+	w := startLimited(t, cgroup.Limits{Memory: 256 * mib, Pids: 200}, "stuck_timeout="+stuckTimeout.String())
 	for _, resource := range []string{"memory", "fds", "pids", "disk"} {
 		eventually(t, "the use of "+resource+" is known", func() bool {
 			v := w.metric(`watchdog_resource_usage_ratio{resource="` + resource + `"}`)
@@ -113,8 +114,8 @@ func TestMemoryRunsOut(t *testing.T) {
 	one, two := w.occupy(), w.occupy()
 	w.keep(225) // 90 % are 230, and both programs need 10 to 20
 	w.wantExhausted("memory")
-	time.Sleep(1200 * time.Millisecond) // longer than stuck_timeout, under load
-	wantStatus(t, w.do("GET", "/_/health", ""), 200)
+	time.Sleep(stuckTimeout)       // it began before the first rejection, so it has expired now
+	w.waitStatus("/_/health", 200) // a failure would last as long as memory is used up
 
 	if err := w.cgroup.SetMemory(1024 * mib); err != nil {
 		t.Fatal(err)
@@ -458,12 +459,13 @@ func TestControlGroupsNotReadable(t *testing.T) {
 	l.run(w, once)
 	l.wantFair(t)
 	for _, resource := range []string{"memory", "pids"} {
-		w.WaitLog(resource)
-		if n := w.logLines(resource); n != 1 {
-			t.Errorf("%d lines of the log are about %s, want 1", n, resource)
-		}
 		if v := w.metric(`watchdog_resource_usage_ratio{resource="` + resource + `"}`); v >= 0 {
 			t.Errorf("the use of %s is %v, want none", resource, v)
+		}
+	}
+	for _, resource := range []string{"memory", "pids"} {
+		if n := w.logLines(resource); n != 1 {
+			t.Errorf("%d lines of the log are about %s, want 1", n, resource)
 		}
 	}
 }
