@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -166,11 +167,12 @@ func TestLoadsCloseConnections(t *testing.T) {
 		t.Fatal(err)
 	}
 	server.CloseClientConnections()
-	for deadline := time.Now().Add(10 * time.Second); programtest.Descriptors() > before; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("%d descriptors, %d before", programtest.Descriptors(), before)
+	programtest.WaitFor(t, "all connections are closed", func() error {
+		if n := programtest.Descriptors(); n > before {
+			return fmt.Errorf("%d descriptors, %d before", n, before)
 		}
-	}
+		return nil
+	})
 }
 
 func TestQuantiles(t *testing.T) {

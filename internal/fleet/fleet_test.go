@@ -13,8 +13,7 @@ import (
 	"github.com/weir-run/weir/test/programtest"
 )
 
-// waitTimeout is long enough for every condition on a busy machine.
-const waitTimeout = 30 * time.Second
+var waitTimeout = programtest.WaitTimeout
 
 func refOf(i int) function.Ref {
 	return function.Ref{Name: fmt.Sprintf("f%d", i), Namespace: "test"}

@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/weir-run/weir/test/programtest"
 )
 
 // listen calls serve for each connection, and closes it afterwards.
@@ -113,10 +115,16 @@ func TestProbe(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			r := &probeRequest{addr: c.addr, timeout: waitTimeout, keepAlive: true}
+			var out probeResult
 			if c.want.timeout {
-				r.timeout = 300 * time.Millisecond
+				programtest.WithGrowingTimeout(t, func(timeout time.Duration) bool {
+					r.timeout = timeout
+					out = probePod(t.Context(), r)
+					return !out.timeout || out.outcome == c.want.outcome // else it expired at an earlier step
+				})
+			} else {
+				out = probePod(t.Context(), r)
 			}
-			out := probePod(t.Context(), r)
 			if out.conn != nil {
 				_ = out.conn.Close()
 				out.conn = nil

@@ -49,22 +49,16 @@ func runFleet(t testing.TB, pr *Prober) *Fleet {
 // waitFor waits for a condition on a function's pods.
 func waitFor(t testing.TB, e *Entry, what string, condition func() bool) {
 	t.Helper()
-	timeout := time.After(waitTimeout)
-	for {
-		changed := e.Changed()
+	programtest.WaitFor(t, what, func() error {
 		if condition() {
-			return
+			return nil
 		}
-		select {
-		case <-changed:
-		case <-time.After(10 * time.Millisecond): // not every condition is broadcast
-		case <-timeout:
-			for _, p := range e.Pods() {
-				t.Logf("%s: %v, %+v", p.Info().Name, p.State(), *p.Status())
-			}
-			t.Fatalf("after %v still not: %s", waitTimeout, what)
+		var pods []string
+		for _, p := range e.Pods() {
+			pods = append(pods, fmt.Sprintf("%s: %v, %+v", p.Info().Name, p.State(), *p.Status()))
 		}
-	}
+		return fmt.Errorf("the pods are %q", pods)
+	})
 }
 
 // attemptsOf is how often a pod was probed since it got into its class.

@@ -347,11 +347,12 @@ func TestCloseLeaksNoGoroutines(t *testing.T) {
 		_, _ = io.WriteString(w, "line\n")
 		_ = w.Close()
 	}
-	for end := time.Now().Add(20 * time.Second); runtime.NumGoroutine() > before; runtime.Gosched() {
-		if time.Now().After(end) {
-			t.Fatalf("%d goroutines, %d before", runtime.NumGoroutine(), before)
+	programtest.WaitFor(t, "all goroutines have returned", func() error {
+		if n := runtime.NumGoroutine(); n > before {
+			return fmt.Errorf("%d goroutines, %d before", n, before)
 		}
-	}
+		return nil
+	})
 }
 
 func TestWriteAllocatesNothing(t *testing.T) {

@@ -11,7 +11,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -160,13 +159,13 @@ func helpOrphans() error {
 			return err
 		}
 	}
-	for deadline := time.Now().Add(programtest.WaitTimeout); ; time.Sleep(time.Millisecond) {
-		if _, err := findExited(unix.P_ALL, 0); errors.Is(err, syscall.ECHILD) {
-			break
-		}
-		if time.Now().After(deadline) {
+	if err := programtest.Poll(func() error {
+		if _, err := findExited(unix.P_ALL, 0); !errors.Is(err, syscall.ECHILD) {
 			return errors.New("some orphans were not reaped")
 		}
+		return nil
+	}); err != nil {
+		return err
 	}
 	r.Close()
 	return nil

@@ -13,7 +13,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -219,13 +218,13 @@ func helpLimit() error {
 		go io.Copy(io.Discard, pr)
 		release = append(release, pw)
 	}
-	for deadline := time.Now().Add(programtest.WaitTimeout); ; time.Sleep(time.Millisecond) {
-		if tasks, err := os.ReadDir("/proc/self/task"); err != nil || len(tasks) > threads {
-			break
+	if err := programtest.Poll(func() error {
+		if tasks, err := os.ReadDir("/proc/self/task"); err == nil && len(tasks) <= threads {
+			return fmt.Errorf("the runtime has created only %d threads", len(tasks))
 		}
-		if time.Now().After(deadline) {
-			return errors.New("the runtime has not created enough threads")
-		}
+		return nil
+	}); err != nil {
+		return err
 	}
 	for _, pw := range release {
 		pw.Close()

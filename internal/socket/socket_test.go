@@ -1,15 +1,17 @@
-package socket
+package socket_test
 
 import (
 	"errors"
 	"net"
 	"syscall"
 	"testing"
-	"time"
+
+	"github.com/weir-run/weir/internal/socket"
+	"github.com/weir-run/weir/test/programtest"
 )
 
 // connect returns both ends of a connection.
-func connect(t *testing.T) (c *Conn, peer *net.TCPConn) {
+func connect(t *testing.T) (c *socket.Conn, peer *net.TCPConn) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -25,7 +27,7 @@ func connect(t *testing.T) (c *Conn, peer *net.TCPConn) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { dialed.Close(); accepted.Close() })
-	if c, err = New(dialed); err != nil {
+	if c, err = socket.New(dialed); err != nil {
 		t.Fatal(err)
 	}
 	return c, accepted.(*net.TCPConn)
@@ -40,11 +42,7 @@ func TestReadableKeepsError(t *testing.T) {
 	}
 	_ = peer.SetLinger(0)
 	_ = peer.Close()
-	for deadline := time.Now().Add(time.Minute); !c.Readable(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("not readable after a reset")
-		}
-	}
+	programtest.Eventually(t, "readable after a reset", c.Readable)
 	if n, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("%d %v, want ECONNRESET", n, err)
 	}

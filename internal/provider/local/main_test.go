@@ -2,6 +2,7 @@ package local
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -20,8 +21,7 @@ import (
 	"github.com/weir-run/weir/test/programtest"
 )
 
-// waitTimeout is the timeout for every condition. It is long because the machine may be busy.
-const waitTimeout = time.Minute
+var waitTimeout = programtest.WaitTimeout
 
 // helperArg is the first argument that makes the test binary call runHelper.
 const helperArg = "as-weir"
@@ -161,17 +161,12 @@ func (s *fixture) watchdogPIDs(name string) (pids []int) {
 // eventually waits until problem returns "".
 func eventually(t testing.TB, what string, problem func() string) {
 	t.Helper()
-	deadline := time.Now().Add(waitTimeout)
-	for {
-		text := problem()
-		if text == "" {
-			return
+	programtest.WaitFor(t, what, func() error {
+		if text := problem(); text != "" {
+			return errors.New(text)
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: timeout after %v: %s", what, waitTimeout, text)
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
+		return nil
+	})
 }
 
 func ref(name string) function.Ref { return function.Ref{Name: name, Namespace: "default"} }
