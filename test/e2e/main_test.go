@@ -185,6 +185,8 @@ func (n *node) provide() error {
 	}
 	if err := errors.Join(
 		n.image("weir/weir:"+imageTag, "-user", "65532", file("weir")), n.image("weir/nats:"+imageTag, "-user", "12000", file("nats-server")),
+		// The default image of the first chart.
+		n.image("weir/weir:0.1.0", "-user", "65532", file("weir")),
 		// As named in README.md, the chart and deploy/.
 		n.image("ghcr.io/weir-run/weir:0.1.0", "-user", "65532", file("weir")), n.image("ghcr.io/weir-run/fwatchdog:0.1.0", "-user", "12000", file("fwatchdog")),
 		n.image("ghcr.io/weir-run/hello:0.1.0", "-user", "12000", "-env", "mode=http", "-env", "fprocess=/hello", "-env", "PORT=3000",
