@@ -18,7 +18,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -43,6 +43,7 @@ import (
 	"github.com/weir-run/weir/internal/fleet"
 	"github.com/weir-run/weir/internal/function"
 	"github.com/weir-run/weir/internal/provider/providertest"
+	"github.com/weir-run/weir/test/programtest"
 )
 
 // kubeBin is the environment variable with the directory of kube-apiserver and
@@ -50,8 +51,10 @@ import (
 // there or from PATH.
 const kubeBin = "WEIR_KUBE_BIN"
 
-// waitTimeout is long enough for every condition on a busy machine.
-const waitTimeout = 90 * time.Second
+var (
+	waitTimeout = programtest.WaitTimeout
+	eventually  = programtest.Eventually
+)
 
 // cluster is a real API server with etcd and the controllers that create pods. nodeAgent
 // replaces the scheduler and the kubelet.
@@ -79,14 +82,14 @@ func realCluster(t *testing.T) *cluster {
 	if os.Getenv(kubeBin) == "" {
 		t.Skip(kubeBin + " is not set: it names the directory with kube-apiserver and kube-controller-manager (make e2e-deps builds them)")
 	}
-	shared.once.Do(func() { shared.c, shared.err = startCluster(os.Getenv(kubeBin)) })
+	shared.once.Do(func() { shared.c, shared.err = startCluster(t, os.Getenv(kubeBin)) })
 	if shared.err != nil {
 		t.Fatal(shared.err)
 	}
 	return shared.c
 }
 
-func startCluster(bin string) (*cluster, error) {
+func startCluster(t *testing.T, bin string) (*cluster, error) {
 	dir, err := os.MkdirTemp("", "weir-kube-")
 	if err != nil {
 		return nil, err
@@ -99,8 +102,8 @@ func startCluster(bin string) (*cluster, error) {
 			return fail(fmt.Errorf("etcd: %w (Debian's package is etcd-server)", err))
 		}
 	}
-	c.etcdPort = freePort()
-	client, peer := fmt.Sprintf("http://127.0.0.1:%d", c.etcdPort), fmt.Sprintf("http://127.0.0.1:%d", freePort())
+	c.etcdPort = programtest.FreePort(t)
+	client, peer := fmt.Sprintf("http://127.0.0.1:%d", c.etcdPort), fmt.Sprintf("http://127.0.0.1:%d", programtest.FreePort(t))
 	if _, err := c.start("etcd", etcd, "--data-dir", filepath.Join(dir, "etcd"), "--unsafe-no-fsync",
 		"--listen-client-urls", client, "--advertise-client-urls", client,
 		"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", "default="+peer); err != nil {
@@ -109,7 +112,7 @@ func startCluster(bin string) (*cluster, error) {
 	if err := c.writeFiles(); err != nil {
 		return fail(err)
 	}
-	c.address = fmt.Sprintf("127.0.0.1:%d", freePort())
+	c.address = fmt.Sprintf("127.0.0.1:%d", programtest.FreePort(t))
 	if err := c.startServer(bin); err != nil {
 		return fail(err)
 	}
@@ -170,21 +173,31 @@ func (c *cluster) startServer(bin string) error {
 	if err != nil {
 		return err
 	}
-	for deadline := time.Now().Add(waitTimeout); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
+	err = programtest.Poll(func() error {
 		response, err := client.Get("https://" + c.address + "/readyz")
-		if err == nil {
-			response.Body.Close()
-			if response.StatusCode == http.StatusOK {
-				return nil
-			}
+		if err != nil {
+			return err
 		}
+		response.Body.Close()
+		if response.StatusCode != http.StatusOK {
+			return errors.New(response.Status)
+		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("kube-apiserver is not ready: %w\n%s", err, tail(c.path("apiserver.log")))
 	}
-	return fmt.Errorf("kube-apiserver is not ready after %v:\n%s", waitTimeout, tail(c.path("apiserver.log")))
+	return nil
 }
+
+// requireAlone panics if the test is parallel. A test that stops the API server, serves all
+// namespaces or changes an object outside its namespace would disturb the others.
+func requireAlone(t *testing.T) { t.Setenv("WEIR_TEST_ALONE", t.Name()) }
 
 // stopServer kills the API server. The returned function starts it again.
 func (c *cluster) stopServer(t *testing.T) (restart func()) {
 	t.Helper()
+	requireAlone(t)
 	c.mu.Lock()
 	cmd := c.server
 	c.mu.Unlock()
@@ -269,17 +282,6 @@ next:
 		found = append(found, lines.Text())
 	}
 	return found
-}
-
-func freePort() int {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		panic(err)
-	}
-	defer l.Close()
-	_, port, _ := net.SplitHostPort(l.Addr().String())
-	n, _ := strconv.Atoi(port)
-	return n
 }
 
 func tail(path string) string {
@@ -512,6 +514,9 @@ func (p *testNamespace) start(t *testing.T, change ...func(*Config)) *testProvid
 	for _, f := range change {
 		f(&cfg)
 	}
+	if slices.Contains(cfg.Namespaces, "*") {
+		requireAlone(t)
+	}
 	provider, err := New(cfg)
 	must(t, err)
 	l.Provider = provider
@@ -720,13 +725,4 @@ func (w *writeLog) read(t *testing.T, meta metav1.ObjectMeta) []providertest.Wri
 		return true
 	})
 	return all
-}
-
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(waitTimeout); !holds(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out after %v while waiting for %s", waitTimeout, what)
-		}
-	}
 }

@@ -71,8 +71,9 @@ func childWeir() {
 func TestKilledLeader(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, deployments)
+	kubeconfig := p.account(t, "killed", p.namespace, append(functionRules(p.namespace, "weir"), ownRules("weir")...))
 	child := exec.Command(os.Args[0])
-	child.Env = append(os.Environ(), asChild+"="+p.kubeconfig, "WEIR_TEST_NAMESPACE="+p.namespace)
+	child.Env = append(os.Environ(), asChild+"="+kubeconfig, "WEIR_TEST_NAMESPACE="+p.namespace)
 	out, err := child.StdoutPipe()
 	must(t, err)
 	must(t, child.Start())
@@ -82,9 +83,14 @@ func TestKilledLeader(t *testing.T) {
 	if _, err := out.Read(line); err != nil || string(line) != "elected" {
 		t.Fatalf("%q, %v", line, err)
 	}
-	l := p.start(t).waitSynced(t)
-	time.Sleep(4 * time.Second) // longer than the others need to check the Lease
-	if l.IsLeader() {
+	started := time.Now()
+	l := p.start(t)
+	// The second read shows that it has acted on the first.
+	eventually(t, "the other has read the Lease twice", func() bool {
+		return l.IsLeader() || len(p.audit(t, "serviceaccount:"+p.namespace+":weir", `"verb":"get"`, `"resource":"leases"`, `"name":"weir"`)) >= 2
+	})
+	// After leaseDuration it may rightly have replaced a leader that got no CPU time.
+	if l.IsLeader() && time.Since(started) < leaseDuration {
 		t.Fatal("two leaders")
 	}
 	child.Process.Kill()

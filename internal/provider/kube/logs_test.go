@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -19,13 +20,15 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/weir-run/weir/internal/function"
+	"github.com/weir-run/weir/test/programtest"
 )
 
 // kubelet serves the logs of all pods. Each pod writes a line per second from logEpoch on, some
 // milliseconds after the others, and then one long line.
 type kubelet struct {
-	mu   sync.Mutex
-	pods map[string][]string // by namespace, in order of the first request
+	mu       sync.Mutex
+	pods     map[string][]string // by namespace, in order of the first request
+	followed map[string]int      // by pod, the number of requests to follow its log
 }
 
 var logEpoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -40,6 +43,9 @@ func (k *kubelet) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		k.pods[namespace] = append(k.pods[namespace], name)
 	}
 	i := slices.Index(k.pods[namespace], name)
+	if r.URL.Query().Get("follow") == "true" {
+		k.followed[name]++
+	}
 	k.mu.Unlock()
 	since, _ := time.Parse(time.RFC3339, r.URL.Query().Get("sinceTime"))
 	for n := range kubeletLines {
@@ -52,9 +58,11 @@ func (k *kubelet) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // startKubelet makes the API server read all logs from a kubelet.
-func (c *cluster) startKubelet(t *testing.T) {
+func (c *cluster) startKubelet(t *testing.T) *kubelet {
 	t.Helper()
-	server := httptest.NewTLSServer(&kubelet{pods: map[string][]string{}})
+	requireAlone(t) // the pods of all tests are on this node
+	k := &kubelet{pods: map[string][]string{}, followed: map[string]int{}}
+	server := httptest.NewTLSServer(k)
 	t.Cleanup(server.Close)
 	host, port, _ := net.SplitHostPort(server.Listener.Addr().String())
 	number, _ := strconv.Atoi(port)
@@ -65,12 +73,12 @@ func (c *cluster) startKubelet(t *testing.T) {
 	_, err := c.admin.CoreV1().Nodes().Create(t.Context(), node, metav1.CreateOptions{})
 	must(t, err)
 	t.Cleanup(func() { c.admin.CoreV1().Nodes().Delete(context.Background(), "node", metav1.DeleteOptions{}) })
+	return k
 }
 
 func TestLogs(t *testing.T) {
-	t.Parallel()
 	p, l := startDeployer(t)
-	p.startKubelet(t)
+	k := p.startKubelet(t)
 	must(t, l.Deploy(t.Context(), p.request("f"), false))
 	pods := func(n int) {
 		p.resize(t, p.ref("f"), n)
@@ -120,11 +128,21 @@ func TestLogs(t *testing.T) {
 		})
 	}()
 	pods(3)
-	eventually(t, "the logs of three pods", func() bool { mu.Lock(); defer mu.Unlock(); return len(count) == 3 })
-	time.Sleep(2 * followInterval)
+	// The third request for a log shows that the second stream has been read to its end.
+	programtest.WaitFor(t, "the logs of three pods were read twice", func() error {
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		if len(k.followed) < 3 || slices.Min(slices.Collect(maps.Values(k.followed))) < 3 {
+			return fmt.Errorf("requests: %v", k.followed)
+		}
+		return nil
+	})
 	cancel()
 	if err := <-done; err != nil {
 		t.Error(err)
+	}
+	if len(count) != 3 {
+		t.Errorf("messages of %d pods, want 3", len(count))
 	}
 	for name, n := range count {
 		if n != kubeletLines+2 {
