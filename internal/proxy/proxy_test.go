@@ -345,7 +345,7 @@ func TestSlowResponse(t *testing.T) {
 // is closed.
 func TestClientDisconnects(t *testing.T) {
 	forBothEntryPoints(t, func(t *testing.T, via entryPoint) {
-		started, ended := make(chan struct{}), make(chan struct{})
+		started, ended := make(chan struct{}, 1), make(chan struct{}, 1)
 		f := httpUpstream(t, via, func(w http.ResponseWriter, r *http.Request) {
 			started <- struct{}{}
 			if _, err := io.Copy(io.Discard, r.Body); err == nil {
@@ -362,7 +362,7 @@ func TestClientDisconnects(t *testing.T) {
 			"POST / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n",
 		} {
 			c := send(t, f.Server, request)
-			<-started
+			receive(t, started)
 			if i%2 == 1 {
 				awaitWatching()
 			}

@@ -160,15 +160,26 @@ func TestWatchdogRejects(t *testing.T) {
 	}
 }
 
+// countedBody counts the calls of Read.
+type countedBody struct {
+	io.ReadCloser
+	reads *atomic.Int64
+}
+
+func (b countedBody) Read(p []byte) (int, error) {
+	b.reads.Add(1)
+	return b.ReadCloser.Read(p)
+}
+
 // A fwatchdog with a queue asks for a long body only when the request gets its slot, even
 // if that takes longer than continueTimeout.
 func TestWatchdogAsksAfterAdmission(t *testing.T) {
 	t.Parallel()
 	p := newPod(t, "max_inflight=1", "max_queue=4")
-	var buffered atomic.Int64
+	var reads atomic.Int64
 	g := newGateway(t, func(req *Request) error {
 		if req.r.URL.Path == "/quick" {
-			req.OnBuffer = func(n int) error { buffered.Add(int64(n)); return nil }
+			req.r.Body = countedBody{req.r.Body, &reads}
 		}
 		return sendToFirst(req, p)
 	})
@@ -188,8 +199,8 @@ func TestWatchdogAsksAfterAdmission(t *testing.T) {
 		return bytes.Contains(metrics, []byte("\nwatchdog_queue_depth 1\n"))
 	})
 	outlastContinueTimeout(t)
-	if buffered.Load() != 0 || p.received.Load() != 1 {
-		t.Errorf("%d bytes were read of the waiting request, %d requests received", buffered.Load(), p.received.Load())
+	if reads.Load() != 0 || p.received.Load() != 1 {
+		t.Errorf("%d reads of the waiting body, %d requests received", reads.Load(), p.received.Load())
 	}
 	close(p.release)
 	<-responded
