@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"reflect"
 	"strings"
 	"sync"
@@ -20,6 +21,7 @@ import (
 	"github.com/openfaas/faas-provider/logs"
 
 	"github.com/weir-run/weir/internal/function"
+	"github.com/weir-run/weir/test/programtest"
 )
 
 // figlet has a value for each field that the API shows.
@@ -255,11 +257,15 @@ func TestFaasCLI(t *testing.T) {
 	}
 }
 
-// TestRealFaasCLI runs the faas-cli that the environment variable FAAS_CLI names.
+// TestRealFaasCLI runs the faas-cli in the directory WEIR_KUBE_BIN, or else that in PATH.
 func TestRealFaasCLI(t *testing.T) {
-	cli := os.Getenv("FAAS_CLI")
-	if cli == "" {
-		t.Skip("FAAS_CLI is not set")
+	programtest.SkipIfShort(t)
+	t.Parallel()
+	cli, err := exec.LookPath(filepath.Join(os.Getenv("WEIR_KUBE_BIN"), "faas-cli"))
+	if err != nil {
+		if cli, err = exec.LookPath("faas-cli"); err != nil {
+			t.Skip("faas-cli is neither in WEIR_KUBE_BIN nor in PATH (make e2e-deps builds it)")
+		}
 	}
 	d := &fakeDeployer{delay: 50 * time.Millisecond, logs: func(_ context.Context, r logs.Request, yield func(logs.Message) error) error {
 		return yield(logs.Message{Name: r.Name, Text: "a log line"})
