@@ -240,19 +240,25 @@ func TestTwoGatewaysShareAPod(t *testing.T) {
 // client gets the response of a pod.
 func TestPodRejectsUntilTimeout(t *testing.T) {
 	t.Parallel()
-	s := newServerFixture(t, func(c *Config) { c.HoldTime = 300 * time.Millisecond })
-	pod := startWatchdog(t, "w", "max_inflight=1")
-	s.start("f", pod.pod)
-	defer s.occupy(pod.pod)()
-	start := time.Now()
-	res := s.mustSend("POST", "/f/echo", strings.NewReader("hello"))
-	if res.code != 429 || res.header.Get("X-Watchdog-Reject") != "inflight" || res.header.Get("Retry-After") == "" || res.header.Get("X-Call-Id") == "" {
-		t.Errorf("%+v", res)
-	}
-	if waited := time.Since(start); waited < 300*time.Millisecond {
-		t.Errorf("rejected after %v, before HoldTime was over", waited)
-	}
-	s.awaitIdle("f")
+	programtest.WithGrowingTimeout(t, func(holdTime time.Duration) bool {
+		s := newServerFixture(t, func(c *Config) { c.HoldTime = holdTime })
+		pod := startWatchdog(t, "w", "max_inflight=1")
+		s.start("f", pod.pod)
+		defer s.occupy(pod.pod)()
+		start := time.Now()
+		res := s.mustSend("POST", "/f/echo", strings.NewReader("hello"))
+		if res.code == 503 { // HoldTime was over before the pod was tried
+			return false
+		}
+		if res.code != 429 || res.header.Get("X-Watchdog-Reject") != "inflight" || res.header.Get("Retry-After") == "" || res.header.Get("X-Call-Id") == "" {
+			t.Errorf("%+v", res)
+		}
+		if waited := time.Since(start); waited < holdTime {
+			t.Errorf("rejected after %v, before HoldTime was over", waited)
+		}
+		s.awaitIdle("f")
+		return true
+	})
 }
 
 // killHandler kills the handler of a fwatchdog while the fwatchdog itself is

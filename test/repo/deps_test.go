@@ -130,7 +130,7 @@ func TestImportsFollowLayers(t *testing.T) {
 		}
 		for _, imported := range p.Imports {
 			if to, ours := inModule(imported); ours {
-				if isTool(to) {
+				if isTool(to) && !strings.HasSuffix(rel, "test") { // packages such as queuetest only serve tests
 					t.Errorf("%s imports %s outside of its tests", rel, to)
 				} else if layers[to].layer >= rule.layer {
 					t.Errorf("%s imports %s, which is not in a lower layer", rel, to)

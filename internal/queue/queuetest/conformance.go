@@ -10,6 +10,7 @@ import (
 
 	"github.com/weir-run/weir/internal/function"
 	"github.com/weir-run/weir/internal/queue"
+	"github.com/weir-run/weir/test/programtest"
 )
 
 // TestStore checks that a Store behaves as queue.Store documents. open returns an empty store, whose lease
@@ -118,9 +119,7 @@ func (c *storeTest) wantNothing(what string, lane queue.Lane, wait time.Duration
 
 func (c *storeTest) waitFor(what string, cond func() bool) {
 	c.Helper()
-	for ; !cond(); time.Sleep(10 * time.Millisecond) {
-		c.noError("waiting until "+what, c.ctx.Err())
-	}
+	programtest.Eventually(c.T, what, cond)
 }
 
 func id(n byte, seq uint64) queue.ID { return queue.ID{Nonce: queue.Nonce{0: n, 15: ^n}, Seq: seq} }
