@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"context"
 	"errors"
 	"go/types"
 	"os/exec"
@@ -86,28 +87,30 @@ var helpEntry = regexp.MustCompile(`(?m)^  (-?[a-z][a-z-]*)`)
 // TestFlags lists the commands and flags that the help of a program names, and that it accepts.
 func TestFlags(t *testing.T) {
 	t.Parallel()
-	today := surface{}
+	weir, fwatchdog, today := programtest.BuildWeir(t), programtest.BuildFwatchdog(t), surface{}
+	ctx, cancel := context.WithTimeout(t.Context(), programtest.WaitTimeout)
+	defer cancel()
 	var visit func(program, binary string, args ...string)
 	visit = func(program, binary string, args ...string) {
 		// -h ends the program with 0 after it has accepted the arguments before it. The first -h may be
 		// taken as the value of a flag.
-		cmd := exec.Command(binary, slices.Concat(args, []string{"-h", "-h"})...)
+		cmd := exec.CommandContext(ctx, binary, slices.Concat(args, []string{"-h", "-h"})...)
 		cmd.Dir, cmd.Env = t.TempDir(), []string{}
-		p := programtest.Start(t, cmd)
-		if p.Wait() != 0 {
+		help, err := cmd.CombinedOutput()
+		if err != nil {
 			return
 		}
 		today.add("%s", strings.Join(append([]string{program}, args...), " "))
 		if len(args) > 0 && strings.HasPrefix(args[len(args)-1], "-") {
 			return
 		}
-		for _, entry := range helpEntry.FindAllStringSubmatch(p.Log.String(), -1) {
+		for _, entry := range helpEntry.FindAllStringSubmatch(string(help), -1) {
 			if !slices.Contains(args, entry[1]) {
 				visit(program, binary, slices.Concat(args, entry[1:])...)
 			}
 		}
 	}
-	visit("weir", programtest.BuildWeir(t))
-	visit("fwatchdog", programtest.BuildFwatchdog(t))
+	visit("weir", weir)
+	visit("fwatchdog", fwatchdog)
 	check(t, "testdata/flags.txt", today)
 }
