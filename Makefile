@@ -32,7 +32,7 @@ PLATFORM  ?= linux/$(shell $(GO) env GOHOSTARCH)
 # The one that e2e-deps builds, else the one that is installed.
 HELM      ?= $(firstword $(wildcard bin/kube/helm) helm)
 
-.PHONY: help build samples check test browser soak faults lint lint-deps e2e-smoke-deps e2e-deps e2e-smoke e2e e2e-long cluster-test bench sweep plots sim fuzz run image image-weir release-snapshot release-check deploy docs screenshot clean
+.PHONY: help build samples check test browser soak faults lint lint-deps e2e-smoke-deps e2e-deps e2e-smoke e2e e2e-long cluster-test bench sweep plots sim fuzz run image image-weir kube-install kube-images release-snapshot release-check deploy docs screenshot clean
 
 help: ## Print this
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  %-16s %s\n", $$1, $$2}'
@@ -175,6 +175,15 @@ define build-image
 	set -x; $$engine build "$$@" --platform $(PLATFORM) $(if $(GO_IMAGE),--build-arg GO_IMAGE=$(GO_IMAGE)) \
 	  --build-arg VERSION=$(VERSION) --build-arg COMMIT=$(COMMIT) $(IMAGE_FLAGS) -f $(2) -t $(3) .
 endef
+
+kube-install: ## Build the images, and install or update weir and a sample in kubectl's cluster (docs/KUBERNETES.md)
+	@$(KUBE_ENV) deploy/install.sh
+
+kube-images: ## Only build the images and send them to that cluster, with the chart's version as their tag
+	@$(KUBE_ENV) deploy/images.sh
+
+# make also passes the variables of its command line to the scripts.
+KUBE_ENV = GO='$(GO)' HELM='$(HELM)' LDFLAGS='$(LDFLAGS)' TAGS='$(TAGS)'
 
 release-snapshot: ## Build the files, images and chart of a release into dist/, without signatures (release/README.md)
 	goreleaser release --snapshot --clean --skip=sign

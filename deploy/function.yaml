@@ -1,4 +1,5 @@
 # A sample function with its Service. For your own function, replace the image and the names.
+# make kube-install deploys it with an image that it builds.
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: hello, annotations: {weir/function: "true", weir/zero: "true"}}

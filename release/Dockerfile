@@ -1,5 +1,5 @@
 # The images of a release. oci.sh builds them from the programs in dist/, so that images, archives and
-# packages contain the same bytes. They have no base image.
+# packages contain the same bytes. They have no base image. deploy/images.sh also uses this file.
 FROM scratch AS weir
 COPY weir /
 USER 65532:65532
