@@ -23,15 +23,14 @@ import (
 	"github.com/weir-run/weir/test/programtest"
 )
 
-// readmeCommands returns the lines with curl in README.md's first section, without those of its subsections.
-func readmeCommands(t *testing.T) (commands []string) {
+// curlCommands returns the lines of a page that run curl, up to the heading end.
+func curlCommands(t *testing.T, page, end string) (commands []string) {
 	t.Helper()
-	text, err := os.ReadFile("../../README.md")
+	text, err := os.ReadFile("../../" + page)
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, after, _ := strings.Cut(string(text), "## Try it on this machine")
-	section, _, _ := strings.Cut(after, "\n##")
+	section, _, _ := strings.Cut(string(text), "\n## "+end)
 	for line := range strings.Lines(section) {
 		if strings.Contains(line, "curl ") {
 			commands = append(commands, strings.TrimSpace(line))
@@ -40,8 +39,8 @@ func readmeCommands(t *testing.T) (commands []string) {
 	return commands
 }
 
-// TestReadme runs README.md's commands with the built program and the sample stack,
-// from zero replicas until everything is scaled to zero again.
+// TestReadme runs the commands of README.md and the quick start with the built program and the sample
+// stack, from zero replicas until everything is scaled to zero again.
 func TestReadme(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -74,11 +73,11 @@ func TestReadme(t *testing.T) {
 		t.Errorf("running before the first request: %v", running)
 	}
 
-	want := []string{"HTTP/1.1 200 OK", "1       3      14", "2s later, from process ", `"Name":"slow"`, `"why":"`,
+	want := []string{"HTTP/1.1 200 OK", "HTTP/1.1 200 OK", "1       3      14", "2s later, from process ", `"Name":"slow"`, `"why":"`,
 		"HTTP/1.1 202 Accepted", `"state":"`, `{"deadLetters":[]}`}
-	commands := readmeCommands(t)
+	commands := append(curlCommands(t, "README.md", "On Kubernetes"), curlCommands(t, "docs/QUICKSTART.md", "Your own functions")...)
 	if len(commands) != len(want) {
-		t.Fatalf("README.md has %d commands, the test expects %d: %q", len(commands), len(want), commands)
+		t.Fatalf("the pages have %d commands, the test expects %d: %q", len(commands), len(want), commands)
 	}
 	asyncCall := "/async-call/ID"
 	for i, command := range commands {
@@ -93,7 +92,7 @@ func TestReadme(t *testing.T) {
 		if location := regexp.MustCompile(`(?m)^Location: (/async-call/[a-z0-9-]+)\r?$`).FindSubmatch(out); location != nil {
 			asyncCall = string(location[1])
 		}
-		if n := strings.Count(string(out), want[2]); i == 2 && n != 40 {
+		if n := strings.Count(string(out), want[3]); i == 3 && n != 40 {
 			t.Errorf("%d of 40 requests succeeded: %q", n, out)
 		}
 	}
