@@ -34,7 +34,7 @@ NAMESPACE=${NAMESPACE:-default}
 helm=("$HELM" upgrade --install weir ./chart --namespace "$NAMESPACE" --reuse-values --wait --timeout "$TIMEOUT"
   --set-string "image.repository=$prefix/weir,image.tag=$tag")
 # Users who may not create namespaces can still install into one that exists.
-if kubectl get namespace "$NAMESPACE" 2>&1 | grep NotFound >/dev/null; then helm+=(--create-namespace); fi
+if [[ $(kubectl get namespace "$NAMESPACE" 2>&1) = *NotFound* ]]; then helm+=(--create-namespace); fi
 [ -z "${SET:-}" ] || helm+=(--set "$SET")
 [ -z "${VALUES:-}" ] || helm+=(--values "$VALUES")
 echo "Installing weir into the namespace $NAMESPACE."
