@@ -18,13 +18,15 @@ import (
 const maxDown = 5 * time.Minute
 
 // A request is sent as JSON by `cluster fault` to `cluster up`, one per
-// connection. The response follows when the fault has been caused and, for a
-// program of the node, when the program serves again. Either Program or Pod is
+// connection. The response follows when the fault has been caused and, for the
+// restart of a program, when the program serves again. Either Program or Pod is
 // set.
 type request struct {
 	Program string        `json:"program,omitempty"`
 	Pod     string        `json:"pod,omitempty"` // namespace/name
 	Down    time.Duration `json:"down,omitempty"`
+	// KeepDown leaves the program down until a request to restart it.
+	KeepDown bool `json:"keepDown,omitempty"`
 }
 
 type response struct {
@@ -40,11 +42,14 @@ func faultCommand(ctx context.Context, args []string) error {
 	}
 	var r request
 	program, restart := strings.CutSuffix(flags.Arg(0), "-restart")
+	killed, kill := strings.CutSuffix(flags.Arg(0), "-kill")
 	switch {
 	case restart && flags.NArg() == 1:
 		r = request{Program: program, Down: *down}
 	case flags.Arg(0) == "pod-kill" && flags.NArg() == 2:
 		r = request{Pod: flags.Arg(1)}
+	case kill && killed != "pod" && flags.NArg() == 1 && *down == 0:
+		r = request{Program: killed, KeepDown: true}
 	default:
 		return fmt.Errorf("name one fault\n  cluster %s", usages["fault"])
 	}

@@ -31,6 +31,10 @@ func (n *node) fault(ctx context.Context, r request) error {
 		if p.name == "etcd" {
 			continue
 		}
+		if p.name == r.Program && r.KeepDown {
+			p.kill(syscall.SIGKILL)
+			return nil
+		}
 		if p.name == r.Program {
 			return n.restart(ctx, p, r.Down)
 		}

@@ -31,7 +31,7 @@ var usages = map[string]string{
 	"down":   "down -dir DIR -netns NAME: remove everything that a killed cluster up has left behind",
 	"image":  "image -dir DIR -name NAME:TAG [-entrypoint CMD] [-user UID] [-env K=V] FILE=PATH...: make an image of files and import it",
 	"import": "import -dir DIR TAR...: import images from docker-archive or OCI tars",
-	"fault":  "fault -dir DIR [-down 5s] PROGRAM-restart | pod-kill NAMESPACE/POD: kill -9 a program of the node (apiserver, kubelet, ...), start it again and wait until it responds; or kill -9 a pod's processes",
+	"fault":  "fault -dir DIR [-down 5s] PROGRAM-restart | PROGRAM-kill | pod-kill NAMESPACE/POD: kill -9 a program of the node (apiserver, kubelet, ...), start it again and wait until it responds; leave it down until its restart; or kill -9 a pod's processes",
 }
 
 func main() {

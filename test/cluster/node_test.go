@@ -190,6 +190,12 @@ func testPodKilled(t *testing.T, r *running) {
 }
 
 func testAPIServerRestart(t *testing.T, r *running) {
+	if err := r.cluster("fault", "-dir", r.dir, "apiserver-kill"); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := r.kubectl("get", "pods"); err == nil {
+		t.Errorf("the API server responds after it was killed: %s", out)
+	}
 	if err := r.cluster("fault", "-dir", r.dir, "-down", "1s", "apiserver-restart"); err != nil {
 		t.Fatal(err)
 	}
