@@ -333,7 +333,7 @@ func TestEmbeddedStoreAllowsOneReplica(t *testing.T) {
 	f := r.deploy(t, scaleToZero("kept", nil))
 	r.volume(t, "data-weir-1")
 	c.k(t, "-n", r.namespace, "scale", "statefulset", "weir", "--replicas=2")
-	t.Parallel() // the second instance waits for a minute until the first one has stopped
+	// The second instance waits for a minute until the first one has stopped.
 	eventually(t, "the second instance exits", func() error {
 		text := r.podLogs.since(nil)["weir-1.0.log"]
 		for _, part := range []string{"but others of release", "run one instance (chart: store.embedded), or store calls in WEIR_NATS_URL"} {

@@ -70,7 +70,7 @@ func TestCapacityFollowsTheFormula(t *testing.T) {
 		}
 	}
 	check(scaledUp)
-	t.Parallel() // the rest waits for the end of panic mode and for the mean of a minute
+	// The rest waits for the end of panic mode and for the mean of a minute.
 	eventually(t, "one replica again", func() error {
 		n, err := f.replicas()
 		if err == nil && n != 1 {

@@ -18,14 +18,21 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/weir-run/weir/test/programtest"
 )
 
-const (
-	// waitTimeout is the longest time to wait for a condition on a busy machine.
-	// It does not say how long the condition should take.
-	waitTimeout = 3 * time.Minute
-	imageTag    = "e2e"
-)
+const imageTag = "e2e"
+
+// waitTimeout is the longest time to wait for a condition on a busy machine. It does not say how
+// long the condition should take. Its default is longer than in other tests, because some of these
+// wait for the autoscaler's windows and schedules.
+var waitTimeout = func() time.Duration {
+	if os.Getenv("WAIT_TIMEOUT") == "" {
+		programtest.WaitTimeout = 3 * time.Minute
+	}
+	return programtest.WaitTimeout
+}()
 
 // testCluster is the cluster of the tests, or nil if they are skipped.
 var testCluster *cluster
@@ -74,6 +81,15 @@ func shortOrLong[T any](short, long T) T {
 		return short
 	}
 	return long
+}
+
+// expectWithin checks a limit of real time. That fails the test only if E2E_LONG is set, because a
+// busy machine can exceed any limit.
+func expectWithin(t *testing.T, what string, took, limit time.Duration) {
+	t.Helper()
+	if took > limit {
+		shortOrLong(t.Logf, t.Errorf)("%s: %v, want at most %v", what, took, limit)
+	}
 }
 
 func (c *cluster) connect() (err error) {
@@ -249,17 +265,7 @@ func (c *cluster) remove() {
 // eventually waits until ask returns no error.
 func eventually(t *testing.T, what string, ask func() error) {
 	t.Helper()
-	end := time.Now().Add(waitTimeout)
-	for {
-		err := ask()
-		if err == nil {
-			return
-		}
-		if time.Now().After(end) {
-			t.Fatalf("%s: not within %v: %v", what, waitTimeout, err)
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
+	programtest.WaitFor(t, what, ask)
 }
 
 // saveForFailedTest writes text to a file in the test's log directory.

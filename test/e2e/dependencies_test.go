@@ -95,7 +95,6 @@ func TestScheduleWakes(t *testing.T) {
 	if n, err := f.replicas(); time.Now().Before(at) && (n != 0 || err != nil) {
 		t.Errorf("%d replicas before the time, %v", n, err)
 	}
-	t.Parallel() // the rest is waiting
 	f.waitForReplicas(t, 1)
 	f.expectOneWake(t, mark)
 	for _, w := range f.replicaWrites(t, mark, 0) {

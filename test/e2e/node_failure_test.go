@@ -3,9 +3,6 @@ package e2e
 import (
 	"errors"
 	"fmt"
-	"net"
-	"net/url"
-	"os/exec"
 	"testing"
 	"time"
 )
@@ -21,14 +18,14 @@ func TestAPIServerDownUnderLoad(t *testing.T) {
 	f, l, mark := underLoad(t, r, neverIdle("warm", pods), instances...)
 	for range shortOrLong(1, 3) {
 		zeroMark := r.c.auditPosition(t)
-		back := r.c.restartAfter(t, "apiserver", 6*time.Second)
-		eventually(t, "the API server is down", r.c.isDown)
+		restart := r.c.killProgram(t, "apiserver")
 		begin := time.Now()
 		woken := startLoad(t, load{URLs: instances, Clients: 20, N: 20, Next: steadyRequest(atZero.path())})
 		l.waitForMore(t, 100) // requests are served while it is down
 		served := time.Since(begin)
+		restart(6 * time.Second)
+		available := time.Now()
 		res := woken.wait()
-		available := <-back
 		res.expectNoFailures(t, "calls of a function at zero while the API server was down")
 		written := atZero.wakeTime(t, zeroMark)
 		var created time.Time
@@ -55,36 +52,20 @@ func TestAPIServerDownUnderLoad(t *testing.T) {
 	measured.add("API server killed under load", res.counts(failureSummary{}), "0 lost")
 }
 
-// restartAfter kills a program of the node and starts it again after a delay.
-// The channel receives the time at which it responded again.
-func (c *cluster) restartAfter(t *testing.T, what string, delay time.Duration) <-chan time.Time {
+// killProgram kills a program of the node, which stays down until restart is called or the test
+// ends. restart keeps it down for a further time, and returns when it responds again.
+func (c *cluster) killProgram(t *testing.T, name string) (restart func(after time.Duration)) {
 	t.Helper()
-	tool, err := program("cluster")
-	if err != nil {
-		t.Fatal(err)
-	}
-	back := make(chan time.Time, 1)
-	go func() {
-		if out, err := exec.Command(tool, "fault", "-dir", c.dir, "-down", delay.String(), what+"-restart").CombinedOutput(); err != nil {
-			t.Errorf("cluster fault %s-restart: %v\n%s", what, err, out)
+	c.fault(t, name+"-kill")
+	down := true
+	restart = func(after time.Duration) {
+		if down {
+			down = false
+			c.fault(t, "-down", after.String(), name+"-restart")
 		}
-		back <- time.Now()
-	}()
-	return back
-}
-
-// isDown returns nil once the API server accepts no connections.
-func (c *cluster) isDown() error {
-	u, err := url.Parse(c.server)
-	if err != nil {
-		return err
 	}
-	conn, err := net.DialTimeout("tcp", u.Host, time.Second)
-	if err != nil {
-		return nil
-	}
-	conn.Close()
-	return errors.New("it accepts connections")
+	t.Cleanup(func() { restart(0) })
+	return restart
 }
 
 // wakeTime is the time of weir's write that woke a function which was at zero
@@ -115,10 +96,17 @@ func TestNodeProgramsKilledUnderLoad(t *testing.T) {
 	f, l, mark := underLoad(t, r, neverIdle("running", pods), instances...)
 	for _, name := range shortOrLong([]string{"kubelet", "containerd"}, []string{"kubelet", "containerd", "controller-manager", "scheduler", "proxy"}) {
 		zeroMark := r.c.auditPosition(t)
-		back := r.c.restartAfter(t, name, 3*time.Second)
-		time.Sleep(time.Second) // the next requests must arrive while it is down
-		woken := startLoad(t, load{URLs: instances, Clients: 10, N: 10, Next: steadyRequest(atZero.path())}).wait()
-		<-back
+		restart := r.c.killProgram(t, name)
+		waiting := startLoad(t, load{URLs: instances, Clients: 10, N: 10, Next: steadyRequest(atZero.path())})
+		eventually(t, "weir wakes the function while "+name+" is down", func() error {
+			n, err := atZero.replicas()
+			if err == nil && n == 0 {
+				err = errors.New("no replicas")
+			}
+			return err
+		})
+		restart(3 * time.Second)
+		woken := waiting.wait()
 		woken.expectNoFailures(t, "calls of a function at zero while "+name+" was down")
 		atZero.wakeTime(t, zeroMark)
 		measured.add(name+" down for 3 s: calls of a function at zero waited at most", ms(quantile(woken.Took, 1)), "all 200, 1 write from 0")

@@ -392,8 +392,9 @@ func TestServiceAfterKillOfWeir(t *testing.T) {
 		gap := max(0, last.Sub(k.from))
 		measured.add("connections to a Service at zero after kill -9 of "+victim.what,
 			fmt.Sprintf("%d refused within %s, %d accepted", refused, ms(gap), accepted), "≤ 3 s")
-		if gap > 3*time.Second || accepted == 0 {
-			t.Errorf("%s was killed: connections were refused for %v", victim.what, gap)
+		expectWithin(t, "refused connections after the kill of "+victim.what, gap, 3*time.Second)
+		if accepted == 0 {
+			t.Errorf("%s was killed: all %d connections were refused", victim.what, refused)
 		}
 	}
 }
@@ -422,6 +423,11 @@ func TestUninstallWithServices(t *testing.T) {
 
 // While pods are running, a Service with an EndpointSlice of weir is as fast as one without.
 func TestServiceThroughput(t *testing.T) {
+	if shortOrLong(true, false) {
+		t.Skip("compares rates, which needs a quiet machine: run make e2e-long")
+	}
+	// The median of the rounds varies by a few percent.
+	const minRatio = 0.85
 	r := serviceRelease(t)
 	const rounds, each = 20, 500 * time.Millisecond
 	var rates, latencies [2][]float64
@@ -458,7 +464,10 @@ func TestServiceThroughput(t *testing.T) {
 		return all[len(all)/2]
 	}
 	measured.add("a running function through its own Service, compared with a Service without weir",
-		fmt.Sprintf("requests/s × %.2f, median latency × %.2f", ratio(rates), ratio(latencies)), "")
+		fmt.Sprintf("requests/s × %.2f, median latency × %.2f", ratio(rates), ratio(latencies)), fmt.Sprintf("requests/s ≥ × %.2f", minRatio))
+	if got := ratio(rates); got < minRatio {
+		t.Errorf("%.2f times the requests per second of a Service without weir, want at least %.2f", got, minRatio)
+	}
 }
 
 // While weir is updated, every Service at zero always has an endpoint that accepts connections.

@@ -87,9 +87,7 @@ func testLeaderKilled(t *testing.T, deleted bool) {
 		took = time.Since(k.from)
 		return err
 	})
-	if limit := 15 * time.Second; took > limit {
-		t.Errorf("new leader after %v, want at most %v", took, limit)
-	}
+	expectWithin(t, "time until there is a new leader", took, 15*time.Second)
 	if err := <-open; err != nil {
 		t.Errorf("a long request at the other instance: %v", err)
 	}
