@@ -27,6 +27,6 @@ apiVersion: v1
 kind: Service
 metadata: {name: hello}
 spec:
-  clusterIP: 198.51.101.10
+  clusterIP: 198.18.0.10
   selector: {app: hello}
   ports: [{port: 80, targetPort: 8080}]
