@@ -91,10 +91,10 @@ bin/lint/bin/ruff: .ci/lint/environment.yml
 	micromamba create -q -y -p "$(CURDIR)/bin/lint" -f $<
 	touch $@
 
-e2e-smoke-deps: ## Install and build a Kubernetes node, kubectl and helm (as root; 10 minutes the first time)
+e2e-smoke-deps: ## Install and build a Kubernetes node, kubectl, helm and faas-cli (as root; 10 minutes the first time)
 	cd test/cluster && $(GO) build -o ../../bin/cluster .
 	bin/cluster deps
-	bin/cluster build -bin bin/kube -only pause,kube-apiserver,kubelet,kube-controller-manager,kube-scheduler,kube-proxy,kubectl,helm
+	bin/cluster build -bin bin/kube -only pause,kube-apiserver,kubelet,kube-controller-manager,kube-scheduler,kube-proxy,kubectl,helm,faas-cli
 
 e2e-deps: e2e-smoke-deps ## The same, and the other programs that make e2e needs
 	bin/cluster build -bin bin/kube

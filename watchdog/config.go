@@ -100,7 +100,7 @@ type Config struct {
 	// Deprecated: Use LogLevel.
 	LogDebug bool `ignored:"true"`
 	// debugFromEnv is true if FromEnv has set both LogLevel and LogDebug.
-	debugFromEnv bool
+	debugFromEnv bool `ignored:"true"`
 
 	JWTAuth      bool `envconfig:"jwt_auth" default:"false" desc:"Require a token of OpenFaaS's issuer for each request. Needs 'OPENFAAS_NAME' and 'OPENFAAS_NAMESPACE'."`
 	JWTAuthDebug bool `envconfig:"jwt_auth_debug" default:"false" desc:"Log the checks of each token."`
