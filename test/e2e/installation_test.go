@@ -100,7 +100,12 @@ func TestReadme(t *testing.T) {
 	c := requireNode(t)
 	namespace := c.namespace(t, "e2e-readme")
 	// As typed by a user: every command runs, even if one fails. At the end the port is closed.
-	out, err := c.shell(t, namespace, shellCommands(t, "README.md", "On Kubernetes")+"code=$?\nkill %1\nexit $code\n")
+	tool, err := program("cluster")
+	if err != nil {
+		t.Fatal(err)
+	}
+	load := "export ENGINE=buildah LOAD='" + tool + " import -dir " + c.dir + "'\n"
+	out, err := c.shell(t, namespace, load+shellCommands(t, "README.md", "On Kubernetes")+"code=$?\nkill %1\nexit $code\n")
 	t.Log(out)
 	if err != nil || !strings.Contains(out, "HTTP/1.1 200 OK") || !strings.Contains(out, "Hello, world") {
 		t.Errorf("%v", err)
