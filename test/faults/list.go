@@ -6,7 +6,7 @@ var faults = []fault{
 		"limiter/limiter.go", "if l.running >= l.limit {", "if l.running > l.limit {",
 		"limiter", "TestWithoutWaitQueue"},
 	{"an aborted request frees its slot",
-		"watchdog/chain.go", "defer w.release(start)\n\tw.invoke(rw, r, arrival, start)", "w.invoke(rw, r, arrival, start)\n\tw.release(start)",
+		"watchdog/admit.go", "defer w.release(start)\n\tw.invoke(rw, r, arrival, start)", "w.invoke(rw, r, arrival, start)\n\tw.release(start)",
 		"watchdog", "TestPanicFreesTheSlotAndAbortsTheResponse"},
 	{"a waiter that leaves as it gets a slot frees it",
 		"limiter/limiter.go", "<-w.granted\n\t\tl.Release()", "<-w.granted",
@@ -29,13 +29,13 @@ var faults = []fault{
 
 	// Requests: docs/FWATCHDOG.md, docs/decisions/0007-differences.md
 	{"X-Timeout cannot extend exec_timeout",
-		"watchdog/chain.go", "deadline = earlier(deadline, arrival.Add(d))", "deadline = arrival.Add(d)",
+		"watchdog/invoke.go", "deadline = earlier(deadline, arrival.Add(d))", "deadline = arrival.Add(d)",
 		"watchdog", "TestXTimeoutCanOnlyShortenExecTimeout"},
 	{"a partial response does not look complete",
-		"watchdog/chain.go", "resetConnection(ww.ResponseWriter)\n\t\t}\n\t\tpanic(http.ErrAbortHandler)", "resetConnection(ww.ResponseWriter)\n\t\t}\n\t\treturn",
+		"watchdog/invoke.go", "resetConnection(ww.ResponseWriter)\n\t\t}\n\t\tpanic(http.ErrAbortHandler)", "resetConnection(ww.ResponseWriter)\n\t\t}\n\t\treturn",
 		"test/fwatchdog", "TestInvalidResponses"},
 	{"the handler cannot mark its response as a rejection",
-		"watchdog/chain.go", "delete(h, contract.HeaderReject)", "",
+		"watchdog/response.go", "delete(h, contract.HeaderReject)", "",
 		"watchdog", "TestHandlerCannotSetWatchdogHeaders"},
 	{"jwt_auth requires a token",
 		"watchdog/chain.go", "function = authenticated", "_ = authenticated",
@@ -61,10 +61,10 @@ var faults = []fault{
 		"watchdog/watchdog.go", "return exit.Code", "return 1",
 		"watchdog", "TestExitCode"},
 	{"running requests finish after SIGTERM",
-		"watchdog/watchdog.go", "context.Background(), w.cfg.ShutdownTimeout)", "context.Background(), 0)",
+		"watchdog/drain.go", "context.Background(), w.cfg.ShutdownTimeout)", "context.Background(), 0)",
 		"watchdog", "TestDrainServesTheQueue"},
 	{"a draining pod is not ready",
-		"watchdog/watchdog.go", "w.health.Set(health.Draining)", "",
+		"watchdog/drain.go", "w.health.Set(health.Draining)", "",
 		"test/fwatchdog", "TestSecondSignalEndsTheDrain"},
 
 	// Gateway: docs/GATEWAY.md

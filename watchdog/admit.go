@@ -1,0 +1,43 @@
+package watchdog
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/weir-run/weir/health"
+	"github.com/weir-run/weir/limiter"
+)
+
+// admit passes a request to the handler, or rejects it before the handler has
+// received any part of it.
+func (w *Watchdog) admit(rw http.ResponseWriter, r *http.Request) {
+	if w.health.State() == health.Dead {
+		w.rejectFor(rw, r, errHandlerExited)
+		return
+	}
+	arrival := time.Now()
+	start := arrival
+	err := w.resources.acquire(r.Context(), arrival)
+	if err == limiter.ErrFull && w.cfg.MaxQueue > 0 {
+		err = w.waitForSlot(rw, r, arrival)
+		start = time.Now()
+	}
+	if err != nil {
+		w.rejectFor(rw, r, err)
+		return
+	}
+	defer w.release(start)
+	w.invoke(rw, r, arrival, start)
+}
+
+// release frees the slot of a request that started at start.
+func (w *Watchdog) release(start time.Time) {
+	now := time.Now()
+	duration := now.Sub(start)
+	w.requestDuration.observe(duration)
+	if w.autoLimit != nil {
+		w.autoLimit.Observe(duration)
+	}
+	w.resources.finished.Add(1)
+	w.limiter.ReleaseAt(now)
+}

@@ -1,0 +1,152 @@
+package watchdog
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+)
+
+// inproc calls a handler of this program. Its context expires at the deadline, and the
+// client then gets a timeout response immediately. If the handler continues, its output
+// is discarded, and the request keeps its slot until the handler returns.
+func inproc(h http.Handler) runner {
+	return func(w http.ResponseWriter, r *http.Request, exec, write time.Time) error {
+		deadline := earlier(exec, write)
+		iw := &inprocWriter{w: w, header: http.Header{}}
+		if deadline.IsZero() {
+			h.ServeHTTP(iw, r)
+			iw.finish()
+			return nil
+		}
+		ctx, cancel := context.WithDeadlineCause(r.Context(), deadline, context.DeadlineExceeded)
+		defer cancel()
+		expire := func() {
+			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+				iw.expire()
+			}
+		}
+		defer iw.detach()
+		defer context.AfterFunc(ctx, expire)()
+		h.ServeHTTP(iw, r.WithContext(ctx))
+		expire() // the handler may return before AfterFunc has started
+		return iw.finish()
+	}
+}
+
+// inprocWriter is the ResponseWriter of an inproc handler. With it, the watchdog can
+// respond to a timeout while the handler still runs.
+type inprocWriter struct {
+	mu       sync.Mutex
+	w        http.ResponseWriter
+	header   http.Header
+	begun    bool // the header was sent
+	expired  bool
+	detached bool // the connection was hijacked, or the handler has returned
+}
+
+func (i *inprocWriter) Header() http.Header { return i.header }
+
+func (i *inprocWriter) WriteHeader(status int) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.writeHeader(status)
+}
+
+func (i *inprocWriter) writeHeader(status int) {
+	if i.begun || i.expired || i.detached {
+		return
+	}
+	h := i.w.Header()
+	for k, v := range i.header {
+		h[k] = v
+	}
+	i.begun = status >= 200 || status == http.StatusSwitchingProtocols
+	i.w.WriteHeader(status)
+}
+
+func (i *inprocWriter) Write(p []byte) (int, error) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.expired {
+		return 0, http.ErrHandlerTimeout
+	}
+	i.writeHeader(http.StatusOK)
+	return i.w.Write(p)
+}
+
+// FlushError is for http.ResponseController, Flush for http.Flusher.
+func (i *inprocWriter) FlushError() error {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.expired {
+		return http.ErrHandlerTimeout
+	}
+	i.writeHeader(http.StatusOK)
+	return http.NewResponseController(i.w).Flush()
+}
+
+func (i *inprocWriter) Flush() { _ = i.FlushError() }
+
+// Unwrap makes http.ResponseController work.
+func (i *inprocWriter) Unwrap() http.ResponseWriter { return i.w }
+
+// Hijack implements http.Hijacker. Upgraded connections have no time limit.
+func (i *inprocWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.expired {
+		return nil, nil, http.ErrHandlerTimeout
+	}
+	conn, rw, err := http.NewResponseController(i.w).Hijack()
+	i.detached = err == nil
+	return conn, rw, err
+}
+
+// expire sends the timeout response. If the handler has already begun its response, the
+// connection is aborted when the handler writes or returns.
+func (i *inprocWriter) expire() {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.detached || i.expired {
+		return
+	}
+	i.expired = true
+	if i.begun {
+		_ = http.NewResponseController(i.w).SetWriteDeadline(time.Unix(1, 0))
+		return
+	}
+	// net/http reads no further request until the handler returns.
+	i.w.Header()["Connection"] = connectionClose
+	writeOwnResponse(i.w, http.StatusGatewayTimeout, timeoutMessage)
+	_ = http.NewResponseController(i.w).Flush()
+}
+
+// detach waits for a running call of expire, and makes later calls do nothing. After a
+// panic of the handler, net/http uses the connection itself.
+func (i *inprocWriter) detach() {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.detached = true
+}
+
+// finish completes the response and sets the trailers.
+func (i *inprocWriter) finish() error {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	switch {
+	case i.detached:
+		return nil
+	case i.expired:
+		return context.DeadlineExceeded
+	}
+	i.writeHeader(http.StatusOK)
+	h := i.w.Header()
+	for k, v := range i.header {
+		h[k] = v // only trailers still have an effect
+	}
+	return nil
+}

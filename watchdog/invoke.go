@@ -1,0 +1,157 @@
+package watchdog
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/fork"
+	"github.com/weir-run/weir/internal/proxy"
+	"github.com/weir-run/weir/internal/requestbody"
+	"github.com/weir-run/weir/limiter"
+)
+
+// invoke runs an admitted request within its time limits.
+func (w *Watchdog) invoke(rw http.ResponseWriter, r *http.Request, arrival, start time.Time) {
+	ww := w.response(rw)
+	exec := execDeadline(r, arrival, start, w.cfg.ExecTimeout)
+	write := start.Add(w.cfg.WriteTimeout)
+	ww.handlerStart, ww.fromHandler = start, true
+	err := w.run(ww, r, exec, write)
+	ww.fromHandler = false
+	if err != nil {
+		w.fail(ww, r, err)
+	}
+}
+
+// execDeadline returns the earlier of two deadlines: exec_timeout, counted from the
+// start, and the client's X-Timeout, counted from the arrival. Zero means no deadline.
+func execDeadline(r *http.Request, arrival, start time.Time, timeout time.Duration) time.Time {
+	var deadline time.Time
+	if timeout > 0 {
+		deadline = start.Add(timeout)
+	}
+	if d := requestTimeout(r); d > 0 {
+		deadline = earlier(deadline, arrival.Add(d))
+	}
+	return deadline
+}
+
+// requestTimeout returns the client's X-Timeout, or 0 if it is missing or invalid.
+func requestTimeout(r *http.Request) time.Duration {
+	v := r.Header.Get(contract.HeaderTimeout)
+	if v == "" {
+		return 0
+	}
+	d, err := time.ParseDuration(v)
+	if err != nil {
+		return 0
+	}
+	return max(0, d)
+}
+
+// earlier returns the earlier of two deadlines. Zero means no deadline.
+func earlier(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
+
+// statusClientClosed is logged and counted if the client closed the connection before
+// it received the response.
+const statusClientClosed = 499
+
+// fail responds to an admitted request whose runner returned err. If the response has
+// already begun, fail aborts the connection, so that the client can see that the
+// response is incomplete.
+func (w *Watchdog) fail(ww *response, r *http.Request, err error) {
+	status, body := w.errorResponse(err)
+	ww.reason = err.Error()
+	if w.autoLimit != nil && errors.Is(err, context.DeadlineExceeded) {
+		w.autoLimit.ObserveTimeout()
+	}
+	if errors.Is(err, context.Canceled) {
+		ww.reason = "client disconnected"
+	}
+	if ww.begun() || status == statusClientClosed {
+		ww.abortStatus = status
+		if !r.ProtoAtLeast(1, 1) {
+			resetConnection(ww.ResponseWriter)
+		}
+		panic(http.ErrAbortHandler)
+	}
+	if status == http.StatusBadRequest || status == http.StatusRequestTimeout || status == http.StatusRequestEntityTooLarge {
+		ww.Header()["Connection"] = connectionClose
+	}
+	ww.Header().Del("Trailer")
+	if errors.Is(err, limiter.ErrNotAllowed) { // returned by the startup gate
+		w.rejectForResources(ww, r)
+		return
+	}
+	if errors.Is(err, errNotListening) {
+		w.reject(ww, r, http.StatusServiceUnavailable, contract.RejectQueue, body)
+		return
+	}
+	if errors.Is(err, proxy.ErrUnreachable) { // the handler has not received the request
+		w.refused.Store(true)
+		w.reject(ww, r, status, contract.RejectHandler, body)
+		return
+	}
+	if errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) {
+		ww.Header().Set(contract.HeaderInterrupted, contract.RejectHandler)
+	}
+	ww.Header().Set(contract.HeaderDuration, strconv.FormatFloat(time.Since(ww.handlerStart).Seconds(), 'f', 6, 64))
+	writeOwnResponse(ww, status, body)
+}
+
+func (w *Watchdog) errorResponse(err error) (status int, body string) {
+	var (
+		request *requestbody.Error
+		exit    *fork.ExitError
+	)
+	switch {
+	case errors.Is(err, context.Canceled):
+		return statusClientClosed, ""
+	case errors.Is(err, context.DeadlineExceeded):
+		if w.cfg.Mode == ModeClassic {
+			return http.StatusRequestTimeout, "Killed process.\n"
+		}
+		return http.StatusGatewayTimeout, timeoutMessage
+	case errors.As(err, &request):
+		return request.Status, request.Error() + "\n"
+	case errors.As(err, &exit):
+		if w.cfg.Mode == ModeClassic {
+			return http.StatusInternalServerError, exit.Text + "\n" + string(exit.Output)
+		}
+		return http.StatusInternalServerError, exit.Text
+	case errors.Is(err, syscall.E2BIG): // headers become environment variables of the process
+		return http.StatusRequestHeaderFieldsTooLarge, err.Error() + "\n"
+	case errors.Is(err, proxy.ErrUnreachable), errors.Is(err, proxy.ErrBadResponse), errors.Is(err, fork.ErrResponseTooLarge):
+		return http.StatusBadGateway, err.Error() + "\n"
+	case errors.Is(err, errNotListening):
+		return http.StatusServiceUnavailable, err.Error() + "\n"
+	}
+	return http.StatusInternalServerError, err.Error() + "\n"
+}
+
+// timeoutMessage is the body of the response to a request that timed out.
+const timeoutMessage = "exec_timeout or write_timeout exceeded\n"
+
+// resetConnection closes the connection with a reset: a plain close would mark
+// the end of an HTTP/1.0 response.
+func resetConnection(w http.ResponseWriter) {
+	conn, _, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		return
+	}
+	if tcp, ok := conn.(interface{ SetLinger(sec int) error }); ok {
+		_ = tcp.SetLinger(0)
+	}
+	_ = conn.Close()
+}
