@@ -18,6 +18,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -66,9 +67,10 @@ type Proxy struct {
 	// default, about 15 minutes.
 	UnacknowledgedTimeout time.Duration
 
-	network, address string
-	host             string // Host header of requests that have none
-	base             string // prefix of every path: empty, or a path without a trailing slash
+	network, address string                 // as given to New; connect to Address
+	moved            atomic.Pointer[string] // the address of SetAddress, or nil
+	host             string                 // Host header of requests that have none
+	base             string                 // prefix of every path: empty, or a path without a trailing slash
 
 	pool    pool
 	tunnels openTunnels
@@ -155,7 +157,8 @@ const checkTimeout = 200 * time.Millisecond
 // refused, but not if it takes long, because then the upstream may only be busy.
 func (p *Proxy) Check(ctx context.Context) error {
 	d := net.Dialer{Timeout: checkTimeout}
-	c, err := d.DialContext(ctx, p.network, p.address)
+	network, address := p.Address()
+	c, err := d.DialContext(ctx, network, address)
 	var timeout net.Error
 	switch {
 	case err == nil:
@@ -195,9 +198,15 @@ func (p *Proxy) dial(ctx context.Context, deadline time.Time) (*conn, error) {
 	if deadline.IsZero() && d.Timeout == 0 {
 		d.Timeout = defaultDialTimeout
 	}
-	nc, err := d.DialContext(ctx, p.network, p.address)
+	moved := p.moved.Load()
+	network, address := p.Address()
+	nc, err := d.DialContext(ctx, network, address)
 	if err == nil {
-		return newConn(nc)
+		c, err := newConn(nc)
+		if err == nil {
+			c.moved = moved
+		}
+		return c, err
 	}
 	p.server.forget()
 	p.server.silent.Store(0)
@@ -213,6 +222,7 @@ func (p *Proxy) dial(ctx context.Context, deadline time.Time) (*conn, error) {
 // conn is a connection to the upstream.
 type conn struct {
 	*socket.Conn
+	moved     *string // Proxy.moved before the dial
 	idleSince time.Time
 	sent      int64 // bytes written, except those of Conn.Request
 	// shortWait is the deadline that limitWait has set, and zero after any other one.
@@ -345,7 +355,7 @@ func (p *pool) put(c *conn, now time.Time) {
 	c.idleSince = now
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.closed || p.proxy.MaxIdle > 0 && len(p.idle) >= p.proxy.MaxIdle {
+	if p.closed || c.moved != p.proxy.moved.Load() || p.proxy.MaxIdle > 0 && len(p.idle) >= p.proxy.MaxIdle {
 		c.Close()
 		return
 	}
