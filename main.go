@@ -1,11 +1,12 @@
 // Command fwatchdog is the entrypoint of a function's container. It is configured by
-// environment variables: see docs/CONFIG.md.
+// environment variables: see docs/CONFIG.md. Arguments after -- are the handler's command.
 package main
 
 import (
 	"context"
 	"errors"
 	"flag"
+	"fmt"
 	"log"
 	"os"
 	"os/signal"
@@ -25,6 +26,10 @@ var version, commit, defaultMode = "dev", "unknown", string(watchdog.ModeStreami
 func main() {
 	showVersion := flag.Bool("version", false, "print the version and exit")
 	probe := flag.Bool("run-healthcheck", false, "exit with 0 if the lock file exists, else with 1: for exec probes")
+	flag.Usage = func() {
+		fmt.Fprint(flag.CommandLine.Output(), usage)
+		flag.PrintDefaults()
+	}
 	flag.Parse()
 	switch {
 	case *probe:
@@ -34,6 +39,22 @@ func main() {
 	default:
 		os.Exit(watchdog.ExitCode(run()))
 	}
+}
+
+const usage = `Usage: fwatchdog [flags] [-- COMMAND [ARGUMENT...]]
+
+Runs COMMAND, an HTTP server, and forwards requests from port 8080 to it. Without COMMAND,
+the variables fprocess and mode select the handler. All settings are environment variables.
+
+`
+
+// command returns the arguments after --.
+func command() []string {
+	if flag.NArg() > 0 && os.Args[len(os.Args)-flag.NArg()-1] != "--" {
+		log.Printf("the arguments %q are ignored: put -- before them if they are the handler's command", flag.Args())
+		return nil
+	}
+	return flag.Args()
 }
 
 // gcPercent is higher than Go's default because the heap is small: it would be collected 20 times a
@@ -47,7 +68,7 @@ func run() error {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(gcPercent)
 	}
-	cfg, err := watchdog.FromEnv(os.Environ(), watchdog.Mode(defaultMode))
+	cfg, err := watchdog.FromCommand(command(), os.Environ(), watchdog.Mode(defaultMode))
 	if err != nil {
 		log.Printf("Version: %s\tSHA: %s\n%v", version, commit, err)
 		return err

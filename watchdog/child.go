@@ -23,6 +23,13 @@ func (w *Watchdog) startHandler() error {
 		return nil
 	}
 	w.log.printf("Forking: %s, arguments: %q", w.cfg.Command[0], w.cfg.Command[1:])
+	environ := w.cfg.Environ
+	if w.cfg.UpstreamURL == "" {
+		var err error
+		if environ, err = w.startPortFinder(); err != nil {
+			return err
+		}
+	}
 	childStdin, stdin, err := os.Pipe()
 	if err != nil {
 		return fmt.Errorf("handler's stdin: %w", err)
@@ -36,7 +43,7 @@ func (w *Watchdog) startHandler() error {
 		return fmt.Errorf("handler's stderr: %w", err)
 	}
 	spec := process.Spec{
-		Path: w.cfg.Command[0], Args: w.cfg.Command[1:], Env: w.cfg.Environ,
+		Path: w.cfg.Command[0], Args: w.cfg.Command[1:], Env: environ,
 		Stdin: childStdin, Stdout: childStdout, Stderr: childStderr,
 	}
 	if w.ownsProcess() && process.IsControllingTerminal(os.Stdin) {
@@ -100,6 +107,9 @@ func (w *Watchdog) monitorHandler(ctx context.Context) <-chan error {
 		if err == nil {
 			w.health.Set(health.Serving)
 			w.startup.open()
+			if w.portFinder != nil {
+				go w.portFinder.watch(ctx)
+			}
 			w.afterStart()
 			err = w.awaitExit(ctx)
 		}
@@ -113,12 +123,12 @@ func (w *Watchdog) monitorHandler(ctx context.Context) <-chan error {
 func (w *Watchdog) awaitListening(ctx context.Context) error {
 	start, nextHint := time.Now(), startHintDelay
 	for interval := minProbeInterval; ; interval = min(2*interval, maxProbeInterval) {
-		err := w.proxy.Probe(ctx)
+		err := w.probeHandler(ctx)
 		if err == nil {
 			return nil
 		}
 		if time.Since(start) >= nextHint && ctx.Err() == nil {
-			w.log.printf("not ready after %s: %v (upstream_url=%s)%s", nextHint, err, w.cfg.UpstreamURL, w.upstreamHint())
+			w.log.printf("not ready after %s: %s", nextHint, w.startHint(err))
 			nextHint *= 2
 		}
 		timer := time.NewTimer(interval)
@@ -129,6 +139,9 @@ func (w *Watchdog) awaitListening(ctx context.Context) error {
 		case <-w.childDone():
 			timer.Stop()
 			if w.child.Status().ExitCode() != 0 || !w.hasDescendants() {
+				if w.portFinder != nil {
+					w.log.printf("the handler has exited before it served a port. %s", w.ownPortsHint())
+				}
 				return w.exitError()
 			}
 			// The child has started a process in the background, which may still start to
@@ -139,6 +152,14 @@ func (w *Watchdog) awaitListening(ctx context.Context) error {
 		case <-timer.C:
 		}
 	}
+}
+
+// probeHandler returns nil if the handler accepts connections.
+func (w *Watchdog) probeHandler(ctx context.Context) error {
+	if w.portFinder != nil && !w.portFinder.find(ctx) {
+		return errNotListening
+	}
+	return w.proxy.Probe(ctx)
 }
 
 // childDone returns nil, which blocks forever, if there is no child.

@@ -31,7 +31,7 @@ func ParseThreshold(text string) (Threshold, error) { return resource.ParseThres
 // DefaultConfig or FromEnv. Only FromEnv reads environment variables. The tags describe
 // the settings and are the source of docs/CONFIG.md; internal/settings explains them.
 type Config struct {
-	Mode Mode `envconfig:"mode" default:"streaming" classic:"classic" desc:"How the handler receives requests: 'streaming', 'serializing', 'http', 'static' or 'classic'. 'fwatchdog-classic' reads only 'WATCHDOG_MODE'."`
+	Mode Mode `envconfig:"mode" default:"streaming" classic:"classic" desc:"How the handler receives requests: 'streaming', 'serializing', 'http', 'static' or 'classic'. With a command after '--', the default is 'http'. 'fwatchdog-classic' reads only 'WATCHDOG_MODE'."`
 	// Command is the handler's program and its arguments. It is empty in the modes
 	// static and inproc, and in mode http if the handler is started elsewhere.
 	Command []string `ignored:"true"`
@@ -39,11 +39,13 @@ type Config struct {
 	Environ []string `ignored:"true"`
 	// Handler serves the requests of ModeInproc.
 	Handler http.Handler `ignored:"true"`
+	// ignored are the invalid variables that FromEnv has left to the handler.
+	ignored []*ConfigError `ignored:"true"`
 
 	Port          int    `envconfig:"port" default:"8080" desc:"Port for requests; 0 selects a free port."`
 	MetricsPort   int    `envconfig:"metrics_port" default:"8081" desc:"Port for '/metrics'; 0 selects a free port."`
 	ListenAddress string `envconfig:"listen_address" derived:"all addresses" desc:"IP address of both ports, such as '127.0.0.1' to accept only local connections."`
-	UpstreamURL   string `envconfig:"http_upstream_url" alias:"upstream_url" modes:"http" desc:"Where the handler listens: 'http://host:port', with or without a base path, or 'unix:///path.sock'."`
+	UpstreamURL   string `envconfig:"http_upstream_url" alias:"upstream_url" derived:"the port that the handler opens" modes:"http" desc:"Where the handler listens: 'http://host:port', with or without a base path, or 'unix:///path.sock'. If it is unset, the handler gets a free port in 'PORT'."`
 	StaticPath    string `envconfig:"static_path" default:"/home/app/public" modes:"static" desc:"Directory of the files to serve. Files and directories whose name begins with a dot are not served, except in '/.well-known/', nor are symbolic links that lead out of the directory or are absolute."`
 	StaticListing bool   `envconfig:"static_listing" default:"false" modes:"static" desc:"List the files of directories without an 'index.html'."`
 

@@ -2,11 +2,13 @@ package watchdog
 
 import (
 	"net/http"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/weir-run/weir/internal/resource"
+	"github.com/weir-run/weir/internal/settings"
 )
 
 // Each invalid value causes exactly one error, with the variable as the user wrote
@@ -121,7 +123,11 @@ func TestInvalidSettings(t *testing.T) {
 			if strings.HasSuffix(strings.ToLower(c.variable), "upstream_url") {
 				environ = append(environ, "mode=http")
 			}
-			_, err := fromEnv(t, ModeStreaming, environ...)
+			cfg, err := fromEnv(t, ModeStreaming, environ...)
+			if len(cfg.ignored) == 1 { // TestVariablesOfTheHandler says which ones
+				c.variable = "WATCHDOG_" + strings.ToUpper(c.variable)
+				_, err = fromEnv(t, ModeStreaming, c.variable+"="+c.value, "fprocess=cat")
+			}
 			if err == nil {
 				t.Fatal("no error")
 			}
@@ -136,9 +142,62 @@ func TestInvalidSettings(t *testing.T) {
 	}
 }
 
+// Images of OpenFaaS may use every name that their watchdog does not read.
+func TestVariablesOfTheHandler(t *testing.T) {
+	const both = " fprocess port read_timeout write_timeout exec_timeout healthcheck_interval content_type suppress_lock max_inflight cgi_headers jwt_auth jwt_auth_debug jwt_auth_local "
+	for mode, theirs := range map[Mode]string{
+		ModeStreaming: both + "function_process mode http_upstream_url upstream_url static_path http_buffer_req_body buffer_http prefix_logs log_buffer_size ready_path log_callid log_call_id ",
+		ModeClassic:   both + "combine_output write_debug debug_headers marshal_request ",
+	} {
+		want := mustConfig(t, mode, "fprocess=cat")
+		for _, s := range settings.List(new(variables)) {
+			for _, name := range s.Names {
+				const value = "'\x01"
+				if _, err := fromEnv(t, mode, "fprocess=cat", "WATCHDOG_"+strings.ToUpper(name)+"="+value); err == nil || name == "mode" {
+					continue // any text is valid
+				}
+				want.Environ = []string{"fprocess=cat", name + "=" + value}
+				got, err := fromEnv(t, mode, want.Environ...)
+				warnings := got.Warnings()
+				got.ignored = nil
+				if strings.Contains(theirs, " "+name+" ") {
+					if err == nil {
+						t.Errorf("%s: an invalid %s is no error", mode, name)
+					}
+				} else if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], name+"=") || !reflect.DeepEqual(got, want) {
+					t.Errorf("%s, %s: error %v, warnings %q, %+v", mode, name, err, warnings, got)
+				}
+			}
+		}
+	}
+	c := mustConfig(t, ModeStreaming, "fprocess=cat", "max_queue=4", "ready_queue=2", "metrics_port=8080")
+	if len(c.Warnings()) != 3 || c.MaxQueue != 0 || c.ReadyQueue != 0 || c.MetricsPort != 8081 {
+		t.Errorf("invalid combinations: %q, %+v", c.Warnings(), c)
+	}
+}
+
+func TestFromCommand(t *testing.T) {
+	command := []string{"server", "a b"}
+	for _, c := range []struct {
+		program  Mode
+		variable string
+		want     Mode
+	}{
+		{ModeStreaming, "fprocess='", ModeHTTP},
+		{ModeStreaming, "WATCHDOG_FUNCTION_PROCESS=cat", ModeHTTP},
+		{ModeStreaming, "mode=streaming", ModeStreaming},
+		{ModeClassic, "mode=http", ModeClassic},
+	} {
+		got, err := FromCommand(command, []string{c.variable}, c.program)
+		if err != nil || got.Mode != c.want || !reflect.DeepEqual(got.Command, command) {
+			t.Errorf("%s: mode %s, command %q, %v", c.variable, got.Mode, got.Command, err)
+		}
+	}
+}
+
 func TestValidSettings(t *testing.T) {
 	for _, c := range []struct{ variable, value string }{
-		{"upstream_url", "http://127.0.0.1:8081"}, // the default metrics_port, which may differ
+		{"upstream_url", "http://127.0.0.1:8081"}, // Listen checks metrics_port, which a program may change
 		{"upstream_url", "http://example.com:8080/base/"},
 		{"upstream_url", "HTTP://[::1]:5000"},
 		{"upstream_url", "unix:///" + strings.Repeat("x", 106)},
@@ -167,7 +226,10 @@ func TestContradictoryQueueSettings(t *testing.T) {
 		{"max_queue=-1 max_inflight=1 ready_queue=2", `max_queue="-1": expected a number that is not negative`},
 		{"max_queue=4 max_inflight=1 ready_queue=two", `ready_queue="two": expected a whole number of at most 2147483647`},
 	} {
-		_, err := fromEnv(t, ModeStreaming, append(strings.Fields(c.environ), "fprocess=cat")...)
+		cfg, err := fromEnv(t, ModeStreaming, append(strings.Fields(c.environ), "fprocess=cat")...)
+		if err == nil && len(cfg.ignored) > 0 {
+			err = cfg.ignored[0]
+		}
 		if err == nil || err.Error() != c.want {
 			t.Errorf("%s:\ngot  %v\nwant %s", c.environ, err, c.want)
 		}
@@ -210,17 +272,17 @@ func TestMissingSettings(t *testing.T) {
 
 func TestAllErrorsAreReportedTogether(t *testing.T) {
 	_, err := fromEnv(t, ModeStreaming,
-		"mode=http", "port=eighty", "WATCHDOG_EXEC_TIMEOUT=-5", "exec_timeout=5", "max_body=big",
-		"upstream_url=https://x", "log_format=\n"+strings.Repeat("y", 200), "OPENFAAS_NAME=f", "ready_path=x\x00y")
+		"mode=http", "port=eighty", "WATCHDOG_EXEC_TIMEOUT=-5", "exec_timeout=5", "WATCHDOG_MAX_BODY=big", "log_level=warn",
+		"upstream_url=https://x", "WATCHDOG_LOG_FORMAT=\n"+strings.Repeat("y", 200), "OPENFAAS_NAME=f", "ready_path=x\x00y")
 	if err == nil {
 		t.Fatal("no error")
 	}
 	want := `port="eighty": expected a whole number of at most 2147483647
 WATCHDOG_EXEC_TIMEOUT="-5": expected seconds such as 30, or a duration such as 1m30s, not negative
-max_body="big": expected a number of bytes such as 1048576, 512Mi or 1G
+WATCHDOG_MAX_BODY="big": expected a number of bytes such as 1048576, 512Mi or 1G
 ready_path="x\x00y": expected text without a zero byte
 upstream_url="https://x": expected http://host:port, with or without a base path, or unix:///path.sock; TLS is not supported because the connection does not leave the container
-log_format="\n` + strings.Repeat("y", 99) + `"…: expected text or json`
+WATCHDOG_LOG_FORMAT="\n` + strings.Repeat("y", 99) + `"…: expected text or json`
 	if err.Error() != want {
 		t.Errorf("got\n%s\nwant\n%s", err, want)
 	}

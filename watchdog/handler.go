@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/fork"
-	"github.com/weir-run/weir/internal/proxy"
 )
 
 // runner passes an admitted request to the handler. exec and write are deadlines; zero
@@ -21,7 +20,7 @@ type runner func(w http.ResponseWriter, r *http.Request, exec, write time.Time) 
 func (w *Watchdog) newRunner() (runner, error) {
 	switch w.cfg.Mode {
 	case ModeHTTP:
-		p, err := proxy.New(w.cfg.UpstreamURL)
+		p, err := w.newProxy()
 		if err != nil {
 			return nil, err
 		}

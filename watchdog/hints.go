@@ -1,6 +1,7 @@
 package watchdog
 
 import (
+	"fmt"
 	"net"
 	"os"
 	"slices"
@@ -14,6 +15,23 @@ import (
 )
 
 // Log lines for handlers that run in the wrong mode or listen at the wrong address.
+
+// startHint explains why the handler is not ready. err is that of the last attempt to connect.
+func (w *Watchdog) startHint(err error) string {
+	if w.portFinder == nil {
+		return fmt.Sprintf("%v (upstream_url=%s)%s", err, w.cfg.UpstreamURL, w.upstreamHint())
+	}
+	if ports := w.portFinder.describe(0); ports != "" {
+		return fmt.Sprintf("the handler listens only on %s; to use one of these, set upstream_url=http://HOST:PORT. %s", ports, w.ownPortsHint())
+	}
+	return fmt.Sprintf("found no TCP port of the handler%s. %s", w.upstreamHint(), w.ownPortsHint())
+}
+
+// ownPortsHint is for handlers that do not start because they need one of the watchdog's ports.
+func (w *Watchdog) ownPortsHint() string {
+	return fmt.Sprintf("It cannot listen on %d or %d, because fwatchdog does. If its address is already in use, let it listen on $PORT or any other port, "+
+		"or move fwatchdog: set port (now %[1]d, where callers connect) or metrics_port (now %[2]d)", w.Port(), w.MetricsPort())
+}
 
 // upstreamHint says where the handler listens, as it does not listen at upstream_url.
 func (w *Watchdog) upstreamHint() string {

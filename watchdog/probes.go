@@ -2,20 +2,12 @@ package watchdog
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"net/http"
 	"net/url"
-	"os"
-	"path/filepath"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/weir-run/weir/health"
 	"github.com/weir-run/weir/internal/contract"
@@ -59,6 +51,9 @@ func (w *Watchdog) checkHandler(ctx context.Context) (status int, reason string)
 // capacity returns 200 if another request would run, or with a queue, if at most
 // ready_queue requests are waiting.
 func (w *Watchdog) capacity() (status int, reason string) {
+	if reason := w.programProblem.Load(); reason != nil {
+		return http.StatusServiceUnavailable, *reason
+	}
 	if reason := w.resources.shortage(); reason != "" {
 		return http.StatusServiceUnavailable, reason
 	}
@@ -255,89 +250,4 @@ func (w *Watchdog) stuckReason() string {
 		return ""
 	}
 	return fmt.Sprintf("stuck: %s threshold exceeded for %s with at most one request in flight", kind, timeout)
-}
-
-// The lock file, for exec probes.
-
-// LockPath returns the path of the lock file of a watchdog with this environment:
-// .lock in TMPDIR, or in /tmp.
-func LockPath(environ []string) string { return filepath.Join(tempDir(environ), ".lock") }
-
-func tempDir(environ []string) string {
-	dir := "/tmp"
-	for _, kv := range environ {
-		if v, ok := strings.CutPrefix(kv, "TMPDIR="); ok && v != "" {
-			dir = v
-		}
-	}
-	return dir
-}
-
-// Locked reports whether the lock file exists, which means that a watchdog
-// accepts requests.
-func Locked(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
-}
-
-// Probe is a complete exec probe. It returns the exit code: 0 if the lock file of
-// a watchdog with this environment exists, otherwise 1 with the reason on stderr.
-// It does not check other settings.
-func Probe(environ []string, stderr io.Writer) int {
-	if Locked(LockPath(environ)) {
-		return 0
-	}
-	fmt.Fprintln(stderr, "unable to find lock file.")
-	return 1
-}
-
-// lockInUse reports whether another running watchdog has written the lock file.
-func lockInUse(f *os.File) bool {
-	return errors.Is(unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK)
-}
-
-// removeStaleLock removes the lock file of a watchdog that does not run any more.
-func removeStaleLock(path string) error {
-	if f, err := os.Open(path); err == nil {
-		defer f.Close()
-		if lockInUse(f) {
-			return nil
-		}
-	}
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("lock file: %w", err)
-	}
-	return nil
-}
-
-// writeLock creates the lock file, unless it is that of another watchdog.
-func (w *Watchdog) writeLock() error {
-	path := w.cfg.LockPath
-	w.log.printf("Writing lock-file to: %s", path)
-	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
-		return fmt.Errorf("lock file %s: %w (suppress_lock=true disables it)", path, err)
-	}
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o660)
-	if err != nil {
-		return fmt.Errorf("lock file: %w (suppress_lock=true disables it)", err)
-	}
-	if lockInUse(f) {
-		w.log.printf("the lock file %s belongs to another watchdog, so exec probes check that one; set another TMPDIR", path)
-		return f.Close()
-	}
-	w.lock = f
-	return nil
-}
-
-// removeLock removes the lock file if this watchdog has written it.
-func (w *Watchdog) removeLock() {
-	if w.lock == nil {
-		return
-	}
-	w.log.printf("Removing lock-file : %s", w.cfg.LockPath)
-	if err := os.Remove(w.cfg.LockPath); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		w.log.printf("lock file: %v", err)
-	}
-	_ = w.lock.Close()
-	w.lock = nil
 }

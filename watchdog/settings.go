@@ -2,6 +2,7 @@ package watchdog
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"slices"
 	"strconv"
@@ -23,7 +24,7 @@ const prefix = "WATCHDOG"
 // variables are all settings: those of Config, and two whose values are not single fields
 // of Config.
 type variables struct {
-	FunctionProcess command  `envconfig:"function_process" alias:"fprocess" modes:"streaming, serializing, http, classic" desc:"The handler's command. Quotes, backslashes and spaces work as in a shell; globs and variables do not. In mode http, no handler is started if it is unset."`
+	FunctionProcess command  `envconfig:"function_process" alias:"fprocess" modes:"streaming, serializing, http, classic" desc:"The handler's command. Quotes, backslashes and spaces work as in a shell; globs and variables do not. A command after '--' takes precedence. In mode http, no handler is started if it is unset."`
 	InflightLimit   inflight `envconfig:"max_inflight" default:"0" desc:"Maximum number of requests in the handler. Further requests wait if there is a queue, else they get a 429 response. 'auto:64' finds the best limit up to 64; 'auto' means 'auto:1000'. 0 or less means no limit."`
 	Config
 }
@@ -70,18 +71,91 @@ func (v *inflight) UnmarshalText(text []byte) error {
 // becomes the environment of the handler. defaultMode is used if environ sets no
 // mode: ModeStreaming, ModeClassic, or ModeInproc for a program that sets
 // Config.Handler afterwards. The error joins one *ConfigError for each invalid
-// setting.
+// setting, except for those of Config.Warnings.
 //
 // Call FromEnv at the start of a program: it changes the environment of this
 // process while it runs, and restores it before it returns.
 func FromEnv(environ []string, defaultMode Mode) (Config, error) {
+	return FromCommand(nil, environ, defaultMode)
+}
+
+// FromCommand is FromEnv for a program that has the handler's command as its arguments. Unless
+// command is empty, it replaces fprocess, and a defaultMode of ModeStreaming becomes ModeHTTP.
+func FromCommand(command, environ []string, defaultMode Mode) (Config, error) {
 	env := settings.Environ(environ)
 	if defaultMode == ModeClassic {
 		// classic-watchdog has no setting "mode": in its images, that variable is for the handler.
 		delete(env, "mode")
 	}
+	if len(command) > 0 {
+		for _, name := range []string{"fprocess", "function_process", prefix + "_FPROCESS", prefix + "_FUNCTION_PROCESS"} {
+			delete(env, name)
+		}
+		if defaultMode == ModeStreaming {
+			defaultMode = ModeHTTP
+		}
+	}
+	var ignored []*ConfigError
+	for { // a default that replaces a value can make another setting invalid
+		cfg, invalid := load(command, environ, env, defaultMode)
+		var errs []error
+		for _, e := range invalid {
+			if mayBeForHandler(e, cfg.Mode) && env[e.Name] != "" {
+				ignored = append(ignored, e)
+				delete(env, e.Name)
+			} else {
+				errs = append(errs, e)
+			}
+		}
+		switch len(invalid) {
+		case 0:
+			cfg.ignored = ignored
+			return cfg, nil
+		case len(errs):
+			return Config{}, errors.Join(errs...)
+		}
+	}
+}
+
+// The settings of of-watchdog and classic-watchdog. Their images may use any other name for the
+// handler. Do not add new settings.
+var (
+	sharedSettings = []string{"fprocess", "port", "read_timeout", "write_timeout", "exec_timeout", "healthcheck_interval",
+		"content_type", "suppress_lock", "max_inflight", "cgi_headers", "jwt_auth", "jwt_auth_debug", "jwt_auth_local"}
+	ofWatchdogSettings = []string{"function_process", "http_upstream_url", "upstream_url", "static_path", "http_buffer_req_body",
+		"buffer_http", "prefix_logs", "log_buffer_size", "ready_path", "log_callid", "log_call_id"}
+	classicSettings = []string{"combine_output", "write_debug", "debug_headers", "marshal_request"}
+)
+
+// mayBeForHandler reports whether an invalid variable has a plain name that the OpenFaaS watchdog
+// for this mode does not read.
+func mayBeForHandler(e *ConfigError, mode Mode) bool {
+	own := ofWatchdogSettings
+	if mode == ModeClassic {
+		own = classicSettings
+	}
+	return e.Name == strings.ToLower(e.Name) && e.Name != "mode" && !slices.Contains(sharedSettings, e.Name) && !slices.Contains(own, e.Name) &&
+		!strings.ContainsRune(e.Value, 0) // no process can get such a variable
+}
+
+// Warnings returns one line for each invalid variable that FromEnv has ignored, because it may be
+// meant for the handler: OpenFaaS has no setting of that name. Run logs them.
+func (c *Config) Warnings() []string {
+	var lines []string
+	for _, e := range c.ignored {
+		lines = append(lines, fmt.Sprintf("warning: %v; fwatchdog uses its default, and the handler still gets the variable. Set %s_%s to configure only fwatchdog",
+			e, prefix, strings.ToUpper(e.Name)))
+	}
+	return lines
+}
+
+// load reads the settings in env. The Config is only valid if there are no errors.
+func load(command, environ []string, env map[string]string, defaultMode Mode) (Config, []*ConfigError) {
 	var v variables
 	used, invalid := settings.Load(&v, prefix, true, env)
+	if len(command) > 0 {
+		v.FunctionProcess = slices.Clone(command)
+	}
 	cfg := v.config(used, defaultMode)
 	cfg.fillLogDebug()
 	cfg.Environ = slices.Clone(environ)
@@ -93,10 +167,8 @@ func FromEnv(environ []string, defaultMode Mode) (Config, error) {
 	if cfg.JWTAuth {
 		cfg.FunctionNamespace = namespace(env, namespaceFile)
 	}
-	if err := checkSettings(&cfg, used, invalid, defaultMode); err != nil {
-		return Config{}, err
-	}
-	return cfg, nil
+	invalid = checkSettings(&cfg, used, invalid, defaultMode)
+	return cfg, invalid
 }
 
 // defaults are the variables of an empty environment.
@@ -149,10 +221,10 @@ func (v *variables) config(used map[string]settings.Variable, defaultMode Mode) 
 	return c
 }
 
-// checkSettings joins all errors: first the values that could not be parsed, then those
+// checkSettings returns all errors: first the values that could not be parsed, then those
 // that Config.check finds. Each names the variable that the user has set.
-func checkSettings(cfg *Config, used map[string]settings.Variable, invalid []*ConfigError, defaultMode Mode) error {
-	var errs []error
+func checkSettings(cfg *Config, used map[string]settings.Variable, invalid []*ConfigError, defaultMode Mode) []*ConfigError {
+	var errs []*ConfigError
 	reported := make(map[string]bool)
 	report := func(name, value, expected string) {
 		key := name
@@ -195,7 +267,7 @@ func checkSettings(cfg *Config, used map[string]settings.Variable, invalid []*Co
 		cfg.ReadyQueue = 0
 	}
 	cfg.check(report)
-	return errors.Join(errs...)
+	return errs
 }
 
 // distinctive are settings that a handler hardly has too. Names that are similar to them are

@@ -497,11 +497,19 @@ func configPage() string {
 Settings are environment variables. Each has the lower-case name in the table. The
 upper-case name ` + "`WATCHDOG_<NAME>`" + ` works too and takes precedence. If a setting has two
 names, the first one is used; a bool is true if either is true. Empty means unset. The
-handler gets all environment variables unchanged. "classic:" marks a default that is
-different in mode classic.
+handler gets all environment variables unchanged, except for ` + "`PORT` in mode http without\n`upstream_url`" + `. "classic:" marks a default that is different in mode classic.
 
 If a value is invalid or contradicts another one, the program exits with code 1 and prints
 one line for each such variable, with its value and a description of the valid values.
+This applies to every ` + "`WATCHDOG_<NAME>`" + `, and to the lower-case names that OpenFaaS has too:
+
+- in all modes: ` + "`mode`, `" + strings.Join(sharedSettings, "`, `") + "`" + `
+- in mode classic: ` + "`" + strings.Join(classicSettings, "`, `") + "`" + `
+- in the other modes: ` + "`" + strings.Join(ofWatchdogSettings, "`, `") + "`" + `
+
+Any other lower-case name may be meant for the handler. If its value is invalid, fwatchdog logs
+a warning and uses the default. Use the upper-case name where a typo must not go unnoticed,
+as in ` + "`WATCHDOG_LISTEN_ADDRESS`" + `.
 
 | name | type | default | modes | meaning |
 |---|---|---|---|---|
@@ -589,7 +597,7 @@ func FuzzFromEnv(f *testing.F) {
 		if err := cfg.Validate(); err != nil {
 			t.Errorf("FromEnv accepts %q, Validate does not: %v", environ, err)
 		}
-		if cfg.Mode == ModeHTTP {
+		if cfg.Mode == ModeHTTP && cfg.UpstreamURL != "" {
 			if _, err := proxy.New(cfg.UpstreamURL); err != nil {
 				t.Errorf("FromEnv accepts the upstream %q, proxy.New does not: %v", cfg.UpstreamURL, err)
 			}

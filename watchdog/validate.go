@@ -80,12 +80,12 @@ func (c *Config) checkMode(report reportFunc) {
 	switch c.Mode {
 	case ModeStreaming, ModeSerializing, ModeClassic:
 		if len(c.Command) == 0 {
-			report("function_process", "", "the handler's command (or fprocess) in mode "+string(c.Mode))
+			report("function_process", "", "the handler's command (or fprocess) in mode "+string(c.Mode)+", or a command after --")
 		}
 	case ModeHTTP:
-		if c.UpstreamURL == "" {
-			report("upstream_url", "", "where the handler listens, in mode http, such as http://127.0.0.1:5000")
-		} else if expected := c.checkUpstream(); expected != "" {
+		if c.UpstreamURL == "" && len(c.Command) == 0 {
+			report("upstream_url", "", "where the handler listens, in mode http, such as http://127.0.0.1:5000, unless fprocess starts it")
+		} else if expected := c.checkUpstream(); expected != "" && c.UpstreamURL != "" {
 			report("http_upstream_url", c.UpstreamURL, expected)
 		}
 	case ModeStatic:

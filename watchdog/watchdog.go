@@ -122,7 +122,11 @@ type Watchdog struct {
 	run       runner
 	readyPath *readyPathCheck
 
+	// programProblem is why the program of a fork mode cannot be started, or nil.
+	programProblem atomic.Pointer[string]
+
 	// Mode http only.
+	portFinder     *portFinder // nil with upstream_url
 	proxy          *proxy.Proxy
 	refused        atomic.Bool // the handler has refused the last connection
 	startup        *startupGate
@@ -136,7 +140,7 @@ type Watchdog struct {
 	listener        net.Listener
 	metricsServer   *http.Server
 	metricsListener net.Listener
-	lock            *os.File // open while the lock file exists
+	lock            lockFile
 
 	kill      chan struct{}
 	killOnce  sync.Once
@@ -214,15 +218,15 @@ func (w *Watchdog) prepare() error {
 	if err != nil {
 		return err
 	}
-	// With the lock file of an earlier run, exec probes would succeed too early.
-	if err := removeStaleLock(w.cfg.LockPath); err != nil && !w.cfg.SuppressLock {
-		return err
-	}
+	w.removeStaleLock()
 	if w.listener, err = listen(w.cfg.ListenAddress, w.cfg.Port); err != nil {
 		return fmt.Errorf("port %d: %w", w.cfg.Port, err)
 	}
 	if w.metricsListener, err = listen(w.cfg.ListenAddress, w.cfg.MetricsPort); err != nil {
 		return fmt.Errorf("metrics_port %d: %w", w.cfg.MetricsPort, err)
+	}
+	if err := w.checkOwnUpstream(); err != nil {
+		return err
 	}
 	w.server = &httpserver.Server{
 		Handler:        handler,
@@ -298,13 +302,8 @@ func (w *Watchdog) serve(ctx context.Context) error {
 	serverErrors := make(chan error, 2)
 	go func() { serverErrors <- w.server.Serve(w.listener) }()
 	go func() { serverErrors <- w.metricsServer.Serve(w.metricsListener) }()
-	if !w.cfg.SuppressLock {
-		if err := w.writeLock(); err != nil {
-			w.stopServers()
-			return err
-		}
-	}
 	defer w.removeLock()
+	defer w.monitorProgram()()
 	if err := w.startHandler(); err != nil {
 		w.failRequests()
 		w.stopServers()
@@ -341,6 +340,9 @@ func (w *Watchdog) serve(ctx context.Context) error {
 
 func (w *Watchdog) logSettings() {
 	c := &w.cfg
+	for _, warning := range c.Warnings() {
+		w.log.printf("%s", warning)
+	}
 	for name, meant := range misspelledSettings(c.Environ) {
 		if meant != "" {
 			meant = fmt.Sprintf("; did you mean %s?", meant)

@@ -9,7 +9,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -172,26 +171,6 @@ func TestTwoWatchdogsInOneProcess(t *testing.T) {
 	}
 	if _, body := get(t, two.metrics); !strings.Contains(body, `http_requests_total{code="200",method="get"} 1`) {
 		t.Error("the watchdogs share their metrics")
-	}
-}
-
-func TestUnwritableLockFileIsAnError(t *testing.T) {
-	t.Parallel()
-	cfg := DefaultConfig(ModeInproc)
-	cfg.Port, cfg.MetricsPort = 0, 0
-	cfg.Handler = http.NotFoundHandler()
-	cfg.LockPath = filepath.Join("/proc", "no-such-directory", ".lock")
-	w, err := New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.Stdout, w.Stderr = io.Discard, io.Discard
-	if err := w.Listen(); err != nil {
-		t.Fatal(err)
-	}
-	defer w.Close()
-	if err := w.Run(context.Background()); err == nil || !strings.Contains(err.Error(), "suppress_lock") {
-		t.Errorf("Run: %v", err)
 	}
 }
 

@@ -32,8 +32,8 @@ func TestExitCodes(t *testing.T) {
 	t.Cleanup(func() { taken.Close() })
 	port := strconv.Itoa(taken.Addr().(*net.TCPAddr).Port)
 	wrong := []string{
-		"read_timeout=soon", "write_timeout=0", "exec_timeout=-5s", "max_inflight=many", "max_queue=-1", "queue_timeout=-1s", "suppress_lock=perhaps",
-		"log_buffer_size=1MB?", "log_format=xml", "ready_path=no-slash", "upstream_url=gopher://x", "max_memory=120%", "min_disk=-1",
+		"read_timeout=soon", "write_timeout=0", "exec_timeout=-5s", "max_inflight=many", "WATCHDOG_MAX_QUEUE=-1", "WATCHDOG_QUEUE_TIMEOUT=-1s", "suppress_lock=perhaps",
+		"log_buffer_size=1MB?", "WATCHDOG_LOG_FORMAT=xml", "ready_path=no-slash", "upstream_url=gopher://x", "WATCHDOG_MAX_MEMORY=120%", "WATCHDOG_MIN_DISK=-1",
 	}
 	for name, c := range map[string]struct {
 		env  []string
@@ -45,7 +45,6 @@ func TestExitCodes(t *testing.T) {
 		"no fprocess":            {[]string{"mode=streaming"}, 1, []string{"fprocess="}},
 		"port in use":            {[]string{"fprocess=cat", "port=" + port}, 1, []string{"=" + port}},
 		"metrics port in use":    {[]string{"fprocess=cat", "metrics_port=" + port}, 1, []string{"=" + port}},
-		"lock file not writable": {[]string{"fprocess=cat", "TMPDIR=/proc/missing"}, 1, []string{"lock=/proc/missing"}},
 		"program not found":      {[]string{"mode=http", "fprocess=no-such-program x"}, 127, []string{"=no-such-program"}},
 		"program not executable": {[]string{"mode=http", "fprocess=" + plain}, 126, []string{"=" + plain}},
 		"program is a directory": {[]string{"mode=http", "fprocess=" + dir}, 126, []string{"=" + dir}},

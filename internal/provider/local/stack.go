@@ -280,6 +280,9 @@ func (r *stackReader) process(name string, d *definition, e entry) {
 			r.addError(e.line, "%s: %v", name, err)
 		}
 	}
+	for _, warning := range cfg.Warnings() {
+		r.notes = append(r.notes, name+": "+warning)
+	}
 	d.grace = cfg.HealthcheckInterval + cfg.ShutdownTimeout + cfg.KillGrace + graceMargin
 }
 

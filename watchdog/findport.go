@@ -1,0 +1,269 @@
+package watchdog
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/weir-run/weir/internal/settings"
+	"github.com/weir-run/weir/internal/wait"
+)
+
+// Without upstream_url, the watchdog finds the port on which the handler listens.
+
+const (
+	// doubtDelay is how long a port that may not be the handler's main port is passed over.
+	doubtDelay = 3 * time.Second
+	// identifyWait is how long the responses of new ports are awaited before the choice.
+	identifyWait = 100 * time.Millisecond
+	// watchTime is how long after the choice a better port is still looked for.
+	watchTime = 2 * time.Minute
+	// The pause after a scan is scanPauseFactor times as long as the scan, so that a slow start
+	// costs little CPU, but at most maxScanPause.
+	scanPauseFactor = 10
+	maxScanPause    = 250 * time.Millisecond
+	// maxPorts limits how many ports of the handler are examined.
+	maxPorts = 64
+)
+
+// portKind is what a port is used for. The lowest kind is the best choice.
+type portKind int
+
+const (
+	portGiven    portKind = iota // the one in PORT
+	portUsual                    // serves HTTP, and is one of usualPorts
+	portHTTP                     // serves HTTP
+	portHTTP2                    // serves only HTTP/2
+	portDoubtful                 // serves metrics, but perhaps not only these
+	portSilent                   // has not responded yet
+	// The following kinds are never chosen.
+	portReserved // one of toolPorts, before it is examined
+	portMetrics
+	portDebugger
+	portNotHTTP
+)
+
+func (k portKind) String() string {
+	return [...]string{"PORT", "HTTP", "HTTP", "HTTP/2", "perhaps metrics", "no response", "usually a debugger or metrics", "metrics", "debugger", "not HTTP"}[k]
+}
+
+var (
+	// usualPorts are the defaults of web frameworks.
+	usualPorts = []uint16{80, 3000, 4000, 4567, 5000, 8000, 8080, 8888, 9292}
+	// toolPorts are the defaults of debuggers and metrics exporters. They are left alone for
+	// doubtDelay, because some debuggers accept only one connection.
+	toolPorts = []uint16{2112, 2345, 5005, 5678, 6060, 9090, 9100, 9229, 9404, 9464}
+)
+
+// handlerPort is a port on which the handler listens.
+type handlerPort struct {
+	address   netip.AddrPort // to connect to
+	kind      portKind
+	opened    time.Time
+	examined  time.Time     // when identify was last started
+	result    chan portKind // of identify; nil unless it runs
+	preceding bool          // it was open when the current choice was made
+}
+
+// portFinder chooses one of the handler's ports. One goroutine at a time may use it.
+type portFinder struct {
+	given  uint16                  // the value of PORT
+	scan   func() []netip.AddrPort // where the handler listens
+	use    func(address string)
+	printf func(format string, args ...any)
+
+	ports    map[uint16]*handlerPort
+	chosen   *handlerPort // nil before the choice; may be closed
+	nextScan time.Time
+	logged   int // the number of ports in the last log line; -1 after a new choice
+}
+
+// startPortFinder sets w.portFinder, and returns the handler's environment with PORT. Call it
+// before the handler starts.
+func (w *Watchdog) startPortFinder() (environ []string, err error) {
+	before := settings.Environ(w.cfg.Environ)["PORT"]
+	port, err := freePort(before, w.Port(), w.MetricsPort())
+	if err != nil {
+		return nil, fmt.Errorf("free port for the handler: %w", err)
+	}
+	w.log.printf("upstream_url is not set: starting the handler with PORT=%d, and waiting for the port that it opens", port)
+	scanner := newListenerScanner(port)
+	w.portFinder = &portFinder{
+		given:  port,
+		scan:   func() []netip.AddrPort { return scanner.scan(w.child.Pid(), w.ownsProcess()) },
+		use:    w.proxy.SetAddress,
+		printf: w.log.printf,
+	}
+	environ = slices.DeleteFunc(slices.Clone(w.cfg.Environ), func(v string) bool { return strings.HasPrefix(v, "PORT=") })
+	return append(environ, "PORT="+strconv.Itoa(int(port))), nil
+}
+
+// freePort returns preferred if that is a free port and none of own, and else any free port.
+func freePort(preferred string, own ...int) (uint16, error) {
+	port, err := strconv.ParseUint(preferred, 10, 16)
+	if err != nil || slices.Contains(own, int(port)) {
+		port = 0
+	}
+	l, err := listen("", int(port))
+	if err != nil {
+		if l, err = listen("", 0); err != nil {
+			return 0, err
+		}
+	}
+	defer l.Close()
+	return l.Addr().(*net.TCPAddr).AddrPort().Port(), nil
+}
+
+// find updates the choice, and reports whether there is one.
+func (f *portFinder) find(ctx context.Context) bool {
+	if start := time.Now(); !start.Before(f.nextScan) {
+		f.update()
+		f.nextScan = time.Now().Add(min(scanPauseFactor*time.Since(start), maxScanPause))
+	}
+	if f.ports[f.given] == nil && f.examine(ctx) {
+		f.update() // servers often open their ports one right after the other
+		if f.ports[f.given] == nil {
+			f.examine(ctx)
+		}
+	}
+	f.choose()
+	return f.chosen != nil
+}
+
+// watch calls find for watchTime, because a handler may open its main port after another one.
+func (f *portFinder) watch(ctx context.Context) {
+	end := time.Now().Add(watchTime)
+	for pause := minProbeInterval; time.Now().Before(end) && wait.For(ctx, pause) == nil; pause *= 2 {
+		f.find(ctx)
+		if f.chosen.kind != portGiven { // otherwise further ports only matter for the log
+			pause = min(pause, maxScanPause/2)
+		}
+	}
+}
+
+// update makes f.ports the ports that are open now.
+func (f *portFinder) update() {
+	listeners := f.scan()
+	// Of several addresses with one port, IPv4 comes first.
+	slices.SortFunc(listeners, netip.AddrPort.Compare)
+	open := map[uint16]*handlerPort{}
+	for _, l := range listeners {
+		port := l.Port()
+		if open[port] != nil || len(open) >= maxPorts && port != f.given {
+			continue
+		}
+		if open[port] = f.ports[port]; open[port] != nil {
+			continue
+		}
+		p := &handlerPort{address: connectAddress(l), kind: portSilent, opened: time.Now()}
+		if port == f.given {
+			p.kind = portGiven
+		} else if slices.Contains(toolPorts, port) {
+			p.kind = portReserved
+		}
+		open[port] = p
+	}
+	f.ports = open
+}
+
+// connectAddress returns the address to connect to if a server listens at l.
+func connectAddress(l netip.AddrPort) netip.AddrPort {
+	addr := l.Addr().Unmap()
+	if addr.IsUnspecified() {
+		// A socket at :: need not accept IPv4, but many containers have no ::1.
+		if addr.Is6() && hasLoopback6() {
+			addr = netip.IPv6Loopback()
+		} else {
+			addr = loopback4
+		}
+	}
+	return netip.AddrPortFrom(addr, l.Port())
+}
+
+func hasLoopback6() bool {
+	c, err := net.ListenPacket("udp6", "[::1]:0")
+	return err == nil && c.Close() == nil
+}
+
+// examine finds out the kinds of new ports, and reports whether it has waited for any. Ports
+// that respond later get their kind in a later call.
+func (f *portFinder) examine(ctx context.Context) (waited bool) {
+	for _, p := range f.ports {
+		due := p.examined.IsZero() && (p.kind != portReserved || f.chosen == nil && time.Since(p.opened) >= doubtDelay)
+		// A server may close connections while it starts.
+		again := p.kind == portNotHTTP && f.chosen == nil && time.Since(p.examined) >= min(time.Since(p.opened)/2+maxProbeInterval, doubtDelay)
+		if p.result == nil && (due || again) {
+			p.examined, p.result, waited = time.Now(), make(chan portKind, 1), true
+			go func(result chan<- portKind) { result <- identify(ctx, p.address) }(p.result)
+		}
+	}
+	deadline := time.Now().Add(identifyWait)
+	for _, p := range f.ports {
+		if p.result == nil || !waited && len(p.result) == 0 {
+			continue
+		}
+		select {
+		case p.kind = <-p.result:
+			p.result = nil
+		case <-time.After(max(time.Until(deadline), time.Millisecond)):
+		}
+	}
+	return waited
+}
+
+// choose uses the best port. It changes an earlier choice only for a better kind, or for a port
+// that was opened in place of the chosen one.
+func (f *portFinder) choose() {
+	closed := f.chosen != nil && f.ports[f.chosen.address.Port()] != f.chosen
+	for _, p := range f.sorted() {
+		if p.kind > portSilent || p.kind >= portDoubtful && time.Since(p.opened) < doubtDelay {
+			continue
+		}
+		if f.chosen == nil || p.kind < f.chosen.kind || closed && !p.preceding {
+			f.chosen, f.logged = p, -1
+			for _, other := range f.ports {
+				other.preceding = true
+			}
+			f.use(p.address.String())
+			break
+		}
+	}
+	if f.chosen == nil || len(f.ports) <= f.logged {
+		return
+	}
+	f.logged = len(f.ports)
+	if others := f.describe(f.chosen.address.Port()); others != "" {
+		f.printf("forwarding requests to the handler at %s; it also listens on %s. To choose another port, set upstream_url=http://HOST:PORT", f.chosen.address, others)
+	} else {
+		f.printf("forwarding requests to the handler at %s", f.chosen.address)
+	}
+}
+
+// sorted returns the open ports, the best first.
+func (f *portFinder) sorted() []*handlerPort {
+	return slices.SortedFunc(maps.Values(f.ports), func(a, b *handlerPort) int {
+		return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.address.Port(), b.address.Port()))
+	})
+}
+
+// describe lists the open ports for the log, without the port except.
+func (f *portFinder) describe(except uint16) string {
+	var all []string
+	for _, p := range f.sorted() {
+		switch {
+		case p.address.Port() == except:
+		case p.kind == portSilent && p.examined.IsZero():
+			all = append(all, p.address.String())
+		default:
+			all = append(all, fmt.Sprintf("%s (%s)", p.address, p.kind))
+		}
+	}
+	return strings.Join(all, ", ")
+}

@@ -1,0 +1,74 @@
+package watchdog
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+)
+
+const (
+	// maxIdentifyBytes is how much of a response identify reads.
+	maxIdentifyBytes = 2 << 10
+	// identifyRestTimeout limits the wait for the rest of a response that has begun.
+	identifyRestTimeout = 50 * time.Millisecond
+)
+
+// identify finds out what a port of the handler serves. It asks for /metrics, for which most
+// applications do no work, and for / only if it gets metrics.
+func identify(ctx context.Context, address netip.AddrPort) portKind {
+	response := responseStart(ctx, address, "/metrics")
+	switch {
+	case isHTTP2Settings(response):
+		return portHTTP2
+	case !bytes.HasPrefix(response, []byte("HTTP/1.")):
+		return portNotHTTP
+	case bytes.Contains(response, []byte("WebSockets request was expected")): // node --inspect
+		return portDebugger
+	case isMetrics(response):
+		root := responseStart(ctx, address, "/")
+		if isMetrics(root) {
+			return portMetrics
+		}
+		if _, status, _ := bytes.Cut(root, []byte(" ")); len(status) == 0 || status[0] > '3' {
+			return portDoubtful
+		}
+	}
+	if slices.Contains(usualPorts, address.Port()) {
+		return portUsual
+	}
+	return portHTTP
+}
+
+// responseStart returns the first bytes that a server sends for a GET request. It waits for them
+// until ctx is done, because a server may listen long before it has loaded its application.
+func responseStart(ctx context.Context, address netip.AddrPort, path string) []byte {
+	c, err := new(net.Dialer).DialContext(ctx, "tcp", address.String())
+	if err != nil {
+		return nil
+	}
+	defer c.Close()
+	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
+	fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: localhost\r\nUser-Agent: fwatchdog-port-check\r\nConnection: close\r\n\r\n", path)
+	response := make([]byte, maxIdentifyBytes)
+	first, _ := c.Read(response)
+	_ = c.SetReadDeadline(time.Now().Add(identifyRestTimeout))
+	rest, _ := io.ReadFull(c, response[first:])
+	return response[:first+rest]
+}
+
+// isHTTP2Settings reports whether b begins with the SETTINGS frame that an HTTP/2 server sends first.
+func isHTTP2Settings(b []byte) bool {
+	return len(b) >= 9 && b[0] == 0 && string(b[3:9]) == "\x04\x00\x00\x00\x00\x00"
+}
+
+// isMetrics reports whether an HTTP response is in a format of Prometheus.
+func isMetrics(response []byte) bool {
+	return slices.ContainsFunc([]string{"version=0.0.4", "application/openmetrics-text", "\n# HELP ", "\n# TYPE "}, func(mark string) bool {
+		return bytes.Contains(response, []byte(mark))
+	})
+}

@@ -1,0 +1,60 @@
+package watchdog
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/weir-run/weir/internal/process"
+)
+
+// programCheckInterval is how often the program of a fork mode is checked. It can appear or
+// disappear later, for example on a volume.
+const programCheckInterval = 500 * time.Millisecond
+
+// monitorProgram writes the lock file. In the modes with a process for each request, it makes
+// readiness and exec probes fail while the program cannot be started, until stop is called.
+func (w *Watchdog) monitorProgram() (stop func()) {
+	if m := w.cfg.Mode; m != ModeStreaming && m != ModeSerializing && m != ModeClassic {
+		w.updateLock(nil)
+		return func() {}
+	}
+	checker := process.Checker{Reaper: w.reaper, Spec: process.Spec{Path: w.cfg.Command[0], Env: w.cfg.Environ}}
+	last := checker.Check()
+	w.setProgramError(last)
+	ctx, cancel := context.WithCancel(context.Background())
+	var monitor sync.WaitGroup
+	monitor.Go(func() {
+		tick := time.NewTicker(programCheckInterval)
+		defer tick.Stop()
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-tick.C:
+			}
+			if err := checker.Check(); fmt.Sprint(err) != fmt.Sprint(last) {
+				last = err
+				w.setProgramError(err)
+			}
+		}
+	})
+	return func() {
+		cancel()
+		monitor.Wait()
+	}
+}
+
+// setProgramError records why the program cannot be started, or with nil that it can.
+func (w *Watchdog) setProgramError(err error) {
+	if err == nil {
+		w.updateLock(nil)
+		w.programProblem.Store(nil)
+		return
+	}
+	err = fmt.Errorf("the handler cannot be started: %w", err)
+	w.log.printf("%v; not ready until it can: correct the command or the image", err)
+	w.updateLock(err)
+	w.programProblem.Store(new(err.Error()))
+}

@@ -1,0 +1,78 @@
+package watchdog
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"net/url"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/weir-run/weir/internal/proxy"
+	"github.com/weir-run/weir/internal/settings"
+)
+
+// newProxy returns the proxy of mode http. Without upstream_url, the portFinder sets its address.
+func (w *Watchdog) newProxy() (*proxy.Proxy, error) {
+	if w.cfg.UpstreamURL == "" {
+		return proxy.NewWithoutAddress(), nil
+	}
+	return proxy.New(w.cfg.UpstreamURL)
+}
+
+// lookupTimeout limits how long the start waits for the addresses of the upstream's host.
+const lookupTimeout = 2 * time.Second
+
+// checkOwnUpstream returns an error if upstream_url leads to one of the watchdog's ports. They
+// must be open, because a port of 0 is not known earlier.
+func (w *Watchdog) checkOwnUpstream() error {
+	u, err := url.Parse(w.cfg.UpstreamURL)
+	if w.cfg.Mode != ModeHTTP || err != nil || u.Scheme != "http" {
+		return nil
+	}
+	port, _ := strconv.Atoi(cmp.Or(u.Port(), "80"))
+	for setting, l := range map[string]net.Listener{"port": w.listener, "metrics_port": w.metricsListener} {
+		own := l.Addr().(*net.TCPAddr).AddrPort()
+		if int(own.Port()) == port && slices.ContainsFunc(resolve(u.Hostname()), func(to netip.Addr) bool { return accepts(own.Addr(), to) }) {
+			return settings.NewError("upstream_url", w.cfg.UpstreamURL, fmt.Sprintf(
+				"a port other than the watchdog's own (%s=%d), because it would send requests to itself; move the handler, or change %[1]s", setting, port))
+		}
+	}
+	return nil
+}
+
+// resolve returns the addresses of host, or none if they are unknown.
+func resolve(host string) []netip.Addr {
+	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
+	defer cancel()
+	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	if name, _ := os.Hostname(); err != nil && (strings.EqualFold(host, name) || strings.EqualFold(strings.TrimSuffix(host, "."), "localhost")) {
+		return []netip.Addr{loopback4}
+	}
+	return addrs
+}
+
+var loopback4 = netip.AddrFrom4([4]byte{127, 0, 0, 1})
+
+// accepts reports whether a listener at the address own gets the connections to the address to.
+func accepts(own, to netip.Addr) bool {
+	own, to = own.Unmap().WithZone(""), to.Unmap().WithZone("")
+	switch {
+	case to.IsUnspecified(): // means this machine; Go tries both families for ::
+		return own.IsUnspecified() || own == loopback4 || to.Is6() && own == netip.IPv6Loopback()
+	case !own.IsUnspecified():
+		return own == to
+	case to.IsLoopback():
+		return true
+	}
+	local, _ := net.InterfaceAddrs()
+	return slices.ContainsFunc(local, func(a net.Addr) bool {
+		network, ok := a.(*net.IPNet)
+		return ok && network.IP.Equal(to.AsSlice())
+	})
+}

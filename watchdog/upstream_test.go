@@ -1,0 +1,49 @@
+package watchdog
+
+import (
+	"net"
+	"net/netip"
+	"os"
+	"strings"
+	"testing"
+)
+
+// listenerAt has the address of a listener, without opening that port.
+type listenerAt struct {
+	net.Listener
+	address string
+}
+
+func (l listenerAt) Addr() net.Addr {
+	return net.TCPAddrFromAddrPort(netip.MustParseAddrPort(l.address))
+}
+
+func TestUpstreamThatIsTheWatchdog(t *testing.T) {
+	check := func(listen, upstream string, refused bool) {
+		t.Helper()
+		w := &Watchdog{cfg: Config{Mode: ModeHTTP, UpstreamURL: "http://" + upstream},
+			listener: listenerAt{address: listen + ":80"}, metricsListener: listenerAt{address: listen + ":8081"}}
+		if err := w.checkOwnUpstream(); (err != nil) != refused {
+			t.Errorf("listening at %s, upstream %s: %v", listen, upstream, err)
+		}
+	}
+	own := []string{"localhost", "LOCALHOST", "127.0.0.1", "127.1.2.3", "0.0.0.0", "[::]", "[::1]", "[::ffff:127.0.0.1]"}
+	addrs, _ := net.InterfaceAddrs()
+	for _, a := range addrs {
+		own = append(own, strings.TrimSuffix(net.JoinHostPort(a.(*net.IPNet).IP.String(), ""), ":"))
+	}
+	hosts, _ := os.ReadFile("/etc/hosts")
+	if name, _ := os.Hostname(); strings.Contains(string(hosts), name) { // so that no DNS server is asked
+		own = append(own, name)
+	}
+	for _, host := range own {
+		for _, port := range []string{"", ":80/base", ":8081", ":08081"} {
+			check("[::]", host+port, true)
+		}
+		check("[::]", host+":5000", false)
+	}
+	check("[::]", "198.51.100.7:8081", false)
+	check("127.0.0.1", "0.0.0.0:8081", true)
+	check("127.0.0.1", "localhost:8081", true)
+	check("127.0.0.1", "127.0.0.2:8081", false)
+}
