@@ -26,8 +26,15 @@ func (w *Watchdog) admit(rw http.ResponseWriter, r *http.Request) {
 		w.rejectFor(rw, r, err)
 		return
 	}
-	defer w.release(start)
-	w.invoke(rw, r, arrival, start)
+	ww := w.response(rw)
+	defer func() {
+		if ww.lingering != nil {
+			ww.releaseLater(func() { w.release(start) })
+			return
+		}
+		w.release(start)
+	}()
+	w.invoke(ww, r, arrival, start)
 }
 
 // release frees the slot of a request that started at start.

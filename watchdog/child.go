@@ -44,7 +44,7 @@ func (w *Watchdog) startHandler() error {
 	}
 	spec := process.Spec{
 		Path: w.cfg.Command[0], Args: w.cfg.Command[1:], Env: environ,
-		Stdin: childStdin, Stdout: childStdout, Stderr: childStderr,
+		Stdin: childStdin, Stdout: childStdout, Stderr: childStderr, Server: true,
 	}
 	if w.ownsProcess() && process.IsControllingTerminal(os.Stdin) {
 		spec.Terminal, spec.Stdin = os.Stdin, os.Stdin
@@ -61,7 +61,7 @@ func (w *Watchdog) startHandler() error {
 	}
 	w.child = child
 	w.childPID.Store(int64(child.Pid()))
-	w.stopForwarding = process.Forward(child)
+	w.stopForwarding = w.reaper.Forward(child)
 	w.copyOutput("stdout", stdout, w.stdout)
 	w.copyOutput("stderr", stderr, w.stderr)
 	go func() { // keep the handler's stdin open as long as it runs

@@ -55,7 +55,7 @@ type Config struct {
 	ClientTimeout       time.Duration `envconfig:"client_timeout" default:"60s" desc:"How long a client may neither send the rest of its request nor read its response before its connection is closed; 0 means no limit. It does not apply to upgraded connections, and not while the handler is working."`
 	HealthcheckInterval time.Duration `envconfig:"healthcheck_interval" derived:"the smaller of 'write_timeout' and 5s" desc:"How long new connections are still accepted after SIGTERM, while '/_/ready' returns 503."`
 	ShutdownTimeout     time.Duration `envconfig:"shutdown_timeout" derived:"'write_timeout'" desc:"How long requests may take to finish after 'healthcheck_interval'; then they are aborted."`
-	KillGrace           time.Duration `envconfig:"kill_grace" default:"5s" modes:"streaming, serializing, http, classic" desc:"Time between SIGTERM and SIGKILL to the handler's process group."`
+	KillGrace           time.Duration `envconfig:"kill_grace" default:"5s" modes:"streaming, serializing, http, classic" desc:"Time between SIGTERM and SIGKILL to the handler's processes."`
 
 	// MaxInflight is the maximum number of requests in flight; 0 or less means no
 	// limit, values above limiter.MaxLimit mean limiter.MaxLimit. With AutoInflight

@@ -35,43 +35,95 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 	w.log.printf("No new connections allowed, draining: %d requests", s.Running+s.Waiting)
 	timeout, cancel := context.WithTimeout(context.Background(), w.cfg.ShutdownTimeout)
 	defer cancel()
-	select {
-	case <-w.shutdownServer(timeout):
-	case err := <-handlerExit:
-		w.failRequests()
-		return err
-	case <-w.kill:
-		return ErrKilled
-	}
-	if timeout.Err() == nil && w.limiter.Running() > 0 {
-		if err := w.closeUpgraded(timeout, handlerExit); err != nil {
+	closed := w.shutdownServer(timeout)
+	for timeout.Err() == nil && !w.onlyStreamsLeft(closed) {
+		select {
+		case <-time.After(idlePollInterval):
+		case err := <-handlerExit:
+			w.failRequests()
 			return err
+		case <-w.kill:
+			return ErrKilled
 		}
 	}
-	if timeout.Err() != nil {
-		w.log.printf("shutdown_timeout of %s exceeded: aborting %d requests", w.cfg.ShutdownTimeout, w.limiter.Stats().Running)
-		w.rejectWaiting()
+	if timeout.Err() == nil && w.running() > 0 && w.reaper.Running() {
+		w.log.printf("only %d endless streams and upgraded connections are open: stopping the handler, so that it can end them", w.running())
+		if err := w.terminateAndWait(timeout); err != nil {
+			return err
+		}
+	} else if err := w.awaitResponses(timeout, nil); err != nil {
+		return err
 	}
-	return nil
+	if timeout.Err() == nil {
+		return nil
+	}
+	w.log.printf("shutdown_timeout of %s exceeded: aborting %d requests", w.cfg.ShutdownTimeout, w.running())
+	w.rejectWaiting()
+	if w.running() == 0 || !w.reaper.Running() {
+		return nil
+	}
+	// The handler may still end its responses properly.
+	if w.proxy != nil {
+		w.proxy.ExpectInterruptions()
+	}
+	w.killAt = time.Now().Add(w.cfg.KillGrace)
+	grace, cancel := context.WithDeadline(context.Background(), w.killAt)
+	defer cancel()
+	return w.terminateAndWait(grace)
 }
 
-// closeUpgraded is called when only upgraded connections are open, such as WebSockets. Only
-// the handler can close them properly, and it does so when it is stopped.
-func (w *Watchdog) closeUpgraded(ctx context.Context, handlerExit <-chan error) error {
-	if w.child != nil {
-		w.log.printf("%d upgraded connections are open: stopping the handler, so that it can close them", w.proxy.Upgraded())
-		w.terminateHandler()
+// running returns the number of requests that have a slot.
+func (w *Watchdog) running() int { return w.limiter.Running() }
+
+// onlyStreamsLeft reports whether all requests have their responses, except endless streams and
+// upgraded connections. closed is the result of shutdownServer.
+func (w *Watchdog) onlyStreamsLeft(closed <-chan struct{}) bool {
+	streams, upgraded := int(w.streams.all.Load()), 0
+	if w.proxy != nil {
+		upgraded = w.proxy.Upgraded()
+	}
+	if w.running() > streams+upgraded || w.limiter.Waiting() > 0 {
+		return false
 	}
 	select {
-	case <-w.awaitReleased(ctx):
-	case <-handlerExit:
-		ctx, cancel := context.WithTimeout(ctx, failTime) // for the handler's last data
-		defer cancel()
-		<-w.awaitReleased(ctx)
-	case <-w.kill:
-		return ErrKilled
+	case <-closed:
+		return true
+	default: // another connection may have a request that was not read yet
+		return streams > 0 && !w.server.Accepting() && w.server.Connections() <= int(w.streams.http1.Load())
 	}
-	return nil
+}
+
+// terminateAndWait sends SIGTERM to the handler, and waits until the responses have ended, the
+// handler has exited, or ctx is done.
+func (w *Watchdog) terminateAndWait(ctx context.Context) error {
+	w.reaper.Terminate()
+	return w.awaitResponses(ctx, w.reaper.Running)
+}
+
+// awaitResponses waits until all responses have ended or ctx is done. If handlerRuns is set, it
+// waits only failTime, for the last data, after that has returned false.
+func (w *Watchdog) awaitResponses(ctx context.Context, handlerRuns func() bool) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		<-w.shutdownServer(ctx)
+		<-w.awaitReleased(ctx)
+	}()
+	for {
+		select {
+		case <-ended:
+			return nil
+		case <-w.kill:
+			return ErrKilled
+		case <-time.After(exitPollInterval):
+			if handlerRuns != nil && !handlerRuns() {
+				handlerRuns = nil
+				defer time.AfterFunc(failTime, cancel).Stop()
+			}
+		}
+	}
 }
 
 const (
@@ -79,11 +131,12 @@ const (
 	rejectTime = 100 * time.Millisecond
 	// failTime limits how long failRequests waits for the responses to be sent.
 	failTime = 2 * time.Second
-	// abortTime limits how long stopServers waits for runners, which kill the
-	// processes of aborted requests.
+	// abortTime limits how long stop waits for the runners of aborted requests.
 	abortTime = time.Second
 	// idlePollInterval is the interval of checks whether requests are in progress.
 	idlePollInterval = 5 * time.Millisecond
+	// exitPollInterval is the interval of checks whether the handler still runs.
+	exitPollInterval = 100 * time.Millisecond
 )
 
 // rejectWaiting rejects the requests in the queue.
@@ -136,16 +189,12 @@ func (w *Watchdog) awaitReleased(ctx context.Context) <-chan struct{} {
 	return done
 }
 
-// stopServers closes both servers and all connections, and waits for the runners of
-// aborted requests, at most for abortTime.
-func (w *Watchdog) stopServers() {
+// closeServers closes both servers and all connections.
+func (w *Watchdog) closeServers() {
 	w.closeQueue(errShuttingDown) // otherwise a waiting request would get the slot of an aborted one
 	if w.proxy != nil {
 		w.proxy.Close()
 	}
 	_ = w.server.Close()
 	_ = w.metricsServer.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), abortTime)
-	defer cancel()
-	<-w.awaitReleased(ctx)
 }

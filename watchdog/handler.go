@@ -75,6 +75,9 @@ func (w *Watchdog) forkRunner() runner {
 		WriteDebug:     w.cfg.WriteDebug,
 		DebugHeaders:   w.cfg.DebugHeaders,
 		MarshalRequest: w.cfg.MarshalRequest,
+		KillGrace:      w.cfg.KillGrace,
+		Lingering:      holdSlot,
+		Logf:           w.log.printf,
 		Examine:        w.modeHint(),
 	}
 	eventStream := strings.HasPrefix(strings.ToLower(w.cfg.ContentType), "text/event-stream")

@@ -21,6 +21,8 @@ func (w *Watchdog) invoke(rw http.ResponseWriter, r *http.Request, arrival, star
 	ww := w.response(rw)
 	exec := execDeadline(r, arrival, start, w.cfg.ExecTimeout)
 	write := start.Add(w.cfg.WriteTimeout)
+	ww.streamMark = streamMark{streams: &w.streams, request: r}
+	defer ww.unmark()
 	ww.handlerStart, ww.fromHandler = start, true
 	err := w.run(ww, r, exec, write)
 	ww.fromHandler = false

@@ -51,6 +51,9 @@ type response struct {
 	abortStatus int
 	// reason explains the status in the log.
 	reason string
+	// lingering, if set, is closed when the processes of the request have exited.
+	lingering <-chan struct{}
+	streamMark
 }
 
 // response returns the response that observe created, or a new one if a
@@ -93,6 +96,7 @@ func (w *response) WriteHeader(status int) {
 	if w.health.State() == health.Draining && status != http.StatusSwitchingProtocols {
 		h["Connection"] = connectionClose
 	}
+	w.markSubscription(h)
 	w.status = status
 	w.ResponseWriter.WriteHeader(status)
 }

@@ -1,74 +1,39 @@
 package watchdog
 
 import (
+	"context"
 	"errors"
-	"os"
-	"strings"
-	"syscall"
+	"net/http"
 	"time"
-
-	psprocess "github.com/shirou/gopsutil/v3/process"
 )
 
 // hasDescendants reports whether a process of the handler still runs: in its process
-// group, or as an orphan whose parent is now this process.
-func (w *Watchdog) hasDescendants() bool {
-	if !errors.Is(w.child.Signal(0), os.ErrProcessDone) {
-		return true
-	}
-	return w.ownsProcess() && len(ownChildren()) > 0
+// group, or as a daemon.
+func (w *Watchdog) hasDescendants() bool { return w.reaper.Running() }
+
+// stop ends all connections and processes. err is the result of Run. The connections are
+// closed first, so that no client takes the end of a process for the end of its response.
+func (w *Watchdog) stop(err error) {
+	w.closeServers()
+	w.stopHandler(err)
+	ctx, cancel := context.WithTimeout(context.Background(), abortTime)
+	defer cancel()
+	<-w.awaitReleased(ctx)
 }
 
-// ownChildren returns the running processes whose parent is this process.
-func ownChildren() (children []*psprocess.Process) {
-	all, _ := psprocess.Processes()
-	for _, p := range all {
-		if parent, err := p.Ppid(); err == nil && int(parent) == os.Getpid() && !isZombie(p) {
-			children = append(children, p)
-		}
-	}
-	return children
-}
-
-// maxKillRounds limits how often killOrphans looks for processes: they may fork meanwhile.
-const maxKillRounds = 20
-
-// killOrphans kills the processes that the handler has left. If this process is PID 1 of a container,
-// the kernel does that.
-func (w *Watchdog) killOrphans() {
-	if !w.ownsProcess() || os.Getpid() == 1 {
-		return
-	}
-	for range maxKillRounds {
-		children := ownChildren()
-		if len(children) == 0 {
-			return
-		}
-		for _, p := range children {
-			_ = p.Kill()
-		}
-		time.Sleep(idlePollInterval) // until they are reaped
-	}
-}
-
-func isZombie(p *psprocess.Process) bool {
-	status, err := p.Status()
-	return err == nil && len(status) > 0 && strings.EqualFold(status[0], psprocess.Zombie)
-}
-
-// stopHandler terminates the child and collects its last output. err is the
-// result of Run: after ErrKilled the child is killed immediately.
+// stopHandler stops all processes and collects their last output. After ErrKilled, they are
+// killed immediately.
 func (w *Watchdog) stopHandler(err error) {
+	grace := w.cfg.KillGrace
+	if !w.killAt.IsZero() {
+		grace = time.Until(w.killAt)
+	}
+	if w.reaper.Stop(grace, w.kill) && !errors.Is(err, ErrKilled) {
+		w.log.printf("the handler still runs %s after SIGTERM (kill_grace): killing it", w.cfg.KillGrace)
+	}
 	if w.child == nil {
 		return
 	}
-	if errors.Is(err, ErrKilled) {
-		_ = w.child.Kill()
-	} else {
-		w.terminateHandler()
-	}
-	w.awaitGroupExit()
-	_ = w.child.Kill() // the rest of its process group
 	<-w.child.Done()
 	w.stopForwarding()
 	copied := make(chan struct{})
@@ -79,30 +44,17 @@ func (w *Watchdog) stopHandler(err error) {
 	}
 }
 
-// terminateHandler sends SIGTERM once. Many servers abort their work after a second one.
-func (w *Watchdog) terminateHandler() {
-	if !w.terminated {
-		w.terminated = true
-		_ = w.child.Signal(syscall.SIGTERM) // fails if the group has exited
+// holdSlot keeps the slot of a request until done is closed: its processes still use resources.
+func holdSlot(rw http.ResponseWriter, done <-chan struct{}) {
+	if ww, ok := rw.(*response); ok {
+		ww.lingering = done
 	}
 }
 
-// awaitGroupExit waits until all processes of the handler's group have exited, at most
-// for kill_grace or until Kill is called. It does not wait only for the child, because
-// that may be a shell which has started the handler.
-func (w *Watchdog) awaitGroupExit() {
-	grace := time.NewTimer(w.cfg.KillGrace)
-	defer grace.Stop()
-	tick := time.NewTicker(idlePollInterval)
-	defer tick.Stop()
-	for !errors.Is(w.child.Signal(0), os.ErrProcessDone) {
-		select {
-		case <-tick.C:
-		case <-grace.C:
-			w.log.printf("the handler still runs %s after SIGTERM (kill_grace): killing it", w.cfg.KillGrace)
-			return
-		case <-w.kill:
-			return
-		}
-	}
+// releaseLater calls release when the processes of the request have exited.
+func (w *response) releaseLater(release func()) {
+	go func() {
+		<-w.lingering
+		release()
+	}()
 }

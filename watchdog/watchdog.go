@@ -119,6 +119,9 @@ type Watchdog struct {
 	stderr *logs.Writer
 	reaper *process.Reaper
 
+	streams endlessStreams
+	killAt  time.Time // the end of kill_grace, if it has begun during the drain
+
 	run       runner
 	readyPath *readyPathCheck
 
@@ -132,7 +135,6 @@ type Watchdog struct {
 	startup        *startupGate
 	child          *process.Child
 	childPID       atomic.Int64
-	terminated     bool           // the child has received SIGTERM
 	stopForwarding func()         // stops forwarding signals to the child
 	handlerOutput  sync.WaitGroup // goroutines that copy the handler's output
 
@@ -306,7 +308,7 @@ func (w *Watchdog) serve(ctx context.Context) error {
 	defer w.monitorProgram()()
 	if err := w.startHandler(); err != nil {
 		w.failRequests()
-		w.stopServers()
+		w.stop(err)
 		return err
 	}
 	monitorCtx, stopMonitoring := context.WithCancel(context.Background())
@@ -331,9 +333,7 @@ func (w *Watchdog) serve(ctx context.Context) error {
 	if err != nil {
 		w.health.Set(health.Dead)
 	}
-	w.stopServers()
-	w.stopHandler(err)
-	w.killOrphans()
+	w.stop(err)
 	w.log.printf("Exiting. Active connections: %d", w.limiter.Stats().Running)
 	return err
 }
@@ -371,7 +371,7 @@ func (w *Watchdog) logSettings() {
 	}
 }
 
-// Kill makes Run return immediately: it kills the handler's process group and
+// Kill makes Run return immediately: it kills the handler's processes and
 // aborts all requests. It may be called at any time and more than once.
 func (w *Watchdog) Kill() { w.killOnce.Do(func() { close(w.kill) }) }
 

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"os"
 	"sync"
-	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -34,6 +33,7 @@ var past = time.Unix(1, 0)
 // three: watch, sendBody or one that writes input, and logStderr.
 type call struct {
 	h       *Handler
+	w       http.ResponseWriter
 	r       *http.Request
 	control *http.ResponseController
 
@@ -44,8 +44,13 @@ type call struct {
 	// stdin is the end that is written to; nil if everything is written.
 	stdin          *os.File
 	stdout, stderr *output
-	goroutines     sync.WaitGroup
-	bodyDone       chan struct{} // closed when sendBody returns; nil without a body
+	goroutines     sync.WaitGroup // all except sendBody and logStderr
+	logging        sync.WaitGroup // logStderr
+	deadline       time.Time
+	leftovers      leftovers
+	// over is closed, with mu locked, when the call has failed or the output is complete.
+	over     chan struct{}
+	bodyDone chan struct{} // closed when sendBody returns; nil without a body
 
 	// responding is set before the first byte of the response is written. The goroutine
 	// of Serve reads it without mu, because only that changes it.
@@ -57,7 +62,7 @@ type call struct {
 }
 
 func newCall(h *Handler, w http.ResponseWriter, r *http.Request) *call {
-	return &call{h: h, r: r, control: http.NewResponseController(w)}
+	return &call{h: h, w: w, r: r, control: http.NewResponseController(w), over: make(chan struct{})}
 }
 
 // stderrTarget is where the standard error of a process goes.
@@ -85,10 +90,8 @@ func (c *call) start(deadline time.Time, stderr stderrTarget) error {
 	if err := c.r.Context().Err(); err != nil {
 		return err
 	}
-	spec := process.Spec{
-		Path: c.h.Command[0], Args: c.h.Command[1:], Env: c.h.environ(c.r),
-		KillGroupAtExit: true,
-	}
+	c.deadline = deadline
+	spec := process.Spec{Path: c.h.Command[0], Args: c.h.Command[1:], Env: c.h.environ(c.r)}
 	err := c.openPipes(&spec, stderr)
 	if err == nil {
 		c.child, err = c.h.Reaper.Start(spec)
@@ -157,14 +160,18 @@ func (c *call) fillStdin() error {
 }
 
 func (c *call) startGoroutines(deadline time.Time) {
-	c.goroutines.Go(func() { c.watch(deadline) })
+	c.goroutines.Add(1)
+	go c.watch(deadline)
 	if c.stderr != nil {
-		c.goroutines.Go(c.logStderr)
+		c.logging.Add(1)
+		go c.logStderr()
 	}
 	if len(c.input) > 0 {
 		c.goroutines.Go(func() {
-			_, _ = c.stdin.Write(c.input) // fails if the process does not read it
-			_ = c.stdin.Close()
+			// The write fails if the process does not read it.
+			if _, err := c.stdin.Write(c.input); !errors.Is(err, os.ErrDeadlineExceeded) {
+				_ = c.stdin.Close()
+			}
 		})
 	}
 	if c.body == nil {
@@ -176,9 +183,9 @@ func (c *call) startGoroutines(deadline time.Time) {
 
 const examineDelay = 5 * time.Second
 
-// watch kills the process at the deadline or when the client disconnects. After the exit
-// it ends the reading of the output.
+// watch stops the call at the deadline or when the client disconnects.
 func (c *call) watch(deadline time.Time) {
+	defer c.goroutines.Done()
 	var expired <-chan time.Time
 	if !deadline.IsZero() {
 		timer := time.NewTimer(time.Until(deadline))
@@ -191,41 +198,53 @@ func (c *call) watch(deadline time.Time) {
 		defer examination.Stop()
 	}
 	var reason error
-	select {
-	case <-c.child.Done():
-	case <-expired:
-		reason = context.DeadlineExceeded
-	case <-c.r.Context().Done():
-		reason = c.r.Context().Err()
-	}
-	if reason != nil {
-		if examination != nil && examination.Stop() {
-			c.h.Examine(c.child.Pid())
+	for exited := c.child.Done(); reason == nil; {
+		select {
+		case <-exited:
+			exited = nil
+			c.checkOutputSoon()
+		case <-c.over:
+			return
+		case <-expired:
+			reason = context.DeadlineExceeded
+		case <-c.r.Context().Done():
+			reason = c.r.Context().Err()
 		}
-		c.killIfRunning(reason)
 	}
-	<-c.child.Done()
-	c.stdout.end()
-	if c.stderr != nil {
-		c.stderr.end()
+	if examination != nil && examination.Stop() {
+		c.h.Examine(c.child.Pid())
 	}
+	c.killIfRunning(reason)
 }
 
-// killIfRunning is kill for reasons that do not matter after the exit.
+// killIfRunning is kill for reasons that do not matter once the call is over.
 func (c *call) killIfRunning(reason error) {
-	select {
-	case <-c.child.Done():
-	default:
-		c.kill(reason)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.isOver() {
+		c.killLocked(reason)
 	}
 }
 
-// kill kills the process, and makes finish return the reason. If it is called several
+func (c *call) isOver() bool {
+	select {
+	case <-c.over:
+		return true
+	default:
+		return false
+	}
+}
+
+// kill begins to stop the process, and makes finish return the reason. If it is called several
 // times, the first reason counts, with one exception: net/http cancels the context
 // before the body returns its error, and then the error of the body is the reason.
 func (c *call) kill(reason error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.killLocked(reason)
+}
+
+func (c *call) killLocked(reason error) {
 	var bodyError *requestbody.Error
 	if c.err == nil || errors.Is(c.err, context.Canceled) && errors.As(reason, &bodyError) {
 		c.err = reason
@@ -233,15 +252,18 @@ func (c *call) kill(reason error) {
 	if c.responding {
 		_ = c.control.SetWriteDeadline(past) // interrupts a blocked write to the client
 	}
-	_ = c.child.Kill() // fails if the group has exited
+	if !c.isOver() {
+		c.stdout.end()
+		c.child.Terminate()
+		close(c.over)
+	}
 }
 
 // sendBody sends the body to the process while it arrives, and reads it to the end even
-// if the process does not. If the body is incomplete, the process is killed: it would
-// take the end of its input for the end of the body.
+// if the process does not. If the body is incomplete, the process is stopped, and its
+// input stays open: it would take the end of its input for the end of the body.
 func (c *call) sendBody() {
 	defer close(c.bodyDone)
-	defer c.stdin.Close()
 	buf := buffers.Get().(*buffer)
 	defer buffers.Put(buf)
 	processReads, total := true, int64(0)
@@ -252,12 +274,13 @@ func (c *call) sendBody() {
 			n = 0
 		}
 		if n > 0 && processReads {
-			if _, err := c.stdin.Write(buf[:n]); err != nil {
-				processReads = false
-				_ = c.stdin.Close()
-			}
+			_, err := c.stdin.Write(buf[:n])
+			processReads = err == nil
 		}
 		if errors.Is(err, io.EOF) {
+			if processReads {
+				_ = c.stdin.Close()
+			}
 			return
 		}
 		if err != nil {
@@ -288,13 +311,12 @@ func (c *call) beginResponse() bool {
 	return c.responding
 }
 
-// copyOutput sends the output to the client until the process exits or the client
-// disconnects.
+// copyOutput sends the output to the client until it ends or the client disconnects.
 func (c *call) copyOutput(w http.ResponseWriter) {
 	buf := buffers.Get().(*buffer)
 	defer buffers.Put(buf)
 	for {
-		n, err := c.stdout.Read(buf[:])
+		n, err := c.read(buf[:])
 		if n > 0 {
 			if !c.responding {
 				if !c.beginResponse() {
@@ -323,7 +345,7 @@ func (c *call) readOutput(out []byte, limit int64) []byte {
 		if len(out) == cap(out) {
 			out = append(out, 0)[:len(out)]
 		}
-		n, err := c.stdout.Read(out[len(out):cap(out)])
+		n, err := c.read(out[len(out):cap(out)])
 		out = out[:len(out)+max(n, 0)]
 		if limit > 0 && int64(len(out)) > limit {
 			c.kill(ErrResponseTooLarge)
@@ -335,16 +357,29 @@ func (c *call) readOutput(out []byte, limit int64) []byte {
 	}
 }
 
-// finish waits for the process and all goroutines, and returns the result of the call.
+// finish waits until the process has exited or the call has failed, stops the remaining
+// processes, and returns the result of the call.
 func (c *call) finish() error {
-	<-c.child.Done()
+	select {
+	case <-c.child.Done():
+	case <-c.over:
+	}
+	c.mu.Lock()
+	if !c.isOver() {
+		close(c.over)
+	}
+	if c.err == nil && c.child.Interrupted() && !c.h.sendsEvents() {
+		c.err = ErrInterrupted // the output may be incomplete, whatever the exit status is
+	}
+	c.mu.Unlock()
+	if c.stdin != nil {
+		_ = c.stdin.SetWriteDeadline(past)
+	}
 	if c.bodyDone != nil {
 		c.finishBody()
 	}
 	c.goroutines.Wait()
-	c.closePipes()
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	c.cleanUp(c.err != nil)
 	if c.err != nil {
 		return c.err
 	}
@@ -354,9 +389,8 @@ func (c *call) finish() error {
 	return nil
 }
 
-// finishBody stops sendBody, whether it is waiting for the process or for the client.
+// finishBody stops sendBody, which may be waiting for the client.
 func (c *call) finishBody() {
-	_ = c.stdin.Close()
 	if !c.awaitBody() {
 		c.mu.Lock()
 		c.bodyAbandoned = true
@@ -390,6 +424,7 @@ func (c *call) awaitBody() bool {
 // logStderr copies the lines of standard error to the log. It needs no large buffer for
 // a process that writes none.
 func (c *call) logStderr() {
+	defer c.logging.Done()
 	var first [256]byte
 	n, _ := c.stderr.Read(first[:])
 	if n <= 0 {
@@ -408,72 +443,6 @@ func prefixLine(dst, line []byte) []byte {
 	dst = time.Now().AppendFormat(dst, "2006/01/02 15:04:05 stderr: ")
 	dst = append(dst, line...)
 	return append(dst, '\n')
-}
-
-// output is the end of a pipe from which the output of a process is read. After end, Read
-// returns the bytes that the pipe contained at that time and then EOF, so that a
-// descendant that still writes to the pipe cannot delay the response.
-type output struct {
-	*os.File
-	raw       syscall.RawConn
-	ended     bool
-	remaining int // bytes to read after end
-}
-
-func newOutput() (o *output, childEnd *os.File, err error) {
-	readEnd, childEnd, err := os.Pipe()
-	if err != nil {
-		return nil, nil, err
-	}
-	raw, err := readEnd.SyscallConn()
-	if err != nil {
-		_, _ = readEnd.Close(), childEnd.Close()
-		return nil, nil, err
-	}
-	return &output{File: readEnd, raw: raw}, childEnd, nil
-}
-
-// end can be called during a Read.
-func (o *output) end() { _ = o.SetReadDeadline(past) }
-
-// Read must not be called concurrently.
-func (o *output) Read(p []byte) (int, error) {
-	if !o.ended {
-		n, err := o.File.Read(p)
-		if !errors.Is(err, os.ErrDeadlineExceeded) {
-			return n, err
-		}
-		o.ended = true
-		o.remaining = o.available()
-	}
-	if o.remaining <= 0 {
-		return 0, io.EOF
-	}
-	n := o.readAvailable(p[:min(len(p), o.remaining)])
-	o.remaining -= n
-	if n <= 0 {
-		return 0, io.EOF
-	}
-	return n, nil
-}
-
-// available returns the number of bytes in the pipe.
-func (o *output) available() (n int) {
-	_ = o.raw.Control(func(fd uintptr) { n, _ = unix.IoctlGetInt(int(fd), fionread) })
-	return n
-}
-
-// readAvailable reads without waiting. After its deadline an *os.File cannot do that.
-func (o *output) readAvailable(p []byte) (n int) {
-	_ = o.raw.Control(func(fd uintptr) {
-		for {
-			var err error
-			if n, err = unix.Read(int(fd), p); !errors.Is(err, unix.EINTR) {
-				return
-			}
-		}
-	})
-	return n
 }
 
 // writeAvailable writes as much as the pipe can contain, without waiting.

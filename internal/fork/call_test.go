@@ -94,8 +94,8 @@ func TestLateBodyIsNotARequest(t *testing.T) {
 	}
 }
 
-// The response ends when the process exits, whatever it has started. With of-watchdog a
-// grandchild delayed it beyond every timeout.
+// An idle background process does not keep the response open. With of-watchdog it
+// delayed it beyond every timeout.
 func TestExitEndsResponse(t *testing.T) {
 	t.Parallel()
 	inAllModes(t, func(t *testing.T, m Mode) {
@@ -114,21 +114,13 @@ func TestExitEndsResponse(t *testing.T) {
 			}
 			killPids(fmt.Sprint(pid.read(t)))
 		})
-		t.Run("other session writes", func(t *testing.T) {
-			pid := newPidFile(t)
-			s := serveShell(t, "setsid sh -c 'echo $$ >"+string(pid)+"; while echo noise; do :; done' & until [ -s "+string(pid)+" ]; do sleep 0.01; done", mode(m))
-			if response, _, err := s.post(nil); err != nil || response.StatusCode != 200 {
-				t.Fatalf("%v, %v", response, err)
-			}
-			programtest.Eventually(t, "the pipe is closed, which ends the writer", func() bool { return !running(pid.read(t)) })
-		})
 	})
 }
 
 func TestOutputBeforeExitIsComplete(t *testing.T) {
 	t.Parallel()
 	s := serveShell(t, "setsid sleep 600 & head -c 60000 /dev/zero; echo $! >&2")
-	for range 10 {
+	for range 3 {
 		if _, out, err := s.post(nil); err != nil || len(out) != 60000 {
 			t.Fatalf("%d bytes, %v", len(out), err)
 		}

@@ -2,9 +2,10 @@
 // input, its standard output is the response, and the environment contains the request
 // headers as in CGI.
 //
-// The process leads its own process group. The response ends when it exits: the rest of
-// the group is killed, and the output that is already in the pipe is still sent. A
-// descendant that has left the group and keeps the pipe open does not delay the response.
+// The process leads its own process group. The response ends when it has exited and its
+// output is at EOF, so that filters such as tee and gzip can finish. Only background
+// processes that are idle do not count. The rest of the group then gets SIGTERM, and SIGKILL
+// after a grace period, as the whole group does if the call fails.
 package fork
 
 import (
@@ -33,6 +34,8 @@ var (
 	ErrNotStarted = errors.New("handler not started")
 	// ErrResponseTooLarge means that the output exceeds Handler.MaxBuffered.
 	ErrResponseTooLarge = errors.New("response exceeds the buffer limit")
+	// ErrInterrupted means that Reaper.Terminate has stopped the process.
+	ErrInterrupted = errors.New("shutting down; the handler was stopped")
 )
 
 // ExitError reports a process that failed. Its text is that of os/exec:
@@ -82,6 +85,13 @@ type Handler struct {
 	// no limit.
 	MaxBuffered int64
 	MaxBody     int64
+	// KillGrace is the time between SIGTERM and SIGKILL.
+	KillGrace time.Duration
+	// Lingering, if set, is called by Serve if it returns while processes of the request
+	// still run. done is closed when they have exited.
+	Lingering func(w http.ResponseWriter, done <-chan struct{})
+	// Logf, if set, logs warnings.
+	Logf func(format string, args ...any)
 
 	// Stderr receives the standard error of the processes, one Write per line; nil
 	// drops it.
@@ -110,6 +120,7 @@ type Handler struct {
 	// MarshalRequest changes the input to {"header":{…},"body":{"raw":BASE64}}.
 	MarshalRequest bool
 
+	quietTime time.Duration // 0 means defaultQuietTime
 	once      sync.Once
 	baseEnv   []string // variables in Environ that a request cannot replace
 	headerEnv []string // Http_… in Environ: a request header replaces them
@@ -128,11 +139,11 @@ func (h *Handler) init() {
 	}
 }
 
-// Serve starts a process for r and writes its output to w. The process is killed at the
-// deadline, unless that is zero, and when the client disconnects. When Serve returns, it
-// has exited and the rest of its group was killed.
+// Serve starts a process for r and writes its output to w. The process is stopped at the
+// deadline, unless that is zero, and when the client disconnects. When Serve returns, its
+// group has exited, or Lingering was called.
 //
-// The error is context.DeadlineExceeded, context.Canceled, an *ExitError, a
+// The error is context.DeadlineExceeded, context.Canceled, ErrInterrupted, an *ExitError, a
 // *requestbody.Error, or wraps ErrNotStarted or ErrResponseTooLarge. If Serve has
 // already written to w, the response is incomplete, and the caller must abort it.
 func (h *Handler) Serve(w http.ResponseWriter, r *http.Request, deadline time.Time) error {
@@ -284,6 +295,11 @@ func (h *Handler) printHeaders(direction string, header http.Header) {
 		fmt.Fprintf(&b, "[%s] %s=%s\n", direction, name, header[name])
 	}
 	_, _ = h.Debug.Write(b.Bytes())
+}
+
+// sendsEvents reports whether responses are event streams, which may end at any time.
+func (h *Handler) sendsEvents() bool {
+	return h.Mode == Streaming && strings.HasPrefix(strings.ToLower(h.ContentType), "text/event-stream")
 }
 
 func (h *Handler) setContentType(w http.ResponseWriter) {

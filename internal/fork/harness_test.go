@@ -62,6 +62,7 @@ func serve(t *testing.T, command []string, options ...option) *server {
 	s.h = &Handler{
 		Reaper: reaper, Command: command, Environ: []string{"PATH=" + os.Getenv("PATH")},
 		ContentType: "application/octet-stream", CGIHeaders: true, Stderr: s.stderr, LogBufferSize: 64 << 10,
+		KillGrace: programtest.WaitTimeout, quietTime: 100 * time.Millisecond,
 	}
 	s.Server = httpservertest.Start(http.HandlerFunc(s.handle), func(config *httpserver.Server) {
 		s.config = config

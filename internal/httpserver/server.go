@@ -226,6 +226,18 @@ func (s *Server) Close() error {
 	return err
 }
 
+// Accepting reports whether more connections may be added. After Shutdown, it soon returns false.
+func (s *Server) Accepting() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	select {
+	case <-s.accepted:
+		return false
+	default:
+		return true
+	}
+}
+
 // Connections returns the number of open connections, except hijacked ones.
 func (s *Server) Connections() int {
 	s.mu.Lock()

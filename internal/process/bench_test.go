@@ -15,7 +15,7 @@ func BenchmarkStart(b *testing.B) {
 	r := NewReaper(false)
 	defer r.Close()
 	ours := func(b *testing.B) {
-		c, err := r.Start(Spec{Path: "/bin/true", Env: env, KillGroupAtExit: true})
+		c, err := r.Start(Spec{Path: "/bin/true", Env: env})
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -30,9 +30,9 @@ func StopSignals() []os.Signal {
 }
 
 // Forward forwards HUP, USR1 and USR2, and WINCH if this process has a controlling
-// terminal, to the child's group until stop is called. No signal is sent after stop has
-// returned.
-func Forward(c *Child) (stop func()) {
+// terminal, to the server that the child is or has started, until stop is called. No signal
+// is sent after stop has returned.
+func (r *Reaper) Forward(c *Child) (stop func()) {
 	_, forwarded := signals()
 	ch := make(chan os.Signal, 4*len(forwarded)) // signal.Notify drops signals if it is full
 	signal.Notify(ch, forwarded...)
@@ -41,7 +41,7 @@ func Forward(c *Child) (stop func()) {
 		defer close(done)
 		for s := range ch {
 			if sig, ok := s.(syscall.Signal); ok {
-				_ = c.Signal(sig) // fails if the group has exited
+				r.signalServer(c, sig)
 			}
 		}
 	}()

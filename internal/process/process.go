@@ -11,6 +11,7 @@ import (
 	"os"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -32,8 +33,9 @@ type Spec struct {
 	// blocking mode. The caller closes its own copies afterwards.
 	Stdin, Stdout, Stderr *os.File
 
-	// KillGroupAtExit kills the rest of the group when its leader exits.
-	KillGroupAtExit bool
+	// Server means that the process listens for connections, or starts one that does. The
+	// commands after that one in a pipeline are filters of its output.
+	Server bool
 
 	// Terminal, if set, is the controlling terminal of this process: the child's
 	// group becomes its foreground group, and this process ignores SIGTTIN and
@@ -74,10 +76,16 @@ func (s Status) String() string {
 
 // Child is a process started by a Reaper. It is the leader of its process group.
 type Child struct {
-	pid       int
-	killGroup bool
-	done      chan struct{}
-	status    Status // valid once done is closed
+	pid          int
+	server       bool
+	reapsOrphans bool      // its Reaper does
+	pipes        [3]pipeID // its standard input, output and error at the start
+	done         chan struct{}
+	status       Status // valid once done is closed
+
+	terminate   sync.Once
+	spared      []proc // the filters that have not received SIGTERM; set in terminate
+	interrupted atomic.Bool
 
 	// mu is locked while a signal is sent and while the child is reaped. Until the
 	// child is reaped the kernel does not reuse its pid; afterwards signals are sent

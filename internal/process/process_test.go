@@ -219,13 +219,14 @@ func TestSignalReachesLeaderThatChangedGroup(t *testing.T) {
 	}
 }
 
+// If no process listens, the whole group gets the signals.
 func TestForward(t *testing.T) {
 	t.Parallel()
 	r := newReaper(t)
 	c, out := startPiped(t, r, helperSpec("signals", "leader"))
 	lines := bufio.NewReader(out)
 	expect(t, lines, "leader ready", "grandchild ready")
-	stop := Forward(c)
+	stop := r.Forward(c)
 	for _, sig := range []syscall.Signal{syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2} {
 		if err := syscall.Kill(os.Getpid(), sig); err != nil {
 			t.Fatal(err)
@@ -239,21 +240,6 @@ func TestForward(t *testing.T) {
 	}
 	expect(t, lines, "leader SIGTERM", "grandchild SIGTERM")
 	wait(t, c)
-}
-
-func TestKillGroupAtExit(t *testing.T) {
-	t.Parallel()
-	r := newReaper(t)
-	spec := sh("sleep 1000 & exit 7") // sleep has the pipe open
-	spec.KillGroupAtExit = true
-	c, out := startPiped(t, r, spec)
-	expectEOF(t, out)
-	if got := wait(t, c); got != (Status{Code: 7}) {
-		t.Error(got)
-	}
-	if err := c.Kill(); !errors.Is(err, os.ErrProcessDone) {
-		t.Errorf("signal after the exit: %v", err)
-	}
 }
 
 // withAndWithoutPidfd runs a test also as on kernels that cannot signal groups by

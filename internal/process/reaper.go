@@ -29,6 +29,8 @@ type Reaper struct {
 	orphaned []*Child // reaped, but their group still has processes
 	null     *os.File
 	closed   bool
+
+	terminated map[int]bool // the targets of kill(2) by which daemons have received SIGTERM
 }
 
 // NewReaper starts the loop. If orphans is true, it also reaps children of this
@@ -40,6 +42,8 @@ func NewReaper(orphans bool) *Reaper {
 		wake:     make(chan os.Signal, 1),
 		done:     make(chan struct{}),
 		children: make(map[int]*Child),
+
+		terminated: make(map[int]bool),
 	}
 	signal.Notify(r.wake, syscall.SIGCHLD)
 	r.wakeUp() // for children that have exited before
@@ -53,13 +57,9 @@ func (r *Reaper) Close() {
 	r.forks.Lock()
 	r.mu.Lock()
 	r.closed = true
-	all := slices.Clone(r.orphaned)
-	for _, c := range r.children {
-		all = append(all, c)
-	}
 	r.mu.Unlock()
 	r.forks.Unlock()
-	for _, c := range all {
+	for _, c := range r.all() {
 		_ = c.Kill() // fails if the group has exited
 	}
 	r.wakeUp()
@@ -130,12 +130,7 @@ func (r *Reaper) reap(c *Child) {
 	r.mu.Unlock()
 
 	c.mu.Lock()
-	if c.killGroup {
-		_ = syscall.Kill(-c.pid, syscall.SIGKILL) // the pid is not reused before wait4
-		c.orphans = &orphanedGroup{pid: c.pid, pidfd: -1}
-	} else {
-		c.orphans = newOrphanedGroup(c.pid)
-	}
+	c.orphans = newOrphanedGroup(c.pid)
 	ws, err := wait4(c.pid)
 	c.status = statusOf(ws, err)
 	groupErr := c.orphans.signal(0)

@@ -33,7 +33,7 @@ func (r *Reaper) Start(s Spec) (*Child, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Child{killGroup: s.KillGroupAtExit, done: make(chan struct{})}
+	c := &Child{server: s.Server, reapsOrphans: r.orphans, done: make(chan struct{})}
 	if err := r.fork(c, path, &s); err != nil {
 		return nil, startError(s, path, err)
 	}
@@ -59,6 +59,7 @@ func (r *Reaper) fork(c *Child, path string, s *Spec) error {
 			f = null
 		}
 		attr.Files[i] = f.Fd()
+		c.pipes[i] = ownPipe(attr.Files[i])
 	}
 	if s.Terminal != nil {
 		attr.Sys.Foreground = true

@@ -269,10 +269,18 @@ func (x *exchange) copyBody() error {
 	x.head.keepAlive = false
 	err := x.copyContent(-1, true)
 	if err == io.EOF {
+		if x.proxy.interrupted.Load() && !x.head.eventStream {
+			_ = http.NewResponseController(x.w).Flush() // the last data, before the abort
+			return io.ErrUnexpectedEOF
+		}
 		return nil
 	}
 	return err
 }
+
+// ExpectInterruptions is called before the upstream is stopped while it responds. From then on,
+// a body that only the end of the connection delimits counts as incomplete, unless it is an event stream.
+func (p *Proxy) ExpectInterruptions() { p.interrupted.Store(true) }
 
 // copyContent sends n bytes to the client, or everything until io.EOF if n is
 // negative. With flush, it flushes the response before each read that would wait.

@@ -75,6 +75,8 @@ type Proxy struct {
 	pool    pool
 	tunnels openTunnels
 	server  server
+
+	interrupted atomic.Bool // see ExpectInterruptions
 }
 
 // New returns a Proxy for http://host:port/base or unix:///path.sock. It does not

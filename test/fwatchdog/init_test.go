@@ -59,7 +59,7 @@ func signalHandler(t testing.TB, env ...string) []string {
 	return append([]string{"mode=http", "prefix_logs=false", "fprocess=" + programtest.Build(t, "testdata/pid1")}, env...)
 }
 
-// Signals reach the handler and all processes of its group. SIGTERM comes when
+// Reload signals reach only the handler. SIGTERM reaches its whole group, when
 // the last request is answered.
 func TestSignals(t *testing.T) {
 	forEachInit(t, func(t *testing.T, command *exec.Cmd) {
@@ -69,7 +69,6 @@ func TestSignals(t *testing.T) {
 			w.Signal(syscall.SIGCONT) // is not forwarded
 			w.Signal(sig)
 			w.WaitLog("handler " + unix.SignalName(sig) + "\n")
-			w.WaitLog("grandchild " + unix.SignalName(sig) + "\n")
 		}
 		gate := filepath.Join(t.TempDir(), "gate")
 		running := w.begin("GET", "/until?file="+gate, "")
@@ -85,7 +84,7 @@ func TestSignals(t *testing.T) {
 		if answer, term := strings.Index(log, "handler answers\n"), strings.Index(log, "handler SIGTERM\n"); answer < 0 || term < answer || !strings.Contains(log, "grandchild SIGTERM\n") {
 			t.Error("the group did not receive SIGTERM after the last response")
 		}
-		for _, never := range []string{"handler SIGCONT", "handler SIGINT"} {
+		for _, never := range []string{"handler SIGCONT", "handler SIGINT", "grandchild SIGHUP", "grandchild SIGUSR"} {
 			if strings.Contains(log, never) {
 				t.Errorf("the log contains %q", never)
 			}
@@ -144,7 +143,7 @@ func TestHandlerThatIgnoresSIGTERM(t *testing.T) {
 }
 
 // fwatchdog exits although a process that the handler has started still has its
-// output open. Only processes that have left the handler's group survive.
+// output open.
 func TestExitDoesNotWaitForOtherProcesses(t *testing.T) {
 	programtest.SkipIfShort(t)
 	t.Parallel()

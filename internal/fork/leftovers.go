@@ -1,0 +1,143 @@
+package fork
+
+import (
+	"cmp"
+	"errors"
+	"os"
+	"sync"
+	"time"
+)
+
+const (
+	// defaultQuietTime is how long the response waits for an idle background process that
+	// has the output open. More output is likely from a shell, which is between two commands, and from a
+	// process that has paused before. They get patience times as long.
+	defaultQuietTime = time.Second
+	patience         = 3
+	// checksPerQuietTime is how often the output is checked for silence in that time.
+	checksPerQuietTime = 8
+	// minQuietTime applies if the deadline is near.
+	minQuietTime = 40 * time.Millisecond
+	// settleTime is how long Serve waits for processes that it stops. Most exit at once, and
+	// the client's next request should find their slot free.
+	settleTime = 50 * time.Millisecond
+)
+
+// leftovers is the state of a response whose process has exited, while others have its output open.
+type leftovers struct {
+	quietSince time.Time // zero after output has arrived
+	wrote      bool      // output has arrived after a silence
+	terminated time.Time // when the background processes got SIGTERM
+}
+
+// quietTime leaves enough time for a response before the deadline.
+func (c *call) quietTime(factor time.Duration) time.Duration {
+	quiet := factor * cmp.Or(c.h.quietTime, defaultQuietTime)
+	if left := c.timeLeft(); left > 0 {
+		quiet = min(quiet, max(left, minQuietTime))
+	}
+	return quiet
+}
+
+// timeLeft is the time until the deadline; 0 if there is none.
+func (c *call) timeLeft() time.Duration {
+	if c.deadline.IsZero() {
+		return 0
+	}
+	return max(time.Until(c.deadline), 1)
+}
+
+// checkOutputSoon makes read look at the processes that have the output open.
+func (c *call) checkOutputSoon() { c.stdout.wakeAfter(c.quietTime(1) / checksPerQuietTime) }
+
+// read reads the output until all processes have closed it, or only idle background processes
+// have it open.
+func (c *call) read(p []byte) (int, error) {
+	for {
+		n, err := c.stdout.Read(p)
+		if !errors.Is(err, os.ErrDeadlineExceeded) {
+			if !c.leftovers.quietSince.IsZero() {
+				c.leftovers.quietSince, c.leftovers.wrote = time.Time{}, true
+			}
+			return n, err
+		}
+		if c.stdout.available() == 0 {
+			c.checkLeftovers(time.Now())
+		}
+		c.checkOutputSoon()
+	}
+}
+
+func (c *call) checkLeftovers(now time.Time) {
+	state := &c.leftovers
+	if state.quietSince.IsZero() {
+		state.quietSince = now
+	}
+	quiet := now.Sub(state.quietSince)
+	if quiet < c.quietTime(1) {
+		return
+	}
+	switch l := c.child.Leftovers(); {
+	case !state.terminated.IsZero() && l.Filter:
+		if l.Background && now.Sub(state.terminated) >= c.h.KillGrace {
+			c.child.KillBackground()
+		}
+	case l.Busy, (l.Script || state.wrote) && quiet < c.quietTime(patience), l.Filter && !l.Background:
+	case l.Filter: // it waits for the end of its input, which a background process has open
+		c.logBackground(quiet)
+		state.terminated = now
+		c.child.TerminateBackground()
+	case c.stdout.available() == 0 && c.stdout.hasWriters():
+		c.logBackground(quiet)
+		c.stdout.end()
+	}
+}
+
+func (c *call) logBackground(quiet time.Duration) {
+	if c.h.Logf != nil && c.leftovers.terminated.IsZero() {
+		c.h.Logf("the handler has exited, and a background process with its stdout has written nothing for %s: "+
+			"ending the response; wait for that process, or redirect its output", quiet.Round(time.Millisecond))
+	}
+}
+
+// cleanUp stops the remaining processes and closes the pipes. If that takes longer than
+// settleTime, it continues in the background.
+func (c *call) cleanUp(failed bool) {
+	if c.child.Gone() && (c.stderr == nil || !c.stderr.hasWriters()) {
+		c.finishLog()
+		c.closePipes()
+		return
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		var discarding sync.WaitGroup
+		defer discarding.Wait()
+		defer c.closePipes()
+		discarding.Go(c.stdout.discard)
+		filterTime := c.h.KillGrace / 2
+		if !failed {
+			c.child.TerminateBackground()
+			if c.stderr != nil && c.stderr.hasWriters() {
+				filterTime = max(c.h.KillGrace, c.timeLeft())
+			}
+		}
+		c.child.Stop(c.h.KillGrace, filterTime)
+		c.finishLog()
+	}()
+	select {
+	case <-done:
+	case <-time.After(settleTime):
+		if c.h.Lingering != nil {
+			c.h.Lingering(c.w, done)
+		}
+	}
+}
+
+// finishLog waits until the standard error that was written so far is in the log.
+func (c *call) finishLog() {
+	if c.stderr != nil {
+		c.stderr.end()
+		c.logging.Wait()
+	}
+}

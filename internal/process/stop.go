@@ -1,0 +1,185 @@
+package process
+
+import (
+	"errors"
+	"os"
+	"slices"
+	"syscall"
+	"time"
+)
+
+// A filter is a process that reads the output of others from a pipe, such as tee in
+// "exec > >(tee log)", or a descendant of one. It exits by itself at the end of its input,
+// and a signal would lose the output that it still has. Filters are therefore stopped last.
+
+// members returns the processes of the child's group, and others that write to its output.
+func (c *Child) members() []proc {
+	hasGroup := c.Signal(0) == nil // otherwise the ID may be that of another group
+	return processes(func(pid int) bool {
+		if group, err := syscall.Getpgid(pid); hasGroup && err == nil && group == c.pid {
+			return true
+		}
+		return pipeAt(pid, 1).in(c.pipes[1:]...)
+	})
+}
+
+// filters returns the filters among members.
+func (c *Child) filters(members []proc) []proc {
+	found := withDescendants(members, func(p proc) bool {
+		input := pipeAt(p.pid, 0)
+		return p.pid != c.pid && input != pipeID{} && input != c.pipes[0]
+	})
+	if c.server && len(found) > 0 {
+		listening := listeningSockets()
+		found = slices.DeleteFunc(found, func(p proc) bool { return p.listens(listening) })
+	}
+	return found
+}
+
+// Leftovers describes the processes that remain after a child has exited.
+type Leftovers struct {
+	// Filter is set if one of them reads from a pipe, and Background if one does not.
+	Filter, Background bool
+	// Busy is set if one of them computes, or has input that it has not read yet.
+	Busy bool
+	// Script is set if a background process is a shell, which may have more commands to run.
+	Script bool
+}
+
+// Leftovers examines the rest of the child's group, and the processes that write to its output.
+func (c *Child) Leftovers() (l Leftovers) {
+	members := c.members()
+	filters := c.filters(members)
+	for _, p := range members {
+		if containsPid(filters, p.pid) {
+			l.Filter, l.Busy = true, l.Busy || p.busy || pipeAt(p.pid, 0) != pipeID{} && p.hasInput()
+		} else {
+			l.Background, l.Busy, l.Script = true, l.Busy || p.busy, l.Script || p.isShell()
+		}
+	}
+	return l
+}
+
+// Terminate sends SIGTERM to the child's group, except to the filters of the child's output. It
+// does so only once, because many programs abort their cleanup after a second SIGTERM.
+func (c *Child) Terminate() {
+	c.terminate.Do(func() {
+		if c.server {
+			c.terminateExcept(c.filters)
+			return
+		}
+		// The later commands of a pipeline are not spared: they would take the end of their
+		// input for a regular one.
+		redirected := slices.DeleteFunc([]pipeID{pipeAt(c.pid, 1), pipeAt(c.pid, 2)}, func(id pipeID) bool {
+			return id == pipeID{} || id.in(c.pipes[:]...)
+		})
+		if len(redirected) == 0 {
+			_ = c.Signal(syscall.SIGTERM) // fails if the group has exited
+			return
+		}
+		c.terminateExcept(func(members []proc) []proc {
+			return withDescendants(members, func(p proc) bool { return pipeAt(p.pid, 0).in(redirected...) })
+		})
+	})
+}
+
+// TerminateBackground is Terminate for a child that has exited. It spares all filters.
+func (c *Child) TerminateBackground() { c.terminate.Do(func() { c.terminateExcept(c.filters) }) }
+
+func (c *Child) terminateExcept(filters func(members []proc) []proc) {
+	c.spared = filters(c.members())
+	c.signalBackground(syscall.SIGTERM)
+}
+
+// KillBackground sends SIGKILL to the processes that have received SIGTERM.
+func (c *Child) KillBackground() {
+	c.TerminateBackground()
+	c.signalBackground(syscall.SIGKILL)
+}
+
+func (c *Child) signalBackground(sig syscall.Signal) {
+	if len(c.spared) == 0 {
+		_ = c.Signal(sig)
+		return
+	}
+	_, others := c.remaining()
+	for _, p := range others {
+		_ = syscall.Kill(p.pid, sig)
+	}
+}
+
+// remaining returns the filters that were spared and still run, and the rest of the group.
+func (c *Child) remaining() (filters, others []proc) {
+	members := c.members()
+	filters = withDescendants(members, func(p proc) bool { return containsPid(c.spared, p.pid) })
+	return filters, slices.DeleteFunc(members, func(p proc) bool { return p.group != c.pid || containsPid(filters, p.pid) })
+}
+
+// Stop calls Terminate, and kills what still runs after grace. Filters then have filterTime to
+// finish, and get SIGTERM and grace too. Stop returns when the child was reaped, and reports
+// whether SIGKILL was needed.
+func (c *Child) Stop(grace, filterTime time.Duration) (killed bool) {
+	c.Terminate()
+	if len(c.spared) > 0 {
+		if killed = !await(grace, nil, func() bool { _, others := c.remaining(); return len(others) == 0 }); killed {
+			c.KillBackground()
+		}
+		await(filterTime, nil, func() bool { filters, _ := c.remaining(); return len(filters) == 0 })
+		_ = c.Signal(syscall.SIGTERM)
+	}
+	if !await(grace, c.done, c.Gone) {
+		killed = true
+		_ = c.Kill()
+		await(killTime, c.done, c.Gone)
+	}
+	_ = c.Kill() // a child that has left its group, or a process that Gone has missed
+	<-c.done
+	return killed
+}
+
+// Gone reports whether the child and all processes of its group have exited.
+func (c *Child) Gone() bool {
+	select {
+	case <-c.done:
+	default:
+		return false
+	}
+	if errors.Is(c.Signal(0), os.ErrProcessDone) {
+		return true
+	}
+	if c.reapsOrphans {
+		return false
+	}
+	// Zombies stay in the group until another init reaps them.
+	seen := false
+	return len(processes(func(pid int) bool {
+		seen = true
+		group, err := syscall.Getpgid(pid)
+		return err == nil && group == c.pid
+	})) == 0 && seen
+}
+
+const (
+	// killTime limits the wait for processes that have received SIGKILL.
+	killTime = time.Second
+	// The interval of await grows from minPoll to maxPoll.
+	minPoll = time.Millisecond
+	maxPoll = 50 * time.Millisecond
+)
+
+// await polls until done returns true, at most for limit. It also polls when wake is closed.
+func await(limit time.Duration, wake <-chan struct{}, done func() bool) bool {
+	deadline := time.Now().Add(limit)
+	for interval := minPoll; !done(); interval = min(2*interval, maxPoll) {
+		left := time.Until(deadline)
+		if left <= 0 {
+			return false
+		}
+		select {
+		case <-wake:
+			wake, interval = nil, minPoll/2
+		case <-time.After(min(interval, left)):
+		}
+	}
+	return true
+}
