@@ -16,6 +16,9 @@ func (w *Watchdog) admit(rw http.ResponseWriter, r *http.Request) {
 		return
 	}
 	arrival := time.Now()
+	if isProbe(rw) && w.serveProbe(w.response(rw), r, arrival) {
+		return
+	}
 	start := arrival
 	err := w.resources.acquire(r.Context(), arrival)
 	if err == limiter.ErrFull && w.cfg.MaxQueue > 0 {

@@ -18,7 +18,7 @@ var _ limiterapi.Limiter = (*limiter.Limiter)(nil)
 // handler returns the complete handler chain, from the outside in:
 //
 //	/_/health, /_/ready          health checks: not counted, logged or limited
-//	observe                      logs and counts the request, recovers panics
+//	observe                      recognizes probes, adds the caller's address, logs and counts, recovers panics
 //	authenticate                 checks the JWT, if jwt_auth is on
 //	admit                        takes a slot, waits in the queue, or rejects the request
 //	invoke                       sets the timeouts and calls the runner of the mode
@@ -47,7 +47,8 @@ func (w *Watchdog) handler() (http.Handler, error) {
 // observe calls next, recovers its panics, and logs and counts the request.
 func (w *Watchdog) observe(rw http.ResponseWriter, r *http.Request, next http.Handler) {
 	start := time.Now()
-	ww := &response{ResponseWriter: rw, health: w.health}
+	ww := &response{ResponseWriter: rw, health: w.health, probe: w.probes.match(r)}
+	addCaller(ww, r)
 	defer func() {
 		panicked := recover()
 		if panicked != nil && panicked != http.ErrAbortHandler {
@@ -69,8 +70,12 @@ func (w *Watchdog) observe(rw http.ResponseWriter, r *http.Request, next http.Ha
 }
 
 func (w *Watchdog) record(ww *response, r *http.Request, duration time.Duration) {
-	w.metrics.observe(r.Method, ww.finalStatus(), duration)
-	if strings.HasPrefix(r.UserAgent(), "kube-probe") {
+	if ww.probe {
+		w.metrics.observeProbe(ww.finalStatus())
+	} else {
+		w.metrics.observe(r.Method, ww.finalStatus(), duration)
+	}
+	if strings.HasPrefix(userAgent(r), "kube-probe") {
 		return // probes of the function's own paths would fill the log
 	}
 	w.log.access(r, ww, duration, w.cfg.Mode == ModeHTTP, w.cfg.LogCallID)

@@ -66,6 +66,10 @@ type Config struct {
 	QueueTimeout time.Duration `envconfig:"queue_timeout" derived:"'exec_timeout'" desc:"How long a request may wait before it gets a 503 response; 0 means no limit. A request can set a shorter time in 'X-Timeout', which starts when it arrives."`
 	ReadyQueue   int           `envconfig:"ready_queue" derived:"half of 'max_queue'" desc:"With a queue, '/_/ready' returns 429 while more than this many requests wait."`
 
+	ExemptProbes          bool   `envconfig:"exempt_probes" default:"true" desc:"Health checks and scrapes of the handler do not count as load, and have slots of their own. With 'false', they are ordinary requests."`
+	ExemptProbePaths      string `envconfig:"exempt_probe_paths" desc:"Paths whose GET and HEAD requests are health checks or scrapes with any User-Agent, separated by commas: '/healthz,/metrics'."`
+	ExemptProbeUserAgents string `envconfig:"exempt_probe_user_agents" desc:"Further User-Agents of health checks and scrapes, or parts of them, separated by commas: 'UptimeRobot,Datadog'."`
+
 	MaxMemory    Threshold     `envconfig:"max_memory" default:"90%" desc:"Reject requests while more memory than this is in use: a percentage of the memory limit, an amount such as '200Mi', or 'off'."`
 	MaxFds       Threshold     `envconfig:"max_fds" default:"90%" desc:"Reject requests while the handler or the watchdog has more file descriptors open than this: a percentage of their limit, a number such as '900', or 'off'."`
 	MaxPids      Threshold     `envconfig:"max_pids" default:"90%" desc:"Reject requests while there are more processes and threads than this: a percentage of their limit, a number such as '900', or 'off'."`

@@ -183,7 +183,7 @@ func (w *Watchdog) awaitReleased(ctx context.Context) <-chan struct{} {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for w.limiter.Running() > 0 && wait.For(ctx, idlePollInterval) == nil {
+		for w.limiter.Running()+w.probes.slots.Running() > 0 && wait.For(ctx, idlePollInterval) == nil {
 		}
 	}()
 	return done

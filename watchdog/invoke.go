@@ -75,7 +75,7 @@ const statusClientClosed = 499
 func (w *Watchdog) fail(ww *response, r *http.Request, err error) {
 	status, body := w.errorResponse(err)
 	ww.reason = err.Error()
-	if w.autoLimit != nil && errors.Is(err, context.DeadlineExceeded) {
+	if w.autoLimit != nil && !ww.probe && errors.Is(err, context.DeadlineExceeded) {
 		w.autoLimit.ObserveTimeout()
 	}
 	if errors.Is(err, context.Canceled) {

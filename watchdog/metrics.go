@@ -26,6 +26,7 @@ type metrics struct {
 	requests  *prometheus.CounterVec
 	duration  *prometheus.HistogramVec
 	rejected  *prometheus.CounterVec
+	probes    *prometheus.CounterVec
 	queueWait prometheus.Histogram
 	// series caches the time series of requests and duration, by the index of the method
 	// and by code − firstCode.
@@ -72,6 +73,7 @@ var families = []family{
 	{contract.MetricQueueRatio, "gauge", "", "Waiting requests divided by watchdog_max_inflight; 0 without a limit."},
 	{contract.MetricQueueWait, "histogram", "", "Seconds that requests waited for their slot. Requests that did not wait, or got no slot, are not included."},
 	{contract.MetricRejected, "counter", "reason", "Requests that were rejected before the handler received them."},
+	{contract.MetricProbes, "counter", "code", "Responses to health checks and scrapes of the handler. The other metrics of requests do not include them."},
 	{contract.MetricResourceUsage, "gauge", "resource", "Usage divided by limit, for `memory`, `fds` (watchdog or handler, whichever is higher), `pids` and `disk` (bytes or inodes, whichever is higher). Absent if it is unknown or the threshold is off."},
 	{contract.MetricReady, "gauge", "", "1 if /_/ready returns 200. The response of the function's ready_path is ignored."},
 	{contract.MetricCPUSeconds, "counter", "", "CPU seconds of the container, from its cgroup; outside a container, CPU seconds of the watchdog and the handler."},
@@ -97,6 +99,8 @@ func newMetrics(g gauges) *metrics {
 			Name: contract.MetricDuration, Help: help(contract.MetricDuration), Buckets: prometheus.DefBuckets}, codeMethod),
 		rejected: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: contract.MetricRejected, Help: help(contract.MetricRejected)}, []string{"reason"}),
+		probes: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: contract.MetricProbes, Help: help(contract.MetricProbes)}, []string{"code"}),
 		queueWait: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: contract.MetricQueueWait, Help: help(contract.MetricQueueWait), Buckets: prometheus.DefBuckets}),
 	}
@@ -106,7 +110,8 @@ func newMetrics(g gauges) *metrics {
 	} {
 		m.rejected.WithLabelValues(reason)
 	}
-	m.registry.MustRegister(m.requests, m.duration, m.rejected, m.queueWait, newGaugeCollector(g),
+	m.probes.WithLabelValues("200")
+	m.registry.MustRegister(m.requests, m.duration, m.rejected, m.probes, m.queueWait, newGaugeCollector(g),
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return m
 }

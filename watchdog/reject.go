@@ -45,7 +45,9 @@ func (w *Watchdog) rejectForResources(rw http.ResponseWriter, r *http.Request) {
 
 // reject responds to a request that the handler has not received.
 func (w *Watchdog) reject(rw http.ResponseWriter, r *http.Request, status int, reason, body string) {
-	w.metrics.rejected.WithLabelValues(reason).Inc()
+	if !isProbe(rw) {
+		w.metrics.rejected.WithLabelValues(reason).Inc()
+	}
 	h := rw.Header()
 	if reason == contract.RejectHandler {
 		h["Connection"] = connectionClose

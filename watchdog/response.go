@@ -46,6 +46,10 @@ type response struct {
 	// fromHandler is true while the handler writes the response.
 	fromHandler bool
 	hijacked    bool
+	// probe is true for a health check or scrape, which does not count as load.
+	probe bool
+	// caller is the value of the request header that addCaller sets.
+	caller [1]string
 	// abortStatus, if not 0, is logged and counted instead of status, because the
 	// response was aborted.
 	abortStatus int

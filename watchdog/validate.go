@@ -39,6 +39,7 @@ func (c *Config) check(report reportFunc) {
 	c.checkPorts(report)
 	c.checkTimes(report)
 	c.checkQueue(report)
+	c.checkProbePaths(report)
 	if c.MinDisk != (Threshold{}) && c.DiskPath == "" {
 		report("disk_path", "", "a directory, unless min_disk is off")
 	}

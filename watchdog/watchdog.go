@@ -104,6 +104,7 @@ type Watchdog struct {
 	health          *health.Health
 	limiter         *limiter.Limiter
 	autoLimit       *limiter.AutoLimit // nil if max_inflight is not auto
+	probes          exemptProbes
 	resources       *resources
 	metrics         *metrics
 	requestDuration meanDuration
@@ -160,6 +161,7 @@ func New(cfg Config) (*Watchdog, error) {
 		cfg:     cfg,
 		health:  health.New(),
 		limiter: limiter.New(cfg.MaxInflight, cfg.MaxQueue),
+		probes:  newExemptProbes(&cfg),
 		kill:    make(chan struct{}),
 	}
 	w.queueContext, w.closeQueue = context.WithCancelCause(context.Background())

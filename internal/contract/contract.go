@@ -45,6 +45,12 @@ const (
 	HeaderTimeout = "X-Timeout"
 	// HeaderCallID identifies a request in gateway, watchdog and handler.
 	HeaderCallID = "X-Call-Id"
+	// HeaderStartTime is when a gateway received the request, in Unix nanoseconds.
+	HeaderStartTime = "X-Start-Time"
+	// HeaderForwardedFor lists the addresses of the client and of proxies.
+	HeaderForwardedFor = "X-Forwarded-For"
+	// HeaderPeer is the address from which the watchdog received a request that already named a client.
+	HeaderPeer = "X-Watchdog-Peer"
 	// HeaderAttempt is the number of the attempt. It is only set if a pod may already
 	// have received the request in an earlier attempt.
 	HeaderAttempt = "X-Weir-Try"
@@ -117,6 +123,7 @@ const (
 	MetricQueueRatio      = "queue_ratio"
 	MetricQueueWait       = "watchdog_queue_wait_seconds"
 	MetricRejected        = "watchdog_rejected_total"
+	MetricProbes          = "watchdog_probe_requests_total"
 	MetricResourceUsage   = "watchdog_resource_usage_ratio"
 	MetricReady           = "watchdog_ready"
 	MetricCPUSeconds      = "watchdog_cpu_seconds_total"

@@ -589,8 +589,8 @@ func (d *dispatcher) reserveBuffer(delta int) error {
 
 // Headers that only the gateway sets.
 const (
-	headerStartTime     = "X-Start-Time"
-	headerForwardedFor  = "X-Forwarded-For"
+	headerStartTime     = contract.HeaderStartTime
+	headerForwardedFor  = contract.HeaderForwardedFor
 	headerForwardedHost = "X-Forwarded-Host"
 )
 

@@ -1,0 +1,44 @@
+package watchdog
+
+import (
+	"net"
+	"net/http"
+	"strings"
+
+	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/http1"
+)
+
+// addCaller adds the address of the caller to the header of r, because the handler's own peer is the
+// watchdog. The value is stored in ww, which saves an allocation.
+//
+// If a proxy has already named a client, that header stays as it is: handlers count its entries
+// from the end, and prefer X-Forwarded-For to other headers. The address is then in HeaderPeer.
+func addCaller(ww *response, r *http.Request) {
+	h := r.Header
+	name := contract.HeaderForwardedFor
+	if hasValue(h[name]) || hasValue(h["Forwarded"]) || hasValue(h["X-Real-Ip"]) {
+		name = contract.HeaderPeer
+	} else {
+		delete(h, contract.HeaderPeer)
+	}
+	address, _, _ := net.SplitHostPort(r.RemoteAddr)
+	ww.caller[0], _, _ = strings.Cut(address, "%") // without the zone of an IPv6 address
+	h[name] = ww.caller[:]
+	if connection := h["Connection"]; http1.HasToken(connection, name) {
+		h["Connection"] = withoutToken(connection, name) // otherwise the header would not be forwarded
+	}
+}
+
+func hasValue(values []string) bool { return len(values) > 1 || len(values) == 1 && values[0] != "" }
+
+// withoutToken returns the items of comma-separated lists, except for token.
+func withoutToken(lists []string, token string) []string {
+	var rest []string
+	for item := range strings.SplitSeq(strings.Join(lists, ","), ",") {
+		if item = strings.Trim(item, " \t"); !strings.EqualFold(item, token) {
+			rest = append(rest, item)
+		}
+	}
+	return []string{strings.Join(rest, ", ")}
+}

@@ -1,0 +1,160 @@
+package watchdog
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/limiter"
+)
+
+// Probes are health checks and scrapes of the handler's own paths. They are not load: they have
+// slots of their own, and only watchdog_probe_requests_total counts them.
+
+// probeAgents are the beginnings of the User-Agents of probes.
+var probeAgents = [...]string{
+	"kube-probe/",
+	"Prometheus/", "Blackbox Exporter/", "Blackbox-Exporter/", "vm_promscrape", "Alloy/", "GrafanaAgent/", "otelcol",
+	"ELB-HealthChecker/", "Amazon-Route53-Health-Check-Service",
+	"GoogleHC/", "GoogleStackdriverMonitoring-UptimeChecks",
+	"Load Balancer Agent", "Edge Health Probe", "Azure Traffic Manager Endpoint Monitor", "HealthCheck/",
+	"Envoy/HC", "Consul Health Check",
+}
+
+const (
+	// scrapeHeader identifies programs that contain Prometheus' scraper, such as the distributions of
+	// the OpenTelemetry Collector. Each has another User-Agent.
+	scrapeHeader = "X-Prometheus-Scrape-Timeout-Seconds"
+	// grpcHealthPath is the method that gRPC probes call.
+	grpcHealthPath = "/grpc.health.v1.Health/Check"
+
+	// maxProbes is enough for the kubelet, two scrapers and a load balancer in three zones.
+	maxProbes = 8
+	// maxProxiedProbes keeps slots free for the kubelet, whatever clients send through an Ingress.
+	maxProxiedProbes = maxProbes / 2
+	// minProbes may run even if resources are nearly used up: the kubelet would otherwise restart a
+	// container that is only busy. Its liveness and readiness probes may coincide.
+	minProbes = 2
+)
+
+// exemptProbes recognizes probes, and limits them.
+type exemptProbes struct {
+	enabled       bool
+	paths, agents []string // of the settings
+	slots         *limiter.Limiter
+}
+
+func newExemptProbes(c *Config) exemptProbes {
+	return exemptProbes{
+		enabled: c.ExemptProbes, paths: splitList(c.ExemptProbePaths), agents: splitList(c.ExemptProbeUserAgents),
+		slots: limiter.New(maxProbes, 0),
+	}
+}
+
+// splitList returns the items of a comma-separated list that are not empty.
+func splitList(list string) (items []string) {
+	for item := range strings.SplitSeq(list, ",") {
+		if item = strings.TrimSpace(item); item != "" {
+			items = append(items, item)
+		}
+	}
+	return items
+}
+
+func (c *Config) checkProbePaths(report reportFunc) {
+	invalid := func(path string) bool { return path[0] != '/' || strings.ContainsAny(path, "?*") }
+	if slices.ContainsFunc(splitList(c.ExemptProbePaths), invalid) {
+		report("exempt_probe_paths", c.ExemptProbePaths, "paths that begin with /, without a query or *, separated by commas")
+	}
+}
+
+// match reports whether r is a probe. A request from a gateway is none: the gateway has counted it, and has
+// given it one of the slots of max_inflight.
+func (p *exemptProbes) match(r *http.Request) bool {
+	if !p.enabled {
+		return false
+	}
+	var probe bool
+	switch r.Method {
+	case http.MethodGet, http.MethodHead:
+		probe = r.ContentLength == 0 &&
+			(p.matchAgent(r) || r.Header[scrapeHeader] != nil || slices.Contains(p.paths, r.URL.Path))
+	case http.MethodPost:
+		probe = r.ProtoMajor == 2 && r.URL.Path == grpcHealthPath && p.matchAgent(r)
+	}
+	return probe && r.Header["Upgrade"] == nil && r.Header[contract.HeaderStartTime] == nil
+}
+
+func (p *exemptProbes) matchAgent(r *http.Request) bool {
+	agent := userAgent(r)
+	if agent == "" {
+		return false
+	}
+	for _, prefix := range &probeAgents {
+		if agent[0] == prefix[0] && strings.HasPrefix(agent, prefix) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(p.agents, func(part string) bool { return strings.Contains(agent, part) })
+}
+
+// userAgent is a faster r.UserAgent.
+func userAgent(r *http.Request) string {
+	if values := r.Header["User-Agent"]; len(values) > 0 {
+		return values[0]
+	}
+	return ""
+}
+
+// isProbe reports whether rw belongs to a probe.
+func isProbe(rw http.ResponseWriter) bool {
+	ww, ok := rw.(*response)
+	return ok && ww.probe
+}
+
+// serveProbe passes a probe to the handler. If there is no slot for it, serveProbe returns false, and r is an
+// ordinary request from then on. So a forged User-Agent gains few slots, and a real probe is never
+// worse off than other requests.
+func (w *Watchdog) serveProbe(ww *response, r *http.Request, arrival time.Time) bool {
+	allowed := max(minProbes, w.resources.RequestLimit().Max()-w.limiter.Running())
+	if r.Header[contract.HeaderPeer] != nil {
+		allowed = min(allowed-1, maxProxiedProbes)
+	}
+	if w.probes.slots.TryAt(arrival, allowed) != nil {
+		ww.probe = false
+		return false
+	}
+	defer w.probes.slots.Release()
+	if err := w.awaitStartup(r, arrival); err != nil {
+		w.fail(ww, r, err)
+		return true
+	}
+	w.invoke(ww, r, arrival, time.Now())
+	return true
+}
+
+// awaitStartup lets a probe wait until the handler accepts connections. In the startup gate, the resource guard
+// would count it.
+func (w *Watchdog) awaitStartup(r *http.Request, arrival time.Time) error {
+	if w.startup == nil || w.startup.opened.Load() {
+		return nil
+	}
+	deadline := earlier(execDeadline(r, arrival, arrival, w.cfg.ExecTimeout), arrival.Add(w.cfg.WriteTimeout))
+	timer := time.NewTimer(time.Until(deadline))
+	defer timer.Stop()
+	select {
+	case <-w.startup.done:
+		return nil
+	case <-timer.C:
+		return errNotListening
+	case <-r.Context().Done():
+		return context.Canceled
+	}
+}
+
+// observeProbe counts a probe.
+func (m *metrics) observeProbe(code int) { m.probes.WithLabelValues(strconv.Itoa(code)).Inc() }
