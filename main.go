@@ -8,10 +8,12 @@ import (
 	"flag"
 	"fmt"
 	"log"
+	"log/slog"
 	"os"
 	"os/signal"
 	"runtime/debug"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -68,9 +70,20 @@ func run() error {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(gcPercent)
 	}
+	jsonLog := watchdog.JSONLogger(os.Environ(), os.Stderr)
+	if jsonLog != nil {
+		slog.SetDefault(jsonLog) // jwt_auth uses the package log
+	}
 	cfg, err := watchdog.FromCommand(command(), os.Environ(), watchdog.Mode(defaultMode))
 	if err != nil {
-		log.Printf("Version: %s\tSHA: %s\n%v", version, commit, err)
+		log.Printf("Version: %s\tSHA: %s", version, commit)
+		for line := range strings.SplitSeq(err.Error(), "\n") {
+			if jsonLog != nil {
+				jsonLog.Error(line)
+			} else {
+				fmt.Fprintln(os.Stderr, line)
+			}
+		}
 		return err
 	}
 	w, err := watchdog.New(cfg)

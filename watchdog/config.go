@@ -88,10 +88,10 @@ type Config struct {
 	LockPath  string `ignored:"true"`
 	ReadyPath string `envconfig:"ready_path" desc:"A path of the function that must return 200 before '/_/ready' does."`
 
-	PrefixLogs    bool   `envconfig:"prefix_logs" default:"true" modes:"streaming, serializing, http, classic" desc:"Add date, time and stream to each line of the handler's output."`
+	PrefixLogs    bool   `envconfig:"prefix_logs" default:"true" modes:"streaming, serializing, http, classic" desc:"Add date, time and stream to each line of the handler's output. It has no effect with 'log_format=json'."`
 	LogBufferSize int    `envconfig:"log_buffer_size" default:"65536" modes:"streaming, serializing, http, classic" desc:"Maximum length of a line of the handler's output in bytes. Longer lines are split. -1 means no limit."`
 	LogCallID     bool   `envconfig:"log_callid" alias:"log_call_id" default:"false" desc:"Add the request's 'X-Call-Id' to the access log."`
-	LogFormat     string `envconfig:"log_format" default:"text" desc:"Format of the watchdog's own log lines: 'text' or 'json'."`
+	LogFormat     string `envconfig:"log_format" default:"text" desc:"'text', or 'json' to write each line as a JSON object. The handler's JSON objects stay unchanged; its other lines, and the parts of a line that is split, get the fields 'time', 'stream' and 'msg'."`
 	LogLevel      string `envconfig:"log_level" default:"info" desc:"'info', or 'debug' to also log each change of an 'auto' limit."`
 	// LogDebug has the effect of LogLevel "debug". FromEnv sets both for log_level=debug; a program
 	// can then change either one to turn debug logging off.

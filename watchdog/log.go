@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/settings"
 )
 
 // logger writes the watchdog's own log lines: as text in the format of the
@@ -38,6 +39,17 @@ func newLogger(out io.Writer, format string) *logger {
 		l.json = slog.New(slog.NewJSONHandler(out, nil))
 	}
 	return l
+}
+
+// JSONLogger returns a logger that writes to out if environ sets log_format to json, and otherwise nil. It
+// works even if other settings are invalid. With slog.SetDefault, a program's own lines and those of its
+// libraries have the format of the watchdog's log.
+func JSONLogger(environ []string, out io.Writer) *slog.Logger {
+	var v struct {
+		LogFormat string `envconfig:"log_format"`
+	}
+	settings.Load(&v, prefix, true, settings.Environ(environ))
+	return newLogger(out, v.LogFormat).json
 }
 
 // printf writes one line.

@@ -183,10 +183,7 @@ const (
 // once Run is called. After an error, call Close. Listen and Run log the errors
 // that they return.
 func (w *Watchdog) Listen() error {
-	w.stdout, w.stderr = logs.New(w.Stdout), logs.New(w.Stderr)
-	w.log = newLogger(w.stderr, w.cfg.LogFormat)
-	w.stdout.OnDropped = func(lines uint64) { w.log.printf("%d log lines dropped: nobody has read stdout", lines) }
-	w.stderr.OnDropped = func(lines uint64) { w.log.printf("%d log lines dropped: nobody has read stderr", lines) }
+	w.openLog()
 	if w.Version != "" {
 		w.log.printf("Version: %s\tSHA: %s", w.Version, w.Commit)
 	}
@@ -210,7 +207,7 @@ func (w *Watchdog) prepare() error {
 		cpu:     cpuSeconds(func() int { return int(w.childPID.Load()) }),
 		highest: w.highestInflight(),
 		usage:   w.resources.Usage,
-		dropped: func() uint64 { return w.stdout.Dropped() + w.stderr.Dropped() },
+		dropped: w.droppedLines,
 	})
 	run, err := w.newRunner()
 	if err != nil {

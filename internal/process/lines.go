@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"unicode/utf8"
 )
 
 const (
@@ -17,8 +18,8 @@ const (
 // CopyLines copies src to dst until EOF, with one Write per line. format appends the
 // text to write to dst; it gets the line without its newline and must append one. If
 // format is nil, lines are written unchanged. Lines of more than max bytes are split
-// into lines of max bytes; 0 or less means no limit. The last line does not need a
-// newline.
+// into lines of max bytes, or before the UTF-8 character that would be cut; 0 or less means
+// no limit. The last line does not need a newline.
 //
 // If dst fails, CopyLines still reads src to the end, so that the process that writes
 // to it does not block. It returns the first error of dst, otherwise that of src.
@@ -74,10 +75,24 @@ func (c *lineCopier) add(p []byte) {
 			p = p[1:]
 		}
 		if complete || tooLong {
-			c.write(line)
-			c.partial = reuse(c.partial)
+			end := len(line)
+			if tooLong {
+				end = wholeCharacters(line)
+			}
+			c.write(line[:end])
+			c.partial = append(reuse(c.partial), line[end:]...)
 		}
 	}
+}
+
+// wholeCharacters returns the length of p without an incomplete character at its end, unless that is all of p.
+func wholeCharacters(p []byte) int {
+	for i := len(p) - 1; i > 0 && i > len(p)-utf8.UTFMax; i-- {
+		if !utf8.FullRune(p[i:]) {
+			return i
+		}
+	}
+	return len(p)
 }
 
 func (c *lineCopier) write(line []byte) {

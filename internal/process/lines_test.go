@@ -36,6 +36,8 @@ func TestCopyLines(t *testing.T) {
 		{"one byte more", "123456789\nx\n", 8, nil, []string{"12345678\n", "9\n", "x\n"}},
 		{"twice max", "1234567812345678\nx\n", 8, nil, []string{"12345678\n", "12345678\n", "x\n"}},
 		{"long without newline", "1234567812", 8, nil, []string{"12345678\n", "12\n"}},
+		{"whole characters", "a€€😀b\n", 5, nil, []string{"a€\n", "€\n", "😀b\n"}},
+		{"character longer than max", "€\n", 2, nil, []string{"\xe2\x82\n", "\xac\n"}},
 		{"format", "a\n\nb", 1, brackets, []string{"<a>\n", "<>\n", "<b>\n"}},
 		{"binary", "\xff\x00\r\n", 8, nil, []string{"\xff\x00\r\n"}},
 		{"no limit", strings.Repeat("x", 1<<20) + "\ny", -1, nil, []string{strings.Repeat("x", 1<<20) + "\n", "y\n"}},
@@ -132,8 +134,9 @@ func FuzzCopyLines(f *testing.F) {
 				continue
 			}
 			for max > 0 && len(text) > max {
-				want = append(want, text[:max]+"\n")
-				text = text[max:]
+				n := wholeCharacters([]byte(text[:max]))
+				want = append(want, text[:n]+"\n")
+				text = text[n:]
 			}
 			want = append(want, text+"\n")
 		}
