@@ -13,7 +13,7 @@ builds:
     flags: [-trimpath]
     ldflags: [&link "-s -w -X main.version={{ .Version }} -X main.commit={{ .ShortCommit }}"]
     mod_timestamp: "{{ .CommitTimestamp }}"
-  - &fwatchdog {<<: *program, id: fwatchdog, main: ., binary: fwatchdog, tags: [nethttpomithttp2]}
+  - &fwatchdog {<<: *program, id: fwatchdog, main: ., binary: fwatchdog}
   - {<<: *fwatchdog, id: fwatchdog-classic, binary: fwatchdog-classic, ldflags: [*link, -X main.defaultMode=classic]}
   # Only for the image of the sample function.
   - {<<: *program, id: hello, main: ./testdata/functions/hello, binary: hello, goos: [linux]}

@@ -4,7 +4,6 @@ VERSION   ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo de
 COMMIT    ?= $(shell git rev-parse --short HEAD 2>/dev/null || echo unknown)
 LDFLAGS    = -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 # fwatchdog speaks HTTP/1.1 on both sides; the tag leaves net/http's HTTP/2 out.
-TAGS       = nethttpomithttp2
 # With a higher GOGC, the compiler needs more memory and less time.
 BUILD      = GOGC=400 CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)'
 PACKAGES   = ./...
@@ -39,8 +38,8 @@ help: ## Print this
 
 build: ## Build weir, fwatchdog and fwatchdog-classic into bin/
 	$(BUILD) -o bin/weir ./cmd/weir
-	$(BUILD) -tags $(TAGS) -o bin/fwatchdog .
-	CGO_ENABLED=0 $(GO) build -trimpath -tags $(TAGS) -ldflags '$(LDFLAGS) -X main.defaultMode=classic' -o bin/fwatchdog-classic .
+	$(BUILD) -o bin/fwatchdog .
+	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS) -X main.defaultMode=classic' -o bin/fwatchdog-classic .
 
 check: ## Vet the code and run the quick tests: under a minute, for every change
 	$(GO) vet $(PACKAGES)
@@ -133,7 +132,7 @@ DASHBOARD = Dashboard: http://localhost:8083 (user admin; the password is in bin
 # The programs for make run.
 samples:
 	$(BUILD) -tags nokubernetes -o bin/weir-local ./cmd/weir
-	$(BUILD) -tags $(TAGS) -o bin/fwatchdog .
+	$(BUILD) -o bin/fwatchdog .
 	$(BUILD) -o bin/functions/ ./testdata/functions/...
 
 run: ## Start weir with three sample functions, all at zero, and print the URLs to try
@@ -183,7 +182,7 @@ kube-images: ## Only build the images and send them to that cluster, with the ch
 	@$(KUBE_ENV) deploy/images.sh
 
 # make also passes the variables of its command line to the scripts.
-KUBE_ENV = GO='$(GO)' HELM='$(HELM)' LDFLAGS='$(LDFLAGS)' TAGS='$(TAGS)'
+KUBE_ENV = GO='$(GO)' HELM='$(HELM)' LDFLAGS='$(LDFLAGS)'
 
 release-snapshot: ## Build the files, images and chart of a release into dist/, without signatures (release/README.md)
 	goreleaser release --snapshot --clean --skip=sign

@@ -163,17 +163,16 @@ func (s *settings) build(ctx context.Context) error {
 	for _, program := range []struct {
 		path      *string
 		name, pkg string
-		tags      string
 		needed    bool
 	}{
-		{&s.fwatchdog, fwatchdogName, "github.com/weir-run/weir", "nethttpomithttp2", true},
-		{&s.weir, weirName, "github.com/weir-run/weir/cmd/weir", "", s.sweepTo == "" && s.needsWeir()},
+		{&s.fwatchdog, fwatchdogName, "github.com/weir-run/weir", true},
+		{&s.weir, weirName, "github.com/weir-run/weir/cmd/weir", s.sweepTo == "" && s.needsWeir()},
 	} {
 		if *program.path != "" || !program.needed {
 			continue
 		}
 		*program.path = filepath.Join(s.dir, program.name)
-		cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-tags", program.tags,
+		cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false",
 			"-ldflags", "-s -w -buildid=", "-o", *program.path, program.pkg)
 		cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 		if out, err := cmd.CombinedOutput(); err != nil {

@@ -8,7 +8,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 exec 3>&1 >&2
 
-: "${GO:?run make kube-images}" "${LDFLAGS:?run make kube-images}" "${TAGS:?run make kube-images}"
+: "${GO:?run make kube-images}" "${LDFLAGS:?run make kube-images}"
 REGISTRY=${REGISTRY:-} LOAD=${LOAD:-} ENGINE=${ENGINE:-} ARCH=${ARCH:-}
 prefix=${REGISTRY:-ghcr.io/weir-run}
 prefix=${prefix%/}
@@ -78,8 +78,8 @@ build_programs() (
   export CGO_ENABLED=0 GOOS=linux GOARCH=$ARCH
   build() { "$GO" build -trimpath -buildvcs=false "$@"; }
   build -ldflags "$LDFLAGS" -o "$files/" ./cmd/weir ./testdata/functions/hello ./testdata/functions/slow
-  build -ldflags "$LDFLAGS" -tags "$TAGS" -o "$files/fwatchdog" .
-  build -ldflags "$LDFLAGS -X main.defaultMode=classic" -tags "$TAGS" -o "$files/fwatchdog-classic" .
+  build -ldflags "$LDFLAGS" -o "$files/fwatchdog" .
+  build -ldflags "$LDFLAGS -X main.defaultMode=classic" -o "$files/fwatchdog-classic" .
   cp release/Dockerfile "$files"
   chmod 755 "$files"/* # the users of the images do not own the files
   mkdir -p "$files/directories/tmp"

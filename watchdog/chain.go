@@ -62,7 +62,7 @@ func (w *Watchdog) observe(rw http.ResponseWriter, r *http.Request, next http.Ha
 			}
 		}
 		w.record(ww, r, time.Since(start))
-		if panicked != nil {
+		if panicked != nil && !interruptCall(ww, r) {
 			panic(http.ErrAbortHandler)
 		}
 	}()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/fork"
+	"github.com/weir-run/weir/internal/httpserver"
 )
 
 // runner passes an admitted request to the handler. exec and write are deadlines; zero
@@ -28,6 +29,7 @@ func (w *Watchdog) newRunner() (runner, error) {
 		if p.BufferBody {
 			p.MaxBody = w.maxBuffered()
 		}
+		p.HTTP2 = httpserver.HasHTTP2
 		w.proxy = p
 		w.startup = newStartupGate(max(w.cfg.MaxInflight, minStartupWaiters), w.resources)
 		w.resources.startup = w.startup

@@ -239,6 +239,7 @@ func (w *Watchdog) prepare() error {
 		MaxHeaderBytes: int(w.cfg.MaxHeader),
 		Logf:           w.log.printf,
 	}
+	w.enableHTTP2()
 	w.metricsServer = w.newMetricsServer()
 	return nil
 }

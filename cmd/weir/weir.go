@@ -136,19 +136,23 @@ func (w *weir) newAdminServer(handler http.Handler) *http.Server {
 	}
 }
 
+const (
+	// maxStreams limits the concurrent requests of one HTTP/2 connection.
+	maxStreams = 250
+	// streamWindow is how much of the body of such a request is received before a pod reads it.
+	streamWindow = 256 << 10
+)
+
 // newServer returns a server for clients of functions.
 func (w *weir) newServer(handler http.Handler) *httpserver.Server {
-	s, http2 := w.config, new(http.Protocols)
-	http2.SetUnencryptedHTTP2(true)
-	return &httpserver.Server{
+	s := w.config
+	server := &httpserver.Server{
 		Handler: handler, HeaderTimeout: readHeaderTimeout, IdleTimeout: s.IdleTimeout, StallTimeout: s.ClientTimeout,
 		MaxHeaderBytes: int(s.MaxHeader),
 		Logf:           func(format string, args ...any) { w.log.Warn(fmt.Sprintf(format, args...)) },
-		HTTP2: &http.Server{
-			Handler: handler, Protocols: http2, IdleTimeout: s.IdleTimeout, MaxHeaderBytes: int(s.MaxHeader),
-			ErrorLog: slog.NewLogLogger(w.log.Handler(), slog.LevelWarn),
-		},
 	}
+	server.EnableHTTP2(handler, maxStreams, streamWindow, slog.NewLogLogger(w.log.Handler(), slog.LevelWarn))
+	return server
 }
 
 // Listen opens the ports.

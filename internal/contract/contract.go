@@ -59,6 +59,10 @@ const (
 	HeaderMaxQueue    = "X-Watchdog-Max-Queue"
 )
 
+// StreamWindow is how many bytes of a request body with HTTP/2 fwatchdog receives before it admits
+// the request. weir keeps at least that much, so that it can send a rejected request to another pod.
+const StreamWindow = 64 << 10
+
 // maxCallID limits a call ID, in bytes.
 const maxCallID = 256
 

@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"strconv"
-	"sync/atomic"
 	"time"
 
 	"github.com/weir-run/weir/internal/fleet"
@@ -126,7 +125,6 @@ const (
 type destination struct {
 	addr  string // host:port
 	proxy *proxy.Proxy
-	http2 atomic.Int32 // an http2Support
 }
 
 func newDestination(addr string) *destination {

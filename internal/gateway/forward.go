@@ -14,6 +14,7 @@ import (
 
 	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/fleet"
+	"github.com/weir-run/weir/internal/grpccall"
 	"github.com/weir-run/weir/internal/httpserver"
 	"github.com/weir-run/weir/internal/proxy"
 	"github.com/weir-run/weir/internal/requestbody"
@@ -203,11 +204,8 @@ func (inv *invocation) attempt() (err error) {
 		inv.dispatcher.release(&inv.waiter, result)
 		endAttempt(err)
 	}()
-	send := inv.request.SendTo
-	if inv.usesHTTP2() {
-		send = func(*proxy.Proxy) error { return inv.sendHTTP2() }
-	}
-	err = send(inv.waiter.to.proxy)
+	inv.request.HTTP2 = inv.mayUseHTTP2()
+	err = inv.request.SendTo(inv.waiter.to.proxy)
 	inv.maybeHandled = false
 	var failed *proxy.AttemptError
 	if errors.As(err, &failed) {
@@ -266,7 +264,7 @@ func (inv *invocation) acceptResponse(_ int, h proxy.ResponseHeader) bool {
 
 // modifyResponse is called before the head of a response goes to the client.
 func (inv *invocation) modifyResponse(status int, h http.Header) {
-	inv.status = status
+	inv.status = countedStatus(status, h)
 	inv.setResponseHeaders(h)
 }
 
@@ -344,6 +342,10 @@ func (inv *invocation) tryAgain(failed *proxy.AttemptError) bool {
 			inv.status = statusClientClosed
 		}
 		inv.traceAbort(failed)
+		if inv.status != statusClientClosed && grpccall.Is(inv.r) {
+			grpccall.Interrupt(inv.w, brokenStatus(failed), fmt.Sprintf("function %s: the connection to the pod broke during the response", inv.dispatcher.ref))
+			return false
+		}
 		// Half a response must not look complete.
 		panic(http.ErrAbortHandler)
 	}
@@ -398,12 +400,16 @@ func (inv *invocation) retry(failed *proxy.AttemptError) bool {
 	default:
 		return true
 	}
-	status := http.StatusBadGateway
-	if errors.Is(failed.Err, context.DeadlineExceeded) {
-		status = http.StatusGatewayTimeout
-	}
-	inv.writeError(&errorResponse{status, reasonConnectionLost, fmt.Sprintf("function %s: the connection to the pod broke before the response; %s", inv.dispatcher.ref, reason), 0})
+	inv.writeError(&errorResponse{brokenStatus(failed), reasonConnectionLost, fmt.Sprintf("function %s: the connection to the pod broke before the response; %s", inv.dispatcher.ref, reason), 0})
 	return false
+}
+
+// brokenStatus is the status for an attempt that got no complete response.
+func brokenStatus(failed *proxy.AttemptError) int {
+	if errors.Is(failed.Err, context.DeadlineExceeded) {
+		return http.StatusGatewayTimeout
+	}
+	return http.StatusBadGateway
 }
 
 // switchInterval is how often switchPod looks for a free slot.
@@ -466,6 +472,10 @@ func (inv *invocation) writeError(e *errorResponse) {
 	inv.setResponseHeaders(h)
 	if e.retryAfter > 0 {
 		h.Set("Retry-After", strconv.Itoa(e.retryAfter))
+	}
+	if grpccall.Is(inv.r) {
+		grpccall.Respond(inv.w, e.status, e.text)
+		return
 	}
 	http.Error(inv.w, e.text, e.status)
 }

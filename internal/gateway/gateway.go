@@ -13,7 +13,6 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
-	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -117,7 +116,6 @@ type Gateway struct {
 	stop context.CancelFunc
 
 	draining atomic.Bool
-	http2    *http.Transport // to pods that support HTTP/2
 
 	mu          sync.RWMutex
 	dispatchers map[function.Ref]*dispatcher
@@ -159,7 +157,6 @@ func New(cfg Config) (*Gateway, error) {
 	}
 	g := &Gateway{
 		cfg: cfg, id: rand.Text(), started: time.Now(),
-		http2:       newHTTP2Transport(),
 		dispatchers: map[function.Ref]*dispatcher{}, removed: map[function.Ref]time.Time{},
 	}
 	g.metrics = newMetrics(g)
@@ -264,6 +261,5 @@ func (g *Gateway) Close() error {
 	for _, d := range g.allDispatchers() {
 		d.close()
 	}
-	g.http2.CloseIdleConnections()
 	return nil
 }

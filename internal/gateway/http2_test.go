@@ -7,12 +7,16 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/function"
+	"github.com/weir-run/weir/internal/grpccall"
 	"github.com/weir-run/weir/internal/httpserver"
 	"github.com/weir-run/weir/internal/httpserver/httpservertest"
+	"github.com/weir-run/weir/test/programtest"
 )
 
 func unencryptedHTTP2() *http.Protocols {
@@ -83,4 +87,86 @@ func TestHTTP2(t *testing.T) {
 	}
 	s.awaitIdle("grpc")
 	s.awaitIdle("plain")
+}
+
+// TestRejectedHTTP2RequestIsSentAgain: the first pod rejects a request whose body is long, and not
+// complete before the response has begun. Pods with an older fwatchdog speak only HTTP/1.1.
+func TestRejectedHTTP2RequestIsSentAgain(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		contentType, proto string
+		http2              [2]bool
+	}{
+		"gRPC":       {"application/grpc", "HTTP/2.0", [2]bool{true, true}},
+		"older pods": {"application/grpc", "HTTP/1.1", [2]bool{false, false}},
+		"mixed pods": {"application/grpc", "", [2]bool{true, false}},
+		"not gRPC":   {"text/plain", "HTTP/1.1", [2]bool{true, true}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var attempts atomic.Int32
+			pod := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if attempts.Add(1) > 1 {
+					w.Header().Set("X-Proto", r.Proto)
+					for in := bufio.NewScanner(r.Body); in.Scan(); {
+						fmt.Fprintln(w, in.Text())
+						_ = http.NewResponseController(w).Flush()
+					}
+					return
+				}
+				w.Header().Set(contract.HeaderReject, contract.RejectInflight)
+				if grpccall.Is(r) {
+					time.Sleep(20 * time.Millisecond) // as in a queue: weir sends as much as it may
+					grpccall.Respond(w, http.StatusTooManyRequests, "full")
+				} else {
+					w.WriteHeader(http.StatusTooManyRequests)
+				}
+			})
+			g, functions, _ := newGateway(t, func(c *Config) { c.HoldTime = programtest.WaitTimeout })
+			fn := newFunction("f", 2, 2)
+			for i, http2 := range c.http2 {
+				server := httpservertest.Start(pod, func(s *httpserver.Server) {
+					if http2 {
+						s.EnableHTTP2(pod, 10, contract.StreamWindow, nil)
+					}
+				})
+				t.Cleanup(server.Close)
+				fn.Pods[i].Addr = server.Listener.Addr().String()
+			}
+			e := put(functions, fn, watchdogStatus(10, 0))
+			front := httpservertest.Start(g.Handler(), func(s *httpserver.Server) { s.EnableHTTP2(s.Handler, 10, 1<<20, nil) })
+			t.Cleanup(front.Close)
+			transport := &http.Transport{Protocols: unencryptedHTTP2()}
+			t.Cleanup(transport.CloseIdleConnections)
+			client := &http.Client{Transport: transport, Timeout: programtest.WaitTimeout}
+
+			for _, lines := range []int{1, 200} {
+				attempts.Store(0)
+				var first strings.Builder
+				for i := range lines {
+					fmt.Fprintf(&first, "%01000d\n", i)
+				}
+				body, sender := io.Pipe()
+				go io.WriteString(sender, first.String())
+				response, err := client.Post(front.URL+"/function/f", c.contentType, body)
+				if err != nil {
+					t.Fatal(err)
+				}
+				got := make([]byte, first.Len())
+				if _, err := io.ReadFull(response.Body, got); err != nil || string(got) != first.String() {
+					t.Fatalf("%v, header %v", err, response.Header)
+				}
+				fmt.Fprintln(sender, "last")
+				sender.Close()
+				rest, err := io.ReadAll(response.Body)
+				if string(rest) != "last\n" || err != nil || !strings.HasPrefix(response.Header.Get("X-Proto"), c.proto) {
+					t.Errorf("%q, %v, header %v", rest, err, response.Header)
+				}
+				for _, p := range e.Pods() { // in place of probes
+					p.Update(watchdogStatus(10, 0))
+				}
+			}
+			programtest.Eventually(t, "the buffers are released", func() bool { return g.dispatcher(e).buffered.Load() == 0 })
+		})
+	}
 }

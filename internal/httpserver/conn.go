@@ -58,6 +58,7 @@ const (
 	stateIdle    connState = iota // waits for the first byte of a request
 	stateHeader                   // waits for the rest of its header
 	stateServing                  // the handler may have been called
+	stateHTTP2                    // is being given to Server.HTTP2
 )
 
 func newConn(s *Server, nc net.Conn) (*conn, error) {
@@ -161,14 +162,14 @@ func (c *conn) serveRequest() (keep bool) {
 		c.rejectRequest(err)
 		return false
 	}
-	c.mu.Lock()
-	c.state, c.request = stateServing, &w.ctx
-	c.readLimit, c.writeLimit = after(start, c.server.ReadTimeout), after(start, c.server.WriteTimeout)
-	c.mu.Unlock()
 	if w.head.http2 {
 		c.serveHTTP2()
 		return false
 	}
+	c.mu.Lock()
+	c.state, c.request = stateServing, &w.ctx
+	c.readLimit, c.writeLimit = after(start, c.server.ReadTimeout), after(start, c.server.WriteTimeout)
+	c.mu.Unlock()
 	w.header, w.close = make(http.Header, 8), w.head.close
 	r := w.head.request(c.remote)
 	if w.head.length != 0 {

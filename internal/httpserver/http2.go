@@ -1,9 +1,79 @@
 package httpserver
 
 import (
+	"context"
+	"log"
 	"net"
+	"net/http"
 	"time"
+
+	"github.com/weir-run/weir/internal/wait"
 )
+
+const (
+	// maxFrame is the largest frame that a client may send, and the smallest such limit that
+	// HTTP/2 allows. Both sides need buffers of this size.
+	maxFrame = 16 << 10
+	// handOverInterval is how often Shutdown checks whether new connections have chosen their
+	// protocol, and goAwayInterval how often it looks for connections that need a GOAWAY.
+	handOverInterval = 5 * time.Millisecond
+	goAwayInterval   = 50 * time.Millisecond
+)
+
+// EnableHTTP2 sets s.HTTP2 to a server for HTTP/2 without TLS, with the limits and timeouts of s.
+// It does nothing unless HasHTTP2 is true. A connection may have maxStreams streams, and each of
+// them window bytes that the handler has not read. The window of the connection is their sum, so
+// that requests which wait do not block the bodies of those which run.
+func (s *Server) EnableHTTP2(handler http.Handler, maxStreams, window int, errorLog *log.Logger) {
+	if !HasHTTP2 {
+		return
+	}
+	protocols := new(http.Protocols)
+	protocols.SetUnencryptedHTTP2(true)
+	s.HTTP2 = &http.Server{
+		Handler:   http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.serveStream(handler, w, r) }),
+		Protocols: protocols, ErrorLog: errorLog, MaxHeaderBytes: s.maxHeader(),
+		ReadHeaderTimeout: s.HeaderTimeout, IdleTimeout: s.IdleTimeout,
+		HTTP2: &http.HTTP2Config{
+			MaxConcurrentStreams: maxStreams, MaxReadFrameSize: maxFrame, WriteByteTimeout: s.StallTimeout,
+			MaxReceiveBufferPerStream: window, MaxReceiveBufferPerConnection: maxStreams * window,
+		},
+	}
+}
+
+// shutdownHTTP2 sends GOAWAY on all connections of s.HTTP2, and waits until they are closed.
+func (s *Server) shutdownHTTP2(ctx context.Context) error {
+	for s.expectsHTTP2() {
+		if wait.For(ctx, handOverInterval) != nil {
+			return context.Cause(ctx)
+		}
+	}
+	// http.Server.Shutdown misses the connections whose preface it has not read yet.
+	for ctx.Err() == nil {
+		step, cancel := context.WithTimeout(ctx, goAwayInterval)
+		err := s.HTTP2.Shutdown(step)
+		cancel()
+		if err == nil {
+			return nil
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// expectsHTTP2 reports whether a connection may still be given to s.HTTP2.
+func (s *Server) expectsHTTP2() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for c := range s.conns {
+		c.mu.Lock()
+		undecided := c.request == nil
+		c.mu.Unlock()
+		if undecided {
+			return true
+		}
+	}
+	return false
+}
 
 // serveHTTP2 gives a connection whose client speaks HTTP/2 to Server.HTTP2.
 func (c *conn) serveHTTP2() {
@@ -14,9 +84,11 @@ func (c *conn) serveHTTP2() {
 	}
 	data := append([]byte("PRI * HTTP/2.0\r\n\r\n"), c.input...)
 	c.freeInput()
-	c.hijacked = true
+	c.mu.Lock()
+	c.state, c.hijacked = stateHTTP2, true
+	c.mu.Unlock()
 	_ = c.socket.SetDeadline(time.Time{})
-	c.server.remove(c)
+	defer c.server.remove(c)
 	l := &singleListener{conn: &replayed{Conn: c.socket.Conn, in: prefixed{data: data, Reader: c.socket.Conn}}}
 	_ = h2.Serve(l)    // starts a goroutine for the connection, and returns when Accept fails
 	if l.conn != nil { // h2 is shut down

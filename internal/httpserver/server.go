@@ -64,7 +64,7 @@ type Server struct {
 	// of the largest size are always possible. 4 KiB of each connection do not count.
 	MaxPendingBytes int64
 	// HTTP2 receives the connections that begin with the preface of HTTP/2. If it is nil, they
-	// get the status 505.
+	// get the status 505. EnableHTTP2 sets it.
 	HTTP2 *http.Server
 	// Logf logs panics of the Handler and errors of the listener.
 	Logf func(format string, args ...any)
@@ -186,7 +186,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	}
 	s.mu.Unlock()
 	if s.HTTP2 != nil {
-		if err := s.HTTP2.Shutdown(ctx); err != nil {
+		if err := s.shutdownHTTP2(ctx); err != nil {
 			return err
 		}
 	}

@@ -23,4 +23,8 @@ func (p *Proxy) SetAddress(address string) {
 	p.moved.Store(&address)
 	p.pool.closeIdle()
 	p.server.forget()
+	p.protocols.forget()
+	if t := p.http2.Swap(nil); t != nil {
+		t.CloseIdleConnections()
+	}
 }

@@ -99,6 +99,7 @@ var exchangePool = sync.Pool{New: func() any {
 // the exchange to exchangePool.
 func (x *exchange) release() {
 	x.closeConn()
+	x.own.shared.finish()
 	x.in.reset()
 	if cap(x.out) > maxPooledOut {
 		x.out = make([]byte, 0, 2<<10)

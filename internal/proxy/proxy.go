@@ -6,7 +6,8 @@
 // is not used.
 //
 // The entry points are Serve (proxy.go) and SendTo (request.go). Both use
-// exchange.go, which uses message.go for heads and body.go for bodies.
+// exchange.go, which uses message.go for heads and body.go for bodies. HTTP/2 is
+// in http2.go and uses net/http's client; protocols.go decides when.
 package proxy
 
 import (
@@ -22,6 +23,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/weir-run/weir/internal/grpccall"
 	"github.com/weir-run/weir/internal/socket"
 )
 
@@ -48,7 +50,11 @@ var (
 type Proxy struct {
 	// BufferBody makes Serve read the complete request body before it connects to
 	// the upstream, and send it with a Content-Length even if it was chunked.
+	// This does not apply to gRPC calls.
 	BufferBody bool
+	// HTTP2 lets Serve use HTTP/2 without TLS: for requests that arrived with HTTP/2 if the
+	// upstream speaks it, and for all requests if it speaks nothing else.
+	HTTP2 bool
 	// MaxBody limits the request bodies of Serve, in bytes; 0 means no limit.
 	MaxBody int64
 	// IdleTimeout is how long an unused connection is kept; 0 means half a second,
@@ -77,6 +83,9 @@ type Proxy struct {
 	server  server
 
 	interrupted atomic.Bool // see ExpectInterruptions
+
+	protocols protocols
+	http2     atomic.Pointer[http.Transport] // nil until it is used
 }
 
 // New returns a Proxy for http://host:port/base or unix:///path.sock. It does not
@@ -127,13 +136,13 @@ func (p *Proxy) Serve(w http.ResponseWriter, r *http.Request, exec, write time.T
 	x := exchangePool.Get().(*exchange)
 	defer x.release()
 	req := &x.own
-	req.w, req.r, req.MaxBody = w, r, p.MaxBody
-	if err := req.readOnce(p.BufferBody); err != nil {
+	req.w, req.r, req.MaxBody, req.HTTP2 = w, r, p.MaxBody, p.HTTP2
+	if err := req.readOnce(p.BufferBody && !grpccall.Is(r)); err != nil {
 		return err
 	}
 	x.begin(p, req)
 	x.execDeadline, x.writeDeadline = exec, write
-	_, err := x.attempt()
+	_, err := x.attemptAny()
 	return err
 }
 
@@ -176,12 +185,15 @@ func (p *Proxy) Upgraded() int { return p.tunnels.count() }
 
 // StopReuse closes the idle connections. From then on, connections are closed after
 // each request. Running requests and upgraded connections continue.
-func (p *Proxy) StopReuse() { p.pool.close() }
+func (p *Proxy) StopReuse() {
+	p.pool.close()
+	p.closeIdleHTTP2()
+}
 
 // Close closes the idle and the upgraded connections. Running requests continue.
 // Later requests open new connections.
 func (p *Proxy) Close() {
-	p.pool.close()
+	p.StopReuse()
 	p.tunnels.close()
 }
 
@@ -212,6 +224,7 @@ func (p *Proxy) dial(ctx context.Context, deadline time.Time) (*conn, error) {
 	}
 	p.server.forget()
 	p.server.silent.Store(0)
+	p.protocols.forget()
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
@@ -384,6 +397,12 @@ func (p *pool) empty() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.idle) == 0
+}
+
+func (p *pool) isClosed() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.closed
 }
 
 // expire closes connections that have been idle for too long. It is called by the

@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -84,6 +83,9 @@ type Request struct {
 	// MaybeWatchdog means that the next upstream may be a fwatchdog. Only its headers
 	// are treated as with Watchdog.
 	MaybeWatchdog bool
+	// HTTP2 lets a request that arrived with HTTP/2 be sent with HTTP/2, if the upstream
+	// speaks it.
+	HTTP2 bool
 	// HeaderTimeout limits the time from SendTo to the head of the response. It
 	// does not apply after the upstream has asked for a long body. 0 means no limit.
 	HeaderTimeout time.Duration
@@ -102,6 +104,7 @@ type Request struct {
 	bodyLost bool
 	// reading is true while an upload may read the client's body.
 	reading atomic.Bool
+	shared  *sharedBody // nil before an attempt with HTTP/2
 }
 
 // ResponseHeader is the header of a response.
@@ -247,15 +250,6 @@ func (req *Request) readOnce(all bool) (err error) {
 	return err
 }
 
-// Body returns the complete body, for callers that send the request themselves. complete reports
-// whether it is in memory, so that Body can be called again.
-func (req *Request) Body() (body io.ReadCloser, complete bool) {
-	if req.bodyRead {
-		return io.NopCloser(bytes.NewReader(req.buffered)), true
-	}
-	return req.r.Body, !hasBody(req.r)
-}
-
 // SendTo sends the request to an upstream and the response to the client. The
 // error is nil if the response is complete, otherwise an *AttemptError. Unless
 // its stage is Responding, nothing was written to the client.
@@ -273,7 +267,7 @@ func (req *Request) SendTo(p *Proxy) error {
 	x := exchangePool.Get().(*exchange)
 	defer x.release()
 	x.begin(p, req)
-	stage, err := x.attempt()
+	stage, err := x.attemptAny()
 	if err == nil {
 		return nil
 	}
@@ -285,7 +279,10 @@ func (req *Request) SendTo(p *Proxy) error {
 }
 
 // Close releases the buffer.
-func (req *Request) Close() { req.releaseBuffer() }
+func (req *Request) Close() {
+	req.shared.finish()
+	req.releaseBuffer()
+}
 
 func (req *Request) maxBuffered() int {
 	if req.MaxBuffered > 0 {
@@ -369,7 +366,11 @@ func (b *bodyReader) Read(p []byte) (int, error) {
 	if b.upload.canceled.Load() {
 		return 0, errUploadCanceled
 	}
-	n, err := req.r.Body.Read(p)
+	body := io.Reader(req.r.Body)
+	if req.shared != nil {
+		body = req.shared
+	}
+	n, err := body.Read(p)
 	b.off += n
 	req.bufferUpload(p[:n])
 	req.bodyRead = err == io.EOF

@@ -41,7 +41,7 @@ var badRequests = map[string]struct{ raw, codes string }{
 	"header flood":                 {"GET /x HTTP/1.1\r\nHost: x\r\n" + strings.Repeat("X-Flood: "+strings.Repeat("y", 1000)+"\r\n", 2000) + "\r\n", "431"},
 	"endless header":               {"GET /x HTTP/1.1\r\nHost: x\r\nX-Long: " + strings.Repeat("z", 3<<20) + "\r\n\r\n", "431"},
 	"endless path":                 {"GET /" + strings.Repeat("z", 3<<20) + " HTTP/1.1\r\nHost: x\r\n\r\n", "414|431"},
-	"HTTP/2 preface":               {"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "400|505"},
+	"HTTP/2.0 as text":             {"GET /x HTTP/2.0\r\nHost: x\r\n\r\n", "400|505"},
 	"upload ends early":            {"POST /x HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\nonly this", "400"},
 	"long upload ends early":       {"POST /x HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\n" + strings.Repeat("z", 500_000), "400"},
 	"no last chunk":                {"POST /x HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n", "400"},

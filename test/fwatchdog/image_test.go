@@ -17,7 +17,7 @@ import (
 )
 
 // maxSize is the maximum size of fwatchdog in bytes.
-const maxSize = 11_000_000
+const maxSize = 12_000_000
 
 // buildah builds images in a store of its own.
 type buildah struct{ env []string }
@@ -231,7 +231,7 @@ func staticProgram(t *testing.T, path string, machine elf.Machine) {
 func sameBytes(t *testing.T, path string) {
 	t.Helper()
 	again := filepath.Join(t.TempDir(), "fwatchdog")
-	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-tags", "nethttpomithttp2", "-ldflags", programtest.LinkFlags+" -buildid=", "-o", again, ".")
+	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-ldflags", programtest.LinkFlags+" -buildid=", "-o", again, ".")
 	cmd.Dir = programtest.File(".")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=")
 	if out, err := cmd.CombinedOutput(); err != nil {

@@ -28,19 +28,19 @@ const (
 	LinkFlags = "-s -w -X main.version=" + Version + " -X main.commit=" + Commit
 )
 
-// FwatchdogTags leaves HTTP/2 out of fwatchdog, like TAGS in the Makefile.
+// FwatchdogTags leaves HTTP/2 out of a program. fwatchdog is built without it.
 const FwatchdogTags = "nethttpomithttp2"
 
 // BuildFwatchdog returns the path of fwatchdog.
 func BuildFwatchdog(t testing.TB) string {
 	t.Helper()
-	return Build(t, ".", "-tags", FwatchdogTags, "-ldflags", LinkFlags)
+	return Build(t, ".", "-ldflags", LinkFlags)
 }
 
 // BuildFwatchdogClassic returns the path of fwatchdog-classic.
 func BuildFwatchdogClassic(t testing.TB) string {
 	t.Helper()
-	return Build(t, ".", "-tags", FwatchdogTags, "-ldflags", LinkFlags+" -X main.defaultMode=classic")
+	return Build(t, ".", "-ldflags", LinkFlags+" -X main.defaultMode=classic")
 }
 
 // BuildWeir returns the path of weir. It has the race detector if the test has.

@@ -47,6 +47,7 @@ var layers = map[string]struct {
 	"health":                             {0, nil},
 	"internal/function":                  {0, nil},
 	"internal/contract":                  {-1, nil},
+	"internal/grpccall":                  {-1, nil},
 	"internal/http1":                     {-1, nil},
 	"internal/quantity":                  {-1, nil},
 	"internal/socket":                    {-1, nil},

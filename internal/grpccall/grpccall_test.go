@@ -1,0 +1,48 @@
+package grpccall
+
+import (
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestIs(t *testing.T) {
+	for contentType, want := range map[string]bool{
+		"application/grpc": true, "application/grpc+proto": true, "application/grpc;a=b": true,
+		"application/grpc-web": false, "application/json": false, "": false,
+	} {
+		r := &http.Request{ProtoMajor: 2, Header: http.Header{"Content-Type": {contentType}}}
+		if Is(r) != want {
+			t.Errorf("%q: want %v", contentType, want)
+		}
+		if r.ProtoMajor = 1; Is(r) {
+			t.Errorf("%q with HTTP/1.1 is a call", contentType)
+		}
+	}
+}
+
+func FuzzTimeout(f *testing.F) {
+	for _, seed := range []string{"1S", "0n", "99999999m", "99999999H", "100000000n", "-1S", "S", "1", ""} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, s string) {
+		timeout, ok := parseTimeout(s)
+		if !ok {
+			return
+		}
+		again, ok := parseTimeout(FormatTimeout(timeout))
+		if timeout < 0 || !ok || again < timeout || again > timeout+timeout/1000+time.Nanosecond {
+			t.Errorf("%q is %s, and %s when it is sent on", s, timeout, again)
+		}
+	})
+}
+
+func TestMessageIsEncoded(t *testing.T) {
+	const message = "100% of\r\nä"
+	encoded := encodeMessage(message + "\n")
+	if decoded, err := url.PathUnescape(encoded); err != nil || decoded != message || strings.ContainsAny(encoded, "\r\nä") {
+		t.Errorf("%q, %v", encoded, err)
+	}
+}
