@@ -49,13 +49,19 @@ type Config struct {
 	StaticPath    string `envconfig:"static_path" default:"/home/app/public" modes:"static" desc:"Directory of the files to serve. Files and directories whose name begins with a dot are not served, except in '/.well-known/', nor are symbolic links that lead out of the directory or are absolute."`
 	StaticListing bool   `envconfig:"static_listing" default:"false" modes:"static" desc:"List the files of directories without an 'index.html'."`
 
-	ReadTimeout         time.Duration `envconfig:"read_timeout" default:"30s" desc:"Maximum time to read a request, without the time it waits in the queue; 0 means no limit."`
-	WriteTimeout        time.Duration `envconfig:"write_timeout" default:"30s" desc:"Maximum time from the start of the handler to the end of the response; must be greater than 0. It does not apply to upgraded connections and event streams."`
-	ExecTimeout         time.Duration `envconfig:"exec_timeout" default:"30s" classic:"0" desc:"Maximum time that a request may run in the handler; 0 means no limit. A request can set a shorter time in 'X-Timeout'. It does not apply to upgraded connections."`
+	// ReadTimeout, WriteTimeout and ExecTimeout limit only the time without data while they have
+	// the default that DefaultConfig or FromEnv gave them. To limit the total time to exactly that
+	// value, pass it to FromEnv, as in "exec_timeout=30s".
+	ReadTimeout         time.Duration `envconfig:"read_timeout" default:"30s" desc:"Maximum time to read a request, without the time it waits in the queue; 0 means no limit. If it is not set, it limits only the header and the time without data."`
+	WriteTimeout        time.Duration `envconfig:"write_timeout" default:"30s" desc:"Maximum time from the start of the handler to the end of the response; must be greater than 0. It does not apply to upgraded connections and event streams. If it is not set, it limits only the time without data."`
+	ExecTimeout         time.Duration `envconfig:"exec_timeout" default:"30s" classic:"0" desc:"Maximum time that a request may run in the handler; 0 means no limit. A request can set a shorter time in 'X-Timeout'. It does not apply to upgraded connections. If it is not set, it limits only the time without data."`
 	ClientTimeout       time.Duration `envconfig:"client_timeout" default:"60s" desc:"How long a client may neither send the rest of its request nor read its response before its connection is closed; 0 means no limit. It does not apply to upgraded connections, and not while the handler is working."`
 	HealthcheckInterval time.Duration `envconfig:"healthcheck_interval" derived:"the smaller of 'write_timeout' and 5s" desc:"How long new connections are still accepted after SIGTERM, while '/_/ready' returns 503."`
-	ShutdownTimeout     time.Duration `envconfig:"shutdown_timeout" derived:"'write_timeout'" desc:"How long requests may take to finish after 'healthcheck_interval'; then they are aborted."`
+	ShutdownTimeout     time.Duration `envconfig:"shutdown_timeout" derived:"'write_timeout' if it is set, else the longest of 30s, 'exec_timeout' and 'read_timeout'" desc:"How long requests may take to finish after 'healthcheck_interval'; then they are aborted."`
 	KillGrace           time.Duration `envconfig:"kill_grace" default:"5s" modes:"streaming, serializing, http, classic" desc:"Time between SIGTERM and SIGKILL to the handler's processes."`
+	// unset has the timeouts that were not set. One counts as set when a program assigns another
+	// value to its field.
+	unset defaultTimeouts `ignored:"true"`
 
 	// MaxInflight is the maximum number of requests in flight; 0 or less means no
 	// limit, values above limiter.MaxLimit mean limiter.MaxLimit. With AutoInflight
@@ -63,7 +69,7 @@ type Config struct {
 	MaxInflight  int           `ignored:"true"`
 	AutoInflight bool          `ignored:"true"`
 	MaxQueue     int           `envconfig:"max_queue" default:"0" desc:"How many requests may wait for a slot when 'max_inflight' is reached, in order of arrival. Further requests get a 503 response. 0 means no queue."`
-	QueueTimeout time.Duration `envconfig:"queue_timeout" derived:"'exec_timeout'" desc:"How long a request may wait before it gets a 503 response; 0 means no limit. A request can set a shorter time in 'X-Timeout', which starts when it arrives."`
+	QueueTimeout time.Duration `envconfig:"queue_timeout" derived:"'exec_timeout'; if that is not set, at least the default of 'shutdown_timeout'" desc:"How long a request may wait before it gets a 503 response; 0 means no limit. A request can set a shorter time in 'X-Timeout', which starts when it arrives."`
 	ReadyQueue   int           `envconfig:"ready_queue" derived:"half of 'max_queue'" desc:"With a queue, '/_/ready' returns 429 while more than this many requests wait."`
 
 	ExemptProbes          bool   `envconfig:"exempt_probes" default:"true" desc:"Health checks and scrapes of the handler do not count as load, and have slots of their own. With 'false', they are ordinary requests."`

@@ -143,7 +143,7 @@ func (w *Watchdog) awaitStartup(r *http.Request, arrival time.Time) error {
 	if w.startup == nil || w.startup.opened.Load() {
 		return nil
 	}
-	deadline := earlier(execDeadline(r, arrival, arrival, w.cfg.ExecTimeout), arrival.Add(w.cfg.WriteTimeout))
+	deadline := earlier(arrival.Add(w.readyPathTimeout()), after(arrival, requestTimeout(r)))
 	timer := time.NewTimer(time.Until(deadline))
 	defer timer.Stop()
 	select {

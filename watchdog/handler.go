@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"strings"
 	"time"
 
 	"github.com/weir-run/weir/internal/fork"
@@ -13,8 +12,8 @@ import (
 )
 
 // runner passes an admitted request to the handler. exec and write are deadlines; zero
-// means no deadline. Only exec applies to event streams. The errors are those of the
-// packages fork and proxy.
+// means no deadline. Only exec applies to event streams. A runner also ends when the context
+// of r does. The errors are those of the packages fork and proxy.
 type runner func(w http.ResponseWriter, r *http.Request, exec, write time.Time) error
 
 // newRunner returns the runner of the configured mode.
@@ -82,7 +81,7 @@ func (w *Watchdog) forkRunner() runner {
 		Logf:           w.log.printf,
 		Examine:        w.modeHint(),
 	}
-	eventStream := strings.HasPrefix(strings.ToLower(w.cfg.ContentType), "text/event-stream")
+	eventStream := isEventStream(w.cfg.ContentType)
 	return func(rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
 		if eventStream {
 			_ = http.NewResponseController(rw).SetWriteDeadline(exec)

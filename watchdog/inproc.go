@@ -8,30 +8,33 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/requestbody"
 )
 
-// inproc calls a handler of this program. Its context expires at the deadline, and the
+// inproc calls a handler of this program. Its context expires at a time limit, and the
 // client then gets a timeout response immediately. If the handler continues, its output
 // is discarded, and the request keeps its slot until the handler returns.
 func inproc(h http.Handler) runner {
 	return func(w http.ResponseWriter, r *http.Request, exec, write time.Time) error {
 		deadline := earlier(exec, write)
 		iw := &inprocWriter{w: w, header: http.Header{}}
-		if deadline.IsZero() {
-			h.ServeHTTP(iw, r)
-			iw.finish()
-			return nil
+		ctx := r.Context()
+		if !deadline.IsZero() {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithDeadline(ctx, deadline)
+			defer cancel()
+			r = r.WithContext(ctx)
 		}
-		ctx, cancel := context.WithDeadlineCause(r.Context(), deadline, context.DeadlineExceeded)
-		defer cancel()
 		expire := func() {
-			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			if errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
 				iw.expire()
 			}
 		}
 		defer iw.detach()
 		defer context.AfterFunc(ctx, expire)()
-		h.ServeHTTP(iw, r.WithContext(ctx))
+		h.ServeHTTP(iw, r)
 		expire() // the handler may return before AfterFunc has started
 		return iw.finish()
 	}
@@ -121,7 +124,12 @@ func (i *inprocWriter) expire() {
 	}
 	// net/http reads no further request until the handler returns.
 	i.w.Header()["Connection"] = connectionClose
-	writeOwnResponse(i.w, http.StatusGatewayTimeout, timeoutMessage)
+	status, err := http.StatusGatewayTimeout, timeoutOf(i.w)
+	if request := (*requestbody.Error)(nil); errors.As(err, &request) {
+		status = request.Status
+	}
+	i.w.Header().Set(contract.HeaderExceeded, err.Error())
+	writeOwnResponse(i.w, status, err.Error()+"\n")
 	_ = http.NewResponseController(i.w).Flush()
 }
 

@@ -19,50 +19,19 @@ import (
 // invoke runs an admitted request within its time limits.
 func (w *Watchdog) invoke(rw http.ResponseWriter, r *http.Request, arrival, start time.Time) {
 	ww := w.response(rw)
-	exec := execDeadline(r, arrival, start, w.cfg.ExecTimeout)
-	write := start.Add(w.cfg.WriteTimeout)
 	ww.streamMark = streamMark{streams: &w.streams, request: r}
 	defer ww.unmark()
+	c, r := w.startClock(ww, r, arrival, start)
+	defer c.stop()
 	ww.handlerStart, ww.fromHandler = start, true
-	err := w.run(ww, r, exec, write)
+	err := w.run(ww, r, c.exec, c.write)
 	ww.fromHandler = false
+	if err == nil && ww.writeTimedOut { // the modes static and inproc do not return errors of writes
+		err = context.DeadlineExceeded
+	}
 	if err != nil {
-		w.fail(ww, r, err)
+		w.fail(ww, r, c.explain(err))
 	}
-}
-
-// execDeadline returns the earlier of two deadlines: exec_timeout, counted from the
-// start, and the client's X-Timeout, counted from the arrival. Zero means no deadline.
-func execDeadline(r *http.Request, arrival, start time.Time, timeout time.Duration) time.Time {
-	var deadline time.Time
-	if timeout > 0 {
-		deadline = start.Add(timeout)
-	}
-	if d := requestTimeout(r); d > 0 {
-		deadline = earlier(deadline, arrival.Add(d))
-	}
-	return deadline
-}
-
-// requestTimeout returns the client's X-Timeout, or 0 if it is missing or invalid.
-func requestTimeout(r *http.Request) time.Duration {
-	v := r.Header.Get(contract.HeaderTimeout)
-	if v == "" {
-		return 0
-	}
-	d, err := time.ParseDuration(v)
-	if err != nil {
-		return 0
-	}
-	return max(0, d)
-}
-
-// earlier returns the earlier of two deadlines. Zero means no deadline.
-func earlier(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
-		return b
-	}
-	return a
 }
 
 // statusClientClosed is logged and counted if the client closed the connection before
@@ -73,6 +42,7 @@ const statusClientClosed = 499
 // already begun, fail aborts the connection, so that the client can see that the
 // response is incomplete.
 func (w *Watchdog) fail(ww *response, r *http.Request, err error) {
+	err = w.explainUpload(ww, err)
 	status, body := w.errorResponse(err)
 	ww.reason = err.Error()
 	if w.autoLimit != nil && !ww.probe && errors.Is(err, context.DeadlineExceeded) {
@@ -108,6 +78,9 @@ func (w *Watchdog) fail(ww *response, r *http.Request, err error) {
 	if errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) {
 		ww.Header().Set(contract.HeaderInterrupted, contract.RejectHandler)
 	}
+	if status == http.StatusRequestTimeout || status == http.StatusGatewayTimeout {
+		ww.Header().Set(contract.HeaderExceeded, err.Error())
+	}
 	ww.Header().Set(contract.HeaderDuration, strconv.FormatFloat(time.Since(ww.handlerStart).Seconds(), 'f', 6, 64))
 	writeOwnResponse(ww, status, body)
 }
@@ -124,7 +97,7 @@ func (w *Watchdog) errorResponse(err error) (status int, body string) {
 		if w.cfg.Mode == ModeClassic {
 			return http.StatusRequestTimeout, "Killed process.\n"
 		}
-		return http.StatusGatewayTimeout, timeoutMessage
+		return http.StatusGatewayTimeout, err.Error() + "\n"
 	case errors.As(err, &request):
 		return request.Status, request.Error() + "\n"
 	case errors.As(err, &exit):
@@ -141,9 +114,6 @@ func (w *Watchdog) errorResponse(err error) (status int, body string) {
 	}
 	return http.StatusInternalServerError, err.Error() + "\n"
 }
-
-// timeoutMessage is the body of the response to a request that timed out.
-const timeoutMessage = "exec_timeout or write_timeout exceeded\n"
 
 // resetConnection closes the connection with a reset: a plain close would mark
 // the end of an HTTP/1.0 response.

@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/httpserver"
 	"github.com/weir-run/weir/internal/requestbody"
 	"github.com/weir-run/weir/limiter"
@@ -15,11 +16,16 @@ import (
 // Errors of waiting requests, in addition to those of the limiter and to
 // context.Canceled if the client disconnected.
 var (
-	errQueueTimeout   = errors.New("queue_timeout exceeded before a slot was free")
-	errRequestTimeout = errors.New("X-Timeout exceeded before a slot was free")
-	errShuttingDown   = errors.New("shutting down; the request was not started")
-	errHandlerExited  = errors.New("the handler exited before a slot was free")
+	errQueueTimeout  = errors.New("before a slot was free") // follows the limit that was exceeded
+	errShuttingDown  = errors.New("shutting down; the request was not started")
+	errHandlerExited = errors.New("the handler exited before a slot was free")
 )
+
+// queueTimeoutError is errQueueTimeout with the limit that was exceeded.
+type queueTimeoutError limit
+
+func (e queueTimeoutError) Error() string { return limit(e).Error() + " " + errQueueTimeout.Error() }
+func (e queueTimeoutError) Unwrap() error { return errQueueTimeout }
 
 // waitForSlot waits for a slot for r and takes it. The error is limiter.ErrFull,
 // limiter.ErrNotAllowed, context.Canceled, one of the errors above, or a *requestbody.Error.
@@ -75,10 +81,7 @@ func (w *Watchdog) awaitBody(rw http.ResponseWriter, r *http.Request, arrival, d
 	if w.limiter.Waiting() >= w.cfg.MaxQueue {
 		return limiter.ErrFull // a slot might be free a moment later, and be taken without the body
 	}
-	var read time.Time
-	if w.cfg.ReadTimeout > 0 {
-		read = arrival.Add(w.cfg.ReadTimeout)
-	}
+	read := after(arrival, w.timeouts.read)
 	control := http.NewResponseController(rw)
 	_ = control.SetReadDeadline(earlier(deadline, read))
 	err := httpserver.AwaitBody(rw)
@@ -126,10 +129,10 @@ func (w *Watchdog) bufferBody(rw http.ResponseWriter, r *http.Request) (free fun
 // means no deadline.
 func (w *Watchdog) queueDeadline(r *http.Request, arrival time.Time) (deadline time.Time, cause error) {
 	if w.cfg.QueueTimeout > 0 {
-		deadline, cause = arrival.Add(w.cfg.QueueTimeout), errQueueTimeout
+		deadline, cause = arrival.Add(w.cfg.QueueTimeout), queueTimeoutError{name: "queue_timeout", value: w.cfg.QueueTimeout}
 	}
 	if d := requestTimeout(r); d > 0 && (deadline.IsZero() || arrival.Add(d).Before(deadline)) {
-		deadline, cause = arrival.Add(d), errRequestTimeout
+		deadline, cause = arrival.Add(d), queueTimeoutError{name: contract.HeaderTimeout, value: d}
 	}
 	return deadline, cause
 }
@@ -141,8 +144,6 @@ func (w *Watchdog) resume(rw http.ResponseWriter, arrival time.Time, waited time
 		w.autoLimit.ObserveWait(waited)
 	}
 	control := http.NewResponseController(rw)
-	_ = control.SetWriteDeadline(time.Now().Add(w.cfg.WriteTimeout + writeGrace))
-	if w.cfg.ReadTimeout > 0 {
-		_ = control.SetReadDeadline(arrival.Add(w.cfg.ReadTimeout + waited))
-	}
+	_ = control.SetWriteDeadline(after(time.Now(), w.timeouts.serverWrite()))
+	_ = control.SetReadDeadline(after(arrival.Add(waited), w.timeouts.read))
 }

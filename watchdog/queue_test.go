@@ -492,7 +492,7 @@ func TestRejectionDoesNotWaitForTheBody(t *testing.T) {
 
 func TestWaitingTimeIsLimited(t *testing.T) {
 	t.Parallel()
-	const queueTimeout, requestTimeout = "queue_timeout exceeded before a slot was free; ", "X-Timeout exceeded before a slot was free; "
+	const queueTimeout, requestTimeout = "queue_timeout of ", "X-Timeout of "
 	for name, c := range map[string]struct{ env, header, body string }{
 		"queue_timeout":                {"queue_timeout=20ms", "", queueTimeout},
 		"X-Timeout":                    {"queue_timeout=1h", "X-Timeout: 20ms\r\n", requestTimeout},
@@ -688,7 +688,7 @@ func TestBodyTimesOutBeforeTheQueue(t *testing.T) {
 		if !c.getsResponse() {
 			return false
 		}
-		if resp := c.want(408, "request body: not received within read_timeout\n"); !resp.Close {
+		if resp := c.want(408, "request body: read_timeout of "+timeout.String()+" exceeded\n"); !resp.Close {
 			t.Error("the connection stays open")
 		}
 		b.wantNothingReceived()

@@ -26,7 +26,7 @@ func (w *Watchdog) rejectFor(rw http.ResponseWriter, r *http.Request, err error)
 			"Concurrent request limit exceeded. Max concurrent requests: "+strconv.Itoa(w.limiter.Limit())+"\n")
 	case errors.Is(err, limiter.ErrNotAllowed):
 		w.rejectForResources(rw, r)
-	case errors.Is(err, errQueueTimeout), errors.Is(err, errRequestTimeout):
+	case errors.Is(err, errQueueTimeout):
 		unavailable(contract.RejectQueue, err.Error()+"; retry later or on another pod\n")
 	case errors.Is(err, errShuttingDown):
 		unavailable(contract.RejectDraining, err.Error()+"\n")

@@ -2,9 +2,11 @@ package watchdog
 
 import (
 	"bufio"
+	"errors"
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"strconv"
 	"time"
 
@@ -58,6 +60,11 @@ type response struct {
 	// lingering, if set, is closed when the processes of the request have exited.
 	lingering <-chan struct{}
 	streamMark
+
+	flow
+	clock         *clock // nil unless the request is in the handler
+	eventStream   bool
+	writeTimedOut bool
 }
 
 // response returns the response that observe created, or a new one if a
@@ -92,6 +99,12 @@ func (w *response) WriteHeader(status int) {
 		delete(h, contract.HeaderReject)
 		delete(h, contract.HeaderInterrupted)
 		delete(h, contract.HeaderInternal)
+		delete(h, contract.HeaderExceeded)
+		delete(h, contract.HeaderDeadline)
+		if w.clock != nil && status >= 200 {
+			w.clock.beginResponse(h)
+		}
+		w.Progress()
 	}
 	if status >= 100 && status < 200 && status != http.StatusSwitchingProtocols {
 		w.ResponseWriter.WriteHeader(status)
@@ -109,7 +122,9 @@ func (w *response) Write(p []byte) (int, error) {
 	if w.status == 0 {
 		w.WriteHeader(http.StatusOK)
 	}
+	w.beginWrite()
 	n, err := w.ResponseWriter.Write(p)
+	w.wrote(err)
 	w.bytes += int64(n)
 	return n, err
 }
@@ -119,7 +134,9 @@ func (w *response) ReadFrom(src io.Reader) (int64, error) {
 	if w.status == 0 {
 		w.WriteHeader(http.StatusOK)
 	}
+	w.beginWrite()
 	n, err := io.Copy(w.ResponseWriter, src)
+	w.wrote(err)
 	w.bytes += n
 	return n, err
 }
@@ -129,7 +146,18 @@ func (w *response) FlushError() error {
 	if w.status == 0 {
 		w.WriteHeader(http.StatusOK)
 	}
-	return http.NewResponseController(w.ResponseWriter).Flush()
+	w.beginWrite()
+	err := http.NewResponseController(w.ResponseWriter).Flush()
+	w.wrote(err)
+	return err
+}
+
+// wrote is called with the result of a write to the client.
+func (w *response) wrote(err error) {
+	w.endWrite()
+	if err != nil && errors.Is(err, os.ErrDeadlineExceeded) {
+		w.writeTimedOut = true
+	}
 }
 
 func (w *response) Flush() { _ = w.FlushError() }
@@ -140,6 +168,7 @@ func (w *response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	conn, rw, err := http.NewResponseController(w.ResponseWriter).Hijack()
 	if err == nil {
 		w.hijacked = true
+		w.beginWrite()
 		if w.status == 0 {
 			w.status = http.StatusSwitchingProtocols
 		}

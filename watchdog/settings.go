@@ -212,6 +212,7 @@ func (v *variables) config(used map[string]settings.Variable, defaultMode Mode) 
 	if unset("queue_timeout") {
 		c.QueueTimeout = c.ExecTimeout
 	}
+	c.recordDefaultTimeouts(unset)
 	if unset("ready_queue") {
 		c.ReadyQueue = max(0, c.MaxQueue) / 2
 	}

@@ -85,7 +85,7 @@ func TestDefaults(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			got := mustConfig(t, c.defaultMode, c.environ...)
-			c.want.Environ = c.environ
+			c.want.Environ, c.want.unset = c.environ, got.unset
 			if len(got.Environ) == 0 {
 				got.Environ, c.want.Environ = nil, nil
 			}
@@ -97,7 +97,7 @@ func TestDefaults(t *testing.T) {
 	for _, m := range []Mode{ModeStreaming, ModeClassic, ModeStatic, ModeInproc} {
 		got := DefaultConfig(m)
 		want := map[Mode]Config{ModeStreaming: streaming, ModeClassic: classic, ModeStatic: static, ModeInproc: inproc}[m]
-		want.Command = nil
+		want.Command, want.unset = nil, got.unset
 		if !reflect.DeepEqual(got, want) {
 			t.Errorf("DefaultConfig(%s)\ngot  %+v\nwant %+v", m, got, want)
 		}

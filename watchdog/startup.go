@@ -52,22 +52,23 @@ func (g *startupGate) fail() {
 }
 
 // wrap returns a runner that waits for the gate and then calls next. A request waits at
-// most until its exec deadline. Then its deadlines are extended by the waiting time.
+// most until its exec deadline or the limit on silence. Then its deadlines are extended by the waiting time.
 func (g *startupGate) wrap(next runner) runner {
 	return func(w http.ResponseWriter, r *http.Request, exec, write time.Time) error {
 		if g.opened.Load() {
 			return next(w, r, exec, write)
 		}
 		begin := time.Now()
-		if err := g.wait(r.Context(), exec); err != nil {
+		err := g.wait(r.Context(), exec)
+		if errors.Is(err, context.DeadlineExceeded) {
+			return fmt.Errorf("%w: %v", errNotListening, timeoutOf(w))
+		}
+		if err != nil {
 			return err
 		}
-		waited := time.Since(begin)
-		if !exec.IsZero() {
-			exec = exec.Add(waited)
+		if c := clockOf(w); c != nil {
+			exec, write = c.extend(time.Since(begin))
 		}
-		write = write.Add(waited)
-		_ = http.NewResponseController(w).SetWriteDeadline(write.Add(writeGrace))
 		return next(w, r, exec, write)
 	}
 }
@@ -94,9 +95,9 @@ func (g *startupGate) wait(ctx context.Context, deadline time.Time) error {
 	select {
 	case <-g.done:
 	case <-timeout:
-		return fmt.Errorf("%w: exec_timeout exceeded", errNotListening)
+		return context.DeadlineExceeded
 	case <-ctx.Done():
-		return context.Canceled
+		return context.Cause(ctx)
 	}
 	if g.failed.Load() {
 		return nil

@@ -101,6 +101,7 @@ type Watchdog struct {
 	ReapOrphans bool
 
 	cfg             Config
+	timeouts        timeouts
 	health          *health.Health
 	limiter         *limiter.Limiter
 	autoLimit       *limiter.AutoLimit // nil if max_inflight is not auto
@@ -156,6 +157,7 @@ func New(cfg Config) (*Watchdog, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+	cfg.extendDefaultTimeouts()
 	w := &Watchdog{
 		Stdout: os.Stdout, Stderr: os.Stderr,
 		cfg:     cfg,
@@ -164,6 +166,7 @@ func New(cfg Config) (*Watchdog, error) {
 		probes:  newExemptProbes(&cfg),
 		kill:    make(chan struct{}),
 	}
+	w.timeouts = cfg.timeouts()
 	w.queueContext, w.closeQueue = context.WithCancelCause(context.Background())
 	return w, nil
 }
@@ -232,8 +235,8 @@ func (w *Watchdog) prepare() error {
 	w.server = &httpserver.Server{
 		Handler:        handler,
 		HeaderTimeout:  w.cfg.ReadTimeout,
-		ReadTimeout:    w.cfg.ReadTimeout,
-		WriteTimeout:   w.cfg.WriteTimeout + writeGrace,
+		ReadTimeout:    w.timeouts.read,
+		WriteTimeout:   w.timeouts.serverWrite(),
 		IdleTimeout:    idleTimeout,
 		StallTimeout:   w.cfg.ClientTimeout,
 		MaxHeaderBytes: int(w.cfg.MaxHeader),

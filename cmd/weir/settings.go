@@ -56,7 +56,7 @@ type config struct {
 
 	AsyncMaxBody    int64         `envconfig:"ASYNC_MAX_BODY" min:"1" max:"32Mi" default:"1Mi" desc:"The maximum size of the body of an asynchronous call. Larger ones get 413."`
 	AsyncMaxAge     time.Duration `envconfig:"ASYNC_MAX_AGE" min:"1s" default:"24h" desc:"How long a call stays in the queue while no pod accepts it; then it becomes a dead letter."`
-	AsyncMaxTime    time.Duration `envconfig:"ASYNC_MAX_TIME" min:"1s" default:"1h" desc:"The timeout of one attempt."`
+	AsyncMaxTime    time.Duration `envconfig:"ASYNC_MAX_TIME" min:"1s" default:"1h" desc:"The timeout of one attempt. It replaces the defaults of the timeouts of fwatchdog, but not those that are set."`
 	AsyncMaxCalls   int           `envconfig:"ASYNC_MAX_CALLS" min:"1" default:"2000000" desc:"The number of calls of one function that may be queued. Others get 503."`
 	AsyncMaxStore   int64         `envconfig:"ASYNC_MAX_STORE" min:"64Mi" desc:"The size of all queued calls. Others get 503. In addition, dead letters may use a quarter of this size, and results 1Gi. With WEIR_NATS_URL, the servers reserve the total. Default: 10Gi; with WEIR_NATS_URL: 4Gi."`
 	AsyncWindow     time.Duration `envconfig:"ASYNC_WINDOW" min:"1s" default:"10m" desc:"How long weir remembers an Idempotency-Key, so that a repeated call runs once."`

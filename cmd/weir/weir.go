@@ -74,8 +74,8 @@ func newWeir(s *config, log *slog.Logger, out *logs.Writer, tracer trace.Tracer)
 	w.scraper = autoscaler.NewScraper()
 	gatewayConfig := gateway.Config{
 		Fleet: w.fleet, Provider: w.provider, Log: log, Namespace: w.namespace, Share: w.share,
-		AsyncMaxBody: s.AsyncMaxBody,
-		Version:      version, Commit: commit, Orchestration: s.Provider,
+		AsyncMaxBody: s.AsyncMaxBody, AsyncMaxTime: s.AsyncMaxTime,
+		Version: version, Commit: commit, Orchestration: s.Provider,
 		User: s.BasicAuthUser, Password: s.BasicAuthPassword, Hosts: append(w.ownHosts(), s.Release), CORSOrigins: splitList(s.CorsOrigins),
 		HoldRequests: s.HoldRequests, HoldBytes: s.HoldBytes, HoldTime: s.HoldTimeout, MaxBody: s.MaxBody,
 		AccessLevel: slog.LevelDebug, Tracer: tracer,

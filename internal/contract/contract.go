@@ -43,6 +43,15 @@ const (
 	HeaderDuration = "X-Duration-Seconds"
 	// HeaderTimeout is a time limit of the client, as a Go duration.
 	HeaderTimeout = "X-Timeout"
+	// HeaderAsyncTime is how long an asynchronous call may take, as a Go duration. Only the gateway
+	// sets it. It replaces the watchdog's defaults, but no timeout that is set.
+	HeaderAsyncTime = "X-Weir-Async-Max-Time"
+	// HeaderExceeded is set if a time limit has ended the request. It names the limit and its value.
+	HeaderExceeded = "X-Watchdog-Timeout"
+	// HeaderDeadline is in the handler's response to an asynchronous call. It has the time after
+	// the call's arrival at which the watchdog aborts the response, as a Go duration, a space, and
+	// the value of HeaderExceeded for that case.
+	HeaderDeadline = "X-Watchdog-Deadline"
 	// HeaderCallID identifies a request in gateway, watchdog and handler.
 	HeaderCallID = "X-Call-Id"
 	// HeaderStartTime is when a gateway received the request, in Unix nanoseconds.

@@ -339,14 +339,17 @@ func (c *call) copyOutput(w http.ResponseWriter) {
 	}
 }
 
-// readOutput appends the whole output to out, at most limit bytes.
-func (c *call) readOutput(out []byte, limit int64) []byte {
+// readOutput appends the whole output to out, at most limit bytes. progress may be nil.
+func (c *call) readOutput(out []byte, limit int64, progress Progresser) []byte {
 	for {
 		if len(out) == cap(out) {
 			out = append(out, 0)[:len(out)]
 		}
 		n, err := c.read(out[len(out):cap(out)])
 		out = out[:len(out)+max(n, 0)]
+		if n > 0 && progress != nil {
+			progress.Progress()
+		}
 		if limit > 0 && int64(len(out)) > limit {
 			c.kill(ErrResponseTooLarge)
 			return out[:limit]

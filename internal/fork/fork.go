@@ -51,6 +51,9 @@ type ExitError struct {
 
 func (e *ExitError) Error() string { return e.Text }
 
+// Progresser is a ResponseWriter that is told when the process writes output that is buffered.
+type Progresser interface{ Progress() }
+
 // Mode is how the request body and the response are transferred.
 type Mode int
 
@@ -316,7 +319,8 @@ func (h *Handler) run(w http.ResponseWriter, r *http.Request, deadline time.Time
 	if err := c.start(deadline, stderr); err != nil {
 		return nil, err
 	}
-	out := c.readOutput(buf, h.MaxBuffered)
+	progress, _ := w.(Progresser)
+	out := c.readOutput(buf, h.MaxBuffered, progress)
 	return out, c.finish()
 }
 

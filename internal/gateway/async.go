@@ -220,7 +220,7 @@ func (a *api) writeSubmitError(w http.ResponseWriter, r *request, err error) {
 	case errors.Is(err, requestbody.ErrTooLarge):
 		response = asyncBodyError(a.g.cfg.AsyncMaxBody)
 	case errors.As(err, &body):
-		response = &errorResponse{body.Status, "body", http.StatusText(body.Status) + ": " + body.Error(), 0}
+		response = bodyError(w, body)
 	case r.Context().Err() != nil:
 		panic(http.ErrAbortHandler) // the client disconnected
 	default:

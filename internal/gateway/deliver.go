@@ -47,6 +47,7 @@ func (g *Gateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, placed f
 		inv.startTime = at
 	}
 	complete := g.serveRecovering(inv)
+	exceeded := takeDeadline(rec.sent, inv.attemptTime)
 	a := queue.Answer{
 		Began: true, Status: rec.status, Header: rec.sent, Body: rec.body, Size: rec.size,
 		Refused: inv.podWasFull, Took: inv.attemptTime,
@@ -71,6 +72,8 @@ func (g *Gateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, placed f
 	switch {
 	case a.Reason == reasonCanceled:
 		a.Status, a.Header, a.Body, a.Size = statusClientClosed, http.Header{}, nil, 0
+	case a.Began && exceeded != "": // fwatchdog has aborted the response
+		a.Status, a.Header, a.Body, a.Size = http.StatusGatewayTimeout, http.Header{}, []byte(exceeded), int64(len(exceeded))
 	case !a.Began && (inv.errorResponse != nil || inv.rejectionForwarded):
 		// The response says why no handler received the request.
 	case inv.errorResponse != nil && (a.Status == http.StatusBadGateway || a.Status == http.StatusGatewayTimeout):

@@ -187,6 +187,7 @@ func (inv *invocation) prepareAttempt() {
 	if inv.request.Header == nil {
 		inv.setRequestHeaders()
 	}
+	inv.setAsyncTime()
 	if inv.attempts > 0 {
 		inv.request.Header[contract.HeaderAttempt] = []string{strconv.Itoa(inv.attempts + 1)}
 	}
@@ -445,7 +446,7 @@ func (inv *invocation) fail(err error) {
 	case errors.Is(err, requestbody.ErrTooLarge):
 		inv.writeError(&errorResponse{http.StatusRequestEntityTooLarge, "body", fmt.Sprintf("the request body exceeds %d bytes (WEIR_MAX_BODY)", inv.g.cfg.MaxBody), 0})
 	case errors.As(err, &body):
-		inv.writeError(&errorResponse{body.Status, "body", http.StatusText(body.Status) + ": " + body.Error(), 0})
+		inv.writeError(bodyError(inv.w, body))
 	case errors.Is(err, context.Canceled), inv.r.Context().Err() != nil:
 		inv.abort()
 	default:
@@ -505,10 +506,14 @@ func (inv *invocation) log(status int, duration time.Duration) {
 	if len(path) > maxLoggedPath {
 		path = path[:maxLoggedPath] + "…"
 	}
+	var reason slog.Attr // an empty one is not logged
+	if text := clientTimeout(inv.w); text != "" {
+		reason = slog.String("reason", text)
+	}
 	log.LogAttrs(context.Background(), level, "request",
 		slog.String("function", inv.dispatcher.ref.String()), slog.String("method", inv.r.Method), slog.String("path", path),
 		slog.Int("status", status), slog.Duration("duration", duration), slog.Duration("waited", inv.waited),
-		slog.Int("attempts", inv.attempts), slog.String("call_id", inv.callID))
+		slog.Int("attempts", inv.attempts), slog.String("call_id", inv.callID), reason)
 }
 
 // errorLogInterval is the minimum time between two log lines about rejected

@@ -62,6 +62,9 @@ type Config struct {
 	Async func(context.Context) (Async, error)
 	// AsyncMaxBody limits the body of an asynchronous call, in bytes.
 	AsyncMaxBody int64
+	// AsyncMaxTime is how long the queue lets an asynchronous call run. It replaces the default
+	// timeouts of fwatchdog for such calls; 0 leaves them in place.
+	AsyncMaxTime time.Duration
 	// Trigger is called when requests start to wait although pods are running, so
 	// that the autoscaler reacts before its next tick. It must not block. May be
 	// nil.

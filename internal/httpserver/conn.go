@@ -9,6 +9,7 @@ import (
 	"os"
 	"runtime/debug"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/weir-run/weir/internal/http1"
@@ -39,6 +40,8 @@ type conn struct {
 	buffer   *socket.Buffer
 	reserved int
 
+	writes atomic.Uint32 // counts calls of write, for a read that waits in another goroutine
+
 	mu      sync.Mutex // protects the fields below; Shutdown and handlers use them
 	state   connState
 	used    bool            // a request has been served
@@ -50,6 +53,7 @@ type conn struct {
 	writeWaits            bool      // a write waits until the deadline of the socket
 	hijacked              bool
 	stalled               bool // the client has not accepted a response in time
+	exceededStall         bool // a read or write of the current request has exceeded StallTimeout
 }
 
 type connState int
@@ -167,7 +171,7 @@ func (c *conn) serveRequest() (keep bool) {
 		return false
 	}
 	c.mu.Lock()
-	c.state, c.request = stateServing, &w.ctx
+	c.state, c.request, c.exceededStall = stateServing, &w.ctx, false
 	c.readLimit, c.writeLimit = after(start, c.server.ReadTimeout), after(start, c.server.WriteTimeout)
 	c.mu.Unlock()
 	w.header, w.close = make(http.Header, 8), w.head.close
@@ -292,18 +296,20 @@ func (c *conn) unread(data []byte) {
 	c.input = next
 }
 
-// receive reads from the socket until readLimit, at most for StallTimeout.
+// receive reads from the socket until readLimit, or until nothing was received or written for
+// StallTimeout.
 func (c *conn) receive(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
+	var writes uint32
 	for start := (time.Time{}); ; {
 		n, err := c.socket.TryRead(p)
 		if err != socket.ErrWouldBlock && !isTimeout(err) {
 			return n, err
 		}
-		if start.IsZero() {
-			start = time.Now()
+		if now := c.writes.Load(); start.IsZero() || now != writes { // a client that reads is not stalled
+			start, writes = time.Now(), now
 		}
 		if !c.prepareRead(start) {
 			return 0, os.ErrDeadlineExceeded
@@ -337,9 +343,9 @@ func (c *conn) await(n int) error {
 func (c *conn) prepareRead(start time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	deadline := earlier(c.readLimit, after(start, c.server.StallTimeout))
+	deadline, ok := c.waitDeadline(start, c.readLimit)
 	c.setReadDeadline(deadline)
-	return deadline.IsZero() || time.Now().Before(deadline)
+	return ok
 }
 
 // setReadDeadline sets the deadline of the socket. The caller holds mu.
@@ -371,6 +377,7 @@ func (c *conn) SetWriteDeadline(t time.Time) error {
 
 // write writes data until writeLimit, or until the client has received nothing for StallTimeout.
 func (c *conn) write(data net.Buffers) error {
+	c.writes.Add(1)
 	if len(data) == 1 && len(data[0]) <= smallWrite {
 		n, err := c.socket.TryWrite(data[0])
 		if err != nil && !isTimeout(err) {
@@ -381,39 +388,35 @@ func (c *conn) write(data net.Buffers) error {
 		}
 	}
 	defer c.endWait()
-	unsent := -1
-	for start := time.Now(); ; {
-		if !c.prepareWrite(start) {
-			return os.ErrDeadlineExceeded
-		}
+	for progress := (writeProgress{at: time.Now()}); c.prepareWrite(progress.at); {
 		n, err := data.WriteTo(c.socket.Conn)
-		if err == nil || !isTimeout(err) {
+		if !isTimeout(err) {
 			return err
 		}
-		// The kernel may accept data long after the client has made space for it.
-		before := unsent
-		_ = c.socket.Raw.Control(func(fd uintptr) { unsent = unsentBytes(fd) })
-		if n > 0 || unsent < before || before < 0 && unsent > 0 {
-			start = time.Now()
-		}
+		progress.check(c, n)
 	}
+	return os.ErrDeadlineExceeded
 }
 
 // writeFile writes n bytes of a file, which the kernel copies, and returns how many it has
-// written.
-func (c *conn) writeFile(file *os.File, n int64) (int64, error) {
+// written. It has the limits of write.
+func (c *conn) writeFile(file *os.File, n int64) (total int64, err error) {
 	defer c.endWait()
-	for total := int64(0); total < n; {
-		if !c.prepareWrite(time.Now()) {
-			return total, os.ErrDeadlineExceeded
-		}
-		// A part at a time, because StallTimeout is for each part.
-		part, err := io.Copy(c.socket.Conn, io.LimitReader(file, min(n-total, 1<<20)))
-		if total += part; err != nil || part == 0 {
+	for progress := (writeProgress{at: time.Now()}); c.prepareWrite(progress.at); {
+		rest := &io.LimitedReader{R: file, N: n - total}
+		part, err := io.Copy(c.socket.Conn, rest)
+		if total += part; !isTimeout(err) {
 			return total, err
 		}
+		// Without sendfile, more may have been read than written.
+		if unwritten := n - total - rest.N; unwritten > 0 {
+			if _, err := file.Seek(-unwritten, io.SeekCurrent); err != nil {
+				return total, err
+			}
+		}
+		progress.check(c, part)
 	}
-	return n, nil
+	return total, os.ErrDeadlineExceeded
 }
 
 // prepareWrite sets the deadline for a client that has received nothing since start, and
@@ -422,9 +425,9 @@ func (c *conn) prepareWrite(start time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.writeWaits = true
-	deadline := earlier(c.writeLimit, after(start, c.server.StallTimeout))
+	deadline, ok := c.waitDeadline(start, c.writeLimit)
 	_ = c.socket.SetWriteDeadline(deadline)
-	return deadline.IsZero() || time.Now().Before(deadline)
+	return ok
 }
 
 func (c *conn) endWait() {

@@ -16,6 +16,7 @@ type requestContext struct {
 
 	mu       sync.Mutex
 	canceled bool
+	expired  bool            // canceled by Expire
 	inner    context.Context // nil until somebody needs its Done
 	cancel   context.CancelFunc
 	watched  bool
@@ -46,7 +47,10 @@ func (x *requestContext) start() context.Context {
 func (x *requestContext) Err() error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.canceled {
+	switch {
+	case x.expired:
+		return context.DeadlineExceeded
+	case x.canceled:
 		return context.Canceled
 	}
 	return nil
@@ -79,6 +83,22 @@ func (x *requestContext) end() {
 	x.canceled = true
 	if x.cancel != nil {
 		x.cancel()
+	}
+}
+
+// Expire ends the context of the request that w responds to with context.DeadlineExceeded, unless
+// it has ended. The response can still be written. If w does not come from a Server, Expire does
+// nothing.
+func Expire(w http.ResponseWriter) {
+	r := unwrap(w)
+	if r == nil {
+		return
+	}
+	r.ctx.mu.Lock()
+	defer r.ctx.mu.Unlock()
+	if !r.ctx.canceled {
+		r.ctx.expired = true
+		r.ctx.end()
 	}
 }
 

@@ -46,6 +46,7 @@ type stream struct {
 func (s *stream) Write(p []byte) (written int, err error) {
 	defer s.write.end()
 	for {
+		s.read.restart() // a client that reads is not stalled
 		s.write.begin()
 		n, err := s.ResponseWriter.Write(p[written:min(len(p), written+maxFrame)])
 		if written += n; err != nil || written == len(p) {

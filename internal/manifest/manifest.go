@@ -202,7 +202,7 @@ func gracePeriod(env map[string]string) int64 {
 		return defaultValue
 	}
 	write := timeout("write_timeout", defaultTimeout)
-	longest := max(write, timeout("exec_timeout", 0), timeout("shutdown_timeout", 0))
+	longest := max(write, timeout("exec_timeout", 0), timeout("read_timeout", 0), timeout("shutdown_timeout", 0))
 	grace := max(minGracePeriod, min(timeout("healthcheck_interval", write)+longest, 7*24*time.Hour))
 	return int64((grace + time.Second - 1) / time.Second)
 }

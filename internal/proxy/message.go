@@ -416,7 +416,7 @@ func (h *responseHead) withheld(name string) bool {
 	switch name {
 	case "Content-Length":
 		return h.chunked // which overrides it (RFC 9112, 6.3)
-	case contract.HeaderReject, contract.HeaderInterrupted, contract.HeaderInternal:
+	case contract.HeaderReject, contract.HeaderInterrupted, contract.HeaderInternal, contract.HeaderExceeded, contract.HeaderDeadline:
 		return !h.fromWatchdog
 	}
 	return http1.HopByHop(name) || len(h.connection) > 0 && http1.HasToken(h.connection, name)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/fleet"
 	"github.com/weir-run/weir/internal/function"
 )
@@ -87,7 +88,7 @@ func (j *job) decide(e *fleet.Entry, a Answer, cut error, cancelled bool) decisi
 		case cancelled:
 			return j.cancelledDecision()
 		case errors.Is(cut, context.DeadlineExceeded) && a.Began:
-			a.Status, a.Reason = http.StatusGatewayTimeout, fmt.Sprintf("it ran for longer than %v", j.q.cfg.MaxRun)
+			a.Status, a.Reason = http.StatusGatewayTimeout, fmt.Sprintf("it ran for longer than %v (WEIR_ASYNC_MAX_TIME)", j.q.cfg.MaxRun)
 		case j.q.runCtx.Err() != nil:
 			// weir is stopping. An interrupted call was no attempt.
 			rec.State, rec.Started = waiting(&rec), time.Time{}
@@ -138,6 +139,8 @@ func decide(rec *record, a Answer, rules function.Retry, at conditions) decision
 	why := fmt.Sprintf("%s answered %d", at.responder, a.Status)
 	if a.Reason != "" {
 		why = reasonOfWeir(a)
+	} else if limit := a.Header.Get(contract.HeaderExceeded); limit != "" {
+		why = shorten(withCause(why, limit))
 	}
 	r := decision{action: end, rec: rec, answer: &a}
 	switch {

@@ -291,7 +291,7 @@ func TestMaxRunInterruptsCall(t *testing.T) {
 		weir := env.start(0, func(c *queue.Config) { c.MaxRun = time.Minute })
 		id := weir.submit(fn, nil)
 		time.Sleep(3 * time.Minute)
-		if call := weir.checkCall(id, queue.Dead, 2, "attempts: it ran for longer than 1m0s"); call.Code != 504 {
+		if call := weir.checkCall(id, queue.Dead, 2, "attempts: it ran for longer than 1m0s (WEIR_ASYNC_MAX_TIME)"); call.Code != 504 {
 			t.Errorf("got code %d, want 504", call.Code)
 		}
 	})

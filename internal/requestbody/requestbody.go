@@ -38,7 +38,7 @@ func ConvertReadError(r *http.Request, err error) error {
 	case errors.As(err, &tooLarge), errors.Is(err, ErrTooLarge):
 		return &Error{Status: http.StatusRequestEntityTooLarge, Err: ErrTooLarge}
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.As(err, &timeout) && timeout.Timeout():
-		return &Error{Status: http.StatusRequestTimeout, Err: errors.New("not received within read_timeout")}
+		return &Error{Status: http.StatusRequestTimeout, Err: errors.New("not received in time")}
 	case r.Context().Err() != nil:
 		return context.Canceled
 	}

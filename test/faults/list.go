@@ -29,7 +29,7 @@ var faults = []fault{
 
 	// Requests: docs/FWATCHDOG.md, docs/decisions/0007-differences.md
 	{"X-Timeout cannot extend exec_timeout",
-		"watchdog/invoke.go", "deadline = earlier(deadline, arrival.Add(d))", "deadline = arrival.Add(d)",
+		"watchdog/clock.go", "c.exec.IsZero() || deadline.Before(c.exec) {", "true {",
 		"watchdog", "TestXTimeoutCanOnlyShortenExecTimeout"},
 	{"a partial response does not look complete",
 		"watchdog/invoke.go", "resetConnection(ww.ResponseWriter)\n\t\t}\n\t\tpanic(http.ErrAbortHandler)", "resetConnection(ww.ResponseWriter)\n\t\t}\n\t\treturn",

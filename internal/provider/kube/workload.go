@@ -317,7 +317,13 @@ func drainTimes(template *corev1.PodTemplateSpec) (c *corev1.Container, interval
 	c = &template.Spec.Containers[i]
 	write, ok1 := durationSetting(c.Env, "write_timeout", defaultWriteTimeout)
 	interval, ok2 := durationSetting(c.Env, "healthcheck_interval", min(write, maxDrainInterval))
-	shutdown, ok3 := durationSetting(c.Env, "shutdown_timeout", write)
+	longest := write
+	if set, _ := durationSetting(c.Env, "write_timeout", 0); set == 0 {
+		exec, _ := durationSetting(c.Env, "exec_timeout", 0) // 0 if it is unknown
+		read, _ := durationSetting(c.Env, "read_timeout", 0)
+		longest = max(write, exec, read)
+	}
+	shutdown, ok3 := durationSetting(c.Env, "shutdown_timeout", longest)
 	return c, interval, shutdown, ok1 && ok2 && ok3
 }
 

@@ -134,6 +134,7 @@ func TestShortGrace(t *testing.T) {
 		{"enough", seconds(60), nil, ""},
 		{"just enough", seconds(35), nil, ""},
 		{"a longer drain", seconds(60), []corev1.EnvVar{{Name: "write_timeout", Value: "2m"}}, "terminationGracePeriodSeconds is 1m0s, but fwatchdog may drain for 2m5s"},
+		{"only exec_timeout", seconds(60), []corev1.EnvVar{{Name: "exec_timeout", Value: "10m"}}, "10m5s"},
 		{"whole seconds", seconds(60), []corev1.EnvVar{{Name: "write_timeout", Value: "90"}}, "1m35s"},
 		{"short by its own settings", nil, []corev1.EnvVar{{Name: "shutdown_timeout", Value: "10s"}}, ""},
 		{"a short write_timeout", nil, []corev1.EnvVar{{Name: "write_timeout", Value: "3s"}}, ""},

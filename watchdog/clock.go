@@ -1,0 +1,281 @@
+package watchdog
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/grpccall"
+	"github.com/weir-run/weir/internal/httpserver"
+	"github.com/weir-run/weir/internal/requestbody"
+)
+
+// clock applies the time limits to one request, and knows which of them has ended it. Runners keep
+// the two deadlines. They know nothing of the limit on silence, which ends the request's context.
+// Clocks are reused, so that a request allocates no timer.
+type clock struct {
+	timer *time.Timer // calls checkSilence
+
+	mu sync.Mutex
+	clockState
+}
+
+type clockState struct {
+	w           *Watchdog
+	response    *response // nil while the clock is not in use
+	arrival     time.Time
+	exec, write time.Time // deadlines; zero means none
+	execLimit   limit     // the reason for exec
+	// asyncTime is WEIR_ASYNC_MAX_TIME if the request is an asynchronous call, else 0.
+	asyncTime time.Duration
+	cancel    context.CancelCauseFunc // of a request that does not come from httpserver
+	grpc      bool                    // the client need not send anything while its stream is open
+	watching  bool                    // the limit on silence applies
+	silence   error                   // not nil if silence has ended the request
+}
+
+var clocks = sync.Pool{New: func() any { return new(clock) }}
+
+// startClock starts the clock of a request that gets its slot at start. Use the returned request
+// in place of r, and call stop when the runner has returned.
+func (w *Watchdog) startClock(ww *response, r *http.Request, arrival, start time.Time) (*clock, *http.Request) {
+	c, t := clocks.Get().(*clock), &w.timeouts
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.clockState = clockState{
+		w: w, response: ww, arrival: arrival,
+		exec: after(start, t.exec), write: after(start, t.write), execLimit: limit{name: "exec_timeout", value: t.exec},
+		asyncTime: headerDuration(r, contract.HeaderAsyncTime),
+	}
+	ww.clock = c
+	delete(r.Header, contract.HeaderAsyncTime)
+	c.shorten(limit{name: contract.HeaderTimeout, value: requestTimeout(r)})
+	c.shorten(c.asyncLimit())
+	if !c.exec.IsZero() && c.write.IsZero() {
+		c.setWriteDeadline()
+	}
+	if t.silence.value == 0 || c.asyncTime > 0 {
+		return c, r
+	}
+	if r.ProtoMajor > 1 {
+		var ctx context.Context
+		ctx, c.cancel = context.WithCancelCause(r.Context())
+		r, c.grpc = r.WithContext(ctx), grpccall.Is(r)
+	}
+	if r.Body != nil && r.Body != http.NoBody {
+		ww.flow.body, r.Body = r.Body, (*flowBody)(&ww.flow)
+	}
+	c.watching = true
+	ww.progressAt(start.Sub(flowEpoch))
+	if c.timer == nil {
+		c.timer = time.AfterFunc(t.silence.value, c.checkSilence)
+	} else {
+		c.timer.Reset(t.silence.value)
+	}
+	return c, r
+}
+
+func (c *clock) stop() {
+	c.mu.Lock()
+	if c.timer != nil {
+		c.timer.Stop()
+	}
+	if c.cancel != nil {
+		c.cancel(nil)
+	}
+	c.response.clock = nil
+	c.clockState = clockState{}
+	c.mu.Unlock()
+	clocks.Put(c)
+}
+
+// clockOf returns the clock of the request that rw responds to. The request for ready_path has none.
+func clockOf(rw http.ResponseWriter) *clock {
+	if ww, ok := rw.(*response); ok {
+		return ww.clock
+	}
+	return nil
+}
+
+// requestTimeout returns the client's X-Timeout, or 0 if it is missing or invalid.
+func requestTimeout(r *http.Request) time.Duration { return headerDuration(r, contract.HeaderTimeout) }
+
+func headerDuration(r *http.Request, name string) time.Duration {
+	values := r.Header[name]
+	if len(values) == 0 {
+		return 0
+	}
+	d, _ := time.ParseDuration(values[0]) // 0 if it is invalid
+	return min(max(0, d), maxDuration)
+}
+
+func (c *clock) asyncLimit() limit { return limit{name: "WEIR_ASYNC_MAX_TIME", value: c.asyncTime} }
+
+// shorten applies a limit that counts from the arrival, if it ends before the others.
+func (c *clock) shorten(l limit) {
+	if l.value == 0 {
+		return
+	}
+	if deadline := c.arrival.Add(l.value); c.exec.IsZero() || deadline.Before(c.exec) {
+		c.exec, c.execLimit = deadline, l
+	}
+}
+
+// setWriteDeadline interrupts a write to a slow client soon after the deadline. In the modes with a
+// process for each request, exec limits only the process.
+func (c *clock) setWriteDeadline() {
+	deadline := c.write
+	if mode := c.w.cfg.Mode; deadline.IsZero() && (mode == ModeHTTP || mode == ModeInproc) {
+		deadline = c.exec
+	}
+	if !deadline.IsZero() {
+		_ = http.NewResponseController(c.response).SetWriteDeadline(deadline.Add(writeGrace))
+	}
+}
+
+// extend moves the deadlines by the time that the request has waited for the handler to start,
+// and returns them.
+func (c *clock) extend(waited time.Duration) (exec, write time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.exec.IsZero() {
+		c.exec = c.exec.Add(waited)
+	}
+	if !c.write.IsZero() {
+		c.write = c.write.Add(waited)
+	}
+	c.setWriteDeadline()
+	c.response.Progress()
+	return c.exec, c.write
+}
+
+// checkSilence ends the request if it has been silent for too long, and otherwise sets the timer
+// again. The timer of an earlier request may call it too.
+func (c *clock) checkSilence() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.watching || c.silence != nil {
+		return
+	}
+	t, f := &c.w.timeouts, &c.response.flow
+	l, reading := t.silence, f.reading.Load() && !c.grpc
+	if reading {
+		l = t.uploadSilence
+	}
+	// Other limits apply here: client_timeout, and a read_timeout that is set.
+	if l.value == 0 || f.writes.Load() > 0 || f.uploading() && time.Since(c.arrival) < t.read {
+		c.timer.Reset(t.silence.value)
+		return
+	}
+	if left := l.value - f.silentFor(); left > 0 {
+		c.timer.Reset(left)
+		return
+	}
+	c.silence = l
+	if reading {
+		c.silence = uploadError(l)
+	}
+	if c.cancel != nil {
+		c.cancel(context.DeadlineExceeded)
+	} else {
+		httpserver.Expire(c.response)
+	}
+	if f.uploading() {
+		_ = http.NewResponseController(c.response).SetReadDeadline(time.Unix(1, 0))
+	}
+}
+
+// uploadError is the error of a request whose body has not arrived within l. It does not wrap l,
+// because the handler has not timed out.
+func uploadError(l limit) error {
+	return &requestbody.Error{Status: http.StatusRequestTimeout, Err: errors.New(l.Error())}
+}
+
+// deadline returns the first deadline of the request, or zero, and its limit.
+func (c *clock) deadline() (time.Time, limit) {
+	if c.write.IsZero() || !c.exec.IsZero() && !c.write.Before(c.exec) || c.outlastsWrite() {
+		return c.exec, c.execLimit
+	}
+	return c.write, limit{name: "write_timeout", value: c.w.timeouts.write}
+}
+
+// outlastsWrite reports whether the response is an event stream to which write_timeout does not apply.
+func (c *clock) outlastsWrite() bool {
+	switch c.w.cfg.Mode {
+	case ModeHTTP:
+		return c.response.eventStream
+	case ModeStatic, ModeInproc:
+		return false
+	}
+	return isEventStream(c.w.cfg.ContentType)
+}
+
+func isEventStream(contentType string) bool {
+	const name = "text/event-stream"
+	return len(contentType) >= len(name) && strings.EqualFold(contentType[:len(name)], name)
+}
+
+// beginResponse is called with the header of the handler's response. A response that is aborted
+// cannot say why, so the gateway learns the deadline of an asynchronous call in advance.
+func (c *clock) beginResponse(h http.Header) {
+	if types := h["Content-Type"]; len(types) > 0 {
+		c.response.eventStream = isEventStream(types[0])
+	}
+	if c.asyncTime > 0 {
+		deadline, l := c.deadline()
+		h.Set(contract.HeaderDeadline, deadline.Sub(c.arrival).String()+" "+l.Error())
+	}
+}
+
+// maxAsyncLead is how much earlier than this clock the gateway's timer of an asynchronous call may
+// expire. It starts before the call is sent.
+const maxAsyncLead = 250 * time.Millisecond
+
+// explain returns the limit that has ended the request, if err was caused by one, and otherwise err.
+func (c *clock) explain(err error) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	deadline, l := c.deadline()
+	timedOut, canceled := errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled)
+	stall := httpserver.Stalled(c.response)
+	switch {
+	case errors.Is(err, errNotListening):
+		return err
+	case stall > 0 && (timedOut || canceled):
+		return limit{name: "client_timeout", value: stall}
+	case (timedOut || canceled) && !deadline.IsZero() && !time.Now().Before(deadline):
+		return l
+	case c.silence != nil:
+		return c.silence
+	case canceled && c.asyncTime > 0 && time.Since(c.arrival) > c.asyncTime-maxAsyncLead:
+		return c.asyncLimit()
+	}
+	return err
+}
+
+// explainUpload adds the limit to the error of a body that has not arrived in time.
+func (w *Watchdog) explainUpload(ww *response, err error) error {
+	var request *requestbody.Error
+	if !errors.As(err, &request) || request.Status != http.StatusRequestTimeout {
+		return err
+	}
+	if stall := httpserver.Stalled(ww); stall > 0 {
+		return uploadError(limit{name: "client_timeout", value: stall})
+	}
+	if w.timeouts.read > 0 {
+		return uploadError(limit{name: "read_timeout", value: w.timeouts.read})
+	}
+	return err
+}
+
+// timeoutOf returns the limit that has just ended the request that rw responds to.
+func timeoutOf(rw http.ResponseWriter) error {
+	if c := clockOf(rw); c != nil {
+		return c.explain(context.DeadlineExceeded)
+	}
+	return context.DeadlineExceeded
+}

@@ -1,0 +1,55 @@
+package watchdog
+
+import (
+	"io"
+	"sync/atomic"
+	"time"
+)
+
+// flowEpoch lets a flow store monotonic times as integers.
+var flowEpoch = time.Now()
+
+// flow records when data of a request or of its response has last moved. It replaces the body of
+// the request. All methods are safe for concurrent use.
+type flow struct {
+	body io.ReadCloser // of the request; nil if it has none
+	last atomic.Int64  // time since flowEpoch
+	// writes is the number of writes to the client that are in progress. An upgraded connection
+	// is a write that does not end.
+	writes   atomic.Int32
+	reading  atomic.Bool // a read of body is in progress
+	received atomic.Bool // body was read to its end
+}
+
+// Progress records that data has moved. Package fork calls it for output that it buffers.
+func (f *flow) Progress() { f.progressAt(time.Since(flowEpoch)) }
+
+func (f *flow) progressAt(sinceEpoch time.Duration) { f.last.Store(int64(sinceEpoch)) }
+
+func (f *flow) silentFor() time.Duration { return time.Since(flowEpoch) - time.Duration(f.last.Load()) }
+
+func (f *flow) beginWrite() { f.writes.Add(1) }
+
+func (f *flow) endWrite() {
+	f.Progress()
+	f.writes.Add(-1)
+}
+
+// uploading reports whether a part of the request's body has not been read yet.
+func (f *flow) uploading() bool { return f.body != nil && !f.received.Load() }
+
+// flowBody is the body of a request whose flow is recorded.
+type flowBody flow
+
+func (b *flowBody) Read(p []byte) (int, error) {
+	b.reading.Store(true)
+	n, err := b.body.Read(p)
+	(*flow)(b).Progress()
+	if err == io.EOF {
+		b.received.Store(true)
+	}
+	b.reading.Store(false)
+	return n, err
+}
+
+func (b *flowBody) Close() error { return b.body.Close() }
