@@ -54,7 +54,7 @@ func TestDefaults(t *testing.T) {
 		Mode: ModeStreaming, Command: []string{"cat"},
 		Port: 8080, MetricsPort: 8081, StaticPath: "/home/app/public",
 		ReadTimeout: 30 * time.Second, WriteTimeout: 30 * time.Second, ExecTimeout: 30 * time.Second,
-		ClientTimeout: time.Minute, MaxHeader: 64 << 10,
+		ClientTimeout: time.Minute, MaxHeader: 64 << 10, ExemptProbes: true,
 		HealthcheckInterval: 5 * time.Second, ShutdownTimeout: 30 * time.Second, KillGrace: 5 * time.Second,
 		ContentType: "application/octet-stream", CGIHeaders: true,
 		QueueTimeout: 30 * time.Second, MaxMemory: mustThreshold(t, "90%"), MaxFds: mustThreshold(t, "90%"), MaxPids: mustThreshold(t, "90%"),
