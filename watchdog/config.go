@@ -76,12 +76,15 @@ type Config struct {
 	ExemptProbePaths      string `envconfig:"exempt_probe_paths" desc:"Paths whose GET and HEAD requests are health checks or scrapes with any User-Agent, separated by commas: '/healthz,/metrics'."`
 	ExemptProbeUserAgents string `envconfig:"exempt_probe_user_agents" desc:"Further User-Agents of health checks and scrapes, or parts of them, separated by commas: 'UptimeRobot,Datadog'."`
 
-	MaxMemory    Threshold     `envconfig:"max_memory" default:"90%" desc:"Reject requests while more memory than this is in use: a percentage of the memory limit, an amount such as '200Mi', or 'off'."`
-	MaxFds       Threshold     `envconfig:"max_fds" default:"90%" desc:"Reject requests while the handler or the watchdog has more file descriptors open than this: a percentage of their limit, a number such as '900', or 'off'."`
-	MaxPids      Threshold     `envconfig:"max_pids" default:"90%" desc:"Reject requests while there are more processes and threads than this: a percentage of their limit, a number such as '900', or 'off'."`
-	MinDisk      Threshold     `envconfig:"min_disk" default:"1%" desc:"Reject requests while less disk space than this is free: a percentage of the bytes and of the inodes, an amount such as '256Mi', or 'off'."`
+	MaxMemory    Threshold     `envconfig:"max_memory" default:"90%" desc:"Reject requests while more memory than this is in use: a percentage of the memory limit, an amount such as '200Mi', or 'off'. The default rises for a handler that holds most of the limit without requests."`
+	MaxFds       Threshold     `envconfig:"max_fds" default:"90%" desc:"Reject requests while the handler or the watchdog has more file descriptors open than this: a percentage of their limit, a number such as '900', or 'off'. The default rises like that of 'max_memory'."`
+	MaxPids      Threshold     `envconfig:"max_pids" default:"90%" desc:"Reject requests while there are more processes and threads than this: a percentage of their limit, a number such as '900', or 'off'. The default rises like that of 'max_memory'."`
+	MinDisk      Threshold     `envconfig:"min_disk" default:"1%" desc:"Reject requests while less disk space than this is free: a percentage of the bytes and of the inodes, an amount such as '256Mi', or 'off'. A read-only file system is never full."`
 	DiskPath     string        `envconfig:"disk_path" derived:"'TMPDIR', or '/tmp'" desc:"A directory on the file system that 'min_disk' applies to."`
+	DiskSize     int64         `envconfig:"disk_size" default:"0" desc:"Size of 'disk_path' if its file system does not enforce it, such as the 'sizeLimit' of an 'emptyDir'. While its files leave less than 'min_disk' of this, one request runs at a time. 0 means none."`
 	StuckTimeout time.Duration `envconfig:"stuck_timeout" default:"off" desc:"'/_/health' fails when the threshold 'max_memory', 'max_fds', 'max_pids' or 'min_disk' has been exceeded for this long while at most one request was running. Kubernetes then restarts a handler that leaks. 'off' or 0 disables this."`
+	// thresholdsFromEnv distinguishes a threshold that is set to 90% from the default.
+	thresholdsFromEnv thresholdsSet `ignored:"true"`
 
 	MaxHeader   int64  `envconfig:"max_header" default:"64Ki" desc:"Maximum size of the header of a request. Larger ones get 431."`
 	MaxBody     int64  `envconfig:"max_body" default:"0" desc:"Maximum size of a request body, and of a response that is buffered: a number of bytes, or '64Ki', '512Mi', '1G'. 0 means no limit, or 512Mi in the modes that buffer bodies in memory."`

@@ -1,9 +1,6 @@
 package watchdog
 
 import (
-	"bufio"
-	"io"
-	"io/fs"
 	"os"
 	"strconv"
 	"strings"
@@ -232,12 +229,14 @@ func (c *gaugeCollector) Collect(out chan<- prometheus.Metric) {
 }
 
 // cpuSeconds returns the source of watchdog_cpu_seconds_total. For PID 1 this is the
-// cgroup of the container. Any other process shares its cgroup with unrelated processes.
-// It therefore returns the sum of its own CPU time and that of its exited children and of
-// the handler.
+// cgroup of the container, if it has one. Any other process shares its cgroup with unrelated
+// processes. It therefore returns the sum of its own CPU time and that of its exited children
+// and of the handler.
 func cpuSeconds(handlerPID func() int) func() (float64, bool) {
 	if os.Getpid() == 1 {
-		return func() (float64, bool) { return cgroupCPU(os.DirFS("/sys/fs/cgroup")) }
+		if read := resource.CgroupCPU(); read != nil {
+			return read
+		}
 	}
 	return func() (float64, bool) {
 		var own, children unix.Rusage
@@ -258,31 +257,4 @@ func cpuSeconds(handlerPID func() int) func() (float64, bool) {
 
 func rusageSeconds(u unix.Rusage) float64 {
 	return float64(u.Utime.Nano()+u.Stime.Nano()) / 1e9
-}
-
-// cgroupCPU reads the CPU seconds of a container: cpu.stat of cgroup v2, or
-// cpuacct.usage of v1. fsys is /sys/fs/cgroup.
-func cgroupCPU(fsys fs.FS) (seconds float64, ok bool) {
-	if f, err := fsys.Open("cpu.stat"); err == nil {
-		defer f.Close()
-		return usageUsec(f)
-	}
-	for _, dir := range []string{"cpuacct", "cpu,cpuacct"} {
-		if raw, err := fs.ReadFile(fsys, dir+"/cpuacct.usage"); err == nil {
-			ns, err := strconv.ParseUint(strings.TrimSpace(string(raw)), 10, 64)
-			return float64(ns) / 1e9, err == nil
-		}
-	}
-	return 0, false
-}
-
-func usageUsec(r io.Reader) (float64, bool) {
-	lines := bufio.NewScanner(r)
-	for lines.Scan() {
-		if rest, found := strings.CutPrefix(lines.Text(), "usage_usec "); found {
-			usec, err := strconv.ParseUint(strings.TrimSpace(rest), 10, 64)
-			return float64(usec) / 1e6, err == nil
-		}
-	}
-	return 0, false
 }

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/fstest"
 	"time"
 
 	"github.com/prometheus/common/expfmt"
@@ -76,25 +75,5 @@ func TestClientsCannotCreateTimeSeries(t *testing.T) {
 	}
 	if !m.requests.DeleteLabelValues("701", "get") {
 		t.Error("a status outside the cached range is not counted")
-	}
-}
-
-func TestCgroupCPU(t *testing.T) {
-	for name, c := range map[string]struct {
-		fs   fstest.MapFS
-		want float64
-		ok   bool
-	}{
-		"v2":               {fstest.MapFS{"cpu.stat": {Data: []byte("usage_usec 1500000\nuser_usec 1\n")}}, 1.5, true},
-		"v1":               {fstest.MapFS{"cpuacct/cpuacct.usage": {Data: []byte("2500000000\n")}}, 2.5, true},
-		"v1 combined":      {fstest.MapFS{"cpu,cpuacct/cpuacct.usage": {Data: []byte("1000000000")}}, 1, true},
-		"v2 without usage": {fstest.MapFS{"cpu.stat": {Data: []byte("nr_periods 0\n")}}, 0, false},
-		"invalid":          {fstest.MapFS{"cpu.stat": {Data: []byte("usage_usec lots\n")}}, 0, false},
-		"v1 invalid":       {fstest.MapFS{"cpuacct/cpuacct.usage": {Data: []byte("\x00")}}, 0, false},
-		"empty":            {fstest.MapFS{}, 0, false},
-	} {
-		if got, ok := cgroupCPU(c.fs); got != c.want && c.ok || ok != c.ok {
-			t.Errorf("%s: %v %v", name, got, ok)
-		}
 	}
 }

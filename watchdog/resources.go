@@ -33,10 +33,13 @@ type resources struct {
 	lastBusy atomic.Int64  // when more than one request was last in flight, in Unix nanoseconds
 }
 
+// thresholdsSet says which thresholds the environment has set.
+type thresholdsSet struct{ memory, fds, pids bool }
+
 const (
-	// firstSampleTimeout limits the wait for the first measurement, which takes
+	// sampleTimeout limits the wait for a measurement, which takes
 	// less than a millisecond.
-	firstSampleTimeout = 100 * time.Millisecond
+	sampleTimeout = 100 * time.Millisecond
 	// measureTimeout is how long a request may wait while the guard measures what one
 	// request needs. That is acceptable for a cold start.
 	measureTimeout = 2 * time.Second
@@ -45,16 +48,26 @@ const (
 )
 
 func (w *Watchdog) newResources() *resources {
+	// Only a default is raised. A program that changes Config has set the threshold too.
+	d, set := defaults(), w.cfg.thresholdsFromEnv
 	g := &resources{
 		Guard: resource.New(resource.Config{
 			MaxMemory: w.cfg.MaxMemory, MaxFileDescriptors: w.cfg.MaxFds, MaxProcesses: w.cfg.MaxPids,
-			MinFreeDisk: w.cfg.MinDisk, DiskPath: w.cfg.DiskPath,
+			RaiseMemory:          !set.memory && w.cfg.MaxMemory == d.MaxMemory,
+			RaiseFileDescriptors: !set.fds && w.cfg.MaxFds == d.MaxFds,
+			RaiseProcesses:       !set.pids && w.cfg.MaxPids == d.MaxPids,
+			DetectLeaks:          w.cfg.StuckTimeout > 0,
+			MinFreeDisk:          w.cfg.MinDisk, DiskPath: w.cfg.DiskPath, DiskSize: uint64(w.cfg.DiskSize),
 		}),
 		limiter: w.limiter,
 	}
 	g.Log = w.log.printf
 	g.HandlerPID = func() int { return int(w.childPID.Load()) }
 	g.Load = func() resource.Load {
+		if g.startup != nil && !g.startup.opened.Load() {
+			g.finished.Store(0) // these requests have not reached the handler
+			return resource.Load{}
+		}
 		running := g.running()
 		if running > 1 {
 			g.lastBusy.Store(time.Now().UnixNano())
@@ -91,13 +104,18 @@ func (w *Watchdog) startLimits() (stop func()) {
 	if w.autoLimit != nil {
 		running.Go(func() { w.autoLimit.Run(ctx) })
 	}
-	first, done := context.WithTimeout(ctx, firstSampleTimeout)
-	defer done()
-	_ = w.resources.WaitForSample(first)
+	w.resources.sampleNow()
 	return func() {
 		cancel()
 		running.Wait()
 	}
+}
+
+// sampleNow waits for a new measurement.
+func (g *resources) sampleNow() {
+	ctx, cancel := context.WithTimeout(context.Background(), sampleTimeout)
+	defer cancel()
+	_ = g.WaitForSample(ctx)
 }
 
 // running returns the number of requests in the handler.
@@ -117,6 +135,10 @@ func (g *resources) acquire(ctx context.Context, now time.Time) error {
 		return g.limiter.TryAt(now, math.MaxInt) // the startup gate checks the resources
 	}
 	v := g.RequestLimit()
+	if v.Max() == 1 && g.running() == 0 {
+		g.PauseIfDue(now)
+		v = g.RequestLimit()
+	}
 	err := g.limiter.TryAt(now, v.Max())
 	if err == limiter.ErrNotAllowed && v.Learning() {
 		err = g.retryWhileMeasuring(ctx, g.limiter.Try)

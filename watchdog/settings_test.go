@@ -145,6 +145,7 @@ func TestEverySetting(t *testing.T) {
 		{"max_pids", "MaxPids", "100%", "1", mustThreshold(t, "100%"), mustThreshold(t, "1"), nil},
 		{"min_disk", "MinDisk", "256Mi", "5%", mustThreshold(t, "256Mi"), mustThreshold(t, "5%"), nil},
 		{"disk_path", "DiskPath", "/data", "x", "/data", "x", nil},
+		{"disk_size", "DiskSize", "1Gi", "0", int64(1 << 30), int64(0), nil},
 		{"stuck_timeout", "StuckTimeout", "5m", "off", 5 * time.Minute, time.Duration(0), nil},
 		{"log_level", "LogLevel", "debug", "info", "debug", "info", nil},
 		{"max_header", "MaxHeader", "1Mi", "4096", int64(1 << 20), int64(4096), nil},

@@ -40,6 +40,9 @@ func newStartupGate(maxWaiting int, resources *resources) *startupGate {
 
 func (g *startupGate) open() {
 	g.once.Do(func() {
+		if !g.failed.Load() {
+			g.resources.sampleNow() // what the handler holds before its first request
+		}
 		g.opened.Store(true)
 		close(g.done)
 	})

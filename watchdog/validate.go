@@ -46,6 +46,9 @@ func (c *Config) check(report reportFunc) {
 	if c.MaxHeader < 0 || c.MaxHeader > maxHeader {
 		report("max_header", strconv.FormatInt(c.MaxHeader, 10), fmt.Sprintf("a number of bytes up to %d", maxHeader))
 	}
+	if c.DiskSize < 0 {
+		report("disk_size", strconv.FormatInt(c.DiskSize, 10), "a number of bytes, not negative")
+	}
 	if c.MaxBody < 0 {
 		report("max_body", strconv.FormatInt(c.MaxBody, 10), "a number of bytes, not negative")
 	}

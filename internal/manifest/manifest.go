@@ -29,6 +29,9 @@ const (
 	// NameVariable and NamespaceVariable are environment variables that every function gets.
 	NameVariable      = "OPENFAAS_NAME"
 	NamespaceVariable = "OPENFAAS_NAMESPACE"
+	// DiskSizeVariable tells fwatchdog the size of /tmp, which it cannot see. With a read-only
+	// root filesystem it is DiskSize.
+	DiskSizeVariable, DiskSize = "WATCHDOG_DISK_SIZE", tmpSize
 
 	readyPathKey  = "com.openfaas.ready.http.path"
 	healthPathKey = "com.openfaas.health.http.path"
@@ -211,6 +214,10 @@ func environment(d *types.FunctionDeployment) map[string]string {
 	env := map[string]string{NameVariable: d.Service}
 	if d.Namespace != "" {
 		env[NamespaceVariable] = d.Namespace
+	}
+	ownDisk := slices.ContainsFunc([]string{"disk_size", "disk_path", "WATCHDOG_DISK_PATH", "TMPDIR"}, func(name string) bool { return d.EnvVars[name] != "" })
+	if d.ReadOnlyRootFilesystem && !ownDisk {
+		env[DiskSizeVariable] = DiskSize
 	}
 	maps.Copy(env, d.EnvVars)
 	if d.EnvProcess != "" {

@@ -85,6 +85,7 @@ spec:
             - {name: A, value: "1"}
             - {name: OPENFAAS_NAME, value: hello}
             - {name: OPENFAAS_NAMESPACE, value: fn}
+            - {name: WATCHDOG_DISK_SIZE, value: 1Gi}
             - {name: fprocess, value: ./handler}
             - {name: write_timeout, value: 2m}
           ports: [{name: http, containerPort: 8080, protocol: TCP}]

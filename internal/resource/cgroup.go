@@ -330,8 +330,11 @@ func (m *memory) readLevel(dir string, own bool) (s sample, err error) {
 		return s, incomplete(err)
 	}
 	stat, err := m.text(dir + "/memory.stat")
+	if errors.Is(err, fs.ErrNotExist) { // as in gVisor; caches then count as used
+		return s, nil
+	}
 	if err != nil {
-		return s, incomplete(err)
+		return s, err
 	}
 	for i, name := range caches {
 		cache, ok := field(stat, name)

@@ -221,7 +221,7 @@ func TestRemovedCgroup(t *testing.T) {
 	m.read(nil)
 	p.read(nil)
 	const own = "sys/fs/cgroup/system.slice/app.slice/app.service"
-	for _, name := range []string{"/memory.current", "/memory.stat", "/pids.current"} {
+	for _, name := range []string{"/memory.current", "/pids.current"} {
 		file := root[own+name]
 		delete(root, own+name)
 		s := source(m)
@@ -579,4 +579,15 @@ func FuzzCgroupFiles(f *testing.F) {
 			}
 		}
 	})
+}
+
+// gVisor has no memory.stat.
+func TestMemoryWithoutStat(t *testing.T) {
+	for name, stat := range map[string]string{"v1-container": "memory/memory.stat", "v2-container": "memory.stat"} {
+		root := loadTree(t, name)
+		delete(root, "sys/fs/cgroup/"+stat)
+		if got, err := memoryOf(root).read(nil); err != nil || !slices.Equal(got, []sample{{200 * mib, 256 * mib}}) {
+			t.Errorf("%s: %v, %v", name, got, err)
+		}
+	}
 }

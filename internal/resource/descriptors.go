@@ -160,7 +160,10 @@ func (o *ownDescriptors) read(dst []sample) ([]sample, error) {
 // highest usage.
 type handlerDescriptors struct {
 	descriptors
-	pid       func() int
+	pid func() int
+	// starting reports whether no request has run yet. Each read then searches for
+	// processes, so that workers count for the resting level. It may be nil.
+	starting  func() bool
 	processes []*process // the handler first
 	reads     int        // number of reads since processes was updated
 	next      int        // index of the descendant that was read last
@@ -191,7 +194,7 @@ func (h *handlerDescriptors) read(dst []sample) ([]sample, error) {
 		h.processes = nil
 		return dst, errNoData
 	}
-	if len(h.processes) == 0 || h.processes[0].pid != pid || h.reads >= findInterval {
+	if len(h.processes) == 0 || h.processes[0].pid != pid || h.reads >= findInterval || h.starting != nil && h.starting() {
 		h.findProcesses(pid)
 	}
 	h.reads++

@@ -17,7 +17,8 @@ import (
 //	base + n × typical need                 ≤ threshold
 //	usage + (n − running) × highest need    ≤ threshold
 //
-// At first, each request is assumed to need initial. The assumed need decreases
+// At first, each request is assumed to need initial, or all that the handler has
+// left before its first request if that is less. The assumed need decreases
 // with each request that ends, or runs for a while without growth of usage, so
 // that more and more requests may run. Decision 0011 has the measurements.
 type estimator struct {
@@ -28,6 +29,7 @@ type estimator struct {
 	fixed bool
 
 	base          float64
+	startRoom     float64 // amount below the threshold before the first request
 	smallRequests float64 // number of requests that needed less than initial
 	previous      observation
 	periodStart   observation // start of the current period of settleTime
@@ -68,12 +70,19 @@ func (e *estimator) update(o observation) (maxRunning int, learning bool) {
 	}
 	if o.idle {
 		e.base = o.used
+		if o.Finished == 0 {
+			e.startRoom = o.remaining
+		}
 	}
 	e.countSmallRequests(o)
 	e.history.add(o, e.base)
 	available := o.used + o.remaining - min(e.base, o.used) // a heap may shrink while requests run
 	known := e.history.need(e.base, e.min)
-	assumed := e.initial / (1 + e.smallRequests/halvingRequests)
+	assumed := e.initial
+	if e.startRoom > 0 {
+		assumed = min(assumed, e.startRoom)
+	}
+	assumed /= 1 + e.smallRequests/halvingRequests
 	byKnown := known.fit(available)
 	byAssumed := available / assumed
 	now := min(byKnown, byAssumed, running+o.remaining/max(known.highest, assumed))

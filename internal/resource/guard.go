@@ -37,10 +37,19 @@ var Kinds = []Kind{Memory, FileDescriptors, Processes, Disk}
 type Config struct {
 	// While usage is at or above one of these thresholds, requests are rejected.
 	MaxMemory, MaxFileDescriptors, MaxProcesses Threshold
+	// RaiseMemory, RaiseFileDescriptors and RaiseProcesses allow the threshold, which
+	// must be a share, to rise if the handler needs most of the limit without requests.
+	RaiseMemory, RaiseFileDescriptors, RaiseProcesses bool
+	// DetectLeaks means that memory which stays in use after requests does not raise
+	// the threshold.
+	DetectLeaks bool
 	// While free space or free inodes of the file system of DiskPath are below
 	// this threshold, requests are rejected.
 	MinFreeDisk Threshold
 	DiskPath    string
+	// DiskSize is how many bytes the files in DiskPath may take, if the file system
+	// does not enforce that; otherwise 0. MinFreeDisk also applies to it.
+	DiskSize uint64
 }
 
 // Load describes the requests of the function.
@@ -67,6 +76,7 @@ type Guard struct {
 
 	mu      sync.Mutex
 	updated chan struct{} // closed by the next update; nil when nobody waits for it
+	paused  time.Time     // start of the last pause
 }
 
 // New returns a Guard. Before its first sample it allows any number of requests.
@@ -111,15 +121,26 @@ func (g *Guard) newProcessSampler(cfg Config, root fs.FS) *sampler {
 		}
 		return g.HandlerPID()
 	}
+	handlerFiles := newHandlerDescriptors(root, handler).(*handlerDescriptors)
+	handlerFiles.starting = func() bool { return g.load() == Load{} }
+	rest := func(raise bool, policy restPolicy) restingLevel {
+		if !raise {
+			policy = restIgnored
+		} else if cfg.DetectLeaks {
+			policy = min(policy, restBeforeRequests)
+		}
+		return restingLevel{policy: policy}
+	}
 	return &sampler{guard: g, sampleNow: g.sampleNow, monitors: enabled(
 		&monitor{kind: Memory, name: "memory", threshold: cfg.MaxMemory, source: newMemory(root),
-			estimator: &estimator{initial: initialMemory, min: minMemory}},
+			rest: rest(cfg.RaiseMemory, restAlways), estimator: &estimator{initial: initialMemory, min: minMemory}},
 		&monitor{kind: FileDescriptors, name: "file descriptors of the watchdog", threshold: cfg.MaxFileDescriptors, source: newOwnDescriptors(root),
-			estimator: &estimator{initial: watchdogDescriptorsPerRequest, fixed: true}},
-		&monitor{kind: FileDescriptors, name: "file descriptors of the handler", threshold: cfg.MaxFileDescriptors, source: newHandlerDescriptors(root, handler),
-			estimator: &estimator{initial: handlerDescriptorsPerRequest, fixed: true}},
+			// Later samples include the idle connections of clients.
+			rest: rest(cfg.RaiseFileDescriptors, restAtStart), estimator: &estimator{initial: watchdogDescriptorsPerRequest, fixed: true}},
+		&monitor{kind: FileDescriptors, name: "file descriptors of the handler", threshold: cfg.MaxFileDescriptors, source: handlerFiles,
+			rest: rest(cfg.RaiseFileDescriptors, restBeforeRequests), estimator: &estimator{initial: handlerDescriptorsPerRequest, fixed: true}},
 		&monitor{kind: Processes, name: "processes and threads", threshold: cfg.MaxProcesses, source: newPids(root),
-			estimator: &estimator{initial: initialProcesses, min: minProcesses}},
+			rest: rest(cfg.RaiseProcesses, restBeforeRequests), estimator: &estimator{initial: initialProcesses, min: minProcesses}},
 	)}
 }
 
@@ -131,9 +152,16 @@ func (g *Guard) newDiskSampler(cfg Config) *sampler {
 	if inodeThreshold.Absolute() {
 		inodeThreshold = Threshold{} // a number of bytes does not apply to inodes
 	}
+	sizeThreshold := cfg.MinFreeDisk
+	if cfg.DiskSize == 0 {
+		sizeThreshold = Threshold{}
+	}
 	return &sampler{guard: g, monitors: enabled(
 		&monitor{kind: Disk, name: "disk space", threshold: cfg.MinFreeDisk, free: true, source: bytes},
 		&monitor{kind: Disk, name: "inodes", threshold: inodeThreshold, free: true, source: inodes},
+		// If files are never deleted, single requests exceed the size, and the kubelet replaces the
+		// pod. Without them, it would reject requests for ever.
+		&monitor{kind: Disk, name: "disk_size", threshold: sizeThreshold, free: true, single: true, source: &directory{path: cfg.DiskPath, size: cfg.DiskSize}},
 	)}
 }
 
@@ -225,8 +253,8 @@ func (g *Guard) WaitForSample(ctx context.Context) error {
 	}
 }
 
-// update sets the RequestLimit to the lowest of all samplers.
-func (g *Guard) update() {
+// update sets the RequestLimit to the lowest of all samplers, after a sample of from.
+func (g *Guard) update(from *sampler) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	lowest := newRequestLimit(unlimited, 0, false)
@@ -235,8 +263,11 @@ func (g *Guard) update() {
 			lowest = s.limit
 		}
 	}
+	if lowest.Max() > 0 && time.Since(g.paused) < pauseTime {
+		lowest = lowest.pause()
+	}
 	g.limit.Store(uint64(lowest))
-	if g.updated != nil {
+	if g.updated != nil && from == g.samplers[0] {
 		close(g.updated)
 		g.updated = nil
 	}
@@ -310,6 +341,7 @@ type sampler struct {
 	// The results of the last sample, guarded by Guard.mu.
 	limit    RequestLimit
 	statuses []status
+	lastIdle time.Time // of the last sample without a running request
 }
 
 // status is the published state of a monitor.
@@ -348,7 +380,7 @@ func (s *sampler) sample(now time.Time) (interval time.Duration) {
 	}
 	limit, statuses := newRequestLimit(unlimited, 0, false), make([]status, 0, len(s.monitors))
 	for _, m := range s.monitors {
-		if !m.read(s.guard.log) {
+		if !m.read(load, s.guard) {
 			continue
 		}
 		m.update(now, load, s.guard)
@@ -362,8 +394,11 @@ func (s *sampler) sample(now time.Time) (interval time.Duration) {
 	}
 	s.guard.mu.Lock()
 	s.limit, s.statuses = limit, statuses
+	if load.Running == 0 {
+		s.lastIdle = now
+	}
 	s.guard.mu.Unlock()
-	s.guard.update()
+	s.guard.update(s)
 	return interval
 }
 
@@ -373,14 +408,18 @@ type monitor struct {
 	name      string // for the log
 	threshold Threshold
 	free      bool // the threshold applies to the free amount, not to the used amount
+	single    bool // one request may run while the guard is tripped, as for memory
 	source    source
 	// estimator predicts how many requests fit. It is nil if only the current
 	// usage counts.
 	estimator *estimator
+	rest      restingLevel
 
 	// Results of the last sample.
 	samples   []sample
 	known     bool    // a sample could be taken
+	idle      bool    // no request ran before or after it was taken
+	raised    float64 // highest share of a limit to which the threshold is raised, or 0
 	usage     float64 // highest share of a limit
 	used      float64 // of the first sample
 	growth    float64 // of used since the previous sample
@@ -389,6 +428,8 @@ type monitor struct {
 	limit     RequestLimit
 
 	tripped time.Time // zero if the guard has not tripped
+	// idleRemaining is remaining in the last idle sample before the guard tripped, or 0.
+	idleRemaining float64
 
 	// State of the log.
 	tripLogged    time.Time // last message about a trip
@@ -399,7 +440,8 @@ type monitor struct {
 
 // A tripped guard clears after minTripTime at the earliest, when usage has
 // fallen to clearUsed of the threshold or free space has risen to clearFree of
-// it. This prevents it from switching back and forth.
+// it. This prevents it from switching back and forth. A handler that rests above
+// that level never gets there: see backAtRest.
 const (
 	clearUsed   = 8.0 / 9
 	clearFree   = 9.0 / 8
@@ -411,17 +453,21 @@ const logInterval = 10 * time.Second
 
 // read takes a sample. It returns false if that is not possible. The resource then
 // does not limit requests.
-func (m *monitor) read(log func(string, ...any)) bool {
+func (m *monitor) read(load Load, g *Guard) bool {
 	var err error
 	m.samples, err = m.source.read(m.samples[:0])
+	m.idle = load.Running == 0 && g.load() == load
+	if err == nil {
+		m.rest.update(m.samples, load, m.idle)
+	}
 	known := err == nil && m.measure()
 	switch {
 	case known && m.failureLogged:
 		m.failureLogged = false
-		log("%s can be read again", m.name)
+		g.log("%s can be read again", m.name)
 	case err != nil && !errors.Is(err, errNoData) && !m.failureLogged:
 		m.failureLogged = true
-		log("%s cannot be read, not limiting requests by it: %v", m.name, err)
+		g.log("%s cannot be read, not limiting requests by it: %v", m.name, err)
 	}
 	if !known {
 		m.tripped, m.known = time.Time{}, false
@@ -442,7 +488,8 @@ func (m *monitor) relevant() []sample {
 // no sample for which both a limit and a threshold are known.
 func (m *monitor) measure() (known bool) {
 	usage, remaining, cleared := 0.0, math.Inf(1), true
-	for _, s := range m.relevant() {
+	m.raised = 0
+	for i, s := range m.relevant() {
 		used, limit := float64(s.used), float64(s.limit)
 		if s.limit > 0 {
 			usage = max(usage, used/limit)
@@ -459,7 +506,10 @@ func (m *monitor) measure() (known bool) {
 			if !ok {
 				continue
 			}
-			threshold := float64(n)
+			threshold := m.rest.raise(float64(n), i, limit)
+			if threshold > float64(n) {
+				m.raised = max(m.raised, threshold/limit)
+			}
 			remaining = min(remaining, threshold-used)
 			cleared = cleared && used <= clearUsed*threshold
 		}
@@ -486,6 +536,12 @@ func (m *monitor) exceeded() bool {
 	return m.remaining <= 0
 }
 
+// backAtRest reports whether usage is below the threshold while no request runs, or
+// nearer to its last level without requests than to the threshold.
+func (m *monitor) backAtRest() bool {
+	return !m.exceeded() && (m.idle || m.idleRemaining > 0 && m.remaining > m.idleRemaining/2)
+}
+
 // update trips or clears the guard and sets the limit. load was read right
 // before the sample.
 func (m *monitor) update(now time.Time, load Load, g *Guard) {
@@ -495,18 +551,20 @@ func (m *monitor) update(now time.Time, load Load, g *Guard) {
 		m.suppressed = !m.tripLogged.IsZero() && now.Sub(m.tripLogged) < logInterval
 		if !m.suppressed {
 			m.tripLogged = now
-			g.log("%s: %s, threshold %s: rejecting requests", m.name, m.describe(), m.threshold)
+			g.log("%s: %s, threshold %s: rejecting requests", m.name, m.describe(), m.describeThreshold())
 		}
-	case !m.tripped.IsZero() && m.cleared && now.Sub(m.tripped) >= minTripTime:
+	case !m.tripped.IsZero() && (m.cleared || m.backAtRest()) && now.Sub(m.tripped) >= minTripTime:
 		if !m.suppressed {
-			g.log("%s: %s, threshold %s: accepting requests again after %s", m.name, m.describe(), m.threshold, now.Sub(m.tripped).Round(time.Millisecond))
+			g.log("%s: %s, threshold %s: accepting requests again after %s", m.name, m.describe(), m.describeThreshold(), now.Sub(m.tripped).Round(time.Millisecond))
 		}
 		m.tripped = time.Time{}
 	}
+	if m.idle && m.tripped.IsZero() {
+		m.idleRemaining = m.remaining
+	}
 	maxRunning, learning := unlimited, false
 	if m.estimator != nil {
-		idle := load.Running == 0 && g.load() == load
-		maxRunning, learning = m.estimator.update(observation{at: now, used: m.used, remaining: m.remaining, Load: load, idle: idle})
+		maxRunning, learning = m.estimator.update(observation{at: now, used: m.used, remaining: m.remaining, Load: load, idle: m.idle})
 	}
 	if !m.tripped.IsZero() {
 		maxRunning, learning = m.maxWhileTripped(load, g), false
@@ -518,12 +576,15 @@ func (m *monitor) update(now time.Time, load Load, g *Guard) {
 // memory it is one: if the handler itself uses the memory, it would otherwise never
 // get a request again.
 func (m *monitor) maxWhileTripped(load Load, g *Guard) int {
+	if m.single {
+		return 1
+	}
 	if m.kind != Memory {
 		return 0
 	}
 	if load.Running == 0 && !m.singleLogged {
 		m.singleLogged = true
-		g.log("memory: %s without any running request, threshold %s: accepting one request at a time", m.describe(), m.threshold)
+		g.log("memory: %s without any running request, threshold %s: accepting one request at a time", m.describe(), m.describeThreshold())
 	}
 	return 1
 }
@@ -535,6 +596,13 @@ func (m *monitor) urgent(elapsed time.Duration) bool {
 		m.growth/elapsed.Seconds()*(urgentSteps*busyInterval).Seconds() > m.remaining
 }
 
+func (m *monitor) describeThreshold() string {
+	if m.raised > 0 {
+		return fmt.Sprintf("%.1f%% (raised from %s for what the handler holds without requests)", 100*m.raised, m.threshold)
+	}
+	return m.threshold.String()
+}
+
 // describe returns the sample with the highest usage as text for the log.
 func (m *monitor) describe() string {
 	highest := m.samples[0]
@@ -544,7 +612,7 @@ func (m *monitor) describe() string {
 		}
 	}
 	amount := func(n uint64) string { return fmt.Sprint(n) }
-	if m.kind == Memory || m.name == "disk space" {
+	if m.kind == Memory || m.kind == Disk && m.name != "inodes" {
 		amount = func(n uint64) string { return fmt.Sprintf("%d MiB", n>>20) }
 	}
 	if m.free {

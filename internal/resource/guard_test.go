@@ -135,7 +135,9 @@ func TestGuardTripsAndClears(t *testing.T) {
 				if c.free {
 					m.threshold = threshold(t, "10%")
 				}
-				g, l := runGuard(t, nil, m)
+				var running atomic.Int64
+				g, l := runGuard(t, func() Load { return Load{Running: int(running.Load())} }, m)
+				running.Store(1)
 				wantMax := func(want int) {
 					t.Helper()
 					if got := g.RequestLimit().Max(); got != want {
@@ -171,6 +173,9 @@ func TestGuardTripsAndClears(t *testing.T) {
 				if n := l.with("rejecting requests"); n != 1 {
 					t.Errorf("%d messages about trips within seconds:\n%s", n, l)
 				}
+				running.Store(0) // the usage is then the handler's own
+				advance(maxReaction)
+				wantMax(unlimited)
 			})
 		})
 	}

@@ -9,13 +9,12 @@ import (
 	"os"
 	"strconv"
 
-	"github.com/shirou/gopsutil/v3/disk"
 	"golang.org/x/sys/unix"
 )
 
 var (
 	// errNoData is returned by a source that has no sample in normal operation: the
-	// handler has not started, or a file system has no inodes.
+	// handler has not started, or a file system is read-only or has no inodes.
 	errNoData = errors.New("no data")
 	// errFormat is returned for a file whose content the kernel would not write.
 	errFormat = errors.New("unexpected content")
@@ -51,14 +50,20 @@ func newDisk(path string) (bytes, inodes source) {
 	return diskSpace{path: path}, diskSpace{path: path, inodes: true}
 }
 
+// readOnly is ST_RDONLY of Linux and MNT_RDONLY of macOS.
+const readOnly = 1
+
 func (d diskSpace) read(dst []sample) ([]sample, error) {
-	usage, err := disk.Usage(d.path)
-	if err != nil {
+	var stat unix.Statfs_t
+	if err := unix.Statfs(d.path, &stat); err != nil {
 		return dst, fmt.Errorf("file system of %q: %w", d.path, err)
 	}
-	total, free := usage.Total, usage.Free
+	if stat.Flags&readOnly != 0 { // an image such as squashfs has no free space, and no request can fill it
+		return dst, errNoData
+	}
+	total, free := stat.Blocks*uint64(stat.Bsize), stat.Bavail*uint64(stat.Bsize)
 	if d.inodes {
-		total, free = usage.InodesTotal, usage.InodesFree
+		total, free = stat.Files, stat.Ffree
 	}
 	if total == 0 { // some file systems do not count inodes, and some do not count bytes either
 		return dst, errNoData

@@ -43,7 +43,7 @@ func startLimited(t testing.TB, limits cgroup.Limits, env ...string) *limitedWat
 			t.Error(err)
 		}
 	})
-	env = append([]string{"mode=http", "fprocess=" + child(t, "hog"), "max_memory=90%", "exec_timeout=10m", "write_timeout=10m"}, env...)
+	env = append([]string{"mode=http", "fprocess=" + child(t, "hog"), "max_memory=", "exec_timeout=10m", "write_timeout=10m"}, env...)
 	// The guards learn from how quickly a request uses memory. Other programs must not
 	// delay that.
 	cmd := c.Command("nice", "-n", "-20", fwatchdogPath(t))
@@ -468,4 +468,25 @@ func TestControlGroupsNotReadable(t *testing.T) {
 			t.Errorf("%d lines of the log are about %s, want 1", n, resource)
 		}
 	}
+}
+
+// The sizeLimit of an emptyDir does not show in its file system.
+func TestDiskSizeThatFileSystemDoesNotEnforce(t *testing.T) {
+	programtest.SkipIfShort(t)
+	t.Parallel()
+	dir, outside := t.TempDir(), t.TempDir()
+	writeFile(t, filepath.Join(outside, "large"), strings.Repeat("x", 2*mib))
+	if err := errors.Join(os.Symlink(outside, filepath.Join(dir, "link")), os.Mkdir(filepath.Join(dir, "job"), 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	w := &limitedWatchdog{fwatchdog: startHTTP(t, "fprocess="+child(t, "hog"), "disk_path="+dir, "disk_size=1Mi")}
+	one, two := w.occupy(), w.occupy()
+	writeFile(t, filepath.Join(dir, "job", "large"), strings.Repeat("x", mib))
+	w.wantExhausted("disk")
+	one()
+	two()
+	w.ready()
+	wantBody(t, w.do("GET", "/take", ""), "taken")
+	os.RemoveAll(filepath.Join(dir, "job"))
+	w.WaitLog("accepting requests again")
 }

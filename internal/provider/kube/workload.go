@@ -236,6 +236,7 @@ func infoOf(meta *metav1.ObjectMeta, template *corev1.PodTemplateSpec) function.
 		case env.Name == "fprocess":
 			info.EnvProcess = env.Value
 		case env.Name == manifest.NameVariable, env.Name == manifest.NamespaceVariable: // not set by the user
+		case env.Name == manifest.DiskSizeVariable && env.Value == manifest.DiskSize: // neither
 		case env.ValueFrom == nil:
 			if info.EnvVars == nil {
 				info.EnvVars = map[string]string{}

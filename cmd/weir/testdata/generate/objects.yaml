@@ -108,6 +108,8 @@ spec:
           value: resize
         - name: OPENFAAS_NAMESPACE
           value: images
+        - name: WATCHDOG_DISK_SIZE
+          value: 1Gi
         - name: debug
           value: "true"
         - name: format

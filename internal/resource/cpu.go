@@ -1,0 +1,49 @@
+package resource
+
+import (
+	"io/fs"
+	"sync"
+)
+
+// CgroupCPU returns a function that reads the CPU seconds of the cgroup of this
+// process, and is safe for concurrent use. It returns nil if that cgroup cannot be
+// read, or if it is the root, which counts the whole machine.
+func CgroupCPU() func() (seconds float64, ok bool) { return cgroupCPU(newHostFS()) }
+
+func cgroupCPU(root fs.FS) func() (float64, bool) {
+	c := &cgroup{files: files{root: root}, controller: "cpuacct"}
+	if c.locate() != nil || c.isMachine() {
+		return nil
+	}
+	var mu sync.Mutex // for the buffer of c
+	read := func() (float64, bool) {
+		mu.Lock()
+		defer mu.Unlock()
+		if !c.v2 {
+			nanoseconds, err := c.number(c.dirs[0] + "/cpuacct.usage")
+			return float64(nanoseconds) / 1e9, err == nil
+		}
+		stat, _ := c.text(c.dirs[0] + "/cpu.stat")
+		microseconds, ok := field(stat, "usage_usec")
+		return float64(microseconds) / 1e6, ok
+	}
+	if _, ok := read(); !ok {
+		return nil
+	}
+	return read
+}
+
+// isMachine reports whether our cgroup is the root of its hierarchy. The path does
+// not show this, because the root of a cgroup namespace is also named "/". In
+// version 1 only the root has a release_agent; in version 2 only the root lacks
+// cgroup.events.
+func (c *cgroup) isMachine() bool {
+	has := func(file string) bool {
+		_, err := fs.Stat(c.root, c.dirs[0]+"/"+file)
+		return err == nil
+	}
+	if c.v2 {
+		return !has("cgroup.events")
+	}
+	return has("release_agent")
+}

@@ -1,0 +1,70 @@
+package resource
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+)
+
+// directory is the space that the files in a directory take, compared with a size that
+// the file system does not enforce. The kubelet measures an emptyDir in the same way.
+type directory struct {
+	path string
+	size uint64
+
+	used uint64
+	next time.Time // used is reused until then
+}
+
+const (
+	// maxEntries and maxDepth limit a walk. Further files are not counted.
+	maxEntries = 100_000
+	maxDepth   = 32
+	// walkPause times the duration of a walk passes before the next, so that many
+	// files cost at most 1 % of a processor.
+	walkPause = 100
+)
+
+func (d *directory) read(dst []sample) ([]sample, error) {
+	if start := time.Now(); !start.Before(d.next) {
+		entries := maxEntries
+		used, err := spaceOf(d.path+"/.", maxDepth, &entries) // path itself may be a link
+		if err != nil {
+			return dst, fmt.Errorf("size of the files: %w", err)
+		}
+		d.used, d.next = used, start.Add(walkPause*time.Since(start))
+	}
+	return append(dst, sample{used: d.used, limit: d.size}), nil
+}
+
+// spaceOf returns the bytes that are allocated for the files below path. It follows no
+// links, and subtracts the number of files from *entries. Files that disappear or
+// cannot be read are skipped.
+func spaceOf(path string, depth int, entries *int) (used uint64, err error) {
+	dir, err := os.OpenFile(path, os.O_RDONLY|syscall.O_DIRECTORY|syscall.O_NOFOLLOW, 0)
+	if err != nil {
+		return 0, err
+	}
+	defer dir.Close()
+	for *entries > 0 {
+		files, err := dir.Readdir(min(256, *entries))
+		*entries -= len(files)
+		for _, file := range files {
+			used += uint64(file.Sys().(*syscall.Stat_t).Blocks) * 512
+			if file.IsDir() && depth > 0 {
+				below, _ := spaceOf(filepath.Join(path, file.Name()), depth-1, entries)
+				used += below
+			}
+		}
+		if err == io.EOF {
+			break
+		}
+		if err != nil {
+			return used, err
+		}
+	}
+	return used, nil
+}

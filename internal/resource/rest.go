@@ -1,0 +1,80 @@
+package resource
+
+import "time"
+
+// Thresholds are meant for what requests use. A handler may also hold most of a
+// resource without any request: a fixed heap, a model, a pool of threads. That is
+// its resting level. A default threshold leaves room above it.
+
+// restPolicy says which samples without a running request set the resting level.
+type restPolicy int
+
+const (
+	// restIgnored leaves the threshold where it is set.
+	restIgnored restPolicy = iota
+	// restAtStart uses only the first sample.
+	restAtStart
+	// restBeforeRequests uses those before the first request, so that a leak still
+	// reaches the threshold.
+	restBeforeRequests
+	// restAlways uses all, so that a model may be loaded late and a heap may grow.
+	restAlways
+)
+
+const (
+	// restShare is how much of the room above the resting level requests may use. The
+	// remainder is for errors of the estimate.
+	restShare = 2.0 / 3
+	// maxRaised is the highest share of the limit to which a threshold is raised.
+	maxRaised = 0.99
+)
+
+// restingLevel is the usage without requests.
+type restingLevel struct {
+	policy  restPolicy
+	samples []sample // as the source returned them
+	final   bool
+}
+
+func (r *restingLevel) update(samples []sample, load Load, idle bool) {
+	if r.policy == restIgnored || r.policy == restBeforeRequests && load != (Load{}) {
+		r.final = true
+	}
+	if idle && !r.final {
+		r.samples = append(r.samples[:0], samples...)
+		r.final = r.policy == restAtStart
+	}
+}
+
+// raise returns the threshold for sample i: threshold, or more if that leaves too
+// little room above the resting level.
+func (r *restingLevel) raise(threshold float64, i int, limit float64) float64 {
+	if i >= len(r.samples) {
+		return threshold
+	}
+	rest := float64(r.samples[i].used)
+	return max(threshold, min(rest+restShare*(limit-rest), maxRaised*limit))
+}
+
+const (
+	// pauseInterval is how old the last sample without requests must be for a pause.
+	pauseInterval = 2 * time.Second
+	// pauseTime is enough for a handler to free the memory of its last request.
+	pauseTime = 100 * time.Millisecond
+)
+
+// PauseIfDue is called between two requests while only one may run. If they follow
+// each other without a gap, no sample shows which part of the usage is the handler's
+// own, and the limit could never rise. PauseIfDue then makes requests wait for
+// pauseTime, with a RequestLimit that is 0 and Learning.
+func (g *Guard) PauseIfDue(now time.Time) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(g.samplers[0].monitors) > 0 && now.Sub(g.samplers[0].lastIdle) >= pauseInterval && now.Sub(g.paused) >= pauseInterval {
+		g.paused = now
+		g.limit.Store(uint64(g.RequestLimit().pause()))
+	}
+}
+
+// pause returns the limit that makes all requests wait for the same resource.
+func (l RequestLimit) pause() RequestLimit { return l&(learningBit-1) | learningBit }
