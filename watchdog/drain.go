@@ -72,8 +72,8 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 	return w.terminateAndWait(grace)
 }
 
-// running returns the number of requests that have a slot.
-func (w *Watchdog) running() int { return w.limiter.Running() }
+// running returns the number of requests and probes that have a slot.
+func (w *Watchdog) running() int { return w.limiter.Running() + w.probes.slots.Running() }
 
 // onlyStreamsLeft reports whether all requests have their responses, except endless streams and
 // upgraded connections. closed is the result of shutdownServer.
@@ -183,7 +183,7 @@ func (w *Watchdog) awaitReleased(ctx context.Context) <-chan struct{} {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for w.limiter.Running()+w.probes.slots.Running() > 0 && wait.For(ctx, idlePollInterval) == nil {
+		for w.running() > 0 && wait.For(ctx, idlePollInterval) == nil {
 		}
 	}()
 	return done

@@ -128,7 +128,13 @@ func (w *Watchdog) serveProbe(ww *response, r *http.Request, arrival time.Time) 
 		ww.probe = false
 		return false
 	}
-	defer w.probes.slots.Release()
+	defer func() {
+		if ww.lingering != nil {
+			ww.releaseLater(w.probes.slots.Release)
+			return
+		}
+		w.probes.slots.Release()
+	}()
 	if err := w.awaitStartup(r, arrival); err != nil {
 		w.fail(ww, r, err)
 		return true

@@ -1,10 +1,14 @@
 package fwatchdog_test
 
 import (
+	"net/http"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
+
+	"github.com/weir-run/weir/test/programtest"
 )
 
 const (
@@ -129,4 +133,40 @@ func TestHandlerGetsTheCallersAddress(t *testing.T) {
 			}
 		}
 	}
+}
+
+// A client that disconnects cannot start more processes than there are slots.
+func TestProbeKeepsItsSlotUntilItsProcessHasExited(t *testing.T) {
+	t.Parallel()
+	w := start(t, "max_inflight=1", "max_pids=off", "kill_grace=1h", `fprocess=sh -c 'trap "" TERM; echo started >&2; exec sleep 1000'`).ready()
+	defer func() {
+		for _, p := range programtest.Descendants(w.Pid()) {
+			syscall.Kill(p.Pid, syscall.SIGKILL)
+		}
+	}()
+	const slots = 8
+	for i := range slots + 1 {
+		p := w.begin("GET", "/", "", fromKubelet)
+		eventually(t, "the process has started", func() bool { return strings.Count(w.Log.String(), "stderr: started") > i })
+		p.cancel()
+		w.waitMetric(`watchdog_probe_requests_total{code="499"}`, float64(min(i+1, slots)))
+	}
+	wantRejected(t, w.do("GET", "/", "", fromKubelet), 429, "inflight")
+}
+
+func TestGRPCProbeIsNotLoad(t *testing.T) {
+	t.Parallel()
+	w := startGRPC(t)
+	before := w.load()
+	r, err := http.NewRequest("POST", w.URL+"/grpc.health.v1.Health/Check", strings.NewReader("\x00\x00\x00\x00\x00"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Header = http.Header{"Content-Type": {"application/grpc"}, "User-Agent": {"kube-probe/1.35 grpc-go/1.72.1"}}
+	resp, err := http2Client(t).Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	readResponse(resp)
+	w.waitProbes("200", 1, before)
 }
