@@ -103,7 +103,7 @@ func (c *call) logBackground(quiet time.Duration) {
 // cleanUp stops the remaining processes and closes the pipes. If that takes longer than
 // settleTime, it continues in the background.
 func (c *call) cleanUp(failed bool) {
-	if c.child.Gone() && (c.stderr == nil || !c.stderr.hasWriters()) {
+	if c.child.Gone() && (c.stderr == nil || !c.stderr.hasWriters()) && !(failed && c.stdout.hasWriters()) {
 		c.finishLog()
 		c.closePipes()
 		return
@@ -123,6 +123,9 @@ func (c *call) cleanUp(failed bool) {
 			}
 		}
 		c.child.Stop(c.h.KillGrace, filterTime)
+		if failed && c.stdout.hasWriters() {
+			c.child.StopWriters(c.h.KillGrace)
+		}
 		c.finishLog()
 	}()
 	select {

@@ -34,6 +34,7 @@ func TestOutputOfFiltersArrives(t *testing.T) {
 		"slow after it has read":  `exec > >(x=$(cat); sleep 0.3 </dev/null; echo $x); echo text`,
 		"in another group":        `exec > >(exec setsid sh -c 'sleep 0.3; cat'); echo text`,
 		"held by a background":    `exec > >(sort); sleep 600 & echo text`,
+		"held by a daemon":        `exec > >(sort); setsid sleep 600 & echo text`,
 		"held, ignoring SIGTERM":  `exec > >(sort); trap '' TERM; sleep 600 & echo text`,
 		"with a blocked producer": `exec > >(sleep 0.3; tail -n 1); sh -c 'seq 100000; echo text' &`,
 	} {
@@ -92,10 +93,11 @@ func TestIdleBackgroundProcessCausesNoTimeout(t *testing.T) {
 func TestTermComesBeforeKill(t *testing.T) {
 	t.Parallel()
 	for name, script := range map[string]string{
-		"plain":    `work`,
-		"filter":   `exec > >(tee /dev/null) 2>&1; work`,
-		"pipeline": `sleep 600 | work`,
-		"leftover": `work >/dev/null & until [ -s $started ]; do sleep 0.01; done`,
+		"plain":       `work`,
+		"filter":      `exec > >(tee /dev/null) 2>&1; work`,
+		"pipeline":    `sleep 600 | work`,
+		"other group": `export -f work; export started; setsid bash -c work & wait`,
+		"leftover":    `work >/dev/null & until [ -s $started ]; do sleep 0.01; done`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -12,16 +12,30 @@ import (
 // "exec > >(tee log)", or a descendant of one. It exits by itself at the end of its input,
 // and a signal would lose the output that it still has. Filters are therefore stopped last.
 
-// members returns the processes of the child's group, and others that write to its output.
+// members returns the processes of the child's group, and others that write to its output,
+// directly or through a filter.
 func (c *Child) members() []proc {
 	hasGroup := c.Signal(0) == nil // otherwise the ID may be that of another group
-	return processes(func(pid int) bool {
+	found := processes(func(pid int) bool {
 		if group, err := syscall.Getpgid(pid); hasGroup && err == nil && group == c.pid {
 			return true
 		}
-		return pipeAt(pid, 1).in(c.pipes[1:]...)
+		return c.writesOutput(pid)
 	})
+	var inputs []pipeID
+	for _, p := range found {
+		// A FIFO is on another device. Unrelated processes may write to it.
+		if id := pipeAt(p.pid, 0); id != (pipeID{}) && id != c.pipes[0] && id.device == c.pipes[1].device {
+			inputs = append(inputs, id)
+		}
+	}
+	if len(inputs) == 0 || c.server { // Reaper.Stop takes care of the daemons of a server
+		return found
+	}
+	return append(found, processes(func(pid int) bool { return pipeAt(pid, 1).in(inputs...) && !containsPid(found, pid) })...)
 }
+
+func (c *Child) writesOutput(pid int) bool { return pipeAt(pid, 1).in(c.pipes[1:]...) }
 
 // filters returns the filters among members.
 func (c *Child) filters(members []proc) []proc {
@@ -108,11 +122,14 @@ func (c *Child) signalBackground(sig syscall.Signal) {
 	}
 }
 
-// remaining returns the filters that were spared and still run, and the rest of the group.
+// remaining returns the filters that were spared and still run, and the processes that they
+// may wait for.
 func (c *Child) remaining() (filters, others []proc) {
 	members := c.members()
 	filters = withDescendants(members, func(p proc) bool { return containsPid(c.spared, p.pid) })
-	return filters, slices.DeleteFunc(members, func(p proc) bool { return p.group != c.pid || containsPid(filters, p.pid) })
+	return filters, slices.DeleteFunc(members, func(p proc) bool {
+		return containsPid(filters, p.pid) || p.group != c.pid && c.writesOutput(p.pid)
+	})
 }
 
 // Stop calls Terminate, and kills what still runs after grace. Filters then have filterTime to
@@ -135,6 +152,20 @@ func (c *Child) Stop(grace, filterTime time.Duration) (killed bool) {
 	_ = c.Kill() // a child that has left its group, or a process that Gone has missed
 	<-c.done
 	return killed
+}
+
+// StopWriters stops the processes that have left the child's group and still write to its output,
+// such as the command of timeout(1). Call it after Stop.
+func (c *Child) StopWriters(grace time.Duration) {
+	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
+		for _, p := range c.members() {
+			_ = syscall.Kill(p.pid, sig)
+		}
+		if await(grace, nil, func() bool { return len(c.members()) == 0 }) {
+			return
+		}
+		grace = killTime
+	}
 }
 
 // Gone reports whether the child and all processes of its group have exited.
