@@ -57,7 +57,7 @@ type Config struct {
 	ExecTimeout         time.Duration `envconfig:"exec_timeout" default:"30s" classic:"0" desc:"Maximum time that a request may run in the handler; 0 means no limit. A request can set a shorter time in 'X-Timeout'. It does not apply to upgraded connections. If it is not set, it limits only the time without data."`
 	ClientTimeout       time.Duration `envconfig:"client_timeout" default:"60s" desc:"How long a client may neither send the rest of its request nor read its response before its connection is closed; 0 means no limit. It does not apply to upgraded connections, and not while the handler is working."`
 	HealthcheckInterval time.Duration `envconfig:"healthcheck_interval" derived:"the smaller of 'write_timeout' and 5s" desc:"How long new connections are still accepted after SIGTERM, while '/_/ready' returns 503."`
-	ShutdownTimeout     time.Duration `envconfig:"shutdown_timeout" derived:"'write_timeout' if it is set, else the longest of 30s, 'exec_timeout' and 'read_timeout'" desc:"How long requests may take to finish after 'healthcheck_interval'; then they are aborted."`
+	ShutdownTimeout     time.Duration `envconfig:"shutdown_timeout" derived:"'write_timeout' if it is set, else the longest of 30s, 'exec_timeout' and 'read_timeout'" desc:"How long requests may take to finish after 'healthcheck_interval'; then the handler gets SIGTERM, and they are aborted at the latest after 'kill_grace'."`
 	KillGrace           time.Duration `envconfig:"kill_grace" default:"5s" modes:"streaming, serializing, http, classic" desc:"Time between SIGTERM and SIGKILL to the handler's processes."`
 	// unset has the timeouts that were not set. One counts as set when a program assigns another
 	// value to its field.

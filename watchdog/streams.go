@@ -2,7 +2,6 @@ package watchdog
 
 import (
 	"net/http"
-	"strings"
 	"sync/atomic"
 )
 
@@ -43,7 +42,7 @@ func (m *streamMark) markSubscription(h http.Header) {
 	if m.streams == nil || m.request.Method != http.MethodGet {
 		return
 	}
-	if v := h["Content-Type"]; len(v) > 0 && strings.HasPrefix(v[0], "text/event-stream") {
+	if v := h["Content-Type"]; len(v) > 0 && isEventStream(v[0]) {
 		m.markEndless()
 	}
 }
