@@ -42,6 +42,7 @@ const (
 	portHTTP                     // serves HTTP
 	portHTTP2                    // serves only HTTP/2
 	portDoubtful                 // serves metrics, but perhaps not only these
+	portTool                     // serves HTTP, but is one of toolPorts
 	portSilent                   // has not responded yet
 	// The following kinds are never chosen.
 	portReserved // one of toolPorts, before it is examined
@@ -51,7 +52,7 @@ const (
 )
 
 func (k portKind) String() string {
-	return [...]string{"PORT", "HTTP", "HTTP", "HTTP/2", "perhaps metrics", "no response", "usually a debugger or metrics", "metrics", "debugger", "not HTTP"}[k]
+	return [...]string{"PORT", "HTTP", "HTTP", "HTTP/2", "perhaps metrics", "HTTP", "no response", "usually a debugger or metrics", "metrics", "debugger", "not HTTP"}[k]
 }
 
 var (

@@ -38,8 +38,11 @@ func identify(ctx context.Context, address netip.AddrPort) portKind {
 			return portDoubtful
 		}
 	}
-	if slices.Contains(usualPorts, address.Port()) {
+	switch {
+	case slices.Contains(usualPorts, address.Port()):
 		return portUsual
+	case slices.Contains(toolPorts, address.Port()):
+		return portTool
 	}
 	return portHTTP
 }
