@@ -3,7 +3,8 @@ package main
 
 import (
 	"context"
-	"fmt"
+	"log"
+	"log/slog"
 	"net/http"
 	"os"
 	"os/signal"
@@ -14,12 +15,14 @@ import (
 )
 
 func main() {
+	if logger := watchdog.JSONLogger(os.Environ(), os.Stderr); logger != nil {
+		slog.SetDefault(logger) // for the packages log and slog, also in the function
+	}
 	// The first signal drains, the second one terminates immediately.
 	ctx, stop := signal.NotifyContext(context.Background(), watchdog.StopSignals()...)
 	context.AfterFunc(ctx, stop)
 	if err := run(ctx); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
+		log.Fatal(err)
 	}
 }
 
