@@ -339,8 +339,9 @@ func (c *call) copyOutput(w http.ResponseWriter) {
 	}
 }
 
-// readOutput appends the whole output to out, at most limit bytes. progress may be nil.
-func (c *call) readOutput(out []byte, limit int64, progress Progresser) []byte {
+// readOutput appends the whole output to out, at most limit bytes.
+func (c *call) readOutput(out []byte, limit int64) []byte {
+	progress, _ := c.w.(Progresser)
 	for {
 		if len(out) == cap(out) {
 			out = append(out, 0)[:len(out)]

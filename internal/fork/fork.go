@@ -319,8 +319,7 @@ func (h *Handler) run(w http.ResponseWriter, r *http.Request, deadline time.Time
 	if err := c.start(deadline, stderr); err != nil {
 		return nil, err
 	}
-	progress, _ := w.(Progresser)
-	out := c.readOutput(buf, h.MaxBuffered, progress)
+	out := c.readOutput(buf, h.MaxBuffered)
 	return out, c.finish()
 }
 
