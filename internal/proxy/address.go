@@ -22,6 +22,9 @@ func (p *Proxy) Address() (network, address string) {
 func (p *Proxy) SetAddress(address string) {
 	p.moved.Store(&address)
 	p.pool.closeIdle()
+	if t := p.http2.Swap(nil); t != nil {
+		t.CloseIdleConnections() // the others end after http2IdleTimeout without streams
+	}
 	p.server.forget()
 	p.protocols.forget()
 	if t := p.http2.Swap(nil); t != nil {

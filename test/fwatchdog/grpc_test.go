@@ -150,8 +150,9 @@ func TestGRPCCalls(t *testing.T) {
 	t.Parallel()
 	socket := filepath.Join(t.TempDir(), "s")
 	for name, env := range map[string][]string{
-		"TCP":  {"http_buffer_req_body=true"},
-		"Unix": {"LISTEN=" + socket, "upstream_url=unix://" + socket},
+		"TCP":           {"http_buffer_req_body=true"},
+		"port is found": {"upstream_url="},
+		"Unix":          {"LISTEN=" + socket, "upstream_url=unix://" + socket},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
