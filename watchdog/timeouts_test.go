@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/httpserver"
 	"github.com/weir-run/weir/test/programtest"
 )
 
@@ -227,4 +228,43 @@ func TestClientTimeoutIsOnTime(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A client that reads its response need not send anything.
+func TestOpenUploadDoesNotEndAFlowingResponse(t *testing.T) {
+	t.Parallel()
+	programtest.WithGrowingTimeout(t, func(d time.Duration) bool {
+		w := startPaced(t, ModeStreaming, d, "client_timeout="+d.String(),
+			"WATCHDOG_FPROCESS=sh -c '"+strings.TrimPrefix(pacedScript, "cat >/dev/null;")+"'")
+		got, _ := w.pacedRequest(10, d/5, 1, "")
+		t.Logf("%v: %q", d, got)
+		return got == "200 "+strings.Repeat("line\n", 10)
+	})
+}
+
+func TestSilenceEndsAStreamOfHTTP2(t *testing.T) {
+	t.Parallel()
+	if !httpserver.HasHTTP2 {
+		t.Skip("this build has no HTTP/2")
+	}
+	transport := &http.Transport{Protocols: new(http.Protocols)}
+	transport.Protocols.SetUnencryptedHTTP2(true)
+	defer transport.CloseIdleConnections()
+	programtest.WithGrowingTimeout(t, func(d time.Duration) bool {
+		w := startPaced(t, ModeHTTP, d)
+		request := func(pause time.Duration) string {
+			r, _ := http.NewRequest(http.MethodGet, w.url, nil)
+			r.Header = http.Header{"X-Lines": {"10"}, "X-Pause": {fmt.Sprintf("%f", pause.Seconds())}}
+			resp, err := transport.RoundTrip(r)
+			if err != nil {
+				return err.Error()
+			}
+			defer resp.Body.Close()
+			body, _ := io.ReadAll(resp.Body)
+			return fmt.Sprintf("%d %s", resp.StatusCode, body)
+		}
+		flowing, silent := request(d/5), request(time.Hour)
+		t.Logf("%v: %q, %q", d, flowing, silent)
+		return flowing == "200 "+strings.Repeat("line\n", 10) && strings.HasPrefix(silent, "504 exec_timeout of "+d.String())
+	})
 }
