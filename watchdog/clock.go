@@ -18,9 +18,11 @@ import (
 // the two deadlines. They know nothing of the limit on silence, which ends the request's context.
 // Clocks are reused, so that a request allocates no timer.
 type clock struct {
-	timer *time.Timer // calls checkSilence
-
 	mu sync.Mutex
+	// timer calls checkSilence after at most timerSet, which is 0 if it is not running. It keeps
+	// running between requests, because setting it costs more than the rest of the clock.
+	timer    *time.Timer
+	timerSet time.Duration
 	clockState
 }
 
@@ -52,7 +54,9 @@ func (w *Watchdog) startClock(ww *response, r *http.Request, arrival, start time
 		asyncTime: headerDuration(r, contract.HeaderAsyncTime),
 	}
 	ww.clock = c
-	delete(r.Header, contract.HeaderAsyncTime)
+	if c.asyncTime > 0 {
+		delete(r.Header, contract.HeaderAsyncTime)
+	}
 	c.shorten(limit{name: contract.HeaderTimeout, value: requestTimeout(r)})
 	c.shorten(c.asyncLimit())
 	if !c.exec.IsZero() && c.write.IsZero() {
@@ -71,19 +75,23 @@ func (w *Watchdog) startClock(ww *response, r *http.Request, arrival, start time
 	}
 	c.watching = true
 	ww.progressAt(start.Sub(flowEpoch))
-	if c.timer == nil {
-		c.timer = time.AfterFunc(t.silence.value, c.checkSilence)
-	} else {
-		c.timer.Reset(t.silence.value)
+	if c.timerSet == 0 || c.timerSet > t.silence.value {
+		c.setTimer(t.silence.value)
 	}
 	return c, r
 }
 
+func (c *clock) setTimer(d time.Duration) {
+	c.timerSet = d
+	if c.timer == nil {
+		c.timer = time.AfterFunc(d, c.checkSilence)
+	} else {
+		c.timer.Reset(d)
+	}
+}
+
 func (c *clock) stop() {
 	c.mu.Lock()
-	if c.timer != nil {
-		c.timer.Stop()
-	}
 	if c.cancel != nil {
 		c.cancel(nil)
 	}
@@ -158,6 +166,7 @@ func (c *clock) extend(waited time.Duration) (exec, write time.Time) {
 func (c *clock) checkSilence() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.timerSet = 0
 	if !c.watching || c.silence != nil {
 		return
 	}
@@ -168,11 +177,11 @@ func (c *clock) checkSilence() {
 	}
 	// Other limits apply here: client_timeout, and a read_timeout that is set.
 	if l.value == 0 || f.writes.Load() > 0 || f.uploading() && time.Since(c.arrival) < t.read {
-		c.timer.Reset(t.silence.value)
+		c.setTimer(t.silence.value)
 		return
 	}
 	if left := l.value - f.silentFor(); left > 0 {
-		c.timer.Reset(left)
+		c.setTimer(left)
 		return
 	}
 	c.silence = l
