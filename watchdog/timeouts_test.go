@@ -139,7 +139,7 @@ func TestTimeoutsInEveryMode(t *testing.T) {
 		lines, pause, upload int
 		exceeded             string // "" if the request succeeds
 	}{
-		{name: "flowing response", lines: 10, pause: 1},
+		{name: "flowing response", lines: 30, pause: 1},
 		{name: "flowing upload", pause: 1, upload: 10},
 		{name: "silent handler", lines: 1, pause: 1000, exceeded: "_timeout of $d exceeded: no data"},
 		{name: "silent client", pause: 1, upload: 1, exceeded: "read_timeout of $d exceeded: no data"},
