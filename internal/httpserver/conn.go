@@ -174,19 +174,10 @@ func (c *conn) serveRequest() (keep bool) {
 	c.state, c.request, c.exceededStall = stateServing, &w.ctx, false
 	c.readLimit, c.writeLimit = after(start, c.server.ReadTimeout), after(start, c.server.WriteTimeout)
 	c.mu.Unlock()
-	w.header, w.close = make(http.Header, 8), w.head.close
-	r := w.head.request(c.remote)
-	if w.head.length != 0 {
-		trailer, err := w.head.announcedTrailers()
-		if err != nil {
-			c.rejectRequest(err)
-			return false
-		}
-		r.Trailer = trailer
-		w.body = newBody(c, w)
-		r.Body = w.body
+	if err := c.prepareRequest(w); err != nil {
+		c.rejectRequest(err)
+		return false
 	}
-	w.request = r.WithContext(&w.ctx)
 	defer func() {
 		if p := recover(); p != nil {
 			if p != http.ErrAbortHandler {
@@ -202,6 +193,24 @@ func (c *conn) serveRequest() (keep bool) {
 	}
 	c.server.Handler.ServeHTTP(w, w.request)
 	return w.finish()
+}
+
+// prepareRequest sets what the handler gets. Its large variables would otherwise be on the stack
+// while the handler runs, and double the stack that an idle connection keeps.
+func (c *conn) prepareRequest(w *response) error {
+	w.header, w.close = make(http.Header, 8), w.head.close
+	r := w.head.request(c.remote)
+	if w.head.length != 0 {
+		trailer, err := w.head.announcedTrailers()
+		if err != nil {
+			return err
+		}
+		r.Trailer = trailer
+		w.body = newBody(c, w)
+		r.Body = w.body
+	}
+	w.request = r.WithContext(&w.ctx)
+	return nil
 }
 
 // beginHeader is called if the header of a request has not arrived completely.
