@@ -268,13 +268,13 @@ func (w *Watchdog) readyPathTimeout() time.Duration {
 
 func (w *Watchdog) newMetricsServer() *http.Server {
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.HandlerFor(w.metrics.registry, promhttp.HandlerOpts{
+	mux.Handle("GET /metrics", w.releaseAfterScrapes(promhttp.HandlerFor(w.metrics.registry, promhttp.HandlerOpts{
 		DisableCompression: true, // a compressor needs 1 MB of memory, for 10 kB of text
 
 		Registry:            w.metrics.registry,
 		MaxRequestsInFlight: 8, // so that many concurrent scrapes do not slow down requests
 		ErrorLog:            w.log.std(),
-	}))
+	})))
 	return &http.Server{
 		Handler: mux, ErrorLog: w.log.std(), MaxHeaderBytes: httpserver.DefaultMaxHeaderBytes,
 		ReadTimeout: metricsTimeout, WriteTimeout: metricsTimeout, IdleTimeout: idleTimeout,
