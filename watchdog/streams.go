@@ -3,6 +3,8 @@ package watchdog
 import (
 	"net/http"
 	"sync/atomic"
+
+	"github.com/weir-run/weir/internal/grpccall"
 )
 
 // endlessStreams counts the responses that only the handler can end. A drain does not wait
@@ -36,10 +38,16 @@ func (m *streamMark) markEndless() {
 }
 
 // markSubscription marks an event stream that responds to GET, as those of EventSource do,
-// whose clients reconnect. One that responds to POST is usually a result that arrives in parts,
+// whose clients reconnect, and endless gRPC calls. One that responds to POST is usually a result that arrives in parts,
 // such as the answer of a language model, and may finish like any other response.
 func (m *streamMark) markSubscription(h http.Header) {
-	if m.streams == nil || m.request.Method != http.MethodGet {
+	if m.streams == nil {
+		return
+	}
+	if grpccall.Endless(m.request) {
+		m.markEndless()
+	}
+	if m.request.Method != http.MethodGet {
 		return
 	}
 	if v := h["Content-Type"]; len(v) > 0 && isEventStream(v[0]) {

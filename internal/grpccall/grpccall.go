@@ -39,6 +39,12 @@ func Is(r *http.Request) bool {
 	return ok && (rest == "" || rest[0] == '+' || rest[0] == ';')
 }
 
+// Endless reports whether r is a call of a standard service that lasts as long as its client
+// likes. A proxy cannot tell whether other calls will end.
+func Endless(r *http.Request) bool {
+	return Is(r) && (r.URL.Path == "/grpc.health.v1.Health/Watch" || strings.HasPrefix(r.URL.Path, "/grpc.reflection."))
+}
+
 // Respond ends a call whose response has not begun with the gRPC status for an HTTP status. The
 // response is "trailers-only", which is the only kind that clients retry, so the caller must
 // neither write nor flush afterwards. A Retry-After in the header of w becomes the pushback.

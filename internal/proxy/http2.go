@@ -69,6 +69,9 @@ func (x *exchange) attemptAny() (Stage, error) {
 		return x.attemptHTTP2()
 	}
 	stage, err := x.attempt()
+	if only := &x.proxy.protocols.onlyHTTP2; err == nil && req.HTTP2 && only.answer() == unknown {
+		only.known.Store(int32(no))
+	}
 	if err != nil && stage == Sent && req.HTTP2 && x.proxy.refusesHTTP1(x.ctx, err) && x.upload == nil {
 		x.closeConn()
 		return x.attemptHTTP2()

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,6 +19,8 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/resolver"
+	"google.golang.org/grpc/resolver/manual"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
@@ -133,6 +136,9 @@ func checkCalls(t *testing.T, c *grpcClient) {
 	got, err := c.with(metadata.AppendToOutgoingContext(c.ctx, "x-echo-bin", binary)).call(long, grpc.Header(&header), grpc.Trailer(&trailer))
 	if err != nil || got != long || !slices.Equal(header["x-echo-bin"], []string{binary}) || !slices.Equal(trailer["x-echo-bin"], []string{binary}) {
 		t.Errorf("unary: %d bytes, %v, header %q, trailer %q", len(got), err, header, trailer)
+	}
+	if got := trailer["x-forwarded-for"]; !slices.Equal(got, []string{"127.0.0.1"}) {
+		t.Errorf("X-Forwarded-For: %q", got)
 	}
 	c.open("three").finish("1", "2", "3")
 	c.open("add", "add").finish("2")
@@ -267,6 +273,69 @@ func TestGRPCDrain(t *testing.T) {
 	}
 	running.echo("b").finish()
 	w.wantExit(0)
+}
+
+// The handler gets SIGTERM when only health watches are left, and not before.
+func TestGRPCHealthWatchDoesNotHoldDrain(t *testing.T) {
+	t.Parallel()
+	w := startGRPC(t, "shutdown_timeout=1h")
+	c := dialGRPC(t, w.Addr)
+	running := c.open().echo("a")
+	c.method = "/grpc.health.v1.Health/Watch"
+	watch := c.open().echo("a")
+	w.Signal(sigterm)
+	w.WaitLog("draining: 2 requests")
+	running.echo("b").finish()
+	w.WaitLog("only 1 endless streams")
+	watch.finish()
+	w.wantExit(0)
+}
+
+// A client that balances its calls over two pods loses none while one of them drains.
+func TestGRPCDrainLosesNoCall(t *testing.T) {
+	t.Parallel()
+	stopping, other := startGRPC(t), startGRPC(t)
+	pods := manual.NewBuilderWithScheme("passthrough")
+	pods.InitialState(resolver.State{Addresses: []resolver.Address{{Addr: stopping.Addr}, {Addr: other.Addr}}})
+	c := dialGRPC(t, "pods", grpc.WithResolvers(pods))
+	var calls atomic.Int64
+	var clients sync.WaitGroup
+	for range 8 {
+		clients.Go(func() {
+			for !stopping.Exited() {
+				if _, err := c.call("a"); err != nil {
+					t.Error(err)
+					return
+				}
+				calls.Add(1)
+			}
+		})
+	}
+	eventually(t, "calls are running", func() bool { return calls.Load() > 50 })
+	stopping.Signal(sigterm)
+	clients.Wait()
+	stopping.wantExit(0)
+}
+
+func TestHTTP2Limits(t *testing.T) {
+	t.Parallel()
+	w := startGRPC(t, "max_header=4Ki", "write_timeout=100ms", "shutdown_timeout=10s")
+	c := dialGRPC(t, w.Addr)
+	_, err := c.with(metadata.AppendToOutgoingContext(c.ctx, "x-long", strings.Repeat("a", 8<<10))).call("a")
+	wantCode(t, err, codes.Internal, "header list size")
+	_, err = c.call("hang")
+	wantCode(t, err, codes.DeadlineExceeded, "write_timeout of 100ms")
+
+	w = startHTTP(t, "client_timeout=100ms")
+	body, sender := io.Pipe()
+	defer sender.Close()
+	r, err := http2Client(t).Post(w.URL+"/echo", "text/plain", body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := readResponse(r); got.StatusCode != http.StatusRequestTimeout || !strings.Contains(got.body, "client_timeout") {
+		t.Errorf("a client that sends nothing: %s, %q", got.Status, got.body)
+	}
 }
 
 // Calls through weir start the function, and wait for its only slot.
