@@ -27,7 +27,4 @@ func (p *Proxy) SetAddress(address string) {
 	}
 	p.server.forget()
 	p.protocols.forget()
-	if t := p.http2.Swap(nil); t != nil {
-		t.CloseIdleConnections()
-	}
 }
