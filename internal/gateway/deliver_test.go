@@ -63,13 +63,13 @@ func TestDeliver(t *testing.T) {
 		t.Errorf("response header %v", a.Header)
 	}
 
-	// A callback to a function has no X-Forwarded-For.
+	// weir names no client in a callback to a function, so fwatchdog names weir.
 	a = s.g.Deliver(e, asyncRequest(t.Context(), "POST", "/request", ""), 1<<20, nil)
 	got = receivedRequest{}
 	if err := json.Unmarshal(a.Body, &got); err != nil {
 		t.Fatal(err)
 	}
-	if got.Header["X-Forwarded-For"] != nil {
+	if v := got.Header["X-Forwarded-For"]; len(v) != 1 || v[0] != "127.0.0.1" {
 		t.Errorf("the handler received %+v", got)
 	}
 
