@@ -582,7 +582,7 @@ func (m *monitor) maxWhileTripped(load Load, g *Guard) int {
 	if m.kind != Memory {
 		return 0
 	}
-	if load.Running == 0 && !m.singleLogged {
+	if load.Running == 0 && m.exceeded() && !m.singleLogged {
 		m.singleLogged = true
 		g.log("memory: %s without any running request, threshold %s: accepting one request at a time", m.describe(), m.describeThreshold())
 	}

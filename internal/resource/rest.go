@@ -64,13 +64,13 @@ const (
 )
 
 // PauseIfDue is called between two requests while only one may run. If they follow
-// each other without a gap, no sample shows which part of the usage is the handler's
+// each other without a gap, no sample shows which part of the memory is the handler's
 // own, and the limit could never rise. PauseIfDue then makes requests wait for
 // pauseTime, with a RequestLimit that is 0 and Learning.
 func (g *Guard) PauseIfDue(now time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(g.samplers[0].monitors) > 0 && now.Sub(g.samplers[0].lastIdle) >= pauseInterval && now.Sub(g.paused) >= pauseInterval {
+	if g.RequestLimit().Resource() == Memory && now.Sub(g.samplers[0].lastIdle) >= pauseInterval && now.Sub(g.paused) >= pauseInterval {
 		g.paused = now
 		g.limit.Store(uint64(g.RequestLimit().pause()))
 	}
