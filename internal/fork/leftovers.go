@@ -27,6 +27,7 @@ const (
 type leftovers struct {
 	quietSince time.Time // zero after output has arrived
 	wrote      bool      // output has arrived after a silence
+	input      uint64    // what the filters had read at the last check
 	terminated time.Time // when the background processes got SIGTERM
 }
 
@@ -69,15 +70,16 @@ func (c *call) read(p []byte) (int, error) {
 }
 
 func (c *call) checkLeftovers(now time.Time) {
-	state := &c.leftovers
-	if state.quietSince.IsZero() {
-		state.quietSince = now
+	state, l := &c.leftovers, c.child.Leftovers()
+	// A filter such as gzip may write nothing for long while it receives input.
+	if state.quietSince.IsZero() || l.Input != state.input && state.terminated.IsZero() {
+		state.quietSince, state.input = now, l.Input
 	}
 	quiet := now.Sub(state.quietSince)
 	if quiet < c.quietTime(1) {
 		return
 	}
-	switch l := c.child.Leftovers(); {
+	switch {
 	case !state.terminated.IsZero() && l.Filter:
 		if l.Background && now.Sub(state.terminated) >= c.h.KillGrace {
 			c.child.KillBackground()

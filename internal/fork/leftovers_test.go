@@ -3,6 +3,7 @@ package fork
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"os"
 	"os/exec"
@@ -45,6 +46,20 @@ func TestOutputOfFiltersArrives(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Producer and filter are idle at nearly every moment, and the filter writes only at its end.
+func TestFilterThatReceivesInputIsNotIdle(t *testing.T) {
+	t.Parallel()
+	if _, err := os.Stat("/proc/self/io"); err != nil {
+		t.Skip("the kernel does not count the input of processes")
+	}
+	programtest.WithGrowingTimeout(t, func(quietTime time.Duration) bool {
+		// It takes twice as long as an idle shell may.
+		script := fmt.Sprintf(`exec > >(wc -l); for i in $(seq 24); do echo $i; sleep %f; done &`, quietTime.Seconds()/4)
+		_, out, _ := serveBash(t, script, quiet(quietTime)).post(nil)
+		return strings.TrimSpace(out) == "24"
+	})
 }
 
 func TestOutputOfBackgroundProcessArrives(t *testing.T) {

@@ -58,6 +58,9 @@ type Leftovers struct {
 	Busy bool
 	// Script is set if a background process is a shell, which may have more commands to run.
 	Script bool
+	// Input is the number of bytes that the filters have read. It changes while they work, also if
+	// none of them is busy at this moment.
+	Input uint64
 }
 
 // Leftovers examines the rest of the child's group, and the processes that write to its output.
@@ -67,6 +70,7 @@ func (c *Child) Leftovers() (l Leftovers) {
 	for _, p := range members {
 		if containsPid(filters, p.pid) {
 			l.Filter, l.Busy = true, l.Busy || p.busy || pipeAt(p.pid, 0) != pipeID{} && p.hasInput()
+			l.Input += p.bytesRead()
 		} else {
 			l.Background, l.Busy, l.Script = true, l.Busy || p.busy, l.Script || p.isShell()
 		}

@@ -138,6 +138,14 @@ func (p proc) hasInput() bool {
 	return poll[0].Revents&unix.POLLIN != 0
 }
 
+// bytesRead returns how much p has read from all files, or 0 if the kernel does not tell.
+func (p proc) bytesRead() uint64 {
+	text, _ := os.ReadFile(procFile(p.pid, "io"))
+	line, _, _ := strings.Cut(string(text), "\n")
+	n, _ := strconv.ParseUint(strings.TrimPrefix(line, "rchar: "), 10, 64)
+	return n
+}
+
 // sockets is a set of sockets, named as by the links in /proc/PID/fd.
 type sockets map[string]bool
 
