@@ -103,8 +103,8 @@ type Pod struct {
 	// Reason is a CamelCase word that says why no process runs, Message explains it, and
 	// LastExit says how the last one ended. They are only displayed, and may be empty.
 	Reason, Message, LastExit string
-	// Failure says why the pod is not expected to start: its process keeps crashing, or its image
-	// cannot be pulled. It is empty while a process runs. Clients may see it.
+	// Failure says why the pod is not expected to start: a process keeps crashing, or lacks its
+	// image or its settings. It is empty while the processes run. Clients may see it.
 	Failure string
 }
 

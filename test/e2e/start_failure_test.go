@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -35,6 +36,11 @@ func TestPodsThatCannotStart(t *testing.T) {
 			pod(d)["volumes"] = append(pod(d)["volumes"].([]m), m{"name": "missing", "secret": m{"secretName": "no-such-secret"}})
 			container(d)["volumeMounts"] = append(container(d)["volumeMounts"].([]m), m{"name": "missing", "mountPath": "/secret"})
 		}},
+		{"sidecar", "ErrImagePull|ImagePullBackOff", "registry.invalid", func(d m) {
+			pod(d)["containers"] = append(pod(d)["containers"].([]m), m{"name": "logs", "image": "registry.invalid/none:1",
+				"readinessProbe": m{"tcpSocket": m{"port": 9000}}, "securityContext": container(d)["securityContext"],
+				"resources": m{"limits": m{"memory": "16Mi"}}})
+		}},
 		{"init", "ErrImagePull|ImagePullBackOff", "registry.invalid", func(d m) {
 			pod(d)["initContainers"] = []m{{"name": "prepare", "image": "registry.invalid/none:1", "securityContext": container(d)["securityContext"],
 				"resources": m{"limits": m{"memory": "16Mi"}}}}
@@ -57,8 +63,8 @@ func TestPodsThatCannotStart(t *testing.T) {
 				t.Errorf("%s: %d", tc.name, a.status)
 			}
 			contains("response", a.body, tc.reason)
-			// Only a missing image ends the wait early.
-			if early := strings.Contains(a.body, "cannot start"); early != strings.Contains(tc.reason, "ImagePull") {
+			// Nothing but a change by the owner would help these.
+			if early := strings.Contains(a.body, "cannot start"); early != slices.Contains([]string{"image", "config", "init", "sidecar"}, tc.name) {
 				t.Errorf("%s: rejected before the hold timeout: %t: %s", tc.name, early, a.body)
 			}
 			contains("status", send(t, "GET", w.url+"/status-function/"+tc.name, "", nil).body, tc.reason)

@@ -20,9 +20,12 @@ type podContainer struct {
 	isDefault bool
 	// hasSettings: it has a variable that only functions have.
 	hasSettings bool
+	// hasProbe: it has a readiness or startup probe.
+	hasProbe    bool
 	maxInflight int
 
 	// The state of the container is empty in a template.
+	ready    bool
 	restarts int
 	why      cause
 	lastExit string
@@ -39,6 +42,7 @@ func containersOf(annotations map[string]string, ordinary, init []corev1.Contain
 		all = append(all, podContainer{
 			name: unique.Make(c.Name), ports: portsOf(c), native: native, maxInflight: maxInflight(c.Env),
 			isDefault: c.Name != "" && c.Name == annotations[defaultContainerKey],
+			hasProbe:  c.ReadinessProbe != nil || c.StartupProbe != nil,
 			hasSettings: slices.ContainsFunc(c.Env, func(e corev1.EnvVar) bool {
 				return e.Name == "fprocess" || e.Name == "max_inflight" || e.Name == manifest.NameVariable
 			}),
@@ -139,7 +143,7 @@ func (all containers) readStates(status *corev1.PodStatus) (failure cause) {
 			if s.Name != c.name.Value() {
 				continue
 			}
-			c.restarts = int(s.RestartCount)
+			c.ready, c.restarts = s.Ready, int(s.RestartCount)
 			if w := s.State.Waiting; w != nil && failure.reason == "" && !(cause{reason: w.Reason}).isNormal() {
 				failure = cause{w.Reason, "container " + s.Name + ": " + w.Message}
 			}

@@ -35,7 +35,7 @@ func isCompleted(c *corev1.ContainerStatus) bool {
 	return c.State.Terminated != nil && c.State.Terminated.ExitCode == 0
 }
 
-// containerFailure returns why a container has no image, or how it ended if it has crashed twice. The
+// containerFailure returns why a container cannot be created, or how it ended if it has crashed twice. The
 // kubelet restarts it at once after the first crash, and after 10 s to 5 min from then on. During that
 // delay it may report the container as waiting or as terminated.
 func containerFailure(c *corev1.ContainerStatus) string {
@@ -58,6 +58,22 @@ func containerFailure(c *corev1.ContainerStatus) string {
 		// The kubelet's own rate limit says nothing about the image.
 		if !strings.Contains(w.Message, "pull QPS exceeded") {
 			return w.Reason
+		}
+	case "CreateContainerConfigError":
+		// A Secret, ConfigMap or key is missing, or the user is forbidden, unless the kubelet has not read them yet.
+		if !strings.Contains(w.Message, "failed to sync") {
+			return w.Reason
+		}
+	}
+	return ""
+}
+
+// sidecarFailure returns the failure of another container that keeps requests from the application. A
+// fwatchdog gets them although a sidecar without a probe fails, and its handler may still be starting.
+func (all containers) sidecarFailure(application *podContainer) string {
+	for i := range all {
+		if c := &all[i]; c.failure != "" && (c.hasProbe || application.ready && !application.hasSettings) {
+			return c.failure
 		}
 	}
 	return ""

@@ -31,6 +31,9 @@ func TestPodFailure(t *testing.T) {
 		{"still no image", waiting("f", "ImagePullBackOff", ""), "ImagePullBackOff"},
 		{"invalid image", waiting("f", "InvalidImageName", ""), "InvalidImageName"},
 		{"too many pulls on the node", waiting("f", "ErrImagePull", "pull QPS exceeded"), ""},
+		{"no Secret", waiting("f", "CreateContainerConfigError", `secret "db" not found`), "CreateContainerConfigError"},
+		{"runs as root", waiting("f", "CreateContainerConfigError", "container has runAsNonRoot and image will run as root"), "CreateContainerConfigError"},
+		{"the kubelet's cache is slow", waiting("f", "CreateContainerConfigError", "failed to sync secret cache: timed out waiting for the condition"), ""},
 		{"one crash", corev1.ContainerStatus{Name: "f", State: exited(1, 0)}, ""},
 		{"one crash, with a delay", corev1.ContainerStatus{Name: "f", State: backOff, LastTerminationState: exited(1, 0)}, ""},
 		{"one crash, and one long ago", restarted(exited(1, 0), exited(1, time.Hour)), ""},
@@ -73,6 +76,35 @@ func TestStartNoticeOfCrash(t *testing.T) {
 		v.putPod(namespace, p)
 		if got := p.workload.startNotice.message; !strings.HasSuffix(got, c.want) {
 			t.Errorf("%q, expected %q", got, c.want)
+		}
+	}
+}
+
+// A pod without fwatchdog gets no requests until all its containers are ready.
+func TestSidecarThatKeepsCrashing(t *testing.T) {
+	probe, settings := &corev1.Probe{}, []corev1.EnvVar{{Name: "fprocess", Value: "cat"}}
+	const crashed = "CrashLoopBackOff (Error, exit code 3)"
+	for _, c := range []struct {
+		name         string
+		app, sidecar corev1.Container
+		appReady     bool
+		want         string
+	}{
+		{name: "the application is ready", appReady: true, want: crashed},
+		{name: "the application still starts", app: corev1.Container{ReadinessProbe: probe}},
+		{name: "the sidecar has a probe", sidecar: corev1.Container{ReadinessProbe: probe}, want: crashed},
+		{name: "a handler may still start behind fwatchdog", app: corev1.Container{Env: settings}, appReady: true},
+	} {
+		c.app.Name, c.sidecar.Name = "f", "logs"
+		_, p := readPod(&corev1.Pod{
+			Spec: corev1.PodSpec{Containers: []corev1.Container{c.app, c.sidecar}},
+			Status: corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{
+				{Name: "f", Ready: c.appReady, State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}},
+				{Name: "logs", RestartCount: 1, State: exited(3, 0), LastTerminationState: exited(3, time.Second)},
+			}},
+		})
+		if p.info.Failure != c.want {
+			t.Errorf("%s: %q, expected %q", c.name, p.info.Failure, c.want)
 		}
 	}
 }

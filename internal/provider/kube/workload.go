@@ -517,6 +517,7 @@ func (p *pod) choose(r *portRule) {
 		restarts += p.containers[j].restarts
 		p.info.Failure = cmp.Or(c.failure, p.containers[j].failure)
 	}
+	p.info.Failure = cmp.Or(p.info.Failure, p.containers.sidecarFailure(c))
 	if p.info.UID = string(p.uid); restarts > 0 {
 		p.info.UID += "/" + strconv.Itoa(restarts)
 	}
