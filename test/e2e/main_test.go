@@ -208,6 +208,11 @@ func (n *node) provide() error {
 			return err
 		}
 	}
+	// Like the images of OpenFaaS's templates, which have USER app.
+	if err := n.image("weir/echo-named-user:"+imageTag, "-user", "app", "-entrypoint", "/fwatchdog", "-env", "mode=http", "-env", "fprocess=/echo",
+		"-env", "upstream_url=http://127.0.0.1:3000", file("fwatchdog"), file("echo"), "testdata/passwd=/etc/passwd"); err != nil {
+		return err
+	}
 	fmt.Printf("programs built and images imported after %.1f s\n", time.Since(begin).Seconds())
 	return nil
 }

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -49,6 +50,26 @@ func TestRestricted(t *testing.T) {
 			}
 		}
 		t.Logf("%s: %v", container, seen)
+	}
+}
+
+// faas-cli sends no security context, and the images of OpenFaaS's templates have a user name, which
+// the kubelet refuses with runAsNonRoot alone. Such a function runs where `restricted` is enforced.
+func TestDeployNamedUserUnderRestricted(t *testing.T) {
+	c := requireNode(t)
+	r := &release{c: c, namespace: c.namespace(t, "named-user"), single: true}
+	c.k(t, "label", "namespace", r.namespace, "pod-security.kubernetes.io/enforce=restricted")
+	r.saveLogsOnFailure(t)
+	r.helm(t, "install", "replicas=1", "deploy.enabled=true", "deploy.imagePullPolicy=Never")
+	w := r.instances(t, 1)[0]
+	// As in testdata/faas-cli/deploy.http.
+	body := fmt.Appendf(nil, `{"service":"named","image":"%secho-named-user:%s","labels":{},"annotations":{}}`, c.images, imageTag)
+	if a := send(t, http.MethodPost, w.url+"/system/functions", "admin:"+password, body); a.status != http.StatusAccepted {
+		t.Fatalf("deploy: %d %s", a.status, a.body)
+	}
+	f := r.waitForFunction(t, "named")
+	if a := send(t, http.MethodPost, w.url+f.path(), "", []byte("unprivileged")); a.status != http.StatusOK || a.body != "unprivileged" {
+		t.Errorf("%d %s", a.status, a.body)
 	}
 }
 

@@ -10,6 +10,8 @@
 //	                  it; if one of them does not get 200, responds with that status
 //	POST /alloc?mb=N  allocates N MiB, and never frees them
 //	GET /sse?n=N&ms=M sends N events, with M ms between them
+//	GET /ready        responds with 200, or with 503 after /prestop
+//	GET /prestop?ms=N makes /ready fail and responses of / close their connection, then waits N ms
 //	sleep_duration    in the environment: how long responses of / wait without ?ms
 //	warm_up           in the environment: how long after the start / responds with 503
 //	Upgrade: …        sends back every byte until the connection is closed
@@ -49,6 +51,7 @@ var (
 	started          = time.Now().UTC().Format(time.RFC3339Nano)
 	served           atomic.Int64
 	running          atomic.Int64
+	stopping         atomic.Bool
 )
 
 func main() {
@@ -60,6 +63,8 @@ func main() {
 	mux.HandleFunc("/", echo)
 	mux.HandleFunc("/sse", events)
 	mux.HandleFunc("POST /alloc", alloc)
+	mux.HandleFunc("GET /ready", ready)
+	mux.HandleFunc("GET /prestop", preStop)
 	server := &http.Server{Addr: listen, Handler: mux}
 	done := make(chan struct{})
 	go func() {
@@ -119,6 +124,9 @@ func echo(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "warming up", http.StatusServiceUnavailable)
 		return
 	}
+	if stopping.Load() {
+		w.Header().Set("Connection", "close")
+	}
 	identify(w.Header())
 	w.Header().Set("X-Running", strconv.FormatInt(running.Add(1), 10))
 	defer running.Add(-1)
@@ -148,6 +156,17 @@ func echo(w http.ResponseWriter, r *http.Request) {
 		body = []byte("hello\n")
 	}
 	w.Write(body)
+}
+
+func ready(w http.ResponseWriter, _ *http.Request) {
+	if stopping.Load() {
+		http.Error(w, "stopping", http.StatusServiceUnavailable)
+	}
+}
+
+func preStop(_ http.ResponseWriter, r *http.Request) {
+	stopping.Store(true)
+	pause(r, number(r, "ms"))
 }
 
 func events(w http.ResponseWriter, r *http.Request) {
