@@ -6,6 +6,7 @@ package function
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"strings"
 	"time"
 )
@@ -231,6 +232,17 @@ type Spec struct {
 	// Service is the name of the Service whose callers start the function when it is at zero,
 	// AutoService, NoService, or "" for the provider's default.
 	Service string
+	// ReadyAtZero: the Service lists weir as a ready endpoint while the function has no ready pod.
+	ReadyAtZero bool
+	// StartingPage: a browser gets a page that reloads itself, instead of waiting for the first pod.
+	StartingPage bool
+
+	// IgnorePaths are the paths of monitors, whose requests through weir are not activity.
+	IgnorePaths []string
+	// IgnorePeers, IgnorePorts and BusyWhileConnected are for the observer; see contract.ObserverRules.
+	IgnorePeers        []netip.Prefix
+	IgnorePorts        []uint16
+	BusyWhileConnected bool
 }
 
 // Values of Spec.Service that are not the name of a Service.

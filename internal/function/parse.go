@@ -430,6 +430,10 @@ func readGatewayOnly(p *parser, v value) string  { return readBool(&p.GatewayOnl
 func readStopped(p *parser, v value) string      { return readBool(&p.Stopped, v) }
 func readStartWithAny(p *parser, v value) string { return readBool(&p.StartWithAny, v) }
 func readCORS(p *parser, v value) string         { return readBool(&p.CORS, v) }
+func readReadyAtZero(p *parser, v value) string  { return readBool(&p.ReadyAtZero, v) }
+func readStartingPage(p *parser, v value) string { return readBool(&p.StartingPage, v) }
+
+func readBusyWhileConnected(p *parser, v value) string { return readBool(&p.BusyWhileConnected, v) }
 
 func readBool(to *bool, v value) string {
 	b, ok := parseBool(v.text)

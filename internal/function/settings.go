@@ -65,4 +65,10 @@ var settings = []setting{
 	{perSystem{weirPrefix + "port", "", ""}, perSystem{}, readPort},
 	{perSystem{weirPrefix + "metrics-port", "", ""}, perSystem{}, readMetricsPort},
 	{perSystem{weirPrefix + "service", "", ""}, perSystem{}, readService},
+	{perSystem{weirPrefix + "ready-at-zero", "", ""}, perSystem{}, readReadyAtZero},
+	{perSystem{weirPrefix + "starting-page", "", ""}, perSystem{}, readStartingPage},
+	{perSystem{weirPrefix + "ignore-paths", "", ""}, perSystem{}, readIgnorePaths},
+	{perSystem{weirPrefix + "ignore-peers", "", ""}, perSystem{}, readIgnorePeers},
+	{perSystem{weirPrefix + "ignore-ports", "", ""}, perSystem{}, readIgnorePorts},
+	{perSystem{weirPrefix + "busy-while-connected", "", ""}, perSystem{}, readBusyWhileConnected},
 }

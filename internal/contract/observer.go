@@ -1,0 +1,85 @@
+package contract
+
+import "net/netip"
+
+// The observer is the sidecar `fwatchdog observe`. It serves ReadyPath, HealthPath and /metrics on one port.
+const (
+	// ObserverName is the name of its container, by which weir recognizes it, and of its port.
+	ObserverName = "weir-observer"
+	// ObserverPort is its default port, and ObserverPortVariable the setting for another one.
+	ObserverPort         = 9781
+	ObserverPortVariable = "observe_port"
+)
+
+// HeaderObserverRules has the ObserverRules as JSON, in each request of weir for the observer's metrics.
+// They apply until a request has others. Every change counts as activity, so that a peer that sends its
+// own rules can keep the pod running, as with any request, but cannot make it look idle to weir.
+const HeaderObserverRules = "X-Weir-Observer-Rules"
+
+// Limits of ObserverRules. With the longest values they fit into MaxObserverRules bytes.
+const (
+	MaxObserverProbes = 64
+	MaxObserverPeers  = 512
+	MaxObserverPorts  = 128
+	MaxObserverRules  = 40 << 10
+)
+
+// ObserverRules say which traffic is not activity. They come from weir, because only the API server knows
+// a pod's present probes and the addresses of other pods.
+type ObserverRules struct {
+	Probes      []ObserverProbe `json:"probes,omitempty"`
+	IgnorePeers []netip.Prefix  `json:"ignorePeers,omitempty"`
+	IgnorePorts []uint16        `json:"ignorePorts,omitempty"`
+	// BusyWhileConnected: every open connection is a request in flight.
+	BusyWhileConnected bool `json:"busyWhileConnected,omitempty"`
+}
+
+// ObserverProbe is a readiness or liveness probe. TCP probes are not listed, because they send no data.
+type ObserverProbe struct {
+	Kind ProbeKind `json:"kind"`
+	// Port is 0 for ProbeExec, which may connect to any port over loopback.
+	Port           uint16 `json:"port,omitempty"`
+	PeriodSeconds  int    `json:"periodSeconds"`
+	TimeoutSeconds int    `json:"timeoutSeconds"`
+	// DelaySeconds is the initial delay. The observer counts it from its own start.
+	DelaySeconds int `json:"delaySeconds,omitempty"`
+}
+
+// ProbeKind is how a probe checks its container.
+type ProbeKind string
+
+const (
+	ProbeHTTP  ProbeKind = "http"
+	ProbeHTTPS ProbeKind = "https"
+	ProbeGRPC  ProbeKind = "grpc"
+	ProbeExec  ProbeKind = "exec"
+)
+
+// Metrics that the observer has in addition to MetricRequests, MetricInFlight, MetricInFlightSeconds,
+// MetricLastStart and MetricReady. Its MetricLastStart is the last activity, or its own start.
+const (
+	// MetricObserverUnsure is 1 while the observer may miss activity. It has the label reason.
+	MetricObserverUnsure = "watchdog_observer_unsure"
+	// MetricObserverPeer is when a peer was last active, for the MaxReportedPeers that are busy or most recent.
+	// It has the labels peer (an IP address), port (of the pod) and state. It is only served if name[]
+	// asks for it, because its labels keep changing.
+	MetricObserverPeer = "watchdog_observer_peer_last_active_timestamp_seconds"
+	MaxReportedPeers   = 5
+)
+
+// Values of the label reason of MetricObserverUnsure.
+const (
+	// UnsureUnsupported: the kernel or the container's sandbox does not report sockets.
+	UnsureUnsupported = "unsupported"
+	// UnsureLost: the kernel has dropped reports in the last seconds.
+	UnsureLost = "lost"
+	// UnsureStale: the sockets were not read recently, or there are too many.
+	UnsureStale = "stale"
+)
+
+// Values of the label state of MetricObserverPeer.
+const (
+	PeerActive    = "active"    // data was exchanged
+	PeerWaiting   = "waiting"   // it has sent data, and waits for the response
+	PeerConnected = "connected" // a connection is open, with BusyWhileConnected
+)

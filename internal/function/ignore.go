@@ -1,0 +1,56 @@
+package function
+
+import (
+	"fmt"
+	"net/netip"
+	"strconv"
+	"strings"
+)
+
+// MaxIgnored limits each list of paths, peers or ports whose traffic does not count.
+const MaxIgnored = 64
+
+func readIgnorePaths(p *parser, v value) string {
+	return readList(&p.IgnorePaths, v, "paths that begin with /, without a query or *", func(path string) (string, bool) {
+		return path, path[0] == '/' && !strings.ContainsAny(path, "?* \t\n")
+	})
+}
+
+func readIgnorePeers(p *parser, v value) string {
+	return readList(&p.IgnorePeers, v, "IP addresses or ranges such as 10.1.0.0/16", ParsePeer)
+}
+
+func readIgnorePorts(p *parser, v value) string {
+	return readList(&p.IgnorePorts, v, "port numbers", func(text string) (uint16, bool) {
+		port, err := strconv.ParseUint(text, 10, 16)
+		return uint16(port), err == nil && port > 0
+	})
+}
+
+// ParsePeer parses an IP address, or a range in CIDR notation. It returns false for a range of all addresses,
+// which would make every function look idle.
+func ParsePeer(text string) (netip.Prefix, bool) {
+	if address, err := netip.ParseAddr(text); err == nil {
+		address = address.Unmap()
+		return netip.PrefixFrom(address, address.BitLen()), true
+	}
+	prefix, err := netip.ParsePrefix(text)
+	return prefix.Masked(), err == nil && prefix.Bits() > 0
+}
+
+// readList reads items that are separated by commas. If one is invalid, none applies.
+func readList[T any](to *[]T, v value, items string, parse func(string) (T, bool)) (expected string) {
+	var all []T
+	for text := range strings.SplitSeq(v.text, ",") {
+		if text = strings.TrimSpace(text); text == "" {
+			continue
+		}
+		item, ok := parse(text)
+		if !ok || len(all) == MaxIgnored {
+			return fmt.Sprintf("up to %d %s, separated by commas", MaxIgnored, items)
+		}
+		all = append(all, item)
+	}
+	*to = all
+	return ""
+}
