@@ -79,6 +79,8 @@ type ServicePort struct {
 	Target int
 	// TCP: connections are forwarded unchanged, and not interpreted as HTTP.
 	TCP bool
+	// Detect: the first bytes of each connection decide whether it is HTTP.
+	Detect bool
 }
 
 // Pod is one replica as its provider knew it.

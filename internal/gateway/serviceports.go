@@ -137,10 +137,12 @@ func (s *ServicePorts) listen(p openPort) bool {
 		return false
 	}
 	delete(s.failed, p.Listen)
-	if p.TCP {
+	switch h := (&serviceHandler{g: s.g, ref: p.ref, port: p.Target}); {
+	case p.TCP:
 		p.server = newTCPServer(s.g, p.ref, p.Target)
-	} else {
-		h := &serviceHandler{g: s.g, ref: p.ref, port: p.Target}
+	case p.Detect:
+		p.server = newDetectingServer(s.newServer(h), newTCPServer(s.g, p.ref, p.Target))
+	default:
 		server := s.newServer(h)
 		server.OnNotHTTP = h.reportNotHTTP
 		p.server = server

@@ -71,6 +71,9 @@ type Server struct {
 	// OnNotHTTP, if set, is called when a connection ends whose client seems to use another protocol:
 	// it has sent something else than a request, or has waited for a second without sending anything.
 	OnNotHTTP func()
+	// Divert, if set, is called with each new connection before anything is read from it. If it returns a
+	// function, the Server forgets the connection, and calls that instead of serving it.
+	Divert func(net.Conn) (serve func())
 	// Logf logs panics of the Handler and errors of the listener.
 	Logf func(format string, args ...any)
 
@@ -150,7 +153,22 @@ func (s *Server) start(nc net.Conn) {
 		return
 	}
 	s.conns[c] = struct{}{}
-	go c.serve()
+	if s.Divert != nil {
+		go s.divert(c, nc)
+	} else {
+		go c.serve()
+	}
+}
+
+func (s *Server) divert(c *conn, nc net.Conn) {
+	serve := s.Divert(nc)
+	if serve == nil {
+		c.serve()
+		return
+	}
+	s.remove(c)
+	_ = nc.SetReadDeadline(time.Time{}) // Shutdown may have set one
+	serve()
 }
 
 // remove is called when a connection is closed or no longer served by s.

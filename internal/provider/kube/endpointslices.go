@@ -267,7 +267,7 @@ func (u *serviceUpdate) add(fn *serviceFunction, svc *service) (ports []function
 		if target == fn.port {
 			target = 0
 		}
-		ports = append(ports, function.ServicePort{Listen: port, Target: target, TCP: p.tcp})
+		ports = append(ports, function.ServicePort{Listen: port, Target: target, TCP: p.tcp, Detect: p.undeclared && fn.observed})
 		endpointPorts = append(endpointPorts, endpointPort{p.name, port})
 	}
 	if len(ports) == 0 {

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/function"
 )
 
@@ -53,6 +54,8 @@ type servicePort struct {
 	name   string
 	target intstr.IntOrString
 	tcp    bool // the connections do not have to be HTTP
+	// undeclared: nothing says which protocol the port has.
+	undeclared bool
 }
 
 func readService(s *corev1.Service) *service {
@@ -73,7 +76,7 @@ func readService(s *corev1.Service) *service {
 		if target == (intstr.IntOrString{}) {
 			target = intstr.FromInt32(p.Port)
 		}
-		read.ports = append(read.ports, servicePort{p.Name, target, !isHTTP(&p)})
+		read.ports = append(read.ports, servicePort{p.Name, target, !isHTTP(&p), isUndeclared(&p)})
 	}
 	external := s.Spec.Type == corev1.ServiceTypeNodePort || s.Spec.Type == corev1.ServiceTypeLoadBalancer
 	internal := s.Spec.InternalTrafficPolicy
@@ -103,6 +106,12 @@ func isHTTP(p *corev1.ServicePort) bool {
 	}
 	word, _, _ := strings.Cut(p.Name, "-")
 	return !slices.Contains([]string{"https", "tls", "tcp"}, word)
+}
+
+// isUndeclared reports whether isHTTP is only a guess.
+func isUndeclared(p *corev1.ServicePort) bool {
+	word, _, _ := strings.Cut(p.Name, "-")
+	return p.AppProtocol == nil && p.Port != 80 && isHTTP(p) && !slices.Contains([]string{"http", "http2", "h2c", "grpc", "web"}, word)
 }
 
 // endpointSlice is an EndpointSlice of weir.
@@ -183,6 +192,8 @@ type podTemplate struct {
 	// container ports with a name.
 	port, metricsPort int
 	named             map[string]int
+	// observed: the pods have an observer, so their application may use any protocol.
+	observed bool
 }
 
 // serviceFunction is a workload as a possible destination of Services.
@@ -343,6 +354,7 @@ func (t *podTemplate) accepts(target int) bool {
 // templateOf returns the podTemplate of a workload's pods. Without the setting, the view adds the port.
 func templateOf(template *corev1.PodTemplateSpec, spec *function.Spec) podTemplate {
 	t := podTemplate{labels: template.Labels, port: spec.Port, metricsPort: cmp.Or(spec.MetricsPort, defaultMetricsPort)}
+	t.observed = slices.ContainsFunc(template.Spec.Containers, func(c corev1.Container) bool { return c.Name == contract.ObserverName })
 	for _, c := range containersOf(nil, template.Spec.Containers, template.Spec.InitContainers) {
 		for _, p := range c.ports {
 			if p.name == "" || t.named[p.name] != 0 {

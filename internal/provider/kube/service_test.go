@@ -169,6 +169,20 @@ func TestProbeWarning(t *testing.T) {
 	}
 }
 
+func TestUndeclaredProtocol(t *testing.T) {
+	http := "http"
+	for want, ports := range map[bool][]corev1.ServicePort{
+		true:  {{Port: 6379}, {Name: "redis", Port: 6379}, {Name: "api", Port: 8080}},
+		false: {{Port: 80}, {Name: "grpc-api"}, {Name: "tcp-redis"}, {Name: "api", AppProtocol: &http}},
+	} {
+		for _, p := range ports {
+			if isUndeclared(&p) != want {
+				t.Errorf("%+v: undeclared %t", p, !want)
+			}
+		}
+	}
+}
+
 // startWithServices starts a weir that may write EndpointSlices, and the pods weir-1 and weir-2, of
 // which the first one is this weir.
 func startWithServices(t *testing.T) (*testNamespace, *testProvider) {
