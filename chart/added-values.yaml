@@ -14,6 +14,7 @@ podMonitor.interval: "30s"
 podMonitor.labels: {}
 podMonitor.selector: {}
 podSecurityContext: {}
+prometheusNamespaces: []
 prometheusRule.enabled: false
 prometheusRule.labels: {}
 services.all: false

@@ -113,6 +113,38 @@ subjects:
     namespace: {{ $.Release.Namespace }}
 {{- end }}
 {{- end }}
+{{- range .Values.prometheusNamespaces }}
+{{- $name := printf "%s-%s-prometheus" $.Release.Namespace (include "weir.name" $) }}
+---
+# Find the addresses of Prometheus, whose scrapes do not keep a function awake.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $name }}
+  namespace: {{ quote . }}
+  labels:
+    {{- include "weir.labels" $ | nindent 4 }}
+rules:
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list, watch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $name }}
+  namespace: {{ quote . }}
+  labels:
+    {{- include "weir.labels" $ | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: {{ $name }}
+subjects:
+  - kind: ServiceAccount
+    name: {{ include "weir.name" $ }}
+    namespace: {{ $.Release.Namespace }}
+{{- end }}
 ---
 # The permissions that weir needs in its own namespace.
 apiVersion: rbac.authorization.k8s.io/v1

@@ -76,6 +76,9 @@ spec:
             {{- if .Values.services.enabled }}
             - {name: WEIR_SERVICES, value: {{ if .Values.services.all }}all{{ else }}annotated{{ end }}}
             {{- end }}
+            {{- with and (not (hasKey .Values.env "WEIR_PROMETHEUS_NAMESPACES")) .Values.prometheusNamespaces }}
+            - {name: WEIR_PROMETHEUS_NAMESPACES, value: {{ join "," . | quote }}}
+            {{- end }}
             {{- with .Values.namespaces }}
             - {name: WEIR_NAMESPACE, value: {{ join "," . | quote }}}
             {{- end }}

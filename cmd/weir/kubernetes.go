@@ -47,8 +47,10 @@ func newKube(s *config, log *slog.Logger) (*kube.Provider, string, error) {
 			return nil, "", fmt.Errorf("host name: %w: set WEIR_POD_NAME", err)
 		}
 	}
+	ignored, _ := s.ignoredPeers() // validate has checked them
 	p, err := kube.New(kube.Config{
 		Log: log, Kubeconfig: s.Kubeconfig, Namespace: own, Namespaces: namespaces, Identity: identity,
+		IgnorePeers: ignored, PrometheusNamespaces: splitList(s.PrometheusNamespaces),
 		Services: kube.ServiceMode(s.Services), PullPolicy: s.PullPolicy, Lease: s.Release, Peers: "app.kubernetes.io/name=weir,app.kubernetes.io/instance=" + s.Release, Version: version,
 	})
 	return p, cmp.Or(first, own), err

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -37,6 +38,8 @@ type cluster interface {
 	Alone() (known, alone bool)
 	// AwaitRelease returns when the Services of functions no longer route to this instance.
 	AwaitRelease(ctx context.Context)
+	// IgnoredPeers returns the addresses whose traffic no observer counts.
+	IgnoredPeers() []netip.Prefix
 }
 
 // reloader is a provider that reads its functions from a file.

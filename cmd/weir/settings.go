@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"os"
 	"strings"
 	"time"
 
+	"github.com/weir-run/weir/internal/function"
 	"github.com/weir-run/weir/internal/settings"
 )
 
@@ -83,6 +85,9 @@ type config struct {
 	Services   string `envconfig:"SERVICES" oneof:"off,annotated,all" default:"off" desc:"With WEIR_PROVIDER=kubernetes: which functions are scaled from zero by connections to their own Services. annotated: those with weir/service; all: all but those with weir/service: none. weir needs the permission to write EndpointSlices, see docs/SERVICE.md."`
 	PullPolicy string `envconfig:"IMAGE_PULL_POLICY" oneof:"Always,IfNotPresent,Never" default:"Always" desc:"With WEIR_PROVIDER=kubernetes: how the nodes pull the images of functions that are deployed with faas-cli. It does not apply to images named by digest. Use IfNotPresent if images are loaded into the nodes, as with kind."`
 
+	IgnorePeers          string `envconfig:"IGNORE_PEERS" desc:"With WEIR_PROVIDER=kubernetes: IP addresses or ranges, separated by commas, whose connections the sidecar of weir inject counts for no function, such as those of a monitoring system."`
+	PrometheusNamespaces string `envconfig:"PROMETHEUS_NAMESPACES" desc:"With WEIR_PROVIDER=kubernetes: more namespaces, separated by commas, in which weir finds the pods of Prometheus, so that the sidecar does not count their scrapes. weir needs the permission to list and watch pods there."`
+
 	LogFormat string `envconfig:"LOG_FORMAT" oneof:"text,json" default:"text" desc:"text or json."`
 	LogLevel  level  `envconfig:"LOG_LEVEL" default:"info" desc:"debug, info, warn or error, in any case. debug logs every request."`
 }
@@ -97,6 +102,18 @@ func (l *level) UnmarshalText(text []byte) error {
 		return errors.New("one of debug, info, warn, error")
 	}
 	return nil
+}
+
+// ignoredPeers returns false if WEIR_IGNORE_PEERS is invalid.
+func (s *config) ignoredPeers() (all []netip.Prefix, ok bool) {
+	for _, item := range splitList(s.IgnorePeers) {
+		peer, ok := function.ParsePeer(item)
+		if !ok || len(all) == function.MaxIgnored {
+			return nil, false
+		}
+		all = append(all, peer)
+	}
+	return all, true
 }
 
 // readSettings reads the environment. The error has a line for every invalid

@@ -93,6 +93,8 @@ func TestValidate(t *testing.T) {
 		{"NAMESPACE=* PROVIDER=local STACK=s", `WEIR_NAMESPACE="*": expected one namespace`},
 		{"NAMESPACE=a,b PROVIDER=local STACK=s", `WEIR_NAMESPACE="a,b": expected one namespace`},
 		{"RELEASE=weir-2", ""},
+		{"IGNORE_PEERS=10.0.0.1,prometheus", `IP addresses or ranges such as`},
+		{"PROMETHEUS_NAMESPACES=*", `WEIR_PROMETHEUS_NAMESPACES="*": expected namespaces`},
 		{"RELEASE=Weir", `WEIR_RELEASE="Weir": expected lower case letters`},
 		{"RELEASE=weir.two", `WEIR_RELEASE="weir.two": expected lower case letters`},
 		{"BASIC_AUTH_USER=a:b", `WEIR_BASIC_AUTH_USER="a:b": expected a name without ':'`},

@@ -47,6 +47,12 @@ func (s *config) validateNames(report reportFunc) {
 	case len(namespaces) == 0, slices.ContainsFunc(namespaces, func(name string) bool { return name != "*" && !isLabel(name) }):
 		report("WEIR_NAMESPACE=%q: expected namespaces separated by commas, each of lower case letters, digits and '-', or *", s.Namespace)
 	}
+	if _, ok := s.ignoredPeers(); !ok {
+		report("WEIR_IGNORE_PEERS=%q: expected up to %d IP addresses or ranges such as 10.1.0.0/16, separated by commas", s.IgnorePeers, function.MaxIgnored)
+	}
+	if slices.ContainsFunc(splitList(s.PrometheusNamespaces), func(name string) bool { return !isLabel(name) }) {
+		report("WEIR_PROMETHEUS_NAMESPACES=%q: expected namespaces separated by commas, each of lower case letters, digits and '-'", s.PrometheusNamespaces)
+	}
 	// WEIR_RELEASE is the name of a Lease, the value of a label, and part of the
 	// names of streams, which may not contain dots.
 	if !isLabel(s.Release) {

@@ -12,6 +12,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -46,6 +47,10 @@ type Config struct {
 	// Services says for which functions weir accepts the connections to their own Services while no
 	// pod is ready. It requires the permission to write EndpointSlices.
 	Services ServiceMode
+	// IgnorePeers are addresses whose traffic no observer counts. Neither does it count that of
+	// Prometheus in Namespaces and in PrometheusNamespaces.
+	IgnorePeers          []netip.Prefix
+	PrometheusNamespaces []string
 	// PullPolicy is that of images that are named by a tag, for functions that weir deploys. Empty means
 	// Always.
 	PullPolicy string
@@ -78,6 +83,7 @@ type Provider struct {
 	events   *events
 	election *election
 	peers    *peers
+	scrapers scrapers
 	claims   *claims
 	services *services           // nil for NoServices
 	api      atomic.Pointer[api] // nil until connected
@@ -108,6 +114,7 @@ func New(cfg Config) (*Provider, error) {
 	p.events = &events{errors: p.errors}
 	p.election = newElection(cfg, p.errors)
 	p.peers = newPeers(cfg)
+	p.scrapers.pods = map[objectName][]netip.Prefix{}
 	p.view = newView(cfg.Log, scopes, p.sendLeaderEvent)
 	p.election.onElected = p.view.sendPendingNotices
 	p.claims = newClaims(cfg, scopes, p.errors)

@@ -3,6 +3,7 @@ package kube
 import (
 	"context"
 	"net"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -39,6 +40,8 @@ type peer struct {
 	address string
 	ips     []string
 	ready   bool
+	// podAddresses are the ips that it does not share with its node.
+	podAddresses []netip.Prefix
 	// stopBy is the end of the grace period of a deleted pod, else zero.
 	stopBy time.Time
 }
@@ -103,7 +106,7 @@ func (p *peers) parse(pod *corev1.Pod) (parsed peer, ok bool) {
 	for _, ip := range pod.Status.PodIPs {
 		parsed.ips = append(parsed.ips, ip.IP)
 	}
-	parsed.ready = isReady(pod)
+	parsed.ready, parsed.podAddresses = isReady(pod), podAddresses(pod)
 	return parsed, true
 }
 

@@ -122,7 +122,7 @@ func (p *Provider) watches(a *api) []*resourceWatch {
 	if p.cfg.Peers != "" {
 		all = append(all, p.watchPeers(a))
 	}
-	return all
+	return append(all, p.watchScrapers(a)...)
 }
 
 func (p *Provider) watchDeployments(a *api, ns string) *resourceWatch {
@@ -156,25 +156,40 @@ func workloadStore[T any](v *view, ns, kind string, parse func(*T) parsedObject)
 }
 
 func (p *Provider) watchPods(a *api, ns string) *resourceWatch {
+	return p.podWatch(a, ns, reflectorStore[corev1.Pod]{
+		read: func(o *corev1.Pod) *change {
+			namespace, parsed := readPod(o)
+			name, scraper := nameOf(o), scraperAddresses(o)
+			return &change{name, func() {
+				p.scrapers.put(name, scraper)
+				p.view.putPod(namespace, parsed)
+			}}
+		},
+		remove: func(name objectName) {
+			p.scrapers.put(name, nil)
+			p.view.deletePod(name)
+		},
+		retain: func(names map[objectName]bool) {
+			p.scrapers.retain(ns, names)
+			p.view.retainPods(ns, names)
+		},
+	})
+}
+
+// podWatch watches all live pods of a scope.
+func (p *Provider) podWatch(a *api, ns string, store reflectorStore[corev1.Pod]) *resourceWatch {
 	client := a.core.Pods(ns)
-	read := func(o *corev1.Pod) *change {
-		namespace, parsed := readPod(o)
-		return &change{nameOf(o), func() { p.view.putPod(namespace, parsed) }}
-	}
 	return &resourceWatch{
 		resource: "pods", namespace: ns, errors: p.errors, example: &corev1.Pod{},
 		listPage: listPages(func(ctx context.Context, o metav1.ListOptions) (*corev1.PodList, error) {
 			o.FieldSelector = livePods
 			return client.List(ctx, o)
-		}, podItems, read),
+		}, podItems, store.read),
 		watchFrom: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
 			o.FieldSelector = livePods
 			return client.Watch(ctx, o)
 		},
-		store: reflectorStore[corev1.Pod]{
-			read: read, remove: p.view.deletePod,
-			retain: func(names map[objectName]bool) { p.view.retainPods(ns, names) },
-		},
+		store: store,
 	}
 }
 
