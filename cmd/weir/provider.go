@@ -10,11 +10,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"time"
 
 	"github.com/weir-run/weir/internal/api"
 	"github.com/weir-run/weir/internal/autoscaler"
 	"github.com/weir-run/weir/internal/dispatch"
 	"github.com/weir-run/weir/internal/fleet"
+	"github.com/weir-run/weir/internal/function"
 	"github.com/weir-run/weir/internal/provider/local"
 )
 
@@ -38,6 +40,8 @@ type cluster interface {
 	Alone() (known, alone bool)
 	// AwaitRelease returns when the Services of functions no longer route to this instance.
 	AwaitRelease(ctx context.Context)
+	// PrepareZero is autoscaler.Config.PrepareZero.
+	PrepareZero(ctx context.Context, ref function.Ref) (time.Time, error)
 	// IgnoredPeers returns the addresses whose traffic no observer counts.
 	IgnoredPeers() []netip.Prefix
 }

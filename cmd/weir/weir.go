@@ -87,6 +87,9 @@ func newWeir(s *config, log *slog.Logger, out *logs.Writer, traces tracing) (*we
 		apiConfig.Conflict = w.cluster.Conflict
 	}
 	autoscalerConfig := autoscaler.Config{Fleet: w.fleet, Provider: w.provider, Counters: w.scraper, Log: log}
+	if w.cluster != nil {
+		autoscalerConfig.PrepareZero = w.cluster.PrepareZero
+	}
 	if s.hasStore() {
 		w.async = newAsync(w)
 		apiConfig.Async = w.async.opened

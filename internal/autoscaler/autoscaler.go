@@ -68,7 +68,10 @@ type Config struct {
 	// all instances of weir. It is called concurrently, for each function in each tick, and
 	// must not block. If it is nil there are none.
 	Backlog func(function.Ref) int
-	Log     *slog.Logger
+	// PrepareZero leads the callers of a function with Spec.ReadyAtZero to weir, and returns the time
+	// from which its last pod may be removed. It may be nil.
+	PrepareZero func(context.Context, function.Ref) (time.Time, error)
+	Log         *slog.Logger
 }
 
 // Autoscaler evaluates every function once per Tick.
@@ -378,6 +381,9 @@ func (a *Autoscaler) write(ctx context.Context, c change) {
 	ref, d := c.fn.Ref, c.decision
 	if d.Replicas < d.From {
 		if d.Replicas == 0 && !c.fn.Spec.Stopped && a.hasRequests(ref) {
+			return
+		}
+		if d.Replicas == 0 && !a.preparedForZero(ctx, c) {
 			return
 		}
 		busy := make(map[string]int, len(d.BusyPods))

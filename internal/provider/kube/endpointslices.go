@@ -52,6 +52,11 @@ type services struct {
 	// assigned has the ports that the leader has assigned but not written yet.
 	assigned map[portKey]int
 	released map[int]time.Time
+	// For functions with weir/ready-at-zero: the slices that should list weir, the leader's handovers, and
+	// the timer of the next update.
+	readySlices map[function.Ref][]objectName
+	handovers   map[objectName]*handover
+	timer       *time.Timer
 }
 
 // portKey identifies a port of a Service.
@@ -134,6 +139,7 @@ func (s *services) putSlice(read *endpointSlice) {
 	if old != nil && isNewer(old.version, read.version) {
 		return
 	}
+	read.noteTimes(old)
 	s.slices[read.name] = read
 	if old == nil || !old.sameContent(read) {
 		s.signal()
@@ -199,6 +205,8 @@ func (s *services) run(ctx context.Context, client discoveryclient.EndpointSlice
 type sliceWrite struct {
 	slice  *endpointSlice
 	remove bool
+	// check: nothing is written, but the endpoints of the Service are checked for this handover.
+	check *handover
 	// urgent: the function has no ready pod, so its callers need the endpoints now.
 	urgent bool
 }
@@ -206,17 +214,27 @@ type sliceWrite struct {
 // update publishes the ports of all functions, and returns the EndpointSlices that the leader has to
 // write, the urgent ones first.
 func (s *services) update() (writes []sliceWrite) {
-	u := serviceUpdate{services: s, leader: s.isLeader(), addresses: s.peers.serving(), wanted: map[objectName]bool{}}
+	u := serviceUpdate{
+		services: s, leader: s.isLeader(), addresses: s.peers.serving(), wanted: map[objectName]bool{},
+		nextHandovers: map[objectName]*handover{},
+	}
 	scopes, namespaces := s.view.serviceNamespaces(s.byDefault)
 	results := map[function.Ref]serviceResult{}
 	s.mu.Lock()
 	u.ports, u.used = s.knownPorts()
+	s.readySlices = map[function.Ref][]objectName{}
 	for _, ns := range namespaces {
+		for _, fn := range ns.workloads {
+			if fn.atZero.enabled && (fn.setting == "" || fn.setting == function.NoService) {
+				results[function.Ref{Name: fn.name, Namespace: ns.name}] = serviceResult{unused: true}
+			}
+		}
 		for fn, chosen := range chooseServices(s.services[ns.name], ns.workloads) {
 			if fn.recent && len(chosen.services) == 0 && chosen.problem == "" {
 				time.AfterFunc(recentTime, s.signal)
 			}
 			result := serviceResult{problem: chosen.problem, gap: chosen.gap}
+			result.unused = fn.atZero.enabled && len(chosen.services) == 0 && (chosen.problem != "" || !fn.recent)
 			for _, svc := range chosen.services {
 				result.ports = append(result.ports, u.add(fn, svc)...)
 			}
@@ -228,6 +246,12 @@ func (s *services) update() (writes []sliceWrite) {
 		if u.leader && !u.wanted[name] && s.view.isServed(name.namespace) {
 			u.writes = append(u.writes, sliceWrite{slice: old, remove: true})
 		}
+	}
+	if s.handovers = u.nextHandovers; s.timer != nil {
+		s.timer.Stop()
+	}
+	if u.repeat > 0 {
+		s.timer = time.AfterFunc(u.repeat, s.signal)
 	}
 	s.mu.Unlock()
 	s.view.setServices(scopes, results)
@@ -245,6 +269,9 @@ type serviceUpdate struct {
 
 	wanted map[objectName]bool // the EndpointSlices that should exist
 	writes []sliceWrite
+	// nextHandovers are those that go on. repeat is when they need the next update, or 0.
+	nextHandovers map[objectName]*handover
+	repeat        time.Duration
 }
 
 // add returns the ports of one Service of a function, and adds its EndpointSlices that differ from the
@@ -280,13 +307,16 @@ func (u *serviceUpdate) add(fn *serviceFunction, svc *service) (ports []function
 		}
 		u.wanted[slice.name] = true
 		old := u.slices[slice.name]
+		if fn.atZero.enabled {
+			u.addReadySlice(fn, slice, old)
+		}
 		if !u.leader || old == nil && len(slice.addresses) == 0 || old != nil && old.sameContent(slice) {
 			continue
 		}
 		if old != nil {
 			slice.version = old.version
 		}
-		u.writes = append(u.writes, sliceWrite{slice: slice, urgent: !fn.ready})
+		u.writes = append(u.writes, sliceWrite{slice: slice, urgent: !fn.ready || fn.atZero.needed})
 	}
 	return ports
 }
@@ -373,6 +403,9 @@ func (s *services) writeOne(ctx context.Context, client discoveryclient.Endpoint
 	var written *discoveryv1.EndpointSlice
 	var err error
 	switch {
+	case w.check != nil:
+		s.checkEndpoints(ctx, client, w.slice, w.check)
+		return nil
 	case w.remove:
 		call.verb = "delete"
 		err = slice.Delete(ctx, name.name, metav1.DeleteOptions{Preconditions: &metav1.Preconditions{ResourceVersion: &w.slice.version}})

@@ -32,6 +32,7 @@ func (v *view) notices(w *workload) (all []notice) {
 	if problem := v.serviceProblem(w); problem != "" {
 		all = append(all, notice{"ServiceNotUsed", "Callers of the function's own Service do not start it: " + problem + "."})
 	}
+	all = append(all, v.readyAtZeroNotices(w)...)
 	all = append(all, v.keepNotices(w)...)
 	if w.details.probeWarning != "" && len(w.services.ports) > 0 && w.details.spec.ScaleToZero && v.isWatchdog(w) {
 		all = append(all, notice{"ProbeTooSlow", w.details.probeWarning})

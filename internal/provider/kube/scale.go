@@ -60,7 +60,8 @@ func (p *Provider) Wake(ctx context.Context, ref function.Ref, replicas int) err
 }
 
 // Scale sets the replicas. With a version, it fails with function.ErrConflict if
-// the object's spec has changed since; changes of its status do not matter.
+// the object's spec has changed since; changes of its status do not matter. A caller
+// with a version calls PrepareZero itself; without one, Scale does so and waits.
 func (p *Provider) Scale(ctx context.Context, ref function.Ref, replicas int, version string) error {
 	if replicas < 0 || replicas > math.MaxInt32 {
 		return fmt.Errorf("scale %s: invalid number of replicas %d: expected 0 to %d", ref, replicas, math.MaxInt32)
@@ -70,6 +71,11 @@ func (p *Provider) Scale(ctx context.Context, ref function.Ref, replicas int, ve
 		return err
 	}
 	if version == "" {
+		if replicas == 0 && t.replicas > 0 {
+			if err := p.awaitZero(ctx, ref); err != nil {
+				return err
+			}
+		}
 		t.uid, t.version = "", "" // no precondition
 		return p.write(ctx, t, replicas)
 	}

@@ -21,7 +21,7 @@ import (
 // Callers of a function's own Service reach weir while the function has no ready pod. For this, weir
 // keeps an EndpointSlice of the Service that lists weir's own pods as terminating, but still serving.
 // kube-proxy uses such endpoints only if no endpoint is ready (KEP-1669), so nothing has to be written
-// when the function is scaled to or from zero.
+// when the function is scaled to or from zero. For other proxies, see readyatzero.go.
 //
 // Each port of a Service has its own port on weir. The EndpointSlices store this assignment.
 
@@ -122,7 +122,11 @@ type endpointSlice struct {
 	family    discoveryv1.AddressType
 	addresses []string // sorted
 	ports     []endpointPort
+	listing   listing
+	hold      string // the value of holdKey
 	version   string
+	// listedAt and heldAt are when this instance first saw the listing and the hold.
+	listedAt, heldAt time.Time
 }
 
 // endpointPort is the port on weir for the port of a Service.
@@ -139,6 +143,7 @@ func sliceName(service string, family discoveryv1.AddressType) string {
 func readSlice(s *discoveryv1.EndpointSlice) *endpointSlice {
 	read := &endpointSlice{
 		name: nameOf(s), service: s.Labels[discoveryv1.LabelServiceName], family: s.AddressType, version: s.ResourceVersion,
+		listing: readListing(s.Endpoints), hold: s.Annotations[holdKey],
 	}
 	for _, owner := range s.OwnerReferences {
 		read.owner = owner.UID
@@ -155,7 +160,6 @@ func readSlice(s *discoveryv1.EndpointSlice) *endpointSlice {
 }
 
 func (s *endpointSlice) object() *discoveryv1.EndpointSlice {
-	yes, no := true, false
 	object := &discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: s.name.name, Namespace: s.name.namespace, ResourceVersion: s.version,
@@ -166,11 +170,11 @@ func (s *endpointSlice) object() *discoveryv1.EndpointSlice {
 		},
 		AddressType: s.family,
 	}
+	if s.hold != "" {
+		object.Annotations = map[string]string{holdKey: s.hold}
+	}
 	for _, address := range s.addresses {
-		object.Endpoints = append(object.Endpoints, discoveryv1.Endpoint{
-			Addresses:  []string{address},
-			Conditions: discoveryv1.EndpointConditions{Ready: &no, Serving: &yes, Terminating: &yes},
-		})
+		object.Endpoints = append(object.Endpoints, discoveryv1.Endpoint{Addresses: []string{address}, Conditions: s.listing.conditions()})
 	}
 	for _, p := range s.ports {
 		port, tcp := int32(p.port), corev1.ProtocolTCP
@@ -182,6 +186,7 @@ func (s *endpointSlice) object() *discoveryv1.EndpointSlice {
 // sameContent reports whether two slices differ only in their version.
 func (s *endpointSlice) sameContent(other *endpointSlice) bool {
 	return s.service == other.service && s.owner == other.owner && s.family == other.family &&
+		s.listing == other.listing && s.hold == other.hold &&
 		slices.Equal(s.addresses, other.addresses) && slices.Equal(s.ports, other.ports)
 }
 
@@ -205,6 +210,7 @@ type serviceFunction struct {
 	setting  string
 	explicit bool
 	ready    bool // a pod is ready
+	atZero   readyAtZero
 	// recent: its Service may be created soon. Manifests often contain it after the Deployment.
 	recent bool
 }

@@ -398,6 +398,7 @@ func (v *view) publish(ns *namespaceView, name string) {
 		v.hide(hidden)
 	}
 	ns.updateRule(w)
+	v.noteReadyAtZero(w)
 	fn := w.function(ns.hpaCount[workloadKey{w.kind, name}] > 0)
 	w.zeroHPA = ns.zeroHPAOf(workloadKey{w.kind, name})
 	fn.KeepReason = v.keepReason(w)
@@ -525,7 +526,7 @@ func (v *view) serviceNamespaces(byDefault string) (scopes []string, all []servi
 				ns.updateRule(w)
 				fn.port = w.details.containers.port(w.rule)
 				fn.recent = time.Since(w.created) < recentTime
-				fn.ready = slices.ContainsFunc(w.pods, func(p *pod) bool { return p.info.Ready && !p.info.Stopping })
+				fn.ready, fn.atZero = w.hasReadyPod(), w.readyAtZero()
 			}
 			one.workloads = append(one.workloads, fn)
 		}
@@ -556,6 +557,7 @@ type serviceResult struct {
 	ports   []function.ServicePort
 	problem string // why it accepts no connections to them, or ""
 	gap     string // as in serviceOf
+	unused  bool   // weir/ready-at-zero is set, but there is no Service for it
 }
 
 // setServices publishes the results for all functions in the given scopes.
@@ -566,7 +568,8 @@ func (v *view) setServices(scopes []string, results map[function.Ref]serviceResu
 		for _, ns := range v.namespacesOf(scope) {
 			for key, w := range ns.workloads {
 				result := results[w.ref]
-				if slices.Equal(result.ports, w.services.ports) && result.problem == w.services.problem && result.gap == w.services.gap {
+				if slices.Equal(result.ports, w.services.ports) && result.problem == w.services.problem && result.gap == w.services.gap &&
+					result.unused == w.services.unused {
 					continue
 				}
 				w.services = result

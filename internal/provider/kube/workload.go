@@ -85,6 +85,8 @@ type workload struct {
 	hidden bool
 	// services are the ports for the function's own Services.
 	services serviceResult
+	// notedReadyAtZero is the state that the EndpointSlices were last compared for.
+	notedReadyAtZero readyAtZero
 	// zeroHPA is the name of an HPA that scales it to zero, or "".
 	zeroHPA string
 	// loggedNotices were logged, sentNotices were sent as Events.

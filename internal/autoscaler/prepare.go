@@ -1,0 +1,21 @@
+package autoscaler
+
+import "context"
+
+// preparedForZero reports whether a function's last pod may be removed now. If callers need time to
+// learn another way to the function, only a decision made after that time counts, so any request in
+// between keeps the pod. The next evaluation asks again.
+func (a *Autoscaler) preparedForZero(ctx context.Context, c change) bool {
+	if !c.fn.Spec.ReadyAtZero || a.cfg.PrepareZero == nil {
+		return true
+	}
+	from, err := a.cfg.PrepareZero(ctx, c.fn.Ref)
+	switch {
+	case err == nil:
+		return c.t.state.tick.After(from)
+	case c.fn.Spec.Stopped: // its requests fail either way
+		return true
+	}
+	a.writeFailed(c.fn.Ref, "not scaled to zero", err)
+	return false
+}
