@@ -44,6 +44,8 @@ type cluster interface {
 	PrepareZero(ctx context.Context, ref function.Ref) (time.Time, error)
 	// IgnoredPeers returns the addresses whose traffic no observer counts.
 	IgnoredPeers() []netip.Prefix
+	// PodAt returns NAME.NAMESPACE of the pod with an address, or "".
+	PodAt(netip.Addr) string
 }
 
 // reloader is a provider that reads its functions from a file.

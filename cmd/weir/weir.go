@@ -86,7 +86,10 @@ func newWeir(s *config, log *slog.Logger, out *logs.Writer, traces tracing) (*we
 		apiConfig.Deployer = w.cluster
 		apiConfig.Conflict = w.cluster.Conflict
 	}
-	autoscalerConfig := autoscaler.Config{Fleet: w.fleet, Provider: w.provider, Counters: w.scraper, Log: log}
+	autoscalerConfig := autoscaler.Config{Fleet: w.fleet, Provider: w.provider, Counters: w.scraper, Observers: w.scraper, Log: log}
+	if w.cluster != nil {
+		autoscalerConfig.IgnoredPeers, autoscalerConfig.PodAt = w.cluster.IgnoredPeers, w.cluster.PodAt
+	}
 	if w.cluster != nil {
 		autoscalerConfig.PrepareZero = w.cluster.PrepareZero
 	}

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"sync"
 	"time"
 
@@ -62,6 +63,12 @@ type Config struct {
 	Fleet    *fleet.Fleet
 	Provider Provider
 	Counters CounterReader
+	// Observers is needed if pods have an observer. IgnoredPeers returns the addresses that no observer
+	// counts, the most important ones first. PodAt returns NAME.NAMESPACE of the pod with an address, or "".
+	// Both may be nil.
+	Observers    ObserverReader
+	IgnoredPeers func() []netip.Prefix
+	PodAt        func(netip.Addr) string
 	// LocalDemand returns the demand at the gateway of this instance.
 	LocalDemand func() fleet.Report
 	// Backlog returns how many async calls of a function are ready to run, over
@@ -246,14 +253,17 @@ type trackedFunction struct {
 	gateways map[string]gatewayReading // last reading, by gateway
 	// serviceTime is the last known mean duration of a request in a pod, in
 	// seconds. lastEnd is when a request was last seen to have finished in a pod.
-	serviceTime float64
-	lastEnd     time.Time
+	serviceTime  float64
+	lastEnd      time.Time
+	observed     map[string]observedPod // by name
+	problemsSent map[string]time.Time   // by the reason of the Event
 
 	mu sync.Mutex // guards the fields below
 	// A function is evaluated by one worker at a time, and not while a change of
 	// its replicas is being written.
 	evaluating, writing bool
 	last                Decision
+	awake               awake
 	history             []Change
 	activity            activityLog
 }
@@ -317,6 +327,7 @@ func (a *Autoscaler) evaluate(ctx context.Context, j job) {
 	// later, the write fails with a conflict.
 	fn, now := j.entry.Function(), time.Now()
 	c := collector{a: a, t: t, fn: fn, pods: j.entry.Pods(), gateways: j.gateways, now: now, peersRead: j.complete}
+	c.readObservers(ctx)
 	c.collect(ctx, false)
 	decision, state := Decide(now, &fn.Spec, &c.demand, t.state)
 	if decision.ReadAll {
@@ -330,13 +341,14 @@ func (a *Autoscaler) evaluate(ctx context.Context, j job) {
 	t.state = state
 	t.mu.Lock()
 	before := t.last.KeepReason
-	t.last = decision
+	t.last, t.awake = decision, c.awake()
 	t.activity.observe(now, &c.demand, c.rejected)
 	t.mu.Unlock()
 	if decision.Reason == ReasonDirectRequests && before != decision.KeepReason {
 		a.cfg.Log.Warn("idle function not scaled to zero", "function", fn.Ref.String(), "reason", string(decision.Reason), "why", decision.Why())
 		a.cfg.Provider.Event(fn.Ref, function.Event{Warning: true, Reason: "NotScaledToZero", Message: decision.Why()})
 	}
+	a.reportProblem(t, c.observers.problem, now)
 	a.metrics.setTarget(fn.Ref, decision)
 	if decision.ChangesReplicas() {
 		a.startWrite(ctx, change{fn, t, decision, c.inFlight})

@@ -98,6 +98,9 @@ type Demand struct {
 	Backlog float64
 	// Rate is started requests per second, without rejected ones.
 	Rate float64
+	// ObservedRunning and ObservedRate are what observers add to Running and Rate. They are estimates
+	// that may include probes, so they do not keep a function from being idle.
+	ObservedRunning, ObservedRate float64
 	// CPU is milli-CPU of all pods.
 	CPU float64
 
@@ -283,12 +286,12 @@ func (d *Demand) load(spec *function.Spec) float64 {
 	}
 	switch spec.Type {
 	case function.RPS:
-		return validAmount(d.Rate)
+		return validAmount(d.Rate) + validAmount(d.ObservedRate)
 	case function.CPU:
 		return validAmount(d.CPU)
 	case function.Queue:
 		// Running calls have left the backlog but still need capacity.
-		return validAmount(d.Running) + d.waiting(spec, 0)
+		return validAmount(d.Running) + validAmount(d.ObservedRunning) + d.waiting(spec, 0)
 	}
 	return d.runningAndRejected() + d.waiting(spec, d.Service)
 }
@@ -296,7 +299,7 @@ func (d *Demand) load(spec *function.Spec) float64 {
 // runningAndRejected is limited to twice the running requests, even if a client repeats
 // rejected ones endlessly.
 func (d *Demand) runningAndRejected() float64 {
-	return validAmount(d.Running) + min(validAmount(d.Rejected), validAmount(d.Running))
+	return validAmount(d.Running) + validAmount(d.ObservedRunning) + min(validAmount(d.Rejected), validAmount(d.Running))
 }
 
 // waiting is the load of all requests and async calls that wait. service is that of an async

@@ -24,7 +24,8 @@ const (
 
 // collector computes the Demand of one function for one evaluation. The load is
 // known from two sources: pods with fwatchdog have exact counters, of which a
-// sample of pods is read; for all other pods the gateways know what they sent.
+// sample of pods is read; for all other pods the gateways know what they sent,
+// and an observer adds what its pod got directly.
 type collector struct {
 	a         *Autoscaler
 	t         *trackedFunction
@@ -33,6 +34,8 @@ type collector struct {
 	gateways  []gatewayDemand
 	now       time.Time
 	peersRead bool // all other instances of weir were read
+
+	observers observerLoad
 
 	demand   Demand
 	read     map[string]Counters // read in this evaluation, by UID
@@ -51,6 +54,7 @@ func (c *collector) collect(ctx context.Context, all bool) {
 	watchdogs, others := c.classify()
 	c.addGateways(others)
 	c.addCounters(ctx, watchdogs, all)
+	c.addObservers()
 	d := &c.demand
 	d.KeepReason = keepReason(c.fn, c.pods)
 	d.DirectRequests = d.KeepReason != ""
@@ -95,6 +99,8 @@ func (c *collector) classify() (watchdogs []*fleet.Pod, others map[string]bool) 
 		info, status := p.Info(), p.Status()
 		switch {
 		case p.State() == fleet.Stopping:
+		case info.Observer != nil:
+			others[info.UID] = true
 		case status.Kind == fleet.Watchdog && info.MetricsAddr != "":
 			watchdogs = append(watchdogs, p)
 		case status.Kind == fleet.Watchdog, status.Kind == fleet.NoWatchdog:

@@ -10,9 +10,9 @@ import (
 
 const (
 	noWatchdogText = "its pods have no fwatchdog, and may get requests directly from their Service, which weir cannot count; " +
-		"if all requests come through weir, set the annotation weir/gateway-only to true"
+		"add the sidecar that counts them with weir inject, or, if all requests come through weir, set the annotation weir/gateway-only to true"
 	ownServiceText = "its pods have no fwatchdog, so weir cannot count the requests that they get from their Service (weir/service); " +
-		"add fwatchdog to the image"
+		"add the sidecar that counts them with weir inject, or add fwatchdog to the image"
 	otherPortText = "its Service (weir/service) also leads to port %d of the pods, whose requests fwatchdog does not count; " +
 		"if that port is not needed at zero, move it to another Service, and set weir/service to the name of the first"
 )
@@ -21,6 +21,14 @@ const (
 func keepReason(fn *function.Function, pods []*fleet.Pod) string {
 	if fn.KeepReason != "" || fn.Kind != function.KindDeployment && fn.Kind != function.KindStatefulSet {
 		return fn.KeepReason
+	}
+	// An observer counts the traffic of all TCP ports.
+	observed := fn.Observed || slices.ContainsFunc(pods, func(p *fleet.Pod) bool { return p.Info().Observer != nil })
+	if observed {
+		pods = slices.DeleteFunc(slices.Clone(pods), func(p *fleet.Pod) bool { return p.Info().Observer != nil || p.State() == fleet.Stopping })
+		if len(pods) == 0 {
+			return ""
+		}
 	}
 	withoutWatchdog := slices.ContainsFunc(pods, func(p *fleet.Pod) bool {
 		kind := p.Status().Kind

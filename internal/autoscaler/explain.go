@@ -47,6 +47,10 @@ type Explanation struct {
 	IdleSeconds      float64  `json:"idleSeconds"`
 	ZeroAfterSeconds float64  `json:"zeroAfterSeconds,omitempty"`
 	Changes          []Change `json:"changes"`
+	// KeptAwake says what keeps the function from being scaled to zero, and how to ignore it. ActivePeers
+	// are the busy or most recent clients that its observers have seen.
+	KeptAwake   string       `json:"keptAwake,omitempty"`
+	ActivePeers []ActivePeer `json:"activePeers,omitempty"`
 }
 
 // explainTimeout is short because clients poll a function's description while they deploy it.
@@ -101,11 +105,11 @@ func (a *Autoscaler) ownExplanation(ref function.Ref) Explanation {
 		return e
 	}
 	t.mu.Lock()
-	defer t.mu.Unlock()
 	for i := len(t.history) - 1; i >= 0; i-- {
 		e.Changes = append(e.Changes, t.history[i])
 	}
-	d := t.last
+	d, awake := t.last, t.awake
+	t.mu.Unlock()
 	if d.Reason == "" {
 		return e
 	}
@@ -113,6 +117,7 @@ func (a *Autoscaler) ownExplanation(ref function.Ref) Explanation {
 	e.Load, e.Stable, e.Panic, e.Target, e.InPanicMode = d.Load, d.Stable, d.Panic, d.Target, d.InPanicMode
 	e.Wanted, e.Replicas, e.Started, e.Min, e.Max = d.Wanted, d.Replicas, d.Started, d.Min, d.Max
 	e.Backlog = d.Backlog
+	e.KeptAwake, e.ActivePeers = a.explainAwake(awake, d, time.Now())
 	e.IdleSeconds, e.ZeroAfterSeconds = d.Idle.Seconds(), d.IdleAfter.Seconds()
 	return e
 }

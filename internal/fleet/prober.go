@@ -335,7 +335,7 @@ func (pr *Prober) start(ctx context.Context, p *Pod, now time.Time) {
 	r := &probeRequest{
 		addr:        p.Info().Addr,
 		conn:        s.conn,
-		connectOnly: p.Status().Kind == NoWatchdog && !p.Status().Assumed,
+		connectOnly: p.speaksAnyProtocol(),
 		keepAlive:   (s.class == urgent || s.class == full) && pr.idleConns+pr.active() < pr.MaxConcurrent,
 		timeout:     pr.Timeout,
 	}
@@ -344,6 +344,12 @@ func (pr *Prober) start(ctx context.Context, p *Pod, now time.Time) {
 		r.timeout = min(r.timeout, urgentTimeout)
 	}
 	pr.probes.Go(func() { pr.runProbe(ctx, p, r) })
+}
+
+// speaksAnyProtocol reports whether a pod must not get an HTTP probe. An application beside an observer may be
+// a database, which would log it as an attack.
+func (p *Pod) speaksAnyProtocol() bool {
+	return p.Info().Observer != nil || p.Status().Kind == NoWatchdog && !p.Status().Assumed
 }
 
 func (pr *Prober) active() int {

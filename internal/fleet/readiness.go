@@ -31,7 +31,7 @@ func (p *Pod) ready(kind Kind) bool {
 	if kind == Watchdog {
 		return info.Checks == nil || passed && info.Checks.Awaited == ""
 	}
-	return info.Ready || passed && checksSuffice(info)
+	return info.Ready || checksSuffice(info) && (passed || len(info.Checks.Pending) == 0)
 }
 
 // checksSuffice reports whether a pod without fwatchdog can be ready before the provider says so.

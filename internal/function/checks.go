@@ -10,7 +10,7 @@ type Checks struct {
 	// Awaited names a check that only the provider can make, or is empty.
 	Awaited string
 	// Sufficient: the provider waits for nothing but Pending, so that a pod without fwatchdog is
-	// ready as soon as they pass.
+	// ready as soon as they pass. It may also wait for the pod's Observer; then Pending may be empty.
 	Sufficient bool
 }
 

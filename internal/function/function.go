@@ -59,6 +59,8 @@ type Function struct {
 	// KeepReason is why the provider does not want an idle function scaled to zero, and what its
 	// owner can do about it. It is usually empty.
 	KeepReason string
+	// Observed: new pods have an Observer.
+	Observed bool
 
 	Created time.Time
 	Pods    []Pod
@@ -95,6 +97,8 @@ type Pod struct {
 	Ready bool
 	// Checks is nil if the application has no readiness check that has yet to pass.
 	Checks *Checks
+	// Observer is nil if the pod has none. With one, Ready may be false only because of it.
+	Observer *Observer
 	// Stopping: the pod was told to stop.
 	Stopping bool
 	Created  time.Time

@@ -16,16 +16,15 @@ import (
 )
 
 // pendingChecks returns the startup and readiness probes of a pod's containers, including sidecars, that
-// the kubelet has not seen pass. It returns nil if there are none.
+// the kubelet has not seen pass. It returns nil if there are none. The observer does not count, so a pod that
+// waits only for it has sufficient checks without any pending one.
 func pendingChecks(p *corev1.Pod) *function.Checks {
 	if isReady(p) {
 		return nil
 	}
-	checks := function.Checks{Sufficient: len(p.Spec.ReadinessGates) == 0}
-	containers := slices.DeleteFunc(slices.Clone(p.Spec.InitContainers), func(c corev1.Container) bool {
-		return c.RestartPolicy == nil || *c.RestartPolicy != corev1.ContainerRestartPolicyAlways
-	})
-	containers = append(containers, p.Spec.Containers...)
+	observerUnready := waitsForObserver(p)
+	checks := function.Checks{Sufficient: len(p.Spec.ReadinessGates) == 0 || observerUnready}
+	containers := slices.DeleteFunc(lastingContainers(&p.Spec), isObserver)
 	statuses := slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses)
 	originals := probesBeforeIstio(containers)
 	for i := range containers {
@@ -45,7 +44,7 @@ func pendingChecks(p *corev1.Pod) *function.Checks {
 		}
 		addCheck(&checks, "readinessProbe", c.ReadinessProbe, c, originals)
 	}
-	if len(checks.Pending) == 0 && checks.Awaited == "" {
+	if len(checks.Pending) == 0 && checks.Awaited == "" && !(observerUnready && checks.Sufficient) {
 		return nil
 	}
 	return &checks

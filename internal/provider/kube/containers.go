@@ -33,7 +33,7 @@ type podContainer struct {
 }
 
 // containers has the ordinary containers and then the native sidecars: the order in which Kubernetes
-// looks for a named port.
+// looks for a named port. The observer is not among them.
 type containers []podContainer
 
 func containersOf(annotations map[string]string, ordinary, init []corev1.Container) containers {
@@ -41,15 +41,15 @@ func containersOf(annotations map[string]string, ordinary, init []corev1.Contain
 	add := func(c *corev1.Container, native bool) {
 		all = append(all, podContainer{
 			name: unique.Make(c.Name), ports: portsOf(c), native: native, maxInflight: maxInflight(c.Env),
-			isDefault: c.Name != "" && c.Name == annotations[defaultContainerKey],
-			hasProbe:  c.ReadinessProbe != nil || c.StartupProbe != nil,
-			hasSettings: slices.ContainsFunc(c.Env, func(e corev1.EnvVar) bool {
-				return e.Name == "fprocess" || e.Name == "max_inflight" || e.Name == manifest.NameVariable
-			}),
+			isDefault:   c.Name != "" && c.Name == annotations[defaultContainerKey],
+			hasProbe:    c.ReadinessProbe != nil || c.StartupProbe != nil,
+			hasSettings: hasSettings(c),
 		})
 	}
 	for i := range ordinary {
-		add(&ordinary[i], false)
+		if !isObserver(ordinary[i]) {
+			add(&ordinary[i], false)
+		}
 	}
 	for i := range init {
 		if policy := init[i].RestartPolicy; policy != nil && *policy == corev1.ContainerRestartPolicyAlways {
@@ -57,6 +57,12 @@ func containersOf(annotations map[string]string, ordinary, init []corev1.Contain
 		}
 	}
 	return all
+}
+
+func hasSettings(c *corev1.Container) bool {
+	return slices.ContainsFunc(c.Env, func(e corev1.EnvVar) bool {
+		return e.Name == "fprocess" || e.Name == "max_inflight" || e.Name == manifest.NameVariable
+	})
 }
 
 // Kubernetes does not mark ordinary containers as sidecars, so their names are the last resort.
@@ -124,7 +130,11 @@ func (all containers) application(r *portRule, port int) int {
 // follows without its settings and Services. It returns -1 if there is none.
 func functionContainer(annotations map[string]string, ordinary []corev1.Container) int {
 	all := containersOf(annotations, ordinary, nil)
-	return all.application(noRule, all.port(noRule))
+	i := all.application(noRule, all.port(noRule))
+	if observer := slices.IndexFunc(ordinary, isObserver); observer >= 0 && observer <= i {
+		i++
+	}
+	return i
 }
 
 // readStates adds the state of each container. It returns why the first one that fails does not run.

@@ -37,6 +37,7 @@ func (v *view) notices(w *workload) (all []notice) {
 	if w.details.probeWarning != "" && len(w.services.ports) > 0 && w.details.spec.ScaleToZero && v.isWatchdog(w) {
 		all = append(all, notice{"ProbeTooSlow", w.details.probeWarning})
 	}
+	all = append(all, observerNotices(w)...)
 	if w.updateStartNotice(); w.startNotice != (notice{}) {
 		all = append(all, w.startNotice)
 	}
@@ -52,10 +53,11 @@ func (v *view) serviceProblem(w *workload) string {
 	return w.services.problem
 }
 
-// isWatchdog reports whether a pod of the function is known to be a fwatchdog.
+// isWatchdog reports whether a pod of the function is known to be a fwatchdog. During a rollout that adds
+// an observer, old pods say nothing about the template.
 func (v *view) isWatchdog(w *workload) bool {
 	e := v.fleet.Get(w.ref)
-	return e != nil && !w.hidden && slices.ContainsFunc(e.Pods(), func(p *fleet.Pod) bool { return p.Status().Kind == fleet.Watchdog })
+	return e != nil && !w.hidden && !w.details.observed && slices.ContainsFunc(e.Pods(), func(p *fleet.Pod) bool { return p.Status().Kind == fleet.Watchdog })
 }
 
 // reportNotices reports new notices once. Every instance logs them, but only the leader sends

@@ -29,8 +29,8 @@ func portRuleOf(name string, template *corev1.PodTemplateSpec, d *details) portR
 	const slimFaasKey = "SlimFaas/Function"
 	r := portRule{workload: name, fixed: d.spec.Port}
 	r.slimFaas = strings.EqualFold(cmp.Or(d.info.Annotations[slimFaasKey], d.info.Labels[slimFaasKey]), "true")
-	if len(template.Spec.Containers) > 0 {
-		r.firstContainer = template.Spec.Containers[0].Name
+	if len(d.containers) > 0 {
+		r.firstContainer = d.containers[0].name.Value()
 	}
 	return r
 }
@@ -198,7 +198,7 @@ func portWarning(w *workload) string {
 	}
 	c := &all[all.application(w.rule, defaultPort)]
 	for _, p := range c.ports {
-		if !isAuxiliary(p.name) && int(p.number) != cmp.Or(w.details.spec.MetricsPort, defaultMetricsPort) {
+		if !isAuxiliary(p.name) && int(p.number) != w.details.metricsPort {
 			return fmt.Sprintf("weir sends requests to the default port %d, but the container %s has other ports, such as %d. "+
 				"Requests fail unless it listens on %[1]d. Name the right port http, or set weir/port.", defaultPort, c.name.Value(), p.number)
 		}

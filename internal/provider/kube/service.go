@@ -359,7 +359,7 @@ func (t *podTemplate) accepts(target int) bool {
 
 // templateOf returns the podTemplate of a workload's pods. Without the setting, the view adds the port.
 func templateOf(template *corev1.PodTemplateSpec, spec *function.Spec) podTemplate {
-	t := podTemplate{labels: template.Labels, port: spec.Port, metricsPort: cmp.Or(spec.MetricsPort, defaultMetricsPort)}
+	t := podTemplate{labels: template.Labels, port: spec.Port, metricsPort: metricsPortOf(template, spec)}
 	t.observed = slices.ContainsFunc(template.Spec.Containers, func(c corev1.Container) bool { return c.Name == contract.ObserverName })
 	for _, c := range containersOf(nil, template.Spec.Containers, template.Spec.InitContainers) {
 		for _, p := range c.ports {

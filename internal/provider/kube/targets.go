@@ -75,7 +75,7 @@ func (t *serviceTargets) of(w *workload) (ports []servicePort) {
 	slices.SortFunc(services, func(a, b *indexedService) int {
 		return cmp.Or(trueFirst(a.name == w.ref.Name, b.name == w.ref.Name), cmp.Compare(a.name, b.name))
 	})
-	metrics := intstr.FromInt(cmp.Or(w.details.spec.MetricsPort, defaultMetricsPort))
+	metrics := intstr.FromInt(w.details.metricsPort)
 	for _, s := range services {
 		for _, p := range s.ports {
 			if !isAuxiliary(p.name) && (p.target != metrics || len(s.ports) == 1) {

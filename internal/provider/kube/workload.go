@@ -120,6 +120,10 @@ type details struct {
 	// probeWarning is the text of the notice ProbeTooSlow, if it applies to a fwatchdog behind its own
 	// Service.
 	probeWarning string
+	// observed: the template has an observer. preStopWarning is the text of the notice NoPreStopHook.
+	observed       bool
+	preStopWarning string
+	metricsPort    int // see metricsPortOf
 }
 
 func (w *workload) objectRef() objectRef {
@@ -160,6 +164,7 @@ func readWorkload(kind string, meta *metav1.ObjectMeta, replicas *int32, labelSe
 		details: &details{
 			spec: spec, invalid: invalid, info: infoOf(meta, template),
 			deletionCost: template.Annotations[deletionCostKey], graceWarning: graceWarning(template), probeWarning: probeWarning(template),
+			observed: observerPort(&template.Spec) != 0, preStopWarning: preStopWarning(template), metricsPort: metricsPortOf(template, &spec),
 		},
 	}
 	w.details.podLabels = labelSetOf(template.Labels)
@@ -194,7 +199,7 @@ func (w *workload) function(hasHPA bool) *function.Function {
 		Ref: w.ref, Kind: w.kind, Spec: w.details.spec, InvalidSettings: w.details.invalid,
 		Replicas: w.replicas, Version: versionOf(w.uid, w.generation), ExternallyScaled: hasHPA,
 		Created: w.created, Info: w.details.info, Reason: w.creation.reason, Message: w.creation.message,
-		ServicePorts: w.services.ports,
+		ServicePorts: w.services.ports, Observed: w.details.observed,
 	}
 	if len(w.pods) > 0 {
 		fn.Pods = make([]function.Pod, len(w.pods))
@@ -460,7 +465,8 @@ type pod struct {
 	// container is the name of the function's container.
 	container unique.Handle[string]
 	// scheduled: it has a node.
-	scheduled bool
+	scheduled   bool
+	hostNetwork bool
 	// info contains the addresses for ports. withAddresses updates both.
 	info  function.Pod
 	ports [2]int
@@ -474,20 +480,22 @@ func readPod(p *corev1.Pod) (namespace string, parsed *pod) {
 			Name: p.Name, UID: string(p.UID), Created: p.CreationTimestamp.Time, Stopping: p.DeletionTimestamp != nil,
 		},
 	}
-	parsed.owner = controllerOf(p)
+	parsed.owner, parsed.hostNetwork = controllerOf(p), p.Spec.HostNetwork
 	if grace := p.Spec.TerminationGracePeriodSeconds; grace != nil {
 		parsed.info.GracePeriod = time.Duration(min(*grace, math.MaxInt32)) * time.Second
 	}
-	parsed.info.Ready, parsed.info.Checks = isReady(p), pendingChecks(p)
+	parsed.info.Ready, parsed.info.Checks, parsed.info.Observer = isReady(p), pendingChecks(p), observerOf(p)
 	parsed.containers = containersOf(p.Annotations, p.Spec.Containers, p.Spec.InitContainers)
 	parsed.failure = parsed.containers.readStates(&p.Status)
 	parsed.choose(noRule)
 	return p.Namespace, parsed
 }
 
-func isReady(p *corev1.Pod) bool {
+func isReady(p *corev1.Pod) bool { return hasCondition(p, corev1.PodReady) }
+
+func hasCondition(p *corev1.Pod, condition corev1.PodConditionType) bool {
 	return slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+		return c.Type == condition && c.Status == corev1.ConditionTrue
 	})
 }
 
