@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"runtime"
 	"runtime/debug"
 	"strconv"
 	"strings"
@@ -20,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/observe"
 	"github.com/weir-run/weir/watchdog"
 )
 
@@ -38,15 +40,22 @@ func main() {
 		os.Exit(watchdog.Probe(os.Environ(), os.Stderr))
 	case *showVersion:
 		log.Printf("Version: %s\tSHA: %s", version, commit)
+	case len(os.Args) > 1 && os.Args[1] == "observe":
+		if err := runObserver(); err != nil {
+			log.Fatal(err)
+		}
 	default:
 		os.Exit(watchdog.ExitCode(run()))
 	}
 }
 
 const usage = `Usage: fwatchdog [flags] [-- COMMAND [ARGUMENT...]]
+       fwatchdog observe
 
 Runs COMMAND, an HTTP server, and forwards requests from port 8080 to it. Without COMMAND,
 the variables fprocess and mode select the handler. All settings are environment variables.
+
+observe runs no handler: as a sidecar, it reports the activity of the pod's TCP connections.
 
 `
 
@@ -113,6 +122,36 @@ func run() error {
 		return err
 	}
 	return w.Run(ctx)
+}
+
+// observerGCPercent lets the observer's heap grow to 1 MB instead of 4 MB. It allocates little.
+const observerGCPercent = 25
+
+// runObserver runs the sidecar. The first stop signal drains it, and the second one ends it.
+func runObserver() error {
+	cfg, err := observe.FromEnviron(os.Environ())
+	if len(os.Args) > 2 {
+		err = fmt.Errorf("observe takes no arguments, but got %q: its settings are environment variables", os.Args[2:])
+	}
+	if err != nil {
+		return err
+	}
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(observerGCPercent)
+	}
+	if os.Getenv("GOMAXPROCS") == "" {
+		runtime.GOMAXPROCS(1) // each further one costs memory and wake-ups
+	}
+	signals := make(chan os.Signal, 2)
+	signal.Notify(signals, watchdog.StopSignals()...)
+	signal.Ignore(syscall.SIGPIPE)
+	ctx, drain := context.WithCancelCause(context.Background())
+	go func() {
+		drain(errors.New(unix.SignalName((<-signals).(syscall.Signal))))
+		<-signals
+		os.Exit(0)
+	}()
+	return observe.Run(ctx, cfg, log.Printf)
 }
 
 // parentGrace is how long requests may take to finish after the end of the weir that has started this

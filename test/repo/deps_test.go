@@ -35,6 +35,7 @@ var layers = map[string]struct {
 	"internal/autoscaler":                {3, []string{"github.com/prometheus/client_golang/", "github.com/prometheus/common/"}},
 	"internal/queue":                     {2, []string{"github.com/prometheus/client_golang/"}},
 	"internal/manifest":                  {1, []string{"k8s.io/", "github.com/openfaas/faas-provider/"}},
+	"internal/observe":                   {1, nil},
 	"internal/fleet":                     {1, nil},
 	"internal/proxy":                     {1, nil},
 	"limiter/guard":                      {1, nil},

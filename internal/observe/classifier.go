@@ -1,0 +1,292 @@
+package observe
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/weir-run/weir/internal/contract"
+)
+
+const (
+	// maxConnections limits the table of open connections to about 10 MB.
+	maxConnections = 65536
+	// keptDumps is how many dumps may lack a connection before it is forgotten. Its event may be on the way,
+	// and a dump can skip a socket while others come and go.
+	keptDumps = 4
+	// silentTime is how long a TCP probe may stay connected on an overloaded node.
+	silentTime = 2 * time.Second
+)
+
+// classifier decides which traffic is activity. It gets all times from its caller.
+type classifier struct {
+	start     time.Time
+	cfg       Config
+	rules     contract.ObserverRules // from weir
+	listeners listeners
+	probes    probes
+
+	connections map[uint64]*connection // by cookie
+	dump        uint32                 // the number of the last one
+	overflow    bool                   // it did not fit into the table
+
+	requests        float64
+	countedClosings uint64
+	lastActive      time.Duration
+	recent          []peerActivity // the latest is last
+	// inFlight is sampled by the dumps, and inFlightSeconds is its integral up to integrated. Closings
+	// do not lower the sample, because the connections that replace them are only in the next dump.
+	sampled         int
+	inFlightSeconds float64
+	integrated      time.Duration
+}
+
+type peerActivity struct {
+	endpoint
+	state string
+	at    time.Time
+}
+
+// report has the values of the metrics.
+type report struct {
+	requests, inFlightSeconds float64
+	inFlight                  int
+	lastActive                time.Time
+	peers                     []peerActivity
+	unsupported, lost, stale  bool
+}
+
+func newClassifier(cfg Config, now time.Time) *classifier {
+	c := &classifier{start: now, cfg: cfg, connections: map[uint64]*connection{}, listeners: listeners{seen: map[uint16]time.Time{}}}
+	c.probes.count = c.countVisit
+	return c
+}
+
+// clock returns the time since the start. It is not affected by changes of the system's time.
+func (c *classifier) clock(now time.Time) time.Duration { return now.Sub(c.start) }
+
+func (c *classifier) setRules(rules contract.ObserverRules, now time.Time) {
+	sameProbes := slices.Equal(rules.Probes, c.rules.Probes)
+	if sameProbes && slices.Equal(rules.IgnorePeers, c.rules.IgnorePeers) && slices.Equal(rules.IgnorePorts, c.rules.IgnorePorts) &&
+		rules.BusyWhileConnected == c.rules.BusyWhileConnected {
+		return
+	}
+	c.rules = rules
+	c.missed(now, 0)
+	if !sameProbes {
+		c.probes.set(rules.Probes)
+	}
+	for cookie, conn := range c.connections {
+		if c.ignores(conn.endpoint) {
+			delete(c.connections, cookie)
+		}
+	}
+	c.recent = slices.DeleteFunc(c.recent, func(p peerActivity) bool { return c.ignores(p.endpoint) })
+}
+
+func (c *classifier) ignores(e endpoint) bool {
+	has := func(p netip.Prefix) bool { return p.Contains(e.peer) }
+	return e.port == c.cfg.Port || slices.Contains(c.rules.IgnorePorts, e.port) || slices.Contains(c.cfg.Rules.IgnorePorts, e.port) ||
+		slices.ContainsFunc(c.rules.IgnorePeers, has) || slices.ContainsFunc(c.cfg.Rules.IgnorePeers, has)
+}
+
+// missed records a time that was not observed, with an estimate of its requests. It counts as activity.
+func (c *classifier) missed(now time.Time, requests float64) {
+	c.lastActive, c.requests = max(c.lastActive, c.clock(now)), c.requests+requests
+}
+
+func (c *classifier) count(e endpoint, at time.Duration, requests float64) {
+	c.lastActive, c.requests = max(c.lastActive, at), c.requests+requests
+	p := peerActivity{e, contract.PeerActive, c.start.Add(at)}
+	if i := slices.IndexFunc(c.recent, func(p peerActivity) bool { return p.endpoint == e }); i >= 0 {
+		if c.recent[i].at.After(p.at) {
+			return
+		}
+		c.recent = slices.Delete(c.recent, i, i+1)
+	} else if len(c.recent) == contract.MaxReportedPeers {
+		c.recent = slices.Delete(c.recent, 0, 1)
+	}
+	c.recent = append(c.recent, p)
+}
+
+// countVisit counts a short connection that is not a probe.
+func (c *classifier) countVisit(v visit) {
+	c.countedClosings++
+	c.count(v.endpoint, v.end, 1)
+}
+
+func (c *classifier) beginDump(time.Time) { c.dump, c.overflow = c.dump+1, false }
+
+// open takes a socket of a dump.
+func (c *classifier) open(s *socket, now time.Time) {
+	if s.state == stateListen {
+		c.addListener(s.local.Port(), now)
+		return
+	}
+	t, conn := c.clock(now), c.connections[s.cookie]
+	if conn == nil {
+		e := endpoint{s.peer.Addr(), s.local.Port()}
+		if !c.listeners.has(e.port) || c.ignores(e) {
+			return
+		}
+		if len(c.connections) >= maxConnections {
+			c.overflow = true
+			c.missed(now, 0)
+			return
+		}
+		conn = &connection{endpoint: e, firstSeen: t - max(s.sinceIn, s.sinceOut)}
+		c.connections[s.cookie] = conn
+	}
+	conn.dump = c.dump
+	conn.halfClosed = s.state == stateCloseWait
+	conn.finished = s.state != stateEstablished && s.state != stateCloseWait
+	if !conn.counts {
+		if s.dataIn == 0 {
+			// A TCP probe does not stay, whatever the server sends.
+			if s.dataOut == 0 || s.state != stateEstablished || t-conn.firstSeen < silentTime {
+				return
+			}
+		} else if conn.heldUntil = conn.firstSeen + c.probes.patience(newVisit(s, t, conn.firstSeen)); t < conn.heldUntil {
+			return
+		}
+	}
+	c.judge(conn, s, t, false)
+}
+
+// judge accounts for the new traffic of a connection that is not a probe.
+func (c *classifier) judge(conn *connection, s *socket, t time.Duration, closed bool) {
+	d := s.minus(conn.judged)
+	if d.dataIn == 0 || d.in == 0 { // a FIN, or a retransmission
+		d.in, d.dataIn = 0, 0
+	}
+	if d.in == 0 && d.out == 0 {
+		conn.judged = s.counters
+		return
+	}
+	if are, complete := conn.pings(d); complete {
+		conn.judged, conn.pingSince = s.counters, 0
+		return
+	} else if are && !closed {
+		if conn.pingSince = cmp.Or(conn.pingSince, t); t-conn.pingSince < pingTime {
+			return
+		}
+	}
+	requests := requestsIn(d)
+	if !conn.counts {
+		requests = max(1, requests)
+	}
+	conn.active = t - min(s.sinceIn, s.sinceOut)
+	c.count(conn.endpoint, conn.active, requests)
+	if wait := waitTime(s, d, conn.waitsUntil > t); wait == forever {
+		conn.waitsUntil = forever
+	} else {
+		conn.waitsUntil = conn.active + wait
+	}
+	conn.judged, conn.pingSince, conn.counts, conn.heldUntil = s.counters, 0, true, 0
+}
+
+func (c *classifier) addListener(port uint16, now time.Time) {
+	for _, inbound := range c.listeners.add(port, now) {
+		c.closed(&inbound.socket, inbound.at)
+	}
+}
+
+func (c *classifier) endDump(now time.Time) {
+	c.advance(now)
+	c.listeners.expire(now)
+	c.sampled = 0
+	t := c.clock(now)
+	for cookie, conn := range c.connections {
+		if c.dump-conn.dump > keptDumps {
+			delete(c.connections, cookie)
+		} else if c.busy(conn, t) != "" {
+			c.sampled++
+		}
+	}
+}
+
+// busy returns why a connection is in flight, or "".
+func (c *classifier) busy(conn *connection, t time.Duration) string {
+	switch {
+	case conn.dump != c.dump, conn.finished:
+		return ""
+	case conn.waitsUntil > t:
+		return contract.PeerWaiting
+	case !c.rules.BusyWhileConnected && !c.cfg.Rules.BusyWhileConnected, conn.halfClosed:
+		return ""
+	case conn.counts, conn.heldUntil == 0 && t-conn.firstSeen >= silentTime:
+		return contract.PeerConnected
+	}
+	return ""
+}
+
+// closed takes a socket that the kernel has destroyed.
+func (c *classifier) closed(s *socket, now time.Time) {
+	t, e, conn := c.clock(now), endpoint{s.peer.Addr(), s.local.Port()}, c.connections[s.cookie]
+	switch {
+	case conn != nil:
+		delete(c.connections, s.cookie)
+		if c.busy(conn, t) != "" {
+			c.count(e, t, 0)
+		}
+	case s.peer.Port() == 0:
+		if s.allOut == 0 && e.port != 0 { // otherwise it has failed to connect
+			c.addListener(e.port, now)
+		}
+		return
+	case s.dataIn == 0 && s.dataOut == 0, c.ignores(e):
+		return
+	case !c.listeners.has(e.port):
+		c.listeners.unknown = append(c.listeners.unknown, closing{*s, now})
+		return
+	default:
+		conn = &connection{endpoint: e, firstSeen: t - max(s.sinceIn, s.sinceOut)}
+	}
+	switch {
+	case conn.counts:
+		if s.dataIn != conn.judged.dataIn || s.out != conn.judged.out {
+			c.countedClosings++
+			c.judge(conn, s, t, true)
+		}
+	case s.dataIn > 0:
+		c.probes.add(newVisit(s, t, conn.firstSeen), t)
+	case tookData(s):
+		c.countVisit(visit{endpoint: e, end: t})
+	}
+}
+
+// tookData reports whether a client that has sent no data has read the server's, and has closed normally.
+// A TCP probe resets the connection, or closes it before the data arrives, which is then not acknowledged.
+func tookData(s *socket) bool { return s.out > 0 && s.in == 1 && s.acked >= s.out }
+
+// advance lets time pass.
+func (c *classifier) advance(now time.Time) {
+	if t := c.clock(now); t > c.integrated {
+		c.inFlightSeconds += float64(c.sampled) * (t - c.integrated).Seconds()
+		c.integrated = t
+		c.probes.advance(t)
+	}
+}
+
+func (c *classifier) report(now time.Time, withPeers bool) report {
+	c.advance(now)
+	t := c.clock(now)
+	// The time is relative to now, so that it follows changes of the system's time.
+	r := report{requests: c.requests, inFlightSeconds: c.inFlightSeconds, lastActive: now.Add(c.lastActive - t), stale: c.overflow}
+	add := func(p peerActivity) {
+		if withPeers && len(r.peers) < contract.MaxReportedPeers && !slices.ContainsFunc(r.peers, func(q peerActivity) bool { return q.endpoint == p.endpoint }) {
+			r.peers = append(r.peers, p)
+		}
+	}
+	for _, conn := range c.connections {
+		if state := c.busy(conn, t); state != "" {
+			r.inFlight++
+			add(peerActivity{conn.endpoint, state, c.start.Add(max(conn.active, conn.firstSeen))})
+		}
+	}
+	for _, p := range slices.Backward(c.recent) {
+		add(p)
+	}
+	return r
+}

@@ -1,0 +1,102 @@
+package observe
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/function"
+	"github.com/weir-run/weir/internal/settings"
+)
+
+// Config has the observer's settings.
+type Config struct {
+	Port uint16
+	// Rules apply in addition to those that weir sends.
+	Rules contract.ObserverRules
+}
+
+// FromEnviron reads the settings from variables in the format of os.Environ. The error lists all invalid ones.
+func FromEnviron(environ []string) (Config, error) {
+	env, cfg := settings.Environ(environ), Config{Port: contract.ObserverPort}
+	var invalid []error
+	read := func(name, expected string, parse func(string) bool) {
+		for _, name := range []string{"WATCHDOG_" + strings.ToUpper(name), name} {
+			if value := env[name]; value != "" {
+				if !parse(value) {
+					invalid = append(invalid, settings.NewError(name, value, expected))
+				}
+				return
+			}
+		}
+	}
+	list := func(items string) string {
+		return fmt.Sprintf("up to %d %s, separated by commas", function.MaxIgnored, items)
+	}
+	read(contract.ObserverPortVariable, "a port from 1 to 65535", func(text string) (ok bool) {
+		cfg.Port, ok = parsePort(text)
+		return ok
+	})
+	read("observe_ignore_peers", list("IP addresses or ranges such as 10.1.0.0/16"), func(text string) bool {
+		return parseList(&cfg.Rules.IgnorePeers, text, function.ParsePeer)
+	})
+	read("observe_ignore_ports", list("port numbers"), func(text string) bool {
+		return parseList(&cfg.Rules.IgnorePorts, text, parsePort)
+	})
+	read("observe_busy_while_connected", "true or false", func(text string) bool {
+		on, err := strconv.ParseBool(text)
+		cfg.Rules.BusyWhileConnected = on
+		return err == nil
+	})
+	return cfg, errors.Join(invalid...)
+}
+
+func parsePort(text string) (uint16, bool) {
+	port, err := strconv.ParseUint(text, 10, 16)
+	return uint16(port), err == nil && port > 0
+}
+
+func parseList[T any](to *[]T, list string, parse func(string) (T, bool)) bool {
+	for text := range strings.SplitSeq(list, ",") {
+		if text = strings.TrimSpace(text); text == "" {
+			continue
+		}
+		item, ok := parse(text)
+		if !ok || len(*to) == function.MaxIgnored {
+			return false
+		}
+		*to = append(*to, item)
+	}
+	return true
+}
+
+// parseRules reads the value of contract.HeaderObserverRules. It accepts unknown fields and drops probes of
+// unknown kinds, because weir may be newer than the sidecar.
+func parseRules(text string) (rules contract.ObserverRules, err error) {
+	if len(text) > contract.MaxObserverRules {
+		return rules, fmt.Errorf("it is longer than %d bytes", contract.MaxObserverRules)
+	}
+	if err := json.Unmarshal([]byte(text), &rules); err != nil {
+		return rules, err
+	}
+	switch {
+	case len(rules.Probes) > contract.MaxObserverProbes, len(rules.IgnorePeers) > contract.MaxObserverPeers, len(rules.IgnorePorts) > contract.MaxObserverPorts:
+		return rules, fmt.Errorf("it has more than %d probes, %d peers or %d ports", contract.MaxObserverProbes, contract.MaxObserverPeers, contract.MaxObserverPorts)
+	case slices.ContainsFunc(rules.IgnorePeers, func(p netip.Prefix) bool { return p.Bits() <= 0 }):
+		return rules, errors.New("a peer is empty, or includes all addresses")
+	}
+	for _, p := range rules.Probes {
+		if p.PeriodSeconds < 1 || min(p.TimeoutSeconds, p.DelaySeconds) < 0 || max(p.PeriodSeconds, p.TimeoutSeconds, p.DelaySeconds) > 1<<31-1 {
+			return rules, errors.New("the period, timeout or delay of a probe is out of range")
+		}
+	}
+	rules.Probes = slices.DeleteFunc(rules.Probes, func(p contract.ObserverProbe) bool {
+		return !slices.Contains([]contract.ProbeKind{contract.ProbeHTTP, contract.ProbeHTTPS, contract.ProbeGRPC, contract.ProbeExec}, p.Kind)
+	})
+	return rules, nil
+}
