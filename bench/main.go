@@ -7,6 +7,7 @@
 //	go run ./bench -of-watchdog path/to/of-watchdog   also compare with of-watchdog
 //	go run ./bench -only gateway                      measure only weir
 //	go run ./bench -only async                        measure only weir's async calls
+//	go run ./bench -only sidecar                      measure only fwatchdog observe
 //	go run ./bench -sweep docs/backpressure           measure the data of docs/BACKPRESSURE.md
 //
 // It prints Markdown tables, and exits with 1 if a requirement is not met. The flag -h lists
@@ -31,6 +32,8 @@
 //     also gets /system/function/NAME on a reused connection for each request, and decodes the JSON.
 //   - The functions of the gateway cases are url: entries of a stack file, so that only the
 //     handler is behind weir. Those of the async cases are real fwatchdogs.
+//   - The sidecar cases run in two network namespaces of their own, and need ip and nsenter. They are
+//     skipped without root or user namespaces. No other observer may run on the machine.
 //   - of-watchdog always uses port 8081 for its metrics, so that port must be free.
 //
 // The function of each case describes its load.
@@ -79,6 +82,9 @@ var cases = []struct {
 	{"async enqueue, synced to disk", asyncSynced},
 	{"async processing", asyncProcessing},
 	{"async long queue", asyncLongQueue},
+	{"sidecar idle", inPod("idle")},
+	{"sidecar open connections", inPod("connections")},
+	{"sidecar throughput", inPod("throughput")},
 }
 
 // Prefixes of the cases that need weir.

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -128,4 +129,21 @@ func formatMedian(values []float64) string {
 // formatMedianInt is formatMedian for large numbers.
 func formatMedianInt(values []float64) string {
 	return fmt.Sprintf("%.0f (%.0f to %.0f)", median(values), quantile(values, 0.25), quantile(values, 0.75))
+}
+
+// geometricMean returns the geometric mean of independent ratios, with its 95 % confidence interval,
+// which is too narrow for less than about 30 of them. Unlike the median, it includes costs that only
+// some rounds have.
+func geometricMean(ratios []float64) (mean, low, high float64) {
+	n := float64(len(ratios))
+	var center, squares float64
+	for _, ratio := range ratios {
+		center += math.Log(ratio) / n
+	}
+	for _, ratio := range ratios {
+		deviation := math.Log(ratio) - center
+		squares += deviation * deviation
+	}
+	margin := 2 * math.Sqrt(squares/(n-1)/n)
+	return math.Exp(center), math.Exp(center - margin), math.Exp(center + margin)
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 )
@@ -53,5 +54,21 @@ func TestSumMetric(t *testing.T) {
 	}
 	if _, err := sumMetric(text, "c"); err == nil {
 		t.Error("no error for an invalid value")
+	}
+}
+
+func TestGeometricMean(t *testing.T) {
+	for _, c := range []struct {
+		ratios []float64
+		want   string
+	}{
+		{[]float64{0.9, 0.9, 0.9}, "0.900 0.900 0.900"},
+		{[]float64{0.5, 2}, "1.000 0.250 4.000"},
+		{[]float64{1, 1, 1, 1.0 / 16}, "0.500 0.125 2.000"},
+	} {
+		mean, low, high := geometricMean(c.ratios)
+		if got := fmt.Sprintf("%.3f %.3f %.3f", mean, low, high); got != c.want {
+			t.Errorf("mean and interval of %v: %s, expected %s", c.ratios, got, c.want)
+		}
 	}
 }
