@@ -35,6 +35,7 @@ func start(change func(*weir)) {
 		fmt.Fprintln(flag.CommandLine.Output(), "weir reads its settings from environment variables: see docs/CONFIG-WEIR.md\n"+
 			"  -version      print the version and exit\n"+
 			"  up [-f FILE]  build the functions of a stack file and run them on this machine: see docs/STACK.md\n"+
+			"  inject [FILE] add the sidecar that lets any Deployment scale to zero: see weir inject --help\n"+
 			"  generate      print the Kubernetes objects for a stack file: see docs/KUBERNETES.md")
 	}
 	showVersion := flag.Bool("version", false, "print the version and exit")
@@ -60,6 +61,9 @@ func start(change func(*weir)) {
 func run(change func(*weir), out *logs.Writer) error {
 	if flag.Arg(0) == "generate" {
 		return generate(flag.Args()[1:])
+	}
+	if flag.Arg(0) == "inject" {
+		return injectCommand(flag.Args()[1:], os.Stdin, os.Stdout, os.Stderr)
 	}
 	var project *build.Project
 	if flag.Arg(0) == "up" {

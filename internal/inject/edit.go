@@ -1,0 +1,275 @@
+package inject
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+)
+
+// editor finds the changes to the text of a document that give it another value.
+type editor struct {
+	style
+	source string
+	edits  []edit
+	// changed has the new values of anchors.
+	changed map[*node]*node
+}
+
+type edit struct {
+	start, end int
+	text       string
+}
+
+// rewrite returns the text of d, whose value is old, with the value want. It parses the result, and fails
+// unless that has exactly this value.
+func rewrite(d document, old, want *node, newline string) (string, error) {
+	e := editor{style: style{json: old.flow, step: "  "}, source: d.text, changed: map[*node]*node{}}
+	e.change(old, want, nil, old.flow)
+	d.text = applyEdits(d.text, e.edits, newline)
+	got, err := d.parse()
+	if err == nil && equal(got, want) {
+		return d.text, nil
+	}
+	if alias := e.leak(old, want); alias != nil {
+		return "", problemAt(alias.target.start, "cannot change the value with the anchor &%s, because its aliases would change too: "+
+			"replace *%[1]s with a copy of the value", alias.target.anchor)
+	}
+	at := old.start
+	if len(e.edits) > 0 {
+		at = e.edits[0].start
+	}
+	return "", problemAt(at, "cannot edit this object without changing something else: write it without merge keys, tags and explicit keys (?)")
+}
+
+func applyEdits(source string, edits []edit, newline string) string {
+	// Of two insertions at one place, the inner one was made first.
+	slices.SortStableFunc(edits, func(a, b edit) int { return cmp.Or(a.start-b.start, a.end-b.end) })
+	var b strings.Builder
+	done := 0
+	for _, e := range edits {
+		b.WriteString(source[done:max(done, e.start)])
+		b.WriteString(strings.ReplaceAll(e.text, "\n", newline))
+		done = max(done, e.end)
+	}
+	return b.String() + source[done:]
+}
+
+// leak returns an alias in old whose anchor gets a value that the alias should not get.
+func (e *editor) leak(old, want *node) *node {
+	if old.target != nil {
+		if now := e.changed[old.target]; now != nil && !equal(now, want) {
+			return old
+		}
+		return nil
+	}
+	wanted := byName(want.entries())
+	for _, f := range old.written {
+		if alias := e.leak(f.value, wanted[f.name]); alias != nil {
+			return alias
+		}
+	}
+	for i, item := range old.items {
+		var next *node
+		if i < len(want.list()) {
+			next = want.items[i]
+		}
+		if alias := e.leak(item, next); alias != nil {
+			return alias
+		}
+	}
+	return nil
+}
+
+func (e *editor) put(start, end int, text string) { e.edits = append(e.edits, edit{start, end, text}) }
+
+// indent returns spaces up to the column of an offset.
+func (e *editor) indent(offset int) string {
+	return strings.Repeat(" ", offset-lineStart(e.source, offset))
+}
+
+// margin returns the space before an offset, if nothing else precedes it on its line.
+func (e *editor) margin(offset int) (string, bool) {
+	before := strings.TrimRight(e.source[:offset], " \t")
+	return e.source[len(before):offset], strings.HasSuffix(before, "\n")
+}
+
+// change edits old, which is the value of key, or an item if that is nil.
+func (e *editor) change(old, want, key *node, inFlow bool) {
+	if old == want {
+		return
+	}
+	if old.anchor != "" {
+		e.changed[old] = want
+	}
+	switch {
+	case old.target != nil:
+		e.changeAlias(old, want)
+	case want.from != old || want.kind != old.kind || !old.flow && !isBlock(want):
+		e.replace(old, want, key, inFlow)
+	case old.kind == mapping:
+		e.changeMapping(old, want, key)
+	default:
+		e.changeList(old, want, key)
+	}
+}
+
+// changeAlias leaves the anchor alone. A mapping that only gains or changes fields keeps the alias, in a merge key.
+func (e *editor) changeAlias(old, want *node) {
+	base := cmp.Or(e.changed[old.target], old)
+	if equal(base, want) {
+		return
+	}
+	had, wanted := byName(base.fields), byName(want.fields)
+	if base.kind != mapping || want.kind != mapping || slices.ContainsFunc(base.fields, func(f field) bool { return wanted[f.name] == nil }) {
+		e.put(old.start, old.end, e.inline(want))
+		return
+	}
+	own := slices.DeleteFunc(slices.Clone(want.fields), func(f field) bool { return equal(had[f.name], f.value) })
+	e.put(old.start, old.end, "{<<: "+e.source[old.start:old.end]+", "+e.inline(&node{kind: mapping, fields: own})[1:])
+}
+
+// replace writes a value anew.
+func (e *editor) replace(old, want, key *node, inFlow bool) {
+	line := e.inline(want)
+	if want.kind == null && want.spelling == "" && !e.json {
+		line = ""
+	}
+	switch empty := old.start == old.end; {
+	case inFlow || key == nil || !empty && (old.flow || !isBlock(old)):
+		e.put(old.start, old.end, line)
+	case empty && isBlock(want):
+		end := lineEnd(e.source, old.end)
+		e.put(end, end, e.block(want, e.indent(key.start)+e.step))
+	case empty:
+		e.put(old.start, old.end, " "+line)
+	default:
+		colon := min(skipSpace(e.source, key.end)+1, len(e.source))
+		e.put(colon, colon, strings.TrimRight(" "+line, " "))
+		e.put(lineEnd(e.source, colon), lineEnd(e.source, old.end), "")
+	}
+}
+
+// entry is the text of a field or an item.
+type entry struct {
+	start, end int
+	deleted    bool
+}
+
+func (e *editor) changeMapping(old, want, key *node) {
+	if key != nil && len(old.written) > 0 {
+		outer, keyIsFirst := e.margin(key.start)
+		if inner, first := e.margin(old.written[0].key.start); first && keyIsFirst && len(inner) > len(outer) {
+			e.step = inner[len(outer):]
+		}
+	}
+	wanted, had, written := byName(want.fields), byName(old.fields), byName(old.written)
+	var entries []entry
+	kept := 0
+	for _, f := range old.written {
+		value := wanted[f.name]
+		// A field that only overrode a merge key is not needed any more.
+		deleted := f.name != mergeKey && (value == nil || value != f.value && equal(value, find(old.inherited, f.name)))
+		if !deleted {
+			kept++
+			if value != nil {
+				e.change(f.value, value, f.key, old.flow)
+			}
+		}
+		entries = append(entries, entry{f.key.start, f.value.end, deleted})
+	}
+	added := &node{kind: mapping}
+	for _, f := range want.fields {
+		if written[f.name] == nil && f.value != had[f.name] {
+			added.fields = append(added.fields, f)
+		}
+	}
+	if merged := written[mergeKey]; merged != nil && merged.target != nil && kept == 1 && !isBlock(added) && strings.HasPrefix(e.source[old.start:], "{<<: *") {
+		e.put(old.start, old.end, e.source[merged.start:merged.end]) // undoes changeAlias
+		return
+	}
+	e.changeEntries(old, entries, added)
+}
+
+// changeList deletes and changes items, and adds items at the end.
+func (e *editor) changeList(old, want, key *node) {
+	var entries []entry
+	rest, dash := want.items, old.open
+	for _, item := range old.items {
+		deleted := len(rest) == 0 || rest[0].origin() != item
+		if !deleted {
+			e.change(item, rest[0], nil, old.flow)
+			rest = rest[1:]
+		}
+		if old.flow {
+			dash = item.start
+		}
+		entries = append(entries, entry{dash, item.end, deleted})
+		dash = skipSpace(e.source, item.end)
+	}
+	if key != nil && !old.flow {
+		e.listStep = strings.TrimPrefix(e.indent(old.open), e.indent(key.start))
+	}
+	e.changeEntries(old, entries, listOf(rest...))
+}
+
+// changeEntries deletes entries of a collection, and appends those of added.
+func (e *editor) changeEntries(old *node, entries []entry, added *node) {
+	if old.flow {
+		e.changeFlowEntries(old, entries, added)
+		return
+	}
+	for i, x := range entries {
+		if !x.deleted {
+			continue
+		}
+		if margin, first := e.margin(x.start); first || i == len(entries)-1 {
+			e.put(x.start-len(margin), lineEnd(e.source, x.end), "")
+		} else { // it follows a dash, and the next entry takes its place
+			e.put(x.start, entries[i+1].start, "")
+		}
+	}
+	if isBlock(added) {
+		end := lineEnd(e.source, old.end)
+		e.put(end, end, e.block(added, e.indent(entries[0].start)))
+	}
+}
+
+func (e *editor) changeFlowEntries(old *node, entries []entry, added *node) {
+	kept := false
+	for i, x := range entries {
+		switch {
+		case !x.deleted:
+			kept = true
+		case kept:
+			e.put(entries[i-1].end, x.end, "")
+		case i < len(entries)-1:
+			e.put(x.start, entries[i+1].start, "")
+		default:
+			e.put(x.start, x.end, "")
+			if next := skipSpace(e.source, x.end); strings.HasPrefix(e.source[next:], ",") {
+				e.put(next, next+1, "")
+			}
+		}
+	}
+	at, margin, ownLines := old.open+1, "", false
+	if len(entries) > 0 {
+		last := entries[len(entries)-1]
+		at = last.end
+		margin, ownLines = e.margin(last.start)
+	}
+	separator, render := ", ", e.inline
+	if ownLines {
+		separator, render = ",\n"+margin, func(n *node) string { return e.indented(n, margin) }
+	}
+	var parts []string
+	for _, f := range added.fields {
+		parts = append(parts, e.key(f)+": "+render(f.value))
+	}
+	for _, item := range added.items {
+		parts = append(parts, render(item))
+	}
+	if kept {
+		parts = slices.Insert(parts, 0, "")
+	}
+	e.put(at, at, strings.Join(parts, separator))
+}

@@ -1,0 +1,286 @@
+// Package inject adds the sidecar weir-observer to the workloads in Kubernetes manifests, and removes it.
+// It edits the text of the manifests, so that all other lines stay as they are.
+package inject
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/weir-run/weir/internal/function"
+)
+
+// MaxInput is the size in bytes that all inputs together may have.
+const MaxInput = 16 << 20
+
+// chartVersion is the appVersion of chart/Chart.yaml.
+const chartVersion = "0.1.0"
+
+const imageRepository = "ghcr.io/weir-run/fwatchdog"
+
+var (
+	// release matches the version of a release. Those of git describe begin with v, or have no dots.
+	release        = regexp.MustCompile(`^\d+\.\d+\.\d+(-[\w.-]+)?$`)
+	imageReference = regexp.MustCompile(`^[\w\[][\w.:/@\[\]+-]*$`)
+)
+
+// DefaultImage returns the image of the sidecar for a version of weir.
+func DefaultImage(version string) string {
+	if !release.MatchString(version) {
+		version = chartVersion
+	}
+	return imageRepository + ":" + version
+}
+
+// Options are the flags of weir inject.
+type Options struct {
+	Remove bool
+	// Image also replaces the image of an existing sidecar. Without it, a new one gets DefaultImage(Version).
+	Image, Version string
+	// ZeroAfter is the value of weir/zero-after, if it is not empty.
+	ZeroAfter string
+	// BusyWhileConnected is the value of weir/busy-while-connected, if it is not empty.
+	BusyWhileConnected string
+	// Only has the names of the workloads to change. If it is empty, all are changed.
+	Only []string
+}
+
+func (o Options) check() error {
+	if o.Remove && o.Image+o.ZeroAfter+o.BusyWhileConnected != "" {
+		return errors.New("--remove cannot be combined with --image, --zero-after or --busy-while-connected")
+	}
+	if o.Image != "" && !imageReference.MatchString(o.Image) {
+		return fmt.Errorf("--image is %q, expected an image such as %s", o.Image, DefaultImage(o.Version))
+	}
+	_, _, invalid := function.Parse(function.Sources{Annotations: map[string]string{keyFunction: "true", keyZeroAfter: o.ZeroAfter}})
+	if len(invalid) > 0 {
+		return fmt.Errorf("--zero-after is %q, expected %s", o.ZeroAfter, invalid[0].Expected)
+	}
+	return nil
+}
+
+// Input is a file with manifests in YAML or JSON.
+type Input struct {
+	Name string
+	Open func() (io.ReadCloser, error)
+}
+
+// Run returns the manifests of all inputs as one stream, and warnings for the user. An error in a manifest
+// names its input and line.
+func Run(inputs []Input, o Options) (output string, warnings []string, err error) {
+	if err := o.check(); err != nil {
+		return "", nil, err
+	}
+	sources, err := readAll(inputs)
+	if err != nil {
+		return "", nil, err
+	}
+	r := &run{Options: o, seen: map[string]bool{}}
+	for i, source := range sources {
+		r.name, r.source, r.line, r.counted = inputs[i].Name, strings.TrimPrefix(source, byteOrderMark), 1, 0
+		result, err := r.file()
+		if p, ok := errors.AsType[*problem](err); ok {
+			err = fmt.Errorf("%s: %w", r.position(p.offset), err)
+		}
+		if err != nil {
+			return "", nil, err
+		}
+		if len(sources) == 1 && strings.HasPrefix(source, byteOrderMark) {
+			result = byteOrderMark + result
+		}
+		sources[i] = result
+	}
+	for _, name := range o.Only {
+		if !r.seen[name] {
+			return "", nil, fmt.Errorf("--only: the input has no Deployment or StatefulSet called %q", name)
+		}
+	}
+	switch {
+	case r.handled > 0:
+	case o.Remove:
+		r.warnings = append(r.warnings, "nothing was removed: the input has no workload that weir inject has changed")
+	default:
+		r.warnings = append(r.warnings, "nothing was injected: the input has no Deployment or StatefulSet that can get the sidecar")
+	}
+	return join(sources), r.warnings, nil
+}
+
+func readAll(inputs []Input) ([]string, error) {
+	var sources []string
+	left := int64(MaxInput)
+	for _, input := range inputs {
+		file, err := input.Open()
+		if err != nil {
+			return nil, err
+		}
+		var b strings.Builder
+		n, err := io.Copy(&b, io.LimitReader(file, left+1))
+		_ = file.Close() // it was only read
+		if err != nil {
+			return nil, err
+		}
+		if left -= n; left < 0 {
+			return nil, fmt.Errorf("%s: the input is larger than the limit of %d MiB: split it", input.Name, MaxInput>>20)
+		}
+		sources = append(sources, b.String())
+	}
+	return sources, nil
+}
+
+// join makes one stream of several valid files: JSON if all are JSON, else YAML.
+func join(files []string) string {
+	if len(files) == 1 {
+		return files[0]
+	}
+	var parts []string
+	allJSON := true
+	for _, file := range files {
+		documents, _ := split(file)
+		if len(documents) == 0 {
+			continue
+		}
+		// JSON objects that follow each other need markers in YAML.
+		var markers []edit
+		for i, d := range documents {
+			if i > 0 && d.json {
+				if end := documents[i-1].offset + len(documents[i-1].text); strings.TrimSpace(file[end:d.offset]) == "" {
+					markers = append(markers, edit{end, d.offset, "\n---\n"})
+				}
+			}
+		}
+		allJSON = allJSON && documents[0].json && len(markers) == len(documents)-1 && strings.TrimSpace(file[:documents[0].offset]) == ""
+		file = strings.TrimSuffix(applyEdits(file, markers, "\n"), "\n") + "\n"
+		if !isMarker(file[skipSpace(file, 0):], "---") && (len(parts) > 0 || documents[0].json) {
+			file = "---\n" + file
+		}
+		parts = append(parts, file)
+	}
+	if allJSON {
+		return strings.Join(files, "")
+	}
+	return strings.Join(parts, "")
+}
+
+// run is the state of Run.
+type run struct {
+	Options
+	seen     map[string]bool // names of workloads
+	handled  int
+	warnings []string
+
+	name, source  string // of the current file
+	line, counted int    // the line at the offset counted
+	document      document
+	// adopted are the objects of the document that are also printed unchanged, see needsAdoption.
+	adopted []*node
+}
+
+// position returns FILE:LINE for an offset of the current file.
+func (r *run) position(offset int) string {
+	offset = max(0, min(offset, len(r.source)-1))
+	if offset < r.counted {
+		r.line -= strings.Count(r.source[offset:r.counted], "\n")
+	} else {
+		r.line += strings.Count(r.source[r.counted:offset], "\n")
+	}
+	r.counted = offset
+	return fmt.Sprintf("%s: line %d", r.name, r.line)
+}
+
+func (r *run) file() (string, error) {
+	if err := checkText(r.source); err != nil {
+		return "", err
+	}
+	newline := "\n"
+	if strings.HasSuffix(r.source[:lineEnd(r.source, 0)], "\r\n") {
+		newline = "\r\n"
+	}
+	// kubectl also reads a last line as if it had a line break.
+	source, missing := r.source, ""
+	if !strings.HasSuffix(source, "\n") {
+		source, missing = source+newline, newline
+	}
+	documents, err := split(source)
+	if err != nil {
+		return "", err
+	}
+	var edits []edit
+	for _, d := range documents {
+		result, err := r.edit(d, newline)
+		if p, ok := errors.AsType[*problem](err); ok {
+			p.offset += d.offset
+		}
+		if err != nil {
+			return "", err
+		}
+		edits = append(edits, edit{d.offset, d.offset + len(d.text), result})
+	}
+	return strings.TrimSuffix(applyEdits(source, edits, "\n"), missing), nil
+}
+
+// edit returns the new text of a document.
+func (r *run) edit(d document, newline string) (string, error) {
+	r.document, r.adopted = d, nil
+	old, err := d.parse()
+	if err != nil || old.absent() {
+		return d.text, err
+	}
+	want, err := r.object(old, "", "")
+	if err != nil || want == old {
+		return d.text, err
+	}
+	result, err := rewrite(d, old, want, newline)
+	return strings.ReplaceAll(adoptions(r.adopted, d), "\n", newline) + result, err
+}
+
+// object returns the new value of an object. The items of a typed list may lack apiVersion and kind.
+func (r *run) object(o *node, apiVersion, kind string) (*node, error) {
+	if o.kind != mapping {
+		return nil, problemAt(o.start, "found %s, expected a Kubernetes object with apiVersion and kind", o.kind)
+	}
+	if err := cmp.Or(expect(o, text, "apiVersion"), expect(o, text, "kind")); err != nil {
+		return nil, err
+	}
+	apiVersion, kind = cmp.Or(o.get("apiVersion").String(), apiVersion), cmp.Or(o.get("kind").String(), kind)
+	itemKind, isList := strings.CutSuffix(kind, "List")
+	switch {
+	case isList && (itemKind == "" && apiVersion == "v1" || apiVersion == "apps/v1"):
+		if err := expect(o, list, "items"); err != nil {
+			return nil, err
+		}
+		items := slices.Clone(o.get("items").list())
+		for i, item := range items {
+			var err error
+			if items[i], err = r.object(item, strings.TrimPrefix(apiVersion, "v1"), itemKind); err != nil {
+				return nil, err
+			}
+		}
+		return o.with(o.get("items").withItems(items), "items"), nil
+	case kind != function.KindDeployment && kind != function.KindStatefulSet:
+		return o, nil
+	case apiVersion == "":
+		return nil, problemAt(o.start, "the %s has no apiVersion, expected apps/v1", kind)
+	}
+	w := &workload{run: r, node: o, kind: kind, name: o.get("metadata", "name").String()}
+	if apiVersion != "apps/v1" {
+		if group, _, _ := strings.Cut(apiVersion, "/"); group == "apps" || group == "extensions" || group == "v1" {
+			w.warn("is unchanged: its apiVersion is %.80q, expected apps/v1", apiVersion)
+		}
+		return o, nil
+	}
+	r.seen[w.name] = true
+	if len(r.Only) > 0 && !slices.Contains(r.Only, w.name) {
+		return o, nil
+	}
+	if err := w.check(); err != nil {
+		return nil, err
+	}
+	if r.Remove {
+		return w.remove(), nil
+	}
+	return w.add(), nil
+}

@@ -1,0 +1,196 @@
+package inject
+
+import (
+	"fmt"
+	"slices"
+)
+
+// kind is the type of a node, as messages name it.
+type kind string
+
+const (
+	null    kind = "null"
+	text    kind = "a string"
+	number  kind = "a number"
+	boolean kind = "true or false"
+	mapping kind = "a mapping"
+	list    kind = "a list"
+)
+
+// node is a value of YAML or JSON. It is never modified: a change makes a copy, which shares what is
+// unchanged. A nil node is a missing value.
+type node struct {
+	kind   kind
+	value  string  // of a scalar
+	plain  bool    // the scalar needs no quotes
+	items  []*node // of a list
+	fields []field // of a mapping, including those of a merge key
+
+	// spelling is how to write a scalar that --remove puts back.
+	spelling string
+	// from is the parsed node of which this one is a changed copy.
+	from *node
+
+	// The rest is only set for parsed nodes. start, open and end are offsets in the document;
+	// open is after the anchor and the tag.
+	start, open, end int
+	flow             bool    // a collection in brackets
+	written          []field // the fields in the text, including the merge key
+	inherited        []field // the fields of the merge key, including overridden ones
+	anchor           string
+	target           *node // what an alias refers to; the alias has the same value
+	size             int   // with all aliases expanded
+}
+
+type field struct {
+	name       string
+	key, value *node
+}
+
+const mergeKey = "<<"
+
+func find(fields []field, name string) *node {
+	for _, f := range fields {
+		if f.name == name {
+			return f.value
+		}
+	}
+	return nil
+}
+
+// get returns the value at a path of keys.
+func (n *node) get(path ...string) *node {
+	for _, name := range path {
+		if n == nil {
+			break
+		}
+		n = find(n.fields, name)
+	}
+	return n
+}
+
+func (n *node) absent() bool { return n == nil || n.kind == null }
+
+func (n *node) String() string {
+	if n.absent() {
+		return ""
+	}
+	return n.value
+}
+
+func (n *node) list() []*node {
+	if n == nil {
+		return nil
+	}
+	return n.items
+}
+
+func (n *node) entries() []field {
+	if n == nil {
+		return nil
+	}
+	return n.fields
+}
+
+// origin returns the parsed node that n is, or is a copy of.
+func (n *node) origin() *node {
+	if n != nil && n.from != nil {
+		return n.from
+	}
+	return n
+}
+
+// with returns the mapping with a value at a path of keys, or without the last key if value is nil.
+func (n *node) with(value *node, path ...string) *node {
+	name := path[0]
+	if len(path) > 1 {
+		value = n.get(name).with(value, path[1:]...)
+	}
+	if old := n.get(name); old == value || old != nil && value != nil && old.kind == text && equal(old, value) {
+		return n
+	}
+	fields := slices.Clone(n.entries())
+	switch i := slices.IndexFunc(fields, func(f field) bool { return f.name == name }); {
+	case i < 0:
+		fields = append(fields, field{name: name, value: value})
+	case value == nil:
+		fields = slices.Delete(fields, i, i+1)
+	default:
+		fields[i].value = value
+	}
+	return &node{kind: mapping, fields: fields, from: n.origin()}
+}
+
+// withItems returns the list with other items.
+func (n *node) withItems(items []*node) *node {
+	if slices.Equal(n.list(), items) {
+		return n
+	}
+	return &node{kind: list, items: items, from: n.origin()}
+}
+
+// equal compares values, whatever their spelling and the order of their keys.
+func equal(a, b *node) bool {
+	if a == nil || b == nil || a == b {
+		return a == b
+	}
+	if a.kind != b.kind || a.String() != b.String() || len(a.fields) != len(b.fields) {
+		return false
+	}
+	var others map[string]*node // only needed if the order differs
+	for i, f := range a.fields {
+		other := b.fields[i].value
+		if b.fields[i].name != f.name {
+			if others == nil {
+				others = byName(b.fields)
+			}
+			other = others[f.name]
+		}
+		if !equal(f.value, other) {
+			return false
+		}
+	}
+	return slices.EqualFunc(a.items, b.items, equal)
+}
+
+func byName(fields []field) map[string]*node {
+	m := make(map[string]*node, len(fields))
+	for _, f := range fields {
+		m[f.name] = f.value
+	}
+	return m
+}
+
+func quoted(s string) *node { return &node{kind: text, value: s} }
+
+// word returns a string that YAML cannot mistake for another type.
+func word(s string) *node { return &node{kind: text, value: s, plain: true} }
+
+func integer(i int) *node { return &node{kind: number, value: fmt.Sprint(i), plain: true} }
+
+func truth(b bool) *node { return &node{kind: boolean, value: fmt.Sprint(b), plain: true} }
+
+func listOf(items ...*node) *node { return &node{kind: list, items: items} }
+
+// mapOf takes names and nodes in turn. It leaves out nil nodes.
+func mapOf(pairs ...any) *node {
+	n := &node{kind: mapping}
+	for pair := range slices.Chunk(pairs, 2) {
+		if value := pair[1].(*node); value != nil {
+			n.fields = append(n.fields, field{name: pair[0].(string), value: value})
+		}
+	}
+	return n
+}
+
+// problem is an error at an offset of a document.
+type problem struct {
+	offset  int
+	message string
+}
+
+func (p *problem) Error() string { return p.message }
+
+func problemAt(offset int, format string, args ...any) error {
+	return &problem{offset, fmt.Sprintf(format, args...)}
+}

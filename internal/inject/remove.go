@@ -1,0 +1,79 @@
+package inject
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/weir-run/weir/internal/contract"
+)
+
+const keyLastApplied = "kubectl.kubernetes.io/last-applied-configuration"
+
+// remove returns the workload without what its record lists. Hooks and annotations that the user has
+// changed since are the user's, and stay.
+func (w *workload) remove() *node {
+	old := w.node.get(containersPath...)
+	if !w.record.Sidecar && slices.ContainsFunc(old.items, isSidecar) {
+		w.warn("keeps its container %s, because the annotation %s does not say that weir inject added it: delete it yourself", contract.ObserverName, keyRecord)
+	}
+	if !w.injected() {
+		return w.node
+	}
+	w.handled++
+	var containers []*node
+	for _, c := range old.items {
+		name := c.get("name").String()
+		if seconds, ours := w.record.PreStop[name]; ours && equal(c.get("lifecycle", "preStop"), hook(seconds)) {
+			lifecycle := c.get("lifecycle").with(w.restore(name+".preStop", nil), "preStop")
+			c = c.with(w.restore(name+".lifecycle", lifecycle), "lifecycle")
+		}
+		if !isSidecar(c) || !w.record.Sidecar {
+			containers = append(containers, c)
+		}
+	}
+	annotations := w.node.get(annotationsPath...).with(nil, keyRecord)
+	for _, key := range slices.Sorted(maps.Keys(w.record.Annotations)) {
+		if annotations.get(key).String() == w.record.Annotations[key] {
+			annotations = annotations.with(w.restore(key, nil), key)
+		}
+	}
+	result := w.node.with(old.withItems(containers), containersPath...).with(w.restore("annotations", annotations), annotationsPath...)
+	if replicas, set := w.node.get("spec", "replicas").wholeNumber(); set && replicas == 0 {
+		w.warn("has 0 replicas, and weir will not start it any more: use kubectl scale")
+	}
+	if w.needsAdoption() {
+		w.warn("is printed twice, first unchanged, because kubectl apply only removes what it has applied before")
+		w.adopted = append(w.adopted, w.node)
+		result = result.with(nil, "metadata", "resourceVersion") // applying the first copy changes it
+	}
+	return result
+}
+
+// needsAdoption reports whether the workload comes from a cluster in which kubectl apply did not add the sidecar,
+// as after kubectl create or helm install. kubectl apply would then keep all that is missing in its input.
+func (w *workload) needsAdoption() bool {
+	// The API server sets this field. Without it, the cluster has never had the sidecar.
+	stored := slices.ContainsFunc(w.node.get(containersPath...).items, func(c *node) bool {
+		return isSidecar(c) && !c.get("terminationMessagePath").absent()
+	})
+	applied, _ := parseJSON(w.node.get(annotationsPath...).get(keyLastApplied).String())
+	return stored && !w.node.get("metadata", "resourceVersion").absent() && !equal(applied.get(annotationsPath...).get(keyRecord), w.recordNode())
+}
+
+// adoptions returns the text of objects, to be put before the document d.
+func adoptions(objects []*node, d document) string {
+	var b strings.Builder
+	s := style{json: d.json, step: "  "}
+	for _, o := range objects {
+		if d.json {
+			b.WriteString(s.indented(o, "") + "\n")
+		} else {
+			b.WriteString("---\n# Unchanged, so that kubectl apply can remove the sidecar with the next copy.\n" + s.block(o, ""))
+		}
+	}
+	if len(objects) > 0 && !d.json && !isMarker(d.text[skipSpace(d.text, 0):], "---") {
+		b.WriteString("---\n")
+	}
+	return b.String()
+}

@@ -1,0 +1,113 @@
+package inject
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"strings"
+	"unicode"
+)
+
+// style is how new values are written.
+type style struct {
+	json bool
+	// step is the indentation of a nested mapping, and listStep that of the dashes of a list.
+	step, listStep string
+}
+
+var (
+	// safePlain matches scalars that stay the same without quotes, also inside brackets.
+	safePlain = regexp.MustCompile(`^[-+]?[\w./]([\w./@+-]|:[\w/])*$`)
+	safeKey   = regexp.MustCompile(`^[a-zA-Z][\w./-]*$`)
+)
+
+// inline returns a value on one line.
+func (s style) inline(n *node) string {
+	var parts []string
+	switch {
+	case n.kind == list:
+		for _, item := range n.items {
+			parts = append(parts, s.inline(item))
+		}
+		return "[" + strings.Join(parts, ", ") + "]"
+	case n.kind == mapping:
+		for _, f := range n.fields {
+			parts = append(parts, s.key(f)+": "+s.inline(f.value))
+		}
+		return "{" + strings.Join(parts, ", ") + "}"
+	case n.spelling != "" && (!s.json || json.Valid([]byte(n.spelling))):
+		return n.spelling
+	case n.kind == null:
+		return "null"
+	case n.kind != text, n.plain && !s.json && safePlain.MatchString(n.value):
+		return n.value
+	case !s.json && strings.Contains(n.value, `"`) && !strings.ContainsFunc(n.value, needsEscape):
+		return "'" + strings.ReplaceAll(n.value, "'", "''") + "'"
+	}
+	return quote(n.value)
+}
+
+func (s style) key(f field) string {
+	_, isBoolean := booleans[f.name]
+	if !s.json && safeKey.MatchString(f.name) && !isBoolean && !strings.EqualFold(f.name, "null") {
+		return f.name
+	}
+	return quote(f.name)
+}
+
+func needsEscape(c rune) bool { return c <= 0xffff && !unicode.IsPrint(c) }
+
+// quote returns a string that YAML and JSON read alike.
+func quote(s string) string {
+	var b strings.Builder
+	for _, c := range s {
+		switch {
+		case c == '"' || c == '\\':
+			b.WriteString(`\` + string(c))
+		case c == '\n':
+			b.WriteString(`\n`)
+		case needsEscape(c):
+			fmt.Fprintf(&b, `\u%04x`, c)
+		default:
+			b.WriteRune(c)
+		}
+	}
+	return `"` + b.String() + `"`
+}
+
+// indented returns a value in brackets. JSON has a line for each entry.
+func (s style) indented(n *node, indent string) string {
+	line := s.inline(n)
+	var b bytes.Buffer
+	if !s.json || json.Indent(&b, []byte(line), indent, s.step) != nil {
+		return line
+	}
+	return b.String()
+}
+
+func isBlock(n *node) bool { return len(n.fields)+len(n.items) > 0 }
+
+// block returns the lines of a mapping or list that is not empty.
+func (s style) block(n *node, indent string) string {
+	var b strings.Builder
+	for _, f := range n.fields {
+		b.WriteString(indent + s.key(f) + ":")
+		switch {
+		case !isBlock(f.value):
+			b.WriteString(" " + s.inline(f.value) + "\n")
+		case f.value.kind == list:
+			b.WriteString("\n" + s.block(f.value, indent+s.listStep))
+		default:
+			b.WriteString("\n" + s.block(f.value, indent+s.step))
+		}
+	}
+	for _, item := range n.items {
+		if isBlock(item) {
+			b.WriteString(indent + "- " + s.block(item, indent+"  ")[len(indent)+2:])
+		} else {
+			b.WriteString(indent + "- " + s.inline(item) + "\n")
+		}
+	}
+	return b.String()
+}

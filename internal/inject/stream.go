@@ -1,0 +1,112 @@
+package inject
+
+import (
+	"encoding/json"
+	"errors"
+	"io"
+	"strings"
+	"unicode/utf8"
+)
+
+const byteOrderMark = "\uFEFF"
+
+// document is a YAML document or a JSON object at an offset of a file.
+type document struct {
+	text   string
+	offset int
+	json   bool
+}
+
+func (d document) parse() (*node, error) {
+	if d.json {
+		return parseJSON(d.text)
+	}
+	return parseYAML(d.text)
+}
+
+// checkText rejects what is not text in UTF-8.
+func checkText(source string) error {
+	if strings.HasPrefix(source, "\xff\xfe") || strings.HasPrefix(source, "\xfe\xff") {
+		return problemAt(0, "the input is UTF-16 or UTF-32: save it as UTF-8")
+	}
+	for i, c := range source {
+		switch {
+		case c == utf8.RuneError && !strings.HasPrefix(source[i:], string(utf8.RuneError)):
+			return problemAt(i, "the byte %#02x is not valid UTF-8: expected YAML or JSON in UTF-8", source[i])
+		case c == '\r' && !strings.HasPrefix(source[i:], "\r\n"):
+			return problemAt(i, "a line ends with CR alone: save the input with LF or CRLF")
+		case c < ' ' && c != '\t' && c != '\n' && c != '\r':
+			return problemAt(i, "the input has the control character %#02x: expected YAML or JSON in UTF-8, not binary data or UTF-16", c)
+		}
+	}
+	return nil
+}
+
+// split divides a file at the markers --- and ..., and between JSON objects.
+func split(source string) ([]document, error) {
+	var documents []document
+	start, offset, begun := 0, 0, false
+	var err error
+	cut := func() {
+		if offset > start && err == nil {
+			var parts []document
+			parts, err = splitJSON(document{text: source[start:offset], offset: start})
+			documents = append(documents, parts...)
+		}
+		start, begun = offset, false
+	}
+	for line := range strings.Lines(source) {
+		if begun && isMarker(line, "---") {
+			cut()
+		}
+		offset += len(line)
+		if isMarker(line, "...") {
+			if !begun { // nothing to end: the library would reject it
+				start = offset
+			}
+			cut()
+		} else if line[0] != '%' && skipSpace(line, 0) < len(line) {
+			begun = true
+		}
+	}
+	cut()
+	return documents, err
+}
+
+func isMarker(line, marker string) bool {
+	rest, found := strings.CutPrefix(line, marker)
+	return found && (rest == "" || strings.IndexByte(" \t\r\n", rest[0]) >= 0)
+}
+
+// splitJSON returns the JSON objects of which d consists, or else d.
+func splitJSON(d document) ([]document, error) {
+	first := skipSpace(d.text, 0)
+	if isMarker(d.text[first:], "---") {
+		first = skipSpace(d.text, first+len("---"))
+	}
+	if !strings.HasPrefix(d.text[first:], "{") {
+		return []document{d}, nil
+	}
+	var objects []document
+	decoder := json.NewDecoder(strings.NewReader(d.text[first:]))
+	for {
+		var object json.RawMessage
+		err := decoder.Decode(&object)
+		end := first + int(decoder.InputOffset())
+		if errors.Is(err, io.EOF) {
+			return objects, nil
+		} else if err == nil {
+			objects = append(objects, document{d.text[end-len(object) : end], d.offset + end - len(object), true})
+			continue
+		}
+		if _, yamlErr := decodeYAML(d.text); yamlErr == nil || len(objects) == 0 && !strings.HasPrefix(d.text[skipSpace(d.text, first+1):], `"`) {
+			return []document{d}, nil // YAML in flow style
+		}
+		// The offsets of a decoder's errors do not count all bytes.
+		at := len(d.text)
+		if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal([]byte(d.text[end:]), &object)); ok {
+			at = end + int(syntax.Offset)
+		}
+		return nil, problemAt(d.offset+max(at-1, 0), "invalid JSON: %v", err)
+	}
+}
