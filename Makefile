@@ -56,8 +56,8 @@ test: ## Run the tests that need no node and no browser; with the race detector 
 	cd $(DRAW) && $(TEST) ./...
 	cd test/cluster && $(GO) test .
 
-browser: samples test/browser/node_modules ## Test the dashboard in Chromium; with SOAK=1, under load for ten minutes
-	node --test --test-reporter=spec test/browser/dashboard.test.js
+browser: samples test/browser/node_modules ## Test the dashboard and the starting page in Chromium; with SOAK=1, under load for ten minutes
+	node --test --test-reporter=spec --test-concurrency=1 test/browser/*.test.js
 
 screenshot: samples test/browser/node_modules ## Write docs/dashboard.png
 	node test/browser/screenshot.js docs/dashboard.png

@@ -48,6 +48,9 @@ func (w *Watchdog) handler() (http.Handler, error) {
 func (w *Watchdog) observe(rw http.ResponseWriter, r *http.Request, next http.Handler) {
 	start := time.Now()
 	ww := &response{ResponseWriter: rw, health: w.health, probe: w.probes.match(r)}
+	if ww.probe {
+		delete(r.Header, contract.HeaderMonitor) // the handler might pass it on to other functions
+	}
 	addCaller(ww, r)
 	defer func() {
 		panicked := recover()

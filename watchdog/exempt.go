@@ -16,23 +16,7 @@ import (
 // Probes are health checks and scrapes of the handler's own paths. They are not load: they have
 // slots of their own, and only watchdog_probe_requests_total counts them.
 
-// probeAgents are the beginnings of the User-Agents of probes.
-var probeAgents = [...]string{
-	"kube-probe/",
-	"Prometheus/", "Blackbox Exporter/", "Blackbox-Exporter/", "vm_promscrape", "Alloy/", "GrafanaAgent/", "otelcol",
-	"ELB-HealthChecker/", "Amazon-Route53-Health-Check-Service",
-	"GoogleHC/", "GoogleStackdriverMonitoring-UptimeChecks",
-	"Load Balancer Agent", "Edge Health Probe", "Azure Traffic Manager Endpoint Monitor", "HealthCheck/",
-	"Envoy/HC", "Consul Health Check",
-}
-
 const (
-	// scrapeHeader identifies programs that contain Prometheus' scraper, such as the distributions of
-	// the OpenTelemetry Collector. Each has another User-Agent.
-	scrapeHeader = "X-Prometheus-Scrape-Timeout-Seconds"
-	// grpcHealthPath is the method that gRPC probes call.
-	grpcHealthPath = "/grpc.health.v1.Health/Check"
-
 	// maxProbes is enough for the kubelet, two scrapers and a load balancer in three zones.
 	maxProbes = 8
 	// maxProxiedProbes keeps slots free for the kubelet, whatever clients send through an Ingress.
@@ -73,34 +57,17 @@ func (c *Config) checkProbePaths(report reportFunc) {
 	}
 }
 
-// match reports whether r is a probe. A request from a gateway is none: the gateway has counted it, and has
-// given it one of the slots of max_inflight.
+// match reports whether r is a probe. For a request from a gateway, the gateway decides: it has counted
+// all that it has not marked.
 func (p *exemptProbes) match(r *http.Request) bool {
-	if !p.enabled {
+	if !p.enabled || !contract.MayBeMonitor(r, r.URL.Path) {
 		return false
 	}
-	var probe bool
-	switch r.Method {
-	case http.MethodGet, http.MethodHead:
-		probe = r.ContentLength == 0 &&
-			(p.matchAgent(r) || r.Header[scrapeHeader] != nil || slices.Contains(p.paths, r.URL.Path))
-	case http.MethodPost:
-		probe = r.ProtoMajor == 2 && r.URL.Path == grpcHealthPath && p.matchAgent(r)
+	if r.Header[contract.HeaderStartTime] != nil {
+		return r.Header[contract.HeaderMonitor] != nil
 	}
-	return probe && r.Header["Upgrade"] == nil && r.Header[contract.HeaderStartTime] == nil
-}
-
-func (p *exemptProbes) matchAgent(r *http.Request) bool {
-	agent := userAgent(r)
-	if agent == "" {
-		return false
-	}
-	for _, prefix := range &probeAgents {
-		if agent[0] == prefix[0] && strings.HasPrefix(agent, prefix) {
-			return true
-		}
-	}
-	return slices.ContainsFunc(p.agents, func(part string) bool { return strings.Contains(agent, part) })
+	return contract.FromMonitor(r) || r.Method != http.MethodPost && slices.Contains(p.paths, r.URL.Path) ||
+		slices.ContainsFunc(p.agents, func(part string) bool { return strings.Contains(userAgent(r), part) })
 }
 
 // userAgent is a faster r.UserAgent.

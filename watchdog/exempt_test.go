@@ -44,7 +44,7 @@ func TestWhichRequestsAreProbes(t *testing.T) {
 	for _, agent := range []string{"", "curl/8.5.0", "Go-http-client/1.1", "Googlebot/2.1", "Grafana/11.1.0", "x " + kubelet} {
 		check(false, "GET", "/metrics", "", "User-Agent", agent)
 	}
-	check(true, "GET", "/metrics", "", "User-Agent", "my-collector/1", scrapeHeader, "10")
+	check(true, "GET", "/metrics", "", "User-Agent", "my-collector/1", contract.HeaderScrape, "10")
 	check(true, "GET", "/healthz?deep=1", "")
 	check(true, "GET", "/a%20b", "")
 	check(false, "GET", "/healthz/../job", "")
@@ -52,8 +52,10 @@ func TestWhichRequestsAreProbes(t *testing.T) {
 	check(false, "GET", "/healthz", "a body")
 	check(false, "GET", "/healthz", "", "Connection", "Upgrade", "Upgrade", "websocket")
 	check(false, "GET", "/healthz", "", contract.HeaderStartTime, "1")
-	check(true, "POST", grpcHealthPath, "12345", "User-Agent", kubelet+" grpc-go/1.72.1")
-	check(false, "POST", grpcHealthPath, "12345", "User-Agent", "grpc-go/1.72.1")
+	check(true, "GET", "/any", "", contract.HeaderStartTime, "1", contract.HeaderMonitor, "1")
+	check(false, "POST", "/any", "", contract.HeaderStartTime, "1", contract.HeaderMonitor, "1")
+	check(true, "POST", contract.GRPCHealthPath, "12345", "User-Agent", kubelet+" grpc-go/1.72.1")
+	check(false, "POST", contract.GRPCHealthPath, "12345", "User-Agent", "grpc-go/1.72.1")
 	check(false, "POST", "/grpc.health.v1.Health/Watch", "12345", "User-Agent", kubelet)
 }
 

@@ -56,6 +56,9 @@ func (s *dependencyState) ready(d *Dispatcher, e *fleet.Entry) bool {
 	return true
 }
 
+// awaitsDependency reports whether requests wait for a dependency. The caller holds the lock.
+func (d *Dispatcher) awaitsDependency() bool { return d.dependencies.pending != (function.Ref{}) }
+
 // keepDependenciesAwake calls wakeDependencies if that is due. The caller must not hold the lock of a
 // dispatcher.
 func (d *Dispatcher) keepDependenciesAwake(e *fleet.Entry, now time.Time) {
@@ -187,6 +190,11 @@ func (d *Dispatcher) checkStopped(e *fleet.Entry) error {
 	if d.dependencies.allStarted {
 		return nil
 	}
+	return d.stoppedDependency(spec)
+}
+
+// stoppedDependency returns an error if a dependency is stopped.
+func (d *Dispatcher) stoppedDependency(spec *function.Spec) error {
 	for _, ref := range spec.DependsOn {
 		if other := d.registry.cfg.Fleet.Get(ref); other != nil && other.Function().Spec.Stopped && !d.registry.ignoresDependency(d.ref, ref) {
 			return functionError(d.ref, ReasonStopped, "its dependency %s was stopped by its owner (weir/stopped)", ref)

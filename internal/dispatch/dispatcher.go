@@ -49,6 +49,9 @@ type Dispatcher struct {
 	lastStart, lastEnd time.Time
 	lastHandled        time.Time // the end of the last attempt that a handler received
 
+	// Monitors are in none of the numbers above, except for the queue.
+	runningMonitors, waitingMonitors int
+
 	wake         wakeState
 	dependencies dependencyState
 	retryBudget  retryBudget
@@ -82,8 +85,11 @@ func (d *Dispatcher) Ref() function.Ref { return d.ref }
 // Admit registers a new request, and starts to scale the function and its dependencies
 // from zero if necessary. If the request is ready to be sent, and a slot is free, it gets
 // the slot. Otherwise it counts as waiting, and the caller must call Wait or Cancel.
-// The error is an *Error.
+// The error is an *Error, or for a monitor also ErrAtZero or ErrStarting.
 func (d *Dispatcher) Admit(w *Waiter, ready bool) error {
+	if w.Monitor {
+		return d.admitMonitor(w, ready)
+	}
 	now := time.Now()
 	err := d.startRequest(w, ready)
 	d.keepDependenciesAwake(d.entry.Load(), now)
@@ -102,6 +108,11 @@ func (d *Dispatcher) startRequest(w *Waiter, ready bool) error {
 	d.lastStart = now
 	d.retryBudget.addRequest(now)
 	d.startWake(e, now)
+	return d.place(w, e, ready, now)
+}
+
+// place gives a new request a slot, or counts it as waiting. The caller holds the lock.
+func (d *Dispatcher) place(w *Waiter, e *fleet.Entry, ready bool, now time.Time) error {
 	d.lastTicket++
 	w.ticket, w.arrived, w.hold = d.lastTicket, now, d.holdTime(e)
 	if d.isNext(w) {
@@ -110,39 +121,59 @@ func (d *Dispatcher) startRequest(w *Waiter, ready bool) error {
 			return nil
 		}
 	}
-	if d.waiting.n >= d.registry.cfg.HoldRequests {
-		return functionError(d.ref, ReasonHoldRequests, "too many requests are waiting already (%d)", d.waiting.n)
+	if d.held() >= d.registry.cfg.HoldRequests {
+		return functionError(d.ref, ReasonHoldRequests, "too many requests are waiting already (%d)", d.held())
 	}
 	w.coldStart = !d.endpoints.anyStarted
 	d.startWaiting(w, now)
 	return nil
 }
 
+// held returns how many requests wait, including monitors.
+func (d *Dispatcher) held() int { return d.waiting.n + d.waitingMonitors }
+
 func (d *Dispatcher) startWaiting(w *Waiter, now time.Time) {
 	w.waiting = true
-	d.waiting.add(1, now)
+	if w.Monitor {
+		d.waitingMonitors++
+	} else {
+		d.waiting.add(1, now)
+	}
 }
 
 func (d *Dispatcher) stopWaiting(w *Waiter, now time.Time) {
 	w.waiting = false
-	d.waiting.add(-1, now)
+	if w.Monitor {
+		d.waitingMonitors--
+	} else {
+		d.waiting.add(-1, now)
+	}
 }
 
 // Wait blocks until the request has a slot. A request that a pod rejected keeps
-// its position in the queue. The error is that of ctx, or an *Error.
+// its position in the queue. The error is that of ctx, ErrStarting, ErrAtZero, or an *Error.
 func (d *Dispatcher) Wait(ctx context.Context, w *Waiter) error {
 	if w.ready == nil {
 		w.ready = make(chan struct{}, 1)
 	}
-	if d.enqueue(w) {
+	if !d.enqueue(w) {
+		return w.err
+	}
+	var impatient <-chan time.Time
+	if w.Patience > 0 {
+		impatient = time.Tick(w.Patience)
+	}
+	for {
 		select {
 		case <-w.ready:
+			return w.err
+		case <-impatient:
+			d.leaveIfStarting(w)
 		case <-ctx.Done():
 			d.Cancel(w)
 			return ctx.Err()
 		}
 	}
-	return w.err
 }
 
 // enqueue queues the request, or assigns it a free slot and returns false.
@@ -170,10 +201,10 @@ func (d *Dispatcher) enqueue(w *Waiter) (queued bool) {
 	case !d.watching:
 		d.watching = true
 		go d.watch()
-		if d.endpoints.anyStarted && d.registry.cfg.Trigger != nil {
+		if d.endpoints.anyStarted && d.registry.cfg.Trigger != nil && !w.Monitor {
 			d.registry.cfg.Trigger(d.ref)
 		}
-	case first:
+	case first, w.Monitor:
 		d.triggerRecheck()
 	}
 	return true
@@ -205,13 +236,19 @@ func (d *Dispatcher) Release(w *Waiter, result Result) {
 func (d *Dispatcher) releaseLocked(w *Waiter, result Result, now time.Time) {
 	p := w.endpoint
 	w.endpoint = nil
-	p.running.add(-1, now)
-	d.running.add(-1, now)
+	if w.Monitor {
+		p.monitors--
+		d.runningMonitors--
+	} else {
+		p.running.add(-1, now)
+		d.running.add(-1, now)
+	}
 	if w.Async {
 		d.calls--
 		p.calls--
 	}
-	if result == ResultHandled || result == ResultBroken {
+	if !w.Monitor && (result == ResultHandled || result == ResultBroken) {
+		p.handled++
 		d.lastHandled = now
 	}
 	p.recordResult(result, now)
@@ -222,7 +259,7 @@ func (d *Dispatcher) releaseLocked(w *Waiter, result Result, now time.Time) {
 	d.assignFreed(p, now)
 }
 
-// Done counts a finished request. rejected is whether it was a client's, and no pod could accept it.
+// Done counts a finished request other than a monitor. rejected is whether it was a client's, and no pod could accept it.
 func (d *Dispatcher) Done(rejected bool) {
 	if rejected {
 		d.rejected.Add(1)
@@ -235,8 +272,12 @@ func (d *Dispatcher) Done(rejected bool) {
 // assign gives the request a slot in an endpoint.
 func (d *Dispatcher) assign(w *Waiter, p *endpoint, now time.Time) {
 	w.endpoint, w.pod, w.to, w.err = p, p.pod, p.destination(w.Port), nil
-	p.addRequest(now)
-	d.running.add(1, now)
+	p.addRequest(w, now)
+	if w.Monitor {
+		d.runningMonitors++
+	} else {
+		d.running.add(1, now)
+	}
 	if w.Async {
 		d.calls++
 		p.calls++
@@ -276,7 +317,7 @@ func (d *Dispatcher) assignOther(w *Waiter) bool {
 	var best *endpoint
 	for _, p := range d.endpoints.all {
 		free := keyOf(p.pod) != keyOf(w.pod) && d.endpoints.availability(p, &c) != unavailable
-		if free && (best == nil || p.running.n < best.running.n) {
+		if free && (best == nil || p.load() < best.load()) {
 			best = p
 		}
 	}
@@ -297,7 +338,11 @@ func (d *Dispatcher) assignQueued(w *Waiter, p *endpoint, now time.Time) {
 // assignFreed assigns the free slots of an endpoint to queued requests.
 func (d *Dispatcher) assignFreed(p *endpoint, now time.Time) {
 	e := d.entry.Load()
-	if d.queued() == 0 || e.Deleted() || !d.dependencies.ready(d, e) {
+	if d.queued() == 0 || e.Deleted() {
+		return
+	}
+	if !d.dependencies.ready(d, e) {
+		d.triggerRecheck() // monitors need no dependencies
 		return
 	}
 	c := d.criteria(e, now)
@@ -329,7 +374,7 @@ func (d *Dispatcher) refresh() (unused bool) {
 	defer d.mu.Unlock()
 	e := d.entry.Load()
 	d.endpoints.update(e)
-	return e.Deleted() && d.running.n == 0 && d.waiting.n == 0 && !d.watching && !d.wake.active
+	return e.Deleted() && d.running.n+d.runningMonitors+d.held() == 0 && !d.watching && !d.wake.active
 }
 
 // close closes idle connections. If the function was deleted or the gateway

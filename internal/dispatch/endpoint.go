@@ -47,7 +47,8 @@ type endpoint struct {
 	// removed: the pod is no longer one of the function's.
 	removed bool
 
-	running           meter
+	running           meter  // without monitors
+	monitors          int    // running ones
 	calls             int    // how many of running are asynchronous calls
 	handled, rejected uint64 // attempts
 
@@ -60,6 +61,9 @@ type endpoint struct {
 	// atLimit: the pod does not report whether it has room, and counts as full until a request ends.
 	atLimit bool
 }
+
+// load returns how many slots of the pod are taken.
+func (p *endpoint) load() int { return p.running.n + p.monitors }
 
 type endpointKey struct{ uid, addr string }
 
@@ -172,7 +176,7 @@ func (p *endpoint) stopReuse() {
 // once it has finished.
 func (p *endpoint) closeConnections() {
 	p.stopReuse()
-	if p.running.n == 0 {
+	if p.load() == 0 {
 		p.main, p.others = nil, nil
 	}
 }
@@ -182,10 +186,8 @@ func (p *endpoint) closeConnections() {
 func (p *endpoint) recordResult(result Result, now time.Time) {
 	switch result {
 	case ResultHandled:
-		p.handled++
 		p.rejections, p.atLimit = 0, false
 	case ResultBroken:
-		p.handled++
 		if p.pod.Status().Kind == fleet.Watchdog {
 			p.pod.MarkUnreachable()
 		}
@@ -199,7 +201,7 @@ func (p *endpoint) recordResult(result Result, now time.Time) {
 		if p.atLimit = result == ResultAtLimit; !p.atLimit {
 			p.pod.MarkFull()
 		}
-		p.limited, p.full, p.base = true, true, p.running.n
+		p.limited, p.full, p.base = true, true, p.load()
 		p.postponeAttempt(now)
 		p.rejections++
 	}
@@ -211,12 +213,16 @@ func (p *endpoint) postponeAttempt(now time.Time) {
 }
 
 // addRequest counts a request that is sent to the pod.
-func (p *endpoint) addRequest(now time.Time) {
-	if p.full && p.running.n >= p.base {
-		p.base = p.running.n + 1
+func (p *endpoint) addRequest(w *Waiter, now time.Time) {
+	if p.full && p.load() >= p.base {
+		p.base = p.load() + 1
 		p.postponeAttempt(now)
 	}
-	p.running.add(1, now)
+	if w.Monitor {
+		p.monitors++
+	} else {
+		p.running.add(1, now)
+	}
 }
 
 // limitAfterRejection returns how many requests the pod may have at once after it

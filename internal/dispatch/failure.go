@@ -16,6 +16,11 @@ func (d *Dispatcher) checkFailing(e *fleet.Entry, now time.Time) error {
 	if d.dependencies.allStarted || now.Sub(d.lastHandled) < restartTime {
 		return nil
 	}
+	return d.startFailure(e)
+}
+
+// startFailure returns an error if the function, or one that it depends on, cannot start.
+func (d *Dispatcher) startFailure(e *fleet.Entry) error {
 	if failure := failureOf(e); failure != "" {
 		return functionError(d.ref, ReasonNotStarted, "it cannot start: %s; see /system/function/%s", failure, d.ref)
 	}

@@ -16,10 +16,14 @@ const (
 	// classDueCall is a call whose turn has come. It takes what a client would, since clients may keep a
 	// pod's queue filled, but calls together never exceed this gateway's own share.
 	classDueCall
+	// classMonitor takes any slot, but does not wait in a pod, or for dependencies.
+	classMonitor
 )
 
 func (d *Dispatcher) classOf(w *Waiter) class {
 	switch {
+	case w.Monitor:
+		return classMonitor
 	case !w.Async:
 		return classClient
 	case d.callIsDue():
@@ -55,6 +59,9 @@ func (d *Dispatcher) queued() int { return d.queue.n + d.asyncQueue.n }
 
 // isNext reports whether no queued request comes before w.
 func (d *Dispatcher) isNext(w *Waiter) bool {
+	if w.Monitor && d.awaitsDependency() {
+		return true // the others do not wait for a slot
+	}
 	return d.queue.n == 0 && (!w.Async || d.asyncQueue.n == 0)
 }
 

@@ -23,7 +23,9 @@ func (d *Dispatcher) watch() {
 		if !more {
 			return
 		}
-		d.keepDependenciesAwake(e, time.Now())
+		if d.Load().Waiting > 0 { // not only monitors
+			d.keepDependenciesAwake(e, time.Now())
+		}
 		timer.Reset(next)
 		select {
 		case <-changed:
@@ -42,6 +44,7 @@ func (d *Dispatcher) serveQueue(e *fleet.Entry) (next time.Duration, dependencyC
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
+	d.dismissMonitors(e, now)
 	d.assignAll(e, now)
 	// With 0 replicas the started pod is one that has not stopped yet.
 	if d.endpoints.anyStarted && e.Function().Replicas > 0 {
@@ -51,7 +54,9 @@ func (d *Dispatcher) serveQueue(e *fleet.Entry) (next time.Duration, dependencyC
 		d.watching = false
 		return 0, nil, false
 	}
-	d.startWake(e, now)
+	if d.waiting.n > 0 { // not only monitors
+		d.startWake(e, now)
+	}
 	next = d.endpoints.recheckAfter
 	for _, q := range []*waitList{&d.queue, &d.asyncQueue} {
 		if q.n > 0 && d.timeLeft(q.head, e, now) > 0 {
@@ -92,6 +97,8 @@ func (d *Dispatcher) serveFirst(w *Waiter, e *fleet.Entry, now time.Time) (done 
 		switch {
 		case p != nil:
 			d.assignQueued(w, p, now)
+		case w.Monitor && !isRunning(e):
+			d.failQueued(w, d.withoutPod(e, now), now)
 		case d.mustHandBack(w, e, now):
 			d.failQueued(w, functionError(d.ref, ReasonShare, "other instances of weir may have free slots in its pods"), now)
 		case w.Async && w.pod == nil && e.StartedPods() > 0:

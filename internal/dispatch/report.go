@@ -12,6 +12,8 @@ type Load struct {
 	Requests uint64 // so far
 	// Running requests are at a pod. Waiting ones are Queued, or their body is being read.
 	Running, Waiting, Queued int
+	// Monitors is the number of monitors that run or wait. Of the other numbers, only Queued includes them.
+	Monitors int
 	// Buffered is the number of bytes of request bodies in memory.
 	Buffered int64
 }
@@ -20,7 +22,8 @@ type Load struct {
 func (d *Dispatcher) Load() Load {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return Load{Requests: d.requests, Running: d.running.n, Waiting: d.waiting.n, Queued: d.queued(), Buffered: d.buffered.Load()}
+	return Load{Requests: d.requests, Running: d.running.n, Waiting: d.waiting.n, Queued: d.queued(),
+		Monitors: d.runningMonitors + d.waitingMonitors, Buffered: d.buffered.Load()}
 }
 
 // RequestCount returns how many requests a function got through this gateway.

@@ -65,12 +65,12 @@ func (ps *endpoints) availability(p *endpoint, c *criteria) availability {
 	if p.pod.State() != fleet.Started {
 		return unavailable
 	}
-	status, n := p.pod.Status(), p.running.n
+	status, n := p.pod.Status(), p.load()
 	if status.LacksResources {
 		return unavailable
 	}
 	limit := ps.limitOf(p, status.HasRoom, c.now)
-	if c.class != classClient {
+	if c.class == classCall || c.class == classDueCall {
 		switch share := c.ownShare(p); {
 		case n < min(limit, share):
 			return available
@@ -79,6 +79,9 @@ func (ps *endpoints) availability(p *endpoint, c *criteria) availability {
 		}
 	}
 	running, accepted := c.limits(p)
+	if c.class == classMonitor || p.monitors > 0 {
+		accepted = running // fwatchdog has extra slots for monitors, so its queue would not keep the limit
+	}
 	switch {
 	case n >= limit, accepted > 0 && n >= accepted:
 		return unavailable
@@ -95,7 +98,7 @@ func (ps *endpoints) limitOf(p *endpoint, hasRoom bool, now time.Time) int {
 	switch {
 	case p.limited && !p.full:
 		ps.recheckAfter = min(ps.recheckAfter, rampStep)
-	case p.limited && p.running.n >= limit:
+	case p.limited && p.load() >= limit:
 		ps.recheckAfter = min(ps.recheckAfter, p.nextAttempt.Sub(now))
 	}
 	return limit
@@ -117,7 +120,7 @@ func (d *Dispatcher) selectEndpoint(e *fleet.Entry, now time.Time, class class) 
 		d.dependencies.reset()
 		return nil
 	}
-	if !d.dependencies.ready(d, e) {
+	if class == classMonitor && atZero(e) || class != classMonitor && !d.dependencies.ready(d, e) {
 		return nil
 	}
 	c := d.criteria(e, now)
@@ -154,7 +157,7 @@ func (ps *endpoints) lessLoadedOfTwo(c *criteria) *endpoint {
 	i := rand.IntN(n)
 	p := ps.all[i]
 	q := ps.all[(i+1+rand.IntN(n-1))%n]
-	if q.running.n < p.running.n {
+	if q.load() < p.load() {
 		p, q = q, p
 	}
 	if ps.availability(p, c) == available {
@@ -181,7 +184,7 @@ func (ps *endpoints) firstFree(c *criteria, start int) *endpoint {
 			ps.next = at + 1
 			return p
 		case wouldQueue:
-			if fallback == nil || p.running.n < fallback.running.n {
+			if fallback == nil || p.load() < fallback.load() {
 				fallback = p
 			}
 		}

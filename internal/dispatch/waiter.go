@@ -19,6 +19,11 @@ type Waiter struct {
 	// whether the request has a slot, while the dispatcher is locked.
 	Async    bool
 	OnPlaced func(bool)
+	// Monitor: the request takes a slot like others, but is no demand and wakes nothing. It does not wait
+	// for a start.
+	Monitor bool
+	// Patience, if not 0, is how long Wait waits for the function's start before it returns ErrStarting.
+	Patience time.Duration
 
 	// ticket is the request's position in the order of arrival.
 	ticket  uint64

@@ -115,7 +115,7 @@ type Pod struct {
 	Failure string
 }
 
-// Info is only displayed, in /system/functions for clients of OpenFaaS.
+// Info is displayed in /system/functions for clients of OpenFaaS. The gateway also reads exempt_probes in EnvVars.
 type Info struct {
 	Image       string
 	EnvProcess  string

@@ -90,6 +90,10 @@ func ResponseFor(w http.ResponseWriter, err error) *ErrorResponse {
 // fail ends the request with the response for an error.
 func (inv *invocation) fail(err error) {
 	switch e := ResponseFor(inv.w, err); {
+	case inv.isStandIn(err) && inv.waiter.Monitor:
+		inv.answerMonitor(err)
+	case inv.isStandIn(err):
+		inv.writeStartingPage()
 	case errors.Is(err, requestbody.ErrTooLarge):
 		inv.writeError(newError(reasonBody, "the request body exceeds %d bytes (WEIR_MAX_BODY)", inv.g.cfg.MaxBody))
 	case e != nil:
@@ -102,6 +106,14 @@ func (inv *invocation) fail(err error) {
 	}
 }
 
+// isStandIn reports whether an error leads to the answer for a monitor or to the starting page.
+func (inv *invocation) isStandIn(err error) bool {
+	if e, ok := errors.AsType[*dispatch.Error](err); ok && inv.waiter.Patience > 0 {
+		return e.Reason == dispatch.ReasonNotWoken || e.Reason == dispatch.ReasonNotStarted || e.Reason == dispatch.ReasonDependency
+	}
+	return errors.Is(err, dispatch.ErrAtZero) || errors.Is(err, dispatch.ErrStarting)
+}
+
 // abort ends a request whose client disconnected. It panics, so that the server closes
 // the connection. If the client has closed only its sending side, which looks the same,
 // it would otherwise get an empty 200.
@@ -111,8 +123,13 @@ func (inv *invocation) abort() {
 }
 
 func (inv *invocation) writeError(e *ErrorResponse) {
+	if !inv.waiter.Monitor {
+		inv.g.RecordError(inv.dispatcher.Ref(), e)
+	} else if inv.metStoppingPod(e) {
+		inv.answerMonitor(dispatch.ErrAtZero)
+		return
+	}
 	inv.status, inv.errorResponse = e.Status, e
-	inv.g.RecordError(inv.dispatcher.Ref(), e)
 	h := inv.w.Header()
 	inv.setResponseHeaders(h)
 	if e.RetryAfter > 0 {

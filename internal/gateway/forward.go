@@ -34,6 +34,8 @@ type invocation struct {
 
 	// viaService: the client has connected to the function's own Service.
 	viaService bool
+	// standIn: weir has answered a monitor in place of the function, or sent the starting page.
+	standIn bool
 
 	// status is the status code of the response, 0 until it is known.
 	status int
@@ -92,6 +94,12 @@ func (g *Gateway) newInvocation(w http.ResponseWriter, r *http.Request, e *fleet
 func (inv *invocation) serve() {
 	inv.startTrace()
 	defer inv.finish()
+	if fn := inv.entry.Function(); !inv.waiter.Async {
+		inv.waiter.Monitor = isMonitor(inv.r, inv.request.Path, fn)
+		if fn.Spec.StartingPage && !inv.waiter.Monitor && isNavigation(inv.r) {
+			inv.waiter.Patience = startingPageDelay
+		}
+	}
 	if inv.callID = clientCallID(inv.r); inv.callID == "" {
 		inv.callID = newCallID()
 	}
@@ -171,6 +179,7 @@ func (inv *invocation) prepareAttempt() {
 		inv.setRequestHeaders()
 	}
 	inv.setAsyncTime()
+	inv.markMonitor()
 	if inv.attempts > 0 {
 		inv.request.Header[contract.HeaderAttempt] = []string{strconv.Itoa(inv.attempts + 1)}
 	}
@@ -241,6 +250,10 @@ func (inv *invocation) resultOf(err *proxy.AttemptError) dispatch.Result {
 // request. The client does not get it.
 func (inv *invocation) acceptResponse(status int, h proxy.ResponseHeader) bool {
 	inv.dispatcher.Responded(&inv.waiter)
+	if inv.waiter.Monitor && status >= http.StatusInternalServerError && inv.dispatcher.AtZero() {
+		inv.rejectReason, inv.interrupted = contract.RejectDraining, false // a program may fail its checks while it stops
+		return false
+	}
 	if status == http.StatusTooManyRequests && !inv.request.Watchdog && inv.waiter.Port == 0 && isLimiterHeader(h) {
 		inv.byLimiter, inv.rejectReason, inv.interrupted = true, contract.RejectInflight, false
 		return false
@@ -267,8 +280,16 @@ func (inv *invocation) finish() {
 	if status == 0 { // the ResponseWriter panicked before there was a response
 		status = contract.StatusClientClosed
 	}
-	inv.g.metrics.observe(inv.dispatcher.Name(), status, duration)
-	inv.dispatcher.Done(!inv.waiter.Async && (inv.rejectionForwarded || inv.errorResponse != nil && status == http.StatusServiceUnavailable))
+	switch {
+	case inv.waiter.Monitor:
+		inv.g.metrics.monitors.WithLabelValues(inv.dispatcher.Name(), inv.monitorResult()).Inc()
+	case inv.standIn:
+		inv.g.metrics.startingPages.WithLabelValues(inv.dispatcher.Name()).Inc()
+		inv.dispatcher.Done(false)
+	default:
+		inv.g.metrics.observe(inv.dispatcher.Name(), status, duration)
+		inv.dispatcher.Done(!inv.waiter.Async && (inv.rejectionForwarded || inv.errorResponse != nil && status == http.StatusServiceUnavailable))
+	}
 	inv.endTrace(status)
 	inv.log(status, duration)
 }

@@ -22,6 +22,7 @@ const unknownName = "unknown"
 type metrics struct {
 	dispatch                                    prometheus.Collector
 	invocations, retries, errors, podRejections *prometheus.CounterVec
+	monitors, startingPages                     *prometheus.CounterVec
 	seconds                                     *prometheus.HistogramVec
 }
 
@@ -38,6 +39,9 @@ func newMetrics(dispatch prometheus.Collector) *metrics {
 		retries:       counter("weir_repeats_total", "Retried requests by why the previous attempt failed.", "cause"),
 		errors:        counter("weir_refusals_total", "Requests that the gateway answered with an error of its own.", "reason"),
 		podRejections: counter("weir_pod_refusals_total", "Attempts rejected by a pod's fwatchdog or of-watchdog.", "reason"),
+		monitors:      counter("weir_monitor_requests_total", "Health checks and scrapes of functions. The other metrics of requests do not include them.", "result"),
+		startingPages: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "weir_starting_pages_total",
+			Help: "Requests of browsers that got the starting page."}, []string{"function_name"}),
 	}
 }
 
@@ -55,7 +59,7 @@ func (g *Gateway) MetricsHandler(more ...prometheus.Collector) http.Handler {
 
 // collectors returns all metrics. Those of the dispatchers are first, because they forget deleted functions.
 func (m *metrics) collectors() []prometheus.Collector {
-	return []prometheus.Collector{m.dispatch, m.invocations, m.seconds, m.retries, m.errors, m.podRejections}
+	return []prometheus.Collector{m.dispatch, m.invocations, m.seconds, m.retries, m.errors, m.podRejections, m.monitors, m.startingPages}
 }
 
 // Describe implements prometheus.Collector.
@@ -75,7 +79,7 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 // forget removes the series of a deleted function.
 func (m *metrics) forget(ref function.Ref) {
 	name := prometheus.Labels{"function_name": ref.String()}
-	for _, v := range []interface{ DeletePartialMatch(prometheus.Labels) int }{m.invocations, m.seconds, m.retries, m.errors, m.podRejections} {
+	for _, v := range []interface{ DeletePartialMatch(prometheus.Labels) int }{m.invocations, m.seconds, m.retries, m.errors, m.podRejections, m.monitors, m.startingPages} {
 		v.DeletePartialMatch(name)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"net/http"
 
 	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/dispatch"
 	"github.com/weir-run/weir/internal/grpccall"
 	"github.com/weir-run/weir/internal/proxy"
 )
@@ -14,6 +15,10 @@ import (
 // tryAgain decides whether a request is sent again after a failed attempt, and
 // waits for the next endpoint if so. Otherwise it ends the request.
 func (inv *invocation) tryAgain(failed *proxy.AttemptError) bool {
+	if inv.waiter.Monitor && (failed.Stage == proxy.NotSent || failed.Stage == proxy.Rejected || failed.Stage == proxy.Sent) && inv.dispatcher.AtZero() {
+		inv.answerMonitor(dispatch.ErrAtZero)
+		return false
+	}
 	switch failed.Stage {
 	case proxy.NotSent:
 		if failed.NoLocalResources() {
@@ -55,7 +60,7 @@ func (inv *invocation) tryAgain(failed *proxy.AttemptError) bool {
 		switch {
 		case err == nil:
 			return true
-		case inv.rejectReason == contract.RejectHandler:
+		case inv.rejectReason == contract.RejectHandler, inv.isStandIn(err):
 			// That pod no longer exists, so its response does not help the client.
 			// The error says why no other pod accepted the request.
 			inv.fail(err)

@@ -72,6 +72,10 @@ func (inv *invocation) endTrace(status int) {
 	}
 	span := trace.SpanFromContext(inv.trace)
 	span.SetAttributes(attribute.String("weir.call_id", inv.callID))
+	if inv.standIn { // the status of the starting page is no error
+		span.SetAttributes(attribute.Int("http.response.status_code", status))
+		status = 0
+	}
 	err := inv.broken
 	if inv.errorResponse != nil && status >= http.StatusInternalServerError {
 		err = inv.errorResponse
@@ -88,6 +92,9 @@ func (inv *invocation) traceWait() (end func(error)) {
 	start := time.Now()
 	ctx, span := inv.g.cfg.Tracer.Start(inv.trace, "wait", trace.WithTimestamp(start))
 	return func(err error) {
+		if inv.isStandIn(err) {
+			err = nil
+		}
 		if podStarted, waited := inv.dispatcher.WaitedForWake(&inv.waiter, start); waited {
 			_, child := inv.g.cfg.Tracer.Start(ctx, "wake", trace.WithTimestamp(start))
 			if podStarted.IsZero() {

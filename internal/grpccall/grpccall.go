@@ -59,6 +59,14 @@ func Respond(w http.ResponseWriter, status int, message string) {
 	w.WriteHeader(http.StatusOK)
 }
 
+// Succeed responds to a call with one message, which has its prefix already, and the status OK.
+func Succeed(w http.ResponseWriter, message string) {
+	h := w.Header()
+	h["Content-Type"], h["Content-Length"] = []string{"application/grpc"}, nil
+	_, _ = w.Write([]byte(message)) // fails only if the client disconnected
+	h.Set(http.TrailerPrefix+headerStatus, "0")
+}
+
 // Interrupt ends a call whose response has begun with the gRPC status for an HTTP status.
 func Interrupt(w http.ResponseWriter, status int, message string) {
 	w.Header().Set(http.TrailerPrefix+headerStatus, code(status))

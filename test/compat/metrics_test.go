@@ -22,7 +22,7 @@ import (
 
 // rareMetrics have series only after events that TestRunningPrograms does not cause. Their labels
 // are read from their collectors.
-var rareMetrics = []string{"weir_pod_refusals_total", "weir_repeats_total", "weir_scale_decisions_total"}
+var rareMetrics = []string{"weir_monitor_requests_total", "weir_pod_refusals_total", "weir_repeats_total", "weir_scale_decisions_total", "weir_starting_pages_total"}
 
 // checkMetrics lists the metrics of programs that have been used, with their types and labels.
 func checkMetrics(t *testing.T, urls map[string]string) {

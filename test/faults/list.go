@@ -75,7 +75,7 @@ var faults = []fault{
 		"internal/dispatch/dependencies.go", "dependency.StartedPods() > 0", "true",
 		"internal/dispatch", "TestDependencies"},
 	{"the number of waiting requests is limited",
-		"internal/dispatch/dispatcher.go", "d.waiting.n >= d.registry.cfg.HoldRequests", "d.waiting.n > d.registry.cfg.HoldRequests",
+		"internal/dispatch/dispatcher.go", "d.held() >= d.registry.cfg.HoldRequests", "d.held() > d.registry.cfg.HoldRequests",
 		"internal/dispatch", "TestWaitEnds"},
 	{"a rejected request is sent again",
 		"internal/gateway/retry.go", "if failed.Final {\n\t\t\tinv.forwardRejection", "if true {\n\t\t\tinv.forwardRejection",

@@ -1,0 +1,53 @@
+package contract
+
+import (
+	"net/http"
+	"strings"
+)
+
+// Monitors are health checks and scrapes of a function's own paths. Neither program counts them as load.
+
+const (
+	// HeaderMonitor marks a request that a gateway has not counted, so that fwatchdog does not count it either. In
+	// a response it means that the gateway has answered in place of the function.
+	HeaderMonitor = "X-Weir-Monitor"
+	// HeaderScrape identifies programs that contain Prometheus' scraper, such as the distributions of
+	// the OpenTelemetry Collector. Each has another User-Agent.
+	HeaderScrape = "X-Prometheus-Scrape-Timeout-Seconds"
+	// GRPCHealthPath is the method that gRPC probes call.
+	GRPCHealthPath = "/grpc.health.v1.Health/Check"
+)
+
+// monitorAgents are the beginnings of the User-Agents of monitors.
+var monitorAgents = [...]string{
+	"kube-probe/",
+	"Prometheus/", "Blackbox Exporter/", "Blackbox-Exporter/", "vm_promscrape", "Alloy/", "GrafanaAgent/", "otelcol",
+	"ELB-HealthChecker/", "Amazon-Route53-Health-Check-Service",
+	"GoogleHC/", "GoogleStackdriverMonitoring-UptimeChecks",
+	"Load Balancer Agent", "Edge Health Probe", "Azure Traffic Manager Endpoint Monitor", "HealthCheck/",
+	"Envoy/HC", "Consul Health Check",
+}
+
+// MayBeMonitor reports whether r has the form of a monitor's request: a GET or HEAD without a body or
+// Upgrade, or a gRPC health check. path is the one that the function gets.
+func MayBeMonitor(r *http.Request, path string) bool {
+	switch r.Method {
+	case http.MethodGet, http.MethodHead:
+		return r.ContentLength == 0 && r.Header["Upgrade"] == nil
+	case http.MethodPost:
+		return r.ProtoMajor == 2 && path == GRPCHealthPath && r.Header["Upgrade"] == nil
+	}
+	return false
+}
+
+// FromMonitor reports whether the header of r is that of a well-known monitor. Anybody can send one.
+func FromMonitor(r *http.Request) bool {
+	if agent := r.Header["User-Agent"]; len(agent) > 0 && agent[0] != "" {
+		for _, prefix := range &monitorAgents {
+			if agent[0][0] == prefix[0] && strings.HasPrefix(agent[0], prefix) {
+				return true
+			}
+		}
+	}
+	return r.Method != http.MethodPost && r.Header[HeaderScrape] != nil
+}

@@ -1,0 +1,46 @@
+// Tests of the starting page in Chromium, with the real programs: make browser
+import assert from 'node:assert/strict';
+import { writeFileSync } from 'node:fs';
+import { test } from 'node:test';
+import { bin, sample, startBrowser, startWeir } from './programs.js';
+
+// open starts weir with the function shop, which runs a script, and opens the function on a phone. The test
+// fails if the page violates its Content-Security-Policy, or requests anything but itself.
+async function open(t, script, device) {
+  const browser = await startBrowser();
+  t.after(() => browser.close());
+  const weir = await startWeir({ shop: { ...sample('hello', 5, { 'weir/starting-page': 'true' }), fprocess: 'sh start.sh' } });
+  t.after(weir.stop);
+  writeFileSync(`${weir.dir}/start.sh`, script(weir.dir));
+  const page = await (await browser.newContext({ viewport: { width: 360, height: 640 }, isMobile: true, ...device })).newPage();
+  page.setDefaultTimeout(60000);
+  const url = `${weir.gateway}/function/shop/cart?item=1`;
+  const errors = [];
+  page.on('console', message => message.text().includes('Content Security Policy') && errors.push(message.text()));
+  page.on('request', request => request.url() !== url && errors.push(request.url()));
+  t.after(() => assert.deepEqual(errors, []));
+  assert.equal((await page.goto(`${url}#top`)).status(), 503);
+  return { weir, page, url };
+}
+
+test('the page turns into the application, without scripts', async t => {
+  const script = dir => `until [ -e ${dir}/go ]; do sleep 0.1; done; exec ${bin}/functions/hello`;
+  const { weir, page, url } = await open(t, script, { javaScriptEnabled: false });
+  await page.getByRole('heading', { name: 'shop is starting' }).waitFor();
+  await page.getByText('not ready yet').waitFor();
+  assert.equal(await page.locator('link[rel=icon]').getAttribute('href'), 'data:,');
+  await page.waitForResponse(response => response.status() === 503);
+  const application = page.waitForResponse(response => response.status() === 200);
+  writeFileSync(`${weir.dir}/go`, '');
+  await application;
+  await page.getByText(/hello/i).waitFor();
+  assert.equal(page.url(), `${url}#top`);
+});
+
+test('the page says that a function cannot start, and fits a phone in the dark', async t => {
+  const { page } = await open(t, () => 'exit 3', { colorScheme: 'dark' });
+  await page.getByRole('heading', { name: 'shop cannot start' }).waitFor();
+  await page.getByText('keeps crashing').waitFor();
+  const look = await page.locator('body').evaluate(body => ({ width: body.scrollWidth, color: body.computedStyleMap().get('color').toString() }));
+  assert.deepEqual(look, { width: 360, color: 'rgb(255, 255, 255)' });
+});
