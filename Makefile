@@ -111,6 +111,7 @@ e2e-deps: e2e-smoke-deps ## The same, and the other programs that make e2e needs
 	bin/cluster build -bin bin/kube
 	@# For the test of examples/hpa. Debian's Prometheus cannot discover pods.
 	[ -x bin/conda/bin/prometheus ] || ! command -v micromamba || micromamba create -q -y -p $(CURDIR)/bin/conda -c conda-forge prometheus=2.34
+	[ -x bin/traefik/bin/traefik ] || ! command -v micromamba || micromamba create -q -y -p $(CURDIR)/bin/traefik -c conda-forge traefik=3.7.1
 
 e2e-smoke: ## Try the main features on a real Kubernetes node in five minutes, as root, after make e2e-smoke-deps
 	E2E=1 $(GO) test -count=1 -v -timeout 10m -run '^TestSmoke' ./test/e2e

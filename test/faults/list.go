@@ -112,6 +112,12 @@ var faults = []fault{
 	{"scaling does not overwrite a newer change",
 		"internal/provider/kube/scale.go", "versionOf(t.uid, t.generation) != version", "false",
 		"internal/provider/kube", "TestScaleConflictsWithWake"},
+	{"the last pod stays until proxies know weir as a ready endpoint",
+		"internal/autoscaler/prepare.go", "c.t.state.tick.After(from)", "!from.IsZero()",
+		"internal/autoscaler", "TestLastPodStaysUntilZeroIsPrepared"},
+	{"weir stays a ready endpoint until proxies know a pod",
+		"internal/provider/kube/readyatzero.go", "left = max(left, proxyDelay-time.Since(h.endpointAt))", "",
+		"internal/provider/kube", "TestReadyAtZeroWrites"},
 
 	// Asynchronous calls: docs/ASYNC.md
 	{"a call is accepted only if it was stored",

@@ -159,7 +159,9 @@ func (d debugHandler) WithGroup(name string) slog.Handler {
 type backoff struct{ last time.Duration }
 
 // wait returns false if ctx is done first.
-func (b *backoff) wait(ctx context.Context) bool {
+func (b *backoff) wait(ctx context.Context) bool { return wait.For(ctx, b.next()) == nil }
+
+func (b *backoff) next() time.Duration {
 	b.last = min(max(2*b.last, 200*time.Millisecond), 5*time.Second)
-	return wait.For(ctx, b.last+rand.N(b.last/2+1)) == nil
+	return b.last + rand.N(b.last/2+1)
 }

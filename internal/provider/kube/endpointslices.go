@@ -54,7 +54,7 @@ type services struct {
 	released map[int]time.Time
 	// For functions with weir/ready-at-zero: the slices that should list weir, the leader's handovers, and
 	// the timer of the next update.
-	readySlices map[function.Ref][]objectName
+	readySlices map[function.Ref]readySlices
 	handovers   map[objectName]*handover
 	timer       *time.Timer
 }
@@ -179,21 +179,33 @@ func (s *services) retainSlices(scope string, names map[objectName]bool) {
 // leader.
 func (s *services) run(ctx context.Context, client discoveryclient.EndpointSlicesGetter) {
 	var pause backoff
+	// After a failure, writes wait until retryAt. A switch of weir/ready-at-zero does not wait for other slices.
+	var retryAt time.Time
+	failed := map[objectName]bool{}
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-s.changed:
 		}
-		writes := s.update()
+		writes, paused := s.update(), time.Now().Before(retryAt)
+		if paused {
+			writes = slices.DeleteFunc(writes, func(w sliceWrite) bool { return !w.prompt || failed[w.slice.name] })
+		} else {
+			clear(failed)
+		}
 		if len(writes) > sliceBatch {
 			writes = writes[:sliceBatch]
 			s.signal()
 		}
-		if s.write(ctx, client, writes) {
+		switch ok := s.write(ctx, client, writes, failed); {
+		case paused:
+		case ok:
 			pause = backoff{}
-		} else if s.signal(); !pause.wait(ctx) {
-			return
+		default:
+			d := pause.next()
+			retryAt = time.Now().Add(d)
+			time.AfterFunc(d, s.signal)
 		}
 		if wait.For(ctx, serviceInterval) != nil {
 			return
@@ -209,6 +221,8 @@ type sliceWrite struct {
 	check *handover
 	// urgent: the function has no ready pod, so its callers need the endpoints now.
 	urgent bool
+	// prompt: it belongs to a switch of weir/ready-at-zero.
+	prompt bool
 }
 
 // update publishes the ports of all functions, and returns the EndpointSlices that the leader has to
@@ -222,24 +236,30 @@ func (s *services) update() (writes []sliceWrite) {
 	results := map[function.Ref]serviceResult{}
 	s.mu.Lock()
 	u.ports, u.used = s.knownPorts()
-	s.readySlices = map[function.Ref][]objectName{}
+	s.readySlices = map[function.Ref]readySlices{}
 	for _, ns := range namespaces {
 		for _, fn := range ns.workloads {
 			if fn.atZero.enabled && (fn.setting == "" || fn.setting == function.NoService) {
-				results[function.Ref{Name: fn.name, Namespace: ns.name}] = serviceResult{unused: true}
+				ref := function.Ref{Name: fn.name, Namespace: ns.name}
+				results[ref], s.readySlices[ref] = serviceResult{unused: true}, readySlices{}
 			}
 		}
 		for fn, chosen := range chooseServices(s.services[ns.name], ns.workloads) {
-			if fn.recent && len(chosen.services) == 0 && chosen.problem == "" {
+			awaited := fn.recent && len(chosen.services) == 0 && chosen.problem == ""
+			if awaited {
 				time.AfterFunc(recentTime, s.signal)
 			}
 			result := serviceResult{problem: chosen.problem, gap: chosen.gap}
-			result.unused = fn.atZero.enabled && len(chosen.services) == 0 && (chosen.problem != "" || !fn.recent)
+			ref := function.Ref{Name: fn.name, Namespace: ns.name}
+			if fn.atZero.enabled {
+				s.readySlices[ref] = u.readySlicesOf(fn, chosen.services)
+				result.unused = !s.readySlices[ref].used && !awaited
+			}
 			for _, svc := range chosen.services {
 				result.ports = append(result.ports, u.add(fn, svc)...)
 			}
 			slices.SortFunc(result.ports, func(a, b function.ServicePort) int { return cmp.Compare(a.Listen, b.Listen) })
-			results[function.Ref{Name: fn.name, Namespace: ns.name}] = result
+			results[ref] = result
 		}
 	}
 	for name, old := range s.slices {
@@ -307,16 +327,17 @@ func (u *serviceUpdate) add(fn *serviceFunction, svc *service) (ports []function
 		}
 		u.wanted[slice.name] = true
 		old := u.slices[slice.name]
-		if fn.atZero.enabled {
-			u.addReadySlice(fn, slice, old)
+		if fn.atZero.enabled && u.leader {
+			u.chooseListing(fn, slice, old)
 		}
 		if !u.leader || old == nil && len(slice.addresses) == 0 || old != nil && old.sameContent(slice) {
 			continue
 		}
+		w := sliceWrite{slice: slice, urgent: !fn.ready || fn.atZero.needed}
 		if old != nil {
-			slice.version = old.version
+			slice.version, w.prompt = old.version, fn.atZero.enabled && old.listing != slice.listing
 		}
-		u.writes = append(u.writes, sliceWrite{slice: slice, urgent: !fn.ready || fn.atZero.needed})
+		u.writes = append(u.writes, w)
 	}
 	return ports
 }
@@ -385,12 +406,22 @@ func (s *services) assign(key portKey, used map[int]portKey) int {
 	return 0
 }
 
-// write writes EndpointSlices, and returns false if one of them has to be written again.
-func (s *services) write(ctx context.Context, client discoveryclient.EndpointSlicesGetter, writes []sliceWrite) (ok bool) {
+// write writes EndpointSlices, and returns false if one of them has to be written again. It adds those to
+// failed, except after a conflict.
+func (s *services) write(ctx context.Context, client discoveryclient.EndpointSlicesGetter, writes []sliceWrite, failed map[objectName]bool) (ok bool) {
+	var mu sync.Mutex
 	var all errgroup.Group
 	all.SetLimit(sliceWriters)
 	for _, w := range writes {
-		all.Go(func() error { return s.writeOne(ctx, client, w) })
+		all.Go(func() error {
+			err := s.writeOne(ctx, client, w)
+			if err != nil && !apierrors.IsConflict(err) {
+				mu.Lock()
+				defer mu.Unlock()
+				failed[w.slice.name] = true
+			}
+			return err
+		})
 	}
 	return all.Wait() == nil
 }

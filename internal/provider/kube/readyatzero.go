@@ -109,6 +109,13 @@ func (w *workload) hasReadyPod() bool {
 	return slices.ContainsFunc(w.pods, func(p *pod) bool { return p.info.Ready && !p.info.Stopping })
 }
 
+func (v *view) isReadyAtZero(ref function.Ref) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	w := v.servedWorkload(ref)
+	return w != nil && w.details.spec.ReadyAtZero
+}
+
 // noteReadyAtZero has the slices compared if that state has changed.
 func (v *view) noteReadyAtZero(w *workload) {
 	if state := w.readyAtZero(); state != w.notedReadyAtZero && v.servicesChanged != nil {
@@ -139,19 +146,30 @@ type handover struct {
 	pause     time.Duration
 }
 
-// addReadySlice adds a slice of a function with weir/ready-at-zero. old may be nil.
-func (u *serviceUpdate) addReadySlice(fn *serviceFunction, slice, old *endpointSlice) {
-	ref := function.Ref{Name: fn.name, Namespace: slice.name.namespace}
-	names := u.readySlices[ref]
-	if len(slice.addresses) > 0 {
-		names = append(names, slice.name)
-	}
-	if u.readySlices[ref] = names; u.leader {
-		u.chooseListing(fn, slice, old)
-	}
+// readySlices are the slices of a function with weir/ready-at-zero that should list weir.
+type readySlices struct {
+	// used: weir accepts connections to a Service of the function. Then names is only empty if no instance of
+	// weir has an address for it.
+	used  bool
+	names []objectName
 }
 
-// chooseListing sets how the slice lists weir.
+func (u *serviceUpdate) readySlicesOf(fn *serviceFunction, services []*service) (r readySlices) {
+	for _, svc := range services {
+		if !slices.ContainsFunc(svc.ports, func(p servicePort) bool { return fn.accepts(fn.targetPort(p)) }) {
+			continue
+		}
+		r.used = true
+		for _, family := range svc.families {
+			if len(u.addresses[family]) > 0 {
+				r.names = append(r.names, objectName{svc.name.namespace, sliceName(svc.name.name, family)})
+			}
+		}
+	}
+	return r
+}
+
+// chooseListing sets how a slice of a function with weir/ready-at-zero lists weir. old may be nil.
 func (u *serviceUpdate) chooseListing(fn *serviceFunction, slice, old *endpointSlice) {
 	h, wasReady := u.handovers[slice.name], old != nil && old.listing == asReady
 	if fn.atZero.needed || h == nil && wasReady {
@@ -168,7 +186,7 @@ func (u *serviceUpdate) chooseListing(fn *serviceFunction, slice, old *endpointS
 		if !time.Now().Before(h.nextCheck) {
 			h.pause = min(max(2*h.pause, minEndpointPause), maxEndpointPause)
 			h.nextCheck = time.Now().Add(h.pause)
-			u.writes = append(u.writes, sliceWrite{slice: slice, check: h})
+			u.writes = append(u.writes, sliceWrite{slice: slice, check: h, prompt: true})
 		}
 		u.repeatIn(time.Until(h.nextCheck))
 	default:
@@ -240,18 +258,23 @@ func (p *Provider) PrepareZero(ctx context.Context, ref function.Ref) (from time
 // hold puts a hold on the slices of a function, and returns when the proxies know all of them.
 func (s *services) hold(ctx context.Context, client discoveryclient.EndpointSlicesGetter, ref function.Ref) (from time.Time, err error) {
 	s.mu.Lock()
-	names, found := s.readySlices[ref]
+	all, found := s.readySlices[ref]
 	s.mu.Unlock()
-	if found && len(names) == 0 {
+	switch {
+	case !s.view.isReadyAtZero(ref):
+		return from, nil
+	case !found: // the setting is newer than the last update
+		return time.Now().Add(serviceInterval), nil
+	case all.used && len(all.names) == 0:
 		return from, errNoInstance
 	}
-	for _, name := range names {
+	for _, name := range all.names {
 		slice := s.slice(name)
 		if slice != nil && len(slice.addresses) > 0 && (slice.listing != asReady || slice.holdLeft() < holdMargin) {
 			held := *slice
 			held.listing, held.hold = asReady, time.Now().UTC().Format(time.RFC3339Nano)
 			if err := s.writeOne(ctx, client, sliceWrite{slice: &held}); err != nil {
-				return from, err
+				return from, apiCall{"update", sliceResource, name.namespace}.wrap(err)
 			}
 			slice = s.slice(name)
 		}
