@@ -4,6 +4,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"reflect"
 	"strings"
 	"sync"
@@ -242,4 +243,15 @@ func TestMonitorsRaceScaleToZero(t *testing.T) {
 		s.awaitIdle("f")
 		s.checkNoDemand()
 	}
+}
+
+func FuzzHasPath(f *testing.F) {
+	f.Add("/a%20b")
+	f.Add("/%zz")
+	f.Fuzz(func(t *testing.T, raw string) {
+		decoded, err := url.PathUnescape(raw)
+		if err == nil && !hasPath([]string{decoded}, raw) || hasPath([]string{raw + "/"}, raw) {
+			t.Errorf("%q", raw)
+		}
+	})
 }

@@ -26,6 +26,10 @@ const startingStyle = `:root{color-scheme:light dark}` +
 	`main{max-width:32rem;padding:1.5rem;overflow-wrap:anywhere}` +
 	`h1{font-size:1.6rem;line-height:1.25}small{opacity:.75}`
 
+// startingScript is only for a URL with a fragment, where a refresh scrolls instead of reloading. A refresh
+// to another URL would lose the fragment, which weir does not know.
+const startingScript = `if(location.href.includes("#"))setTimeout(()=>location.reload(),1000*document.querySelector("[http-equiv]").content)`
+
 // startingPage has an empty icon, so that browsers do not request /favicon.ico.
 var startingPage = template.Must(template.New("").Parse(`<!DOCTYPE html>
 <html lang="en">
@@ -35,6 +39,7 @@ var startingPage = template.Must(template.New("").Parse(`<!DOCTYPE html>
 <link rel="icon" href="data:,">
 <title>{{.Title}}</title>
 <style>` + startingStyle + `</style>
+<script>` + startingScript + `</script>
 <main>
 <h1>{{.Title}}</h1>
 <p>{{.Why}}</p>
@@ -44,10 +49,14 @@ var startingPage = template.Must(template.New("").Parse(`<!DOCTYPE html>
 </html>
 `))
 
-var startingPolicy = func() string {
-	sum := sha256.Sum256([]byte(startingStyle))
-	return "default-src 'none'; style-src 'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'; img-src data:; base-uri 'none'; form-action 'none'"
-}()
+var startingPolicy = "default-src 'none'; style-src " + hashSource(startingStyle) + "; script-src " + hashSource(startingScript) +
+	"; img-src data:; base-uri 'none'; form-action 'none'"
+
+// hashSource returns what allows an inline style or script in a Content-Security-Policy.
+func hashSource(text string) string {
+	sum := sha256.Sum256([]byte(text))
+	return "'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
+}
 
 // isNavigation reports whether a browser wants to show the response to r as a page.
 func isNavigation(r *http.Request) bool {

@@ -1,6 +1,8 @@
 package gateway
 
 import (
+	"context"
+	"fmt"
 	"net/http"
 	"strings"
 	"sync"
@@ -108,4 +110,31 @@ func TestNoStartingPage(t *testing.T) {
 			t.Errorf("%s: %d requests wait, want %d", name, got, n)
 		}
 	}
+}
+
+func TestStartGoesOnAfterThePage(t *testing.T) {
+	t.Parallel()
+	s := newServerFixture(t, nil)
+	s.OnWake = func(context.Context, function.Ref, int) error {
+		return fmt.Errorf("secret: %w", function.ErrUnavailable)
+	}
+	s.putWith("f", 0, func(fn *function.Function) { fn.Spec.StartingPage = true })
+	if r := s.mustSend("GET", "/f/", nil, fromBrowser...); !strings.Contains(r.body, "is being repeated") || strings.Contains(r.body, "secret") {
+		t.Errorf("%+v", r)
+	}
+	before := s.WakeCount()
+	if r := <-s.sendMonitor("/f/"); r.code != 503 {
+		t.Errorf("monitor: %+v", r)
+	}
+	programtest.Eventually(t, "the wake is repeated", func() bool { return s.WakeCount() >= before+2 })
+}
+
+func FuzzAcceptsHTML(f *testing.F) {
+	f.Add("text/html;q=0.9, */*")
+	f.Fuzz(func(t *testing.T, accept string) {
+		if acceptsHTML([]string{accept}) && !strings.Contains(strings.ToLower(accept), "text/html") ||
+			!acceptsHTML([]string{"text/html," + accept}) || acceptsHTML([]string{"text/html; q=0.0," + accept}) {
+			t.Errorf("%q", accept)
+		}
+	})
 }

@@ -6,7 +6,7 @@ import { bin, sample, startBrowser, startWeir } from './programs.js';
 
 // open starts weir with the function shop, which runs a script, and opens the function on a phone. The test
 // fails if the page violates its Content-Security-Policy, or requests anything but itself.
-async function open(t, script, device) {
+async function open(t, script, { fragment = '', ...device }) {
   const browser = await startBrowser();
   t.after(() => browser.close());
   const weir = await startWeir({ shop: { ...sample('hello', 5, { 'weir/starting-page': 'true' }), fprocess: 'sh start.sh' } });
@@ -19,23 +19,23 @@ async function open(t, script, device) {
   page.on('console', message => message.text().includes('Content Security Policy') && errors.push(message.text()));
   page.on('request', request => request.url() !== url && errors.push(request.url()));
   t.after(() => assert.deepEqual(errors, []));
-  assert.equal((await page.goto(`${url}#top`)).status(), 503);
+  assert.equal((await page.goto(url + fragment)).status(), 503);
   return { weir, page, url };
 }
 
-test('the page turns into the application, without scripts', async t => {
-  const script = dir => `until [ -e ${dir}/go ]; do sleep 0.1; done; exec ${bin}/functions/hello`;
-  const { weir, page, url } = await open(t, script, { javaScriptEnabled: false });
-  await page.getByRole('heading', { name: 'shop is starting' }).waitFor();
-  await page.getByText('not ready yet').waitFor();
-  assert.equal(await page.locator('link[rel=icon]').getAttribute('href'), 'data:,');
-  await page.waitForResponse(response => response.status() === 503);
-  const application = page.waitForResponse(response => response.status() === 200);
-  writeFileSync(`${weir.dir}/go`, '');
-  await application;
-  await page.getByText(/hello/i).waitFor();
-  assert.equal(page.url(), `${url}#top`);
-});
+for (const [name, fragment, javaScriptEnabled] of [['without scripts', '', false], ['at a URL with a fragment', '#top', true]]) {
+  test(`the page turns into the application, ${name}`, async t => {
+    const script = dir => `until [ -e ${dir}/go ]; do sleep 0.1; done; exec ${bin}/functions/hello`;
+    const { weir, page, url } = await open(t, script, { fragment, javaScriptEnabled });
+    await page.getByRole('heading', { name: 'shop is starting' }).waitFor();
+    await page.getByText('not ready yet').waitFor();
+    assert.equal(await page.locator('link[rel=icon]').getAttribute('href'), 'data:,');
+    await page.waitForResponse(response => response.status() === 503);
+    writeFileSync(`${weir.dir}/go`, '');
+    await page.getByText(/hello/i).waitFor();
+    assert.equal(page.url(), url + fragment);
+  });
+}
 
 test('the page says that a function cannot start, and fits a phone in the dark', async t => {
   const { page } = await open(t, () => 'exit 3', { colorScheme: 'dark' });
