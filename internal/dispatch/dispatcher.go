@@ -160,8 +160,8 @@ func (d *Dispatcher) Wait(ctx context.Context, w *Waiter) error {
 		return w.err
 	}
 	var impatient <-chan time.Time
-	if w.Patience > 0 {
-		impatient = time.Tick(w.Patience)
+	if w.Impatient {
+		impatient = time.Tick(patience)
 	}
 	for {
 		select {

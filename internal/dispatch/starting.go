@@ -7,8 +7,11 @@ import (
 	"github.com/weir-run/weir/internal/function"
 )
 
-// ErrStarting is why a monitor, or a request with Patience, gets no slot while the function starts.
+// ErrStarting is why a monitor, or an Impatient request, gets no slot while the function starts.
 var ErrStarting = errors.New("the function is starting")
+
+// patience is how long an Impatient request waits for a start. Browsers see no page during quick starts.
+const patience = 1500 * time.Millisecond
 
 // leaveIfStarting ends the wait of a request for the first pod or a dependency, but not that for a slot.
 // The start goes on without the request.

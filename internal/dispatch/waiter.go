@@ -14,16 +14,16 @@ type Waiter struct {
 
 	// Port is the port of the pod that the request is for, 0 for that of the function.
 	Port int
+	// Monitor: the request takes a slot like others, but is no demand and wakes nothing. It does not wait
+	// for a start.
+	Monitor bool
+	// Impatient: Wait returns ErrStarting if the function still starts after patience.
+	Impatient bool
 	// Async: the request is an asynchronous call. It gets only slots of this
 	// gateway's own share of a pod. OnPlaced, which may be nil, is called with
 	// whether the request has a slot, while the dispatcher is locked.
 	Async    bool
 	OnPlaced func(bool)
-	// Monitor: the request takes a slot like others, but is no demand and wakes nothing. It does not wait
-	// for a start.
-	Monitor bool
-	// Patience, if not 0, is how long Wait waits for the function's start before it returns ErrStarting.
-	Patience time.Duration
 
 	// ticket is the request's position in the order of arrival.
 	ticket  uint64

@@ -108,7 +108,7 @@ func (inv *invocation) fail(err error) {
 
 // isStandIn reports whether an error leads to the answer for a monitor or to the starting page.
 func (inv *invocation) isStandIn(err error) bool {
-	if e, ok := errors.AsType[*dispatch.Error](err); ok && inv.waiter.Patience > 0 {
+	if e, ok := errors.AsType[*dispatch.Error](err); ok && inv.waiter.Impatient {
 		return e.Reason == dispatch.ReasonNotWoken || e.Reason == dispatch.ReasonNotStarted || e.Reason == dispatch.ReasonDependency
 	}
 	return errors.Is(err, dispatch.ErrAtZero) || errors.Is(err, dispatch.ErrStarting)

@@ -96,9 +96,7 @@ func (inv *invocation) serve() {
 	defer inv.finish()
 	if fn := inv.entry.Function(); !inv.waiter.Async {
 		inv.waiter.Monitor = isMonitor(inv.r, inv.request.Path, fn)
-		if fn.Spec.StartingPage && !inv.waiter.Monitor && isNavigation(inv.r) {
-			inv.waiter.Patience = startingPageDelay
-		}
+		inv.waiter.Impatient = fn.Spec.StartingPage && !inv.waiter.Monitor && isNavigation(inv.r)
 	}
 	if inv.callID = clientCallID(inv.r); inv.callID == "" {
 		inv.callID = newCallID()

@@ -8,18 +8,13 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/weir-run/weir/internal/dispatch"
 	"github.com/weir-run/weir/internal/function"
 )
 
-const (
-	// startingPageDelay is how long a browser waits before it gets the page. Quick starts show none.
-	startingPageDelay = 1500 * time.Millisecond
-	// reloadStarting is after how many seconds the page reloads. It stays visible while the next request waits.
-	reloadStarting = 1
-)
+// reloadStarting is after how many seconds the page reloads. It stays visible while the next request waits.
+const reloadStarting = 1
 
 const startingStyle = `:root{color-scheme:light dark}` +
 	`body{margin:0;min-height:90vh;display:grid;place-items:center;font:1.1rem/1.5 system-ui,sans-serif}` +
