@@ -17,6 +17,8 @@ const (
 	keptDumps = 4
 	// silentTime is how long a TCP probe may stay connected on an overloaded node.
 	silentTime = 2 * time.Second
+	// maxPassedOn is how many probes can use one connection between two dumps.
+	maxPassedOn = 4
 )
 
 // classifier decides which traffic is activity. It gets all times from its caller.
@@ -27,9 +29,11 @@ type classifier struct {
 	listeners listeners
 	probes    probes
 
-	connections map[uint64]*connection // by cookie
-	dump        uint32                 // the number of the last one
-	overflow    bool                   // it did not fit into the table
+	connections          map[uint64]*connection // by cookie
+	dump                 uint32                 // the number of the last one
+	dumped, previousDump time.Duration
+	overflow             bool             // it did not fit into the table
+	held                 map[endpoint]int // its connections that may be probes
 
 	requests        float64
 	countedClosings uint64
@@ -58,9 +62,7 @@ type report struct {
 }
 
 func newClassifier(cfg Config, now time.Time) *classifier {
-	c := &classifier{start: now, cfg: cfg, connections: map[uint64]*connection{}, listeners: listeners{seen: map[uint16]time.Time{}}}
-	c.probes.count = c.countVisit
-	return c
+	return &classifier{start: now, cfg: cfg, connections: map[uint64]*connection{}, held: map[endpoint]int{}, listeners: listeners{seen: map[uint16]time.Time{}}}
 }
 
 // clock returns the time since the start. It is not affected by changes of the system's time.
@@ -110,13 +112,11 @@ func (c *classifier) count(e endpoint, at time.Duration, requests float64) {
 	c.recent = append(c.recent, p)
 }
 
-// countVisit counts a short connection that is not a probe.
-func (c *classifier) countVisit(v visit) {
-	c.countedClosings++
-	c.count(v.endpoint, v.end, 1)
+func (c *classifier) beginDump(now time.Time) {
+	c.dump, c.overflow = c.dump+1, false
+	clear(c.held)
+	c.previousDump, c.dumped = c.dumped, c.clock(now)
 }
-
-func (c *classifier) beginDump(time.Time) { c.dump, c.overflow = c.dump+1, false }
 
 // open takes a socket of a dump.
 func (c *classifier) open(s *socket, now time.Time) {
@@ -141,17 +141,54 @@ func (c *classifier) open(s *socket, now time.Time) {
 	conn.dump = c.dump
 	conn.halfClosed = s.state == stateCloseWait
 	conn.finished = s.state != stateEstablished && s.state != stateCloseWait
-	if !conn.counts {
-		if s.dataIn == 0 {
-			// A TCP probe does not stay, whatever the server sends.
-			if s.dataOut == 0 || s.state != stateEstablished || t-conn.firstSeen < silentTime {
-				return
-			}
-		} else if conn.heldUntil = conn.firstSeen + c.probes.patience(newVisit(s, t, conn.firstSeen)); t < conn.heldUntil {
+	switch {
+	case conn.probe:
+		return
+	case conn.counts:
+	case s.dataIn == 0:
+		// A TCP probe does not stay, whatever the server sends.
+		if s.dataOut == 0 || s.state != stateEstablished || t-conn.firstSeen < silentTime {
+			return
+		}
+	default:
+		v := newVisit(s, t, conn.firstSeen)
+		patience, places := c.probes.patience(v)
+		if conn.held = t < v.at+patience && c.held[conn.endpoint] < places; conn.held {
+			c.held[conn.endpoint]++
+			return
+		}
+		// The kubelet has given up, but a slow application has not closed its side.
+		if patience > 0 && s.state != stateEstablished && c.probes.explain(v) {
+			conn.probe = true
 			return
 		}
 	}
 	c.judge(conn, s, t, false)
+}
+
+// passedOn reports whether the new traffic d of a connection belongs to probes that a proxy in the pod has
+// passed on, or may still do so.
+func (c *classifier) passedOn(conn *connection, s *socket, d counters, t time.Duration) bool {
+	v := newVisit(s, t, t-s.sinceIn)
+	if !v.local || !conn.counts || d.dataIn == 0 || d.dataIn > maxPassedOn || conn.waitsUntil > t {
+		return false
+	}
+	v.kept, v.bytes = true, d.in/uint64(d.dataIn)
+	if d.dataOut < d.dataIn || s.sinceIn < s.sinceOut { // the response is still missing
+		patience, _ := c.probes.patience(v)
+		return t < v.at+patience && s.state == stateEstablished
+	}
+	all := true
+	for i := range d.dataIn {
+		if v.blur = 0; i+1 < d.dataIn {
+			v.blur = max(0, v.at-c.previousDump)
+		}
+		all = c.probes.explain(v) && all
+	}
+	if all {
+		conn.judged = s.counters
+	}
+	return all
 }
 
 // judge accounts for the new traffic of a connection that is not a probe.
@@ -172,6 +209,9 @@ func (c *classifier) judge(conn *connection, s *socket, t time.Duration, closed 
 			return
 		}
 	}
+	if (!closed || t-conn.firstSeen >= maxPatience) && c.passedOn(conn, s, d, t) {
+		return
+	}
 	requests := requestsIn(d)
 	if !conn.counts {
 		requests = max(1, requests)
@@ -183,7 +223,7 @@ func (c *classifier) judge(conn *connection, s *socket, t time.Duration, closed 
 	} else {
 		conn.waitsUntil = conn.active + wait
 	}
-	conn.judged, conn.pingSince, conn.counts, conn.heldUntil = s.counters, 0, true, 0
+	conn.judged, conn.pingSince, conn.counts, conn.held = s.counters, 0, true, false
 }
 
 func (c *classifier) addListener(port uint16, now time.Time) {
@@ -209,13 +249,13 @@ func (c *classifier) endDump(now time.Time) {
 // busy returns why a connection is in flight, or "".
 func (c *classifier) busy(conn *connection, t time.Duration) string {
 	switch {
-	case conn.dump != c.dump, conn.finished:
+	case conn.dump != c.dump, conn.finished, conn.probe, conn.held, conn.halfClosed && t-conn.active > longDoubt:
 		return ""
 	case conn.waitsUntil > t:
 		return contract.PeerWaiting
 	case !c.rules.BusyWhileConnected && !c.cfg.Rules.BusyWhileConnected, conn.halfClosed:
 		return ""
-	case conn.counts, conn.heldUntil == 0 && t-conn.firstSeen >= silentTime:
+	case conn.counts, t-conn.firstSeen >= silentTime:
 		return contract.PeerConnected
 	}
 	return ""
@@ -243,37 +283,39 @@ func (c *classifier) closed(s *socket, now time.Time) {
 	default:
 		conn = &connection{endpoint: e, firstSeen: t - max(s.sinceIn, s.sinceOut)}
 	}
+	v := newVisit(s, t, conn.firstSeen)
 	switch {
+	case conn.probe:
 	case conn.counts:
-		if s.dataIn != conn.judged.dataIn || s.out != conn.judged.out {
-			c.countedClosings++
-			c.judge(conn, s, t, true)
+		c.countedClosings++
+		if s.dataIn > 0 && t-v.at < maxPatience {
+			c.probes.explain(v) // so that a probe is learned although each dump sees it open
 		}
-	case s.dataIn > 0:
-		c.probes.add(newVisit(s, t, conn.firstSeen), t)
-	case tookData(s):
-		c.countVisit(visit{endpoint: e, end: t})
+		c.judge(conn, s, t, true)
+	case s.dataIn > 0 && !c.probes.explain(v), s.dataIn == 0 && tookData(s):
+		c.countedClosings++
+		c.count(e, v.end, 1)
 	}
 }
 
-// tookData reports whether a client that has sent no data has read the server's, and has closed normally.
-// A TCP probe resets the connection, or closes it before the data arrives, which is then not acknowledged.
-func tookData(s *socket) bool { return s.out > 0 && s.in == 1 && s.acked >= s.out }
+// tookData reports whether a client that has sent no data has read the server's, and has closed normally or
+// stayed. A TCP probe resets the connection, or closes it before the data arrives, which is then not acknowledged.
+func tookData(s *socket) bool {
+	return s.out > 0 && (s.in == 1 && s.acked >= s.out || s.acked > 1 && s.sinceIn-s.sinceAck >= silentTime/2 && s.dataOut > 2)
+}
 
 // advance lets time pass.
 func (c *classifier) advance(now time.Time) {
 	if t := c.clock(now); t > c.integrated {
 		c.inFlightSeconds += float64(c.sampled) * (t - c.integrated).Seconds()
 		c.integrated = t
-		c.probes.advance(t)
 	}
 }
 
 func (c *classifier) report(now time.Time, withPeers bool) report {
 	c.advance(now)
 	t := c.clock(now)
-	// The time is relative to now, so that it follows changes of the system's time.
-	r := report{requests: c.requests, inFlightSeconds: c.inFlightSeconds, lastActive: now.Add(c.lastActive - t), stale: c.overflow}
+	r := report{requests: c.requests, inFlightSeconds: c.inFlightSeconds, lastActive: c.wallTime(c.lastActive, now), stale: c.overflow}
 	add := func(p peerActivity) {
 		if withPeers && len(r.peers) < contract.MaxReportedPeers && !slices.ContainsFunc(r.peers, func(q peerActivity) bool { return q.endpoint == p.endpoint }) {
 			r.peers = append(r.peers, p)
@@ -289,4 +331,11 @@ func (c *classifier) report(now time.Time, withPeers bool) report {
 		add(p)
 	}
 	return r
+}
+
+// wallTime converts a time of the classifier's clock. It follows a change of the system's time, in whole
+// steps of 10 ms, so that the result is otherwise the same in each read.
+func (c *classifier) wallTime(t time.Duration, now time.Time) time.Time {
+	changed := now.Round(0).Sub(c.start.Round(0)) - c.clock(now)
+	return c.start.Add(t + changed.Round(10*time.Millisecond))
 }

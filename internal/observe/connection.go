@@ -19,10 +19,11 @@ type connection struct {
 	dump   uint32   // the last one that had it
 	// counts: it has had activity. halfClosed: the peer has sent its FIN. finished: the application has.
 	counts, halfClosed, finished bool
+	// held: it may still turn out to be a probe. probe: it has.
+	held, probe bool
 
 	firstSeen  time.Duration
 	active     time.Duration // its last activity
-	heldUntil  time.Duration // until then it may still turn out to be a probe
 	pingSince  time.Duration // since when half of a ping waits for the other half, or 0
 	waitsUntil time.Duration // until then it is a request in flight
 }
@@ -53,11 +54,7 @@ func (c *connection) pings(d counters) (are, complete bool) {
 	}
 	for _, overhead := range recordOverheads {
 		size := 17 + overhead
-		fits := func(bytes uint64, segments uint32) bool {
-			return bytes%size == 0 && bytes <= 2*size && uint64(segments) <= bytes/size
-		}
-		// Two frames of 17+overhead bytes in one segment would make the rule too wide.
-		if fits(d.in, d.dataIn) && fits(d.out, d.dataOut) && uint64(d.dataIn)*size == d.in && uint64(d.dataOut)*size == d.out {
+		if max(d.dataIn, d.dataOut) <= 2 && uint64(d.dataIn)*size == d.in && uint64(d.dataOut)*size == d.out {
 			return true, d.in == d.out
 		}
 	}

@@ -11,8 +11,8 @@ import (
 
 const (
 	groupTCP4Destroy, groupTCP6Destroy = 1, 3
-	// eventBuffer is for about 1500 events. The kernel grants at most net.core.rmem_max, by default a fifth of it.
-	eventBuffer = 1 << 20
+	// eventBuffer is for about 800 events. The kernel grants at most net.core.rmem_max, often less than half of it.
+	eventBuffer = 512 << 10
 	// maxEvents ends a read of events that arrive as fast as they are read.
 	maxEvents = 4096
 	// kernelTimeout limits the wait for a part of a dump, and for the event of the self-test.

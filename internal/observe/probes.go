@@ -7,62 +7,288 @@ import (
 	"github.com/weir-run/weir/internal/contract"
 )
 
-// visit is a connection that has received data, and may be a probe.
+const (
+	// maxHistory limits the remembered visits. If they span less than a period, the pod is busy anyway.
+	maxHistory = 1024
+	// maxPatience limits how long an open connection may pass for a slow probe, whatever its timeout.
+	maxPatience = 30 * time.Second
+	// maxTrust is how much regular visits can make up for late or missing ones, each of which costs 2.
+	maxTrust = 8
+	// looseBytes is how much a probe's size varies with TLS or HTTP/2, whose last frames may not arrive.
+	looseBytes = 96
+)
+
+// visit is a connection that has received data and may be a probe, or one exchange on a connection that a
+// proxy in the pod keeps open. Its times are on the classifier's clock.
 type visit struct {
 	endpoint
-	local   bool // it comes from the pod itself
 	bytes   uint64
-	at, end time.Duration
+	at, end time.Duration // of the request, and of the last data
+	// blur is how much earlier than at it may have been.
+	blur  time.Duration
+	local bool // it comes from the pod itself
+	kept  bool // its connection stays open
+
+	role  role
+	probe *probe // with roleProbe
 }
+
+// role is what a visit was taken for.
+type role uint8
+
+const (
+	roleClient role = iota
+	roleProbe
+	roleCompanion
+)
 
 func newVisit(s *socket, t, began time.Duration) visit {
 	peer := s.peer.Addr()
-	return visit{endpoint{peer, s.local.Port()}, peer.IsLoopback() || peer == s.local.Addr(), s.in, began, t - min(s.sinceIn, s.sinceOut)}
+	return visit{
+		endpoint: endpoint{peer, s.local.Port()}, bytes: s.in, at: began, end: t - min(s.sinceIn, s.sinceOut),
+		local: peer.IsLoopback() || peer == s.local.Addr(),
+	}
 }
 
-// probes explains one connection for each period of each probe.
+// probes tells the kubelet's probes from clients, which may have the same address, size and period.
+//
+// Each probe finds its series of visits, and then explains one visit for each period, as a token bucket
+// does. The real probe always comes. So if a client takes its place, the probe is a surplus and counts instead.
 type probes struct {
-	count   func(visit)
-	all     []contract.ObserverProbe
-	next    []time.Duration
-	history []visit
+	all     []*probe
+	history []visit // in the order of their arrival
 }
 
-func (p *probes) set(all []contract.ObserverProbe) {
-	p.all, p.next = all, make([]time.Duration, len(all))
+type probe struct {
+	contract.ObserverProbe
+	period, timeout, delay time.Duration
+	// jitter is how early a visit may be, and how late it may be without loss of trust.
+	jitter time.Duration
+
+	own        series
+	beats      int // visits since a probe last found its series
+	companions []*series
 }
 
-func (p *probes) find(v visit) int {
-	for i, probe := range p.all {
-		period := time.Duration(probe.PeriodSeconds) * time.Second
-		jitter, slack := min(period*45/100, 2*time.Second), uint64(64)
-		if probe.Kind == contract.ProbeHTTP {
-			slack = 1
+// series is a visit that recurs with a probe's period.
+type series struct {
+	probe *probe
+	last  visit
+	// due is when the next visit is expected, and wasDue when the last one was.
+	due, wasDue time.Duration
+	// steady is the jitter minus four times the mean deviation of its visits.
+	steady time.Duration
+	trust  int
+	// active: it explains visits. A companion must first earn trust.
+	active bool
+}
+
+// set replaces the probes. Those that stay the same keep what they have learned.
+func (ps *probes) set(all []contract.ObserverProbe) {
+	old := ps.all
+	ps.all = nil
+	for _, spec := range all {
+		if i := slices.IndexFunc(old, func(p *probe) bool { return p.ObserverProbe == spec }); i >= 0 {
+			ps.all = append(ps.all, old[i])
+			old = slices.Delete(old, i, i+1)
+			continue
 		}
-		if (probe.Port == v.port || probe.Kind == contract.ProbeExec && v.local) && v.at >= p.next[i]-jitter &&
-			slices.ContainsFunc(p.history, func(h visit) bool {
-				return h.endpoint == v.endpoint && max(h.bytes, v.bytes)-min(h.bytes, v.bytes) <= slack && (v.at-h.at-period).Abs() <= jitter
-			}) {
-			return i
+		p := &probe{
+			ObserverProbe: spec, period: time.Duration(min(spec.PeriodSeconds, 1<<24)) * time.Second, // a few of them must not overflow
+			timeout: min(time.Duration(max(1, spec.TimeoutSeconds))*time.Second, maxPatience), delay: time.Duration(spec.DelaySeconds) * time.Second,
+		}
+		p.jitter = min(p.period/100*45, 2*time.Second)
+		ps.all = append(ps.all, p)
+	}
+}
+
+// slack returns by how many bytes two visits of one series may differ.
+func (p *probe) slack(a, b *visit) uint64 {
+	if a.kept || b.kept || max(a.bytes, b.bytes) > looseBytes+32 && (p.Kind != contract.ProbeHTTP || a.local) {
+		return looseBytes
+	}
+	return 1 // the FIN
+}
+
+func (p *probe) alike(a, b *visit) bool {
+	return a.endpoint == b.endpoint && max(a.bytes, b.bytes)-min(a.bytes, b.bytes) <= p.slack(a, b)
+}
+
+// free reports whether the series has not yet had its visit for the period of t, and has not ended.
+func (s *series) free(t time.Duration) bool {
+	return s.active && t >= s.due-s.early() && t < s.due+time.Duration(s.trust)*s.probe.period/2
+}
+
+// early returns how early a visit may be. It is less for a steady series: several that look alike could
+// otherwise make room for a client, if each moved up to the place of the one before.
+func (s *series) early() time.Duration {
+	return s.probe.jitter - min(max(0, s.steady), s.probe.jitter/2)
+}
+
+// misfit ranks the free series for a visit. Companions of rare probes come last, so that one which was learned
+// from another probe's visits stays unused, and ends.
+func (s *series) misfit(t time.Duration) time.Duration {
+	if s == &s.probe.own {
+		return (t - s.due).Abs()
+	}
+	return (t - s.due).Abs() + min(s.probe.period/8, 2*s.probe.jitter)
+}
+
+// take moves the series on by one period. The kubelet's ticker keeps its beat after a late probe, so the
+// series follows a delay slowly. But it never saves up a whole period, in which a client could hide.
+func (s *series) take(v visit) {
+	p := s.probe
+	s.wasDue, s.steady = s.due, s.steady+(p.jitter-min(4*(v.at-s.due).Abs(), 2*p.jitter)-s.steady)/8
+	s.due = max(s.due+(v.at-s.due)/8, v.at-p.period/100*45) + p.period
+	s.last = v
+}
+
+func (ps *probes) series(yield func(*series) bool) {
+	for _, p := range ps.all {
+		if !yield(&p.own) {
+			return
+		}
+		for _, s := range p.companions {
+			if !yield(s) {
+				return
+			}
 		}
 	}
-	return -1
 }
 
-func (p *probes) patience(v visit) time.Duration {
-	if i := p.find(v); i >= 0 {
-		return time.Duration(p.all[i].TimeoutSeconds+1) * time.Second
+// patience returns how long an open connection may still turn out to be a probe, counted from its beginning,
+// and how many connections of its endpoint can be one.
+func (ps *probes) patience(v visit) (longest time.Duration, places int) {
+	for s := range ps.series {
+		// A handshake may not be complete yet.
+		if s.free(v.at) && (s.probe.alike(&s.last, &v) || s.last.endpoint == v.endpoint && v.bytes < s.last.bytes && s.probe.Kind != contract.ProbeHTTP && !v.kept) {
+			longest = max(longest, s.probe.timeout+time.Second)
+		}
+		if s.active && s.last.endpoint == v.endpoint {
+			places++
+		}
 	}
-	return 0
+	return longest, places
 }
 
-func (p *probes) add(v visit, _ time.Duration) {
-	if i := p.find(v); i >= 0 {
-		p.next[i] = v.at + time.Duration(p.all[i].PeriodSeconds)*time.Second
-	} else {
-		p.count(v)
+// explain reports whether a finished visit belongs to a probe.
+func (ps *probes) explain(v visit) bool {
+	if len(ps.all) == 0 {
+		return false
 	}
-	p.history = append(p.history[max(0, len(p.history)-255):], v)
+	var best *series
+	for s := range ps.series {
+		if s.free(v.at) && s.probe.alike(&s.last, &v) && (best == nil || s.misfit(v.at) < best.misfit(v.at)) {
+			best = s
+		}
+	}
+	if best == nil {
+		best = ps.exchange(&v)
+	}
+	switch {
+	case best == nil:
+		if v.probe = ps.find(v); v.probe != nil {
+			v.role = roleProbe
+		}
+	case best != &best.probe.own:
+		if v.at > best.due+best.probe.jitter { // more likely, there is one series too many
+			best.trust -= 3
+		}
+		best.take(v)
+		v.role = roleCompanion
+	default:
+		p := best.probe
+		if p.Kind == contract.ProbeExec && v.at > best.due+p.jitter {
+			best.trust -= 2
+		} else {
+			best.trust = min(best.trust+1, maxTrust)
+		}
+		if best.trust <= 0 { // a client that is slower than the probe, which makes no connection
+			p.own, p.companions = series{}, nil
+			break
+		}
+		ps.learnCompanions(p, v.at)
+		best.take(v)
+		p.beats++
+		v.role, v.probe = roleProbe, p
+	}
+	if len(ps.history) == maxHistory {
+		ps.history = slices.Delete(ps.history, 0, maxHistory/8)
+	}
+	ps.history = append(ps.history, v)
+	return v.role != roleClient
 }
 
-func (p *probes) advance(time.Duration) {}
+// exchange returns a series that is free for v after another one has taken over its last visit, or nil. Probes
+// that look alike and come at nearly the same time are easily mixed up.
+func (ps *probes) exchange(v *visit) *series {
+	for s := range ps.series {
+		if !s.active || !s.probe.alike(&s.last, v) || v.at < s.wasDue-s.early() || v.at >= s.due-s.early() {
+			continue
+		}
+		for other := range ps.series {
+			if other != s && other.free(s.last.at) && other.probe.alike(&other.last, &s.last) {
+				other.take(s.last)
+				s.due = s.wasDue
+				return s
+			}
+		}
+	}
+	return nil
+}
+
+// find makes v the series of a probe that has none or misses its own, if visits like it came with its period.
+func (ps *probes) find(v visit) *probe {
+	var best *probe
+	var bestError time.Duration
+	for _, p := range ps.all {
+		exec := p.Kind == contract.ProbeExec
+		if v.at < p.delay || p.own.active && v.at < p.own.due+p.jitter || exec && (!v.local || v.kept) || !exec && v.port != p.Port {
+			continue
+		}
+		// An exec probe may make no connection at all, so it needs more evidence. What looks like the
+		// companion of another visit waits for two more periods, in which the real series can be found.
+		earlier := 1
+		if exec {
+			earlier++
+		}
+		off, ok := ps.recurs(p, &v, earlier)
+		if ok && slices.ContainsFunc(ps.history, func(h visit) bool { return h.at <= v.at && p.mayAccompany(&h, &v) }) {
+			off, ok = ps.recurs(p, &v, earlier+2)
+		}
+		if ok && (best == nil || off < bestError) {
+			best, bestError = p, off
+		}
+	}
+	if best == nil {
+		return nil
+	}
+	for _, p := range ps.all {
+		p.beats = 1 // their companions can only now be told from those of this probe
+	}
+	best.own, best.companions = series{probe: best, last: v, due: v.at + best.period, wasDue: v.at, trust: maxTrust, active: true}, nil
+	if best.Kind == contract.ProbeExec {
+		best.own.trust = 2
+	}
+	return best
+}
+
+// recurs reports whether each of the last periods had an unexplained visit like v, and how far off the worst was.
+// In a crowd of clients, that would be chance.
+func (ps *probes) recurs(p *probe, v *visit, periods int) (worst time.Duration, ok bool) {
+	for n := 1; n <= periods; n++ {
+		off, crowd := forever, 0
+		for i := range ps.history {
+			if h := &ps.history[i]; h.role == roleClient && p.alike(h, v) {
+				distance := (v.at - time.Duration(n)*p.period - h.at).Abs()
+				if off = min(off, distance); distance < p.period/2 {
+					crowd++
+				}
+			}
+		}
+		if worst = max(worst, off); worst > p.jitter || crowd > (1+maxCompanions/2)*len(ps.all) {
+			return 0, false
+		}
+	}
+	return worst, true
+}

@@ -58,7 +58,7 @@ type watcher struct {
 	window       time.Time // since when closings are counted to detect a flood
 	windowClosed uint64    // classifier.countedClosings at that time
 	pausedUntil  time.Time // zero unless the events are off
-	estimated    time.Time // up to when the closings of the pause are estimated
+	flooded      time.Time // the last moment of a pause up to which its closings are estimated
 	rate         float64   // closings per second before the pause
 }
 
@@ -95,8 +95,8 @@ func (w *watcher) run(ctx context.Context) {
 	}
 	for ctx.Err() == nil {
 		w.mu.Lock()
-		// The random part keeps the dumps from falling into step with the clients.
 		w.update(time.Now(), w.interval())
+		// The random part keeps the dumps from falling into step with the clients.
 		next := w.dumped.Add(w.interval() + rand.N(minInterval/5))
 		if !w.pausedUntil.IsZero() && w.pausedUntil.Before(next) {
 			next = w.pausedUntil
@@ -120,7 +120,9 @@ func (w *watcher) interval() time.Duration {
 // update reads the events, and makes a dump if the last one is older than maxAge.
 func (w *watcher) update(now time.Time, maxAge time.Duration) {
 	c := w.classifier
-	if err := w.kernel.closed(func(s *socket) { c.closed(s, now) }); err != nil {
+	if err := w.kernel.closed(func(s *socket) { c.closed(s, now) }); err != nil && now.Sub(w.flooded) < floodTime {
+		c.missed(now, 0) // the flood goes on, so nothing is in doubt
+	} else if err != nil {
 		w.lose(now, err)
 	}
 	if now.Sub(w.dumped) >= maxAge {
@@ -159,8 +161,8 @@ func (w *watcher) throttle(now time.Time) {
 	closings, elapsed := w.classifier.countedClosings-w.windowClosed, now.Sub(w.window)
 	switch {
 	case !w.pausedUntil.IsZero():
-		w.classifier.missed(now, w.rate*now.Sub(w.estimated).Seconds())
-		w.estimated = now
+		w.classifier.missed(now, w.rate*now.Sub(w.flooded).Seconds())
+		w.flooded = now
 		if now.Before(w.pausedUntil) {
 			return
 		}
@@ -173,7 +175,7 @@ func (w *watcher) throttle(now time.Time) {
 	case elapsed > floodTime:
 	case closings >= floodCount && elapsed >= 4*batchTime: // a shorter time says little about the rate
 		_ = w.kernel.subscribe(false)
-		w.pausedUntil, w.estimated, w.rate = now.Add(pauseTime), now, float64(closings)/elapsed.Seconds()
+		w.pausedUntil, w.flooded, w.rate = now.Add(pauseTime), now, float64(closings)/elapsed.Seconds()
 	default:
 		return
 	}

@@ -1,0 +1,88 @@
+package observe
+
+import (
+	"errors"
+	"math"
+	"net/netip"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// fakeKernel closes one connection each millisecond while flood is set.
+type fakeKernel struct {
+	absent, broken, flood, off atomic.Bool
+	read                       time.Time
+	events                     atomic.Int64
+}
+
+func (k *fakeKernel) dump(_ bool, visit func(*socket)) (time.Duration, error) {
+	if k.broken.Load() {
+		return 0, errors.New("broken")
+	}
+	visit(&socket{state: stateListen, local: netip.AddrPortFrom(pod, 80)})
+	return 0, nil
+}
+
+func (k *fakeKernel) closed(visit func(*socket)) error {
+	for ; time.Since(k.read) >= ms; k.read = k.read.Add(ms) {
+		if k.flood.Load() && !k.off.Load() {
+			k.events.Add(1)
+			visit(&socket{local: netip.AddrPortFrom(pod, 80), peer: netip.AddrPortFrom(other, 1), counters: counters{in: 50, dataIn: 1}})
+		}
+	}
+	return nil
+}
+
+func (k *fakeKernel) wait(limit time.Duration) { time.Sleep(min(limit, ms)) }
+func (k *fakeKernel) subscribe(on bool) error  { k.off.Store(!on); return nil }
+func (k *fakeKernel) close()                   {}
+
+func watch(t *testing.T, k *fakeKernel) *watcher {
+	k.read = time.Now()
+	w := &watcher{logf: t.Logf, classifier: newClassifier(Config{}, time.Now()), open: func() (kernel, error) {
+		if k.absent.Load() {
+			return nil, errors.New("absent")
+		}
+		return k, nil
+	}}
+	w.connect(true)
+	done := make(chan struct{})
+	go func() { defer close(done); w.run(t.Context()) }()
+	t.Cleanup(func() { <-done })
+	return w
+}
+
+func TestUnsureUntilTheKernelWorks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		k := new(fakeKernel)
+		k.absent.Store(true)
+		w := watch(t, k)
+		for _, step := range []struct{ absent, broken bool }{{true, false}, {false, false}, {false, true}, {false, false}} {
+			k.absent.Store(step.absent)
+			k.broken.Store(step.broken)
+			time.Sleep(10 * second)
+			if r := w.read(nil, false); r.unsupported != step.absent || r.stale != step.broken {
+				t.Errorf("%+v: %+v", step, r)
+			}
+		}
+	})
+}
+
+func TestFloodIsEstimated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		k := new(fakeKernel)
+		k.flood.Store(true)
+		w := watch(t, k)
+		time.Sleep(10 * second)
+		if r := w.read(nil, false); math.Abs(r.requests-10000) > 500 || k.events.Load() > 2000 || time.Since(r.lastActive) > 10*ms {
+			t.Errorf("%v of 10000 requests from %d events, the last %v ago", r.requests, k.events.Load(), time.Since(r.lastActive))
+		}
+		k.flood.Store(false)
+		time.Sleep(10 * second)
+		if idle := time.Since(w.read(nil, false).lastActive); idle < 8*second || k.off.Load() {
+			t.Errorf("10 s after the flood: idle for %v, events off: %v", idle, k.off.Load())
+		}
+	})
+}
