@@ -118,10 +118,10 @@ mkdir "$files"
 echo "Building the programs for linux/$ARCH; the first time this takes a few minutes."
 build_programs
 
+version=$(sed -n 's/^appVersion: "\(.*\)"/\1/p' chart/Chart.yaml)
+tag=$version
 if [ "${1:-}" = -unique ]; then
   tag=dev-$(cat "$files"/{Dockerfile,weir,fwatchdog,fwatchdog-classic,hello,slow} | sha256 | cut -c 1-12)
-else
-  tag=$(sed -n 's/^appVersion: "\(.*\)"/\1/p' chart/Chart.yaml)
 fi
 for name in weir fwatchdog hello; do
   image=$prefix/$name:$tag
@@ -129,6 +129,11 @@ for name in weir fwatchdog hello; do
   "$ENGINE" build --quiet --platform "linux/$ARCH" --target "$name" --tag "$image" "$files" >/dev/null
   send "$image"
 done
+# The default image of weir inject. In a registry, it would replace an image that others may use.
+if [ "$method" = load ] && [ "$tag" != "$version" ]; then
+  "$ENGINE" tag "$prefix/fwatchdog:$tag" "$prefix/fwatchdog:$version"
+  send "$prefix/fwatchdog:$version"
+fi
 # The name from which the templates and the documentation copy fwatchdog, on this machine only.
 "$ENGINE" tag "$prefix/fwatchdog:$tag" ghcr.io/weir-run/fwatchdog:latest
 echo "$prefix $tag" >&3

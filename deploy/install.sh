@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Installs or updates weir and the sample function, with images that are built from this checkout.
+# Installs or updates weir and the sample function, with images that are built from this checkout, and builds bin/weir.
 # make kube-install runs it; docs/KUBERNETES.md lists the variables.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-: "${HELM:?run make kube-install}"
+: "${HELM:?run make kube-install}" "${GO:?run make kube-install}" "${LDFLAGS:?run make kube-install}"
 SAMPLE=${SAMPLE:-yes} TIMEOUT=${TIMEOUT:-3m}
 
 fail() { echo "error: $*" >&2 && exit 1; }
@@ -39,6 +39,14 @@ if [[ $(kubectl get namespace "$NAMESPACE" 2>&1) = *NotFound* ]]; then helm+=(--
 [ -z "${VALUES:-}" ] || helm+=(--values "$VALUES")
 echo "Installing weir into the namespace $NAMESPACE."
 "${helm[@]}" || not_ready "helm has failed" app.kubernetes.io/instance=weir
+
+CGO_ENABLED=0 "$GO" build -trimpath -ldflags "$LDFLAGS" -o bin/weir ./cmd/weir
+cat <<END
+
+With SET=services.enabled=true, this lets any Deployment scale to zero:
+
+  kubectl --namespace $NAMESPACE get deployment NAME -o yaml | bin/weir inject${REGISTRY:+ --image $prefix/fwatchdog:$tag} | kubectl apply -f -
+END
 
 [ "$SAMPLE" = yes ] || exit 0
 echo

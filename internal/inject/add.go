@@ -32,11 +32,11 @@ func (w *workload) add() *node {
 	}
 	w.handled++
 	old := w.node.get(containersPath...)
-	containers := slices.Clone(old.items)
+	containers, seconds := slices.Clone(old.items), w.hookSeconds()
 	for i, c := range containers {
 		switch {
 		case !isSidecar(c):
-			containers[i] = w.addHook(c)
+			containers[i] = w.addHook(c, seconds)
 		case w.Image != "":
 			containers[i] = c.with(image(w.Image), "image")
 		}
@@ -91,8 +91,23 @@ func needsWindows(pod *node) bool {
 
 func hook(seconds int) *node { return mapOf("sleep", mapOf("seconds", integer(seconds))) }
 
+// hookSeconds returns how long the hooks sleep. The API server rejects a sleep that is longer than the grace
+// period, and the application needs some of that.
+func (w *workload) hookSeconds() int {
+	grace, set := w.pod().get("terminationGracePeriodSeconds").wholeNumber()
+	if !set || grace >= 2*sleepSeconds {
+		return sleepSeconds
+	}
+	w.warn("has a grace period of %d s, so requests may fail when a pod stops: "+
+		"set terminationGracePeriodSeconds to at least %d before you inject", grace, 2*sleepSeconds)
+	if grace <= sleepSeconds {
+		return grace / 2
+	}
+	return sleepSeconds
+}
+
 // addHook returns a container of the application with a preStop hook.
-func (w *workload) addHook(c *node) *node {
+func (w *workload) addHook(c *node, seconds int) *node {
 	name, existing := c.get("name").String(), c.get("lifecycle", "preStop")
 	if len(existing.entries()) > 0 {
 		if _, ours := w.record.PreStop[name]; !ours && !sleepsFirst(existing) {
@@ -100,15 +115,6 @@ func (w *workload) addHook(c *node) *node {
 				"begin the hook with a sleep of %d seconds", name, sleepSeconds)
 		}
 		return c
-	}
-	seconds := sleepSeconds
-	if grace, set := w.pod().get("terminationGracePeriodSeconds").wholeNumber(); set && grace < 2*sleepSeconds {
-		// The API server rejects a sleep that is longer than the grace period, and the application needs some of it.
-		if grace <= sleepSeconds {
-			seconds = grace / 2
-		}
-		w.warn("has a grace period of %d s, of which the container %.80q waits %d s for requests to end, so some may fail: "+
-			"set terminationGracePeriodSeconds to at least %d before you inject", grace, name, seconds, 2*sleepSeconds)
 	}
 	if seconds == 0 {
 		return c

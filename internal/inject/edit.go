@@ -13,6 +13,8 @@ type editor struct {
 	edits  []edit
 	// changed has the new values of anchors.
 	changed map[*node]*node
+	// shared are the anchors that must keep their values.
+	shared map[*node]bool
 }
 
 type edit struct {
@@ -23,22 +25,28 @@ type edit struct {
 // rewrite returns the text of d, whose value is old, with the value want. It parses the result, and fails
 // unless that has exactly this value.
 func rewrite(d document, old, want *node, newline string) (string, error) {
-	e := editor{style: style{json: old.flow, step: "  "}, source: d.text, changed: map[*node]*node{}}
-	e.change(old, want, nil, old.flow)
-	d.text = applyEdits(d.text, e.edits, newline)
-	got, err := d.parse()
-	if err == nil && equal(got, want) {
-		return d.text, nil
+	e := editor{source: d.text, shared: map[*node]bool{}}
+	// The second attempt spares the anchors whose change has leaked in the first.
+	for attempt := 1; ; attempt++ {
+		e.style = style{json: old.flow && d.text[old.written[0].key.start] == '"', step: "  "}
+		e.edits, e.changed = nil, map[*node]*node{}
+		e.change(old, want, nil, old.flow)
+		result := document{text: applyEdits(d.text, e.edits, newline), json: d.json}
+		if got, err := result.parse(); err == nil && equal(got, want) {
+			return result.text, nil
+		}
+		leaked := e.leaks(old, want)
+		if len(leaked) == 0 {
+			return "", problemAt(old.start, "cannot edit this object without changing something else: write it without merge keys, tags and explicit keys (?)")
+		}
+		if attempt == 2 {
+			return "", problemAt(leaked[0].start, "cannot change the value with the anchor &%s, because its aliases would change too: "+
+				"replace *%[1]s with a copy of the value", leaked[0].anchor)
+		}
+		for _, anchor := range leaked {
+			e.shared[anchor] = true
+		}
 	}
-	if alias := e.leak(old, want); alias != nil {
-		return "", problemAt(alias.target.start, "cannot change the value with the anchor &%s, because its aliases would change too: "+
-			"replace *%[1]s with a copy of the value", alias.target.anchor)
-	}
-	at := old.start
-	if len(e.edits) > 0 {
-		at = e.edits[0].start
-	}
-	return "", problemAt(at, "cannot edit this object without changing something else: write it without merge keys, tags and explicit keys (?)")
 }
 
 func applyEdits(source string, edits []edit, newline string) string {
@@ -52,32 +60,6 @@ func applyEdits(source string, edits []edit, newline string) string {
 		done = max(done, e.end)
 	}
 	return b.String() + source[done:]
-}
-
-// leak returns an alias in old whose anchor gets a value that the alias should not get.
-func (e *editor) leak(old, want *node) *node {
-	if old.target != nil {
-		if now := e.changed[old.target]; now != nil && !equal(now, want) {
-			return old
-		}
-		return nil
-	}
-	wanted := byName(want.entries())
-	for _, f := range old.written {
-		if alias := e.leak(f.value, wanted[f.name]); alias != nil {
-			return alias
-		}
-	}
-	for i, item := range old.items {
-		var next *node
-		if i < len(want.list()) {
-			next = want.items[i]
-		}
-		if alias := e.leak(item, next); alias != nil {
-			return alias
-		}
-	}
-	return nil
 }
 
 func (e *editor) put(start, end int, text string) { e.edits = append(e.edits, edit{start, end, text}) }
@@ -95,7 +77,7 @@ func (e *editor) margin(offset int) (string, bool) {
 
 // change edits old, which is the value of key, or an item if that is nil.
 func (e *editor) change(old, want, key *node, inFlow bool) {
-	if old == want {
+	if old == want || e.shared[old] && e.wrap(old, want, key) {
 		return
 	}
 	if old.anchor != "" {
@@ -111,21 +93,6 @@ func (e *editor) change(old, want, key *node, inFlow bool) {
 	default:
 		e.changeList(old, want, key)
 	}
-}
-
-// changeAlias leaves the anchor alone. A mapping that only gains or changes fields keeps the alias, in a merge key.
-func (e *editor) changeAlias(old, want *node) {
-	base := cmp.Or(e.changed[old.target], old)
-	if equal(base, want) {
-		return
-	}
-	had, wanted := byName(base.fields), byName(want.fields)
-	if base.kind != mapping || want.kind != mapping || slices.ContainsFunc(base.fields, func(f field) bool { return wanted[f.name] == nil }) {
-		e.put(old.start, old.end, e.inline(want))
-		return
-	}
-	own := slices.DeleteFunc(slices.Clone(want.fields), func(f field) bool { return equal(had[f.name], f.value) })
-	e.put(old.start, old.end, "{<<: "+e.source[old.start:old.end]+", "+e.inline(&node{kind: mapping, fields: own})[1:])
 }
 
 // replace writes a value anew.
@@ -183,8 +150,7 @@ func (e *editor) changeMapping(old, want, key *node) {
 			added.fields = append(added.fields, f)
 		}
 	}
-	if merged := written[mergeKey]; merged != nil && merged.target != nil && kept == 1 && !isBlock(added) && strings.HasPrefix(e.source[old.start:], "{<<: *") {
-		e.put(old.start, old.end, e.source[merged.start:merged.end]) // undoes changeAlias
+	if kept == 1 && !isBlock(added) && e.unwrap(old, key) {
 		return
 	}
 	e.changeEntries(old, entries, added)

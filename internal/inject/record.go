@@ -78,7 +78,7 @@ func parseScalar(spelling string) *node {
 	}
 	parsed, _ := parseYAML("value: " + spelling + "\n")
 	n := parsed.get("value")
-	if n == nil || n.kind != text && n.kind != null || n.anchor != "" || n.end-n.start != len(spelling) {
+	if n == nil || n.kind != text && n.kind != null || n.end-n.start != len(spelling) {
 		return nil
 	}
 	return &node{kind: n.kind, value: n.value, spelling: spelling}

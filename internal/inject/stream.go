@@ -45,7 +45,8 @@ func checkText(source string) error {
 // split divides a file at the markers --- and ..., and between JSON objects.
 func split(source string) ([]document, error) {
 	var documents []document
-	start, offset, begun := 0, 0, false
+	start, offset := 0, 0
+	begun, hasContent := false, false // a document also begins with ---
 	var err error
 	cut := func() {
 		if offset > start && err == nil {
@@ -53,11 +54,15 @@ func split(source string) ([]document, error) {
 			parts, err = splitJSON(document{text: source[start:offset], offset: start})
 			documents = append(documents, parts...)
 		}
-		start, begun = offset, false
+		start, begun, hasContent = offset, false, false
 	}
 	for line := range strings.Lines(source) {
 		if begun && isMarker(line, "---") {
 			cut()
+		}
+		if !hasContent && strings.HasPrefix(line, byteOrderMark) { // of a file that was appended
+			line, offset = line[len(byteOrderMark):], offset+len(byteOrderMark)
+			start, begun = offset, false
 		}
 		offset += len(line)
 		if isMarker(line, "...") {
@@ -65,8 +70,9 @@ func split(source string) ([]document, error) {
 				start = offset
 			}
 			cut()
-		} else if line[0] != '%' && skipSpace(line, 0) < len(line) {
+		} else if !strings.HasPrefix(line, "%") && skipSpace(line, 0) < len(line) {
 			begun = true
+			hasContent = hasContent || !isMarker(line, "---") || skipSpace(line, len("---")) < len(line)
 		}
 	}
 	cut()

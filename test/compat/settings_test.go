@@ -82,7 +82,7 @@ func watchdogReads(variable string) bool {
 }
 
 // helpEntry matches a flag or a command in the output of -h.
-var helpEntry = regexp.MustCompile(`(?m)^  (-?[a-z][a-z-]*)`)
+var helpEntry = regexp.MustCompile(`(?m)^  (-{0,2}[a-z][a-z-]*)`)
 
 // TestFlags lists the commands and flags that the help of a program names, and that it accepts.
 func TestFlags(t *testing.T) {
