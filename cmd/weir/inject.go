@@ -21,8 +21,8 @@ Everything else stays as it is, and a second run changes nothing. It needs no cl
 It reads YAML or JSON, at most %d MiB, from the files or else from stdin. After an error it prints
 nothing on stdout.
 
-  kubectl get deployment shop -o yaml | weir inject | kubectl apply -f -
-  helm install shop ./chart --post-renderer weir --post-renderer-args inject    (Helm 3)
+  $ kubectl get deployment shop -o yaml | weir inject | kubectl apply -f -
+  $ helm install shop ./chart --post-renderer weir --post-renderer-args inject    (Helm 3)
 
 Flags:
   -f FILE                 read this file, or stdin for -; may be repeated

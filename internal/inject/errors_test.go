@@ -100,6 +100,15 @@ func TestSizeLimit(t *testing.T) {
 	if _, _, err := Run([]Input{endless}, Options{}); err == nil || !strings.Contains(err.Error(), "limit of 16 MiB") {
 		t.Errorf("endless input: %v", err)
 	}
+	for want, input := range map[string]string{
+		"line 50001: the file has more":                   strings.Repeat("---\n", maxDocuments+1),
+		"line 1: the document has more":                   "a: [" + strings.Repeat("a,", maxValues) + "]",
+		"line 2: invalid YAML, here or further down: map": "a: b\nc: d: e\n#" + strings.Repeat("a", maxSearched),
+	} {
+		if _, _, err := runOn(Options{}, input); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("error %v, want %s", err, want)
+		}
+	}
 	half := strings.Repeat("#", MaxInput/2+1)
 	if _, _, err := runOn(Options{}, half, half); err == nil || !strings.HasPrefix(err.Error(), "b.yaml: the input is larger") {
 		t.Errorf("two files: %v", err)

@@ -261,6 +261,10 @@ func (r *run) object(o *node, apiVersion, kind string) (*node, error) {
 		}
 		return o.with(o.get("items").withItems(items), "items"), nil
 	case kind != function.KindDeployment && kind != function.KindStatefulSet:
+		if apiVersion == "apps/v1" && !slices.Contains([]string{"DaemonSet", "ReplicaSet", "ControllerRevision"}, kind) {
+			r.warnings = append(r.warnings, fmt.Sprintf("%s: the object is unchanged: its kind is %.80q, expected Deployment or StatefulSet",
+				r.position(r.document.offset+o.start), kind))
+		}
 		return o, nil
 	case apiVersion == "":
 		return nil, problemAt(o.start, "the %s has no apiVersion, expected apps/v1", kind)

@@ -422,6 +422,7 @@ func TestSkipped(t *testing.T) {
 		readFile(t, "../../deploy/weir.yaml"):                                        "weir itself",
 		strings.Replace(basic, "apps/v1", "extensions/v1beta1", 1):                   "expected apps/v1",
 		strings.Replace(basic, "Deployment", "DaemonSet", 1):                         "",
+		strings.Replace(basic, "Deployment", "deployment", 1):                        `its kind is "deployment"`,
 		"": "",
 	} {
 		output, warnings := must(t, Options{}, manifest)

@@ -8,7 +8,12 @@ import (
 	"unicode/utf8"
 )
 
-const byteOrderMark = "\uFEFF"
+const (
+	byteOrderMark = "\uFEFF"
+	// These limit the time and memory for input that is much denser than manifests are.
+	maxDocuments = 50_000
+	maxValues    = 2_000_000
+)
 
 // document is a YAML document or a JSON object at an offset of a file.
 type document struct {
@@ -52,7 +57,9 @@ func split(source string) ([]document, error) {
 		if offset > start && err == nil {
 			var parts []document
 			parts, err = splitJSON(document{text: source[start:offset], offset: start})
-			documents = append(documents, parts...)
+			if documents = append(documents, parts...); len(documents) > maxDocuments {
+				err = problemAt(documents[maxDocuments].offset, "the file has more than %d documents: split it", maxDocuments)
+			}
 		}
 		start, begun, hasContent = offset, false, false
 	}
@@ -86,6 +93,13 @@ func isMarker(line, marker string) bool {
 
 // splitJSON returns the JSON objects of which d consists, or else d.
 func splitJSON(d document) ([]document, error) {
+	values := 0
+	for _, separator := range []string{",", ": ", "- ", "[", "{"} {
+		values += strings.Count(d.text, separator)
+	}
+	if values+strings.Count(d.text, "\n") > maxValues {
+		return nil, problemAt(d.offset, "the document has more than %d lines and values: split it", maxValues)
+	}
 	first := skipSpace(d.text, 0)
 	if isMarker(d.text[first:], "---") {
 		first = skipSpace(d.text, first+len("---"))

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"sort"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -17,6 +18,8 @@ const (
 	maxDepth = 200
 	// maxExpansion is how many times larger its aliases may make a document.
 	maxExpansion = 100
+	// maxSearched is the size of a document up to which locate may parse it twenty times.
+	maxSearched = 2 << 20
 
 	// breaks are the line breaks of YAML 1.1.
 	breaks = "\n\r\u0085\u2028\u2029"
@@ -29,7 +32,7 @@ const (
 func parseYAML(source string) (*node, error) {
 	root, err := decodeYAML(source)
 	if err != nil {
-		return nil, locate(source)
+		return nil, locate(source, err)
 	}
 	if root == nil {
 		return nil, nil
@@ -54,11 +57,19 @@ func decodeYAML(source string) (*yaml.Node, error) {
 	return document.Content[0], nil
 }
 
-var errorPrefix = regexp.MustCompile(`^yaml: (line \d+: )?`)
+var errorPrefix = regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
 
 // locate returns the syntax error of a document, at the first line after which it occurs. The library names
 // no line for some errors, and the start of the enclosing block for others.
-func locate(source string) error {
+func locate(source string, err error) error {
+	if match := errorPrefix.FindStringSubmatch(err.Error()); match != nil && len(source) > maxSearched {
+		line, _ := strconv.Atoi(match[1])
+		offset := 0
+		for range line - 1 {
+			offset = lineEnd(source, offset)
+		}
+		return problemAt(offset, "invalid YAML, here or further down: %s", err.Error()[len(match[0]):])
+	}
 	failure := func(end int) string {
 		// The library takes its first line for an unknown one.
 		if _, err := decodeYAML("\n" + source[:end]); err != nil {
