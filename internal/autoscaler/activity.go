@@ -60,7 +60,7 @@ type timedSample struct {
 
 // observe records an evaluation. rejected counts requests since the previous one.
 func (l *activityLog) observe(now time.Time, d *Demand, rejected float64) {
-	s := timedSample{now.Unix(), Sample{float32(d.Running), float32(d.Waiting + d.Queued), int32(rejected), int32(d.Replicas)}}
+	s := timedSample{now.Unix(), Sample{float32(d.Running + d.ObservedRunning), float32(d.Waiting + d.Queued), int32(rejected), int32(d.Replicas)}}
 	if len(l.samples) == 0 {
 		s.Rejected = 0 // those before the first evaluation may be old
 		l.samples, l.expected = []timedSample{s}, d.Replicas

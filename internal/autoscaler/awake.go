@@ -31,7 +31,7 @@ type awake struct {
 	// open is the number of requests and connections at the gateways, last when one began or ended.
 	open int
 	last time.Time
-	// busy: a pod has work that did not come through weir.
+	// busy: the pods have more work than the gateways know of.
 	busy bool
 	// problem is why the activity of a pod is unknown, or "".
 	problem string
@@ -84,7 +84,7 @@ func (a *Autoscaler) explainAwake(w awake, d Decision, now time.Time) (string, [
 	case peer.At.After(latest(since, w.last)):
 		return peer.sentence(now), peers
 	case w.busy:
-		return "Requests that did not come through weir are running.", peers
+		return "Requests are running in its pods.", peers
 	case w.last.After(since):
 		return fmt.Sprintf("The last request or TCP connection through weir was %s ago. If it is from a monitor, add its path to weir/ignore-paths.",
 			seconds(max(0, now.Sub(w.last)))), peers

@@ -68,7 +68,7 @@ func firstOf[T any](all []T, n int) []T { return all[:min(len(all), n)] }
 
 var observerQuery = url.Values{"name[]": {
 	contract.MetricInFlight, contract.MetricInFlightSeconds, contract.MetricRequests, contract.MetricLastStart,
-	contract.MetricReady, contract.MetricObserverUnsure, contract.MetricObserverPeer,
+	contract.MetricObserverUnsure, contract.MetricObserverPeer,
 }}.Encode()
 
 // ReadObserver implements ObserverReader. Its errors contain no text from the pod.
@@ -120,7 +120,7 @@ func parseObserved(r io.Reader, at time.Time) (Observed, error) {
 	if err != nil {
 		return Observed{}, err
 	}
-	valid := found[contract.MetricReady] != nil && found[contract.MetricInFlight] != nil
+	valid := found[contract.MetricObserverUnsure] != nil && found[contract.MetricInFlight] != nil
 	each := func(name string, use func(value float64, labels map[string]string)) {
 		for _, m := range found[name].GetMetric() {
 			labels := map[string]string{}
@@ -148,7 +148,9 @@ func parseObserved(r io.Reader, at time.Time) (Observed, error) {
 		}
 	})
 	each(contract.MetricObserverPeer, func(value float64, labels map[string]string) {
-		if peer, ok := parsePeer(labels, unixTime(value), at); ok && len(o.Peers) < contract.MaxReportedPeers {
+		peer, ok := parsePeer(labels, unixTime(value), at)
+		listed := slices.ContainsFunc(o.Peers, func(p ActivePeer) bool { return p.Peer == peer.Peer && p.Port == peer.Port })
+		if ok && !listed && len(o.Peers) < contract.MaxReportedPeers {
 			o.Peers = append(o.Peers, peer)
 		}
 	})

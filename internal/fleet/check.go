@@ -54,6 +54,9 @@ func runCheck(ctx context.Context, ip string, c function.Check) error {
 	if res.StatusCode < 200 || res.StatusCode >= 400 {
 		return fmt.Errorf("status %d", res.StatusCode)
 	}
+	if _, _, watchdog := readLimits(res.Header); c.NeedsWatchdog && !watchdog {
+		return errors.New("the kubelet has not seen it pass")
+	}
 	_, err = io.Copy(io.Discard, io.LimitReader(res.Body, maxCheckBody))
 	return err
 }

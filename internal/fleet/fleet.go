@@ -296,7 +296,7 @@ type Status struct {
 	State State
 	Kind  Kind
 	// Assumed: Kind is NoWatchdog only because the pod does not respond to probes. It may have
-	// a fwatchdog that lacks CPU.
+	// a fwatchdog that lacks CPU. Or it has an observer, so that it is not asked, and signs of fwatchdog.
 	Assumed bool
 	// HasRoom: the pod would accept the next request.
 	HasRoom bool

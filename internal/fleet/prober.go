@@ -335,7 +335,7 @@ func (pr *Prober) start(ctx context.Context, p *Pod, now time.Time) {
 	r := &probeRequest{
 		addr:        p.Info().Addr,
 		conn:        s.conn,
-		connectOnly: p.speaksAnyProtocol(),
+		connectOnly: p.connectOnly(),
 		keepAlive:   (s.class == urgent || s.class == full) && pr.idleConns+pr.active() < pr.MaxConcurrent,
 		timeout:     pr.Timeout,
 	}
@@ -346,9 +346,9 @@ func (pr *Prober) start(ctx context.Context, p *Pod, now time.Time) {
 	pr.probes.Go(func() { pr.runProbe(ctx, p, r) })
 }
 
-// speaksAnyProtocol reports whether a pod must not get an HTTP probe. An application beside an observer may be
+// connectOnly reports whether a pod must not get an HTTP probe. An application beside an observer may be
 // a database, which would log it as an attack.
-func (p *Pod) speaksAnyProtocol() bool {
+func (p *Pod) connectOnly() bool {
 	return p.Info().Observer != nil || p.Status().Kind == NoWatchdog && !p.Status().Assumed
 }
 
@@ -435,6 +435,9 @@ func (pr *Prober) updateStatus(p *Pod, out probeResult) {
 	old := *p.Status()
 	p.change(func(s *Status) {
 		*s = statusAfter(old, p.ready(NoWatchdog), out)
+		if o := p.Info().Observer; o != nil {
+			s.Assumed = o.BesideWatchdog && s.Kind == NoWatchdog
+		}
 		p.requireReady(s)
 	})
 	pr.mu.Lock()

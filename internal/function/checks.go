@@ -3,7 +3,8 @@ package function
 import "time"
 
 // Checks are the application's own readiness checks that the provider has not seen pass. They are
-// read-only. Checks of fwatchdog's own paths are not among them: weir reads /_/ready anyway.
+// read-only. Checks of fwatchdog's own paths are not among them: weir reads /_/ready anyway, except
+// in a pod with an Observer.
 type Checks struct {
 	// Pending are the checks that weir can make itself, in order.
 	Pending []Check
@@ -24,4 +25,6 @@ type Check struct {
 	// Path may have a query. Header has a line "Name: value\n" for each header.
 	Path, Header string
 	Timeout      time.Duration
+	// NeedsWatchdog: only a response of fwatchdog passes.
+	NeedsWatchdog bool
 }

@@ -11,6 +11,8 @@ type Observer struct {
 	MeshPorts []uint16
 	// HostNetwork: it sees the sockets of the whole node.
 	HostNetwork bool
+	// BesideWatchdog: the application has settings or probes of fwatchdog.
+	BesideWatchdog bool
 	// ApplicationRuns: another container of the pod runs.
 	ApplicationRuns bool
 	// Starting: its container is being created. Failure is why it does not run otherwise, or "".

@@ -164,7 +164,18 @@ function showSelected() {
   setList($('#changes'), (f?.changes ?? []).map(c => ({ key: c.at, title: `${c.from} → ${c.to}`, text: `${time(c.at)} · ${c.why}` })));
 }
 
-function showPods({ pods = [], faults = [], missing }) {
+function showAwake({ keptAwake = '', activePeers = [] }) {
+  setText($('#awake'), keptAwake);
+  $('#clients').hidden = activePeers.length === 0;
+  setList($('#peers'), activePeers.map(p => ({
+    key: `${p.peer} ${p.port} ${p.pod}`,
+    title: join(' · ', p.peer, p.peerPod),
+    text: join(' · ', p.state, time(p.at), `port ${p.port} of ${p.pod}`),
+  })));
+}
+
+function showPods({ pods = [], faults = [], missing, autoscaling = {} }) {
+  showAwake(autoscaling);
   const invalid = faults.map(f => `${f.key}="${f.value}" is invalid: expected ${f.expected}`);
   setText($('#problems'), join('\n', missing, ...invalid), true);
   setList($('#pods'), pods.map(pod => {

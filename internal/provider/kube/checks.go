@@ -26,7 +26,7 @@ func pendingChecks(p *corev1.Pod) *function.Checks {
 	checks := function.Checks{Sufficient: len(p.Spec.ReadinessGates) == 0 || observerUnready}
 	containers := slices.DeleteFunc(lastingContainers(&p.Spec), isObserver)
 	statuses := slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses)
-	originals := probesBeforeIstio(containers)
+	originals, observed := probesBeforeIstio(containers), observerPort(&p.Spec) != 0
 	for i := range containers {
 		c := &containers[i]
 		var status corev1.ContainerStatus
@@ -40,9 +40,9 @@ func pendingChecks(p *corev1.Pod) *function.Checks {
 			checks.Sufficient = false
 		}
 		if status.Started == nil || !*status.Started {
-			addCheck(&checks, "startupProbe", c.StartupProbe, c, originals)
+			addCheck(&checks, "startupProbe", c.StartupProbe, c, originals, observed)
 		}
-		addCheck(&checks, "readinessProbe", c.ReadinessProbe, c, originals)
+		addCheck(&checks, "readinessProbe", c.ReadinessProbe, c, originals, observed)
 	}
 	if len(checks.Pending) == 0 && checks.Awaited == "" && !(observerUnready && checks.Sufficient) {
 		return nil
@@ -51,17 +51,19 @@ func pendingChecks(p *corev1.Pod) *function.Checks {
 }
 
 // addCheck adds a probe of container c, which may be nil.
-func addCheck(checks *function.Checks, field string, probe *corev1.Probe, c *corev1.Container, originals map[string]corev1.ProbeHandler) {
+func addCheck(checks *function.Checks, field string, probe *corev1.Probe, c *corev1.Container, originals map[string]corev1.ProbeHandler, observed bool) {
 	if probe == nil {
 		return
 	}
-	if get := probe.HTTPGet; get != nil && (isWatchdogProbe(get) || isWatchdogProbe(originals[get.Path].HTTPGet)) {
-		// of-watchdog has these paths too, and passes them before its handler listens.
+	// of-watchdog has fwatchdog's paths too, and passes them before its handler listens.
+	get := probe.HTTPGet
+	own := get != nil && (isWatchdogProbe(get) || isWatchdogProbe(originals[get.Path].HTTPGet))
+	if own && !observed {
 		checks.Sufficient = false
 		return
 	}
 	check, ok := checkOf(probe, c)
-	check.Name = "the " + field + " of container " + c.Name
+	check.Name, check.NeedsWatchdog = "the "+field+" of container "+c.Name, own
 	if !ok {
 		checks.Awaited, checks.Sufficient = cmp.Or(checks.Awaited, check.Name), false
 		return

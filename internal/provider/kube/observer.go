@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -17,7 +18,7 @@ import (
 // meshPorts are the ports of the proxies of service meshes, by the name of their container. A proxy passes
 // requests on to the application in connections of its own, which count instead.
 var meshPorts = map[string][]uint16{
-	"istio-proxy":   {15000, 15001, 15004, 15006, 15008, 15020, 15021, 15053, 15090},
+	"istio-proxy":   {15000, 15001, 15002, 15004, 15006, 15008, 15009, 15020, 15021, 15053, 15090},
 	"linkerd-proxy": {4140, 4143, 4190, 4191},
 }
 
@@ -38,9 +39,11 @@ func observerPort(spec *corev1.PodSpec) int {
 		return 0
 	}
 	c := &spec.Containers[i]
-	for _, e := range slices.Backward(c.Env) {
-		if port, err := strconv.ParseUint(e.Value, 10, 16); e.Name == contract.ObserverPortVariable && err == nil && port > 0 {
-			return int(port)
+	for _, name := range []string{"WATCHDOG_" + strings.ToUpper(contract.ObserverPortVariable), contract.ObserverPortVariable} {
+		for _, e := range slices.Backward(c.Env) {
+			if port, err := strconv.ParseUint(e.Value, 10, 16); e.Name == name && err == nil && port > 0 {
+				return int(port)
+			}
 		}
 	}
 	for _, p := range c.Ports {
@@ -57,7 +60,7 @@ func observerOf(p *corev1.Pod) *function.Observer {
 	if port == 0 {
 		return nil
 	}
-	o := &function.Observer{Port: port, HostNetwork: p.Spec.HostNetwork}
+	o := &function.Observer{Port: port, HostNetwork: p.Spec.HostNetwork, BesideWatchdog: slices.ContainsFunc(p.Spec.Containers, mayBeWatchdog)}
 	containers := slices.DeleteFunc(lastingContainers(&p.Spec), isObserver)
 	originals := probesBeforeIstio(containers)
 	for i := range containers {
@@ -133,6 +136,7 @@ func metricsPortOf(template *corev1.PodTemplateSpec, spec *function.Spec) int {
 	return cmp.Or(spec.MetricsPort, defaultMetricsPort)
 }
 
+// mayBeWatchdog reports whether a container has settings or probes of fwatchdog.
 func mayBeWatchdog(c corev1.Container) bool {
 	return !isObserver(c) && (hasSettings(&c) || slices.ContainsFunc([]*corev1.Probe{c.ReadinessProbe, c.LivenessProbe},
 		func(probe *corev1.Probe) bool { return probe != nil && isWatchdogProbe(probe.HTTPGet) }))
