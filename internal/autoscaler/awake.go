@@ -75,6 +75,8 @@ func (a *Autoscaler) explainAwake(w awake, d Decision, now time.Time) (string, [
 	switch {
 	case w.problem != "":
 		return w.problem, peers
+	case d.Reason == ReasonDirectRequests:
+		return "It is idle, but " + d.Why() + ".", peers
 	case peer.State != "" && peer.State != contract.PeerActive:
 		return peer.sentence(now), peers
 	case w.open > 0:

@@ -259,6 +259,9 @@ func TestRolloutAddsObserver(t *testing.T) {
 		c.pod, c.fn.KeepReason = nil, "it has a UDP port"
 		c.resize(2)
 		c.expect(5*time.Minute, 2)
+		if got := explain(c.Autoscaler, c.cluster).KeptAwake; !strings.Contains(got, "UDP") {
+			t.Errorf("status %q", got)
+		}
 		c.fn.KeepReason = ""
 		c.resize(2)
 		c.expect(2*time.Second, 0)

@@ -78,6 +78,21 @@ test('a phone in dark mode shows why a pod does not start', async t => {
   assert.equal(await page.evaluate(() => getComputedStyle(document.body).backgroundColor), 'rgb(15, 20, 26)');
 });
 
+test('what keeps a function awake is shown as text', async t => {
+  const { weir, page, shows } = await open(t, { hello: sample('hello', 5) });
+  await weir.call('/function/hello');
+  await page.getByRole('link', { name: 'hello' }).click();
+  await shows('#awake', 'through weir');
+  assert.ok(await page.locator('#clients').isHidden());
+  // Only Kubernetes has sidecars.
+  const markup = '<img/src=x/onerror=alert(1)>';
+  const activePeers = [{ peer: '192.0.2.1', peerPod: markup, port: 6379, pod: 'hello-1', at: new Date(), state: 'waiting' }];
+  await page.route('**/system/function/*', route => route.fulfill({ json: { autoscaling: { keptAwake: markup, activePeers } } }));
+  await shows('#awake', markup);
+  await shows('#peers li', /192.0.2.1 · <img.*waiting.*port 6379 of hello-1/);
+  assert.equal(await page.locator('main img').count(), 0);
+});
+
 test('cancel async calls, retry and delete dead letters', async t => {
   const failing = attempts => ({
     fprocess: 'rm repaired', environment: { mode: 'serializing' },

@@ -2,17 +2,20 @@ package kube
 
 import (
 	"fmt"
+	"io"
 	"net/netip"
 	"slices"
 	"strings"
 	"testing"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/yaml"
 
 	"github.com/weir-run/weir/internal/fleet"
 	"github.com/weir-run/weir/internal/function"
+	"github.com/weir-run/weir/internal/inject"
 )
 
 const (
@@ -151,11 +154,14 @@ func TestObserverNotices(t *testing.T) {
 func TestObserverInCluster(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, deployments)
-	selector, pods := template("f")
-	d := deployment(p.namespace, "f", "", selector.MatchLabels, marked)
-	d.ResourceVersion, d.Spec.Template = "", pods
-	d.Spec.Template.Spec = podFrom(t, "containers: [{name: redis, image: redis, ports: [{containerPort: 6379}], livenessProbe: {exec: {command: [x]}}}, "+sidecar+"]", "").Spec
-	_, err := p.admin.AppsV1().Deployments(p.namespace).Create(t.Context(), d, metav1.CreateOptions{})
+	const redis = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: f, annotations: {weir/type: cpu, weir/max: "3"}}, spec: {selector: {matchLabels: {app: f}},
+  template: {metadata: {labels: {app: f}}, spec: {containers: [{name: redis, image: redis, ports: [{containerPort: 6379}], livenessProbe: {exec: {command: [x]}}}]}}}}`
+	injected, _, err := inject.Run([]inject.Input{{Name: "redis", Open: func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(redis)), nil }}},
+		inject.Options{Image: "example.test/fwatchdog:1"})
+	must(t, err)
+	var d appsv1.Deployment
+	must(t, yaml.UnmarshalStrict([]byte(injected), &d))
+	_, err = p.admin.AppsV1().Deployments(p.namespace).Create(t.Context(), &d, metav1.CreateOptions{})
 	must(t, err)
 	l := p.start(t).waitSynced(t)
 	var fn *function.Function
@@ -173,5 +179,8 @@ func TestObserverInCluster(t *testing.T) {
 	if known, unknown := l.PodAt(addr.Addr()), l.PodAt(netip.IPv6Loopback()); known != pod.Name+"."+p.namespace || unknown != "" {
 		t.Errorf("PodAt: %q and %q", known, unknown)
 	}
-	eventually(t, "an Event", func() bool { return len(p.events(t, "NoPreStopHook")) == 1 })
+	eventually(t, "an Event", func() bool { return len(p.events(t, "HPANeeded")) == 1 })
+	if warnings := p.events(t, "NoPreStopHook"); len(warnings) > 0 {
+		t.Error(warnings)
+	}
 }
