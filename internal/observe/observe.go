@@ -24,6 +24,7 @@ func Run(ctx context.Context, cfg Config, logf func(format string, args ...any))
 	}
 	w := &watcher{open: openKernel, logf: logf, classifier: newClassifier(cfg, time.Now())}
 	w.connect(true)
+	releaseProgram()
 	watching, stop := context.WithCancel(context.Background())
 	defer stop()
 	go w.run(watching)

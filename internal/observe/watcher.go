@@ -24,8 +24,8 @@ type kernel interface {
 
 const (
 	// The time between dumps follows their cost: they get 1/cheapShare of a core between minInterval and
-	// usualInterval, and never more than 1/costlyShare.
-	minInterval, usualInterval = 500 * time.Millisecond, 2 * time.Second
+	// usualInterval, and never more than 1/costlyShare. A read of the metrics makes one early if that is cheap.
+	minInterval, usualInterval = 1500 * time.Millisecond, 2 * time.Second
 	cheapShare, costlyShare    = 1000, 50
 	// overdue is how late a dump may be before the numbers are stale.
 	overdue = 5 * time.Second
