@@ -105,12 +105,26 @@ func TestReadme(t *testing.T) {
 		t.Fatal(err)
 	}
 	load := "export ENGINE=buildah LOAD='" + tool + " import -dir " + c.dir + "'\n"
-	out, err := c.shell(t, namespace, load+shellCommands(t, "README.md", "On Kubernetes")+"code=$?\nkill %1\nexit $code\n")
+	install, inject := shellCommands(t, "README.md", "Install weir in a cluster"), shellCommands(t, "README.md", "On Kubernetes")
+	const shop = "kubectl create deployment shop --image=weir/echo-plain:" + imageTag + " --port=8080\nkubectl expose deployment shop\n"
+	out, err := c.shell(t, namespace, load+install+"code=$?\nkill %1\n[ $code = 0 ] || exit $code\n"+shop+inject)
 	t.Log(out)
 	if err != nil || !strings.Contains(out, "HTTP/1.1 200 OK") || !strings.Contains(out, "Hello, world") {
 		t.Errorf("%v", err)
 	}
-	c.k(t, "-n", namespace, "delete", "deployment,service", "hello")
+	c.k(t, "-n", namespace, "annotate", "deployment", "shop", "weir/zero-after=5s")
+	eventually(t, "shop is at zero", func() error {
+		pods, err := c.pods(namespace, "app=shop")
+		if err == nil && len(pods) > 0 {
+			err = fmt.Errorf("%d pods", len(pods))
+		}
+		return err
+	})
+	address := c.k(t, "-n", namespace, "get", "service", "shop", "-o", "jsonpath={.spec.clusterIP}")
+	if err := expectHello("http://" + address + ":8080/"); err != nil {
+		t.Error(err)
+	}
+	c.k(t, "-n", namespace, "delete", "deployment,service", "hello", "shop")
 	c.helm(t, "uninstall", "weir", "-n", namespace)
 	c.waitForRemaining(t, namespace)
 }
