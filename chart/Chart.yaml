@@ -1,6 +1,6 @@
 apiVersion: v2
 name: weir
-description: Scales plain Deployments to and from zero, with no CRD, sidecar, mesh or quorum
+description: Scales plain Deployments to and from zero, with no CRD, mesh or quorum
 type: application
 version: 0.1.0
 appVersion: "0.1.0"

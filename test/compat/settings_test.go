@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/weir-run/weir/internal/observe"
 	"github.com/weir-run/weir/test/programtest"
 	"github.com/weir-run/weir/watchdog"
 )
@@ -70,6 +71,13 @@ func TestSettings(t *testing.T) {
 	if cfg.FunctionName == "a" && cfg.FunctionNamespace == "b" {
 		today.add("fwatchdog OPENFAAS_NAME")
 		today.add("fwatchdog OPENFAAS_NAMESPACE")
+	}
+	for _, name := range []string{"observe_port", "observe_ignore_peers", "observe_ignore_ports", "observe_busy_while_connected"} {
+		for _, variable := range []string{name, "WATCHDOG_" + strings.ToUpper(name)} {
+			if _, err := observe.FromEnviron([]string{variable + "=\x00"}); err != nil {
+				today.add("fwatchdog %s", variable)
+			}
+		}
 	}
 	check(t, "testdata/settings.txt", today)
 }
