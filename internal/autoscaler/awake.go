@@ -99,7 +99,7 @@ func (p ActivePeer) sentence(now time.Time) string {
 	if p.PeerPod != "" {
 		who += " (pod " + p.PeerPod + ")"
 	}
-	advice := fmt.Sprintf("To ignore it, add %s to weir/ignore-peers, or %d to weir/ignore-ports", p.Peer, p.Port)
+	advice := fmt.Sprintf("If no real client uses that address or port, add %s to weir/ignore-peers, or %d to weir/ignore-ports", p.Peer, p.Port)
 	if p.Peer.IsLoopback() {
 		who += " (another container, kubectl port-forward, or any client of a service mesh)"
 	}

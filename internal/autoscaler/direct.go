@@ -13,6 +13,7 @@ const (
 		"add the sidecar that counts them with weir inject, or, if all requests come through weir, set the annotation weir/gateway-only to true"
 	ownServiceText = "its pods have no fwatchdog, so weir cannot count the requests that they get from their Service (weir/service); " +
 		"add the sidecar that counts them with weir inject, or add fwatchdog to the image"
+	oldPodsText   = "older pods without the sidecar still run, whose requests weir cannot count; this ends with the rollout"
 	otherPortText = "its Service (weir/service) also leads to port %d of the pods, whose requests fwatchdog does not count; " +
 		"if that port is not needed at zero, move it to another Service, and set weir/service to the name of the first"
 )
@@ -37,6 +38,8 @@ func keepReason(fn *function.Function, pods []*fleet.Pod) string {
 	// Callers of the function's own Service bypass weir while a pod is ready, whatever GatewayOnly says.
 	ownService := len(fn.ServicePorts) > 0 || fn.Spec.Service != "" && fn.Spec.Service != function.NoService
 	switch {
+	case withoutWatchdog && fn.Observed && (ownService || !fn.Spec.GatewayOnly):
+		return oldPodsText
 	case withoutWatchdog && ownService:
 		return ownServiceText
 	case withoutWatchdog && !fn.Spec.GatewayOnly:

@@ -253,7 +253,7 @@ func TestRolloutAddsObserver(t *testing.T) {
 			}
 		}
 		c.resize(2)
-		if c.expect(5*time.Minute, 2); len(c.warnings()) != 1 || !strings.Contains(c.warnings()[0], "weir inject") {
+		if c.expect(5*time.Minute, 2); len(c.warnings()) != 1 || !strings.Contains(c.warnings()[0], "rollout") {
 			t.Errorf("Events %q", c.warnings())
 		}
 		c.pod, c.fn.KeepReason = nil, "it has a UDP port"

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/common/model"
 
 	"github.com/weir-run/weir/internal/autoscaler"
+	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/dispatch"
 	"github.com/weir-run/weir/internal/fleet"
 	"github.com/weir-run/weir/internal/gateway"
@@ -29,6 +30,9 @@ func checkMetrics(t *testing.T, urls map[string]string) {
 	const list = "testdata/metrics.txt"
 	released, today := readList(t, list), surface{}
 	addRareMetrics(t, today)
+	// The observer needs a network namespace of its own. test/fwatchdog checks that it serves these.
+	today.add("fwatchdog %s", contract.MetricObserverUnsure)
+	today.add("fwatchdog %s", contract.MetricObserverPeer)
 	// Some series appear a moment after the response that causes them.
 	for deadline := time.Now().Add(programtest.WaitTimeout); ; time.Sleep(20 * time.Millisecond) {
 		for program, url := range urls {
