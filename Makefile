@@ -108,6 +108,7 @@ e2e-smoke-deps: ## Install and build a Kubernetes node, kubectl, helm and faas-c
 	bin/cluster build -bin bin/kube -only pause,kube-apiserver,kubelet,kube-controller-manager,kube-scheduler,kube-proxy,kubectl,helm,faas-cli
 
 e2e-deps: e2e-smoke-deps ## The same, and the other programs that make e2e needs
+	bin/cluster deps -servers
 	bin/cluster build -bin bin/kube
 	@# For the test of examples/hpa. Debian's Prometheus cannot discover pods.
 	[ -x bin/conda/bin/prometheus ] || ! command -v micromamba || micromamba create -q -y -p $(CURDIR)/bin/conda -c conda-forge prometheus=2.34
@@ -117,10 +118,10 @@ e2e-smoke: ## Try the main features on a real Kubernetes node in five minutes, a
 	E2E=1 $(GO) test -count=1 -v -timeout 10m -run '^TestSmoke' ./test/e2e
 
 e2e: ## Try weir on a real Kubernetes node on this machine, as root, after make e2e-deps
-	E2E=1 $(GO) test -count=1 -v -timeout 50m ./test/e2e
+	E2E=1 $(GO) test -count=1 -v -timeout 60m ./test/e2e
 
 e2e-long: ## The same with the long loops
-	E2E=1 E2E_LONG=1 $(GO) test -count=1 -v -timeout 90m ./test/e2e
+	E2E=1 E2E_LONG=1 $(GO) test -count=1 -v -timeout 110m ./test/e2e
 
 cluster-test: ## Test the Kubernetes node itself, as root, after make e2e-deps
 	cd test/cluster && $(GO) test -count=1 -v -timeout 20m . -cluster

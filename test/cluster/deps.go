@@ -2,8 +2,10 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -34,10 +36,17 @@ var requirements = []requirement{
 	{"curl", "curl"}, // runs in a pod
 }
 
+// servers lists the programs from which tests make images. The node does not need them.
+var servers = []requirement{
+	{"nginx", "nginx"},
+	{"redis-server", "redis-server"},
+	{"pg_ctlcluster", "postgresql"}, // the path of postgres has its version
+}
+
 // missing lists the packages whose programs are not installed.
-func missing() []string {
+func missing(needed []requirement) []string {
 	var pkgs []string
-	for _, n := range requirements {
+	for _, n := range needed {
 		if !slices.Contains(pkgs, n.pkg) && !slices.ContainsFunc(filepath.SplitList(programPath), n.in) {
 			pkgs = append(pkgs, n.pkg)
 		}
@@ -55,10 +64,16 @@ func (n requirement) in(dir string) bool {
 }
 
 func depsCommand(ctx context.Context, args []string) error {
-	if err := parse(flag.NewFlagSet("deps", flag.ContinueOnError), args); err != nil {
+	flags := flag.NewFlagSet("deps", flag.ContinueOnError)
+	withServers := flags.Bool("servers", false, "")
+	if err := parse(flags, args); err != nil {
 		return err
 	}
-	pkgs := missing()
+	needed := requirements
+	if *withServers {
+		needed = slices.Concat(requirements, servers)
+	}
+	pkgs := missing(needed)
 	if len(pkgs) == 0 {
 		fmt.Println("all packages are installed")
 		return nil
@@ -74,10 +89,18 @@ func depsCommand(ctx context.Context, args []string) error {
 	if err := apt(ctx, "update", "-qq"); err != nil {
 		return err
 	}
+	// With systemd, only this file keeps packages from starting their services. An existing one stays.
+	const policy = "/usr/sbin/policy-rc.d"
+	if _, err := os.Lstat(policy); errors.Is(err, fs.ErrNotExist) {
+		if err := os.WriteFile(policy, []byte("#!/bin/sh\nexit 101\n"), 0o755); err != nil {
+			return err
+		}
+		defer os.Remove(policy)
+	}
 	if err := apt(ctx, append([]string{"install", "-y", "-qq", "--no-install-recommends"}, pkgs...)...); err != nil {
 		return err
 	}
-	if pkgs := missing(); len(pkgs) > 0 {
+	if pkgs := missing(needed); len(pkgs) > 0 {
 		return fmt.Errorf("apt-get has installed the packages, but programs of %s are missing in %s", strings.Join(pkgs, " "), programPath)
 	}
 	return nil

@@ -2,7 +2,7 @@
 // for experiments. The cluster has its own network namespace without access to other networks.
 // It consists of Debian's containerd and runc, and of Kubernetes built from its Go module.
 //
-//	cluster deps
+//	cluster deps [-servers]
 //	cluster build -bin DIR
 //	cluster up -dir DIR -bin DIR -netns NAME
 //	cluster down -dir DIR -netns NAME
@@ -25,7 +25,7 @@ import (
 )
 
 var usages = map[string]string{
-	"deps":   "deps: install the Debian packages that are missing",
+	"deps":   "deps [-servers]: install the Debian packages that are missing; -servers adds nginx, Redis and PostgreSQL",
 	"build":  "build -bin DIR [-only NAME,...]: build Kubernetes, helm, faas-cli, hey and pause",
 	"up":     "up -dir DIR -bin DIR -netns NAME [-keep]: run the node until SIGTERM, SIGINT or, without -keep, the end of stdin",
 	"down":   "down -dir DIR -netns NAME: remove everything that a killed cluster up has left behind",

@@ -111,7 +111,7 @@ func newNode(dir, netns string) (*node, error) {
 
 // check checks the requirements before anything is started.
 func (n *node) check(bin string) error {
-	if pkgs := missing(); len(pkgs) > 0 {
+	if pkgs := missing(requirements); len(pkgs) > 0 {
 		return fmt.Errorf("programs of the Debian packages %s are missing: run cluster deps", strings.Join(pkgs, ", "))
 	}
 	var err error

@@ -368,6 +368,7 @@ func (r *release) leaderAndFollower(t *testing.T) (leader, other instance) {
 type scaling struct {
 	Leading         bool
 	Reason, Why     string
+	KeptAwake       string
 	Wanted, Started int
 	IdleSeconds     float64
 }

@@ -164,15 +164,14 @@ func program(name string) (string, error) {
 
 const root = "../.."
 
+// programsDir is the directory in that of the node with the programs built from this checkout.
+const programsDir = "programs"
+
 // provide builds the images from this checkout and imports them into the node.
 // Every directory in functions/ is a program NAME: the image weir/NAME:e2e runs it
 // behind fwatchdog, and weir/NAME-plain:e2e without.
 func (n *node) provide() error {
-	out, err := os.MkdirTemp("", "weir-e2e-bin-")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(out)
+	out := filepath.Join(n.dir, programsDir)
 	directories, err := filepath.Glob("functions/*/main.go")
 	if err != nil {
 		return err

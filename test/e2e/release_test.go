@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -285,17 +286,21 @@ func (f functionSpec) manifest(c *cluster) map[string]any {
 type function struct {
 	r    *release
 	name string
+	kind string // default: deployment
 }
+
+// resource is the workload's resource in the API.
+func (f *function) resource() string { return cmp.Or(f.kind, "deployment") + "s" }
 
 // path is the URL path of the function.
 func (f *function) path() string { return "/function/" + f.name }
 
 func (f *function) pods() ([]pod, error) { return f.r.c.pods(f.r.namespace, "app="+f.name) }
 
-// replicas is spec.replicas of the Deployment.
+// replicas is spec.replicas of the workload.
 func (f *function) replicas() (int, error) {
 	var d struct{ Spec struct{ Replicas int } }
-	err := f.r.c.get("/apis/apps/v1/namespaces/"+f.r.namespace+"/deployments/"+f.name, &d)
+	err := f.r.c.get("/apis/apps/v1/namespaces/"+f.r.namespace+"/"+f.resource()+"/"+f.name, &d)
 	return d.Spec.Replicas, err
 }
 

@@ -3,6 +3,7 @@ package e2e
 import (
 	"fmt"
 	"net/http"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -80,7 +81,13 @@ type process struct {
 }
 
 // processes returns the processes of all containers of one name in a namespace.
-func (c *cluster) processes(t *testing.T, namespace, container string) (all []process) {
+func (c *cluster) processes(t *testing.T, namespace, container string) []process {
+	t.Helper()
+	return c.processesOfPods(t, namespace, "", container)
+}
+
+// processesOfPods is the same for the pods with a label.
+func (c *cluster) processesOfPods(t *testing.T, namespace, label, container string) (all []process) {
 	t.Helper()
 	var list struct {
 		Items []struct {
@@ -89,7 +96,7 @@ func (c *cluster) processes(t *testing.T, namespace, container string) (all []pr
 			}
 		}
 	}
-	if err := c.get("/api/v1/namespaces/"+namespace+"/pods", &list); err != nil {
+	if err := c.get("/api/v1/namespaces/"+namespace+"/pods?labelSelector="+url.QueryEscape(label), &list); err != nil {
 		t.Fatal(err)
 	}
 	ids := map[string]bool{}

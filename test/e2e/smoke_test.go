@@ -23,6 +23,16 @@ func TestSmokeService(t *testing.T) {
 	all.check(t)
 }
 
+// After weir inject, a program without fwatchdog goes to zero while it is probed, and starts for a caller.
+func TestSmokeInject(t *testing.T) {
+	a := plainEcho.start(t, serviceRelease(t), "smoke-inject")
+	a.inject(t, "--zero-after=4s")
+	a.waitUntilZero(t)
+	if err := a.call(t, a.service, 0); err != nil {
+		t.Error(err)
+	}
+}
+
 // An asynchronous call starts a function from zero, and its result can be read.
 func TestSmokeAsyncCall(t *testing.T) {
 	r := asyncRelease(t)
