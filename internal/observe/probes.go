@@ -243,7 +243,12 @@ func (ps *probes) find(v visit) *probe {
 	var bestError time.Duration
 	for _, p := range ps.all {
 		exec := p.Kind == contract.ProbeExec
-		if v.at < p.delay || p.own.active && v.at < p.own.due+p.jitter || exec && (!v.local || v.kept) || !exec && v.port != p.Port {
+		taken := p.own.active && v.at < p.own.due+p.jitter
+		// An unsteady series may consist of another probe's visits. It gives way to a precise one.
+		if taken && (exec || p.own.steady >= 0 || p.alike(&p.own.last, &v)) {
+			continue
+		}
+		if v.at < p.delay || exec && (!v.local || v.kept) || !exec && v.port != p.Port {
 			continue
 		}
 		// An exec probe may make no connection at all, so it needs more evidence. What looks like the
@@ -256,7 +261,7 @@ func (ps *probes) find(v visit) *probe {
 		if ok && slices.ContainsFunc(ps.history, func(h visit) bool { return h.at <= v.at && p.mayAccompany(&h, &v) }) {
 			off, ok = ps.recurs(p, &v, earlier+2)
 		}
-		if ok && (best == nil || off < bestError) {
+		if ok && (!taken || off < p.jitter/4) && (best == nil || off < bestError) {
 			best, bestError = p, off
 		}
 	}

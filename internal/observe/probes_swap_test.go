@@ -1,0 +1,46 @@
+package observe
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/weir-run/weir/internal/contract"
+)
+
+// Every second visit of a probe with a period of 3 s nearly fits a period of 5 s. A probe that has taken the
+// wrong series after irregular visits, as at a pod's start, must still find its own.
+func TestProbeLeavesTheSeriesOfAnother(t *testing.T) {
+	for seed := range uint64(300) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		within := func(d time.Duration) time.Duration { return time.Duration(random.Int64N(int64(d))) }
+		var visits []visit
+		add := func(bytes uint64, at time.Duration) {
+			visits = append(visits, visit{endpoint: endpoint{port: 8080}, bytes: bytes, at: at, end: at})
+		}
+		for bytes, period := range []time.Duration{3 * time.Second, 5 * time.Second} {
+			for at := within(period); at < 2*time.Minute; at += period {
+				add(uint64(100+7*bytes), at+within(100*time.Millisecond))
+			}
+		}
+		for range random.IntN(6) {
+			add(100, within(8*time.Second))
+		}
+		slices.SortFunc(visits, func(a, b visit) int { return int(a.at - b.at) })
+		var ps probes
+		ps.set([]contract.ObserverProbe{
+			{Kind: contract.ProbeHTTP, Port: 8080, PeriodSeconds: 3, TimeoutSeconds: 3},
+			{Kind: contract.ProbeHTTP, Port: 8080, PeriodSeconds: 5, TimeoutSeconds: 3},
+		})
+		var last time.Duration
+		for _, v := range visits {
+			if !ps.explain(v) {
+				last = v.at
+			}
+		}
+		if last > 40*time.Second {
+			t.Errorf("seed %d: a probe counted as a client after %v", seed, last)
+		}
+	}
+}
