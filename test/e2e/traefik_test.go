@@ -137,8 +137,11 @@ func TestTraefikWakesFunctions(t *testing.T) {
 	deploy := func(name string) published {
 		return r.deploy(t, behindService(r.unused(name))).publish(t, traefik)
 	}
+	injected := plainEcho.start(t, r, r.unused("traefik-injected"))
+	injected.inject(t, "--zero-after=2s")
 	tests := map[published]func(published, *testing.T){
 		deploy("traefik-cycle"): published.cycle, deploy("traefik-interrupt"): published.interrupt,
+		injected.publish(t, traefik): published.cycle,
 	}
 	var all sync.WaitGroup
 	for p, test := range tests {
