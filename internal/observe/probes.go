@@ -198,12 +198,12 @@ func (ps *probes) explain(v visit) bool {
 		v.role = roleCompanion
 	default:
 		p := best.probe
-		if p.Kind == contract.ProbeExec && v.at > best.due+p.jitter {
+		if (p.Kind == contract.ProbeExec || best.steady < -p.jitter/2) && v.at > best.due+p.jitter {
 			best.trust -= 2
 		} else {
 			best.trust = min(best.trust+1, maxTrust)
 		}
-		if best.trust <= 0 { // a client that is slower than the probe, which makes no connection
+		if best.trust <= 0 { // the visits of a slower probe, or of a client beside a probe that makes no connection
 			p.own, p.companions = series{}, nil
 			break
 		}

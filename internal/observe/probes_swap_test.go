@@ -10,9 +10,9 @@ import (
 )
 
 // Every second visit of a probe with a period of 3 s nearly fits a period of 5 s. A probe that has taken the
-// wrong series after irregular visits, as at a pod's start, must still find its own.
+// wrong series after irregular visits, as at a pod's start or after a pause, must still find its own.
 func TestProbeLeavesTheSeriesOfAnother(t *testing.T) {
-	for seed := range uint64(300) {
+	for seed := range uint64(600) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		within := func(d time.Duration) time.Duration { return time.Duration(random.Int64N(int64(d))) }
 		var visits []visit
@@ -20,12 +20,22 @@ func TestProbeLeavesTheSeriesOfAnother(t *testing.T) {
 			visits = append(visits, visit{endpoint: endpoint{port: 8080}, bytes: bytes, at: at, end: at})
 		}
 		for bytes, period := range []time.Duration{3 * time.Second, 5 * time.Second} {
-			for at := within(period); at < 2*time.Minute; at += period {
+			for at := within(period); at < 3*time.Minute; at += period {
 				add(uint64(100+7*bytes), at+within(100*time.Millisecond))
 			}
 		}
 		for range random.IntN(6) {
 			add(100, within(8*time.Second))
+		}
+		limit := 40 * time.Second
+		if seed%2 == 1 { // the observer was stopped, and reads these at once
+			const resumed = 27 * time.Second
+			limit = resumed + 90*time.Second
+			for i, v := range visits {
+				if v.at > 2*time.Second && v.at < resumed {
+					visits[i].at, visits[i].end = resumed+v.at/10000, resumed+v.at/10000
+				}
+			}
 		}
 		slices.SortFunc(visits, func(a, b visit) int { return int(a.at - b.at) })
 		var ps probes
@@ -39,7 +49,7 @@ func TestProbeLeavesTheSeriesOfAnother(t *testing.T) {
 				last = v.at
 			}
 		}
-		if last > 40*time.Second {
+		if last > limit {
 			t.Errorf("seed %d: a probe counted as a client after %v", seed, last)
 		}
 	}
