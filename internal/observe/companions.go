@@ -32,6 +32,18 @@ func (p *probe) mayAccompany(beat, v *visit) bool {
 		v.peer == beat.peer && v.bytes >= beat.bytes+refererBytes && v.end >= beat.at-companionGap
 }
 
+// follows reports whether v can be the companion of an earlier visit.
+func (ps *probes) follows(p *probe, v *visit) bool {
+	return slices.ContainsFunc(ps.history, func(h visit) bool { return h.at <= v.at && p.mayAccompany(&h, v) })
+}
+
+// holdsRedirect reports whether the series of p looks like the redirects of a probe, and v like the probe itself.
+// Without that, the probe would never be found, because a companion cannot come first.
+func (ps *probes) holdsRedirect(p *probe, v *visit) bool {
+	own := &p.own.last
+	return !own.local && own.endpoint == v.endpoint && own.bytes >= v.bytes+refererBytes && ps.follows(p, own) && !ps.follows(p, v)
+}
+
 // learnCompanions looks at what came with the probe's previous visit. All of that has ended by now.
 func (ps *probes) learnCompanions(p *probe, now time.Duration) {
 	beat := &p.own.last

@@ -16,6 +16,8 @@ const (
 	maxTrust = 8
 	// looseBytes is how much a probe's size varies with TLS or HTTP/2, whose last frames may not arrive.
 	looseBytes = 96
+	// maxSurplus is the surplus at which all series are learned again.
+	maxSurplus = 12
 )
 
 // visit is a connection that has received data and may be a probe, or one exchange on a connection that a
@@ -57,6 +59,8 @@ func newVisit(s *socket, t, began time.Duration) visit {
 type probes struct {
 	all     []*probe
 	history []visit // in the order of their arrival
+	// surplus counts the unexplained visits that look like a probe's, while another probe has no series.
+	surplus int
 }
 
 type probe struct {
@@ -189,6 +193,8 @@ func (ps *probes) explain(v visit) bool {
 	case best == nil:
 		if v.probe = ps.find(v); v.probe != nil {
 			v.role = roleProbe
+		} else {
+			ps.noteSurplus(&v)
 		}
 	case best != &best.probe.own:
 		if v.at > best.due+best.probe.jitter { // more likely, there is one series too many
@@ -219,6 +225,26 @@ func (ps *probes) explain(v visit) bool {
 	return v.role != roleClient
 }
 
+// noteSurplus starts again if one probe seems to hold the visits of another, which then cannot find its series.
+// If the visits are a client's, the probes only count for some periods more.
+func (ps *probes) noteSurplus(v *visit) {
+	if !slices.ContainsFunc(ps.all, func(p *probe) bool { return !p.own.active && v.at >= p.delay }) {
+		ps.surplus = 0
+	} else if slices.ContainsFunc(ps.all, func(p *probe) bool { return p.own.active && p.own.steady < 0 && p.alike(&p.own.last, v) }) {
+		ps.surplus++
+	}
+	if ps.surplus < maxSurplus {
+		return
+	}
+	ps.surplus = 0
+	for _, p := range ps.all {
+		p.own, p.companions = series{}, nil
+	}
+	for i := range ps.history {
+		ps.history[i].role, ps.history[i].probe = roleClient, nil
+	}
+}
+
 // exchange returns a series that is free for v after another one has taken over its last visit, or nil. Probes
 // that look alike and come at nearly the same time are easily mixed up.
 func (ps *probes) exchange(v *visit) *series {
@@ -243,7 +269,7 @@ func (ps *probes) find(v visit) *probe {
 	var bestError time.Duration
 	for _, p := range ps.all {
 		exec := p.Kind == contract.ProbeExec
-		taken := p.own.active && v.at < p.own.due+p.jitter
+		taken := p.own.active && v.at < p.own.due+p.jitter && !ps.holdsRedirect(p, &v)
 		// An unsteady series may consist of another probe's visits. It gives way to a precise one.
 		if taken && (exec || p.own.steady >= 0 || p.alike(&p.own.last, &v)) {
 			continue
@@ -258,7 +284,7 @@ func (ps *probes) find(v visit) *probe {
 			earlier++
 		}
 		off, ok := ps.recurs(p, &v, earlier)
-		if ok && slices.ContainsFunc(ps.history, func(h visit) bool { return h.at <= v.at && p.mayAccompany(&h, &v) }) {
+		if ok && ps.follows(p, &v) {
 			off, ok = ps.recurs(p, &v, earlier+2)
 		}
 		if ok && (!taken || off < p.jitter/4) && (best == nil || off < bestError) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/test/programtest"
 )
 
 // Every second visit of a probe with a period of 3 s nearly fits a period of 5 s. A probe that has taken the
@@ -51,6 +52,27 @@ func TestProbeLeavesTheSeriesOfAnother(t *testing.T) {
 		}
 		if last > limit {
 			t.Errorf("seed %d: a probe counted as a client after %v", seed, last)
+		}
+	}
+}
+
+// With any two periods, the probes of a container must be learned, also if the kubelet follows redirects.
+func TestEveryPairOfPeriodsIsLearned(t *testing.T) {
+	periods := []int{2, 3, 5, 6, 10, 15, 20}
+	for name, p := range map[string]probing{
+		"http": {kind: "http", beat: httpGet}, "exec": {kind: "exec", beat: execPing},
+		"redirects": {kind: "http", beat: redirected}, "proxy": {kind: "http", beat: proxied},
+	} {
+		for i, a := range periods {
+			for _, b := range periods[i:] {
+				for seed := range uint64(programtest.Rounds(1, 4, 8)) {
+					const end = 8 * time.Minute
+					w := probed(seed+uint64(a*100+b*4000), []probing{{p.kind, a, 1, p.beat}, {p.kind, b, 1, p.beat}}, false, end)
+					if last := w.run(end).lastActive.Sub(epoch); last > end/2 {
+						t.Errorf("%s every %d and %d s, seed %d: a probe counted after %v", name, a, b, seed, last)
+					}
+				}
+			}
 		}
 	}
 }
