@@ -34,7 +34,7 @@ func fromEnv(t testing.TB, defaultMode Mode, environ ...string) (Config, error) 
 
 func mustConfig(t testing.TB, defaultMode Mode, environ ...string) Config {
 	t.Helper()
-	cfg, err := fromEnv(t, defaultMode, environ...)
+	cfg, err := FromEnv(environ, defaultMode) // not fromEnv: parallel tests use this
 	if err != nil {
 		t.Fatalf("%q: %v", environ, err)
 	}
@@ -523,6 +523,18 @@ as in ` + "`WATCHDOG_LISTEN_ADDRESS`" + `. Unknown variables whose name is simil
 ` + "`fwatchdog-classic`" + ` starts in mode classic. Images for classic-watchdog may use the variable
 ` + "`mode`" + ` for their handler, so only ` + "`WATCHDOG_MODE`" + ` changes the mode. The defaults for
 classic in the table apply in mode classic, no matter how it was selected.
+
+## fwatchdog observe
+
+The sidecar ` + "`fwatchdog observe`" + ` runs no handler, and has only these settings. The last three are for use
+without weir. They add to the rules that weir sends.
+
+| variable | default | meaning |
+|---|---|---|
+| ` + "`observe_port`" + ` | ` + "`9781`" + ` | Port of ` + "`/metrics`" + `, ` + "`/_/ready`" + ` and ` + "`/_/health`" + `. |
+| ` + "`observe_ignore_peers`" + ` | unset | Up to 64 IP addresses or ranges, separated by commas, whose traffic is not activity. |
+| ` + "`observe_ignore_ports`" + ` | unset | Up to 64 ports of the pod, separated by commas, whose traffic is not activity. |
+| ` + "`observe_busy_while_connected`" + ` | ` + "`false`" + ` | Count each open connection as a request in flight. |
 
 ## Other variables
 
