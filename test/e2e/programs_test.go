@@ -122,7 +122,10 @@ func (a *app) expectIdle(t *testing.T, when string) {
 		}
 		return err
 	})
-	expectWithin(t, "scaled to zero "+when, time.Since(begin), 2*programsZeroAfter)
+	// Probes count until the sidecar has learned them. That takes longest after a pause, whose visits it reads at once.
+	const learning = 90 * time.Second
+	t.Logf("scaled to zero %s after %.0f s", when, time.Since(begin).Seconds())
+	expectWithin(t, "scaled to zero "+when, time.Since(begin), programsZeroAfter+learning)
 }
 
 func (a *app) expectNoWarnings(t *testing.T, since time.Time) {
