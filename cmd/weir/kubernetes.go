@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/weir-run/weir/internal/function"
 	"github.com/weir-run/weir/internal/provider/kube"
 )
 
@@ -47,7 +48,7 @@ func newKube(s *config, log *slog.Logger) (*kube.Provider, string, error) {
 			return nil, "", fmt.Errorf("host name: %w: set WEIR_POD_NAME", err)
 		}
 	}
-	ignored, _ := s.ignoredPeers() // validate has checked them
+	ignored, _ := function.ParseList(s.IgnorePeers, function.ParsePeer) // validate has checked them
 	p, err := kube.New(kube.Config{
 		Log: log, Kubeconfig: s.Kubeconfig, Namespace: own, Namespaces: namespaces, Identity: identity,
 		IgnorePeers: ignored, PrometheusNamespaces: splitList(s.PrometheusNamespaces),

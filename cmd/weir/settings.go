@@ -4,12 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/netip"
 	"os"
 	"strings"
 	"time"
 
-	"github.com/weir-run/weir/internal/function"
 	"github.com/weir-run/weir/internal/settings"
 )
 
@@ -102,18 +100,6 @@ func (l *level) UnmarshalText(text []byte) error {
 		return errors.New("one of debug, info, warn, error")
 	}
 	return nil
-}
-
-// ignoredPeers returns false if WEIR_IGNORE_PEERS is invalid.
-func (s *config) ignoredPeers() (all []netip.Prefix, ok bool) {
-	for _, item := range splitList(s.IgnorePeers) {
-		peer, ok := function.ParsePeer(item)
-		if !ok || len(all) == function.MaxIgnored {
-			return nil, false
-		}
-		all = append(all, peer)
-	}
-	return all, true
 }
 
 // readSettings reads the environment. The error has a line for every invalid

@@ -47,7 +47,7 @@ func (s *config) validateNames(report reportFunc) {
 	case len(namespaces) == 0, slices.ContainsFunc(namespaces, func(name string) bool { return name != "*" && !isLabel(name) }):
 		report("WEIR_NAMESPACE=%q: expected namespaces separated by commas, each of lower case letters, digits and '-', or *", s.Namespace)
 	}
-	if _, ok := s.ignoredPeers(); !ok {
+	if _, ok := function.ParseList(s.IgnorePeers, function.ParsePeer); !ok {
 		report("WEIR_IGNORE_PEERS=%q: expected up to %d IP addresses or ranges such as 10.1.0.0/16, separated by commas", s.IgnorePeers, function.MaxIgnored)
 	}
 	if slices.ContainsFunc(splitList(s.PrometheusNamespaces), func(name string) bool { return !isLabel(name) }) {

@@ -184,6 +184,21 @@ func TestObservedLoad(t *testing.T) {
 	}
 }
 
+// With an HPA, the observed load changes no replicas, but still decides when the function goes to zero.
+func TestObservedLoadWithHPA(t *testing.T) {
+	testObserved(t, zeroSpec(), 2, func(t *testing.T, c *observedCluster) {
+		c.fn.ExternallyScaled = true
+		c.resize(2)
+		c.set(func(_ string, o *Observed) error {
+			o.InFlight, o.InFlightSeconds = 100, 100*time.Since(c.fn.Created).Seconds()
+			return nil
+		})
+		c.expect(5*time.Minute, 2)
+		c.set(nil)
+		c.expect(5*time.Minute, 0)
+	})
+}
+
 func TestObserverProblems(t *testing.T) {
 	refused := errors.New("connection refused")
 	for name, row := range map[string]struct {

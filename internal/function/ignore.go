@@ -21,10 +21,13 @@ func readIgnorePeers(p *parser, v value) string {
 }
 
 func readIgnorePorts(p *parser, v value) string {
-	return readList(&p.IgnorePorts, v, "port numbers", func(text string) (uint16, bool) {
-		port, err := strconv.ParseUint(text, 10, 16)
-		return uint16(port), err == nil && port > 0
-	})
+	return readList(&p.IgnorePorts, v, "port numbers", ParsePort)
+}
+
+// ParsePort parses a port number from 1 to 65535.
+func ParsePort(text string) (uint16, bool) {
+	port, err := strconv.ParseUint(text, 10, 16)
+	return uint16(port), err == nil && port > 0
 }
 
 // ParsePeer parses an IP address, or a range in CIDR notation. It returns false for a range of all addresses,
@@ -38,19 +41,25 @@ func ParsePeer(text string) (netip.Prefix, bool) {
 	return prefix.Masked(), err == nil && prefix.Bits() > 0
 }
 
-// readList reads items that are separated by commas. If one is invalid, none applies.
-func readList[T any](to *[]T, v value, items string, parse func(string) (T, bool)) (expected string) {
-	var all []T
-	for text := range strings.SplitSeq(v.text, ",") {
+// ParseList parses up to MaxIgnored items that are separated by commas. If one is invalid, it returns none.
+func ParseList[T any](list string, parse func(string) (T, bool)) (all []T, ok bool) {
+	for text := range strings.SplitSeq(list, ",") {
 		if text = strings.TrimSpace(text); text == "" {
 			continue
 		}
 		item, ok := parse(text)
 		if !ok || len(all) == MaxIgnored {
-			return fmt.Sprintf("up to %d %s, separated by commas", MaxIgnored, items)
+			return nil, false
 		}
 		all = append(all, item)
 	}
-	*to = all
+	return all, true
+}
+
+func readList[T any](to *[]T, v value, items string, parse func(string) (T, bool)) (expected string) {
+	var ok bool
+	if *to, ok = ParseList(v.text, parse); !ok {
+		return fmt.Sprintf("up to %d %s, separated by commas", MaxIgnored, items)
+	}
 	return ""
 }

@@ -39,14 +39,16 @@ func FromEnviron(environ []string) (Config, error) {
 		return fmt.Sprintf("up to %d %s, separated by commas", function.MaxIgnored, items)
 	}
 	read(contract.ObserverPortVariable, "a port from 1 to 65535", func(text string) (ok bool) {
-		cfg.Port, ok = parsePort(text)
+		cfg.Port, ok = function.ParsePort(text)
 		return ok
 	})
-	read("observe_ignore_peers", list("IP addresses or ranges such as 10.1.0.0/16"), func(text string) bool {
-		return parseList(&cfg.Rules.IgnorePeers, text, function.ParsePeer)
+	read("observe_ignore_peers", list("IP addresses or ranges such as 10.1.0.0/16"), func(text string) (ok bool) {
+		cfg.Rules.IgnorePeers, ok = function.ParseList(text, function.ParsePeer)
+		return ok
 	})
-	read("observe_ignore_ports", list("port numbers"), func(text string) bool {
-		return parseList(&cfg.Rules.IgnorePorts, text, parsePort)
+	read("observe_ignore_ports", list("port numbers"), func(text string) (ok bool) {
+		cfg.Rules.IgnorePorts, ok = function.ParseList(text, function.ParsePort)
+		return ok
 	})
 	read("observe_busy_while_connected", "true or false", func(text string) bool {
 		on, err := strconv.ParseBool(text)
@@ -54,25 +56,6 @@ func FromEnviron(environ []string) (Config, error) {
 		return err == nil
 	})
 	return cfg, errors.Join(invalid...)
-}
-
-func parsePort(text string) (uint16, bool) {
-	port, err := strconv.ParseUint(text, 10, 16)
-	return uint16(port), err == nil && port > 0
-}
-
-func parseList[T any](to *[]T, list string, parse func(string) (T, bool)) bool {
-	for text := range strings.SplitSeq(list, ",") {
-		if text = strings.TrimSpace(text); text == "" {
-			continue
-		}
-		item, ok := parse(text)
-		if !ok || len(*to) == function.MaxIgnored {
-			return false
-		}
-		*to = append(*to, item)
-	}
-	return true
 }
 
 // parseRules reads the value of contract.HeaderObserverRules. It accepts unknown fields and drops probes of
