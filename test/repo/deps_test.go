@@ -36,6 +36,7 @@ var layers = map[string]struct {
 	"internal/queue":                     {2, []string{"github.com/prometheus/client_golang/"}},
 	"internal/manifest":                  {1, []string{"k8s.io/", "github.com/openfaas/faas-provider/"}},
 	"internal/observe":                   {1, nil},
+	"internal/stack":                     {1, []string{"go.yaml.in/yaml", "github.com/drone/envsubst"}},
 	"internal/inject":                    {1, []string{"go.yaml.in/yaml"}},
 	"internal/fleet":                     {1, nil},
 	"internal/proxy":                     {1, nil},

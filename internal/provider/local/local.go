@@ -23,6 +23,7 @@ import (
 
 	"github.com/weir-run/weir/internal/fleet"
 	"github.com/weir-run/weir/internal/function"
+	"github.com/weir-run/weir/internal/stack"
 )
 
 // DefaultMaxReplicas is the default of Config.MaxReplicas.
@@ -32,6 +33,9 @@ const DefaultMaxReplicas = 64
 type Config struct {
 	// Stack is the path of the stack file. Its directory is the default working directory of the replicas.
 	Stack string
+	// Load, if it is set, returns the functions in place of the stack file. New and Reload call it.
+	// Stack then only appears in messages.
+	Load func() (*stack.File, error)
 	// Namespace is the default namespace.
 	Namespace string
 	// Fwatchdog is the path of fwatchdog.
@@ -81,7 +85,7 @@ func New(cfg Config) (*Provider, error) {
 	if cfg.Output == nil {
 		cfg.Output = io.Discard
 	}
-	s, err := readStack(cfg.Stack, cfg.Namespace)
+	s, err := cfg.load()
 	if err != nil {
 		return nil, err
 	}

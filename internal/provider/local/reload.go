@@ -10,7 +10,7 @@ import (
 // changed settings one by one. If the file has mistakes, nothing changes, and the error is like
 // that of New.
 func (p *Provider) Reload() error {
-	s, err := readStack(p.cfg.Stack, p.cfg.Namespace)
+	s, err := p.cfg.load()
 	if err != nil {
 		return err
 	}

@@ -14,42 +14,39 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"go.yaml.in/yaml/v3"
 
 	"github.com/weir-run/weir/internal/function"
+	"github.com/weir-run/weir/internal/stack"
 	"github.com/weir-run/weir/internal/suggest"
-	"github.com/weir-run/weir/watchdog"
 )
 
 // maxStackSize is the maximum size of a stack file in bytes.
 const maxStackSize = 1 << 20
 
-// definition is a function in the stack file.
-type definition struct {
-	ref function.Ref
-
-	spec            function.Spec
-	invalidSettings []function.InvalidSetting
-	info            function.Info
-
-	// addr is the HOST:PORT of a function with url, otherwise empty.
-	addr string
-	// environment has the variables for replicas, including settings of fwatchdog. It still
-	// contains $PORT.
-	environment map[string]string
-	// directory is the working directory of replicas.
-	directory string
-	// grace is the maximum time that a replica may take to stop.
-	grace time.Duration
-}
-
-// stack is the content of a stack file.
-type stack struct {
+// definitions are the functions of a stack file, ready to run.
+type definitions struct {
 	functions []*definition
 	// notes has a message for each setting that has no effect.
 	notes []string
+	errs  []error
+}
+
+// load returns the functions of Load, or else those of the stack file.
+func (cfg Config) load() (*definitions, error) {
+	if cfg.Load == nil {
+		return readStack(cfg.Stack, cfg.Namespace)
+	}
+	file, err := cfg.Load()
+	if err != nil {
+		return nil, err
+	}
+	r := &definitions{}
+	for _, f := range file.Functions {
+		r.function(f, cfg.Namespace)
+	}
+	return r, errors.Join(r.errs...)
 }
 
 // entry is a function as it is written in the file.
@@ -85,7 +82,7 @@ var typeNames = strings.NewReplacer("cannot unmarshal", "cannot use", "local.ent
 	"map[string]local.entry", "functions (NAME: …)", "map[string]string", "names with values", "into string", "as text")
 
 // readStack reads a stack file. The error lists all mistakes, one on each line.
-func readStack(path, namespace string) (*stack, error) {
+func readStack(path, namespace string) (*definitions, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, fmt.Errorf("stack file: %w", err)
@@ -101,7 +98,7 @@ func readStack(path, namespace string) (*stack, error) {
 	return parseStack(text, path, namespace)
 }
 
-func parseStack(text []byte, file, namespace string) (*stack, error) {
+func parseStack(text []byte, file, namespace string) (*definitions, error) {
 	var content struct {
 		Functions yaml.Node            // may be null: weir starts without functions
 		Others    map[string]yaml.Node `yaml:",inline"`
@@ -137,25 +134,20 @@ func parseStack(text []byte, file, namespace string) (*stack, error) {
 		return cmp.Or(cmp.Compare(functions[a].line, functions[b].line), cmp.Compare(a, b))
 	})
 	for _, name := range names {
-		r.function(name, functions[name])
+		r.entry(name, functions[name])
 	}
-	return &r.stack, errors.Join(r.errs...)
+	return &r.definitions, errors.Join(r.errs...)
 }
 
 type stackReader struct {
-	stack
+	definitions
 	file      string
 	namespace string
-	errs      []error
 }
 
-// addError adds a mistake. line is 0 if it is unknown.
-func (r *stackReader) addError(line int, format string, args ...any) {
-	position := r.file
-	if line > 0 {
-		position += ":" + strconv.Itoa(line)
-	}
-	r.errs = append(r.errs, fmt.Errorf("%s: %w", position, fmt.Errorf(format, args...)))
+// addError adds a mistake.
+func (r *definitions) addError(at stack.Position, format string, args ...any) {
+	r.errs = append(r.errs, at.Errorf(format, args...))
 }
 
 // checkKeys reports unknown keys as errors and ignored keys as notes. Extensions (x-…) are allowed.
@@ -168,37 +160,47 @@ func (r *stackReader) checkKeys(of string, others map[string]yaml.Node, known, i
 		default:
 			all := slices.Concat(known, ignored)
 			if meant := suggest.Name(key, all); meant != "" {
-				r.addError(others[key].Line, "%s%.100s: unknown key; did you mean %s?", of, key, meant)
+				r.addError(stack.Position{File: r.file, Line: others[key].Line}, "%s%.100s: unknown key; did you mean %s?", of, key, meant)
 				continue
 			}
-			r.addError(others[key].Line, "%s%.100s: unknown key; expected one of %s", of, key, strings.Join(all, ", "))
+			r.addError(stack.Position{File: r.file, Line: others[key].Line}, "%s%.100s: unknown key; expected one of %s", of, key, strings.Join(all, ", "))
 		}
 	}
 }
 
-func (r *stackReader) function(name string, e entry) {
+func (r *stackReader) entry(name string, e entry) {
 	r.checkKeys(name+".", e.Others, slices.Concat(usedKeys, ignoredKeys), unsupportedKeys)
-	d := &definition{environment: e.Environment}
-	var err error
-	if d.directory, err = r.directory(e.Directory); err != nil {
-		r.addError(e.line, "%s: directory: %v", name, err)
+	f := &stack.Function{
+		Name: name, Namespace: e.Namespace, Fprocess: e.Fprocess, URL: e.URL, Environment: e.Environment,
+		Labels: e.Labels, Annotations: e.Annotations, Position: stack.Position{File: r.file, Line: e.line},
 	}
-	if d.ref, err = function.ParseRef(name, cmp.Or(e.Namespace, r.namespace)); err != nil || d.ref.Name != name {
-		r.addError(e.line, "%q in namespace %q: expected names of lower case letters, digits and '-' between them, at most 63 long", name, cmp.Or(e.Namespace, r.namespace))
+	var err error
+	if f.Directory, err = r.directory(e.Directory); err != nil {
+		r.addError(f.Position, "%s: directory: %v", name, err)
+	}
+	r.function(f, r.namespace)
+}
+
+func (r *definitions) function(e *stack.Function, namespace string) {
+	name := e.Name
+	d := &definition{environment: maps.Clone(e.Environment), directory: e.Directory}
+	var err error
+	if d.ref, err = function.ParseRef(name, cmp.Or(e.Namespace, namespace)); err != nil || d.ref.Name != name {
+		r.addError(e.Position, "%q in namespace %q: expected names of lower case letters, digits and '-' between them, at most 63 long", name, cmp.Or(e.Namespace, namespace))
 	}
 	for _, variable := range slices.Sorted(maps.Keys(e.Environment)) {
 		if variable == "" || strings.ContainsAny(variable, "=\x00") || strings.ContainsRune(e.Environment[variable], 0) {
-			r.addError(e.line, "%s: environment variable %.100q: expected a name without '=', and text without a zero byte", name, variable)
+			r.addError(e.Position, "%s: environment variable %.100q: expected a name without '=', and text without a zero byte", name, variable)
 		}
 	}
 	switch {
 	case e.URL == "":
-		r.process(name, d, e)
+		r.process(d, e)
 	case e.Fprocess != "":
-		r.addError(e.line, "%s: both url and fprocess: expected url for what runs elsewhere, else fprocess", name)
+		r.addError(e.Position, "%s: both url and fprocess: expected url for what runs elsewhere, else fprocess", name)
 	default:
 		if d.addr = hostPort(e.URL); d.addr == "" {
-			r.addError(e.line, "%s: url=%.100q: expected http://HOST or http://HOST:PORT, with a port from 1 to 65535", name, e.URL)
+			r.addError(e.Position, "%s: url=%.100q: expected http://HOST or http://HOST:PORT, with a port from 1 to 65535", name, e.URL)
 		}
 		if len(e.Environment) > 0 {
 			r.notes = append(r.notes, name+": environment is not used, for the function runs elsewhere")
@@ -231,79 +233,3 @@ func hostPort(text string) string {
 	return net.JoinHostPort(u.Hostname(), strconv.Itoa(port))
 }
 
-// samplePorts are the ports for the validation of settings.
-var samplePorts = ports{function: 20001, metrics: 20002, handler: 20003}
-
-// graceMargin is the additional time for fwatchdog to stop after its timeouts.
-const graceMargin = 5 * time.Second
-
-// process reads the settings of replicas, and validates them with fwatchdog's own code.
-func (r *stackReader) process(name string, d *definition, e entry) {
-	if d.environment == nil {
-		d.environment = map[string]string{}
-	}
-	env := d.environment
-	if e.Fprocess != "" {
-		// fprocess takes precedence over the environment, as in OpenFaaS.
-		for _, variable := range []string{"function_process", "WATCHDOG_FPROCESS", "WATCHDOG_FUNCTION_PROCESS"} {
-			delete(env, variable)
-		}
-		env["fprocess"] = e.Fprocess
-	}
-	isHTTP := lookupSetting(env, "mode") == string(watchdog.ModeHTTP)
-	command := lookupSetting(env, "function_process", "fprocess")
-	upstream := lookupSetting(env, "http_upstream_url", "upstream_url")
-	if command == "" && lookupSetting(env, "mode") != string(watchdog.ModeStatic) && (!isHTTP || upstream == "") {
-		r.addError(e.line, "%s: no fprocess: expected the handler's command, as fprocess or environment.fprocess, or url where it runs elsewhere", name)
-		return
-	}
-	if isHTTP && command != "" {
-		if upstream == "" {
-			upstream = "http://127.0.0.1:" + cmp.Or(env["http_port"], "$PORT")
-			env["upstream_url"] = upstream
-		}
-		switch {
-		case expandPort(upstream, 1) != upstream:
-			env["http_port"] = cmp.Or(env["http_port"], "$PORT") // servers of templates listen on it
-		case !strings.HasPrefix(upstream, "unix:") && e.Annotations["weir/max"] != "1":
-			r.notes = append(r.notes, fmt.Sprintf("%s: upstream_url %.100q has a fixed port, on which a second replica cannot listen: let the handler listen on $PORT", name, upstream))
-		}
-	}
-	for _, variable := range []string{"port", "metrics_port", "listen_address", "PORT", "TMPDIR"} {
-		if lookupSetting(env, variable) != "" {
-			r.notes = append(r.notes, name+": "+variable+" is not used: each replica has its own")
-		}
-	}
-	cfg, err := watchdog.FromEnv(validationEnv(env), watchdog.ModeStreaming)
-	if joined, ok := err.(interface{ Unwrap() []error }); ok {
-		for _, err := range joined.Unwrap() {
-			r.addError(e.line, "%s: %v", name, err)
-		}
-	}
-	for _, warning := range cfg.Warnings() {
-		r.notes = append(r.notes, name+": "+warning)
-	}
-	d.grace = cfg.HealthcheckInterval + cfg.ShutdownTimeout + cfg.KillGrace + graceMargin
-}
-
-// applySettings creates the specification of the function from its labels and annotations.
-func (d *definition) applySettings(e entry) {
-	kind := function.KindProcess
-	if d.addr != "" {
-		kind = function.KindURL
-	}
-	src := function.Sources{Kind: kind, Namespace: d.ref.Namespace, Name: d.ref.Name, Annotations: e.Annotations, Labels: e.Labels}
-	if _, hasMark, _ := function.Parse(src); !hasMark {
-		src.Annotations = merge(e.Annotations, map[string]string{"weir/function": "true"})
-	}
-	d.spec, _, d.invalidSettings = function.Parse(src)
-	d.info = function.Info{
-		Image: e.URL, EnvVars: d.environment,
-		EnvProcess: lookupSetting(d.environment, "function_process", "fprocess"),
-		Labels:     e.Labels, Annotations: e.Annotations,
-	}
-	if d.addr == "" {
-		program, _, _ := strings.Cut(strings.TrimSpace(d.info.EnvProcess), " ")
-		d.info.Image = filepath.Base(program)
-	}
-}

@@ -1,0 +1,110 @@
+package local
+
+import (
+	"cmp"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/weir-run/weir/internal/function"
+	"github.com/weir-run/weir/internal/stack"
+	"github.com/weir-run/weir/watchdog"
+)
+
+// definition is a function in the stack file.
+type definition struct {
+	ref function.Ref
+
+	spec            function.Spec
+	invalidSettings []function.InvalidSetting
+	info            function.Info
+
+	// addr is the HOST:PORT of a function with url, otherwise empty.
+	addr string
+	// environment has the variables for replicas, including settings of fwatchdog. It still
+	// contains $PORT.
+	environment map[string]string
+	// directory is the working directory of replicas.
+	directory string
+	// grace is the maximum time that a replica may take to stop.
+	grace time.Duration
+}
+
+// samplePorts are the ports for the validation of settings.
+var samplePorts = ports{function: 20001, metrics: 20002, handler: 20003}
+
+// graceMargin is the additional time for fwatchdog to stop after its timeouts.
+const graceMargin = 5 * time.Second
+
+// process reads the settings of replicas, and validates them with fwatchdog's own code.
+func (r *definitions) process(d *definition, e *stack.Function) {
+	name := e.Name
+	if d.environment == nil {
+		d.environment = map[string]string{}
+	}
+	env := d.environment
+	if e.Fprocess != "" {
+		// fprocess takes precedence over the environment, as in OpenFaaS.
+		for _, variable := range []string{"function_process", "WATCHDOG_FPROCESS", "WATCHDOG_FUNCTION_PROCESS"} {
+			delete(env, variable)
+		}
+		env["fprocess"] = e.Fprocess
+	}
+	isHTTP := lookupSetting(env, "mode") == string(watchdog.ModeHTTP)
+	command := lookupSetting(env, "function_process", "fprocess")
+	upstream := lookupSetting(env, "http_upstream_url", "upstream_url")
+	if command == "" && lookupSetting(env, "mode") != string(watchdog.ModeStatic) && (!isHTTP || upstream == "") {
+		r.addError(e.Position, "%s: no fprocess: expected the handler's command, as fprocess or environment.fprocess, or url where it runs elsewhere", name)
+		return
+	}
+	if isHTTP && command != "" {
+		if upstream == "" {
+			upstream = "http://127.0.0.1:" + cmp.Or(env["http_port"], "$PORT")
+			env["upstream_url"] = upstream
+		}
+		switch {
+		case expandPort(upstream, 1) != upstream:
+			env["http_port"] = cmp.Or(env["http_port"], "$PORT") // servers of templates listen on it
+		case !strings.HasPrefix(upstream, "unix:") && e.Annotations["weir/max"] != "1":
+			r.notes = append(r.notes, fmt.Sprintf("%s: upstream_url %.100q has a fixed port, on which a second replica cannot listen: let the handler listen on $PORT", name, upstream))
+		}
+	}
+	for _, variable := range []string{"port", "metrics_port", "listen_address", "PORT", "TMPDIR"} {
+		if lookupSetting(env, variable) != "" {
+			r.notes = append(r.notes, name+": "+variable+" is not used: each replica has its own")
+		}
+	}
+	cfg, err := watchdog.FromEnv(validationEnv(env), watchdog.ModeStreaming)
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		for _, err := range joined.Unwrap() {
+			r.addError(e.Position, "%s: %v", name, err)
+		}
+	}
+	for _, warning := range cfg.Warnings() {
+		r.notes = append(r.notes, name+": "+warning)
+	}
+	d.grace = cfg.HealthcheckInterval + cfg.ShutdownTimeout + cfg.KillGrace + graceMargin
+}
+
+// applySettings creates the specification of the function from its labels and annotations.
+func (d *definition) applySettings(e *stack.Function) {
+	kind := function.KindProcess
+	if d.addr != "" {
+		kind = function.KindURL
+	}
+	src := function.Sources{Kind: kind, Namespace: d.ref.Namespace, Name: d.ref.Name, Annotations: e.Annotations, Labels: e.Labels}
+	if _, hasMark, _ := function.Parse(src); !hasMark {
+		src.Annotations = merge(e.Annotations, map[string]string{"weir/function": "true"})
+	}
+	d.spec, _, d.invalidSettings = function.Parse(src)
+	d.info = function.Info{
+		Image: e.URL, EnvVars: d.environment,
+		EnvProcess: lookupSetting(d.environment, "function_process", "fprocess"),
+		Labels:     e.Labels, Annotations: e.Annotations,
+	}
+	if d.addr == "" {
+		program, _, _ := strings.Cut(strings.TrimSpace(d.info.EnvProcess), " ")
+		d.info.Image = filepath.Base(program)
+	}
+}
