@@ -27,8 +27,9 @@ type Activity struct {
 	Rejected int `json:"rejected"`
 	// Backlog is how many async calls are ready to run.
 	Backlog int `json:"backlog"`
-	// Why explains the last decision.
-	Why string `json:"why"`
+	// Summary explains the last decision in a plain sentence, and Why has the details.
+	Summary string `json:"summary"`
+	Why     string `json:"why"`
 	// Samples has one element for each second, oldest first. Changes, newest first, includes those
 	// that the autoscaler has not made. Both are set only for the function that was asked for.
 	Samples []Sample `json:"samples,omitempty"`
@@ -72,7 +73,7 @@ func (l *activityLog) observe(now time.Time, d *Demand, rejected float64) {
 		if last.Replicas == 0 && now.Sub(d.LastWake) < writeTimeout {
 			why = "scaled from zero on request"
 		}
-		l.addChange(Change{At: now, From: int(last.Replicas), To: d.Replicas, Why: why})
+		l.addChange(Change{At: now, From: int(last.Replicas), To: d.Replicas, Summary: why, Why: why})
 	}
 	switch {
 	case s.second <= last.second:
@@ -150,10 +151,11 @@ func (a *Autoscaler) ownActivities(details string) map[string]Activity {
 	for _, t := range functions {
 		name := t.ref.String()
 		t.mu.Lock()
-		activity, decision := t.activity.read(now, name == details), t.last
+		activity, decision, situation := t.activity.read(now, name == details), t.last, t.situation
 		t.mu.Unlock()
 		if decision.Reason != "" {
 			activity.Why, activity.Backlog = decision.Why(), decision.Backlog
+			activity.Summary = a.currentSummary(t.ref, decision, situation)
 			all[name] = activity
 		}
 	}

@@ -264,6 +264,7 @@ type trackedFunction struct {
 	evaluating, writing bool
 	last                Decision
 	awake               awake
+	situation           situation
 	history             []Change
 	activity            activityLog
 }
@@ -339,9 +340,10 @@ func (a *Autoscaler) evaluate(ctx context.Context, j job) {
 	}
 	c.saveReadings()
 	t.state = state
+	situation := a.situationOf(j, fn, &c.demand)
 	t.mu.Lock()
 	before := t.last.KeepReason
-	t.last, t.awake = decision, c.awake()
+	t.last, t.awake, t.situation = decision, c.awake(), situation
 	t.activity.observe(now, &c.demand, c.rejected)
 	t.mu.Unlock()
 	if decision.Reason == ReasonDirectRequests && before != decision.KeepReason {
@@ -450,6 +452,7 @@ func (a *Autoscaler) recordChange(c change) {
 	d, ref := c.decision, c.fn.Ref
 	made := Change{At: time.Now(), From: d.From, To: d.Replicas, Reason: d.Reason, Why: d.Why()}
 	c.t.mu.Lock()
+	made.Summary = d.summary(c.t.situation)
 	c.t.history = append(c.t.history[max(0, len(c.t.history)-maxHistory+1):len(c.t.history):len(c.t.history)], made)
 	c.t.activity.addChange(made)
 	c.t.mu.Unlock()

@@ -190,6 +190,8 @@ type Decision struct {
 	UnreadPods, Backlog int
 	// KeepReason is that of the Demand, with ReasonDirectRequests.
 	KeepReason string
+
+	basis basis
 }
 
 // ChangesReplicas reports whether the replicas have to be changed.
@@ -247,7 +249,7 @@ func Decide(now time.Time, spec *function.Spec, d *Demand, s State) (Decision, S
 		Type: spec.Type, Load: load, Target: target,
 		Stable: s.load.mean(s.at, StableWindow), Panic: s.load.mean(s.at, PanicWindow),
 		Extra: extra, ExtraStable: s.extra.mean(s.at, StableWindow), ExtraPanic: s.extra.mean(s.at, PanicWindow),
-		Min: max(1, spec.Min), Max: max(1, spec.Min, spec.Max),
+		Min: max(1, spec.Min), Max: max(1, spec.Min, spec.Max), basis: basisOf(spec, d),
 	}
 	if spec.ScaleToZero {
 		out.IdleAfter = spec.Schedule.IdleTimeout(now, spec.ZeroAfter)
@@ -255,6 +257,9 @@ func Decide(now time.Time, spec *function.Spec, d *Demand, s State) (Decision, S
 			out.IdleAfter = max(out.IdleAfter, StartTimeout)
 		}
 		out.Idle = s.idleFor(now, spec)
+		if at, ok := spec.Schedule.LastWake(now); ok {
+			out.basis.idleSinceSchedule = now.Sub(at)-out.Idle <= 2*Tick // the wake-up itself is activity, too
+		}
 	}
 	switch {
 	case d.Fixed:
@@ -430,14 +435,18 @@ func (s *State) followDemand(spec *function.Spec, d *Demand, out *Decision) (int
 	wanted := s.followLoad(d.Replicas, out)
 	if spec.DownWindow > 0 {
 		s.down = s.down.record(s.at, min(max(wanted, out.Min), out.Max), spec.DownWindow)
-		wanted = max(wanted, s.down.max())
+		if s.down.max() > wanted {
+			wanted, out.basis.downWindow = s.down.max(), spec.DownWindow
+		}
 	} else {
 		s.down = maxWindow{}
 	}
 	// maxDown is applied after the down-window, otherwise each of its steps would
 	// last a down-window. Pods that are stopping may still count as started; they
 	// must not raise the replicas.
-	wanted = max(wanted, min(out.Started/maxDown, d.Replicas))
+	if half := min(out.Started/maxDown, d.Replicas); half > wanted {
+		wanted, out.basis.halved, out.basis.downWindow = half, true, 0
+	}
 	bounded := min(max(wanted, out.Min), out.Max)
 	switch {
 	case bounded == d.Replicas:
@@ -466,6 +475,7 @@ func (s *State) followLoad(replicas int, out *Decision) int {
 	}
 	out.InPanicMode = s.inPanicMode
 	if s.inPanicMode {
+		out.basis.panicLeft = StableWindow - (s.at - s.panicAt)
 		s.panicMax = max(s.panicMax, replicas, min(max(forStable, forPanic), maxUp*started))
 		return s.panicMax
 	}

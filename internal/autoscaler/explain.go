@@ -1,6 +1,7 @@
 package autoscaler
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"net/http"
@@ -17,7 +18,9 @@ type Change struct {
 	From   int       `json:"from"`
 	To     int       `json:"to"`
 	Reason Reason    `json:"reason"`
-	Why    string    `json:"why"`
+	// Summary is a plain sentence, and Why has the details.
+	Summary string `json:"summary"`
+	Why     string `json:"why"`
 }
 
 // Explanation describes the last Decision for a function and the last changes,
@@ -26,6 +29,9 @@ type Explanation struct {
 	// Leading is false if another instance of weir is the leader. The other fields are
 	// then the leader's.
 	Leading bool `json:"leading"`
+	// Summary explains the replicas in one plain sentence, such as "23 requests running, 9 per replica:
+	// 3 replicas". It is never empty.
+	Summary string `json:"summary"`
 	// Reason and Why are those of the last Decision, even if it changed nothing.
 	Reason      Reason             `json:"reason,omitempty"`
 	Why         string             `json:"why,omitempty"`
@@ -62,10 +68,11 @@ func (a *Autoscaler) Explain(ref function.Ref) any {
 		return a.ownExplanation(ref)
 	}
 	if e, ok := a.leadersExplanation(ref); ok {
-		e.Leading = false
+		e.Leading, e.Summary = false, cmp.Or(e.Summary, e.Why, Decision{}.summary(situation{})) // an older leader sends none
 		return e
 	}
 	e := Explanation{Why: "the load and the last decision are unknown because no leader responds; try again in a few seconds", Changes: []Change{}}
+	e.Summary = "the last decision is unknown because no leader responds"
 	if entry := a.cfg.Fleet.Get(ref); entry != nil {
 		e.Replicas, e.Started = entry.Function().Replicas, entry.StartedPods()
 	}
@@ -100,7 +107,7 @@ func (a *Autoscaler) ownExplanation(ref function.Ref) Explanation {
 	a.mu.Lock()
 	t := a.functions[ref]
 	a.mu.Unlock()
-	e := Explanation{Leading: a.cfg.Provider.IsLeader(), Changes: []Change{}}
+	e := Explanation{Leading: a.cfg.Provider.IsLeader(), Summary: Decision{}.summary(situation{}), Changes: []Change{}}
 	if t == nil {
 		return e
 	}
@@ -108,7 +115,7 @@ func (a *Autoscaler) ownExplanation(ref function.Ref) Explanation {
 	for i := len(t.history) - 1; i >= 0; i-- {
 		e.Changes = append(e.Changes, t.history[i])
 	}
-	d, awake := t.last, t.awake
+	d, awake, situation := t.last, t.awake, t.situation
 	t.mu.Unlock()
 	if d.Reason == "" {
 		return e
@@ -116,7 +123,7 @@ func (a *Autoscaler) ownExplanation(ref function.Ref) Explanation {
 	e.Reason, e.Why, e.Type = d.Reason, d.Why(), d.Type
 	e.Load, e.Stable, e.Panic, e.Target, e.InPanicMode = d.Load, d.Stable, d.Panic, d.Target, d.InPanicMode
 	e.Wanted, e.Replicas, e.Started, e.Min, e.Max = d.Wanted, d.Replicas, d.Started, d.Min, d.Max
-	e.Backlog = d.Backlog
+	e.Summary, e.Backlog = a.currentSummary(ref, d, situation), d.Backlog
 	e.KeptAwake, e.ActivePeers = a.explainAwake(awake, d, time.Now())
 	e.IdleSeconds, e.ZeroAfterSeconds = d.Idle.Seconds(), d.IdleAfter.Seconds()
 	return e

@@ -33,11 +33,11 @@ func TestExplainAsksTheLeader(t *testing.T) {
 	_, otherAddr := instance(withPeers{})
 
 	follower, _ := instance(withPeers{peers: []string{otherAddr, leaderAddr}})
-	if e := explain(follower, c); e.Leading || e.Reason != ReasonNoData || e.Load != 7 || len(e.Changes) != 1 {
+	if e := explain(follower, c); e.Leading || e.Reason != ReasonNoData || e.Load != 7 || len(e.Changes) != 1 || e.Summary != explain(leader, c).Summary {
 		t.Errorf("with a leader: %+v", e)
 	}
 	follower, _ = instance(withPeers{peers: []string{otherAddr}})
-	if e := explain(follower, c); e.Leading || e.Replicas != 3 || !strings.Contains(e.Why, "leader") {
+	if e := explain(follower, c); e.Leading || e.Replicas != 3 || !strings.Contains(e.Why, "leader") || !strings.Contains(e.Summary, "no leader") {
 		t.Errorf("without a leader: %+v", e)
 	}
 }

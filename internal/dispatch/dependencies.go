@@ -106,7 +106,7 @@ func (r *Registry) wakeDependency(e *fleet.Entry, dependent *Dispatcher, now tim
 	if d == dependent {
 		return
 	}
-	d.keepAwake(e, now)
+	d.keepAwake(e, dependent.ref, now)
 	d.keepDependenciesAwake(e, now)
 }
 

@@ -47,6 +47,12 @@ func TestDependencies(t *testing.T) {
 		if got := wokenNames(p); !slices.Contains(got, "a") || !slices.Contains(got, "db") || a.StartedPods() != 1 {
 			t.Errorf("after ten seconds: woke %v, %d pods started", got, a.StartedPods())
 		}
+		if got := reg.For(a).demand(time.Now()).Awaits; got != fleettest.RefOf("queue").String() {
+			t.Errorf("the report says that requests wait for %q", got)
+		}
+		if got := reg.For(f.Get(fleettest.RefOf("queue"))).demand(time.Now()).NeededBy; got != a.Function().Ref.String() {
+			t.Errorf("the report says that the dependency is needed by %q", got)
+		}
 		mustSendAtOnce(t, reg, a, 10, 0) // later requests wait too
 		if took := time.Since(start); took < 20*time.Second || took > 22*time.Second {
 			t.Errorf("waited %v for a dependency that starts after 20s", took)

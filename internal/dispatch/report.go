@@ -121,6 +121,12 @@ func (d *Dispatcher) demand(now time.Time) fleet.Demand {
 		Waiting: d.waiting.n, WaitingSeconds: d.waiting.seconds(now),
 		LastStart: d.lastStart, LastEnd: d.lastEnd, LastWake: d.wake.lastRequested,
 	}
+	if d.wake.neededBy != (function.Ref{}) {
+		demand.NeededBy = d.wake.neededBy.String()
+	}
+	if d.awaitsDependency() {
+		demand.Awaits = d.dependencies.pending.String()
+	}
 	d.endpoints.update(d.entry.Load())
 	for _, p := range d.endpoints.all {
 		if p.running.updated.IsZero() {

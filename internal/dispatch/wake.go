@@ -38,6 +38,8 @@ type wakeState struct {
 	// lastRequested is when the function was last needed, by a request or
 	// otherwise. Until wantedUntil it is needed without a request that waits.
 	lastRequested, wantedUntil time.Time
+	// neededBy is the dependent function that needed it at lastRequested, if any.
+	neededBy function.Ref
 
 	// start is when the last wake started. podStarted and responded are whether
 	// the times until then were observed.
@@ -51,16 +53,17 @@ type wakeState struct {
 func (r *Registry) Wake(e *fleet.Entry) {
 	now := time.Now()
 	d := r.For(e)
-	d.keepAwake(e, now)
+	d.keepAwake(e, function.Ref{}, now)
 	r.wakeDependencies(d, e, now)
 }
 
 // keepAwake has the same effect on the function's replicas as a request.
-func (d *Dispatcher) keepAwake(e *fleet.Entry, now time.Time) {
+func (d *Dispatcher) keepAwake(e *fleet.Entry, neededBy function.Ref, now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.wake.lastRequested, d.wake.wantedUntil = now, now.Add(wakeWantedTime)
 	d.startWake(e, now)
+	d.wake.neededBy = neededBy
 }
 
 // startWake starts to scale the function from zero if it has no replicas, once
@@ -71,7 +74,7 @@ func (d *Dispatcher) startWake(e *fleet.Entry, now time.Time) {
 		return
 	}
 	s := &d.wake
-	s.lastRequested = now
+	s.lastRequested, s.neededBy = now, function.Ref{}
 	if s.active {
 		return
 	}

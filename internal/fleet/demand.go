@@ -44,6 +44,10 @@ type Demand struct {
 	LastStart time.Time `json:"lastStart,omitzero"`
 	LastEnd   time.Time `json:"lastEnd,omitzero"`
 	LastWake  time.Time `json:"lastWake,omitzero"`
+	// NeededBy is the function whose request caused LastWake, and Awaits the dependency that requests wait for.
+	// Both are NAME.NAMESPACE or empty, and only displayed.
+	NeededBy string `json:"neededBy,omitempty"`
+	Awaits   string `json:"awaits,omitempty"`
 	// Pods has the existing pods by name.
 	Pods map[string]PodDemand `json:"pods,omitempty"`
 }

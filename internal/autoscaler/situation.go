@@ -1,0 +1,75 @@
+package autoscaler
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/weir-run/weir/internal/function"
+)
+
+// basis has the steps of a Decision that only its summary needs.
+type basis struct {
+	loadKnown bool
+	// running and waiting are the requests and async calls as counted, of which the load may be an estimate.
+	// rejected: the load includes rejected requests.
+	running, waiting float64
+	rejected         bool
+	// panicLeft is how long panic mode lasts if the load stays low.
+	panicLeft time.Duration
+	// downWindow is set if it keeps replicas, halved if maxDown does.
+	downWindow time.Duration
+	halved     bool
+	// idleSinceSchedule: the last activity was a wake-up time of the schedule.
+	idleSinceSchedule bool
+}
+
+func basisOf(spec *function.Spec, d *Demand) basis {
+	b := basis{
+		loadKnown: d.LoadKnown,
+		running:   validAmount(d.Running) + validAmount(d.ObservedRunning),
+		waiting:   validAmount(d.Queued) + validAmount(d.Waiting) + validAmount(d.Backlog),
+		rejected:  spec.Type != function.Queue && min(validAmount(d.Rejected), validAmount(d.Running)) > 0,
+	}
+	if d.Started <= 0 {
+		b.waiting = validAmount(d.Queued) + d.waitingLoad() + validAmount(d.Backlog)
+	}
+	return b
+}
+
+// situation is what a summary tells besides the Decision, as of the same evaluation.
+type situation struct {
+	// open is the number of requests and connections.
+	open int
+	// failure is why no pod can start, startReason why some have not.
+	failure, startReason string
+	// awaited is a dependency that requests wait for. neededBy is the function whose request was the last
+	// activity of this one. Both are NAME.NAMESPACE or empty.
+	awaited, neededBy string
+}
+
+func (a *Autoscaler) situationOf(j job, fn *function.Function, d *Demand) situation {
+	s := situation{open: d.Open}
+	if d.Started < d.Replicas {
+		s.failure, s.startReason = fn.Failure(), j.entry.StartReason()
+	}
+	last := latest(d.LastStart, d.LastEnd)
+	for _, g := range j.gateways {
+		if g.demand.LastWake.After(last) {
+			last, s.neededBy = g.demand.LastWake, g.demand.NeededBy
+		}
+		if g.demand.Waiting > 0 && g.demand.Awaits != "" {
+			s.awaited = g.demand.Awaits
+		}
+	}
+	return s
+}
+
+// currentSummary is the summary of the last Decision, unless the replicas were changed since.
+func (a *Autoscaler) currentSummary(ref function.Ref, d Decision, s situation) string {
+	if entry := a.cfg.Fleet.Get(ref); entry != nil && d.Reason != "" {
+		if now := entry.Function().Replicas; now != d.From && now != d.Replicas {
+			return fmt.Sprintf("just scaled from %d to %s on request", d.Replicas, replicas(now))
+		}
+	}
+	return d.summary(s)
+}
