@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -51,12 +50,8 @@ func (w *weir) logLogin() {
 	if w.passwordFile == "" {
 		return
 	}
-	host, port, _ := net.SplitHostPort(w.listener.Addr().String())
-	if ip := net.ParseIP(host); ip == nil || ip.IsUnspecified() {
-		host = "127.0.0.1"
-	}
 	w.log.Info("no password configured: /system/... needs the generated one", "file", w.passwordFile,
-		"login", fmt.Sprintf("faas-cli login --gateway http://%s --username %s --password-stdin < '%s'", net.JoinHostPort(host, port), w.config.BasicAuthUser, w.passwordFile))
+		"login", fmt.Sprintf("faas-cli login --gateway %s --username %s --password-stdin < '%s'", w.gatewayURL(), w.config.BasicAuthUser, w.passwordFile))
 }
 
 // storedPassword returns the password from the password file in dir, by default the user's

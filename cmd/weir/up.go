@@ -104,8 +104,6 @@ func buildDir(stack string) (string, error) {
 
 // runProject builds the functions again whenever their sources change, until ctx is done.
 func (w *weir) runProject(ctx context.Context, project *build.Project) {
-	for _, name := range project.Functions() {
-		w.log.Info("function", "name", name, "url", fmt.Sprintf("http://%s/function/%s", w.listener.Addr(), name))
-	}
+	go w.logFunctionURLs(ctx)
 	project.Watch(ctx, w.reload)
 }

@@ -39,6 +39,7 @@ type weir struct {
 	backend
 	fleet      *fleet.Fleet
 	gateway    *gateway.Gateway
+	routes     *api.API
 	autoscaler *autoscaler.Autoscaler
 	scraper    *autoscaler.Scraper
 	async      *async // nil if no store is configured
@@ -101,7 +102,7 @@ func newWeir(s *config, log *slog.Logger, out *logs.Writer, traces tracing) (*we
 	autoscalerConfig.LocalDemand = w.gateway.Dispatch().Report
 	w.autoscaler = autoscaler.New(autoscalerConfig)
 	routes := api.New(w.gateway, apiConfig)
-	w.server = w.newServer(routes)
+	w.routes, w.server = routes, w.newServer(routes)
 	w.servicePorts = w.gateway.NewServicePorts(w.newServer)
 	mux := http.NewServeMux()
 	collectors := append(w.autoscaler.Metrics(), prometheus.NewCounterFunc(prometheus.CounterOpts{
@@ -173,7 +174,7 @@ func (w *weir) Listen() (err error) {
 		_, _ = w.listener.Close(), w.metricsListener.Close()
 		return fmt.Errorf("WEIR_DASHBOARD_LISTEN: %w", err)
 	}
-	w.log.Info("dashboard", "url", "http://"+w.dashboardListener.Addr().String(), "user", w.config.BasicAuthUser)
+	w.log.Info("dashboard", "url", w.dashboardURL(), "user", w.config.BasicAuthUser)
 	return nil
 }
 

@@ -62,7 +62,9 @@ type API struct {
 	closed context.Context
 	auth   authenticator
 	// own are the names of weir itself, without a namespace if they have none.
-	own      map[function.Ref]bool
+	own map[function.Ref]bool
+	// ownLocal are its names below localhost, without that domain.
+	ownLocal map[function.Ref]bool
 	feed     statusFeed
 	logSlots streamSlots
 	// waiting counts the requests that wait until the fleet is synced.
@@ -78,9 +80,13 @@ func New(g *gateway.Gateway, cfg Config) *API {
 		cfg.Conflict = func(string) string { return "" }
 	}
 	a := &API{cfg: cfg, gateway: g, closed: g.Dispatch().Context(), auth: newAuthenticator(cfg.User, cfg.Password),
-		own: map[function.Ref]bool{{Name: "localhost"}: true}, logSlots: make(streamSlots, maxLogStreams)}
+		own: map[function.Ref]bool{{Name: "localhost"}: true}, ownLocal: map[function.Ref]bool{}, logSlots: make(streamSlots, maxLogStreams)}
 	a.feed = statusFeed{api: a, slots: make(streamSlots, maxStreams)}
 	for _, host := range cfg.Hosts {
+		host = hostName(host)
+		if ref, ok := parseLocalhost(host); ok {
+			a.ownLocal[ref] = true
+		}
 		if ref, ok := parseHost(host); ok {
 			a.own[ref] = true
 		}
@@ -91,7 +97,7 @@ func New(g *gateway.Gateway, cfg Config) *API {
 // invoke forwards a request to its function.
 func (a *API) invoke(w http.ResponseWriter, r *request) {
 	a.auth.removePassword(r.Request)
-	a.gateway.Serve(w, r.Request, r.entry, r.rest)
+	a.gateway.Serve(w, r.Request, r.entry, r.prefix, r.rest)
 }
 
 // wake scales a function from zero without a request to it.

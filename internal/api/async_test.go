@@ -186,7 +186,7 @@ func TestSubmit(t *testing.T) {
 		Header: http.Header{
 			"X-Many": {"one", "", "two"}, "Authorization": {"Bearer x"}, "X-Call-Id": {"mine.1"},
 			"X-Forwarded-For": {"10.1.1.1, 10.1.1.2, 192.0.2.7"}, "X-Forwarded-Host": {"some.host:81"}, "Traceparent": {"00-1-2-3"},
-			"Idempotency-Key": {"k:1"},
+			"Idempotency-Key": {"k:1"}, "X-Forwarded-Prefix": {"/function/echo.far"},
 		},
 		Body: []byte("the \x00 body"), CallID: "mine.1", Callback: "http://cb/x",
 	}

@@ -12,13 +12,18 @@ import (
 	"github.com/weir-run/weir/internal/gateway"
 )
 
-// parseHost returns the function that a Host may name: NAME, NAME.NAMESPACE or the
-// full name of a Service, NAME.NAMESPACE.svc with or without the cluster's domain.
-func parseHost(host string) (ref function.Ref, ok bool) {
+// hostName returns a Host in lower case, without its port and final dot.
+func hostName(host string) string {
 	if i := strings.LastIndexByte(host, ':'); i >= 0 {
 		host = host[:i]
 	}
-	host = strings.ToLower(strings.TrimSuffix(host, "."))
+	return strings.ToLower(strings.TrimSuffix(host, "."))
+}
+
+// parseHost returns the function that a Host may name: NAME, NAME.NAMESPACE or the
+// full name of a Service, NAME.NAMESPACE.svc with or without the cluster's domain. host is a
+// result of hostName.
+func parseHost(host string) (ref function.Ref, ok bool) {
 	name, rest, hasNamespace := strings.Cut(host, ".")
 	namespace, domain, hasDomain := strings.Cut(rest, ".")
 	ok = name != "" && (!hasNamespace || namespace != "") && (!hasDomain || domain == "svc" || strings.HasPrefix(domain, "svc."))
@@ -30,8 +35,13 @@ func parseHost(host string) (ref function.Ref, ok bool) {
 // otherwise get requests that are meant for weir. A name without a namespace may be
 // one that weir does not know to be its own, so ok is also false if a route serves the request.
 func (a *API) hostRef(r *http.Request, target string) (ref function.Ref, ok bool) {
-	ref, ok = parseHost(r.Host)
-	if !ok || a.own[ref] || ref.Namespace == "localhost" || ref.Namespace == "" && hasRoute(r, target) {
+	host := hostName(r.Host)
+	if ref, ok = parseLocalhost(host); ok {
+		ok = a.localhostIsFunction(ref, r, target)
+	} else if ref, ok = parseHost(host); ok {
+		ok = !a.own[ref] && (ref.Namespace != "" || !hasRoute(r, target))
+	}
+	if !ok {
 		return function.Ref{}, false
 	}
 	ref.Namespace = cmp.Or(ref.Namespace, a.cfg.Namespace)

@@ -86,6 +86,8 @@ type request struct {
 	// name is what follows the route's path, up to the next slash or the query.
 	// rest is the remaining path and query, unchanged.
 	name, rest string
+	// prefix is /function/ and the name, if that is the route.
+	prefix string
 	// entry is the function, if the route names one.
 	entry *fleet.Entry
 }
@@ -178,6 +180,9 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			a.gateway.SetCORSHeaders(w.Header(), r)
 		}
 		req.name, req.rest = name, rest
+		if t.path == functionPath {
+			req.prefix = target[:len(target)-len(rest)]
+		}
 		if !a.handleUnsynced(w, r, target) {
 			t.handle(a, w, req)
 		}
@@ -190,7 +195,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case a.handleUnsynced(w, r, target):
 	case strings.HasPrefix(target, protectedPrefix) && !a.auth.authorize(w, r):
 	default:
-		gateway.WriteText(w, http.StatusNotFound, "no such path; functions are at /function/NAME")
+		gateway.WriteText(w, http.StatusNotFound, a.noRouteText(r))
 	}
 }
 

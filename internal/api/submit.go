@@ -35,7 +35,7 @@ func (a *API) submit(w http.ResponseWriter, r *request) {
 		key, err = a.checkSubmitHeaders(q, r.Request)
 	}
 	if err == nil {
-		m, err = a.gateway.ReadCall(w, r.Request, r.entry, r.rest, a.cfg.AsyncMaxBody)
+		m, err = a.gateway.ReadCall(w, r.Request, r.entry, functionPath+r.name, r.rest, a.cfg.AsyncMaxBody)
 	}
 	if err != nil {
 		a.writeSubmitError(w, r, err)

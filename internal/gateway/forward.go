@@ -30,8 +30,10 @@ type invocation struct {
 
 	callID, startTime string // values of X-Call-Id and X-Start-Time
 	start             time.Time
-	headerValues      [4]string // memory for the header values, so that setRequestHeaders allocates less
+	headerValues      [5]string // memory for the header values, so that setRequestHeaders allocates less
 
+	// prefix is the part of the client's path that the function does not get.
+	prefix string
 	// viaService: the client has connected to the function's own Service.
 	viaService bool
 	// standIn: weir has answered a monitor in place of the function, or sent the starting page.
@@ -69,15 +71,18 @@ type invocation struct {
 }
 
 // Serve forwards a request to a function and writes the response. path is the raw path and query that the
-// function gets; it may be empty. Health checks, and preflights for a function with Spec.CORS, are answered
-// here. Serve panics with http.ErrAbortHandler to close the client's connection before the response is complete.
-func (g *Gateway) Serve(w http.ResponseWriter, r *http.Request, e *fleet.Entry, path string) {
+// function gets; it may be empty. prefix is what precedes it: /function/NAME, or "" if the Host names the function.
+// Health checks, and preflights for a function with Spec.CORS, are answered here. Serve panics with
+// http.ErrAbortHandler to close the client's connection before the response is complete.
+func (g *Gateway) Serve(w http.ResponseWriter, r *http.Request, e *fleet.Entry, prefix, path string) {
 	switch {
 	case ServeHealthCheck(w, r, e, path):
 	case e.Function().Spec.CORS && IsPreflight(r):
 		g.WritePreflight(w, r)
 	default:
-		g.newInvocation(w, r, e, withSlash(path)).serve()
+		inv := g.newInvocation(w, r, e, withSlash(path))
+		inv.prefix = prefix
+		inv.serve()
 	}
 }
 

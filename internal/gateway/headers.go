@@ -9,7 +9,16 @@ import (
 	"github.com/weir-run/weir/internal/contract"
 )
 
-const headerForwardedHost = "X-Forwarded-Host"
+const (
+	headerForwardedHost   = "X-Forwarded-Host"
+	headerForwardedPrefix = "X-Forwarded-Prefix"
+)
+
+// FromProxy reports whether a request says that a proxy has forwarded it. Any client can say so.
+func FromProxy(r *http.Request) bool {
+	h := r.Header
+	return h[contract.HeaderForwardedFor] != nil || h[headerForwardedHost] != nil || h[headerForwardedPrefix] != nil || h["Forwarded"] != nil
+}
 
 // clientCallID returns the client's X-Call-Id, or "" if it has none or an invalid
 // one, which is replaced: a request never fails because of its ID.
@@ -31,11 +40,15 @@ func newCallID() string {
 func (inv *invocation) setRequestHeaders() {
 	v := &inv.headerValues
 	v[0], v[1], v[2], v[3] = inv.callID, inv.startTime, inv.r.Host, forwardedFor(inv.r)
-	h := make(http.Header, 5)
+	h := make(http.Header, 6)
 	h[contract.HeaderCallID] = v[0:1:1]
 	h[contract.HeaderStartTime] = v[1:2:2]
 	if inv.r.Host != "" && inv.r.Header[headerForwardedHost] == nil {
 		h[headerForwardedHost] = v[2:3:3]
+	}
+	// A proxy may publish the function under any path, and only the proxy knows which.
+	if v[4] = inv.prefix; inv.prefix != "" && inv.r.Header[headerForwardedPrefix] == nil {
+		h[headerForwardedPrefix] = v[4:5:5]
 	}
 	if v[3] != "" { // empty for callbacks that weir sends to one of its functions
 		h[contract.HeaderForwardedFor] = v[3:4:4]

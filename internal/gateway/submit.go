@@ -14,16 +14,16 @@ import (
 // bodyTimeout limits reading the body of an asynchronous call.
 const bodyTimeout = time.Minute
 
-// ReadCall reads a request to a function, and returns it as an asynchronous call that is to be stored. path is as
-// for Serve. limit is the size of the largest body; a Content-Length must not exceed it.
-func (g *Gateway) ReadCall(w http.ResponseWriter, r *http.Request, e *fleet.Entry, path string, limit int64) (*queue.Message, error) {
+// ReadCall reads a request to a function, and returns it as an asynchronous call that is to be stored. prefix and
+// path are as for Serve. limit is the size of the largest body; a Content-Length must not exceed it.
+func (g *Gateway) ReadCall(w http.ResponseWriter, r *http.Request, e *fleet.Entry, prefix, path string, limit int64) (*queue.Message, error) {
 	body, err := g.readBody(w, r, e, limit)
 	if err != nil {
 		return nil, err
 	}
 	return &queue.Message{
 		Function: e.Function().Ref, Method: r.Method, Path: withSlash(path), Host: r.Host,
-		Header: storedHeader(r), Body: body, CallID: clientCallID(r), Callback: r.Header.Get(contract.HeaderCallbackURL),
+		Header: storedHeader(r, prefix), Body: body, CallID: clientCallID(r), Callback: r.Header.Get(contract.HeaderCallbackURL),
 	}, nil
 }
 
@@ -53,8 +53,8 @@ func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request, e *fleet.Entr
 // storedHeader returns the request's header without hop-by-hop headers, and with
 // the X-Forwarded headers that weir adds. The function does not get the callback URL,
 // because functions log headers, and the URL may contain a secret.
-func storedHeader(r *http.Request) http.Header {
-	stored := make(http.Header, len(r.Header)+2)
+func storedHeader(r *http.Request, prefix string) http.Header {
+	stored := make(http.Header, len(r.Header)+3)
 	connection := r.Header["Connection"]
 	for name, values := range r.Header {
 		if !http1.HopByHop(name) && name != "Expect" && !http1.HasToken(connection, name) && name != contract.HeaderCallbackURL {
@@ -64,6 +64,9 @@ func storedHeader(r *http.Request) http.Header {
 	stored[contract.HeaderForwardedFor] = []string{forwardedFor(r)}
 	if r.Host != "" && stored[headerForwardedHost] == nil {
 		stored[headerForwardedHost] = []string{r.Host}
+	}
+	if stored[headerForwardedPrefix] == nil {
+		stored[headerForwardedPrefix] = []string{prefix}
 	}
 	return stored
 }
