@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"io/fs"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/openfaas/faas-cli/stack"
 	"github.com/openfaas/faas-provider/types"
+	"github.com/spf13/cobra"
 	"go.yaml.in/yaml/v2"
 	kubeyaml "sigs.k8s.io/yaml"
 
@@ -30,23 +30,35 @@ type generateOptions struct {
 	readTemplate, restricted       bool
 }
 
-// generate prints the Kubernetes objects that faas-cli deploy would create for a stack file. It
-// needs no settings and no cluster.
-func generate(args []string) error {
+func newGenerateCommand() *cobra.Command {
 	var o generateOptions
-	flags := flag.NewFlagSet("weir generate", flag.ExitOnError)
-	flags.StringVar(&o.file, "f", "", "stack `file` (default stack.yaml or stack.yml)")
-	flags.StringVar(&o.file, "yaml", "", "same as -f")
-	flags.StringVar(&o.namespace, "namespace", "", "`namespace` of the objects (default that of the function in the stack file, or none)")
-	flags.StringVar(&o.namespace, "n", "", "same as -namespace")
-	flags.StringVar(&o.filter, "filter", "", "only functions whose name matches this `pattern`, such as 'api-*'")
-	flags.StringVar(&o.regex, "regex", "", "only functions whose name matches this regular `expression`")
+	cmd := &cobra.Command{
+		Use:   "generate",
+		Short: "Print the Deployments and Services for a stack file",
+		Long: `Prints a Deployment and a Service for each function of a stack file: the objects that faas-cli deploy
+would create. It needs no cluster, and builds no images. After an error it prints nothing on stdout.`,
+		Example: `  weir generate | kubectl apply -f -
+  weir generate -f shop.yml -n staging --filter 'api-*' > functions.yaml`,
+		RunE: func(_ *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return fmt.Errorf("generate: unexpected argument %q: use -f for the stack file", args[0])
+			}
+			return o.print()
+		},
+	}
+	flags := cmd.Flags()
+	flags.StringVarP(&o.file, "file", "f", "", "the stack `FILE` (default stack.yaml or stack.yml)")
+	flags.StringVar(&o.file, "yaml", "", "the stack `FILE`, as faas-cli names this flag")
+	flags.StringVarP(&o.namespace, "namespace", "n", "", "the `NAMESPACE` of the objects (default that of the function in the stack file, or none)")
+	flags.StringVar(&o.filter, "filter", "", "only functions whose name matches this `PATTERN`, such as 'api-*'")
+	flags.StringVar(&o.regex, "regex", "", "only functions whose name matches this regular `EXPRESSION`")
 	flags.BoolVar(&o.readTemplate, "read-template", true, "read the fprocess of functions with a lang from ./template")
 	flags.BoolVar(&o.restricted, "restricted", false, "for a namespace that enforces Pod Security restricted: run as user 12000, without capabilities")
-	_ = flags.Parse(args) // exits if there is an error
-	if flags.NArg() > 0 {
-		return fmt.Errorf("generate: unexpected argument %q: use -f for the stack file", flags.Arg(0))
-	}
+	return cmd
+}
+
+// print prints the objects, or nothing if there is an error.
+func (o generateOptions) print() error {
 	stdout := os.Stdout
 	os.Stdout = os.Stderr // package stack prints messages, which must not become part of the YAML
 	var out bytes.Buffer

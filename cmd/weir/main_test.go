@@ -34,8 +34,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv(handlerMark) != "" {
 		handle()
 	}
-	// weir starts itself as "weir keep …", without its environment.
-	if os.Getenv(weirMark) != "" || len(os.Args) == 3 && os.Args[1] == "keep" {
+	if os.Getenv(weirMark) != "" {
 		weir.Main(wrapStore)
 		os.Exit(0)
 	}

@@ -5,6 +5,8 @@ package main
 import (
 	"errors"
 	"log/slog"
+
+	"github.com/spf13/cobra"
 )
 
 // make run leaves out the client of Kubernetes, which takes longer to compile than any other part.
@@ -16,4 +18,9 @@ func afterUninstall(string, *config, *slog.Logger) error { return errNoKubernete
 
 func usePasswordSecret(*config, *slog.Logger) (func(), error) { return nil, errNoKubernetes }
 
-func generate([]string) error { return errNoKubernetes }
+func newGenerateCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "generate", Short: "Not available: " + errNoKubernetes.Error(), DisableFlagParsing: true,
+		RunE: func(*cobra.Command, []string) error { return errNoKubernetes },
+	}
+}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -13,9 +12,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spf13/cobra"
 	"go.yaml.in/yaml/v3"
 
 	"github.com/weir-run/weir/internal/build"
+	"github.com/weir-run/weir/internal/logs"
 )
 
 // upDefaults are the defaults of settings for `weir up`, which serves only this machine.
@@ -24,28 +25,59 @@ var upDefaults = map[string]string{
 	"WEIR_METRICS_LISTEN": "127.0.0.1:8082",
 }
 
-// prepareUp handles the arguments of `weir up`. It sets the environment variables with which weir
-// runs the functions of the project.
-func prepareUp(args []string, out io.Writer) (project *build.Project, unlock func(), err error) {
-	flags := flag.NewFlagSet("weir up", flag.ExitOnError)
-	stack := flags.String("f", "", "the stack `file`; default: stack.yaml, stack.yml, or the only .yml file with functions")
-	_ = flags.Parse(args) // exits if there is an error
-	if flags.NArg() > 0 {
-		return nil, nil, fmt.Errorf("unexpected argument %q: expected weir up [-f FILE]", flags.Arg(0))
+func newUpCommand() *cobra.Command {
+	var file string
+	cmd := &cobra.Command{
+		Use:   "up",
+		Short: "Build and run the functions of a stack file",
+		Long: `Builds the functions of a stack file, and runs them as processes that scale to and from zero. It needs no
+container engine. When you save a source file or the stack file, it builds and replaces what has changed.
+
+A stack.yaml can be as short as this:
+
+    functions:
+      site:
+        fprocess: python3 -m http.server $PORT
+        environment: {mode: http}
+      shout:
+        fprocess: tr a-z A-Z
+
+weir listens on 127.0.0.1:8080, and its dashboard on 127.0.0.1:8083. Ctrl-C stops it.`,
+		Example: `  weir up
+  WEIR_LISTEN=127.0.0.1:9000 weir up -f shop.yml`,
+		RunE: func(_ *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return fmt.Errorf("unexpected argument %q: expected weir up [-f FILE]", args[0])
+			}
+			return withLog(func(out *logs.Writer) error {
+				project, unlock, err := prepareUp(file, out)
+				if err != nil {
+					return err
+				}
+				defer unlock()
+				return serve(out, serveOptions{project: project})
+			})
+		},
 	}
-	if *stack == "" {
-		if *stack, err = findStack("."); err != nil {
+	cmd.Flags().StringVarP(&file, "file", "f", "", "the stack `FILE` (default stack.yaml, stack.yml, or the only YAML file with functions)")
+	return cmd
+}
+
+// prepareUp sets the environment variables with which weir runs the functions of a stack file.
+func prepareUp(stack string, out io.Writer) (project *build.Project, unlock func(), err error) {
+	if stack == "" {
+		if stack, err = findStack("."); err != nil {
 			return nil, nil, err
 		}
 	}
-	dir, err := buildDir(*stack)
+	dir, err := buildDir(stack)
 	if err != nil {
 		return nil, nil, err
 	}
 	if unlock, err = lockDir(dir); err != nil {
-		return nil, nil, fmt.Errorf("weir up may already be running for %s: %w", *stack, err)
+		return nil, nil, fmt.Errorf("weir up may already be running for %s: %w", stack, err)
 	}
-	if project, err = build.New(build.Config{Stack: *stack, Dir: dir, Output: out}); err != nil {
+	if project, err = build.New(build.Config{Stack: stack, Dir: dir, Output: out}); err != nil {
 		unlock()
 		return nil, nil, err
 	}

@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"go/types"
@@ -90,7 +91,14 @@ func watchdogReads(variable string) bool {
 }
 
 // helpEntry matches a flag or a command in the output of -h.
-var helpEntry = regexp.MustCompile(`(?m)^  (-{0,2}[a-z][a-z-]*)`)
+var (
+	// helpCommand matches a command in a list, helpFlag the short and the long name of a flag.
+	helpCommand = regexp.MustCompile(`(?m)^  ([a-z][a-z-]*)  +[A-Z]`)
+	helpFlag    = regexp.MustCompile(`(?m)^  (?:(-[a-z][a-z-]*),?|   )(?: (--[a-z][a-z-]*)|\s)`)
+)
+
+// oneDash lists the commands whose long flags were released with one dash.
+var oneDash = []string{"weir", "weir generate"}
 
 // TestFlags lists the commands and flags that the help of a program names, and that it accepts.
 func TestFlags(t *testing.T) {
@@ -98,21 +106,36 @@ func TestFlags(t *testing.T) {
 	weir, fwatchdog, today := programtest.BuildWeir(t), programtest.BuildFwatchdog(t), surface{}
 	ctx, cancel := context.WithTimeout(t.Context(), programtest.WaitTimeout)
 	defer cancel()
-	var visit func(program, binary string, args ...string)
-	visit = func(program, binary string, args ...string) {
-		// -h ends the program with 0 after it has accepted the arguments before it. The first -h may be
-		// taken as the value of a flag.
-		cmd := exec.CommandContext(ctx, binary, slices.Concat(args, []string{"-h", "-h"})...)
+	// accepts runs the program, and records the arguments if it accepts them.
+	accepts := func(program, binary string, args []string, more ...string) (output string) {
+		cmd := exec.CommandContext(ctx, binary, slices.Concat(args, more)...)
 		cmd.Dir, cmd.Env = t.TempDir(), []string{}
 		help, err := cmd.CombinedOutput()
-		if err != nil {
-			return
+		// A flag with a value may reject -h as that.
+		if err != nil && !strings.Contains(string(help), `invalid argument "-h"`) {
+			return ""
 		}
 		today.add("%s", strings.Join(append([]string{program}, args...), " "))
-		if len(args) > 0 && strings.HasPrefix(args[len(args)-1], "-") {
-			return
+		return string(help)
+	}
+	var visit func(program, binary string, args ...string)
+	visit = func(program, binary string, args ...string) {
+		help := accepts(program, binary, args, "-h")
+		_, flags, _ := strings.Cut(help, "\nFlags:")
+		for _, entry := range helpFlag.FindAllStringSubmatch(cmp.Or(flags, help), -1) {
+			if slices.Contains(oneDash, strings.Join(append([]string{program}, args...), " ")) {
+				entry = append(entry, strings.TrimPrefix(entry[2], "-"))
+			}
+			for _, flag := range entry[1:] {
+				if !slices.Contains([]string{"", "-h", "-help", "--help"}, flag) {
+					// -h ends the program with 0 after it has accepted the arguments before it. The first -h
+					// may be taken as the value of the flag.
+					accepts(program, binary, slices.Concat(args, []string{flag}), "-h", "-h")
+				}
+			}
 		}
-		for _, entry := range helpEntry.FindAllStringSubmatch(string(help), -1) {
+		_, commands, _ := strings.Cut(help, "Usage:")
+		for _, entry := range helpCommand.FindAllStringSubmatch(commands, -1) {
 			if !slices.Contains(args, entry[1]) {
 				visit(program, binary, slices.Concat(args, entry[1:])...)
 			}

@@ -1,0 +1,115 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/weir-run/weir/internal/logs"
+	"github.com/weir-run/weir/internal/suggest"
+)
+
+// The commands that the chart uses when it is uninstalled.
+const deleteCommand, startCommand = "delete-endpointslices", "start-functions"
+
+func newRootCommand() *cobra.Command {
+	cobra.EnableCommandSorting = false
+	root := &cobra.Command{
+		Use:   "weir",
+		Short: "Scale programs and Kubernetes Deployments to and from zero",
+		Long: `weir starts programs and Kubernetes Deployments when requests arrive, and stops them while they are idle.
+
+Without a command, weir runs as the gateway and autoscaler of a cluster. It then reads its settings from
+environment variables: "weir help settings" lists them.`,
+		Version:       version,
+		Args:          noCommand,
+		SilenceErrors: true,
+		SilenceUsage:  true,
+		RunE: func(*cobra.Command, []string) error {
+			return withLog(func(out *logs.Writer) error { return serve(out, serveOptions{}) })
+		},
+	}
+	root.SetVersionTemplate(versionLine())
+	root.Flags().Bool("version", false, "print the version")
+	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
+		return &exitError{code: 2, err: flagError(cmd, err)}
+	})
+	addGroup(root, "Run programs on this machine:",
+		newUpCommand(),
+	)
+	addGroup(root, "Prepare objects for Kubernetes:",
+		newInjectCommand(),
+		newGenerateCommand(),
+	)
+	root.AddCommand(newVersionCommand(), newSettingsTopic(), newUninstallCommand(deleteCommand), newUninstallCommand(startCommand))
+	rejectUnknownTopics(root)
+	return root
+}
+
+// addGroup adds commands that the help lists under one title.
+func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
+	root.AddGroup(&cobra.Group{ID: title, Title: title})
+	for _, cmd := range commands {
+		cmd.GroupID = title
+		root.AddCommand(cmd)
+	}
+}
+
+// noCommand rejects the arguments of a command that takes none but its subcommands.
+func noCommand(cmd *cobra.Command, args []string) error {
+	if len(args) == 0 {
+		return nil
+	}
+	cmd.SuggestionsMinimumDistance = 2
+	advice := fmt.Sprintf("%q lists the commands", cmd.CommandPath()+" --help")
+	if meant := cmd.SuggestionsFor(args[0]); len(meant) > 0 {
+		advice = "did you mean " + strings.Join(meant, " or ") + "? " + advice
+	}
+	return fmt.Errorf("unknown command %.100q: %s", args[0], advice)
+}
+
+// flagError adds the flag that was probably meant, and where to find help.
+func flagError(cmd *cobra.Command, err error) error {
+	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok && unknown.GetSpecifiedShortnames() == "" {
+		var names []string
+		cmd.Flags().VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
+		if meant := suggest.Name(unknown.GetSpecifiedName(), names); meant != "" {
+			return fmt.Errorf("%w: did you mean --%s? see %s --help", err, meant, cmd.CommandPath())
+		}
+	}
+	return fmt.Errorf("%w: see %s --help", err, cmd.CommandPath())
+}
+
+func versionLine() string { return fmt.Sprintf("Version: %s\tSHA: %s\n", version, commit) }
+
+func newVersionCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:               "version",
+		Short:             "Print the version and the commit of this program",
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			_, err := fmt.Fprint(cmd.OutOrStdout(), versionLine())
+			return err
+		},
+	}
+}
+
+func newUninstallCommand(name string) *cobra.Command {
+	return &cobra.Command{
+		Use:    name,
+		Short:  "A step of helm uninstall",
+		Hidden: true,
+		RunE: func(*cobra.Command, []string) error {
+			return withLog(func(out *logs.Writer) error {
+				s, log, err := configure(out)
+				if err != nil {
+					return err
+				}
+				return afterUninstall(name, s, log)
+			})
+		},
+	}
+}
