@@ -21,6 +21,8 @@ var layers = map[string]struct {
 }{
 	"":                                   {6, nil},
 	"cmd/weir":                           {6, []string{"github.com/spf13/", "github.com/prometheus/client_golang/", "github.com/openfaas/faas-cli/stack", "github.com/openfaas/faas-provider/", "go.yaml.in/yaml", "sigs.k8s.io/yaml", "go.opentelemetry.io/otel", "go.opentelemetry.io/contrib/propagators/b3", "github.com/go-logr/logr/funcr", "golang.org/x/crypto/x509roots/", "golang.org/x/time/rate"}},
+	"cmd/fwatchdog":                      {6, nil},
+	"internal/watchdogmain":              {4, nil},
 	"internal/dashboard":                 {5, nil},
 	"internal/build":                     {4, []string{"go.yaml.in/yaml", "github.com/moby/buildkit/frontend/dockerfile/"}},
 	"internal/provider/kube":             {4, []string{"k8s.io/", "github.com/openfaas/faas-provider/", "golang.org/x/sync/errgroup"}},
@@ -52,6 +54,7 @@ var layers = map[string]struct {
 	"health":                             {0, nil},
 	"internal/function":                  {0, nil},
 	"internal/contract":                  {-1, nil},
+	"internal/buildinfo":                 {-1, nil},
 	"internal/grpccall":                  {-1, nil},
 	"internal/http1":                     {-1, nil},
 	"internal/quantity":                  {-1, nil},
@@ -155,8 +158,13 @@ func TestImportsFollowLayers(t *testing.T) {
 }
 
 func TestWatchdogModules(t *testing.T) {
+	t.Run("root", func(t *testing.T) { checkWatchdogModules(t, module) })
+	t.Run("cmd", func(t *testing.T) { checkWatchdogModules(t, module+"/cmd/fwatchdog") })
+}
+
+func checkWatchdogModules(t *testing.T, program string) {
 	contained := map[string]bool{}
-	for _, p := range listPackages(t, "-deps", module) {
+	for _, p := range listPackages(t, "-deps", program) {
 		if p.Standard || p.Module == nil || p.Module.Path == module {
 			continue
 		}

@@ -1,0 +1,12 @@
+// Command fwatchdog is the entrypoint of a function's container. It is configured by
+// environment variables: see docs/CONFIG.md. Arguments after -- are the handler's command.
+package main
+
+import (
+	"github.com/weir-run/weir/internal/watchdogmain"
+	"github.com/weir-run/weir/watchdog"
+)
+
+var version, commit, defaultMode = "dev", "unknown", string(watchdog.ModeStreaming) // set at link time
+
+func main() { watchdogmain.Main(version, commit, defaultMode) }
