@@ -3,13 +3,10 @@ package main
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"io"
 	"log/slog"
 	"net/netip"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"time"
 
 	"github.com/weir-run/weir/internal/api"
@@ -72,11 +69,7 @@ func newBackend(s *config, log *slog.Logger, out io.Writer) (backend, error) {
 
 func localBackend(s *config, log *slog.Logger, out io.Writer) (backend, error) {
 	namespace := cmp.Or(s.Namespace, "default")
-	self, err := os.Executable()
-	if err != nil {
-		return backend{}, fmt.Errorf("path of weir itself: %w", err)
-	}
-	fwatchdog, err := findFwatchdog(s.Fwatchdog, self)
+	fwatchdog, err := findFwatchdog(s.Fwatchdog)
 	if err != nil {
 		return backend{}, err
 	}
@@ -88,25 +81,4 @@ func localBackend(s *config, log *slog.Logger, out io.Writer) (backend, error) {
 		return backend{}, err
 	}
 	return backend{provider: p, reloader: p, namespace: namespace}, nil
-}
-
-// findFwatchdog returns the path of fwatchdog: from the setting if there is one, else in
-// the directory of the weir executable, else in PATH.
-func findFwatchdog(setting, self string) (string, error) {
-	if setting != "" {
-		path, err := exec.LookPath(setting)
-		if err != nil {
-			return "", fmt.Errorf("WEIR_FWATCHDOG: %w", err)
-		}
-		return path, nil
-	}
-	sibling := filepath.Join(filepath.Dir(self), "fwatchdog")
-	if info, err := os.Stat(sibling); err == nil && info.Mode().IsRegular() && info.Mode()&0o111 != 0 {
-		return sibling, nil
-	}
-	path, err := exec.LookPath("fwatchdog")
-	if err != nil {
-		return "", fmt.Errorf("fwatchdog not found in %s or in PATH: build it (make build) or set WEIR_FWATCHDOG to its path", filepath.Dir(self))
-	}
-	return path, nil
 }

@@ -77,7 +77,7 @@ func prepareUp(stack string, out io.Writer) (project *build.Project, unlock func
 	if unlock, err = lockDir(dir); err != nil {
 		return nil, nil, fmt.Errorf("weir up may already be running for %s: %w", stack, err)
 	}
-	if project, err = build.New(build.Config{Stack: stack, Dir: dir, Output: out}); err != nil {
+	if project, err = build.New(build.Config{Stack: stack, Dir: dir, Output: out, Weir: ownSource()}); err != nil {
 		unlock()
 		return nil, nil, err
 	}

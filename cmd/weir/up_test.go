@@ -11,10 +11,9 @@ import (
 	"github.com/weir-run/weir/test/programtest"
 )
 
-// startUp starts `weir up` with a copy of testdata/up.
-func startUp(t *testing.T) *program {
+// languagePath returns a PATH with the languages of templates.
+func languagePath(t *testing.T) string {
 	t.Helper()
-	programtest.SkipIfShort(t)
 	path := os.Getenv("PATH")
 	for _, program := range []string{"python3", "node"} {
 		if _, err := exec.LookPath(program); err != nil {
@@ -25,7 +24,14 @@ func startUp(t *testing.T) *program {
 	if python, err := exec.Command("python3", "-c", "import sys; print(sys.executable)").Output(); err == nil {
 		path = filepath.Dir(strings.TrimSpace(string(python))) + ":" + path
 	}
-	p := newProgram(t, "WEIR_FWATCHDOG="+programtest.BuildFwatchdog(t), "PATH="+path)
+	return path
+}
+
+// startUp starts `weir up` with a copy of testdata/up.
+func startUp(t *testing.T) *program {
+	t.Helper()
+	programtest.SkipIfShort(t)
+	p := newProgram(t, "WEIR_FWATCHDOG="+programtest.BuildFwatchdog(t), "PATH="+languagePath(t))
 	if err := os.CopyFS(p.Dir, os.DirFS("testdata/up")); err != nil {
 		t.Fatal(err)
 	}

@@ -30,6 +30,8 @@ type Config struct {
 	Dir string
 	// Output receives errors and progress, each line after the name of the function.
 	Output io.Writer
+	// Weir is the source of this program.
+	Weir Source
 }
 
 // Project is a stack file with its handlers and templates.
@@ -37,6 +39,7 @@ type Project struct {
 	cfg     Config
 	sources string // directory of the stack file
 	ports   atomic.Uint32
+	noted   sync.Map // functions and built-in templates that have been printed
 
 	sum       string // of all sources at the last Build
 	functions map[string]*builtFunction
@@ -229,11 +232,17 @@ func (b *builder) build(ctx context.Context, extra []string) error {
 	if b.env, err = image.settings(b.dir); err != nil {
 		return err
 	}
+	if b.entry.Lang == "dockerfile" && b.env["fprocess"] != "" {
+		fprocess = "" // that of template.yml is only an example
+	}
 	if fprocess = cmp.Or(b.entry.Fprocess, fprocess); fprocess != "" {
 		b.env["fprocess"] = fprocess
 	}
 	maps.Copy(b.env, b.entry.Environment)
 	b.env["prefix_logs"] = cmp.Or(b.env["prefix_logs"], "false") // weir adds the name of the function
+	if err := b.separateInproc(ctx); err != nil {
+		return err
+	}
 	if err := b.usePort(); err != nil {
 		return err
 	}

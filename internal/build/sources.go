@@ -36,10 +36,8 @@ func (b *builder) combine(extra []string) (fprocess string, err error) {
 		Fprocess string
 		Folder   string `yaml:"handler_folder"`
 	}
-	text, err := root.ReadFile(filepath.Join(template, "template.yml"))
-	if errors.Is(err, fs.ErrNotExist) {
-		return "", fmt.Errorf("template %s not found in %s: run `faas-cli template store pull %[1]s`, or copy the template there", b.entry.Lang, filepath.Join(b.project.sources, "template"))
-	} else if err != nil {
+	text, copyTemplate, err := b.findTemplate(root, template)
+	if err != nil {
 		return "", err
 	}
 	if err := yaml.Unmarshal(text, &settings); err != nil {
@@ -53,7 +51,7 @@ func (b *builder) combine(extra []string) (fprocess string, err error) {
 		if !filepath.IsLocal(b.handler) {
 			return "", fmt.Errorf("%s: handler_folder %q: expected a path inside the template", filepath.Join(template, "template.yml"), b.handler)
 		}
-		if err := copyTree(root, template, b.dir); err != nil {
+		if err := copyTemplate(); err != nil {
 			return "", fmt.Errorf("template: %w", err)
 		}
 	}

@@ -58,6 +58,7 @@ var layers = map[string]struct {
 	"internal/grpccall":                  {-1, nil},
 	"internal/http1":                     {-1, nil},
 	"internal/quantity":                  {-1, nil},
+	"internal/templates":                 {-1, nil},
 	"internal/socket":                    {-1, nil},
 	"internal/suggest":                   {-1, nil},
 	"internal/wait":                      {-1, nil},

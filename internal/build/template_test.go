@@ -1,0 +1,43 @@
+package build
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// The project's template is used even if it is broken: the built-in one would hide that.
+func TestProjectTemplateComesFirst(t *testing.T) {
+	for want, files := range map[string][]string{
+		"sh ./own.sh":  {"template/static/template.yml", "fprocess: sh ./own.sh\n", "template/static/Dockerfile", shellDockerfile},
+		"template.yml": {"template/static/Dockerfile", shellDockerfile},
+	} {
+		sources := t.TempDir()
+		write(t, sources, append(files, "stack.yaml", "functions:\n  hello: {lang: static, handler: ./hello}\n", "hello/index.html", "")...)
+		if stack, output := buildProject(t, sources); !strings.Contains(stack+output, want) || strings.Contains(output, "built-in") {
+			t.Errorf("want %q:\n%s\n%s", want, stack, output)
+		}
+	}
+}
+
+func TestBuiltInTemplate(t *testing.T) {
+	for _, c := range []struct{ lang, file, text, want string }{
+		{"static", "index.html", "", "built-in template static\n"},
+		{"bash-streaming", "handler.sh", "", "`faas-cli template store pull bash-streaming`"},
+		{"dockerfile", "Dockerfile", shellDockerfile, "sh ./index.sh"}, // not the cat of template.yml
+		// The example must not take the place of a handler with the wrong name.
+		{"bash-streaming", "main.sh", "", "not built: ./hello has no handler.sh"},
+		{"python3-http", "app.py", "", "not built: ./hello has no handler.py"},
+		{"python", "handler.py", "", "built-in templates: bash-streaming, dockerfile, golang-http, golang-inproc, node, python3-http, static"},
+	} {
+		sources := t.TempDir()
+		write(t, sources, "stack.yaml", "functions:\n  hello: {lang: "+c.lang+", handler: ./hello}\n", "hello/"+c.file, c.text)
+		if stack, output := buildProject(t, sources); !strings.Contains(stack+output, c.want) {
+			t.Errorf("%s with %s: want %q:\n%s\n%s", c.lang, c.file, c.want, stack, output)
+		}
+		if _, err := os.Stat(filepath.Join(sources, "template")); err == nil {
+			t.Errorf("%s: the build has written to the project", c.lang)
+		}
+	}
+}
