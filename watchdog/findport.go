@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/settings"
 	"github.com/weir-run/weir/internal/wait"
 )
@@ -21,6 +22,8 @@ import (
 const (
 	// doubtDelay is how long a port that may not be the handler's main port is passed over.
 	doubtDelay = 3 * time.Second
+	// namedDelay is how long other ports are passed over if the command names the one in PORT.
+	namedDelay = 8 * time.Second
 	// identifyWait is how long the responses of new ports are awaited before the choice.
 	identifyWait = 100 * time.Millisecond
 	// watchTime is how long after the choice a better port is still looked for.
@@ -76,6 +79,7 @@ type handlerPort struct {
 // portFinder chooses one of the handler's ports. One goroutine at a time may use it.
 type portFinder struct {
 	given  uint16                  // the value of PORT
+	named  bool                    // the command has that value
 	scan   func() []netip.AddrPort // where the handler listens
 	use    func(address string)
 	printf func(format string, args ...any)
@@ -98,6 +102,7 @@ func (w *Watchdog) startPortFinder() (environ []string, err error) {
 	scanner := newListenerScanner(port)
 	w.portFinder = &portFinder{
 		given:  port,
+		named:  slices.Contains(strings.FieldsFunc(strings.Join(w.cfg.Command[1:], " "), notDigit), strconv.Itoa(int(port))),
 		scan:   func() []netip.AddrPort { return scanner.scan(w.child.Pid(), w.ownsProcess()) },
 		use:    w.proxy.SetAddress,
 		printf: w.log.printf,
@@ -105,6 +110,8 @@ func (w *Watchdog) startPortFinder() (environ []string, err error) {
 	environ = slices.DeleteFunc(slices.Clone(w.cfg.Environ), func(v string) bool { return strings.HasPrefix(v, "PORT=") })
 	return append(environ, "PORT="+strconv.Itoa(int(port))), nil
 }
+
+func notDigit(r rune) bool { return r < '0' || r > '9' }
 
 // freePort returns preferred if that is a free port and none of own, and else any free port.
 func freePort(preferred string, own ...int) (uint16, error) {
@@ -227,6 +234,9 @@ func (f *portFinder) choose() {
 		if p.kind > portSilent || p.kind >= portDoubtful && time.Since(p.opened) < doubtDelay {
 			continue
 		}
+		if f.named && p.kind != portGiven && time.Since(p.opened) < namedDelay {
+			continue
+		}
 		if f.chosen == nil || p.kind < f.chosen.kind || closed && !p.preceding {
 			f.chosen, f.logged = p, -1
 			for _, other := range f.ports {
@@ -241,9 +251,9 @@ func (f *portFinder) choose() {
 	}
 	f.logged = len(f.ports)
 	if others := f.describe(f.chosen.address.Port()); others != "" {
-		f.printf("forwarding requests to the handler at %s; it also listens on %s. To choose another port, set upstream_url=http://HOST:PORT", f.chosen.address, others)
+		f.printf(contract.LogForwarding+"%s; it also listens on %s. To choose another port, set upstream_url=http://HOST:PORT", f.chosen.address, others)
 	} else {
-		f.printf("forwarding requests to the handler at %s", f.chosen.address)
+		f.printf(contract.LogForwarding+"%s", f.chosen.address)
 	}
 }
 

@@ -83,11 +83,15 @@ func (w *Watchdog) forkRunner() runner {
 		Examine:        w.modeHint(),
 	}
 	eventStream := isEventStream(w.cfg.ContentType)
-	return func(rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
+	run := func(rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
 		if eventStream {
 			_ = http.NewResponseController(rw).SetWriteDeadline(exec)
 			return h.Serve(rw, r, exec)
 		}
 		return h.Serve(rw, r, wait.Earlier(exec, write))
 	}
+	if w.cfg.refuseServers {
+		return w.refuseServers(h, run)
+	}
+	return run
 }

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	psprocess "github.com/shirou/gopsutil/v3/process"
+
+	"github.com/weir-run/weir/internal/contract"
 )
 
 // Log lines for handlers that run in the wrong mode or listen at the wrong address.
@@ -22,7 +24,7 @@ func (w *Watchdog) startHint(err error) string {
 		return fmt.Sprintf("%v (upstream_url=%s)%s", err, w.cfg.UpstreamURL, w.upstreamHint())
 	}
 	if ports := w.portFinder.describe(0); ports != "" {
-		return fmt.Sprintf("the handler listens only on %s; to use one of these, set upstream_url=http://HOST:PORT. %s", ports, w.ownPortsHint())
+		return fmt.Sprintf(contract.LogListensOnly+"%s; to use one of these, set upstream_url=http://HOST:PORT. %s", ports, w.ownPortsHint())
 	}
 	return fmt.Sprintf("found no TCP port of the handler%s. %s", w.upstreamHint(), w.ownPortsHint())
 }
@@ -46,7 +48,7 @@ func (w *Watchdog) upstreamHint() string {
 	if len(found) == 0 {
 		return "; the handler does not listen anywhere yet"
 	}
-	return "; the handler listens elsewhere, so set upstream_url=" + strings.Join(found, " or ")
+	return "; " + contract.LogListensElsewhere + strings.Join(found, " or ")
 }
 
 // hintInterval limits how often processes are examined.

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/process"
 	"github.com/weir-run/weir/internal/settings"
 	"github.com/weir-run/weir/internal/suggest"
@@ -162,7 +163,8 @@ func load(command, environ []string, env map[string]string, defaultMode Mode) (C
 	}
 	cfg := v.config(used, defaultMode)
 	cfg.fillLogDebug()
-	cfg.Environ = slices.Clone(environ)
+	cfg.Environ = handlerEnviron(environ)
+	cfg.refuseServers = env[contract.RefuseServers] != ""
 	cfg.LockPath = LockPath(environ)
 	if cfg.DiskPath == "" {
 		cfg.DiskPath = tempDir(environ)

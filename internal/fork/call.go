@@ -197,9 +197,17 @@ func (c *call) watch(deadline time.Time) {
 		examination = time.AfterFunc(examineDelay, func() { c.h.Examine(c.child.Pid()) })
 		defer examination.Stop()
 	}
+	var check <-chan time.Time
+	if c.h.Refuse != nil {
+		ticker := time.NewTicker(c.h.RefuseInterval)
+		defer ticker.Stop()
+		check = ticker.C
+	}
 	var reason error
 	for exited := c.child.Done(); reason == nil; {
 		select {
+		case <-check:
+			reason = c.h.Refuse(c.child.Pid())
 		case <-exited:
 			exited = nil
 			c.checkOutputSoon()

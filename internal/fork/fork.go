@@ -102,6 +102,9 @@ type Handler struct {
 	// Examine, if set, is called once for each process that runs for examineDelay, or that is
 	// about to be killed because of its deadline or a disconnected client.
 	Examine func(pid int)
+	// Refuse, if set, is called every RefuseInterval while a process runs. An error ends the call.
+	Refuse         func(pid int) error
+	RefuseInterval time.Duration
 	// PrefixLogs writes the date, the time and "stderr: " before each line.
 	PrefixLogs bool
 	// LogBufferSize is the maximum length of a line in bytes; longer lines are split.

@@ -1,0 +1,22 @@
+package contract
+
+// Environment variables with which weir starts a fwatchdog on its own machine. The handler does not get them.
+const (
+	// HandlerPrefix marks the handler's variables. If any variable has it, the handler gets only those,
+	// without the prefix, so that its environment and fwatchdog's settings do not mix.
+	HandlerPrefix = "WEIR_HANDLER_"
+	// RefuseServers is set if the user has chosen no mode. A request then fails if its process is an HTTP server.
+	RefuseServers = "WEIR_REFUSE_SERVERS"
+)
+
+// Parts of fwatchdog's log lines, from which weir learns how the handler of a local replica starts.
+const (
+	// LogForwarding is followed by the address of the handler.
+	LogForwarding = "forwarding requests to the handler at "
+	// LogNotReady is followed by the time since the start, a colon and the reason.
+	LogNotReady = "not ready after "
+	// LogListensElsewhere is part of that reason, and is followed by URLs.
+	LogListensElsewhere = "the handler listens elsewhere, so set upstream_url="
+	// LogListensOnly is part of that reason, and is followed by addresses that do not serve the application.
+	LogListensOnly = "the handler listens only on "
+)

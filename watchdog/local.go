@@ -1,0 +1,80 @@
+package watchdog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/fork"
+	"github.com/weir-run/weir/internal/settings"
+)
+
+// What fwatchdog does only as a replica of a weir on the same machine.
+
+// handlerEnviron returns the environment of the handler; see contract.HandlerPrefix.
+func handlerEnviron(environ []string) (own []string) {
+	for _, variable := range environ {
+		if rest, ok := strings.CutPrefix(variable, contract.HandlerPrefix); ok {
+			own = append(own, rest)
+		}
+	}
+	if own != nil {
+		return own
+	}
+	return slices.DeleteFunc(slices.Clone(environ), func(v string) bool { return strings.HasPrefix(v, contract.RefuseServers+"=") })
+}
+
+const (
+	// serverCheckInterval is how often the process of a request is checked for being a server.
+	serverCheckInterval = 3 * time.Second
+	// serverCheckTimeout limits the wait for the responses of its ports.
+	serverCheckTimeout = time.Second
+	// lowestEphemeralPort is the first port that systems choose by themselves. Programs use those for
+	// their helpers, such as a browser.
+	lowestEphemeralPort = 32768
+)
+
+// helperPorts are the defaults of the browsers and drivers that programs start for their work.
+var helperPorts = []uint16{2828, 4444, 9222, 9515}
+
+var errServer = errors.New("the program is an HTTP server")
+
+// refuseServers returns run with a check that ends a request if its process serves HTTP. Such a
+// process never exits, so the request would hang until its timeout.
+func (w *Watchdog) refuseServers(h *fork.Handler, run runner) runner {
+	given, _ := strconv.ParseUint(settings.Environ(w.cfg.Environ)["PORT"], 10, 16)
+	before := newListenerScanner(0)
+	h.Examine, h.RefuseInterval = nil, serverCheckInterval
+	h.Refuse = func(pid int) error {
+		ctx, cancel := context.WithTimeout(context.Background(), serverCheckTimeout)
+		defer cancel()
+		scanner := *before // requests are checked concurrently
+		for _, l := range scanner.scan(pid, false) {
+			port := l.Port()
+			if port >= lowestEphemeralPort || slices.Contains(toolPorts, port) || slices.Contains(helperPorts, port) {
+				continue
+			}
+			if port == uint16(given) || identify(ctx, connectAddress(l)) <= portHTTP2 {
+				return fmt.Errorf("%w (it listens on port %d), but it runs as a program that responds on stdout: "+
+					"add \"mode: http\" to the function's environment in the stack file, or \"mode: streaming\" if this is intended", errServer, port)
+			}
+		}
+		return nil
+	}
+	return func(rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
+		err := run(rw, r, exec, write)
+		if ww, ok := rw.(*response); ok && errors.Is(err, errServer) && ww.begun() { // with the server's own first lines
+			control := http.NewResponseController(rw)
+			_ = control.SetWriteDeadline(time.Now().Add(writeGrace))
+			fmt.Fprintf(rw, "\n%v\n", err)
+			_ = control.Flush()
+		}
+		return err
+	}
+}
