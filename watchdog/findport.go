@@ -98,7 +98,7 @@ func (w *Watchdog) startPortFinder() (environ []string, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("free port for the handler: %w", err)
 	}
-	w.log.printf("upstream_url is not set: starting the handler with PORT=%d, and waiting for the port that it opens", port)
+	w.log.printf(contract.LogGivenPort+"%d, and waiting for the port that it opens", port)
 	scanner := newListenerScanner(port)
 	w.portFinder = &portFinder{
 		given:  port,

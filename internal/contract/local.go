@@ -11,6 +11,8 @@ const (
 
 // Parts of fwatchdog's log lines, from which weir learns how the handler of a local replica starts.
 const (
+	// LogGivenPort is followed by the value of PORT.
+	LogGivenPort = "upstream_url is not set: starting the handler with PORT="
 	// LogForwarding is followed by the address of the handler.
 	LogForwarding = "forwarding requests to the handler at "
 	// LogNotReady is followed by the time since the start, a colon and the reason.

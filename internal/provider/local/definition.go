@@ -29,6 +29,10 @@ type definition struct {
 	directory string
 	// grace is the maximum time that a replica may take to stop.
 	grace time.Duration
+	// server is true if replicas start an HTTP server.
+	server bool
+	// port changes while replicas run.
+	port *serverPort
 }
 
 // samplePorts are the ports for the validation of settings.
@@ -44,12 +48,12 @@ func (r *definitions) process(d *definition, e *stack.Function) {
 		d.environment = map[string]string{}
 	}
 	env := d.environment
-	if e.Fprocess != "" {
+	if line := cmp.Or(commandLine(e.Command), e.Fprocess); line != "" {
 		// fprocess takes precedence over the environment, as in OpenFaaS.
 		for _, variable := range []string{"function_process", "WATCHDOG_FPROCESS", "WATCHDOG_FUNCTION_PROCESS"} {
 			delete(env, variable)
 		}
-		env["fprocess"] = e.Fprocess
+		env["fprocess"] = line
 	}
 	isHTTP := lookupSetting(env, "mode") == string(watchdog.ModeHTTP)
 	command := lookupSetting(env, "function_process", "fprocess")
@@ -58,16 +62,16 @@ func (r *definitions) process(d *definition, e *stack.Function) {
 		r.addError(e.Position, "%s: no fprocess: expected the handler's command, as fprocess or environment.fprocess, or url where it runs elsewhere", name)
 		return
 	}
-	if isHTTP && command != "" {
-		if upstream == "" {
-			upstream = "http://127.0.0.1:" + cmp.Or(env["http_port"], "$PORT")
+	if d.server = isHTTP && command != ""; d.server {
+		if port := env["http_port"]; upstream == "" && port != "" {
+			upstream = "http://127.0.0.1:" + port
 			env["upstream_url"] = upstream
 		}
-		switch {
-		case expandPort(upstream, 1) != upstream:
+		if upstream == "" || portVariable.MatchString(upstream) {
 			env["http_port"] = cmp.Or(env["http_port"], "$PORT") // servers of templates listen on it
-		case !strings.HasPrefix(upstream, "unix:") && e.Annotations["weir/max"] != "1":
-			r.notes = append(r.notes, fmt.Sprintf("%s: upstream_url %.100q has a fixed port, on which a second replica cannot listen: let the handler listen on $PORT", name, upstream))
+			d.port.unknown = upstream == "" && !portVariable.MatchString(command)
+		} else if d.port.fixed = localPort(upstream); d.port.fixed != 0 && e.Annotations["weir/max"] != "1" {
+			r.notes = append(r.notes, fmt.Sprintf("%s: upstream_url %.100q has a fixed port, so the function runs as one replica: for more, let the handler listen on $PORT", name, upstream))
 		}
 	}
 	for _, variable := range []string{"port", "metrics_port", "listen_address", "PORT", "TMPDIR"} {

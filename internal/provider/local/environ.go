@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/weir-run/weir/internal/contract"
 )
 
 // inheritedVariables are the environment variables of weir that replicas get.
@@ -26,6 +28,9 @@ func environ(base []string, stack map[string]string, ports ports, tempDir string
 	}
 	if lookupSetting(stack, "healthcheck_interval") == "" {
 		env["healthcheck_interval"] = drainInterval
+	}
+	if lookupSetting(stack, "mode") == "" {
+		env[contract.RefuseServers] = "true"
 	}
 	for name, value := range stack {
 		env[name] = expandPort(value, ports.handler)

@@ -36,6 +36,8 @@ type Config struct {
 	// Load, if it is set, returns the functions in place of the stack file. New and Reload call it.
 	// Stack then only appears in messages.
 	Load func() (*stack.File, error)
+	// Command is nil except for weir run.
+	Command *Command
 	// Namespace is the default namespace.
 	Namespace string
 	// Fwatchdog is the path of fwatchdog.
@@ -70,8 +72,11 @@ type Provider struct {
 	notes     []string
 	fleet     *fleet.Fleet // nil before Run
 	serial    uint64
-	requested int  // replicas of all functions together
-	running   bool // true from the start of Run until its context ends
+	requested int // replicas of all functions together
+	// started are the replicas that have a process. turns wakes those that wait to start one.
+	started []*replica
+	turns   sync.Cond
+	running bool // true from the start of Run until its context ends
 }
 
 // New reads the stack file. The error lists all mistakes with file and line.
@@ -100,6 +105,7 @@ func New(cfg Config) (*Provider, error) {
 		ports: newPortPool(), functions: map[function.Ref]*workload{}, notes: s.notes,
 		done: make(chan struct{}),
 	}
+	p.turns.L = &p.mu
 	for _, d := range s.functions {
 		p.add(d)
 	}
@@ -223,7 +229,7 @@ func (p *Provider) scale(w *workload, n int) error {
 	case !p.running:
 		return fmt.Errorf("%s: %w: it is not running", ref, function.ErrUnavailable)
 	}
-	if limit := w.def.spec.Max; n > limit {
+	if limit := w.spec().Max; n > limit {
 		p.Event(ref, function.Event{Warning: true, Reason: "MaxReached", Message: fmt.Sprintf("%d replicas requested, the maximum is %d", n, limit)})
 		n = limit
 	}
@@ -272,7 +278,7 @@ func (p *Provider) nextUID() string {
 func (p *Provider) setProcess(r *replica, uid string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	r.uid, r.ports, r.backOff = uid, nil, false
+	r.uid, r.ports, r.backOff, r.failure = uid, nil, false, ""
 	r.w.publish()
 }
 

@@ -55,6 +55,9 @@ func (p *Provider) redefine(w *workload, d *definition) {
 	if before := &w.def.spec; w.want == 0 && !d.spec.ScaleToZero && (before.ScaleToZero || before.Stopped) {
 		w.scaled = false // the autoscaler starts the minimum again
 	}
+	if d.sameProcess(w.def) {
+		d.port = w.def.port
+	}
 	w.def = d
 	w.newVersion()
 	if changed {

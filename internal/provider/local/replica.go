@@ -6,8 +6,10 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -50,7 +52,9 @@ type replica struct {
 	// backOff is true during the delay after an exit. lastExit describes the last exit.
 	backOff  bool
 	lastExit string
-	// failure is function.Pod.Failure during that delay.
+	// problem says why the process does not serve yet.
+	problem string
+	// failure is function.Pod.Failure during that delay, or with a problem.
 	failure string
 }
 
@@ -58,9 +62,10 @@ type replica struct {
 func (r *replica) run() {
 	defer r.w.p.removeReplica(r)
 	var delay time.Duration
-	for attempts := 1; ; {
+	for attempts := 1; r.awaitTurn(); {
 		start := time.Now()
 		output, err := r.runProcess()
+		r.endTurn()
 		if r.stopped() {
 			return
 		}
@@ -71,13 +76,7 @@ func (r *replica) run() {
 		attempts = 1
 		runTime := time.Since(start)
 		delay = nextDelay(delay, runTime)
-		r.w.p.Event(r.def.ref, function.Event{Warning: true, Reason: "ReplicaEnded",
-			Message: fmt.Sprintf("%s: %v after %s; the next one starts in %s%s", r.name, err, runTime.Round(time.Millisecond), delay, output)})
-		failure := ""
-		if delay >= failingDelay {
-			failure = publicFailure(err)
-		}
-		r.w.p.setExited(r, failure, fmt.Sprintf("%s: %v after %s%s", time.Now().UTC().Format(time.RFC3339), err, runTime.Round(time.Millisecond), output))
+		failedCommand := r.reportExit(err, runTime, delay, output)
 		timer := time.NewTimer(delay)
 		select {
 		case <-timer.C:
@@ -85,18 +84,45 @@ func (r *replica) run() {
 			timer.Stop()
 			return
 		}
+		if failedCommand {
+			r.w.p.rest(r)
+		}
 	}
 }
 
-// errEnded means that a process was started, and has ended.
-var errEnded = errors.New("ended")
-
-// publicFailure describes an error of runProcess to clients, who must not see paths.
-func publicFailure(err error) string {
-	if errors.Is(err, errEnded) {
-		return fmt.Sprintf("BackOff (%v)", err)
+// reportExit logs and publishes an error of runProcess. It returns true if a Command has failed to start.
+func (r *replica) reportExit(err error, runTime, delay time.Duration, output string) (failedCommand bool) {
+	p := r.w.p
+	// Clients must not see paths, which other errors have.
+	public, advice := "no process was started", ""
+	exit, exited := errors.AsType[*exitError](err)
+	if exited {
+		if exit.advice != "" {
+			advice = ". " + exit.advice
+		}
+		public = exit.Error() + advice
 	}
-	return "BackOff (no process was started)"
+	ended := fmt.Sprintf("%v after %s", err, runTime.Round(time.Millisecond))
+	message, failure := fmt.Sprintf("%s: %s; the next one starts in %s%s%s", r.name, ended, delay, advice, output), ""
+	failedCommand = p.cfg.Command != nil && exited && !exit.served
+	switch {
+	case failedCommand:
+		failure = "the command " + public
+		message = failure + ". The next request starts it again"
+		if len(exit.errors) > 0 {
+			failure += ". Its last errors: " + strings.Join(exit.errors, " | ")
+		}
+	case p.cfg.Command != nil: // the user has seen the output
+		message = fmt.Sprintf("%s: %s; the next one starts in %s", r.name, ended, delay)
+		fallthrough
+	default:
+		if delay >= failingDelay {
+			failure = "BackOff (" + public + ")"
+		}
+	}
+	p.Event(r.def.ref, function.Event{Warning: true, Reason: "ReplicaEnded", Message: message})
+	p.setExited(r, failure, time.Now().UTC().Format(time.RFC3339)+": "+ended+advice+output)
+	return failedCommand
 }
 
 // nextDelay returns the delay after a process that has run for runTime. delay is the previous
@@ -120,6 +146,10 @@ func (r *replica) stopped() bool {
 // runProcess runs one process. It returns its last output, and its exit status as an error.
 func (r *replica) runProcess() (output string, err error) {
 	p := r.w.p
+	delay, err := r.checkUpstream()
+	if err != nil {
+		return "", err
+	}
 	ports, err := p.ports.take()
 	if err != nil {
 		return "", fmt.Errorf("start: %w", err)
@@ -135,25 +165,31 @@ func (r *replica) runProcess() (output string, err error) {
 	copier := &outputCopier{out: p.cfg.Output, prefix: r.name + " | "}
 	listening := make(chan struct{})
 	message := "Listening on port: " + strconv.Itoa(ports.function)
+	start := &startup{r: r, began: time.Now(), given: ports.handler, ownPort: make(chan struct{}, 1)}
+	announce := sync.OnceFunc(func() { time.AfterFunc(delay, func() { close(listening) }) })
 	copier.onLine = func(line string) bool {
-		found := strings.Contains(line, message)
-		if found {
-			close(listening)
+		if strings.Contains(line, message) {
+			announce()
 		}
-		return found
+		start.read(line)
+		return false
 	}
 	pipes, err := copier.pipes()
 	if err != nil {
 		return "", err
 	}
-	process, err := startProcess(p.fwatchdog, r.def.directory, environ(p.cfg.Environ, r.def.environment, ports, tempDir), pipes.stdout, pipes.stderr)
+	env := environ(p.cfg.Environ, r.def.environment, ports, tempDir)
+	if command := p.cfg.Command; command != nil {
+		env = append(env, command.handlerVariables(ports.handler, tempDir)...)
+	}
+	process, err := startProcess(p.fwatchdog, r.def.directory, env, pipes.stdout, pipes.stderr)
 	pipes.closeWriters()
 	if err != nil {
 		pipes.wait()
 		return "", fmt.Errorf("start %s in %s: %w", p.fwatchdog, r.def.directory, err)
 	}
 	p.setProcess(r, uid)
-	listened := r.waitForExit(process, ports, listening)
+	listened := r.waitForExit(process, start, ports, listening, delay)
 	pipes.wait()
 	p.setPorts(r, nil)
 	last := copier.lastOutput()
@@ -163,14 +199,23 @@ func (r *replica) runProcess() (output string, err error) {
 	if last != "" {
 		output = "; last output: " + last
 	}
-	return output, fmt.Errorf("%w with %s", errEnded, process.status)
+	exit := start.explainExit(process)
+	if exit.inUse && !PortInUse(ports.handler) {
+		p.limitAfterCollision(r)
+	}
+	return output, exit
 }
 
 // waitForExit waits until a process has exited. It stops the process when the replica stops. It
-// returns true if the process has listened.
-func (r *replica) waitForExit(process *watchdogProcess, ports ports, listening chan struct{}) (listened bool) {
-	listenTimer := time.NewTimer(listenTimeout)
+// returns true if the process has listened. Its address is published after delay at the earliest.
+func (r *replica) waitForExit(process *watchdogProcess, start *startup, ports ports, listening chan struct{}, delay time.Duration) (listened bool) {
+	listenTimer := time.NewTimer(listenTimeout + delay)
 	defer listenTimer.Stop()
+	var startTimer <-chan time.Time
+	command := r.w.p.cfg.Command
+	if command != nil && r.def.server {
+		startTimer = time.After(command.StartTimeout)
+	}
 	killTimer := make(<-chan time.Time)
 	stop := r.stop
 	for {
@@ -182,6 +227,10 @@ func (r *replica) waitForExit(process *watchdogProcess, ports ports, listening c
 			r.w.p.setPorts(r, &ports)
 		case <-listenTimer.C:
 			r.w.p.setPorts(r, &ports)
+		case <-startTimer:
+			start.timeOut(command.StartTimeout)
+		case <-start.ownPort:
+			process.signal(unix.SIGKILL) // it would forward requests to weir
 		case <-stop:
 			stop = nil
 			process.signal(unix.SIGTERM)
@@ -209,6 +258,14 @@ func (r *replica) pod() function.Pod {
 	}
 	if r.backOff {
 		pod.Reason, pod.Failure = "BackOff", r.failure
+	} else if i := slices.IndexFunc(r.w.p.started, r.waitsFor); i >= 0 && !r.stopping && !slices.Contains(r.w.p.started, r) {
+		other := r.w.p.started[i]
+		pod.Reason, pod.Message = "WaitingForPort", "it may need the same port as "+other.name
+		if !other.stopping {
+			pod.Failure = other.failure
+		}
+	} else if r.problem != "" && !r.w.isStarted(r) {
+		pod.Reason, pod.Message, pod.Failure = "NotListening", r.problem, r.failure
 	}
 	if r.ports != nil {
 		pod.Addr, pod.MetricsAddr = loopback(r.ports.function), loopback(r.ports.metrics)

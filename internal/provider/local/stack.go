@@ -183,7 +183,7 @@ func (r *stackReader) entry(name string, e entry) {
 
 func (r *definitions) function(e *stack.Function, namespace string) {
 	name := e.Name
-	d := &definition{environment: maps.Clone(e.Environment), directory: e.Directory}
+	d := &definition{port: new(serverPort), environment: maps.Clone(e.Environment), directory: e.Directory}
 	var err error
 	if d.ref, err = function.ParseRef(name, cmp.Or(e.Namespace, namespace)); err != nil || d.ref.Name != name {
 		r.addError(e.Position, "%q in namespace %q: expected names of lower case letters, digits and '-' between them, at most 63 long", name, cmp.Or(e.Namespace, namespace))
@@ -232,4 +232,3 @@ func hostPort(text string) string {
 	}
 	return net.JoinHostPort(u.Hostname(), strconv.Itoa(port))
 }
-

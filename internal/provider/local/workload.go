@@ -91,12 +91,14 @@ func (w *workload) stop(r *replica) {
 	w.stopping = append(w.stopping, r)
 	w.publish()
 	close(r.stop)
+	w.p.turns.Broadcast()
 }
 
 // replaceOld replaces replicas with an old definition one by one. It starts a new one first, and
 // stops an old one when all new ones are ready. If they never are, the old ones keep running. It
 // returns true if there is nothing to replace.
 func (w *workload) replaceOld() (done bool) {
+	w.stopExcluding()
 	for {
 		var old []*replica
 		ready := true
@@ -145,7 +147,7 @@ func (w *workload) publish() {
 		return
 	}
 	fn := &function.Function{
-		Ref: w.def.ref, Kind: function.KindProcess, Spec: w.def.spec, InvalidSettings: w.def.invalidSettings,
+		Ref: w.def.ref, Kind: function.KindProcess, Spec: w.spec(), InvalidSettings: w.def.invalidSettings,
 		Replicas: w.want, Version: w.versionText(), NeverScaled: !w.scaled,
 		Created: w.created, Info: w.def.info,
 	}

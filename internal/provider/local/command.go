@@ -1,0 +1,55 @@
+package local
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/weir-run/weir/internal/contract"
+)
+
+// Command has the settings for weir run, whose function is a command that the user has typed and watches.
+// Messages name the flags of weir run. Requests fail after the first start that fails, and the next
+// start is left to a later request.
+type Command struct {
+	// Environ is the whole environment of the handler, except for PORT and TMPDIR. It does not configure fwatchdog.
+	Environ []string
+	// StartTimeout is how long requests wait for the server to listen.
+	StartTimeout time.Duration
+	// ShowErrors gives callers the last lines of stderr after a failed start.
+	ShowErrors bool
+	// OwnPorts are the ports of weir, and SparePort is one to suggest in their place.
+	OwnPorts  []int
+	SparePort int
+}
+
+// handlerVariables returns the variables from which fwatchdog makes the environment of the handler.
+func (c *Command) handlerVariables(port int, tempDir string) (all []string) {
+	// Of variables with the same name, os/exec uses the last.
+	for _, variable := range slices.Concat(c.Environ, []string{"PORT=" + strconv.Itoa(port), "TMPDIR=" + tempDir}) {
+		all = append(all, contract.HandlerPrefix+variable)
+	}
+	return all
+}
+
+// commandLine returns the line that fwatchdog splits into these words.
+func commandLine(words []string) string {
+	quoted := slices.Clone(words)
+	for i, word := range words {
+		if word == "" || strings.ContainsAny(word, " \t\n\\'\"") {
+			quoted[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+		}
+	}
+	return strings.Join(quoted, " ")
+}
+
+// rest scales a Command's function to zero after a failed start, so that the next request tries the
+// user's correction at once, and the terminal does not fill with the same error.
+func (p *Provider) rest(r *replica) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !r.stopping && !slices.ContainsFunc(r.w.active, r.w.isStarted) {
+		r.w.resize(0)
+	}
+}
