@@ -18,7 +18,7 @@ import (
 
 // This file reads Config from environment variables. The handler has the same environment
 // and may use PORT or MODE for itself, so upper-case names need a prefix. An invalid value is
-// an error and not replaced by the default, because a function with exec_timeout="10 s" would
+// an error and not replaced by the default, because a function with exec_timeout="1,5s" would
 // otherwise have a different timeout than its author expects.
 //
 // To add a setting, add a field to Config and run make docs.

@@ -508,9 +508,9 @@ as in ` + "`WATCHDOG_LISTEN_ADDRESS`" + `. Unknown variables whose name is simil
 	b.WriteString(`
 ## Types
 
-- **bool**: ` + "`true`, `false`, `1`, `0`, `t`, `f`, `T`, `F`, `TRUE`, `FALSE`, `True`, `False`" + `.
+- **bool**: ` + "`true`, `yes`, `on`, `t`, `y`, `1` or `false`, `no`, `off`, `f`, `n`, `0`" + `, in any case.
 - **number**: a whole number of at most 2147483647.
-- **duration**: whole seconds, numbers with a unit (` + "`500ms`" + `, ` + "`1m30s`" + `), or ` + "`off`" + ` for 0; from 0 to 146 years.
+- **duration**: whole seconds, numbers with a unit (` + "`500ms`, `1m30s`, `5min`, `2 hours`, `1d`" + `), or ` + "`off`" + ` for 0; from 0 to 146 years.
 - **bytes**: a quantity as in Kubernetes, such as ` + "`1048576`" + `, ` + "`1.5Gi`" + ` or ` + "`129e6`" + `, rounded up to whole bytes.
   ` + "`Ki`" + `, ` + "`Mi`" + `, ` + "`Gi`" + ` and ` + "`Ti`" + ` are powers of 1024; ` + "`k`" + ` (or ` + "`K`" + `), ` + "`M`" + `, ` + "`G`" + ` and ` + "`T`" + ` are powers of 1000.
 - **threshold**: a percentage of the limit (` + "`90%`, `87.5%`" + `), a number as for **bytes**

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/weir-run/weir/internal/spelling"
 	"github.com/weir-run/weir/internal/suggest"
 )
 
@@ -98,9 +99,9 @@ func (p *parser) findFunctionKey() (by system, isFunction bool) {
 		if !found {
 			continue
 		}
-		switch yes, ok := parseBool(v.text); {
+		switch yes, ok := spelling.Bool(v.text); {
 		case !ok:
-			p.reject(v, expectedBool)
+			p.reject(v, spelling.Explain(expectedBool, spelling.Cause(v.text)))
 		case yes:
 			return by, true
 		case by == weir:
@@ -123,7 +124,11 @@ func (p *parser) read(s *setting, marked system) {
 			p.given[s.keys[weir]] = v
 			return
 		}
-		p.reject(v, expected)
+		cause := causeOf(s.keys[weir], v)
+		if v.key == "SlimFaas/Scale" { // JSON
+			cause = spelling.Invisible(v.text)
+		}
+		p.reject(v, spelling.Explain(expected, cause))
 		break
 	}
 	if def := s.defaults[marked]; def != "" {
@@ -149,7 +154,7 @@ func (p *parser) find(key string, by system) (value, bool) {
 
 func (p *parser) isTrue(key string, by system) bool {
 	v, _ := p.find(key, by)
-	yes, _ := parseBool(v.text)
+	yes, _ := spelling.Bool(v.text)
 	return yes
 }
 
@@ -236,8 +241,8 @@ func (p *parser) checkUnknownKeys() {
 			if slices.Contains(knownKeys(), key) {
 				continue
 			}
-			if meant := similarKey(key); meant != "" {
-				p.reject(value{key, text, place.name, weir}, "the key "+meant)
+			if meant := cmp.Or(keyForOtherName(key), similarKey(visible(key))); meant != "" {
+				p.reject(value{key, text, place.name, weir}, spelling.Explain("the key "+meant, spelling.Invisible(key)))
 			} else if strings.HasPrefix(key, weirPrefix) {
 				p.reject(value{key, text, place.name, weir}, "one of "+strings.Join(knownKeys()[:len(settings)+1], ", "))
 			}
@@ -396,7 +401,7 @@ func readTarget(p *parser, v value) string {
 	if p.Type == CPU {
 		text = strings.TrimSuffix(text, "m")
 	}
-	f, ok := parseFloat(text)
+	f, ok := spelling.Number(text)
 	switch {
 	case ok && f > 0 && f <= MaxTarget:
 		p.Target = f
@@ -408,21 +413,12 @@ func readTarget(p *parser, v value) string {
 }
 
 func readProportion(p *parser, v value) string {
-	f, ok := parseFloat(v.text)
+	f, ok := spelling.Share(v.text)
 	if !ok || f < MinProportion || f > 1 {
-		return "a number from 0.01 to 1"
+		return "a number from 0.01 to 1, or a percentage such as 70%"
 	}
 	p.Proportion = f
 	return ""
-}
-
-// parseFloat accepts decimal numbers only: no NaN, infinity or hexadecimal.
-func parseFloat(text string) (float64, bool) {
-	if strings.Trim(text, "0123456789.eE+-") != "" {
-		return 0, false
-	}
-	f, err := strconv.ParseFloat(text, 64)
-	return f, err == nil
 }
 
 func readZero(p *parser, v value) string         { return readBool(&p.zero, v) }
@@ -436,7 +432,7 @@ func readStartingPage(p *parser, v value) string { return readBool(&p.StartingPa
 func readBusyWhileConnected(p *parser, v value) string { return readBool(&p.BusyWhileConnected, v) }
 
 func readBool(to *bool, v value) string {
-	b, ok := parseBool(v.text)
+	b, ok := spelling.Bool(v.text)
 	if !ok {
 		return expectedBool
 	}
@@ -444,29 +440,23 @@ func readBool(to *bool, v value) string {
 	return ""
 }
 
-func parseBool(text string) (value, ok bool) {
-	b, err := strconv.ParseBool(strings.ToLower(text))
-	return b, err == nil
-}
-
 func readZeroAfter(p *parser, v value) string {
-	t, ok := parseDuration(v.text)
+	t, ok := spelling.Duration(v.text)
 	if v.by == slimfaas {
-		seconds, err := strconv.Atoi(v.text)
-		if err != nil || seconds < 0 || seconds > int(MaxZeroAfter/time.Second) {
+		if !ok || t < 0 || t > MaxZeroAfter {
 			return "whole seconds from 0 to " + strconv.Itoa(int(MaxZeroAfter/time.Second))
 		}
-		t, ok = max(MinZeroAfter, time.Duration(seconds)*time.Second), true
+		t = max(MinZeroAfter, t)
 	}
 	if !ok || t < MinZeroAfter || t > MaxZeroAfter {
-		return expectedDuration + ", from 1s to 8760h"
+		return expectedDuration + ", from 1s to 365d"
 	}
 	p.ZeroAfter = t
 	return ""
 }
 
 func readHoldTimeout(p *parser, v value) string {
-	t, ok := parseDuration(v.text)
+	t, ok := spelling.Duration(v.text)
 	if !ok || t < time.Millisecond || t > MaxHoldTimeout {
 		return expectedDuration + ", from 1ms to 1h"
 	}
@@ -475,25 +465,16 @@ func readHoldTimeout(p *parser, v value) string {
 }
 
 func readDownWindow(p *parser, v value) string {
-	if strings.EqualFold(v.text, "off") {
+	if on, ok := spelling.Bool(v.text); ok && !on {
 		p.DownWindow = 0
 		return ""
 	}
-	t, ok := parseDuration(v.text)
+	t, ok := spelling.Duration(v.text)
 	if !ok || t < 0 || t > MaxDownWindow {
 		return expectedDuration + ", at most 1h, or off"
 	}
 	p.DownWindow = t
 	return ""
-}
-
-// parseDuration accepts a Go duration or whole seconds.
-func parseDuration(text string) (time.Duration, bool) {
-	if n, err := strconv.ParseUint(text, 10, 32); err == nil {
-		return time.Duration(n) * time.Second, true
-	}
-	t, err := time.ParseDuration(text)
-	return t, err == nil
 }
 
 func readRetryAttempts(p *parser, v value) string {
@@ -535,7 +516,7 @@ func readRetryMinWait(p *parser, v value) string { return readRetryWait(&p.Retry
 func readRetryMaxWait(p *parser, v value) string { return readRetryWait(&p.Retry.MaxWait, v) }
 
 func readRetryWait(to *time.Duration, v value) string {
-	t, ok := parseDuration(v.text)
+	t, ok := spelling.Duration(v.text)
 	if !ok || t < 0 || t > MaxRetryWait {
 		return expectedDuration + ", from 0 to 24h"
 	}
@@ -545,7 +526,7 @@ func readRetryWait(to *time.Duration, v value) string {
 
 func readRetryJitter(p *parser, v value) string {
 	j := Jitter(strings.ToLower(v.text))
-	if j == "exponential" {
+	if on, ok := spelling.Bool(v.text); ok && !on || j == "exponential" {
 		j = NoJitter
 	}
 	if !slices.Contains([]Jitter{FullJitter, EqualJitter, NoJitter}, j) {
@@ -583,7 +564,8 @@ func readDependsOn(p *parser, v value) string {
 		return fmt.Sprintf("at most %d function names", MaxDependsOn)
 	}
 	if len(invalid) > 0 {
-		p.reject(v, "NAME or NAME.NAMESPACE separated by commas; "+quote(invalid[0])+" is invalid, the others are used")
+		expected := "NAME or NAME.NAMESPACE separated by commas; " + quote(invalid[0]) + " is invalid, the others are used"
+		p.reject(v, spelling.Explain(expected, spelling.Invisible(invalid[0])))
 	}
 	p.DependsOn, p.DependsOnKey = refs, v.key
 	return ""

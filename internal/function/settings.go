@@ -32,7 +32,7 @@ type setting struct {
 }
 
 const (
-	expectedBool     = "true or false, in any case, or 1 or 0"
+	expectedBool     = "true or false, yes or no, on or off"
 	expectedDuration = "a duration such as 90s, 15m, 1h30m, or whole seconds"
 )
 

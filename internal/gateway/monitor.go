@@ -14,6 +14,7 @@ import (
 	"github.com/weir-run/weir/internal/dispatch"
 	"github.com/weir-run/weir/internal/function"
 	"github.com/weir-run/weir/internal/grpccall"
+	"github.com/weir-run/weir/internal/spelling"
 )
 
 const (
@@ -50,8 +51,8 @@ func hasPath(paths []string, raw string) bool {
 // exemptsProbes returns fwatchdog's setting exempt_probes, as far as the provider knows the function's variables.
 func exemptsProbes(fn *function.Function) bool {
 	value := cmp.Or(fn.Info.EnvVars["WATCHDOG_EXEMPT_PROBES"], fn.Info.EnvVars["exempt_probes"], "true")
-	on, err := strconv.ParseBool(value)
-	return on || err != nil
+	on, valid := spelling.Bool(value)
+	return on || !valid
 }
 
 var monitorValue = []string{"1"}

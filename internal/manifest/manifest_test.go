@@ -187,9 +187,9 @@ func TestValidate(t *testing.T) {
 		"expected key=val":  func(d *types.FunctionDeployment) { d.Constraints = []string{"node.platform.os == linux"} },
 		`limits memory "x`:  func(d *types.FunctionDeployment) { d.Limits.Memory = "x" },
 		`requests cpu "-1"`: func(d *types.FunctionDeployment) { d.Requests.CPU = "-1" },
-		"labels":            func(d *types.FunctionDeployment) { d.Labels = &map[string]string{"a b": "c"} },
+		`label "a b"`:       func(d *types.FunctionDeployment) { d.Labels = &map[string]string{"a b": "c"} },
 		"weir sets this":    func(d *types.FunctionDeployment) { d.Labels = &map[string]string{FunctionLabel: "other"} },
-		"annotations":       func(d *types.FunctionDeployment) { d.Annotations = &map[string]string{"a b": "c"} },
+		`annotation "a b"`:  func(d *types.FunctionDeployment) { d.Annotations = &map[string]string{"a b": "c"} },
 		"at least 1, or":    func(d *types.FunctionDeployment) { (*d.Annotations)["com.openfaas.ready.http.periodSeconds"] = "0" },
 		`Threshold "3s"`: func(d *types.FunctionDeployment) {
 			(*d.Annotations)["com.openfaas.health.http.failureThreshold"] = "3s"

@@ -3,9 +3,11 @@ package manifest
 import (
 	"math"
 	"strconv"
-	"time"
+	"strings"
 
 	core "k8s.io/client-go/applyconfigurations/core/v1"
+
+	"github.com/weir-run/weir/internal/spelling"
 )
 
 // The defaults of weir that differ from those of Kubernetes, or that manifests spell out.
@@ -52,8 +54,8 @@ func probeNumbers(c *core.ContainerApplyConfiguration) []probeNumber {
 
 // parse rounds a duration up to whole seconds.
 func (n probeNumber) parse(text string) (number int32, ok bool) {
-	parsed, err := strconv.ParseInt(text, 10, 32)
-	if d, notDuration := time.ParseDuration(text); n.seconds && notDuration == nil && d >= 0 {
+	parsed, err := strconv.ParseInt(strings.TrimSpace(text), 10, 32)
+	if d, isDuration := spelling.Duration(text); n.seconds && isDuration && d >= 0 {
 		parsed, err = int64(math.Ceil(d.Seconds())), nil
 	}
 	return int32(parsed), err == nil && parsed >= int64(n.least) && parsed <= math.MaxInt32
@@ -87,6 +89,6 @@ func (p *problems) checkProbeNumbers(annotations map[string]string) {
 		if n.seconds {
 			expected += ", or a duration such as 30s"
 		}
-		p.add("annotation "+n.key, text, expected)
+		p.add("annotation "+n.key, text, spelling.Explain(expected, spelling.Cause(text)))
 	}
 }

@@ -8,13 +8,13 @@ import (
 	"unicode"
 
 	"github.com/openfaas/faas-provider/types"
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	apivalidation "k8s.io/apimachinery/pkg/api/validation"
-	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	"k8s.io/apimachinery/pkg/util/validation"
-	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/weir-run/weir/internal/function"
+	"github.com/weir-run/weir/internal/quantity"
 )
 
 // problems collects the mistakes of a request.
@@ -27,8 +27,8 @@ func (p *problems) add(what, value string, reasons ...string) {
 	}
 }
 
-func (p *problems) addAll(errs field.ErrorList) {
-	for _, err := range errs {
+func (p *problems) addError(err error) {
+	if err != nil {
 		*p = append(*p, err.Error())
 	}
 }
@@ -71,16 +71,47 @@ func (p *problems) checkConstraints(constraints []string) {
 func (p *problems) checkResources(kind string, r *types.FunctionResources) {
 	all := quantities(r)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		if q, err := resource.ParseQuantity(all[name]); err != nil || q.Sign() < 0 {
+		if m := mistakeIn(kind, name, all[name]); m != nil && m.Fatal {
+			p.add(kind+" "+string(name), all[name], m.Text)
+		} else if q, err := resource.ParseQuantity(all[name]); err != nil || q.Sign() < 0 {
 			p.add(kind+" "+string(name), all[name], "expected an amount such as 128Mi of memory, 100m or 0.5 of cpu, or 1 GPU")
 		}
 	}
 }
 
+func mistakeIn(kind string, name corev1.ResourceName, amount string) *quantity.Mistake {
+	switch name {
+	case corev1.ResourceMemory:
+		return quantity.CheckMemory(amount, kind == "limits")
+	case corev1.ResourceCPU:
+		return quantity.CheckCPU(amount)
+	}
+	return nil
+}
+
+// Warnings returns the mistakes of a request that Validate accepts, because its pods may run nevertheless.
+func Warnings(d *types.FunctionDeployment) []string {
+	var p problems
+	for kind, r := range map[string]*types.FunctionResources{"limits": d.Limits, "requests": d.Requests} {
+		for name, amount := range quantities(r) {
+			if m := mistakeIn(kind, name, amount); m != nil && !m.Fatal {
+				p.add(kind+" "+string(name), amount, m.Text)
+			}
+		}
+	}
+	slices.Sort(p)
+	return p
+}
+
 func (p *problems) checkMetadata(d *types.FunctionDeployment) {
 	labels, annotations := value(d.Labels), value(d.Annotations)
-	p.addAll(metavalidation.ValidateLabels(labels, field.NewPath("labels")))
-	p.addAll(apivalidation.ValidateAnnotations(annotations, field.NewPath("annotations")))
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		p.addError(function.CheckLabel(key, labels[key]))
+	}
+	for _, key := range slices.Sorted(maps.Keys(annotations)) {
+		p.addError(function.CheckAnnotationKey(key))
+	}
+	p.addError(apivalidation.ValidateAnnotationsSize(annotations))
 	for _, own := range [][2]string{{FunctionLabel, d.Service}, {ManagedByLabel, ManagedBy}} {
 		if got, given := labels[own[0]]; given && got != own[1] {
 			p.add("label "+own[0], got, fmt.Sprintf("weir sets this label to %q; remove it from the request", own[1]))

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/function"
 	"github.com/weir-run/weir/internal/settings"
+	"github.com/weir-run/weir/internal/spelling"
 )
 
 // Config has the observer's settings.
@@ -51,9 +51,9 @@ func FromEnviron(environ []string) (Config, error) {
 		return ok
 	})
 	read("observe_busy_while_connected", "true or false", func(text string) bool {
-		on, err := strconv.ParseBool(text)
+		on, ok := spelling.Bool(text)
 		cfg.Rules.BusyWhileConnected = on
-		return err == nil
+		return ok
 	})
 	return cfg, errors.Join(invalid...)
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/weir-run/weir/internal/quantity"
+	"github.com/weir-run/weir/internal/spelling"
 )
 
 // Threshold is a share of a limit or an absolute amount. The zero Threshold is
@@ -27,7 +28,7 @@ func ParseThreshold(text string) (t Threshold, err error) {
 		t.absolute, ok = parseAbsolute(text)
 	}
 	if !ok {
-		return Threshold{}, errors.New("a percentage such as 90%, a size such as 200Mi, or off")
+		return Threshold{}, errors.New(spelling.Explain("a percentage such as 90%, a size such as 200Mi, or off", quantity.Cause(text)))
 	}
 	return t, nil
 }

@@ -2,6 +2,7 @@ package resource
 
 import (
 	"math"
+	"strings"
 	"testing"
 )
 
@@ -49,7 +50,7 @@ func TestInvalidThresholds(t *testing.T) {
 		"90%%", "NaN%", "Inf%", "1e1%", "0x10%", "1_0%", "9,5%", "1.2.3%", "٩%", "0.5", "0x10", "1_000", "Mi", "-1Mi", "0Mi",
 		"1 Mi", "1MiB", "1mi", "9223372036854775808", "9223372036854775807k", "8388608Ti", "OFF", "Off", "none", "90%off", "1\x00", "1\n",
 	} {
-		if m, err := ParseThreshold(text); err == nil || err.Error() != "a percentage such as 90%, a size such as 200Mi, or off" || m != (Threshold{}) {
+		if m, err := ParseThreshold(text); err == nil || !strings.HasPrefix(err.Error(), "a percentage such as 90%, a size such as 200Mi, or off") || m != (Threshold{}) {
 			t.Errorf("%q: %+v, %v", text, m, err)
 		}
 	}

@@ -26,6 +26,7 @@ import (
 	"github.com/kelseyhightower/envconfig"
 
 	"github.com/weir-run/weir/internal/quantity"
+	"github.com/weir-run/weir/internal/spelling"
 	"github.com/weir-run/weir/internal/suggest"
 )
 
@@ -180,7 +181,7 @@ func (s *Setting) find(env map[string]string, prefix string, lowerCase bool) (fi
 			if v.Value == "" || isServiceLink(v) {
 				continue
 			}
-			if isTrue, err := strconv.ParseBool(v.Value); s.Type.Kind() != reflect.Bool || err != nil || isTrue {
+			if isTrue, valid := spelling.Bool(v.Value); s.Type.Kind() != reflect.Bool || !valid || isTrue {
 				return v, true
 			}
 			if !ok {
@@ -217,9 +218,9 @@ func (s *Setting) translate(text string) (string, error) {
 	case encoding.TextUnmarshaler:
 		return text, v.UnmarshalText([]byte(text))
 	case *bool:
-		isTrue, err := strconv.ParseBool(text)
-		if err != nil && text != "" {
-			return "", errors.New("true or false (also 1, 0, t, f)")
+		isTrue, ok := spelling.Bool(text)
+		if !ok && text != "" {
+			return "", errors.New(spelling.Explain("true or false, yes or no, on or off", spelling.Cause(text)))
 		}
 		return strconv.FormatBool(isTrue), nil
 	}
@@ -253,12 +254,14 @@ func (s *Setting) number(text string) (int64, error) {
 		n, err := quantity.Parse(text)
 		if n >= maxNumber {
 			err = quantity.ErrInvalid
+		} else if err != nil {
+			err = errors.New(spelling.Explain(err.Error(), quantity.Cause(text)))
 		}
 		return n, err
 	}
 	n, err := strconv.ParseInt(text, 10, 32)
 	if err != nil {
-		return 0, errors.New("a whole number of at most 2147483647")
+		return 0, errors.New(spelling.Explain("a whole number of at most 2147483647", spelling.Cause(text)))
 	}
 	return n, nil
 }
@@ -279,17 +282,14 @@ func (s *Setting) checkRange(n int64) error {
 // maxNumber is half of the maximum of int64, so that the sum of two values cannot overflow.
 const maxNumber = 1 << 62
 
-// ParseDuration accepts whole seconds, the format of time.ParseDuration, and off for 0.
+// ParseDuration accepts what spelling.Duration does unless it is negative, and off for 0.
 func ParseDuration(text string) (time.Duration, error) {
-	if text == "off" {
+	if strings.EqualFold(strings.TrimSpace(text), "off") {
 		return 0, nil
 	}
-	d, err := time.ParseDuration(text)
-	if n, e := strconv.ParseInt(text, 10, 64); e == nil && n <= int64(maxNumber/time.Second) {
-		d, err = time.Duration(n)*time.Second, nil
-	}
-	if err != nil || d < 0 || d > maxNumber {
-		return 0, errors.New("seconds such as 30, or a duration such as 1m30s, not negative")
+	d, ok := spelling.Duration(text)
+	if !ok || d < 0 || d > maxNumber {
+		return 0, errors.New(spelling.Explain("seconds such as 30, or a duration such as 1m30s, not negative", spelling.DurationCause(text)))
 	}
 	return d, nil
 }

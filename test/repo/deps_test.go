@@ -60,6 +60,7 @@ var layers = map[string]struct {
 	"internal/quantity":                  {-1, nil},
 	"internal/templates":                 {-1, nil},
 	"internal/socket":                    {-1, nil},
+	"internal/spelling":                  {-2, nil},
 	"internal/suggest":                   {-1, nil},
 	"internal/wait":                      {-1, nil},
 	"internal/settings":                  {0, []string{"github.com/kelseyhightower/envconfig"}},

@@ -51,14 +51,14 @@ func (a *api) tryPod(ctx context.Context, config *apps.DeploymentApplyConfigurat
 	return nil, nil
 }
 
-// reportWarnings passes on what the API server said about a Deployment. faas-cli does not show the
+// reportWarnings passes on what the API server or weir has to say about a Deployment. faas-cli does not show the
 // response to a request that succeeded, so they also become Events.
-func (p *Provider) reportWarnings(ctx context.Context, d *appsv1.Deployment, warnings []string) {
+func (p *Provider) reportWarnings(ctx context.Context, d *appsv1.Deployment, prefix string, warnings []string) {
 	for _, text := range warnings {
 		if caller := function.WarningsOf(ctx); caller != nil {
 			caller.Add(text)
 		}
-		n := notice{"DeployWarning", "The function was deployed, but Kubernetes warns: " + text}
+		n := notice{"DeployWarning", "The function was deployed, but " + prefix + text}
 		p.cfg.Log.Warn(n.message, "kind", deployments, "function", function.Ref{Name: d.Name, Namespace: d.Namespace}.String(), "reason", n.reason)
 		p.events.send(objectRef{workloadKey{deployments, d.Name}, d.Namespace, d.UID}, n.event())
 	}

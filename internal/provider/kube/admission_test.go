@@ -101,3 +101,20 @@ func TestDeployPassesWarningsOn(t *testing.T) {
 		return len(events) == 1 && isWarning(events[0].Message) && events[0].InvolvedObject.UID == p.live(t, "f").UID
 	})
 }
+
+// A request of 40 millibytes lets pods run, but a limit does not.
+func TestDeployNamesDockersMegabytes(t *testing.T) {
+	t.Parallel()
+	p, l := startDeployer(t)
+	ctx, warnings := function.CollectWarnings(t.Context())
+	d := p.request("f")
+	d.Requests = &openfaas.FunctionResources{Memory: "40m"}
+	must(t, l.Deploy(ctx, d, false))
+	if all := strings.Join(warnings.All(), "\n"); !strings.Contains(all, "write 40Mi") {
+		t.Errorf("a request: warnings %q", all)
+	}
+	d.Limits = d.Requests
+	if err := l.Deploy(ctx, d, true); !errors.Is(err, function.ErrInvalid) || !strings.Contains(err.Error(), "write 40Mi") {
+		t.Errorf("a limit: %v", err)
+	}
+}

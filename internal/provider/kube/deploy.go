@@ -90,7 +90,8 @@ func (p *Provider) Deploy(ctx context.Context, d *openfaas.FunctionDeployment, u
 		return err
 	}
 	err = a.createService(collecting, d)
-	p.reportWarnings(ctx, saved, warnings.All())
+	p.reportWarnings(ctx, saved, "Kubernetes warns: ", warnings.All())
+	p.reportWarnings(ctx, saved, "it has a likely mistake: ", manifest.Warnings(d))
 	p.awaitChange(ctx, saved)
 	return err
 }

@@ -22,6 +22,7 @@ import (
 
 	"github.com/weir-run/weir/internal/function"
 	"github.com/weir-run/weir/internal/manifest"
+	"github.com/weir-run/weir/internal/spelling"
 )
 
 const (
@@ -413,11 +414,8 @@ func durationSetting(env []corev1.EnvVar, name string, defaultValue time.Duratio
 	if text == "" {
 		return defaultValue, true
 	}
-	if n, err := strconv.ParseInt(text, 10, 32); err == nil {
-		return time.Duration(n) * time.Second, n >= 0
-	}
-	value, err := time.ParseDuration(text)
-	return value, err == nil && value >= 0
+	value, valid := spelling.Duration(text)
+	return value, valid && value >= 0 && value <= math.MaxInt32*time.Second
 }
 
 // label is one label. Labels repeat in every pod of a function, so each string is
