@@ -40,6 +40,13 @@ environment variables: "weir help settings" lists them.`,
 	addGroup(root, "Run programs on this machine:",
 		newUpCommand(),
 	)
+	addGroup(root, "Use a running weir:",
+		newStatusCommand(),
+		newLogsCommand(),
+		newWakeCommand(),
+		newScaleCommand(),
+		newCallsCommand(),
+	)
 	addGroup(root, "Prepare objects for Kubernetes:",
 		newInjectCommand(),
 		newGenerateCommand(),

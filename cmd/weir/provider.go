@@ -55,9 +55,10 @@ type reloader interface {
 // created, not found by type assertion, so that the compiler notices a missing method.
 type backend struct {
 	provider  provider
-	cluster   cluster  // nil for the local provider
-	reloader  reloader // nil for Kubernetes
-	namespace string   // of functions that are called without one
+	logs      api.LogReader // nil if cluster reads them
+	cluster   cluster       // nil for the local provider
+	reloader  reloader      // nil for Kubernetes
+	namespace string        // of functions that are called without one
 }
 
 func newBackend(s *config, log *slog.Logger, out io.Writer) (backend, error) {
@@ -80,5 +81,5 @@ func localBackend(s *config, log *slog.Logger, out io.Writer) (backend, error) {
 	if err != nil {
 		return backend{}, err
 	}
-	return backend{provider: p, reloader: p, namespace: namespace}, nil
+	return backend{provider: p, logs: p, reloader: p, namespace: namespace}, nil
 }

@@ -45,6 +45,9 @@ func configure(out *logs.Writer) (*config, *slog.Logger, error) {
 	log := s.logger(out)
 	out.OnDropped = func(lines uint64) { log.Warn("log lines dropped: nobody has read stderr", "lines", lines) }
 	for name, meant := range settings.Unknown(s, prefix, settings.Environ(os.Environ())) {
+		if isClientVariable(name) {
+			continue
+		}
 		log.Warn("unknown setting ignored: see docs/CONFIG-WEIR.md", "variable", name, "meant", cmp.Or(meant, "?"))
 	}
 	return s, log, nil

@@ -200,7 +200,11 @@ func readPassword(file string) (string, error) {
 		return "", err
 	}
 	defer func() { _ = f.Close() }()
-	text, err := io.ReadAll(io.LimitReader(f, maxPassword+1))
+	return readPasswordFrom(f)
+}
+
+func readPasswordFrom(r io.Reader) (string, error) {
+	text, err := io.ReadAll(io.LimitReader(r, maxPassword+1))
 	switch {
 	case err != nil:
 		return "", err

@@ -45,6 +45,8 @@ type weir struct {
 	async      *async // nil if no store is configured
 	// passwordFile has the password if it was generated.
 	passwordFile string
+	// token logs in the commands on this machine. It is empty on Kubernetes.
+	token string
 
 	server *httpserver.Server // requests to functions, and the API
 	// servicePorts get the connections to the functions' own Services while no pod is ready.
@@ -59,6 +61,7 @@ type weir struct {
 func newWeir(s *config, log *slog.Logger, out *logs.Writer, traces tracing) (*weir, error) {
 	w := &weir{config: s, log: log}
 	w.generatePassword()
+	w.generateToken()
 	w.fleet = fleet.New(fleet.Config{Log: log, Probe: &fleet.Prober{Log: log}})
 	var err error
 	if w.backend, err = newBackend(s, log, out); err != nil {
@@ -80,7 +83,7 @@ func newWeir(s *config, log *slog.Logger, out *logs.Writer, traces tracing) (*we
 	apiConfig := api.Config{
 		Fleet: w.fleet, Scaler: w.provider, Log: log, Namespace: w.namespace, AsyncMaxBody: s.AsyncMaxBody,
 		Version: version, Commit: commit, Orchestration: s.Provider,
-		User: s.BasicAuthUser, Password: s.BasicAuthPassword, Hosts: append(w.ownHosts(), s.Release),
+		User: s.BasicAuthUser, Password: s.BasicAuthPassword, Token: w.token, Logs: w.logs, Hosts: append(w.ownHosts(), s.Release),
 		Explain: func(ref function.Ref) any { return w.autoscaler.Explain(ref) },
 	}
 	if w.cluster != nil {
@@ -183,6 +186,7 @@ func (w *weir) Listen() (err error) {
 // asynchronous calls, gateway, autoscaler, provider.
 func (w *weir) Run(drain, force context.Context) error {
 	defer w.scraper.Close()
+	defer w.recordInstance(drain)()
 	infra, stopInfra := context.WithCancel(context.Background())
 	defer stopInfra()
 	scaling, stopScaling := context.WithCancel(infra)

@@ -38,6 +38,8 @@ type Config struct {
 	Explain func(function.Ref) any
 	// Deployer creates and deletes functions. If nil, such requests get a 501.
 	Deployer Deployer
+	// Logs reads the logs of functions. The default is Deployer.
+	Logs LogReader
 	// Async returns the queue of asynchronous calls, or why it is not open. If nil, they are rejected.
 	Async func(context.Context) (Async, error)
 	// AsyncMaxBody limits the body of an asynchronous call, in bytes. 0 selects DefaultAsyncMaxBody.
@@ -49,6 +51,8 @@ type Config struct {
 	// User and Password protect all routes that are not public. Without a
 	// password, nobody may use them.
 	User, Password string
+	// Token is a second password of User, for the commands on this machine. May be empty.
+	Token string
 	// Hosts are the names of weir itself, with or without a port. No function is
 	// reachable by them.
 	Hosts []string
@@ -79,7 +83,10 @@ func New(g *gateway.Gateway, cfg Config) *API {
 	if cfg.Conflict == nil {
 		cfg.Conflict = func(string) string { return "" }
 	}
-	a := &API{cfg: cfg, gateway: g, closed: g.Dispatch().Context(), auth: newAuthenticator(cfg.User, cfg.Password),
+	if cfg.Logs == nil {
+		cfg.Logs = cfg.Deployer
+	}
+	a := &API{cfg: cfg, gateway: g, closed: g.Dispatch().Context(), auth: newAuthenticator(cfg.User, cfg.Password, cfg.Token),
 		own: map[function.Ref]bool{{Name: "localhost"}: true}, ownLocal: map[function.Ref]bool{}, logSlots: make(streamSlots, maxLogStreams)}
 	a.feed = statusFeed{api: a, slots: make(streamSlots, maxStreams)}
 	for _, host := range cfg.Hosts {

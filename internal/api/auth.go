@@ -16,16 +16,16 @@ const headerAuthorization = "Authorization"
 // address of a client: that of a reverse proxy, tunnel or browser on this machine
 // is a loopback address, wherever the request comes from.
 type authenticator struct {
-	// hasPassword: without a password, nobody is allowed.
-	hasPassword    bool
-	user, password [sha256.Size]byte // hashes
-	crossOrigin    *http.CrossOriginProtection
+	// Without a password and a token, nobody is allowed.
+	hasPassword, hasToken bool
+	user, password, token [sha256.Size]byte // hashes
+	crossOrigin           *http.CrossOriginProtection
 }
 
-func newAuthenticator(user, password string) authenticator {
+func newAuthenticator(user, password, token string) authenticator {
 	return authenticator{
-		hasPassword: password != "",
-		user:        sha256.Sum256([]byte(user)), password: sha256.Sum256([]byte(password)),
+		hasPassword: password != "", hasToken: token != "",
+		user: sha256.Sum256([]byte(user)), password: sha256.Sum256([]byte(password)), token: sha256.Sum256([]byte(token)),
 		crossOrigin: http.NewCrossOriginProtection(),
 	}
 }
@@ -55,13 +55,14 @@ func (a *authenticator) authorize(w http.ResponseWriter, r *http.Request) bool {
 	return true
 }
 
-// validCredentials always compares both hashes, which have a fixed length, so
+// validCredentials always compares all hashes, which have a fixed length, so
 // that its duration reveals nothing about user or password.
 func (a *authenticator) validCredentials(r *http.Request) bool {
 	user, password, given := r.BasicAuth()
 	u, p := sha256.Sum256([]byte(user)), sha256.Sum256([]byte(password))
-	same := subtle.ConstantTimeCompare(u[:], a.user[:]) & subtle.ConstantTimeCompare(p[:], a.password[:])
-	return a.hasPassword && given && same == 1
+	isUser := subtle.ConstantTimeCompare(u[:], a.user[:])
+	withPassword, withToken := isUser&subtle.ConstantTimeCompare(p[:], a.password[:]), isUser&subtle.ConstantTimeCompare(p[:], a.token[:])
+	return given && (a.hasPassword && withPassword == 1 || a.hasToken && withToken == 1)
 }
 
 // removePassword removes weir's own password from a request to a function. Other

@@ -26,6 +26,11 @@ type Deployer interface {
 	SaveSecret(ctx context.Context, s *types.Secret, update bool) error
 	RemoveSecret(ctx context.Context, namespace, name string) error
 
+	LogReader
+}
+
+// LogReader reads the logs of functions. Its errors are like those of a Deployer.
+type LogReader interface {
 	// Logs calls yield with the log lines of a function's pods. It returns at their end, or with
 	// r.Follow when ctx is canceled. If yield returns an error, Logs returns it.
 	Logs(ctx context.Context, r logs.Request, yield func(logs.Message) error) error

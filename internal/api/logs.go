@@ -12,6 +12,7 @@ import (
 
 	"github.com/openfaas/faas-provider/logs"
 
+	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/gateway"
 )
 
@@ -23,6 +24,10 @@ var errLogsDraining = errors.New("weir is shutting down; repeat the request")
 
 // showLogs writes the log lines of a function as JSON, one a line.
 func (a *API) showLogs(w http.ResponseWriter, r *request) {
+	if a.cfg.Logs == nil {
+		gateway.WriteText(w, http.StatusNotImplemented, "this WEIR_PROVIDER has no logs of functions")
+		return
+	}
 	query, err := parseLogsQuery(r.URL.Query())
 	if err != nil {
 		gateway.WriteText(w, http.StatusBadRequest, err.Error())
@@ -49,7 +54,7 @@ func (a *API) showLogs(w http.ResponseWriter, r *request) {
 	switch {
 	case err == nil || r.Context().Err() != nil:
 	case started:
-		_ = to.sendJSON(logs.Message{Name: ref.Name, Namespace: ref.Namespace, Timestamp: time.Now(), Text: "weir: the log ends here: " + err.Error()})
+		_ = to.sendJSON(logs.Message{Name: ref.Name, Namespace: ref.Namespace, Timestamp: time.Now(), Text: contract.LogEnd + err.Error()})
 	default:
 		writeProviderError(w, err)
 	}
@@ -121,7 +126,7 @@ func (a *API) readLogs(ctx context.Context, query logs.Request) (<-chan logs.Mes
 	messages, result := make(chan logs.Message), make(chan error, 1)
 	go func() {
 		defer close(messages)
-		result <- a.cfg.Deployer.Logs(ctx, query, func(m logs.Message) error {
+		result <- a.cfg.Logs.Logs(ctx, query, func(m logs.Message) error {
 			select {
 			case messages <- m:
 				return nil

@@ -66,7 +66,7 @@ var routes = []route{
 	{"/system/namespace/", getOrWrite, false, false, notImplemented("weir does not create namespaces: use kubectl create namespace, and add it to WEIR_NAMESPACE")},
 	{"/system/secrets", get, false, false, withDeployer((*API).listSecrets, secretsInstead)},
 	{"/system/secrets", writes, false, false, withDeployer((*API).changeSecret, secretsInstead)},
-	{"/system/logs", get, false, false, withDeployer((*API).showLogs, "weir reads logs of functions only on Kubernetes: with WEIR_PROVIDER=local, they are in the output of weir")},
+	{"/system/logs", get, false, false, (*API).showLogs},
 }
 
 // These texts say what to do without a Deployer.

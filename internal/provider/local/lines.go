@@ -25,6 +25,8 @@ const (
 type outputCopier struct {
 	out    io.Writer
 	prefix string
+	// record gets each line without the prefix and the line break.
+	record func(line string)
 
 	mu   sync.Mutex
 	last []string
@@ -52,9 +54,11 @@ type lineWriter struct {
 
 // Write implements io.Writer for one complete line. It ignores errors.
 func (w lineWriter) Write(line []byte) (int, error) {
+	text := strings.TrimSuffix(string(line), "\n")
+	w.record(text)
 	_, _ = w.out.Write(append([]byte(w.prefix), line...))
 	if w.keep {
-		w.remember(strings.TrimSuffix(string(line), "\n"))
+		w.remember(text)
 	}
 	return len(line), nil
 }

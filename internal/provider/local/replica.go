@@ -162,7 +162,7 @@ func (r *replica) runProcess() (output string, err error) {
 	}
 	defer cleanUp(tempDir)
 
-	copier := &outputCopier{out: p.cfg.Output, prefix: r.name + " | "}
+	copier := &outputCopier{out: p.cfg.Output, prefix: r.name + " | ", record: func(line string) { r.w.history.add(r.name, line) }}
 	listening := make(chan struct{})
 	message := "Listening on port: " + strconv.Itoa(ports.function)
 	start := &startup{r: r, began: time.Now(), given: ports.handler, ownPort: make(chan struct{}, 1)}

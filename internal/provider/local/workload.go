@@ -17,6 +17,7 @@ type workload struct {
 	p       *Provider
 	def     *definition
 	created time.Time
+	history logHistory // has its own lock
 
 	// want is the requested number of replicas. version changes with want and the definition.
 	want int
@@ -134,6 +135,7 @@ func (w *workload) isStarted(r *replica) bool {
 // stopAll stops all replicas of a deleted function.
 func (w *workload) stopAll() {
 	w.deleted = true
+	w.history.close()
 	w.p.requested -= w.want
 	w.want = 0
 	for len(w.active) > 0 {

@@ -1,0 +1,70 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"github.com/weir-run/weir/internal/client"
+)
+
+// packageDataDir is the WEIR_DATA_DIR of the packages' systemd unit, whose user has no home directory.
+const packageDataDir = "/var/lib/weir"
+
+// instanceDirs returns the directories in which a weir with this data directory records that it runs.
+// XDG_RUNTIME_DIR is not among them, because it differs between the terminals and the cron jobs of one user.
+func instanceDirs(dataDir string) (dirs []string) {
+	if state := os.Getenv("XDG_STATE_HOME"); filepath.IsAbs(state) {
+		dirs = append(dirs, filepath.Join(state, "weir"))
+	} else if home, err := os.UserHomeDir(); err == nil {
+		dirs = append(dirs, filepath.Join(home, ".local", "state", "weir"))
+	}
+	if dataDir != "" {
+		dirs = append(dirs, dataDir)
+	}
+	return dirs
+}
+
+// generateToken creates the password of the commands on this machine. It is recorded in place of the
+// user's password, and is worthless when this process has ended.
+func (w *weir) generateToken() {
+	if w.config.Provider == "local" {
+		w.token = rand.Text()
+	}
+}
+
+// recordInstance lets the commands on this machine find weir, until ctx is done or remove is called.
+func (w *weir) recordInstance(ctx context.Context) (remove func()) {
+	if w.token == "" {
+		return func() {}
+	}
+	instance := client.Instance{User: w.config.BasicAuthUser, Token: w.token}
+	instance.Listen, _ = netip.ParseAddrPort(w.listener.Addr().String()) // the address of a TCP listener
+	instance.Dir, _ = os.Getwd()                                         // only selects among several instances
+	var removers []func()
+	var errs []error
+	for _, dir := range instanceDirs(w.config.DataDir) {
+		if remove, err := instance.Record(dir); err != nil {
+			errs = append(errs, err)
+		} else {
+			removers = append(removers, remove)
+		}
+	}
+	if len(removers) == 0 {
+		if len(errs) == 0 {
+			errs = append(errs, errors.New("HOME is not set"))
+		}
+		w.log.Info("weir cannot record that it runs: weir status and the other commands need --url and the password", "error", errors.Join(errs...))
+	}
+	remove = sync.OnceFunc(func() {
+		for _, remove := range removers {
+			remove()
+		}
+	})
+	context.AfterFunc(ctx, remove) // another program may take the port while weir drains
+	return remove
+}
