@@ -76,3 +76,19 @@ func TestLinkerFlags(t *testing.T) {
 		}
 	}
 }
+
+// A new command of weir belongs in weirCommands of internal/watchdogmain.
+func TestFwatchdogKnowsCommandsOfWeir(t *testing.T) {
+	programtest.SkipIfShort(t)
+	weir := link(t, programtest.BuildFwatchdog(t), "weir")
+	completions := command(t, "", nil, programtest.BuildWeir(t), "__completeNoDesc", "")
+	commands := strings.Fields(completions[:strings.LastIndex(completions, ":")])
+	if len(commands) == 0 {
+		t.Fatalf("no commands in %q", completions)
+	}
+	for _, name := range commands {
+		if output, _ := runProgram(t, weir, []string{"fprocess=cat", "port=x"}, name); !strings.Contains(output, isFwatchdog) {
+			t.Errorf("weir %s:\n%s", name, output)
+		}
+	}
+}
