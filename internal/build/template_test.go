@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/weir-run/weir/test/programtest"
 )
 
 // The project's template is used even if it is broken: the built-in one would hide that.
@@ -39,5 +41,19 @@ func TestBuiltInTemplate(t *testing.T) {
 		if _, err := os.Stat(filepath.Join(sources, "template")); err == nil {
 			t.Errorf("%s: the build has written to the project", c.lang)
 		}
+	}
+}
+
+// faas-cli needs a copy of the template in the project.
+func TestCopyOfInprocTemplate(t *testing.T) {
+	programtest.SkipIfShort(t) // builds a Go program
+	t.Setenv("GOPROXY", "off")
+	sources := t.TempDir()
+	if err := os.CopyFS(filepath.Join(sources, "template"), os.DirFS(programtest.File("templates"))); err != nil {
+		t.Fatal(err)
+	}
+	write(t, sources, "stack.yaml", "functions:\n  hello: {lang: golang-inproc, handler: ./template/golang-inproc/function}\n")
+	if stack, output := buildProject(t, sources); output != "" || !strings.Contains(stack, "./handler") {
+		t.Errorf("%s\n%s", stack, output)
 	}
 }

@@ -120,7 +120,7 @@ func TestGoInstall(t *testing.T) {
 		t.Errorf("the handler has weir %q, want %s", got, tag)
 	}
 
-	// The build of its Dockerfile, as docs/TEMPLATES.md describes it.
+	// The template itself builds with the module, as in its Dockerfile.
 	context := t.TempDir()
 	if err := os.CopyFS(context, os.DirFS(programtest.File("templates/golang-inproc"))); err != nil {
 		t.Fatal(err)
