@@ -5,6 +5,7 @@
 //
 //	go run ./bench                                    compare with simple net/http programs
 //	go run ./bench -of-watchdog path/to/of-watchdog   also compare with of-watchdog
+//	go run ./bench -only sleep                        measure only handler_idle_timeout
 //	go run ./bench -only gateway                      measure only weir
 //	go run ./bench -only async                        measure only weir's async calls
 //	go run ./bench -only sidecar                      measure only fwatchdog observe
@@ -74,6 +75,8 @@ var cases = []struct {
 	{"fork classic", func(ctx context.Context, s settings, r *report) error { return fork(ctx, s, r, "classic") }},
 	{"large bodies", largeBodies},
 	{"size", size},
+	{"sleep wake-up", sleepWakeUp},
+	{"sleep memory", sleepMemory},
 	{"gateway throughput", gatewayThroughput},
 	{"gateway latency", gatewayLatency},
 	{"gateway waiting requests", gatewayWaiting},

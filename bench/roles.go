@@ -27,13 +27,14 @@ import (
 // fwatchdog and weir are compared with. `bench role NAME ADDR ARG...` runs one of them.
 var roles = map[string]func(addr string, args []string) error{
 	// Handlers.
-	"fixed":     func(addr string, _ []string) error { return fixedResponse(addr) },
-	"handler":   handler,
-	"delayed":   delayedHandler,
-	"async":     asyncHandler,
-	"slots":     slotsHandler,
-	"auto":      autoHandler,
-	"allocator": allocator,
+	"fixed":        func(addr string, _ []string) error { return fixedResponse(addr) },
+	"handler":      handler,
+	"delayed":      delayedHandler,
+	"slow-starter": slowStarter,
+	"async":        asyncHandler,
+	"slots":        slotsHandler,
+	"auto":         autoHandler,
+	"allocator":    allocator,
 	// Programs for comparison.
 	"reverseproxy": reverseProxy,
 	"lookup":       lookupProxy,

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/weir-run/weir/health"
@@ -36,10 +37,12 @@ func (w *Watchdog) startHandler() error {
 	}
 	stdout, childStdout, err := os.Pipe()
 	if err != nil {
+		closeFiles(childStdin, stdin)
 		return fmt.Errorf("handler's stdout: %w", err)
 	}
 	stderr, childStderr, err := os.Pipe()
 	if err != nil {
+		closeFiles(childStdin, stdin, stdout, childStdout)
 		return fmt.Errorf("handler's stderr: %w", err)
 	}
 	spec := process.Spec{
@@ -50,16 +53,12 @@ func (w *Watchdog) startHandler() error {
 		spec.Terminal, spec.Stdin = os.Stdin, os.Stdin
 	}
 	child, err := w.reaper.Start(spec)
-	for _, f := range []*os.File{childStdin, childStdout, childStderr} {
-		_ = f.Close()
-	}
+	closeFiles(childStdin, childStdout, childStderr)
 	if err != nil {
-		for _, f := range []*os.File{stdin, stdout, stderr} {
-			_ = f.Close()
-		}
+		closeFiles(stdin, stdout, stderr)
 		return err
 	}
-	w.child = child
+	w.child, w.handlerOutput = child, new(sync.WaitGroup)
 	w.childPID.Store(int64(child.Pid()))
 	w.stopForwarding = w.reaper.Forward(child)
 	w.copyOutput("stdout", stdout, w.stdout)
@@ -69,6 +68,12 @@ func (w *Watchdog) startHandler() error {
 		_ = stdin.Close()
 	}()
 	return nil
+}
+
+func closeFiles(files ...*os.File) {
+	for _, f := range files {
+		_ = f.Close()
+	}
 }
 
 // afterStart is called when requests can be served.
@@ -102,27 +107,32 @@ func (w *Watchdog) monitorHandler(ctx context.Context) <-chan error {
 	if w.cfg.Mode != ModeHTTP {
 		return exit
 	}
-	go func() {
-		err := w.awaitListening(ctx)
-		if err == nil {
-			w.health.Set(health.Serving)
-			w.startup.open()
-			if w.portFinder != nil {
-				go w.portFinder.watch(ctx)
-			}
-			w.afterStart()
-			err = w.awaitExit(ctx)
-		}
-		if ctx.Err() == nil {
+	w.monitor.Go(func() {
+		if err := w.superviseHandler(ctx); ctx.Err() == nil {
 			exit <- err
 		}
-	}()
+	})
 	return exit
 }
 
-func (w *Watchdog) awaitListening(ctx context.Context) error {
+// superviseHandler returns when the handler has exited by itself, or ctx is done.
+func (w *Watchdog) superviseHandler(ctx context.Context) error {
+	started := time.Now()
+	if err := w.awaitListening(ctx, maxProbeInterval); err != nil {
+		return err
+	}
+	w.health.Set(health.Serving)
+	w.startup.open()
+	w.afterStart()
+	if w.sleeper != nil {
+		return w.sleepAndWake(ctx, started)
+	}
+	return w.awaitExit(ctx)
+}
+
+func (w *Watchdog) awaitListening(ctx context.Context, maxInterval time.Duration) error {
 	start, nextHint := time.Now(), startHintDelay
-	for interval := minProbeInterval; ; interval = min(2*interval, maxProbeInterval) {
+	for interval := minProbeInterval; ; interval = min(2*interval, maxInterval) {
 		err := w.probeHandler(ctx)
 		if err == nil {
 			return nil
@@ -177,7 +187,15 @@ func (w *Watchdog) exitError() error {
 
 // awaitExit returns when the handler has exited. If the child exits with code 0, but a
 // process that it has started accepts connections, that process is the handler.
+// Meanwhile it looks for a better port.
 func (w *Watchdog) awaitExit(ctx context.Context) error {
+	if w.portFinder != nil {
+		ctx, cancel := context.WithCancel(ctx)
+		var watching sync.WaitGroup
+		defer watching.Wait()
+		defer cancel()
+		watching.Go(func() { w.portFinder.watch(ctx) })
+	}
 	select {
 	case <-ctx.Done():
 		return ctx.Err()

@@ -252,7 +252,7 @@ func (c *clock) explain(err error) error {
 	timedOut, canceled := errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled)
 	stall := httpserver.Stalled(c.response)
 	switch {
-	case errors.Is(err, errNotListening):
+	case errors.Is(err, errNotListening), errors.Is(err, errWakeFailed):
 		return err
 	case stall > 0 && (timedOut || canceled):
 		return limit{name: "client_timeout", value: stall}

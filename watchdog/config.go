@@ -61,6 +61,7 @@ type Config struct {
 	HealthcheckInterval time.Duration `envconfig:"healthcheck_interval" derived:"the smaller of 'write_timeout' and 5s" desc:"How long new connections are still accepted after SIGTERM, while '/_/ready' returns 503."`
 	ShutdownTimeout     time.Duration `envconfig:"shutdown_timeout" derived:"'write_timeout' if it is set, else the longest of 30s, 'exec_timeout' and 'read_timeout'" desc:"How long requests may take to finish after 'healthcheck_interval'; then the handler gets SIGTERM, and they are aborted at the latest after 'kill_grace'."`
 	KillGrace           time.Duration `envconfig:"kill_grace" default:"5s" modes:"streaming, serializing, http, classic" desc:"Time between SIGTERM and SIGKILL to the handler's processes."`
+	HandlerIdleTimeout  time.Duration `envconfig:"handler_idle_timeout" default:"off" modes:"http" desc:"Stop the handler after this time without requests, and start it again for the next one. Health checks and scrapes do not count as requests. 'off' or 0 keeps it running."`
 	// unset has the timeouts that were not set. One counts as set when a program assigns another
 	// value to its field.
 	unset defaultTimeouts `ignored:"true"`

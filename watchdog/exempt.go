@@ -88,6 +88,11 @@ func isProbe(rw http.ResponseWriter) bool {
 // ordinary request from then on. So a forged User-Agent gains few slots, and a real probe is never
 // worse off than other requests.
 func (w *Watchdog) serveProbe(ww *response, r *http.Request, arrival time.Time) bool {
+	if !w.sleeper.beginProbe() {
+		answerProbe(ww, r)
+		return true
+	}
+	defer w.sleeper.endProbe()
 	allowed := max(minProbes, w.resources.RequestLimit().Max()-w.limiter.Running())
 	if r.Header[contract.HeaderPeer] != nil {
 		allowed = min(allowed-1, maxProxiedProbes)
@@ -114,14 +119,14 @@ func (w *Watchdog) serveProbe(ww *response, r *http.Request, arrival time.Time) 
 // awaitStartup lets a probe wait until the handler accepts connections. In the startup gate, the resource guard
 // would count it.
 func (w *Watchdog) awaitStartup(r *http.Request, arrival time.Time) error {
-	if w.startup == nil || w.startup.opened.Load() {
+	if w.startup == nil || w.startup.first.finished() {
 		return nil
 	}
 	deadline := wait.Earlier(arrival.Add(w.readyPathTimeout()), after(arrival, requestTimeout(r)))
 	timer := time.NewTimer(time.Until(deadline))
 	defer timer.Stop()
 	select {
-	case <-w.startup.done:
+	case <-w.startup.first.done:
 		return nil
 	case <-timer.C:
 		return errNotListening

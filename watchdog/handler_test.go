@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -64,7 +65,7 @@ func TestHeadersTooLargeForAProcess(t *testing.T) {
 // the handler to exit.
 func TestLastOutputIsCopiedBeforeTheEnd(t *testing.T) {
 	t.Parallel()
-	w := &Watchdog{cfg: Config{KillGrace: programtest.WaitTimeout}, reaper: process.NewReaper(false), stopForwarding: func() {}}
+	w := &Watchdog{cfg: Config{KillGrace: programtest.WaitTimeout}, reaper: process.NewReaper(false), stopForwarding: func() {}, handlerOutput: new(sync.WaitGroup)}
 	defer w.reaper.Close()
 	var err error
 	if w.child, err = w.reaper.Start(process.Spec{Path: "/bin/true"}); err != nil {

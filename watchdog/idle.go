@@ -1,8 +1,14 @@
 package watchdog
 
 import (
+	"context"
 	"net/http"
+	"runtime"
+	"runtime/debug"
+	runtimemetrics "runtime/metrics"
 	"time"
+
+	"github.com/weir-run/weir/internal/wait"
 )
 
 // releaseDelay is the time without scrapes and requests after which the memory of a scrape is
@@ -25,4 +31,36 @@ func (w *Watchdog) releaseAfterScrapes(metrics http.Handler) http.Handler {
 		metrics.ServeHTTP(rw, r)
 		timer.Reset(releaseDelay)
 	})
+}
+
+const (
+	// trimDelay keeps the release of memory out of the way of a request that follows a stop at once.
+	trimDelay = 20 * time.Millisecond
+	// trimInterval is the interval of checks whether there is memory to release.
+	trimInterval = 500 * time.Millisecond
+	// Memory is released again after trimGarbage was allocated, by about five scrapes, or after trimGoroutines
+	// have ended, as they do with the connections of clients.
+	trimGarbage    = 1 << 20
+	trimGoroutines = 16
+)
+
+// keepMemoryLow returns all unused memory to the operating system until ctx is done. The runtime alone would
+// keep the heap of the last load for minutes, and then let scrapes fill 8 MB.
+func keepMemoryLow(ctx context.Context) {
+	allocated := []runtimemetrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
+	var due uint64
+	goroutines := 0
+	for pause := trimDelay; wait.For(ctx, pause) == nil; pause = trimInterval {
+		runtimemetrics.Read(allocated)
+		total, running := allocated[0].Value.Uint64(), runtime.NumGoroutine()
+		if goroutines = max(goroutines, running); total < due && goroutines-running < trimGoroutines {
+			continue
+		}
+		due, goroutines = total+trimGarbage, running
+		runtime.GC() // a sync.Pool is empty after two collections
+		debug.FreeOSMemory()
+		if ctx.Err() == nil {
+			releaseStartupMemory()
+		}
+	}
 }

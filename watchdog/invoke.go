@@ -66,6 +66,10 @@ func (w *Watchdog) fail(ww *response, r *http.Request, err error) {
 		w.reject(ww, r, http.StatusServiceUnavailable, contract.RejectQueue, body)
 		return
 	}
+	if errors.Is(err, errWakeFailed) {
+		w.reject(ww, r, status, contract.RejectHandler, body)
+		return
+	}
 	if errors.Is(err, proxy.ErrUnreachable) { // the handler has not received the request
 		w.refused.Store(true)
 		w.reject(ww, r, status, contract.RejectHandler, body)
@@ -87,6 +91,8 @@ func (w *Watchdog) errorResponse(err error) (status int, body string) {
 		exit    *fork.ExitError
 	)
 	switch {
+	case errors.Is(err, errWakeFailed):
+		return http.StatusBadGateway, err.Error() + "\n"
 	case errors.Is(err, context.Canceled):
 		return contract.StatusClientClosed, ""
 	case errors.Is(err, context.DeadlineExceeded):

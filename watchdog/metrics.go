@@ -75,6 +75,10 @@ var families = []family{
 	{contract.MetricReady, "gauge", "", "1 if /_/ready returns 200. The response of the function's ready_path is ignored."},
 	{contract.MetricCPUSeconds, "counter", "", "CPU seconds of the container, from its cgroup; outside a container, CPU seconds of the watchdog and the handler."},
 	{contract.MetricLogLinesDropped, "counter", "", "Log lines, including those of the handler, that were dropped because nobody read them."},
+	{contract.MetricAsleep, "gauge", "", "1 from when the handler is stopped for being idle until it serves again. This and the next three exist only with `handler_idle_timeout`."},
+	{contract.MetricSleeps, "counter", "", "Times that the handler was stopped for being idle."},
+	{contract.MetricWakes, "counter", "result", "Starts of a sleeping handler: `ok` or `failed`."},
+	{contract.MetricWakeSeconds, "histogram", "", "Seconds that the successful ones took."},
 }
 
 func help(name string) string {

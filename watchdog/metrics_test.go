@@ -3,6 +3,7 @@ package watchdog
 import (
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -37,7 +38,10 @@ func TestDocsOfMetrics(t *testing.T) {
 
 func TestMetricsMatchTheTable(t *testing.T) {
 	t.Parallel()
-	w := startInproc(t, func(w http.ResponseWriter, r *http.Request) {}, "max_inflight=auto:8", "max_queue=1")
+	handler := httptest.NewServer(http.NotFoundHandler())
+	defer handler.Close()
+	w := start(t, mustConfig(t, ModeHTTP, "port=0", "metrics_port=0", "healthcheck_interval=0", "TMPDIR="+t.TempDir(),
+		"fprocess=sleep 1000", "upstream_url="+handler.URL, "handler_idle_timeout=1h", "max_inflight=auto:8", "max_queue=1"))
 	get(t, w.url)
 	_, page := get(t, w.metrics)
 	parser := expfmt.NewTextParser(model.LegacyValidation)

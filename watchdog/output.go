@@ -55,14 +55,12 @@ func (w *Watchdog) copyOutput(stream string, from *os.File, to io.Writer) {
 			return append(append(dst, line...), '\n')
 		}
 	}
-	w.handlerOutput.Add(1)
-	go func() {
-		defer w.handlerOutput.Done()
+	w.handlerOutput.Go(func() {
 		defer from.Close()
 		if err := process.CopyLines(w.output(stream, to), from, w.cfg.LogBufferSize, format); err != nil {
 			w.log.printf("read the handler's %s: %v", stream, err)
 		}
-	}()
+	})
 }
 
 // prefixesOutput reports whether the handler's lines get date, time and stream as text.

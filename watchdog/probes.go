@@ -31,9 +31,9 @@ func (w *Watchdog) ready(r *http.Request) (status int, reason string) {
 		return status, reason
 	}
 	if w.cfg.ReadyPath == "" {
-		return w.checkHandler(r.Context())
+		return w.unlessAsleep(r.Context(), w.checkHandler)
 	}
-	return w.readyPath.status(r.Context())
+	return w.unlessAsleep(r.Context(), w.readyPath.status)
 }
 
 // checkHandler returns 503 if the handler of mode http accepts no connections.
@@ -102,6 +102,14 @@ func (c *readyPathCheck) status(ctx context.Context) (int, string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.code, "ready_path responded with " + strconv.Itoa(c.code)
+}
+
+// freshStatus is status without the reuse of an earlier response.
+func (c *readyPathCheck) freshStatus(ctx context.Context) (int, string) {
+	c.mu.Lock()
+	c.updated = time.Time{}
+	c.mu.Unlock()
+	return c.status(ctx)
 }
 
 func (c *readyPathCheck) request(done chan struct{}) {
@@ -184,7 +192,7 @@ func (w *Watchdog) logReadiness(ctx context.Context) {
 			if w.health.State() == health.Serving {
 				status, reason := w.capacity()
 				if status == http.StatusOK && w.refused.Load() {
-					status, reason = w.checkHandler(ctx)
+					status, reason = w.unlessAsleep(ctx, w.checkHandler)
 				}
 				l.observe(now, status, reason)
 			}

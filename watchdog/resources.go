@@ -65,8 +65,11 @@ func (w *Watchdog) newResources() *resources {
 	g.HandlerPID = func() int { return int(w.childPID.Load()) }
 	g.Load = func() resource.Load {
 		if g.startup != nil && !g.startup.opened.Load() {
-			g.finished.Store(0) // these requests have not reached the handler
-			return resource.Load{}
+			if !g.startup.first.finished() {
+				g.finished.Store(0) // these requests have not reached the handler
+				return resource.Load{}
+			}
+			return resource.Load{Finished: g.finished.Load()} // the handler sleeps
 		}
 		running := g.running()
 		if running > 1 {

@@ -281,7 +281,7 @@ func checkSettings(cfg *Config, used map[string]settings.Variable, invalid []*Co
 
 // distinctive are settings that a handler hardly has too. Names that are similar to them are
 // reported even with capitals; other capitals, such as LOG_LEVEL, are for the handler.
-var distinctive = []string{"fprocess", "upstream_url", "exec_timeout", "max_inflight", "max_queue", "queue_timeout"}
+var distinctive = []string{"fprocess", "upstream_url", "exec_timeout", "max_inflight", "max_queue", "queue_timeout", "handler_idle_timeout"}
 
 // misspelledSettings returns the variables that are probably meant as settings, but are
 // none, with the name of the most similar setting or "".

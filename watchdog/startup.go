@@ -21,37 +21,82 @@ const minStartupWaiters = 1000
 var errNotListening = errors.New("the handler does not accept connections yet")
 
 // startupGate makes requests wait until the handler accepts connections. They hold a
-// slot while they wait. The resource guard counts them only after that.
+// slot while they wait. The resource guard counts them only after that. The gate closes again
+// when the handler goes to sleep.
 type startupGate struct {
 	resources *resources
 	opened    atomic.Bool
-	failed    atomic.Bool   // the handler will not start
-	done      chan struct{} // closed when opened or failed
-	once      sync.Once
+	failed    atomic.Bool // the handler will not start
 	max       int64
+
+	first   *startAttempt
+	mu      sync.Mutex
+	attempt *startAttempt // that requests wait for; finished if opened is true
 
 	leaving sync.Mutex // one request leaves at a time
 	waiting atomic.Int64
 }
 
+// startAttempt is one start of the handler.
+type startAttempt struct {
+	wanted chan struct{} // has a value once a request has waited for it
+	done   chan struct{} // closed when it has succeeded or failed
+	err    error         // for the waiting requests; valid once done is closed
+}
+
+func newStartAttempt() *startAttempt {
+	return &startAttempt{wanted: make(chan struct{}, 1), done: make(chan struct{})}
+}
+
+func (a *startAttempt) finished() bool {
+	select {
+	case <-a.done:
+		return true
+	default:
+		return false
+	}
+}
+
 func newStartupGate(maxWaiting int, resources *resources) *startupGate {
-	return &startupGate{done: make(chan struct{}), max: int64(maxWaiting), resources: resources}
+	first := newStartAttempt()
+	return &startupGate{first: first, attempt: first, max: int64(maxWaiting), resources: resources}
+}
+
+func (g *startupGate) current() *startAttempt {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.attempt
 }
 
 func (g *startupGate) open() {
-	g.once.Do(func() {
-		if !g.failed.Load() {
-			g.resources.sampleNow() // what the handler holds before its first request
-		}
-		g.opened.Store(true)
-		close(g.done)
-	})
+	if !g.failed.Load() {
+		g.resources.sampleNow() // what the handler holds before its first request
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !g.opened.Swap(true) {
+		close(g.attempt.done)
+	}
 }
 
-// fail lets all requests pass, so that they get the error of the missing handler.
+// fail lets all requests pass from now on, so that they get the error of the missing handler.
 func (g *startupGate) fail() {
 	g.failed.Store(true)
 	g.open()
+}
+
+// close makes further requests wait for the next start. Those that wait now get err.
+func (g *startupGate) close(err error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.failed.Load() {
+		return
+	}
+	if !g.opened.Swap(false) {
+		g.attempt.err = err
+		close(g.attempt.done)
+	}
+	g.attempt = newStartAttempt()
 }
 
 // wrap returns a runner that waits for the gate and then calls next. A request waits at
@@ -95,15 +140,20 @@ func (g *startupGate) wait(ctx context.Context, deadline time.Time) error {
 		defer timer.Stop()
 		timeout = timer.C
 	}
+	attempt := g.current()
 	select {
-	case <-g.done:
+	case attempt.wanted <- struct{}{}:
+	default:
+	}
+	select {
+	case <-attempt.done:
 	case <-timeout:
 		return context.DeadlineExceeded
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	if g.failed.Load() {
-		return nil
+	if attempt.err != nil || g.failed.Load() {
+		return attempt.err
 	}
 	// The resource guard determines how many of the waiting requests may start.
 	return g.resources.retryWhileMeasuring(ctx, func(maxRunning int) error {

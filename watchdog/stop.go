@@ -15,6 +15,8 @@ func (w *Watchdog) hasDescendants() bool { return w.reaper.Running() }
 // closed first, so that no client takes the end of a process for the end of its response.
 func (w *Watchdog) stop(err error) {
 	w.closeServers()
+	w.monitor.Wait()
+	w.reaper.SpareNone()
 	w.stopHandler(err)
 	ctx, cancel := context.WithTimeout(context.Background(), abortTime)
 	defer cancel()
@@ -28,7 +30,12 @@ func (w *Watchdog) stopHandler(err error) {
 	if !w.killAt.IsZero() {
 		grace = time.Until(w.killAt)
 	}
-	if w.reaper.Stop(grace, w.kill) && !errors.Is(err, ErrKilled) {
+	w.stopProcesses(grace, errors.Is(err, ErrKilled))
+}
+
+// stopProcesses is stopHandler with the time until SIGKILL. If that is expected, it is not logged.
+func (w *Watchdog) stopProcesses(grace time.Duration, expectKill bool) {
+	if w.reaper.Stop(grace, w.kill) && !expectKill {
 		w.log.printf("the handler still runs %s after SIGTERM (kill_grace): killing it", w.cfg.KillGrace)
 	}
 	if w.child == nil {
@@ -36,8 +43,10 @@ func (w *Watchdog) stopHandler(err error) {
 	}
 	<-w.child.Done()
 	w.stopForwarding()
-	copied := make(chan struct{})
-	go func() { w.handlerOutput.Wait(); close(copied) }()
+	w.child = nil
+	w.childPID.Store(0)
+	output, copied := w.handlerOutput, make(chan struct{})
+	go func() { output.Wait(); close(copied) }()
 	select {
 	case <-copied:
 	case <-time.After(outputTimeout):

@@ -40,6 +40,7 @@ func (c *Config) check(report reportFunc) {
 	c.checkTimes(report)
 	c.checkQueue(report)
 	c.checkProbePaths(report)
+	c.checkSleep(report)
 	if c.MinDisk != (Threshold{}) && c.DiskPath == "" {
 		report("disk_path", "", "a directory, unless min_disk is off")
 	}
@@ -170,7 +171,7 @@ func (c *Config) checkTimes(report reportFunc) {
 		{"read_timeout", c.ReadTimeout}, {"write_timeout", c.WriteTimeout}, {"exec_timeout", c.ExecTimeout},
 		{"client_timeout", c.ClientTimeout},
 		{"healthcheck_interval", c.HealthcheckInterval}, {"shutdown_timeout", c.ShutdownTimeout}, {"kill_grace", c.KillGrace},
-		{"queue_timeout", c.QueueTimeout}, {"stuck_timeout", c.StuckTimeout},
+		{"queue_timeout", c.QueueTimeout}, {"stuck_timeout", c.StuckTimeout}, {"handler_idle_timeout", c.HandlerIdleTimeout},
 	} {
 		if t.d < 0 || t.d > maxDuration {
 			report(t.name, t.d.String(), "a duration that is not negative")

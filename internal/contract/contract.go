@@ -152,4 +152,8 @@ const (
 	MetricReady           = "watchdog_ready"
 	MetricCPUSeconds      = "watchdog_cpu_seconds_total"
 	MetricLogLinesDropped = "watchdog_log_lines_dropped_total"
+	MetricAsleep          = "watchdog_handler_asleep"
+	MetricSleeps          = "watchdog_handler_sleeps_total"
+	MetricWakes           = "watchdog_handler_wakes_total"
+	MetricWakeSeconds     = "watchdog_handler_wake_seconds"
 )

@@ -9,13 +9,15 @@ import (
 
 const (
 	// HeaderMonitor marks a request that a gateway has not counted, so that fwatchdog does not count it either. In
-	// a response it means that the gateway has answered in place of the function.
+	// a response it means that the gateway has answered in place of the function, or fwatchdog in place of a sleeping handler.
 	HeaderMonitor = "X-Weir-Monitor"
 	// HeaderScrape identifies programs that contain Prometheus' scraper, such as the distributions of
 	// the OpenTelemetry Collector. Each has another User-Agent.
 	HeaderScrape = "X-Prometheus-Scrape-Timeout-Seconds"
 	// GRPCHealthPath is the method that gRPC probes call.
 	GRPCHealthPath = "/grpc.health.v1.Health/Check"
+	// GRPCServing is an uncompressed message of two bytes: a HealthCheckResponse with the status SERVING.
+	GRPCServing = "\x00\x00\x00\x00\x02\x08\x01"
 )
 
 // monitorAgents are the beginnings of the User-Agents of monitors.

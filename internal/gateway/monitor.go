@@ -20,8 +20,6 @@ import (
 const (
 	// monitorBody is a comment in Prometheus' text format, so a scrape succeeds without samples.
 	monitorBody = "# OK: weir answers for this function until a pod runs\n"
-	// grpcServing is an uncompressed message of two bytes: a HealthCheckResponse with the status SERVING.
-	grpcServing = "\x00\x00\x00\x00\x02\x08\x01"
 )
 
 // isMonitor reports whether r is a health check or scrape. target is the raw path and query that the function gets.
@@ -85,7 +83,7 @@ func (inv *invocation) answerMonitor(state error) {
 		h.Set(contract.HeaderMonitor, "starting")
 	}
 	if inv.r.Method == http.MethodPost {
-		grpccall.Succeed(inv.w, grpcServing)
+		grpccall.Succeed(inv.w, contract.GRPCServing)
 		return
 	}
 	h.Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")

@@ -75,3 +75,21 @@ func IsControllingTerminal(f *os.File) bool {
 	})
 	return err == nil && controlling
 }
+
+// TakeTerminal makes this process the foreground job again, after the child that had f as its
+// Spec.Terminal has exited. Otherwise Ctrl-C would reach nobody.
+func TakeTerminal(f *os.File) {
+	conn, err := f.SyscallConn()
+	if err != nil {
+		return
+	}
+	_ = conn.Control(func(fd uintptr) {
+		if unix.IoctlSetPointerInt(int(fd), unix.TIOCSPGRP, syscall.Getpgrp()) == nil {
+			// The next child would inherit that they are ignored, but not that they are caught.
+			signal.Notify(terminalSignals, syscall.SIGTTIN, syscall.SIGTTOU)
+		}
+	})
+}
+
+// terminalSignals is never read.
+var terminalSignals = make(chan os.Signal, 1)

@@ -45,8 +45,10 @@ type Reaper struct {
 	orphaned []*Child // reaped, but their group still has processes
 	null     *os.File
 	closed   bool
+	spared   []int // the process groups of SpareExisting
 
-	terminated map[int]bool // the targets of kill(2) by which daemons have received SIGTERM
+	terminating sync.Mutex
+	terminated  map[int]bool // the targets of kill(2) by which daemons have received SIGTERM
 }
 
 // NewReaper starts the loop. If orphans is true, it also reaps children of this

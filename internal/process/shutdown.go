@@ -27,10 +27,43 @@ func (r *Reaper) daemons() []proc {
 		return nil
 	}
 	self, output, children := os.Getpid(), []pipeID{ownPipe(1), ownPipe(2)}, r.all()
-	found := withDescendants(allProcesses(), func(p proc) bool { return p.parent == self && !pipeAt(p.pid, 0).in(output...) })
+	all := allProcesses()
+	spared := r.sparedGroups(all)
+	found := withDescendants(all, func(p proc) bool {
+		return p.parent == self && !slices.Contains(spared, p.group) && !pipeAt(p.pid, 0).in(output...)
+	})
 	return slices.DeleteFunc(found, func(p proc) bool {
 		return slices.ContainsFunc(children, func(c *Child) bool { return c.pid == p.group })
 	})
+}
+
+// SpareExisting makes Running, Terminate and Stop ignore the daemons that run now, and their process
+// groups, until SpareNone is called. They were started by the script that has executed this program,
+// so nothing would start them again.
+func (r *Reaper) SpareExisting() {
+	daemons := r.daemons()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, p := range daemons {
+		r.spared = append(r.spared, p.group)
+	}
+}
+
+// SpareNone undoes SpareExisting.
+func (r *Reaper) SpareNone() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.spared = nil
+}
+
+// sparedGroups forgets the groups that have ended, because their IDs may be used again.
+func (r *Reaper) sparedGroups(all []proc) []int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.spared = slices.DeleteFunc(r.spared, func(group int) bool {
+		return len(all) > 0 && !slices.ContainsFunc(all, func(p proc) bool { return p.group == group })
+	})
+	return slices.Clone(r.spared)
 }
 
 // Running reports whether a child, a process of its group or a daemon runs.
@@ -41,7 +74,7 @@ func (r *Reaper) Running() bool {
 }
 
 // Terminate calls Terminate for all children, and sends SIGTERM to the daemons that they have
-// started. No process group gets it twice. Terminate and Stop must not be called concurrently.
+// started. No process group gets it twice.
 func (r *Reaper) Terminate() {
 	daemons := r.daemons()
 	for _, c := range r.all() {
@@ -55,6 +88,8 @@ func (r *Reaper) Terminate() {
 func (c *Child) Interrupted() bool { return c.interrupted.Load() }
 
 func (r *Reaper) terminateDaemons(daemons []proc) {
+	r.terminating.Lock()
+	defer r.terminating.Unlock()
 	own := syscall.Getpgrp()
 	for _, p := range daemons {
 		target := -p.group
@@ -102,6 +137,9 @@ func (r *Reaper) Stop(grace time.Duration, abort <-chan struct{}) (killed bool) 
 		_ = c.Kill() // fails if the group has exited
 	}
 	stopping.Wait()
+	r.terminating.Lock()
+	clear(r.terminated) // the processes of a later Start may get the same IDs
+	r.terminating.Unlock()
 	return killed || stubborn.Load() && !aborted()
 }
 

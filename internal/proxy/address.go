@@ -17,6 +17,13 @@ func (p *Proxy) Address() (network, address string) {
 	return p.network, p.address
 }
 
+// Reset is called when the server is replaced by another at the same address. No existing connection
+// gets another request.
+func (p *Proxy) Reset() {
+	_, address := p.Address()
+	p.SetAddress(address)
+}
+
 // SetAddress sends all further requests to address, which is host:port. Running requests
 // continue, but their connections are not used again.
 func (p *Proxy) SetAddress(address string) {

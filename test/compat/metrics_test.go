@@ -26,7 +26,8 @@ import (
 var rareMetrics = []string{"weir_monitor_requests_total", "weir_pod_refusals_total", "weir_repeats_total", "weir_scale_decisions_total", "weir_starting_pages_total"}
 
 // checkMetrics lists the metrics of programs that have been used, with their types and labels.
-func checkMetrics(t *testing.T, urls map[string]string) {
+// programs has their names by the URL of their metrics.
+func checkMetrics(t *testing.T, programs map[string]string) {
 	const list = "testdata/metrics.txt"
 	released, today := readList(t, list), surface{}
 	addRareMetrics(t, today)
@@ -35,7 +36,7 @@ func checkMetrics(t *testing.T, urls map[string]string) {
 	today.add("fwatchdog %s", contract.MetricObserverPeer)
 	// Some series appear a moment after the response that causes them.
 	for deadline := time.Now().Add(programtest.WaitTimeout); ; time.Sleep(20 * time.Millisecond) {
-		for program, url := range urls {
+		for url, program := range programs {
 			scrape(t, today, program, url)
 		}
 		if len(released.without(today)) == 0 || time.Now().After(deadline) {

@@ -41,10 +41,12 @@ func TestRunningPrograms(t *testing.T) {
 	s.see("GET", "/_/ready", "")
 	s.see("POST", "/", "marshal_request", withBody("x"))
 
+	sleeping := programtest.StartWatchdog(t, "mode=http", "fprocess=sleep 1000", "upstream_url="+handler.URL, "handler_idle_timeout=1h").Ready()
+
 	s.mu.Lock()
 	check(t, "testdata/responses.txt", s.lines)
 	s.mu.Unlock()
-	checkMetrics(t, map[string]string{"weir": weir.MetricsURL, "fwatchdog": watchdog.MetricsURL})
+	checkMetrics(t, map[string]string{weir.MetricsURL: "weir", watchdog.MetricsURL: "fwatchdog", sleeping.MetricsURL: "fwatchdog"})
 }
 
 const stack = `functions:
