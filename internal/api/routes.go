@@ -86,8 +86,8 @@ type request struct {
 	// name is what follows the route's path, up to the next slash or the query.
 	// rest is the remaining path and query, unchanged.
 	name, rest string
-	// prefix is /function/ and the name, if that is the route.
-	prefix string
+	// prefix is zero except for the route of functionPath.
+	prefix gateway.Prefix
 	// entry is the function, if the route names one.
 	entry *fleet.Entry
 }
@@ -101,15 +101,20 @@ func (t *route) match(target string) (name, rest string, ok bool) {
 	if !strings.HasSuffix(t.path, "/") {
 		return "", after, after == "" || after[0] == '?'
 	}
-	end := strings.IndexAny(after, "/?")
-	if end < 0 {
-		end = len(after)
-	}
-	name, rest = after[:end], after[end:]
+	name, rest = cutName(after)
 	if !t.subpaths && strings.HasPrefix(rest, "/") {
 		return "", "", false
 	}
 	return name, rest, true
+}
+
+// cutName splits a raw path and query before the first slash or the query.
+func cutName(s string) (name, rest string) {
+	end := strings.IndexAny(s, "/?")
+	if end < 0 {
+		end = len(s)
+	}
+	return s[:end], s[end:]
 }
 
 func (t *route) allows(method string) bool {
@@ -137,6 +142,16 @@ func hasRoute(r *http.Request, target string) bool {
 	for i := range routes {
 		t := &routes[i]
 		if _, _, ok := t.match(target); ok && (t.allows(r.Method) || t.answersPreflight(r)) {
+			return true
+		}
+	}
+	return false
+}
+
+// hasPath reports whether a route has the target, with any method.
+func hasPath(target string) bool {
+	for i := range routes {
+		if _, _, ok := routes[i].match(target); ok {
 			return true
 		}
 	}
@@ -181,7 +196,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		req.name, req.rest = name, rest
 		if t.path == functionPath {
-			req.prefix = target[:len(target)-len(rest)]
+			req.prefix = gateway.Prefix{Path: target[:len(target)-len(rest)], HasRoute: hasPath}
 		}
 		if !a.handleUnsynced(w, r, target) {
 			t.handle(a, w, req)
@@ -194,6 +209,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		gateway.WriteText(w, http.StatusMethodNotAllowed, "method not allowed; use "+strings.Join(allow, ", "))
 	case a.handleUnsynced(w, r, target):
 	case strings.HasPrefix(target, protectedPrefix) && !a.auth.authorize(w, r):
+	case a.redirectToReferer(w, r, target):
 	default:
 		gateway.WriteText(w, http.StatusNotFound, a.noRouteText(r))
 	}

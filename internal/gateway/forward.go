@@ -32,8 +32,8 @@ type invocation struct {
 	start             time.Time
 	headerValues      [5]string // memory for the header values, so that setRequestHeaders allocates less
 
-	// prefix is the part of the client's path that the function does not get.
-	prefix string
+	prefix Prefix
+
 	// viaService: the client has connected to the function's own Service.
 	viaService bool
 	// standIn: weir has answered a monitor in place of the function, or sent the starting page.
@@ -71,14 +71,15 @@ type invocation struct {
 }
 
 // Serve forwards a request to a function and writes the response. path is the raw path and query that the
-// function gets; it may be empty. prefix is what precedes it: /function/NAME, or "" if the Host names the function.
-// Health checks, and preflights for a function with Spec.CORS, are answered here. Serve panics with
-// http.ErrAbortHandler to close the client's connection before the response is complete.
-func (g *Gateway) Serve(w http.ResponseWriter, r *http.Request, e *fleet.Entry, prefix, path string) {
+// function gets; it may be empty. Health checks, and preflights for a function with Spec.CORS, are answered
+// here. Serve panics with http.ErrAbortHandler to close the client's connection before the response is complete.
+func (g *Gateway) Serve(w http.ResponseWriter, r *http.Request, e *fleet.Entry, prefix Prefix, path string) {
 	switch {
 	case ServeHealthCheck(w, r, e, path):
 	case e.Function().Spec.CORS && IsPreflight(r):
 		g.WritePreflight(w, r)
+	case prefix.lacksSlash(r, path) && !isMonitor(r, withSlash(path), e.Function()):
+		WriteRedirect(w, prefix.Path+withSlash(path))
 	default:
 		inv := g.newInvocation(w, r, e, withSlash(path))
 		inv.prefix = prefix
@@ -272,6 +273,7 @@ func (inv *invocation) acceptResponse(status int, h proxy.ResponseHeader) bool {
 // modifyResponse is called before the head of a response goes to the client.
 func (inv *invocation) modifyResponse(status int, h http.Header) {
 	inv.status = countedStatus(status, h)
+	inv.prefix.fixRedirect(inv.r, status, h)
 	inv.setResponseHeaders(h)
 }
 

@@ -116,7 +116,9 @@ func BenchmarkWarm(b *testing.B) {
 		name    string
 		handler http.Handler
 	}{
-		{"gateway", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { g.Serve(w, r, e, "/function/f", r.RequestURI) })},
+		{"gateway", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			g.Serve(w, r, e, Prefix{Path: "/function/f"}, r.RequestURI)
+		})},
 		{"ReverseProxy", bare()},
 		{"ReverseProxy-querying", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			res, err := query.Get(provider.URL)

@@ -207,7 +207,7 @@ func (s *serverFixture) dispatcher(name string) *dispatch.Dispatcher {
 func functionRoute(g *Gateway) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		name, path, _ := strings.Cut(strings.TrimPrefix(r.RequestURI, "/function/"), "/")
-		g.Serve(w, r, g.cfg.Fleet.Get(fleettest.RefOf(name)), "", "/"+path)
+		g.Serve(w, r, g.cfg.Fleet.Get(fleettest.RefOf(name)), Prefix{}, "/"+path)
 	})
 }
 

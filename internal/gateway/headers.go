@@ -47,7 +47,7 @@ func (inv *invocation) setRequestHeaders() {
 		h[headerForwardedHost] = v[2:3:3]
 	}
 	// A proxy may publish the function under any path, and only the proxy knows which.
-	if v[4] = inv.prefix; inv.prefix != "" && inv.r.Header[headerForwardedPrefix] == nil {
+	if v[4] = inv.prefix.Path; v[4] != "" && inv.r.Header[headerForwardedPrefix] == nil {
 		h[headerForwardedPrefix] = v[4:5:5]
 	}
 	if v[3] != "" { // empty for callbacks that weir sends to one of its functions

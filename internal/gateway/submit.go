@@ -14,8 +14,8 @@ import (
 // bodyTimeout limits reading the body of an asynchronous call.
 const bodyTimeout = time.Minute
 
-// ReadCall reads a request to a function, and returns it as an asynchronous call that is to be stored. prefix and
-// path are as for Serve. limit is the size of the largest body; a Content-Length must not exceed it.
+// ReadCall reads a request to a function, and returns it as an asynchronous call that is to be stored. prefix is
+// /function/NAME, and path is as for Serve. limit is the size of the largest body; a Content-Length must not exceed it.
 func (g *Gateway) ReadCall(w http.ResponseWriter, r *http.Request, e *fleet.Entry, prefix, path string, limit int64) (*queue.Message, error) {
 	body, err := g.readBody(w, r, e, limit)
 	if err != nil {
@@ -61,12 +61,13 @@ func storedHeader(r *http.Request, prefix string) http.Header {
 			stored[name] = values
 		}
 	}
-	stored[contract.HeaderForwardedFor] = []string{forwardedFor(r)}
+	v := []string{forwardedFor(r), r.Host, prefix} // one allocation for all
+	stored[contract.HeaderForwardedFor] = v[0:1:1]
 	if r.Host != "" && stored[headerForwardedHost] == nil {
-		stored[headerForwardedHost] = []string{r.Host}
+		stored[headerForwardedHost] = v[1:2:2]
 	}
 	if stored[headerForwardedPrefix] == nil {
-		stored[headerForwardedPrefix] = []string{prefix}
+		stored[headerForwardedPrefix] = v[2:3:3]
 	}
 	return stored
 }

@@ -8,7 +8,7 @@ import { fileURLToPath } from 'node:url';
 import { chromium } from 'playwright-core';
 
 export const bin = fileURLToPath(new URL('../../bin', import.meta.url));
-const password = 'test-password';
+export const password = 'test-password';
 
 // sample returns the entry of a sample function in a stack file. It starts at zero.
 export function sample(name, maxInflight, annotations = {}) {
@@ -57,7 +57,7 @@ export async function startWeir(functions, env = {}) {
 export function startBrowser() {
   const executablePath = process.env.CHROMIUM ?? execSync('command -v chromium || true').toString().trim();
   if (!executablePath) throw new Error('chromium is not in PATH: install it, or set CHROMIUM to its path');
-  return chromium.launch({ executablePath, args: ['--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1'] });
+  return chromium.launch({ executablePath, args: ['--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost, EXCLUDE *.localhost'] });
 }
 
 // logIn opens the dashboard. The browser then remembers the password, as if the user had typed it.

@@ -1,0 +1,56 @@
+package gateway
+
+import (
+	"net/http"
+	"strings"
+)
+
+// Prefix is the part of a request's path that names the function. It is zero if the Host does.
+//
+// Most web apps ignore X-Forwarded-Prefix, so weir keeps a browser below the prefix itself. It does not
+// behind a proxy, where the browser may see other paths than weir.
+type Prefix struct {
+	// Path is /function/NAME.
+	Path string
+	// HasRoute reports whether weir serves a path and query itself, or by a function. It is required with Path.
+	HasRoute func(target string) bool
+}
+
+// isBrowsed reports whether a browser navigates to a path below the prefix, without a proxy. Unlike
+// isNavigation it includes forms, and an Accept alone is not enough: API clients may send any.
+func (p Prefix) isBrowsed(r *http.Request) bool {
+	if p.Path == "" {
+		return false
+	}
+	if mode := r.Header["Sec-Fetch-Mode"]; len(mode) > 0 {
+		return mode[0] == "navigate" && !FromProxy(r)
+	}
+	return r.Header["Upgrade-Insecure-Requests"] != nil && acceptsHTML(r.Header["Accept"]) && !FromProxy(r)
+}
+
+// lacksSlash reports whether a browser asks for the page /function/NAME, whose relative links would
+// lead to /function/. path is as for Serve.
+func (p Prefix) lacksSlash(r *http.Request, path string) bool {
+	return !strings.HasPrefix(path, "/") && r.Method == http.MethodGet && p.isBrowsed(r)
+}
+
+// fixRedirect adds the prefix to a function's redirect that would lead a browser to weir's 404.
+func (p Prefix) fixRedirect(r *http.Request, status int, h http.Header) {
+	if status/100 != 3 || !p.isBrowsed(r) {
+		return
+	}
+	location := strings.TrimPrefix(h.Get("Location"), "http://"+r.Host)
+	target, _, _ := strings.Cut(location, "#")
+	otherHost := strings.HasPrefix(target, "//") || strings.HasPrefix(target, `/\`) // browsers read \ as /
+	if strings.HasPrefix(target, "/") && !otherHost && !p.HasRoute(target) {
+		h.Set("Location", p.Path+location)
+	}
+}
+
+// WriteRedirect sends a browser to another path, with the same method and body. It must not be
+// cached, because other clients get another response.
+func WriteRedirect(w http.ResponseWriter, target string) {
+	w.Header().Set("Location", target)
+	w.Header().Set("Cache-Control", "no-store")
+	w.WriteHeader(http.StatusTemporaryRedirect)
+}
