@@ -9,19 +9,23 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"maps"
+	"net/http"
+	"net/url"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
+	"time"
 
-	"github.com/openfaas/faas-cli/stack"
 	"github.com/openfaas/faas-provider/types"
 	"github.com/spf13/cobra"
 	"go.yaml.in/yaml/v2"
 	kubeyaml "sigs.k8s.io/yaml"
 
 	"github.com/weir-run/weir/internal/manifest"
+	"github.com/weir-run/weir/internal/stack"
+	"github.com/weir-run/weir/internal/templates"
 )
 
 // generateOptions have the names that they have in faas-cli, if it has them.
@@ -36,7 +40,8 @@ func newGenerateCommand() *cobra.Command {
 		Use:   "generate",
 		Short: "Print the Deployments and Services for a stack file",
 		Long: `Prints a Deployment and a Service for each function of a stack file: the objects that faas-cli deploy
-would create. It needs no cluster, and builds no images. After an error it prints nothing on stdout.`,
+would create. It needs no cluster, and builds no images. After an error it prints nothing on stdout.
+Warnings, such as for misspelt keys and invalid labels, go to stderr.`,
 		Example: `  weir generate | kubectl apply -f -
   weir generate -f shop.yml -n staging --filter 'api-*' > functions.yaml`,
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -47,7 +52,7 @@ would create. It needs no cluster, and builds no images. After an error it print
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVarP(&o.file, "file", "f", "", "the stack `FILE` (default stack.yaml or stack.yml)")
+	flags.StringVarP(&o.file, "file", "f", "", "the stack `FILE` or its URL (default stack.yaml, stack.yml, or the only YAML file with functions)")
 	flags.StringVar(&o.file, "yaml", "", "the stack `FILE`, as faas-cli names this flag")
 	flags.StringVarP(&o.namespace, "namespace", "n", "", "the `NAMESPACE` of the objects (default that of the function in the stack file, or none)")
 	flags.StringVar(&o.filter, "filter", "", "only functions whose name matches this `PATTERN`, such as 'api-*'")
@@ -59,61 +64,101 @@ would create. It needs no cluster, and builds no images. After an error it print
 
 // print prints the objects, or nothing if there is an error.
 func (o generateOptions) print() error {
-	stdout := os.Stdout
-	os.Stdout = os.Stderr // package stack prints messages, which must not become part of the YAML
 	var out bytes.Buffer
-	if err := o.write(&out); err != nil {
+	if err := o.write(&out, os.Stderr); err != nil {
 		return fmt.Errorf("generate: %w", err)
 	}
-	_, err := stdout.Write(out.Bytes())
+	_, err := os.Stdout.Write(out.Bytes())
 	return err
 }
 
 // write writes the objects of all functions, or returns the errors of all functions.
-func (o generateOptions) write(out io.Writer) error {
-	file, err := stackFile(o.file)
-	if err != nil {
-		return err
-	}
-	services, err := stack.ParseYAMLFile(file, o.regex, o.filter, true)
-	if err != nil {
-		return fmt.Errorf("stack file %s: %w", file, err)
-	}
-	if len(services.Functions) == 0 {
-		return fmt.Errorf("stack file %s contains no functions", file)
-	}
-	var errs []error
-	for _, name := range slices.Sorted(maps.Keys(services.Functions)) {
-		if err := o.writeFunction(out, name, services.Functions[name]); err != nil {
-			errs = append(errs, err)
+func (o generateOptions) write(out, warnings io.Writer) error {
+	file, err := o.read()
+	if file != nil {
+		for _, warning := range slices.Concat(file.Warnings, file.Notes) {
+			fmt.Fprintln(warnings, "warning:", warning)
 		}
+	}
+	switch {
+	case err != nil:
+		return err
+	case len(file.Functions) == 0 && o.filter+o.regex != "":
+		return fmt.Errorf("stack file %s contains no functions matching --filter or --regex", file.Path)
+	case len(file.Functions) == 0:
+		return fmt.Errorf("stack file %s contains no functions", file.Path)
+	}
+	slices.SortFunc(file.Functions, func(a, b *stack.Function) int { return cmp.Compare(a.Name, b.Name) })
+	var errs []error
+	for _, f := range file.Functions {
+		for _, setting := range invalidSettings(f) {
+			_, what, _ := strings.Cut(setting.String(), ", ") // without the Deployment
+			fmt.Fprintln(warnings, "warning:", f.AtSetting(setting).Sprintf("%s; the default is used", what))
+		}
+		errs = append(errs, o.writeFunction(out, f))
 	}
 	return errors.Join(errs...)
 }
 
-func stackFile(given string) (string, error) {
-	if given != "" {
-		return given, nil
+// read reads the selected functions from a file or a URL.
+func (o generateOptions) read() (*stack.File, error) {
+	pattern := o.regex
+	if o.filter != "" && o.regex != "" {
+		return nil, errors.New("use --filter or --regex, not both")
+	} else if o.filter != "" {
+		pattern = "^" + strings.ReplaceAll(regexp.QuoteMeta(o.filter), `\*`, ".*") + "$"
 	}
-	for _, name := range []string{"stack.yaml", "stack.yml"} {
-		if _, err := os.Stat(name); err == nil {
-			return name, nil
+	selected, err := regexp.Compile(pattern)
+	if err != nil {
+		return nil, fmt.Errorf("--regex: %w", err)
+	}
+	options := stack.Options{Cluster: true, LookupEnv: os.LookupEnv, Select: selected.MatchString}
+	if u, err := url.Parse(o.file); err == nil && (u.Scheme == "http" || u.Scheme == "https") {
+		name := u.Scheme + "://" + u.Host + u.EscapedPath() // without a password or token
+		text, err := download(o.file)
+		if err != nil {
+			return nil, fmt.Errorf("stack file %s: %w", name, err)
+		}
+		return stack.Parse(text, name, options)
+	}
+	if o.file == "" {
+		if o.file, err = stack.Find("."); errors.Is(err, stack.ErrNoFile) {
+			return nil, errors.New("neither stack.yaml nor stack.yml exists in this directory: name the stack file with -f")
+		} else if err != nil {
+			return nil, err
 		}
 	}
-	return "", errors.New("neither stack.yaml nor stack.yml exists in this directory: name the stack file with -f")
+	return stack.Read(o.file, options)
 }
 
-func (o generateOptions) writeFunction(out io.Writer, name string, f stack.Function) error {
-	d, err := o.deployment(name, f)
+// downloadTimeout is that of faas-cli.
+const downloadTimeout = 2 * time.Minute
+
+// download returns a stack file, or enough of it to see that it is too large.
+func download(address string) ([]byte, error) {
+	client := &http.Client{Timeout: downloadTimeout, Transport: &http.Transport{Proxy: http.ProxyFromEnvironment}}
+	response, err := client.Get(address)
 	if err != nil {
-		return fmt.Errorf("function %s: %w", name, err)
+		return nil, cmp.Or(errors.Unwrap(err), err) // without the URL
+	}
+	defer func() { _ = response.Body.Close() }()
+	if response.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("the server responds with status %d", response.StatusCode)
+	}
+	return io.ReadAll(io.LimitReader(response.Body, stack.MaxSize+1))
+}
+
+func (o generateOptions) writeFunction(out io.Writer, f *stack.Function) error {
+	d, err := o.deployment(f)
+	if err != nil {
+		return f.At("lang").Errorf("function %.100q: %w", f.Name, err)
 	}
 	deployment, err := manifest.Deployment(d, nil)
 	if err != nil {
-		return err
+		return mistakes(f, d, err)
 	}
 	if o.restricted {
-		manifest.Restrict(deployment, name, nil)
+		manifest.Restrict(deployment, f.Name, nil)
 	}
 	for _, object := range []any{deployment, manifest.Service(d)} {
 		text, err := kubeyaml.Marshal(object)
@@ -126,52 +171,42 @@ func (o generateOptions) writeFunction(out io.Writer, name string, f stack.Funct
 }
 
 // deployment returns the request that faas-cli deploy sends for a function.
-func (o generateOptions) deployment(name string, f stack.Function) (*types.FunctionDeployment, error) {
-	env := map[string]string{}
-	maps.Copy(env, f.Environment)
-	for _, file := range f.EnvironmentFile {
-		var more stack.EnvironmentFile
-		if err := readYAML(file, &more); err != nil {
-			return nil, fmt.Errorf("environment_file: %w", err)
-		}
-		maps.Copy(env, more.Environment)
-	}
-	process := f.FProcess
-	if process == "" && o.readTemplate && f.Language != "" && !strings.EqualFold(f.Language, "dockerfile") {
-		var template stack.LanguageTemplate
-		err := readYAML(filepath.Join("template", f.Language, "template.yml"), &template)
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil, fmt.Errorf("%w: run faas-cli template pull, or use -read-template=false if the image sets fprocess", err)
-		}
-		if err != nil {
-			return nil, err
-		}
-		process = template.FProcess
-	}
+func (o generateOptions) deployment(f *stack.Function) (*types.FunctionDeployment, error) {
 	d := &types.FunctionDeployment{
-		Service: name, Namespace: cmp.Or(o.namespace, f.Namespace),
-		Image: withTag(f.Image), EnvProcess: process, EnvVars: env,
-		Secrets: f.Secrets, Labels: f.Labels, Annotations: f.Annotations,
+		Service: f.Name, Namespace: cmp.Or(o.namespace, f.Namespace),
+		Image: withTag(f.Image), EnvProcess: f.Fprocess, EnvVars: f.Environment,
+		Secrets: f.Secrets, Labels: &f.Labels, Annotations: &f.Annotations, Constraints: f.Constraints,
 		Limits: resources(f.Limits), Requests: resources(f.Requests),
 		ReadOnlyRootFilesystem: f.ReadOnlyRootFilesystem,
 	}
-	if f.Constraints != nil {
-		d.Constraints = *f.Constraints
+	var err error
+	if d.EnvProcess == "" && o.readTemplate && f.Lang != "" && !strings.EqualFold(f.Lang, "dockerfile") {
+		d.EnvProcess, err = templateProcess(f)
 	}
-	return d, nil
+	return d, err
 }
 
-// readYAML uses version 2 of the library, which kubeyaml needs anyway: version 3 rejects a file
-// that repeats a key.
-func readYAML(file string, to any) error {
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return err
+// templateProcess returns the fprocess of a function's template. The template is in the working
+// directory as for faas-cli, or next to the stack file as for weir up.
+func templateProcess(f *stack.Function) (string, error) {
+	path := filepath.Join("template", f.Lang, "template.yml")
+	text, err := os.ReadFile(path)
+	if other := filepath.Join(filepath.Dir(f.Position.File), path); errors.Is(err, fs.ErrNotExist) && !strings.Contains(f.Position.File, "://") {
+		text, err = os.ReadFile(other)
 	}
-	if err := yaml.Unmarshal(text, to); err != nil {
-		return fmt.Errorf("%s: %w", file, err)
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && slices.Contains(templates.Names(), f.Lang):
+		return "", nil // the Dockerfiles of the built-in templates set it
+	case errors.Is(err, fs.ErrNotExist):
+		return "", fmt.Errorf("%w: run faas-cli template pull, or use -read-template=false if the image sets fprocess", err)
+	case err != nil:
+		return "", err
 	}
-	return nil
+	var template struct{ Fprocess string }
+	if err := yaml.Unmarshal(text, &template); err != nil { // version 3 would reject a repeated key
+		return "", fmt.Errorf("%s: %w", path, err)
+	}
+	return template.Fprocess, nil
 }
 
 // withTag adds the tag latest to an image without a tag or digest.
@@ -182,7 +217,7 @@ func withTag(image string) string {
 	return image + ":latest"
 }
 
-func resources(r *stack.FunctionResources) *types.FunctionResources {
+func resources(r *stack.Resources) *types.FunctionResources {
 	if r == nil {
 		return nil
 	}

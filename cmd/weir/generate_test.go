@@ -4,11 +4,14 @@ import (
 	"bytes"
 	"errors"
 	"flag"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/fstest"
 )
 
 // generate runs weir generate in a directory.
@@ -99,13 +102,15 @@ func TestGenerateErrors(t *testing.T) {
 		{"", "-f other.yml", 1, []string{"other.yml: no such file"}},
 		{"", "stack.yml", 1, []string{`unexpected argument "stack.yml": use -f`}},
 		{"", "-files x", 2, []string{"unknown flag: --files: see weir generate --help"}},
-		{"functions: [", "", 1, []string{"stack file stack.yaml: yaml: "}},
-		{"functions: {a: {image: a}}", "", 1, []string{"provider.name"}},
-		{head, "", 1, []string{"stack file stack.yaml contains no functions"}},
+		{"functions: [", "", 1, []string{"stack.yaml:1: invalid YAML: "}},
+		{"functions: {}", "", 1, []string{"stack file stack.yaml contains no functions"}},
+		{head, "", 1, []string{"stack.yaml: no functions"}},
 		{head + "functions: {a: {image: a}}", "-filter b", 1, []string{"no functions matching"}},
-		{head + "functions: {a: {image: a, lang: go}}", "", 1, []string{"function a: open template/go/template.yml: no such file or directory: run faas-cli template pull"}},
+		{head + "functions: {a: {image: a, lang: go}}", "", 1, []string{"stack.yaml:2: function \"a\": open template/go/template.yml: no such file or directory: run faas-cli template pull"}},
 		{head + "functions: {a: {image: a, environment_file: [env.yml]}}", "", 1, []string{"environment_file: open env.yml: no such file"}},
-		{head + "functions: {a: {image: a}, B: {image: b}, c: {}}", "", 1, []string{`invalid function "B": name "B": `, `invalid function "c": image "": expected`}},
+		{head + "functions: {a: {image: a}, B: {image: b}, c: {}}", "", 1, []string{`invalid function "B": name "B": `, `stack.yaml:2: function "c" has no image`}},
+		{"functions:\n a:\n  image: a\n  labels:\n   b: c d\n  secrets:\n  - ok\n  - Key", "", 1, []string{`stack.yaml:5: invalid function "a": label b="c d"`, `stack.yaml:8: invalid function "a": secret "Key"`}},
+		{"functions:\n a:\n  image: a\n  limits:\n   memory: 40m", "", 1, []string{`stack.yaml:5: a.limits.memory "40m": m means thousandths`}},
 	} {
 		dir := t.TempDir()
 		if c.stack != "" {
@@ -118,5 +123,22 @@ func TestGenerateErrors(t *testing.T) {
 			t.Errorf("%s %s: exit code %d, expected %d, and printed %q", c.stack, c.args, code, c.code, out)
 		}
 		expectLines(t, log, c.want...)
+	}
+}
+
+// TestGenerateWarnings: mistakes that faas-cli ignores are named, and the objects are still printed.
+// The file may come from a URL.
+func TestGenerateWarnings(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(http.FileServerFS(fstest.MapFS{"s.yml": {Data: []byte(
+		"functions:\n  a:\n    image: a\n    lang: node\n    enviroment: {}\n    labels:\n      weir/zero: ture\n")}}))
+	defer server.Close()
+	code, out, log := generate(t, t.TempDir(), "-f", server.URL+"/s.yml?token=secret")
+	if code != 0 || !strings.Contains(out, "kind: Deployment") {
+		t.Errorf("exit code %d\n%s%s", code, out, log)
+	}
+	expectLines(t, log, "/s.yml:5: a.enviroment: unknown key", `/s.yml:7: label: weir/zero="ture"`)
+	if code, _, log := generate(t, t.TempDir(), "-f", server.URL+"/none.yml"); code != 1 || !strings.Contains(log, "status 404") {
+		t.Errorf("exit code %d: %s", code, log)
 	}
 }

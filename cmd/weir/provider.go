@@ -74,10 +74,14 @@ func localBackend(s *config, log *slog.Logger, out io.Writer) (backend, error) {
 	if err != nil {
 		return backend{}, err
 	}
-	p, err := local.New(local.Config{
+	cfg := local.Config{
 		Stack: s.Stack, Namespace: namespace, Fwatchdog: fwatchdog,
 		Environ: os.Environ(), TempDir: os.TempDir(), Log: log, Output: out,
-	})
+	}
+	if s.project != nil {
+		cfg.Load = s.project.Load
+	}
+	p, err := local.New(cfg)
 	if err != nil {
 		return backend{}, err
 	}

@@ -76,6 +76,7 @@ func serve(out *logs.Writer, o serveOptions) error {
 		if err := o.project.Build(context.Background()); err != nil {
 			return err
 		}
+		s.project = o.project
 	}
 	traces, stopTracing := startTracing(log)
 	defer stopTracing()

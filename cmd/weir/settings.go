@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/weir-run/weir/internal/build"
 	"github.com/weir-run/weir/internal/settings"
 )
 
@@ -88,6 +89,8 @@ type config struct {
 
 	LogFormat string `envconfig:"LOG_FORMAT" oneof:"text,json" default:"text" desc:"text or json."`
 	LogLevel  level  `envconfig:"LOG_LEVEL" default:"info" desc:"debug, info, warn or error, in any case. debug logs every request."`
+
+	project *build.Project // nil except for weir up
 }
 
 // level is a slog.Level whose error describes the valid values.

@@ -9,14 +9,12 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
-	"go.yaml.in/yaml/v3"
 
 	"github.com/weir-run/weir/internal/build"
 	"github.com/weir-run/weir/internal/logs"
+	"github.com/weir-run/weir/internal/stack"
 )
 
 // upDefaults are the defaults of settings for `weir up`, which serves only this machine.
@@ -64,20 +62,22 @@ weir listens on 127.0.0.1:8080, and its dashboard on 127.0.0.1:8083. Ctrl-C stop
 }
 
 // prepareUp sets the environment variables with which weir runs the functions of a stack file.
-func prepareUp(stack string, out io.Writer) (project *build.Project, unlock func(), err error) {
-	if stack == "" {
-		if stack, err = findStack("."); err != nil {
+func prepareUp(file string, out io.Writer) (project *build.Project, unlock func(), err error) {
+	if file == "" {
+		if file, err = stack.Find("."); errors.Is(err, stack.ErrNoFile) {
+			return nil, nil, fmt.Errorf("%w: create stack.yaml as `weir help up` shows, use -f FILE, or serve a program without a file with `weir run -- COMMAND`", err)
+		} else if err != nil {
 			return nil, nil, err
 		}
 	}
-	dir, err := buildDir(stack)
+	dir, err := buildDir(file)
 	if err != nil {
 		return nil, nil, err
 	}
 	if unlock, err = lockDir(dir); err != nil {
-		return nil, nil, fmt.Errorf("weir up may already be running for %s: %w", stack, err)
+		return nil, nil, fmt.Errorf("weir up may already be running for %s: %w", file, err)
 	}
-	if project, err = build.New(build.Config{Stack: stack, Dir: dir, Output: out, Weir: ownSource()}); err != nil {
+	if project, err = build.New(build.Config{Stack: file, Dir: dir, Output: out, Weir: ownSource()}); err != nil {
 		unlock()
 		return nil, nil, err
 	}
@@ -88,42 +88,12 @@ func prepareUp(stack string, out io.Writer) (project *build.Project, unlock func
 	for name, value := range upDefaults {
 		err = errors.Join(err, os.Setenv(name, cmp.Or(os.Getenv(name), value)))
 	}
-	return project, unlock, errors.Join(err, os.Setenv("WEIR_PROVIDER", "local"), os.Setenv("WEIR_STACK", project.Stack()))
-}
-
-// findStack returns the stack file in dir.
-func findStack(dir string) (string, error) {
-	for _, name := range []string{"stack.yaml", "stack.yml"} {
-		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
-			return filepath.Join(dir, name), nil
-		}
-	}
-	var found []string
-	for _, pattern := range []string{"*.yml", "*.yaml"} {
-		files, err := filepath.Glob(filepath.Join(dir, pattern))
-		if err != nil {
-			return "", err
-		}
-		found = append(found, slices.DeleteFunc(files, func(file string) bool { return !hasFunctions(file) })...)
-	}
-	switch len(found) {
-	case 0:
-		return "", errors.New("no stack file in this directory: create a function with `faas-cli new --lang python3-http hello`, or use -f FILE")
-	case 1:
-		return found[0], nil
-	}
-	return "", fmt.Errorf("several stack files, %s: select one with -f FILE", strings.Join(found, ", "))
-}
-
-func hasFunctions(file string) bool {
-	var content struct{ Functions map[string]any }
-	text, err := os.ReadFile(file)
-	return err == nil && yaml.Unmarshal(text, &content) == nil && len(content.Functions) > 0
+	return project, unlock, errors.Join(err, os.Setenv("WEIR_PROVIDER", "local"), os.Setenv("WEIR_STACK", file))
 }
 
 // buildDir returns the directory for the builds of a stack file, in the user's cache.
-func buildDir(stack string) (string, error) {
-	path, err := filepath.Abs(stack)
+func buildDir(file string) (string, error) {
+	path, err := filepath.Abs(file)
 	if err != nil {
 		return "", err
 	}

@@ -71,3 +71,34 @@ func TestUp(t *testing.T) {
 	p.WaitLog("shout | not built: package.json: ")
 	p.request(http.MethodPost, "/function/shout", "still").check(t, http.StatusOK, "STILL")
 }
+
+// TestUpReadsStack: weir up uses directory, variables and environment files, follows their changes,
+// and keeps its functions while the stack file is empty or invalid.
+func TestUpReadsStack(t *testing.T) {
+	t.Parallel()
+	p := newProgram(t, "WEIR_FWATCHDOG="+programtest.BuildFwatchdog(t), "PATH="+os.Getenv("PATH"), "WHO=you")
+	if err := os.Mkdir(filepath.Join(p.Dir, "public"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	p.Write("public/file", "public")
+	p.Write("env.yml", "environment: {version: 1.10}\n")
+	const text = `functions:
+  f:
+    fprocess: sh -c 'printf "%s " ${WHO} ${version}; cat file'
+    directory: public
+    environment_file: [env.yml]
+    labels: {weir/max: lots}
+`
+	p.Write("stack.yaml", text)
+	p.Args = []string{"up"}
+	p.Launch().Ready()
+	p.waitResponse("/function/f", "", "you 1.10 public")
+	p.WaitLog("stack.yaml:6: ")
+	p.Write("env.yml", "environment: {version: 1.20}\n")
+	p.waitResponse("/function/f", "", "you 1.20 public")
+	p.Write("stack.yaml", "")
+	p.WaitLog("the last version stays in use: stack.yaml: no functions")
+	p.Write("stack.yaml", text+"    anotations: {}\n")
+	p.WaitLog("the last version stays in use: stack.yaml:7: f.anotations")
+	p.get("/function/f").check(t, http.StatusOK, "you 1.20 public")
+}

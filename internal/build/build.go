@@ -1,6 +1,6 @@
 // Package build prepares the functions of a faas-cli project for the local provider, without a
-// container engine. It combines each handler with its template, installs dependencies, and writes a
-// stack file with the settings of the template's Dockerfile.
+// container engine. It combines each handler with its template, installs dependencies, and adds the
+// settings of the template's Dockerfile to the function.
 package build
 
 import (
@@ -12,14 +12,12 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 
-	"go.yaml.in/yaml/v3"
-
 	"github.com/weir-run/weir/internal/function"
+	"github.com/weir-run/weir/internal/stack"
 )
 
 // Config has the settings of a Project.
@@ -41,35 +39,18 @@ type Project struct {
 	ports   atomic.Uint32
 	noted   sync.Map // functions and built-in templates that have been printed
 
+	reader    stack.Reader
+	read      *stack.File // the last version without errors
+	built     atomic.Pointer[stack.File]
 	sum       string // of all sources at the last Build
 	functions map[string]*builtFunction
 }
 
 // builtFunction is the last successful build of a function.
 type builtFunction struct {
-	sum    string // of the sources at the last attempt
-	entry  *entry // nil if no build has succeeded
+	sum    string          // of the sources at the last attempt
+	entry  *stack.Function // nil if no build has succeeded
 	builds []string
-}
-
-// entry is a function in a stack file.
-type entry struct {
-	Lang        string            `yaml:"lang,omitempty"`
-	Handler     string            `yaml:"handler,omitempty"`
-	Fprocess    string            `yaml:"fprocess,omitempty"`
-	Directory   string            `yaml:"directory,omitempty"`
-	Environment map[string]string `yaml:"environment,omitempty"`
-	Annotations map[string]string `yaml:"annotations,omitempty"`
-	BuildArgs   map[string]string `yaml:"build_args,omitempty"`
-	Others      map[string]any    `yaml:",inline"`
-}
-
-type stack struct {
-	Functions     map[string]*entry `yaml:"functions"`
-	Configuration struct {
-		Copy []string `yaml:"copy,omitempty"`
-	} `yaml:"configuration,omitempty"`
-	Others map[string]any `yaml:",inline"`
 }
 
 // buildPattern matches the directories of builds in the directory of a function.
@@ -86,90 +67,89 @@ func New(cfg Config) (*Project, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg.Stack = path
+	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
+		return nil, fmt.Errorf("%s is a directory, a pipe or a device: expected a stack file that weir can watch for changes", cfg.Stack)
+	}
 	old, _ := filepath.Glob(filepath.Join(cfg.Dir, "*", buildPattern))
 	for _, dir := range old {
 		if err := os.RemoveAll(dir); err != nil {
 			return nil, err
 		}
 	}
-	return &Project{cfg: cfg, sources: filepath.Dir(path), functions: map[string]*builtFunction{}}, nil
+	return &Project{
+		cfg: cfg, sources: filepath.Dir(path), functions: map[string]*builtFunction{},
+		reader: stack.Reader{Path: cfg.Stack, Options: stack.Options{LookupEnv: os.LookupEnv}},
+	}, nil
 }
 
-// Stack returns the path of the stack file that Build writes.
-func (p *Project) Stack() string { return filepath.Join(p.cfg.Dir, "stack.yaml") }
+// Load returns the functions of the last Build. It may be called during a Build.
+func (p *Project) Load() (*stack.File, error) {
+	if file := p.built.Load(); file != nil {
+		return file, nil
+	}
+	return nil, errors.New("the functions are not built yet")
+}
 
-// Build builds all functions whose sources have changed, and writes the stack file for the local
-// provider. If a function fails, Build prints the error, and the stack has the function's last
-// successful build. An error means that the stack file is invalid; then nothing changes.
+// Build builds all functions whose sources have changed. If a function fails, Build prints the error,
+// and Load returns the function's last successful build. An error means that the stack file is
+// invalid; then nothing changes.
 func (p *Project) Build(ctx context.Context) error {
-	p.sum = p.sourcesSum()
-	s, err := p.readStack()
+	file, err := p.readStack()
 	if err != nil {
+		p.sum = p.sourcesSum(p.reader.LastSum())
 		return err
 	}
+	p.read = file
+	p.sum = p.sourcesSum(p.reader.LastSum())
 	var building sync.WaitGroup
 	built := map[string]*builtFunction{}
-	for name, e := range s.Functions {
-		f := cmp.Or(p.functions[name], &builtFunction{})
-		built[name] = f
-		sum := p.functionSum(e, s.Configuration.Copy)
+	for _, e := range file.Functions {
+		f := cmp.Or(p.functions[e.Name], &builtFunction{})
+		built[e.Name] = f
+		sum := p.functionSum(e, file.Copy)
 		if sum == f.sum {
 			continue
 		}
 		f.sum = sum
 		building.Go(func() {
-			if err := p.buildFunction(ctx, name, e, s.Configuration.Copy, f); err != nil {
-				p.print(name, "not built: "+err.Error())
+			if err := p.buildFunction(ctx, e.Name, e.Clone(), file.Copy, f); err != nil {
+				p.print(e.Name, "not built: "+err.Error())
+				p.print(e.Name, "it is defined in "+e.Position.String())
 			}
 		})
 	}
 	building.Wait()
 	p.functions = built
-	s.Functions = map[string]*entry{}
-	for name, f := range built {
-		if f.entry != nil {
-			s.Functions[name] = f.entry
+	result := &stack.File{Path: file.Path, Warnings: file.Warnings, Notes: file.Notes}
+	for _, e := range file.Functions {
+		if last := built[e.Name].entry; last != nil {
+			last = last.Clone()
+			last.Position, last.Keys = e.Position, e.Keys // lines move without a new build
+			result.Functions = append(result.Functions, last)
 		}
 	}
-	text, err := yaml.Marshal(s)
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(p.Stack(), text, 0o600)
+	p.built.Store(result)
+	return nil
 }
 
-func (p *Project) readStack() (*stack, error) {
-	text, err := os.ReadFile(p.cfg.Stack)
-	if err != nil {
+func (p *Project) readStack() (*stack.File, error) {
+	file, err := p.reader.Read()
+	if file == nil {
 		return nil, err
 	}
-	s := new(stack)
-	if err := yaml.Unmarshal(text, s); err != nil {
-		return nil, fmt.Errorf("%s: %w", p.cfg.Stack, err)
-	}
-	var errs []error
-	for name, e := range s.Functions {
+	errs := []error{err}
+	for _, e := range file.Functions {
 		// The name becomes the name of a directory.
-		if ref, err := function.ParseRef(name, "default"); err != nil || ref.Name != name {
-			errs = append(errs, fmt.Errorf("%s: function %q: expected a name of lower case letters, digits and '-'", p.cfg.Stack, name))
-		}
-		if e == nil {
-			errs = append(errs, fmt.Errorf("%s: function %q has no settings: expected lang and handler", p.cfg.Stack, name))
+		if ref, err := function.ParseRef(e.Name, "default"); err != nil || ref.Name != e.Name {
+			errs = append(errs, e.Position.Errorf("function %.100q: expected a name of lower case letters, digits and '-'", e.Name))
+		} else if at, ok := e.Keys["directory"]; ok && needsBuild(e) {
+			file.Warnings = append(file.Warnings, at.Sprintf("%s.directory is not used: a function with lang and handler runs in the directory of its build", e.Name))
 		}
 	}
-	return s, errors.Join(errs...)
+	return file, errors.Join(errs...)
 }
 
-// Functions returns the names of the functions that have been built.
-func (p *Project) Functions() (names []string) {
-	for _, name := range slices.Sorted(maps.Keys(p.functions)) {
-		if p.functions[name].entry != nil {
-			names = append(names, name)
-		}
-	}
-	return names
-}
+func needsBuild(e *stack.Function) bool { return e.Lang != "" && e.Handler != "" }
 
 // print writes a message with the name of the function before each line.
 func (p *Project) print(name, message string) {
@@ -181,9 +161,8 @@ func (p *Project) print(name, message string) {
 }
 
 // buildFunction builds a function in a new directory, because the last build may still be running.
-func (p *Project) buildFunction(ctx context.Context, name string, e *entry, extra []string, f *builtFunction) error {
-	if e.Lang == "" || e.Handler == "" {
-		e.Directory = p.sources
+func (p *Project) buildFunction(ctx context.Context, name string, e *stack.Function, extra []string, f *builtFunction) error {
+	if !needsBuild(e) {
 		f.entry = e
 		return nil
 	}
@@ -214,7 +193,7 @@ type builder struct {
 	project *Project
 	name    string
 	dir     string
-	entry   *entry
+	entry   *stack.Function
 	// handler is the directory of the handler, relative to dir.
 	handler string
 	env     map[string]string

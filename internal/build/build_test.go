@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"go.yaml.in/yaml/v3"
+
 	"github.com/weir-run/weir/test/programtest"
 )
 
@@ -53,7 +55,11 @@ func buildProject(t *testing.T, sources string) (stack, output string) {
 	if err := p.Build(context.Background()); err != nil {
 		return "", err.Error()
 	}
-	text, err := os.ReadFile(p.Stack())
+	file, err := p.Load()
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, err := yaml.Marshal(file.Functions)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -3,6 +3,7 @@ package build
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -14,6 +15,8 @@ import (
 	"time"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/weir-run/weir/internal/stack"
 )
 
 // defaultHandlerFolder is where a template expects the handler.
@@ -130,10 +133,12 @@ func copyFile(from io.Reader, to string, mode fs.FileMode) error {
 
 // functionSum returns a checksum of a function's settings, and of the names, sizes and modification
 // times of its sources.
-func (p *Project) functionSum(e *entry, extra []string) string {
+func (p *Project) functionSum(e *stack.Function, extra []string) string {
 	hash := sha256.New()
-	_ = yaml.NewEncoder(hash).Encode(e)
-	if e.Lang == "" || e.Handler == "" {
+	settings := *e
+	settings.Position, settings.Keys = stack.Position{}, nil
+	_ = json.NewEncoder(hash).Encode(settings)
+	if !needsBuild(e) {
 		return string(hash.Sum(nil))
 	}
 	root, err := os.OpenRoot(p.sources)
@@ -158,40 +163,44 @@ func (p *Project) functionSum(e *entry, extra []string) string {
 	return string(hash.Sum(nil))
 }
 
-// sourcesSum returns a checksum of the stack file and the sources of all functions.
-func (p *Project) sourcesSum() string {
-	hash := sha256.New()
-	text, _ := os.ReadFile(p.cfg.Stack)
-	hash.Write(text)
-	if s, err := p.readStack(); err == nil {
-		sums := make([]string, 0, len(s.Functions))
-		for _, e := range s.Functions {
-			sums = append(sums, p.functionSum(e, s.Configuration.Copy))
-		}
-		slices.Sort(sums)
-		fmt.Fprint(hash, sums)
+// sourcesSum adds the checksums of the sources of all functions to that of the stack file.
+func (p *Project) sourcesSum(sum string) string {
+	if p.read == nil {
+		return sum
 	}
-	return string(hash.Sum(nil))
+	hash := sha256.New()
+	for _, e := range p.read.Functions {
+		if needsBuild(e) {
+			fmt.Fprint(hash, p.functionSum(e, p.read.Copy))
+		}
+	}
+	return sum + string(hash.Sum(nil))
 }
 
 // watchInterval is how often Watch looks for changes. It reads modification times, which needs no
 // library and works on all file systems.
 const watchInterval = 300 * time.Millisecond
 
+// shortenedDelay is how long Watch waits for the rest of a file that has only lost its last lines.
+const shortenedDelay = 3 * time.Second
+
 // Watch calls Build when sources have changed, and then reload. It returns when ctx is done.
 func (p *Project) Watch(ctx context.Context, reload func()) {
 	ticker := time.NewTicker(watchInterval)
 	defer ticker.Stop()
-	last := p.sum
+	last, since := p.sum, time.Now()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
 		}
-		sum := p.sourcesSum()
-		if sum != last || sum == p.sum { // unchanged, or editors may still be writing
-			last = sum
+		sum, shortened := p.reader.Sum()
+		if sum = p.sourcesSum(sum); sum != last { // editors may still be writing
+			last, since = sum, time.Now()
+			continue
+		}
+		if sum == p.sum || shortened && time.Since(since) < shortenedDelay {
 			continue
 		}
 		if err := p.Build(ctx); err != nil {

@@ -7,6 +7,8 @@ import (
 	"maps"
 	"strconv"
 	"strings"
+
+	"github.com/weir-run/weir/internal/function"
 )
 
 // File is the content of a stack file.
@@ -17,6 +19,14 @@ type File struct {
 	Functions []*Function
 	// Copy is configuration.copy: paths that a build adds to each handler.
 	Copy []string
+	// Warnings are about what is probably a mistake, and Notes about keys that have no effect here.
+	// Each begins with its position.
+	Warnings, Notes []string
+
+	// sources has the text of the stack file and its environment files by path, "" for a missing one.
+	sources map[string]string
+	// unfinished is true if nothing follows the key functions.
+	unfinished bool
 }
 
 // Function is a function of a stack file. Only Name is required.
@@ -70,6 +80,25 @@ func (f *Function) At(path ...string) Position {
 		}
 	}
 	return f.Position
+}
+
+// AtVariable returns the position of a variable of the environment, which may be fprocess.
+func (f *Function) AtVariable(name string) Position {
+	if p, ok := f.Keys["fprocess"]; ok && name == "fprocess" {
+		return p
+	}
+	if p, ok := f.Keys["environment."+name]; ok {
+		return p
+	}
+	return f.Position
+}
+
+// AtSetting returns the position of an invalid label or annotation.
+func (f *Function) AtSetting(s function.InvalidSetting) Position {
+	if strings.HasSuffix(s.Object, "label") {
+		return f.At("labels", s.Key)
+	}
+	return f.At("annotations", s.Key)
 }
 
 // Clone returns a copy whose fields and maps may be changed.

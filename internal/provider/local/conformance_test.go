@@ -29,6 +29,9 @@ type conformanceFixture struct {
 }
 
 func (s *conformanceFixture) stackText() string {
+	if len(s.functions)+len(s.urlFunctions) == 0 {
+		return "functions: {}\n"
+	}
 	var b strings.Builder
 	b.WriteString("functions:\n")
 	for _, name := range slices.Sorted(maps.Keys(s.functions)) {
@@ -40,7 +43,7 @@ func (s *conformanceFixture) stackText() string {
 	for _, name := range slices.Sorted(maps.Keys(s.urlFunctions)) {
 		fmt.Fprintf(&b, "  %s:\n    url: http://127.0.0.1:9\n", name)
 	}
-	return b.String()
+	return strings.TrimSuffix(b.String(), "    labels:\n") // or the file would seem to be cut off
 }
 
 func (s *conformanceFixture) reload(t *testing.T) {

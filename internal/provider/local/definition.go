@@ -14,7 +14,8 @@ import (
 
 // definition is a function in the stack file.
 type definition struct {
-	ref function.Ref
+	ref    function.Ref
+	source *stack.Function
 
 	spec            function.Spec
 	invalidSettings []function.InvalidSetting
@@ -82,7 +83,8 @@ func (r *definitions) process(d *definition, e *stack.Function) {
 	cfg, err := watchdog.FromEnv(validationEnv(env), watchdog.ModeStreaming)
 	if joined, ok := err.(interface{ Unwrap() []error }); ok {
 		for _, err := range joined.Unwrap() {
-			r.addError(e.Position, "%s: %v", name, err)
+			setting, _, _ := strings.Cut(err.Error(), "=")
+			r.addError(e.AtVariable(setting), "%s: %v", name, err)
 		}
 	}
 	for _, warning := range cfg.Warnings() {

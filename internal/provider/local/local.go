@@ -42,7 +42,8 @@ type Config struct {
 	Namespace string
 	// Fwatchdog is the path of fwatchdog.
 	Fwatchdog string
-	// Environ is weir's environment. Replicas get PATH, HOME, LANG and TZ from it.
+	// Environ is weir's environment. Replicas get PATH, HOME, LANG and TZ from it, and the stack file
+	// its variables.
 	Environ []string
 	// TempDir is the parent of the temporary directory for replicas. The default is /tmp.
 	TempDir string
@@ -67,9 +68,11 @@ type Provider struct {
 
 	tempDir string // directory for the temporary directories of replicas; set by Run
 
+	reloading sync.Mutex // held during Reload
+
 	mu        sync.Mutex
 	functions map[function.Ref]*workload
-	notes     []string
+	first     *definitions // those of New, whose messages Run logs
 	fleet     *fleet.Fleet // nil before Run
 	serial    uint64
 	requested int // replicas of all functions together
@@ -90,6 +93,9 @@ func New(cfg Config) (*Provider, error) {
 	if cfg.Output == nil {
 		cfg.Output = io.Discard
 	}
+	if cfg.Load == nil {
+		cfg.Load = (&stack.Reader{Path: cfg.Stack, Options: stack.Options{LookupEnv: cfg.lookupEnv}}).Read
+	}
 	s, err := cfg.load()
 	if err != nil {
 		return nil, err
@@ -102,7 +108,7 @@ func New(cfg Config) (*Provider, error) {
 	_, _ = rand.Read(random) // never fails
 	p := &Provider{
 		cfg: cfg, id: hex.EncodeToString(random), fwatchdog: fwatchdog,
-		ports: newPortPool(), functions: map[function.Ref]*workload{}, notes: s.notes,
+		ports: newPortPool(), functions: map[function.Ref]*workload{}, first: s,
 		done: make(chan struct{}),
 	}
 	p.turns.L = &p.mu
@@ -136,9 +142,7 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	p.mu.Lock()
 	p.tempDir = temp
 	p.fleet, p.running = f, true
-	for _, note := range p.notes {
-		p.cfg.Log.Info("stack file: "+note, "file", p.cfg.Stack)
-	}
+	p.logMessages(p.first)
 	for _, w := range p.functions {
 		p.reportInvalidSettings(w)
 		w.publish()

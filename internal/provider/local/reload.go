@@ -10,15 +10,15 @@ import (
 // changed settings one by one. If the file has mistakes, nothing changes, and the error is like
 // that of New.
 func (p *Provider) Reload() error {
+	p.reloading.Lock()
+	defer p.reloading.Unlock()
 	s, err := p.cfg.load()
 	if err != nil {
 		return err
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, note := range s.notes {
-		p.cfg.Log.Info("stack file: "+note, "file", p.cfg.Stack)
-	}
+	p.logMessages(s)
 	known := map[function.Ref]bool{}
 	for _, d := range s.functions {
 		known[d.ref] = true
@@ -90,6 +90,7 @@ func (p *Provider) finishUpdate(w *workload, d *definition) {
 // reportInvalidSettings creates an event for each invalid label and annotation.
 func (p *Provider) reportInvalidSettings(w *workload) {
 	for _, setting := range w.def.invalidSettings {
-		p.Event(w.def.ref, function.Event{Warning: true, Reason: "BadSetting", Message: setting.String() + "; the default is used"})
+		message := w.def.source.AtSetting(setting).Sprintf("%s; the default is used", setting)
+		p.Event(w.def.ref, function.Event{Warning: true, Reason: "BadSetting", Message: message})
 	}
 }

@@ -12,11 +12,20 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/function"
+	"github.com/weir-run/weir/internal/stack"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
 const stackDir = "../../../testdata/stacks"
+
+func parseStack(text []byte, path, namespace string) (*definitions, error) {
+	return Config{Namespace: namespace, Load: func() (*stack.File, error) { return stack.Parse(text, path, stack.Options{}) }}.load()
+}
+
+func readStack(path, namespace string) (*definitions, error) {
+	return Config{Namespace: namespace, Load: (&stack.Reader{Path: path}).Read}.load()
+}
 
 // checkGolden compares text with a golden file.
 func checkGolden(t *testing.T, name, text string) {
@@ -104,51 +113,10 @@ func TestDefaults(t *testing.T) {
 	}
 }
 
-func TestInvalidFiles(t *testing.T) {
+func TestZeroByte(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct{ text, want string }{
-		"empty":           {"", "f: no functions"},
-		"comment":         {"# nothing\n", "f: no functions"},
-		"null":            {"~", "f: no functions"},
-		"no key":          {"version: 1.0\n", "f: no functions"},
-		"list":            {"- a\n", "f: line 1: cannot use"},
-		"syntax":          {"functions:\n  a: [\n", "f: yaml: line 2: did not find expected"},
-		"tab":             {"functions:\n\ta: b\n", "f: yaml: line 2: found character that cannot start any token"},
-		"binary":          {"\x00\x01", "f: yaml: control characters"},
-		"second":          {"functions: {a: {fprocess: cat}}\n---\nfunctions: {}\n", "f: expected a single document"},
-		"recursive alias": {"functions: &a\n  <<: *a\n", "f: yaml: "},
-		"twice":           {"functions: {a: {fprocess: cat}, a: {fprocess: cat}}", "f: line 1: mapping key"},
-		"zero byte":       {"functions: {a: {fprocess: \"c\\0at\"}}", "zero byte"},
-	} {
-		_, err := parseStack([]byte(c.text), "f", "default")
-		if err == nil || !strings.HasPrefix(err.Error(), c.want) && !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: got %v, want %s", name, err, c.want)
-		}
-	}
-	if _, err := readStack(filepath.Join(t.TempDir(), "none.yaml"), "d"); err == nil || !strings.Contains(err.Error(), "none.yaml") {
+	if _, err := parseStack([]byte(`functions: {a: {fprocess: "c\0at"}}`), "f", "default"); err == nil || !strings.Contains(err.Error(), "zero byte") {
 		t.Error(err)
-	}
-	if _, err := readStack(t.TempDir(), "d"); err == nil {
-		t.Error("stack file is a directory: got no error")
-	}
-	long := filepath.Join(t.TempDir(), "long.yaml")
-	if err := os.WriteFile(long, make([]byte, maxStackSize+1), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := readStack(long, "d"); err == nil || !strings.Contains(err.Error(), "longer than") {
-		t.Error(err)
-	}
-}
-
-func TestAliasExpansionIsLimited(t *testing.T) {
-	t.Parallel()
-	text := "x-0: &x0 {a: b}\n"
-	for i := range 40 {
-		text += fmt.Sprintf("x-%d: &x%d {<<: [*x%d, *x%d], k%d: v}\n", i+1, i+1, i, i, i)
-	}
-	text += "functions:\n  f: {fprocess: cat, environment: *x40}\n"
-	if _, err := parseStack([]byte(text), "f", "default"); err == nil {
-		t.Error("2^40 merged aliases: got no error")
 	}
 }
 

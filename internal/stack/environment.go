@@ -1,0 +1,96 @@
+package stack
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"regexp"
+	"strings"
+)
+
+// variable is a variable of an environment file.
+type variable struct {
+	name, value string
+	at          Position
+}
+
+// environmentFile returns the variables of the file that is item of the list with the path key.
+func (p *parser) environmentFile(key string, item entry) []variable {
+	path := p.findEnvironmentFile(key, item)
+	variables, known := p.environmentFiles[path]
+	if !known {
+		data, err := readFile(path)
+		p.file.sources[path] = decode(data)
+		switch {
+		case errors.Is(err, fs.ErrNotExist) && !p.Cluster: // such files are often not in Git
+			p.warn(item.line, "%s: %s does not exist, so the function runs without its variables", show(key), show(path))
+		case err != nil:
+			p.fail(item.line, "%s: %s", show(key), show(err.Error()))
+		default:
+			p.spend(len(data))
+			p.path, p.inEnvironmentFile = path, true
+			variables = p.variables(p.file.sources[path])
+			p.path, p.inEnvironmentFile = p.file.Path, false
+		}
+		p.environmentFiles[path] = variables
+	}
+	for _, v := range variables {
+		if !p.spend(len(v.name) + len(v.value)) {
+			return nil
+		}
+	}
+	return variables
+}
+
+// findEnvironmentFile looks next to the stack file, and in the working directory as faas-cli does.
+func (p *parser) findEnvironmentFile(key string, item entry) string {
+	path := p.nextToStack(item.key)
+	here, err := os.Stat(item.key)
+	if err != nil {
+		return path
+	}
+	there, err := os.Stat(path)
+	switch {
+	case err != nil:
+		return item.key
+	case p.Cluster && !os.SameFile(here, there):
+		p.warn(item.line, "%s: %s of the working directory is used, as in faas-cli, but weir up uses %s", show(key), show(item.key), show(path))
+		return item.key
+	}
+	return path
+}
+
+var (
+	// dotenvStart matches a file that begins with NAME=VALUE.
+	dotenvStart = regexp.MustCompile(`^(\s*#.*\n)*\s*(export +)?[\w.-]+ *=`)
+	dotenvLine  = regexp.MustCompile(`^(?:export +)?([\w.-]+) *= *(?:"([^"\\]*)"|'([^']*)'|([^"'\s].*?)?)(?:\s+#.*)?$`)
+)
+
+// variables reads the text of an environment file: YAML with the key environment, or NAME=VALUE.
+func (p *parser) variables(text string) (variables []variable) {
+	if dotenvStart.MatchString(text) {
+		for i, line := range strings.Split(text, "\n") {
+			line = strings.TrimSpace(line)
+			if match := dotenvLine.FindStringSubmatch(line); match != nil {
+				variables = append(variables, variable{match[1], match[2] + match[3] + match[4], Position{p.path, i + 1}})
+			} else if line != "" && line[0] != '#' {
+				p.fail(i+1, `expected NAME=VALUE on one line, with no \ between double quotes; for other values use YAML, with the key environment`)
+			}
+		}
+		return variables
+	}
+	root := p.document(text)
+	if root == nil {
+		return nil
+	}
+	if root.Value != "" { // wrongKind would print it, and it may be a secret
+		p.fail(root.Line, "expected environment: with the variables below it, or NAME=VALUE on each line")
+		return nil
+	}
+	for _, field := range p.fields(entry{value: root}, "environment") {
+		for _, pair := range p.pairs(field) {
+			variables = append(variables, variable{pair.key, p.text(pair), Position{p.path, pair.line}})
+		}
+	}
+	return variables
+}

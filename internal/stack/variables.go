@@ -1,0 +1,199 @@
+package stack
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/drone/envsubst"
+	"go.yaml.in/yaml/v3"
+)
+
+// maxNested limits the variables inside of one variable, such as ${A:-${B}}.
+const maxNested = 8
+
+var (
+	variableName = regexp.MustCompile(`^\w+$`)
+	// variableParts matches the name of a variable and the operator after it.
+	variableParts = regexp.MustCompile(`^\$\{#?(\w*)(:[-=?+]|=)?`)
+	// replaceAll matches the operator that can multiply the size of a value.
+	replaceAll = regexp.MustCompile(`\$\{[^{}/:]+//`)
+	// quotedDefault matches a value such as ${A:-"b"}. In faas-cli these quotes are those of YAML.
+	quotedDefault = regexp.MustCompile(`^(\$\{\w+:[-=])(?:"([^"]*)"|'([^']*)')\}$`)
+	// scriptStart matches a command up to a script that it contains, such as sh -c.
+	scriptStart = regexp.MustCompile(`\b([a-z]{0,2}sh|node|perl|php|python[\d.]*|ruby)\s(.*?\s)??(-[a-z]*[cepr]|--eval)\s`)
+	// assignment matches where a script sets variables.
+	assignment = regexp.MustCompile(`\b(\w+)=|\b(?:for|read|const|let|var|my)\b([\w \t$(-]*)`)
+	word       = regexp.MustCompile(`\w+`)
+)
+
+// isCommand reports whether the key with this path has the command of a handler.
+func isCommand(path string) bool {
+	path = strings.ToLower(path)
+	return strings.HasSuffix(path, "fprocess") || strings.HasSuffix(path, "function_process")
+}
+
+// variableEnd returns the length of the ${…} with which text begins, or 0 if it is not closed.
+func variableEnd(text string) int {
+	depth, nested := 0, 0
+	for i := 0; i < len(text) && nested <= maxNested; i++ {
+		if strings.HasPrefix(text[i:], "${") {
+			depth++
+			nested++
+		} else if text[i] == '}' {
+			if depth--; depth == 0 {
+				return i + 1
+			}
+		}
+	}
+	return 0
+}
+
+// expand replaces the variables in the text of e. What it inserts is not read again.
+func (p *parser) expand(text string, e entry) string {
+	if p.inEnvironmentFile || !strings.Contains(text, "$") { // faas-cli does not replace them there
+		return text
+	}
+	script := len(text)
+	assigned := map[string]bool{}
+	if start := scriptStart.FindStringIndex(text); start != nil && isCommand(e.path) {
+		script = start[1]
+		for _, match := range assignment.FindAllStringSubmatch(text, -1) {
+			for _, name := range word.FindAllString(match[1]+match[2], -1) {
+				assigned[name] = true
+			}
+		}
+	}
+	var out strings.Builder
+	for i := 0; i < len(text); {
+		rest, length := text[i:], 1
+		switch {
+		case strings.HasPrefix(rest, "$${"), strings.HasPrefix(rest, "$$") && p.Cluster:
+			out.WriteByte('$')
+			length = 2
+		case strings.HasPrefix(rest, "$$"):
+			if i < script && !p.unused {
+				p.warn(e.line, "%s: $$ stays as it is here, but weir generate and faas-cli turn it into $", show(e.path))
+			}
+			out.WriteString("$$")
+			length = 2
+		case strings.HasPrefix(rest, "${") && variableEnd(rest) > 0:
+			length = variableEnd(rest)
+			value := rest[:length]
+			if i < script || !p.isForScript(value, assigned) {
+				value = p.evaluate(value, e)
+			}
+			if !p.spend(len(value)) {
+				return ""
+			}
+			out.WriteString(value)
+		default:
+			out.WriteByte(rest[0])
+		}
+		i += length
+	}
+	return out.String()
+}
+
+// isForScript reports whether a variable in a script is left to the script's interpreter: weir has no
+// value for it, or the handler has its own.
+func (p *parser) isForScript(variable string, assigned map[string]bool) bool {
+	parts := variableParts.FindStringSubmatch(variable)
+	name, operator := parts[1], parts[2]
+	_, isSet := p.lookup(name)
+	switch {
+	case p.Cluster && isSet: // as in faas-cli
+		return false
+	case assigned[name], p.handlerVariables[name], strings.HasPrefix(name, "Http_"), strings.Trim(name, "0123456789") == "":
+		return true
+	case !p.Cluster && slices.Contains([]string{"PORT", "TMPDIR", "PWD", "OLDPWD", "HOME", "PATH", "port", "metrics_port"}, name):
+		return true
+	}
+	return !isSet && (operator != ":-" || strings.Count(variable, "$") > 1 && !p.Cluster)
+}
+
+func (p *parser) lookup(name string) (string, bool) {
+	if name == "PORT" && !p.Cluster {
+		return "${PORT}", true // each replica has its own
+	}
+	if p.LookupEnv == nil {
+		return "", false
+	}
+	return p.LookupEnv(name)
+}
+
+// evaluate returns the value of one ${…}.
+func (p *parser) evaluate(variable string, e entry) string {
+	parts := variableParts.FindStringSubmatch(variable)
+	name, operator := parts[1], parts[2]
+	value, ok := p.substitute(variable)
+	switch _, isSet := p.lookup(name); {
+	case p.unused:
+	case !ok:
+		p.warn(e.line, "%s: %s stays as it is: expected a variable such as ${NAME} or ${NAME:-default}", show(e.path), show(variable))
+	case !isSet && operator == "":
+		p.warn(e.line, "%s: the variable %s is not set, so it is empty: set it, give it a default with ${%[2]s:-VALUE}, or keep the text with $${%[2]s}", show(e.path), show(name))
+	case operator == ":+" || !isSet && operator == ":?":
+		p.warn(e.line, "%s: in %s, %s means the same as :- does, as in faas-cli", show(e.path), show(variable), operator)
+	}
+	return value
+}
+
+// substitute uses the library of faas-cli. If the variable is invalid, it is returned as it is.
+func (p *parser) substitute(variable string) (value string, ok bool) {
+	defer func() {
+		if recover() != nil { // the library does not check all offsets
+			value, ok = variable, false
+		}
+	}()
+	if len(replaceAll.FindAllString(variable, 2)) > 1 {
+		return variable, false
+	}
+	value, err := envsubst.Eval(variable, func(name string) string {
+		value, _ := p.lookup(name)
+		return value
+	})
+	if err != nil {
+		return variable, false
+	}
+	return value, true
+}
+
+// maskBase is the start of the private characters that stand for ASCII in a masked variable.
+const maskBase = 0xf0000
+
+// maskVariables hides the characters of variables that have a meaning in YAML.
+func maskVariables(text string) string {
+	var out strings.Builder
+	for line := range strings.Lines(text) {
+		for {
+			start := strings.Index(line, "${")
+			if start < 0 || variableEnd(line[start:]) == 0 {
+				break
+			}
+			end := start + variableEnd(line[start:])
+			out.WriteString(line[:start])
+			out.WriteString(strings.Map(func(r rune) rune {
+				if strings.ContainsRune("{}[],:#?", r) {
+					return maskBase + r
+				}
+				return r
+			}, line[start:end]))
+			line = line[end:]
+		}
+		out.WriteString(line)
+	}
+	return out.String()
+}
+
+func unmaskVariables(n *yaml.Node) {
+	n.Value = strings.Map(func(r rune) rune {
+		if r >= maskBase && r < maskBase+128 {
+			return r - maskBase
+		}
+		return r
+	}, n.Value)
+	for _, child := range n.Content {
+		unmaskVariables(child)
+	}
+}

@@ -1,0 +1,6 @@
+//go:build !linux
+
+package stack
+
+// isBeingWritten reports whether a process is known to have a file open for writing.
+func isBeingWritten(string) bool { return false }
