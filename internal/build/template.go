@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/weir-run/weir/internal/buildinfo"
 	"github.com/weir-run/weir/internal/templates"
 )
 
@@ -24,7 +25,13 @@ func (b *builder) findTemplate(root *os.Root, dir string) (settings []byte, copy
 		return settings, func() error { return copyTree(root, dir, b.dir) }, err
 	}
 	lang := filepath.Base(dir)
-	if !slices.Contains(templates.Names(), lang) {
+	builtIn := slices.Contains(templates.Names(), lang)
+	// Of the template dockerfile, no file is used.
+	if source := b.entry.TemplateSource; builtIn && source != "" && !strings.Contains(source, buildinfo.Module) && lang != "dockerfile" {
+		return nil, nil, fmt.Errorf("template %s not found in %s: run `faas-cli template pull stack`, or remove it from configuration.templates to use weir's built-in template of that name",
+			lang, filepath.Join(root.Name(), "template"))
+	}
+	if !builtIn {
 		return nil, nil, fmt.Errorf("template %s not found in %s: run `faas-cli template store pull %[1]s`, or copy the template there\nbuilt-in templates: %[3]s",
 			lang, filepath.Join(root.Name(), "template"), strings.Join(templates.Names(), ", "))
 	}

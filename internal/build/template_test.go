@@ -57,3 +57,20 @@ func TestCopyOfInprocTemplate(t *testing.T) {
 		t.Errorf("%s\n%s", stack, output)
 	}
 }
+
+// A stack file that says where its template comes from means that one, not the built-in one of the same name.
+func TestTemplateOfAnotherSource(t *testing.T) {
+	for listed, want := range map[string]string{
+		"{name: bash-streaming}": "not built: template bash-streaming not found",
+		"{name: bash-streaming, source: https://example.com/templates}":    "run `faas-cli template pull stack`",
+		"{name: bash-streaming, source: https://github.com/weir-run/weir}": "sh ./index.sh",
+		"{name: node}": "sh ./index.sh",
+	} {
+		sources := t.TempDir()
+		write(t, sources, "hello/handler.sh", "",
+			"stack.yaml", "functions:\n  hello: {lang: bash-streaming, handler: ./hello}\nconfiguration: {templates: ["+listed+"]}\n")
+		if stack, output := buildProject(t, sources); !strings.Contains(stack+output, want) {
+			t.Errorf("%s: want %q:\n%s\n%s", listed, want, stack, output)
+		}
+	}
+}

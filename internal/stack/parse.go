@@ -53,6 +53,7 @@ type parser struct {
 	// handlerVariables are the names in the environment of the current function.
 	handlerVariables map[string]bool
 	environmentFiles map[string][]variable
+	templateSources  map[string]string // by name
 	expanded         int
 }
 
@@ -63,7 +64,7 @@ func Parse(data []byte, path string, o Options) (*File, error) {
 		return nil, fmt.Errorf("%s: %w", path, errTooLarge)
 	}
 	text := decode(data)
-	p := &parser{Options: o, path: path, environmentFiles: map[string][]variable{}}
+	p := &parser{Options: o, path: path, environmentFiles: map[string][]variable{}, templateSources: map[string]string{}}
 	p.file = &File{Path: path, sources: map[string]string{path: text}}
 	if root := p.document(text); root != nil {
 		p.top(root)
@@ -146,6 +147,9 @@ func (p *parser) top(root *yaml.Node) {
 		}
 	}
 	p.unused = false
+	for _, f := range p.file.Functions {
+		f.TemplateSource = p.templateSources[f.Lang]
+	}
 	if !hasFunctions && len(p.errs) == 0 {
 		p.fail(0, "no functions: expected functions: with the functions below it")
 	}
@@ -166,7 +170,11 @@ func (p *parser) configuration(e entry) {
 			continue
 		}
 		for _, template := range p.items(field) {
-			p.fields(template, "name", "source")
+			values := map[string]string{}
+			for _, field := range p.fields(template, "name", "source") {
+				values[field.key] = p.text(field)
+			}
+			p.templateSources[values["name"]] = cmp.Or(values["source"], TemplateStore)
 		}
 	}
 }

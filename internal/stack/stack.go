@@ -52,6 +52,8 @@ type Function struct {
 	Lang      string
 	Handler   string
 	BuildArgs map[string]string
+	// TemplateSource is set if configuration.templates lists Lang: a repository, or TemplateStore.
+	TemplateSource string
 
 	// The other settings are for clusters.
 	Image                  string
@@ -65,6 +67,9 @@ type Function struct {
 	// Keys has the position of each key that the file sets, such as "limits" and "limits.memory".
 	Keys map[string]Position
 }
+
+// TemplateStore is the source of a template that is listed without one: the store of OpenFaaS.
+const TemplateStore = "store"
 
 // Resources are the limits or requests of a container.
 type Resources struct {
