@@ -137,7 +137,7 @@ func checkRandomLoad(t *testing.T, r source, ticks int, seen map[Reason]int) {
 			idle = 0
 		}
 		got, next := Decide(now, spec, &d, s)
-		for _, violation := range violations(spec, &d, got, idle) {
+		for _, violation := range append(violations(spec, &d, got, idle), summaryViolations(got)...) {
 			t.Fatalf("tick %d: %s\nspec %+v\ndemand %+v\ndecision %+v\n%s", tick, violation, *spec, d, got, got.Why())
 		}
 		checkDeterministic(t, arguments{now, spec, &d, s}, got, next)

@@ -1,7 +1,6 @@
 package autoscaler
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/weir-run/weir/internal/function"
@@ -9,7 +8,8 @@ import (
 
 // basis has the steps of a Decision that only its summary needs.
 type basis struct {
-	loadKnown bool
+	// loadKnown and keptRunning are LoadKnown and DirectRequests of the Demand.
+	loadKnown, keptRunning bool
 	// running and waiting are the requests and async calls as counted, of which the load may be an estimate.
 	// rejected: the load includes rejected requests.
 	running, waiting float64
@@ -25,10 +25,10 @@ type basis struct {
 
 func basisOf(spec *function.Spec, d *Demand) basis {
 	b := basis{
-		loadKnown: d.LoadKnown,
-		running:   validAmount(d.Running) + validAmount(d.ObservedRunning),
-		waiting:   validAmount(d.Queued) + validAmount(d.Waiting) + validAmount(d.Backlog),
-		rejected:  spec.Type != function.Queue && min(validAmount(d.Rejected), validAmount(d.Running)) > 0,
+		loadKnown: d.LoadKnown, keptRunning: d.DirectRequests,
+		running:  validAmount(d.Running) + validAmount(d.ObservedRunning),
+		waiting:  validAmount(d.Queued) + validAmount(d.Waiting) + validAmount(d.Backlog),
+		rejected: spec.Type != function.Queue && min(validAmount(d.Rejected), validAmount(d.Running)) > 0,
 	}
 	if d.Started <= 0 {
 		b.waiting = validAmount(d.Queued) + d.waitingLoad() + validAmount(d.Backlog)
@@ -67,8 +67,12 @@ func (a *Autoscaler) situationOf(j job, fn *function.Function, d *Demand) situat
 // currentSummary is the summary of the last Decision, unless the replicas were changed since.
 func (a *Autoscaler) currentSummary(ref function.Ref, d Decision, s situation) string {
 	if entry := a.cfg.Fleet.Get(ref); entry != nil && d.Reason != "" {
-		if now := entry.Function().Replicas; now != d.From && now != d.Replicas {
-			return fmt.Sprintf("just scaled from %d to %s on request", d.Replicas, replicas(now))
+		switch now := entry.Function().Replicas; {
+		case now == d.From, now == d.Replicas:
+		case d.Replicas == 0:
+			return "just woken: " + replicas(now)
+		default:
+			return "just changed by a user or another autoscaler: " + replicas(now)
 		}
 	}
 	return d.summary(s)

@@ -86,8 +86,11 @@ func (d Decision) cause(s situation) (text string, needed int) {
 	if present {
 		load, extra, needed = d.Load, d.Extra, now
 	}
-	if needed == 0 {
+	if needed <= 1 && load+extra < negligible {
 		return d.idleCause(s), 0
+	}
+	if load < negligible {
+		load = 0
 	}
 	forLoad := replicasFor(load, d.Target)
 	shown, target := roundForReader(load, d.Target, 0)
@@ -107,8 +110,11 @@ func (d Decision) cause(s situation) (text string, needed int) {
 // presentLoad describes the present load, rounded to shown, with its parts.
 func (d Decision) presentLoad(shown float64) string {
 	b := d.basis
-	if d.Type == function.RPS || d.Type == function.CPU || b.waiting == 0 && !b.rejected {
+	switch onlyRunning := b.waiting < negligible && !b.rejected; {
+	case d.Type == function.RPS, d.Type == function.CPU, onlyRunning && shown == math.Trunc(shown):
 		return amount(shown, d.Type, "running")
+	case onlyRunning:
+		return "on average " + amount(shown, d.Type, "running")
 	}
 	running, waiting := roundPart(b.running), roundPart(b.waiting)
 	parts := []string{amount(running, d.Type, "running")}
@@ -155,10 +161,10 @@ func (d Decision) idleCause(s situation) string {
 // countdown says when an idle function is scaled to zero. It is empty between two requests of a busy one.
 func (d Decision) countdown() string {
 	idle := seconds(d.Idle)
-	if idle < 2*Tick || idle >= d.IdleAfter || d.Started == 0 {
+	if idle < 2*Tick || idle >= d.IdleAfter || d.Started == 0 || d.basis.keptRunning {
 		return ""
 	}
-	return ", and zero in " + duration(d.IdleAfter-idle)
+	return "; scales to zero in " + duration(d.IdleAfter-idle)
 }
 
 // hold says why there are more replicas than the load and the minimum need.
@@ -170,6 +176,8 @@ func (d Decision) hold() string {
 		return "because they were needed in the last " + duration(b.downWindow) + " (weir/down-window)"
 	case b.halved:
 		return "because one step removes at most half"
+	case d.countdown() != "" && d.IdleAfter-d.Idle < b.panicLeft:
+		return "in case the load rises"
 	default:
 		return "for another " + duration(max(Tick, b.panicLeft)) + " in case the load rises"
 	}

@@ -1,9 +1,15 @@
 package autoscaler
 
 import (
+	"math"
+	"regexp"
+	"strconv"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/weir-run/weir/internal/fleet"
 	"github.com/weir-run/weir/internal/function"
 )
 
@@ -25,8 +31,8 @@ func TestSummary(t *testing.T) {
 	}{
 		{want: "23 requests running, 9 per replica: 3 replicas", play: running(22.7)},
 		{want: "1 request running, 9 per replica: 1 replica", play: running(1)},
-		{want: "18.04 requests running, 9 per replica: 3 replicas", play: running(18.04)},
-		{want: "0.03 requests running, 9 per replica: 1 replica", play: running(0.03)},
+		{want: "on average 18.04 requests running, 9 per replica: 3 replicas", play: running(18.04)},
+		{want: "on average 0.03 requests running, 9 per replica: 1 replica", play: running(0.03)},
 		{want: "no requests running: 1 replica, the minimum", play: running(0)},
 		{want: "2 requests running, 9 per replica: 1 replica is enough, but the minimum is 3", play: func(s *simulation) { s.spec.Min = 3; running(2)(s) }},
 		{want: "230 requests running, 9 per replica: 26 replicas needed, but the maximum is 20", play: running(230)},
@@ -73,7 +79,12 @@ func TestSummary(t *testing.T) {
 			s.d.UnreadPods, s.d.Running = 1, 2
 			s.run(settle)
 		}},
-		{want: "no requests for 1m 20s: 1 replica, and zero in 3m 40s", play: func(s *simulation) { sleepy(s); s.run(80 * time.Second) }},
+		{want: "no requests for 1m 20s: 1 replica; scales to zero in 3m 40s", play: func(s *simulation) { sleepy(s); s.run(80 * time.Second) }},
+		{want: "no requests running: 1 replica, the minimum", play: func(s *simulation) { sleepy(s); s.d.DirectRequests = true; s.run(time.Minute) }},
+		{want: "no requests for 10s: 1 replica is enough, but 3 stay in case the load rises; scales to zero in 20s", play: func(s *simulation) {
+			s.spec.ScaleToZero, s.spec.ZeroAfter, s.d.Replicas, s.d.Started = true, 30*time.Second, 3, 3
+			s.run(11 * time.Second)
+		}},
 		{want: "no requests for 5m: scaling to zero", play: func(s *simulation) { sleepy(s); s.run(5 * time.Minute) }},
 		{want: "no requests: scaled to zero until the next one", play: func(s *simulation) { sleepy(s); s.run(6 * time.Minute) }},
 		{want: "no requests for 6m, but 1 replica stays because another instance of weir does not respond", play: func(s *simulation) {
@@ -86,7 +97,7 @@ func TestSummary(t *testing.T) {
 			s.d.DirectRequests, s.d.KeepReason = true, "its Service bypasses weir"
 			s.run(6 * time.Minute)
 		}},
-		{want: "needed by shop.ns 1m 20s ago: 1 replica, and zero in 3m 40s", situation: situation{neededBy: "shop.ns"},
+		{want: "needed by shop.ns 1m 20s ago: 1 replica; scales to zero in 3m 40s", situation: situation{neededBy: "shop.ns"},
 			play: func(s *simulation) { sleepy(s); s.run(80 * time.Second) }},
 		{want: "2 requests or connections open: 1 replica, the minimum", situation: situation{open: 2}, play: func(s *simulation) { sleepy(s); s.d.Open = 2; s.run(settle) }},
 		{want: "3 requests waiting, 9 per replica: 1 replica; requests wait for the dependency db.ns to start", situation: situation{awaited: "db.ns"},
@@ -96,10 +107,10 @@ func TestSummary(t *testing.T) {
 			s.spec.AtStart, s.spec.Schedule = 2, &function.Schedule{Location: time.UTC, WakeUp: []function.TimeOfDay{function.TimeOfDay(13 * time.Hour)}}
 			s.run(time.Hour - time.Second)
 		}},
-		{want: "no requests since the scheduled wake-up 2m ago: 1 replica, and zero in 3m", play: func(s *simulation) {
+		{want: "no requests since the scheduled wake-up 2m ago: 1 replica; scales to zero in 3m", play: func(s *simulation) {
 			sleepy(s)
 			s.spec.Schedule = &function.Schedule{Location: time.UTC, WakeUp: []function.TimeOfDay{function.TimeOfDay(13 * time.Hour)}}
-			s.run(62*time.Minute)
+			s.run(62 * time.Minute)
 		}},
 		{want: "requests are waiting: starting from zero", situation: situation{open: 1}, play: func(s *simulation) { s.d.Replicas, s.d.Started, s.d.Waiting = 0, 0, 1; s.step(time.Second) }},
 		{want: "requests are waiting: starting 1 replica", play: func(s *simulation) { s.d.Replicas, s.d.Started, s.d.Waiting = 0, 0, 1; s.run(3 * time.Second) }},
@@ -123,4 +134,68 @@ func TestSummary(t *testing.T) {
 			t.Errorf("got  %s\nwant %s\n%s", got, c.want, s.last.Why())
 		}
 	}
+}
+
+func TestSummaryOfARunningAutoscaler(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, zeroSpec(), 0)
+		c.run(func(a *Autoscaler) {
+			expect := func(want string) {
+				t.Helper()
+				if got := explain(a, c).Summary; got != want {
+					t.Errorf("got %q, want %q", got, want)
+				}
+			}
+			report := func(d fleet.Demand) {
+				c.mu.Lock()
+				defer c.mu.Unlock()
+				d.Function = "f.ns"
+				c.report.Functions = []fleet.Demand{d}
+			}
+			expect("no decision yet; the first one follows in a second")
+			wait(Tick)
+			c.setReplicas(1)
+			expect("just woken: 1 replica")
+			wait(10 * time.Second)
+			report(fleet.Demand{LastWake: time.Now(), NeededBy: "shop.ns"})
+			wait(20 * time.Second)
+			expect("needed by shop.ns 20s ago: 1 replica; scales to zero in 40s")
+			report(fleet.Demand{Waiting: 1, WaitingSeconds: 1, LastStart: time.Now(), Awaits: "db.ns"})
+			wait(Tick)
+			expect("1 request waiting, 5 per replica: 1 replica; requests wait for the dependency db.ns to start")
+			if got := a.ownActivities("")["f.ns"].Summary; got != explain(a, c).Summary {
+				t.Errorf("the dashboard gets %q", got)
+			}
+		})
+	})
+}
+
+var (
+	// division matches the load or its two parts, the target, what requests fill, and the result.
+	division = regexp.MustCompile(`^(?:.* counts? as |on average )?([0-9.]+)(?: requests? running and ([0-9.]+))?[^,]*, ([0-9.]+) per replica(?:, but .* fill ([0-9.]+) replicas?)?: ([0-9]+) replica`)
+	badWords = regexp.MustCompile(`(^| )1 (requests|replicas|pods|stay|are|have)\b|(^| )([02-9]|[0-9.]{2,}) (request|replica|pod|stays|is|has)\b|NaN|Inf|-[0-9]|%!`)
+)
+
+// summaryViolations checks a summary as a reader would, for the random decisions of the property test.
+func summaryViolations(d Decision) (all []string) {
+	text := d.summary(situation{})
+	if badWords.MatchString(text) {
+		all = append(all, "wrong words: "+text)
+	}
+	m := division.FindStringSubmatch(text)
+	if m == nil {
+		if strings.Contains(text, "per replica") {
+			all = append(all, "no division: "+text)
+		}
+		return all
+	}
+	n := func(i int) float64 { f, _ := strconv.ParseFloat(m[i], 64); return f }
+	needed := max((n(1)+n(2))/n(3), n(4))
+	if min(maxWanted, math.Ceil(needed*(1-1e-9))) != n(5) {
+		all = append(all, "the numbers do not add up: "+text)
+	}
+	if !strings.Contains(text[len(m[0])-len(m[5]+" replica"):], strconv.Itoa(d.Replicas)) {
+		all = append(all, "the replicas are missing: "+text)
+	}
+	return all
 }

@@ -9,8 +9,12 @@ import (
 	"github.com/weir-run/weir/internal/function"
 )
 
-// maxDecimals is more than the tolerance of replicasFor leaves of a load.
-const maxDecimals = 12
+const (
+	// maxDecimals is more than the tolerance of replicasFor leaves of a load.
+	maxDecimals = 12
+	// negligible is a load that is described as none. It may be a rounding error.
+	negligible = 1e-6
+)
 
 // roundForReader rounds a load and a target to the fewest decimals with which a reader who divides them gets
 // the same replicas. The load gets at least the given decimals, and the target at least three.
@@ -25,8 +29,11 @@ func roundForReader(load, target float64, decimals int) (float64, float64) {
 	return load, target
 }
 
-// roundPart rounds a part of a load, but not to zero.
+// roundPart rounds a part of a load, to zero only if it is negligible.
 func roundPart(v float64) float64 {
+	if v < negligible {
+		return 0
+	}
 	v, _ = roundForReader(v, maxLoad, 0)
 	return v
 }

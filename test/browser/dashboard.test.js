@@ -54,6 +54,20 @@ test('a function scales from zero, and its requests run, wait or are rejected', 
   await shows('#warning', 'out of date');
 });
 
+test('a decision is explained in a sentence, with the details below it', async t => {
+  const { weir, page, shows } = await open(t, { slow: sample('slow', 10, { 'weir/max': '3', 'weir/target-proportion': '90%' }) });
+  await shows('#functions small', /^no requests: scaled to zero until the next one$/);
+  await page.getByRole('link', { name: 'slow' }).click();
+  for (let i = 0; i < 23; i++) weir.call('/function/slow?ms=120000');
+  const sentence = /^23 requests running, 9 per replica: 3 replicas$/;
+  await shows('#summary', sentence);
+  await shows('#functions small', sentence);
+  await shows('#why', /3 of 3 replicas ready.*60s average/);
+  const top = async selector => (await page.locator(selector).boundingBox()).y;
+  assert.ok((await top('#summary')) < (await top('#why')));
+  await shows('#changes li', /→ 3.*9 per replica: .*60s average/s);
+});
+
 test('wake and scale with the keyboard', async t => {
   const { page, shows } = await open(t, { hello: sample('hello', 5) });
   const press = async (...keys) => { for (const key of keys) await page.keyboard.press(key); };

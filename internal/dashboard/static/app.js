@@ -84,10 +84,11 @@ function setChildren(parent, template, items, update) {
   if (document.activeElement !== focused) focused.focus({ preventScroll: true }); // it was moved
 }
 
-// setList shows items of the form {key, title, text, isProblem, buttons: {label: onclick}}.
+// setList shows items of the form {key, title, summary, text, isProblem, buttons: {label: onclick}}.
 function setList(list, items) {
   setChildren(list, '#item', items, (element, item) => {
     setText($('b', element), item.title);
+    setText($('span', element), item.summary ?? '');
     setText($('small', element), item.text, item.isProblem);
     if ($('button', element)) return;
     for (const [textContent, onclick] of Object.entries(item.buttons ?? {})) {
@@ -120,7 +121,8 @@ function showFunctions() {
     row.classList.toggle('selected', f.name === selectedName());
     $('a', row).href = `#${f.name}`;
     setText($('a', row), f.name);
-    setText($('small', row), f.problem ?? f.why ?? '', f.problem);
+    setText($('small', row), f.summary ?? f.problem ?? f.why ?? '', f.problem);
+    $('small', row).title = $('small', row).textContent; // the row may cut it off
     setText(row.cells[1], `${f.ready}/${f.replicas}`, f.problem);
     setText(row.cells[2], number(f.running));
     setText(row.cells[3], number(f.waiting));
@@ -153,6 +155,7 @@ function showSelected() {
   $('#dead-letters').hidden = !overview.async;
   $('#scale').hidden = !f || Boolean(f.fixed);
   setText($('#name'), name);
+  setText($('#summary'), f?.summary ?? '', f?.problem);
   setText($('#why'), f ? join(': ', `${f.ready} of ${f.replicas} replicas ready`, f.why) : '');
   $('#replicas').max = f?.max ?? '';
   $('#replicas').defaultValue = f?.replicas ?? ''; // does not replace what the user has typed
@@ -161,7 +164,12 @@ function showSelected() {
   const load = drawGraph($('#load'), samples.map(s => s.running + s.waiting), samples.map(s => s.running));
   setText($('#peak-load'), `, at most ${number(load)}`);
   setText($('#peak-replicas'), `, at most ${drawGraph($('#size'), samples.map(s => s.replicas))}`);
-  setList($('#changes'), (f?.changes ?? []).map(c => ({ key: c.at, title: `${c.from} → ${c.to}`, text: `${time(c.at)} · ${c.why}` })));
+  setList($('#changes'), (f?.changes ?? []).map(c => ({
+    key: c.at,
+    title: `${c.from} → ${c.to}`,
+    summary: c.summary,
+    text: join(' · ', time(c.at), c.why !== c.summary && c.why),
+  })));
 }
 
 function showAwake({ keptAwake = '', activePeers = [] }) {
