@@ -156,10 +156,10 @@ run: ## Start weir with three sample functions, all at zero, and print the URLs 
 	  '  curl -i localhost:8080/function/hello' \
 	  '  echo one two three | curl --data-binary @- localhost:8080/function/wc' \
 	  '  for i in $$(seq 40); do curl -s "localhost:8080/function/slow?ms=2000" & done; wait' \
-	  '  curl -s localhost:8080/status-functions' \
-	  '  curl -s -u "admin:$$(cat bin/data/password)" localhost:8080/system/function/slow' \
+	  '  bin/weir-local status' \
+	  '  bin/weir-local status slow' \
 	  '  curl -i -d "one two three" localhost:8080/async-function/wc' \
-	  '  curl -s localhost:8080/async-call/ID     # the ID of the line before' \
+	  '  bin/weir-local calls ID     # the ID of the line before' \
 	  '  curl -s localhost:8082/metrics | grep weir_' \
 	  'Ctrl-C drains and stops it.' ''
 	@exec env WEIR_PROVIDER=local WEIR_STACK=testdata/stack.yaml WEIR_DATA_DIR=bin/data WEIR_LISTEN=127.0.0.1:8080 WEIR_METRICS_LISTEN=127.0.0.1:8082 \

@@ -7,6 +7,7 @@ deploy.imagePullPolicy: "Always"
 grafanaDashboards.enabled: false
 grafanaDashboards.labels: {"grafana_dashboard":"1"}
 hosts: []
+logs.enabled: false
 networkPolicy.from: []
 networkPolicy.servicesFrom: []
 podMonitor.enabled: false

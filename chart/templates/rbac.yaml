@@ -59,7 +59,7 @@ rules:
     verbs: [create, delete, list, update, watch]
   {{- end }}
   {{- if .Values.deploy.enabled }}
-  # Deploy functions, manage their secrets and read their logs, for users of faas-cli.
+  # Deploy functions and manage their secrets, for users of faas-cli.
   - apiGroups: [apps]
     resources: [deployments]
     verbs: [create, delete, patch]
@@ -73,6 +73,9 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [create]
+  {{- end }}
+  {{- if or .Values.deploy.enabled .Values.logs.enabled }}
+  # For weir logs and faas-cli logs.
   - apiGroups: [""]
     resources: [pods/log]
     verbs: [get]

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -65,6 +66,9 @@ are not listed, but "weir calls show ID" finds them until their result expires, 
 			}
 		}
 		functions, err := c.functions(cmd, args...)
+		if cmd.SuggestionsMinimumDistance = 2; errors.Is(err, errNoFunction) && len(cmd.SuggestionsFor(args[0])) > 0 {
+			return noCommand(cmd, args)
+		}
 		if err != nil {
 			return err
 		}

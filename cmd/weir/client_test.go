@@ -100,6 +100,15 @@ func TestStatusWakeAndScale(t *testing.T) {
 	c.run("__complete status -n team s", 0, `\Ashop\n:4$`)
 }
 
+func TestWakeSaysWhyFunctionDoesNotStart(t *testing.T) {
+	t.Parallel()
+	p := startLocal(t, "functions:\n"+stackEntry("broken", "sh -c 'echo boom >&2; exit 3'", nil, scaledToZero))
+	c := newTerminal(t, p.Dir)
+	c.run("wake broken --timeout 1ms", 1, `not ready`, `weir logs broken`)
+	p.Until("the replica has exited", func() bool { return strings.Contains(p.get("/system/function/broken").text, "lastExit") })
+	c.run("status broken", 0, `^ +last exit: .*exit status 3`, `^ {6}[^|]*boom$`)
+}
+
 func TestCommandsFindLocalInstances(t *testing.T) {
 	t.Parallel()
 	home := t.TempDir()
@@ -110,6 +119,7 @@ func TestCommandsFindLocalInstances(t *testing.T) {
 	c.run("status", 0, `^first .*`+a.URL, `^second .*`+b.URL)
 	c.run("status second", 0, b.URL)
 	c.run("scale both 1", 1, `--url `+a.URL, `--url `+b.URL)
+	c.run("--url "+a.URL+" status both", 0, a.URL)
 	c.run("status both --url "+strings.Replace(b.Addr, "127.0.0.1", "localhost", 1), 0, b.URL)
 	inProject := c
 	inProject.dir = a.Dir
@@ -231,6 +241,7 @@ func TestCallsCommand(t *testing.T) {
 	c.run("calls retry "+done, 1, `succeeded`)
 	c.run("calls show --result "+failed, 1, `has not succeeded`)
 	c.run("calls retyr "+done, 1, `did you mean retry`)
+	c.run("calls cancl", 1, `did you mean cancel`)
 	c.run("calls cancel "+running, 0, `canceled`)
 	c.run("calls cancel "+running, 1, `has ended`)
 	again := strings.Fields(c.run("calls retry "+failed, 0, `queued again as`))

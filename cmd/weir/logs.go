@@ -32,8 +32,8 @@ func newLogsCommand() *cobra.Command {
 		Long: `Show what the replicas of functions have written to stdout and stderr. Without a name, show all functions.
 
 A weir on this machine keeps the last 1 MiB of each function, also of replicas that have ended. On Kubernetes,
-the log of a pod ends with the pod. With -f, the command goes on while the function is at zero, and shows new
-replicas too; Ctrl-C ends it.`,
+the log of a pod ends with the pod, and weir needs the chart's value logs.enabled=true. With -f, the command
+goes on while the function is at zero, and shows new replicas too; Ctrl-C ends it.`,
 		Example: `  weir logs -f
   weir logs hello --tail 20
   weir logs shop.team --since 10m --timestamps`,
@@ -83,7 +83,7 @@ replicas too; Ctrl-C ends it.`,
 			return followLogs(cmd, functions, request, show)
 		}
 		if err = mergeLogs(cmd.Context(), functions, request, show); err == nil && lines == 0 {
-			note(cmd, "no lines found; a function writes none while it is at zero, and -f waits for new ones")
+			note(cmd, "no lines found: the function has not run yet, its pods have ended, or the flags select none; -f waits for new ones")
 		}
 		return err
 	})

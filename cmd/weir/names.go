@@ -20,6 +20,8 @@ import (
 // completionTimeout limits how long a shell waits for names.
 const completionTimeout = 2 * time.Second
 
+var errNoFunction = errors.New("no such function")
+
 // allFunctions connects, and returns the functions of all namespaces. If one of several local instances does
 // not respond, it warns and goes on without it, unless that is the one of this directory.
 func (c *connection) allFunctions(cmd *cobra.Command) ([]client.Function, error) {
@@ -117,7 +119,7 @@ func unknownFunction(all []client.Function, name string) error {
 	} else if len(names) == 0 {
 		advice = noFunctions
 	}
-	return fmt.Errorf("no such function %.130q: %s", name, advice)
+	return fmt.Errorf("%w %.130q: %s", errNoFunction, name, advice)
 }
 
 const noFunctions = "weir has no functions; add one to its stack file, or annotate a Deployment with weir/function=true"

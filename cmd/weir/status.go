@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -13,6 +14,9 @@ import (
 
 // maxChanges is how many of the last changes of replicas are shown.
 const maxChanges = 5
+
+// lastOutputMark is followed by the last lines of a local replica, separated by " | ".
+const lastOutputMark = "; last output: "
 
 func newStatusCommand() *cobra.Command {
 	var c connection
@@ -88,7 +92,8 @@ func decision(d *client.Description) string {
 func startProblem(d *client.Description) string {
 	for _, p := range d.Pods {
 		if p.State == "starting" && p.Reason != "" {
-			return joinKnown(": ", p.Name, p.Reason, p.Message, p.LastExit)
+			exit, _, _ := strings.Cut(p.LastExit, lastOutputMark)
+			return joinKnown(": ", p.Name, p.Reason, p.Message, exit)
 		}
 	}
 	return d.Missing
@@ -128,11 +133,6 @@ func statusDetails(f client.Function, d *client.Description) *table {
 	if e.Why != decision(d) {
 		t.field("Details", e.Why)
 	}
-	replicas := fmt.Sprintf("%d of %d ready", d.AvailableReplicas, d.Replicas)
-	if e.Max > 0 {
-		replicas += fmt.Sprintf(", at most %d", e.Max)
-	}
-	t.field("Replicas", replicas)
 	t.field("Problem", d.Missing)
 	t.field("Kept awake", e.KeptAwake)
 	t.field("Requests", requestCount(d))
@@ -146,7 +146,8 @@ func statusDetails(f client.Function, d *client.Description) *table {
 			t.row(title + ":")
 		}
 	}
-	section("Replicas", len(d.Pods))
+	t.row()
+	t.row(fmt.Sprintf("Replicas: %d of %d ready", d.AvailableReplicas, d.Replicas))
 	for _, p := range d.Pods {
 		state := p.State
 		if p.Guarded {
@@ -154,10 +155,16 @@ func statusDetails(f client.Function, d *client.Description) *table {
 		} else if p.State == "started" && !p.Room {
 			state += ", full"
 		}
-		if p.LastExit != "" {
-			p.LastExit = "last exit: " + p.LastExit
+		t.row("  "+p.Name, state, joinKnown(": ", p.Reason, p.Message))
+		exit, output, hasOutput := strings.Cut(p.LastExit, lastOutputMark)
+		if exit != "" {
+			t.row("    last exit: " + exit)
 		}
-		t.row("  "+p.Name, state, joinKnown("; ", p.Reason, p.Message, p.LastExit))
+		if hasOutput {
+			for line := range strings.SplitSeq(output, " | ") {
+				t.row("      " + line)
+			}
+		}
 	}
 	section("Rejected settings", len(d.Faults))
 	for _, setting := range d.Faults {

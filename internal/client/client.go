@@ -159,8 +159,8 @@ func (c *Client) connectionError(ctx context.Context, err error) error {
 		return fmt.Errorf("nothing listens at %s: check that weir or kubectl port-forward runs, and on which port", c.URL)
 	case untrusted:
 		return fmt.Errorf("%s: %w; check the host name, or name the certificate of your CA with --ca-file", c.URL, err)
-	case noTLS:
-		return fmt.Errorf("%s does not use TLS: if the network is trusted, start the URL with http://", c.URL)
+	case noTLS || strings.Contains(err.Error(), "TLS handshake timeout"): // weir itself waits for a line of HTTP
+		return fmt.Errorf("%s does not respond with TLS: if the network is trusted, start the URL with http://", c.URL)
 	case errors.Is(context.Cause(ctx), context.DeadlineExceeded):
 		return fmt.Errorf("%s does not respond: check that weir runs and is not suspended", c.URL)
 	}

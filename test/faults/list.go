@@ -87,7 +87,7 @@ var faults = []fault{
 		"internal/gateway/retry.go", "case !proxy.Idempotent(inv.r.Method):", "case false:",
 		"internal/gateway", "TestRetries"},
 	{"/system/ requires the password",
-		"internal/api/auth.go", "a.user[:]) & subtle", "a.user[:]) | subtle",
+		"internal/api/auth.go", ":= isUser&subtle", ":= isUser|subtle",
 		"internal/api", "TestRoutesNeedCredentials"},
 
 	// Scaling: docs/SCALING.md

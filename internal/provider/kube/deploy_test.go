@@ -310,6 +310,7 @@ func TestOptionalRulesOfChart(t *testing.T) {
 	for value, want := range map[string][]rbacv1.PolicyRule{
 		"deploy.enabled=false":  functionRules("weir", "weir"),
 		"deploy.enabled=true":   append(functionRules("weir", "weir"), deployRules()...),
+		"logs.enabled=true":     append(functionRules("weir", "weir"), logRule()),
 		"services.enabled=true": append(functionRules("weir", "weir"), serviceRules()...),
 	} {
 		out, err := exec.Command(helm, "template", "weir", "../../../chart", "-n", "weir", "--kube-version", "1.35",

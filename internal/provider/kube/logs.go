@@ -256,7 +256,11 @@ func (p *Provider) openLog(ctx context.Context, a *api, r logs.Request, pod logP
 		if apierrors.IsNotFound(err) {
 			return nil, deployErrorf(function.ErrNotFound, "pod %s: %v", pod.name, err)
 		}
-		return nil, apiCall{"get", "pods/log", r.Namespace}.wrapDeploy(err)
+		call := apiCall{"get", "pods/log", r.Namespace}
+		if apierrors.IsForbidden(err) {
+			return nil, deployErrorf(function.ErrForbidden, "weir may not %s: set the value logs.enabled=true of weir's chart, or use kubectl logs: %v", call, err)
+		}
+		return nil, call.wrapDeploy(err)
 	}
 	return &logStream{
 		body: body, lines: bufio.NewReaderSize(body, maxLogLine), release: release, after: after,

@@ -39,8 +39,13 @@ func deployRules() []rbacv1.PolicyRule {
 		{APIGroups: []string{""}, Resources: []string{"secrets"}, Verbs: []string{"create", "delete", "get", "list", "update"}},
 		// Only as a dry run: find out whether Pod Security admits a function.
 		{APIGroups: []string{""}, Resources: []string{"pods"}, Verbs: []string{"create"}},
-		{APIGroups: []string{""}, Resources: []string{"pods/log"}, Verbs: []string{"get"}},
+		logRule(),
 	}
+}
+
+// logRule is the additional permission with the chart's value logs.enabled.
+func logRule() rbacv1.PolicyRule {
+	return rbacv1.PolicyRule{APIGroups: []string{""}, Resources: []string{"pods/log"}, Verbs: []string{"get"}}
 }
 
 // serviceRules are the additional permissions in every namespace of functions with the chart's
