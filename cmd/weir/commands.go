@@ -38,6 +38,7 @@ environment variables: "weir help settings" lists them.`,
 		return &exitError{code: 2, err: flagError(cmd, err)}
 	})
 	addGroup(root, "Run programs on this machine:",
+		newRunCommand(),
 		newUpCommand(),
 	)
 	addGroup(root, "Use a running weir:",

@@ -81,6 +81,9 @@ func localBackend(s *config, log *slog.Logger, out io.Writer) (backend, error) {
 	if s.project != nil {
 		cfg.Load = s.project.Load
 	}
+	if s.run != nil {
+		s.run.configure(&cfg)
+	}
 	p, err := local.New(cfg)
 	if err != nil {
 		return backend{}, err

@@ -21,6 +21,7 @@ var changeWeir func(*weir)
 // serveOptions are what a command adds to the settings.
 type serveOptions struct {
 	project *build.Project // of weir up
+	run     *run           // of weir run
 }
 
 // withLog runs a command that logs to stderr. An error becomes the last line of the log.
@@ -60,6 +61,9 @@ func serve(out *logs.Writer, o serveOptions) error {
 	if err != nil {
 		return err
 	}
+	if s.run = o.run; o.run != nil && !o.run.verbose {
+		log = slog.New(briefLog{out: out})
+	}
 	if s.BasicAuthSecret != "" {
 		stopKeeping, err := usePasswordSecret(s, log)
 		if err != nil {
@@ -93,7 +97,11 @@ func serve(out *logs.Writer, o serveOptions) error {
 	stop := make(chan os.Signal, 2)
 	signal.Notify(stop, syscall.SIGTERM, syscall.SIGINT)
 	reload := make(chan os.Signal, 1)
-	signal.Notify(reload, syscall.SIGHUP)
+	if o.run == nil {
+		signal.Notify(reload, syscall.SIGHUP)
+	} else if !signal.Ignored(syscall.SIGHUP) { // the terminal was closed, and there is no file to reload
+		signal.Notify(stop, syscall.SIGHUP)
+	}
 	go func() {
 		for range reload {
 			w.reload()
@@ -110,6 +118,9 @@ func serve(out *logs.Writer, o serveOptions) error {
 	}()
 	if o.project != nil {
 		go w.runProject(drain, o.project)
+	}
+	if o.run != nil {
+		go o.run.printURLs(drain, w)
 	}
 	return w.Run(drain, force)
 }

@@ -91,6 +91,7 @@ type config struct {
 	LogLevel  level  `envconfig:"LOG_LEVEL" default:"info" desc:"debug, info, warn or error, in any case. debug logs every request."`
 
 	project *build.Project // nil except for weir up
+	run     *run           // nil except for weir run
 }
 
 // level is a slog.Level whose error describes the valid values.

@@ -163,17 +163,17 @@ func (w *weir) newServer(handler http.Handler) *httpserver.Server {
 
 // Listen opens the ports.
 func (w *weir) Listen() (err error) {
-	if w.listener, err = net.Listen("tcp", w.config.Listen); err != nil {
+	if w.listener, err = w.config.listen(w.config.Listen); err != nil {
 		return fmt.Errorf("WEIR_LISTEN: %w", err)
 	}
-	if w.metricsListener, err = net.Listen("tcp", w.config.MetricsListen); err != nil {
+	if w.metricsListener, err = w.config.listen(w.config.MetricsListen); err != nil {
 		_ = w.listener.Close()
 		return fmt.Errorf("WEIR_METRICS_LISTEN: %w", err)
 	}
 	if w.config.DashboardListen == "" {
 		return nil
 	}
-	if w.dashboardListener, err = net.Listen("tcp", w.config.DashboardListen); err != nil {
+	if w.dashboardListener, err = w.config.listen(w.config.DashboardListen); err != nil {
 		_, _ = w.listener.Close(), w.metricsListener.Close()
 		return fmt.Errorf("WEIR_DASHBOARD_LISTEN: %w", err)
 	}

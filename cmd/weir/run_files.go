@@ -1,0 +1,62 @@
+package main
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"path/filepath"
+)
+
+// maxSameRuns limits how often the same command can be served from one directory at the same time.
+const maxSameRuns = 100
+
+// chooseFiles adds the password file and the directory for asynchronous calls to env, unless the user has
+// set them.
+func (r *run) chooseFiles(f runFlags, env map[string]string) (err error) {
+	r.passwordFile = os.Getenv("WEIR_BASIC_AUTH_PASSWORD_FILE")
+	if r.passwordFile == "" && os.Getenv("WEIR_BASIC_AUTH_PASSWORD") == "" {
+		// The one of weir up, so that the user has one password for all dashboards.
+		if r.passwordFile, _, err = storedPassword(os.Getenv("WEIR_DATA_DIR")); err != nil {
+			return fmt.Errorf("store a password for the dashboard: %w; set WEIR_DATA_DIR to a writable directory", err)
+		}
+		env["WEIR_BASIC_AUTH_PASSWORD_FILE"] = r.passwordFile
+	}
+	if os.Getenv("WEIR_DATA_DIR") != "" || os.Getenv("WEIR_NATS_URL") != "" {
+		return nil
+	}
+	// A stored call must never reach another program. Only with --name does the user say that
+	// another command is the same function.
+	identity := []string{r.function.Directory}
+	if f.name == "" {
+		identity = append(identity, r.function.Command...)
+	}
+	var dir string
+	if dir, r.unlock, err = lockRunDir(fmt.Sprintf("%s-%.6x", r.function.Name, sha256.Sum256(fmt.Appendf(nil, "%q", identity)))); err != nil {
+		return fmt.Errorf("directory for asynchronous calls: %w; set WEIR_DATA_DIR to a writable directory", err)
+	}
+	env["WEIR_DATA_DIR"] = filepath.Join(dir, "data")
+	return nil
+}
+
+// lockRunDir locks a directory with this name among the user's. If another weir run has it, a number is added.
+func lockRunDir(name string) (dir string, unlock func(), err error) {
+	state := os.Getenv("XDG_STATE_HOME")
+	if !filepath.IsAbs(state) {
+		home, err := os.UserHomeDir()
+		if err != nil {
+			return "", nil, err
+		}
+		state = filepath.Join(home, ".local", "state")
+	}
+	first := filepath.Join(state, "weir", "run", name)
+	if err := os.MkdirAll(first, 0o700); err != nil {
+		return "", nil, err
+	}
+	dir = first
+	for n := 2; ; n++ {
+		if unlock, err = lockDir(dir); err == nil || n > maxSameRuns {
+			return dir, unlock, err
+		}
+		dir = fmt.Sprintf("%s-%d", first, n)
+	}
+}
