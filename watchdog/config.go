@@ -41,8 +41,9 @@ type Config struct {
 	Handler http.Handler `ignored:"true"`
 	// ignored are the invalid variables that FromEnv has left to the handler.
 	ignored []*ConfigError `ignored:"true"`
-	// refuseServers is true with contract.RefuseServers.
-	refuseServers bool `ignored:"true"`
+	// refuseServers and serverPort are contract.RefuseServers and contract.ServerPort.
+	refuseServers bool   `ignored:"true"`
+	serverPort    string `ignored:"true"`
 
 	Port          int    `envconfig:"port" default:"8080" desc:"Port for requests; 0 selects a free port."`
 	MetricsPort   int    `envconfig:"metrics_port" default:"8081" desc:"Port for '/metrics'; 0 selects a free port."`

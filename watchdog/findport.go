@@ -80,6 +80,7 @@ type handlerPort struct {
 type portFinder struct {
 	given  uint16                  // the value of PORT
 	named  bool                    // the command has that value
+	only   bool                    // no other port may be chosen
 	scan   func() []netip.AddrPort // where the handler listens
 	use    func(address string)
 	printf func(format string, args ...any)
@@ -98,10 +99,13 @@ func (w *Watchdog) startPortFinder() (environ []string, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("free port for the handler: %w", err)
 	}
+	only, _ := strconv.ParseUint(w.cfg.serverPort, 10, 16)
+	port = cmp.Or(uint16(only), port)
 	w.log.printf(contract.LogGivenPort+"%d, and waiting for the port that it opens", port)
 	scanner := newListenerScanner(port)
 	w.portFinder = &portFinder{
 		given:  port,
+		only:   only != 0,
 		named:  slices.Contains(strings.FieldsFunc(strings.Join(w.cfg.Command[1:], " "), notDigit), strconv.Itoa(int(port))),
 		scan:   func() []netip.AddrPort { return scanner.scan(w.child.Pid(), w.ownsProcess()) },
 		use:    w.proxy.SetAddress,
@@ -234,7 +238,7 @@ func (f *portFinder) choose() {
 		if p.kind > portSilent || p.kind >= portDoubtful && time.Since(p.opened) < doubtDelay {
 			continue
 		}
-		if f.named && p.kind != portGiven && time.Since(p.opened) < namedDelay {
+		if p.kind != portGiven && (f.only || f.named && time.Since(p.opened) < namedDelay) {
 			continue
 		}
 		if f.chosen == nil || p.kind < f.chosen.kind || closed && !p.preceding {

@@ -164,7 +164,7 @@ func load(command, environ []string, env map[string]string, defaultMode Mode) (C
 	cfg := v.config(used, defaultMode)
 	cfg.fillLogDebug()
 	cfg.Environ = handlerEnviron(environ)
-	cfg.refuseServers = env[contract.RefuseServers] != ""
+	cfg.refuseServers, cfg.serverPort = env[contract.RefuseServers] != "", env[contract.ServerPort]
 	cfg.LockPath = LockPath(environ)
 	if cfg.DiskPath == "" {
 		cfg.DiskPath = tempDir(environ)

@@ -99,6 +99,7 @@ func prepareRun(f runFlags, args []string, stdout io.Writer) (*run, error) {
 	if r.function, r.command.StartTimeout, err = f.function(args, dir); err != nil {
 		return nil, &exitError{code: 2, err: err}
 	}
+	r.command.ServerPort = f.serverPort
 	// Python would keep its output in a buffer, because it writes to a pipe.
 	r.command.Environ = slices.DeleteFunc(append([]string{"PYTHONUNBUFFERED=1"}, os.Environ()...), func(v string) bool {
 		return strings.HasPrefix(v, prefix+"_")

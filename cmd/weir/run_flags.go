@@ -75,8 +75,6 @@ func (f *runFlags) function(args []string, dir string) (_ *stack.Function, start
 		check(f.serverPort > 0 && f.serverPort <= math.MaxUint16, "server-port", f.serverPort, "1 to 65535")
 		check(f.serverPort != f.port, "server-port", f.serverPort, "another port than weir's own in --port")
 		check(f.mode == "http", "mode", f.mode, "http with --server-port")
-		fn.Environment["upstream_url"] = "http://localhost:" + strconv.Itoa(f.serverPort) // 127.0.0.1 or ::1
-		fn.Annotations["weir/max"] = "1"
 	}
 	return fn, startTimeout, err
 }

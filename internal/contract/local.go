@@ -5,6 +5,8 @@ const (
 	// HandlerPrefix marks the handler's variables. If any variable has it, the handler gets only those,
 	// without the prefix, so that its environment and fwatchdog's settings do not mix.
 	HandlerPrefix = "WEIR_HANDLER_"
+	// ServerPort is the only port that fwatchdog looks for. The handler gets it in PORT.
+	ServerPort = "WEIR_SERVER_PORT"
 	// RefuseServers is set if the user has chosen no mode. A request then fails if its process is an HTTP server.
 	RefuseServers = "WEIR_REFUSE_SERVERS"
 )

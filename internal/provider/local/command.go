@@ -15,6 +15,8 @@ import (
 type Command struct {
 	// Environ is the whole environment of the handler, except for PORT and TMPDIR. It does not configure fwatchdog.
 	Environ []string
+	// ServerPort is the fixed port of the server, or 0 to find it.
+	ServerPort int
 	// StartTimeout is how long requests wait for the server to listen.
 	StartTimeout time.Duration
 	// ShowErrors gives callers the last lines of stderr after a failed start.
@@ -24,8 +26,19 @@ type Command struct {
 	SparePort int
 }
 
+// serverPort returns 0 also if c is nil.
+func (c *Command) serverPort() int {
+	if c == nil {
+		return 0
+	}
+	return c.ServerPort
+}
+
 // handlerVariables returns the variables from which fwatchdog makes the environment of the handler.
 func (c *Command) handlerVariables(port int, tempDir string) (all []string) {
+	if c.ServerPort != 0 {
+		all = append(all, contract.ServerPort+"="+strconv.Itoa(c.ServerPort))
+	}
 	// Of variables with the same name, os/exec uses the last.
 	for _, variable := range slices.Concat(c.Environ, []string{"PORT=" + strconv.Itoa(port), "TMPDIR=" + tempDir}) {
 		all = append(all, contract.HandlerPrefix+variable)

@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -179,7 +180,7 @@ const takenPortDelay = 5 * time.Second
 // checkUpstream keeps requests from another program that listens at a fixed upstream_url. It returns
 // how long the replica must get no requests. A Command is not started at all.
 func (r *replica) checkUpstream() (delay time.Duration, err error) {
-	port := localPort(lookupSetting(r.def.environment, "http_upstream_url", "upstream_url"))
+	port := cmp.Or(r.w.p.cfg.Command.serverPort(), localPort(lookupSetting(r.def.environment, "http_upstream_url", "upstream_url")))
 	switch {
 	case !r.def.server || port == 0 || !PortInUse(port):
 		return 0, nil

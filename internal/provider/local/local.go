@@ -119,6 +119,9 @@ func New(cfg Config) (*Provider, error) {
 }
 
 func (p *Provider) add(d *definition) *workload {
+	if port := p.cfg.Command.serverPort(); port != 0 {
+		*d.port = serverPort{fixed: port}
+	}
 	w := &workload{p: p, def: d, created: time.Now()}
 	w.newVersion()
 	p.functions[d.ref] = w

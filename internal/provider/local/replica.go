@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -155,6 +156,7 @@ func (r *replica) runProcess() (output string, err error) {
 		return "", fmt.Errorf("start: %w", err)
 	}
 	defer p.ports.release(ports)
+	ports.handler = cmp.Or(p.cfg.Command.serverPort(), ports.handler)
 	uid := p.uid()
 	tempDir := filepath.Join(p.tempDir, r.name+"."+uid)
 	if err := os.Mkdir(tempDir, 0o700); err != nil {

@@ -52,15 +52,12 @@ func (s *startup) read(line string) {
 		}
 	case r.port != 0:
 		s.listens = true
-		if r.port == s.given {
+		if r.port == s.given && p.cfg.Command.serverPort() == 0 {
 			r.port = 0
 		}
 		p.setServerPort(s.r, r.port)
 	case r.elsewhere != "":
 		problem := fmt.Sprintf("the server listens at %.200s, not at its upstream_url: remove that setting, so that weir finds the port", r.elsewhere)
-		if p.cfg.Command != nil {
-			problem = fmt.Sprintf("the server listens at %.200s: correct --server-port, or leave it out", r.elsewhere)
-		}
 		p.setProblem(s.r, problem, r.waited >= elsewhereTimeout)
 	case r.waited != 0:
 		s.unusable = r.unusable
@@ -72,6 +69,9 @@ func (s *startup) read(line string) {
 
 // notListening describes a handler that runs, but does not serve. The caller holds mu.
 func (s *startup) notListening(waited time.Duration) string {
+	if port := s.r.w.p.cfg.Command.serverPort(); port != 0 && s.unusable != "" {
+		return fmt.Sprintf("the server listens on %.200s, but not on port %d: correct --server-port, or leave it out", s.unusable, port)
+	}
 	if s.unusable != "" {
 		return fmt.Sprintf("the program serves no HTTP after %s; it listens only on %.200s", waited, s.unusable)
 	}
@@ -101,7 +101,7 @@ func (p *Provider) setProblem(r *replica, problem string, fail bool) {
 	if r.stopping || r.failure != "" || r.w.isStarted(r) {
 		return
 	}
-	if r.problem == "" || fail {
+	if r.problem == "" || fail && r.problem != problem {
 		p.Event(r.def.ref, function.Event{Warning: true, Reason: "NotListening", Message: r.name + ": " + problem})
 	}
 	if r.problem = problem; fail {

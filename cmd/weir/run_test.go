@@ -1,0 +1,163 @@
+package main_test
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/weir-run/weir/internal/queue"
+	"github.com/weir-run/weir/test/programtest"
+)
+
+// newRun returns weir run on any port; it is not started yet.
+func newRun(t *testing.T, args ...string) *program {
+	p := newProgram(t, "WEIR_FWATCHDOG="+programtest.BuildFwatchdog(t))
+	p.Args = append([]string{"run", "--name", "f"}, args...)
+	return p
+}
+
+var printedURL = regexp.MustCompile(`API +(http://([^/]+))/function/(?s:.*)Login`)
+
+// launchRun starts weir run, and takes its address from what it prints.
+func (p *program) launchRun() *program {
+	p.t.Helper()
+	p.Launch().Until("weir run prints its URLs", func() bool { return printedURL.MatchString(p.Log.String()) })
+	found := printedURL.FindStringSubmatch(p.Log.String())
+	p.URL, p.Addr = found[1], found[2]
+	return p
+}
+
+func fixedServer(t *testing.T) string { return programtest.Build(t, "testdata/functions/fixed") }
+
+func TestRunScalesToZeroAndBack(t *testing.T) {
+	programtest.SkipIfShort(t)
+	t.Parallel()
+	address := programtest.FreeAddr(t)
+	p := newRun(t, "--idle", "1s", "--", "sh", "-c", "echo hello there; "+fixedServer(t)+" "+address+"; true").launchRun()
+	first := p.get("/function/f")
+	first.check(t, http.StatusOK, "from process")
+	p.WaitLog("scaled to zero")
+	second := p.get("/function/f")
+	if second.check(t, http.StatusOK); first.text == second.text {
+		t.Error("the first process still runs")
+	}
+	p.Signal(syscall.SIGHUP) // as when the terminal is closed
+	if code, log := p.Wait(), p.Log.String(); code != 0 || !strings.Contains(log, "f-1 | hello there\n") ||
+		!strings.Contains(log, "one replica") || strings.Contains(log, "level=") || strings.Count(log, "\n") > 20 {
+		t.Errorf("exit code %d", code)
+	}
+}
+
+func TestRunPassesArgumentsAndEnvironment(t *testing.T) {
+	t.Parallel()
+	p := newRun(t, "--mode", "streaming", "--max_inflight", "2", "sh", "-c", `cat; printf '[%s]' "$@"; echo; pwd; env`, "-", "a b", "", `it's "\`, "*", "$HOME", "--name")
+	user := []string{"DATABASE_URL=postgres://$PORT", "mode=dev", "port=1", "fprocess=false", "exec_timeout=soon", "WATCHDOG_MODE=x"}
+	p.Env = append(p.Env, user...)
+	r := p.launchRun().request("POST", "/function/f", "body")
+	r.check(t, http.StatusOK, append(user, `body[a b][][it's "\][*][$HOME][--name]`, filepath.Base(p.Dir)+"\n")...)
+	if strings.Contains(r.text, "WEIR_") || strings.Contains(r.text, "max_inflight") {
+		t.Errorf("the command has variables of weir or fwatchdog:\n%s", r.text)
+	}
+	if text := p.get("/system/function/f").text; strings.Contains(text, "DATABASE_URL") {
+		t.Errorf("the API shows the user's environment: %s", text)
+	}
+}
+
+func TestRunServerPort(t *testing.T) {
+	t.Parallel()
+	host := "[::1]"
+	if l, err := net.Listen("tcp", host+":0"); err != nil || l.Close() != nil {
+		host = "127.0.0.1"
+	}
+	port := fmt.Sprint(programtest.FreePort(t))
+	script := fmt.Sprintf("GREETING=wrong %s %s & GREETING=right %[1]s %[3]s:%s", fixedServer(t), programtest.FreeAddr(t), host, port)
+	newRun(t, "--server-port", port, "--", "sh", "-c", script).launchRun().get("/function/f").check(t, http.StatusOK, "right")
+}
+
+func TestRunExplainsFailedStarts(t *testing.T) {
+	programtest.SkipIfShort(t)
+	t.Parallel()
+	other, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = other.Close() })
+	own := fmt.Sprint(programtest.FreePort(t))
+	for want, args := range map[string][]string{
+		"no database":                  {"sh", "-c", "echo no database >&2; exit 3"},
+		"add --mode streaming":         {"true"},
+		"raise --start-timeout":        {"--start-timeout", "1s", "cat"},
+		"weir has it: start weir run":  {"--port", own, fixedServer(t), "127.0.0.1:" + own},
+		"is in use by another program": {"--server-port", fmt.Sprint(other.Addr().(*net.TCPAddr).Port), "cat"},
+	} {
+		t.Run(want, func(t *testing.T) {
+			t.Parallel()
+			p := newRun(t, args...).launchRun()
+			p.get("/function/f").check(t, http.StatusServiceUnavailable, want)
+			p.WaitLog(want)
+		})
+	}
+}
+
+func TestRunKeepsCallsUntilTheCommandWorks(t *testing.T) {
+	programtest.SkipIfShort(t)
+	t.Parallel()
+	p := newRun(t, "false").launchRun()
+	id := p.submitAccepted("f", "")
+	p.WaitLog("exit status 1")
+	p.Signal(syscall.SIGINT)
+	p.Wait()
+	p.Args = []string{"run", "--name", "f", fixedServer(t), "127.0.0.1:$PORT"}
+	p.launchRun().waitCall(id, "has succeeded", func(c queue.Call) bool { return c.State == queue.Succeeded })
+}
+
+func TestTwoRunsAtOnce(t *testing.T) {
+	t.Parallel()
+	a := newRun(t, fixedServer(t), "127.0.0.1:$PORT")
+	a.Env = slices.DeleteFunc(a.Env, func(v string) bool { return strings.Contains(v, "LISTEN=") || strings.Contains(v, "PASSWORD=") })
+	b := newProgram(t)
+	b.Dir, b.Env, b.Args = a.Dir, a.Env, a.Args
+	a.launchRun()
+	b.launchRun()
+	file := regexp.MustCompile(`password: cat (\S+)`).FindStringSubmatch(b.Log.String())[1]
+	password, _ := os.ReadFile(file)
+	for _, p := range []*program{a, b} {
+		p.get("/function/f").check(t, http.StatusOK)
+		dashboard := regexp.MustCompile(`Dashboard +http://(\S+)`).FindStringSubmatch(p.Log.String())[1]
+		resp, err := http.Get(fmt.Sprintf("http://admin:%s@%s", password, dashboard))
+		if err != nil || resp.Body.Close() != nil || resp.StatusCode != http.StatusOK {
+			t.Errorf("dashboard: %v, %v", resp, err)
+		}
+	}
+	a.Signal(syscall.SIGINT)
+	a.Wait()
+}
+
+func TestRunRejectsMistakesAtOnce(t *testing.T) {
+	t.Parallel()
+	for want, args := range map[string][]string{
+		"no command":                         {},
+		"no-such-program: command not found": {"no-such-program"},
+		"leave out the quotes":               {"flask run"},
+		"chmod +x":                           {"./app.py"},
+		"such as my-shop":                    {"--name", "My Shop", "cat"},
+		`--idle "soon"`:                      {"--idle", "soon", "cat"},
+		`--mode "stdin"`:                     {"--mode", "stdin", "cat"},
+		`--max-inflight "-1"`:                {"--max-inflight", "-1", "cat"},
+		`--max-replicas "0"`:                 {"--max-replicas", "0", "cat"},
+		`--port "70000"`:                     {"--port", "70000", "cat"},
+	} {
+		p := newRun(t, args...)
+		p.Write("app.py", "")
+		if code := p.Launch().Wait(); code == 0 || !strings.Contains(p.Log.String(), want) {
+			t.Errorf("%q: exit code %d, want %q", args, code, want)
+		}
+	}
+}
