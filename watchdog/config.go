@@ -41,7 +41,8 @@ type Config struct {
 	Handler http.Handler `ignored:"true"`
 	// ignored are the invalid variables that FromEnv has left to the handler.
 	ignored []*ConfigError `ignored:"true"`
-	// refuseServers and serverPort are contract.RefuseServers and contract.ServerPort.
+	// replica and serverPort are contract.Replica and contract.ServerPort. A replica without a mode refuses servers.
+	replica       bool   `ignored:"true"`
 	refuseServers bool   `ignored:"true"`
 	serverPort    string `ignored:"true"`
 

@@ -31,6 +31,9 @@ func (w *Watchdog) startHint(err error) string {
 
 // ownPortsHint is for handlers that do not start because they need one of the watchdog's ports.
 func (w *Watchdog) ownPortsHint() string {
+	if w.cfg.replica { // weir has chosen the watchdog's ports
+		return "It should listen on $PORT, or on a port that no other program uses"
+	}
 	return fmt.Sprintf("It cannot listen on %d or %d, because fwatchdog does. If its address is already in use, let it listen on $PORT or any other port, "+
 		"or move fwatchdog: set port (now %[1]d, where callers connect) or metrics_port (now %[2]d)", w.Port(), w.MetricsPort())
 }

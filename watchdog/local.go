@@ -27,7 +27,7 @@ func handlerEnviron(environ []string) (own []string) {
 	if own != nil {
 		return own
 	}
-	return slices.DeleteFunc(slices.Clone(environ), func(v string) bool { return strings.HasPrefix(v, contract.RefuseServers+"=") })
+	return slices.DeleteFunc(slices.Clone(environ), func(v string) bool { return strings.HasPrefix(v, contract.Replica+"=") })
 }
 
 const (

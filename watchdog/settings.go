@@ -164,7 +164,8 @@ func load(command, environ []string, env map[string]string, defaultMode Mode) (C
 	cfg := v.config(used, defaultMode)
 	cfg.fillLogDebug()
 	cfg.Environ = handlerEnviron(environ)
-	cfg.refuseServers, cfg.serverPort = env[contract.RefuseServers] != "", env[contract.ServerPort]
+	cfg.replica, cfg.serverPort = env[contract.Replica] != "", env[contract.ServerPort]
+	cfg.refuseServers = cfg.replica && used["mode"].Value == ""
 	cfg.LockPath = LockPath(environ)
 	if cfg.DiskPath == "" {
 		cfg.DiskPath = tempDir(environ)

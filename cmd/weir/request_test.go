@@ -31,6 +31,9 @@ func curlCommands(t *testing.T, page, end string) (commands []string) {
 		t.Fatal(err)
 	}
 	section, _, _ := strings.Cut(string(text), "\n## "+end)
+	if _, samples, ok := strings.Cut(section, "\n## The sample functions"); ok {
+		section = samples
+	}
 	for line := range strings.Lines(section) {
 		if strings.Contains(line, "curl ") {
 			commands = append(commands, strings.TrimSpace(line))

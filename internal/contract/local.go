@@ -7,8 +7,8 @@ const (
 	HandlerPrefix = "WEIR_HANDLER_"
 	// ServerPort is the only port that fwatchdog looks for. The handler gets it in PORT.
 	ServerPort = "WEIR_SERVER_PORT"
-	// RefuseServers is set if the user has chosen no mode. A request then fails if its process is an HTTP server.
-	RefuseServers = "WEIR_REFUSE_SERVERS"
+	// Replica is always set. If the user has chosen no mode, a request then fails if its process is an HTTP server.
+	Replica = "WEIR_REPLICA"
 )
 
 // Parts of fwatchdog's log lines, from which weir learns how the handler of a local replica starts.

@@ -57,12 +57,30 @@ func commandLine(words []string) string {
 	return strings.Join(quoted, " ")
 }
 
+const (
+	// againTime is how soon after a failed start of a Command another one means that calls keep it starting.
+	againTime = 2 * time.Second
+	// maxCommandDelay limits how long callers then get the last error, although the user may have corrected it.
+	maxCommandDelay = 8 * time.Second
+)
+
+// firstDelay returns the delay from which those of a new replica grow.
+func (p *Provider) firstDelay(r *replica) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if r.created.Sub(r.w.rested) > againTime {
+		return 0
+	}
+	return min(r.w.restDelay, maxCommandDelay/2)
+}
+
 // rest scales a Command's function to zero after a failed start, so that the next request tries the
 // user's correction at once, and the terminal does not fill with the same error.
-func (p *Provider) rest(r *replica) {
+func (p *Provider) rest(r *replica, delay time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !r.stopping && !slices.ContainsFunc(r.w.active, r.w.isStarted) {
+		r.w.rested, r.w.restDelay = time.Now(), delay
 		r.w.resize(0)
 	}
 }

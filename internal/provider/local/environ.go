@@ -29,9 +29,7 @@ func environ(base []string, stack map[string]string, ports ports, tempDir string
 	if lookupSetting(stack, "healthcheck_interval") == "" {
 		env["healthcheck_interval"] = drainInterval
 	}
-	if lookupSetting(stack, "mode") == "" {
-		env[contract.RefuseServers] = "true"
-	}
+	env[contract.Replica] = "true"
 	for name, value := range stack {
 		env[name] = expandPort(value, ports.handler)
 	}

@@ -106,7 +106,7 @@ func TestServerWithoutModeIsExplained(t *testing.T) {
 	t.Parallel()
 	server := programtest.Build(t, "testdata/functions/fixed") + " 127.0.0.1:$PORT"
 	s := newFixture(t, fmt.Sprintf("functions:\n  quiet: {fprocess: %s}\n  banner: {fprocess: sh -c 'echo started; %[1]s'}\n"+
-		"  slow: {fprocess: sh -c 'sleep 3.3; echo done $WEIR_REFUSE_SERVERS'}\n", server)).open()
+		"  slow: {fprocess: sh -c 'sleep 3.3; echo done $WEIR_REPLICA'}\n", server)).open()
 	for name, want := range map[string]string{"quiet": `add "mode: http"`, "banner": `add "mode: http"`, "slow": "done\n"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

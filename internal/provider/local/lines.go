@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/process"
 )
 
@@ -88,7 +89,7 @@ func (l *outputCopier) lastOutput() string {
 	defer l.mu.Unlock()
 	last := l.last
 	for i, line := range l.last[:max(0, len(l.last)-1)] {
-		if strings.Contains(line, forkMessage) {
+		if strings.Contains(line, forkMessage) || strings.Contains(line, contract.LogGivenPort) {
 			last = l.last[i+1:]
 		}
 	}

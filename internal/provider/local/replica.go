@@ -62,7 +62,7 @@ type replica struct {
 // run runs one process after another until stop is closed.
 func (r *replica) run() {
 	defer r.w.p.removeReplica(r)
-	var delay time.Duration
+	delay := r.w.p.firstDelay(r)
 	for attempts := 1; r.awaitTurn(); {
 		start := time.Now()
 		output, err := r.runProcess()
@@ -86,7 +86,7 @@ func (r *replica) run() {
 			return
 		}
 		if failedCommand {
-			r.w.p.rest(r)
+			r.w.p.rest(r, delay)
 		}
 	}
 }

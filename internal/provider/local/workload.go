@@ -29,6 +29,9 @@ type workload struct {
 	started          int // number of replicas started so far
 	load             map[string]int
 	deleted          bool
+	// rested is when a Command was last scaled to zero because it had failed, after restDelay.
+	rested    time.Time
+	restDelay time.Duration
 }
 
 // resize sets the number of replicas.
