@@ -43,7 +43,7 @@ goes on while the function is at zero, and shows new replicas too; Ctrl-C ends i
 	flags := cmd.Flags()
 	flags.BoolVarP(&request.Follow, "follow", "f", false, "keep printing new lines")
 	flags.IntVar(&request.Tail, "tail", -1, "start with the last `number` of lines of each function, on Kubernetes of each pod; -1 for all")
-	flags.DurationVar(&since, "since", 0, "only the lines of the last `duration`, such as 30s, 10m or 2h")
+	flags.Var((*durationFlag)(&since), "since", "only the lines of the last `duration`, such as 30s, 10m or 2h")
 	flags.StringVar(&request.Instance, "replica", "", "only the lines of the replica or pod with this `name`")
 	flags.BoolVarP(&timestamps, "timestamps", "t", false, "start each line with its time")
 	format.addTo(cmd)

@@ -19,7 +19,7 @@ const readyInterval = 100 * time.Millisecond
 func newWakeCommand() *cobra.Command {
 	var c connection
 	var all, await bool
-	var timeout time.Duration
+	timeout := 2 * time.Minute
 	cmd := &cobra.Command{
 		Use:        "wake NAME...",
 		SuggestFor: []string{"start"},
@@ -34,7 +34,7 @@ idle time starts again.`,
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "wake all functions that are not stopped, or those of the namespace")
 	cmd.Flags().BoolVar(&await, "wait", false, "wait until each function has a ready replica")
-	cmd.Flags().DurationVar(&timeout, "timeout", 2*time.Minute, "wait at most this `duration`; implies --wait")
+	cmd.Flags().Var((*durationFlag)(&timeout), "timeout", "wait at most this `duration`; implies --wait")
 	return c.command(cmd, func(cmd *cobra.Command, args []string) error {
 		if all == (len(args) > 0) {
 			return usageError("expected weir wake NAME... or weir wake --all; weir status lists the names")

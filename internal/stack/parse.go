@@ -12,6 +12,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/weir-run/weir/internal/quantity"
+	"github.com/weir-run/weir/internal/spelling"
 )
 
 // Options say what a stack file is read for.
@@ -298,14 +299,12 @@ func (p *parser) resources(e entry, record func(entry)) *Resources {
 }
 
 func (p *parser) boolean(e entry) bool {
-	switch value := p.text(e); strings.ToLower(value) {
-	case "true", "yes", "y", "on":
-		return true
-	case "false", "no", "n", "off", "":
-	default:
-		p.fail(e.line, "%s: expected true or false, but found %s", show(e.path), show(value))
+	text := p.text(e)
+	value, ok := spelling.Bool(text)
+	if !ok && text != "" {
+		p.fail(e.line, "%s: expected true or false, but found %s", show(e.path), show(text))
 	}
-	return false
+	return value
 }
 
 // setDirectory makes the working directory absolute.
