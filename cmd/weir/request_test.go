@@ -23,7 +23,7 @@ import (
 	"github.com/weir-run/weir/test/programtest"
 )
 
-// curlCommands returns the lines of a page that run curl, up to the heading end.
+// curlCommands returns the lines of a page that run curl or the weir of make run, up to the heading end.
 func curlCommands(t *testing.T, page, end string) (commands []string) {
 	t.Helper()
 	text, err := os.ReadFile("../../" + page)
@@ -35,7 +35,7 @@ func curlCommands(t *testing.T, page, end string) (commands []string) {
 		section = samples
 	}
 	for line := range strings.Lines(section) {
-		if strings.Contains(line, "curl ") {
+		if strings.Contains(line, "curl ") || strings.HasPrefix(line, "bin/weir-local ") {
 			commands = append(commands, strings.TrimSpace(line))
 		}
 	}
@@ -70,14 +70,17 @@ func TestReadme(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	if err := os.Symlink(p.Binary, filepath.Join(p.Dir, "bin/weir-local")); err != nil {
+		t.Fatal(err)
+	}
 	p.Launch().Ready()
 	p.get("/status-function/hello").check(t, http.StatusOK, `{"NumberReady":0,"numberRequested":0,`)
 	if running := p.Processes("bin/functions"); len(running) > 0 {
 		t.Errorf("running before the first request: %v", running)
 	}
 
-	want := []string{"HTTP/1.1 200 OK", "HTTP/1.1 200 OK", "1       3      14", "2s later, from process ", `"Name":"slow"`, `"why":"`,
-		"HTTP/1.1 202 Accepted", `"state":"`, `{"deadLetters":[]}`}
+	want := []string{"HTTP/1.1 200 OK", "HTTP/1.1 200 OK", "1       3      14", "2s later, from process ", "\nslow ", "\nReplicas: ",
+		"HTTP/1.1 202 Accepted", "State: ", "no call has failed"}
 	commands := append(curlCommands(t, "README.md", "On Kubernetes"), curlCommands(t, "docs/QUICKSTART.md", "Your own functions")...)
 	if len(commands) != len(want) {
 		t.Fatalf("the pages have %d commands, the test expects %d: %q", len(commands), len(want), commands)
@@ -87,7 +90,7 @@ func TestReadme(t *testing.T) {
 		command, _, _ = strings.Cut(command, " # ")
 		command = strings.ReplaceAll(command, "/async-call/ID", asyncCall)
 		cmd := exec.Command("bash", "-c", strings.ReplaceAll(command, "localhost:8080", p.Addr))
-		cmd.Dir = p.Dir
+		cmd.Dir, cmd.Env = p.Dir, p.Env
 		out, err := cmd.CombinedOutput()
 		if err != nil || !strings.Contains(string(out), want[i]) {
 			t.Errorf("%s: %v, %q, want %q in it", command, err, out, want[i])
