@@ -69,12 +69,15 @@ func (w *Watchdog) refuseServers(h *fork.Handler, run runner) runner {
 	}
 	return func(rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
 		err := run(rw, r, exec, write)
-		if ww, ok := rw.(*response); ok && errors.Is(err, errServer) && ww.begun() { // with the server's own first lines
-			control := http.NewResponseController(rw)
-			_ = control.SetWriteDeadline(time.Now().Add(writeGrace))
-			fmt.Fprintf(rw, "\n%v\n", err)
-			_ = control.Flush()
+		ww, ok := rw.(*response)
+		if !ok || !errors.Is(err, errServer) || !ww.begun() || r.Header.Get(contract.HeaderAsyncTime) != "" {
+			return err
 		}
+		// The server's first lines have been sent with the status 200. The explanation follows them, and the
+		// response ends normally, because clients and proxies drop the end of an aborted one.
+		ww.reason = err.Error()
+		_ = http.NewResponseController(rw).SetWriteDeadline(time.Now().Add(writeGrace))
+		_, err = fmt.Fprintf(rw, "\n%v\n", err)
 		return err
 	}
 }

@@ -69,6 +69,8 @@ func (b briefLog) Handle(_ context.Context, record slog.Record) error {
 		text = "stopping; Ctrl-C again does not wait for requests"
 	case record.Level < slog.LevelWarn, text == "requests rejected" && values["reason"] == "not_started": // the provider says why
 		return nil
+	case strings.HasPrefix(text, "cannot read the metrics of a pod"): // of one that is exiting
+		return nil
 	default:
 		text += details
 	}

@@ -116,8 +116,8 @@ func TestServerWithoutModeIsExplained(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer resp.Body.Close()
-			if body, _ := io.ReadAll(resp.Body); !strings.Contains(string(body), want) {
-				t.Errorf("got %s %q, want %q", resp.Status, body, want)
+			if body, err := io.ReadAll(resp.Body); err != nil || !strings.Contains(string(body), want) {
+				t.Errorf("got %s %q, %v, want %q", resp.Status, body, err, want)
 			}
 		})
 	}

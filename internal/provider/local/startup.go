@@ -138,7 +138,7 @@ func (s *startup) explainExit(process *watchdogProcess) *exitError {
 	case e.served:
 	case process.status.ExitCode() == 0 && s.r.def.server:
 		// Express calls the callback of listen also after an error, and then exits like this.
-		e.advice = "It has opened no port. " + s.modeAdvice() + ". Otherwise check this: " + s.r.portAdvice()
+		e.advice = "It has opened no port. " + s.r.portAdvice() + ". " + s.modeAdvice()
 	}
 	return e
 }
@@ -160,7 +160,7 @@ func (r *replica) portAdvice() string {
 		for _, port := range command.OwnPorts {
 			ports = append(ports, strconv.Itoa(port))
 		}
-		return fmt.Sprintf("If its port is %s, weir has it: start weir run with --port %d. If it is in use by another program, %s",
+		return fmt.Sprintf("If it needs port %s, weir has it: start weir run with --port %d. If its port is in use by another program, %s",
 			strings.Join(ports, " or "), command.SparePort, advice)
 	}
 	return "Its port may be in use by another program, or by weir itself (WEIR_LISTEN, WEIR_METRICS_LISTEN, WEIR_DASHBOARD_LISTEN): " + advice
