@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"unicode"
 
 	"go.yaml.in/yaml/v3"
 
@@ -94,6 +95,9 @@ func (p *parser) merged(e entry, expected string, depth int) (entries []entry) {
 			child := e.child(p.expand(key.Value, e.child(key.Value, key.Line, key)), key.Line, value)
 			if i := strings.IndexFunc(child.key, isInvisible); i >= 0 {
 				p.fail(key.Line, "the key %s has %s", show(child.key), describeFirst(child.key[i:]))
+				continue
+			} else if strings.ContainsFunc(child.key, unicode.IsControl) {
+				p.fail(key.Line, "the key %s has a control character: remove it", show(child.key))
 				continue
 			} else if problem := describeFirst(child.key); problem != "" {
 				p.warn(key.Line, "the key %s has %s", show(child.key), problem)

@@ -256,6 +256,9 @@ func (p *parser) function(e entry) {
 	}
 	if command != nil {
 		f.Fprocess = p.text(*command)
+		if p.Cluster && strings.Contains(f.Fprocess, "$PORT") && !scriptStart.MatchString(f.Fprocess) {
+			p.warn(command.line, "%s: weir replaces $PORT only on this machine: for a cluster, write ${PORT:-5000} and set upstream_url to that port", show(command.path))
+		}
 	}
 	p.setDirectory(f)
 	p.file.Functions = append(p.file.Functions, f)

@@ -160,6 +160,8 @@ func TestMessages(t *testing.T) {
 		{head + "    labels:\n      a: “true”\n", "f.yml:4: f.labels.a: the value begins with a typographic quote", nowhere},
 		{head + "    fprocess: tr\u00a0a b\n", "f.yml:3: f.fprocess: the command has a no-break space", nowhere},
 		{head + "    image: \xe4\n", "f.yml:3: the text is not in UTF-8", both},
+		{"```yaml\n" + head + "```\n", "f.yml:1: the line is a code fence of Markdown", both},
+		{head + "    labels: {\"weir/\\e\": a}\n", "f.yml:3: the key \"weir/\\x1b\" has a control character", both},
 		{head + "\x1a", "f.yml:3: the line has a control character (U+001A)", both},
 		{head + "    lang: a\n    lang: b\n", "f.yml:4: f.lang is already defined in line 3", both},
 		{head + "    labels:\n      a: {b: c}\n", "f.yml:4: f.labels.a: expected a single value (in quotes", both},

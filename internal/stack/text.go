@@ -52,11 +52,14 @@ func (p *parser) document(text string) *yaml.Node {
 		}
 	}
 	if err != nil {
-		p.explainCharacters(text, true)
 		line, message := 0, err.Error()
 		if match := yamlError.FindStringSubmatch(message); match != nil {
 			line, _ = strconv.Atoi(match[1])
 			message = message[len(match[0]):]
+		}
+		// A character far before the error may be harmless, in a block of text.
+		if cause := p.explainCharacters(text, true); cause > 0 && cause >= line-1 {
+			return nil
 		}
 		if strings.HasPrefix(message, "mapping values are not allowed") || strings.HasPrefix(message, "did not find expected key") {
 			message += `; check the indentation from here on, and put quotes around values that contain ": "`
@@ -121,9 +124,9 @@ func describeFirst(text string) string {
 // lineStart matches a line up to the first character of its value.
 var lineStart = regexp.MustCompile(`^[ \t]*(- +)?([\w./-]+:? *)?.?`)
 
-// explainCharacters reports the first line with a character that is the likely cause of errors. Some
-// characters are only a cause if the text is no valid YAML.
-func (p *parser) explainCharacters(text string, invalid bool) {
+// explainCharacters reports the first line with a character that is the likely cause of errors. It
+// returns its number, or 0. Some characters are only a cause if the text is invalid YAML.
+func (p *parser) explainCharacters(text string, invalid bool) (number int) {
 	for i, line := range strings.Split(text, "\n") {
 		content := strings.TrimLeft(line, " \t")
 		isControl := func(r rune) bool { return unicode.IsControl(r) && r != '\t' && r != '\u0085' }
@@ -135,13 +138,16 @@ func (p *parser) explainCharacters(text string, invalid bool) {
 			p.fail(i+1, "the line has a control character (%U): expected text in UTF-8", r)
 		case invalid && strings.Contains(line[:len(line)-len(content)], "\t"):
 			p.fail(i+1, "the line is indented with a tab, which YAML does not allow: use spaces")
+		case invalid && strings.HasPrefix(line, "```"):
+			p.fail(i+1, "the line is a code fence of Markdown: remove it, and the one at the end")
 		case problem != "":
 			p.fail(i+1, "the line has %s", problem)
 		default:
 			continue
 		}
-		return
+		return i + 1
 	}
+	return 0
 }
 
 // checkValue warns of characters that have probably become part of a value by accident.

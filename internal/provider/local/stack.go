@@ -30,7 +30,11 @@ func (cfg Config) load() (*definitions, error) {
 	}
 	r := &definitions{notes: slices.Clone(file.Notes), warnings: file.Warnings, errs: []error{err}}
 	for _, f := range file.Functions {
+		first := len(r.notes)
 		r.function(f, cfg.Namespace)
+		for i := first; i < len(r.notes); i++ {
+			r.notes[i] = f.Position.Sprintf("%s", r.notes[i])
+		}
 	}
 	if errors.Join(r.errs...) != nil {
 		for _, warning := range r.warnings { // it may be the cause
@@ -71,9 +75,6 @@ func (r *definitions) function(e *stack.Function, namespace string) {
 	var err error
 	if d.ref, err = function.ParseRef(name, cmp.Or(e.Namespace, namespace)); err != nil || d.ref.Name != name {
 		r.addError(e.Position, "%q in namespace %q: expected names of lower case letters, digits and '-' between them, at most 63 long", name, cmp.Or(e.Namespace, namespace))
-		if strings.ContainsFunc(name, func(r rune) bool { return !strconv.IsPrint(r) }) {
-			return // other messages would print it
-		}
 	}
 	for _, variable := range slices.Sorted(maps.Keys(e.Environment)) {
 		if variable == "" || strings.ContainsAny(variable, "=\x00") || strings.ContainsRune(e.Environment[variable], 0) {
