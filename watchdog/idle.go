@@ -2,7 +2,9 @@ package watchdog
 
 import (
 	"context"
+	"fmt"
 	"net/http"
+	"os"
 	"runtime"
 	"runtime/debug"
 	runtimemetrics "runtime/metrics"
@@ -22,14 +24,20 @@ func (w *Watchdog) releaseAfterScrapes(metrics http.Handler) http.Handler {
 		return metrics
 	}
 	timer := time.AfterFunc(time.Hour, func() {
-		if s := w.limiter.Stats(); s.Running == 0 && time.Since(s.LastStart) > releaseDelay {
+		if s := w.limiter.Stats(); s.Running == 0 && (time.Since(s.LastStart) > releaseDelay || w.resources.Dormant.Load()) {
 			releaseStartupMemory()
 		}
 	})
 	timer.Stop()
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		metrics.ServeHTTP(rw, r)
-		timer.Reset(releaseDelay)
+		if !w.resources.Dormant.Load() {
+			timer.Reset(releaseDelay)
+			return
+		}
+		// While the handler sleeps, memory matters more than the CPU time of frequent scrapes.
+		releaseStartupMemory()
+		timer.Reset(trimDelay) // for what the end of the response maps
 	})
 }
 
@@ -38,29 +46,43 @@ const (
 	trimDelay = 20 * time.Millisecond
 	// trimInterval is the interval of checks whether there is memory to release.
 	trimInterval = 500 * time.Millisecond
-	// Memory is released again after trimGarbage was allocated, by about five scrapes, or after trimGoroutines
-	// have ended, as they do with the connections of clients.
-	trimGarbage    = 1 << 20
+	// The heap is collected again after trimGarbage was allocated, by a few scrapes, or after
+	// trimGoroutines have ended, as they do with the connections of clients.
+	trimGarbage    = 384 << 10
 	trimGoroutines = 16
+	// The program's pages are released again when probes have mapped trimMapped of them. The
+	// periodic work of the watchdog alone maps less.
+	trimMapped = 2560 << 10
 )
 
 // keepMemoryLow returns all unused memory to the operating system until ctx is done. The runtime alone would
 // keep the heap of the last load for minutes, and then let scrapes fill 8 MB.
-func keepMemoryLow(ctx context.Context) {
+func (w *Watchdog) keepMemoryLow(ctx context.Context) {
 	allocated := []runtimemetrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
 	var due uint64
 	goroutines := 0
 	for pause := trimDelay; wait.For(ctx, pause) == nil; pause = trimInterval {
 		runtimemetrics.Read(allocated)
 		total, running := allocated[0].Value.Uint64(), runtime.NumGoroutine()
-		if goroutines = max(goroutines, running); total < due && goroutines-running < trimGoroutines {
-			continue
+		goroutines = max(goroutines, running)
+		collect := total >= due || goroutines-running >= trimGoroutines
+		if collect {
+			due, goroutines = total+trimGarbage, running
+			w.stdout.Shrink()
+			w.stderr.Shrink()
+			runtime.GC() // a sync.Pool is empty after two collections
+			debug.FreeOSMemory()
 		}
-		due, goroutines = total+trimGarbage, running
-		runtime.GC() // a sync.Pool is empty after two collections
-		debug.FreeOSMemory()
-		if ctx.Err() == nil {
+		if ctx.Err() == nil && (collect || mappedBytes() > trimMapped) {
 			releaseStartupMemory()
 		}
 	}
+}
+
+// mappedBytes returns how much of this process's resident memory belongs to files, or 0 if that is unknown.
+func mappedBytes() int {
+	var size, resident, shared int
+	statm, _ := os.ReadFile("/proc/self/statm")
+	_, _ = fmt.Sscan(string(statm), &size, &resident, &shared)
+	return shared * os.Getpagesize()
 }

@@ -66,7 +66,8 @@ func (w *Watchdog) fail(ww *response, r *http.Request, err error) {
 		w.reject(ww, r, http.StatusServiceUnavailable, contract.RejectQueue, body)
 		return
 	}
-	if errors.Is(err, errWakeFailed) {
+	// weir would hold a rejected request for another pod, and its client would never learn the reason.
+	if errors.Is(err, errWakeFailed) && r.Header[contract.HeaderStartTime] == nil {
 		w.reject(ww, r, status, contract.RejectHandler, body)
 		return
 	}

@@ -183,8 +183,10 @@ func (w *Watchdog) wakeForRequests(ctx context.Context, history *startHistory) e
 func (w *Watchdog) awaitRequest(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	w.resources.Dormant.Store(true)
+	defer w.resources.Dormant.Store(false)
 	if w.ownsProcess() {
-		go keepMemoryLow(ctx)
+		go w.keepMemoryLow(ctx)
 	}
 	select {
 	case <-w.startup.current().wanted:

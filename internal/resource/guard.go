@@ -75,6 +75,9 @@ type Guard struct {
 	HandlerPID func() int
 	// Load is called before each sample. If it is nil, no request runs.
 	Load func() Load
+	// Dormant is true while there is no handler, and no request runs before the next WaitForSample.
+	// Processes are then sampled rarely.
+	Dormant atomic.Bool
 
 	limit     atomic.Uint64 // a RequestLimit
 	samplers  []*sampler    // the first one estimates what requests need
@@ -329,6 +332,8 @@ const (
 	// idleInterval applies while no request runs. It is short, because the first
 	// sample of a burst may be taken this late.
 	idleInterval = 200 * time.Millisecond
+	// dormantInterval applies while Guard.Dormant is set, unless no request may run.
+	dormantInterval = 10 * time.Second
 	// urgentInterval applies if usage would reach its threshold within
 	// urgentSteps busyIntervals when it continues to grow at the same rate.
 	urgentInterval = 25 * time.Millisecond
@@ -377,7 +382,7 @@ func (s *sampler) run(ctx context.Context) {
 
 // sample reads all resources and returns the interval until the next sample.
 func (s *sampler) sample(now time.Time) (interval time.Duration) {
-	load := s.guard.load()
+	load, dormant := s.guard.load(), s.sampleNow != nil && s.guard.Dormant.Load()
 	elapsed := now.Sub(s.last)
 	s.last = now
 	interval = idleInterval
@@ -405,6 +410,9 @@ func (s *sampler) sample(now time.Time) (interval time.Duration) {
 	}
 	s.guard.mu.Unlock()
 	s.guard.update(s)
+	if dormant && limit.Max() > 0 {
+		return dormantInterval
+	}
 	return interval
 }
 

@@ -88,6 +88,7 @@ func run(version, commit string, defaultMode watchdog.Mode) error {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(gcPercent)
 	}
+	runtime.MemProfileRate = 0 // nothing reads the profile, and its memory is never released
 	jsonLog := watchdog.JSONLogger(os.Environ(), os.Stderr)
 	if jsonLog != nil {
 		slog.SetDefault(jsonLog) // jwt_auth uses the package log

@@ -284,6 +284,32 @@ func TestFailedWake(t *testing.T) {
 	}
 }
 
+func TestSleepBehindWeir(t *testing.T) {
+	programtest.SkipIfShort(t)
+	t.Parallel()
+	s := newScript(t, "exec $HTTP")
+	w := startHTTP(t, shortIdle, s.setting())
+	weir := programtest.NewLocalWeir(t, "functions:\n  app: {url: "+w.URL+"}\n").Launch().Ready()
+	call := func(agent string) response {
+		r, _ := http.NewRequest("GET", weir.URL+"/function/app/status", nil)
+		r.Header.Set("User-Agent", agent)
+		received, err := client.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return readResponse(received)
+	}
+	w.waitAsleep()
+	wantStatus(t, call("client"), 200)
+	w.waitAsleep()
+	wantStatus(t, call("Prometheus/3"), 200)
+	w.wantMetric(wakesOK, 1)
+	s.set("exit 3")
+	if r := call("client"); r.StatusCode != 502 || !strings.Contains(r.body, "exit status 3") {
+		t.Errorf("%d %q, want 502 with the reason", r.StatusCode, r.body)
+	}
+}
+
 func TestWakeThatNeverListensIsGivenUp(t *testing.T) {
 	t.Parallel()
 	s := newScript(t, "exec $HTTP")
