@@ -362,6 +362,30 @@ func TestWaitForSample(t *testing.T) {
 	})
 }
 
+func TestDormantGuardSamplesRarely(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		source := new(fakeSource)
+		source.set(95, 100)
+		g, _ := runGuard(t, nil, &monitor{kind: Processes, name: "it", threshold: threshold(t, "90%"), source: source})
+		g.Dormant.Store(true)
+		advance(time.Second)
+		source.set(0, 100)
+		if advance(maxReaction); g.RequestLimit().Max() == 0 {
+			t.Error("a dormant guard does not clear")
+		}
+		before := source.reads()
+		if advance(5 * time.Second); source.reads() > before {
+			t.Errorf("%d samples while dormant", source.reads()-before)
+		}
+		g.Dormant.Store(false)
+		_ = g.WaitForSample(t.Context())
+		source.set(95, 100)
+		if advance(maxReaction); g.RequestLimit().Max() > 0 {
+			t.Error("the guard does not trip after it was dormant")
+		}
+	})
+}
+
 func TestSampleIntervals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source, running := new(fakeSource), new(atomic.Int64)

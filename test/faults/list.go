@@ -6,7 +6,7 @@ var faults = []fault{
 		"limiter/limiter.go", "if l.running >= l.limit {", "if l.running > l.limit {",
 		"limiter", "TestWithoutWaitQueue"},
 	{"an aborted request frees its slot",
-		"watchdog/admit.go", "defer w.release(start)\n\tw.invoke(rw, r, arrival, start)", "w.invoke(rw, r, arrival, start)\n\tw.release(start)",
+		"watchdog/admit.go", "w.release(start)\n\t}()\n\tw.invoke(ww, r, arrival, start)", "}()\n\tw.invoke(ww, r, arrival, start)\n\tw.release(start)",
 		"watchdog", "TestPanicFreesTheSlotAndAbortsTheResponse"},
 	{"a waiter that leaves as it gets a slot frees it",
 		"limiter/limiter.go", "<-w.granted\n\t\tl.Release()", "<-w.granted",
