@@ -22,6 +22,9 @@ func standardArguments(root *cobra.Command, args []string) []string {
 	case "--":
 		return standardArguments(root, args[1:])
 	}
+	if cmd, _, _ := root.Find(args[:1]); cmd == root && !strings.HasPrefix(args[0], "-") && !strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) {
+		return args[:1] // the error is the unknown command, not one of its flags
+	}
 	cmd, first := root, 0
 	if slices.Contains(goStyleCommands, args[0]) {
 		cmd, _, _ = root.Find(args[:1])

@@ -24,6 +24,9 @@ func newRootCommand() *cobra.Command {
 
 Without a command, weir runs as the gateway and autoscaler of a cluster. It then reads its settings from
 environment variables: "weir help settings" lists them.`,
+		Example: `  weir run -- python3 -m http.server
+  weir status
+  kubectl get deployment shop -o yaml | weir inject | kubectl apply -f -`,
 		Version:       version,
 		Args:          noCommand,
 		SilenceErrors: true,

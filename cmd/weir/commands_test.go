@@ -52,6 +52,8 @@ func TestCommands(t *testing.T) {
 
 		{"", 1, `WEIR_PROVIDER="invalid"`},
 		{"genrate", 1, `unknown command "genrate": did you mean generate?`},
+		{"stauts -o json", 1, "did you mean status?"},
+		{"stauts --help", 1, "did you mean status?"},
 		{"help genrate", 1, "did you mean generate?"},
 		{"completion bsh", 1, "did you mean bash"},
 		{"--verison", 2, "did you mean --version?"},

@@ -24,6 +24,9 @@ func kubeBackend(s *config, log *slog.Logger) (backend, error) {
 	if err != nil {
 		return backend{}, err
 	}
+	if os.Getenv("KUBERNETES_SERVICE_HOST") == "" && os.Getenv("WEIR_PROVIDER") == "" {
+		log.Info("without a command, weir serves the Kubernetes cluster of your kubeconfig; to run a program on this machine, see weir run --help")
+	}
 	return backend{provider: p, cluster: p, namespace: namespace}, nil
 }
 
