@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -494,7 +495,8 @@ func TestTerminalAroundSleep(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.wantExit(0)
-	if n := w.logLines("SigIgn:\t0000000000000000"); n != 2 {
+	// The C library of a program that has started the test may have left real-time signals ignored.
+	if n := len(regexp.MustCompile(`SigIgn:\t[0-9a-f]{8}[08]0000000`).FindAllString(w.Log.String(), -1)); n != 2 {
 		t.Errorf("%d of 2 handlers have started without ignored signals", n)
 	}
 }

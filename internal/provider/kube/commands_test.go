@@ -23,13 +23,16 @@ func TestCommands(t *testing.T) {
 	_, err := p.admin.AppsV1().Deployments(p.namespace).Patch(t.Context(), "f", types.MergePatchType,
 		[]byte(`{"spec":{"template":{"metadata":{"labels":{"`+manualStatus+`":"true"}}}}}`), metav1.PatchOptions{})
 	must(t, err)
+	binary := programtest.Build(t, "cmd/weir") // with the race detector, it would take minutes to compile
 	start := func(kubeconfig string) *programtest.Weir {
-		return programtest.NewWeir(t, "WEIR_KUBECONFIG="+kubeconfig, "WEIR_NAMESPACE="+p.namespace, "WEIR_DRAIN_INTERVAL=0").Launch().Ready()
+		w := programtest.NewWeir(t, "WEIR_KUBECONFIG="+kubeconfig, "WEIR_NAMESPACE="+p.namespace, "WEIR_DRAIN_INTERVAL=0")
+		w.Binary = binary
+		return w.Launch().Ready()
 	}
 	server := start(p.kubeconfig)
 	weir := func(args ...string) *programtest.Program {
-		cmd := exec.Command(programtest.BuildWeir(t), args...)
-		cmd.Env = []string{"WEIR_URL=" + server.URL, "WEIR_PASSWORD=" + programtest.WeirPassword, "GORACE=atexit_sleep_ms=0"}
+		cmd := exec.Command(binary, args...)
+		cmd.Env = []string{"WEIR_URL=" + server.URL, "WEIR_PASSWORD=" + programtest.WeirPassword}
 		return programtest.Start(t, cmd)
 	}
 	run := func(line string, code int, want string) {
