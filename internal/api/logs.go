@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/openfaas/faas-provider/logs"
@@ -24,8 +25,9 @@ var errLogsDraining = errors.New("weir is shutting down; repeat the request")
 
 // showLogs writes the log lines of a function as JSON, one a line.
 func (a *API) showLogs(w http.ResponseWriter, r *request) {
-	if a.cfg.Logs == nil {
-		gateway.WriteText(w, http.StatusNotImplemented, "this WEIR_PROVIDER has no logs of functions")
+	// With the local provider, clients that do not ask for lines of JSON keep the response that they know.
+	if a.cfg.Logs == nil || a.cfg.Deployer == nil && !strings.Contains(r.Header.Get("Accept"), contract.LogType) {
+		gateway.WriteText(w, http.StatusNotImplemented, "with WEIR_PROVIDER=local, use weir logs, or send Accept: "+contract.LogType)
 		return
 	}
 	query, err := parseLogsQuery(r.URL.Query())
@@ -41,7 +43,7 @@ func (a *API) showLogs(w http.ResponseWriter, r *request) {
 		return
 	}
 	defer a.logSlots.release()
-	w.Header().Set("Content-Type", "application/x-ndjson")
+	w.Header().Set("Content-Type", contract.LogType)
 	w.Header().Set("Cache-Control", "no-store")
 	if r.Method == http.MethodHead {
 		return

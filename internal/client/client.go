@@ -17,6 +17,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/weir-run/weir/internal/contract"
 )
 
 const (
@@ -178,6 +180,7 @@ func (c *Client) send(ctx context.Context, method, path string, body any) (*http
 		return nil, err
 	}
 	r.SetBasicAuth(c.User, c.Password)
+	r.Header.Set("Accept", "application/json, "+contract.LogType)
 	response, err := c.roundTrip(r)
 	if err != nil || response.StatusCode/100 == 2 {
 		return response, err
