@@ -80,6 +80,8 @@ type Request struct {
 	// may wait in its queue, there is no time limit for it to ask for a long body;
 	// other upstreams get the body after a second.
 	Watchdog bool
+	// Reuse says whether the connection is used for other requests.
+	Reuse Reuse
 	// MaybeWatchdog means that the next upstream may be a fwatchdog. Only its headers
 	// are treated as with Watchdog.
 	MaybeWatchdog bool

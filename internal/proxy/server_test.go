@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"fmt"
 	"io"
-	"math"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -20,8 +19,7 @@ import (
 
 // assumeGo makes p reuse connections after requests with a body.
 func (p *Proxy) assumeGo() {
-	p.server.maxBody.Store(math.MaxInt64)
-	p.server.identified.Store(p.server.epoch.Load() + 1)
+	p.server.identity.Store(&identity{knownServer: &knownServers[0], epoch: p.server.epoch.Load()})
 	p.server.keepsAlive.Store(true)
 }
 
@@ -156,7 +154,7 @@ s.serve_forever()`, false},
 			sent := 0
 			for range 3 {
 				checkPaths(t, f, 40)
-				f.p.identify()
+				f.p.identify(signature{dated: c.known})
 				sent += 40
 			}
 			if f.p.identified() != c.known {
@@ -184,7 +182,7 @@ s.set_inheritable(True)
 print(s.getsockname()[1], flush=True)
 os.execlp('gunicorn', 'gunicorn', '--log-level', 'error', '--threads', '4', '-b', 'fd://%d' % s.fileno(), 'wsgiref.simple_server:demo_app')`))
 	programtest.Eventually(t, "gunicorn is identified", func() bool {
-		p.identify()
+		p.identify(signature{dated: true})
 		return p.identified()
 	})
 }

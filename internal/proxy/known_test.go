@@ -1,0 +1,220 @@
+package proxy
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/weir-run/weir/test/programtest"
+)
+
+// realServer is a server whose handler responds with the path and does not read the body.
+type realServer struct {
+	name  string // in knownServers, and after a comma what is special
+	needs string // a shell command that fails if the server is not installed
+	start string // a shell command, run in a copy of testdata/servers with $PORT
+}
+
+func nginx(name, settings string) realServer {
+	return realServer{name, "command -v nginx", `echo "daemon off; master_process off; pid pid; events {} http { access_log off; ` + settings +
+		` client_max_body_size 0; server { listen 127.0.0.1:$PORT; return 200 \$uri; } }" >conf; exec nginx -e stderr -p . -c conf`}
+}
+
+var realServers = []realServer{
+	nginx("nginx", ""),
+	nginx("nginx, without its version", "server_tokens off; keepalive_requests 20;"),
+}
+
+// run starts the server and returns its address.
+func (s realServer) run(t *testing.T) string {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("starts a server")
+	}
+	if exec.Command("sh", "-c", s.needs).Run() != nil {
+		t.Skip("not installed")
+	}
+	address := programtest.FreeAddr(t)
+	_, port, _ := net.SplitHostPort(address)
+	cmd := exec.Command("sh", "-c", s.start)
+	cmd.Dir, cmd.Env, cmd.SysProcAttr = t.TempDir(), append(os.Environ(), "PORT="+port), &syscall.SysProcAttr{Setpgid: true}
+	if err := os.CopyFS(cmd.Dir, os.DirFS(filepath.Join("testdata", "servers"))); err != nil && !os.IsNotExist(err) {
+		t.Fatal(err)
+	}
+	var log strings.Builder
+	cmd.Stdout, cmd.Stderr = &log, &log
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
+		cmd.Wait()
+		if t.Failed() {
+			t.Logf("%.1500s", log.String())
+		}
+	})
+	p := newProxy(t, "http://"+address)
+	programtest.Eventually(t, "the server listens", func() bool { return p.Probe(t.Context()) == nil })
+	p.Close()
+	return address
+}
+
+// countConnections returns the number of connections that p opens from now on.
+func countConnections(p *Proxy) *atomic.Int32 {
+	var n atomic.Int32
+	p.OnConnect = func() { n.Add(1) }
+	return &n
+}
+
+// awaitIdentified sends requests until connections are reused.
+func awaitIdentified(t *testing.T, f *proxyServer) {
+	t.Helper()
+	programtest.Eventually(t, "the server is identified", func() bool {
+		checkPaths(t, f, 12)
+		return f.p.identified()
+	})
+}
+
+// Each known server is recognized and gets POSTs on few connections. After a body that its handler
+// has not read, it responds to the next request or closes the connection.
+func TestRealServers(t *testing.T) {
+	t.Parallel()
+	for _, s := range realServers {
+		parallel(t, s.name, func(t *testing.T) {
+			address := s.run(t)
+			p := newProxy(t, "http://"+address)
+			opened := countConnections(p)
+			f := newProxyServer(t, viaServe, p)
+			checkPaths(t, f, 2)
+			name, _, _ := strings.Cut(s.name, ",")
+			response := identifyResponse(t, p)
+			known := recognize(response)
+			if known == nil || known.name != name {
+				t.Fatalf("recognized as %v: %q", known, response)
+			}
+			checkUnreadBodies(t, address, known.maxBody)
+			awaitIdentified(t, f)
+			before := opened.Load()
+			checkPaths(t, f, 220)
+			if n := opened.Load() - before; n > 40 {
+				t.Errorf("%d connections for 220 requests", n)
+			}
+		})
+	}
+}
+
+func identifyResponse(t *testing.T, p *Proxy) string {
+	t.Helper()
+	c, err := p.dial(context.Background(), time.Time{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	c.SetDeadline(time.Now().Add(maxWait))
+	io.WriteString(c, identifyRequest+"\r\n")
+	response, _ := io.ReadAll(c)
+	return string(response)
+}
+
+// checkUnreadBodies sends bodies that consist of requests directly to a server. A late body
+// follows the response, if the server sends that without waiting.
+func checkUnreadBodies(t *testing.T, address string, maxBody int64) {
+	t.Helper()
+	for _, size := range []int{len(smuggled), maxInlineBody, 200 << 10, 3 << 20} {
+		for _, form := range []string{"plain", "chunked", "late", "late and chunked"} {
+			chunked := strings.Contains(form, "chunked")
+			if maxBody != anyLength && (chunked || int64(size) > maxBody) {
+				continue
+			}
+			body := strings.Repeat(smuggled, size/len(smuggled))
+			framing := fmt.Sprint("Content-Length: ", len(body))
+			if chunked {
+				framing, body = "Transfer-Encoding: chunked", fmt.Sprintf("%x\r\n%s\r\n0\r\n\r\n", len(body), body)
+			}
+			if err := checkUnreadBody(address, framing, body, strings.HasPrefix(form, "late")); err != nil {
+				t.Errorf("%d bytes, %s: %v", size, form, err)
+			}
+		}
+	}
+}
+
+func checkUnreadBody(address, framing, body string, late bool) error {
+	c, err := net.Dial("tcp", address)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	br, head := bufio.NewReader(c), "POST /first HTTP/1.1\r\nHost: h\r\n"+framing+"\r\n\r\n"
+	if late {
+		io.WriteString(c, head)
+		head = ""
+		c.SetDeadline(time.Now().Add(30 * time.Millisecond))
+		br.Peek(1)
+	}
+	c.SetDeadline(time.Now().Add(maxWait))
+	_, writeErr := io.WriteString(c, head+body)
+	res, path, err := readResponse(br, "POST")
+	switch {
+	case writeErr != nil && !isTimeout(writeErr), err == nil && res.Close:
+		return nil // the proxy does not reuse such a connection
+	case err != nil || path != "/first":
+		return fmt.Errorf("first response: %s %.60q %v", status(res), path, err)
+	}
+	io.WriteString(c, "POST /second HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
+	if res, path, err = readResponse(br, "POST"); err != nil || path != "/second" {
+		return fmt.Errorf("second response: %s %.60q %v", status(res), path, err)
+	}
+	return nil
+}
+
+// After a pause, GETs to nginx find their connections, even if there never was a POST. A POST does
+// not use them, because nginx may be configured to close them at that moment.
+func TestPauseWithNginx(t *testing.T) {
+	t.Parallel()
+	p := newProxy(t, "http://"+nginx("", "").run(t))
+	opened := countConnections(p)
+	f := newProxyServer(t, viaServe, p)
+	programtest.Eventually(t, "nginx is identified", func() bool {
+		p.dropIdle()
+		get(t, f.Server, "/")
+		f.wait(t)
+		return p.server.patient()
+	})
+	p.pool.mu.Lock()
+	p.IdleTimeout = 0
+	p.pool.mu.Unlock()
+	p.dropIdle()
+	for range 20 {
+		c, err := p.dial(t.Context(), time.Time{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		p.pool.put(c, time.Now())
+	}
+	for _, c := range []struct {
+		request string
+		opened  int32
+	}{{getX, 0}, {postX, 1}} {
+		p.age(5 * time.Second)
+		before := opened.Load()
+		if _, body, err := exchangeRaw(t, f.Server, c.request); err != nil || body != "/x" || f.wait(t) != nil {
+			t.Fatal(body, err)
+		}
+		if n := opened.Load() - before; n != c.opened || p.idleConns() < 19 {
+			t.Errorf("%.4s: %d new and %d idle connections, want %d and about 20", c.request, n, p.idleConns(), c.opened)
+		}
+	}
+	if p.age(patientIdleTimeout); p.idleConns() != 0 || p.identified() {
+		t.Errorf("%d idle connections after patientIdleTimeout, identified: %v", p.idleConns(), p.identified())
+	}
+}
