@@ -23,7 +23,6 @@ func startProxies(ctx context.Context, s settings, g *group) []*server {
 		handler,
 		g.add(s.watchdog(ctx, fwatchdogName, s.fwatchdog, env...)),
 		g.add(s.startRole(ctx, reverseProxyName, "reverseproxy", handler.addr)),
-		g.add(s.startNginx(ctx, nginxName, handler.addr)),
 	}
 	if s.ofWatchdog != "" {
 		list = append(list, g.add(s.watchdog(ctx, ofWatchdogName, s.ofWatchdog, env...)))
@@ -51,8 +50,6 @@ func httpThroughput(ctx context.Context, s settings, r *report) error {
 		r.atLeast("32 connections: requests/s ÷ of-watchdog's", ratios(values(results[fwatchdogName], result.rate), values(results[ofWatchdogName], result.rate)), 2.5)
 		r.note("CPU per request ÷ of-watchdog's", formatMedian(ratios(values(results[fwatchdogName], result.cpuPerResponse), values(results[ofWatchdogName], result.cpuPerResponse))))
 	}
-	r.atLeast("32 connections: requests/s ÷ nginx's", ratios(values(results[fwatchdogName], result.rate), values(results[nginxName], result.rate)), 0.9)
-	r.atMost("CPU per request ÷ nginx's", ratios(values(results[fwatchdogName], result.cpuPerResponse), values(results[nginxName], result.cpuPerResponse)), 1.2)
 	r.atLeast("32 connections: requests/s ÷ ReverseProxy's", ratios(values(results[fwatchdogName], result.rate), values(results[reverseProxyName], result.rate)), 1)
 	r.note("CPU per request ÷ ReverseProxy's", formatMedian(ratios(values(results[fwatchdogName], result.cpuPerResponse), values(results[reverseProxyName], result.cpuPerResponse))))
 	return nil
@@ -88,7 +85,6 @@ func httpLatency(ctx context.Context, s settings, r *report) error {
 	for _, system := range systems {
 		r.addMeasurements(system.name, results[system.name])
 	}
-	r.atLeast("1 connection: requests/s ÷ nginx's", ratios(values(results[fwatchdogName], result.rate), values(results[nginxName], result.rate)), 0.95)
 	r.atMost("1 connection: added p50 ÷ ReverseProxy's", ratios(added(fwatchdogName), added(reverseProxyName)), 0.7)
 	if s.ofWatchdog != "" {
 		r.note("added p50 ÷ of-watchdog's", formatMedian(ratios(added(fwatchdogName), added(ofWatchdogName))))

@@ -21,13 +21,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const (
-	// lookup is a ReverseProxy that queries its provider for each request.
-	lookup = "ReverseProxy with lookup"
-	// withFwatchdog is appended to the names of systems with a fwatchdog between them
-	// and the handler.
-	withFwatchdog = ", fwatchdog"
-)
+// lookup is a ReverseProxy that queries its provider for each request.
+const lookup = "ReverseProxy with lookup"
 
 // startWeir starts weir with the local provider. stack is the content of its stack file.
 func (s settings) startWeir(ctx context.Context, stack string) (*server, error) {
@@ -75,20 +70,15 @@ func (s settings) startWeirFromFile(ctx context.Context, stackFile string, env .
 	return srv, nil
 }
 
-// startGateways starts a handler, a fwatchdog in front of it, and gateways that forward
-// requests to either of them: weir, a ReverseProxy that queries its provider for each
-// request, and a ReverseProxy that does not.
+// startGateways starts a handler, and gateways that forward requests to it: weir, a ReverseProxy
+// that queries its provider for each request, and a ReverseProxy that does not.
 func startGateways(ctx context.Context, s settings, g *group) []*server {
 	handler := g.add(s.startRole(ctx, directName, "fixed"))
 	provider := g.add(s.startRole(ctx, "", "provider"))
 	if g.err != nil {
 		return nil
 	}
-	watchdog := g.add(s.watchdog(ctx, fwatchdogName, s.fwatchdog, "mode=http", "http_upstream_url=http://"+handler.addr))
-	if g.err != nil {
-		return nil
-	}
-	weir := g.add(s.startWeir(ctx, fmt.Sprintf("functions:\n  plain: {url: http://%s}\n  watched: {url: http://%s}\n", handler.addr, watchdog.addr)))
+	weir := g.add(s.startWeir(ctx, fmt.Sprintf("functions:\n  plain: {url: http://%s}\n", handler.addr)))
 	if g.err != nil {
 		return nil
 	}
@@ -97,10 +87,6 @@ func startGateways(ctx context.Context, s settings, g *group) []*server {
 		weir,
 		g.add(s.startRole(ctx, lookup, "lookup", handler.addr, provider.addr)),
 		g.add(s.startRole(ctx, reverseProxyName, "reverseproxy", handler.addr)),
-		{name: weirName + withFwatchdog, addr: weir.addr, cmd: weir.cmd},
-		g.add(s.startRole(ctx, lookup+withFwatchdog, "lookup", watchdog.addr, provider.addr)),
-		g.add(s.startRole(ctx, reverseProxyName+withFwatchdog, "reverseproxy", watchdog.addr)),
-		g.add(s.startNginxPair(ctx, handler.addr)),
 	}
 }
 
@@ -112,10 +98,8 @@ func gatewayThroughput(ctx context.Context, s settings, r *report) error {
 	rates := func(name string) []float64 { return values(results[name], result.rate) }
 	r.atLeast("32 connections: requests/s ÷ those of a ReverseProxy that queries its provider for each request", ratios(rates(weirName), rates(lookup)), 2)
 	r.atLeast("32 connections: requests/s ÷ ReverseProxy's", ratios(rates(weirName), rates(reverseProxyName)), 0.9)
-	r.atLeast("with a fwatchdog: requests/s ÷ those of two nginx in a row", ratios(rates(weirName+withFwatchdog), rates(nginxPairName)), 0.85)
 	for _, other := range []string{lookup, reverseProxyName} {
 		r.note("CPU per request ÷ that of "+other, formatMedian(ratios(values(results[weirName], result.cpuPerResponse), values(results[other], result.cpuPerResponse))))
-		r.note("all with a fwatchdog: requests/s ÷ those of "+other, formatMedian(ratios(rates(weirName+withFwatchdog), rates(other+withFwatchdog))))
 	}
 	return nil
 }
@@ -146,16 +130,11 @@ func measureGateways(ctx context.Context, s settings, r *report, conns int) (map
 	if g.err != nil {
 		return nil, g.err
 	}
-	for _, path := range []string{"/function/plain/", "/function/watched/"} {
-		if err := waitForOK(ctx, systems[1].addr, path); err != nil {
-			return nil, fmt.Errorf("%s: %w", weirName, err)
-		}
+	const path = "/function/plain/"
+	if err := waitForOK(ctx, systems[1].addr, path); err != nil {
+		return nil, fmt.Errorf("%s: %w", weirName, err)
 	}
-	results, err := measureAlternately(ctx, s, systems, s.rounds, func(system *server) loadGenerator {
-		path := "/function/plain/"
-		if strings.HasSuffix(system.name, withFwatchdog) {
-			path = "/function/watched/"
-		}
+	results, err := measureAlternately(ctx, s, systems, s.rounds, func(*server) loadGenerator {
 		return loadGenerator{conns: conns, request: request("GET", path, "")}
 	})
 	if err != nil {

@@ -36,7 +36,7 @@ func guardReaction(ctx context.Context, s settings, r *report) error {
 	for range guardRounds {
 		one, err := guardRound(ctx, s)
 		if errors.Is(err, cgroup.ErrUnavailable) {
-			r.note("not measured", err.Error())
+			r.skip(err)
 			return nil
 		}
 		if err != nil {

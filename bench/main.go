@@ -3,8 +3,12 @@
 // Therefore, each round measures all systems one after the other, and most requirements
 // apply to the median of the ratios within the rounds.
 //
-//	go run ./bench                                    compare with simple net/http programs
+//	go run ./bench                                    measure everything
 //	go run ./bench -of-watchdog path/to/of-watchdog   also compare with of-watchdog
+//	go run ./bench -only shapes                       compare fwatchdog with nginx and HAProxy
+//	go run ./bench -only quota                        the same with half a processor each
+//	go run ./bench -only chain                        compare weir and fwatchdog with two nginx
+//	go run ./bench -only shapes,chain -shapes small,post-1k -rounds 3 -fwatchdog bin/fwatchdog -weir bin/weir
 //	go run ./bench -only sleep                        measure only handler_idle_timeout
 //	go run ./bench -only gateway                      measure only weir
 //	go run ./bench -only async                        measure only weir's async calls
@@ -20,21 +24,24 @@
 // above the number of processors, the rates depend on the scheduler, and only CPU times and
 // memory are meaningful.
 //
-//   - The load generator and the handler behind the proxies are single threads with epoll, so
-//     that the measured programs get most of the CPU time. The rows "direct" have no proxy.
+//   - The cases shapes, quota and chain run in a network namespace of their own. The load is wrk with one
+//     thread, for a second in each round, and the handler is an nginx. CPU includes the workers of nginx,
+//     and both proxies of a chain. Logs go to files. An error or a status other than 200 fails the case.
+//   - In the other cases, the load generator and the handler behind the proxies are single threads with
+//     epoll, so that the measured programs get most of the CPU time. "direct" has no proxy.
 //   - In each round, every system is measured for half a second. The tables show the median,
 //     and the quartiles in parentheses.
 //   - CPU is the time that the kernel measured for a process without its children, divided by
 //     the number of responses. It varies less than the other values.
 //   - fwatchdog and weir are built like their images. Logs go to a pipe that is read, as in a
 //     container, or to /dev/null with -quiet.
-//   - nginx (Debian's package nginx-light) has its access log and status on. ReverseProxy has a
-//     transport that reuses connections, and no log, metrics, limits or timeouts. With lookup, it
-//     also gets /system/function/NAME on a reused connection for each request, and decodes the JSON.
+//   - ReverseProxy has a transport that reuses connections, and no log, metrics, limits or timeouts. With
+//     lookup, it also gets /system/function/NAME on a reused connection for each request, and decodes the JSON.
 //   - The functions of the gateway cases are url: entries of a stack file, so that only the
 //     handler is behind weir. Those of the async cases are real fwatchdogs.
-//   - The sidecar cases run in two network namespaces of their own, and need ip and nsenter. They are
-//     skipped without root or user namespaces. No other observer may run on the machine.
+//   - The sidecar cases run in two network namespaces of their own. No other observer may run on the
+//     machine.
+//   - Network namespaces need root or user namespaces. The cases guard and quota are skipped without root.
 //   - of-watchdog always uses port 8081 for its metrics, so that port must be free.
 //
 // The function of each case describes its load.
@@ -51,6 +58,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -58,49 +66,80 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cases are the measurements.
-var cases = []struct {
+// benchCase is a section of the measurements.
+type benchCase struct {
 	name string
-	run  func(context.Context, settings, *report) error
-}{
-	{"http throughput", httpThroughput},
-	{"http latency", httpLatency},
-	{"rejection", rejection},
-	{"overload", func(ctx context.Context, s settings, r *report) error { return overload(ctx, s, r, 5*time.Millisecond) }},
-	{"overload of a slower handler", func(ctx context.Context, s settings, r *report) error { return overload(ctx, s, r, slowerWork) }},
-	{"guard", guardReaction},
-	{"auto limit", autoLimit},
-	{"fork streaming", func(ctx context.Context, s settings, r *report) error { return fork(ctx, s, r, "streaming") }},
-	{"fork serializing", func(ctx context.Context, s settings, r *report) error { return fork(ctx, s, r, "serializing") }},
-	{"fork classic", func(ctx context.Context, s settings, r *report) error { return fork(ctx, s, r, "classic") }},
-	{"large bodies", largeBodies},
-	{"size", size},
-	{"sleep wake-up", sleepWakeUp},
-	{"sleep memory", sleepMemory},
-	{"gateway throughput", gatewayThroughput},
-	{"gateway latency", gatewayLatency},
-	{"gateway waiting requests", gatewayWaiting},
-	{"gateway wake-up", gatewayWakeUp},
-	{"async enqueue", asyncEnqueue},
-	{"async enqueue, synced to disk", asyncSynced},
-	{"async processing", asyncProcessing},
-	{"async long queue", asyncLongQueue},
-	{"sidecar idle", inPod("idle")},
-	{"sidecar open connections", inPod("connections")},
-	{"sidecar throughput", inPod("throughput")},
+	// rounds applies without the flag -rounds. It is lower where a result has no bound or is far from it,
+	// and 0 where the case has a fixed length.
+	rounds int
+	// needs lists programs. A case that needs ip runs in a network namespace of its own.
+	needs string
+	run   func(context.Context, settings, *report) error
 }
 
-// Prefixes of the cases that need weir.
-const (
-	gatewayCases = "gateway "
-	asyncCases   = "async "
-)
+var cases = []benchCase{
+	{"shapes", 9, "ip wrk nginx haproxy", proxyShapes},
+	{"quota", 3, "ip wrk nginx haproxy", proxyQuota},
+	{"chain", 9, "ip wrk nginx weir", chain},
+	{"http throughput", 3, "", httpThroughput},
+	{"http latency", 3, "", httpLatency},
+	{"rejection", 5, "", rejection},
+	{"overload", 11, "", func(ctx context.Context, s settings, r *report) error { return overload(ctx, s, r, 5*time.Millisecond) }},
+	{"overload of a slower handler", 11, "", func(ctx context.Context, s settings, r *report) error { return overload(ctx, s, r, slowerWork) }},
+	{"guard", 0, "", guardReaction},
+	{"auto limit", 0, "", autoLimit},
+	{"fork streaming", 11, "", func(ctx context.Context, s settings, r *report) error { return fork(ctx, s, r, "streaming") }},
+	{"fork serializing", 11, "", func(ctx context.Context, s settings, r *report) error { return fork(ctx, s, r, "serializing") }},
+	{"fork classic", 11, "", func(ctx context.Context, s settings, r *report) error { return fork(ctx, s, r, "classic") }},
+	{"large bodies", 0, "", largeBodies},
+	{"size", 0, "", size},
+	{"sleep wake-up", 5, "", sleepWakeUp},
+	{"sleep memory", 0, "", sleepMemory},
+	{"gateway throughput", 3, "weir", gatewayThroughput},
+	{"gateway latency", 3, "weir", gatewayLatency},
+	{"gateway waiting requests", 0, "weir", gatewayWaiting},
+	{"gateway wake-up", 0, "weir", gatewayWakeUp},
+	{"async enqueue", 5, "weir", asyncEnqueue},
+	{"async enqueue, synced to disk", 5, "weir", asyncSynced},
+	{"async processing", 0, "weir", asyncProcessing},
+	{"async long queue", 0, "weir", asyncLongQueue},
+	{"sidecar idle", 5, "ip nsenter", inPod(sidecarIdle)},
+	{"sidecar open connections", 5, "ip nsenter", inPod(sidecarConnections)},
+	{"sidecar throughput", 7, "ip nsenter", inPod(sidecarThroughput)},
+}
+
+// selectCases returns the cases whose name contains one of the comma-separated words, and the programs
+// that they need.
+func selectCases(only string) (selected []benchCase, needs []string, err error) {
+	words := strings.Split(only, ",")
+	for _, word := range words {
+		if !slices.ContainsFunc(cases, func(c benchCase) bool { return strings.Contains(c.name, word) }) {
+			return nil, nil, fmt.Errorf("no case has %q in its name; bench/main.go lists them", word)
+		}
+	}
+	for _, c := range cases {
+		if slices.ContainsFunc(words, func(word string) bool { return strings.Contains(c.name, word) }) {
+			selected, needs = append(selected, c), append(needs, strings.Fields(c.needs)...)
+		}
+	}
+	slices.Sort(needs)
+	return selected, slices.Compact(needs), nil
+}
+
+func (c benchCase) measure(ctx context.Context, s settings, r *report) error {
+	s.rounds = cmp.Or(s.rounds, c.rounds)
+	if slices.Contains(strings.Fields(c.needs), "ip") {
+		return c.runInNamespace(ctx, s, r)
+	}
+	return c.run(ctx, s, r)
+}
 
 // settings are the command line flags.
 type settings struct {
 	fwatchdog, weir             string
 	ofWatchdog, classicWatchdog string
 	only                        string
+	shapes                      shapeList
 	sweepTo                     string
 	time                        time.Duration
 	rounds, queued              int
@@ -120,18 +159,7 @@ func main() {
 		}
 		return
 	}
-	var s settings
-	flag.StringVar(&s.fwatchdog, "fwatchdog", "", "the fwatchdog to measure; built from source if empty")
-	flag.StringVar(&s.weir, "weir", "", "the weir to measure; built from source if empty")
-	flag.StringVar(&s.ofWatchdog, "of-watchdog", os.Getenv("OF_WATCHDOG"), "path of the of-watchdog to compare with ($OF_WATCHDOG)")
-	flag.StringVar(&s.classicWatchdog, "classic-watchdog", os.Getenv("CLASSIC_WATCHDOG"), "path of the classic-watchdog to compare with ($CLASSIC_WATCHDOG)")
-	flag.StringVar(&s.only, "only", "", "run only the cases whose name contains this")
-	flag.DurationVar(&s.time, "time", 500*time.Millisecond, "duration of a measurement")
-	flag.IntVar(&s.rounds, "rounds", 11, "measurements of each system in a case")
-	flag.IntVar(&s.queued, "queued", queuedCalls, "number of calls in the case \"async long queue\"")
-	flag.BoolVar(&s.quiet, "quiet", false, "send the logs of the watchdogs to /dev/null instead of a pipe")
-	flag.StringVar(&s.sweepTo, "sweep", "", "only measure the data of docs/BACKPRESSURE.md, and write it to this directory")
-	flag.Parse()
+	s := parseFlags(os.Args[1:])
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	err := s.run(ctx)
 	stop()
@@ -141,8 +169,42 @@ func main() {
 	}
 }
 
+func parseFlags(args []string) (s settings) {
+	flag.StringVar(&s.fwatchdog, "fwatchdog", "", "the fwatchdog to measure; built from source if empty")
+	flag.StringVar(&s.weir, "weir", "", "the weir to measure; built from source if empty")
+	flag.StringVar(&s.ofWatchdog, "of-watchdog", os.Getenv("OF_WATCHDOG"), "path of the of-watchdog to compare with ($OF_WATCHDOG)")
+	flag.StringVar(&s.classicWatchdog, "classic-watchdog", os.Getenv("CLASSIC_WATCHDOG"), "path of the classic-watchdog to compare with ($CLASSIC_WATCHDOG)")
+	flag.StringVar(&s.only, "only", "", "run only the cases whose name contains one of these comma-separated words")
+	flag.Var(&s.shapes, "shapes", "measure only these comma-separated `shapes` in the cases shapes, quota and chain")
+	flag.DurationVar(&s.time, "time", 500*time.Millisecond, "duration of a measurement; wrk rounds it up to seconds")
+	flag.IntVar(&s.rounds, "rounds", 0, "measurements of each system in a case; by default 3 to 11, depending on the case")
+	flag.IntVar(&s.queued, "queued", queuedCalls, "number of calls in the case \"async long queue\"")
+	flag.BoolVar(&s.quiet, "quiet", false, "send the logs of the watchdogs to /dev/null instead of a pipe")
+	flag.StringVar(&s.sweepTo, "sweep", "", "only measure the data of docs/BACKPRESSURE.md, and write it to this directory")
+	_ = flag.CommandLine.Parse(args) // exits on errors
+	return s
+}
+
 func (s settings) run(ctx context.Context) error {
-	var err error
+	began := time.Now()
+	if s.rounds < 0 || s.time <= 0 {
+		return errors.New("-rounds and -time must be positive")
+	}
+	selected, needs, err := selectCases(s.only)
+	if err != nil {
+		return err
+	}
+	if s.sweepTo != "" {
+		needs = nil
+	}
+	// Debian has nginx and haproxy in /usr/sbin, which is only in the PATH of root.
+	if err := os.Setenv("PATH", os.Getenv("PATH")+":/usr/sbin"); err != nil {
+		return err
+	}
+	needsWeir := slices.Contains(needs, weirName)
+	if err := checkInstalled(slices.DeleteFunc(needs, func(name string) bool { return name == weirName })); err != nil {
+		return err
+	}
 	if s.self, err = os.Executable(); err != nil {
 		return err
 	}
@@ -150,27 +212,29 @@ func (s settings) run(ctx context.Context) error {
 		return err
 	}
 	defer os.RemoveAll(s.dir)
-	if err := s.build(ctx); err != nil {
+	if err := s.build(ctx, needsWeir); err != nil {
 		return err
 	}
 	if s.sweepTo != "" {
 		return s.sweep(ctx, s.sweepTo)
 	}
 	r := &report{machine: machine()}
-	for _, c := range cases {
-		if !strings.Contains(c.name, s.only) {
-			continue
-		}
+	times := [][]string{{"case", "seconds"}}
+	for _, c := range selected {
 		fmt.Fprintln(os.Stderr, "bench:", c.name)
 		r.begin(c.name)
-		if err := c.run(ctx, s, r); err != nil {
+		caseBegan := time.Now()
+		if err := c.measure(ctx, s, r); err != nil {
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
 			fmt.Fprintln(os.Stderr, err)
 			r.failure(err)
 		}
+		times = append(times, []string{c.name, fmt.Sprintf("%.0f", time.Since(caseBegan).Seconds())})
 	}
+	r.begin("time")
+	r.addTable(append(times, []string{"all, with the build", fmt.Sprintf("%.0f", time.Since(began).Seconds())}))
 	r.print(os.Stdout)
 	if r.notMet {
 		return errNotMet
@@ -192,14 +256,14 @@ func machine() string {
 
 // build builds the programs whose paths are not set by flags. It uses the same build
 // options as their images.
-func (s *settings) build(ctx context.Context) error {
+func (s *settings) build(ctx context.Context, needsWeir bool) error {
 	for _, program := range []struct {
 		path      *string
 		name, pkg string
 		needed    bool
 	}{
 		{&s.fwatchdog, fwatchdogName, "github.com/weir-run/weir", true},
-		{&s.weir, weirName, "github.com/weir-run/weir/cmd/weir", s.sweepTo == "" && s.needsWeir()},
+		{&s.weir, weirName, "github.com/weir-run/weir/cmd/weir", needsWeir},
 	} {
 		if *program.path != "" || !program.needed {
 			continue
@@ -213,15 +277,6 @@ func (s *settings) build(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-func (s settings) needsWeir() bool {
-	for _, c := range cases {
-		if (strings.HasPrefix(c.name, gatewayCases) || strings.HasPrefix(c.name, asyncCases)) && strings.Contains(c.name, s.only) {
-			return true
-		}
-	}
-	return false
 }
 
 // role returns the command line that starts this program as one of its helper servers (see
@@ -280,13 +335,26 @@ const (
 // counted, so that pools are filled and idle processors reach their clock rate.
 const warmUpTime = 100 * time.Millisecond
 
+// order returns the order of n systems in a round. Each round starts with another system, and the
+// direction changes every n rounds, so that no system always follows the same one.
+func order(round, n int) []int {
+	indexes := make([]int, n)
+	for i := range indexes {
+		indexes[i] = (round + i) % n
+	}
+	if round/n%2 == 1 {
+		slices.Reverse(indexes)
+	}
+	return indexes
+}
+
 // measureAlternately measures all systems one after the other in each round, and returns
-// the results of each system. Each round starts with another system.
+// the results of each system.
 func measureAlternately(ctx context.Context, s settings, systems []*server, rounds int, newGenerator func(*server) loadGenerator) (map[string][]result, error) {
 	results := map[string][]result{}
 	for round := range rounds {
-		for i := range systems {
-			system := systems[(round+i)%len(systems)]
+		for _, i := range order(round, len(systems)) {
+			system := systems[i]
 			l := newGenerator(system)
 			l.addr, l.pids = system.addr, system.pids()
 			l.time, l.warmUp = s.time, warmUpTime

@@ -9,77 +9,98 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"slices"
 	"strconv"
 	"syscall"
-	"time"
 )
 
-// podCases are the cases that run in network namespaces of their own.
-var podCases = map[string]func(context.Context, settings, *pod, *report) error{
-	"idle":        sidecarIdle,
-	"connections": sidecarConnections,
-	"throughput":  sidecarThroughput,
-}
-
-// podReport is the output of the role "pod".
-type podReport struct {
+// namespaceReport is the output of the role "namespace".
+type namespaceReport struct {
 	Rows, Measurements [][]string
+	Tables             []titledTable
 	NotMet             bool
+	Error              string
 }
 
-// inPod returns a case that runs one of podCases in a child process with a new network namespace.
-// Without root, that needs a new user namespace, which a process with threads cannot enter itself.
-func inPod(name string) func(context.Context, settings, *report) error {
-	return func(ctx context.Context, s settings, r *report) error {
-		argv := s.role("pod", name, r.current, s.fwatchdog, s.time.String(), strconv.Itoa(s.rounds))
-		cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
-		var stdout, stderr bytes.Buffer
-		cmd.Stdout, cmd.Stderr = &stdout, &stderr
-		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
-		if os.Geteuid() != 0 {
-			cmd.SysProcAttr.Cloneflags |= syscall.CLONE_NEWUSER
-			cmd.SysProcAttr.UidMappings = []syscall.SysProcIDMap{{HostID: os.Geteuid(), Size: 1}}
-			cmd.SysProcAttr.GidMappings = []syscall.SysProcIDMap{{HostID: os.Getegid(), Size: 1}}
-		}
-		if err := cmd.Start(); err != nil {
-			r.note("skipped: a network namespace needs root or user namespaces", err.Error())
-			return nil
-		}
-		if err := cmd.Wait(); err != nil {
-			return fmt.Errorf("%s\n%w", bytes.TrimSpace(stderr.Bytes()), err)
-		}
-		var got podReport
-		if err := json.Unmarshal(stdout.Bytes(), &got); err != nil {
-			return err
-		}
-		r.rows, r.measurements = append(r.rows, got.Rows...), append(r.measurements, got.Measurements...)
-		r.notMet = r.notMet || got.NotMet
-		return nil
+// runInNamespace runs a case in a child process with a new network namespace. Without root, that needs
+// a new user namespace, which a process with threads cannot enter itself.
+func (c benchCase) runInNamespace(ctx context.Context, s settings, r *report) error {
+	argv := s.role("namespace", c.name, s.dir, "-fwatchdog", s.fwatchdog, "-weir", s.weir,
+		"-time", s.time.String(), "-rounds", strconv.Itoa(s.rounds))
+	if len(s.shapes) > 0 {
+		argv = append(argv, "-shapes", s.shapes.String())
 	}
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+	var stdout bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &stdout, os.Stderr
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
+	if os.Geteuid() != 0 {
+		cmd.SysProcAttr.Cloneflags |= syscall.CLONE_NEWUSER
+		cmd.SysProcAttr.UidMappings = []syscall.SysProcIDMap{{HostID: os.Geteuid(), Size: 1}}
+		cmd.SysProcAttr.GidMappings = []syscall.SysProcIDMap{{HostID: os.Getegid(), Size: 1}}
+	}
+	if err := cmd.Start(); err != nil {
+		return fmt.Errorf("no network namespace (%w): run as root, or allow user namespaces", err)
+	}
+	if err := cmd.Wait(); err != nil {
+		return err
+	}
+	var got namespaceReport
+	if err := json.Unmarshal(stdout.Bytes(), &got); err != nil {
+		return err
+	}
+	r.rows, r.measurements = append(r.rows, got.Rows...), append(r.measurements, got.Measurements...)
+	r.tables, r.notMet = append(r.tables, got.Tables...), r.notMet || got.NotMet
+	if got.Error != "" {
+		return errors.New(got.Error)
+	}
+	return nil
 }
 
-// podRole is the child process of inPod.
-func podRole(name string, args []string) error {
+// namespaceRole is the child process of runInNamespace. args are a temporary directory and flags.
+func namespaceRole(name string, args []string) (err error) {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-	r, s := &report{current: args[0]}, settings{fwatchdog: args[1]}
-	var errs [3]error
-	s.self, errs[0] = os.Executable()
-	s.time, errs[1] = time.ParseDuration(args[2])
-	s.rounds, errs[2] = strconv.Atoi(args[3])
-	if err := errors.Join(errs[:]...); err != nil {
+	r, s := &report{current: name}, parseFlags(args[1:])
+	if s.self, err = os.Executable(); err != nil {
 		return err
 	}
-	p, err := newPod(ctx)
+	if s.dir, err = os.MkdirTemp(args[0], "namespace"); err != nil {
+		return err
+	}
+	if err = prepareNamespace(ctx); err == nil {
+		err = cases[slices.IndexFunc(cases, func(c benchCase) bool { return c.name == name })].run(ctx, s, r)
+	}
+	result := namespaceReport{Rows: r.rows, Measurements: r.measurements, Tables: r.tables, NotMet: r.notMet}
 	if err != nil {
+		result.Error = err.Error()
+	}
+	return json.NewEncoder(os.Stdout).Encode(result)
+}
+
+func prepareNamespace(ctx context.Context) error {
+	if out, err := exec.CommandContext(ctx, "ip", "link", "set", "lo", "up").CombinedOutput(); err != nil {
+		return fmt.Errorf("ip link set lo up: %w: %s", err, out)
+	}
+	// Go has raised the limit of open files, but its children only inherit one that is set explicitly.
+	var files syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
 		return err
 	}
-	defer p.stop()
-	if err := podCases[name](ctx, s, p, r); err != nil {
-		return err
+	return errors.Join(syscall.Setrlimit(syscall.RLIMIT_NOFILE, &files), os.WriteFile("/proc/sys/net/ipv4/tcp_tw_reuse", []byte("1"), 0))
+}
+
+// inPod returns a case that has a pod. It must run in a network namespace of its own.
+func inPod(run func(context.Context, settings, *pod, *report) error) func(context.Context, settings, *report) error {
+	return func(ctx context.Context, s settings, r *report) error {
+		p, err := newPod(ctx)
+		if err != nil {
+			return err
+		}
+		defer p.stop()
+		return run(ctx, s, p, r)
 	}
-	return json.NewEncoder(os.Stdout).Encode(podReport{r.rows, r.measurements, r.notMet})
 }
 
 // Addresses of the two ends of the veth pair.

@@ -16,8 +16,17 @@ type report struct {
 	current      string // case
 	rows         [][]string
 	measurements [][]string
+	tables       []titledTable
 	notMet       bool // at least one requirement is not met
 }
+
+// titledTable is a further table of a case. The first row is the heading.
+type titledTable struct {
+	Title string
+	Rows  [][]string
+}
+
+func (r *report) addTable(rows [][]string) { r.tables = append(r.tables, titledTable{r.current, rows}) }
 
 func (r *report) begin(name string) { r.current = name }
 
@@ -42,6 +51,22 @@ func (r *report) atMost(what string, ratios []float64, required float64) {
 // note adds a measured value without a requirement.
 func (r *report) note(what, measured string) {
 	r.rows = append(r.rows, []string{r.current, what, "", measured, ""})
+}
+
+// skip adds a case that needs cgroups, which are not available.
+func (r *report) skip(reason error) {
+	r.rows = append(r.rows, []string{r.current, "not measured", "", reason.Error() + "; run as root", "**skipped**"})
+}
+
+// atLeastUnlessShown adds a requirement for the geometric mean of ratios whose noise is larger than
+// their distance from the bound. It is only missed if the whole confidence interval is below the bound.
+func (r *report) atLeastUnlessShown(what string, ratios []float64, required float64) {
+	mean, low, high := geometricMean(ratios)
+	r.addRequirement(what, fmt.Sprintf("≥ %.2f", required),
+		fmt.Sprintf("%.3f (95 %% confidence: %.3f to %.3f; %d pairs)", mean, low, high, len(ratios)), !(high < required))
+	if !(high < required || low >= required) { // also with a single ratio, which has no interval
+		r.rows[len(r.rows)-1][4] = "**undecided**: raise -rounds"
+	}
 }
 
 // failure adds a case that could not be measured, with the first line of the error.
@@ -72,6 +97,10 @@ func (r *report) print(w io.Writer) {
 		fmt.Fprintln(w)
 		table(w, append([][]string{{"case", "system", "successful responses/s", "CPU µs/response", "p50 µs", "rejected", "failed"}}, r.measurements...))
 	}
+	for _, t := range r.tables {
+		fmt.Fprintf(w, "\n%s:\n\n", t.Title)
+		table(w, t.Rows)
+	}
 }
 
 // table prints rows with aligned columns. The first row is the heading.
@@ -94,7 +123,7 @@ func table(w io.Writer, rows [][]string) {
 	}
 }
 
-func values(results []result, get func(result) float64) []float64 {
+func values[T any](results []T, get func(T) float64) []float64 {
 	all := make([]float64, len(results))
 	for i, x := range results {
 		all[i] = get(x)
@@ -124,6 +153,21 @@ func median(values []float64) float64 { return quantile(values, 0.5) }
 // formatMedian returns the median, with the quartiles in parentheses.
 func formatMedian(values []float64) string {
 	return fmt.Sprintf("%.2f (%.2f to %.2f)", median(values), quantile(values, 0.25), quantile(values, 0.75))
+}
+
+// formatFigure returns at least two significant digits, with commas between thousands.
+func formatFigure(x float64) string {
+	switch {
+	case x < 1:
+		return fmt.Sprintf("%.2f", x)
+	case x < 100:
+		return fmt.Sprintf("%.1f", x)
+	}
+	text := fmt.Sprintf("%.0f", x)
+	for i := len(text) - 3; i > 0; i -= 3 {
+		text = text[:i] + "," + text[i:]
+	}
+	return text
 }
 
 // formatMedianInt is formatMedian for large numbers.

@@ -43,8 +43,8 @@ var roles = map[string]func(addr string, args []string) error{
 	"forking":      processPerRequest,
 	// Clients.
 	"burst": burstClients,
-	// A case in its own network namespace. ADDR is its name in podCases.
-	"pod": podRole,
+	// A case in its own network namespace. ADDR is its name.
+	"namespace": namespaceRole,
 }
 
 // fixedResponse is the handler behind the proxies. It is as fast as possible: a single

@@ -24,8 +24,7 @@ type server struct {
 	name, addr string
 	metrics    string // address of /metrics, if any
 	cmd        *exec.Cmd
-	workers    []int   // other processes whose CPU time counts
-	next       *server // is stopped with this one; may be nil
+	log        string // file with the output, if it does not go to out
 	cancel     context.CancelFunc
 	exited     chan error
 	out        tail
@@ -71,9 +70,6 @@ func (s *server) stop() {
 	s.cancel()
 	<-s.exited
 	_ = unix.Kill(-s.pid(), unix.SIGKILL) // remaining processes of its group
-	if s.next != nil {
-		s.next.stop()
-	}
 }
 
 // kill ends the process without a shutdown, like a crash.
@@ -212,7 +208,7 @@ func memoryOf(weir *server) (u memoryUsage, err error) {
 }
 
 // pids returns the processes whose CPU time counts.
-func (s *server) pids() []int { return append([]int{s.pid()}, s.workers...) }
+func (s *server) pids() []int { return []int{s.pid()} }
 
 // processCPU returns the user and system time of all processes pids without their children,
 // with nanosecond resolution.

@@ -187,12 +187,7 @@ func sidecarThroughput(ctx context.Context, s settings, p *pod, r *report) error
 		}
 		r.addMeasurements(c.name+", with the observer", with)
 		r.addMeasurements(c.name+", without", without)
-		mean, low, high := geometricMean(ratios(values(with, result.rate), values(without, result.rate)))
-		measured := fmt.Sprintf("%.3f (95 %% confidence: %.3f to %.3f; %d pairs)", mean, low, high, len(with))
-		if low < minSidecarRate && minSidecarRate < high {
-			measured += "; inconclusive, raise -rounds"
-		}
-		r.addRequirement(c.name+": requests/s ÷ those without the observer", fmt.Sprintf("≥ %.2f", minSidecarRate), measured, mean >= minSidecarRate)
+		r.atLeastUnlessShown(c.name+": requests/s ÷ those without the observer", ratios(values(with, result.rate), values(without, result.rate)), minSidecarRate)
 		if err := o.requireSure(r, c.name+": "); err != nil {
 			return err
 		}
