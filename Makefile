@@ -126,7 +126,7 @@ e2e-long: ## The same with the long loops
 cluster-test: ## Test the Kubernetes node itself, as root, after make e2e-deps
 	cd test/cluster && $(GO) test -count=1 -v -timeout 20m . -cluster
 
-bench: ## Measure the table of docs/PERFORMANCE.md; OF_WATCHDOG=path adds of-watchdog
+bench: ## Measure the tables of docs/PERFORMANCE.md, as root; OF_WATCHDOG=path adds of-watchdog
 	$(GO) run ./bench $(if $(OF_WATCHDOG),-of-watchdog $(OF_WATCHDOG))
 
 sweep: ## Measure the curves of docs/BACKPRESSURE.md anew; 8 minutes, as root in a memory cgroup

@@ -25,9 +25,9 @@ const (
 	// asyncClients is the number of concurrent clients when the maximum rate is measured.
 	asyncClients = 64
 	minEnqueued  = 5000 // calls/s
-	// The latency of a 202 is measured at a constant rate of pacedRate, pacedRounds times
-	// for pacedTime. Its p99 must be at most maxPacedP99 milliseconds. Calls without a
-	// response count as pacedTimeout.
+	// The latency of a 202 is measured at a constant rate of pacedRate for pacedTime, and pacedRounds
+	// times if it has a bound. Its p99 must then be at most maxPacedP99 milliseconds. Calls
+	// without a response count as pacedTimeout.
 	pacedRate    = 1000
 	maxPacedP99  = 20
 	pacedRounds  = 3
@@ -205,7 +205,11 @@ func asyncSynced(ctx context.Context, s settings, r *report) error {
 func pacedEnqueue(ctx context.Context, r *report, addr, path, condition string, required bool) error {
 	var p50s, p99s []float64
 	good, due := 0, 0
-	for range pacedRounds {
+	rounds := 1
+	if required {
+		rounds = pacedRounds
+	}
+	for range rounds {
 		x, err := openLoadGenerator{addr: addr, request: asyncRequest(path), rate: pacedRate, warmUp: time.Second, time: pacedTime,
 			maxGoodLatency: pacedTimeout, timeout: pacedTimeout, conns: 4 * asyncClients}.run(ctx)
 		if err != nil {
@@ -288,7 +292,6 @@ const (
 	minProcessing = 0.90
 	// maxProcessingRejected is the maximum share of deliveries that pods reject.
 	maxProcessingRejected = 0.01
-	processingRounds      = 3
 	processingSync        = 2 * time.Second
 	processingTimeout     = 2 * time.Minute
 )
@@ -384,7 +387,7 @@ func asyncProcessing(ctx context.Context, s settings, r *report) error {
 	for _, size := range processingSizes {
 		var rates, nominal, syncRates, taken, busy, cpu, syncCPU []float64
 		rejected, deliveries, calls := 0.0, 0.0, 0
-		for range processingRounds {
+		for range s.rounds {
 			d, err := s.processOnce(ctx, size)
 			if err != nil {
 				return fmt.Errorf("%s: %w", size, err)
@@ -407,7 +410,7 @@ func asyncProcessing(ctx context.Context, s settings, r *report) error {
 		r.note(slots+"CPU of weir per async call; per synchronous call, µs", fmt.Sprintf("%.0f; %.0f", median(cpu), median(syncCPU)))
 		r.addRequirement(slots+"deliveries rejected by a pod", fmt.Sprintf("< %.0f %%", maxProcessingRejected*100),
 			fmt.Sprintf("%.2f %% (%.0f of %.0f)", 100*rejected/deliveries, rejected, deliveries), rejected < maxProcessingRejected*deliveries)
-		r.addRequirement(slots+"calls processed by handlers", fmt.Sprint(processingRounds*processingCalls), fmt.Sprint(calls), calls == processingRounds*processingCalls)
+		r.addRequirement(slots+"calls processed by handlers", fmt.Sprint(s.rounds*processingCalls), fmt.Sprint(calls), calls == s.rounds*processingCalls)
 	}
 	return nil
 }
@@ -565,7 +568,7 @@ const (
 	// queuedSlice is how long calls are submitted before their number is read again.
 	queuedSlice = 2 * time.Second
 	// queuedPause is the idle time before memory is measured.
-	queuedPause = 5 * time.Second
+	queuedPause = 2 * time.Second
 )
 
 // asyncLongQueue measures the resident memory, as the kernel reports it, with a long queue: at

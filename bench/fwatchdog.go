@@ -245,8 +245,8 @@ func overload(ctx context.Context, s settings, r *report, work time.Duration) er
 	return nil
 }
 
-// fork compares the modes that start a process per request with os/exec, with a
-// program that does nothing and with one that copies its input.
+// fork compares the modes that start a process per request with os/exec, with a program that
+// copies its input. The modes share the start of a process, so only streaming also has one that does nothing.
 func fork(ctx context.Context, s settings, r *report, mode string) error {
 	const bare = "bare os/exec"
 	other, otherName, bareMode := s.ofWatchdog, ofWatchdogName, mode
@@ -254,6 +254,9 @@ func fork(ctx context.Context, s settings, r *report, mode string) error {
 		other, otherName, bareMode = s.classicWatchdog, "classic-watchdog", "serializing"
 	}
 	for _, program := range []struct{ command, body string }{{"true", ""}, {"cat", "hello, hello, hello\n"}} {
+		if program.body == "" && mode != "streaming" {
+			continue
+		}
 		g := &group{}
 		env := []string{"mode=" + mode, "fprocess=" + program.command, "cgi_headers=true"}
 		systems := []*server{

@@ -7,6 +7,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -248,10 +249,11 @@ const (
 	// fixedWarmUp is shorter than autoSettle, because a fixed limit does not adapt. The
 	// long requests of a mix must have started.
 	fixedWarmUp = 3 * time.Second
-	fixedTime   = 8 * time.Second
+	fixedTime   = 16 * time.Second
 )
 
-// autoCase is a handler with its clients, and the fixed limits to compare with.
+// autoCase is a handler with its clients, and the fixed limits to compare with. Only the first
+// case of a kind has them.
 type autoCase struct {
 	name, kind string
 	clients    int
@@ -263,28 +265,33 @@ var autoCases = []autoCase{
 	{"8 slots of 10 ms", autoSlots, 100, []int{4, 8, 12, 64}, false},
 	{"20 ms for up to 16 requests, twice as long for every 8 more", autoGradual, 100, []int{8, 16, 20, 64}, false},
 	{"mix of 5 ms and 2 s", autoMix, 200, []int{50, 100, 200}, false},
-	{"8 slots of 10 ms, after a minute of 100 ms", autoSlots, 100, []int{4, 8, 12, 64}, true},
+	{"8 slots of 10 ms, after a minute of 100 ms", autoSlots, 100, nil, true},
 }
 
-// autoLimit takes about six minutes.
+// autoLimit runs its cases at the same time, because handlers and clients mostly sleep. It takes as
+// long as the case with the slow minute.
 func autoLimit(ctx context.Context, s settings, r *report) error {
-	best := map[string]result{} // by kind
-	for _, c := range autoCases {
-		if _, ok := best[c.kind]; !ok {
-			fixed, err := c.bestFixed(ctx, s, r)
-			if err != nil {
-				return err
+	n := len(autoCases)
+	auto, fixed, reports, errs := make([]result, n), make([]result, n), make([]report, n), make([]error, n)
+	var all sync.WaitGroup
+	for i, c := range autoCases {
+		reports[i].begin(r.current)
+		all.Go(func() {
+			if auto[i], errs[i] = c.measure(ctx, s, autoSetting); errs[i] == nil && len(c.fixed) > 0 {
+				fixed[i], errs[i] = c.bestFixed(ctx, s, &reports[i])
 			}
-			best[c.kind] = fixed
-		}
-		got, err := c.measure(ctx, s, autoSetting)
-		if err != nil {
-			return err
-		}
-		r.addMeasurements(c.name+", auto", []result{got})
-		fixed := best[c.kind]
-		r.atLeast(c.name+": goodput ÷ that of the best fixed limit", []float64{got.rate() / fixed.rate()}, 0.9)
-		r.atMost(c.name+": p99 ÷ that of the best fixed limit", []float64{got.p99() / fixed.p99()}, 2)
+		})
+	}
+	all.Wait()
+	if err := errors.Join(errs...); err != nil {
+		return err
+	}
+	for i, c := range autoCases {
+		r.measurements = append(r.measurements, reports[i].measurements...)
+		r.addMeasurements(c.name+", auto", auto[i:i+1])
+		best := fixed[slices.IndexFunc(autoCases, func(first autoCase) bool { return first.kind == c.kind })]
+		r.atLeast(c.name+": goodput ÷ that of the best fixed limit", []float64{auto[i].rate() / best.rate()}, 0.9)
+		r.atMost(c.name+": p99 ÷ that of the best fixed limit", []float64{auto[i].p99() / best.p99()}, 2)
 	}
 	return nil
 }
@@ -293,7 +300,6 @@ func autoLimit(ctx context.Context, s settings, r *report) error {
 // up to 2 % are normal between measurements. Among such limits, it returns the one with the
 // lowest p99.
 func (c autoCase) bestFixed(ctx context.Context, s settings, r *report) (best result, err error) {
-	c.slowMinute = false
 	for _, limit := range c.fixed {
 		got, err := c.measure(ctx, s, fmt.Sprintf("max_inflight=%d", limit))
 		if err != nil {

@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -310,8 +311,14 @@ func freeAddr() (string, error) {
 		return "", err
 	}
 	defer l.Close()
+	if _, taken := takenAddrs.LoadOrStore(l.Addr().String(), true); taken {
+		return freeAddr()
+	}
 	return l.Addr().String(), nil
 }
+
+// takenAddrs contains the results of freeAddr, on which a server may be about to listen.
+var takenAddrs sync.Map
 
 // response contains the parts of an HTTP/1.1 response that the generators need.
 type response struct {

@@ -101,11 +101,11 @@ var cases = []benchCase{
 	{"gateway wake-up", 0, "weir", gatewayWakeUp},
 	{"async enqueue", 5, "weir", asyncEnqueue},
 	{"async enqueue, synced to disk", 5, "weir", asyncSynced},
-	{"async processing", 0, "weir", asyncProcessing},
+	{"async processing", 3, "weir", asyncProcessing},
 	{"async long queue", 0, "weir", asyncLongQueue},
 	{"sidecar idle", 5, "ip nsenter", inPod(sidecarIdle)},
 	{"sidecar open connections", 5, "ip nsenter", inPod(sidecarConnections)},
-	{"sidecar throughput", 7, "ip nsenter", inPod(sidecarThroughput)},
+	{"sidecar throughput", 6, "ip nsenter", inPod(sidecarThroughput)},
 }
 
 // selectCases returns the cases whose name contains one of the comma-separated words, and the programs
