@@ -94,6 +94,7 @@ type Config struct {
 	MaxHeader   int64  `envconfig:"max_header" default:"64Ki" desc:"Maximum size of the header of a request. Larger ones get 431."`
 	MaxBody     int64  `envconfig:"max_body" default:"0" desc:"Maximum size of a request body, and of a response that is buffered: a number of bytes, or '64Ki', '512Mi', '1G'. 0 means no limit, or 512Mi in the modes that buffer bodies in memory."`
 	BufferHTTP  bool   `envconfig:"http_buffer_req_body" alias:"buffer_http" default:"false" modes:"http" desc:"Read the complete request body before it is sent to the handler, with a Content-Length."`
+	Reuse       Reuse  `envconfig:"upstream_reuse" default:"auto" modes:"http" desc:"Whether connections to the handler are reused. 'auto': after a request with a body only with servers that are known to be safe. 'on': always; if the server leaves a body unread, a client can get another's response. 'off': never."`
 	ContentType string `envconfig:"content_type" default:"application/octet-stream" classic:"" modes:"streaming, serializing, classic" desc:"Content-Type of responses. If it is unset in mode classic, that of the request is used."`
 	CGIHeaders  bool   `envconfig:"cgi_headers" default:"true" modes:"streaming, serializing, classic" desc:"Pass the request's headers, method, path and query to the process in 'Http_…' variables."`
 

@@ -29,6 +29,7 @@ func (w *Watchdog) newRunner() (runner, error) {
 		if p.BufferBody {
 			p.MaxBody = w.maxBuffered()
 		}
+		p.Reuse, p.OnConnect = reuseModes[w.cfg.Reuse], w.metrics.countConnections()
 		p.HTTP2 = httpserver.HasHTTP2
 		w.proxy = p
 		w.startup = newStartupGate(max(w.cfg.MaxInflight, minStartupWaiters), w.resources)

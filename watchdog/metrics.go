@@ -71,6 +71,7 @@ var families = []family{
 	{contract.MetricQueueWait, "histogram", "", "Seconds that requests waited for their slot. Requests that did not wait, or got no slot, are not included."},
 	{contract.MetricRejected, "counter", "reason", "Requests that were rejected before the handler received them."},
 	{contract.MetricProbes, "counter", "code", "Responses to health checks and scrapes of the handler. The other metrics of requests do not include them."},
+	{contract.MetricConnections, "counter", "", "New connections to the handler; only in mode http."},
 	{contract.MetricResourceUsage, "gauge", "resource", "Usage divided by limit, for `memory`, `fds` (watchdog or handler, whichever is higher), `pids` and `disk` (bytes or inodes, whichever is higher). Absent if it is unknown or the threshold is off."},
 	{contract.MetricReady, "gauge", "", "1 if /_/ready returns 200. The response of the function's ready_path is ignored."},
 	{contract.MetricCPUSeconds, "counter", "", "CPU seconds of the container, from its cgroup; outside a container, CPU seconds of the watchdog and the handler."},
@@ -115,6 +116,13 @@ func newMetrics(g gauges) *metrics {
 	m.registry.MustRegister(m.requests, m.duration, m.rejected, m.probes, m.queueWait, newGaugeCollector(g),
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return m
+}
+
+// countConnections adds the counter of connections to the handler, and returns what increments it.
+func (m *metrics) countConnections() func() {
+	c := prometheus.NewCounter(prometheus.CounterOpts{Name: contract.MetricConnections, Help: help(contract.MetricConnections)})
+	m.registry.MustRegister(c)
+	return c.Inc
 }
 
 // observe counts a request.

@@ -152,6 +152,7 @@ func TestEverySetting(t *testing.T) {
 		{"max_header", "MaxHeader", "1Mi", "4096", int64(1 << 20), int64(4096), nil},
 		{"max_body", "MaxBody", "512Mi", "1G", int64(512 << 20), int64(1e9), nil},
 		{"http_buffer_req_body", "BufferHTTP", "true", "false", true, false, nil},
+		{"upstream_reuse", "Reuse", "true", "off", ReuseOn, ReuseOff, nil},
 		{"buffer_http", "BufferHTTP", "1", "0", true, false, nil},
 		{"content_type", "ContentType", "text/plain; charset=utf-8", "x", "text/plain; charset=utf-8", "x", nil},
 		{"cgi_headers", "CGIHeaders", "false", "true", false, true, nil},

@@ -3,6 +3,7 @@ package watchdog
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/weir-run/weir/internal/proxy"
 	"github.com/weir-run/weir/internal/settings"
+	"github.com/weir-run/weir/internal/spelling"
 )
 
 // newProxy returns the proxy of mode http. Without upstream_url, the portFinder sets its address.
@@ -24,6 +26,36 @@ func (w *Watchdog) newProxy() (*proxy.Proxy, error) {
 	}
 	return proxy.New(w.cfg.UpstreamURL)
 }
+
+// Reuse says whether connections to the handler are reused.
+type Reuse string
+
+// The values of upstream_reuse.
+const (
+	ReuseAuto Reuse = ""
+	ReuseOn   Reuse = "on"
+	ReuseOff  Reuse = "off"
+)
+
+const expectedReuse = "auto, on or off"
+
+// UnmarshalText implements encoding.TextUnmarshaler. It also accepts the other spellings of booleans.
+func (r *Reuse) UnmarshalText(text []byte) error {
+	switch on, ok := spelling.Bool(string(text)); {
+	case len(text) == 0 || strings.EqualFold(string(text), "auto"):
+		*r = ReuseAuto
+	case !ok:
+		return errors.New(expectedReuse)
+	case on:
+		*r = ReuseOn
+	default:
+		*r = ReuseOff
+	}
+	return nil
+}
+
+// reuseModes has the valid values of Reuse.
+var reuseModes = map[Reuse]proxy.Reuse{ReuseAuto: proxy.ReuseAuto, ReuseOn: proxy.ReuseAlways, ReuseOff: proxy.ReuseNever}
 
 // lookupTimeout limits how long the start waits for the addresses of the upstream's host.
 const lookupTimeout = 2 * time.Second

@@ -93,6 +93,9 @@ func (c *Config) checkMode(report reportFunc) {
 		} else if expected := c.checkUpstream(); expected != "" && c.UpstreamURL != "" {
 			report("http_upstream_url", c.UpstreamURL, expected)
 		}
+		if _, ok := reuseModes[c.Reuse]; !ok {
+			report("upstream_reuse", string(c.Reuse), expectedReuse)
+		}
 	case ModeStatic:
 		if c.StaticPath == "" {
 			report("static_path", "", "the directory to serve")

@@ -148,6 +148,7 @@ const (
 	MetricQueueWait       = "watchdog_queue_wait_seconds"
 	MetricRejected        = "watchdog_rejected_total"
 	MetricProbes          = "watchdog_probe_requests_total"
+	MetricConnections     = "watchdog_upstream_connections_total"
 	MetricResourceUsage   = "watchdog_resource_usage_ratio"
 	MetricReady           = "watchdog_ready"
 	MetricCPUSeconds      = "watchdog_cpu_seconds_total"

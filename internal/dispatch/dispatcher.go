@@ -20,6 +20,8 @@ import (
 // in another way, for example in a new pod, are assigned by the goroutine watch,
 // which runs only while requests are queued.
 type Dispatcher struct {
+	connections atomic.Uint64 // opened to the pods
+
 	registry *Registry
 	ref      function.Ref
 	name     string // of ref, for metrics
@@ -271,7 +273,7 @@ func (d *Dispatcher) Done(rejected bool) {
 
 // assign gives the request a slot in an endpoint.
 func (d *Dispatcher) assign(w *Waiter, p *endpoint, now time.Time) {
-	w.endpoint, w.pod, w.to, w.err = p, p.pod, p.destination(w.Port), nil
+	w.endpoint, w.pod, w.to, w.err = p, p.pod, p.destination(w.Port, &d.connections), nil
 	p.addRequest(w, now)
 	if w.Monitor {
 		d.runningMonitors++

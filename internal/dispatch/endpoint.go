@@ -4,6 +4,7 @@ import (
 	"math"
 	"net"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/weir-run/weir/internal/fleet"
@@ -128,22 +129,23 @@ type Destination struct {
 	Proxy *proxy.Proxy
 }
 
-func newDestination(addr string) *Destination {
+func newDestination(addr string, connections *atomic.Uint64) *Destination {
 	to, err := proxy.New("http://" + addr)
 	if err != nil {
 		return nil
 	}
 	to.IdleTimeout, to.DialTimeout, to.UnacknowledgedTimeout = idleTimeout, DialTimeout, unacknowledgedTimeout
+	to.OnConnect = func() { connections.Add(1) }
 	return &Destination{Addr: addr, Proxy: to}
 }
 
 // destination returns a port of the pod, 0 for that of the function, or nil if the pod's address is
-// invalid.
-func (p *endpoint) destination(port int) *Destination {
+// invalid. New connections to it are counted in connections.
+func (p *endpoint) destination(port int, connections *atomic.Uint64) *Destination {
 	addr := p.pod.Info().Addr
 	if port == 0 {
 		if p.main == nil {
-			p.main = newDestination(addr)
+			p.main = newDestination(addr, connections)
 		}
 		return p.main
 	}
@@ -155,7 +157,7 @@ func (p *endpoint) destination(port int) *Destination {
 		if p.others == nil {
 			p.others = map[int]*Destination{}
 		}
-		p.others[port] = newDestination(net.JoinHostPort(host, strconv.Itoa(port)))
+		p.others[port] = newDestination(net.JoinHostPort(host, strconv.Itoa(port)), connections)
 	}
 	return p.others[port]
 }

@@ -16,7 +16,7 @@ type metrics struct {
 	wakeScale, wakeStarted, wakeFirstByte prometheus.Histogram
 
 	// These are calculated when the metrics are read.
-	started, inflight, waiting, replicas, readyPods, minReplicas *prometheus.Desc
+	started, connections, inflight, waiting, replicas, readyPods, minReplicas *prometheus.Desc
 }
 
 func newMetrics(r *Registry) *metrics {
@@ -36,6 +36,7 @@ func newMetrics(r *Registry) *metrics {
 		wakeFirstByte: wake("first_byte", "Scale from zero: time from the first request until the first response to a waiting request."),
 
 		started:     desc("gateway_function_invocation_started", "Received requests."),
+		connections: desc("weir_upstream_connections_total", "New connections to pods."),
 		inflight:    desc("gateway_function_invocation_inflight", "Requests in progress, including those waiting for a pod."),
 		waiting:     desc("weir_held_requests", "Requests waiting for a pod."),
 		replicas:    desc("gateway_service_count", "Desired replicas."),
@@ -54,7 +55,7 @@ func (m *metrics) collectors() []prometheus.Collector {
 
 // Describe implements prometheus.Collector.
 func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{m.started, m.inflight, m.waiting, m.replicas, m.readyPods, m.minReplicas} {
+	for _, d := range []*prometheus.Desc{m.started, m.connections, m.inflight, m.waiting, m.replicas, m.readyPods, m.minReplicas} {
 		ch <- d
 	}
 	for _, c := range m.collectors() {
@@ -96,6 +97,7 @@ func (m *metrics) collectFunction(ch chan<- prometheus.Metric, e *fleet.Entry) {
 func (m *metrics) collectDispatcher(ch chan<- prometheus.Metric, d *Dispatcher) {
 	load := d.Load()
 	ch <- prometheus.MustNewConstMetric(m.started, prometheus.CounterValue, float64(load.Requests), d.name)
+	ch <- prometheus.MustNewConstMetric(m.connections, prometheus.CounterValue, float64(d.connections.Load()), d.name)
 	ch <- prometheus.MustNewConstMetric(m.inflight, prometheus.GaugeValue, float64(load.Running+load.Waiting), d.name)
 	ch <- prometheus.MustNewConstMetric(m.waiting, prometheus.GaugeValue, float64(load.Waiting), d.name)
 }

@@ -233,6 +233,9 @@ type Spec struct {
 	// CORS: weir handles cross-origin requests in place of the function.
 	CORS bool
 
+	// ReuseAlways and ReuseNever override when weir reuses a connection to a pod. At most one is set.
+	ReuseAlways, ReuseNever bool
+
 	// Port and MetricsPort are 0 if the provider chooses them.
 	Port, MetricsPort int
 	// Service is the name of the Service whose callers start the function when it is at zero,

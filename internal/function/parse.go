@@ -431,6 +431,15 @@ func readStartingPage(p *parser, v value) string { return readBool(&p.StartingPa
 
 func readBusyWhileConnected(p *parser, v value) string { return readBool(&p.BusyWhileConnected, v) }
 
+func readUpstreamReuse(p *parser, v value) string {
+	on, ok := spelling.Bool(v.text)
+	if !ok && !strings.EqualFold(v.text, "auto") {
+		return "auto, on or off"
+	}
+	p.ReuseAlways, p.ReuseNever = ok && on, ok && !on
+	return ""
+}
+
 func readBool(to *bool, v value) string {
 	b, ok := spelling.Bool(v.text)
 	if !ok {

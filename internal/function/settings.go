@@ -62,6 +62,7 @@ var settings = []setting{
 	{perSystem{weirPrefix + "schedule", "", "SlimFaas/Schedule"}, perSystem{}, readSchedule},
 	{perSystem{weirPrefix + "start-with-any", "", "SlimFaas/ReplicasStartAsSoonAsOneFunctionRetrieveARequest"}, perSystem{}, readStartWithAny},
 	{perSystem{weirPrefix + "cors", "", ""}, perSystem{"false", "false", "true"}, readCORS},
+	{perSystem{weirPrefix + "upstream-reuse", "", ""}, perSystem{}, readUpstreamReuse},
 	{perSystem{weirPrefix + "port", "", ""}, perSystem{}, readPort},
 	{perSystem{weirPrefix + "metrics-port", "", ""}, perSystem{}, readMetricsPort},
 	{perSystem{weirPrefix + "service", "", ""}, perSystem{}, readService},

@@ -94,6 +94,11 @@ func (g *Gateway) newInvocation(w http.ResponseWriter, r *http.Request, e *fleet
 	inv.request.Path, inv.request.MaxBody = path, g.cfg.MaxBody
 	inv.request.AcceptResponse, inv.request.ModifyResponse = inv.acceptResponse, inv.modifyResponse
 	inv.request.OnBuffer = inv.dispatcher.ReserveBuffer
+	if spec := &e.Function().Spec; spec.ReuseAlways {
+		inv.request.Reuse = proxy.ReuseAlways
+	} else if spec.ReuseNever {
+		inv.request.Reuse = proxy.ReuseNever
+	}
 	return inv
 }
 

@@ -3,6 +3,7 @@ package gateway
 import (
 	"fmt"
 	"math"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/dispatch"
+	"github.com/weir-run/weir/internal/function"
 	"github.com/weir-run/weir/test/fleettest"
 	"github.com/weir-run/weir/test/programtest"
 )
@@ -149,5 +151,34 @@ func TestWakeMetrics(t *testing.T) {
 	scale, started, firstByte := got["weir_wake_scale_seconds sum"], got["weir_wake_started_seconds sum"], got["weir_wake_first_byte_seconds sum"]
 	if scale > started || started > firstByte {
 		t.Errorf("scaled after %v s, started after %v s, first byte after %v s", scale, started, firstByte)
+	}
+}
+
+// weir/upstream-reuse overrides what is known about a pod's server, and the metric counts the connections.
+func TestUpstreamReuse(t *testing.T) {
+	t.Parallel()
+	s := newServerFixture(t, nil)
+	for _, c := range []struct {
+		name, server  string
+		always, never bool
+		least, most   float64
+	}{
+		{"known", "", false, false, 1, 150}, {"unknown", "BaseHTTP/0.6", false, false, 200, 210},
+		{"on", "BaseHTTP/0.6", true, false, 1, 10}, {"off", "", false, true, 200, 210},
+	} {
+		pod := noWatchdogPod(t, c.name, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Server", c.server) }))
+		e := s.putWith(c.name, 1, func(fn *function.Function) {
+			fn.Pods = []function.Pod{pod}
+			fn.Spec.ReuseAlways, fn.Spec.ReuseNever = c.always, c.never
+		})
+		for range 200 {
+			if res := s.mustSend("POST", "/"+c.name+"/", strings.NewReader("x")); res.code != http.StatusOK {
+				t.Fatal(res)
+			}
+		}
+		n := gather(t, s.g)[fmt.Sprintf("weir_upstream_connections_total{function_name=%q}", e.Function().Ref)]
+		if n < c.least || n > c.most {
+			t.Errorf("%s: %v connections, want %v to %v", c.name, n, c.least, c.most)
+		}
 	}
 }

@@ -2,7 +2,7 @@ package proxy
 
 import (
 	"bufio"
-	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -30,9 +30,38 @@ func nginx(name, settings string) realServer {
 		` client_max_body_size 0; server { listen 127.0.0.1:$PORT; return 200 \$uri; } }" >conf; exec nginx -e stderr -p . -c conf`}
 }
 
+// python uses Debian's interpreter, or the one in $PYTHON.
+func python(name, modules, arguments string) realServer {
+	const interpreter = "${PYTHON:-/usr/bin/python3} "
+	return realServer{name, interpreter + "-c 'import " + modules + "'", "exec " + interpreter + arguments}
+}
+
+func java(name, jars, arguments string) realServer {
+	paths := "/usr/share/java/" + strings.ReplaceAll(jars, " ", ".jar /usr/share/java/") + ".jar"
+	return realServer{name, "command -v javac && ls " + paths, "exec java -XX:TieredStopAtLevel=1 -cp " + strings.ReplaceAll(paths, " ", ":") + " " + arguments}
+}
+
 var realServers = []realServer{
 	nginx("nginx", ""),
 	nginx("nginx, without its version", "server_tokens off; keepalive_requests 20;"),
+	{"Apache", "command -v apache2", "exec apache2 -X -d . -f apache.conf"},
+	python("uvicorn, h11", "uvicorn", "-m uvicorn --http h11 --port $PORT --no-access-log app:asgi"),
+	python("uvicorn, httptools", "uvicorn, httptools", "-m uvicorn --http httptools --port $PORT --no-access-log --no-server-header app:asgi"),
+	python("uvicorn, without headers", "uvicorn", "-m uvicorn --http h11 --port $PORT --no-access-log --no-server-header --no-date-header app:asgi"),
+	python("Hypercorn", "hypercorn", "-m hypercorn -b 127.0.0.1:$PORT app:asgi"),
+	python("aiohttp", "aiohttp", "app.py"),
+	python("waitress", "waitress", "-m waitress --listen 127.0.0.1:$PORT --ident other app:wsgi"),
+	python("gunicorn", "gunicorn", "-m gunicorn --threads 4 -b 127.0.0.1:$PORT app:wsgi"),
+	{"Puma", "command -v puma", "exec puma -e production -b tcp://127.0.0.1:$PORT"},
+	{"Go, Caddy", "command -v caddy", `echo "{
+		admin off
+	}
+	:$PORT {
+		bind 127.0.0.1
+		respond {path}
+	}" >Caddyfile; HOME=. exec caddy run`},
+	java("Tomcat, as in Spring Boot", "tomcat10-embed-core tomcat10-annotations-api", "OnTomcat.java"),
+	java("Jetty", "jetty9-server jetty9-http jetty9-io jetty9-util servlet-api", "OnJetty.java"),
 }
 
 // run starts the server and returns its address.
@@ -48,7 +77,7 @@ func (s realServer) run(t *testing.T) string {
 	_, port, _ := net.SplitHostPort(address)
 	cmd := exec.Command("sh", "-c", s.start)
 	cmd.Dir, cmd.Env, cmd.SysProcAttr = t.TempDir(), append(os.Environ(), "PORT="+port), &syscall.SysProcAttr{Setpgid: true}
-	if err := os.CopyFS(cmd.Dir, os.DirFS(filepath.Join("testdata", "servers"))); err != nil && !os.IsNotExist(err) {
+	if err := os.CopyFS(cmd.Dir, os.DirFS(filepath.Join("testdata", "servers"))); err != nil {
 		t.Fatal(err)
 	}
 	var log strings.Builder
@@ -60,7 +89,7 @@ func (s realServer) run(t *testing.T) string {
 		syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
 		cmd.Wait()
 		if t.Failed() {
-			t.Logf("%.1500s", log.String())
+			t.Log(log.String())
 		}
 	})
 	p := newProxy(t, "http://"+address)
@@ -97,43 +126,52 @@ func TestRealServers(t *testing.T) {
 			f := newProxyServer(t, viaServe, p)
 			checkPaths(t, f, 2)
 			name, _, _ := strings.Cut(s.name, ",")
-			response := identifyResponse(t, p)
+			var response string
+			programtest.Eventually(t, "a response to identifyRequest", func() bool {
+				response, _ = p.ask(false, identifyRequest+identifyRest)
+				return response != ""
+			})
 			known := recognize(response)
 			if known == nil || known.name != name {
 				t.Fatalf("recognized as %v: %q", known, response)
 			}
-			checkUnreadBodies(t, address, known.maxBody)
+			checkUnreadBodies(t, address, known)
 			awaitIdentified(t, f)
-			before := opened.Load()
-			checkPaths(t, f, 220)
+			before, asked := opened.Load(), p.server.identity.Load()
+			for i := range 220 { // Apache and Tomcat close a connection after 100
+				postPath(t, f, fmt.Sprint("/", i), 200)
+			}
 			if n := opened.Load() - before; n > 40 {
 				t.Errorf("%d connections for 220 requests", n)
+			}
+			if p.server.identity.Load() != asked {
+				t.Error("the server was identified again")
+			}
+			for i := 0; known.closesAfterError && i < 5; i++ {
+				postPath(t, f, "/raise", 500)
+				postPath(t, f, "/next", 200)
 			}
 		})
 	}
 }
 
-func identifyResponse(t *testing.T, p *Proxy) string {
+func postPath(t *testing.T, f *proxyServer, path string, want int) {
 	t.Helper()
-	c, err := p.dial(context.Background(), time.Time{})
-	if err != nil {
-		t.Fatal(err)
+	r := post(f.Server, strings.NewReader(smuggled), false)
+	r.URL.Path = path
+	if res, body, err := do(t, f.Server, r); err != nil || res.StatusCode != want || body != path {
+		t.Fatalf("POST %s: %s %.60q %v", path, status(res), body, err)
 	}
-	defer c.Close()
-	c.SetDeadline(time.Now().Add(maxWait))
-	io.WriteString(c, identifyRequest+"\r\n")
-	response, _ := io.ReadAll(c)
-	return string(response)
 }
 
 // checkUnreadBodies sends bodies that consist of requests directly to a server. A late body
 // follows the response, if the server sends that without waiting.
-func checkUnreadBodies(t *testing.T, address string, maxBody int64) {
+func checkUnreadBodies(t *testing.T, address string, known *knownServer) {
 	t.Helper()
 	for _, size := range []int{len(smuggled), maxInlineBody, 200 << 10, 3 << 20} {
 		for _, form := range []string{"plain", "chunked", "late", "late and chunked"} {
 			chunked := strings.Contains(form, "chunked")
-			if maxBody != anyLength && (chunked || int64(size) > maxBody) {
+			if int64(size) > known.maxBody {
 				continue
 			}
 			body := strings.Repeat(smuggled, size/len(smuggled))
@@ -141,7 +179,8 @@ func checkUnreadBodies(t *testing.T, address string, maxBody int64) {
 			if chunked {
 				framing, body = "Transfer-Encoding: chunked", fmt.Sprintf("%x\r\n%s\r\n0\r\n\r\n", len(body), body)
 			}
-			if err := checkUnreadBody(address, framing, body, strings.HasPrefix(form, "late")); err != nil {
+			err := checkUnreadBody(address, framing, body, strings.HasPrefix(form, "late"))
+			if closed := errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET); err != nil && !(closed && known.unsteady) {
 				t.Errorf("%d bytes, %s: %v", size, form, err)
 			}
 		}
@@ -172,7 +211,7 @@ func checkUnreadBody(address, framing, body string, late bool) error {
 	}
 	io.WriteString(c, "POST /second HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
 	if res, path, err = readResponse(br, "POST"); err != nil || path != "/second" {
-		return fmt.Errorf("second response: %s %.60q %v", status(res), path, err)
+		return fmt.Errorf("second response: %s %.60q %w", status(res), path, err)
 	}
 	return nil
 }

@@ -8,11 +8,13 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os/exec"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
+	"unicode/utf8"
 
 	"github.com/weir-run/weir/test/programtest"
 )
@@ -301,6 +303,149 @@ func TestServerIgnoresExpect(t *testing.T) {
 			if got, want := receive(t, expected), i < silentExpects; got != want {
 				t.Errorf("request %d was sent with Expect: %v, want %v", i, got, want)
 			}
+		}
+	})
+}
+
+// imitate returns a script for rawUpstream that leaves bodies in the connection and sends the Server
+// header name. It calls unknown with what it has received if that begins with a space.
+func imitate(name string, unknown func(c net.Conn, received []byte)) func(net.Conn, *bufio.Reader) {
+	return func(c net.Conn, br *bufio.Reader) {
+		for {
+			if first, err := br.Peek(1); err != nil {
+				return
+			} else if first[0] == ' ' {
+				received, _ := br.Peek(br.Buffered())
+				unknown(c, received)
+				return
+			}
+			r, err := http.ReadRequest(br)
+			if err != nil {
+				return
+			}
+			fmt.Fprintf(c, "HTTP/1.1 200 OK\r\nServer: %s\r\nDate: today\r\nContent-Length: %d\r\n\r\n%s", name, len(r.RequestURI), r.RequestURI)
+			if r.Close {
+				return
+			}
+		}
+	}
+}
+
+// A handler that leaves bodies in the connection is not trusted, whatever it copies from another
+// server. It is not asked again and again either.
+func TestImitatedServer(t *testing.T) {
+	t.Parallel()
+	reply := func(response string) func(*testing.T) func(net.Conn, []byte) {
+		return func(*testing.T) func(net.Conn, []byte) {
+			return func(c net.Conn, _ []byte) { io.WriteString(c, response) }
+		}
+	}
+	for name, newUnknown := range map[string]func(*testing.T) func(net.Conn, []byte){
+		"only the header":   reply(""),
+		"also in its error": reply("HTTP/1.1 400 Bad Request\r\nServer: nginx\r\nConnection: close\r\n\r\n"),
+		"error like Puma's": reply("HTTP/1.1 400 Bad Request\r\n\r\n"),
+		"error like Node's": reply("HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n"),
+		"passes unknown bytes on to nginx": func(t *testing.T) func(net.Conn, []byte) {
+			address := nginx("", "").run(t)
+			return func(c net.Conn, received []byte) {
+				if next, err := net.Dial("tcp", address); err == nil {
+					defer next.Close()
+					next.Write(received)
+					io.Copy(c, next)
+				}
+			}
+		},
+	} {
+		parallel(t, name, func(t *testing.T) {
+			unknown := newUnknown(t)
+			var asked atomic.Int32
+			start := time.Now()
+			f := newProxyServer(t, viaServe, newProxy(t, rawUpstream(t, imitate("nginx", func(c net.Conn, received []byte) {
+				asked.Add(1)
+				unknown(c, received)
+			}))))
+			programtest.Eventually(t, "the server was asked", func() bool {
+				checkPaths(t, f, 12)
+				f.p.server.mu.Lock()
+				defer f.p.server.mu.Unlock()
+				return asked.Load() > 0 && !f.p.server.asking
+			})
+			checkPaths(t, f, 100)
+			if f.p.identified() || asked.Load() > 1+int32(time.Since(start)/busyPeriod) {
+				t.Errorf("identified: %v, asked %d times", f.p.identified(), asked.Load())
+			}
+		})
+	}
+}
+
+// A server that has announced the end of a connection is no longer trusted if the next connection
+// comes late, or has other headers.
+func TestServerReplacedAfterRegularClose(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name  string
+		pause time.Duration
+	}{{"other", 0}, {"same", time.Second}} {
+		var replaced atomic.Bool
+		f := newProxyServer(t, viaServe, newProxy(t, rawUpstream(t, func(conn net.Conn, br *bufio.Reader) {
+			if replaced.Swap(true) {
+				imitate(c.name, func(net.Conn, []byte) {})(conn, br)
+			} else {
+				respondOnce("HTTP/1.1 200 OK\r\nServer: same\r\nDate: today\r\nConnection: close\r\nContent-Length: 2\r\n\r\n/a")(conn, br)
+			}
+		})))
+		f.p.assumeGo()
+		f.p.server.identity.Load().signature = signature{"same", true}
+		postPath(t, f, "/a", 200)
+		if f.wait(t); !f.p.identified() {
+			t.Fatal("the server was forgotten after a regular close")
+		}
+		earlier := f.p.server.lastSeen.Load().Add(-c.pause)
+		f.p.server.lastSeen.Store(&earlier)
+		for i := range 5 {
+			postPath(t, f, fmt.Sprint("/", i), 200)
+		}
+		if f.p.identified() {
+			t.Errorf("%s: still trusted", c.name)
+		}
+	}
+}
+
+// A recognized server that closes each connection without announcing it loses no POST.
+func TestKnownServerWithoutKeepAlive(t *testing.T) {
+	t.Parallel()
+	f := newProxyServer(t, viaServe, newProxy(t, rawUpstream(t, respondOnce("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n/a"))))
+	f.p.assumeGo()
+	f.p.server.keepsAlive.Store(false)
+	for range 50 {
+		postPath(t, f, "/a", 200)
+	}
+}
+
+// Rare requests cause no identifyRequest, and a server that is forgotten all the time gets few.
+func TestIdentifyIsRare(t *testing.T) {
+	for gap, want := range map[time.Duration]int{time.Second: 0, time.Millisecond: identifyBurst + 7} {
+		var s server
+		now, asked := time.Now(), 0
+		for range 1000 {
+			if now = now.Add(gap); s.shouldIdentify(signature{}, now, now) {
+				s.asking = false
+				asked++
+			}
+		}
+		if asked != want {
+			t.Errorf("a request every %v: asked %d times, want %d", gap, asked, want)
+		}
+	}
+}
+
+func FuzzMatches(f *testing.F) {
+	f.Add("a*b*", "a b")
+	f.Add("*aa*a", "aa")
+	f.Fuzz(func(t *testing.T, pattern, s string) {
+		re, err := regexp.Compile(`(?s)^` + strings.ReplaceAll(regexp.QuoteMeta(pattern), `\*`, `.*`) + `$`)
+		if err == nil && utf8.ValidString(s) && matches(pattern, s) != re.MatchString(s) {
+			t.Errorf("matches(%q, %q) = %v", pattern, s, matches(pattern, s))
 		}
 	})
 }

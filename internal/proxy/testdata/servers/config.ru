@@ -1,0 +1,1 @@
+run ->(env) { [200, {}, [env['PATH_INFO']]] }
