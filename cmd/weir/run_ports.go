@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/weir-run/weir/internal/provider/local"
+	"github.com/weir-run/weir/internal/socket"
 )
 
 // Without --port, weir run tries 8080, 8180 and so on, because servers like the ports right after 8080.
@@ -94,6 +95,9 @@ func (r *run) openPorts(f runFlags, args []string, env map[string]string) error 
 func (s *config) listen(address string) (net.Listener, error) {
 	if s.run != nil && s.run.listeners[address] != nil {
 		return s.run.listeners[address], nil
+	}
+	if address == s.Listen {
+		return socket.ListenHTTP(address)
 	}
 	return net.Listen("tcp", address)
 }

@@ -30,7 +30,8 @@ type invocation struct {
 
 	callID, startTime string // values of X-Call-Id and X-Start-Time
 	start             time.Time
-	headerValues      [5]string // memory for the header values, so that setRequestHeaders allocates less
+	headerValues      [5]string   // memory for the header values, so that setRequestHeaders allocates less
+	header            http.Header // memory for request.Header; may be nil
 
 	prefix Prefix
 
@@ -84,16 +85,18 @@ func (g *Gateway) Serve(w http.ResponseWriter, r *http.Request, e *fleet.Entry, 
 		inv := g.newInvocation(w, r, e, withSlash(path))
 		inv.prefix = prefix
 		inv.serve()
+		if httpserver.Recycle(w) {
+			inv.recycle()
+		}
 	}
 }
 
 func (g *Gateway) newInvocation(w http.ResponseWriter, r *http.Request, e *fleet.Entry, path string) *invocation {
-	inv := &invocation{g: g, dispatcher: g.dispatch.For(e), entry: e, w: w, r: r, start: time.Now()}
+	inv := invocations.Get().(*invocation)
+	inv.g, inv.dispatcher, inv.entry, inv.w, inv.r, inv.start = g, g.dispatch.For(e), e, w, r, time.Now()
 	inv.startTime = strconv.FormatInt(inv.start.UnixNano(), 10)
-	inv.request = proxy.NewRequest(w, r)
+	inv.request.Reset(w, r)
 	inv.request.Path, inv.request.MaxBody = path, g.cfg.MaxBody
-	inv.request.AcceptResponse, inv.request.ModifyResponse = inv.acceptResponse, inv.modifyResponse
-	inv.request.OnBuffer = inv.dispatcher.ReserveBuffer
 	if spec := &e.Function().Spec; spec.ReuseAlways {
 		inv.request.Reuse = proxy.ReuseAlways
 	} else if spec.ReuseNever {
@@ -273,6 +276,15 @@ func (inv *invocation) acceptResponse(status int, h proxy.ResponseHeader) bool {
 	inv.rejectReason = h.Get(contract.HeaderReject)
 	inv.interrupted = h.Get(contract.HeaderInterrupted) != "" && !inv.waiter.Async && !inv.retried && proxy.Idempotent(inv.r.Method)
 	return inv.rejectReason == "" && !inv.interrupted
+}
+
+// inspects reports whether modifyResponse reads or replaces a header.
+func (inv *invocation) inspects(status int, name string) bool {
+	switch name {
+	case contract.HeaderCallID, contract.HeaderStartTime, contract.HeaderReject, headerAllowOrigin, headerExposeHeaders:
+		return true
+	}
+	return status/100 == 3
 }
 
 // modifyResponse is called before the head of a response goes to the client.

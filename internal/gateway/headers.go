@@ -40,7 +40,10 @@ func newCallID() string {
 func (inv *invocation) setRequestHeaders() {
 	v := &inv.headerValues
 	v[0], v[1], v[2], v[3] = inv.callID, inv.startTime, inv.r.Host, forwardedFor(inv.r)
-	h := make(http.Header, 6)
+	if inv.header == nil {
+		inv.header = make(http.Header, 6)
+	}
+	h := inv.header
 	h[contract.HeaderCallID] = v[0:1:1]
 	h[contract.HeaderStartTime] = v[1:2:2]
 	if inv.r.Host != "" && inv.r.Header[headerForwardedHost] == nil {
@@ -77,8 +80,8 @@ func forwardedFor(r *http.Request) string {
 var closeValue = []string{"close"}
 
 func (inv *invocation) setResponseHeaders(h http.Header) {
-	h[contract.HeaderCallID] = []string{inv.callID}
-	h[contract.HeaderStartTime] = []string{inv.startTime}
+	values := []string{inv.callID, inv.startTime} // not in inv, which is recycled before the response ends
+	h[contract.HeaderCallID], h[contract.HeaderStartTime] = values[0:1:1], values[1:]
 	if !inv.viaService { // the pods would not add these either
 		inv.g.setFunctionCORSHeaders(inv.entry, h, inv.r)
 	}

@@ -22,6 +22,17 @@ type requestContext struct {
 	watched  bool
 }
 
+func newRequestContext(c *conn) *requestContext {
+	return &requestContext{Context: context.Background(), conn: c}
+}
+
+// awaited reports whether somebody has called Done or AfterFunc.
+func (x *requestContext) awaited() bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.inner != nil
+}
+
 // Done implements context.Context.
 func (x *requestContext) Done() <-chan struct{} { return x.start().Done() }
 

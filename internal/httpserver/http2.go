@@ -89,10 +89,11 @@ func (c *conn) serveHTTP2() {
 	c.mu.Unlock()
 	_ = c.socket.SetDeadline(time.Time{})
 	defer c.server.remove(c)
-	l := &singleListener{conn: &replayed{Conn: c.socket.Conn, in: prefixed{data: data, Reader: c.socket.Conn}}}
+	nc := c.socket.Detach()
+	l := &singleListener{conn: &replayed{Conn: nc, in: prefixed{data: data, Reader: nc}}}
 	_ = h2.Serve(l)    // starts a goroutine for the connection, and returns when Accept fails
 	if l.conn != nil { // h2 is shut down
-		_ = c.Close()
+		_ = nc.Close()
 	}
 }
 

@@ -12,13 +12,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/weir-run/weir/internal/socket"
 	"github.com/weir-run/weir/test/programtest"
 )
 
 // startServer serves handler until the test ends.
 func startServer(t testing.TB, handler http.HandlerFunc, set ...func(*Server)) (*Server, string) {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := socket.ListenHTTP("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -73,6 +73,25 @@ func TestLinesAreWrittenTogether(t *testing.T) {
 	})
 }
 
+func TestBusyLogIsWrittenLessOften(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &sink{}
+		w := logs.New(s)
+		defer func() { _ = w.Close() }()
+		for i := range 1000 {
+			_, _ = io.WriteString(w, "line\n")
+			time.Sleep(time.Millisecond)
+			synctest.Wait()
+			if lines := strings.Count(s.text(), "\n"); i-lines >= 50 {
+				t.Fatalf("%d lines after %d ms", lines, i+1)
+			}
+		}
+		if s.writes > 21 {
+			t.Errorf("%d writes in a second", s.writes)
+		}
+	})
+}
+
 func TestFlush(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &sink{}

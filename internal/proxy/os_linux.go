@@ -11,11 +11,6 @@ func setUserTimeout(fd int, timeout time.Duration) {
 	_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(timeout.Milliseconds()))
 }
 
-// sendQuickAck acknowledges received data immediately.
-func sendQuickAck(fd int) {
-	_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_QUICKACK, 1) // fails with a Unix socket
-}
-
 // bytesAcked returns how many bytes the peer has acknowledged.
 func bytesAcked(fd int) (n int64, ok bool) {
 	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)

@@ -5,11 +5,9 @@ package proxy
 import "time"
 
 // Other systems than Linux do not have these options. Without them, machines that fail are
-// detected by keep-alive probes only, some servers respond later, and requests that may
+// detected by keep-alive probes only, and requests that may
 // not be repeated fail if the server closes a reused connection at the same moment.
 
 func setUserTimeout(int, time.Duration) {}
-
-func sendQuickAck(int) {}
 
 func bytesAcked(int) (n int64, ok bool) { return 0, false }

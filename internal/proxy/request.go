@@ -74,6 +74,9 @@ type Request struct {
 	// ModifyResponse may change the header that the client gets: that of the
 	// http.ResponseWriter, with the upstream's header copied into it. It may be nil.
 	ModifyResponse func(status int, h http.Header)
+	// Inspects reports whether ModifyResponse reads or replaces the field with a canonical name. It may
+	// not get the others, and never gets Content-Length. If Inspects is nil, it gets all.
+	Inspects func(status int, name string) bool
 	// Watchdog means that the next upstream is known to be a fwatchdog. Its headers
 	// X-Watchdog-Reject and X-OpenFaaS-Internal are forwarded; those of other
 	// upstreams are removed before AcceptResponse is called. Because the request
@@ -191,6 +194,11 @@ func NewRequest(w http.ResponseWriter, r *http.Request) *Request {
 	return &Request{w: w, r: r}
 }
 
+// Reset prepares req for another request. It keeps only the functions.
+func (req *Request) Reset(w http.ResponseWriter, r *http.Request) {
+	*req = Request{w: w, r: r, OnBuffer: req.OnBuffer, AcceptResponse: req.AcceptResponse, ModifyResponse: req.ModifyResponse, Inspects: req.Inspects}
+}
+
 // BufferBody reads the body if it fits into the buffer, until the deadline; a zero
 // time means no deadline. It does not read a body that is longer, that has an unknown
 // length, or for which the client expects 100 Continue.
@@ -268,7 +276,7 @@ func (req *Request) SendTo(p *Proxy) error {
 	if req.bodyLost {
 		return &AttemptError{Stage: ClientFailed, Final: true, Err: errBodyNotBuffered}
 	}
-	x := exchangePool.Get().(*exchange)
+	x := newExchange()
 	defer x.release()
 	x.begin(p, req)
 	stage, err := x.attemptAny()

@@ -119,6 +119,20 @@ var faults = []fault{
 		"internal/provider/kube/readyatzero.go", "left = max(left, proxyDelay-time.Since(h.endpointAt))", "",
 		"internal/provider/kube", "TestReadyAtZeroWrites"},
 
+	// Recycled requests: docs/DESIGN.md
+	{"a recycled request has no header of an earlier one",
+		"internal/httpserver/recycle.go", "clear(in)\n", "",
+		"internal/httpserver", "TestRecycledRequestsStartEmpty"},
+	{"a request that a goroutine may still use is not recycled",
+		"internal/httpserver/recycle.go", " || r.ctx.awaited()", "",
+		"internal/httpserver", "TestKeptRequestsStayIntact"},
+	{"a recycled invocation sends no header of an earlier one",
+		"internal/gateway/forward.go", "clear(inv.header)\n", "",
+		"internal/gateway", "TestRequestsShareNothing"},
+	{"the first request in pieces does not wait for a delayed acknowledgement",
+		"internal/httpserver/conn.go", "c.socket.AckBeforeWait = !c.used", "c.socket.AckBeforeWait = false",
+		"internal/httpserver", "TestFirstRequestInPieces"},
+
 	// Asynchronous calls: docs/ASYNC.md
 	{"a call is accepted only if it was stored",
 		"internal/queue/submit.go", `id, _, err = q.put(ctx, m, "")`, `id, _, _ = q.put(ctx, m, "")`,

@@ -6,6 +6,7 @@ import (
 	"net/http"
 
 	"github.com/weir-run/weir/internal/httpserver"
+	"github.com/weir-run/weir/internal/socket"
 )
 
 // Server is a running server, like httptest.Server.
@@ -19,7 +20,7 @@ type Server struct {
 
 // Start serves handler on a port of the loopback interface. set changes the server before that.
 func Start(handler http.Handler, set ...func(*httpserver.Server)) *Server {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := socket.ListenHTTP("127.0.0.1:0")
 	if err != nil {
 		panic(err)
 	}
