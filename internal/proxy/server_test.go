@@ -402,8 +402,8 @@ func TestServerReplacedAfterRegularClose(t *testing.T) {
 		}
 		earlier := f.p.server.lastSeen.Load().Add(-c.pause)
 		f.p.server.lastSeen.Store(&earlier)
-		for i := range 5 {
-			postPath(t, f, fmt.Sprint("/", i), 200)
+		if _, body, err := get(t, f.Server, "/b"); err != nil || body != "/b" || f.wait(t) != nil {
+			t.Fatal(body, err)
 		}
 		if f.p.identified() {
 			t.Errorf("%s: still trusted", c.name)
@@ -411,14 +411,25 @@ func TestServerReplacedAfterRegularClose(t *testing.T) {
 	}
 }
 
-// A recognized server that closes each connection without announcing it loses no POST.
+// A recognized server that closes its first connection without announcing it gets no POST on a reused one.
 func TestKnownServerWithoutKeepAlive(t *testing.T) {
 	t.Parallel()
-	f := newProxyServer(t, viaServe, newProxy(t, rawUpstream(t, respondOnce("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n/a"))))
-	f.p.assumeGo()
-	f.p.server.keepsAlive.Store(false)
-	for range 50 {
-		postPath(t, f, "/a", 200)
+	p := newProxy(t, rawUpstream(t, func(net.Conn, *bufio.Reader) {}))
+	c, err := p.dial(t.Context(), time.Time{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	programtest.Eventually(t, "the connection is closed", c.Readable)
+	p.assumeGo()
+	p.server.keepsAlive.Store(false)
+	if x := (&exchange{proxy: p}); x.staysOpen(c) || p.server.keepsAlive.Load() || p.identified() {
+		t.Error("the server is still trusted")
+	}
+	for range identifyAfter {
+		if now := time.Now(); p.server.shouldIdentify(signature{}, now, now) {
+			t.Error("the server is identified again")
+		}
 	}
 }
 
@@ -448,4 +459,33 @@ func FuzzMatches(f *testing.F) {
 			t.Errorf("matches(%q, %q) = %v", pattern, s, matches(pattern, s))
 		}
 	})
+}
+
+// Hypercorn may still close a connection shortly after its response, so no request takes it that early.
+func TestUnsteadyServer(t *testing.T) {
+	t.Parallel()
+	f := newProxyServer(t, viaServe, newProxy(t, rawUpstream(t, respond("HTTP/1.1 200 OK\r\nServer: hypercorn-h11\r\nContent-Length: 0\r\n\r\n"))))
+	if _, _, err := get(t, f.Server, "/"); err != nil || f.wait(t) != nil || f.p.idleConns() != 1 {
+		t.Fatal(err, f.p.idleConns())
+	}
+	c := f.p.pool.idle[0]
+	defer c.Close()
+	if f.p.pool.get(c.idleSince.Add(settleTime/2), time.Hour, false) != nil {
+		t.Fatal("the connection was used before settleTime")
+	}
+	if f.p.pool.get(c.idleSince.Add(settleTime), time.Hour, false) != c {
+		t.Error("the connection was not used after settleTime")
+	}
+}
+
+// A GET is repeated if the server's idle timeout ends its connection while it arrives.
+func TestIdleTimeoutMeetsRequest(t *testing.T) {
+	t.Parallel()
+	script, served := closeFirst(func(c *net.TCPConn) { readRequest(bufio.NewReader(c)) }, make(chan struct{}, 1))
+	f := newProxyServer(t, viaServe, newProxy(t, rawUpstream(t, script)))
+	f.p.server.identity.Store(&identity{knownServer: &knownServer{patient: true}})
+	f.p.addIdle(t).idleSince = time.Now().Add(-5 * time.Second)
+	if res, body, err := get(t, f.Server, "/"); err != nil || body != "ok" || served.Load() != 1 {
+		t.Errorf("%s %q %v, served %d times", status(res), body, err, served.Load())
+	}
 }

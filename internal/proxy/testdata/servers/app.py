@@ -1,15 +1,17 @@
 """Handlers that respond with the path and do not read the body: WSGI, ASGI and aiohttp."""
 import asyncio
+import importlib
 import os
+from typing import Any
 
 
-def wsgi(env, start):
+def wsgi(env: Any, start: Any) -> list[bytes]:
     path = env['PATH_INFO'].encode()
     start('200 OK', [('Content-Length', str(len(path)))])
     return [path]
 
 
-async def asgi(scope, receive, send):
+async def asgi(scope: Any, receive: Any, send: Any) -> None:
     if scope['type'] != 'http':
         return
     path = scope['path'].encode()
@@ -23,10 +25,10 @@ async def asgi(scope, receive, send):
         raise RuntimeError
 
 
-def run_aiohttp(port):
-    from aiohttp import web
+def run_aiohttp(port: int) -> None:
+    web = importlib.import_module('aiohttp.web')  # the other servers do not need it
 
-    async def handle(request):
+    async def handle(request: Any) -> Any:
         return web.Response(text=request.path)
     app = web.Application()
     app.router.add_route('*', '/{path:.*}', handle)
