@@ -15,8 +15,12 @@ func (w *Watchdog) admit(rw http.ResponseWriter, r *http.Request) {
 		w.rejectFor(rw, r, errHandlerExited)
 		return
 	}
-	arrival := time.Now()
-	if isProbe(rw) && w.serveProbe(w.response(rw), r, arrival) {
+	ww := w.response(rw)
+	arrival := ww.arrival
+	if w.cfg.JWTAuth || arrival.IsZero() { // the check of a token may have fetched keys
+		arrival = time.Now()
+	}
+	if isProbe(rw) && w.serveProbe(ww, r, arrival) {
 		return
 	}
 	start := arrival
@@ -29,19 +33,18 @@ func (w *Watchdog) admit(rw http.ResponseWriter, r *http.Request) {
 		w.rejectFor(rw, r, err)
 		return
 	}
-	ww := w.response(rw)
 	defer func() {
 		if ww.lingering != nil {
 			ww.releaseLater(func() { w.release(start) })
 			return
 		}
-		w.release(start)
+		ww.end = w.release(start)
 	}()
 	w.invoke(ww, r, arrival, start)
 }
 
-// release frees the slot of a request that started at start.
-func (w *Watchdog) release(start time.Time) {
+// release frees the slot of a request that started at start, and returns the time.
+func (w *Watchdog) release(start time.Time) time.Time {
 	now := time.Now()
 	duration := now.Sub(start)
 	w.requestDuration.observe(duration)
@@ -50,4 +53,5 @@ func (w *Watchdog) release(start time.Time) {
 	}
 	w.resources.finished.Add(1)
 	w.limiter.ReleaseAt(now)
+	return now
 }

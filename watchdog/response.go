@@ -42,6 +42,7 @@ func writeOwnResponse(w http.ResponseWriter, status int, body string) {
 type response struct {
 	http.ResponseWriter
 	health       *health.Health // during a drain, connections are closed after the response
+	arrival, end time.Time      // of the request; they save readings of the clock, and may be zero
 	handlerStart time.Time      // when the request was passed to the handler
 	status       int            // 0 if no response was sent
 	bytes        int64

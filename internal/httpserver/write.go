@@ -5,20 +5,22 @@ import (
 	"net"
 	"os"
 	"time"
+
+	"github.com/weir-run/weir/internal/socket"
 )
 
 // smallWrite is the largest amount of data that may be written after the deadline, if the kernel
 // accepts it at once. It may be the response that reports the timeout.
 const smallWrite = 16 << 10
 
-// write writes data until writeLimit, or until the client has received nothing for StallTimeout. With
-// final, it then closes this side of the connection, in the same packet. waiter may be nil.
-func (c *conn) write(data [][]byte, final bool, waiter Waiter) error {
+// write writes data until writeLimit, or until the client has received nothing for StallTimeout.
+// waiter may be nil.
+func (c *conn) write(data [][]byte, next socket.Next, waiter Waiter) error {
 	c.writes.Add(1)
 	if (len(data) > 1 || len(data[0]) > smallWrite) && c.writeExpired() {
 		return os.ErrDeadlineExceeded
 	}
-	n, err := c.socket.TryWriteAll(data, final)
+	n, err := c.socket.TryWriteAll(data, next)
 	if err != nil && !isTimeout(err) {
 		return err
 	}
@@ -52,6 +54,29 @@ func (c *conn) writeWaiting(data net.Buffers) error {
 			return err
 		}
 		progress.check(c, n)
+	}
+	return os.ErrDeadlineExceeded
+}
+
+// writePipe is write for the content of a pipe.
+func (c *conn) writePipe(p *socket.Pipe, waiter Waiter) error {
+	c.writes.Add(1)
+	if c.writeExpired() {
+		return os.ErrDeadlineExceeded
+	}
+	if err := p.Drain(c.socket, false); err != socket.ErrWouldBlock && !isTimeout(err) {
+		return err
+	}
+	if waiter != nil {
+		waiter.WriteWaits()
+	}
+	defer c.endWait()
+	for progress := (writeProgress{at: time.Now()}); c.prepareWrite(progress.at); {
+		before := p.Len()
+		if err := p.Drain(c.socket, true); !isTimeout(err) {
+			return err
+		}
+		progress.check(c, int64(before-p.Len()))
 	}
 	return os.ErrDeadlineExceeded
 }

@@ -17,7 +17,8 @@ import (
 type accepted struct {
 	peer peerAddress
 	// polled is nil before the poller has the connection.
-	polled atomic.Pointer[polled]
+	polled        atomic.Pointer[polled]
+	lent, closing atomic.Bool // ReadEach is calling its function; Close was called
 
 	mu                          sync.Mutex // is held while fd is used without the poller, and guards the rest
 	fd                          uintptr
@@ -80,9 +81,23 @@ func (a *accepted) Close() error {
 		_, _, _ = syscall.RawSyscall(unix.SYS_CLOSE, fd, 0, 0) // does not block: SO_LINGER has no time
 		return true
 	})
-	if p != nil {
+	if p == nil {
+		return err
+	}
+	return a.closeFile(p, func(fd uintptr) { _ = unix.Shutdown(int(fd), unix.SHUT_RDWR) })
+}
+
+// closeFile closes p. While ReadEach calls its function, that would wait, and so it happens in the
+// background, after a call of instead.
+func (a *accepted) closeFile(p *polled, instead func(fd uintptr)) error {
+	if a.closing.Swap(true) {
+		return net.ErrClosed
+	}
+	if !a.lent.Load() {
 		return p.Close()
 	}
+	err := p.raw.Control(instead)
+	go p.Close()
 	return err
 }
 
@@ -174,7 +189,7 @@ func (s *Conn) Detach() net.Conn {
 	if a, ok := s.Conn.(*accepted); ok {
 		if p, err := a.file(); err == nil {
 			if standard, err := net.FileConn(p.File); err == nil {
-				_ = a.Close()
+				_ = a.closeFile(p, func(uintptr) {})
 				return standard
 			}
 		}

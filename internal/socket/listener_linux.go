@@ -42,10 +42,11 @@ func ListenHTTP(address string) (net.Listener, error) {
 	return l, nil
 }
 
-// setInheritedOptions sets once what package net sets for each connection, and delays acknowledgements.
+// setInheritedOptions sets once what package net sets for each connection, and what ListenHTTP and
+// ReadEach need.
 func setInheritedOptions(fd uintptr) {
 	_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1)
-	for option, value := range map[int]int{unix.TCP_KEEPIDLE: 15, unix.TCP_KEEPINTVL: 15, unix.TCP_KEEPCNT: 9, unix.TCP_NODELAY: 1, unix.TCP_QUICKACK: 0} {
+	for option, value := range map[int]int{unix.TCP_KEEPIDLE: 15, unix.TCP_KEEPINTVL: 15, unix.TCP_KEEPCNT: 9, unix.TCP_NODELAY: 1, unix.TCP_QUICKACK: 0, unix.TCP_INQ: 1} {
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, option, value)
 	}
 }
@@ -54,6 +55,7 @@ type listener struct {
 	*os.File
 	raw  syscall.RawConn
 	addr net.Addr
+	deferral
 
 	// onReadable and its results are fields so that a call does not allocate.
 	onReadable func(fd uintptr) bool
@@ -70,6 +72,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	err := l.raw.Read(l.onReadable)
 	switch {
 	case err == nil && l.errno == 0:
+		l.countConnection()
 		return &accepted{fd: l.fd, peer: peerAddress{addressOf(&l.peer)}}, nil
 	case err == nil:
 		err = os.NewSyscallError("accept4", l.errno)

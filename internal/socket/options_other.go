@@ -12,3 +12,7 @@ func (s *Conn) Detach() net.Conn { return s.Conn }
 
 // acknowledge does nothing: only Linux has TCP_QUICKACK.
 func acknowledge(uintptr) {}
+
+// ReadEach waits for data and gives it to use, which then owns the Buffer, until use returns false or there
+// is an error.
+func (s *Conn) ReadEach(use func(b *Buffer, n int) bool) error { return s.readEach(use) }

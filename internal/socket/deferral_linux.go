@@ -1,0 +1,74 @@
+package socket
+
+import (
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// While connections arrive in a flood, the kernel keeps each until its request has arrived
+// (TCP_DEFER_ACCEPT), so that it needs no poller. That is not done all the time, because closing the
+// listener resets such connections, and so a shutdown has to wait for them.
+const (
+	floodConnections, floodTime = 100, 100 * time.Millisecond
+	// calmTime is how long after a flood connections are still deferred.
+	calmTime = time.Second
+)
+
+type deferral struct {
+	count   int // connections since counted
+	counted time.Time
+
+	mu          sync.Mutex
+	calm        *time.Timer
+	deferring   bool
+	until       time.Time // when deferring has ended
+	interrupted bool
+}
+
+func (l *listener) countConnection() {
+	if l.count++; l.count < floodConnections {
+		return
+	}
+	before := l.counted
+	if l.count, l.counted = 0, time.Now(); l.counted.Sub(before) > floodTime {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.setDeferring(!l.interrupted)
+	if l.calm != nil {
+		l.calm.Stop()
+	}
+	l.calm = time.AfterFunc(calmTime, func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.setDeferring(false)
+	})
+}
+
+// setDeferring is called with mu held.
+func (l *listener) setDeferring(on bool) {
+	if l.deferring == on {
+		return
+	}
+	seconds := 1 // then the kernel passes on a silent connection too
+	if l.deferring = on; !on {
+		seconds, l.until = 0, time.Now()
+	}
+	_ = l.raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_DEFER_ACCEPT, seconds) })
+}
+
+// Interrupt makes Accept fail as soon as all deferred connections have had grace to send their requests.
+func (l *listener) Interrupt(grace time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.interrupted = true
+	l.setDeferring(false)
+	deadline := time.Unix(1, 0)
+	if !l.until.IsZero() {
+		deadline = l.until.Add(grace)
+	}
+	_ = l.SetDeadline(deadline)
+}
