@@ -24,7 +24,7 @@ require('http').createServer((request, response) => {
   request.resume().on('end', () => response.end('ok'))
 }).on('clientError', (error, socket) => {
   const unfinished = error.code === 'ECONNRESET' || error.code === 'HPE_INVALID_EOF_STATE'
-  const identifying = String(error.rawPacket).startsWith('weir identifies')
+  const identifying = String(error.rawPacket).includes('weir identifies')
   if (!unfinished && !identifying) fs.appendFileSync(process.env.SEEN, 'rejected\n')
   socket.end('HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n')
 }).listen(+port, host)
@@ -44,7 +44,7 @@ events {}
 http {
   client_body_temp_path body; proxy_temp_path p; fastcgi_temp_path f; uwsgi_temp_path u; scgi_temp_path s;
   log_format path $request_uri;
-  map $request $odd { "weir identifies this server" 0; default 1; }
+  map $request $odd { "~weir identifies this server" 0; default 1; }
   access_log SEEN path if=$odd;
   server { listen ADDR; location / { return 200 ok; } }
 }
