@@ -130,7 +130,7 @@ var faults = []fault{
 		"internal/gateway/recycle.go", "clear(inv.header)\n", "",
 		"internal/gateway", "TestRequestsShareNothing"},
 	{"the end of a connection is noticed if it arrives with a request",
-		"internal/socket/readeach_linux.go", " && control.left == 0", "",
+		"internal/socket/io_linux.go", " && control.left == 0", "",
 		"internal/httpserver", "TestLaterRequests"},
 	{"a shutdown waits for the connections that the kernel has deferred",
 		"internal/socket/deferral_linux.go", "l.until.Add(grace)", "l.until.Add(0 * grace)",
