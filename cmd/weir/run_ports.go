@@ -12,7 +12,6 @@ import (
 	"syscall"
 
 	"github.com/weir-run/weir/internal/provider/local"
-	"github.com/weir-run/weir/internal/socket"
 )
 
 // Without --port, weir run tries 8080, 8180 and so on, because servers like the ports right after 8080.
@@ -92,12 +91,11 @@ func (r *run) openPorts(f runFlags, args []string, env map[string]string) error 
 }
 
 // listen opens one of weir's addresses, unless weir run has done that.
-func (s *config) listen(address string) (net.Listener, error) {
+func (s *config) listen(address string, open func(address string) (net.Listener, error)) (net.Listener, error) {
 	if s.run != nil && s.run.listeners[address] != nil {
 		return s.run.listeners[address], nil
 	}
-	if address == s.Listen {
-		return socket.ListenHTTP(address)
-	}
-	return net.Listen("tcp", address)
+	return open(address)
 }
+
+func listenTCP(address string) (net.Listener, error) { return net.Listen("tcp", address) }

@@ -22,6 +22,7 @@ import (
 	"github.com/weir-run/weir/internal/gateway"
 	"github.com/weir-run/weir/internal/httpserver"
 	"github.com/weir-run/weir/internal/logs"
+	"github.com/weir-run/weir/internal/socket"
 	"github.com/weir-run/weir/internal/wait"
 )
 
@@ -163,17 +164,17 @@ func (w *weir) newServer(handler http.Handler) *httpserver.Server {
 
 // Listen opens the ports.
 func (w *weir) Listen() (err error) {
-	if w.listener, err = w.config.listen(w.config.Listen); err != nil {
+	if w.listener, err = w.config.listen(w.config.Listen, socket.ListenHTTP); err != nil {
 		return fmt.Errorf("WEIR_LISTEN: %w", err)
 	}
-	if w.metricsListener, err = w.config.listen(w.config.MetricsListen); err != nil {
+	if w.metricsListener, err = w.config.listen(w.config.MetricsListen, listenTCP); err != nil {
 		_ = w.listener.Close()
 		return fmt.Errorf("WEIR_METRICS_LISTEN: %w", err)
 	}
 	if w.config.DashboardListen == "" {
 		return nil
 	}
-	if w.dashboardListener, err = w.config.listen(w.config.DashboardListen); err != nil {
+	if w.dashboardListener, err = w.config.listen(w.config.DashboardListen, listenTCP); err != nil {
 		_, _ = w.listener.Close(), w.metricsListener.Close()
 		return fmt.Errorf("WEIR_DASHBOARD_LISTEN: %w", err)
 	}

@@ -15,7 +15,8 @@ import (
 )
 
 // ListenHTTP is net.Listen for a TCP server whose clients speak first. Its connections cost a third of
-// the system calls, but are no *net.TCPConn before Conn.Detach. Only one goroutine may call Accept.
+// the system calls, but are no *net.TCPConn before Conn.Detach, and net/http's server does not
+// understand their timeouts. Only one goroutine may call Accept.
 //
 // The kernel lets the response acknowledge the first request too. So a server that waits for the rest
 // of that request must call Conn.Acknowledge or set Conn.AckBeforeWait.
