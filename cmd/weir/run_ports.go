@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/weir-run/weir/internal/provider/local"
+	"github.com/weir-run/weir/internal/socket"
 )
 
 // Without --port, weir run tries 8080, 8180 and so on, because servers like the ports right after 8080.
@@ -37,10 +38,14 @@ func (r *run) openPorts(f runFlags, args []string, env map[string]string) error 
 		if i := slices.IndexFunc(ports, isFree); i >= 0 {
 			port = ports[i]
 		}
-		l, err := net.Listen("tcp", loopbackAddress(port))
+		listen := listenTCP
+		if variable == "WEIR_LISTEN" {
+			listen = socket.ListenHTTP
+		}
+		l, err := listen(loopbackAddress(port))
 		if errors.Is(err, syscall.EADDRINUSE) && port != ports[len(ports)-1] { // taken this moment
 			port = ports[len(ports)-1]
-			l, err = net.Listen("tcp", loopbackAddress(port))
+			l, err = listen(loopbackAddress(port))
 		}
 		if err != nil {
 			return 0, err

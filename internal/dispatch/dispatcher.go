@@ -92,25 +92,25 @@ func (d *Dispatcher) Admit(w *Waiter, ready bool) error {
 	if w.Monitor {
 		return d.admitMonitor(w, ready)
 	}
-	now := time.Now()
-	err := d.startRequest(w, ready)
+	now, err := d.startRequest(w, ready)
 	d.keepDependenciesAwake(d.entry.Load(), now)
 	return err
 }
 
-func (d *Dispatcher) startRequest(w *Waiter, ready bool) error {
+// startRequest also returns the time.
+func (d *Dispatcher) startRequest(w *Waiter, ready bool) (time.Time, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
 	e := d.entry.Load()
 	if err := d.checkStopped(e); err != nil {
-		return err
+		return now, err
 	}
 	d.requests++
 	d.lastStart = now
 	d.retryBudget.addRequest(now)
 	d.startWake(e, now)
-	return d.place(w, e, ready, now)
+	return now, d.place(w, e, ready, now)
 }
 
 // place gives a new request a slot, or counts it as waiting. The caller holds the lock.

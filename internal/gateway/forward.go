@@ -13,6 +13,7 @@ import (
 	"github.com/weir-run/weir/internal/httpserver"
 	"github.com/weir-run/weir/internal/proxy"
 	"github.com/weir-run/weir/internal/requestbody"
+	"github.com/weir-run/weir/internal/wait"
 )
 
 // invocation is one request to a function, from routing to the end of the
@@ -30,8 +31,6 @@ type invocation struct {
 
 	callID, startTime string // values of X-Call-Id and X-Start-Time
 	start             time.Time
-	headerValues      [5]string   // memory for the header values, so that setRequestHeaders allocates less
-	header            http.Header // memory for request.Header; may be nil
 
 	prefix Prefix
 
@@ -115,6 +114,8 @@ func (inv *invocation) serve() {
 	if inv.callID = clientCallID(inv.r); inv.callID == "" {
 		inv.callID = newCallID()
 	}
+	inv.request.ResponseFields.Set(contract.HeaderCallID, inv.callID)
+	inv.request.ResponseFields.Set(contract.HeaderStartTime, inv.startTime)
 	if err := inv.awaitEndpoint(); err != nil {
 		inv.fail(err)
 		return
@@ -132,6 +133,9 @@ func (inv *invocation) awaitEndpoint() error {
 	d := inv.dispatcher
 	// The body of an asynchronous call is in memory already.
 	bodyRead := inv.waiter.Async || inv.r.ContentLength == 0 || inv.r.Body == nil || inv.r.Body == http.NoBody
+	if !bodyRead && httpserver.BodyReceived(inv.w) {
+		bodyRead = inv.request.BufferBody(time.Time{}) == nil // the call below returns the error again
+	}
 	if err := d.Admit(&inv.waiter, bodyRead); err != nil || inv.waiter.HasSlot() {
 		return err
 	}
@@ -187,20 +191,20 @@ func (inv *invocation) forward() {
 func (inv *invocation) prepareAttempt() {
 	status, own := inv.waiter.Pod().Status(), inv.waiter.Port == 0
 	inv.request.Watchdog, inv.request.MaybeWatchdog = own && status.Kind == fleet.Watchdog, own && status.Assumed
-	if inv.request.Header == nil {
+	if len(inv.request.Header) == 0 {
 		inv.setRequestHeaders()
 	}
 	inv.setAsyncTime()
 	inv.markMonitor()
 	if inv.attempts > 0 {
-		inv.request.Header[contract.HeaderAttempt] = []string{strconv.Itoa(inv.attempts + 1)}
+		inv.request.Header.Set(contract.HeaderAttempt, strconv.Itoa(inv.attempts+1))
 	}
 }
 
 // attempt sends the request to the endpoint. The slot is released in a defer,
 // because a ResponseWriter may panic.
 func (inv *invocation) attempt() (err error) {
-	result, start := dispatch.ResultHandled, time.Now()
+	result, start := dispatch.ResultHandled, wait.Now()
 	inv.attempts++
 	inv.maybeHandled, inv.byLimiter = true, false
 	endAttempt := inv.traceAttempt()
@@ -281,7 +285,7 @@ func (inv *invocation) acceptResponse(status int, h proxy.ResponseHeader) bool {
 // inspects reports whether modifyResponse reads or replaces a header.
 func (inv *invocation) inspects(status int, name string) bool {
 	switch name {
-	case contract.HeaderCallID, contract.HeaderStartTime, contract.HeaderReject, headerAllowOrigin, headerExposeHeaders:
+	case contract.HeaderReject, headerAllowOrigin, headerExposeHeaders:
 		return true
 	}
 	return status/100 == 3
@@ -291,7 +295,7 @@ func (inv *invocation) inspects(status int, name string) bool {
 func (inv *invocation) modifyResponse(status int, h http.Header) {
 	inv.status = countedStatus(status, h)
 	inv.prefix.fixRedirect(inv.r, status, h)
-	inv.setResponseHeaders(h)
+	inv.setClientHeaders(h)
 }
 
 // finish counts and logs the request, and releases its buffers.

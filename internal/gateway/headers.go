@@ -1,7 +1,8 @@
 package gateway
 
 import (
-	"crypto/rand"
+	"encoding/binary"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"strings"
@@ -29,37 +30,33 @@ func clientCallID(r *http.Request) string {
 	return ""
 }
 
+// newCallID returns the ID of a request, which is no secret: it gives access to nothing.
 func newCallID() string {
 	var random [16]byte
-	_, _ = rand.Read(random[:]) // never fails
+	binary.LittleEndian.PutUint64(random[:8], rand.Uint64())
+	binary.LittleEndian.PutUint64(random[8:], rand.Uint64())
 	return contract.FormatCallID(random)
 }
 
 // setRequestHeaders sets the headers that the function gets in addition to the
 // client's, or in their place.
 func (inv *invocation) setRequestHeaders() {
-	v := &inv.headerValues
-	v[0], v[1], v[2], v[3] = inv.callID, inv.startTime, inv.r.Host, forwardedFor(inv.r)
-	if inv.header == nil {
-		inv.header = make(http.Header, 6)
-	}
-	h := inv.header
-	h[contract.HeaderCallID] = v[0:1:1]
-	h[contract.HeaderStartTime] = v[1:2:2]
-	if inv.r.Host != "" && inv.r.Header[headerForwardedHost] == nil {
-		h[headerForwardedHost] = v[2:3:3]
+	h, given := &inv.request.Header, inv.r.Header
+	h.Set(contract.HeaderCallID, inv.callID)
+	h.Set(contract.HeaderStartTime, inv.startTime)
+	if given[headerForwardedHost] == nil {
+		h.Set(headerForwardedHost, inv.r.Host)
 	}
 	// A proxy may publish the function under any path, and only the proxy knows which.
-	if v[4] = inv.prefix.Path; v[4] != "" && inv.r.Header[headerForwardedPrefix] == nil {
-		h[headerForwardedPrefix] = v[4:5:5]
+	if inv.prefix.Path != "" && given[headerForwardedPrefix] == nil {
+		h.Set(headerForwardedPrefix, inv.prefix.Path)
 	}
-	if v[3] != "" { // empty for callbacks that weir sends to one of its functions
-		h[contract.HeaderForwardedFor] = v[3:4:4]
+	if clients := forwardedFor(inv.r); clients != "" { // empty for callbacks that weir sends to one of its functions
+		h.Set(contract.HeaderForwardedFor, clients)
 	}
-	if inv.r.Header[contract.HeaderAttempt] != nil {
-		h[contract.HeaderAttempt] = nil
+	if given[contract.HeaderAttempt] != nil {
+		h.Set(contract.HeaderAttempt, "")
 	}
-	inv.request.Header = h
 }
 
 // forwardedFor returns the X-Forwarded-For of a request with the client's
@@ -79,9 +76,14 @@ func forwardedFor(r *http.Request) string {
 
 var closeValue = []string{"close"}
 
+// setResponseHeaders is for responses of the gateway itself.
 func (inv *invocation) setResponseHeaders(h http.Header) {
-	values := []string{inv.callID, inv.startTime} // not in inv, which is recycled before the response ends
-	h[contract.HeaderCallID], h[contract.HeaderStartTime] = values[0:1:1], values[1:]
+	inv.request.ResponseFields.ApplyTo(h)
+	inv.setClientHeaders(h)
+}
+
+// setClientHeaders sets the headers for CORS and for the client's connection.
+func (inv *invocation) setClientHeaders(h http.Header) {
 	if !inv.viaService { // the pods would not add these either
 		inv.g.setFunctionCORSHeaders(inv.entry, h, inv.r)
 	}

@@ -3,6 +3,7 @@ package gateway
 import (
 	"net/http"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -24,6 +25,17 @@ type metrics struct {
 	invocations, retries, errors, podRejections *prometheus.CounterVec
 	monitors, startingPages                     *prometheus.CounterVec
 	seconds                                     *prometheus.HistogramVec
+
+	mu sync.RWMutex
+	// finished contains the series of invocations and seconds by function, because a lookup by labels is slow.
+	finished map[string][]statusSeries
+}
+
+// statusSeries are the series for the requests to one function that have ended with one status.
+type statusSeries struct {
+	code    int
+	count   prometheus.Counter
+	seconds prometheus.Observer
 }
 
 func newMetrics(dispatch prometheus.Collector) *metrics {
@@ -32,6 +44,7 @@ func newMetrics(dispatch prometheus.Collector) *metrics {
 	}
 	return &metrics{
 		dispatch:    dispatch,
+		finished:    map[string][]statusSeries{},
 		invocations: counter("gateway_function_invocation_total", "Finished requests by response status.", "code"),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "gateway_functions_seconds",
 			Help:    "Duration of requests, including the time waiting for a pod.",
@@ -78,6 +91,9 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 
 // forget removes the series of a deleted function.
 func (m *metrics) forget(ref function.Ref) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.finished, ref.String())
 	name := prometheus.Labels{"function_name": ref.String()}
 	for _, v := range []interface{ DeletePartialMatch(prometheus.Labels) int }{m.invocations, m.seconds, m.retries, m.errors, m.podRejections, m.monitors, m.startingPages} {
 		v.DeletePartialMatch(name)
@@ -86,9 +102,36 @@ func (m *metrics) forget(ref function.Ref) {
 
 // observe counts a finished request.
 func (m *metrics) observe(name string, code int, duration time.Duration) {
-	label := codeLabel(code)
-	m.invocations.WithLabelValues(name, label).Inc()
-	m.seconds.WithLabelValues(name, label).Observe(duration.Seconds())
+	m.mu.RLock()
+	s, ok := m.find(name, code)
+	m.mu.RUnlock()
+	if !ok {
+		s = m.add(name, code)
+	}
+	s.count.Inc()
+	s.seconds.Observe(duration.Seconds())
+}
+
+// find returns series that add has created. The caller holds mu.
+func (m *metrics) find(name string, code int) (statusSeries, bool) {
+	for _, s := range m.finished[name] {
+		if s.code == code {
+			return s, true
+		}
+	}
+	return statusSeries{}, false
+}
+
+func (m *metrics) add(name string, code int) statusSeries {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s, ok := m.find(name, code)
+	if !ok {
+		label := codeLabel(code)
+		s = statusSeries{code, m.invocations.WithLabelValues(name, label), m.seconds.WithLabelValues(name, label)}
+		m.finished[name] = append(m.finished[name], s)
+	}
+	return s
 }
 
 // CountUnknown counts a request to a function that does not exist.

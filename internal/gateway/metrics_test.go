@@ -182,3 +182,19 @@ func TestUpstreamReuse(t *testing.T) {
 		}
 	}
 }
+
+// TestCountsAfterForget: a function that is created again does not count in the series that were removed.
+func TestCountsAfterForget(t *testing.T) {
+	t.Parallel()
+	g, ref := newServerFixture(t, nil).g, function.Ref{Name: "a", Namespace: "ns"}
+	g.metrics.observe(ref.String(), http.StatusOK, 0)
+	g.forget(ref)
+	for _, status := range []int{200, 404, 200, 701, 702} {
+		g.metrics.observe(ref.String(), status, 0)
+	}
+	checkMetrics(t, gather(t, g), map[string]float64{
+		`gateway_function_invocation_total{code="200",function_name="a.ns"}`:   2,
+		`gateway_function_invocation_total{code="404",function_name="a.ns"}`:   1,
+		`gateway_function_invocation_total{code="other",function_name="a.ns"}`: 2,
+	})
+}

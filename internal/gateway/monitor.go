@@ -53,16 +53,14 @@ func exemptsProbes(fn *function.Function) bool {
 	return on || !valid
 }
 
-var monitorValue = []string{"1"}
-
 // markMonitor tells a fwatchdog not to count a monitor. In all other cases it removes that header, so that
 // both programs count the same requests.
 func (inv *invocation) markMonitor() {
 	switch {
 	case inv.waiter.Monitor && (inv.request.Watchdog || inv.request.MaybeWatchdog):
-		inv.request.Header[contract.HeaderMonitor] = monitorValue
+		inv.request.Header.Set(contract.HeaderMonitor, "1")
 	case inv.waiter.Monitor || inv.r.Header[contract.HeaderMonitor] != nil:
-		inv.request.Header[contract.HeaderMonitor] = nil
+		inv.request.Header.Set(contract.HeaderMonitor, "")
 	}
 }
 

@@ -18,7 +18,6 @@ var invocations = sync.Pool{New: func() any {
 // recycle lets another request use the memory of inv.
 func (inv *invocation) recycle() {
 	inv.request.Reset(nil, nil)
-	clear(inv.header)
-	*inv = invocation{request: inv.request, header: inv.header}
+	*inv = invocation{request: inv.request}
 	invocations.Put(inv)
 }

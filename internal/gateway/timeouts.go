@@ -13,12 +13,12 @@ import (
 // setAsyncTime tells a fwatchdog how long an asynchronous call may take. In all other cases it
 // removes that header, so that no client can lift a pod's limits.
 func (inv *invocation) setAsyncTime() {
-	h, limit := inv.request.Header, inv.g.cfg.AsyncMaxTime
+	h, limit := &inv.request.Header, inv.g.cfg.AsyncMaxTime
 	switch {
 	case inv.waiter.Async && limit > 0 && (inv.request.Watchdog || inv.request.MaybeWatchdog):
-		h[contract.HeaderAsyncTime] = []string{limit.String()}
+		h.Set(contract.HeaderAsyncTime, limit.String())
 	case inv.waiter.Async || inv.r.Header[contract.HeaderAsyncTime] != nil:
-		h[contract.HeaderAsyncTime] = nil
+		h.Set(contract.HeaderAsyncTime, "")
 	}
 }
 

@@ -114,7 +114,11 @@ func (inv *invocation) traceAttempt() (end func(error)) {
 	}
 	ctx, span := inv.g.cfg.Tracer.Start(inv.trace, "attempt", trace.WithSpanKind(trace.SpanKindClient),
 		trace.WithAttributes(attribute.String("weir.pod", inv.waiter.Pod().Info().Name), attribute.Int("weir.attempt", inv.attempts)))
-	inv.g.cfg.Propagator.Inject(ctx, propagation.HeaderCarrier(inv.request.Header))
+	fields := propagation.MapCarrier{}
+	inv.g.cfg.Propagator.Inject(ctx, fields)
+	for name, value := range fields {
+		inv.request.Header.Set(http.CanonicalHeaderKey(name), value)
+	}
 	return func(err error) {
 		status := inv.status
 		if failed, ok := errors.AsType[*proxy.AttemptError](err); ok && failed.Stage == proxy.Rejected {

@@ -49,10 +49,12 @@ func (c *conn) readInput(wait bool) error {
 // read, it serves it. It reports whether the connection is idle again.
 func (c *conn) serveInRead(buffer *socket.Buffer, n int) bool {
 	c.buffer, c.input = buffer, buffer[:n]
-	if _, complete := http1.HeadEnd(c.input, 0); !complete || c.input[0] == '\r' || c.input[0] == '\n' {
+	end, complete := http1.HeadEnd(c.input, 0)
+	if !complete || end > c.server.maxHeader() || c.input[0] == '\r' || c.input[0] == '\n' {
 		return false
 	}
-	w := c.readRequest()
+	w := c.newResponse()
+	w.invalid = c.parseHead(&w.head, end)
 	if h := &w.head; w.invalid != nil || h.minor == 0 || h.length != int64(len(c.input)) || h.expectContinue || h.header["Upgrade"] != nil {
 		c.parsed = w
 		return false

@@ -137,3 +137,26 @@ func TestShutdownAfterFlood(t *testing.T) {
 		}
 	}
 }
+
+// TestBodyReceived: it is true only if reading the body cannot wait for the client.
+func TestBodyReceived(t *testing.T) {
+	t.Parallel()
+	received := make(chan bool)
+	_, addr := startServer(t, func(w http.ResponseWriter, _ *http.Request) { received <- BodyReceived(w) })
+	for rest, want := range map[string]bool{
+		"Content-Length: 5\r\n\r\nhello":                         true,
+		"Content-Length: 6\r\n\r\nhello":                         false,
+		"Content-Length: 0\r\n\r\n":                              false,
+		"Content-Length: 5\r\nExpect: 100-continue\r\n\r\nhello": false,
+		"Transfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n":       false,
+	} {
+		c := dial(t, addr)
+		if _, err := io.WriteString(c, "POST / HTTP/1.1\r\nHost: h\r\n"+rest); err != nil {
+			t.Fatal(err)
+		}
+		if got := <-received; got != want {
+			t.Errorf("%q: got %t, want %t", rest, got, want)
+		}
+		_ = c.Close()
+	}
+}

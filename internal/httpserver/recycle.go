@@ -1,6 +1,10 @@
 package httpserver
 
-import "net/http"
+import (
+	"net/http"
+
+	"github.com/weir-run/weir/internal/wait"
+)
 
 // maxRecycledFields keeps the maps of unusually long headers out of the pool.
 const maxRecycledFields = 64
@@ -27,7 +31,7 @@ func (c *conn) newResponse() *response {
 	if w == nil {
 		w = &response{header: make(http.Header, 8)}
 	}
-	w.conn, w.length, w.ctx = c, -1, newRequestContext(c)
+	w.conn, w.length, w.ctx, w.start = c, -1, newRequestContext(c), wait.Now()
 	return w
 }
 

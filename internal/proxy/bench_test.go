@@ -35,7 +35,7 @@ func BenchmarkProxy(b *testing.B) {
 		"SendTo": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			req := NewRequest(w, r)
 			defer req.Close()
-			req.Header = http.Header{"X-Forwarded-For": {r.RemoteAddr}}
+			req.Header.Set("X-Forwarded-For", r.RemoteAddr)
 			req.AcceptResponse, req.Watchdog = notRejected, true
 			if err := req.SendTo(ours); err != nil {
 				panic(http.ErrAbortHandler)

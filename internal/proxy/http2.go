@@ -155,7 +155,7 @@ func (x *exchange) requestHTTP2(ctx context.Context) (*http.Request, error) {
 	if path == "" {
 		path, ok = target(r)
 	}
-	if !ok || !validPath(path) || !http1.ValidHost(r.Host) || !validHeader(req.Header) || !validTrailers(r.Trailer) {
+	if !ok || !validPath(path) || !http1.ValidHost(r.Host) || !req.Header.valid() || !validTrailers(r.Trailer) {
 		return nil, &requestbody.Error{Status: http.StatusBadRequest, Err: errTarget}
 	}
 	host := cmp.Or(r.Host, x.proxy.host)
@@ -194,9 +194,9 @@ func (x *exchange) headerHTTP2() http.Header {
 			h[name] = values
 		}
 	}
-	for name, values := range x.request.Header {
-		if forwardable(name) && name != "Expect" {
-			h[name] = values
+	for _, f := range x.request.Header {
+		if h[f.name] = nil; f.value != "" && forwardable(f.name) && f.name != "Expect" {
+			h[f.name] = []string{f.value}
 		}
 	}
 	if http1.HasToken(r.Header["Te"], "trailers") {

@@ -50,10 +50,12 @@ type Request struct {
 	// Path replaces the client's path and query, and is sent unchanged. It begins
 	// with a slash. If it is empty, the client's path and query are sent.
 	Path string
-	// Header replaces headers of the client, by canonical name. A name without
-	// values removes the header. Host and the headers that frame the body cannot be
+	// Header replaces headers of the client. Host and the headers that frame the body cannot be
 	// replaced.
-	Header http.Header
+	Header Fields
+	// ResponseFields replace headers of the response. They must be valid and have values, and must
+	// describe neither the length nor the connection.
+	ResponseFields Fields
 	// MaxBuffered limits how many bytes of the body are buffered; 0 is
 	// DefaultMaxBuffered.
 	MaxBuffered int
@@ -102,8 +104,9 @@ type Request struct {
 	bodyErr  error // error of BufferBody
 	length   int64 // length of the body, -1 if unknown
 	buffered []byte
-	reported int  // sum of all deltas that OnBuffer has accepted
-	bodyRead bool // the body was read to its end
+	spare    []byte // memory for a short body, which Reset keeps
+	reported int    // sum of all deltas that OnBuffer has accepted
+	bodyRead bool   // the body was read to its end
 	// bodyLost means that the body cannot be sent again: more was read than is
 	// buffered, or the body is invalid.
 	bodyLost bool
@@ -194,9 +197,13 @@ func NewRequest(w http.ResponseWriter, r *http.Request) *Request {
 	return &Request{w: w, r: r}
 }
 
-// Reset prepares req for another request. It keeps only the functions.
+// Reset prepares req for another request. It keeps only the functions and some memory, so nothing
+// may use the previous request any more.
 func (req *Request) Reset(w http.ResponseWriter, r *http.Request) {
-	*req = Request{w: w, r: r, OnBuffer: req.OnBuffer, AcceptResponse: req.AcceptResponse, ModifyResponse: req.ModifyResponse, Inspects: req.Inspects}
+	*req = Request{
+		w: w, r: r, Header: req.Header.emptied(), ResponseFields: req.ResponseFields.emptied(), spare: req.spare,
+		OnBuffer: req.OnBuffer, AcceptResponse: req.AcceptResponse, ModifyResponse: req.ModifyResponse, Inspects: req.Inspects,
+	}
 }
 
 // BufferBody reads the body if it fits into the buffer, until the deadline; a zero
@@ -310,6 +317,13 @@ func (req *Request) growBuffer(size int) error {
 	}
 	if err := req.reportBuffer(size - cap(req.buffered)); err != nil {
 		return err
+	}
+	if req.buffered == nil && size <= firstReadSize {
+		if cap(req.spare) < size {
+			req.spare = make([]byte, 0, size)
+		}
+		req.buffered = req.spare[:0:size]
+		return nil
 	}
 	grown := make([]byte, len(req.buffered), size)
 	copy(grown, req.buffered)
@@ -425,6 +439,7 @@ func (req *Request) WriteResponse(resp *Response) {
 	if req.r.Method != http.MethodHead {
 		h["Content-Length"] = []string{strconv.Itoa(len(resp.Body))}
 	}
+	req.ResponseFields.ApplyTo(h)
 	if req.ModifyResponse != nil {
 		req.ModifyResponse(resp.Status, h)
 	}

@@ -123,7 +123,7 @@ func TestClientFailed(t *testing.T) {
 		{"client disconnects during the body", "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 500000\r\n\r\nhel", nil, true, nil, 0},
 		{"CONNECT", "CONNECT a:1 HTTP/1.1\r\nHost: a:1\r\n\r\n", nil, false, nil, 400},
 		{"invalid path", getX, func(req *Request) error { req.Path = "/a b"; return nil }, false, nil, 400},
-		{"invalid header", getX, func(req *Request) error { req.Header = http.Header{"X": {"a\r\nb"}}; return nil }, false, nil, 400},
+		{"invalid header", getX, func(req *Request) error { req.Header.Set("X", "a\r\nb"); return nil }, false, nil, 400},
 	} {
 		parallel(t, c.name, func(t *testing.T) {
 			p := newProxy(t, rawUpstream(t, func(conn net.Conn, br *bufio.Reader) {
@@ -333,8 +333,9 @@ func TestPathAndHeader(t *testing.T) {
 	}))
 	g := newGateway(t, func(req *Request) error {
 		req.Path = "/x%2Fy?z=1&;"
-		req.Header = http.Header{"X-Forwarded-For": {"1.2.3.4"}, "X-Removed": nil, "X-Two": {"a", "b"}, "Content-Length": {"9"},
-			"Transfer-Encoding": {"chunked"}, "Host": {"evil"}, "Expect": {"100-continue"}}
+		req.Header = Fields{{"X-Forwarded-For", "1.2.3.4"}, {"X-Removed", ""}, {"X-Two", "a"}, {"Content-Length", "9"},
+			{"Transfer-Encoding", "chunked"}, {"Host", "evil"}, {"Expect", "100-continue"}}
+		req.Header.Set("X-Two", "b")
 		return req.SendTo(p)
 	})
 	send(t, g.Server, "POST /function/f/x HTTP/1.1\r\nHost: h\r\nConnection: X-Forwarded-For\r\nX-Forwarded-For: 6.6.6.6\r\nX-Removed: 1\r\nX-Other: 2\r\nContent-Length: 5\r\n\r\nhello")
@@ -342,7 +343,7 @@ func TestPathAndHeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := <-got
-	want := http.Header{"X-Forwarded-For": {"1.2.3.4"}, "X-Two": {"a", "b"}, "X-Other": {"2"}, "Content-Length": {"5"}, "Connection": {"close"}}
+	want := http.Header{"X-Forwarded-For": {"1.2.3.4"}, "X-Two": {"b"}, "X-Other": {"2"}, "Content-Length": {"5"}, "Connection": {"close"}}
 	if r.RequestURI != "/x%2Fy?z=1&;" || r.Host != "h" || fmt.Sprint(r.Header) != fmt.Sprint(want) {
 		t.Errorf("%s %s %v, want %v", r.RequestURI, r.Host, r.Header, want)
 	}

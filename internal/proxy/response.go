@@ -69,12 +69,15 @@ func (x *exchange) passLines(h http.Header) bool {
 	}
 	for _, f := range head.fields {
 		switch {
-		case f.name == "Content-Length", head.withheld(f.name), own && f.name == contract.HeaderDuration:
+		case f.name == "Content-Length", head.withheld(f.name), own && f.name == contract.HeaderDuration, req.ResponseFields.index(f.name) >= 0:
 		case !own && req.Inspects(head.status, f.name):
 			h[f.name] = append(h[f.name], f.value)
 		default:
 			lines.Add(f.name, f.value)
 		}
+	}
+	for _, f := range req.ResponseFields {
+		lines.Add(f.name, f.value)
 	}
 	if own {
 		lines.Add(contract.HeaderDuration, string(wait.AppendSeconds(make([]byte, 0, 24), time.Since(x.start), 6)))
@@ -89,6 +92,7 @@ func (x *exchange) modifyHeader(h http.Header) {
 	if x.request == &x.own {
 		h[contract.HeaderDuration] = []string{string(wait.AppendSeconds(make([]byte, 0, 24), time.Since(x.start), 6))}
 	}
+	x.request.ResponseFields.ApplyTo(h)
 	if x.request.ModifyResponse != nil {
 		x.request.ModifyResponse(x.head.status, h)
 	}

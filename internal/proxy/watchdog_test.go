@@ -250,7 +250,7 @@ func TestWatchdogKilled(t *testing.T) {
 		g := newGateway(t, func(req *Request) error {
 			req.Watchdog, req.AcceptResponse = true, notRejected
 			id := fmt.Sprint(ids.Add(1))
-			req.Header = http.Header{"X-Id": {id}}
+			req.Header.Set("X-Id", id)
 			err := req.SendTo(first.Proxy)
 			var attempt *AttemptError
 			switch {

@@ -127,7 +127,7 @@ var faults = []fault{
 		"internal/httpserver/recycle.go", " || r.ctx.awaited()", "",
 		"internal/httpserver", "TestKeptRequestsStayIntact"},
 	{"a recycled invocation sends no header of an earlier one",
-		"internal/gateway/recycle.go", "clear(inv.header)\n", "",
+		"internal/proxy/request.go", "Header: req.Header.emptied(),", "Header: req.Header,",
 		"internal/gateway", "TestRequestsShareNothing"},
 	{"the end of a connection is noticed if it arrives with a request",
 		"internal/socket/io_linux.go", " && control.left == 0", "",
