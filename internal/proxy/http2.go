@@ -269,7 +269,7 @@ func (x *exchange) copyHTTP2(response *http.Response) error {
 		}
 		return nil
 	}
-	for buf := x.in.buf; ; {
+	for buf := x.in.Lend(); ; {
 		if streamed {
 			if err := flush(); err != nil {
 				return err

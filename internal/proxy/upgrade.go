@@ -36,7 +36,7 @@ func (x *exchange) runTunnel() error {
 	toClient := append(x.switchingProtocolsHead(), x.in.buffered()...)
 	toUpstream := make([]byte, rw.Reader.Buffered())
 	io.ReadFull(rw.Reader, toUpstream)
-	x.in.reset() // releases large buffers, because a tunnel may stay open for days
+	x.in.reset() // releases the buffers, because a tunnel may stay open for days
 	if _, err := client.Write(toClient); err != nil {
 		return nil
 	}

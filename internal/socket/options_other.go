@@ -16,3 +16,6 @@ func acknowledge(uintptr) {}
 // ReadEach waits for data and gives it to use, which then owns the Buffer, until use returns false or there
 // is an error.
 func (s *Conn) ReadEach(use func(b *Buffer, n int) bool) error { return s.readEach(use) }
+
+// WriteInRead writes nothing, because ReadEach calls its function outside of the read.
+func (*Conn) WriteInRead([]byte) int { return 0 }

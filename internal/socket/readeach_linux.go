@@ -38,3 +38,15 @@ func (s *Conn) ReadEach(use func(b *Buffer, n int) bool) error {
 	}))
 	return err
 }
+
+// WriteInRead writes what the socket accepts at once, and returns its length. Only the function of ReadEach
+// may call it, in its own goroutine: the read keeps the descriptor open, which saves Go's locks and checks.
+// It writes nothing if that function does not run inside a read. A later Write reports errors.
+func (s *Conn) WriteInRead(p []byte) int {
+	a, ok := s.Conn.(*accepted)
+	if !ok || !a.lent.Load() {
+		return 0
+	}
+	n, _ := write(a.fd, p)
+	return max(0, n)
+}
