@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -10,6 +11,8 @@ import (
 	"net/http/httputil"
 	"os"
 	"time"
+
+	"github.com/weir-run/weir/internal/wait"
 )
 
 // startProxies starts a handler, and the proxies that are compared in front of it.
@@ -442,7 +445,30 @@ func size(ctx context.Context, s settings, r *report) error {
 		return err
 	}
 	r.addRequirement("idle resident memory, http mode", "≤ 10 MiB", fmt.Sprintf("%.1f MiB", mib(idle)), idle <= maxIdle)
-	return idleConnections(ctx, watchdog, idle, r)
+	if err := idleConnections(ctx, watchdog, idle, r); err != nil {
+		return err
+	}
+	return restAfterLoad(ctx, s, r)
+}
+
+// maxRestTime is how long fwatchdog may keep the memory of a load.
+const maxRestTime = 12 * time.Second
+
+// restAfterLoad measures the memory of a new watchdog when a heavy load has ended.
+func restAfterLoad(ctx context.Context, s settings, r *report) error {
+	watchdog, err := s.watchdogWithHandler(ctx, fwatchdogName, s.fwatchdog)
+	if err != nil {
+		return err
+	}
+	defer watchdog.stop()
+	if err := errors.Join(heavyLoad(ctx, watchdog), wait.For(ctx, maxRestTime)); err != nil {
+		return err
+	}
+	peak, peakErr := watchdog.memory("VmHWM")
+	resident, err := watchdog.memory("VmRSS")
+	r.addRequirement(fmt.Sprintf("resident memory %s after %d connections, with a peak of %.0f MiB", maxRestTime, loadIdleConns+loadConns, mib(peak)),
+		"≤ 10 MiB", fmt.Sprintf("%.1f MiB", mib(resident)), resident <= maxIdle)
+	return errors.Join(peakErr, err)
 }
 
 const (

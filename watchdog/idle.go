@@ -58,25 +58,61 @@ const (
 // keepMemoryLow returns all unused memory to the operating system until ctx is done. The runtime alone would
 // keep the heap of the last load for minutes, and then let scrapes fill 8 MB.
 func (w *Watchdog) keepMemoryLow(ctx context.Context) {
-	allocated := []runtimemetrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
 	var due uint64
 	goroutines := 0
 	for pause := trimDelay; wait.For(ctx, pause) == nil; pause = trimInterval {
-		runtimemetrics.Read(allocated)
-		total, running := allocated[0].Value.Uint64(), runtime.NumGoroutine()
+		total, running := allocatedBytes(), runtime.NumGoroutine()
 		goroutines = max(goroutines, running)
 		collect := total >= due || goroutines-running >= trimGoroutines
 		if collect {
 			due, goroutines = total+trimGarbage, running
-			w.stdout.Shrink()
-			w.stderr.Shrink()
-			runtime.GC() // a sync.Pool is empty after two collections
-			debug.FreeOSMemory()
+			w.releaseHeap()
 		}
 		if ctx.Err() == nil && (collect || mappedBytes() > trimMapped) {
 			releaseStartupMemory()
 		}
 	}
+}
+
+const (
+	// restTime is the time without new requests after which the memory of a load is released, and the interval
+	// of that check.
+	restTime = 5 * time.Second
+	// loadGarbage is how much a load allocates at least.
+	loadGarbage = 4 << 20
+)
+
+// releaseAfterLoad is keepMemoryLow for a handler that runs: it acts once after each load, and again when
+// the clients have closed their connections.
+func (w *Watchdog) releaseAfterLoad(ctx context.Context) {
+	released, due, goroutines := time.Time{}, allocatedBytes()+loadGarbage, 0
+	for wait.For(ctx, restTime) == nil {
+		start := w.limiter.Stats().LastStart
+		if time.Since(start) < restTime || w.resources.Dormant.Load() {
+			continue
+		}
+		total, running := allocatedBytes(), runtime.NumGoroutine()
+		if start.After(released) && total >= due || goroutines-running >= trimGoroutines {
+			released, due, goroutines = time.Now(), total+loadGarbage, running
+			w.releaseHeap()
+			releaseStartupMemory()
+		}
+	}
+}
+
+// releaseHeap returns the unused part of the heap to the operating system.
+func (w *Watchdog) releaseHeap() {
+	w.stdout.Shrink()
+	w.stderr.Shrink()
+	runtime.GC() // a sync.Pool is empty after two collections
+	debug.FreeOSMemory()
+}
+
+// allocatedBytes returns how much has been allocated since the start.
+func allocatedBytes() uint64 {
+	sample := []runtimemetrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
+	runtimemetrics.Read(sample)
+	return sample[0].Value.Uint64()
 }
 
 // mappedBytes returns how much of this process's resident memory belongs to files, or 0 if that is unknown.
