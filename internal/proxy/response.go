@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"errors"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -46,10 +47,16 @@ func (x *exchange) writeResponse() error {
 	if x.head.hasNoBody(x.r.Method) {
 		return nil
 	}
-	if err := x.copyBody(); err != nil {
-		return x.classifyError(err)
+	err := x.copyBody()
+	if err == nil {
+		return nil
 	}
-	return nil
+	// The last data of a stream may say why it has ended. Other responses are better not begun at all:
+	// a gateway can then still send the request to another pod.
+	if err = x.classifyError(err); x.head.streamed && errors.Is(err, ErrBadResponse) {
+		_ = http.NewResponseController(x.w).Flush() // the caller aborts the response anyway
+	}
+	return err
 }
 
 // passLines gives the header to the server as lines, except for the fields that the caller inspects, and
