@@ -104,6 +104,27 @@ func TestVariables(t *testing.T) {
 	}
 }
 
+// Only an interpreter's own option begins a script. The options of a program that it runs do not.
+func TestWhatIsAScript(t *testing.T) {
+	for command, isScript := range map[string]bool{
+		"sh -c": true, "/bin/bash -lc": true, "bash -euo pipefail -c": true, "env A=b dash -e -c": true, "sh -ce": true,
+		"python3.13 -u -W ignore -c": true, "node --input-type=module -e": true, "node -r esm --eval": true, "node -p": true,
+		"perl -Mstrict -pe": true, "perl -E": true, "ruby -r json -e": true, "php -d a=b -r": true, `"sh" "-c"`: true,
+		"bash --rcfile rc -c": true, "node --require esm -e": true,
+
+		"python3 app.py -c": false, "python3 -m gunicorn -c": false, "python3 -m flask run -p": false, "node server.js -p": false,
+		"node -r dotenv/config app.js": false, "bash -e start.sh": false, "./start.sh -c": false, "php -c php.ini": false,
+	} {
+		file, err := Parse(fmt.Appendf(nil, "functions:\n f:\n  environment: {OWN: inner}\n  fprocess: %q\n", command+" ${OWN}"), "f.yml", options(false))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := file.Functions[0].Fprocess; strings.HasSuffix(got, "${OWN}") != isScript {
+			t.Errorf("got %q, want script %t", got, isScript)
+		}
+	}
+}
+
 // What faas-cli accepts means the same to weir generate.
 func TestSameAsFaasCLI(t *testing.T) {
 	for name, value := range testVariables {

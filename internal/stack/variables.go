@@ -20,12 +20,25 @@ var (
 	replaceAll = regexp.MustCompile(`\$\{[^{}/:]+//`)
 	// quotedDefault matches a value such as ${A:-"b"}. In faas-cli these quotes are those of YAML.
 	quotedDefault = regexp.MustCompile(`^(\$\{\w+:[-=])(?:"([^"]*)"|'([^']*)')\}$`)
-	// scriptStart matches a command up to a script that it contains, such as sh -c.
-	scriptStart = regexp.MustCompile(`\b([a-z]{0,2}sh|node|perl|php|python[\d.]*|ruby)\s(.*?\s)??(-[a-z]*[cepr]|--eval)\s`)
+	// scriptStart matches a command up to a script that it contains, such as sh -c. The option must be
+	// the interpreter's own: that of python3 app.py -c FILE is not.
+	scriptStart = regexp.MustCompile(strings.Join([]string{
+		interpreter(`[a-z]{0,2}sh`, `[-+][a-z]*[oO]`, `-[a-z]*c[a-z]*`),
+		interpreter(`python[\d.]*`, `-[WX]`, `-[a-zA-Z]*c`),
+		interpreter(`node`, `-[rC]`, `-e|-p|-pe|--eval|--print`),
+		interpreter(`perl|ruby`, `-[CEIr]`, `-\w*[eE]`),
+		interpreter(`php`, `-[cd]`, `-r`),
+	}, "|"))
 	// assignment matches where a script sets variables.
 	assignment = regexp.MustCompile(`\b(\w+)=|\b(?:for|read|const|let|var|my)\b([\w \t$(-]*)`)
 	word       = regexp.MustCompile(`\w+`)
 )
+
+// interpreter returns a pattern for a program with its options, up to the one for a script. Long
+// options and those that match withValue may have a value in the next word.
+func interpreter(program, withValue, script string) string {
+	return `(?:^|[^\w.])(?:` + program + `)["']?\s+(?:(?:` + withValue + `|--[\w-]+)\s+\S+\s+|["']?[-+]\S+\s+)*?["']?(?:` + script + `)["']?\s`
+}
 
 // isCommand reports whether the key with this path has the command of a handler.
 func isCommand(path string) bool {
