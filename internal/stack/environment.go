@@ -62,8 +62,9 @@ func (p *parser) findEnvironmentFile(key string, item entry) string {
 
 var (
 	// dotenvStart matches a file that begins with NAME=VALUE.
-	dotenvStart = regexp.MustCompile(`^(\s*#.*\n)*\s*(export +)?[\w.-]+ *=`)
-	dotenvLine  = regexp.MustCompile(`^(?:export +)?([\w.-]+) *= *(?:"([^"\\]*)"|'([^']*)'|([^"'\s].*?)?)(?:\s+#.*)?$`)
+	dotenvStart = regexp.MustCompile(`^(\s*#.*\n)*\s*(export[ \t]+)?[\w.-]+[ \t]*=`)
+	// In dotenvLine, # begins a comment only after a space, which may follow the = of an empty value.
+	dotenvLine = regexp.MustCompile(`^(?:export\s+)?([\w.-]+)\s*=(?:\s*(?:"([^"\\]*)"|'([^']*)'|([^"'\s].*?)))??(?:\s+#.*)?$`)
 )
 
 // variables reads the text of an environment file: YAML with the key environment, or NAME=VALUE.

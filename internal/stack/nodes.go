@@ -155,6 +155,13 @@ func (p *parser) text(e entry) string {
 		p.wrongKind(e, expected)
 		return ""
 	}
+	// The word is not shown, because it may be a password.
+	const dropped = "%s: YAML drops a first word that begins with %c: if it is part of the value, put the value in quotes"
+	if n.Style&yaml.TaggedStyle != 0 && !strings.HasPrefix(n.Tag, "!!") {
+		p.warn(e.line, dropped, show(e.path), '!')
+	} else if n.Anchor != "" && n.Value == "" && isNull(n) {
+		p.warn(e.line, dropped, show(e.path), '&')
+	}
 	if isNull(n) || !p.spend(len(n.Value)) {
 		return ""
 	}

@@ -93,7 +93,7 @@ func (f *File) checkComplete(last *File) error {
 			return fmt.Errorf("%s %w", path, errWriting)
 		case lost && strings.HasPrefix(old, text) && strings.HasSuffix(strings.TrimSpace(text), ":"):
 			return at.Errorf("the file seems to be cut off after this key. If it is complete, remove the key")
-		case strings.TrimSpace(lastLine) == "" || strings.ContainsAny(text[len(text)-1:], `}]"'`) || strings.Contains(old+"\n", "\n"+lastLine+"\n"):
+		case strings.TrimSpace(lastLine) == "" || strings.ContainsAny(text[len(text)-1:], `}]"'`) || strings.Contains("\n"+old+"\n", "\n"+lastLine+"\n"):
 			// The last line is complete.
 		case lost && strings.HasSuffix(old, "\n"), strings.Contains(old[:strings.LastIndexByte(old, '\n')+1], lastLine) && !strings.HasPrefix(text, old):
 			return at.Errorf("the file seems to be cut off in this line. If it is complete, end it with a line break")

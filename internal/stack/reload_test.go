@@ -59,6 +59,17 @@ func TestNewVersions(t *testing.T) {
 	}
 }
 
+// An editor need not end a file with a line break, also if only its first line is left.
+func TestOnlyFirstLineIsLeft(t *testing.T) {
+	r := newReader(t, "functions: {f: {environment_file: .env}}")
+	for _, text := range []string{"A=1\nB=2", "A=1"} {
+		write(t, filepath.Join(filepath.Dir(r.Path), ".env"), text)
+		if _, err := r.Read(); err != nil {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
+}
+
 func TestFileThatIsBeingWritten(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("needs the leases of Linux")

@@ -172,6 +172,16 @@ func TestMessages(t *testing.T) {
 		{"- a\n", "f.yml:1: the file: expected functions:", both},
 		{"functions: [a]\n", "f.yml:1: functions: expected NAME:", both},
 		{head + "    labels: [\n", "f.yml:3: invalid YAML", both},
+		{head + "    lang: a\n    labels:\n      a: b\n     c: d\n    image: a\n", "f.yml:6: invalid YAML: did not find expected key; check the indentation", both},
+		{head + "    labels: {a: ${A}}\n   image: a\n  g:\n", "f.yml:4: invalid YAML", both},
+		{head + "    lang: a\n    image: \"a\n    handler: b\n", "f.yml:4: invalid YAML", both},
+		{head + "    lang: a\n    fprocess: \"./my app\" -n\n", "f.yml:4: invalid YAML: did not find expected key; put the whole value in quotes", both},
+		{head + "    annotations:\n      schedule: */5 * * * *\n", "f.yml:4: invalid YAML: did not find expected alphabetic or numeric character; put quotes around a value that begins with *", both},
+		{head + "    annotations:\n      schedule: @daily\n", "put quotes around a value that begins with @", both},
+		{head + "    secrets:\n    - *a\n    image: a\n", "f.yml:4: invalid YAML: unknown anchor 'a' referenced; put quotes", both},
+		{head + "    fprocess: \"grep \\d\"\n", "f.yml:3: invalid YAML: found unknown escape character; use single quotes", both},
+		{head + "    environment:\n      a: !secret\n", "f.yml:4: f.environment.a: YAML drops a first word that begins with !", nowhere},
+		{head + "    environment:\n      a: &secret\n", "f.yml:4: f.environment.a: YAML drops a first word that begins with &", nowhere},
 		{head + "\timage: a\n", "f.yml:3: the line is indented with a tab", both},
 		{head + "  \u00a0\u00a0image: a\n", "no-break space", both},
 		{head + "    image:\u00a0a\n", "f.yml:3: the line has a no-break space", both},
@@ -231,14 +241,14 @@ func TestAliasExpansionIsLimited(t *testing.T) {
 func TestEnvironmentFiles(t *testing.T) {
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, "a.yml"), "\ufeffenvironment:\r\n  a: first\r\n  a: 010\r\n  b: a.yml\r\n  c: ${SET}\r\n")
-	dotenv := write(t, filepath.Join(dir, ".env"), "# comment\n\nexport b='x # y'\nd=x=y # comment\ne=\n")
+	dotenv := write(t, filepath.Join(dir, ".env"), "# comment\n\nexport b='x # y'\nd=x=y # comment\ne=\nf= # comment\ng=#fff\nh\t=\ti\n")
 	path := write(t, filepath.Join(dir, "s.yml"), "functions:\n  f:\n    environment_file: [a.yml, .env]\n    environment: {a: inline, z: inline}\n")
 	for _, cluster := range []bool{false, true} {
 		file, err := Read(path, options(cluster))
 		if err != nil {
 			t.Fatal(err)
 		}
-		f, want := file.Functions[0], map[string]string{"a": "010", "b": "x # y", "c": "${SET}", "d": "x=y", "e": "", "z": "inline"}
+		f, want := file.Functions[0], map[string]string{"a": "010", "b": "x # y", "c": "${SET}", "d": "x=y", "e": "", "f": "", "g": "#fff", "h": "i", "z": "inline"}
 		if !maps.Equal(f.Environment, want) || f.AtVariable("b") != (Position{dotenv, 3}) || f.Directory != dir {
 			t.Errorf("got %+v, want %v", f, want)
 		}

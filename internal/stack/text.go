@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"sort"
 	"strconv"
 	"strings"
 	"unicode"
@@ -14,6 +15,8 @@ import (
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/weir-run/weir/internal/spelling"
 )
 
 var lineEnds = strings.NewReplacer("\r\n", "\n", "\r", "\n")
@@ -44,10 +47,12 @@ var yamlError = regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
 
 // document returns the top node of the current file. It is nil after an error.
 func (p *parser) document(text string) *yaml.Node {
-	root, more, err := firstDocument(text)
+	parsed := text
+	root, more, err := firstDocument(parsed)
 	if err != nil && strings.Contains(text, "${") {
 		// YAML does not allow {image: ${IMAGE}}, but faas-cli does.
-		if root, more, err = firstDocument(maskVariables(text)); err == nil {
+		parsed = maskVariables(text)
+		if root, more, err = firstDocument(parsed); err == nil {
 			unmaskVariables(root)
 		}
 	}
@@ -61,16 +66,48 @@ func (p *parser) document(text string) *yaml.Node {
 		if cause := p.explainCharacters(text, true); cause > 0 && cause >= line-1 {
 			return nil
 		}
-		if strings.HasPrefix(message, "mapping values are not allowed") || strings.HasPrefix(message, "did not find expected key") {
-			message += `; check the indentation from here on, and put quotes around values that contain ": "`
-		}
-		p.fail(line, "invalid YAML: %.300s", message)
+		line, content := failingLine(parsed, err)
+		p.fail(line, "invalid YAML: %s", spelling.Explain(fmt.Sprintf("%.300s", message), yamlAdvice(message, content)))
 		return nil
 	}
 	if more {
 		p.warn(0, "only the first YAML document is read: remove the line --- after it to use the rest")
 	}
 	return root
+}
+
+// failingLine returns the first line with which text has the error err. The library's own line is
+// often that of the enclosing key, or missing.
+func failingLine(text string, err error) (number int, content string) {
+	lines := strings.SplitAfter(strings.TrimSuffix(text, "\n"), "\n")
+	i := sort.Search(len(lines)-1, func(i int) bool {
+		_, _, other := firstDocument(strings.Join(lines[:i+1], ""))
+		return other != nil && other.Error() == err.Error()
+	})
+	return i + 1, lines[i]
+}
+
+var (
+	// specialStart matches a line whose value begins with a character that YAML reserves.
+	specialStart = regexp.MustCompile("^\\s*(?:-|[^\\s:]+:)\\s+([*&!@%`|>])")
+	// partlyQuoted matches a line whose value goes on after its closing quote.
+	partlyQuoted = regexp.MustCompile(`^\s*(?:-|[^\s:]+:)\s+(?:"[^"\\]*"|'[^']*')\s*[^\s#,\]}']`)
+)
+
+// yamlAdvice says what to do about an error of the library in a line, or returns "".
+func yamlAdvice(message, line string) string {
+	special := specialStart.FindStringSubmatch(line)
+	switch {
+	case strings.Contains(message, "escape") || strings.Contains(message, "hexdecimal"):
+		return `use single quotes around a value that contains \`
+	case partlyQuoted.MatchString(line):
+		return "put the whole value in quotes, of another kind than those in it"
+	case strings.HasPrefix(message, "mapping values are not allowed"), strings.HasPrefix(message, "did not find expected key"):
+		return `check the indentation of this line and the one before, and put quotes around values that contain ": "`
+	case special != nil:
+		return "put quotes around a value that begins with " + special[1]
+	}
+	return ""
 }
 
 // firstDocument returns the top node of the first document, and whether others follow.
