@@ -180,7 +180,7 @@ func (o generateOptions) deployment(f *stack.Function) (*types.FunctionDeploymen
 		ReadOnlyRootFilesystem: f.ReadOnlyRootFilesystem,
 	}
 	var err error
-	if d.EnvProcess == "" && o.readTemplate && f.Lang != "" && !strings.EqualFold(f.Lang, "dockerfile") {
+	if cmp.Or(f.Fprocess, f.Environment["fprocess"]) == "" && o.readTemplate && f.Lang != "" && f.Lang != "dockerfile" {
 		d.EnvProcess, err = templateProcess(f)
 	}
 	return d, err

@@ -89,6 +89,21 @@ func TestGenerateUsesLastValueOfRepeatedKey(t *testing.T) {
 	}
 }
 
+// As for weir up, the template only provides the command that the stack file does not set.
+func TestGenerateKeepsFprocessOfEnvironment(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, fstest.MapFS{
+		"stack.yaml":               {Data: []byte("functions: {a: {image: a, lang: sh, environment: {fprocess: own}}}")},
+		"template/sh/template.yml": {Data: []byte("fprocess: template")},
+	}); err != nil {
+		t.Fatal(err)
+	}
+	if code, out, log := generate(t, dir); code != 0 || !strings.Contains(out, "value: own\n") {
+		t.Errorf("exit code %d, expected 0 and the value own\n%s%s", code, out, log)
+	}
+}
+
 // TestGenerateErrors: after an error, nothing is printed that kubectl could apply.
 func TestGenerateErrors(t *testing.T) {
 	t.Parallel()

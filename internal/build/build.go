@@ -214,10 +214,10 @@ func (b *builder) build(ctx context.Context, extra []string) error {
 	if b.entry.Lang == "dockerfile" && b.env["fprocess"] != "" {
 		fprocess = "" // that of template.yml is only an example
 	}
-	if fprocess = cmp.Or(b.entry.Fprocess, fprocess); fprocess != "" {
+	maps.Copy(b.env, b.entry.Environment)
+	if fprocess = cmp.Or(b.entry.Fprocess, b.entry.Environment["fprocess"], fprocess); fprocess != "" {
 		b.env["fprocess"] = fprocess
 	}
-	maps.Copy(b.env, b.entry.Environment)
 	b.env["prefix_logs"] = cmp.Or(b.env["prefix_logs"], "false") // weir adds the name of the function
 	if err := b.separateInproc(ctx); err != nil {
 		return err
@@ -228,6 +228,9 @@ func (b *builder) build(ctx context.Context, extra []string) error {
 	if err := b.install(ctx); err != nil {
 		return err
 	}
-	b.entry.Fprocess, b.entry.Directory, b.entry.Environment = "", b.dir, b.env
+	if b.entry.Fprocess != "" { // it also overrides the other names of the setting
+		b.entry.Fprocess = b.env["fprocess"]
+	}
+	b.entry.Directory, b.entry.Environment = b.dir, b.env
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/weir-run/weir/internal/stack"
 	"github.com/weir-run/weir/test/programtest"
 )
 
@@ -70,6 +71,58 @@ func TestBuild(t *testing.T) {
 	stack, output := buildStack(t, "  hello: {lang: sh, handler: ./hello, environment: {a: 1.0}}\n")
 	if output != "" || !strings.Contains(stack, "fprocess: sh ./index.sh") || !strings.Contains(stack, `a: "1.0"`) {
 		t.Errorf("%s\n%s", stack, output)
+	}
+}
+
+func TestFprocessOverridesEnvironment(t *testing.T) {
+	for keys, want := range map[string]string{
+		"environment: {fprocess: cat}":                     "fprocess: cat",
+		"environment: {fprocess: cat}, fprocess: env":      "fprocess: env",
+		"environment: {function_process: a}, fprocess: sh": "\n  fprocess: sh", // the local provider removes the variable
+	} {
+		stack, output := buildStack(t, "  hello: {lang: sh, handler: ./hello, "+keys+"}\n")
+		if output != "" || !strings.Contains(stack, want) {
+			t.Errorf("%s: want %q in\n%s%s", keys, want, stack, output)
+		}
+	}
+}
+
+// Older versions of faas-cli write the name with a capital letter.
+func TestLangDockerfile(t *testing.T) {
+	sources := t.TempDir()
+	write(t, sources, "stack.yaml", "functions:\n  hello: {lang: Dockerfile, handler: ./hello}\n", "hello/Dockerfile", shellDockerfile)
+	if stack, output := buildProject(t, sources); !strings.Contains(stack, "fprocess: sh ./index.sh") {
+		t.Errorf("%s\n%s", stack, output)
+	}
+}
+
+// A virtual environment links to a Python outside of the project, and is no source of the function.
+func TestVirtualEnvironmentIsSkipped(t *testing.T) {
+	sources := t.TempDir()
+	write(t, sources, "stack.yaml", "functions:\n  hello: {lang: dockerfile, handler: ./hello}\n",
+		"hello/Dockerfile", shellDockerfile, "hello/env/pyvenv.cfg", "")
+	if err := os.Symlink("/bin/sh", filepath.Join(sources, "hello", "env", "python")); err != nil {
+		t.Fatal(err)
+	}
+	if stack, output := buildProject(t, sources); !strings.Contains(stack, "fprocess: sh ./index.sh") {
+		t.Errorf("%s\n%s", stack, output)
+	}
+	p, f := &Project{sources: sources}, &stack.Function{Lang: "dockerfile", Handler: "hello"}
+	before := p.functionSum(f, nil)
+	if write(t, sources, "hello/env/lib/package.py", ""); p.functionSum(f, nil) != before {
+		t.Error("a new package in the virtual environment causes a build")
+	}
+}
+
+// $PORT in upstream_url is also the port of the template's server, in place of that of its Dockerfile.
+func TestUpstreamWithPortVariable(t *testing.T) {
+	for _, port := range []string{"$PORT", "${PORT}"} {
+		sources := t.TempDir()
+		write(t, sources, "stack.yaml", "functions:\n  hello: {lang: dockerfile, handler: ./hello, environment: {upstream_url: 'http://127.0.0.1:"+port+"'}}\n",
+			"hello/Dockerfile", shellDockerfile+"ENV mode=http http_port=5000\n", "hello/index.sh", "serve $http_port")
+		if stack, output := buildProject(t, sources); !strings.Contains(stack, "http_port: $PORT") {
+			t.Errorf("%s\n%s", stack, output)
+		}
 	}
 }
 

@@ -2,6 +2,7 @@ package build
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"maps"
 	"net"
@@ -10,6 +11,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
+	"strings"
 )
 
 // Ports for servers that listen on a fixed port. They are above those of the local provider, and
@@ -29,6 +31,10 @@ func (b *builder) usePort() error {
 	name := "upstream_url"
 	if b.env[name] == "" {
 		name = "http_upstream_url"
+	}
+	if strings.Contains(b.env[name], "$PORT") || strings.Contains(b.env[name], "${PORT}") {
+		b.env["http_port"] = cmp.Or(b.entry.Environment["http_port"], "$PORT") // not that of the Dockerfile
+		return nil
 	}
 	upstream, err := url.Parse(b.env[name])
 	if err != nil || upstream.Port() == "" {

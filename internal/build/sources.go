@@ -77,8 +77,15 @@ func templatePath(lang string) (string, error) {
 	return filepath.Join("template", lang), nil
 }
 
-// generated are directories that tools create next to sources. Build installs its own dependencies.
-var generated = []string{".git", "__pycache__", "node_modules"}
+// isGenerated reports whether tools have created a directory next to sources. Build installs its own
+// dependencies.
+func isGenerated(root *os.Root, path string) bool {
+	if slices.Contains([]string{".git", "__pycache__", "node_modules"}, filepath.Base(path)) {
+		return true
+	}
+	_, err := root.Stat(filepath.Join(path, "pyvenv.cfg")) // a virtual environment can have any name
+	return err == nil
+}
 
 // maxDepth stops the copy of a symbolic link to a parent directory.
 const maxDepth = 50
@@ -109,7 +116,7 @@ func copyTree(root *os.Root, from, to string, skipped ...string) error {
 		return err
 	}
 	for _, name := range names {
-		if slices.Contains(skipped, name) || slices.Contains(generated, name) {
+		if slices.Contains(skipped, name) || isGenerated(root, filepath.Join(from, name)) {
 			continue
 		}
 		if err := copyTree(root, filepath.Join(from, name), filepath.Join(to, name)); err != nil {
@@ -146,12 +153,13 @@ func (p *Project) functionSum(e *stack.Function, extra []string) string {
 		return ""
 	}
 	defer func() { _ = root.Close() }()
-	for _, path := range append([]string{filepath.Join("template", e.Lang), e.Handler}, extra...) {
-		_ = fs.WalkDir(root.FS(), filepath.ToSlash(filepath.Clean(path)), func(path string, entry fs.DirEntry, err error) error {
+	for _, top := range append([]string{filepath.Join("template", e.Lang), e.Handler}, extra...) {
+		top = filepath.ToSlash(filepath.Clean(top))
+		_ = fs.WalkDir(root.FS(), top, func(path string, entry fs.DirEntry, err error) error {
 			if err != nil {
 				return nil // Build reports it
 			}
-			if entry.IsDir() && slices.Contains(generated, entry.Name()) {
+			if entry.IsDir() && path != top && isGenerated(root, path) {
 				return fs.SkipDir
 			}
 			if info, err := root.Stat(path); err == nil && !info.IsDir() {

@@ -217,7 +217,9 @@ func (p *parser) function(e entry) {
 		case "directory":
 			f.Directory = p.text(field)
 		case "lang":
-			f.Lang = p.text(field)
+			if f.Lang = p.text(field); strings.EqualFold(f.Lang, "dockerfile") { // as in faas-cli
+				f.Lang = "dockerfile"
+			}
 		case "handler":
 			f.Handler = p.text(field)
 		case "image":
