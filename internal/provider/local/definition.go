@@ -60,7 +60,7 @@ func (r *definitions) process(d *definition, e *stack.Function) {
 	command := lookupSetting(env, "function_process", "fprocess")
 	upstream := lookupSetting(env, "http_upstream_url", "upstream_url")
 	if command == "" && lookupSetting(env, "mode") != string(watchdog.ModeStatic) && (!isHTTP || upstream == "") {
-		r.addError(e.Position, "%s: no fprocess: expected the handler's command, as fprocess or environment.fprocess, or url where it runs elsewhere", name)
+		r.addError(e.Position, "%s: no fprocess: %s", name, adviceWithoutCommand(e))
 		return
 	}
 	if d.server = isHTTP && command != ""; d.server {
@@ -91,6 +91,17 @@ func (r *definitions) process(d *definition, e *stack.Function) {
 		r.notes = append(r.notes, name+": "+warning)
 	}
 	d.grace = cfg.HealthcheckInterval + cfg.ShutdownTimeout + cfg.KillGrace + graceMargin
+}
+
+// adviceWithoutCommand says what a function without a command lacks.
+func adviceWithoutCommand(e *stack.Function) string {
+	switch {
+	case e.Lang != "" && e.Handler != "":
+		return "only weir up builds a function from lang and handler, with the fprocess of its template; otherwise set fprocess to the handler's command"
+	case e.Lang != "" || e.Handler != "":
+		return "for weir up to build the function, it needs both lang and handler; otherwise set fprocess to the handler's command"
+	}
+	return "expected the handler's command, as fprocess or environment.fprocess, or url where it runs elsewhere"
 }
 
 // applySettings creates the specification of the function from its labels and annotations.
