@@ -39,12 +39,21 @@ func (p Prefix) fixRedirect(r *http.Request, status int, h http.Header) {
 	if status/100 != 3 || !p.isBrowsed(r) {
 		return
 	}
-	location := strings.TrimPrefix(h.Get("Location"), "http://"+r.Host)
+	location := withoutOrigin(h.Get("Location"), r.Host)
 	target, _, _ := strings.Cut(location, "#")
 	otherHost := strings.HasPrefix(target, "//") || strings.HasPrefix(target, `/\`) // browsers read \ as /
 	if strings.HasPrefix(target, "/") && !otherHost && !p.HasRoute(target) {
 		h.Set("Location", p.Path+location)
 	}
+}
+
+// withoutOrigin returns a URL of http://host from its path on, which may be implied, and any other unchanged.
+func withoutOrigin(url, host string) string {
+	rest, ok := strings.CutPrefix(strings.TrimPrefix(url, "http:"), "//"+host)
+	if !ok || rest != "" && !strings.ContainsAny(rest[:1], "/?#") {
+		return url
+	}
+	return withSlash(rest)
 }
 
 // WriteRedirect sends a browser to another path, with the same method and body. It must not be
