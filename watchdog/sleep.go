@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"net/http"
 	"net/netip"
 	"os"
@@ -48,6 +49,7 @@ const (
 // startHistory is what earlier starts have shown about the handler.
 type startHistory struct {
 	longest time.Duration // until it was ready
+	pause   time.Duration // after the last failed start; 0 after a sleep
 	givenUp time.Duration // after how long a start was last given up; 0 after a success
 	port    uint16        // the chosen port, if that was not the one in PORT
 	others  []uint16      // the ports that were not chosen
@@ -58,10 +60,14 @@ func (w *Watchdog) sleepAndWake(ctx context.Context, started time.Time) error {
 	w.log.printf("the handler is stopped after %s without requests, and started again for the next one (handler_idle_timeout)", w.sleeper.timeout)
 	var history startHistory
 	for {
-		if err := w.serveUntilIdle(ctx, started, &history); err != nil {
+		switch err := w.serveUntilIdle(ctx, started, &history); {
+		case err == nil:
+			w.sleep(ctx, &history)
+		case ctx.Err() == nil && w.health.State() == health.Serving && w.sleeper.failTrial(err):
+			w.afterFailedWake(ctx, err, &history)
+		default:
 			return err
 		}
-		w.sleep(ctx, &history)
 		if err := w.wakeForRequests(ctx, &history); err != nil {
 			return err
 		}
@@ -72,16 +78,16 @@ func (w *Watchdog) sleepAndWake(ctx context.Context, started time.Time) error {
 func (w *Watchdog) serveUntilIdle(ctx context.Context, firstStart time.Time, history *startHistory) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var watching sync.WaitGroup
-	idle := false
+	idle, passes := false, w.readyPathForSleep()
 	watching.Go(func() {
 		defer cancel()
 		if history.longest == 0 { // the first start lasts until ready_path succeeds too
-			for w.cfg.ReadyPath != "" && !w.answersReadyPath(ctx) && wait.For(ctx, readyPathTTL) == nil {
+			for !passes(ctx, time.Since(firstStart) >= w.sleeper.timeout) && wait.For(ctx, readyPathTTL) == nil {
 			}
 			history.longest = time.Since(firstStart)
 			w.sleeper.markAwake()
 		}
-		idle = w.awaitIdle(ctx)
+		idle = w.awaitIdle(ctx, passes)
 	})
 	err := w.awaitExit(ctx)
 	cancel()
@@ -92,19 +98,39 @@ func (w *Watchdog) serveUntilIdle(ctx context.Context, firstStart time.Time, his
 	return err
 }
 
-func (w *Watchdog) answersReadyPath(ctx context.Context) bool {
-	status, _ := w.readyPath.freshStatus(ctx)
-	return status == http.StatusOK
+// askReadyPath accepts every 2xx, as do the probes that get this status from /_/ready.
+func (w *Watchdog) askReadyPath(ctx context.Context) (status int, ok bool) {
+	if w.cfg.ReadyPath == "" {
+		return http.StatusOK, true
+	}
+	status, _ = w.readyPath.freshStatus(ctx)
+	return status, status/100 == 2
+}
+
+// readyCheck reports whether the handler is ready. due means that it would sleep if it were.
+type readyCheck func(ctx context.Context, due bool) bool
+
+// readyPathForSleep returns a check that logs the first time that it prevents a sleep.
+func (w *Watchdog) readyPathForSleep() readyCheck {
+	logged := false
+	return func(ctx context.Context, due bool) bool {
+		status, ok := w.askReadyPath(ctx)
+		if !ok && due && !logged && ctx.Err() == nil {
+			logged = true
+			w.log.printf("the handler stays awake while its ready_path fails: status %d", status)
+		}
+		return ok
+	}
 }
 
 // awaitIdle returns true when it has closed the gate, and false when ctx is done. A handler that is not ready
 // stays awake, because it would count as ready while it sleeps. So does one whose watchdog drains.
-func (w *Watchdog) awaitIdle(ctx context.Context) bool {
+func (w *Watchdog) awaitIdle(ctx context.Context, passes readyCheck) bool {
 	for pause := time.Duration(0); wait.For(ctx, pause) == nil; {
 		if pause = w.sleeper.timeLeft(); pause > 0 {
 			continue
 		}
-		if w.health.State() != health.Serving || w.cfg.ReadyPath != "" && !w.answersReadyPath(ctx) {
+		if w.health.State() != health.Serving || !passes(ctx, true) {
 			pause = recheckInterval
 		} else if w.sleeper.fallAsleep() {
 			return true
@@ -120,6 +146,7 @@ func (w *Watchdog) sleep(ctx context.Context, history *startHistory) {
 	for w.sleeper.probing() && time.Since(begin) < probeGrace && wait.For(ctx, time.Millisecond) == nil {
 	}
 	history.notePorts(w.portFinder)
+	history.pause = 0
 	w.removeHandler(ctx)
 	w.sleeper.sleeps.Inc()
 	took := time.Since(begin).Round(time.Millisecond)
@@ -149,7 +176,7 @@ func (w *Watchdog) removeHandler(ctx context.Context) {
 
 // wakeForRequests starts the handler whenever a request waits for it, until a start succeeds or ctx is done.
 func (w *Watchdog) wakeForRequests(ctx context.Context, history *startHistory) error {
-	for pause := minRetryPause; ; pause = min(2*pause, maxRetryPause) {
+	for {
 		w.awaitRequest(ctx)
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -165,18 +192,45 @@ func (w *Watchdog) wakeForRequests(ctx context.Context, history *startHistory) e
 			history.longest, history.givenUp = max(history.longest, took), 0
 			w.sleeper.wakes.WithLabelValues(wakeOK).Inc()
 			w.sleeper.wakeSeconds.Observe(took.Seconds())
+			if w.cfg.ReadyPath == "" {
+				w.sleeper.trial.Store(newStartAttempt())
+			}
 			w.sleeper.markAwake()
 			w.startup.open()
 			w.log.printf("the handler is awake; it took %s to start", took.Round(time.Millisecond))
 			return nil
 		}
-		err = fmt.Errorf("%w: %v", errWakeFailed, err)
+		err = fmt.Errorf("%v%s", err, w.blockedPortHint(history))
 		w.sleeper.wakes.WithLabelValues(wakeFailed).Inc()
-		w.log.printf("%v; the waiting requests get 502, and the next request starts it again, in %s at the earliest", err, pause)
-		w.startup.close(err)
-		w.removeHandler(ctx)
-		_ = wait.For(ctx, pause) // the loop ends if ctx is done
+		w.startup.close(fmt.Errorf("%w: %v", errWakeFailed, err))
+		w.afterFailedWake(ctx, err, history)
 	}
+}
+
+// afterFailedWake prepares the next start. The gate is closed.
+func (w *Watchdog) afterFailedWake(ctx context.Context, cause error, history *startHistory) {
+	history.pause = min(max(2*history.pause, minRetryPause), maxRetryPause)
+	w.log.printf("%v: %v; the waiting requests get 502, and the next request starts it again, in %s at the earliest", errWakeFailed, cause, history.pause)
+	w.removeHandler(ctx)
+	_ = wait.For(ctx, history.pause) // the caller checks ctx
+}
+
+// blockedPortHint returns an addition to the reason of a failed start if no server can listen at the
+// handler's last address, and otherwise "".
+func (w *Watchdog) blockedPortHint(history *startHistory) string {
+	network, address := w.proxy.Address()
+	if network == "unix" || w.portFinder != nil && history.port == 0 || w.hasDescendants() {
+		return "" // the port in PORT was free, or the handler itself may have the port
+	}
+	l, err := net.Listen(network, address)
+	if err == nil {
+		_ = l.Close()
+	}
+	if !errors.Is(err, syscall.EADDRINUSE) {
+		return ""
+	}
+	return fmt.Sprintf(" (its address %s is in use. Unless a server sets SO_REUSEADDR, closed connections block its port for a minute: "+
+		"set that option, or listen on $PORT without upstream_url)", address)
 }
 
 // awaitRequest returns when a request waits in the gate, or ctx is done.
@@ -218,7 +272,10 @@ func (w *Watchdog) wake(ctx context.Context, history *startHistory) error {
 }
 
 func (w *Watchdog) awaitReadyPath(ctx context.Context, started time.Time) error {
-	for !w.answersReadyPath(ctx) {
+	for {
+		if _, ok := w.askReadyPath(ctx); ok {
+			return nil
+		}
 		select {
 		case <-w.child.Done():
 			if w.child.Status().ExitCode() != 0 || !w.hasDescendants() {
@@ -233,7 +290,6 @@ func (w *Watchdog) awaitReadyPath(ctx context.Context, started time.Time) error 
 			w.portFinder.find(ctx)
 		}
 	}
-	return nil
 }
 
 // notePorts remembers the choice of f, which may be nil.

@@ -3,6 +3,7 @@ package watchdog
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"strconv"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/grpccall"
+	"github.com/weir-run/weir/internal/proxy"
 )
 
 // What requests and probes do with handler_idle_timeout. sleep.go stops and starts the handler.
@@ -30,6 +32,9 @@ type sleeper struct {
 	probes    int // in the handler
 	idleSince time.Time
 	asleep    atomic.Bool // from the decision to stop until the handler serves again; set under mu
+	// trial is the last wake-up until the handler has completed a response, and otherwise nil. An open port
+	// proves little: servers such as gunicorn load the application only afterwards.
+	trial atomic.Pointer[startAttempt]
 
 	sleeps      prometheus.Counter
 	wakes       *prometheus.CounterVec
@@ -67,7 +72,7 @@ func (w *Watchdog) enableSleep() {
 		return 0
 	})
 	w.metrics.registry.MustRegister(asleep, s.sleeps, s.wakes, s.wakeSeconds)
-	w.sleeper, w.run = s, s.wrap(w.run, w.proxy.Serve)
+	w.sleeper, w.run = s, s.wrap(w.startup.wrap(s.withTrial(w.proxy.Serve)), w.proxy.Serve)
 	w.readyPath.run = w.proxy.Serve // in the gate, it would wake the handler
 }
 
@@ -88,6 +93,48 @@ func (s *sleeper) wrap(gated, direct runner) runner {
 		defer s.endRequest()
 		return gated(rw, r, exec, write)
 	}
+}
+
+// trialExitWait is how long a request whose connection has failed during a trial waits for the handler's exit.
+const trialExitWait = 2 * time.Second
+
+// withTrial returns a runner that ends the trial after a response, and names the reason if the trial fails.
+func (s *sleeper) withTrial(next runner) runner {
+	return func(rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
+		trial := s.trial.Load()
+		err := next(rw, r, exec, write)
+		switch {
+		case trial == nil:
+		case err == nil:
+			s.trial.CompareAndSwap(trial, nil)
+		case errors.Is(err, proxy.ErrBadResponse), errors.Is(err, proxy.ErrUnreachable):
+			select {
+			case <-trial.done: // not errWakeFailed, which says that the handler has not received the request
+				return fmt.Errorf("%v: %v; %w", errWakeFailed, trial.err, err)
+			case <-r.Context().Done():
+			case <-time.After(trialExitWait):
+				s.trial.CompareAndSwap(trial, nil) // it still runs, and further errors must not be delayed
+			}
+		}
+		return err
+	}
+}
+
+// failTrial is called after the handler has exited. If that was during a trial, it closes the gate and
+// returns true.
+func (s *sleeper) failTrial(exit error) bool {
+	trial := s.trial.Swap(nil)
+	if trial == nil {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.asleep.Store(true)
+	s.gate.close(nil)
+	s.wakes.WithLabelValues(wakeFailed).Inc()
+	trial.err = exit
+	close(trial.done)
+	return true
 }
 
 func (s *sleeper) endRequest() {

@@ -330,8 +330,71 @@ func TestCrashAfterWakeEndsTheWatchdog(t *testing.T) {
 	t.Parallel()
 	w := startHTTP(t, "handler_idle_timeout=300ms")
 	w.waitAsleep()
+	w.hold("keeps it awake")
+	wantStatus(t, w.do("GET", "/", ""), 200)
 	wantFailed(t, w.do("POST", "/exit?code=7", ""), 502)
 	w.wantExit(7)
+}
+
+// Servers such as gunicorn open their port before they load the application, which may fail.
+func TestExitBeforeTheFirstResponseIsAFailedWake(t *testing.T) {
+	t.Parallel()
+	w := startHTTP(t, shortIdle)
+	w.waitAsleep()
+	for _, pause := range []string{"250ms", "500ms"} {
+		r := w.do("POST", "/exit?code=3", "")
+		wantFailed(t, r, 502)
+		if !strings.Contains(r.body, "failed to start again") || !strings.Contains(r.body, "exit status 3") {
+			t.Fatalf("body %q, want the reason", r.body)
+		}
+		w.WaitLog("in " + pause + " at the earliest")
+		wantStatus(t, w.do("GET", "/_/ready", ""), 200)
+	}
+	w.wantMetric(wakesFailed, 2)
+	wantBody(t, w.do("POST", "/echo", "works"), "works")
+}
+
+// pythonServer is the example in the documentation of Python's http.server. It does not set SO_REUSEADDR.
+const pythonServer = `import http.server, os, socketserver
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response({"/200": 200, "/204": 204}.get(self.path, 404))
+        self.end_headers()
+host, port = os.environ["LISTEN"].split(":")
+socketserver.TCPServer((host, int(port)), Handler).serve_forever()
+`
+
+func startPython(t *testing.T, env ...string) *fwatchdog {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "server.py")
+	writeFile(t, file, pythonServer)
+	return start(t, append(env, "mode=http", "fprocess="+interpreter(t, "python3")+" "+file)...)
+}
+
+func TestFailedWakeNamesABlockedPort(t *testing.T) {
+	t.Parallel()
+	w := startPython(t, shortIdle)
+	// Only the end of the connection ends this response, so the handler closes it first.
+	eventually(t, "a request gets the reason", func() bool {
+		w.WaitLog("the handler sleeps")
+		w.waitMetric("watchdog_handler_asleep", 1)
+		return strings.Contains(w.do("GET", "/200", "").body, "SO_REUSEADDR")
+	})
+}
+
+func TestSleepWithOtherStatusOfReadyPath(t *testing.T) {
+	t.Parallel()
+	t.Run("204 is a success for probes", func(t *testing.T) {
+		t.Parallel()
+		w := startPython(t, shortIdle, "ready_path=/204", "upstream_url=", "LISTEN=127.0.0.1:0")
+		w.WaitLog("the handler sleeps")
+		wantStatus(t, w.do("GET", "/200", ""), 200)
+	})
+	t.Run("404 is in the log", func(t *testing.T) {
+		t.Parallel()
+		w := startPython(t, shortIdle, "ready_path=/404")
+		w.WaitLog("the handler stays awake while its ready_path fails: status 404")
+	})
 }
 
 // The handler needs 3/5 of exec_timeout to start, and as long for the request.
