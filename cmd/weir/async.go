@@ -157,7 +157,7 @@ func (a *async) drain(ctx context.Context) {
 		return
 	}
 	if err := q.Drain(ctx); err != nil {
-		a.w.log.Warn("asynchronous calls aborted: still running after WEIR_SHUTDOWN_TIMEOUT; they will run again", "timeout", a.w.config.ShutdownTimeout)
+		a.w.logAborted(ctx, "asynchronous calls aborted: still running %s; they will run again")
 	}
 }
 

@@ -70,6 +70,10 @@ func TestSecondSignal(t *testing.T) {
 	if wait() != 0 {
 		t.Error("the long request succeeded")
 	}
+	if log := p.Log.String(); !strings.Contains(log, "requests aborted: still running at the second signal") ||
+		strings.Contains(log, "WEIR_SHUTDOWN_TIMEOUT") || strings.Contains(log, "upgraded connections") {
+		t.Error("the log does not give the signal as the only reason")
+	}
 	p.CheckLeftovers()
 }
 

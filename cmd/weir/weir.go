@@ -94,8 +94,6 @@ func newWeir(s *config, log *slog.Logger, out *logs.Writer, traces tracing) (*we
 	autoscalerConfig := autoscaler.Config{Fleet: w.fleet, Provider: w.provider, Counters: w.scraper, Observers: w.scraper, Log: log}
 	if w.cluster != nil {
 		autoscalerConfig.IgnoredPeers, autoscalerConfig.PodAt = w.cluster.IgnoredPeers, w.cluster.PodAt
-	}
-	if w.cluster != nil {
 		autoscalerConfig.PrepareZero = w.cluster.PrepareZero
 	}
 	if s.hasStore() {
@@ -265,8 +263,7 @@ func (w *weir) drain(force context.Context) {
 	if wait.For(force, w.config.DrainInterval) != nil {
 		return
 	}
-	timeout := w.config.ShutdownTimeout
-	ctx, cancel := context.WithTimeout(force, timeout)
+	ctx, cancel := context.WithTimeout(force, w.config.ShutdownTimeout)
 	defer cancel()
 	var queue sync.WaitGroup
 	if w.async != nil {
@@ -276,12 +273,22 @@ func (w *weir) drain(force context.Context) {
 	ports.Go(func() { _ = w.servicePorts.Shutdown(ctx) }) // gateway.Wait reports its requests
 	err := w.server.Shutdown(ctx)
 	if ports.Wait(); err != nil {
-		w.log.Warn("requests aborted: still running after WEIR_SHUTDOWN_TIMEOUT", "timeout", timeout)
+		w.logAborted(ctx, "requests aborted: still running %s")
 	}
 	queue.Wait() // asynchronous calls are also requests of the gateway
-	if err := w.gateway.Wait(ctx); err != nil {
-		w.log.Warn("upgraded connections closed: still open after WEIR_SHUTDOWN_TIMEOUT", "timeout", timeout)
+	// The gateway also counts the requests that were just reported.
+	if w.gateway.Wait(ctx) != nil && err == nil {
+		w.logAborted(ctx, "upgraded connections closed: still open %s")
 	}
+}
+
+// logAborted warns of work that drain has not waited for. The reason why ctx is done replaces %s.
+func (w *weir) logAborted(ctx context.Context, format string) {
+	if errors.Is(ctx.Err(), context.Canceled) {
+		w.log.Warn(fmt.Sprintf(format, "at the second signal"))
+		return
+	}
+	w.log.Warn(fmt.Sprintf(format, "after WEIR_SHUTDOWN_TIMEOUT"), "timeout", w.config.ShutdownTimeout)
 }
 
 // defaultDrainInterval is 0 for the local provider, because there is no load balancer.
