@@ -15,13 +15,23 @@ import (
 // packageDataDir is the WEIR_DATA_DIR of the packages' systemd unit, whose user has no home directory.
 const packageDataDir = "/var/lib/weir"
 
+// stateDir returns the directory for what weir stores for its user.
+func stateDir() (string, error) {
+	if state := os.Getenv("XDG_STATE_HOME"); filepath.IsAbs(state) {
+		return filepath.Join(state, "weir"), nil
+	}
+	home, err := os.UserHomeDir()
+	if err != nil {
+		return "", err
+	}
+	return filepath.Join(home, ".local", "state", "weir"), nil
+}
+
 // instanceDirs returns the directories in which a weir with this data directory records that it runs.
 // XDG_RUNTIME_DIR is not among them, because it differs between the terminals and the cron jobs of one user.
 func instanceDirs(dataDir string) (dirs []string) {
-	if state := os.Getenv("XDG_STATE_HOME"); filepath.IsAbs(state) {
-		dirs = append(dirs, filepath.Join(state, "weir"))
-	} else if home, err := os.UserHomeDir(); err == nil {
-		dirs = append(dirs, filepath.Join(home, ".local", "state", "weir"))
+	if state, err := stateDir(); err == nil {
+		dirs = append(dirs, state)
 	}
 	if dataDir != "" {
 		dirs = append(dirs, dataDir)

@@ -40,15 +40,11 @@ func (r *run) chooseFiles(f runFlags, env map[string]string) (err error) {
 
 // lockRunDir locks a directory with this name among the user's. If another weir run has it, a number is added.
 func lockRunDir(name string) (dir string, unlock func(), err error) {
-	state := os.Getenv("XDG_STATE_HOME")
-	if !filepath.IsAbs(state) {
-		home, err := os.UserHomeDir()
-		if err != nil {
-			return "", nil, err
-		}
-		state = filepath.Join(home, ".local", "state")
+	state, err := stateDir()
+	if err != nil {
+		return "", nil, err
 	}
-	first := filepath.Join(state, "weir", "run", name)
+	first := filepath.Join(state, "run", name)
 	if err := os.MkdirAll(first, 0o700); err != nil {
 		return "", nil, err
 	}

@@ -28,11 +28,11 @@ type outputCopier struct {
 	prefix string
 	// record gets each line without the prefix and the line break.
 	record func(line string)
+	// onLine gets each line of stderr in the same form.
+	onLine func(line string)
 
 	mu   sync.Mutex
 	last []string
-	// onLine is called with each line of stderr until it returns true.
-	onLine func(line string) bool
 }
 
 // pipe creates a pipe and copies its lines until all writers have closed it. The caller closes
@@ -60,23 +60,18 @@ func (w lineWriter) Write(line []byte) (int, error) {
 	_, _ = w.out.Write(append([]byte(w.prefix), line...))
 	if w.keep {
 		w.remember(text)
+		w.onLine(text)
 	}
 	return len(line), nil
 }
 
 func (l *outputCopier) remember(line string) {
 	l.mu.Lock()
-	onLine := l.onLine
+	defer l.mu.Unlock()
 	if len(l.last) == maxLastLines {
 		l.last = append(l.last[:0], l.last[1:]...)
 	}
 	l.last = append(l.last, line[:min(len(line), maxLastLine)])
-	l.mu.Unlock()
-	if onLine != nil && onLine(line) {
-		l.mu.Lock()
-		l.onLine = nil
-		l.mu.Unlock()
-	}
 }
 
 // forkMessage is part of the last line that fwatchdog writes before it starts the handler.

@@ -169,12 +169,11 @@ func (r *replica) runProcess() (output string, err error) {
 	message := "Listening on port: " + strconv.Itoa(ports.function)
 	start := &startup{r: r, began: time.Now(), given: ports.handler, ownPort: make(chan struct{}, 1)}
 	announce := sync.OnceFunc(func() { time.AfterFunc(delay, func() { close(listening) }) })
-	copier.onLine = func(line string) bool {
+	copier.onLine = func(line string) {
 		if strings.Contains(line, message) {
 			announce()
 		}
 		start.read(line)
-		return false
 	}
 	pipes, err := copier.pipes()
 	if err != nil {
