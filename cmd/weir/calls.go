@@ -174,9 +174,17 @@ func callsTable(calls []queue.Call, functions []client.Function) *table {
 		if code := strconv.Itoa(call.Code); call.Code != 0 && !strings.Contains(reason, code) {
 			reason = joinKnown(", ", reason, "status "+code)
 		}
-		t.row(call.ID, cmp.Or(names[call.Function], call.Function), string(call.State), strconv.Itoa(call.Attempts), cmp.Or(relativeTime(call.Accepted), "-"), reason)
+		t.row(call.ID, cmp.Or(names[call.Function], call.Function), string(call.State), strconv.Itoa(startedAttempts(call)), cmp.Or(relativeTime(call.Accepted), "-"), reason)
 	}
 	return t
+}
+
+// startedAttempts includes the attempt that runs. The API counts only those that have ended.
+func startedAttempts(call queue.Call) int {
+	if call.State == queue.Running {
+		return call.Attempts + 1
+	}
+	return call.Attempts
 }
 
 // callID returns the ID in an argument, which may also be the Location of a call, or its URL.

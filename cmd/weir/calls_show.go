@@ -111,7 +111,7 @@ func callDetails(call queue.Call) *table {
 	t.field("Function", call.Function)
 	t.field("State", string(call.State))
 	t.field("Reason", call.Reason)
-	attempts := strconv.Itoa(call.Attempts)
+	attempts := strconv.Itoa(startedAttempts(call))
 	if call.MaxAttempts > 0 {
 		attempts += fmt.Sprintf(" of at most %d", call.MaxAttempts)
 	}

@@ -121,6 +121,12 @@ func TestCommandsFindLocalInstances(t *testing.T) {
 	c.run("scale both 1", 1, `--url `+a.URL, `--url `+b.URL)
 	c.run("--url "+a.URL+" status both", 0, a.URL)
 	c.run("status both --url "+strings.Replace(b.Addr, "127.0.0.1", "localhost", 1), 0, b.URL)
+	c.run("wake --all", 0, `^both at `+a.Addr+` is`, `^both at `+b.Addr+` is`, `^first is`)
+	for _, p := range []*program{a, b} {
+		p.request("POST", "/function/both", "a line\n").check(t, http.StatusOK)
+		p.WaitLog("a line\n")
+	}
+	c.run("logs", 0, `^both-1 at `+a.Addr+` \| .*a line`, `^both-1 at `+b.Addr+` \| .*a line`)
 	inProject := c
 	inProject.dir = a.Dir
 	inProject.run("status both", 0, a.URL)
@@ -233,7 +239,9 @@ func TestCallsCommand(t *testing.T) {
 	p.waitEnded(failed)
 	p.waitCall(running, "is running", func(c queue.Call) bool { return c.State == queue.Running })
 	c := newTerminal(t, p.Dir)
-	c.run("calls", 0, `^ID +FUNCTION +STATE`, `^`+running+` +job +running`, `^`+failed+` +job +(dead|failed) .*500`)
+	c.run("calls", 0, `^ID +FUNCTION +STATE`, `^`+running+` +job +running +1 `, `^`+failed+` +job +(dead|failed) +1 .*500`)
+	c.run("calls "+running, 0, `^Attempts: +1 of at most 1$`)
+	c.run("calls -o json "+running, 0, `"attempts": 0`)
 	c.run("calls hello -o json", 0, `\A\[\]$`)
 	c.run("calls list job --failed -o json", 0, `\A\[\n[^\]]*"id": "`+failed+`"`)
 	c.run("calls /async-call/"+done, 0, `succeeded`, `^the result\\x1b$`)

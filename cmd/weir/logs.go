@@ -74,6 +74,7 @@ goes on while the function is at zero, and shows new replicas too; Ctrl-C ends i
 			if slices.ContainsFunc(functions, func(other client.Function) bool { return other.Ref.Name == f.Ref.Name && other.Ref != f.Ref }) {
 				prefix += "." + f.Ref.Namespace
 			}
+			prefix += whichInstance(f, functions)
 			if timestamps {
 				prefix = m.Timestamp.Local().Format("2006-01-02T15:04:05.000Z07:00 ") + prefix
 			}

@@ -111,6 +111,14 @@ func (c *connection) find(all []client.Function, name string) (client.Function, 
 	return client.Function{}, errors.New(text)
 }
 
+// whichInstance returns a text to put after the name of f if another instance has a function with that name, or "".
+func whichInstance(f client.Function, all []client.Function) string {
+	if !slices.ContainsFunc(all, func(other client.Function) bool { return other.Ref == f.Ref && other.Client != f.Client }) {
+		return ""
+	}
+	return " at " + strings.TrimPrefix(f.Client.URL, "http://")
+}
+
 func unknownFunction(all []client.Function, name string) error {
 	names := distinct(all, func(f client.Function) string { return f.Name })
 	advice := "weir has " + shortList(names)

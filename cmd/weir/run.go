@@ -141,7 +141,7 @@ func (r *run) printURLs(ctx context.Context, w *weir) {
 	}
 	ref := function.Ref{Name: r.function.Name, Namespace: w.namespace}
 	text := fmt.Sprintf("%s starts with the first request, and stops after %s without one. Ctrl-C stops weir.\n\n",
-		ref.Name, r.function.Annotations["weir/zero-after"])
+		ref.Name, withUnit(r.function.Annotations["weir/zero-after"]))
 	line := func(label, value string) {
 		if value != "" {
 			text += fmt.Sprintf("  %-10s %s\n", label, value)
@@ -157,6 +157,14 @@ func (r *run) printURLs(ctx context.Context, w *weir) {
 	}
 	line("Login", "user "+w.config.BasicAuthUser+", "+password)
 	fmt.Fprintln(r.stdout, text)
+}
+
+// withUnit returns a duration as the user has typed it, but a plain number as seconds.
+func withUnit(duration string) string {
+	if _, err := strconv.ParseFloat(duration, 64); err == nil {
+		return duration + "s"
+	}
+	return duration
 }
 
 // shellWord quotes a text for a shell if that is necessary.

@@ -4,8 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"regexp"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -51,7 +53,9 @@ func (r *run) openPorts(f runFlags, args []string, env map[string]string) error 
 			return 0, err
 		}
 		env[variable], r.listeners[l.Addr().String()] = l.Addr().String(), l
-		return l.Addr().(*net.TCPAddr).Port, nil
+		port = l.Addr().(*net.TCPAddr).Port
+		reserveIPv6(port)
+		return port, nil
 	}
 	var usual []int
 	for i := range runPortTries {
@@ -93,6 +97,25 @@ func (r *run) openPorts(f runFlags, args []string, env map[string]string) error 
 		r.command.SparePort = usual[1+i]
 	}
 	return nil
+}
+
+// reserveIPv6 keeps other programs from listening on a port of weir at ::1, until weir ends. A server that takes
+// localhost for ::1 would get that port, and the requests of browsers with it. The socket does not listen, so
+// that clients go on to 127.0.0.1. It does nothing without IPv6, or if the port is taken there.
+func reserveIPv6(port int) {
+	if runtime.GOOS != "linux" { // BSD kernels may leave the clients of such a socket waiting
+		return
+	}
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	fd, err := syscall.Socket(syscall.AF_INET6, syscall.SOCK_STREAM, 0)
+	if err != nil {
+		return
+	}
+	syscall.CloseOnExec(fd)
+	if syscall.Bind(fd, &syscall.SockaddrInet6{Port: port, Addr: netip.IPv6Loopback().As16()}) != nil {
+		_ = syscall.Close(fd) // it was never used
+	}
 }
 
 // listen opens one of weir's addresses, unless weir run has done that.

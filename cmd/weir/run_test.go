@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -89,13 +90,14 @@ func TestRunExplainsFailedStarts(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = other.Close() })
-	own := fmt.Sprint(programtest.FreePort(t))
+	own, taken := fmt.Sprint(programtest.FreePort(t)), fmt.Sprint(other.Addr().(*net.TCPAddr).Port)
 	for want, args := range map[string][]string{
-		"no database":                  {"sh", "-c", "echo no database >&2; exit 3"},
-		"add --mode streaming":         {"true"},
-		"raise --start-timeout":        {"--start-timeout", "1s", "cat"},
-		"weir has it: start weir run":  {"--port", own, fixedServer(t), "127.0.0.1:" + own},
-		"is in use by another program": {"--server-port", fmt.Sprint(other.Addr().(*net.TCPAddr).Port), "cat"},
+		"no database":                      {"sh", "-c", "echo no database >&2; exit 3"},
+		"add --mode streaming":             {"true"},
+		"raise --start-timeout":            {"--start-timeout", "1s", "cat"},
+		"weir has it: start weir run":      {"--port", own, fixedServer(t), "127.0.0.1:" + own},
+		"is in use by another program":     {"--server-port", taken, "cat"},
+		"Its port " + taken + " is in use": {fixedServer(t), "127.0.0.1:" + taken},
 	} {
 		t.Run(want, func(t *testing.T) {
 			t.Parallel()
@@ -103,6 +105,43 @@ func TestRunExplainsFailedStarts(t *testing.T) {
 			p.get("/function/f").check(t, http.StatusServiceUnavailable, want)
 			p.WaitLog(want)
 		})
+	}
+}
+
+// Node and others take localhost for ::1, where weir does not listen.
+func TestRunExplainsServerOnItsPortAtIPv6(t *testing.T) {
+	t.Parallel()
+	if l, err := net.Listen("tcp", "[::1]:0"); err != nil || l.Close() != nil || runtime.GOOS != "linux" {
+		t.Skip("needs Linux with IPv6")
+	}
+	own := fmt.Sprint(programtest.FreePort(t))
+	p := newRun(t, "--port", own, fixedServer(t), "[::1]:"+own).launchRun()
+	p.get("/function/f").check(t, http.StatusServiceUnavailable, "weir has it: start weir run", "address already in use")
+	if c, err := net.Dial("tcp", "[::1]:"+own); err == nil {
+		t.Error("a browser that tries ::1 first does not go on to weir", c.Close())
+	}
+}
+
+func TestCommandsExplainFailedRun(t *testing.T) {
+	programtest.SkipIfShort(t)
+	t.Parallel()
+	p := newRun(t, "sh", "-c", "test -e fixed && exec "+fixedServer(t)+" 127.0.0.1:$PORT; echo no database >&2; exit 3").launchRun()
+	c := newTerminal(t, p.Dir)
+	c.run("wake f --timeout 1h", 1, `f has not started: .*exit status 3.*no database`)
+	c.run("status", 0, `^f +0/0 +0 +the last start has failed`)
+	c.run("status f", 0, `^Problem: .*exit status 3.*no database`)
+	p.Write("fixed", "")
+	c.run("wake f --wait", 0, `f is ready`)
+	c.run("scale f 0", 0)
+	if out := c.run("status f", 0); strings.Contains(out, "exit status") {
+		t.Error(out)
+	}
+}
+
+func TestRunPrintsIdleTimeWithUnit(t *testing.T) {
+	t.Parallel()
+	if log := newRun(t, "--idle", "45", "cat").launchRun().Log.String(); !strings.Contains(log, "stops after 45s without") {
+		t.Error(log)
 	}
 }
 

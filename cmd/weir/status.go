@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/weir-run/weir/internal/client"
+	"github.com/weir-run/weir/internal/provider/local"
 )
 
 // maxChanges is how many of the last changes of replicas are shown.
@@ -85,6 +86,9 @@ func statusDocument(f client.Function, d *client.Description) map[string]json.Ra
 
 // decision explains the number of replicas. An older weir has no summary.
 func decision(d *client.Description) string {
+	if hasGivenUp(d) { // the autoscaler takes that for a change by a user
+		return "the last start has failed: scaled to zero until the next request"
+	}
 	return cmp.Or(d.Autoscaling.Summary, d.Autoscaling.Why, "no decision yet")
 }
 
@@ -97,6 +101,11 @@ func startProblem(d *client.Description) string {
 		}
 	}
 	return d.Missing
+}
+
+// hasGivenUp reports whether weir run has returned to zero because its command does not start.
+func hasGivenUp(d *client.Description) bool {
+	return strings.HasPrefix(d.Missing, local.ReasonStartFailed+":")
 }
 
 func statusTable(functions []client.Function, states []*client.Description, severalInstances bool) *table {
@@ -114,6 +123,9 @@ func statusTable(functions []client.Function, states []*client.Description, seve
 			continue
 		}
 		status := decision(d)
+		if hasGivenUp(d) {
+			status += "; see weir status " + functions[i].Name
+		}
 		if len(d.Faults) > 0 {
 			status += "; " + countOf(len(d.Faults), "setting") + " rejected"
 		}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -44,38 +45,62 @@ idle time starts again.`,
 			return err
 		}
 		var errs []error
-		var woken []client.Function
+		var woken []wakeUp
+		await = await || cmd.Flags().Changed("timeout")
 		for _, f := range functions {
-			switch err := f.Wake(cmd.Context()); {
+			w := wakeUp{Function: f, label: f.Name + whichInstance(f, functions), await: await}
+			switch err := w.start(cmd.Context()); {
 			case err == nil:
-				woken = append(woken, f)
+				woken = append(woken, w)
 			case all && client.IsStopped(err):
 				note(cmd, "%v", err)
 			default:
 				errs = append(errs, err)
 			}
 		}
-		await, deadline := await || cmd.Flags().Changed("timeout"), time.Now().Add(timeout)
-		for _, f := range woken {
-			errs = append(errs, reportWake(cmd, f, await, deadline))
+		deadline := time.Now().Add(timeout)
+		for _, w := range woken {
+			errs = append(errs, w.report(cmd, deadline))
 		}
 		return errors.Join(errs...)
 	})
 }
 
-// reportWake prints whether a function is ready. With await, it waits for that until the deadline.
-func reportWake(cmd *cobra.Command, f client.Function, await bool, deadline time.Time) error {
+// wakeUp is the start of one function.
+type wakeUp struct {
+	client.Function
+	label string
+	await bool
+	// oldProblem is that of an earlier start. weir still reports it for a moment after Wake.
+	oldProblem string
+}
+
+func (w *wakeUp) start(ctx context.Context) error {
+	if w.await {
+		d, err := w.Describe(ctx)
+		if err != nil {
+			return err
+		}
+		w.oldProblem = d.Missing
+	}
+	return w.Wake(ctx)
+}
+
+// report prints whether the function is ready. With await, it waits for that until the deadline.
+func (w *wakeUp) report(cmd *cobra.Command, deadline time.Time) error {
 	for {
-		d, err := f.Describe(cmd.Context())
+		d, err := w.Describe(cmd.Context())
 		switch {
 		case err != nil:
 			return err
 		case d.AvailableReplicas > 0:
-			return printLine(cmd.OutOrStdout(), "%s is ready", f.Name)
-		case !await:
-			return printLine(cmd.OutOrStdout(), "%s is starting", f.Name)
+			return printLine(cmd.OutOrStdout(), "%s is ready", w.label)
+		case !w.await:
+			return printLine(cmd.OutOrStdout(), "%s is starting", w.label)
+		case hasGivenUp(d) && d.Missing != w.oldProblem:
+			return fmt.Errorf("%s has not started: %s; see weir logs %s", w.label, d.Missing, w.Name)
 		case time.Now().After(deadline):
-			return fmt.Errorf("%s is not ready within --timeout: %s; see weir logs %[1]s", f.Name, cmp.Or(startProblem(d), decision(d)))
+			return fmt.Errorf("%s is not ready within --timeout: %s; see weir logs %s", w.label, cmp.Or(startProblem(d), decision(d)), w.Name)
 		}
 		if err := wait.For(cmd.Context(), readyInterval); err != nil {
 			return err

@@ -74,6 +74,9 @@ func (p *Provider) firstDelay(r *replica) time.Duration {
 	return min(r.w.restDelay, maxCommandDelay/2)
 }
 
+// ReasonStartFailed is the function.Function.Reason of a Command that is at zero after a failed start.
+const ReasonStartFailed = "StartFailed"
+
 // rest scales a Command's function to zero after a failed start, so that the next request tries the
 // user's correction at once, and the terminal does not fill with the same error.
 func (p *Provider) rest(r *replica, delay time.Duration) {
@@ -81,6 +84,7 @@ func (p *Provider) rest(r *replica, delay time.Duration) {
 	defer p.mu.Unlock()
 	if !r.stopping && !slices.ContainsFunc(r.w.active, r.w.isStarted) {
 		r.w.rested, r.w.restDelay = time.Now(), delay
+		r.w.failedStart = r.w.rested.UTC().Format(time.RFC3339) + ": " + r.failure
 		r.w.resize(0)
 	}
 }

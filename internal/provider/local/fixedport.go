@@ -185,7 +185,7 @@ func (r *replica) checkUpstream() (delay time.Duration, err error) {
 	case !r.def.server || port == 0 || !PortInUse(port):
 		return 0, nil
 	case r.w.p.cfg.Command != nil:
-		return 0, &exitError{status: "was not started", advice: r.portAdvice()}
+		return 0, &exitError{status: "was not started", advice: r.portAdvice(0)}
 	}
 	r.w.p.Event(r.def.ref, function.Event{Warning: true, Reason: "PortInUse",
 		Message: fmt.Sprintf("%s: another program listens on port %d of upstream_url; it gets the requests if the handler still runs in %s", r.name, port, takenPortDelay)})

@@ -22,6 +22,8 @@ type report struct {
 	unusable string
 	// inUse is true if a program complains that an address is in use.
 	inUse bool
+	// wanted is the port that the complaint names, or 0.
+	wanted int
 	// stderr is the line of the handler, without fwatchdog's prefix.
 	stderr string
 }
@@ -29,9 +31,19 @@ type report struct {
 // lineStart matches what fwatchdog writes before a message, as text or as JSON.
 var lineStart = regexp.MustCompile(`^(\d{4}/\d\d/\d\d \d\d:\d\d:\d\d |\{"time":"[^"]*","level":"INFO","msg":")`)
 
+// namedPort matches the port in the errors of Node and Go (:3000), Ruby (port 3000) and Python ('::', 3000).
+var namedPort = regexp.MustCompile(`(?::|port |', )(\d{4,5})\b`)
+
 // parseReport returns the zero value for a line that says nothing about the start.
 func parseReport(line string) (r report) {
 	r.inUse = strings.Contains(line, "ddress already in use") || strings.Contains(line, "EADDRINUSE")
+	if r.inUse {
+		if found := namedPort.FindStringSubmatch(line); found != nil {
+			if port, err := strconv.ParseUint(found[1], 10, 16); err == nil {
+				r.wanted = int(port)
+			}
+		}
+	}
 	start := lineStart.FindString(line)
 	if start == "" {
 		return r

@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -31,6 +32,7 @@ type startup struct {
 	searches bool // fwatchdog looks for the server's port
 	listens  bool // fwatchdog has found the server's port
 	inUse    bool // the handler has complained about an address in use
+	wanted   int  // the port that it has named then, or 0
 	unusable string
 	errors   []string // the last lines of stderr
 }
@@ -40,7 +42,7 @@ func (s *startup) read(line string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r, p := parseReport(line), s.r.w.p
-	s.inUse = s.inUse || r.inUse
+	s.inUse, s.wanted = s.inUse || r.inUse, cmp.Or(r.wanted, s.wanted)
 	switch {
 	case r.given != 0:
 		s.given, s.searches = r.given, true
@@ -134,23 +136,28 @@ func (s *startup) explainExit(process *watchdogProcess) *exitError {
 	e.served = s.listens || !s.r.def.server || !s.searches && time.Since(s.began) > stableTime
 	switch {
 	case s.inUse:
-		e.inUse, e.advice = true, s.r.portAdvice()
+		e.inUse, e.advice = true, s.r.portAdvice(s.wanted)
 	case e.served:
 	case process.status.ExitCode() == 0 && s.r.def.server:
 		// Express calls the callback of listen also after an error, and then exits like this.
-		e.advice = "It has opened no port. " + s.r.portAdvice() + ". " + s.modeAdvice()
+		e.advice = "It has opened no port. " + s.r.portAdvice(0) + ". " + s.modeAdvice()
 	}
 	return e
 }
 
-// portAdvice is for a server that cannot get its port.
-func (r *replica) portAdvice() string {
+// portAdvice is for a server that cannot get its port. wanted is the port that its error names, or 0.
+func (r *replica) portAdvice(wanted int) string {
 	p := r.w.p
 	p.mu.Lock()
 	fixed := r.def.port.fixed
 	p.mu.Unlock()
 	const advice = "stop that program, or let the server listen on $PORT"
 	switch command := p.cfg.Command; {
+	case command != nil && wanted != 0 && slices.Contains(command.OwnPorts, wanted):
+		return fmt.Sprintf("It needs port %d, but weir has it: start weir run with --port %d", wanted, command.SparePort)
+	case command != nil && wanted != 0 && PortInUse(wanted):
+		fixed = wanted
+		fallthrough
 	case fixed != 0 && PortInUse(fixed):
 		return fmt.Sprintf("Its port %d is in use by another program: %s", fixed, advice)
 	case fixed != 0:

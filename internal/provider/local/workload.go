@@ -32,6 +32,8 @@ type workload struct {
 	// rested is when a Command was last scaled to zero because it had failed, after restDelay.
 	rested    time.Time
 	restDelay time.Duration
+	// failedStart describes that failure, until the next replica starts.
+	failedStart string
 }
 
 // resize sets the number of replicas.
@@ -57,6 +59,7 @@ func (w *workload) newVersion() {
 
 func (w *workload) startReplica() {
 	w.started++
+	w.failedStart = ""
 	r := &replica{
 		w: w, def: w.def, created: time.Now(), stop: make(chan struct{}),
 		name: w.def.ref.Name + "-" + strconv.Itoa(w.started),
@@ -155,6 +158,9 @@ func (w *workload) publish() {
 		Ref: w.def.ref, Kind: function.KindProcess, Spec: w.spec(), InvalidSettings: w.def.invalidSettings,
 		Replicas: w.want, Version: w.versionText(), NeverScaled: !w.scaled,
 		Created: w.created, Info: w.def.info,
+	}
+	if w.failedStart != "" {
+		fn.Reason, fn.Message = ReasonStartFailed, w.failedStart
 	}
 	for _, list := range [][]*replica{w.active, w.stopping} {
 		for _, r := range list {
