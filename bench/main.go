@@ -29,6 +29,8 @@
 //     and both proxies of a chain. Logs go to files. An error or a status other than 200 fails the case.
 //   - In the other cases, the load generator and the handler behind the proxies are single threads with
 //     epoll, so that the measured programs get most of the CPU time. "direct" has no proxy.
+//   - In the cases latency, overload and async processing, loops of the lowest priority keep the processors
+//     awake; see awake.
 //   - In each round, every system is measured for half a second. The tables show the median,
 //     and the quartiles in parentheses.
 //   - CPU is the time that the kernel measured for a process without its children, divided by
@@ -82,10 +84,10 @@ var cases = []benchCase{
 	{"quota", 3, "ip wrk nginx haproxy", proxyQuota},
 	{"chain", 9, "ip wrk nginx weir", chain},
 	{"http throughput", 3, "", httpThroughput},
-	{"http latency", 3, "", httpLatency},
+	{"http latency", 3, "", awake(httpLatency)},
 	{"rejection", 5, "", rejection},
-	{"overload", 11, "", func(ctx context.Context, s settings, r *report) error { return overload(ctx, s, r, 5*time.Millisecond) }},
-	{"overload of a slower handler", 11, "", func(ctx context.Context, s settings, r *report) error { return overload(ctx, s, r, slowerWork) }},
+	{"overload", 11, "", awake(func(ctx context.Context, s settings, r *report) error { return overload(ctx, s, r, 5*time.Millisecond) })},
+	{"overload of a slower handler", 11, "", awake(func(ctx context.Context, s settings, r *report) error { return overload(ctx, s, r, slowerWork) })},
 	{"guard", 0, "", guardReaction},
 	{"auto limit", 0, "", autoLimit},
 	{"fork streaming", 11, "", func(ctx context.Context, s settings, r *report) error { return fork(ctx, s, r, "streaming") }},
@@ -96,12 +98,12 @@ var cases = []benchCase{
 	{"sleep wake-up", 5, "", sleepWakeUp},
 	{"sleep memory", 0, "", sleepMemory},
 	{"gateway throughput", 3, "weir", gatewayThroughput},
-	{"gateway latency", 3, "weir", gatewayLatency},
+	{"gateway latency", 3, "weir", awake(gatewayLatency)},
 	{"gateway waiting requests", 0, "weir", gatewayWaiting},
 	{"gateway wake-up", 0, "weir", gatewayWakeUp},
 	{"async enqueue", 5, "weir", asyncEnqueue},
 	{"async enqueue, synced to disk", 5, "weir", asyncSynced},
-	{"async processing", 3, "weir", asyncProcessing},
+	{"async processing", 3, "weir", awake(asyncProcessing)},
 	{"async long queue", 0, "weir", asyncLongQueue},
 	{"sidecar idle", 5, "ip nsenter", inPod(sidecarIdle)},
 	{"sidecar open connections", 5, "ip nsenter", inPod(sidecarConnections)},

@@ -38,6 +38,9 @@ func (w *Watchdog) waitForSlot(rw http.ResponseWriter, r *http.Request, arrival 
 	if !w.resources.canWait() {
 		return limiter.ErrNotAllowed
 	}
+	if w.limiter.Waiting() >= w.cfg.MaxQueue && w.queueContext.Err() == nil {
+		return limiter.ErrFull // a rejection needs no timer, and no watch for a disconnect
+	}
 	deadline, cause := w.queueDeadline(r, arrival)
 	if err := w.awaitBody(rw, r, arrival, deadline, cause); err != nil {
 		return err
