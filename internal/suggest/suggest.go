@@ -7,13 +7,16 @@ var separators = strings.NewReplacer("-", "", "_", "", ".", "")
 
 // Name returns the known name that is most similar to name, or "" if none is similar
 // enough. Case and separators (-_.) do not count. From 6 letters on, one typing error is
-// allowed, and from 12 on two.
+// allowed, and from 12 on two. In a shorter name, two neighbors may be swapped.
 func Name(name string, known []string) string {
 	name = separators.Replace(strings.ToLower(name))
 	best, least := "", len(name)
 	for _, candidate := range known {
 		text := separators.Replace(strings.ToLower(candidate))
 		allowed := min(2, max(len(name), len(text))/6)
+		if allowed == 0 && sameLetters(name, text) {
+			allowed = 1
+		}
 		if len(text)-len(name) > allowed || len(name)-len(text) > allowed {
 			continue
 		}
@@ -22,6 +25,10 @@ func Name(name string, known []string) string {
 		}
 	}
 	return best
+}
+
+func sameLetters(a, b string) bool {
+	return len(a) == len(b) && strings.Trim(a, b) == "" && strings.Trim(b, a) == ""
 }
 
 // maxLength is the maximum length of a known name without separators.

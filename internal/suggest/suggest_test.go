@@ -15,6 +15,7 @@ func TestName(t *testing.T) {
 		"write_timout":                     "write_timeout",
 		"com.openfaas.scale.zero_duration": "com.openfaas.scale.zero-duration",
 		"com.openfass.scale.zero":          "com.openfaas.scale.zero",
+		"prot":                             "port",
 		"node":                             "",
 		"sport":                            "",
 		"max_memory":                       "",
