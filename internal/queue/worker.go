@@ -230,6 +230,10 @@ func (w *worker) startCalls(e *fleet.Entry, now time.Time) (room int) {
 	return room
 }
 
+// refillTime delays the storing of a result while other calls wait for a slot. Storing costs more than a
+// delivery, and Go reads no further responses meanwhile, so their slots would stay empty.
+const refillTime = time.Millisecond
+
 // launch processes a call in its own goroutine.
 func (w *worker) launch(e *fleet.Entry, j *job) {
 	w.running[j] = struct{}{}
@@ -243,7 +247,10 @@ func (w *worker) launch(e *fleet.Entry, j *job) {
 			r = j.deliver(e)
 		}
 		j.leaveGateway()
-		w.returned <- j
+		othersWait := j.began && !j.isCallback() && w.waiting.Load() > 0
+		if w.returned <- j; othersWait {
+			time.Sleep(refillTime)
+		}
 		w.settled <- j.settle(r)
 	})
 }
