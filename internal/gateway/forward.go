@@ -13,7 +13,6 @@ import (
 	"github.com/weir-run/weir/internal/httpserver"
 	"github.com/weir-run/weir/internal/proxy"
 	"github.com/weir-run/weir/internal/requestbody"
-	"github.com/weir-run/weir/internal/wait"
 )
 
 // invocation is one request to a function, from routing to the end of the
@@ -204,12 +203,15 @@ func (inv *invocation) prepareAttempt() {
 // attempt sends the request to the endpoint. The slot is released in a defer,
 // because a ResponseWriter may panic.
 func (inv *invocation) attempt() (err error) {
-	result, start := dispatch.ResultHandled, wait.Now()
+	result := dispatch.ResultHandled
+	if inv.waiter.Async {
+		start := time.Now()
+		defer func() { inv.attemptTime = time.Since(start) }()
+	}
 	inv.attempts++
 	inv.maybeHandled, inv.byLimiter = true, false
 	endAttempt := inv.traceAttempt()
 	defer func() {
-		inv.attemptTime = time.Since(start)
 		inv.dispatcher.Release(&inv.waiter, result)
 		endAttempt(err)
 	}()

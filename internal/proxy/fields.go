@@ -13,7 +13,7 @@ type field struct{ name, value string }
 // Fields replace those of a message that have the same name. For so few, a list is cheaper than a map.
 type Fields []field
 
-// Set replaces the field with a canonical name. An empty value removes it from the message.
+// Set replaces the field with a valid, canonical name. An empty value removes it from the message.
 func (fs *Fields) Set(name, value string) {
 	if i := fs.index(name); i >= 0 {
 		(*fs)[i].value = value
@@ -37,9 +37,9 @@ func (fs *Fields) ApplyTo(h http.Header) {
 	}
 }
 
-// valid reports whether every field can be sent.
+// valid reports whether every value can be sent.
 func (fs *Fields) valid() bool {
-	return !slices.ContainsFunc(*fs, func(f field) bool { return !http1.ValidName(f.name) || !http1.ValidValue(f.value) })
+	return !slices.ContainsFunc(*fs, func(f field) bool { return !http1.ValidValue(f.value) })
 }
 
 // emptied returns the memory of fs without its content.
