@@ -10,11 +10,14 @@ import (
 	_ "time/tzdata" // for schedules with time zones: an image from scratch has no zone files
 
 	_ "golang.org/x/crypto/x509roots/fallback" // for HTTPS: an image from scratch has no CA certificates
+
+	"github.com/weir-run/weir/internal/socket"
 )
 
 var version, commit = "dev", "unknown" // set by the linker
 
 func main() {
+	socket.ReserveProcessors()
 	root := newRootCommand()
 	root.SetArgs(standardArguments(root, os.Args[1:]))
 	err := root.Execute()

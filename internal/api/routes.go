@@ -6,6 +6,7 @@ import (
 
 	"github.com/weir-run/weir/internal/fleet"
 	"github.com/weir-run/weir/internal/gateway"
+	"github.com/weir-run/weir/internal/httpserver"
 )
 
 // handlerFunc serves one route.
@@ -179,6 +180,9 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		name, rest, ok := t.match(target)
 		if !ok {
 			continue
+		}
+		if t.path != functionPath {
+			httpserver.WillBlock(w)
 		}
 		if !t.public && !a.auth.authorize(w, r) {
 			return

@@ -33,8 +33,11 @@ func (x *requestContext) awaited() bool {
 	return x.inner != nil
 }
 
-// Done implements context.Context.
-func (x *requestContext) Done() <-chan struct{} { return x.start().Done() }
+// Done implements context.Context. Most waits of a handler begin with it.
+func (x *requestContext) Done() <-chan struct{} {
+	x.conn.socket.Task().WillBlock()
+	return x.start().Done()
+}
 
 // AfterFunc lets package context propagate the end without a goroutine.
 func (x *requestContext) AfterFunc(f func()) func() bool { return context.AfterFunc(x.start(), f) }
@@ -76,14 +79,20 @@ func (x *requestContext) Disconnected() {
 
 // finish cancels the context because the request has ended.
 func (x *requestContext) finish() {
-	x.unwatch()
-	x.Disconnected()
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.stopWatching()
+	x.end()
 }
 
 // unwatch is called when the connection is used for something else.
 func (x *requestContext) unwatch() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+	x.stopWatching()
+}
+
+func (x *requestContext) stopWatching() {
 	if x.watched {
 		x.watched = false
 		x.conn.socket.Unwatch(x)

@@ -470,10 +470,10 @@ func TestUnsteadyServer(t *testing.T) {
 	}
 	c := f.p.pool.idle[0]
 	defer c.Close()
-	if f.p.pool.get(c.idleSince.Add(settleTime/2), time.Hour, false) != nil {
+	if f.p.pool.get(c.idleSince.Add(settleTime/2), time.Hour, false, c.place) != nil {
 		t.Fatal("the connection was used before settleTime")
 	}
-	if f.p.pool.get(c.idleSince.Add(settleTime), time.Hour, false) != c {
+	if f.p.pool.get(c.idleSince.Add(settleTime), time.Hour, false, c.place) != c {
 		t.Error("the connection was not used after settleTime")
 	}
 }

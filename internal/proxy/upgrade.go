@@ -27,7 +27,8 @@ func (x *exchange) runTunnel() error {
 	defer client.Close()
 	client.SetDeadline(time.Time{})
 	x.conn.SetDeadline(time.Time{})
-	t := &tunnel{client: client, upstream: x.conn.Conn.Conn}
+	t := &tunnel{client: client, upstream: x.conn.Detach()}
+	defer t.upstream.Close()
 	if !x.proxy.tunnels.add(t) {
 		return nil
 	}
@@ -40,7 +41,7 @@ func (x *exchange) runTunnel() error {
 	if _, err := client.Write(toClient); err != nil {
 		return nil
 	}
-	if _, err := x.conn.Write(toUpstream); err != nil {
+	if _, err := t.upstream.Write(toUpstream); err != nil {
 		return nil
 	}
 	t.run()

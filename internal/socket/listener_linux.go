@@ -16,11 +16,15 @@ import (
 
 // ListenHTTP is net.Listen for a TCP server whose clients speak first. Its connections cost a third of
 // the system calls, but are no *net.TCPConn before Conn.Detach, and net/http's server does not
-// understand their timeouts. Only one goroutine may call Accept.
+// understand their timeouts. Serve them with Conn.Go. Only one goroutine may call Accept.
 //
 // The kernel lets the response acknowledge the first request too. So a server that waits for the rest
 // of that request must call Conn.Acknowledge or set Conn.AckBeforeWait.
 func ListenHTTP(address string) (net.Listener, error) {
+	loops, err := startLoops()
+	if err != nil {
+		return nil, err
+	}
 	var config net.ListenConfig
 	config.SetMultipathTCP(false) // it makes every connection slower, and its clients fall back to TCP
 	standard, err := config.Listen(context.Background(), "tcp", address)
@@ -32,7 +36,7 @@ func ListenHTTP(address string) (net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &listener{File: file, addr: standard.Addr()}
+	l := &listener{File: file, addr: standard.Addr(), loops: loops}
 	l.onReadable = l.tryAccept
 	if l.raw, err = file.SyscallConn(); err == nil {
 		err = l.raw.Control(setInheritedOptions)
@@ -43,11 +47,10 @@ func ListenHTTP(address string) (net.Listener, error) {
 	return l, nil
 }
 
-// setInheritedOptions sets once what package net sets for each connection, and what ListenHTTP and
-// ReadEach need.
+// setInheritedOptions sets once what package net sets for each connection, and what ListenHTTP needs.
 func setInheritedOptions(fd uintptr) {
 	_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1)
-	for option, value := range map[int]int{unix.TCP_KEEPIDLE: 15, unix.TCP_KEEPINTVL: 15, unix.TCP_KEEPCNT: 9, unix.TCP_NODELAY: 1, unix.TCP_QUICKACK: 0, unix.TCP_INQ: 1} {
+	for option, value := range map[int]int{unix.TCP_KEEPIDLE: 15, unix.TCP_KEEPINTVL: 15, unix.TCP_KEEPCNT: 9, unix.TCP_NODELAY: 1, unix.TCP_QUICKACK: 0} {
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, option, value)
 	}
 }
@@ -57,6 +60,9 @@ type listener struct {
 	raw  syscall.RawConn
 	addr net.Addr
 	deferral
+
+	loops    []*loop // get the connections in turn
+	accepted uint
 
 	// onReadable and its results are fields so that a call does not allocate.
 	onReadable func(fd uintptr) bool
@@ -74,7 +80,8 @@ func (l *listener) Accept() (net.Conn, error) {
 	switch {
 	case err == nil && l.errno == 0:
 		l.countConnection()
-		return &accepted{fd: l.fd, peer: peerAddress{addressOf(&l.peer)}}, nil
+		l.accepted++
+		return newStream(l.fd, l.loops[l.accepted%uint(len(l.loops))], &peerAddress{addressOf(&l.peer)}), nil
 	case err == nil:
 		err = os.NewSyscallError("accept4", l.errno)
 	case !errors.Is(err, os.ErrDeadlineExceeded):

@@ -40,9 +40,12 @@ var startMonitor = sync.OnceValue(func() *monitor {
 	return m
 })
 
-// StartMonitor starts the goroutine that watches connections. Watch does it when it is first called,
-// which tests that count goroutines do not expect.
-func StartMonitor() { startMonitor() }
+// StartGoroutines starts the goroutines of this package, which never end. They otherwise start when they are
+// needed, which tests that count goroutines do not expect.
+func StartGoroutines() {
+	startMonitor()
+	_, _ = startLoops() // ListenHTTP tries again
+}
 
 // Watch calls w.Disconnected when the peer has closed the connection or, if only resets count, when
 // it has reset it. It reports whether Unwatch must be called. A connection can be watched once at a

@@ -18,8 +18,8 @@ var monitor struct {
 	running  bool
 }
 
-// StartMonitor does nothing: there is no goroutine.
-func StartMonitor() {}
+// StartGoroutines does nothing: there is none.
+func StartGoroutines() {}
 
 // Watch calls w.Disconnected when the peer has closed the connection. It reports whether Unwatch
 // must be called. Resets are not reported separately, and not if onlyResets is true.

@@ -25,6 +25,7 @@ type Pipe struct {
 
 	ends   [2]int
 	length int
+	task   *Task // that has filled it, or nil
 
 	// The arguments and results of onFill and onDrain, which are fields so that a call does not allocate.
 	limit           int
@@ -47,7 +48,7 @@ func (s *Conn) FillPipe(limit int64) *Pipe {
 	if p == nil {
 		return nil
 	}
-	p.limit = int(min(limit, pipeSize))
+	p.limit, p.task = int(min(limit, pipeSize)), s.Task()
 	if _ = s.Raw.Read(p.onFill); p.length == 0 {
 		p.Free()
 		return nil
@@ -80,7 +81,7 @@ func takePipe() *Pipe {
 func (p *Pipe) Free() {
 	pipes.Lock()
 	defer pipes.Unlock()
-	if p.Prefix = nil; p.length > 0 {
+	if p.Prefix, p.task = nil, nil; p.length > 0 {
 		p.close()
 		return
 	}
@@ -126,10 +127,14 @@ func (p *Pipe) Read(b []byte) (n int, err error) {
 }
 
 // Drain writes the content to s, without Prefix. It waits until the write deadline or, if wait is false,
-// returns ErrWouldBlock.
-func (p *Pipe) Drain(s *Conn, wait bool) error {
-	p.wait = wait
-	switch err := s.Raw.Write(p.onDrain); {
+// returns ErrWouldBlock. Only the goroutine that has filled the Pipe may call it.
+func (p *Pipe) Drain(s *Conn, wait bool) (err error) {
+	if p.wait = wait; p.task != nil && p.task == s.Task() {
+		err = s.stream.out.do(p.onDrain, p.task)
+	} else {
+		err = s.Raw.Write(p.onDrain)
+	}
+	switch {
 	case err != nil || p.length == 0:
 		return err
 	case p.errno == unix.EAGAIN:

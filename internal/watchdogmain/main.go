@@ -23,6 +23,7 @@ import (
 	"github.com/weir-run/weir/internal/buildinfo"
 	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/observe"
+	"github.com/weir-run/weir/internal/socket"
 	"github.com/weir-run/weir/watchdog"
 )
 
@@ -104,6 +105,9 @@ func run(version, commit string, defaultMode watchdog.Mode) error {
 			}
 		}
 		return err
+	}
+	if cfg.Mode == watchdog.ModeHTTP {
+		socket.ReserveProcessors()
 	}
 	w, err := watchdog.New(cfg)
 	if err != nil {

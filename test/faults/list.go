@@ -130,7 +130,7 @@ var faults = []fault{
 		"internal/proxy/request.go", "Header: req.Header.emptied(),", "Header: req.Header,",
 		"internal/gateway", "TestRequestsShareNothing"},
 	{"the end of a connection is noticed if it arrives with a request",
-		"internal/socket/io_linux.go", " && control.left == 0", "",
+		"internal/socket/side_linux.go", " && !s.irregular", "",
 		"internal/httpserver", "TestLaterRequests"},
 	{"a shutdown waits for the connections that the kernel has deferred",
 		"internal/socket/deferral_linux.go", "l.until.Add(grace)", "l.until.Add(0 * grace)",

@@ -1,0 +1,205 @@
+package socket
+
+import (
+	"fmt"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/weir-run/weir/internal/wait"
+)
+
+const (
+	// maxLoops limits the descriptors and threads on a large machine.
+	maxLoops = 8
+	// maxArrivals limits the new requests of a round, so that those in progress end while their memory is cached.
+	maxArrivals = 16
+	// A task that runs for stallTime has probably blocked. If that happens twice within cautionTime, all may do
+	// so, and for as long each gets a goroutine of its own.
+	stallTime, cautionTime = 10 * time.Millisecond, 200 * time.Millisecond
+)
+
+// loop waits for the sockets of its tasks, and runs one task after the other, like a worker of nginx. One
+// goroutine at a time drives it. If a task blocks, that goroutine stays with the task, and a new one takes over.
+type loop struct {
+	// These fields belong to the goroutine that drives the loop.
+	poller
+	round        []*Task // run before the next poll
+	arrivals     []*Task // were idle, and wait for a place in a round
+	next         int     // index in round
+	lastStall    time.Time
+	cautiousTill time.Time // zero if that has passed
+
+	running atomic.Pointer[Task] // whoever clears it drives the loop
+	runs    atomic.Uint64        // counts the changes of running
+
+	supervisor *time.Timer
+	supervised atomic.Bool // supervisor is set, or its function runs
+	runsBefore atomic.Uint64
+
+	mu      sync.Mutex
+	streams map[int32]*stream // by file descriptor
+	woken   []*Task
+	polling bool // a task that is added to woken must interrupt the poll
+}
+
+// loops are those of the process.
+var loops struct {
+	sync.Mutex
+	all      []*loop
+	reserved atomic.Int32 // processors of ReserveProcessors
+}
+
+// ReserveProcessors lets a loop under load keep its processor while it waits, which is faster. It raises GOMAXPROCS
+// by half the number of loops, so that some are left for other goroutines. Only a program's main function may
+// call it, before ListenHTTP.
+func ReserveProcessors() {
+	if n := loopCount(); loops.reserved.CompareAndSwap(0, int32(n)) {
+		runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + (n+1)/2)
+	}
+}
+
+func loopCount() int {
+	if n := loops.reserved.Load(); n > 0 {
+		return int(n)
+	}
+	return min(runtime.GOMAXPROCS(0), maxLoops)
+}
+
+// startLoops returns the loops, which never end.
+func startLoops() ([]*loop, error) {
+	loops.Lock()
+	defer loops.Unlock()
+	for len(loops.all) < loopCount() {
+		l, err := newLoop()
+		if err != nil {
+			return nil, fmt.Errorf("start an event loop: %w", err)
+		}
+		loops.all = append(loops.all, l)
+	}
+	return loops.all, nil
+}
+
+func newLoop() (*loop, error) {
+	l := &loop{streams: map[int32]*stream{}}
+	if err := l.open(); err != nil {
+		return nil, err
+	}
+	l.supervisor = time.AfterFunc(time.Hour, l.supervise)
+	l.supervisor.Stop()
+	go l.run()
+	return l, nil
+}
+
+// run drives the loop until a task blocks.
+func (l *loop) run() {
+	for driving := true; driving; {
+		for l.next == len(l.round) {
+			l.beginRound()
+		}
+		t := l.round[l.next]
+		l.round[l.next] = nil
+		l.next++
+		if !l.cautiousTill.IsZero() {
+			go func() { t.run().park(t) }()
+			continue
+		}
+		l.runs.Add(1)
+		l.running.Store(t)
+		if !l.supervised.Load() && !l.supervised.Swap(true) {
+			l.runsBefore.Store(0)
+			l.supervisor.Reset(stallTime)
+		}
+		awaited := t.run()
+		driving = l.running.CompareAndSwap(t, nil)
+		awaited.park(t)
+	}
+}
+
+// beginRound collects the tasks that can run. It may wait, and may find none.
+func (l *loop) beginRound() {
+	l.round, l.next = l.round[:0], 0
+	l.mu.Lock()
+	l.polling = len(l.woken)+len(l.arrivals) == 0
+	mayWait := l.polling
+	l.mu.Unlock()
+
+	events := l.poll(mayWait)
+
+	var streams [maxEvents]*stream
+	l.mu.Lock()
+	l.round, l.polling = append(l.round, l.woken...), false
+	clear(l.woken)
+	l.woken = l.woken[:0]
+	for i := range events {
+		streams[i] = l.streams[events[i].Fd]
+	}
+	l.mu.Unlock()
+	for i, s := range streams[:len(events)] {
+		if s != nil {
+			s.notify(events[i].Events, l)
+		}
+	}
+	n := min(len(l.arrivals), maxArrivals)
+	l.round = append(l.round, l.arrivals[:n]...)
+	l.arrivals = slices.Delete(l.arrivals, 0, n)
+	l.addWork(len(l.round), n)
+	if !l.cautiousTill.IsZero() && passed(l.cautiousTill) {
+		l.cautiousTill = time.Time{}
+	}
+}
+
+// wake makes the loop run t. Any goroutine may call it.
+func (l *loop) wake(t *Task) {
+	l.mu.Lock()
+	l.woken = append(l.woken, t)
+	polling := l.polling
+	l.polling = false
+	l.mu.Unlock()
+	if polling {
+		l.interrupt()
+	}
+}
+
+// supervise takes over the loop if the same task has run since its last call.
+func (l *loop) supervise() {
+	l.supervised.Store(false) // first, so that a task that starts from now on sets the timer
+	t, runs := l.running.Load(), l.runs.Load()
+	switch {
+	case t == nil:
+	case l.runsBefore.Swap(runs) == runs && l.running.CompareAndSwap(t, nil):
+		now := wait.Now()
+		if now.Sub(l.lastStall) < cautionTime {
+			l.cautiousTill = now.Add(cautionTime)
+		}
+		l.lastStall = now
+		l.run()
+	case !l.supervised.Swap(true):
+		l.supervisor.Reset(stallTime)
+	}
+}
+
+// watch changes the events of s that the loop reports from before to after. Either may be 0.
+func (l *loop) watch(s *stream, before, after uint32) error {
+	operation := unix.EPOLL_CTL_MOD
+	if before == 0 {
+		operation = unix.EPOLL_CTL_ADD
+		l.mu.Lock()
+		l.streams[int32(s.fd)] = s
+		l.mu.Unlock()
+	} else if after == 0 {
+		operation = unix.EPOLL_CTL_DEL
+	}
+	return l.control(operation, int(s.fd), after)
+}
+
+// forget is called before the descriptor of s is closed, which also removes it from the poller.
+func (l *loop) forget(s *stream) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.streams, int32(s.fd))
+}

@@ -1,0 +1,176 @@
+package socket
+
+import (
+	"net"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// side is the reading or the writing side of a stream, whose mutex guards it.
+type side struct {
+	stream *stream
+	parked *Task
+	events uint32 // of epoll, for this side
+
+	ready      bool // there was an event after the last attempt
+	drained    bool // the last attempt has left nothing
+	waitsFirst bool // while drained, an attempt is made only after an event
+	waiting    bool
+
+	// The timer is set only when an operation has to wait. Then armed is true, and expired is up to date.
+	armed, expired bool
+	deadline       time.Time
+	timer          *time.Timer
+}
+
+// The events of the two sides. After any other event than EPOLLIN and EPOLLOUT, a short read may leave something.
+const (
+	readEvents  = unix.EPOLLIN | unix.EPOLLRDHUP | unix.EPOLLPRI
+	writeEvents = unix.EPOLLOUT
+)
+
+// do calls attempt until it returns true, and waits for an event in between. t is the task that calls do, or nil
+// if that is unknown. attempt must not block.
+func (d *side) do(attempt func(fd uintptr) bool, t *Task) (err error) {
+	s := d.stream
+	s.mu.Lock()
+	if t != nil {
+		if t.turn++; t.turn > maxTurn {
+			d.ready = true
+			d.pause(t)
+		}
+	}
+	if d.waitsFirst && d.drained && !s.irregular {
+		err = d.wait(t)
+	} else {
+		err = d.err()
+	}
+	for err == nil {
+		if d.ready, d.drained = false, false; attempt(s.fd) {
+			break
+		}
+		err = d.wait(t)
+	}
+	s.mu.Unlock()
+	return err
+}
+
+// err returns why no operation is possible, or nil.
+func (d *side) err() error {
+	switch {
+	case d.stream.closed:
+		return net.ErrClosed
+	case d.expired, !d.armed && passed(d.deadline):
+		return os.ErrDeadlineExceeded
+	}
+	return nil
+}
+
+// wait returns when d is ready, or with an error.
+func (d *side) wait(t *Task) error {
+	s := d.stream
+	for !d.done() {
+		if s.watched&d.events == 0 {
+			if err := s.loop.watch(s, s.watched, s.watched|d.events); err != nil {
+				return err
+			}
+			s.watched |= d.events
+		}
+		if !d.armed {
+			d.arm()
+			continue
+		}
+		if d.waiting = true; t != nil {
+			d.pause(t)
+		} else {
+			s.task.WillBlock()
+			s.changed.Wait()
+		}
+		d.waiting = false
+	}
+	return d.err()
+}
+
+// done reports whether a wait is over.
+func (d *side) done() bool { return d.ready || d.expired || d.stream.closed }
+
+func (d *side) pause(t *Task) {
+	d.stream.mu.Unlock()
+	t.yield(d)
+	d.stream.mu.Lock()
+}
+
+// park makes t, which has paused, continue when its wait is over. It takes the mutex. d may be nil.
+func (d *side) park(t *Task) {
+	if d == nil {
+		return
+	}
+	d.stream.mu.Lock()
+	if d.parked = t; d.done() {
+		d.wake(nil)
+	}
+	d.stream.mu.Unlock()
+}
+
+// wake lets whoever waits continue. current is the loop that calls it, or nil.
+func (d *side) wake(current *loop) {
+	t := d.parked
+	switch d.parked = nil; {
+	case t == nil:
+		d.stream.changed.Broadcast()
+	case t.loop == current && d.waitsFirst:
+		current.arrivals = append(current.arrivals, t)
+	case t.loop == current:
+		current.round = append(current.round, t)
+	default:
+		t.loop.wake(t)
+	}
+}
+
+// setDeadline takes the mutex.
+func (d *side) setDeadline(deadline time.Time) error {
+	d.stream.mu.Lock()
+	defer d.stream.mu.Unlock()
+	if d.stream.closed {
+		return net.ErrClosed
+	}
+	if d.deadline, d.armed, d.expired = deadline, false, false; d.waiting {
+		d.arm()
+	}
+	return nil
+}
+
+func (d *side) arm() {
+	if d.armed = true; d.deadline.IsZero() {
+		d.stopTimer()
+		return
+	}
+	switch left := time.Until(d.deadline); {
+	case left <= 0:
+		d.expired = true
+		d.wake(nil)
+	case d.timer == nil:
+		d.timer = time.AfterFunc(left, d.checkDeadline)
+	default:
+		d.timer.Reset(left)
+	}
+}
+
+// checkDeadline takes the mutex. The deadline may have changed since the timer was set.
+func (d *side) checkDeadline() {
+	d.stream.mu.Lock()
+	defer d.stream.mu.Unlock()
+	if d.armed && !d.stream.closed {
+		d.arm()
+	}
+}
+
+func (d *side) stopTimer() {
+	if d.timer != nil {
+		d.timer.Stop()
+	}
+}
+
+func passed(deadline time.Time) bool { return !deadline.IsZero() && time.Until(deadline) <= 0 }

@@ -1,0 +1,225 @@
+package socket
+
+import (
+	"errors"
+	"io"
+	"net"
+	"os"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// stream is a connection that waits in a loop instead of Go's poller. The loop gets it only when an operation has
+// to wait, which a connection for a single request often does not. One goroutine may read and another one write
+// at the same time.
+type stream struct {
+	// task uses the stream, but may share it with other goroutines. reader is the same while only that task reads.
+	// Either may be nil.
+	task, reader *Task
+
+	mu        sync.Mutex // is held while fd is used, and guards the rest
+	fd        uintptr
+	loop      *loop
+	watched   uint32 // the events that the loop reports
+	closed    bool
+	irregular bool // the loop has reported an end, an error or urgent data
+	in, out   side
+	changed   sync.Cond // for goroutines that wait for a side
+
+	peer net.Addr
+}
+
+func newStream(fd uintptr, l *loop, peer net.Addr) *stream {
+	s := &stream{fd: fd, loop: l, peer: peer}
+	s.in, s.out, s.changed.L = side{stream: s, events: readEvents}, side{stream: s, events: writeEvents}, &s.mu
+	return s
+}
+
+// becomeStream takes the connection from Go's poller. That fails if no file descriptor is left.
+func (s *Conn) becomeStream(l *loop) bool {
+	fd, err := -1, error(nil)
+	if s.Raw.Control(func(own uintptr) { fd, err = unix.FcntlInt(own, unix.F_DUPFD_CLOEXEC, 0) }) != nil || err != nil {
+		return false
+	}
+	s.stream = newStream(uintptr(fd), l, s.RemoteAddr())
+	_ = s.Close()
+	s.Conn, s.Raw = s.stream, (*streamRaw)(s.stream)
+	return true
+}
+
+// Detach returns the connection for others to use, and as one of package net unless no file descriptor is left.
+// Call SetDeadline before, to remove the deadlines. s must not be used afterwards, and the caller may block.
+func (s *Conn) Detach() net.Conn {
+	st := s.stream
+	if st == nil {
+		return s.Conn
+	}
+	st.task.WillBlock()
+	st.reader = nil
+	fd, err := -1, error(nil)
+	if s.Raw.Control(func(own uintptr) { fd, err = unix.FcntlInt(own, unix.F_DUPFD_CLOEXEC, 0) }) != nil || err != nil {
+		return st
+	}
+	file := os.NewFile(uintptr(fd), "connection")
+	defer file.Close()
+	standard, err := net.FileConn(file)
+	if err != nil {
+		return st
+	}
+	st.moveTo(st.loop) // the copy would keep it in the poller
+	_ = st.Close()
+	return standard
+}
+
+// moveTo takes s out of its loop. l gets it when it next waits.
+func (s *stream) moveTo(l *loop) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.watched != 0 && !s.closed {
+		_ = s.loop.watch(s, s.watched, 0)
+		s.loop.forget(s)
+	}
+	s.loop, s.watched = l, 0
+}
+
+// notify is called by a loop with events of epoll. They may be those of an earlier user of the descriptor.
+func (s *stream) notify(events uint32, from *loop) {
+	s.mu.Lock()
+	if events&^(unix.EPOLLIN|unix.EPOLLOUT) != 0 {
+		s.irregular = true
+	}
+	if events&^writeEvents != 0 {
+		s.in.ready = true
+		s.in.wake(from)
+	}
+	if events&^readEvents != 0 {
+		s.out.ready = true
+		s.out.wake(from)
+	}
+	s.mu.Unlock()
+}
+
+func (s *stream) read(f func(fd uintptr) bool) error  { return s.in.do(f, s.reader) }
+func (s *stream) write(f func(fd uintptr) bool) error { return s.out.do(f, nil) }
+
+// noteRead is called during a read. s may be nil.
+func (s *stream) noteRead(short bool) {
+	if s != nil {
+		s.in.drained = short
+	}
+}
+
+// quiet is called during a read, and reports whether the loop would have noticed the end of the connection
+// before its current round, and has not. s may be nil.
+func (s *stream) quiet() bool {
+	return s != nil && s.reader != nil && s.watched&readEvents != 0 && !s.irregular
+}
+
+// Close implements net.Conn.
+func (s *stream) Close() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return net.ErrClosed
+	}
+	if s.closed = true; s.watched != 0 {
+		s.loop.forget(s)
+	}
+	_, _, _ = syscall.RawSyscall(unix.SYS_CLOSE, s.fd, 0, 0) // does not block: SO_LINGER has no time
+	for _, d := range [...]*side{&s.in, &s.out} {
+		d.stopTimer()
+		d.wake(nil)
+	}
+	return nil
+}
+
+// Read implements net.Conn.
+func (s *stream) Read(b []byte) (n int, err error) {
+	if len(b) == 0 {
+		return 0, nil
+	}
+	switch failed := s.in.do(func(fd uintptr) bool { n, err = read(fd, b); return err != syscall.EAGAIN }, nil); {
+	case failed != nil:
+		return 0, failed
+	case err != nil:
+		return 0, os.NewSyscallError("read", err)
+	case n == 0:
+		return 0, io.EOF
+	}
+	return n, nil
+}
+
+// Write implements net.Conn.
+func (s *stream) Write(b []byte) (total int, err error) {
+	for total < len(b) {
+		var n int
+		if failed := s.out.do(func(fd uintptr) bool { n, err = write(fd, b[total:]); return err != syscall.EAGAIN }, nil); failed != nil {
+			return total, failed
+		}
+		if err != nil {
+			return total, os.NewSyscallError("write", err)
+		}
+		total += n
+	}
+	return total, nil
+}
+
+// SetReadDeadline implements net.Conn.
+func (s *stream) SetReadDeadline(t time.Time) error { return s.in.setDeadline(t) }
+
+// SetWriteDeadline implements net.Conn.
+func (s *stream) SetWriteDeadline(t time.Time) error { return s.out.setDeadline(t) }
+
+// SetDeadline implements net.Conn.
+func (s *stream) SetDeadline(t time.Time) error {
+	return errors.Join(s.SetReadDeadline(t), s.SetWriteDeadline(t))
+}
+
+// RemoteAddr implements net.Conn.
+func (s *stream) RemoteAddr() net.Addr { return s.peer }
+
+// LocalAddr implements net.Conn, for TCP.
+func (s *stream) LocalAddr() net.Addr {
+	local := &net.TCPAddr{}
+	_ = (*streamRaw)(s).Control(func(fd uintptr) {
+		switch address, _ := unix.Getsockname(int(fd)); address := address.(type) {
+		case *unix.SockaddrInet4:
+			local.IP, local.Port = address.Addr[:], address.Port
+		case *unix.SockaddrInet6:
+			local.IP, local.Port = address.Addr[:], address.Port
+		}
+	})
+	return local
+}
+
+// CloseWrite is like that of net.TCPConn.
+func (s *stream) CloseWrite() error { return (*streamRaw)(s).Control(closeWrite) }
+
+// SetLinger makes Close reset the connection. It is like that of net.TCPConn for 0 seconds.
+func (s *stream) SetLinger(int) error {
+	return (*streamRaw)(s).Control(func(fd uintptr) {
+		_ = unix.SetsockoptLinger(int(fd), unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
+	})
+}
+
+// SyscallConn implements syscall.Conn.
+func (s *stream) SyscallConn() (syscall.RawConn, error) { return (*streamRaw)(s), nil }
+
+// streamRaw implements syscall.RawConn. The functions must neither block nor use the stream.
+type streamRaw stream
+
+func (r *streamRaw) Control(f func(fd uintptr)) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.closed {
+		return net.ErrClosed
+	}
+	f(r.fd)
+	return nil
+}
+
+func (r *streamRaw) Read(f func(fd uintptr) bool) error  { return (*stream)(r).read(f) }
+func (r *streamRaw) Write(f func(fd uintptr) bool) error { return (*stream)(r).write(f) }

@@ -1,0 +1,114 @@
+package socket
+
+import "iter"
+
+// Task is the goroutine of a connection of ListenHTTP. It is a coroutine that a loop resumes, so that it
+// waits for sockets without Go's scheduler. While it runs, the other tasks of its loop do not.
+//
+// A task may do all that a goroutine may, except keep its thread locked. Before it waits for anything but
+// a socket, it should call WillBlock. Otherwise its loop stands still for up to twice stallTime.
+type Task struct {
+	loop   *loop
+	main   func()
+	resume func() (awaited *side, alive bool) // nil before the start
+	yield  func(awaited *side) bool
+	turn   int // operations since it was resumed
+}
+
+// maxTurn is the number of operations after which a task that never has to wait lets the others run.
+const maxTurn = 8
+
+// Go calls f in a new goroutine, which is the Task of s if s comes from ListenHTTP. Call it at most once,
+// before s is used.
+func (s *Conn) Go(f func()) {
+	if s.stream == nil {
+		go f()
+		return
+	}
+	t := &Task{loop: s.stream.loop, main: f}
+	s.stream.task = t
+	t.loop.wake(t)
+}
+
+// Task returns the task of Go or UseIn, or nil.
+func (s *Conn) Task() *Task {
+	if s.stream == nil {
+		return nil
+	}
+	return s.stream.task
+}
+
+// WillBlock lets the loop continue without t, until t next waits for a socket. Any goroutine may call it,
+// and t may be nil.
+func (t *Task) WillBlock() {
+	if t != nil && t.loop.running.CompareAndSwap(t, nil) {
+		go t.loop.run()
+	}
+}
+
+// run runs t until it waits or ends. Afterwards, t must be parked at the result unless that is nil. The task
+// cannot do that itself, because it could then be resumed before it has paused.
+func (t *Task) run() *side {
+	if t.resume == nil { // not in Go, whose caller may have locked its thread
+		t.resume, _ = iter.Pull(func(yield func(*side) bool) {
+			t.yield = yield
+			growStack(0)
+			t.main()
+		})
+	}
+	t.turn = 0
+	awaited, _ := t.resume()
+	return awaited
+}
+
+// growStack gives a new goroutine the stack that a request needs. That is cheap while the stack is nearly empty.
+//
+//go:noinline
+func growStack(i int) byte {
+	var frame [4 << 10]byte
+	return frame[i]
+}
+
+// UseIn lets the task t use s, which does not come from ListenHTTP. Until UseIn(nil), only t may read from s.
+// No other goroutine may use s during the call.
+func (s *Conn) UseIn(t *Task) {
+	if s.stream == nil && (t == nil || !s.becomeStream(t.loop)) {
+		t.WillBlock()
+		return
+	}
+	if s.stream.task, s.stream.reader = t, t; t != nil && s.stream.loop != t.loop {
+		s.stream.moveTo(t.loop)
+	}
+}
+
+// Place is equal for a Task and a Conn if UseIn needs no system call.
+type Place struct{ loop *loop }
+
+// Place returns where t runs. t may be nil.
+func (t *Task) Place() Place {
+	if t == nil {
+		return Place{}
+	}
+	return Place{t.loop}
+}
+
+// Place returns where s waits.
+func (s *Conn) Place() Place {
+	if s.stream == nil {
+		return Place{}
+	}
+	return Place{s.stream.loop}
+}
+
+// AwaitBuffer is ReadBuffer(true) for the goroutine of Go, when data is unlikely to have arrived yet. No other
+// goroutine may use s.
+func (s *Conn) AwaitBuffer() (*Buffer, int, error) {
+	st := s.stream
+	if st == nil {
+		return s.ReadBuffer(true)
+	}
+	st.reader, st.in.waitsFirst = st.task, true
+	b, n, err := s.ReadBuffer(true)
+	st.reader, st.in.waitsFirst = nil, false
+	return b, n, err
+}
