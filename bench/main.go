@@ -27,6 +27,7 @@
 //   - The cases shapes, quota and chain run in a network namespace of their own. The load is wrk with one
 //     thread, for a second in each round, and the handler is an nginx. CPU includes the workers of nginx,
 //     and both proxies of a chain. Logs go to files. An error or a status other than 200 fails the case.
+//     A shape gets up to four times the rounds while its bound is within the confidence interval of its ratio.
 //   - In the other cases, the load generator and the handler behind the proxies are single threads with
 //     epoll, so that the measured programs get most of the CPU time. "direct" has no proxy.
 //   - In the cases latency, overload and async processing, loops of the lowest priority keep the processors

@@ -150,6 +150,12 @@ func quantile(values []float64, q float64) float64 {
 
 func median(values []float64) float64 { return quantile(values, 0.5) }
 
+// nearMedian reports whether x is within the 95 % confidence interval of the median of independent values.
+func nearMedian(x float64, values []float64) bool {
+	margin := min(0.5, 1/math.Sqrt(float64(len(values))))
+	return quantile(values, 0.5-margin) <= x && x <= quantile(values, 0.5+margin)
+}
+
 // formatMedian returns the median, with the quartiles in parentheses.
 func formatMedian(values []float64) string {
 	return fmt.Sprintf("%.2f (%.2f to %.2f)", median(values), quantile(values, 0.25), quantile(values, 0.75))

@@ -63,6 +63,17 @@ const (
 	minChain        = 0.85
 )
 
+// maxRoundsFactor limits the rounds of a shape that is close to its bound.
+const maxRoundsFactor = 4
+
+// bound is that of fwatchdog alone.
+func (sh shape) bound() float64 {
+	if sh.post > 0 {
+		return minPostShape
+	}
+	return minShape
+}
+
 // chainShapes are those to which minChain applies.
 var chainShapes = []string{"small", "post-1k"}
 
@@ -199,14 +210,15 @@ func (sh shape) check(ctx context.Context, to route) error {
 // comparison contains the samples of each route by round. The first route is ours, the others are its peers.
 type comparison [][]sample
 
-func (sh shape) compare(ctx context.Context, s settings, routes []route) (comparison, error) {
+// compare adds rounds while it is uncertain on which side of bound the ratio of requests/s is.
+func (sh shape) compare(ctx context.Context, s settings, routes []route, bound float64) (comparison, error) {
 	for _, to := range routes {
 		if err := sh.check(ctx, to); err != nil {
 			return nil, fmt.Errorf("%s, %s: %w", sh.name, to.name, err)
 		}
 	}
 	c := make(comparison, len(routes))
-	for round := range s.rounds {
+	for round := 0; round < s.rounds || round < maxRoundsFactor*s.rounds && nearMedian(bound, c.rates()); round++ {
 		for _, i := range order(round, len(routes)) {
 			x, err := sh.measure(ctx, s, routes[i])
 			if err != nil {
@@ -288,7 +300,11 @@ func compareProxies(ctx context.Context, s settings, r *report, cpu float64) (ra
 	}
 	rows := shapeTable(routes)
 	for _, sh := range s.shapes.selected() {
-		c, err := sh.compare(ctx, s, routes)
+		bound := sh.bound()
+		if cpu > 0 {
+			bound = 0
+		}
+		c, err := sh.compare(ctx, s, routes, bound)
 		if err != nil {
 			return nil, err
 		}
@@ -309,11 +325,7 @@ func proxyShapes(ctx context.Context, s settings, r *report) error {
 func requireShapes(r *report, measured []shape, rates [][]float64) {
 	var medians []float64
 	for i, sh := range measured {
-		bound := minShape
-		if sh.post > 0 {
-			bound = minPostShape
-		}
-		r.atLeast(sh.name+": requests/s ÷ the better peer's", rates[i], bound)
+		r.atLeast(sh.name+": requests/s ÷ the better peer's", rates[i], sh.bound())
 		medians = append(medians, median(rates[i]))
 	}
 	mean, _, _ := geometricMean(medians)
@@ -361,17 +373,19 @@ func chain(ctx context.Context, s settings, r *report) error {
 	routes[0].name = "weir with fwatchdog"
 	rows := shapeTable(routes)
 	for _, sh := range s.shapes.selected() {
-		s, bounded := s, slices.Contains(chainShapes, sh.name)
-		if !bounded && len(s.shapes) == 0 {
+		s, bound := s, 0.0
+		if slices.Contains(chainShapes, sh.name) {
+			bound = minChain
+		} else if len(s.shapes) == 0 {
 			s.rounds = (s.rounds + 2) / 3
 		}
-		c, err := sh.compare(ctx, s, routes)
+		c, err := sh.compare(ctx, s, routes, bound)
 		if err != nil {
 			return err
 		}
 		rows = append(rows, c.row(sh))
-		if bounded {
-			r.atLeast(sh.name+": requests/s ÷ those of two nginx", c.rates(), minChain)
+		if bound > 0 {
+			r.atLeast(sh.name+": requests/s ÷ those of two nginx", c.rates(), bound)
 		}
 	}
 	r.addTable(rows)

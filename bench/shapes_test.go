@@ -118,3 +118,12 @@ func TestMissingPrograms(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestNearMedian(t *testing.T) {
+	nine := []float64{0.9, 0.7, 0.8, 1.3, 0.95, 1, 0.85, 0.92, 1.1}
+	for x, want := range map[float64]bool{0: false, 0.75: false, 0.8: true, 0.92: true, 1.1: true, 1.2: false} {
+		if got := nearMedian(x, nine); got != want {
+			t.Errorf("%v: got %v", x, got)
+		}
+	}
+}
