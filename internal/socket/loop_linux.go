@@ -1,6 +1,7 @@
 package socket
 
 import (
+	"cmp"
 	"fmt"
 	"runtime"
 	"slices"
@@ -51,31 +52,28 @@ type loop struct {
 var loops struct {
 	sync.Mutex
 	all      []*loop
-	reserved atomic.Int32 // processors of ReserveProcessors
+	reserved int // the number of loops after ReserveProcessors, otherwise 0
 }
 
 // ReserveProcessors lets a loop under load keep its processor while it waits, which is faster. It raises GOMAXPROCS
 // by half the number of loops, so that some are left for other goroutines. Only a program's main function may
-// call it, before ListenHTTP.
+// call it, once, before ListenHTTP.
 func ReserveProcessors() {
-	if n := loopCount(); loops.reserved.CompareAndSwap(0, int32(n)) {
-		runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + (n+1)/2)
-	}
+	loops.Lock()
+	defer loops.Unlock()
+	loops.reserved = loopCount()
+	runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + (loops.reserved+1)/2)
 }
 
-func loopCount() int {
-	if n := loops.reserved.Load(); n > 0 {
-		return int(n)
-	}
-	return min(runtime.GOMAXPROCS(0), maxLoops)
-}
+// loopCount is called while loops is locked.
+func loopCount() int { return cmp.Or(loops.reserved, min(runtime.GOMAXPROCS(0), maxLoops)) }
 
 // startLoops returns the loops, which never end.
 func startLoops() ([]*loop, error) {
 	loops.Lock()
 	defer loops.Unlock()
 	for len(loops.all) < loopCount() {
-		l, err := newLoop()
+		l, err := newLoop(loops.reserved > 0)
 		if err != nil {
 			return nil, fmt.Errorf("start an event loop: %w", err)
 		}
@@ -84,8 +82,8 @@ func startLoops() ([]*loop, error) {
 	return loops.all, nil
 }
 
-func newLoop() (*loop, error) {
-	l := &loop{streams: map[int32]*stream{}}
+func newLoop(mayBeBusy bool) (*loop, error) {
+	l := &loop{poller: poller{mayBeBusy: mayBeBusy}, streams: map[int32]*stream{}}
 	if err := l.open(); err != nil {
 		return nil, err
 	}

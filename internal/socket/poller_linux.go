@@ -29,7 +29,8 @@ const (
 // wake another thread for each event. A busy poller therefore leaves Go's, and waits in the kernel without
 // giving up its processor.
 type poller struct {
-	epoll, wakeup int // wakeup is an eventfd
+	epoll, wakeup int  // wakeup is an eventfd
+	mayBeBusy     bool // other goroutines have processors of their own
 
 	work         int       // tasks that have run since counted
 	counted      time.Time // when work has last reached busyWork
@@ -76,7 +77,7 @@ func (p *poller) interrupt() {
 // addWork is called with the number of tasks that will run, and how many of them have got a new request.
 func (p *poller) addWork(tasks, requests int) {
 	p.yields = min(p.yields+yieldsPerRequest*requests, maxYields)
-	if p.work += tasks; p.work < busyWork || loops.reserved.Load() == 0 {
+	if p.work += tasks; p.work < busyWork || !p.mayBeBusy {
 		return
 	}
 	before := p.counted
