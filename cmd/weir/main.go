@@ -17,7 +17,7 @@ import (
 var version, commit = "dev", "unknown" // set by the linker
 
 func main() {
-	socket.ReserveProcessors()
+	socket.ReserveProcessors(os.Getenv("GOMAXPROCS") != "")
 	root := newRootCommand()
 	root.SetArgs(standardArguments(root, os.Args[1:]))
 	err := root.Execute()

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/weir-run/weir/internal/httpserver"
 	"github.com/weir-run/weir/internal/requestbody"
 )
 
@@ -73,6 +74,7 @@ func (s *sharedBody) finish() {
 	pending := s.pending
 	s.mu.Unlock()
 	if pending != nil && http.NewResponseController(s.request.w).SetReadDeadline(time.Unix(1, 0)) == nil {
+		httpserver.WillBlock(s.request.w)
 		<-pending
 	}
 }

@@ -52,17 +52,22 @@ type loop struct {
 var loops struct {
 	sync.Mutex
 	all      []*loop
-	reserved int // the number of loops after ReserveProcessors, otherwise 0
+	reserved int // processors that ReserveProcessors has given to loops
 }
 
-// ReserveProcessors lets a loop under load keep its processor while it waits, which is faster. It raises GOMAXPROCS
-// by half the number of loops, so that some are left for other goroutines. Only a program's main function may
-// call it, once, before ListenHTTP.
-func ReserveProcessors() {
+// ReserveProcessors lets a loop under load keep its processor while it waits, which is faster. A third of the
+// processors is left for other goroutines. They are added to GOMAXPROCS, unless the user has set it. Only a
+// program's main function may call ReserveProcessors, once, before ListenHTTP.
+func ReserveProcessors(setByUser bool) {
 	loops.Lock()
 	defer loops.Unlock()
+	processors := runtime.GOMAXPROCS(0)
+	if setByUser {
+		loops.reserved = min(processors*2/3, maxLoops)
+		return
+	}
 	loops.reserved = loopCount()
-	runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + (loops.reserved+1)/2)
+	runtime.GOMAXPROCS(processors + (loops.reserved+1)/2)
 }
 
 // loopCount is called while loops is locked.

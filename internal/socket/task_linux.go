@@ -6,7 +6,7 @@ import "iter"
 // waits for sockets without Go's scheduler. While it runs, the other tasks of its loop do not.
 //
 // A task may do all that a goroutine may, except keep its thread locked. Before it waits for anything but
-// a socket, it should call WillBlock. Otherwise its loop stands still for up to twice stallTime.
+// a socket, it should call WillBlock. Otherwise its loop stands still meanwhile, each time for up to twice stallTime.
 type Task struct {
 	loop   *loop
 	main   func()
@@ -70,7 +70,7 @@ func growStack(i int) byte {
 }
 
 // UseIn lets the task t use s, which does not come from ListenHTTP. Until UseIn(nil), only t may read from s.
-// No other goroutine may use s during the call.
+// No other goroutine may use s during the call. If s changes its Place, it may lose its deadlines.
 func (s *Conn) UseIn(t *Task) {
 	if s.stream == nil && (t == nil || !s.becomeStream(t.loop)) {
 		t.WillBlock()

@@ -16,7 +16,7 @@ func (*stream) noteRead(bool)                  {}
 func (*stream) quiet() bool                    { return false }
 
 // ReserveProcessors does nothing.
-func ReserveProcessors() {}
+func ReserveProcessors(bool) {}
 
 // Go calls f in a new goroutine.
 func (*Conn) Go(f func()) { go f() }

@@ -107,7 +107,7 @@ func run(version, commit string, defaultMode watchdog.Mode) error {
 		return err
 	}
 	if cfg.Mode == watchdog.ModeHTTP {
-		socket.ReserveProcessors()
+		socket.ReserveProcessors(os.Getenv("GOMAXPROCS") != "")
 	}
 	w, err := watchdog.New(cfg)
 	if err != nil {

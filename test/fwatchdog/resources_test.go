@@ -396,7 +396,8 @@ func TestFileDescriptorsRunOut(t *testing.T) {
 		t.Parallel()
 		w := startCommand(t, exec.Command("sh", "-c", `ulimit -n 128; exec "$0"`, fwatchdogPath(t)), "mode=http", "fprocess="+child(t, "hog")).ready()
 		var idle []*conn
-		for range 106 { // it has some 15 open, and 90 % are 115
+		open, _ := os.ReadDir(fmt.Sprintf("/proc/%d/fd", w.Pid()))
+		for range 121 - len(open) { // 90 % are 115
 			idle = append(idle, w.send(""))
 		}
 		w.wantExhausted("fds")

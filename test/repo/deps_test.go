@@ -63,7 +63,7 @@ var layers = map[string]struct {
 	"internal/socket":                    {-1, nil},
 	"internal/spelling":                  {-2, nil},
 	"internal/suggest":                   {-1, nil},
-	"internal/wait":                      {-1, nil},
+	"internal/wait":                      {-2, nil},
 	"internal/settings":                  {0, []string{"github.com/kelseyhightower/envconfig"}},
 }
 
