@@ -65,7 +65,7 @@ func (t *Task) run() *side {
 //
 //go:noinline
 func growStack(i int) byte {
-	var frame [4 << 10]byte
+	var frame [3 << 9]byte // exceeds the first 2 KiB, and fits into 4
 	return frame[i]
 }
 
