@@ -21,7 +21,7 @@ const (
 	maxArrivals = 16
 	// A task that runs for stallTime has probably blocked. If that happens twice within cautionTime, all may do
 	// so, and for as long each gets a goroutine of its own.
-	stallTime, cautionTime = 10 * time.Millisecond, 200 * time.Millisecond
+	stallTime, cautionTime = 25 * time.Millisecond, 500 * time.Millisecond
 )
 
 // loop waits for the sockets of its tasks, and runs one task after the other, like a worker of nginx. One
@@ -114,7 +114,6 @@ func (l *loop) run() {
 		l.runs.Add(1)
 		l.running.Store(t)
 		if !l.supervised.Load() && !l.supervised.Swap(true) {
-			l.runsBefore.Store(0)
 			l.supervisor.Reset(stallTime)
 		}
 		awaited := t.run()
@@ -172,16 +171,15 @@ func (l *loop) wake(t *Task) {
 func (l *loop) supervise() {
 	l.supervised.Store(false) // first, so that a task that starts from now on sets the timer
 	t, runs := l.running.Load(), l.runs.Load()
-	switch {
-	case t == nil:
-	case l.runsBefore.Swap(runs) == runs && l.running.CompareAndSwap(t, nil):
+	switch progress := l.runsBefore.Swap(runs) != runs; {
+	case !progress && t != nil && l.running.CompareAndSwap(t, nil):
 		now := wait.Now()
 		if now.Sub(l.lastStall) < cautionTime {
 			l.cautiousTill = now.Add(cautionTime)
 		}
 		l.lastStall = now
 		l.run()
-	case !l.supervised.Swap(true):
+	case (progress || t != nil) && !l.supervised.Swap(true): // the loop would wake a thread by setting the timer
 		l.supervisor.Reset(stallTime)
 	}
 }
