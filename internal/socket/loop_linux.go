@@ -18,7 +18,7 @@ const (
 	// maxLoops limits the descriptors and threads on a large machine.
 	maxLoops = 8
 	// maxArrivals limits the new requests of a round, so that those in progress end while their memory is cached.
-	maxArrivals = 16
+	maxArrivals = 8
 	// A task that runs for stallTime has probably blocked. If that happens twice within cautionTime, all may do
 	// so, and for as long each gets a goroutine of its own.
 	stallTime, cautionTime = 25 * time.Millisecond, 500 * time.Millisecond

@@ -19,7 +19,7 @@ const (
 	busyWork, busyTime = 32, 10 * time.Millisecond
 	// Before a busy poller sleeps, it lets other threads run, at most maxYields times. Each takes about a microsecond
 	// if there is none, so each request on an open connection pays for only yieldsPerRequest.
-	maxYields, yieldsPerRequest = 12, 8
+	maxYields, yieldsPerRequest = 64, 8
 	// A thread that computes for long keeps the processor after a yield, while an event would have interrupted
 	// it. Then there are no yields for a while.
 	longYield, yieldPause = 2 * time.Millisecond, 50 * time.Millisecond
