@@ -309,7 +309,10 @@ func TestBusyOnlyUnderLoad(t *testing.T) {
 	}
 	for range 3 {
 		await(t, "the loop is busy", func() bool {
-			for range 2 * busyWork {
+			for range 3 {
+				for range busyWork {
+					l.wake(&Task{loop: l, main: func() {}})
+				}
 				ping(t, echo)
 			}
 			return isBusy()

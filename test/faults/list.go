@@ -38,7 +38,7 @@ var faults = []fault{
 		"watchdog/response.go", "delete(h, contract.HeaderReject)", "",
 		"watchdog", "TestHandlerCannotSetWatchdogHeaders"},
 	{"jwt_auth requires a token",
-		"watchdog/chain.go", "function = authenticated", "_ = authenticated",
+		"watchdog/chain.go", "authenticated.ServeHTTP(rw, r)", "_ = authenticated; w.admit(rw, r)",
 		"watchdog", "TestAuthenticate"},
 	{"a client cannot set Http_Proxy",
 		"internal/fork/environ.go", "{proxy, method,", "{method,",
