@@ -19,8 +19,8 @@ const (
 	maxLoops = 8
 	// maxArrivals limits the new requests of a round, so that those in progress end while their memory is cached.
 	maxArrivals = 8
-	// A task that runs for stallTime has probably blocked. If that happens twice within cautionTime, all may do
-	// so, and for as long each gets a goroutine of its own.
+	// A task that runs for stallTime has probably blocked. If that happens twice within cautionTime, others
+	// probably block too, so the loop runs each task in a separate goroutine for the next cautionTime.
 	stallTime, cautionTime = 25 * time.Millisecond, 500 * time.Millisecond
 )
 
@@ -30,13 +30,13 @@ type loop struct {
 	// These fields belong to the goroutine that drives the loop.
 	poller
 	round        []*Task // run before the next poll
-	arrivals     []*Task // were idle, and wait for a place in a round
+	arrivals     []*Task // have a new request, and wait for a later round
 	next         int     // index in round
 	lastStall    time.Time
 	cautiousTill time.Time // zero if that has passed
 
 	running atomic.Pointer[Task] // whoever clears it drives the loop
-	runs    atomic.Uint64        // counts the changes of running
+	runs    atomic.Uint64        // how often a task was started or resumed
 
 	supervisor *time.Timer
 	supervised atomic.Bool // supervisor is set, or its function runs
@@ -55,9 +55,9 @@ var loops struct {
 	reserved int // processors that ReserveProcessors has given to loops
 }
 
-// ReserveProcessors lets a loop under load keep its processor while it waits, which is faster. A third of the
-// processors is left for other goroutines. They are added to GOMAXPROCS, unless the user has set it. Only a
-// program's main function may call ReserveProcessors, once, before ListenHTTP.
+// ReserveProcessors lets a loop under load keep its processor while it waits, which is faster. Other goroutines
+// then need processors of their own, so it raises GOMAXPROCS. If the user has set GOMAXPROCS, it limits the loops
+// to two thirds of that instead. Only a program's main function may call it, once, before ListenHTTP.
 func ReserveProcessors(setByUser bool) {
 	loops.Lock()
 	defer loops.Unlock()

@@ -18,7 +18,7 @@ const (
 	// A poller is busy once busyWork tasks have run within busyTime, and until they take twice as long.
 	busyWork, busyTime = 32, 10 * time.Millisecond
 	// Before a busy poller sleeps, it lets other threads run, at most maxYields times. Each takes about a microsecond
-	// if there is none, so each request on an open connection pays for only yieldsPerRequest.
+	// if there is none, so the average for each request on an open connection is limited to yieldsPerRequest.
 	maxYields, yieldsPerRequest = 64, 8
 	// A thread that computes for long keeps the processor after a yield, while an event would have interrupted
 	// it. Then there are no yields for a while.
@@ -35,7 +35,7 @@ type poller struct {
 	work         int       // tasks that have run since counted
 	counted      time.Time // when work has last reached busyWork
 	noYieldUntil time.Time
-	yields       int // that the work has earned
+	yields       int // how many are still allowed
 
 	file       *os.File // a copy of epoll in Go's poller; nil while busy
 	raw        syscall.RawConn
@@ -128,6 +128,7 @@ func (p *poller) yield() bool {
 	return p.n > 0
 }
 
+// joinGo makes the poller wait through Go's poller.
 func (p *poller) joinGo() error {
 	fd, err := unix.FcntlInt(uintptr(p.epoll), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
