@@ -12,11 +12,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// nextPort starts at a different port in each process. All ports are below the kernel's
-// ephemeral range, so that outgoing connections do not use them.
+// nextPort starts at a different port in each process.
 var nextPort atomic.Uint32
 
-const firstPort, lastPort = 10000, 32000
+// Neither outgoing connections nor weir's replicas, builds and Services use these ports. They know
+// nothing of the reservations.
+const firstPort, lastPort = 6100, 8000
 
 // FreePort returns a TCP port that no program uses. No other call returns it until the test ends,
 // even in other processes: a Unix socket with the port in its abstract name reserves it.
