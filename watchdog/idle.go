@@ -86,17 +86,21 @@ const (
 // the clients have closed their connections.
 func (w *Watchdog) releaseAfterLoad(ctx context.Context) {
 	released, due, goroutines := time.Time{}, allocatedBytes()+loadGarbage, 0
-	for wait.For(ctx, restTime) == nil {
+	for collected := false; wait.For(ctx, restTime) == nil; {
 		start := w.limiter.Stats().LastStart
 		if time.Since(start) < restTime || w.resources.Dormant.Load() {
 			continue
 		}
 		total, running := allocatedBytes(), runtime.NumGoroutine()
-		if start.After(released) && total >= due || goroutines-running >= trimGoroutines {
+		collect := start.After(released) && total >= due || goroutines-running >= trimGoroutines
+		if collect {
 			released, due, goroutines = time.Now(), total+loadGarbage, running
 			w.releaseHeap()
+		}
+		if collect || collected { // again for the pages that the aftermath has mapped
 			releaseStartupMemory()
 		}
+		collected = collect
 	}
 }
 
