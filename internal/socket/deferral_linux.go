@@ -57,7 +57,7 @@ func (l *listener) setDeferring(on bool) {
 	if l.deferring = on; !on {
 		seconds, l.until = 0, time.Now()
 	}
-	_ = l.raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_DEFER_ACCEPT, seconds) })
+	_ = (*streamRaw)(l.stream).Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_DEFER_ACCEPT, seconds) })
 }
 
 // Interrupt makes Accept fail as soon as all deferred connections have had grace to send their requests.
@@ -70,5 +70,5 @@ func (l *listener) Interrupt(grace time.Duration) {
 	if !l.until.IsZero() {
 		deadline = l.until.Add(grace)
 	}
-	_ = l.SetDeadline(deadline)
+	_ = l.stream.SetReadDeadline(deadline)
 }

@@ -3,7 +3,6 @@ package socket
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"net"
 	"net/netip"
 	"os"
@@ -32,19 +31,30 @@ func ListenHTTP(address string) (net.Listener, error) {
 		return nil, err
 	}
 	defer standard.Close()
-	file, err := standard.(*net.TCPListener).File() // only a file lets others wait for connections
+	raw, _ := standard.(*net.TCPListener).SyscallConn() // fails only for nil
+	fd, err := duplicate(raw)
 	if err != nil {
-		return nil, err
+		return nil, &net.OpError{Op: "listen", Net: "tcp", Addr: standard.Addr(), Err: err}
 	}
-	l := &listener{File: file, addr: standard.Addr(), loops: loops}
+	setInheritedOptions(fd)
+	l := &listener{stream: newStream(fd, loops[0], nil), addr: standard.Addr(), loops: loops}
 	l.onReadable = l.tryAccept
-	if l.raw, err = file.SyscallConn(); err == nil {
-		err = l.raw.Control(setInheritedOptions)
-	}
-	if err != nil {
-		return nil, errors.Join(err, file.Close())
-	}
 	return l, nil
+}
+
+// WithAcceptor calls accept, the only caller of Accept, and waits for it. If l comes from ListenHTTP, accept runs as
+// a task, so that a loop under load gets its connections without another thread. Otherwise its argument is nil.
+func WithAcceptor(l net.Listener, accept func(*Task) error) error {
+	own, ok := l.(*listener)
+	if !ok {
+		return accept(nil)
+	}
+	result := make(chan error, 1)
+	t := &Task{loop: own.stream.loop}
+	t.main = func() { result <- accept(t) }
+	own.stream.task, own.stream.reader = t, t
+	t.loop.wake(t)
+	return <-result
 }
 
 // setInheritedOptions sets once what package net sets for each connection, and what ListenHTTP needs.
@@ -56,9 +66,8 @@ func setInheritedOptions(fd uintptr) {
 }
 
 type listener struct {
-	*os.File
-	raw  syscall.RawConn
-	addr net.Addr
+	stream *stream
+	addr   net.Addr
 	deferral
 
 	loops    []*loop // get the connections in turn
@@ -66,34 +75,38 @@ type listener struct {
 
 	// onReadable and its results are fields so that a call does not allocate.
 	onReadable func(fd uintptr) bool
-	fd         uintptr
-	peer       unix.RawSockaddrAny
+	client     uintptr
+	from       unix.RawSockaddrAny
 	errno      syscall.Errno
 }
 
 // Addr implements net.Listener.
 func (l *listener) Addr() net.Addr { return l.addr }
 
+// Close implements net.Listener.
+func (l *listener) Close() error { return l.stream.Close() }
+
+// SyscallConn implements syscall.Conn.
+func (l *listener) SyscallConn() (syscall.RawConn, error) { return l.stream.SyscallConn() }
+
 // Accept implements net.Listener.
 func (l *listener) Accept() (net.Conn, error) {
-	err := l.raw.Read(l.onReadable)
-	switch {
-	case err == nil && l.errno == 0:
-		l.countConnection()
-		l.accepted++
-		return newStream(l.fd, l.loops[l.accepted%uint(len(l.loops))], &peerAddress{addressOf(&l.peer)}), nil
-	case err == nil:
+	err := l.stream.read(l.onReadable)
+	if err == nil && l.errno != 0 {
 		err = os.NewSyscallError("accept4", l.errno)
-	case !errors.Is(err, os.ErrDeadlineExceeded):
-		err = net.ErrClosed
 	}
-	return nil, &net.OpError{Op: "accept", Net: "tcp", Addr: l.addr, Err: err}
+	if err != nil {
+		return nil, &net.OpError{Op: "accept", Net: "tcp", Addr: l.addr, Err: err}
+	}
+	l.countConnection()
+	l.accepted++
+	return newStream(l.client, l.loops[l.accepted%uint(len(l.loops))], &peerAddress{addressOf(&l.from)}), nil
 }
 
 func (l *listener) tryAccept(fd uintptr) bool {
 	for {
 		size := uint32(unix.SizeofSockaddrAny)
-		l.fd, _, l.errno = syscall.RawSyscall6(unix.SYS_ACCEPT4, fd, uintptr(unsafe.Pointer(&l.peer)),
+		l.client, _, l.errno = syscall.RawSyscall6(unix.SYS_ACCEPT4, fd, uintptr(unsafe.Pointer(&l.from)),
 			uintptr(unsafe.Pointer(&size)), unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0, 0)
 		if l.errno != unix.EINTR && l.errno != unix.ECONNABORTED {
 			return l.errno != unix.EAGAIN

@@ -122,3 +122,42 @@ func TestDetach(t *testing.T) {
 		t.Errorf("got %q, %v", got, err)
 	}
 }
+
+// TestAcceptor: a task gets all of more connections than a turn, and ends when the listener is closed.
+func TestAcceptor(t *testing.T) {
+	l, err := socket.ListenHTTP("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	const clients = 50
+	for range clients {
+		c, err := net.Dial("tcp", l.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+	}
+	accepted := 0
+	err = socket.WithAcceptor(l, func(task *socket.Task) error {
+		if task == nil {
+			t.Error("the acceptor is no task")
+		}
+		for {
+			c, err := l.Accept()
+			if err != nil {
+				return err
+			}
+			c.Close()
+			if accepted++; accepted == clients {
+				go l.Close()
+			}
+		}
+	})
+	if accepted != clients || !errors.Is(err, net.ErrClosed) {
+		t.Errorf("%d connections, then %v", accepted, err)
+	}
+	if c, err := net.Dial("tcp", l.Addr().String()); err == nil {
+		c.Close()
+		t.Error("the port is still open")
+	}
+}

@@ -43,7 +43,7 @@ type loop struct {
 	runsBefore atomic.Uint64
 
 	mu      sync.Mutex
-	streams map[int32]*stream // by file descriptor
+	streams []*stream // by file descriptor; may have nil
 	woken   []*Task
 	polling bool // a task that is added to woken must interrupt the poll
 }
@@ -88,7 +88,7 @@ func startLoops() ([]*loop, error) {
 }
 
 func newLoop(mayBeBusy bool) (*loop, error) {
-	l := &loop{poller: poller{mayBeBusy: mayBeBusy}, streams: map[int32]*stream{}}
+	l := &loop{poller: poller{mayBeBusy: mayBeBusy}}
 	if err := l.open(); err != nil {
 		return nil, err
 	}
@@ -138,7 +138,9 @@ func (l *loop) beginRound() {
 	clear(l.woken)
 	l.woken = l.woken[:0]
 	for i := range events {
-		streams[i] = l.streams[events[i].Fd]
+		if fd := int(events[i].Fd); fd < len(l.streams) {
+			streams[i] = l.streams[fd]
+		}
 	}
 	l.mu.Unlock()
 	for i, s := range streams[:len(events)] {
@@ -147,7 +149,10 @@ func (l *loop) beginRound() {
 		}
 	}
 	n := min(len(l.arrivals), maxArrivals)
-	l.round = append(l.round, l.arrivals[:n]...)
+	for _, t := range l.arrivals[:n] {
+		t.polled = len(events) < maxEvents
+	}
+	l.round = slices.Insert(l.round, 0, l.arrivals[:n]...) // first, while the poll is recent; see stream.silent
 	l.arrivals = slices.Delete(l.arrivals, 0, n)
 	l.addWork(len(l.round), n)
 	if !l.cautiousTill.IsZero() && passed(l.cautiousTill) {
@@ -190,7 +195,8 @@ func (l *loop) watch(s *stream, before, after uint32) error {
 	if before == 0 {
 		operation = unix.EPOLL_CTL_ADD
 		l.mu.Lock()
-		l.streams[int32(s.fd)] = s
+		l.streams = append(l.streams, make([]*stream, max(0, int(s.fd)+1-len(l.streams)))...)
+		l.streams[s.fd] = s
 		l.mu.Unlock()
 	} else if after == 0 {
 		operation = unix.EPOLL_CTL_DEL
@@ -202,5 +208,5 @@ func (l *loop) watch(s *stream, before, after uint32) error {
 func (l *loop) forget(s *stream) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.streams, int32(s.fd))
+	l.streams[s.fd] = nil
 }

@@ -7,5 +7,8 @@ import "net"
 // ListenHTTP is net.Listen for TCP.
 func ListenHTTP(address string) (net.Listener, error) { return net.Listen("tcp", address) }
 
+// WithAcceptor calls accept with nil.
+func WithAcceptor(_ net.Listener, accept func(*Task) error) error { return accept(nil) }
+
 // acknowledge does nothing: only Linux has TCP_QUICKACK.
 func acknowledge(uintptr) {}

@@ -16,6 +16,7 @@ type side struct {
 
 	ready      bool // there was an event after the last attempt
 	drained    bool // the last attempt has left nothing
+	unchanged  bool // at the start of the current attempt, it was drained and not ready
 	waitsFirst bool // while drained, an attempt is made only after an event
 	waiting    bool
 
@@ -48,6 +49,7 @@ func (d *side) do(attempt func(fd uintptr) bool, t *Task) (err error) {
 		err = d.err()
 	}
 	for err == nil {
+		d.unchanged = d.drained && !d.ready
 		if d.ready, d.drained = false, false; attempt(s.fd) {
 			break
 		}

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stream is a connection that waits in a loop instead of Go's poller. The loop gets it only when an operation has
+// stream is a socket that waits in a loop instead of Go's poller. The loop gets it only when an operation has
 // to wait, which a connection for a single request often does not. One goroutine may read and another one write
 // at the same time.
 type stream struct {
@@ -38,13 +38,22 @@ func newStream(fd uintptr, l *loop, peer net.Addr) *stream {
 	return s
 }
 
+// duplicate returns another descriptor of a socket, which no poller has.
+func duplicate(raw syscall.RawConn) (uintptr, error) {
+	fd, err := -1, error(nil)
+	if closed := raw.Control(func(own uintptr) { fd, err = unix.FcntlInt(own, unix.F_DUPFD_CLOEXEC, 0) }); closed != nil {
+		return 0, closed
+	}
+	return uintptr(fd), os.NewSyscallError("fcntl", err)
+}
+
 // becomeStream takes the connection from Go's poller. That fails if no file descriptor is left.
 func (s *Conn) becomeStream(l *loop) bool {
-	fd, err := -1, error(nil)
-	if s.Raw.Control(func(own uintptr) { fd, err = unix.FcntlInt(own, unix.F_DUPFD_CLOEXEC, 0) }) != nil || err != nil {
+	fd, err := duplicate(s.Raw)
+	if err != nil {
 		return false
 	}
-	s.stream = newStream(uintptr(fd), l, s.RemoteAddr())
+	s.stream = newStream(fd, l, s.RemoteAddr())
 	_ = s.Close()
 	s.Conn, s.Raw = s.stream, (*streamRaw)(s.stream)
 	return true
@@ -59,11 +68,11 @@ func (s *Conn) Detach() net.Conn {
 	}
 	st.task.WillBlock()
 	st.reader = nil
-	fd, err := -1, error(nil)
-	if s.Raw.Control(func(own uintptr) { fd, err = unix.FcntlInt(own, unix.F_DUPFD_CLOEXEC, 0) }) != nil || err != nil {
+	fd, err := duplicate(s.Raw)
+	if err != nil {
 		return st
 	}
-	file := os.NewFile(uintptr(fd), "connection")
+	file := os.NewFile(fd, "connection")
 	defer file.Close()
 	standard, err := net.FileConn(file)
 	if err != nil {
@@ -112,10 +121,11 @@ func (s *stream) noteRead(short bool) {
 	}
 }
 
-// quiet is called during a read, and reports whether the loop would have noticed the end of the connection
-// before its current round, and has not. s may be nil.
-func (s *stream) quiet() bool {
-	return s != nil && s.reader != nil && s.watched&readEvents != 0 && !s.irregular
+// silent is called during a read. It reports whether the loop has just found nothing to read, in the poll that has
+// started the reader's request. s may be nil.
+func (s *stream) silent() bool {
+	return s != nil && s.reader != nil && s.reader.polled && s.loop.running.Load() == s.reader &&
+		s.in.unchanged && s.watched&readEvents != 0 && !s.irregular
 }
 
 // Close implements net.Conn.

@@ -12,7 +12,8 @@ type Task struct {
 	main   func()
 	resume func() (awaited *side, alive bool) // nil before the start
 	yield  func(awaited *side) bool
-	turn   int // operations since it was resumed
+	turn   int  // operations since it was resumed
+	polled bool // it was resumed for a new request, and the loop has collected all events since that arrived
 }
 
 // maxTurn is the number of operations after which a task that never has to wait lets the others run.
@@ -58,6 +59,7 @@ func (t *Task) run() *side {
 	}
 	t.turn = 0
 	awaited, _ := t.resume()
+	t.polled = false
 	return awaited
 }
 

@@ -13,7 +13,7 @@ type stream struct{ net.Conn }
 func (*stream) read(func(uintptr) bool) error  { return net.ErrClosed }
 func (*stream) write(func(uintptr) bool) error { return net.ErrClosed }
 func (*stream) noteRead(bool)                  {}
-func (*stream) quiet() bool                    { return false }
+func (*stream) silent() bool                   { return false }
 
 // ReserveProcessors does nothing.
 func ReserveProcessors(bool) {}
