@@ -221,8 +221,7 @@ func (inv *invocation) attempt() (err error) {
 		err = inv.checkLimiterResponse(err)
 	}
 	inv.maybeHandled = false
-	var failed *proxy.AttemptError
-	if errors.As(err, &failed) {
+	if failed, ok := errors.AsType[*proxy.AttemptError](err); ok {
 		result, inv.maybeHandled = inv.resultOf(failed), maybeHandled(failed)
 		if failed.Stage == proxy.NotSent {
 			inv.attempts--
