@@ -42,6 +42,9 @@ func ListenHTTP(address string) (net.Listener, error) {
 	return l, nil
 }
 
+// acceptorBonus lets one task accept enough connections for all loops, also while its own has long rounds.
+const acceptorBonus = (maxLoops - 1) * maxTurn
+
 // WithAcceptor calls accept, the only caller of Accept, and waits for it. If l comes from ListenHTTP, accept runs as
 // a task, so that a loop under load gets its connections without another thread. Otherwise its argument is nil.
 func WithAcceptor(l net.Listener, accept func(*Task) error) error {
@@ -50,7 +53,7 @@ func WithAcceptor(l net.Listener, accept func(*Task) error) error {
 		return accept(nil)
 	}
 	result := make(chan error, 1)
-	t := &Task{loop: own.stream.loop}
+	t := &Task{loop: own.stream.loop, bonus: acceptorBonus}
 	t.main = func() { result <- accept(t) }
 	own.stream.task, own.stream.reader = t, t
 	t.loop.wake(t)

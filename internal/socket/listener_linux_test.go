@@ -129,7 +129,7 @@ func TestAcceptor(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const clients = 50
+	const clients = 100
 	for range clients {
 		c, err := net.Dial("tcp", l.Addr().String())
 		if err != nil {

@@ -19,6 +19,8 @@ const (
 	maxLoops = 8
 	// maxArrivals limits the new requests of a round, so that those in progress end while their memory is cached.
 	maxArrivals = 8
+	// recentPoll is how long the result of a poll replaces the check of an idle connection.
+	recentPoll = 200 * time.Microsecond
 	// A task that runs for stallTime has probably blocked. If that happens twice within cautionTime, others
 	// probably block too, so the loop runs each task in a separate goroutine for the next cautionTime.
 	stallTime, cautionTime = 25 * time.Millisecond, 500 * time.Millisecond
@@ -27,6 +29,8 @@ const (
 // loop waits for the sockets of its tasks, and runs one task after the other, like a worker of nginx. One
 // goroutine at a time drives it. If a task blocks, that goroutine stays with the task, and a new one takes over.
 type loop struct {
+	recent time.Duration // recentPoll, except in tests
+
 	// These fields belong to the goroutine that drives the loop.
 	poller
 	round        []*Task // run before the next poll
@@ -88,7 +92,7 @@ func startLoops() ([]*loop, error) {
 }
 
 func newLoop(mayBeBusy bool) (*loop, error) {
-	l := &loop{poller: poller{mayBeBusy: mayBeBusy}}
+	l := &loop{recent: recentPoll, poller: poller{mayBeBusy: mayBeBusy}}
 	if err := l.open(); err != nil {
 		return nil, err
 	}
@@ -149,8 +153,11 @@ func (l *loop) beginRound() {
 		}
 	}
 	n := min(len(l.arrivals), maxArrivals)
-	for _, t := range l.arrivals[:n] {
-		t.polled = len(events) < maxEvents
+	if n > 0 && len(events) < maxEvents {
+		now := wait.Now()
+		for _, t := range l.arrivals[:n] {
+			t.polled = now
+		}
 	}
 	l.round = slices.Insert(l.round, 0, l.arrivals[:n]...) // first, while the poll is recent; see stream.silent
 	l.arrivals = slices.Delete(l.arrivals, 0, n)

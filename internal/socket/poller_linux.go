@@ -23,8 +23,6 @@ const (
 	// A thread that computes for long keeps the processor after a yield, while an event would have interrupted
 	// it. Then there are no yields for a while.
 	longYield, yieldPause = 2 * time.Millisecond, 50 * time.Millisecond
-	// A yield costs a thread the rest of its time slice, so that of a busy poller is short.
-	busySlice = 300 * time.Microsecond
 )
 
 // poller is an epoll instance. Normally it waits like any goroutine, through Go's poller. Under load that would
@@ -88,18 +86,8 @@ func (p *poller) addWork(tasks, requests int) {
 		p.file = nil
 		runtime.Gosched() // starts a thread for Go's poller, in which this one may have waited
 	}
-	if p.file == nil {
+	if p.file == nil && mayShortenSlice() {
 		shortenSlice() // each time, because Go may have changed the thread
-	}
-}
-
-// shortenSlice gives the current thread a time slice of busySlice, unless the user has chosen another policy or a
-// higher priority. Processes that the thread starts do not inherit it, and Linux before 6.12 ignores it.
-func shortenSlice() {
-	var attr unix.SchedAttr
-	_, _, errno := syscall.RawSyscall6(unix.SYS_SCHED_GETATTR, 0, uintptr(unsafe.Pointer(&attr)), unix.SizeofSchedAttr, 0, 0, 0)
-	if errno == 0 && attr.Policy == unix.SCHED_NORMAL && attr.Nice >= 0 && attr.Flags == 0 {
-		_ = unix.SchedSetAttr(0, &unix.SchedAttr{Flags: unix.SCHED_FLAG_RESET_ON_FORK, Nice: attr.Nice, Runtime: uint64(busySlice)}, 0)
 	}
 }
 

@@ -38,7 +38,7 @@ func (d *side) do(attempt func(fd uintptr) bool, t *Task) (err error) {
 	s := d.stream
 	s.mu.Lock()
 	if t != nil {
-		if t.turn++; t.turn > maxTurn {
+		if t.turn++; t.turn > maxTurn+t.bonus {
 			d.ready = true
 			d.pause(t)
 		}

@@ -4,6 +4,7 @@ import (
 	"io"
 	"net"
 	"testing"
+	"time"
 )
 
 // relay is a task that sends what its client sends to an upstream, like a proxy.
@@ -19,6 +20,7 @@ type relay struct {
 
 func startRelay(t *testing.T) *relay {
 	r := &relay{T: t, loop: testLoop(t, false), before: make(chan func(), 1), results: make(chan error, 1)}
+	r.loop.recent = time.Hour
 	r.conn, r.client = pair(t, r.loop)
 	r.upstream, r.server = pair(t, nil)
 	r.upstream.IsReadable = func(fd uintptr) bool { r.checks++; return readable(fd) }
@@ -101,10 +103,17 @@ func TestRequestOnStaleConnection(t *testing.T) {
 				r.respond()
 				r.server.CloseWrite()
 			})
+			await(r.T, "the end has arrived", r.arrived)
 		},
 		"data that the loop does not watch for": func(r *relay) {
 			r.upstream.stream.moveTo(r.loop)
 			r.stray()
+		},
+		"data after a poll that is no longer recent": func(r *relay) {
+			r.before <- func() {
+				r.loop.recent = time.Nanosecond
+				r.stray()
+			}
 		},
 		"data while the request blocks": func(r *relay) {
 			r.before <- func() {

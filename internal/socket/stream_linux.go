@@ -124,8 +124,8 @@ func (s *stream) noteRead(short bool) {
 // silent is called during a read. It reports whether the loop has just found nothing to read, in the poll that has
 // started the reader's request. s may be nil.
 func (s *stream) silent() bool {
-	return s != nil && s.reader != nil && s.reader.polled && s.loop.running.Load() == s.reader &&
-		s.in.unchanged && s.watched&readEvents != 0 && !s.irregular
+	return s != nil && s.reader != nil && s.in.unchanged && s.watched&readEvents != 0 && !s.irregular &&
+		s.loop.running.Load() == s.reader && !s.reader.polled.IsZero() && time.Since(s.reader.polled) < s.loop.recent
 }
 
 // Close implements net.Conn.

@@ -1,6 +1,9 @@
 package socket
 
-import "iter"
+import (
+	"iter"
+	"time"
+)
 
 // Task is the goroutine of a connection of ListenHTTP. It is a coroutine that a loop resumes, so that it
 // waits for sockets without Go's scheduler. While it runs, the other tasks of its loop do not.
@@ -12,8 +15,10 @@ type Task struct {
 	main   func()
 	resume func() (awaited *side, alive bool) // nil before the start
 	yield  func(awaited *side) bool
-	turn   int  // operations since it was resumed
-	polled bool // it was resumed for a new request, and the loop has collected all events since that arrived
+	turn   int // operations since it was resumed
+	bonus  int // operations that its turn may have beyond maxTurn
+	// polled is when the loop has collected all events before it resumed the task for a new request, or zero.
+	polled time.Time
 }
 
 // maxTurn is the number of operations after which a task that never has to wait lets the others run.
@@ -59,7 +64,7 @@ func (t *Task) run() *side {
 	}
 	t.turn = 0
 	awaited, _ := t.resume()
-	t.polled = false
+	t.polled = time.Time{}
 	return awaited
 }
 

@@ -16,8 +16,12 @@ func TestShortSliceStaysInItsThread(t *testing.T) {
 		t.Fatal(err)
 	}
 	before, err := unix.SchedGetAttr(0, 0)
-	if err != nil || before.Runtime == 0 || before.Policy != unix.SCHED_NORMAL {
+	if err != nil || !mayShortenSlice() || before.Runtime == 0 || before.Policy != unix.SCHED_NORMAL {
 		t.Skipf("the slice cannot be chosen here: %+v, %v", before, err)
+	}
+	// The loop of another test may have used this thread.
+	if err := unix.SchedSetAttr(0, &unix.SchedAttr{Nice: 19, Flags: before.Flags}, 0); err != nil {
+		t.Fatal(err)
 	}
 	shortenSlice()
 	if own, err := unix.SchedGetAttr(0, 0); err != nil || time.Duration(own.Runtime) != busySlice || own.Nice != 19 {
