@@ -107,9 +107,11 @@ func (p *poller) poll(mayWait bool) []unix.EpollEvent {
 // waitBusy waits for a short time.
 func (p *poller) waitBusy() {
 	switch {
-	case p.collect(0), p.yields > 0 && p.yield():
+	case p.yields > 0 && (p.collect(0) || p.yield()):
 	case time.Since(p.counted) < 2*busyTime || p.joinGo() != nil:
 		p.collect(busyTime)
+	default:
+		p.collect(0)
 	}
 }
 
