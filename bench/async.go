@@ -299,7 +299,7 @@ const (
 // poolSize is a number of pods, and the number of slots in each of them.
 type poolSize struct{ pods, slots int }
 
-// processingSizes are so small that the processors do not limit the rate.
+// processingSizes are small, because weir and the pods share the processors.
 var processingSizes = []poolSize{{2, 5}, {4, 5}}
 
 func (p poolSize) String() string { return fmt.Sprintf("%d × %d", p.pods, p.slots) }
