@@ -134,6 +134,22 @@ func (s *crashingStore) Save(ctx context.Context, id queue.ID, record []byte, ke
 	return s.Store.Save(ctx, id, record, keep)
 }
 
+func (s *crashingStore) SaveAll(ctx context.Context, records []queue.Record, keep time.Duration) error {
+	s.reach("before save")
+	defer s.reach("after save")
+	return s.Store.SaveAll(ctx, records, keep)
+}
+
+func (s *crashingStore) AckAll(ctx context.Context, deliveries []queue.Delivery) error {
+	own := make([]queue.Delivery, len(deliveries))
+	for i, d := range deliveries {
+		own[i] = d.(*crashingDelivery).Delivery
+	}
+	s.reach("before ack")
+	defer s.reach("after ack")
+	return s.Store.AckAll(ctx, own)
+}
+
 func (s *crashingStore) SaveUnless(ctx context.Context, id queue.ID, data []byte, keep time.Duration, ended func([]byte) bool) error {
 	s.reach("before save")
 	defer s.reach("after save")

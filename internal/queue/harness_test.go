@@ -462,6 +462,20 @@ func (s *killableStore) Save(ctx context.Context, id queue.ID, data []byte, keep
 	return s.Store.Save(ctx, id, data, keep)
 }
 
+func (s *killableStore) SaveAll(ctx context.Context, records []queue.Record, keep time.Duration) error {
+	if err := s.checkAlive(); err != nil {
+		return err
+	}
+	return s.Store.SaveAll(ctx, records, keep)
+}
+
+func (s *killableStore) AckAll(ctx context.Context, deliveries []queue.Delivery) error {
+	if err := s.checkAlive(); err != nil {
+		return err
+	}
+	return s.Store.AckAll(ctx, deliveries)
+}
+
 func (s *killableStore) SaveUnless(ctx context.Context, id queue.ID, data []byte, keep time.Duration, ended func([]byte) bool) error {
 	if err := s.checkAlive(); err != nil {
 		return err

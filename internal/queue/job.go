@@ -41,12 +41,15 @@ type job struct {
 	// true for the first refusal. delay is the wait after it.
 	began, refused bool
 	took, delay    time.Duration
+	// outcome is set at the same time if the worker must store it, in a batch.
+	outcome *decision
 	// done is closed when this instance has finished with the call.
 	done chan struct{}
 
 	// saveToken has one element while nobody writes the record of a running call. Taking the element prevents
 	// further writes.
-	saveToken chan struct{}
+	saveToken     chan struct{}
+	savingStopped bool
 
 	mu        sync.Mutex
 	delivery  Delivery
@@ -336,7 +339,12 @@ func (j *job) saveRunning() {
 }
 
 // stopSaving returns when the record of the running call cannot be written any more.
-func (j *job) stopSaving() { <-j.saveToken }
+func (j *job) stopSaving() {
+	if !j.savingStopped {
+		<-j.saveToken
+		j.savingStopped = true
+	}
+}
 
 // newJob creates a job for a delivery. It returns nil if there is one already, which then uses the
 // new delivery. If the item cannot be read, unreadable is the reason.

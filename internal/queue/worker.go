@@ -59,7 +59,8 @@ type worker struct {
 	failedFetches int // in a row
 	held          []*job
 	heldBytes     int
-	settling      int
+	settling      int // includes batch
+	batch         batch
 	delayed       dueTimes
 	// refusedInRow counts consecutive refused calls. After two, no call starts before pausedUntil. lastStart is
 	// when a handler last started one.
@@ -110,6 +111,9 @@ func (w *worker) run() {
 			}
 			w.handBack(w.held)
 			w.held, w.heldBytes, w.delayed = nil, 0, nil
+		}
+		if len(w.batch.jobs) > 0 && !w.batch.due.After(now) {
+			w.storeBatch()
 		}
 		w.updateCounts()
 		if w.idle(open) && w.tryEnd() {
@@ -179,6 +183,7 @@ func (w *worker) nextWait(now time.Time) time.Duration {
 	}
 	sooner(w.pausedUntil)
 	sooner(w.fetchAfter)
+	sooner(w.batch.due)
 	if len(w.delayed) > 0 {
 		if !w.delayed[0].After(now) {
 			return 0
@@ -230,10 +235,6 @@ func (w *worker) startCalls(e *fleet.Entry, now time.Time) (room int) {
 	return room
 }
 
-// refillTime delays the storing of a result while other calls wait for a slot. Storing costs more than a
-// delivery, and Go reads no further responses meanwhile, so their slots would stay empty.
-const refillTime = time.Millisecond
-
 // launch processes a call in its own goroutine.
 func (w *worker) launch(e *fleet.Entry, j *job) {
 	w.running[j] = struct{}{}
@@ -247,11 +248,12 @@ func (w *worker) launch(e *fleet.Entry, j *job) {
 			r = j.deliver(e)
 		}
 		j.leaveGateway()
-		othersWait := j.began && !j.isCallback() && w.waiting.Load() > 0
-		if w.returned <- j; othersWait {
-			time.Sleep(refillTime)
+		if j.began && !j.isCallback() && w.waiting.Load() > 0 {
+			j.outcome = &r
 		}
-		w.settled <- j.settle(r)
+		if w.returned <- j; j.outcome == nil {
+			w.settled <- j.settle(r)
+		}
 	})
 }
 
@@ -272,6 +274,9 @@ func (w *worker) jobReturned(j *job) {
 	delete(w.running, j)
 	w.settling++
 	now := time.Now()
+	if j.outcome != nil {
+		w.addToBatch(j, now)
+	}
 	if j.isCallback() {
 		r := w.loadOf(j.to.key)
 		r.meanTime += (j.took - r.meanTime) / 4

@@ -66,6 +66,29 @@ func ack(c *storeTest) {
 	c.wantNothing("after Ack", laneA, c.Lease()+500*time.Millisecond)
 }
 
+func ackAll(c *storeTest) {
+	for range 4 {
+		c.put(laneA, "x")
+	}
+	all := c.fetch(laneA, 4)
+	c.noError("Remove", c.Remove(c.ctx, all[1].Item().Seq))
+	c.noError("AckAll", c.AckAll(c.ctx, all[:3]))
+	for _, d := range all[:3] {
+		_, err := c.Get(c.ctx, d.Item().Seq)
+		c.wantError("Get after AckAll", err, queue.ErrNotFound)
+	}
+	c.noError("Ack after AckAll", all[0].Ack(c.ctx))
+	other := c.fetch(laneA, 1)[0] // after its lease
+	if got, want := other.Item().Seq, all[3].Item().Seq; got != want {
+		c.Errorf("got item %d again, want %d", got, want)
+	}
+	c.noError("AckAll of one", c.AckAll(c.ctx, []queue.Delivery{other}))
+	c.put(laneA, "next")
+	if lanes, err := c.Backlogs(c.ctx); err != nil || lanes[laneA] != (queue.Backlog{Items: 1}) {
+		c.Errorf("got backlog %+v, %v, want one item that is not delivered", lanes[laneA], err)
+	}
+}
+
 func retry(c *storeTest) {
 	c.put(laneA, "first")
 	c.put(laneA, "second")

@@ -40,6 +40,25 @@ func saveAndLoad(c *storeTest) {
 	c.wantError("Load with another number", err, queue.ErrNotFound)
 }
 
+func saveAll(c *storeTest) {
+	c.noError("Save", c.Save(c.ctx, id(0, 1), []byte("earlier"), 0))
+	var records []queue.Record
+	for n := range byte(100) {
+		records = append(records, queue.Record{ID: id(n, 1), Data: []byte{n}})
+	}
+	c.noError("SaveAll", c.SaveAll(c.ctx, records, time.Hour))
+	for _, r := range records {
+		if data, err := c.Load(c.ctx, r.ID); err != nil || string(data) != string(r.Data) {
+			c.Errorf("record: got %q, %v, want %q", data, err, r.Data)
+		}
+	}
+	c.noError("SaveAll", c.SaveAll(c.ctx, records[:2], time.Second))
+	c.waitFor("the records have expired", func() bool {
+		_, err := c.Load(c.ctx, records[1].ID)
+		return errors.Is(err, queue.ErrNotFound)
+	})
+}
+
 func saveUnless(c *storeTest) {
 	call := id(1, 7)
 	save := func(text string) error {
@@ -201,6 +220,7 @@ func canceledContext(c *storeTest) {
 		"Put":           func() error { _, _, err := c.Put(ctx, laneA, []byte("y"), ""); return err },
 		"Get":           func() error { _, err := c.Get(ctx, seq); return err },
 		"Save":          func() error { return c.Save(ctx, id(1, 1), nil, 0) },
+		"SaveAll":       func() error { return c.SaveAll(ctx, []queue.Record{{ID: id(1, 1)}}, 0) },
 		"Load":          func() error { _, err := c.Load(ctx, id(1, 1)); return err },
 		"Backlogs":      func() error { _, err := c.Backlogs(ctx); return err },
 		"AddDeadLetter": func() error { return c.AddDeadLetter(ctx, laneA, id(1, 1), []byte("x")) },

@@ -101,6 +101,16 @@ func (s *Store) Fetch(ctx context.Context, name queue.Lane, n int, wait time.Dur
 	}
 }
 
+// AckAll implements queue.Store. Injected failures see it as Ack.
+func (s *Store) AckAll(ctx context.Context, deliveries []queue.Delivery) error {
+	return s.m.call(ctx, "Ack", deliveries[0].Item().Lane, func() error {
+		for _, d := range deliveries {
+			s.m.remove(d.Item().Seq)
+		}
+		return nil
+	})
+}
+
 // Backlogs implements queue.Store.
 func (s *Store) Backlogs(ctx context.Context) (all map[queue.Lane]queue.Backlog, err error) {
 	err = s.m.call(ctx, "Backlogs", "", func() error {
@@ -125,7 +135,17 @@ func (s *Store) Backlogs(ctx context.Context) (all map[queue.Lane]queue.Backlog,
 
 // Save implements queue.Store.
 func (s *Store) Save(ctx context.Context, id queue.ID, data []byte, keep time.Duration) error {
-	return s.SaveUnless(ctx, id, data, keep, func([]byte) bool { return false })
+	return s.SaveAll(ctx, []queue.Record{{ID: id, Data: data}}, keep)
+}
+
+// SaveAll implements queue.Store. Injected failures see it as Save.
+func (s *Store) SaveAll(ctx context.Context, records []queue.Record, keep time.Duration) error {
+	return s.m.call(ctx, "Save", "", func() error {
+		for _, r := range records {
+			s.m.save(r.ID, r.Data, keep)
+		}
+		return nil
+	})
 }
 
 // SaveUnless implements queue.Store. Injected failures see it as Save.
@@ -134,14 +154,19 @@ func (s *Store) SaveUnless(ctx context.Context, id queue.ID, data []byte, keep t
 		if stored, err := s.m.record(id.Nonce); err == nil && stored.id == id && ended(stored.data) {
 			return queue.ErrEnded
 		}
-		s.m.lastRecord++
-		r := record{id: id, number: s.m.lastRecord, data: slices.Clone(data)}
-		if keep > 0 {
-			r.until = s.m.now().Add(keep)
-		}
-		s.m.records[id.Nonce] = r
+		s.m.save(id, data, keep)
 		return nil
 	})
+}
+
+// save stores a record. The caller holds mu.
+func (m *Memory) save(id queue.ID, data []byte, keep time.Duration) {
+	m.lastRecord++
+	r := record{id: id, number: m.lastRecord, data: slices.Clone(data)}
+	if keep > 0 {
+		r.until = m.now().Add(keep)
+	}
+	m.records[id.Nonce] = r
 }
 
 // record returns a record that has not expired. The caller holds mu.
