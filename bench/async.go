@@ -387,7 +387,8 @@ func asyncProcessing(ctx context.Context, s settings, r *report) error {
 	for _, size := range processingSizes {
 		var rates, nominal, syncRates, taken, busy, cpu, syncCPU []float64
 		rejected, deliveries, calls := 0.0, 0.0, 0
-		for range s.rounds {
+		uncertain := func() bool { return nearMedian(minProcessing, rates) || nearMedian(minProcessing, taken) }
+		for len(rates) < s.rounds || len(rates) < maxRoundsFactor*s.rounds && uncertain() {
 			d, err := s.processOnce(ctx, size)
 			if err != nil {
 				return fmt.Errorf("%s: %w", size, err)
@@ -410,7 +411,7 @@ func asyncProcessing(ctx context.Context, s settings, r *report) error {
 		r.note(slots+"CPU of weir per async call; per synchronous call, µs", fmt.Sprintf("%.0f; %.0f", median(cpu), median(syncCPU)))
 		r.addRequirement(slots+"deliveries rejected by a pod", fmt.Sprintf("< %.0f %%", maxProcessingRejected*100),
 			fmt.Sprintf("%.2f %% (%.0f of %.0f)", 100*rejected/deliveries, rejected, deliveries), rejected < maxProcessingRejected*deliveries)
-		r.addRequirement(slots+"calls processed by handlers", fmt.Sprint(s.rounds*processingCalls), fmt.Sprint(calls), calls == s.rounds*processingCalls)
+		r.addRequirement(slots+"calls processed by handlers", fmt.Sprint(len(rates)*processingCalls), fmt.Sprint(calls), calls == len(rates)*processingCalls)
 	}
 	return nil
 }

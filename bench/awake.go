@@ -17,6 +17,9 @@ const spin = `while kill -0 $PPID; do i=0; while [ $((i += 1)) -lt 10000 ]; do :
 // awake returns a case that runs while no processor sleeps, like Linux's idle=poll. A virtual processor takes
 // from 30 µs to milliseconds to wake up, depending on the other guests of its host. Latencies below a
 // millisecond would mostly measure that. The loops get only the time that no other process wants.
+//
+// It does not suit a case in which many threads run in bursts. Linux moves a waiting thread to another processor
+// when that becomes idle, which the loops prevent.
 func awake(run func(context.Context, settings, *report) error) func(context.Context, settings, *report) error {
 	return func(ctx context.Context, s settings, r *report) error {
 		var allowed unix.CPUSet

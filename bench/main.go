@@ -27,11 +27,11 @@
 //   - The cases shapes, quota and chain run in a network namespace of their own. The load is wrk with one
 //     thread, for a second in each round, and the handler is an nginx. CPU includes the workers of nginx,
 //     and both proxies of a chain. Logs go to files. An error or a status other than 200 fails the case.
-//     A shape gets up to four times the rounds while its bound is within the confidence interval of its ratio.
+//   - A shape, and the case async processing, get up to four times the rounds while a bound is within the
+//     confidence interval of their result.
 //   - In the other cases, the load generator and the handler behind the proxies are single threads with
 //     epoll, so that the measured programs get most of the CPU time. "direct" has no proxy.
-//   - In the cases latency, overload and async processing, loops of the lowest priority keep the processors
-//     awake; see awake.
+//   - In the cases latency and overload, loops of the lowest priority keep the processors awake; see awake.
 //   - In each round, every system is measured for half a second. The tables show the median,
 //     and the quartiles in parentheses.
 //   - CPU is the time that the kernel measured for a process without its children, divided by
@@ -104,7 +104,7 @@ var cases = []benchCase{
 	{"gateway wake-up", 0, "weir", gatewayWakeUp},
 	{"async enqueue", 5, "weir", asyncEnqueue},
 	{"async enqueue, synced to disk", 5, "weir", asyncSynced},
-	{"async processing", 3, "weir", awake(asyncProcessing)},
+	{"async processing", 3, "weir", asyncProcessing},
 	{"async long queue", 0, "weir", asyncLongQueue},
 	{"sidecar idle", 5, "ip nsenter", inPod(sidecarIdle)},
 	{"sidecar open connections", 5, "ip nsenter", inPod(sidecarConnections)},

@@ -63,7 +63,7 @@ const (
 	minChain        = 0.85
 )
 
-// maxRoundsFactor limits the rounds of a shape that is close to its bound.
+// maxRoundsFactor limits the rounds of a measurement that is close to its bound.
 const maxRoundsFactor = 4
 
 // bound is that of fwatchdog alone.
