@@ -6,7 +6,7 @@ import (
 )
 
 // While calls wait for a slot, the outcomes of those that have run are stored together: after batchTime, or when
-// there are maxBatch. That saves CPU time for the deliveries. After a crash, the calls of a batch run again.
+// there are maxBatch. That saves CPU time for the deliveries. But a crash repeats the calls that wait here.
 const (
 	batchTime = 10 * time.Millisecond
 	maxBatch  = maxSettling / 4
@@ -34,41 +34,77 @@ func (w *worker) storeBatch() {
 	w.q.goroutines.Go(func() { w.settleAll(jobs) })
 }
 
-// settleAll stores the outcomes of the jobs. Those that need more than a record, and all of them after an error,
-// are settled separately, which repeats requests as needed.
+// settleAll stores the outcomes of the jobs. It settles retries, dead letters, and calls that have a callback or were
+// stopped separately. They have waited too, so that their requests do not delay the next deliveries.
 func (w *worker) settleAll(jobs []*job) {
-	separately := func(j *job) { w.q.goroutines.Go(func() { w.settled <- j.settle(*j.outcome) }) }
 	var plain []*job
 	for _, j := range jobs {
-		if j.stopSaving(); j.outcome.action == end && j.m.Callback == "" && !j.isAbandoned() {
+		if j.outcome.action == end && j.m.Callback == "" && !j.isAbandoned() && !j.isCancelled() {
 			plain = append(plain, j)
 		} else {
-			separately(j)
+			w.settleSeparately(j)
 		}
 	}
-	if len(plain) < 2 || !w.q.endAll(plain) {
+	if len(plain) < 2 || !w.q.saveAll(plain) {
 		for _, j := range plain {
-			separately(j)
+			w.settleSeparately(j)
 		}
 		return
 	}
-	for _, j := range plain {
-		w.q.metrics.ended(j.m.Function, &j.outcome.rec.Call)
+	acknowledged := w.q.ackAll(plain)
+	finish := func(j *job) {
+		if acknowledged || j.ack() {
+			w.q.metrics.ended(j.m.Function, &j.outcome.rec.Call)
+		}
 		j.release()
 		w.settled <- time.Time{}
 	}
+	for _, j := range plain {
+		if acknowledged {
+			finish(j)
+		} else {
+			w.q.goroutines.Go(func() { finish(j) })
+		}
+	}
 }
 
-// endAll stores the last records of calls, and then removes the calls. It reports whether both steps succeeded.
-func (q *Queue) endAll(jobs []*job) bool {
-	records, deliveries := make([]Record, len(jobs)), make([]Delivery, len(jobs))
+// settleSeparately settles a job of a batch in its own goroutine, which repeats requests that fail.
+func (w *worker) settleSeparately(j *job) {
+	w.q.goroutines.Go(func() {
+		if j.isCancelled() && j.outcome.rec.Reason != reasonCancelled {
+			j.persist("record", j.saveProgress) // abandons the job if another instance has stored the cancellation
+		}
+		w.settled <- j.settle(*j.outcome)
+	})
+}
+
+// saveAll reports whether it has stored the last records of all jobs.
+func (q *Queue) saveAll(jobs []*job) bool {
+	records := make([]Record, len(jobs))
 	for i, j := range jobs {
 		rec := *j.outcome.rec // a copy, because others read it after setRecord, and settle may change the original
 		rec.Result = q.result(j.outcome.answer)
 		j.setRecord(&rec)
-		records[i], deliveries[i] = Record{j.id, rec.encode()}, j.currentDelivery()
+		records[i] = Record{j.id, rec.encode()}
 	}
+	return q.tryOnce(func(ctx context.Context) error { return q.cfg.Store.SaveAll(ctx, records, q.cfg.ResultKeep) })
+}
+
+// ackAll reports whether it has acknowledged all jobs.
+func (q *Queue) ackAll(jobs []*job) bool {
+	deliveries := make([]Delivery, len(jobs))
+	for i, j := range jobs {
+		deliveries[i] = j.currentDelivery()
+	}
+	return q.tryOnce(func(ctx context.Context) error { return q.cfg.Store.AckAll(ctx, deliveries) })
+}
+
+func (q *Queue) tryOnce(write func(context.Context) error) bool {
 	ctx, cancel := context.WithTimeout(q.writeCtx, storeTimeout)
 	defer cancel()
-	return q.cfg.Store.SaveAll(ctx, records, q.cfg.ResultKeep) == nil && q.cfg.Store.AckAll(ctx, deliveries) == nil
+	err := write(ctx)
+	if err != nil {
+		q.cfg.Log.Debug("the outcomes of several asynchronous calls were not stored together; storing each of them", "error", err)
+	}
+	return err == nil
 }

@@ -2,9 +2,12 @@ package queue_test
 
 import (
 	"context"
+	"errors"
+	"log/slog"
 	"net/http"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -48,6 +51,21 @@ func (weir *instance) checkResults(ids []queue.ID) {
 	}
 }
 
+// checkCountedOnce drains the instance, and checks that it has run and counted each call of the backlog once.
+func (weir *instance) checkCountedOnce() {
+	t := weir.env.t
+	t.Helper()
+	if err := weir.Drain(context.Background()); err != nil {
+		t.Fatal(err)
+	}
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(weir.Metrics()...)
+	counted := gather(t, registry)["queue_worker_messages_processed_total{function_name=fn.ns,queue_name=weir,state=succeeded}"]
+	if ran := len(weir.env.runs(fn)); counted != backlogCalls || ran != backlogCalls {
+		t.Errorf("%d calls have run and %v are counted, want %d", ran, counted, backlogCalls)
+	}
+}
+
 func TestOutcomesOfABacklogAreStoredTogether(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		var requests atomic.Int64
@@ -62,14 +80,7 @@ func TestOutcomesOfABacklogAreStoredTogether(t *testing.T) {
 		if got := requests.Load(); got > backlogCalls {
 			t.Errorf("got %d requests to the store for %d calls, which take two each without batches", got, backlogCalls)
 		}
-		if err := weir.Drain(context.Background()); err != nil {
-			t.Fatal(err)
-		}
-		registry := prometheus.NewRegistry()
-		registry.MustRegister(weir.Metrics()...)
-		if got := gather(t, registry)["queue_worker_messages_processed_total{function_name=fn.ns,queue_name=weir,state=succeeded}"]; got != backlogCalls {
-			t.Errorf("the metric counts %v calls, want %d", got, backlogCalls)
-		}
+		weir.checkCountedOnce()
 	})
 }
 
@@ -87,9 +98,21 @@ func TestBatchIsStoredAfterAnError(t *testing.T) {
 				}
 				env.failStore(method, "", 0)
 				weir.checkResults(ids)
-				if got := len(env.runs(fn)); got != backlogCalls {
-					t.Errorf("got %d runs of %d calls", got, backlogCalls)
+				weir.checkCountedOnce()
+			})
+		})
+		t.Run("response to "+method, func(t *testing.T) {
+			runTest(t, queuetest.Config{}, func(env *testEnv) {
+				var requests atomic.Int64
+				env.failAfter = func(m string, _ queue.Lane) error {
+					if m == method && requests.Add(1) <= 20 {
+						return queue.ErrUnavailable
+					}
+					return nil
 				}
+				weir := env.start(0, nil)
+				weir.checkResults(env.startBacklog(weir, nil))
+				weir.checkCountedOnce()
 			})
 		})
 	}
@@ -137,17 +160,63 @@ func TestDrainStoresTheBatch(t *testing.T) {
 	})
 }
 
-// A call whose outcome waits for others is stored after 10 ms, even if no other call ends.
+// respondToFirst returns when the first of several calls has got its response. The others take a minute, so
+// that its outcome is alone in a batch.
+func (env *testEnv) respondToFirst(weir *instance) (first queue.ID) {
+	responded := make(chan struct{})
+	env.putFunction(fn, 4, nil).respond = func(r *http.Request) queue.Answer {
+		if r.RequestURI != "/first" {
+			return respondAfter(time.Minute)(r)
+		}
+		defer close(responded)
+		return respondAfter(300 * time.Millisecond)(r)
+	}
+	first = weir.submit(fn, func(m *queue.Message) { m.Path = "/first" })
+	for range 10 {
+		weir.submit(fn, nil)
+	}
+	<-responded
+	synctest.Wait()
+	return first
+}
+
 func TestBatchDoesNotWaitForLongCalls(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
-		env.putFunction(fn, 1, nil).respond = respondAfter(300 * time.Millisecond)
 		weir := env.start(0, nil)
-		first := weir.submit(fn, nil)
-		weir.submit(fn, nil)
-		weir.submit(fn, nil)
-		env.waitFor("the second call runs", time.Minute, func() bool { return len(env.runs(fn)) == 2 })
+		first := env.respondToFirst(weir)
+		weir.checkCall(first, queue.Running, 0, "")
 		time.Sleep(11 * time.Millisecond)
 		weir.checkCall(first, queue.Succeeded, 1, "")
+	})
+}
+
+// The first stored outcome counts.
+func TestCancelOfACallInABatch(t *testing.T) {
+	t.Run("by this instance", func(t *testing.T) {
+		runTest(t, queuetest.Config{}, func(env *testEnv) {
+			weir := env.start(0, nil)
+			first := env.respondToFirst(weir)
+			if _, err := weir.Cancel(context.Background(), first); !errors.Is(err, queue.ErrEnded) {
+				t.Errorf("got %v, want ErrEnded", err)
+			}
+			weir.checkCall(first, queue.Succeeded, 1, "")
+		})
+	})
+	t.Run("by another instance", func(t *testing.T) {
+		runTest(t, queuetest.Config{}, func(env *testEnv) {
+			weir := env.start(0, nil)
+			first := env.respondToFirst(weir)
+			other, err := queue.New(queue.Config{Store: env.memory.Store(), Fleet: env.fleet, Log: slog.New(slog.DiscardHandler),
+				Share: func() (int, int) { return 1, 2 }})
+			if err == nil {
+				_, err = other.Cancel(context.Background(), first)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Second)
+			weir.checkCall(first, queue.Failed, 0, "cancelled")
+		})
 	})
 }
 
@@ -167,7 +236,7 @@ func TestBatchKeepsAnEarlierOutcome(t *testing.T) {
 				ended = append(ended, id)
 			}
 		}
-		env.setLatency(500 * time.Millisecond) // the record is read after a second, and arrives after the response
+		env.setLatency(500 * time.Millisecond) // saveRunning starts after a second, and finds the record after the response
 		env.waitFor("the queue is empty", time.Minute, func() bool { return env.memory.Items() == 0 })
 		for _, id := range ended[:4] {
 			weir.checkCall(id, queue.Succeeded, 7, "")

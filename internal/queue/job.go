@@ -41,7 +41,7 @@ type job struct {
 	// true for the first refusal. delay is the wait after it.
 	began, refused bool
 	took, delay    time.Duration
-	// outcome is set at the same time if the worker must store it, in a batch.
+	// outcome is set before the worker gets the job back, if it is to be stored in a batch.
 	outcome *decision
 	// done is closed when this instance has finished with the call.
 	done chan struct{}
@@ -342,8 +342,17 @@ func (j *job) saveRunning() {
 func (j *job) stopSaving() {
 	if !j.savingStopped {
 		<-j.saveToken
-		j.savingStopped = true
 	}
+}
+
+// tryStopSaving is like stopSaving, but returns false instead of waiting.
+func (j *job) tryStopSaving() bool {
+	select {
+	case <-j.saveToken:
+		j.savingStopped = true
+	default:
+	}
+	return j.savingStopped
 }
 
 // newJob creates a job for a delivery. It returns nil if there is one already, which then uses the

@@ -52,8 +52,8 @@ type Store interface {
 	// one. Fewer items, or none, are not an error. Each item is delivered to one instance. An item
 	// whose lease ends without Ack, Retry or Extend is delivered again.
 	Fetch(ctx context.Context, lane Lane, n int, wait time.Duration) ([]Delivery, error)
-	// AckAll is like Ack for each of one or more deliveries, but cheaper. It may give up sooner, and then may have
-	// removed any of them.
+	// AckAll is like Ack for each of one or more deliveries, but cheaper. It need not repeat a failed request. After
+	// an error, some of the items may be removed.
 	AckAll(ctx context.Context, deliveries []Delivery) error
 	// Backlogs returns the number of items of all lanes that are not empty.
 	Backlogs(ctx context.Context) (map[Lane]Backlog, error)
@@ -61,7 +61,8 @@ type Store interface {
 	// Save stores the record of a call and replaces an earlier one. It is deleted after keep, or
 	// never if keep is 0. If the records need too much space, the store may delete the oldest ones.
 	Save(ctx context.Context, id ID, record []byte, keep time.Duration) error
-	// SaveAll is like Save for each record, but cheaper. It may give up sooner, and then may have saved any of them.
+	// SaveAll is like Save for each record, but cheaper. It need not repeat a failed request. After an error, some of
+	// the records may be saved.
 	SaveAll(ctx context.Context, records []Record, keep time.Duration) error
 	// SaveUnless is like Save, but returns ErrEnded instead of replacing a record for which ended is
 	// true. The check and the write are atomic.

@@ -248,7 +248,7 @@ func (w *worker) launch(e *fleet.Entry, j *job) {
 			r = j.deliver(e)
 		}
 		j.leaveGateway()
-		if j.began && !j.isCallback() && w.waiting.Load() > 0 {
+		if j.began && !j.isCallback() && w.waiting.Load() > 0 && j.tryStopSaving() {
 			j.outcome = &r
 		}
 		if w.returned <- j; j.outcome == nil {

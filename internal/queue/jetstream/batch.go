@@ -41,7 +41,7 @@ func checkStored(response []byte) error {
 
 // AckAll implements queue.Store.
 func (s *Store) AckAll(ctx context.Context, deliveries []queue.Delivery) error {
-	if s.server == nil { // each takes two steps; see Ack
+	if s.server == nil { // with external servers, each takes two requests in a row; see Ack
 		errs := make([]error, len(deliveries))
 		var all sync.WaitGroup
 		for i, d := range deliveries {
@@ -67,7 +67,7 @@ func (s *Store) AckAll(ctx context.Context, deliveries []queue.Delivery) error {
 func (s *Store) requestAll(ctx context.Context, messages []*nats.Msg, check func(response []byte) error) error {
 	// Each message has its own reply subject, so that a second response to one cannot stand in for another.
 	inbox, open := s.conn.NewInbox()+".", make(map[string]bool, len(messages))
-	responses := make(chan *nats.Msg, 2*len(messages))
+	responses := make(chan *nats.Msg, 2*len(messages)) // has space for second responses too
 	subscription, err := s.conn.ChanSubscribe(inbox+"*", responses)
 	if err != nil {
 		return err
@@ -84,8 +84,8 @@ func (s *Store) requestAll(ctx context.Context, messages []*nats.Msg, check func
 		for len(open) > 0 {
 			select {
 			case response := <-responses:
-				if response.Header.Get("Status") != "" {
-					return nil, nats.ErrNoResponders
+				if status := response.Header.Get("Status"); status != "" {
+					return nil, fmt.Errorf("the server responded with status %s", status)
 				}
 				if err := check(response.Data); err != nil {
 					return nil, err

@@ -84,9 +84,10 @@ func ackAll(c *storeTest) {
 	}
 	c.noError("AckAll of one", c.AckAll(c.ctx, []queue.Delivery{other}))
 	c.put(laneA, "next")
-	if lanes, err := c.Backlogs(c.ctx); err != nil || lanes[laneA] != (queue.Backlog{Items: 1}) {
-		c.Errorf("got backlog %+v, %v, want one item that is not delivered", lanes[laneA], err)
-	}
+	c.waitFor("the backlog has only the new item", func() bool {
+		lanes, err := c.Backlogs(c.ctx)
+		return err == nil && lanes[laneA] == queue.Backlog{Items: 1}
+	})
 }
 
 func retry(c *storeTest) {

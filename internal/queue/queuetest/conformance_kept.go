@@ -214,6 +214,7 @@ func sizes(c *storeTest) {
 
 func canceledContext(c *storeTest) {
 	seq := c.put(laneA, "x")
+	deliveries := c.fetch(laneA, 1)
 	ctx, cancel := context.WithCancel(c.ctx)
 	cancel()
 	for what, do := range map[string]func() error{
@@ -221,6 +222,7 @@ func canceledContext(c *storeTest) {
 		"Get":           func() error { _, err := c.Get(ctx, seq); return err },
 		"Save":          func() error { return c.Save(ctx, id(1, 1), nil, 0) },
 		"SaveAll":       func() error { return c.SaveAll(ctx, []queue.Record{{ID: id(1, 1)}}, 0) },
+		"AckAll":        func() error { return c.AckAll(ctx, deliveries) },
 		"Load":          func() error { _, err := c.Load(ctx, id(1, 1)); return err },
 		"Backlogs":      func() error { _, err := c.Backlogs(ctx); return err },
 		"AddDeadLetter": func() error { return c.AddDeadLetter(ctx, laneA, id(1, 1), []byte("x")) },
