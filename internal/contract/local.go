@@ -9,6 +9,8 @@ const (
 	ServerPort = "WEIR_SERVER_PORT"
 	// Replica is always set. If the user has chosen no mode, a request then fails if its process is an HTTP server.
 	Replica = "WEIR_REPLICA"
+	// IdleTime is the function's weir/zero-after, as Go writes a duration. fwatchdog reports EventBusy within it.
+	IdleTime = "WEIR_IDLE_TIME"
 )
 
 // Event is what the fwatchdog of a local replica tells weir. It writes each as one line of JSON to the descriptor
@@ -43,4 +45,8 @@ const (
 	// time. In every mode, these are a request with the status 500 or 504, a process that is killed after
 	// kill_grace, and a command that is not found or not executable.
 	EventFailure = "failure"
+	// EventBusy means that the handler works although no request begins or ends, so that it must not be stopped as
+	// idle. That holds until the next such event without Text. Text names the cause, and can follow "because":
+	// "its processes use 97 % of a processor", "clients use its own port 8000 directly" or "GET /events is still open".
+	EventBusy = "busy"
 )
