@@ -18,6 +18,9 @@ type Command struct {
 	Environ []string
 	// ServerPort is the fixed port of the server, or 0 to find it.
 	ServerPort int
+	// OneCopy keeps load from adding replicas, because copies of a server may overwrite each other's files.
+	// Scale still adds them, up to the function's maximum.
+	OneCopy bool
 	// StartTimeout is how long requests wait for the server to listen.
 	StartTimeout time.Duration
 	// ShowErrors gives callers the last lines of stderr after a failed start.
