@@ -41,7 +41,7 @@ PLATFORM  ?= linux/$(shell $(GO) env GOHOSTARCH)
 # The one that e2e-smoke-deps installs, else the one in PATH.
 HELM      ?= $(firstword $(wildcard bin/kube/helm) helm)
 
-.PHONY: help build samples check test browser test-oldest-nats test-cgroup2 test-containers test-interop soak faults lint lint-deps e2e-smoke-deps e2e-deps e2e-smoke e2e e2e-long cluster-test bench sweep plots sim fuzz run image image-weir kube-install kube-images deb release-snapshot release-check deploy docs tidy screenshot clean
+.PHONY: help build samples check test browser test-oldest-nats test-cgroup2 test-containers test-interop test-programs soak faults lint lint-deps e2e-smoke-deps e2e-deps e2e-smoke e2e e2e-long cluster-test bench sweep plots sim fuzz run image image-weir kube-install kube-images deb release-snapshot release-check deploy docs tidy screenshot clean
 
 help: ## Print this
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  %-16s %s\n", $$1, $$2}'
@@ -88,6 +88,12 @@ bin/compose/bin/docker-compose:
 test-interop: ## Run grpc-go's interop client against fwatchdog and weir
 	GOGC=400 CGO_ENABLED=0 $(GO) build -C test/interop -trimpath -buildvcs=false -ldflags '-s -w' -o ../../bin/interop/ tool
 	INTEROP=$(CURDIR)/bin/interop $(GO) test -ldflags=-w -count=1 -v -run '^TestGRPCInterop$$' ./test/fwatchdog
+
+test-programs: ## Serve real programs, such as json-server and PHP, and check that sleep costs them nothing
+	test/programs/run.sh
+
+test/programs/node_modules: test/programs/package-lock.json
+	cd test/programs && npm ci --no-audit --no-fund --ignore-scripts
 
 soak: ## Run the load, crash and random tests with many rounds; half an hour, before a release and after changes of concurrent code
 	SOAK=1 $(TEST) -race -count=1 -timeout 3h $(IN_PROCESS)

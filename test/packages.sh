@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Functions for Debian packages, for the scripts of test/guest, test/cgroup2 and test/containers.
+# Functions for Debian packages, for the scripts of test/guest, test/cgroup2, test/containers and test/programs.
 
 PATH=$PATH:/usr/sbin:/sbin
 

@@ -24,6 +24,7 @@ jobs:
           - {target: test-cgroup2}
           - {target: test-containers}
           - {target: test-interop}
+          - {target: test-programs}
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:

@@ -1,0 +1,9 @@
+#!/usr/bin/env bash
+# Installs the programs that the tests of this directory serve, and runs the tests. Arguments are flags of go test.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+. test/packages.sh
+
+need node:nodejs npm:npm python3:python3 php:php-cli
+make -s test/programs/node_modules
+PROGRAMS=1 CGO_ENABLED=0 go test -trimpath -vet=off -ldflags=-w -count=1 -v -timeout 30m "$@" ./test/programs
