@@ -45,7 +45,8 @@ type Reaper struct {
 	orphaned []*Child // reaped, but their group still has processes
 	null     *os.File
 	closed   bool
-	spared   []int // the process groups of SpareExisting
+	spared   []int  // the process groups of SpareExisting
+	mark     string // the markOf the processes that SpareExisting does not spare; "" for all
 
 	terminating sync.Mutex
 	terminated  map[int]bool // the targets of kill(2) by which daemons have received SIGTERM

@@ -22,52 +22,6 @@ func (r *Reaper) all() []*Child {
 	return all
 }
 
-// daemons returns the descendants of this process that are not in the group of a child, if
-// r reaps orphans. The filters of this process's own output are left out.
-func (r *Reaper) daemons() []proctable.Process {
-	if !r.orphans {
-		return nil
-	}
-	self, output, children := os.Getpid(), []proctable.Pipe{proctable.OwnPipe(1), proctable.OwnPipe(2)}, r.all()
-	all := proctable.All()
-	spared := r.sparedGroups(all)
-	found := proctable.WithDescendants(all, func(p proctable.Process) bool {
-		return p.Parent == self && !slices.Contains(spared, p.Group) && !proctable.PipeAt(p.PID, 0).In(output...)
-	})
-	return slices.DeleteFunc(found, func(p proctable.Process) bool {
-		return slices.ContainsFunc(children, func(c *Child) bool { return c.pid == p.Group })
-	})
-}
-
-// SpareExisting makes Running, Terminate and Stop ignore the daemons that run now, and their process
-// groups, until SpareNone is called. They were started by the script that has executed this program,
-// so nothing would start them again.
-func (r *Reaper) SpareExisting() {
-	daemons := r.daemons()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, p := range daemons {
-		r.spared = append(r.spared, p.Group)
-	}
-}
-
-// SpareNone undoes SpareExisting.
-func (r *Reaper) SpareNone() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.spared = nil
-}
-
-// sparedGroups forgets the groups that have ended, because their IDs may be used again.
-func (r *Reaper) sparedGroups(all []proctable.Process) []int {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.spared = slices.DeleteFunc(r.spared, func(group int) bool {
-		return len(all) > 0 && !slices.ContainsFunc(all, func(p proctable.Process) bool { return p.Group == group })
-	})
-	return slices.Clone(r.spared)
-}
-
 // Running reports whether a child, a process of its group or a daemon runs.
 func (r *Reaper) Running() bool {
 	// A process that forks and exits while /proc is read can hide its child once.

@@ -3,9 +3,26 @@ package proctable
 import (
 	"bytes"
 	"io/fs"
+	"math"
+	"os"
 	"slices"
 	"strconv"
 )
+
+// Below returns at least the running descendants of pid, and others only if they cannot be found without All.
+func Below(pid int) (found []Process) {
+	const many = 1000
+	pids := Descendants(os.DirFS("/"), pid, many, math.MaxInt)
+	if _, err := os.Stat("/proc/thread-self/children"); err != nil || len(pids) == many || !hasProc() {
+		return All()
+	}
+	for _, pid := range pids[1:] {
+		if p, ok := readProc(pid); ok {
+			found = append(found, p)
+		}
+	}
+	return found
+}
 
 // Descendants returns pid and its descendants, for callers that ask often: unlike All, it costs no more on a machine
 // with many processes. It stops at maxProcesses, and asks at most maxThreads for their children. A kernel without

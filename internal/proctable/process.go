@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -18,12 +19,14 @@ type Process struct {
 	name               string
 	Busy               bool // it uses the CPU or waits for a disk
 	Forked             bool // it still runs the program of its parent
+	// CPU is the processor time that it has used, with that of the children that it has waited for.
+	CPU time.Duration
 }
 
 // Select returns the running processes whose pid is selected.
 func Select(selected func(pid int) bool) (found []Process) {
-	if self, _ := os.Readlink("/proc/self"); self != strconv.Itoa(os.Getpid()) {
-		return nil // missing, or that of another PID namespace
+	if !hasProc() {
+		return nil
 	}
 	for _, name := range fileNames("/proc") {
 		if pid, err := strconv.Atoi(name); err == nil && selected(pid) {
@@ -33,6 +36,12 @@ func Select(selected func(pid int) bool) (found []Process) {
 		}
 	}
 	return found
+}
+
+// hasProc returns false if /proc is missing, or that of another PID namespace.
+func hasProc() bool {
+	self, _ := os.Readlink("/proc/self")
+	return self == strconv.Itoa(os.Getpid())
 }
 
 // All returns the running processes.
@@ -54,12 +63,15 @@ func procFile(pid int, name string) string { return "/proc/" + strconv.Itoa(pid)
 // forkNoExec is the flag PF_FORKNOEXEC of Linux.
 const forkNoExec = 0x40
 
+// clockTick is the unit of times in /proc.
+const clockTick = 10 * time.Millisecond
+
 // readProc returns false if the process has exited. See proc_pid_stat(5).
 func readProc(pid int) (Process, bool) {
 	stat, _ := os.ReadFile(procFile(pid, "stat"))
 	begin, end := bytes.IndexByte(stat, '('), bytes.LastIndexByte(stat, ')')
 	fields := strings.Fields(string(stat[end+1:]))
-	if begin < 0 || end < begin || len(fields) < 7 || fields[0] == "Z" {
+	if begin < 0 || end < begin || len(fields) < 18 || fields[0] == "Z" && (fields[17] == "1" || fields[17] == "0") { // other threads may outlast the first
 		return Process{}, false
 	}
 	p := Process{PID: pid, name: string(stat[begin+1 : end]), Busy: fields[0] == "R" || fields[0] == "D"}
@@ -67,6 +79,10 @@ func readProc(pid int) (Process, bool) {
 	p.Group, _ = strconv.Atoi(fields[2])
 	flags, _ := strconv.ParseUint(fields[6], 10, 64)
 	p.Forked = flags&forkNoExec != 0
+	for _, field := range fields[11:15] {
+		ticks, _ := strconv.ParseInt(field, 10, 64)
+		p.CPU += time.Duration(ticks) * clockTick
+	}
 	return p, true
 }
 
