@@ -29,8 +29,10 @@ func newRunCommand(o server.Options) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "run [flags] -- COMMAND [ARGUMENT...]",
 		Short: "Serve a command as a function that scales to and from zero",
-		Long: `Serves an HTTP server as a function: the first request starts COMMAND, load adds replicas, and idle time stops
-them. weir prints the URLs of the function and of the dashboard. Ctrl-C stops everything.
+		Long: `Serves an HTTP server as a function: the first request starts COMMAND, and idle time stops it.
+weir prints the URLs of the function and of the dashboard. Ctrl-C stops everything.
+
+One copy of a server runs. With --max-replicas or --max-inflight, load adds replicas, which share this directory.
 
 weir finds the port that the server opens. Each replica gets a free port in the variable PORT, and in place of
 '$PORT' in its arguments; quote that, or your shell replaces it. A server with a fixed port runs as one replica.
@@ -42,42 +44,57 @@ in your home directory, and continue when you run the same command, or the same 
 		Example: `  weir run -- flask run
   weir run --name shop --idle 30s -- node app.js
   weir run --max-inflight 4 --max-replicas 3 -- python3 -m http.server '$PORT'
+  weir run --ready-path /health --env kill_grace=2m --label weir/cors=true -- ./model-server
   weir run --mode streaming -- wc -w`,
 		DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			r, err := prepareRun(f, args, cmd.OutOrStdout())
+			r, err := prepareRun(&f, args, cmd.OutOrStdout())
 			if err != nil {
 				return err
+			}
+			for _, text := range f.notes {
+				note(cmd, "%s", text)
 			}
 			defer r.unlock()
 			return withLog(o, r.settings, r.serve)
 		},
 	}
-	flags := cmd.Flags()
+	f.define(cmd.Flags())
+	_ = cmd.RegisterFlagCompletionFunc("mode", cobra.FixedCompletions(runModes, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
+	return cmd
+}
+
+// define adds the flags of weir run to a set.
+func (f *runFlags) define(flags *pflag.FlagSet) {
+	f.changed = flags.Changed
 	flags.SortFlags = false
 	flags.SetInterspersed(false) // flags after COMMAND are its own, also without --
 	flags.StringVar(&f.name, "name", "", "the `NAME` of the function (default that of the program or of this directory)")
-	flags.StringVar(&f.mode, "mode", "http", "the `MODE`: http for a server; streaming or serializing for a program that uses stdin and stdout")
+	flags.StringVar(&f.mode, "mode", "http", "the `MODE`: http for a server; streaming, serializing or classic for a program that uses stdin and stdout; static for files")
 	flags.StringVar(&f.idle, "idle", "1m", "stop the last replica after this `DURATION` without requests")
 	flags.StringVar(&f.maxInflight, "max-inflight", "", "the `NUMBER` of concurrent requests per replica, or auto; others wait (default no limit)")
-	flags.IntVar(&f.maxReplicas, "max-replicas", function.DefaultMax, "the maximum `NUMBER` of replicas")
+	flags.IntVar(&f.maxReplicas, "max-replicas", function.DefaultMax, "the maximum `NUMBER` of replicas (default 1 for a server without --max-inflight, else 20)")
+	flags.Lookup("max-replicas").DefValue = "0"
 	flags.IntVarP(&f.port, "port", "p", -1, "weir's own `PORT`, 0 for any (default 8080, or a free one if that is taken)")
 	flags.Lookup("port").DefValue = "0" // keeps -1 out of the help
 	flags.IntVar(&f.serverPort, "server-port", 0, "the fixed `PORT` of the server, if weir does not find it or picks the wrong one")
-	flags.StringVar(&f.startTimeout, "start-timeout", "30s", "requests fail if the server has opened no port after this `DURATION`")
-	flags.StringVar(&f.timeout, "timeout", "", "the maximum `DURATION` of a request (default 30s without data)")
+	flags.StringVar(&f.readyPath, "ready-path", "", "after a start, requests wait until this `PATH` of the server returns 200")
+	flags.StringVar(&f.startTimeout, "start-timeout", "30s", "requests fail if the server is not ready after this `DURATION` (default 30s, or "+readyStartTimeout+" with --ready-path)")
+	flags.Lookup("start-timeout").DefValue = ""
+	flags.StringVar(&f.timeout, "timeout", "", "the maximum `DURATION` of a request (default no limit)")
+	flags.StringArrayVarP(&f.env, "env", "e", nil, "a setting of fwatchdog or a variable of COMMAND, as `NAME=VALUE`; repeat it for more")
+	flags.StringArrayVarP(&f.labels, "label", "l", nil, "a label or annotation, as `NAME=VALUE`; repeat it for more")
 	flags.BoolVarP(&f.verbose, "verbose", "v", false, "print the full logs of weir and fwatchdog")
 	flags.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		name = strings.ReplaceAll(name, "_", "-")
 		return pflag.NormalizedName(cmp.Or(runFlagAliases[name], name))
 	})
-	_ = cmd.RegisterFlagCompletionFunc("mode", cobra.FixedCompletions(runModes, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
-	return cmd
 }
 
 // run is what weir run adds to the settings.
 type run struct {
 	function *stack.Function
+	spec     function.Spec
 	command  local.Command
 	// settings replace variables of the environment.
 	settings map[string]string
@@ -92,7 +109,7 @@ type run struct {
 }
 
 // prepareRun checks the command line, and chooses the settings with which weir serves the command.
-func prepareRun(f runFlags, args []string, stdout io.Writer) (*run, error) {
+func prepareRun(f *runFlags, args []string, stdout io.Writer) (*run, error) {
 	dir, err := os.Getwd()
 	if err != nil {
 		return nil, fmt.Errorf("current directory: %w", err)
@@ -101,22 +118,25 @@ func prepareRun(f runFlags, args []string, stdout io.Writer) (*run, error) {
 	if r.function, r.command.StartTimeout, err = f.function(args, dir); err != nil {
 		return nil, &exitError{code: 2, err: err}
 	}
-	r.command.ServerPort = f.serverPort
+	r.spec, r.command.ServerPort, r.command.OneCopy = f.spec, f.serverPort, f.oneCopy(r.function)
 	// Python would keep its output in a buffer, because it writes to a pipe.
 	r.command.Environ = slices.DeleteFunc(append([]string{"PYTHONUNBUFFERED=1"}, os.Environ()...), func(v string) bool {
 		return strings.HasPrefix(v, server.Prefix+"_")
 	})
-	if err := checkProgram(args[0]); err != nil {
-		return nil, err
+	r.command.Environ = append(r.command.Environ, f.env...)
+	if len(args) > 0 {
+		if err := checkProgram(args[0], r.command.Environ); err != nil {
+			return nil, err
+		}
 	}
 	r.settings = map[string]string{
 		"WEIR_PROVIDER": "local", "WEIR_STACK": "weir run",
 		"WEIR_SHUTDOWN_TIMEOUT": cmp.Or(os.Getenv("WEIR_SHUTDOWN_TIMEOUT"), "10s"),
 	}
-	if err := r.openPorts(f, args); err != nil {
+	if err := r.openPorts(*f, args); err != nil {
 		return nil, err
 	}
-	return r, r.chooseFiles(f)
+	return r, r.chooseFiles(*f)
 }
 
 // serve runs weir with the command as its only function.
@@ -124,7 +144,7 @@ func (r *run) serve(l *launch) error {
 	if brief := (briefLog{out: l.Output}); !r.verbose {
 		l.Log, l.stopping, r.command.Brief = slog.New(brief), brief.stopping, brief.event
 	}
-	l.Listeners, l.Local, l.hangupStops = r.listeners, r.configure, true
+	l.Listeners, l.Local, l.Reword, l.hangupStops = r.listeners, r.configure, nameFlags, true
 	l.started = func(ctx context.Context, w *server.Server) { r.printURLs(ctx, w, l.config.BasicAuthUser) }
 	return l.serve()
 }
@@ -144,7 +164,10 @@ func (r *run) printURLs(ctx context.Context, w *server.Server, user string) {
 	}
 	ref := function.Ref{Name: r.function.Name, Namespace: w.Namespace()}
 	text := fmt.Sprintf("%s starts with the first request, and stops after %s without one. Ctrl-C stops weir.\n\n",
-		ref.Name, withUnit(r.function.Annotations["weir/zero-after"]))
+		ref.Name, withUnit(cmp.Or(r.function.Annotations["weir/zero-after"], r.spec.ZeroAfter.String())))
+	if !r.spec.ScaleToZero {
+		text = ref.Name + " runs until Ctrl-C stops weir.\n\n"
+	}
 	line := func(label, value string) {
 		if value != "" {
 			text += fmt.Sprintf("  %-10s %s\n", label, value)

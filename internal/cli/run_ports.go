@@ -32,7 +32,7 @@ var digits = regexp.MustCompile(`[0-9]+`)
 // openPorts opens weir's ports, except those that the user has set in variables, and adds them to the settings. It
 // avoids the ports that the command line names, because the server probably needs them.
 func (r *run) openPorts(f runFlags, args []string) error {
-	named := digits.FindAllString(fmt.Sprint(args, " ", f.serverPort), -1)
+	named := digits.FindAllString(fmt.Sprint(args, f.env, " ", f.serverPort), -1)
 	isFree := func(port int) bool { return !slices.Contains(named, strconv.Itoa(port)) && !local.PortInUse(port) }
 	r.listeners = map[string]net.Listener{}
 	// open uses the first port that is free. The last one need not be free at ::1.

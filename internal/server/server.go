@@ -50,6 +50,8 @@ type Options struct {
 	// Local and Queue, if not nil, complete the configuration of the local provider and of the queue.
 	Local func(*local.Config)
 	Queue func(*queue.Config)
+	// Reword, if not nil, rewrites the texts of a function's status.
+	Reword func(string) string
 }
 
 // Server is the gateway, the autoscaler and the queue. Use New, Listen, Run and Close in this order.
@@ -127,7 +129,7 @@ func New(s *Config, o Options) (_ *Server, err error) {
 		Fleet: w.fleet, Scaler: w.provider, Log: log, Namespace: w.namespace, AsyncMaxBody: s.AsyncMaxBody,
 		Version: o.Version, Commit: o.Commit, Orchestration: s.Provider,
 		User: s.BasicAuthUser, Password: s.BasicAuthPassword, Token: w.token, Logs: w.logs, Hosts: append(w.ownHosts(), s.Release),
-		Explain: func(ref function.Ref) any { return w.autoscaler.Explain(ref) },
+		Explain: w.explain,
 	}
 	if w.cluster != nil {
 		apiConfig.Deployer = w.cluster
@@ -371,4 +373,14 @@ func (w *Server) share() (rank, instances int) {
 		return w.cluster.Share()
 	}
 	return 0, 1
+}
+
+// explain returns the autoscaler's explanation of a function's replicas.
+func (w *Server) explain(ref function.Ref) any {
+	explanation := w.autoscaler.Explain(ref)
+	if e, ok := explanation.(autoscaler.Explanation); ok && w.options.Reword != nil {
+		e.Summary, e.Why, e.KeptAwake = w.options.Reword(e.Summary), w.options.Reword(e.Why), w.options.Reword(e.KeptAwake)
+		return e
+	}
+	return explanation
 }

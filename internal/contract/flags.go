@@ -1,0 +1,29 @@
+package contract
+
+import (
+	"regexp"
+	"strings"
+)
+
+// RunFlags has the settings of fwatchdog and the labels for which weir run has a flag of their own.
+var RunFlags = map[string]string{
+	"mode": "--mode", "max_inflight": "--max-inflight", "exec_timeout": "--timeout", "ready_path": "--ready-path",
+	"http_upstream_url": "--server-port", "weir/max": "--max-replicas", "weir/zero-after": "--idle",
+}
+
+// NameFlags rewrites a message of weir or fwatchdog for a user of weir run: each label, and each name for which
+// isSetting is true, becomes the flag that sets it. Plain words such as "mode" count only before a "=".
+func NameFlags(message string, isSetting func(string) bool) string {
+	return regexp.MustCompile(`(--env |--label )?[\w/-]+=?`).ReplaceAllStringFunc(message, func(word string) string {
+		switch name := strings.TrimSuffix(word, "="); {
+		case !strings.ContainsAny(word, "_/="):
+		case RunFlags[name] != "":
+			return RunFlags[name] + word[len(name):]
+		case strings.HasPrefix(name, "weir/"):
+			return "--label " + word
+		case isSetting(name):
+			return "--env " + word
+		}
+		return word
+	})
+}
