@@ -51,6 +51,7 @@ func (w *Watchdog) onEvent(event handler.Event) {
 	case handler.NoPort:
 		w.log.printf("the handler has exited before it served a port. %s", w.ownPortsHint())
 	case handler.Kill:
+		parent.Tell(contract.Event{Kind: contract.EventKilled})
 		w.log.failure(fmt.Sprintf("the handler still runs %s after SIGTERM (kill_grace): killing it", w.cfg.KillGrace))
 	}
 }

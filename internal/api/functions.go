@@ -226,8 +226,8 @@ func (a *API) scaleFunction(w http.ResponseWriter, r *request) {
 		gateway.WriteText(w, http.StatusBadRequest, fmt.Sprintf("the path names %s, but serviceName is %.64q", fn.Ref, body.ServiceName))
 		return
 	}
-	if *body.Replicas > uint64(fn.Spec.Max) {
-		gateway.WriteText(w, http.StatusBadRequest, fmt.Sprintf("%d replicas exceed the function's max of %d", *body.Replicas, fn.Spec.Max))
+	if limit := max(fn.Spec.Max, fn.ManualMax); *body.Replicas > uint64(limit) {
+		gateway.WriteText(w, http.StatusBadRequest, fmt.Sprintf("%d replicas exceed the function's max of %d", *body.Replicas, limit))
 		return
 	}
 	if fn.Spec.Stopped && *body.Replicas > 0 {

@@ -257,6 +257,8 @@ type trackedFunction struct {
 	lastEnd      time.Time
 	observed     map[string]observedPod // by name
 	problemsSent map[string]time.Time   // by the reason of the Event
+	// toldMax and toldWork: advise has reported the maximum, and the present period of work.
+	toldMax, toldWork bool
 
 	mu sync.Mutex // guards the fields below
 	// A function is evaluated by one worker at a time, and not while a change of
@@ -350,6 +352,7 @@ func (a *Autoscaler) evaluate(ctx context.Context, j job) {
 		a.cfg.Log.Warn("idle function not scaled to zero", "function", fn.Ref.String(), "reason", string(decision.Reason), "why", decision.Why())
 		a.cfg.Provider.Event(fn.Ref, function.Event{Warning: true, Reason: "NotScaledToZero", Message: decision.Why()})
 	}
+	c.advise(decision)
 	a.reportProblem(t, c.observers.problem, now)
 	a.metrics.setTarget(fn.Ref, decision)
 	if decision.ChangesReplicas() {

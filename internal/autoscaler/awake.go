@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/weir-run/weir/internal/contract"
@@ -35,6 +36,8 @@ type awake struct {
 	connections int
 	// busy: the pods have more work than the gateways know of.
 	busy bool
+	// workAdvice is Function.WorkAdvice, unless an open request keeps the function awake regardless.
+	workAdvice string
 	// problem is why the activity of a pod is unknown, or "".
 	problem string
 	// peers has the busy ones first, then the most recent ones.
@@ -51,6 +54,9 @@ func (c *collector) awake() awake {
 		}
 	}
 	w.busy = c.demand.Open > w.open
+	if c.demand.Open == 0 {
+		w.workAdvice = c.fn.WorkAdvice
+	}
 	peers := c.observers.peers
 	slices.SortStableFunc(peers, func(a, b ActivePeer) int {
 		return cmp.Or(slices.Index(peerStates, b.State)-slices.Index(peerStates, a.State), b.At.Compare(a.At))
@@ -80,6 +86,8 @@ func (a *Autoscaler) explainAwake(w awake, d Decision, now time.Time) (string, [
 	switch {
 	case w.problem != "":
 		return w.problem, peers
+	case d.Work != "":
+		return w.workSentence(d) + ".", peers
 	case d.Reason == ReasonDirectRequests:
 		return "It is idle, but " + d.Why() + ".", peers
 	case peer.State != "" && peer.State != contract.PeerActive:
@@ -99,6 +107,10 @@ func (a *Autoscaler) explainAwake(w awake, d Decision, now time.Time) (string, [
 			seconds(max(0, now.Sub(w.last)))), peers
 	}
 	return "", peers
+}
+
+func (w awake) workSentence(d Decision) string {
+	return strings.TrimSuffix("It keeps running because "+d.Work+". "+w.workAdvice, ". ")
 }
 
 func (p ActivePeer) sentence(now time.Time) string {

@@ -113,6 +113,9 @@ type Demand struct {
 	Created, LastStart, LastEnd, LastWake time.Time
 	// Busy has the names of the pods with requests.
 	Busy []string
+	// Working pods are in use although no request begins or ends. Work is the function.Pod.Work of one.
+	Working int
+	Work    string
 }
 
 // Reason is the reason of a Decision.
@@ -190,6 +193,8 @@ type Decision struct {
 	UnreadPods, Backlog int
 	// KeepReason is that of the Demand, with ReasonDirectRequests.
 	KeepReason string
+	// Work is that of the Demand, if it prevents scaling down or to zero.
+	Work string
 
 	basis basis
 }
@@ -259,7 +264,7 @@ func Decide(now time.Time, spec *function.Spec, d *Demand, s State) (Decision, S
 		if d.starting() {
 			out.IdleAfter = max(out.IdleAfter, StartTimeout)
 		}
-		out.Idle = s.idleFor(now, spec)
+		out.Idle, out.Work = s.idleFor(now, spec), d.Work
 		if at, ok := spec.Schedule.LastWake(now); ok {
 			out.basis.idleSinceSchedule = now.Sub(at)-out.Idle <= 2*Tick // the wake-up itself is activity, too
 		}
@@ -364,9 +369,9 @@ func (d *Demand) backlogLoad(spec *function.Spec, service time.Duration) float64
 	return n
 }
 
-// active reports whether there are requests, or were since the last evaluation.
+// active reports whether there is work, or whether there are requests, or were since the last evaluation.
 func (d *Demand) active() bool {
-	return d.Open > 0 || d.Backlog > 0 || d.LoadKnown &&
+	return d.Open > 0 || d.Working > 0 || d.Backlog > 0 || d.LoadKnown &&
 		(d.Running > 0 || d.Rejected > 0 || d.Queued > 0 || d.Waiting > 0 || d.Rate > 0)
 }
 
@@ -449,6 +454,9 @@ func (s *State) followDemand(spec *function.Spec, d *Demand, out *Decision) (int
 	// must not raise the replicas.
 	if half := min(out.Started/maxDown, d.Replicas); half > wanted {
 		wanted, out.basis.halved, out.basis.downWindow = half, true, 0
+	}
+	if working := min(d.Working, d.Replicas); working > max(wanted, out.Min) {
+		wanted, out.basis.working, out.Work = working, true, d.Work
 	}
 	bounded := min(max(wanted, out.Min), out.Max)
 	switch {

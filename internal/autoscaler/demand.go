@@ -75,6 +75,9 @@ func (c *collector) collect(ctx context.Context, all bool) {
 		if p.Status().LacksResources && p.State() == fleet.Started {
 			lacking, running = lacking+1, running+c.inFlight[p.Info().Name]
 		}
+		if work := p.Info().Work; work != "" && p.State() != fleet.Stopping {
+			d.Working, d.Work = d.Working+1, work
+		}
 		busy := c.inFlight[p.Info().Name] > 0
 		if busy && p.State() != fleet.Stopping {
 			d.Busy = append(d.Busy, p.Info().Name)

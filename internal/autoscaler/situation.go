@@ -16,9 +16,9 @@ type basis struct {
 	rejected         bool
 	// panicLeft is how long panic mode lasts if the load stays low.
 	panicLeft time.Duration
-	// downWindow is set if it keeps replicas, halved if maxDown does.
-	downWindow time.Duration
-	halved     bool
+	// downWindow is set if it keeps replicas, halved if maxDown does, working if their work does.
+	downWindow      time.Duration
+	halved, working bool
 	// idleSinceSchedule: the last activity was a wake-up time of the schedule.
 	idleSinceSchedule bool
 }
@@ -45,12 +45,15 @@ type situation struct {
 	// awaited is a dependency that requests wait for. neededBy is the function whose request was the last
 	// activity of this one. Both are NAME.NAMESPACE or empty.
 	awaited, neededBy string
-	// oldPod is Function.AwaitedPod.
-	oldPod string
+	// oldPod is Function.AwaitedPod, and oldProcess the same for a local function.
+	oldPod, oldProcess string
 }
 
 func (a *Autoscaler) situationOf(j job, fn *function.Function, d *Demand) situation {
 	s := situation{open: d.Open, oldPod: fn.AwaitedPod}
+	if fn.Kind == function.KindProcess {
+		s.oldPod, s.oldProcess = "", fn.AwaitedPod
+	}
 	if d.Started < d.Replicas {
 		s.failure, s.startReason = fn.Failure(), j.entry.StartReason()
 	}

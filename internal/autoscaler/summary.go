@@ -41,6 +41,9 @@ func (d Decision) summary(s situation) string {
 	case s.failure != "" && d.Started == 0:
 		return replicas(d.Replicas) + " requested, but no replica can start: " + s.failure
 	}
+	if d.Work != "" {
+		return d.runningSummary(s) + "; kept awake because " + d.Work + d.delays(s)
+	}
 	return d.runningSummary(s) + d.delays(s)
 }
 
@@ -69,7 +72,7 @@ func (d Decision) runningSummary(s situation) string {
 		result = fmt.Sprintf("%s %s enough, but %d stay %s", replicas(enough), plural(enough, "is", "are"), d.Replicas, d.hold())
 	case needed > 0:
 		result = fmt.Sprintf("%s %s enough, but the minimum is %d", replicas(needed), plural(needed, "is", "are"), d.Min)
-	case d.Min > 1 || d.countdown() == "":
+	case d.Min > 1 || d.countdown() == "" && d.Work == "":
 		result += ", the minimum"
 	}
 	return cause + ": " + result + d.countdown()
@@ -175,6 +178,8 @@ func (d Decision) hold() string {
 	switch b := d.basis; {
 	case d.Replicas > d.Wanted:
 		return "because " + d.obstacle()
+	case b.working:
+		return "while they work"
 	case b.downWindow > 0:
 		return "because they were needed in the last " + duration(b.downWindow) + " (weir/down-window)"
 	case b.halved:
@@ -210,7 +215,9 @@ func (d Decision) delays(s situation) (text string) {
 			who = "it"
 		}
 		text = "; " + who + plural(missing, " is starting", " are starting")
-		if s.startReason != "" {
+		if s.oldProcess != "" {
+			text = "; requests wait until the old replica " + s.oldProcess + " has stopped"
+		} else if s.startReason != "" {
 			text = "; " + who + plural(missing, " has", " have") + " not started (" + s.startReason + ")"
 		}
 	}

@@ -105,7 +105,8 @@ func (l *launch) serve() (err error) {
 			l.stopping()
 		}
 		startDrain()
-		<-stop
+		for <-stop == syscall.SIGHUP { // a closed terminal can send it twice
+		}
 		startForce()
 	}()
 	if l.started != nil {

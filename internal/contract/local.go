@@ -45,6 +45,8 @@ const (
 	// time. In every mode, these are a request with the status 500 or 504, a process that is killed after
 	// kill_grace, and a command that is not found or not executable.
 	EventFailure = "failure"
+	// EventKilled means that the handler has got SIGKILL, because it still ran after kill_grace.
+	EventKilled = "killed"
 	// EventBusy means that the handler works although no request begins or ends, so that it must not be stopped as
 	// idle. That holds until the next such event without Text. Text names the cause, and can follow "because":
 	// "its processes use 97 % of a processor", "clients use its own port 8000 directly" or "GET /events is still open".

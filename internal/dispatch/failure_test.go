@@ -107,3 +107,12 @@ func TestHoldTimeoutOfFunction(t *testing.T) {
 		expectRejected(t, reg.For(put(time.Hour)), 5*time.Second, "within 5s")
 	})
 }
+
+func TestHoldTimeBeginsAfterOldReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reg, f, _ := newRegistry(t, nil)
+		fn := withFailures("a", "")
+		fn.Spec.HoldTimeout, fn.HoldFrom = 3*time.Second, time.Now().Add(5*time.Minute)
+		expectRejected(t, reg.For(fleettest.Put(f, fn, fleet.Status{})), 5*time.Minute+3*time.Second, "within 3s")
+	})
+}

@@ -81,7 +81,7 @@ func (d *Dispatcher) mayStart(e *fleet.Entry, now time.Time) bool {
 		if p.State() == fleet.Stopping {
 			continue
 		}
-		if info := p.Info(); info.LastExit == "" && (info.Created.IsZero() || now.Sub(info.Created) < d.holdTime(e)) {
+		if info := p.Info(); info.LastExit == "" && (info.Created.IsZero() || d.holdTimeLeft(e, info.Created, now) > 0) {
 			return true
 		}
 		normal = false

@@ -126,7 +126,12 @@ func (d *Dispatcher) holdTime(e *fleet.Entry) time.Duration {
 // timeLeft returns how much longer a queued request may wait. It uses the present hold time, so that
 // requests time out in the order of their queue even if the setting changes.
 func (d *Dispatcher) timeLeft(w *Waiter, e *fleet.Entry, now time.Time) time.Duration {
-	return d.holdTime(e) - now.Sub(w.arrived)
+	return d.holdTimeLeft(e, w.arrived, now)
+}
+
+// holdTimeLeft returns the rest of a hold time that has begun at start, or at Function.HoldFrom if that is later.
+func (d *Dispatcher) holdTimeLeft(e *fleet.Entry, start, now time.Time) time.Duration {
+	return d.holdTime(e) - min(now.Sub(start), now.Sub(e.Function().HoldFrom))
 }
 
 // triggerRecheck makes watch look for free slots now.

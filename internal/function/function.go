@@ -55,6 +55,8 @@ type Function struct {
 	// ExternallyScaled: another autoscaler controls the replicas, and weir only scales to and
 	// from zero.
 	ExternallyScaled bool
+	// ManualMax is how many replicas a user may request, if that is more than Spec.Max.
+	ManualMax int
 	// NeverScaled: the provider has created the function without replicas, and nobody has
 	// requested any yet.
 	NeverScaled bool
@@ -63,6 +65,11 @@ type Function struct {
 	KeepReason string
 	// AwaitedPod is the name of an old pod that must end before the function can start from zero, or "".
 	AwaitedPod string
+	// HoldFrom is when the hold time of a request begins at the earliest. It leaves out the wait for a local AwaitedPod.
+	HoldFrom time.Time
+	// MaxAdvice, if it is set, is told once when the load needs more replicas than Spec.Max. WorkAdvice says
+	// how to stop the function in spite of Pod.Work.
+	MaxAdvice, WorkAdvice string
 	// Observed: new pods have an Observer.
 	Observed bool
 
@@ -105,7 +112,9 @@ type Pod struct {
 	Observer *Observer
 	// Stopping: the pod was told to stop.
 	Stopping bool
-	Created  time.Time
+	// Work is why the pod is in use although no request begins or ends, or "". It can follow "because".
+	Work    string
+	Created time.Time
 	// MaxInflight is the setting max_inflight of the pod's container, 0 if it has none.
 	// fwatchdog reports its limit itself; this is for OpenFaaS's of-watchdog.
 	MaxInflight int

@@ -55,6 +55,7 @@ type backend struct {
 	logs      api.LogReader // nil if cluster reads them
 	cluster   cluster       // nil for the local provider
 	reload    func() error  // reads the stack file again; nil for Kubernetes
+	hurry     func()        // ends the wait for stopping replicas; nil for Kubernetes
 	namespace string        // of functions that are called without one
 }
 
@@ -74,5 +75,5 @@ func newBackend(s *Config, o Options) (backend, error) {
 	if err != nil {
 		return backend{}, err
 	}
-	return backend{provider: p, logs: p, reload: p.Reload, namespace: namespace}, nil
+	return backend{provider: p, logs: p, reload: p.Reload, hurry: p.Hurry, namespace: namespace}, nil
 }

@@ -243,6 +243,9 @@ func ListenTCP(address string) (net.Listener, error) { return net.Listen("tcp", 
 func (w *Server) Run(drain, force context.Context) error {
 	defer w.scraper.Close()
 	defer w.recordInstance(drain)()
+	if w.hurry != nil {
+		defer context.AfterFunc(force, w.hurry)()
+	}
 	infra, stopInfra := context.WithCancel(context.Background())
 	defer stopInfra()
 	scaling, stopScaling := context.WithCancel(infra)

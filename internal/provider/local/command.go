@@ -2,11 +2,9 @@ package local
 
 import (
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
-	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/function"
 )
 
@@ -14,7 +12,7 @@ import (
 // Messages name the flags of weir run. Requests fail after the first start that fails, and the next
 // start is left to a later request.
 type Command struct {
-	// Environ is the whole environment of the handler, except for PORT and TMPDIR. It does not configure fwatchdog.
+	// Environ is the whole environment of the handler, except for PORT and replicaVariable. It does not configure fwatchdog.
 	Environ []string
 	// ServerPort is the fixed port of the server, or 0 to find it.
 	ServerPort int
@@ -42,16 +40,17 @@ func (c *Command) serverPort() int {
 
 func (c *Command) brief() bool { return c != nil && c.Brief != nil }
 
-// handlerVariables returns the variables from which fwatchdog makes the environment of the handler.
-func (c *Command) handlerVariables(port int, tempDir string) (all []string) {
-	if c.ServerPort != 0 {
-		all = append(all, contract.ServerPort+"="+strconv.Itoa(c.ServerPort))
+func (c *Command) oneCopy() bool { return c != nil && c.OneCopy }
+
+const oneCopyAdvice = "requests may have to wait, because only one copy of the server runs. To allow more, start weir run with --max-replicas 3. " +
+	"All copies share this directory, so they must not write the same files, and each must listen on $PORT"
+
+// howToSet tells the user how to change a setting of fwatchdog. c may be nil.
+func (c *Command) howToSet(name, value string) string {
+	if c == nil {
+		return "set " + name + "=" + value + " in the function's environment"
 	}
-	// Of variables with the same name, os/exec uses the last.
-	for _, variable := range slices.Concat(c.Environ, []string{"PORT=" + strconv.Itoa(port), "TMPDIR=" + tempDir}) {
-		all = append(all, contract.HandlerPrefix+variable)
-	}
-	return all
+	return "start weir run with --env " + name + "=" + value
 }
 
 // commandLine returns the line that fwatchdog splits into these words.

@@ -30,8 +30,8 @@ type definition struct {
 	environment map[string]string
 	// directory is the working directory of replicas.
 	directory string
-	// grace is the maximum time that a replica may take to stop.
-	grace time.Duration
+	// grace is the maximum time that a replica may take to stop. It includes killGrace, the setting kill_grace.
+	grace, killGrace time.Duration
 	// server is true if replicas start an HTTP server.
 	server bool
 	// port changes while replicas run.
@@ -77,7 +77,7 @@ func (r *definitions) process(d *definition, e *stack.Function) {
 			r.notes = append(r.notes, fmt.Sprintf("%s: upstream_url %.100q has a fixed port, so the function runs as one replica: for more, let the handler listen on $PORT", name, upstream))
 		}
 	}
-	for _, variable := range []string{"port", "metrics_port", "listen_address", "PORT", "TMPDIR"} {
+	for _, variable := range []string{"port", "metrics_port", "listen_address", "PORT"} {
 		if lookupSetting(env, variable) != "" {
 			r.notes = append(r.notes, name+": "+variable+" is not used: each replica has its own")
 		}
@@ -95,6 +95,7 @@ func (r *definitions) process(d *definition, e *stack.Function) {
 	for _, warning := range cfg.Warnings() {
 		r.notes = append(r.notes, name+": "+warning)
 	}
+	d.killGrace = cfg.KillGrace
 	d.grace = cfg.HealthcheckInterval + cfg.ShutdownTimeout + cfg.KillGrace + graceMargin
 }
 

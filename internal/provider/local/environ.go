@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"maps"
 	"regexp"
 	"slices"
@@ -17,15 +18,45 @@ var inheritedVariables = []string{"PATH", "HOME", "LANG", "TZ"}
 // because weir stops sending requests before it stops a replica.
 const drainInterval = "250ms"
 
-// environ returns the environment of a replica: some variables of weir, then those of the stack
-// file, then the replica's own.
-func environ(base []string, stack map[string]string, ports ports, tempDir string) []string {
+// serverKillGrace is the default of kill_grace in mode http, like the grace period of Kubernetes. In other
+// modes, that setting also prolongs requests.
+const serverKillGrace = "30s"
+
+// replicaEnviron returns the environment of a replica's fwatchdog, including the variables for its handler.
+// Only fwatchdog has dir as TMPDIR, for its lock file. The handler's temporary files outlast the replica.
+func (c *Config) replicaEnviron(d *definition, ports ports, dir string) []string {
+	env := environ(c.Environ, d.environment, ports)
+	handler := maps.Clone(env)
+	handler["TMPDIR"] = cmp.Or(env["TMPDIR"], c.TempDir)
+	if c.Command != nil {
+		handler = settings.Environ(c.Command.Environ)
+	}
+	handler["PORT"], handler[replicaVariable] = env["PORT"], dir
+	if temp := env["TMPDIR"]; temp != "" {
+		if handler["TMPDIR"] = temp; lookupSetting(env, "disk_path") == "" {
+			env["disk_path"] = temp
+		}
+	}
+	for name, value := range handler {
+		env[contract.HandlerPrefix+name] = value
+	}
+	if port := c.Command.serverPort(); port != 0 {
+		env[contract.ServerPort] = strconv.Itoa(port)
+	}
+	env["TMPDIR"], env[contract.Replica], env[contract.IdleTime] = dir, "true", d.spec.ZeroAfter.String()
+	return sortedEnv(env)
+}
+
+// environ returns the settings of a replica: some variables of weir, then those of the stack file, then its ports.
+func environ(base []string, stack map[string]string, ports ports) map[string]string {
 	env := settings.Environ(base)
 	maps.DeleteFunc(env, func(name, _ string) bool { return !slices.Contains(inheritedVariables, name) })
 	if lookupSetting(stack, "healthcheck_interval") == "" {
 		env["healthcheck_interval"] = drainInterval
 	}
-	env[contract.Replica] = "true"
+	if lookupSetting(stack, "kill_grace") == "" && lookupSetting(stack, "mode") == "http" {
+		env["kill_grace"] = serverKillGrace
+	}
 	for name, value := range stack {
 		env[name] = expandPort(value, ports.handler)
 	}
@@ -36,14 +67,14 @@ func environ(base []string, stack map[string]string, ports ports, tempDir string
 	env["metrics_port"] = strconv.Itoa(ports.metrics)
 	env["listen_address"] = loopbackAddress
 	env["PORT"] = strconv.Itoa(ports.handler)
-	env["TMPDIR"] = tempDir
-	return sortedEnv(env)
+	return env
 }
 
 // validationEnv returns the environment with which the settings of a stack file are validated. It
 // has example ports if the stack file sets none.
 func validationEnv(stack map[string]string) []string {
-	env := settings.Environ(environ(nil, stack, samplePorts, "/tmp"))
+	env := environ(nil, stack, samplePorts)
+	env[contract.Replica] = "true"
 	for _, name := range []string{"port", "metrics_port", "WATCHDOG_PORT", "WATCHDOG_METRICS_PORT", "listen_address", "WATCHDOG_LISTEN_ADDRESS"} {
 		if value := stack[name]; value != "" {
 			env[name] = expandPort(value, samplePorts.handler)

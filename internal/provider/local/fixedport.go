@@ -14,9 +14,8 @@ import (
 	"github.com/weir-run/weir/internal/function"
 )
 
-// Two processes of a server with a fixed port cannot run at the same time. Such a function has one
-// replica, and a new one starts only when the old one has ended. Whether the port is fixed shows when
-// the first replica listens; until then the others wait.
+// Two processes of a server with a fixed port cannot run at the same time, so its maximum is one replica.
+// Whether the port is fixed shows when the first replica listens; until then the others wait.
 
 // serverPort is what is known about the port of a handler. Definitions that start the same process
 // share it. The Provider's mu protects it. The zero value is for handlers whose replicas do not collide.
@@ -64,44 +63,9 @@ func PortInUse(port int) bool {
 	})
 }
 
-// spec returns the specification of the function, within what its port allows.
-func (w *workload) spec() function.Spec {
-	spec := w.def.spec
-	if w.def.port.single() {
-		spec.Min, spec.Max, spec.AtStart = 1, 1, min(spec.AtStart, 1)
-	}
-	return spec
-}
-
-// awaitTurn waits until the replica may start a process, and returns false if it is stopped before.
-// Call endTurn when all processes have ended.
-func (r *replica) awaitTurn() bool {
-	p := r.w.p
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for !r.stopping {
-		if !slices.ContainsFunc(p.started, r.waitsFor) {
-			p.started = append(p.started, r)
-			return true
-		}
-		p.turns.Wait()
-	}
-	return false
-}
-
-func (r *replica) endTurn() (stopping bool) {
-	p := r.w.p
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.started = slices.DeleteFunc(p.started, func(other *replica) bool { return other == r })
-	r.problem = ""
-	p.turns.Broadcast()
-	return r.stopping
-}
-
-// waitsFor reports whether the process of another replica may have the port that r needs. A function
+// mayNeedPortOf reports whether the process of another replica may have the port that r needs. A function
 // that a reload has removed may be the same one with another name.
-func (r *replica) waitsFor(other *replica) bool {
+func (r *replica) mayNeedPortOf(other *replica) bool {
 	samePort := r.def.port.fixed != 0 && r.def.port.fixed == other.def.port.fixed
 	related := r.def.ref == other.def.ref || other.w.deleted || samePort && other.stopping
 	return related && other.def.port.excludes(r.def.port)
@@ -118,10 +82,7 @@ func (w *workload) stopExcluding() {
 			w.stop(r)
 		}
 	}
-	for len(w.active) < w.want {
-		w.startReplica()
-		w.publish()
-	}
+	w.startMissing()
 }
 
 // setServerPort records where the server of a replica listens: on a fixed port, or with 0 on its PORT.

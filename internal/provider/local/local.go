@@ -46,7 +46,8 @@ type Config struct {
 	// Environ is weir's environment. Replicas get PATH, HOME, LANG and TZ from it, and the stack file
 	// its variables.
 	Environ []string
-	// TempDir is the parent of the temporary directory for replicas. The default is /tmp.
+	// TempDir is the default TMPDIR of a stack file's handlers, and contains weir's directory for the
+	// fwatchdogs. The default is /tmp.
 	TempDir string
 	// MaxReplicas limits the replicas of all functions together. The default is DefaultMaxReplicas.
 	// During an update there may be one more for each function.
@@ -67,6 +68,7 @@ type Provider struct {
 	ports     *portPool
 	replicas  sync.WaitGroup
 	done      chan struct{} // closed when the context of Run ends
+	hurry     chan struct{} // closed by Hurry
 
 	tempDir string // directory for the temporary directories of replicas; set by Run
 
@@ -110,7 +112,7 @@ func New(cfg Config) (*Provider, error) {
 	p := &Provider{
 		cfg: cfg, id: hex.EncodeToString(random), fwatchdog: fwatchdog,
 		ports: newPortPool(), functions: map[function.Ref]*workload{}, first: s,
-		done: make(chan struct{}),
+		done: make(chan struct{}), hurry: make(chan struct{}),
 	}
 	p.turns.L = &p.mu
 	for _, d := range s.functions {
@@ -135,14 +137,14 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	if ctx.Err() != nil {
 		return nil
 	}
-	removeOld(p.cfg.TempDir, p.cfg.Log)
+	removeOld(p.cfg.TempDir, p.cfg.Log, ctx.Done())
 	closeInheritedOnExec()
 	temp, lock, err := makeDirectory(p.cfg.TempDir)
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
-	defer cleanUp(temp)
+	defer cleanUp(temp, 0, nil)
 	p.mu.Lock()
 	p.tempDir = temp
 	p.fleet, p.running = f, true
@@ -167,6 +169,9 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	p.replicas.Wait()
 	return nil
 }
+
+// Hurry makes replicas that are stopping, now or later, kill their programs after a moment. Call it at most once.
+func (p *Provider) Hurry() { close(p.hurry) }
 
 // IsLeader implements autoscaler.Provider. There are no other instances.
 func (p *Provider) IsLeader() bool {
@@ -240,7 +245,7 @@ func (p *Provider) scale(w *workload, n int) error {
 	case !p.running:
 		return fmt.Errorf("%s: %w: it is not running", ref, function.ErrUnavailable)
 	}
-	if limit := w.spec().Max; n > limit {
+	if limit := w.maximum(); n > limit {
 		p.Event(ref, function.Event{Warning: true, Reason: "MaxReached", Message: fmt.Sprintf("%d replicas requested, the maximum is %d", n, limit)})
 		n = limit
 	}
@@ -299,6 +304,17 @@ func (p *Provider) setPorts(r *replica, ports *ports) {
 		return // a stopping replica keeps its address
 	}
 	r.ports = ports
+	r.w.publish()
+}
+
+// setWork records why a replica is in use without requests, or with "" that it is not.
+func (p *Provider) setWork(r *replica, work string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if r.work == "" && work != "" {
+		r.w.newVersion() // the autoscaler may have just decided to stop it
+	}
+	r.work = work
 	r.w.publish()
 }
 

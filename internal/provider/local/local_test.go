@@ -42,17 +42,17 @@ func TestReplicaEnvironment(t *testing.T) {
 			}
 		}
 		for name := range env {
-			if !slices.Contains([]string{"PATH", "HOME", "LANG", "TMPDIR", "PORT", "port", "metrics_port", "listen_address", "port_of_handler", "healthcheck_interval", "cgi_headers", "fprocess", "_"}, name) {
+			if !slices.Contains([]string{"PATH", "HOME", "LANG", "TMPDIR", "PORT", "port", "metrics_port", "listen_address", "port_of_handler", replicaVariable, "healthcheck_interval", "cgi_headers", "fprocess", "_"}, name) {
 				t.Errorf("got variable %s=%s, want it removed", name, env[name])
 			}
 		}
-		for _, name := range []string{"PORT", "port", "metrics_port", "TMPDIR"} {
+		for _, name := range []string{"PORT", "port", "metrics_port", replicaVariable} {
 			if env[name] == "" || seen[env[name]] {
 				t.Errorf("got %s=%q, want a unique value", name, env[name])
 			}
 			seen[env[name]] = true
 		}
-		if _, err := os.Stat(filepath.Join(env["TMPDIR"], ".lock")); err != nil || !strings.HasPrefix(env["TMPDIR"], s.temp+"/") {
+		if _, err := os.Stat(filepath.Join(env[replicaVariable], ".lock")); err != nil || env["TMPDIR"] != s.temp {
 			t.Errorf("temporary directory %s: %v", env["TMPDIR"], err)
 		}
 	}

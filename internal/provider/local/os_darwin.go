@@ -1,7 +1,6 @@
 package local
 
 import (
-	"bytes"
 	"os"
 
 	"golang.org/x/sys/unix"
@@ -24,29 +23,29 @@ func processes() (pids []int) {
 	return pids
 }
 
-// killWithTempDir kills the sessions of all processes that were started with TMPDIR=dir or a
-// directory in it, and returns the number of killed processes. It kills sessions because macOS
-// hides the environment of its own programs.
-func killWithTempDir(dir string) (killed int) {
+// signalProcesses signals the sessions of all processes that belong to dir, and returns the number of
+// their processes. It takes sessions because macOS hides the environment of its own programs.
+func signalProcesses(dir string, signal unix.Signal) (n int) {
 	own, err := unix.Getsid(0)
 	if err != nil {
 		return 0
 	}
-	variable := "\x00TMPDIR=" + dir
+	done := map[int]bool{own: true}
 	for _, pid := range processes() {
 		start, err := unix.SysctlRaw("kern.procargs2", pid) // arguments and environment
-		if err != nil || !bytes.Contains(start, []byte(variable+"\x00")) && !bytes.Contains(start, []byte(variable+"/")) {
+		if err != nil || !belongsTo(start, dir) {
 			continue
 		}
 		session, err := unix.Getsid(pid)
-		if err != nil || session == own {
+		if err != nil || done[session] {
 			continue
 		}
+		done[session] = true
 		for _, pid := range processes() {
-			if sid, err := unix.Getsid(pid); err == nil && sid == session && unix.Kill(pid, unix.SIGKILL) == nil {
-				killed++
+			if sid, err := unix.Getsid(pid); err == nil && sid == session && unix.Kill(pid, signal) == nil {
+				n++
 			}
 		}
 	}
-	return killed
+	return n
 }

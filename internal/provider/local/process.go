@@ -1,6 +1,7 @@
 package local
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -137,9 +138,8 @@ func makeDirectory(parent string) (dir string, lock *os.File, err error) {
 	return "", nil, fmt.Errorf("temporary directory for replicas: %w", err)
 }
 
-// removeOld removes the directories of killed instances, and kills the processes that still use
-// them.
-func removeOld(parent string, log *slog.Logger) {
+// removeOld removes the directories of killed instances, and ends their processes.
+func removeOld(parent string, log *slog.Logger, abort <-chan struct{}) {
 	dirs, _ := filepath.Glob(filepath.Join(parent, directoryPattern))
 	for _, dir := range dirs {
 		info, err := os.Lstat(dir)
@@ -157,7 +157,10 @@ func removeOld(parent string, log *slog.Logger) {
 			continue
 		}
 		if unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
-			killed := cleanUp(dir)
+			killed := cleanUp(dir, graceMargin, abort)
+			if killed > 0 {
+				log.Warn("processes that a killed weir had left were killed without waiting for kill_grace, so unsaved data is lost", "after", graceMargin)
+			}
 			log.Info("removed the temporary directory that a killed weir had left", "directory", dir, "processes", killed)
 		}
 		_ = lock.Close()
@@ -167,14 +170,35 @@ func removeOld(parent string, log *slog.Logger) {
 // maxKillRounds limits how often cleanUp searches for processes, because they may fork meanwhile.
 const maxKillRounds = 20
 
-// cleanUp removes a directory, and kills all processes whose TMPDIR is this directory or inside it.
-func cleanUp(dir string) (killed int) {
-	for range maxKillRounds {
-		n := killWithTempDir(dir)
-		killed += n
-		if n == 0 {
-			break
+// replicaVariable has the directory of a replica in the environment of its handler, so that weir finds the processes
+// that a killed fwatchdog leaves.
+const replicaVariable = "FWATCHDOG_REPLICA"
+
+// belongsTo reports whether an environment, whose variables follow zero bytes, is that of a fwatchdog or a handler
+// whose directory is dir or inside it.
+func belongsTo(environ []byte, dir string) bool {
+	has := func(name, end string) bool { return bytes.Contains(environ, []byte("\x00"+name+"="+dir+end)) }
+	return has("TMPDIR", "/") || has("TMPDIR", "\x00") || has(replicaVariable, "/") || has(replicaVariable, "\x00")
+}
+
+// leftoverInterval is how often cleanUp checks whether processes have ended.
+const leftoverInterval = 50 * time.Millisecond
+
+// cleanUp removes a directory, and stops the processes that belong to it. After grace, or when abort is closed,
+// it kills them.
+func cleanUp(dir string, grace time.Duration, abort <-chan struct{}) (killed int) {
+	left := signalProcesses(dir, unix.SIGTERM)
+	for end := time.Now().Add(grace); left > 0 && time.Now().Before(end); left = signalProcesses(dir, 0) {
+		select {
+		case <-time.After(leftoverInterval):
+		case <-abort:
+			end = time.Time{}
 		}
+	}
+	for round := 0; left > 0 && round < maxKillRounds; round++ {
+		left = signalProcesses(dir, unix.SIGKILL)
+		killed = max(killed, left)
+		time.Sleep(leftoverInterval) // until they have released their files and ports
 	}
 	_ = os.RemoveAll(dir)
 	return killed

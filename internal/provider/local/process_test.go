@@ -41,7 +41,7 @@ func newEscapingFixture(t *testing.T) *fixture {
 	if testing.Short() {
 		t.Skip("starts many processes")
 	}
-	s := newFixture(t, "functions:\n  escape:\n    fprocess: sh escape.sh\n    environment: {mode: http, HELLO: "+hello(t)+"}\n")
+	s := newFixture(t, "functions:\n  escape:\n    fprocess: sh escape.sh\n    environment: {mode: http, kill_grace: 1s, HELLO: "+hello(t)+"}\n")
 	if err := os.WriteFile(filepath.Join(filepath.Dir(s.stack), "escape.sh"), []byte(escapingHandler), 0o600); err != nil {
 		t.Fatal(err)
 	}

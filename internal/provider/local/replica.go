@@ -7,7 +7,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -35,6 +34,10 @@ const (
 // anyway.
 const listenTimeout = time.Second
 
+// hurryTime is how long a replica may still take to stop after Hurry. A wrapper such as npx can double
+// one Ctrl-C, and most programs need no longer.
+const hurryTime = time.Second
+
 // replica runs a process of a function. If the process exits by itself, replica starts another one.
 type replica struct {
 	w       *workload
@@ -58,6 +61,8 @@ type replica struct {
 	problem string
 	// failure is function.Pod.Failure during that delay, or with a problem.
 	failure string
+	// work is function.Pod.Work.
+	work string
 }
 
 // run runs one process after another until stop is closed.
@@ -155,12 +160,13 @@ func (r *replica) runProcess() error {
 	if err := os.Mkdir(tempDir, 0o700); err != nil {
 		return fmt.Errorf("temporary directory: %w", err)
 	}
-	defer cleanUp(tempDir)
+	defer func() {
+		if cleanUp(tempDir, r.def.killGrace, p.hurry) > 0 {
+			r.reportKill("a process that it has left")
+		}
+	}()
 
-	env := environ(p.cfg.Environ, r.def.environment, ports, tempDir)
-	if command := p.cfg.Command; command != nil {
-		env = append(env, command.handlerVariables(ports.handler, tempDir)...)
-	}
+	env := p.cfg.replicaEnviron(r.def, ports, tempDir)
 	r.complained.Store(false)
 	start := &startup{r: r, trusted: time.Now().Add(delay), publish: time.NewTimer(listenTimeout + delay)}
 	process, err := startProcess(p.fwatchdog, r.def.directory, env, start)
@@ -180,7 +186,8 @@ func (r *replica) runProcess() error {
 
 // waitForExit waits until a process has exited. It publishes its address, and stops it when the replica stops.
 func (r *replica) waitForExit(process *watchdogProcess, start *startup, ports ports) {
-	var startTimer, killTimer <-chan time.Time
+	var startTimer, hurryTimer, killTimer <-chan time.Time
+	var hurry <-chan struct{}
 	command := r.w.p.cfg.Command
 	if command != nil && r.def.server {
 		startTimer = time.After(command.StartTimeout)
@@ -195,27 +202,43 @@ func (r *replica) waitForExit(process *watchdogProcess, start *startup, ports po
 		case <-startTimer:
 			start.timeOut(command.StartTimeout)
 		case <-stop:
-			stop = nil
+			stop, hurry = nil, r.w.p.hurry
 			_ = process.Signal(unix.SIGTERM)
 			killTimer = time.After(r.def.grace)
+		case <-hurry:
+			hurry, hurryTimer = nil, time.After(hurryTime)
+		case <-hurryTimer:
+			r.w.p.cfg.Log.Warn("replica killed: a second signal does not wait for kill_grace, so unsaved data is lost", "function", r.def.ref.String(), "replica", r.name)
+			_ = process.Signal(unix.SIGTERM) // at the second one, fwatchdog kills all its processes
+			killTimer = time.After(graceMargin)
 		case <-killTimer:
-			r.w.p.cfg.Log.Warn("replica killed: it did not stop in time", "function", r.def.ref.String(), "replica", r.name, "grace", r.def.grace)
+			r.w.p.cfg.Log.Warn("replica killed: its fwatchdog did not stop within shutdown_timeout and kill_grace", "function", r.def.ref.String(), "replica", r.name, "grace", r.def.grace)
 			_ = process.Signal(unix.SIGKILL)
 		}
 	}
+}
+
+// reportKill warns that a program has got SIGKILL.
+func (r *replica) reportKill(who string) {
+	longer := fmt.Sprintf("%.0fs", max(2*r.def.killGrace, time.Minute).Seconds())
+	r.w.p.Event(r.def.ref, function.Event{Warning: true, Reason: "Killed", Message: fmt.Sprintf(
+		"%s: %s was killed, because it still ran %s after SIGTERM, so unsaved data is lost. To give it more time, %s",
+		r.name, who, r.def.killGrace, r.w.p.cfg.Command.howToSet("kill_grace", longer))})
 }
 
 // pod returns the replica as a pod. The caller holds the Provider's mu.
 func (r *replica) pod() function.Pod {
 	pod := function.Pod{
 		Name: r.name, UID: r.uid, Created: r.created, GracePeriod: r.def.grace,
-		Stopping: r.stopping, Ready: r.ports != nil && !r.stopping, LastExit: r.lastExit, Exit: r.exit,
+		Stopping: r.stopping, Work: r.work, Ready: r.ports != nil && !r.stopping, LastExit: r.lastExit, Exit: r.exit,
 	}
 	if r.backOff {
 		pod.Reason, pod.Failure = "BackOff", r.failure
-	} else if i := slices.IndexFunc(r.w.p.started, r.waitsFor); i >= 0 && !r.stopping && !slices.Contains(r.w.p.started, r) {
-		other := r.w.p.started[i]
-		pod.Reason, pod.Message = "WaitingForPort", "it may need the same port as "+other.name
+	} else if other := r.awaited(); other != nil {
+		pod.Reason, pod.Message = "WaitingForOldReplica", "the maximum of replicas includes "+other.name+" until it has ended"
+		if r.mayNeedPortOf(other) {
+			pod.Reason, pod.Message = "WaitingForPort", "it may need the same port as "+other.name
+		}
 		if !other.stopping {
 			pod.Failure = other.failure
 		}

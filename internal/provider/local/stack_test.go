@@ -71,7 +71,7 @@ func TestFullStack(t *testing.T) {
 		fmt.Fprintf(&b, "%s: image %s, process %q, address %q, grace %s\n", d.ref, d.info.Image, d.info.EnvProcess, d.addr, d.grace)
 		fmt.Fprintf(&b, "  %s %v min %d max %d target %g zero %t after %s\n", d.spec.Type, d.invalidSettings, d.spec.Min, d.spec.Max, d.spec.Target, d.spec.ScaleToZero, d.spec.ZeroAfter)
 		if d.addr == "" {
-			for _, entry := range environ([]string{"PATH=/bin", "HOME=/h", "LANG=C", "TZ=UTC", "USER=u", "WEIR_STACK=s"}, d.environment, samplePorts, "/temp") {
+			for _, entry := range sortedEnv(environ([]string{"PATH=/bin", "HOME=/h", "LANG=C", "TZ=UTC", "USER=u", "WEIR_STACK=s"}, d.environment, samplePorts)) {
 				fmt.Fprintf(&b, "    %s\n", entry)
 			}
 		}
@@ -177,7 +177,7 @@ func FuzzStack(f *testing.F) {
 			if d.addr == "" && d.grace <= 0 {
 				t.Errorf("%s: got grace %v, want more than 0", d.ref, d.grace)
 			}
-			for _, entry := range environ(nil, d.environment, samplePorts, "/temp") {
+			for _, entry := range sortedEnv(environ(nil, d.environment, samplePorts)) {
 				if strings.ContainsRune(entry, 0) || strings.HasPrefix(entry, "=") {
 					t.Errorf("got invalid variable %q", entry)
 				}

@@ -92,6 +92,10 @@ func (s *startup) handle(e contract.Event) {
 			e.Port = 0
 		}
 		p.setServerPort(s.r, e.Port)
+	case e.Kind == contract.EventBusy:
+		p.setWork(s.r, fmt.Sprintf("%.300s", e.Text))
+	case e.Kind == contract.EventKilled:
+		s.r.reportKill("the program")
 	case e.Kind == contract.EventFailure && command.brief():
 		first, _, _ := strings.Cut(e.Text, "\n")
 		s.failures = append(s.failures, first)

@@ -35,6 +35,8 @@ type workload struct {
 	restDelay time.Duration
 	// failedStart describes that failure, until the next replica starts.
 	failedStart string
+	// holdFrom is function.Function.HoldFrom.
+	holdFrom time.Time
 }
 
 // resize sets the number of replicas.
@@ -53,7 +55,18 @@ func (w *workload) resize(n int) {
 }
 
 // newVersion changes the version, so that a Scale with an old version fails.
-func (w *workload) newVersion() { w.version = w.p.serial.Add(1) }
+func (w *workload) newVersion() {
+	w.version = w.p.serial.Add(1)
+	w.p.turns.Broadcast() // the maximum may have risen
+}
+
+// startMissing replaces replicas that were stopped.
+func (w *workload) startMissing() {
+	for len(w.active) < w.want {
+		w.startReplica()
+		w.publish()
+	}
+}
 
 func (w *workload) startReplica() {
 	w.started++
@@ -67,12 +80,13 @@ func (w *workload) startReplica() {
 	w.p.replicas.Go(r.run)
 }
 
-// stopOneOf stops one replica: if possible one that does not listen, then the one with the lowest
-// load, then the newest.
+// stopOneOf stops one replica: if possible one that does not listen, then one without work, then
+// the one with the lowest load, then the newest.
 func (w *workload) stopOneOf(of []*replica) {
 	r := slices.MinFunc(of, func(a, b *replica) int {
 		return cmp.Or(
 			compareBool(a.ports != nil, b.ports != nil),
+			compareBool(a.work != "", b.work != ""),
 			cmp.Compare(w.load[a.name], w.load[b.name]),
 			b.created.Compare(a.created))
 	})
@@ -99,9 +113,9 @@ func (w *workload) stop(r *replica) {
 	w.p.turns.Broadcast()
 }
 
-// replaceOld replaces replicas with an old definition one by one. It starts a new one first, and
-// stops an old one when all new ones are ready. If they never are, the old ones keep running. It
-// returns true if there is nothing to replace.
+// replaceOld replaces replicas with an old definition one by one. It starts a new one first if the maximum
+// allows that, and stops an old one when all new ones are ready. If they never are, the old ones keep
+// running. It returns true if there is nothing to replace.
 func (w *workload) replaceOld() (done bool) {
 	w.stopExcluding()
 	for {
@@ -117,7 +131,7 @@ func (w *workload) replaceOld() (done bool) {
 		switch {
 		case len(old) == 0 || w.deleted || !w.p.running:
 			return true
-		case len(w.active) <= w.want:
+		case len(w.active) <= w.want && len(w.active) < w.spec().Max:
 			w.startReplica()
 			w.publish()
 			return false
@@ -125,6 +139,7 @@ func (w *workload) replaceOld() (done bool) {
 			return false
 		}
 		w.stopOneOf(old)
+		w.startMissing()
 	}
 }
 
@@ -154,9 +169,18 @@ func (w *workload) publish() {
 	}
 	fn := &function.Function{
 		Ref: w.def.ref, Kind: function.KindProcess, Spec: w.spec(), InvalidSettings: w.def.invalidSettings,
-		Replicas: w.want, Version: w.versionText(), NeverScaled: !w.scaled,
-		Created: w.created, Info: w.def.info,
+		Replicas: w.want, Version: w.versionText(), NeverScaled: !w.scaled, ManualMax: w.maximum(),
+		Created: w.created, Info: w.def.info, WorkAdvice: "To stop it anyway, " + w.p.cfg.Command.howToSet("awake_while_busy", "false"),
 	}
+	if w.p.cfg.Command.oneCopy() {
+		fn.MaxAdvice = oneCopyAdvice
+	}
+	if old, now := w.awaited(), time.Now(); old != nil {
+		fn.AwaitedPod, w.holdFrom = old.name, now.Add(old.def.grace)
+	} else if w.holdFrom.After(now) {
+		w.holdFrom = now
+	}
+	fn.HoldFrom = w.holdFrom
 	if w.failedStart != "" {
 		fn.Reason, fn.Message = ReasonStartFailed, w.failedStart
 	}
