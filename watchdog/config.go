@@ -98,7 +98,7 @@ type Config struct {
 	ContentType string `envconfig:"content_type" default:"application/octet-stream" classic:"" modes:"streaming, serializing, classic" desc:"Content-Type of responses. If it is unset in mode classic, that of the request is used."`
 	CGIHeaders  bool   `envconfig:"cgi_headers" default:"true" modes:"streaming, serializing, classic" desc:"Pass the request's headers, method, path and query to the process in 'Http_…' variables."`
 
-	SuppressLock bool `envconfig:"suppress_lock" default:"false" desc:"Write no lock file. '-run-healthcheck' then fails; '/_/health' works."`
+	SuppressLock bool `envconfig:"suppress_lock" default:"false" desc:"Write no lock file. '-run-healthcheck' then asks the port."`
 	// LockPath is the file that exists while requests are accepted, for exec probes.
 	LockPath  string `ignored:"true"`
 	ReadyPath string `envconfig:"ready_path" desc:"A path of the function that must return 200 before '/_/ready' does."`

@@ -63,6 +63,9 @@ func (w *Watchdog) onChange(c handler.Change) {
 		if w.cfg.UpstreamURL != "" {
 			parent.Tell(contract.Event{Kind: contract.EventServing})
 		}
+		if w.cfg.ReadyPath == "" {
+			w.lock.setReady()
+		}
 		w.health.Set(health.Serving)
 		w.resources.sampleNow() // what the handler holds before its first request
 		if c.From == handler.Waking {

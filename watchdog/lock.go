@@ -3,12 +3,12 @@ package watchdog
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 )
@@ -36,27 +36,13 @@ func Locked(path string) bool {
 	return err == nil
 }
 
-// Probe is a complete exec probe. It returns the exit code: 0 if the lock file of
-// a watchdog with this environment exists, otherwise 1 with the reason on stderr.
-// It does not check other settings.
-func Probe(environ []string, stderr io.Writer) int {
-	if Locked(LockPath(environ)) {
-		return 0
-	}
-	fmt.Fprintln(stderr, "unable to find lock file.")
-	if f, err := os.Open(LockPath(environ) + reasonSuffix); err == nil {
-		defer f.Close()
-		_, _ = io.CopyN(stderr, f, maxReason)
-	}
-	return 1
-}
-
 // lockInUse reports whether another running watchdog has written the lock file.
 func lockInUse(f *os.File) bool {
 	return errors.Is(unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK)
 }
 
-// reasonSuffix makes the name of the file that tells Probe why there is no lock file.
+// reasonSuffix makes the name of the file that tells Probe why it fails. The lock file itself
+// exists from the start, as images that test it expect.
 const reasonSuffix = ".reason"
 
 // maxReason limits how much of that file is printed.
@@ -68,7 +54,10 @@ type lockFile struct {
 	suppress bool
 	printf   func(format string, args ...any)
 
+	ready atomic.Bool // the handler has been ready once
+
 	mu        sync.Mutex
+	problem   error // of the last update
 	closed    bool
 	file      *os.File // open while the lock file exists
 	hasReason bool     // this watchdog has written the file with reasonSuffix
@@ -97,32 +86,63 @@ func (l *lockFile) removeStale() {
 func (l *lockFile) update(problem error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.suppress || l.closed {
+	if l.problem = problem; l.suppress || l.closed {
 		return
 	}
 	l.removeFiles()
 	path := l.path
 	_ = os.MkdirAll(filepath.Dir(path), 0o777) // if this fails, so does OpenFile
-	if problem != nil {
+	if reason := l.failureLocked(); reason != "" {
 		if f, err := os.OpenFile(path+reasonSuffix, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o660); err == nil {
-			fmt.Fprintln(f, problem)
+			fmt.Fprintln(f, reason)
 			_ = f.Close()
 			l.hasReason = true
 		}
+	}
+	if problem != nil {
 		return
 	}
 	l.printf("Writing lock-file to: %s", path)
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o660)
 	switch {
 	case err != nil:
-		l.printf("cannot write the lock file (%v): requests are served, but exec probes do not work; "+
-			"set TMPDIR to a writable directory, or use HTTP probes and set suppress_lock=true", err)
+		l.printf("cannot write the lock file (%v): requests are served, and -run-healthcheck works, but probes that test the file fail; "+
+			"set TMPDIR to a writable directory, or set suppress_lock=true", err)
 	case lockInUse(f):
 		l.printf("the lock file %s belongs to another watchdog, so exec probes check that one; set another TMPDIR", path)
+		l.removeReason()
 		_ = f.Close()
 	default:
 		l.file = f
 	}
+}
+
+// setReady records that the handler is ready.
+func (l *lockFile) setReady() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.ready.Store(true); l.problem == nil {
+		l.removeReason()
+	}
+}
+
+// failure returns why Probe must fail, or "".
+func (l *lockFile) failure() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.failureLocked()
+}
+
+func (l *lockFile) failureLocked() string {
+	switch {
+	case l.closed:
+		return "fwatchdog is shutting down"
+	case l.problem != nil:
+		return l.problem.Error()
+	case !l.ready.Load():
+		return "the handler has not been ready yet"
+	}
+	return ""
 }
 
 // close removes the lock file if this watchdog has written it.
@@ -133,12 +153,16 @@ func (l *lockFile) close() {
 	l.removeFiles()
 }
 
-// removeFiles requires l.mu.
-func (l *lockFile) removeFiles() {
+// removeReason and removeFiles require l.mu.
+func (l *lockFile) removeReason() {
 	if l.hasReason {
 		_ = os.Remove(l.path + reasonSuffix)
 		l.hasReason = false
 	}
+}
+
+func (l *lockFile) removeFiles() {
+	l.removeReason()
 	if l.file == nil {
 		return
 	}

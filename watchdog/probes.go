@@ -87,6 +87,7 @@ type readyPathCheck struct {
 	path    string
 	run     runner
 	timeout time.Duration
+	onReady func() // called after each success, if it is set
 
 	mu      sync.Mutex
 	pending chan struct{} // closed when the request in progress is finished; nil if there is none
@@ -151,7 +152,9 @@ func (c *readyPathCheck) request(done chan struct{}) {
 	if err := c.run(&w, r, deadline, deadline); err != nil {
 		return
 	}
-	code = max(w.status, http.StatusOK)
+	if code = max(w.status, http.StatusOK); code/100 == 2 && c.onReady != nil {
+		c.onReady()
+	}
 }
 
 // statusRecorder is a ResponseWriter that stores the status and discards the

@@ -125,6 +125,10 @@ func (c *call) cleanUp(failed bool) {
 			}
 		}
 		c.child.Stop(c.h.KillGrace, filterTime)
+		if stdin := c.stdin; stdin != nil { // a process that may not be signaled must not see an incomplete body end
+			c.stdin = nil
+			go func() { <-c.child.Done(); _ = stdin.Close() }()
+		}
 		if failed && c.stdout.hasWriters() {
 			c.child.StopWriters(c.h.KillGrace)
 		}

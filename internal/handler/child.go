@@ -38,7 +38,7 @@ type launch struct {
 
 // start starts the command, if there is one, and waits until the handler accepts connections.
 func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error {
-	if len(s.cfg.Command) > 0 {
+	if len(s.cfg.Command) > 0 && s.launch == nil {
 		if err := s.startProcess(); err != nil {
 			return err
 		}
@@ -209,7 +209,7 @@ func (s *Supervisor) stopProcesses(grace time.Duration) {
 		s.cfg.OnEvent(Kill{})
 	}
 	l := s.launch
-	if l == nil {
+	if l == nil || s.cfg.Reaper.Denied() != nil { // the next start continues with l, so that there is no second copy
 		return
 	}
 	<-l.Done()

@@ -8,32 +8,34 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// signals returns the signals that stop this process, and those that are for its child.
-// Container images inherit STOPSIGNAL QUIT from nginx and php-fpm, and WINCH from Apache.
-// If there is a terminal, WINCH means that its size has changed. The lists do not contain
-// all signals: the Go runtime sends itself SIGURG, and the Reaper needs SIGCHLD.
-func signals() (stop, forwarded []os.Signal) {
-	stop = []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT}
-	forwarded = []os.Signal{syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2}
-	if terminal, err := os.OpenFile("/dev/tty", os.O_RDWR, 0); err == nil {
-		_ = terminal.Close()
-		return stop, append(forwarded, syscall.SIGWINCH)
+// StopSignals returns the signals that stop this process. Container images inherit STOPSIGNAL QUIT from nginx
+// and php-fpm. WINCH, that of Apache, is not one for other handlers.
+func StopSignals() []os.Signal { return []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT} }
+
+// forwardedSignals returns the signals that are for the child. These are not all others: the Go runtime sends
+// itself SIGURG, and the Reaper needs SIGCHLD. Without a terminal, the child has no use for WINCH.
+func forwardedSignals() []os.Signal {
+	forwarded := []os.Signal{syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2}
+	if HasTerminal() {
+		return append(forwarded, syscall.SIGWINCH)
 	}
-	return append(stop, syscall.SIGWINCH), forwarded
+	return forwarded
 }
 
-// StopSignals returns the signals that stop this process: TERM, INT and QUIT, and WINCH if
-// it has no controlling terminal.
-func StopSignals() []os.Signal {
-	stop, _ := signals()
-	return stop
+// HasTerminal reports whether this process has a controlling terminal.
+func HasTerminal() bool {
+	terminal, err := os.OpenFile("/dev/tty", os.O_RDWR, 0)
+	if err == nil {
+		_ = terminal.Close()
+	}
+	return err == nil
 }
 
 // Forward forwards HUP, USR1 and USR2, and WINCH if this process has a controlling
 // terminal, to the server that the child is or has started, until stop is called. No signal
 // is sent after stop has returned.
 func (r *Reaper) Forward(c *Child) (stop func()) {
-	_, forwarded := signals()
+	forwarded := forwardedSignals()
 	ch := make(chan os.Signal, 4*len(forwarded)) // signal.Notify drops signals if it is full
 	signal.Notify(ch, forwarded...)
 	done := make(chan struct{})
@@ -55,7 +57,7 @@ func (r *Reaper) Forward(c *Child) (stop func()) {
 // CatchForwarded catches the signals that Forward forwards and drops them, until stop
 // is called: without a child they would terminate this process.
 func CatchForwarded() (stop func()) {
-	_, forwarded := signals()
+	forwarded := forwardedSignals()
 	ch := make(chan os.Signal, 1)
 	signal.Notify(ch, forwarded...)
 	return func() { signal.Stop(ch) }

@@ -54,6 +54,8 @@ type Status struct {
 	Signal syscall.Signal
 	// Core reports whether the kernel wrote a core dump.
 	Core bool
+	// OOM reports whether the kernel killed it for lack of memory.
+	OOM bool
 }
 
 // ExitCode returns the code that a shell reports: Code, or 128+n for signal n.
@@ -64,9 +66,11 @@ func (s Status) ExitCode() int {
 	return s.Code
 }
 
-// String returns the same text as os/exec: "exit status 3", "signal: killed".
+// String returns the same text as os/exec: "exit status 3", "signal: killed". It adds an OOM kill.
 func (s Status) String() string {
 	switch {
+	case s.OOM:
+		return Status{Code: s.Code, Signal: s.Signal}.String() + " (out of memory)"
 	case s.Signal == 0:
 		return "exit status " + strconv.Itoa(s.Code)
 	case s.Core:
@@ -78,12 +82,12 @@ func (s Status) String() string {
 
 // Child is a process started by a Reaper. It is the leader of its process group.
 type Child struct {
-	pid          int
-	server       bool
-	reapsOrphans bool              // its Reaper does
-	pipes        [3]proctable.Pipe // its standard input, output and error at the start
-	done         chan struct{}
-	status       Status // valid once done is closed
+	pid    int
+	server bool
+	reaper *Reaper
+	pipes  [3]proctable.Pipe // its standard input, output and error at the start
+	done   chan struct{}
+	status Status // valid once done is closed
 
 	terminate   sync.Once
 	spared      []proctable.Process // the filters that have not received SIGTERM; set in terminate

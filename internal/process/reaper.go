@@ -6,6 +6,7 @@ import (
 	"os/signal"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 )
 
@@ -31,6 +32,12 @@ var ErrClosed = errors.New("reaper closed")
 //
 // BenchmarkStart compares starting and waiting with os/exec.
 type Reaper struct {
+	// OnDenied, if set, is called when a signal could not be sent for lack of permission.
+	OnDenied func(sig os.Signal, err error)
+	// OOMKilled, if set, is asked for the cause when a child, or the last command of its shell, has died of SIGKILL.
+	OOMKilled func() bool
+
+	apache  atomic.Bool // see hasRunApache
 	orphans bool
 	wake    chan os.Signal // SIGCHLD, also sent by Close
 	done    chan struct{}
@@ -70,7 +77,7 @@ func NewReaper(orphans bool) *Reaper {
 	return r
 }
 
-// Close kills the groups of all children, waits until the children are reaped, and
+// Close kills the groups of all children, waits until those that it may kill are reaped, and
 // stops the loop. Start returns ErrClosed from then on.
 func (r *Reaper) Close() {
 	r.forks.Lock()
@@ -108,7 +115,10 @@ func (r *Reaper) loop() {
 func (r *Reaper) cleanUp() (finished bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	finished = r.closed && len(r.children) == 0
+	finished = r.closed
+	for pid := range r.children {
+		finished = finished && isDenied(pid)
+	}
 	r.orphaned = slices.DeleteFunc(r.orphaned, func(c *Child) bool {
 		if errors.Is(c.Signal(0), os.ErrProcessDone) {
 			return true
@@ -154,6 +164,7 @@ func (r *Reaper) reap(c *Child) {
 	c.status = statusOf(ws, err)
 	groupErr := c.orphans.signal(0)
 	c.mu.Unlock()
+	c.status.OOM = c.status.ExitCode() == 128+int(syscall.SIGKILL) && r.OOMKilled != nil && r.OOMKilled()
 
 	if !errors.Is(groupErr, os.ErrProcessDone) {
 		r.mu.Lock()

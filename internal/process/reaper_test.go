@@ -219,7 +219,7 @@ func TestChildExitsBeforeItIsRegistered(t *testing.T) {
 				r.forks.RUnlock()
 				return false
 			})
-			c := &Child{pid: pid, done: make(chan struct{})}
+			c := &Child{pid: pid, reaper: r, done: make(chan struct{})}
 			r.mu.Lock()
 			r.children[pid] = c
 			r.mu.Unlock()

@@ -36,9 +36,10 @@ func (r *Reaper) signalServer(c *Child, sig syscall.Signal) {
 	}
 	if len(receivers) == 0 {
 		_ = c.Signal(sig) // fails if the group has exited
+		r.report(sig, c.denied())
 	}
 	for _, p := range receivers {
-		_ = syscall.Kill(p.PID, sig)
+		r.kill(p.PID, sig)
 	}
 }
 

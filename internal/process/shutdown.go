@@ -54,13 +54,14 @@ func (r *Reaper) terminateDaemons(daemons []proctable.Process) {
 		}
 		if !r.terminated[target] {
 			r.terminated[target] = true
-			_ = syscall.Kill(target, syscall.SIGTERM)
+			r.kill(target, syscall.SIGTERM)
 		}
 	}
 }
 
 // Stop calls Terminate, and kills all processes that still run after grace, or when abort is
 // closed. Filters may take up to killTime longer. Stop reports whether grace was too short.
+// Denied reports the processes that remain.
 func (r *Reaper) Stop(grace time.Duration, abort <-chan struct{}) (killed bool) {
 	aborted := func() bool {
 		select {
@@ -70,6 +71,7 @@ func (r *Reaper) Stop(grace time.Duration, abort <-chan struct{}) (killed bool) 
 			return false
 		}
 	}
+	r.hasRunApache() // while it runs
 	var stopping sync.WaitGroup
 	var stubborn atomic.Bool
 	if !aborted() {
@@ -84,11 +86,11 @@ func (r *Reaper) Stop(grace time.Duration, abort <-chan struct{}) (killed bool) 
 		killed = !await(grace, abort, func() bool {
 			// A process can become a daemon at any time. Those with a parent are its business.
 			r.terminateDaemons(slices.DeleteFunc(r.daemons(), func(p proctable.Process) bool { return p.Parent != os.Getpid() }))
-			return aborted() || !r.Running()
+			return aborted() || !r.stoppable()
 		})
 	}
 	r.killDaemons()
-	await(killTime, abort, func() bool { return aborted() || !r.Running() })
+	await(killTime, abort, func() bool { return aborted() || !r.stoppable() })
 	for _, c := range r.all() {
 		_ = c.Kill() // fails if the group has exited
 	}
@@ -102,10 +104,7 @@ func (r *Reaper) Stop(grace time.Duration, abort <-chan struct{}) (killed bool) 
 // killDaemons repeats SIGKILL until there are none, because they may fork meanwhile.
 func (r *Reaper) killDaemons() {
 	await(killTime, nil, func() bool {
-		daemons := r.daemons()
-		for _, p := range daemons {
-			_ = syscall.Kill(p.PID, syscall.SIGKILL)
-		}
-		return len(daemons) == 0
+		killed := slices.DeleteFunc(r.daemons(), func(p proctable.Process) bool { return syscall.Kill(p.PID, syscall.SIGKILL) == syscall.EPERM })
+		return len(killed) == 0
 	})
 }

@@ -35,7 +35,7 @@ func (r *Reaper) Start(s Spec) (*Child, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Child{server: s.Server, reapsOrphans: r.orphans, done: make(chan struct{})}
+	c := &Child{server: s.Server, reaper: r, done: make(chan struct{})}
 	if err := r.fork(c, path, &s); err != nil {
 		return nil, startError(s, path, err)
 	}

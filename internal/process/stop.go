@@ -83,7 +83,7 @@ func (c *Child) Leftovers() (l Leftovers) {
 // Terminate sends SIGTERM to the child's group, except to the filters of the child's output. It
 // does so only once, because many programs abort their cleanup after a second SIGTERM.
 func (c *Child) Terminate() {
-	c.terminate.Do(func() {
+	c.terminateOnce(func() {
 		if c.server {
 			c.terminateExcept(c.filters)
 			return
@@ -104,7 +104,14 @@ func (c *Child) Terminate() {
 }
 
 // TerminateBackground is Terminate for a child that has exited. It spares all filters.
-func (c *Child) TerminateBackground() { c.terminate.Do(func() { c.terminateExcept(c.filters) }) }
+func (c *Child) TerminateBackground() { c.terminateOnce(func() { c.terminateExcept(c.filters) }) }
+
+func (c *Child) terminateOnce(send func()) {
+	c.terminate.Do(func() {
+		send()
+		c.reaper.report(syscall.SIGTERM, c.denied())
+	})
+}
 
 func (c *Child) terminateExcept(filters func(members []proctable.Process) []proctable.Process) {
 	c.spared = filters(c.members())
@@ -139,8 +146,8 @@ func (c *Child) remaining() (filters, others []proctable.Process) {
 }
 
 // Stop calls Terminate, and kills what still runs after grace. Filters then have filterTime to
-// finish, and get SIGTERM and grace too. Stop returns when the child was reaped, and reports
-// whether SIGKILL was needed.
+// finish, and get SIGTERM and grace too. Stop returns when the child was reaped or may not be signaled,
+// and reports whether SIGKILL was needed.
 func (c *Child) Stop(grace, filterTime time.Duration) (killed bool) {
 	c.Terminate()
 	if len(c.spared) > 0 {
@@ -150,13 +157,15 @@ func (c *Child) Stop(grace, filterTime time.Duration) (killed bool) {
 		await(filterTime, nil, func() bool { filters, _ := c.remaining(); return len(filters) == 0 })
 		_ = c.Signal(syscall.SIGTERM)
 	}
-	if !await(grace, c.done, c.Gone) {
+	if !await(grace, c.done, c.beyondReach) {
 		killed = true
 		_ = c.Kill()
-		await(killTime, c.done, c.Gone)
+		await(killTime, c.done, c.beyondReach)
 	}
 	_ = c.Kill() // a child that has left its group, or a process that Gone has missed
-	<-c.done
+	if !isDenied(c.pid) {
+		<-c.done
+	}
 	return killed
 }
 
@@ -184,7 +193,7 @@ func (c *Child) Gone() bool {
 	if errors.Is(c.Signal(0), os.ErrProcessDone) {
 		return true
 	}
-	if c.reapsOrphans {
+	if c.reaper.orphans {
 		return false
 	}
 	// Zombies stay in the group until another init reaps them.

@@ -30,7 +30,7 @@ import (
 func Main(version, commit, defaultMode string) {
 	version, commit = buildinfo.Complete(version, commit)
 	showVersion := flag.Bool("version", false, "print the version and exit")
-	probe := flag.Bool("run-healthcheck", false, "exit with 0 if the lock file exists, else with 1: for exec probes")
+	probe := flag.Bool("run-healthcheck", false, "exit with 0 if the running fwatchdog has been ready and does not drain, else with 1")
 	explainName := func() bool { return explainWrongName(version, commit, watchdog.Mode(defaultMode)) }
 	flag.Usage = func() {
 		fmt.Fprint(flag.CommandLine.Output(), usage)
@@ -116,6 +116,8 @@ func run(version, commit string, defaultMode watchdog.Mode) error {
 	defer w.Close()
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, watchdog.StopSignals()...)
+	winch := make(chan os.Signal, 1)
+	signal.Notify(winch, syscall.SIGWINCH)
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // otherwise a closed log pipe would stop the program
 	ctx, drain := context.WithCancelCause(context.Background())
 	go func() {
@@ -134,6 +136,13 @@ func run(version, commit string, defaultMode watchdog.Mode) error {
 	if err := w.Listen(); err != nil {
 		return err
 	}
+	go func() {
+		for range winch { // never a second stop signal: one resize sends many
+			if w.StopsOnWINCH() {
+				drain(errors.New("SIGWINCH"))
+			}
+		}
+	}()
 	return w.Run(ctx)
 }
 

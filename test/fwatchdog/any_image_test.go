@@ -121,7 +121,7 @@ func TestNotReadyWithoutProgram(t *testing.T) {
 					return nil
 				})
 				probe := exec.Command(fwatchdogPath(t), "-run-healthcheck")
-				probe.Env = []string{"TMPDIR=" + w.Dir}
+				probe.Env = []string{"TMPDIR=" + w.Dir, "port=0"} // only the files
 				if out, err := probe.CombinedOutput(); err == nil || !strings.Contains(string(out), reason) {
 					t.Errorf("exec probe: %q, %v", out, err)
 				}

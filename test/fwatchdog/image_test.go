@@ -281,6 +281,7 @@ func runsFromImage(t *testing.T, root string) {
 		t.Errorf("-version: %v, %q", err, out)
 	}
 	check := inside(root, "/fwatchdog", "-run-healthcheck")
+	check.Env = []string{"port=0"} // at which nothing listens
 	out, _ = check.CombinedOutput()
 	if code := check.ProcessState.ExitCode(); code != 1 || string(out) != "unable to find lock file.\n" {
 		t.Errorf("-run-healthcheck without a lock: exit code %d, %q", code, out)

@@ -108,23 +108,18 @@ func TestSignalsWithoutAHandler(t *testing.T) {
 	w.wantExit(0)
 }
 
-// Images inherit STOPSIGNAL QUIT or WINCH from php-fpm, nginx and Apache. Both drain like
-// SIGTERM, and a second one kills the handler.
+// Images inherit STOPSIGNAL QUIT from php-fpm and nginx. It drains like SIGTERM, and a second one kills the handler.
 func TestStopSignals(t *testing.T) {
 	static := []string{"mode=static", "static_path=" + t.TempDir()}
-	for _, sig := range []syscall.Signal{syscall.SIGQUIT, syscall.SIGWINCH} {
-		for mode, env := range map[string][]string{"http": signalHandler(t), "streaming": {"fprocess=cat"}, "static": static} {
-			t.Run(unix.SignalName(sig)+" "+mode, func(t *testing.T) {
-				t.Parallel()
-				command := exec.Command(fwatchdogPath(t))
-				command.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // no terminal
-				w := startCommand(t, command, append(env, "healthcheck_interval=1h")...).ready()
-				w.Signal(sig)
-				w.waitStatus("/_/ready", 503)
-				w.Signal(sig)
-				w.wantExit(128 + int(syscall.SIGKILL))
-			})
-		}
+	for mode, env := range map[string][]string{"http": signalHandler(t), "streaming": {"fprocess=cat"}, "static": static} {
+		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
+			w := start(t, append(env, "healthcheck_interval=1h")...).ready()
+			w.Signal(syscall.SIGQUIT)
+			w.waitStatus("/_/ready", 503)
+			w.Signal(syscall.SIGQUIT)
+			w.wantExit(128 + int(syscall.SIGKILL))
+		})
 	}
 }
 

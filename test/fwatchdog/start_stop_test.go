@@ -76,7 +76,7 @@ func TestFlags(t *testing.T) {
 	dir := t.TempDir()
 	run := func(flag string) (int, string) {
 		cmd := exec.Command(fwatchdogPath(t), flag)
-		cmd.Env = []string{"TMPDIR=" + dir}
+		cmd.Env = []string{"TMPDIR=" + dir, "port=0"} // at which nothing listens
 		out, _ := cmd.CombinedOutput()
 		return cmd.ProcessState.ExitCode(), string(out)
 	}

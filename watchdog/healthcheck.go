@@ -1,0 +1,91 @@
+package watchdog
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"strconv"
+	"time"
+
+	"github.com/weir-run/weir/health"
+	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/settings"
+	"github.com/weir-run/weir/internal/wait"
+)
+
+// fwatchdog -run-healthcheck reads the lock file. If there is none, it asks the watchdog's port.
+
+const (
+	// headerCheck in a request for /_/health asks for the same header in the response: checkPassed, or why the
+	// check fails. No other program at the port sends it.
+	headerCheck = "X-Watchdog-Check"
+	checkPassed = "passed"
+	// checkTimeout limits that request.
+	checkTimeout = 5 * time.Second
+)
+
+// Probe is a complete exec probe. It returns the exit code: 0 if the watchdog with this environment has been
+// ready once and does not drain, otherwise 1 with the reason on stderr. It never wakes the handler.
+// Like FromEnv, it may change the environment of this process while it runs.
+func Probe(environ []string, stderr io.Writer) int {
+	path := LockPath(environ)
+	locked := Locked(path) // first, because the reason is written first
+	f, err := os.Open(path + reasonSuffix)
+	if err == nil {
+		defer f.Close()
+	} else if locked {
+		return 0
+	}
+	result := ""
+	if !locked {
+		if result = askPort(environ); result == checkPassed {
+			return 0
+		}
+		fmt.Fprintln(stderr, "unable to find lock file.")
+	}
+	if result != "" {
+		fmt.Fprintln(stderr, result)
+	} else if f != nil {
+		_, _ = io.CopyN(stderr, f, maxReason)
+	}
+	return 1
+}
+
+// askPort returns the headerCheck of the watchdog with this environment, or "" if none responds.
+func askPort(environ []string) string {
+	var v variables
+	settings.Load(&v, prefix, true, settings.Environ(environ)) // other settings need not be valid
+	conn, err := net.DialTimeout("tcp", net.JoinHostPort(v.ListenAddress, strconv.Itoa(v.Port)), checkTimeout)
+	if err != nil {
+		return ""
+	}
+	defer conn.Close()
+	_ = conn.SetDeadline(time.Now().Add(checkTimeout))
+	fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n%s: \r\n\r\n", contract.HealthPath, headerCheck)
+	r, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, 2*maxReason)), nil)
+	if err != nil {
+		return ""
+	}
+	return r.Header.Get(headerCheck)
+}
+
+// answerCheck adds headerCheck to the response of /_/health if r asks for it.
+func (w *Watchdog) answerCheck(rw http.ResponseWriter, r *http.Request) {
+	if r.Header[headerCheck] != nil {
+		rw.Header().Set(headerCheck, cmp.Or(w.lock.failure(), checkPassed))
+	}
+}
+
+// awaitFirstReady requests ready_path until it has succeeded or ctx is done, because nobody else may.
+func (w *Watchdog) awaitFirstReady(ctx context.Context) {
+	for w.cfg.ReadyPath != "" && wait.For(ctx, readinessPollInterval) == nil && !w.lock.ready.Load() {
+		if w.health.State() == health.Serving && w.programProblem.Load() == nil {
+			w.unlessAsleep(ctx, w.readyPath.status)
+		}
+	}
+}
