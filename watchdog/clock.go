@@ -146,11 +146,20 @@ func (c *clock) setWriteDeadline() {
 	}
 }
 
-// extend moves the deadlines by the time that the request has waited for the handler to start,
-// and returns them.
-func (c *clock) extend(waited time.Duration) (exec, write time.Time) {
+// pause gives r, which waits for the handler to stop, d more for all of its limits, and returns its exec deadline.
+func (c *clock) pause(r *http.Request, d time.Duration) (exec time.Time) {
+	exec, _ = c.extend(r, d)
+	c.response.progressAt(time.Since(flowEpoch) + d)
+	return exec
+}
+
+// extend moves the deadlines by the time that r has waited for the handler to start, and returns them.
+func (c *clock) extend(r *http.Request, waited time.Duration) (exec, write time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if read := c.w.timeouts.read; read > 0 && r.ContentLength != 0 {
+		_ = http.NewResponseController(c.response).SetReadDeadline(time.Now().Add(read + max(0, waited)))
+	}
 	if !c.exec.IsZero() {
 		c.exec = c.exec.Add(waited)
 	}

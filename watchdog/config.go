@@ -45,6 +45,8 @@ type Config struct {
 	replica       bool   `ignored:"true"`
 	refuseServers bool   `ignored:"true"`
 	serverPort    string `ignored:"true"`
+	// parentIdleTime is contract.IdleTime.
+	parentIdleTime time.Duration `ignored:"true"`
 
 	Port          int    `envconfig:"port" default:"8080" desc:"Port for requests; 0 selects a free port."`
 	MetricsPort   int    `envconfig:"metrics_port" default:"8081" desc:"Port for '/metrics'; 0 selects a free port."`
@@ -62,8 +64,9 @@ type Config struct {
 	ClientTimeout       time.Duration `envconfig:"client_timeout" default:"60s" desc:"How long a client may stall while it sends its request or reads the response; 0 means no limit. It does not apply to upgraded connections."`
 	HealthcheckInterval time.Duration `envconfig:"healthcheck_interval" derived:"the smaller of 'write_timeout' and 5s" desc:"How long new connections are still accepted after SIGTERM."`
 	ShutdownTimeout     time.Duration `envconfig:"shutdown_timeout" derived:"'write_timeout' if it is set, else the longest of 30s, 'exec_timeout' and 'read_timeout'" desc:"How long requests may take to finish after 'healthcheck_interval'."`
-	KillGrace           time.Duration `envconfig:"kill_grace" default:"5s" modes:"streaming, serializing, http, classic" desc:"Time between SIGTERM and SIGKILL to the handler's processes."`
+	KillGrace           time.Duration `envconfig:"kill_grace" default:"5s" modes:"streaming, serializing, http, classic" desc:"Time between SIGTERM and SIGKILL to the handler's processes. If it is unset, an idle handler gets 30s."`
 	HandlerIdleTimeout  time.Duration `envconfig:"handler_idle_timeout" default:"off" modes:"http" desc:"Stop the handler after this time without requests, and start it again for the next one. 'off' or 0 keeps it running."`
+	AwakeWhileBusy      bool          `envconfig:"awake_while_busy" default:"true" modes:"http" desc:"Do not stop a handler as idle while its processes use 10% of a processor, or clients use its own ports. It also applies to the replicas of a local weir."`
 	// unset has the timeouts that were not set. One counts as set when a program assigns another
 	// value to its field.
 	unset defaultTimeouts `ignored:"true"`

@@ -208,7 +208,7 @@ func (w *Watchdog) stop() {
 	if w.supervisor != nil {
 		w.supervisor.Stop(grace)
 	} else if w.reaper.Stop(grace, w.kill) {
-		w.onEvent(handler.Kill{})
+		w.onEvent(handler.Kill{Grace: w.cfg.KillGrace})
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), abortTime)
 	defer cancel()

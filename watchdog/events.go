@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/health"
+	"github.com/weir-run/weir/internal/activity"
 	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/handler"
 	"github.com/weir-run/weir/internal/parent"
@@ -52,7 +53,32 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		w.log.printf("the handler has exited before it served a port. %s", w.ownPortsHint())
 	case handler.Kill:
 		parent.Tell(contract.Event{Kind: contract.EventKilled})
-		w.log.failure(fmt.Sprintf("the handler still runs %s after SIGTERM (kill_grace): killing it", w.cfg.KillGrace))
+		w.log.failure(fmt.Sprintf("warning: the handler still runs %s after SIGTERM (kill_grace): killing it. If it needs longer to save its data, raise kill_grace", e.Grace.Round(time.Millisecond)))
+	case handler.Awake:
+		if e.Error {
+			w.log.failure("error: the handler stays awake " + e.Reason)
+		} else {
+			w.log.printf("the handler stays awake %s", e.Reason)
+		}
+	case handler.Busy:
+		w.onBusy(e)
+	}
+}
+
+func (w *Watchdog) onBusy(b handler.Busy) {
+	parent.Tell(contract.Event{Kind: contract.EventBusy, Text: b.Text})
+	if w.cfg.HandlerIdleTimeout <= 0 {
+		return
+	}
+	w.metrics.setBusy(b.Kind)
+	// Work that comes and goes is logged once.
+	if period := b.Kind + b.Since.String(); b.Overdue && period != w.loggedBusy {
+		w.loggedBusy = period
+		advice := "; to stop it regardless, set awake_while_busy=false"
+		if b.Kind == activity.Request {
+			advice = ""
+		}
+		w.log.printf("no new request for %s, but the handler stays awake because %s%s", w.cfg.HandlerIdleTimeout, b.Text, advice)
 	}
 }
 

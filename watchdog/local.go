@@ -29,7 +29,9 @@ func handlerEnviron(environ []string) (own []string) {
 	if own != nil {
 		return own
 	}
-	return slices.DeleteFunc(slices.Clone(environ), func(v string) bool { return strings.HasPrefix(v, contract.Replica+"=") })
+	return slices.DeleteFunc(slices.Clone(environ), func(v string) bool {
+		return strings.HasPrefix(v, contract.Replica+"=") || strings.HasPrefix(v, contract.IdleTime+"=")
+	})
 }
 
 const (

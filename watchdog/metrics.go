@@ -12,6 +12,7 @@ import (
 	"github.com/shirou/gopsutil/v3/process"
 	"golang.org/x/sys/unix"
 
+	"github.com/weir-run/weir/internal/activity"
 	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/resource"
 	"github.com/weir-run/weir/limiter"
@@ -29,6 +30,7 @@ type metrics struct {
 	sleeps      prometheus.Counter
 	wakes       *prometheus.CounterVec
 	wakeSeconds prometheus.Histogram
+	busy        *prometheus.GaugeVec
 	// series caches the time series of requests and duration, by the index of the method
 	// and by code − firstCode.
 	series [len(methods) + 1][lastCode - firstCode + 1]atomic.Pointer[series]
@@ -81,6 +83,7 @@ var families = []family{
 	{contract.MetricCPUSeconds, "counter", "", "CPU seconds of the container, from its cgroup; outside a container, CPU seconds of the watchdog and the handler."},
 	{contract.MetricLogLinesDropped, "counter", "", "Log lines, including those of the handler, that were dropped because nobody read them."},
 	{contract.MetricAsleep, "gauge", "", "1 while the handler sleeps or wakes. The `watchdog_handler_` metrics exist only with `handler_idle_timeout`."},
+	{contract.MetricBusy, "gauge", "cause", "1 while `cpu`, `port` or an open `request` keeps the handler awake."},
 	{contract.MetricSleeps, "counter", "", "Times that the handler was stopped for being idle."},
 	{contract.MetricWakes, "counter", "result", "Starts of a sleeping handler: `ok` or `failed`."},
 	{contract.MetricWakeSeconds, "histogram", "", "Duration of successful starts of a sleeping handler."},
@@ -139,7 +142,16 @@ func (m *metrics) registerSleep(sleeps func() bool) {
 		}
 		return 0
 	})
-	m.registry.MustRegister(asleep, m.sleeps, m.wakes, m.wakeSeconds)
+	m.busy = prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: contract.MetricBusy, Help: help(contract.MetricBusy)}, []string{"cause"})
+	m.setBusy("")
+	m.registry.MustRegister(asleep, m.busy, m.sleeps, m.wakes, m.wakeSeconds)
+}
+
+// setBusy takes the kind of an activity.Cause.
+func (m *metrics) setBusy(kind string) {
+	for _, cause := range []string{activity.CPU, activity.Port, activity.Request} {
+		m.busy.WithLabelValues(cause).Set(map[string]float64{kind: 1}[cause])
+	}
 }
 
 // countConnections adds the counter of connections to the handler, and returns what increments it.

@@ -133,7 +133,7 @@ func (w *Watchdog) bufferBody(rw http.ResponseWriter, r *http.Request) (free fun
 // means no deadline.
 func (w *Watchdog) queueDeadline(r *http.Request, arrival time.Time) (deadline time.Time, cause error) {
 	if w.cfg.QueueTimeout > 0 {
-		deadline, cause = arrival.Add(w.cfg.QueueTimeout), queueTimeoutError{name: "queue_timeout", value: w.cfg.QueueTimeout}
+		deadline, cause = arrival.Add(w.cfg.QueueTimeout+w.supervisor.StopLeft()), queueTimeoutError{name: "queue_timeout", value: w.cfg.QueueTimeout}
 	}
 	if d := requestTimeout(r); d > 0 && (deadline.IsZero() || arrival.Add(d).Before(deadline)) {
 		deadline, cause = arrival.Add(d), queueTimeoutError{name: contract.HeaderTimeout, value: d}

@@ -164,6 +164,7 @@ func load(command, environ []string, env map[string]string, defaultMode Mode) (C
 	cfg.fillLogDebug()
 	cfg.Environ = handlerEnviron(environ)
 	cfg.replica, cfg.serverPort = env[contract.Replica] != "", env[contract.ServerPort]
+	cfg.parentIdleTime, _ = time.ParseDuration(env[contract.IdleTime])
 	cfg.refuseServers = cfg.replica && used["mode"].Value == ""
 	cfg.LockPath = LockPath(environ)
 	if cfg.DiskPath == "" {

@@ -13,6 +13,7 @@ import (
 	"github.com/weir-run/weir/internal/handler"
 	"github.com/weir-run/weir/internal/httpserver"
 	"github.com/weir-run/weir/internal/proxy"
+	"github.com/weir-run/weir/internal/wait"
 )
 
 // Mode http: package handler runs the process, and requests wait for it here.
@@ -24,6 +25,18 @@ const minStartupWaiters = 1000
 // errNotListening means that the request was not passed to the handler because
 // it does not accept connections yet.
 var errNotListening = errors.New("the handler does not accept connections yet")
+
+// defaultIdleGrace is the grace period of Kubernetes. Nothing hurries an idle stop, whereas at shutdown a container
+// engine kills everything after 10 s.
+const defaultIdleGrace = 30 * time.Second
+
+// idleGrace returns the time between SIGTERM and SIGKILL when the handler goes to sleep.
+func (c *Config) idleGrace() time.Duration {
+	if c.unset.kill.is(c.KillGrace) {
+		return defaultIdleGrace
+	}
+	return c.KillGrace
+}
 
 func (c *Config) checkSleep(report reportFunc) {
 	switch value := c.HandlerIdleTimeout.String(); {
@@ -51,7 +64,8 @@ func (w *Watchdog) httpRunner() (_ runner, err error) {
 	only, _ := strconv.ParseUint(c.serverPort, 10, 16)
 	cfg := handler.Config{
 		Command: c.Command, Environ: c.Environ, FindPort: c.UpstreamURL == "", OnlyPort: uint16(only), OwnsProcess: w.ownsProcess(),
-		IdleTimeout: c.HandlerIdleTimeout, WakeTimeout: cmp.Or(w.timeouts.exec, w.timeouts.silence.value), KillGrace: c.KillGrace, Abort: w.kill,
+		IdleTimeout: c.HandlerIdleTimeout, WakeTimeout: cmp.Or(w.timeouts.exec, w.timeouts.silence.value), IdleGrace: c.idleGrace(), Abort: w.kill,
+		BusyWithin: cmp.Or(c.HandlerIdleTimeout, c.parentIdleTime), MeasureWork: c.AwakeWhileBusy, OnDemand: c.HandlerIdleTimeout > 0 || c.replica,
 		Reaper: w.reaper, Proxy: p, CopyOutput: w.output.copy, OnEvent: w.onEvent, Logf: w.log.printf,
 		Draining: func() bool { return w.health.State() >= health.Draining },
 	}
@@ -78,17 +92,20 @@ func (w *Watchdog) forward(rw http.ResponseWriter, r *http.Request, exec, write 
 		}
 		return err
 	}
-	s.BeginRequest()
-	defer s.EndRequest()
+	s.BeginRequest(r)
+	defer s.EndRequest(r)
 	if s.Holds() {
-		begin := time.Now()
+		begin, c, credit := time.Now(), clockOf(rw), s.StopLeft()
+		if c != nil && credit > 0 {
+			exec = wait.Earlier(c.pause(r, credit), after(c.arrival, requestTimeout(r)))
+		}
 		if err := w.resources.awaitHandler(r.Context(), exec, max(w.cfg.MaxInflight, minStartupWaiters)); errors.Is(err, context.DeadlineExceeded) {
 			return fmt.Errorf("%w: %v", errNotListening, timeoutOf(rw))
 		} else if err != nil {
 			return err
 		}
-		if c := clockOf(rw); c != nil {
-			exec, write = c.extend(time.Since(begin))
+		if c != nil {
+			exec, write = c.extend(r, time.Since(begin)-credit)
 		}
 	}
 	return s.Serve(rw, r, exec, write)

@@ -20,7 +20,7 @@ type defaultValue struct {
 func (v defaultValue) is(d time.Duration) bool { return v.valid && v.value == d }
 
 // defaultTimeouts are the timeouts that FromEnv or DefaultConfig has given their defaults.
-type defaultTimeouts struct{ read, write, exec, client, queue, shutdown defaultValue }
+type defaultTimeouts struct{ read, write, exec, client, queue, shutdown, kill defaultValue }
 
 // recordDefaultTimeouts is called when all fields of c have their values or defaults.
 func (c *Config) recordDefaultTimeouts(unset func(name string) bool) {
@@ -31,6 +31,7 @@ func (c *Config) recordDefaultTimeouts(unset func(name string) bool) {
 		client:   defaultValue{c.ClientTimeout, unset("client_timeout")},
 		queue:    defaultValue{c.QueueTimeout, unset("queue_timeout")},
 		shutdown: defaultValue{c.ShutdownTimeout, unset("shutdown_timeout")},
+		kill:     defaultValue{c.KillGrace, unset("kill_grace")},
 	}
 	c.extendDefaultTimeouts()
 }

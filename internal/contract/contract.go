@@ -154,6 +154,7 @@ const (
 	MetricCPUSeconds      = "watchdog_cpu_seconds_total"
 	MetricLogLinesDropped = "watchdog_log_lines_dropped_total"
 	MetricAsleep          = "watchdog_handler_asleep"
+	MetricBusy            = "watchdog_handler_busy"
 	MetricSleeps          = "watchdog_handler_sleeps_total"
 	MetricWakes           = "watchdog_handler_wakes_total"
 	MetricWakeSeconds     = "watchdog_handler_wake_seconds"

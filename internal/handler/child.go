@@ -168,6 +168,8 @@ func (s *Supervisor) exitError() error {
 // but a process that it has started accepts connections, that process is the handler.
 func (s *Supervisor) serve(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
+	work := s.newWorkWatch()
+	defer work.end()
 	var helpers sync.WaitGroup
 	defer helpers.Wait()
 	defer cancel()
@@ -175,8 +177,11 @@ func (s *Supervisor) serve(ctx context.Context) error {
 		helpers.Go(func() { s.launch.finder.watch(ctx) })
 	}
 	idle, again := make(chan struct{}), make(chan struct{}, 1)
+	if s.cfg.BusyWithin > 0 {
+		helpers.Go(func() { work.run(ctx) })
+	}
 	if s.cfg.IdleTimeout > 0 {
-		helpers.Go(func() { s.watchIdle(ctx, idle, again) })
+		helpers.Go(func() { s.watchIdle(ctx, work, idle, again) })
 	}
 	var daemonCheck <-chan time.Time
 	for child := s.childDone(); ; {
@@ -206,7 +211,7 @@ func (s *Supervisor) serve(ctx context.Context) error {
 // stopProcesses stops all processes, with SIGKILL after grace, and collects their last output.
 func (s *Supervisor) stopProcesses(grace time.Duration) {
 	if s.cfg.Reaper.Stop(grace, s.cfg.Abort) {
-		s.cfg.OnEvent(Kill{})
+		s.cfg.OnEvent(Kill{grace})
 	}
 	l := s.launch
 	if l == nil || s.cfg.Reaper.Denied() != nil { // the next start continues with l, so that there is no second copy

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/proctable"
+	"github.com/weir-run/weir/internal/proxy"
 	"github.com/weir-run/weir/internal/settings"
 	"github.com/weir-run/weir/internal/wait"
 )
@@ -63,7 +64,8 @@ var (
 	usualPorts = []uint16{80, 3000, 4000, 4567, 5000, 8000, 8080, 8888, 9292}
 	// toolPorts are the defaults of debuggers and metrics exporters. They are left alone for
 	// doubtDelay, because some debuggers accept only one connection.
-	toolPorts = []uint16{2112, 2345, 5005, 5678, 6060, 9090, 9100, 9229, 9404, 9464}
+	toolPorts    = append([]uint16{2345, 5005, 5678, 6060, 9229}, metricsPorts...)
+	metricsPorts = []uint16{2112, 9090, 9100, 9404, 9464}
 )
 
 // handlerPort is a port on which the handler listens.
@@ -84,6 +86,7 @@ type portFinder struct {
 	scan   func() []netip.AddrPort // where the handler listens
 	use    func(address string)
 	report func(Event)
+	dials  *proxy.Dials // also counts the connections of identify
 	// The ports that the last start has not chosen are passed over until sideUntil: if one opens
 	// first, it must not get the waiting requests.
 	side      []uint16
@@ -109,6 +112,7 @@ func (s *Supervisor) prepareFinder(l *launch) (port uint16, environ []string, er
 		scan:   func() []netip.AddrPort { return scanner.Scan(l.Pid(), s.cfg.OwnsProcess) },
 		use:    s.cfg.Proxy.SetAddress,
 		report: s.cfg.OnEvent,
+		dials:  &s.cfg.Proxy.Dials,
 		side:   s.history.others, sideUntil: time.Now().Add(doubtDelay + s.history.longest),
 	}
 	environ = slices.DeleteFunc(slices.Clone(s.cfg.Environ), func(v string) bool { return strings.HasPrefix(v, "PORT=") })
@@ -216,7 +220,7 @@ func (f *portFinder) examine(ctx context.Context) (waited bool) {
 		again := p.kind == portNotHTTP && f.chosen == nil && time.Since(p.examined) >= min(time.Since(p.opened)/2+maxProbeInterval, doubtDelay)
 		if p.result == nil && (due || again) {
 			p.examined, p.result, waited = time.Now(), make(chan portKind, 1), true
-			go func(result chan<- portKind) { result <- identify(ctx, p.address) }(p.result)
+			go func(result chan<- portKind) { result <- identify(ctx, p.address, f.dials) }(p.result)
 		}
 	}
 	deadline := time.Now().Add(identifyWait)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/proctable"
+	"github.com/weir-run/weir/internal/proxy"
 )
 
 func TestIdentify(t *testing.T) {
@@ -41,7 +42,7 @@ func TestIdentify(t *testing.T) {
 		mux.Handle("/metrics", c.metrics)
 		mux.Handle("/", c.root)
 		s := httptest.NewServer(mux)
-		if got := identify(t.Context(), s.Listener.Addr().(*net.TCPAddr).AddrPort()); got != c.want {
+		if got := identify(t.Context(), s.Listener.Addr().(*net.TCPAddr).AddrPort(), new(proxy.Dials)); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
 		s.Close()
@@ -50,7 +51,7 @@ func TestIdentify(t *testing.T) {
 
 func TestChoosePort(t *testing.T) {
 	var used string
-	f := &portFinder{ports: map[uint16]*handlerPort{}, use: func(address string) { used = address }, report: func(Event) {}}
+	f := &portFinder{ports: map[uint16]*handlerPort{}, use: func(address string) { used = address }, report: func(Event) {}, dials: new(proxy.Dials)}
 	open := func(port uint16, kind portKind, age time.Duration) {
 		f.ports[port] = &handlerPort{address: netip.AddrPortFrom(proctable.Loopback4, port), kind: kind, opened: time.Now().Add(-age)}
 	}

@@ -25,11 +25,16 @@ type gate struct {
 	// proves little: servers such as gunicorn load the application only afterwards.
 	trial atomic.Pointer[attempt]
 
-	mu        sync.Mutex
-	next      *attempt // that requests wait for; finished in Serving and Exited
-	requests  int      // that wait, or are in the handler
-	checks    int      // health checks, scrapes and readiness checks in the handler
-	idleSince time.Time
+	mu          sync.Mutex
+	next        *attempt                    // that requests wait for; finished in Serving and Exited
+	entered     time.Time                   // the state
+	requests    map[*http.Request]time.Time // that wait or are in the handler, and since when
+	uses        uint64                      // counts the beginnings and ends of requests
+	usedAt      time.Time                   // the last of them, or the beginning of Serving
+	idleSince   time.Time                   // usedAt, or the handler's last work
+	checks      int                         // health checks, scrapes and readiness checks in the handler
+	checkTime   time.Duration               // during which there were any, until checksSince
+	checksSince time.Time
 }
 
 // attempt is one start of the handler.
@@ -61,8 +66,9 @@ func (g *gate) enter(to State) {
 func (g *gate) enterLocked(to State) {
 	held := g.Holds()
 	g.state.Store(int32(to))
+	g.entered = time.Now()
 	if holds := g.Holds(); held && !holds {
-		g.idleSince = time.Now()
+		g.usedAt, g.idleSince = g.entered, g.entered
 		close(g.next.done)
 	} else if holds && !held {
 		g.next = newAttempt()
@@ -107,25 +113,67 @@ func (g *gate) Await(ctx context.Context, deadline time.Time) error {
 	}
 }
 
+func (s *Supervisor) counts() bool { return s.cfg.IdleTimeout > 0 || s.cfg.BusyWithin > 0 }
+
 // BeginRequest keeps the handler from falling asleep until EndRequest. Call it before Holds.
-func (s *Supervisor) BeginRequest() { s.count(1) }
-
-// EndRequest begins the idle time if no other request is left.
-func (s *Supervisor) EndRequest() { s.count(-1) }
-
-func (s *Supervisor) count(requests int) {
-	if s.cfg.IdleTimeout > 0 {
+func (s *Supervisor) BeginRequest(r *http.Request) {
+	if s.counts() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.requests += requests; s.requests == 0 {
-			s.idleSince = time.Now()
+		s.requests[r] = s.use()
+	}
+}
+
+// EndRequest begins the idle time if no other request is left.
+func (s *Supervisor) EndRequest(r *http.Request) {
+	if s.counts() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.requests, r)
+		s.idleSince = s.use()
+	}
+}
+
+func (g *gate) use() time.Time {
+	g.uses, g.usedAt = g.uses+1, time.Now()
+	return g.usedAt
+}
+
+// lastUse returns uses and usedAt, and the method and path of the oldest request, if there is one.
+func (g *gate) lastUse() (uses uint64, at time.Time, open string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	var oldest *http.Request
+	for r, since := range g.requests {
+		if oldest == nil || since.Before(g.requests[oldest]) {
+			oldest = r
 		}
 	}
+	if oldest != nil {
+		open = fmt.Sprintf("%.20s %.200s", oldest.Method, oldest.URL.EscapedPath())
+	}
+	return g.uses, g.usedAt, open
+}
+
+func (g *gate) restartIdleTime() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.idleSince = time.Now()
+}
+
+// idleLeft returns the least time until the handler has been idle for timeout. It is negative afterwards.
+func (g *gate) idleLeft(timeout time.Duration) time.Duration {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(g.requests) > 0 {
+		return max(timeout, minBusyPause)
+	}
+	return timeout - time.Since(g.idleSince)
 }
 
 // BeginCheck reports whether a request that does not count as use may go to the handler. If so, call EndCheck afterwards.
 func (s *Supervisor) BeginCheck() bool {
-	if s == nil || s.cfg.IdleTimeout <= 0 {
+	if s == nil || !s.counts() {
 		return true
 	}
 	s.mu.Lock()
@@ -133,17 +181,38 @@ func (s *Supervisor) BeginCheck() bool {
 	if s.Sleeps() {
 		return false
 	}
-	s.checks++
+	if s.checks++; s.checks == 1 {
+		s.checksSince = time.Now()
+	}
 	return true
 }
 
 // EndCheck undoes BeginCheck.
 func (s *Supervisor) EndCheck() {
-	if s != nil && s.cfg.IdleTimeout > 0 {
+	if s != nil && s.counts() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.checks--
+		if s.checks--; s.checks == 0 {
+			s.checkTime += time.Since(s.checksSince)
+		}
 	}
+}
+
+func (g *gate) timeInChecks() time.Duration {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.checkTime
+}
+
+// StopLeft returns how long the handler's stop may still take, which is 0 outside of Stopping. That time does not
+// count towards the timeouts of requests.
+func (s *Supervisor) StopLeft() time.Duration {
+	if s == nil || s.State() != Stopping {
+		return 0
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return max(0, probeGrace+s.cfg.IdleGrace-time.Since(s.entered))
 }
 
 // Sleeps reports whether the handler is between two periods of serving. It then counts as ready, because it would
@@ -164,7 +233,7 @@ const trialExitWait = 2 * time.Second
 // Serve is Proxy.Serve. It ends the trial after a response, and names the reason if the trial fails.
 func (s *Supervisor) Serve(rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
 	trial := s.trial.Load()
-	err := s.cfg.Proxy.Serve(rw, r, exec, write)
+	err := s.send(rw, r, exec, write)
 	switch {
 	case trial == nil:
 	case err == nil:

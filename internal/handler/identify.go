@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/proctable"
+	"github.com/weir-run/weir/internal/proxy"
 )
 
 const (
@@ -38,13 +39,13 @@ func URLs(root int, orphans bool) (urls []string) {
 
 // ServesApplication reports whether the listener at address speaks HTTP, and does not seem to be a debugger or for metrics.
 func ServesApplication(ctx context.Context, address netip.AddrPort) bool {
-	return !slices.Contains(toolPorts, address.Port()) && identify(ctx, connectAddress(address)) <= portHTTP2
+	return !slices.Contains(toolPorts, address.Port()) && identify(ctx, connectAddress(address), new(proxy.Dials)) <= portHTTP2
 }
 
 // identify finds out what a port of the handler serves. It asks for /metrics, for which most
 // applications do no work, and for / only if it gets metrics.
-func identify(ctx context.Context, address netip.AddrPort) portKind {
-	response := responseStart(ctx, address, "/metrics")
+func identify(ctx context.Context, address netip.AddrPort, dials *proxy.Dials) portKind {
+	response := responseStart(ctx, address, "/metrics", dials)
 	switch {
 	case isHTTP2Settings(response):
 		return portHTTP2
@@ -53,7 +54,7 @@ func identify(ctx context.Context, address netip.AddrPort) portKind {
 	case bytes.Contains(response, []byte("WebSockets request was expected")): // node --inspect
 		return portDebugger
 	case isMetrics(response):
-		root := responseStart(ctx, address, "/")
+		root := responseStart(ctx, address, "/", dials)
 		if isMetrics(root) {
 			return portMetrics
 		}
@@ -72,8 +73,10 @@ func identify(ctx context.Context, address netip.AddrPort) portKind {
 
 // responseStart returns the first bytes that a server sends for a GET request. It waits for them
 // until ctx is done, because a server may listen long before it has loaded its application.
-func responseStart(ctx context.Context, address netip.AddrPort, path string) []byte {
+func responseStart(ctx context.Context, address netip.AddrPort, path string, dials *proxy.Dials) []byte {
+	dials.Begun.Add(1)
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", address.String())
+	dials.Ended.Add(1)
 	if err != nil {
 		return nil
 	}

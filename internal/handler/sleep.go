@@ -60,24 +60,33 @@ func (s *Supervisor) askReadyPath(ctx context.Context) (status int, ok bool) {
 
 // watchIdle sends to idle when the handler may sleep, and continues after a value from again. A handler that is not
 // ready stays awake, because it would count as ready while it sleeps.
-func (s *Supervisor) watchIdle(ctx context.Context, idle chan<- struct{}, again <-chan struct{}) {
-	logged := false
+func (s *Supervisor) watchIdle(ctx context.Context, work *workWatch, idle chan<- struct{}, again <-chan struct{}) {
+	reported := map[bool]bool{}
+	stayAwake := func(e Awake) {
+		if !reported[e.Error] && ctx.Err() == nil {
+			reported[e.Error] = true
+			s.cfg.OnEvent(e)
+		}
+	}
 	for pause := time.Duration(0); wait.For(ctx, pause) == nil; {
 		first := s.history.longest == 0 // the first start lasts until ready_path succeeds too
-		if pause = s.timeLeft(); pause > 0 && !first {
+		if pause = s.idleLeft(s.cfg.IdleTimeout); pause > 0 && !first {
 			continue
 		}
-		switch status, ok := s.askReadyPath(ctx); {
-		case !ok || s.cfg.Draining():
-			if !ok && pause <= 0 && !logged && ctx.Err() == nil {
-				logged = true
-				s.cfg.Logf("the handler stays awake while its ready_path fails: status %d", status)
+		status, ok := s.askReadyPath(ctx)
+		if !ok || s.cfg.Draining() {
+			if !ok && pause <= 0 {
+				stayAwake(Awake{Reason: fmt.Sprintf("while its ready_path fails: status %d", status)})
 			}
 			pause = recheckInterval
-		case first:
+		} else if first {
 			s.history.longest = time.Since(s.history.began)
-			s.count(0) // the idle time begins now
-		default:
+			s.restartIdleTime()
+		} else if err := s.maySignal(); err != nil {
+			stayAwake(Awake{Reason: "because " + err.Error(), Error: true})
+			pause = maxWorkInterval
+		} else {
+			work.checkLastMoment(ctx)
 			select {
 			case idle <- struct{}{}:
 			case <-ctx.Done():
@@ -90,20 +99,10 @@ func (s *Supervisor) watchIdle(ctx context.Context, idle chan<- struct{}, again 
 	}
 }
 
-// timeLeft returns how long the handler stays awake at least.
-func (s *Supervisor) timeLeft() time.Duration {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.requests > 0 {
-		return max(s.cfg.IdleTimeout, minBusyPause)
-	}
-	return s.cfg.IdleTimeout - time.Since(s.idleSince)
-}
-
 // stopIfIdle changes to Stopping if the handler has been idle for the timeout, and reports whether it has.
 func (s *Supervisor) stopIfIdle() bool {
 	s.mu.Lock()
-	idle := s.requests == 0 && time.Since(s.idleSince) >= s.cfg.IdleTimeout
+	idle := len(s.requests) == 0 && time.Since(s.idleSince) >= s.cfg.IdleTimeout
 	if idle {
 		s.enterLocked(Stopping)
 	}
@@ -127,7 +126,7 @@ func (s *Supervisor) sleep(ctx context.Context) {
 // removeHandler stops the handler's processes, and removes what would be in the way of the next ones.
 func (s *Supervisor) removeHandler(ctx context.Context) {
 	s.cfg.Proxy.Reset() // many servers wait for idle connections before they exit
-	s.stopProcesses(s.cfg.KillGrace)
+	s.stopProcesses(s.cfg.IdleGrace)
 	s.cfg.Proxy.Reset()
 	if s.hasTerminal() {
 		process.TakeTerminal(os.Stdin)

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"net/netip"
 	"time"
+
+	"github.com/weir-run/weir/internal/activity"
 )
 
 // State is the state of a handler. Without Config.IdleTimeout, it goes from Starting to Exited.
@@ -41,7 +43,7 @@ type ExitError struct {
 
 func (e *ExitError) Error() string { return "handler exited: " + e.Text }
 
-// Event is a Change, Launch, Choice, Delay, NoPort or Kill.
+// Event is a Change, Launch, Choice, Delay, NoPort, Kill, Busy or Awake.
 type Event any
 
 // Change is a change of the state. Requests that wait for it continue only after it has been reported.
@@ -75,4 +77,18 @@ type Delay struct {
 type NoPort struct{}
 
 // Kill reports that SIGTERM has not ended the handler in time.
-type Kill struct{}
+type Kill struct{ Grace time.Duration }
+
+// Busy reports that the Cause of the handler's work has another kind, or that it has become Overdue. The Cause is
+// zero when the work has ended.
+type Busy struct {
+	activity.Cause
+	Since   time.Time // when a request last began or ended
+	Overdue bool      // that was at least Config.BusyWithin ago
+}
+
+// Awake reports, once for each Reason, that an idle handler must not be stopped.
+type Awake struct {
+	Reason string
+	Error  bool // nothing but the user will change that
+}

@@ -4,6 +4,7 @@ package handler
 
 import (
 	"context"
+	"net/http"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -22,10 +23,16 @@ type Config struct {
 	// OwnsProcess means that all descendants of this process are the handler's, and that it gets the terminal.
 	OwnsProcess bool
 
-	IdleTimeout time.Duration // 0 if the handler never sleeps
-	WakeTimeout time.Duration // how long requests wait for a start; 0 if they never give up
-	KillGrace   time.Duration
-	Abort       <-chan struct{} // once it is closed, processes get no KillGrace
+	IdleTimeout time.Duration   // 0 if the handler never sleeps
+	WakeTimeout time.Duration   // how long requests wait for a start; 0 if they never give up
+	IdleGrace   time.Duration   // from SIGTERM to SIGKILL, except in Stop
+	Abort       <-chan struct{} // once it is closed, processes get no grace
+	// BusyWithin is the idle time after which this process or its parent stops the handler, or 0 if none does.
+	// Open requests are then reported as Busy, and with MeasureWork also what an activity.Meter finds.
+	BusyWithin  time.Duration
+	MeasureWork bool
+	// OnDemand means that requests wait for its starts. See send.
+	OnDemand bool
 
 	Reaper *process.Reaper
 	Proxy  *proxy.Proxy
@@ -47,6 +54,8 @@ type Supervisor struct {
 	gate
 	pid     atomic.Int64
 	refused atomic.Bool // the handler has refused the last connection
+	// loadingUntil is nil once the handler is known to have loaded.
+	loadingUntil atomic.Pointer[time.Time]
 
 	cancel context.CancelFunc
 	grace  time.Duration // set by Stop, before it closes stop
@@ -63,7 +72,7 @@ type Supervisor struct {
 // New returns a Supervisor in the state Starting.
 func New(cfg Config) *Supervisor {
 	first := newAttempt()
-	return &Supervisor{cfg: cfg, gate: gate{first: first, next: first}, stop: make(chan struct{})}
+	return &Supervisor{cfg: cfg, gate: gate{first: first, next: first, requests: map[*http.Request]time.Time{}}, stop: make(chan struct{})}
 }
 
 // Start starts the handler, which cannot get one of ownPorts. The channel receives an error if it cannot be started or
@@ -111,6 +120,9 @@ func (s *Supervisor) supervise(ctx context.Context) error {
 		return err
 	}
 	for {
+		if s.cfg.OnDemand && s.cfg.ReadyPath == nil {
+			s.loadingUntil.Store(new(time.Now().Add(loadingTime)))
+		}
 		s.change(Change{To: Serving})
 		err := s.serve(ctx)
 		if err == ErrIdle {

@@ -40,7 +40,7 @@ type supervised struct {
 
 func supervise(t *testing.T, cfg Config) (*supervised, <-chan error) {
 	s := &supervised{}
-	cfg.FindPort, cfg.KillGrace, cfg.Logf, cfg.Draining = true, programtest.WaitTimeout, t.Logf, func() bool { return false }
+	cfg.FindPort, cfg.IdleGrace, cfg.Logf, cfg.Draining = true, programtest.WaitTimeout, t.Logf, func() bool { return false }
 	cfg.Reaper, cfg.Proxy = process.NewReaper(false), proxy.NewWithoutAddress()
 	t.Cleanup(cfg.Reaper.Close)
 	t.Cleanup(cfg.Proxy.Close)
@@ -72,12 +72,13 @@ func (s *supervised) wantStates(t *testing.T, want ...State) {
 
 // request does what the watchdog does for a request, except for EndRequest.
 func (s *supervised) request(ctx context.Context) error {
-	if s.BeginRequest(); s.Holds() {
+	r := httptest.NewRequestWithContext(ctx, http.MethodGet, "/", nil)
+	if s.BeginRequest(r); s.Holds() {
 		if err := s.Await(ctx, time.Now().Add(programtest.WaitTimeout)); err != nil {
 			return err
 		}
 	}
-	return s.Serve(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodGet, "/", nil), time.Time{}, time.Time{})
+	return s.Serve(httptest.NewRecorder(), r, time.Time{}, time.Time{})
 }
 
 func TestEachChangeIsReported(t *testing.T) {

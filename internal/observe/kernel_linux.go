@@ -3,6 +3,7 @@ package observe
 import (
 	"errors"
 	"fmt"
+	"math"
 	"runtime"
 	"time"
 
@@ -26,13 +27,39 @@ type sockDiag struct {
 	socket socket
 }
 
-func openKernel() (kernel, error) {
+func openSockDiag() (*sockDiag, error) {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_SOCK_DIAG)
 	if err != nil {
 		return nil, fmt.Errorf("open sock_diag: %w", err)
 	}
-	k := &sockDiag{events: fd}
 	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, eventBuffer)
+	_ = unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}) // if this fails, no events arrive
+	return &sockDiag{events: fd}, nil
+}
+
+func openPortKernel() portKernel {
+	if k, err := openSockDiag(); err == nil {
+		return k
+	}
+	return nil
+}
+
+// limitTo attaches a filter, because the other sockets of a busy machine would fill the buffer.
+func (k *sockDiag) limitTo(ports []uint16) error {
+	ports = ports[:min(len(ports), math.MaxUint8)]
+	filter := []unix.SockFilter{{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_ABS, K: headerSize + 4}}
+	for i, port := range ports {
+		filter = append(filter, unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JEQ, K: uint32(port), Jt: uint8(len(ports) - i)})
+	}
+	filter = append(filter, unix.SockFilter{Code: unix.BPF_RET}, unix.SockFilter{Code: unix.BPF_RET, K: math.MaxUint32})
+	return unix.SetsockoptSockFprog(k.events, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]})
+}
+
+func openKernel() (kernel, error) {
+	k, err := openSockDiag()
+	if err != nil {
+		return nil, err
+	}
 	if err := k.selfTest(); err != nil {
 		k.close()
 		return nil, err
@@ -49,7 +76,7 @@ func (k *sockDiag) selfTest() error {
 	} else if !found {
 		return errors.New("the kernel lists no sockets with byte counts, which needs Linux 4.19 and tcp_diag")
 	}
-	if err := errors.Join(unix.Bind(k.events, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}), k.subscribe(true)); err != nil {
+	if err := k.subscribe(true); err != nil {
 		return fmt.Errorf("subscribe to closed sockets: %w", err)
 	}
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)

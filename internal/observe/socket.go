@@ -15,6 +15,7 @@ type socket struct {
 	cookie      uint64 // unique while the kernel runs
 	local, peer netip.AddrPort
 	state       uint8
+	inode       uint32
 	counters
 	// unread bytes wait for the application; unacked bytes were written by it, and wait for the peer.
 	unread, unacked uint32
@@ -118,7 +119,7 @@ func (s *socket) parse(m []byte) (hasInfo bool, err error) {
 	ms := func(at int) time.Duration { return time.Duration(max(0, int32(u32(at)))) * time.Millisecond }
 	*s = socket{
 		cookie: uint64(native.Uint32(m[44:])) | uint64(native.Uint32(m[48:]))<<32,
-		local:  address(m[8:], m[4:]), peer: address(m[24:], m[6:]), state: m[1],
+		local:  address(m[8:], m[4:]), peer: address(m[24:], m[6:]), state: m[1], inode: native.Uint32(m[68:]),
 		unread: native.Uint32(m[56:]), unacked: native.Uint32(m[60:]), acked: u64(120),
 		counters: counters{in: u64(128), out: u64(200) - u64(208), allOut: u32(136), allIn: u32(140), dataIn: u32(152), dataOut: u32(156)},
 		sinceOut: ms(44), sinceIn: ms(52), sinceAck: ms(56), rtt: time.Duration(u32(68)) * time.Microsecond,

@@ -18,9 +18,10 @@ var Loopback4 = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 
 // Listener is a socket that accepts connections.
 type Listener struct {
-	Address     netip.AddrPort // of a TCP socket
-	Path        string         // of a Unix socket
-	user, inode string
+	Address netip.AddrPort // of a TCP socket
+	Path    string         // of a Unix socket
+	Inode   string
+	user    string
 }
 
 // Listeners returns the TCP and Unix listeners of this network namespace. See proc_net(5).
@@ -29,7 +30,7 @@ func Listeners() []Listener {
 	table, _ := os.ReadFile("/proc/net/unix")
 	for line := range strings.Lines(string(table)) {
 		if f := strings.Fields(line); len(f) > 6 && f[3] == "00010000" {
-			found = append(found, Listener{Path: strings.Join(f[7:], " "), inode: f[6]})
+			found = append(found, Listener{Path: strings.Join(f[7:], " "), Inode: f[6]})
 		}
 	}
 	return found
@@ -63,21 +64,31 @@ func parseSockets(table []byte) (sockets []Listener) {
 		}
 		addr, ok := netip.AddrFromSlice(ip)
 		if port, err := strconv.ParseUint(portText, 16, 16); ok && err == nil {
-			sockets = append(sockets, Listener{Address: netip.AddrPortFrom(addr, uint16(port)), user: fields[7], inode: fields[9]})
+			sockets = append(sockets, Listener{Address: netip.AddrPortFrom(addr, uint16(port)), user: fields[7], Inode: fields[9]})
 		}
 	}
 	return sockets
 }
 
-// socketSet has the inodes of the sockets that some processes have open. The descriptors of a process that has
+// Sockets has the inodes of the sockets that some processes have open. The descriptors of a process that has
 // changed its user are hidden even from root in a container, which lacks CAP_SYS_PTRACE. All TCP sockets of
 // such a user count instead.
-type socketSet struct{ inodes, hiddenUsers map[string]bool }
+type Sockets struct{ inodes, hiddenUsers map[string]bool }
 
-func (s *socketSet) has(l Listener) bool { return s.inodes[l.inode] || s.hiddenUsers[l.user] }
+func (s *Sockets) has(l Listener) bool { return s.inodes[l.Inode] || s.hiddenUsers[l.user] }
 
-func openSockets(all ...Process) *socketSet {
-	s := &socketSet{map[string]bool{}, map[string]bool{}}
+// Has reports whether the socket with this inode is known to be one of s.
+func (s *Sockets) Has(inode string) bool { return s.inodes[inode] }
+
+// TCPListeners returns those among s.
+func (s *Sockets) TCPListeners() []Listener {
+	all, _ := tcpListeners()
+	return slices.DeleteFunc(all, func(l Listener) bool { return !s.has(l) })
+}
+
+// OpenSockets returns the sockets that the processes have open now.
+func OpenSockets(all ...Process) *Sockets {
+	s := &Sockets{map[string]bool{}, map[string]bool{}}
 	for _, p := range all {
 		if _, err := os.Readlink(procFile(p.PID, "cwd")); errors.Is(err, fs.ErrPermission) { // protected like the descriptors
 			if users := p.status("Uid"); len(users) > 1 {
@@ -98,7 +109,7 @@ func openSockets(all ...Process) *socketSet {
 // Listens reports whether p has one of the listeners. If its descriptors cannot be
 // read, it has usually changed its user, which servers do and shells do not.
 func (p Process) Listens(listeners []Listener) bool {
-	open := openSockets(p)
+	open := OpenSockets(p)
 	if len(open.hiddenUsers) > 0 {
 		return !p.IsShell()
 	}

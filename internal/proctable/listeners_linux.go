@@ -15,8 +15,8 @@ import (
 // Listening returns the listeners of the process root, of its group and of their descendants. With orphans, all
 // descendants of this process count. Other containers of a pod do not, although they share its network.
 func Listening(root int, orphans bool) []Listener {
-	open, own := openSockets(tree(root, orphans)...), openSockets(Process{PID: os.Getpid()})
-	return slices.DeleteFunc(Listeners(), func(l Listener) bool { return !open.has(l) || own.inodes[l.inode] })
+	open, own := OpenSockets(tree(root, orphans)...), OpenSockets(Process{PID: os.Getpid()})
+	return slices.DeleteFunc(Listeners(), func(l Listener) bool { return !open.has(l) || own.inodes[l.Inode] })
 }
 
 func tree(root int, orphans bool) []Process {
@@ -36,7 +36,7 @@ func NewScanner(given uint16) *Scanner {
 	s := &Scanner{given: given, old: map[string]bool{}}
 	sockets, _ := tcpListeners()
 	for _, socket := range sockets {
-		s.old[socket.inode] = true
+		s.old[socket.Inode] = true
 	}
 	return s
 }
@@ -47,21 +47,21 @@ func (s *Scanner) Scan(root int, orphans bool) (found []netip.AddrPort) {
 	if err != nil { // without /proc, only PORT can be used
 		return []netip.AddrPort{netip.AddrPortFrom(Loopback4, s.given)}
 	}
-	var open *socketSet
+	var open *Sockets
 	own := map[string]bool{}
 	for _, socket := range sockets {
-		if s.old[socket.inode] {
+		if s.old[socket.Inode] {
 			continue
 		}
-		if !s.own[socket.inode] && socket.Address.Port() != s.given {
+		if !s.own[socket.Inode] && socket.Address.Port() != s.given {
 			if open == nil {
-				open = openSockets(tree(root, orphans)...)
+				open = OpenSockets(tree(root, orphans)...)
 			}
 			if !open.has(socket) {
 				continue
 			}
 		}
-		own[socket.inode] = true
+		own[socket.Inode] = true
 		found = append(found, socket.Address)
 	}
 	s.own = own
@@ -110,7 +110,7 @@ func querySockets() (sockets []Listener, err error) {
 					sockets = append(sockets, Listener{
 						Address: netip.AddrPortFrom(addr, binary.BigEndian.Uint16(m.Data[4:])),
 						user:    strconv.FormatUint(uint64(native.Uint32(m.Data[64:])), 10),
-						inode:   strconv.FormatUint(uint64(native.Uint32(m.Data[68:])), 10),
+						Inode:   strconv.FormatUint(uint64(native.Uint32(m.Data[68:])), 10),
 					})
 				default:
 					return nil, errors.ErrUnsupported

@@ -114,7 +114,7 @@ func (x *exchange) attemptHTTP2() (stage Stage, err error) {
 	if shared := x.request.shared; shared != nil {
 		bodyErr = shared.endAttempt()
 	}
-	if err == nil || err == errRejected {
+	if err == nil || err == ErrRejected {
 		return stage, err
 	}
 	if errors.Is(err, ErrUnreachable) {
@@ -239,7 +239,7 @@ func (x *exchange) responseHTTP2(response *http.Response, limit *streamLimit) (S
 		limit.set(time.Now().Add(rejectedReadTimeout))
 		_, _ = io.Copy(rejected, response.Body)
 		x.w = rejected
-		return Rejected, errRejected
+		return Rejected, ErrRejected
 	}
 	if err := x.reserveResponse(response.ContentLength); err != nil {
 		return ClientFailed, err

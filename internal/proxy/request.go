@@ -440,7 +440,7 @@ func (resp *Response) Write(p []byte) (int, error) {
 	room := maxRejectedBody - len(resp.Body)
 	resp.Body = append(resp.Body, p[:min(len(p), room)]...)
 	if len(p) > room {
-		return room, errRejected
+		return room, ErrRejected
 	}
 	return len(p), nil
 }

@@ -1,0 +1,95 @@
+package activity
+
+import (
+	"net/netip"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/weir-run/weir/internal/observe"
+	"github.com/weir-run/weir/internal/proctable"
+)
+
+// clients finds connections to the handler that come neither from it nor from this process. One without data from
+// the client is only a check of the port. The kernel does not tell whose a closed connection was, so new ones are
+// counted: if the handler has accepted more than this process has opened, the rest came from others.
+type clients struct {
+	kernel *observe.Connections // nil if it does not report them
+	began  time.Time
+	known  map[uint64]bool // the open connections that were counted, or that are older than the period
+	// accepted is the number of own dials before the period, plus its connections, less those that were reported.
+	accepted int64
+}
+
+func (c *clients) begin(m *Meter, processes []proctable.Process) {
+	c.end()
+	if c.kernel = observe.OpenConnections(); c.kernel == nil {
+		return
+	}
+	_, c.accepted = m.Dials()
+	c.began, c.known = time.Now(), map[uint64]bool{}
+	open, _ := c.kernel.Read(m.ports(proctable.OpenSockets(processes...), ownSockets()))
+	for _, conn := range open {
+		c.known[conn.ID] = true
+	}
+}
+
+func (c *clients) end() {
+	if c.kernel != nil {
+		c.kernel.Close()
+	}
+	*c = clients{}
+}
+
+func ownSockets() *proctable.Sockets {
+	return proctable.OpenSockets(proctable.Process{PID: os.Getpid()})
+}
+
+// ports returns the handler's ports that count.
+func (m *Meter) ports(handler, own *proctable.Sockets) (ports []uint16) {
+	for _, l := range handler.TCPListeners() {
+		if !own.Has(l.Inode) && m.Counts(l.Address.Port()) {
+			ports = append(ports, l.Address.Port())
+		}
+	}
+	slices.Sort(ports)
+	return slices.Compact(ports)
+}
+
+// usedPort returns a port that a client has used since the last call, or 0.
+func (c *clients) usedPort(m *Meter, processes []proctable.Process) (used uint16) {
+	if c.kernel == nil {
+		return 0
+	}
+	handler, own := proctable.OpenSockets(processes...), ownSockets()
+	ports := m.ports(handler, own)
+	open, closed := c.kernel.Read(ports)
+	inodes := map[[2]netip.AddrPort]string{}
+	for _, conn := range open {
+		inodes[[2]netip.AddrPort{conn.Local, conn.Peer}] = conn.Inode
+	}
+	var newest uint16
+	for _, conn := range open {
+		client, here := inodes[[2]netip.AddrPort{conn.Peer, conn.Local}]
+		closing := !conn.Established || client == "0" || !here && conn.Peer.Addr().IsLoopback()
+		switch {
+		case !conn.HasData || !slices.Contains(ports, conn.Local.Port()):
+		case handler.Has(client):
+			c.known[conn.ID] = true
+		case !c.known[conn.ID]:
+			c.known[conn.ID], c.accepted, newest = true, c.accepted+1, conn.Local.Port()
+		case !closing && !own.Has(client):
+			used = conn.Local.Port()
+		}
+	}
+	for _, conn := range closed {
+		if !c.known[conn.ID] && conn.HasData && conn.SinceData < time.Since(c.began) {
+			c.accepted, newest = c.accepted+1, conn.Local.Port()
+		}
+		delete(c.known, conn.ID)
+	}
+	if dials, _ := m.Dials(); c.accepted > dials {
+		c.accepted, used = dials, newest
+	}
+	return used
+}

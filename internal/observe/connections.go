@@ -1,0 +1,61 @@
+package observe
+
+import (
+	"net/netip"
+	"slices"
+	"strconv"
+	"time"
+)
+
+// Connections reports the TCP connections of some ports, for package activity.
+type Connections struct {
+	kernel portKernel
+	ports  []uint16
+}
+
+// portKernel is a kernel whose reports of closed sockets can be limited to those with one of the local ports.
+type portKernel interface {
+	kernel
+	limitTo(ports []uint16) error
+}
+
+// Connection is one end of a TCP connection.
+type Connection struct {
+	ID          uint64
+	Local, Peer netip.AddrPort
+	Inode       string // "0" if no process has it
+	Established bool
+	HasData     bool          // the peer has sent some
+	SinceData   time.Duration // since it last has
+}
+
+// OpenConnections returns nil if the kernel does not report sockets.
+func OpenConnections() *Connections {
+	if k := openPortKernel(); k != nil {
+		return &Connections{kernel: k}
+	}
+	return nil
+}
+
+// Read returns both ends of the open connections to ports, and the accepting ends of those that were closed since
+// the last Read with these ports. Of many hundreds of closed ones, it returns the first.
+func (c *Connections) Read(ports []uint16) (open, closed []Connection) {
+	if !slices.Equal(ports, c.ports) && c.kernel.limitTo(ports) == nil && c.kernel.subscribe(true) == nil {
+		c.ports = ports
+	}
+	addTo := func(list *[]Connection) func(*socket) {
+		return func(s *socket) {
+			if s.state != stateListen && s.peer.Port() != 0 && (slices.Contains(ports, s.local.Port()) || slices.Contains(ports, s.peer.Port())) {
+				*list = append(*list, Connection{s.cookie, s.local, s.peer, strconv.FormatUint(uint64(s.inode), 10), s.state == stateEstablished, s.dataIn > 0, s.sinceIn})
+			}
+		}
+	}
+	if len(ports) > 0 {
+		_, _ = c.kernel.dump(false, addTo(&open))
+		_ = c.kernel.closed(addTo(&closed))
+	}
+	return open, closed
+}
+
+// Close releases the socket on which the kernel reports.
+func (c *Connections) Close() { c.kernel.close() }
