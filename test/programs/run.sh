@@ -4,6 +4,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 . test/packages.sh
 
+need django-admin:python3-django /usr/share/tomcat10/bin/catalina.sh:tomcat10 java:default-jre-headless
 need node:nodejs npm:npm python3:python3 php:php-cli
 make -s test/programs/node_modules
 PROGRAMS=1 CGO_ENABLED=0 go test -trimpath -vet=off -ldflags=-w -count=1 -v -timeout 30m "$@" ./test/programs
