@@ -13,7 +13,7 @@ services:
       - 127.0.0.1:8080:8080 # requests
       - 127.0.0.1:8081:8081 # metrics
     healthcheck:
-      test: [CMD, fwatchdog, -run-healthcheck] # does not wake the handler
+      test: [CMD, fwatchdog, -run-healthcheck] # passes once the server has been ready; does not wake it
       interval: 10s
     restart: unless-stopped
     stop_grace_period: 40s # more than shutdown_timeout + kill_grace

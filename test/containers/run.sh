@@ -18,7 +18,7 @@ prepare() {
   if [ ! "$base" -nt test/containers/run.sh ]; then
     echo 'Making a base image from Debian packages'
     private_apt "$work/apt" "$(go env GOHOSTARCH)"
-    unpack "$work/root" coreutils dash python3
+    unpack "$work/root" coreutils dash python3 systemd
     ln -s python3 "$work/root/usr/bin/python"
     tar -C "$work/root" -cf "$work/base.tar" .
     mkdir -p "$(dirname "$base")"
