@@ -13,16 +13,35 @@ import (
 // of its own, so a web app there has all paths, and no login that a browser has stored for weir.
 const localDomain = ".localhost"
 
-// parseLocalhost returns the function that NAME.localhost or NAME.NAMESPACE.localhost may name. host is
-// a result of hostName.
+// parseLocalhost splits a name below localhost at its last dot, as NAME or NAME.NAMESPACE. host is a result of hostName.
 func parseLocalhost(host string) (ref function.Ref, ok bool) {
 	host, ok = strings.CutSuffix(host, localDomain)
 	if !ok {
 		return function.Ref{}, false
 	}
-	name, namespace, hasNamespace := strings.Cut(host, ".")
-	ok = name != "" && (!hasNamespace || namespace != "" && !strings.Contains(namespace, "."))
-	return function.Ref{Name: name, Namespace: namespace}, ok
+	i := strings.LastIndexByte(host, '.')
+	if i < 0 {
+		return function.Ref{Name: host}, host != ""
+	}
+	return function.Ref{Name: host[:i], Namespace: host[i+1:]}, i > 0 && i < len(host)-1
+}
+
+// withoutSubdomain returns the function that a result of parseLocalhost may name. An app may have subdomains, such as
+// tenant.app.localhost, so the last label is a namespace only if that has functions, or if no function has this name.
+func (a *API) withoutSubdomain(ref function.Ref) function.Ref {
+	if ref.Namespace == "" || a.isOwnLocalhost(ref) {
+		return ref
+	}
+	ref.Name = ref.Name[strings.LastIndexByte(ref.Name, '.')+1:]
+	if a.cfg.Fleet.Get(ref) != nil || a.cfg.Fleet.Get(function.Ref{Name: ref.Namespace, Namespace: a.cfg.Namespace}) == nil {
+		return ref
+	}
+	for e := range a.cfg.Fleet.All() {
+		if e.Function().Namespace == ref.Namespace {
+			return ref
+		}
+	}
+	return function.Ref{Name: ref.Namespace}
 }
 
 // isOwnLocalhost reports whether a result of parseLocalhost is a name of weir itself.
@@ -59,6 +78,7 @@ func (a *API) LocalHost(ref function.Ref) string {
 func (a *API) noRouteText(r *http.Request) string {
 	const text = "no such path; functions are at /function/NAME"
 	if ref, ok := parseLocalhost(hostName(r.Host)); ok && !a.isOwnLocalhost(ref) {
+		ref = a.withoutSubdomain(ref)
 		if ref, err := function.ParseRef(ref.Name, cmp.Or(ref.Namespace, a.cfg.Namespace)); err == nil {
 			return text + ", NAME.localhost and NAME.NAMESPACE.localhost, but there is no function " + ref.String()
 		}

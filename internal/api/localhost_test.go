@@ -15,7 +15,8 @@ func TestLocalhostNameHasAllPaths(t *testing.T) {
 	t.Parallel()
 	a := newAPIFixture(t, nil)
 	a.put(function.Ref{Name: "gateway", Namespace: "fn"}, true)
-	for _, host := range []string{"echo.localhost", "ECHO.LocalHost.:31112", "echo.fn.localhost:80", "echo.far.localhost.", "gateway.fn.localhost"} {
+	for _, host := range []string{"echo.localhost", "ECHO.LocalHost.:31112", "echo.fn.localhost:80", "echo.far.localhost.", "gateway.fn.localhost",
+		"tenant.echo.localhost", "a.b.echo.localhost:8080", "tenant.echo.far.localhost"} {
 		for _, target := range append([]string{"/", "/metrics", "//a%2Fb?q"}, weirsPaths...) {
 			rec := a.request("GET", target, "", func(r *http.Request) { withPassword(r); r.Host = host })
 			if rec.Code != 200 || rec.Body.String() != "GET "+target+" " {
@@ -29,7 +30,7 @@ func TestLocalhostNameHasAllPaths(t *testing.T) {
 func TestLocalhostNameOfWeirKeepsRoutes(t *testing.T) {
 	t.Parallel()
 	a := newAPIFixture(t, func(c *testConfig) {
-		c.Hosts = []string{"laptop", "Mine.localhost:80", "mine.far.localhost", "gateway.far.svc"}
+		c.Hosts = []string{"laptop", "Mine.localhost:80", "mine.far.localhost", "gateway.far.svc", "deep.down.echo.localhost"}
 	})
 	for _, name := range []string{"gateway", "weir", "laptop", "mine"} {
 		a.put(function.Ref{Name: name, Namespace: "fn"}, true)
@@ -42,7 +43,11 @@ func TestLocalhostNameOfWeirKeepsRoutes(t *testing.T) {
 	}{
 		{"nobody.localhost", "", 404},
 		{"echo.nowhere.localhost", "", 404},
-		{"x.echo.fn.localhost", "", 404},
+		{"x.echo.nowhere.localhost", "", 404},
+		{"x.mine.localhost", "", 404},
+		{"deep.down.echo.localhost", "", 404},
+		{"x.echo.localhost", "X-Forwarded-For", 200},
+		{"x.gateway.localhost", "", 200},
 		{"echo..localhost", "", 404},
 		{".localhost", "", 404},
 		{"echo.localhost.example.com", "", 404},
@@ -69,6 +74,15 @@ func TestLocalhostNameOfWeirKeepsRoutes(t *testing.T) {
 		if rec := a.request("GET", "/page", "", change); rec.Code != c.other {
 			t.Errorf("%+v: %d %q", c, rec.Code, rec.Body)
 		}
+	}
+}
+
+func TestNamespaceHasPrecedenceOverSubdomain(t *testing.T) {
+	t.Parallel()
+	a := newAPIFixture(t, nil)
+	a.put(function.Ref{Name: "far", Namespace: "fn"}, true)
+	if rec := a.request("GET", "/", "", func(r *http.Request) { r.Host = "tenant.far.localhost" }); rec.Code != 404 || !strings.Contains(rec.Body.String(), "tenant.far") {
+		t.Errorf("%d %q", rec.Code, rec.Body)
 	}
 }
 

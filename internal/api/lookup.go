@@ -37,6 +37,7 @@ func parseHost(host string) (ref function.Ref, ok bool) {
 func (a *API) hostRef(r *http.Request, target string) (ref function.Ref, ok bool) {
 	host := hostName(r.Host)
 	if ref, ok = parseLocalhost(host); ok {
+		ref = a.withoutSubdomain(ref)
 		ok = a.localhostIsFunction(ref, r, target)
 	} else if ref, ok = parseHost(host); ok {
 		ok = !a.own[ref] && (ref.Namespace != "" || !hasRoute(r, target))
