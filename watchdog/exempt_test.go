@@ -36,6 +36,7 @@ func TestWhichRequestsAreProbes(t *testing.T) {
 		kubelet, "Prometheus/3.1.0", "Blackbox Exporter/0.25.0", "vm_promscrape", "Alloy/v1.6.1 (linux; helm)", "otelcol-contrib/0.154.0",
 		"ELB-HealthChecker/2.0", "Amazon-Route53-Health-Check-Service (ref 1)", "GoogleHC/1.0", "Load Balancer Agent", "Edge Health Probe",
 		"Envoy/HC", "Consul Health Check", "Mozilla/5.0+(compatible; UptimeRobot/2.0)", "My Check",
+		"Uptime-Kuma/1.23.16",
 	} {
 		check(true, "GET", "/", "", "User-Agent", agent)
 		check(true, "HEAD", "/", "", "User-Agent", agent)
@@ -49,6 +50,16 @@ func TestWhichRequestsAreProbes(t *testing.T) {
 	check(true, "GET", "/a%20b", "")
 	check(false, "GET", "/healthz/../job", "")
 	check(false, "DELETE", "/healthz", "")
+	check(true, "OPTIONS", "/healthz", "")
+	check(false, "OPTIONS", "/other", "")
+	check(false, "OPTIONS", "/healthz", "", "Origin", "https://shop.example", "Access-Control-Request-Method", "GET")
+	check(true, "POST", contract.GRPCHealthPath, "12345", "User-Agent", "grpc_health_probe grpc-go/1.72.1")
+	for method, want := range map[string]bool{"OPTIONS": true, "GET": false} { // without Host and User-Agent
+		r := httptest.NewRequest(method, "/", nil)
+		if r.Host = ""; probes.match(r) != want {
+			t.Errorf("%s as HAProxy sends it: %t", method, !want)
+		}
+	}
 	check(false, "GET", "/healthz", "a body")
 	check(false, "GET", "/healthz", "", "Connection", "Upgrade", "Upgrade", "websocket")
 	check(false, "GET", "/healthz", "", contract.HeaderStartTime, "1")

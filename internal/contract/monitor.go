@@ -27,15 +27,17 @@ var monitorAgents = [...]string{
 	"ELB-HealthChecker/", "Amazon-Route53-Health-Check-Service",
 	"GoogleHC/", "GoogleStackdriverMonitoring-UptimeChecks",
 	"Load Balancer Agent", "Edge Health Probe", "Azure Traffic Manager Endpoint Monitor", "HealthCheck/",
-	"Envoy/HC", "Consul Health Check",
+	"Envoy/HC", "Consul Health Check", "Uptime-Kuma/", "grpc_health_probe",
 }
 
-// MayBeMonitor reports whether r has the form of a monitor's request: a GET or HEAD without a body or
-// Upgrade, or a gRPC health check. path is the one that the function gets.
+// MayBeMonitor reports whether r has the form of a monitor's request: a GET, HEAD or OPTIONS without a body or
+// Upgrade, or a gRPC health check. A browser's preflight needs the function's own answer. path is the one that the function gets.
 func MayBeMonitor(r *http.Request, path string) bool {
 	switch r.Method {
 	case http.MethodGet, http.MethodHead:
 		return r.ContentLength == 0 && r.Header["Upgrade"] == nil
+	case http.MethodOptions:
+		return r.ContentLength == 0 && r.Header["Upgrade"] == nil && r.Header["Access-Control-Request-Method"] == nil
 	case http.MethodPost:
 		return r.ProtoMajor == 2 && path == GRPCHealthPath && r.Header["Upgrade"] == nil
 	}
@@ -50,6 +52,8 @@ func FromMonitor(r *http.Request) bool {
 				return true
 			}
 		}
+	} else if r.Method == http.MethodOptions && r.Host == "" { // HAProxy's option httpchk
+		return true
 	}
 	return r.Method != http.MethodPost && r.Header[HeaderScrape] != nil
 }

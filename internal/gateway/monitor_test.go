@@ -62,7 +62,8 @@ func TestMonitorsAtZero(t *testing.T) {
 		fn.Spec.IgnorePaths, fn.Spec.DependsOn = []string{"/healthz", "/a b"}, []function.Ref{fleettest.RefOf("db")}
 	})
 	monitors := [][]string{
-		{"GET", "/f/healthz"}, {"HEAD", "/f/healthz?deep=1"}, {"GET", "/f/a%20b"},
+		{"GET", "/f/healthz"}, {"HEAD", "/f/healthz?deep=1"}, {"GET", "/f/a%20b"}, {"OPTIONS", "/f/healthz"},
+		{"GET", "/f/", "User-Agent", "Uptime-Kuma/1.23.16"},
 		{"GET", "/f/", "User-Agent", "ELB-HealthChecker/2.0"}, {"GET", "/f/metrics", "X-Prometheus-Scrape-Timeout-Seconds", "10"},
 	}
 	for _, m := range monitors {
@@ -106,6 +107,7 @@ func TestNotMonitors(t *testing.T) {
 		{"GET", "/f/healthz/", ""}, {"GET", "/f/x?/healthz", ""}, {"POST", "/f/healthz", ""}, {"GET", "/f/healthz", "body"},
 		{"GET", "/f/healthz", "", "Connection", "Upgrade", "Upgrade", "websocket"}, {"GET", "/f/", "", "X-Weir-Monitor", "1"},
 		{"GET", "/off/", "", "User-Agent", "kube-probe/1.35"},
+		{"OPTIONS", "/f/api", ""}, {"OPTIONS", "/f/healthz", "", "Origin", "https://shop.example", "Access-Control-Request-Method", "GET"},
 	} {
 		if r := s.mustSend(c[0], c[1], strings.NewReader(c[2]), c[3:]...); r.code != 503 || r.header.Get("X-Weir-Monitor") != "" {
 			t.Errorf("%q: %+v", c, r)
@@ -114,7 +116,7 @@ func TestNotMonitors(t *testing.T) {
 	if a := s.g.Deliver(s.fleet.Get(fleettest.RefOf("f")), httptest.NewRequest("GET", "/healthz", nil), 1000, nil); a.Status != 503 {
 		t.Errorf("asynchronous call: %+v", a)
 	}
-	if n := s.demand("f").Requests; n != 7 {
+	if n := s.demand("f").Requests; n != 9 {
 		t.Errorf("%d requests count", n)
 	}
 }
