@@ -39,6 +39,8 @@ type Config struct {
 	Environ []string `ignored:"true"`
 	// Handler serves the requests of ModeInproc.
 	Handler http.Handler `ignored:"true"`
+	// byRun is true if weir run has started this process, so that its user sets everything with flags.
+	byRun bool `ignored:"true"`
 	// ignored are the invalid variables that FromEnv has left to the handler.
 	ignored []*ConfigError `ignored:"true"`
 	// replica and serverPort are contract.Replica and contract.ServerPort. A replica without a mode refuses servers.
@@ -81,7 +83,7 @@ type Config struct {
 	ReadyQueue   int           `envconfig:"ready_queue" derived:"half of 'max_queue'" desc:"'/_/ready' returns 429 while more requests than this are waiting."`
 
 	ExemptProbes          bool   `envconfig:"exempt_probes" default:"true" desc:"Do not count health checks and scrapes as load."`
-	ExemptProbePaths      string `envconfig:"exempt_probe_paths" desc:"Comma-separated paths whose GET and HEAD requests are health checks or scrapes: '/healthz,/metrics'."`
+	ExemptProbePaths      string `envconfig:"exempt_probe_paths" desc:"Comma-separated paths whose GET, HEAD and OPTIONS requests are health checks or scrapes: '/healthz,/metrics'."`
 	ExemptProbeUserAgents string `envconfig:"exempt_probe_user_agents" desc:"Comma-separated parts of User-Agents that send health checks or scrapes: 'UptimeRobot,Datadog'."`
 
 	MaxMemory    Threshold     `envconfig:"max_memory" default:"90%" desc:"Reject requests while more memory than this is in use."`

@@ -41,7 +41,9 @@ func (w *Watchdog) invoke(rw http.ResponseWriter, r *http.Request, arrival, star
 func (w *Watchdog) fail(ww *response, r *http.Request, err error) {
 	err = w.explainUpload(ww, err)
 	status, body := w.errorResponse(err)
-	ww.reason = err.Error()
+	if ww.reason = err.Error(); status != http.StatusInternalServerError { // that has the handler's own text
+		ww.reason, body = w.log.forUser(ww.reason), w.log.forUser(body)
+	}
 	if w.autoLimit != nil && !ww.probe && errors.Is(err, context.DeadlineExceeded) {
 		w.autoLimit.ObserveTimeout()
 	}

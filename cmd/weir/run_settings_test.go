@@ -1,9 +1,14 @@
 package main_test
 
 import (
+	"fmt"
 	"net/http"
+	"os/exec"
 	"strings"
+	"sync"
 	"testing"
+
+	"github.com/weir-run/weir/test/programtest"
 )
 
 func TestRunSetsSettingsVariablesAndLabels(t *testing.T) {
@@ -35,4 +40,67 @@ func TestRunRejectsWrongSettingsWithCode2(t *testing.T) {
 	if code := p.Launch().Wait(); code != 2 || !strings.Contains(p.Log.String(), `--env "kill_grace=soon": expected seconds`) {
 		t.Errorf("exit code %d", code)
 	}
+}
+
+func TestRunNamesItsFlagsInMessages(t *testing.T) {
+	t.Parallel()
+	p := newRun(t, "--mode", "serializing", "-e", "exec_timeout=10ms", "sleep", "600").launchRun()
+	p.get("/function/f").check(t, http.StatusGatewayTimeout, "--timeout of 10ms exceeded")
+	p.WaitLog("--timeout of 10ms exceeded")
+}
+
+func TestRunReplacesPortInVariables(t *testing.T) {
+	t.Parallel()
+	newRun(t, "-e", "ADDRESS=127.0.0.1:$PORT", "sh", "-c", "exec "+fixedServer(t)+" $ADDRESS").launchRun().get("/function/f").check(t, http.StatusOK)
+}
+
+// A server need not say that its port is taken, or may say so on stdout or in another language.
+func TestRunNamesItsPortToSilentServer(t *testing.T) {
+	t.Parallel()
+	newRun(t, "--start-timeout", "1s", "sleep", "600").launchRun().get("/function/f").check(t, http.StatusServiceUnavailable, "weir run with --port")
+}
+
+func TestRunNamesItsPortToServerThatComplainsOnStdout(t *testing.T) {
+	t.Parallel()
+	own := fmt.Sprint(programtest.FreePort(t))
+	p := newRun(t, "--port", own, "sh", "-c", "echo Port "+own+" was already in use; exit 1").launchRun()
+	p.get("/function/f").check(t, http.StatusServiceUnavailable, "weir run with --port")
+}
+
+// runLoadingServer serves a program whose /health fails until the file loaded exists, while it answers all else.
+func runLoadingServer(t *testing.T, flags ...string) *program {
+	if _, err := exec.LookPath("python3"); err != nil {
+		t.Skip("no python3")
+	}
+	p := newRun(t, append(flags, "--ready-path", "/health", "python3", "server.py")...)
+	p.Write("server.py", `import http.server, os
+class H(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(200 if os.path.exists("loaded") else 503)
+        self.end_headers()
+    do_POST = do_GET
+http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), H).serve_forever()
+`)
+	return p.launchRun()
+}
+
+func TestRunHoldsPostUntilReadyPathSucceeds(t *testing.T) {
+	t.Parallel()
+	p := runLoadingServer(t)
+	var sending sync.WaitGroup
+	sending.Go(func() { p.request("POST", "/function/f/job", "").check(t, http.StatusOK) })
+	p.Until("the path has failed twice", func() bool { return strings.Count(p.Log.String(), `/health HTTP/1.1" 503`) >= 2 })
+	p.Write("loaded", "")
+	sending.Wait()
+}
+
+func TestRunExplainsServerThatLoadsTooLong(t *testing.T) {
+	t.Parallel()
+	p := runLoadingServer(t, "--start-timeout", "1s")
+	p.Until("a request fails for the path", func() bool {
+		return strings.Contains(p.get("/function/f").text, "/health has not returned 200 yet after 1s. If it needs more time, raise --start-timeout")
+	})
+	p.Write("loaded", "")
+	p.Until("the server is ready", func() bool { return !strings.Contains(p.get("/system/function/f").text, "has not returned") })
+	p.get("/function/f").check(t, http.StatusOK)
 }

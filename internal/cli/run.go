@@ -123,9 +123,9 @@ func prepareRun(f *runFlags, args []string, stdout io.Writer) (*run, error) {
 	r.command.Environ = slices.DeleteFunc(append([]string{"PYTHONUNBUFFERED=1"}, os.Environ()...), func(v string) bool {
 		return strings.HasPrefix(v, server.Prefix+"_")
 	})
-	r.command.Environ = append(r.command.Environ, f.env...)
+	r.command.Variables = f.env
 	if len(args) > 0 {
-		if err := checkProgram(args[0], r.command.Environ); err != nil {
+		if err := checkProgram(args[0], slices.Concat(r.command.Environ, f.env)); err != nil {
 			return nil, err
 		}
 	}

@@ -5,6 +5,9 @@ import (
 	"strings"
 )
 
+// Run is an environment variable that weir run sets for its fwatchdog, whose messages then pass NameFlags.
+const Run = "WEIR_RUN"
+
 // RunFlags has the settings of fwatchdog and the labels for which weir run has a flag of their own.
 var RunFlags = map[string]string{
 	"mode": "--mode", "max_inflight": "--max-inflight", "exec_timeout": "--timeout", "ready_path": "--ready-path",

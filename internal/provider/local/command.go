@@ -14,6 +14,8 @@ import (
 type Command struct {
 	// Environ is the whole environment of the handler, except for PORT and replicaVariable. It does not configure fwatchdog.
 	Environ []string
+	// Variables are added to Environ after $PORT is replaced in them, as in a stack file.
+	Variables []string
 	// ServerPort is the fixed port of the server, or 0 to find it.
 	ServerPort int
 	// OneCopy keeps load from adding replicas, because copies of a server may overwrite each other's files.

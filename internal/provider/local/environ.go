@@ -29,7 +29,10 @@ func (c *Config) replicaEnviron(d *definition, ports ports, dir string) []string
 	handler := maps.Clone(env)
 	handler["TMPDIR"] = cmp.Or(env["TMPDIR"], c.TempDir)
 	if c.Command != nil {
-		handler = settings.Environ(c.Command.Environ)
+		handler, env[contract.Run] = settings.Environ(c.Command.Environ), "true"
+		for name, value := range settings.Environ(c.Command.Variables) {
+			handler[name] = expandPort(value, ports.handler)
+		}
 	}
 	handler["PORT"], handler[replicaVariable] = env["PORT"], dir
 	if temp := env["TMPDIR"]; temp != "" {

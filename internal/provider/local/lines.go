@@ -39,6 +39,10 @@ func (s *startup) copyLine(line string) (text string) {
 		prefix := linePrefix.FindStringSubmatch(line)
 		if prefix != nil && prefix[1] != "" {
 			text = line[len(prefix[0]):]
+			// Servers word the error of a port in many ways, and some write it to stdout.
+			s.namesOwnPort = s.namesOwnPort || !s.listens && slices.ContainsFunc(cfg.Command.OwnPorts, func(port int) bool {
+				return strings.Contains(text, strconv.Itoa(port))
+			})
 		}
 		if prefix != nil && cfg.Command.brief() {
 			if line = line[len(prefix[0]):]; prefix[1] == "" && !s.takeFailure(line) {

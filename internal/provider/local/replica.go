@@ -191,6 +191,7 @@ func (r *replica) waitForExit(process *watchdogProcess, start *startup, ports po
 	command := r.w.p.cfg.Command
 	if command != nil && r.def.server {
 		startTimer = time.After(command.StartTimeout)
+		go start.followReadyPath(command.StartTimeout, process.done)
 	}
 	stop := r.stop
 	for {

@@ -38,6 +38,7 @@ type startup struct {
 	given         int    // PORT
 	listens       bool   // fwatchdog has found the server
 	wanted        int    // the port that the handler has named as in use, or 0
+	namesOwnPort  bool   // its output has named a port of weir run
 	unusable      string
 	beforeHandler string   // fwatchdog's last message before the handler's start
 	failures      []string // messages that are to be printed when their line arrives
@@ -107,14 +108,16 @@ func (s *startup) notListening(waited time.Duration) string {
 	if port := s.r.w.p.cfg.Command.serverPort(); port != 0 && s.unusable != "" {
 		return fmt.Sprintf("the server listens on %.200s, but not on port %d: correct --server-port, or leave it out", s.unusable, port)
 	}
+	problem, advice := fmt.Sprintf("the program has opened no port after %s", waited), ". "+s.modeAdvice()
 	if s.unusable != "" {
-		return fmt.Sprintf("the program serves no HTTP after %s; it listens only on %.200s", waited, s.unusable)
+		problem, advice = fmt.Sprintf("the program serves no HTTP after %s; it listens only on %.200s", waited, s.unusable), ""
 	}
-	advice := s.modeAdvice()
 	if s.r.complained.Load() && !s.listens {
-		advice = s.r.portAdvice(s.wanted)
+		advice = ". " + s.r.portAdvice(s.wanted)
+	} else if command := s.r.w.p.cfg.Command; command != nil {
+		advice = ". " + command.ownPortAdvice() + advice
 	}
-	return fmt.Sprintf("the program has opened no port after %s. %s", waited, advice)
+	return problem + advice
 }
 
 func (s *startup) modeAdvice() string {
@@ -175,11 +178,22 @@ func (s *startup) explainExit(status process.Status) *exitError {
 	case e.served: // whatever it has printed, it has got its port
 	case s.r.complained.Load():
 		e.inUse, e.advice = true, s.r.portAdvice(s.wanted)
+	case s.namesOwnPort:
+		e.advice = s.r.w.p.cfg.Command.ownPortAdvice()
 	case status.ExitCode() == 0:
 		// Express calls the callback of listen also after an error, and then exits like this.
 		e.advice = "It has opened no port. " + s.r.portAdvice(0) + ". " + s.modeAdvice()
 	}
 	return e
+}
+
+// ownPortAdvice is for a server that may need one of weir's ports.
+func (c *Command) ownPortAdvice() string {
+	var ports []string
+	for _, port := range c.OwnPorts {
+		ports = append(ports, strconv.Itoa(port))
+	}
+	return fmt.Sprintf("If it needs port %s, weir has it: start weir run with --port %d", strings.Join(ports, " or "), c.SparePort)
 }
 
 // portAdvice is for a server that cannot get its port. wanted is the port that its error names, or 0.
@@ -200,12 +214,7 @@ func (r *replica) portAdvice(wanted int) string {
 	case fixed != 0:
 		return fmt.Sprintf("Its port %d may be blocked for a minute after its last run: let the server set SO_REUSEADDR, or listen on $PORT", fixed)
 	case command != nil:
-		var ports []string
-		for _, port := range command.OwnPorts {
-			ports = append(ports, strconv.Itoa(port))
-		}
-		return fmt.Sprintf("If it needs port %s, weir has it: start weir run with --port %d. If its port is in use by another program, %s",
-			strings.Join(ports, " or "), command.SparePort, advice)
+		return command.ownPortAdvice() + ". If its port is in use by another program, " + advice
 	}
 	return "Its port may be in use by another program, or by weir itself (WEIR_LISTEN, WEIR_METRICS_LISTEN, WEIR_DASHBOARD_LISTEN): " + advice
 }

@@ -1,0 +1,41 @@
+package local
+
+import (
+	"fmt"
+	"time"
+)
+
+const (
+	// readyNoticeTime is how long a server may load before the status says that requests wait for it.
+	readyNoticeTime = 10 * time.Second
+	// readyInterval is how often that status is updated. Requests do not wait for it.
+	readyInterval = 250 * time.Millisecond
+)
+
+// followReadyPath explains why a Command that listens gets no requests, and makes them fail after its StartTimeout.
+// The server keeps loading. followReadyPath returns when it is ready, or when done is closed.
+func (s *startup) followReadyPath(timeout time.Duration, done <-chan struct{}) {
+	r, p, path := s.r, s.r.w.p, lookupSetting(s.r.def.environment, "ready_path")
+	for start, ready := time.Now(), path == ""; !ready; {
+		select {
+		case <-done:
+			return
+		case <-time.After(readyInterval):
+		}
+		s.mu.Lock()
+		if waited := time.Since(start); s.listens && waited >= min(timeout, readyNoticeTime) {
+			problem := fmt.Sprintf("the server listens, but %.200s has not returned 200 yet", path)
+			if waited >= timeout {
+				problem += fmt.Sprintf(" after %s. If it needs more time, raise --start-timeout; otherwise correct --ready-path", timeout)
+			}
+			p.setProblem(r, problem, waited >= timeout)
+		}
+		s.mu.Unlock()
+		p.mu.Lock()
+		if ready = r.w.isStarted(r); ready && r.problem != "" {
+			r.problem, r.failure = "", ""
+			r.w.publish()
+		}
+		p.mu.Unlock()
+	}
+}
