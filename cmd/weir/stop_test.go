@@ -39,6 +39,13 @@ func TestKillIsAWarning(t *testing.T) {
 	}
 }
 
+func TestRunScalesOneCopyOnRequest(t *testing.T) {
+	t.Parallel()
+	p := newRun(t, "--", programtest.Build(t, "testdata/functions/hello")).launchRun()
+	p.request("POST", "/system/scale-function/f", `{"replicas": 3}`).check(t, http.StatusAccepted)
+	p.Until("three copies are ready", func() bool { return strings.Contains(p.get("/system/function/f").text, `"availableReplicas":3`) })
+}
+
 func TestRunKeepsTempDir(t *testing.T) {
 	t.Parallel()
 	for _, own := range []string{t.TempDir(), ""} {

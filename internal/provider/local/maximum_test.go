@@ -91,6 +91,18 @@ func TestReloadStaysWithinMaximum(t *testing.T) {
 	s.waitEvents("start start stopping end start stopping end start")
 }
 
+func TestReloadLowersMaximum(t *testing.T) {
+	t.Parallel()
+	s := newFixture(t, saverStack(t, "f", 3, "old")).open()
+	s.finishSaving()
+	s.scale("f", 3)
+	s.waitReplicas("f", 3)
+	s.reloadWith(saverStack(t, "f", 1, "new"))
+	if pod := s.waitReplicas("f", 1)[0]; pod.Name != "f-4" {
+		t.Errorf("got %s, want the new replica", pod.Name)
+	}
+}
+
 func TestStackSetsTempDir(t *testing.T) {
 	t.Parallel()
 	own := t.TempDir()

@@ -63,6 +63,9 @@ func (p *Provider) redefine(w *workload, d *definition) {
 	if changed {
 		p.reportInvalidSettings(w)
 	}
+	if w.want > w.maximum() && p.running {
+		w.resize(w.maximum()) // a new replica could not start beside the others
+	}
 	w.publish()
 	if !w.replaceOld() {
 		p.replicas.Go(func() { p.finishUpdate(w, d) })
