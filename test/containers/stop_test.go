@@ -59,7 +59,9 @@ func TestSystemdUnit(t *testing.T) {
 		}
 		podman(t, "rm", "--force", "--time=0", id)
 	})
-	programtest.WaitFor(t, "systemd runs", func() error { return exec.Command("podman", "exec", id, "systemctl", "is-active", "basic.target").Run() })
+	programtest.WaitFor(t, "systemd runs", func() error {
+		return exec.Command("podman", "exec", id, "systemctl", "is-active", "basic.target").Run()
+	})
 	inside("systemctl enable --now app")
 	waitStatus(t, "http://127.0.0.1:8080/", 200)
 
