@@ -24,7 +24,7 @@ func TestSecondSignalKillsSlowProgram(t *testing.T) {
 	p.Signal(syscall.SIGINT)
 	p.WaitLog("f-1 | saving")
 	p.Signal(syscall.SIGINT)
-	if log := p.FinalLog(); !strings.Contains(log, "a second signal does not wait for kill_grace") || strings.Contains(log, "30s after SIGTERM") {
+	if log := p.FinalLog(); !strings.Contains(log, "replica killed at the second signal") || strings.Contains(log, "30s after SIGTERM") {
 		t.Error("the program was not killed with a warning at the second signal")
 	}
 }

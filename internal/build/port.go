@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
-	"maps"
 	"net"
 	"net/url"
 	"os"
@@ -71,11 +70,7 @@ func (b *builder) usePort() error {
 		}
 	}
 	b.env[name] = "http://127.0.0.1:" + free
-	b.entry.Annotations = maps.Clone(b.entry.Annotations)
-	if b.entry.Annotations == nil {
-		b.entry.Annotations = map[string]string{}
-	}
-	b.entry.Annotations["weir/max"] = "1"
+	b.entry.BuildPort = true
 	return nil
 }
 

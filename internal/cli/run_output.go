@@ -41,7 +41,9 @@ func (b briefLog) event(e function.Event) {
 	}
 }
 
-func (b briefLog) stopping() { b.print("stopping; Ctrl-C again does not wait for requests, and kills the program") }
+func (b briefLog) stopping() {
+	b.print("stopping; Ctrl-C again does not wait for requests, and kills the program")
+}
 
 func (b briefLog) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelWarn }
 

@@ -54,6 +54,8 @@ type Function struct {
 	BuildArgs map[string]string
 	// TemplateSource is set if configuration.templates lists Lang: a repository, or TemplateStore.
 	TemplateSource string
+	// BuildPort is true if the build has chosen the fixed port of the server. The next build has another one.
+	BuildPort bool
 
 	// The other settings are for clusters.
 	Image                  string

@@ -17,7 +17,7 @@ func (w *workload) maximum() int {
 	return w.def.spec.Max
 }
 
-// spec returns the specification of the function, with the maximum for the autoscaler and for processes.
+// spec returns the specification of the function, with the maximum for the autoscaler.
 func (w *workload) spec() function.Spec {
 	spec := w.def.spec
 	if spec.Max = w.maximum(); w.p.cfg.Command.oneCopy() {
@@ -25,6 +25,14 @@ func (w *workload) spec() function.Spec {
 	}
 	spec.Min, spec.AtStart = min(spec.Min, spec.Max), min(spec.AtStart, spec.Max)
 	return spec
+}
+
+// maxProcesses returns how many replicas may have a process, including those that are stopping.
+func (w *workload) maxProcesses() int {
+	if w.def.source.BuildPort { // the user has not asked for one copy, so an old build serves until the new one is ready
+		return w.def.spec.Max
+	}
+	return w.spec().Max
 }
 
 // awaited returns a replica whose process keeps r from starting one, or nil. It prefers one that is stopping.
@@ -37,7 +45,7 @@ func (r *replica) awaited() (found *replica) {
 	same := func(other *replica) bool {
 		return other.def.ref == r.def.ref || other.w.deleted && other.def.sameProcess(r.def)
 	}
-	room := r.w.spec().Max
+	room := r.w.maxProcesses()
 	for _, other := range started {
 		if same(other) {
 			room--

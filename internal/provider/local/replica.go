@@ -209,7 +209,7 @@ func (r *replica) waitForExit(process *watchdogProcess, start *startup, ports po
 		case <-hurry:
 			hurry, hurryTimer = nil, time.After(hurryTime)
 		case <-hurryTimer:
-			r.w.p.cfg.Log.Warn("replica killed: a second signal does not wait for kill_grace, so unsaved data is lost", "function", r.def.ref.String(), "replica", r.name)
+			r.w.p.cfg.Log.Warn("replica killed at the second signal, so unsaved data is lost. After one signal, it has the time of kill_grace", "function", r.def.ref.String(), "replica", r.name)
 			_ = process.Signal(unix.SIGTERM) // at the second one, fwatchdog kills all its processes
 			killTimer = time.After(graceMargin)
 		case <-killTimer:

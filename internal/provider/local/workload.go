@@ -131,7 +131,7 @@ func (w *workload) replaceOld() (done bool) {
 		switch {
 		case len(old) == 0 || w.deleted || !w.p.running:
 			return true
-		case len(w.active) <= w.want && len(w.active) < w.spec().Max:
+		case len(w.active) <= w.want && len(w.active) < w.maxProcesses():
 			w.startReplica()
 			w.publish()
 			return false
