@@ -10,9 +10,9 @@ import (
 )
 
 // saverStack returns a stack whose server records its start and its end in the file events. After SIGTERM, it
-// runs until the file saved exists.
+// runs until the file saved exists, and a moment longer, which an early SIGKILL would cut.
 func saverStack(t *testing.T, name string, maximum int, greeting string) string {
-	const script = `trap "echo stopping >>events; until [ -e saved ]; do sleep 0.02; done; echo end >>events; exit" TERM; echo start >>events; $HELLO & wait`
+	const script = `trap "echo stopping >>events; until [ -e saved ]; do sleep 0.02; done; sleep 0.5; echo end >>events; exit" TERM; echo start >>events; $HELLO & wait`
 	return fmt.Sprintf("functions:\n  %s:\n    fprocess: sh -c 'exec >/dev/null 2>&1; %s'\n    environment: {mode: http, HELLO: %s, GREETING: %s}\n    annotations: {weir/max: '%d'}\n",
 		name, script, hello(t), greeting, maximum)
 }
