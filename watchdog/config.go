@@ -69,6 +69,9 @@ type Config struct {
 	KillGrace           time.Duration `envconfig:"kill_grace" default:"5s" modes:"streaming, serializing, http, classic" desc:"Time between SIGTERM and SIGKILL to the handler's processes. If it is unset, an idle handler gets 30s."`
 	HandlerIdleTimeout  time.Duration `envconfig:"handler_idle_timeout" default:"off" modes:"http" desc:"Stop the handler after this time without requests, and start it again for the next one. 'off' or 0 keeps it running."`
 	AwakeWhileBusy      bool          `envconfig:"awake_while_busy" default:"true" modes:"http" desc:"Do not stop a handler as idle while its processes use 10% of a processor, or clients use its own ports. It also applies to the replicas of a local weir."`
+	HandlerSleep        string        `envconfig:"handler_sleep" default:"stop" modes:"http" desc:"How an idle handler sleeps: 'stop', or 'hibernate' to keep its memory in a file."`
+	HibernateDir        string        `envconfig:"hibernate_dir" derived:"the first of 'TMPDIR', '/var/tmp' and '/tmp' that is writable and on a disk" modes:"http" desc:"Directory for that file. It must not be in memory (tmpfs)."`
+	HibernateTimeout    time.Duration `envconfig:"hibernate_timeout" default:"off" modes:"http" desc:"Stop a handler that has hibernated for this long. It is woken first, so that it can save its data."`
 	// unset has the timeouts that were not set. One counts as set when a program assigns another
 	// value to its field.
 	unset defaultTimeouts `ignored:"true"`

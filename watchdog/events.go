@@ -15,6 +15,9 @@ import (
 
 // onEvent passes an event of the handler on to the log, to the metrics, and to the weir that has started this process.
 func (w *Watchdog) onEvent(event handler.Event) {
+	if w.hibernation.onEvent(event) {
+		return
+	}
 	switch e := event.(type) {
 	case handler.Change:
 		w.onChange(e)
@@ -53,7 +56,7 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		w.log.printf("the handler has exited before it served a port. %s", w.ownPortsHint())
 	case handler.Kill:
 		parent.Tell(contract.Event{Kind: contract.EventKilled})
-		w.log.failure(fmt.Sprintf("warning: the handler still runs %s after SIGTERM (kill_grace): killing it. If it needs longer to save its data, raise kill_grace", e.Grace.Round(time.Millisecond)))
+		w.log.printf("warning: the handler still runs %s after SIGTERM (kill_grace): killing it. If it needs longer to save its data, raise kill_grace", e.Grace.Round(time.Millisecond))
 	case handler.Awake:
 		if e.Error {
 			w.log.failure("error: the handler stays awake " + e.Reason)
@@ -100,7 +103,9 @@ func (w *Watchdog) onChange(c handler.Change) {
 			w.log.printf("the handler is awake; it took %s to start", took)
 			return
 		}
-		if timeout > 0 {
+		if w.hibernation.on() {
+			w.log.printf("the handler hibernates after %s without requests, to a file in %s (handler_sleep)", timeout, w.hibernation.dir)
+		} else if timeout > 0 {
 			w.log.printf("the handler is stopped after %s without requests, and started again for the next one (handler_idle_timeout)", timeout)
 		}
 		w.memory.releaseSoon()
@@ -110,7 +115,9 @@ func (w *Watchdog) onChange(c handler.Change) {
 		w.metrics.wakes.WithLabelValues(wakeFailed).Inc()
 		w.log.printf("%v; the waiting requests get 502, and the next request starts it again, in %s at the earliest", c.Cause, c.Pause)
 	case c.To == handler.Asleep && c.Cause == handler.ErrIdle:
-		w.metrics.sleeps.Inc()
+		if !w.hibernation.counted {
+			w.metrics.sleeps.Inc()
+		}
 		w.memory.releaseSoon()
 		if w.resources.starting.Load() > 0 {
 			w.log.printf("the handler took %s to stop, and requests have arrived meanwhile", took)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -46,6 +47,9 @@ func (c *Config) checkSleep(report reportFunc) {
 	case len(c.Command) == 0:
 		report("handler_idle_timeout", value, "off, or a command in fprocess or after --: fwatchdog can only stop a handler that it has started")
 	}
+	if !slices.Contains([]string{"", "stop", sleepHibernate}, c.HandlerSleep) {
+		report("handler_sleep", c.HandlerSleep, "stop or hibernate")
+	}
 }
 
 // httpRunner sets w.proxy and w.supervisor.
@@ -64,13 +68,16 @@ func (w *Watchdog) httpRunner() (_ runner, err error) {
 	only, _ := strconv.ParseUint(c.serverPort, 10, 16)
 	cfg := handler.Config{
 		Command: c.Command, Environ: c.Environ, FindPort: c.UpstreamURL == "", OnlyPort: uint16(only), OwnsProcess: w.ownsProcess(),
-		IdleTimeout: c.HandlerIdleTimeout, WakeTimeout: cmp.Or(w.timeouts.exec, w.timeouts.silence.value), IdleGrace: c.idleGrace(), Abort: w.kill,
+		IdleTimeout: c.HandlerIdleTimeout, WakeTimeout: cmp.Or(w.timeouts.exec, w.timeouts.silence.value), IdleGrace: c.idleGrace(), Abort: w.kill, HibernateTimeout: c.HibernateTimeout,
 		BusyWithin: cmp.Or(c.HandlerIdleTimeout, c.parentIdleTime), MeasureWork: c.AwakeWhileBusy, OnDemand: c.HandlerIdleTimeout > 0 || c.replica,
 		Reaper: w.reaper, Proxy: p, CopyOutput: w.output.copy, OnEvent: w.onEvent, Logf: w.log.printf,
 		Draining: func() bool { return w.health.State() >= health.Draining },
 	}
 	if c.ReadyPath != "" {
 		cfg.ReadyPath = w.readyPath.freshStatus
+	}
+	if cfg.HibernateDir, err = w.hibernation.prepare(w); err != nil {
+		return nil, err
 	}
 	w.proxy, w.supervisor = p, handler.New(cfg)
 	if c.HandlerIdleTimeout > 0 {

@@ -173,7 +173,7 @@ func (c *Config) checkTimes(report reportFunc) {
 	}{
 		{"read_timeout", c.ReadTimeout}, {"write_timeout", c.WriteTimeout}, {"exec_timeout", c.ExecTimeout},
 		{"client_timeout", c.ClientTimeout},
-		{"healthcheck_interval", c.HealthcheckInterval}, {"shutdown_timeout", c.ShutdownTimeout}, {"kill_grace", c.KillGrace},
+		{"healthcheck_interval", c.HealthcheckInterval}, {"shutdown_timeout", c.ShutdownTimeout}, {"kill_grace", c.KillGrace}, {"hibernate_timeout", c.HibernateTimeout},
 		{"queue_timeout", c.QueueTimeout}, {"stuck_timeout", c.StuckTimeout}, {"handler_idle_timeout", c.HandlerIdleTimeout},
 	} {
 		if t.d < 0 || t.d > maxDuration {

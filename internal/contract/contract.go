@@ -155,6 +155,8 @@ const (
 	MetricLogLinesDropped = "watchdog_log_lines_dropped_total"
 	MetricAsleep          = "watchdog_handler_asleep"
 	MetricBusy            = "watchdog_handler_busy"
+	MetricHibernated      = "watchdog_handler_hibernated_bytes"
+	MetricHibernations    = "watchdog_handler_hibernations_total"
 	MetricSleeps          = "watchdog_handler_sleeps_total"
 	MetricWakes           = "watchdog_handler_wakes_total"
 	MetricWakeSeconds     = "watchdog_handler_wake_seconds"

@@ -21,6 +21,8 @@ type Event struct {
 	// The kinds say which of these they have. The strings are for people: weir shows them, and does not parse them.
 	Port      int    `json:"port,omitempty"`
 	Seconds   int    `json:"seconds,omitempty"`
+	Millis    int64  `json:"millis,omitempty"`
+	Bytes     int64  `json:"bytes,omitempty"`
 	Text      string `json:"text,omitempty"`
 	Elsewhere string `json:"elsewhere,omitempty"`
 	Unusable  string `json:"unusable,omitempty"`
@@ -42,8 +44,8 @@ const (
 	// has chosen, and 0 with upstream_url. It follows each new choice, and may be repeated without one.
 	EventServing = "serving"
 	// EventFailure precedes a line of the log that a user of weir run must see, and has it in Text, without the
-	// time. In every mode, these are a request with the status 500 or 504, a process that is killed after
-	// kill_grace, and a command that is not found or not executable.
+	// time. In every mode, these are a request with the status 500 or 504, a handler that cannot sleep or
+	// hibernate, and a command that is not found or not executable.
 	EventFailure = "failure"
 	// EventKilled means that the handler has got SIGKILL, because it still ran after kill_grace.
 	EventKilled = "killed"
@@ -51,4 +53,11 @@ const (
 	// idle. That holds until the next such event without Text. Text names the cause, and can follow "because":
 	// "its processes use 97 % of a processor", "clients use its own port 8000 directly" or "GET /events is still open".
 	EventBusy = "busy"
+	// EventHibernated means that the handler has begun to hibernate, and has freed Bytes of memory.
+	EventHibernated = "hibernated"
+	// EventResumed ends that, after a wake-up of Millis. Text says for what, such as "a request".
+	EventResumed = "resumed"
+	// EventStopping means that fwatchdog stops the handler, which was to hibernate, or has lost it. Text says why, and can
+	// follow "because". The next request starts it again.
+	EventStopping = "stopping"
 )

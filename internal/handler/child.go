@@ -32,6 +32,7 @@ const (
 type launch struct {
 	*process.Child
 	finder         *portFinder // nil without Config.FindPort
+	watched        bool        // the finder has had its time after the start
 	output         sync.WaitGroup
 	stopForwarding func() // of signals
 }
@@ -164,7 +165,7 @@ func (s *Supervisor) exitError() error {
 	return &ExitError{Code: status.ExitCode(), Text: status.String()}
 }
 
-// serve returns when the handler has exited, or with ErrIdle in the state Stopping. If the child exits with code 0,
+// serve returns when the handler has exited, or with ErrIdle in the state Stopping or Hibernated. If the child exits with code 0,
 // but a process that it has started accepts connections, that process is the handler.
 func (s *Supervisor) serve(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
@@ -173,7 +174,8 @@ func (s *Supervisor) serve(ctx context.Context) error {
 	var helpers sync.WaitGroup
 	defer helpers.Wait()
 	defer cancel()
-	if s.cfg.FindPort {
+	if s.cfg.FindPort && !s.launch.watched {
+		s.launch.watched = true
 		helpers.Go(func() { s.launch.finder.watch(ctx) })
 	}
 	idle, again := make(chan struct{}), make(chan struct{}, 1)
@@ -189,16 +191,17 @@ func (s *Supervisor) serve(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-idle:
-			if s.stopIfIdle() {
+			if s.leaveIfIdle() {
 				return ErrIdle
 			}
 			again <- struct{}{}
 		case <-child:
-			s.pid.Store(0)
-			if s.exitedEarly() != nil || s.cfg.Proxy.Probe(ctx) != nil {
-				return s.exitError()
+			if s.pid.Swap(0) != 0 { // otherwise that is known from before a hibernation
+				if s.exitedEarly() != nil || s.cfg.Proxy.Probe(ctx) != nil {
+					return s.exitError()
+				}
+				s.cfg.Logf("the handler exited with code 0, but a process that it started accepts connections: continuing with that process")
 			}
-			s.cfg.Logf("the handler exited with code 0, but a process that it started accepts connections: continuing with that process")
 			child, daemonCheck = nil, time.Tick(daemonCheckInterval)
 		case <-daemonCheck:
 			if !s.cfg.Reaper.Running() {

@@ -39,13 +39,15 @@ type gate struct {
 
 // attempt is one start of the handler.
 type attempt struct {
-	wanted chan struct{} // has a value once a request has waited for it
+	wanted context.Context // done once a request has waited for it
+	want   context.CancelFunc
 	done   chan struct{} // closed when it has succeeded or failed
 	err    error         // valid once done is closed
 }
 
 func newAttempt() *attempt {
-	return &attempt{wanted: make(chan struct{}, 1), done: make(chan struct{})}
+	wanted, want := context.WithCancel(context.Background())
+	return &attempt{wanted: wanted, want: want, done: make(chan struct{})}
 }
 
 // State returns the state with one atomic load.
@@ -99,10 +101,7 @@ func (g *gate) Await(ctx context.Context, deadline time.Time) error {
 		timeout = time.After(time.Until(deadline))
 	}
 	a := g.current()
-	select {
-	case a.wanted <- struct{}{}:
-	default:
-	}
+	a.want()
 	select {
 	case <-a.done:
 		return a.err
@@ -218,7 +217,7 @@ func (s *Supervisor) StopLeft() time.Duration {
 // Sleeps reports whether the handler is between two periods of serving. It then counts as ready, because it would
 // otherwise not get the request that wakes it.
 func (s *Supervisor) Sleeps() bool {
-	return s != nil && slices.Contains([]State{Stopping, Asleep, Waking}, s.State())
+	return s != nil && slices.Contains([]State{Stopping, Asleep, Waking, Hibernated}, s.State())
 }
 
 func (g *gate) checking() bool {

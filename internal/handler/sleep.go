@@ -99,24 +99,32 @@ func (s *Supervisor) watchIdle(ctx context.Context, work *workWatch, idle chan<-
 	}
 }
 
-// stopIfIdle changes to Stopping if the handler has been idle for the timeout, and reports whether it has.
-func (s *Supervisor) stopIfIdle() bool {
+// leaveIfIdle changes to Stopping or Hibernated if the handler has been idle for the timeout, and reports whether it has.
+func (s *Supervisor) leaveIfIdle() bool {
+	to := Stopping
+	if s.cfg.HibernateDir != "" {
+		to = Hibernated
+	}
 	s.mu.Lock()
 	idle := len(s.requests) == 0 && time.Since(s.idleSince) >= s.cfg.IdleTimeout
 	if idle {
-		s.enterLocked(Stopping)
+		s.enterLocked(to)
 	}
 	s.mu.Unlock()
 	if idle {
-		s.report(Change{From: Serving, To: Stopping, Cause: ErrIdle})
+		s.report(Change{From: Serving, To: to, Cause: ErrIdle})
 	}
 	return idle
 }
 
-// sleep takes an idle handler from Stopping to Asleep.
-func (s *Supervisor) sleep(ctx context.Context) {
+func (s *Supervisor) awaitChecks(ctx context.Context) {
 	for s.checking() && time.Since(s.since) < probeGrace && wait.For(ctx, time.Millisecond) == nil {
 	}
+}
+
+// sleep takes an idle handler from Stopping to Asleep.
+func (s *Supervisor) sleep(ctx context.Context) {
+	s.awaitChecks(ctx)
 	s.history.notePorts(s.launch.finder)
 	s.history.pause = 0
 	s.removeHandler(ctx)
@@ -143,7 +151,7 @@ func (s *Supervisor) removeHandler(ctx context.Context) {
 func (s *Supervisor) wakeForRequests(ctx context.Context) error {
 	for {
 		select {
-		case <-s.current().wanted:
+		case <-s.current().wanted.Done():
 		case <-ctx.Done():
 		}
 		if ctx.Err() != nil {

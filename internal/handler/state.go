@@ -11,8 +11,9 @@ import (
 // State is the state of a handler. Without Config.IdleTimeout, it goes from Starting to Exited.
 //
 //	Starting ─▶ Serving ─▶ Stopping ─▶ Asleep ─▶ Waking ─▶ Serving
-//	                          ▲                    │
-//	                          └────── failed ──────┘
+//	              ▲ │        ▲ ▲                   │
+//	              │ ▼        │ └───── failed ──────┘
+//	           Hibernated ───┘
 //
 // From every state, it reaches Exited: through Stopping after Supervisor.Stop, directly if the handler exits by itself.
 type State int32
@@ -21,16 +22,19 @@ type State int32
 const (
 	Starting State = iota // the first start, until the handler accepts connections
 	Serving
-	Stopping // its processes have been told to exit
-	Asleep   // no process runs; the next request starts one
-	Waking   // a later start, until the handler is ready
-	Exited   // for good: requests fail
+	Stopping   // its processes have been told to exit
+	Asleep     // no process runs; the next request starts one
+	Waking     // a later start, until the handler is ready
+	Exited     // for good: requests fail
+	Hibernated // its processes are held without their memory, or on their way there or back
 )
 
 // Causes of a Change.
 var (
 	// ErrIdle means that the handler has had no request for Config.IdleTimeout.
 	ErrIdle = errors.New("idle")
+	// ErrHibernatedLong means that it has hibernated for Config.HibernateTimeout.
+	ErrHibernatedLong = errors.New("hibernated for long")
 	// ErrWakeFailed is also the error of the requests that have waited for the start.
 	ErrWakeFailed = errors.New("the handler failed to start again")
 )
@@ -43,15 +47,15 @@ type ExitError struct {
 
 func (e *ExitError) Error() string { return "handler exited: " + e.Text }
 
-// Event is a Change, Launch, Choice, Delay, NoPort, Kill, Busy or Awake.
+// Event is a Change, Launch, Choice, Delay, NoPort, Kill, Busy, Awake, Hibernation, Resumption or NoHibernation.
 type Event any
 
 // Change is a change of the state. Requests that wait for it continue only after it has been reported.
 type Change struct {
 	From, To State
 	Took     time.Duration // the time in From
-	// Cause is ErrIdle or wraps ErrWakeFailed for Stopping and Asleep, and is the reason for Exited. It is nil
-	// after Supervisor.Stop.
+	// Cause is ErrIdle or wraps ErrWakeFailed for Stopping and Asleep, and is the reason for Exited. From Hibernated,
+	// it may also be ErrHibernatedLong, or wrap hibernate.ErrKilled. It is nil after Supervisor.Stop.
 	Cause error
 	Pause time.Duration // the least time until the next start
 }
@@ -92,3 +96,18 @@ type Awake struct {
 	Reason string
 	Error  bool // nothing but the user will change that
 }
+
+// Hibernation reports that the handler's memory has been freed.
+type Hibernation struct {
+	Freed int64 // bytes
+	Took  time.Duration
+}
+
+// Resumption reports that a hibernated handler runs again. Reason can follow "for".
+type Resumption struct {
+	Reason string
+	Took   time.Duration
+}
+
+// NoHibernation reports why an idle handler is stopped instead.
+type NoHibernation struct{ Err error }

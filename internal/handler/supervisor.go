@@ -31,6 +31,9 @@ type Config struct {
 	// Open requests are then reported as Busy, and with MeasureWork also what an activity.Meter finds.
 	BusyWithin  time.Duration
 	MeasureWork bool
+	// With a HibernateDir, an idle handler hibernates to a file there, for at most HibernateTimeout unless that is 0.
+	HibernateDir     string
+	HibernateTimeout time.Duration
 	// OnDemand means that requests wait for its starts. See send.
 	OnDemand bool
 
@@ -120,12 +123,15 @@ func (s *Supervisor) supervise(ctx context.Context) error {
 		return err
 	}
 	for {
-		if s.cfg.OnDemand && s.cfg.ReadyPath == nil {
+		if s.cfg.OnDemand && s.cfg.ReadyPath == nil && s.State() != Hibernated {
 			s.loadingUntil.Store(new(time.Now().Add(loadingTime)))
 		}
 		s.change(Change{To: Serving})
 		err := s.serve(ctx)
 		if err == ErrIdle {
+			if s.State() == Hibernated && s.hibernate(ctx) {
+				continue
+			}
 			s.sleep(ctx)
 		} else if trial := s.trial.Swap(nil); trial != nil && ctx.Err() == nil && !s.cfg.Draining() {
 			s.failWake(ctx, trial, err)

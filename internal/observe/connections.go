@@ -27,6 +27,25 @@ type Connection struct {
 	Established bool
 	HasData     bool          // the peer has sent some
 	SinceData   time.Duration // since it last has
+	Waiting     bool          // the application has not read all of it, or for a listener, not accepted all connections
+}
+
+func connectionOf(s *socket) Connection {
+	waiting := s.unread > 0 && (s.state == stateListen || s.dataIn > 0)
+	return Connection{s.cookie, s.local, s.peer, strconv.FormatUint(uint64(s.inode), 10), s.state == stateEstablished, s.dataIn > 0, s.sinceIn, waiting}
+}
+
+// Backlog lists sockets many times a second. Its zero value is ready.
+type Backlog struct {
+	kernel sockDiag
+	list   []Connection
+}
+
+// Read returns the listeners, and the connections too if that is asked for. They are valid until the next call.
+func (b *Backlog) Read(connections bool) ([]Connection, error) {
+	b.list = b.list[:0]
+	_, err := b.kernel.dump(!connections, func(s *socket) { b.list = append(b.list, connectionOf(s)) })
+	return b.list, err
 }
 
 // OpenConnections returns nil if the kernel does not report sockets.
@@ -46,7 +65,7 @@ func (c *Connections) Read(ports []uint16) (open, closed []Connection) {
 	addTo := func(list *[]Connection) func(*socket) {
 		return func(s *socket) {
 			if s.state != stateListen && s.peer.Port() != 0 && (slices.Contains(ports, s.local.Port()) || slices.Contains(ports, s.peer.Port())) {
-				*list = append(*list, Connection{s.cookie, s.local, s.peer, strconv.FormatUint(uint64(s.inode), 10), s.state == stateEstablished, s.dataIn > 0, s.sinceIn})
+				*list = append(*list, connectionOf(s))
 			}
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"syscall"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -24,6 +25,9 @@ func BecomeSubreaper() error {
 func (r *Reaper) reapExited() {
 	for {
 		pid, err := findExited(unix.P_ALL, 0)
+		if err == errTraced {
+			time.AfterFunc(time.Millisecond, r.wakeUp) // that thread hides all others until its tracer has seen it
+		}
 		if err != nil || pid == 0 {
 			return
 		}
@@ -55,13 +59,19 @@ func hasExited(pid int) bool {
 	return err == nil && found == pid
 }
 
-// siginfo is siginfo_t with the field that waitid sets.
+// siginfo is siginfo_t with the fields that waitid sets.
 type siginfo struct {
-	_   [3]int32
-	_   [unsafe.Sizeof(uintptr(0)) - 4]byte
-	pid int32
-	_   [128]byte
+	_    [2]int32
+	code int32
+	_    [unsafe.Sizeof(uintptr(0)) - 4]byte
+	pid  int32
+	_    [128]byte
 }
+
+// codeTrapped is CLD_TRAPPED. The stops of threads that this process traces are reported although nobody asks for them.
+const codeTrapped = 4
+
+var errTraced = errors.New("a traced thread has stopped")
 
 // findExited returns the pid of a child that has exited, without reaping it. It
 // returns 0 if none has exited, and ECHILD if there are no children. The arguments are
@@ -71,6 +81,9 @@ func findExited(idType, id int) (pid int, err error) {
 		var info siginfo
 		err := unix.Waitid(idType, id, (*unix.Siginfo)(unsafe.Pointer(&info)),
 			unix.WEXITED|unix.WNOWAIT|unix.WNOHANG, nil)
+		if err == nil && info.code == codeTrapped {
+			return 0, errTraced
+		}
 		if !errors.Is(err, syscall.EINTR) {
 			return int(info.pid), err
 		}

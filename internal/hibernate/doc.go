@@ -1,0 +1,19 @@
+// Package hibernate moves the memory of this process's descendants to a file and back, without privileges or swap.
+// The processes stay, with their IDs, descriptors and mappings.
+//
+// Start holds every thread with ptrace, saves the private pages that a process has written, and makes one of its
+// threads free them with madvise. Wake writes them back. A program never runs with wrong memory, because:
+//
+//   - Only its tracer can continue a held thread, and the kernel kills it if the tracer dies.
+//   - The one thread that runs meanwhile executes a single instruction, with all signals blocked.
+//   - A process is refused if the kernel or a device could use its pages while it is held (inspect.go).
+//   - Each part of the file is authenticated, and all are back before the first thread continues.
+//   - After any failure from which the exact state cannot be restored, all processes are killed.
+//
+// A process.Reaper that reaps orphans must run, because the kernel hands threads that exit to their tracer.
+package hibernate
+
+import "errors"
+
+// ErrKilled is wrapped by the errors after which the processes were killed. After any other, they run as before.
+var ErrKilled = errors.New("the hibernated handler was killed")

@@ -1,0 +1,36 @@
+package hibernate
+
+import "golang.org/x/sys/unix"
+
+const (
+	callCode, callAlignment = "\x01\x00\x00\xd4", 4 // svc #0
+	callKeepsRegisters      = false                 // it clears those of SVE
+)
+
+type registers unix.PtraceRegs
+
+// inCall reports whether the thread was stopped in a system call. If that is to be repeated, the kernel has
+// rewound the thread before the stop.
+func (r *registers) inCall(p *process) (waits, rewound bool) {
+	isCall := func(at uint64) bool {
+		code := make([]byte, len(callCode))
+		return readMemory(p.pid, code, pages{start: at, end: at + callAlignment}) == nil && string(code) == callCode
+	}
+	rewound = isCall(r.Pc)
+	return rewound || isCall(r.Pc-callAlignment), rewound
+}
+
+func (r registers) forCall(at, number, a, b, c uint64) registers {
+	r.Pc, r.Regs[8], r.Regs[0], r.Regs[1], r.Regs[2] = at, number, a, b, c
+	return r
+}
+
+func (r *registers) result() int64 { return int64(r.Regs[0]) }
+
+// selectTimeout returns the address of the timeout of an interrupted select or ppoll, or 0.
+func (r *registers) selectTimeout(rewound bool) uint64 {
+	if !rewound {
+		return 0
+	}
+	return map[uint64]uint64{unix.SYS_PSELECT6: r.Regs[4], unix.SYS_PPOLL: r.Regs[2]}[r.Regs[8]]
+}
