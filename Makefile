@@ -11,9 +11,9 @@ BUILD      = GOGC=400 CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)'
 VET        = GOGC=400 CGO_ENABLED=0 $(GO) vet -trimpath
 PACKAGES   = ./...
 # These tests run the programs, or start no goroutines: the race detector
-# would watch the test's own client only. The one that takes longest starts first.
+# would watch the test's own client only. Or, as for hibernate, its shadow memory is in the way. The one that takes longest starts first.
 BLACK_BOX  = ./test/fwatchdog ./test/... ./cmd/weir ./bench/... ./internal/function ./internal/contract \
-             ./internal/server ./internal/cli ./internal/tracing
+             ./internal/server ./internal/cli ./internal/tracing ./internal/hibernate
 # Nearly all goroutines of these are those of a NATS server, which needs five times the
 # CPU with the race detector: only make soak uses it.
 NATS       = ./internal/queue/jetstream

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/weir-run/weir/internal/proctable"
 )
 
 const (
@@ -21,7 +23,7 @@ const (
 	maxCatchUp   = time.Second
 )
 
-var errChanged = errors.New("its processes do not come to rest")
+var errChanged = errors.New("does not come to rest")
 
 // step is called before each step with its name. Tests replace it, to make the step fail.
 var step = func(string) error { return nil }
@@ -33,7 +35,7 @@ type Image struct {
 
 	tracer    tracer
 	processes []*process // children before their parents
-	store     *store
+	store     store
 	emptied   bool // memory may be missing
 	since     time.Time
 	wake      chan chan error
@@ -41,7 +43,8 @@ type Image struct {
 
 // Start hibernates the processes that list returns, with a file in dir. ctx cancels that until the memory is freed.
 func Start(ctx context.Context, dir string, list func() []int) (im *Image, err error) {
-	for range attempts {
+	for i := range attempts {
+		time.Sleep(time.Duration(i) * time.Millisecond)
 		im = &Image{tracer: tracer{}, wake: make(chan chan error)}
 		result := make(chan error)
 		go im.trace(ctx, dir, list, result)
@@ -65,8 +68,8 @@ func (im *Image) Wake() error {
 func (im *Image) NeedsWake() bool {
 	const stopSignals = 1<<(unix.SIGTERM-1) | 1<<(unix.SIGINT-1) | 1<<(unix.SIGQUIT-1)
 	return slices.ContainsFunc(im.processes, func(p *process) bool {
-		s := readStatus(p.pid)
-		return s.exited() || s.signals("ShdPnd")&^p.leftPending&stopSignals != 0
+		s := proctable.ReadStatus(p.pid)
+		return s.Exited() || s.Signals("ShdPnd")&^p.leftPending&stopSignals != 0
 	})
 }
 
@@ -89,31 +92,26 @@ func (im *Image) trace(ctx context.Context, dir string, list func() []int, resul
 	}
 	result <- err
 	im.store.close() // takes long for a large file
-	im.tracer.releaseLate()
+	if tid, ok := errors.AsType[stuckError](err); ok && awaitHeld(int(tid), time.Time{}) == nil {
+		_ = unix.PtraceDetach(int(tid)) // only a thread that has stopped can be released
+	}
 }
 
 // empty holds the processes, and moves their memory to the file.
 func (im *Image) empty(ctx context.Context, dir string, list func() []int) (err error) {
-	if im.store, err = openStore(dir); err != nil {
-		return err
+	if err = im.store.open(dir); err == nil {
+		err = im.tracer.holdAll(ctx, list)
 	}
-	if err := im.tracer.holdAll(ctx, list); err != nil {
-		return err
+	if im.since = time.Now(); err == nil {
+		im.processes, err = inspectAll(ctx, im.tracer)
 	}
-	im.since = time.Now()
-	if im.processes, err = inspectAll(ctx, im.tracer); err != nil {
-		return err
+	if err == nil {
+		im.Bytes, err = im.store.save(ctx, im.processes)
 	}
-	if im.Bytes, err = im.store.save(ctx, im.processes); err != nil {
-		return err
+	for i := 0; i < len(im.processes) && err == nil; i++ {
+		im.emptied, err = true, im.processes[i].discard()
 	}
-	im.emptied = true
-	for _, p := range im.processes {
-		if err := p.discard(); err != nil {
-			return err
-		}
-	}
-	return nil
+	return err
 }
 
 // resume undoes as much of empty as has happened.
@@ -139,7 +137,9 @@ func (im *Image) resume() error {
 			return err
 		}
 		threads := im.tracer.release(p.pid)
-		poll(deadline, func() bool { return !slices.ContainsFunc(threads, isRunning) })
+		poll(deadline, func() bool {
+			return !slices.ContainsFunc(threads, func(tid int) bool { return proctable.ReadStatus(tid).Busy() })
+		})
 	}
 	for _, pid := range im.tracer.pids() {
 		im.tracer.release(pid)

@@ -3,7 +3,9 @@
 package hibernate
 
 import (
+	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
@@ -12,15 +14,17 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/weir-run/weir/internal/proctable"
 )
 
-// Whether a held process is safe to hibernate.
+type pages = proctable.Range
 
-// process is a held process.
+// process is a held process. This file decides whether it is safe to hibernate, and which of its pages are freed.
 type process struct {
 	pid, parent int
 	leftPending uint64 // signals that it has blocked, and not taken
-	mappings    []mapping
+	mappings    []proctable.Mapping
 	worker      worker
 	timeouts    []uint64 // see shortenTimeouts
 	saved       []pages  // what the file has
@@ -39,7 +43,8 @@ func inspectAll(ctx context.Context, t tracer) (all []*process, err error) {
 		all, byPID[pid], written = append(all, p), p, append(written, p.worker.rseq) // of all, which may share their memory
 	}
 	for _, p := range all {
-		if err := p.selectPages(ctx, append(p.commandLine(), written...)); err != nil {
+		start, end := proctable.CommandLine(p.pid) // ps reads it
+		if err := p.selectPages(ctx, append(written, pages{Start: start, End: end})); err != nil {
 			return nil, err
 		}
 	}
@@ -53,26 +58,26 @@ func inspectAll(ctx context.Context, t tracer) (all []*process, err error) {
 	return all, nil
 }
 
+// describe makes a process the subject of err. It has no ID, so that the same reason has the same text after each start.
+func describe(pid int, err error) error {
+	return fmt.Errorf("its process %q %w", proctable.ReadStatus(pid)["Name"], err)
+}
+
 func (p *process) inspect(threads []int) (err error) {
-	if err := step("inspect"); err != nil {
-		return err
-	}
-	s := readStatus(p.pid)
+	s := proctable.ReadStatus(p.pid)
 	p.parent, _ = strconv.Atoi(s["PPid"])
-	p.leftPending = s.signals("ShdPnd") & s.signals("SigBlk")
-	if err := s.mayTrace(true); err != nil { // it may have changed its user since
-		return err
+	p.leftPending = s.Signals("ShdPnd") & s.Signals("SigBlk")
+	if p.mappings, err = proctable.Mappings(p.pid); err != nil {
+		return fmt.Errorf("hides its mappings: %w", err)
 	}
-	if err := p.checkDescriptors(threads); err != nil {
-		return err
-	}
-	if p.mappings, err = readMappings(p.pid); err != nil {
-		return err
+	err = cmp.Or(step("inspect"), checkDescriptors(threads))
+	for _, m := range p.mappings {
+		err = cmp.Or(err, checkMapping(m))
 	}
 	if s["VmLck"] != "0 kB" || s["VmPin"] != "0 kB" {
-		return errors.New("has locked or pinned memory")
+		return cmp.Or(err, errors.New("has locked or pinned memory"))
 	}
-	return p.chooseWorker(threads)
+	return cmp.Or(err, p.chooseWorker(threads))
 }
 
 // harmlessFiles are the kinds of files without a name that never refer to a process's memory. Others are
@@ -82,10 +87,10 @@ var harmlessFiles = []string{"[eventpoll]", "[eventfd]", "[signalfd]", "[timerfd
 // harmlessDevices are the major numbers of /dev/null and its kin, and of terminals.
 var harmlessDevices = []uint32{1, 4, 5, 136}
 
-func (p *process) checkDescriptors(threads []int) error {
+func checkDescriptors(threads []int) error {
 	var last []os.DirEntry
 	for _, tid := range threads { // a thread may have descriptors of its own
-		dir := procFile(p.pid, "task/"+strconv.Itoa(tid)+"/fd/")
+		dir := proctable.File(tid, "fd/")
 		entries, err := os.ReadDir(dir)
 		if err != nil {
 			return fmt.Errorf("hides its descriptors: %w", errors.Unwrap(err))
@@ -127,55 +132,62 @@ func checkDescriptor(link string) error {
 	return nil
 }
 
-// mapping is an entry of proc_pid_smaps(5).
-type mapping struct {
-	pages
-	name    string
-	written bool // it has anonymous pages
-	flags   []string
-}
-
-func (m *mapping) has(flags ...string) bool {
-	return slices.ContainsFunc(flags, func(flag string) bool { return slices.Contains(m.flags, flag) })
-}
-
-func readMappings(pid int) (all []mapping, err error) {
-	text, err := os.ReadFile(procFile(pid, "smaps"))
-	if err != nil {
-		return nil, fmt.Errorf("hides its mappings: %w", errors.Unwrap(err))
-	}
-	var m mapping
-	for line := range strings.Lines(string(text)) {
-		switch f := strings.Fields(line); {
-		case len(f) >= 5 && !strings.HasSuffix(f[0], ":"):
-			m = mapping{name: strings.Join(f[5:], " ")}
-			if _, err := fmt.Sscanf(f[0], "%x-%x", &m.start, &m.end); err != nil {
-				return nil, fmt.Errorf("has a mapping that cannot be read: %w", err)
-			}
-		case len(f) >= 2 && f[0] == "Anonymous:":
-			m.written = f[1] != "0"
-		case len(f) >= 1 && f[0] == "VmFlags:":
-			m.flags = f[1:]
-			m.code = m.has("ex")
-			if err := m.check(); err != nil {
-				return nil, err
-			}
-			all = append(all, m)
-		}
-	}
-	return all, nil
-}
-
-func (m *mapping) check() error {
+func checkMapping(m proctable.Mapping) error {
 	switch {
-	case strings.HasPrefix(m.name, "/[aio]"):
+	case strings.HasPrefix(m.Name, "/[aio]"):
 		return errors.New("uses Linux AIO, with which the kernel can reach its memory")
-	case m.has("um", "uw", "ui"):
+	case m.Has("um", "uw", "ui"):
 		return errors.New("uses userfaultfd")
-	case m.has("lo"):
-		return errors.New("has locked memory")
-	case strings.HasPrefix(m.name, "anon_inode:") || m.has("io", "pf", "mm") && !strings.HasPrefix(m.name, "[v"): // [vdso], [vvar]
-		return fmt.Errorf("maps the memory of a device or the kernel: %q", m.name)
+	case strings.HasPrefix(m.Name, "anon_inode:") || m.Has("io", "pf", "mm") && !strings.HasPrefix(m.Name, "[v"): // [vdso], [vvar]
+		return fmt.Errorf("maps the memory of a device or the kernel: %q", m.Name)
 	}
 	return nil
+}
+
+// selectPages sets p.saved and p.freed. It takes the pages that p has written and shares with nobody, except those in kept.
+func (p *process) selectPages(ctx context.Context, kept []pages) error {
+	// The bits of an entry of proc_pid_pagemap(5). A page in swap, on its way elsewhere, or a guard counts as swapped.
+	const present, swapped, ofFile, exclusive = 1 << 63, 1 << 62, 1 << 61, 1 << 56
+	pageSize := uint64(os.Getpagesize())
+	pagemap, err := os.Open(proctable.File(p.pid, "pagemap"))
+	if err != nil {
+		return err
+	}
+	defer pagemap.Close()
+	buffer := make([]byte, 32<<10)
+	for _, m := range p.mappings {
+		// Not shared memory, huge pages, shadow stacks, or pages that are tagged, sealed or may be dropped.
+		if !m.Written || !m.Has("rd") || !m.Has("wr") || m.Has("sh", "ms", "ht", "ss", "mt", "sl", "dp") {
+			continue
+		}
+		entries, code := []byte(nil), m.Has("ex")
+		joins := false // nothing that must stay has come since the last page that is freed
+		for at := m.Start; at < m.End && ctx.Err() == nil; at, entries = at+pageSize, entries[8:] {
+			if len(entries) == 0 {
+				entries = buffer[:min(uint64(len(buffer)), (m.End-at)/pageSize*8)]
+				if _, err := pagemap.ReadAt(entries, int64(at/pageSize*8)); err != nil {
+					return err
+				}
+			}
+			switch entry, page := binary.NativeEndian.Uint64(entries), (pages{Start: at, End: at + pageSize, Code: code}); {
+			case slices.ContainsFunc(kept, func(k pages) bool { return k.Start < page.End && at < k.End }):
+				joins = false
+			case entry&(present|swapped) == 0: // it has the same content after madvise
+			case entry&(swapped|ofFile|exclusive) != exclusive:
+				joins = false
+			default:
+				p.saved, p.freed, joins = extend(p.saved, page, false), extend(p.freed, page, joins), true
+			}
+		}
+	}
+	return ctx.Err()
+}
+
+// extend adds r to list, as a part of the last entry if it follows that directly, or across a gap.
+func extend(list []pages, r pages, acrossGap bool) []pages {
+	if n := len(list) - 1; n >= 0 && list[n].Code == r.Code && (list[n].End == r.Start || acrossGap) {
+		list[n].End = r.End
+		return list
+	}
+	return append(list, r)
 }

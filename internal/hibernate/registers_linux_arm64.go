@@ -1,6 +1,10 @@
 package hibernate
 
-import "golang.org/x/sys/unix"
+import (
+	"golang.org/x/sys/unix"
+
+	"github.com/weir-run/weir/internal/proctable"
+)
 
 const (
 	callCode, callAlignment = "\x01\x00\x00\xd4", 4 // svc #0
@@ -12,12 +16,9 @@ type registers unix.PtraceRegs
 // inCall reports whether the thread was stopped in a system call. If that is to be repeated, the kernel has
 // rewound the thread before the stop.
 func (r *registers) inCall(p *process) (waits, rewound bool) {
-	isCall := func(at uint64) bool {
-		code := make([]byte, len(callCode))
-		return readMemory(p.pid, code, pages{start: at, end: at + callAlignment}) == nil && string(code) == callCode
-	}
-	rewound = isCall(r.Pc)
-	return rewound || isCall(r.Pc-callAlignment), rewound
+	const svc = 0xd4000001
+	code, _ := proctable.ReadWord(p.pid, r.Pc-4) // the last instruction and the next
+	return uint32(code) == svc || code>>32 == svc, code>>32 == svc
 }
 
 func (r registers) forCall(at, number, a, b, c uint64) registers {

@@ -17,6 +17,8 @@ import (
 	"sync/atomic"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/weir-run/weir/internal/proctable"
 )
 
 const (
@@ -48,15 +50,17 @@ type chunk struct {
 
 // CheckDir returns an error if the file cannot be in dir.
 func CheckDir(dir string) error {
-	s, err := openStore(dir)
-	s.close()
-	return err
+	var s store
+	defer s.close()
+	return s.open(dir)
 }
 
-func openStore(dir string) (*store, error) {
+func (s *store) close() { _ = s.file.Close() }
+
+func (s *store) open(dir string) error {
 	var fs unix.Statfs_t
 	if unix.Statfs(dir, &fs) == nil && (fs.Type == unix.TMPFS_MAGIC || fs.Type == unix.RAMFS_MAGIC) {
-		return nil, fmt.Errorf("the directory %q is in memory, so a file there would free nothing", dir)
+		return fmt.Errorf("the directory %q is in memory, so a file there would free nothing", dir)
 	}
 	f, err := os.OpenFile(dir, os.O_RDWR|os.O_EXCL|unix.O_TMPFILE, 0)
 	if errors.Is(err, unix.EOPNOTSUPP) { // NFS, and overlayfs before Linux 6.10
@@ -65,35 +69,29 @@ func openStore(dir string) (*store, error) {
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("no file can be made in the directory %q: %w", dir, errors.Unwrap(err))
+		return fmt.Errorf("no file can be made in the directory %q: %w", dir, errors.Unwrap(err))
 	}
-	s, key := &store{dir: dir, file: f}, make([]byte, 16)
 	_, err = unix.FcntlInt(f.Fd(), unix.F_SETFL, unix.O_DIRECT)
-	s.direct = err == nil
+	s.dir, s.file, s.direct = dir, f, err == nil
+	key := make([]byte, 16)
 	_, _ = rand.Read(key)
 	block, _ := aes.NewCipher(key)
 	s.cipher, err = cipher.NewGCM(block)
-	return s, errors.Join(err, step("open"))
-}
-
-func (s *store) close() {
-	if s != nil {
-		_ = s.file.Close()
-	}
+	return cmp.Or(err, step("open"))
 }
 
 // plan divides the pages into chunks, and returns their size.
 func (s *store) plan(processes []*process) (total uint64) {
 	for _, p := range processes {
 		for _, r := range p.saved {
-			for r.size() > 0 {
+			for r.Size() > 0 {
 				n := len(s.chunks) - 1
-				if n < 0 || s.chunks[n].pid != p.pid || s.chunks[n].size == chunkSize || s.chunks[n].ranges[0].code != r.code {
+				if n < 0 || s.chunks[n].pid != p.pid || s.chunks[n].size == chunkSize || s.chunks[n].ranges[0].Code != r.Code {
 					s.chunks, n = append(s.chunks, chunk{pid: p.pid, offset: total}), n+1
 				}
 				c := &s.chunks[n]
-				part := pages{r.start, r.start + min(r.size(), chunkSize-c.size), r.code}
-				c.ranges, c.size, total, r.start = append(c.ranges, part), c.size+part.size(), total+part.size(), part.end
+				part := pages{Start: r.Start, End: r.Start + min(r.Size(), chunkSize-c.size), Code: r.Code}
+				c.ranges, c.size, total, r.Start = append(c.ranges, part), c.size+part.Size(), total+part.Size(), part.End
 			}
 		}
 		p.saved, p.mappings = nil, nil
@@ -109,7 +107,7 @@ func (s *store) save(ctx context.Context, processes []*process) (int64, error) {
 		return 0, fmt.Errorf("the disk of the directory %q is too full", s.dir)
 	}
 	return int64(total), s.eachChunk(1, func(c *chunk, data []byte) error {
-		if err := cmp.Or(ctx.Err(), step("copy"), readMemory(c.pid, data, c.ranges...)); err != nil {
+		if err := cmp.Or(ctx.Err(), step("copy"), proctable.ReadMemory(c.pid, data, c.ranges...)); err != nil {
 			return fmt.Errorf("its memory cannot be read: %w", err)
 		}
 		c.tag = [tagSize]byte(s.cipher.Seal(data[:0], c.nonce(), data, nil)[c.size:])
@@ -134,7 +132,7 @@ func (s *store) restore() error {
 		if _, err := s.cipher.Open(data[:0], c.nonce(), append(data, c.tag[:]...), nil); err != nil {
 			return errors.New("the file with its memory is damaged")
 		}
-		if err := cmp.Or(step("restore"), writeMemory(c.pid, data, c.ranges...)); err != nil {
+		if err := cmp.Or(step("restore"), proctable.WriteMemory(c.pid, data, c.ranges...)); err != nil {
 			return fmt.Errorf("the memory of its process %d cannot be restored: %w", c.pid, err)
 		}
 		return nil

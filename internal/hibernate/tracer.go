@@ -3,6 +3,7 @@
 package hibernate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,107 +11,94 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/weir-run/weir/internal/proctable"
 )
 
 // holdTime is how long a thread may take to stop. One that waits for a disk cannot.
 const holdTime = 2 * time.Second
 
-// tracer has the traced threads by their IDs. Only the thread that has traced them may use it.
-type tracer map[int]*thread
+// tracer has the process of each held thread. Only the thread that has traced them may use it.
+type tracer map[int]int
 
-type thread struct {
-	pid  int
-	held bool // it is in PTRACE_EVENT_STOP
+// stuckError is the ID of a thread that is traced, but has not stopped.
+type stuckError int
+
+func (stuckError) Error() string {
+	return "has a thread that does not stop, perhaps because it waits for a disk"
 }
 
 // holdAll returns when all threads of all processes are held, so that none can start another.
-func (t tracer) holdAll(ctx context.Context, list func() []int) error {
-	for deadline := time.Now().Add(holdTime); ctx.Err() == nil; {
+func (t tracer) holdAll(ctx context.Context, list func() []int) (err error) {
+	if !poll(time.Now().Add(holdTime), func() bool {
 		complete := true
 		for _, pid := range list() {
-			if s := readStatus(pid); strconv.Itoa(len(t.threads(pid))) == s["Threads"] {
-				continue
-			} else if err := s.mayTrace(len(t.threads(pid)) > 0); err != nil {
-				return describe(pid, err)
-			}
-			complete = false
-			tasks, _ := os.ReadDir(procFile(pid, "task"))
-			for _, task := range tasks {
-				if tid, _ := strconv.Atoi(task.Name()); t[tid] == nil {
-					if err := t.hold(pid, tid); err != nil {
-						return describe(pid, err)
-					}
+			complete = complete && strconv.Itoa(len(t.threads(pid))) == proctable.ReadStatus(pid)["Threads"]
+			for _, tid := range proctable.Threads(pid) {
+				if err = t.hold(pid, tid); err != nil {
+					err = describe(pid, err)
+					return true
 				}
 			}
 		}
-		if complete && len(t) > 0 && t.check() == nil {
-			return nil
-		} else if complete {
-			return errChanged
-		} else if time.Now().After(deadline) {
-			return errors.New("it keeps starting processes or threads")
-		}
+		return complete || ctx.Err() != nil
+	}) {
+		return errors.New("it keeps starting threads, or a process of it has lost its main thread")
 	}
-	return ctx.Err()
+	if err = cmp.Or(err, ctx.Err()); err == nil && (len(t) == 0 || t.check() != nil) {
+		return fmt.Errorf("it %w", errChanged)
+	}
+	return err
 }
 
-// hold stops a thread, unless it exits first.
+// hold stops a thread, unless it is held or exits first.
 func (t tracer) hold(pid, tid int) error {
-	if err := step("hold"); err != nil {
-		return err
+	seize := func() error {
+		return ptrace(unix.PTRACE_SEIZE, tid, 0, unix.PTRACE_O_EXITKILL|unix.PTRACE_O_TRACESYSGOOD)
 	}
-	if err := ptrace(unix.PTRACE_SEIZE, tid, 0, unix.PTRACE_O_EXITKILL|unix.PTRACE_O_TRACESYSGOOD); err != nil {
-		if readStatus(tid).exited() {
+	switch s := proctable.ReadStatus(tid); {
+	case s.Exited() || t[tid] != 0:
+		return nil
+	case s["Uid"] != ownStatus()["Uid"]:
+		return errors.New("runs as another user")
+	case s["TracerPid"] != "0":
+		return errors.New("has another tracer, such as a debugger")
+	case step("hold") != nil || seize() != nil:
+		if proctable.ReadStatus(tid).Exited() {
 			return nil
 		}
-		return fmt.Errorf("may not be traced (%w): a seccomp profile, kernel.yama.ptrace_scope or the program itself forbids ptrace", err)
+		return errors.New("may not be traced: a seccomp profile, kernel.yama.ptrace_scope or the program itself forbids ptrace")
 	}
-	t[tid] = &thread{pid: pid}
-	err := ptrace(unix.PTRACE_INTERRUPT, tid, 0, 0)
+	err := cmp.Or(unix.PtraceInterrupt(tid), awaitHeld(tid, time.Now().Add(holdTime)))
 	if err == nil {
-		err = awaitHeld(tid, time.Now().Add(holdTime))
-	}
-	if t[tid].held = err == nil; err == unix.ESRCH {
-		delete(t, tid)
+		t[tid] = pid
+	} else if err == unix.ESRCH {
 		return nil
 	}
 	return err
 }
 
+var ownStatus = sync.OnceValue(func() proctable.Status { return proctable.ReadStatus(os.Getpid()) })
+
 // check returns an error unless all threads are still held. Only SIGKILL and execve can change that.
 func (t tracer) check() error {
-	if err := step("check"); err != nil {
-		return err
-	}
-	for tid, thread := range t {
+	for tid, pid := range t {
 		if _, err := unix.PtraceGetEventMsg(tid); err != nil {
-			return fmt.Errorf("its process %d has ended", thread.pid)
+			return fmt.Errorf("its process %d has ended", pid)
 		}
 	}
-	return nil
+	return step("check")
 }
 
-func (t tracer) pids() []int {
-	pids := map[int]bool{}
-	for _, thread := range t {
-		pids[thread.pid] = true
-	}
-	return slices.Sorted(maps.Keys(pids))
-}
+func (t tracer) pids() []int { return slices.Compact(slices.Sorted(maps.Values(t))) }
 
-// threads returns the held threads of a process.
-func (t tracer) threads(pid int) (tids []int) {
-	for tid, thread := range t {
-		if thread.pid == pid && thread.held {
-			tids = append(tids, tid)
-		}
-	}
-	slices.Sort(tids)
-	return tids
+func (t tracer) threads(pid int) []int {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(t)), func(tid int) bool { return t[tid] != pid })
 }
 
 // release lets the held threads of a process continue, and returns them.
@@ -123,20 +111,11 @@ func (t tracer) release(pid int) []int {
 	return tids
 }
 
-// releaseLate releases the threads that have not stopped in time. Only a stopped thread can be released.
-func (t tracer) releaseLate() {
-	for tid := range t {
-		if awaitHeld(tid, time.Time{}) == nil {
-			_ = unix.PtraceDetach(tid)
-		}
-	}
-}
-
 // kill ends the processes. Their threads stay traced, and so cannot run before they die.
 func (t tracer) kill() {
-	for tid, thread := range t {
-		if readStatus(tid)["TracerPid"] == strconv.Itoa(unix.Gettid()) { // otherwise its ID may be another's by now
-			_ = unix.Kill(thread.pid, unix.SIGKILL)
+	for tid, pid := range t {
+		if proctable.ReadStatus(tid)["TracerPid"] == strconv.Itoa(unix.Gettid()) { // otherwise its ID may be another's by now
+			_ = unix.Kill(pid, unix.SIGKILL)
 		}
 	}
 	clear(t)
@@ -164,13 +143,11 @@ func awaitHeld(tid int, deadline time.Time) error {
 
 // interruptAndContinue takes a stopped thread to PTRACE_EVENT_STOP, before it executes an instruction.
 func interruptAndContinue(tid int, signal stop) error {
-	if err := ptrace(unix.PTRACE_INTERRUPT, tid, 0, 0); err != nil {
+	if err := unix.PtraceInterrupt(tid); err != nil {
 		return err
 	}
 	return unix.PtraceCont(tid, int(signal))
 }
-
-var errStuck = errors.New("has a thread that does not stop, perhaps because it waits for a disk")
 
 // awaitStop returns ESRCH if the thread exits. It leaves that exit to the Reaper.
 func awaitStop(tid int, deadline time.Time) (s stop, err error) {
@@ -180,13 +157,13 @@ func awaitStop(tid int, deadline time.Time) (s stop, err error) {
 		var info [32]int32 // siginfo_t
 		failure := unix.Waitid(unix.P_PID, tid, (*unix.Siginfo)(unsafe.Pointer(&info)), unix.WSTOPPED|unix.WNOHANG|unix.WALL, nil)
 		// After execve in another thread, the ID may be that of a child that is not traced.
-		if polls++; failure == unix.ECHILD || polls%16 == 0 && readStatus(tid)["TracerPid"] == "0" {
+		if polls++; failure == unix.ECHILD || polls%16 == 0 && proctable.ReadStatus(tid)["TracerPid"] == "0" {
 			err = unix.ESRCH
 		}
 		s = stop(info[6])
 		return err != nil || info[2] == trapped
 	}) {
-		return 0, errStuck
+		return 0, stuckError(tid)
 	}
 	return s, err
 }

@@ -7,12 +7,13 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/weir-run/weir/internal/proctable"
 )
 
 // callTime limits one system call of a worker.
@@ -46,19 +47,19 @@ func (p *process) chooseWorker(threads []int) error {
 			return err
 		}
 		waits, rewound := w.registers.inCall(p)
-		w.rseq, w.rewound = pages{start: rseq.address, end: rseq.address + uint64(rseq.size)}, rewound
+		w.rseq, w.rewound = pages{Start: rseq.address, End: rseq.address + uint64(rseq.size)}, rewound
 		if timeout := w.registers.selectTimeout(rewound); timeout != 0 {
 			p.timeouts = append(p.timeouts, timeout)
 		}
 		// A call would make the kernel forget that a thread is in a restartable sequence.
-		if sequence, _ := p.word(rseq.address + 8); waits || p.worker.tid == 0 && callKeepsRegisters && sequence == 0 {
+		if sequence, _ := proctable.ReadWord(p.pid, rseq.address+8); waits || p.worker.tid == 0 && callKeepsRegisters && sequence == 0 {
 			p.worker = w
 		}
 	}
 	if p.worker.tid == 0 {
 		return errChanged
 	}
-	own, s := readStatus(os.Getpid()), readStatus(p.worker.tid)
+	own, s := ownStatus(), proctable.ReadStatus(p.worker.tid)
 	if s["Seccomp"] != own["Seccomp"] || s["Seccomp_filters"] != own["Seccomp_filters"] {
 		return errors.New("has a seccomp filter of its own, which may forbid madvise")
 	}
@@ -66,14 +67,14 @@ func (p *process) chooseWorker(threads []int) error {
 }
 
 func (p *process) findInstruction() error {
-	if i := slices.IndexFunc(p.mappings, func(m mapping) bool { return m.name == "[vdso]" }); i >= 0 {
-		vdso := p.mappings[i].pages
-		code := make([]byte, vdso.size())
-		if err := readMemory(p.pid, code, vdso); err != nil {
+	if i := slices.IndexFunc(p.mappings, func(m proctable.Mapping) bool { return m.Name == "[vdso]" }); i >= 0 {
+		vdso := pages{Start: p.mappings[i].Start, End: p.mappings[i].End}
+		code := make([]byte, vdso.Size())
+		if err := proctable.ReadMemory(p.pid, code, vdso); err != nil {
 			return fmt.Errorf("may not be read (%w): a seccomp profile may forbid process_vm_readv", err)
 		}
 		for at := 0; at < len(code); at += callAlignment {
-			if p.worker.instruction = vdso.start + uint64(at); bytes.HasPrefix(code[at:], []byte(callCode)) {
+			if p.worker.instruction = vdso.Start + uint64(at); bytes.HasPrefix(code[at:], []byte(callCode)) {
 				return nil
 			}
 		}
@@ -103,7 +104,7 @@ func (p *process) discard() (refusal error) {
 	for i := 0; i < len(p.freed) && err == nil && refusal == nil; i++ {
 		var result int64
 		if refusal = step("free"); refusal == nil {
-			if result, err = w.call(unix.SYS_MADVISE, p.freed[i].start, p.freed[i].size(), unix.MADV_DONTNEED); result != 0 {
+			if result, err = w.call(unix.SYS_MADVISE, p.freed[i].Start, p.freed[i].Size(), unix.MADV_DONTNEED); result != 0 {
 				refusal = describe(p.pid, fmt.Errorf("cannot free its memory: %w", unix.Errno(-result)))
 			}
 		}
@@ -170,12 +171,12 @@ func (p *process) reenter() error {
 // it by themselves. For these, the kernel has stored the rest in the process, and would wait that long again.
 func (p *process) shortenTimeouts(pause time.Duration) {
 	for _, at := range p.timeouts {
-		if seconds, err := p.word(at); err == nil && pause >= time.Second {
+		if seconds, err := proctable.ReadWord(p.pid, at); err == nil && pause >= time.Second {
 			left := make([]byte, 16) // a timespec or timeval of 0
 			if passed := uint64(pause / time.Second); seconds >= passed {
 				left = binary.NativeEndian.AppendUint64(nil, seconds-passed)
 			}
-			_ = writeMemory(p.pid, left, pages{start: at, end: at + uint64(len(left))}) // or it waits longer
+			_ = proctable.WriteMemory(p.pid, left, pages{Start: at, End: at + uint64(len(left))}) // or it waits longer
 		}
 	}
 }

@@ -90,14 +90,14 @@ func (s *Sockets) TCPListeners() []Listener {
 func OpenSockets(all ...Process) *Sockets {
 	s := &Sockets{map[string]bool{}, map[string]bool{}}
 	for _, p := range all {
-		if _, err := os.Readlink(procFile(p.PID, "cwd")); errors.Is(err, fs.ErrPermission) { // protected like the descriptors
-			if users := p.status("Uid"); len(users) > 1 {
+		if _, err := os.Readlink(File(p.PID, "cwd")); errors.Is(err, fs.ErrPermission) { // protected like the descriptors
+			if users := strings.Fields(ReadStatus(p.PID)["Uid"]); len(users) > 1 {
 				s.hiddenUsers[users[1]] = true // the effective one
 			}
 			continue
 		}
-		for _, fd := range fileNames(procFile(p.PID, "fd")) {
-			target, _ := os.Readlink(procFile(p.PID, "fd/"+fd))
+		for _, fd := range fileNames(File(p.PID, "fd")) {
+			target, _ := os.Readlink(File(p.PID, "fd/"+fd))
 			if inode, ok := strings.CutPrefix(target, "socket:["); ok {
 				s.inodes[strings.TrimSuffix(inode, "]")] = true
 			}

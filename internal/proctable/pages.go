@@ -1,8 +1,11 @@
 package proctable
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -14,32 +17,65 @@ import (
 func ReleaseProgram() {
 	smaps, _ := os.ReadFile("/proc/self/smaps")
 	for _, m := range unchangedMappings(string(smaps)) {
-		_, _, _ = unix.RawSyscall(unix.SYS_MADVISE, m.start, m.end-m.start, unix.MADV_DONTNEED)
+		_, _, _ = unix.RawSyscall(unix.SYS_MADVISE, uintptr(m.Start), uintptr(m.End-m.Start), unix.MADV_DONTNEED)
 	}
 }
 
-type mapping struct{ start, end uintptr }
+// Mapping is an entry of proc_pid_smaps(5).
+type Mapping struct {
+	Start, End  uint64
+	Permissions string
+	Name        string
+	file        string // device and inode; "" without a file
+	Written     bool   // it has anonymous pages
+	flags       []string
+}
+
+// Has reports whether m has one of the VmFlags.
+func (m *Mapping) Has(flags ...string) bool {
+	return slices.ContainsFunc(flags, func(flag string) bool { return slices.Contains(m.flags, flag) })
+}
+
+// Mappings returns those of a process.
+func Mappings(pid int) ([]Mapping, error) {
+	smaps, err := os.ReadFile(File(pid, "smaps"))
+	if err != nil {
+		return nil, errors.Unwrap(err)
+	}
+	return parseMappings(string(smaps))
+}
+
+func parseMappings(smaps string) (all []Mapping, err error) {
+	m := new(Mapping)
+	for line := range strings.Lines(smaps) {
+		switch f := strings.Fields(line); {
+		case len(f) >= 5 && !strings.HasSuffix(f[0], ":"):
+			all = append(all, Mapping{Permissions: f[1], Name: strings.Join(f[5:], " "), Written: true})
+			if m = &all[len(all)-1]; f[4] != "0" {
+				m.file = f[3] + " " + f[4]
+			}
+			if _, err := fmt.Sscanf(f[0], "%x-%x", &m.Start, &m.End); err != nil || m.Start >= m.End {
+				return nil, fmt.Errorf("unknown range %q", f[0])
+			}
+		case len(f) >= 2 && f[0] == "Anonymous:":
+			m.Written = f[1] != "0"
+		case len(f) >= 1 && f[0] == "VmFlags:":
+			m.flags = f[1:]
+		}
+	}
+	return all, nil
+}
 
 // unchangedMappings returns the private read-only mappings of files without modified pages. The dynamic linker
 // modifies pages when it relocates constants. Only the first file counts, which is the program: other mappings
 // may be replaced at any time.
-func unchangedMappings(smaps string) (list []mapping) {
-	var m mapping
-	program, matches := "", false
-	for line := range strings.Lines(smaps) {
-		switch f := strings.Fields(line); {
-		case len(f) >= 5 && !strings.HasSuffix(f[0], ":"):
-			file := f[3] + " " + f[4] // device and inode
-			if program == "" && f[4] != "0" {
-				program = file
-			}
-			_, err := fmt.Sscanf(f[0], "%x-%x", &m.start, &m.end)
-			matches = err == nil && m.start < m.end && file == program && (f[1] == "r-xp" || f[1] == "r--p")
-		case matches && len(f) == 3 && f[0] == "Anonymous:" && f[1] == "0":
-			list = append(list, m)
-		}
-	}
-	return list
+func unchangedMappings(smaps string) []Mapping {
+	all, _ := parseMappings(smaps)
+	program := ""
+	return slices.DeleteFunc(all, func(m Mapping) bool {
+		program = cmp.Or(program, m.file)
+		return m.file == "" || m.file != program || m.Written || m.Permissions != "r-xp" && m.Permissions != "r--p"
+	})
 }
 
 // MappedBytes returns how much of this process's resident memory belongs to files, or 0 if that is unknown.

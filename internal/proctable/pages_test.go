@@ -2,7 +2,6 @@ package proctable
 
 import (
 	"os"
-	"slices"
 	"testing"
 )
 
@@ -24,9 +23,9 @@ Anonymous:             0 kB
 `
 
 func TestUnchangedMappings(t *testing.T) {
-	want := []mapping{{0x400000, 0x861000}} // not relocated constants, data, or another file
-	if got := unchangedMappings(smaps); !slices.Equal(got, want) {
-		t.Errorf("%x, want %x", got, want)
+	// Not relocated constants, data, or another file.
+	if got := unchangedMappings(smaps); len(got) != 1 || got[0].Start != 0x400000 || got[0].End != 0x861000 {
+		t.Errorf("%+v, want only the first", got)
 	}
 }
 
@@ -44,8 +43,8 @@ func FuzzUnchangedMappings(f *testing.F) {
 	f.Add("1-0 r--p 0 0 1 x\nAnonymous: 0 kB\n")
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, m := range unchangedMappings(text) {
-			if m.start >= m.end {
-				t.Errorf("%x", m)
+			if m.Start >= m.End {
+				t.Errorf("%+v", m)
 			}
 		}
 	})

@@ -58,7 +58,8 @@ func fileNames(dir string) []string {
 	return names
 }
 
-func procFile(pid int, name string) string { return "/proc/" + strconv.Itoa(pid) + "/" + name }
+// File returns the path of a file in the directory of a process or thread.
+func File(pid int, name string) string { return "/proc/" + strconv.Itoa(pid) + "/" + name }
 
 // forkNoExec is the flag PF_FORKNOEXEC of Linux.
 const forkNoExec = 0x40
@@ -68,7 +69,7 @@ const clockTick = 10 * time.Millisecond
 
 // readProc returns false if the process has exited. See proc_pid_stat(5).
 func readProc(pid int) (Process, bool) {
-	stat, _ := os.ReadFile(procFile(pid, "stat"))
+	stat, _ := os.ReadFile(File(pid, "stat"))
 	begin, end := bytes.IndexByte(stat, '('), bytes.LastIndexByte(stat, ')')
 	fields := strings.Fields(string(stat[end+1:]))
 	if begin < 0 || end < begin || len(fields) < 18 || fields[0] == "Z" && (fields[17] == "1" || fields[17] == "0") { // other threads may outlast the first
@@ -109,7 +110,7 @@ func Contains(all []Process, pid int) bool {
 
 // Program returns the name of the executable. The name of a script's process is that of the script.
 func (p Process) Program() string {
-	if path, err := os.Readlink(procFile(p.PID, "exe")); err == nil {
+	if path, err := os.Readlink(File(p.PID, "exe")); err == nil {
 		return path[strings.LastIndexByte(path, '/')+1:]
 	}
 	return p.name
@@ -145,7 +146,7 @@ func OwnPipe(fd uintptr) Pipe {
 // PipeAt returns the pipe at a descriptor of another process.
 func PipeAt(pid, fd int) Pipe {
 	var st unix.Stat_t
-	return pipeOfStat(&st, unix.Stat(procFile(pid, "fd/"+strconv.Itoa(fd)), &st))
+	return pipeOfStat(&st, unix.Stat(File(pid, "fd/"+strconv.Itoa(fd)), &st))
 }
 
 // In reports whether id is one of the pipes.
@@ -153,7 +154,7 @@ func (id Pipe) In(pipes ...Pipe) bool { return id != Pipe{} && slices.Contains(p
 
 // HasInput reports whether the pipe at the standard input of p contains data.
 func (p Process) HasInput() bool {
-	fd, err := unix.Open(procFile(p.PID, "fd/0"), unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC|unix.O_NOCTTY, 0)
+	fd, err := unix.Open(File(p.PID, "fd/0"), unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC|unix.O_NOCTTY, 0)
 	if err != nil {
 		return false
 	}
@@ -165,7 +166,7 @@ func (p Process) HasInput() bool {
 
 // BytesRead returns how much p has read from all files, or 0 if the kernel does not tell.
 func (p Process) BytesRead() uint64 {
-	text, _ := os.ReadFile(procFile(p.PID, "io"))
+	text, _ := os.ReadFile(File(p.PID, "io"))
 	line, _, _ := strings.Cut(string(text), "\n")
 	n, _ := strconv.ParseUint(strings.TrimPrefix(line, "rchar: "), 10, 64)
 	return n
@@ -173,20 +174,11 @@ func (p Process) BytesRead() uint64 {
 
 // Environ returns the environment with which p was started. A zero byte ends each variable.
 func (p Process) Environ() []byte {
-	environ, _ := os.ReadFile(procFile(p.PID, "environ"))
+	environ, _ := os.ReadFile(File(p.PID, "environ"))
 	return environ
 }
 
 // Catches reports whether p has a handler for sig.
 func (p Process) Catches(sig unix.Signal) bool {
-	mask, _ := strconv.ParseUint(strings.Join(p.status("SigCgt"), ""), 16, 64)
-	return mask&(1<<(sig-1)) != 0
-}
-
-// status returns the values in a line of /proc/PID/status.
-func (p Process) status(key string) []string {
-	status, _ := os.ReadFile(procFile(p.PID, "status"))
-	_, rest, _ := strings.Cut(string(status), "\n"+key+":")
-	line, _, _ := strings.Cut(rest, "\n")
-	return strings.Fields(line)
+	return ReadStatus(p.PID).Signals("SigCgt")&(1<<(sig-1)) != 0
 }

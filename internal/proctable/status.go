@@ -1,0 +1,58 @@
+package proctable
+
+import (
+	"os"
+	"strconv"
+	"strings"
+)
+
+// Status has the lines of proc_pid_status(5), of a process or a thread. It is empty if that is gone.
+type Status map[string]string
+
+// ReadStatus takes the ID of a process or a thread.
+func ReadStatus(id int) Status {
+	text, _ := os.ReadFile(File(id, "status"))
+	s := Status{}
+	for line := range strings.Lines(string(text)) {
+		key, value, _ := strings.Cut(line, ":")
+		s[key] = strings.TrimSpace(value)
+	}
+	return s
+}
+
+func (s Status) in(states string) bool {
+	return s["State"] != "" && strings.Contains(states, s["State"][:1])
+}
+
+// Exited reports whether it is gone or a zombie.
+func (s Status) Exited() bool { return s["State"] == "" || s.in("ZX") }
+
+// Busy reports whether it uses the CPU or waits for a disk.
+func (s Status) Busy() bool { return s.in("RD") }
+
+// Signals returns a set of signals, such as SigCgt, in which signal n has the bit n-1.
+func (s Status) Signals(key string) uint64 {
+	set, _ := strconv.ParseUint(s[key], 16, 64)
+	return set
+}
+
+// Threads returns the IDs of the threads of a process.
+func Threads(pid int) (ids []int) {
+	for _, name := range fileNames(File(pid, "task")) {
+		if id, err := strconv.Atoi(name); err == nil {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// CommandLine returns where a process has its arguments and its environment.
+func CommandLine(pid int) (start, end uint64) {
+	const argStart, envEnd = 48 - 3, 51 - 3 // see proc_pid_stat(5)
+	stat, _ := os.ReadFile(File(pid, "stat"))
+	if fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:])); len(fields) > envEnd {
+		start, _ = strconv.ParseUint(fields[argStart], 10, 64)
+		end, _ = strconv.ParseUint(fields[envEnd], 10, 64)
+	}
+	return start, end
+}
