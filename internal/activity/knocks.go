@@ -9,7 +9,7 @@ import (
 
 // Knocks finds the clients that wait for processes which do not run.
 type Knocks struct {
-	kernel  observe.Backlog
+	kernel  observe.Lister
 	sockets map[string]bool // the inodes of their listeners, and of the connections that they have accepted from others
 	// accepted means that there are such connections, which cost more to look at.
 	accepted bool
@@ -34,14 +34,14 @@ func WatchKnocks(processes []proctable.Process) *Knocks {
 	return k
 }
 
-// Port returns a port at which a connection or its data waits, or 0.
+// Port returns a port at which a client may wait, or 0. One that has sent anything may wait for the rest of a response.
 func (k *Knocks) Port() (uint16, error) {
 	if len(k.sockets) == 0 {
 		return 0, nil
 	}
 	all, err := k.kernel.Read(k.accepted)
 	for _, conn := range all {
-		if conn.Waiting && k.sockets[conn.Inode] {
+		if (conn.Backlog || conn.Established && conn.HasData) && k.sockets[conn.Inode] {
 			return conn.Local.Port(), nil
 		}
 	}

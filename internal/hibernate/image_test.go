@@ -11,8 +11,12 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
+	"path/filepath"
+	"runtime"
+	"runtime/debug"
 	"slices"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -269,4 +273,40 @@ func TestHibernateNoticesSIGTERM(t *testing.T) {
 		t.Errorf("the subject has ended with %v, want SIGTERM", all[0].Status())
 	}
 	all[1:].wantIntact(t)
+}
+
+// Go starts such a child to find out whether the kernel has pidfds. Freeing its pages would free this program's.
+func TestHibernateLeavesOwnMemoryAlone(t *testing.T) {
+	all := startSubjects(t)
+	var child int
+	// A child of vfork shares this memory until it executes its program, which here waits for a lease on the file.
+	program := filepath.Join(t.TempDir(), "program")
+	os.WriteFile(program, []byte("#!/bin/sh\n"), 0o700)
+	lease, _ := os.Open(program)
+	if _, err := unix.FcntlInt(lease.Fd(), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
+		t.Skipf("no lease: %v", err)
+	}
+	// The goroutine in vfork keeps its processor, and would block a garbage collection.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
+	defer debug.SetGCPercent(debug.SetGCPercent(-1))
+	defer lease.Close()
+	go syscall.ForkExec(program, nil, nil)
+	programtest.Eventually(t, "the child exists", func() bool {
+		for _, p := range proctable.Below(os.Getpid()) {
+			if p.Forked {
+				child = p.PID
+			}
+		}
+		return child != 0
+	})
+	im, err := Start(t.Context(), diskDir(t), func() []int { return append(all.pids(), child) })
+	if err != nil {
+		t.Fatal(err)
+	}
+	if tracer := proctable.ReadStatus(child)["TracerPid"]; tracer != "0" {
+		t.Errorf("the child is traced by %s", tracer)
+	}
+	if err := im.Wake(); err != nil {
+		t.Fatal(err)
+	}
 }

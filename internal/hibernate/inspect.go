@@ -43,8 +43,7 @@ func inspectAll(ctx context.Context, t tracer) (all []*process, err error) {
 		all, byPID[pid], written = append(all, p), p, append(written, p.worker.rseq) // of all, which may share their memory
 	}
 	for _, p := range all {
-		start, end := proctable.CommandLine(p.pid) // ps reads it
-		if err := p.selectPages(ctx, append(written, pages{Start: start, End: end})); err != nil {
+		if err := p.selectPages(ctx, append(written, proctable.CommandLine(p.pid))); err != nil { // ps reads that
 			return nil, err
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -22,10 +23,11 @@ import (
 )
 
 const (
-	// The file is written and read in chunks of at most chunkSize, and by so many readers at once. Their buffers are
-	// all the memory that a wake-up needs beyond the processes' own.
-	chunkSize = 512 << 10
-	readers   = 4
+	// The file is written and read in chunks, by so many readers at once. Their buffers are all the memory that a
+	// wake-up needs beyond the processes' own. They are one huge page, into which virtual disks read three times as fast.
+	readers    = 4
+	bufferSize = 2 << 20
+	chunkSize  = bufferSize/readers - 64<<10 // whole pages of any size, with room for a tag
 	// The file leaves 1/freeShare of its file system free, as the default of min_disk does.
 	freeShare = 100
 	tagSize   = 16
@@ -144,29 +146,31 @@ func (c *chunk) nonce() []byte {
 	return binary.NativeEndian.AppendUint64(make([]byte, 4, 12), c.offset)
 }
 
-// eachChunk calls do for all chunks, in that many goroutines, with a buffer that has room for a tag after it.
+// eachChunk calls do for all chunks, in that many goroutines.
 func (s *store) eachChunk(goroutines int, do func(c *chunk, data []byte) error) error {
+	// Unlike Go's memory, this can be aligned, and leaves no secrets behind.
+	memory, err := unix.Mmap(-1, 0, 2*bufferSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = unix.Munmap(memory) }()
+	buffer := memory[-uintptr(unsafe.Pointer(&memory[0]))%bufferSize:][:bufferSize]
+	_ = unix.Madvise(buffer, unix.MADV_HUGEPAGE)
+	buffer[0] = 0                                              // or each goroutine would get one, and all but one drop it
 	_ = unix.Fadvise(int(s.file.Fd()), 0, 0, unix.FADV_RANDOM) // what is read ahead would stay in the cache
 	var next atomic.Int64
 	var running sync.WaitGroup
 	errs := make([]error, goroutines)
 	for g := range errs {
 		running.Go(func() {
-			// Unlike Go's memory, this is aligned for the disk, and leaves no secrets behind.
-			buffer, err := unix.Mmap(-1, 0, chunkSize+tagSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
-			for i := next.Add(1) - 1; err == nil && i < int64(len(s.chunks)); i = next.Add(1) - 1 {
+			for i := next.Add(1) - 1; errs[g] == nil && i < int64(len(s.chunks)); i = next.Add(1) - 1 {
 				c := &s.chunks[i]
-				if err = do(c, buffer[:c.size]); !s.direct {
-					_ = unix.Fadvise(int(s.file.Fd()), int64(c.offset), int64(c.size), unix.FADV_DONTNEED)
-				}
+				errs[g] = do(c, buffer[g*bufferSize/readers:][:c.size])
+				_ = unix.Fadvise(int(s.file.Fd()), int64(c.offset), int64(c.size), unix.FADV_DONTNEED)
 			}
-			if errs[g] = err; err != nil {
-				next.Store(int64(len(s.chunks)))
-			}
-			_ = unix.Munmap(buffer)
 		})
 	}
 	running.Wait()
-	_ = unix.Fadvise(int(s.file.Fd()), 0, 0, unix.FADV_DONTNEED) // some file systems use the cache regardless
+	_ = unix.Fadvise(int(s.file.Fd()), 0, 0, unix.FADV_DONTNEED) // a large page of the cache may span two chunks
 	return cmp.Or(errs...)
 }

@@ -37,7 +37,7 @@ func (stuckError) Error() string {
 func (t tracer) holdAll(ctx context.Context, list func() []int) (err error) {
 	if !poll(time.Now().Add(holdTime), func() bool {
 		complete := true
-		for _, pid := range list() {
+		for _, pid := range slices.DeleteFunc(list(), sharesOwnMemory) {
 			complete = complete && strconv.Itoa(len(t.threads(pid))) == proctable.ReadStatus(pid)["Threads"]
 			for _, tid := range proctable.Threads(pid) {
 				if err = t.hold(pid, tid); err != nil {
@@ -58,9 +58,6 @@ func (t tracer) holdAll(ctx context.Context, list func() []int) (err error) {
 
 // hold stops a thread, unless it is held or exits first.
 func (t tracer) hold(pid, tid int) error {
-	seize := func() error {
-		return ptrace(unix.PTRACE_SEIZE, tid, 0, unix.PTRACE_O_EXITKILL|unix.PTRACE_O_TRACESYSGOOD)
-	}
 	switch s := proctable.ReadStatus(tid); {
 	case s.Exited() || t[tid] != 0:
 		return nil
@@ -68,7 +65,7 @@ func (t tracer) hold(pid, tid int) error {
 		return errors.New("runs as another user")
 	case s["TracerPid"] != "0":
 		return errors.New("has another tracer, such as a debugger")
-	case step("hold") != nil || seize() != nil:
+	case step("hold") != nil || ptrace(unix.PTRACE_SEIZE, tid, 0, unix.PTRACE_O_EXITKILL|unix.PTRACE_O_TRACESYSGOOD) != nil:
 		if proctable.ReadStatus(tid).Exited() {
 			return nil
 		}
@@ -81,6 +78,11 @@ func (t tracer) hold(pid, tid int) error {
 		return nil
 	}
 	return err
+}
+
+// sharesOwnMemory is true for a child of vfork, which Go also starts on its own. To free its pages would free these.
+func sharesOwnMemory(pid int) bool {
+	return proctable.CommandLine(pid) == proctable.CommandLine(os.Getpid())
 }
 
 var ownStatus = sync.OnceValue(func() proctable.Status { return proctable.ReadStatus(os.Getpid()) })
@@ -143,10 +145,7 @@ func awaitHeld(tid int, deadline time.Time) error {
 
 // interruptAndContinue takes a stopped thread to PTRACE_EVENT_STOP, before it executes an instruction.
 func interruptAndContinue(tid int, signal stop) error {
-	if err := unix.PtraceInterrupt(tid); err != nil {
-		return err
-	}
-	return unix.PtraceCont(tid, int(signal))
+	return cmp.Or(unix.PtraceInterrupt(tid), unix.PtraceCont(tid, int(signal)))
 }
 
 // awaitStop returns ESRCH if the thread exits. It leaves that exit to the Reaper.

@@ -27,22 +27,22 @@ type Connection struct {
 	Established bool
 	HasData     bool          // the peer has sent some
 	SinceData   time.Duration // since it last has
-	Waiting     bool          // the application has not read all of it, or for a listener, not accepted all connections
+	Backlog     bool          // it is a listener at which connections wait
 }
 
 func connectionOf(s *socket) Connection {
-	waiting := s.unread > 0 && (s.state == stateListen || s.dataIn > 0)
-	return Connection{s.cookie, s.local, s.peer, strconv.FormatUint(uint64(s.inode), 10), s.state == stateEstablished, s.dataIn > 0, s.sinceIn, waiting}
+	return Connection{s.cookie, s.local, s.peer, strconv.FormatUint(uint64(s.inode), 10), s.state == stateEstablished, s.dataIn > 0, s.sinceIn,
+		s.state == stateListen && s.unread > 0}
 }
 
-// Backlog lists sockets many times a second. Its zero value is ready.
-type Backlog struct {
+// Lister lists sockets many times a second. Its zero value is ready.
+type Lister struct {
 	kernel sockDiag
 	list   []Connection
 }
 
 // Read returns the listeners, and the connections too if that is asked for. They are valid until the next call.
-func (b *Backlog) Read(connections bool) ([]Connection, error) {
+func (b *Lister) Read(connections bool) ([]Connection, error) {
 	b.list = b.list[:0]
 	_, err := b.kernel.dump(!connections, func(s *socket) { b.list = append(b.list, connectionOf(s)) })
 	return b.list, err

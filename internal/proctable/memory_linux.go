@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"io"
 	"os"
+	"strconv"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -60,4 +62,15 @@ func transfer(call func(int, []unix.Iovec, []unix.RemoteIovec, uint) (int, error
 		return io.ErrUnexpectedEOF
 	}
 	return err
+}
+
+// CommandLine returns where a process has its arguments and its environment.
+func CommandLine(pid int) (r Range) {
+	const argStart, envEnd = 48 - 3, 51 - 3 // see proc_pid_stat(5)
+	stat, _ := os.ReadFile(File(pid, "stat"))
+	if fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:])); len(fields) > envEnd {
+		r.Start, _ = strconv.ParseUint(fields[argStart], 10, 64)
+		r.End, _ = strconv.ParseUint(fields[envEnd], 10, 64)
+	}
+	return r
 }

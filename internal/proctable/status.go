@@ -45,14 +45,3 @@ func Threads(pid int) (ids []int) {
 	}
 	return ids
 }
-
-// CommandLine returns where a process has its arguments and its environment.
-func CommandLine(pid int) (start, end uint64) {
-	const argStart, envEnd = 48 - 3, 51 - 3 // see proc_pid_stat(5)
-	stat, _ := os.ReadFile(File(pid, "stat"))
-	if fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:])); len(fields) > envEnd {
-		start, _ = strconv.ParseUint(fields[argStart], 10, 64)
-		end, _ = strconv.ParseUint(fields[envEnd], 10, 64)
-	}
-	return start, end
-}
