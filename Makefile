@@ -41,7 +41,7 @@ PLATFORM  ?= linux/$(shell $(GO) env GOHOSTARCH)
 # The one that e2e-smoke-deps installs, else the one in PATH.
 HELM      ?= $(firstword $(wildcard bin/kube/helm) helm)
 
-.PHONY: help build samples check test browser test-oldest-nats test-cgroup2 test-containers test-interop test-programs soak faults lint lint-deps e2e-smoke-deps e2e-deps e2e-smoke e2e e2e-long cluster-test bench sweep plots sim fuzz run image image-weir kube-install kube-images deb release-snapshot release-check deploy docs tidy screenshot clean
+.PHONY: help build samples check test browser test-oldest-nats test-cgroup2 test-containers test-interop test-programs soak faults lint lint-deps e2e-smoke-deps e2e-deps e2e-smoke e2e e2e-long cluster-test bench bench-deps sweep plots sim fuzz run image image-weir kube-install kube-images deb release-snapshot release-check deploy docs tidy screenshot clean
 
 help: ## Print this
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  %-16s %s\n", $$1, $$2}'
@@ -177,8 +177,20 @@ e2e-long: ## The same with the long loops
 cluster-test: ## Test the Kubernetes node itself, as root, after make e2e-deps
 	cd test/cluster && $(GO) test -count=1 -v -timeout 20m . -cluster
 
-bench: ## Measure the tables of docs/PERFORMANCE.md, as root; OF_WATCHDOG=path adds of-watchdog
+bench: bench-deps ## Measure the tables of docs/PERFORMANCE.md, as root; OF_WATCHDOG=path adds of-watchdog
 	$(GO) run ./bench $(if $(OF_WATCHDOG),-of-watchdog $(OF_WATCHDOG))
+
+bench-deps: bin/express/server.js bin/jupyterlab/bin/jupyter-lab ## Install the programs that make bench hibernates, with apt-get, npm and micromamba
+	bash -c '. test/packages.sh && need django-admin:python3-django fincore:util-linux-extra java:default-jre-headless \
+	  /usr/share/tomcat10/bin/catalina.sh:tomcat10 $$(test -d /usr/share/tomcat10-examples || echo tomcat10-examples:tomcat10-examples)'
+
+bin/express/server.js: $(wildcard bench/testdata/express/*)
+	bash -c '. test/packages.sh && need node:nodejs npm:npm'
+	mkdir -p $(@D) && cp $(filter %.json,$^) $(@D) && cd $(@D) && npm ci --no-audit --no-fund --ignore-scripts
+	cp $^ $(@D)
+
+bin/jupyterlab/bin/jupyter-lab: bench/testdata/jupyterlab.yml
+	$(call conda,bin/jupyterlab,-f $<)
 
 sweep: ## Measure the curves of docs/BACKPRESSURE.md anew; 8 minutes, as root in a memory cgroup
 	$(GO) run ./bench -sweep docs/backpressure

@@ -11,6 +11,7 @@
 //	go run ./bench -only shapes,chain -shapes small,post-1k -rounds 3 -fwatchdog bin/fwatchdog -weir bin/weir
 //	go run ./bench -only quiet                        compare fwatchdog with nginx when idle and at 10 requests/s
 //	go run ./bench -only sleep                        measure only handler_idle_timeout
+//	go run ./bench -only hibernate                    measure only handler_sleep=hibernate, after make bench-deps
 //	go run ./bench -only gateway                      measure only weir
 //	go run ./bench -only async                        measure only weir's async calls
 //	go run ./bench -only sidecar                      measure only fwatchdog observe
@@ -100,6 +101,8 @@ var cases = []benchCase{
 	{"size", 0, "", size},
 	{"sleep wake-up", 5, "", sleepWakeUp},
 	{"sleep memory", 0, "", sleepMemory},
+	{"hibernate programs", 5, "django-admin fincore java node", hibernatePrograms},
+	{"hibernate overhead", 5, "fincore", hibernateOverhead},
 	{"gateway throughput", 3, "weir", gatewayThroughput},
 	{"gateway latency", 3, "weir", awake(gatewayLatency)},
 	{"gateway waiting requests", 0, "weir", gatewayWaiting},

@@ -17,6 +17,7 @@ import (
 // debianPackages contains the package of each program that a case may need.
 var debianPackages = map[string]string{
 	"wrk": "wrk", "nginx": "nginx-light", "haproxy": "haproxy", "ip": "iproute2", "nsenter": "util-linux",
+	"django-admin": "python3-django", "fincore": "util-linux-extra", "java": "default-jre-headless", "node": "nodejs",
 }
 
 // checkInstalled returns an error that names all programs that are not in PATH.

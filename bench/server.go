@@ -31,9 +31,9 @@ type server struct {
 	out        *programtest.Log
 }
 
-// Starting and stopping a server normally take milliseconds.
+// Starting and stopping a server normally take milliseconds. Tomcat needs seconds.
 const (
-	startTimeout = 15 * time.Second
+	startTimeout = time.Minute
 	stopTimeout  = 5 * time.Second
 )
 
@@ -217,14 +217,16 @@ func processCPU(pids ...int) (sum time.Duration, err error) {
 }
 
 // memory returns a field of /proc/PID/status, such as VmRSS or VmHWM, in bytes.
-func (s *server) memory(field string) (int64, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.pid()))
+func (s *server) memory(field string) (int64, error) { return processMemory(s.pid(), field) }
+
+func processMemory(pid int, field string) (int64, error) {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return 0, err
 	}
 	_, rest, ok := strings.Cut(string(text), field+":")
 	if !ok {
-		return 0, fmt.Errorf("no %s of process %d", field, s.pid())
+		return 0, fmt.Errorf("no %s of process %d", field, pid)
 	}
 	fields := strings.Fields(rest)
 	kib, err := strconv.ParseInt(fields[0], 10, 64)
