@@ -15,9 +15,9 @@ import (
 const (
 	// knockInterval is how often the ports of a hibernated handler are checked. The kernel tells only their owner
 	// about a connection.
-	knockInterval = 50 * time.Millisecond
+	knockInterval = 100 * time.Millisecond
 	// Its processes are checked for signals at every signalChecks-th time.
-	signalChecks = 10
+	signalChecks = 5
 )
 
 // hibernate takes an idle handler through the state Hibernated. It returns true if the same processes are to serve
