@@ -74,8 +74,8 @@ func (w *Watchdog) onBusy(b handler.Busy) {
 		return
 	}
 	w.metrics.setBusy(b.Kind)
-	// Work that comes and goes is logged once.
-	if period := b.Kind + b.Since.String(); b.Overdue && period != w.loggedBusy {
+	// Work that comes and goes is logged once. weir reports it for its own idle time.
+	if period := b.Kind + b.Since.String(); b.Overdue && period != w.loggedBusy && w.cfg.parentIdleTime != w.cfg.HandlerIdleTimeout {
 		w.loggedBusy = period
 		advice := "; to stop it regardless, set awake_while_busy=false"
 		if b.Kind == activity.Request {

@@ -52,6 +52,13 @@ func (c *Config) checkSleep(report reportFunc) {
 	}
 }
 
+// Wake starts or continues a sleeping handler without a request, and begins its idle time anew. It returns at once.
+func (w *Watchdog) Wake() {
+	if w.supervisor != nil {
+		w.supervisor.Wake()
+	}
+}
+
 // httpRunner sets w.proxy and w.supervisor.
 func (w *Watchdog) httpRunner() (_ runner, err error) {
 	c, p := &w.cfg, proxy.NewWithoutAddress()

@@ -48,6 +48,7 @@ type functionDescription struct {
 	Autoscaling     any                       `json:"autoscaling,omitempty"`
 	InvalidSettings []function.InvalidSetting `json:"faults,omitempty"`
 	Pods            []podStatus               `json:"pods,omitempty"`
+	Hibernation     function.Hibernation      `json:"hibernation,omitzero"`
 	// Missing is why pods cannot be created, and MissingReason the CamelCase word for that.
 	Missing       string `json:"missing,omitempty"`
 	MissingReason string `json:"missingReason,omitempty"`
@@ -128,7 +129,7 @@ func (a *API) listFunctions(w http.ResponseWriter, r *request) {
 
 func (a *API) describeFunction(w http.ResponseWriter, r *request) {
 	fn := r.entry.Function()
-	d := functionDescription{functionStatus: a.functionStatus(r.entry), Pods: podStatuses(r.entry)}
+	d := functionDescription{functionStatus: a.functionStatus(r.entry), Pods: podStatuses(r.entry), Hibernation: fn.Hibernation}
 	if fn.Reason != "" {
 		d.Missing, d.MissingReason = fn.Reason+": "+fn.Message, fn.Reason
 	}

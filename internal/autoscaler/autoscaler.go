@@ -78,7 +78,9 @@ type Config struct {
 	// PrepareZero leads the callers of a function with Spec.ReadyAtZero to weir, and returns the time
 	// from which its last pod may be removed. It may be nil.
 	PrepareZero func(context.Context, function.Ref) (time.Time, error)
-	Log         *slog.Logger
+	// Wake is dispatch.Registry.Wake. It is needed if functions hibernate.
+	Wake func(*fleet.Entry)
+	Log  *slog.Logger
 }
 
 // Autoscaler evaluates every function once per Tick.
@@ -330,6 +332,9 @@ func (a *Autoscaler) evaluate(ctx context.Context, j job) {
 	// later, the write fails with a conflict.
 	fn, now := j.entry.Function(), time.Now()
 	c := collector{a: a, t: t, fn: fn, pods: j.entry.Pods(), gateways: j.gateways, now: now, peersRead: j.complete}
+	if fn.Hibernation.Keeps && t.state.wakeScheduled(now, &fn.Spec) {
+		a.cfg.Wake(j.entry)
+	}
 	c.readObservers(ctx)
 	c.collect(ctx, false)
 	decision, state := Decide(now, &fn.Spec, &c.demand, t.state)

@@ -116,6 +116,8 @@ type Demand struct {
 	// Working pods are in use although no request begins or ends. Work is the function.Pod.Work of one.
 	Working int
 	Work    string
+	// HibernateAfter is the idle time of handlers that hibernate, in place of being scaled to zero, or 0.
+	HibernateAfter time.Duration
 }
 
 // Reason is the reason of a Decision.
@@ -126,7 +128,7 @@ const (
 	ReasonLoad     Reason = "load"     // the load of the stable window needs it
 	ReasonPanic    Reason = "panic"    // the load has risen fast; that of the panic window needs it
 	ReasonBounds   Reason = "bounds"   // replicas were below min or above max
-	ReasonIdle     Reason = "idle"     // scaled to zero
+	ReasonIdle     Reason = "idle"     // scaled to zero, or to the minimum if it hibernates
 	ReasonWake     Reason = "wake"     // requests arrived at zero replicas, and no gateway woke the function
 	ReasonSchedule Reason = "schedule" // a wake-up time of the schedule
 )
@@ -187,7 +189,7 @@ type Decision struct {
 	// something else prevents a reduction.
 	Wanted int
 	// The function is scaled to zero when Idle, the time without activity, reaches
-	// IdleAfter. IdleAfter is 0 if it never is.
+	// IdleAfter. IdleAfter is 0 if it never is. With Demand.HibernateAfter, it hibernates then.
 	Idle, IdleAfter time.Duration
 	// UnreadPods and Backlog are copied from the Demand.
 	UnreadPods, Backlog int
@@ -260,7 +262,7 @@ func Decide(now time.Time, spec *function.Spec, d *Demand, s State) (Decision, S
 		Min: max(1, spec.Min), Max: max(1, spec.Min, spec.Max), basis: basisOf(spec, d),
 	}
 	if spec.ScaleToZero {
-		out.IdleAfter = spec.Schedule.IdleTimeout(now, spec.ZeroAfter)
+		out.IdleAfter = cmp.Or(d.HibernateAfter, spec.Schedule.IdleTimeout(now, spec.ZeroAfter))
 		if d.starting() {
 			out.IdleAfter = max(out.IdleAfter, StartTimeout)
 		}
@@ -419,6 +421,13 @@ func (s *State) fromRunning(now time.Time, spec *function.Spec, d *Demand, out *
 	s.requested, s.stopped, s.scheduleDue = false, false, false
 	s.scheduled = now.Round(0)
 	idle := spec.ScaleToZero && s.idle.known && !d.active() && out.Idle >= out.IdleAfter
+	if d.HibernateAfter > 0 {
+		if idle && d.Replicas > out.Min { // and forget the load, as at zero
+			s.inPanicMode, s.down, s.load, s.extra = false, maxWindow{}, window{}, window{}
+			return out.Min, ReasonIdle
+		}
+		return s.followDemand(spec, d, out)
+	}
 	if idle && !d.DirectRequests {
 		return 0, ReasonIdle
 	}

@@ -84,6 +84,9 @@ func (c *collector) collect(ctx context.Context, all bool) {
 			d.UnreadyBusy = d.UnreadyBusy || c.fn.Kind == function.KindDeployment && !p.Info().Ready
 		}
 	}
+	if c.fn.Hibernation.Keeps && d.Started > 0 {
+		d.HibernateAfter = c.fn.Hibernation.After
+	}
 	if limited > 0 {
 		d.MaxInflight = max(1, limits/limited)
 	}

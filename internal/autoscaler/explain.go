@@ -125,7 +125,9 @@ func (a *Autoscaler) ownExplanation(ref function.Ref) Explanation {
 	e.Wanted, e.Replicas, e.Started, e.Min, e.Max = d.Wanted, d.Replicas, d.Started, d.Min, d.Max
 	e.Summary, e.Backlog = a.currentSummary(ref, d, situation), d.Backlog
 	e.KeptAwake, e.ActivePeers = a.explainAwake(awake, d, time.Now())
-	e.IdleSeconds, e.ZeroAfterSeconds = d.Idle.Seconds(), d.IdleAfter.Seconds()
+	if e.IdleSeconds = d.Idle.Seconds(); !d.basis.hibernates {
+		e.ZeroAfterSeconds = d.IdleAfter.Seconds()
+	}
 	return e
 }
 

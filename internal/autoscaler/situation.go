@@ -21,11 +21,13 @@ type basis struct {
 	halved, working bool
 	// idleSinceSchedule: the last activity was a wake-up time of the schedule.
 	idleSinceSchedule bool
+	// hibernates: the Demand has HibernateAfter.
+	hibernates bool
 }
 
 func basisOf(spec *function.Spec, d *Demand) basis {
 	b := basis{
-		loadKnown: d.LoadKnown, keptRunning: d.DirectRequests,
+		loadKnown: d.LoadKnown, keptRunning: d.DirectRequests, hibernates: d.HibernateAfter > 0,
 		running:  validAmount(d.Running) + validAmount(d.ObservedRunning),
 		waiting:  validAmount(d.Queued) + validAmount(d.Waiting) + validAmount(d.Backlog),
 		rejected: spec.Type != function.Queue && min(validAmount(d.Rejected), validAmount(d.Running)) > 0,
@@ -69,10 +71,15 @@ func (a *Autoscaler) situationOf(j job, fn *function.Function, d *Demand) situat
 	return s
 }
 
-// currentSummary is the summary of the last Decision, unless the replicas were changed since.
+// currentSummary is the summary of the last Decision, unless the replicas were changed since, or hibernate.
 func (a *Autoscaler) currentSummary(ref function.Ref, d Decision, s situation) string {
 	if entry := a.cfg.Fleet.Get(ref); entry != nil && d.Reason != "" {
-		switch now := entry.Function().Replicas; {
+		fn := entry.Function()
+		switch now, h := fn.Replicas, fn.Hibernation; {
+		case now > 0 && now == h.Replicas:
+			return function.Hibernating(h.FreedBytes)
+		case h.StopReason != "" && !h.Keeps && (now == d.From || now == d.Replicas):
+			return d.summary(s) + "; stopped instead of hibernating, because " + h.StopReason
 		case now == d.From, now == d.Replicas:
 		case d.Replicas == 0:
 			return "just woken: " + replicas(now)

@@ -24,6 +24,9 @@ func (d Decision) summary(s situation) string {
 	case ReasonStopped:
 		return "stopped by its owner (weir/stopped): no replicas"
 	case ReasonIdle:
+		if d.Replicas > 0 {
+			return "no requests for " + duration(d.Idle) + ": " + replicas(d.Replicas) + " " + stay(d.Replicas) + " to hibernate"
+		}
 		return "no requests for " + duration(d.Idle) + ": scaling to zero"
 	case ReasonAtZero:
 		if s.open > 0 || d.Backlog > 0 {
@@ -169,6 +172,9 @@ func (d Decision) countdown() string {
 	idle := seconds(d.Idle)
 	if idle < 2*Tick || idle >= d.IdleAfter || d.Started == 0 || d.basis.keptRunning {
 		return ""
+	}
+	if d.basis.hibernates {
+		return "; hibernates in " + duration(d.IdleAfter-idle)
 	}
 	return "; scales to zero in " + duration(d.IdleAfter-idle)
 }

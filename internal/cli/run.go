@@ -43,6 +43,7 @@ COMMAND gets this directory and your environment, without the variables WEIR_*. 
 in your home directory, and continue when you run the same command, or the same --name, here again.`,
 		Example: `  weir run -- flask run
   weir run --name shop --idle 30s -- node app.js
+  weir run --sleep hibernate -- jupyter lab
   weir run --max-inflight 4 --max-replicas 3 -- python3 -m http.server '$PORT'
   weir run --ready-path /health --env kill_grace=2m --label weir/cors=true -- ./model-server
   weir run --mode streaming -- wc -w`,
@@ -61,6 +62,7 @@ in your home directory, and continue when you run the same command, or the same 
 	}
 	f.define(cmd.Flags())
 	_ = cmd.RegisterFlagCompletionFunc("mode", cobra.FixedCompletions(runModes, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
+	_ = cmd.RegisterFlagCompletionFunc("sleep", cobra.FixedCompletions(runSleeps, cobra.ShellCompDirectiveNoFileComp))
 	return cmd
 }
 
@@ -72,6 +74,7 @@ func (f *runFlags) define(flags *pflag.FlagSet) {
 	flags.StringVar(&f.name, "name", "", "the `NAME` of the function (default that of the program or of this directory)")
 	flags.StringVar(&f.mode, "mode", "http", "the `MODE`: http for a server; streaming, serializing or classic for a program that uses stdin and stdout; static for files")
 	flags.StringVar(&f.idle, "idle", "1m", "stop the last replica after this `DURATION` without requests")
+	flags.StringVar(&f.sleep, "sleep", "stop", "`HOW` an idle server sleeps: stop, or hibernate to move its memory to a file and wake faster (Linux)")
 	flags.StringVar(&f.maxInflight, "max-inflight", "", "the `NUMBER` of concurrent requests per replica, or auto; others wait (default no limit)")
 	flags.IntVar(&f.maxReplicas, "max-replicas", function.DefaultMax, "the maximum `NUMBER` of replicas (default 1 for a server without --max-inflight, else 20)")
 	flags.Lookup("max-replicas").DefValue = "0"
@@ -163,8 +166,11 @@ func (r *run) printURLs(ctx context.Context, w *server.Server, user string) {
 		return
 	}
 	ref := function.Ref{Name: r.function.Name, Namespace: w.Namespace()}
-	text := fmt.Sprintf("%s starts with the first request, and stops after %s without one. Ctrl-C stops weir.\n\n",
-		ref.Name, withUnit(cmp.Or(r.function.Annotations["weir/zero-after"], r.spec.ZeroAfter.String())))
+	verb, idle := "stops", cmp.Or(r.function.Annotations["weir/zero-after"], r.spec.ZeroAfter.String())
+	if w.Hibernates(ref) {
+		verb, idle = "hibernates", cmp.Or(r.function.Environment["handler_idle_timeout"], idle)
+	}
+	text := fmt.Sprintf("%s starts with the first request, and %s after %s without one. Ctrl-C stops weir.\n\n", ref.Name, verb, withUnit(idle))
 	if !r.spec.ScaleToZero {
 		text = ref.Name + " runs until Ctrl-C stops weir.\n\n"
 	}

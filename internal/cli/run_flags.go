@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/function"
+	"github.com/weir-run/weir/internal/hibernate"
 	"github.com/weir-run/weir/internal/process"
 	"github.com/weir-run/weir/internal/provider/local"
 	"github.com/weir-run/weir/internal/stack"
@@ -22,14 +23,14 @@ import (
 
 // runFlags are the flags of weir run.
 type runFlags struct {
-	name, mode, maxInflight     string
-	idle, startTimeout, timeout string
-	maxReplicas                 int
-	port                        int // -1 if it is not set
-	serverPort                  int
-	verbose                     bool
-	readyPath                   string
-	env, labels                 []string // NAME=VALUE
+	name, mode, maxInflight, sleep string
+	idle, startTimeout, timeout    string
+	maxReplicas                    int
+	port                           int // -1 if it is not set
+	serverPort                     int
+	verbose                        bool
+	readyPath                      string
+	env, labels                    []string // NAME=VALUE
 	// changed reports whether the user has given a flag.
 	changed func(flag string) bool
 	// notes are about flags that may not do what the user expects.
@@ -39,6 +40,8 @@ type runFlags struct {
 }
 
 var runModes = []string{"http", "streaming", "serializing", "classic", "static"}
+
+var runSleeps = []string{"stop", "hibernate"}
 
 // readyStartTimeout is the default of --start-timeout with a readiness path, because such servers load for a while.
 const readyStartTimeout = "2m"
@@ -80,10 +83,20 @@ func (f *runFlags) function(args []string, dir string) (_ *stack.Function, start
 	if f.readyPath != "" {
 		fn.Environment["ready_path"] = f.readyPath
 	}
+	if check(slices.Contains(runSleeps, f.sleep), "sleep", f.sleep, "stop or hibernate"); f.changed("sleep") {
+		fn.Environment["handler_sleep"] = f.sleep
+	}
 	if err == nil {
 		err = f.applyEnv(fn)
 	}
 	mode := fn.Environment["mode"]
+	if fn.Environment["handler_sleep"] == "hibernate" {
+		check(mode == "http", "mode", mode, "http with --sleep hibernate: in other modes, no process runs between requests")
+		if dir := fn.Environment["hibernate_dir"]; dir != "" {
+			problem := hibernate.CheckDir(dir)
+			check(problem == nil, "env", "hibernate_dir="+dir, fmt.Sprint("a writable directory on a disk, but ", problem))
+		}
+	}
 	if f.serverPort != 0 {
 		check(f.serverPort > 0 && f.serverPort <= math.MaxUint16, "server-port", f.serverPort, "1 to 65535")
 		check(f.serverPort != f.port, "server-port", f.serverPort, "another port than weir's own in --port")

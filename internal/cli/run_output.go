@@ -34,6 +34,8 @@ func (b briefLog) event(e function.Event) {
 	switch scaled := e.Reason == function.ScaledUp || e.Reason == function.ScaledDown; {
 	case e.Reason == function.Woken:
 		b.print("starting")
+	case e.Reason == function.Hibernates:
+		b.print(nameFlags(e.Message))
 	case scaled && e.To == 0:
 		b.print("scaled to zero; the next request starts it again")
 	case scaled:

@@ -141,6 +141,9 @@ func statusDetails(f client.Function, d *client.Description) *table {
 	t.field("Problem", d.Missing)
 	t.field("Kept awake", e.KeptAwake)
 	t.field("Requests", requestCount(d))
+	if h := d.Hibernation; h.Wakes > 0 {
+		t.field("Wake-ups", fmt.Sprintf("%d from hibernation; the last took %.0fms", h.Wakes, 1000*h.LastWakeSeconds))
+	}
 	if e.Backlog > 0 {
 		t.field("Waiting calls", strconv.Itoa(e.Backlog))
 	}

@@ -25,9 +25,9 @@ func newWakeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:        "wake NAME...",
 		SuggestFor: []string{"start"},
-		Short:      "Start functions that are scaled to zero",
-		Long: `Start functions that are scaled to zero, without sending them a request. For a function that runs, the
-idle time starts again.`,
+		Short:      "Start functions that are scaled to zero, or hibernate",
+		Long: `Start functions that are scaled to zero or hibernate, without sending them a request. For a function that
+runs, the idle time starts again.`,
 		Example: `  weir wake hello
   weir wake shop.team --wait && ./smoke-test
   weir wake --all`,
@@ -94,7 +94,7 @@ func (w *wakeUp) report(cmd *cobra.Command, deadline time.Time) error {
 		switch {
 		case err != nil:
 			return err
-		case d.AvailableReplicas > 0:
+		case d.AvailableReplicas > d.Hibernation.Replicas:
 			return printLine(cmd.OutOrStdout(), "%s is ready", w.label)
 		case !w.await:
 			return printLine(cmd.OutOrStdout(), "%s is starting", w.label)

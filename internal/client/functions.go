@@ -35,6 +35,7 @@ type Description struct {
 	Faults            []function.InvalidSetting
 	Missing           string
 	MissingReason     string
+	Hibernation       function.Hibernation
 	Pods              []struct {
 		Name, State, Reason, Message string
 		// Exit is LastExit without LastOutput. It may be empty if there is no output.

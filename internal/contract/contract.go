@@ -31,6 +31,7 @@ const PeerReadyPath = "/readyz"
 
 // ParentPipe is the environment variable with which weir starts a fwatchdog on its own machine: the
 // number of a descriptor. fwatchdog stops when its other end is closed, and writes each Event to it.
+// Each byte that it reads wakes the handler. weir writes them only for handler_sleep=hibernate.
 const ParentPipe = "WEIR_PARENT_PIPE"
 
 // Headers, in canonical form.

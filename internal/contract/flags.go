@@ -11,7 +11,7 @@ const Run = "WEIR_RUN"
 // RunFlags has the settings of fwatchdog and the labels for which weir run has a flag of their own.
 var RunFlags = map[string]string{
 	"mode": "--mode", "max_inflight": "--max-inflight", "exec_timeout": "--timeout", "ready_path": "--ready-path",
-	"http_upstream_url": "--server-port", "weir/max": "--max-replicas", "weir/zero-after": "--idle",
+	"http_upstream_url": "--server-port", "weir/max": "--max-replicas", "weir/zero-after": "--idle", "handler_sleep": "--sleep",
 }
 
 // NameFlags rewrites a message of weir or fwatchdog for a user of weir run: each label, and each name for which

@@ -17,6 +17,7 @@ type metrics struct {
 
 	// These are calculated when the metrics are read.
 	started, connections, inflight, waiting, replicas, readyPods, minReplicas *prometheus.Desc
+	hibernated, hibernationWakes                                              *prometheus.Desc
 }
 
 func newMetrics(r *Registry) *metrics {
@@ -42,6 +43,9 @@ func newMetrics(r *Registry) *metrics {
 		replicas:    desc("gateway_service_count", "Desired replicas."),
 		readyPods:   desc("gateway_service_ready_count", "Ready pods."),
 		minReplicas: desc("gateway_service_min", "Minimum replicas while not scaled to zero."),
+
+		hibernated:       desc("weir_hibernated_bytes", "Memory that the hibernating replicas of a local function have freed."),
+		hibernationWakes: desc("weir_hibernation_wake_seconds", "Time that its replicas took to wake from hibernation."),
 	}
 }
 
@@ -55,7 +59,7 @@ func (m *metrics) collectors() []prometheus.Collector {
 
 // Describe implements prometheus.Collector.
 func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{m.started, m.connections, m.inflight, m.waiting, m.replicas, m.readyPods, m.minReplicas} {
+	for _, d := range []*prometheus.Desc{m.started, m.connections, m.inflight, m.waiting, m.replicas, m.readyPods, m.minReplicas, m.hibernated, m.hibernationWakes} {
 		ch <- d
 	}
 	for _, c := range m.collectors() {
@@ -91,6 +95,10 @@ func (m *metrics) collectFunction(ch chan<- prometheus.Metric, e *fleet.Entry) {
 	name := fn.Ref.String()
 	for desc, value := range map[*prometheus.Desc]int{m.replicas: fn.Replicas, m.readyPods: e.StartedPods(), m.minReplicas: fn.Spec.Min} {
 		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(value), name)
+	}
+	if h := fn.Hibernation; h.After > 0 {
+		ch <- prometheus.MustNewConstMetric(m.hibernated, prometheus.GaugeValue, float64(h.FreedBytes), name)
+		ch <- prometheus.MustNewConstSummary(m.hibernationWakes, h.Wakes, h.WakeSeconds, nil, name)
 	}
 }
 

@@ -22,7 +22,7 @@ import (
 // Provider starts the pods of functions. Its errors wrap those of package function.
 type Provider interface {
 	// Wake requests replicas for a function that has none. If replicas were
-	// requested already, it changes nothing and returns nil.
+	// requested already, it wakes those that hibernate, and returns nil.
 	Wake(ctx context.Context, ref function.Ref, replicas int) error
 	// Event reports something to the function's owner. It must not block.
 	Event(ref function.Ref, e function.Event)

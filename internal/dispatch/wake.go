@@ -80,6 +80,9 @@ func (r *Registry) ScaleLater(e *fleet.Entry, replicas int) {
 
 // keepAwake has the same effect on the function's replicas as a request.
 func (d *Dispatcher) keepAwake(e *fleet.Entry, neededBy function.Ref, now time.Time) {
+	if fn := e.Function(); fn.Hibernation.Keeps {
+		_ = d.registry.cfg.Provider.Wake(d.registry.ctx, d.ref, fn.Spec.WakeReplicas()) // it is local, and does not wait
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.wake.lastRequested, d.wake.wantedUntil = now, now.Add(wakeWantedTime)

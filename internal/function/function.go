@@ -71,7 +71,8 @@ type Function struct {
 	// how to stop the function in spite of Pod.Work.
 	MaxAdvice, WorkAdvice string
 	// Observed: new pods have an Observer.
-	Observed bool
+	Observed    bool
+	Hibernation Hibernation
 
 	Created time.Time
 	Pods    []Pod

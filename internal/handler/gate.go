@@ -112,6 +112,12 @@ func (g *gate) Await(ctx context.Context, deadline time.Time) error {
 	}
 }
 
+// Wake has the effect of a request that ends at once.
+func (g *gate) Wake() {
+	g.restartIdleTime()
+	g.current().want()
+}
+
 func (s *Supervisor) counts() bool { return s.cfg.IdleTimeout > 0 || s.cfg.BusyWithin > 0 }
 
 // BeginRequest keeps the handler from falling asleep until EndRequest. Call it before Holds.

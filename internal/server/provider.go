@@ -77,3 +77,9 @@ func newBackend(s *Config, o Options) (backend, error) {
 	}
 	return backend{provider: p, logs: p, reload: p.Reload, hurry: p.Hurry, namespace: namespace}, nil
 }
+
+// Hibernates reports whether the idle handlers of a function hibernate.
+func (w *Server) Hibernates(ref function.Ref) bool {
+	e := w.fleet.Get(ref)
+	return e != nil && e.Function().Hibernation.After > 0
+}

@@ -146,7 +146,7 @@ func New(s *Config, o Options) (_ *Server, err error) {
 		apiConfig.Async = func(ctx context.Context) (api.Async, error) { return w.async.Queue(ctx) }
 		autoscalerConfig.Backlog = w.async.Backlog
 	}
-	autoscalerConfig.LocalDemand = w.gateway.Dispatch().Report
+	autoscalerConfig.LocalDemand, autoscalerConfig.Wake = w.gateway.Dispatch().Report, w.gateway.Dispatch().Wake
 	w.autoscaler = autoscaler.New(autoscalerConfig)
 	routes := api.New(w.gateway, apiConfig)
 	w.routes, w.server = routes, w.newServer(routes)

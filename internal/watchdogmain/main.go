@@ -127,7 +127,11 @@ func run(version, commit string, defaultMode watchdog.Mode) error {
 	}()
 	if weir != nil {
 		go func() {
-			_, _ = weir.Read(make([]byte, 1))
+			for b := make([]byte, 1); ; w.Wake() {
+				if _, err := weir.Read(b); err != nil {
+					break
+				}
+			}
 			drain(errors.New("weir has ended"))
 			time.Sleep(parentGrace)
 			w.Kill()

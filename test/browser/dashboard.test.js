@@ -54,6 +54,18 @@ test('a function scales from zero, and its requests run, wait or are rejected', 
   await shows('#warning', 'out of date');
 });
 
+test('a function hibernates, and the button wakes it', { skip: process.platform !== 'linux' }, async t => {
+  const hello = sample('hello', 2, { 'weir/zero-after': '1s' });
+  hello.environment.handler_sleep = 'hibernate';
+  const { weir, page, shows } = await open(t, { hello });
+  await page.getByRole('link', { name: 'hello' }).click();
+  await weir.call('/function/hello');
+  await shows('#functions small', /^hibernating until the next request; [\d.]+ MiB of memory freed$/);
+  await shows('#pods li', /started · hibernating/);
+  await page.locator('#wake').click();
+  await shows('#wakes', /^Wake-ups from hibernation: 1; the last took \d+ ms\.$/);
+});
+
 test('a decision is explained in a sentence, with the details below it', async t => {
   const { weir, page, shows } = await open(t, { slow: sample('slow', 10, { 'weir/max': '3', 'weir/target-proportion': '90%' }) });
   await shows('#functions small', /^no requests: scaled to zero until the next one$/);

@@ -181,8 +181,9 @@ function showAwake({ keptAwake = '', activePeers = [] }) {
   })));
 }
 
-function showPods({ pods = [], faults = [], missing, autoscaling = {} }) {
+function showPods({ pods = [], faults = [], missing, autoscaling = {}, hibernation: { wakes = 0, lastWakeSeconds = 0 } = {} }) {
   showAwake(autoscaling);
+  setText($('#wakes'), wakes ? `Wake-ups from hibernation: ${wakes}; the last took ${Math.round(1000 * lastWakeSeconds)} ms.` : '');
   const invalid = faults.map(f => `${f.key}="${f.value}" is invalid: expected ${f.expected}`);
   setText($('#problems'), join('\n', missing, ...invalid), true);
   setList($('#pods'), pods.map(pod => {
@@ -258,7 +259,7 @@ function showFunctionPage(n) {
 $('#filter').oninput = $('#order').onchange = () => showFunctionPage(0);
 $('#previous').onclick = () => showFunctionPage(page - 1);
 $('#next').onclick = () => showFunctionPage(page + 1);
-$('#wake').onclick = () => change(`${selectedName()} is starting, unless it already runs.`, 'POST', `wake-function/${selectedName()}`);
+$('#wake').onclick = () => change(`${selectedName()} is waking, unless it is awake already.`, 'POST', `wake-function/${selectedName()}`);
 $('#scale').onsubmit = event => {
   event.preventDefault();
   const replicas = $('#replicas').valueAsNumber;

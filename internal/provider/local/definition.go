@@ -34,6 +34,8 @@ type definition struct {
 	grace, killGrace time.Duration
 	// server is true if replicas start an HTTP server.
 	server bool
+	// hibernateAfter is the idle time after which that server hibernates, or 0.
+	hibernateAfter time.Duration
 	// port changes while replicas run.
 	port *serverPort
 }
@@ -95,6 +97,9 @@ func (r *definitions) process(d *definition, e *stack.Function) {
 	for _, warning := range cfg.Warnings() {
 		r.notes = append(r.notes, name+": "+warning)
 	}
+	if cfg.HandlerSleep == "hibernate" && err == nil {
+		r.hibernation(d, e, &cfg)
+	}
 	d.killGrace = cfg.KillGrace
 	d.grace = cfg.HealthcheckInterval + cfg.ShutdownTimeout + cfg.KillGrace + graceMargin
 }
@@ -113,7 +118,7 @@ func adviceWithoutCommand(e *stack.Function) string {
 // applySettings creates the specification of the function from its labels and annotations.
 func (d *definition) applySettings(e *stack.Function) {
 	kind := function.KindProcess
-	if d.addr != "" {
+	if e.URL != "" {
 		kind = function.KindURL
 	}
 	src := function.Sources{Kind: kind, Namespace: d.ref.Namespace, Name: d.ref.Name, Annotations: e.Annotations, Labels: e.Labels}
@@ -123,6 +128,10 @@ func (d *definition) applySettings(e *stack.Function) {
 		src.Annotations["weir/function"] = "true"
 	}
 	d.spec, _, d.invalidSettings = function.Parse(src)
+}
+
+// describe sets what the API displays.
+func (d *definition) describe(e *stack.Function) {
 	d.info = function.Info{
 		Image: e.URL, EnvVars: d.environment,
 		EnvProcess: lookupSetting(d.environment, "function_process", "fprocess"),

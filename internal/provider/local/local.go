@@ -215,6 +215,7 @@ func (p *Provider) Wake(_ context.Context, ref function.Ref, replicas int) error
 	case replicas < 1:
 		return fmt.Errorf("wake %s to %d replicas: expected at least 1", ref, replicas)
 	case w.def.addr == "" && w.want > 0:
+		w.wakeHandlers()
 		return nil
 	}
 	return p.scale(w, replicas)
@@ -300,6 +301,9 @@ func (p *Provider) setExited(r *replica, failure, lastExit string, exit *functio
 func (p *Provider) setPorts(r *replica, ports *ports) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if ports == nil {
+		r.sleep = sleepState{}
+	}
 	if ports == nil && r.stopping {
 		return // a stopping replica keeps its address
 	}

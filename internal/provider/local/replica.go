@@ -46,6 +46,8 @@ type replica struct {
 	created time.Time
 	// stop is closed to stop the replica.
 	stop chan struct{}
+	// wake has a value if its handler is to be woken.
+	wake chan struct{}
 	// complained is true if the current or the last process has said that an address is in use.
 	complained atomic.Bool
 
@@ -62,7 +64,8 @@ type replica struct {
 	// failure is function.Pod.Failure during that delay, or with a problem.
 	failure string
 	// work is function.Pod.Work.
-	work string
+	work  string
+	sleep sleepState
 }
 
 // run runs one process after another until stop is closed.
@@ -200,6 +203,8 @@ func (r *replica) waitForExit(process *watchdogProcess, start *startup, ports po
 			return
 		case <-start.publish.C:
 			r.w.p.setPorts(r, &ports)
+		case <-r.wake:
+			_ = start.events.Control(func(fd uintptr) { _, _ = unix.Write(int(fd), []byte{0}) }) // never blocks
 		case <-startTimer:
 			start.timeOut(command.StartTimeout)
 		case <-stop:
@@ -231,7 +236,7 @@ func (r *replica) reportKill(who string) {
 func (r *replica) pod() function.Pod {
 	pod := function.Pod{
 		Name: r.name, UID: r.uid, Created: r.created, GracePeriod: r.def.grace,
-		Stopping: r.stopping, Work: r.work, Ready: r.ports != nil && !r.stopping, LastExit: r.lastExit, Exit: r.exit,
+		Stopping: r.stopping, Work: r.work, Ready: r.ports != nil && !r.stopping, LastExit: r.lastExit, Exit: r.exit, Message: r.sleep.message,
 	}
 	if r.backOff {
 		pod.Reason, pod.Failure = "BackOff", r.failure

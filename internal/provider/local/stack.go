@@ -78,6 +78,7 @@ func (r *definitions) function(e *stack.Function, namespace string) {
 			r.addError(e.At("environment", variable), "%s: environment variable %.100q: expected a name without '=', and text without a zero byte", name, variable)
 		}
 	}
+	d.applySettings(e)
 	switch {
 	case e.URL == "":
 		r.process(d, e)
@@ -91,7 +92,7 @@ func (r *definitions) function(e *stack.Function, namespace string) {
 			r.notes = append(r.notes, name+": environment is not used, for the function runs elsewhere")
 		}
 	}
-	d.applySettings(e)
+	d.describe(e)
 	r.functions = append(r.functions, d)
 }
 

@@ -40,6 +40,7 @@ type startup struct {
 	wanted        int    // the port that the handler has named as in use, or 0
 	namesOwnPort  bool   // its output has named a port of weir run
 	unusable      string
+	stopReason    string   // of the last EventStopping
 	beforeHandler string   // fwatchdog's last message before the handler's start
 	failures      []string // messages that are to be printed when their line arrives
 	last, errors  []string // the last lines of stderr: all, and those of a Command
@@ -68,6 +69,9 @@ func (s *startup) catchUp() { _ = s.events.Control(func(fd uintptr) { s.readEven
 // handle acts on an event. The caller holds mu.
 func (s *startup) handle(e contract.Event) {
 	p, command := s.r.w.p, s.r.w.p.cfg.Command
+	if s.r.def.hibernateAfter > 0 && slices.Contains(sleepEvents, e.Kind) {
+		p.setSleep(s.r, e)
+	}
 	switch waited := time.Duration(e.Seconds) * time.Second; {
 	case e.Kind == contract.EventListening:
 		s.open = true
@@ -97,6 +101,9 @@ func (s *startup) handle(e contract.Event) {
 		p.setWork(s.r, fmt.Sprintf("%.300s", e.Text))
 	case e.Kind == contract.EventKilled:
 		s.r.reportKill("the program")
+	case e.Kind == contract.EventStopping:
+		s.stopReason = e.Text
+	case e.Kind == contract.EventFailure && s.stopReason != "" && strings.Contains(e.Text, s.stopReason): // setSleep has told it
 	case e.Kind == contract.EventFailure && command.brief():
 		first, _, _ := strings.Cut(e.Text, "\n")
 		s.failures = append(s.failures, first)

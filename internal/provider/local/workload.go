@@ -37,6 +37,8 @@ type workload struct {
 	failedStart string
 	// holdFrom is function.Function.HoldFrom.
 	holdFrom time.Time
+	// hibernation has what outlasts the replicas.
+	hibernation function.Hibernation
 }
 
 // resize sets the number of replicas.
@@ -72,7 +74,7 @@ func (w *workload) startReplica() {
 	w.started++
 	w.failedStart = ""
 	r := &replica{
-		w: w, def: w.def, created: time.Now(), stop: make(chan struct{}),
+		w: w, def: w.def, created: time.Now(), stop: make(chan struct{}), wake: make(chan struct{}, 1),
 		name: w.def.ref.Name + "-" + strconv.Itoa(w.started),
 	}
 	r.uid = w.p.uid()
@@ -81,12 +83,13 @@ func (w *workload) startReplica() {
 }
 
 // stopOneOf stops one replica: if possible one that does not listen, then one without work, then
-// the one with the lowest load, then the newest.
+// one whose handler was stopped, then the one with the lowest load, then the newest.
 func (w *workload) stopOneOf(of []*replica) {
 	r := slices.MinFunc(of, func(a, b *replica) int {
 		return cmp.Or(
 			compareBool(a.ports != nil, b.ports != nil),
 			compareBool(a.work != "", b.work != ""),
+			compareBool(a.sleep.kept, b.sleep.kept),
 			cmp.Compare(w.load[a.name], w.load[b.name]),
 			b.created.Compare(a.created))
 	})
@@ -167,10 +170,15 @@ func (w *workload) publish() {
 	if w.p.fleet == nil || w.deleted {
 		return
 	}
+	verb := "stop"
+	if w.def.hibernateAfter > 0 {
+		verb = "hibernate"
+	}
 	fn := &function.Function{
 		Ref: w.def.ref, Kind: function.KindProcess, Spec: w.spec(), InvalidSettings: w.def.invalidSettings,
 		Replicas: w.want, Version: w.versionText(), NeverScaled: !w.scaled, ManualMax: w.maximum(),
-		Created: w.created, Info: w.def.info, WorkAdvice: "To stop it anyway, " + w.p.cfg.Command.howToSet("awake_while_busy", "false"),
+		Created: w.created, Info: w.def.info, Hibernation: w.describeHibernation(),
+		WorkAdvice: "To " + verb + " it anyway, " + w.p.cfg.Command.howToSet("awake_while_busy", "false"),
 	}
 	if w.p.cfg.Command.oneCopy() {
 		fn.MaxAdvice = oneCopyAdvice

@@ -1,0 +1,31 @@
+package function
+
+import (
+	"fmt"
+	"time"
+)
+
+// Hibernation describes a local function whose idle handlers hibernate. For any other, it is zero.
+type Hibernation struct {
+	// After is the idle time of the handlers.
+	After time.Duration `json:"-"`
+	// Keeps is true if scaling to zero would lose the memory of a handler, which is awake or hibernates.
+	Keeps bool `json:"-"`
+	// Replicas is how many hibernate now, and FreedBytes the memory that they have freed.
+	Replicas   int   `json:"replicas"`
+	FreedBytes int64 `json:"freedBytes"`
+	// Wakes counts the ends of hibernations. They have taken WakeSeconds together.
+	Wakes           uint64  `json:"wakes"`
+	WakeSeconds     float64 `json:"wakeSeconds"`
+	LastWakeSeconds float64 `json:"lastWakeSeconds"`
+	// StopReason is why a handler was last stopped instead, unless one has hibernated since. It can follow "because".
+	StopReason string `json:"stopReason,omitempty"`
+}
+
+// Hibernates is the reason of the Events about hibernation.
+const Hibernates = "Hibernates"
+
+// Hibernating describes a hibernation that has freed some memory.
+func Hibernating(bytes int64) string {
+	return fmt.Sprintf("hibernating until the next request; %.1f MiB of memory freed", float64(bytes)/(1<<20))
+}
