@@ -41,7 +41,7 @@ func TestRunningPrograms(t *testing.T) {
 	s.see("GET", "/_/ready", "")
 	s.see("POST", "/", "marshal_request", withBody("x"))
 
-	sleeping := programtest.StartWatchdog(t, "mode=http", "fprocess=sleep 1000", "upstream_url="+handler.URL, "handler_idle_timeout=1h").Ready()
+	sleeping := programtest.StartWatchdog(t, "mode=http", "fprocess=sleep 1000", "upstream_url="+handler.URL, "handler_idle_timeout=1h", "handler_sleep=hibernate").Ready()
 
 	s.mu.Lock()
 	check(t, "testdata/responses.txt", s.lines)
@@ -51,6 +51,7 @@ func TestRunningPrograms(t *testing.T) {
 
 const stack = `functions:
   cat: {fprocess: cat, labels: {weir/zero: "true", weir/target: "10"}}
+  hibernating: {fprocess: cat, environment: {mode: http, handler_sleep: hibernate}, labels: {weir/zero: "true"}}
   stopped: {fprocess: cat, labels: {weir/stopped: "true"}}
   remote: {url: HANDLER, labels: {weir/retry-attempts: "1", weir/max: many}}
   patient: {url: HANDLER, labels: {weir/retry-min-wait: 1h, weir/retry-jitter: none}}

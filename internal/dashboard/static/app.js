@@ -181,7 +181,8 @@ function showAwake({ keptAwake = '', activePeers = [] }) {
   })));
 }
 
-function showPods({ pods = [], faults = [], missing, autoscaling = {}, hibernation: { wakes = 0, lastWakeSeconds = 0 } = {} }) {
+function showPods({ pods = [], faults = [], missing, autoscaling = {}, hibernation = { wakes: 0, lastWakeSeconds: 0 } }) {
+  const { wakes, lastWakeSeconds } = hibernation;
   showAwake(autoscaling);
   setText($('#wakes'), wakes ? `Wake-ups from hibernation: ${wakes}; the last took ${Math.round(1000 * lastWakeSeconds)} ms.` : '');
   const invalid = faults.map(f => `${f.key}="${f.value}" is invalid: expected ${f.expected}`);
