@@ -8,12 +8,14 @@
 //	      &ramp=1s        allocates it gradually
 //	      &mix=N          only for one of N requests, and 1 MiB for the others
 //	/keep?mib=N           keeps this amount of memory; 0 frees it
+//	/kept                 responds with the MiB that it keeps, counting only pages with the right content
 //	/download?mib=N       responds with this many zeros
 //	/fds?n=N&ms=20        opens N descriptors and never closes them
 //	/wait?file=F          responds when the file F exists
 package main
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"net/http"
@@ -44,6 +46,11 @@ func main() {
 	http.HandleFunc("/keep", func(w http.ResponseWriter, r *http.Request) {
 		keep(number(r.URL.Query(), "mib") << 20)
 		io.WriteString(w, "kept")
+	})
+	http.HandleFunc("/kept", func(w http.ResponseWriter, r *http.Request) {
+		kept.Lock()
+		defer kept.Unlock()
+		fmt.Fprint(w, bytes.Count(kept.memory, []byte{1})*4096>>20)
 	})
 	zeros := make([]byte, 1<<20)
 	http.HandleFunc("/download", func(w http.ResponseWriter, r *http.Request) {
