@@ -76,7 +76,7 @@ test-oldest-nats: ## Test the store with the oldest nats-server that docs/ASYNC.
 	GOBIN=$(CURDIR)/bin/oldest-nats $(GO) install github.com/nats-io/nats-server/v2@v2.11.0
 	NATS_SERVER=$(CURDIR)/bin/oldest-nats/nats-server $(TEST_PLAIN) -count=1 $(NATS)
 
-test-cgroup2: ## Test the guards, PID 1, sleep and the sidecar on cgroup v2: as root on this machine if it has that, else in qemu
+test-cgroup2: ## Test the guards, PID 1, sleep, hibernation and the sidecar on cgroup v2: as root on this machine if it has that, else in qemu
 	test/cgroup2/run.sh
 
 test-containers: ## Build the images with podman, and run them and examples/compose (as root, with micromamba)

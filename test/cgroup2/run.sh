@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the tests of the guards, PID 1, sleep and the sidecar on cgroup v2: on this machine if they can create
+# Runs the tests of the guards, PID 1, sleep, hibernation and the sidecar on cgroup v2: on this machine if they can create
 # cgroups of that version here, and otherwise in the guest of test/guest. A skipped test is a failure.
 # Arguments are flags of go test, such as -run NAME.
 set -euo pipefail
@@ -9,7 +9,7 @@ cd "$(dirname "$0")/../.."
 controllers=/sys/fs/cgroup/cgroup.subtree_control
 if [ "$(id -u)" = 0 ] && [ -w $controllers ] && grep -qw memory $controllers && grep -qw pids $controllers; then
   echo 'Testing on this machine, which has cgroup v2.'
-  need python3:python3 unshare:util-linux mount:mount
+  need python3:python3 unshare:util-linux mount:mount cc:gcc
   where=()
 else
   echo 'Testing in a qemu guest: to test on this machine needs root and cgroup v2.'
@@ -38,6 +38,9 @@ failed=0
 run test/fwatchdog/{cgroup2,downloads,oom}_test.go | show 2 || failed=1
 run internal/resource/{cgroup,cpu}_test.go | show 2 || failed=1
 run bench/cgroup/cgroup_test.go | show 2 || failed=1
+run test/fwatchdog/hibernate*_test.go | show 2 || failed=1
+run internal/hibernate/*_test.go | show 2 || failed=1
+[ ${#where[@]} = 0 ] || run test/fwatchdog/guest_test.go | show 2 || failed=1
 wait $! || failed=1
 
 if [ $failed = 1 ]; then

@@ -10,6 +10,10 @@ directory=$(realpath --relative-to "$checkout" .)
 cd "$checkout"
 test/guest/image.sh
 arch=$(go env GOARCH)
+case $arch in
+amd64) cpu=x86_64 console=ttyS0 machine=(-smp 2) ;;
+arm64) cpu=aarch64 console=ttyAMA0 machine=(-smp 1 -machine virt -cpu cortex-a72) ;;
+esac
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -20,13 +24,14 @@ mkdir -p "$work/root/src"
 } | cpio --quiet -pdm "$work/root/src"
 cp test/guest/init "$work/root/init"
 cp "$program" "$work/root/program"
+"$cpu-linux-gnu-gcc" -O2 -pthread -o "$work/root/subject" testdata/hibernate/*.c
 
 arguments=()
 for argument; do
   [[ $argument = -test.testlogfile=* ]] || arguments+=("$argument") # a file of the host, for go test's cache
 done
 {
-  printf 'export PREBUILT=1 GOARCH=%q\n' "$arch"
+  printf 'export WEIR_GUEST=1 PREBUILT=1 HIBERNATE_SUBJECT=/subject GOARCH=%q\n' "$arch"
   for name in GOFLAGS SOAK WAIT_TIMEOUT ${GUEST_ENV:-}; do
     [ -z "${!name:-}" ] || printf 'export %s=%q\n' "$name" "${!name}"
   done
@@ -36,14 +41,10 @@ done
 chmod -R a+rX "$work/root"
 (cd "$work/root" && find . | cpio --quiet -o -H newc -R 0:0) | cat "bin/guest/$arch/root.cpio" - >"$work/initrd"
 
-case $arch in
-amd64) qemu=(qemu-system-x86_64) console=ttyS0 ;;
-arm64) qemu=(qemu-system-aarch64 -machine virt -cpu cortex-a72) console=ttyAMA0 ;;
-esac
 # These spare the emulator work. Without the TSC, each reading of the clock would go to an emulated device.
 faster='tsc=reliable mitigations=off init_on_alloc=0 nowatchdog cryptomgr.notests'
 # With -icount, the guest's clock counts instructions and skips idle time, so the speed of the host changes no result.
-timeout --foreground "${GUEST_TIMEOUT:-1h}" "${qemu[@]}" -accel tcg -icount shift=0,sleep=off -smp 2 -m 4096 \
+timeout --foreground "${GUEST_TIMEOUT:-1h}" "qemu-system-$cpu" "${machine[@]}" -accel tcg -icount shift=0,sleep=off -m 4096 \
   -nodefaults -nic none -display none -serial stdio -no-reboot -kernel "bin/guest/$arch/kernel" -initrd "$work/initrd" \
   -append "console=$console loglevel=1 panic=-1 $faster" </dev/null | tee "$work/console"
 code=$(sed -n 's/^guest: exit code \([0-9]*\)$/\1/p' "$work/console" | tail -n 1)

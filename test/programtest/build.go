@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -78,9 +79,9 @@ func Build(t testing.TB, pkg string, flags ...string) string {
 	return b.path
 }
 
-// Prebuild builds weir, fwatchdog and the programs in testdata, and returns their paths relative to
-// the root of the module. If the variable PREBUILT is set, Build uses these and needs no compiler.
-func Prebuild() (paths []string, err error) {
+// Prebuild builds weir, fwatchdog and the programs in testdata, if wanted matches their names, and returns
+// their paths relative to the root of the module. If the variable PREBUILT is set, Build uses these and needs no compiler.
+func Prebuild(wanted *regexp.Regexp) (paths []string, err error) {
 	all := []*binary{binaryFor(".", fwatchdogFlags), binaryFor(".", classicFlags), binaryFor("cmd/weir", nil)}
 	for _, pattern := range []string{"testdata/*/main.go", "testdata/*/*/main.go"} {
 		files, _ := fs.Glob(os.DirFS(root()), pattern)
@@ -89,6 +90,9 @@ func Prebuild() (paths []string, err error) {
 		}
 	}
 	for _, b := range all {
+		if !wanted.MatchString(filepath.Base(b.path)) {
+			continue
+		}
 		if err := b.build(); err != nil {
 			return nil, err
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"regexp"
 
 	"github.com/weir-run/weir/test/programtest"
 )
@@ -17,7 +18,7 @@ func main() {
 	if err := os.Setenv("GOARCH", os.Args[1]); err != nil {
 		log.Fatal(err)
 	}
-	paths, err := programtest.Prebuild()
+	paths, err := programtest.Prebuild(regexp.MustCompile(os.Getenv("GUEST_PROGRAMS")))
 	if err != nil {
 		log.Fatal(err)
 	}
