@@ -135,3 +135,13 @@ func TestWrongHibernationIsAnErrorAtOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestGenerateWarnsThatPodsNeedAnIdleTimeToHibernate(t *testing.T) {
+	t.Parallel()
+	p := newProgram(t)
+	p.Write("stack.yaml", "functions:\n  a: {image: a, environment: {handler_sleep: hibernate}}\n  b: {image: b, environment: {handler_sleep: hibernate, handler_idle_timeout: 1m}}\n")
+	code, _, warnings := runArguments(t, "generate", "-f", filepath.Join(p.Dir, "stack.yaml"))
+	if code != 0 || !strings.Contains(warnings, "a: in a pod, handler_sleep has no effect") || strings.Contains(warnings, "b: in a pod") {
+		t.Errorf("exit code %d: %s", code, warnings)
+	}
+}

@@ -78,7 +78,7 @@ func (a *Autoscaler) currentSummary(ref function.Ref, d Decision, s situation) s
 		switch now, h := fn.Replicas, fn.Hibernation; {
 		case now > 0 && now == h.Replicas:
 			return function.Hibernating(h.FreedBytes)
-		case h.StopReason != "" && !h.Keeps && (now == d.From || now == d.Replicas):
+		case h.StopReason != "" && (now == d.From || now == d.Replicas):
 			return d.summary(s) + "; stopped instead of hibernating, because " + h.StopReason
 		case now == d.From, now == d.Replicas:
 		case d.Replicas == 0:

@@ -25,6 +25,7 @@ import (
 
 	"github.com/weir-run/weir/internal/function"
 	"github.com/weir-run/weir/internal/manifest"
+	"github.com/weir-run/weir/internal/settings"
 	"github.com/weir-run/weir/internal/stack"
 	"github.com/weir-run/weir/internal/templates"
 )
@@ -94,6 +95,9 @@ func (o generateOptions) write(out, warnings io.Writer) error {
 	for _, f := range file.Functions {
 		for _, setting := range invalidSettings(f) {
 			fmt.Fprintln(warnings, "warning:", f.AtSetting(setting).Sprintf("%s; the default is used", setting))
+		}
+		if settings.Lookup(f.Environment, "handler_sleep").Value == "hibernate" && settings.Lookup(f.Environment, "handler_idle_timeout").Value == "" {
+			fmt.Fprintln(warnings, "warning:", f.AtVariable("handler_sleep").Sprintf("%s: in a pod, handler_sleep has no effect without handler_idle_timeout, and weir/zero removes the pod with its memory", f.Name))
 		}
 		errs = append(errs, o.writeFunction(out, f))
 	}

@@ -80,7 +80,7 @@ func (r *Registry) ScaleLater(e *fleet.Entry, replicas int) {
 
 // keepAwake has the same effect on the function's replicas as a request.
 func (d *Dispatcher) keepAwake(e *fleet.Entry, neededBy function.Ref, now time.Time) {
-	if fn := e.Function(); fn.Hibernation.Keeps {
+	if fn := e.Function(); fn.Hibernation.After > 0 && fn.Replicas > 0 {
 		_ = d.registry.cfg.Provider.Wake(d.registry.ctx, d.ref, fn.Spec.WakeReplicas()) // it is local, and does not wait
 	}
 	d.mu.Lock()

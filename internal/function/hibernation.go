@@ -18,7 +18,7 @@ type Hibernation struct {
 	Wakes           uint64  `json:"wakes"`
 	WakeSeconds     float64 `json:"wakeSeconds"`
 	LastWakeSeconds float64 `json:"lastWakeSeconds"`
-	// StopReason is why a handler was last stopped instead, unless one has hibernated since. It can follow "because".
+	// StopReason is why a handler was stopped instead, until the next one starts. It can follow "because".
 	StopReason string `json:"stopReason,omitempty"`
 }
 

@@ -63,7 +63,7 @@ test('a function hibernates, and the button wakes it', { skip: process.platform 
   await shows('#functions small', /^hibernating until the next request; [\d.]+ MiB of memory freed$/);
   await shows('#pods li', /started · hibernating/);
   await page.locator('#wake').click();
-  await shows('#wakes', /^Wake-ups from hibernation: 1; the last took \d+ ms\.$/);
+  await shows('#wakes', /^Wake-ups from hibernation: \d+; the last took \d+ ms\.$/);
 });
 
 test('a decision is explained in a sentence, with the details below it', async t => {

@@ -50,17 +50,17 @@ func (p *Provider) setSleep(r *replica, e contract.Event) {
 	h, news := &r.w.hibernation, true
 	switch e.Text = fmt.Sprintf("%.300s", e.Text); e.Kind {
 	case contract.EventServing:
-		r.sleep.kept, r.sleep.message, news = true, "", false
+		r.sleep.kept, r.sleep.message, h.StopReason, news = true, "", "", false
 		r.w.newVersion() // the autoscaler may have just decided to stop it
 	case contract.EventHibernated:
-		r.sleep, h.StopReason = sleepState{true, true, e.Bytes, function.Hibernating(e.Bytes)}, ""
+		r.sleep, r.w.toldStop = sleepState{true, true, e.Bytes, function.Hibernating(e.Bytes)}, ""
 	case contract.EventResumed:
 		took := time.Duration(e.Millis) * time.Millisecond
 		r.sleep = sleepState{kept: true, message: fmt.Sprintf("woke from hibernation in %s, for %s", took, e.Text)}
 		h.Wakes, h.WakeSeconds, h.LastWakeSeconds = h.Wakes+1, h.WakeSeconds+took.Seconds(), took.Seconds()
 	case contract.EventStopping:
 		r.sleep = sleepState{message: "stopped instead of hibernating, because " + e.Text}
-		news, h.StopReason = h.StopReason != e.Text, e.Text
+		news, r.w.toldStop, h.StopReason = r.w.toldStop != e.Text, e.Text, e.Text
 	}
 	r.w.publish()
 	if news {
@@ -83,10 +83,10 @@ func (w *workload) describeHibernation() function.Hibernation {
 	return h
 }
 
-// wakeHandlers ends the hibernation of all replicas, and begins their idle time anew.
+// wakeHandlers wakes the handlers that may hibernate, and begins their idle time anew.
 func (w *workload) wakeHandlers() {
 	for _, r := range w.active {
-		if r.sleep.kept {
+		if r.def.hibernateAfter > 0 && r.ports != nil {
 			select {
 			case r.wake <- struct{}{}:
 			default:

@@ -37,8 +37,9 @@ type workload struct {
 	failedStart string
 	// holdFrom is function.Function.HoldFrom.
 	holdFrom time.Time
-	// hibernation has what outlasts the replicas.
+	// hibernation has what outlasts the replicas, and toldStop its StopReason until the next hibernation.
 	hibernation function.Hibernation
+	toldStop    string
 }
 
 // resize sets the number of replicas.
