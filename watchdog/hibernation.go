@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/diskfile"
 	"github.com/weir-run/weir/internal/handler"
 	"github.com/weir-run/weir/internal/hibernate"
 	"github.com/weir-run/weir/internal/parent"
@@ -41,16 +42,16 @@ func (h *hibernation) prepare(w *Watchdog) (dir string, err error) {
 		return "", nil
 	}
 	if h.dir = c.HibernateDir; h.dir != "" {
-		if err := hibernate.CheckDir(h.dir); err != nil {
+		if err := diskfile.Check(h.dir); err != nil {
 			return "", settings.NewError("hibernate_dir", h.dir, fmt.Sprintf("a writable directory on a disk, but %v", err))
 		}
 	} else {
 		usual := []string{cmp.Or(settings.Environ(c.Environ)["TMPDIR"], "/var/tmp"), "/var/tmp", "/tmp"}
-		if i := slices.IndexFunc(usual, func(dir string) bool { return hibernate.CheckDir(dir) == nil }); i >= 0 {
+		if i := slices.IndexFunc(usual, func(dir string) bool { return diskfile.Check(dir) == nil }); i >= 0 {
 			h.dir = usual[i]
 		} else {
 			h.dir = usual[0]
-			w.log.printf("warning: the handler will be stopped, not hibernated, because %v. Set hibernate_dir to a writable directory on a disk", hibernate.CheckDir(h.dir))
+			w.log.printf("warning: the handler will be stopped, not hibernated, because %v. Set hibernate_dir to a writable directory on a disk", diskfile.Check(h.dir))
 		}
 	}
 	h.w, h.freed = w, prometheus.NewGauge(prometheus.GaugeOpts{Name: contract.MetricHibernated, Help: help(contract.MetricHibernated)})
@@ -106,7 +107,7 @@ func (h *hibernation) onChange(c handler.Change) (done bool) {
 		text := fmt.Sprintf("it has hibernated for %s (hibernate_timeout)", w.cfg.HibernateTimeout)
 		parent.Tell(contract.Event{Kind: contract.EventStopping, Text: text})
 		w.log.printf("stopping the handler, because %s", text)
-	case errors.Is(c.Cause, hibernate.ErrKilled):
+	case errors.Is(c.Cause, hibernate.ErrKilled), c.Cause == handler.ErrEndedAtWake:
 		h.freed.Set(0)
 		h.results.WithLabelValues("lost").Inc()
 		parent.Tell(contract.Event{Kind: contract.EventStopping, Text: c.Cause.Error()})

@@ -27,21 +27,21 @@ func WatchKnocks(processes []proctable.Process) *Knocks {
 		internal := func(c observe.Connection) bool {
 			return c.Local == conn.Peer && c.Peer == conn.Local && handler.Has(c.Inode)
 		}
-		if conn.Established && handler.Has(conn.Inode) && slices.Contains(ports, conn.Local.Port()) && !slices.ContainsFunc(all, internal) {
+		if (conn.Established || conn.Awaited) && handler.Has(conn.Inode) && slices.Contains(ports, conn.Local.Port()) && !slices.ContainsFunc(all, internal) {
 			k.sockets[conn.Inode], k.accepted = true, true
 		}
 	}
 	return k
 }
 
-// Port returns a port at which a client may wait, or 0. One that has sent anything may wait for the rest of a response.
+// Port returns a port at which a client may wait, or 0.
 func (k *Knocks) Port() (uint16, error) {
 	if len(k.sockets) == 0 {
 		return 0, nil
 	}
 	all, err := k.kernel.Read(k.accepted)
 	for _, conn := range all {
-		if (conn.Backlog || conn.Established && conn.HasData) && k.sockets[conn.Inode] {
+		if conn.Awaited && k.sockets[conn.Inode] {
 			return conn.Local.Port(), nil
 		}
 	}

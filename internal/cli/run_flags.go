@@ -13,8 +13,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/weir-run/weir/internal/diskfile"
 	"github.com/weir-run/weir/internal/function"
-	"github.com/weir-run/weir/internal/hibernate"
 	"github.com/weir-run/weir/internal/process"
 	"github.com/weir-run/weir/internal/provider/local"
 	"github.com/weir-run/weir/internal/stack"
@@ -93,7 +93,7 @@ func (f *runFlags) function(args []string, dir string) (_ *stack.Function, start
 	if fn.Environment["handler_sleep"] == "hibernate" {
 		check(mode == "http", "mode", mode, "http with --sleep hibernate: in other modes, no process runs between requests")
 		if dir := fn.Environment["hibernate_dir"]; dir != "" {
-			problem := hibernate.CheckDir(dir)
+			problem := diskfile.Check(dir)
 			check(problem == nil, "env", "hibernate_dir="+dir, fmt.Sprint("a writable directory on a disk, but ", problem))
 		}
 	}

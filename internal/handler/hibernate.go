@@ -30,6 +30,12 @@ func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
 	defer context.AfterFunc(ctx, cancel)()
 	err := s.hibernateUntil(wanted)
 	switch {
+	case err == nil && s.current().wanted.Err() != nil:
+		if s.cfg.Proxy.Check(ctx) == nil || ctx.Err() != nil {
+			s.trial.Store(newAttempt())
+			return true
+		}
+		err = ErrEndedAtWake // the request goes to a new one
 	case errors.Is(err, hibernate.ErrKilled), err == ErrHibernatedLong && wanted.Err() == nil:
 	case err == nil, wanted.Err() != nil:
 		return true

@@ -35,6 +35,8 @@ var (
 	ErrIdle = errors.New("idle")
 	// ErrHibernatedLong means that it has hibernated for Config.HibernateTimeout.
 	ErrHibernatedLong = errors.New("hibernated for long")
+	// ErrEndedAtWake means that a hibernated handler has not survived what it found at its wake-up, such as a closed connection.
+	ErrEndedAtWake = errors.New("the handler has ended right after its hibernation")
 	// ErrWakeFailed is also the error of the requests that have waited for the start.
 	ErrWakeFailed = errors.New("the handler failed to start again")
 )
@@ -55,7 +57,7 @@ type Change struct {
 	From, To State
 	Took     time.Duration // the time in From
 	// Cause is ErrIdle or wraps ErrWakeFailed for Stopping and Asleep, and is the reason for Exited. From Hibernated,
-	// it may also be ErrHibernatedLong, or wrap hibernate.ErrKilled. It is nil after Supervisor.Stop.
+	// it may also be ErrHibernatedLong or ErrEndedAtWake, or wrap hibernate.ErrKilled. It is nil after Supervisor.Stop.
 	Cause error
 	Pause time.Duration // the least time until the next start
 }

@@ -18,9 +18,9 @@ import (
 const (
 	// attempts is how often processes are held again if they were caught at a bad moment.
 	attempts = 10
-	// After a pause, processes get 1/catchUpShare of it to catch up, and at most maxCatchUp.
-	catchUpShare = 10
-	maxCatchUp   = time.Second
+	// After a pause, processes get up to 1/catchUpShare of it to catch up, within these limits.
+	catchUpShare           = 10
+	minCatchUp, maxCatchUp = 50 * time.Millisecond, time.Second
 )
 
 var errChanged = errors.New("does not come to rest")
@@ -69,7 +69,7 @@ func (im *Image) NeedsWake() bool {
 	const stopSignals = 1<<(unix.SIGTERM-1) | 1<<(unix.SIGINT-1) | 1<<(unix.SIGQUIT-1)
 	return slices.ContainsFunc(im.processes, func(p *process) bool {
 		s := proctable.ReadStatus(p.pid)
-		return s.Exited() || s.Signals("ShdPnd")&^p.leftPending&stopSignals != 0
+		return s.Exited() || s.Signals("ShdPnd")&stopSignals != 0
 	})
 }
 
@@ -91,7 +91,7 @@ func (im *Image) trace(ctx context.Context, dir string, list func() []int, resul
 		im.tracer.kill()
 	}
 	result <- err
-	im.store.close() // takes long for a large file
+	im.store.file.Remove()
 	if tid, ok := errors.AsType[stuckError](err); ok && awaitHeld(int(tid), time.Time{}) == nil {
 		_ = unix.PtraceDetach(int(tid)) // only a thread that has stopped can be released
 	}
@@ -130,19 +130,16 @@ func (im *Image) resume() error {
 		}
 		pause = time.Since(im.since)
 	}
-	deadline := time.Now().Add(min(pause/catchUpShare, maxCatchUp))
+	deadline := time.Now().Add(min(max(pause/catchUpShare, minCatchUp), maxCatchUp))
 	for _, p := range im.processes {
 		p.shortenTimeouts(pause)
 		if err := p.reenter(); err != nil {
 			return err
 		}
-		threads := im.tracer.release(p.pid)
-		poll(deadline, func() bool {
-			return !slices.ContainsFunc(threads, func(tid int) bool { return proctable.ReadStatus(tid).Busy() })
-		})
+		im.tracer.release(p.pid, deadline)
 	}
 	for _, pid := range im.tracer.pids() {
-		im.tracer.release(pid)
+		im.tracer.release(pid, deadline)
 	}
 	return nil
 }

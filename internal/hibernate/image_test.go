@@ -21,6 +21,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/weir-run/weir/internal/diskfile"
 	runner "github.com/weir-run/weir/internal/process"
 	"github.com/weir-run/weir/internal/proctable"
 	"github.com/weir-run/weir/test/programtest"
@@ -107,7 +108,7 @@ func (all subjects) wantKilled(t *testing.T) {
 
 func diskDir(t *testing.T) string {
 	for _, dir := range []string{t.TempDir(), "/var/tmp"} {
-		if CheckDir(dir) == nil {
+		if diskfile.Check(dir) == nil {
 			return dir
 		}
 	}
@@ -249,7 +250,7 @@ func TestHibernateChecksTheFile(t *testing.T) {
 				t.Fatal(err)
 			}
 			unix.FcntlInt(im.store.file.Fd(), unix.F_SETFL, 0) // without O_DIRECT, any byte can be written
-			damage(im.store.file, im.Bytes)
+			damage(im.store.file.File, im.Bytes)
 			if err := im.Wake(); !errors.Is(err, ErrKilled) {
 				t.Fatalf("Wake returned %v, want ErrKilled", err)
 			}

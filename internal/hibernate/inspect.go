@@ -23,7 +23,6 @@ type pages = proctable.Range
 // process is a held process. This file decides whether it is safe to hibernate, and which of its pages are freed.
 type process struct {
 	pid, parent int
-	leftPending uint64 // signals that it has blocked, and not taken
 	mappings    []proctable.Mapping
 	worker      worker
 	timeouts    []uint64 // see shortenTimeouts
@@ -65,7 +64,6 @@ func describe(pid int, err error) error {
 func (p *process) inspect(threads []int) (err error) {
 	s := proctable.ReadStatus(p.pid)
 	p.parent, _ = strconv.Atoi(s["PPid"])
-	p.leftPending = s.Signals("ShdPnd") & s.Signals("SigBlk")
 	if p.mappings, err = proctable.Mappings(p.pid); err != nil {
 		return fmt.Errorf("hides its mappings: %w", err)
 	}
@@ -141,6 +139,18 @@ func checkMapping(m proctable.Mapping) error {
 		return fmt.Errorf("maps the memory of a device or the kernel: %q", m.Name)
 	}
 	return nil
+}
+
+// hasRing reports whether one of the pages begins like the rings of an io_uring with at least four entries. A program
+// can have those in its own memory and without a descriptor, and then nothing in /proc shows them.
+func hasRing(data []byte) bool {
+	for page := range slices.Chunk(data, os.Getpagesize()) {
+		masks, sizes := binary.NativeEndian.Uint64(page[16:]), binary.NativeEndian.Uint64(page[24:]) // of both queues
+		if first := uint32(sizes); sizes == masks+1<<32+1 && masks&sizes == 0 && first >= 4 && first <= uint32(sizes>>32) && sizes>>32 <= 1<<16 {
+			return true
+		}
+	}
+	return false
 }
 
 // selectPages sets p.saved and p.freed. It takes the pages that p has written and shares with nobody, except those in kept.

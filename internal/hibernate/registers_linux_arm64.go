@@ -35,3 +35,6 @@ func (r *registers) selectTimeout(rewound bool) uint64 {
 	}
 	return map[uint64]uint64{unix.SYS_PSELECT6: r.Regs[4], unix.SYS_PPOLL: r.Regs[2]}[r.Regs[8]]
 }
+
+// hideInterruption cannot repeat a call that returns EINTR, because that has replaced its first argument.
+func hideInterruption(int) {}

@@ -39,7 +39,7 @@ func (t tracer) holdAll(ctx context.Context, list func() []int) (err error) {
 		complete := true
 		for _, pid := range slices.DeleteFunc(list(), sharesOwnMemory) {
 			complete = complete && strconv.Itoa(len(t.threads(pid))) == proctable.ReadStatus(pid)["Threads"]
-			for _, tid := range proctable.Threads(pid) {
+			for _, tid := range slices.Backward(proctable.Threads(pid)) { // the main one takes signals until the end
 				if err = t.hold(pid, tid); err != nil {
 					err = describe(pid, err)
 					return true
@@ -74,6 +74,7 @@ func (t tracer) hold(pid, tid int) error {
 	err := cmp.Or(unix.PtraceInterrupt(tid), awaitHeld(tid, time.Now().Add(holdTime)))
 	if err == nil {
 		t[tid] = pid
+		hideInterruption(tid)
 	} else if err == unix.ESRCH {
 		return nil
 	}
@@ -103,14 +104,22 @@ func (t tracer) threads(pid int) []int {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(t)), func(tid int) bool { return t[tid] != pid })
 }
 
-// release lets the held threads of a process continue, and returns them.
-func (t tracer) release(pid int) []int {
+// release lets the threads of a process continue, and waits until they rest. The main thread takes the signals that
+// have arrived, as it would have: Python, for one, does not notice them in another.
+func (t tracer) release(pid int, deadline time.Time) {
+	_ = unix.PtraceDetach(pid) // fails if it has been killed
+	poll(time.Now().Add(maxCatchUp), func() bool {
+		s := proctable.ReadStatus(pid)
+		return !s.Busy() || s.Signals("ShdPnd")&^s.Signals("SigBlk") == 0
+	})
 	tids := t.threads(pid)
 	for _, tid := range tids {
-		_ = unix.PtraceDetach(tid) // fails if it has been killed
+		_ = unix.PtraceDetach(tid)
 		delete(t, tid)
 	}
-	return tids
+	poll(deadline, func() bool {
+		return !slices.ContainsFunc(tids, func(tid int) bool { return proctable.ReadStatus(tid).Busy() })
+	})
 }
 
 // kill ends the processes. Their threads stay traced, and so cannot run before they die.

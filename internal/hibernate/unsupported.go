@@ -15,9 +15,6 @@ func Start(context.Context, string, func() []int) (*Image, error) {
 	return nil, errors.New("that needs Linux on amd64 or arm64")
 }
 
-// CheckDir accepts every directory, because none is used.
-func CheckDir(string) error { return nil }
-
 // Wake does nothing.
 func (*Image) Wake() error { return nil }
 

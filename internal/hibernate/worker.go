@@ -4,6 +4,7 @@ package hibernate
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -127,15 +128,11 @@ func (p *process) discard() (refusal error) {
 func (w *worker) call(number, a, b, c uint64) (result int64, err error) {
 	w.used = true
 	r := w.registers.forCall(w.instruction, number, a, b, c)
-	if err := r.transfer(unix.PTRACE_SETREGSET, w.tid); err != nil {
-		return 0, err
+	err = r.transfer(unix.PTRACE_SETREGSET, w.tid)
+	for i := 0; i < 2 && err == nil; i++ { // its entry and its exit
+		err = w.runToCall()
 	}
-	for range 2 {
-		if err := w.runToCall(); err != nil {
-			return 0, err
-		}
-	}
-	err = r.transfer(unix.PTRACE_GETREGSET, w.tid)
+	err = cmp.Or(err, r.transfer(unix.PTRACE_GETREGSET, w.tid))
 	return r.result(), err
 }
 

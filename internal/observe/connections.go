@@ -27,12 +27,17 @@ type Connection struct {
 	Established bool
 	HasData     bool          // the peer has sent some
 	SinceData   time.Duration // since it last has
-	Backlog     bool          // it is a listener at which connections wait
+	// Awaited means that a client may wait: for a listener to accept it, or for a response or its rest.
+	Awaited bool
 }
 
 func connectionOf(s *socket) Connection {
+	awaited := s.dataIn > 0 && (s.state == stateEstablished || s.state == stateCloseWait && (s.unread > 1 || s.dataOut == 0 || s.sinceIn < s.sinceOut))
+	if s.state == stateListen {
+		awaited = s.unread > 0
+	}
 	return Connection{s.cookie, s.local, s.peer, strconv.FormatUint(uint64(s.inode), 10), s.state == stateEstablished, s.dataIn > 0, s.sinceIn,
-		s.state == stateListen && s.unread > 0}
+		awaited}
 }
 
 // Lister lists sockets many times a second. Its zero value is ready.

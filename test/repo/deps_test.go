@@ -48,6 +48,7 @@ var layers = map[string]struct {
 	"internal/proxy":                     {1, nil},
 	"limiter/guard":                      {1, nil},
 	"internal/activity":                  {1, nil},
+	"internal/diskfile":                  {-1, nil},
 	"internal/hibernate":                 {0, nil},
 	"internal/handler":                   {2, nil},
 	"internal/parent":                    {0, nil},

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/diskfile"
 	"github.com/weir-run/weir/internal/function"
-	"github.com/weir-run/weir/internal/hibernate"
 	"github.com/weir-run/weir/internal/settings"
 	"github.com/weir-run/weir/internal/stack"
 	"github.com/weir-run/weir/watchdog"
@@ -37,7 +37,7 @@ func (r *definitions) hibernation(d *definition, e *stack.Function, cfg *watchdo
 		if !filepath.IsAbs(dir) {
 			dir = filepath.Join(d.directory, dir)
 		}
-		if err := hibernate.CheckDir(dir); err != nil {
+		if err := diskfile.Check(dir); err != nil {
 			r.addError(e.AtVariable("hibernate_dir"), "%s: hibernate_dir=%.100q: expected a writable directory on a disk, but %v", e.Name, cfg.HibernateDir, err)
 		}
 	}
