@@ -47,7 +47,7 @@ var buildSubject = sync.OnceValues(func() (string, error) {
 	path := programtest.File("bin/test/subject")
 	built := fmt.Sprint(path, os.Getpid()) // another test process may be running the old one
 	_ = os.MkdirAll(filepath.Dir(path), 0o755)
-	if out, err := exec.Command("cc", append([]string{"-O2", "-pthread", "-o", built}, sources...)...).CombinedOutput(); err != nil {
+	if out, err := exec.Command("cc", append([]string{"-O2", "-pthread", "-Wl,-z,now", "-o", built}, sources...)...).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("cc: %w\n%s", err, out)
 	}
 	return path, os.Rename(built, path)
@@ -126,4 +126,34 @@ func (w subject) waitHibernated() {
 		}
 		return false
 	})
+}
+
+// count sends a request to "subject counter", and returns its process ID.
+func (w subject) count(want int) (pid int) {
+	w.t.Helper()
+	r, got := w.do("GET", "/", ""), 0
+	if fmt.Sscan(r.body, &pid, &got); r.StatusCode != 200 || got != want {
+		w.t.Fatalf("response %d %q, want the count %d", r.StatusCode, r.body, want)
+	}
+	return pid
+}
+
+// saved returns what "subject counter" has saved at its stops.
+func (w subject) saved() string {
+	text, _ := os.ReadFile(filepath.Join(w.Dir, "saved"))
+	return strings.Join(strings.Fields(string(text)), " ")
+}
+
+func (w subject) wantSaved(want string) {
+	w.t.Helper()
+	if got := w.saved(); got != want {
+		w.t.Errorf("the handler has saved %q, want %q", got, want)
+	}
+}
+
+func sendSignal(t testing.TB, pid int, signal syscall.Signal) {
+	t.Helper()
+	if err := unix.Kill(pid, signal); err != nil {
+		t.Fatalf("%v to process %d: %v", signal, pid, err)
+	}
 }

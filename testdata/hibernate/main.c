@@ -1,7 +1,9 @@
 #include "subject.h"
 
 #include <arpa/inet.h>
+#include <linux/filter.h>
 #include <stdarg.h>
+#include <sys/prctl.h>
 #include <sys/socket.h>
 
 void fail(const char *format, ...) {
@@ -16,6 +18,22 @@ void fail(const char *format, ...) {
 void start_thread(void *(*run)(void *), void *argument) {
 	pthread_t thread;
 	must(pthread_create(&thread, NULL, run, argument) == 0);
+}
+
+void *exec_forever(void *unused) {
+	must(execl("/proc/self/exe", "subject", "exec", NULL) == 0);
+	return unused;
+}
+
+void forbid(int call, unsigned action) {
+	struct sock_filter filter[] = {
+		BPF_STMT(BPF_LD | BPF_W | BPF_ABS, 0),
+		BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, call, 0, 1),
+		BPF_STMT(BPF_RET | BPF_K, action),
+		BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW),
+	};
+	must(prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0);
+	must(prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &(struct sock_fprog){4, filter}) == 0);
 }
 
 int listen_at(const char *address) {
@@ -58,6 +76,21 @@ int main(int count, char **arguments) {
 	must(count > 1);
 	if (strcmp(arguments[1], "memory") == 0) {
 		memory_main();
+	}
+	if (strcmp(arguments[1], "waiters") == 0) {
+		waiters_main();
+	}
+	if (strcmp(arguments[1], "counter") == 0) {
+		counter_main(arguments + 2);
+		return 0;
+	}
+	if (strcmp(arguments[1], "exec") == 0) {
+		start_thread(exec_forever, NULL);
+		pause();
+	}
+	if (strcmp(arguments[1], "forbid") == 0) { // NUMBER PROGRAM
+		forbid(atoi(arguments[2]), SECCOMP_RET_ERRNO | EPERM);
+		must(execv(arguments[3], arguments + 3) == 0);
 	}
 	return strcmp(arguments[1], "exit") != 0;
 }

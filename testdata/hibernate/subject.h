@@ -4,6 +4,7 @@
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/seccomp.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdatomic.h>
@@ -19,6 +20,8 @@
 #define must(ok) ((ok) ? (void)0 : fail("%s:%d: %s: %m", __FILE__, __LINE__, #ok))
 _Noreturn void fail(const char *format, ...) __attribute__((format(printf, 1, 2)));
 
+// exec_forever replaces the process again and again, each time from its second thread.
+void *exec_forever(void *unused);
 void start_thread(void *(*run)(void *), void *argument);
 // listen_at takes an IPv4 or IPv6 address, a colon and a port.
 int listen_at(const char *address);
@@ -26,3 +29,7 @@ int listen_at(const char *address);
 _Noreturn void serve(int listener, void (*respond)(const char *path, FILE *body));
 
 _Noreturn void memory_main(void);
+_Noreturn void waiters_main(void);
+void counter_main(char **traits);
+// forbid makes a system call fail or kill, as a SECCOMP_RET_ value says, in this process and those that it starts.
+void forbid(int call, unsigned action);
