@@ -21,7 +21,7 @@ import (
 )
 
 // holdTime is how long a thread may take to stop. One that waits for a disk cannot.
-const holdTime = 2 * time.Second
+const holdTime = 5 * time.Second
 
 // tracer has the process of each held thread. Only the thread that has traced them may use it.
 type tracer map[int]int
@@ -34,26 +34,27 @@ func (stuckError) Error() string {
 }
 
 // holdAll returns when all threads of all processes are held, so that none can start another.
-func (t tracer) holdAll(ctx context.Context, list func() []int) (err error) {
-	if !poll(time.Now().Add(holdTime), func() bool {
-		complete := true
+func (t tracer) holdAll(ctx context.Context, list func() []int) error {
+	const maxPasses = 80
+	for pass, complete := 0, false; !complete && ctx.Err() == nil; pass++ {
+		if pass == maxPasses {
+			return errors.New("it keeps starting threads, or a process of it has lost its main thread")
+		}
+		time.Sleep(time.Duration(pass/2) * time.Millisecond) // a thread that has exited counts until it is reaped
+		complete = true
 		for _, pid := range slices.DeleteFunc(list(), sharesOwnMemory) {
 			complete = complete && strconv.Itoa(len(t.threads(pid))) == proctable.ReadStatus(pid)["Threads"]
 			for _, tid := range slices.Backward(proctable.Threads(pid)) { // the main one takes signals until the end
-				if err = t.hold(pid, tid); err != nil {
-					err = describe(pid, err)
-					return true
+				if err := t.hold(pid, tid); err != nil {
+					return describe(pid, err)
 				}
 			}
 		}
-		return complete || ctx.Err() != nil
-	}) {
-		return errors.New("it keeps starting threads, or a process of it has lost its main thread")
 	}
-	if err = cmp.Or(err, ctx.Err()); err == nil && (len(t) == 0 || t.check() != nil) {
+	if ctx.Err() == nil && (len(t) == 0 || t.check() != nil) {
 		return fmt.Errorf("it %w", errChanged)
 	}
-	return err
+	return ctx.Err()
 }
 
 // hold stops a thread, unless it is held or exits first.
