@@ -64,19 +64,22 @@ func (w *Watchdog) onEvent(event handler.Event) {
 			w.log.printf("the handler stays awake %s", e.Reason)
 		}
 	case handler.Busy:
-		w.onBusy(e)
+		w.busy.report(w, e)
 	}
 }
 
-func (w *Watchdog) onBusy(b handler.Busy) {
+// busyLog remembers the last period of work that was logged.
+type busyLog struct{ last string }
+
+func (l *busyLog) report(w *Watchdog, b handler.Busy) {
 	parent.Tell(contract.Event{Kind: contract.EventBusy, Text: b.Text})
 	if w.cfg.HandlerIdleTimeout <= 0 {
 		return
 	}
 	w.metrics.setBusy(b.Kind)
 	// Work that comes and goes is logged once. weir reports it for its own idle time.
-	if period := b.Kind + b.Since.String(); b.Overdue && period != w.loggedBusy && w.cfg.parentIdleTime != w.cfg.HandlerIdleTimeout {
-		w.loggedBusy = period
+	if period := b.Kind + b.Since.String(); b.Overdue && period != l.last && w.cfg.parentIdleTime != w.cfg.HandlerIdleTimeout {
+		l.last = period
 		advice := "; to stop it regardless, set awake_while_busy=false"
 		if b.Kind == activity.Request {
 			advice = ""

@@ -75,15 +75,15 @@ func askPort(environ []string) string {
 }
 
 // answerCheck adds headerCheck to the response of /_/health if r asks for it.
-func (w *Watchdog) answerCheck(rw http.ResponseWriter, r *http.Request) {
+func (l *lockFile) answerCheck(rw http.ResponseWriter, r *http.Request) {
 	if r.Header[headerCheck] != nil {
-		rw.Header().Set(headerCheck, cmp.Or(w.lock.failure(), checkPassed))
+		rw.Header().Set(headerCheck, cmp.Or(l.failure(), checkPassed))
 	}
 }
 
 // awaitFirstReady requests ready_path until it has succeeded or ctx is done, because nobody else may.
-func (w *Watchdog) awaitFirstReady(ctx context.Context) {
-	for w.cfg.ReadyPath != "" && wait.For(ctx, readinessPollInterval) == nil && !w.lock.ready.Load() {
+func (l *lockFile) awaitFirstReady(ctx context.Context, w *Watchdog) {
+	for w.cfg.ReadyPath != "" && wait.For(ctx, readinessPollInterval) == nil && !l.ready.Load() {
 		if w.health.State() == health.Serving && w.programProblem.Load() == nil {
 			w.unlessAsleep(ctx, w.readyPath.status)
 		}
