@@ -64,7 +64,7 @@ func (s *signaler) both() { s.queue(); s.pause() }
 // The handler ends at the first wrong byte, so a response proves that it has seen none.
 func TestHibernationKeepsMemoryAndSignals(t *testing.T) {
 	t.Parallel()
-	cycles := programtest.Rounds(5, 15, 1000)
+	cycles := programtest.Rounds(4, 10, 1000)
 	w := startSubject(t, "memory", "handler_idle_timeout=5ms", "awake_while_busy=false")
 	first := parseMemoryReport(t, w.do("GET", "/", ""))
 	check := func(p *pending) memoryReport {

@@ -19,18 +19,18 @@ import (
 // wantOrdinaryStops checks that the handler gets SIGTERM with its memory intact at each sleep, and that the log has the reason once.
 func (w subject) wantOrdinaryStops(reason string) {
 	w.t.Helper()
-	stopped := func() bool {
-		if w.metric(hibernationsOK) > 0 {
-			w.t.Fatal("the handler hibernates")
+	for i, want := range []string{"0", "0 1", "0 1 1"} {
+		if i > 0 {
+			w.count(1)
 		}
-		return w.metric(sleepsTotal) == w.metric(wakesOK)+1
+		eventually(w.t, "the handler saves "+want, func() bool {
+			if strings.Contains(w.Log.String(), "and has freed") {
+				w.t.Fatal("the handler hibernates")
+			}
+			return w.saved() == want
+		})
 	}
-	eventually(w.t, "the handler is stopped", stopped)
-	for range 2 {
-		w.count(1)
-		eventually(w.t, "the handler is stopped", stopped)
-	}
-	w.wantSaved("0 1 1")
+	w.wantMetric(hibernationsOK, 0)
 	w.wantMetric(hibernationsRefused, 3)
 	w.wantMetric(hibernationsLost, 0)
 	if all, right := w.logLines("cannot hibernate"), w.logLines("cannot hibernate", reason); all != 1 || right != 1 {
