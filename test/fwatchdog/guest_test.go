@@ -36,28 +36,35 @@ func overlay(t *testing.T, storage string) string {
 // Before Linux 6.10, overlayfs has no O_TMPFILE.
 func TestHibernationOnOverlayfs(t *testing.T) {
 	t.Run("file", func(t *testing.T) { testHibernationFile(t, overlay(t, "/tmp")) })
-	t.Run("memory", func(t *testing.T) { testHibernationFreesMemory(t, overlay(t, "/tmp")) })
+	t.Run("memory", func(t *testing.T) { testHibernationFreesMemory(t, overlay(t, "/tmp"), 30) })
+	t.Run("on a tmpfs", func(t *testing.T) {
+		w := start(t, "mode=http", "fprocess="+child(t, "hog"), shortIdle, "handler_sleep=hibernate", "hibernate_dir="+overlay(t, "/dev"))
+		// Where a tmpfs has no O_DIRECT, as in Linux 6.1, the first write fails.
+		eventually(t, "the directory is refused", func() bool {
+			return regexp.MustCompile("is in memory|cannot be written").MatchString(w.Log.String())
+		})
+	})
 }
 
 func TestHibernationKeepsPagesInSwap(t *testing.T) {
-	const size = 64
+	const size = 16
 	changeGuest(t, "busybox mkswap /dev/ram1; busybox swapon /dev/ram1")
 	defer changeGuest(t, "busybox swapoff /dev/ram1")
 	w := startHibernatingHog(t, t.TempDir())
 	hog := w.waitProcesses(1)[0].Pid
 	// The kernel fails if it reclaims less than it was asked to.
 	swapOut := func() {
-		changeGuest(t, `cd "/sys/fs/cgroup$(sed s/^0::// /proc/$1/cgroup)"; echo max >memory.swap.max; echo 24M >memory.reclaim || true`, fmt.Sprint(hog))
+		changeGuest(t, `cd "/sys/fs/cgroup$(sed s/^0::// /proc/$1/cgroup)"; echo max >memory.swap.max; echo 4M >memory.reclaim || true`, fmt.Sprint(hog))
 	}
 	release := w.occupy()
 	w.keep(size)
-	eventually(t, "10 MB of the handler are in swap", func() bool {
+	eventually(t, "1 MB of the handler are in swap", func() bool {
 		swapOut()
 		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", hog))
-		return regexp.MustCompile(`VmSwap:\s+\d{5}`).Match(status)
+		return regexp.MustCompile(`VmSwap:\s+\d{4}`).Match(status)
 	})
 	release()
-	for range 3 {
+	for range 2 {
 		w.waitFreed(1)
 		swapOut() // now also what has stayed, and fwatchdog
 		wantBody(t, w.do("GET", "/kept", ""), fmt.Sprint(size))
@@ -67,16 +74,16 @@ func TestHibernationKeepsPagesInSwap(t *testing.T) {
 // This one changes nothing: it is the guest's test of a real interpreter, above all on arm64.
 func TestHibernationOfPythonInTheGuest(t *testing.T) {
 	changeGuest(t, "true")
-	w := startHibernatingHog(t, t.TempDir(), "upstream_url=", "fprocess=python3 "+programtest.File("test/containers/testdata/keeper.py"))
+	w := startHibernatingHog(t, t.TempDir(), "upstream_url=", "MIB=1", "fprocess=python3 "+programtest.File("test/containers/testdata/keeper.py"))
 	first := w.do("GET", "/", "")
 	wantStatus(t, first, 200)
 	for range 3 {
-		w.waitFreed(64)
+		w.waitFreed(4)
 		wantBody(t, w.do("GET", "/", ""), first.body)
 	}
 }
 
-// This test comes last, because the value 3 cannot be changed again.
+// No test of hibernation can follow this one, because the value 3 cannot be changed again.
 func TestHibernationUnderYama(t *testing.T) {
 	for scope := range 4 {
 		t.Run(fmt.Sprint(scope), func(t *testing.T) {

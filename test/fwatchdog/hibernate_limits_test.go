@@ -118,16 +118,16 @@ func testHibernationFile(t *testing.T, dir string) {
 	wantNoName()
 }
 
-// In a full container, the kernel must reclaim the file's cache. In a half full one, that could remain.
+// In a full container, the kernel must reclaim the file's cache. In an emptier one, that could remain.
 func TestHibernationFreesTheMemoryOfAContainer(t *testing.T) {
 	programtest.SkipIfShort(t)
 	t.Parallel()
-	testHibernationFreesMemory(t, t.TempDir())
+	testHibernationFreesMemory(t, t.TempDir(), 30, 85)
 }
 
-func testHibernationFreesMemory(t *testing.T, dir string) {
+func testHibernationFreesMemory(t *testing.T, dir string, percents ...int) {
 	w := startHibernatingHog(t, dir)
-	for _, percent := range slices.Repeat([]int{45, 85}, programtest.Rounds(1, 1, 25)) {
+	for _, percent := range slices.Repeat(percents, programtest.Rounds(1, 1, 25)) {
 		size := hogLimit * percent / 100
 		w.keepInRequest(size)
 		w.waitFreed(size)

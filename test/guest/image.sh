@@ -6,9 +6,9 @@ cd "$(dirname "$0")/../.."
 . test/packages.sh
 
 # What tests run in the guest. busybox sets it up.
-packages=(bash busybox-static coreutils dash grep mount python3 sed util-linux)
-# The RAM disk, its file system, what fwatchdog observe needs, and a container's file system. A kernel may have some of them built in.
-modules='brd|ext4|jbd2|mbcache|crc16|crc32c_generic|inet_diag|tcp_diag|overlay'
+packages=(bash busybox-static coreutils dash e2fsprogs grep mount python3 sed util-linux)
+# The RAM disk, its file system, what fwatchdog observe needs, and what tests mount. Some may be built in.
+modules='brd|ext4|jbd2|mbcache|crc16|crc32c_generic|inet_diag|tcp_diag|overlay|loop'
 
 arch=$(go env GOARCH)
 case $arch in

@@ -10,10 +10,12 @@ directory=$(realpath --relative-to "$checkout" .)
 cd "$checkout"
 test/guest/image.sh
 arch=$(go env GOARCH)
+# Both processors have instructions for AES, which hibernation uses.
 case $arch in
-amd64) cpu=x86_64 console=ttyS0 machine=(-smp 2) ;;
+amd64) cpu=x86_64 console=ttyS0 machine=(-smp 2 -cpu Westmere) ;;
 arm64) cpu=aarch64 console=ttyAMA0 machine=(-smp 1 -machine virt -cpu cortex-a72) ;;
 esac
+[ -z "${GUEST_LINUX:-}" ] || machine+=(-smp 1) # with -icount, Linux 6.1 hangs when it starts the second processor
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

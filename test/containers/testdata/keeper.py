@@ -1,11 +1,11 @@
-"""A server that responds with a checksum of 64 MiB of random memory, and saves that after SIGTERM."""
+"""A server that responds with a checksum of MIB MiB of random memory, and saves that after SIGTERM."""
 
 import hashlib
 import os
 import signal
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
-memory = os.urandom(64 << 20)
+memory = os.urandom(int(os.environ.get("MIB", "64")) << 20)
 
 
 def checksum() -> bytes:
