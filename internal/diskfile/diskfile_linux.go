@@ -63,8 +63,10 @@ func (f *File) inMemory() bool {
 		return false
 	}
 	defer func() { _ = unix.Munmap(zeros) }()
-	if f.Store(zeros, 0) != nil {
-		return false // later writes report that
+	if f.Store(zeros, 0) == unix.EINVAL { // an overlay accepts O_DIRECT before it asks the file system below
+		_, _ = unix.FcntlInt(f.Fd(), unix.F_SETFL, 0)
+		f.direct = false
+		_ = f.Store(zeros, 0) // later writes report an error
 	}
 	page, err := unix.Mmap(int(f.Fd()), 0, size, unix.PROT_READ, unix.MAP_SHARED)
 	if err != nil {

@@ -42,19 +42,18 @@ type Image struct {
 }
 
 // Start hibernates the processes that list returns, with a file in dir. ctx cancels that until the memory is freed.
+// After an error, the Image is of no use.
 func Start(ctx context.Context, dir string, list func() []int) (im *Image, err error) {
 	for i := range attempts {
 		time.Sleep(time.Duration(i) * time.Millisecond)
 		im = &Image{tracer: tracer{}, wake: make(chan chan error)}
 		result := make(chan error)
 		go im.trace(ctx, dir, list, result)
-		if err = <-result; err == nil {
-			return im, nil
-		} else if !errors.Is(err, errChanged) || errors.Is(err, ErrKilled) {
+		if err = <-result; !errors.Is(err, errChanged) {
 			break
 		}
 	}
-	return nil, err
+	return im, err
 }
 
 // Wake gives the memory back, and lets the processes continue. Its error wraps ErrKilled. Call it once.

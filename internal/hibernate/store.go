@@ -53,8 +53,8 @@ func (s *store) open(dir string) (err error) {
 	key := make([]byte, 16)
 	_, _ = rand.Read(key)
 	block, _ := aes.NewCipher(key)
-	s.cipher, err = cipher.NewGCM(block)
 	s.dir = dir
+	s.cipher, err = cipher.NewGCM(block)
 	return cmp.Or(err, step("open"))
 }
 

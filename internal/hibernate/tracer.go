@@ -29,9 +29,7 @@ type tracer map[int]int
 // stuckError is the ID of a thread that is traced, but has not stopped.
 type stuckError int
 
-func (stuckError) Error() string {
-	return "has a thread that does not stop, perhaps because it waits for a disk"
-}
+func (stuckError) Error() string { return "has a thread that does not stop, as one in disk I/O" }
 
 // holdAll returns when all threads of all processes are held, so that none can start another.
 func (t tracer) holdAll(ctx context.Context, list func() []int) error {
@@ -41,10 +39,13 @@ func (t tracer) holdAll(ctx context.Context, list func() []int) error {
 			return errors.New("it keeps starting threads, or a process of it has lost its main thread")
 		}
 		time.Sleep(time.Duration(pass/2) * time.Millisecond) // a thread that has exited counts until it is reaped
-		complete = true
-		for _, pid := range slices.DeleteFunc(list(), sharesOwnMemory) {
-			complete = complete && strconv.Itoa(len(t.threads(pid))) == proctable.ReadStatus(pid)["Threads"]
-			for _, tid := range slices.Backward(proctable.Threads(pid)) { // the main one takes signals until the end
+		maps.DeleteFunc(t, func(tid, _ int) bool { return !isHeld(tid) })
+		partial := slices.DeleteFunc(list(), func(pid int) bool {
+			return sharesOwnMemory(pid) || strconv.Itoa(len(t.threads(pid))) == proctable.ReadStatus(pid)["Threads"]
+		})
+		complete = len(partial) == 0
+		for _, pid := range partial {
+			for _, tid := range slices.Backward(proctable.Threads(pid)) {
 				if err := t.hold(pid, tid); err != nil {
 					return describe(pid, err)
 				}
@@ -57,11 +58,13 @@ func (t tracer) holdAll(ctx context.Context, list func() []int) error {
 	return ctx.Err()
 }
 
-// hold stops a thread, unless it is held or exits first.
+// hold stops a thread, unless it is held or exits first. The main thread must come last: it takes the signals until
+// then, and a thread that calls execve takes its ID.
 func (t tracer) hold(pid, tid int) error {
 	switch s := proctable.ReadStatus(tid); {
-	case s.Exited() || t[tid] != 0:
+	case s.Exited() || isHeld(tid):
 		return nil
+	case s["TracerPid"] == strconv.Itoa(unix.Gettid()): // under its former ID
 	case s["Uid"] != ownStatus()["Uid"]:
 		return errors.New("runs as another user")
 	case s["TracerPid"] != "0":
@@ -70,7 +73,7 @@ func (t tracer) hold(pid, tid int) error {
 		if proctable.ReadStatus(tid).Exited() {
 			return nil
 		}
-		return errors.New("may not be traced: a seccomp profile, kernel.yama.ptrace_scope or the program itself forbids ptrace")
+		return fmt.Errorf("may not be traced: a seccomp profile, kernel.yama.ptrace_scope or the program itself forbids ptrace, or it %w", errChanged)
 	}
 	err := cmp.Or(unix.PtraceInterrupt(tid), awaitHeld(tid, time.Now().Add(holdTime)))
 	if err == nil {
@@ -89,10 +92,14 @@ func sharesOwnMemory(pid int) bool {
 
 var ownStatus = sync.OnceValue(func() proctable.Status { return proctable.ReadStatus(os.Getpid()) })
 
-// check returns an error unless all threads are still held. Only SIGKILL and execve can change that.
+// isHeld can become false only through SIGKILL and execve.
+func isHeld(tid int) bool {
+	return ptrace(unix.PTRACE_GETEVENTMSG, tid, 0, uintptr(unsafe.Pointer(new(uint64)))) == nil
+}
+
 func (t tracer) check() error {
 	for tid, pid := range t {
-		if _, err := unix.PtraceGetEventMsg(tid); err != nil {
+		if !isHeld(tid) {
 			return fmt.Errorf("its process %d has ended", pid)
 		}
 	}
