@@ -147,6 +147,17 @@ func TestHibernationRacesTheShutdown(t *testing.T) {
 	}
 }
 
+// A thread that calls execve takes the ID of the first thread, also while it is being held.
+func TestHibernationRacesExec(t *testing.T) {
+	t.Parallel()
+	w := startSubject(t, "counter exec", "handler_idle_timeout=2ms")
+	for round := range programtest.Rounds(5, 20, 1000) {
+		w.waitHibernated()
+		w.count(round + 1)
+	}
+	w.waitProcesses(2)
+}
+
 func TestHibernationEndsForOwnPorts(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
