@@ -17,6 +17,7 @@ import (
 // must be multiples of the page size.
 type File struct {
 	*os.File
+	Dir    string
 	direct bool // it bypasses the page cache
 }
 
@@ -47,7 +48,7 @@ func Create(dir string) (*File, error) {
 	}
 	_, err = unix.FcntlInt(file.Fd(), unix.F_SETFL, unix.O_DIRECT)
 	_ = unix.Fadvise(int(file.Fd()), 0, 0, unix.FADV_RANDOM) // what is read ahead would stay in the cache
-	f := &File{file, err == nil}
+	f := &File{file, dir, err == nil}
 	if f.inMemory() {
 		f.Remove()
 		return nil, fmt.Errorf("the directory %q is in memory, so a file there would free nothing", dir)

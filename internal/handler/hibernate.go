@@ -28,6 +28,8 @@ func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
 	wanted, cancel := context.WithCancel(s.current().wanted)
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
+	for s.isAwaited() && time.Since(s.since) < probeGrace && wait.For(wanted, minProbeInterval) == nil {
+	}
 	err := s.hibernateUntil(wanted)
 	switch {
 	case err == nil && s.current().wanted.Err() != nil:
@@ -45,6 +47,15 @@ func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
 	}
 	s.change(Change{To: Stopping, Cause: err})
 	return false
+}
+
+// isAwaited reports whether a connection would wake the handler at once. It is usually one of this process.
+func (s *Supervisor) isAwaited() bool {
+	if s.cfg.Proxy.Identifying() {
+		return true
+	}
+	port, _ := activity.WatchKnocks(s.cfg.Reaper.Processes()).Port()
+	return port != 0
 }
 
 // hibernateUntil returns when the handler runs again, or has been killed.

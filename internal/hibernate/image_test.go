@@ -116,12 +116,12 @@ func diskDir(t *testing.T) string {
 	return ""
 }
 
-// at calls do in place of the nth step with a name, counted from 1.
+// at calls do in place of the steps with a name, from the nth on.
 func at(t *testing.T, name string, n int32, do func() error) {
 	var count atomic.Int32
 	before := step
 	step = func(s string) error {
-		if s == name && count.Add(1) == n {
+		if s == name && count.Add(1) >= n {
 			return do()
 		}
 		return nil

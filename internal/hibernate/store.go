@@ -33,7 +33,6 @@ const (
 // store is the file. It has no name, and is encrypted with a key that only this process has: so the blocks that it
 // leaves on the disk tell nothing, and nobody can change it unnoticed.
 type store struct {
-	dir    string
 	file   *diskfile.File
 	cipher cipher.AEAD
 	chunks []chunk
@@ -53,7 +52,6 @@ func (s *store) open(dir string) (err error) {
 	key := make([]byte, 16)
 	_, _ = rand.Read(key)
 	block, _ := aes.NewCipher(key)
-	s.dir = dir
 	s.cipher, err = cipher.NewGCM(block)
 	return cmp.Or(err, step("open"))
 }
@@ -81,7 +79,7 @@ func (s *store) plan(processes []*process) (total uint64) {
 func (s *store) save(ctx context.Context, processes []*process) (int64, error) {
 	total := s.plan(processes)
 	if !s.file.Fits(total) {
-		return 0, fmt.Errorf("the disk of the directory %q is too full", s.dir)
+		return 0, fmt.Errorf("the disk of the directory %q is too full", s.file.Dir)
 	}
 	last := new(chunk)
 	return int64(total), s.eachChunk(1, func(c *chunk, data []byte) error {
@@ -96,7 +94,7 @@ func (s *store) save(ctx context.Context, processes []*process) (int64, error) {
 		}
 		c.tag = [tagSize]byte(s.cipher.Seal(data[:0], c.nonce(), data, nil)[c.size:])
 		if err := cmp.Or(s.file.Store(data, int64(c.offset)), step("write")); err != nil {
-			return fmt.Errorf("the file in %q cannot be written: %w", s.dir, err)
+			return fmt.Errorf("the file in %q cannot be written: %w", s.file.Dir, err)
 		}
 		return nil
 	})
@@ -119,9 +117,7 @@ func (s *store) restore() error {
 }
 
 // nonce is unique, because each key is used for one file.
-func (c *chunk) nonce() []byte {
-	return binary.NativeEndian.AppendUint64(make([]byte, 4, 12), c.offset)
-}
+func (c *chunk) nonce() []byte { return binary.BigEndian.AppendUint64(make([]byte, 4), c.offset) }
 
 // eachChunk calls do for all chunks, in that many goroutines.
 func (s *store) eachChunk(goroutines int, do func(c *chunk, data []byte) error) error {

@@ -94,7 +94,8 @@ var ownStatus = sync.OnceValue(func() proctable.Status { return proctable.ReadSt
 
 // isHeld can become false only through SIGKILL and execve.
 func isHeld(tid int) bool {
-	return ptrace(unix.PTRACE_GETEVENTMSG, tid, 0, uintptr(unsafe.Pointer(new(uint64)))) == nil
+	_, err := unix.PtraceGetEventMsg(tid)
+	return err == nil
 }
 
 func (t tracer) check() error {

@@ -57,11 +57,9 @@ func (p *process) chooseWorker(threads []int) error {
 			p.worker = w
 		}
 	}
-	if p.worker.tid == 0 {
+	if own, s := ownStatus(), proctable.ReadStatus(p.worker.tid); p.worker.tid == 0 {
 		return errChanged
-	}
-	own, s := ownStatus(), proctable.ReadStatus(p.worker.tid)
-	if s["Seccomp"] != own["Seccomp"] || s["Seccomp_filters"] != own["Seccomp_filters"] {
+	} else if s["Seccomp"] != own["Seccomp"] || s["Seccomp_filters"] != own["Seccomp_filters"] {
 		return errors.New("has a seccomp filter of its own, which may forbid madvise")
 	}
 	return p.findInstruction()
