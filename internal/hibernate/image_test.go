@@ -79,7 +79,9 @@ func startSubjects(t *testing.T) (all subjects) {
 	return all
 }
 
-func (all subjects) pids() []int { return []int{all[0].Pid(), all[1].Pid()} }
+func (all subjects) pids() []int {
+	return slices.DeleteFunc([]int{all[0].Pid(), all[1].Pid()}, func(pid int) bool { return proctable.ReadStatus(pid).Exited() })
+}
 
 func (all subjects) wantIntact(t *testing.T) {
 	t.Helper()
@@ -188,6 +190,7 @@ func TestHibernateFailsAtEachStep(t *testing.T) {
 				return
 			}
 			all.wantIntact(t)
+			step = func(string) error { return nil }
 			if err := cycle(t.Context(), dir, all); err != nil {
 				t.Errorf("the next hibernation: %v", err)
 			}
@@ -284,13 +287,14 @@ func TestHibernateLeavesOwnMemoryAlone(t *testing.T) {
 	program := filepath.Join(t.TempDir(), "program")
 	os.WriteFile(program, []byte("#!/bin/sh\n"), 0o700)
 	lease, _ := os.Open(program)
+	defer lease.Close()
 	if _, err := unix.FcntlInt(lease.Fd(), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
 		t.Skipf("no lease: %v", err)
 	}
 	// The goroutine in vfork keeps its processor, and would block a garbage collection.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
-	defer lease.Close()
+	defer unix.FcntlInt(lease.Fd(), unix.F_SETLEASE, unix.F_UNLCK) // the child has the descriptor too
 	go syscall.ForkExec(program, nil, nil)
 	programtest.Eventually(t, "the child exists", func() bool {
 		for _, p := range proctable.Below(os.Getpid()) {
