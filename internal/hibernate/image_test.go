@@ -5,6 +5,7 @@ package hibernate
 import (
 	"bufio"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -313,5 +314,23 @@ func TestHibernateLeavesOwnMemoryAlone(t *testing.T) {
 	}
 	if err := im.Wake(); err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestRingsAreToldFromOtherData(t *testing.T) {
+	for words, want := range map[[11]uint32]bool{
+		{0, 0, 0, 0, 0, 1, 1, 2}:               true,
+		{9, 9, 7, 9, 255, 511, 256, 512, 0, 1}: true,
+		{1<<32 - 1, 1, 5, 5, 7, 7, 8, 8}:       true,
+		{}:                                     false,
+		{6: 1, 7: 1}:                           false,
+		{738455616, 32537, 738455640, 32537, 3, 3, 4, 4}: false, // from a JVM
+		{0, 0, 0, 0, 3, 3, 4, 4, 77, 32}:                 false,
+	} {
+		data := make([]byte, 2*os.Getpagesize())
+		binary.Encode(data[os.Getpagesize():], binary.NativeEndian, words)
+		if got := hasRing(data); got != want {
+			t.Errorf("hasRing of %v is %v, want %v", words, got, want)
+		}
 	}
 }

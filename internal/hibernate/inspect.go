@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -141,16 +142,14 @@ func checkMapping(m proctable.Mapping) error {
 	return nil
 }
 
-// hasRing reports whether one of the pages begins like the rings of an io_uring with at least four entries. A program
-// can have those in its own memory and without a descriptor, and then nothing in /proc shows them.
+// hasRing reports whether a page begins like the two queues of an io_uring. A program can have those in its own memory
+// and without a descriptor, and then nothing in /proc shows them. Two queues of one entry would look like any data.
 func hasRing(data []byte) bool {
-	for page := range slices.Chunk(data, os.Getpagesize()) {
-		masks, sizes := binary.NativeEndian.Uint64(page[16:]), binary.NativeEndian.Uint64(page[24:]) // of both queues
-		if first := uint32(sizes); sizes == masks+1<<32+1 && masks&sizes == 0 && first >= 4 && first <= uint32(sizes>>32) && sizes>>32 <= 1<<16 {
-			return true
-		}
-	}
-	return false
+	isQueue := func(head, tail, mask, size uint32) bool { return size == mask+1 && size&mask == 0 && tail-head <= size }
+	return slices.ContainsFunc(slices.Collect(slices.Chunk(data, os.Getpagesize())), func(page []byte) bool {
+		w := (*[11]uint32)(unsafe.Pointer(&page[0])) // struct io_rings, up to the flags of both queues
+		return isQueue(w[0], w[1], w[4], w[6]) && isQueue(w[2], w[3], w[5], w[7]) && 0 < w[6] && max(w[6], 2) <= w[7] && w[7] <= 1<<16 && w[9] < 8 && w[10] < 2
+	})
 }
 
 // selectPages sets p.saved and p.freed. It takes the pages that p has written and shares with nobody, except those in kept.

@@ -79,7 +79,7 @@ static void add_trait(char *text) {
 	} else if (IS("hidden-io_uring")) { // in the process's own pages, and without a descriptor
 		enum { NO_MMAP = 1 << 14, REGISTERED_FD_ONLY = 1 << 15 };
 		uint64_t parameters[15] = {[1] = NO_MMAP | REGISTERED_FD_ONLY, [9] = (uintptr_t)page, [14] = (uintptr_t)page + PAGE / 2};
-		must(syscall(SYS_io_uring_setup, 4, parameters) >= 0);
+		must(syscall(SYS_io_uring_setup, 1, parameters) >= 0);
 	} else if (IS("aio")) {
 		must(syscall(SYS_io_setup, 1, page) == 0);
 	} else if (IS("userfaultfd")) {
