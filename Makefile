@@ -29,7 +29,7 @@ TEST_PLAIN = CGO_ENABLED=0 $(TEST) -trimpath
 TEST_E2E   = CGO_ENABLED=0 $(GO) test -trimpath -vet=off -count=1 -v
 # The number of packages that are tested at a time, also in CI. With more, the load tests of one
 # package disturb those of another.
-TEST_JOBS ?= 2
+TEST_JOBS ?= 3
 # The race detector needs cgo, which Go turns off if there is no C compiler.
 RACE       = $(if $(filter 1,$(shell $(GO) env CGO_ENABLED)),-race)
 STATICCHECK = CGO_ENABLED=0 GOFLAGS='$(shell $(GO) env GOFLAGS) -trimpath' $(GO) run honnef.co/go/tools/cmd/staticcheck@v0.7.0
