@@ -13,7 +13,8 @@ PACKAGES   = ./...
 # These tests run the programs, or start no goroutines: the race detector
 # would watch the test's own client only. Or, as for hibernate, its shadow memory is in the way. The one that takes longest starts first.
 BLACK_BOX  = ./test/fwatchdog ./test/... ./cmd/weir ./bench/... ./internal/function ./internal/contract \
-             ./internal/server ./internal/cli ./internal/tracing ./internal/hibernate
+             ./internal/server ./internal/cli ./internal/tracing ./internal/hibernate \
+             ./internal/inject ./internal/stack ./internal/manifest
 # Nearly all goroutines of these are those of a NATS server, which needs five times the
 # CPU with the race detector: only make soak uses it.
 NATS       = ./internal/queue/jetstream

@@ -22,13 +22,16 @@ func TestLongBodiesAreLimited(t *testing.T) {
 			t.Parallel()
 			var arrived, running sync.WaitGroup
 			arrived.Add(clients)
+			var once [clients]sync.Once
+			arrive := func(client int) { once[client].Do(arrived.Done) }
 			end := make(chan struct{})
 			pod := httpservertest.Start(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if r.URL.Path != path {
 					http.NotFound(w, r)
 					return
 				}
-				arrived.Done()
+				client, _ := strconv.Atoi(r.URL.RawQuery)
+				arrive(client)
 				arrived.Wait()
 				switch path {
 				case "/length":
@@ -53,14 +56,16 @@ func TestLongBodiesAreLimited(t *testing.T) {
 				text, _ := io.ReadAll(response.Body)
 				return response.StatusCode, string(text)
 			}
-			for range clients {
+			for client := range clients {
 				running.Go(func() {
-					r, _ := http.NewRequest(http.MethodGet, url+path, nil)
+					target := url + path + "?" + strconv.Itoa(client)
+					r, _ := http.NewRequest(http.MethodGet, target, nil)
 					if path == "/upload" {
-						r, _ = http.NewRequest(http.MethodPut, url+path, zeros{})
+						r, _ = http.NewRequest(http.MethodPut, target, zeros{})
 						r.ContentLength = 1 << 40
 					}
-					if response, err := s.client.Do(r); err == nil {
+					response, err := s.client.Do(r)
+					if arrive(client); err == nil { // the first uploads may have closed the gateway to this one
 						<-end
 						response.Body.Close()
 					}
