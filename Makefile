@@ -10,9 +10,9 @@ BUILD      = GOGC=400 CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)'
 # So vet, staticcheck and the tests without the race detector use those of BUILD.
 VET        = GOGC=400 CGO_ENABLED=0 $(GO) vet -trimpath
 PACKAGES   = ./...
-# These tests run the programs, or start no goroutines: the race detector
-# would watch the test's own client only. Or, as for hibernate, its shadow memory is in the way. The one that takes longest starts first.
-BLACK_BOX  = ./test/fwatchdog ./test/... ./cmd/weir ./bench/... ./internal/function ./internal/contract \
+# These tests run the programs, or start no goroutines: the race detector would watch only the test's own
+# client. In those of hibernate, its shadow memory is in the way. The one that takes longest starts first.
+BLACK_BOX  = ./test/fwatchdog ./cmd/weir ./test/... ./bench/... ./internal/function ./internal/contract \
              ./internal/server ./internal/cli ./internal/tracing ./internal/hibernate \
              ./internal/inject ./internal/stack ./internal/manifest
 # Nearly all goroutines of these are those of a NATS server, which needs five times the
@@ -28,8 +28,8 @@ IN_PROCESS = ./internal/provider/kube $(filter-out $(shell $(GO) list $(BLACK_BO
 TEST       = WEIR_KUBE_BIN=$(if $(wildcard bin/kube/kube-apiserver),$(CURDIR)/bin/kube) $(GO) test -vet=off -ldflags=-w -p $(TEST_JOBS) -parallel 8
 TEST_PLAIN = CGO_ENABLED=0 $(TEST) -trimpath
 TEST_E2E   = CGO_ENABLED=0 $(GO) test -trimpath -vet=off -count=1 -v
-# The number of packages that are tested at a time, also in CI. With more, the load tests of one
-# package disturb those of another.
+# The number of packages that are tested at a time, also in CI. Three keep two processors busy. With more,
+# the load tests of one package disturb those of another.
 TEST_JOBS ?= 3
 # The race detector needs cgo, which Go turns off if there is no C compiler.
 RACE       = $(if $(filter 1,$(shell $(GO) env CGO_ENABLED)),-race)
@@ -60,7 +60,7 @@ check: ## Vet the code and run the quick tests: under a minute, for every change
 test: ## Run the tests that need no node and no browser; with the race detector if there is a C compiler
 	@$(if $(RACE),:,echo 'Testing without the race detector: it needs cgo and a C compiler.')
 	$(if $(RACE),$(TEST) -race,$(TEST_PLAIN)) $(IN_PROCESS)
-	$(TEST_PLAIN) $(BLACK_BOX) $(NATS)
+	$(TEST_PLAIN) $(NATS) $(BLACK_BOX)
 	cd $(DRAW) && $(TEST_PLAIN) ./...
 	cd test/cluster && $(TEST_PLAIN) .
 

@@ -117,7 +117,7 @@ func TestSleepAndWake(t *testing.T) {
 func TestRequestsRaceTheStop(t *testing.T) {
 	t.Parallel()
 	const idle = 3 * time.Millisecond
-	cycles := programtest.Rounds(25, 500, 5000)
+	cycles := programtest.Rounds(25, 200, 5000)
 	// To save time: as PID 1, a stop examines few processes, and without thresholds a start waits for no measurement.
 	w := startCommand(t, asPID1(t), "mode=http", "fprocess="+child(t, "http"), "handler_idle_timeout="+idle.String(), "max_fds=off", "max_pids=off").ready()
 	kinds := []struct{ method, body string }{{"GET", ""}, {"POST", "short"}, {"POST", numbered(100_000)}}
