@@ -14,12 +14,15 @@ import (
 // the client is only a check of the port. The kernel does not tell whose a closed connection was, so new ones are
 // counted: if the handler has accepted more than this process has opened, the rest came from others.
 type clients struct {
-	kernel *observe.Connections // nil if it does not report them
-	began  time.Time
-	known  map[uint64]bool // the open connections that were counted, or that are older than the period
+	kernel      *observe.Connections // nil if it does not report them
+	began, read time.Time            // the period, and the last Read
+	known       map[uint64]bool      // the open connections that were counted, or that are older than the period
 	// accepted is the number of own dials before the period, plus its connections, less those that were reported.
 	accepted int64
 }
+
+// promptClose is how soon after its last request a connection is closed if that is not delayed.
+const promptClose = 250 * time.Millisecond
 
 func (c *clients) begin(m *Meter, processes []proctable.Process) {
 	c.end()
@@ -27,7 +30,7 @@ func (c *clients) begin(m *Meter, processes []proctable.Process) {
 		return
 	}
 	_, c.accepted = m.Dials()
-	c.began, c.known = time.Now(), map[uint64]bool{}
+	c.began, c.read, c.known = time.Now(), time.Now(), map[uint64]bool{}
 	open, _ := c.kernel.Read(m.ports(proctable.OpenSockets(processes...), ownSockets()))
 	for _, conn := range open {
 		c.known[conn.ID] = true
@@ -82,8 +85,12 @@ func (c *clients) usedPort(m *Meter, processes []proctable.Process) (used uint16
 			used = conn.Local.Port()
 		}
 	}
+	// A socket that the handler closes late, as Tomcat does, may be older than the period although no list had it.
+	// Its SinceData ends at some time after the last Read.
+	young := c.read.Sub(c.began) + promptClose
+	c.read = time.Now()
 	for _, conn := range closed {
-		if !c.known[conn.ID] && conn.HasData && conn.SinceData < time.Since(c.began) {
+		if !c.known[conn.ID] && conn.HasData && conn.SinceData < young {
 			c.accepted, newest = c.accepted+1, conn.Local.Port()
 		}
 		delete(c.known, conn.ID)
