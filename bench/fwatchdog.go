@@ -470,6 +470,8 @@ const (
 	numIdle = 2000
 	// maxIdleConn is the limit for the resident memory of one idle connection.
 	maxIdleConn = 17 << 10
+	// maxStack is exceeded if requests outgrow a stack of 4 KiB, which makes new connections slower.
+	maxStack = 5 << 10
 )
 
 // idleConnections measures the memory of connections that wait for their next request. before is the
@@ -503,7 +505,10 @@ func idleConnections(ctx context.Context, watchdog *server, before int64, r *rep
 	}
 	each := (after - before) / numIdle
 	r.addRequirement(fmt.Sprintf("resident memory of each of %d idle connections", numIdle), "≤ 17 KiB", fmt.Sprintf("%.1f KiB", float64(each)/1024), each <= maxIdleConn)
-	return nil
+	usage, err := memoryOf(watchdog)
+	stack := usage.stack / numIdle
+	r.addRequirement("stack of each of them", "≤ 5 KiB", fmt.Sprintf("%.1f KiB", stack/1024), stack <= maxStack)
+	return err
 }
 
 // watchdogWithHandler starts a watchdog that starts its handler itself.

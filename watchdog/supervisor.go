@@ -94,8 +94,7 @@ func (w *Watchdog) httpRunner() (_ runner, err error) {
 	return w.forward, nil
 }
 
-// forward is the runner of mode http. A request waits for the handler at most until its exec deadline or the
-// limit on silence. Then its deadlines are extended by the waiting time.
+// forward is the runner of mode http.
 func (w *Watchdog) forward(rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
 	s := w.supervisor
 	if isProbe(rw) {
@@ -109,18 +108,25 @@ func (w *Watchdog) forward(rw http.ResponseWriter, r *http.Request, exec, write 
 	s.BeginRequest(r)
 	defer s.EndRequest(r)
 	if s.Holds() {
-		begin, c, credit := time.Now(), clockOf(rw), s.StopLeft()
-		if c != nil && credit > 0 {
-			exec = wait.Earlier(c.pause(r, credit), after(c.arrival, requestTimeout(r)))
-		}
-		if err := w.resources.awaitHandler(r.Context(), exec, max(w.cfg.MaxInflight, minStartupWaiters)); errors.Is(err, context.DeadlineExceeded) {
-			return fmt.Errorf("%w: %v", errNotListening, timeoutOf(rw))
-		} else if err != nil {
+		if err := holdRequest(w, rw, r, &exec, &write); err != nil {
 			return err
-		}
-		if c != nil {
-			exec, write = c.extend(r, time.Since(begin)-credit)
 		}
 	}
 	return s.Serve(rw, r, exec, write)
+}
+
+// holdRequest waits for the handler, at most until the exec deadline or the limit on silence. It then extends the
+// deadlines by the waiting time.
+func holdRequest(w *Watchdog, rw http.ResponseWriter, r *http.Request, exec, write *time.Time) error {
+	begin, c, credit := time.Now(), clockOf(rw), w.supervisor.StopLeft()
+	if c != nil && credit > 0 {
+		*exec = wait.Earlier(c.pause(r, credit), after(c.arrival, requestTimeout(r)))
+	}
+	err := w.resources.awaitHandler(r.Context(), *exec, max(w.cfg.MaxInflight, minStartupWaiters))
+	if errors.Is(err, context.DeadlineExceeded) {
+		return fmt.Errorf("%w: %v", errNotListening, timeoutOf(rw))
+	} else if err == nil && c != nil {
+		*exec, *write = c.extend(r, time.Since(begin)-credit)
+	}
+	return err
 }

@@ -238,7 +238,13 @@ const trialExitWait = 2 * time.Second
 // Serve is Proxy.Serve. It ends the trial after a response, and names the reason if the trial fails.
 func (s *Supervisor) Serve(rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
 	trial := s.trial.Load()
-	err := s.send(rw, r, exec, write)
+	if until := s.loadingUntil.Load(); until != nil {
+		return s.endTrial(trial, r, s.serveLoading(until, rw, r, exec, write))
+	}
+	return s.endTrial(trial, r, s.cfg.Proxy.Serve(rw, r, exec, write))
+}
+
+func (s *Supervisor) endTrial(trial *attempt, r *http.Request, err error) error {
 	switch {
 	case trial == nil:
 	case err == nil:

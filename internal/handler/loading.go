@@ -19,13 +19,9 @@ const (
 	maxLoadingPause = 250 * time.Millisecond
 )
 
-// send is Proxy.Serve. While the handler may be loading, it repeats a GET or HEAD that gets 503. That ends with
+// serveLoading is Proxy.Serve while the handler may be loading. It repeats a GET or HEAD that gets 503. That ends with
 // the first response that only a loaded application gives; redirects often work earlier.
-func (s *Supervisor) send(rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
-	until := s.loadingUntil.Load()
-	if until == nil {
-		return s.cfg.Proxy.Serve(rw, r, exec, write)
-	}
+func (s *Supervisor) serveLoading(until *time.Time, rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
 	repeatable := (r.Method == http.MethodGet || r.Method == http.MethodHead) && r.ContentLength == 0
 	// The last attempt must have time to pass its 503 on.
 	last := wait.Earlier(*until, wait.Earlier(exec, write)).Add(-2 * maxLoadingPause)

@@ -69,6 +69,8 @@ func (t *Task) run() *side {
 }
 
 // growStack gives a new goroutine the stack that a request needs. That is cheap while the stack is nearly empty.
+// A request that needs more makes its connection a tenth slower to open, and 4 KiB larger. So the functions on its path
+// leave rare cases to others, which keeps their frames small.
 //
 //go:noinline
 func growStack(i int) byte {
