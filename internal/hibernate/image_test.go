@@ -19,6 +19,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -37,6 +38,12 @@ func TestMain(m *testing.M) {
 	}
 	memory := make([]byte, subjectSize)
 	rand.NewChaCha8([32]byte{}).Read(memory)
+	if os.Getenv("LOOKALIKES") != "" {
+		first := int(-uintptr(unsafe.Pointer(&memory[0])) % (64 << 10))
+		for i := range 8 {
+			binary.Encode(memory[first+i<<16:], binary.NativeEndian, [8]uint32{4: 1<<i - 1, 1<<i - 1, 1 << i, 1 << i})
+		}
+	}
 	for in := bufio.NewReader(os.Stdin); ; fmt.Println(crc32.ChecksumIEEE(memory)) {
 		if _, err := in.ReadByte(); err != nil {
 			return
@@ -60,14 +67,14 @@ func (s *subject) checksum() string {
 
 type subjects []*subject
 
-func startSubjects(t *testing.T) (all subjects) {
+func startSubjects(t *testing.T, env ...string) (all subjects) {
 	reaper := runner.NewReaper(true)
 	t.Cleanup(reaper.Close)
 	for range 2 {
 		stdin, in, _ := os.Pipe()
 		out, stdout, _ := os.Pipe()
 		t.Cleanup(func() { in.Close(); out.Close() })
-		child, err := reaper.Start(runner.Spec{Path: os.Args[0], Env: []string{"SUBJECT=1"}, Stdin: stdin, Stdout: stdout})
+		child, err := reaper.Start(runner.Spec{Path: os.Args[0], Env: append(env, "SUBJECT=1"), Stdin: stdin, Stdout: stdout})
 		if err := errors.Join(err, stdin.Close(), stdout.Close()); err != nil {
 			t.Fatal(err)
 		}
@@ -174,7 +181,7 @@ func (m moment) String() string { return fmt.Sprint(m.step, "-", m.n) }
 
 // Where a step is repeated, the later moments are in the middle of a process, or in the second one.
 var (
-	harmless = []moment{{"open", 1}, {"hold", 1}, {"hold", 3}, {"inspect", 1}, {"inspect", 2}, {"copy", 1}, {"copy", 12}, {"write", 1}, {"write", 12}, {"free", 1}, {"free", 3}}
+	harmless = []moment{{"open", 1}, {"hold", 1}, {"hold", 3}, {"inspect", 1}, {"inspect", 2}, {"copy", 1}, {"copy", 12}, {"write", 1}, {"write", 12}, {"call", 1}, {"call", 3}}
 	fatal    = []moment{{"block", 1}, {"block", 2}, {"return", 1}, {"return", 2}, {"read", 1}, {"read", 12}, {"restore", 1}, {"restore", 12}, {"check", 2}}
 )
 
@@ -317,20 +324,44 @@ func TestHibernateLeavesOwnMemoryAlone(t *testing.T) {
 	}
 }
 
+func TestHibernateWithDataThatLooksLikeRings(t *testing.T) {
+	dir, all := diskDir(t), startSubjects(t, "LOOKALIKES=1")
+	for range 5 {
+		if err := cycle(t.Context(), dir, all); err != nil {
+			t.Fatal(err)
+		}
+		all.wantIntact(t)
+	}
+}
+
+func TestHibernateFailsWhileItAsksAboutRings(t *testing.T) {
+	for m, killed := range map[moment]bool{{"call", 1}: false, {"call", 2}: false, {"block", 2}: true, {"return", 2}: true} {
+		t.Run(m.String(), func(t *testing.T) {
+			dir, all := diskDir(t), startSubjects(t, "LOOKALIKES=1")
+			at(t, m.step, m.n, func() error { return unix.EIO })
+			if err := cycle(t.Context(), dir, all); err == nil || errors.Is(err, ErrKilled) != killed {
+				t.Fatalf("the error is %v; want one, with ErrKilled %v", err, killed)
+			} else if killed {
+				all.wantKilled(t)
+			} else {
+				all.wantIntact(t)
+			}
+		})
+	}
+}
+
 func TestRingsAreToldFromOtherData(t *testing.T) {
-	for words, want := range map[[11]uint32]bool{
-		{0, 0, 0, 0, 0, 1, 1, 2}:               true,
-		{9, 9, 7, 9, 255, 511, 256, 512, 0, 1}: true,
-		{1<<32 - 1, 1, 5, 5, 7, 7, 8, 8}:       true,
-		{}:                                     false,
-		{6: 1, 7: 1}:                           false,
-		{738455616, 32537, 738455640, 32537, 3, 3, 4, 4}: false, // from a JVM
-		{0, 0, 0, 0, 3, 3, 4, 4, 77, 32}:                 false,
+	for words, want := range map[[8]uint32]bool{
+		{0, 0, 0, 0, 0, 1, 1, 2}:         true,
+		{9, 9, 7, 9, 255, 511, 256, 512}: true,
+		{1<<32 - 1, 1, 5, 5, 7, 7, 8, 8}: true,
+		{6: 1, 7: 1}:                     true,
+		{}:                               false,
+		{0, 0, 0, 0, 7, 3, 8, 4}:         false,
+		{0, 0, 0, 0, 2, 2, 3, 3}:         false,
 	} {
-		data := make([]byte, 2*os.Getpagesize())
-		binary.Encode(data[os.Getpagesize():], binary.NativeEndian, words)
-		if got := hasRing(data); got != want {
-			t.Errorf("hasRing of %v is %v, want %v", words, got, want)
+		if got := isRing(&words); got != want {
+			t.Errorf("isRing of %v is %v, want %v", words, got, want)
 		}
 	}
 }

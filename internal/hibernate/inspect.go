@@ -5,14 +5,12 @@ package hibernate
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -25,10 +23,12 @@ type pages = proctable.Range
 type process struct {
 	pid, parent int
 	mappings    []proctable.Mapping
-	worker      worker
-	timeouts    []uint64 // see shortenTimeouts
-	saved       []pages  // what the file has
-	freed       []pages  // the same, joined where nothing is between them
+	workers     []*worker // all threads
+	worker      *worker   // frees the pages
+	noRing      bool      // checkRing has found that out
+	timeouts    []uint64  // see shortenTimeouts
+	saved       []pages   // what the file has
+	freed       []pages   // the same, joined where nothing is between them
 }
 
 // inspectAll returns the processes, each before its parent, and knows which of their pages may be freed.
@@ -42,11 +42,6 @@ func inspectAll(ctx context.Context, t tracer) (all []*process, err error) {
 		}
 		all, byPID[pid], written = append(all, p), p, append(written, p.worker.rseq) // of all, which may share their memory
 	}
-	for _, p := range all {
-		if err := p.selectPages(ctx, append(written, proctable.CommandLine(p.pid))); err != nil { // ps reads that
-			return nil, err
-		}
-	}
 	depth := func(p *process) (n int) {
 		for ; p != nil && n <= len(all); p = byPID[p.parent] {
 			n++
@@ -54,7 +49,13 @@ func inspectAll(ctx context.Context, t tracer) (all []*process, err error) {
 		return n
 	}
 	slices.SortStableFunc(all, func(a, b *process) int { return depth(b) - depth(a) })
-	return all, nil
+	for _, p := range all {
+		kept := append(written, proctable.CommandLine(p.pid)) // ps reads that
+		for i := 0; i < len(p.mappings) && err == nil; i++ {
+			err = p.selectPages(ctx, p.mappings[i], kept)
+		}
+	}
+	return all, err // a worker may have been used
 }
 
 // describe makes a process the subject of err. It has no ID, so that the same reason has the same text after each start.
@@ -68,7 +69,14 @@ func (p *process) inspect(threads []int) (err error) {
 	if p.mappings, err = proctable.Mappings(p.pid); err != nil {
 		return fmt.Errorf("hides its mappings: %w", err)
 	}
-	err = cmp.Or(step("inspect"), checkDescriptors(threads))
+	links, err := proctable.Descriptors(threads)
+	if err != nil {
+		return fmt.Errorf("hides its descriptors: %w", err)
+	}
+	err = step("inspect")
+	for _, link := range links {
+		err = cmp.Or(err, checkDescriptor(link))
+	}
 	for _, m := range p.mappings {
 		err = cmp.Or(err, checkMapping(m))
 	}
@@ -84,27 +92,6 @@ var harmlessFiles = []string{"[eventpoll]", "[eventfd]", "[signalfd]", "[timerfd
 
 // harmlessDevices are the major numbers of /dev/null and its kin, and of terminals.
 var harmlessDevices = []uint32{1, 4, 5, 136}
-
-func checkDescriptors(threads []int) error {
-	var last []os.DirEntry
-	for _, tid := range threads { // a thread may have descriptors of its own
-		dir := proctable.File(tid, "fd/")
-		entries, err := os.ReadDir(dir)
-		if err != nil {
-			return fmt.Errorf("hides its descriptors: %w", errors.Unwrap(err))
-		}
-		if slices.EqualFunc(entries, last, func(a, b os.DirEntry) bool { return a.Name() == b.Name() }) {
-			continue
-		}
-		for _, entry := range entries {
-			if err := checkDescriptor(dir + entry.Name()); err != nil {
-				return err
-			}
-		}
-		last = entries
-	}
-	return nil
-}
 
 func checkDescriptor(link string) error {
 	var file unix.Statx_t
@@ -142,60 +129,24 @@ func checkMapping(m proctable.Mapping) error {
 	return nil
 }
 
-// hasRing reports whether a page begins like the two queues of an io_uring. A program can have those in its own memory
-// and without a descriptor, and then nothing in /proc shows them. Two queues of one entry would look like any data.
-func hasRing(data []byte) bool {
-	isQueue := func(head, tail, mask, size uint32) bool { return size == mask+1 && size&mask == 0 && tail-head <= size }
-	return slices.ContainsFunc(slices.Collect(slices.Chunk(data, os.Getpagesize())), func(page []byte) bool {
-		w := (*[11]uint32)(unsafe.Pointer(&page[0])) // struct io_rings, up to the flags of both queues
-		return isQueue(w[0], w[1], w[4], w[6]) && isQueue(w[2], w[3], w[5], w[7]) && 0 < w[6] && max(w[6], 2) <= w[7] && w[7] <= 1<<16 && w[9] < 8 && w[10] < 2
+// selectPages adds to p.saved and p.freed the pages that p has written and shares with nobody, except those in kept.
+func (p *process) selectPages(ctx context.Context, m proctable.Mapping, kept []pages) error {
+	// Shared memory, huge pages, shadow stacks, and pages that are tagged, sealed or may be dropped are never freed.
+	shared, fixed := m.Has("sh"), m.Has("sh", "ms", "ht", "ss", "mt", "sl", "dp")
+	if !m.Has("rd") || !m.Has("wr") || !m.Written && !m.Has("sh", "ht") || shared && m.OnDisk() { // nothing to free, and no io_uring
+		return nil
+	}
+	joins := false // nothing that must stay has come since the last page that is freed
+	return proctable.EachPage(ctx, p.pid, m, func(page pages, state proctable.PageState) error {
+		stays := fixed || slices.ContainsFunc(kept, page.Overlaps)
+		if state == proctable.Private && !stays {
+			p.saved, p.freed, joins = proctable.Extend(p.saved, page, false), proctable.Extend(p.freed, page, joins), true
+		} else if stays || state != proctable.Untouched { // which has the same content after madvise
+			joins = false
+		}
+		if !p.noRing && (state == proctable.Private || state == proctable.Shared && shared) {
+			return p.checkRing(page)
+		}
+		return nil
 	})
-}
-
-// selectPages sets p.saved and p.freed. It takes the pages that p has written and shares with nobody, except those in kept.
-func (p *process) selectPages(ctx context.Context, kept []pages) error {
-	// The bits of an entry of proc_pid_pagemap(5). A page in swap, on its way elsewhere, or a guard counts as swapped.
-	const present, swapped, ofFile, exclusive = 1 << 63, 1 << 62, 1 << 61, 1 << 56
-	pageSize := uint64(os.Getpagesize())
-	pagemap, err := os.Open(proctable.File(p.pid, "pagemap"))
-	if err != nil {
-		return err
-	}
-	defer pagemap.Close()
-	buffer := make([]byte, 32<<10)
-	for _, m := range p.mappings {
-		// Not shared memory, huge pages, shadow stacks, or pages that are tagged, sealed or may be dropped.
-		if !m.Written || !m.Has("rd") || !m.Has("wr") || m.Has("sh", "ms", "ht", "ss", "mt", "sl", "dp") {
-			continue
-		}
-		entries, code := []byte(nil), m.Has("ex")
-		joins := false // nothing that must stay has come since the last page that is freed
-		for at := m.Start; at < m.End && ctx.Err() == nil; at, entries = at+pageSize, entries[8:] {
-			if len(entries) == 0 {
-				entries = buffer[:min(uint64(len(buffer)), (m.End-at)/pageSize*8)]
-				if _, err := pagemap.ReadAt(entries, int64(at/pageSize*8)); err != nil {
-					return err
-				}
-			}
-			switch entry, page := binary.NativeEndian.Uint64(entries), (pages{Start: at, End: at + pageSize, Code: code}); {
-			case slices.ContainsFunc(kept, func(k pages) bool { return k.Start < page.End && at < k.End }):
-				joins = false
-			case entry&(present|swapped) == 0: // it has the same content after madvise
-			case entry&(swapped|ofFile|exclusive) != exclusive:
-				joins = false
-			default:
-				p.saved, p.freed, joins = extend(p.saved, page, false), extend(p.freed, page, joins), true
-			}
-		}
-	}
-	return ctx.Err()
-}
-
-// extend adds r to list, as a part of the last entry if it follows that directly, or across a gap.
-func extend(list []pages, r pages, acrossGap bool) []pages {
-	if n := len(list) - 1; n >= 0 && list[n].Code == r.Code && (list[n].End == r.Start || acrossGap) {
-		list[n].End = r.End
-		return list
-	}
-	return append(list, r)
 }

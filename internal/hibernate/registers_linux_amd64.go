@@ -13,8 +13,8 @@ type registers unix.PtraceRegs
 // inCall reports whether the thread was stopped in a system call. The kernel rewinds it only after the stop.
 func (r *registers) inCall(*process) (waits, rewound bool) { return int64(r.Orig_rax) >= 0, false }
 
-func (r registers) forCall(at, number, a, b, c uint64) registers {
-	r.Rip, r.Rax, r.Rdi, r.Rsi, r.Rdx = at, number, a, b, c
+func (r registers) forCall(at uint64, c call) registers {
+	r.Rip, r.Rax, r.Rdi, r.Rsi, r.Rdx, r.R10 = at, c[0], c[1], c[2], c[3], c[4]
 	r.Orig_rax = ^uint64(0) // there is nothing to restart
 	return r
 }

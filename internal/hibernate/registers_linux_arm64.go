@@ -21,8 +21,8 @@ func (r *registers) inCall(p *process) (waits, rewound bool) {
 	return uint32(code) == svc || code>>32 == svc, code>>32 == svc
 }
 
-func (r registers) forCall(at, number, a, b, c uint64) registers {
-	r.Pc, r.Regs[8], r.Regs[0], r.Regs[1], r.Regs[2] = at, number, a, b, c
+func (r registers) forCall(at uint64, c call) registers {
+	r.Pc, r.Regs[8], r.Regs[0], r.Regs[1], r.Regs[2], r.Regs[3] = at, c[0], c[1], c[2], c[3], c[4]
 	return r
 }
 

@@ -66,7 +66,7 @@ func (s *store) plan(processes []*process) (total uint64) {
 					s.chunks, n = append(s.chunks, chunk{pid: p.pid, offset: total}), n+1
 				}
 				c := &s.chunks[n]
-				part := pages{Start: r.Start, End: r.Start + min(r.Size(), chunkSize-c.size), Code: r.Code}
+				part := r.Part(0, min(r.Size(), chunkSize-c.size))
 				c.ranges, c.size, total, r.Start = append(c.ranges, part), c.size+part.Size(), total+part.Size(), part.End
 			}
 		}
@@ -89,8 +89,6 @@ func (s *store) save(ctx context.Context, processes []*process) (int64, error) {
 		}
 		if err != nil {
 			return describe(c.pid, fmt.Errorf("cannot be copied with process_vm_readv and process_vm_writev: %w", err))
-		} else if hasRing(data) {
-			return describe(c.pid, errors.New("uses io_uring, with which the kernel can reach its memory"))
 		}
 		c.tag = [tagSize]byte(s.cipher.Seal(data[:0], c.nonce(), data, nil)[c.size:])
 		if err := cmp.Or(s.file.Store(data, int64(c.offset)), step("write")); err != nil {

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/weir-run/weir/internal/proctable"
+	"github.com/weir-run/weir/internal/wait"
 )
 
 // holdTime is how long a thread may take to stop. One that waits for a disk cannot.
@@ -117,7 +118,7 @@ func (t tracer) threads(pid int) []int {
 // have arrived, as it would have: Python, for one, does not notice them in another.
 func (t tracer) release(pid int, deadline time.Time) {
 	_ = unix.PtraceDetach(pid) // fails if it has been killed
-	poll(time.Now().Add(maxCatchUp), func() bool {
+	wait.Poll(time.Now().Add(maxCatchUp), func() bool {
 		s := proctable.ReadStatus(pid)
 		return !s.Busy() || s.Signals("ShdPnd")&^s.Signals("SigBlk") == 0
 	})
@@ -126,7 +127,7 @@ func (t tracer) release(pid int, deadline time.Time) {
 		_ = unix.PtraceDetach(tid)
 		delete(t, tid)
 	}
-	poll(deadline, func() bool {
+	wait.Poll(deadline, func() bool {
 		return !slices.ContainsFunc(tids, func(tid int) bool { return proctable.ReadStatus(tid).Busy() })
 	})
 }
@@ -170,7 +171,7 @@ func interruptAndContinue(tid int, signal stop) error {
 func awaitStop(tid int, deadline time.Time) (s stop, err error) {
 	const trapped = 4 // CLD_TRAPPED
 	polls := 0
-	if !poll(deadline, func() bool {
+	if !wait.Poll(deadline, func() bool {
 		var info [32]int32 // siginfo_t
 		failure := unix.Waitid(unix.P_PID, tid, (*unix.Siginfo)(unsafe.Pointer(&info)), unix.WSTOPPED|unix.WNOHANG|unix.WALL, nil)
 		// After execve in another thread, the ID may be that of a child that is not traced.
@@ -183,18 +184,6 @@ func awaitStop(tid int, deadline time.Time) (s stop, err error) {
 		return 0, stuckError(tid)
 	}
 	return s, err
-}
-
-// poll reports whether done has returned true before the deadline, which may be zero. The pauses grow with the time.
-func poll(deadline time.Time, done func() bool) bool {
-	for began := time.Now(); !done(); {
-		if !deadline.IsZero() && time.Now().After(deadline) {
-			return false
-		}
-		pause := unix.NsecToTimespec(int64(min(time.Since(began)/8, 50*time.Millisecond)) + 1)
-		_ = unix.Nanosleep(&pause, nil) // Go's timers take a millisecond
-	}
-	return true
 }
 
 //go:uintptrescapes

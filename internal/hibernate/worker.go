@@ -20,7 +20,10 @@ import (
 // callTime limits one system call of a worker.
 const callTime = time.Minute
 
-// worker is the thread of a process that frees its pages. No other process may do that for it.
+// call is the number of a system call, and its arguments.
+type call = [5]uint64
+
+// worker is a thread that can make system calls for its process. No other process may free its pages.
 type worker struct {
 	tid         int
 	registers   registers // its own
@@ -28,14 +31,15 @@ type worker struct {
 	instruction uint64    // the address of a system call in the vDSO
 	rseq        pages     // where the kernel writes whenever it runs
 	// rewound means that its next instruction repeats the system call in which it has waited; see reenter.
-	rewound bool
-	used    bool
+	rewound, used bool
+	unfit         error // why it must not be used
 }
 
 // chooseWorker prefers a thread that waits in a system call: it can lose nothing by making another one.
 func (p *process) chooseWorker(threads []int) error {
+	instruction, err := p.findInstruction()
 	for _, tid := range threads {
-		w := worker{tid: tid}
+		w := &worker{tid: tid, instruction: instruction}
 		var rseq struct {
 			address uint64
 			size    uint32
@@ -44,7 +48,7 @@ func (p *process) chooseWorker(threads []int) error {
 		if ptrace(unix.PTRACE_GET_RSEQ_CONFIGURATION, tid, unsafe.Sizeof(rseq), uintptr(unsafe.Pointer(&rseq))) != nil {
 			return errors.New("cannot be examined before Linux 5.13")
 		}
-		if err := w.registers.transfer(unix.PTRACE_GETREGSET, tid); err != nil {
+		if err := cmp.Or(w.registers.transfer(unix.PTRACE_GETREGSET, tid), ptrace(unix.PTRACE_GETSIGMASK, tid, 8, uintptr(unsafe.Pointer(&w.mask))), err); err != nil {
 			return err
 		}
 		waits, rewound := w.registers.inCall(p)
@@ -52,33 +56,32 @@ func (p *process) chooseWorker(threads []int) error {
 		if timeout := w.registers.selectTimeout(rewound); timeout != 0 {
 			p.timeouts = append(p.timeouts, timeout)
 		}
-		// A call would make the kernel forget that a thread is in a restartable sequence.
-		if sequence, _ := proctable.ReadWord(p.pid, rseq.address+8); waits || p.worker.tid == 0 && callKeepsRegisters && sequence == 0 {
+		if own, s := ownStatus(), proctable.ReadStatus(tid); s["Seccomp"] != own["Seccomp"] || s["Seccomp_filters"] != own["Seccomp_filters"] {
+			w.unfit = errors.New("has a seccomp filter of its own, which may forbid madvise")
+		} else if sequence, _ := proctable.ReadWord(p.pid, rseq.address+8); !waits && (!callKeepsRegisters || sequence != 0) {
+			w.unfit = errChanged // a call would make the kernel forget that it is in a restartable sequence
+		}
+		if p.workers = append(p.workers, w); p.worker == nil || w.unfit == nil && (waits || p.worker.unfit != nil) {
 			p.worker = w
 		}
 	}
-	if own, s := ownStatus(), proctable.ReadStatus(p.worker.tid); p.worker.tid == 0 {
-		return errChanged
-	} else if s["Seccomp"] != own["Seccomp"] || s["Seccomp_filters"] != own["Seccomp_filters"] {
-		return errors.New("has a seccomp filter of its own, which may forbid madvise")
-	}
-	return p.findInstruction()
+	return p.worker.unfit
 }
 
-func (p *process) findInstruction() error {
+func (p *process) findInstruction() (address uint64, err error) {
 	if i := slices.IndexFunc(p.mappings, func(m proctable.Mapping) bool { return m.Name == "[vdso]" }); i >= 0 {
 		vdso := pages{Start: p.mappings[i].Start, End: p.mappings[i].End}
 		code := make([]byte, vdso.Size())
 		if err := proctable.ReadMemory(p.pid, code, vdso); err != nil {
-			return fmt.Errorf("may not be read (%w): a seccomp profile may forbid process_vm_readv", err)
+			return 0, fmt.Errorf("may not be read (%w): a seccomp profile may forbid process_vm_readv", err)
 		}
 		for at := 0; at < len(code); at += callAlignment {
-			if p.worker.instruction = vdso.Start + uint64(at); bytes.HasPrefix(code[at:], []byte(callCode)) {
-				return nil
+			if bytes.HasPrefix(code[at:], []byte(callCode)) {
+				return vdso.Start + uint64(at), nil
 			}
 		}
 	}
-	return errors.New("has no system call in its vDSO")
+	return 0, errors.New("has no system call in its vDSO")
 }
 
 // transfer reads or writes the registers of a thread.
@@ -97,15 +100,24 @@ func setMask(tid int, mask uint64) error {
 }
 
 // discard frees p.freed. Unless the error wraps ErrKilled, the worker is as it was.
-func (p *process) discard() (refusal error) {
-	w := &p.worker
-	err := errors.Join(step("block"), ptrace(unix.PTRACE_GETSIGMASK, w.tid, 8, uintptr(unsafe.Pointer(&w.mask))), setMask(w.tid, ^uint64(0)))
-	for i := 0; i < len(p.freed) && err == nil && refusal == nil; i++ {
-		var result int64
-		if refusal = step("free"); refusal == nil {
-			if result, err = w.call(unix.SYS_MADVISE, p.freed[i].Start, p.freed[i].Size(), unix.MADV_DONTNEED); result != 0 {
-				refusal = describe(p.pid, fmt.Errorf("cannot free its memory: %w", unix.Errno(-result)))
-			}
+func (p *process) discard() error {
+	var calls []call
+	for _, r := range p.freed {
+		calls = append(calls, call{unix.SYS_MADVISE, r.Start, r.Size(), unix.MADV_DONTNEED})
+	}
+	failure, err := p.worker.run(calls...)
+	if err == nil && failure != 0 {
+		return describe(p.pid, fmt.Errorf("cannot free its memory: %w", failure))
+	}
+	return err
+}
+
+// run makes calls until one fails. Its error wraps ErrKilled. Without one, the worker is as it was.
+func (w *worker) run(calls ...call) (failure unix.Errno, err error) {
+	err = errors.Join(step("block"), setMask(w.tid, ^uint64(0)))
+	for i := 0; i < len(calls) && err == nil && failure == 0; i++ {
+		if failure = unix.EIO; step("call") == nil {
+			failure, err = w.call(calls[i])
 		}
 	}
 	// The kernel restarts an interrupted call on its way out of this stop, by what the registers say then.
@@ -117,21 +129,21 @@ func (p *process) discard() (refusal error) {
 		err = setMask(w.tid, w.mask)
 	}
 	if err != nil {
-		return fmt.Errorf("%w: its process %d was lost while it freed its memory: %v", ErrKilled, p.pid, err)
+		return 0, fmt.Errorf("%w: its thread %d was lost during a system call: %v", ErrKilled, w.tid, err)
 	}
-	return refusal
+	return failure, nil
 }
 
 // call makes a system call, and leaves the worker stopped at its exit.
-func (w *worker) call(number, a, b, c uint64) (result int64, err error) {
+func (w *worker) call(c call) (failure unix.Errno, err error) {
 	w.used = true
-	r := w.registers.forCall(w.instruction, number, a, b, c)
+	r := w.registers.forCall(w.instruction, c)
 	err = r.transfer(unix.PTRACE_SETREGSET, w.tid)
 	for i := 0; i < 2 && err == nil; i++ { // its entry and its exit
 		err = w.runToCall()
 	}
 	err = cmp.Or(err, r.transfer(unix.PTRACE_GETREGSET, w.tid))
-	return r.result(), err
+	return unix.Errno(-r.result()), err
 }
 
 // runToCall continues the worker until the next entry or exit of a system call.
@@ -155,11 +167,13 @@ func (w *worker) runToCall() error {
 
 // reenter takes a rewound worker into its system call before it gets its signals back. Otherwise their handlers would
 // run before that call, which then would not return EINTR, and the program might never look at what they have noted.
-func (p *process) reenter() error {
-	if w := &p.worker; w.used && w.rewound {
-		return errors.Join(w.runToCall(), setMask(w.tid, w.mask))
+func (p *process) reenter() (err error) {
+	for _, w := range p.workers {
+		if w.used && w.rewound {
+			err = errors.Join(err, w.runToCall(), setMask(w.tid, w.mask))
+		}
 	}
-	return nil
+	return err
 }
 
 // shortenTimeouts subtracts the pause from what is left of the timeouts of select and ppoll. All other timeouts count

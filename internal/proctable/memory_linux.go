@@ -19,6 +19,21 @@ type Range struct {
 // Size is in bytes.
 func (r Range) Size() uint64 { return r.End - r.Start }
 
+// Part returns the range between two offsets in r.
+func (r Range) Part(from, to uint64) Range { return Range{r.Start + from, r.Start + to, r.Code} }
+
+// Overlaps reports whether the ranges have an address in common.
+func (r Range) Overlaps(other Range) bool { return r.Start < other.End && other.Start < r.End }
+
+// Extend adds r to list, as a part of the last entry if it follows that directly, or across a gap.
+func Extend(list []Range, r Range, acrossGap bool) []Range {
+	if n := len(list) - 1; n >= 0 && list[n].Code == r.Code && (list[n].End == r.Start || acrossGap) {
+		list[n].End = r.End
+		return list
+	}
+	return append(list, r)
+}
+
 // ReadMemory fills buffer from the ranges, whose sizes add up to its length.
 func ReadMemory(pid int, buffer []byte, from ...Range) error {
 	return transfer(unix.ProcessVMReadv, pid, buffer, from)

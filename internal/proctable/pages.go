@@ -36,6 +36,9 @@ func (m *Mapping) Has(flags ...string) bool {
 	return slices.ContainsFunc(flags, func(flag string) bool { return slices.Contains(m.flags, flag) })
 }
 
+// OnDisk reports whether m has a file on a block device. Some file systems, such as Btrfs, do not tell.
+func (m *Mapping) OnDisk() bool { return m.file != "" && !strings.HasPrefix(m.file, "00:") }
+
 // Mappings returns those of a process.
 func Mappings(pid int) ([]Mapping, error) {
 	smaps, err := os.ReadFile(File(pid, "smaps"))

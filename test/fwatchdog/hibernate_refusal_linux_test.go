@@ -69,6 +69,10 @@ func TestHibernationRefusesUnsafePrograms(t *testing.T) {
 		"io_uring":               "io_uring",
 		"mapped-io_uring":        "io_uring",
 		"hidden-io_uring":        "io_uring",
+		"smallest-io_uring":      "io_uring",
+		"shared-io_uring":        "io_uring",
+		"huge-io_uring":          "io_uring",
+		"thread-io_uring":        "io_uring",
 		"aio":                    "AIO",
 		"userfaultfd":            "userfaultfd",
 		"tracer":                 "another tracer",
@@ -107,6 +111,26 @@ func TestHibernationRefusedBySeccomp(t *testing.T) {
 			needTrait(t, cmd, "seccomp")
 			cmd.Path, cmd.Args = filepath.Join(cmd.Dir, "subject"), []string{"subject", "forbid", fmt.Sprint(c.call), cmd.Path}
 			startSubjectBy(t, cmd, "counter").wantOrdinaryStops(c.reason)
+		})
+	}
+}
+
+// Data that looks like an io_uring is no reason for a stop, also if a profile forbids the call that tells them apart.
+func TestHibernationAcceptsDataThatLooksLikeARing(t *testing.T) {
+	t.Parallel()
+	for _, filter := range []string{"none", "forbid", "kill-at"} {
+		t.Run(filter, func(t *testing.T) {
+			t.Parallel()
+			cmd := subjectCommand(t)
+			if filter != "none" {
+				needTrait(t, cmd, "seccomp")
+				cmd.Path, cmd.Args = filepath.Join(cmd.Dir, "subject"), []string{"subject", filter, fmt.Sprint(unix.SYS_IO_URING_ENTER), cmd.Path}
+			}
+			w := startSubjectBy(t, cmd, "counter lookalike")
+			for i := range 3 {
+				w.count(i + 1)
+				w.waitHibernated()
+			}
 		})
 	}
 }

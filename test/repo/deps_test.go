@@ -49,7 +49,7 @@ var layers = map[string]struct {
 	"limiter/guard":                      {1, nil},
 	"internal/activity":                  {1, nil},
 	"internal/diskfile":                  {-1, nil},
-	"internal/hibernate":                 {0, nil},
+	"internal/hibernate":                 {1, nil},
 	"internal/handler":                   {2, nil},
 	"internal/parent":                    {0, nil},
 	"internal/proctable":                 {-1, []string{"github.com/shirou/gopsutil/v3/"}},

@@ -49,6 +49,21 @@ static pid_t start_worker(void) {
 	return child;
 }
 
+static void hide_ring(char *memory, uint64_t entries) {
+	enum { CQSIZE = 1 << 3, NO_MMAP = 1 << 14, REGISTERED_FD_ONLY = 1 << 15 };
+	uint64_t parameters[15] = {entries << 32, CQSIZE | NO_MMAP | REGISTERED_FD_ONLY, [9] = (uintptr_t)memory, [14] = (uintptr_t)memory + PAGE / 2};
+	must(syscall(SYS_io_uring_setup, entries, parameters) >= 0);
+}
+
+static void *keep_ring(void *memory) {
+	if (memory) {
+		hide_ring(memory, 8);
+	}
+	for (;;) {
+		pause();
+	}
+}
+
 static void add_trait(char *text) {
 	const char *name = strsep(&text, "="), *value = text;
 	char *page = mmap(NULL, PAGE, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
@@ -77,9 +92,22 @@ static void add_trait(char *text) {
 		int ring = syscall(SYS_io_uring_setup, 1, page);
 		must(mmap(NULL, 1, PROT_READ | PROT_WRITE, MAP_SHARED, ring, 0) != MAP_FAILED && close(ring) == 0);
 	} else if (IS("hidden-io_uring")) { // in the process's own pages, and without a descriptor
-		enum { NO_MMAP = 1 << 14, REGISTERED_FD_ONLY = 1 << 15 };
-		uint64_t parameters[15] = {[1] = NO_MMAP | REGISTERED_FD_ONLY, [9] = (uintptr_t)page, [14] = (uintptr_t)page + PAGE / 2};
-		must(syscall(SYS_io_uring_setup, 1, parameters) >= 0);
+		hide_ring(page, 8);
+	} else if (IS("smallest-io_uring")) {
+		hide_ring(page, 1);
+	} else if (IS("shared-io_uring")) { // as liburing allocates it
+		hide_ring(mmap(NULL, PAGE, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0), 8);
+	} else if (IS("huge-io_uring")) {
+		char *huge = aligned_alloc(2 << 20, 2 << 20);
+		madvise(huge, 2 << 20, MADV_HUGEPAGE);
+		hide_ring(memset(huge, 0, 2 << 20), 8);
+	} else if (IS("thread-io_uring")) {
+		start_thread(keep_ring, page);
+		while (!atomic_load((atomic_int *)(page + PAGE / 2) + 7)) {
+		}
+		start_thread(keep_ring, NULL);
+	} else if (IS("lookalike")) {
+		memcpy(page, (uint32_t[]){0, 0, 0, 0, 0, 0, 1, 1}, 32);
 	} else if (IS("aio")) {
 		must(syscall(SYS_io_setup, 1, page) == 0);
 	} else if (IS("userfaultfd")) {

@@ -88,8 +88,8 @@ int main(int count, char **arguments) {
 		start_thread(exec_forever, NULL);
 		pause();
 	}
-	if (strcmp(arguments[1], "forbid") == 0) { // NUMBER PROGRAM
-		forbid(atoi(arguments[2]), SECCOMP_RET_ERRNO | EPERM);
+	if (strcmp(arguments[1], "forbid") == 0 || strcmp(arguments[1], "kill-at") == 0) { // NUMBER PROGRAM
+		forbid(atoi(arguments[2]), *arguments[1] == 'k' ? SECCOMP_RET_KILL_PROCESS : SECCOMP_RET_ERRNO | EPERM);
 		must(execv(arguments[3], arguments + 3) == 0);
 	}
 	return strcmp(arguments[1], "exit") != 0;

@@ -110,6 +110,17 @@ static void check_code(void) {
 	__builtin___clear_cache(code, code + sizeof function);
 }
 
+// check_lookalike keeps a page that begins like the queues of an io_uring.
+__attribute__((unused)) static void check_lookalike(void) {
+	static uint32_t *page, filler;
+	if (!page) {
+		page = memcpy(map(BLOCK, 0, MAP_PRIVATE, -1), (uint32_t[]){0, 0, 0, 0, 3, 7, 4, 8}, 32);
+	} else if (page[4] != 3 || page[7] != 8 || page[100] != filler) {
+		fail("wrong memory in a page that looks like an io_uring");
+	}
+	page[100] = filler = next_random();
+}
+
 // The state of one process.
 static struct region regions[9];
 static sem_t begin[THREADS], done;
@@ -158,6 +169,9 @@ static void check_process(char line[64]) {
 	}
 	must(mprotect((void *)regions[8].words, 64 * KIB, next_random() % 4) == 0); // any of PROT_READ and PROT_WRITE
 	check_code();
+#ifdef __x86_64__ // on arm64, a thread that never waits cannot be asked whether the page is one
+	check_lookalike();
+#endif
 	for (int i = 0; i < THREADS; i++) {
 		await(&done);
 	}
