@@ -12,9 +12,7 @@ import (
 
 const (
 	// restTime is the time without new requests after which memory is released, and the interval of that check.
-	// While the handler sleeps, memory matters more than CPU time, and the interval is asleepInterval.
-	restTime       = 5 * time.Second
-	asleepInterval = 500 * time.Millisecond
+	restTime = 5 * time.Second
 	// The heap is collected after maxGarbage was allocated, or after endedGoroutines have ended, as they
 	// do with the connections of clients.
 	maxGarbage      = 1 << 20
@@ -44,16 +42,12 @@ func (m *memoryReleaser) releaseSoon() {
 func (m *memoryReleaser) run(ctx context.Context) {
 	due, goroutines := allocatedBytes()+maxGarbage, 0
 	for {
-		pause := restTime
-		if m.asleep() {
-			pause = asleepInterval
-		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-m.soon:
 			time.Sleep(20 * time.Millisecond) // not in the way of a request that follows at once
-		case <-time.After(pause):
+		case <-time.After(restTime):
 			if !m.asleep() && time.Since(m.lastStart()) < restTime {
 				continue
 			}
