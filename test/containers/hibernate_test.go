@@ -117,3 +117,19 @@ func waitFile(t *testing.T, path, text string) {
 	t.Helper()
 	programtest.Eventually(t, path+" has "+text, func() bool { got, _ := os.ReadFile(path); return string(got) == text })
 }
+
+// The tests of test/fwatchdog with a program that checks its memory, while requests and signals race its hibernation.
+func TestHibernationKeepsMemoryInAContainer(t *testing.T) {
+	useEmptyStore(t)
+	programtest.BuildFwatchdog(t)
+	programs := t.TempDir()
+	run(t, "sh", "-c", `CGO_ENABLED=0 go test -c -trimpath -vet=off -o "$0/tests" ./test/fwatchdog && cc -O2 -pthread -o "$0/subject" testdata/hibernate/*.c && chmod -R a+rX "$0"`, programs)
+	const test = "TestHibernationKeepsMemoryAndSignals"
+	log := podman(t, "run", "--rm", "--pull=never", "--user=12000", "--cap-drop=all", "--security-opt=no-new-privileges", "--network=none",
+		"--volume", programtest.File(".")+":/src:ro", "--volume", programs+":/programs:ro", "--workdir=/src",
+		"--env=PREBUILT=1", "--env=HIBERNATE_SUBJECT=/programs/subject", "--env=GOFLAGS", "--env=SOAK",
+		"python:3.13-slim", "/programs/tests", "-test.v", "-test.run", test)
+	if t.Log(log); !strings.Contains(log, "--- PASS: "+test) {
+		t.Error("the test has not run")
+	}
+}
