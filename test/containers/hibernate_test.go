@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -95,7 +96,10 @@ func TestHibernationInAReadOnlyContainer(t *testing.T) {
 }
 
 func TestHibernationWithTheSystemdUnit(t *testing.T) {
-	inside := startUnit(t, "ExecStart=/usr/bin/fwatchdog -- python3 /servers/keeper.py\nEnvironment=handler_idle_timeout=500ms "+unitHibernation(t))
+	inside := startUnit(t, "ExecStart=/usr/bin/fwatchdog -- python3 /servers/keeper.py\nEnvironment=handler_idle_timeout=500ms\n"+unitHibernation())
+	if filter := inside("systemctl show --value --property=SystemCallFilter app"); !strings.Contains(filter, "io_uring_setup") {
+		t.Errorf("the filter is %q", filter)
+	}
 	checksum := waitChecksum(t)
 	waitHibernated(t)
 	wantBody(t, get(function), checksum)
@@ -105,11 +109,12 @@ func TestHibernationWithTheSystemdUnit(t *testing.T) {
 	}
 }
 
-// unitHibernation returns the settings that the unit has in a comment.
-func unitHibernation(t *testing.T) string {
+// unitHibernation returns the settings that the unit has in comments.
+func unitHibernation() (settings string) {
 	unit, _ := os.ReadFile(programtest.File(unitFile))
-	_, rest, _ := strings.Cut(string(unit), "\n#Environment=")
-	settings, _, _ := strings.Cut(rest, "\n")
+	for _, line := range regexp.MustCompile(`(?m)^#(\w+=.*\n)`).FindAllSubmatch(unit, -1) {
+		settings += string(line[1])
+	}
 	return settings
 }
 
