@@ -7,16 +7,22 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 
 	"golang.org/x/sys/unix"
 )
+
+// programMappings are read once, because that costs more than to release them.
+var programMappings = sync.OnceValue(func() []Mapping {
+	smaps, _ := os.ReadFile("/proc/self/smaps")
+	return unchangedMappings(string(smaps))
+})
 
 // ReleaseProgram unmaps the unchanged pages of this program's file, most of which are only needed for the
 // start. The kernel maps files in large blocks, so that two thirds of the program are resident after the start.
 // It maps a page again when it is needed.
 func ReleaseProgram() {
-	smaps, _ := os.ReadFile("/proc/self/smaps")
-	for _, m := range unchangedMappings(string(smaps)) {
+	for _, m := range programMappings() {
 		_, _, _ = unix.RawSyscall(unix.SYS_MADVISE, uintptr(m.Start), uintptr(m.End-m.Start), unix.MADV_DONTNEED)
 	}
 }
