@@ -151,8 +151,18 @@ func TestHibernationRacesTheShutdown(t *testing.T) {
 func TestHibernationRacesExec(t *testing.T) {
 	t.Parallel()
 	w := startSubject(t, "counter exec", "handler_idle_timeout=2ms")
+	// On arm64, hibernation needs a thread that waits in a system call, and this handler rarely has one.
+	stopped := func() bool {
+		return runtime.GOARCH == "arm64" && strings.Contains(w.Log.String(), "does not come to rest")
+	}
 	for round := range programtest.Rounds(5, 20, 1000) {
-		w.waitHibernated()
+		eventually(t, "the handler hibernates", func() bool { return w.metric(hibernatedBytes) > 0 || stopped() })
+		if stopped() {
+			if r := w.do("GET", "/", ""); r.StatusCode != 200 {
+				t.Fatalf("response %d %q after the stop", r.StatusCode, r.body)
+			}
+			return
+		}
 		w.count(round + 1)
 	}
 	w.waitProcesses(2)
