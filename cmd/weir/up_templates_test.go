@@ -22,7 +22,8 @@ func TestUpBuiltInTemplates(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := newProgram(t, "WEIR_FWATCHDOG="+programtest.BuildFwatchdog(t), "PATH="+languagePath(t),
-		"GOCACHE="+strings.TrimSpace(string(cache)), "GOPROXY=off")
+		"GOCACHE="+strings.TrimSpace(string(cache)), "GOPROXY=off",
+		"CGO_ENABLED=0", "GOFLAGS=-trimpath") // as make build, or Go would compile all dependencies again
 	examples, err := fs.Glob(os.DirFS(programtest.File("templates")), "*/function")
 	if err != nil || len(examples) == 0 {
 		t.Fatal(examples, err)

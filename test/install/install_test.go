@@ -150,7 +150,8 @@ func TestInprocInCheckout(t *testing.T) {
 	bin := filepath.Join(checkout, "bin")
 	copyProgram(t, programtest.BuildWeir(t), bin)
 	copyProgram(t, programtest.BuildFwatchdog(t), bin)
-	w := startInproc(t, bin+"/weir", "GOPROXY=off", "GOMODCACHE="+command(t, "", nil, "go", "env", "GOMODCACHE"))
+	w := startInproc(t, bin+"/weir", "GOPROXY=off", "GOMODCACHE="+command(t, "", nil, "go", "env", "GOMODCACHE"),
+		"CGO_ENABLED=0", "GOFLAGS=-trimpath") // as make build, or Go would compile all dependencies again
 	if got := get(t, w); !strings.HasSuffix(got, "/"+filepath.Base(checkout)) {
 		t.Errorf("the handler has weir %q, want that in %s", got, checkout)
 	}
