@@ -7,6 +7,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"log"
 	"log/slog"
 	"os"
@@ -33,7 +34,7 @@ func Main(version, commit, defaultMode string) {
 	probe := flag.Bool("run-healthcheck", false, "exit with 0 if the running fwatchdog has been ready and does not drain, else with 1")
 	explainName := func() bool { return explainWrongName(version, commit, watchdog.Mode(defaultMode)) }
 	flag.Usage = func() {
-		fmt.Fprint(flag.CommandLine.Output(), usage)
+		io.WriteString(flag.CommandLine.Output(), usage)
 		flag.PrintDefaults()
 		explainName()
 	}
@@ -60,6 +61,20 @@ const usage = `Usage: fwatchdog [flags] [-- COMMAND [ARGUMENT...]]
 
 Runs COMMAND, an HTTP server, and forwards requests from port 8080 to it. Without COMMAND,
 the variables fprocess and mode select the handler. All settings are environment variables.
+
+The main limits, with their defaults:
+  max_inflight=0    requests that run at once; further ones get 429 (0: no limit)
+  max_queue=0       requests that wait for a slot instead
+  max_memory=90%    memory in use above which requests are held back
+  max_pids=90%      the same for processes and threads
+  max_fds=90%       the same for file descriptors
+  min_disk=1%       free disk space below which requests are held back
+exec_timeout limits the time of a request, and max_body the size of its body.
+
+Example: max_inflight=2 fprocess='sleep 4' fwatchdog
+
+The probes are /_/ready and /_/health, and port 8081 has /metrics.
+All settings: https://github.com/weir-run/weir/blob/main/docs/CONFIG.md
 
 observe runs no handler: as a sidecar, it reports the activity of the pod's TCP connections.
 
