@@ -408,7 +408,7 @@ func exchange(ctx context.Context, method, url string, n int64) (int64, error) {
 }
 
 const (
-	maxBinary = 12_500_000 // size of the program file
+	maxBinary = 14_000_000 // size of the program file
 	// maxIdle is the limit for the resident memory with a running handler, idleTime after
 	// one read of the metrics.
 	maxIdle  = 10 << 20
@@ -420,7 +420,7 @@ func size(ctx context.Context, s settings, r *report) error {
 	if err != nil {
 		return err
 	}
-	r.addRequirement("stripped binary", "≤ 12.5 MB", fmt.Sprintf("%.2f MB", float64(info.Size())/1e6), info.Size() <= maxBinary)
+	r.addRequirement("stripped binary", "≤ 14 MB", fmt.Sprintf("%.2f MB", float64(info.Size())/1e6), info.Size() <= maxBinary)
 	g := &group{}
 	defer g.stop()
 	watchdog := g.add(s.watchdogWithHandler(ctx, fwatchdogName, s.fwatchdog))

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -244,35 +245,19 @@ func (c *cgroup) contains(dir string) bool {
 // function that reads a file of 230 MB in 256 MiB would be rejected for most of the time.
 type memory struct {
 	cgroup
-	host      func() (total, available uint64, err error)
+	host      machineMemory
 	hostTotal uint64 // 0 until it is known
 	lowest    uint64 // limit of our cgroup and of all above it, visible or not; 0 if unknown
 }
 
 // newMemory returns a source with a sample for each memory cgroup that limits this
 // process. If there is none, it compares our cgroup with the memory of the
-// machine.
+// machine. macOS has no cgroups, so its only sample is the whole machine.
 func newMemory(root fs.FS) source {
-	m := &memory{cgroup: cgroup{files: files{root: root}, controller: "memory"}}
-	m.host = m.readHost
-	return m
-}
-
-// readHost returns the memory of the machine.
-func (m *memory) readHost() (total, available uint64, err error) {
-	text, err := m.text("proc/meminfo")
-	if err != nil {
-		return 0, 0, err
+	if _, host := root.(hostFS); host && runtime.GOOS == "darwin" {
+		return machineMemory(readMachineMemory)
 	}
-	for name, to := range map[string]*uint64{"MemTotal:": &total, "MemAvailable:": &available} {
-		_, rest, _ := bytes.Cut(text, []byte(name))
-		digits, _, _ := bytes.Cut(rest, []byte(" kB\n"))
-		kib, ok := parseNumber(bytes.TrimSpace(digits))
-		if *to = kib << 10; !ok {
-			return 0, 0, fmt.Errorf("proc/meminfo: no %s %w", name, errFormat)
-		}
-	}
-	return total, available, nil
+	return &memory{cgroup: cgroup{files: files{root: root}, controller: "memory"}, host: readMachineMemory}
 }
 
 func (m *memory) read(dst []sample) ([]sample, error) {
@@ -297,11 +282,7 @@ func (m *memory) readLevels(dst []sample) ([]sample, error) {
 	all, err := m.appendLevels(dst, m.readLevel)
 	if err != nil {
 		if errors.Is(err, fs.ErrNotExist) && m.isRoot() {
-			total, available, err := m.host()
-			if err != nil {
-				return dst, err
-			}
-			return append(dst, sample{used: total - min(total, available), limit: total}), nil
+			return m.host.read(dst)
 		}
 		return dst, err
 	}

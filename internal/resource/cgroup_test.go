@@ -87,15 +87,10 @@ var trees = []struct {
 }
 
 func TestMemoryOfTheMachine(t *testing.T) {
-	for text, want := range map[string][2]uint64{
-		"MemTotal:        8388608 kB\nMemFree:            1024 kB\nMemAvailable:    6340608 kB\n": {hostTotal, hostAvailable},
-		"MemTotal:        8388608 kB\nMemFree:            1024 kB\n":                              {},
-		"MemTotal: many kB\nMemAvailable: 1 kB\n":                                                 {},
-	} {
-		total, available, err := newMemory(fstest.MapFS{"proc/meminfo": {Data: []byte(text)}}).(*memory).host()
-		if [2]uint64{total, available} != want || (err != nil) != (total == 0) {
-			t.Errorf("%q: %d, %d, %v", text, total, available, err)
-		}
+	t.Setenv("HOST_PROC", t.TempDir()) // gopsutil must not follow it
+	got, err := machineMemory(readMachineMemory).read(nil)
+	if err != nil || len(got) != 1 || got[0].used == 0 || got[0].used >= got[0].limit {
+		t.Errorf("%v, %v", got, err)
 	}
 }
 

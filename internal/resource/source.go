@@ -55,38 +55,6 @@ func (r *reuse) allowed() bool {
 	return r.reads >= 0 && time.Now().Before(r.until)
 }
 
-// diskSpace is the free space of a file system for this process, in bytes or in
-// inodes. Space that is reserved for root counts as used.
-type diskSpace struct {
-	path   string
-	inodes bool
-}
-
-func newDisk(path string) (bytes, inodes source) {
-	return diskSpace{path: path}, diskSpace{path: path, inodes: true}
-}
-
-// readOnly is ST_RDONLY of Linux and MNT_RDONLY of macOS.
-const readOnly = 1
-
-func (d diskSpace) read(dst []sample) ([]sample, error) {
-	var stat unix.Statfs_t
-	if err := unix.Statfs(d.path, &stat); err != nil {
-		return dst, fmt.Errorf("file system of %q: %w", d.path, err)
-	}
-	if stat.Flags&readOnly != 0 { // an image such as squashfs has no free space, and no request can fill it
-		return dst, errNoData
-	}
-	total, free := stat.Blocks*uint64(stat.Bsize), stat.Bavail*uint64(stat.Bsize)
-	if d.inodes {
-		total, free = stat.Files, stat.Ffree
-	}
-	if total == 0 { // some file systems do not count inodes, and some do not count bytes either
-		return dst, errNoData
-	}
-	return append(dst, sample{used: total - min(total, free), limit: total}), nil
-}
-
 // hostFS is the file system of this machine. In addition to os.DirFS, it opens
 // small files without registering them with the poller, which for a cgroup file
 // takes longer than reading it.

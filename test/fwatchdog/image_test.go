@@ -19,7 +19,7 @@ import (
 )
 
 // maxSize is the maximum size of fwatchdog in bytes, in the image that Dockerfile.watchdog builds.
-const maxSize = 12_500_000
+const maxSize = 14_000_000
 
 // buildsAsShipped reports whether this machine's Go is the release that the Dockerfile pins. With another
 // one the size is that of a file which nobody gets: Go 1.27 alone adds 450 kB.

@@ -3,6 +3,7 @@ package repo_test
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -21,5 +22,16 @@ func TestNoDrawingModules(t *testing.T) {
 				t.Errorf("go.mod has %q: move the code that needs it to bench/draw", strings.TrimSpace(line))
 			}
 		}
+	}
+}
+
+// TestM1CPUDoesNotCrash: gopsutil asks for a go-m1cpu that, with cgo, crashes at start on Apple's M5.
+func TestM1CPUDoesNotCrash(t *testing.T) {
+	text, err := os.ReadFile(filepath.Join(root, "go.mod"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if old := regexp.MustCompile(`go-m1cpu v0\.(1\.\d+|2\.0)`).Find(text); old != nil {
+		t.Errorf("go.mod has %s, want v0.2.1 or later", old)
 	}
 }

@@ -1,0 +1,24 @@
+package resource
+
+import (
+	"fmt"
+
+	"golang.org/x/sys/unix"
+)
+
+// readMachineMemory returns the kernel's measure, which memory_pressure prints too. It has steps of 1 %.
+// gopsutil starts vm_stat for each sample if cgo is off. It also counts active caches and memory that
+// can be compressed as used, so that a healthy Mac looks much fuller than it is.
+func readMachineMemory() (total, available uint64, err error) {
+	if total, err = unix.SysctlUint64("hw.memsize"); err != nil {
+		return 0, 0, fmt.Errorf("sysctl hw.memsize: %w", err)
+	}
+	percent, err := unix.SysctlUint32("kern.memorystatus_level")
+	if err != nil {
+		return 0, 0, fmt.Errorf("sysctl kern.memorystatus_level: %w", err)
+	}
+	if percent == 0 { // its value until the kernel first calculates it
+		return 0, 0, errNoData
+	}
+	return total, total * uint64(percent) / 100, nil
+}
