@@ -106,6 +106,8 @@ type Config struct {
 	ContentType string `envconfig:"content_type" default:"application/octet-stream" classic:"" modes:"streaming, serializing, classic" desc:"Content-Type of responses. If it is unset in mode classic, that of the request is used."`
 	CGIHeaders  bool   `envconfig:"cgi_headers" default:"true" modes:"streaming, serializing, classic" desc:"Pass the request's headers, method, path and query to the process in 'Http_…' variables."`
 
+	HideDisconnect bool `envconfig:"hide_disconnect" default:"false" modes:"http" desc:"Do not tell the handler that a client has left or timed out before the response. Set it for servers that close the connection and work on, such as Node.js, so that 'max_inflight' and the guards count that work."`
+
 	SuppressLock bool `envconfig:"suppress_lock" default:"false" desc:"Write no lock file. '-run-healthcheck' then asks the port."`
 	// LockPath is the file that exists while requests are accepted, for exec probes.
 	LockPath  string `ignored:"true"`

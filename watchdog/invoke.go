@@ -45,7 +45,11 @@ func (w *Watchdog) fail(ww *response, r *http.Request, err error) {
 		ww.reason, body = w.log.forUser(ww.reason), w.log.forUser(body)
 	}
 	if w.autoLimit != nil && !ww.probe && errors.Is(err, context.DeadlineExceeded) {
-		w.autoLimit.ObserveTimeout()
+		if ww.lingering != nil { // in the same sample as its duration
+			ww.releaseLater(w.autoLimit.ObserveTimeout)
+		} else {
+			w.autoLimit.ObserveTimeout()
+		}
 	}
 	if errors.Is(err, context.Canceled) {
 		ww.reason = "client disconnected"

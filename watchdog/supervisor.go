@@ -72,6 +72,7 @@ func (w *Watchdog) httpRunner() (_ runner, err error) {
 		p.MaxBody = c.maxBuffered()
 	}
 	p.Reuse, p.OnConnect, p.HTTP2 = reuseModes[c.Reuse], w.metrics.countConnections(), httpserver.HasHTTP2
+	p.Follower, p.HideDisconnect = w.newAbandonedWork(), c.HideDisconnect
 	only, _ := strconv.ParseUint(c.serverPort, 10, 16)
 	cfg := handler.Config{
 		Command: c.Command, Environ: c.Environ, FindPort: c.UpstreamURL == "", OnlyPort: uint16(only), OwnsProcess: w.ownsProcess(),

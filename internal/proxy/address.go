@@ -18,10 +18,11 @@ func (p *Proxy) Address() (network, address string) {
 }
 
 // Reset is called when the server is replaced by another at the same address. No existing connection
-// gets another request.
+// gets another request, and abandoned requests are dropped.
 func (p *Proxy) Reset() {
 	_, address := p.Address()
 	p.SetAddress(address)
+	p.dropAbandoned()
 }
 
 // SetAddress sends all further requests to address, which is host:port. Running requests

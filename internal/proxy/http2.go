@@ -98,7 +98,7 @@ func (x *exchange) attemptHTTP2() (stage Stage, err error) {
 	limit.set(x.deadline())
 	defer limit.set(time.Time{})
 	stage = Sent
-	response, err := x.proxy.transport().RoundTrip(out)
+	response, err := x.roundTripHTTP2(out)
 	if err == nil {
 		stage, err = x.responseHTTP2(response, limit)
 		if shared := x.request.shared; err == nil && shared != nil && !grpccall.Is(x.r) {
@@ -213,7 +213,9 @@ func (x *exchange) headerHTTP2() http.Header {
 	if http1.HasToken(r.Header["Te"], "trailers") {
 		h["Te"] = []string{"trailers"}
 	}
-	if deadline, ok := grpccall.Deadline(r); ok { // without the time that the call has waited
+	if x.proxy.HideDisconnect {
+		delete(h, grpccall.HeaderTimeout) // the server would reset the stream at that time, and work on
+	} else if deadline, ok := grpccall.Deadline(r); ok { // without the time that the call has waited
 		h[grpccall.HeaderTimeout] = []string{grpccall.FormatTimeout(time.Until(deadline))}
 	}
 	return h

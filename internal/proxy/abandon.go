@@ -1,0 +1,191 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptrace"
+	"sync"
+	"time"
+)
+
+// Follower takes over abandoned requests.
+type Follower interface {
+	// Follow is called by Serve, with its arguments.
+	Follow(http.ResponseWriter, *http.Request, *Abandoned)
+}
+
+// Ending is how an Abandoned request has ended.
+type Ending uint8
+
+const (
+	// Answered means that the upstream has begun its final response, possibly because it saw the disconnect.
+	Answered Ending = iota
+	// Closed means that the upstream has closed the connection without a valid response.
+	Closed
+	// Overdue means that the upstream has done neither within the limit of Wait.
+	Overdue
+	// Dropped means that this side has stopped following the request, so that its end is unknown.
+	Dropped
+)
+
+// Abandoned is a request that the upstream has received and not answered, and whose client has left or timed out.
+// Call Wait or Drop.
+type Abandoned struct {
+	// Cause is the error of Serve.
+	Cause error
+
+	proxy  *Proxy
+	answer func() error // waits for the head of the response; nil if none can arrive
+	hangUp func()       // interrupts answer
+	once   sync.Once
+	ending Ending
+}
+
+// Wait waits for the end of the request, but no longer than limit. It discards the response.
+func (a *Abandoned) Wait(limit time.Duration) Ending {
+	a.proxy.abandoned.Store(a, nil)
+	defer a.proxy.abandoned.Delete(a)
+	defer time.AfterFunc(limit, func() { a.end(Overdue) }).Stop()
+	switch {
+	case a.answer == nil || a.proxy.pool.isClosed():
+		return a.Drop()
+	case a.answer() != nil:
+		return a.end(Closed)
+	}
+	return a.end(Answered)
+}
+
+// Drop closes the connection or stream of the request. It returns Dropped, unless the request has ended before.
+func (a *Abandoned) Drop() Ending { return a.end(Dropped) }
+
+// end returns the argument of its first call.
+func (a *Abandoned) end(e Ending) Ending {
+	a.once.Do(func() {
+		a.ending = e
+		a.hangUp()
+	})
+	return a.ending
+}
+
+func (p *Proxy) dropAbandoned() {
+	for a := range p.abandoned.Range {
+		a.(*Abandoned).Drop()
+	}
+}
+
+// abandon is called when err has ended the wait for a response with HTTP/1.1. It passes the connection
+// to the Follower if the upstream may still be working. The upload must have ended.
+func (x *exchange) abandon(err error) {
+	if x.proxy.Follower == nil || x.conn == nil || x.conn.totalSent() == x.sentBefore || errors.Is(err, ErrBadResponse) {
+		return
+	}
+	x.conn.interrupt() // so that a late clientGone has no effect
+	if !x.sentAll() {
+		x.conn.closeWrite() // even with HideDisconnect, because the upstream would wait for the rest
+	}
+	c := x.takeConn()
+	c.UseIn(nil)
+	_ = c.Conn.SetDeadline(time.Time{})
+	rest := &exchange{conn: c, in: x.in}
+	x.in = reader{}
+	x.proxy.Follower.Follow(x.w, x.r, &Abandoned{Cause: err, proxy: x.proxy, answer: rest.skipToFinalHead, hangUp: func() { c.Close() }})
+}
+
+// sentAll reports whether the request was written to its end.
+func (x *exchange) sentAll() bool {
+	if x.streamed {
+		return x.upload != nil && x.upload.complete
+	}
+	return x.conn.totalSent()-x.sentBefore == int64(len(x.out)+len(x.outBody))
+}
+
+// skipToFinalHead is awaitResponse for an exchange that has neither a client nor a deadline.
+func (x *exchange) skipToFinalHead() error {
+	defer x.in.reset()
+	for {
+		if err := x.readHead(); err != nil || x.head.status >= 200 || x.head.status == http.StatusSwitchingProtocols {
+			return err
+		}
+	}
+}
+
+// roundTripHTTP2 sends out, and waits for the head of the response until the context of out ends.
+func (x *exchange) roundTripHTTP2(out *http.Request) (response *http.Response, err error) {
+	p, ctx := x.proxy, out.Context()
+	var working *hiddenStream
+	if p.HideDisconnect {
+		response, working, err = roundTripHidden(p.transport(), out)
+	} else {
+		response, err = p.transport().RoundTrip(out)
+	}
+	if err != nil && ctx.Err() != nil && p.Follower != nil {
+		// HTTP/2 can show a disconnect only by resetting the stream, and no answer follows that.
+		a := &Abandoned{Cause: x.classifyHTTP2(ctx, err), proxy: p, hangUp: func() {}}
+		if working != nil {
+			a.answer, a.hangUp = working.answer, working.reset
+		}
+		p.Follower.Follow(x.w, x.r, a)
+	}
+	return response, err
+}
+
+// hiddenStream is a stream of HTTP/2 that can outlast its client.
+type hiddenStream struct {
+	reset context.CancelFunc
+
+	mu      sync.Mutex
+	sentAll bool
+
+	done     chan struct{} // closed when the fields below are set
+	response *http.Response
+	err      error
+}
+
+// roundTripHidden is t.RoundTrip. But if the context of out ends between the end of the request and the
+// response, it leaves the stream open and returns it.
+func roundTripHidden(t *http.Transport, out *http.Request) (*http.Response, *hiddenStream, error) {
+	client := out.Context()
+	ctx, reset := context.WithCancel(context.Background())
+	s := &hiddenStream{reset: reset, done: make(chan struct{})}
+	out = out.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteRequest: func(info httptrace.WroteRequestInfo) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.sentAll = info.Err == nil
+	}}))
+	if open := out.GetBody; open != nil {
+		out.GetBody = func() (io.ReadCloser, error) {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			if s.sentAll = false; client.Err() != nil {
+				return nil, client.Err() // the buffer may belong to another request by now
+			}
+			return open()
+		}
+	}
+	go func() {
+		defer close(s.done)
+		s.response, s.err = t.RoundTrip(out)
+	}()
+	select {
+	case <-s.done:
+	case <-client.Done():
+		s.mu.Lock()
+		sentAll := s.sentAll
+		s.mu.Unlock()
+		if sentAll {
+			return nil, s, context.Cause(client)
+		}
+	}
+	context.AfterFunc(client, reset)
+	<-s.done
+	return s.response, nil, s.err
+}
+
+func (s *hiddenStream) answer() error {
+	if <-s.done; s.err == nil {
+		_ = s.response.Body.Close()
+	}
+	return s.err
+}

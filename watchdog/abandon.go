@@ -1,0 +1,95 @@
+package watchdog
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"sync/atomic"
+	"time"
+
+	"github.com/weir-run/weir/internal/httpserver"
+	"github.com/weir-run/weir/internal/proxy"
+)
+
+// Mode http: a handler may work on after the client has left or timed out. Such a request is followed until the handler
+// answers or closes. With max_inflight it keeps its slot meanwhile, and otherwise it is only counted.
+
+const (
+	// abandonedFactor is how many times its time limit an abandoned request is followed. That outlasts a job that
+	// is merely too slow, and still frees the slot of one that will never be answered.
+	abandonedFactor = 10
+	// maxSlotless is how many requests are followed without a slot. Each needs a file descriptor.
+	maxSlotless = 64
+	// cancelTime is how long a 504 waits for the handler to cancel, so that the client's next request finds the slot free.
+	cancelTime = 50 * time.Millisecond
+)
+
+// abandonedWork follows the abandoned requests of a Watchdog.
+type abandonedWork struct {
+	w        *Watchdog
+	limit    time.Duration
+	slotless atomic.Int32
+}
+
+func (w *Watchdog) newAbandonedWork() *abandonedWork {
+	timeout := cmp.Or(w.timeouts.exec, w.cfg.WriteTimeout)
+	return &abandonedWork{w: w, limit: abandonedFactor * min(timeout, maxDuration/abandonedFactor)}
+}
+
+// Follow implements proxy.Follower.
+func (b *abandonedWork) Follow(rw http.ResponseWriter, r *http.Request, a *proxy.Abandoned) {
+	c := clockOf(rw)
+	if c == nil || isProbe(rw) { // ready_path and probes are not load
+		a.Drop()
+		return
+	}
+	r, a.Cause = r.Clone(context.Background()), c.explain(a.Cause)
+	if b.w.cfg.MaxInflight > 0 {
+		b.followInSlot(rw, r, a)
+		return
+	}
+	if b.slotless.Add(1) > maxSlotless {
+		b.slotless.Add(-1)
+		b.ended(r, a.Cause, a.Drop())
+		return
+	}
+	go func() {
+		b.ended(r, a.Cause, a.Wait(b.limit))
+		b.slotless.Add(-1)
+		b.w.resources.LoadChanged()
+	}()
+}
+
+// followInSlot keeps the slot of a request, and keeps the handler awake.
+func (b *abandonedWork) followInSlot(rw http.ResponseWriter, r *http.Request, a *proxy.Abandoned) {
+	done := make(chan struct{})
+	b.w.supervisor.BeginRequest(r)
+	go func() {
+		defer close(done)
+		defer b.w.supervisor.EndRequest(r)
+		b.ended(r, a.Cause, a.Wait(b.limit))
+	}()
+	httpserver.WillBlock(rw)
+	select {
+	case <-done:
+	case <-time.After(cancelTime):
+		holdSlot(rw, done) // rw is not recycled, because the proxy has watched the context of its request
+	}
+}
+
+// ended is called once for each abandoned request. cause is the limit that it has exceeded, context.Canceled if its
+// client has left, or a *requestbody.Error.
+func (b *abandonedWork) ended(r *http.Request, cause error, how proxy.Ending) {
+	if how == proxy.Overdue && b.w.cfg.MaxInflight > 0 {
+		b.w.log.printf("%.20s %.200s was abandoned %s ago (%v), and the handler has not answered: freeing its slot. If the work takes that long, raise exec_timeout",
+			r.Method, r.URL.EscapedPath(), b.limit, cause)
+	}
+}
+
+// abandonedWithoutSlot returns how many abandoned requests still run although they are not in flight.
+func (w *Watchdog) abandonedWithoutSlot() int {
+	if w.proxy == nil {
+		return 0
+	}
+	return int(w.proxy.Follower.(*abandonedWork).slotless.Load())
+}
