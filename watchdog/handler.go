@@ -5,9 +5,12 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"strconv"
 	"time"
 
+	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/fork"
+	"github.com/weir-run/weir/internal/resource"
 	"github.com/weir-run/weir/internal/wait"
 )
 
@@ -67,16 +70,36 @@ func (w *Watchdog) forkRunner() runner {
 		Logf:           w.log.printf,
 		Examine:        modeHint(w.log),
 	}
+	h.Memory.Free = resource.NewFreeMemory()
 	eventStream := isEventStream(w.cfg.ContentType)
 	run := func(rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
+		deadline := wait.Earlier(exec, write)
 		if eventStream {
+			deadline = exec
 			_ = http.NewResponseController(rw).SetWriteDeadline(exec)
-			return h.Serve(rw, r, exec)
 		}
-		return h.Serve(rw, r, wait.Earlier(exec, write))
+		err := h.Serve(rw, r, deadline)
+		if exit, ok := errors.AsType[*fork.ExitError](err); ok && exit.LongOutput != nil {
+			writeLongFailure(w.response(rw), exit)
+			return nil
+		}
+		return err
 	}
 	if w.cfg.refuseServers {
 		return w.refuseServers(h, run)
 	}
 	return run
+}
+
+// writeLongFailure sends the response that fail sends for exit, without a copy of the output.
+func writeLongFailure(ww *response, exit *fork.ExitError) {
+	defer exit.LongOutput.Close()
+	ww.fromHandler, ww.reason = false, exit.Text
+	h := ww.Header()
+	h["Content-Type"], h[contract.HeaderInternal] = textPlain, internalWatchdog
+	h.Set("Content-Length", strconv.FormatInt(int64(len(exit.Text))+1+exit.LongOutput.Size(), 10))
+	h.Set(contract.HeaderDuration, strconv.FormatFloat(time.Since(ww.handlerStart).Seconds(), 'f', 6, 64))
+	ww.WriteHeader(http.StatusInternalServerError)
+	_, _ = fmt.Fprintln(ww, exit.Text)
+	_, _ = exit.LongOutput.WriteTo(ww)
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"os"
@@ -31,17 +32,18 @@ const bodyGrace = 500 * time.Millisecond
 var past = time.Unix(1, 0)
 
 // call is a request and its process. Apart from the goroutine of Serve it has at most
-// three: watch, sendBody or one that writes input, and logStderr.
+// three: watch, sendBody or sendInput, and logStderr.
 type call struct {
 	h       *Handler
 	w       http.ResponseWriter
 	r       *http.Request
 	control *http.ResponseController
 
-	// The input of the process is body while it arrives, or input, or nothing.
-	body  io.Reader
-	input []byte
-	child *process.Child
+	// The input of the process is body while it arrives, or input, or longInput, or nothing.
+	body      io.Reader
+	input     []byte
+	longInput *requestbody.Buffer
+	child     *process.Child
 	// stdin is the end that is written to; nil if everything is written.
 	stdin          *os.File
 	stdout, stderr *output
@@ -111,7 +113,7 @@ func (c *call) start(deadline time.Time, stderr stderrTarget) error {
 }
 
 func (c *call) openPipes(spec *process.Spec, stderr stderrTarget) (err error) {
-	if c.body != nil || len(c.input) > 0 {
+	if c.body != nil || len(c.input) > 0 || c.longInput != nil {
 		if spec.Stdin, c.stdin, err = os.Pipe(); err != nil {
 			return err
 		}
@@ -167,13 +169,8 @@ func (c *call) startGoroutines(deadline time.Time) {
 		c.logging.Add(1)
 		go c.logStderr()
 	}
-	if len(c.input) > 0 {
-		c.goroutines.Go(func() {
-			// The write fails if the process does not read it.
-			if _, err := c.stdin.Write(c.input); !errors.Is(err, os.ErrDeadlineExceeded) {
-				_ = c.stdin.Close()
-			}
-		})
+	if len(c.input) > 0 || c.longInput != nil {
+		c.goroutines.Go(c.sendInput)
 	}
 	if c.body == nil {
 		return
@@ -181,6 +178,25 @@ func (c *call) startGoroutines(deadline time.Time) {
 	httpserver.Continue(c.w) // the output of the process may be faster than the first read
 	c.bodyDone = make(chan struct{})
 	go c.sendBody()
+}
+
+// sendInput writes the buffered input. That fails if the process does not read it.
+func (c *call) sendInput() {
+	var err error
+	if c.longInput != nil {
+		defer c.longInput.Close()
+	}
+	switch {
+	case c.longInput == nil:
+		_, err = c.stdin.Write(c.input)
+	case c.h.marshals():
+		err = marshalRequest(c.stdin, c.r.Header, c.longInput)
+	default:
+		_, err = c.longInput.WriteTo(c.stdin)
+	}
+	if !errors.Is(err, os.ErrDeadlineExceeded) {
+		_ = c.stdin.Close()
+	}
 }
 
 const examineDelay = 5 * time.Second
@@ -349,24 +365,23 @@ func (c *call) copyOutput(w http.ResponseWriter) {
 	}
 }
 
-// readOutput appends the whole output to out, at most limit bytes.
-func (c *call) readOutput(out []byte, limit int64) []byte {
+// readOutput appends the whole output to out. The call fails if that exceeds limit bytes or the free memory.
+func (c *call) readOutput(out *requestbody.Buffer, limit int64) {
 	progress, _ := c.w.(Progresser)
 	for {
-		if len(out) == cap(out) {
-			out = append(out, 0)[:len(out)]
-		}
-		n, err := c.read(out[len(out):cap(out)])
-		out = out[:len(out)+max(n, 0)]
+		n, err := out.Fill(c.read)
 		if n > 0 && progress != nil {
 			progress.Progress()
 		}
-		if limit > 0 && int64(len(out)) > limit {
+		if limit > 0 && out.Size() > limit {
 			c.kill(ErrResponseTooLarge)
-			return out[:limit]
+			return
+		}
+		if _, ok := errors.AsType[*requestbody.MemoryError](err); ok {
+			c.kill(fmt.Errorf("%w: %w", ErrResponseTooLarge, err))
 		}
 		if err != nil {
-			return out
+			return
 		}
 	}
 }

@@ -439,7 +439,7 @@ func TestOutputTooLargeAfterExit(t *testing.T) {
 	t.Parallel()
 	c := startCall(t, "printf 0123456789")
 	<-c.child.Done()
-	c.readOutput(make([]byte, 0, 100), 9)
+	c.readOutput(c.h.Memory.NewBuffer(nil), 9)
 	if err := c.finish(); !errors.Is(err, ErrResponseTooLarge) {
 		t.Errorf("finish: %v", err)
 	}
@@ -450,10 +450,12 @@ func TestExitErrorCopiesOutput(t *testing.T) {
 	t.Parallel()
 	h := &Handler{Mode: Classic}
 	h.init()
-	out := []byte("this")
+	space := make([]byte, 4)
+	out := h.Memory.NewBuffer(space)
+	_, _ = out.Fill(strings.NewReader("this").Read)
 	var exit *ExitError
 	err := h.classicError(&ExitError{Text: "exit status 1", Code: 1}, out)
-	copy(out, "next")
+	copy(space, "next")
 	if !errors.As(err, &exit) || string(exit.Output) != "this" {
 		t.Errorf("%v, output %q", err, exit.Output)
 	}

@@ -9,8 +9,10 @@
 package fork
 
 import (
+	"bufio"
 	"bytes"
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -32,7 +34,7 @@ import (
 var (
 	// ErrNotStarted means that the process could not be started.
 	ErrNotStarted = errors.New("handler not started")
-	// ErrResponseTooLarge means that the output exceeds Handler.MaxBuffered.
+	// ErrResponseTooLarge means that the output exceeds Handler.MaxBuffered or the free memory.
 	ErrResponseTooLarge = errors.New("response exceeds the buffer limit")
 	// ErrInterrupted means that Reaper.Terminate has stopped the process.
 	ErrInterrupted = errors.New("shutting down; the handler was stopped")
@@ -47,6 +49,8 @@ type ExitError struct {
 	// Output is what the process wrote, in the modes whose error response
 	// contains it; otherwise nil.
 	Output []byte
+	// LongOutput replaces Output if that is too long to copy. The caller of Serve must close it.
+	LongOutput *requestbody.Buffer
 }
 
 func (e *ExitError) Error() string { return e.Text }
@@ -88,6 +92,8 @@ type Handler struct {
 	// no limit.
 	MaxBuffered int64
 	MaxBody     int64
+	// Memory holds the buffered bodies.
+	Memory requestbody.Memory
 	// KillGrace is the time between SIGTERM and SIGKILL.
 	KillGrace time.Duration
 	// Lingering, if set, is called by Serve if it returns while processes of the request
@@ -188,14 +194,15 @@ func (h *Handler) stream(w http.ResponseWriter, r *http.Request, deadline time.T
 // serialize sends the output of a process that has succeeded.
 func (h *Handler) serialize(w http.ResponseWriter, r *http.Request, deadline time.Time) error {
 	started := time.Now()
-	body, err := readBody(w, r, h.MaxBuffered, deadline)
+	body, err := h.readBody(w, r, deadline)
 	if err != nil {
 		return err
 	}
 	buf := buffers.Get().(*buffer)
 	defer buffers.Put(buf)
-	out, err := h.run(w, r, deadline, body, buf[:0], h.stderrTarget())
-	if err != nil {
+	out := h.Memory.NewBuffer(buf[:])
+	defer out.Close()
+	if err := h.run(w, r, deadline, body, out, h.stderrTarget()); err != nil {
 		return err
 	}
 	h.setContentType(w)
@@ -220,10 +227,10 @@ func (h *Handler) classic(w http.ResponseWriter, r *http.Request, deadline time.
 		h.logger.Println("Query ", r.URL.RawQuery)
 		h.logger.Println("Path ", r.URL.Path)
 	}
-	input, err := h.classicInput(w, r, deadline)
+	input, err := h.readBody(w, r, deadline)
 	if err != nil {
 		if h.WriteDebug {
-			h.logger.Printf("Error=%s, ReadLen=%d", err, len(input))
+			h.logger.Printf("Error=%s, ReadLen=0", err)
 		}
 		return err
 	}
@@ -233,12 +240,13 @@ func (h *Handler) classic(w http.ResponseWriter, r *http.Request, deadline time.
 	}
 	buf := buffers.Get().(*buffer)
 	defer buffers.Put(buf)
-	out, err := h.run(w, r, deadline, input, buf[:0], stderr)
-	if err != nil {
+	out := h.Memory.NewBuffer(buf[:])
+	if err := h.run(w, r, deadline, input, out, stderr); err != nil {
 		return h.classicError(err, out)
 	}
+	defer out.Close()
 	if h.WriteDebug {
-		_, _ = h.Debug.Write(out)
+		h.printOutput(out, func(piece []byte) { _, _ = h.Debug.Write(piece) })
 	}
 	if h.ContentType != "" {
 		h.setContentType(w)
@@ -251,41 +259,64 @@ func (h *Handler) classic(w http.ResponseWriter, r *http.Request, deadline time.
 	}
 	wrote := ""
 	if !h.WriteDebug {
-		wrote = fmt.Sprintf("Wrote %d Bytes - ", len(out))
+		wrote = fmt.Sprintf("Wrote %d Bytes - ", out.Size())
 	}
 	h.logger.Printf("%sDuration: %fs", wrote, time.Since(started).Seconds())
 	return err
 }
 
-func (h *Handler) classicInput(w http.ResponseWriter, r *http.Request, deadline time.Time) ([]byte, error) {
-	body, err := readBody(w, r, h.MaxBuffered, deadline)
-	if err != nil || !h.MarshalRequest {
-		return body, err
-	}
-	type raw struct {
-		Raw []byte `json:"raw"`
-	}
-	if body == nil {
-		body = []byte{} // "" instead of null
-	}
-	return json.Marshal(struct {
-		Header http.Header `json:"header"`
-		Body   raw         `json:"body"`
-	}{r.Header, raw{body}})
+func (h *Handler) marshals() bool { return h.Mode == Classic && h.MarshalRequest }
+
+// marshalRequest writes the JSON piece by piece, so that the body is never in memory twice.
+func marshalRequest(to io.Writer, header http.Header, body *requestbody.Buffer) error {
+	w := bufio.NewWriter(to) // keeps the first error
+	fields, _ := json.Marshal(header)
+	fmt.Fprintf(w, `{"header":%s,"body":{"raw":"`, fields)
+	encoder := base64.NewEncoder(base64.StdEncoding, w)
+	_, _ = body.WriteTo(encoder)
+	_ = encoder.Close()
+	_, _ = w.WriteString(`"}}`)
+	return w.Flush()
 }
 
-// classicError logs an error, and adds the output to an ExitError.
-func (h *Handler) classicError(err error, out []byte) error {
+// printOutput passes out to write, in pieces if it is long. These end with a line if possible.
+func (h *Handler) printOutput(out *requestbody.Buffer, write func(piece []byte)) {
+	if content, ok := out.Short(); ok {
+		write(content)
+		return
+	}
+	for src := bufio.NewReaderSize(out.Peek(), len(buffer{})); ; {
+		piece, _ := src.Peek(src.Size())
+		if len(piece) == 0 {
+			return
+		}
+		if end := bytes.LastIndexByte(piece, '\n'); end >= 0 {
+			piece = piece[:end+1]
+		}
+		h.Memory.Collect()
+		write(piece)
+		_, _ = src.Discard(len(piece))
+	}
+}
+
+// classicError logs an error. It adds the output to an ExitError, or closes it.
+func (h *Handler) classicError(err error, out *requestbody.Buffer) error {
 	if errors.Is(err, context.DeadlineExceeded) {
 		h.logger.Printf("Killing process: %s", strings.Join(h.Command, " "))
 	}
 	if h.WriteDebug {
 		h.logger.Printf("Success=false, Error=%s", err)
-		h.logger.Printf("Out=%s", out)
+		h.printOutput(out, func(piece []byte) { h.logger.Printf("Out=%s", piece) })
 	}
-	var exit *ExitError
-	if errors.As(err, &exit) {
-		exit.Output = bytes.Clone(out) // the buffer of out is reused
+	if exit, ok := errors.AsType[*ExitError](err); ok {
+		out.Detach() // its first part is reused
+		if content, ok := out.Short(); ok {
+			exit.Output = content
+		} else {
+			exit.LongOutput = out
+		}
+	} else {
+		_ = out.Close()
 	}
 	return err
 }
@@ -314,32 +345,43 @@ func (h *Handler) setContentType(w http.ResponseWriter) {
 	}
 }
 
-// run runs a process with the given input and returns its output, in buf if that is
-// large enough. The output is also valid if an error is returned.
-func (h *Handler) run(w http.ResponseWriter, r *http.Request, deadline time.Time, input, buf []byte, stderr stderrTarget) ([]byte, error) {
+// run runs a process and closes input. out has its output even if an error is returned.
+func (h *Handler) run(w http.ResponseWriter, r *http.Request, deadline time.Time, input, out *requestbody.Buffer, stderr stderrTarget) error {
+	defer input.Close()
 	c := newCall(h, w, r)
-	c.input = input
-	if err := c.start(deadline, stderr); err != nil {
-		return nil, err
+	switch content, short := input.Short(); {
+	case !short:
+		c.longInput = input
+	case h.marshals():
+		var b bytes.Buffer
+		_ = marshalRequest(&b, r.Header, input)
+		c.input = b.Bytes()
+	default:
+		c.input = content
 	}
-	out := c.readOutput(buf, h.MaxBuffered)
-	return out, c.finish()
+	if err := c.start(deadline, stderr); err != nil {
+		return err
+	}
+	c.readOutput(out, h.MaxBuffered)
+	return c.finish()
 }
 
 // readBody reads the whole body. The deadline also applies to a slow client.
-func readBody(w http.ResponseWriter, r *http.Request, limit int64, deadline time.Time) ([]byte, error) {
+func (h *Handler) readBody(w http.ResponseWriter, r *http.Request, deadline time.Time) (*requestbody.Buffer, error) {
+	body := h.Memory.NewBuffer(nil)
 	if !hasBody(r) {
-		return nil, nil
+		return body, nil
 	}
 	control := http.NewResponseController(w)
 	if !deadline.IsZero() {
 		timer := time.AfterFunc(time.Until(deadline), func() { _ = control.SetReadDeadline(past) })
 		defer timer.Stop()
 	}
-	body, err := requestbody.ReadAll(r, limit)
+	err := body.ReadRequest(r, h.MaxBuffered)
 	if err == nil {
 		return body, nil
 	}
+	_ = body.Close()
 	if !deadline.IsZero() && !time.Now().Before(deadline) {
 		return nil, context.DeadlineExceeded
 	}
@@ -349,12 +391,12 @@ func readBody(w http.ResponseWriter, r *http.Request, limit int64, deadline time
 func hasBody(r *http.Request) bool { return r.Body != nil && r.Body != http.NoBody }
 
 // respond sends a buffered response.
-func respond(w http.ResponseWriter, out []byte, started time.Time) error {
+func respond(w http.ResponseWriter, out *requestbody.Buffer, started time.Time) error {
 	header := w.Header()
-	header["Content-Length"] = []string{strconv.Itoa(len(out))}
+	header["Content-Length"] = []string{strconv.FormatInt(out.Size(), 10)}
 	header[contract.HeaderDuration] = []string{strconv.FormatFloat(time.Since(started).Seconds(), 'f', 6, 64)}
 	w.WriteHeader(http.StatusOK)
-	if _, err := w.Write(out); err != nil {
+	if _, err := out.WriteTo(w); err != nil {
 		return writeError(err)
 	}
 	return nil

@@ -270,16 +270,28 @@ func (req *Request) bufferBody(deadline time.Time) error {
 }
 
 // readOnce is BufferBody for a single attempt: what is not read now is not buffered
-// later. With all, it reads a body of any length.
-func (req *Request) readOnce(all bool) (err error) {
-	if all && hasBody(req.r) {
-		req.buffered, err = requestbody.ReadAll(req.r, req.MaxBody)
-		req.length, req.bodyRead = int64(len(req.buffered)), true
-		return err
-	}
-	err = req.bufferBody(time.Time{})
+// later.
+func (req *Request) readOnce() error {
+	err := req.bufferBody(time.Time{})
 	req.bodyLost = !req.bodyRead
 	return err
+}
+
+// readAll is readOnce for a body of any length. A long one is then sent as if it came from the client, so that its
+// memory becomes free while the upstream receives it.
+func (req *Request) readAll(body *requestbody.Buffer) error {
+	if err := body.ReadRequest(req.r, req.MaxBody); err != nil {
+		return err
+	}
+	req.length = body.Size()
+	if content, ok := body.Short(); ok {
+		req.buffered, req.bodyRead = content, true
+		return nil
+	}
+	req.r = req.r.Clone(req.r.Context())
+	req.r.Header.Del("Expect")
+	req.r.Body, req.bodyLost = body, true
+	return nil
 }
 
 // SendTo sends the request to an upstream and the response to the client. The

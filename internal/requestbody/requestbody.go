@@ -1,4 +1,5 @@
-// Package requestbody reads the body of a request and describes its errors.
+// Package requestbody reads the body of a request and describes its errors. Its Buffer keeps the body of
+// a request or a response within the free memory.
 package requestbody
 
 import (
@@ -14,9 +15,9 @@ import (
 // ErrTooLarge is wrapped by the Error of a body that exceeds its maximum size.
 var ErrTooLarge = errors.New("larger than max_body")
 
-// Error means that the client has not sent a valid request body.
+// Error means that the client has not sent a valid request body, or that there is no room for it.
 type Error struct {
-	// Status is the HTTP status to respond with: 400, 408 or 413.
+	// Status is the HTTP status to respond with: 400, 408, 413 or 503.
 	Status int
 	Err    error
 }
@@ -30,11 +31,17 @@ func ConvertReadError(r *http.Request, err error) error {
 	var (
 		converted *Error
 		tooLarge  *http.MaxBytesError
+		memory    *MemoryError
 		timeout   net.Error
 	)
 	switch {
 	case errors.As(err, &converted):
 		return err
+	case errors.As(err, &memory):
+		if memory.Crowded {
+			return &Error{Status: http.StatusServiceUnavailable, Err: err}
+		}
+		return &Error{Status: http.StatusRequestEntityTooLarge, Err: err}
 	case errors.As(err, &tooLarge), errors.Is(err, ErrTooLarge):
 		return &Error{Status: http.StatusRequestEntityTooLarge, Err: ErrTooLarge}
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.As(err, &timeout) && timeout.Timeout():
@@ -73,6 +80,28 @@ func ReadAll(r *http.Request, maxSize int64) ([]byte, error) {
 		return nil, ConvertReadError(r, ErrTooLarge)
 	}
 	return body, nil
+}
+
+// ReadRequest is ReadAll for a body that may not fit into the memory. b must be empty.
+func (b *Buffer) ReadRequest(r *http.Request, maxSize int64) (err error) {
+	b.expected = r.ContentLength
+	if maxSize > 0 && b.expected > maxSize {
+		err = ErrTooLarge
+	} else if b.expected > maxShort {
+		err = b.memory.check(b.expected)
+	}
+	for err == nil {
+		_, err = b.Fill(r.Body.Read)
+		switch {
+		case maxSize > 0 && b.size > maxSize:
+			err = ErrTooLarge
+		case err == io.EOF && b.size < b.expected:
+			err = io.ErrUnexpectedEOF
+		case err == io.EOF, b.size > 0 && b.size == b.expected:
+			return nil
+		}
+	}
+	return ConvertReadError(r, err)
 }
 
 // maxPreallocated is the largest Content-Length for which ReadAll allocates the
