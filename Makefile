@@ -181,8 +181,9 @@ cluster-test: ## Test the Kubernetes node itself, as root, after make e2e-deps
 bench: bench-deps ## Measure the tables of docs/PERFORMANCE.md, as root; OF_WATCHDOG=path adds of-watchdog
 	$(GO) run ./bench $(if $(OF_WATCHDOG),-of-watchdog $(OF_WATCHDOG))
 
-bench-deps: bin/express/server.js bin/jupyterlab/bin/jupyter-lab ## Install the programs that make bench hibernates, with apt-get, npm and micromamba
+bench-deps: bin/express/server.js bin/jupyterlab/bin/jupyter-lab ## Install the programs that make bench runs behind fwatchdog, with apt-get, npm and micromamba
 	bash -c '. test/packages.sh && need django-admin:python3-django fincore:util-linux-extra java:default-jre-headless \
+	  convert:imagemagick ffmpeg:ffmpeg gunicorn:gunicorn /usr/bin/flask:python3-flask javac:default-jdk-headless node:nodejs \
 	  /usr/share/tomcat10/bin/catalina.sh:tomcat10 $$(test -d /usr/share/tomcat10-examples || echo tomcat10-examples:tomcat10-examples)'
 
 bin/express/server.js: $(wildcard bench/testdata/express/*)

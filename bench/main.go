@@ -10,6 +10,8 @@
 //	go run ./bench -only chain                        compare weir and fwatchdog with two nginx
 //	go run ./bench -only shapes,chain -shapes small,post-1k -rounds 3 -fwatchdog bin/fwatchdog -weir bin/weir
 //	go run ./bench -only quiet                        compare fwatchdog with nginx when idle and at 10 requests/s
+//	go run ./bench -only guards                       run real programs with and without guards, after make bench-deps
+//	go run ./bench -only guards -rows '^ffmpeg.*cold' -rounds 1 -logs /tmp/logs -fwatchdog bin/fwatchdog
 //	go run ./bench -only sleep                        measure only handler_idle_timeout
 //	go run ./bench -only hibernate                    measure only handler_sleep=hibernate, after make bench-deps
 //	go run ./bench -only gateway                      measure only weir
@@ -46,7 +48,7 @@
 //     handler is behind weir. Those of the async cases are real fwatchdogs.
 //   - The sidecar cases run in two network namespaces of their own. No other observer may run on the
 //     machine.
-//   - Network namespaces need root or user namespaces. The cases guard, quota and quiet pod are skipped without root.
+//   - Network namespaces need root or user namespaces. The cases guard reaction, guards, quota and quiet pod are skipped without root.
 //   - of-watchdog always uses port 8081 for its metrics, so that port must be free.
 //
 // The function of each case describes its load.
@@ -62,6 +64,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -92,7 +95,8 @@ var cases = []benchCase{
 	{"rejection", 5, "", rejection},
 	{"overload", 11, "", awake(func(ctx context.Context, s settings, r *report) error { return overload(ctx, s, r, 5*time.Millisecond) })},
 	{"overload of a slower handler", 11, "", awake(func(ctx context.Context, s settings, r *report) error { return overload(ctx, s, r, slowerWork) })},
-	{"guard", 0, "", guardReaction},
+	{"guard reaction", 0, "", guardReaction},
+	{"guards", 0, "convert ffmpeg gunicorn java javac node", guards},
 	{"auto limit", 0, "", autoLimit},
 	{"fork streaming", 11, "", func(ctx context.Context, s settings, r *report) error { return fork(ctx, s, r, "streaming") }},
 	{"fork serializing", 11, "", func(ctx context.Context, s settings, r *report) error { return fork(ctx, s, r, "serializing") }},
@@ -148,6 +152,8 @@ type settings struct {
 	ofWatchdog, classicWatchdog string
 	only                        string
 	shapes                      shapeList
+	rows                        regexp.Regexp
+	logs                        string
 	sweepTo                     string
 	time                        time.Duration
 	rounds, queued              int
@@ -184,6 +190,8 @@ func parseFlags(args []string) (s settings) {
 	flag.StringVar(&s.classicWatchdog, "classic-watchdog", os.Getenv("CLASSIC_WATCHDOG"), "path of the classic-watchdog to compare with ($CLASSIC_WATCHDOG)")
 	flag.StringVar(&s.only, "only", "", "run only the cases whose name contains one of these comma-separated words")
 	flag.Var(&s.shapes, "shapes", "measure only these comma-separated `shapes` in the cases shapes, quota and chain")
+	flag.TextVar(&s.rows, "rows", regexp.MustCompile(""), "measure only the rows of the case guards that match this `regexp`")
+	flag.StringVar(&s.logs, "logs", "", "keep fwatchdog's log of each run of the case guards in this `directory`")
 	flag.DurationVar(&s.time, "time", 500*time.Millisecond, "duration of a measurement; wrk rounds it up to seconds")
 	flag.IntVar(&s.rounds, "rounds", 0, "measurements of each system in a case; by default 3 to 11, depending on the case")
 	flag.IntVar(&s.queued, "queued", queuedCalls, "number of calls in the case \"async long queue\"")
@@ -311,6 +319,15 @@ func (s settings) watchdog(ctx context.Context, name, path string, env ...string
 
 // watchdogBy is watchdog for a command line that starts one.
 func (s settings) watchdogBy(ctx context.Context, name string, argv []string, env ...string) (*server, error) {
+	srv, err := s.spawnWatchdog(ctx, name, argv, env...)
+	if err != nil {
+		return nil, err
+	}
+	return srv.await(ctx, "/", isNoServerError)
+}
+
+// spawnWatchdog is watchdogBy without the wait, and so without a request.
+func (s settings) spawnWatchdog(ctx context.Context, name string, argv []string, env ...string) (*server, error) {
 	addr, err := freeAddr()
 	if err != nil {
 		return nil, err
@@ -327,7 +344,7 @@ func (s settings) watchdogBy(ctx context.Context, name string, argv []string, en
 		"healthcheck_interval=1ms",
 		"suppress_lock=true",
 	}, env...)
-	srv, err := startServer(ctx, name, addr, s.quiet, env, argv...)
+	srv, err := spawnServer(ctx, name, addr, s.quiet, env, argv...)
 	if err == nil {
 		srv.metrics = metrics
 	}

@@ -16,6 +16,7 @@ import (
 
 // debianPackages contains the package of each program that a case may need.
 var debianPackages = map[string]string{
+	"convert": "imagemagick", "ffmpeg": "ffmpeg", "gunicorn": "gunicorn python3-flask", "javac": "default-jdk-headless",
 	"wrk": "wrk", "nginx": "nginx-light", "haproxy": "haproxy", "ip": "iproute2", "nsenter": "util-linux",
 	"django-admin": "python3-django", "fincore": "util-linux-extra", "java": "default-jre-headless", "node": "nodejs",
 }

@@ -35,6 +35,7 @@ var roles = map[string]func(addr string, args []string) error{
 	"slots":        slotsHandler,
 	"auto":         autoHandler,
 	"allocator":    allocator,
+	"garbage":      garbageHandler,
 	// Programs for comparison.
 	"reverseproxy": reverseProxy,
 	"lookup":       lookupProxy,

@@ -39,7 +39,16 @@ const (
 
 // startServer starts argv and waits until a GET of addr has a status below 500. The output goes to
 // a pipe that is read, as with a container runtime, or to /dev/null if quiet.
-func startServer(ctx context.Context, name, addr string, quiet bool, env []string, argv ...string) (s *server, err error) {
+func startServer(ctx context.Context, name, addr string, quiet bool, env []string, argv ...string) (*server, error) {
+	s, err := spawnServer(ctx, name, addr, quiet, env, argv...)
+	if err != nil {
+		return nil, err
+	}
+	return s.await(ctx, "/", isNoServerError)
+}
+
+// spawnServer is startServer without the wait, and so without a request.
+func spawnServer(ctx context.Context, name, addr string, quiet bool, env []string, argv ...string) (s *server, err error) {
 	s = &server{name: name, addr: addr}
 	ctx, s.cancel = context.WithCancel(ctx)
 	if quiet {
@@ -56,7 +65,7 @@ func startServer(ctx context.Context, name, addr string, quiet bool, env []strin
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	go func() { <-s.ended; s.cancel() }()
-	return s.await(ctx, "/", func(status int) bool { return status < 500 })
+	return s, nil
 }
 
 // appendingTo returns a command line that runs argv with its output in a file.
@@ -66,6 +75,9 @@ func appendingTo(file string, argv []string) []string {
 
 // await returns s once a GET of path has a good status. Otherwise, it stops s.
 func (s *server) await(ctx context.Context, path string, good func(status int) bool) (*server, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() { <-s.ended; cancel() }()
 	if err := waitForStatus(ctx, s.addr, path, good); err != nil {
 		s.stop()
 		return nil, fmt.Errorf("%s did not become ready (%v): %w\n%s", s.name, s.cmd.ProcessState, err, s.output())
@@ -129,6 +141,8 @@ func get(addr, path string) (response, error) {
 		}
 	}
 }
+
+func isNoServerError(status int) bool { return status < 500 }
 
 func isOK(status int) bool { return status == http.StatusOK }
 
