@@ -31,13 +31,20 @@ func (s *Server) EnableHTTP2(handler http.Handler, maxStreams, window int, error
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
 	s.HTTP2 = &http.Server{
-		Handler:   http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.serveStream(handler, w, r) }),
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			s.Evictor.beginRequest(nil)
+			defer s.Evictor.endRequest()
+			s.serveStream(handler, w, r)
+		}),
 		Protocols: protocols, ErrorLog: errorLog, MaxHeaderBytes: s.maxHeader(),
 		ReadHeaderTimeout: s.HeaderTimeout, IdleTimeout: s.IdleTimeout,
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams: maxStreams, MaxReadFrameSize: maxFrame, WriteByteTimeout: s.StallTimeout,
 			MaxReceiveBufferPerStream: window, MaxReceiveBufferPerConnection: maxStreams * window,
 		},
+	}
+	if s.Evictor != nil {
+		s.HTTP2.ConnState = s.Evictor.standard.setState
 	}
 }
 

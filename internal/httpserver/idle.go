@@ -41,6 +41,9 @@ func (c *conn) beginIdle(first bool) {
 	now := wait.Now()
 	c.mu.Lock()
 	c.state, c.used = stateIdle, !first
+	if !first {
+		c.idleFrom = now.Sub(c.opened)
+	}
 	if earliest, latest := now.Add(timeout), now.Add(timeout+timeoutTolerance); timeout == 0 {
 		c.setReadDeadline(time.Time{})
 	} else if c.readSet.Before(earliest) || c.readSet.After(latest) {
@@ -50,4 +53,34 @@ func (c *conn) beginIdle(first bool) {
 	if c.server.draining.Load() { // otherwise Shutdown sees the state and calls endSoon
 		c.endSoon()
 	}
+}
+
+// appendIdle appends the connections that wait for a request, or for the rest of its header.
+func (s *Server) appendIdle(idle []idleConn) []idleConn {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for c := range s.conns {
+		c.mu.Lock()
+		if c.state < stateServing {
+			idle = append(idle, idleConn{c.opened.Add(c.idleFrom), c})
+		}
+		c.mu.Unlock()
+	}
+	return idle
+}
+
+// evict is called by an Evictor. It only ends the wait of the connection's goroutine, which still serves a request
+// that arrives at the same time.
+func (c *conn) evict(since time.Time) (done, closed bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.state >= stateServing || c.used && !c.opened.Add(c.idleFrom).Equal(since) {
+		return true, c.state == stateClosed
+	}
+	if time.Since(c.opened)-c.idleFrom >= minIdle && !c.socket.Readable() {
+		c.evicted.Store(true)
+		c.readLimit = time.Unix(1, 0)
+		c.setReadDeadline(c.readLimit)
+	}
+	return false, false
 }

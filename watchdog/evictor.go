@@ -1,0 +1,26 @@
+package watchdog
+
+import (
+	"time"
+
+	"github.com/weir-run/weir/internal/httpserver"
+	"github.com/weir-run/weir/internal/resource"
+)
+
+// newEvictor returns an Evictor that closes idle connections before they make the descriptor guard reject requests.
+func (w *Watchdog) newEvictor() *httpserver.Evictor {
+	var logged time.Time
+	return &httpserver.Evictor{
+		Descriptors: resource.NewDescriptorCount(w.cfg.MaxFds),
+		Admitted:    func() int { return w.resources.running() + w.limiter.Waiting() },
+		PerRequest:  resource.DescriptorsPerRequest,
+		Refresh:     w.resources.sampleNow,
+		OnEvict: func() {
+			if time.Since(logged) > time.Minute {
+				logged = time.Now()
+				w.log.printf("file descriptors are short: closing idle connections, whose clients must connect again; raise ulimit -n or max_fds to keep them")
+			}
+			w.resources.RequestSample()
+		},
+	}
+}
