@@ -4,6 +4,7 @@ package proctable
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"slices"
 	"strconv"
@@ -30,7 +31,7 @@ func Select(selected func(pid int) bool) (found []Process) {
 	}
 	for _, name := range fileNames("/proc") {
 		if pid, err := strconv.Atoi(name); err == nil && selected(pid) {
-			if p, ok := readProc(pid); ok {
+			if p, ok := Read(pid); ok {
 				found = append(found, p)
 			}
 		}
@@ -67,8 +68,8 @@ const forkNoExec = 0x40
 // clockTick is the unit of times in /proc.
 const clockTick = 10 * time.Millisecond
 
-// readProc returns false if the process has exited. See proc_pid_stat(5).
-func readProc(pid int) (Process, bool) {
+// Read returns false if the process has exited. See proc_pid_stat(5).
+func Read(pid int) (Process, bool) {
 	stat, _ := os.ReadFile(File(pid, "stat"))
 	begin, end := bytes.IndexByte(stat, '('), bytes.LastIndexByte(stat, ')')
 	fields := strings.Fields(string(stat[end+1:]))
@@ -181,4 +182,12 @@ func (p Process) Environ() []byte {
 // Catches reports whether p has a handler for sig.
 func (p Process) Catches(sig unix.Signal) bool {
 	return ReadStatus(p.PID).Signals("SigCgt")&(1<<(sig-1)) != 0
+}
+
+// PrivateMemory returns the bytes that p has in memory, without mapped files and shared memory.
+func (p Process) PrivateMemory() int64 {
+	text, _ := os.ReadFile(File(p.PID, "statm"))
+	var size, resident, shared int64
+	_, _ = fmt.Sscan(string(text), &size, &resident, &shared) // fails if p has exited
+	return (resident - shared) * int64(os.Getpagesize())
 }
