@@ -3,7 +3,6 @@ package limiter_test
 import (
 	"context"
 	"math"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -76,16 +75,14 @@ func BenchmarkUncontended(b *testing.B) {
 	})
 }
 
-// BenchmarkGuarded measures how much time the limiter and the resource guards add to a
+// BenchmarkGuarded measures how much time the limiter adds to a
 // request of fwatchdog, which has already read the clock for its log ("request path").
 func BenchmarkGuarded(b *testing.B) {
 	guarded := func(b *testing.B, pair func(l *limiter.Limiter, maxRunning int) error) {
 		l := limiter.New(100, 0)
-		var guards atomic.Int64 // number of requests that may run, and eight bits for the reason
-		guards.Store(math.MaxInt64)
 		b.ReportAllocs()
 		for b.Loop() {
-			if err := pair(l, int(guards.Load()>>8)); err != nil {
+			if err := pair(l, math.MaxInt); err != nil {
 				b.Fatal(err)
 			}
 		}

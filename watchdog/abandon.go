@@ -12,7 +12,7 @@ import (
 )
 
 // Mode http: a handler may work on after the client has left or timed out. Such a request is followed until the handler
-// answers or closes. With max_inflight it keeps its slot meanwhile, and otherwise it is only counted.
+// answers or closes. With max_inflight it keeps its slot meanwhile, and otherwise only the resource guard counts it.
 
 const (
 	// abandonedFactor is how many times its time limit an abandoned request is followed. That outlasts a job that
@@ -22,6 +22,8 @@ const (
 	maxSlotless = 64
 	// cancelTime is how long a 504 waits for the handler to cancel, so that the client's next request finds the slot free.
 	cancelTime = 50 * time.Millisecond
+	// reactionTime is how long an answer counts as a reaction to the disconnect, and not as the end of slow work.
+	reactionTime = 250 * time.Millisecond
 )
 
 // abandonedWork follows the abandoned requests of a Watchdog.
@@ -44,30 +46,32 @@ func (b *abandonedWork) Follow(rw http.ResponseWriter, r *http.Request, a *proxy
 		return
 	}
 	r, a.Cause = r.Clone(context.Background()), c.explain(a.Cause)
+	start := c.response.handlerStart
 	if b.w.cfg.MaxInflight > 0 {
-		b.followInSlot(rw, r, a)
+		b.followInSlot(rw, r, a, start)
 		return
 	}
 	if b.slotless.Add(1) > maxSlotless {
 		b.slotless.Add(-1)
-		b.ended(r, a.Cause, a.Drop())
+		a.Drop()
 		return
 	}
+	ticket := c.response.takeTicket()
 	go func() {
-		b.ended(r, a.Cause, a.Wait(b.limit))
+		b.wait(r, a, start)
 		b.slotless.Add(-1)
-		b.w.resources.LoadChanged()
+		b.w.resources.leave(ticket, time.Now())
 	}()
 }
 
 // followInSlot keeps the slot of a request, and keeps the handler awake.
-func (b *abandonedWork) followInSlot(rw http.ResponseWriter, r *http.Request, a *proxy.Abandoned) {
+func (b *abandonedWork) followInSlot(rw http.ResponseWriter, r *http.Request, a *proxy.Abandoned, start time.Time) {
 	done := make(chan struct{})
 	b.w.supervisor.BeginRequest(r)
 	go func() {
 		defer close(done)
 		defer b.w.supervisor.EndRequest(r)
-		b.ended(r, a.Cause, a.Wait(b.limit))
+		b.wait(r, a, start)
 	}()
 	httpserver.WillBlock(rw)
 	select {
@@ -77,19 +81,21 @@ func (b *abandonedWork) followInSlot(rw http.ResponseWriter, r *http.Request, a 
 	}
 }
 
-// ended is called once for each abandoned request. cause is the limit that it has exceeded, context.Canceled if its
-// client has left, or a *requestbody.Error.
-func (b *abandonedWork) ended(r *http.Request, cause error, how proxy.Ending) {
-	if how == proxy.Overdue && b.w.cfg.MaxInflight > 0 {
+// wait waits for the end of a request that reached the handler at start. Its cause is the limit that it has exceeded,
+// context.Canceled if its client has left, or a *requestbody.Error.
+func (b *abandonedWork) wait(r *http.Request, a *proxy.Abandoned, start time.Time) {
+	// Clients of a hung handler may all leave before its time limit.
+	if t := &b.w.timeouts; !isOwnTimeout(a.Cause) {
+		if timeout := cmp.Or(t.exec, t.write, t.silence.value); timeout > 0 {
+			defer time.AfterFunc(max(reactionTime, timeout-time.Since(start)), b.w.unanswered.add).Stop()
+		}
+	}
+	abandoned := time.Now()
+	switch how := a.Wait(b.limit); {
+	case how == proxy.Answered && time.Since(abandoned) > reactionTime:
+		b.w.unanswered.reset()
+	case how == proxy.Overdue && b.w.cfg.MaxInflight > 0:
 		b.w.log.printf("%.20s %.200s was abandoned %s ago (%v), and the handler has not answered: freeing its slot. If the work takes that long, raise exec_timeout",
-			r.Method, r.URL.EscapedPath(), b.limit, cause)
+			r.Method, r.URL.EscapedPath(), b.limit, a.Cause)
 	}
-}
-
-// abandonedWithoutSlot returns how many abandoned requests still run although they are not in flight.
-func (w *Watchdog) abandonedWithoutSlot() int {
-	if w.proxy == nil {
-		return 0
-	}
-	return int(w.proxy.Follower.(*abandonedWork).slotless.Load())
 }

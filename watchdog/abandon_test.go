@@ -258,3 +258,10 @@ func TestAbandonedWithoutLimit(t *testing.T) {
 	s.finish()
 	s.wantFree()
 }
+
+func (w *Watchdog) abandonedWithoutSlot() int {
+	if w.proxy == nil {
+		return 0
+	}
+	return int(w.proxy.Follower.(*abandonedWork).slotless.Load())
+}

@@ -1,6 +1,7 @@
 package watchdog
 
 import (
+	"math"
 	"net/http"
 	"time"
 
@@ -29,7 +30,7 @@ func (w *Watchdog) admit(rw http.ResponseWriter, r *http.Request) {
 		return
 	}
 	start := arrival
-	err := w.resources.acquire(r.Context(), arrival)
+	err := w.limiter.TryAt(arrival, math.MaxInt)
 	if err == limiter.ErrFull && w.cfg.MaxQueue > 0 {
 		err = w.waitForSlot(rw, r, arrival)
 		start = time.Now()
@@ -38,28 +39,46 @@ func (w *Watchdog) admit(rw http.ResponseWriter, r *http.Request) {
 		w.rejectFor(rw, r, err)
 		return
 	}
-	w.resources.LoadChanged()
-	defer func() {
-		if ww.lingering != nil {
-			ww.releaseLater(func() { w.release(start) })
+	// If the handler starts or sleeps, holdRequest gets the ticket.
+	if (w.supervisor == nil || !w.supervisor.Holds()) && !w.tryTicket(ww, r, start) {
+		if !w.holdBack(ww, r, arrival) {
 			return
 		}
-		ww.end = w.release(start)
+		start = time.Now()
+	}
+	defer func() {
+		if ww.lingering != nil {
+			ww.releaseLater(func() { w.release(ww, start) })
+			return
+		}
+		ww.end = w.release(ww, start)
 	}()
 	w.invoke(ww, r, arrival, start)
 }
 
+// holdBack waits for a ticket. If r gets none, it frees the slot, rejects r and returns false.
+func (w *Watchdog) holdBack(ww *response, r *http.Request, arrival time.Time) bool {
+	deadline, _ := w.queueDeadline(r, arrival)
+	err := w.waitForTicket(ww, r, deadline)
+	w.restartDeadlines(ww, time.Now())
+	if err != nil {
+		w.resources.leave(ww.takeTicket(), time.Now())
+		w.limiter.Release()
+		w.rejectFor(ww, r, err)
+	}
+	return err == nil
+}
+
 // release frees the slot of a request that started at start, and returns the time.
-func (w *Watchdog) release(start time.Time) time.Time {
+func (w *Watchdog) release(ww *response, start time.Time) time.Time {
 	now := time.Now()
 	duration := now.Sub(start)
 	w.requestDuration.observe(duration)
 	if w.autoLimit != nil {
 		w.autoLimit.Observe(duration)
 	}
-	w.resources.finished.Add(1)
+	w.resources.leave(ww.takeTicket(), now)
 	w.limiter.ReleaseAt(now)
-	w.resources.LoadChanged()
 	return now
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/weir-run/weir/internal/handler"
 	"github.com/weir-run/weir/internal/httpserver"
 	"github.com/weir-run/weir/internal/requestbody"
+	"github.com/weir-run/weir/internal/wait"
 )
 
 // clock applies the time limits to one request, and knows which of them has ended it. Runners keep
@@ -38,6 +39,7 @@ type clockState struct {
 	cancel    context.CancelCauseFunc // of a request that does not come from httpserver
 	grpc      bool                    // the client need not send anything while its stream is open
 	watching  bool                    // the limit on silence applies
+	frozen    time.Time               // since when the request waits for resources, or zero
 	silence   error                   // not nil if silence has ended the request
 }
 
@@ -63,7 +65,11 @@ func (w *Watchdog) startClock(ww *response, r *http.Request, arrival, start time
 	if !c.exec.IsZero() && c.write.IsZero() {
 		c.setWriteDeadline()
 	}
-	if t.silence.value == 0 || c.asyncTime > 0 {
+	c.watching = t.silence.value > 0 && c.asyncTime == 0
+	if (c.watching || w.cfg.StuckTimeout > 0) && r.Body != nil && r.Body != http.NoBody {
+		ww.flow.body, r.Body = r.Body, (*flowBody)(&ww.flow)
+	}
+	if !c.watching {
 		return c, r
 	}
 	if r.ProtoMajor > 1 {
@@ -71,10 +77,6 @@ func (w *Watchdog) startClock(ww *response, r *http.Request, arrival, start time
 		ctx, c.cancel = context.WithCancelCause(r.Context())
 		r, c.grpc = r.WithContext(ctx), grpccall.Is(r)
 	}
-	if r.Body != nil && r.Body != http.NoBody {
-		ww.flow.body, r.Body = r.Body, (*flowBody)(&ww.flow)
-	}
-	c.watching = true
 	ww.progressAt(start.Sub(flowEpoch))
 	if c.timerSet == 0 || c.timerSet > t.silence.value {
 		c.setTimer(t.silence.value)
@@ -171,6 +173,25 @@ func (c *clock) extend(r *http.Request, waited time.Duration) (exec, write time.
 	return c.exec, c.write
 }
 
+// freeze stops the limits of the function while r waits for resources. It returns the deadline that the caller has set, or zero.
+func (c *clock) freeze(r *http.Request) time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.frozen = time.Now()
+	return wait.Earlier(after(c.arrival, requestTimeout(r)), after(c.arrival, c.asyncTime))
+}
+
+// thaw undoes freeze, and returns the new deadlines.
+func (c *clock) thaw(r *http.Request) (exec, write time.Time) {
+	c.extend(r, time.Since(c.frozen))
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.frozen = time.Time{}
+	c.shorten(limit{name: contract.HeaderTimeout, value: requestTimeout(r)})
+	c.shorten(c.asyncLimit())
+	return c.exec, c.write
+}
+
 // checkSilence ends the request if it has been silent for too long, and otherwise sets the timer
 // again. The timer of an earlier request may call it too.
 func (c *clock) checkSilence() {
@@ -186,7 +207,7 @@ func (c *clock) checkSilence() {
 		l = t.uploadSilence
 	}
 	// Other limits apply here: client_timeout, and a read_timeout that is set.
-	if l.value == 0 || f.writes.Load() > 0 || f.uploading() && time.Since(c.arrival) < t.read {
+	if l.value == 0 || !c.frozen.IsZero() || f.writes.Load() > 0 || f.uploading() && time.Since(c.arrival) < t.read {
 		c.setTimer(t.silence.value)
 		return
 	}
@@ -245,6 +266,8 @@ func (c *clock) beginResponse(h http.Header) {
 		c.response.eventStream = isEventStream(types[0])
 	}
 	if c.asyncTime > 0 {
+		c.mu.Lock()
+		defer c.mu.Unlock()
 		deadline, l := c.deadline()
 		h.Set(contract.HeaderDeadline, deadline.Sub(c.arrival).String()+" "+l.Error())
 	}

@@ -140,9 +140,9 @@ const (
 	exitPollInterval = 100 * time.Millisecond
 )
 
-// rejectWaiting rejects the requests in the queue.
+// rejectWaiting rejects the requests in the queue, and those that a guard holds back.
 func (w *Watchdog) rejectWaiting() {
-	if w.limiter.Waiting() == 0 {
+	if w.limiter.Waiting()+w.resources.Gate.Waiting() == 0 {
 		return
 	}
 	w.closeQueue(errShuttingDown)

@@ -99,6 +99,7 @@ func (w *Watchdog) onChange(c handler.Change) {
 			w.lock.setReady()
 		}
 		w.health.Set(health.Serving)
+		w.unanswered.reset()
 		w.resources.sampleNow() // what the handler holds before its first request
 		if c.From == handler.Waking {
 			w.metrics.wakes.WithLabelValues(wakeOK).Inc()
@@ -122,7 +123,7 @@ func (w *Watchdog) onChange(c handler.Change) {
 			w.metrics.sleeps.Inc()
 		}
 		w.memory.releaseSoon()
-		if w.resources.starting.Load() > 0 {
+		if w.starting.Load() > 0 {
 			w.log.printf("the handler took %s to stop, and requests have arrived meanwhile", took)
 		} else {
 			w.log.printf("the handler sleeps until the next request; it took %s to stop", took)

@@ -12,9 +12,11 @@ func (w *Watchdog) newEvictor() *httpserver.Evictor {
 	var logged time.Time
 	return &httpserver.Evictor{
 		Descriptors: resource.NewDescriptorCount(w.cfg.MaxFds),
-		Admitted:    func() int { return w.resources.running() + w.limiter.Waiting() },
-		PerRequest:  resource.DescriptorsPerRequest,
-		Refresh:     w.resources.sampleNow,
+		Admitted: func() int {
+			return w.limiter.Running() - int(w.starting.Load()) - w.resources.Gate.Waiting() + w.limiter.Waiting()
+		},
+		PerRequest: resource.DescriptorsPerRequest,
+		Refresh:    w.resources.sampleNow,
 		OnEvict: func() {
 			if time.Since(logged) > time.Minute {
 				logged = time.Now()

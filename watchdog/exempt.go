@@ -96,7 +96,7 @@ func (w *Watchdog) serveProbe(ww *response, r *http.Request, arrival time.Time) 
 		return true
 	}
 	defer w.supervisor.EndCheck()
-	allowed := max(minProbes, w.resources.RequestLimit().Max()-w.limiter.Running())
+	allowed := max(minProbes, w.resources.Gate.Room())
 	if r.Header[contract.HeaderPeer] != nil {
 		allowed = min(allowed-1, maxProxiedProbes)
 	}
@@ -119,7 +119,7 @@ func (w *Watchdog) serveProbe(ww *response, r *http.Request, arrival time.Time) 
 	return true
 }
 
-// awaitStartup lets a probe wait until the handler accepts connections. In awaitHandler, the resource guard
+// awaitStartup lets a probe wait until the handler accepts connections. In holdRequest, the resource guard
 // would count it.
 func (w *Watchdog) awaitStartup(r *http.Request, arrival time.Time) error {
 	if w.supervisor == nil || w.supervisor.State() != handler.Starting {

@@ -19,6 +19,7 @@ type flow struct {
 	writes   atomic.Int32
 	reading  atomic.Bool // a read of body is in progress
 	received atomic.Bool // body was read to its end
+	failed   atomic.Bool // a read of body has failed
 }
 
 // Progress records that data has moved. Package fork calls it for output that it buffers.
@@ -38,6 +39,9 @@ func (f *flow) endWrite() {
 // uploading reports whether a part of the request's body has not been read yet.
 func (f *flow) uploading() bool { return f.body != nil && !f.received.Load() }
 
+// awaitsClient reports whether the request needs a part of its body that the client has not sent.
+func (f *flow) awaitsClient() bool { return f.reading.Load() || f.failed.Load() }
+
 // flowBody is the body of a request whose flow is recorded.
 type flowBody flow
 
@@ -47,6 +51,8 @@ func (b *flowBody) Read(p []byte) (int, error) {
 	(*flow)(b).Progress()
 	if err == io.EOF {
 		b.received.Store(true)
+	} else if err != nil {
+		b.failed.Store(true)
 	}
 	b.reading.Store(false)
 	return n, err

@@ -38,6 +38,11 @@ func (w *Watchdog) newRunner() (runner, error) {
 	return nil, fmt.Errorf("unknown mode %q", w.cfg.Mode)
 }
 
+// forks reports whether each request has a process of its own.
+func (c *Config) forks() bool {
+	return c.Mode == ModeStreaming || c.Mode == ModeSerializing || c.Mode == ModeClassic
+}
+
 // maxBuffered is the maximum size of a body that is buffered in memory.
 func (c *Config) maxBuffered() int64 {
 	if c.MaxBody > 0 {
@@ -72,13 +77,27 @@ func (w *Watchdog) forkRunner() runner {
 	}
 	h.Memory.Free = resource.NewFreeMemory()
 	eventStream := isEventStream(w.cfg.ContentType)
-	run := func(rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
-		deadline := wait.Earlier(exec, write)
+	deadline := func(rw http.ResponseWriter, exec, write time.Time) time.Time {
 		if eventStream {
-			deadline = exec
 			_ = http.NewResponseController(rw).SetWriteDeadline(exec)
+			return exec
 		}
-		err := h.Serve(rw, r, deadline)
+		return wait.Earlier(exec, write)
+	}
+	h.Turns = w.resources.turns
+	h.Paused = func(rw http.ResponseWriter, r *http.Request, paused bool) time.Time {
+		c := clockOf(rw)
+		if c == nil { // the request for ready_path has its deadline in its context
+			return time.Time{}
+		}
+		if paused {
+			return c.freeze(r)
+		}
+		exec, write := c.thaw(r)
+		return deadline(rw, exec, write)
+	}
+	run := func(rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
+		err := h.Serve(rw, r, deadline(rw, exec, write))
 		if exit, ok := errors.AsType[*fork.ExitError](err); ok && exit.LongOutput != nil {
 			writeLongFailure(w.response(rw), exit)
 			return nil

@@ -14,7 +14,7 @@ import (
 	"github.com/weir-run/weir/internal/handler"
 	"github.com/weir-run/weir/internal/proxy"
 	"github.com/weir-run/weir/internal/requestbody"
-	"github.com/weir-run/weir/limiter"
+	"github.com/weir-run/weir/internal/resource"
 )
 
 // invoke runs an admitted request within its time limits.
@@ -51,6 +51,7 @@ func (w *Watchdog) fail(ww *response, r *http.Request, err error) {
 			w.autoLimit.ObserveTimeout()
 		}
 	}
+	w.noteFailure(ww, err)
 	if errors.Is(err, context.Canceled) {
 		ww.reason = "client disconnected"
 	}
@@ -62,8 +63,9 @@ func (w *Watchdog) fail(ww *response, r *http.Request, err error) {
 		ww.Header()["Connection"] = connectionClose
 	}
 	ww.Header().Del("Trailer")
-	if errors.Is(err, limiter.ErrNotAllowed) { // returned by awaitHandler
-		w.rejectForResources(ww, r)
+	if _, short := errors.AsType[resource.Shortage](err); short || err == errShuttingDown || err == errHandlerExited { // returned by holdRequest
+		ww.reason = ""
+		w.rejectFor(ww, r, err)
 		return
 	}
 	if errors.Is(err, errNotListening) {

@@ -79,6 +79,10 @@ var families = []family{
 	{contract.MetricProbes, "counter", "code", "Responses to health checks and scrapes of the handler. The other metrics of requests do not include them."},
 	{contract.MetricConnections, "counter", "", "New connections to the handler; only in mode http."},
 	{contract.MetricResourceUsage, "gauge", "resource", "Usage divided by limit, for `memory`, `fds` (watchdog or handler, whichever is higher), `pids` and `disk` (bytes or inodes, whichever is higher). Absent if it is unknown or the threshold is off."},
+	{contract.MetricHeld, "gauge", "", "Requests in flight that a resource guard has not let start yet."},
+	{contract.MetricPaused, "gauge", "", "Requests whose processes are paused until memory returns."},
+	{contract.MetricPauses, "counter", "", "Times that a request was paused."},
+	{contract.MetricEnded, "counter", "", "Requests that were ended because pausing was not enough."},
 	{contract.MetricReady, "gauge", "", "1 if /_/ready returns 200. The response of the function's ready_path is ignored."},
 	{contract.MetricCPUSeconds, "counter", "", "CPU seconds of the container, from its cgroup; outside a container, CPU seconds of the watchdog and the handler."},
 	{contract.MetricLogLinesDropped, "counter", "", "Log lines, including those of the handler, that were dropped because nobody read them."},
@@ -147,6 +151,21 @@ func (m *metrics) registerSleep(sleeps func() bool) {
 	m.busy = prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: contract.MetricBusy, Help: help(contract.MetricBusy)}, []string{"cause"})
 	m.setBusy("")
 	m.registry.MustRegister(asleep, m.busy, m.sleeps, m.wakes, m.wakeSeconds)
+}
+
+// registerGuards adds the metrics of requests that wait for resources.
+func (m *metrics) registerGuards(g *resources) {
+	gauge := func(name string, read func() int) prometheus.Collector {
+		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help(name)}, func() float64 { return float64(read()) })
+	}
+	counter := func(name string, read func() uint64) prometheus.Collector {
+		return prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help(name)}, func() float64 { return float64(read()) })
+	}
+	m.registry.MustRegister(
+		gauge(contract.MetricHeld, g.Gate.Waiting),
+		gauge(contract.MetricPaused, func() int { return g.turns.Stats().Paused }),
+		counter(contract.MetricPauses, func() uint64 { return g.turns.Stats().Pauses }),
+		counter(contract.MetricEnded, func() uint64 { return g.turns.Stats().Ended }))
 }
 
 // setBusy takes the kind of an activity.Cause.

@@ -250,27 +250,3 @@ func (l *readinessLog) observe(now time.Time, status int, reason string) {
 	}
 	l.logged, l.changes = status, 0
 }
-
-// Liveness: /_/health.
-
-// stuckReason returns why liveness fails, or "" if it does not. It fails if a resource
-// threshold has been exceeded for stuck_timeout with at most one request in flight. The
-// cause is then a leak, not the load, and only a restart releases the resource.
-func (w *Watchdog) stuckReason() string {
-	timeout := w.cfg.StuckTimeout
-	if timeout <= 0 {
-		return ""
-	}
-	w.resources.refresh()
-	kind, since, ok := w.resources.Tripped()
-	if !ok {
-		return ""
-	}
-	if busy := time.Unix(0, w.resources.lastBusy.Load()); busy.After(since) {
-		since = busy
-	}
-	if time.Since(since) < timeout {
-		return ""
-	}
-	return fmt.Sprintf("stuck: %s threshold exceeded for %s with at most one request in flight", kind, timeout)
-}

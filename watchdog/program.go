@@ -16,7 +16,7 @@ const programCheckInterval = 2 * time.Second
 // monitorProgram writes the lock file. In the modes with a process for each request, it makes
 // readiness and exec probes fail while the program cannot be started, until stop is called.
 func (w *Watchdog) monitorProgram() (stop func()) {
-	if m := w.cfg.Mode; m != ModeStreaming && m != ModeSerializing && m != ModeClassic {
+	if !w.cfg.forks() {
 		w.lock.update(nil)
 		return func() {}
 	}

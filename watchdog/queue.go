@@ -29,14 +29,14 @@ func (e queueTimeoutError) Error() string { return limit(e).Error() + " " + errQ
 func (e queueTimeoutError) Unwrap() error { return errQueueTimeout }
 
 // waitForSlot waits for a slot for r and takes it. The error is limiter.ErrFull,
-// limiter.ErrNotAllowed, context.Canceled, one of the errors above, or a *requestbody.Error.
+// a resource.Shortage, context.Canceled, one of the errors above, or a *requestbody.Error.
 //
 // Only queue_timeout and the client's X-Timeout limit the waiting time. The other
 // timeouts start afterwards. The handler does not receive any part of the request while
 // it waits.
 func (w *Watchdog) waitForSlot(rw http.ResponseWriter, r *http.Request, arrival time.Time) error {
-	if !w.resources.canWait() {
-		return limiter.ErrNotAllowed
+	if err := w.resources.Gate.RoomToWait(); err != nil {
+		return err
 	}
 	if w.limiter.Waiting() >= w.cfg.MaxQueue && w.queueContext.Err() == nil {
 		return limiter.ErrFull // a rejection needs no timer, and no watch for a disconnect
@@ -45,14 +45,8 @@ func (w *Watchdog) waitForSlot(rw http.ResponseWriter, r *http.Request, arrival 
 	if err := w.awaitBody(rw, r, arrival, deadline, cause); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithCancelCause(r.Context())
-	defer cancel(nil)
-	defer context.AfterFunc(w.queueContext, func() { cancel(context.Cause(w.queueContext)) })()
-	if !deadline.IsZero() {
-		var stop context.CancelFunc
-		ctx, stop = context.WithDeadlineCause(ctx, deadline, cause)
-		defer stop()
-	}
+	ctx, stop := w.waitContext(r, deadline, cause)
+	defer stop()
 	defer w.bufferBody(rw, r)()
 	var queued time.Time
 	err := w.limiter.Wait(ctx, func() { queued = time.Now() })
@@ -60,8 +54,6 @@ func (w *Watchdog) waitForSlot(rw http.ResponseWriter, r *http.Request, arrival 
 		// The slot became free at the same time.
 		w.limiter.Release()
 		err = context.Canceled
-	} else if err == nil {
-		err = w.resources.confirm(ctx)
 	}
 	switch {
 	case err == nil:
@@ -74,6 +66,21 @@ func (w *Watchdog) waitForSlot(rw http.ResponseWriter, r *http.Request, arrival 
 		err = context.Cause(w.queueContext)
 	}
 	return err
+}
+
+// waitContext ends with the context of r, with queueContext, or with cause at the deadline unless that is zero.
+func (w *Watchdog) waitContext(r *http.Request, deadline time.Time, cause error) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancelCause(r.Context())
+	unwatch := context.AfterFunc(w.queueContext, func() { cancel(context.Cause(w.queueContext)) })
+	stopTimer := func() {}
+	if !deadline.IsZero() {
+		ctx, stopTimer = context.WithDeadlineCause(ctx, deadline, cause)
+	}
+	return ctx, func() {
+		stopTimer()
+		unwatch()
+		cancel(nil)
+	}
 }
 
 // awaitBody waits for the body of r before r takes a place in the queue, so that slow clients
@@ -141,13 +148,18 @@ func (w *Watchdog) queueDeadline(r *http.Request, arrival time.Time) (deadline t
 	return deadline, cause
 }
 
-// resume sets new deadlines for reading and writing, which do not include the waiting time.
+// resume is called for a request that has waited for its slot.
 func (w *Watchdog) resume(rw http.ResponseWriter, arrival time.Time, waited time.Duration) {
 	w.metrics.queueWait.Observe(waited.Seconds())
 	if w.autoLimit != nil {
 		w.autoLimit.ObserveWait(waited)
 	}
+	w.restartDeadlines(rw, arrival.Add(waited))
+}
+
+// restartDeadlines sets new deadlines for reading and writing, as if the request had arrived at start.
+func (w *Watchdog) restartDeadlines(rw http.ResponseWriter, start time.Time) {
 	control := http.NewResponseController(rw)
 	_ = control.SetWriteDeadline(after(time.Now(), w.timeouts.serverWrite()))
-	_ = control.SetReadDeadline(after(arrival.Add(waited), w.timeouts.read))
+	_ = control.SetReadDeadline(after(start, w.timeouts.read))
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/resource"
 	"github.com/weir-run/weir/limiter"
 )
 
@@ -18,14 +19,15 @@ func (w *Watchdog) rejectFor(rw http.ResponseWriter, r *http.Request, err error)
 	unavailable := func(reason, body string) {
 		w.reject(rw, r, http.StatusServiceUnavailable, reason, body)
 	}
+	shortage, short := errors.AsType[resource.Shortage](err)
 	switch {
 	case errors.Is(err, limiter.ErrFull) && w.cfg.MaxQueue > 0:
 		unavailable(contract.RejectQueue, fmt.Sprintf("max_queue reached: %d requests running, %d waiting; retry later or on another pod\n", w.limiter.Running(), w.limiter.Waiting()))
 	case errors.Is(err, limiter.ErrFull): // the text is that of OpenFaaS
 		w.reject(rw, r, http.StatusTooManyRequests, contract.RejectInflight,
 			"Concurrent request limit exceeded. Max concurrent requests: "+strconv.Itoa(w.limiter.Limit())+"\n")
-	case errors.Is(err, limiter.ErrNotAllowed):
-		w.rejectForResources(rw, r)
+	case short:
+		unavailable(string(shortage), err.Error()+"; retry later or on another pod\n")
 	case errors.Is(err, errQueueTimeout):
 		unavailable(contract.RejectQueue, err.Error()+"; retry later or on another pod\n")
 	case errors.Is(err, errShuttingDown):
@@ -35,12 +37,6 @@ func (w *Watchdog) rejectFor(rw http.ResponseWriter, r *http.Request, err error)
 	default: // the client disconnected
 		w.fail(w.response(rw), r, err)
 	}
-}
-
-// rejectForResources rejects a request because a resource is nearly used up.
-func (w *Watchdog) rejectForResources(rw http.ResponseWriter, r *http.Request) {
-	reason, body := w.resources.rejection()
-	w.reject(rw, r, http.StatusServiceUnavailable, string(reason), body)
 }
 
 // reject responds to a request that the handler has not received.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/weir-run/weir/health"
 	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/resource"
 )
 
 // Header values that are shared by all responses. They must not be changed.
@@ -60,6 +61,8 @@ type response struct {
 	reason string
 	// lingering, if set, is closed when the processes of the request have exited.
 	lingering <-chan struct{}
+	// ticket is set while the resource guard counts the request as running.
+	ticket *resource.Ticket
 	streamMark
 
 	flow
@@ -115,6 +118,9 @@ func (w *response) WriteHeader(status int) {
 		h["Connection"] = connectionClose
 	}
 	w.markSubscription(h)
+	if w.fromHandler && w.clock != nil {
+		w.clock.w.noteAnswer(w, w.endless)
+	}
 	w.status = status
 	w.ResponseWriter.WriteHeader(status)
 }
@@ -168,7 +174,9 @@ func (w *response) Flush() { _ = w.FlushError() }
 func (w *response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	conn, rw, err := http.NewResponseController(w.ResponseWriter).Hijack()
 	if err == nil {
-		w.hijacked = true
+		if w.hijacked = true; w.clock != nil {
+			w.clock.w.noteAnswer(w, true)
+		}
 		w.beginWrite()
 		if w.status == 0 {
 			w.status = http.StatusSwitchingProtocols

@@ -222,7 +222,7 @@ func (v *variables) config(used map[string]settings.Variable, defaultMode Mode) 
 		c.QueueTimeout = c.ExecTimeout
 	}
 	c.recordDefaultTimeouts(unset)
-	c.thresholdsFromEnv = thresholdsSet{memory: !unset("max_memory"), fds: !unset("max_fds"), pids: !unset("max_pids")}
+	c.thresholdsFromEnv = thresholdsSet{memory: !unset("max_memory"), fds: !unset("max_fds"), pids: !unset("max_pids"), disk: !unset("min_disk")}
 	if unset("ready_queue") {
 		c.ReadyQueue = max(0, c.MaxQueue) / 2
 	}

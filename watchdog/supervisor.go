@@ -91,7 +91,7 @@ func (w *Watchdog) httpRunner() (_ runner, err error) {
 	if c.HandlerIdleTimeout > 0 {
 		w.metrics.registerSleep(w.supervisor.Sleeps)
 	}
-	w.resources.supervisor, w.readyPath.run = w.supervisor, p.Serve // ready_path must not wake the handler
+	w.readyPath.run = p.Serve // ready_path must not wake the handler
 	return w.forward, nil
 }
 
@@ -108,7 +108,7 @@ func (w *Watchdog) forward(rw http.ResponseWriter, r *http.Request, exec, write 
 	}
 	s.BeginRequest(r)
 	defer s.EndRequest(r)
-	if s.Holds() {
+	if s.Holds() || rw.(*response).ticket == nil {
 		if err := holdRequest(w, rw, r, &exec, &write); err != nil {
 			return err
 		}
@@ -117,17 +117,31 @@ func (w *Watchdog) forward(rw http.ResponseWriter, r *http.Request, exec, write 
 }
 
 // holdRequest waits for the handler, at most until the exec deadline or the limit on silence. It then extends the
-// deadlines by the waiting time.
+// deadlines by the waiting time, and waits for a ticket.
 func holdRequest(w *Watchdog, rw http.ResponseWriter, r *http.Request, exec, write *time.Time) error {
 	begin, c, credit := time.Now(), clockOf(rw), w.supervisor.StopLeft()
-	if c != nil && credit > 0 {
+	if credit > 0 {
 		*exec = wait.Earlier(c.pause(r, credit), after(c.arrival, requestTimeout(r)))
 	}
-	err := w.resources.awaitHandler(r.Context(), *exec, max(w.cfg.MaxInflight, minStartupWaiters))
+	err := w.awaitHandler(r.Context(), *exec)
 	if errors.Is(err, context.DeadlineExceeded) {
 		return fmt.Errorf("%w: %v", errNotListening, timeoutOf(rw))
-	} else if err == nil && c != nil {
-		*exec, *write = c.extend(r, time.Since(begin)-credit)
+	} else if err != nil {
+		return err
+	}
+	*exec, *write = c.extend(r, time.Since(begin)-credit)
+	if ww := c.response; ww.ticket == nil && w.supervisor.State() != handler.Exited && !w.tryTicket(ww, r, time.Now()) {
+		deadline, _ := w.queueDeadline(r, time.Now())
+		err = w.waitForTicket(ww, r, wait.Earlier(deadline, c.freeze(r)))
+		*exec, *write = c.thaw(r)
 	}
 	return err
+}
+
+func (w *Watchdog) awaitHandler(ctx context.Context, deadline time.Time) error {
+	defer w.starting.Add(-1)
+	if maxWaiting := max(w.cfg.MaxInflight, minStartupWaiters); w.starting.Add(1) > int64(maxWaiting) {
+		return fmt.Errorf("%w, and %d requests are waiting for it", errNotListening, maxWaiting)
+	}
+	return w.supervisor.Await(ctx, deadline)
 }

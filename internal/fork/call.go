@@ -16,6 +16,7 @@ import (
 	"github.com/weir-run/weir/internal/httpserver"
 	"github.com/weir-run/weir/internal/process"
 	"github.com/weir-run/weir/internal/requestbody"
+	"github.com/weir-run/weir/internal/turns"
 )
 
 // buffer has the default size of a pipe, so that one read empties it.
@@ -44,6 +45,7 @@ type call struct {
 	input     []byte
 	longInput *requestbody.Buffer
 	child     *process.Child
+	job       *turns.Job // nil without Handler.Turns
 	// stdin is the end that is written to; nil if everything is written.
 	stdin          *os.File
 	stdout, stderr *output
@@ -108,6 +110,7 @@ func (c *call) start(deadline time.Time, stderr stderrTarget) error {
 		c.closePipes()
 		return notStarted(err)
 	}
+	c.job = c.h.Turns.Add(c.child)
 	c.startGoroutines(deadline)
 	return nil
 }
@@ -204,11 +207,11 @@ const examineDelay = 5 * time.Second
 // watch stops the call at the deadline or when the client disconnects.
 func (c *call) watch(deadline time.Time) {
 	defer c.goroutines.Done()
-	var expired <-chan time.Time
-	if !deadline.IsZero() {
-		timer := time.NewTimer(time.Until(deadline))
-		defer timer.Stop()
-		expired = timer.C
+	expired, paused := expiry(deadline), false
+	setPaused := func(now bool) {
+		if now != paused {
+			paused, expired = now, expiry(c.h.Paused(c.w, c.r, now))
+		}
 	}
 	var examination *time.Timer
 	if c.h.Examine != nil {
@@ -226,6 +229,8 @@ func (c *call) watch(deadline time.Time) {
 		select {
 		case <-check:
 			reason = c.h.Refuse(c.child.Pid())
+		case <-c.job.Changed():
+			setPaused(c.job.Paused())
 		case <-exited:
 			exited = nil
 			c.checkOutputSoon()
@@ -240,7 +245,16 @@ func (c *call) watch(deadline time.Time) {
 	if examination != nil && examination.Stop() {
 		c.h.Examine(c.child.Pid())
 	}
+	setPaused(false)
 	c.killIfRunning(reason)
+}
+
+// expiry returns a channel that receives at the deadline, or never if that is zero.
+func expiry(deadline time.Time) <-chan time.Time {
+	if deadline.IsZero() {
+		return nil
+	}
+	return time.After(time.Until(deadline))
 }
 
 // killIfRunning is kill for reasons that do not matter once the call is over.
@@ -281,6 +295,7 @@ func (c *call) killLocked(reason error) {
 	if !c.isOver() {
 		c.stdout.end()
 		c.child.Terminate()
+		c.job.Stopping()
 		close(c.over)
 	}
 }
@@ -396,6 +411,9 @@ func (c *call) finish() error {
 	c.mu.Lock()
 	if !c.isOver() {
 		close(c.over)
+	}
+	if c.err == nil && c.job.Ended() {
+		c.err = ErrOutOfMemory
 	}
 	if c.err == nil && c.child.Interrupted() && !c.h.sendsEvents() {
 		c.err = ErrInterrupted // the output may be incomplete, whatever the exit status is

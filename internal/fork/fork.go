@@ -29,6 +29,7 @@ import (
 	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/process"
 	"github.com/weir-run/weir/internal/requestbody"
+	"github.com/weir-run/weir/internal/turns"
 )
 
 var (
@@ -38,6 +39,8 @@ var (
 	ErrResponseTooLarge = errors.New("response exceeds the buffer limit")
 	// ErrInterrupted means that Reaper.Terminate has stopped the process.
 	ErrInterrupted = errors.New("shutting down; the handler was stopped")
+	// ErrOutOfMemory means that Handler.Turns has killed the process.
+	ErrOutOfMemory = errors.New("out of memory: this request was the largest, and was ended so that the others can finish; raise the memory limit, or lower max_inflight")
 )
 
 // ExitError reports a process that failed. Its text is that of os/exec:
@@ -99,6 +102,10 @@ type Handler struct {
 	// Lingering, if set, is called by Serve if it returns while processes of the request
 	// still run. done is closed when they have exited.
 	Lingering func(w http.ResponseWriter, done <-chan struct{})
+	// Turns, if set, may pause the processes. Paused is then called at the start and the end of each pause, and returns
+	// the deadline that applies from then on.
+	Turns  *turns.Scheduler
+	Paused func(w http.ResponseWriter, r *http.Request, paused bool) time.Time
 	// Logf, if set, logs warnings.
 	Logf func(format string, args ...any)
 
@@ -155,7 +162,7 @@ func (h *Handler) init() {
 // deadline, unless that is zero, and when the client disconnects. When Serve returns, its
 // group has exited, or Lingering was called.
 //
-// The error is context.DeadlineExceeded, context.Canceled, ErrInterrupted, an *ExitError, a
+// The error is context.DeadlineExceeded, context.Canceled, ErrInterrupted, ErrOutOfMemory, an *ExitError, a
 // *requestbody.Error, or wraps ErrNotStarted or ErrResponseTooLarge. If Serve has
 // already written to w, the response is incomplete, and the caller must abort it.
 func (h *Handler) Serve(w http.ResponseWriter, r *http.Request, deadline time.Time) error {

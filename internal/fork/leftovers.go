@@ -72,7 +72,7 @@ func (c *call) read(p []byte) (int, error) {
 func (c *call) checkLeftovers(now time.Time) {
 	state, l := &c.leftovers, c.child.Leftovers()
 	// A filter such as gzip may write nothing for long while it receives input.
-	if state.quietSince.IsZero() || l.Input != state.input && state.terminated.IsZero() {
+	if state.quietSince.IsZero() || c.job.Paused() || l.Input != state.input && state.terminated.IsZero() {
 		state.quietSince, state.input = now, l.Input
 	}
 	quiet := now.Sub(state.quietSince)
@@ -106,6 +106,7 @@ func (c *call) logBackground(quiet time.Duration) {
 // settleTime, it continues in the background.
 func (c *call) cleanUp(failed bool) {
 	if c.child.Gone() && (c.stderr == nil || !c.stderr.hasWriters()) && !(failed && c.stdout.hasWriters()) {
+		c.job.Done()
 		c.finishLog()
 		c.closePipes()
 		return
@@ -113,6 +114,8 @@ func (c *call) cleanUp(failed bool) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
+		defer c.job.Done()
+		c.job.Stopping()
 		var discarding sync.WaitGroup
 		defer discarding.Wait()
 		defer c.closePipes()

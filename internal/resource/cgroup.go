@@ -245,9 +245,10 @@ func (c *cgroup) contains(dir string) bool {
 // function that reads a file of 230 MB in 256 MiB would be rejected for most of the time.
 type memory struct {
 	cgroup
-	host      machineMemory
-	hostTotal uint64 // 0 until it is known
-	lowest    uint64 // limit of our cgroup and of all above it, visible or not; 0 if unknown
+	host       machineMemory
+	ignoreHigh bool
+	hostTotal  uint64 // 0 until it is known
+	lowest     uint64 // limit of our cgroup and of all above it, visible or not; 0 if unknown
 }
 
 // newMemory returns a source with a sample for each memory cgroup that limits this
@@ -315,7 +316,7 @@ func (m *memory) readLevel(dir string, own bool) (s sample, err error) {
 	if s.limit, err = m.limit(dir + limit); err != nil {
 		return s, err
 	}
-	if m.v2 {
+	if m.v2 && !m.ignoreHigh {
 		// Above memory.high, the kernel kills nothing, but slows the processes down until requests stall.
 		// If the file cannot be read, memory.max still applies.
 		if high, _ := m.limit(dir + "/memory.high"); high > 0 && (s.limit == 0 || high < s.limit) {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -93,10 +92,10 @@ func threshold(t *testing.T, text string) Threshold {
 }
 
 // runGuard runs a Guard with these monitors in the current bubble.
-func runGuard(t *testing.T, load func() Load, monitors ...*monitor) (*Guard, *fakeLog) {
+func runGuard(t *testing.T, monitors ...*monitor) (*Guard, *fakeLog) {
 	t.Helper()
 	g, l := New(Config{}), new(fakeLog)
-	g.Log, g.Load = l.printf, load
+	g.Log = l.printf
 	for _, m := range monitors {
 		s := g.samplers[0]
 		if m.kind == Disk {
@@ -118,6 +117,18 @@ func runGuard(t *testing.T, load func() Load, monitors ...*monitor) (*Guard, *fa
 	return g, l
 }
 
+// enter starts a request if the guard allows that, and otherwise returns nil.
+func enter(g *Guard) *Ticket {
+	defer g.LoadChanged()
+	return g.Gate.Try(Request{Path: "/", Writes: true}, time.Now())
+}
+
+func allowed(g *Guard) allowance {
+	g.Gate.mu.Lock()
+	defer g.Gate.mu.Unlock()
+	return g.Gate.allowed
+}
+
 // look lets d pass, and then does what the watchdog does before it reads a result.
 func look(g *Guard, d time.Duration) {
 	if advance(d); g.NeedsSample(time.Now(), false) {
@@ -135,15 +146,14 @@ func TestGuardTripsAndClears(t *testing.T) {
 	for _, c := range []struct {
 		kind Kind
 		free bool
-		min  int // requests that run while tripped
 		// used of 1000: well below, just below and at the threshold, and where the
 		// guard clears.
 		low, below, at, clear uint64
 	}{
-		{Memory, false, 1, 100, 899, 900, 800},
-		{FileDescriptors, false, 0, 100, 899, 900, 800},
-		{Processes, false, 0, 100, 899, 900, 800},
-		{Disk, true, 0, 100, 900, 901, 887}, // 100 of 1000 must be free; clears at 112.5
+		{Memory, false, 100, 899, 900, 800},
+		{FileDescriptors, false, 100, 899, 900, 800},
+		{Processes, false, 100, 899, 900, 800},
+		{Disk, true, 100, 900, 901, 887}, // 100 of 1000 must be free; clears at 112.5
 	} {
 		t.Run(string(c.kind), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -153,13 +163,11 @@ func TestGuardTripsAndClears(t *testing.T) {
 				if c.free {
 					m.threshold = threshold(t, "10%")
 				}
-				var running atomic.Int64
-				g, l := runGuard(t, func() Load { return Load{Running: int(running.Load())} }, m)
-				running.Store(1)
-				g.LoadChanged()
+				g, l := runGuard(t, m)
+				running := enter(g)
 				wantMax := func(want int) {
 					t.Helper()
-					if got := g.RequestLimit().Max(); got != want {
+					if got := allowed(g).running; got != want {
 						t.Fatalf("%d requests may run, want %d, with %v", got, want, source.samples)
 					}
 				}
@@ -169,8 +177,8 @@ func TestGuardTripsAndClears(t *testing.T) {
 				wantMax(unlimited)
 				source.set(c.at, 1000)
 				advance(maxReaction)
-				wantMax(c.min)
-				if r := g.RequestLimit().Resource(); r != c.kind {
+				wantMax(0)
+				if r := allowed(g).resource; r != c.kind {
 					t.Errorf("limited by %s", r)
 				}
 				if r, since, ok := g.Tripped(); !ok || r != c.kind || time.Since(since) > maxReaction {
@@ -178,7 +186,7 @@ func TestGuardTripsAndClears(t *testing.T) {
 				}
 				source.set(c.clear, 1000)
 				advance(500 * time.Millisecond)
-				wantMax(c.min) // for minTripTime
+				wantMax(0) // for minTripTime
 				advance(time.Second)
 				wantMax(unlimited)
 				if _, _, ok := g.Tripped(); ok {
@@ -188,11 +196,11 @@ func TestGuardTripsAndClears(t *testing.T) {
 				advance(time.Second)
 				source.set((c.clear+c.at)/2, 1000) // stays tripped between the two
 				advance(10 * time.Second)
-				wantMax(c.min)
+				wantMax(0)
 				if n := l.with("rejecting requests"); n != 1 {
 					t.Errorf("%d messages about trips within seconds:\n%s", n, l)
 				}
-				running.Store(0) // the usage is then the handler's own
+				g.Gate.Leave(running, time.Now()) // the usage is then the handler's own
 				advance(maxReaction)
 				wantMax(unlimited)
 			})
@@ -206,10 +214,10 @@ func TestGuardAcceptsSingleRequestWithoutMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := new(fakeSource)
 		source.set(990, 1000)
-		g, l := runGuard(t, nil, &monitor{kind: Memory, name: "memory", threshold: threshold(t, "90%"), source: source})
+		g, l := runGuard(t, &monitor{kind: Memory, name: "memory", threshold: threshold(t, "90%"), source: source})
 		look(g, time.Minute)
-		if limit := g.RequestLimit(); limit.Max() != 1 || limit.Learning() {
-			t.Errorf("%d requests may run, learning: %v", limit.Max(), limit.Learning())
+		if first, second := enter(g), enter(g); first == nil || second != nil {
+			t.Errorf("tickets: %v, %v", first, second)
 		}
 		if n := l.with("one request at a time"); n != 1 {
 			t.Errorf("logged %d times:\n%s", n, l)
@@ -222,23 +230,23 @@ func TestGuardWithNestedLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := new(fakeSource)
 		source.setAll(sample{100, 0}, sample{500, 1000})
-		g, _ := runGuard(t, nil, &monitor{kind: Processes, name: "it", threshold: threshold(t, "90%"), source: source})
+		g, _ := runGuard(t, &monitor{kind: Processes, name: "it", threshold: threshold(t, "90%"), source: source})
 		if got := g.Usage()[Processes]; got != 0.5 {
 			t.Errorf("usage %v", got)
 		}
 		source.setAll(sample{100, 0}, sample{950, 1000})
 		look(g, maxReaction)
-		if g.RequestLimit().Max() != 0 {
+		if allowed(g).running != 0 {
 			t.Error("accepts requests although the cgroup above is full")
 		}
 		source.setAll(sample{100, 105}, sample{950, 2000})
 		look(g, 10*time.Second)
-		if g.RequestLimit().Max() != 0 || g.Usage()[Processes] < 0.95 {
+		if allowed(g).running != 0 || g.Usage()[Processes] < 0.95 {
 			t.Error("accepts requests above a lowered limit")
 		}
 		source.setAll(sample{100, 1050}, sample{950, 2000})
 		look(g, 10*time.Second)
-		if g.RequestLimit().Max() != unlimited {
+		if allowed(g).running != unlimited {
 			t.Error("rejects requests below a raised limit")
 		}
 	})
@@ -249,9 +257,9 @@ func TestGuardWithAbsoluteThreshold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := new(fakeSource)
 		source.setAll(sample{899, 0}, sample{5000, 10000})
-		g, _ := runGuard(t, nil, &monitor{kind: Processes, name: "it", threshold: threshold(t, "900"), source: source})
+		g, _ := runGuard(t, &monitor{kind: Processes, name: "it", threshold: threshold(t, "900"), source: source})
 		look(g, time.Second)
-		if g.RequestLimit().Max() != unlimited {
+		if allowed(g).running != unlimited {
 			t.Error("rejects requests below the threshold")
 		}
 		if usage, ok := g.Usage()[Processes]; ok && usage != 0 {
@@ -259,7 +267,7 @@ func TestGuardWithAbsoluteThreshold(t *testing.T) {
 		}
 		source.set(900, 0)
 		look(g, maxReaction)
-		if g.RequestLimit().Max() != 0 {
+		if allowed(g).running != 0 {
 			t.Error("accepts requests at the threshold")
 		}
 	})
@@ -271,16 +279,16 @@ func TestGuardWithUnreadableSource(t *testing.T) {
 		source, empty := new(fakeSource), new(fakeSource)
 		empty.fail(errNoData)
 		source.set(950, 1000)
-		g, l := runGuard(t, nil,
+		g, l := runGuard(t,
 			&monitor{kind: Processes, name: "processes", threshold: threshold(t, "90%"), source: source},
 			&monitor{kind: FileDescriptors, name: "descriptors", threshold: threshold(t, "90%"), source: empty})
-		if g.RequestLimit().Max() != 0 {
+		if allowed(g).running != 0 {
 			t.Fatal("did not trip")
 		}
 		source.fail(errors.New("pids.current: unexpected content"))
 		look(g, time.Minute)
-		if g.RequestLimit().Max() != unlimited || len(g.Usage()) != 0 {
-			t.Errorf("%d requests may run, usage %v", g.RequestLimit().Max(), g.Usage())
+		if allowed(g).running != unlimited || len(g.Usage()) != 0 {
+			t.Errorf("%d requests may run, usage %v", allowed(g).running, g.Usage())
 		}
 		if _, _, ok := g.Tripped(); ok {
 			t.Error("tripped without a sample")
@@ -298,7 +306,7 @@ func TestGuardWithUnreadableSource(t *testing.T) {
 		}
 		source.set(0, 0)
 		look(g, time.Second)
-		if g.RequestLimit().Max() != unlimited || len(g.Usage()) != 0 {
+		if allowed(g).running != unlimited || len(g.Usage()) != 0 {
 			t.Error("limits requests without a limit of the resource")
 		}
 	})
@@ -307,7 +315,7 @@ func TestGuardWithUnreadableSource(t *testing.T) {
 func TestGuardLogIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := new(fakeSource)
-		g, l := runGuard(t, nil, &monitor{kind: Processes, name: "it", threshold: threshold(t, "90%"), source: source})
+		g, l := runGuard(t, &monitor{kind: Processes, name: "it", threshold: threshold(t, "90%"), source: source})
 		for range 100 {
 			source.set(950, 1000)
 			look(g, 1500*time.Millisecond)
@@ -326,10 +334,10 @@ func TestGuardWithUnresponsiveDisk(t *testing.T) {
 		disk, source := &fakeSource{block: make(chan struct{})}, new(fakeSource)
 		t.Cleanup(func() { close(disk.block) }) // after Run has returned
 		source.set(950, 1000)
-		g, _ := runGuard(t, nil,
+		g, _ := runGuard(t,
 			&monitor{kind: Processes, threshold: threshold(t, "90%"), source: source},
 			&monitor{kind: Disk, threshold: threshold(t, "1%"), free: true, source: disk})
-		if g.RequestLimit().Max() != 0 {
+		if allowed(g).running != 0 {
 			t.Error("the other guards wait for the disk")
 		}
 		advance(time.Second + currentInterval/2)
@@ -344,7 +352,7 @@ func TestWaitForSample(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := new(fakeSource)
 		source.set(100, 1000)
-		g, _ := runGuard(t, nil, &monitor{kind: Processes, name: "it", threshold: threshold(t, "90%"), source: source})
+		g, _ := runGuard(t, &monitor{kind: Processes, name: "it", threshold: threshold(t, "90%"), source: source})
 		start, reads := time.Now(), source.reads()
 		for range 10 {
 			var all sync.WaitGroup
@@ -372,19 +380,6 @@ func TestWaitForSample(t *testing.T) {
 	})
 }
 
-func TestRequestLimitEncoding(t *testing.T) {
-	for _, maxRunning := range []int{0, 1, 5, 1 << 20, unlimited} {
-		for i, kind := range Kinds {
-			for _, learning := range []bool{false, true} {
-				l := newRequestLimit(maxRunning, i, learning)
-				if l.Max() != maxRunning || l.Resource() != kind || l.Learning() != learning {
-					t.Errorf("%d %s %v became %d %s %v", maxRunning, kind, learning, l.Max(), l.Resource(), l.Learning())
-				}
-			}
-		}
-	}
-}
-
 // Resources that are off or have not been sampled do not limit requests.
 func TestGuardWithConfig(t *testing.T) {
 	for _, c := range []struct {
@@ -403,12 +398,12 @@ func TestGuardWithConfig(t *testing.T) {
 			if err := g.WaitForSample(ctx); err != nil {
 				t.Error(err)
 			}
-			if c.Config != (Config{}) {
+			if c.name != "all off" {
 				programtest.Eventually(t, "a first sample", func() bool { return len(g.Usage()) > 0 })
 			}
-			limit := g.RequestLimit()
-			if limit.Max() == 0 || limit.Max() < unlimited && limit.Resource() != Memory || c.Config == (Config{}) && limit.Max() != unlimited {
-				t.Errorf("%d requests may run because of %s", limit.Max(), limit.Resource())
+			limit := allowed(g)
+			if limit.running == 0 || limit.running < unlimited && limit.resource != Memory || c.name == "all off" && limit.running != unlimited {
+				t.Errorf("%d requests may run because of %s", limit.running, limit.resource)
 			}
 			cancel()
 			<-done

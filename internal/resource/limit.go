@@ -20,20 +20,28 @@ func MemoryLimit() int64 {
 }
 
 // NewFreeMemory returns a function that measures how many bytes this process can still allocate, including caches
-// that the kernel would drop. The result is math.MaxInt64 if that is unknown. It must not be called concurrently.
+// that the kernel would drop, and swap space.
+// The result is math.MaxInt64 if that is unknown. It must not be called concurrently.
 func NewFreeMemory() func() int64 {
-	memory := newMemory(newHostFS())
-	var samples []sample
-	return func() int64 {
-		samples, _ = memory.read(samples[:0])
-		free := uint64(math.MaxInt64)
-		for _, s := range samples {
-			if s.limit > 0 {
-				free = min(free, s.limit-min(s.limit, s.used))
-			}
-		}
-		return int64(free)
+	if runtime.GOOS != "linux" { // macOS swaps
+		return func() int64 { return math.MaxInt64 }
 	}
+	limit := NewHardLimit()
+	return func() int64 {
+		free, _ := limit.Free()
+		return free + min(limit.FreeSwap(), math.MaxInt64-free)
+	}
+}
+
+// nearest returns the amount below the nearest limit, and that limit. Without one, they are math.MaxInt64 and 0.
+func nearest(samples []sample) (free, limit int64) {
+	free = math.MaxInt64
+	for _, s := range samples {
+		if left := int64(s.limit - min(s.limit, s.used)); s.limit > 0 && left < free {
+			free, limit = left, int64(s.limit)
+		}
+	}
+	return free, limit
 }
 
 // DescriptorsPerRequest is how many descriptors of this process the guard reserves for a request.

@@ -1,7 +1,5 @@
 package resource
 
-import "time"
-
 // Thresholds are meant for what requests use. A handler may also hold most of a
 // resource without any request: a fixed heap, a model, a pool of threads. That is
 // its resting level. A default threshold leaves room above it.
@@ -36,8 +34,8 @@ type restingLevel struct {
 	final   bool
 }
 
-func (r *restingLevel) update(samples []sample, load Load, idle bool) {
-	if r.policy == restIgnored || r.policy == restBeforeRequests && load != (Load{}) {
+func (r *restingLevel) update(samples []sample, load load, idle bool) {
+	if r.policy == restIgnored || r.policy == restBeforeRequests && !load.unused() {
 		r.final = true
 	}
 	if idle && !r.final {
@@ -55,26 +53,3 @@ func (r *restingLevel) raise(threshold float64, i int, limit float64) float64 {
 	rest := float64(r.samples[i].used)
 	return max(threshold, min(rest+restShare*(limit-rest), maxRaised*limit))
 }
-
-const (
-	// pauseInterval is how old the last sample without requests must be for a pause.
-	pauseInterval = 2 * time.Second
-	// pauseTime is enough for a handler to free the memory of its last request.
-	pauseTime = 100 * time.Millisecond
-)
-
-// PauseIfDue is called between two requests while only one may run. If they follow
-// each other without a gap, no sample shows which part of the memory is the handler's
-// own, and the limit could never rise. PauseIfDue then makes requests wait for
-// pauseTime, with a RequestLimit that is 0 and Learning.
-func (g *Guard) PauseIfDue(now time.Time) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.RequestLimit().Resource() == Memory && now.Sub(g.samplers[0].lastIdle) >= pauseInterval && now.Sub(g.paused) >= pauseInterval {
-		g.paused = now
-		g.limit.Store(uint64(g.RequestLimit().pause()))
-	}
-}
-
-// pause returns the limit that makes all requests wait for the same resource.
-func (l RequestLimit) pause() RequestLimit { return l&(learningBit-1) | learningBit }

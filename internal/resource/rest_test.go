@@ -1,19 +1,10 @@
 package resource
 
 import (
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 )
-
-// fakeLoad is the load that the test sets.
-type fakeLoad struct{ atomic.Value }
-
-func (f *fakeLoad) get() Load {
-	l, _ := f.Load().(Load)
-	return l
-}
 
 func TestThresholdAboveRestingLevel(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -33,12 +24,14 @@ func TestThresholdAboveRestingLevel(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				source, load := new(fakeSource), new(fakeLoad)
+				source := new(fakeSource)
 				source.set(c.first, 1000)
-				g, l := runGuard(t, load.get, &monitor{kind: Processes, name: "it", threshold: threshold(t, "90%"), source: source, rest: restingLevel{policy: c.policy}})
+				g, l := runGuard(t, &monitor{kind: Processes, name: "it", threshold: threshold(t, "90%"), source: source, rest: restingLevel{policy: c.policy}})
 				source.set(c.before, 1000)
 				look(g, time.Second)
-				load.Store(Load{Finished: 1})
+				if ticket := enter(g); ticket != nil {
+					g.Gate.Leave(ticket, time.Now())
+				}
 				source.set(c.after, 1000)
 				advance(time.Minute)
 				if _, _, tripped := g.Tripped(); tripped != c.tripped {
@@ -49,14 +42,13 @@ func TestThresholdAboveRestingLevel(t *testing.T) {
 	}
 }
 
-// With an open stream, no sample is idle.
+// With a long request, no sample is idle.
 func TestGuardClearsAtRestingLevelWhileRequestRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		source, load := new(fakeSource), new(fakeLoad)
+		source := new(fakeSource)
 		source.set(840, 1000)
-		g, _ := runGuard(t, load.get, &monitor{kind: Memory, name: "it", threshold: threshold(t, "90%"), source: source})
-		load.Store(Load{Running: 1})
-		g.LoadChanged()
+		g, _ := runGuard(t, &monitor{kind: Memory, name: "it", threshold: threshold(t, "90%"), source: source})
+		enter(g)
 		for _, step := range []struct {
 			used    uint64
 			tripped bool
@@ -66,34 +58,6 @@ func TestGuardClearsAtRestingLevelWhileRequestRuns(t *testing.T) {
 			if _, _, tripped := g.Tripped(); tripped != step.tripped {
 				t.Errorf("tripped at %d: %v", step.used, tripped)
 			}
-		}
-	})
-}
-
-// The first request loads a model, and the others follow without a gap.
-func TestPauseShowsRestingLevel(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		source, load := new(fakeSource), new(fakeLoad)
-		source.set(100, 1000)
-		g, _ := runGuard(t, load.get, &monitor{kind: Memory, name: "it", threshold: threshold(t, "90%"), source: source, rest: restingLevel{policy: restAlways}})
-		load.Store(Load{Running: 1})
-		g.LoadChanged()
-		source.set(920, 1000)
-		advance(maxReaction)
-		if g.PauseIfDue(time.Now()); g.RequestLimit().Max() != 1 {
-			t.Fatalf("%d requests may run soon after an idle sample", g.RequestLimit().Max())
-		}
-		advance(pauseInterval)
-		load.Store(Load{Finished: 1})
-		start := time.Now()
-		g.PauseIfDue(start)
-		for l := g.RequestLimit(); l.Max() == 0 && l.Learning() && l.Resource() == Memory; l = g.RequestLimit() {
-			if err := g.WaitForSample(t.Context()); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if waited, n := time.Since(start), g.RequestLimit().Max(); waited < pauseTime || waited > pauseTime+minInterval || n != unlimited {
-			t.Errorf("%d requests may run after %s", n, waited)
 		}
 	})
 }

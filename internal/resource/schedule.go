@@ -12,10 +12,10 @@ import (
 
 // Intervals between samples.
 const (
-	// minInterval applies while requests wait for samples.
+	// minInterval applies while requests wait, and others have just started or ended.
 	minInterval = 10 * time.Millisecond
 	// urgentInterval applies if usage would reach its threshold within
-	// urgentSteps busyIntervals when it continues to grow at the same rate.
+	// urgentSteps busyIntervals when it continues to grow at the same rate, or if it grows while requests wait.
 	urgentInterval = 25 * time.Millisecond
 	urgentSteps    = 4
 	// busyInterval applies while requests run.
@@ -45,7 +45,7 @@ type schedule struct {
 // Run samples until ctx ends. It takes the first samples immediately.
 func (g *Guard) Run(ctx context.Context) {
 	if runtime.GOOS != "linux" {
-		g.log("memory, file descriptors and processes do not limit requests: %s does not have /proc and cgroups", runtime.GOOS)
+		g.log("file descriptors and processes do not limit requests: %s does not have /proc and cgroups", runtime.GOOS)
 	}
 	defer g.interval.Store(0) // nobody must wait for another sample
 	g.disk = make(chan struct{}, 1)
@@ -62,7 +62,7 @@ func (g *Guard) Run(ctx context.Context) {
 				continue
 			}
 		}
-		now, load := time.Now(), g.load()
+		now, load := time.Now(), g.Gate.load()
 		g.sampleAll(now)
 		timer.Reset(g.plan(now, load))
 		g.LoadChanged() // a request may have started meanwhile
@@ -86,18 +86,20 @@ func (g *Guard) sampleAll(now time.Time) {
 }
 
 // plan returns the interval after a sample that began at now with load, and wakes those who wait for it.
-func (g *Guard) plan(now time.Time, load Load) (interval time.Duration) {
+func (g *Guard) plan(now time.Time, load load) (interval time.Duration) {
 	_, _, tripped := g.Tripped()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	ended := load.Finished - g.finished
-	if g.steady++; ended == 0 && load.Running == 0 {
+	ended := load.finished - g.finished
+	if g.steady++; ended == 0 && load.open() == 0 {
 		g.steady = 0
 	}
 	switch {
+	case load.waiting > 0 && min(now.Sub(load.lastStart), now.Sub(load.lastEnd)) < currentInterval:
+		interval = minInterval
 	case g.samplers[0].urgent || g.samplers[1].urgent:
 		interval = urgentInterval
-	case load.Running > 0:
+	case load.open() > 0:
 		interval = busyInterval
 	case tripped || ended >= manyRequests:
 		interval = currentInterval
@@ -106,7 +108,7 @@ func (g *Guard) plan(now time.Time, load Load) (interval time.Duration) {
 	default:
 		interval = restInterval
 	}
-	g.last, g.finished, g.alarmed = now, load.Finished, false
+	g.last, g.finished, g.alarmed = now, load.finished, false
 	g.interval.Store(int64(interval))
 	if g.updated != nil {
 		close(g.updated)
@@ -119,7 +121,7 @@ func (g *Guard) plan(now time.Time, load Load) (interval time.Duration) {
 // wants to start a request. Under steady traffic, one that would run alone does not have to wait.
 func (g *Guard) NeedsSample(now time.Time, toAdmit bool) bool {
 	interval := time.Duration(g.interval.Load())
-	if interval <= currentInterval || toAdmit && interval == steadyInterval && g.load().Running == 0 {
+	if interval <= currentInterval || toAdmit && interval == steadyInterval && g.Gate.load().open() == 0 {
 		return false
 	}
 	g.mu.Lock()
@@ -136,7 +138,7 @@ func (g *Guard) LoadChanged() {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	switch running := g.load().Running > 0; {
+	switch running := g.Gate.load().open() > 0; {
 	case running && !g.alarmed:
 		g.alarmed = true
 		g.SetAlarm(1 + rand.N(currentInterval))
@@ -164,7 +166,7 @@ func (g *Guard) NextSample() <-chan struct{} {
 	return g.updated
 }
 
-// WaitForSample requests a new sample and waits until RequestLimit reflects it.
+// WaitForSample requests a new sample and waits until the Gate reflects it.
 // It returns the cause if ctx ends first.
 func (g *Guard) WaitForSample(ctx context.Context) error {
 	updated := g.NextSample()

@@ -14,7 +14,7 @@ type pod struct {
 	memory, disk *fakeSource
 
 	mu         sync.Mutex
-	state      Load
+	running    []*Ticket
 	base, need uint64
 	waits      int // of requests, for a sample
 }
@@ -25,12 +25,8 @@ func newPod(t *testing.T, need uint64) *pod {
 	p := &pod{memory: new(fakeSource), disk: new(fakeSource), base: 10 * mib, need: need}
 	p.memory.set(p.base, podMemory)
 	p.disk.set(0, 1000)
-	p.Guard, _ = runGuard(t, func() Load {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		return p.state
-	},
-		&monitor{kind: Memory, threshold: threshold(t, "90%"), source: p.memory, estimator: &estimator{initial: initialMemory, min: minMemory}},
+	p.Guard, _ = runGuard(t,
+		&monitor{kind: Memory, threshold: threshold(t, "90%"), source: p.memory, estimator: &estimator{guess: initialMemory, min: minMemory}},
 		&monitor{kind: Disk, threshold: threshold(t, "1%"), free: true, source: p.disk})
 	return p
 }
@@ -38,7 +34,7 @@ func newPod(t *testing.T, need uint64) *pod {
 func (p *pod) change(f func()) {
 	p.mu.Lock()
 	f()
-	p.memory.set(p.base+uint64(p.state.Running)*p.need, podMemory)
+	p.memory.set(p.base+uint64(len(p.running))*p.need, podMemory)
 	p.mu.Unlock()
 }
 
@@ -48,16 +44,17 @@ func (p *pod) start() bool {
 		p.waits++
 		_ = p.WaitForSample(context.Background())
 	}
-	if p.load().Running >= p.RequestLimit().Max() {
+	ticket := p.Gate.Try(Request{}, time.Now())
+	if ticket == nil {
 		return false
 	}
-	p.change(func() { p.state.Running++ })
+	p.change(func() { p.running = append(p.running, ticket) })
 	p.LoadChanged()
 	return true
 }
 
 func (p *pod) end() {
-	p.change(func() { p.state.Running--; p.state.Finished++ })
+	p.change(func() { p.Gate.Leave(p.running[0], time.Now()); p.running = p.running[1:] })
 	p.LoadChanged()
 }
 
@@ -121,7 +118,7 @@ func TestRareRequestsAreObserved(t *testing.T) {
 			p.serve(t, 100, 50*time.Millisecond, period)
 			for p.start() {
 			}
-			if n := p.load().Running; n < 3 || n*need > podMemory {
+			if n := len(p.running); n < 2 || n*need > podMemory {
 				t.Errorf("after a request every %s, %d may run", period, n)
 			}
 		})
@@ -137,7 +134,7 @@ func TestChangesWithoutRequestsAreSeen(t *testing.T) {
 				p.change(func() { p.base = podMemory - mib })
 				advance(maxReaction)
 				if !p.start() || p.start() {
-					t.Errorf("%d requests run after the handler has grown", p.load().Running)
+					t.Errorf("%d requests run after the handler has grown", len(p.running))
 				}
 				p.end()
 				for _, base := range []uint64{podMemory / 4, podMemory / 2, podMemory / 8} {

@@ -34,8 +34,8 @@ show() { sed -u -E -e '/^=== (RUN|PAUSE) /d' -e "s/^/$1: /" | tee -a "$log"; }
 
 # A guest uses one processor, so two run at a time.
 failed=0
-(run test/fwatchdog/{resources,resting,init,sleep,observe_linux}_test.go | show 1) & # without (), wait may miss a failure
-run test/fwatchdog/{cgroup2,downloads,oom}_test.go | show 2 || failed=1
+(run test/fwatchdog/{resources,resting,turns,init,sleep,observe_linux}_test.go | show 1) & # without (), wait may miss a failure
+run test/fwatchdog/{cgroup2,downloads,oom,buffered}_test.go | show 2 || failed=1
 run internal/resource/{cgroup,cpu}_test.go | show 2 || failed=1
 run bench/cgroup/cgroup_test.go | show 2 || failed=1
 run test/fwatchdog/hibernate*_test.go | show 2 || failed=1

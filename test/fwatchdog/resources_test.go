@@ -80,6 +80,7 @@ func (w *limitedWatchdog) occupy() (release func()) {
 	before := w.metric("http_requests_in_flight")
 	p := w.begin("GET", "/wait?file="+gate, "")
 	w.waitMetric("http_requests_in_flight", before+1)
+	w.waitMetric(heldMetric, 0)
 	return func() {
 		w.t.Helper()
 		writeFile(w.t, gate, "")
@@ -407,14 +408,14 @@ func TestFileDescriptorsRunOut(t *testing.T) {
 	}
 	t.Run("fwatchdog", func(t *testing.T) {
 		t.Parallel()
-		w := startCommand(t, exec.Command("sh", "-c", `ulimit -n 128; exec "$0"`, fwatchdogPath(t)), "mode=http", "fprocess="+child(t, "hog")).ready()
-		var idle []*conn
+		w := startCommand(t, exec.Command("sh", "-c", `ulimit -n 128; exec "$0"`, fwatchdogPath(t)), "mode=http", "fprocess="+child(t, "hog"), "max_fds=90%").ready()
+		var busy []*conn
 		open, _ := os.ReadDir(fmt.Sprintf("/proc/%d/fd", w.Pid()))
 		for range 121 - len(open) { // 90 % are 115
-			idle = append(idle, w.send(""))
+			busy = append(busy, w.send(rawHead("POST", "/_/health", "", "Content-Length: 1"))) // not idle while its body is missing
 		}
 		w.wantExhausted("fds")
-		for _, c := range idle {
+		for _, c := range busy {
 			c.Close()
 		}
 		w.ready()

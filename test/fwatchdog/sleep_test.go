@@ -392,7 +392,7 @@ func TestSleepWithOtherStatusOfReadyPath(t *testing.T) {
 	})
 	t.Run("404 is in the log", func(t *testing.T) {
 		t.Parallel()
-		w := startPython(t, shortIdle, "ready_path=/404")
+		w := startPython(t, shortIdle, "ready_path=/404", "upstream_url=", "LISTEN=127.0.0.1:0")
 		w.WaitLog("the handler stays awake while its ready_path fails: status 404")
 	})
 }

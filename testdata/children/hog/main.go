@@ -7,6 +7,8 @@
 //	      &how=heap       allocates it on the heap, by default with mmap
 //	      &ramp=1s        allocates it gradually
 //	      &mix=N          only for one of N requests, and 1 MiB for the others
+//	      &file=F         also until the file F exists
+//	/events               responds with an event stream that stays open
 //	/keep?mib=N           keeps this amount of memory; 0 frees it
 //	/kept                 responds with the MiB that it keeps, counting only pages with the right content
 //	/download?mib=N       responds with this many zeros
@@ -46,6 +48,11 @@ func main() {
 	http.HandleFunc("/keep", func(w http.ResponseWriter, r *http.Request) {
 		keep(number(r.URL.Query(), "mib") << 20)
 		io.WriteString(w, "kept")
+	})
+	http.HandleFunc("/events", func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "text/event-stream")
+		w.(http.Flusher).Flush()
+		<-r.Context().Done()
 	})
 	http.HandleFunc("/kept", func(w http.ResponseWriter, r *http.Request) {
 		kept.Lock()
@@ -116,6 +123,9 @@ func take(query url.Values) {
 		}
 	} else {
 		touch(memory)
+	}
+	for query.Has("file") && syscall.Access(query.Get("file"), 0) != nil {
+		time.Sleep(100 * time.Millisecond)
 	}
 	pause(query)
 	touch(memory) // the kernel must not reclaim it earlier

@@ -1,0 +1,70 @@
+package resource
+
+import (
+	"io/fs"
+	"math"
+
+	"github.com/shirou/gopsutil/v3/mem"
+)
+
+// HardLimit measures how far this process is from an OOM kill. It needs Linux, and is used by one goroutine.
+type HardLimit struct {
+	memory      *memory
+	samples     []sample
+	machineSwap func() uint64 // free bytes
+}
+
+// NewHardLimit ignores memory.high, at which the kernel kills nothing.
+func NewHardLimit() *HardLimit { return newHardLimit(newHostFS()) }
+
+func newHardLimit(root fs.FS) *HardLimit {
+	h := &HardLimit{memory: newMemory(root).(*memory), machineSwap: func() uint64 {
+		if stat, err := mem.VirtualMemory(); err == nil {
+			return stat.SwapFree
+		}
+		return 0
+	}}
+	h.memory.ignoreHigh = true
+	return h
+}
+
+// Free returns the bytes below the nearest limit, and that limit. They are math.MaxInt64 and 0 if they are unknown.
+func (h *HardLimit) Free() (free, limit int64) {
+	h.samples, _ = h.memory.read(h.samples[:0])
+	return nearest(h.samples)
+}
+
+// FreeSwap returns how many bytes the kernel would move to swap space before it kills a process. Call it after Free.
+func (h *HardLimit) FreeSwap() int64 {
+	m, free := h.memory, h.machineSwap()
+	if free == 0 {
+		return 0
+	}
+	left := func(limitFile, usedFile string) uint64 {
+		limit, err := m.number(limitFile)
+		if err != nil { // "max", or swap is not accounted
+			return math.MaxUint64
+		}
+		used, _ := m.number(usedFile)
+		return limit - min(limit, used)
+	}
+	swappiness := "proc/sys/vm/swappiness"
+	for i, dir := range m.dirs {
+		name := dir + "/memory."
+		if m.v2 {
+			free = min(free, left(name+"swap.max", name+"swap.current"))
+			continue
+		}
+		if i == 0 {
+			swappiness = name + "swappiness"
+		}
+		// Version 1 limits the sum of memory and swap.
+		if both := left(name+"memsw.limit_in_bytes", name+"memsw.usage_in_bytes"); both < noLimit/2 {
+			free = min(free, both-min(both, left(name+"limit_in_bytes", name+"usage_in_bytes")))
+		}
+	}
+	if n, err := m.number(swappiness); err == nil && n == 0 {
+		return 0
+	}
+	return int64(free)
+}

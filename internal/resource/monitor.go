@@ -1,0 +1,250 @@
+package resource
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"time"
+)
+
+// monitor compares one resource with its threshold. It is used by one goroutine.
+type monitor struct {
+	kind      Kind
+	name      string // for the log
+	threshold Threshold
+	isDefault bool // the user has not set the threshold
+	free      bool // the threshold applies to the free amount, not to the used amount
+	single    bool // one request may run while the guard is tripped, as for memory
+	source    source
+	perWaiter float64 // what is reserved for a waiting request
+	// estimator predicts how many requests fit. It is nil if only the current
+	// usage counts.
+	estimator *estimator
+	rest      restingLevel
+
+	// Results of the last sample.
+	samples   []sample
+	known     bool    // a sample could be taken
+	steady    bool    // no request started or ended while it was taken
+	idle      bool    // no request ran before or after it was taken
+	raised    float64 // highest share of a limit to which the threshold is raised, or 0
+	usage     float64 // highest share of a limit
+	used      float64 // of the first sample
+	growth    float64 // of used since the previous sample
+	remaining float64 // amount below the nearest threshold; negative above it
+	cleared   bool    // usage is far enough from all thresholds for the guard to clear
+
+	tripped time.Time // zero if the guard has not tripped
+	// idleRemaining is remaining in the last idle sample before the guard tripped, or 0.
+	idleRemaining float64
+
+	// State of the log.
+	tripLogged    time.Time // last message about a trip
+	suppressed    bool      // the current trip is not logged
+	singleLogged  bool      // "one request at a time" was logged
+	failureLogged bool      // a failure to read was logged
+}
+
+// A tripped guard clears after minTripTime at the earliest, when usage has
+// fallen to clearUsed of the threshold or free space has risen to clearFree of
+// it. This prevents it from switching back and forth. A handler that rests above
+// that level never gets there: see backAtRest.
+const (
+	clearUsed   = 8.0 / 9
+	clearFree   = 9.0 / 8
+	minTripTime = time.Second
+)
+
+// logInterval is the shortest interval between messages about trips.
+const logInterval = 10 * time.Second
+
+// read takes a sample. It returns false if that is not possible. The resource then
+// does not limit requests.
+func (m *monitor) read(load load, g *Guard) bool {
+	var err error
+	m.samples, err = m.source.read(m.samples[:0])
+	after := g.Gate.load()
+	m.steady = after.running == load.running && after.finished == load.finished
+	m.idle = m.steady && load.running == 0
+	if err == nil {
+		m.rest.update(m.samples, load, m.idle)
+	}
+	known := err == nil && m.measure()
+	switch {
+	case known && m.failureLogged:
+		m.failureLogged = false
+		g.log("%s can be read again", m.name)
+	case err != nil && !errors.Is(err, errNoData) && !m.failureLogged:
+		m.failureLogged = true
+		g.log("%s cannot be read, not limiting requests by it: %v", m.name, err)
+	}
+	if !known {
+		m.tripped, m.known = time.Time{}, false
+	}
+	return known
+}
+
+// relevant are the samples that the threshold applies to. An absolute threshold
+// applies to our own cgroup, not to those above it.
+func (m *monitor) relevant() []sample {
+	if m.threshold.Absolute() {
+		return m.samples[:min(1, len(m.samples))]
+	}
+	return m.samples
+}
+
+// measure compares the samples with the threshold. It returns false if there is
+// no sample for which both a limit and a threshold are known.
+func (m *monitor) measure() (known bool) {
+	usage, remaining, cleared := 0.0, math.Inf(1), true
+	m.raised = 0
+	for i, s := range m.relevant() {
+		used, limit := float64(s.used), float64(s.limit)
+		if s.limit > 0 {
+			usage = max(usage, used/limit)
+		}
+		if m.free {
+			if s.limit == 0 {
+				continue
+			}
+			free, threshold := limit-used, float64(m.threshold.free(s.limit))
+			remaining = min(remaining, free-threshold)
+			cleared = cleared && free >= clearFree*threshold
+		} else {
+			n, ok := m.threshold.used(s.limit)
+			if !ok {
+				continue
+			}
+			threshold := m.rest.raise(float64(n), i, limit)
+			if threshold > float64(n) {
+				m.raised = max(m.raised, threshold/limit)
+			}
+			remaining = min(remaining, threshold-used)
+			cleared = cleared && used <= clearUsed*threshold
+		}
+		known = true
+	}
+	if !known {
+		return false
+	}
+	used := float64(m.samples[0].used)
+	m.growth = used - m.used
+	if !m.known {
+		m.growth = 0
+	}
+	m.used, m.usage, m.remaining, m.cleared, m.known = used, usage, remaining, cleared, true
+	return true
+}
+
+// exceeded reports whether usage has reached the threshold, or free space is
+// below it.
+func (m *monitor) exceeded() bool {
+	if m.free {
+		return m.remaining < 0
+	}
+	return m.remaining <= 0
+}
+
+// backAtRest reports whether usage is below the threshold while no request runs, or
+// nearer to its last level without requests than to the threshold.
+func (m *monitor) backAtRest() bool {
+	return !m.exceeded() && (m.idle || m.idleRemaining > 0 && m.remaining > m.idleRemaining/2)
+}
+
+// updateTrip trips or clears the guard.
+func (m *monitor) updateTrip(now time.Time, g *Guard) {
+	switch {
+	case m.tripped.IsZero() && m.exceeded():
+		m.tripped = now
+		m.suppressed = !m.tripLogged.IsZero() && now.Sub(m.tripLogged) < logInterval
+		if !m.suppressed {
+			m.tripLogged = now
+			g.log("%s: %s, threshold %s: delaying or rejecting requests", m.name, m.describe(), m.describeThreshold())
+		}
+	case !m.tripped.IsZero() && (m.cleared || m.backAtRest()) && now.Sub(m.tripped) >= minTripTime:
+		if !m.suppressed {
+			g.log("%s: %s, threshold %s: accepting requests again after %s", m.name, m.describe(), m.describeThreshold(), now.Sub(m.tripped).Round(time.Millisecond))
+		}
+		m.tripped = time.Time{}
+	}
+	if m.idle && m.tripped.IsZero() {
+		m.idleRemaining = m.remaining
+	}
+	if m.kind == Memory && m.idle && m.exceeded() && !m.singleLogged {
+		m.singleLogged = true
+		g.log("memory: %s without any running request, threshold %s: accepting one request at a time", m.describe(), m.describeThreshold())
+	}
+}
+
+// usedUpShare is the share of descriptors or processes above which even a single request will probably fail.
+const usedUpShare = 0.98
+
+// allow returns what the last sample allows. o has the load right before it.
+func (m *monitor) allow(o observation) allowance {
+	o.used, o.remaining, o.steady = m.used, m.remaining, m.steady
+	// Garbage crosses a default threshold often. The estimate is enough as soon as it is collected.
+	o.tripped = !m.tripped.IsZero() && (m.exceeded() || m.kind != Memory || !m.isDefault)
+	a := allowAll
+	if m.estimator != nil {
+		a = m.estimator.update(o)
+	}
+	a.resource = m.kind
+	if free, _ := nearest(m.samples); m.perWaiter > 0 {
+		if m.kind == FileDescriptors { // those above the threshold are for probes
+			free = int64(m.remaining)
+		}
+		a.waiting = count(float64(o.waiting) + float64(free)/m.perWaiter)
+	}
+	if !o.tripped {
+		return a
+	}
+	a.running, a.tripped = 0, m.tripped
+	switch {
+	case m.kind == Memory || m.single: // only requests make a handler collect its garbage
+	case m.kind == Disk && m.isDefault:
+		a.diskFull = true
+	default:
+		a.usedUp = !m.isDefault || m.usage >= usedUpShare
+	}
+	// Above a default threshold, requests wait for as long as they get their turns.
+	stalled := o.running > 0 && min(o.at.Sub(m.tripped), o.at.Sub(o.lastStart), o.at.Sub(o.lastEnd)) >= settleTime
+	if !m.isDefault || m.kind == Disk || a.usedUp || stalled {
+		a.plausible, a.measuring = 0, false
+	}
+	return a
+}
+
+// urgent reports whether usage grows above its threshold, or would reach it within urgentSteps
+// intervals when it continues to grow at the same rate.
+func (m *monitor) urgent(elapsed time.Duration) bool {
+	return m.growth > 0 && (m.remaining > 0 || !m.idle) && elapsed > 0 &&
+		m.growth/elapsed.Seconds()*(urgentSteps*busyInterval).Seconds() > m.remaining
+}
+
+func (m *monitor) describeThreshold() string {
+	if m.raised > 0 {
+		return fmt.Sprintf("%.1f%% (raised from %s for what the handler holds without requests)", 100*m.raised, m.threshold)
+	}
+	return m.threshold.String()
+}
+
+// describe returns the sample with the highest usage as text for the log.
+func (m *monitor) describe() string {
+	highest := m.samples[0]
+	for _, s := range m.relevant() {
+		if s.limit > 0 && (highest.limit == 0 || s.usage() > highest.usage()) {
+			highest = s
+		}
+	}
+	amount := func(n uint64) string { return fmt.Sprint(n) }
+	if m.kind == Memory || m.kind == Disk && m.name != "inodes" {
+		amount = func(n uint64) string { return fmt.Sprintf("%d MiB", n>>20) }
+	}
+	if m.free {
+		return fmt.Sprintf("%s of %s free", amount(highest.limit-min(highest.limit, highest.used)), amount(highest.limit))
+	}
+	if highest.limit == 0 {
+		return amount(highest.used) + " used"
+	}
+	return fmt.Sprintf("%s of %s used", amount(highest.used), amount(highest.limit))
+}

@@ -1,0 +1,72 @@
+package watchdog
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/httpserver"
+	"github.com/weir-run/weir/internal/resource"
+	"github.com/weir-run/weir/internal/wait"
+)
+
+// A request that has a slot also needs a ticket of the resource guard. It keeps its slot while it is held back.
+
+const (
+	// maxHold limits the wait without max_queue. It is enough for the first steps of the guard with slow requests.
+	maxHold = 30 * time.Second
+	// maxGatewayHold applies to a request that a gateway can send to another pod.
+	maxGatewayHold = 5 * time.Second
+)
+
+func (w *Watchdog) guardRequest(r *http.Request) resource.Request {
+	writes := r.Method != http.MethodGet && r.Method != http.MethodHead && r.Method != http.MethodDelete
+	return resource.Request{Path: r.URL.Path, Writes: writes, Queues: w.cfg.MaxQueue > 0}
+}
+
+// tryTicket sets ww.ticket if r may start now.
+func (w *Watchdog) tryTicket(ww *response, r *http.Request, now time.Time) bool {
+	ww.ticket = w.resources.Gate.Try(w.guardRequest(r), now)
+	w.resources.LoadChanged()
+	return ww.ticket != nil
+}
+
+// waitForTicket sets ww.ticket. The error is a resource.Shortage, context.Canceled, or the cause of queueContext.
+func (w *Watchdog) waitForTicket(ww *response, r *http.Request, deadline time.Time) (err error) {
+	if w.cfg.MaxQueue == 0 {
+		longest := maxHold
+		if r.Header[contract.HeaderStartTime] != nil && 0 <= r.ContentLength && r.ContentLength <= contract.StreamWindow {
+			longest = maxGatewayHold
+		}
+		deadline = wait.Earlier(deadline, time.Now().Add(longest))
+	}
+	ctx, stop := w.waitContext(r, deadline, nil)
+	defer stop()
+	defer w.bufferBody(ww, r)()
+	ww.ticket, err = w.resources.Gate.Wait(ctx, w.guardRequest(r), w.resources.RequestSample)
+	w.resources.LoadChanged()
+	switch {
+	case errors.Is(r.Context().Err(), context.Canceled) || httpserver.Disconnected(ww):
+		return context.Canceled
+	case w.queueContext.Err() != nil:
+		return context.Cause(w.queueContext)
+	}
+	return err
+}
+
+// takeTicket removes the ticket from w. The caller must pass it to resources.leave.
+func (w *response) takeTicket() (t *resource.Ticket) {
+	t, w.ticket = w.ticket, nil
+	return t
+}
+
+// noteAnswer is called when the handler begins its response. endless is true for a subscription or an upgrade.
+func (w *Watchdog) noteAnswer(ww *response, endless bool) {
+	if ww.ticket != nil { // probes have none
+		// In the fork modes, a stream has a process of its own.
+		ww.ticket.Responding(endless && !w.cfg.forks())
+		w.unanswered.reset()
+	}
+}
