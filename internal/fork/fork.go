@@ -40,7 +40,7 @@ var (
 	// ErrInterrupted means that Reaper.Terminate has stopped the process.
 	ErrInterrupted = errors.New("shutting down; the handler was stopped")
 	// ErrOutOfMemory means that Handler.Turns has killed the process.
-	ErrOutOfMemory = errors.New("out of memory: this request was the largest, and was ended so that the others can finish; raise the memory limit, or lower max_inflight")
+	ErrOutOfMemory = errors.New("out of memory: this request was ended so that the others can finish; raise the memory limit, or lower max_inflight")
 )
 
 // ExitError reports a process that failed. Its text is that of os/exec:

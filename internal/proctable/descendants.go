@@ -17,7 +17,7 @@ func Below(pid int) (found []Process) {
 		return All()
 	}
 	for _, pid := range pids[1:] {
-		if p, ok := Read(pid); ok {
+		if p, ok := readProc(pid); ok {
 			found = append(found, p)
 		}
 	}

@@ -4,7 +4,6 @@ package proctable
 
 import (
 	"bytes"
-	"fmt"
 	"os"
 	"slices"
 	"strconv"
@@ -31,7 +30,7 @@ func Select(selected func(pid int) bool) (found []Process) {
 	}
 	for _, name := range fileNames("/proc") {
 		if pid, err := strconv.Atoi(name); err == nil && selected(pid) {
-			if p, ok := Read(pid); ok {
+			if p, ok := readProc(pid); ok {
 				found = append(found, p)
 			}
 		}
@@ -68,8 +67,8 @@ const forkNoExec = 0x40
 // clockTick is the unit of times in /proc.
 const clockTick = 10 * time.Millisecond
 
-// Read returns false if the process has exited. See proc_pid_stat(5).
-func Read(pid int) (Process, bool) {
+// readProc returns false if the process has exited. See proc_pid_stat(5).
+func readProc(pid int) (Process, bool) {
 	stat, _ := os.ReadFile(File(pid, "stat"))
 	begin, end := bytes.IndexByte(stat, '('), bytes.LastIndexByte(stat, ')')
 	fields := strings.Fields(string(stat[end+1:]))
@@ -168,9 +167,13 @@ func (p Process) HasInput() bool {
 // BytesRead returns how much p has read from all files, or 0 if the kernel does not tell.
 func (p Process) BytesRead() uint64 {
 	text, _ := os.ReadFile(File(p.PID, "io"))
-	line, _, _ := strings.Cut(string(text), "\n")
-	n, _ := strconv.ParseUint(strings.TrimPrefix(line, "rchar: "), 10, 64)
-	return n
+	return numberAfter(text, "rchar:")
+}
+
+// BytesWritten is BytesRead for writes. It includes the children that p has waited for.
+func (p Process) BytesWritten() uint64 {
+	text, _ := os.ReadFile(File(p.PID, "io"))
+	return numberAfter(text, "wchar:")
 }
 
 // Environ returns the environment with which p was started. A zero byte ends each variable.
@@ -184,10 +187,18 @@ func (p Process) Catches(sig unix.Signal) bool {
 	return ReadStatus(p.PID).Signals("SigCgt")&(1<<(sig-1)) != 0
 }
 
-// PrivateMemory returns the bytes that p has in memory, without mapped files and shared memory.
-func (p Process) PrivateMemory() int64 {
-	text, _ := os.ReadFile(File(p.PID, "statm"))
-	var size, resident, shared int64
-	_, _ = fmt.Sscan(string(text), &size, &resident, &shared) // fails if p has exited
-	return (resident - shared) * int64(os.Getpagesize())
+// Memory returns the bytes that p has in memory, without mapped files of a disk.
+func (p Process) Memory() int64 {
+	text, _ := os.ReadFile(File(p.PID, "status"))
+	return int64(numberAfter(text, "\nRssAnon:")+numberAfter(text, "\nRssShmem:")) << 10
+}
+
+// numberAfter returns 0 if text does not contain key.
+func numberAfter(text []byte, key string) (n uint64) {
+	_, rest, _ := bytes.Cut(text, []byte(key))
+	for word := range bytes.FieldsSeq(rest) {
+		n, _ = strconv.ParseUint(string(word), 10, 64)
+		break
+	}
+	return n
 }

@@ -29,28 +29,35 @@ type state struct {
 
 const (
 	// The largest request may wait for its client, or for a lock of a paused one. After patience, the others may
-	// use the memory that was kept free for it. After deadlockTime, they may also use the reserve. That is before
-	// the default timeout would end the largest.
+	// use the memory that was kept free for it. After deadlockTime, they may also use half of the reserve. That is before
+	// the default timeout would end the largest. After maxStall, nothing is paused.
 	patience     = 3 * time.Second
 	deadlockTime = 20 * time.Second
+	maxStall     = time.Minute
 )
 
 // reserve is the memory that only the largest request may use. It must last until the next look.
 func (s situation) reserve() int64 { return min(s.limit/10, 512<<20) }
 
-// claim returns how much a request is expected to grow: to the known size if it is on its way there, else to twice its size.
-func (s situation) claim(size int64) int64 {
-	if s.known/4 < size && size <= s.known+s.known/8 {
-		return max(0, s.known-size)
+// unknown reports whether a request grows beyond all recent ones.
+func (s situation) unknown(r state) bool { return r.growing && r.size > s.known+s.known/8 }
+
+// claim returns how much a request is expected to grow.
+func (s situation) claim(r state, largest bool) int64 {
+	switch {
+	case s.unknown(r):
+		return 2 * r.size
+	case r.size > s.known/4 || r.paused || largest && r.growing:
+		return max(0, s.known-r.size)
 	}
-	return size
+	return r.size // it may be a small one
 }
 
 // decide returns which requests should be paused. The largest always runs, so that its memory becomes free. The others
-// run if there is room for their claim after those of all larger ones.
+// may grow if there is room for their claim after those of all larger ones.
 func (s situation) decide(all []state) (pause []bool) {
 	pause = make([]bool, len(all))
-	if s.stalled >= deadlockTime {
+	if len(all) < 2 || s.stalled >= maxStall {
 		return pause
 	}
 	order := make([]int, len(all))
@@ -58,20 +65,28 @@ func (s situation) decide(all []state) (pause []bool) {
 		order[i] = i
 	}
 	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(all[b].size, all[a].size) })
-	room := s.free - s.reserve()
-	for rank, i := range order {
-		r, claim := all[i], s.claim(all[i].size)
+	largest, others, reserve := all[order[0]], order[1:], s.reserve()
+	if s.stalled >= deadlockTime {
+		reserve /= 2
+	}
+	if s.free-s.step < reserve {
+		for _, i := range others {
+			pause[i] = all[i].paused || s.step > 0
+		}
+		return pause
+	}
+	others = slices.DeleteFunc(others, func(i int) bool { return !all[i].growing || all[i].stopping })
+	room := s.free - reserve - s.claim(largest, true)
+	for _, i := range others {
+		room -= s.claim(all[i], false)
+		pause[i] = room < 0
+	}
+	for rank, i := range others {
 		switch {
-		case rank == 0:
-			if r.growing || r.size < s.known {
-				room -= claim
-			}
-		case s.free-s.step < s.reserve():
-			// Growth may be in places that no process shows, such as a tmpfs.
-			pause[i] = r.paused || s.step > 0
-		case r.growing && !r.stopping && s.stalled < patience:
-			room -= claim
-			pause[i] = room < 0
+		case s.stalled >= patience && rank == len(others)-1: // one at a time, so that the reserve lasts
+			pause[i] = false
+		case room < 0 && s.unknown(largest): // it may need all that is left
+			pause[i] = true
 		}
 	}
 	return pause

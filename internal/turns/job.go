@@ -1,7 +1,7 @@
 package turns
 
 import (
-	"os"
+	"iter"
 	"slices"
 	"sync/atomic"
 	"syscall"
@@ -20,12 +20,13 @@ type Job struct {
 	paused, ended, stopping atomic.Bool
 
 	// The other fields are guarded by Scheduler.mu.
-	size, peak int64
-	cpu        time.Duration
+	processes       []proctable.Process // parents first
+	mapped, written int64               // bytes
+	size, peak      int64
+	cpu             time.Duration
 	// The size has grown to grownTo at grown, and hardly since then.
 	grown   time.Time
 	grownTo int64
-	stopped []int // the paused processes outside of the child's group
 }
 
 // Changed receives a value when the result of Paused may have changed.
@@ -57,38 +58,13 @@ func (j *Job) Done() {
 }
 
 const (
-	// maxProcesses and maxThreads limit the search for the processes of a job.
-	maxProcesses = 256
-	maxThreads   = 1024
 	// growthTime is how long a job counts as growing after it has grown by a growthStep of its size.
 	growthTime = time.Second
 	growthStep = 32
 )
 
-// processes returns the child and its descendants, parents first.
-func (j *Job) processes() (found []proctable.Process) {
-	select {
-	case <-j.child.Done():
-		return nil // its ID may be that of another process
-	default:
-	}
-	for _, pid := range proctable.Descendants(os.DirFS("/"), j.child.Pid(), maxProcesses, maxThreads) {
-		if p, ok := proctable.Read(pid); ok {
-			found = append(found, p)
-		}
-	}
-	return found
-}
-
-func (j *Job) measure(now time.Time) {
-	if j.Paused() {
-		return
-	}
-	j.size, j.cpu = 0, 0
-	for _, p := range j.processes() {
-		j.size += p.PrivateMemory()
-		j.cpu += p.CPU
-	}
+func (j *Job) setSize(size int64, now time.Time) {
+	j.size = size
 	j.peak, j.grownTo = max(j.peak, j.size), min(j.grownTo, j.size)
 	if j.size > j.grownTo+j.grownTo/growthStep {
 		j.grown, j.grownTo = now, j.size
@@ -102,30 +78,28 @@ func (j *Job) state(now time.Time) state {
 	}
 }
 
-// signal sends sig to the child's group, and then to the descendants that have left it, as the command of timeout(1)
-// does. It returns those.
-func (j *Job) signal(sig syscall.Signal) (others []int) {
-	_ = j.child.Signal(sig) // fails if the group has exited
-	for _, p := range j.processes() {
-		if p.Group != j.child.Pid() && syscall.Kill(p.PID, sig) == nil {
-			others = append(others, p.PID)
+// signalOthers sends sig to the processes that have left the child's group, as the command of timeout(1) does. Their IDs
+// are current only right after findProcesses.
+func (j *Job) signalOthers(sig syscall.Signal, order iter.Seq2[int, proctable.Process]) {
+	for _, p := range order {
+		if p.Group != j.child.Pid() {
+			_ = syscall.Kill(p.PID, sig) // fails if it has exited
 		}
 	}
-	return others
 }
 
+// pause is repeated after each measurement, because a process may have started another one meanwhile.
 func (j *Job) pause() {
 	j.setPaused(true)
-	j.stopped = j.signal(syscall.SIGSTOP)
+	_ = j.child.Signal(syscall.SIGSTOP)
+	j.signalOthers(syscall.SIGSTOP, slices.All(j.processes))
 }
 
 // resume continues children before their parents, so that a shell does not see a stopped command.
 func (j *Job) resume(now time.Time) {
-	for _, pid := range slices.Backward(j.stopped) {
-		_ = syscall.Kill(pid, syscall.SIGCONT)
-	}
+	j.signalOthers(syscall.SIGCONT, slices.Backward(j.processes))
 	_ = j.child.Signal(syscall.SIGCONT)
-	j.stopped, j.grown = nil, now
+	j.grown = now
 	j.setPaused(false)
 }
 
@@ -137,11 +111,9 @@ func (j *Job) setPaused(paused bool) {
 	}
 }
 
-// end kills the processes. It stops them first, because those without a parent cannot be found.
 func (j *Job) end() {
 	j.ended.Store(true)
-	for _, pid := range j.signal(syscall.SIGSTOP) {
-		_ = syscall.Kill(pid, syscall.SIGKILL)
-	}
+	j.peak += j.peak / 2 // it needed more than it got
 	_ = j.child.Kill()
+	j.signalOthers(syscall.SIGKILL, slices.All(j.processes))
 }

@@ -40,6 +40,7 @@ type Scheduler struct {
 	stats Stats
 	// free and measuredFree are the free bytes at the last look, and when the jobs were measured.
 	free, measuredFree int64
+	idleFree           int64     // at the last look without jobs
 	measured, changed  time.Time // changed is when the usage last changed
 	next               time.Time // of the next look; zero if none is planned
 	peaks              [16]int64 // of the last jobs that were measured
@@ -115,8 +116,11 @@ func (s *Scheduler) Run(ctx context.Context) {
 
 const (
 	// fillRate is several times what one processor can allocate, in bytes per second.
-	fillRate = 4 << 30
-	// The interval between looks is at least minInterval while the usage changes, and otherwise quietInterval.
+	fillRate = 8 << 30
+	// The interval between looks is at least minInterval. When the usage has not changed for quietTime, it is
+	// quietFactor times as long, and at least quietInterval.
+	quietTime     = 2500 * time.Millisecond
+	quietFactor   = 4
 	minInterval   = 2 * time.Millisecond
 	quietInterval = 20 * time.Millisecond
 	maxInterval   = 100 * time.Millisecond
@@ -130,11 +134,10 @@ func (s *Scheduler) interval(now time.Time) time.Duration {
 	if len(s.jobs) < 2 {
 		return maxInterval
 	}
-	shortest := minInterval
-	if now.Sub(s.changed) >= growthTime {
-		shortest = quietInterval
+	shortest, seconds := minInterval, float64(s.free)/fillRate/float64(min(len(s.jobs), runtime.NumCPU()))
+	if now.Sub(s.changed) >= quietTime {
+		shortest, seconds = quietInterval, quietFactor*seconds
 	}
-	seconds := float64(s.free) / fillRate / float64(min(len(s.jobs), runtime.NumCPU()))
 	return max(shortest, time.Duration(min(seconds, maxInterval.Seconds())*float64(time.Second)))
 }
 
@@ -149,22 +152,24 @@ func (s *Scheduler) look() {
 	} else {
 		step = 0
 	}
+	if len(s.jobs) == 0 {
+		s.idleFree, s.next = free, time.Time{}
+		return
+	}
 	if changed || s.stats.Paused > 0 && now.Sub(s.measured) >= maxInterval {
 		s.measured = now
 		s.schedule(situation{free: free, limit: limit, step: step}, now)
 	}
-	if s.next = now.Add(s.interval(now)); len(s.jobs) == 0 {
-		s.next = time.Time{}
-	}
+	s.next = time.Now().Add(s.interval(now))
 }
 
 // schedule measures the jobs, and pauses, continues or ends them.
 func (s *Scheduler) schedule(at situation, now time.Time) {
+	measure(s.jobs, at.limit-at.free, s.idleFree-at.free, now)
 	at.known = slices.Max(s.peaks[:])
 	states := make([]state, len(s.jobs))
 	for i, j := range s.jobs {
-		j.measure(now)
-		if states[i] = j.state(now); !states[i].growing {
+		if states[i] = j.state(now); !states[i].growing || j.Ended() {
 			at.known = max(at.known, j.peak)
 		}
 	}
@@ -189,53 +194,19 @@ func (s *Scheduler) schedule(at situation, now time.Time) {
 
 func (s *Scheduler) setPaused(j *Job, paused bool, now time.Time) {
 	switch {
-	case paused == j.Paused():
+	case paused && j.Paused():
+		j.pause()
 	case paused:
 		j.pause()
 		s.stats.Pauses++
 		if s.stats.Paused++; s.stats.Paused == 1 {
 			s.OnPause(true)
 		}
-	default:
+	case j.Paused():
 		j.resume(now)
+		s.changed = now
 		if s.stats.Paused--; s.stats.Paused == 0 {
 			s.OnPause(false)
 		}
 	}
-}
-
-// turn is the time in which one request is the largest, from when others first had to wait for it.
-type turn struct {
-	largest *Job
-	began   time.Time
-	// At worked, it had used cpu.
-	worked time.Time
-	cpu    time.Duration
-}
-
-const (
-	// minWork is more CPU time than polling for a lock needs within patience.
-	minWork = 100 * time.Millisecond
-	// maxTurn is how long the work of one request is a reason for others to wait.
-	maxTurn = 5 * time.Minute
-)
-
-// stalled returns for how long the largest of jobs has done nothing during its turn.
-func (t *turn) stalled(jobs []*Job, waiting bool, now time.Time) time.Duration {
-	var largest *Job
-	for _, j := range jobs {
-		if largest == nil || j.size > largest.size {
-			largest = j
-		}
-	}
-	switch {
-	case largest == nil || largest != t.largest && !waiting:
-		*t = turn{}
-		return 0
-	case largest != t.largest:
-		*t = turn{largest: largest, began: now, worked: now, cpu: largest.cpu}
-	case now.Sub(t.began) < maxTurn && (largest.cpu-t.cpu >= minWork || largest.grown.After(t.worked)):
-		t.worked, t.cpu = now, largest.cpu
-	}
-	return now.Sub(t.worked)
 }

@@ -36,7 +36,7 @@ var faults = []fault{
 		"internal/resource/gate.go", "if a.measuring ||", "if a.usedUp ||",
 		"internal/resource", "TestNoGuardRejectsForGood"},
 	{"a pause reaches all processes of a request",
-		"internal/turns/job.go", "p.Group != j.child.Pid() &&", "false &&",
+		"internal/turns/job.go", "p.Group != j.child.Pid() {", "false {",
 		"test/fwatchdog", "TestRequestsTakeTurns"},
 	{"a client's timeout does not make the handler stuck",
 		"watchdog/stuck.go", "return ok && (", "return ok || (",
