@@ -90,6 +90,8 @@ func (b *abandonedWork) wait(r *http.Request, a *proxy.Abandoned, start time.Tim
 			defer time.AfterFunc(max(reactionTime, timeout-time.Since(start)), b.w.unanswered.add).Stop()
 		}
 	}
+	b.w.unanswered.open.Add(1)
+	defer b.w.unanswered.open.Add(-1)
 	abandoned := time.Now()
 	switch how := a.Wait(b.limit); {
 	case how == proxy.Answered && time.Since(abandoned) > reactionTime:

@@ -67,6 +67,5 @@ func (w *Watchdog) noteAnswer(ww *response, endless bool) {
 	if ww.ticket != nil { // probes have none
 		// In the fork modes, a stream has a process of its own.
 		ww.ticket.Responding(endless && !w.cfg.forks())
-		w.unanswered.reset()
 	}
 }

@@ -32,6 +32,8 @@ func (w *Watchdog) invoke(rw http.ResponseWriter, r *http.Request, arrival, star
 	}
 	if err != nil {
 		w.fail(ww, r, c.explain(err))
+	} else if !ww.probe {
+		w.unanswered.reset()
 	}
 }
 

@@ -32,6 +32,7 @@ const sampleTimeout = time.Second
 func (w *Watchdog) newResources() (_ *resources, err error) {
 	// A program that changes Config has set the threshold too.
 	d, set := defaults(), w.cfg.thresholdsFromEnv
+	takesTurns := w.cfg.forks() && !w.cfg.MaxMemory.Off() && runtime.GOOS == "linux"
 	g := &resources{
 		Guard: resource.New(resource.Config{
 			MaxMemory: w.cfg.MaxMemory, MaxFileDescriptors: w.cfg.MaxFds, MaxProcesses: w.cfg.MaxPids,
@@ -41,7 +42,7 @@ func (w *Watchdog) newResources() (_ *resources, err error) {
 				resource.Processes:       !set.pids && w.cfg.MaxPids == d.MaxPids,
 				resource.Disk:            !set.disk && w.cfg.MinDisk == d.MinDisk,
 			},
-			DetectLeaks: w.cfg.StuckTimeout > 0,
+			DetectLeaks: w.cfg.StuckTimeout > 0, TakesTurns: takesTurns,
 			MinFreeDisk: w.cfg.MinDisk, DiskPath: w.cfg.DiskPath, DiskSize: uint64(w.cfg.DiskSize),
 		}),
 	}
@@ -50,7 +51,7 @@ func (w *Watchdog) newResources() (_ *resources, err error) {
 	}
 	g.Log, g.SetAlarm = w.log.printf, g.alarm.Set
 	g.HandlerPID = func() int { return w.supervisor.PID() }
-	if w.cfg.forks() && !w.cfg.MaxMemory.Off() && runtime.GOOS == "linux" {
+	if takesTurns {
 		g.turns = turns.New(resource.NewHardLimit())
 		g.turns.OnPause, g.turns.Logf = g.Gate.Suspend, w.log.printf
 	}

@@ -16,9 +16,7 @@ func (w *Watchdog) stuckReason() string {
 	if timeout <= 0 {
 		return ""
 	}
-	// One timeout may be the fault of its request, unless no other can get a slot.
-	if n, since := w.unanswered.count(); (n > 1 || n == 1 && w.limiter.Met() && w.limiter.Stats().LastStart.Before(since)) &&
-		time.Since(since) >= timeout && !w.supervisor.Sleeps() {
+	if w.hangs(timeout) {
 		return fmt.Sprintf("stuck: requests time out, and the handler has answered none for %s", timeout)
 	}
 	// With at most one request in flight, the cause is a leak and not the load. Only a restart releases the resource.
@@ -29,18 +27,30 @@ func (w *Watchdog) stuckReason() string {
 	return ""
 }
 
+// hangs reports whether requests have only timed out for that long.
+func (w *Watchdog) hangs(timeout time.Duration) bool {
+	n, first, last := w.unanswered.count()
+	if w.unanswered.open.Load() > 0 { // otherwise, time without requests proves nothing
+		last = time.Now()
+	}
+	// One timeout may be the fault of its request, unless no other can get a slot.
+	enough := n > 1 || n == 1 && w.limiter.Met() && w.limiter.Stats().LastStart.Before(first)
+	return enough && last.Sub(first) >= timeout && !w.supervisor.Sleeps()
+}
+
 // unanswered counts the requests that have timed out since the handler last answered one.
 type unanswered struct {
-	n     atomic.Int64
-	mu    sync.Mutex
-	first time.Time
+	n           atomic.Int64
+	open        atomic.Int64 // abandoned requests that the handler has neither answered nor closed
+	mu          sync.Mutex
+	first, last time.Time
 }
 
 func (u *unanswered) add() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.n.Add(1) == 1 {
-		u.first = time.Now()
+	if u.last = time.Now(); u.n.Add(1) == 1 {
+		u.first = u.last
 	}
 }
 
@@ -50,19 +60,20 @@ func (u *unanswered) reset() {
 	}
 }
 
-func (u *unanswered) count() (n int64, since time.Time) {
+func (u *unanswered) count() (n int64, first, last time.Time) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.n.Load(), u.first
+	return u.n.Load(), u.first, u.last
 }
 
 // noteFailure counts a request that has ended with err, if it was the handler that took too long.
 func (w *Watchdog) noteFailure(ww *response, err error) {
+	l, _ := errors.AsType[limit](err)
 	switch _, exited := errors.AsType[*fork.ExitError](err); {
 	case ww.probe:
-	case exited:
+	case exited, ww.begun() && (ww.eventStream || !isOwnTimeout(err) || ww.silentFor() < l.value/2):
 		w.unanswered.reset()
-	case isOwnTimeout(err) && !ww.begun() && !ww.awaitsClient():
+	case isOwnTimeout(err) && !ww.awaitsClient():
 		w.unanswered.add()
 	}
 }

@@ -20,6 +20,10 @@ type allowance struct {
 	plausible int
 	// waiting is the number of waiting requests for which fwatchdog itself has room.
 	waiting int
+	// occupied means that the running requests hold so much that not even one more may start beside them.
+	occupied bool
+	// large means that each of the running requests holds much.
+	large bool
 	// measuring means that no request may start, because the usage without requests is being measured.
 	measuring bool
 
@@ -27,6 +31,8 @@ type allowance struct {
 	tripped time.Time
 	// usedUp means that even an idle handler gets only one request per trialInterval. diskFull is the same for those that write.
 	usedUp, diskFull bool
+	// nearlyOut means that any request can lead to usedUp, so that each needs a new sample.
+	nearlyOut bool
 }
 
 var allowAll = allowance{running: unlimited, resource: Memory, plausible: unlimited, waiting: unlimited}
@@ -37,7 +43,8 @@ func (a allowance) and(b allowance) allowance {
 		a.running, a.resource, a.certain = b.running, b.resource, b.certain
 	}
 	a.plausible, a.waiting = min(a.plausible, b.plausible), min(a.waiting, b.waiting)
-	a.measuring = a.measuring || b.measuring
+	a.occupied, a.measuring = a.occupied || b.occupied, a.measuring || b.measuring
+	a.large, a.nearlyOut = a.large || b.large, a.nearlyOut || b.nearlyOut
 	a.tripped = wait.Earlier(a.tripped, b.tripped)
 	a.usedUp, a.diskFull = a.usedUp || b.usedUp, a.diskFull || b.diskFull
 	return a

@@ -36,6 +36,10 @@ const (
 // highest returns the highest recent level. Usage up to it says nothing about requests.
 func (b *baseline) highest() float64 { return max(b.level, slices.Max(b.recent[:])) }
 
+func (b *baseline) little(amount float64, o observation) bool {
+	return amount <= littleShare*max(o.threshold()-b.level, maxNoise*o.threshold())
+}
+
 // update reports whether o has shown the level.
 func (b *baseline) update(o observation) (measured bool) {
 	b.level = min(b.level, o.used)
@@ -58,7 +62,7 @@ func (b *baseline) update(o observation) (measured bool) {
 		}
 		b.anchors = b.anchors[:last]
 	}
-	if holding := o.used - b.level; holding <= littleShare*(o.threshold()-b.level) {
+	if holding := o.used - b.level; b.little(holding, o) {
 		b.anchors = append(b.anchors, anchor{o.starts[o.running-1], o.running, o.finished, holding})
 	}
 	return measured

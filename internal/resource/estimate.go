@@ -62,6 +62,8 @@ func (e *estimator) update(o observation) allowance {
 	byNeed := max(1, count(min(room/most, running+o.remaining/most)))
 	byRamp := e.ramp.limit(o, room/e.guess)
 	a.running = min(byNeed, byRamp)
+	a.occupied = o.running >= a.running && !e.baseline.little(o.used-e.baseline.level, o)
+	a.large = !e.baseline.little((o.used-e.baseline.level)/max(1, running), o)
 	if least > 0 {
 		a.certain = count(room/least) <= a.running
 		a.plausible = tolerance * max(a.running, count(room/least))

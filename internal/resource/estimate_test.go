@@ -175,6 +175,11 @@ func TestEstimatePreventsOutOfMemory(t *testing.T) {
 		"beside an event stream":    {func(m *containerModel) { m.open().Responding(true) }, 3},
 		"beside a long poll":        {func(m *containerModel) { m.open(); m.run(0, 5*time.Second) }, 2},
 		"event streams":             {func(m *containerModel) { m.endless, m.duration = true, always(10*time.Second) }, 3},
+		"after a quick request":     {func(m *containerModel) { m.once(0, 300*time.Millisecond); m.size = always(150.0 * mib) }, 0.9},
+		"event streams that allocate late": {func(m *containerModel) {
+			m.endless, m.duration = true, always(10*time.Second)
+			m.need = func(r *modelRequest, age time.Duration) float64 { return r.size * float64(min(1, age/time.Second)) }
+		}, 1.5},
 		"kept by the heap": {func(m *containerModel) {
 			heap := 0.0
 			m.heap = func(live float64) float64 { heap = max(heap, live); return heap }
@@ -220,6 +225,10 @@ func TestEstimateServesLightRequests(t *testing.T) {
 		"long polls":    func(m *containerModel) { m.duration = always(time.Hour) },
 		"event streams": func(m *containerModel) { m.endless, m.duration = true, always(time.Hour) },
 		"garbage":       garbage,
+		"long polls of a new program": func(m *containerModel) {
+			m.duration, m.heap = always(time.Hour), func(live float64) float64 { return live + float64(min(1, m.started))*12*mib }
+		},
+		"beside a hung request": func(m *containerModel) { m.once(150*mib, time.Second); m.open() },
 		"garbage, random load": func(m *containerModel) {
 			garbage(m)
 			m.pause = m.between(0, time.Second)

@@ -45,6 +45,17 @@ func (t *Ticket) Responding(endless bool) {
 	}
 }
 
+// yields reports whether one more request may start beside t. One for the same path will probably need as much as t.
+func (t *Ticket) yields(samePath, occupied bool, age time.Duration) bool {
+	switch {
+	case t.endless.Load():
+		return !samePath
+	case samePath:
+		return age >= hangTime && !occupied
+	}
+	return age >= settleTime && (t.responding.Load() || !occupied)
+}
+
 // tickets is a list in the order of insertion.
 type tickets struct {
 	first, last *Ticket
@@ -88,7 +99,9 @@ const (
 	// maxWaiting is how many requests may wait. A small container can hold this many connections.
 	maxWaiting = 1000
 	// streamDelay is how long an endless stream counts as running. What it allocates at its start is its own.
-	streamDelay = 500 * time.Millisecond
+	streamDelay = 2 * time.Second
+	// hangTime is when a request that uses little stops keeping others of its path waiting.
+	hangTime = 10 * time.Second
 	// trialInterval is how often an idle handler gets a request although a resource is used up.
 	trialInterval = 5 * time.Second
 	// trialReadyTime is how long it waits for that request before it reports readiness, without which a load balancer
@@ -107,6 +120,8 @@ type Gate struct {
 	waiting            []*waiter
 	finished           uint64
 	lastStart, lastEnd time.Time
+	lastWrite          time.Time // the last start of a request that writes
+	lastOrdinary       time.Time // the last end of a request that was not endless
 	suspended          bool
 }
 
@@ -146,15 +161,20 @@ func (g *Gate) join(r Request, now time.Time) *waiter {
 	w := &waiter{Request: r, since: now, done: make(chan struct{})}
 	g.waiting = append(g.waiting, w)
 	g.serve(now)
-	if n := len(g.waiting); n > min(maxWaiting, g.allowed.waiting) || !g.queues(w) && g.running.len+n > g.allowed.plausible {
+	if n := len(g.waiting); n > min(maxWaiting, g.allowed.waiting) || g.isHopeless(w, n) {
 		g.rejectIf(func(other *waiter) bool { return other == w })
 	}
 	return w
 }
 
-// queues reports whether w waits although the shortage is certain. That is useless if no running request can end it.
-func (g *Gate) queues(w *waiter) bool {
-	return w.Queues && (g.running.len > 0 || !g.allowed.usedUp && !g.allowed.diskFull)
+// isHopeless reports whether w should not wait at this position. With Queues it waits although the shortage is certain,
+// unless no running request can end that.
+func (g *Gate) isHopeless(w *waiter, position int) bool {
+	a := &g.allowed
+	if a.usedUp || a.diskFull && w.Writes {
+		return !w.Queues || g.running.len == 0
+	}
+	return !w.Queues && g.running.len+position > a.plausible
 }
 
 func (g *Gate) giveUp(w *waiter) {
@@ -182,6 +202,9 @@ func (g *Gate) Leave(t *Ticket, now time.Time) {
 	} else {
 		g.end(t, now)
 	}
+	if !t.endless.Load() {
+		g.lastOrdinary = now
+	}
 	*t = Ticket{}
 	g.pool.Put(t)
 	g.serve(now)
@@ -194,6 +217,9 @@ func (g *Gate) start(r Request, now time.Time) *Ticket {
 	}
 	if now.After(g.lastStart) { // callers read the clock before they get the lock
 		g.lastStart = now
+	}
+	if r.Writes {
+		g.lastWrite = now
 	}
 	t.start, t.path = g.lastStart, maphash.String(pathSeed, r.Path)
 	g.running.push(t)
@@ -225,19 +251,17 @@ func (g *Gate) serve(now time.Time) {
 func (g *Gate) hasRoom() bool { return g.running.len < g.allowed.running && !g.suspended }
 
 // isException reports whether r may start although there is no room, so that a guard never causes an outage: the
-// handler has nothing to do but to keep responses of other paths open.
+// handler has nothing to do but to keep streams and other long requests open.
 func (g *Gate) isException(r Request, now time.Time, interval time.Duration) bool {
 	a := &g.allowed
-	if a.measuring || g.suspended || g.running.len > 0 && now.Sub(g.running.last.start) < settleTime {
-		return false
-	}
-	if (a.usedUp || a.diskFull && r.Writes) && min(now.Sub(g.lastStart), now.Sub(a.tripped)) < interval {
+	recent := func(start time.Time) bool { return min(now.Sub(start), now.Sub(a.tripped)) < interval }
+	if a.measuring || g.suspended || a.usedUp && recent(g.lastStart) || a.diskFull && r.Writes && recent(g.lastWrite) {
 		return false
 	}
 	path := maphash.String(pathSeed, r.Path)
 	for _, l := range [...]*tickets{&g.running, &g.streams} {
 		for t := l.last; t != nil; t = t.prev {
-			if !t.responding.Load() || t.path == path {
+			if !t.yields(t.path == path, a.occupied, now.Sub(t.start)) {
 				return false
 			}
 		}
@@ -251,8 +275,8 @@ func (g *Gate) allow(a allowance, now time.Time) {
 	defer g.mu.Unlock()
 	g.allowed = a
 	g.serve(now)
-	if a.plausible == 0 {
-		g.rejectIf(func(w *waiter) bool { return !g.queues(w) })
+	if a.plausible == 0 || a.diskFull {
+		g.rejectIf(func(w *waiter) bool { return g.isHopeless(w, 1) })
 	}
 }
 
@@ -341,13 +365,14 @@ func (g *Gate) loadLocked() load {
 	return l
 }
 
-// survey moves endless requests to the streams. It returns the load, and appends the starts of the running requests.
+// survey moves endless requests to the streams, unless they hold much that no other request can have allocated.
+// It returns the load, and appends the starts of the running requests.
 func (g *Gate) survey(now time.Time, starts []time.Time) (load, []time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for next := g.running.first; next != nil; {
 		t := next
-		if next = t.next; t.endless.Load() && now.Sub(t.start) >= streamDelay {
+		if next = t.next; t.endless.Load() && now.Sub(t.start) >= streamDelay && (!g.allowed.large || g.lastOrdinary.After(t.start)) {
 			g.end(t, now)
 			g.streams.push(t)
 			t.resting = true

@@ -41,6 +41,8 @@ type Config struct {
 	// DetectLeaks means that memory which stays in use after requests does not raise
 	// the threshold.
 	DetectLeaks bool
+	// TakesTurns means that requests are paused if they need more memory than there is.
+	TakesTurns bool
 	// While free space or free inodes of the file system of DiskPath are below
 	// this threshold, requests are rejected.
 	MinFreeDisk Threshold
@@ -66,6 +68,7 @@ type Guard struct {
 	Gate Gate
 
 	interval  atomic.Int64 // from the last sample to the next; 0 outside of Run
+	nearlyOut atomic.Bool  // see allowance
 	samplers  [2]*sampler  // of the processes, which estimates what requests need, and of the disk
 	sampleNow chan struct{}
 	schedule
@@ -128,7 +131,7 @@ func (g *Guard) newProcessSampler(cfg Config, root fs.FS) *sampler {
 		memoryRest = restBeforeRequests
 	}
 	return g.newSampler(cfg,
-		&monitor{kind: Memory, name: "memory", threshold: cfg.MaxMemory, source: newMemory(root), perWaiter: 4 * minMemory,
+		&monitor{kind: Memory, name: "memory", threshold: cfg.MaxMemory, source: newMemory(root), perWaiter: 4 * minMemory, turns: cfg.TakesTurns,
 			rest: restingLevel{policy: memoryRest}, estimator: &estimator{guess: initialMemory, min: minMemory}},
 		&monitor{kind: FileDescriptors, name: "file descriptors of the watchdog", threshold: cfg.MaxFileDescriptors, source: newOwnDescriptors(root), perWaiter: 2,
 			// Later samples include the idle connections of clients.
@@ -254,5 +257,6 @@ func (s *sampler) sample(now time.Time) {
 	if o.running > 1 {
 		g.crowded = now
 	}
+	g.nearlyOut.Store(g.samplers[0].allowed.nearlyOut)
 	g.Gate.allow(g.samplers[0].allowed.and(g.samplers[1].allowed), now)
 }

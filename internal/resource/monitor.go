@@ -15,6 +15,7 @@ type monitor struct {
 	isDefault bool // the user has not set the threshold
 	free      bool // the threshold applies to the free amount, not to the used amount
 	single    bool // one request may run while the guard is tripped, as for memory
+	turns     bool // see Config.TakesTurns
 	source    source
 	perWaiter float64 // what is reserved for a waiting request
 	// estimator predicts how many requests fit. It is nil if only the current
@@ -179,6 +180,9 @@ func (m *monitor) updateTrip(now time.Time, g *Guard) {
 // usedUpShare is the share of descriptors or processes above which even a single request will probably fail.
 const usedUpShare = 0.98
 
+// pausableShare is the share of memory up to which a new request can be paused in time.
+const pausableShare = 0.7
+
 // allow returns what the last sample allows. o has the load right before it.
 func (m *monitor) allow(o observation) allowance {
 	o.used, o.remaining, o.steady = m.used, m.remaining, m.steady
@@ -189,6 +193,9 @@ func (m *monitor) allow(o observation) allowance {
 		a = m.estimator.update(o)
 	}
 	a.resource = m.kind
+	if m.turns && m.usage < pausableShare {
+		a.occupied = false
+	}
 	if free, _ := nearest(m.samples); m.perWaiter > 0 {
 		if m.kind == FileDescriptors { // those above the threshold are for probes
 			free = int64(m.remaining)
@@ -205,10 +212,11 @@ func (m *monitor) allow(o observation) allowance {
 		a.diskFull = true
 	default:
 		a.usedUp = !m.isDefault || m.usage >= usedUpShare
+		a.nearlyOut = !a.usedUp
 	}
 	// Above a default threshold, requests wait for as long as they get their turns.
-	stalled := o.running > 0 && min(o.at.Sub(m.tripped), o.at.Sub(o.lastStart), o.at.Sub(o.lastEnd)) >= settleTime
-	if !m.isDefault || m.kind == Disk || a.usedUp || stalled {
+	stalled := o.running > 0 && min(o.at.Sub(m.tripped), o.at.Sub(o.lastStart), o.at.Sub(o.lastEnd)) > settleTime
+	if !m.isDefault || m.single || a.usedUp || stalled {
 		a.plausible, a.measuring = 0, false
 	}
 	return a

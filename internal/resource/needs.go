@@ -53,6 +53,9 @@ func (n *needs) most(b *baseline) float64 {
 func (n *needs) update(o observation, b *baseline, measured, roundEnded bool) {
 	p := &n.current
 	p.finished += o.finished - n.previous.finished
+	if roundEnded && o.waiting > 0 {
+		n.forgetWarmUp(o, b)
+	}
 	if o.running > 0 {
 		// Requests that have just ended may not have released their memory.
 		now := period{began: cmp.Or(p.began, o.at), finished: p.finished, used: o.used, baseline: b.level, running: float64(max(o.running, n.previous.running)), weight: 1}
@@ -70,6 +73,15 @@ func (n *needs) update(o observation, b *baseline, measured, roundEnded bool) {
 	}
 	if measured || least < n.least { // without a new baseline, the excess may be a heap that has grown
 		n.least = least
+	}
+}
+
+// forgetWarmUp drops what few requests have shown, if it was little and many more run now. It was probably the growth
+// of a new program, and of fwatchdog with its waiting connections.
+func (n *needs) forgetWarmUp(o observation, b *baseline) {
+	outdated := func(p period) bool { return p.running < smallShare*float64(o.running) && b.little(p.excess(b), o) }
+	if n.largest = slices.DeleteFunc(n.largest, outdated); outdated(n.current) {
+		n.current.weight = 0
 	}
 }
 

@@ -27,6 +27,7 @@ type round struct {
 	began   time.Time // zero if there is no round
 	members load      // when the last one was added
 	peak    float64
+	awaited bool // requests have waited meanwhile
 	// Usage has grown to grownTo at grown, and hardly since then.
 	grown   time.Time
 	grownTo float64
@@ -41,6 +42,9 @@ const (
 	settleTime = 3 * time.Second
 	// maxNoise is the growth, as a share of the threshold, that is ignored.
 	maxNoise = 1.0 / 64
+	// stepShare is how much of the room one step may use. The requests that it starts together also end together, and
+	// the next ones start before their garbage is collected.
+	stepShare = 1.0 / 3
 	// halfLife is the time with requests after which an earlier measurement counts half.
 	halfLife = time.Minute
 )
@@ -59,7 +63,7 @@ func (r *ramp) update(o observation) (ended bool) {
 	case r.isStep(o.load) && o.running > n.members.running && o.at.Sub(n.began) < burstTime:
 		n.members, n.grown = o.load, o.at
 	}
-	n.peak = max(n.peak, o.used)
+	n.peak, n.awaited = max(n.peak, o.used), n.awaited || o.waiting > 0
 	if o.used > n.grownTo+maxNoise*o.threshold() {
 		n.grown, n.grownTo = o.at, o.used
 	}
@@ -77,7 +81,9 @@ func (r *ramp) endRound(o observation) {
 	n := r.round
 	r.round, r.settled, r.duration = round{}, n.members.lastStart, o.at.Sub(n.began)
 	r.rounds++
-	r.running = max(r.running, n.members.running)
+	if n.awaited || r.duration >= burstTime { // a few quick requests say nothing about the first burst
+		r.running = max(r.running, n.members.running)
+	}
 	r.cost *= fade(min(r.duration, settleTime), halfLife)
 	if added := n.members.open() - r.open; added > 0 {
 		// Short requests leave garbage, which says nothing about how many of them may run.
@@ -99,8 +105,8 @@ func (r *ramp) limit(o observation, first float64) int {
 	if r.cost > 0 {
 		// A heap that has shrunk grows back with the same requests.
 		room := max(0, o.threshold()-max(r.peak, r.previous.used), littleShare*o.remaining)
-		more := room / r.cost
-		if r.costBefore < room { // growth that has not repeated may be a model or a cache
+		more := stepShare * room / r.cost
+		if min(r.cost, r.costBefore) < room { // growth that has not repeated may be a model or a cache
 			more = max(1, more)
 		}
 		allowed = min(allowed, float64(r.open-o.streams)+more)

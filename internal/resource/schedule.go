@@ -121,6 +121,9 @@ func (g *Guard) plan(now time.Time, load load) (interval time.Duration) {
 // wants to start a request. Under steady traffic, one that would run alone does not have to wait.
 func (g *Guard) NeedsSample(now time.Time, toAdmit bool) bool {
 	interval := time.Duration(g.interval.Load())
+	if toAdmit && interval > 0 && g.nearlyOut.Load() {
+		return true
+	}
 	if interval <= currentInterval || toAdmit && interval == steadyInterval && g.Gate.load().open() == 0 {
 		return false
 	}

@@ -115,10 +115,11 @@ func TestRareRequestsAreObserved(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			const need = 30 * mib
 			p := newPod(t, need)
+			p.samplers[0].monitors[0].estimator.guess = mib // so that only the measured need limits the burst
 			p.serve(t, 100, 50*time.Millisecond, period)
 			for p.start() {
 			}
-			if n := len(p.running); n < 2 || n*need > podMemory {
+			if n := len(p.running); n < 3 || n*need > podMemory {
 				t.Errorf("after a request every %s, %d may run", period, n)
 			}
 		})
