@@ -14,7 +14,7 @@ type allowance struct {
 	// running is how many requests may run, not counting streams. resource does not allow more.
 	running  int
 	resource Kind
-	// certain means that this is not a guess.
+	// certain means that one more would not fit if it were like the running ones, or like the smallest recent ones.
 	certain bool
 	// plausible is how many requests might fit if the estimate is too high. Up to that number wait, and more are rejected.
 	plausible int

@@ -62,10 +62,11 @@ func (e *estimator) update(o observation) allowance {
 	byNeed := max(1, count(min(room/most, running+o.remaining/most)))
 	byRamp := e.ramp.limit(o, room/e.guess)
 	a.running = min(byNeed, byRamp)
-	a.occupied = o.running >= a.running && !e.baseline.little(o.used-e.baseline.level, o)
-	a.large = !e.baseline.little((o.used-e.baseline.level)/max(1, running), o)
+	holding := o.used - e.baseline.level
+	each := holding / max(1, running)
+	a.occupied, a.large = o.running >= a.running && !e.baseline.little(holding, o), !e.baseline.little(each, o)
+	a.certain = each > o.remaining || least*float64(a.running+1) > room
 	if least > 0 {
-		a.certain = count(room/least) <= a.running
 		a.plausible = tolerance * max(a.running, count(room/least))
 	}
 	if e.gap.update(o, o.tripped || byNeed < byRamp, measured, &e.ramp) {
