@@ -45,6 +45,8 @@ type Config struct {
 	Async func(context.Context) (Async, error)
 	// AsyncMaxBody limits the body of an asynchronous call, in bytes. 0 selects DefaultAsyncMaxBody.
 	AsyncMaxBody int64
+	// AsyncCORS opens the asynchronous routes of all functions to the gateway's CORSOrigins, not only of those with Spec.CORS.
+	AsyncCORS bool
 	// Version and Commit describe the program, Orchestration names the
 	// provider. /system/info shows them.
 	Version, Commit, Orchestration string

@@ -129,7 +129,7 @@ func New(s *Config, o Options) (_ *Server, err error) {
 		Fleet: w.fleet, Scaler: w.provider, Log: log, Namespace: w.namespace, AsyncMaxBody: s.AsyncMaxBody,
 		Version: o.Version, Commit: o.Commit, Orchestration: s.Provider,
 		User: s.BasicAuthUser, Password: s.BasicAuthPassword, Token: w.token, Logs: w.logs, Hosts: append(w.ownHosts(), s.Release),
-		Explain: w.explain,
+		Explain: w.explain, AsyncCORS: s.corsOriginsSet,
 	}
 	if w.cluster != nil {
 		apiConfig.Deployer = w.cluster

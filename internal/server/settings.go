@@ -69,7 +69,7 @@ type Config struct {
 	CallbackTimeout     time.Duration `envconfig:"CALLBACK_TIMEOUT" min:"1ms" default:"30s" desc:"The timeout of one callback request."`
 	CallbackMaxBody     int64         `envconfig:"CALLBACK_MAX_BODY" min:"0" max:"8Mi" default:"1Mi" desc:"How much of the response a callback contains."`
 	CallbackAttempts    int           `envconfig:"CALLBACK_ATTEMPTS" min:"1" default:"10" desc:"How often weir tries to deliver a callback."`
-	CorsOrigins         string        `envconfig:"CORS_ORIGINS" default:"*" desc:"The origins (https://HOST, separated by commas) whose pages may use weir's public routes and functions with weir/cors. * allows all."`
+	CorsOrigins         string        `envconfig:"CORS_ORIGINS" default:"*" desc:"The origins (https://HOST, separated by commas) whose pages may use weir's public routes and functions with weir/cors. * allows all. If you set it, even to *, these pages may also call every other function asynchronously and read its results."`
 	Hosts               string        `envconfig:"HOSTS" desc:"Further names of weir (host or host:port, separated by commas), such as an Ingress host. weir never takes them for a function's name, and queues callbacks to them as calls. It already knows its host name, loopback and its addresses. The chart adds its Service."`
 
 	DrainInterval   time.Duration `envconfig:"DRAIN_INTERVAL" desc:"How long weir still accepts requests after SIGTERM, while /healthz returns 503. Default: 5s, or 0 with the local provider."`
@@ -87,6 +87,9 @@ type Config struct {
 
 	LogFormat string `envconfig:"LOG_FORMAT" oneof:"text,json" default:"text" desc:"The format of the log: text or json."`
 	LogLevel  level  `envconfig:"LOG_LEVEL" default:"info" desc:"The lowest level to log: debug, info, warn or error. debug logs every request."`
+
+	// corsOriginsSet tells a * that the user has chosen from the default.
+	corsOriginsSet bool
 }
 
 // level is a slog.Level whose error describes the valid values.
@@ -110,6 +113,7 @@ func ReadConfig(env map[string]string) (*Config, error) {
 	if used["drain_interval"].Value == "" && s.Provider == "kubernetes" {
 		s.DrainInterval = defaultDrainInterval
 	}
+	s.corsOriginsSet = used["cors_origins"].Value != ""
 	var errs []error
 	for _, err := range invalid {
 		errs = append(errs, err)
