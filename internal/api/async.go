@@ -17,6 +17,7 @@ import (
 // Async is the queue of asynchronous calls. queue.Queue implements it and describes the methods.
 type Async interface {
 	CheckCallback(url string) error
+	CallbackFunction(url string) (ref function.Ref, own bool)
 	Submit(ctx context.Context, m *queue.Message, key string) (id queue.ID, duplicate bool, err error)
 	Call(ctx context.Context, id queue.ID) (queue.Call, error)
 	Cancel(ctx context.Context, id queue.ID) (queue.Call, error)
@@ -40,7 +41,8 @@ const (
 	// in seconds.
 	retryAfterStore = 5
 
-	asyncCallPath = "/async-call/"
+	asyncFunctionPath = "/async-function/"
+	asyncCallPath     = "/async-call/"
 
 	headerIdempotencyKey = "Idempotency-Key"
 	// headerDuplicate is set on the 202 for a call that was stored before.
@@ -79,8 +81,12 @@ func withCall(handle func(*API, context.Context, Async, http.ResponseWriter, *re
 	})
 }
 
-func (a *API) showCall(ctx context.Context, q Async, w http.ResponseWriter, _ *request, id queue.ID) {
+func (a *API) showCall(ctx context.Context, q Async, w http.ResponseWriter, r *request, id queue.ID) {
 	call, err := q.Call(ctx, id)
+	// Errors show nothing of a function, and a page that polls needs to read them.
+	if err == nil && !a.openToPages(r.Request, call.Function) {
+		gateway.RemoveCORSHeaders(w.Header())
+	}
 	a.writeResult(w, call, err)
 }
 

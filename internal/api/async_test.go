@@ -124,6 +124,8 @@ func (*fakeAsync) CheckCallback(url string) error {
 	return nil
 }
 
+func (*fakeAsync) CallbackFunction(string) (ref function.Ref, own bool) { return ref, false }
+
 // opened returns a Config.Async for a queue that is open.
 func opened(q Async) func(context.Context) (Async, error) {
 	return func(context.Context) (Async, error) { return q, nil }

@@ -1,10 +1,15 @@
 package api
 
 import (
+	"errors"
 	"net/http"
+	"net/http/httptest"
 	"testing"
+	"time"
 
+	"github.com/weir-run/weir/internal/fleet"
 	"github.com/weir-run/weir/internal/function"
+	"github.com/weir-run/weir/test/programtest"
 )
 
 const page = "https://app.example"
@@ -22,7 +27,7 @@ func fromPage(r *http.Request) { r.Header.Set("Origin", page) }
 // TestPreflight: weir answers preflights for its own routes. They have no effect.
 func TestPreflight(t *testing.T) {
 	t.Parallel()
-	a, async := newAsyncFixture(t, nil)
+	a, async := newAsyncFixture(t, func(c *testConfig) { c.AsyncCORS = true })
 	for _, c := range []struct {
 		target, method string
 		want           int
@@ -103,6 +108,46 @@ func TestCORSOfFunctions(t *testing.T) {
 		}
 		if rec := a.request("OPTIONS", "/function/echo", "", preflight("PUT")); rec.Code != code || rec.Header().Get("X-Method") != reached {
 			t.Errorf("CORS %v: a preflight got %d %v", cors, rec.Code, rec.Header())
+		}
+	}
+}
+
+// TestAsyncRoutesAreClosedToPages covers the default. test/browser has the ways to open them.
+func TestAsyncRoutesAreClosedToPages(t *testing.T) {
+	t.Parallel()
+	a, async := newAsyncFixture(t, nil)
+	if rec := a.request("OPTIONS", "/async-function/echo", "", preflight("PUT")); rec.Code != 403 || async.takeMessages() != nil {
+		t.Errorf("a preflight got %d, want 403 and no call", rec.Code)
+	}
+	for target, want := range map[string]string{
+		"/async-function/echo": "", "/async-function/nobody": "", "/async-call/" + fakeID.String(): "", "/async-call/unknown": "*",
+	} {
+		if got := a.request("GET", target, "", fromPage).Header().Get("Access-Control-Allow-Origin"); got != want {
+			t.Errorf("%s: got %q, want %q", target, got, want)
+		}
+	}
+}
+
+// TestFunctionGetsNoCORSHeadersOfRoutes: while weir starts, a request for one of its paths may turn out to be a function's.
+func TestFunctionGetsNoCORSHeadersOfRoutes(t *testing.T) {
+	t.Parallel()
+	for method, change := range map[string]func(*http.Request){"GET": fromPage, "OPTIONS": preflight("GET")} {
+		a := newAPIFixture(t, func(c *testConfig) { c.Fleet, c.HoldTime = fleet.New(fleet.Config{Log: c.Log}), time.Minute })
+		a.fleet = a.handler.cfg.Fleet
+		done := make(chan *httptest.ResponseRecorder, 1)
+		go func() {
+			done <- a.request(method, "/status-functions", "", func(r *http.Request) { change(r); r.Host = "echo.fn" })
+		}()
+		programtest.WaitFor(t, "the request to wait", func() error {
+			if a.handler.waiting.Load() == 0 {
+				return errors.New("none waits")
+			}
+			return nil
+		})
+		a.put(function.Ref{Name: "echo", Namespace: "fn"}, true)
+		a.fleet.MarkSynced()
+		if rec := <-done; rec.Body.String() != method+" /status-functions " || rec.Header().Get("Access-Control-Allow-Origin") != "" {
+			t.Errorf("%s: got %q with %v, want the function's response without CORS headers", method, rec.Body, rec.Header())
 		}
 	}
 }

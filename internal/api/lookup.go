@@ -154,6 +154,15 @@ func (a *API) find(ref function.Ref) *fleet.Entry {
 	return e
 }
 
+// findSynced is find, but waits for the fleet to be synced if the function is not known yet.
+func (a *API) findSynced(r *http.Request, ref function.Ref) *fleet.Entry {
+	e := a.find(ref)
+	if e == nil && a.awaitSync(r) {
+		e = a.find(ref)
+	}
+	return e
+}
+
 // lookup sets r.entry to the function r.name. namespace applies if the name has
 // none. If there is no such function, lookup writes an error and returns its
 // status, otherwise 0.
@@ -163,10 +172,7 @@ func (a *API) lookup(w http.ResponseWriter, r *request, namespace string) int {
 		gateway.WriteText(w, http.StatusBadRequest, err.Error())
 		return http.StatusBadRequest
 	}
-	r.entry = a.find(ref)
-	if r.entry == nil && a.awaitSync(r.Request) {
-		r.entry = a.find(ref)
-	}
+	r.entry = a.findSynced(r.Request, ref)
 	switch {
 	case r.entry != nil:
 		return 0

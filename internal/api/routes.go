@@ -44,7 +44,7 @@ var (
 // to requests whose Host names a function and its namespace.
 var routes = []route{
 	{functionPath, nil, true, true, withFunction((*API).invoke)},
-	{"/async-function/", nil, true, true, submitOrCancel},
+	{asyncFunctionPath, nil, true, true, submitOrCancel},
 	{"/async-call/", get, true, false, withCall((*API).showCall)},
 	{"/wake-function/", []string{http.MethodGet, http.MethodPost}, true, false, withNamespacedFunction((*API).wake)},
 	{"/wake-functions", []string{http.MethodPost}, true, false, (*API).wakeAll},
@@ -187,22 +187,21 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if !t.public && !a.auth.authorize(w, r) {
 			return
 		}
-		if t.answersPreflight(r) {
-			a.gateway.WritePreflight(w, r)
-			return
-		}
-		if !t.allows(r.Method) {
+		preflight := t.answersPreflight(r)
+		if !preflight && !t.allows(r.Method) {
 			allow = append(allow, t.methods...)
 			continue
-		}
-		if t.isOwn() {
-			a.gateway.SetCORSHeaders(w.Header(), r)
 		}
 		req.name, req.rest = name, rest
 		if t.path == functionPath {
 			req.prefix = gateway.Prefix{Path: target[:len(target)-len(rest)], HasRoute: hasPath}
 		}
-		if !a.handleUnsynced(w, r, target) {
+		switch {
+		case a.handleUnsynced(w, r, target): // first, or a function's response could get the route's CORS headers
+		case preflight:
+			a.writePreflight(w, req, t)
+		default:
+			a.setCORSHeaders(w, req, t)
 			t.handle(a, w, req)
 		}
 		return

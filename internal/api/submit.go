@@ -32,7 +32,7 @@ func (a *API) submit(w http.ResponseWriter, r *request) {
 	var m *queue.Message
 	q, err := a.cfg.Async(r.Context())
 	if err == nil {
-		key, err = a.checkSubmitHeaders(q, r.Request)
+		key, err = a.checkSubmitHeaders(q, r)
 	}
 	if err == nil {
 		m, err = a.gateway.ReadCall(w, r.Request, r.entry, functionPath+r.name, r.rest, a.cfg.AsyncMaxBody)
@@ -64,21 +64,24 @@ func (a *API) submit(w http.ResponseWriter, r *request) {
 
 // checkSubmitHeaders checks the headers of an asynchronous call, and returns its
 // Idempotency-Key.
-func (a *API) checkSubmitHeaders(q Async, r *http.Request) (key string, err error) {
+func (a *API) checkSubmitHeaders(q Async, r *request) (key string, err error) {
 	bad := func(reason, format string, args ...any) (string, error) {
 		return "", &gateway.ErrorResponse{Status: http.StatusBadRequest, Reason: reason, Text: fmt.Sprintf(format, args...)}
 	}
-	key, ok := singleValue(r, headerIdempotencyKey)
+	key, ok := singleValue(r.Request, headerIdempotencyKey)
 	if !ok || !visibleASCII(key) || len(key) > maxIdempotencyKey {
 		return bad("key", "invalid %s: expected one value of 1 to %d visible ASCII characters", headerIdempotencyKey, maxIdempotencyKey)
 	}
-	callback, ok := singleValue(r, contract.HeaderCallbackURL)
+	callback, ok := singleValue(r.Request, contract.HeaderCallbackURL)
 	switch {
 	case !ok:
 		return bad("callback", "%s: expected one value", contract.HeaderCallbackURL)
 	case callback != "":
 		if err := q.CheckCallback(callback); err != nil {
 			return bad("callback", "%s: %v", contract.HeaderCallbackURL, err)
+		}
+		if err := a.checkCallbackOfPage(q, r, callback); err != nil {
+			return "", err
 		}
 	}
 	if !http1.ValidHost(r.Host) {

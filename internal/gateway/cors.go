@@ -45,6 +45,12 @@ func (g *Gateway) SetCORSHeaders(h http.Header, r *http.Request) {
 	h.Set(headerExposeHeaders, "*")
 }
 
+// RemoveCORSHeaders takes back what SetCORSHeaders has allowed.
+func RemoveCORSHeaders(h http.Header) {
+	delete(h, headerAllowOrigin)
+	delete(h, headerExposeHeaders)
+}
+
 // WritePreflight answers a preflight for a request that is allowed.
 func (g *Gateway) WritePreflight(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()

@@ -15,14 +15,23 @@ import (
 // maxLoggedPath limits the path in a log line.
 const maxLoggedPath = 256
 
+// loggedPath returns a target without what may be secret: its query, and the ID of a result, which a client
+// may ask for below a function's URL by mistake.
+func loggedPath(target string) string {
+	path, _, _ := strings.Cut(target, "?")
+	if before, _, ok := strings.Cut(path, "/async-call/"); ok {
+		path = before + "/async-call/…"
+	}
+	if len(path) > maxLoggedPath {
+		path = path[:maxLoggedPath] + "…"
+	}
+	return path
+}
+
 func (inv *invocation) log(status int, duration time.Duration) {
 	log, level := inv.g.cfg.Log, inv.g.cfg.AccessLevel
 	if !log.Enabled(context.Background(), level) {
 		return
-	}
-	path, _, _ := strings.Cut(inv.r.RequestURI, "?") // the query may contain secrets
-	if len(path) > maxLoggedPath {
-		path = path[:maxLoggedPath] + "…"
 	}
 	var reason slog.Attr // an empty one is not logged
 	if text := clientTimeout(inv.w); text != "" {
@@ -31,7 +40,7 @@ func (inv *invocation) log(status int, duration time.Duration) {
 		reason = slog.String("reason", inv.broken.Error())
 	}
 	log.LogAttrs(context.Background(), level, "request",
-		slog.String("function", inv.dispatcher.Name()), slog.String("method", inv.r.Method), slog.String("path", path),
+		slog.String("function", inv.dispatcher.Name()), slog.String("method", inv.r.Method), slog.String("path", loggedPath(inv.r.RequestURI)),
 		slog.Int("status", status), slog.Duration("duration", duration), slog.Duration("waited", inv.waited),
 		slog.Int("attempts", inv.attempts), slog.String("call_id", inv.callID), reason)
 }
