@@ -15,6 +15,7 @@ import (
 
 const injectHelp = `Prints Kubernetes manifests with what lets weir scale their Deployments and StatefulSets to zero:
 the sidecar weir-observer, a preStop sleep for each container without a hook, and weir's annotations.
+A workload with one writer (the strategy Recreate, or a shared, lasting volume) gets no sleep.
 Everything else stays as it is, and a second run changes nothing. It needs no cluster.
 
 Of several workloads, it leaves out those that nothing would wake, such as workers and controllers, and

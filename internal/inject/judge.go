@@ -111,7 +111,7 @@ func (w *workload) review() {
 	if class := w.pod().get("runtimeClassName").String(); sandbox.MatchString(class) {
 		w.warn("has the runtimeClassName %.80q: in such a sandbox the sidecar may see no connections, and then weir keeps the pods running", class)
 	}
-	w.warnOfRollingUpdate()
+	w.warnOfTwoWriters()
 	sidecar := filter(w.node.get(containersPath...).list(), isSidecar)[0]
 	w.warnOfPolicies(sidecar)
 	w.warnOfLimitRanges(sidecar)

@@ -168,7 +168,7 @@ func TestDataLimitsReplicas(t *testing.T) {
 	prepared := func(path string) string {
 		return app("x", "volumes: [{name: v}], initContainers: [{name: i, volumeMounts: [{name: v, mountPath: /v}]}]", http+", volumeMounts: [{name: v, mountPath: "+path+"}]")
 	}
-	const lost = "loses the data in"
+	const lost, rolls = "loses the data in", "Recreate"
 	for _, c := range []struct {
 		input   string
 		limited bool
@@ -181,10 +181,10 @@ func TestDataLimitsReplicas(t *testing.T) {
 		{mounting("ephemeral: {}", "/data", http), true, lost},
 		{mounting("csi: {driver: lvm}", "/data", http), true, lost},
 		{prepared("/data"), true, lost},
-		{mounting(claim, "/data", http), true, ""},
-		{mounting("nfs: {server: a}", "/data", http), true, ""},
-		{mounting("hostPath: {path: /mnt/a}", "/data", http), true, ""},
-		{mounting("awsElasticBlockStore: {volumeID: a}", "/data", http), true, ""},
+		{mounting(claim, "/data", http), true, rolls},
+		{mounting("nfs: {server: a}", "/data", http), true, rolls},
+		{mounting("hostPath: {path: /mnt/a}", "/data", http), true, rolls},
+		{mounting("awsElasticBlockStore: {volumeID: a}", "/data", http), true, rolls},
 		{mounting(emptyDir, "/tmp", http), false, ""},
 		{mounting(emptyDir, "/var/run", http), false, ""},
 		{mounting(emptyDir, "/var/cache/nginx", http), false, ""},

@@ -28,13 +28,8 @@ func (w *workload) remove() (*node, error) {
 	w.handled++
 	var containers []*node
 	for _, c := range old.items {
-		name := c.get("name").String()
-		if seconds, ours := w.record.PreStop[name]; ours && equal(c.get("lifecycle", "preStop"), hook(seconds)) {
-			lifecycle := c.get("lifecycle").with(w.restore(name+".preStop", nil), "preStop")
-			c = c.with(w.restore(name+".lifecycle", lifecycle), "lifecycle")
-		}
 		if !isSidecar(c) || !w.record.Sidecar {
-			containers = append(containers, c)
+			containers = append(containers, w.removeHook(c))
 		}
 	}
 	annotations := w.node.get(annotationsPath...).with(nil, keyRecord)
@@ -47,12 +42,17 @@ func (w *workload) remove() (*node, error) {
 	if replicas, set := w.node.get("spec", "replicas").wholeNumber(); set && replicas == 0 {
 		w.warn("has 0 replicas: weir gives them back if it has scaled it to zero and still runs; otherwise use kubectl scale")
 	}
+	return w.applicable(result), nil
+}
+
+// applicable prepares a result that lacks parts of the workload for kubectl apply.
+func (w *workload) applicable(result *node) *node {
 	if w.needsAdoption() {
 		w.warn("is printed twice, first unchanged, because kubectl apply only removes what it has applied before")
 		w.adopted = append(w.adopted, w.node)
 		result = result.with(nil, "metadata", "resourceVersion") // applying the first copy changes it
 	}
-	return result, nil
+	return result
 }
 
 // needsAdoption reports whether the workload comes from a cluster in which kubectl apply did not add the sidecar,
@@ -74,7 +74,7 @@ func adoptions(objects []*node, d document) string {
 		if d.json {
 			b.WriteString(s.indented(o, "") + "\n")
 		} else {
-			b.WriteString("---\n# Unchanged, so that kubectl apply can remove the sidecar with the next copy.\n" + s.block(o, ""))
+			b.WriteString("---\n# Unchanged, so that kubectl apply can remove what the next copy lacks.\n" + s.block(o, ""))
 		}
 	}
 	if len(objects) > 0 && !d.json && !isMarker(d.text[skipSpace(d.text, 0):], "---") {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/weir-run/weir/internal/function"
+	"github.com/weir-run/weir/internal/volume"
 )
 
 // Where a workload keeps data, and whether that outlives its pods.
@@ -16,56 +17,41 @@ var (
 	dataName    = words(`data|(pg|app|user)data|datadir|db|database|sqlite|storage|store|state|uploads?|media|files|mnesia`)
 	scratchName = words(`te?mp|tmp(fs|dir)|scratch|work-?dir|caches?|run|pids?|locks?|sock(et)?s?|uds|ipc|cloudsql|shm|logs?|etc|conf(ig)?|configdb|` +
 		`certs?|tls|ssl|secrets?|tokens?|keys|bin|plugins|static|assets|nginx|npm`)
-	// systemPath matches what pods mount of their node for other things than their data.
-	systemPath = regexp.MustCompile(`^/(etc|dev|sys|proc|run|var/run|var/log|usr/share)(/|$)`)
 	// sidePath matches where a database has other things than its data.
 	sidePath = regexp.MustCompile(`backup|dump|initdb|^/(etc|var/log)/`)
-	// Inline CSI volumes end with their pod, unless the driver mounts a file share or a bucket.
-	shareDriver      = regexp.MustCompile(`file|fuse|smb|nfs|efs|ceph|blob|s3`)
-	credentialDriver = regexp.MustCompile(`secret|cert|spiffe`)
 )
 
-// lifetime is how long a volume keeps what is written to it.
-type lifetime int
-
-const (
-	noData lifetime = iota // settings, credentials and the like
-	withPod
-	lasting
-)
-
-func lifetimeOf(volume *node) lifetime {
-	has := func(source string) bool { return !volume.get(source).absent() }
-	driver := volume.get("csi", "driver").String()
-	switch {
-	case slices.ContainsFunc([]string{"configMap", "secret", "downwardAPI", "projected", "image", "gitRepo"}, has),
-		systemPath.MatchString(volume.get("hostPath", "path").String()), credentialDriver.MatchString(driver):
-		return noData
-	case isEmptyDir(volume), has("ephemeral"), has("csi") && !shareDriver.MatchString(driver):
-		return withPod
+// sourceOf returns the source of a volume. The default is an emptyDir.
+func sourceOf(v *node) volume.Source {
+	for _, f := range v.entries() {
+		if s := f.value; f.name != "name" && f.name != "emptyDir" && !s.absent() {
+			return volume.Source{
+				Kind: f.name, Path: s.get("path").String(), Type: s.get("type").String(), Driver: s.get("driver").String(),
+				ReadOnly: booleans[s.get("readOnly").String()],
+			}
+		}
 	}
-	return lasting
-}
-
-// isEmptyDir is also true for a volume without a source, because that is the default.
-func isEmptyDir(volume *node) bool {
-	return !slices.ContainsFunc(volume.entries(), func(f field) bool { return f.name != "name" && f.name != "emptyDir" && !f.value.absent() })
+	return volume.Source{Kind: "emptyDir"}
 }
 
 func named(all []*node, name string) []*node {
 	return filter(all, func(n *node) bool { return n.get("name").String() == name })
 }
 
-// mounts returns the mounts that a container can write to, of volumes with a lifetime.
-func (w *workload) mounts(c *node, want lifetime) []*node {
-	return filter(slices.Concat(c.get("volumeMounts").list(), c.get("volumeDevices").list()), func(m *node) bool {
-		name, has := m.get("name").String(), noData
+func writableMounts(c *node) []*node {
+	return filter(slices.Concat(c.get("volumeMounts").list(), c.get("volumeDevices").list()), func(m *node) bool { return !booleans[m.get("readOnly").String()] })
+}
+
+// mounts returns the mounts that a container can write to, of volumes with one of these lifetimes.
+func (w *workload) mounts(c *node, want ...volume.Lifetime) []*node {
+	return filter(writableMounts(c), func(m *node) bool {
+		name, has := m.get("name").String(), volume.NoData
 		if slices.ContainsFunc(w.node.get("spec", "volumeClaimTemplates").list(), func(t *node) bool { return nameOf(t) == name }) {
-			has = lasting
+			has = volume.Lasting
 		} else if volumes := named(w.pod().get("volumes").list(), name); len(volumes) > 0 {
-			has = lifetimeOf(volumes[0])
+			has = sourceOf(volumes[0]).Lifetime()
 		}
-		return has == want && !booleans[m.get("readOnly").String()]
+		return slices.Contains(want, has)
 	})
 }
 
@@ -74,14 +60,14 @@ func mountPath(mount *node) string { return path.Clean(mount.get("mountPath").St
 // fleetingData returns the mounts of a container that may have data and end with the pod. certain is true if
 // the name of one says that it has data.
 func (w *workload) fleetingData(c *node) (mounts []*node, certain bool) {
-	mounts = filter(w.mounts(c, withPod), func(m *node) bool {
-		dir, volume := mountPath(m), m.get("name").String()
+	mounts = filter(w.mounts(c, volume.WithPod, volume.Unknown), func(m *node) bool {
+		dir, volumeName := mountPath(m), m.get("name").String()
 		if strings.HasPrefix(dir, "/.") || // the dotfiles of a user without a home
-			slices.ContainsFunc(w.mounts(c, lasting), func(l *node) bool { return strings.HasPrefix(mountPath(l), dir+"/") }) {
+			slices.ContainsFunc(w.mounts(c, volume.Lasting), func(l *node) bool { return strings.HasPrefix(mountPath(l), dir+"/") }) {
 			return false
 		}
 		// The innermost name that says something decides: /data/cache is a cache.
-		for _, name := range slices.Backward(append([]string{volume, m.get("subPath").String()}, strings.Split(dir, "/")...)) {
+		for _, name := range slices.Backward(append([]string{volumeName, m.get("subPath").String()}, strings.Split(dir, "/")...)) {
 			if scratchName.MatchString(name) {
 				return false
 			} else if dataName.MatchString(name) {
@@ -91,7 +77,7 @@ func (w *workload) fleetingData(c *node) (mounts []*node, certain bool) {
 		}
 		// What an init container fills is there again after each start.
 		return strings.HasPrefix(dir, "/var/lib/") || !slices.ContainsFunc(w.pod().get("initContainers").list(), func(init *node) bool {
-			return init != c && len(named(init.get("volumeMounts").list(), volume)) > 0
+			return init != c && len(named(init.get("volumeMounts").list(), volumeName)) > 0
 		})
 	})
 	return mounts, certain
@@ -104,7 +90,7 @@ func (w *workload) whyDataIsLost() string {
 	}
 	for _, c := range w.databases() {
 		_, fleeting := w.fleetingData(c)
-		if fleeting || !slices.ContainsFunc(w.mounts(c, lasting), func(m *node) bool { return !sidePath.MatchString(mountPath(m)) }) {
+		if fleeting || !slices.ContainsFunc(w.mounts(c, volume.Lasting), func(m *node) bool { return !sidePath.MatchString(mountPath(m)) }) {
 			return fmt.Sprintf("the container %.80q is a database or broker without a lasting volume", c.get("name"))
 		}
 	}
@@ -128,11 +114,29 @@ func (w *workload) warnOfFleetingData() {
 	}
 }
 
-// warnOfRollingUpdate warns if applying the output runs two database servers on one volume.
-func (w *workload) warnOfRollingUpdate() {
-	if w.kind == function.KindDeployment && !w.recreates() && w.whyDataIsLost() == "" && len(w.databases()) > 0 {
+// writesSharedVolume reports whether a container can write to data that the pod's replacement also gets. The claim
+// templates of a StatefulSet do not count: Kubernetes never runs two pods with the same name.
+func (w *workload) writesSharedVolume(c *node) bool {
+	mounts := writableMounts(c)
+	return slices.ContainsFunc(w.pod().get("volumes").list(), func(v *node) bool {
+		return len(named(mounts, v.get("name").String())) > 0 && sourceOf(v).SharesWrites()
+	})
+}
+
+// hasOneWriter reports whether a pod must not run beside its replacement.
+func (w *workload) hasOneWriter() bool {
+	return w.recreates() || slices.ContainsFunc(w.allContainers(), w.writesSharedVolume)
+}
+
+// warnOfTwoWriters warns of what runs two pods on one volume.
+func (w *workload) warnOfTwoWriters() {
+	if w.kind == function.KindDeployment && !w.recreates() && w.hasOneWriter() {
 		w.warn("starts a new pod beside the old one at each update, including this one, and two servers can corrupt the files that they share: " +
 			"set spec.strategy to {type: Recreate} first")
+	}
+	for _, c := range filter(w.nativeSidecars(), w.writesSharedVolume) {
+		w.warn("writes to a lasting volume from the init container %.80q, which Kubernetes stops only after weir's sidecar, %d s later, "+
+			"when a new pod may already use the volume: move it to containers", c.get("name"), sleepSeconds)
 	}
 }
 
@@ -143,7 +147,10 @@ func (w *workload) recreates() bool {
 // mayHoldData reports whether more replicas could split the application's data.
 func (w *workload) mayHoldData() bool {
 	return w.kind == function.KindStatefulSet || w.recreates() ||
-		slices.ContainsFunc(w.pod().get("volumes").list(), func(v *node) bool { return lifetimeOf(v) != noData && !isEmptyDir(v) }) ||
+		slices.ContainsFunc(w.pod().get("volumes").list(), func(v *node) bool {
+			s := sourceOf(v)
+			return s.Lifetime() != volume.NoData && s.Kind != "emptyDir"
+		}) ||
 		slices.ContainsFunc(w.running(), func(c *node) bool { mounts, _ := w.fleetingData(c); return len(mounts) > 0 }) ||
 		w.hasSessions() || !slices.ContainsFunc(w.running(), servesHTTP)
 }

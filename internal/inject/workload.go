@@ -40,7 +40,11 @@ func (w *workload) allContainers() []*node {
 
 // running returns the containers that run as long as the pod, except for the sidecar.
 func (w *workload) running() []*node {
-	return append(w.applications(), filter(w.pod().get("initContainers").list(), func(c *node) bool { return c.get("restartPolicy").String() == "Always" })...)
+	return append(w.applications(), w.nativeSidecars()...)
+}
+
+func (w *workload) nativeSidecars() []*node {
+	return filter(w.pod().get("initContainers").list(), func(c *node) bool { return c.get("restartPolicy").String() == "Always" })
 }
 
 func (w *workload) warn(format string, args ...any) {

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
@@ -17,7 +18,7 @@ import (
 
 const (
 	ledgerWakeUps = 20
-	// ledgerStopTime is about how long an injected pod needs to stop: the hook's sleep, and the exit.
+	// ledgerStopTime is about how long an injected pod needs to stop: the sidecar's drain, and the exit.
 	ledgerStopTime = 6500 * time.Millisecond
 )
 
@@ -30,7 +31,8 @@ type database struct {
 }
 
 // Three databases on claims are woken at random moments of their scale-down, sometimes while weir is
-// killed. No two pods use a volume at once, and every acknowledged write is there at the end.
+// killed. No two pods use a volume at once, and every acknowledged write is there at the end. When others
+// replace their pods, they lose no more than without weir.
 func TestLedger(t *testing.T) {
 	c := requireNode(t)
 	c.importPrograms(t)
@@ -45,11 +47,77 @@ func TestLedger(t *testing.T) {
 	r.saveAllLogsOnFailure(t)
 	r.helm(t, "install", "services.enabled=true")
 	k := &weirKiller{r: r}
-	tests := map[string]func(*testing.T){}
+	woken, replaced := map[string]func(*testing.T){}, map[string]func(*testing.T){}
 	for i, d := range []database{postgresDatabase(t), redisDatabase, sqliteDatabase} {
-		tests[d.manifest] = func(t *testing.T) { testLedger(t, r, d, k, rand.New(rand.NewPCG(seed, uint64(i)))) }
+		woken[d.manifest] = func(t *testing.T) { testLedger(t, r, d, k, rand.New(rand.NewPCG(seed, uint64(i)))) }
+		replaced[d.manifest] = func(t *testing.T) { testReplacedPods(t, r, d) }
 	}
-	together(t, tests)
+	t.Run("replaced", func(t *testing.T) { together(t, replaced) })
+	t.Run("woken", func(t *testing.T) { together(t, woken) })
+}
+
+// replacements are the ways in which others than weir replace a pod. None of them waits for the old one.
+var replacements = []func(t *testing.T, a *app, old string){
+	func(t *testing.T, a *app, old string) { // as kubectl drain does
+		eviction := fmt.Sprintf(`{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": %q}}`, old)
+		if _, err := a.r.c.kubectl(eviction, "create", "--raw", "/api/v1/namespaces/"+a.r.namespace+"/pods/"+old+"/eviction", "-f", "-"); err != nil {
+			t.Fatal(err)
+		}
+	},
+	func(t *testing.T, a *app, old string) { a.k(t, "delete", "pod", old, "--wait=false") },
+	func(t *testing.T, a *app, old string) { // as a GitOps tool does after a scale-down
+		a.scale(t, 0)
+		eventually(t, old+" is told to stop", func() error {
+			pods, err := a.pods()
+			if slices.ContainsFunc(pods, func(p pod) bool { return p.Metadata.Name == old && p.Metadata.DeletionTimestamp == nil }) {
+				return errors.New("it is not")
+			}
+			return err
+		})
+		a.scale(t, 1)
+	},
+}
+
+func testReplacedPods(t *testing.T, r *release, d database) {
+	var with, without struct{ acknowledged, lost int }
+	together(t, map[string]func(*testing.T){
+		"injected": func(t *testing.T) { with.acknowledged, with.lost = replacePods(t, r, d, d.manifest+"-injected", true) },
+		"plain": func(t *testing.T) {
+			without.acknowledged, without.lost = replacePods(t, r, d, d.manifest+"-plain", false)
+		},
+	})
+	result := fmt.Sprintf("%d of %d acknowledged writes lost; without weir, %d of %d", with.lost, with.acknowledged, without.lost, without.acknowledged)
+	if with.lost > without.lost {
+		t.Error(result)
+	}
+	measured.add(d.manifest+": pods evicted, deleted, and scaled from outside", result, "no more than without weir")
+}
+
+// replacePods writes to a new database during all replacements, and counts the writes.
+func replacePods(t *testing.T, r *release, d database, name string, inject bool) (acknowledged, lost int) {
+	r.volume(t, name)
+	a := ordinaryProgram{manifest: d.manifest}.start(t, r, name)
+	if inject {
+		a.inject(t, "--zero-after=1h")
+	}
+	a.scale(t, 1)
+	current := a.onlyPod(t)
+	// A connection to a pod that is gone may never get an answer.
+	l := &ledger{database: d, address: a.service, timeout: 10 * time.Second}
+	eventually(t, "the database is prepared", func() error { return l.untilTimeout(t, d.prepare) })
+	for _, replace := range slices.Repeat(replacements, shortOrLong(1, 4)) {
+		old := current
+		current = l.writeUntilNewPod(t, a, old, func() {
+			replace(t, a, old.Metadata.Name)
+			a.waitUntilGone(t, old)
+		})
+	}
+	// A new pod has only what is on the volume.
+	a.scale(t, 0)
+	a.waitUntilGone(t, current)
+	a.scale(t, 1)
+	a.successor(t, current)
+	return len(l.acknowledged), len(l.lost(t))
 }
 
 func testLedger(t *testing.T, r *release, d database, k *weirKiller, random *rand.Rand) {
@@ -57,8 +125,8 @@ func testLedger(t *testing.T, r *release, d database, k *weirKiller, random *ran
 	r.volume(t, d.manifest)
 	a := ordinaryProgram{manifest: d.manifest}.start(t, r, d.manifest)
 	a.inject(t, "--zero-after=1s")
-	a.expectOnePodAtATime(t)
-	l := &ledger{database: d, address: a.service}
+	stops := a.expectOnePodAtATime(t)
+	l := &ledger{database: d, address: a.service, timeout: waitTimeout}
 	eventually(t, "the first call has woken the database", func() error { return l.untilTimeout(t, d.prepare) })
 
 	rounds := random.Perm(ledgerWakeUps)
@@ -85,21 +153,13 @@ func testLedger(t *testing.T, r *release, d database, k *weirKiller, random *ran
 
 	// A new pod has only what is on the volume.
 	a.waitUntilZero(t)
-	var stored []string
-	eventually(t, "the ledger is read", func() error {
-		return l.untilTimeout(t, func(ctx context.Context, address string) error {
-			text, err := d.read(ctx, address)
-			stored = strings.Fields(text)
-			return err
-		})
-	})
-	lost := slices.DeleteFunc(slices.Clone(l.acknowledged), func(entry string) bool { return slices.Contains(stored, entry) })
+	lost := l.lost(t)
 	if len(lost) > 0 {
 		t.Errorf("%d of %d acknowledged writes are lost: %v", len(lost), len(l.acknowledged), lost)
 	}
-	unexplained := slices.DeleteFunc(slices.Clone(l.failed), k.explains)
+	unexplained := slices.DeleteFunc(slices.Clone(l.failed), func(f failedWrite) bool { return k.explains(f) || stops.explains(f) })
 	for _, f := range unexplained[:min(10, len(unexplained))] {
-		t.Errorf("one of %d writes that failed while weir was running, sent at %s: %v", len(unexplained), f.from.UTC().Format("15:04:05.000"), f.err)
+		t.Errorf("one of %d writes that failed while weir was running and no pod stopped, sent at %s: %v", len(unexplained), f.from.UTC().Format("15:04:05.000"), f.err)
 	}
 	measured.add(fmt.Sprintf("%s: %d wake-ups during the scale-down, %d while weir is killed", d.manifest, ledgerWakeUps, len(kills)),
 		fmt.Sprintf("%d writes acknowledged, %d lost; %d not acknowledged", len(l.acknowledged), len(lost), len(l.failed)), "0 lost")
@@ -109,6 +169,7 @@ func testLedger(t *testing.T, r *release, d database, k *weirKiller, random *ran
 type ledger struct {
 	database
 	address string
+	timeout time.Duration // of a call
 
 	mu           sync.Mutex
 	acknowledged []string
@@ -121,9 +182,23 @@ type failedWrite struct {
 }
 
 func (l *ledger) untilTimeout(t *testing.T, call func(ctx context.Context, address string) error) error {
-	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), l.timeout)
 	defer cancel()
 	return call(ctx, l.address)
+}
+
+// lost returns the acknowledged entries that the database does not have.
+func (l *ledger) lost(t *testing.T) []string {
+	t.Helper()
+	var stored []string
+	eventually(t, "the ledger is read", func() error {
+		return l.untilTimeout(t, func(ctx context.Context, address string) error {
+			text, err := l.read(ctx, address)
+			stored = strings.Fields(text)
+			return err
+		})
+	})
+	return slices.DeleteFunc(slices.Clone(l.acknowledged), func(entry string) bool { return slices.Contains(stored, entry) })
 }
 
 // add writes one new entry.

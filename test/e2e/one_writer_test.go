@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 )
@@ -247,8 +248,9 @@ func (f *function) waitUntilGone(t *testing.T, old pod) {
 
 // expectOnePodAtATime watches the function's pods until the test ends, and fails it if one is created before all
 // others have ended. As for the strategy Recreate, a pod has ended when it is deleted or in a final phase.
-func (f *function) expectOnePodAtATime(t *testing.T) {
+func (f *function) expectOnePodAtATime(t *testing.T) *podStops {
 	t.Helper()
+	stops := &podStops{byPod: map[string]kill{}}
 	// With the version 0, a watch begins with the pods that exist.
 	url := f.r.c.server + "/api/v1/namespaces/" + f.r.namespace + "/pods?watch=1&resourceVersion=0&labelSelector=app%3D" + f.name
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
@@ -276,6 +278,7 @@ func (f *function) expectOnePodAtATime(t *testing.T) {
 				}
 				return
 			}
+			stops.note(e.Object, e.Type == "DELETED")
 			switch name, phase := e.Object.Metadata.Name, e.Object.Status.Phase; {
 			case e.Type == "DELETED" || phase == "Succeeded" || phase == "Failed":
 				delete(living, name)
@@ -287,4 +290,35 @@ func (f *function) expectOnePodAtATime(t *testing.T) {
 			}
 		}
 	}()
+	return stops
+}
+
+// podStops has the times during which pods were stopping.
+type podStops struct {
+	mu    sync.Mutex
+	byPod map[string]kill
+}
+
+func (s *podStops) note(p pod, gone bool) {
+	const lag = time.Second // between this watch and those of the kubelet and kube-proxy
+	if p.Metadata.DeletionTimestamp == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	stop, known := s.byPod[p.Metadata.UID]
+	if !known {
+		stop = kill{time.Now().Add(-lag), time.Now().Add(waitTimeout)}
+	}
+	if gone {
+		stop.to = time.Now().Add(lag)
+	}
+	s.byPod[p.Metadata.UID] = stop
+}
+
+// explains reports whether a write failed while a pod stopped. One writer exits before it has left its Service.
+func (s *podStops) explains(f failedWrite) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.ContainsFunc(slices.Collect(maps.Values(s.byPod)), func(stop kill) bool { return f.to.After(stop.from) && f.to.Before(stop.to) })
 }

@@ -37,6 +37,9 @@ func (v *view) notices(w *workload) (all []notice) {
 	if w.details.probeWarning != "" && len(w.services.ports) > 0 && w.details.spec.ScaleToZero && v.isWatchdog(w) {
 		all = append(all, notice{"ProbeTooSlow", w.details.probeWarning})
 	}
+	if w.details.drainWarning != "" && v.isWatchdog(w) {
+		all = append(all, notice{"WriterStopsLate", w.details.drainWarning})
+	}
 	all = append(all, observerNotices(w)...)
 	if w.updateStartNotice(); w.startNotice != (notice{}) {
 		all = append(all, w.startNotice)

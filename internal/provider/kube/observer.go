@@ -195,6 +195,9 @@ func preStopWarning(template *corev1.PodTemplateSpec) string {
 
 // observerNotices are the notices for a function whose template has an observer.
 func observerNotices(w *workload) (all []notice) {
+	if w.details.sleepWarning != "" {
+		all = append(all, notice{"WriterStopsLate", w.details.sleepWarning})
+	}
 	if w.details.preStopWarning != "" {
 		all = append(all, notice{"NoPreStopHook", w.details.preStopWarning})
 	}

@@ -150,11 +150,13 @@ func TestObserverIsNotTheFunction(t *testing.T) {
 
 func TestObserverNotices(t *testing.T) {
 	for _, tc := range []struct {
-		app, scaleBy string
-		hpa          bool
-		want         string
+		app, scaleBy  string
+		hpa, recreate bool
+		want          string
 	}{
 		{app: preStop, scaleBy: "rps"},
+		{app: preStop, scaleBy: "rps", recreate: true, want: "Deployment f WriterStopsLate"},
+		{scaleBy: "rps", recreate: true},
 		{scaleBy: "rps", want: "Deployment f NoPreStopHook"},
 		{app: "env: [{name: fprocess, value: cat}]", scaleBy: "rps"},
 		{app: preStop, scaleBy: "cpu", want: "Deployment f HPANeeded"},
@@ -168,6 +170,9 @@ func TestObserverNotices(t *testing.T) {
 		app, ref := map[string]string{"app": "f"}, function.Ref{Name: "f", Namespace: "ns"}
 		d := deployment("ns", "f", "u", app, settings("weir/type", tc.scaleBy, "weir/zero", "true"))
 		d.Spec.Template.Spec = podFrom(t, "containers: [{name: a, "+tc.app+"}, "+sidecar+"]", "").Spec
+		if tc.recreate {
+			d.Spec.Strategy.Type = appsv1.RecreateDeploymentStrategyType
+		}
 		v.putWorkload(readDeployment(d))
 		// An old pod with fwatchdog must not cause GraceTooShort or ProbeTooSlow for this template.
 		v.putPod(readPod(livePod("ns", "old", "1", app, workloadKey{})))
@@ -175,6 +180,23 @@ func TestObserverNotices(t *testing.T) {
 		v.setServices([]string{"ns"}, map[function.Ref]serviceResult{ref: {ports: []function.ServicePort{{Listen: 10000}}}})
 		if got := strings.Join(owner.all, ", "); got != tc.want {
 			t.Errorf("%+v: %q", tc, got)
+		}
+	}
+}
+
+func TestWatchdogOfOneWriterMustNotWait(t *testing.T) {
+	for env, want := range map[string]bool{"": true, "{name: healthcheck_interval, value: '0'}": false} {
+		v, f, owner := newTestView("ns")
+		listAll(v, "ns")
+		app, ref := map[string]string{"app": "f"}, function.Ref{Name: "f", Namespace: "ns"}
+		d := deployment("ns", "f", "u", app, settings("weir/zero", "true"))
+		d.Spec.Strategy.Type, d.Spec.Template.Spec = appsv1.RecreateDeploymentStrategyType, podFrom(t, "containers: [{name: a, env: ["+env+"]}]", "").Spec
+		v.putWorkload(readDeployment(d))
+		v.putPod(readPod(livePod("ns", "p", "1", app, workloadKey{})))
+		f.Get(ref).Pods()[0].Update(fleet.Status{Kind: fleet.Watchdog})
+		v.setServices([]string{"ns"}, map[function.Ref]serviceResult{ref: {ports: []function.ServicePort{{Listen: 10000}}}})
+		if got := strings.Join(owner.all, ", "); strings.Contains(got, "WriterStopsLate") != want || strings.Contains(got, "ProbeTooSlow") {
+			t.Errorf("%s: %q", env, got)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package kube
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 
@@ -10,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/weir-run/weir/internal/function"
+	"github.com/weir-run/weir/internal/volume"
 )
 
 // A controller does not count the pods that are stopping, so it starts a new one beside them as soon as the
@@ -21,14 +23,45 @@ import (
 func writesSharedVolume(pod *corev1.PodSpec) bool {
 	containers := slices.Concat(pod.InitContainers, pod.Containers)
 	return slices.ContainsFunc(pod.Volumes, func(v corev1.Volume) bool {
-		endsWithPod := v.EmptyDir != nil || v.Ephemeral != nil || v.ConfigMap != nil || v.Secret != nil ||
-			v.DownwardAPI != nil || v.Projected != nil || v.Image != nil
-		readOnly := v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly || v.CSI != nil && v.CSI.ReadOnly != nil && *v.CSI.ReadOnly
-		return !endsWithPod && !readOnly && slices.ContainsFunc(containers, func(c corev1.Container) bool {
+		return slices.ContainsFunc(containers, func(c corev1.Container) bool {
 			return slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == v.Name && !m.ReadOnly }) ||
 				slices.ContainsFunc(c.VolumeDevices, func(d corev1.VolumeDevice) bool { return d.Name == v.Name })
-		})
+		}) && sourceOf(&v.VolumeSource).SharesWrites()
 	})
+}
+
+// sourceOf reads a source in the form that it has in a manifest, so that it needs no list of the kinds.
+func sourceOf(v *corev1.VolumeSource) volume.Source {
+	var byKind map[string]volume.Source
+	encoded, _ := json.Marshal(v) // neither can fail for this type
+	_ = json.Unmarshal(encoded, &byKind)
+	for kind, source := range byKind {
+		source.Kind = kind
+		return source
+	}
+	return volume.Source{} // a kind that is newer than weir
+}
+
+const lingerText = "The workload has one writer, but %s. After an eviction or deletion, the old pod then runs beside its replacement, which can lose data. %s"
+
+// sleepWarning returns a text if a container beside the observer sleeps before it stops. It is for one writer.
+func sleepWarning(pod *corev1.PodSpec) string {
+	for _, c := range pod.Containers {
+		if l := c.Lifecycle; l != nil && l.PreStop != nil && l.PreStop.Sleep != nil && l.PreStop.Sleep.Seconds > 0 && observerPort(pod) != 0 {
+			return fmt.Sprintf(lingerText, "the container "+c.Name+" has a preStop sleep",
+				"Run weir inject on it again, which removes the sleep that it has added. Remove a sleep of your own by hand.")
+		}
+	}
+	return ""
+}
+
+// drainWarning returns a text if a fwatchdog with these settings waits before it stops its handler. It is for one writer.
+func drainWarning(template *corev1.PodTemplateSpec) string {
+	if _, drain := drainOf(template); drain != nil && drain.Interval > 0 {
+		return fmt.Sprintf(lingerText, fmt.Sprintf("fwatchdog keeps serving for %v after it is told to stop", drain.Interval),
+			"Set healthcheck_interval to 0, unless two pods can share the data.")
+	}
+	return ""
 }
 
 // awaitedPod returns Function.AwaitedPod.

@@ -23,6 +23,7 @@ func TestWhichVolumesHaveOneWriter(t *testing.T) {
 	}{
 		"claim":           {source: claim, container: mounted, want: true},
 		"hostPath":        {source: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{}}, container: mounted, want: true},
+		"time zone":       {source: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/etc/localtime"}}, container: mounted},
 		"nfs":             {source: corev1.VolumeSource{NFS: &corev1.NFSVolumeSource{}}, container: mounted, want: true},
 		"csi":             {source: corev1.VolumeSource{CSI: &corev1.CSIVolumeSource{}}, container: mounted, want: true},
 		"unknown type":    {container: mounted, want: true},

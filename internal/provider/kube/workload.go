@@ -121,6 +121,8 @@ type details struct {
 	preStopWarning string
 	metricsPort    int // see metricsPortOf
 	deletesClaims  bool
+	// sleepWarning and drainWarning are texts of the notice WriterStopsLate. The second applies to a fwatchdog.
+	sleepWarning, drainWarning string
 }
 
 func readDeployment(d *appsv1.Deployment) parsedObject {
@@ -169,9 +171,14 @@ func readWorkload(meta *metav1.ObjectMeta, replicas *int32, labelSelector *metav
 		target: t, created: meta.CreationTimestamp.Time,
 		details: &details{
 			spec: spec, invalid: invalid, info: infoOf(meta, template),
-			deletionCost: template.Annotations[deletionCostKey], graceWarning: graceWarning(template), probeWarning: probeWarning(template),
-			observed: observerPort(&template.Spec) != 0, preStopWarning: preStopWarning(template), metricsPort: metricsPortOf(template, &spec),
+			deletionCost: template.Annotations[deletionCostKey], graceWarning: graceWarning(template),
+			observed: observerPort(&template.Spec) != 0, metricsPort: metricsPortOf(template, &spec),
 		},
+	}
+	if t.oneWriter { // it must stop at once, even if that refuses connections
+		w.details.sleepWarning, w.details.drainWarning = sleepWarning(&template.Spec), drainWarning(template)
+	} else {
+		w.details.preStopWarning, w.details.probeWarning = preStopWarning(template), probeWarning(template)
 	}
 	w.details.podLabels = labelSetOf(template.Labels)
 	slices.SortFunc(w.details.podLabels, func(a, b label) int { return cmp.Compare(a.key.Value(), b.key.Value()) })

@@ -1,0 +1,70 @@
+// Package volume defines which volumes of a pod keep data. weir inject and the Kubernetes provider both use it,
+// so that they agree on which workloads have one writer.
+package volume
+
+import (
+	"path"
+	"regexp"
+)
+
+var (
+	// systemPath matches what pods mount of their node for other things than their data. The rest of /etc and
+	// /usr/share has the directories of applications.
+	systemPath = regexp.MustCompile(`^/(dev|sys|proc|run|var/run|var/log|lib/modules|usr/share/(zoneinfo|ca-certificates|fonts)|` +
+		`etc/(localtime|timezone|hosts|hostname|resolv\.conf|machine-id|os-release|passwd|group|ssl|pki|ca-certificates))(/|$)`)
+	// diskPath matches the disks among the system's paths.
+	diskPath = regexp.MustCompile(`^/(run/(media|mnt|desktop)/|dev/(disk/|mapper/|nvme|(s|v|xv)d[a-z]))`)
+
+	shareDriver      = regexp.MustCompile(`file|fuse|smb|nfs|efs|ceph|blob|s3`)
+	credentialDriver = regexp.MustCompile(`secret|cert|spiffe`)
+)
+
+// Lifetime is how long a volume keeps what is written to it.
+type Lifetime int
+
+const (
+	// NoData is for settings, credentials and the like.
+	NoData Lifetime = iota
+	// WithPod means that the data is deleted with the pod.
+	WithPod
+	// Unknown is for an inline CSI volume, unless its driver evidently mounts a file share or a bucket.
+	Unknown
+	// Lasting means that the next pod finds the data.
+	Lasting
+)
+
+// Source is the source of a volume. Its fields have the names of the Kubernetes API.
+type Source struct {
+	// Kind is the name of the source's field in the volume, such as hostPath.
+	Kind               string `json:"-"`
+	Path, Type, Driver string
+	ReadOnly           bool
+}
+
+// Lifetime is Lasting for every kind that is not known to be otherwise.
+func (s Source) Lifetime() Lifetime {
+	switch s.Kind {
+	case "configMap", "secret", "downwardAPI", "projected", "image", "gitRepo":
+		return NoData
+	case "emptyDir", "ephemeral":
+		return WithPod
+	case "hostPath":
+		clean := path.Clean(s.Path)
+		if s.Type == "Socket" || s.Type != "BlockDevice" && systemPath.MatchString(clean) && !diskPath.MatchString(clean) {
+			return NoData
+		}
+	case "csi":
+		if credentialDriver.MatchString(s.Driver) {
+			return NoData
+		} else if !shareDriver.MatchString(s.Driver) {
+			return Unknown
+		}
+	}
+	return Lasting
+}
+
+// SharesWrites reports whether a pod and its replacement may write to the same data through a writable mount.
+func (s Source) SharesWrites() bool {
+	lifetime := s.Lifetime()
+	return !s.ReadOnly && (lifetime == Lasting || lifetime == Unknown)
+}
