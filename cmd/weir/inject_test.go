@@ -48,6 +48,10 @@ func TestInject(t *testing.T) {
 		{"FILE --remvoe", "", "", "see weir inject --help"},
 	} {
 		code, stdout, stderr := runInject(t, strings.NewReader(c.stdin), strings.Fields(strings.ReplaceAll(c.args, "FILE", shopManifest))...)
+		stderr, note, _ := strings.Cut(stderr, "note: timers")
+		if injected := strings.Contains(stdout, "inject.weir/added"); injected != strings.HasSuffix(note, "\"shop\"\n") {
+			t.Errorf("%s: the closing line ends with %q", c.args, note)
+		}
 		if fails := c.stdout == ""; fails != (code != 0) || fails != (stdout == "") || !strings.Contains(stdout, c.stdout) ||
 			(c.stderr == "") != (stderr == "") || !strings.Contains(stderr, c.stderr) {
 			t.Errorf("%s: exit code %d, stderr %q, want %q and %q in:\n%s", c.args, code, stderr, c.stderr, c.stdout, stdout)

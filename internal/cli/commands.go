@@ -53,7 +53,7 @@ Without a command, weir runs as the gateway and autoscaler of a cluster. It then
 environment variables: "weir help settings" lists them.`,
 		Example: `  weir run -- python3 -m http.server
   weir status
-  kubectl get deployment shop -o yaml | weir inject | kubectl apply -f -`,
+  kubectl get deployment,service shop -o yaml | weir inject | kubectl apply -f -`,
 		Version:       o.Version,
 		Args:          noCommand,
 		SilenceErrors: true,

@@ -32,7 +32,7 @@ func newInjectCommand(version string) *cobra.Command {
 		Use:   "inject [FILE...|-]",
 		Short: "Add the sidecar that lets any Deployment scale to zero",
 		Long:  fmt.Sprintf(injectHelp, inject.MaxInput>>20),
-		Example: `  kubectl get deployment shop -o yaml | weir inject | kubectl apply -f -
+		Example: `  kubectl get deployment,service shop -o yaml | weir inject | kubectl apply -f -
   helm install shop ./chart --post-renderer weir --post-renderer-args inject    # Helm 3`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return injectFiles(o, files, cmd.InOrStdin(), cmd.OutOrStdout(), cmd.ErrOrStderr())
@@ -89,12 +89,15 @@ func injectFiles(o inject.Options, files []string, stdin io.Reader, stdout, stde
 		}
 		inputs = append(inputs, input)
 	}
-	output, warnings, err := inject.Run(inputs, o)
+	output, report, err := inject.Run(inputs, o)
 	if err != nil {
 		return fmt.Errorf("inject: %w", err)
 	}
-	for _, warning := range warnings {
+	for _, warning := range report.Warnings {
 		fmt.Fprintln(stderr, "warning:", warning)
+	}
+	if report.Note != "" {
+		fmt.Fprintln(stderr, "note:", report.Note)
 	}
 	_, err = io.WriteString(stdout, output)
 	return err

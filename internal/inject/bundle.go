@@ -3,50 +3,100 @@ package inject
 import (
 	"slices"
 	"strings"
+
+	"github.com/weir-run/weir/internal/kubeservice"
 )
 
 // bundle is what the whole input says about the surroundings of its workloads.
 type bundle struct {
-	// workloads counts the Deployments and StatefulSets.
-	workloads int
-	// objects has the other objects that matter, by kind.
-	objects map[string][]*node
-	// apiServices has the names and namespaces of the Services that the API server calls.
-	apiServices []*node
+	// workloads has the identity and the pod labels of each Deployment and StatefulSet.
+	workloads []workloadLabels
+	// allServices has those with a selector.
+	allServices, policies []*node
+	index                 index
+	verdicts              map[*node]kubeservice.Verdict // of allServices
 }
 
+type workloadLabels struct {
+	kind, namespace, name string
+	labels                *node
+}
+
+// These are kinds in the index, beside those of Kubernetes.
+const (
+	serviceByName     = "Service by name"
+	bindingByAccount  = "binding by service account"
+	calledByAPIServer = "Service that the API server calls"
+)
+
 func (b *bundle) add(kind string, o *node) {
+	addReference := func(as string, to *node) {
+		if to != nil {
+			b.index.add(as, to.get("namespace").String(), to.get("name").String(), o)
+		}
+	}
 	switch kind {
 	case "Service":
+		addReference(serviceByName, o.get("metadata"))
 		// Other Services, such as those of Knative, say nothing about pods.
 		if len(o.get("spec", "selector").entries()) > 0 {
-			b.objects[kind] = append(b.objects[kind], o)
+			b.allServices = append(b.allServices, o)
 		}
-	case "NetworkPolicy", "LimitRange", "HorizontalPodAutoscaler", "Role", "ClusterRole", "RoleBinding", "ClusterRoleBinding":
-		b.objects[kind] = append(b.objects[kind], o)
+	case "NetworkPolicy":
+		b.policies = append(b.policies, o)
+	case "LimitRange":
+		b.index.add(kind, namespaceOf(o), "", o)
+	case "HorizontalPodAutoscaler":
+		target := o.get("spec", "scaleTargetRef")
+		b.index.add(kind, namespaceOf(o), target.get("kind").String()+"/"+target.get("name").String(), o)
+	case "Role", "ClusterRole":
+		addReference(kind, o.get("metadata"))
+	case "RoleBinding", "ClusterRoleBinding":
+		for _, subject := range o.get("subjects").list() {
+			if subject.get("kind").String() == "ServiceAccount" && subject.get("name").String() != "default" {
+				addReference(bindingByAccount, subject)
+			}
+		}
 	case "ValidatingWebhookConfiguration", "MutatingWebhookConfiguration":
 		for _, webhook := range o.get("webhooks").list() {
-			b.apiServices = append(b.apiServices, webhook.get("clientConfig", "service"))
+			addReference(calledByAPIServer, webhook.get("clientConfig", "service"))
 		}
 	case "CustomResourceDefinition":
-		b.apiServices = append(b.apiServices, o.get("spec", "conversion", "webhook", "clientConfig", "service"))
+		addReference(calledByAPIServer, o.get("spec", "conversion", "webhook", "clientConfig", "service"))
 	case "APIService":
-		b.apiServices = append(b.apiServices, o.get("spec", "service"))
+		addReference(calledByAPIServer, o.get("spec", "service"))
 	}
+}
+
+// complete does what needs all workloads: it files the objects with selectors, and checks the Services.
+func (b *bundle) complete() {
+	counts := termCounts{}
+	for _, w := range b.workloads {
+		for _, term := range labelTerms(w.labels) {
+			counts[term]++
+		}
+	}
+	file := func(kind string, o, labels, expressions *node) {
+		for _, term := range counts.selectorTerms(labels, expressions) {
+			b.index.add(kind, namespaceOf(o), term, o)
+		}
+	}
+	for _, s := range b.allServices {
+		file("Service", s, s.get("spec", "selector"), nil)
+	}
+	for _, p := range b.policies {
+		file("NetworkPolicy", p, p.get("spec", "podSelector", "matchLabels"), p.get("spec", "podSelector", "matchExpressions"))
+	}
+	b.checkServices()
 }
 
 func nameOf(o *node) string { return o.get("metadata", "name").String() }
 
-// inNamespace reports whether metadata or a reference may have the namespace of the workload. One that is
-// missing is chosen when the manifests are applied.
-func (w *workload) inNamespace(reference *node) bool {
-	own, other := w.node.get("metadata", "namespace").String(), reference.get("namespace").String()
-	return own == other || own == "" || other == ""
-}
+func namespaceOf(o *node) string { return o.get("metadata", "namespace").String() }
 
-// neighbors returns the objects of a kind in the workload's namespace.
-func (w *workload) neighbors(kind string) []*node {
-	return filter(w.objects[kind], func(o *node) bool { return w.inNamespace(o.get("metadata")) })
+// neighbors returns the objects of a kind in the workload's namespace that are filed under one of the terms.
+func (w *workload) neighbors(kind string, terms ...string) []*node {
+	return w.index.find(kind, namespaceOf(w.node), terms...)
 }
 
 func filter(all []*node, keep func(*node) bool) (kept []*node) {
@@ -59,11 +109,6 @@ func filter(all []*node, keep func(*node) bool) (kept []*node) {
 }
 
 func (w *workload) podLabels() *node { return w.node.get("spec", "template", "metadata", "labels") }
-
-// services returns the Services that select the workload's pods.
-func (w *workload) services() []*node {
-	return filter(w.neighbors("Service"), func(s *node) bool { return hasLabels(w.podLabels(), s.get("spec", "selector")) })
-}
 
 func hasLabels(labels, wanted *node) bool {
 	return !slices.ContainsFunc(wanted.entries(), func(f field) bool {
@@ -82,17 +127,9 @@ func selects(selector, labels *node) bool {
 
 // permissions returns the rules of the roles that are bound to the workload's own service account.
 func (w *workload) permissions() (rules []*node) {
-	account := w.pod().get("serviceAccountName").String()
-	for _, binding := range slices.Concat(w.objects["RoleBinding"], w.objects["ClusterRoleBinding"]) {
-		if account == "default" || !slices.ContainsFunc(binding.get("subjects").list(), func(s *node) bool {
-			return s.get("kind").String() == "ServiceAccount" && s.get("name").String() == account && w.inNamespace(s)
-		}) {
-			continue
-		}
-		for _, role := range w.neighbors(binding.get("roleRef", "kind").String()) {
-			if nameOf(role) == binding.get("roleRef", "name").String() {
-				rules = append(rules, role.get("rules").list()...)
-			}
+	for _, binding := range w.neighbors(bindingByAccount, w.pod().get("serviceAccountName").String()) {
+		for _, role := range w.neighbors(binding.get("roleRef", "kind").String(), binding.get("roleRef", "name").String()) {
+			rules = append(rules, role.get("rules").list()...)
 		}
 	}
 	return rules

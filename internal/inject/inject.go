@@ -76,29 +76,52 @@ type Input struct {
 	Open func() (io.ReadCloser, error)
 }
 
-// Run returns the manifests of all inputs as one stream, and warnings for the user. An error in a manifest
+// Report is what the user should know about the output.
+type Report struct {
+	Warnings []string
+	// Note is the closing line about what no manifest shows. It is empty if no workload is to be scaled to zero.
+	Note string
+}
+
+func closingNote(workloads []string) string {
+	const mostNames = 20
+	if len(workloads) == 0 {
+		return ""
+	}
+	var names []string
+	for _, name := range workloads[:min(len(workloads), mostNames)] {
+		names = append(names, fmt.Sprintf("%.253q", name))
+	}
+	if more := len(workloads) - mostNames; more > 0 {
+		names = append(names, fmt.Sprintf("and %d more", more))
+	}
+	return "timers and the work on queues stop at zero, and manifests do not show them: make sure that none are needed in " + strings.Join(names, ", ")
+}
+
+// Run returns the manifests of all inputs as one stream, and a report for the user. An error in a manifest
 // names its input and line.
-func Run(inputs []Input, o Options) (output string, warnings []string, err error) {
+func Run(inputs []Input, o Options) (output string, report Report, err error) {
 	if err := o.check(); err != nil {
-		return "", nil, err
+		return "", Report{}, err
 	}
 	sources, err := readAll(inputs)
 	if err != nil {
-		return "", nil, err
+		return "", Report{}, err
 	}
 	// The first pass only fills the bundle, because what matters to a workload may come after it.
-	survey := &run{surveying: true, bundle: bundle{objects: map[string][]*node{}}}
+	survey := &run{surveying: true, bundle: bundle{index: index{}}}
 	if _, err := survey.files(inputs, sources); err != nil {
-		return "", nil, err
+		return "", Report{}, err
 	}
+	survey.complete()
 	r := &run{Options: o, bundle: survey.bundle, seen: map[string]bool{}}
 	results, err := r.files(inputs, sources)
 	if err != nil {
-		return "", nil, err
+		return "", Report{}, err
 	}
 	for _, name := range o.Only {
 		if !r.seen[name] {
-			return "", nil, fmt.Errorf("--only: the input has no Deployment or StatefulSet called %q", name)
+			return "", Report{}, fmt.Errorf("--only: the input has no Deployment or StatefulSet called %q", name)
 		}
 	}
 	switch {
@@ -108,7 +131,7 @@ func Run(inputs []Input, o Options) (output string, warnings []string, err error
 	default:
 		r.warnings = append(r.warnings, "nothing was injected: the input has no Deployment or StatefulSet that can get the sidecar")
 	}
-	return join(results), r.warnings, nil
+	return join(results), Report{r.warnings, closingNote(r.stopping)}, nil
 }
 
 func readAll(inputs []Input) ([]string, error) {
@@ -175,6 +198,7 @@ type run struct {
 	seen      map[string]bool // names of workloads
 	handled   int
 	warnings  []string
+	stopping  []string // names of the workloads that are to be scaled to zero
 
 	name, source  string // of the current file
 	line, counted int    // the line at the offset counted
@@ -314,7 +338,7 @@ func (w *workload) change(apiVersion string) (*node, error) {
 		return w.node, nil
 	case w.surveying:
 		if patch == "" {
-			w.workloads++
+			w.workloads = append(w.workloads, workloadLabels{w.kind, namespaceOf(w.node), w.name, w.podLabels()})
 		}
 		return w.node, nil
 	}

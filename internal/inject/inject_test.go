@@ -30,8 +30,8 @@ func runOn(o Options, files ...string) (output, warnings string, err error) {
 	for i, file := range files {
 		inputs = append(inputs, Input{fmt.Sprintf("%c.yaml", 'a'+i), func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(file)), nil }})
 	}
-	output, all, err := Run(inputs, o)
-	return output, strings.Join(all, "\n"), err
+	output, report, err := Run(inputs, o)
+	return output, strings.Join(report.Warnings, "\n"), err
 }
 
 func must(t testing.TB, o Options, files ...string) (output, warnings string) {
@@ -358,7 +358,7 @@ func TestAnnotations(t *testing.T) {
 		"port name":      {deployment("", "", "", "ports: [{name: grpc-api, containerPort: 7}]"), usual, ""},
 		"probe":          {deployment("", "", "", "ports: [{containerPort: 7}];livenessProbe: {httpGet: {port: 7}}"), usual, ""},
 		"no HTTP":        {deployment("", "", "", "ports: [{containerPort: 7}]"), single, ""},
-		"only metrics":   {deployment("", "", "", "ports: [{name: http-metrics, containerPort: 7}];livenessProbe: {httpGet: {port: 7}}"), single, "nothing would wake"},
+		"only metrics":   {deployment("", "", "", "ports: [{name: http-metrics, containerPort: 7}];livenessProbe: {httpGet: {port: 7}}"), single, "the input has no Services"},
 		"database":       {deployment("", "", "", "ports: [{containerPort: 6379}, {containerPort: 80}]"), "busy-while-connected=true " + single, "lose its data"},
 		"Recreate":       {deployment("", "strategy: {type: Recreate};replicas: 0", "", web), single, ""},
 		"claim":          {deployment("", "", "volumes: [{name: a, persistentVolumeClaim: {claimName: a}}]", web), single, ""},

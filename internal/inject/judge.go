@@ -85,15 +85,15 @@ func (w *workload) harmAtZero() string {
 	if reason := w.whyDataIsLost(); reason != "" {
 		return "it would lose its data at zero, because " + reason
 	}
-	if reason := w.whyNeverWoken(); reason != "" && !spec.GatewayOnly && spec.Schedule == nil {
-		return "nothing would wake it at zero, because " + reason
+	if spec.GatewayOnly || spec.Schedule != nil {
+		return ""
 	}
-	return ""
+	return w.wakeProblem()
 }
 
 // chosen reports whether the user has asked for this workload in particular.
 func (w *workload) chosen() bool {
-	return w.workloads == 1 || len(w.Only) > 0 || w.injected() || sources(w.node).Key(keyZero) != ""
+	return len(w.workloads) == 1 || len(w.Only) > 0 || w.injected() || sources(w.node).Key(keyZero) != ""
 }
 
 // review warns of what endangers a workload that has the sidecar.
@@ -102,6 +102,10 @@ func (w *workload) review() {
 	if spec, _, _ := function.Parse(src); !spec.ScaleToZero {
 		w.warn("will not be scaled to zero, because of its own labels or annotations: set %s to \"true\"", keyZero)
 	} else {
+		w.stopping = append(w.stopping, w.name)
+		if gap := w.serviceGap(spec.Service); gap != "" {
+			w.warn("will not be scaled to zero, because %.2000s", gap)
+		}
 		w.warnOfFleetingData()
 		w.warnOfProbeDelay()
 		if w.hasSessions() && src.Key(keyBusy) == "" {
@@ -141,7 +145,7 @@ func (w *workload) warnOfProbeDelay() {
 // warnOfPolicies warns if NetworkPolicies isolate the pods, and none lets weir read the sidecar.
 func (w *workload) warnOfPolicies(sidecar *node) {
 	ports := named(sidecar.get("ports").list(), contract.ObserverName)
-	policies := filter(w.neighbors("NetworkPolicy"), func(p *node) bool {
+	policies := filter(w.neighbors("NetworkPolicy", labelTerms(w.podLabels())...), func(p *node) bool {
 		types := p.get("spec", "policyTypes").strings()
 		return strings.HasPrefix(p.get("apiVersion").String()+"networking.k8s.io/", "networking.k8s.io/") &&
 			selects(p.get("spec", "podSelector"), w.podLabels()) && (len(types) == 0 || slices.Contains(types, "Ingress"))

@@ -401,7 +401,7 @@ func TestEarlierInjections(t *testing.T) {
 	if again != injected {
 		t.Errorf("another run changes it to:\n%s", again)
 	}
-	for _, want := range []string{`"worker" is injected, but nothing would wake it`, `"db" is injected, but it would lose`, "add --busy-while-connected", "an HPA"} {
+	for _, want := range []string{`"worker" is injected, but the input has no Services`, `"db" is injected, but it would lose`, "add --busy-while-connected", "an HPA"} {
 		wantWarning(t, warnings, want)
 	}
 }

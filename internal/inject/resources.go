@@ -145,7 +145,7 @@ func (o Options) withResources(sidecar *node) *node {
 
 // warnOfLimitRanges warns of each LimitRange that rejects pods because of the sidecar, with the flags that satisfy it.
 func (w *workload) warnOfLimitRanges(sidecar *node) {
-	for _, limitRange := range w.neighbors("LimitRange") {
+	for _, limitRange := range w.neighbors("LimitRange", "") {
 		var flags []string
 		for _, r := range resources {
 			if request, limit, fits := w.fit(r, sidecar, limitRange); !fits && limit < r.leastLimit {
@@ -165,7 +165,7 @@ func (w *workload) warnOfLimitRanges(sidecar *node) {
 func (w *workload) fit(r resource, sidecar, limitRange *node) (request, limit int64, fits bool) {
 	request, limit = r.of(sidecar)
 	least, most, ratio := int64(0), int64(math.MaxInt64), 0.0
-	for _, l := range append([]*node{limitRange}, w.neighbors("LimitRange")...) { // the defaults of all apply
+	for _, l := range append([]*node{limitRange}, w.neighbors("LimitRange", "")...) { // the defaults of all apply
 		for _, item := range l.get("spec", "limits").list() {
 			get := func(key string) int64 { return amount(item.get(key, r.name).String()) }
 			kind := item.get("type").String()
@@ -199,9 +199,7 @@ const (
 
 // warnOfBlindHPA warns if the application at its limit makes an HPA add pods without the sidecar, but not with it.
 func (w *workload) warnOfBlindHPA(sidecar *node) {
-	hpas := filter(w.neighbors("HorizontalPodAutoscaler"), func(h *node) bool {
-		return h.get("spec", "scaleTargetRef", "kind").String() == w.kind && h.get("spec", "scaleTargetRef", "name").String() == w.name
-	})
+	hpas := w.neighbors("HorizontalPodAutoscaler", w.kind+"/"+w.name)
 	for _, r := range resources {
 		who, target := "an HPA", usualTarget
 		if len(hpas) > 0 {

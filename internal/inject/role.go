@@ -102,8 +102,9 @@ func servesHTTP(c *node) bool {
 	}) || slices.ContainsFunc(probes, func(probe string) bool { return !c.get(probe, "httpGet").absent() || !c.get(probe, "grpc").absent() })
 }
 
-// whyNeverWoken returns why no connection would start the workload again when it has work, or "".
-func (w *workload) whyNeverWoken() string {
+// wakeProblem says why connections may not start the workload again when it has work, or returns "".
+func (w *workload) wakeProblem() string {
+	const never = "nothing would wake it at zero, because "
 	services, isDatabase := w.services(), len(w.databases()) > 0
 	withAddress := filter(services, func(s *node) bool { return s.get("spec", "clusterIP").String() != "None" })
 	// Exporters have the ports from 9001 on. A server often has its metrics on its main port.
@@ -113,17 +114,17 @@ func (w *workload) whyNeverWoken() string {
 	}
 	switch controller := w.whyController(); {
 	case !isDatabase && controller != "":
-		return controller
-	case len(w.objects["Service"]) == 0: // its Service may be elsewhere, so the ports must tell
+		return "its work would stop at zero, because " + controller
+	case len(w.allServices) == 0: // its Service may be elsewhere, and declaring ports is optional
 		if !isDatabase && !slices.ContainsFunc(w.running(), func(c *node) bool { return slices.ContainsFunc(clientPorts(c), forClients) }) {
-			return "it declares no TCP port, or only ports for metrics and health checks"
+			return "the input has no Services, and it declares no TCP port for clients: add its Service to the input, to show that it has callers"
 		}
 	case len(services) == 0:
-		return "no Service in the input selects its pods"
+		return never + "no Service in the input selects its pods"
 	case len(withAddress) == 0:
-		return "its Services are headless, and weir gets no connections to those"
+		return never + fmt.Sprintf("its Services are headless, such as %.253q, and weir gets no connections to those", nameOf(services[0]))
 	case !slices.ContainsFunc(withAddress, w.isForClients):
-		return "its Services have no TCP port, or only ports for metrics and health checks"
+		return never + fmt.Sprintf("its Services have no TCP port, or only ports for metrics and health checks, such as %.253q", nameOf(withAddress[0]))
 	}
 	return ""
 }
@@ -158,7 +159,7 @@ func (w *workload) whyController() string {
 		}
 	}
 	for _, service := range w.services() {
-		if slices.ContainsFunc(w.apiServices, func(s *node) bool { return s != nil && s.get("name").String() == nameOf(service) && w.inNamespace(s) }) {
+		if len(w.neighbors(calledByAPIServer, nameOf(service))) > 0 {
 			return "it is a webhook or an extension of the API server, which does not wait for a start"
 		}
 	}

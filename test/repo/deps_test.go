@@ -71,6 +71,7 @@ var layers = map[string]struct {
 	"internal/http1":                     {-1, nil},
 	"internal/portname":                  {-1, nil},
 	"internal/volume":                    {-1, nil},
+	"internal/kubeservice":               {-1, nil},
 	"internal/yamlerror":                 {-1, nil},
 	"internal/quantity":                  {-2, nil},
 	"internal/templates":                 {-1, nil},

@@ -57,11 +57,14 @@ func TestInjectThroughKubectl(t *testing.T) {
 	for i, test := range []struct {
 		create, get string
 		injected    bool
+		// repaired: it becomes a workload with one writer, and is injected again.
+		repaired bool
 	}{
-		{"kubectl apply -f -", "deployment shop -o yaml", false},
-		{"kubectl create -f -", "deployment shop -o json", false},
-		{"kubectl create -f -", "deployments -o yaml", true},
-		{"helm install shop CHART", "deployments -o json", true},
+		{"kubectl apply -f -", "deployment shop -o yaml", false, false},
+		{"kubectl create -f -", "deployment shop -o json", false, false},
+		{"kubectl create -f -", "deployments -o yaml", true, false},
+		{"kubectl create -f -", "deployment shop -o yaml", true, true},
+		{"helm install shop CHART", "deployments -o json", true, false},
 	} {
 		t.Run(fmt.Sprint(test), func(t *testing.T) {
 			t.Parallel()
@@ -118,6 +121,16 @@ func TestInjectThroughKubectl(t *testing.T) {
 			live := run("kubectl get "+test.get, "")
 			if again := injectInto(t, live, false); again != live {
 				t.Errorf("a second run changes\n%s\nto\n%s", live, again)
+			}
+
+			if test.repaired {
+				run("kubectl patch deployment shop -p "+withRecreate, "")
+				before.Strategy = settled().Spec.Strategy
+				run("kubectl apply -f -", injectInto(t, run("kubectl get "+test.get, ""), false))
+				if hooks := settled().Spec.Template.Spec.Containers[0].Lifecycle; hooks != nil {
+					t.Errorf("one writer keeps %v", hooks)
+				}
+				live = run("kubectl get "+test.get, "")
 			}
 
 			run("kubectl apply -f -", injectInto(t, live, true))

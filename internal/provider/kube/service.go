@@ -16,6 +16,7 @@ import (
 
 	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/function"
+	"github.com/weir-run/weir/internal/kubeservice"
 	"github.com/weir-run/weir/internal/portname"
 )
 
@@ -44,11 +45,7 @@ type service struct {
 	selector map[string]string
 	families []discoveryv1.AddressType
 	ports    []servicePort
-	// problem is why weir cannot accept connections to the Service, or "".
-	problem string
-	// gap is why some callers fail at zero although weir accepts connections, and what to do, or "".
-	gap      string
-	headless bool
+	verdict  kubeservice.Verdict
 	// external: it has node ports. instanceTargets: it tells AWS's Ingresses to use them.
 	external, instanceTargets bool
 }
@@ -62,18 +59,20 @@ type servicePort struct {
 }
 
 func readService(s *corev1.Service) *service {
-	read := &service{name: nameOf(s), uid: s.UID, selector: s.Spec.Selector, headless: s.Spec.ClusterIP == corev1.ClusterIPNone}
-	read.gap, read.instanceTargets = loadBalancerGap(s), s.Annotations[albTargetKey] == "instance"
-	if s.Spec.PublishNotReadyAddresses {
-		read.gap = fmt.Sprintf("the Service %s has publishNotReadyAddresses, so its callers are sent to pods that start or stop, and are refused; remove that field", s.Name)
+	read := &service{name: nameOf(s), uid: s.UID, selector: s.Spec.Selector, instanceTargets: s.Annotations[albTargetKey] == "instance"}
+	facts := kubeservice.Service{
+		Name: s.Name, Type: string(s.Spec.Type), ClusterIP: s.Spec.ClusterIP, ExternalTrafficPolicy: string(s.Spec.ExternalTrafficPolicy),
+		HasSelector: len(s.Spec.Selector) > 0, PublishNotReadyAddresses: s.Spec.PublishNotReadyAddresses,
+	}
+	if policy := s.Spec.InternalTrafficPolicy; policy != nil {
+		facts.InternalTrafficPolicy = string(*policy)
 	}
 	for _, family := range s.Spec.IPFamilies {
 		read.families = append(read.families, discoveryv1.AddressType(family))
 	}
 	for _, p := range s.Spec.Ports {
-		if p.Protocol != "" && p.Protocol != corev1.ProtocolTCP {
-			read.gap = fmt.Sprintf("the Service %s has the port %d/%s, whose traffic weir cannot count and which starts no pod; "+
-				"if that port is not needed at zero, move it to another Service, and set weir/service to the name of the first", s.Name, p.Port, p.Protocol)
+		port := kubeservice.Port{Number: int(p.Port), Protocol: string(p.Protocol)}
+		if facts.Ports = append(facts.Ports, port); !port.IsTCP() {
 			continue
 		}
 		target := p.TargetPort
@@ -82,22 +81,8 @@ func readService(s *corev1.Service) *service {
 		}
 		read.ports = append(read.ports, servicePort{p.Name, target, !isHTTP(&p), isUndeclared(&p)})
 	}
-	read.external = s.Spec.Type == corev1.ServiceTypeNodePort || s.Spec.Type == corev1.ServiceTypeLoadBalancer
-	internal := s.Spec.InternalTrafficPolicy
-	switch {
-	case s.Spec.Type == corev1.ServiceTypeExternalName:
-		read.problem = "its type is ExternalName"
-	case read.headless:
-		read.problem = "it is headless, so clients connect to the addresses of pods"
-	case len(s.Spec.Selector) == 0:
-		read.problem = "it has no selector"
-	case internal != nil && *internal == corev1.ServiceInternalTrafficPolicyLocal:
-		read.problem = "its internalTrafficPolicy is Local, so only clients on the nodes of weir could reach it"
-	case read.external && s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal:
-		read.problem = "its externalTrafficPolicy is Local, so clients could reach it only through the nodes of weir"
-	case len(read.ports) == 0:
-		read.problem = "it has no TCP port"
-	}
+	read.external, read.verdict = facts.HasNodePorts(), facts.Check()
+	read.verdict.Gap = cmp.Or(read.verdict.Gap, loadBalancerGap(s))
 	return read
 }
 
@@ -271,11 +256,6 @@ type serviceOf struct {
 	gap string
 }
 
-// unusableGap is the gap of a function with a Service that weir cannot use.
-func unusableGap(problem string) string {
-	return problem + "; if its callers need not start the function, set weir/service to none or to the name of another Service"
-}
-
 // chooseServices returns the Services of each function that has the setting.
 func chooseServices(all map[string]*service, workloads []*serviceFunction) map[*serviceFunction]*serviceOf {
 	found := map[*serviceFunction]*serviceOf{}
@@ -287,45 +267,32 @@ func chooseServices(all map[string]*service, workloads []*serviceFunction) map[*
 	if len(found) == 0 {
 		return found
 	}
-	index := newSelections(workloads)
+	index, verdicts := newSelections(workloads), map[*serviceFunction][]kubeservice.Verdict{}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		s := all[name]
 		selected := index.of(s.selector)
+		verdict := s.verdict.Selecting(workloadNames(selected))
 		for _, w := range selected {
 			result := found[w]
 			if result == nil || w.setting != function.AutoService && w.setting != name {
 				continue
 			}
-			problem := s.problem
-			if problem == "" && len(selected) > 1 {
-				problem = "it selects the pods of several workloads: " + workloadNames(selected)
-			}
-			if problem == "" {
-				result.services, result.gap = append(result.services, s), cmp.Or(result.gap, s.gap)
-				continue
-			}
-			problem = fmt.Sprintf("weir cannot accept connections to the Service %s: %s", name, problem)
-			result.problem = cmp.Or(result.problem, problem)
-			// Beside a usable Service, a headless or shared one is for finding pods, not for calling the function.
-			if !s.headless && len(selected) == 1 {
-				result.gap = cmp.Or(result.gap, unusableGap(problem))
+			if verdicts[w] = append(verdicts[w], verdict); verdict.Problem == "" {
+				result.services = append(result.services, s)
 			}
 		}
 	}
 	for w, result := range found {
 		switch {
-		case len(result.services) > 0:
-			result.problem = ""
-		case result.problem != "":
-			result.gap = unusableGap(result.problem)
+		case len(verdicts[w]) > 0:
+			result.problem, result.gap = kubeservice.Combine(verdicts[w])
 		case w.recent && (w.setting == function.AutoService || all[w.setting] == nil):
 		case w.setting == function.AutoService && w.explicit:
 			result.problem = "there is no Service that selects the function's pods"
 		case w.setting != function.AutoService && all[w.setting] == nil:
 			result.problem = fmt.Sprintf("there is no Service %s", w.setting)
-		case w.setting != function.AutoService && all[w.setting].problem != "":
-			result.problem = fmt.Sprintf("weir cannot accept connections to the Service %s: %s", w.setting, all[w.setting].problem)
-			result.gap = unusableGap(result.problem)
+		case w.setting != function.AutoService && all[w.setting].verdict.Problem != "":
+			result.problem, result.gap = all[w.setting].verdict.Problem, all[w.setting].verdict.Gap
 		case w.setting != function.AutoService:
 			result.problem = fmt.Sprintf("the Service %s does not select the function's pods", w.setting)
 		}
@@ -333,17 +300,11 @@ func chooseServices(all map[string]*service, workloads []*serviceFunction) map[*
 	return found
 }
 
-func workloadNames(workloads []*serviceFunction) string {
-	const most = 5
-	var names []string
+func workloadNames(workloads []*serviceFunction) (names []string) {
 	for _, w := range workloads {
 		names = append(names, w.name)
 	}
-	slices.Sort(names)
-	if len(names) > most {
-		names = append(names[:most], "…")
-	}
-	return strings.Join(names, ", ")
+	return names
 }
 
 // targetPort returns the port of the pods that a port of a Service leads to, or 0 if the template has

@@ -214,7 +214,7 @@ func TestServicesOfDirectLoadBalancers(t *testing.T) {
 		{annotations{nlbTargetKey: "instance"}, "eks.amazonaws.com/nlb", ""},
 		{nil, "service.k8s.aws/nlb", ""},
 	} {
-		got := readService(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Annotations: row.annotations}, Spec: corev1.ServiceSpec{LoadBalancerClass: &row.class}}).gap
+		got := loadBalancerGap(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Annotations: row.annotations}, Spec: corev1.ServiceSpec{LoadBalancerClass: &row.class}})
 		if !strings.Contains(got, row.want) || row.want == "" && got != "" {
 			t.Errorf("%v, class %q: %q, want %q", row.annotations, row.class, got, row.want)
 		}

@@ -1,0 +1,105 @@
+// Package kubeservice decides whether weir can receive the connections to a Kubernetes Service while its function
+// is at zero. The provider acts on that, and weir inject predicts it.
+package kubeservice
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Service has the fields that matter, with the names and values of the Kubernetes API.
+type Service struct {
+	Name, Type, ClusterIP                        string
+	InternalTrafficPolicy, ExternalTrafficPolicy string
+	HasSelector, PublishNotReadyAddresses        bool
+	Ports                                        []Port
+}
+
+// Port is a port of a Service.
+type Port struct {
+	Number   int
+	Protocol string
+}
+
+// IsTCP is also true without a protocol.
+func (p Port) IsTCP() bool { return p.Protocol == "" || p.Protocol == "TCP" }
+
+// HasNodePorts reports whether clients outside the cluster can reach the Service.
+func (s Service) HasNodePorts() bool { return s.Type == "NodePort" || s.Type == "LoadBalancer" }
+
+// Verdict says what weir can do with a Service.
+type Verdict struct {
+	// Problem is why weir cannot accept its connections, or "".
+	Problem string
+	// Gap is why some of its callers would fail at zero, and what to do, or "".
+	Gap string
+
+	name string
+	// forDiscovery: it is headless or shared. Beside a usable Service, it is for finding pods, not for calling them.
+	forDiscovery bool
+}
+
+// Check returns the verdict on a Service that selects one workload.
+func (s Service) Check() Verdict {
+	headless := s.ClusterIP == "None"
+	v := Verdict{name: s.Name, forDiscovery: headless}
+	if s.PublishNotReadyAddresses {
+		v.Gap = fmt.Sprintf("the Service %s has publishNotReadyAddresses, so its callers are sent to pods that start or stop, and are refused; remove that field", s.Name)
+	}
+	for _, p := range s.Ports {
+		if !p.IsTCP() {
+			v.Gap = fmt.Sprintf("the Service %s has the port %d/%s, whose traffic weir cannot count and which starts no pod; "+
+				"if that port is not needed at zero, move it to another Service, and set weir/service to the name of the first", s.Name, p.Number, p.Protocol)
+		}
+	}
+	switch {
+	case s.Type == "ExternalName":
+		v.reject("its type is ExternalName")
+	case headless:
+		v.reject("it is headless, so clients connect to the addresses of pods")
+	case !s.HasSelector:
+		v.reject("it has no selector")
+	case s.InternalTrafficPolicy == "Local":
+		v.reject("its internalTrafficPolicy is Local, so only clients on the nodes of weir could reach it")
+	case s.HasNodePorts() && s.ExternalTrafficPolicy == "Local":
+		v.reject("its externalTrafficPolicy is Local, so clients could reach it only through the nodes of weir")
+	case !slices.ContainsFunc(s.Ports, Port.IsTCP):
+		v.reject("it has no TCP port")
+	}
+	return v
+}
+
+func (v *Verdict) reject(reason string) {
+	v.Problem = cmp.Or(v.Problem, fmt.Sprintf("weir cannot accept connections to the Service %s: %s", v.name, reason))
+	v.Gap = v.Problem + "; if its callers need not start the function, set weir/service to none or to the name of another Service"
+}
+
+// Selecting returns the verdict if the Service selects the pods of the workloads with these names.
+func (v Verdict) Selecting(workloads []string) Verdict {
+	const mostNames = 5
+	if len(workloads) > 1 {
+		names := slices.Sorted(slices.Values(workloads))
+		if len(names) > mostNames {
+			names = append(names[:mostNames], "…")
+		}
+		v.forDiscovery = true
+		v.reject("it selects the pods of several workloads: " + strings.Join(names, ", "))
+	}
+	return v
+}
+
+// Combine takes the verdicts on all Services of a function. It returns why none is usable, and why the function
+// must not go to zero. Each may be "".
+func Combine(all []Verdict) (problem, gap string) {
+	if len(all) > 0 && !slices.ContainsFunc(all, func(v Verdict) bool { return v.Problem == "" }) {
+		return all[0].Problem, all[0].Gap
+	}
+	for _, v := range all {
+		if !v.forDiscovery {
+			gap = cmp.Or(gap, v.Gap)
+		}
+	}
+	return "", gap
+}
