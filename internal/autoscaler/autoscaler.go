@@ -42,6 +42,8 @@ type Provider interface {
 	// Scale sets the replicas. It returns function.ErrConflict if the function
 	// has changed since version.
 	Scale(ctx context.Context, ref function.Ref, replicas int, version string) error
+	// Wake begins the idle time of handlers that hibernate anew, if the function has replicas.
+	Wake(ctx context.Context, ref function.Ref, replicas int) error
 	// ProtectPods tells the provider how many requests each busy pod has, by pod
 	// name, so that scaling down deletes idle pods first.
 	ProtectPods(ctx context.Context, ref function.Ref, busy map[string]int) error
@@ -163,12 +165,12 @@ func (a *Autoscaler) tick(ctx context.Context) {
 	if err != nil && ctx.Err() == nil {
 		a.warn("peer", "cannot read the demand of another instance of weir; functions are not scaled down until it responds or is removed", err)
 	}
-	demand := a.demandByFunction()
+	demand, dependents := a.demandByFunction(), a.cfg.Fleet.Dependencies().Dependents
 	existing := make(map[function.Ref]bool, a.cfg.Fleet.Len())
 	for e := range a.cfg.Fleet.All() {
 		ref := e.Function().Ref
 		existing[ref] = true
-		a.startEvaluation(ctx, job{entry: e, gateways: demand[ref.String()], complete: a.complete})
+		a.startEvaluation(ctx, job{entry: e, gateways: demand[ref.String()], need: needOf(dependents[ref], demand), complete: a.complete})
 	}
 	a.removeDeleted(existing)
 }
@@ -176,7 +178,8 @@ func (a *Autoscaler) tick(ctx context.Context) {
 // evaluateNow evaluates one function with the reports of the last tick.
 func (a *Autoscaler) evaluateNow(ctx context.Context, ref function.Ref) {
 	if e := a.cfg.Fleet.Get(ref); e != nil && a.leading && a.checkLeadership() {
-		a.startEvaluation(ctx, job{entry: e, gateways: a.demandByFunction()[ref.String()]})
+		demand, dependents := a.demandByFunction(), a.cfg.Fleet.Dependencies().Dependents
+		a.startEvaluation(ctx, job{entry: e, gateways: demand[ref.String()], need: needOf(dependents[ref], demand)})
 	}
 }
 
@@ -201,6 +204,7 @@ type job struct {
 	entry    *fleet.Entry
 	tracked  *trackedFunction
 	gateways []gatewayDemand
+	need     Need
 	complete bool // all other instances of weir were read for this evaluation
 }
 
@@ -331,10 +335,11 @@ func (a *Autoscaler) evaluate(ctx context.Context, j job) {
 	// The function's Version must be older than the demand: if anything changes
 	// later, the write fails with a conflict.
 	fn, now := j.entry.Function(), time.Now()
-	c := collector{a: a, t: t, fn: fn, pods: j.entry.Pods(), gateways: j.gateways, now: now, peersRead: j.complete}
+	c := collector{a: a, t: t, fn: fn, pods: j.entry.Pods(), gateways: j.gateways, need: j.need, now: now, peersRead: j.complete}
 	if fn.Hibernation.Keeps && t.state.wakeScheduled(now, &fn.Spec) {
 		a.cfg.Wake(j.entry)
 	}
+	a.postponeHibernation(ctx, fn, j.need)
 	c.readObservers(ctx)
 	c.collect(ctx, false)
 	decision, state := Decide(now, &fn.Spec, &c.demand, t.state)

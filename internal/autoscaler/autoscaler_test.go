@@ -146,6 +146,8 @@ func (c *cluster) Event(_ function.Ref, e function.Event) {
 	c.events = append(c.events, e)
 }
 
+func (c *cluster) Wake(context.Context, function.Ref, int) error { return nil }
+
 func (c *cluster) IsLeader() bool  { return c.leading.Load() }
 func (c *cluster) Peers() []string { return nil }
 

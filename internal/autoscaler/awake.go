@@ -86,6 +86,8 @@ func (a *Autoscaler) explainAwake(w awake, d Decision, now time.Time) (string, [
 	switch {
 	case w.problem != "":
 		return w.problem, peers
+	case d.basis.need.keeps():
+		return "It is " + d.basis.need.text() + " (weir/depends-on).", peers
 	case d.Work != "":
 		return w.workSentence(d) + ".", peers
 	case d.Reason == ReasonDirectRequests:

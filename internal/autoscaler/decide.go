@@ -118,6 +118,8 @@ type Demand struct {
 	Work    string
 	// HibernateAfter is the idle time of handlers that hibernate, in place of being scaled to zero, or 0.
 	HibernateAfter time.Duration
+	// Need keeps the function from being scaled to zero.
+	Need Need
 }
 
 // Reason is the reason of a Decision.
@@ -129,7 +131,7 @@ const (
 	ReasonPanic    Reason = "panic"    // the load has risen fast; that of the panic window needs it
 	ReasonBounds   Reason = "bounds"   // replicas were below min or above max
 	ReasonIdle     Reason = "idle"     // scaled to zero, or to the minimum if it hibernates
-	ReasonWake     Reason = "wake"     // requests arrived at zero replicas, and no gateway woke the function
+	ReasonWake     Reason = "wake"     // requests or a dependent need a function at zero, and no gateway woke it
 	ReasonSchedule Reason = "schedule" // a wake-up time of the schedule
 )
 
@@ -428,6 +430,7 @@ func (s *State) fromRunning(now time.Time, spec *function.Spec, d *Demand, out *
 		}
 		return s.followDemand(spec, d, out)
 	}
+	idle = idle && !d.Need.keeps()
 	if idle && !d.DirectRequests {
 		return 0, ReasonIdle
 	}
@@ -503,7 +506,7 @@ func (s *State) followLoad(replicas int, out *Decision) int {
 }
 
 // fromZero returns how many replicas a function without replicas should have. It stays at
-// zero until a request or an async call waits for it, even if its owner scaled it down and
+// zero until a request, an async call or a dependent needs it, even if its owner scaled it down and
 // scale-to-zero is off. Requests that still run in stopping pods do not count.
 func (s *State) fromZero(now time.Time, spec *function.Spec, d *Demand, out *Decision) (int, Reason) {
 	s.inPanicMode, s.down = false, maxWindow{}
@@ -524,6 +527,8 @@ func (s *State) fromZero(now time.Time, spec *function.Spec, d *Demand, out *Dec
 		return replicas, ReasonSchedule
 	case (d.NeverScaled || s.stopped) && !spec.ScaleToZero:
 		return out.Min, ReasonBounds
+	case d.Need.Wakes && now.Sub(d.LastWake).Abs() >= LostWakeTimeout:
+		return replicas, ReasonWake
 	}
 	return 0, ReasonAtZero
 }
@@ -655,6 +660,9 @@ func (d Decision) Why() string {
 		}
 		return fmt.Sprintf("no requests for %s; the limit is %s", seconds(d.Idle), d.IdleAfter)
 	case ReasonWake:
+		if d.basis.need.Wakes {
+			return d.basis.need.text()
+		}
 		return fmt.Sprintf("requests have waited for %s without any replica: %s", LostWakeTimeout, d.numbers())
 	case ReasonSchedule:
 		return "wake-up time of the schedule"

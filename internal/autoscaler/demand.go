@@ -32,6 +32,7 @@ type collector struct {
 	fn        *function.Function
 	pods      []*fleet.Pod
 	gateways  []gatewayDemand
+	need      Need
 	now       time.Time
 	peersRead bool // all other instances of weir were read
 
@@ -48,7 +49,7 @@ type collector struct {
 func (c *collector) collect(ctx context.Context, all bool) {
 	c.demand = Demand{
 		Replicas: c.fn.Replicas, PeersRead: c.peersRead, ExternallyScaled: c.fn.ExternallyScaled, Fixed: c.fn.Fixed, NeverScaled: c.fn.NeverScaled,
-		Created: c.fn.Created, LastEnd: c.t.lastEnd, Backlog: float64(c.a.backlog(c.fn.Ref)), Failing: c.fn.Failure() != "",
+		Created: c.fn.Created, LastEnd: c.t.lastEnd, Backlog: float64(c.a.backlog(c.fn.Ref)), Failing: c.fn.Failure() != "", Need: c.need,
 	}
 	c.inFlight, c.rejected = make(map[string]int, len(c.pods)), 0
 	watchdogs, others := c.classify()

@@ -23,11 +23,12 @@ type basis struct {
 	idleSinceSchedule bool
 	// hibernates: the Demand has HibernateAfter.
 	hibernates bool
+	need       Need
 }
 
 func basisOf(spec *function.Spec, d *Demand) basis {
 	b := basis{
-		loadKnown: d.LoadKnown, keptRunning: d.DirectRequests, hibernates: d.HibernateAfter > 0,
+		loadKnown: d.LoadKnown, keptRunning: d.DirectRequests, hibernates: d.HibernateAfter > 0, need: d.Need,
 		running:  validAmount(d.Running) + validAmount(d.ObservedRunning),
 		waiting:  validAmount(d.Queued) + validAmount(d.Waiting) + validAmount(d.Backlog),
 		rejected: spec.Type != function.Queue && min(validAmount(d.Rejected), validAmount(d.Running)) > 0,

@@ -34,6 +34,9 @@ func (d Decision) summary(s situation) string {
 		}
 		return "no requests: scaled to zero until the next one"
 	case ReasonWake:
+		if d.basis.need.Wakes {
+			return d.basis.need.text() + ": starting " + replicas(d.Replicas)
+		}
 		return "requests are waiting: starting " + replicas(d.Replicas)
 	case ReasonSchedule:
 		return "wake-up time of the schedule: " + replicas(d.Replicas)
@@ -75,7 +78,7 @@ func (d Decision) runningSummary(s situation) string {
 		result = fmt.Sprintf("%s %s enough, but %d stay %s", replicas(enough), plural(enough, "is", "are"), d.Replicas, d.hold())
 	case needed > 0:
 		result = fmt.Sprintf("%s %s enough, but the minimum is %d", replicas(needed), plural(needed, "is", "are"), d.Min)
-	case d.Min > 1 || d.countdown() == "" && d.Work == "":
+	case d.Min > 1 || d.countdown() == "" && d.Work == "" && (d.IdleAfter == 0 || !d.basis.need.keeps()):
 		result += ", the minimum"
 	}
 	return cause + ": " + result + d.countdown()
@@ -151,6 +154,8 @@ func (d Decision) idleCause(s situation) string {
 	switch {
 	case s.open > 0:
 		return strconv.Itoa(s.open) + plural(s.open, " request or connection open", " requests or connections open")
+	case d.IdleAfter > 0 && d.basis.need.keeps():
+		return d.basis.need.text()
 	case d.IdleAfter > 0 && d.basis.idleSinceSchedule:
 		return "no requests since the scheduled wake-up " + duration(d.Idle) + " ago"
 	case d.IdleAfter > 0 && s.neededBy != "" && d.countdown() == "":
@@ -170,7 +175,7 @@ func (d Decision) idleCause(s situation) string {
 // countdown says when an idle function is scaled to zero. It is empty between two requests of a busy one.
 func (d Decision) countdown() string {
 	idle := seconds(d.Idle)
-	if idle < 2*Tick || idle >= d.IdleAfter || d.Started == 0 || d.basis.keptRunning {
+	if idle < 2*Tick || idle >= d.IdleAfter || d.Started == 0 || d.basis.keptRunning || d.basis.need.keeps() {
 		return ""
 	}
 	if d.basis.hibernates {

@@ -10,8 +10,8 @@ import (
 	"github.com/weir-run/weir/internal/function"
 )
 
-// keepAwakeInterval is how often the requests to a function keep its
-// dependencies awake.
+// keepAwakeInterval is how often the requests to a function wake its dependencies, and begin their idle
+// time anew. autoscaler.Need keeps them running for as long as the function is awake.
 const keepAwakeInterval = time.Second
 
 // dependencyState is the state of a function's dependencies. The dispatcher's
@@ -33,6 +33,9 @@ func (s *dependencyState) reset() { *s = dependencyState{keptAwake: s.keptAwake}
 
 // ready reports whether all dependencies of the function have started.
 func (s *dependencyState) ready(d *Dispatcher, e *fleet.Entry) bool {
+	if fn := e.Function(); fn.Replicas > 0 && fn.Hibernation.Replicas == fn.Replicas {
+		s.allStarted = false // they may have stopped since it began to hibernate
+	}
 	if s.allStarted {
 		return true
 	}
@@ -111,7 +114,7 @@ func (r *Registry) wakeDependency(e *fleet.Entry, dependent *Dispatcher, now tim
 }
 
 // ignoresDependency reports whether a dependency is neither woken nor waited for;
-// see ignoredDependencies.
+// see fleet.Dependencies.
 func (r *Registry) ignoresDependency(from, to function.Ref) bool {
 	ignored := r.ignored.Load()
 	if ignored == nil || len(*ignored) == 0 {
@@ -128,7 +131,7 @@ func (r *Registry) updateIgnoredDependencies() {
 	if p := r.ignored.Load(); p != nil {
 		before = *p
 	}
-	ignored := ignoredDependencies(r.cfg.Fleet)
+	ignored := r.cfg.Fleet.Dependencies().Ignored
 	for _, s := range sortedSettings(ignored, func(e function.Edge) bool { return before[e] != ignored[e] }) {
 		r.cfg.Log.Warn("dependency ignored", slog.String("object", s.Object),
 			slog.String("key", s.Key), slog.String("value", s.Value), slog.String("expected", s.Expected))
@@ -143,28 +146,7 @@ func (r *Registry) updateIgnoredDependencies() {
 
 // IgnoredDependencies returns the dependencies of a function that are neither woken nor waited for.
 func (r *Registry) IgnoredDependencies(ref function.Ref) []function.InvalidSetting {
-	return sortedSettings(ignoredDependencies(r.cfg.Fleet), func(e function.Edge) bool { return e.From == ref })
-}
-
-// ignoredDependencies returns the dependencies that close a cycle, or whose
-// function does not exist. It is nil until the fleet is synced.
-func ignoredDependencies(f *fleet.Fleet) map[function.Edge]function.InvalidSetting {
-	if !f.IsSynced() {
-		return nil
-	}
-	found := false
-	for e := range f.All() {
-		found = found || len(e.Function().Spec.DependsOn) > 0
-	}
-	if !found {
-		return nil
-	}
-	specs := make(map[function.Ref]*function.Spec, f.Len())
-	for e := range f.All() {
-		fn := e.Function()
-		specs[fn.Ref] = &fn.Spec
-	}
-	return function.CheckDependencies(specs)
+	return sortedSettings(r.cfg.Fleet.Dependencies().Ignored, func(e function.Edge) bool { return e.From == ref })
 }
 
 // sortedSettings returns the settings of the edges that include accepts, sorted

@@ -127,6 +127,24 @@ func TestStopped(t *testing.T) {
 	})
 }
 
+func TestHibernatingFunctionWaitsForItsDependency(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reg, f, p := newRegistry(t, nil)
+		c := newFakeCluster(f, p, time.Second)
+		db, a := putDependent(f, "db"), putDependent(f, "a", "db")
+		mustSendAtOnce(t, reg, a, 1, 0)
+		time.Sleep(time.Minute)
+		hibernating := *a.Function()
+		hibernating.Hibernation.Replicas = 1
+		f.Put(&hibernating)
+		c.scaleToZero(db.Function().Ref)
+		if mustSendAtOnce(t, reg, a, 1, 0); db.StartedPods() == 0 {
+			t.Error("the request did not wait for the dependency")
+		}
+		time.Sleep(time.Minute)
+	})
+}
+
 func TestDependencyDoesNotStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
@@ -153,7 +171,7 @@ func TestDependenciesBeforeSynced(t *testing.T) {
 		fn := fleettest.NewFunction("a", 1, 1)
 		fn.Spec.DependsOn = []function.Ref{fleettest.RefOf("db")}
 		e := fleettest.Put(f, fn, fleettest.WatchdogStatus(1, 0))
-		if got := ignoredDependencies(f); got != nil {
+		if got := f.Dependencies().Ignored; got != nil {
 			t.Errorf("ignored %v", got)
 		}
 		start := time.Now()
@@ -164,7 +182,7 @@ func TestDependenciesBeforeSynced(t *testing.T) {
 		}
 		f.Delete(fleettest.RefOf("db"))
 		f.MarkSynced()
-		if got := ignoredDependencies(f); len(got) != 1 {
+		if got := f.Dependencies().Ignored; len(got) != 1 {
 			t.Errorf("after the fleet is synced: ignored %v", got)
 		}
 	})

@@ -35,6 +35,10 @@ type Fleet struct {
 	synced  chan struct{}
 	once    sync.Once
 	changed broadcast
+
+	dependenciesMu    sync.Mutex // is locked before mu
+	dependencies      Dependencies
+	dependenciesStale atomic.Bool
 }
 
 // New returns an empty Fleet.
@@ -60,6 +64,9 @@ func (f *Fleet) Put(fn *function.Function) {
 		e = &Entry{fleet: f}
 		f.entries[fn.Ref] = e
 	}
+	if !sameDependencies(e.Function(), fn) {
+		f.dependenciesStale.Store(true)
+	}
 	e.put(fn)
 	f.mu.Unlock()
 	e.broadcast()
@@ -71,6 +78,7 @@ func (f *Fleet) Delete(ref function.Ref) {
 	e := f.entries[ref]
 	delete(f.entries, ref)
 	if e != nil {
+		f.dependenciesStale.Store(true)
 		e.deleted.Store(true)
 		e.removePods()
 	}

@@ -44,6 +44,32 @@ func TestDependsOn(t *testing.T) {
 	dependency.expectOneWake(t, mark)
 }
 
+// Traffic through a function's own Service bypasses weir, and still keeps its dependency running.
+func TestServiceTrafficKeepsDependency(t *testing.T) {
+	r := serviceRelease(t)
+	shop := behindService("shop")
+	shop.Annotations["weir/depends-on"], shop.Annotations["weir/zero-after"] = "store", "10s"
+	dependency, f := r.deploy(t, scaleToZero("store", map[string]string{"weir/zero-after": "2s"})), r.deploy(t, shop)
+	f.waitUntilZero(t)
+	dependency.waitUntilZero(t)
+	f.waitForSlice(t)
+	mark, weir := r.c.auditPosition(t), r.instances(t, 2)[0]
+	client := socketClient{all: &serviceClients{address: strings.TrimPrefix(r.service(t, f.name), "http://"), served: map[string][]int{}}}
+	eventually(t, "store runs for shop long after its idle time", func() error {
+		if err := client.call("order"); err != nil {
+			t.Fatal(err)
+		}
+		s, err := weir.scaling(dependency.name)
+		if err == nil && (s.IdleSeconds < 15 || !strings.Contains(s.KeptAwake, "needed by shop.")) {
+			err = fmt.Errorf("%+v", s)
+		}
+		return err
+	})
+	f.waitUntilZero(t)
+	dependency.waitUntilZero(t)
+	dependency.expectOneWake(t, mark)
+}
+
 func getHeader(t *testing.T, url, name string) string {
 	t.Helper()
 	resp, text := do(t, http.MethodGet, url, nil)

@@ -160,12 +160,8 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	p.mu.Lock()
 	p.running = false
 	close(p.done)
-	for _, w := range p.functions {
-		for len(w.active) > 0 {
-			w.stop(w.active[0])
-		}
-	}
 	p.mu.Unlock()
+	p.stopInOrder()
 	p.replicas.Wait()
 	return nil
 }
