@@ -10,7 +10,6 @@ nothing would start the functions at zero. This Job runs once weir has lost the 
 {{- $name := printf "%s-uninstall" (include "weir.name" .) }}
 {{- $role := printf "%s-uninstall" (include "weir.functions" .) }}
 {{- $kind := ternary "ClusterRole" "Role" (eq (include "weir.wide" .) "true") }}
-{{- $all := has "*" .Values.namespaces }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -42,16 +41,15 @@ rules:
     resources: [deployments/scale, statefulsets/scale]
     verbs: [update]
   {{- end }}
-{{- range ($all | ternary (list "") (default (list .Release.Namespace) .Values.namespaces)) }}
+{{- /*
+Not a RoleBinding in each namespace: Helm gives up if it cannot create one, as in a namespace that was deleted.
+*/}}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
-kind: {{ if $all }}ClusterRoleBinding{{ else }}RoleBinding{{ end }}
+kind: {{ $kind }}Binding
 metadata:
   name: {{ $role }}
-  {{- with . }}
-  namespace: {{ . }}
-  {{- end }}
-  {{- include "weir.uninstall" $ }}
+  {{- include "weir.uninstall" . }}
     helm.sh/hook-weight: "-1"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -60,8 +58,7 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: {{ $name }}
-    namespace: {{ $.Release.Namespace }}
-{{- end }}
+    namespace: {{ .Release.Namespace }}
 ---
 apiVersion: batch/v1
 kind: Job

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	coordinationclient "k8s.io/client-go/kubernetes/typed/coordination/v1"
@@ -49,6 +50,8 @@ type claims struct {
 	// onChange is called after each change, without the lock. sendEvent is that of the view.
 	onChange  func()
 	sendEvent func(objectRef, function.Event) bool
+	// onFailure is called if a repeated attempt to write the claim of a scope fails.
+	onFailure func(scope string, err error)
 	listed    chan struct{} // has an element after a complete list
 
 	mu  sync.Mutex
@@ -230,7 +233,7 @@ func (c *claims) retain(scope string, names map[objectName]bool) {
 	c.onChange()
 }
 
-// deny is called if weir lacks a permission for the claims of a scope.
+// deny is called if weir lacks a permission for the claims of a scope, or if its namespace is deleted.
 func (c *claims) deny(scope string) {
 	c.mu.Lock()
 	c.denied[scope] = true
@@ -243,9 +246,11 @@ func (c *claims) run(ctx context.Context, client coordinationclient.LeasesGetter
 	ticker := time.NewTicker(claimInterval)
 	defer ticker.Stop()
 	for passed := false; ; {
+		var all sync.WaitGroup
 		for _, scope := range c.scopes {
-			c.renew(ctx, client, scope, passed)
+			all.Go(func() { c.renew(ctx, client, scope, passed) })
 		}
+		all.Wait()
 		c.report()
 		select {
 		case <-ctx.Done():
@@ -264,7 +269,7 @@ func (c *claims) run(ctx context.Context, client coordinationclient.LeasesGetter
 func (c *claims) renew(ctx context.Context, client coordinationclient.LeasesGetter, scope string, passed bool) {
 	c.mu.Lock()
 	name := c.own(scope)
-	own, complete, claimed := c.all[name], c.complete[scope], c.claimed[scope]
+	own, complete, claimed, denied := c.all[name], c.complete[scope], c.claimed[scope], c.denied[scope]
 	c.mu.Unlock()
 	if !complete {
 		return
@@ -273,7 +278,10 @@ func (c *claims) renew(ctx context.Context, client coordinationclient.LeasesGett
 		ctx, cancel := context.WithTimeout(ctx, leaseTimeout)
 		defer cancel()
 		// Update also creates the Lease: see namedLeases.
-		_, err := client.Leases(name.namespace).Update(ctx, c.renewal(scope, own), metav1.UpdateOptions{})
+		written, err := client.Leases(name.namespace).Update(ctx, c.renewal(scope, own), metav1.UpdateOptions{})
+		if err == nil && denied { // its watch may not be back yet
+			c.put(written)
+		}
 		verb := "update"
 		if own == nil || own.lease.ResourceVersion == "" {
 			verb = "create"
@@ -281,10 +289,14 @@ func (c *claims) renew(ctx context.Context, client coordinationclient.LeasesGett
 		if apierrors.IsConflict(err) || apierrors.IsInvalid(err) {
 			err = nil // another instance of this installation has renewed or created it
 		}
-		if c.errors.observe(apiCall{verb, leaseResource, name.namespace}, err) {
+		deleted := apierrors.IsNotFound(err) || apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause) // the namespace
+		if c.errors.observe(apiCall{verb, leaseResource, name.namespace}, err) || deleted {
 			c.deny(scope)
 		}
 		if err != nil && !apierrors.IsForbidden(err) {
+			if passed {
+				c.onFailure(scope, err)
+			}
 			return
 		}
 	}
@@ -372,5 +384,10 @@ func (p *Provider) watchClaims(a *api, ns string) *resourceWatch {
 		remove:   p.claims.remove,
 		retain:   func(names map[objectName]bool) { p.claims.retain(ns, names) },
 		onDenied: func() { p.claims.deny(ns) },
+		onStale: func(stale bool) {
+			if stale && p.view.wasRead(ns) {
+				p.claims.deny(ns)
+			}
+		},
 	})
 }

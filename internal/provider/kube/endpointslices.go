@@ -3,7 +3,7 @@ package kube
 import (
 	"cmp"
 	"context"
-	"fmt"
+	"errors"
 	"log/slog"
 	"maps"
 	"math/rand/v2"
@@ -178,35 +178,19 @@ func (s *services) retainSlices(scope string, names map[objectName]bool) {
 // run publishes the ports of the functions, and writes the EndpointSlices while this instance is the
 // leader.
 func (s *services) run(ctx context.Context, client discoveryclient.EndpointSlicesGetter) {
-	var pause backoff
-	// After a failure, writes wait until retryAt. A switch of weir/ready-at-zero does not wait for other slices.
-	var retryAt time.Time
-	failed := map[objectName]bool{}
+	retries := sliceRetries{}
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-s.changed:
 		}
-		writes, paused := s.update(), time.Now().Before(retryAt)
-		if paused {
-			writes = slices.DeleteFunc(writes, func(w sliceWrite) bool { return !w.prompt || failed[w.slice.name] })
-		} else {
-			clear(failed)
-		}
+		writes := slices.DeleteFunc(s.update(), retries.delays)
 		if len(writes) > sliceBatch {
 			writes = writes[:sliceBatch]
 			s.signal()
 		}
-		switch ok := s.write(ctx, client, writes, failed); {
-		case paused:
-		case ok:
-			pause = backoff{}
-		default:
-			d := pause.next()
-			retryAt = time.Now().Add(d)
-			time.AfterFunc(d, s.signal)
-		}
+		retries.note(writes, s.write(ctx, client, writes), s.signal)
 		if wait.For(ctx, serviceInterval) != nil {
 			return
 		}
@@ -408,24 +392,19 @@ func (s *services) assign(key portKey, used map[int]portKey) int {
 	return 0
 }
 
-// write writes EndpointSlices, and returns false if one of them has to be written again. It adds those to
-// failed, except after a conflict.
-func (s *services) write(ctx context.Context, client discoveryclient.EndpointSlicesGetter, writes []sliceWrite, failed map[objectName]bool) (ok bool) {
-	var mu sync.Mutex
+// write writes EndpointSlices, and returns the error of each write.
+func (s *services) write(ctx context.Context, client discoveryclient.EndpointSlicesGetter, writes []sliceWrite) []error {
+	errs := make([]error, len(writes))
 	var all errgroup.Group
 	all.SetLimit(sliceWriters)
-	for _, w := range writes {
+	for i, w := range writes {
 		all.Go(func() error {
-			err := s.writeOne(ctx, client, w)
-			if err != nil && !apierrors.IsConflict(err) {
-				mu.Lock()
-				defer mu.Unlock()
-				failed[w.slice.name] = true
-			}
-			return err
+			errs[i] = s.writeOne(ctx, client, w)
+			return nil
 		})
 	}
-	return all.Wait() == nil
+	_ = all.Wait()
+	return errs
 }
 
 func (s *services) writeOne(ctx context.Context, client discoveryclient.EndpointSlicesGetter, w sliceWrite) error {
@@ -515,18 +494,20 @@ func (p *Provider) DeleteSlices(ctx context.Context) error {
 		return err
 	}
 	defer a.close()
-	for _, ns := range p.scopes {
+	var errs []error
+	err = p.inEachScope(func(ns string) error {
 		selector := metav1.ListOptions{LabelSelector: discoveryv1.LabelManagedBy + "=" + managedByWeir}
 		list, err := a.slices.EndpointSlices(ns).List(ctx, selector)
 		if err != nil {
-			return fmt.Errorf("%w", apiCall{"list", sliceResource, ns}.wrap(err))
+			return apiCall{"list", sliceResource, ns}.wrap(err)
 		}
 		for _, slice := range list.Items {
 			err := a.slices.EndpointSlices(slice.Namespace).Delete(ctx, slice.Name, metav1.DeleteOptions{})
 			if err != nil && !apierrors.IsNotFound(err) {
-				return apiCall{"delete", sliceResource, slice.Namespace}.wrap(err)
+				errs = append(errs, apiCall{"delete", sliceResource, slice.Namespace}.wrap(err))
 			}
 		}
-	}
-	return nil
+		return nil
+	})
+	return errors.Join(append(errs, err)...)
 }

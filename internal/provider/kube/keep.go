@@ -32,7 +32,7 @@ func (v *view) keepReason(w *workload) string {
 	if w.lacksService() && !w.called {
 		return noServiceText
 	}
-	return w.rolloutGap()
+	return cmp.Or(v.staleGap(w), w.rolloutGap(), w.startBlocker())
 }
 
 // hasService reports whether callers of a Service can start the function. A Service that only has ports for

@@ -90,8 +90,8 @@ type Provider struct {
 	api      atomic.Pointer[api] // nil until connected
 	// logStreams has an element for each pod whose logs are being read.
 	logStreams chan struct{}
-	// recordsMu is held while records are edited.
-	recordsMu sync.Mutex
+	// recordsMu is held while the records of a scope are edited.
+	recordsMu map[string]*sync.Mutex
 	requests  func(function.Ref) uint64 // see CountRequestsWith
 }
 
@@ -124,8 +124,10 @@ func New(cfg Config) (*Provider, error) {
 	p.election.onElected = p.view.sendPendingNotices
 	p.claims = newClaims(cfg, scopes, p.errors)
 	p.claims.onChange, p.claims.sendEvent = func() { p.view.refresh(p.claims.isDecided) }, p.sendLeaderEvent
-	p.view.serves = p.claims.serves
-	for _, s := range p.view.scopes {
+	p.view.serves, p.claims.onFailure = p.claims.serves, p.view.skip
+	p.recordsMu = map[string]*sync.Mutex{}
+	for name, s := range p.view.scopes {
+		p.recordsMu[name] = &sync.Mutex{}
 		s.missing[allClaims], s.missing[replicaSets], s.missing[allTargets] = true, true, true
 	}
 	if cfg.Services != NoServices && cfg.Services != "" {
@@ -206,11 +208,11 @@ func (p *Provider) Alone() (known, alone bool) {
 // returns why weir serves none.
 func (p *Provider) Conflict(namespace string) string {
 	if namespace != "" {
-		return p.claims.conflict(namespace)
+		return cmp.Or(p.claims.conflict(namespace), p.view.skipReason(namespace))
 	}
 	text := ""
 	for _, scope := range p.scopes {
-		if text = p.claims.conflict(scope); text == "" {
+		if text = cmp.Or(p.claims.conflict(scope), p.view.skipReason(scope)); text == "" {
 			return ""
 		}
 	}

@@ -40,7 +40,8 @@ func loadBalancerGap(s *corev1.Service) string {
 	class := *cmp.Or(s.Spec.LoadBalancerClass, new(""))
 	withoutNodePorts := s.Spec.AllocateLoadBalancerNodePorts != nil && !*s.Spec.AllocateLoadBalancerNodePorts
 	switch target := s.Annotations[nlbTargetKey]; {
-	case neg.Ingress, len(neg.Ports) > 0, s.Annotations[negKey+"-status"] != "":
+	// GKE sets ingress on ordinary Services too, and also writes the status for groups of nodes.
+	case neg.Ingress && s.Annotations[negKey+"-status"] != "", len(neg.Ports) > 0:
 		return has("a network endpoint group of GKE ("+negKey+")", negAdvice)
 	case target == "ip", s.Annotations[nlbTypeKey] == "nlb-ip", s.Annotations[albTargetKey] == "ip",
 		target == "" && (class == "eks.amazonaws.com/nlb" || class == "service.k8s.aws/nlb" && withoutNodePorts):
@@ -130,6 +131,6 @@ func (p *Provider) watchIngresses(a *api, ns string) *resourceWatch {
 		})
 	}
 	return newWatch(p, ns, a.networking.Ingresses(ns), watched[networkingv1.Ingress]{
-		resource: "ingresses.networking.k8s.io", read: read, remove: remove, retain: retain,
+		resource: "ingresses.networking.k8s.io", read: read, remove: remove, retain: retain, onDenied: func() { retain(nil) },
 	})
 }

@@ -39,8 +39,8 @@ func (t *target) id() string { return string(t.uid[max(0, len(t.uid)-12):]) }
 // editRecords changes the records of a scope, and returns them. edit may be called several times. Without the
 // permission for claims, nothing is stored.
 func (p *Provider) editRecords(ctx context.Context, a *api, scope string, edit func(records)) (records, error) {
-	p.recordsMu.Lock()
-	defer p.recordsMu.Unlock()
+	p.recordsMu[scope].Lock()
+	defer p.recordsMu[scope].Unlock()
 	for start := time.Now(); ; {
 		lease, all := p.claims.nextRenewal(scope), records{}
 		stored := lease != nil && json.Unmarshal([]byte(lease.Annotations[recordsKey]), &all) == nil && all != nil
@@ -93,7 +93,11 @@ func (v *view) firstRecords(scope string) records {
 
 // recordZero stores the replicas of a function that is about to be scaled to zero.
 func (p *Provider) recordZero(ctx context.Context, a *api, t target) error {
-	_, err := p.editRecords(ctx, a, p.claims.scopeOf(t.ref.Namespace), func(all records) {
+	scope := p.claims.scopeOf(t.ref.Namespace)
+	if p.claims.nextRenewal(scope) == nil { // the permission may have just returned
+		p.claims.renew(ctx, a.leases, scope, false)
+	}
+	_, err := p.editRecords(ctx, a, scope, func(all records) {
 		all[t.id()] = record{t.replicas, t.generation, all[t.id()].Called}
 	})
 	if err != nil {

@@ -44,11 +44,11 @@ func (p *Provider) StartFunctions(ctx context.Context) error {
 			start(w)
 		}
 	}
-	for _, ns := range p.scopes {
+	err = p.inEachScope(func(ns string) (unread error) {
 		for o := (metav1.ListOptions{Limit: uninstallPage}); ; {
 			list, err := a.apps.Deployments(ns).List(ctx, o)
 			if err != nil {
-				errs = append(errs, apiCall{"list", "deployments.apps", ns}.wrap(err))
+				unread = apiCall{"list", "deployments.apps", ns}.wrap(err)
 				break
 			}
 			for i := range list.Items {
@@ -61,7 +61,7 @@ func (p *Provider) StartFunctions(ctx context.Context) error {
 		for o := (metav1.ListOptions{Limit: uninstallPage}); ; {
 			list, err := a.apps.StatefulSets(ns).List(ctx, o)
 			if err != nil {
-				errs = append(errs, apiCall{"list", "statefulsets.apps", ns}.wrap(err))
+				unread = errors.Join(unread, apiCall{"list", "statefulsets.apps", ns}.wrap(err))
 				break
 			}
 			for i := range list.Items {
@@ -71,17 +71,41 @@ func (p *Provider) StartFunctions(ctx context.Context) error {
 				break
 			}
 		}
-	}
+		return unread
+	})
+	errs = append(errs, err)
 	for len(waiting) > 0 {
 		w := waiting[0]
 		waiting = waiting[1:]
 		_ = wait.For(ctx, uninstallPause) // start reports that ctx is done
 		if t, err := p.read(ctx, w.target); err == nil {
 			w.target = t
+		} else if errors.Is(err, function.ErrNotFound) {
+			continue
 		}
 		start(w)
 	}
 	return errors.Join(errs...)
+}
+
+// inEachScope calls list for every scope, and returns the errors. A denial is only logged, unless all scopes are
+// denied: weir's permissions in a namespace are deleted with it.
+func (p *Provider) inEachScope(list func(namespace string) error) error {
+	var denied, others []error
+	for _, ns := range p.scopes {
+		if err := list(ns); errors.Is(err, function.ErrForbidden) {
+			denied = append(denied, err)
+		} else {
+			others = append(others, err)
+		}
+	}
+	if len(denied) == len(p.scopes) {
+		return errors.Join(denied...)
+	}
+	for _, err := range denied {
+		p.cfg.Log.Warn("namespace left as it is, because it was deleted or weir may not read it", "error", err)
+	}
+	return errors.Join(others...)
 }
 
 const (

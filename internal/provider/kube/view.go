@@ -37,7 +37,13 @@ type view struct {
 // scope is one watched namespace, or all of them. Its functions are published
 // once every resource was listed: without its pods a function would look scaled
 // to zero.
-type scope struct{ missing map[string]bool }
+type scope struct {
+	missing map[string]bool
+	// skipped: it could not be listed yet, and weir serves the others meanwhile.
+	skipped bool
+	// stale has the kinds of objects whose watch is denied.
+	stale map[string]bool
+}
 
 // namespaceView is the content of one namespace.
 type namespaceView struct {
@@ -84,7 +90,7 @@ const (
 func newView(log *slog.Logger, scopes []string, sendEvent func(objectRef, function.Event) bool) *view {
 	v := &view{log: log, sendEvent: sendEvent, scopes: map[string]*scope{}, namespaces: map[string]*namespaceView{}}
 	for _, ns := range scopes {
-		v.scopes[ns] = &scope{missing: map[string]bool{deployments: true, statefulSets: true, allPods: true, allHPAs: true}}
+		v.scopes[ns] = &scope{missing: map[string]bool{deployments: true, statefulSets: true, allPods: true, allHPAs: true}, stale: map[string]bool{}}
 	}
 	return v
 }
@@ -203,12 +209,11 @@ func (v *view) markListed(scope, resource string) {
 	for _, ns := range v.namespacesOf(scope) {
 		v.refreshNamespace(ns)
 	}
-	for _, other := range v.scopes {
-		if len(other.missing) > 0 {
-			return
-		}
+	if s.skipped {
+		s.skipped = false
+		v.log.Info("namespace can be read now", "namespace", scope)
 	}
-	v.fleet.MarkSynced()
+	v.checkSynced()
 }
 
 // putWorkload stores the new state of a Deployment or StatefulSet.

@@ -3,6 +3,7 @@ package kube
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
@@ -37,9 +38,11 @@ type watched[T any] struct {
 	// retain is called after a complete list was applied, with the names of all
 	// objects. Others have been deleted.
 	retain func(map[objectName]bool)
-	// onDenied is called if weir may not read the resource. It is nil for a
-	// resource that weir needs.
+	// onDenied is called if weir may read the namespace, but has never been allowed to list the resource. It is nil
+	// for a resource that weir needs.
 	onDenied func()
+	// onStale, if not nil, is told whether the objects stay in their last known state because a request is denied.
+	onStale func(bool)
 }
 
 func (s watched[T]) Add(o any) error    { s.read(o.(*T)).apply(); return nil }
@@ -69,6 +72,9 @@ type resourceWatch struct {
 	listPage            cache.ListWithContextFunc
 	watchFrom           cache.WatchFuncWithContext
 	onDenied            func()
+	onStale             func(bool)
+	view                *view
+	listed              atomic.Bool // a list has succeeded
 }
 
 type objectList interface {
@@ -85,7 +91,7 @@ type listWatcher[L any] interface {
 // newWatch returns the watch for a client of the scope ns. The items of L have the type T.
 func newWatch[T any, L objectList](p *Provider, ns string, client listWatcher[L], s watched[T]) *resourceWatch {
 	return &resourceWatch{
-		resource: s.resource, namespace: ns, errors: p.errors, example: new(T), store: s, onDenied: s.onDenied,
+		resource: s.resource, namespace: ns, errors: p.errors, example: new(T), store: s, onDenied: s.onDenied, onStale: s.onStale, view: p.view,
 		listPage: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
 			o.LabelSelector, o.FieldSelector = s.labels, s.fields
 			page, err := client.List(ctx, o)
@@ -150,16 +156,29 @@ func (w *resourceWatch) WatchWithContext(ctx context.Context, o metav1.ListOptio
 
 func retry[T any](ctx context.Context, w *resourceWatch, verb string, request func() (T, error)) (T, error) {
 	var pause backoff
+	var failedAt time.Time
 	for {
 		result, err := request()
 		if err != nil && ctx.Err() != nil {
 			return result, ctx.Err()
 		}
-		if w.errors.observe(apiCall{verb, w.resource, w.namespace}, err) && w.onDenied != nil {
-			w.onDenied()
+		denied := w.errors.observe(apiCall{verb, w.resource, w.namespace}, err)
+		if w.onStale != nil && (denied || err == nil) {
+			w.onStale(denied)
 		}
-		if err == nil || tooOld(err) {
+		switch {
+		case err == nil || tooOld(err):
+			w.listed.Store(true)
 			return result, err
+		case w.listed.Load(): // the last known state stays
+		case denied && w.onDenied != nil:
+			if w.view.wasRead(w.namespace) {
+				w.onDenied()
+			}
+		case failedAt.IsZero():
+			failedAt = time.Now()
+		case time.Since(failedAt) > denialDelay:
+			w.view.skip(w.namespace, err)
 		}
 		if !pause.wait(ctx) {
 			return result, ctx.Err()
@@ -200,8 +219,9 @@ func watchedWorkloads[T any](v *view, ns, resource, kind string, parse func(*T) 
 			parsed := parse(o)
 			return &change{objectName{parsed.ref.namespace, parsed.ref.name}, func() { v.putWorkload(parsed) }}
 		},
-		remove: func(name objectName) { v.deleteWorkload(kind, name) },
-		retain: func(names map[objectName]bool) { v.retainWorkloads(ns, kind, names) },
+		remove:  func(name objectName) { v.deleteWorkload(kind, name) },
+		retain:  func(names map[objectName]bool) { v.retainWorkloads(ns, kind, names) },
+		onStale: func(stale bool) { v.setStale(ns, kind, stale) },
 	}
 }
 
@@ -224,6 +244,7 @@ func (p *Provider) watchPods(a *api, ns string) *resourceWatch {
 			p.scrapers.retain(ns, names)
 			p.view.retainPods(ns, names)
 		},
+		onStale: func(stale bool) { p.view.setStale(ns, allPods, stale) },
 	})
 }
 

@@ -203,9 +203,10 @@ func TestServicesOfDirectLoadBalancers(t *testing.T) {
 		class       string
 		want        string
 	}{
-		{annotations{negKey: `{"ingress": true}`}, "", "GKE"},
+		{annotations{negKey: `{"ingress": true}`}, "", ""},
+		{annotations{negKey: `{"ingress": true}`, negKey + "-status": `{"zones":["a"]}`}, "", "GKE"},
 		{annotations{negKey: `{"exposed_ports": {"80":{}}}`}, "", "GKE"},
-		{annotations{negKey + "-status": `{"zones":["a"]}`}, "", "GKE"},
+		{annotations{negKey + "-status": `{"zones":["a"]}`}, "", ""},
 		{annotations{negKey: `{"ingress": false}`}, "", ""},
 		{annotations{nlbTargetKey: "ip"}, "", "AWS"},
 		{annotations{nlbTypeKey: "nlb-ip"}, "", "AWS"},

@@ -444,6 +444,8 @@ type pod struct {
 	hostNetwork bool
 	// loadBalanced: see hasLoadBalancerGate.
 	loadBalanced bool
+	// nodeSilent: see hasSilentNode.
+	nodeSilent bool
 	// info contains the addresses for ports. withAddresses updates both.
 	info  function.Pod
 	ports [2]int
@@ -458,6 +460,7 @@ func readPod(p *corev1.Pod) (namespace string, parsed *pod) {
 		},
 	}
 	parsed.owner, parsed.hostNetwork, parsed.loadBalanced = controllerOf(p), p.Spec.HostNetwork, hasLoadBalancerGate(p)
+	parsed.nodeSilent = hasSilentNode(p)
 	if grace := p.Spec.TerminationGracePeriodSeconds; grace != nil {
 		parsed.info.GracePeriod = time.Duration(min(*grace, math.MaxInt32)) * time.Second
 	}

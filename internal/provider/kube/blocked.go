@@ -1,0 +1,43 @@
+package kube
+
+import (
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// startBlocker returns a KeepReason if something would block the next start of a running function, and else "".
+func (w *workload) startBlocker() string {
+	if w.replicas == 0 {
+		return ""
+	}
+	if w.creation.reason != "" && w.hasReadyPod() {
+		return "Kubernetes refuses to create its pods, so it might not start again; correct the cause that the Event NotStarted names"
+	}
+	// weir waits for the old pods of one writer. A StatefulSet waits itself, because it reuses their names.
+	if !w.oneWriter && w.kind != statefulSets {
+		return ""
+	}
+	const text = "its next start would wait for the pod %s, %s; " +
+		"if that lasts, check the pod's node and finalizers, and delete it with --force only if its processes have ended"
+	for _, p := range w.pods {
+		switch {
+		case p.info.Stopping:
+			return fmt.Sprintf(text, p.info.Name, "which is still terminating")
+		case p.nodeSilent:
+			return fmt.Sprintf(text, p.info.Name, "whose node does not report on it")
+		}
+	}
+	return ""
+}
+
+// hasSilentNode reports whether the status of a scheduled pod is not from its kubelet, without which the pod
+// cannot end. On a lost node, Kubernetes withdraws the condition Ready and leaves those that it follows from.
+func hasSilentNode(p *corev1.Pod) bool {
+	if p.Spec.NodeName == "" || isReady(p) {
+		return false
+	}
+	gated := slices.ContainsFunc(p.Spec.ReadinessGates, func(g corev1.PodReadinessGate) bool { return !hasCondition(p, g.ConditionType) })
+	return len(p.Status.ContainerStatuses) == 0 || hasCondition(p, corev1.ContainersReady) && !gated
+}
