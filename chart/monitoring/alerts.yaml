@@ -50,6 +50,32 @@ groups:
         annotations:
           summary: "Async calls of {{ $labels.function_name }} have become dead letters."
           description: The dashboard of weir and /system/dead-letters show why, and can send them again.
+      - alert: AsyncStoreAway
+        # A store can also respond and yet fail to write.
+        expr: |
+          min by (instance) (weir_async_store_up) == 0
+            or sum by (instance) (rate(weir_refusals_total{reason="queue_away"}[2m])) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the store of async calls, and rejects them."
+          description: The log of weir says why. Check the NATS servers, their disks and the network between them, or WEIR_DATA_DIR.
+      - alert: AsyncStoreFull
+        expr: |
+          sum by (function_name) (increase(weir_refusals_total{reason="queue_full"}[5m])) > 0
+            or sum by (function_name) (weir_refusals_total{reason="queue_full"} unless weir_refusals_total offset 5m) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Async calls of {{ $labels.function_name }} are rejected because the queue is full."
+          description: Check that the function runs, free disk space, or raise WEIR_ASYNC_MAX_CALLS or WEIR_ASYNC_MAX_STORE.
+      - alert: AsyncStoreLostData
+        expr: |
+          max by (stream) (increase(weir_async_store_losses_total[1h])) > 0
+            or max by (stream) (weir_async_store_losses_total unless weir_async_store_losses_total offset 1h) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "NATS has lost the data of weir's stream {{ $labels.stream }}."
+          description: The log of weir says what is lost. Send lost calls again, and give the servers persistent volumes and three replicas.
   - name: fwatchdog
     rules:
       - alert: FunctionRejectsRequests

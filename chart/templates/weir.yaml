@@ -100,7 +100,7 @@ spec:
             {{- with .Values.store.nats }}
             {{- if .url }}
             - {name: WEIR_NATS_URL, value: {{ .url | quote }}}
-            - {name: WEIR_NATS_REPLICAS, value: {{ .replicas | quote }}}
+            - {name: WEIR_NATS_REPLICAS, value: {{ .replicas | default "" | quote }}}
             {{- with .user }}
             - {name: WEIR_NATS_USER, value: {{ . | quote }}}
             {{- end }}

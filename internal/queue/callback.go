@@ -119,7 +119,7 @@ func (c *callbacks) put(ctx context.Context, m *Message, id ID, state *Call, a *
 	}
 	store := c.q.cfg.Store
 	if _, _, err := store.Put(ctx, Callbacks, r.encodeWithin(store.MaxData()), callbackKey(id)); err != nil {
-		return fmt.Errorf("callback of call %s: %w", id, err)
+		return fmt.Errorf("callback of item %d: %w", id.Seq, err)
 	}
 	c.q.wake(Callbacks, true)
 	return nil
@@ -136,7 +136,7 @@ func callbackRecord(id ID) ID {
 func (c *callbacks) state(ctx context.Context, id ID, url string) (*Callback, error) {
 	rec, err := c.q.load(ctx, callbackRecord(id))
 	if err != nil {
-		return nil, fmt.Errorf("callback of call %s: %w", id, err)
+		return nil, fmt.Errorf("callback of item %d: %w", id.Seq, err)
 	}
 	if rec == nil {
 		return &Callback{URL: url, State: Queued}, nil

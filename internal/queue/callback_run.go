@@ -54,7 +54,7 @@ func (c *callbacks) deliver(j *job, rec *record) decision {
 	c.metrics.tries.WithLabelValues(statusClass(status)).Inc()
 	r := decide(rec, a, c.cfg.Retry, conditions{time.Now(), j.expiry(), j.q.random, 0, "the receiver"})
 	if r.action == retryLater {
-		c.q.cfg.Log.Info("callback will be sent again", "call_id", rec.CallID, "function", rec.Function,
+		c.q.cfg.Log.Info("callback will be sent again", "call_id", loggedCallID(rec.CallID), "function", rec.Function,
 			"receiver", j.to.key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts, "wait", r.delay)
 	}
 	return r
@@ -85,7 +85,7 @@ func (c *callbacks) submitCall(j *job, rec *record) decision {
 		rec.Code = http.StatusRequestEntityTooLarge
 		return refuse(rec, err.Error())
 	case err != nil:
-		c.q.cfg.Log.Warn("callback not queued as a call yet", "call_id", rec.CallID, "function", m.Function.String(), "error", err)
+		c.q.cfg.Log.Warn("callback not queued as a call yet", "call_id", loggedCallID(rec.CallID), "function", m.Function.String(), "error", err)
 		return decision{action: handBack, delay: maxStoreWait}
 	}
 	rec.Attempts++
@@ -113,7 +113,7 @@ func (c *callbacks) end(j *job, rec *record) {
 	c.metrics.ends.WithLabelValues(result).Inc()
 	c.metrics.seconds.Observe(time.Since(j.m.Accepted).Seconds())
 	if rec.State != Succeeded {
-		c.q.cfg.Log.Warn("callback given up", "call_id", rec.CallID, "function", rec.Function,
+		c.q.cfg.Log.Warn("callback given up", "call_id", loggedCallID(rec.CallID), "function", rec.Function,
 			"receiver", j.to.key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts)
 	}
 }

@@ -81,14 +81,14 @@ type Queue struct {
 	mu      sync.Mutex
 	running bool // Run was called
 	workers map[Lane]*worker
-	jobs    map[uint64]*job
+	jobs    map[ID]*job
 	// ended is signaled when a worker or a job has ended.
 	ended *sync.Cond
 	// ready is the last known number of calls that are ready in the store.
 	ready      map[Lane]int
 	notifiedAt map[Lane]time.Time
-	// cancelled has the sequence numbers of canceled calls that the store may be delivering.
-	cancelled map[uint64]time.Time
+	// cancelled has the IDs of canceled calls that the store may be delivering.
+	cancelled map[ID]time.Time
 	// sweepAt is when the oldest call of a lane may have expired.
 	sweepAt  map[Lane]time.Time
 	sweeping map[Lane]bool
@@ -111,8 +111,8 @@ func New(cfg Config) (*Queue, error) {
 	cfg.Window = cmp.Or(max(0, cfg.Window), DefaultWindow)
 	q := &Queue{
 		cfg: cfg, random: rand.Float64, callIDs: newCallIDIndex(cfg.Store),
-		workers: map[Lane]*worker{}, jobs: map[uint64]*job{}, ready: map[Lane]int{}, notifiedAt: map[Lane]time.Time{},
-		cancelled: map[uint64]time.Time{}, sweepAt: map[Lane]time.Time{}, sweeping: map[Lane]bool{},
+		workers: map[Lane]*worker{}, jobs: map[ID]*job{}, ready: map[Lane]int{}, notifiedAt: map[Lane]time.Time{},
+		cancelled: map[ID]time.Time{}, sweepAt: map[Lane]time.Time{}, sweeping: map[Lane]bool{},
 	}
 	q.ended = sync.NewCond(&q.mu)
 	q.fetchCtx, q.cancelFetch = context.WithCancel(context.Background())

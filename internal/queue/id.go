@@ -30,6 +30,14 @@ func (id ID) CallID() string {
 	return contract.FormatCallID(hashed(append([]byte("call ID\x00"), id.Nonce[:]...)))
 }
 
+// loggedCallID returns an X-Call-Id for a log. That of a call in format 1 is its ID.
+func loggedCallID(callID string) string {
+	if id, err := ParseID(callID); err == nil {
+		return id.CallID()
+	}
+	return callID
+}
+
 func (n Nonce) String() string { return nonceText.EncodeToString(n[:]) }
 
 var errID = errors.New("expected the ID of a call from the Location header of its 202")

@@ -40,6 +40,7 @@ type job struct {
 	// These are the results of the current delivery, set before the worker gets the job back. refused is only
 	// true for the first refusal. delay is the wait after it.
 	began, refused bool
+	readRecord     bool
 	took, delay    time.Duration
 	// outcome is set before the worker gets the job back, if it is to be stored in a batch.
 	outcome *decision
@@ -260,6 +261,7 @@ func (j *job) prepare() (r decision, ok bool) {
 	redelivered := j.currentDelivery().Times() > 1
 	// Another instance may have canceled the call while it waited here.
 	if redelivered || j.waited && instances > 1 || j.isCallback() {
+		j.readRecord = true
 		rec, err := j.q.load(j.q.runCtx, j.recordID())
 		switch {
 		case errors.Is(err, ErrNewer):
@@ -334,7 +336,7 @@ func (j *job) saveRunning() {
 	ctx, cancel := context.WithTimeout(j.q.runCtx, storeTimeout)
 	defer cancel()
 	if err := j.saveProgress(ctx); err != nil {
-		j.q.cfg.Log.Debug("the state of a running call was not stored", "call_id", j.record().CallID, "error", err)
+		j.q.cfg.Log.Debug("the state of a running call was not stored", "call_id", loggedCallID(j.record().CallID), "error", err)
 	}
 }
 
@@ -381,16 +383,16 @@ func (q *Queue) newJob(d Delivery) (j *job, unreadable error) {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if here := q.jobs[it.Seq]; here != nil {
+	if here := q.jobs[j.id]; here != nil {
 		here.mu.Lock()
 		here.delivery = d
 		here.mu.Unlock()
 		return nil, nil
 	}
-	if _, cancelled := q.cancelled[it.Seq]; cancelled {
+	if _, cancelled := q.cancelled[j.id]; cancelled {
 		j.cancelled = true
 	}
-	q.jobs[it.Seq] = j
+	q.jobs[j.id] = j
 	return j, unreadable
 }
 
@@ -405,8 +407,8 @@ func (m *Message) lane() Lane {
 // release ends the work of this instance on the call.
 func (j *job) release() {
 	j.q.mu.Lock()
-	if j.q.jobs[j.id.Seq] == j {
-		delete(j.q.jobs, j.id.Seq)
+	if j.q.jobs[j.id] == j {
+		delete(j.q.jobs, j.id)
 		j.q.ended.Broadcast()
 	}
 	j.q.mu.Unlock()

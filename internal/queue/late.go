@@ -120,9 +120,15 @@ func (*Late) Describe(chan<- *prometheus.Desc) {}
 
 // Collect collects the queue's metrics.
 func (l *Late) Collect(to chan<- prometheus.Metric) {
-	if q := l.queue.Load(); q != nil {
-		for _, c := range q.Metrics() {
-			c.Collect(to)
-		}
+	q := l.queue.Load()
+	if q == nil {
+		Health{Away: true}.collect(to)
+		return
+	}
+	if store, ok := q.cfg.Store.(HealthReporter); ok {
+		store.Health().collect(to)
+	}
+	for _, c := range q.Metrics() {
+		c.Collect(to)
 	}
 }

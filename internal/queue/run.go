@@ -126,7 +126,7 @@ func (q *Queue) readBacklogs(ctx context.Context) error {
 func (q *Queue) removeOldState(all map[Lane]Backlog) {
 	maps.DeleteFunc(q.notifiedAt, func(_ Lane, at time.Time) bool { return time.Since(at) > notifyInterval })
 	maps.DeleteFunc(q.sweepAt, func(lane Lane, _ time.Time) bool { return all[lane].Items == 0 })
-	maps.DeleteFunc(q.cancelled, func(_ uint64, at time.Time) bool { return time.Since(at) > cancelledKeep })
+	maps.DeleteFunc(q.cancelled, func(_ ID, at time.Time) bool { return time.Since(at) > cancelledKeep })
 }
 
 // extend renews the leases of all jobs.

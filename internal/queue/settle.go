@@ -65,7 +65,7 @@ func (j *job) end(r decision) {
 	if j.saveResult(r.rec) && j.ack() {
 		j.q.metrics.ended(j.m.Function, &r.rec.Call)
 		if r.action == endDead {
-			j.q.cfg.Log.Warn("asynchronous call given up", "function", r.rec.Function, "call_id", r.rec.CallID, "item", j.id.Seq, "reason", r.rec.Reason, "attempts", r.rec.Attempts, "code", r.rec.Code)
+			j.q.cfg.Log.Warn("asynchronous call given up", "function", r.rec.Function, "call_id", loggedCallID(r.rec.CallID), "item", j.id.Seq, "reason", r.rec.Reason, "attempts", r.rec.Attempts, "code", r.rec.Code)
 		}
 	}
 }
@@ -144,11 +144,11 @@ func (j *job) persistFor(limit context.Context, what string, do func(context.Con
 			return true
 		}
 		if limit.Err() != nil {
-			j.q.cfg.Log.Warn("the outcome of an asynchronous call was not stored, so it will run again", "call_id", j.record().CallID, "what", what, "error", err)
+			j.q.cfg.Log.Warn("the outcome of an asynchronous call was not stored, so it will run again", "call_id", loggedCallID(j.record().CallID), "what", what, "error", err)
 			return false
 		}
 		if pause == minStoreWait {
-			j.q.cfg.Log.Warn("the outcome of an asynchronous call is not stored yet; trying again", "call_id", j.record().CallID, "what", what, "error", err)
+			j.q.cfg.Log.Warn("the outcome of an asynchronous call is not stored yet; trying again", "call_id", loggedCallID(j.record().CallID), "what", what, "error", err)
 		}
 		_ = wait.For(limit, pause)
 	}

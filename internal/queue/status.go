@@ -98,10 +98,7 @@ func (q *Queue) Calls(ctx context.Context, ref function.Ref, after uint64, n int
 func (q *Queue) job(id ID) *job {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if j := q.jobs[id.Seq]; j != nil && j.id == id {
-		return j
-	}
-	return nil
+	return q.jobs[id]
 }
 
 // find returns the record of a call. A call leaves the queue after its record was written, so the
@@ -264,7 +261,7 @@ func (q *Queue) rememberCancelled(id ID) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.cancelled) < maxCancelled {
-		q.cancelled[id.Seq] = time.Now()
+		q.cancelled[id] = time.Now()
 	}
 }
 

@@ -50,7 +50,7 @@ type Config struct {
 	NatsCert         string `envconfig:"NATS_CERT" desc:"A PEM file with weir's client certificate. It needs WEIR_NATS_KEY."`
 	NatsKey          string `envconfig:"NATS_KEY" desc:"A PEM file with that certificate's key."`
 	NatsDomain       string `envconfig:"NATS_DOMAIN" desc:"The JetStream domain, if WEIR_NATS_URL is a leaf node. Default: the server's."`
-	NatsReplicas     int    `envconfig:"NATS_REPLICAS" oneof:"1,3,5" default:"1" desc:"How many servers store each call: 1, 3 or 5."`
+	NatsReplicas     int    `envconfig:"NATS_REPLICAS" oneof:"0,1,3,5" default:"0" desc:"How many servers store each call: 1, 3 or 5. With 0, new streams get 3 where the servers allow it, and existing ones keep their number."`
 	NatsSync         string `envconfig:"NATS_SYNC" oneof:"interval,always" default:"interval" desc:"When WEIR_DATA_DIR is synced to disk: interval means within two minutes, and always means before each 202, so that calls survive a power failure."`
 	NatsListen       string `envconfig:"NATS_LISTEN" desc:"An address at which the nats command can reach the store in WEIR_DATA_DIR, without a password."`
 	NatsPrefix       string `envconfig:"NATS_PREFIX" desc:"The prefix of streams and subjects. Installations that share NATS servers need different ones. Default: WEIR_RELEASE."`

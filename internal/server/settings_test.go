@@ -115,7 +115,7 @@ func TestValidate(t *testing.T) {
 		{"DATA_DIR=/d NATS_URL=nats://a:4222", "WEIR_DATA_DIR and WEIR_NATS_URL are both set"},
 		{"DATA_DIR=/d NATS_USER=u", "WEIR_NATS_USER is set, but WEIR_NATS_URL is not"},
 		{"DATA_DIR=/d NATS_REPLICAS=3", "WEIR_NATS_REPLICAS is set, but WEIR_NATS_URL is not"},
-		{"NATS_URL=nats://a:4222 NATS_REPLICAS=2", `WEIR_NATS_REPLICAS="2": expected one of 1, 3, 5`},
+		{"NATS_URL=nats://a:4222 NATS_REPLICAS=2", `WEIR_NATS_REPLICAS="2": expected one of 0, 1, 3, 5`},
 		{"NATS_URL=nats://a:4222 NATS_SYNC=always", "configure the servers instead"},
 		{"DATA_DIR=/d NATS_SYNC=often", `WEIR_NATS_SYNC="often": expected one of interval, always`},
 		{"DATA_DIR=/d NATS_LISTEN=:4222", `WEIR_NATS_LISTEN=":4222": expected a loopback address`},

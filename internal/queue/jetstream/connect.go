@@ -72,11 +72,11 @@ func (s *Store) options() ([]nats.Option, error) {
 			s.log.Info("reconnected to the store of calls", "server", conn.ConnectedServerName())
 		}),
 		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
+			text := withoutIDs(err.Error())
 			if errors.Is(err, nats.ErrPermissionViolation) {
-				text := err.Error()
 				s.permissionError.Store(&text)
 			}
-			s.log.Warn("the store of calls", "error", err)
+			s.log.Warn("the store of calls", "error", text)
 		}),
 	}
 	if s.server != nil {
@@ -180,7 +180,7 @@ func (s *Store) checkServer(ctx context.Context) error {
 	}
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
-	_, err := s.js.AccountInfo(ctx)
+	_, err := attempt(ctx, s, s.js.AccountInfo) // a server without peers may be silent, and the next Open may get another
 	if errors.Is(err, jetstream.ErrJetStreamNotEnabled) || errors.Is(err, nats.ErrNoResponders) && s.server == nil {
 		return errNoJetStream
 	}

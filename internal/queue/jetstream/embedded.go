@@ -279,7 +279,7 @@ type serverLog struct {
 const maxLogLines = 8
 
 func (l *serverLog) write(level slog.Level, format string, args []any) {
-	text := fmt.Sprintf(format, args...)
+	text := withoutIDs(fmt.Sprintf(format, args...))
 	l.log.Log(context.Background(), level, "NATS server", "text", text)
 	if level < slog.LevelWarn {
 		return

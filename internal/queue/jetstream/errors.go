@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"strconv"
 	"strings"
 
 	"github.com/nats-io/nats.go"
@@ -28,6 +29,7 @@ const (
 	codeMaxStreams         jetstream.ErrorCode = 10027
 	codeInvalidStream      jetstream.ErrorCode = 10052
 	codeMaxStreamBytes     jetstream.ErrorCode = 10122
+	codeNoTier             jetstream.ErrorCode = 10120
 	codeIDConflict         jetstream.ErrorCode = 10158
 	codeWrongSequence      jetstream.ErrorCode = 10071
 	codeWrongSequenceConst jetstream.ErrorCode = 10164
@@ -35,6 +37,15 @@ const (
 
 // missingItem matches the errors of a deletion, of which the client library keeps only the text.
 var missingItem = regexp.MustCompile(`no message found|sequence \d+ not found`)
+
+// itemName names a call in an error. Errors are logged, and the ID is a secret.
+func itemName(id queue.ID) string { return "item " + strconv.FormatUint(id.Seq, 10) }
+
+// nonceInSubject matches the secret part of an ID in the subject of a record or a dead letter.
+var nonceInSubject = regexp.MustCompile(`\.[a-z2-7]{26}\b`)
+
+// withoutIDs returns a message of the server, which may quote a subject, for a log.
+func withoutIDs(text string) string { return nonceInSubject.ReplaceAllString(text, ".ID") }
 
 // wrapError adds the matching error of package queue.
 func wrapError(action string, err error) error {

@@ -112,6 +112,8 @@ func openAt(t testing.TB, cfg Config) *Store {
 		var err error
 		if s, err = Open(t.Context(), cfg); err != nil && !errors.Is(err, queue.ErrUnavailable) {
 			t.Fatal(err)
+		} else if err != nil {
+			t.Log(err)
 		}
 		return err == nil
 	})

@@ -280,6 +280,7 @@ type delivery struct {
 	msg    *nats.Msg
 	item   queue.Item
 	times  int
+	losses int // of the queue, before this delivery
 }
 
 var errAckSubject = errors.New("expected $JS.ACK and nine or twelve parts")
@@ -303,10 +304,10 @@ func (s *Store) newDelivery(msg *nats.Msg) (*delivery, error) {
 		return nil, err
 	}
 	// In a cluster, any instance may have replaced the consumer, which resets the count.
-	if s.maybeRedelivered(seq) || s.cfg.Replicas > 1 && time.Since(time.Unix(0, stored)) > clockTolerance {
+	if s.maybeRedelivered(seq) || s.knownQueue.replicas.Load() > 1 && time.Since(time.Unix(0, stored)) > clockTolerance {
 		times = max(times, 2)
 	}
-	d := &delivery{store: s, msg: msg, times: times, item: queue.Item{
+	d := &delivery{store: s, msg: msg, times: times, losses: s.knownQueue.position().losses, item: queue.Item{
 		Lane: s.laneOf(msg.Subject), Seq: seq, Data: msg.Data, Stored: time.Unix(0, stored), Format: itemFormat(msg.Header),
 	}}
 	d.leases = &s.lanes.get(d.item.Lane).leases
@@ -337,8 +338,11 @@ func (d *delivery) Ack(ctx context.Context) error {
 			return wrapError(fmt.Sprintf("acknowledge item %d", d.item.Seq), err)
 		}
 	} else {
-		if err := d.store.Remove(ctx, d.item.Seq); err != nil && !errors.Is(err, queue.ErrNotFound) {
+		if err := d.store.remove(ctx, d.item.Seq, d.losses); err != nil && !errors.Is(err, queue.ErrNotFound) {
 			return err
+		}
+		if d.store.knownQueue.position().losses != d.losses {
+			return nil
 		}
 		// This only updates the consumer's counts at once. It also notices the deletion by itself.
 		ctx, cancel := context.WithTimeout(ctx, pullGrace)

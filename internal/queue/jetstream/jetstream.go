@@ -55,7 +55,8 @@ type Config struct {
 	URL string
 	// Domain is the JetStream domain, if it is not that of the servers in URL.
 	Domain string
-	// Replicas is the number of external servers that store each item. The default is 1.
+	// Replicas is the number of external servers that store each item. With 0, new streams get three, or as
+	// many as the servers allow, and existing ones keep theirs.
 	Replicas int
 	// Credentials is a .creds file.
 	Credentials    string
@@ -127,7 +128,9 @@ func (c *Config) complete() error {
 	if c.Dir != "" && c.Replicas > 1 {
 		return errors.New("replicas require external NATS servers")
 	}
-	setDefault(&c.Replicas, 1)
+	if c.Dir != "" {
+		c.Replicas = 1
+	}
 	setDefault(&c.MaxData, defaultMaxData)
 	if c.URL != "" {
 		setDefault(&c.MaxBytes, defaultExternalBytes)
@@ -157,6 +160,14 @@ type Store struct {
 	js     jetstream.JetStream
 
 	queue, records, letters, meta jetstream.Stream
+
+	// known has all streams by name, and knownQueue is one of them. The map does not change.
+	known      map[string]*knownStream
+	knownQueue *knownStream
+	// quorumAt is when the queue was last seen with a quorum.
+	quorumAt atomic.Pointer[time.Time]
+	// creating is true during Open if none of the streams has ever had a message.
+	creating bool
 
 	// oldQueue is true while the queue is a stream of format 1 on external servers.
 	oldQueue atomic.Bool
@@ -191,6 +202,11 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	}
 	s := &Store{cfg: cfg, log: cfg.Log, notifications: make(chan []byte, maxNotifications), suspected: make(chan struct{}, 1)}
 	s.lanes.known = map[queue.Lane]*laneState{}
+	s.known = map[string]*knownStream{}
+	for _, stream := range s.streamConfigs() {
+		s.known[stream.Name] = &knownStream{}
+	}
+	s.knownQueue = s.known[s.queueName()]
 	if err := s.open(ctx); err != nil {
 		s.Close()
 		return nil, err
@@ -224,10 +240,10 @@ func (s *Store) open(ctx context.Context) error {
 	if s.server != nil {
 		s.loaded.dir, s.loaded.unload = s.server.messageDir(s.queueName()), s.unloadBlock
 	}
-	lastSeq := map[string]uint64{}
+	s.creating = false
+	s.quorumAt.Store(new(time.Now()))
 	for _, stream := range []jetstream.Stream{s.queue, s.records, s.letters, s.meta} {
-		info := stream.CachedInfo()
-		lastSeq[info.Config.Name] = info.State.LastSeq
+		s.observeAtStart(stream.CachedInfo())
 	}
 	background, stop := context.WithCancel(context.Background())
 	s.stop = stop
@@ -235,7 +251,8 @@ func (s *Store) open(ctx context.Context) error {
 	if s.server != nil {
 		s.running.Go(func() { s.server.watch(background) })
 	} else {
-		s.running.Go(func() { s.watchStreams(background, lastSeq) })
+		s.running.Go(func() { s.watchStreams(background) })
+		s.running.Go(func() { s.watchQuorum(background) })
 	}
 	s.running.Go(func() { s.replaceOldQueue(background) })
 	return nil

@@ -99,12 +99,14 @@ func (s *Store) ensureLane(ctx context.Context, lane queue.Lane, state *laneStat
 func (s *Store) Backlogs(ctx context.Context) (map[queue.Lane]queue.Backlog, error) {
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
+	before := s.knownQueue.position()
 	info, err := retry(ctx, s, func(ctx context.Context) (*jetstream.StreamInfo, error) {
 		return s.queue.Info(ctx, jetstream.WithSubjectFilter(s.cfg.Name+".q.>"))
 	})
 	if err != nil {
 		return nil, wrapError("count the lanes", err)
 	}
+	s.observe(before, info)
 	all := make(map[queue.Lane]queue.Backlog, len(info.State.Subjects))
 	for subject, n := range info.State.Subjects {
 		all[s.laneOf(subject)] = queue.Backlog{Items: int(n)}

@@ -40,9 +40,13 @@ func (s *Store) Put(ctx context.Context, lane queue.Lane, data []byte, key strin
 	case s.server == nil:
 		msg.Header.Set(jetstream.MsgIDHeader, rand.Text())
 	}
+	before := s.knownQueue.position()
 	ack, err := s.publish(ctx, msg)
 	if err != nil {
 		return 0, false, wrapError(action, err)
+	}
+	if s.server == nil && !ack.Duplicate && s.knownQueue.advance(before, ack.Sequence, 1) {
+		s.logLoss(s.queueName())
 	}
 	return ack.Sequence, ack.Duplicate && key != "", nil
 }
@@ -111,7 +115,17 @@ func (s *Store) Oldest(ctx context.Context, lane queue.Lane, after uint64) (queu
 
 // Remove implements queue.Store.
 func (s *Store) Remove(ctx context.Context, seq uint64) error {
-	_, err := retry(ctx, s, func(ctx context.Context) (any, error) { return nil, s.queue.DeleteMsg(ctx, seq) })
+	return s.remove(ctx, seq, s.knownQueue.position().losses)
+}
+
+// remove removes an item that was read after this many losses. After one more, its number may be another item's.
+func (s *Store) remove(ctx context.Context, seq uint64, losses int) error {
+	_, err := retry(ctx, s, func(ctx context.Context) (any, error) {
+		if s.knownQueue.position().losses != losses {
+			return nil, jetstream.ErrMsgNotFound
+		}
+		return nil, s.queue.DeleteMsg(ctx, seq)
+	})
 	return wrapError(fmt.Sprintf("remove item %d", seq), err)
 }
 

@@ -33,7 +33,7 @@ func (s *Store) recordMessage(id queue.ID, record []byte, keep time.Duration) *n
 // Save implements queue.Store.
 func (s *Store) Save(ctx context.Context, id queue.ID, record []byte, keep time.Duration) error {
 	_, err := s.publishRetrying(ctx, s.recordMessage(id, record, keep))
-	return wrapError("save record of "+id.String(), err)
+	return wrapError("save record of "+itemName(id), err)
 }
 
 // SaveUnless implements queue.Store. Its first write expects that there is no record yet.
@@ -42,7 +42,7 @@ func (s *Store) SaveUnless(ctx context.Context, id queue.ID, record []byte, keep
 	for expected := uint64(0); ; {
 		msg.Header.Set(jetstream.ExpectedLastSubjSeqHeader, strconv.FormatUint(expected, 10))
 		if _, err := s.publishRetrying(ctx, msg); !isWrongSequence(err) {
-			return wrapError("save record of "+id.String(), err)
+			return wrapError("save record of "+itemName(id), err)
 		}
 		switch stored, err := s.lastMessage(ctx, s.records, msg.Subject); {
 		case err == nil && ended(stored.Data):
@@ -50,7 +50,7 @@ func (s *Store) SaveUnless(ctx context.Context, id queue.ID, record []byte, keep
 		case err == nil && stored.Sequence != expected:
 			expected = stored.Sequence
 		case err != nil && !errors.Is(err, jetstream.ErrMsgNotFound):
-			return wrapError("save record of "+id.String(), err)
+			return wrapError("save record of "+itemName(id), err)
 		default: // the record has expired, or the cluster is still replicating another write
 			expected = 0
 			_ = wait.For(ctx, retryInterval)
@@ -62,7 +62,7 @@ func (s *Store) SaveUnless(ctx context.Context, id queue.ID, record []byte, keep
 func (s *Store) Load(ctx context.Context, id queue.ID) ([]byte, error) {
 	msg, err := s.lastMessage(ctx, s.records, s.recordSubject(id))
 	if err != nil {
-		return nil, wrapError("record of "+id.String(), err)
+		return nil, wrapError("record of "+itemName(id), err)
 	}
 	return msg.Data, nil
 }
@@ -76,7 +76,7 @@ func (s *Store) Find(ctx context.Context, nonce queue.Nonce) (queue.ID, error) {
 	text := msg.Subject[strings.LastIndexByte(msg.Subject, '.')+1:]
 	seq, err := strconv.ParseUint(text, 36, 64)
 	if err != nil {
-		return queue.ID{}, fmt.Errorf("record %s was not created by weir: delete it", msg.Subject)
+		return queue.ID{}, fmt.Errorf("message %d of the records was not created by weir: delete it", msg.Sequence)
 	}
 	return queue.ID{Nonce: nonce, Seq: seq}, nil
 }
@@ -112,7 +112,7 @@ func (s *Store) AddDeadLetter(ctx context.Context, lane queue.Lane, id queue.ID,
 	if isWrongSequence(err) { // it was stored before
 		return nil
 	}
-	return wrapError("store dead letter "+id.String(), err)
+	return wrapError("store dead letter of "+itemName(id), err)
 }
 
 // ListDeadLetters implements queue.Store.
@@ -150,7 +150,7 @@ func (s *Store) nextLetter(ctx context.Context, subject string, after uint64) (q
 func (s *Store) LoadDeadLetter(ctx context.Context, id queue.ID) (queue.StoredLetter, error) {
 	msg, err := s.lastMessage(ctx, s.letters, s.letterSubject("*", id.String()))
 	if err != nil {
-		return queue.StoredLetter{}, wrapError("dead letter "+id.String(), err)
+		return queue.StoredLetter{}, wrapError("dead letter of "+itemName(id), err)
 	}
 	return s.parseLetter(msg)
 }
@@ -163,14 +163,14 @@ func (s *Store) DeleteDeadLetter(ctx context.Context, id queue.ID) error {
 	}
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
-	return wrapError("delete dead letter "+id.String(), s.letters.DeleteMsg(ctx, letter.Seq))
+	return wrapError("delete dead letter of "+itemName(id), s.letters.DeleteMsg(ctx, letter.Seq))
 }
 
 func (s *Store) parseLetter(msg *jetstream.RawStreamMsg) (queue.StoredLetter, error) {
 	lane, text, _ := strings.Cut(strings.TrimPrefix(msg.Subject, s.cfg.Name+".d."), ".")
 	id, err := queue.ParseID(text)
 	if err != nil {
-		return queue.StoredLetter{}, fmt.Errorf("dead letter at %s was not created by weir: delete it", msg.Subject)
+		return queue.StoredLetter{}, fmt.Errorf("message %d of the dead letters was not created by weir: delete it", msg.Sequence)
 	}
 	return queue.StoredLetter{Lane: queue.Lane(strings.ReplaceAll(lane, "/", ".")), ID: id, Seq: msg.Sequence, Data: msg.Data}, nil
 }

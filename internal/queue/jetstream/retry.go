@@ -5,6 +5,8 @@ import (
 	"errors"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/weir-run/weir/internal/wait"
 )
 
@@ -19,7 +21,8 @@ func retry[T any](ctx context.Context, s *Store, do func(context.Context) (T, er
 			return response, nil
 		}
 		s.suspectLoss(err)
-		if !isRetryable(err) || wait.For(ctx, retryInterval) != nil {
+		moved := errors.Is(err, nats.ErrConnectionClosed) && !s.conn.IsClosed() // by watchQuorum
+		if !isRetryable(err) && !moved || wait.For(ctx, retryInterval) != nil {
 			return response, err
 		}
 	}

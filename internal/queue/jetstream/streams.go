@@ -97,6 +97,7 @@ func (s *Store) checkStreams(ctx context.Context, all []jetstream.StreamConfig) 
 	defer cancel()
 	lost = map[string]bool{}
 	laterExists := false
+	s.creating = true
 	for _, want := range slices.Backward(all) {
 		stream, err := s.js.Stream(ctx, want.Name)
 		if errors.Is(err, jetstream.ErrStreamNotFound) {
@@ -106,6 +107,7 @@ func (s *Store) checkStreams(ctx context.Context, all []jetstream.StreamConfig) 
 			return nil, s.explainError("stream "+want.Name, err)
 		}
 		laterExists = true
+		s.creating = s.creating && stream.CachedInfo().State.LastSeq == 0
 		current := stream.CachedInfo().Config
 		if err := checkFormat("stream "+want.Name, current.Metadata[formatKey]); err != nil {
 			return nil, err
@@ -129,9 +131,10 @@ func (s *Store) stream(ctx context.Context, want jetstream.StreamConfig, existed
 				return nil, err
 			}
 		}
-		stream, err = s.js.CreateStream(ctx, want)
+		stream, err = s.createStream(ctx, want)
 		if err == nil && existed {
-			s.reportLoss(want.Name)
+			s.known[want.Name].countLoss()
+			s.logLoss(want.Name)
 		}
 		if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // another instance was faster
 			stream, err = s.js.Stream(ctx, want.Name)
@@ -182,10 +185,13 @@ func mergeConfig(current, want jetstream.StreamConfig) (jetstream.StreamConfig, 
 	merged.MaxBytes, merged.MaxMsgsPerSubject = want.MaxBytes, want.MaxMsgsPerSubject
 	merged.MaxMsgs, merged.MaxAge = want.MaxMsgs, 0
 	merged.AllowMsgTTL, merged.AllowDirect = want.AllowMsgTTL, false
-	merged.Replicas = want.Replicas
 	merged.Metadata = map[string]string{}
 	maps.Copy(merged.Metadata, current.Metadata)
 	maps.Copy(merged.Metadata, want.Metadata)
+	if want.Replicas > 0 {
+		merged.Replicas = want.Replicas
+		delete(merged.Metadata, growKey)
+	}
 	if want.Duplicates > 0 {
 		merged.Duplicates = want.Duplicates
 	}
@@ -223,7 +229,7 @@ func (s *Store) explainError(action string, err error) error {
 		case codeReplicas:
 			return fmt.Errorf("%s: the NATS server is not part of a cluster and cannot store %d replicas: use 1, or the URLs of a cluster", action, s.cfg.Replicas)
 		case codeNoPeers:
-			return fmt.Errorf("%s: %w: the NATS cluster does not have enough servers with space for %d replicas (%s)", action, queue.ErrUnavailable, s.cfg.Replicas, api.Description)
+			return fmt.Errorf("%s: %w: the NATS cluster does not have enough servers with space for %d replicas (%s)", action, queue.ErrUnavailable, max(s.cfg.Replicas, 1), api.Description)
 		case codeMaxStreams:
 			return fmt.Errorf("%s: the NATS account allows no more streams, and weir needs four: raise its max_streams", action)
 		case codeInvalidStream:

@@ -1,0 +1,30 @@
+package queue
+
+import "github.com/prometheus/client_golang/prometheus"
+
+// Health is the condition of a store.
+type Health struct {
+	// Away is true if the store has not been usable for some seconds.
+	Away bool
+	// Losses counts how often each stream has lost its data since the store was opened.
+	Losses map[string]int
+}
+
+// HealthReporter is a Store that knows its condition.
+type HealthReporter interface{ Health() Health }
+
+var (
+	storeUp     = prometheus.NewDesc("weir_async_store_up", "1 if the store of asynchronous calls is open and this instance reaches it, else 0.", nil, nil)
+	storeLosses = prometheus.NewDesc("weir_async_store_losses_total", "Times that this instance has found the data of a stream lost.", []string{"stream"}, nil)
+)
+
+func (h Health) collect(to chan<- prometheus.Metric) {
+	up := 1.0
+	if h.Away {
+		up = 0
+	}
+	to <- prometheus.MustNewConstMetric(storeUp, prometheus.GaugeValue, up)
+	for stream, n := range h.Losses {
+		to <- prometheus.MustNewConstMetric(storeLosses, prometheus.CounterValue, float64(n), stream)
+	}
+}

@@ -1,0 +1,113 @@
+package jetstream
+
+import (
+	"context"
+	"errors"
+	"maps"
+
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+// This file chooses the replicas if Config.Replicas is 0.
+
+const (
+	// defaultReplicas is the smallest number with which one server may fail.
+	defaultReplicas = 3
+	// growKey is in the metadata of a stream that got fewer replicas because the servers allowed no more.
+	growKey = "weir.grow"
+)
+
+// withReplicas returns config with n replicas, which weir has chosen.
+func withReplicas(config jetstream.StreamConfig, n int) jetstream.StreamConfig {
+	config.Replicas = n
+	return withMark(config, growKey, n < defaultReplicas)
+}
+
+// withMark returns config with or without a key in its metadata.
+func withMark(config jetstream.StreamConfig, key string, set bool) jetstream.StreamConfig {
+	metadata := map[string]string{key: "true"}
+	maps.Copy(metadata, config.Metadata)
+	if !set {
+		delete(metadata, key)
+	}
+	config.Metadata = metadata
+	return config
+}
+
+// tooManyReplicas reports whether the servers may accept a stream with fewer replicas.
+func tooManyReplicas(err error) bool {
+	if api, ok := errors.AsType[*jetstream.APIError](err); ok {
+		switch api.ErrorCode {
+		case codeReplicas, codeNoPeers, codeNoTier, codeStorage, codeResources, codeAccountResources, codeMaxStreams, codeMaxStreamBytes:
+			return true
+		}
+	}
+	return false
+}
+
+// createStream creates a stream with the configured replicas, or else with as many as the servers allow.
+func (s *Store) createStream(ctx context.Context, want jetstream.StreamConfig) (stream jetstream.Stream, err error) {
+	if want.Replicas > 0 {
+		return s.js.CreateStream(ctx, want)
+	}
+	for n := defaultReplicas; n > 0; n-- {
+		if stream, err = s.js.CreateStream(ctx, withReplicas(want, n)); !tooManyReplicas(err) {
+			return stream, err
+		}
+	}
+	if s.makeRoom(ctx) {
+		return s.js.CreateStream(ctx, withReplicas(want, 1))
+	}
+	return nil, err
+}
+
+// makeRoom reduces the streams of a store that is being created to one replica, because they may have reserved the
+// space that the next stream needs. It reports whether it has changed one. grow uses the space that is left.
+func (s *Store) makeRoom(ctx context.Context) (changed bool) {
+	if !s.creating {
+		return false
+	}
+	for _, want := range s.streamConfigs() {
+		if stream, err := s.js.Stream(ctx, want.Name); err == nil && stream.CachedInfo().Config.Replicas > 1 {
+			_, err = s.js.UpdateStream(ctx, withReplicas(stream.CachedInfo().Config, 1))
+			changed = changed || err == nil
+		}
+	}
+	return changed
+}
+
+// grow adds the replicas that a stream could not get at first, and reports whether it has.
+func (s *Store) grow(ctx context.Context, info *jetstream.StreamInfo) bool {
+	if s.cfg.Replicas > 0 || info.Config.Metadata[growKey] == "" || !inCluster(info) {
+		return false
+	}
+	for n := defaultReplicas; n > info.Config.Replicas; n-- {
+		_, err := s.js.UpdateStream(ctx, withReplicas(info.Config, n))
+		if err == nil {
+			s.log.Info("more NATS servers store a stream now", "stream", info.Config.Name, "replicas", n)
+		}
+		if !tooManyReplicas(err) {
+			return err == nil
+		}
+	}
+	return false
+}
+
+// inCluster reports whether the server of a stream has peers. A single leaf node names a cluster after itself.
+func inCluster(info *jetstream.StreamInfo) bool {
+	return info.Cluster != nil && info.Cluster.Name != "" && info.Cluster.Name != info.Cluster.Leader
+}
+
+// checkReplicas warns once if a stream in a cluster depends on a single server.
+func (s *Store) checkReplicas(info *jetstream.StreamInfo) {
+	name, n := info.Config.Name, int64(info.Config.Replicas)
+	if s.known[name].replicas.Swap(n) == n || !inCluster(info) {
+		return
+	}
+	switch n {
+	case 1:
+		s.log.Warn("only one server of the NATS cluster stores a stream, so its data depends on one disk; set WEIR_NATS_REPLICAS=3 (chart: store.nats.replicas), which needs three servers with enough space", "stream", name)
+	case 2:
+		s.log.Warn("only two servers of the NATS cluster store a stream, so asynchronous calls fail while either is down; start a third server with enough space", "stream", name)
+	}
+}
