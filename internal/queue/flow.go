@@ -17,6 +17,8 @@ const (
 	// maxPrefetch and maxHeldBytes limit the calls that are fetched in advance.
 	maxPrefetch  = 64
 	maxHeldBytes = 4 << 20
+	// maxOnTheWay limits the calls that make up for a slow store.
+	maxOnTheWay = 128
 )
 
 // flow calculates how many calls of a function the gateway gets, and how many are fetched. Only the
@@ -28,6 +30,9 @@ type flow struct {
 	// These are the average duration and size in bytes of a call.
 	meanTime time.Duration
 	meanSize float64
+	pace     pace
+	// readsRecords is true if the last call had to read its record. Meanwhile a call counts as waiting.
+	readsRecords bool
 }
 
 // room returns how many more calls the gateway may get.
@@ -39,6 +44,9 @@ func (f *flow) room(q *Queue, e *fleet.Entry) int {
 	}
 	waiting := int(f.waiting.Load())
 	n := 1 + (len(f.running)-waiting)/2 - waiting
+	if f.readsRecords && f.meanTime < prefetchNever {
+		n += min(f.pace.calls(), int(maxHeldBytes/max(f.meanSize, 1)))
+	}
 	if most := spec.AsyncConcurrency; most > 0 {
 		n = min(n, fleet.Share(most, rank, instances, e.Function().Ref.String())-len(f.running))
 	}
@@ -67,7 +75,7 @@ func (f *flow) prefetchCount() int {
 		return 0
 	}
 	n := math.Ceil(float64(running) * float64(prefetchFor) / float64(f.meanTime))
-	return int(min(n, float64(max(maxPrefetch, running))))
+	return max(int(min(n, float64(max(maxPrefetch, running)))), f.pace.calls())
 }
 
 // addTime adds the duration of a call to the average.

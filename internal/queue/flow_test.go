@@ -395,3 +395,21 @@ func TestResultBodyIsTruncated(t *testing.T) {
 		}
 	})
 }
+
+func TestSlowStoreKeepsPodsBusy(t *testing.T) {
+	for name, instances := range map[string]int{"alone": 1, "reading records": 2} {
+		t.Run(name, func(t *testing.T) {
+			runTest(t, queuetest.Config{}, func(env *testEnv) {
+				env.instances = instances
+				env.setLatency(30 * time.Millisecond)
+				env.putFunction(fn, 50, nil).respond = respondAfter(2 * time.Millisecond)
+				weir := env.start(0, nil)
+				for range 2000 {
+					go weir.submit(fn, nil)
+				}
+				time.Sleep(50 * time.Millisecond)
+				env.waitFor("all have ended", 2*time.Second, func() bool { return env.memory.Items() == 0 })
+			})
+		})
+	}
+}

@@ -72,8 +72,9 @@ type worker struct {
 }
 
 type fetched struct {
-	got []Delivery
-	err error
+	got  []Delivery
+	err  error
+	took time.Duration
 }
 
 func newWorker(q *Queue, lane Lane, ref function.Ref) *worker {
@@ -206,6 +207,7 @@ func (w *worker) checkDelayed(now time.Time) {
 
 // startCalls gives calls to the gateway, and returns how many more it may get.
 func (w *worker) startCalls(e *fleet.Entry, now time.Time) (room int) {
+	w.pace.advance(now)
 	room = w.room(w.q, e)
 	kept := w.held[:0]
 	var old []*job
@@ -285,6 +287,8 @@ func (w *worker) jobReturned(j *job) {
 	switch {
 	case j.began:
 		w.addTime(j.took)
+		w.pace.addCall(now)
+		w.readsRecords = j.readRecord
 		w.lastStart, w.refusedInRow = now, 0
 	case !j.refused || w.lastStart.After(j.launched):
 		// The call was not delivered, or only this call is refused: it was refused before, or others have
@@ -324,8 +328,9 @@ func (w *worker) fetch(room int, now time.Time) {
 	w.q.goroutines.Go(func() {
 		ctx, cancel := context.WithTimeout(w.q.runCtx, fetchWait+storeTimeout)
 		defer cancel()
+		start := time.Now()
 		got, err := w.q.cfg.Store.Fetch(ctx, w.lane, n, fetchWait)
-		w.fetched <- fetched{got, err}
+		w.fetched <- fetched{got, err, time.Since(start)}
 	})
 }
 
@@ -344,6 +349,8 @@ func (w *worker) itemsFetched(f fetched) {
 		w.failedFetches = 0
 		if len(f.got) == 0 {
 			w.mayHaveMore = false
+		} else { // without the wait for a new item
+			w.pace.addTrip(min(f.took, time.Since(f.got[0].Item().Stored)))
 		}
 	}
 	w.cannotFetch.Store(w.failedFetches > maxQuietFailures)
