@@ -37,6 +37,7 @@ func TestLedgerSurvivesWipeAndPartition(t *testing.T) {
 		t.Logf("weir has left %s after %v; the leader was %s", nats.servers[used].name, time.Since(start), leader)
 		c.waitAccepted(20)
 		heal()
+		nats.waitReplicated() // until then, an old leader may respond to reads
 	}
 	c.finish()
 	if strings.Contains(p.Log.String(), "NATS has lost") {

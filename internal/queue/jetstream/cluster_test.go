@@ -92,3 +92,18 @@ func TestClusterDeliversOnce(t *testing.T) {
 		}
 	}
 }
+
+// A leader without a quorum rejects the second attempt as a conflict with the first one, which is not stored either.
+func TestDeadLetterNeedsQuorum(t *testing.T) {
+	t.Parallel()
+	url, servers := startCluster(t)
+	leader := openAt(t, Config{URL: url, Replicas: 3}).letters.CachedInfo().Cluster.Leader
+	i := slices.IndexFunc(servers, func(s *natsServer) bool { return strings.HasSuffix(s.url, ":"+strings.TrimPrefix(leader, "n")) })
+	i = max(i, 0) // during an election
+	s := openAt(t, Config{URL: servers[i].url})
+	servers[(i+1)%3].kill()
+	servers[(i+2)%3].kill()
+	if err := s.AddDeadLetter(t.Context(), lane, newID(1), []byte("x")); err == nil {
+		t.Error("the dead letter counts as stored")
+	}
+}

@@ -109,8 +109,11 @@ func (s *Store) AddDeadLetter(ctx context.Context, lane queue.Lane, id queue.ID,
 	msg := &nats.Msg{Subject: s.letterSubject(laneToken(lane), id.String()), Data: letter,
 		Header: nats.Header{jetstream.ExpectedLastSubjSeqHeader: {"0"}}}
 	_, err := s.publishRetrying(ctx, msg)
-	if isWrongSequence(err) { // it was stored before
-		return nil
+	if isWrongSequence(err) {
+		// It was stored before, or an earlier attempt waits for a quorum that it may never get.
+		if _, loadErr := s.lastMessage(ctx, s.letters, msg.Subject); loadErr == nil {
+			return nil
+		}
 	}
 	return wrapError("store dead letter of "+itemName(id), err)
 }
