@@ -45,7 +45,7 @@ cat <<END
 
 With SET=services.enabled=true, this lets any Deployment scale to zero:
 
-  kubectl --namespace $NAMESPACE get deployment NAME -o yaml | bin/weir inject${REGISTRY:+ --image $prefix/fwatchdog:$tag} | kubectl apply -f -
+  kubectl --namespace $NAMESPACE get deployment,service NAME -o yaml | bin/weir inject${REGISTRY:+ --image $prefix/fwatchdog:$tag} | kubectl apply -f -
 END
 
 [ "$SAMPLE" = yes ] || exit 0

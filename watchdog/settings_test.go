@@ -559,6 +559,7 @@ The sidecar has only these settings. The last three are for use without weir, an
 | ´observe_ignore_peers´ | unset | Up to 64 comma-separated IP addresses or ranges whose traffic is not activity. |
 | ´observe_ignore_ports´ | unset | Up to 64 comma-separated ports of the pod whose traffic is not activity. |
 | ´observe_busy_while_connected´ | ´false´ | Idle connections keep the pod awake, but are not load. ´watchdog_observer_idle_connections´ counts them. |
+| ´observe_drain´ | ´true´ | Report for 5 s that the pod stops, before the sidecar exits. ´weir inject´ turns this off where it would keep a writer running. |
 
 ## Other variables
 

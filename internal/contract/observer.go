@@ -9,6 +9,8 @@ const (
 	// ObserverPort is its default port, and ObserverPortVariable the setting for another one.
 	ObserverPort         = 9781
 	ObserverPortVariable = "observe_port"
+	// ObserverDrainVariable is the setting that, if false, makes it exit at once when its pod stops.
+	ObserverDrainVariable = "observe_drain"
 	// ObserverAwaitQuery, as the query of ReadyPath, says that a container of the pod has no readiness probe.
 	// The observer is then not ready before the application listens.
 	ObserverAwaitQuery = "await=listener"

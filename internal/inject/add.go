@@ -28,9 +28,9 @@ func (w *workload) add() *node {
 		if w.Image != "" {
 			containers[i] = containers[i].with(image(w.Image), "image")
 		}
-		containers[i] = w.withResources(containers[i])
+		containers[i] = w.withDrain(w.withResources(containers[i]))
 	} else {
-		containers = append(containers, w.withResources(w.sidecar(cmp.Or(w.Image, DefaultImage(w.Version)))))
+		containers = append(containers, w.withDrain(w.withResources(w.sidecar(cmp.Or(w.Image, DefaultImage(w.Version))))))
 		w.record.Sidecar = true
 	}
 	result := w.node.with(old.withItems(containers), containersPath...).with(w.addAnnotations(), annotationsPath...)

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/weir-run/weir/internal/contract"
 )
 
 // A preStop sleep lets an application serve the connections that still reach its stopping pod. But Kubernetes
@@ -36,6 +38,16 @@ func (w *workload) withHooks(old []*node) (containers []*node, repaired bool) {
 		w.warn("has one writer, so the preStop sleep of an earlier weir inject is removed: it let an old pod write beside its replacement")
 	}
 	return containers, repaired
+}
+
+// withDrain makes the sidecar exit at once if an init container writes, because Kubernetes stops that only after it.
+func (w *workload) withDrain(sidecar *node) *node {
+	env := sidecar.get("env").list()
+	if !slices.ContainsFunc(w.nativeSidecars(), w.writesSharedVolume) || len(named(env, contract.ObserverDrainVariable)) > 0 {
+		return sidecar
+	}
+	off := mapOf("name", word(contract.ObserverDrainVariable), "value", quoted("false"))
+	return sidecar.with(listOf(append(slices.Clone(env), off)...), "env")
 }
 
 // removeHook returns a container without the hook that the record lists, and takes that out of the record.

@@ -20,7 +20,7 @@ func TestOneWriterGetsNoSleep(t *testing.T) {
 		"data in /etc":     {mounting("hostPath: {path: /etc/pihole}", "/d", http), false, "Recreate"},
 		"disk":             {mounting("hostPath: {path: /dev/sdb}", "/d", http), false, "Recreate"},
 		"init container":   {initContainer(""), false, "Recreate"},
-		"native sidecar":   {recreating(initContainer("restartPolicy: Always")), false, "move it to containers"},
+		"native sidecar":   {recreating(initContainer("restartPolicy: Always")), false, ""},
 		"StatefulSet":      {strings.Replace(mounting(claim, "/d", http), "Deployment", "StatefulSet", 1), false, ""},
 		"claim template":   {statefulSet(app("x", "", http+", volumeMounts: [{name: v, mountPath: /d}]"), ""), true, ""},
 		"read-only mount":  {mounting(claim, "/d, readOnly: true", http), true, ""},
@@ -33,6 +33,9 @@ func TestOneWriterGetsNoSleep(t *testing.T) {
 			output, warnings := roundTrip(t, Options{}, c.input)
 			if wantWarning(t, warnings, c.warning); strings.Contains(output, "sleep") != c.sleeps {
 				t.Errorf("want a sleep: %v\n%s", c.sleeps, output)
+			}
+			if strings.Contains(output, "observe_drain") != (name == "native sidecar") {
+				t.Errorf("wrong observe_drain:\n%s", output)
 			}
 		})
 	}

@@ -20,6 +20,10 @@ func checkService(s *node) kubeservice.Verdict {
 		Name: nameOf(s), Type: spec.get("type").String(), ClusterIP: spec.get("clusterIP").String(),
 		InternalTrafficPolicy: spec.get("internalTrafficPolicy").String(), ExternalTrafficPolicy: spec.get("externalTrafficPolicy").String(),
 		HasSelector: len(spec.get("selector").entries()) > 0, PublishNotReadyAddresses: booleans[spec.get("publishNotReadyAddresses").String()],
+		Annotations: sources(s).Annotations, LoadBalancerClass: spec.get("loadBalancerClass").String(),
+	}
+	if allocate := spec.get("allocateLoadBalancerNodePorts"); !allocate.absent() {
+		facts.WithoutNodePorts = !booleans[allocate.String()]
 	}
 	for _, p := range spec.get("ports").list() {
 		facts.Ports = append(facts.Ports, kubeservice.Port{Number: p.get("port").int(), Protocol: p.get("protocol").String()})

@@ -134,10 +134,6 @@ func (w *workload) warnOfTwoWriters() {
 		w.warn("starts a new pod beside the old one at each update, including this one, and two servers can corrupt the files that they share: " +
 			"set spec.strategy to {type: Recreate} first")
 	}
-	for _, c := range filter(w.nativeSidecars(), w.writesSharedVolume) {
-		w.warn("writes to a lasting volume from the init container %.80q, which Kubernetes stops only after weir's sidecar, %d s later, "+
-			"when a new pod may already use the volume: move it to containers", c.get("name"), sleepSeconds)
-	}
 }
 
 func (w *workload) recreates() bool {

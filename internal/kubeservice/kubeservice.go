@@ -15,6 +15,9 @@ type Service struct {
 	InternalTrafficPolicy, ExternalTrafficPolicy string
 	HasSelector, PublishNotReadyAddresses        bool
 	Ports                                        []Port
+	Annotations                                  map[string]string
+	LoadBalancerClass                            string
+	WithoutNodePorts                             bool // allocateLoadBalancerNodePorts is false
 }
 
 // Port is a port of a Service.
@@ -44,7 +47,7 @@ type Verdict struct {
 // Check returns the verdict on a Service that selects one workload.
 func (s Service) Check() Verdict {
 	headless := s.ClusterIP == "None"
-	v := Verdict{name: s.Name, forDiscovery: headless}
+	v := Verdict{Gap: s.loadBalancerGap(), name: s.Name, forDiscovery: headless}
 	if s.PublishNotReadyAddresses {
 		v.Gap = fmt.Sprintf("the Service %s has publishNotReadyAddresses, so its callers are sent to pods that start or stop, and are refused; remove that field", s.Name)
 	}

@@ -42,6 +42,9 @@ func Run(ctx context.Context, cfg Config, logf func(format string, args ...any))
 		return err
 	case <-ctx.Done():
 	}
+	if cfg.SkipDrain {
+		return nil
+	}
 	draining.Store(true)
 	logf("%v: no longer ready, and stopping in %v", context.Cause(ctx), drainTime)
 	time.Sleep(drainTime)

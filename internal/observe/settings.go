@@ -16,6 +16,8 @@ import (
 // Config has the observer's settings.
 type Config struct {
 	Port uint16
+	// SkipDrain makes Run return as soon as its context ends.
+	SkipDrain bool
 	// Rules apply in addition to those that weir sends.
 	Rules contract.ObserverRules
 }
@@ -47,6 +49,11 @@ func FromEnviron(environ []string) (Config, error) {
 	read("observe_busy_while_connected", "true or false", func(text string) bool {
 		on, ok := spelling.Bool(text)
 		cfg.Rules.BusyWhileConnected = on
+		return ok
+	})
+	read(contract.ObserverDrainVariable, "true or false", func(text string) bool {
+		on, ok := spelling.Bool(text)
+		cfg.SkipDrain = ok && !on
 		return ok
 	})
 	return cfg, errors.Join(invalid...)

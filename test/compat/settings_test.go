@@ -73,7 +73,7 @@ func TestSettings(t *testing.T) {
 		today.add("fwatchdog OPENFAAS_NAME")
 		today.add("fwatchdog OPENFAAS_NAMESPACE")
 	}
-	for _, name := range []string{"observe_port", "observe_ignore_peers", "observe_ignore_ports", "observe_busy_while_connected"} {
+	for _, name := range []string{"observe_port", "observe_drain", "observe_ignore_peers", "observe_ignore_ports", "observe_busy_while_connected"} {
 		for _, variable := range []string{name, "WATCHDOG_" + strings.ToUpper(name)} {
 			if _, err := observe.FromEnviron([]string{variable + "=\x00"}); err != nil {
 				today.add("fwatchdog %s", variable)

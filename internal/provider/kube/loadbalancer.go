@@ -2,53 +2,17 @@ package kube
 
 import (
 	"cmp"
-	"encoding/json"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+
+	"github.com/weir-run/weir/internal/kubeservice"
 )
 
-// Some load balancers send traffic to the addresses of pods. They skip the endpoints of weir, which name no pod
-// of the Service, so behind them a function would stay at zero.
-
-const (
-	albTargetKey = "alb.ingress.kubernetes.io/target-type"
-	nlbTargetKey = "service.beta.kubernetes.io/aws-load-balancer-nlb-target-type"
-	nlbTypeKey   = "service.beta.kubernetes.io/aws-load-balancer-type"
-	negKey       = "cloud.google.com/neg"
-
-	directGap = "%s, so a load balancer sends its callers directly to pods and cannot start it from zero; %s, " +
-		"or let the load balancer call an Ingress controller or weir's gateway"
-	awsAdvice = "use the target type instance"
-	negAdvice = "set " + negKey + ` to {"ingress":false} and use a NodePort`
-)
-
-// loadBalancerGap returns the gap of a Service that says itself that it has such a load balancer, or "".
-func loadBalancerGap(s *corev1.Service) string {
-	has := func(what, advice string) string {
-		return fmt.Sprintf(directGap, "the Service "+s.Name+" has "+what, advice)
-	}
-	var neg struct {
-		Ingress bool           `json:"ingress"`
-		Ports   map[string]any `json:"exposed_ports"`
-	}
-	_ = json.Unmarshal([]byte(s.Annotations[negKey]), &neg) // GKE creates no NEG for an invalid value
-	class := *cmp.Or(s.Spec.LoadBalancerClass, new(""))
-	withoutNodePorts := s.Spec.AllocateLoadBalancerNodePorts != nil && !*s.Spec.AllocateLoadBalancerNodePorts
-	switch target := s.Annotations[nlbTargetKey]; {
-	// GKE sets ingress on ordinary Services too, and also writes the status for groups of nodes.
-	case neg.Ingress && s.Annotations[negKey+"-status"] != "", len(neg.Ports) > 0:
-		return has("a network endpoint group of GKE ("+negKey+")", negAdvice)
-	case target == "ip", s.Annotations[nlbTypeKey] == "nlb-ip", s.Annotations[albTargetKey] == "ip",
-		target == "" && (class == "eks.amazonaws.com/nlb" || class == "service.k8s.aws/nlb" && withoutNodePorts):
-		return has("the target type ip of AWS", awsAdvice)
-	}
-	return ""
-}
+// Load balancers that cannot start a function, and that only its pods or an Ingress show. kubeservice has the others.
 
 // hasLoadBalancerGate reports whether such a load balancer has added its readiness gate to a pod. That also finds
 // those which a Gateway or a TargetGroupBinding configures.
@@ -61,7 +25,7 @@ func hasLoadBalancerGate(p *corev1.Pod) bool {
 // gateGap returns the gap of a function whose pods have that gate, or "".
 func (w *workload) gateGap() string {
 	if w.services.wanted && slices.ContainsFunc(w.pods, func(p *pod) bool { return p.loadBalanced }) {
-		return fmt.Sprintf(directGap, "its pods have the readiness gate of AWS's target type ip or of GKE's network endpoint groups", "use nodes as its targets")
+		return kubeservice.DirectGap("its pods have the readiness gate of AWS's target type ip or of GKE's network endpoint groups", "use nodes as its targets")
 	}
 	return ""
 }
@@ -75,7 +39,7 @@ type albIngress struct {
 
 // readIngress returns no Services for other Ingresses.
 func readIngress(i *networkingv1.Ingress) (read albIngress) {
-	target, class := i.Annotations[albTargetKey], *cmp.Or(i.Spec.IngressClassName, new(i.Annotations["kubernetes.io/ingress.class"]))
+	target, class := i.Annotations[kubeservice.ALBTargetKey], *cmp.Or(i.Spec.IngressClassName, new(i.Annotations["kubernetes.io/ingress.class"]))
 	if read.explicit = target == "ip"; !read.explicit && (target != "" || class != "alb") {
 		return read
 	}
@@ -99,7 +63,7 @@ func (s *services) ingressGaps() map[objectName]string {
 	for _, name := range slices.SortedFunc(maps.Keys(s.ingresses), compareNames) {
 		for _, backend := range s.ingresses[name].services {
 			if svc := s.services[name.namespace][backend]; svc != nil && !svc.instanceTargets && (s.ingresses[name].explicit || !svc.external) {
-				gaps[svc.name] = fmt.Sprintf(directGap, "the Ingress "+name.name+" has the target type ip of AWS", awsAdvice)
+				gaps[svc.name] = kubeservice.DirectGap("the Ingress "+name.name+" has the target type ip of AWS", kubeservice.AWSAdvice)
 			}
 		}
 	}

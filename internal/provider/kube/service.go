@@ -59,10 +59,12 @@ type servicePort struct {
 }
 
 func readService(s *corev1.Service) *service {
-	read := &service{name: nameOf(s), uid: s.UID, selector: s.Spec.Selector, instanceTargets: s.Annotations[albTargetKey] == "instance"}
+	read := &service{name: nameOf(s), uid: s.UID, selector: s.Spec.Selector, instanceTargets: s.Annotations[kubeservice.ALBTargetKey] == "instance"}
 	facts := kubeservice.Service{
 		Name: s.Name, Type: string(s.Spec.Type), ClusterIP: s.Spec.ClusterIP, ExternalTrafficPolicy: string(s.Spec.ExternalTrafficPolicy),
 		HasSelector: len(s.Spec.Selector) > 0, PublishNotReadyAddresses: s.Spec.PublishNotReadyAddresses,
+		Annotations: s.Annotations, LoadBalancerClass: *cmp.Or(s.Spec.LoadBalancerClass, new("")),
+		WithoutNodePorts: !*cmp.Or(s.Spec.AllocateLoadBalancerNodePorts, new(true)),
 	}
 	if policy := s.Spec.InternalTrafficPolicy; policy != nil {
 		facts.InternalTrafficPolicy = string(*policy)
@@ -82,7 +84,6 @@ func readService(s *corev1.Service) *service {
 		read.ports = append(read.ports, servicePort{p.Name, target, !isHTTP(&p), isUndeclared(&p)})
 	}
 	read.external, read.verdict = facts.HasNodePorts(), facts.Check()
-	read.verdict.Gap = cmp.Or(read.verdict.Gap, loadBalancerGap(s))
 	return read
 }
 

@@ -18,6 +18,13 @@ import (
 	"github.com/weir-run/weir/internal/provider/providertest"
 )
 
+const (
+	albTargetKey = "alb.ingress.kubernetes.io/target-type"
+	nlbTargetKey = "service.beta.kubernetes.io/aws-load-balancer-nlb-target-type"
+	nlbTypeKey   = "service.beta.kubernetes.io/aws-load-balancer-type"
+	negKey       = "cloud.google.com/neg"
+)
+
 func (p *testNamespace) replicas(t *testing.T, name string) int {
 	t.Helper()
 	get := p.admin.AppsV1().Deployments(p.namespace).GetScale
@@ -215,7 +222,9 @@ func TestServicesOfDirectLoadBalancers(t *testing.T) {
 		{annotations{nlbTargetKey: "instance"}, "eks.amazonaws.com/nlb", ""},
 		{nil, "service.k8s.aws/nlb", ""},
 	} {
-		got := loadBalancerGap(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Annotations: row.annotations}, Spec: corev1.ServiceSpec{LoadBalancerClass: &row.class}})
+		got := readService(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Annotations: row.annotations}, Spec: corev1.ServiceSpec{
+			LoadBalancerClass: &row.class, Selector: map[string]string{"app": "a"}, Ports: []corev1.ServicePort{{Port: 80}},
+		}}).verdict.Gap
 		if !strings.Contains(got, row.want) || row.want == "" && got != "" {
 			t.Errorf("%v, class %q: %q, want %q", row.annotations, row.class, got, row.want)
 		}

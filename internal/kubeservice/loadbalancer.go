@@ -1,0 +1,46 @@
+package kubeservice
+
+import "encoding/json"
+
+// Some load balancers send traffic to the addresses of pods. They skip the endpoints of weir, which name no pod
+// of the Service, so behind them a function would stay at zero.
+
+const (
+	// ALBTargetKey is an annotation of Services and Ingresses.
+	ALBTargetKey = "alb.ingress.kubernetes.io/target-type"
+	nlbTargetKey = "service.beta.kubernetes.io/aws-load-balancer-nlb-target-type"
+	nlbTypeKey   = "service.beta.kubernetes.io/aws-load-balancer-type"
+	negKey       = "cloud.google.com/neg"
+
+	// AWSAdvice is the remedy for the target type ip.
+	AWSAdvice = "use the target type instance"
+	negAdvice = "set " + negKey + ` to {"ingress":false} and use a NodePort`
+)
+
+// DirectGap returns the gap for a sign of such a load balancer.
+func DirectGap(sign, advice string) string {
+	return sign + ", so a load balancer sends its callers directly to pods and cannot start it from zero; " + advice +
+		", or let the load balancer call an Ingress controller or weir's gateway"
+}
+
+// loadBalancerGap returns the gap of a Service that says itself that it has such a load balancer, or "".
+func (s Service) loadBalancerGap() string {
+	has := func(what, advice string) string {
+		return DirectGap("the Service "+s.Name+" has "+what, advice)
+	}
+	var neg struct {
+		Ingress bool           `json:"ingress"`
+		Ports   map[string]any `json:"exposed_ports"`
+	}
+	_ = json.Unmarshal([]byte(s.Annotations[negKey]), &neg) // GKE creates no NEG for an invalid value
+	class := s.LoadBalancerClass
+	switch target := s.Annotations[nlbTargetKey]; {
+	// GKE sets ingress on ordinary Services too, and also writes the status for groups of nodes.
+	case neg.Ingress && s.Annotations[negKey+"-status"] != "", len(neg.Ports) > 0:
+		return has("a network endpoint group of GKE ("+negKey+")", negAdvice)
+	case target == "ip", s.Annotations[nlbTypeKey] == "nlb-ip", s.Annotations[ALBTargetKey] == "ip",
+		target == "" && (class == "eks.amazonaws.com/nlb" || class == "service.k8s.aws/nlb" && s.WithoutNodePorts):
+		return has("the target type ip of AWS", AWSAdvice)
+	}
+	return ""
+}
