@@ -83,7 +83,7 @@ scrape_configs:
 		t.Fatal(err)
 	}
 	for _, alert := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(string(text), -1) {
-		if alert[1] != "WeirHasNoLeader" {
+		if alert[1] != "WeirHasNoLeader" && !strings.HasPrefix(alert[1], "AsyncStore") { // see TestStoreAlerts
 			prometheus.waitFor(fmt.Sprintf("max_over_time(ALERTS{alertname=%q}[5m])", alert[1]))
 		}
 	}
