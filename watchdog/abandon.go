@@ -87,7 +87,8 @@ func (b *abandonedWork) wait(r *http.Request, a *proxy.Abandoned, start time.Tim
 	// Clients of a hung handler may all leave before its time limit.
 	if t := &b.w.timeouts; !isOwnTimeout(a.Cause) {
 		if timeout := cmp.Or(t.exec, t.write, t.silence.value); timeout > 0 {
-			defer time.AfterFunc(max(reactionTime, timeout-time.Since(start)), b.w.unanswered.add).Stop()
+			overdue := time.AfterFunc(max(reactionTime, timeout-time.Since(start)), b.w.unanswered.add)
+			defer overdue.Stop()
 		}
 	}
 	b.w.unanswered.open.Add(1)

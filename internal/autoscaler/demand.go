@@ -60,7 +60,7 @@ func (c *collector) collect(ctx context.Context, all bool) {
 	d.KeepReason = keepReason(c.fn, c.pods)
 	d.DirectRequests = d.KeepReason != ""
 	limits, limited := 0, 0
-	lacking, running := 0, 0 // pods that lack resources, and the requests in them
+	lacking, running := 0, 0 // pods that lack resources, and the requests that run in them
 	for _, p := range c.pods {
 		if p.State() == fleet.Started {
 			d.Started++
@@ -74,7 +74,7 @@ func (c *collector) collect(ctx context.Context, all bool) {
 			limits, limited = limits+n, limited+1
 		}
 		if p.Status().LacksResources && p.State() == fleet.Started {
-			lacking, running = lacking+1, running+c.inFlight[p.Info().Name]
+			lacking, running = lacking+1, running+c.inFlight[p.Info().Name]-int(c.read[p.Info().UID].Held)
 		}
 		if work := p.Info().Work; work != "" && p.State() != fleet.Stopping {
 			d.Working, d.Work = d.Working+1, work
@@ -171,7 +171,7 @@ type UnreadPodError struct{ error }
 func (c *collector) addCounters(ctx context.Context, watchdogs []*fleet.Pod, all bool) {
 	d := &c.demand
 	picked := watchdogs
-	if !all {
+	if !all && !isUneven(watchdogs, c.now) {
 		picked = samplePods(watchdogs, c.now)
 	}
 	d.Complete = len(picked) == len(watchdogs)
@@ -368,6 +368,17 @@ const (
 	// only from one reading to the next.
 	sampleLife = StableWindow
 )
+
+// maxUneven is up to how many pods all are read if their load may be uneven.
+const maxUneven = 64
+
+// isUneven reports whether a sample would misjudge the pods. New ones start few requests and collect the others, and
+// so do those that lack resources.
+func isUneven(pods []*fleet.Pod, now time.Time) bool {
+	return len(pods) <= maxUneven && slices.ContainsFunc(pods, func(p *fleet.Pod) bool {
+		return now.Sub(p.Info().Created) < StableWindow || p.State() != fleet.Started || p.Status().LacksResources
+	})
+}
 
 func sampleSize(pods int) int {
 	if pods <= sampleAll {

@@ -33,6 +33,8 @@ type Counters struct {
 	// Queued and QueuedSeconds are the same for requests in the pod's queue.
 	InFlight, InFlightSeconds float64
 	Queued, QueuedSeconds     float64
+	// Held is how many of InFlight a resource guard has not let start.
+	Held float64
 	// Requests counts responses. Rejected counts those that the watchdog sent
 	// because it had no free slot or not enough resources.
 	Requests, Rejected float64
@@ -52,7 +54,7 @@ type Scraper struct {
 var families = []string{
 	contract.MetricInFlight, contract.MetricInFlightSeconds, contract.MetricQueueDepth, contract.MetricQueueSeconds,
 	contract.MetricRequests, contract.MetricRejected, contract.MetricCPUSeconds, contract.MetricMaxInflight,
-	contract.MetricLastStart, contract.MetricReady,
+	contract.MetricLastStart, contract.MetricReady, contract.MetricHeld,
 }
 
 var scrapeQuery = url.Values{"name[]": families}.Encode()
@@ -128,7 +130,7 @@ func parseMetrics(r io.Reader) (Counters, error) {
 		InFlight: sum(contract.MetricInFlight, nil), InFlightSeconds: sum(contract.MetricInFlightSeconds, nil),
 		Queued: sum(contract.MetricQueueDepth, nil), QueuedSeconds: sum(contract.MetricQueueSeconds, nil),
 		Requests: sum(contract.MetricRequests, nil), Rejected: sum(contract.MetricRejected, countsAsDemand),
-		CPUSeconds: sum(contract.MetricCPUSeconds, nil),
+		CPUSeconds: sum(contract.MetricCPUSeconds, nil), Held: sum(contract.MetricHeld, nil),
 		// If the limit is automatic this is its present value, not its maximum:
 		// the load that the pod is known to handle.
 		MaxInflight: int(min(sum(contract.MetricMaxInflight, nil), 1e9)),

@@ -91,7 +91,7 @@ func expectSame(t *testing.T, got, want string) {
 func TestReusedValuesRenderLikeNewOnes(t *testing.T) {
 	cases := map[string][]string{
 		"defaults":     nil,
-		"NATS":         {"store.nats.url=nats://nats:4222,store.nats.secret=nats,store.nats.keys.password=password"},
+		"NATS":         {"store.nats.url=nats://nats:4222,store.nats.secret=nats,store.nats.keys.password=password", "store.nats.replicas=1"}, // the earlier default
 		"namespaces":   {"namespaces={a,b},hosts={example.com},services.enabled=true,podMonitor.enabled=true"},
 		"empty values": {"drainInterval=0,shutdownTimeout=0,store.storageClass=,dashboard.enabled=false"},
 		"removed":      {"resources.limits=null,resources.requests.cpu=null,topologySpread=null,networkPolicy.enabled=null"},

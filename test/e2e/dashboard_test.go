@@ -13,7 +13,7 @@ func TestDashboardOfEveryInstance(t *testing.T) {
 	r := requireNode(t).install(t, "e2e-dashboard", "dashboard.service=true")
 	t.Cleanup(func() { r.c.helm(t, "uninstall", "weir", "-n", r.namespace) })
 	spec := scaleToZero("f", nil)
-	spec.Memory = "1Gi" // a new fwatchdog assumes 64 MiB for each request
+	spec.Memory = "2Gi" // a new fwatchdog assumes 256 MiB for each request
 	f := r.deploy(t, spec)
 	dashboards := []string{strings.Replace(r.service(t, "weir-dashboard"), ":8080", ":8083", 1)}
 	for _, w := range r.instances(t, 2) {
