@@ -33,11 +33,20 @@ func (a *API) openToPages(r *http.Request, name string) bool {
 // writePreflight answers a preflight for one of weir's own routes. It does not ask the function, which cannot
 // know what a header such as X-Callback-Url would make weir do.
 func (a *API) writePreflight(w http.ResponseWriter, r *request, t *route) {
-	if t.path == asyncFunctionPath && !a.openToPages(r.Request, r.name) {
+	if t.path == asyncFunctionPath && !isSimple(r.Request) && !a.openToPages(r.Request, r.name) {
 		gateway.WriteText(w, http.StatusForbidden, fmt.Sprintf("pages of other origins may not call the function %.128q asynchronously: %s", r.name, howToOpen))
 		return
 	}
 	a.gateway.WritePreflight(w, r.Request)
+}
+
+// isSimple reports whether a preflight asks only for a request that every page may send without one.
+func isSimple(preflight *http.Request) bool {
+	switch preflight.Header.Get(gateway.HeaderRequestMethod) {
+	case http.MethodGet, http.MethodHead, http.MethodPost:
+		return preflight.Header["Access-Control-Request-Headers"] == nil
+	}
+	return false
 }
 
 // setCORSHeaders lets pages read the response of a route if they may. For a call, showCall has the last word.

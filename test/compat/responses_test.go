@@ -53,7 +53,7 @@ const stack = `functions:
   cat: {fprocess: cat, labels: {weir/zero: "true", weir/target: "10"}}
   hibernating: {fprocess: cat, environment: {mode: http, handler_sleep: hibernate}, labels: {weir/zero: "true"}}
   stopped: {fprocess: cat, labels: {weir/stopped: "true"}}
-  remote: {url: HANDLER, labels: {weir/retry-attempts: "1", weir/max: many, weir/cors: "true"}}
+  remote: {url: HANDLER, labels: {weir/retry-attempts: "1", weir/max: many}}
   patient: {url: HANDLER, labels: {weir/retry-min-wait: 1h, weir/retry-jitter: none}}
 `
 
