@@ -82,7 +82,9 @@ type Config struct {
 	PrepareZero func(context.Context, function.Ref) (time.Time, error)
 	// Wake is dispatch.Registry.Wake. It is needed if functions hibernate.
 	Wake func(*fleet.Entry)
-	Log  *slog.Logger
+	// Now is the clock of evaluations. If it is nil, it is time.Now.
+	Now func() time.Time
+	Log *slog.Logger
 }
 
 // Autoscaler evaluates every function once per Tick.
@@ -107,6 +109,9 @@ type Autoscaler struct {
 
 // New returns an Autoscaler. Run starts it.
 func New(cfg Config) *Autoscaler {
+	if cfg.Now == nil {
+		cfg.Now = time.Now
+	}
 	a := &Autoscaler{
 		cfg: cfg, peers: newPeers(), triggers: make(chan function.Ref, maxTriggers),
 		jobs: make(chan job), writes: make(chan struct{}, writesAtOnce),
@@ -181,6 +186,16 @@ func (a *Autoscaler) evaluateNow(ctx context.Context, ref function.Ref) {
 		demand, dependents := a.demandByFunction(), a.cfg.Fleet.Dependencies().Dependents
 		a.startEvaluation(ctx, job{entry: e, gateways: demand[ref.String()], need: needOf(dependents[ref], demand)})
 	}
+}
+
+// Step evaluates one function as a tick does, or else as a Trigger does, and returns once a change is
+// written. A simulation of one instance of weir calls it in place of Run, and sets Config.Now.
+func (a *Autoscaler) Step(ctx context.Context, e *fleet.Entry, tick bool) Decision {
+	ref := e.Function().Ref
+	t := a.track(ref)
+	a.evaluate(ctx, job{entry: e, tracked: t, gateways: a.demandByFunction()[ref.String()], complete: tick})
+	a.busy.Wait()
+	return t.last
 }
 
 // checkLeadership reports whether this instance is the leader. A new leader does not
@@ -334,7 +349,7 @@ func (a *Autoscaler) evaluate(ctx context.Context, j job) {
 	}
 	// The function's Version must be older than the demand: if anything changes
 	// later, the write fails with a conflict.
-	fn, now := j.entry.Function(), time.Now()
+	fn, now := j.entry.Function(), a.cfg.Now()
 	c := collector{a: a, t: t, fn: fn, pods: j.entry.Pods(), gateways: j.gateways, need: j.need, now: now, peersRead: j.complete}
 	if fn.Hibernation.Keeps && t.state.wakeScheduled(now, &fn.Spec) {
 		a.cfg.Wake(j.entry)
@@ -463,7 +478,7 @@ func (a *Autoscaler) writeFailed(ref function.Ref, action string, err error) {
 // recordChange records and reports a change that was made.
 func (a *Autoscaler) recordChange(c change) {
 	d, ref := c.decision, c.fn.Ref
-	made := Change{At: time.Now(), From: d.From, To: d.Replicas, Reason: d.Reason, Why: d.Why()}
+	made := Change{At: a.cfg.Now(), From: d.From, To: d.Replicas, Reason: d.Reason, Why: d.Why()}
 	c.t.mu.Lock()
 	made.Summary = d.summary(c.t.situation)
 	c.t.history = append(c.t.history[max(0, len(c.t.history)-maxHistory+1):len(c.t.history):len(c.t.history)], made)
@@ -482,7 +497,7 @@ func (a *Autoscaler) recordChange(c change) {
 // it did.
 func (a *Autoscaler) warn(key, message string, err error) bool {
 	a.mu.Lock()
-	now := time.Now()
+	now := a.cfg.Now()
 	last, known := a.warned[key]
 	repeated := known && now.Sub(last) < warnInterval
 	if !repeated {
