@@ -31,6 +31,8 @@ type Dispatcher struct {
 	buffered atomic.Int64
 	// rejected counts the requests of clients that no pod could accept.
 	rejected atomic.Uint64
+	// outcomes is guarded by mu.
+	outcomes fleet.FailureLog
 
 	mu        sync.Mutex // guards the fields below
 	endpoints endpoints

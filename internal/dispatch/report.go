@@ -28,6 +28,17 @@ func (d *Dispatcher) Load() Load {
 		Monitors: d.runningMonitors + d.waitingMonitors, Connections: len(d.lasting), Buffered: d.buffered.Load()}
 }
 
+// CountOutcome counts a request that has just ended, for fleet.Demand.Failures.
+func (d *Dispatcher) CountOutcome(now time.Time, failed bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if failed {
+		d.outcomes.Add(now, 1, 1)
+	} else {
+		d.outcomes.Add(now, 1, 0)
+	}
+}
+
 // RequestCount returns how many requests a function got through this gateway.
 func (r *Registry) RequestCount(ref function.Ref) uint64 {
 	r.mu.RLock()
@@ -118,7 +129,7 @@ func (d *Dispatcher) demand(now time.Time) fleet.Demand {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	demand := fleet.Demand{
-		Function: d.ref.String(), Requests: d.requests, Rejected: d.rejected.Load(),
+		Function: d.ref.String(), Requests: d.requests, Rejected: d.rejected.Load(), Failures: d.outcomes.Read(),
 		Running: d.running.n, RunningSeconds: d.running.seconds(now),
 		Waiting: d.waiting.n, WaitingSeconds: d.waiting.seconds(now),
 		LastStart: d.lastStart, LastEnd: d.lastEnd, LastWake: d.wake.lastRequested,

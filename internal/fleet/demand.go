@@ -40,6 +40,8 @@ type Demand struct {
 	Requests uint64 `json:"calls"`
 	// Rejected counts the requests of clients that no pod could accept.
 	Rejected uint64 `json:"rejected,omitempty"`
+	// Failures are only displayed. An older weir reports none.
+	Failures Failures `json:"failures,omitzero"`
 	// LastStart and LastEnd are when a request last arrived and ended, LastWake is when
 	// a wake-up was last requested. Zero means never.
 	LastStart time.Time `json:"lastStart,omitzero"`

@@ -1,0 +1,58 @@
+package fleet
+
+import "time"
+
+const (
+	// FailureWindow is how far Failures reach back from the last request.
+	FailureWindow = time.Minute
+	// failureStep is how much further they may reach.
+	failureStep = 10 * time.Second
+)
+
+// Failures counts the requests that have ended in the FailureWindow up to the last one. The window does not
+// move without requests, so a function that has failed does not look healthy just because it is idle.
+type Failures struct {
+	Requests    int       `json:"requests"`
+	Failed      int       `json:"failed"`
+	LastRequest time.Time `json:"lastRequest,omitzero"`
+}
+
+// FailureLog records Failures. The zero value is empty.
+type FailureLog struct {
+	steps [FailureWindow/failureStep + 1]failureCounts // a ring
+	last  time.Time
+}
+
+type failureCounts struct {
+	step             int64
+	requests, failed int
+}
+
+func stepOf(t time.Time) int64 { return t.Unix() / int64(failureStep/time.Second) }
+
+// Add counts requests that have just ended, and those of them that have failed.
+func (l *FailureLog) Add(now time.Time, requests, failed int) {
+	step := stepOf(now)
+	counts := &l.steps[uint64(step)%uint64(len(l.steps))]
+	if counts.step != step {
+		*counts = failureCounts{step: step}
+	}
+	counts.requests += requests
+	counts.failed += failed
+	if now.After(l.last) {
+		l.last = now
+	}
+}
+
+// Read returns the sums of the window.
+func (l *FailureLog) Read() Failures {
+	f := Failures{LastRequest: l.last}
+	expired := stepOf(l.last) - int64(len(l.steps))
+	for _, counts := range l.steps {
+		if counts.step > expired {
+			f.Requests += counts.requests
+			f.Failed += counts.failed
+		}
+	}
+	return f
+}
