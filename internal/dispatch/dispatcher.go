@@ -130,7 +130,7 @@ func (d *Dispatcher) place(w *Waiter, e *fleet.Entry, ready bool, now time.Time)
 			return nil
 		}
 	}
-	if d.held() >= d.registry.cfg.HoldRequests {
+	if d.held() >= d.registry.cfg.HoldRequests && !d.overflowOldest(e, now) {
 		return functionError(d.ref, ReasonHoldRequests, "too many requests are waiting already (%d)", d.held())
 	}
 	w.coldStart = !d.endpoints.anyStarted
@@ -357,6 +357,7 @@ func (d *Dispatcher) assignFreed(p *endpoint, now time.Time) {
 		d.triggerRecheck() // monitors need no dependencies
 		return
 	}
+	p.followLimit(now)
 	c := d.criteria(e, now)
 	for w := d.nextFor(p, &c); w != nil; w = d.nextFor(p, &c) {
 		d.assignQueued(w, p, now)

@@ -61,6 +61,8 @@ type endpoint struct {
 	nextAttempt, roomSince time.Time
 	// atLimit: the pod does not report whether it has room, and counts as full until a request ends.
 	atLimit bool
+
+	limitChecked time.Time // by followLimit
 }
 
 // load returns how many slots of the pod are taken.

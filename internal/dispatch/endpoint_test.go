@@ -31,7 +31,9 @@ func TestPick(t *testing.T) {
 	}
 	t.Run("low limit: one pod after the other", func(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
-		d := reg.For(fleettest.Put(f, fleettest.NewFunction("a", 2, 2), fleettest.WatchdogStatus(2, 1)))
+		fn := fleettest.NewFunction("a", 2, 2)
+		fn.Spec.Max = 2
+		d := reg.For(fleettest.Put(f, fn, fleettest.WatchdogStatus(2, 1)))
 		got := acquire(t, d, 6)
 		// The queues of the pods are used last.
 		if want := []string{"a-0", "a-0", "a-1", "a-1", "a-0", "a-1"}; !slices.Equal(got, want) {

@@ -57,7 +57,9 @@ func TestBacklogUnderClientLoad(t *testing.T) {
 	run := func(t *testing.T, status fleet.Status, gateways, backlog int, callTime time.Duration) (requests, calls int64) {
 		synctest.Test(t, func(t *testing.T) {
 			reg, f, _ := newRegistry(t, func(c *Config) { c.Share = func() (int, int) { return 0, gateways } })
-			d := reg.For(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), status))
+			fn := fleettest.NewFunction("a", 1, 1)
+			fn.Spec.Max = 1
+			d := reg.For(fleettest.Put(f, fn, status))
 			ctx, stop := context.WithTimeout(t.Context(), duration)
 			defer stop()
 			var all sync.WaitGroup

@@ -104,7 +104,9 @@ func (d *Dispatcher) serveFirst(w *Waiter, e *fleet.Entry, now time.Time) (done 
 		case w.Async && w.pod == nil && e.StartedPods() > 0:
 			return false // no pod has rejected the call, so the hold timeout does not apply
 		case d.timeLeft(w, e, now) <= 0:
-			d.failQueued(w, d.timeoutError(e), now)
+			if !d.overflow(w, e, now) {
+				d.failQueued(w, d.timeoutError(e), now)
+			}
 		case w.Async:
 			return false // no client waits, and the call runs as soon as a failing function is fixed
 		default:

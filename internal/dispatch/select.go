@@ -18,12 +18,16 @@ type criteria struct {
 	rank, gateways int
 	now            time.Time
 	class          class
+
+	// These are for avoidsQueues.
+	entry              *fleet.Entry
+	grows, growthKnown bool
 }
 
 func (d *Dispatcher) criteria(e *fleet.Entry, now time.Time) criteria {
 	rank, gateways := d.registry.cfg.Share()
 	gateways = max(1, gateways)
-	return criteria{spec: &e.Function().Spec, rank: min(max(0, rank), gateways-1), gateways: gateways, now: now}
+	return criteria{spec: &e.Function().Spec, rank: min(max(0, rank), gateways-1), gateways: gateways, now: now, entry: e}
 }
 
 // limits returns how many requests of this gateway a pod runs at once, and how
@@ -85,6 +89,8 @@ func (ps *endpoints) availability(p *endpoint, c *criteria) availability {
 	switch {
 	case n >= limit, accepted > 0 && n >= accepted:
 		return unavailable
+	case status.MaxQueue > 0 && running > 0 && n >= status.MaxInflight && c.avoidsQueues():
+		return unavailable // beyond the whole limit, because other gateways may not use their shares
 	case !status.HasRoom, running > 0 && n >= running:
 		return wouldQueue
 	}
@@ -109,7 +115,7 @@ func (ps *endpoints) limitOf(p *endpoint, hasRoom bool, now time.Time) int {
 //   - with a limit up to packLimit, the first with a free slot,
 //   - otherwise the next one with a free slot, in turn.
 //
-// If no slot is free, a client's request may wait in a pod; an asynchronous call
+// If no slot is free, a client's request may wait in a pod once no more pods can come; an asynchronous call
 // may not, unless it is due.
 func (d *Dispatcher) selectEndpoint(e *fleet.Entry, now time.Time, class class) *endpoint {
 	ps := &d.endpoints

@@ -99,7 +99,9 @@ func TestOwnShares(t *testing.T) {
 func TestPlaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
-		e := fleettest.Put(f, fleettest.NewFunction("a", 2, 2), fleettest.WatchdogStatus(3, 2))
+		fn := fleettest.NewFunction("a", 2, 2)
+		fn.Spec.Max = 2
+		e := fleettest.Put(f, fn, fleettest.WatchdogStatus(3, 2))
 		d := reg.For(e)
 		var placed []bool
 		newAsyncRequest := func() *testRequest {

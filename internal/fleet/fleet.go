@@ -408,6 +408,9 @@ func (p *Pod) Update(s Status) { p.change(func(old *Status) { *old = s }) }
 // requests until a probe finds room.
 func (p *Pod) MarkFull() { p.changeAndProbe(func(s *Status) { s.HasRoom = false }) }
 
+// Recheck schedules a probe, because the status may be out of date.
+func (p *Pod) Recheck() { p.probeSoon() }
+
 // MarkUnreachable is called when a connection to the pod failed or broke. The pod is
 // Starting until a probe succeeds.
 func (p *Pod) MarkUnreachable() {
