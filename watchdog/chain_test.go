@@ -138,7 +138,7 @@ func TestRejectedBodyCannotSmuggleARequest(t *testing.T) {
 			t.Parallel()
 			conn := b.dial(t)
 			rejected := &client{t, conn, bufio.NewReader(conn)}
-			fmt.Fprintf(conn, "POST / HTTP/1.1\r\nHost: x\r\n%s\r\n\r\n", c.header)
+			fmt.Fprintf(conn, "POST / HTTP/1.1\r\nHost: x\r\n%s\r\n\r\n", fromGateway+c.header)
 			rejected.want(http.StatusTooManyRequests, "")
 			io.WriteString(conn, c.rest)
 			rest, err := io.ReadAll(rejected.in)

@@ -33,15 +33,21 @@ func (w *Watchdog) tryTicket(ww *response, r *http.Request, now time.Time) bool 
 	return ww.ticket != nil
 }
 
+// longestHold returns how long r may wait for a ticket, or 0 if only the deadline of the queue applies.
+func (c *Config) longestHold(r *http.Request) time.Duration {
+	movable := r.Header[contract.HeaderStartTime] != nil && 0 <= r.ContentLength && r.ContentLength <= contract.StreamWindow
+	switch {
+	case movable && (c.MaxQueue == 0 || r.Header[contract.HeaderHandBack] != nil):
+		return maxGatewayHold
+	case c.MaxQueue == 0:
+		return maxHold
+	}
+	return 0
+}
+
 // waitForTicket sets ww.ticket. The error is a resource.Shortage, context.Canceled, or the cause of queueContext.
 func (w *Watchdog) waitForTicket(ww *response, r *http.Request, deadline time.Time) (err error) {
-	if w.cfg.MaxQueue == 0 {
-		longest := maxHold
-		if r.Header[contract.HeaderStartTime] != nil && 0 <= r.ContentLength && r.ContentLength <= contract.StreamWindow {
-			longest = maxGatewayHold
-		}
-		deadline = wait.Earlier(deadline, time.Now().Add(longest))
-	}
+	deadline = wait.Earlier(deadline, after(time.Now(), w.cfg.longestHold(r)))
 	ctx, stop := w.waitContext(r, deadline, nil)
 	defer stop()
 	defer w.bufferBody(ww, r)()

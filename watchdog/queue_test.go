@@ -466,8 +466,8 @@ func TestFullQueueRejects(t *testing.T) {
 		if body != "max_queue reached: 1 requests running, 1 waiting; retry later or on another pod\n" {
 			t.Errorf("%s: body %q", name, body)
 		}
-		if resp.Close && (name == "GET" || name == "5 bytes") {
-			t.Errorf("%s: the connection is closed", name)
+		if !resp.Close {
+			t.Errorf("%s: the connection stays open", name)
 		}
 	}
 	b.release()
@@ -477,16 +477,16 @@ func TestFullQueueRejects(t *testing.T) {
 	}
 }
 
-// A rejection is sent before a short body has arrived. The connection stays open
+// A rejection is sent before a short body has arrived. A gateway's connection stays open
 // if the body arrives, and is closed if not.
 func TestRejectionDoesNotWaitForTheBody(t *testing.T) {
 	t.Parallel()
 	b := startBusy(t, echo, "max_queue=0")
-	c := b.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\n")
+	c := b.send("POST / HTTP/1.1\r\nHost: x\r\n" + fromGateway + "Content-Length: 5\r\n\r\n")
 	c.want(429, "")
-	io.WriteString(c.conn, "5byteGET / HTTP/1.1\r\nHost: x\r\n\r\n")
+	io.WriteString(c.conn, "5byteGET / HTTP/1.1\r\nHost: x\r\n"+fromGateway+"\r\n")
 	c.want(429, "")
-	io.WriteString(c.conn, "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 50\r\n\r\n5byte")
+	io.WriteString(c.conn, "POST / HTTP/1.1\r\nHost: x\r\n"+fromGateway+"Content-Length: 50\r\n\r\n5byte")
 	c.want(429, "")
 	var timeout net.Error
 	if rest, err := io.ReadAll(c.in); len(rest) > 0 || errors.As(err, &timeout) && timeout.Timeout() {

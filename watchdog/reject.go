@@ -44,6 +44,7 @@ func (w *Watchdog) reject(rw http.ResponseWriter, r *http.Request, status int, r
 	if !isProbe(rw) {
 		w.metrics.rejected.WithLabelValues(reason).Inc()
 	}
+	w.askToReconnect(w.response(rw), r)
 	h := rw.Header()
 	if reason == contract.RejectHandler {
 		h["Connection"] = connectionClose

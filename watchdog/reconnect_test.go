@@ -1,0 +1,80 @@
+package watchdog
+
+import (
+	"io"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/weir-run/weir/internal/contract"
+)
+
+// fromGateway is a header line of the requests that a gateway sends.
+const fromGateway = contract.HeaderStartTime + ": 1\r\n"
+
+// The client sends its whole body before it reads, as Python's does.
+func TestRejectionClosesOnlyDirectConnections(t *testing.T) {
+	t.Parallel()
+	for setting, status := range map[string]int{"max_queue=0": 429, "queue_timeout=1ms": 503} {
+		b := startBusy(t, echo, setting)
+		for _, size := range []int{0, 5, 200 << 10, 1 << 20} {
+			c := b.send("")
+			if _, err := io.WriteString(c.conn, post("direct", unique(size))); err != nil {
+				t.Fatal(err)
+			}
+			if !c.want(status, "").Close {
+				t.Fatalf("%s, %d bytes: the connection stays open", setting, size)
+			}
+			if _, err := c.in.ReadByte(); err != io.EOF {
+				t.Errorf("%s, %d bytes: after the response: %v", setting, size, err)
+			}
+			c.conn.Close()
+		}
+		for _, head := range []string{"GET / HTTP/1.1\r\n" + fromGateway, "GET /_/ready HTTP/1.1\r\n"} {
+			if resp, _ := b.send(head + "Host: x\r\n\r\n").response(); resp.Close {
+				t.Errorf("%s: %q closes the connection", setting, head)
+			}
+		}
+	}
+}
+
+func TestClosesAreLimited(t *testing.T) {
+	var closes rateLimit
+	now := time.Now()
+	for _, step := range []struct {
+		pause time.Duration
+		want  int
+	}{{0, 100}, {time.Second, 50}, {time.Hour, 100}} {
+		now = now.Add(step.pause)
+		got := 0
+		for got < 1000 && closes.allow(now, closeInterval, closeBurst) {
+			got++
+		}
+		if got != step.want {
+			t.Errorf("%d closes after %s, want %d", got, step.pause, step.want)
+		}
+	}
+}
+
+func TestGuardsHandRequestsBack(t *testing.T) {
+	gateway := http.Header{contract.HeaderStartTime: {"1"}}
+	growing := http.Header{contract.HeaderStartTime: {"1"}, contract.HeaderHandBack: {"true"}}
+	for _, c := range []struct {
+		queue  int
+		header http.Header
+		length int64
+		want   time.Duration
+	}{
+		{0, nil, 0, maxHold},
+		{0, gateway, 0, maxGatewayHold},
+		{0, gateway, -1, maxHold},
+		{5, gateway, 0, 0},
+		{5, growing, 0, maxGatewayHold},
+		{5, growing, contract.StreamWindow + 1, 0},
+	} {
+		cfg := Config{MaxQueue: c.queue}
+		if got := cfg.longestHold(&http.Request{Header: c.header, ContentLength: c.length}); got != c.want {
+			t.Errorf("%+v: got %s", c, got)
+		}
+	}
+}
