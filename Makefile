@@ -230,8 +230,9 @@ run: ## Start weir with three sample functions, all at zero, and print the URLs 
 	@exec env WEIR_PROVIDER=local WEIR_STACK=testdata/stack.yaml WEIR_DATA_DIR=bin/data WEIR_LISTEN=127.0.0.1:8080 WEIR_METRICS_LISTEN=127.0.0.1:8082 \
 	  WEIR_DASHBOARD_LISTEN=127.0.0.1:8083 bin/weir-local </dev/null
 
-sim: ## Play shapes of load through the autoscaler and draw docs/SCALING.md anew
-	cd $(DRAW) && $(GO) run ./sim ../../docs/scaling ../../docs/SCALING.md
+sim: ## Simulate the autoscaler and update docs/SCALING.md; TRACES=DIR also replays recorded requests
+	$(GO) build -C $(DRAW) -trimpath -o ../../bin/sim ./sim
+	bin/sim -docs docs $(if $(TRACES),-traces "$(TRACES)")
 
 image: ## Build the image that functions copy fwatchdog from (ENGINE, IMAGE, PLATFORM, GO_IMAGE, IMAGE_FLAGS)
 	$(call build-image,image,Dockerfile.watchdog,$(IMAGE))

@@ -21,6 +21,8 @@ type Chart struct {
 	Unit, XUnit string // labels of the axes
 	X, Y        Axis
 	Lines       []Line
+	// LegendRight moves the legend from the upper left corner to the upper right one.
+	LegendRight bool
 }
 
 // Axis is linear or logarithmic.
@@ -96,6 +98,9 @@ func (c Chart) plot() (*plot.Plot, error) {
 	c.X.apply(&p.X, c.XUnit)
 	c.Y.apply(&p.Y, c.Unit)
 	p.Legend.Top, p.Legend.Left, p.Legend.Padding = true, true, vg.Points(2)
+	if c.LegendRight { // still aligned left: a viewer with a wider font would write over the symbols
+		p.Legend.XOffs = 0.55 * width
+	}
 	p.Add(plotter.NewGrid())
 	for _, l := range c.Lines {
 		if err := c.add(p, l); err != nil {

@@ -40,6 +40,11 @@ func write(dir, document string, draw func(dir string) (Content, error)) error {
 	if err != nil {
 		return err
 	}
+	return d.Write(dir, document)
+}
+
+// Write writes the diagrams into dir, and the table into the document.
+func (d Content) Write(dir, document string) error {
 	files, err := d.Files(dir, document)
 	if err != nil {
 		return err

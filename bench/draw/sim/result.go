@@ -7,16 +7,18 @@ import (
 
 	"github.com/weir-run/weir/bench/draw/chart"
 	"github.com/weir-run/weir/internal/autoscaler"
+	"github.com/weir-run/weir/internal/function"
 )
 
 // result contains the results of a scenario.
 type result struct {
 	scenario
-	snapshots []snapshot      // one per decisionInterval
-	waits     []time.Duration // how long requests waited for a pod, sorted
+	tally
+	spec      function.Spec
+	snapshots []snapshot // one per decisionInterval
 	decisions []autoscaler.Decision
 
-	requests, rejected, wakes int
+	requests, wakes int
 }
 
 // snapshot is the state at one point in time.
@@ -82,10 +84,7 @@ func (r *result) rejectedShare() float64 { return float64(r.rejected) / float64(
 
 // waitQuantile is a quantile of the time that requests waited for a pod.
 func (r *result) waitQuantile(quantile float64) time.Duration {
-	if len(r.waits) == 0 {
-		return 0
-	}
-	return r.waits[int(quantile*float64(len(r.waits)-1))]
+	return quantileOf(r.waits, quantile)
 }
 
 func table(results []*result) string {
@@ -95,7 +94,7 @@ func table(results []*result) string {
 		replicas, needed := r.peaks()
 		podSeconds, neededSeconds := r.podSeconds()
 		fmt.Fprintf(&b, "| %s | %d | %.2f %% | %.2f s, %.2f s | %s | %d, %d | %d | %.0f, %.0f |\n",
-			r.name, r.requests, 100*r.rejectedShare(), r.waitQuantile(0.5).Seconds(), r.waitQuantile(0.99).Seconds(), r.shortage(), replicas, needed, r.directionChanges(), podSeconds, neededSeconds)
+			r.title, r.requests, 100*r.rejectedShare(), r.waitQuantile(0.5).Seconds(), r.waitQuantile(0.99).Seconds(), r.shortage(), replicas, needed, r.directionChanges(), podSeconds, neededSeconds)
 	}
 	return b.String()
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"maps"
 	"math"
 	"time"
 
@@ -12,12 +13,22 @@ type scenario struct {
 	name, title string
 	seed        uint64
 	length      time.Duration
-	spec        function.Spec
+	// warmUp is the time at the beginning that the score leaves out.
+	warmUp time.Duration
+	// labels are the function's settings. Apart from weir/max, the defaults are weir's own.
+	labels    labels
+	newScaler func(*simulation) scaler
+	// firstTick is when the scaler is first called.
+	firstTick time.Duration
+	// drawn scenarios have a diagram in the document.
+	drawn bool
 
 	// load is how many requests would run if none had to wait. They arrive at random
 	// times.
 	load func(at time.Duration) float64
 	peak float64 // maximum of load
+	// recorded are the requests of a trace, in order.
+	recorded []request
 	// bursts are additional requests.
 	bursts []burst
 	// asyncCalls are put into the queue.
@@ -30,12 +41,27 @@ type scenario struct {
 	// times as long.
 	service time.Duration
 	// startup is how long a pod takes to start. Some take up to 20 % longer.
-	startup     time.Duration
-	maxInflight int // of each pod
+	startup time.Duration
+	// watchdogStartup is when its fwatchdog responds, although the handler may still be starting.
+	watchdogStartup time.Duration
+	maxInflight     int // of each pod
 	// bypassGateway means that clients send requests directly to the pods, and do not
 	// repeat rejected requests.
 	bypassGateway bool
 	replicas      int // at the start
+}
+
+type labels map[string]string
+
+// parse panics on an invalid label: they all come from this program.
+func (l labels) parse() function.Spec {
+	all := labels{"weir/function": "true", "weir/max": "100"}
+	maps.Copy(all, l)
+	spec, _, invalid := function.Parse(function.Sources{Annotations: all})
+	if len(invalid) > 0 {
+		panic(invalid)
+	}
+	return spec
 }
 
 // burst is a number of simultaneous requests.
@@ -73,7 +99,7 @@ func trickle(interval, length time.Duration) []burst {
 // scenarios are shown in docs/SCALING.md, and have bounds in the tests.
 var scenarios = []scenario{
 	{
-		name: "step", title: "Step: ten times the load for five minutes",
+		name: "step", title: "Step: ten times the load for five minutes", drawn: true,
 		seed: 1, length: 12 * time.Minute, replicas: 3, load: step, peak: 200,
 	},
 	{
@@ -101,18 +127,18 @@ var scenarios = []scenario{
 	{
 		name: "sawtooth-window", title: "Sawtooth with a down-window of three minutes",
 		seed: 4, length: 15 * time.Minute, replicas: 3, load: sawtooth, peak: 200,
-		spec: function.Spec{DownWindow: 3 * time.Minute},
+		labels: labels{"weir/down-window": "3m"},
 	},
 	{
 		name: "trickle", title: "Trickle: a request every 90 seconds, scaled to zero after 60",
 		seed: 5, length: 15 * time.Minute, load: noLoad, bursts: trickle(90*time.Second, 15*time.Minute),
-		spec: function.Spec{ScaleToZero: true, ZeroAfter: time.Minute},
+		labels: labels{"weir/zero": "true", "weir/zero-after": "1m"},
 	},
 	{
 		name: "burst", title: "Burst: 300 simultaneous requests at zero replicas",
 		seed: 6, length: 4 * time.Minute, load: noLoad,
 		bursts: []burst{{30*time.Second + 300*time.Millisecond, 300}}, service: time.Second,
-		spec: function.Spec{ScaleToZero: true, ZeroAfter: time.Minute},
+		labels: labels{"weir/zero": "true", "weir/zero-after": "1m"},
 	},
 	{
 		name: "queue", title: "Queue: 20,000 async calls of 20 ms at once, with one pod",
@@ -132,22 +158,20 @@ var scenarios = []scenario{
 	{
 		name: "bypass", title: "Bypass: a step, from clients that bypass the gateway",
 		seed: 8, length: 12 * time.Minute, replicas: 4, load: step, peak: 200, bypassGateway: true,
-		spec: function.Spec{Proportion: 0.7},
+		labels: labels{"weir/target-proportion": "0.7"},
 	},
 }
 
-// withDefaults sets the fields that are not set in s: target 10, max_inflight 10,
-// proportion 0.9, 1 to 100 replicas, requests of 200 ms, and pods that start in 2 s.
+// withDefaults sets the fields that are not set in s: weir scales, with max_inflight 10,
+// requests of 200 ms, and pods that start in 2 s.
 func (s scenario) withDefaults() scenario {
 	setDefault(&s.service, 200*time.Millisecond)
 	setDefault(&s.startup, 2*time.Second)
 	setDefault(&s.maxInflight, 10)
-	setDefault(&s.spec.Type, function.Capacity)
-	setDefault(&s.spec.Min, 1)
-	setDefault(&s.spec.Max, 100)
-	setDefault(&s.spec.Target, 10)
-	setDefault(&s.spec.Proportion, function.DefaultProportion)
-	setDefault(&s.spec.ZeroAfter, function.DefaultZeroAfter)
+	setDefault(&s.watchdogStartup, 2*time.Second)
+	if s.newScaler == nil {
+		s.newScaler = newWeir
+	}
 	return s
 }
 
