@@ -113,7 +113,7 @@ func (a *API) invoke(w http.ResponseWriter, r *request) {
 // wake scales a function from zero without a request to it.
 func (a *API) wake(w http.ResponseWriter, r *request) {
 	if fn := r.entry.Function(); fn.Spec.Stopped {
-		a.writeError(w, &gateway.ErrorResponse{Status: http.StatusServiceUnavailable, Reason: contract.ErrorStopped, Text: dispatch.StoppedError(fn.Ref).Text})
+		gateway.WriteError(w, &gateway.ErrorResponse{Status: http.StatusServiceUnavailable, Reason: contract.ErrorStopped, Text: dispatch.StoppedError(fn.Ref).Text})
 		return
 	}
 	running := r.entry.StartedPods() > 0
@@ -146,7 +146,7 @@ func (a *API) wakeAll(w http.ResponseWriter, _ *request) {
 func (a *API) healthz(w http.ResponseWriter, _ *request) {
 	switch {
 	case a.gateway.Draining():
-		gateway.WriteText(w, http.StatusServiceUnavailable, "draining")
+		gateway.WriteError(w, &gateway.ErrorResponse{Status: http.StatusServiceUnavailable, Reason: string(dispatch.ReasonStopping), Text: "draining"})
 	case !a.gateway.Ready():
 		writeUnsynced(w)
 	case a.cfg.Conflict("") != "":

@@ -55,14 +55,14 @@ const noQueueText = "weir has no queue for asynchronous calls, because neither W
 func withQueue(handle func(*API, context.Context, Async, http.ResponseWriter, *request)) handlerFunc {
 	return func(a *API, w http.ResponseWriter, r *request) {
 		if a.cfg.Async == nil {
-			a.writeError(w, &gateway.ErrorResponse{Status: http.StatusServiceUnavailable, Reason: contract.ErrorNoQueue, Text: noQueueText})
+			gateway.WriteError(w, &gateway.ErrorResponse{Status: http.StatusServiceUnavailable, Reason: contract.ErrorNoQueue, Text: noQueueText})
 			return
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), queueTimeout)
 		defer cancel()
 		q, err := a.cfg.Async(ctx)
 		if err != nil {
-			a.writeError(w, a.lookupError(err))
+			gateway.WriteError(w, a.lookupError(err))
 			return
 		}
 		handle(a, ctx, q, w, r)
@@ -92,7 +92,7 @@ func (a *API) showCall(ctx context.Context, q Async, w http.ResponseWriter, r *r
 
 func (a *API) writeResult(w http.ResponseWriter, v any, err error) {
 	if err != nil {
-		a.writeError(w, a.lookupError(err))
+		gateway.WriteError(w, a.lookupError(err))
 		return
 	}
 	writeJSON(w, v)
@@ -213,9 +213,9 @@ func (a *API) serveDeadLetter(ctx context.Context, q Async, w http.ResponseWrite
 	}
 	switch {
 	case errors.Is(err, queue.ErrNotFound):
-		a.writeError(w, errNoDeadLetter)
+		gateway.WriteError(w, errNoDeadLetter)
 	case err != nil:
-		a.writeError(w, a.lookupError(err))
+		gateway.WriteError(w, a.lookupError(err))
 	case r.Method == http.MethodPost:
 		w.Header().Set("Location", asyncCallPath+resent.String())
 		w.WriteHeader(http.StatusAccepted)

@@ -232,7 +232,7 @@ func (a *API) scaleFunction(w http.ResponseWriter, r *request) {
 		return
 	}
 	if fn.Spec.Stopped && *body.Replicas > 0 {
-		a.writeError(w, &gateway.ErrorResponse{Status: http.StatusConflict, Reason: contract.ErrorStopped, Text: dispatch.StoppedError(fn.Ref).Text})
+		gateway.WriteError(w, &gateway.ErrorResponse{Status: http.StatusConflict, Reason: contract.ErrorStopped, Text: dispatch.StoppedError(fn.Ref).Text})
 		return
 	}
 	replicas := int(*body.Replicas)

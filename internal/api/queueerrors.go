@@ -4,21 +4,12 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"strconv"
 
 	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/function"
 	"github.com/weir-run/weir/internal/gateway"
 	"github.com/weir-run/weir/internal/queue"
 )
-
-func (a *API) writeError(w http.ResponseWriter, e *gateway.ErrorResponse) {
-	w.Header().Set(contract.HeaderError, e.Reason)
-	if e.RetryAfter > 0 {
-		w.Header().Set("Retry-After", strconv.Itoa(e.RetryAfter))
-	}
-	gateway.WriteText(w, e.Status, e.Text)
-}
 
 var errNoDeadLetter = &gateway.ErrorResponse{Status: http.StatusNotFound, Reason: contract.ErrorNoDeadLetter, Text: "no such dead letter: it was sent again or deleted, or the call did not fail; GET /async-call/ID shows the state of a call"}
 

@@ -23,7 +23,7 @@ func (a *API) submit(w http.ResponseWriter, r *request) {
 		return
 	}
 	if a.cfg.Async == nil {
-		a.writeError(w, &gateway.ErrorResponse{Status: http.StatusServiceUnavailable, Reason: contract.ErrorNoQueue, Text: noQueueText + "; use /function/" + r.name})
+		gateway.WriteError(w, &gateway.ErrorResponse{Status: http.StatusServiceUnavailable, Reason: contract.ErrorNoQueue, Text: noQueueText + "; use /function/" + r.name})
 		return
 	}
 	a.auth.removePassword(r.Request)
@@ -134,5 +134,5 @@ func (a *API) writeSubmitError(w http.ResponseWriter, r *request, err error) {
 	logged := *response
 	logged.Text += cause
 	a.gateway.RecordError(r.entry.Function().Ref, &logged)
-	a.writeError(w, response)
+	gateway.WriteError(w, response)
 }

@@ -3,7 +3,7 @@ package contract
 // LogType is the media type of a response of /system/logs.
 const LogType = "application/x-ndjson"
 
-// HeaderError has the code of an error response of weir's API. Programs read it instead of the text.
+// HeaderError has the code of an error that weir itself has made. Programs read it instead of the text.
 const HeaderError = "X-Weir-Error"
 
 // The values of HeaderError that the command line acts on.

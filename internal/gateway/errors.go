@@ -16,13 +16,20 @@ import (
 // ErrorResponse is a response of weir itself, in place of the function's.
 type ErrorResponse struct {
 	Status int
-	// Reason is a metric label, Text the response body.
+	// Reason is the code in X-Weir-Error and a metric label, Text the response body.
 	Reason, Text string
 	// RetryAfter is in seconds; 0 sends no Retry-After.
 	RetryAfter int
 }
 
 func (e *ErrorResponse) Error() string { return e.Text }
+
+func (e *ErrorResponse) setHeaders(h http.Header) {
+	h.Set(contract.HeaderError, e.Reason)
+	if e.RetryAfter > 0 {
+		h.Set("Retry-After", strconv.Itoa(e.RetryAfter))
+	}
+}
 
 // Retry-After of rejected requests, in seconds: slots become free soon, but a pod takes
 // longer to start.
@@ -132,9 +139,7 @@ func (inv *invocation) writeError(e *ErrorResponse) {
 	inv.status, inv.errorResponse = e.Status, e
 	h := inv.w.Header()
 	inv.setResponseHeaders(h)
-	if e.RetryAfter > 0 {
-		h.Set("Retry-After", strconv.Itoa(e.RetryAfter))
-	}
+	e.setHeaders(h)
 	if grpccall.Is(inv.r) {
 		grpccall.Respond(inv.w, e.Status, e.Text)
 		return
@@ -142,12 +147,19 @@ func (inv *invocation) writeError(e *ErrorResponse) {
 	http.Error(inv.w, e.Text, e.Status)
 }
 
-// WriteText writes a response of one line.
+// WriteError writes an error with a code of its own.
+func WriteError(w http.ResponseWriter, e *ErrorResponse) {
+	e.setHeaders(w.Header())
+	WriteText(w, e.Status, e.Text)
+}
+
+// WriteText writes a response of one line. An error gets the code of its status.
 func WriteText(w http.ResponseWriter, status int, text string) {
 	h := w.Header()
 	h.Set("Content-Type", "text/plain; charset=utf-8")
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Cache-Control", "no-store")
+	SetErrorCode(h, status)
 	w.WriteHeader(status)
 	_, _ = w.Write([]byte(text + "\n")) // fails only if the client disconnected
 }

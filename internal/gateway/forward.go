@@ -317,7 +317,7 @@ func connect(d *dispatch.Dispatcher, w *dispatch.Waiter) proxy.Traffic {
 // inspects reports whether modifyResponse reads or replaces a header.
 func (inv *invocation) inspects(status int, name string) bool {
 	switch name {
-	case contract.HeaderReject, headerAllowOrigin, headerExposeHeaders:
+	case contract.HeaderReject, contract.HeaderError, headerAllowOrigin, headerExposeHeaders:
 		return true
 	}
 	return status/100 == 3
@@ -326,6 +326,10 @@ func (inv *invocation) inspects(status int, name string) bool {
 // modifyResponse is called before the head of a response goes to the client.
 func (inv *invocation) modifyResponse(status int, h http.Header) {
 	inv.status = countedStatus(status, h)
+	delete(h, contract.HeaderError) // a function may pass on the response to a request of its own
+	if inv.rejectionForwarded {
+		h.Set(contract.HeaderError, codeRejected)
+	}
 	inv.prefix.fixRedirect(inv.r, status, h)
 	inv.setClientHeaders(h)
 }
@@ -351,6 +355,7 @@ func (inv *invocation) finish() {
 		inv.g.metrics.observe(inv.dispatcher.Name(), status, duration)
 		inv.dispatcher.Done(!inv.waiter.Async && (inv.rejectionForwarded || inv.errorResponse != nil && status == http.StatusServiceUnavailable))
 	}
+	inv.countOutcome(inv.start.Add(duration))
 	inv.endTrace(status)
 	inv.log(status, duration)
 }

@@ -31,7 +31,7 @@ func writeHealth(w http.ResponseWriter, r *http.Request, e *fleet.Entry, path st
 		return
 	}
 	if fn := e.Function(); fn.Spec.Stopped {
-		WriteText(w, http.StatusServiceUnavailable, dispatch.StoppedError(fn.Ref).Text)
+		WriteError(w, &ErrorResponse{Status: http.StatusServiceUnavailable, Reason: contract.ErrorStopped, Text: dispatch.StoppedError(fn.Ref).Text})
 		return
 	}
 	started, hasRoom := 0, false
@@ -45,9 +45,9 @@ func writeHealth(w http.ResponseWriter, r *http.Request, e *fleet.Entry, path st
 	case hasRoom:
 		WriteText(w, http.StatusOK, "OK")
 	case started > 0:
-		WriteText(w, http.StatusTooManyRequests, "all pods of "+e.Function().String()+" are full; a request would wait")
+		WriteError(w, &ErrorResponse{Status: http.StatusTooManyRequests, Reason: string(dispatch.ReasonFull), Text: "all pods of " + e.Function().String() + " are full; a request would wait"})
 	default:
-		WriteText(w, http.StatusServiceUnavailable, "no pod of "+e.Function().String()+" is running; a request would start one and wait")
+		WriteError(w, &ErrorResponse{Status: http.StatusServiceUnavailable, Reason: string(dispatch.ReasonNotStarted), Text: "no pod of " + e.Function().String() + " is running; a request would start one and wait"})
 	}
 }
 

@@ -77,6 +77,7 @@ func (inv *invocation) tryAgain(failed *proxy.AttemptError) bool {
 			inv.countAsBroken(failed)
 		}
 		if inv.status != contract.StatusClientClosed && grpccall.Is(inv.r) {
+			inv.w.Header().Set(http.TrailerPrefix+contract.HeaderError, reasonConnectionLost)
 			grpccall.Interrupt(inv.w, brokenStatus(failed), fmt.Sprintf("function %s: the connection to the replica broke during the response", inv.dispatcher.Name()))
 			return false
 		}

@@ -225,7 +225,7 @@ func (h *serviceHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	e := h.g.cfg.Fleet.Get(h.ref)
 	if e == nil {
-		WriteText(w, http.StatusServiceUnavailable, "function "+h.ref.String()+" was deleted")
+		WriteError(w, &ErrorResponse{Status: http.StatusServiceUnavailable, Reason: string(dispatch.ReasonGone), Text: "function " + h.ref.String() + " was deleted"})
 		return
 	}
 	if h.isEndpointScrape(r) {

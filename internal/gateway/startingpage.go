@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/weir-run/weir/internal/contract"
 	"github.com/weir-run/weir/internal/dispatch"
 	"github.com/weir-run/weir/internal/function"
 )
@@ -97,7 +98,9 @@ func (inv *invocation) writeStartingPage() {
 		Title, Why, Reason string
 		Reload             int
 	}{name + " is starting", explainStart(start), start.Reason, reloadStarting}
+	code := codeStarting
 	if start.Failure != "" {
+		code = string(dispatch.ReasonNotStarted)
 		page.Title, page.Reason, page.Reload = name+" cannot start", start.Failure, retryAfterStart
 	}
 	inv.status, inv.standIn = http.StatusServiceUnavailable, true
@@ -108,6 +111,7 @@ func (inv *invocation) writeStartingPage() {
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Cache-Control", "no-store")
 	h.Set("Retry-After", strconv.Itoa(page.Reload))
+	h.Set(contract.HeaderError, code)
 	inv.w.WriteHeader(inv.status)
 	_ = startingPage.Execute(inv.w, page) // fails only if the client disconnected
 }

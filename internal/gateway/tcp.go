@@ -67,6 +67,7 @@ func (s *tcpServer) forward(client net.Conn) error {
 	status := http.StatusServiceUnavailable
 	defer func() {
 		s.g.metrics.observe(d.Name(), status, time.Since(start))
+		d.CountOutcome(time.Now(), status == http.StatusServiceUnavailable)
 		if !w.Connected() {
 			d.Done(false)
 		}

@@ -188,7 +188,7 @@ func (w *Server) Close() {
 // newAdminServer returns a server for the metrics or the dashboard.
 func (w *Server) newAdminServer(handler http.Handler) *http.Server {
 	return &http.Server{
-		Handler: handler, ReadHeaderTimeout: readHeaderTimeout, ReadTimeout: readHeaderTimeout, WriteTimeout: adminTimeout,
+		Handler: gateway.WithErrorCodes(handler), ReadHeaderTimeout: readHeaderTimeout, ReadTimeout: readHeaderTimeout, WriteTimeout: adminTimeout,
 		MaxHeaderBytes: httpserver.DefaultMaxHeaderBytes, ErrorLog: slog.NewLogLogger(w.log.Handler(), slog.LevelWarn),
 	}
 }
