@@ -30,7 +30,7 @@ func newRunCommand(o server.Options) *cobra.Command {
 		Use:   "run [flags] -- COMMAND [ARGUMENT...]",
 		Short: "Serve a command as a function that scales to and from zero",
 		Long: `Serves an HTTP server as a function: the first request starts COMMAND, and idle time stops it.
-weir prints the URLs of the function and of the dashboard. Ctrl-C stops everything.
+weir prints the URLs of the function, the metrics and the dashboard. Ctrl-C stops everything.
 
 One copy of a server runs. With --max-replicas or --max-inflight, load adds replicas, which share this directory.
 
@@ -182,6 +182,7 @@ func (r *run) printURLs(ctx context.Context, w *server.Server, user string) {
 	line("Browser", w.AppURL(ref))
 	line("API", w.FunctionURL(ref))
 	line("Async", "curl -i -d DATA "+w.GatewayURL()+"/async-function/"+ref.Name)
+	line("Metrics", w.MetricsURL())
 	line("Dashboard", w.DashboardURL())
 	password := "the password in WEIR_BASIC_AUTH_PASSWORD"
 	if r.passwordFile != "" {

@@ -91,6 +91,7 @@ func (r *run) openPorts(f runFlags, args []string) error {
 		}
 		r.command.OwnPorts = append(r.command.OwnPorts, dashboard)
 	}
+	// Not 8082: the command may need that port, and so does a weir up beside it.
 	if os.Getenv("WEIR_METRICS_LISTEN") == "" {
 		r.settings["WEIR_METRICS_LISTEN"] = loopbackAddress(0)
 	}

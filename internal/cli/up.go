@@ -34,7 +34,7 @@ A stack.yaml can be as short as this:
       shout:
         fprocess: tr a-z A-Z
 
-weir listens on 127.0.0.1:8080, and its dashboard on 127.0.0.1:8083. Ctrl-C stops it.`,
+weir listens on 127.0.0.1:8080, with its metrics on port 8082 and its dashboard on 8083. Ctrl-C stops it.`,
 		Example: `  weir up
   WEIR_LISTEN=127.0.0.1:9000 weir up -f shop.yml`,
 		RunE: func(_ *cobra.Command, args []string) (err error) {

@@ -35,6 +35,14 @@ func (w *Server) DashboardURL() string {
 	return listenerURL(w.dashboardListener)
 }
 
+// MetricsURL returns the URL of the metrics, or "" if they are off.
+func (w *Server) MetricsURL() string {
+	if w.metricsListener == nil {
+		return ""
+	}
+	return listenerURL(w.metricsListener) + "/metrics"
+}
+
 // Synced is closed when the server knows its functions.
 func (w *Server) Synced() <-chan struct{} { return w.fleet.Synced() }
 
