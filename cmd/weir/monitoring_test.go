@@ -36,6 +36,7 @@ func TestGrafanaDashboardsAndAlerts(t *testing.T) {
 		loggingFunction(t, "busy", requests, oneSlot, append([]string{`weir/max: "2"`}, scaledToZero...))+
 		loggingFunction(t, "stuck", requests, oneSlot, append([]string{`weir/max: "1"`}, scaledToZero...))+
 		loggingFunction(t, "failing", requests, nil, scaledToZero)+
+		function(t, "napping", []string{"handler_sleep: hibernate"}, []string{`weir/zero: "true"`, "weir/zero-after: 1s"})+
 		stackEntry("broken", "sleep 600", nil, scaledToZero)+
 		stackEntry("idle", "sleep 600", nil, scaledToZero)+
 		"  remote:\n    url: "+queueing.URL+"\n", "WEIR_HOLD_TIMEOUT=1s")
@@ -55,6 +56,10 @@ scrape_configs:
       - {targets: ["127.0.0.1:%d"], labels: {namespace: default, pod: full-disk}}
 `, rules, strings.Split(p.MetricsURL, "/")[2], queueing.MetricsPort, fullDiskMetrics))
 	prometheus.waitFor("weir_leading and on () watchdog_ready and on () absent(ALERTS)")
+
+	p.request("POST", "/wake-function/napping", "").check(t, http.StatusNoContent)
+	prometheus.waitFor("weir_hibernated_bytes")
+	p.request("POST", "/wake-function/napping", "").check(t, http.StatusNoContent)
 
 	fullDisk := programtest.StartWatchdog(t, "mode=streaming", "fprocess=true", "min_disk=1000Ti", fmt.Sprint("metrics_port=", fullDiskMetrics))
 	var load sync.WaitGroup
