@@ -272,9 +272,9 @@ type trackedFunction struct {
 	state    State
 	pods     map[string]Counters       // last reading, by UID
 	gateways map[string]gatewayReading // last reading, by gateway
-	// serviceTime is the last known mean duration of a request in a pod, in
-	// seconds. lastEnd is when a request was last seen to have finished in a pod.
-	serviceTime  float64
+	service  serviceTime
+	starts   startTimes
+	// lastEnd is when a request was last seen to have finished in a pod.
 	lastEnd      time.Time
 	observed     map[string]observedPod // by name
 	problemsSent map[string]time.Time   // by the reason of the Event

@@ -78,6 +78,8 @@ type Demand struct {
 	// FullAt is how many requests run in a pod on average if all pods lack resources for
 	// another one, otherwise 0.
 	FullAt int
+	// StartTime is how long a new pod takes until it serves, 0 if unknown.
+	StartTime time.Duration
 
 	// Running is the mean number of requests in the pods. If only a sample was
 	// read, it is scaled to all pods.
@@ -193,8 +195,9 @@ type Decision struct {
 	// The function is scaled to zero when Idle, the time without activity, reaches
 	// IdleAfter. IdleAfter is 0 if it never is. With Demand.HibernateAfter, it hibernates then.
 	Idle, IdleAfter time.Duration
-	// UnreadPods and Backlog are copied from the Demand.
+	// UnreadPods, Backlog and StartTime are copied from the Demand.
 	UnreadPods, Backlog int
+	StartTime           time.Duration
 	// KeepReason is that of the Demand, with ReasonDirectRequests.
 	KeepReason string
 	// Work is that of the Demand, if it prevents scaling down or to zero.
@@ -219,6 +222,7 @@ type State struct {
 	load     window
 	extra    window // Decision.Extra
 	down     maxWindow
+	inUse    maxWindow // see keepReserve
 	idle     idleness
 	firstPod firstPod
 
@@ -258,7 +262,7 @@ func Decide(now time.Time, spec *function.Spec, d *Demand, s State) (Decision, S
 
 	out := Decision{
 		From: d.Replicas, Started: max(0, d.Started), UnreadPods: d.UnreadPods, Backlog: int(validAmount(d.Backlog)),
-		Type: spec.Type, Load: load, Target: target,
+		Type: spec.Type, Load: load, Target: target, StartTime: d.StartTime,
 		Stable: s.load.mean(s.at, StableWindow), Panic: s.load.mean(s.at, PanicWindow),
 		Extra: extra, ExtraStable: s.extra.mean(s.at, StableWindow), ExtraPanic: s.extra.mean(s.at, PanicWindow),
 		Min: max(1, spec.Min), Max: max(1, spec.Min, spec.Max), basis: basisOf(spec, d),
@@ -425,7 +429,8 @@ func (s *State) fromRunning(now time.Time, spec *function.Spec, d *Demand, out *
 	idle := spec.ScaleToZero && s.idle.known && !d.active() && out.Idle >= out.IdleAfter
 	if d.HibernateAfter > 0 {
 		if idle && d.Replicas > out.Min { // and forget the load, as at zero
-			s.inPanicMode, s.down, s.load, s.extra = false, maxWindow{}, window{}, window{}
+			s.releaseReplicas()
+			s.load, s.extra = window{}, window{}
 			return out.Min, ReasonIdle
 		}
 		return s.followDemand(spec, d, out)
@@ -441,6 +446,12 @@ func (s *State) fromRunning(now time.Time, spec *function.Spec, d *Demand, out *
 	return wanted, reason
 }
 
+// releaseReplicas ends everything that keeps replicas for an earlier load.
+func (s *State) releaseReplicas() {
+	s.inPanicMode = false
+	s.down, s.inUse = maxWindow{}, maxWindow{}
+}
+
 // followDemand returns how many replicas a function needs that is not scaled to zero.
 func (s *State) followDemand(spec *function.Spec, d *Demand, out *Decision) (int, Reason) {
 	if d.ExternallyScaled {
@@ -453,6 +464,7 @@ func (s *State) followDemand(spec *function.Spec, d *Demand, out *Decision) (int
 		return d.Replicas, ReasonNoData
 	}
 	wanted := s.followLoad(d.Replicas, out)
+	wanted = s.keepReserve(spec, d, out, wanted)
 	if spec.DownWindow > 0 {
 		s.down = s.down.record(s.at, min(max(wanted, out.Min), out.Max), spec.DownWindow)
 		if s.down.max() > wanted {
@@ -465,7 +477,8 @@ func (s *State) followDemand(spec *function.Spec, d *Demand, out *Decision) (int
 	// last a down-window. Pods that are stopping may still count as started; they
 	// must not raise the replicas.
 	if half := min(out.Started/maxDown, d.Replicas); half > wanted {
-		wanted, out.basis.halved, out.basis.downWindow = half, true, 0
+		wanted, out.basis.halved = half, true
+		out.basis.downWindow, out.basis.reserve = 0, 0
 	}
 	if working := min(d.Working, d.Replicas); working > max(wanted, out.Min) {
 		wanted, out.basis.working, out.Work = working, true, d.Work
@@ -509,7 +522,7 @@ func (s *State) followLoad(replicas int, out *Decision) int {
 // zero until a request, an async call or a dependent needs it, even if its owner scaled it down and
 // scale-to-zero is off. Requests that still run in stopping pods do not count.
 func (s *State) fromZero(now time.Time, spec *function.Spec, d *Demand, out *Decision) (int, Reason) {
-	s.inPanicMode, s.down = false, maxWindow{}
+	s.releaseReplicas()
 	if waits := d.Waiting > 0 || d.Backlog > 0; !waits {
 		s.requested, s.load, s.extra = false, window{}, window{}
 	} else if !s.requested {
@@ -703,7 +716,10 @@ func (d Decision) notReduced(cause string) string {
 }
 
 func (d Decision) numbers() string {
-	panicMode, extra := "", ""
+	panicMode, extra, reserve := "", "", ""
+	if d.basis.reserve > 0 {
+		reserve = "; replicas stay " + d.reserveText()
+	}
 	if d.InPanicMode {
 		panicMode = ", panic mode"
 	}
@@ -711,9 +727,9 @@ func (d Decision) numbers() string {
 		extra = fmt.Sprintf(", plus %.4g replicas for running and waiting requests (%gs average %.4g, %gs average %.4g)",
 			d.Extra, StableWindow.Seconds(), d.ExtraStable, PanicWindow.Seconds(), d.ExtraPanic)
 	}
-	return fmt.Sprintf("%.4g %s (%gs average %.4g, %gs average %.4g), target %.4g per replica%s: %d wanted (min %d, max %d), %d started%s%s",
+	return fmt.Sprintf("%.4g %s (%gs average %.4g, %gs average %.4g), target %.4g per replica%s: %d wanted (min %d, max %d), %d started%s%s%s",
 		d.Load, loadUnit(d.Type), StableWindow.Seconds(), d.Stable, PanicWindow.Seconds(), d.Panic, d.Target, extra,
-		d.Wanted, d.Min, d.Max, d.Started, panicMode, d.backlogText())
+		d.Wanted, d.Min, d.Max, d.Started, panicMode, d.backlogText(), reserve)
 }
 
 func (d Decision) backlogText() string {

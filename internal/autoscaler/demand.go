@@ -2,10 +2,7 @@ package autoscaler
 
 import (
 	"context"
-	"hash/fnv"
-	"io"
 	"math"
-	"slices"
 	"sync"
 	"time"
 
@@ -37,6 +34,7 @@ type collector struct {
 	peersRead bool // all other instances of weir were read
 
 	observers observerLoad
+	progress  progress // since the last evaluation
 
 	demand   Demand
 	read     map[string]Counters // read in this evaluation, by UID
@@ -50,8 +48,10 @@ func (c *collector) collect(ctx context.Context, all bool) {
 	c.demand = Demand{
 		Replicas: c.fn.Replicas, PeersRead: c.peersRead, ExternallyScaled: c.fn.ExternallyScaled, Fixed: c.fn.Fixed, NeverScaled: c.fn.NeverScaled,
 		Created: c.fn.Created, LastEnd: c.t.lastEnd, Backlog: float64(c.a.backlog(c.fn.Ref)), Failing: c.fn.Failure() != "", Need: c.need,
+		StartTime: c.t.starts.typical,
 	}
 	c.inFlight, c.rejected = make(map[string]int, len(c.pods)), 0
+	c.progress = progress{}
 	watchdogs, others := c.classify()
 	c.addGateways(others)
 	c.addCounters(ctx, watchdogs, all)
@@ -156,9 +156,7 @@ func (c *collector) addGateways(others map[string]bool) {
 				d.Rate += float64(p.Attempts-before.Attempts) / span
 			}
 			finished := float64(p.Attempts) - float64(before.Attempts) - float64(p.Running-before.Running)
-			if finished > 0 && p.RunningSeconds > before.RunningSeconds {
-				c.t.serviceTime = (p.RunningSeconds - before.RunningSeconds) / finished
-			}
+			c.progress.add(progress{seconds: max(0, p.RunningSeconds-before.RunningSeconds), finished: max(0, finished), running: float64(p.Running)})
 		}
 	}
 }
@@ -166,17 +164,40 @@ func (c *collector) addGateways(others map[string]bool) {
 // UnreadPodError is the error in the warning about a pod whose metrics cannot be read.
 type UnreadPodError struct{ error }
 
-// addCounters adds the load that the watchdogs counted. The pods that were read
-// represent the others.
+// addCounters adds the load that the watchdogs counted.
 func (c *collector) addCounters(ctx context.Context, watchdogs []*fleet.Pod, all bool) {
 	d := &c.demand
-	picked := watchdogs
-	if !all && !isUneven(watchdogs, c.now) {
-		picked = samplePods(watchdogs, c.now)
+	d.Complete, d.LoadKnown = true, len(watchdogs) == 0
+	var grouped [groups][]*fleet.Pod
+	for _, p := range watchdogs {
+		g := groupOf(p, c.now)
+		grouped[g] = append(grouped[g], p)
 	}
-	d.Complete = len(picked) == len(watchdogs)
-	var sum rates
-	read := 0
+	all = all || len(watchdogs) <= maxUnsettled && len(grouped[settled]) < len(watchdogs)
+	var total rates
+	for _, pods := range grouped {
+		picked := pods
+		if !all {
+			picked = samplePods(pods, c.now)
+		}
+		d.Complete = d.Complete && len(picked) == len(pods)
+		if sum, read := c.readRates(ctx, picked); read > 0 {
+			total.add(sum, float64(len(pods))/float64(read))
+			d.LoadKnown = true
+		}
+	}
+	d.LastEnd = latest(d.LastEnd, c.t.lastEnd)
+	d.Service = c.t.service.after(c.progress).duration()
+	d.Running += total.running
+	d.Queued += total.queued
+	d.Rejected += total.rejected * d.Service.Seconds()
+	d.Rate += total.started
+	d.CPU += total.cpu
+}
+
+// readRates reads the pods, and returns the load and the number of those that responded.
+func (c *collector) readRates(ctx context.Context, picked []*fleet.Pod) (sum rates, read int) {
+	d := &c.demand
 	for _, r := range c.readings(ctx, picked) {
 		if r.err != nil {
 			d.UnreadPods++
@@ -188,28 +209,14 @@ func (c *collector) addCounters(ctx context.Context, watchdogs []*fleet.Pod, all
 			r.counters.LastStart = last.LastStart
 		}
 		c.read[r.pod.Info().UID] = r.counters
-		sum.add(c.rates(r))
+		sum.add(c.rates(r), 1)
 		name := r.pod.Info().Name
 		open := int(math.Ceil(r.counters.InFlight + r.counters.Queued))
 		c.inFlight[name] = max(c.inFlight[name], open)
 		d.Open += open
 		d.LastStart = latest(d.LastStart, r.counters.LastStart)
 	}
-	d.LastEnd = latest(d.LastEnd, c.t.lastEnd)
-	d.LoadKnown = read > 0 || len(watchdogs) == 0
-	if sum.finished > 0 && sum.busySeconds > 0 {
-		c.t.serviceTime = sum.busySeconds / sum.finished
-	}
-	d.Service = time.Duration(c.t.serviceTime * float64(time.Second))
-	if read == 0 {
-		return
-	}
-	scale := float64(len(watchdogs)) / float64(read)
-	d.Running += sum.running * scale
-	d.Queued += sum.queued * scale
-	d.Rejected += sum.rejected * scale * c.t.serviceTime
-	d.Rate += sum.started * scale
-	d.CPU += sum.cpu * scale
+	return sum, read
 }
 
 // saveReadings stores the readings, so that the next evaluation can compare with them.
@@ -225,6 +232,8 @@ func (c *collector) saveReadings() {
 		}
 	}
 	c.t.pods = pods
+	c.t.service = c.t.service.after(c.progress)
+	c.t.starts.observe(c.now, c.pods)
 	c.t.gateways = nil
 	if len(c.gateways) > 0 {
 		c.t.gateways = make(map[string]gatewayReading, len(c.gateways))
@@ -243,20 +252,16 @@ func latest(a, b time.Time) time.Time {
 
 // rates is the load of pods between two readings. running and queued are mean
 // numbers of requests, cpu is mean milli-CPU, rejected and started are requests
-// per second. finished requests took busySeconds in total.
-type rates struct {
-	running, queued, rejected, started, cpu float64
-	finished, busySeconds                   float64
-}
+// per second.
+type rates struct{ running, queued, rejected, started, cpu float64 }
 
-func (r *rates) add(s rates) {
-	r.running += s.running
-	r.queued += s.queued
-	r.rejected += s.rejected
-	r.started += s.started
-	r.cpu += s.cpu
-	r.finished += s.finished
-	r.busySeconds += s.busySeconds
+// add adds s, multiplied by scale.
+func (r *rates) add(s rates, scale float64) {
+	r.running += s.running * scale
+	r.queued += s.queued * scale
+	r.rejected += s.rejected * scale
+	r.started += s.started * scale
+	r.cpu += s.cpu * scale
 }
 
 // rates compares a reading with the previous one. If there is none, or if the
@@ -266,7 +271,7 @@ func (c *collector) rates(r reading) rates {
 	last, known := c.t.pods[uid]
 	now := r.counters
 	span := now.At.Sub(last.At).Seconds()
-	if !known || span < minSpan || now.InFlightSeconds < last.InFlightSeconds || now.Requests < last.Requests || now.Rejected < last.Rejected {
+	if !known || now.InFlightSeconds < last.InFlightSeconds || now.Requests < last.Requests || now.Rejected < last.Rejected {
 		return rates{running: now.InFlight, queued: now.Queued}
 	}
 	rejected := now.Rejected - last.Rejected
@@ -274,20 +279,19 @@ func (c *collector) rates(r reading) rates {
 	if finished > 0 {
 		c.t.lastEnd = latest(c.t.lastEnd, now.At)
 	}
+	c.progress.add(progress{seconds: now.InFlightSeconds - last.InFlightSeconds, finished: finished, running: now.InFlight})
+	if span < minSpan {
+		return rates{running: now.InFlight, queued: now.Queued}
+	}
 	notRetried := max(0, rejected-c.rejectedFromGateways(name, uid))
 	c.rejected += notRetried
-	out := rates{
+	return rates{
 		running:  (now.InFlightSeconds - last.InFlightSeconds) / span,
 		queued:   max(0, now.QueuedSeconds-last.QueuedSeconds) / span,
 		rejected: notRetried / span,
 		started:  max(0, finished+now.InFlight-last.InFlight) / span,
 		cpu:      max(0, now.CPUSeconds-last.CPUSeconds) / span * 1000,
-		finished: finished,
 	}
-	if finished > 0 {
-		out.busySeconds = out.running * span
-	}
-	return out
 }
 
 // rejectedFromGateways is how many requests of weir's gateways the pod rejected
@@ -319,7 +323,7 @@ type reading struct {
 // this evaluation yet.
 func (c *collector) readings(ctx context.Context, pods []*fleet.Pod) []reading {
 	if c.read == nil {
-		c.read = make(map[string]Counters, len(pods))
+		c.read = make(map[string]Counters, min(len(c.pods), sampleMax))
 	}
 	var done []reading
 	var missing []*fleet.Pod
@@ -358,70 +362,4 @@ func (a *Autoscaler) readPods(ctx context.Context, pods []*fleet.Pod) []reading 
 	}
 	all.Wait()
 	return readings
-}
-
-// The sample is large enough for an error of 5 % at 95 % confidence.
-const (
-	sampleAll = 3 // up to this many pods all are read
-	sampleMax = 16
-	// sampleLife is how long the same pods are sampled: their counters give a mean
-	// only from one reading to the next.
-	sampleLife = StableWindow
-)
-
-// maxUneven is up to how many pods all are read if their load may be uneven.
-const maxUneven = 64
-
-// isUneven reports whether a sample would misjudge the pods. New ones start few requests and collect the others, and
-// so do those that lack resources.
-func isUneven(pods []*fleet.Pod, now time.Time) bool {
-	return len(pods) <= maxUneven && slices.ContainsFunc(pods, func(p *fleet.Pod) bool {
-		return now.Sub(p.Info().Created) < StableWindow || p.State() != fleet.Started || p.Status().LacksResources
-	})
-}
-
-func sampleSize(pods int) int {
-	if pods <= sampleAll {
-		return pods
-	}
-	n := float64(pods)
-	return min(sampleMax, int(math.Ceil(n*15.37/(n+14.37))))
-}
-
-// samplePods picks the pods to read at random. It picks pods that are younger than the stable
-// window only if there are not enough others.
-func samplePods(pods []*fleet.Pod, now time.Time) []*fleet.Pod {
-	size := sampleSize(len(pods))
-	if size == len(pods) {
-		return pods
-	}
-	type ranked struct {
-		pod   *fleet.Pod
-		young bool
-		rank  uint64
-	}
-	epoch := []byte(now.Truncate(sampleLife).Format(time.RFC3339))
-	all := make([]ranked, len(pods))
-	for i, p := range pods {
-		h := fnv.New64a()
-		_, _ = io.WriteString(h, p.Info().UID)
-		_, _ = h.Write(epoch)
-		all[i] = ranked{p, now.Sub(p.Info().Created) < StableWindow, h.Sum64()}
-	}
-	slices.SortFunc(all, func(a, b ranked) int {
-		switch {
-		case a.young != b.young && a.young:
-			return 1
-		case a.young != b.young:
-			return -1
-		case a.rank < b.rank:
-			return -1
-		}
-		return 1
-	})
-	picked := make([]*fleet.Pod, size)
-	for i := range picked {
-		picked[i] = all[i].pod
-	}
-	return picked
 }

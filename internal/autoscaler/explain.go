@@ -48,6 +48,8 @@ type Explanation struct {
 	Max         int                `json:"max"`
 	// Backlog is how many async calls were ready to run.
 	Backlog int `json:"backlog"`
+	// StartSeconds is how long recent replicas took to start, in whole seconds.
+	StartSeconds float64 `json:"startSeconds,omitempty"`
 	// The function is scaled to zero when IdleSeconds reaches ZeroAfterSeconds,
 	// unless that is 0.
 	IdleSeconds      float64  `json:"idleSeconds"`
@@ -124,6 +126,7 @@ func (a *Autoscaler) ownExplanation(ref function.Ref) Explanation {
 	e.Load, e.Stable, e.Panic, e.Target, e.InPanicMode = d.Load, d.Stable, d.Panic, d.Target, d.InPanicMode
 	e.Wanted, e.Replicas, e.Started, e.Min, e.Max = d.Wanted, d.Replicas, d.Started, d.Min, d.Max
 	e.Summary, e.Backlog = a.currentSummary(ref, d, situation), d.Backlog
+	e.StartSeconds = seconds(d.StartTime).Seconds()
 	e.KeptAwake, e.ActivePeers = a.explainAwake(awake, d, time.Now())
 	if e.IdleSeconds = d.Idle.Seconds(); !d.basis.hibernates {
 		e.ZeroAfterSeconds = d.IdleAfter.Seconds()

@@ -19,6 +19,8 @@ type basis struct {
 	// downWindow is set if it keeps replicas, halved if maxDown does, working if their work does.
 	downWindow      time.Duration
 	halved, working bool
+	// reserve is the reserveTime if it keeps replicas.
+	reserve time.Duration
 	// idleSinceSchedule: the last activity was a wake-up time of the schedule.
 	idleSinceSchedule bool
 	// hibernates: the Demand has HibernateAfter.

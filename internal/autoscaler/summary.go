@@ -193,6 +193,8 @@ func (d Decision) hold() string {
 		return "while they work"
 	case b.downWindow > 0:
 		return "because they were needed in the last " + duration(b.downWindow) + " (weir/down-window)"
+	case b.reserve > 0:
+		return d.reserveText()
 	case b.halved:
 		return "because one step removes at most half"
 	case d.countdown() != "" && d.IdleAfter-d.Idle < b.panicLeft:

@@ -237,6 +237,8 @@ type Spec struct {
 	// DownWindow: replicas are not reduced below the highest number wanted within it. 0 is
 	// off.
 	DownWindow time.Duration
+	// DownWindowOff: the owner has set DownWindow to 0, so replicas do not stay for a slow start either.
+	DownWindowOff bool
 
 	// Concurrency limits the concurrent requests to a replica without fwatchdog,
 	// AsyncConcurrency the concurrent async calls of the function. 0 means no limit.

@@ -475,14 +475,14 @@ func readHoldTimeout(p *parser, v value) string {
 
 func readDownWindow(p *parser, v value) string {
 	if on, ok := spelling.Bool(v.text); ok && !on {
-		p.DownWindow = 0
+		p.DownWindow, p.DownWindowOff = 0, true
 		return ""
 	}
 	t, ok := spelling.Duration(v.text)
 	if !ok || t < 0 || t > MaxDownWindow {
 		return expectedDuration + ", at most 1h, or off"
 	}
-	p.DownWindow = t
+	p.DownWindow, p.DownWindowOff = t, t == 0
 	return ""
 }
 

@@ -112,7 +112,7 @@ func TestParse(t *testing.T) {
 		{openfaas, "weir/stopped", "1", openFaaSSpec(func(s *Spec) { s.Stopped = true })},
 
 		{weir, "weir/down-window", "300s", weirSpec(func(s *Spec) { s.DownWindow = 5 * time.Minute })},
-		{weir, "weir/down-window", "off", weirSpec(same)},
+		{weir, "weir/down-window", "off", weirSpec(func(s *Spec) { s.DownWindowOff = true })},
 		{openfaas, "com.openfaas.scale.down.window", "5m", openFaaSSpec(func(s *Spec) { s.DownWindow = 5 * time.Minute })},
 
 		{weir, "weir/at-start", "3", weirSpec(func(s *Spec) { s.AtStart = 3 })},

@@ -1,0 +1,52 @@
+package autoscaler
+
+import "time"
+
+// serviceMemory is the weight, in requests, of the durations that were measured in earlier evaluations.
+const serviceMemory = 20
+
+// progress is what pods did between two readings.
+type progress struct {
+	seconds  float64 // that all requests together spent in them
+	finished float64
+	running  float64 // at the second reading
+}
+
+func (p *progress) add(q progress) {
+	p.seconds += q.seconds
+	p.finished += q.finished
+	p.running += q.running
+}
+
+// serviceTime measures how long a request takes in a pod. Pods report only the time of all requests together, and a
+// request may last for many evaluations. So that time is collected, and each request takes its share when it finishes.
+type serviceTime struct {
+	collected, running float64 // the seconds of the requests that still run, and their number
+	mean, weight       float64 // the seconds of one finished request, and how many that stands for
+}
+
+// after returns the serviceTime that includes p.
+func (s serviceTime) after(p progress) serviceTime {
+	s.collected += p.seconds
+	s.running = p.running
+	if p.finished > 0 {
+		taken := s.collected * p.finished / (p.finished + p.running)
+		s.collected -= taken
+		s.mean = (s.mean*s.weight + taken) / (s.weight + p.finished)
+		s.weight = min(s.weight+p.finished, serviceMemory)
+	}
+	if p.running == 0 {
+		s.collected = 0 // what is left is that of pods that are gone
+	}
+	return s
+}
+
+// duration is the mean of the recent requests, or the mean age of the running ones if they have already taken
+// longer. It is 0 until a request has finished.
+func (s serviceTime) duration() time.Duration {
+	if s.weight == 0 {
+		return 0
+	}
+	seconds := max(s.mean, s.collected/max(1, s.running))
+	return time.Duration(min(seconds, veryLong.Seconds()) * float64(time.Second))
+}
