@@ -53,3 +53,17 @@ func TestErrorCodesOnAllPorts(t *testing.T) {
 		}
 	}
 }
+
+func TestMalformedRequestsGetErrorCodes(t *testing.T) {
+	t.Parallel()
+	p := startLocal(t, "functions:\n"+function(t, "f", nil, scaledToZero))
+	for head, code := range map[string]string{
+		"GET / HTTP/1.1\r\nno colon":                         "invalid",
+		"GET / HTTP/3.0\r\nHost: a":                          "unsupported",
+		"GET / HTTP/1.1\r\nA: " + strings.Repeat("a", 2<<20): "header",
+	} {
+		if got := p.raw(true, head+"\r\n\r\n"); !strings.Contains(got, "X-Weir-Error: "+code+"\r\n") {
+			t.Errorf("%.40q: want the code %s in %q", head, code, got)
+		}
+	}
+}

@@ -208,6 +208,7 @@ func (w *Server) newServer(handler http.Handler) *httpserver.Server {
 		MaxHeaderBytes: int(s.MaxHeader),
 		Logf:           func(format string, args ...any) { w.log.Warn(fmt.Sprintf(format, args...)) },
 	}
+	server.OnReject = gateway.SetErrorCode
 	server.EnableHTTP2(handler, maxStreams, streamWindow, slog.NewLogLogger(w.log.Handler(), slog.LevelWarn))
 	return server
 }
