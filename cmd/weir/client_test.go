@@ -77,7 +77,7 @@ func TestStatusWakeAndScale(t *testing.T) {
 	p := startLocal(t, "functions:\n"+catFunction("hello")+catFunction("shop", "    namespace: team")+
 		"  paused:\n    fprocess: cat\n    annotations:\n      weir/stopped: \"true\"\n")
 	c := newTerminal(t, p.Dir)
-	c.run("status", 0, `^NAME +READY +REQUESTS +STATUS`, `^hello +0/0 +0 +\w`, `^shop\.team +0/0`)
+	c.run("status", 0, `^NAME +READY +REQUESTS +FAILED +STATUS`, `^hello +0/0 +0 +- +\w`, `^shop\.team +0/0`)
 	var all []struct{ Name, Namespace string }
 	if err := json.Unmarshal([]byte(c.run("status -n team -o json", 0)), &all); err != nil || len(all) != 1 || all[0].Name != "shop" {
 		t.Errorf("%v, %v", all, err)

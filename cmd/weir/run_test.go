@@ -150,7 +150,7 @@ func TestCommandsExplainFailedRun(t *testing.T) {
 	p := newRun(t, "sh", "-c", "test -e fixed && exec "+fixedServer(t)+" 127.0.0.1:$PORT; echo no database >&2; exit 3").launchRun()
 	c := newTerminal(t, p.Dir)
 	c.run("wake f --timeout 1h", 1, `f has not started: .*exit status 3.*no database`)
-	c.run("status", 0, `^f +0/0 +0 +the last start has failed`)
+	c.run("status", 0, `^f +0/0 +0 +- +the last start has failed`)
 	c.run("status f", 0, `^Problem: .*exit status 3.*no database`)
 	p.Write("fixed", "")
 	c.run("wake f --wait", 0, `f is ready`)
@@ -221,4 +221,15 @@ func TestRunRejectsMistakesAtOnce(t *testing.T) {
 			t.Errorf("%q: exit code %d, want %q", args, code, want)
 		}
 	}
+}
+
+func TestRunPrintsMetricsURL(t *testing.T) {
+	t.Parallel()
+	p := newRun(t, "--mode", "streaming", "cat").launchRun()
+	found := regexp.MustCompile(`Metrics +(\S+)`).FindStringSubmatch(p.Log.String())
+	if found == nil {
+		t.Fatal("weir run has not printed the URL of its metrics")
+	}
+	p.URL = found[1]
+	p.get("").check(t, http.StatusOK, "weir_leading")
 }

@@ -25,6 +25,8 @@ type Activity struct {
 	// Rejected is the number of requests that weir or a pod rejected in the last two minutes.
 	// Attempts that weir retried do not count.
 	Rejected int `json:"rejected"`
+	// Failures is zero without recent requests.
+	Failures Failures `json:"failures,omitzero"`
 	// Backlog is how many async calls are ready to run.
 	Backlog int `json:"backlog"`
 	// Summary explains the last decision in a plain sentence, and Why has the details.
@@ -152,6 +154,7 @@ func (a *Autoscaler) ownActivities(details string) map[string]Activity {
 		name := t.ref.String()
 		t.mu.Lock()
 		activity, decision, situation := t.activity.read(now, name == details), t.last, t.situation
+		activity.Failures = t.failures
 		t.mu.Unlock()
 		if decision.Reason != "" {
 			activity.Why, activity.Backlog = decision.Why(), decision.Backlog

@@ -280,6 +280,7 @@ type trackedFunction struct {
 	problemsSent map[string]time.Time   // by the reason of the Event
 	// toldMax and toldWork: advise has reported the maximum, and the present period of work.
 	toldMax, toldWork bool
+	podFailures       fleet.FailureLog
 
 	mu sync.Mutex // guards the fields below
 	// A function is evaluated by one worker at a time, and not while a change of
@@ -290,6 +291,7 @@ type trackedFunction struct {
 	situation           situation
 	history             []Change
 	activity            activityLog
+	failures            Failures
 }
 
 // reserve reserves the function for one evaluation.
@@ -365,12 +367,14 @@ func (a *Autoscaler) evaluate(ctx context.Context, j job) {
 	if ctx.Err() != nil {
 		return
 	}
+	failures := c.countFailures()
 	c.saveReadings()
 	t.state = state
 	situation := a.situationOf(j, fn, &c.demand)
 	t.mu.Lock()
 	before := t.last.KeepReason
 	t.last, t.awake, t.situation = decision, c.awake(), situation
+	t.failures = failures
 	t.activity.observe(now, &c.demand, c.rejected)
 	t.mu.Unlock()
 	if decision.Reason == ReasonDirectRequests && before != decision.KeepReason {

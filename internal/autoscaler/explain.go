@@ -46,6 +46,8 @@ type Explanation struct {
 	Started     int                `json:"started"`
 	Min         int                `json:"floor"`
 	Max         int                `json:"max"`
+	// Failures is zero without recent requests.
+	Failures Failures `json:"failures,omitzero"`
 	// Backlog is how many async calls were ready to run.
 	Backlog int `json:"backlog"`
 	// StartSeconds is how long recent replicas took to start, in whole seconds.
@@ -117,6 +119,7 @@ func (a *Autoscaler) ownExplanation(ref function.Ref) Explanation {
 	for i := len(t.history) - 1; i >= 0; i-- {
 		e.Changes = append(e.Changes, t.history[i])
 	}
+	e.Failures = t.failures
 	d, awake, situation := t.last, t.awake, t.situation
 	t.mu.Unlock()
 	if d.Reason == "" {

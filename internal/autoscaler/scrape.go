@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
 
 	"github.com/prometheus/common/expfmt"
@@ -39,6 +40,8 @@ type Counters struct {
 	// because it had no free slot or not enough resources.
 	Requests, Rejected float64
 	CPUSeconds         float64
+	// Served counts the responses that are no rejections of any kind, and Failed those of them with a status of 5xx.
+	Served, Failed float64
 	// MaxInflight is the limit of InFlight; 0 means no limit.
 	MaxInflight int
 	// LastStart is when a request last got a slot; zero if none ever did.
@@ -135,11 +138,17 @@ func parseMetrics(r io.Reader) (Counters, error) {
 		// the load that the pod is known to handle.
 		MaxInflight: int(min(sum(contract.MetricMaxInflight, nil), 1e9)),
 	}
+	c.Served = c.Requests - sum(contract.MetricRejected, nil)
+	c.Failed = max(0, sum(contract.MetricRequests, isServerError)-sum(contract.MetricRejected, rejectsWithServerError))
 	if last := sum(contract.MetricLastStart, nil); last > 0 && last < 1e11 {
 		c.LastStart = time.Unix(0, int64(last*1e9))
 	}
 	return c, nil
 }
+
+func isServerError(code string) bool { return strings.HasPrefix(code, "5") }
+
+func rejectsWithServerError(reason string) bool { return reason != contract.RejectInflight }
 
 // countsAsDemand reports whether more pods could have served a request that was
 // rejected for this reason. Requests that a pod rejects because it or its handler

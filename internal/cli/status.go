@@ -23,7 +23,7 @@ func newStatusCommand() *cobra.Command {
 		SuggestFor: []string{"list", "ls", "ps", "get", "describe"},
 		Short:      "Show the functions, their replicas, and why they have that many",
 		Long: `Show a table of the functions of all namespaces: how many of their replicas are ready, how many requests
-they have had, and the reason for the number of replicas.
+they have had, the share that failed in the minute up to the last one, and the reason for the number of replicas.
 
 With a name, show that reason with its details, each replica, the settings that weir has rejected, and the
 last changes.`,
@@ -103,14 +103,14 @@ func hasGivenUp(d *client.Description) bool { return d.MissingReason == local.Re
 
 func statusTable(functions []client.Function, states []*client.Description, severalInstances bool) *table {
 	t := new(table)
-	row := func(name, ready, requests, gateway, status string) {
+	row := func(name, ready, requests, failed, gateway, status string) {
 		if severalInstances {
-			t.row(name, ready, requests, gateway, status)
+			t.row(name, ready, requests, failed, gateway, status)
 		} else {
-			t.row(name, ready, requests, status)
+			t.row(name, ready, requests, failed, status)
 		}
 	}
-	row("NAME", "READY", "REQUESTS", "GATEWAY", "STATUS")
+	row("NAME", "READY", "REQUESTS", "FAILED", "GATEWAY", "STATUS")
 	for i, d := range states {
 		if d == nil {
 			continue
@@ -122,13 +122,25 @@ func statusTable(functions []client.Function, states []*client.Description, seve
 		if len(d.Faults) > 0 {
 			status += "; " + countOf(len(d.Faults), "setting") + " rejected"
 		}
-		row(functions[i].Name, fmt.Sprintf("%d/%d", d.AvailableReplicas, d.Replicas), requestCount(d), functions[i].Client.URL, status)
+		row(functions[i].Name, fmt.Sprintf("%d/%d", d.AvailableReplicas, d.Replicas), requestCount(d), failedShare(d), functions[i].Client.URL, status)
 	}
 	return t
 }
 
 func requestCount(d *client.Description) string {
 	return strconv.FormatFloat(d.InvocationCount, 'f', 0, 64)
+}
+
+// failedShare returns the percentage of recent requests that have failed. 0% means none, and 100% all.
+func failedShare(d *client.Description) string {
+	f := d.Autoscaling.Failures
+	switch {
+	case f.Requests == 0:
+		return "-"
+	case f.Failed > 0 && 100*f.Failed < f.Requests:
+		return "<1%"
+	}
+	return strconv.Itoa(100*f.Failed/f.Requests) + "%"
 }
 
 func statusDetails(f client.Function, d *client.Description) *table {
@@ -141,6 +153,13 @@ func statusDetails(f client.Function, d *client.Description) *table {
 	t.field("Problem", d.Missing)
 	t.field("Kept awake", e.KeptAwake)
 	t.field("Requests", requestCount(d))
+	if recent := e.Failures; recent.Requests > 0 {
+		text := fmt.Sprintf("%s (%d of %d) in the minute up to the last request, %s", failedShare(d), recent.Failed, recent.Requests, relativeTime(recent.LastRequest))
+		if recent.Failed > 0 {
+			text += "; see weir logs " + f.Name
+		}
+		t.field("Failed", text)
+	}
 	if h := d.Hibernation; h.Wakes > 0 {
 		t.field("Wake-ups", fmt.Sprintf("%d from hibernation; the last took %.0fms", h.Wakes, 1000*h.LastWakeSeconds))
 	}

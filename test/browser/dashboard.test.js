@@ -54,6 +54,18 @@ test('a function scales from zero, and its requests run, wait or are rejected', 
   await shows('#warning', 'out of date');
 });
 
+test('failed requests show, and come first among the problems', async t => {
+  const url = await serve(t, (request, response) => response.writeHead(request.url === '/bad' ? 500 : 200).end());
+  const { weir, page, shows } = await open(t, { good: { url }, shaky: { url }, unused: { url } });
+  for (const path of ['good', 'shaky', 'shaky/bad', 'shaky/bad', 'shaky/bad']) await weir.call(`/function/${path}`);
+  await shows('.problem[data-label=Failed]', '75%');
+  await shows('#totals', 'with failures: 1');
+  await page.locator('#order').selectOption('problems');
+  assert.deepEqual(await page.locator('[data-label=Failed]').allTextContents(), ['75%', '0%', '–']);
+  await page.getByRole('link', { name: 'shaky' }).click();
+  await shows('#failures.problem', '75% (3 of 4)');
+});
+
 test('a function hibernates, and the button wakes it', { skip: process.platform !== 'linux' }, async t => {
   const hello = sample('hello', 2, { 'weir/zero-after': '1s' });
   hello.environment.handler_sleep = 'hibernate';

@@ -99,17 +99,29 @@ function setList(list, items) {
 
 // All functions
 
+/**
+ * failedShare returns a percentage. 0% means none, and 100% all.
+ * @param {{requests: number, failed: number}} [failures]
+ * @returns {string}
+ */
+function failedShare(failures) {
+  if (!failures) return '–';
+  const percent = Math.floor((100 * failures.failed) / failures.requests);
+  return failures.failed > 0 && percent === 0 ? '<1%' : `${percent}%`;
+}
+
 const ranks = {
   name: () => 0,
   load: f => f.running + f.waiting + f.backlog || 0,
-  problems: f => (f.problem || f.ready < f.replicas ? Number.MAX_SAFE_INTEGER : f.rejected ?? 0),
+  problems: f => (f.problem || f.ready < f.replicas ? Number.MAX_SAFE_INTEGER : Math.max(f.rejected ?? 0, f.failures?.failed ?? 0)),
 };
 
 function showFunctions() {
   const all = overview.functions;
   const sum = field => number(all.reduce((total, f) => total + (f[field] ?? 0), 0));
   setText($('#totals'), `Functions: ${all.length} · scaled to zero: ${all.filter(f => f.replicas === 0).length} · ` +
-    `ready replicas: ${sum('ready')} · running: ${sum('running')} · waiting: ${sum('waiting')}`);
+    `ready replicas: ${sum('ready')} · running: ${sum('running')} · waiting: ${sum('waiting')} · ` +
+    `with failures: ${all.filter(f => f.failures?.failed).length}`);
 
   const filter = $('#filter').value.trim().toLowerCase();
   const rank = ranks[$('#order').value];
@@ -126,7 +138,8 @@ function showFunctions() {
     setText(row.cells[3], number(f.running));
     setText(row.cells[4], number(f.waiting));
     setText(row.cells[5], number(f.rejected), f.rejected);
-    setText(row.cells[6], number(f.backlog));
+    setText(row.cells[6], failedShare(f.failures), f.failures?.failed);
+    setText(row.cells[7], number(f.backlog));
   });
   const empty = all.length ? 'No function has such a name.' : 'No functions. Annotate a Deployment with weir/function=true, or add one to the stack file.';
   setText($('#range'), shown.length ? `${first + 1} to ${first + shown.length} of ${found.length}` : empty);
@@ -156,6 +169,9 @@ function showSelected() {
   setText($('#name'), name);
   setText($('#summary'), f?.summary ?? '', f?.problem);
   setText($('#why'), f ? join(': ', `${f.ready} of ${f.replicas} replicas ready`, f.why) : '');
+  const failures = f?.failures;
+  setText($('#failures'), failures ? `Failed: ${failedShare(failures)} (${number(failures.failed)} of ${number(failures.requests)}) ` +
+    `in the minute up to the last request, ${time(failures.lastRequest)}.` : '', failures?.failed);
   $('#replicas').max = f?.max ?? '';
   $('#replicas').defaultValue = f?.replicas ?? ''; // does not replace what the user has typed
 
