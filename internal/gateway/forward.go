@@ -205,6 +205,7 @@ func (inv *invocation) prepareAttempt() {
 	}
 	inv.setAsyncTime()
 	inv.markMonitor()
+	inv.markHandBack()
 	if inv.attempts > 0 {
 		inv.request.Header.Set(contract.HeaderAttempt, strconv.Itoa(inv.attempts+1))
 	}
