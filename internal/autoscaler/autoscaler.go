@@ -274,6 +274,7 @@ type trackedFunction struct {
 	gateways map[string]gatewayReading // last reading, by gateway
 	service  serviceTime
 	starts   startTimes
+	fullness fullness
 	// lastEnd is when a request was last seen to have finished in a pod.
 	lastEnd      time.Time
 	observed     map[string]observedPod // by name

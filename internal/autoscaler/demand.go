@@ -91,8 +91,11 @@ func (c *collector) collect(ctx context.Context, all bool) {
 	if limited > 0 {
 		d.MaxInflight = max(1, limits/limited)
 	}
-	if lacking > 0 && lacking == d.Started {
-		d.FullAt = max(1, running/lacking)
+	switch perPod := max(1, running/max(1, lacking)); {
+	case d.Started == 0:
+		c.t.fullness = fullness{}
+	case lacking == d.Started && c.t.fullness.observe(c.now, perPod):
+		d.FullAt = perPod
 	}
 }
 
