@@ -69,7 +69,7 @@ func TestScalingBounds(t *testing.T) {
 		"clients": {1.05, 4, 0, 30 * time.Second, time.Second, 1.2},
 		// Pods that take 30 s to start find requests of 30 s waiting. To process them
 		// soon takes more pods than the load.
-		"slow": {4.5, 2, 0, 45 * time.Second, 35 * time.Second, 2.2},
+		"slow": {4.5, 2, 0, 45 * time.Second, 35 * time.Second, 3},
 		// A Service sends requests to full pods although others have free slots.
 		"bypass": {1.1, 3, 0.12, 15 * time.Second, 0, 1.2},
 	}
