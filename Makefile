@@ -12,16 +12,16 @@ VET        = GOGC=400 CGO_ENABLED=0 $(GO) vet -trimpath
 PACKAGES   = ./...
 # These tests run the programs, or start no goroutines: the race detector would watch only the test's own
 # client. In those of hibernate, its shadow memory is in the way. The one that takes longest starts first.
-BLACK_BOX  = ./test/fwatchdog ./cmd/weir ./test/... ./bench/... ./internal/function ./internal/contract \
-             ./internal/server ./internal/cli ./internal/tracing ./internal/hibernate \
-             ./internal/inject ./internal/stack ./internal/manifest
+BLACK_BOX  = ./test/fwatchdog ./cmd/weir ./test/... ./bench/... ./internal/base/function ./internal/base/contract \
+             ./internal/command/server ./internal/command/cli ./internal/command/tracing ./internal/fwatchdog/hibernate \
+             ./internal/kube/inject ./internal/local/stack ./internal/kube/manifest
 # Nearly all goroutines of these are those of a NATS server, which needs five times the
 # CPU with the race detector: only make soak uses it.
-NATS       = ./internal/queue/jetstream
-# The commands that draw diagrams are a module of their own. So is test/cluster.
+NATS       = ./internal/scale/queue/jetstream
+# The commands that draw diagrams are a module of their own. So is test/kube/cluster.
 DRAW       = bench/draw
 # The tests that wait longest start first.
-IN_PROCESS = ./internal/provider/kube $(filter-out $(shell $(GO) list $(BLACK_BOX) $(NATS)),$(shell $(GO) list $(PACKAGES)))
+IN_PROCESS = ./internal/kube $(filter-out $(shell $(GO) list $(BLACK_BOX) $(NATS)),$(shell $(GO) list $(PACKAGES)))
 # Most tests wait for processes and timers: more than two can run at a time on
 # two processors. make check and make lint run vet. Tests of the provider use an API server if
 # `make e2e-smoke-deps` installed one.
@@ -62,7 +62,7 @@ test: ## Run the tests that need no node and no browser; with the race detector 
 	$(if $(RACE),$(TEST) -race,$(TEST_PLAIN)) $(IN_PROCESS)
 	$(TEST_PLAIN) $(NATS) $(BLACK_BOX)
 	cd $(DRAW) && $(TEST_PLAIN) ./...
-	cd test/cluster && $(TEST_PLAIN) .
+	cd test/kube/cluster && $(TEST_PLAIN) .
 
 browser: samples test/browser/node_modules ## Test the dashboard and the starting page in Chromium; with SOAK=1, under load for ten minutes
 	node --test --test-reporter=spec --test-concurrency=1 test/browser/*.test.js
@@ -78,23 +78,23 @@ test-oldest-nats: ## Test the store with the oldest nats-server that docs/ASYNC.
 	NATS_SERVER=$(CURDIR)/bin/oldest-nats/nats-server $(TEST_PLAIN) -count=1 $(NATS)
 
 test-cgroup2: ## Test the guards, PID 1, sleep, hibernation and the sidecar on cgroup v2: as root on this machine if it has that, else in qemu
-	test/cgroup2/run.sh
+	test/system/cgroup2/run.sh
 
 test-containers: ## Build the images with podman, and run them and examples/compose (as root, with micromamba)
-	test/containers/run.sh
+	test/system/containers/run.sh
 
 bin/compose/bin/docker-compose:
 	$(call conda,bin/compose,docker-compose=5.5.1)
 
 test-interop: ## Run grpc-go's interop client against fwatchdog and weir
-	GOGC=400 CGO_ENABLED=0 $(GO) build -C test/interop -trimpath -buildvcs=false -ldflags '-s -w' -o ../../bin/interop/ tool
+	GOGC=400 CGO_ENABLED=0 $(GO) build -C test/system/interop -trimpath -buildvcs=false -ldflags '-s -w' -o $(CURDIR)/bin/interop/ tool
 	INTEROP=$(CURDIR)/bin/interop $(GO) test -ldflags=-w -count=1 -v -run '^TestGRPCInterop$$' ./test/fwatchdog
 
 test-programs: ## Serve real programs, such as json-server and PHP, and check that sleep costs them nothing
-	test/programs/run.sh
+	test/system/programs/run.sh
 
-test/programs/node_modules: test/programs/package-lock.json
-	cd test/programs && npm ci --no-audit --no-fund --ignore-scripts
+test/system/programs/node_modules: test/system/programs/package-lock.json
+	cd test/system/programs && npm ci --no-audit --no-fund --ignore-scripts
 
 soak: ## Run the load, crash and random tests with many rounds; half an hour, before a release and after changes of concurrent code
 	SOAK=1 $(TEST) -race -count=1 -timeout 3h $(IN_PROCESS)
@@ -112,7 +112,7 @@ lint: ## Check Go, JavaScript, Python, shell and the workflows; after make lint-
 	  test -z "$$files" || { echo "$$files"; echo 'run gofmt -w on these'; exit 1; }
 	$(VET) $(PACKAGES)
 	cd $(DRAW) && $(VET) ./...
-	cd test/cluster && $(VET) .
+	cd test/kube/cluster && $(VET) .
 	@# These programs are not kept. Without optimization, compiling takes a third less time.
 	GOOS=darwin GOARCH=arm64 GOGC=400 CGO_ENABLED=0 $(GO) build -trimpath -gcflags 'all=-N -l -dwarf=false' -ldflags=-w . ./cmd/...
 	$(STATICCHECK) $(PACKAGES)
@@ -135,28 +135,28 @@ define conda
 	touch $@
 endef
 
-# $(call tool,DIRECTORY) builds a program of a module in test/cluster.
-tool = GOGC=400 CGO_ENABLED=0 $(GO) build -C test/cluster/$(1) -trimpath -buildvcs=false -ldflags '-s -w'
+# $(call tool,DIRECTORY) builds a program of a module in test/kube/cluster.
+tool = GOGC=400 CGO_ENABLED=0 $(GO) build -C test/kube/cluster/$(1) -trimpath -buildvcs=false -ldflags '-s -w'
 NODE_PROGRAMS = kube-apiserver kube-controller-manager kube-scheduler kube-proxy kubelet kubectl helm
 
 e2e-smoke-deps: bin/kubernetes/installed ## Install a Kubernetes node, kubectl, helm and faas-cli (as root, with micromamba)
-	$(call tool,.) -o ../../bin/cluster .
+	$(call tool,.) -o $(CURDIR)/bin/cluster .
 	bin/cluster deps
 	@# Other checkouts may use the directory behind a link.
 	[ ! -L bin/kube ] || rm bin/kube
 	mkdir -p bin/kube
 	ln -f $(addprefix bin/kubernetes/bin/,$(NODE_PROGRAMS)) bin/kube
-	$(call tool,.) -o ../../bin/kube/pause ./pause
-	$(call tool,faas-cli) -o ../../../bin/kube/faas-cli github.com/openfaas/faas-cli
+	$(call tool,.) -o $(CURDIR)/bin/kube/pause ./pause
+	$(call tool,faas-cli) -o $(CURDIR)/bin/kube/faas-cli github.com/openfaas/faas-cli
 
 e2e-deps: e2e-smoke-deps bin/conda/bin/prometheus bin/traefik/bin/traefik ## The same, and the other programs that make e2e needs
 	bin/cluster deps -servers
-	$(call tool,hey) -o ../../../bin/kube/hey github.com/rakyll/hey
-	$(call tool,prometheus-adapter) -o ../../../bin/kube/prometheus-adapter sigs.k8s.io/prometheus-adapter/cmd/adapter
+	$(call tool,hey) -o $(CURDIR)/bin/kube/hey github.com/rakyll/hey
+	$(call tool,prometheus-adapter) -o $(CURDIR)/bin/kube/prometheus-adapter sigs.k8s.io/prometheus-adapter/cmd/adapter
 	@# conda-forge has no Prometheus that can discover EndpointSlices of discovery.k8s.io/v1.
-	$(call tool,prometheus) -tags remove_all_sd,enable_kubernetes_sd -o ../../../bin/prometheus github.com/prometheus/prometheus/cmd/prometheus
+	$(call tool,prometheus) -tags remove_all_sd,enable_kubernetes_sd -o $(CURDIR)/bin/prometheus github.com/prometheus/prometheus/cmd/prometheus
 
-bin/kubernetes/installed: test/cluster/environment.yml
+bin/kubernetes/installed: test/kube/cluster/environment.yml
 	$(call conda,bin/kubernetes,-f $<)
 
 # For the test of examples/hpa. Debian's Prometheus cannot discover pods.
@@ -167,27 +167,27 @@ bin/traefik/bin/traefik:
 	$(call conda,bin/traefik,traefik=3.7.1)
 
 e2e-smoke: ## Try the main features on a real Kubernetes node in five minutes, as root, after make e2e-smoke-deps
-	E2E=1 $(TEST_E2E) -timeout 10m -run '^TestSmoke' ./test/e2e
+	E2E=1 $(TEST_E2E) -timeout 10m -run '^TestSmoke' ./test/kube/e2e
 
 e2e: ## Try weir on a real Kubernetes node on this machine, as root, after make e2e-deps
-	E2E=1 $(TEST_E2E) -timeout 90m ./test/e2e
+	E2E=1 $(TEST_E2E) -timeout 90m ./test/kube/e2e
 
 e2e-long: ## The same with the long loops
-	E2E=1 E2E_LONG=1 $(TEST_E2E) -timeout 140m ./test/e2e
+	E2E=1 E2E_LONG=1 $(TEST_E2E) -timeout 140m ./test/kube/e2e
 
 cluster-test: ## Test the Kubernetes node itself, as root, after make e2e-deps
-	cd test/cluster && $(GO) test -count=1 -v -timeout 20m . -cluster
+	cd test/kube/cluster && $(GO) test -count=1 -v -timeout 20m . -cluster
 
 bench: bench-deps ## Measure the tables of docs/PERFORMANCE.md, as root; OF_WATCHDOG=path adds of-watchdog
 	$(GO) run ./bench $(if $(OF_WATCHDOG),-of-watchdog $(OF_WATCHDOG))
 
 bench-deps: bin/express/server.js bin/jupyterlab/bin/jupyter-lab ## Install the programs that make bench runs behind fwatchdog, with apt-get, npm and micromamba
-	bash -c '. test/packages.sh && need django-admin:python3-django fincore:util-linux-extra java:default-jre-headless \
+	bash -c '. test/support/packages.sh && need django-admin:python3-django fincore:util-linux-extra java:default-jre-headless \
 	  convert:imagemagick ffmpeg:ffmpeg gunicorn:gunicorn /usr/bin/flask:python3-flask javac:default-jdk-headless node:nodejs \
 	  /usr/share/tomcat10/bin/catalina.sh:tomcat10 $$(test -d /usr/share/tomcat10-examples || echo tomcat10-examples:tomcat10-examples)'
 
 bin/express/server.js: $(wildcard bench/testdata/express/*)
-	bash -c '. test/packages.sh && need node:nodejs npm:npm'
+	bash -c '. test/support/packages.sh && need node:nodejs npm:npm'
 	mkdir -p $(@D) && cp $(filter %.json,$^) $(@D) && cd $(@D) && npm ci --no-audit --no-fund --ignore-scripts
 	cp $^ $(@D)
 
@@ -286,13 +286,13 @@ deploy: ## Write deploy/weir.yaml from the chart (HELM)
 	HELM=$(HELM) deploy/make.sh
 
 docs: ## Write the generated tables anew
-	$(GO) test ./watchdog ./internal/server -run TestDocs -update
+	$(GO) test ./watchdog ./internal/command/server -run TestDocs -update
 
-tidy: ## Update go.mod and go.sum of weir, bench/draw, test/cluster and test/interop, after a change of dependencies
+tidy: ## Update go.mod and go.sum of weir, bench/draw, test/kube/cluster and test/system/interop, after a change of dependencies
 	$(GO) mod tidy
 	cd $(DRAW) && $(GO) mod tidy
-	cd test/cluster && $(GO) mod tidy
-	cd test/interop && $(GO) mod tidy
+	cd test/kube/cluster && $(GO) mod tidy
+	cd test/system/interop && $(GO) mod tidy
 
 clean: ## Remove what was built
 	rm -rf bin dist

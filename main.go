@@ -6,10 +6,10 @@
 package main
 
 import (
-	"github.com/weir-run/weir/internal/watchdogmain"
+	"github.com/weir-run/weir/internal/fwatchdog"
 	"github.com/weir-run/weir/watchdog"
 )
 
 var version, commit, defaultMode = "dev", "unknown", string(watchdog.ModeStreaming) // set at link time
 
-func main() { watchdogmain.Main(version, commit, defaultMode) }
+func main() { fwatchdog.Main(version, commit, defaultMode) }

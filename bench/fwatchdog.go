@@ -12,8 +12,8 @@ import (
 	"os"
 	"time"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/wait"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/wait"
 )
 
 // startProxies starts a handler, and the proxies that are compared in front of it.

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/base/contract"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/weir-run/weir/bench/cgroup"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // debianPackages contains the package of each program that a case may need.

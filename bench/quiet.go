@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/bench/cgroup"
-	"github.com/weir-run/weir/internal/wait"
+	"github.com/weir-run/weir/internal/base/wait"
 )
 
 const (

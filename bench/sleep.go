@@ -13,8 +13,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/wait"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/wait"
 )
 
 // The cases of handler_idle_timeout.

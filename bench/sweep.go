@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/bench/cgroup"
-	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/base/contract"
 )
 
 // The sweep measures goodput, latency and rejections for each kind of limit, with an

@@ -1,5 +1,5 @@
 # The values that the first release did not have, for templates/_upgrade.tpl.
-# Generated from values.yaml by `go test ./test/chart -update`.
+# Generated from values.yaml by `go test ./test/kube/chart -update`.
 dashboard.enabled: true
 dashboard.service: false
 deploy.enabled: false

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/weir-run/weir/health"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 var states = []health.State{health.Starting, health.Serving, health.Draining, health.Dead}

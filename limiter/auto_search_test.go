@@ -4,7 +4,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // handlerModel simulates a handler and its load.

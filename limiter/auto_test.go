@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/limiter"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 func TestAutoLimitStart(t *testing.T) {

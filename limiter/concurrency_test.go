@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/limiter"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // attempt is one attempt to get a slot. from and to are readings of a counter:

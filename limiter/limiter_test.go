@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/limiter"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 func TestWithoutWaitQueue(t *testing.T) {

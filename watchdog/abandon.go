@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/weir-run/weir/internal/httpserver"
-	"github.com/weir-run/weir/internal/proxy"
+	"github.com/weir-run/weir/internal/http/httpserver"
+	"github.com/weir-run/weir/internal/http/proxy"
 )
 
 // Mode http: a handler may work on after the client has left or timed out. Such a request is followed until the handler

@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // stubborn is a Watchdog in mode http whose handler notices a disconnect, and works on until finish is called.

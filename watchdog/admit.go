@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/health"
-	"github.com/weir-run/weir/internal/httpserver"
+	"github.com/weir-run/weir/internal/http/httpserver"
 	"github.com/weir-run/weir/limiter"
 )
 

@@ -20,8 +20,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // issuerURL is the fixed address of the issuer with jwt_auth_local.

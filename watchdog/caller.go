@@ -5,8 +5,8 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/http1"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/http/http1"
 )
 
 // addCaller adds the address of the caller to the header of r, because the handler's own peer is the

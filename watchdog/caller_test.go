@@ -4,7 +4,7 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/base/contract"
 )
 
 func TestCallerIsAnAddressWithoutPortAndZone(t *testing.T) {

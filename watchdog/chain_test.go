@@ -15,8 +15,8 @@ import (
 
 	concurrencylimiter "github.com/openfaas/faas-middleware/concurrency-limiter"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 func TestRejectionEqualsThatOfFaasMiddleware(t *testing.T) {

@@ -8,12 +8,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/grpccall"
-	"github.com/weir-run/weir/internal/handler"
-	"github.com/weir-run/weir/internal/httpserver"
-	"github.com/weir-run/weir/internal/requestbody"
-	"github.com/weir-run/weir/internal/wait"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/fwatchdog/handler"
+	"github.com/weir-run/weir/internal/http/grpccall"
+	"github.com/weir-run/weir/internal/http/httpserver"
+	"github.com/weir-run/weir/internal/http/requestbody"
 )
 
 // clock applies the time limits to one request, and knows which of them has ended it. Runners keep

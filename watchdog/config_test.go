@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/resource"
-	"github.com/weir-run/weir/internal/settings"
+	"github.com/weir-run/weir/internal/base/settings"
+	"github.com/weir-run/weir/internal/host/resource"
 )
 
 // Each invalid value causes exactly one error, with the variable as the user wrote

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/health"
-	"github.com/weir-run/weir/internal/handler"
-	"github.com/weir-run/weir/internal/wait"
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/fwatchdog/handler"
 )
 
 // drain continues to serve for healthcheck_interval, so that clients and Services can

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/health"
-	"github.com/weir-run/weir/internal/activity"
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/handler"
-	"github.com/weir-run/weir/internal/parent"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/fwatchdog/activity"
+	"github.com/weir-run/weir/internal/fwatchdog/handler"
+	"github.com/weir-run/weir/internal/fwatchdog/parent"
 )
 
 // onEvent passes an event of the handler on to the log, to the metrics, and to the weir that has started this process.

@@ -3,8 +3,8 @@ package watchdog
 import (
 	"time"
 
-	"github.com/weir-run/weir/internal/httpserver"
-	"github.com/weir-run/weir/internal/resource"
+	"github.com/weir-run/weir/internal/host/resource"
+	"github.com/weir-run/weir/internal/http/httpserver"
 )
 
 // newEvictor returns an Evictor that closes idle connections before they make the descriptor guard reject requests.

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/grpccall"
-	"github.com/weir-run/weir/internal/handler"
-	"github.com/weir-run/weir/internal/wait"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/fwatchdog/handler"
+	"github.com/weir-run/weir/internal/http/grpccall"
 	"github.com/weir-run/weir/limiter"
 )
 

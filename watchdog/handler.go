@@ -8,10 +8,10 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/fork"
-	"github.com/weir-run/weir/internal/resource"
-	"github.com/weir-run/weir/internal/wait"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/fwatchdog/fork"
+	"github.com/weir-run/weir/internal/host/resource"
 )
 
 // runner passes an admitted request to the handler. exec and write are deadlines; zero

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/health"
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/settings"
-	"github.com/weir-run/weir/internal/wait"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/settings"
+	"github.com/weir-run/weir/internal/base/wait"
 )
 
 // fwatchdog -run-healthcheck reads the lock file. If there is none, it asks the watchdog's port.

@@ -9,12 +9,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/diskfile"
-	"github.com/weir-run/weir/internal/handler"
-	"github.com/weir-run/weir/internal/hibernate"
-	"github.com/weir-run/weir/internal/parent"
-	"github.com/weir-run/weir/internal/settings"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/settings"
+	"github.com/weir-run/weir/internal/fwatchdog/handler"
+	"github.com/weir-run/weir/internal/fwatchdog/hibernate"
+	"github.com/weir-run/weir/internal/fwatchdog/parent"
+	"github.com/weir-run/weir/internal/host/diskfile"
 )
 
 const sleepHibernate = "hibernate"

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/weir-run/weir/internal/handler"
+	"github.com/weir-run/weir/internal/fwatchdog/handler"
 )
 
 // hintInterval limits how often processes are examined.

@@ -6,10 +6,10 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/httpserver"
-	"github.com/weir-run/weir/internal/resource"
-	"github.com/weir-run/weir/internal/wait"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/host/resource"
+	"github.com/weir-run/weir/internal/http/httpserver"
 )
 
 // A request that has a slot also needs a ticket of the resource guard. It keeps its slot while it is held back.

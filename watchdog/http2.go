@@ -4,8 +4,8 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/grpccall"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/http/grpccall"
 )
 
 // maxStreams limits the concurrent requests of one HTTP/2 connection. gRPC clients use a single

@@ -9,11 +9,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/http1"
-	"github.com/weir-run/weir/internal/httpserver"
-	"github.com/weir-run/weir/internal/requestbody"
-	"github.com/weir-run/weir/internal/wait"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/http/http1"
+	"github.com/weir-run/weir/internal/http/httpserver"
+	"github.com/weir-run/weir/internal/http/requestbody"
 )
 
 // inproc calls a handler of this program. Its context expires at a time limit, and the

@@ -9,12 +9,12 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/fork"
-	"github.com/weir-run/weir/internal/handler"
-	"github.com/weir-run/weir/internal/proxy"
-	"github.com/weir-run/weir/internal/requestbody"
-	"github.com/weir-run/weir/internal/resource"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/fwatchdog/fork"
+	"github.com/weir-run/weir/internal/fwatchdog/handler"
+	"github.com/weir-run/weir/internal/host/resource"
+	"github.com/weir-run/weir/internal/http/proxy"
+	"github.com/weir-run/weir/internal/http/requestbody"
 )
 
 // invoke runs an admitted request within its time limits.

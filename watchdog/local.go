@@ -10,11 +10,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/fork"
-	"github.com/weir-run/weir/internal/handler"
-	"github.com/weir-run/weir/internal/proctable"
-	"github.com/weir-run/weir/internal/settings"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/settings"
+	"github.com/weir-run/weir/internal/fwatchdog/fork"
+	"github.com/weir-run/weir/internal/fwatchdog/handler"
+	"github.com/weir-run/weir/internal/host/proctable"
 )
 
 // What fwatchdog does only as a replica of a weir on the same machine.

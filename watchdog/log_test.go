@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 func TestJSONLog(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	runtimemetrics "runtime/metrics"
 	"time"
 
-	"github.com/weir-run/weir/internal/proctable"
+	"github.com/weir-run/weir/internal/host/proctable"
 )
 
 const (

@@ -12,9 +12,9 @@ import (
 	"github.com/shirou/gopsutil/v3/process"
 	"golang.org/x/sys/unix"
 
-	"github.com/weir-run/weir/internal/activity"
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/resource"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/fwatchdog/activity"
+	"github.com/weir-run/weir/internal/host/resource"
 	"github.com/weir-run/weir/limiter"
 )
 

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/weir-run/weir/internal/resource"
-	"github.com/weir-run/weir/internal/wait"
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/host/resource"
 )
 
 // oomClaimTime is how long an OOM kill may explain the death of a child. After that, its victim was another process.

@@ -9,8 +9,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/weir-run/weir/internal/logs"
-	"github.com/weir-run/weir/internal/process"
+	"github.com/weir-run/weir/internal/base/logs"
+	"github.com/weir-run/weir/internal/host/process"
 )
 
 // output is the watchdog's log, and the way of the handler's lines to Stdout and Stderr.

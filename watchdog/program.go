@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/weir-run/weir/internal/process"
+	"github.com/weir-run/weir/internal/host/process"
 )
 
 // programCheckInterval is how often the program of a fork mode is checked. It can appear or

@@ -7,10 +7,10 @@ import (
 	"os"
 	"time"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/httpserver"
-	"github.com/weir-run/weir/internal/requestbody"
-	"github.com/weir-run/weir/internal/wait"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/http/httpserver"
+	"github.com/weir-run/weir/internal/http/requestbody"
 	"github.com/weir-run/weir/limiter"
 )
 

@@ -16,9 +16,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/socket"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/http/socket"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // These tests check the rules of the queue. test/fwatchdog tests the queue with the

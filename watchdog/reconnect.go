@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/health"
-	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/base/contract"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/base/contract"
 )
 
 // fromGateway is a header line of the requests that a gateway sends.

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/resource"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/host/resource"
 	"github.com/weir-run/weir/limiter"
 )
 

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/weir-run/weir/internal/resource"
-	"github.com/weir-run/weir/internal/turns"
-	"github.com/weir-run/weir/internal/wait"
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/fwatchdog/turns"
+	"github.com/weir-run/weir/internal/host/resource"
 	"github.com/weir-run/weir/limiter"
 )
 

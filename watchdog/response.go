@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/health"
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/resource"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/host/resource"
 )
 
 // Header values that are shared by all responses. They must not be changed.

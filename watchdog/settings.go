@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/process"
-	"github.com/weir-run/weir/internal/settings"
-	"github.com/weir-run/weir/internal/suggest"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/settings"
+	"github.com/weir-run/weir/internal/base/suggest"
+	"github.com/weir-run/weir/internal/host/process"
 )
 
 // This file reads Config from environment variables. The handler has the same environment

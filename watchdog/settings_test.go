@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/proxy"
-	"github.com/weir-run/weir/internal/settings"
+	"github.com/weir-run/weir/internal/base/settings"
+	"github.com/weir-run/weir/internal/http/proxy"
 )
 
 // fromEnv calls FromEnv and checks that it restores the environment of this

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/weir-run/weir/internal/wait"
+	"github.com/weir-run/weir/internal/base/wait"
 )
 
 // static serves files. It sets a write deadline for the connection, because

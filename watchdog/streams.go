@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"sync/atomic"
 
-	"github.com/weir-run/weir/internal/grpccall"
+	"github.com/weir-run/weir/internal/http/grpccall"
 )
 
 // endlessStreams counts the responses that only the handler can end. A drain does not wait

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/weir-run/weir/internal/fork"
+	"github.com/weir-run/weir/internal/fwatchdog/fork"
 )
 
 // stuckReason returns why /_/health fails, or "" if it does not.

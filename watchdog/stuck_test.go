@@ -3,7 +3,7 @@ package watchdog
 import (
 	"testing"
 
-	"github.com/weir-run/weir/internal/contract"
+	"github.com/weir-run/weir/internal/base/contract"
 )
 
 func TestStuck(t *testing.T) {

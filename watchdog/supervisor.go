@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/health"
-	"github.com/weir-run/weir/internal/handler"
-	"github.com/weir-run/weir/internal/httpserver"
-	"github.com/weir-run/weir/internal/proxy"
-	"github.com/weir-run/weir/internal/wait"
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/fwatchdog/handler"
+	"github.com/weir-run/weir/internal/http/httpserver"
+	"github.com/weir-run/weir/internal/http/proxy"
 )
 
 // Mode http: package handler runs the process, and requests wait for it here.

@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/httpserver"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/http/httpserver"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 func TestDefaultsDoNotUndercutTimeoutsThatAreSet(t *testing.T) {

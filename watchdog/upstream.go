@@ -14,10 +14,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/weir-run/weir/internal/proctable"
-	"github.com/weir-run/weir/internal/proxy"
-	"github.com/weir-run/weir/internal/settings"
-	"github.com/weir-run/weir/internal/spelling"
+	"github.com/weir-run/weir/internal/base/settings"
+	"github.com/weir-run/weir/internal/base/spelling"
+	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/internal/http/proxy"
 )
 
 // Reuse says whether connections to the handler are reused.

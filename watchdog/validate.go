@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/weir-run/weir/internal/settings"
+	"github.com/weir-run/weir/internal/base/settings"
 )
 
 // ConfigError reports one invalid setting.

@@ -15,9 +15,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/logs"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/logs"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // instance is a Watchdog in this process that serves until the test ends.

@@ -16,9 +16,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/weir-run/weir/internal/autoscaler"
-	"github.com/weir-run/weir/internal/queue"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/internal/scale/autoscaler"
+	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // submitMany submits n calls, eight at a time. It returns their IDs, and the time when

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // TestLedgerSurvivesWipeAndPartition: with weir's default settings, no accepted call is lost when the leader of

@@ -19,8 +19,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/queue"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // TestAsyncRequest: method, path, query, header and body arrive unchanged, and the

@@ -17,8 +17,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/weir-run/weir/internal/queue"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // terminal runs the commands of weir as a user does in another terminal.

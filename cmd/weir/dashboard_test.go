@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/weir-run/weir/internal/queue"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // The port of the dashboard serves nothing without the password, and never the content of a function.

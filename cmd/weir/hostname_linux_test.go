@@ -8,8 +8,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/weir-run/weir/internal/queue"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // TestAnyHostName: Linux accepts any 64 bytes as the name of a host.

@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-const shopManifest = "../../internal/inject/testdata/shop.yaml"
+const shopManifest = "../../internal/kube/inject/testdata/shop.yaml"
 
 // runInject runs weir inject, with a setting that the server would reject.
 func runInject(t *testing.T, stdin io.Reader, args ...string) (exitCode int, stdout, stderr string) {

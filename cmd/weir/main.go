@@ -9,9 +9,9 @@ import (
 
 	_ "golang.org/x/crypto/x509roots/fallback" // for HTTPS: an image from scratch has no CA certificates
 
-	"github.com/weir-run/weir/internal/buildinfo"
-	"github.com/weir-run/weir/internal/cli"
-	"github.com/weir-run/weir/internal/server"
+	"github.com/weir-run/weir/internal/base/buildinfo"
+	"github.com/weir-run/weir/internal/command/cli"
+	"github.com/weir-run/weir/internal/command/server"
 )
 
 var version, commit = "dev", "unknown" // set by the linker

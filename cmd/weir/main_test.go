@@ -18,10 +18,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/cli"
-	"github.com/weir-run/weir/internal/queue"
-	"github.com/weir-run/weir/internal/server"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/internal/command/cli"
+	"github.com/weir-run/weir/internal/command/server"
+	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // These variables make the test binary run as weir, or as the handler of a function.

@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/wait"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 const monitoringDir = "../../chart/monitoring"

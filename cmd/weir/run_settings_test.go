@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 func TestRunSetsSettingsVariablesAndLabels(t *testing.T) {

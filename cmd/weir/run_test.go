@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/weir-run/weir/internal/queue"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // newRun returns weir run on any port; it is not started yet.

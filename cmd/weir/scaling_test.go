@@ -7,8 +7,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/weir-run/weir/internal/queue"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // scalingOf returns the replicas of a function, and the reason of the last decision.

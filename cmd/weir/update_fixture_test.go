@@ -16,8 +16,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/weir-run/weir/internal/queue"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // The fixtures in testdata/stores are stores that released versions of weir have filled. They never change. To add

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // openPrinted requests a URL as a browser resolves it, and returns the body.

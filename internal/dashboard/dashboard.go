@@ -11,9 +11,9 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/weir-run/weir/internal/api"
-	"github.com/weir-run/weir/internal/autoscaler"
-	"github.com/weir-run/weir/internal/fleet"
+	"github.com/weir-run/weir/internal/command/api"
+	"github.com/weir-run/weir/internal/scale/autoscaler"
+	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 //go:embed static

@@ -3,7 +3,7 @@
 // Deprecated: Use watchdog.Threshold and watchdog.ParseThreshold.
 package guard
 
-import "github.com/weir-run/weir/internal/resource"
+import "github.com/weir-run/weir/internal/host/resource"
 
 // Mark is another name for watchdog.Threshold. The zero Mark is off.
 //

@@ -10,20 +10,20 @@ import (
 
 // documents are the JSON documents of weir's API. If a Go type is renamed, change only typeName.
 var documents = []struct{ name, pkg, typeName string }{
-	{"call", "internal/queue", "Call"},
-	{"calls", "internal/queue", "CallPage"},
-	{"dead-letter", "internal/queue", "DeadLetter"},
-	{"dead-letters", "internal/api", "deadLetterList"},
-	{"dead-letters-resent", "internal/api", "resentPage"},
-	{"function", "internal/api", "functionDescription"},
-	{"functions", "internal/api", "functionStatus"},
-	{"status-function", "internal/api", "functionReadiness"},
-	{"status-functions", "internal/api", "functionReadiness"},
+	{"call", "internal/scale/queue", "Call"},
+	{"calls", "internal/scale/queue", "CallPage"},
+	{"dead-letter", "internal/scale/queue", "DeadLetter"},
+	{"dead-letters", "internal/command/api", "deadLetterList"},
+	{"dead-letters-resent", "internal/command/api", "resentPage"},
+	{"function", "internal/command/api", "functionDescription"},
+	{"functions", "internal/command/api", "functionStatus"},
+	{"status-function", "internal/command/api", "functionReadiness"},
+	{"status-functions", "internal/command/api", "functionReadiness"},
 	{"deployment", "github.com/openfaas/faas-provider/types", "FunctionDeployment"},
 	{"deletion", "github.com/openfaas/faas-provider/types", "DeleteFunctionRequest"},
 	{"secret", "github.com/openfaas/faas-provider/types", "Secret"},
 	{"log-line", "github.com/openfaas/faas-provider/logs", "Message"},
-	{"log-end", "internal/api", "logEnd"},
+	{"log-end", "internal/command/api", "logEnd"},
 }
 
 // TestJSON lists the fields of JSON documents by their Go types. It includes those that
@@ -31,9 +31,9 @@ var documents = []struct{ name, pkg, typeName string }{
 func TestJSON(t *testing.T) {
 	t.Parallel()
 	l := newLoader(t)
-	api, _ := l.source("internal/api")
-	queue, _ := l.source("internal/queue")
-	loaded := map[string]*types.Package{"internal/api": api, "internal/queue": queue}
+	api, _ := l.source("internal/command/api")
+	queue, _ := l.source("internal/scale/queue")
+	loaded := map[string]*types.Package{"internal/command/api": api, "internal/scale/queue": queue}
 	w := &jsonWalker{lines: surface{}, seen: map[*types.Struct]bool{}}
 	for _, d := range documents {
 		if loaded[d.pkg] == nil {

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/weir-run/weir/internal/function"
+	"github.com/weir-run/weir/internal/base/function"
 )
 
 const labelPattern = `^(weir/[a-z][a-z-]*|com\.openfaas\.[a-zA-Z._-]+|SlimFaas/\w+|faas_function)$`
@@ -13,17 +13,17 @@ const labelPattern = `^(weir/[a-z][a-z-]*|com\.openfaas\.[a-zA-Z._-]+|SlimFaas/\
 func TestLabels(t *testing.T) {
 	t.Parallel()
 	l, today := newLoader(t), surface{}
-	for key := range l.constants(labelPattern, "internal/function") {
+	for key := range l.constants(labelPattern, "internal/base/function") {
 		if _, isFunction, _ := function.Parse(function.Sources{Labels: map[string]string{key: "true"}}); isFunction {
 			today.add("%s marks a function", key)
 		} else if isSetting(key) {
 			today.add("%s is a setting", key)
 		}
 	}
-	for key := range l.constants(labelPattern, "internal/manifest") {
+	for key := range l.constants(labelPattern, "internal/kube/manifest") {
 		today.add("%s is used by deployments", key)
 	}
-	for key := range l.constants(labelPattern, "internal/api") {
+	for key := range l.constants(labelPattern, "internal/command/api") {
 		today.add("%s is used by the gateway", key)
 	}
 	check(t, "testdata/labels.txt", today)

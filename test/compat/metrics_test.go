@@ -12,13 +12,13 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
-	"github.com/weir-run/weir/internal/autoscaler"
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/internal/dispatch"
-	"github.com/weir-run/weir/internal/fleet"
-	"github.com/weir-run/weir/internal/gateway"
-	"github.com/weir-run/weir/internal/provider/local"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/local"
+	"github.com/weir-run/weir/internal/scale/autoscaler"
+	"github.com/weir-run/weir/internal/scale/dispatch"
+	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/internal/scale/gateway"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // rareMetrics have series only after events that TestRunningPrograms does not cause. Their labels
@@ -47,7 +47,7 @@ func checkMetrics(t *testing.T, programs map[string]string) {
 	check(t, list, today)
 
 	const pattern = `^(weir|gateway|queue_worker|watchdog)_[a-z_]*[a-z]$`
-	for name := range newLoader(t).constants(pattern, "internal/server", "internal/autoscaler", "internal/dispatch", "internal/gateway", "internal/queue", "watchdog") {
+	for name := range newLoader(t).constants(pattern, "internal/command/server", "internal/scale/autoscaler", "internal/scale/dispatch", "internal/scale/gateway", "internal/scale/queue", "watchdog") {
 		if !today["weir "+name] && !today["fwatchdog "+name] {
 			t.Errorf("the metric %s has no series: cause one in TestRunningPrograms, or add it to rareMetrics", name)
 		}

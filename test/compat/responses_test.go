@@ -13,7 +13,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // TestRunningPrograms uses both programs as clients do. It lists the status, headers and JSON fields

@@ -5,13 +5,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // TestRoutes lists the methods and paths that weir serves. It tries every path in the source of package api.
 func TestRoutes(t *testing.T) {
 	t.Parallel()
-	paths := newLoader(t).constants(`^/[a-z][a-z0-9/-]*$`, "internal/api")
+	paths := newLoader(t).constants(`^/[a-z][a-z0-9/-]*$`, "internal/command/api")
 	w := programtest.NewLocalWeir(t, `functions: {name: {fprocess: "true"}}`).Launch().Ready()
 	unknown := send(t, "GET", w.URL+"/no-such-path")
 	today := surface{}

@@ -12,12 +12,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/weir-run/weir/internal/observe"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/internal/fwatchdog/observe"
+	"github.com/weir-run/weir/test/support/programtest"
 	"github.com/weir-run/weir/watchdog"
 )
 
-// settingTags returns the struct tags of the settings in a package; internal/settings explains them.
+// settingTags returns the struct tags of the settings in a package; internal/base/settings explains them.
 func settingTags(l *loader, dir string) (tags []reflect.StructTag) {
 	_, expressions := l.source(dir)
 	seen := map[*types.Struct]bool{}
@@ -53,7 +53,7 @@ func TestSettings(t *testing.T) {
 			today.add("%s %s accepts %s", program, variable, word)
 		}
 	}
-	for _, tag := range settingTags(l, "internal/server") {
+	for _, tag := range settingTags(l, "internal/command/server") {
 		for _, name := range settingNames(tag) {
 			add("weir", "WEIR_"+strings.ToUpper(name), tag)
 		}

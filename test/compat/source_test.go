@@ -19,7 +19,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 const module = "github.com/weir-run/weir"

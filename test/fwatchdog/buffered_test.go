@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // postZeros sends size bytes, which a handler started with runHeader passes to command. It returns the status, and

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/bench/cgroup"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // These tests are about clients that read slowly. Their responses fill the buffers of sockets,

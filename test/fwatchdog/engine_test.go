@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // These tests are about what container engines do: they drop capabilities, pass on SIGWINCH and run health checks.
@@ -99,7 +99,7 @@ func TestDeniedSignalAfterFailedWake(t *testing.T) {
 	}
 }
 
-// test/programs has the real Apache, and servers for which SIGWINCH has a meaning.
+// test/system/programs has the real Apache, and servers for which SIGWINCH has a meaning.
 func TestResizeStopsOnlyApache(t *testing.T) {
 	t.Parallel()
 	for setting, stops := range map[string]bool{

@@ -23,7 +23,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 func TestMain(m *testing.M) { os.Exit(m.Run()) }

@@ -9,16 +9,16 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
-// These tests change the whole machine, so they are not parallel, and run only in the guest of test/guest.
+// These tests change the whole machine, so they are not parallel, and run only in the guest of test/system/guest.
 
 // changeGuest runs shell commands with arguments.
 func changeGuest(t *testing.T, script string, args ...string) {
 	t.Helper()
 	if os.Getenv("WEIR_GUEST") == "" {
-		t.Skip("changes the machine: see test/guest/README.md")
+		t.Skip("changes the machine: see test/system/guest/README.md")
 	}
 	if out, err := exec.Command("sh", append([]string{"-ec", script, "sh"}, args...)...).CombinedOutput(); err != nil {
 		t.Fatalf("%s: %s, %v", script, out, err)
@@ -74,7 +74,7 @@ func TestHibernationKeepsPagesInSwap(t *testing.T) {
 // This one changes nothing: it is the guest's test of a real interpreter, above all on arm64.
 func TestHibernationOfPythonInTheGuest(t *testing.T) {
 	changeGuest(t, "true")
-	w := startHibernatingHog(t, t.TempDir(), "upstream_url=", "MIB=1", "fprocess=python3 "+programtest.File("test/containers/testdata/keeper.py"))
+	w := startHibernatingHog(t, t.TempDir(), "upstream_url=", "MIB=1", "fprocess=python3 "+programtest.File("test/system/containers/testdata/keeper.py"))
 	first := w.do("GET", "/", "")
 	wantStatus(t, first, 200)
 	for range 3 {

@@ -19,7 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/weir-run/weir/bench/cgroup"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // These tests are about the file of a hibernated handler, and about the memory of its cgroup.

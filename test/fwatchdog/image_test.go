@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // maxSize is the maximum size of fwatchdog in bytes, in the image that Dockerfile.watchdog builds.

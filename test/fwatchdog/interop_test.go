@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // interopCases are all cases of grpc-go's interop client, except those for the credentials of

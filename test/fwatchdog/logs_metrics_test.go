@@ -17,7 +17,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // Each request has one line in the log, which a client cannot forge.

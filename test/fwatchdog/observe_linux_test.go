@@ -24,8 +24,8 @@ import (
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
-	"github.com/weir-run/weir/internal/contract"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // observedPod is a network namespace with `fwatchdog observe`, which runs as nobody and so has no capabilities.

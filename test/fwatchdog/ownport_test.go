@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // As docs/HTTP.md says: an image has a PORT and a health check for it, and fwatchdog takes that port.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/bench/cgroup"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 var contextSwitches = regexp.MustCompile(`ctxt_switches:\s+\d+`)

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/bench/cgroup"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 const mib = 1 << 20

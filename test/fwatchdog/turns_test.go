@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/weir-run/weir/bench/cgroup"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 const (

@@ -153,7 +153,7 @@ func TestMigratingShowsTestedManifests(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	files, err := filepath.Glob(filepath.Join(root, "test/e2e/testdata/migrating/*.yaml"))
+	files, err := filepath.Glob(filepath.Join(root, "test/kube/e2e/testdata/migrating/*.yaml"))
 	if err != nil || len(files) == 0 {
 		t.Fatalf("%d manifests, %v", len(files), err)
 	}

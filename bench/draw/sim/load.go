@@ -4,7 +4,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/weir-run/weir/internal/autoscaler"
+	"github.com/weir-run/weir/internal/scale/autoscaler"
 )
 
 // request arrives at a time, and occupies a slot for a duration.

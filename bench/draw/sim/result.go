@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/bench/draw/chart"
-	"github.com/weir-run/weir/internal/autoscaler"
-	"github.com/weir-run/weir/internal/function"
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler"
 )
 
 // result contains the results of a scenario.

@@ -5,7 +5,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/weir-run/weir/internal/function"
+	"github.com/weir-run/weir/internal/base/function"
 )
 
 // scenario is a function and its load over time.

@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/autoscaler"
-	"github.com/weir-run/weir/test/programtest"
+	"github.com/weir-run/weir/internal/scale/autoscaler"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/weir-run/weir/internal/autoscaler"
+	"github.com/weir-run/weir/internal/scale/autoscaler"
 )
 
 const (

@@ -4,9 +4,9 @@ import (
 	"context"
 	"log/slog"
 
-	"github.com/weir-run/weir/internal/autoscaler"
-	"github.com/weir-run/weir/internal/fleet"
-	"github.com/weir-run/weir/internal/function"
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler"
+	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 var ref = function.Ref{Name: "trace", Namespace: "sim"}

@@ -1,0 +1,594 @@
+package function
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/spelling"
+	"github.com/weir-run/weir/internal/base/suggest"
+)
+
+// Sources are the labels and annotations of a workload. If the same key is in several of them,
+// the first one in the order of these fields applies.
+type Sources struct {
+	// Kind, Namespace and Name are those of the workload. Namespace is also the default for
+	// DependsOn.
+	Kind, Namespace, Name string
+
+	Annotations, Labels                 map[string]string
+	TemplateAnnotations, TemplateLabels map[string]string
+}
+
+// places are the sources in order of precedence.
+var places = [...]struct {
+	name string
+	of   func(*Sources) map[string]string
+}{
+	{"annotation", func(s *Sources) map[string]string { return s.Annotations }},
+	{"label", func(s *Sources) map[string]string { return s.Labels }},
+	{"template annotation", func(s *Sources) map[string]string { return s.TemplateAnnotations }},
+	{"template label", func(s *Sources) map[string]string { return s.TemplateLabels }},
+}
+
+func (s *Sources) has(key string) bool {
+	for _, p := range places {
+		if _, found := p.of(s)[key]; found {
+			return true
+		}
+	}
+	return false
+}
+
+// value is the text of one label or annotation. by is the system that its key belongs to.
+type value struct {
+	key, text, place string
+	by               system
+}
+
+// parser builds a Spec.
+type parser struct {
+	Spec
+	src     *Sources
+	invalid []InvalidSetting
+	// given has the valid values by their weir key, without defaults.
+	given map[string]value
+	// zero is the value of weir/zero, which ScaleToZero combines with min.
+	zero bool
+}
+
+// Parse reads the settings of a workload from the keys of all three systems. isFunction reports
+// whether it is marked as a function. If so, spec is always valid: an invalid setting is reported, and
+// replaced by the default. If not, invalid has only what may be the reason.
+func Parse(src Sources) (spec Spec, isFunction bool, invalid []InvalidSetting) {
+	p := &parser{src: &src, given: map[string]value{}}
+	p.checkUnknownKeys()
+	by, isFunction := p.findFunctionKey()
+	if !isFunction {
+		return Spec{}, false, p.invalid
+	}
+	for i := range settings {
+		p.read(&settings[i], by)
+	}
+	p.reconcileReplicas(by)
+	p.reconcileRetryWaits(by)
+	if _, given := p.given[weirPrefix+"gateway-only"]; !given {
+		p.GatewayOnly = p.isTrue(functionKeys[slimfaas], slimfaas) || p.isTrue("com.openfaas.scale.zero", openfaas)
+	}
+	p.checkVisibility()
+	return p.Spec, true, p.invalid
+}
+
+// findFunctionKey returns the first system whose key marks the workload as a function. If weir/function
+// is false, the others do not count.
+func (p *parser) findFunctionKey() (by system, isFunction bool) {
+	for by := range numSystems {
+		if by == openfaas {
+			// Any value counts, even an empty one.
+			if p.src.has(functionKeys[openfaas]) {
+				return openfaas, true
+			}
+			continue
+		}
+		v, found := p.find(functionKeys[by], by)
+		if !found {
+			continue
+		}
+		switch yes, ok := spelling.Bool(v.text); {
+		case !ok:
+			p.reject(v, spelling.Explain(expectedBool, spelling.Cause(v.text)))
+		case yes:
+			return by, true
+		case by == weir:
+			return by, false
+		}
+	}
+	return 0, false
+}
+
+// read reads one setting from the key of the first system that has a value, or sets its default.
+// An invalid value is not replaced by the value of another system.
+func (p *parser) read(s *setting, marked system) {
+	for by := range numSystems {
+		v, found := p.find(s.keys[by], by)
+		if !found {
+			continue
+		}
+		expected := s.read(p, v)
+		if expected == "" {
+			p.given[s.keys[weir]] = v
+			return
+		}
+		cause := causeOf(s.keys[weir], v)
+		if v.key == "SlimFaas/Scale" { // JSON
+			cause = spelling.Invisible(v.text)
+		}
+		p.reject(v, spelling.Explain(expected, cause))
+		break
+	}
+	if def := s.defaults[marked]; def != "" {
+		v := value{text: def, place: "default", by: marked}
+		if expected := s.read(p, v); expected != "" {
+			panic("function: the default of " + s.keys[weir] + " is not " + expected)
+		}
+	}
+}
+
+// find returns the value of a key from the first place that has one. Empty values do not count.
+func (p *parser) find(key string, by system) (value, bool) {
+	if key == "" {
+		return value{}, false
+	}
+	for _, place := range places {
+		if text := strings.TrimSpace(place.of(p.src)[key]); text != "" {
+			return value{key, text, place.name, by}, true
+		}
+	}
+	return value{}, false
+}
+
+func (p *parser) isTrue(key string, by system) bool {
+	v, _ := p.find(key, by)
+	yes, _ := spelling.Bool(v.text)
+	return yes
+}
+
+// reconcileReplicas resolves contradictions between min, max, zero and at-start.
+func (p *parser) reconcileReplicas(marked system) {
+	least, minGiven := p.given[weirPrefix+"min"]
+	most, maxGiven := p.given[weirPrefix+"max"]
+	maxGiven = maxGiven && most.by != slimfaas // only about scaling by load
+	if marked == slimfaas && !maxGiven {
+		p.Max = max(p.Max, p.AtStart)
+	}
+	switch {
+	case p.Min <= p.Max:
+	case minGiven && maxGiven:
+		// max may protect something else, so it applies.
+		p.reject(least, fmt.Sprintf("at most %s, which is %d", most.key, p.Max))
+		delete(p.given, weirPrefix+"min")
+		minGiven = false
+		p.Min = 1
+		if marked == slimfaas {
+			p.Min = 0
+		}
+	default:
+		p.Max = p.Min
+	}
+
+	minIsZero := p.Min == 0
+	p.Min = max(1, p.Min)
+	p.ScaleToZero = minIsZero
+	if zero, ok := p.given[weirPrefix+"zero"]; ok && !(minIsZero && minGiven && least.by < zero.by) {
+		p.ScaleToZero = p.zero
+		if minIsZero && minGiven && least.by == zero.by && !p.zero {
+			p.reject(least, "at least 1, because "+zero.key+" is "+quote(zero.text))
+		}
+	}
+
+	if v, ok := p.given[weirPrefix+"at-start"]; ok && p.AtStart > p.Max {
+		p.reject(v, fmt.Sprintf("at most max, which is %d", p.Max))
+		p.AtStart = 0
+	}
+}
+
+// reconcileRetryWaits ensures MinWait ≤ MaxWait.
+func (p *parser) reconcileRetryWaits(marked system) {
+	r := &p.Retry
+	if r.MinWait <= r.MaxWait {
+		return
+	}
+	least, minGiven := p.given[weirPrefix+"retry-min-wait"]
+	most, maxGiven := p.given[weirPrefix+"retry-max-wait"]
+	switch {
+	case minGiven && maxGiven:
+		p.reject(least, fmt.Sprintf("at most %s, which is %s", most.key, r.MaxWait))
+		r.MinWait = DefaultRetryMinWait
+		if marked == slimfaas {
+			r.MinWait = SlimFaasRetryMinWait
+		}
+		r.MinWait = min(r.MinWait, r.MaxWait)
+	case minGiven:
+		r.MaxWait = r.MinWait
+	default:
+		r.MinWait = r.MaxWait
+	}
+}
+
+// knownKeys returns the keys that weir reads, those of weir first.
+var knownKeys = sync.OnceValue(func() (keys []string) {
+	for by := range numSystems {
+		keys = append(keys, functionKeys[by])
+		for i := range settings {
+			if key := settings[i].keys[by]; key != "" {
+				keys = append(keys, key)
+			}
+		}
+	}
+	return keys
+})
+
+// checkUnknownKeys reports misspelled keys, and all unknown keys that begin with weir/. The
+// other systems have more keys than weir reads, so their unknown keys are ignored.
+func (p *parser) checkUnknownKeys() {
+	for _, place := range places {
+		for key, text := range place.of(p.src) {
+			if slices.Contains(knownKeys(), key) {
+				continue
+			}
+			if meant := cmp.Or(keyForOtherName(key), similarKey(visible(key))); meant != "" {
+				p.reject(value{key, text, place.name, weir}, spelling.Explain("the key "+meant, spelling.Invisible(key)))
+			} else if strings.HasPrefix(key, weirPrefix) {
+				p.reject(value{key, text, place.name, weir}, "one of "+strings.Join(knownKeys()[:len(settings)+1], ", "))
+			}
+		}
+	}
+	slices.SortFunc(p.invalid, func(a, b InvalidSetting) int {
+		return cmp.Or(cmp.Compare(a.Object, b.Object), cmp.Compare(a.Key, b.Key))
+	})
+}
+
+// similarKey returns the key that was probably meant, or "". A key of several words may
+// also lack its prefix, such as zero-duration.
+func similarKey(key string) string {
+	if meant := suggest.Name(key, knownKeys()); meant != "" || !strings.ContainsAny(key, "-_") || strings.ContainsAny(key, "./") {
+		return meant
+	}
+	for _, known := range knownKeys() {
+		name := known[strings.LastIndexAny(known, "./")+1:]
+		if suggest.Name(key, []string{name}) != "" {
+			return known
+		}
+	}
+	return ""
+}
+
+// checkVisibility warns that weir does not hide private functions and paths as SlimFaas does.
+func (p *parser) checkVisibility() {
+	v, found := p.find("SlimFaas/DefaultVisibility", slimfaas)
+	if found && strings.EqualFold(v.text, "private") {
+		p.reject(v, "Public: weir does not restrict clients; limit them in the ingress, or in weir's NetworkPolicy with the chart's value networkPolicy.from")
+	}
+	paths, _ := p.find("SlimFaas/PathsStartWithVisibility", slimfaas)
+	for rule := range strings.SplitSeq(paths.text, ",") {
+		if visibility, _, found := strings.Cut(rule, ":"); found && strings.EqualFold(strings.TrimSpace(visibility), "private") {
+			p.reject(paths, "only Public paths: everybody who can reach weir can call the Private ones; block them in the ingress or in the function")
+		}
+	}
+}
+
+// reject records an invalid setting, once per place and key.
+func (p *parser) reject(v value, expected string) {
+	s := InvalidSetting{Object: v.place, Key: v.key, Value: v.text, Expected: expected}
+	if p.src.Kind != "" {
+		s.Object = fmt.Sprintf("%s %s/%s, %s", p.src.Kind, p.src.Namespace, p.src.Name, v.place)
+	}
+	same := func(other InvalidSetting) bool { return other.Object == s.Object && other.Key == s.Key }
+	if !slices.ContainsFunc(p.invalid, same) {
+		p.invalid = append(p.invalid, s)
+	}
+}
+
+// maxQuoted limits how much of a value a message repeats.
+const maxQuoted = 128
+
+func quote(s string) string { return strconv.Quote(clip(s)) }
+
+func clip(s string) string {
+	if len(s) > maxQuoted {
+		s = s[:maxQuoted] + "…"
+	}
+	return s
+}
+
+// The functions below read one value each. They return what they expected, or "" if the value is
+// valid.
+
+func readMin(p *parser, v value) string         { return readInt(&p.Min, v, 0, MaxReplicas) }
+func readAtStart(p *parser, v value) string     { return readInt(&p.AtStart, v, 0, MaxReplicas) }
+func readPort(p *parser, v value) string        { return readInt(&p.Port, v, 1, 65535) }
+func readMetricsPort(p *parser, v value) string { return readInt(&p.MetricsPort, v, 1, 65535) }
+
+func readMax(p *parser, v value) string {
+	if v.by == slimfaas && v.key != "" {
+		return readScale(p, v)
+	}
+	return readInt(&p.Max, v, 1, MaxReplicas)
+}
+
+// readScale reads SlimFaas/Scale. Without triggers SlimFaas does not scale by load.
+func readScale(p *parser, v value) string {
+	scale := struct {
+		ReplicaMax *int
+		Triggers   []json.RawMessage
+	}{}
+	err := json.Unmarshal([]byte(v.text), &scale)
+	if err != nil || scale.ReplicaMax != nil && (*scale.ReplicaMax < 1 || *scale.ReplicaMax > MaxReplicas) {
+		return fmt.Sprintf("JSON with ReplicaMax from 1 to %d", MaxReplicas)
+	}
+	switch {
+	case len(scale.Triggers) == 0:
+		p.Max = 1
+	case scale.ReplicaMax == nil:
+		p.Max = DefaultMax
+	default:
+		p.Max = *scale.ReplicaMax
+	}
+	return ""
+}
+
+func readConcurrency(p *parser, v value) string {
+	return readInt(&p.Concurrency, v, 0, MaxConcurrency)
+}
+
+func readAsyncConcurrency(p *parser, v value) string {
+	return readInt(&p.AsyncConcurrency, v, minConcurrency(v), MaxConcurrency)
+}
+
+func readAsyncPerReplica(p *parser, v value) string {
+	return readInt(&p.AsyncPerReplica, v, minConcurrency(v), MaxConcurrency)
+}
+
+// minConcurrency is 1 for SlimFaas, where 0 does not mean "no limit".
+func minConcurrency(v value) int {
+	if v.by == slimfaas {
+		return 1
+	}
+	return 0
+}
+
+func readInt(to *int, v value, least, most int) string {
+	n, err := strconv.Atoi(v.text)
+	if err != nil || n < least || n > most {
+		return fmt.Sprintf("a whole number from %d to %d", least, most)
+	}
+	*to = n
+	return ""
+}
+
+func readService(p *parser, v value) string {
+	if !isLabel(v.text) {
+		return "auto, none, or the name of a Service"
+	}
+	p.Service = v.text
+	return ""
+}
+
+func readType(p *parser, v value) string {
+	t := ScaleType(strings.ToLower(v.text))
+	if !slices.Contains([]ScaleType{Capacity, RPS, CPU, Queue}, t) {
+		return "one of capacity, rps, cpu, queue"
+	}
+	p.Type = t
+	return ""
+}
+
+func readTarget(p *parser, v value) string {
+	if v.by == slimfaas {
+		n := 0
+		expected := readInt(&n, v, 1, MaxConcurrency)
+		if expected == "" && (p.Type == Capacity || p.Type == Queue) {
+			p.Target = float64(n)
+		}
+		return expected
+	}
+	text := v.text
+	if p.Type == CPU {
+		text = strings.TrimSuffix(text, "m")
+	}
+	f, ok := spelling.Number(text)
+	switch {
+	case ok && f > 0 && f <= MaxTarget:
+		p.Target = f
+		return ""
+	case p.Type == CPU:
+		return fmt.Sprintf("milli-CPU per replica, more than 0 and at most %d, such as 500 or 500m", MaxTarget)
+	}
+	return fmt.Sprintf("a number of more than 0 and at most %d", MaxTarget)
+}
+
+func readProportion(p *parser, v value) string {
+	f, ok := spelling.Share(v.text)
+	if !ok || f < MinProportion || f > 1 {
+		return "a number from 0.01 to 1, or a percentage such as 70%"
+	}
+	p.Proportion = f
+	return ""
+}
+
+func readZero(p *parser, v value) string         { return readBool(&p.zero, v) }
+func readGatewayOnly(p *parser, v value) string  { return readBool(&p.GatewayOnly, v) }
+func readStopped(p *parser, v value) string      { return readBool(&p.Stopped, v) }
+func readStartWithAny(p *parser, v value) string { return readBool(&p.StartWithAny, v) }
+func readCORS(p *parser, v value) string         { return readBool(&p.CORS, v) }
+func readReadyAtZero(p *parser, v value) string  { return readBool(&p.ReadyAtZero, v) }
+func readStartingPage(p *parser, v value) string { return readBool(&p.StartingPage, v) }
+
+func readBusyWhileConnected(p *parser, v value) string { return readBool(&p.BusyWhileConnected, v) }
+
+func readUpstreamReuse(p *parser, v value) string {
+	on, ok := spelling.Bool(v.text)
+	if !ok && !strings.EqualFold(v.text, "auto") {
+		return "auto, on or off"
+	}
+	p.ReuseAlways, p.ReuseNever = ok && on, ok && !on
+	return ""
+}
+
+func readBool(to *bool, v value) string {
+	b, ok := spelling.Bool(v.text)
+	if !ok {
+		return expectedBool
+	}
+	*to = b
+	return ""
+}
+
+func readZeroAfter(p *parser, v value) string {
+	t, ok := spelling.Duration(v.text)
+	if v.by == slimfaas {
+		if !ok || t < 0 || t > MaxZeroAfter {
+			return "whole seconds from 0 to " + strconv.Itoa(int(MaxZeroAfter/time.Second))
+		}
+		t = max(MinZeroAfter, t)
+	}
+	if !ok || t < MinZeroAfter || t > MaxZeroAfter {
+		return expectedDuration + ", from 1s to 365d"
+	}
+	p.ZeroAfter = t
+	return ""
+}
+
+func readHoldTimeout(p *parser, v value) string {
+	t, ok := spelling.Duration(v.text)
+	if !ok || t < time.Millisecond || t > MaxHoldTimeout {
+		return expectedDuration + ", from 1ms to 1h"
+	}
+	p.HoldTimeout = t
+	return ""
+}
+
+func readDownWindow(p *parser, v value) string {
+	if on, ok := spelling.Bool(v.text); ok && !on {
+		p.DownWindow, p.DownWindowOff = 0, true
+		return ""
+	}
+	t, ok := spelling.Duration(v.text)
+	if !ok || t < 0 || t > MaxDownWindow {
+		return expectedDuration + ", at most 1h, or off"
+	}
+	p.DownWindow, p.DownWindowOff = t, t == 0
+	return ""
+}
+
+func readRetryAttempts(p *parser, v value) string {
+	least := 1
+	if v.by == openfaas {
+		least = 0 // users of OpenFaaS write it to disable retries
+	}
+	expected := readInt(&p.Retry.Attempts, v, least, MaxRetryAttempts)
+	if expected == "" {
+		p.Retry.Attempts = max(1, p.Retry.Attempts)
+	}
+	return expected
+}
+
+// readRetryCodes rejects the whole list if one code is invalid.
+func readRetryCodes(p *parser, v value) string {
+	const expected = "status codes from 300 to 599, separated by commas, such as 429,500,503"
+	var codes []int
+	for text := range strings.SplitSeq(v.text, ",") {
+		text = strings.TrimSpace(text)
+		if text == "" {
+			continue
+		}
+		code, err := strconv.Atoi(text)
+		if err != nil || code < 300 || code > 599 {
+			return expected
+		}
+		codes = append(codes, code)
+	}
+	if len(codes) == 0 {
+		return expected
+	}
+	slices.Sort(codes)
+	p.Retry.Codes = slices.Compact(codes)
+	return ""
+}
+
+func readRetryMinWait(p *parser, v value) string { return readRetryWait(&p.Retry.MinWait, v) }
+func readRetryMaxWait(p *parser, v value) string { return readRetryWait(&p.Retry.MaxWait, v) }
+
+func readRetryWait(to *time.Duration, v value) string {
+	t, ok := spelling.Duration(v.text)
+	if !ok || t < 0 || t > MaxRetryWait {
+		return expectedDuration + ", from 0 to 24h"
+	}
+	*to = t
+	return ""
+}
+
+func readRetryJitter(p *parser, v value) string {
+	j := Jitter(strings.ToLower(v.text))
+	if on, ok := spelling.Bool(v.text); ok && !on || j == "exponential" {
+		j = NoJitter
+	}
+	if !slices.Contains([]Jitter{FullJitter, EqualJitter, NoJitter}, j) {
+		return "one of full, equal, none, exponential"
+	}
+	p.Retry.Jitter = j
+	return ""
+}
+
+// readDependsOn reports invalid names, and uses the others.
+func readDependsOn(p *parser, v value) string {
+	names := strings.Split(v.text, ",")
+	if strings.HasPrefix(v.text, "[") {
+		names = nil
+		if err := json.Unmarshal([]byte(v.text), &names); err != nil {
+			return "function names separated by commas, or a JSON list of them"
+		}
+	}
+	var invalid []string
+	var refs []Ref
+	for _, name := range names {
+		name = strings.TrimSpace(name)
+		if name == "" {
+			continue
+		}
+		ref, err := ParseRef(name, p.src.Namespace)
+		switch {
+		case err != nil:
+			invalid = append(invalid, name)
+		case !slices.Contains(refs, ref):
+			refs = append(refs, ref)
+		}
+	}
+	if len(refs) > MaxDependsOn {
+		return fmt.Sprintf("at most %d function names", MaxDependsOn)
+	}
+	if len(invalid) > 0 {
+		expected := "NAME or NAME.NAMESPACE separated by commas; " + quote(invalid[0]) + " is invalid, the others are used"
+		p.reject(v, spelling.Explain(expected, spelling.Invisible(invalid[0])))
+	}
+	p.DependsOn, p.DependsOnKey = refs, v.key
+	return ""
+}
+
+func readSchedule(p *parser, v value) string {
+	zone := "UTC"
+	if v.by == slimfaas {
+		zone = "GB" // the default of SlimFaas
+	}
+	s, err := parseSchedule([]byte(v.text), zone)
+	if err != nil {
+		return err.Error()
+	}
+	p.Schedule = s
+	return ""
+}

@@ -1,0 +1,322 @@
+// Package settings reads the environment variables of both programs. A struct lists the
+// settings: its fields with these tags.
+//
+//	envconfig  name, without the prefix
+//	alias      second name
+//	default    default, as a user would write it
+//	oneof      valid words, separated by commas
+//	min, max   valid range
+//	desc       description in the documentation; words in single quotes are code
+package settings
+
+import (
+	"cmp"
+	"encoding"
+	"errors"
+	"fmt"
+	"os"
+	"reflect"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/kelseyhightower/envconfig"
+
+	"github.com/weir-run/weir/internal/base/quantity"
+	"github.com/weir-run/weir/internal/base/spelling"
+	"github.com/weir-run/weir/internal/base/suggest"
+)
+
+// Setting is a field of a struct of settings.
+type Setting struct {
+	Names []string // in lower case, without the prefix
+	reflect.StructField
+}
+
+// List returns the settings of the struct that spec points to, in the order of its fields.
+func List(spec any) []Setting { return list(reflect.TypeOf(spec).Elem()) }
+
+func list(t reflect.Type) []Setting {
+	all := make([]Setting, 0, 64)
+	for i := range t.NumField() {
+		f := t.Field(i)
+		if f.Anonymous {
+			all = append(all, list(f.Type)...)
+		} else if name := f.Tag.Get("envconfig"); name != "" {
+			names := strings.Fields(strings.ToLower(name + " " + f.Tag.Get("alias")))
+			all = append(all, Setting{names, f})
+		}
+	}
+	return all
+}
+
+// Markdown returns a description for the documentation.
+func Markdown(desc string) string {
+	return regexp.MustCompile(`'([^' ]+)'`).ReplaceAllString(desc, "`$1`")
+}
+
+// Kind returns the type of the setting for the documentation.
+func (s *Setting) Kind() string {
+	name := s.Type.Name()
+	return cmp.Or(map[string]string{
+		"string": "text", "Mode": "text", "level": "choice", "int": "number", "int64": "bytes", "inflight": "number or auto",
+	}[name], strings.ToLower(name))
+}
+
+// Environ returns the variables in environ, which has the format of os.Environ. If a
+// name occurs twice, the last value is used, as in os/exec.
+func Environ(environ []string) map[string]string {
+	env := make(map[string]string, len(environ))
+	for _, entry := range environ {
+		if name, value, ok := strings.Cut(entry, "="); ok {
+			env[name] = value
+		}
+	}
+	return env
+}
+
+// Variable is an environment variable that sets a setting.
+type Variable struct{ Name, Value string }
+
+// Error reports an invalid setting.
+type Error struct {
+	Name     string // of the variable, or of the setting if none is set
+	Value    string // "" if the setting is missing
+	Expected string // describes valid values
+	// Want has the value of Expected, and replaces it in the message if Expected is empty.
+	//
+	// Deprecated: Use Expected.
+	Want string
+}
+
+// NewError returns an Error with all fields set.
+func NewError(name, value, expected string) *Error {
+	return &Error{Name: name, Value: value, Expected: expected, Want: expected}
+}
+
+// maxErrorValue is the maximum length in bytes of a value in an error message.
+const maxErrorValue = 100
+
+func (e *Error) Error() string {
+	expected := cmp.Or(e.Expected, e.Want)
+	if e.Value == "" {
+		return fmt.Sprintf("%s is not set: expected %s", e.Name, expected)
+	}
+	value, more := e.Value, ""
+	if len(value) > maxErrorValue {
+		value, more = value[:maxErrorValue], "…"
+	}
+	return fmt.Sprintf("%s=%q%s: expected %s", e.Name, value, more, expected)
+}
+
+// environLock is held while Load changes the environment of this process.
+var environLock sync.Mutex
+
+// Load sets the fields of the struct that spec points to. Variables are named PREFIX_NAME;
+// with lowerCase also name, as in OpenFaaS. An empty variable is the same as an unset one.
+//
+// Load returns the variables that it used, by the first name of their setting, and all
+// invalid ones. Their settings have the default.
+//
+// envconfig reads only the environment of this process. Load therefore changes it, and
+// restores it before it returns. Call Load before anything else is started.
+//
+// Load sets PREFIX_NAME for every setting, also for those with their default: envconfig would
+// otherwise look for NAME, and PORT=3000 in an image would change the port. It passes only
+// valid values, because envconfig stops at the first error.
+func Load(spec any, prefix string, lowerCase bool, env map[string]string) (used map[string]Variable, invalid []*Error) {
+	environLock.Lock()
+	defer environLock.Unlock()
+	used = map[string]Variable{}
+	for _, s := range List(spec) {
+		name := s.Names[0]
+		text, err := s.translate(s.Tag.Get("default"))
+		if err != nil {
+			panic(fmt.Sprintf("settings: default of %s: expected %v", name, err))
+		}
+		if v, ok := s.find(env, prefix, lowerCase); ok {
+			used[name] = v
+			if value, err := s.translate(v.Value); err != nil {
+				invalid = append(invalid, NewError(v.Name, v.Value, err.Error()))
+			} else {
+				text = value
+			}
+		}
+		defer setenv(prefix+"_"+strings.ToUpper(name), text)()
+	}
+	if err := envconfig.Process(prefix, spec); err != nil {
+		panic(err) // translate has checked all values
+	}
+	return used, invalid
+}
+
+// setenv sets a variable of this process until restore is called.
+func setenv(name, value string) (restore func()) {
+	before, wasSet := os.LookupEnv(name)
+	if err := os.Setenv(name, value); err != nil {
+		panic(err) // translate has checked the value
+	}
+	return func() {
+		if wasSet { // Unsetenv would move the variable to the end of os.Environ
+			_ = os.Setenv(name, before)
+		} else {
+			_ = os.Unsetenv(name)
+		}
+	}
+}
+
+// find returns the first variable that is set. For a bool with two names, this is the first
+// that is not false.
+func (s *Setting) find(env map[string]string, prefix string, lowerCase bool) (first Variable, ok bool) {
+	names := make([]string, len(s.Names))
+	for i, name := range s.Names {
+		names[i] = prefix + "_" + strings.ToUpper(name)
+	}
+	for _, names := range [][]string{names, s.Names} {
+		for _, name := range names {
+			v := Variable{name, env[name]}
+			if v.Value == "" || isServiceLink(v) {
+				continue
+			}
+			if isTrue, valid := spelling.Bool(v.Value); s.Type.Kind() != reflect.Bool || !valid || isTrue {
+				return v, true
+			}
+			if !ok {
+				first, ok = v, true
+			}
+		}
+		if ok || !lowerCase {
+			break
+		}
+	}
+	return first, ok
+}
+
+// WatchdogPrefix is the prefix of the upper-case names of fwatchdog's settings.
+const WatchdogPrefix = "WATCHDOG"
+
+// Lookup returns the variable that fwatchdog reads for the setting with these names. It is empty if none is set.
+func Lookup(env map[string]string, names ...string) Variable {
+	v, _ := (&Setting{names, reflect.StructField{Type: reflect.TypeFor[string]()}}).find(env, WatchdogPrefix, true)
+	return v
+}
+
+// isServiceLink reports whether Kubernetes has set a variable such as WATCHDOG_PORT, because
+// there is a Service called watchdog.
+func isServiceLink(v Variable) bool {
+	protocol, _, ok := strings.Cut(v.Value, "://")
+	return ok && strings.HasSuffix(v.Name, "_PORT") && slices.Contains([]string{"tcp", "udp", "sctp"}, protocol)
+}
+
+// translate checks a value and returns it in the form that envconfig reads. "" becomes the
+// zero value. The error describes valid values.
+func (s *Setting) translate(text string) (string, error) {
+	if strings.ContainsRune(text, 0) {
+		return "", errors.New("text without a zero byte")
+	}
+	if n, err := strconv.Atoi(text); err == nil && s.Type.Kind() == reflect.Int {
+		text = strconv.Itoa(n) // for oneof: 03 is 3
+	}
+	if words := s.Tag.Get("oneof"); words != "" && !slices.Contains(strings.Split(words, ","), text) {
+		return "", errors.New("one of " + strings.ReplaceAll(words, ",", ", "))
+	}
+	switch v := reflect.New(s.Type).Interface().(type) {
+	case encoding.TextUnmarshaler:
+		return text, v.UnmarshalText([]byte(text))
+	case *bool:
+		isTrue, ok := spelling.Bool(text)
+		if !ok && text != "" {
+			return "", errors.New(spelling.Explain("true or false, yes or no, on or off", spelling.Cause(text)))
+		}
+		return strconv.FormatBool(isTrue), nil
+	}
+	if s.Type.Kind() == reflect.String {
+		return text, nil
+	}
+	n, err := s.number(text)
+	if err != nil {
+		return "", err
+	}
+	if text != "" {
+		if err := s.checkRange(n); err != nil {
+			return "", err
+		}
+	}
+	if s.Type == reflect.TypeFor[time.Duration]() {
+		return time.Duration(n).String(), nil
+	}
+	return strconv.FormatInt(n, 10), nil
+}
+
+// number parses a duration (in nanoseconds), an int64 (a number of bytes) or an int.
+func (s *Setting) number(text string) (int64, error) {
+	switch {
+	case text == "":
+		return 0, nil
+	case s.Type == reflect.TypeFor[time.Duration]():
+		d, err := ParseDuration(text)
+		return int64(d), err
+	case s.Type.Kind() == reflect.Int64:
+		n, err := quantity.Parse(text)
+		if n >= maxNumber {
+			err = quantity.ErrInvalid
+		} else if err != nil {
+			err = errors.New(spelling.Explain(err.Error(), quantity.Cause(text)))
+		}
+		return n, err
+	}
+	n, err := strconv.ParseInt(text, 10, 32)
+	if err != nil {
+		return 0, errors.New(spelling.Explain("a whole number of at most 2147483647", spelling.Cause(text)))
+	}
+	return n, nil
+}
+
+func (s *Setting) checkRange(n int64) error {
+	low, high := s.Tag.Get("min"), s.Tag.Get("max")
+	least, _ := s.number(low)
+	most, _ := s.number(high)
+	switch {
+	case low == "" || n >= least && (high == "" || n <= most):
+		return nil
+	case high == "":
+		return errors.New("at least " + low)
+	}
+	return errors.New(low + " to " + high)
+}
+
+// maxNumber is half of the maximum of int64, so that the sum of two values cannot overflow.
+const maxNumber = 1 << 62
+
+// ParseDuration accepts what spelling.Duration does unless it is negative, and off for 0.
+func ParseDuration(text string) (time.Duration, error) {
+	if strings.EqualFold(strings.TrimSpace(text), "off") {
+		return 0, nil
+	}
+	d, ok := spelling.Duration(text)
+	if !ok || d < 0 || d > maxNumber {
+		return 0, errors.New(spelling.Explain("seconds such as 30, or a duration such as 1m30s, not negative", spelling.DurationCause(text)))
+	}
+	return d, nil
+}
+
+// Unknown returns the variables with the prefix that are not settings, with the setting
+// that was probably meant or "".
+func Unknown(spec any, prefix string, env map[string]string) map[string]string {
+	var known []string
+	for _, s := range List(spec) {
+		for _, name := range s.Names {
+			known = append(known, prefix+"_"+strings.ToUpper(name))
+		}
+	}
+	unknown := map[string]string{}
+	for name := range env {
+		if strings.HasPrefix(name, prefix+"_") && !slices.Contains(known, name) && !suggest.IsServiceLink(name) {
+			unknown[name] = suggest.Name(name, known)
+		}
+	}
+	return unknown
+}

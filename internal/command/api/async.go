@@ -1,0 +1,227 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/gateway"
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+// Async is the queue of asynchronous calls. queue.Queue implements it and describes the methods.
+type Async interface {
+	CheckCallback(url string) error
+	CallbackFunction(url string) (ref function.Ref, own bool)
+	Submit(ctx context.Context, m *queue.Message, key string) (id queue.ID, duplicate bool, err error)
+	Call(ctx context.Context, id queue.ID) (queue.Call, error)
+	Cancel(ctx context.Context, id queue.ID) (queue.Call, error)
+	CancelByCallID(ctx context.Context, callID string) (queue.Call, error)
+	Calls(ctx context.Context, ref function.Ref, after uint64, n int) (queue.CallPage, error)
+	DeadLetters(ctx context.Context, ref function.Ref, after uint64, n int) ([]queue.DeadLetter, error)
+	DeadLetter(ctx context.Context, id queue.ID) (queue.DeadLetter, error)
+	Resend(ctx context.Context, id queue.ID) (queue.ID, error)
+	Drop(ctx context.Context, id queue.ID) error
+}
+
+const (
+	// DefaultAsyncMaxBody is the limit of OpenFaaS's queue.
+	DefaultAsyncMaxBody = 1 << 20
+	// queueTimeout limits one operation of the queue, so that clients learn in
+	// time that the store is unavailable.
+	queueTimeout = 10 * time.Second
+	// maxIdempotencyKey limits a client's Idempotency-Key.
+	maxIdempotencyKey = 255
+	// retryAfterStore is the Retry-After header if the store is full or unavailable,
+	// in seconds.
+	retryAfterStore = 5
+
+	asyncFunctionPath = "/async-function/"
+	asyncCallPath     = "/async-call/"
+
+	headerIdempotencyKey = "Idempotency-Key"
+	// headerDuplicate is set on the 202 for a call that was stored before.
+	headerDuplicate = "X-Weir-Duplicate"
+)
+
+const noQueueText = "weir has no queue for asynchronous calls, because neither WEIR_DATA_DIR nor WEIR_NATS_URL is set"
+
+// withQueue returns a handler that calls handle with the open queue and a context with queueTimeout.
+func withQueue(handle func(*API, context.Context, Async, http.ResponseWriter, *request)) handlerFunc {
+	return func(a *API, w http.ResponseWriter, r *request) {
+		if a.cfg.Async == nil {
+			gateway.WriteError(w, &gateway.ErrorResponse{Status: http.StatusServiceUnavailable, Reason: contract.ErrorNoQueue, Text: noQueueText})
+			return
+		}
+		ctx, cancel := context.WithTimeout(r.Context(), queueTimeout)
+		defer cancel()
+		q, err := a.cfg.Async(ctx)
+		if err != nil {
+			gateway.WriteError(w, a.lookupError(err))
+			return
+		}
+		handle(a, ctx, q, w, r)
+	}
+}
+
+// withCall is withQueue for paths with the ID of a call.
+func withCall(handle func(*API, context.Context, Async, http.ResponseWriter, *request, queue.ID)) handlerFunc {
+	return withQueue(func(a *API, ctx context.Context, q Async, w http.ResponseWriter, r *request) {
+		id, err := queue.ParseID(r.name)
+		if err != nil {
+			gateway.WriteText(w, http.StatusNotFound, fmt.Sprintf("no such call: %.64q: %v", r.name, err))
+			return
+		}
+		handle(a, ctx, q, w, r, id)
+	})
+}
+
+func (a *API) showCall(ctx context.Context, q Async, w http.ResponseWriter, r *request, id queue.ID) {
+	call, err := q.Call(ctx, id)
+	// Errors show nothing of a function, and a page that polls needs to read them.
+	if err == nil && !a.openToPages(r.Request, call.Function) {
+		gateway.RemoveCORSHeaders(w.Header())
+	}
+	a.writeResult(w, call, err)
+}
+
+func (a *API) writeResult(w http.ResponseWriter, v any, err error) {
+	if err != nil {
+		gateway.WriteError(w, a.lookupError(err))
+		return
+	}
+	writeJSON(w, v)
+}
+
+const (
+	defaultPageSize = 100
+	// maxPageSize limits a list of dead letters: each has a few hundred bytes of
+	// JSON, and the store reads each with its body.
+	maxPageSize = 1000
+)
+
+// listCalls lists the calls of a function that have not ended.
+func (a *API) listCalls(ctx context.Context, q Async, w http.ResponseWriter, r *request) {
+	ref, after, n, err := a.parsePage(r)
+	switch {
+	case err != nil:
+		gateway.WriteText(w, http.StatusBadRequest, err.Error())
+	case ref == function.Ref{}:
+		gateway.WriteText(w, http.StatusBadRequest, "expected the query parameter function=NAME")
+	default:
+		page, err := q.Calls(ctx, ref, after, n)
+		a.writeResult(w, page, err)
+	}
+}
+
+// deadLetterList is one page of dead letters.
+type deadLetterList struct {
+	DeadLetters []queue.DeadLetter `json:"deadLetters"`
+	// Next is the query parameter after of the next page, 0 on the last one.
+	Next uint64 `json:"next,omitempty"`
+}
+
+// serveDeadLetters lists dead letters, or sends a page of them again.
+func (a *API) serveDeadLetters(ctx context.Context, q Async, w http.ResponseWriter, r *request) {
+	ref, after, n, err := a.parsePage(r)
+	if err != nil {
+		gateway.WriteText(w, http.StatusBadRequest, err.Error())
+		return
+	}
+	letters, err := q.DeadLetters(ctx, ref, after, n)
+	if r.Method == http.MethodPost && err == nil {
+		writeJSON(w, a.resend(ctx, q, letters, n))
+		return
+	}
+	list := deadLetterList{DeadLetters: letters}
+	if len(letters) == n {
+		list.Next = letters[n-1].Number
+	}
+	if letters == nil {
+		list.DeadLetters = []queue.DeadLetter{}
+	}
+	a.writeResult(w, list, err)
+}
+
+// resentPage is the result of sending a page of dead letters again.
+type resentPage struct {
+	Resent int `json:"resent"`
+	// Failed has the reasons why others are still dead letters, by ID.
+	Failed map[string]string `json:"failed,omitempty"`
+	// Next is the query parameter after of the next page, 0 on the last one.
+	Next uint64 `json:"next,omitempty"`
+}
+
+func (a *API) resend(ctx context.Context, q Async, letters []queue.DeadLetter, n int) resentPage {
+	page := resentPage{Failed: map[string]string{}}
+	for _, letter := range letters {
+		id, err := queue.ParseID(letter.ID)
+		if err == nil {
+			_, err = q.Resend(ctx, id)
+		}
+		if err != nil {
+			page.Failed[letter.ID] = a.lookupError(err).Text
+			continue
+		}
+		page.Resent++
+	}
+	if len(letters) == n {
+		page.Next = letters[n-1].Number
+	}
+	return page
+}
+
+// parsePage returns the query parameters function, after and limit.
+func (a *API) parsePage(r *request) (ref function.Ref, after uint64, n int, err error) {
+	query := r.URL.Query()
+	if name := query.Get("function"); name != "" {
+		if ref, err = function.ParseRef(name, a.cfg.Namespace); err != nil {
+			return ref, 0, 0, err
+		}
+	}
+	if text := query.Get("after"); text != "" {
+		if after, err = strconv.ParseUint(text, 10, 64); err != nil {
+			return ref, 0, 0, fmt.Errorf("after=%.32q: expected the value of next from the previous page", text)
+		}
+	}
+	n = defaultPageSize
+	if text := query.Get("limit"); text != "" {
+		if n, err = strconv.Atoi(text); err != nil || n < 1 || n > maxPageSize {
+			return ref, 0, 0, fmt.Errorf("limit=%.32q: expected 1 to %d", text, maxPageSize)
+		}
+	}
+	return ref, after, n, nil
+}
+
+// serveDeadLetter returns a dead letter, sends it again, or deletes it.
+func (a *API) serveDeadLetter(ctx context.Context, q Async, w http.ResponseWriter, r *request, id queue.ID) {
+	var letter queue.DeadLetter
+	var resent queue.ID
+	var err error
+	switch r.Method {
+	case http.MethodPost:
+		resent, err = q.Resend(ctx, id)
+	case http.MethodDelete:
+		err = q.Drop(ctx, id)
+	default:
+		letter, err = q.DeadLetter(ctx, id)
+	}
+	switch {
+	case errors.Is(err, queue.ErrNotFound):
+		gateway.WriteError(w, errNoDeadLetter)
+	case err != nil:
+		gateway.WriteError(w, a.lookupError(err))
+	case r.Method == http.MethodPost:
+		w.Header().Set("Location", asyncCallPath+resent.String())
+		w.WriteHeader(http.StatusAccepted)
+	case r.Method == http.MethodDelete:
+		w.WriteHeader(http.StatusNoContent)
+	default:
+		writeJSON(w, letter)
+	}
+}

@@ -1,0 +1,95 @@
+package api
+
+import (
+	"crypto/sha256"
+	"crypto/subtle"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/weir-run/weir/internal/scale/gateway"
+)
+
+const headerAuthorization = "Authorization"
+
+// authenticator protects the routes that are not public. It never trusts the
+// address of a client: that of a reverse proxy, tunnel or browser on this machine
+// is a loopback address, wherever the request comes from.
+type authenticator struct {
+	// Without a password and a token, nobody is allowed.
+	hasPassword, hasToken bool
+	user, password, token [sha256.Size]byte // hashes
+	crossOrigin           *http.CrossOriginProtection
+}
+
+func newAuthenticator(user, password, token string) authenticator {
+	return authenticator{
+		hasPassword: password != "", hasToken: token != "",
+		user: sha256.Sum256([]byte(user)), password: sha256.Sum256([]byte(password)), token: sha256.Sum256([]byte(token)),
+		crossOrigin: http.NewCrossOriginProtection(),
+	}
+}
+
+// Protect returns a handler that calls next only for requests that may use the protected routes.
+func (a *API) Protect(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if a.auth.authorize(w, r) {
+			next.ServeHTTP(w, r)
+		}
+	})
+}
+
+// authorize reports whether a request is allowed. If not, it writes a response
+// that says what to do.
+func (a *authenticator) authorize(w http.ResponseWriter, r *http.Request) bool {
+	if !a.validCredentials(r) {
+		w.Header().Set("WWW-Authenticate", `Basic realm="weir"`)
+		gateway.WriteText(w, http.StatusUnauthorized, "send weir's user and password (curl -u, faas-cli login): those of WEIR_BASIC_AUTH_USER and WEIR_BASIC_AUTH_PASSWORD, those in the chart's Secret (see helm get notes), or the password in the file that weir's log names")
+		return false
+	}
+	// A browser adds a password that it knows to requests of any page.
+	if a.crossOrigin.Check(r) != nil {
+		gateway.WriteText(w, http.StatusForbidden, "a page of another origin sent the request")
+		return false
+	}
+	return true
+}
+
+// validCredentials always compares all hashes, which have a fixed length, so
+// that its duration reveals nothing about user or password.
+func (a *authenticator) validCredentials(r *http.Request) bool {
+	user, password, given := r.BasicAuth()
+	u, p := sha256.Sum256([]byte(user)), sha256.Sum256([]byte(password))
+	isUser := subtle.ConstantTimeCompare(u[:], a.user[:])
+	withPassword, withToken := isUser&subtle.ConstantTimeCompare(p[:], a.password[:]), isUser&subtle.ConstantTimeCompare(p[:], a.token[:])
+	return given && (a.hasPassword && withPassword == 1 || a.hasToken && withToken == 1)
+}
+
+// removePassword removes weir's own password from a request to a function. Other
+// values of Authorization belong to the function.
+func (a *authenticator) removePassword(r *http.Request) {
+	values := r.Header[headerAuthorization]
+	if !a.hasPassword || len(values) == 0 {
+		return
+	}
+	values = slices.DeleteFunc(values, a.containsPassword)
+	if len(values) == 0 {
+		delete(r.Header, headerAuthorization)
+	} else {
+		r.Header[headerAuthorization] = values
+	}
+}
+
+// containsPassword reports whether a value of Authorization contains weir's password. It also
+// finds it after several spaces, and in a list: some proxies join several values.
+func (a *authenticator) containsPassword(value string) bool {
+	for item := range strings.SplitSeq(value, ",") {
+		item = strings.Join(strings.Fields(item), " ")
+		_, password, _ := (&http.Request{Header: http.Header{headerAuthorization: {item}}}).BasicAuth()
+		hash := sha256.Sum256([]byte(password))
+		if subtle.ConstantTimeCompare(hash[:], a.password[:]) == 1 {
+			return true
+		}
+	}
+	return false
+}

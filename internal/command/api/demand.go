@@ -1,0 +1,29 @@
+package api
+
+import (
+	"encoding/json"
+	"net/http"
+	"strconv"
+
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// DemandHandler serves the gateway's load as JSON to the leader. If the query has the revision
+// of an earlier report of this gateway, the response contains only what changed
+// since.
+func (a *API) DemandHandler() http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodGet && r.Method != http.MethodHead {
+			w.Header().Set("Allow", "GET, HEAD")
+			http.Error(w, "method not allowed; use GET", http.StatusMethodNotAllowed)
+			return
+		}
+		q := r.URL.Query()
+		revision, err := strconv.ParseInt(q.Get(fleet.QuerySince), 10, 64)
+		if err != nil {
+			revision = 0
+		}
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(a.gateway.Dispatch().ReportChanges(q.Get(fleet.QueryGateway), revision)) // fails only if the client disconnected
+	})
+}

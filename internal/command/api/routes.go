@@ -1,0 +1,238 @@
+package api
+
+import (
+	"net/http"
+	"strings"
+
+	"github.com/weir-run/weir/internal/http/httpserver"
+	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/internal/scale/gateway"
+)
+
+// handlerFunc serves one route.
+type handlerFunc func(a *API, w http.ResponseWriter, r *request)
+
+// route is one entry of the routing table.
+type route struct {
+	// path is the whole path, or a prefix that ends in a slash and is followed
+	// by a name.
+	path string
+	// methods are those allowed; HEAD is allowed with GET. Nil allows all.
+	methods []string
+	// public routes need no credentials. All others do, and so do unknown paths
+	// below protectedPrefix.
+	public bool
+	// subpaths: a longer path may follow the name.
+	subpaths bool
+	handle   handlerFunc
+}
+
+// functionPath is the route to functions, which handle requests of other origins
+// themselves unless they have Spec.CORS.
+const functionPath = "/function/"
+
+// protectedPrefix is the prefix of OpenFaaS's management API.
+const protectedPrefix = "/system/"
+
+var (
+	get        = []string{http.MethodGet}
+	writes     = []string{http.MethodPost, http.MethodPut, http.MethodDelete}
+	getOrWrite = []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete}
+)
+
+// routes is the routing table, the most frequent routes first. It does not apply
+// to requests whose Host names a function and its namespace.
+var routes = []route{
+	{functionPath, nil, true, true, withFunction((*API).invoke)},
+	{asyncFunctionPath, nil, true, true, submitOrCancel},
+	{"/async-call/", get, true, false, withCall((*API).showCall)},
+	{"/wake-function/", []string{http.MethodGet, http.MethodPost}, true, false, withNamespacedFunction((*API).wake)},
+	{"/wake-functions", []string{http.MethodPost}, true, false, (*API).wakeAll},
+	{"/status-function/", get, true, false, withNamespacedFunction((*API).status)},
+	{"/status-functions", get, true, false, (*API).statuses},
+	{"/status-functions-stream", get, true, false, (*API).stream},
+	{"/healthz", get, true, false, (*API).healthz},
+
+	{"/async-call/", []string{http.MethodDelete}, false, false, cancelCall},
+	{"/system/functions", get, false, false, (*API).listFunctions},
+	{"/system/functions", []string{http.MethodPost, http.MethodPut}, false, false, withDeployer((*API).deployFunction, deployInstead)},
+	{"/system/functions", []string{http.MethodDelete}, false, false, withDeployer((*API).deleteFunction, deployInstead)},
+	{"/system/function/", get, false, false, withNamespacedFunction((*API).describeFunction)},
+	{"/system/scale-function/", []string{http.MethodPost}, false, false, (*API).scaleFunction},
+	{"/system/async-calls", get, false, false, withQueue((*API).listCalls)},
+	{"/system/dead-letters", []string{http.MethodGet, http.MethodPost}, false, false, withQueue((*API).serveDeadLetters)},
+	{"/system/dead-letters/", []string{http.MethodGet, http.MethodPost, http.MethodDelete}, false, false, withCall((*API).serveDeadLetter)},
+	{"/system/info", get, false, false, (*API).info},
+	{"/system/namespaces", get, false, false, (*API).listNamespaces},
+	{"/system/namespace/", getOrWrite, false, false, notImplemented("weir does not create namespaces: use kubectl create namespace, and add it to WEIR_NAMESPACE")},
+	{"/system/secrets", get, false, false, withDeployer((*API).listSecrets, secretsInstead)},
+	{"/system/secrets", writes, false, false, withDeployer((*API).changeSecret, secretsInstead)},
+	{"/system/logs", get, false, false, (*API).showLogs},
+}
+
+// These texts say what to do without a Deployer.
+const (
+	deployInstead  = "weir deploys functions only on Kubernetes: with WEIR_PROVIDER=local, add the function to weir's stack.yaml"
+	secretsInstead = "weir manages secrets only on Kubernetes: with WEIR_PROVIDER=local, set environment variables in weir's stack.yaml"
+)
+
+// notImplemented serves a route of OpenFaaS that weir does not have.
+func notImplemented(text string) handlerFunc {
+	return func(_ *API, w http.ResponseWriter, _ *request) { gateway.WriteText(w, http.StatusNotImplemented, text) }
+}
+
+// request is a request that matched a route or names a function by Host.
+type request struct {
+	*http.Request
+	// name is what follows the route's path, up to the next slash or the query.
+	// rest is the remaining path and query, unchanged.
+	name, rest string
+	// prefix is zero except for the route of functionPath.
+	prefix gateway.Prefix
+	// entry is the function, if the route names one.
+	entry *fleet.Entry
+}
+
+// match reports whether the route has the target, which is a raw path and query.
+func (t *route) match(target string) (name, rest string, ok bool) {
+	after, ok := strings.CutPrefix(target, t.path)
+	if !ok {
+		return "", "", false
+	}
+	if !strings.HasSuffix(t.path, "/") {
+		return "", after, after == "" || after[0] == '?'
+	}
+	name, rest = cutName(after)
+	if !t.subpaths && strings.HasPrefix(rest, "/") {
+		return "", "", false
+	}
+	return name, rest, true
+}
+
+// cutName splits a raw path and query before the first slash or the query.
+func cutName(s string) (name, rest string) {
+	end := strings.IndexAny(s, "/?")
+	if end < 0 {
+		end = len(s)
+	}
+	return s[:end], s[end:]
+}
+
+func (t *route) allows(method string) bool {
+	if t.methods == nil {
+		return true
+	}
+	for _, m := range t.methods {
+		if m == method || m == http.MethodGet && method == http.MethodHead {
+			return true
+		}
+	}
+	return false
+}
+
+// isOwn reports whether weir itself responds to preflights and sets the CORS headers of the route.
+func (t *route) isOwn() bool { return t.public && t.path != functionPath }
+
+// answersPreflight reports whether r is a preflight for the route that weir responds to itself.
+func (t *route) answersPreflight(r *http.Request) bool {
+	return t.isOwn() && gateway.IsPreflight(r) && t.allows(r.Header.Get(gateway.HeaderRequestMethod))
+}
+
+// hasRoute reports whether a route serves the method and target of a request.
+func hasRoute(r *http.Request, target string) bool {
+	for i := range routes {
+		t := &routes[i]
+		if _, _, ok := t.match(target); ok && (t.allows(r.Method) || t.answersPreflight(r)) {
+			return true
+		}
+	}
+	return false
+}
+
+// hasPath reports whether a route has the target, with any method.
+func hasPath(target string) bool {
+	for i := range routes {
+		if _, _, ok := routes[i].match(target); ok {
+			return true
+		}
+	}
+	return false
+}
+
+// ServeHTTP routes a request to the function that its Host names, else to the
+// first route that matches its path and method. Paths are compared as they were
+// sent. They are not decoded, cleaned or redirected, so a protected path has
+// only one spelling, and a function gets its path unchanged.
+func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	target, ok := gateway.Target(w, r)
+	if !ok {
+		return
+	}
+	req := &request{Request: r}
+	if req.entry = a.byHost(r, target); req.entry != nil {
+		req.rest = target
+		a.invoke(w, req)
+		return
+	}
+	var allow []string
+	for i := range routes {
+		t := &routes[i]
+		name, rest, ok := t.match(target)
+		if !ok {
+			continue
+		}
+		if t.path != functionPath {
+			httpserver.WillBlock(w)
+		}
+		if !t.public && !a.auth.authorize(w, r) {
+			return
+		}
+		preflight := t.answersPreflight(r)
+		if !preflight && !t.allows(r.Method) {
+			allow = append(allow, t.methods...)
+			continue
+		}
+		req.name, req.rest = name, rest
+		if t.path == functionPath {
+			req.prefix = gateway.Prefix{Path: target[:len(target)-len(rest)], HasRoute: hasPath}
+		}
+		switch {
+		case a.handleUnsynced(w, r, target): // first, or a function's response could get the route's CORS headers
+		case preflight:
+			a.writePreflight(w, req, t)
+		default:
+			a.setCORSHeaders(w, req, t)
+			t.handle(a, w, req)
+		}
+		return
+	}
+	switch {
+	case allow != nil:
+		w.Header().Set("Allow", strings.Join(allow, ", "))
+		gateway.WriteText(w, http.StatusMethodNotAllowed, "method not allowed; use "+strings.Join(allow, ", "))
+	case a.handleUnsynced(w, r, target):
+	case strings.HasPrefix(target, protectedPrefix) && !a.auth.authorize(w, r):
+	case a.redirectToReferer(w, r, target):
+	default:
+		gateway.WriteText(w, http.StatusNotFound, a.noRouteText(r))
+	}
+}
+
+// Management returns a handler of the routes for a port that only operators use. Every request needs the password, no Host
+// names a function, and no page of another origin may read a response.
+func (a *API) Management() http.Handler {
+	return a.Protect(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		target, ok := gateway.Target(w, r)
+		if !ok {
+			return
+		}
+		for i := range routes {
+			t := &routes[i]
+			if name, rest, ok := t.match(target); ok && t.allows(r.Method) && t.path != functionPath {
+				t.handle(a, w, &request{Request: r, name: name, rest: rest})
+				return
+			}
+		}
+		gateway.WriteText(w, http.StatusNotFound, "no such path")
+	}))
+}

@@ -1,0 +1,65 @@
+package api
+
+import (
+	"cmp"
+	"net/http"
+	"slices"
+
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// readiness is the state of a function for clients of SlimFaas.
+type readiness struct {
+	Ready     int `json:"NumberReady"`
+	Requested int `json:"numberRequested"`
+	// Reason is why no pod has started, as reported by the provider.
+	Reason string `json:"reason,omitempty"`
+}
+
+// functionReadiness is SlimFaas's status of a function. The case of
+// one name differs between its versions, so both forms are written.
+type functionReadiness struct {
+	readiness
+	RequestedUpper int    `json:"NumberRequested"`
+	PodType        string `json:"PodType"`
+	Visibility     string `json:"Visibility"`
+	// Name has a namespace unless that is the default.
+	Name string `json:"Name"`
+}
+
+func readinessOf(e *fleet.Entry) readiness {
+	r := readiness{Ready: e.StartedPods(), Requested: e.Function().Replicas}
+	if r.Ready < r.Requested {
+		r.Reason = e.StartReason()
+	}
+	return r
+}
+
+func (a *API) statusOf(e *fleet.Entry) functionReadiness {
+	fn, ready := e.Function(), readinessOf(e)
+	name := fn.Name
+	if fn.Namespace != a.cfg.Namespace {
+		name = fn.Ref.String()
+	}
+	return functionReadiness{ready, ready.Requested, fn.Kind, "Public", name}
+}
+
+func (a *API) status(w http.ResponseWriter, r *request) { writeJSON(w, a.statusOf(r.entry)) }
+
+func (a *API) statuses(w http.ResponseWriter, _ *request) {
+	if !a.synced() {
+		writeUnsynced(w)
+		return
+	}
+	writeJSON(w, a.readinessOfAll())
+}
+
+// readinessOfAll returns the state of all functions, sorted by name.
+func (a *API) readinessOfAll() []functionReadiness {
+	all := make([]functionReadiness, 0, a.cfg.Fleet.Len())
+	for e := range a.cfg.Fleet.All() {
+		all = append(all, a.statusOf(e))
+	}
+	slices.SortFunc(all, func(a, b functionReadiness) int { return cmp.Compare(a.Name, b.Name) })
+	return all
+}

@@ -1,0 +1,138 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/http/http1"
+	"github.com/weir-run/weir/internal/http/requestbody"
+	"github.com/weir-run/weir/internal/scale/gateway"
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+// submit stores an asynchronous call and responds with 202. It does not wake the
+// function; the delivery does.
+func (a *API) submit(w http.ResponseWriter, r *request) {
+	if gateway.ServeHealthCheck(w, r.Request, r.entry, r.rest) {
+		return
+	}
+	if a.cfg.Async == nil {
+		gateway.WriteError(w, &gateway.ErrorResponse{Status: http.StatusServiceUnavailable, Reason: contract.ErrorNoQueue, Text: noQueueText + "; use /function/" + r.name})
+		return
+	}
+	a.auth.removePassword(r.Request)
+	start := time.Now()
+	var key string
+	var m *queue.Message
+	q, err := a.cfg.Async(r.Context())
+	if err == nil {
+		key, err = a.checkSubmitHeaders(q, r)
+	}
+	if err == nil {
+		m, err = a.gateway.ReadCall(w, r.Request, r.entry, functionPath+r.name, r.rest, a.cfg.AsyncMaxBody)
+	}
+	if err != nil {
+		a.writeSubmitError(w, r, err)
+		return
+	}
+	m.Accepted = start
+
+	ctx, cancel := context.WithTimeout(r.Context(), queueTimeout)
+	defer cancel()
+	endSubmit := a.gateway.TraceSubmit(r.Request, m)
+	id, duplicate, err := q.Submit(ctx, m, key)
+	endSubmit(err)
+	if err != nil {
+		a.writeSubmitError(w, r, err)
+		return
+	}
+	h := w.Header()
+	h["Location"] = []string{asyncCallPath + id.String()}
+	h[contract.HeaderCallID] = []string{cmp.Or(m.CallID, id.CallID())}
+	h[contract.HeaderStartTime] = []string{strconv.FormatInt(m.Accepted.UnixNano(), 10)}
+	if duplicate {
+		h[headerDuplicate] = []string{"true"}
+	}
+	w.WriteHeader(http.StatusAccepted)
+}
+
+// checkSubmitHeaders checks the headers of an asynchronous call, and returns its
+// Idempotency-Key.
+func (a *API) checkSubmitHeaders(q Async, r *request) (key string, err error) {
+	bad := func(reason, format string, args ...any) (string, error) {
+		return "", &gateway.ErrorResponse{Status: http.StatusBadRequest, Reason: reason, Text: fmt.Sprintf(format, args...)}
+	}
+	key, ok := singleValue(r.Request, headerIdempotencyKey)
+	if !ok || !visibleASCII(key) || len(key) > maxIdempotencyKey {
+		return bad("key", "invalid %s: expected one value of 1 to %d visible ASCII characters", headerIdempotencyKey, maxIdempotencyKey)
+	}
+	callback, ok := singleValue(r.Request, contract.HeaderCallbackURL)
+	switch {
+	case !ok:
+		return bad("callback", "%s: expected one value", contract.HeaderCallbackURL)
+	case callback != "":
+		if err := q.CheckCallback(callback); err != nil {
+			return bad("callback", "%s: %v", contract.HeaderCallbackURL, err)
+		}
+		if err := a.checkCallbackOfPage(q, r, callback); err != nil {
+			return "", err
+		}
+	}
+	if !http1.ValidHost(r.Host) {
+		return bad("host", "the Host has invalid characters")
+	}
+	if limit := a.cfg.AsyncMaxBody; r.ContentLength > limit {
+		return "", asyncBodyError(limit)
+	}
+	return key, nil
+}
+
+// singleValue returns the value of a header, or "" without one. ok is false if
+// the header has several values.
+func singleValue(r *http.Request, name string) (value string, ok bool) {
+	switch values := r.Header[name]; len(values) {
+	case 0:
+		return "", true
+	case 1:
+		return values[0], true
+	}
+	return "", false
+}
+
+// visibleASCII reports whether text has only visible ASCII characters.
+func visibleASCII(text string) bool {
+	for i := range len(text) {
+		if text[i] <= ' ' || text[i] >= 0x7f {
+			return false
+		}
+	}
+	return true
+}
+
+func asyncBodyError(limit int64) *gateway.ErrorResponse {
+	return &gateway.ErrorResponse{Status: http.StatusRequestEntityTooLarge, Reason: "body", Text: fmt.Sprintf("the body of an asynchronous call exceeds %d bytes (WEIR_ASYNC_MAX_BODY)", limit)}
+}
+
+// writeSubmitError writes the response for a call that was not stored.
+func (a *API) writeSubmitError(w http.ResponseWriter, r *request, err error) {
+	response, cause := gateway.ResponseFor(w, err), ""
+	switch {
+	case errors.Is(err, requestbody.ErrTooLarge):
+		response = asyncBodyError(a.cfg.AsyncMaxBody)
+	case response != nil:
+	case r.Context().Err() != nil:
+		panic(http.ErrAbortHandler) // the client disconnected
+	default:
+		response, cause = a.queueError(err), ": "+err.Error()
+	}
+	logged := *response
+	logged.Text += cause
+	a.gateway.RecordError(r.entry.Function().Ref, &logged)
+	gateway.WriteError(w, response)
+}

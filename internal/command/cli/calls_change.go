@@ -1,0 +1,154 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/command/client"
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+func newRetryCommand() *cobra.Command {
+	var c connection
+	var all bool
+	cmd := &cobra.Command{
+		Use:   "retry ID...",
+		Short: "Queue failed calls again",
+		Long: `Queue calls that have failed (dead letters) again, with their original request. Each becomes a new call
+with a new ID. "weir calls --failed" lists them.`,
+		Example: "  weir calls retry ID\n  weir calls retry --all wc",
+		Args:    cobra.ArbitraryArgs,
+		ValidArgsFunction: func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+			if !all {
+				return nil, cobra.ShellCompDirectiveNoFileComp
+			}
+			return c.completeNames(len(args)+1)(cmd, args, prefix)
+		},
+	}
+	cmd.Flags().BoolVar(&all, "all", false, "retry all failed calls; the arguments may name functions")
+	return c.command(cmd, func(cmd *cobra.Command, args []string) error {
+		if all {
+			return c.retryAll(cmd, args)
+		}
+		if err := checkIDs(cmd, args); err != nil {
+			return err
+		}
+		return c.changeCalls(cmd, args, func(ctx context.Context, weir *client.Client, id string) (string, error) {
+			again, err := weir.Retry(ctx, id)
+			return "queued again as " + again, explainNoDeadLetter(ctx, weir, id, err)
+		})
+	})
+}
+
+func (c *connection) retryAll(cmd *cobra.Command, names []string) error {
+	functions, err := c.functions(cmd, names...)
+	if err != nil {
+		return err
+	}
+	everything := len(names) == 0 && c.namespace == ""
+	total := 0
+	var errs []error
+	err = c.eachStore(functions, everything, func(weir *client.Client, own []client.Function) error {
+		for _, name := range deadLetterNames(own, everything) {
+			resent, failed, err := weir.RetryAll(cmd.Context(), name)
+			total += resent
+			for _, id := range slices.Sorted(maps.Keys(failed)) {
+				errs = append(errs, fmt.Errorf("%s: %s", id, failed[id]))
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err == nil || total > 0 {
+		errs = append(errs, printLine(cmd.OutOrStdout(), "%s queued again", countOf(total, "failed call")))
+	}
+	return errors.Join(append(errs, err)...)
+}
+
+func newCancelCommand() *cobra.Command {
+	var c connection
+	return c.command(&cobra.Command{
+		Use:   "cancel ID...",
+		Short: "Cancel calls that wait or run",
+		Long: `Cancel asynchronous calls. One that waits never runs, and the request of one that runs is aborted. In
+place of an ID, an X-Call-Id cancels all calls that have it.`,
+		Example: "  weir calls cancel ID\n  weir calls cancel order-1234",
+		Args:    cobra.ArbitraryArgs,
+	}, func(cmd *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			return checkIDs(cmd, args)
+		}
+		return c.changeCalls(cmd, args, func(ctx context.Context, weir *client.Client, id string) (string, error) {
+			err := weir.Cancel(ctx, id)
+			if client.HasStatus(err, http.StatusConflict) {
+				err = errors.New("the call has ended: weir calls show prints its result, and weir calls delete removes it if it has failed")
+			}
+			return "canceled", err
+		})
+	})
+}
+
+func newDeleteCallCommand() *cobra.Command {
+	var c connection
+	return c.command(&cobra.Command{
+		Use:        "delete ID...",
+		SuggestFor: []string{"rm", "remove", "drop"},
+		Short:      "Delete failed calls",
+		Long:       `Delete calls that have failed (dead letters), so that they cannot be retried. "weir calls --failed" lists them.`,
+		Example:    "  weir calls delete ID",
+		Args:       cobra.ArbitraryArgs,
+	}, func(cmd *cobra.Command, args []string) error {
+		if err := checkIDs(cmd, args); err != nil {
+			return err
+		}
+		return c.changeCalls(cmd, args, func(ctx context.Context, weir *client.Client, id string) (string, error) {
+			return "deleted", explainNoDeadLetter(ctx, weir, id, weir.Delete(ctx, id))
+		})
+	})
+}
+
+// changeCalls changes each call and prints what has happened to it. An error does not stop the others.
+func (c *connection) changeCalls(cmd *cobra.Command, args []string, change func(context.Context, *client.Client, string) (outcome string, err error)) error {
+	if err := c.connect(cmd); err != nil {
+		return err
+	}
+	var errs []error
+	for _, arg := range args {
+		id := callID(arg)
+		err := c.withCall(func(weir *client.Client) error {
+			outcome, err := change(cmd.Context(), weir, id)
+			if err != nil {
+				return err
+			}
+			return printLine(cmd.OutOrStdout(), "%s %s", id, outcome)
+		})
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", id, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// explainNoDeadLetter replaces the error for a call that is not a dead letter by one that has its state.
+func explainNoDeadLetter(ctx context.Context, weir *client.Client, id string, err error) error {
+	if !client.HasCode(err, contract.ErrorNoDeadLetter) {
+		return err
+	}
+	switch call, err := weir.Call(ctx, id); {
+	case err != nil:
+		return err
+	case call.State == queue.Failed || call.State == queue.Dead:
+		return errors.New("the call was canceled, retried or deleted before; weir calls --failed lists those that are kept")
+	default:
+		return fmt.Errorf("the call has not failed: its state is %s", call.State)
+	}
+}

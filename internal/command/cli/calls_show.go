@@ -1,0 +1,137 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+
+	"github.com/weir-run/weir/internal/command/client"
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+func newShowCallCommand() *cobra.Command {
+	var c connection
+	var format outputFormat
+	var onlyResult bool
+	cmd := &cobra.Command{
+		Use:        "show ID",
+		SuggestFor: []string{"get", "describe", "status", "result"},
+		Short:      "Show the state and the result of a call",
+		Long: `Show the state of an asynchronous call, its attempts, and the response of the function. The ID is in the
+header Location of the response to /async-function/NAME, and in the list of "weir calls".`,
+		Example: "  weir calls show ID\n  weir calls show ID --result > thumbnail.png",
+		Args:    cobra.ArbitraryArgs,
+	}
+	cmd.Flags().BoolVar(&onlyResult, "result", false, "print only the body of the response; fail unless the call has succeeded and the body is complete")
+	format.addTo(cmd)
+	return c.command(cmd, func(cmd *cobra.Command, args []string) error {
+		switch err := checkIDs(cmd, args); {
+		case err != nil:
+			return err
+		case len(args) > 1:
+			return usageError("too many arguments: expected weir calls show ID")
+		case onlyResult && format.json:
+			return usageError("--result and -o json exclude each other: use one")
+		}
+		return c.showCall(cmd, args[0], format, onlyResult)
+	})
+}
+
+func (c *connection) showCall(cmd *cobra.Command, arg string, format outputFormat, onlyResult bool) error {
+	if err := c.connect(cmd); err != nil {
+		return err
+	}
+	var call queue.Call
+	err := c.withCall(func(weir *client.Client) (err error) {
+		call, err = weir.Call(cmd.Context(), callID(arg))
+		return err
+	})
+	out := cmd.OutOrStdout()
+	switch {
+	case err != nil:
+		return err
+	case format.json:
+		return printJSON(out, call, "  ")
+	case onlyResult:
+		return printResult(out, call)
+	}
+	if err := callDetails(call).print(out); err != nil || call.Result == nil || len(call.Result.Body) == 0 {
+		return err
+	}
+	body := strings.TrimSuffix(string(call.Result.Body), "\n")
+	if !isText(call.Result) {
+		body = "The result is not text. Save it with: weir calls show " + call.ID + " --result > FILE"
+	}
+	_, err = fmt.Fprintf(out, "\n%s\n", printableLines(body))
+	return err
+}
+
+func isText(r *queue.Result) bool {
+	body := r.Body
+	if isCut(r) { // perhaps within a character
+		for i := 1; i < utf8.UTFMax && len(body) > 0 && !utf8.Valid(body); i++ {
+			body = body[:len(body)-1]
+		}
+	}
+	return utf8.Valid(body) && !strings.ContainsRune(string(body), 0)
+}
+
+func isCut(r *queue.Result) bool { return r.Cut || int64(len(r.Body)) < r.Size }
+
+// printResult writes the body of the response unchanged, except to a terminal.
+func printResult(to io.Writer, call queue.Call) error {
+	switch {
+	case call.State != queue.Succeeded:
+		return fmt.Errorf("the call has not succeeded: its state is %s; see weir calls show %s", call.State, call.ID)
+	case call.Result == nil:
+		return nil
+	}
+	body := string(call.Result.Body)
+	if f, ok := to.(*os.File); ok {
+		if info, err := f.Stat(); err == nil && info.Mode()&os.ModeCharDevice != 0 {
+			body = printableLines(body)
+		}
+	}
+	if _, err := io.WriteString(to, body); err != nil || !isCut(call.Result) {
+		return err
+	}
+	return fmt.Errorf("the result is incomplete: weir has stored %d of %d bytes; raise WEIR_ASYNC_RESULT_SIZE, or use a callback", len(call.Result.Body), call.Result.Size)
+}
+
+func callDetails(call queue.Call) *table {
+	t := new(table)
+	t.field("ID", call.ID)
+	t.field("X-Call-Id", call.CallID)
+	t.field("Function", call.Function)
+	t.field("State", string(call.State))
+	t.field("Reason", call.Reason)
+	attempts := strconv.Itoa(startedAttempts(call))
+	if call.MaxAttempts > 0 {
+		attempts += fmt.Sprintf(" of at most %d", call.MaxAttempts)
+	}
+	t.field("Attempts", attempts)
+	t.field("Retry of", call.Resent)
+	t.field("Accepted", relativeTime(call.Accepted))
+	t.field("Started", relativeTime(call.Started))
+	t.field("Next attempt", relativeTime(call.Next))
+	if call.Code != 0 {
+		t.field("Response", fmt.Sprintf("status %d after %s", call.Code, time.Duration(call.Seconds*float64(time.Second)).Round(time.Millisecond)))
+	}
+	if callback := call.Callback; callback != nil {
+		t.field("Callback", joinKnown(", ", callback.URL, string(callback.State), callback.Reason))
+	}
+	if r := call.Result; r != nil {
+		cut := ""
+		if isCut(r) {
+			cut = fmt.Sprintf("only the first %d are stored", len(r.Body))
+		}
+		t.field("Result", joinKnown(", ", r.ContentType, countOf(int(r.Size), "byte"), cut))
+	}
+	return t
+}

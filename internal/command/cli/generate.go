@@ -1,0 +1,254 @@
+//go:build !nokubernetes
+
+package cli
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/openfaas/faas-provider/types"
+	"github.com/spf13/cobra"
+	kubeyaml "sigs.k8s.io/yaml"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/settings"
+	"github.com/weir-run/weir/internal/kube/manifest"
+	"github.com/weir-run/weir/internal/local/stack"
+	"github.com/weir-run/weir/internal/local/templates"
+)
+
+// generateOptions have the names that they have in faas-cli, if it has them.
+type generateOptions struct {
+	file, namespace, filter, regex string
+	readTemplate, restricted       bool
+}
+
+func newGenerateCommand() *cobra.Command {
+	var o generateOptions
+	cmd := &cobra.Command{
+		Use:   "generate",
+		Short: "Print the Deployments and Services for a stack file",
+		Long: `Prints a Deployment and a Service for each function of a stack file: the objects that faas-cli deploy
+would create. It needs no cluster, and builds no images. After an error it prints nothing on stdout.
+Warnings, such as for misspelt keys and invalid labels, go to stderr.`,
+		Example: `  weir generate | kubectl apply -f -
+  weir generate -f shop.yml -n staging --filter 'api-*' > functions.yaml`,
+		RunE: func(_ *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return fmt.Errorf("generate: unexpected argument %q: use -f for the stack file", args[0])
+			}
+			return o.print()
+		},
+	}
+	flags := cmd.Flags()
+	flags.StringVarP(&o.file, "file", "f", "", "the stack `FILE` or its URL (default stack.yaml, stack.yml, or the only YAML file with functions)")
+	flags.StringVar(&o.file, "yaml", "", "the stack `FILE`, as faas-cli names this flag")
+	flags.StringVarP(&o.namespace, "namespace", "n", "", "the `NAMESPACE` of the objects (default that of the function in the stack file, or none)")
+	flags.StringVar(&o.filter, "filter", "", "only functions whose name matches this `PATTERN`, such as 'api-*'")
+	flags.StringVar(&o.regex, "regex", "", "only functions whose name matches this regular `EXPRESSION`")
+	flags.BoolVar(&o.readTemplate, "read-template", true, "read the fprocess of functions with a lang from ./template")
+	flags.BoolVar(&o.restricted, "restricted", false, "for a namespace that enforces Pod Security restricted: run as user 12000, without capabilities")
+	return cmd
+}
+
+// print prints the objects, or nothing if there is an error.
+func (o generateOptions) print() error {
+	var out bytes.Buffer
+	if err := o.write(&out, os.Stderr); err != nil {
+		return fmt.Errorf("generate: %w", err)
+	}
+	_, err := os.Stdout.Write(out.Bytes())
+	return err
+}
+
+// write writes the objects of all functions, or returns the errors of all functions.
+func (o generateOptions) write(out, warnings io.Writer) error {
+	file, err := o.read()
+	if file != nil {
+		for _, warning := range slices.Concat(file.Warnings, file.Notes) {
+			fmt.Fprintln(warnings, "warning:", warning)
+		}
+	}
+	switch {
+	case err != nil:
+		return err
+	case len(file.Functions) == 0 && o.filter+o.regex != "":
+		return fmt.Errorf("stack file %s contains no functions matching --filter or --regex", file.Path)
+	case len(file.Functions) == 0:
+		return fmt.Errorf("stack file %s contains no functions", file.Path)
+	}
+	slices.SortFunc(file.Functions, func(a, b *stack.Function) int { return cmp.Compare(a.Name, b.Name) })
+	var errs []error
+	for _, f := range file.Functions {
+		for _, setting := range invalidSettings(f) {
+			fmt.Fprintln(warnings, "warning:", f.AtSetting(setting).Sprintf("%s; the default is used", setting))
+		}
+		if settings.Lookup(f.Environment, "handler_sleep").Value == "hibernate" && settings.Lookup(f.Environment, "handler_idle_timeout").Value == "" {
+			fmt.Fprintln(warnings, "warning:", f.AtVariable("handler_sleep").Sprintf("%s: in a pod, handler_sleep has no effect without handler_idle_timeout, and weir/zero removes the pod with its memory", f.Name))
+		}
+		errs = append(errs, o.writeFunction(out, f))
+	}
+	return errors.Join(errs...)
+}
+
+// read reads the selected functions from a file or a URL.
+func (o generateOptions) read() (*stack.File, error) {
+	pattern := o.regex
+	if o.filter != "" && o.regex != "" {
+		return nil, errors.New("use --filter or --regex, not both")
+	} else if o.filter != "" {
+		pattern = "^" + strings.ReplaceAll(regexp.QuoteMeta(o.filter), `\*`, ".*") + "$"
+	}
+	selected, err := regexp.Compile(pattern)
+	if err != nil {
+		return nil, fmt.Errorf("--regex: %w", err)
+	}
+	options := stack.Options{Cluster: true, LookupEnv: os.LookupEnv, Select: selected.MatchString}
+	if u, err := url.Parse(o.file); err == nil && (u.Scheme == "http" || u.Scheme == "https") {
+		name := u.Scheme + "://" + u.Host + u.EscapedPath() // without a password or token
+		text, err := download(o.file)
+		if err != nil {
+			return nil, fmt.Errorf("stack file %s: %w", name, err)
+		}
+		return stack.Parse(text, name, options)
+	}
+	if o.file == "" {
+		if o.file, err = stack.Find("."); errors.Is(err, stack.ErrNoFile) {
+			return nil, errors.New("neither stack.yaml nor stack.yml exists in this directory: name the stack file with -f")
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	return stack.Read(o.file, options)
+}
+
+// downloadTimeout is that of faas-cli.
+const downloadTimeout = 2 * time.Minute
+
+// download returns a stack file, or enough of it to see that it is too large.
+func download(address string) ([]byte, error) {
+	client := &http.Client{Timeout: downloadTimeout, Transport: &http.Transport{Proxy: http.ProxyFromEnvironment}}
+	response, err := client.Get(address)
+	if err != nil {
+		return nil, cmp.Or(errors.Unwrap(err), err) // without the URL
+	}
+	defer func() { _ = response.Body.Close() }()
+	if response.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("the server responds with status %d", response.StatusCode)
+	}
+	return io.ReadAll(io.LimitReader(response.Body, stack.MaxSize+1))
+}
+
+func (o generateOptions) writeFunction(out io.Writer, f *stack.Function) error {
+	d, err := o.deployment(f)
+	if err != nil {
+		return f.At("lang").Errorf("function %.100q: %w", f.Name, err)
+	}
+	deployment, err := manifest.Deployment(d, nil)
+	if err != nil {
+		return mistakes(f, err)
+	}
+	if o.restricted {
+		manifest.Restrict(deployment, f.Name, nil)
+	}
+	for _, object := range []any{deployment, manifest.Service(d)} {
+		text, err := kubeyaml.Marshal(object)
+		if err != nil {
+			return err
+		}
+		fmt.Fprintf(out, "---\n%s", text)
+	}
+	return nil
+}
+
+// invalidSettings returns the labels and annotations that weir will not use in the cluster.
+func invalidSettings(f *stack.Function) []function.InvalidSetting {
+	labels := map[string]string{manifest.FunctionLabel: f.Name}
+	maps.Copy(labels, f.Labels)
+	_, _, invalid := function.Parse(function.Sources{Namespace: "default", Labels: labels, Annotations: f.Annotations})
+	return invalid
+}
+
+// mistakes returns the error of manifest.Validate with the position of each mistake.
+func mistakes(f *stack.Function, err error) error {
+	invalid, ok := errors.AsType[*manifest.Error](err)
+	if !ok {
+		return f.Position.Errorf("%w", err)
+	}
+	var errs []error
+	for _, m := range invalid.Mistakes {
+		if at := f.At(m.Path...); f.Image == "" && slices.Equal(m.Path, []string{"image"}) {
+			errs = append(errs, at.Errorf("function %.100q has no image: a cluster needs one, such as image: registry.example.com/hello:1.0", f.Name))
+		} else {
+			errs = append(errs, at.Errorf("invalid function %.100q: %s", f.Name, m.Text))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// deployment returns the request that faas-cli deploy sends for a function.
+func (o generateOptions) deployment(f *stack.Function) (*types.FunctionDeployment, error) {
+	d := &types.FunctionDeployment{
+		Service: f.Name, Namespace: cmp.Or(o.namespace, f.Namespace),
+		Image: withTag(f.Image), EnvProcess: f.Fprocess, EnvVars: f.Environment,
+		Secrets: f.Secrets, Labels: &f.Labels, Annotations: &f.Annotations, Constraints: f.Constraints,
+		Limits: resources(f.Limits), Requests: resources(f.Requests),
+		ReadOnlyRootFilesystem: f.ReadOnlyRootFilesystem,
+	}
+	var err error
+	if cmp.Or(f.Fprocess, f.Environment["fprocess"]) == "" && o.readTemplate && f.Lang != "" && f.Lang != "dockerfile" {
+		d.EnvProcess, err = templateProcess(f)
+	}
+	return d, err
+}
+
+// templateProcess returns the fprocess of a function's template. The template is in the working
+// directory as for faas-cli, or next to the stack file as for weir up.
+func templateProcess(f *stack.Function) (string, error) {
+	path := filepath.Join("template", f.Lang, "template.yml")
+	text, err := os.ReadFile(path)
+	if other := filepath.Join(filepath.Dir(f.Position.File), path); errors.Is(err, fs.ErrNotExist) && !strings.Contains(f.Position.File, "://") {
+		text, err = os.ReadFile(other)
+	}
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && slices.Contains(templates.Names(), f.Lang):
+		return "", nil // the Dockerfiles of the built-in templates set it
+	case errors.Is(err, fs.ErrNotExist):
+		return "", fmt.Errorf("%w: run faas-cli template pull, or use -read-template=false if the image sets fprocess", err)
+	case err != nil:
+		return "", err
+	}
+	var template struct{ Fprocess string }
+	if err := kubeyaml.Unmarshal(text, &template); err != nil { // like faas-cli, it accepts a repeated key
+		return "", fmt.Errorf("%s: %w", path, err)
+	}
+	return template.Fprocess, nil
+}
+
+// withTag adds the tag latest to an image without a tag or digest.
+func withTag(image string) string {
+	if image == "" || strings.Contains(image[strings.LastIndex(image, "/")+1:], ":") {
+		return image
+	}
+	return image + ":latest"
+}
+
+func resources(r *stack.Resources) *types.FunctionResources {
+	if r == nil {
+		return nil
+	}
+	return &types.FunctionResources{Memory: r.Memory, CPU: r.CPU}
+}

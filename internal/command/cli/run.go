@@ -1,0 +1,211 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/command/server"
+	"github.com/weir-run/weir/internal/local"
+	"github.com/weir-run/weir/internal/local/stack"
+)
+
+// runFlagAliases are the names that the flags of weir run have as labels, or in other tools.
+var runFlagAliases = map[string]string{"max": "max-replicas", "zero-after": "idle", "idle-timeout": "idle"}
+
+func newRunCommand(o server.Options) *cobra.Command {
+	var f runFlags
+	cmd := &cobra.Command{
+		Use:   "run [flags] -- COMMAND [ARGUMENT...]",
+		Short: "Serve a command as a function that scales to and from zero",
+		Long: `Serves an HTTP server as a function: the first request starts COMMAND, and idle time stops it.
+weir prints the URLs of the function, the metrics and the dashboard. Ctrl-C stops everything.
+
+One copy of a server runs. With --max-replicas or --max-inflight, load adds replicas, which share this directory.
+
+weir finds the port that the server opens. Each replica gets a free port in the variable PORT, and in place of
+'$PORT' in its arguments; quote that, or your shell replaces it. A server with a fixed port runs as one replica.
+
+With --mode streaming, COMMAND runs once for each request, reads the body on stdin and responds on stdout.
+
+COMMAND gets this directory and your environment, without the variables WEIR_*. Asynchronous calls are stored
+in your home directory, and continue when you run the same command, or the same --name, here again.`,
+		Example: `  weir run -- flask run
+  weir run --name shop --idle 30s -- node app.js
+  weir run --sleep hibernate -- python3 manage.py runserver
+  weir run --max-inflight 4 --max-replicas 3 -- python3 -m http.server '$PORT'
+  weir run --ready-path /health --env kill_grace=2m --label weir/cors=true -- ./model-server
+  weir run --mode streaming -- wc -w`,
+		DisableFlagsInUseLine: true,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			r, err := prepareRun(&f, args, cmd.OutOrStdout())
+			if err != nil {
+				return err
+			}
+			for _, text := range f.notes {
+				note(cmd, "%s", text)
+			}
+			defer r.unlock()
+			return withLog(o, r.settings, r.serve)
+		},
+	}
+	f.define(cmd.Flags())
+	_ = cmd.RegisterFlagCompletionFunc("mode", cobra.FixedCompletions(runModes, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
+	_ = cmd.RegisterFlagCompletionFunc("sleep", cobra.FixedCompletions(runSleeps, cobra.ShellCompDirectiveNoFileComp))
+	return cmd
+}
+
+// define adds the flags of weir run to a set.
+func (f *runFlags) define(flags *pflag.FlagSet) {
+	f.changed = flags.Changed
+	flags.SortFlags = false
+	flags.SetInterspersed(false) // flags after COMMAND are its own, also without --
+	flags.StringVar(&f.name, "name", "", "the `NAME` of the function (default that of the program or of this directory)")
+	flags.StringVar(&f.mode, "mode", "http", "the `MODE`: http for a server; streaming, serializing or classic for a program that uses stdin and stdout; static for files")
+	flags.StringVar(&f.idle, "idle", "1m", "stop the last replica after this `DURATION` without requests")
+	flags.StringVar(&f.sleep, "sleep", "stop", "`HOW` an idle server sleeps: stop, or hibernate to move its memory to a file and wake faster (Linux)")
+	flags.StringVar(&f.maxInflight, "max-inflight", "", "the `NUMBER` of concurrent requests per replica, or auto; others wait (default no limit)")
+	flags.IntVar(&f.maxReplicas, "max-replicas", function.DefaultMax, "the maximum `NUMBER` of replicas (default 1 for a server without --max-inflight, else 20)")
+	flags.Lookup("max-replicas").DefValue = "0"
+	flags.IntVarP(&f.port, "port", "p", -1, "weir's own `PORT`, 0 for any (default 8080, or a free one if that is taken)")
+	flags.Lookup("port").DefValue = "0" // keeps -1 out of the help
+	flags.IntVar(&f.serverPort, "server-port", 0, "the fixed `PORT` of the server, if weir does not find it or picks the wrong one")
+	flags.StringVar(&f.readyPath, "ready-path", "", "after a start, requests wait until this `PATH` of the server returns 200")
+	flags.StringVar(&f.startTimeout, "start-timeout", "30s", "requests fail if the server is not ready after this `DURATION` (default 30s, or "+readyStartTimeout+" with --ready-path)")
+	flags.Lookup("start-timeout").DefValue = ""
+	flags.StringVar(&f.timeout, "timeout", "", "the maximum `DURATION` of a request (default no limit)")
+	flags.StringArrayVarP(&f.env, "env", "e", nil, "a setting of fwatchdog or a variable of COMMAND, as `NAME=VALUE`; repeat it for more")
+	flags.StringArrayVarP(&f.labels, "label", "l", nil, "a label or annotation, as `NAME=VALUE`; repeat it for more")
+	flags.BoolVarP(&f.verbose, "verbose", "v", false, "print the full logs of weir and fwatchdog")
+	flags.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+		name = strings.ReplaceAll(name, "_", "-")
+		return pflag.NormalizedName(cmp.Or(runFlagAliases[name], name))
+	})
+}
+
+// run is what weir run adds to the settings.
+type run struct {
+	function *stack.Function
+	spec     function.Spec
+	command  local.Command
+	// settings replace variables of the environment.
+	settings map[string]string
+	// listeners are open already, so that another weir run cannot take their ports. The key is the address.
+	listeners map[string]net.Listener
+	// passwordFile is empty if the password is in a variable.
+	passwordFile string
+	// unlock releases the directory for asynchronous calls.
+	unlock  func()
+	verbose bool
+	stdout  io.Writer
+}
+
+// prepareRun checks the command line, and chooses the settings with which weir serves the command.
+func prepareRun(f *runFlags, args []string, stdout io.Writer) (*run, error) {
+	dir, err := os.Getwd()
+	if err != nil {
+		return nil, fmt.Errorf("current directory: %w", err)
+	}
+	r := &run{stdout: stdout, unlock: func() {}, verbose: f.verbose || os.Getenv("WEIR_LOG_LEVEL") != "" || os.Getenv("WEIR_LOG_FORMAT") != ""}
+	if r.function, r.command.StartTimeout, err = f.function(args, dir); err != nil {
+		return nil, &exitError{code: 2, err: err}
+	}
+	r.spec, r.command.ServerPort, r.command.OneCopy = f.spec, f.serverPort, f.oneCopy(r.function)
+	// Python would keep its output in a buffer, because it writes to a pipe.
+	r.command.Environ = slices.DeleteFunc(append([]string{"PYTHONUNBUFFERED=1"}, os.Environ()...), func(v string) bool {
+		return strings.HasPrefix(v, server.Prefix+"_")
+	})
+	r.command.Variables = f.env
+	if len(args) > 0 {
+		if err := checkProgram(args[0], slices.Concat(r.command.Environ, f.env)); err != nil {
+			return nil, err
+		}
+	}
+	r.settings = map[string]string{
+		"WEIR_PROVIDER": "local", "WEIR_STACK": "weir run",
+		"WEIR_SHUTDOWN_TIMEOUT": cmp.Or(os.Getenv("WEIR_SHUTDOWN_TIMEOUT"), "10s"),
+	}
+	if err := r.openPorts(*f, args); err != nil {
+		return nil, err
+	}
+	return r, r.chooseFiles(*f)
+}
+
+// serve runs weir with the command as its only function.
+func (r *run) serve(l *launch) error {
+	if brief := (briefLog{out: l.Output}); !r.verbose {
+		l.Log, l.stopping, r.command.Brief = slog.New(brief), brief.stopping, brief.event
+	}
+	l.Listeners, l.Local, l.Reword, l.hangupStops = r.listeners, r.configure, nameFlags, true
+	l.started = func(ctx context.Context, w *server.Server) { r.printURLs(ctx, w, l.config.BasicAuthUser) }
+	return l.serve()
+}
+
+// configure makes the local provider run the command.
+func (r *run) configure(c *local.Config) {
+	c.Command = &r.command
+	c.Load = func() (*stack.File, error) { return &stack.File{Functions: []*stack.Function{r.function.Clone()}}, nil }
+}
+
+// printURLs tells the user how to reach the function, as soon as that works.
+func (r *run) printURLs(ctx context.Context, w *server.Server, user string) {
+	select {
+	case <-w.Synced():
+	case <-ctx.Done():
+		return
+	}
+	ref := function.Ref{Name: r.function.Name, Namespace: w.Namespace()}
+	verb, idle := "stops", cmp.Or(r.function.Annotations["weir/zero-after"], r.spec.ZeroAfter.String())
+	if w.Hibernates(ref) {
+		verb, idle = "hibernates", cmp.Or(r.function.Environment["handler_idle_timeout"], idle)
+	}
+	text := fmt.Sprintf("%s starts with the first request, and %s after %s without one. Ctrl-C stops weir.\n\n", ref.Name, verb, withUnit(idle))
+	if !r.spec.ScaleToZero {
+		text = ref.Name + " runs until Ctrl-C stops weir.\n\n"
+	}
+	line := func(label, value string) {
+		if value != "" {
+			text += fmt.Sprintf("  %-10s %s\n", label, value)
+		}
+	}
+	line("Browser", w.AppURL(ref))
+	line("API", w.FunctionURL(ref))
+	line("Async", "curl -i -d DATA "+w.GatewayURL()+"/async-function/"+ref.Name)
+	line("Metrics", w.MetricsURL())
+	line("Dashboard", w.DashboardURL())
+	password := "the password in WEIR_BASIC_AUTH_PASSWORD"
+	if r.passwordFile != "" {
+		password = "password: cat " + shellWord(r.passwordFile)
+	}
+	line("Login", "user "+user+", "+password)
+	fmt.Fprintln(r.stdout, text)
+}
+
+// withUnit returns a duration as the user has typed it, but a plain number as seconds.
+func withUnit(duration string) string {
+	if _, err := strconv.ParseFloat(duration, 64); err == nil {
+		return duration + "s"
+	}
+	return duration
+}
+
+// shellWord quotes a text for a shell if that is necessary.
+func shellWord(text string) string {
+	if !strings.ContainsAny(text, " \t\n'\"\\$`*?&;|<>()#!") {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
+
+func loopbackAddress(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }

@@ -1,0 +1,127 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/settings"
+	"github.com/weir-run/weir/internal/base/suggest"
+	"github.com/weir-run/weir/internal/local/stack"
+	"github.com/weir-run/weir/watchdog"
+)
+
+// --env and --label, which replace what the other flags of weir run set by default.
+
+// chosenByRun are the settings of fwatchdog that --env cannot set, with what to use instead.
+var chosenByRun = map[string]string{
+	"fprocess": "the command after --", "port": "--port or --server-port", "metrics_port": "WEIR_METRICS_LISTEN", "listen_address": "WEIR_LISTEN",
+}
+
+// settingNames maps all names of fwatchdog's settings to the main one.
+var settingNames = sync.OnceValue(func() map[string]string {
+	names := map[string]string{}
+	for _, s := range append(settings.List(new(watchdog.Config)), settings.Setting{Names: []string{"max_inflight"}}, settings.Setting{Names: []string{"fprocess", "function_process"}}) {
+		for _, name := range s.Names {
+			names[name], names[prefixed(name)] = s.Names[0], s.Names[0]
+		}
+	}
+	return names
+})
+
+// nameFlags makes a message name the flags of weir run.
+func nameFlags(message string) string {
+	return contract.NameFlags(message, func(name string) bool { return settingNames()[name] != "" })
+}
+
+func prefixed(setting string) string { return settings.WatchdogPrefix + "_" + strings.ToUpper(setting) }
+
+// checkConflict returns an error if a flag has given a setting another value than typed does.
+func (f *runFlags) checkConflict(typed, setting string, differs bool) error {
+	if flag := contract.RunFlags[setting]; differs && f.changed(strings.TrimPrefix(flag, "--")) {
+		return fmt.Errorf("%s contradicts %s: leave out one of them", typed, flag)
+	}
+	return nil
+}
+
+// applyEnv adds fwatchdog's settings among the variables of --env to fn, and checks them.
+func (f *runFlags) applyEnv(fn *stack.Function) error {
+	names, typed, fromFlags := settingNames(), map[string]string{}, maps.Clone(fn.Environment)
+	for _, pair := range f.env {
+		name, value, ok := strings.Cut(pair, "=")
+		setting, meant := names[name], suggest.Name(name, slices.Sorted(maps.Keys(names)))
+		typed[prefixed(setting)] = fmt.Sprintf("--env %.100q", pair)
+		flag, lowerCase := typed[prefixed(setting)], name == strings.ToLower(name)
+		switch isPrefixed := strings.HasPrefix(name, prefixed("")); {
+		case !ok || name == "":
+			return fmt.Errorf("%s: expected NAME=VALUE", flag)
+		case name == "PORT" && fn.Environment["mode"] == "http":
+			port, err := strconv.ParseUint(value, 10, 16)
+			if err != nil || port == 0 || f.serverPort != 0 && f.serverPort != int(port) {
+				return fmt.Errorf("%s: expected 1 to 65535, and the same as in --server-port if that is set", flag)
+			}
+			f.serverPort = int(port)
+		case chosenByRun[setting] != "":
+			return fmt.Errorf("%s: weir run sets this itself; use %s", flag, chosenByRun[setting])
+		case setting != "":
+			if err := f.checkConflict(flag, setting, value != fromFlags[setting]); err != nil {
+				return err
+			}
+			fn.Environment[setting] = value
+		case strings.HasPrefix(name, "OPENFAAS_"): // for jwt_auth
+			fn.Environment[name] = value
+		case strings.HasPrefix(name, "weir/"):
+			return fmt.Errorf("%s: this is a label; use --label", flag)
+		case meant != "" && (lowerCase || isPrefixed):
+			return fmt.Errorf("--env %.100q: fwatchdog has no such setting; did you mean %s? If it is for the command, set it before weir run", name, meant)
+		case meant != "" || lowerCase || isPrefixed:
+			f.notes = append(f.notes, fmt.Sprintf("--env %.100q is no setting of fwatchdog, so only the command gets it", name))
+		}
+	}
+	// With the prefix, fwatchdog takes no invalid value for a variable of the handler.
+	env := []string{"fprocess=true"}
+	for name, value := range fn.Environment {
+		env = append(env, name+"="+value, prefixed(name)+"="+strings.NewReplacer("$PORT", "1", "${PORT}", "1").Replace(value))
+	}
+	_, err := watchdog.FromEnv(env, watchdog.ModeStreaming)
+	if invalid, ok := errors.AsType[*watchdog.ConfigError](err); ok && typed[invalid.Name] != "" {
+		return fmt.Errorf("%s: expected %s", typed[invalid.Name], nameFlags(invalid.Expected))
+	} else if ok {
+		return errors.New(nameFlags(settings.NewError(cmp.Or(names[invalid.Name], invalid.Name), invalid.Value, invalid.Expected).Error()))
+	}
+	return err
+}
+
+// applyLabels adds the labels of --label to fn, and checks them.
+func (f *runFlags) applyLabels(fn *stack.Function) error {
+	for _, pair := range f.labels {
+		name, value, ok := strings.Cut(pair, "=")
+		if !ok || name == "" {
+			return fmt.Errorf("--label %.100q: expected NAME=VALUE", pair)
+		} else if settingNames()[name] != "" {
+			return fmt.Errorf("--label %.100q: this is a setting of fwatchdog; use --env", pair)
+		}
+		fn.Labels[name] = value
+	}
+	for key, value := range fn.Annotations { // they would take precedence
+		if name := (function.Sources{Labels: fn.Labels}).Key(key); name != "" && key != "weir/function" {
+			if err := f.checkConflict("--label "+name, key, fn.Labels[name] != value); err != nil {
+				return err
+			}
+			delete(fn.Annotations, key)
+		}
+	}
+	spec, _, invalid := function.Parse(function.Sources{Namespace: "default", Annotations: fn.Annotations, Labels: fn.Labels})
+	if len(invalid) > 0 {
+		return fmt.Errorf("--label %.100q: expected %s", invalid[0].Key+"="+invalid[0].Value, invalid[0].Expected)
+	}
+	f.spec = spec
+	return nil
+}

@@ -1,0 +1,79 @@
+package cli
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/pflag"
+
+	"github.com/weir-run/weir/internal/local/stack"
+)
+
+func parseRun(t *testing.T, line string) (*runFlags, *stack.Function, error) {
+	t.Helper()
+	f, flags := new(runFlags), pflag.NewFlagSet("run", pflag.ContinueOnError)
+	f.define(flags)
+	if err := flags.Parse(strings.Fields(line)); err != nil {
+		t.Fatal(err)
+	}
+	fn, _, err := f.function([]string{"server"}, "/shop")
+	return f, fn, err
+}
+
+func TestRunErrorsNameTheFlag(t *testing.T) {
+	for line, want := range map[string]string{
+		"-e kill_grace":                                `--env "kill_grace": expected NAME=VALUE`,
+		"-e kill_grace=soon":                           `--env "kill_grace=soon": expected seconds`,
+		"-e WATCHDOG_MAX_BODY=big":                     `--env "WATCHDOG_MAX_BODY=big": expected`,
+		"-e upstream_url=ftp://x":                      `--env "upstream_url=ftp://x": expected`,
+		"-e kill_grase=1":                              `--env "kill_grase": fwatchdog has no such setting; did you mean kill_grace?`,
+		"-e max_queue=3":                               `--env "max_queue=3": expected --max-inflight to be set`,
+		"-e port=3000":                                 "use --port or --server-port",
+		"-e fprocess=cat":                              "use the command after --",
+		"-e weir/max=2":                                "use --label",
+		"-e mode=streaming --mode http":                `--env "mode=streaming" contradicts --mode`,
+		"-e exec_timeout=5 --timeout 1m":               "contradicts --timeout",
+		"-e PORT=3000 --server-port 4000":              `--env "PORT=3000": expected`,
+		"--ready-path health":                          `--ready-path="health": expected`,
+		"--mode static":                                "expected no command",
+		"-l weir/max":                                  `--label "weir/max": expected NAME=VALUE`,
+		"-l weir/max=many":                             `--label "weir/max=many": expected a whole number`,
+		"-l weir/zero-aftr=1m":                         `--label "weir/zero-aftr=1m": expected the key weir/zero-after`,
+		"-l kill_grace=1m":                             "use --env",
+		"-l com.openfaas.scale.max=2 --max-replicas 3": "--label com.openfaas.scale.max contradicts --max-replicas",
+		"-l weir/zero-after=2m --idle 1m":              "contradicts --idle",
+	} {
+		if _, _, err := parseRun(t, line); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", line, err, want)
+		}
+	}
+}
+
+func TestRunKeepsOneCopyUnlessAskedForMore(t *testing.T) {
+	one := []string{"", "--idle 5s", "--max-inflight 0", "-e max_inflight=0", "-l weir/target=1", "-e upstream_url=http://127.0.0.1:$PORT/base"}
+	more := []string{"--max-replicas 20", "--max-inflight 4", "--max-inflight auto", "-e WATCHDOG_MAX_INFLIGHT=4", "-l weir/max=3",
+		"-l com.openfaas.scale.max=3", "-l weir/min=2", "--mode streaming", "-e mode=classic", "--max-replicas 3 -l weir/max=3"}
+	for _, line := range slices.Concat(one, more) {
+		f, fn, err := parseRun(t, line)
+		if err != nil {
+			t.Errorf("%s: %v", line, err)
+		} else if got := f.oneCopy(fn); got != slices.Contains(one, line) {
+			t.Errorf("%s: one copy is %t", line, got)
+		}
+	}
+}
+
+func TestNameFlags(t *testing.T) {
+	for message, want := range map[string]string{
+		"exec_timeout of 2s exceeded":                          "--timeout of 2s exceeded",
+		"after SIGTERM (kill_grace): set mode=http":            "after SIGTERM (--env kill_grace): set --mode=http",
+		"add its path to weir/ignore-paths. Or raise weir/max": "add its path to --label weir/ignore-paths. Or raise --max-replicas",
+		"set --env kill_grace=1m or --label weir/zero=false":   "set --env kill_grace=1m or --label weir/zero=false",
+		"GET /max_body in /src/weir/x, my_app, port and mode":  "GET /max_body in /src/weir/x, my_app, port and mode",
+	} {
+		if got := nameFlags(message); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

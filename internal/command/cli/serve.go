@@ -1,0 +1,116 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"os/signal"
+	"syscall"
+
+	"github.com/weir-run/weir/internal/base/logs"
+	"github.com/weir-run/weir/internal/base/settings"
+	"github.com/weir-run/weir/internal/command/server"
+)
+
+// launch is the start of a server. withLog sets config and the log; a command sets the other fields and calls serve.
+type launch struct {
+	server.Options
+	config *server.Config
+	// started, if not nil, runs beside the server. Its context is done when the shutdown begins.
+	started func(context.Context, *server.Server)
+	// stopping, if not nil, is called at the first signal to stop.
+	stopping func()
+	// hangupStops makes HUP mean that the terminal was closed, not that a file has changed.
+	hangupStops bool
+}
+
+// withLog runs a command that has settings and logs to stderr. values replace variables of the environment.
+// An error becomes the last line of the log.
+func withLog(o server.Options, values map[string]string, run func(*launch) error) error {
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // otherwise a closed log pipe would stop the program
+	o.Output = logs.New(os.Stderr)
+	l, env := &launch{Options: o}, settings.Environ(os.Environ())
+	maps.Copy(env, values)
+	err := l.configure(env)
+	if err == nil {
+		err = run(l)
+	}
+	if err != nil {
+		fmt.Fprintf(o.Output, "weir %s: %v\n", o.Version, err)
+		err = &exitError{code: 1}
+	}
+	_ = o.Output.Close() // the log is closed, so the error cannot be reported
+	return err
+}
+
+// configure reads the settings, and creates the logger that they describe.
+func (l *launch) configure(env map[string]string) (err error) {
+	if l.config, err = server.ReadConfig(env); err != nil {
+		return fmt.Errorf("invalid settings:\n%w", err)
+	}
+	options := &slog.HandlerOptions{Level: l.config.LogLevel}
+	log := slog.New(slog.NewTextHandler(l.Output, options))
+	if l.config.LogFormat == "json" {
+		log = slog.New(slog.NewJSONHandler(l.Output, options))
+	}
+	l.Log = log
+	l.Output.OnDropped = func(lines uint64) { log.Warn("log lines dropped: nobody has read stderr", "lines", lines) }
+	for name, meant := range settings.Unknown(l.config, server.Prefix, env) {
+		if isClientVariable(name) {
+			continue
+		}
+		log.Warn("unknown setting ignored: see docs/CONFIG-WEIR.md", "variable", name, "meant", cmp.Or(meant, "?"))
+	}
+	return nil
+}
+
+// serve runs weir and handles the signals: the first TERM or INT shuts down gracefully, the second
+// immediately; HUP reloads the stack.
+func (l *launch) serve() (err error) {
+	if l.config.Provider == "local" {
+		if l.config.Fwatchdog, err = findFwatchdog(l.config.Fwatchdog, l.Version, l.Commit); err != nil {
+			return err
+		}
+	}
+	w, err := server.New(l.config, l.Options)
+	if err != nil {
+		return err
+	}
+	defer w.Close()
+	if err := w.Listen(); err != nil {
+		return err
+	}
+	stop := make(chan os.Signal, 2)
+	signal.Notify(stop, syscall.SIGTERM, syscall.SIGINT)
+	reload := make(chan os.Signal, 1)
+	if !l.hangupStops {
+		signal.Notify(reload, syscall.SIGHUP)
+	} else if !signal.Ignored(syscall.SIGHUP) {
+		signal.Notify(stop, syscall.SIGHUP)
+	}
+	go func() {
+		for range reload {
+			w.Reload()
+		}
+	}()
+	drain, startDrain := context.WithCancel(context.Background())
+	force, startForce := context.WithCancel(context.Background())
+	go func() {
+		s := <-stop
+		l.Log.Info("shutting down; signal again to force", "signal", s.String())
+		if l.stopping != nil {
+			l.stopping()
+		}
+		startDrain()
+		for <-stop == syscall.SIGHUP { // a closed terminal can send it twice
+		}
+		startForce()
+	}()
+	if l.started != nil {
+		go l.started(drain, w)
+	}
+	return w.Run(drain, force)
+}

@@ -1,0 +1,202 @@
+package cli
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/weir-run/weir/internal/command/client"
+	"github.com/weir-run/weir/internal/local"
+)
+
+// maxChanges is how many of the last changes of replicas are shown.
+const maxChanges = 5
+
+func newStatusCommand() *cobra.Command {
+	var c connection
+	var format outputFormat
+	cmd := &cobra.Command{
+		Use:        "status [NAME]",
+		SuggestFor: []string{"list", "ls", "ps", "get", "describe"},
+		Short:      "Show the functions, their replicas, and why they have that many",
+		Long: `Show a table of the functions of all namespaces: how many of their replicas are ready, how many requests
+they have had, the share that failed in the minute up to the last one, and the reason for the number of replicas.
+
+With a name, show that reason with its details, each replica, the settings that weir has rejected, and the
+last changes.`,
+		Example: `  weir status
+  weir status hello
+  weir status -n team -o json
+  weir status --url https://weir.example.com --password-file secret.txt`,
+		Args:              cobra.ArbitraryArgs,
+		ValidArgsFunction: c.completeNames(1),
+	}
+	format.addTo(cmd)
+	return c.command(cmd, func(cmd *cobra.Command, args []string) error {
+		if len(args) > 1 {
+			return usageError("too many arguments: expected weir status [NAME]")
+		}
+		functions, err := c.functions(cmd, args...)
+		if err != nil {
+			return err
+		}
+		states, err := client.DescribeAll(cmd.Context(), functions)
+		if err != nil {
+			return err
+		}
+		documents := []map[string]json.RawMessage{}
+		for i, d := range states {
+			if d != nil {
+				documents = append(documents, statusDocument(functions[i], d))
+			}
+		}
+		switch out := cmd.OutOrStdout(); {
+		case len(args) == 1 && len(documents) == 0:
+			return fmt.Errorf("%s was deleted a moment ago", functions[0].Name)
+		case len(args) == 1 && format.json:
+			return printJSON(out, documents[0], "  ")
+		case len(args) == 1:
+			return statusDetails(functions[0], states[0]).print(out)
+		case format.json:
+			return printJSON(out, documents, "  ")
+		case len(documents) == 0:
+			note(cmd, noFunctions)
+			return nil
+		default:
+			return statusTable(functions, states, len(c.clients) > 1).print(out)
+		}
+	})
+}
+
+// statusDocument returns the API's description with the address of its weir, and with the counts that the API
+// omits if they are 0.
+func statusDocument(f client.Function, d *client.Description) map[string]json.RawMessage {
+	for key, value := range map[string]any{"gateway": f.Client.URL, "replicas": d.Replicas, "availableReplicas": d.AvailableReplicas, "invocationCount": d.InvocationCount} {
+		d.JSON[key], _ = json.Marshal(value) // a text or a number
+	}
+	return d.JSON
+}
+
+// decision explains the number of replicas. An older weir has no summary.
+func decision(d *client.Description) string {
+	if hasGivenUp(d) { // the autoscaler takes that for a change by a user
+		return "the last start has failed: scaled to zero until the next request"
+	}
+	return cmp.Or(d.Autoscaling.Summary, d.Autoscaling.Why, "no decision yet")
+}
+
+// startProblem says why replicas do not start, or returns "".
+func startProblem(d *client.Description) string {
+	for _, p := range d.Pods {
+		if p.State == "starting" && p.Reason != "" {
+			return joinKnown(": ", p.Name, p.Reason, p.Message, cmp.Or(p.Exit, p.LastExit))
+		}
+	}
+	return d.Missing
+}
+
+// hasGivenUp reports whether weir run has returned to zero because its command does not start.
+func hasGivenUp(d *client.Description) bool { return d.MissingReason == local.ReasonStartFailed }
+
+func statusTable(functions []client.Function, states []*client.Description, severalInstances bool) *table {
+	t := new(table)
+	row := func(name, ready, requests, failed, gateway, status string) {
+		if severalInstances {
+			t.row(name, ready, requests, failed, gateway, status)
+		} else {
+			t.row(name, ready, requests, failed, status)
+		}
+	}
+	row("NAME", "READY", "REQUESTS", "FAILED", "GATEWAY", "STATUS")
+	for i, d := range states {
+		if d == nil {
+			continue
+		}
+		status := decision(d)
+		if hasGivenUp(d) {
+			status += "; see weir status " + functions[i].Name
+		}
+		if len(d.Faults) > 0 {
+			status += "; " + countOf(len(d.Faults), "setting") + " rejected"
+		}
+		row(functions[i].Name, fmt.Sprintf("%d/%d", d.AvailableReplicas, d.Replicas), requestCount(d), failedShare(d), functions[i].Client.URL, status)
+	}
+	return t
+}
+
+func requestCount(d *client.Description) string {
+	return strconv.FormatFloat(d.InvocationCount, 'f', 0, 64)
+}
+
+// failedShare returns the percentage of recent requests that have failed. 0% means none, and 100% all.
+func failedShare(d *client.Description) string {
+	f := d.Autoscaling.Failures
+	switch {
+	case f.Requests == 0:
+		return "-"
+	case f.Failed > 0 && 100*f.Failed < f.Requests:
+		return "<1%"
+	}
+	return strconv.Itoa(100*f.Failed/f.Requests) + "%"
+}
+
+func statusDetails(f client.Function, d *client.Description) *table {
+	t, e := new(table), &d.Autoscaling
+	t.row(f.Name + ": " + decision(d))
+	t.row()
+	if e.Why != decision(d) {
+		t.field("Details", e.Why)
+	}
+	t.field("Problem", d.Missing)
+	t.field("Kept awake", e.KeptAwake)
+	t.field("Requests", requestCount(d))
+	if recent := e.Failures; recent.Requests > 0 {
+		text := fmt.Sprintf("%s (%d of %d) in the minute up to the last request, %s", failedShare(d), recent.Failed, recent.Requests, relativeTime(recent.LastRequest))
+		if recent.Failed > 0 {
+			text += "; see weir logs " + f.Name
+		}
+		t.field("Failed", text)
+	}
+	if h := d.Hibernation; h.Wakes > 0 {
+		t.field("Wake-ups", fmt.Sprintf("%d from hibernation; the last took %.0fms", h.Wakes, 1000*h.LastWakeSeconds))
+	}
+	if e.Backlog > 0 {
+		t.field("Waiting calls", strconv.Itoa(e.Backlog))
+	}
+	t.field("URL", f.Client.URL+"/function/"+f.Name)
+	section := func(title string, rows int) {
+		if rows > 0 {
+			t.row()
+			t.row(title + ":")
+		}
+	}
+	t.row()
+	t.row(fmt.Sprintf("Replicas: %d of %d ready", d.AvailableReplicas, d.Replicas))
+	for _, p := range d.Pods {
+		state := p.State
+		if p.Guarded {
+			state += ", short of resources"
+		} else if p.State == "started" && !p.Room {
+			state += ", full"
+		}
+		t.row("  "+p.Name, state, joinKnown(": ", p.Reason, p.Message))
+		if p.LastExit != "" {
+			t.row("    last exit: " + cmp.Or(p.Exit, p.LastExit))
+		}
+		for _, line := range p.LastOutput {
+			t.row("      " + line)
+		}
+	}
+	section("Rejected settings", len(d.Faults))
+	for _, setting := range d.Faults {
+		t.row("  " + setting.String())
+	}
+	section("Last changes", len(e.Changes))
+	for _, change := range e.Changes[:min(len(e.Changes), maxChanges)] {
+		t.row("  "+relativeTime(change.At), fmt.Sprintf("%d to %d", change.From, change.To), cmp.Or(change.Summary, change.Why))
+	}
+	return t
+}

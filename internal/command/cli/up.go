@@ -1,0 +1,102 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+
+	"github.com/weir-run/weir/internal/command/server"
+	"github.com/weir-run/weir/internal/local"
+	"github.com/weir-run/weir/internal/local/build"
+	"github.com/weir-run/weir/internal/local/stack"
+)
+
+func newUpCommand(o server.Options) *cobra.Command {
+	var file string
+	cmd := &cobra.Command{
+		Use:   "up",
+		Short: "Build and run the functions of a stack file",
+		Long: `Builds the functions of a stack file, and runs them as processes that scale to and from zero. It needs no
+container engine. When you save a source file or the stack file, it builds and replaces what has changed.
+
+A stack.yaml can be as short as this:
+
+    functions:
+      site:
+        fprocess: python3 -m http.server $PORT
+        environment: {mode: http}
+      shout:
+        fprocess: tr a-z A-Z
+
+weir listens on 127.0.0.1:8080, with its metrics on port 8082 and its dashboard on 8083. Ctrl-C stops it.`,
+		Example: `  weir up
+  WEIR_LISTEN=127.0.0.1:9000 weir up -f shop.yml`,
+		RunE: func(_ *cobra.Command, args []string) (err error) {
+			if len(args) > 0 {
+				return fmt.Errorf("unexpected argument %q: expected weir up [-f FILE]", args[0])
+			}
+			if file == "" {
+				if file, err = stack.Find("."); errors.Is(err, stack.ErrNoFile) {
+					return fmt.Errorf("%w: create stack.yaml as `weir help up` shows, use -f FILE, or serve a program without a file with `weir run -- COMMAND`", err)
+				} else if err != nil {
+					return err
+				}
+			}
+			values := map[string]string{
+				"WEIR_PROVIDER": "local", "WEIR_STACK": file, "WEIR_METRICS_LISTEN": cmp.Or(os.Getenv("WEIR_METRICS_LISTEN"), "127.0.0.1:8082"),
+			}
+			// Users change the address of weir to run several, which cannot share the port of the dashboard.
+			if os.Getenv("WEIR_LISTEN") == "" {
+				values["WEIR_LISTEN"], values["WEIR_DASHBOARD_LISTEN"] = "127.0.0.1:8080", cmp.Or(os.Getenv("WEIR_DASHBOARD_LISTEN"), "127.0.0.1:8083")
+			}
+			return withLog(o, values, func(l *launch) error { return up(l, file) })
+		},
+	}
+	cmd.Flags().StringVarP(&file, "file", "f", "", "the stack `FILE` (default stack.yaml, stack.yml, or the only YAML file with functions)")
+	return cmd
+}
+
+// up builds and serves the functions of a stack file, and builds them again whenever their sources change.
+func up(l *launch, file string) error {
+	dir, err := buildDir(file)
+	if err != nil {
+		return err
+	}
+	unlock, err := server.LockDir(dir)
+	if err != nil {
+		return fmt.Errorf("weir up may already be running for %s: %w", file, err)
+	}
+	defer unlock()
+	project, err := build.New(build.Config{Stack: file, Dir: dir, Output: l.Output, Weir: ownSource(l.Version, l.Commit)})
+	if err != nil {
+		return err
+	}
+	if err := project.Build(context.Background()); err != nil {
+		return err
+	}
+	l.Local = func(c *local.Config) { c.Load = project.Load }
+	l.started = func(ctx context.Context, w *server.Server) {
+		go w.LogFunctionURLs(ctx)
+		project.Watch(ctx, w.Reload)
+	}
+	return l.serve()
+}
+
+// buildDir returns the directory for the builds of a stack file, in the user's cache.
+func buildDir(file string) (string, error) {
+	path, err := filepath.Abs(file)
+	if err != nil {
+		return "", err
+	}
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		return "", err
+	}
+	return filepath.Join(cache, "weir", fmt.Sprintf("%s-%.6x", filepath.Base(filepath.Dir(path)), sha256.Sum256([]byte(path)))), nil
+}

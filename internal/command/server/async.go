@@ -1,0 +1,192 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/jetstream"
+)
+
+const (
+	// reopenInterval is the time between two attempts to connect to NATS servers.
+	reopenInterval = time.Second
+	// repairInterval is the time between two attempts to open WEIR_DATA_DIR, which somebody has to
+	// repair.
+	repairInterval = 30 * time.Second
+	// aloneTimeout is how long weir waits for another instance to stop before it opens
+	// WEIR_DATA_DIR: during an update the old pod may still run.
+	aloneTimeout = time.Minute
+)
+
+// newQueue returns the queue of asynchronous calls, whose store is not open yet.
+func (w *Server) newQueue() *queue.Late {
+	c := queue.LateConfig{Setting: "WEIR_NATS_URL", Interval: reopenInterval, Log: w.log}
+	if w.config.embedded() {
+		c.Setting, c.Interval = "WEIR_DATA_DIR="+w.config.DataDir, repairInterval
+	}
+	c.Open = func(ctx context.Context) (queue.Config, io.Closer, error) {
+		store, err := jetstream.Open(ctx, w.storeConfig())
+		if err != nil {
+			return queue.Config{}, nil, err
+		}
+		return w.queueConfig(store), store, nil
+	}
+	return queue.NewLate(c)
+}
+
+// runQueue processes calls until ctx is done.
+func (w *Server) runQueue(ctx context.Context) error {
+	if w.config.embedded() && w.cluster != nil {
+		if err := w.waitAlone(ctx); err != nil {
+			return err
+		}
+	}
+	return w.async.Run(ctx, w.gateway)
+}
+
+// waitAlone waits until there are no other instances of weir in this release. With embedded
+// stores, they would not know each other's calls.
+func (w *Server) waitAlone(ctx context.Context) error {
+	logged := false
+	for deadline := time.Now().Add(aloneTimeout); ; {
+		known, alone := w.cluster.Alone()
+		switch {
+		case known && alone:
+			return nil
+		case known && time.Now().After(deadline):
+			return fmt.Errorf("WEIR_DATA_DIR works only with a single instance of weir, but others of release %q are running (%s): run one instance (chart: store.embedded), or store calls in WEIR_NATS_URL",
+				w.config.Release, strings.Join(w.provider.Peers(), ", "))
+		case known && !logged:
+			logged = true
+			w.log.Warn("another instance of weir is running; asynchronous calls are rejected until it has stopped", "peers", w.provider.Peers())
+		}
+		if wait.For(ctx, 100*time.Millisecond) != nil {
+			return nil
+		}
+	}
+}
+
+func (w *Server) storeConfig() jetstream.Config {
+	s := w.config
+	return jetstream.Config{
+		Name: cmp.Or(s.NatsPrefix, s.Release), Log: w.log,
+		Dir: s.DataDir, Sync: s.NatsSync == "always", Listen: s.NatsListen,
+		URL: s.NatsURL, Domain: s.NatsDomain, Replicas: s.NatsReplicas, Credentials: s.NatsCredentials,
+		User: s.NatsUser, Password: s.NatsPassword, CA: s.NatsCa, Certificate: s.NatsCert, Key: s.NatsKey,
+		MaxData:  int(s.AsyncMaxBody+s.MaxHeader) + maxMessageDetails,
+		MaxBytes: s.maxStore(), MaxLane: int64(s.AsyncMaxCalls), LetterBytes: s.maxStore() / 4,
+		Window: s.AsyncWindow,
+	}
+}
+
+// maxMessageDetails is the maximum size of a stored call without the request: the path, and the
+// details of a dead letter.
+const maxMessageDetails = 64 << 10
+
+func (w *Server) queueConfig(store queue.Store) queue.Config {
+	s := w.config
+	config := queue.Config{
+		Store: store, Fleet: w.fleet, Log: w.log, Share: w.share,
+		MaxAge: s.AsyncMaxAge, MaxRun: s.AsyncMaxTime, Window: s.AsyncWindow,
+		ResultKeep: s.AsyncResultTime, ResultSize: s.AsyncResultSize,
+		Callbacks: queue.CallbackConfig{
+			Allow: splitList(s.CallbackAllow), DenyPrivate: s.CallbackDenyPrivate, Own: w.ownHosts(), Namespace: w.namespace,
+			Timeout: s.CallbackTimeout, MaxBody: s.CallbackMaxBody,
+		},
+	}
+	config.Callbacks.Retry.Attempts = s.CallbackAttempts
+	if config.ResultSize == 0 {
+		config.ResultSize = -1 // store no body; 0 would be the default size
+	}
+	if w.options.Queue != nil {
+		w.options.Queue(&config)
+	}
+	return config
+}
+
+// ownHosts returns the hosts under which functions and clients reach weir. A
+// callback to one of them is a call of a function.
+func (w *Server) ownHosts() []string {
+	s := w.config
+	own := splitList(s.Hosts)
+	address := s.Listen
+	if w.listener != nil {
+		address = w.listener.Addr().String()
+	}
+	host, port, _ := net.SplitHostPort(address)
+	hosts := append([]string{"localhost", "127.0.0.1", "::1"}, listenAddresses(host)...)
+	// A machine may have a name that no URL can contain, or none.
+	if name, _ := os.Hostname(); queue.CheckOwn([]string{net.JoinHostPort(name, port)}) == nil {
+		hosts = append(hosts, strings.ToLower(name))
+	}
+	for _, host := range hosts {
+		own = append(own, net.JoinHostPort(host, port))
+	}
+	slices.Sort(own)
+	return slices.Compact(own)
+}
+
+// listenAddresses returns the IP addresses that a listener on host has: all of the
+// machine for an unspecified host.
+func listenAddresses(host string) (all []string) {
+	ip, err := netip.ParseAddr(host)
+	if host != "" && (err != nil || !ip.IsUnspecified()) {
+		return []string{host}
+	}
+	local, _ := net.InterfaceAddrs() // after an error, callbacks to them are rejected
+	for _, a := range local {
+		if n, ok := a.(*net.IPNet); ok {
+			all = append(all, n.IP.String())
+		}
+	}
+	return all
+}
+
+// lockFile is locked while weir uses WEIR_DATA_DIR.
+const lockFile = "weir.lock"
+
+// lockDataDir creates WEIR_DATA_DIR if necessary and locks it for this process. The
+// kernel releases the lock if the process is killed.
+func lockDataDir(dir string) (unlock func(), err error) {
+	if dir == "" {
+		return func() {}, nil
+	}
+	if unlock, err = LockDir(dir); err != nil {
+		return nil, fmt.Errorf("WEIR_DATA_DIR=%q: %w", dir, err)
+	}
+	return unlock, nil
+}
+
+// LockDir creates a directory if necessary, and locks it.
+func LockDir(dir string) (unlock func(), err error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+	f, err := os.OpenFile(filepath.Join(dir, lockFile), os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	switch err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); {
+	case errors.Is(err, unix.EWOULDBLOCK):
+		_ = f.Close()
+		return nil, errors.New("another instance of weir uses this directory: use a different one for each instance")
+	case err != nil:
+		_ = f.Close()
+		return nil, fmt.Errorf("lock %s: %w", f.Name(), err)
+	}
+	return func() { _ = f.Close() }, nil
+}

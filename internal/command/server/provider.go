@@ -1,0 +1,85 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"net/netip"
+	"os"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/command/api"
+	"github.com/weir-run/weir/internal/local"
+	"github.com/weir-run/weir/internal/scale/autoscaler"
+	"github.com/weir-run/weir/internal/scale/dispatch"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// The commands that the chart uses when it is uninstalled.
+const DeleteCommand, StartCommand = "delete-endpointslices", "start-functions"
+
+// provider runs the functions.
+type provider interface {
+	dispatch.Provider
+	api.Scaler
+	autoscaler.Provider
+	// Run keeps the functions in the Fleet up to date until ctx is done.
+	Run(ctx context.Context, f *fleet.Fleet) error
+}
+
+// cluster is a provider that several instances of weir can share, and that accepts deployments.
+type cluster interface {
+	api.Deployer
+	// Conflict returns why this weir does not serve a namespace, or "".
+	Conflict(namespace string) string
+	// Share returns the rank of this instance, from 0, and the number of instances in its release.
+	Share() (rank, instances int)
+	// Alone reports whether the other instances are known, and whether there are none.
+	Alone() (known, alone bool)
+	// AwaitRelease returns when the Services of functions no longer route to this instance.
+	AwaitRelease(ctx context.Context)
+	// PrepareZero is autoscaler.Config.PrepareZero.
+	PrepareZero(ctx context.Context, ref function.Ref) (time.Time, error)
+	// CountRequestsWith sets the source of the number of requests that a function has had through this instance.
+	CountRequestsWith(func(function.Ref) uint64)
+	// IgnoredPeers returns the addresses whose traffic no observer counts.
+	IgnoredPeers() []netip.Prefix
+	// PodAt returns NAME.NAMESPACE of the pod with an address, or "".
+	PodAt(netip.Addr) string
+}
+
+// backend is a provider with its optional abilities. They are assigned where the provider is
+// created, not found by type assertion, so that the compiler notices a missing method.
+type backend struct {
+	provider  provider
+	logs      api.LogReader // nil if cluster reads them
+	cluster   cluster       // nil for the local provider
+	reload    func() error  // reads the stack file again; nil for Kubernetes
+	hurry     func()        // ends the wait for stopping replicas; nil for Kubernetes
+	namespace string        // of functions that are called without one
+}
+
+func newBackend(s *Config, o Options) (backend, error) {
+	if s.Provider != "local" {
+		return kubeBackend(s, o)
+	}
+	namespace := cmp.Or(s.Namespace, "default")
+	cfg := local.Config{
+		Stack: s.Stack, Namespace: namespace, Fwatchdog: s.Fwatchdog,
+		Environ: os.Environ(), TempDir: os.TempDir(), Log: o.Log, Output: o.Output,
+	}
+	if o.Local != nil {
+		o.Local(&cfg)
+	}
+	p, err := local.New(cfg)
+	if err != nil {
+		return backend{}, err
+	}
+	return backend{provider: p, logs: p, reload: p.Reload, hurry: p.Hurry, namespace: namespace}, nil
+}
+
+// Hibernates reports whether the idle handlers of a function hibernate.
+func (w *Server) Hibernates(ref function.Ref) bool {
+	e := w.fleet.Get(ref)
+	return e != nil && e.Function().Hibernation.After > 0
+}

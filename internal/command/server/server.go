@@ -1,0 +1,390 @@
+// Package server connects the parts of weir, and starts and stops them in order.
+package server
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/logs"
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/command/api"
+	"github.com/weir-run/weir/internal/command/tracing"
+	"github.com/weir-run/weir/internal/dashboard"
+	"github.com/weir-run/weir/internal/host/resource"
+	"github.com/weir-run/weir/internal/http/httpserver"
+	"github.com/weir-run/weir/internal/http/socket"
+	"github.com/weir-run/weir/internal/local"
+	"github.com/weir-run/weir/internal/scale/autoscaler"
+	"github.com/weir-run/weir/internal/scale/dispatch"
+	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/internal/scale/gateway"
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+// Limits of a client's connection.
+const (
+	readHeaderTimeout = 10 * time.Second
+	adminTimeout      = 30 * time.Second
+)
+
+// Options are what a program passes to the server besides its settings.
+type Options struct {
+	Version, Commit string
+	Log             *slog.Logger
+	// Output gets the output of local functions. Log writes to it too.
+	Output *logs.Writer
+	// Listeners are used for the addresses that are their keys, instead of new ones.
+	Listeners map[string]net.Listener
+	// Local and Queue, if not nil, complete the configuration of the local provider and of the queue.
+	Local func(*local.Config)
+	Queue func(*queue.Config)
+	// Reword, if not nil, rewrites the texts of a function's status.
+	Reword func(string) string
+}
+
+// Server is the gateway, the autoscaler and the queue. Use New, Listen, Run and Close in this order.
+type Server struct {
+	config  *Config
+	options Options
+	log     *slog.Logger
+	closers []func()
+
+	backend
+	fleet      *fleet.Fleet
+	gateway    *gateway.Gateway
+	routes     *api.API
+	autoscaler *autoscaler.Autoscaler
+	scraper    *autoscaler.Scraper
+	async      *queue.Late // nil if no store is configured
+	// passwordFile has the password if it was generated.
+	passwordFile string
+	// token logs in the commands on this machine. It is recorded in place of the user's password, and is
+	// worthless when this process has ended. It is empty on Kubernetes.
+	token string
+
+	server *httpserver.Server // requests to functions, and the API
+	// servicePorts get the connections to the functions' own Services while no pod is ready.
+	servicePorts       *gateway.ServicePorts
+	metrics, dashboard *http.Server
+	// The listeners are nil before Listen. That of the dashboard stays nil if it has no address.
+	listener, metricsListener, dashboardListener net.Listener
+}
+
+// New returns a server that does not listen yet.
+func New(s *Config, o Options) (_ *Server, err error) {
+	log := o.Log
+	w := &Server{config: s, options: o, log: log}
+	defer func() {
+		if err != nil {
+			w.Close()
+		}
+	}()
+	if s.BasicAuthSecret != "" {
+		stopKeeping, err := usePasswordSecret(s, o)
+		if err != nil {
+			return nil, err
+		}
+		w.closers = append(w.closers, stopKeeping)
+	}
+	unlock, err := lockDataDir(s.DataDir)
+	if err != nil {
+		return nil, err
+	}
+	traces, stopTracing := tracing.Start(log, o.Version)
+	w.closers = append(w.closers, unlock, stopTracing)
+	w.generatePassword()
+	if s.Provider == "local" {
+		w.token = rand.Text()
+	}
+	w.fleet = fleet.New(fleet.Config{Log: log, Probe: &fleet.Prober{Log: log}})
+	if w.backend, err = newBackend(s, o); err != nil {
+		return nil, err
+	}
+	w.scraper = autoscaler.NewScraper()
+	w.gateway, err = gateway.New(gateway.Config{
+		Config: dispatch.Config{
+			Fleet: w.fleet, Provider: w.provider, Log: log, Share: w.share,
+			HoldRequests: s.HoldRequests, HoldBytes: s.HoldBytes, HoldTime: s.HoldTimeout,
+			Trigger: func(ref function.Ref) { w.autoscaler.Trigger(ref) }, // which is created later
+		},
+		AsyncMaxTime: s.AsyncMaxTime, CORSOrigins: splitList(s.CorsOrigins), MaxBody: s.MaxBody, MemoryLimit: resource.MemoryLimit(),
+		AccessLevel: slog.LevelDebug, Tracer: traces.Tracer, Propagator: traces.Propagator,
+	})
+	if err != nil {
+		return nil, err
+	}
+	apiConfig := api.Config{
+		Fleet: w.fleet, Scaler: w.provider, Log: log, Namespace: w.namespace, AsyncMaxBody: s.AsyncMaxBody,
+		Version: o.Version, Commit: o.Commit, Orchestration: s.Provider,
+		User: s.BasicAuthUser, Password: s.BasicAuthPassword, Token: w.token, Logs: w.logs, Hosts: append(w.ownHosts(), s.Release),
+		Explain: w.explain, AsyncCORS: s.corsOriginsSet,
+	}
+	if w.cluster != nil {
+		apiConfig.Deployer = w.cluster
+		apiConfig.Conflict = w.cluster.Conflict
+		w.cluster.CountRequestsWith(w.gateway.Dispatch().RequestCount)
+	}
+	autoscalerConfig := autoscaler.Config{Fleet: w.fleet, Provider: w.provider, Counters: w.scraper, Observers: w.scraper, Log: log}
+	if w.cluster != nil {
+		autoscalerConfig.IgnoredPeers, autoscalerConfig.PodAt = w.cluster.IgnoredPeers, w.cluster.PodAt
+		autoscalerConfig.PrepareZero = w.cluster.PrepareZero
+	}
+	if s.hasStore() {
+		w.async = w.newQueue()
+		apiConfig.Async = func(ctx context.Context) (api.Async, error) { return w.async.Queue(ctx) }
+		autoscalerConfig.Backlog = w.async.Backlog
+	}
+	autoscalerConfig.LocalDemand, autoscalerConfig.Wake = w.gateway.Dispatch().Report, w.gateway.Dispatch().Wake
+	w.autoscaler = autoscaler.New(autoscalerConfig)
+	routes := api.New(w.gateway, apiConfig)
+	w.routes, w.server = routes, w.newServer(routes)
+	w.servicePorts = w.gateway.NewServicePorts(w.newServer)
+	mux := http.NewServeMux()
+	collectors := append(w.autoscaler.Metrics(), prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "weir_log_lines_dropped_total", Help: "Log lines that were dropped because nobody read them.",
+	}, func() float64 { return float64(o.Output.Dropped()) }))
+	if w.async != nil {
+		collectors = append(collectors, w.async)
+	}
+	mux.Handle("GET /metrics", w.gateway.MetricsHandler(collectors...))
+	mux.Handle(contract.DemandPath, routes.DemandHandler())
+	mux.HandleFunc("GET "+contract.ActivityPath, w.autoscaler.ServeActivities)
+	mux.HandleFunc("GET "+contract.ExplanationPath, w.autoscaler.ServeExplanation)
+	mux.HandleFunc("GET "+contract.PeerReadyPath, func(rw http.ResponseWriter, _ *http.Request) {
+		if w.gateway.Ready() {
+			rw.WriteHeader(http.StatusNoContent)
+		} else {
+			rw.WriteHeader(http.StatusServiceUnavailable)
+		}
+	})
+	// For the liveness probe: weir also responds with 200 while it drains.
+	mux.HandleFunc("GET /healthz", func(rw http.ResponseWriter, _ *http.Request) { _, _ = rw.Write([]byte("ok\n")) })
+	w.metrics = w.newAdminServer(mux)
+	w.dashboard = w.newAdminServer(dashboard.Handler(dashboard.Config{
+		Fleet: w.fleet, API: routes, Ready: w.gateway.Ready, Activities: w.autoscaler.Activities, Version: o.Version, Async: s.hasStore(),
+	}))
+	return w, nil
+}
+
+// Close closes the ports, exports the last traces and releases WEIR_DATA_DIR.
+func (w *Server) Close() {
+	for _, closer := range slices.Backward(w.closers) {
+		closer()
+	}
+}
+
+// newAdminServer returns a server for the metrics or the dashboard.
+func (w *Server) newAdminServer(handler http.Handler) *http.Server {
+	return &http.Server{
+		Handler: gateway.WithErrorCodes(handler), ReadHeaderTimeout: readHeaderTimeout, ReadTimeout: readHeaderTimeout, WriteTimeout: adminTimeout,
+		MaxHeaderBytes: httpserver.DefaultMaxHeaderBytes, ErrorLog: slog.NewLogLogger(w.log.Handler(), slog.LevelWarn),
+	}
+}
+
+const (
+	// maxStreams limits the concurrent requests of one HTTP/2 connection.
+	maxStreams = 250
+	// streamWindow is how much of the body of such a request is received before a pod reads it.
+	streamWindow = 256 << 10
+)
+
+// newServer returns a server for clients of functions.
+func (w *Server) newServer(handler http.Handler) *httpserver.Server {
+	s := w.config
+	server := &httpserver.Server{
+		Handler: handler, HeaderTimeout: readHeaderTimeout, IdleTimeout: s.IdleTimeout, StallTimeout: s.ClientTimeout,
+		MaxHeaderBytes: int(s.MaxHeader),
+		Logf:           func(format string, args ...any) { w.log.Warn(fmt.Sprintf(format, args...)) },
+	}
+	server.OnReject = gateway.SetErrorCode
+	server.EnableHTTP2(handler, maxStreams, streamWindow, slog.NewLogLogger(w.log.Handler(), slog.LevelWarn))
+	return server
+}
+
+// Listen opens the ports, except those in Options.Listeners.
+func (w *Server) Listen() (err error) {
+	listen := func(variable, address string, open func(string) (net.Listener, error)) (l net.Listener) {
+		if l = w.options.Listeners[address]; l != nil || err != nil || address == "" {
+			return l
+		}
+		if l, err = open(address); err != nil {
+			err = fmt.Errorf("%s: %w", variable, err)
+			return nil
+		}
+		w.closers = append(w.closers, func() { _ = l.Close() })
+		return l
+	}
+	w.listener = listen("WEIR_LISTEN", w.config.Listen, socket.ListenHTTP)
+	w.metricsListener = listen("WEIR_METRICS_LISTEN", w.config.MetricsListen, ListenTCP)
+	w.dashboardListener = listen("WEIR_DASHBOARD_LISTEN", w.config.DashboardListen, ListenTCP)
+	if err == nil && w.dashboardListener != nil {
+		w.log.Info("dashboard", "url", w.DashboardURL(), "user", w.config.BasicAuthUser)
+	}
+	return err
+}
+
+// ListenTCP opens a port that needs no event loop.
+func ListenTCP(address string) (net.Listener, error) { return net.Listen("tcp", address) }
+
+// Run serves until drain is done, and then finishes the running requests. If force is done,
+// it aborts them. It stops each part before the parts that it depends on: server,
+// asynchronous calls, gateway, autoscaler, provider.
+func (w *Server) Run(drain, force context.Context) error {
+	defer w.scraper.Close()
+	defer w.recordInstance(drain)()
+	if w.hurry != nil {
+		defer context.AfterFunc(force, w.hurry)()
+	}
+	infra, stopInfra := context.WithCancel(context.Background())
+	defer stopInfra()
+	scaling, stopScaling := context.WithCancel(infra)
+	defer stopScaling()
+	queueing, stopQueue := context.WithCancel(infra)
+	defer stopQueue()
+
+	failed := make(chan error, 9) // one for each part
+	var all, autoscaling, calls sync.WaitGroup
+	start := func(group *sync.WaitGroup, ctx context.Context, name string, run func(context.Context) error) {
+		group.Go(func() {
+			if err := run(ctx); err != nil && ctx.Err() == nil {
+				failed <- fmt.Errorf("%s: %w", name, err)
+			}
+		})
+	}
+	start(&all, infra, "fleet", w.fleet.Run)
+	start(&all, infra, "provider", func(ctx context.Context) error { return w.provider.Run(ctx, w.fleet) })
+	start(&all, infra, "gateway", w.gateway.Run)
+	start(&all, infra, "service ports", w.servicePorts.Run)
+	start(&autoscaling, scaling, "autoscaler", w.autoscaler.Run)
+	if w.async != nil {
+		start(&calls, queueing, "asynchronous calls", w.runQueue)
+	}
+	for _, s := range []struct {
+		server   interface{ Serve(net.Listener) error }
+		listener net.Listener
+	}{{w.server, w.listener}, {w.metrics, w.metricsListener}, {w.dashboard, w.dashboardListener}} {
+		if s.listener == nil {
+			continue
+		}
+		all.Go(func() {
+			if err := s.server.Serve(s.listener); !errors.Is(err, http.ErrServerClosed) {
+				failed <- err
+			}
+		})
+	}
+	w.log.Info("weir serves", "version", w.options.Version, "commit", w.options.Commit, "provider", w.config.Provider,
+		"listen", w.listener.Addr().String(), "metrics", w.metricsListener.Addr().String())
+	w.logLogin()
+
+	var err error
+	select {
+	case err = <-failed:
+	case <-drain.Done():
+		w.drain(force)
+	}
+	_ = w.server.Close()
+	_ = w.servicePorts.Close()
+	_ = w.dashboard.Close()
+	// The queue stores the results of its calls before the gateway closes.
+	stopQueue()
+	calls.Wait()
+	_ = w.gateway.Close()
+	// The provider releases the leader's Lease when it stops. The autoscaler must
+	// not change anything after that.
+	stopScaling()
+	autoscaling.Wait()
+	stopInfra()
+	_ = w.metrics.Close()
+	all.Wait()
+	w.log.Info("weir stopped")
+	return err
+}
+
+// drain reports weir as not ready, but serves new requests until load balancers
+// have noticed. Then it closes the listener and waits for the running requests.
+func (w *Server) drain(force context.Context) {
+	w.gateway.Drain()
+	if w.cluster != nil {
+		w.cluster.AwaitRelease(force)
+	}
+	if wait.For(force, w.config.DrainInterval) != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(force, w.config.ShutdownTimeout)
+	defer cancel()
+	var calls sync.WaitGroup
+	if w.async != nil {
+		calls.Go(func() {
+			if w.async.Drain(ctx) != nil {
+				w.logAborted(ctx, "asynchronous calls aborted: still running %s; they will run again")
+			}
+		})
+	}
+	var ports sync.WaitGroup
+	ports.Go(func() { _ = w.servicePorts.Shutdown(ctx) }) // gateway.Wait reports its requests
+	err := w.server.Shutdown(ctx)
+	if ports.Wait(); err != nil {
+		w.logAborted(ctx, "requests aborted: still running %s")
+	}
+	calls.Wait() // asynchronous calls are also requests of the gateway
+	// The gateway also counts the requests that were just reported.
+	if w.gateway.Wait(ctx) != nil && err == nil {
+		w.logAborted(ctx, "upgraded connections closed: still open %s")
+	}
+}
+
+// logAborted warns of work that drain has not waited for. The reason why ctx is done replaces %s.
+func (w *Server) logAborted(ctx context.Context, format string) {
+	if errors.Is(ctx.Err(), context.Canceled) {
+		w.log.Warn(fmt.Sprintf(format, "at the second signal"))
+		return
+	}
+	w.log.Warn(fmt.Sprintf(format, "after WEIR_SHUTDOWN_TIMEOUT"), "timeout", w.config.ShutdownTimeout)
+}
+
+// defaultDrainInterval is 0 for the local provider, because there is no load balancer.
+const defaultDrainInterval = 5 * time.Second
+
+// Reload makes the local provider read its stack again. If the new one is invalid,
+// the old one stays in use.
+func (w *Server) Reload() {
+	if w.reload == nil {
+		w.log.Info("SIGHUP ignored: only WEIR_PROVIDER=local has a file to reload")
+		return
+	}
+	if err := w.reload(); err != nil {
+		w.log.Error("stack not reloaded; the old one stays in use", "error", err)
+		return
+	}
+	w.log.Info("stack reloaded")
+}
+
+// share returns the number of instances of weir in this release, and the rank of this one.
+func (w *Server) share() (rank, instances int) {
+	if w.cluster != nil {
+		return w.cluster.Share()
+	}
+	return 0, 1
+}
+
+// explain returns the autoscaler's explanation of a function's replicas.
+func (w *Server) explain(ref function.Ref) any {
+	explanation := w.autoscaler.Explain(ref)
+	if e, ok := explanation.(autoscaler.Explanation); ok && w.options.Reword != nil {
+		e.Summary, e.Why, e.KeptAwake = w.options.Reword(e.Summary), w.options.Reword(e.Why), w.options.Reword(e.KeptAwake)
+		return e
+	}
+	return explanation
+}

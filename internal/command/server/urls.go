@@ -1,0 +1,110 @@
+package server
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/command/client"
+)
+
+// The methods in this file may be called after Listen.
+
+// dialAddress returns the address at which programs on this machine reach a listener.
+func dialAddress(l net.Listener) netip.AddrPort {
+	return client.Instance{Listen: l.Addr().(*net.TCPAddr).AddrPort()}.Address()
+}
+
+// listenerURL returns the URL of a listener, without a slash at its end.
+func listenerURL(l net.Listener) string {
+	return "http://" + strings.Replace(dialAddress(l).String(), "%", "%25", 1) // the zone of an IPv6 address
+}
+
+// GatewayURL returns the URL of weir's routes, without a slash at its end.
+func (w *Server) GatewayURL() string { return listenerURL(w.listener) }
+
+// DashboardURL returns the URL of the dashboard, or "" if it is off.
+func (w *Server) DashboardURL() string {
+	if w.dashboardListener == nil {
+		return ""
+	}
+	return listenerURL(w.dashboardListener)
+}
+
+// MetricsURL returns the URL of the metrics, or "" if they are off.
+func (w *Server) MetricsURL() string {
+	if w.metricsListener == nil {
+		return ""
+	}
+	return listenerURL(w.metricsListener) + "/metrics"
+}
+
+// Synced is closed when the server knows its functions.
+func (w *Server) Synced() <-chan struct{} { return w.fleet.Synced() }
+
+// Namespace returns the namespace of functions that are called without one.
+func (w *Server) Namespace() string { return w.namespace }
+
+// pathName returns the name of a function in paths: without the namespace if that is the default.
+func (w *Server) pathName(ref function.Ref) string {
+	if ref.Namespace == w.namespace {
+		return ref.Name
+	}
+	return ref.String()
+}
+
+// FunctionURL returns the URL of a function that works with every client: http://127.0.0.1:8080/function/NAME.
+func (w *Server) FunctionURL(ref function.Ref) string {
+	return w.GatewayURL() + "/function/" + w.pathName(ref)
+}
+
+// AppURL returns the URL at which a function has all paths, as web apps expect: http://NAME.localhost:8080/.
+// It is "" if that name does not lead to the function. Safari and some resolvers do not know names below
+// localhost, so print FunctionURL too.
+func (w *Server) AppURL(ref function.Ref) string {
+	address, host := dialAddress(w.listener), w.routes.LocalHost(ref)
+	if ip := address.Addr().String(); host == "" || ip != "127.0.0.1" && ip != "::1" {
+		return ""
+	}
+	return "http://" + net.JoinHostPort(host, strconv.Itoa(int(address.Port()))) + "/"
+}
+
+// LogFunctionURLs logs the URLs of each function as soon as they work, also of those that a reload adds,
+// until ctx is done.
+func (w *Server) LogFunctionURLs(ctx context.Context) {
+	select {
+	case <-w.fleet.Synced():
+	case <-ctx.Done():
+		return
+	}
+	var logged map[function.Ref]bool
+	for {
+		changed := w.fleet.Changed()
+		current := make(map[function.Ref]bool, len(logged))
+		var added []function.Ref
+		for e := range w.fleet.All() {
+			ref := e.Function().Ref
+			if current[ref] = true; !logged[ref] {
+				added = append(added, ref)
+			}
+		}
+		logged = current
+		slices.SortFunc(added, func(a, b function.Ref) int { return strings.Compare(a.String(), b.String()) })
+		for _, ref := range added {
+			attrs := []any{"name", w.pathName(ref), "url", w.FunctionURL(ref)}
+			if app := w.AppURL(ref); app != "" {
+				attrs = append(attrs, "browser", app)
+			}
+			w.log.Info("function", attrs...)
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}

@@ -1,0 +1,427 @@
+// Package fork starts a process for each request. The request body is its standard
+// input, its standard output is the response, and the environment contains the request
+// headers as in CGI.
+//
+// The process leads its own process group. The response ends when it has exited and its
+// output is at EOF, so that filters such as tee and gzip can finish. Only background
+// processes that are idle do not count. The rest of the group then gets SIGTERM, and SIGKILL
+// after a grace period, as the whole group does if the call fails.
+package fork
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/fwatchdog/turns"
+	"github.com/weir-run/weir/internal/host/process"
+	"github.com/weir-run/weir/internal/http/requestbody"
+)
+
+var (
+	// ErrNotStarted means that the process could not be started.
+	ErrNotStarted = errors.New("handler not started")
+	// ErrResponseTooLarge means that the output exceeds Handler.MaxBuffered or the free memory.
+	ErrResponseTooLarge = errors.New("response exceeds the buffer limit")
+	// ErrInterrupted means that Reaper.Terminate has stopped the process.
+	ErrInterrupted = errors.New("shutting down; the handler was stopped")
+	// ErrOutOfMemory means that Handler.Turns has killed the process.
+	ErrOutOfMemory = errors.New("out of memory: this request was ended so that the others can finish; raise the memory limit, or lower max_inflight")
+)
+
+// ExitError reports a process that failed. Its text is that of os/exec:
+// "exit status 3", "signal: killed".
+type ExitError struct {
+	Text string
+	// Code is the exit code, or 128+n for signal n.
+	Code int
+	// Output is what the process wrote, in the modes whose error response
+	// contains it; otherwise nil.
+	Output []byte
+	// LongOutput replaces Output if that is too long to copy. The caller of Serve must close it.
+	LongOutput *requestbody.Buffer
+}
+
+func (e *ExitError) Error() string { return e.Text }
+
+// Progresser is a ResponseWriter that is told when the process writes output that is buffered.
+type Progresser interface{ Progress() }
+
+// Mode is how the request body and the response are transferred.
+type Mode int
+
+const (
+	// Streaming forwards both while they arrive.
+	Streaming Mode = iota
+	// Serializing reads the whole body before it starts the process, and the whole
+	// output before it sends the response.
+	Serializing
+	// Classic is Serializing with the log lines and responses of OpenFaaS's
+	// classic-watchdog.
+	Classic
+)
+
+// Handler starts a process for each request. Its fields must not change after the first
+// call of Serve.
+type Handler struct {
+	Mode Mode
+	// Reaper starts the processes. The caller closes it.
+	Reaper *process.Reaper
+	// Command is the program and its arguments.
+	Command []string
+	// Environ is the environment of each process, in the format of os.Environ.
+	Environ []string
+	// CGIHeaders adds the request headers to the environment; see environ.go.
+	CGIHeaders bool
+	// ContentType of responses. If empty, Classic uses that of the request, and the
+	// other modes let the server detect it.
+	ContentType string
+	// MaxBuffered limits the request body and the output, each, in the modes that
+	// buffer them. MaxBody limits a body that is streamed. Both are in bytes; 0 means
+	// no limit.
+	MaxBuffered int64
+	MaxBody     int64
+	// Memory holds the buffered bodies.
+	Memory requestbody.Memory
+	// KillGrace is the time between SIGTERM and SIGKILL.
+	KillGrace time.Duration
+	// Lingering, if set, is called by Serve if it returns while processes of the request
+	// still run. done is closed when they have exited.
+	Lingering func(w http.ResponseWriter, done <-chan struct{})
+	// Turns, if set, may pause the processes. Paused is then called at the start and the end of each pause, and returns
+	// the deadline that applies from then on.
+	Turns  *turns.Scheduler
+	Paused func(w http.ResponseWriter, r *http.Request, paused bool) time.Time
+	// Logf, if set, logs warnings.
+	Logf func(format string, args ...any)
+
+	// Stderr receives the standard error of the processes, one Write per line; nil
+	// drops it.
+	Stderr io.Writer
+	// Examine, if set, is called once for each process that runs for examineDelay, or that is
+	// about to be killed because of its deadline or a disconnected client.
+	Examine func(pid int)
+	// Refuse, if set, is called every RefuseInterval while a process runs. An error ends the call.
+	Refuse         func(pid int) error
+	RefuseInterval time.Duration
+	// PrefixLogs writes the date, the time and "stderr: " before each line.
+	PrefixLogs bool
+	// LogBufferSize is the maximum length of a line in bytes; longer lines are split.
+	// 0 or less means no limit.
+	LogBufferSize int
+
+	// The following fields are only used by Classic.
+
+	// Log receives the log lines of each request; nil drops them.
+	Log io.Writer
+	// Debug receives the output of WriteDebug and DebugHeaders; nil means Log.
+	Debug io.Writer
+	// CombineOutput writes standard error into the response.
+	CombineOutput bool
+	// WriteDebug prints responses and errors, DebugHeaders the headers of the request
+	// and the response.
+	WriteDebug   bool
+	DebugHeaders bool
+	// MarshalRequest changes the input to {"header":{…},"body":{"raw":BASE64}}.
+	MarshalRequest bool
+
+	quietTime time.Duration // 0 means defaultQuietTime
+	once      sync.Once
+	baseEnv   []string // variables in Environ that a request cannot replace
+	headerEnv []string // Http_… in Environ: a request header replaces them
+	logger    *log.Logger
+}
+
+func (h *Handler) init() {
+	h.baseEnv, h.headerEnv = splitEnviron(h.Environ)
+	out := h.Log
+	if out == nil {
+		out = io.Discard
+	}
+	h.logger = log.New(out, "", log.LstdFlags)
+	if h.Debug == nil {
+		h.Debug = out
+	}
+}
+
+// Serve starts a process for r and writes its output to w. The process is stopped at the
+// deadline, unless that is zero, and when the client disconnects. When Serve returns, its
+// group has exited, or Lingering was called.
+//
+// The error is context.DeadlineExceeded, context.Canceled, ErrInterrupted, ErrOutOfMemory, an *ExitError, a
+// *requestbody.Error, or wraps ErrNotStarted or ErrResponseTooLarge. If Serve has
+// already written to w, the response is incomplete, and the caller must abort it.
+func (h *Handler) Serve(w http.ResponseWriter, r *http.Request, deadline time.Time) error {
+	h.once.Do(h.init)
+	switch h.Mode {
+	case Serializing:
+		return h.serialize(w, r, deadline)
+	case Classic:
+		return h.classic(w, r, deadline)
+	default:
+		return h.stream(w, r, deadline)
+	}
+}
+
+// stream sends the response header with the first output, or when the process has
+// succeeded without any.
+func (h *Handler) stream(w http.ResponseWriter, r *http.Request, deadline time.Time) error {
+	c := newCall(h, w, r)
+	if hasBody(r) {
+		c.body = r.Body
+	}
+	if err := c.start(deadline, h.stderrTarget()); err != nil {
+		return err
+	}
+	c.copyOutput(w)
+	if err := c.finish(); err != nil {
+		return err
+	}
+	if !c.responding {
+		h.setContentType(w)
+		w.WriteHeader(http.StatusOK)
+	}
+	return nil
+}
+
+// serialize sends the output of a process that has succeeded.
+func (h *Handler) serialize(w http.ResponseWriter, r *http.Request, deadline time.Time) error {
+	started := time.Now()
+	body, err := h.readBody(w, r, deadline)
+	if err != nil {
+		return err
+	}
+	buf := buffers.Get().(*buffer)
+	defer buffers.Put(buf)
+	out := h.Memory.NewBuffer(buf[:])
+	defer out.Close()
+	if err := h.run(w, r, deadline, body, out, h.stderrTarget()); err != nil {
+		return err
+	}
+	h.setContentType(w)
+	return respond(w, out, started)
+}
+
+// classic is serialize with the methods, the log and the headers of classic-watchdog.
+func (h *Handler) classic(w http.ResponseWriter, r *http.Request, deadline time.Time) error {
+	started := time.Now()
+	switch r.Method {
+	case http.MethodGet, http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete:
+	default:
+		w.Header()["Allow"] = []string{"GET, POST, PUT, PATCH, DELETE"}
+		w.WriteHeader(http.StatusMethodNotAllowed)
+		return nil
+	}
+	if h.DebugHeaders {
+		h.printHeaders("in", r.Header)
+	}
+	h.logger.Println("Forking fprocess.")
+	if h.WriteDebug && h.CGIHeaders {
+		h.logger.Println("Query ", r.URL.RawQuery)
+		h.logger.Println("Path ", r.URL.Path)
+	}
+	input, err := h.readBody(w, r, deadline)
+	if err != nil {
+		if h.WriteDebug {
+			h.logger.Printf("Error=%s, ReadLen=0", err)
+		}
+		return err
+	}
+	stderr := h.stderrTarget()
+	if h.CombineOutput {
+		stderr = toResponse
+	}
+	buf := buffers.Get().(*buffer)
+	defer buffers.Put(buf)
+	out := h.Memory.NewBuffer(buf[:])
+	if err := h.run(w, r, deadline, input, out, stderr); err != nil {
+		return h.classicError(err, out)
+	}
+	defer out.Close()
+	if h.WriteDebug {
+		h.printOutput(out, func(piece []byte) { _, _ = h.Debug.Write(piece) })
+	}
+	if h.ContentType != "" {
+		h.setContentType(w)
+	} else if requested := r.Header.Get("Content-Type"); requested != "" {
+		w.Header()["Content-Type"] = []string{requested}
+	}
+	err = respond(w, out, started)
+	if h.DebugHeaders {
+		h.printHeaders("out", w.Header())
+	}
+	wrote := ""
+	if !h.WriteDebug {
+		wrote = fmt.Sprintf("Wrote %d Bytes - ", out.Size())
+	}
+	h.logger.Printf("%sDuration: %fs", wrote, time.Since(started).Seconds())
+	return err
+}
+
+func (h *Handler) marshals() bool { return h.Mode == Classic && h.MarshalRequest }
+
+// marshalRequest writes the JSON piece by piece, so that the body is never in memory twice.
+func marshalRequest(to io.Writer, header http.Header, body *requestbody.Buffer) error {
+	w := bufio.NewWriter(to) // keeps the first error
+	fields, _ := json.Marshal(header)
+	fmt.Fprintf(w, `{"header":%s,"body":{"raw":"`, fields)
+	encoder := base64.NewEncoder(base64.StdEncoding, w)
+	_, _ = body.WriteTo(encoder)
+	_ = encoder.Close()
+	_, _ = w.WriteString(`"}}`)
+	return w.Flush()
+}
+
+// printOutput passes out to write, in pieces if it is long. These end with a line if possible.
+func (h *Handler) printOutput(out *requestbody.Buffer, write func(piece []byte)) {
+	if content, ok := out.Short(); ok {
+		write(content)
+		return
+	}
+	for src := bufio.NewReaderSize(out.Peek(), len(buffer{})); ; {
+		piece, _ := src.Peek(src.Size())
+		if len(piece) == 0 {
+			return
+		}
+		if end := bytes.LastIndexByte(piece, '\n'); end >= 0 {
+			piece = piece[:end+1]
+		}
+		h.Memory.Collect()
+		write(piece)
+		_, _ = src.Discard(len(piece))
+	}
+}
+
+// classicError logs an error. It adds the output to an ExitError, or closes it.
+func (h *Handler) classicError(err error, out *requestbody.Buffer) error {
+	if errors.Is(err, context.DeadlineExceeded) {
+		h.logger.Printf("Killing process: %s", strings.Join(h.Command, " "))
+	}
+	if h.WriteDebug {
+		h.logger.Printf("Success=false, Error=%s", err)
+		h.printOutput(out, func(piece []byte) { h.logger.Printf("Out=%s", piece) })
+	}
+	if exit, ok := errors.AsType[*ExitError](err); ok {
+		out.Detach() // its first part is reused
+		if content, ok := out.Short(); ok {
+			exit.Output = content
+		} else {
+			exit.LongOutput = out
+		}
+	} else {
+		_ = out.Close()
+	}
+	return err
+}
+
+func (h *Handler) printHeaders(direction string, header http.Header) {
+	names := make([]string, 0, len(header))
+	for name := range header {
+		names = append(names, name)
+	}
+	slices.Sort(names)
+	var b bytes.Buffer
+	for _, name := range names {
+		fmt.Fprintf(&b, "[%s] %s=%s\n", direction, name, header[name])
+	}
+	_, _ = h.Debug.Write(b.Bytes())
+}
+
+// sendsEvents reports whether responses are event streams, which may end at any time.
+func (h *Handler) sendsEvents() bool {
+	return h.Mode == Streaming && strings.HasPrefix(strings.ToLower(h.ContentType), "text/event-stream")
+}
+
+func (h *Handler) setContentType(w http.ResponseWriter) {
+	if h.ContentType != "" {
+		w.Header()["Content-Type"] = []string{h.ContentType}
+	}
+}
+
+// run runs a process and closes input. out has its output even if an error is returned.
+func (h *Handler) run(w http.ResponseWriter, r *http.Request, deadline time.Time, input, out *requestbody.Buffer, stderr stderrTarget) error {
+	defer input.Close()
+	c := newCall(h, w, r)
+	switch content, short := input.Short(); {
+	case !short:
+		c.longInput = input
+	case h.marshals():
+		var b bytes.Buffer
+		_ = marshalRequest(&b, r.Header, input)
+		c.input = b.Bytes()
+	default:
+		c.input = content
+	}
+	if err := c.start(deadline, stderr); err != nil {
+		return err
+	}
+	c.readOutput(out, h.MaxBuffered)
+	return c.finish()
+}
+
+// readBody reads the whole body. The deadline also applies to a slow client.
+func (h *Handler) readBody(w http.ResponseWriter, r *http.Request, deadline time.Time) (*requestbody.Buffer, error) {
+	body := h.Memory.NewBuffer(nil)
+	if !hasBody(r) {
+		return body, nil
+	}
+	control := http.NewResponseController(w)
+	if !deadline.IsZero() {
+		timer := time.AfterFunc(time.Until(deadline), func() { _ = control.SetReadDeadline(past) })
+		defer timer.Stop()
+	}
+	err := body.ReadRequest(r, h.MaxBuffered)
+	if err == nil {
+		return body, nil
+	}
+	_ = body.Close()
+	if !deadline.IsZero() && !time.Now().Before(deadline) {
+		return nil, context.DeadlineExceeded
+	}
+	return nil, err
+}
+
+func hasBody(r *http.Request) bool { return r.Body != nil && r.Body != http.NoBody }
+
+// respond sends a buffered response.
+func respond(w http.ResponseWriter, out *requestbody.Buffer, started time.Time) error {
+	header := w.Header()
+	header["Content-Length"] = []string{strconv.FormatInt(out.Size(), 10)}
+	header[contract.HeaderDuration] = []string{strconv.FormatFloat(time.Since(started).Seconds(), 'f', 6, 64)}
+	w.WriteHeader(http.StatusOK)
+	if _, err := out.WriteTo(w); err != nil {
+		return writeError(err)
+	}
+	return nil
+}
+
+// writeError translates an error of writing to the client.
+func writeError(err error) error {
+	var timeout interface{ Timeout() bool }
+	if errors.As(err, &timeout) && timeout.Timeout() {
+		return context.DeadlineExceeded
+	}
+	return context.Canceled
+}
+
+// notStarted wraps an error of starting the process.
+func notStarted(err error) error {
+	if errors.Is(err, syscall.E2BIG) {
+		return fmt.Errorf("%w: the request headers are too large for the environment of a process: %w", ErrNotStarted, err)
+	}
+	return fmt.Errorf("%w: %w", ErrNotStarted, err)
+}

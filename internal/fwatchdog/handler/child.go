@@ -1,0 +1,233 @@
+package handler
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/host/process"
+)
+
+const (
+	// The interval of connection attempts to a starting handler grows from
+	// minProbeInterval to maxProbeInterval. A start of a few milliseconds is detected
+	// quickly, and a start of minutes does not cause many attempts.
+	minProbeInterval = 2 * time.Millisecond
+	maxProbeInterval = 50 * time.Millisecond
+	// firstDelay is the time after which the first Delay is reported.
+	firstDelay = 5 * time.Second
+	// daemonCheckInterval is the interval of checks whether a daemonized handler still
+	// runs. It is not a child of this process, which therefore is not notified.
+	daemonCheckInterval = time.Second
+	// outputTimeout limits the wait for the last output of a stopped handler. A process
+	// that has left the handler's process group may keep the pipe open.
+	outputTimeout = time.Second
+)
+
+// launch is one run of the command.
+type launch struct {
+	*process.Child
+	finder         *portFinder // nil without Config.FindPort
+	watched        bool        // the finder has had its time after the start
+	output         sync.WaitGroup
+	stopForwarding func() // of signals
+}
+
+// start starts the command, if there is one, and waits until the handler accepts connections.
+func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error {
+	if len(s.cfg.Command) > 0 && s.launch == nil {
+		if err := s.startProcess(); err != nil {
+			return err
+		}
+	}
+	begin, nextDelay := time.Now(), firstDelay
+	for interval := minProbeInterval; ; interval = min(2*interval, maxInterval) {
+		err := errNoChoice
+		if s.findPort(ctx) {
+			if err = s.cfg.Proxy.Probe(ctx); err == nil {
+				return nil
+			}
+		}
+		if time.Since(begin) >= nextDelay && ctx.Err() == nil {
+			s.reportDelay(Delay{After: nextDelay, Err: err})
+			nextDelay *= 2
+		}
+		if err := wait.For(ctx, interval); err != nil {
+			return err
+		}
+		if err := s.exitedEarly(); err != nil {
+			if s.cfg.FindPort {
+				s.cfg.OnEvent(NoPort{})
+			}
+			return err
+		}
+	}
+}
+
+var errNoChoice = errors.New("no port has been chosen")
+
+// findPort reports whether the handler's address is known.
+func (s *Supervisor) findPort(ctx context.Context) bool {
+	return !s.cfg.FindPort || s.launch.finder.find(ctx)
+}
+
+func (s *Supervisor) reportDelay(d Delay) {
+	if s.cfg.FindPort {
+		d.Unusable = s.launch.finder.describe(0)
+	}
+	if d.Unusable == "" && s.launch != nil {
+		d.Elsewhere = URLs(s.launch.Pid(), s.cfg.OwnsProcess)
+	}
+	s.cfg.OnEvent(d)
+}
+
+func (s *Supervisor) startProcess() (err error) {
+	l, environ := &launch{}, s.cfg.Environ
+	var event Launch
+	if s.cfg.FindPort {
+		if event.Port, environ, err = s.prepareFinder(l); err != nil {
+			return err
+		}
+	}
+	s.cfg.OnEvent(event)
+	childStdin, stdin, err1 := os.Pipe()
+	stdout, childStdout, err2 := os.Pipe()
+	stderr, childStderr, err3 := os.Pipe()
+	defer closeFiles(childStdin, childStdout, childStderr)
+	spec := process.Spec{
+		Path: s.cfg.Command[0], Args: s.cfg.Command[1:], Env: environ,
+		Stdin: childStdin, Stdout: childStdout, Stderr: childStderr, Server: true,
+	}
+	if s.hasTerminal() {
+		spec.Terminal, spec.Stdin = os.Stdin, os.Stdin
+	}
+	if err = errors.Join(err1, err2, err3); err != nil {
+		err = fmt.Errorf("pipes for the handler: %w", err)
+	} else {
+		l.Child, err = s.cfg.Reaper.Start(spec)
+	}
+	if err != nil {
+		closeFiles(stdin, stdout, stderr)
+		return err
+	}
+	s.launch, l.stopForwarding = l, s.cfg.Reaper.Forward(l.Child)
+	s.pid.Store(int64(l.Pid()))
+	for stream, from := range map[string]*os.File{"stdout": stdout, "stderr": stderr} {
+		l.output.Go(func() {
+			defer from.Close()
+			s.cfg.CopyOutput(stream, from)
+		})
+	}
+	go func() { // keep the handler's stdin open as long as it runs
+		<-l.Done()
+		_ = stdin.Close()
+	}()
+	return nil
+}
+
+func (s *Supervisor) hasTerminal() bool {
+	return s.cfg.OwnsProcess && process.IsControllingTerminal(os.Stdin)
+}
+
+func closeFiles(files ...*os.File) {
+	for _, f := range files {
+		_ = f.Close()
+	}
+}
+
+// childDone returns nil, which blocks forever, if there is no child.
+func (s *Supervisor) childDone() <-chan struct{} {
+	if s.launch == nil {
+		return nil
+	}
+	return s.launch.Done()
+}
+
+// exitedEarly returns an error if the child has exited, unless it has succeeded and left a process in the background,
+// which may be the server.
+func (s *Supervisor) exitedEarly() error {
+	select {
+	case <-s.childDone():
+		if s.launch.Status().ExitCode() != 0 || !s.cfg.Reaper.Running() {
+			return s.exitError()
+		}
+	default:
+	}
+	return nil
+}
+
+func (s *Supervisor) exitError() error {
+	status := s.launch.Status()
+	return &ExitError{Code: status.ExitCode(), Text: status.String()}
+}
+
+// serve returns when the handler has exited, or with ErrIdle in the state Stopping or Hibernated. If the child exits with code 0,
+// but a process that it has started accepts connections, that process is the handler.
+func (s *Supervisor) serve(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	work := s.newWorkWatch()
+	defer work.end()
+	var helpers sync.WaitGroup
+	defer helpers.Wait()
+	defer cancel()
+	if s.cfg.FindPort && !s.launch.watched {
+		s.launch.watched = true
+		helpers.Go(func() { s.launch.finder.watch(ctx) })
+	}
+	idle, again := make(chan struct{}), make(chan struct{}, 1)
+	if s.cfg.BusyWithin > 0 {
+		helpers.Go(func() { work.run(ctx) })
+	}
+	if s.cfg.IdleTimeout > 0 {
+		helpers.Go(func() { s.watchIdle(ctx, work, idle, again) })
+	}
+	var daemonCheck <-chan time.Time
+	for child := s.childDone(); ; {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-idle:
+			if s.leaveIfIdle() {
+				return ErrIdle
+			}
+			again <- struct{}{}
+		case <-child:
+			if s.pid.Swap(0) != 0 { // otherwise that is known from before a hibernation
+				if s.exitedEarly() != nil || s.cfg.Proxy.Probe(ctx) != nil {
+					return s.exitError()
+				}
+				s.cfg.Logf("the handler exited with code 0, but a process that it started accepts connections: continuing with that process")
+			}
+			child, daemonCheck = nil, time.Tick(daemonCheckInterval)
+		case <-daemonCheck:
+			if !s.cfg.Reaper.Running() {
+				return &ExitError{Code: 0, Text: "its background process has exited"}
+			}
+		}
+	}
+}
+
+// stopProcesses stops all processes, with SIGKILL after grace, and collects their last output.
+func (s *Supervisor) stopProcesses(grace time.Duration) {
+	if s.cfg.Reaper.Stop(grace, s.cfg.Abort) {
+		s.cfg.OnEvent(Kill{grace})
+	}
+	l := s.launch
+	if l == nil || s.cfg.Reaper.Denied() != nil { // the next start continues with l, so that there is no second copy
+		return
+	}
+	<-l.Done()
+	l.stopForwarding()
+	s.launch = nil
+	s.pid.Store(0)
+	copied := make(chan struct{})
+	go func() { l.output.Wait(); close(copied) }()
+	select {
+	case <-copied:
+	case <-time.After(outputTimeout):
+	}
+}

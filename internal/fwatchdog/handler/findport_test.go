@@ -1,0 +1,80 @@
+package handler
+
+import (
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/internal/http/proxy"
+)
+
+func TestIdentify(t *testing.T) {
+	t.Parallel()
+	respond := func(body string) http.HandlerFunc {
+		return func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, body) }
+	}
+	raw := func(bytes string) http.HandlerFunc {
+		return func(w http.ResponseWriter, _ *http.Request) {
+			c, _, _ := http.NewResponseController(w).Hijack()
+			io.WriteString(c, bytes)
+			c.Close()
+		}
+	}
+	metrics := respond("# TYPE up gauge\nup 1\n")
+	for name, c := range map[string]struct {
+		metrics, root http.HandlerFunc
+		want          portKind
+	}{
+		"application":              {http.NotFound, func(http.ResponseWriter, *http.Request) { t.Error("request for /") }, portHTTP},
+		"application with metrics": {metrics, respond("hello"), portHTTP},
+		"metrics or API":           {metrics, http.NotFound, portDoubtful},
+		"exporter":                 {metrics, metrics, portMetrics},
+		"gRPC":                     {raw("\x00\x00\x00\x04\x00\x00\x00\x00\x00"), http.NotFound, portHTTP2},
+		"Redis":                    {raw("-ERR unknown command\r\n"), http.NotFound, portNotHTTP},
+		"closes":                   {raw(""), http.NotFound, portNotHTTP},
+	} {
+		mux := http.NewServeMux()
+		mux.Handle("/metrics", c.metrics)
+		mux.Handle("/", c.root)
+		s := httptest.NewServer(mux)
+		if got := identify(t.Context(), s.Listener.Addr().(*net.TCPAddr).AddrPort(), new(proxy.Dials)); got != c.want {
+			t.Errorf("%s: %s, want %s", name, got, c.want)
+		}
+		s.Close()
+	}
+}
+
+func TestChoosePort(t *testing.T) {
+	var used string
+	f := &portFinder{ports: map[uint16]*handlerPort{}, use: func(address string) { used = address }, report: func(Event) {}, dials: new(proxy.Dials)}
+	open := func(port uint16, kind portKind, age time.Duration) {
+		f.ports[port] = &handlerPort{address: netip.AddrPortFrom(proctable.Loopback4, port), kind: kind, opened: time.Now().Add(-age)}
+	}
+	want := func(why, address string) {
+		t.Helper()
+		if f.choose(); used != address {
+			t.Errorf("%s: %q, want %q", why, used, address)
+		}
+	}
+	open(1, portDebugger, time.Hour)
+	open(2, portDoubtful, -time.Hour)
+	want("a debugger is never chosen, a doubtful port not at once", "")
+	open(2, portDoubtful, doubtDelay)
+	want("nothing better has appeared", "127.0.0.1:2")
+	open(5, portHTTP, 0)
+	open(6, portHTTP, 0)
+	want("a better port", "127.0.0.1:5")
+	delete(f.ports, 5)
+	want("requests do not go to a side port while the main one is closed", "127.0.0.1:5")
+	open(7, portHTTP, 0)
+	want("a new port replaces the closed one", "127.0.0.1:7")
+	open(3, portHTTP, 0)
+	want("an equal port changes nothing", "127.0.0.1:7")
+	open(9, portGiven, 0)
+	want("PORT is the best", "127.0.0.1:9")
+}

@@ -1,0 +1,275 @@
+package handler
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/weir-run/weir/internal/http/proxy"
+)
+
+// What requests see of the handler.
+
+// gate holds the state, and makes requests wait for it. If the handler may sleep, a request is counted before it looks
+// at the state, and an idle handler leaves Serving only under the same lock while none is counted. So each request
+// either keeps the handler running, or waits for the next start: none is sent to a process that is being stopped.
+type gate struct {
+	state atomic.Int32 // written under mu
+	first *attempt
+	// trial is the last wake-up until the handler has completed a response, and otherwise nil. An open port
+	// proves little: servers such as gunicorn load the application only afterwards.
+	trial atomic.Pointer[attempt]
+
+	mu          sync.Mutex
+	next        *attempt                    // that requests wait for; finished in Serving and Exited
+	entered     time.Time                   // the state
+	requests    map[*http.Request]time.Time // that wait or are in the handler, and since when
+	uses        uint64                      // counts the beginnings and ends of requests
+	usedAt      time.Time                   // the last of them, or the beginning of Serving
+	idleSince   time.Time                   // usedAt, or the handler's last work
+	checks      int                         // health checks, scrapes and readiness checks in the handler
+	checkTime   time.Duration               // during which there were any, until checksSince
+	checksSince time.Time
+}
+
+// attempt is one start of the handler.
+type attempt struct {
+	wanted context.Context // done once a request has waited for it
+	want   context.CancelFunc
+	done   chan struct{} // closed when it has succeeded or failed
+	err    error         // valid once done is closed
+}
+
+func newAttempt() *attempt {
+	wanted, want := context.WithCancel(context.Background())
+	return &attempt{wanted: wanted, want: want, done: make(chan struct{})}
+}
+
+// State returns the state with one atomic load.
+func (g *gate) State() State { return State(g.state.Load()) }
+
+// Holds reports whether requests must call Await.
+func (g *gate) Holds() bool { s := g.State(); return s != Serving && s != Exited }
+
+// Started is closed when the state Starting has ended in Serving or Exited.
+func (g *gate) Started() <-chan struct{} { return g.first.done }
+
+func (g *gate) enter(to State) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.enterLocked(to)
+}
+
+func (g *gate) enterLocked(to State) {
+	held := g.Holds()
+	g.state.Store(int32(to))
+	g.entered = time.Now()
+	if holds := g.Holds(); held && !holds {
+		g.usedAt, g.idleSince = g.entered, g.entered
+		close(g.next.done)
+	} else if holds && !held {
+		g.next = newAttempt()
+	}
+}
+
+// fail gives err to the requests that wait for a, or are in its trial. Later ones wait for the next start.
+func (g *gate) fail(a *attempt, err error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if a.err = err; a == g.next {
+		g.next = newAttempt()
+	}
+	close(a.done)
+}
+
+func (g *gate) current() *attempt {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.next
+}
+
+// Await wakes a handler that sleeps, and waits until it serves or has exited. The error wraps ErrWakeFailed, or is
+// context.DeadlineExceeded or the cause of ctx.
+func (g *gate) Await(ctx context.Context, deadline time.Time) error {
+	var timeout <-chan time.Time
+	if !deadline.IsZero() {
+		timeout = time.After(time.Until(deadline))
+	}
+	a := g.current()
+	a.want()
+	select {
+	case <-a.done:
+		return a.err
+	case <-timeout:
+		return context.DeadlineExceeded
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// Wake has the effect of a request that ends at once.
+func (g *gate) Wake() {
+	g.restartIdleTime()
+	g.current().want()
+}
+
+func (s *Supervisor) counts() bool { return s.cfg.IdleTimeout > 0 || s.cfg.BusyWithin > 0 }
+
+// BeginRequest keeps the handler from falling asleep until EndRequest. Call it before Holds.
+func (s *Supervisor) BeginRequest(r *http.Request) {
+	if s.counts() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.requests[r] = s.use()
+	}
+}
+
+// EndRequest begins the idle time if no other request is left.
+func (s *Supervisor) EndRequest(r *http.Request) {
+	if s.counts() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.requests, r)
+		s.idleSince = s.use()
+	}
+}
+
+func (g *gate) use() time.Time {
+	g.uses, g.usedAt = g.uses+1, time.Now()
+	return g.usedAt
+}
+
+// lastUse returns uses and usedAt, and the method and path of the oldest request, if there is one.
+func (g *gate) lastUse() (uses uint64, at time.Time, open string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	var oldest *http.Request
+	for r, since := range g.requests {
+		if oldest == nil || since.Before(g.requests[oldest]) {
+			oldest = r
+		}
+	}
+	if oldest != nil {
+		open = fmt.Sprintf("%.20s %.200s", oldest.Method, oldest.URL.EscapedPath())
+	}
+	return g.uses, g.usedAt, open
+}
+
+func (g *gate) restartIdleTime() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.idleSince = time.Now()
+}
+
+// idleLeft returns the least time until the handler has been idle for timeout. It is negative afterwards.
+func (g *gate) idleLeft(timeout time.Duration) time.Duration {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(g.requests) > 0 {
+		return max(timeout, minBusyPause)
+	}
+	return timeout - time.Since(g.idleSince)
+}
+
+// BeginCheck reports whether a request that does not count as use may go to the handler. If so, call EndCheck afterwards.
+func (s *Supervisor) BeginCheck() bool {
+	if s == nil || !s.counts() {
+		return true
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.Sleeps() {
+		return false
+	}
+	if s.checks++; s.checks == 1 {
+		s.checksSince = time.Now()
+	}
+	return true
+}
+
+// EndCheck undoes BeginCheck.
+func (s *Supervisor) EndCheck() {
+	if s != nil && s.counts() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.checks--; s.checks == 0 {
+			s.checkTime += time.Since(s.checksSince)
+		}
+	}
+}
+
+func (g *gate) timeInChecks() time.Duration {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.checkTime
+}
+
+// StopLeft returns how long the handler's stop may still take, which is 0 outside of Stopping. That time does not
+// count towards the timeouts of requests.
+func (s *Supervisor) StopLeft() time.Duration {
+	if s == nil || s.State() != Stopping {
+		return 0
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return max(0, probeGrace+s.cfg.IdleGrace-time.Since(s.entered))
+}
+
+// Sleeps reports whether the handler is between two periods of serving. It then counts as ready, because it would
+// otherwise not get the request that wakes it.
+func (s *Supervisor) Sleeps() bool {
+	return s != nil && slices.Contains([]State{Stopping, Asleep, Waking, Hibernated}, s.State())
+}
+
+func (g *gate) checking() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.checks > 0
+}
+
+// trialExitWait is how long a request whose connection has failed during a trial waits for the handler's exit.
+const trialExitWait = 2 * time.Second
+
+// Serve is Proxy.Serve. It ends the trial after a response, and names the reason if the trial fails.
+func (s *Supervisor) Serve(rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
+	trial := s.trial.Load()
+	if until := s.loadingUntil.Load(); until != nil {
+		return s.endTrial(trial, r, s.serveLoading(until, rw, r, exec, write))
+	}
+	return s.endTrial(trial, r, s.cfg.Proxy.Serve(rw, r, exec, write))
+}
+
+func (s *Supervisor) endTrial(trial *attempt, r *http.Request, err error) error {
+	switch {
+	case trial == nil:
+	case err == nil:
+		s.trial.CompareAndSwap(trial, nil)
+	case errors.Is(err, proxy.ErrBadResponse), errors.Is(err, proxy.ErrUnreachable):
+		select {
+		case <-trial.done: // not ErrWakeFailed, which says that the handler has not received the request
+			return fmt.Errorf("%v; %w", trial.err, err)
+		case <-r.Context().Done():
+		case <-time.After(trialExitWait):
+			s.trial.CompareAndSwap(trial, nil) // it still runs, and further errors must not be delayed
+		}
+	}
+	return err
+}
+
+// Check returns an error if the handler refuses a connection.
+func (s *Supervisor) Check(ctx context.Context) error {
+	err := s.cfg.Proxy.Check(ctx)
+	s.refused.Store(err != nil)
+	return err
+}
+
+// NoteRefusal records that a request could not connect.
+func (s *Supervisor) NoteRefusal() { s.refused.Store(true) }
+
+// Refuses reports whether the handler has refused the last connection, although it does not sleep.
+func (s *Supervisor) Refuses() bool { return s != nil && s.refused.Load() && !s.Sleeps() }

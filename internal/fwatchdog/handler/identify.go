@@ -1,0 +1,103 @@
+package handler
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/internal/http/proxy"
+)
+
+const (
+	// maxIdentifyBytes is how much of a response identify reads.
+	maxIdentifyBytes = 2 << 10
+	// identifyRestTimeout limits the wait for the rest of a response that has begun.
+	identifyRestTimeout = 50 * time.Millisecond
+)
+
+// URLs returns the addresses of proctable.Listening in the form of upstream_url.
+func URLs(root int, orphans bool) (urls []string) {
+	for _, l := range proctable.Listening(root, orphans) {
+		if addr := l.Address.Addr().Unmap(); addr.IsUnspecified() {
+			urls = append(urls, "http://"+netip.AddrPortFrom(proctable.Loopback4, l.Address.Port()).String())
+		} else if addr.IsValid() {
+			urls = append(urls, "http://"+netip.AddrPortFrom(addr, l.Address.Port()).String())
+		} else if strings.HasPrefix(l.Path, "/") {
+			urls = append(urls, "unix://"+l.Path)
+		}
+	}
+	slices.Sort(urls)
+	return slices.Compact(urls)
+}
+
+// ServesApplication reports whether the listener at address speaks HTTP, and does not seem to be a debugger or for metrics.
+func ServesApplication(ctx context.Context, address netip.AddrPort) bool {
+	return !slices.Contains(toolPorts, address.Port()) && identify(ctx, connectAddress(address), new(proxy.Dials)) <= portHTTP2
+}
+
+// identify finds out what a port of the handler serves. It asks for /metrics, for which most
+// applications do no work, and for / only if it gets metrics.
+func identify(ctx context.Context, address netip.AddrPort, dials *proxy.Dials) portKind {
+	response := responseStart(ctx, address, "/metrics", dials)
+	switch {
+	case isHTTP2Settings(response):
+		return portHTTP2
+	case !bytes.HasPrefix(response, []byte("HTTP/1.")):
+		return portNotHTTP
+	case bytes.Contains(response, []byte("WebSockets request was expected")): // node --inspect
+		return portDebugger
+	case isMetrics(response):
+		root := responseStart(ctx, address, "/", dials)
+		if isMetrics(root) {
+			return portMetrics
+		}
+		if _, status, _ := bytes.Cut(root, []byte(" ")); len(status) == 0 || status[0] > '3' {
+			return portDoubtful
+		}
+	}
+	switch {
+	case slices.Contains(usualPorts, address.Port()):
+		return portUsual
+	case slices.Contains(toolPorts, address.Port()):
+		return portTool
+	}
+	return portHTTP
+}
+
+// responseStart returns the first bytes that a server sends for a GET request. It waits for them
+// until ctx is done, because a server may listen long before it has loaded its application.
+func responseStart(ctx context.Context, address netip.AddrPort, path string, dials *proxy.Dials) []byte {
+	dials.Begun.Add(1)
+	c, err := new(net.Dialer).DialContext(ctx, "tcp", address.String())
+	dials.Ended.Add(1)
+	if err != nil {
+		return nil
+	}
+	defer c.Close()
+	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
+	fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: localhost\r\nUser-Agent: fwatchdog-port-check\r\nConnection: close\r\n\r\n", path)
+	response := make([]byte, maxIdentifyBytes)
+	first, _ := c.Read(response)
+	_ = c.SetReadDeadline(time.Now().Add(identifyRestTimeout))
+	rest, _ := io.ReadFull(c, response[first:])
+	return response[:first+rest]
+}
+
+// isHTTP2Settings reports whether b begins with the SETTINGS frame that an HTTP/2 server sends first.
+func isHTTP2Settings(b []byte) bool {
+	return len(b) >= 9 && b[0] == 0 && string(b[3:9]) == "\x04\x00\x00\x00\x00\x00"
+}
+
+// isMetrics reports whether an HTTP response is in a format of Prometheus.
+func isMetrics(response []byte) bool {
+	return slices.ContainsFunc([]string{"version=0.0.4", "application/openmetrics-text", "\n# HELP ", "\n# TYPE "}, func(mark string) bool {
+		return bytes.Contains(response, []byte(mark))
+	})
+}

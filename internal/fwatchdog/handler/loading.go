@@ -1,0 +1,45 @@
+package handler
+
+import (
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/http/proxy"
+)
+
+// Many servers open their port at once, and respond with 503 while they load.
+
+const (
+	// loadingTime is how long after a start a 503 may mean that. A handler that needs longer needs a ReadyPath.
+	loadingTime = 30 * time.Second
+	// The pause before a request is repeated doubles from minLoadingPause to maxLoadingPause.
+	minLoadingPause = 10 * time.Millisecond
+	maxLoadingPause = 250 * time.Millisecond
+)
+
+// serveLoading is Proxy.Serve while the handler may be loading. It repeats a GET or HEAD that gets 503. That ends with
+// the first response that only a loaded application gives; redirects often work earlier.
+func (s *Supervisor) serveLoading(until *time.Time, rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
+	repeatable := (r.Method == http.MethodGet || r.Method == http.MethodHead) && r.ContentLength == 0
+	// The last attempt must have time to pass its 503 on.
+	last := wait.Earlier(*until, wait.Earlier(exec, write)).Add(-2 * maxLoadingPause)
+	accept := func(status int, _ proxy.ResponseHeader) bool {
+		if status != http.StatusServiceUnavailable && status/100 != 3 || time.Now().After(*until) {
+			s.loadingUntil.CompareAndSwap(until, nil)
+		}
+		return status != http.StatusServiceUnavailable || !repeatable || time.Now().After(last) || s.cfg.Draining()
+	}
+	for pause := minLoadingPause; ; pause = min(2*pause, maxLoadingPause) {
+		if err := s.cfg.Proxy.ServeIf(rw, r, exec, write, accept); !errors.Is(err, proxy.ErrRejected) {
+			return err
+		}
+		if p, ok := rw.(interface{ Progress() }); ok {
+			p.Progress() // the handler is not silent
+		}
+		if err := wait.For(r.Context(), pause); err != nil {
+			return err
+		}
+	}
+}

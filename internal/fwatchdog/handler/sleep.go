@@ -1,0 +1,252 @@
+package handler
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/http"
+	"os"
+	"syscall"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/host/process"
+)
+
+const (
+	// wakeProbeInterval is the longest interval of connection attempts to a waking handler. It does not grow
+	// for slow ones, because a request is waiting.
+	wakeProbeInterval = 4 * time.Millisecond
+	// A request for ready_path costs the handler more, and often a log line. So that interval grows to
+	// 1/readyPathShare of the time since the start.
+	readyPathShare = 100
+	// probeGrace is how long the stop waits for health checks and scrapes that are in the handler.
+	probeGrace = time.Second
+	// recheckInterval is the interval of checks of a handler that may not sleep yet.
+	recheckInterval = 500 * time.Millisecond
+	// minBusyPause keeps a very short timeout from causing a busy loop during a long request.
+	minBusyPause = 10 * time.Millisecond
+	// The pause after a failed start doubles from minRetryPause to maxRetryPause. Requests wait through it,
+	// so it stays far below their timeout.
+	minRetryPause = 250 * time.Millisecond
+	maxRetryPause = 4 * time.Second
+	// A start is given up when requests stop waiting for it, or after unlimitedWakeTime if they never do, but
+	// not before startTimeFactor times the longest start so far.
+	unlimitedWakeTime = 10 * time.Minute
+	startTimeFactor   = 3
+)
+
+// startHistory is what earlier starts have shown about the handler.
+type startHistory struct {
+	began   time.Time     // the first one
+	longest time.Duration // until it was ready
+	pause   time.Duration // after the last failed start; 0 after a sleep
+	givenUp time.Duration // after how long a start was last given up; 0 after a success
+	port    uint16        // the chosen port, if that was not the one in PORT
+	others  []uint16      // the ports that were not chosen
+}
+
+// askReadyPath accepts every 2xx, as do the probes that get this status from /_/ready.
+func (s *Supervisor) askReadyPath(ctx context.Context) (status int, ok bool) {
+	if s.cfg.ReadyPath == nil {
+		return http.StatusOK, true
+	}
+	status = s.cfg.ReadyPath(ctx)
+	return status, status/100 == 2
+}
+
+// watchIdle sends to idle when the handler may sleep, and continues after a value from again. A handler that is not
+// ready stays awake, because it would count as ready while it sleeps.
+func (s *Supervisor) watchIdle(ctx context.Context, work *workWatch, idle chan<- struct{}, again <-chan struct{}) {
+	reported := map[bool]bool{}
+	stayAwake := func(e Awake) {
+		if !reported[e.Error] && ctx.Err() == nil {
+			reported[e.Error] = true
+			s.cfg.OnEvent(e)
+		}
+	}
+	for pause := time.Duration(0); wait.For(ctx, pause) == nil; {
+		first := s.history.longest == 0 // the first start lasts until ready_path succeeds too
+		if pause = s.idleLeft(s.cfg.IdleTimeout); pause > 0 && !first {
+			continue
+		}
+		status, ok := s.askReadyPath(ctx)
+		if !ok || s.cfg.Draining() {
+			if !ok && pause <= 0 {
+				stayAwake(Awake{Reason: fmt.Sprintf("while its ready_path fails: status %d", status)})
+			}
+			pause = recheckInterval
+		} else if first {
+			s.history.longest = time.Since(s.history.began)
+			s.restartIdleTime()
+		} else if err := s.maySignal(); err != nil {
+			stayAwake(Awake{Reason: "because " + err.Error(), Error: true})
+			pause = maxWorkInterval
+		} else {
+			work.checkLastMoment(ctx)
+			select {
+			case idle <- struct{}{}:
+			case <-ctx.Done():
+			}
+			select {
+			case <-again:
+			case <-ctx.Done():
+			}
+		}
+	}
+}
+
+// leaveIfIdle changes to Stopping or Hibernated if the handler has been idle for the timeout, and reports whether it has.
+func (s *Supervisor) leaveIfIdle() bool {
+	to := Stopping
+	if s.cfg.HibernateDir != "" {
+		to = Hibernated
+	}
+	s.mu.Lock()
+	idle := len(s.requests) == 0 && time.Since(s.idleSince) >= s.cfg.IdleTimeout
+	if idle {
+		s.enterLocked(to)
+	}
+	s.mu.Unlock()
+	if idle {
+		s.report(Change{From: Serving, To: to, Cause: ErrIdle})
+	}
+	return idle
+}
+
+func (s *Supervisor) awaitChecks(ctx context.Context) {
+	for s.checking() && time.Since(s.since) < probeGrace && wait.For(ctx, time.Millisecond) == nil {
+	}
+}
+
+// sleep takes an idle handler from Stopping to Asleep.
+func (s *Supervisor) sleep(ctx context.Context) {
+	s.awaitChecks(ctx)
+	s.history.notePorts(s.launch.finder)
+	s.history.pause = 0
+	s.removeHandler(ctx)
+	s.change(Change{To: Asleep, Cause: ErrIdle})
+}
+
+// removeHandler stops the handler's processes, and removes what would be in the way of the next ones.
+func (s *Supervisor) removeHandler(ctx context.Context) {
+	s.cfg.Proxy.Reset() // many servers wait for idle connections before they exit
+	s.stopProcesses(s.cfg.IdleGrace)
+	s.cfg.Proxy.Reset()
+	if s.hasTerminal() {
+		process.TakeTerminal(os.Stdin)
+	}
+	// Most servers leave their socket file behind, and cannot bind while it exists.
+	if network, path := s.cfg.Proxy.Address(); network == "unix" {
+		if info, err := os.Lstat(path); err == nil && info.Mode().Type() == fs.ModeSocket && errors.Is(s.cfg.Proxy.Check(ctx), syscall.ECONNREFUSED) {
+			_ = os.Remove(path) // if this fails, the handler reports it
+		}
+	}
+}
+
+// wakeForRequests starts the handler whenever a request waits for it, until a start succeeds or ctx is done.
+func (s *Supervisor) wakeForRequests(ctx context.Context) error {
+	for {
+		select {
+		case <-s.current().wanted.Done():
+		case <-ctx.Done():
+		}
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		s.change(Change{To: Waking})
+		err := s.wake(ctx)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err == nil {
+			s.history.longest, s.history.givenUp = max(s.history.longest, time.Since(s.since)), 0
+			if s.cfg.ReadyPath == nil {
+				s.trial.Store(newAttempt())
+			}
+			s.refused.Store(false)
+			return nil
+		}
+		s.failWake(ctx, s.current(), fmt.Errorf("%v%s", err, s.blockedPortHint()))
+	}
+}
+
+// failWake fails the requests of a, and returns in the state Asleep when the next start may begin.
+func (s *Supervisor) failWake(ctx context.Context, a *attempt, cause error) {
+	s.history.pause = min(max(2*s.history.pause, minRetryPause), maxRetryPause)
+	cause = fmt.Errorf("%w: %v", ErrWakeFailed, cause)
+	s.change(Change{To: Stopping, Cause: cause, Pause: s.history.pause})
+	s.fail(a, cause)
+	s.removeHandler(ctx)
+	s.change(Change{To: Asleep, Cause: cause})
+	_ = wait.For(ctx, s.history.pause) // the caller checks ctx
+}
+
+// blockedPortHint returns an addition to the reason of a failed start if no server can listen at the
+// handler's last address, and otherwise "".
+func (s *Supervisor) blockedPortHint() string {
+	network, address := s.cfg.Proxy.Address()
+	if network == "unix" || s.cfg.FindPort && s.history.port == 0 || s.cfg.Reaper.Running() {
+		return "" // the port in PORT was free, or the handler itself may have the port
+	}
+	l, err := net.Listen(network, address)
+	if err == nil {
+		_ = l.Close()
+	}
+	if !errors.Is(err, syscall.EADDRINUSE) {
+		return ""
+	}
+	return fmt.Sprintf(" (its address %s is in use. Unless a server sets SO_REUSEADDR, closed connections block its port for a minute: "+
+		"set that option, or listen on $PORT without upstream_url)", address)
+}
+
+// wake starts the handler, and waits until it is ready.
+func (s *Supervisor) wake(ctx context.Context) error {
+	limit := max(cmp.Or(s.cfg.WakeTimeout, unlimitedWakeTime), startTimeFactor*max(s.history.longest, s.history.givenUp))
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	missing := "it accepted no connections"
+	err := s.start(ctx, wakeProbeInterval)
+	if err == nil { // at the first start, readiness probes keep requests away until then
+		missing, err = "its ready_path did not return 200", s.awaitReadyPath(ctx)
+	}
+	if errors.Is(err, context.DeadlineExceeded) {
+		s.history.givenUp = min(limit, unlimitedWakeTime) // it may only have become slower
+		return fmt.Errorf("%s within %s", missing, limit.Round(time.Millisecond))
+	}
+	return err
+}
+
+func (s *Supervisor) awaitReadyPath(ctx context.Context) error {
+	for {
+		if _, ok := s.askReadyPath(ctx); ok {
+			return nil
+		}
+		if err := cmp.Or(s.exitedEarly(), wait.For(ctx, max(wakeProbeInterval, time.Since(s.since)/readyPathShare))); err != nil {
+			return err
+		}
+		s.findPort(ctx)
+	}
+}
+
+// notePorts remembers the choice of f, which may be nil.
+func (h *startHistory) notePorts(f *portFinder) {
+	if f == nil {
+		return
+	}
+	chosen := f.chosen.address.Port()
+	if chosen != f.given {
+		h.port = chosen
+	} else if chosen != h.port {
+		h.port = 0
+	}
+	h.others = nil
+	for port := range f.ports {
+		if port != chosen {
+			h.others = append(h.others, port)
+		}
+	}
+}

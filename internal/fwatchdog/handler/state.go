@@ -1,0 +1,115 @@
+package handler
+
+import (
+	"errors"
+	"net/netip"
+	"time"
+
+	"github.com/weir-run/weir/internal/fwatchdog/activity"
+)
+
+// State is the state of a handler. Without Config.IdleTimeout, it goes from Starting to Exited.
+//
+//	Starting ─▶ Serving ─▶ Stopping ─▶ Asleep ─▶ Waking ─▶ Serving
+//	              ▲ │        ▲ ▲                   │
+//	              │ ▼        │ └───── failed ──────┘
+//	           Hibernated ───┘
+//
+// From every state, it reaches Exited: through Stopping after Supervisor.Stop, directly if the handler exits by itself.
+type State int32
+
+// Requests wait in all states but Serving and Exited.
+const (
+	Starting State = iota // the first start, until the handler accepts connections
+	Serving
+	Stopping   // its processes have been told to exit
+	Asleep     // no process runs; the next request starts one
+	Waking     // a later start, until the handler is ready
+	Exited     // for good: requests fail
+	Hibernated // its processes are held without their memory, or on their way there or back
+)
+
+// Causes of a Change.
+var (
+	// ErrIdle means that the handler has had no request for Config.IdleTimeout.
+	ErrIdle = errors.New("idle")
+	// ErrHibernatedLong means that it has hibernated for Config.HibernateTimeout.
+	ErrHibernatedLong = errors.New("hibernated for long")
+	// ErrEndedAtWake means that a hibernated handler has not survived what it found at its wake-up, such as a closed connection.
+	ErrEndedAtWake = errors.New("the handler has ended right after its hibernation")
+	// ErrWakeFailed is also the error of the requests that have waited for the start.
+	ErrWakeFailed = errors.New("the handler failed to start again")
+)
+
+// ExitError reports that the handler has exited by itself. Code is 128+n for signal n.
+type ExitError struct {
+	Code int
+	Text string
+}
+
+func (e *ExitError) Error() string { return "handler exited: " + e.Text }
+
+// Event is a Change, Launch, Choice, Delay, NoPort, Kill, Busy, Awake, Hibernation, Resumption or NoHibernation.
+type Event any
+
+// Change is a change of the state. Requests that wait for it continue only after it has been reported.
+type Change struct {
+	From, To State
+	Took     time.Duration // the time in From
+	// Cause is ErrIdle or wraps ErrWakeFailed for Stopping and Asleep, and is the reason for Exited. From Hibernated,
+	// it may also be ErrHibernatedLong or ErrEndedAtWake, or wrap hibernate.ErrKilled. It is nil after Supervisor.Stop.
+	Cause error
+	Pause time.Duration // the least time until the next start
+}
+
+// Launch precedes each start of the command. Port is its PORT, or 0 if its address is configured.
+type Launch struct{ Port uint16 }
+
+// Choice reports the port that gets the requests. It is repeated when the handler opens Others.
+type Choice struct {
+	Address netip.AddrPort
+	Others  string
+}
+
+// Delay reports that the handler does not accept connections After its start, and again each time that has doubled.
+type Delay struct {
+	After     time.Duration
+	Err       error    // of the last attempt to connect
+	Unusable  string   // describes the handler's ports, if none of them was chosen
+	Elsewhere []string // otherwise the URLs at which it listens
+}
+
+// NoPort reports that the handler has exited before one of its ports was chosen.
+type NoPort struct{}
+
+// Kill reports that SIGTERM has not ended the handler in time.
+type Kill struct{ Grace time.Duration }
+
+// Busy reports that the Cause of the handler's work has another kind, or that it has become Overdue. The Cause is
+// zero when the work has ended.
+type Busy struct {
+	activity.Cause
+	Since   time.Time // when a request last began or ended
+	Overdue bool      // that was at least Config.BusyWithin ago
+}
+
+// Awake reports, once for each Reason, that an idle handler must not be stopped.
+type Awake struct {
+	Reason string
+	Error  bool // nothing but the user will change that
+}
+
+// Hibernation reports that the handler's memory has been freed.
+type Hibernation struct {
+	Freed int64 // bytes
+	Took  time.Duration
+}
+
+// Resumption reports that a hibernated handler runs again. Reason can follow "for".
+type Resumption struct {
+	Reason string
+	Took   time.Duration
+}
+
+// NoHibernation reports why an idle handler is stopped instead.
+type NoHibernation struct{ Err error }

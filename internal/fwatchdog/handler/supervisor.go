@@ -1,0 +1,158 @@
+// Package handler owns the life of the handler in mode http: it starts the process, finds its port, waits until it
+// is ready, lets it sleep, wakes it and stops it. One goroutine changes the State, and reports an Event for each change.
+package handler
+
+import (
+	"context"
+	"net/http"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/weir-run/weir/internal/host/process"
+	"github.com/weir-run/weir/internal/http/proxy"
+)
+
+// Config describes a handler. Its functions are required.
+type Config struct {
+	Command, Environ []string // without a Command, something else runs the handler
+	// FindPort means that the Supervisor sets the address of Proxy: to OnlyPort, if that is not 0.
+	FindPort bool
+	OnlyPort uint16
+	// OwnsProcess means that all descendants of this process are the handler's, and that it gets the terminal.
+	OwnsProcess bool
+
+	IdleTimeout time.Duration   // 0 if the handler never sleeps
+	WakeTimeout time.Duration   // how long requests wait for a start; 0 if they never give up
+	IdleGrace   time.Duration   // from SIGTERM to SIGKILL, except in Stop
+	Abort       <-chan struct{} // once it is closed, processes get no grace
+	// BusyWithin is the idle time after which this process or its parent stops the handler, or 0 if none does.
+	// Open requests are then reported as Busy, and with MeasureWork also what an activity.Meter finds.
+	BusyWithin  time.Duration
+	MeasureWork bool
+	// With a HibernateDir, an idle handler hibernates to a file there, for at most HibernateTimeout unless that is 0.
+	HibernateDir     string
+	HibernateTimeout time.Duration
+	// OnDemand means that requests wait for its starts. See send.
+	OnDemand bool
+
+	Reaper *process.Reaper
+	Proxy  *proxy.Proxy
+	// ReadyPath returns the status of the handler's own readiness check. It is nil if there is none.
+	ReadyPath func(context.Context) int
+	// Draining keeps the handler from falling asleep.
+	Draining func() bool
+	// CopyOutput reads the stream stdout or stderr to its end.
+	CopyOutput func(stream string, from *os.File)
+	// OnEvent may be called concurrently, but Changes arrive in order.
+	OnEvent func(Event)
+	Logf    func(format string, args ...any)
+}
+
+// Supervisor runs one handler. Its methods are safe for concurrent use. PID, Sleeps, Refuses, BeginCheck and
+// EndCheck also work for nil, which is a handler that is always there.
+type Supervisor struct {
+	cfg Config
+	gate
+	pid     atomic.Int64
+	refused atomic.Bool // the handler has refused the last connection
+	// loadingUntil is nil once the handler is known to have loaded.
+	loadingUntil atomic.Pointer[time.Time]
+
+	cancel context.CancelFunc
+	grace  time.Duration // set by Stop, before it closes stop
+	stop   chan struct{}
+	done   sync.WaitGroup
+
+	// Only the goroutine of Start uses these.
+	ownPorts []int
+	launch   *launch // nil while no process runs
+	since    time.Time
+	history  startHistory
+}
+
+// New returns a Supervisor in the state Starting.
+func New(cfg Config) *Supervisor {
+	first := newAttempt()
+	return &Supervisor{cfg: cfg, gate: gate{first: first, next: first, requests: map[*http.Request]time.Time{}}, stop: make(chan struct{})}
+}
+
+// Start starts the handler, which cannot get one of ownPorts. The channel receives an error if it cannot be started or
+// exits by itself. Call Stop in any case.
+func (s *Supervisor) Start(ownPorts ...int) <-chan error {
+	ctx, cancel := context.WithCancel(context.Background())
+	s.cancel, s.ownPorts, s.since, s.history.began = cancel, ownPorts, time.Now(), time.Now()
+	if s.cfg.IdleTimeout > 0 {
+		s.cfg.Reaper.SpareExisting()
+	}
+	exit := make(chan error, 1)
+	s.done.Go(func() {
+		if err := s.supervise(ctx); ctx.Err() == nil {
+			s.change(Change{To: Exited, Cause: err})
+			exit <- err
+		}
+		<-s.stop
+		s.change(Change{To: Stopping})
+		s.cfg.Reaper.SpareNone()
+		s.stopProcesses(s.grace)
+		s.change(Change{To: Exited})
+	})
+	return exit
+}
+
+// Stop ends all processes, with SIGKILL after grace, and collects their last output. Call it once.
+func (s *Supervisor) Stop(grace time.Duration) {
+	s.grace = grace
+	s.cancel()
+	close(s.stop)
+	s.done.Wait()
+}
+
+// PID returns the ID of the process that was started, or 0 if it does not run.
+func (s *Supervisor) PID() int {
+	if s == nil {
+		return 0
+	}
+	return int(s.pid.Load())
+}
+
+// supervise takes the handler through its states, until it has exited by itself or ctx is done.
+func (s *Supervisor) supervise(ctx context.Context) error {
+	if err := s.start(ctx, maxProbeInterval); err != nil {
+		return err
+	}
+	for {
+		if s.cfg.OnDemand && s.cfg.ReadyPath == nil && s.State() != Hibernated {
+			s.loadingUntil.Store(new(time.Now().Add(loadingTime)))
+		}
+		s.change(Change{To: Serving})
+		err := s.serve(ctx)
+		if err == ErrIdle {
+			if s.State() == Hibernated && s.hibernate(ctx) {
+				continue
+			}
+			s.sleep(ctx)
+		} else if trial := s.trial.Swap(nil); trial != nil && ctx.Err() == nil && !s.cfg.Draining() {
+			s.failWake(ctx, trial, err)
+		} else {
+			return err
+		}
+		if err := s.wakeForRequests(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// change reports c, and then lets requests see it. Exited is final.
+func (s *Supervisor) change(c Change) {
+	if c.From = s.State(); c.From != Exited {
+		s.report(c)
+		s.enter(c.To)
+	}
+}
+
+func (s *Supervisor) report(c Change) {
+	c.Took, s.since = time.Since(s.since), time.Now()
+	s.cfg.OnEvent(c)
+}

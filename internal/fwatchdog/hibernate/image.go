@@ -1,0 +1,144 @@
+//go:build linux && (amd64 || arm64)
+
+package hibernate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/weir-run/weir/internal/host/proctable"
+)
+
+const (
+	// attempts is how often processes are held again if they were caught at a bad moment.
+	attempts = 10
+	// After a pause, processes get up to 1/catchUpShare of it to catch up, within these limits.
+	catchUpShare           = 10
+	minCatchUp, maxCatchUp = 50 * time.Millisecond, time.Second
+)
+
+var errChanged = errors.New("does not come to rest")
+
+// step is called before each step with its name. Tests replace it, to make the step fail.
+var step = func(string) error { return nil }
+
+// Image is a set of hibernated processes.
+type Image struct {
+	// Bytes is how much memory was freed.
+	Bytes int64
+
+	tracer    tracer
+	processes []*process // children before their parents
+	store     store
+	emptied   bool // memory may be missing
+	since     time.Time
+	wake      chan chan error
+}
+
+// Start hibernates the processes that list returns, with a file in dir. ctx cancels that until the memory is freed.
+// After an error, the Image is of no use.
+func Start(ctx context.Context, dir string, list func() []int) (im *Image, err error) {
+	for i := range attempts {
+		time.Sleep(time.Duration(i) * time.Millisecond)
+		im = &Image{tracer: tracer{}, wake: make(chan chan error)}
+		result := make(chan error)
+		go im.trace(ctx, dir, list, result)
+		if err = <-result; !errors.Is(err, errChanged) {
+			break
+		}
+	}
+	return im, err
+}
+
+// Wake gives the memory back, and lets the processes continue. Its error wraps ErrKilled. Call it once.
+func (im *Image) Wake() error {
+	result := make(chan error)
+	im.wake <- result
+	return <-result
+}
+
+// NeedsWake reports whether a process has been told to exit, or has been killed.
+func (im *Image) NeedsWake() bool {
+	const stopSignals = 1<<(unix.SIGTERM-1) | 1<<(unix.SIGINT-1) | 1<<(unix.SIGQUIT-1)
+	return slices.ContainsFunc(im.processes, func(p *process) bool {
+		s := proctable.ReadStatus(p.pid)
+		return s.Exited() || s.Signals("ShdPnd")&stopSignals != 0
+	})
+}
+
+// trace is the life of the tracer, which to the kernel is one thread.
+func (im *Image) trace(ctx context.Context, dir string, list func() []int, result chan error) {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread() // the thread must not end: it may be the parent of a process that asks to die with it
+	err := im.empty(ctx, dir, list)
+	if err == nil {
+		result <- nil
+		result = <-im.wake
+	}
+	if !errors.Is(err, ErrKilled) {
+		if failure := im.resume(); failure != nil {
+			err = fmt.Errorf("%w: %v", ErrKilled, failure)
+		}
+	}
+	if errors.Is(err, ErrKilled) {
+		im.tracer.kill()
+	}
+	result <- err
+	im.store.file.Remove()
+	if tid, ok := errors.AsType[stuckError](err); ok && awaitHeld(int(tid), time.Time{}) == nil {
+		_ = unix.PtraceDetach(int(tid)) // only a thread that has stopped can be released
+	}
+}
+
+// empty holds the processes, and moves their memory to the file.
+func (im *Image) empty(ctx context.Context, dir string, list func() []int) (err error) {
+	if err = im.store.open(dir); err == nil {
+		err = im.tracer.holdAll(ctx, list)
+	}
+	if im.since = time.Now(); err == nil {
+		im.processes, err = inspectAll(ctx, im.tracer)
+	}
+	if err == nil {
+		im.Bytes, err = im.store.save(ctx, im.processes)
+	}
+	for i := 0; i < len(im.processes) && err == nil; i++ {
+		im.emptied, err = true, im.processes[i].discard()
+	}
+	return err
+}
+
+// resume undoes as much of empty as has happened.
+//
+// A pause ends many timeouts at once. So children continue first, and catch up before their parent looks at them:
+// gunicorn would kill workers that it has not heard from. The caller's request comes last, when the processes have
+// seen which of their connections were closed meanwhile.
+func (im *Image) resume() error {
+	var pause time.Duration
+	if im.emptied {
+		if err := im.store.restore(); err != nil {
+			return err
+		}
+		if err := im.tracer.check(); err != nil {
+			return err // the others might wait for its locks forever
+		}
+		pause = time.Since(im.since)
+	}
+	deadline := time.Now().Add(min(max(pause/catchUpShare, minCatchUp), maxCatchUp))
+	for _, p := range im.processes {
+		p.shortenTimeouts(pause)
+		if err := p.reenter(); err != nil {
+			return err
+		}
+		im.tracer.release(p.pid, deadline)
+	}
+	for _, pid := range im.tracer.pids() {
+		im.tracer.release(pid, deadline)
+	}
+	return nil
+}

@@ -1,0 +1,40 @@
+package hibernate
+
+import (
+	"golang.org/x/sys/unix"
+
+	"github.com/weir-run/weir/internal/host/proctable"
+)
+
+const (
+	callCode, callAlignment = "\x01\x00\x00\xd4", 4 // svc #0
+	callKeepsRegisters      = false                 // it clears those of SVE
+)
+
+type registers unix.PtraceRegs
+
+// inCall reports whether the thread was stopped in a system call. If that is to be repeated, the kernel has
+// rewound the thread before the stop.
+func (r *registers) inCall(p *process) (waits, rewound bool) {
+	const svc = 0xd4000001
+	code, _ := proctable.ReadWord(p.pid, r.Pc-4) // the last instruction and the next
+	return uint32(code) == svc || code>>32 == svc, code>>32 == svc
+}
+
+func (r registers) forCall(at uint64, c call) registers {
+	r.Pc, r.Regs[8], r.Regs[0], r.Regs[1], r.Regs[2], r.Regs[3] = at, c[0], c[1], c[2], c[3], c[4]
+	return r
+}
+
+func (r *registers) result() int64 { return int64(r.Regs[0]) }
+
+// selectTimeout returns the address of the timeout of an interrupted select or ppoll, or 0.
+func (r *registers) selectTimeout(rewound bool) uint64 {
+	if !rewound {
+		return 0
+	}
+	return map[uint64]uint64{unix.SYS_PSELECT6: r.Regs[4], unix.SYS_PPOLL: r.Regs[2]}[r.Regs[8]]
+}
+
+// hideInterruption cannot repeat a call that returns EINTR, because that has replaced its first argument.
+func hideInterruption(int) {}

@@ -1,0 +1,384 @@
+package observe
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+)
+
+const (
+	// maxConnections limits the table of open connections to about 10 MB.
+	maxConnections = 65536
+	// keptDumps is how many dumps may lack a connection before it is forgotten. Its event may be on the way,
+	// and a dump can skip a socket while others come and go.
+	keptDumps = 4
+	// silentTime is how long a TCP probe may stay connected on an overloaded node.
+	silentTime = 2 * time.Second
+	// maxPassedOn is how many probes can use one connection between two dumps.
+	maxPassedOn = 4
+	// maxResponseTime limits what is learned from one wait, which an unrelated message of the server may have ended.
+	maxResponseTime = time.Minute
+	// maxGreeting is more than a server can send to a TCP probe before it hears from it: TCP's initial window.
+	maxGreeting = 16 << 10
+)
+
+// classifier decides which traffic is activity. It gets all times from its caller.
+type classifier struct {
+	start     time.Time
+	cfg       Config
+	rules     contract.ObserverRules // from weir
+	listeners listeners
+	probes    probes
+
+	connections          map[uint64]*connection // by cookie
+	dump                 uint32                 // the number of the last one
+	dumped, previousDump time.Duration
+	overflow             bool             // it did not fit into the table
+	held                 map[endpoint]int // its connections that may be probes
+
+	requests        float64
+	countedClosings uint64
+	lastActive      time.Duration
+	recent          []peerActivity // the latest is last
+	// responseTime is the moving average of the waits that a dump has seen, and that a response has ended.
+	responseTime time.Duration
+	// The load is sampled by the dumps, and inFlightSeconds is its integral up to integrated. Closings
+	// do not lower the sample, because the connections that replace them are only in the next dump.
+	sampled         int
+	inFlightSeconds float64
+	integrated      time.Duration
+}
+
+type peerActivity struct {
+	endpoint
+	state string
+	at    time.Time
+}
+
+// report has the values of the metrics.
+type report struct {
+	requests, inFlightSeconds float64
+	inFlight, idle            int
+	lastActive                time.Time
+	peers                     []peerActivity
+	unsupported, lost, stale  bool
+}
+
+func newClassifier(cfg Config, now time.Time) *classifier {
+	return &classifier{start: now, cfg: cfg, connections: map[uint64]*connection{}, held: map[endpoint]int{}, listeners: listeners{seen: map[uint16]time.Time{}}}
+}
+
+// clock returns the time since the start. It is not affected by changes of the system's time.
+func (c *classifier) clock(now time.Time) time.Duration { return now.Sub(c.start) }
+
+func (c *classifier) setRules(rules contract.ObserverRules, now time.Time) {
+	sameProbes := slices.Equal(rules.Probes, c.rules.Probes)
+	if sameProbes && slices.Equal(rules.IgnorePeers, c.rules.IgnorePeers) && slices.Equal(rules.IgnorePorts, c.rules.IgnorePorts) &&
+		slices.Equal(rules.HTTPPorts, c.rules.HTTPPorts) && rules.BusyWhileConnected == c.rules.BusyWhileConnected {
+		return
+	}
+	c.rules = rules
+	c.missed(now, 0)
+	if !sameProbes {
+		c.probes.set(rules.Probes)
+	}
+	for cookie, conn := range c.connections {
+		if c.ignores(conn.endpoint) {
+			delete(c.connections, cookie)
+		}
+	}
+	c.recent = slices.DeleteFunc(c.recent, func(p peerActivity) bool { return c.ignores(p.endpoint) })
+}
+
+func (c *classifier) ignores(e endpoint) bool {
+	has := func(p netip.Prefix) bool { return p.Contains(e.peer) }
+	return e.port == c.cfg.Port || slices.Contains(c.rules.IgnorePorts, e.port) || slices.Contains(c.cfg.Rules.IgnorePorts, e.port) ||
+		slices.ContainsFunc(c.rules.IgnorePeers, has) || slices.ContainsFunc(c.cfg.Rules.IgnorePeers, has)
+}
+
+// isHTTP reports whether a port is known to serve HTTP or gRPC.
+func (c *classifier) isHTTP(port uint16) bool {
+	return slices.Contains(usualHTTPPorts, port) || slices.Contains(c.rules.HTTPPorts, port) ||
+		slices.ContainsFunc(c.rules.Probes, func(p contract.ObserverProbe) bool { return p.Port == port && p.Kind != contract.ProbeTCP })
+}
+
+// missed records a time that was not observed, with an estimate of its requests. It counts as activity.
+func (c *classifier) missed(now time.Time, requests float64) {
+	c.lastActive, c.requests = max(c.lastActive, c.clock(now)), c.requests+requests
+}
+
+func (c *classifier) count(e endpoint, at time.Duration, requests float64) {
+	c.lastActive, c.requests = max(c.lastActive, at), c.requests+requests
+	p := peerActivity{e, contract.PeerActive, c.start.Add(at)}
+	if i := slices.IndexFunc(c.recent, func(p peerActivity) bool { return p.endpoint == e }); i >= 0 {
+		if c.recent[i].at.After(p.at) {
+			return
+		}
+		c.recent = slices.Delete(c.recent, i, i+1)
+	} else if len(c.recent) == contract.MaxReportedPeers {
+		c.recent = slices.Delete(c.recent, 0, 1)
+	}
+	c.recent = append(c.recent, p)
+}
+
+func (c *classifier) beginDump(now time.Time) {
+	c.dump, c.overflow = c.dump+1, false
+	clear(c.held)
+	c.previousDump, c.dumped = c.dumped, c.clock(now)
+}
+
+// open takes a socket of a dump.
+func (c *classifier) open(s *socket, now time.Time) {
+	if s.state == stateListen {
+		c.addListener(s.local.Port(), now)
+		return
+	}
+	t, conn := c.clock(now), c.connections[s.cookie]
+	if conn == nil {
+		e := endpoint{s.peer.Addr(), s.local.Port()}
+		if !c.listeners.has(e.port) || c.ignores(e) {
+			return
+		}
+		if len(c.connections) >= maxConnections {
+			c.overflow = true
+			c.missed(now, 0)
+			return
+		}
+		conn = &connection{endpoint: e, firstSeen: t - max(s.sinceIn, s.sinceOut)}
+		c.connections[s.cookie] = conn
+	}
+	conn.dump = c.dump
+	conn.halfClosed = s.state == stateCloseWait
+	conn.finished = s.state != stateEstablished && s.state != stateCloseWait
+	switch {
+	case conn.probe:
+		return
+	case conn.counts:
+	case s.dataIn == 0:
+		// A TCP probe does not stay, whatever the server sends.
+		if s.dataOut == 0 || s.state != stateEstablished || t-conn.firstSeen < silentTime {
+			return
+		}
+	default:
+		v := newVisit(s, t, conn.firstSeen)
+		patience, places := c.probes.patience(v)
+		if conn.held = t < v.at+patience && c.held[conn.endpoint] < places; conn.held {
+			c.held[conn.endpoint]++
+			return
+		}
+		// The kubelet has given up, but a slow application has not closed its side.
+		if patience > 0 && s.state != stateEstablished && c.probes.explain(v) {
+			conn.probe = true
+			return
+		}
+	}
+	c.judge(conn, s, t, false)
+}
+
+// passedOn reports whether the new traffic d of a connection belongs to probes that a proxy in the pod has
+// passed on, or may still do so.
+func (c *classifier) passedOn(conn *connection, s *socket, d counters, t time.Duration) bool {
+	v := newVisit(s, t, t-s.sinceIn)
+	if !v.local || !conn.counts || d.dataIn == 0 || d.dataIn > maxPassedOn || conn.waitsUntil > t {
+		return false
+	}
+	v.kept, v.bytes = true, d.in/uint64(d.dataIn)
+	if d.dataOut < d.dataIn || s.sinceIn < s.sinceOut { // the response is still missing
+		patience, _ := c.probes.patience(v)
+		return t < v.at+patience && s.state == stateEstablished
+	}
+	all := true
+	for i := range d.dataIn {
+		if v.blur = 0; i+1 < d.dataIn {
+			v.blur = max(0, v.at-c.previousDump)
+		}
+		all = c.probes.explain(v) && all
+	}
+	if all {
+		conn.judged = s.counters
+	}
+	return all
+}
+
+// judge accounts for the new traffic of a connection that is not a probe.
+func (c *classifier) judge(conn *connection, s *socket, t time.Duration, closed bool) {
+	d := s.minus(conn.judged)
+	if d.dataIn == 0 || d.in == 0 { // a FIN, or a retransmission
+		d.in, d.dataIn = 0, 0
+	}
+	if d.in == 0 && d.out == 0 {
+		conn.judged, conn.certain = s.counters, conn.certain && (s.dataOut == 0 || s.unread > 0)
+		return
+	}
+	if are, complete := conn.pings(d); complete {
+		conn.speaksHTTP()
+		conn.judged, conn.pingSince = s.counters, 0
+		return
+	} else if are && !closed {
+		if conn.pingSince = cmp.Or(conn.pingSince, t); t-conn.pingSince < pingTime {
+			return
+		}
+	}
+	if (!closed || t-conn.firstSeen >= maxPatience) && c.passedOn(conn, s, d, t) {
+		return
+	}
+	requests := requestsIn(d)
+	if !conn.counts {
+		requests = max(1, requests)
+	}
+	conn.active = t - min(s.sinceIn, s.sinceOut)
+	c.count(conn.endpoint, conn.active, requests)
+	waited, http := conn.waitsUntil > t, c.isHTTP(conn.port)
+	if waited && d.out > maxHeartbeat {
+		c.responded(conn, t-s.sinceOut)
+	}
+	if conn.waitsUntil = 0; peerSentLast(s, d, waited, http) {
+		if conn.ask(s, d, waited); http || onlyHandshake(s) {
+			conn.speaksHTTP()
+		}
+	}
+	conn.judged, conn.pingSince, conn.counts, conn.held = s.counters, 0, true, false
+}
+
+// responded learns from a wait that has ended at the time t.
+func (c *classifier) responded(conn *connection, t time.Duration) {
+	if took := t - conn.asked; conn.large && took > 0 {
+		c.responseTime += (min(took, maxResponseTime) - c.responseTime) / 4
+	}
+}
+
+// isLoad reports whether a connection in flight is likely to occupy the application. After the first exchange, a
+// request looks like a message that gets no response, so it is load only for as long as responses usually take.
+func (c *classifier) isLoad(conn *connection, t time.Duration) bool {
+	return conn.waitsUntil > t && (conn.certain || conn.large && t-conn.asked < 2*c.responseTime)
+}
+
+func (c *classifier) addListener(port uint16, now time.Time) {
+	for _, inbound := range c.listeners.add(port, now) {
+		c.closed(&inbound.socket, inbound.at)
+	}
+}
+
+func (c *classifier) endDump(now time.Time) {
+	c.advance(now)
+	c.listeners.expire(now)
+	c.sampled = 0
+	t := c.clock(now)
+	for cookie, conn := range c.connections {
+		if c.dump-conn.dump > keptDumps {
+			delete(c.connections, cookie)
+		} else if c.busy(conn, t) != "" && c.isLoad(conn, t) {
+			c.sampled++
+		}
+	}
+}
+
+// busy returns why a connection is in flight, or "".
+func (c *classifier) busy(conn *connection, t time.Duration) string {
+	switch {
+	case conn.dump != c.dump, conn.finished, conn.probe, conn.held, conn.halfClosed && t-conn.active > longDoubt:
+		return ""
+	case conn.waitsUntil > t:
+		return contract.PeerWaiting
+	case !c.rules.BusyWhileConnected && !c.cfg.Rules.BusyWhileConnected, conn.halfClosed:
+		return ""
+	case conn.counts, t-conn.firstSeen >= silentTime:
+		return contract.PeerConnected
+	}
+	return ""
+}
+
+// closed takes a socket that the kernel has destroyed.
+func (c *classifier) closed(s *socket, now time.Time) {
+	t, e, conn := c.clock(now), endpoint{s.peer.Addr(), s.local.Port()}, c.connections[s.cookie]
+	switch {
+	case conn != nil:
+		delete(c.connections, s.cookie)
+		if c.busy(conn, t) != "" {
+			c.count(e, t, 0)
+		}
+	case e.peer.IsUnspecified():
+		if e.port != 0 {
+			c.addListener(e.port, now)
+		}
+		return
+	case c.ignores(e):
+		return
+	case !c.listeners.has(e.port):
+		c.listeners.unknown = append(c.listeners.unknown, closing{*s, now})
+		return
+	default:
+		conn = &connection{endpoint: e, firstSeen: t - max(s.sinceIn, s.sinceOut)}
+	}
+	v := newVisit(s, t, conn.firstSeen)
+	switch {
+	case conn.probe:
+	case conn.counts && v.wiped:
+		c.countedClosings++
+		if t-v.at < maxPatience {
+			c.probes.explain(v)
+		}
+		if conn.waitsUntil > t {
+			c.responded(conn, t-s.sinceOut)
+		}
+		c.count(e, v.end, 0)
+	case conn.counts:
+		c.countedClosings++
+		if s.dataIn > 0 && t-v.at < maxPatience {
+			c.probes.explain(v) // so that a probe is learned although each dump sees it open
+		}
+		c.judge(conn, s, t, true)
+	case s.dataIn == 0 && !v.wiped && !tookData(s):
+		c.probes.sawEmpty(e.port, t)
+	case s.dataIn == 0 && !v.wiped, !c.probes.explain(v):
+		c.countedClosings++
+		c.count(e, v.end, 1)
+	}
+}
+
+// tookData reports whether a client that has sent no data has read the server's, and has closed normally, stayed or
+// taken much. A TCP probe resets the connection, or closes it before the data arrives, which is then not acknowledged.
+func tookData(s *socket) bool {
+	return s.out > 0 && (s.in == 1 && s.acked >= s.out || s.acked > maxGreeting || s.acked > 1 && s.sinceIn-s.sinceAck >= silentTime/2 && s.dataOut > 2)
+}
+
+// advance lets time pass.
+func (c *classifier) advance(now time.Time) {
+	if t := c.clock(now); t > c.integrated {
+		c.inFlightSeconds += float64(c.sampled) * (t - c.integrated).Seconds()
+		c.integrated = t
+	}
+}
+
+func (c *classifier) report(now time.Time, withPeers bool) report {
+	c.advance(now)
+	t := c.clock(now)
+	r := report{requests: c.requests, inFlightSeconds: c.inFlightSeconds, lastActive: c.wallTime(c.lastActive, now), stale: c.overflow}
+	add := func(p peerActivity) {
+		if withPeers && len(r.peers) < contract.MaxReportedPeers && !slices.ContainsFunc(r.peers, func(q peerActivity) bool { return q.endpoint == p.endpoint }) {
+			r.peers = append(r.peers, p)
+		}
+	}
+	for _, conn := range c.connections {
+		if state := c.busy(conn, t); state != "" {
+			if r.inFlight++; !c.isLoad(conn, t) {
+				r.idle++
+			}
+			add(peerActivity{conn.endpoint, state, c.start.Add(max(conn.active, conn.firstSeen))})
+		}
+	}
+	for _, p := range slices.Backward(c.recent) {
+		add(p)
+	}
+	return r
+}
+
+// wallTime converts a time of the classifier's clock. It follows a change of the system's time, in whole
+// steps of 10 ms, so that the result is otherwise the same in each read.
+func (c *classifier) wallTime(t time.Duration, now time.Time) time.Time {
+	changed := now.Round(0).Sub(c.start.Round(0)) - c.clock(now)
+	return c.start.Add(t + changed.Round(10*time.Millisecond))
+}

@@ -1,0 +1,204 @@
+package observe
+
+import (
+	"context"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+)
+
+// kernel reports the TCP sockets of the network namespace. Only wait may run at the same time as another method.
+type kernel interface {
+	// dump visits the listeners and then the open connections, and returns the CPU time that this took.
+	dump(onlyListeners bool, visit func(*socket)) (cost time.Duration, err error)
+	// closed visits the sockets that were closed since the last call. An error means that some are missing.
+	closed(visit func(*socket)) error
+	// wait returns when closed has something to visit, or after limit.
+	wait(limit time.Duration)
+	// subscribe turns the reports of closed sockets on or off.
+	subscribe(on bool) error
+	close()
+}
+
+const (
+	// The time between dumps follows their cost: they get 1/cheapShare of a core between minInterval and
+	// usualInterval, and never more than 1/costlyShare. A read of the metrics makes one early if that is cheap.
+	minInterval, usualInterval = 1500 * time.Millisecond, 2 * time.Second
+	cheapShare, costlyShare    = 1000, 50
+	// overdue is how late a dump may be before the numbers are stale.
+	overdue = 5 * time.Second
+	// batchTime lets events gather, so that they do not each wake the observer.
+	batchTime = 5 * time.Millisecond
+	// lostTime is how long lost events are reported.
+	lostTime = 10 * time.Second
+	// retryTime is the longest time between attempts to open the kernel's interface.
+	retryTime = time.Minute
+
+	// Each event costs the node some microseconds. After floodCount connections that count within floodTime,
+	// the pod is evidently busy, and the events are turned off for pauseTime.
+	floodCount, floodTime = 100, 500 * time.Millisecond
+	pauseTime             = time.Second
+)
+
+// watcher feeds a classifier with the kernel's reports, and knows when they are incomplete.
+type watcher struct {
+	open func() (kernel, error)
+	logf func(format string, args ...any)
+
+	mu         sync.Mutex
+	classifier *classifier
+	kernel     kernel // nil while it is unsupported
+	cost       time.Duration
+	dumped     time.Time // the last attempt
+	dumpFailed bool
+	lostAt     time.Time
+	awaiting   awaiting
+
+	window       time.Time // since when closings are counted to detect a flood
+	windowClosed uint64    // classifier.countedClosings at that time
+	pausedUntil  time.Time // zero unless the events are off
+	flooded      time.Time // the last moment of a pause up to which its closings are estimated
+	rate         float64   // closings per second before the pause
+}
+
+// connect tries to open the kernel's interface, and logs the first failure.
+func (w *watcher) connect(first bool) bool {
+	k, err := w.open()
+	if err != nil {
+		if first {
+			w.logf("cannot observe connections, so weir keeps this pod running: %v. Use a node whose kernel and container runtime support sock_diag, or remove the sidecar", err)
+		}
+		return false
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	now := time.Now()
+	if !first {
+		w.logf("connections can be observed now")
+	}
+	w.kernel, w.window = k, now
+	w.classifier.missed(now, 0)
+	w.poll(now)
+	return true
+}
+
+// run follows the kernel until ctx is done. Call connect first.
+func (w *watcher) run(ctx context.Context) {
+	for delay := time.Second; w.kernel == nil; delay = min(2*delay, retryTime) {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(delay):
+			w.connect(false)
+		}
+	}
+	for ctx.Err() == nil {
+		w.mu.Lock()
+		w.update(time.Now(), w.interval())
+		// The random part keeps the dumps from falling into step with the clients.
+		next := w.dumped.Add(w.interval() + rand.N(minInterval/5))
+		if !w.pausedUntil.IsZero() && w.pausedUntil.Before(next) {
+			next = w.pausedUntil
+		}
+		w.mu.Unlock()
+		w.kernel.wait(time.Until(next))
+		if time.Now().Before(next) {
+			time.Sleep(batchTime)
+		}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.kernel.close()
+	w.kernel = nil
+}
+
+func (w *watcher) interval() time.Duration {
+	return max(minInterval, min(usualInterval, w.cost*cheapShare), w.cost*costlyShare)
+}
+
+// update reads the events, and makes a dump if the last one is older than maxAge.
+func (w *watcher) update(now time.Time, maxAge time.Duration) {
+	c := w.classifier
+	if err := w.kernel.closed(func(s *socket) { c.closed(s, now) }); err != nil && now.Sub(w.flooded) < floodTime {
+		c.missed(now, 0) // the flood goes on, so nothing is in doubt
+	} else if err != nil {
+		w.lose(now, err)
+	}
+	if now.Sub(w.dumped) >= maxAge {
+		w.poll(now)
+	} else if c.listeners.crowded() {
+		if _, err := w.kernel.dump(true, func(s *socket) { c.open(s, now) }); err != nil {
+			w.lose(now, err)
+		}
+		c.listeners.discard()
+	}
+	w.throttle(now)
+	c.advance(now)
+}
+
+func (w *watcher) lose(now time.Time, err error) {
+	if now.Sub(w.lostAt) > lostTime {
+		w.logf("reports of closed connections were lost, which counts as activity: %v. If this repeats, give the sidecar more CPU, or raise net.core.rmem_max on the node", err)
+	}
+	w.lostAt = now
+	w.classifier.missed(now, 0)
+}
+
+func (w *watcher) poll(now time.Time) {
+	w.classifier.beginDump(now)
+	cost, err := w.kernel.dump(false, func(s *socket) { w.classifier.open(s, now) })
+	if err == nil {
+		w.classifier.endDump(now)
+	} else if !w.dumpFailed {
+		w.logf("cannot list the connections, so weir keeps this pod running until it works again: %v", err)
+	}
+	w.dumped, w.dumpFailed, w.cost = now, err != nil, (w.cost+cost)/2
+}
+
+// throttle turns the events off during a flood, and estimates what they would have reported.
+func (w *watcher) throttle(now time.Time) {
+	closings, elapsed := w.classifier.countedClosings-w.windowClosed, now.Sub(w.window)
+	switch {
+	case !w.pausedUntil.IsZero():
+		w.classifier.missed(now, w.rate*now.Sub(w.flooded).Seconds())
+		w.flooded = now
+		if now.Before(w.pausedUntil) {
+			return
+		}
+		if err := w.kernel.subscribe(true); err != nil {
+			w.lose(now, err)
+			w.pausedUntil, w.rate = now.Add(pauseTime), 0
+			return
+		}
+		w.pausedUntil = time.Time{}
+	case elapsed > floodTime:
+	case closings >= floodCount && elapsed >= 4*batchTime: // a shorter time says little about the rate
+		_ = w.kernel.subscribe(false)
+		w.pausedUntil, w.flooded, w.rate = now.Add(pauseTime), now, float64(closings)/elapsed.Seconds()
+	default:
+		return
+	}
+	w.window, w.windowClosed = now, w.classifier.countedClosings
+}
+
+// read applies rules, unless they are nil, and returns the present numbers.
+func (w *watcher) read(rules *contract.ObserverRules, withPeers bool) report {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	now := time.Now()
+	if rules != nil {
+		w.classifier.setRules(*rules, now)
+		w.awaiting.told, w.awaiting.port = true, rules.AwaitPort
+	}
+	late := now.Sub(w.dumped) > w.interval()+overdue
+	if w.kernel != nil {
+		w.update(now, min(w.interval(), w.cost*cheapShare/4))
+	}
+	r := w.classifier.report(now, withPeers)
+	r.unsupported = w.kernel == nil
+	r.lost = now.Sub(w.lostAt) < lostTime
+	r.stale = w.kernel != nil && (r.stale || late || w.dumpFailed)
+	return r
+}

@@ -1,0 +1,212 @@
+// Package turns lets requests take turns when their processes together would exceed the memory limit. It pauses the smaller
+// ones, and continues them as memory returns. If that is not enough, it ends one, because an OOM kill may end all.
+package turns
+
+import (
+	"context"
+	"runtime"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/weir-run/weir/internal/host/process"
+)
+
+// Memory is the memory that the requests share. Only Run calls its methods.
+type Memory interface {
+	// Free returns the bytes below the limit, and the limit. They are math.MaxInt64 and 0 if they are unknown.
+	Free() (free, limit int64)
+	// FreeSwap returns how many bytes the kernel would swap at the limit, instead of killing a process.
+	FreeSwap() int64
+}
+
+// Stats counts requests.
+type Stats struct {
+	Paused        int // now
+	Pauses, Ended uint64
+}
+
+// Scheduler watches the memory while requests run. Use New, set the fields, then call Run.
+type Scheduler struct {
+	// OnPause is called when the first request has been paused, and when the last one has been continued.
+	OnPause func(paused bool)
+	Logf    func(format string, args ...any)
+
+	memory Memory
+	wake   chan struct{}
+
+	mu    sync.Mutex
+	jobs  []*Job
+	stats Stats
+	// free and measuredFree are the free bytes at the last look, and when the jobs were measured.
+	free, measuredFree int64
+	idleFree           int64     // at the last look without jobs
+	measured, changed  time.Time // changed is when the usage last changed
+	next               time.Time // of the next look; zero if none is planned
+	peaks              [16]int64 // of the last jobs that were measured
+	turn               turn
+	logged             time.Time
+}
+
+// New returns a Scheduler for requests that share memory.
+func New(memory Memory) *Scheduler {
+	return &Scheduler{memory: memory, wake: make(chan struct{}, 1)}
+}
+
+// Add watches a request that has just started. It returns nil if s is nil.
+func (s *Scheduler) Add(child *process.Child) *Job {
+	if s == nil {
+		return nil
+	}
+	j := &Job{scheduler: s, child: child, changed: make(chan struct{}, 1)}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.jobs = append(s.jobs, j)
+	now := time.Now()
+	if next := now.Add(s.interval(now)); s.next.IsZero() || next.Before(s.next) {
+		s.next = next
+		select {
+		case s.wake <- struct{}{}:
+		default:
+		}
+	}
+	return j
+}
+
+func (s *Scheduler) remove(j *Job) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.setPaused(j, false, time.Now())
+	s.jobs = slices.DeleteFunc(s.jobs, func(other *Job) bool { return other == j })
+	if j.peak > 0 {
+		copy(s.peaks[1:], s.peaks[:])
+		s.peaks[0] = j.peak
+	}
+}
+
+// Stats returns the current counts. s may be nil.
+func (s *Scheduler) Stats() Stats {
+	if s == nil {
+		return Stats{}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.stats
+}
+
+// Run works until ctx ends. Without requests it uses no CPU time.
+func (s *Scheduler) Run(ctx context.Context) {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.wake:
+		case <-timer.C:
+			s.look()
+		}
+		s.mu.Lock()
+		if !s.next.IsZero() {
+			timer.Reset(time.Until(s.next))
+		}
+		s.mu.Unlock()
+	}
+}
+
+const (
+	// fillRate is several times what one processor can allocate, in bytes per second.
+	fillRate = 8 << 30
+	// The interval between looks is at least minInterval. When the usage has not changed for quietTime, it is
+	// quietFactor times as long, and at least quietInterval.
+	quietTime     = 2500 * time.Millisecond
+	quietFactor   = 4
+	minInterval   = 2 * time.Millisecond
+	quietInterval = 20 * time.Millisecond
+	maxInterval   = 100 * time.Millisecond
+	// Measuring the jobs costs more than a look. It is done when the usage has changed by one of these parts of the limit.
+	measureSteps = 256
+	logInterval  = 10 * time.Second
+)
+
+// interval returns a time in which the requests cannot use up the free memory.
+func (s *Scheduler) interval(now time.Time) time.Duration {
+	if len(s.jobs) < 2 {
+		return maxInterval
+	}
+	shortest, seconds := minInterval, float64(s.free)/fillRate/float64(min(len(s.jobs), runtime.NumCPU()))
+	if now.Sub(s.changed) >= quietTime {
+		shortest, seconds = quietInterval, quietFactor*seconds
+	}
+	return max(shortest, time.Duration(min(seconds, maxInterval.Seconds())*float64(time.Second)))
+}
+
+func (s *Scheduler) look() {
+	free, limit := s.memory.Free()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now, step := time.Now(), max(0, s.free-free)
+	changed := max(free-s.measuredFree, s.measuredFree-free) > limit/measureSteps
+	if s.free = free; changed {
+		s.changed, s.measuredFree = now, free
+	} else {
+		step = 0
+	}
+	if len(s.jobs) == 0 {
+		s.idleFree, s.next = free, time.Time{}
+		return
+	}
+	if changed || s.stats.Paused > 0 && now.Sub(s.measured) >= maxInterval {
+		s.measured = now
+		s.schedule(situation{free: free, limit: limit, step: step}, now)
+	}
+	s.next = time.Now().Add(s.interval(now))
+}
+
+// schedule measures the jobs, and pauses, continues or ends them.
+func (s *Scheduler) schedule(at situation, now time.Time) {
+	measure(s.jobs, at.limit-at.free, s.idleFree-at.free, now)
+	at.known = slices.Max(s.peaks[:])
+	states := make([]state, len(s.jobs))
+	for i, j := range s.jobs {
+		if states[i] = j.state(now); !states[i].growing || j.Ended() {
+			at.known = max(at.known, j.peak)
+		}
+	}
+	at.stalled = s.turn.stalled(s.jobs, s.stats.Paused > 0, now)
+	pauses := s.stats.Pauses
+	for i, pause := range at.decide(states) {
+		s.setPaused(s.jobs[i], pause, now)
+		states[i].paused = pause
+	}
+	if s.stats.Pauses > pauses && now.Sub(s.logged) >= logInterval {
+		s.logged = now
+		s.Logf("memory: %d of %d MiB are free, and requests still grow: pausing %d of %d until memory returns. To avoid that, raise the memory limit or lower max_inflight",
+			at.free>>20, at.limit>>20, s.stats.Paused, len(s.jobs))
+	}
+	if i := at.victim(states); i >= 0 && s.stats.Pauses == pauses && !slices.ContainsFunc(s.jobs, (*Job).Ended) && s.memory.FreeSwap() < at.reserve() {
+		s.jobs[i].end()
+		s.stats.Ended++
+		s.Logf("memory: only %d of %d MiB are free: ending a request that uses %d MiB, so that the others can finish. Raise the memory limit, or lower max_inflight",
+			at.free>>20, at.limit>>20, states[i].size>>20)
+	}
+}
+
+func (s *Scheduler) setPaused(j *Job, paused bool, now time.Time) {
+	switch {
+	case paused && j.Paused():
+		j.pause()
+	case paused:
+		j.pause()
+		s.stats.Pauses++
+		if s.stats.Paused++; s.stats.Paused == 1 {
+			s.OnPause(true)
+		}
+	case j.Paused():
+		j.resume(now)
+		s.changed = now
+		if s.stats.Paused--; s.stats.Paused == 0 {
+			s.OnPause(false)
+		}
+	}
+}

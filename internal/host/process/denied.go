@@ -1,0 +1,78 @@
+package process
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"syscall"
+
+	"github.com/weir-run/weir/internal/host/proctable"
+)
+
+// Without CAP_KILL, even root may not signal the processes of another user. Nothing waits for such a process.
+
+// isDenied reports whether kill(2) may not signal target: a process, or all processes of a group.
+func isDenied(target int) bool { return errors.Is(doneError(syscall.Kill(target, 0)), syscall.EPERM) }
+
+func deniedError(pid int) error {
+	return fmt.Errorf("not permitted to signal the handler (process or group %d), which runs as another user, so it continues to run: "+
+		"add the capability CAP_KILL (--cap-add KILL), or run fwatchdog as that user", pid)
+}
+
+// denied returns an error if a process of the child's group may not be signaled. kill(2) hides that if another one may be.
+func (c *Child) denied() error {
+	err := c.Signal(0)
+	if errors.Is(err, syscall.EPERM) {
+		return deniedError(c.pid)
+	}
+	if err == nil {
+		for _, p := range proctable.Select(func(pid int) bool {
+			group, err := syscall.Getpgid(pid)
+			return err == nil && group == c.pid && isDenied(pid)
+		}) {
+			return deniedError(p.PID)
+		}
+	}
+	return nil
+}
+
+// Denied returns an error that names the remedy if a process runs that Stop cannot end.
+func (r *Reaper) Denied() error {
+	for _, c := range r.all() {
+		if err := c.denied(); err != nil {
+			return err
+		}
+	}
+	for _, p := range r.daemons() {
+		if isDenied(p.PID) {
+			return deniedError(p.PID)
+		}
+	}
+	return nil
+}
+
+// stoppable is Running for the processes that may be signaled.
+func (r *Reaper) stoppable() bool {
+	daemon := func() bool {
+		return slices.ContainsFunc(r.daemons(), func(p proctable.Process) bool { return !isDenied(p.PID) })
+	}
+	return slices.ContainsFunc(r.all(), func(c *Child) bool { return !c.beyondReach() }) || daemon() || daemon()
+}
+
+// beyondReach reports whether the child's group has no process left that may be signaled.
+func (c *Child) beyondReach() bool { return c.Gone() || errors.Is(c.Signal(0), syscall.EPERM) }
+
+// report passes err to OnDenied, unless it is nil.
+func (r *Reaper) report(sig os.Signal, err error) {
+	if err != nil && r.OnDenied != nil {
+		r.OnDenied(sig, err)
+	}
+}
+
+// kill is kill(2) with a report.
+func (r *Reaper) kill(target int, sig syscall.Signal) {
+	if errors.Is(doneError(syscall.Kill(target, sig)), syscall.EPERM) {
+		r.report(sig, deniedError(max(target, -target)))
+	}
+}

@@ -1,0 +1,110 @@
+package process
+
+import (
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/weir-run/weir/internal/host/proctable"
+)
+
+// all returns the children that run, or whose group does.
+func (r *Reaper) all() []*Child {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	all := slices.Clone(r.orphaned)
+	for _, c := range r.children {
+		all = append(all, c)
+	}
+	return all
+}
+
+// Running reports whether a child, a process of its group or a daemon runs.
+func (r *Reaper) Running() bool {
+	// A process that forks and exits while /proc is read can hide its child once.
+	return slices.ContainsFunc(r.all(), func(c *Child) bool { return !c.Gone() }) ||
+		len(r.daemons()) > 0 || len(r.daemons()) > 0
+}
+
+// Terminate calls Terminate for all children, and sends SIGTERM to the daemons that they have
+// started. No process group gets it twice.
+func (r *Reaper) Terminate() {
+	daemons := r.daemons()
+	for _, c := range r.all() {
+		c.interrupted.Store(true)
+		c.Terminate()
+	}
+	r.terminateDaemons(daemons)
+}
+
+// Interrupted reports whether Reaper.Terminate has stopped the child.
+func (c *Child) Interrupted() bool { return c.interrupted.Load() }
+
+func (r *Reaper) terminateDaemons(daemons []proctable.Process) {
+	r.terminating.Lock()
+	defer r.terminating.Unlock()
+	own := syscall.Getpgrp()
+	for _, p := range daemons {
+		target := -p.Group
+		if p.Group == own || p.Group <= 1 {
+			target = p.PID
+		}
+		if !r.terminated[target] {
+			r.terminated[target] = true
+			r.kill(target, syscall.SIGTERM)
+		}
+	}
+}
+
+// Stop calls Terminate, and kills all processes that still run after grace, or when abort is
+// closed. Filters may take up to killTime longer. Stop reports whether grace was too short.
+// Denied reports the processes that remain.
+func (r *Reaper) Stop(grace time.Duration, abort <-chan struct{}) (killed bool) {
+	aborted := func() bool {
+		select {
+		case <-abort:
+			return true
+		default:
+			return false
+		}
+	}
+	r.hasRunApache() // while it runs
+	var stopping sync.WaitGroup
+	var stubborn atomic.Bool
+	if !aborted() {
+		r.Terminate()
+		for _, c := range r.all() {
+			stopping.Go(func() {
+				if c.Stop(grace, max(grace*3/4, killTime/2)) {
+					stubborn.Store(true)
+				}
+			})
+		}
+		killed = !await(grace, abort, func() bool {
+			// A process can become a daemon at any time. Those with a parent are its business.
+			r.terminateDaemons(slices.DeleteFunc(r.daemons(), func(p proctable.Process) bool { return p.Parent != os.Getpid() }))
+			return aborted() || !r.stoppable()
+		})
+	}
+	r.killDaemons()
+	await(killTime, abort, func() bool { return aborted() || !r.stoppable() })
+	for _, c := range r.all() {
+		_ = c.Kill() // fails if the group has exited
+	}
+	stopping.Wait()
+	r.terminating.Lock()
+	clear(r.terminated) // the processes of a later Start may get the same IDs
+	r.terminating.Unlock()
+	return killed || stubborn.Load() && !aborted()
+}
+
+// killDaemons repeats SIGKILL until there are none, because they may fork meanwhile.
+func (r *Reaper) killDaemons() {
+	await(killTime, nil, func() bool {
+		killed := slices.DeleteFunc(r.daemons(), func(p proctable.Process) bool { return syscall.Kill(p.PID, syscall.SIGKILL) == syscall.EPERM })
+		return len(killed) == 0
+	})
+}

@@ -1,0 +1,231 @@
+package process
+
+import (
+	"errors"
+	"os"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/weir-run/weir/internal/host/proctable"
+)
+
+// A filter is a process that reads the output of others from a pipe, such as tee in
+// "exec > >(tee log)", or a descendant of one. It exits by itself at the end of its input,
+// and a signal would lose the output that it still has. Filters are therefore stopped last.
+
+// members returns the processes of the child's group, and others that write to its output,
+// directly or through a filter.
+func (c *Child) members() []proctable.Process {
+	hasGroup := c.Signal(0) == nil // otherwise the ID may be that of another group
+	found := proctable.Select(func(pid int) bool {
+		if group, err := syscall.Getpgid(pid); hasGroup && err == nil && group == c.pid {
+			return true
+		}
+		return c.writesOutput(pid)
+	})
+	var inputs []proctable.Pipe
+	for _, p := range found {
+		// A FIFO is on another device. Unrelated processes may write to it.
+		if id := proctable.PipeAt(p.PID, 0); id != (proctable.Pipe{}) && id != c.pipes[0] && id.Device == c.pipes[1].Device {
+			inputs = append(inputs, id)
+		}
+	}
+	if len(inputs) == 0 || c.server { // Reaper.Stop takes care of the daemons of a server
+		return found
+	}
+	return append(found, proctable.Select(func(pid int) bool { return proctable.PipeAt(pid, 1).In(inputs...) && !proctable.Contains(found, pid) })...)
+}
+
+func (c *Child) writesOutput(pid int) bool { return proctable.PipeAt(pid, 1).In(c.pipes[1:]...) }
+
+// filters returns the filters among members.
+func (c *Child) filters(members []proctable.Process) []proctable.Process {
+	found := proctable.WithDescendants(members, func(p proctable.Process) bool {
+		input := proctable.PipeAt(p.PID, 0)
+		return p.PID != c.pid && input != proctable.Pipe{} && input != c.pipes[0]
+	})
+	if c.server && len(found) > 0 {
+		listening := proctable.Listeners()
+		found = slices.DeleteFunc(found, func(p proctable.Process) bool { return p.Listens(listening) })
+	}
+	return found
+}
+
+// Leftovers describes the processes that remain after a child has exited.
+type Leftovers struct {
+	// Filter is set if one of them reads from a pipe, and Background if one does not.
+	Filter, Background bool
+	// Busy is set if one of them computes, or has input that it has not read yet.
+	Busy bool
+	// Script is set if a background process is a shell, which may have more commands to run.
+	Script bool
+	// Input is the number of bytes that the filters have read. It changes while they work, also if
+	// none of them is busy at this moment.
+	Input uint64
+}
+
+// Leftovers examines the rest of the child's group, and the processes that write to its output.
+func (c *Child) Leftovers() (l Leftovers) {
+	members := c.members()
+	filters := c.filters(members)
+	for _, p := range members {
+		if proctable.Contains(filters, p.PID) {
+			l.Filter, l.Busy = true, l.Busy || p.Busy || proctable.PipeAt(p.PID, 0) != proctable.Pipe{} && p.HasInput()
+			l.Input += p.BytesRead()
+		} else {
+			l.Background, l.Busy, l.Script = true, l.Busy || p.Busy, l.Script || p.IsShell()
+		}
+	}
+	return l
+}
+
+// Terminate sends SIGTERM to the child's group, except to the filters of the child's output. It
+// does so only once, because many programs abort their cleanup after a second SIGTERM.
+func (c *Child) Terminate() {
+	c.terminateOnce(func() {
+		if c.server {
+			c.terminateExcept(c.filters)
+			return
+		}
+		// The later commands of a pipeline are not spared: they would take the end of their
+		// input for a regular one.
+		redirected := slices.DeleteFunc([]proctable.Pipe{proctable.PipeAt(c.pid, 1), proctable.PipeAt(c.pid, 2)}, func(id proctable.Pipe) bool {
+			return id == proctable.Pipe{} || id.In(c.pipes[:]...)
+		})
+		if len(redirected) == 0 {
+			_ = c.Signal(syscall.SIGTERM) // fails if the group has exited
+			return
+		}
+		c.terminateExcept(func(members []proctable.Process) []proctable.Process {
+			return proctable.WithDescendants(members, func(p proctable.Process) bool { return proctable.PipeAt(p.PID, 0).In(redirected...) })
+		})
+	})
+}
+
+// TerminateBackground is Terminate for a child that has exited. It spares all filters.
+func (c *Child) TerminateBackground() { c.terminateOnce(func() { c.terminateExcept(c.filters) }) }
+
+func (c *Child) terminateOnce(send func()) {
+	c.terminate.Do(func() {
+		send()
+		c.reaper.report(syscall.SIGTERM, c.denied())
+	})
+}
+
+func (c *Child) terminateExcept(filters func(members []proctable.Process) []proctable.Process) {
+	c.spared = filters(c.members())
+	c.signalBackground(syscall.SIGTERM)
+}
+
+// KillBackground sends SIGKILL to the processes that have received SIGTERM.
+func (c *Child) KillBackground() {
+	c.TerminateBackground()
+	c.signalBackground(syscall.SIGKILL)
+}
+
+func (c *Child) signalBackground(sig syscall.Signal) {
+	if len(c.spared) == 0 {
+		_ = c.Signal(sig)
+		return
+	}
+	_, others := c.remaining()
+	for _, p := range others {
+		_ = syscall.Kill(p.PID, sig)
+	}
+}
+
+// remaining returns the filters that were spared and still run, and the processes that they
+// may wait for.
+func (c *Child) remaining() (filters, others []proctable.Process) {
+	members := c.members()
+	filters = proctable.WithDescendants(members, func(p proctable.Process) bool { return proctable.Contains(c.spared, p.PID) })
+	return filters, slices.DeleteFunc(members, func(p proctable.Process) bool {
+		return proctable.Contains(filters, p.PID) || p.Group != c.pid && c.writesOutput(p.PID)
+	})
+}
+
+// Stop calls Terminate, and kills what still runs after grace. Filters then have filterTime to
+// finish, and get SIGTERM and grace too. Stop returns when the child was reaped or may not be signaled,
+// and reports whether SIGKILL was needed.
+func (c *Child) Stop(grace, filterTime time.Duration) (killed bool) {
+	c.Terminate()
+	if len(c.spared) > 0 {
+		if killed = !await(grace, nil, func() bool { _, others := c.remaining(); return len(others) == 0 }); killed {
+			c.KillBackground()
+		}
+		await(filterTime, nil, func() bool { filters, _ := c.remaining(); return len(filters) == 0 })
+		_ = c.Signal(syscall.SIGTERM)
+	}
+	if !await(grace, c.done, c.beyondReach) {
+		killed = true
+		_ = c.Kill()
+		await(killTime, c.done, c.beyondReach)
+	}
+	_ = c.Kill() // a child that has left its group, or a process that Gone has missed
+	if !isDenied(c.pid) {
+		<-c.done
+	}
+	return killed
+}
+
+// StopWriters stops the processes that have left the child's group and still write to its output,
+// such as the command of timeout(1). Call it after Stop.
+func (c *Child) StopWriters(grace time.Duration) {
+	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
+		for _, p := range c.members() {
+			_ = syscall.Kill(p.PID, sig)
+		}
+		if await(grace, nil, func() bool { return len(c.members()) == 0 }) {
+			return
+		}
+		grace = killTime
+	}
+}
+
+// Gone reports whether the child and all processes of its group have exited.
+func (c *Child) Gone() bool {
+	select {
+	case <-c.done:
+	default:
+		return false
+	}
+	if errors.Is(c.Signal(0), os.ErrProcessDone) {
+		return true
+	}
+	if c.reaper.orphans {
+		return false
+	}
+	// Zombies stay in the group until another init reaps them.
+	seen := false
+	return len(proctable.Select(func(pid int) bool {
+		seen = true
+		group, err := syscall.Getpgid(pid)
+		return err == nil && group == c.pid
+	})) == 0 && seen
+}
+
+const (
+	// killTime limits the wait for processes that have received SIGKILL.
+	killTime = time.Second
+	// The interval of await grows from minPoll to maxPoll.
+	minPoll = time.Millisecond
+	maxPoll = 50 * time.Millisecond
+)
+
+// await polls until done returns true, at most for limit. It also polls when wake is closed.
+func await(limit time.Duration, wake <-chan struct{}, done func() bool) bool {
+	deadline := time.Now().Add(limit)
+	for interval := minPoll; !done(); interval = min(2*interval, maxPoll) {
+		left := time.Until(deadline)
+		if left <= 0 {
+			return false
+		}
+		select {
+		case <-wake:
+			wake, interval = nil, minPoll/2
+		case <-time.After(min(interval, left)):
+		}
+	}
+	return true
+}

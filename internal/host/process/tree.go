@@ -1,0 +1,90 @@
+package process
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/weir-run/weir/internal/host/proctable"
+)
+
+// Which processes are a Reaper's.
+
+// Processes returns the processes that Stop would end.
+func (r *Reaper) Processes() []proctable.Process { return r.among(proctable.Below(os.Getpid())) }
+
+// among returns those of all that are in the group of a child, the orphans that r reaps, and their descendants. The
+// filters of this process's own output are left out.
+func (r *Reaper) among(all []proctable.Process) []proctable.Process {
+	self, output, children := os.Getpid(), []proctable.Pipe{proctable.OwnPipe(1), proctable.OwnPipe(2)}, r.all()
+	spared, mark := r.sparedGroups()
+	return proctable.WithDescendants(all, func(p proctable.Process) bool {
+		return inGroup(p, children) || r.orphans && p.Parent == self && !slices.Contains(spared, p.Group) &&
+			(mark == "" || mark == markOf(strconv.Itoa(p.PID))) && !proctable.PipeAt(p.PID, 0).In(output...)
+	})
+}
+
+func inGroup(p proctable.Process, of []*Child) bool {
+	return slices.ContainsFunc(of, func(c *Child) bool { return c.pid == p.Group })
+}
+
+// daemons returns the processes that are not in the group of a child, if r reaps orphans.
+func (r *Reaper) daemons() []proctable.Process {
+	if !r.orphans {
+		return nil
+	}
+	children := r.all()
+	return slices.DeleteFunc(r.among(proctable.All()), func(p proctable.Process) bool { return inGroup(p, children) })
+}
+
+// SpareExisting makes Processes, Running, Terminate and Stop ignore the daemons that run now, and their process
+// groups, until SpareNone is called. They were started by the script that has executed this program, so nothing
+// would start them again. PID 1 also ignores what others start in its container later, as with docker exec.
+func (r *Reaper) SpareExisting() {
+	daemons := r.daemons()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, p := range daemons {
+		r.spared = append(r.spared, p.Group)
+	}
+	if filter, err := readDumpFilter("self"); os.Getpid() == 1 && err == nil &&
+		os.WriteFile("/proc/self/coredump_filter", fmt.Appendf(nil, "%#x", filter^markBit), 0) == nil {
+		r.mark = markOf("self")
+	}
+}
+
+// markBit tells the descendants of PID 1 from other orphans. It is a bit of coredump_filter (core(5)) that matters
+// only for persistent memory. Unlike a variable of the environment, it passes every exec, change of user and
+// change of the process's title, and everybody may read it.
+const markBit = 1 << 7
+
+func markOf(pid string) string {
+	filter, err := readDumpFilter(pid)
+	if err != nil {
+		return ""
+	}
+	return strconv.FormatUint(filter&markBit, 10)
+}
+
+func readDumpFilter(pid string) (uint64, error) {
+	text, _ := os.ReadFile("/proc/" + pid + "/coredump_filter")
+	return strconv.ParseUint(strings.TrimSpace(string(text)), 16, 32)
+}
+
+// SpareNone undoes SpareExisting.
+func (r *Reaper) SpareNone() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.spared, r.mark = nil, ""
+}
+
+// sparedGroups forgets the groups that have ended, because their IDs may be used again.
+func (r *Reaper) sparedGroups() (groups []int, mark string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.spared = slices.DeleteFunc(r.spared, func(group int) bool { return syscall.Kill(-group, 0) == syscall.ESRCH })
+	return slices.Clone(r.spared), r.mark
+}

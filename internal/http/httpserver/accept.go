@@ -1,0 +1,100 @@
+package httpserver
+
+import (
+	"errors"
+	"net"
+	"net/http"
+	"os"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/weir-run/weir/internal/http/socket"
+)
+
+// accept starts connections until the listener fails. t is the task that calls it, or nil.
+func (s *Server) accept(l net.Listener, t *socket.Task) error {
+	for retry := time.Duration(0); ; {
+		nc, err := l.Accept()
+		if err == nil {
+			retry = 0
+			s.start(nc)
+			s.Evictor.accepted(t, nil)
+			continue
+		}
+		t.WillBlock()
+		switch {
+		case s.draining.Load():
+			s.acceptEstablished(l)
+			return http.ErrServerClosed
+		case isTemporary(err): // for example too many open files
+			retry = min(max(2*retry, 5*time.Millisecond), time.Second)
+			s.logf("connection not accepted: %v; trying again in %s", err, retry)
+			s.Evictor.accepted(t, err)
+			time.Sleep(retry)
+		case errors.Is(err, net.ErrClosed):
+			return http.ErrServerClosed
+		default:
+			return err
+		}
+	}
+}
+
+func isTemporary(err error) bool {
+	var errno syscall.Errno
+	return errors.As(err, &errno) && errno.Temporary()
+}
+
+// interruptAccept makes a blocked Accept and all later calls fail. The caller holds mu.
+func (s *Server) interruptAccept() {
+	l := s.listener
+	if d, ok := l.(interface{ Interrupt(grace time.Duration) }); ok { // from socket.ListenHTTP
+		d.Interrupt(s.firstByteTimeout)
+		return
+	}
+	if d, ok := l.(interface{ SetDeadline(time.Time) error }); ok {
+		_ = d.SetDeadline(time.Unix(1, 0))
+		return
+	}
+	_ = l.Close()
+}
+
+// acceptEstablished starts the connections that the kernel has established but Accept has not
+// returned. It does not wait for others. Closing the listener would reset them.
+func (s *Server) acceptEstablished(l net.Listener) {
+	sc, ok := l.(syscall.Conn)
+	if !ok {
+		return
+	}
+	raw, err := sc.SyscallConn()
+	if err != nil {
+		return
+	}
+	for {
+		fd, acceptErr := -1, error(nil)
+		syscall.ForkLock.RLock() // no process starts before CloseOnExec
+		err := raw.Control(func(listening uintptr) {
+			if fd, _, acceptErr = unix.Accept(int(listening)); acceptErr == nil {
+				unix.CloseOnExec(fd)
+			}
+		})
+		syscall.ForkLock.RUnlock()
+		if err != nil || acceptErr == unix.EAGAIN {
+			return
+		}
+		if acceptErr == unix.EINTR || acceptErr == unix.ECONNABORTED {
+			continue
+		}
+		if acceptErr != nil {
+			s.logf("connections not accepted during the shutdown: %v", acceptErr)
+			return
+		}
+		file := os.NewFile(uintptr(fd), "accepted")
+		conn, err := net.FileConn(file)
+		_ = file.Close()
+		if err == nil {
+			s.start(conn)
+		}
+	}
+}

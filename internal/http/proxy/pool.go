@@ -1,0 +1,149 @@
+package proxy
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/weir-run/weir/internal/http/socket"
+)
+
+// maxSearch is how many idle connections a request considers.
+const maxSearch = 64
+
+// pool contains the idle connections. The most recently used one is taken first, so
+// that connections that were only needed for a burst expire.
+type pool struct {
+	proxy *Proxy // for IdleTimeout and MaxIdle
+
+	mu          sync.Mutex
+	idle        []*conn // the oldest first
+	timerActive bool
+	closed      bool
+	timer       *time.Timer
+}
+
+// get returns a connection that has been idle for less than maxIdle, or nil. If check is true, it
+// skips connections that the upstream has closed. It prefers one at place.
+func (p *pool) get(now time.Time, maxIdle time.Duration, check bool, place socket.Place) *conn {
+	for {
+		p.mu.Lock()
+		last := len(p.idle) - 1
+		for last >= 0 && p.proxy.server.unsteady.Load() && now.Sub(p.idle[last].idleSince) < settleTime {
+			last--
+		}
+		if last < 0 {
+			p.mu.Unlock()
+			return nil
+		}
+		for i := last; i >= 0 && last-i < maxSearch; i-- {
+			if p.idle[i].place == place {
+				if i < last && now.Sub(p.idle[i].idleSince) < maxIdle {
+					last = i
+				}
+				break
+			}
+		}
+		c := p.idle[last]
+		p.idle = slices.Delete(p.idle, last, last+1)
+		p.mu.Unlock()
+		// If an idle connection is readable, the upstream has closed it or has sent
+		// data that does not belong to a request.
+		old := now.Sub(c.idleSince) >= maxIdle
+		if (check || old) && c.Readable() {
+			p.proxy.server.forget()
+		} else if !old {
+			return c
+		}
+		c.Close()
+		if p.proxy.server.patient() {
+			return nil // a new connection replaces c, and other requests can use the rest
+		}
+	}
+}
+
+func (p *pool) put(c *conn, now time.Time) {
+	c.idleSince, c.place = now, c.Place()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.closed || c.moved != p.proxy.moved.Load() || p.proxy.MaxIdle > 0 && len(p.idle) >= p.proxy.MaxIdle {
+		c.Close()
+		return
+	}
+	p.idle = append(p.idle, c)
+	if seen := &p.proxy.server.lastSeen; seen.Load() != nil {
+		seen.Store(nil)
+	}
+	if p.timerActive {
+		return
+	}
+	p.timerActive = true
+	if p.timer == nil {
+		p.timer = time.AfterFunc(p.idleTimeout(), p.expire)
+	} else {
+		p.timer.Reset(p.idleTimeout())
+	}
+}
+
+func (p *pool) idleTimeout() time.Duration {
+	if p.proxy.IdleTimeout > 0 {
+		return p.proxy.IdleTimeout
+	}
+	if p.proxy.server.patient() {
+		return patientIdleTimeout
+	}
+	return defaultIdleTimeout
+}
+
+func (p *pool) empty() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.idle) == 0
+}
+
+func (p *pool) isClosed() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.closed
+}
+
+// expire closes connections that have been idle for too long. It is called by the
+// timer, which is active while there are idle connections.
+func (p *pool) expire() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := time.Now()
+	n := 0
+	for n < len(p.idle) && now.Sub(p.idle[n].idleSince) >= p.idleTimeout() {
+		p.idle[n].Close()
+		n++
+	}
+	p.idle = append(p.idle[:0], p.idle[n:]...)
+	clear(p.idle[len(p.idle):cap(p.idle)])
+	p.timerActive = len(p.idle) > 0
+	if n > 0 && !p.timerActive {
+		p.proxy.server.forget()
+	}
+	if p.timerActive {
+		p.timer.Reset(p.idleTimeout() - now.Sub(p.idle[0].idleSince))
+	}
+}
+
+func (p *pool) closeIdle() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, c := range p.idle {
+		c.Close()
+	}
+	p.idle = nil
+}
+
+func (p *pool) close() {
+	p.closeIdle()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.closed = true
+	if p.timer != nil {
+		p.timer.Stop()
+	}
+}

@@ -1,0 +1,137 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/weir-run/weir/internal/http/grpccall"
+)
+
+const (
+	// protocolTimeout is how long an upstream may take to show which protocol it speaks.
+	protocolTimeout = 2 * time.Second
+	// http2Preface is the beginning of a connection, with empty SETTINGS.
+	http2Preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00"
+)
+
+// answer is what an upstream has shown about a protocol.
+type answer int32
+
+const (
+	unknown answer = iota
+	yes
+	no
+)
+
+// question is asked on a connection of its own until there is an answer. Concurrent requests
+// share that connection.
+type question struct {
+	known atomic.Int32 // an answer
+
+	mu      sync.Mutex
+	pending chan struct{} // closed when the upstream has been asked
+}
+
+func (q *question) answer() answer { return answer(q.known.Load()) }
+
+func (q *question) ask(ctx context.Context, ask func() answer) answer {
+	if a := q.answer(); a != unknown {
+		return a
+	}
+	q.mu.Lock()
+	if q.pending == nil {
+		q.pending = make(chan struct{})
+		go func() {
+			q.known.Store(int32(ask()))
+			q.mu.Lock()
+			defer q.mu.Unlock()
+			close(q.pending)
+			q.pending = nil
+		}()
+	}
+	pending := q.pending
+	q.mu.Unlock()
+	select {
+	case <-pending:
+	case <-ctx.Done():
+	}
+	return q.answer()
+}
+
+// protocols is what was learned about the upstream's HTTP.
+type protocols struct{ http2, onlyHTTP2, closesEarly question }
+
+// forget is called when another server may have replaced the known one.
+func (p *protocols) forget() {
+	p.http2.known.Store(int32(unknown))
+	p.onlyHTTP2.known.Store(int32(unknown))
+	p.closesEarly.known.Store(int32(unknown))
+}
+
+// usesHTTP2 reports whether r is sent with HTTP/2: if the upstream speaks nothing else, or if both
+// it and the client speak HTTP/2. gRPC needs HTTP/2, so a call also uses it in case of doubt.
+func (p *Proxy) usesHTTP2(r *http.Request) bool {
+	if p.protocols.onlyHTTP2.answer() == yes {
+		return true
+	}
+	if r.ProtoMajor != 2 {
+		return false
+	}
+	a := p.protocols.http2.ask(r.Context(), p.askHTTP2)
+	return a == yes || a == unknown && grpccall.Is(r)
+}
+
+// refusesHTTP1 reports whether a request with HTTP/1.1 has failed with err because the upstream
+// speaks only HTTP/2. Then no handler has received it.
+func (p *Proxy) refusesHTTP1(ctx context.Context, err error) bool {
+	return errors.Is(err, ErrBadResponse) && p.protocols.onlyHTTP2.ask(ctx, p.askOnlyHTTP2) == yes
+}
+
+// askHTTP2 sends the preface. Servers of HTTP/2 respond with their SETTINGS, and others with an error.
+func (p *Proxy) askHTTP2() answer {
+	response, _ := p.firstBytes(http2Preface)
+	switch {
+	case len(response) == 0:
+		return unknown
+	case isSettings(response):
+		return yes
+	}
+	return no
+}
+
+// askOnlyHTTP2 first sends identifyRequest, which servers of HTTP/1.1 reject with a status and
+// without calling a handler.
+func (p *Proxy) askOnlyHTTP2() answer {
+	response, err := p.firstBytes(identifyRequest)
+	switch {
+	case len(response) > 0 && !isSettings(response):
+		return no
+	case errors.Is(err, ErrUnreachable), isTimeout(err):
+		return unknown
+	}
+	return p.askHTTP2()
+}
+
+// firstBytes sends request on a new connection, and returns as much of the response as the
+// header of a frame has.
+func (p *Proxy) firstBytes(request string) ([]byte, error) {
+	deadline := time.Now().Add(protocolTimeout)
+	c, err := p.dial(context.Background(), deadline)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	_ = c.SetDeadline(deadline)
+	_, _ = io.WriteString(c, request)
+	var header [9]byte
+	n, err := io.ReadFull(c, header[:])
+	return header[:n], err
+}
+
+// isSettings reports whether b is the header of a SETTINGS frame.
+func isSettings(b []byte) bool { return len(b) == 9 && b[0] == 0 && b[3] == 4 }

@@ -1,0 +1,192 @@
+package proxy
+
+import (
+	"io"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/weir-run/weir/internal/http/socket"
+)
+
+// tunnel is an upgraded connection. It copies data in both directions until both
+// sides have closed it.
+type tunnel struct {
+	client, upstream net.Conn
+	traffic          Traffic // may be nil
+}
+
+// Traffic is told what the two sides of a tunnel or an event stream do, before the other side can know.
+type Traffic interface {
+	Sent(byClient bool)
+	// Closed means that this side sends nothing more.
+	Closed(byClient bool)
+}
+
+// IsUpgrade reports whether the upstream may make a tunnel of r.
+func IsUpgrade(r *http.Request) bool { return upgradeProtocols(r) != "" }
+
+// beginLasting calls Request.OnLasting.
+func (x *exchange) beginLasting() {
+	if x.request.OnLasting != nil {
+		x.traffic = x.request.OnLasting()
+	}
+}
+
+func (t *tunnel) close() {
+	t.client.Close()
+	t.upstream.Close()
+}
+
+// runTunnel hijacks the client's connection, forwards the 101 response and returns
+// when the tunnel is closed. There is no time limit.
+func (x *exchange) runTunnel() error {
+	client, rw, err := http.NewResponseController(x.w).Hijack()
+	if err != nil {
+		return x.classifyError(err)
+	}
+	defer client.Close()
+	client.SetDeadline(time.Time{})
+	x.conn.SetDeadline(time.Time{})
+	x.beginLasting()
+	t := &tunnel{client, x.conn.Detach(), x.traffic}
+	defer t.upstream.Close()
+	if !x.proxy.tunnels.add(t) {
+		return nil
+	}
+	defer x.proxy.tunnels.remove(t)
+
+	toClient := append(x.switchingProtocolsHead(), x.in.buffered()...)
+	toUpstream := make([]byte, rw.Reader.Buffered())
+	io.ReadFull(rw.Reader, toUpstream)
+	x.in.reset() // releases the buffers, because a tunnel may stay open for days
+	if t.traffic != nil {
+		t.traffic.Sent(len(toUpstream) > 0)
+	}
+	if _, err := client.Write(toClient); err != nil {
+		return nil
+	}
+	if _, err := t.upstream.Write(toUpstream); err != nil {
+		return nil
+	}
+	t.run()
+	return nil
+}
+
+// Tunnel copies data between two connections in both directions until both sides have closed theirs.
+// The caller closes the connections. traffic may be nil.
+func Tunnel(client, upstream net.Conn, traffic Traffic) { (&tunnel{client, upstream, traffic}).run() }
+
+func (t *tunnel) run() {
+	socket.LimitBuffers(t.client)
+	socket.LimitBuffers(t.upstream)
+	sent := make(chan struct{})
+	go func() {
+		defer close(sent)
+		t.copy(t.upstream, t.client)
+	}()
+	t.copy(t.client, t.upstream)
+	<-sent
+}
+
+// switchingProtocolsHead is the head of the 101 response.
+func (x *exchange) switchingProtocolsHead() []byte {
+	h := http.Header{}
+	x.head.copyTo(h)
+	x.modifyHeader(h)
+	b := append([]byte(nil), "HTTP/1.1 101 "+http.StatusText(http.StatusSwitchingProtocols)+"\r\n"...)
+	b = appendField(b, "Connection", "Upgrade")
+	b = appendField(b, "Upgrade", x.head.upgrade)
+	for name, values := range h {
+		if name == "Content-Length" {
+			continue
+		}
+		for _, value := range values {
+			b = appendField(b, name, value)
+		}
+	}
+	return append(b, '\r', '\n')
+}
+
+// copy forwards data from src to dst. When src closes its sending side, copy does the
+// same for dst. An error closes both connections.
+func (t *tunnel) copy(dst, src net.Conn) {
+	if err := t.copyData(dst, src); err != nil {
+		t.close()
+		return
+	}
+	half, ok := dst.(interface{ CloseWrite() error })
+	if !ok || half.CloseWrite() != nil {
+		t.close()
+	}
+}
+
+// copyData copies until the end of src. io.Copy would keep a pipe of 1 MiB.
+func (t *tunnel) copyData(dst, src net.Conn) error {
+	buf := make([]byte, 1<<10) // most tunnels are idle
+	for {
+		n, err := src.Read(buf)
+		if n > 0 {
+			if t.traffic != nil {
+				t.traffic.Sent(src == t.client)
+			}
+			if _, err := dst.Write(buf[:n]); err != nil {
+				return err
+			}
+		}
+		switch {
+		case err == io.EOF:
+			if t.traffic != nil {
+				t.traffic.Closed(src == t.client)
+			}
+			return nil
+		case err != nil:
+			return err
+		case n == len(buf) && n < copyBufferSize:
+			buf = make([]byte, copyBufferSize)
+		}
+	}
+}
+
+// openTunnels are the open tunnels of a Proxy.
+type openTunnels struct {
+	mu     sync.Mutex
+	open   map[*tunnel]struct{}
+	closed bool
+}
+
+// add registers t. It returns false after close.
+func (ts *openTunnels) add(t *tunnel) bool {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	if ts.closed {
+		return false
+	}
+	if ts.open == nil {
+		ts.open = map[*tunnel]struct{}{}
+	}
+	ts.open[t] = struct{}{}
+	return true
+}
+
+func (ts *openTunnels) count() int {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	return len(ts.open)
+}
+
+func (ts *openTunnels) remove(t *tunnel) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	delete(ts.open, t)
+}
+
+func (ts *openTunnels) close() {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	ts.closed = true
+	for t := range ts.open {
+		t.close()
+	}
+}

@@ -1,0 +1,163 @@
+package kube
+
+import (
+	"slices"
+	"strings"
+	"unique"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/weir-run/weir/internal/kube/manifest"
+)
+
+// podContainer is a container that runs as long as its pod.
+type podContainer struct {
+	name  unique.Handle[string]
+	ports []containerPort
+	// native: it is an init container that keeps running.
+	native bool
+	// isDefault: the annotation for kubectl names it.
+	isDefault bool
+	// hasSettings: it has a variable that only functions have.
+	hasSettings bool
+	// hasProbe: it has a readiness or startup probe.
+	hasProbe    bool
+	maxInflight int
+
+	// The state of the container is empty in a template.
+	ready    bool
+	restarts int
+	why      cause
+	lastExit string
+	failure  string // see podFailure
+}
+
+// containers has the ordinary containers and then the native sidecars: the order in which Kubernetes
+// looks for a named port. The observer is not among them.
+type containers []podContainer
+
+func containersOf(annotations map[string]string, ordinary, init []corev1.Container) containers {
+	all := make(containers, 0, len(ordinary))
+	add := func(c *corev1.Container, native bool) {
+		all = append(all, podContainer{
+			name: unique.Make(c.Name), ports: portsOf(c), native: native, maxInflight: maxInflight(c.Env),
+			isDefault:   c.Name != "" && c.Name == annotations[defaultContainerKey],
+			hasProbe:    c.ReadinessProbe != nil || c.StartupProbe != nil,
+			hasSettings: hasSettings(c),
+		})
+	}
+	for i := range ordinary {
+		if !isObserver(ordinary[i]) {
+			add(&ordinary[i], false)
+		}
+	}
+	for i := range init {
+		if policy := init[i].RestartPolicy; policy != nil && *policy == corev1.ContainerRestartPolicyAlways {
+			add(&init[i], true)
+		}
+	}
+	return all
+}
+
+func hasSettings(c *corev1.Container) bool {
+	return slices.ContainsFunc(c.Env, func(e corev1.EnvVar) bool {
+		return e.Name == "fprocess" || e.Name == "max_inflight" || e.Name == manifest.NameVariable
+	})
+}
+
+// Kubernetes does not mark ordinary containers as sidecars, so their names are the last resort.
+var (
+	// proxyWords are in the names of sidecars that may receive the function's requests.
+	proxyWords = []string{"proxy", "sidecar", "envoy", "nginx"}
+	// helperWords are in the names of sidecars that do not: meshes intercept connections to the
+	// function's own port, and the others collect logs, metrics or secrets.
+	helperWords = []string{"linkerd", "istio", "kuma", "daprd", "cloudsql", "exporter", "fluent", "fluentd", "fluentbit",
+		"filebeat", "promtail", "vector", "otel", "vault", "log", "logs", "logger"}
+)
+
+// hasWord reports whether one of the words is a part of a name, between hyphens.
+func hasWord(name string, words []string) bool {
+	for word := range strings.SplitSeq(name, "-") {
+		if slices.Contains(words, word) {
+			return true
+		}
+	}
+	return false
+}
+
+func (c *podContainer) isHelper() bool  { return hasWord(c.name.Value(), helperWords) }
+func (c *podContainer) isSidecar() bool { return c.isHelper() || hasWord(c.name.Value(), proxyWords) }
+
+// find returns the index of the first ordinary container that passes the earliest test, or else 0. It
+// returns -1 if there is no container.
+func (all containers) find(tests ...func(*podContainer) bool) int {
+	for _, test := range tests {
+		for i := range all {
+			if !all[i].native && test(&all[i]) {
+				return i
+			}
+		}
+	}
+	return min(len(all), 1) - 1
+}
+
+// first returns the index of the default container, or else of the one that is first in the template.
+// Others may have been injected before it.
+func (all containers) first(r *portRule) int {
+	return all.find(
+		func(c *podContainer) bool { return c.isDefault },
+		func(c *podContainer) bool { return c.name.Value() == r.firstContainer },
+	)
+}
+
+// application returns the index of the function's own container. port is the function's port, or 0
+// while it is not known.
+func (all containers) application(r *portRule, port int) int {
+	first := all.first(r)
+	return all.find(
+		func(c *podContainer) bool { return c.isDefault },
+		func(c *podContainer) bool { return c.hasSettings },
+		func(c *podContainer) bool { return c.listensOn(port) && !c.isSidecar() },
+		func(c *podContainer) bool { return c.name.Value() == r.workload },
+		func(c *podContainer) bool { return c == &all[first] && !c.isSidecar() },
+		func(c *podContainer) bool { return !c.isSidecar() },
+		func(c *podContainer) bool { return c.listensOn(port) },
+		func(c *podContainer) bool { return c == &all[first] },
+	)
+}
+
+// functionContainer returns the index of the function's container in a template, as far as that
+// follows without its settings and Services. It returns -1 if there is none.
+func functionContainer(annotations map[string]string, ordinary []corev1.Container) int {
+	all := containersOf(annotations, ordinary, nil)
+	i := all.application(noRule, all.port(noRule))
+	if observer := slices.IndexFunc(ordinary, isObserver); observer >= 0 && observer <= i {
+		i++
+	}
+	return i
+}
+
+// readStates adds the state of each container. It returns why the first one that fails does not run.
+func (all containers) readStates(status *corev1.PodStatus) (failure cause) {
+	for i := range all {
+		c := &all[i]
+		c.failure = podFailure(status, c.name.Value())
+		statuses := status.ContainerStatuses
+		if c.native {
+			statuses = status.InitContainerStatuses
+		} else {
+			c.why, c.lastExit = podCause(status, c.name.Value())
+		}
+		for j := range statuses {
+			s := &statuses[j]
+			if s.Name != c.name.Value() {
+				continue
+			}
+			c.ready, c.restarts = s.Ready, int(s.RestartCount)
+			if w := s.State.Waiting; w != nil && failure.reason == "" && !(cause{reason: w.Reason}).isNormal() {
+				failure = cause{w.Reason, "container " + s.Name + ": " + w.Message}
+			}
+		}
+	}
+	return failure
+}

@@ -1,0 +1,100 @@
+package kube
+
+import (
+	"context"
+	"encoding/json"
+	"math"
+	"strconv"
+
+	"golang.org/x/sync/errgroup"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// maxCostPatches is how many deletion costs are written at the same time.
+const maxCostPatches = 8
+
+// ProtectPods makes a Deployment delete its busy pods last when it scales down, by
+// setting their deletion cost to the number of their requests. Idle pods get the
+// deletion cost of the pod template. It writes only changes, and does nothing for
+// StatefulSets, which delete the pod with the highest ordinal first.
+func (p *Provider) ProtectPods(ctx context.Context, ref function.Ref, busy map[string]int) error {
+	if _, err := p.view.target(ref); err != nil {
+		return err
+	}
+	a := p.api.Load()
+	var all errgroup.Group
+	all.SetLimit(maxCostPatches)
+	for _, patch := range p.view.costPatches(ref, busy) {
+		all.Go(func() error { return p.patchCost(ctx, a, ref, patch) })
+	}
+	return all.Wait()
+}
+
+// patchCost writes through the subresource status, which accepts changes of annotations but
+// ignores those of the spec, so that weir needs no permission to change what a pod runs.
+func (p *Provider) patchCost(ctx context.Context, a *api, ref function.Ref, patch costPatch) error {
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	call := apiCall{"patch", "pods/status", ref.Namespace}
+	_, err := a.background.Pods(ref.Namespace).Patch(ctx, patch.pod, types.MergePatchType, patch.body(), metav1.PatchOptions{FieldManager: fieldManager}, "status")
+	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) {
+		return nil // the pod was deleted, and another may have its name
+	}
+	p.errors.observe(call, err)
+	if err == nil {
+		p.view.recordCost(ref, patch)
+	}
+	return call.wrap(err)
+}
+
+// costPatch sets the deletion cost of a pod, or removes it if it is empty.
+type costPatch struct {
+	pod  string
+	uid  types.UID
+	cost string
+}
+
+func (c costPatch) body() []byte {
+	var cost *string
+	if c.cost != "" {
+		cost = &c.cost
+	}
+	body, _ := json.Marshal(map[string]any{"metadata": map[string]any{
+		"uid": c.uid, "annotations": map[string]*string{deletionCostKey: cost},
+	}})
+	return body
+}
+
+// costPatches returns the changes of deletion costs that ProtectPods has to write.
+func (v *view) costPatches(ref function.Ref, busy map[string]int) []costPatch {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	w := v.servedWorkload(ref)
+	if w == nil || w.kind != deployments {
+		return nil
+	}
+	var patches []costPatch
+	for _, p := range w.pods {
+		cost := w.details.deletionCost
+		if n := busy[p.info.Name]; n > 0 {
+			cost = strconv.Itoa(min(n, math.MaxInt32))
+		}
+		if cost != p.cost && !p.info.Stopping {
+			patches = append(patches, costPatch{p.info.Name, p.uid, cost})
+		}
+	}
+	return patches
+}
+
+// recordCost remembers weir's own patch until the watch has reported it.
+func (v *view) recordCost(ref function.Ref, patch costPatch) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if p := v.namespace(ref.Namespace).pods[patch.pod]; p != nil && p.uid == patch.uid {
+		p.cost = patch.cost
+	}
+}

@@ -1,0 +1,107 @@
+package kube
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// IgnoredPeers returns the addresses whose traffic no observer counts, always in the same order: those of
+// weir, which counts its requests itself, those of Config.IgnorePeers, and those of Prometheus.
+func (p *Provider) IgnoredPeers() []netip.Prefix {
+	return slices.Concat(p.peers.podAddresses(), p.cfg.IgnorePeers, p.scrapers.addresses())
+}
+
+// podAddresses returns the addresses that only this pod has. A pod in the network of its node shares them with
+// the kubelet and with callers of NodePorts.
+func podAddresses(pod *corev1.Pod) (all []netip.Prefix) {
+	for _, ip := range pod.Status.PodIPs {
+		if address, ok := function.ParsePeer(ip.IP); ok && !pod.Spec.HostNetwork {
+			all = append(all, address)
+		}
+	}
+	return all
+}
+
+func (p *peers) podAddresses() (all []netip.Prefix) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, peer := range p.running {
+		all = append(all, peer.podAddresses...)
+	}
+	slices.SortFunc(all, netip.Prefix.Compare)
+	return all
+}
+
+// scraperAddresses returns the addresses of a pod of Prometheus, and nil for other pods. Collectors that also
+// send data, such as those of OpenTelemetry, are left out: their requests may be real work.
+func scraperAddresses(pod *corev1.Pod) []netip.Prefix {
+	switch cmp.Or(pod.Labels["app.kubernetes.io/name"], pod.Labels["app"]) {
+	case "prometheus", "prometheus-server", "prometheus-agent", "vmagent":
+	default:
+		return nil
+	}
+	// Old charts give Alertmanager the name of Prometheus.
+	if cmp.Or(pod.Labels["app.kubernetes.io/component"], pod.Labels["component"]) == "alertmanager" {
+		return nil
+	}
+	return podAddresses(pod)
+}
+
+// scrapers are the pods of Prometheus.
+type scrapers struct {
+	mu   sync.Mutex
+	pods map[objectName][]netip.Prefix
+}
+
+// put stores the result of scraperAddresses.
+func (s *scrapers) put(name objectName, addresses []netip.Prefix) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if delete(s.pods, name); len(addresses) > 0 {
+		s.pods[name] = addresses
+	}
+}
+
+// retain removes the pods that are not in a complete list.
+func (s *scrapers) retain(scope string, names map[objectName]bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.pods, func(name objectName, _ []netip.Prefix) bool {
+		return (scope == allNamespaces || scope == name.namespace) && !names[name]
+	})
+}
+
+func (s *scrapers) addresses() []netip.Prefix {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := slices.Concat(slices.Collect(maps.Values(s.pods))...)
+	slices.SortFunc(all, netip.Prefix.Compare)
+	return all
+}
+
+// watchScrapers returns a watch for each of Config.PrometheusNamespaces whose pods weir does not watch anyway.
+func (p *Provider) watchScrapers(a *api) (all []*resourceWatch) {
+	for _, ns := range p.cfg.PrometheusNamespaces {
+		if slices.Contains(p.scopes, ns) || slices.Contains(p.scopes, allNamespaces) {
+			continue
+		}
+		all = append(all, newWatch(p, ns, a.core.Pods(ns), watched[corev1.Pod]{
+			resource: "pods", fields: livePods,
+			read: func(o *corev1.Pod) *change {
+				name, addresses := nameOf(o), scraperAddresses(o)
+				return &change{name, func() { p.scrapers.put(name, addresses) }}
+			},
+			remove:   func(name objectName) { p.scrapers.put(name, nil) },
+			retain:   func(names map[objectName]bool) { p.scrapers.retain(ns, names) },
+			onDenied: func() { p.scrapers.retain(ns, nil) },
+		}))
+	}
+	return all
+}

@@ -1,0 +1,95 @@
+package inject
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+const (
+	keyFunction  = "weir/function"
+	keyZero      = "weir/zero"
+	keyService   = "weir/service"
+	keyMin       = "weir/min"
+	keyMax       = "weir/max"
+	keyZeroAfter = "weir/zero-after"
+	keyBusy      = "weir/busy-while-connected"
+)
+
+// add returns the workload with the sidecar, the hooks and the annotations.
+func (w *workload) add() *node {
+	w.handled++
+	old := w.node.get(containersPath...)
+	containers, repaired := w.withHooks(old.items)
+	if i := slices.IndexFunc(containers, isSidecar); i >= 0 {
+		if w.Image != "" {
+			containers[i] = containers[i].with(image(w.Image), "image")
+		}
+		containers[i] = w.withDrain(w.withResources(containers[i]))
+	} else {
+		containers = append(containers, w.withDrain(w.withResources(w.sidecar(cmp.Or(w.Image, DefaultImage(w.Version))))))
+		w.record.Sidecar = true
+	}
+	result := w.node.with(old.withItems(containers), containersPath...).with(w.addAnnotations(), annotationsPath...)
+	if repaired {
+		return w.applicable(result)
+	}
+	return result
+}
+
+// addAnnotations returns the annotations of the workload with those of weir and the record.
+func (w *workload) addAnnotations() *node {
+	annotations := w.node.get(annotationsPath...)
+	set := func(key, value string) {
+		old := annotations.get(key)
+		if value == "" || old.String() == value {
+			return
+		}
+		if ours, found := w.record.Annotations[key]; !found || ours != old.String() {
+			w.remember(key, old)
+		}
+		w.record.Annotations[key] = value
+		annotations = annotations.with(quoted(value), key)
+	}
+	// Later runs keep the defaults of the first, because weir has changed the replicas since.
+	if !w.injected() {
+		w.remember("annotations", annotations)
+		w.setDefaults(set)
+	}
+	set(keyZeroAfter, w.ZeroAfter)
+	set(keyBusy, w.BusyWhileConnected)
+	return annotations.with(quoted(w.record.String()), keyRecord)
+}
+
+// setDefaults sets the annotations for which the user has not chosen a value.
+func (w *workload) setDefaults(set func(key, value string)) {
+	src := sources(w.node)
+	if _, isFunction, _ := function.Parse(src); !isFunction {
+		set(keyFunction, "true")
+		src.Annotations[keyFunction] = "true"
+	}
+	spec, _, _ := function.Parse(src)
+	// In SlimFaas, the minimum says whether a function is scaled to zero.
+	if src.Key(keyZero) == "" && !strings.HasPrefix(src.Key(keyMin), "SlimFaas/") {
+		set(keyZero, "true")
+	}
+	if src.Key(keyService) == "" {
+		set(keyService, "auto")
+	}
+	if src.Key(keyBusy) == "" && w.hasSessions() {
+		set(keyBusy, "true")
+	}
+	replicas := min(w.node.get("spec", "replicas").int(), function.MaxReplicas)
+	if src.Key(keyMax) != "" {
+		replicas = min(replicas, spec.Max)
+	}
+	if src.Key(keyMin) == "" && replicas > 1 {
+		set(keyMin, strconv.Itoa(replicas))
+	}
+	if src.Key(keyMax) == "" && w.mayHoldData() {
+		set(keyMax, strconv.Itoa(max(replicas, spec.Min, spec.AtStart, 1)))
+	}
+}

@@ -1,0 +1,136 @@
+package inject
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/weir-run/weir/internal/kube/kubeservice"
+)
+
+// bundle is what the whole input says about the surroundings of its workloads.
+type bundle struct {
+	// workloads has the identity and the pod labels of each Deployment and StatefulSet.
+	workloads []workloadLabels
+	// allServices has those with a selector.
+	allServices, policies []*node
+	index                 index
+	verdicts              map[*node]kubeservice.Verdict // of allServices
+}
+
+type workloadLabels struct {
+	kind, namespace, name string
+	labels                *node
+}
+
+// These are kinds in the index, beside those of Kubernetes.
+const (
+	serviceByName     = "Service by name"
+	bindingByAccount  = "binding by service account"
+	calledByAPIServer = "Service that the API server calls"
+)
+
+func (b *bundle) add(kind string, o *node) {
+	addReference := func(as string, to *node) {
+		if to != nil {
+			b.index.add(as, to.get("namespace").String(), to.get("name").String(), o)
+		}
+	}
+	switch kind {
+	case "Service":
+		addReference(serviceByName, o.get("metadata"))
+		// Other Services, such as those of Knative, say nothing about pods.
+		if len(o.get("spec", "selector").entries()) > 0 {
+			b.allServices = append(b.allServices, o)
+		}
+	case "NetworkPolicy":
+		b.policies = append(b.policies, o)
+	case "LimitRange":
+		b.index.add(kind, namespaceOf(o), "", o)
+	case "HorizontalPodAutoscaler":
+		target := o.get("spec", "scaleTargetRef")
+		b.index.add(kind, namespaceOf(o), target.get("kind").String()+"/"+target.get("name").String(), o)
+	case "Role", "ClusterRole":
+		addReference(kind, o.get("metadata"))
+	case "RoleBinding", "ClusterRoleBinding":
+		for _, subject := range o.get("subjects").list() {
+			if subject.get("kind").String() == "ServiceAccount" && subject.get("name").String() != "default" {
+				addReference(bindingByAccount, subject)
+			}
+		}
+	case "ValidatingWebhookConfiguration", "MutatingWebhookConfiguration":
+		for _, webhook := range o.get("webhooks").list() {
+			addReference(calledByAPIServer, webhook.get("clientConfig", "service"))
+		}
+	case "CustomResourceDefinition":
+		addReference(calledByAPIServer, o.get("spec", "conversion", "webhook", "clientConfig", "service"))
+	case "APIService":
+		addReference(calledByAPIServer, o.get("spec", "service"))
+	}
+}
+
+// complete does what needs all workloads: it files the objects with selectors, and checks the Services.
+func (b *bundle) complete() {
+	counts := termCounts{}
+	for _, w := range b.workloads {
+		for _, term := range labelTerms(w.labels) {
+			counts[term]++
+		}
+	}
+	file := func(kind string, o, labels, expressions *node) {
+		for _, term := range counts.selectorTerms(labels, expressions) {
+			b.index.add(kind, namespaceOf(o), term, o)
+		}
+	}
+	for _, s := range b.allServices {
+		file("Service", s, s.get("spec", "selector"), nil)
+	}
+	for _, p := range b.policies {
+		file("NetworkPolicy", p, p.get("spec", "podSelector", "matchLabels"), p.get("spec", "podSelector", "matchExpressions"))
+	}
+	b.checkServices()
+}
+
+func nameOf(o *node) string { return o.get("metadata", "name").String() }
+
+func namespaceOf(o *node) string { return o.get("metadata", "namespace").String() }
+
+// neighbors returns the objects of a kind in the workload's namespace that are filed under one of the terms.
+func (w *workload) neighbors(kind string, terms ...string) []*node {
+	return w.index.find(kind, namespaceOf(w.node), terms...)
+}
+
+func filter(all []*node, keep func(*node) bool) (kept []*node) {
+	for _, n := range all {
+		if keep(n) {
+			kept = append(kept, n)
+		}
+	}
+	return kept
+}
+
+func (w *workload) podLabels() *node { return w.node.get("spec", "template", "metadata", "labels") }
+
+func hasLabels(labels, wanted *node) bool {
+	return !slices.ContainsFunc(wanted.entries(), func(f field) bool {
+		return labels.get(f.name) == nil || labels.get(f.name).String() != f.value.String()
+	})
+}
+
+// selects evaluates a label selector. An empty one selects everything.
+func selects(selector, labels *node) bool {
+	return hasLabels(labels, selector.get("matchLabels")) && !slices.ContainsFunc(selector.get("matchExpressions").list(), func(e *node) bool {
+		label, operator := labels.get(e.get("key").String()), e.get("operator").String()
+		found := label != nil && (strings.Contains(operator, "Exist") || slices.Contains(e.get("values").strings(), label.String()))
+		return found != (operator == "In" || operator == "Exists")
+	})
+}
+
+// permissions returns the rules of the roles that are bound to the workload's own service account.
+func (w *workload) permissions() (rules []*node) {
+	for _, binding := range w.neighbors(bindingByAccount, w.pod().get("serviceAccountName").String()) {
+		for _, role := range w.neighbors(binding.get("roleRef", "kind").String(), binding.get("roleRef", "name").String()) {
+			rules = append(rules, role.get("rules").list()...)
+		}
+	}
+	return rules
+}

@@ -1,0 +1,112 @@
+package inject
+
+import (
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/weir-run/weir/internal/base/contract"
+)
+
+// A preStop sleep lets an application serve the connections that still reach its stopping pod. But Kubernetes
+// replaces an evicted or deleted pod at once, so a writer would go on beside its successor. A workload with one
+// writer therefore gets no sleep: a refused connection costs less than lost data.
+
+// sleepSeconds is how long the application keeps serving after the sidecar has stopped being ready.
+const sleepSeconds = 5
+
+// withHooks returns the containers with the hooks that they should have. repaired is true if it took one away.
+func (w *workload) withHooks(old []*node) (containers []*node, repaired bool) {
+	containers = slices.Clone(old)
+	if !w.hasOneWriter() {
+		seconds := w.hookSeconds()
+		for i, c := range old {
+			if !isSidecar(c) {
+				containers[i] = w.addHook(c, seconds)
+			}
+		}
+		return containers, false
+	}
+	for i, c := range old {
+		if containers[i] = w.removeHook(c); sleepOf(containers[i].get("lifecycle", "preStop")) > 0 {
+			w.warn("keeps the preStop hook of the container %.80q, whose sleep lets it write beside the pod that replaces it: "+
+				"remove the sleep, unless two pods can share the data", c.get("name"))
+		}
+	}
+	if repaired = !slices.Equal(containers, old); repaired {
+		w.warn("has one writer, so the preStop sleep of an earlier weir inject is removed: it let an old pod write beside its replacement")
+	}
+	return containers, repaired
+}
+
+// withDrain makes the sidecar exit at once if an init container writes, because Kubernetes stops that only after it.
+func (w *workload) withDrain(sidecar *node) *node {
+	env := sidecar.get("env").list()
+	if !slices.ContainsFunc(w.nativeSidecars(), w.writesSharedVolume) || len(named(env, contract.ObserverDrainVariable)) > 0 {
+		return sidecar
+	}
+	off := mapOf("name", word(contract.ObserverDrainVariable), "value", quoted("false"))
+	return sidecar.with(listOf(append(slices.Clone(env), off)...), "env")
+}
+
+// removeHook returns a container without the hook that the record lists, and takes that out of the record.
+// A hook that the user has changed stays.
+func (w *workload) removeHook(c *node) *node {
+	name := c.get("name").String()
+	if seconds, ours := w.record.PreStop[name]; ours && equal(c.get("lifecycle", "preStop"), hook(seconds)) {
+		lifecycle := c.get("lifecycle").with(w.restore(name+".preStop", nil), "preStop")
+		c = c.with(w.restore(name+".lifecycle", lifecycle), "lifecycle")
+	}
+	delete(w.record.PreStop, name)
+	delete(w.record.Replaced, name+".preStop")
+	delete(w.record.Replaced, name+".lifecycle")
+	return c
+}
+
+func hook(seconds int) *node { return mapOf("sleep", mapOf("seconds", integer(seconds))) }
+
+// hookSeconds returns how long the hooks sleep. The API server rejects a sleep that is longer than the grace
+// period, and the application needs some of that.
+func (w *workload) hookSeconds() int {
+	grace, set := w.pod().get("terminationGracePeriodSeconds").wholeNumber()
+	if !set || grace >= 2*sleepSeconds {
+		return sleepSeconds
+	}
+	w.warn("has a grace period of %d s, so requests may fail when a pod stops: "+
+		"set terminationGracePeriodSeconds to at least %d before you inject", grace, 2*sleepSeconds)
+	if grace <= sleepSeconds {
+		return grace / 2
+	}
+	return sleepSeconds
+}
+
+// addHook returns a container of the application with a preStop hook.
+func (w *workload) addHook(c *node, seconds int) *node {
+	name, existing := c.get("name").String(), c.get("lifecycle", "preStop")
+	if len(existing.entries()) > 0 {
+		if _, ours := w.record.PreStop[name]; !ours && sleepOf(existing) < sleepSeconds {
+			w.warn("keeps the preStop hook of the container %.80q, which may let it stop while requests still arrive: "+
+				"begin the hook with a sleep of %d seconds", name, sleepSeconds)
+		}
+		return c
+	}
+	if seconds == 0 {
+		return c
+	}
+	w.record.PreStop[name] = seconds
+	w.remember(name+".lifecycle", c.get("lifecycle"))
+	w.remember(name+".preStop", existing)
+	return c.with(hook(seconds), "lifecycle", "preStop")
+}
+
+var sleepCommand = regexp.MustCompile(`^(?:\S*sh -\w*c\s+)?(?:\S*/)?sleep (\d+)`)
+
+// sleepOf returns how many seconds a hook evidently waits before it does anything else.
+func sleepOf(preStop *node) int {
+	seconds, _ := preStop.get("sleep", "seconds").wholeNumber()
+	if match := sleepCommand.FindStringSubmatch(strings.Join(preStop.get("exec", "command").strings(), " ")); match != nil {
+		seconds, _ = strconv.Atoi(match[1])
+	}
+	return seconds
+}

@@ -1,0 +1,178 @@
+package inject
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// Whether a workload gets the sidecar, and what its user must know. Nothing here changes a manifest.
+
+// harmlessDelay is the longest delay of a probe, in seconds, that is not worth a warning. A pod needs about
+// as long to start, and the default timeouts of common clients begin at 5 s.
+const harmlessDelay = 2
+
+// sandbox matches the usual names of runtime classes whose pods have a kernel of their own.
+var sandbox = regexp.MustCompile(`kata|gvisor|runsc|firecracker|sandbox`)
+
+// whyPatch returns why the object is only a part of a workload, or "".
+func (w *workload) whyPatch() string {
+	switch {
+	case hasKey(w.node, "$patch"):
+		return "it has the key $patch"
+	case w.node.get("spec", "selector").absent():
+		return "it has no spec.selector"
+	case w.node.get(containersPath...).absent() ||
+		slices.ContainsFunc(w.applications(), func(c *node) bool { return c.kind == mapping && c.get("image").absent() }):
+		return "it lacks the image of a container"
+	}
+	return ""
+}
+
+func hasKey(n *node, key string) bool {
+	return slices.ContainsFunc(n.fields, func(f field) bool { return f.name == key || hasKey(f.value, key) }) ||
+		slices.ContainsFunc(n.items, func(item *node) bool { return hasKey(item, key) })
+}
+
+// unsuitable returns why the workload must not get the sidecar, or "".
+func (w *workload) unsuitable() string {
+	pod, src := w.pod(), sources(w.node)
+	_, isFunction, _ := function.Parse(src)
+	switch {
+	case booleans[pod.get("hostNetwork").String()]:
+		return "with hostNetwork, the sidecar would count all connections of the node"
+	case needsWindows(pod):
+		return "its pods run on Windows, and the sidecar needs Linux"
+	case !isFunction && src.Key(keyFunction) != "":
+		return src.Key(keyFunction) + " says that it is not a function"
+	case src.TemplateLabels["app.kubernetes.io/name"] == "weir":
+		return "it is weir itself"
+	case slices.ContainsFunc(pod.get("initContainers").list(), isSidecar):
+		return "it has an init container called " + contract.ObserverName
+	}
+	// Commands, probes and variables do not tell fwatchdog from the watchdogs of OpenFaaS. Only the image does.
+	for _, c := range w.applications() {
+		if name := c.get("image").String() + ":"; strings.HasPrefix(name, imageRepository+":") || strings.HasPrefix(name, imageRepository+"@") {
+			return "it runs fwatchdog, which counts its requests"
+		}
+	}
+	return ""
+}
+
+func needsWindows(pod *node) bool {
+	const label, windows = "kubernetes.io/os", "windows"
+	terms := pod.get("affinity", "nodeAffinity", "requiredDuringSchedulingIgnoredDuringExecution", "nodeSelectorTerms").list()
+	allowsOthers := func(term *node) bool {
+		return !slices.ContainsFunc(term.get("matchExpressions").list(), func(e *node) bool {
+			return e.get("key").String() == label && e.get("operator").String() == "In" && equal(e.get("values"), listOf(word(windows)))
+		})
+	}
+	return pod.get("os", "name").String() == windows || pod.get("nodeSelector", label).String() == windows ||
+		pod.get("nodeSelector", "beta."+label).String() == windows || len(terms) > 0 && !slices.ContainsFunc(terms, allowsOthers)
+}
+
+// harmAtZero returns what scaling to zero would do to the workload, and why, or "".
+func (w *workload) harmAtZero() string {
+	src := sources(w.node)
+	src.Annotations[keyFunction] = "true"
+	spec, _, _ := function.Parse(src)
+	if src.Key(keyZero) != "" && !spec.ScaleToZero {
+		return ""
+	}
+	if reason := w.whyDataIsLost(); reason != "" {
+		return "it would lose its data at zero, because " + reason
+	}
+	if spec.GatewayOnly || spec.Schedule != nil {
+		return ""
+	}
+	return w.wakeProblem()
+}
+
+// chosen reports whether the user has asked for this workload in particular.
+func (w *workload) chosen() bool {
+	return len(w.workloads) == 1 || len(w.Only) > 0 || w.injected() || sources(w.node).Key(keyZero) != ""
+}
+
+// review warns of what endangers a workload that has the sidecar.
+func (w *workload) review() {
+	src := sources(w.node)
+	if spec, _, _ := function.Parse(src); !spec.ScaleToZero {
+		w.warn("will not be scaled to zero, because of its own labels or annotations: set %s to \"true\"", keyZero)
+	} else {
+		w.stopping = append(w.stopping, w.name)
+		if gap := w.serviceGap(spec.Service); gap != "" {
+			w.warn("will not be scaled to zero, because %.2000s", gap)
+		}
+		w.warnOfFleetingData()
+		w.warnOfProbeDelay()
+		if w.hasSessions() && src.Key(keyBusy) == "" {
+			w.warn("may be stopped under the idle connections of its clients: add --busy-while-connected")
+		}
+	}
+	if class := w.pod().get("runtimeClassName").String(); sandbox.MatchString(class) {
+		w.warn("has the runtimeClassName %.80q: in such a sandbox the sidecar may see no connections, and then weir keeps the pods running", class)
+	}
+	w.warnOfTwoWriters()
+	sidecar := filter(w.node.get(containersPath...).list(), isSidecar)[0]
+	w.warnOfPolicies(sidecar)
+	w.warnOfLimitRanges(sidecar)
+	w.warnOfBlindHPA(sidecar)
+}
+
+// warnOfProbeDelay warns of the longest delay among the probes for which weir waits for the kubelet. It makes
+// the others itself, without their delay.
+func (w *workload) warnOfProbeDelay() {
+	longest, container, kind := harmlessDelay, "", ""
+	for _, c := range w.running() {
+		for _, name := range []string{"startupProbe", "readinessProbe"} {
+			probe := c.get(name)
+			byWeir := !probe.get("httpGet").absent() && probe.get("httpGet", "host").String() == "" &&
+				probe.get("successThreshold").int() <= 1 && len(w.pod().get("readinessGates").list()) == 0
+			if delay := probe.get("initialDelaySeconds").int(); delay > longest && !byWeir {
+				longest, container, kind = delay, c.get("name").String(), name
+			}
+		}
+	}
+	if kind != "" {
+		w.warn("needs at least %d s for each wake-up, so the first caller may time out: remove initialDelaySeconds from the %s of the container %.80q, "+
+			"and give it a short periodSeconds with enough failureThreshold for a slow start", longest, kind, container)
+	}
+}
+
+// warnOfPolicies warns if NetworkPolicies isolate the pods, and none lets weir read the sidecar.
+func (w *workload) warnOfPolicies(sidecar *node) {
+	ports := named(sidecar.get("ports").list(), contract.ObserverName)
+	policies := filter(w.neighbors("NetworkPolicy", labelTerms(w.podLabels())...), func(p *node) bool {
+		types := p.get("spec", "policyTypes").strings()
+		return strings.HasPrefix(p.get("apiVersion").String()+"networking.k8s.io/", "networking.k8s.io/") &&
+			selects(p.get("spec", "podSelector"), w.podLabels()) && (len(types) == 0 || slices.Contains(types, "Ingress"))
+	})
+	if len(policies) == 0 || len(ports) == 0 {
+		return
+	}
+	port := ports[0].get("containerPort").int()
+	hasPort := func(p *node) bool {
+		first := p.get("port")
+		return isTCP(p) && (first.absent() || first.String() == contract.ObserverName || first.int() == port || first.int() < port && port <= p.get("endPort").int())
+	}
+	// Of weir, only this label is known, and neither its namespace nor its addresses.
+	mayBeWeir := func(peer *node) bool {
+		pods := peer.get("podSelector")
+		return selects(pods, mapOf("app.kubernetes.io/name", word("weir"))) || strings.Contains(style{}.inline(pods), "weir")
+	}
+	allows := func(list *node, match func(*node) bool) bool {
+		return len(list.list()) == 0 || slices.ContainsFunc(list.items, match)
+	}
+	for _, p := range policies {
+		for _, rule := range p.get("spec", "ingress").list() {
+			if allows(rule.get("ports"), hasPort) && allows(rule.get("from"), mayBeWeir) {
+				return
+			}
+		}
+	}
+	w.warn("will not be scaled to zero, because the NetworkPolicy %.253q keeps weir from its sidecar: "+
+		"allow ingress from weir's pods to the TCP port %d, and to those of the application", nameOf(policies[0]), port)
+}

@@ -1,0 +1,80 @@
+package inject
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/weir-run/weir/internal/base/contract"
+)
+
+// nonRootUser is the user of the sidecar in pods that run as root.
+const nonRootUser = 65532
+
+var probes = []string{"readinessProbe", "livenessProbe", "startupProbe"}
+
+// image returns an image reference. Without a slash, it might look like a number.
+func image(reference string) *node {
+	return &node{kind: text, value: reference, plain: strings.Contains(reference, "/")}
+}
+
+// sidecar returns the container that runs fwatchdog observe.
+func (w *workload) sidecar(reference string) *node {
+	port := w.freePort()
+	var env, user *node
+	if port != contract.ObserverPort {
+		env = listOf(mapOf("name", word(contract.ObserverPortVariable), "value", quoted(strconv.Itoa(port))))
+	}
+	// Otherwise the user is that of the pod, of the image, or the one that OpenShift assigns.
+	if id, set := w.pod().get("securityContext", "runAsUser").wholeNumber(); set && id == 0 {
+		user = integer(nonRootUser)
+	}
+	// Otherwise the pod would be ready, and get calls, before the application listens.
+	ready := contract.ReadyPath
+	if slices.ContainsFunc(w.applications(), func(c *node) bool { return c.get("readinessProbe").absent() }) {
+		ready += "?" + contract.ObserverAwaitQuery
+	}
+	return mapOf(
+		"name", word(contract.ObserverName),
+		"image", image(reference),
+		"args", listOf(word("observe")),
+		"env", env,
+		"ports", listOf(mapOf("name", word(contract.ObserverName), "containerPort", integer(port))),
+		// One failure takes the pod out of its Services, so a slow node must not cause one.
+		"readinessProbe", mapOf(
+			"httpGet", mapOf("path", word(ready), "port", integer(port)),
+			"periodSeconds", integer(2), "timeoutSeconds", integer(10), "failureThreshold", integer(1)),
+		"resources", w.defaultResources(),
+		"securityContext", mapOf(
+			"runAsNonRoot", truth(true),
+			"runAsUser", user,
+			"allowPrivilegeEscalation", truth(false),
+			"readOnlyRootFilesystem", truth(true),
+			"capabilities", mapOf("drop", listOf(word("ALL"))),
+			"seccompProfile", mapOf("type", word("RuntimeDefault"))),
+	)
+}
+
+// freePort returns the first port from the default on that no container declares or probes.
+func (w *workload) freePort() int {
+	used := map[int]bool{}
+	use := func(n *node) {
+		port, _ := n.wholeNumber()
+		used[port] = true
+	}
+	for _, c := range w.allContainers() {
+		for _, port := range c.get("ports").list() {
+			use(port.get("containerPort"))
+		}
+		for _, probe := range probes {
+			for _, action := range c.get(probe).entries() {
+				use(action.value.get("port"))
+			}
+		}
+	}
+	port := contract.ObserverPort
+	for used[port] {
+		port++
+	}
+	return port
+}

@@ -1,0 +1,152 @@
+package inject
+
+import (
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/volume"
+)
+
+// Where a workload keeps data, and whether that outlives its pods.
+
+var (
+	dataName    = words(`data|(pg|app|user)data|datadir|db|database|sqlite|storage|store|state|uploads?|media|files|mnesia`)
+	scratchName = words(`te?mp|tmp(fs|dir)|scratch|work-?dir|caches?|run|pids?|locks?|sock(et)?s?|uds|ipc|cloudsql|shm|logs?|etc|conf(ig)?|configdb|` +
+		`certs?|tls|ssl|secrets?|tokens?|keys|bin|plugins|static|assets|nginx|npm`)
+	// sidePath matches where a database has other things than its data.
+	sidePath = regexp.MustCompile(`backup|dump|initdb|^/(etc|var/log)/`)
+)
+
+// sourceOf returns the source of a volume. The default is an emptyDir.
+func sourceOf(v *node) volume.Source {
+	for _, f := range v.entries() {
+		if s := f.value; f.name != "name" && f.name != "emptyDir" && !s.absent() {
+			return volume.Source{
+				Kind: f.name, Path: s.get("path").String(), Type: s.get("type").String(), Driver: s.get("driver").String(),
+				ReadOnly: booleans[s.get("readOnly").String()],
+			}
+		}
+	}
+	return volume.Source{Kind: "emptyDir"}
+}
+
+func named(all []*node, name string) []*node {
+	return filter(all, func(n *node) bool { return n.get("name").String() == name })
+}
+
+func writableMounts(c *node) []*node {
+	return filter(slices.Concat(c.get("volumeMounts").list(), c.get("volumeDevices").list()), func(m *node) bool { return !booleans[m.get("readOnly").String()] })
+}
+
+// mounts returns the mounts that a container can write to, of volumes with one of these lifetimes.
+func (w *workload) mounts(c *node, want ...volume.Lifetime) []*node {
+	return filter(writableMounts(c), func(m *node) bool {
+		name, has := m.get("name").String(), volume.NoData
+		if slices.ContainsFunc(w.node.get("spec", "volumeClaimTemplates").list(), func(t *node) bool { return nameOf(t) == name }) {
+			has = volume.Lasting
+		} else if volumes := named(w.pod().get("volumes").list(), name); len(volumes) > 0 {
+			has = sourceOf(volumes[0]).Lifetime()
+		}
+		return slices.Contains(want, has)
+	})
+}
+
+func mountPath(mount *node) string { return path.Clean(mount.get("mountPath").String()) }
+
+// fleetingData returns the mounts of a container that may have data and end with the pod. certain is true if
+// the name of one says that it has data.
+func (w *workload) fleetingData(c *node) (mounts []*node, certain bool) {
+	mounts = filter(w.mounts(c, volume.WithPod, volume.Unknown), func(m *node) bool {
+		dir, volumeName := mountPath(m), m.get("name").String()
+		if strings.HasPrefix(dir, "/.") || // the dotfiles of a user without a home
+			slices.ContainsFunc(w.mounts(c, volume.Lasting), func(l *node) bool { return strings.HasPrefix(mountPath(l), dir+"/") }) {
+			return false
+		}
+		// The innermost name that says something decides: /data/cache is a cache.
+		for _, name := range slices.Backward(append([]string{volumeName, m.get("subPath").String()}, strings.Split(dir, "/")...)) {
+			if scratchName.MatchString(name) {
+				return false
+			} else if dataName.MatchString(name) {
+				certain = true
+				return true
+			}
+		}
+		// What an init container fills is there again after each start.
+		return strings.HasPrefix(dir, "/var/lib/") || !slices.ContainsFunc(w.pod().get("initContainers").list(), func(init *node) bool {
+			return init != c && len(named(init.get("volumeMounts").list(), volumeName)) > 0
+		})
+	})
+	return mounts, certain
+}
+
+// whyDataIsLost returns why the workload certainly loses data at zero, or "".
+func (w *workload) whyDataIsLost() string {
+	if w.node.get("spec", "persistentVolumeClaimRetentionPolicy", "whenScaled").String() == "Delete" && len(w.node.get("spec", "volumeClaimTemplates").list()) > 0 {
+		return "persistentVolumeClaimRetentionPolicy.whenScaled is Delete, which deletes its volumes, so weir keeps it running"
+	}
+	for _, c := range w.databases() {
+		_, fleeting := w.fleetingData(c)
+		if fleeting || !slices.ContainsFunc(w.mounts(c, volume.Lasting), func(m *node) bool { return !sidePath.MatchString(mountPath(m)) }) {
+			return fmt.Sprintf("the container %.80q is a database or broker without a lasting volume", c.get("name"))
+		}
+	}
+	return ""
+}
+
+// warnOfFleetingData warns once of all mounts whose data ends with the pod, unless whyDataIsLost says more.
+func (w *workload) warnOfFleetingData() {
+	var dirs []string
+	for _, c := range w.running() {
+		mounts, _ := w.fleetingData(c)
+		for _, m := range mounts {
+			if dir := fmt.Sprintf("%.200q", mountPath(m)); !slices.Contains(dirs, dir) {
+				dirs = append(dirs, dir)
+			}
+		}
+	}
+	if len(dirs) > 0 && w.whyDataIsLost() == "" {
+		w.warn("loses the data in %.1000s each time it is scaled to zero, because an emptyDir or ephemeral volume is deleted with its pod: "+
+			"use a PersistentVolumeClaim if the data must last", strings.Join(dirs, ", "))
+	}
+}
+
+// writesSharedVolume reports whether a container can write to data that the pod's replacement also gets. The claim
+// templates of a StatefulSet do not count: Kubernetes never runs two pods with the same name.
+func (w *workload) writesSharedVolume(c *node) bool {
+	mounts := writableMounts(c)
+	return slices.ContainsFunc(w.pod().get("volumes").list(), func(v *node) bool {
+		return len(named(mounts, v.get("name").String())) > 0 && sourceOf(v).SharesWrites()
+	})
+}
+
+// hasOneWriter reports whether a pod must not run beside its replacement.
+func (w *workload) hasOneWriter() bool {
+	return w.recreates() || slices.ContainsFunc(w.allContainers(), w.writesSharedVolume)
+}
+
+// warnOfTwoWriters warns of what runs two pods on one volume.
+func (w *workload) warnOfTwoWriters() {
+	if w.kind == function.KindDeployment && !w.recreates() && w.hasOneWriter() {
+		w.warn("starts a new pod beside the old one at each update, including this one, and two servers can corrupt the files that they share: " +
+			"set spec.strategy to {type: Recreate} first")
+	}
+}
+
+func (w *workload) recreates() bool {
+	return w.node.get("spec", "strategy", "type").String() == "Recreate"
+}
+
+// mayHoldData reports whether more replicas could split the application's data.
+func (w *workload) mayHoldData() bool {
+	return w.kind == function.KindStatefulSet || w.recreates() ||
+		slices.ContainsFunc(w.pod().get("volumes").list(), func(v *node) bool {
+			s := sourceOf(v)
+			return s.Lifetime() != volume.NoData && s.Kind != "emptyDir"
+		}) ||
+		slices.ContainsFunc(w.running(), func(c *node) bool { mounts, _ := w.fleetingData(c); return len(mounts) > 0 }) ||
+		w.hasSessions() || !slices.ContainsFunc(w.running(), servesHTTP)
+}

@@ -1,0 +1,177 @@
+package inject
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// workload is a Deployment or StatefulSet, as it is in the input.
+type workload struct {
+	*run
+	node       *node
+	kind, name string
+	record     record
+}
+
+var (
+	annotationsPath = []string{"metadata", "annotations"}
+	containersPath  = []string{"spec", "template", "spec", "containers"}
+)
+
+func (w *workload) pod() *node { return w.node.get("spec", "template", "spec") }
+
+func isSidecar(container *node) bool { return container.get("name").String() == contract.ObserverName }
+
+// applications returns the containers, except for the sidecar.
+func (w *workload) applications() []*node {
+	return slices.DeleteFunc(slices.Clone(w.node.get(containersPath...).list()), isSidecar)
+}
+
+// allContainers also returns the init containers.
+func (w *workload) allContainers() []*node {
+	return slices.Concat(w.applications(), w.pod().get("initContainers").list())
+}
+
+// running returns the containers that run as long as the pod, except for the sidecar.
+func (w *workload) running() []*node {
+	return append(w.applications(), w.nativeSidecars()...)
+}
+
+func (w *workload) nativeSidecars() []*node {
+	return filter(w.pod().get("initContainers").list(), func(c *node) bool { return c.get("restartPolicy").String() == "Always" })
+}
+
+func (w *workload) warn(format string, args ...any) {
+	w.warnAt(w.node.origin().start, "%s %.253q %s", w.kind, w.name, fmt.Sprintf(format, args...))
+}
+
+// sources returns the labels and annotations of an object.
+func sources(o *node) function.Sources {
+	read := func(path ...string) map[string]string {
+		m := map[string]string{}
+		for _, f := range o.get(path...).entries() {
+			m[f.name] = f.value.String()
+		}
+		return m
+	}
+	return function.Sources{
+		Namespace:   cmp.Or(o.get("metadata", "namespace").String(), "default"),
+		Annotations: read(annotationsPath...), Labels: read("metadata", "labels"),
+		TemplateAnnotations: read("spec", "template", "metadata", "annotations"), TemplateLabels: read("spec", "template", "metadata", "labels"),
+	}
+}
+
+// wholeNumber returns the value of a number, in any spelling of YAML 1.1.
+func (n *node) wholeNumber() (int, bool) {
+	if i, err := strconv.ParseInt(n.String(), 0, 64); err == nil {
+		return int(i), true
+	}
+	f, err := strconv.ParseFloat(n.String(), 64)
+	return int(f), err == nil && f == float64(int32(f))
+}
+
+// int returns the value of a whole number, or else 0.
+func (n *node) int() int {
+	if i, ok := n.wholeNumber(); ok {
+		return i
+	}
+	return 0
+}
+
+// shapes are the types of the fields that this package reads. [] is every item, and * every value.
+var shapes = []struct {
+	path string
+	kind kind
+}{
+	{"metadata.name", text},
+	{"metadata.annotations.*", text},
+	{"metadata.labels.*", text},
+	{"spec.replicas", number},
+	{"spec.template.metadata.annotations.*", text},
+	{"spec.template.metadata.labels.*", text},
+	{"spec.template.spec.hostNetwork", boolean},
+	{"spec.template.spec.terminationGracePeriodSeconds", number},
+	{"spec.template.spec.securityContext.runAsUser", number},
+	{"spec.template.spec.volumes.[]", mapping},
+	{"spec.template.spec.initContainers.[].ports.[].containerPort", number},
+	{"spec.template.spec.containers.[].name", text},
+	{"spec.template.spec.containers.[].image", text},
+	{"spec.template.spec.containers.[].ports.[].containerPort", number},
+	{"spec.template.spec.containers.[].lifecycle.preStop", mapping},
+}
+
+// expect checks the type of the values at a path, and of those on the way. Each may be missing or null.
+func expect(n *node, want kind, path ...string) error { return expectAt(n, want, "", path) }
+
+func expectAt(n *node, want kind, name string, path []string) error {
+	if n.absent() {
+		return nil
+	}
+	here := want
+	if len(path) > 0 {
+		if here = mapping; path[0] == "[]" {
+			here = list
+		}
+	}
+	switch _, whole := n.wholeNumber(); {
+	case n.kind != here && here == text && n.kind != mapping && n.kind != list:
+		return problemAt(n.start, "%s is %.80s, expected a string: put it in quotes", name, n.value)
+	case n.kind != here:
+		return problemAt(n.start, "%s is %s, expected %s", name, n.kind, here)
+	case here == number && (!whole || strings.HasPrefix(n.value, "-")):
+		return problemAt(n.start, "%s is %.80s, expected a whole number that is not negative", name, n.value)
+	case len(path) == 0:
+		return nil
+	}
+	for i, item := range n.items {
+		if err := expectAt(item, want, fmt.Sprintf("%s[%d]", name, i), path[1:]); err != nil {
+			return err
+		}
+	}
+	for _, f := range n.fields {
+		if path[0] != "*" && path[0] != f.name {
+			continue
+		}
+		if err := expectAt(f.value, want, strings.TrimPrefix(name+"."+style{}.key(f), "."), path[1:]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// check rejects a workload that cannot be edited, and reads its record.
+func (w *workload) check() error {
+	if w.node.flaw != nil {
+		return w.node.flaw
+	}
+	for _, s := range shapes {
+		if err := expect(w.node, s.kind, strings.Split(s.path, ".")...); err != nil {
+			return err
+		}
+	}
+	if w.name == "" && w.node.get("metadata", "generateName").String() == "" {
+		return problemAt(w.node.start, "the %s has no metadata.name", w.kind)
+	}
+	containers := w.node.get(containersPath...)
+	if len(w.applications()) == 0 {
+		return problemAt(cmp.Or(containers, w.node).start, "%s %.253q has no containers in spec.template.spec.containers", w.kind, w.name)
+	}
+	names := map[string]bool{}
+	for _, c := range slices.Concat(containers.items, w.pod().get("initContainers").list()) {
+		name := c.get("name").String()
+		if name == "" {
+			return problemAt(c.start, "a container has no name")
+		}
+		if names[name] {
+			return problemAt(c.start, "two containers are called %.80q: rename one", name)
+		}
+		names[name] = true
+	}
+	return w.readRecord()
+}

@@ -1,0 +1,112 @@
+package kube
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	appsv1 "k8s.io/api/apps/v1"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+const noServiceText = "no Service for requests selects its pods and it has never been called through the gateway, so nothing might start it again; " +
+	"add a Service, or, if all its callers use the gateway, call it once or set weir/service to none"
+
+const deletesClaimsText = "Kubernetes would delete its volumes with its pods; set persistentVolumeClaimRetentionPolicy.whenScaled to Retain"
+
+// deletesClaims reports whether scaling a StatefulSet down deletes the data of the removed pods.
+func deletesClaims(s *appsv1.StatefulSet) bool {
+	policy := s.Spec.PersistentVolumeClaimRetentionPolicy
+	return len(s.Spec.VolumeClaimTemplates) > 0 && policy != nil && policy.WhenScaled == appsv1.DeletePersistentVolumeClaimRetentionPolicyType
+}
+
+// keepReason returns the KeepReason of a function.
+func (v *view) keepReason(w *workload) string {
+	if w.details.deletesClaims {
+		return deletesClaimsText
+	}
+	if reason := cmp.Or(hpaConflict(w), v.serviceGap(w)); reason != "" {
+		return reason
+	}
+	if w.lacksService() && !w.called {
+		return noServiceText
+	}
+	return cmp.Or(v.staleGap(w), w.rolloutGap(), w.startBlocker())
+}
+
+// hasService reports whether callers of a Service can start the function. A Service that only has ports for
+// metrics or health checks counts only if the function names it.
+func (w *workload) hasService() bool {
+	setting := w.details.spec.Service
+	return len(w.services.ports) > 0 && (len(w.rule.targets) > 0 || setting != "" && setting != function.AutoService)
+}
+
+// lacksService reports whether a function with the sidecar was meant to be started by a Service, but has none.
+// It may be a worker.
+func (w *workload) lacksService() bool {
+	return w.details.observed && w.services.wanted && !w.hasService()
+}
+
+// keepNotices report the reasons as soon as they are known, because the function may be at zero already.
+func (v *view) keepNotices(w *workload) (all []notice) {
+	if conflict := hpaConflict(w); conflict != "" {
+		all = append(all, notice{"HPAScalesToZero", "weir does not scale the function to zero: " + conflict + "."})
+	}
+	switch gap := v.serviceGap(w); {
+	case gap == "":
+	case w.details.spec.ScaleToZero:
+		all = append(all, notice{"NotScaledToZero", "not scaled to zero: " + gap})
+	case w.replicas == 0 && v.serviceProblem(w) == "":
+		all = append(all, notice{"ServiceNotUsed", "Some callers of the function's own Service fail while it is at zero: " + gap + "."})
+	}
+	return all
+}
+
+// serviceGap returns why callers of the function's own Services would fail at zero, or "".
+func (v *view) serviceGap(w *workload) string {
+	if v.servicesChanged == nil && v.serviceProblem(w) != "" {
+		return v.serviceProblem(w) + ", or remove weir/service"
+	}
+	return cmp.Or(w.services.gap, w.gateGap())
+}
+
+// hpaConflict describes an HPA that scales the function to zero. Such an HPA only starts a workload that
+// it has stopped itself (KEP-2021), so weir would disable it by scaling to zero.
+func hpaConflict(w *workload) string {
+	if w.zeroHPA == "" {
+		return ""
+	}
+	return fmt.Sprintf("the HorizontalPodAutoscaler %s has minReplicas: 0, so it may remove the last pod while requests run or wait; "+
+		"set minReplicas to 1, and let weir scale to zero (weir/zero)", w.zeroHPA)
+}
+
+// putHPAMinimum stores whether an HPA has minReplicas: 0.
+func (v *view) putHPAMinimum(name objectName, zero bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	ns := v.namespace(name.namespace)
+	ns.setZeroHPA(name.name, zero)
+	if target, known := ns.hpas[name.name]; known {
+		v.publish(ns, target.name)
+	}
+}
+
+func (ns *namespaceView) setZeroHPA(name string, zero bool) {
+	switch i, found := slices.BinarySearch(ns.zeroHPAs, name); {
+	case zero && !found:
+		ns.zeroHPAs = slices.Insert(ns.zeroHPAs, i, name)
+	case found && !zero:
+		ns.zeroHPAs = slices.Delete(ns.zeroHPAs, i, i+1)
+	}
+}
+
+// zeroHPAOf returns the name of an HPA that scales a workload to zero, or "".
+func (ns *namespaceView) zeroHPAOf(key workloadKey) string {
+	for _, name := range ns.zeroHPAs {
+		if ns.hpas[name] == key {
+			return name
+		}
+	}
+	return ""
+}

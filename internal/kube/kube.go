@@ -1,0 +1,220 @@
+// Package kube runs functions on Kubernetes: Deployments and StatefulSets that
+// are marked as functions by an annotation or label. It watches them, their pods
+// and HorizontalPodAutoscalers, changes replicas through the Scale subresource,
+// and elects one of several instances of weir as the leader. For users of faas-cli it creates
+// and deletes functions. It is the only package that sends requests to Kubernetes.
+//
+// If a function has a pod, requests to it cause no requests to the API server.
+package kube
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// Config configures a Provider.
+type Config struct {
+	Log *slog.Logger
+	// Kubeconfig is the path of a kubeconfig file. If empty, the pod's service
+	// account is used.
+	Kubeconfig string
+	// Namespace is the namespace of weir itself: of the Lease and the peers.
+	Namespace string
+	// Namespaces are the namespaces of the functions. Empty means Namespace
+	// alone, a "*" among them means all namespaces.
+	Namespaces []string
+	// Identity is the name of weir's own pod, and its holder name in the Lease.
+	Identity string
+	// Lease is the name of the Lease.
+	Lease string
+	// Peers is a label selector for the pods of all instances of weir that serve together,
+	// in Namespace; PeerPort is the port of their metrics. With an empty selector
+	// this instance has no peers.
+	Peers    string
+	PeerPort int
+	// Services says for which functions weir accepts the connections to their own Services while no
+	// pod is ready. It requires the permission to write EndpointSlices.
+	Services ServiceMode
+	// IgnorePeers are addresses whose traffic no observer counts. Neither does it count that of
+	// Prometheus in Namespaces and in PrometheusNamespaces.
+	IgnorePeers          []netip.Prefix
+	PrometheusNamespaces []string
+	// PullPolicy is that of images that are named by a tag, for functions that weir deploys. Empty means
+	// Always.
+	PullPolicy string
+	// Version is weir's version, for the user agent.
+	Version string
+}
+
+// ServiceMode selects functions by their setting weir/service.
+type ServiceMode string
+
+// The values of ServiceMode.
+const (
+	NoServices        ServiceMode = "off"
+	AnnotatedServices ServiceMode = "annotated" // functions that have the setting
+	AllServices       ServiceMode = "all"       // all functions but those with weir/service: none
+)
+
+// DefaultPeerPort is the default port of weir's metrics.
+const DefaultPeerPort = 8082
+
+// allNamespaces is the namespace of a watch over all namespaces.
+const allNamespaces = ""
+
+// Provider runs the functions of a cluster, for weir's gateway and autoscaler.
+type Provider struct {
+	cfg      Config
+	scopes   []string
+	errors   *errorLog
+	view     *view
+	events   *events
+	election *election
+	peers    *peers
+	scrapers scrapers
+	claims   *claims
+	services *services           // nil for NoServices
+	api      atomic.Pointer[api] // nil until connected
+	// logStreams has an element for each pod whose logs are being read.
+	logStreams chan struct{}
+	// recordsMu is held while the records of a scope are edited.
+	recordsMu map[string]*sync.Mutex
+	requests  func(function.Ref) uint64 // see CountRequestsWith
+}
+
+// New checks the Config. It reads no file and opens no connection; Run does.
+func New(cfg Config) (*Provider, error) {
+	cfg.Lease = cmp.Or(cfg.Lease, "weir")
+	cfg.PeerPort = cmp.Or(cfg.PeerPort, DefaultPeerPort)
+	cfg.Version = cmp.Or(cfg.Version, "unknown")
+	if cfg.Log == nil {
+		cfg.Log = slog.New(slog.DiscardHandler)
+	}
+	if cfg.Namespace == "" || cfg.Identity == "" {
+		return nil, fmt.Errorf("kubernetes: weir's own namespace is %q and its pod's name is %q: both are required", cfg.Namespace, cfg.Identity)
+	}
+	scopes, err := scopesOf(cfg)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := labels.Parse(cfg.Peers); err != nil {
+		return nil, fmt.Errorf("kubernetes: invalid label selector for weir's own pods %q: %w", cfg.Peers, err)
+	}
+	redirectKlog(cfg.Log)
+	p := &Provider{cfg: cfg, scopes: scopes, errors: newErrorLog(cfg.Log), logStreams: make(chan struct{}, maxLogStreams)}
+	p.requests = func(function.Ref) uint64 { return 0 }
+	p.events = &events{errors: p.errors}
+	p.election = newElection(cfg, p.errors)
+	p.peers = newPeers(cfg)
+	p.scrapers.pods = map[objectName][]netip.Prefix{}
+	p.view = newView(cfg.Log, scopes, p.sendLeaderEvent)
+	p.election.onElected = p.view.sendPendingNotices
+	p.claims = newClaims(cfg, scopes, p.errors)
+	p.claims.onChange, p.claims.sendEvent = func() { p.view.refresh(p.claims.isDecided) }, p.sendLeaderEvent
+	p.view.serves, p.claims.onFailure = p.claims.serves, p.view.skip
+	p.recordsMu = map[string]*sync.Mutex{}
+	for name, s := range p.view.scopes {
+		p.recordsMu[name] = &sync.Mutex{}
+		s.missing[allClaims], s.missing[replicaSets], s.missing[allTargets] = true, true, true
+	}
+	if cfg.Services != NoServices && cfg.Services != "" {
+		p.useServices()
+	}
+	return p, nil
+}
+
+// scopesOf returns the namespaces to watch, without duplicates.
+func scopesOf(cfg Config) ([]string, error) {
+	if len(cfg.Namespaces) == 0 {
+		return []string{cfg.Namespace}, nil
+	}
+	if slices.Contains(cfg.Namespaces, "*") {
+		return []string{allNamespaces}, nil
+	}
+	var scopes []string
+	for _, ns := range cfg.Namespaces {
+		if problems := validation.IsDNS1123Label(ns); len(problems) > 0 {
+			return nil, fmt.Errorf("kubernetes: invalid namespace %q: %s", ns, strings.Join(problems, "; "))
+		}
+		if !slices.Contains(scopes, ns) {
+			scopes = append(scopes, ns)
+		}
+	}
+	return scopes, nil
+}
+
+// Run puts the functions of the cluster into f and keeps them up to date until
+// ctx is done. It must be called once. Errors are logged and retried, never
+// returned.
+func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
+	a := p.connect(ctx)
+	if a == nil {
+		return nil
+	}
+	defer a.close()
+	p.view.setFleet(f)
+	p.api.Store(a)
+	p.events.start(ctx, a.background, p.cfg.Identity)
+
+	var all sync.WaitGroup
+	for _, w := range p.watches(a) {
+		all.Go(func() { w.run(ctx) })
+	}
+	all.Go(func() { p.election.run(ctx, a.leases) })
+	for _, ns := range p.scopes {
+		all.Go(func() { p.watchClaims(a, ns).run(ctx) })
+		all.Go(func() { p.keepRecords(ctx, a, ns) })
+	}
+	all.Go(func() { p.claims.run(ctx, a.leases) })
+	if p.services != nil {
+		all.Go(func() { p.services.run(ctx, a.slices) })
+		all.Go(func() { p.services.monitor(ctx) })
+	}
+	all.Go(func() { p.diagnose(ctx, a.background) })
+	all.Wait()
+	return nil
+}
+
+// IsLeader reports whether this instance may scale functions down: it holds the
+// Lease and knows its peers.
+func (p *Provider) IsLeader() bool { return p.election.isLeader() && p.peers.listed() }
+
+// Peers returns host:port of the metrics of each other instance.
+func (p *Provider) Peers() []string { return p.peers.addresses() }
+
+// Share returns the number of instances of weir in this release, and the rank of this one
+// among them, from 0. All instances of weir use the same order.
+func (p *Provider) Share() (rank, instances int) { return p.peers.share() }
+
+// Alone reports whether the peers are known, and whether there are none.
+func (p *Provider) Alone() (known, alone bool) {
+	return p.peers.listed(), len(p.peers.addresses()) == 0
+}
+
+// Conflict returns why this weir does not serve a namespace, or "". With an empty namespace, it
+// returns why weir serves none.
+func (p *Provider) Conflict(namespace string) string {
+	if namespace != "" {
+		return cmp.Or(p.claims.conflict(namespace), p.view.skipReason(namespace))
+	}
+	text := ""
+	for _, scope := range p.scopes {
+		if text = cmp.Or(p.claims.conflict(scope), p.view.skipReason(scope)); text == "" {
+			return ""
+		}
+	}
+	return text
+}

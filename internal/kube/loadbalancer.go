@@ -1,0 +1,100 @@
+package kube
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"github.com/weir-run/weir/internal/kube/kubeservice"
+)
+
+// Load balancers that cannot start a function, and that only its pods or an Ingress show. kubeservice has the others.
+
+// hasLoadBalancerGate reports whether such a load balancer has added its readiness gate to a pod. That also finds
+// those which a Gateway or a TargetGroupBinding configures.
+func hasLoadBalancerGate(p *corev1.Pod) bool {
+	return slices.ContainsFunc(p.Spec.ReadinessGates, func(g corev1.PodReadinessGate) bool {
+		return strings.HasPrefix(string(g.ConditionType), "target-health.elbv2.k8s.aws") || g.ConditionType == "cloud.google.com/load-balancer-neg-ready"
+	})
+}
+
+// gateGap returns the gap of a function whose pods have that gate, or "".
+func (w *workload) gateGap() string {
+	if w.services.wanted && slices.ContainsFunc(w.pods, func(p *pod) bool { return p.loadBalanced }) {
+		return kubeservice.DirectGap("its pods have the readiness gate of AWS's target type ip or of GKE's network endpoint groups", "use nodes as its targets")
+	}
+	return ""
+}
+
+// albIngress is an Ingress of AWS that may have ip targets.
+type albIngress struct {
+	services []string
+	// explicit: it names the target type. Otherwise only ip can work for a Service without node ports.
+	explicit bool
+}
+
+// readIngress returns no Services for other Ingresses.
+func readIngress(i *networkingv1.Ingress) (read albIngress) {
+	target, class := i.Annotations[kubeservice.ALBTargetKey], *cmp.Or(i.Spec.IngressClassName, new(i.Annotations["kubernetes.io/ingress.class"]))
+	if read.explicit = target == "ip"; !read.explicit && (target != "" || class != "alb") {
+		return read
+	}
+	add := func(b *networkingv1.IngressBackend) {
+		if b != nil && b.Service != nil {
+			read.services = append(read.services, b.Service.Name)
+		}
+	}
+	add(i.Spec.DefaultBackend)
+	for _, rule := range i.Spec.Rules {
+		for _, path := range cmp.Or(rule.HTTP, &networkingv1.HTTPIngressRuleValue{}).Paths {
+			add(&path.Backend)
+		}
+	}
+	return read
+}
+
+// ingressGaps returns the gaps of the Services behind Ingresses with ip targets. The caller holds the lock.
+func (s *services) ingressGaps() map[objectName]string {
+	gaps := map[objectName]string{}
+	for _, name := range slices.SortedFunc(maps.Keys(s.ingresses), compareNames) {
+		for _, backend := range s.ingresses[name].services {
+			if svc := s.services[name.namespace][backend]; svc != nil && !svc.instanceTargets && (s.ingresses[name].explicit || !svc.external) {
+				gaps[svc.name] = kubeservice.DirectGap("the Ingress "+name.name+" has the target type ip of AWS", kubeservice.AWSAdvice)
+			}
+		}
+	}
+	return gaps
+}
+
+// watchIngresses finds them. Without the permission to read Ingresses it assumes that there are none.
+func (p *Provider) watchIngresses(a *api, ns string) *resourceWatch {
+	s := p.services
+	edit := func(change func()) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		change()
+		s.signal()
+	}
+	remove := func(name objectName) { edit(func() { delete(s.ingresses, name) }) }
+	read := func(o *networkingv1.Ingress) *change {
+		name, parsed := nameOf(o), readIngress(o)
+		if len(parsed.services) == 0 {
+			return &change{name, func() { remove(name) }}
+		}
+		return &change{name, func() { edit(func() { s.ingresses[name] = parsed }) }}
+	}
+	retain := func(names map[objectName]bool) {
+		edit(func() {
+			maps.DeleteFunc(s.ingresses, func(name objectName, _ albIngress) bool {
+				return (ns == allNamespaces || ns == name.namespace) && !names[name]
+			})
+		})
+	}
+	return newWatch(p, ns, a.networking.Ingresses(ns), watched[networkingv1.Ingress]{
+		resource: "ingresses.networking.k8s.io", read: read, remove: remove, retain: retain, onDenied: func() { retain(nil) },
+	})
+}

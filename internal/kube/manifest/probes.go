@@ -1,0 +1,94 @@
+package manifest
+
+import (
+	"math"
+	"strconv"
+	"strings"
+
+	core "k8s.io/client-go/applyconfigurations/core/v1"
+
+	"github.com/weir-run/weir/internal/base/spelling"
+)
+
+// The defaults of weir that differ from those of Kubernetes, or that manifests spell out.
+const (
+	defaultProbePath                   = "/_/health"
+	probeTimeout, livenessPeriod       = 5, 10
+	readinessPeriod, readinessFailures = 2, 1
+)
+
+// probeNumber is an annotation of OpenFaaS that sets a number of a probe.
+type probeNumber struct {
+	key      string
+	field    **int32
+	least    int32
+	seconds  bool  // it may also be a duration
+	fallback int32 // without the annotation; 0 leaves it to Kubernetes
+}
+
+// probeNumbers returns the annotations with the fields of c that they set. If two set the same
+// field, the later one has precedence.
+func probeNumbers(c *core.ContainerApplyConfiguration) []probeNumber {
+	live, ready := c.LivenessProbe, c.ReadinessProbe
+	// A probe that somebody has removed stays removed.
+	if live == nil {
+		live = core.Probe()
+	}
+	if ready == nil {
+		ready = core.Probe()
+	}
+	return []probeNumber{
+		{"com.openfaas.health.http.initialDelay", &live.InitialDelaySeconds, 0, true, 0},
+		{"com.openfaas.health.http.initialDelaySeconds", &live.InitialDelaySeconds, 0, true, 0},
+		{"com.openfaas.health.http.periodSeconds", &live.PeriodSeconds, 1, true, livenessPeriod},
+		{"com.openfaas.health.http.timeoutSeconds", &live.TimeoutSeconds, 1, true, probeTimeout},
+		{"com.openfaas.health.http.failureThreshold", &live.FailureThreshold, 1, false, 0},
+		{"com.openfaas.ready.http.initialDelay", &ready.InitialDelaySeconds, 0, true, 0},
+		{"com.openfaas.ready.http.initialDelaySeconds", &ready.InitialDelaySeconds, 0, true, 0},
+		{"com.openfaas.ready.http.periodSeconds", &ready.PeriodSeconds, 1, true, readinessPeriod},
+		{"com.openfaas.ready.http.timeoutSeconds", &ready.TimeoutSeconds, 1, true, probeTimeout},
+		{"com.openfaas.ready.http.successThreshold", &ready.SuccessThreshold, 1, false, 0},
+		{"com.openfaas.ready.http.failureThreshold", &ready.FailureThreshold, 1, false, readinessFailures},
+	}
+}
+
+// parse rounds a duration up to whole seconds.
+func (n probeNumber) parse(text string) (number int32, ok bool) {
+	parsed, err := strconv.ParseInt(strings.TrimSpace(text), 10, 32)
+	if d, isDuration := spelling.Duration(text); n.seconds && isDuration && d >= 0 {
+		parsed, err = int64(math.Ceil(d.Seconds())), nil
+	}
+	return int32(parsed), err == nil && parsed >= int64(n.least) && parsed <= math.MaxInt32
+}
+
+// setProbeNumbers sets what the annotations ask for, and resets what only the last ones asked for.
+func setProbeNumbers(c *core.ContainerApplyConfiguration, annotations, last map[string]string) {
+	all := probeNumbers(c)
+	for _, n := range all {
+		if last[n.key] == "" {
+			continue
+		}
+		if *n.field = nil; n.fallback != 0 {
+			*n.field = &n.fallback
+		}
+	}
+	for _, n := range all {
+		if number, ok := n.parse(annotations[n.key]); ok {
+			*n.field = &number
+		}
+	}
+}
+
+func (p *problems) checkProbeNumbers(annotations map[string]string) {
+	for _, n := range probeNumbers(core.Container()) {
+		text := annotations[n.key]
+		if _, ok := n.parse(text); ok || text == "" {
+			continue
+		}
+		expected := "expected a whole number of at least " + strconv.Itoa(int(n.least))
+		if n.seconds {
+			expected += ", or a duration such as 30s"
+		}
+		p.add(at("annotations", n.key), "annotation "+n.key, text, spelling.Explain(expected, spelling.Cause(text)))
+	}
+}

@@ -1,0 +1,103 @@
+package manifest
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+
+	"github.com/openfaas/faas-provider/types"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// requestedKey is the annotation of a Deployment that has a requested as JSON, unless it is empty.
+const requestedKey = "weir.run/requested"
+
+// requested is the part of a request that cannot be told from its Deployment. faas-cli diff
+// compares texts, so weir must report a function in the words of the request.
+type requested struct {
+	// Amounts are those that Kubernetes spells differently, such as 0.5 for limits.cpu.
+	Amounts map[string]string `json:"amounts,omitempty"`
+	// Labels and Env are the names in the request that weir also sets by itself.
+	Labels []string `json:"labels,omitempty"`
+	Env    []string `json:"env,omitempty"`
+}
+
+var (
+	ownLabels    = []string{FunctionLabel, ManagedByLabel}
+	ownVariables = []string{NameVariable, NamespaceVariable, DiskSizeVariable, "fprocess"}
+)
+
+// withRequested returns the annotations of the Deployment for d.
+func withRequested(d *types.FunctionDeployment) map[string]string {
+	r := requested{Amounts: map[string]string{}, Labels: keysIn(value(d.Labels), ownLabels), Env: keysIn(d.EnvVars, ownVariables)}
+	for kind, amounts := range map[string]types.FunctionResources{"limits": value(d.Limits), "requests": value(d.Requests)} {
+		for name, text := range map[string]string{".cpu": amounts.CPU, ".memory": amounts.Memory} {
+			if stored(text) != text {
+				r.Amounts[kind+name] = text
+			}
+		}
+	}
+	annotations := map[string]string{}
+	maps.Copy(annotations, value(d.Annotations))
+	delete(annotations, requestedKey)
+	if text, _ := json.Marshal(r); string(text) != "{}" { // strings cause no error
+		annotations[requestedKey] = string(text)
+	}
+	return annotations
+}
+
+func keysIn(m map[string]string, keys []string) []string {
+	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool { _, has := m[key]; return !has })
+}
+
+// stored returns an amount as the API server stores it, or "" if it is none.
+func stored(amount string) string {
+	q, err := resource.ParseQuantity(amount)
+	if err != nil {
+		return ""
+	}
+	q.RoundUp(resource.Milli)
+	return q.String()
+}
+
+// AsRequested changes the description of a function that weir has deployed to the words of its
+// request. What somebody has changed since then remains visible. c is the function's container.
+func AsRequested(info *function.Info, pod *corev1.PodSpec, c *corev1.Container) {
+	if _, named := info.Labels[FunctionLabel]; !named || info.Labels[ManagedByLabel] != ManagedBy {
+		return
+	}
+	var r requested
+	_ = json.Unmarshal([]byte(info.Annotations[requestedKey]), &r) // without it, the Deployment's words are used
+	delete(info.Annotations, requestedKey)
+	for _, key := range ownLabels {
+		if !slices.Contains(r.Labels, key) {
+			delete(info.Labels, key)
+		}
+	}
+	for _, env := range c.Env {
+		if env.ValueFrom == nil && slices.Contains(r.Env, env.Name) {
+			if info.EnvVars == nil {
+				info.EnvVars = map[string]string{}
+			}
+			info.EnvVars[env.Name] = env.Value
+		}
+	}
+	for kind, amounts := range map[string]*function.Resources{"limits": info.Limits, "requests": info.Requests} {
+		if amounts == nil {
+			continue
+		}
+		for name, amount := range map[string]*string{".cpu": &amounts.CPU, ".memory": &amounts.Memory} {
+			if text := r.Amounts[kind+name]; *amount != "" && stored(text) == *amount {
+				*amount = text
+			}
+		}
+	}
+	for _, secret := range pod.ImagePullSecrets {
+		info.Secrets = append(info.Secrets, secret.Name)
+	}
+	slices.Sort(info.Secrets)
+	info.Secrets = slices.Compact(info.Secrets)
+}

@@ -1,0 +1,138 @@
+package kube
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// notice is a problem of a function that its owner should fix.
+type notice struct{ reason, message string }
+
+func (n notice) event() function.Event {
+	return function.Event{Warning: true, Reason: n.reason, Message: n.message}
+}
+
+func (v *view) notices(w *workload) (all []notice) {
+	if w.hidden {
+		all = append(all, notice{"NameTaken", fmt.Sprintf(
+			"This StatefulSet is not served because there is also a Deployment %s. Rename one of them.", w.ref)})
+	}
+	for _, setting := range w.details.invalid {
+		all = append(all, notice{"BadSetting", setting.String() + ". The default is used."})
+	}
+	if warning := portWarning(w); warning != "" {
+		all = append(all, notice{"PortGuessed", warning})
+	}
+	if w.details.graceWarning != "" && v.isWatchdog(w) {
+		all = append(all, notice{"GraceTooShort", w.details.graceWarning})
+	}
+	if problem := v.serviceProblem(w); problem != "" {
+		all = append(all, notice{"ServiceNotUsed", "Callers of the function's own Service do not start it: " + problem + "."})
+	}
+	all = append(all, v.readyAtZeroNotices(w)...)
+	all = append(all, v.keepNotices(w)...)
+	if w.details.probeWarning != "" && len(w.services.ports) > 0 && w.details.spec.ScaleToZero && v.isWatchdog(w) {
+		all = append(all, notice{"ProbeTooSlow", w.details.probeWarning})
+	}
+	if w.details.drainWarning != "" && v.isWatchdog(w) {
+		all = append(all, notice{"WriterStopsLate", w.details.drainWarning})
+	}
+	all = append(all, observerNotices(w)...)
+	if w.updateStartNotice(); w.startNotice != (notice{}) {
+		all = append(all, w.startNotice)
+	}
+	return all
+}
+
+// serviceProblem returns why the setting weir/service has no effect, or "".
+func (v *view) serviceProblem(w *workload) string {
+	setting := w.details.spec.Service
+	if v.servicesChanged == nil && setting != "" && setting != function.NoService {
+		return "weir is not allowed to write EndpointSlices; set services.enabled in the values of its chart"
+	}
+	return w.services.problem
+}
+
+// isWatchdog reports whether a pod of the function is known to be a fwatchdog. During a rollout that adds
+// an observer, old pods say nothing about the template.
+func (v *view) isWatchdog(w *workload) bool {
+	e := v.fleet.Get(w.ref)
+	return e != nil && !w.hidden && !w.details.observed && slices.ContainsFunc(e.Pods(), func(p *fleet.Pod) bool { return p.Status().Kind == fleet.Watchdog })
+}
+
+// reportNotices reports new notices once. Every instance logs them, but only the leader sends
+// Events.
+func (v *view) reportNotices(w *workload) {
+	notices := v.notices(w)
+	if len(notices)+len(w.loggedNotices)+len(w.sentNotices) == 0 {
+		return
+	}
+	for _, n := range notices {
+		if !slices.Contains(w.loggedNotices, n) {
+			v.log.Warn(n.message, "kind", w.kind, "function", w.ref.String(), "reason", n.reason)
+		}
+	}
+	sent := slices.DeleteFunc(slices.Clone(w.sentNotices), func(n notice) bool { return !slices.Contains(notices, n) })
+	for _, n := range notices {
+		if !slices.Contains(sent, n) && v.sendEvent(w.objectRef(), n.event()) {
+			sent = append(sent, n)
+		}
+	}
+	w.loggedNotices, w.sentNotices = notices, sent
+}
+
+// sendPendingNotices sends the Events of all notices that were found while there
+// was no leader.
+func (v *view) sendPendingNotices() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, ns := range v.namespaces {
+		if !v.synced(ns.name) {
+			continue
+		}
+		for _, w := range ns.workloads {
+			v.reportNotices(w)
+		}
+		for _, o := range ns.misconfigured {
+			v.reportMisconfigured(o)
+		}
+	}
+}
+
+// misconfiguredObject is an object that is not a function because its weir/function setting is
+// invalid.
+type misconfiguredObject struct {
+	parsedObject
+	reported bool
+}
+
+// putMisconfigured stores the state of an object that is not a function.
+func (v *view) putMisconfigured(ns *namespaceView, parsed parsedObject) {
+	key := parsed.ref.workloadKey
+	if len(parsed.invalid) == 0 {
+		delete(ns.misconfigured, key)
+		return
+	}
+	if old := ns.misconfigured[key]; old != nil && slices.Equal(old.invalid, parsed.invalid) {
+		return
+	}
+	o := &misconfiguredObject{parsedObject: parsed}
+	ns.misconfigured[key] = o
+	for _, setting := range parsed.invalid {
+		v.log.Warn("object is not a function: invalid setting", "error", setting.String())
+	}
+	v.reportMisconfigured(o)
+}
+
+func (v *view) reportMisconfigured(o *misconfiguredObject) {
+	if o.reported {
+		return
+	}
+	o.reported = true
+	for _, setting := range o.invalid {
+		o.reported = v.sendEvent(o.ref, notice{"BadSetting", "Not a function: " + setting.String() + "."}.event()) && o.reported
+	}
+}

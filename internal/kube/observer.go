@@ -1,0 +1,225 @@
+package kube
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+	envsettings "github.com/weir-run/weir/internal/base/settings"
+	"github.com/weir-run/weir/internal/kube/portname"
+)
+
+// meshPorts are the ports of the proxies of service meshes, by the name of their container. A proxy passes
+// requests on to the application in connections of its own, which count instead.
+var meshPorts = map[string][]uint16{
+	"istio-proxy":   {15000, 15001, 15002, 15004, 15006, 15008, 15009, 15020, 15021, 15053, 15090},
+	"linkerd-proxy": {4140, 4143, 4190, 4191},
+}
+
+func isObserver(c corev1.Container) bool { return c.Name == contract.ObserverName }
+
+// lastingContainers returns the native sidecars and then the ordinary containers.
+func lastingContainers(spec *corev1.PodSpec) []corev1.Container {
+	all := slices.DeleteFunc(slices.Clone(spec.InitContainers), func(c corev1.Container) bool {
+		return c.RestartPolicy == nil || *c.RestartPolicy != corev1.ContainerRestartPolicyAlways
+	})
+	return append(all, spec.Containers...)
+}
+
+// observerPort returns the port of a pod's observer, or 0 if it has none.
+func observerPort(spec *corev1.PodSpec) int {
+	i := slices.IndexFunc(spec.Containers, isObserver)
+	if i < 0 {
+		return 0
+	}
+	c := &spec.Containers[i]
+	if port, ok := function.ParsePort(envsettings.Lookup(variables(c), contract.ObserverPortVariable).Value); ok {
+		return int(port)
+	}
+	for _, p := range c.Ports {
+		if p.Name == contract.ObserverName {
+			return int(p.ContainerPort)
+		}
+	}
+	return contract.ObserverPort
+}
+
+// observerOf returns nil for a pod without an observer.
+func observerOf(p *corev1.Pod) *function.Observer {
+	port := observerPort(&p.Spec)
+	if port == 0 {
+		return nil
+	}
+	o := &function.Observer{Port: port, HostNetwork: p.Spec.HostNetwork, BesideWatchdog: slices.ContainsFunc(p.Spec.Containers, mayBeWatchdog)}
+	containers := slices.DeleteFunc(lastingContainers(&p.Spec), isObserver)
+	originals := probesBeforeIstio(containers)
+	if probe := p.Spec.Containers[slices.IndexFunc(p.Spec.Containers, isObserver)].ReadinessProbe; probe != nil && probe.HTTPGet != nil {
+		get := cmp.Or(originals[probe.HTTPGet.Path].HTTPGet, probe.HTTPGet)
+		o.Awaits = strings.HasSuffix(get.Path, "?"+contract.ObserverAwaitQuery)
+	}
+	for i := range containers {
+		c := &containers[i]
+		o.MeshPorts = append(o.MeshPorts, meshPorts[c.Name]...)
+		if c.ReadinessProbe == nil {
+			o.Unprobed = append(o.Unprobed, c.Name)
+		}
+		for _, probe := range []*corev1.Probe{c.ReadinessProbe, c.LivenessProbe} {
+			if read, ok := observerProbe(probe, c, originals); ok {
+				o.Probes = append(o.Probes, read)
+			}
+		}
+	}
+	for _, s := range p.Status.ContainerStatuses {
+		if s.Name != contract.ObserverName {
+			o.ApplicationRuns = o.ApplicationRuns || s.State.Running != nil
+		} else if s.State.Running == nil {
+			why, lastExit := podCause(&p.Status, s.Name)
+			if o.Starting = why.isNormal(); !o.Starting {
+				o.Failure = why.text(lastExit)
+			}
+		}
+	}
+	return o
+}
+
+// setObserverPorts adds what follows from the Services and settings. Call it after the port and the container are chosen.
+func (p *pod) setObserverPorts() {
+	if p.info.Observer == nil {
+		return
+	}
+	o, port := *p.info.Observer, intstr.FromInt(p.port)
+	o.HTTPPorts, o.AwaitPort = nil, 0
+	for _, c := range p.containers {
+		for _, declared := range c.ports {
+			if hasWord(declared.name, portname.HTTP) {
+				o.HTTPPorts = append(o.HTTPPorts, uint16(declared.number))
+			}
+		}
+	}
+	_, owner := p.containers.lookUp(port)
+	known := p.rule.fixed != 0 || owner >= 0 // otherwise it may be only the default
+	for _, t := range p.rule.targets {
+		known = known || t.target == port
+		if target, _ := p.containers.lookUp(t.target); target.number != 0 && (hasWord(t.name, portname.HTTP) || !t.tcp && !t.undeclared) {
+			o.HTTPPorts = append(o.HTTPPorts, uint16(target.number))
+		}
+	}
+	slices.Sort(o.HTTPPorts)
+	o.HTTPPorts = slices.Compact(o.HTTPPorts)
+	if known && slices.Contains(o.Unprobed, p.container.Value()) && (owner < 0 || slices.Contains(o.Unprobed, p.containers[owner].name.Value())) {
+		o.AwaitPort = uint16(p.port)
+	}
+	p.info.Observer = &o
+}
+
+// observerProbe returns false if probe is nil, or does not connect to the pod.
+func observerProbe(probe *corev1.Probe, c *corev1.Container, originals map[string]corev1.ProbeHandler) (contract.ObserverProbe, bool) {
+	if probe == nil {
+		return contract.ObserverProbe{}, false
+	}
+	read := contract.ObserverProbe{
+		PeriodSeconds: int(cmp.Or(probe.PeriodSeconds, 10)), TimeoutSeconds: int(cmp.Or(probe.TimeoutSeconds, 1)),
+		DelaySeconds: int(probe.InitialDelaySeconds),
+	}
+	handler, port := probe.ProbeHandler, 0
+	if get := handler.HTTPGet; get != nil {
+		if original, found := originals[get.Path]; found {
+			handler = original
+		}
+	}
+	switch get := handler.HTTPGet; {
+	case handler.Exec != nil:
+		read.Kind = contract.ProbeExec
+		return read, true
+	case handler.GRPC != nil:
+		read.Kind, port = contract.ProbeGRPC, int(handler.GRPC.Port)
+	case handler.TCPSocket != nil && handler.TCPSocket.Host == "":
+		read.Kind, port = contract.ProbeTCP, probePort(handler.TCPSocket.Port, c)
+	case get == nil || get.Host != "":
+	case get.Scheme == corev1.URISchemeHTTPS:
+		read.Kind, port = contract.ProbeHTTPS, probePort(get.Port, c)
+	default:
+		read.Kind, port = contract.ProbeHTTP, probePort(get.Port, c)
+	}
+	read.Port = uint16(port)
+	return read, port > 0 && port <= math.MaxUint16
+}
+
+// waitsForObserver reports whether a pod that is not ready waits for its observer, and for no readiness gate.
+func waitsForObserver(p *corev1.Pod) bool {
+	for _, gate := range p.Spec.ReadinessGates {
+		if !hasCondition(p, gate.ConditionType) {
+			return false
+		}
+	}
+	return slices.ContainsFunc(p.Spec.Containers, isObserver) &&
+		!slices.ContainsFunc(p.Status.ContainerStatuses, func(s corev1.ContainerStatus) bool { return s.Name == contract.ObserverName && s.Ready })
+}
+
+// metricsPortOf returns the port of the pods that only serves weir's own metrics. With an observer, the
+// default port of fwatchdog's metrics is the application's, unless there is a sign of fwatchdog.
+func metricsPortOf(template *corev1.PodTemplateSpec, spec *function.Spec) int {
+	if port := observerPort(&template.Spec); port != 0 && !slices.ContainsFunc(template.Spec.Containers, mayBeWatchdog) {
+		return cmp.Or(spec.MetricsPort, port)
+	}
+	return cmp.Or(spec.MetricsPort, defaultMetricsPort)
+}
+
+// mayBeWatchdog reports whether a container has settings or probes of fwatchdog.
+func mayBeWatchdog(c corev1.Container) bool {
+	return !isObserver(c) && (hasSettings(&c) || slices.ContainsFunc([]*corev1.Probe{c.ReadinessProbe, c.LivenessProbe},
+		func(probe *corev1.Probe) bool { return probe != nil && isWatchdogProbe(probe.HTTPGet) }))
+}
+
+// preStopWarning returns a text if the application of an observed pod may stop while it is still an endpoint.
+func preStopWarning(template *corev1.PodTemplateSpec) string {
+	i := functionContainer(template.Annotations, template.Spec.Containers)
+	if i < 0 || observerPort(&template.Spec) == 0 {
+		return ""
+	}
+	c := &template.Spec.Containers[i]
+	if c.Lifecycle != nil && c.Lifecycle.PreStop != nil || mayBeWatchdog(*c) { // fwatchdog drains by itself
+		return ""
+	}
+	return fmt.Sprintf("The container %s has no preStop hook, so it stops while its Service still sends connections to it. "+
+		"These fail when the function is scaled down. Add lifecycle.preStop.sleep.seconds: 5, as weir inject does.", c.Name)
+}
+
+// observerNotices are the notices for a function whose template has an observer.
+func observerNotices(w *workload) (all []notice) {
+	if w.details.sleepWarning != "" {
+		all = append(all, notice{"WriterStopsLate", w.details.sleepWarning})
+	}
+	if w.details.preStopWarning != "" {
+		all = append(all, notice{"NoPreStopHook", w.details.preStopWarning})
+	}
+	if spec := &w.details.spec; w.details.observed && spec.Type == function.CPU && spec.Max > spec.Min && w.published != nil && !w.published.ExternallyScaled {
+		all = append(all, notice{"HPANeeded", "The function is scaled by cpu, which the sidecar " + contract.ObserverName + " does not measure, " +
+			"so weir adds no replicas for it. Create a HorizontalPodAutoscaler, or scale by capacity or rps."})
+	}
+	return all
+}
+
+// PodAt returns NAME.NAMESPACE of the watched pod with an address. It returns "" if there is none, or if the
+// pod has the address of its node. It searches all pods, so it is for requests of users only.
+func (p *Provider) PodAt(address netip.Addr) string {
+	ip := address.String()
+	p.view.mu.Lock()
+	defer p.view.mu.Unlock()
+	for _, ns := range p.view.namespaces {
+		for name, pod := range ns.pods {
+			if pod.ip == ip && !pod.hostNetwork {
+				return name + "." + ns.name
+			}
+		}
+	}
+	return ""
+}

@@ -1,0 +1,93 @@
+package kube
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"strings"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/weir-run/weir/internal/base/wait"
+)
+
+const (
+	passwordKey = "password"
+	// passwordInterval is how often KeepPassword looks at the Secret.
+	passwordInterval = 10 * time.Second
+)
+
+// Password returns the password in a Secret of weir's own namespace. If there is none, it stores
+// mounted, the pod's copy that may be outdated, or a random one. All instances get the same.
+//
+// After an error, mounted applies. Without it, Password retries until ctx is done, because the
+// Secret and the permission may be created after the pod.
+func (p *Provider) Password(ctx context.Context, secret, mounted string) (string, error) {
+	a, err := p.clients()
+	if err != nil {
+		return "", err
+	}
+	defer a.close()
+	for pause := (backoff{}); ; {
+		password, err := p.offerPassword(ctx, a, secret, cmp.Or(mounted, rand.Text()))
+		if err != nil && mounted != "" {
+			return mounted, nil // the error was logged
+		}
+		if err == nil || !pause.wait(ctx) {
+			return password, err
+		}
+	}
+}
+
+// KeepPassword puts the password back whenever the Secret has none, until ctx is done. After a tool
+// has replaced the Secret with the chart's empty one, the next instance would generate another.
+func (p *Provider) KeepPassword(ctx context.Context, secret, password string) {
+	a := p.connect(ctx)
+	if a == nil {
+		return
+	}
+	defer a.close()
+	for warned := false; wait.For(ctx, passwordInterval) == nil; {
+		stored, err := p.offerPassword(ctx, a, secret, password)
+		if err == nil && stored != password && !warned {
+			warned = true
+			p.cfg.Log.Warn("the password in the Secret has changed, but this instance keeps the old one: restart weir", "secret", secret)
+		}
+	}
+}
+
+// offerPassword stores a password unless the Secret has one, and returns the one that it has then.
+func (p *Provider) offerPassword(ctx context.Context, a *api, name, password string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	secrets := a.core.Secrets(p.cfg.Namespace)
+	for {
+		call := apiCall{"get", "secrets", p.cfg.Namespace}
+		secret, err := secrets.Get(ctx, name, metav1.GetOptions{})
+		p.errors.observe(call, err)
+		if err != nil {
+			return "", call.wrap(err)
+		}
+		// Line breaks at the end are ignored, as in a file with the password.
+		if stored := strings.TrimRight(string(secret.Data[passwordKey]), "\r\n"); stored != "" {
+			return stored, nil
+		}
+		if secret.Data == nil {
+			secret.Data = map[string][]byte{}
+		}
+		secret.Data[passwordKey] = []byte(password)
+		_, err = secrets.Update(ctx, secret, metav1.UpdateOptions{FieldManager: fieldManager})
+		if apierrors.IsConflict(err) {
+			continue // another instance was faster
+		}
+		call.verb = "update"
+		p.errors.observe(call, err)
+		if err != nil {
+			return "", call.wrap(err)
+		}
+		p.cfg.Log.Info("password stored in the Secret, which had none", "secret", name)
+		return password, nil
+	}
+}

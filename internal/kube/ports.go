@@ -1,0 +1,205 @@
+package kube
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/weir-run/weir/internal/kube/portname"
+)
+
+// portRule is what a workload contributes to the choice of port and container in each of its pods.
+// It is never modified, only replaced.
+type portRule struct {
+	workload, firstContainer string
+	// fixed is the setting weir/port, or 0.
+	fixed int
+	// slimFaas: the function is marked for SlimFaas, which uses the first port.
+	slimFaas bool
+	// targets are the ports of its Services, the most likely one first.
+	targets []servicePort
+}
+
+// noRule applies to a pod until it belongs to a function.
+var noRule = &portRule{}
+
+func portRuleOf(name string, template *corev1.PodTemplateSpec, d *details) portRule {
+	const slimFaasKey = "SlimFaas/Function"
+	r := portRule{workload: name, fixed: d.spec.Port}
+	r.slimFaas = strings.EqualFold(cmp.Or(d.info.Annotations[slimFaasKey], d.info.Labels[slimFaasKey]), "true")
+	if len(d.containers) > 0 {
+		r.firstContainer = d.containers[0].name.Value()
+	}
+	return r
+}
+
+// containerPort is a TCP port that a container declares, or that one of its probes checks.
+type containerPort struct {
+	name             string
+	number           int32
+	declared, probed bool
+}
+
+func isTCP(p corev1.ContainerPort) bool { return p.Protocol == "" || p.Protocol == corev1.ProtocolTCP }
+
+func portsOf(c *corev1.Container) (all []containerPort) {
+	for _, p := range c.Ports {
+		if isTCP(p) {
+			all = append(all, containerPort{name: p.Name, number: p.ContainerPort, declared: true})
+		}
+	}
+	for _, probe := range []*corev1.Probe{c.ReadinessProbe, c.LivenessProbe, c.StartupProbe} {
+		var port intstr.IntOrString
+		switch {
+		case probe == nil:
+		case probe.HTTPGet != nil:
+			port = probe.HTTPGet.Port
+		case probe.TCPSocket != nil:
+			port = probe.TCPSocket.Port
+		case probe.GRPC != nil:
+			port = intstr.FromInt32(probe.GRPC.Port)
+		}
+		if i := slices.IndexFunc(all, func(p containerPort) bool { return p.is(port) }); i >= 0 {
+			all[i].probed = true
+		} else if port.IntVal != 0 {
+			all = append(all, containerPort{number: port.IntVal, probed: true})
+		}
+	}
+	return all
+}
+
+func (p containerPort) is(port intstr.IntOrString) bool {
+	if port.Type == intstr.String {
+		return p.name == port.StrVal
+	}
+	return p.number == port.IntVal
+}
+
+func (c *podContainer) listensOn(port int) bool {
+	return slices.ContainsFunc(c.ports, func(p containerPort) bool { return int(p.number) == port })
+}
+
+// lookUp finds a port as Kubernetes does for a targetPort. The container is -1 if none has the port;
+// the number is then 0 for a name.
+func (all containers) lookUp(port intstr.IntOrString) (found containerPort, container int) {
+	for i := range all {
+		for _, p := range all[i].ports {
+			if p.is(port) {
+				return p, i
+			}
+		}
+	}
+	return containerPort{number: port.IntVal}, -1
+}
+
+func isAuxiliary(name string) bool { return hasWord(name, portname.Auxiliary) }
+
+// isMainName reports whether the port of a Service has no name, or a usual one for requests.
+func isMainName(name string) bool {
+	word, _, _ := strings.Cut(name, "-")
+	return word == "" || word == "http" || word == "web"
+}
+
+// port returns the function's port: the setting, else the targetPort of a Service, else the one that
+// the containers suggest.
+func (all containers) port(r *portRule) int {
+	if r.fixed != 0 {
+		return r.fixed
+	}
+	suggested := all.suggestedPort(r)
+	own, ownContainer := all.lookUp(intstr.FromInt32(suggested))
+	known := ownContainer >= 0 && !isAuxiliary(own.name)
+	certain := known && (own.name == "http" || own.probed)
+	var chosen int32
+	for _, t := range r.targets {
+		target, container := all.lookUp(t.target)
+		switch {
+		case target.number == 0, isAuxiliary(target.name):
+		case target.number == suggested:
+			return int(suggested)
+		// A Service may expose only a secondary port of a function that gets its requests from weir.
+		case known && t.tcp:
+		case known && container < 0 && target.number == 80: // a Service without targetPort
+		// Then only a sidecar that receives the requests first has precedence.
+		case certain && (container < 0 || container == ownContainer || !isMainName(t.name)):
+		case known && !certain && isMainName(t.name) && container >= 0 && container != ownContainer && !r.isMainTarget(own):
+			return int(target.number) // the suggested port is a sidecar's, even if the Service has it too
+		default:
+			chosen = cmp.Or(chosen, target.number)
+		}
+	}
+	return int(cmp.Or(chosen, suggested))
+}
+
+func (r *portRule) isMainTarget(p containerPort) bool {
+	return slices.ContainsFunc(r.targets, func(t servicePort) bool { return isMainName(t.name) && p.is(t.target) })
+}
+
+// suggestedPort returns the port named http, else the only port of the first or the function's own
+// container, else the first port for SlimFaas, else 8080.
+func (all containers) suggestedPort(r *portRule) int32 {
+	if len(all) == 0 {
+		return defaultPort
+	}
+	first, application := &all[all.first(r)], &all[all.application(r, 0)]
+	if first.isHelper() && len(application.declared()) > 0 {
+		first = application
+	}
+	http := intstr.FromString("http")
+	if p, i := (containers{*first}).lookUp(http); i >= 0 {
+		return p.number
+	}
+	for i := range all {
+		if p, found := all[i : i+1].lookUp(http); found >= 0 && !(all[i].native && all[i].isHelper()) {
+			return p.number
+		}
+	}
+	for _, c := range []*podContainer{first, application} {
+		ports := c.declared()
+		if len(ports) == 1 {
+			return ports[0].number
+		}
+		if c.listensOn(defaultPort) {
+			return defaultPort
+		}
+	}
+	if _, i := all.lookUp(intstr.FromInt32(defaultPort)); i < 0 && r.slimFaas {
+		for _, p := range slices.Concat(first.declared(), application.declared()) {
+			if !isAuxiliary(p.name) {
+				return p.number
+			}
+		}
+	}
+	return defaultPort
+}
+
+func (c *podContainer) declared() []containerPort {
+	if i := slices.IndexFunc(c.ports, func(p containerPort) bool { return !p.declared }); i >= 0 {
+		return c.ports[:i]
+	}
+	return c.ports
+}
+
+// portWarning returns a text if only the default speaks for the function's port, while its container
+// has another one.
+func portWarning(w *workload) string {
+	all, fallback := w.details.containers, intstr.FromInt32(defaultPort)
+	if len(all) == 0 || w.rule.fixed != 0 || all.port(w.rule) != defaultPort {
+		return ""
+	}
+	if _, i := all.lookUp(fallback); i >= 0 || slices.ContainsFunc(w.rule.targets, func(t servicePort) bool { return t.target == fallback }) {
+		return ""
+	}
+	c := &all[all.application(w.rule, defaultPort)]
+	for _, p := range c.ports {
+		if !isAuxiliary(p.name) && int(p.number) != w.details.metricsPort {
+			return fmt.Sprintf("weir sends requests to the default port %d, but the container %s has other ports, such as %d. "+
+				"Requests fail unless it listens on %[1]d. Name the right port http, or set weir/port.", defaultPort, c.name.Value(), p.number)
+		}
+	}
+	return ""
+}

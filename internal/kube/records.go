@@ -1,0 +1,107 @@
+package kube
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"time"
+
+	coordinationv1 "k8s.io/api/coordination/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/weir-run/weir/internal/base/wait"
+)
+
+// recordsKey is the annotation of a claim with the records of its scope, as JSON. They are not kept in the
+// workloads, because a rollback replaces their annotations, and weir may not edit them. A Lease has room for
+// 256 KiB, or about 8,000 records. Another format needs another key.
+const recordsKey = "weir/workloads-v1"
+
+// record is what weir must remember of a workload when it restarts.
+type record struct {
+	// Replicas is how many it had when weir scaled it to zero, or 0. It is stored before that write, which is
+	// based on Generation. It is outdated once a later generation has replicas.
+	Replicas   int   `json:"r,omitempty"`
+	Generation int64 `json:"g,omitempty"`
+	// Called: it had a request through the gateway while it had no Service.
+	Called bool `json:"c,omitempty"`
+}
+
+// records are stored by target.id.
+type records map[string]record
+
+// id is the last group of the UID, which has 48 random bits.
+func (t *target) id() string { return string(t.uid[max(0, len(t.uid)-12):]) }
+
+// editRecords changes the records of a scope, and returns them. edit may be called several times. Without the
+// permission for claims, nothing is stored.
+func (p *Provider) editRecords(ctx context.Context, a *api, scope string, edit func(records)) (records, error) {
+	p.recordsMu[scope].Lock()
+	defer p.recordsMu[scope].Unlock()
+	for start := time.Now(); ; {
+		lease, all := p.claims.nextRenewal(scope), records{}
+		stored := lease != nil && json.Unmarshal([]byte(lease.Annotations[recordsKey]), &all) == nil && all != nil
+		if !stored {
+			all = p.view.firstRecords(scope)
+		}
+		before := maps.Clone(all)
+		edit(all)
+		maps.DeleteFunc(all, func(_ string, r record) bool { return r == record{} })
+		if lease == nil || stored && maps.Equal(all, before) {
+			return all, nil
+		}
+		text, _ := json.Marshal(all) // numbers and booleans cannot fail
+		metav1.SetMetaDataAnnotation(&lease.ObjectMeta, recordsKey, string(text))
+		call := apiCall{"update", leaseResource, lease.Namespace}
+		written, err := a.leases.Leases(lease.Namespace).Update(ctx, lease, metav1.UpdateOptions{})
+		if p.errors.observe(call, err); err == nil {
+			p.claims.put(written)
+			return all, nil
+		}
+		// After a conflict, the watch reports the new version.
+		if !apierrors.IsConflict(err) || time.Since(start) > conflictTimeout || wait.For(ctx, serviceInterval) != nil {
+			return nil, errors.New(call.wrap(err).Error()) // not a conflict or deletion of the function
+		}
+	}
+}
+
+// nextRenewal returns this installation's claim for a scope, renewed. It returns nil if weir may not write it.
+func (c *claims) nextRenewal(scope string) *coordinationv1.Lease {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	own := c.all[c.own(scope)]
+	if own == nil || c.denied[scope] && time.Since(own.renewed()) > maxMissedRenewals*claimInterval {
+		return nil
+	}
+	return c.renewal(scope, own)
+}
+
+// firstRecords are those of a claim that has none, as after an installation: it takes over the functions
+// that an earlier weir has scaled to zero.
+func (v *view) firstRecords(scope string) records {
+	all := records{}
+	for _, w := range v.snapshot(scope) {
+		if w.replicas == 0 && w.spec != nil && w.spec.ScaleToZero {
+			all[w.id()] = record{Replicas: w.spec.Min, Generation: w.generation}
+		}
+	}
+	return all
+}
+
+// recordZero stores the replicas of a function that is about to be scaled to zero.
+func (p *Provider) recordZero(ctx context.Context, a *api, t target) error {
+	scope := p.claims.scopeOf(t.ref.Namespace)
+	if p.claims.nextRenewal(scope) == nil { // the permission may have just returned
+		p.claims.renew(ctx, a.leases, scope, false)
+	}
+	_, err := p.editRecords(ctx, a, scope, func(all records) {
+		all[t.id()] = record{t.replicas, t.generation, all[t.id()].Called}
+	})
+	if err != nil {
+		return fmt.Errorf("store the replicas of %s for a rollback: %w", t.ref, err)
+	}
+	return nil
+}

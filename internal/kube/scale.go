@@ -1,0 +1,234 @@
+package kube
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	autoscalingv1 "k8s.io/api/autoscaling/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/resourceversion"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+const (
+	// writeTimeout is the timeout of one request that reads or writes replicas.
+	writeTimeout = 10 * time.Second
+	// conflictTimeout is how long a write is repeated because the object's status
+	// changes at the same time. Each attempt costs two requests.
+	conflictTimeout = 5 * time.Second
+	// minAttempts are made even if a slow API server has used up that time.
+	minAttempts = 3
+	// fieldManager names weir in the managedFields of objects.
+	fieldManager = "weir"
+)
+
+// target is the state of a workload that a write of replicas is based on.
+type target struct {
+	ref      function.Ref
+	kind     string
+	uid      types.UID
+	replicas int
+	// version is that of the object, generation that of its spec. generation is 0
+	// after weir's own write, because the response does not contain it.
+	version    string
+	generation int64
+	// seen: its controller has acted on that generation.
+	seen     bool
+	selector labels.Selector
+	// oneWriter: it must not start from zero while an old pod exists.
+	oneWriter bool
+}
+
+func (t *target) objectRef() objectRef {
+	return objectRef{workloadKey{t.kind, t.ref.Name}, t.ref.Namespace, t.uid}
+}
+
+// Wake scales a function from zero. It writes at once, based on the version that
+// the watch last reported, and reads the object only after a conflict: if many
+// instances of weir wake a function, one write succeeds. Concurrent calls are safe, but
+// each may cost two requests, so an instance makes one call at a time for a function.
+// Like Scale, it may fail with function.ErrOldPods, and must then be called again.
+func (p *Provider) Wake(ctx context.Context, ref function.Ref, replicas int) error {
+	if replicas < 1 || replicas > math.MaxInt32 {
+		return fmt.Errorf("wake %s: invalid number of replicas %d: expected 1 to %d", ref, replicas, math.MaxInt32)
+	}
+	t, err := p.view.target(ref)
+	if err != nil {
+		return err
+	}
+	return p.change(ctx, t, replicas, atZero)
+}
+
+func atZero(t target) (bool, error) { return t.replicas == 0, nil }
+
+// Scale sets the replicas. With a version, it fails with function.ErrConflict if
+// the object's spec has changed since; changes of its status do not matter. A caller
+// with a version calls PrepareZero itself; without one, Scale does so and waits.
+func (p *Provider) Scale(ctx context.Context, ref function.Ref, replicas int, version string) error {
+	if replicas < 0 || replicas > math.MaxInt32 {
+		return fmt.Errorf("scale %s: invalid number of replicas %d: expected 0 to %d", ref, replicas, math.MaxInt32)
+	}
+	t, err := p.view.target(ref)
+	if err != nil {
+		return err
+	}
+	if version == "" && replicas == 0 && t.replicas > 0 {
+		if err := p.awaitZero(ctx, ref); err != nil {
+			return err
+		}
+	}
+	return p.change(ctx, t, replicas, func(t target) (bool, error) {
+		if version != "" && versionOf(t.uid, t.generation) != version {
+			return false, fmt.Errorf("scale %s: %w since version %s", ref, function.ErrConflict, version)
+		}
+		return version == "" || t.replicas != replicas, nil
+	})
+}
+
+// change writes the replicas if needed says so. After a conflict it reads the object, and asks again.
+func (p *Provider) change(ctx context.Context, t target, replicas int, needed func(target) (bool, error)) error {
+	for start, attempt := time.Now(), 1; ; attempt++ {
+		if yes, err := needed(t); !yes {
+			return err
+		}
+		err := p.write(ctx, t, replicas)
+		if !errors.Is(err, function.ErrConflict) || attempt >= minAttempts && time.Since(start) > conflictTimeout {
+			return err
+		}
+		if t, err = p.read(ctx, t); err != nil {
+			return err
+		}
+	}
+}
+
+// write sets replicas through the Scale subresource. It fails with function.ErrConflict if the object has
+// another version than t, so what it has checked before still holds.
+func (p *Provider) write(ctx context.Context, t target, replicas int) error {
+	a := p.api.Load()
+	if a == nil {
+		return fmt.Errorf("scale %s: %w: not connected to Kubernetes yet", t.ref, function.ErrUnavailable)
+	}
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	if t.oneWriter && t.replicas == 0 && replicas > 0 {
+		if err := p.checkOldPods(ctx, a, t); err != nil {
+			return err
+		}
+	}
+	if t.replicas > 0 && replicas == 0 {
+		if t.generation == 0 { // the caller reads it
+			return fmt.Errorf("scale %s: %w", t.ref, function.ErrConflict)
+		}
+		if err := p.recordZero(ctx, a, t); err != nil {
+			return err
+		}
+	}
+	scale := &autoscalingv1.Scale{
+		ObjectMeta: metav1.ObjectMeta{Name: t.ref.Name, Namespace: t.ref.Namespace, UID: t.uid, ResourceVersion: t.version},
+		Spec:       autoscalingv1.ScaleSpec{Replicas: int32(replicas)},
+	}
+	options := metav1.UpdateOptions{FieldManager: fieldManager}
+	call := apiCall{"update", "deployments.apps/scale", t.ref.Namespace}
+	var written *autoscalingv1.Scale
+	var err error
+	if t.kind == statefulSets {
+		call.resource = "statefulsets.apps/scale"
+		written, err = a.scaling.StatefulSets(t.ref.Namespace).UpdateScale(ctx, t.ref.Name, scale, options)
+	} else {
+		written, err = a.scaling.Deployments(t.ref.Namespace).UpdateScale(ctx, t.ref.Name, scale, options)
+	}
+	p.errors.observe(call, err)
+	if err != nil {
+		return call.wrap(err)
+	}
+	p.view.recordWrite(t, written.ResourceVersion, replicas)
+	return nil
+}
+
+// read returns the target as the API server has it now.
+func (p *Provider) read(ctx context.Context, t target) (target, error) {
+	a := p.api.Load()
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	call := apiCall{"get", "deployments.apps", t.ref.Namespace}
+	var parsed parsedObject
+	var err error
+	if t.kind == statefulSets {
+		call.resource = "statefulsets.apps"
+		var s *appsv1.StatefulSet
+		if s, err = a.scaling.StatefulSets(t.ref.Namespace).Get(ctx, t.ref.Name, metav1.GetOptions{}); err == nil {
+			parsed = readStatefulSet(s)
+		}
+	} else {
+		var d *appsv1.Deployment
+		if d, err = a.scaling.Deployments(t.ref.Namespace).Get(ctx, t.ref.Name, metav1.GetOptions{}); err == nil {
+			parsed = readDeployment(d)
+		}
+	}
+	p.errors.observe(call, err)
+	if err != nil {
+		return target{}, call.wrap(err)
+	}
+	if parsed.target.uid == "" {
+		return target{}, fmt.Errorf("%w: %s is being deleted", function.ErrNotFound, t.ref)
+	}
+	if latest := parsed.target; latest.replicas != t.replicas {
+		p.view.recordWrite(latest, latest.version, latest.replicas)
+	}
+	return parsed.target, nil
+}
+
+// target returns the last known state of a function: from the watch or, if newer,
+// from weir's own last write.
+func (v *view) target(ref function.Ref) (target, error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	w := v.servedWorkload(ref)
+	if w == nil {
+		if !v.synced(ref.Namespace) && v.scopeOf(ref.Namespace) != nil {
+			return target{}, fmt.Errorf("%w: %s: namespace %s not read yet", function.ErrUnavailable, ref, ref.Namespace)
+		}
+		return target{}, fmt.Errorf("%w: %s", function.ErrNotFound, ref)
+	}
+	t := w.target
+	if w.pendingWrite.version != "" && isNewer(w.pendingWrite.version, w.version) {
+		t.replicas, t.version, t.generation, t.seen = w.pendingWrite.replicas, w.pendingWrite.version, 0, false
+	}
+	return t, nil
+}
+
+// servedWorkload returns the workload that is served under a name, or nil.
+func (v *view) servedWorkload(ref function.Ref) *workload {
+	ns := v.namespaces[ref.Namespace]
+	if ns == nil || !v.synced(ref.Namespace) {
+		return nil
+	}
+	if w := ns.workloads[workloadKey{deployments, ref.Name}]; w != nil {
+		return w
+	}
+	return ns.workloads[workloadKey{statefulSets, ref.Name}]
+}
+
+// recordWrite remembers a write of replicas until the watch has reported it.
+func (v *view) recordWrite(t target, version string, replicas int) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if w := v.servedWorkload(t.ref); w != nil && w.uid == t.uid && isNewer(version, cmp.Or(w.pendingWrite.version, w.version)) {
+		w.pendingWrite = pendingWrite{version, replicas}
+	}
+}
+
+// isNewer compares two resource versions of an object. It returns false if one of
+// them is not a number.
+func isNewer(a, b string) bool {
+	order, err := resourceversion.CompareResourceVersion(a, b)
+	return err == nil && order > 0
+}

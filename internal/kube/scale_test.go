@@ -1,0 +1,141 @@
+package kube
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/providertest"
+)
+
+// weir's own write counts at once, until the watch reports a newer version.
+func TestPendingWrite(t *testing.T) {
+	v, _, _ := newTestView("ns")
+	listAll(v, "ns")
+	ref := function.Ref{Name: "f", Namespace: "ns"}
+	seen := func(version string, generation int64, replicas int32) {
+		d := deployment("ns", "f", "u", map[string]string{"app": "f"}, marked)
+		d.ResourceVersion, d.Generation, d.Spec.Replicas = version, generation, &replicas
+		v.putWorkload(readDeployment(d))
+	}
+	expect := func(when, version string, generation int64, replicas int) target {
+		t.Helper()
+		got, err := v.target(ref)
+		if err != nil || got.version != version || got.generation != generation || got.replicas != replicas {
+			t.Errorf("%s: %+v, %v; expected version %s, generation %d, replicas %d", when, got, err, version, generation, replicas)
+		}
+		return got
+	}
+	seen("9", 4, 1)
+	before := expect("first version", "9", 4, 1)
+	v.recordWrite(before, "10", 0) // newer, although "10" < "9" as a string
+	expect("after the write", "10", 0, 0)
+	seen("9", 4, 1)
+	expect("the old version again", "10", 0, 0)
+	seen("10", 5, 0)
+	expect("the written version", "10", 5, 0)
+	v.recordWrite(before, "8", 7)
+	expect("an older write", "10", 5, 0)
+	seen("11", 6, 3)
+	expect("a write by another client", "11", 6, 3)
+}
+
+// Repeated wake-ups of a function cause a single request, even before the watch has reported the
+// write, and none if it is running.
+func TestWakeIsOneRequest(t *testing.T) {
+	t.Parallel()
+	p := newTestNamespace(t, deployments)
+	p.make(t, providertest.Function{Name: "f", Settings: settings()})
+	l, ref := p.start(t).waitSynced(t), p.ref("f")
+	user := "system:serviceaccount:" + p.namespace + ":weir"
+	for range 300 {
+		must(t, l.Wake(t.Context(), ref, 1))
+	}
+	eventually(t, "a pod", func() bool { pods := l.function(t, ref).Pods; return len(pods) == 1 && pods[0].Ready })
+	for range 300 {
+		must(t, l.Wake(t.Context(), ref, 1))
+	}
+	if calls := p.audit(t, user, `"deployments"`, `"name":"f"`); len(calls) != 1 || !strings.Contains(calls[0], `"verb":"update"`) || !strings.Contains(calls[0], `"code":200`) {
+		t.Errorf("%d requests for 600 wake-ups, expected one update:\n%s", len(calls), strings.Join(calls, "\n"))
+	}
+	for _, request := range p.audit(t, user) {
+		if !strings.Contains(request, `"userAgent":"weir/test (linux/`) {
+			t.Errorf("a request without weir's user agent: %s", request)
+		}
+	}
+}
+
+// Changes of the object's status cause conflicts, which Scale and Wake resolve.
+func TestScaleDuringStatusUpdates(t *testing.T) {
+	t.Parallel()
+	p := newTestNamespace(t, deployments)
+	p.make(t, providertest.Function{Name: "f", Settings: settings()})
+	l, ref := p.start(t).waitSynced(t), p.ref("f")
+	ctx, cancel := context.WithCancel(t.Context())
+	var churn sync.WaitGroup
+	churn.Go(func() {
+		for ctx.Err() == nil {
+			start := time.Now()
+			p.touchStatus(t, deployments, ref)
+			// More often than any controller writes, but on a busy machine there must be
+			// time for a write between two changes.
+			time.Sleep(max(5*time.Millisecond, 4*time.Since(start)))
+		}
+	})
+	stop := func() { cancel(); churn.Wait() }
+	defer stop()
+	var want []providertest.Write
+	for replicas := range 15 {
+		next := replicas%3 + 1
+		if replicas%5 == 4 {
+			next = 0
+		}
+		old := l.function(t, ref)
+		if old.Replicas == next {
+			continue
+		}
+		must(t, l.Scale(t.Context(), ref, next, old.Version))
+		want = append(want, providertest.Write{Old: old.Replicas, New: next})
+		eventually(t, "the write", func() bool { return l.function(t, ref).Replicas == next })
+		if next == 0 {
+			must(t, l.Wake(t.Context(), ref, 1))
+			want = append(want, providertest.Write{Old: 0, New: 1})
+			eventually(t, "the wake", func() bool { return l.function(t, ref).Replicas == 1 })
+		}
+	}
+	stop()
+	meta, _ := p.get(t, "f")
+	if got := p.writes.read(t, meta); !slices.Equal(got, want) {
+		t.Errorf("written %v, expected %v", got, want)
+	}
+	if met := p.audit(t, "serviceaccount:"+p.namespace+":weir", `"code":409`, "/scale"); len(met) == 0 {
+		t.Error("there was no conflict, so the test shows nothing")
+	}
+	if logged := l.log.matching("onflict"); len(logged) != 0 {
+		t.Errorf("conflicts were logged: %q", logged)
+	}
+}
+
+// A decision must not be applied if another instance of weir has woken the function meanwhile.
+func TestScaleConflictsWithWake(t *testing.T) {
+	t.Parallel()
+	p := newTestNamespace(t, deployments)
+	p.make(t, providertest.Function{Name: "f", Settings: settings(), Replicas: 1})
+	deciding, other := p.start(t).waitSynced(t), p.start(t).waitSynced(t)
+	ref := p.ref("f")
+	for range 5 {
+		eventually(t, "one replica", func() bool { return deciding.function(t, ref).Replicas == 1 && other.function(t, ref).Replicas == 1 })
+		decided := deciding.function(t, ref).Version
+		// After this the number of replicas is the same as before.
+		must(t, other.Scale(t.Context(), ref, 0, other.function(t, ref).Version))
+		must(t, other.Wake(t.Context(), ref, 1))
+		if err := deciding.Scale(t.Context(), ref, 0, decided); !errors.Is(err, function.ErrConflict) {
+			t.Fatalf("scaled down by a decision from before the wake-up: %v", err)
+		}
+	}
+}

@@ -1,0 +1,373 @@
+package kube
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/providertest"
+)
+
+func TestChooseServices(t *testing.T) {
+	const otherProblem = "weir cannot accept connections to the Service other: "
+	local := corev1.ServiceInternalTrafficPolicyLocal
+	plain := func(name string, selector map[string]string, change ...func(*corev1.ServiceSpec)) *service {
+		s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{
+			Type: corev1.ServiceTypeClusterIP, ClusterIP: "192.0.2.1", Selector: selector, Ports: []corev1.ServicePort{{Port: 80}},
+		}}
+		for _, f := range change {
+			f(&s.Spec)
+		}
+		return readService(s)
+	}
+	f, g, all := map[string]string{"app": "f"}, map[string]string{"app": "g"}, map[string]string{"release": "test"}
+	for _, c := range []struct {
+		setting  string
+		services []*service
+		want     string // the chosen Services, or the problem
+		recent   bool
+	}{
+		{setting: "auto", recent: true},
+		{setting: "other", recent: true},
+		{setting: "auto", services: []*service{plain("f", f)}, want: "f", recent: true},
+		{"", []*service{plain("f", f)}, "", false},
+		{"none", []*service{plain("f", f)}, "", false},
+		{"auto", []*service{plain("f", f), plain("g", g)}, "f", false},
+		{"auto", []*service{plain("f", f), plain("also", f), plain("wide", all)}, "also f", false},
+		{"auto", []*service{plain("f", map[string]string{"app": "f", "release": "test"})}, "f", false},
+		{"auto", []*service{plain("f", map[string]string{"app": "f", "release": "no"})}, "there is no Service that selects the function's pods", false},
+		{"auto", []*service{plain("other", all)}, otherProblem + "it selects the pods of several workloads: f, g", false},
+		{"auto", []*service{plain("other", f, func(s *corev1.ServiceSpec) { s.ClusterIP = "None" })}, otherProblem + "it is headless, so clients connect to the addresses of pods", false},
+		{"auto", []*service{plain("other", f, func(s *corev1.ServiceSpec) { s.InternalTrafficPolicy = &local })}, otherProblem + "its internalTrafficPolicy is Local, so only clients on the nodes of weir could reach it", false},
+		{"auto", []*service{plain("other", f, func(s *corev1.ServiceSpec) {
+			s.Type, s.ExternalTrafficPolicy = corev1.ServiceTypeLoadBalancer, corev1.ServiceExternalTrafficPolicyLocal
+		})}, otherProblem + "its externalTrafficPolicy is Local, so clients could reach it only through the nodes of weir", false},
+		{"auto", []*service{plain("other", f, func(s *corev1.ServiceSpec) { s.Ports[0].Protocol = corev1.ProtocolUDP })}, otherProblem + "it has no TCP port", false},
+		{"other", []*service{plain("f", f), plain("other", f)}, "other", false},
+		{"other", []*service{plain("f", f)}, "there is no Service other", false},
+		{"other", []*service{plain("f", f), plain("other", g)}, "the Service other does not select the function's pods", false},
+		{"other", []*service{plain("other", nil)}, otherProblem + "it has no selector", false},
+		{"other", []*service{plain("other", nil, func(s *corev1.ServiceSpec) { s.Type = corev1.ServiceTypeExternalName })}, otherProblem + "its type is ExternalName", false},
+	} {
+		fn := &serviceFunction{podTemplate: podTemplate{labels: map[string]string{"app": "f", "release": "test"}}, name: "f", setting: c.setting, explicit: true, recent: c.recent}
+		other := &serviceFunction{podTemplate: podTemplate{labels: map[string]string{"app": "g", "release": "test"}}, name: "g"}
+		byName := map[string]*service{}
+		for _, s := range c.services {
+			byName[s.name.name] = s
+		}
+		got := ""
+		if result := chooseServices(byName, []*serviceFunction{fn, other})[fn]; result != nil {
+			got = result.problem
+			for _, s := range result.services {
+				got += " " + s.name.name
+			}
+		}
+		if strings.TrimSpace(got) != c.want {
+			t.Errorf("%s of %v: %q, want %q", c.setting, slices.Collect(func(yield func(string) bool) {
+				for name := range byName {
+					yield(name)
+				}
+			}), got, c.want)
+		}
+	}
+}
+
+// TestServiceFamilies: a Service with IPv4 and IPv6 gets an EndpointSlice for each, with the same ports.
+func TestServiceFamilies(t *testing.T) {
+	v, f, _ := newTestView("a")
+	s := &services{
+		log: v.log, view: v, peers: newPeers(Config{}), changed: make(chan struct{}, 1), isLeader: func() bool { return true },
+		services: map[string]map[string]*service{}, slices: map[objectName]*endpointSlice{}, assigned: map[portKey]int{}, released: map[int]time.Time{},
+	}
+	v.servicesChanged = s.signal
+	s.peers.put("weir-1", peer{ready: true, ips: []string{"192.0.2.1", "2001:db8::1"}}, true)
+	d := deployment("a", "f", "u", map[string]string{"app": "f"}, map[string]string{"weir/function": "true", "weir/service": "auto"})
+	d.Spec.Template.Labels = map[string]string{"app": "f"}
+	v.putWorkload(readDeployment(d))
+	listAll(v, "a")
+	s.putService(readService(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: "web"}, Spec: corev1.ServiceSpec{
+		ClusterIP: "192.0.2.9", Selector: map[string]string{"app": "f"}, Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(8080)}},
+		IPFamilies: []corev1.IPFamily{corev1.IPv4Protocol, corev1.IPv6Protocol},
+	}}))
+	writes := s.update()
+	if len(writes) != 2 {
+		t.Fatalf("%d EndpointSlices, want 2", len(writes))
+	}
+	for i, want := range []string{"IPv4 192.0.2.1", "IPv6 2001:db8::1"} {
+		object := writes[i].slice.object()
+		if got := fmt.Sprint(object.AddressType, " ", object.Endpoints[0].Addresses[0]); got != want || *object.Ports[0].Port != *writes[0].slice.object().Ports[0].Port {
+			t.Errorf("%s with port %d, want %s", got, *object.Ports[0].Port, want)
+		}
+	}
+	if ports := f.Get(function.Ref{Name: "f", Namespace: "a"}).Function().ServicePorts; len(ports) != 1 || ports[0].Target != 0 {
+		t.Errorf("ports of the function: %+v", ports)
+	}
+
+	for _, w := range writes {
+		w.slice.version = "1"
+		s.putSlice(w.slice)
+	}
+	if writes = s.update(); len(writes) != 0 {
+		t.Errorf("%d writes without a change", len(writes))
+	}
+	v.deleteWorkload(deployments, objectName{"a", "f"}) // the last one of the namespace
+	if writes = s.update(); len(writes) != 2 || !writes[0].remove || !writes[1].remove {
+		t.Errorf("after the function was deleted: %+v, want to delete both", writes)
+	}
+}
+
+func TestServiceProtocol(t *testing.T) {
+	text := func(s string) *string { return &s }
+	for _, c := range []struct {
+		port corev1.ServicePort
+		http bool
+	}{
+		{corev1.ServicePort{}, true},
+		{corev1.ServicePort{Name: "http"}, true},
+		{corev1.ServicePort{Name: "api"}, true},
+		{corev1.ServicePort{Name: "https"}, false},
+		{corev1.ServicePort{Name: "tcp-redis"}, false},
+		{corev1.ServicePort{Name: "https", AppProtocol: text("http")}, true},
+		{corev1.ServicePort{AppProtocol: text("kubernetes.io/h2c")}, true},
+		{corev1.ServicePort{AppProtocol: text("kubernetes.io/wss")}, false},
+		{corev1.ServicePort{AppProtocol: text("redis")}, false},
+	} {
+		if got := isHTTP(&c.port); got != c.http {
+			t.Errorf("%+v: HTTP %t, want %t", c.port, got, c.http)
+		}
+	}
+}
+
+func TestProbeWarning(t *testing.T) {
+	for _, c := range []struct {
+		probe    *corev1.Probe
+		interval string // healthcheck_interval
+		want     string
+	}{
+		{nil, "", "no readinessProbe"},
+		{&corev1.Probe{}, "", "up to 30s"}, // Kubernetes' defaults
+		{&corev1.Probe{PeriodSeconds: 2, FailureThreshold: 2}, "", "up to 4s"},
+		{&corev1.Probe{PeriodSeconds: 2, FailureThreshold: 2}, "6s", ""},
+		{&corev1.Probe{PeriodSeconds: 2, FailureThreshold: 1}, "", ""},
+	} {
+		_, pods := template("f")
+		pods.Spec.Containers[0].ReadinessProbe = c.probe
+		pods.Spec.Containers[0].Env = []corev1.EnvVar{{Name: "healthcheck_interval", Value: c.interval}}
+		if got := probeWarning(&pods); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+			t.Errorf("%+v with %q: %q, want %q", c.probe, c.interval, got, c.want)
+		}
+	}
+}
+
+func TestUndeclaredProtocol(t *testing.T) {
+	http := "http"
+	for want, ports := range map[bool][]corev1.ServicePort{
+		true:  {{Port: 6379}, {Name: "redis", Port: 6379}, {Name: "api", Port: 8080}},
+		false: {{Port: 80}, {Name: "grpc-api"}, {Name: "tcp-redis"}, {Name: "api", AppProtocol: &http}},
+	} {
+		for _, p := range ports {
+			if isUndeclared(&p) != want {
+				t.Errorf("%+v: undeclared %t", p, !want)
+			}
+		}
+	}
+}
+
+// startWithServices starts a weir that may write EndpointSlices, and the pods weir-1 and weir-2, of
+// which the first one is this weir.
+func startWithServices(t *testing.T) (*testNamespace, *testProvider) {
+	t.Helper()
+	p := newTestNamespace(t, deployments, func(rules []rbacv1.PolicyRule) []rbacv1.PolicyRule { return append(rules, serviceRules()...) })
+	labels := map[string]string{"app.kubernetes.io/instance": "weir"}
+	replicas, first := int32(2), int32(1)
+	_, err := p.admin.AppsV1().StatefulSets(p.namespace).Create(t.Context(), &appsv1.StatefulSet{
+		ObjectMeta: metav1.ObjectMeta{Name: "weir"},
+		Spec: appsv1.StatefulSetSpec{
+			Replicas: &replicas, Selector: &metav1.LabelSelector{MatchLabels: labels}, Ordinals: &appsv1.StatefulSetOrdinals{Start: first},
+			Template: corev1.PodTemplateSpec{
+				ObjectMeta: metav1.ObjectMeta{Labels: labels}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "weir", Image: "weir"}}},
+			},
+		},
+	}, metav1.CreateOptions{})
+	must(t, err)
+	return p, p.startInstance(t)
+}
+
+func (p *testNamespace) startInstance(t *testing.T) *testProvider {
+	t.Helper()
+	return p.start(t, func(c *Config) { c.Services = AnnotatedServices }).waitSynced(t)
+}
+
+func (p *testNamespace) createService(t *testing.T, name, app string, ports ...corev1.ServicePort) *corev1.Service {
+	t.Helper()
+	s, err := p.admin.CoreV1().Services(p.namespace).Create(t.Context(), &corev1.Service{
+		ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{Selector: map[string]string{"app": app}, Ports: ports},
+	}, metav1.CreateOptions{})
+	must(t, err)
+	return s
+}
+
+func (p *testNamespace) slices(t *testing.T) []discoveryv1.EndpointSlice {
+	t.Helper()
+	list, err := p.admin.DiscoveryV1().EndpointSlices(p.namespace).List(t.Context(), metav1.ListOptions{LabelSelector: "endpointslice.kubernetes.io/managed-by=weir"})
+	must(t, err)
+	return list.Items
+}
+
+// weirAddresses are those of the ready pods of weir.
+func (p *testNamespace) weirAddresses(t *testing.T) (all []string) {
+	t.Helper()
+	pods, err := p.admin.CoreV1().Pods(p.namespace).List(t.Context(), metav1.ListOptions{LabelSelector: "app.kubernetes.io/instance=weir"})
+	must(t, err)
+	for _, pod := range pods.Items {
+		if isReady(&pod) && pod.DeletionTimestamp == nil {
+			all = append(all, pod.Status.PodIP)
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
+// TestServicesInCluster: weir keeps an EndpointSlice for the Service of a function, and deletes it
+// with the setting.
+func TestServicesInCluster(t *testing.T) {
+	t.Parallel()
+	p, l := startWithServices(t)
+	p.make(t, providertest.Function{Name: "f", Settings: settings("weir/service", "auto")})
+	p.make(t, providertest.Function{Name: "no", Settings: settings()})
+	p.createService(t, "no", "no", corev1.ServicePort{Port: 80})
+	svc := p.createService(t, "web", "f",
+		corev1.ServicePort{Name: "http", Port: 80, TargetPort: intstr.FromString("http")},
+		corev1.ServicePort{Name: "admin", Port: 81, TargetPort: intstr.FromInt32(9000)},
+		corev1.ServicePort{Name: "metrics", Port: 8081},
+		corev1.ServicePort{Name: "dns", Port: 53, Protocol: corev1.ProtocolUDP},
+		corev1.ServicePort{Name: "tcp", Port: 5432})
+	var slice discoveryv1.EndpointSlice
+	both := func() bool {
+		all := p.slices(t)
+		if len(all) != 1 || len(all[0].Endpoints) != 2 {
+			return false
+		}
+		slice = all[0]
+		return true
+	}
+	eventually(t, "an EndpointSlice with both instances", both)
+	if slice.Labels["kubernetes.io/service-name"] != "web" || slice.OwnerReferences[0].UID != svc.UID || slice.AddressType != discoveryv1.AddressTypeIPv4 {
+		t.Errorf("%+v", slice.ObjectMeta)
+	}
+	var addresses []string
+	for _, e := range slice.Endpoints {
+		if c := e.Conditions; *c.Ready || !*c.Serving || !*c.Terminating {
+			t.Errorf("conditions %+v", c)
+		}
+		addresses = append(addresses, e.Addresses...)
+	}
+	if want := p.weirAddresses(t); !slices.Equal(addresses, want) {
+		t.Errorf("addresses %v, want %v", addresses, want)
+	}
+	ports := map[string]int{}
+	for _, port := range slice.Ports {
+		ports[*port.Name] = int(*port.Port)
+	}
+	want := []function.ServicePort{{Listen: ports["http"]}, {Listen: ports["admin"], Target: 9000}, {Listen: ports["tcp"], Target: 5432, TCP: true}}
+	slices.SortFunc(want, func(a, b function.ServicePort) int { return a.Listen - b.Listen })
+	if len(ports) != 3 {
+		t.Errorf("ports %v, want those without metrics and UDP", ports)
+	}
+	if got := l.function(t, p.ref("f")).ServicePorts; !slices.Equal(got, want) {
+		t.Errorf("ports of the function %+v, want %+v", got, want)
+	}
+	other := p.startInstance(t) // weir-2
+	if got := other.function(t, p.ref("f")).ServicePorts; !slices.Equal(got, want) {
+		t.Errorf("another instance opens %+v, want %+v", got, want)
+	}
+
+	// An instance that stops is removed, and waits for that.
+	p.stopInstance(t, other, "weir-2")
+	eventually(t, "its successor", both)
+
+	p.replaceSettings(t, p.ref("f"), settings())
+	eventually(t, "no EndpointSlice without the setting", func() bool { return len(p.slices(t)) == 0 })
+	eventually(t, "no ports", func() bool { return len(l.function(t, p.ref("f")).ServicePorts) == 0 })
+	p.replaceSettings(t, p.ref("f"), settings("weir/service", "web"))
+	eventually(t, "an EndpointSlice again", func() bool { return len(p.slices(t)) == 1 })
+	must(t, p.admin.CoreV1().Services(p.namespace).Delete(t.Context(), "web", metav1.DeleteOptions{}))
+	eventually(t, "none without the Service", func() bool { return len(p.slices(t)) == 0 })
+	eventually(t, "an Event", func() bool {
+		return slices.ContainsFunc(p.events(t, "ServiceNotUsed"), func(e corev1.Event) bool { return strings.Contains(e.Message, "there is no Service web") })
+	})
+}
+
+// stopInstance deletes the pod of an instance. The instance may stop when no EndpointSlice has its
+// address any more.
+func (p *testNamespace) stopInstance(t *testing.T, l *testProvider, pod string) {
+	t.Helper()
+	it, err := p.admin.CoreV1().Pods(p.namespace).Get(t.Context(), pod, metav1.GetOptions{})
+	must(t, err)
+	must(t, p.admin.CoreV1().Pods(p.namespace).Delete(t.Context(), pod, metav1.DeleteOptions{}))
+	eventually(t, "the deletion to be known", func() bool {
+		return !slices.Contains(l.peers.serving()[discoveryv1.AddressTypeIPv4], it.Status.PodIP)
+	})
+	l.AwaitRelease(t.Context())
+	for _, slice := range p.slices(t) {
+		for _, e := range slice.Endpoints {
+			if slices.Contains(e.Addresses, it.Status.PodIP) {
+				t.Fatalf("%s still has the endpoint %s", slice.Name, it.Status.PodIP)
+			}
+		}
+	}
+}
+
+// TestServicesOfManyFunctions: all EndpointSlices have their own ports, and are updated when an
+// instance stops.
+func TestServicesOfManyFunctions(t *testing.T) {
+	t.Parallel()
+	const functions = 150
+	p, l := startWithServices(t)
+	for i := range functions {
+		name := fmt.Sprintf("f%d", i)
+		replicas := int32(0)
+		selector, pods := template(name)
+		_, err := p.admin.AppsV1().Deployments(p.namespace).Create(t.Context(), &appsv1.Deployment{
+			ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: settings("weir/service", "auto")},
+			Spec:       appsv1.DeploymentSpec{Replicas: &replicas, Selector: selector, Template: pods},
+		}, metav1.CreateOptions{})
+		must(t, err)
+		p.createService(t, name, name, corev1.ServicePort{Port: 80, TargetPort: intstr.FromString("http")})
+	}
+	complete := func() bool {
+		used := map[int32]bool{}
+		for _, slice := range p.slices(t) {
+			if len(slice.Endpoints) == 2 {
+				used[*slice.Ports[0].Port] = true
+			}
+		}
+		return len(used) == functions
+	}
+	eventually(t, "an EndpointSlice for each function", complete)
+	p.stopInstance(t, l, "weir-1")
+	eventually(t, "the successor in all of them", complete)
+}
+
+// TestServiceRulesAreMinimal: weir uses all permissions of serviceRules, and no others.
+func TestServiceRulesAreMinimal(t *testing.T) {
+	t.Parallel()
+	p, l := startWithServices(t)
+	p.make(t, providertest.Function{Name: "f", Settings: settings("weir/service", "auto")})
+	p.createService(t, "f", "f", corev1.ServicePort{Port: 80})
+	eventually(t, "an EndpointSlice", func() bool { all := p.slices(t); return len(all) == 1 && len(all[0].Endpoints) == 2 })
+	p.stopInstance(t, l, "weir-1")
+	p.replaceSettings(t, p.ref("f"), settings())
+	eventually(t, "no EndpointSlice", func() bool { return len(p.slices(t)) == 0 })
+	p.compareRules(t, slices.Concat(functionRules(p.namespace, "weir"), ownRules("weir"), serviceRules()), serviceRules())
+}

@@ -1,0 +1,190 @@
+package kube
+
+import (
+	"cmp"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/weir-run/weir/internal/kube/portname"
+)
+
+// serviceTargets stores the Services of a namespace, to find the ports that they lead to.
+type serviceTargets struct {
+	byName map[string]*indexedService
+	// byLabel has each Service under one label of its selector.
+	byLabel map[[2]string][]*indexedService
+}
+
+type indexedService struct {
+	name     string
+	selector map[string]string
+	ports    []servicePort
+	label    [2]string
+}
+
+func (s *indexedService) selects(labels labelSet) bool {
+	if s == nil {
+		return false
+	}
+	for key, want := range s.selector {
+		if value, found := labels.Lookup(key); !found || value != want {
+			return false
+		}
+	}
+	return true
+}
+
+// add uses the label that the fewest other Services use: all objects of a Helm release share some.
+func (t *serviceTargets) add(s *indexedService) {
+	if t.byName == nil {
+		t.byName, t.byLabel = map[string]*indexedService{}, map[[2]string][]*indexedService{}
+	}
+	for key, value := range s.selector {
+		if label := [2]string{key, value}; s.label[0] == "" || len(t.byLabel[label]) < len(t.byLabel[s.label]) {
+			s.label = label
+		}
+	}
+	t.byName[s.name], t.byLabel[s.label] = s, append(t.byLabel[s.label], s)
+}
+
+func (t *serviceTargets) remove(s *indexedService) {
+	delete(t.byName, s.name)
+	t.byLabel[s.label] = slices.DeleteFunc(t.byLabel[s.label], func(other *indexedService) bool { return other == s })
+	if len(t.byLabel[s.label]) == 0 {
+		delete(t.byLabel, s.label)
+	}
+}
+
+// of returns the ports of a function's Services that may be for its requests, the most likely one first.
+func (t *serviceTargets) of(w *workload) (ports []servicePort) {
+	var services []*indexedService
+	if named := t.byName[w.details.spec.Service]; named.selects(w.details.podLabels) {
+		services = append(services, named)
+	} else {
+		for _, l := range w.details.podLabels {
+			for _, s := range t.byLabel[[2]string{l.key.Value(), l.value.Value()}] {
+				if s.selects(w.details.podLabels) && !isAuxiliaryService(s.name, w.ref.Name) {
+					services = append(services, s)
+				}
+			}
+		}
+	}
+	slices.SortFunc(services, func(a, b *indexedService) int {
+		return cmp.Or(trueFirst(a.name == w.ref.Name, b.name == w.ref.Name), cmp.Compare(a.name, b.name))
+	})
+	metrics := intstr.FromInt(w.details.metricsPort)
+	for _, s := range services {
+		for _, p := range s.ports {
+			if !isAuxiliary(p.name) && (p.target != metrics || len(s.ports) == 1) {
+				ports = append(ports, p)
+			}
+		}
+	}
+	slices.SortStableFunc(ports, func(a, b servicePort) int {
+		return cmp.Or(trueFirst(!a.tcp, !b.tcp), trueFirst(isMainName(a.name), isMainName(b.name)),
+			trueFirst(!slices.Contains(portname.Doubtful, a.name), !slices.Contains(portname.Doubtful, b.name)))
+	})
+	return ports
+}
+
+// isAuxiliaryService reports whether a Service has a name such as FUNCTION-metrics.
+func isAuxiliaryService(service, function string) bool {
+	suffix, found := strings.CutPrefix(service, function+"-")
+	return found && isAuxiliary(suffix)
+}
+
+func trueFirst(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return -1
+	}
+	return 1
+}
+
+// updateRule brings w.rule up to date. The pointer changes only with the content.
+func (ns *namespaceView) updateRule(w *workload) {
+	rule := w.details.rule
+	rule.targets = ns.targets.of(w)
+	if !reflect.DeepEqual(w.rule, &rule) {
+		w.rule = &rule
+	}
+}
+
+// putTargets stores the ports of a Service. One without a selector counts as deleted.
+func (v *view) putTargets(s *service) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	ns := v.namespace(s.name.namespace)
+	v.setTargets(ns, s)
+	v.dropIfEmpty(ns)
+}
+
+// retainTargets removes the Services that are not in a complete list.
+func (v *view) retainTargets(scope string, names map[objectName]bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, ns := range v.namespacesOf(scope) {
+		for name := range ns.targets.byName {
+			if name := (objectName{ns.name, name}); !names[name] {
+				v.setTargets(ns, &service{name: name})
+			}
+		}
+	}
+	v.markListed(scope, allTargets)
+}
+
+func (v *view) setTargets(ns *namespaceView, s *service) {
+	old := ns.targets.byName[s.name.name]
+	if old != nil {
+		if maps.Equal(old.selector, s.selector) && slices.Equal(old.ports, s.ports) {
+			return
+		}
+		ns.targets.remove(old)
+	}
+	var latest *indexedService
+	if len(s.selector) > 0 {
+		latest = &indexedService{name: s.name.name, selector: s.selector, ports: s.ports}
+		ns.targets.add(latest)
+	}
+	if !v.synced(ns.name) {
+		return // markListed publishes all functions
+	}
+	for key, w := range ns.workloads {
+		if old.selects(w.details.podLabels) || latest.selects(w.details.podLabels) {
+			v.publish(ns, key.name)
+		}
+	}
+}
+
+// watchServices finds the functions' ports, and feeds p.services if there is one. Without the
+// permission to read Services it assumes that there are none.
+func (p *Provider) watchServices(a *api, ns string) *resourceWatch {
+	read := func(o *corev1.Service) *change {
+		parsed := readService(o)
+		return &change{parsed.name, func() {
+			if p.view.putTargets(parsed); p.services != nil {
+				p.services.putService(parsed)
+			}
+		}}
+	}
+	remove := func(name objectName) {
+		if p.view.putTargets(&service{name: name}); p.services != nil {
+			p.services.deleteService(name)
+		}
+	}
+	retain := func(names map[objectName]bool) {
+		if p.view.retainTargets(ns, names); p.services != nil {
+			p.services.retainServices(ns, names)
+		}
+	}
+	return newWatch(p, ns, a.core.Services(ns), watched[corev1.Service]{
+		resource: serviceResource, read: read, remove: remove, retain: retain, onDenied: func() { retain(nil) },
+	})
+}

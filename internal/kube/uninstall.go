@@ -1,0 +1,116 @@
+package kube
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/wait"
+)
+
+// StartFunctions gives each function at zero the replicas of a wake-up, unless it is stopped. It is
+// for a weir that was uninstalled, instead of Run. An error does not keep it from starting the others.
+func (p *Provider) StartFunctions(ctx context.Context) error {
+	a, err := p.clients()
+	if err != nil {
+		return err
+	}
+	defer a.close()
+	p.api.Store(a)
+	var errs []error
+	seen := map[function.Ref]bool{} // a Deployment hides a StatefulSet of the same name
+	var waiting []*workload         // for their old pods
+	start := func(w *workload) {
+		replicas := w.details.spec.WakeReplicas()
+		switch err := p.change(ctx, w.target, replicas, atZero); {
+		case err == nil:
+			p.cfg.Log.Info("function started", "function", w.ref.String(), "replicas", replicas)
+		case errors.Is(err, function.ErrOldPods) && ctx.Err() == nil:
+			waiting = append(waiting, w)
+		case !errors.Is(err, function.ErrNotFound):
+			errs = append(errs, fmt.Errorf("%s stays at zero: %w", w.ref, err))
+		}
+	}
+	found := func(w *workload) {
+		if w == nil || seen[w.ref] {
+			return
+		}
+		seen[w.ref] = true
+		if w.replicas == 0 && !w.details.spec.Stopped {
+			start(w)
+		}
+	}
+	err = p.inEachScope(func(ns string) (unread error) {
+		for o := (metav1.ListOptions{Limit: uninstallPage}); ; {
+			list, err := a.apps.Deployments(ns).List(ctx, o)
+			if err != nil {
+				unread = apiCall{"list", "deployments.apps", ns}.wrap(err)
+				break
+			}
+			for i := range list.Items {
+				found(readDeployment(&list.Items[i]).workload)
+			}
+			if o.Continue = list.Continue; o.Continue == "" {
+				break
+			}
+		}
+		for o := (metav1.ListOptions{Limit: uninstallPage}); ; {
+			list, err := a.apps.StatefulSets(ns).List(ctx, o)
+			if err != nil {
+				unread = errors.Join(unread, apiCall{"list", "statefulsets.apps", ns}.wrap(err))
+				break
+			}
+			for i := range list.Items {
+				found(readStatefulSet(&list.Items[i]).workload)
+			}
+			if o.Continue = list.Continue; o.Continue == "" {
+				break
+			}
+		}
+		return unread
+	})
+	errs = append(errs, err)
+	for len(waiting) > 0 {
+		w := waiting[0]
+		waiting = waiting[1:]
+		_ = wait.For(ctx, uninstallPause) // start reports that ctx is done
+		if t, err := p.read(ctx, w.target); err == nil {
+			w.target = t
+		} else if errors.Is(err, function.ErrNotFound) {
+			continue
+		}
+		start(w)
+	}
+	return errors.Join(errs...)
+}
+
+// inEachScope calls list for every scope, and returns the errors. A denial is only logged, unless all scopes are
+// denied: weir's permissions in a namespace are deleted with it.
+func (p *Provider) inEachScope(list func(namespace string) error) error {
+	var denied, others []error
+	for _, ns := range p.scopes {
+		if err := list(ns); errors.Is(err, function.ErrForbidden) {
+			denied = append(denied, err)
+		} else {
+			others = append(others, err)
+		}
+	}
+	if len(denied) == len(p.scopes) {
+		return errors.Join(denied...)
+	}
+	for _, err := range denied {
+		p.cfg.Log.Warn("namespace left as it is, because it was deleted or weir may not read it", "error", err)
+	}
+	return errors.Join(others...)
+}
+
+const (
+	// uninstallPage is the number of workloads that StartFunctions reads at a time.
+	uninstallPage = 200
+	// uninstallPause is the time between two checks for old pods.
+	uninstallPause = 200 * time.Millisecond
+)

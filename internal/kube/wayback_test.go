@@ -1,0 +1,260 @@
+package kube
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/internal/scale/providertest"
+)
+
+const (
+	albTargetKey = "alb.ingress.kubernetes.io/target-type"
+	nlbTargetKey = "service.beta.kubernetes.io/aws-load-balancer-nlb-target-type"
+	nlbTypeKey   = "service.beta.kubernetes.io/aws-load-balancer-type"
+	negKey       = "cloud.google.com/neg"
+)
+
+func (p *testNamespace) replicas(t *testing.T, name string) int {
+	t.Helper()
+	get := p.admin.AppsV1().Deployments(p.namespace).GetScale
+	if p.kind == statefulSets {
+		get = p.admin.AppsV1().StatefulSets(p.namespace).GetScale
+	}
+	scale, err := get(t.Context(), name, metav1.GetOptions{})
+	must(t, err)
+	return int(scale.Spec.Replicas)
+}
+
+// records returns the stored records, or nil.
+func (p *testNamespace) records(t *testing.T) (all records) {
+	t.Helper()
+	lease, err := p.admin.CoordinationV1().Leases(p.namespace).Get(t.Context(), claimName(p.namespace, "weir"), metav1.GetOptions{})
+	must(t, err)
+	_ = json.Unmarshal([]byte(lease.Annotations[recordsKey]), &all)
+	return all
+}
+
+// Later versions must read this.
+func TestFormatOfRecords(t *testing.T) {
+	var all records
+	must(t, json.Unmarshal([]byte(`{"5d1c0a9e42b7":{"r":2,"g":7,"c":true}}`), &all))
+	w := target{uid: "0b0e5f6a-1c2d-4e3f-8a9b-5d1c0a9e42b7"}
+	if recordsKey != "weir/workloads-v1" || all[w.id()] != (record{Replicas: 2, Generation: 7, Called: true}) {
+		t.Errorf("%s: %+v", recordsKey, all)
+	}
+}
+
+func TestFormerFunctionGetsReplicasBack(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{deployments, statefulSets} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			p := newTestNamespace(t, kind)
+			p.make(t, providertest.Function{Name: "earlier", Settings: settings("weir/zero", "true", "weir/min", "2")})
+			for _, name := range []string{"up", "down", "by-user", "woken", "deleted"} {
+				p.make(t, providertest.Function{Name: name, Settings: settings("weir/zero", "true"), Replicas: 3})
+			}
+			l := p.start(t).waitSynced(t)
+			for _, name := range []string{"up", "down", "woken", "deleted"} {
+				must(t, l.Scale(t.Context(), p.ref(name), 0, ""))
+			}
+			must(t, l.Wake(t.Context(), p.ref("woken"), 1))
+			p.remove(t, p.ref("deleted"))
+			eventually(t, "only the records of functions at zero", func() bool { return len(p.records(t)) == 3 })
+			for _, name := range []string{"by-user", "woken"} {
+				p.resize(t, p.ref(name), 0)
+				p.replaceSettings(t, p.ref(name), nil)
+			}
+			p.replaceSettings(t, p.ref("up"), nil)
+			p.replaceSettings(t, p.ref("earlier"), map[string]string{"weir/function": "false"})
+			eventually(t, "the replicas and the Events", func() bool {
+				return p.replicas(t, "up") == 3 && p.replicas(t, "earlier") == 2 && len(p.events(t, "ReplicasRestored")) == 2
+			})
+
+			l.stop()
+			p.replaceSettings(t, p.ref("down"), nil)
+			p.start(t)
+			eventually(t, "the replicas after a restart of weir", func() bool { return p.replicas(t, "down") == 3 && len(p.records(t)) == 0 })
+			if a, b := p.replicas(t, "by-user"), p.replicas(t, "woken"); a+b != 0 {
+				t.Errorf("workloads that a user has scaled to zero have %d and %d replicas", a, b)
+			}
+		})
+	}
+}
+
+func TestRolloutPreventsZero(t *testing.T) {
+	t.Parallel()
+	// The pods of this version never become ready.
+	const broken, working = `{"spec":{"template":{"metadata":{"labels":{"` + manualStatus + `":"yes"}}}}}`,
+		`{"spec":{"template":{"metadata":{"labels":{"` + manualStatus + `":null}}}}}`
+	for name, row := range map[string]struct{ kind, strategy string }{
+		"rolling": {deployments, "{}"}, "Recreate": {deployments, withRecreate}, "StatefulSet": {statefulSets, "{}"},
+		"OnDelete": {statefulSets, `{"spec":{"updateStrategy":{"type":"OnDelete","rollingUpdate":null}}}`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p := newTestNamespace(t, row.kind)
+			p.make(t, providertest.Function{Name: "f", Settings: settings(), Replicas: 1})
+			p.patch(t, "f", row.strategy)
+			l, ref := p.start(t).waitSynced(t), p.ref("f")
+			free := func() bool {
+				fn := l.function(t, ref)
+				return fn.KeepReason == "" && len(fn.Pods) == 1 && fn.Pods[0].Ready
+			}
+			eventually(t, "a complete rollout", free)
+			p.patch(t, "f", broken)
+			eventually(t, "the new version", func() bool {
+				seen, _ := l.view.target(ref)
+				meta, _ := p.get(t, "f")
+				fn := l.function(t, ref)
+				unready := len(fn.Pods) > 0 && !(fn.Pods[0].Ready && fn.Pods[len(fn.Pods)-1].Ready)
+				return seen.version == meta.ResourceVersion && (unready || name == "OnDelete")
+			})
+			if reason := l.function(t, ref).KeepReason; reason != rolloutText {
+				t.Errorf("KeepReason %q during a failed rollout", reason)
+			}
+			p.patch(t, "f", working)
+			if name == "StatefulSet" { // its controller does not replace a pod that is not ready
+				must(t, p.admin.CoreV1().Pods(p.namespace).Delete(t.Context(), "f-0", metav1.DeleteOptions{}))
+			}
+			eventually(t, "the rollback", free)
+		})
+	}
+}
+
+func TestDeletionOfClaimsPreventsZero(t *testing.T) {
+	t.Parallel()
+	p := newTestNamespace(t, statefulSets)
+	p.make(t, providertest.Function{Name: "model", Settings: settings()})
+	sets := p.admin.AppsV1().StatefulSets(p.namespace)
+	set, err := sets.Get(t.Context(), "model", metav1.GetOptions{})
+	must(t, err)
+	set.Name, set.ResourceVersion = "f", "" // claim templates cannot be added later
+	must(t, json.Unmarshal([]byte(`{"persistentVolumeClaimRetentionPolicy":{"whenScaled":"Delete"},"volumeClaimTemplates":[{"metadata":{"name":"data"},`+
+		`"spec":{"accessModes":["ReadWriteOnce"],"resources":{"requests":{"storage":"1Gi"}}}}]}`), &set.Spec))
+	_, err = sets.Create(t.Context(), set, metav1.CreateOptions{})
+	must(t, err)
+	l, ref := p.start(t).waitSynced(t), p.ref("f")
+	if reason := l.function(t, ref).KeepReason; !strings.Contains(reason, "whenScaled") {
+		t.Errorf("KeepReason %q", reason)
+	}
+	p.patch(t, "f", `{"spec":{"persistentVolumeClaimRetentionPolicy":{"whenScaled":"Retain"}}}`)
+	eventually(t, "no reason to keep it", func() bool { return l.function(t, ref).KeepReason == "" })
+}
+
+const withSidecar = `{"spec":{"template":{"spec":{"containers":[{"name":"weir-observer","image":"fwatchdog"}]}}}}`
+
+func TestWorkloadWithoutServiceStaysUntilCalled(t *testing.T) {
+	t.Parallel()
+	p, first := startWithServices(t)
+	first.stop()
+	for _, name := range []string{"worker", "metrics", "web", "gateway"} {
+		p.make(t, providertest.Function{Name: name, Settings: settings("weir/service", map[bool]string{true: "none", false: "auto"}[name == "gateway"])})
+		p.patch(t, name, withSidecar)
+	}
+	p.createService(t, "metrics", "metrics", corev1.ServicePort{Name: "metrics", Port: 9090})
+	p.createService(t, "web", "web", corev1.ServicePort{Port: 80, TargetPort: intstr.FromString("http")})
+
+	cfg := p.config(t)
+	cfg.Services = AnnotatedServices
+	provider, err := New(cfg)
+	must(t, err)
+	var requests, webRequests, webReads atomic.Uint64
+	provider.CountRequestsWith(func(ref function.Ref) uint64 {
+		if ref.Name == "web" {
+			defer webReads.Add(1)
+		}
+		return map[string]uint64{"worker": requests.Load(), "web": webRequests.Load()}[ref.Name]
+	})
+	awaitRead := func() {
+		before := webReads.Load()
+		eventually(t, "a new count of the requests", func() bool { return webReads.Load() > before+1 })
+	}
+	l := &testProvider{Provider: provider, fleet: fleet.New(fleet.Config{Log: slog.New(slog.DiscardHandler)}), log: &logBuffer{}}
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error)
+	go func() { ended <- provider.Run(ctx, l.fleet) }()
+	defer func() { cancel(); <-ended }()
+	l.waitSynced(t)
+	kept := func(l *testProvider, name string) bool { return l.function(t, p.ref(name)).KeepReason == noServiceText }
+	eventually(t, "the reasons", func() bool { return kept(l, "worker") && kept(l, "metrics") && !kept(l, "web") && !kept(l, "gateway") })
+
+	// A request that may have come through the Service is no call through the gateway.
+	eventually(t, "a port for the Service", func() bool { return len(l.function(t, p.ref("web")).ServicePorts) > 0 })
+	awaitRead()
+	webRequests.Store(1)
+	awaitRead()
+
+	requests.Store(1)
+	other := p.startInstance(t)
+	eventually(t, "the call to count for an instance that has not seen it", func() bool { return !kept(other, "worker") })
+	must(t, p.admin.CoreV1().Services(p.namespace).Delete(t.Context(), "web", metav1.DeleteOptions{}))
+	eventually(t, "the deletion of the Service", func() bool { return kept(other, "web") })
+}
+
+func TestServicesOfDirectLoadBalancers(t *testing.T) {
+	type annotations = map[string]string
+	for _, row := range []struct {
+		annotations annotations
+		class       string
+		want        string
+	}{
+		{annotations{negKey: `{"ingress": true}`}, "", ""},
+		{annotations{negKey: `{"ingress": true}`, negKey + "-status": `{"zones":["a"]}`}, "", "GKE"},
+		{annotations{negKey: `{"exposed_ports": {"80":{}}}`}, "", "GKE"},
+		{annotations{negKey + "-status": `{"zones":["a"]}`}, "", ""},
+		{annotations{negKey: `{"ingress": false}`}, "", ""},
+		{annotations{nlbTargetKey: "ip"}, "", "AWS"},
+		{annotations{nlbTypeKey: "nlb-ip"}, "", "AWS"},
+		{annotations{albTargetKey: "ip"}, "", "AWS"},
+		{nil, "eks.amazonaws.com/nlb", "AWS"},
+		{annotations{nlbTargetKey: "instance"}, "eks.amazonaws.com/nlb", ""},
+		{nil, "service.k8s.aws/nlb", ""},
+	} {
+		got := readService(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Annotations: row.annotations}, Spec: corev1.ServiceSpec{
+			LoadBalancerClass: &row.class, Selector: map[string]string{"app": "a"}, Ports: []corev1.ServicePort{{Port: 80}},
+		}}).verdict.Gap
+		if !strings.Contains(got, row.want) || row.want == "" && got != "" {
+			t.Errorf("%v, class %q: %q, want %q", row.annotations, row.class, got, row.want)
+		}
+	}
+}
+
+func TestLoadBalancersThatPreventZero(t *testing.T) {
+	t.Parallel()
+	p, l := startWithServices(t)
+	ingresses := p.admin.NetworkingV1().Ingresses(p.namespace)
+	for name, ingress := range map[string]struct{ target, class string }{"ip": {"ip", "other"}, "class": {"", "alb"}, "nginx": {"", "nginx"}, "gate": {"instance", "alb"}} {
+		p.make(t, providertest.Function{Name: name, Settings: settings("weir/service", "auto", "weir/zero", "true")})
+		p.createService(t, name, name, corev1.ServicePort{Port: 80, TargetPort: intstr.FromString("http")})
+		backend := networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{Name: name, Port: networkingv1.ServiceBackendPort{Number: 80}}}
+		_, err := ingresses.Create(t.Context(), &networkingv1.Ingress{
+			ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{albTargetKey: ingress.target}},
+			Spec: networkingv1.IngressSpec{IngressClassName: &ingress.class, Rules: []networkingv1.IngressRule{{Host: "a.example"}, {
+				IngressRuleValue: networkingv1.IngressRuleValue{HTTP: &networkingv1.HTTPIngressRuleValue{
+					Paths: []networkingv1.HTTPIngressPath{{Path: "/", PathType: new(networkingv1.PathTypePrefix), Backend: backend}},
+				}},
+			}}},
+		}, metav1.CreateOptions{})
+		must(t, err)
+	}
+	p.patch(t, "gate", `{"spec":{"replicas":1,"template":{"spec":{"readinessGates":[{"conditionType":"target-health.elbv2.k8s.aws/a"}]}}}}`)
+	p.waitUntilKept(t, l, "ip", "NotScaledToZero", "the Ingress ip has")
+	p.waitUntilKept(t, l, "class", "NotScaledToZero", "the Ingress class has")
+	p.waitUntilKept(t, l, "gate", "NotScaledToZero", "readiness gate")
+	must(t, ingresses.Delete(t.Context(), "ip", metav1.DeleteOptions{}))
+	eventually(t, "no reason without such an Ingress", func() bool {
+		return l.function(t, p.ref("ip")).KeepReason+l.function(t, p.ref("nginx")).KeepReason == ""
+	})
+}

@@ -1,0 +1,220 @@
+package build
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/weir-run/weir/internal/local/stack"
+)
+
+// defaultHandlerFolder is where a template expects the handler.
+const defaultHandlerFolder = "function"
+
+// combine copies the template and then the handler to the build directory, as faas-cli does. It
+// returns the fprocess of template.yml.
+func (b *builder) combine(extra []string) (fprocess string, err error) {
+	// Paths in a Root cannot leave it, not even through symbolic links.
+	root, err := os.OpenRoot(b.project.sources)
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = root.Close() }()
+	template, err := templatePath(b.entry.Lang)
+	if err != nil {
+		return "", err
+	}
+	var settings struct {
+		Fprocess string
+		Folder   string `yaml:"handler_folder"`
+	}
+	text, copyTemplate, err := b.findTemplate(root, template)
+	if err != nil {
+		return "", err
+	}
+	if err := yaml.Unmarshal(text, &settings); err != nil {
+		return "", fmt.Errorf("%s: %w", filepath.Join(template, "template.yml"), err)
+	}
+	if b.entry.Lang != "dockerfile" { // its Dockerfile is in the directory of the handler
+		b.handler = defaultHandlerFolder
+		if settings.Folder != "" {
+			b.handler = settings.Folder
+		}
+		if !filepath.IsLocal(b.handler) {
+			return "", fmt.Errorf("%s: handler_folder %q: expected a path inside the template", filepath.Join(template, "template.yml"), b.handler)
+		}
+		if err := copyTemplate(); err != nil {
+			return "", fmt.Errorf("template: %w", err)
+		}
+	}
+	target := filepath.Join(b.dir, b.handler)
+	if err := copyTree(root, b.entry.Handler, target, "build", "template"); err != nil {
+		return "", fmt.Errorf("handler: %w", err)
+	}
+	for _, path := range extra {
+		if err := copyTree(root, path, filepath.Join(target, filepath.Clean("/"+path))); err != nil {
+			return "", fmt.Errorf("configuration.copy: %w", err)
+		}
+	}
+	return settings.Fprocess, nil
+}
+
+func templatePath(lang string) (string, error) {
+	if lang != filepath.Base(lang) || !filepath.IsLocal(lang) || lang == "." {
+		return "", fmt.Errorf("lang %q: expected the name of a template", lang)
+	}
+	return filepath.Join("template", lang), nil
+}
+
+// isGenerated reports whether tools have created a directory next to sources. Build installs its own
+// dependencies.
+func isGenerated(root *os.Root, path string) bool {
+	if slices.Contains([]string{".git", "__pycache__", "node_modules"}, filepath.Base(path)) {
+		return true
+	}
+	_, err := root.Stat(filepath.Join(path, "pyvenv.cfg")) // a virtual environment can have any name
+	return err == nil
+}
+
+// maxDepth stops the copy of a symbolic link to a parent directory.
+const maxDepth = 50
+
+// copyTree copies a file or the content of a directory. It follows symbolic links and overwrites
+// existing files. skipped are names in the top directory.
+func copyTree(root *os.Root, from, to string, skipped ...string) error {
+	source, err := root.Open(from)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = source.Close() }()
+	info, err := source.Stat()
+	if err != nil {
+		return err
+	}
+	if info.Mode().IsRegular() {
+		return copyFile(source, to, info.Mode().Perm())
+	}
+	if !info.IsDir() || strings.Count(from, string(filepath.Separator)) > maxDepth {
+		return fmt.Errorf("%s: expected files and directories, at most %d levels deep", from, maxDepth)
+	}
+	if err := os.MkdirAll(to, 0o700); err != nil {
+		return err
+	}
+	names, err := source.Readdirnames(-1)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		if slices.Contains(skipped, name) || isGenerated(root, filepath.Join(from, name)) {
+			continue
+		}
+		if err := copyTree(root, filepath.Join(from, name), filepath.Join(to, name)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func copyFile(from io.Reader, to string, mode fs.FileMode) error {
+	if err := os.MkdirAll(filepath.Dir(to), 0o700); err != nil {
+		return err
+	}
+	f, err := os.OpenFile(to, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, mode|0o600)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(f, from)
+	return errors.Join(err, f.Close())
+}
+
+// functionSum returns a checksum of a function's settings, and of the names, sizes and modification
+// times of its sources.
+func (p *Project) functionSum(e *stack.Function, extra []string) string {
+	hash := sha256.New()
+	settings := *e
+	settings.Position, settings.Keys = stack.Position{}, nil
+	_ = json.NewEncoder(hash).Encode(settings)
+	if !needsBuild(e) {
+		return string(hash.Sum(nil))
+	}
+	root, err := os.OpenRoot(p.sources)
+	if err != nil {
+		return ""
+	}
+	defer func() { _ = root.Close() }()
+	for _, top := range append([]string{filepath.Join("template", e.Lang), e.Handler}, extra...) {
+		top = filepath.ToSlash(filepath.Clean(top))
+		_ = fs.WalkDir(root.FS(), top, func(path string, entry fs.DirEntry, err error) error {
+			if err != nil {
+				return nil // Build reports it
+			}
+			if entry.IsDir() && path != top && isGenerated(root, path) {
+				return fs.SkipDir
+			}
+			if info, err := root.Stat(path); err == nil && !info.IsDir() {
+				fmt.Fprintln(hash, path, info.Size(), info.ModTime().UnixNano())
+			}
+			return nil
+		})
+	}
+	return string(hash.Sum(nil))
+}
+
+// sourcesSum adds the checksums of the sources of all functions to that of the stack file.
+func (p *Project) sourcesSum(sum string) string {
+	if p.read == nil {
+		return sum
+	}
+	hash := sha256.New()
+	for _, e := range p.read.Functions {
+		if needsBuild(e) {
+			fmt.Fprint(hash, p.functionSum(e, p.read.Copy))
+		}
+	}
+	return sum + string(hash.Sum(nil))
+}
+
+// watchInterval is how often Watch looks for changes. It reads modification times, which needs no
+// library and works on all file systems.
+const watchInterval = 300 * time.Millisecond
+
+// shortenedDelay is how long Watch waits for the rest of a file that has only lost its last lines.
+const shortenedDelay = 3 * time.Second
+
+// Watch calls Build when sources have changed, and then reload. It returns when ctx is done.
+func (p *Project) Watch(ctx context.Context, reload func()) {
+	ticker := time.NewTicker(watchInterval)
+	defer ticker.Stop()
+	last, since := p.sum, time.Now()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+		sum, shortened := p.reader.Sum()
+		if sum = p.sourcesSum(sum); sum != last { // editors may still be writing
+			last, since = sum, time.Now()
+			continue
+		}
+		if sum == p.sum || shortened && time.Since(since) < shortenedDelay {
+			continue
+		}
+		if err := p.Build(ctx); err != nil {
+			p.print("weir up", "the last version stays in use: "+err.Error())
+		} else if ctx.Err() == nil {
+			reload()
+		}
+	}
+}

@@ -1,0 +1,101 @@
+package build
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/weir-run/weir/internal/base/buildinfo"
+	"github.com/weir-run/weir/internal/local/templates"
+)
+
+// storeNames are the built-in templates whose names OpenFaaS uses too, in part for other handlers.
+var storeNames = []string{"bash-streaming", "golang-http", "node", "python3-http"}
+
+// findTemplate returns the template.yml of the function's template, and a function that copies the
+// template to the build. dir is where the project may have it; otherwise it is a built-in one.
+func (b *builder) findTemplate(root *os.Root, dir string) (settings []byte, copyTemplate func() error, err error) {
+	if _, err := root.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
+		settings, err := root.ReadFile(filepath.Join(dir, "template.yml"))
+		return settings, func() error { return copyTree(root, dir, b.dir) }, err
+	}
+	lang := filepath.Base(dir)
+	builtIn := slices.Contains(templates.Names(), lang)
+	// Of the template dockerfile, no file is used.
+	if source := b.entry.TemplateSource; builtIn && source != "" && !strings.Contains(source, buildinfo.Module) && lang != "dockerfile" {
+		return nil, nil, fmt.Errorf("template %s not found in %s: run `faas-cli template pull stack`, or remove it from configuration.templates to use weir's built-in template of that name",
+			lang, filepath.Join(root.Name(), "template"))
+	}
+	if !builtIn {
+		return nil, nil, fmt.Errorf("template %s not found in %s: run `faas-cli template store pull %[1]s`, or copy the template there\nbuilt-in templates: %[3]s",
+			lang, filepath.Join(root.Name(), "template"), strings.Join(templates.Names(), ", "))
+	}
+	note := "using weir's built-in template " + lang
+	if slices.Contains(storeNames, lang) {
+		note += "; if the handler is written for OpenFaaS's, run `faas-cli template store pull " + lang + "`"
+	}
+	if _, noted := b.project.noted.LoadOrStore(b.name+" "+lang, true); !noted {
+		b.project.print(b.name, note)
+	}
+	if err := checkHandlerFile(root, lang, b.entry.Handler); err != nil {
+		return nil, nil, err
+	}
+	settings, err = fs.ReadFile(templates.FS(), path.Join(lang, "template.yml"))
+	return settings, func() error { return copyBuiltIn(lang, b.dir) }, err
+}
+
+// handlerFiles are the files that the built-in templates load, each with the other names that work.
+var handlerFiles = map[string][]string{
+	"bash-streaming": {"handler.sh"},
+	"dockerfile":     {"Dockerfile"},
+	"node":           {"handler.js", "handler"},
+	"python3-http":   {"handler.py", "handler"},
+}
+
+func checkHandlerFile(root *os.Root, lang, handler string) error {
+	if _, err := root.Stat(handler); err != nil {
+		return fmt.Errorf("handler: %w", err)
+	}
+	names := handlerFiles[lang]
+	exists := func(name string) bool {
+		_, err := root.Stat(filepath.Join(handler, name))
+		return err == nil
+	}
+	if len(names) > 0 && !slices.ContainsFunc(names, exists) {
+		return fmt.Errorf("%s has no %s, which the template %s runs: create it, or rename your file", handler, names[0], lang)
+	}
+	return nil
+}
+
+// copyBuiltIn copies a built-in template without its example, which would respond in place of a
+// missing handler. It keeps the example's manifests, so that a handler needs none.
+func copyBuiltIn(lang, to string) error {
+	return fs.WalkDir(templates.FS(), lang, func(name string, e fs.DirEntry, err error) error {
+		if err != nil || e.IsDir() {
+			return err
+		}
+		relative := strings.TrimPrefix(name, lang+"/")
+		if strings.HasPrefix(relative, defaultHandlerFolder+"/") && e.Name() != "go.mod" && e.Name() != "package.json" {
+			return nil
+		}
+		return copyBuiltInFile(name, filepath.Join(to, relative))
+	})
+}
+
+func copyBuiltInFile(name, to string) error {
+	f, err := templates.FS().Open(name)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }()
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	return copyFile(f, to, info.Mode().Perm())
+}

@@ -1,0 +1,99 @@
+package local
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// Command has the settings for weir run, whose function is a command that the user has typed and watches.
+// Messages name the flags of weir run. Requests fail after the first start that fails, and the next
+// start is left to a later request.
+type Command struct {
+	// Environ is the whole environment of the handler, except for PORT and replicaVariable. It does not configure fwatchdog.
+	Environ []string
+	// Variables are added to Environ after $PORT is replaced in them, as in a stack file.
+	Variables []string
+	// ServerPort is the fixed port of the server, or 0 to find it.
+	ServerPort int
+	// OneCopy keeps load from adding replicas, because copies of a server may overwrite each other's files.
+	// Scale still adds them, up to the function's maximum.
+	OneCopy bool
+	// StartTimeout is how long requests wait for the server to listen.
+	StartTimeout time.Duration
+	// ShowErrors gives callers the last lines of stderr after a failed start.
+	ShowErrors bool
+	// Brief, if it is set, gets the Events. The output then has only the command's lines and fwatchdog's failures.
+	Brief func(function.Event)
+	// OwnPorts are the ports of weir, and SparePort is one to suggest in their place.
+	OwnPorts  []int
+	SparePort int
+}
+
+// serverPort returns 0 also if c is nil.
+func (c *Command) serverPort() int {
+	if c == nil {
+		return 0
+	}
+	return c.ServerPort
+}
+
+func (c *Command) brief() bool { return c != nil && c.Brief != nil }
+
+func (c *Command) oneCopy() bool { return c != nil && c.OneCopy }
+
+const oneCopyAdvice = "requests may have to wait, because only one copy of the server runs. To allow more, start weir run with --max-replicas 3. " +
+	"All copies share this directory, so they must not write the same files, and each must listen on $PORT"
+
+// howToSet tells the user how to change a setting of fwatchdog. c may be nil.
+func (c *Command) howToSet(name, value string) string {
+	if c == nil {
+		return "set " + name + "=" + value + " in the function's environment"
+	}
+	return "start weir run with --env " + name + "=" + value
+}
+
+// commandLine returns the line that fwatchdog splits into these words.
+func commandLine(words []string) string {
+	quoted := slices.Clone(words)
+	for i, word := range words {
+		if word == "" || strings.ContainsAny(word, " \t\n\\'\"") {
+			quoted[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+		}
+	}
+	return strings.Join(quoted, " ")
+}
+
+const (
+	// againTime is how soon after a failed start of a Command another one means that calls keep it starting.
+	againTime = 2 * time.Second
+	// maxCommandDelay limits how long callers then get the last error, although the user may have corrected it.
+	maxCommandDelay = 8 * time.Second
+)
+
+// firstDelay returns the delay from which those of a new replica grow.
+func (p *Provider) firstDelay(r *replica) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if r.created.Sub(r.w.rested) > againTime {
+		return 0
+	}
+	return min(r.w.restDelay, maxCommandDelay/2)
+}
+
+// ReasonStartFailed is the function.Function.Reason of a Command that is at zero after a failed start.
+const ReasonStartFailed = "StartFailed"
+
+// rest scales a Command's function to zero after a failed start, so that the next request tries the
+// user's correction at once, and the terminal does not fill with the same error.
+func (p *Provider) rest(r *replica, delay time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !r.stopping && !slices.ContainsFunc(r.w.active, r.w.isStarted) {
+		r.w.rested, r.w.restDelay = time.Now(), delay
+		r.w.failedStart = r.w.rested.UTC().Format(time.RFC3339) + ": " + r.failure
+		r.w.resize(0)
+	}
+}

@@ -1,0 +1,107 @@
+package local
+
+import (
+	"cmp"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/settings"
+)
+
+// inheritedVariables are the environment variables of weir that replicas get.
+var inheritedVariables = []string{"PATH", "HOME", "LANG", "TZ"}
+
+// drainInterval is the default of fwatchdog's healthcheck_interval for replicas. It can be short
+// because weir stops sending requests before it stops a replica.
+const drainInterval = "250ms"
+
+// serverKillGrace is the default of kill_grace in mode http, like the grace period of Kubernetes. In other
+// modes, that setting also prolongs requests.
+const serverKillGrace = "30s"
+
+// replicaEnviron returns the environment of a replica's fwatchdog, including the variables for its handler.
+// Only fwatchdog has dir as TMPDIR, for its lock file. The handler's temporary files outlast the replica.
+func (c *Config) replicaEnviron(d *definition, ports ports, dir string) []string {
+	env := environ(c.Environ, d.environment, ports)
+	handler := maps.Clone(env)
+	handler["TMPDIR"] = cmp.Or(env["TMPDIR"], c.TempDir)
+	if c.Command != nil {
+		handler, env[contract.Run] = settings.Environ(c.Command.Environ), "true"
+		for name, value := range settings.Environ(c.Command.Variables) {
+			handler[name] = expandPort(value, ports.handler)
+		}
+	}
+	handler["PORT"], handler[replicaVariable] = env["PORT"], dir
+	if temp := env["TMPDIR"]; temp != "" {
+		if handler["TMPDIR"] = temp; lookupSetting(env, "disk_path") == "" {
+			env["disk_path"] = temp
+		}
+	}
+	for name, value := range handler {
+		env[contract.HandlerPrefix+name] = value
+	}
+	if port := c.Command.serverPort(); port != 0 {
+		env[contract.ServerPort] = strconv.Itoa(port)
+	}
+	env["TMPDIR"], env[contract.Replica], env[contract.IdleTime] = dir, "true", d.spec.ZeroAfter.String()
+	return sortedEnv(env)
+}
+
+// environ returns the settings of a replica: some variables of weir, then those of the stack file, then its ports.
+func environ(base []string, stack map[string]string, ports ports) map[string]string {
+	env := settings.Environ(base)
+	maps.DeleteFunc(env, func(name, _ string) bool { return !slices.Contains(inheritedVariables, name) })
+	if lookupSetting(stack, "healthcheck_interval") == "" {
+		env["healthcheck_interval"] = drainInterval
+	}
+	if lookupSetting(stack, "kill_grace") == "" && lookupSetting(stack, "mode") == "http" {
+		env["kill_grace"] = serverKillGrace
+	}
+	for name, value := range stack {
+		env[name] = expandPort(value, ports.handler)
+	}
+	delete(env, "WATCHDOG_PORT")
+	delete(env, "WATCHDOG_METRICS_PORT")
+	delete(env, "WATCHDOG_LISTEN_ADDRESS")
+	env["port"] = strconv.Itoa(ports.function)
+	env["metrics_port"] = strconv.Itoa(ports.metrics)
+	env["listen_address"] = loopbackAddress
+	env["PORT"] = strconv.Itoa(ports.handler)
+	return env
+}
+
+// validationEnv returns the environment with which the settings of a stack file are validated. It
+// has example ports if the stack file sets none.
+func validationEnv(stack map[string]string) []string {
+	env := environ(nil, stack, samplePorts)
+	env[contract.Replica] = "true"
+	for _, name := range []string{"port", "metrics_port", "WATCHDOG_PORT", "WATCHDOG_METRICS_PORT", "listen_address", "WATCHDOG_LISTEN_ADDRESS"} {
+		if value := stack[name]; value != "" {
+			env[name] = expandPort(value, samplePorts.handler)
+		}
+	}
+	return sortedEnv(env)
+}
+
+func sortedEnv(env map[string]string) []string {
+	all := make([]string, 0, len(env))
+	for _, name := range slices.Sorted(maps.Keys(env)) {
+		all = append(all, name+"="+env[name])
+	}
+	return all
+}
+
+var portVariable = regexp.MustCompile(`\$(PORT\b|\{PORT\})`)
+
+// expandPort replaces $PORT and ${PORT}. Other variables are left to the handler.
+func expandPort(text string, port int) string {
+	return portVariable.ReplaceAllString(text, strconv.Itoa(port))
+}
+
+// lookupSetting returns the value of a setting that has several names, like fwatchdog does.
+func lookupSetting(env map[string]string, names ...string) string {
+	return settings.Lookup(env, names...).Value
+}

@@ -1,0 +1,155 @@
+package local
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"slices"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// Two processes of a server with a fixed port cannot run at the same time, so its maximum is one replica.
+// Whether the port is fixed shows when the first replica listens; until then the others wait.
+
+// serverPort is what is known about the port of a handler. Definitions that start the same process
+// share it. The Provider's mu protects it. The zero value is for handlers whose replicas do not collide.
+type serverPort struct {
+	// unknown is true until a replica of the server listens.
+	unknown bool
+	// fixed is the port on which every replica listens, or 0.
+	fixed int
+	// collides is true if a second replica has failed because of another port.
+	collides bool
+}
+
+func (s *serverPort) single() bool { return s.fixed != 0 || s.collides }
+
+// excludes reports whether processes of two versions of a function may need the same port.
+func (s *serverPort) excludes(other *serverPort) bool {
+	if s.fixed != 0 && other.fixed != 0 {
+		return s.fixed == other.fixed
+	}
+	return s.collides || (s.single() || s.unknown) && (other.single() || other.unknown)
+}
+
+// localPort returns the port of a URL on this machine, or 0.
+func localPort(text string) int {
+	u, err := url.Parse(text)
+	if err != nil || u.Scheme != "http" {
+		return 0
+	}
+	if ip := net.ParseIP(u.Hostname()); u.Hostname() != "localhost" && !ip.IsLoopback() && !ip.IsUnspecified() {
+		return 0
+	}
+	port, _ := strconv.Atoi(u.Port())
+	return port
+}
+
+// PortInUse reports whether a program listens on a port at a loopback address. It tries to listen, so that
+// the program gets no connection.
+func PortInUse(port int) bool {
+	return slices.ContainsFunc([]string{loopbackAddress, "::1"}, func(host string) bool {
+		l, err := net.Listen("tcp", net.JoinHostPort(host, strconv.Itoa(port)))
+		if err == nil {
+			_ = l.Close()
+		}
+		return errors.Is(err, syscall.EADDRINUSE)
+	})
+}
+
+// mayNeedPortOf reports whether the process of another replica may have the port that r needs. A function
+// that a reload has removed may be the same one with another name.
+func (r *replica) mayNeedPortOf(other *replica) bool {
+	samePort := r.def.port.fixed != 0 && r.def.port.fixed == other.def.port.fixed
+	related := r.def.ref == other.def.ref || other.w.deleted || samePort && other.stopping
+	return related && other.def.port.excludes(r.def.port)
+}
+
+// stopExcluding stops the old replicas that would keep a new one from starting, and starts the new ones.
+// Requests wait in the gateway meanwhile.
+func (w *workload) stopExcluding() {
+	if w.deleted || !w.p.running {
+		return
+	}
+	for _, r := range slices.Clone(w.active) {
+		if !r.def.sameProcess(w.def) && r.def.port.excludes(w.def.port) {
+			w.stop(r)
+		}
+	}
+	w.startMissing()
+}
+
+// setServerPort records where the server of a replica listens: on a fixed port, or with 0 on its PORT.
+func (p *Provider) setServerPort(r *replica, fixed int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	known := r.def.port
+	changed := known.fixed != fixed
+	known.unknown, known.fixed = false, fixed
+	r.problem, r.failure = "", ""
+	if changed && fixed != 0 {
+		r.w.keepOnly(r, fmt.Sprintf("the server listens on the fixed port %d", fixed))
+	}
+	r.w.publish()
+	p.turns.Broadcast()
+}
+
+// limitAfterCollision is for a replica that has exited because an address is in use. If another one
+// serves, it probably has that address, and becomes the only one. That is not so if it serves despite the same complaint.
+func (p *Provider) limitAfterCollision(r *replica) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	w := r.w
+	i := slices.IndexFunc(w.active, func(other *replica) bool { return other != r && w.isStarted(other) })
+	if i < 0 || r.stopping || w.active[i].complained.Load() {
+		return
+	}
+	first := w.active[i]
+	first.def.port.collides, r.def.port.collides = true, true
+	w.keepOnly(first, "the server needs a port that its first replica has")
+	w.stopExcluding()
+}
+
+// keepOnly stops all replicas of the function's current definition but r.
+func (w *workload) keepOnly(r *replica, why string) {
+	if r.def.port != w.def.port || w.deleted {
+		return
+	}
+	if w.def.spec.Max > 1 {
+		w.p.Event(w.def.ref, function.Event{Warning: true, Reason: "FixedPort",
+			Message: why + ", so it runs as one replica; for more, let it listen only on $PORT"})
+	}
+	for _, other := range slices.Clone(w.active) {
+		if other != r && !r.stopping {
+			w.stop(other)
+		}
+	}
+	if w.p.running {
+		w.resize(min(w.want, 1))
+	}
+}
+
+// takenPortDelay is how long a replica gets no requests if another program listens at its upstream_url.
+// A handler that needs the port exits by then. One that does not is meant to use that program.
+const takenPortDelay = 5 * time.Second
+
+// checkUpstream keeps requests from another program that listens at a fixed upstream_url. It returns
+// how long the replica must get no requests. A Command is not started at all.
+func (r *replica) checkUpstream() (delay time.Duration, err error) {
+	port := cmp.Or(r.w.p.cfg.Command.serverPort(), localPort(lookupSetting(r.def.environment, "http_upstream_url", "upstream_url")))
+	switch {
+	case !r.def.server || port == 0 || !PortInUse(port):
+		return 0, nil
+	case r.w.p.cfg.Command != nil:
+		return 0, &exitError{status: "was not started", advice: r.portAdvice(0)}
+	}
+	r.w.p.Event(r.def.ref, function.Event{Warning: true, Reason: "PortInUse",
+		Message: fmt.Sprintf("%s: another program listens on port %d of upstream_url; it gets the requests if the handler still runs in %s", r.name, port, takenPortDelay)})
+	return takenPortDelay, nil
+}

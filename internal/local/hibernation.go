@@ -1,0 +1,96 @@
+package local
+
+import (
+	"cmp"
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/settings"
+	"github.com/weir-run/weir/internal/host/diskfile"
+	"github.com/weir-run/weir/internal/local/stack"
+	"github.com/weir-run/weir/watchdog"
+)
+
+// fwatchdog hibernates a handler by itself. weir gives it the idle time, and keeps the replica.
+
+// sleepState is what weir knows about the handler of a replica that may hibernate.
+type sleepState struct {
+	kept, hibernates bool // see function.Hibernation.Keeps
+	freed            int64
+	message          string // function.Pod.Message
+}
+
+var sleepEvents = []string{contract.EventServing, contract.EventHibernated, contract.EventResumed, contract.EventStopping}
+
+// hibernation applies handler_sleep=hibernate. cfg has the settings of the replicas.
+func (r *definitions) hibernation(d *definition, e *stack.Function, cfg *watchdog.Config) {
+	if d.spec.ScaleToZero && d.server && lookupSetting(d.environment, "handler_idle_timeout") == "" {
+		cfg.HandlerIdleTimeout, d.environment["handler_idle_timeout"] = d.spec.ZeroAfter, d.spec.ZeroAfter.String()
+	}
+	if d.hibernateAfter = cfg.HandlerIdleTimeout; d.hibernateAfter <= 0 {
+		r.warnings = append(r.warnings, e.Position.Sprintf("%s: handler_sleep=hibernate has no effect: it needs a server (mode=http), and weir/zero=true for an idle time", e.Name))
+		delete(d.environment, settings.Lookup(d.environment, "handler_sleep").Name) // each replica would repeat that
+	} else if dir := cfg.HibernateDir; dir != "" {
+		if !filepath.IsAbs(dir) {
+			dir = filepath.Join(d.directory, dir)
+		}
+		if err := diskfile.Check(dir); err != nil {
+			r.addError(e.AtVariable("hibernate_dir"), "%s: hibernate_dir=%.100q: expected a writable directory on a disk, but %v", e.Name, cfg.HibernateDir, err)
+		}
+	}
+}
+
+// setSleep records an event that changes the sleepState of a replica. fwatchdog logs it, except in the brief output.
+func (p *Provider) setSleep(r *replica, e contract.Event) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	h, news := &r.w.hibernation, true
+	switch e.Text = fmt.Sprintf("%.300s", e.Text); e.Kind {
+	case contract.EventServing:
+		r.sleep.kept, r.sleep.message, h.StopReason, news = true, "", "", false
+		r.w.newVersion() // the autoscaler may have just decided to stop it
+	case contract.EventHibernated:
+		r.sleep, r.w.toldStop = sleepState{true, true, e.Bytes, function.Hibernating(e.Bytes)}, ""
+	case contract.EventResumed:
+		took := time.Duration(e.Millis) * time.Millisecond
+		r.sleep = sleepState{kept: true, message: fmt.Sprintf("woke from hibernation in %s, for %s", took, e.Text)}
+		h.Wakes, h.WakeSeconds, h.LastWakeSeconds = h.Wakes+1, h.WakeSeconds+took.Seconds(), took.Seconds()
+	case contract.EventStopping:
+		r.sleep = sleepState{message: "stopped instead of hibernating, because " + e.Text}
+		news, r.w.toldStop, h.StopReason = r.w.toldStop != e.Text, e.Text, e.Text
+	}
+	r.w.publish()
+	if news {
+		p.Event(r.def.ref, function.Event{Reason: function.Hibernates, Message: r.sleep.message})
+	}
+}
+
+// describeHibernation returns the totals of the function, and the present state of its replicas.
+func (w *workload) describeHibernation() function.Hibernation {
+	h := w.hibernation
+	for _, r := range w.active {
+		h.After, h.Keeps = cmp.Or(h.After, r.def.hibernateAfter), h.Keeps || r.sleep.kept
+		if r.sleep.hibernates {
+			h.Replicas, h.FreedBytes = h.Replicas+1, h.FreedBytes+r.sleep.freed
+		}
+	}
+	if h.After = cmp.Or(h.After, w.def.hibernateAfter); h.After == 0 {
+		return function.Hibernation{}
+	}
+	return h
+}
+
+// wakeHandlers wakes the handlers that may hibernate, and begins their idle time anew.
+func (w *workload) wakeHandlers() {
+	for _, r := range w.active {
+		if r.def.hibernateAfter > 0 && r.ports != nil {
+			select {
+			case r.wake <- struct{}{}:
+			default:
+			}
+		}
+	}
+}

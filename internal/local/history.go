@@ -1,0 +1,117 @@
+package local
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/openfaas/faas-provider/logs"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+const (
+	// maxHistory limits the memory for the output of one function, in bytes.
+	maxHistory = 1 << 20
+	// lineOverhead is the memory that a logLine needs besides its text.
+	lineOverhead = 64
+)
+
+// Logs implements api.LogReader. It has the last lines of all replicas, also of those that have ended.
+func (p *Provider) Logs(ctx context.Context, r logs.Request, yield func(logs.Message) error) error {
+	p.mu.Lock()
+	w, err := p.find(function.Ref{Name: r.Name, Namespace: r.Namespace})
+	p.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	return w.history.read(ctx, r, yield)
+}
+
+type logLine struct {
+	at            time.Time
+	replica, text string
+}
+
+// logHistory stores the last output of a function. Readers never delay the replicas. Its zero value is empty.
+type logHistory struct {
+	mu      sync.Mutex
+	lines   []logLine
+	dropped int // the number of lines before lines[0]
+	size    int
+	closed  bool
+	changed chan struct{} // closed at the next change; nil if nobody waits
+}
+
+func (h *logHistory) add(replica, text string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.lines = append(h.lines, logLine{time.Now(), replica, text})
+	for h.size += len(text) + lineOverhead; h.size > maxHistory; h.dropped++ {
+		h.size -= len(h.lines[0].text) + lineOverhead
+		h.lines[0], h.lines = logLine{}, h.lines[1:]
+	}
+	h.notify()
+}
+
+// close ends the readers that follow the history.
+func (h *logHistory) close() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.closed = true
+	h.notify()
+}
+
+func (h *logHistory) notify() {
+	if h.changed != nil {
+		close(h.changed)
+		h.changed = nil
+	}
+}
+
+// from returns the lines from number n on that are still stored, and the number of the first one. changed is nil
+// if the history is closed.
+func (h *logHistory) from(n int) (lines []logLine, first int, changed <-chan struct{}) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.changed == nil && !h.closed {
+		h.changed = make(chan struct{})
+	}
+	first = max(n, h.dropped)
+	return slices.Clone(h.lines[first-h.dropped:]), first, h.changed
+}
+
+func (h *logHistory) read(ctx context.Context, r logs.Request, yield func(logs.Message) error) error {
+	for next, past := 0, true; ; past = false {
+		lines, first, changed := h.from(next)
+		missed := first - next
+		next = first + len(lines)
+		lines = slices.DeleteFunc(lines, func(l logLine) bool {
+			return r.Instance != "" && l.replica != r.Instance || r.Since != nil && l.at.Before(*r.Since)
+		})
+		if past && r.Tail > 0 {
+			lines = lines[max(0, len(lines)-r.Tail):]
+		}
+		if !past && missed > 0 {
+			lines = slices.Insert(lines, 0, logLine{at: time.Now(), text: fmt.Sprintf("weir: %d lines are missing here: the function writes faster than its log is read", missed)})
+		}
+		for _, l := range lines {
+			if err := yield(logs.Message{Name: r.Name, Namespace: r.Namespace, Instance: l.replica, Timestamp: l.at, Text: l.text}); err != nil {
+				return err
+			}
+		}
+		if !r.Follow {
+			return nil
+		}
+		if changed == nil {
+			return fmt.Errorf("%w: it was removed from the stack", function.ErrNotFound)
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}

@@ -1,0 +1,328 @@
+// Package local runs functions as processes on this machine. A stack file of faas-cli defines them.
+// Each replica is a fwatchdog with its own ports. It stops when weir ends, even if weir is killed.
+//
+// All functions start with zero replicas. The autoscaler then starts those that need at least one.
+// Labels and annotations of OpenFaaS and SlimFaas work too, but the defaults are those of weir.
+package local
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"math"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/local/stack"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// DefaultMaxReplicas is the default of Config.MaxReplicas.
+const DefaultMaxReplicas = 64
+
+// Config has the settings of a Provider.
+type Config struct {
+	// Stack is the path of the stack file. Its directory is the default working directory of the replicas.
+	Stack string
+	// Load, if it is set, returns the functions in place of the stack file. New and Reload call it.
+	// Stack then only appears in messages.
+	Load func() (*stack.File, error)
+	// Command is nil except for weir run.
+	Command *Command
+	// Namespace is the default namespace.
+	Namespace string
+	// Fwatchdog is the path of fwatchdog.
+	Fwatchdog string
+	// Environ is weir's environment. Replicas get PATH, HOME, LANG and TZ from it, and the stack file
+	// its variables.
+	Environ []string
+	// TempDir is the default TMPDIR of a stack file's handlers, and contains weir's directory for the
+	// fwatchdogs. The default is /tmp.
+	TempDir string
+	// MaxReplicas limits the replicas of all functions together. The default is DefaultMaxReplicas.
+	// During an update there may be one more for each function.
+	MaxReplicas int
+
+	Log *slog.Logger
+	// Output receives the output of the replicas, with the name of the replica before each line. If
+	// it is nil, the output is dropped.
+	Output io.Writer
+}
+
+// Provider runs the replicas. It is safe for concurrent use.
+type Provider struct {
+	cfg       Config
+	id        string // random, different after each start of weir
+	fwatchdog string
+	serial    atomic.Uint64 // for IDs and versions
+	ports     *portPool
+	replicas  sync.WaitGroup
+	done      chan struct{} // closed when the context of Run ends
+	hurry     chan struct{} // closed by Hurry
+
+	tempDir string // directory for the temporary directories of replicas; set by Run
+
+	reloading sync.Mutex // held during Reload
+
+	mu        sync.Mutex
+	functions map[function.Ref]*workload
+	first     *definitions // those of New, whose messages Run logs
+	fleet     *fleet.Fleet // nil before Run
+	requested int          // replicas of all functions together
+	// started are the replicas that have a process. turns wakes those that wait to start one.
+	started []*replica
+	turns   sync.Cond
+	running bool // true from the start of Run until its context ends
+}
+
+// New reads the stack file. The error lists all mistakes with file and line.
+func New(cfg Config) (*Provider, error) {
+	if cfg.MaxReplicas <= 0 {
+		cfg.MaxReplicas = DefaultMaxReplicas
+	}
+	if cfg.TempDir == "" {
+		cfg.TempDir = "/tmp"
+	}
+	if cfg.Output == nil {
+		cfg.Output = io.Discard
+	}
+	if cfg.Load == nil {
+		cfg.Load = (&stack.Reader{Path: cfg.Stack, Options: stack.Options{LookupEnv: cfg.lookupEnv}}).Read
+	}
+	s, err := cfg.load()
+	if err != nil {
+		return nil, err
+	}
+	fwatchdog, err := filepath.Abs(cfg.Fwatchdog)
+	if err != nil || cfg.Fwatchdog == "" {
+		return nil, errors.Join(errors.New("the path of fwatchdog is not set"), err)
+	}
+	random := make([]byte, 4)
+	_, _ = rand.Read(random) // never fails
+	p := &Provider{
+		cfg: cfg, id: hex.EncodeToString(random), fwatchdog: fwatchdog,
+		ports: newPortPool(), functions: map[function.Ref]*workload{}, first: s,
+		done: make(chan struct{}), hurry: make(chan struct{}),
+	}
+	p.turns.L = &p.mu
+	for _, d := range s.functions {
+		p.add(d)
+	}
+	return p, nil
+}
+
+func (p *Provider) add(d *definition) *workload {
+	if port := p.cfg.Command.serverPort(); port != 0 {
+		*d.port = serverPort{fixed: port}
+	}
+	w := &workload{p: p, def: d, created: time.Now()}
+	w.newVersion()
+	p.functions[d.ref] = w
+	return w
+}
+
+// Run adds all functions to f, and runs their replicas until ctx ends. Then it stops the replicas
+// and waits for them. It returns an error if it cannot create a temporary directory.
+func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
+	if ctx.Err() != nil {
+		return nil
+	}
+	removeOld(p.cfg.TempDir, p.cfg.Log, ctx.Done())
+	closeInheritedOnExec()
+	temp, lock, err := makeDirectory(p.cfg.TempDir)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	defer cleanUp(temp, 0, nil)
+	p.mu.Lock()
+	p.tempDir = temp
+	p.fleet, p.running = f, true
+	p.logMessages(p.first)
+	for _, w := range p.functions {
+		p.reportInvalidSettings(w)
+		w.publish()
+	}
+	p.mu.Unlock()
+	f.MarkSynced()
+
+	<-ctx.Done()
+	p.mu.Lock()
+	p.running = false
+	close(p.done)
+	p.mu.Unlock()
+	p.stopInOrder()
+	p.replicas.Wait()
+	return nil
+}
+
+// Hurry makes replicas that are stopping, now or later, kill their programs after a moment. Call it at most once.
+func (p *Provider) Hurry() { close(p.hurry) }
+
+// IsLeader implements autoscaler.Provider. There are no other instances.
+func (p *Provider) IsLeader() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.running
+}
+
+// Peers implements autoscaler.Provider.
+func (p *Provider) Peers() []string { return nil }
+
+// Event logs warnings. The autoscaler logs the others itself.
+func (p *Provider) Event(ref function.Ref, e function.Event) {
+	if p.cfg.Command.brief() {
+		p.cfg.Command.Brief(e)
+	}
+	level := slog.LevelDebug
+	if e.Warning {
+		level = slog.LevelWarn
+	}
+	p.cfg.Log.Log(context.Background(), level, e.Message, "function", ref.String(), "event", e.Reason)
+}
+
+// find returns a function. The caller holds mu.
+func (p *Provider) find(ref function.Ref) (*workload, error) {
+	w := p.functions[ref]
+	if w == nil {
+		return nil, fmt.Errorf("%s: %w in %s", ref, function.ErrNotFound, p.cfg.Stack)
+	}
+	return w, nil
+}
+
+// Wake implements dispatch.Provider.
+func (p *Provider) Wake(_ context.Context, ref function.Ref, replicas int) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	w, err := p.find(ref)
+	switch {
+	case err != nil:
+		return err
+	case replicas < 1:
+		return fmt.Errorf("wake %s to %d replicas: expected at least 1", ref, replicas)
+	case w.def.addr == "" && w.want > 0:
+		w.wakeHandlers()
+		return nil
+	}
+	return p.scale(w, replicas)
+}
+
+// Scale implements api.Scaler. It starts no more replicas than the function's maximum and
+// MaxReplicas allow. If no more can start, the error is function.ErrNoCapacity.
+func (p *Provider) Scale(_ context.Context, ref function.Ref, replicas int, version string) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	w, err := p.find(ref)
+	switch {
+	case err != nil:
+		return err
+	case replicas < 0 || replicas > math.MaxInt32:
+		return fmt.Errorf("scale %s to %d replicas: expected 0 to %d", ref, replicas, math.MaxInt32)
+	case version != "" && version != w.versionText():
+		return fmt.Errorf("%s: %w", ref, function.ErrConflict)
+	}
+	return p.scale(w, replicas)
+}
+
+func (p *Provider) scale(w *workload, n int) error {
+	ref := w.def.ref
+	switch {
+	case w.def.addr != "":
+		return fmt.Errorf("%s runs elsewhere, at %s: %w", ref, w.def.addr, function.ErrNotScalable)
+	case !p.running:
+		return fmt.Errorf("%s: %w: it is not running", ref, function.ErrUnavailable)
+	}
+	if limit := w.maximum(); n > limit {
+		p.Event(ref, function.Event{Warning: true, Reason: "MaxReached", Message: fmt.Sprintf("%d replicas requested, the maximum is %d", n, limit)})
+		n = limit
+	}
+	if limit := w.want + p.cfg.MaxReplicas - p.requested; n > limit && n > w.want {
+		message := fmt.Sprintf("%d replicas requested, but all functions together may have %d, and have %d already", n, p.cfg.MaxReplicas, p.requested)
+		if limit <= w.want {
+			return fmt.Errorf("%s: %w: %s", ref, function.ErrNoCapacity, message)
+		}
+		p.Event(ref, function.Event{Warning: true, Reason: "MachineFull", Message: message})
+		n = limit
+	}
+	if n != w.want || !w.scaled {
+		w.scaled = true
+		w.resize(n)
+	}
+	return nil
+}
+
+// ProtectPods sets the load of each replica by name. The replicas with the lowest load are stopped
+// first.
+func (p *Provider) ProtectPods(_ context.Context, ref function.Ref, busy map[string]int) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	w, err := p.find(ref)
+	if err != nil {
+		return err
+	}
+	w.load = maps.Clone(busy)
+	return nil
+}
+
+// uid returns the ID of the next process.
+func (p *Provider) uid() string { return p.id + "-" + strconv.FormatUint(p.serial.Add(1), 10) }
+
+// setProcess records the new process of a replica.
+func (p *Provider) setProcess(r *replica, uid string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	r.uid, r.ports, r.backOff, r.failure = uid, nil, false, ""
+	r.w.publish()
+}
+
+// setExited records that a process has exited by itself. The next one starts after a delay.
+func (p *Provider) setExited(r *replica, failure, lastExit string, exit *function.Exit) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	r.backOff, r.failure, r.lastExit, r.exit = true, failure, lastExit, exit
+	r.w.publish()
+}
+
+// setPorts records that a replica listens, or with nil that it does not.
+func (p *Provider) setPorts(r *replica, ports *ports) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if ports == nil {
+		r.sleep = sleepState{}
+	}
+	if ports == nil && r.stopping {
+		return // a stopping replica keeps its address
+	}
+	r.ports = ports
+	r.w.publish()
+}
+
+// setWork records why a replica is in use without requests, or with "" that it is not.
+func (p *Provider) setWork(r *replica, work string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if r.work == "" && work != "" {
+		r.w.newVersion() // the autoscaler may have just decided to stop it
+	}
+	r.work = work
+	r.w.publish()
+}
+
+// removeReplica removes a replica that has stopped.
+func (p *Provider) removeReplica(r *replica) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	w := r.w
+	w.stopping = slices.DeleteFunc(w.stopping, func(other *replica) bool { return other == r })
+	w.publish()
+}

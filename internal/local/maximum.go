@@ -1,0 +1,99 @@
+package local
+
+import (
+	"slices"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// A function never has more processes than its maximum, including those that are still stopping. So with a
+// maximum of one, a program has saved its files before its next copy reads them.
+
+// maximum returns how many replicas Scale may request.
+func (w *workload) maximum() int {
+	if w.def.port.single() {
+		return 1
+	}
+	return w.def.spec.Max
+}
+
+// spec returns the specification of the function, with the maximum for the autoscaler.
+func (w *workload) spec() function.Spec {
+	spec := w.def.spec
+	if spec.Max = w.maximum(); w.p.cfg.Command.oneCopy() {
+		spec.Max = min(spec.Max, max(spec.WakeReplicas(), w.want))
+	}
+	spec.Min, spec.AtStart = min(spec.Min, spec.Max), min(spec.AtStart, spec.Max)
+	return spec
+}
+
+// maxProcesses returns how many replicas may have a process, including those that are stopping.
+func (w *workload) maxProcesses() int {
+	if w.def.source.BuildPort { // the user has not asked for one copy, so an old build serves until the new one is ready
+		return w.def.spec.Max
+	}
+	return w.spec().Max
+}
+
+// awaited returns a replica whose process keeps r from starting one, or nil. It prefers one that is stopping.
+func (r *replica) awaited() (found *replica) {
+	started := r.w.p.started
+	if r.stopping || slices.Contains(started, r) {
+		return nil
+	}
+	// A function that a reload has removed may be the same one with another name.
+	same := func(other *replica) bool {
+		return other.def.ref == r.def.ref || other.w.deleted && other.def.sameProcess(r.def)
+	}
+	room := r.w.maxProcesses()
+	for _, other := range started {
+		if same(other) {
+			room--
+		}
+	}
+	for _, other := range started {
+		if (room <= 0 && same(other) || r.mayNeedPortOf(other)) && (found == nil || other.stopping) {
+			found = other
+		}
+	}
+	return found
+}
+
+// awaited returns the stopping replica that the function's requests wait for, or nil.
+func (w *workload) awaited() (found *replica) {
+	for _, r := range w.active {
+		other := r.awaited()
+		if other == nil {
+			return nil
+		}
+		if other.stopping {
+			found = other
+		}
+	}
+	return found
+}
+
+// awaitTurn waits until the replica may start a process, and returns false if it is stopped before.
+// Call endTurn when all processes have ended.
+func (r *replica) awaitTurn() bool {
+	p := r.w.p
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for r.awaited() != nil {
+		p.turns.Wait()
+	}
+	if !r.stopping {
+		p.started = append(p.started, r)
+	}
+	return !r.stopping
+}
+
+func (r *replica) endTurn() (stopping bool) {
+	p := r.w.p
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.started = slices.DeleteFunc(p.started, func(other *replica) bool { return other == r })
+	r.problem, r.work = "", ""
+	p.turns.Broadcast()
+	return r.stopping
+}

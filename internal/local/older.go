@@ -1,0 +1,65 @@
+package local
+
+import (
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+)
+
+// This file is only for an older fwatchdog, which writes no events: docs/VERSIONS.md promises that weir works
+// with it. The texts are those of such versions, so they never change.
+
+var (
+	olderMessage   = regexp.MustCompile(`^(?:\d{4}/\d\d/\d\d \d\d:\d\d:\d\d |\{"time":"[^"]*","level":"INFO","msg":")(.*?)(?:"\})?$`)
+	olderListening = regexp.MustCompile(`^Listening on port: \d+$`)
+	olderStarting  = regexp.MustCompile(`^(?:Forking: |upstream_url is not set: starting the handler with PORT=(\d+))`)
+	olderServing   = regexp.MustCompile(`^forwarding requests to the handler at \S+:(\d+)`)
+	olderWaiting   = regexp.MustCompile(`^not ready after (\w+): (?:the handler listens only on ([^;]*)|.*so set upstream_url=(.*))?`)
+	olderFailure   = regexp.MustCompile(`^[A-Z]+ \S+ - 50[04]\b|killing it|command not (found|executable)`)
+)
+
+// olderEvent returns the event for a line of an older fwatchdog's stderr. For most lines, it has no kind.
+func olderEvent(line string) (e contract.Event) {
+	found := olderMessage.FindStringSubmatch(line)
+	if found == nil || strings.HasPrefix(found[1], "stderr: ") {
+		return e
+	}
+	e.Text = found[1]
+	is := func(r *regexp.Regexp) bool { found = r.FindStringSubmatch(e.Text); return found != nil }
+	switch {
+	case is(olderListening):
+		e.Kind = contract.EventListening
+	case is(olderStarting):
+		e.Kind = contract.EventStarting
+		e.Port, _ = strconv.Atoi(found[1])
+	case is(olderServing):
+		e.Kind = contract.EventServing
+		e.Port, _ = strconv.Atoi(found[1])
+	case is(olderWaiting):
+		waited, _ := time.ParseDuration(found[1])
+		e.Kind, e.Seconds, e.Unusable, e.Elsewhere = contract.EventWaiting, int(waited.Seconds()), found[2], found[3]
+	case is(olderFailure):
+		e.Kind = contract.EventFailure
+	}
+	return e
+}
+
+// readOlder takes an event from a line of stderr, unless fwatchdog has written one itself. The caller holds mu.
+func (s *startup) readOlder(line string) {
+	if s.hasEvents {
+		return
+	}
+	if e := olderEvent(line); e.Kind != "" {
+		// A fwatchdog with events has written the first one by now, but its goroutine may be late.
+		if s.catchUp(); !s.hasEvents {
+			s.handle(e)
+		}
+	} else if p := s.r.w.p; s.open && s.given == 0 && !s.listens { // with upstream_url, no line says that the server listens
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		s.listens = s.r.w.isStarted(s.r)
+	}
+}

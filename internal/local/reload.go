@@ -1,0 +1,99 @@
+package local
+
+import (
+	"slices"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// Reload reads the stack file again. It adds and removes functions, and replaces replicas with
+// changed settings one by one. If the file has mistakes, nothing changes, and the error is like
+// that of New.
+func (p *Provider) Reload() error {
+	p.reloading.Lock()
+	defer p.reloading.Unlock()
+	s, err := p.cfg.load()
+	if err != nil {
+		return err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.logMessages(s)
+	known := map[function.Ref]bool{}
+	for _, d := range s.functions {
+		known[d.ref] = true
+		w := p.functions[d.ref]
+		if w != nil && (w.def.addr != "") == (d.addr != "") {
+			p.redefine(w, d)
+			continue
+		}
+		if w != nil {
+			p.remove(w)
+		}
+		w = p.add(d)
+		p.reportInvalidSettings(w)
+		w.publish()
+	}
+	for ref, w := range p.functions {
+		if !known[ref] {
+			p.remove(w)
+		}
+	}
+	return nil
+}
+
+func (p *Provider) remove(w *workload) {
+	w.stopAll()
+	delete(p.functions, w.def.ref)
+	if p.fleet != nil {
+		p.fleet.Delete(w.def.ref)
+	}
+}
+
+func (p *Provider) redefine(w *workload, d *definition) {
+	changed := !slices.Equal(w.def.invalidSettings, d.invalidSettings)
+	if before := &w.def.spec; w.want == 0 && !d.spec.ScaleToZero && (before.ScaleToZero || before.Stopped) {
+		w.scaled = false // the autoscaler starts the minimum again
+	}
+	if d.sameProcess(w.def) {
+		d.port = w.def.port
+	}
+	w.def = d
+	w.newVersion()
+	if changed {
+		p.reportInvalidSettings(w)
+	}
+	if w.want > w.maximum() && p.running {
+		w.resize(w.maximum()) // a new replica could not start beside the others
+	}
+	w.publish()
+	if !w.replaceOld() {
+		p.replicas.Go(func() { p.finishUpdate(w, d) })
+	}
+}
+
+// finishUpdate replaces replicas until all have the definition d, or until there is a newer one.
+func (p *Provider) finishUpdate(w *workload, d *definition) {
+	for {
+		changed := p.fleet.Changed()
+		p.mu.Lock()
+		done := w.def != d || w.replaceOld()
+		p.mu.Unlock()
+		if done {
+			return
+		}
+		select {
+		case <-changed:
+		case <-p.done:
+			return
+		}
+	}
+}
+
+// reportInvalidSettings creates an event for each invalid label and annotation.
+func (p *Provider) reportInvalidSettings(w *workload) {
+	for _, setting := range w.def.invalidSettings {
+		message := w.def.source.AtSetting(setting).Sprintf("%s; the default is used", setting)
+		p.Event(w.def.ref, function.Event{Warning: true, Reason: "BadSetting", Message: message})
+	}
+}

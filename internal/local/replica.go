@@ -1,0 +1,263 @@
+package local
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// Delays before a replica that has exited is started again.
+const (
+	minDelay = time.Second
+	maxDelay = 30 * time.Second
+	// stableTime is how long a process must run to reset the delay.
+	stableTime = time.Minute
+	// failingDelay is the delay after the third exit in a row. From then on the replica is failing.
+	failingDelay = 4 * minDelay
+	// maxPortAttempts limits the starts of a fwatchdog that fails before it opens its ports: another program may
+	// have taken one.
+	maxPortAttempts = 3
+)
+
+// listenTimeout is how long weir waits until fwatchdog listens. Then it publishes the address
+// anyway.
+const listenTimeout = time.Second
+
+// hurryTime is how long a replica may still take to stop after Hurry. A wrapper such as npx can double
+// one Ctrl-C, and most programs need no longer.
+const hurryTime = time.Second
+
+// replica runs a process of a function. If the process exits by itself, replica starts another one.
+type replica struct {
+	w       *workload
+	def     *definition
+	name    string
+	created time.Time
+	// stop is closed to stop the replica.
+	stop chan struct{}
+	// wake has a value if its handler is to be woken.
+	wake chan struct{}
+	// complained is true if the current or the last process has said that an address is in use.
+	complained atomic.Bool
+
+	// The Provider's mu protects these fields:
+	stopping bool
+	uid      string // of the current or the last process
+	ports    *ports // nil if it does not listen
+	// backOff is true during the delay after an exit. lastExit and exit describe the last exit.
+	backOff  bool
+	lastExit string
+	exit     *function.Exit
+	// problem says why the process does not serve yet.
+	problem string
+	// failure is function.Pod.Failure during that delay, or with a problem.
+	failure string
+	// work is function.Pod.Work.
+	work  string
+	sleep sleepState
+}
+
+// run runs one process after another until stop is closed.
+func (r *replica) run() {
+	defer r.w.p.removeReplica(r)
+	delay := r.w.p.firstDelay(r)
+	for attempts := 1; r.awaitTurn(); {
+		start := time.Now()
+		err := r.runProcess()
+		if stopping := r.endTurn(); stopping {
+			return
+		}
+		if exit, ok := errors.AsType[*exitError](err); ok && exit.early && attempts < maxPortAttempts {
+			attempts++
+			continue
+		}
+		attempts = 1
+		runTime := time.Since(start)
+		delay = nextDelay(delay, runTime)
+		failedCommand := r.reportExit(err, runTime, delay)
+		select {
+		case <-time.After(delay):
+		case <-r.stop:
+			return
+		}
+		if failedCommand {
+			r.w.p.rest(r, delay)
+		}
+	}
+}
+
+// reportExit logs and publishes an error of runProcess. It returns true if a Command has failed to start.
+func (r *replica) reportExit(err error, runTime, delay time.Duration) (failedCommand bool) {
+	p := r.w.p
+	// Clients must not see paths, which other errors have.
+	public, advice, output, last := "no process was started", "", "", &function.Exit{}
+	exit, exited := errors.AsType[*exitError](err)
+	if exited {
+		if exit.advice != "" {
+			advice = ". " + exit.advice
+		}
+		public = exit.Error() + advice
+		if last.Output = exit.output; len(exit.output) > 0 {
+			output = "; last output: " + strings.Join(exit.output, " | ")
+		}
+	}
+	ended := fmt.Sprintf("%v after %s", err, runTime.Round(time.Millisecond))
+	message, failure := fmt.Sprintf("%s: %s; the next one starts in %s%s%s", r.name, ended, delay, advice, output), ""
+	failedCommand = p.cfg.Command != nil && exited && !exit.served
+	switch {
+	case failedCommand:
+		failure = "the command " + public
+		message = failure + ". The next request starts it again"
+		if len(exit.errors) > 0 {
+			failure += ". Its last errors: " + strings.Join(exit.errors, " | ")
+		}
+	case p.cfg.Command != nil: // the user has seen the output
+		message = fmt.Sprintf("%s: %s; the next one starts in %s", r.name, ended, delay)
+		fallthrough
+	default:
+		if delay >= failingDelay {
+			failure = "BackOff (" + public + ")"
+		}
+	}
+	p.Event(r.def.ref, function.Event{Warning: true, Reason: "ReplicaEnded", Message: message})
+	last.Summary = time.Now().UTC().Format(time.RFC3339) + ": " + ended + advice
+	p.setExited(r, failure, last.Summary+output, last)
+	return failedCommand
+}
+
+// nextDelay returns the delay after a process that has run for runTime. delay is the previous
+// delay.
+func nextDelay(delay, runTime time.Duration) time.Duration {
+	if runTime >= stableTime {
+		return minDelay
+	}
+	return min(max(2*delay, minDelay), maxDelay)
+}
+
+// runProcess runs one process. It returns its exit status as an error.
+func (r *replica) runProcess() error {
+	p := r.w.p
+	delay, err := r.checkUpstream()
+	if err != nil {
+		return err
+	}
+	ports, err := p.ports.take()
+	if err != nil {
+		return fmt.Errorf("start: %w", err)
+	}
+	defer p.ports.release(ports)
+	ports.handler = cmp.Or(p.cfg.Command.serverPort(), ports.handler)
+	uid := p.uid()
+	tempDir := filepath.Join(p.tempDir, r.name+"."+uid)
+	if err := os.Mkdir(tempDir, 0o700); err != nil {
+		return fmt.Errorf("temporary directory: %w", err)
+	}
+	defer func() {
+		if cleanUp(tempDir, r.def.killGrace, p.hurry) > 0 {
+			r.reportKill("a process that it has left")
+		}
+	}()
+
+	env := p.cfg.replicaEnviron(r.def, ports, tempDir)
+	r.complained.Store(false)
+	start := &startup{r: r, trusted: time.Now().Add(delay), publish: time.NewTimer(listenTimeout + delay)}
+	process, err := startProcess(p.fwatchdog, r.def.directory, env, start)
+	if err != nil {
+		return fmt.Errorf("start %s in %s: %w", p.fwatchdog, r.def.directory, err)
+	}
+	p.setProcess(r, uid)
+	r.waitForExit(process, start, ports)
+	process.finish()
+	p.setPorts(r, nil)
+	exit := start.explainExit(process.status)
+	if exit.inUse && !exit.early && !PortInUse(ports.handler) {
+		p.limitAfterCollision(r)
+	}
+	return exit
+}
+
+// waitForExit waits until a process has exited. It publishes its address, and stops it when the replica stops.
+func (r *replica) waitForExit(process *watchdogProcess, start *startup, ports ports) {
+	var startTimer, hurryTimer, killTimer <-chan time.Time
+	var hurry <-chan struct{}
+	command := r.w.p.cfg.Command
+	if command != nil && r.def.server {
+		startTimer = time.After(command.StartTimeout)
+		go start.followReadyPath(command.StartTimeout, process.done)
+	}
+	stop := r.stop
+	for {
+		select {
+		case <-process.done:
+			return
+		case <-start.publish.C:
+			r.w.p.setPorts(r, &ports)
+		case <-r.wake:
+			_ = start.events.Control(func(fd uintptr) { _, _ = unix.Write(int(fd), []byte{0}) }) // never blocks
+		case <-startTimer:
+			start.timeOut(command.StartTimeout)
+		case <-stop:
+			stop, hurry = nil, r.w.p.hurry
+			_ = process.Signal(unix.SIGTERM)
+			killTimer = time.After(r.def.grace)
+		case <-hurry:
+			hurry, hurryTimer = nil, time.After(hurryTime)
+		case <-hurryTimer:
+			r.w.p.cfg.Log.Warn("replica killed at the second signal, so unsaved data is lost. After one signal, it has the time of kill_grace", "function", r.def.ref.String(), "replica", r.name)
+			_ = process.Signal(unix.SIGTERM) // at the second one, fwatchdog kills all its processes
+			killTimer = time.After(graceMargin)
+		case <-killTimer:
+			r.w.p.cfg.Log.Warn("replica killed: its fwatchdog did not stop within shutdown_timeout and kill_grace", "function", r.def.ref.String(), "replica", r.name, "grace", r.def.grace)
+			_ = process.Signal(unix.SIGKILL)
+		}
+	}
+}
+
+// reportKill warns that a program has got SIGKILL.
+func (r *replica) reportKill(who string) {
+	longer := fmt.Sprintf("%.0fs", max(2*r.def.killGrace, time.Minute).Seconds())
+	r.w.p.Event(r.def.ref, function.Event{Warning: true, Reason: "Killed", Message: fmt.Sprintf(
+		"%s: %s was killed, because it still ran %s after SIGTERM, so unsaved data is lost. To give it more time, %s",
+		r.name, who, r.def.killGrace, r.w.p.cfg.Command.howToSet("kill_grace", longer))})
+}
+
+// pod returns the replica as a pod. The caller holds the Provider's mu.
+func (r *replica) pod() function.Pod {
+	pod := function.Pod{
+		Name: r.name, UID: r.uid, Created: r.created, GracePeriod: r.def.grace,
+		Stopping: r.stopping, Work: r.work, Ready: r.ports != nil && !r.stopping, LastExit: r.lastExit, Exit: r.exit, Message: r.sleep.message,
+	}
+	if r.backOff {
+		pod.Reason, pod.Failure = "BackOff", r.failure
+	} else if other := r.awaited(); other != nil {
+		pod.Reason, pod.Message = "WaitingForOldReplica", "the maximum of replicas includes "+other.name+" until it has ended"
+		if r.mayNeedPortOf(other) {
+			pod.Reason, pod.Message = "WaitingForPort", "it may need the same port as "+other.name
+		}
+		if !other.stopping {
+			pod.Failure = other.failure
+		}
+	} else if r.problem != "" && !r.w.isStarted(r) {
+		pod.Reason, pod.Message, pod.Failure = "NotListening", r.problem, r.failure
+	}
+	if r.ports != nil {
+		pod.Addr, pod.MetricsAddr = loopback(r.ports.function), loopback(r.ports.metrics)
+	}
+	return pod
+}
+
+// loopbackAddress is the address of all replicas. Only weir connects to them.
+const loopbackAddress = "127.0.0.1"
+
+func loopback(port int) string { return net.JoinHostPort(loopbackAddress, strconv.Itoa(port)) }

@@ -1,0 +1,111 @@
+package local
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"net"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/settings"
+	"github.com/weir-run/weir/internal/local/stack"
+)
+
+// definitions are the functions of a stack file, ready to run.
+type definitions struct {
+	functions []*definition
+	// notes has a message for each setting that has no effect, and warnings one for each likely mistake.
+	notes, warnings []string
+	errs            []error
+}
+
+// load returns the functions of Load. The error lists all mistakes, one on each line.
+func (cfg Config) load() (*definitions, error) {
+	file, err := cfg.Load()
+	if file == nil {
+		return nil, err
+	}
+	r := &definitions{notes: slices.Clone(file.Notes), warnings: file.Warnings, errs: []error{err}}
+	for _, f := range file.Functions {
+		first := len(r.notes)
+		r.function(f, cfg.Namespace)
+		for i := first; i < len(r.notes); i++ {
+			r.notes[i] = f.Position.Sprintf("%s", r.notes[i])
+		}
+	}
+	if errors.Join(r.errs...) != nil {
+		for _, warning := range r.warnings { // it may be the cause
+			r.errs = append(r.errs, errors.New(warning))
+		}
+	}
+	return r, errors.Join(r.errs...)
+}
+
+// lookupEnv returns a variable of weir's environment.
+func (cfg Config) lookupEnv(name string) (string, bool) {
+	value, found := settings.Environ(cfg.Environ)[name]
+	return value, found
+}
+
+// logMessages logs the warnings and notes of a stack file.
+func (p *Provider) logMessages(s *definitions) {
+	for _, warning := range s.warnings {
+		p.cfg.Log.Warn(warning)
+	}
+	for _, note := range s.notes {
+		p.cfg.Log.Info("stack file: "+note, "file", p.cfg.Stack)
+	}
+}
+
+// addError adds a mistake.
+func (r *definitions) addError(at stack.Position, format string, args ...any) {
+	r.errs = append(r.errs, at.Errorf(format, args...))
+}
+
+func (r *definitions) function(e *stack.Function, namespace string) {
+	name := e.Name
+	d := &definition{source: e, port: new(serverPort), environment: maps.Clone(e.Environment), directory: e.Directory}
+	var err error
+	if d.ref, err = function.ParseRef(name, cmp.Or(e.Namespace, namespace)); err != nil || d.ref.Name != name {
+		r.addError(e.Position, "%q in namespace %q: expected names of lower case letters, digits and '-' between them, at most 63 long", name, cmp.Or(e.Namespace, namespace))
+	}
+	for _, variable := range slices.Sorted(maps.Keys(e.Environment)) {
+		if variable == "" || strings.ContainsAny(variable, "=\x00") || strings.ContainsRune(e.Environment[variable], 0) {
+			r.addError(e.At("environment", variable), "%s: environment variable %.100q: expected a name without '=', and text without a zero byte", name, variable)
+		}
+	}
+	d.applySettings(e)
+	switch {
+	case e.URL == "":
+		r.process(d, e)
+	case e.Fprocess != "":
+		r.addError(e.Position, "%s: both url and fprocess: expected url for what runs elsewhere, else fprocess", name)
+	default:
+		if d.addr = hostPort(e.URL); d.addr == "" {
+			r.addError(e.At("url"), "%s: url=%.100q: expected http://HOST or http://HOST:PORT, with a port from 1 to 65535", name, e.URL)
+		}
+		if len(e.Environment) > 0 {
+			r.notes = append(r.notes, name+": environment is not used, for the function runs elsewhere")
+		}
+	}
+	d.describe(e)
+	r.functions = append(r.functions, d)
+}
+
+// hostPort returns the HOST:PORT of a url, or "" if it is invalid.
+func hostPort(text string) string {
+	u, err := url.Parse(text)
+	port := 80
+	if err == nil && u.Port() != "" {
+		port, err = strconv.Atoi(u.Port())
+	}
+	if err != nil || u.Scheme != "http" || u.Hostname() == "" || u.User != nil || strings.Trim(u.Path, "/") != "" ||
+		u.RawQuery != "" || u.Fragment != "" || port < 1 || port > 65535 || strings.ContainsAny(u.Hostname(), " \t/@") {
+		return ""
+	}
+	return net.JoinHostPort(u.Hostname(), strconv.Itoa(port))
+}

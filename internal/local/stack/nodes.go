@@ -1,0 +1,260 @@
+package stack
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"unicode"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/weir-run/weir/internal/base/suggest"
+)
+
+// Limits for what aliases and variables can make of a small file.
+const (
+	maxExpanded = 64 << 20 // bytes of text, with entryCost for each entry
+	entryCost   = 100
+	maxMerges   = 64 // levels of <<
+)
+
+// entry is a key with its value.
+type entry struct {
+	key   string
+	path  string // the key with those above it, for messages
+	line  int
+	value *yaml.Node // never an alias
+}
+
+func resolve(n *yaml.Node) *yaml.Node {
+	if n.Kind == yaml.AliasNode {
+		return n.Alias
+	}
+	return n
+}
+
+func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!null" }
+
+// child returns an entry below e.
+func (e entry) child(key string, line int, value *yaml.Node) entry {
+	return entry{key, strings.TrimPrefix(e.path+"."+key, "."), line, resolve(value)}
+}
+
+// spend counts an entry of a size, and reports whether the file is still within maxExpanded.
+func (p *parser) spend(size int) bool {
+	p.expanded += entryCost + size
+	return p.expanded <= maxExpanded
+}
+
+// wrongKind reports a value that is not what its key needs.
+func (p *parser) wrongKind(e entry, expected string) {
+	found := "a list"
+	switch e.value.Kind {
+	case yaml.MappingNode:
+		found = "keys with values"
+	case yaml.ScalarNode:
+		found = "the text " + show(e.value.Value)
+		if key, _, ok := strings.Cut(e.value.Value, ":"); ok && !strings.ContainsAny(key, " $") {
+			found += "; a colon needs a space after it"
+		}
+	}
+	p.fail(cmp.Or(e.line, e.value.Line), "%s: expected %s, but found %s", show(cmp.Or(e.path, "the file")), expected, found)
+}
+
+// mapping returns the entries of a mapping, with those that << merges into it.
+func (p *parser) mapping(e entry, expected string) []entry {
+	return p.merged(e, expected, 0)
+}
+
+func (p *parser) merged(e entry, expected string, depth int) (entries []entry) {
+	if depth > maxMerges {
+		p.expanded = maxExpanded + 1
+	}
+	if !p.spend(0) {
+		return nil
+	}
+	if e.value.Kind != yaml.MappingNode {
+		if e.value.Kind != yaml.ScalarNode || p.text(e) != "" {
+			p.wrongKind(e, expected)
+		}
+		return nil
+	}
+	var merges []*yaml.Node
+	for pair := range slices.Chunk(e.value.Content, 2) {
+		key, value := resolve(pair[0]), resolve(pair[1])
+		switch {
+		case !p.spend(len(e.path) + len(key.Value)):
+			return nil
+		case key.ShortTag() == "!!merge" && value.Kind == yaml.SequenceNode:
+			merges = append(merges, value.Content...)
+		case key.ShortTag() == "!!merge":
+			merges = append(merges, value)
+		case key.Kind != yaml.ScalarNode:
+			p.fail(key.Line, "%s: expected a name as the key; put quotes around a value that begins with { or [", show(e.path))
+		default:
+			child := e.child(p.expand(key.Value, e.child(key.Value, key.Line, key)), key.Line, value)
+			if i := strings.IndexFunc(child.key, isInvisible); i >= 0 {
+				p.fail(key.Line, "the key %s has %s", show(child.key), describeFirst(child.key[i:]))
+				continue
+			} else if strings.ContainsFunc(child.key, unicode.IsControl) {
+				p.fail(key.Line, "the key %s has a control character: remove it", show(child.key))
+				continue
+			} else if problem := describeFirst(child.key); problem != "" {
+				p.warn(key.Line, "the key %s has %s", show(child.key), problem)
+			}
+			entries = append(entries, child)
+		}
+	}
+	entries = p.withoutRepeats(entries)
+	if len(merges) == 0 {
+		return entries
+	}
+	has := map[string]bool{}
+	for _, own := range entries {
+		has[own.key] = true
+	}
+	for _, n := range merges {
+		for _, other := range p.merged(entry{e.key, e.path, n.Line, resolve(n)}, expected, depth+1) {
+			if p.spend(0) && !has[other.key] {
+				has[other.key] = true
+				entries = append(entries, other)
+			}
+		}
+	}
+	return entries
+}
+
+// withoutRepeats reports repeated keys, and keeps the last value of each.
+func (p *parser) withoutRepeats(entries []entry) (unique []entry) {
+	index := map[string]int{}
+	for _, e := range entries {
+		i, repeated := index[e.key]
+		switch {
+		case !repeated:
+			index[e.key] = len(unique)
+			unique = append(unique, e)
+			continue
+		case p.inEnvironmentFile:
+			p.warn(e.line, "%s is already defined in line %d: the last value is used", show(e.path), unique[i].line)
+		default:
+			p.fail(e.line, "%s is already defined in line %d: remove one of them", show(e.path), unique[i].line)
+		}
+		unique[i] = e
+	}
+	return unique
+}
+
+// text returns a single value as it is typed, with its variables replaced.
+func (p *parser) text(e entry) string {
+	n := e.value
+	if n.Kind != yaml.ScalarNode {
+		expected := "a single value"
+		if n.Style&yaml.FlowStyle != 0 {
+			expected += " (in quotes, if it begins with { or [)"
+		}
+		p.wrongKind(e, expected)
+		return ""
+	}
+	// The word is not shown, because it may be a password.
+	const dropped = "%s: YAML drops a first word that begins with %c: if it is part of the value, put the value in quotes"
+	if n.Style&yaml.TaggedStyle != 0 && !strings.HasPrefix(n.Tag, "!!") {
+		p.warn(e.line, dropped, show(e.path), '!')
+	} else if n.Anchor != "" && n.Value == "" && isNull(n) {
+		p.warn(e.line, dropped, show(e.path), '&')
+	}
+	if isNull(n) || !p.spend(len(n.Value)) {
+		return ""
+	}
+	value := n.Value
+	if n.Tag == "!!binary" && n.Decode(&value) != nil {
+		p.fail(e.line, "%s: expected base64 after !!binary", show(e.path))
+	}
+	if n.Style == 0 {
+		p.checkValue(e.line, e.path, value)
+		value = quotedDefault.ReplaceAllString(value, "$1$2$3}")
+	}
+	return p.expand(value, e)
+}
+
+// items returns the elements of a list. A single value counts as a list with one element.
+func (p *parser) items(e entry) (items []entry) {
+	if e.value.Kind != yaml.SequenceNode {
+		return []entry{e}
+	}
+	for _, n := range e.value.Content {
+		if !p.spend(0) {
+			return nil
+		}
+		items = append(items, entry{e.key, e.path, n.Line, resolve(n)})
+	}
+	return items
+}
+
+// list returns the values of a list that are not empty, and passes each to record.
+func (p *parser) list(e entry, record func(entry)) (values []string) {
+	for _, item := range p.items(e) {
+		if value := p.text(item); value != "" {
+			values = append(values, value)
+			record(item.child(value, item.line, item.value))
+		}
+	}
+	return values
+}
+
+// pairs returns the entries of a mapping, or of a list as in Compose (NAME=VALUE) or Kubernetes.
+func (p *parser) pairs(e entry) (entries []entry) {
+	const expected = "NAME: VALUE on each line, or a list of NAME=VALUE"
+	if e.value.Kind != yaml.SequenceNode {
+		return p.mapping(e, expected)
+	}
+	for _, item := range p.items(e) {
+		if item.value.Kind == yaml.ScalarNode && !isNull(item.value) {
+			name, value, found := strings.Cut(item.value.Value, "=")
+			if !found && (e.key != "environment" || !variableName.MatchString(name)) {
+				p.wrongKind(item, "NAME=VALUE")
+				continue
+			} else if !found {
+				value = "${" + name + "}"
+			}
+			p.spend(len(name))
+			entries = append(entries, e.child(strings.TrimSpace(name), item.line, &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: value}))
+			continue
+		}
+		fields := p.mapping(item, expected)
+		name := slices.IndexFunc(fields, func(f entry) bool { return f.key == "name" })
+		switch {
+		case name >= 0 && len(fields) == 2 && fields[1-name].key == "value":
+			entries = append(entries, e.child(p.text(fields[name]), item.line, fields[1-name].value))
+		case len(fields) == 1 && strings.Contains(fields[0].key, "="):
+			p.fail(item.line, `%s: put quotes around an element that contains ": "`, show(e.path))
+		default:
+			entries = append(entries, fields...)
+		}
+	}
+	return p.withoutRepeats(entries)
+}
+
+// unknownKey returns the message for a key that is not one of known.
+func unknownKey(e entry, known []string) string {
+	message := show(e.path) + ": unknown key; "
+	if meant := suggest.Name(e.key, known); meant != "" {
+		return message + "did you mean " + meant + "?"
+	}
+	if slices.Contains(known, "labels") && strings.ContainsAny(e.key, "./") {
+		return message + "if it is a label or an annotation, indent it further than labels: or annotations:"
+	}
+	if slices.Contains(known, "functions") && (e.value.Kind == yaml.MappingNode || slices.Contains(functionKeys, e.key)) {
+		return message + "if it belongs to functions:, indent it"
+	}
+	return message + "expected one of " + strings.Join(known, ", ")
+}
+
+// fields returns the entries of a mapping that have one of the known keys, and warns of the others.
+func (p *parser) fields(e entry, known ...string) []entry {
+	return slices.DeleteFunc(p.mapping(e, "the keys "+strings.Join(known, ", ")), func(field entry) bool {
+		if !slices.Contains(known, field.key) && !strings.HasPrefix(field.key, "x-") {
+			p.warn(field.line, "%s", unknownKey(field, known))
+		}
+		return !slices.Contains(known, field.key)
+	})
+}

@@ -1,0 +1,333 @@
+package stack
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/weir-run/weir/internal/base/quantity"
+	"github.com/weir-run/weir/internal/base/spelling"
+)
+
+// Options say what a stack file is read for.
+type Options struct {
+	// LookupEnv returns the value of a variable, like os.LookupEnv. If it is nil, none is set.
+	LookupEnv func(name string) (string, bool)
+	// Cluster is true if the functions will run on a cluster, not on this machine. What faas-cli
+	// accepts is then at most a warning, and PORT is a variable like any other.
+	Cluster bool
+	// Select, if it is set, chooses the functions that are read.
+	Select func(name string) bool
+}
+
+var (
+	topKeys = []string{"functions", "provider", "version", "configuration"}
+	// localKeys only have an effect on this machine, and clusterKeys only on a cluster.
+	localKeys    = []string{"url", "directory"}
+	clusterKeys  = []string{"secrets", "limits", "requests", "constraints", "readonly_root_filesystem"}
+	functionKeys = slices.Concat(
+		[]string{"fprocess", "environment", "environment_file", "labels", "annotations", "namespace"}, localKeys,
+		[]string{"lang", "handler", "image", "build_args"}, clusterKeys,
+		[]string{"registry_auth", "skip_build", "build_options", "build_secrets", "build_platforms", "platforms", "copy", "publish"},
+	)
+)
+
+// maxMessages limits the errors, and the warnings, of a file.
+const maxMessages = 100
+
+// parser reads one stack file with its environment files.
+type parser struct {
+	Options
+	file *File
+	errs []string
+
+	path              string // of the file that is being read
+	inEnvironmentFile bool
+	// unused is true below a key that has no effect here. Its mistakes are only warnings.
+	unused bool
+	// handlerVariables are the names in the environment of the current function.
+	handlerVariables map[string]bool
+	environmentFiles map[string][]variable
+	templateSources  map[string]string // by name
+	expanded         int
+}
+
+// Parse reads the content of the stack file with a path. The error lists all mistakes, one on each
+// line. If there are any, the File has what could be read, or is nil.
+func Parse(data []byte, path string, o Options) (*File, error) {
+	if len(data) > MaxSize {
+		return nil, fmt.Errorf("%s: %w", path, errTooLarge)
+	}
+	text := decode(data)
+	p := &parser{Options: o, path: path, environmentFiles: map[string][]variable{}, templateSources: map[string]string{}}
+	p.file = &File{Path: path, sources: map[string]string{path: text}}
+	if root := p.document(text); root != nil {
+		p.top(root)
+		if len(p.errs) > 0 {
+			p.explainCharacters(text, false)
+		}
+	}
+	if p.expanded > maxExpanded {
+		return nil, fmt.Errorf("%s: an alias contains itself, or aliases and variables expand to more than %d MiB", path, maxExpanded>>20)
+	}
+	if len(p.errs) > 0 {
+		return p.file, errors.New(strings.Join(p.errs, "\n"))
+	}
+	return p.file, nil
+}
+
+// add adds a message to a list, unless it is already there: aliases repeat their mistakes.
+func (p *parser) add(list *[]string, line int, format string, args ...any) {
+	if len(*list) == maxMessages {
+		*list = append(*list, p.file.Path+": further messages are left out")
+	} else if len(*list) < maxMessages {
+		if message := (Position{p.path, line}).Sprintf(format, args...); !slices.Contains(*list, message) {
+			*list = append(*list, message)
+		}
+	}
+}
+
+func (p *parser) warn(line int, format string, args ...any) {
+	p.add(&p.file.Warnings, line, format, args...)
+}
+
+func (p *parser) fail(line int, format string, args ...any) {
+	if p.unused {
+		p.warn(line, format, args...)
+		return
+	}
+	p.add(&p.errs, line, format, args...)
+}
+
+// unknown reports an unknown key of the file or of a function. Extensions (x-…) are allowed.
+func (p *parser) unknown(e entry, known []string) {
+	switch {
+	case strings.HasPrefix(e.key, "x-"):
+	case p.Cluster:
+		p.warn(e.line, "%s", unknownKey(e, known))
+	default:
+		p.fail(e.line, "%s", unknownKey(e, known))
+	}
+}
+
+func (p *parser) top(root *yaml.Node) {
+	hasFunctions := false
+	for _, e := range p.mapping(entry{value: root}, "functions: with the functions below it") {
+		p.unused = e.key != "functions" && slices.Contains(topKeys, e.key)
+		switch e.key {
+		case "functions":
+			hasFunctions, p.file.unfinished = true, isNull(e.value)
+			e.path = ""
+			if e.value.Kind != yaml.MappingNode && !isNull(e.value) {
+				p.wrongKind(entry{e.key, e.key, e.line, e.value}, "NAME: for each function, with its keys below it")
+				continue
+			}
+			for _, f := range p.mapping(e, "functions") {
+				if p.Select == nil || p.Select(f.key) {
+					p.function(f)
+				}
+			}
+		case "version":
+			if version := p.text(e); !slices.Contains([]string{"", "1", "1.0"}, version) {
+				p.warn(e.line, "version %s is unknown: the file is read as version 1.0", show(version))
+			}
+		case "provider":
+			p.provider(e)
+		case "configuration":
+			p.configuration(e)
+		default:
+			if e.value.Anchor == "" { // otherwise it is there for its aliases
+				p.unknown(e, topKeys)
+			}
+		}
+	}
+	p.unused = false
+	for _, f := range p.file.Functions {
+		f.TemplateSource = p.templateSources[f.Lang]
+	}
+	if !hasFunctions && len(p.errs) == 0 {
+		p.fail(0, "no functions: expected functions: with the functions below it")
+	}
+}
+
+func (p *parser) provider(e entry) {
+	for _, field := range p.fields(e, "name", "gateway", "network") {
+		if name := p.text(field); field.key == "name" && !slices.Contains([]string{"", "openfaas", "faas", "weir"}, name) {
+			p.warn(field.line, "provider.name is %s: the file is read as one for openfaas", show(name))
+		}
+	}
+}
+
+func (p *parser) configuration(e entry) {
+	for _, field := range p.fields(e, "templates", "copy") {
+		if field.key == "copy" {
+			p.file.Copy = p.list(field, func(entry) {})
+			continue
+		}
+		for _, template := range p.items(field) {
+			values := map[string]string{}
+			for _, field := range p.fields(template, "name", "source") {
+				values[field.key] = p.text(field)
+			}
+			p.templateSources[values["name"]] = cmp.Or(values["source"], TemplateStore)
+		}
+	}
+}
+
+func (p *parser) function(e entry) {
+	f := &Function{Name: e.key, Position: Position{p.path, e.line}, Keys: map[string]Position{}}
+	record := func(child entry) { f.Keys[strings.TrimPrefix(child.path, e.path+".")] = Position{p.path, child.line} }
+	texts := func(pairs []entry) map[string]string {
+		values := make(map[string]string, len(pairs))
+		for _, pair := range pairs {
+			record(pair)
+			values[pair.key] = p.text(pair)
+		}
+		return values
+	}
+	var command *entry
+	var environment []entry
+	var fromFiles []variable
+	for _, field := range p.mapping(e, "the keys of a function, such as fprocess: COMMAND") {
+		record(field)
+		p.unused = p.isUnused(field)
+		switch field.key {
+		case "fprocess":
+			command = &field
+		case "environment":
+			environment = p.pairs(field)
+		case "environment_file":
+			p.list(field, func(item entry) { fromFiles = append(fromFiles, p.environmentFile(field.path, item)...) })
+		case "labels":
+			f.Labels = texts(p.pairs(field))
+		case "annotations":
+			f.Annotations = texts(p.pairs(field))
+		case "build_args":
+			f.BuildArgs = texts(p.pairs(field))
+		case "namespace":
+			f.Namespace = p.text(field)
+		case "url":
+			f.URL = p.text(field)
+		case "directory":
+			f.Directory = p.text(field)
+		case "lang":
+			if f.Lang = p.text(field); strings.EqualFold(f.Lang, "dockerfile") { // as in faas-cli
+				f.Lang = "dockerfile"
+			}
+		case "handler":
+			f.Handler = p.text(field)
+		case "image":
+			f.Image = p.text(field)
+		case "secrets":
+			f.Secrets = p.list(field, record)
+		case "constraints":
+			f.Constraints = p.list(field, record)
+		case "limits":
+			f.Limits = p.resources(field, record)
+		case "requests":
+			f.Requests = p.resources(field, record)
+		case "readonly_root_filesystem":
+			f.ReadOnlyRootFilesystem = p.boolean(field)
+		default:
+			if !slices.Contains(functionKeys, field.key) {
+				p.unknown(field, functionKeys)
+			}
+		}
+	}
+	p.unused = false
+
+	// A command comes last, because its variables may be those of the handler.
+	p.handlerVariables = map[string]bool{}
+	for _, pair := range environment {
+		p.handlerVariables[pair.key] = true
+	}
+	for _, v := range fromFiles {
+		p.handlerVariables[v.name] = true
+	}
+	if len(p.handlerVariables) > 0 {
+		f.Environment = texts(environment)
+	}
+	for _, v := range fromFiles {
+		f.Environment[v.name], f.Keys["environment."+v.name] = v.value, v.at
+	}
+	if command != nil {
+		f.Fprocess = p.text(*command)
+		if p.Cluster && strings.Contains(f.Fprocess, "$PORT") && !scriptStart.MatchString(f.Fprocess) {
+			p.warn(command.line, "%s: weir replaces $PORT only on this machine: for a cluster, write ${PORT:-5000} and set upstream_url to that port", show(command.path))
+		}
+	}
+	p.setDirectory(f)
+	p.file.Functions = append(p.file.Functions, f)
+}
+
+// isUnused reports whether a key of a function has no effect here. It adds a note if the user may
+// expect one.
+func (p *parser) isUnused(e entry) bool {
+	switch {
+	case p.Cluster && slices.Contains(localKeys, e.key):
+		p.add(&p.file.Notes, e.line, "%s has no effect on a cluster", show(e.path))
+	case !p.Cluster && slices.Contains(clusterKeys, e.key):
+		p.add(&p.file.Notes, e.line, "%s has no effect on local functions", show(e.path))
+	case p.Cluster:
+		return e.key == "handler" || e.key == "build_args"
+	default:
+		return e.key == "image" || e.key == "build_args"
+	}
+	return true
+}
+
+// resources reads limits or requests.
+func (p *parser) resources(e entry, record func(entry)) *Resources {
+	r := &Resources{}
+	for _, field := range p.fields(e, "memory", "cpu") {
+		record(field)
+		amount := p.text(field)
+		var mistake *quantity.Mistake
+		if field.key == "memory" {
+			r.Memory, mistake = amount, quantity.CheckMemory(amount, e.key == "limits")
+		} else {
+			r.CPU, mistake = amount, quantity.CheckCPU(amount)
+		}
+		if mistake != nil && mistake.Fatal {
+			p.fail(field.line, "%s %.100q: %s", show(field.path), amount, show(mistake.Text))
+		} else if mistake != nil {
+			p.warn(field.line, "%s %.100q: %s", show(field.path), amount, show(mistake.Text))
+		}
+	}
+	return r
+}
+
+func (p *parser) boolean(e entry) bool {
+	text := p.text(e)
+	value, ok := spelling.Bool(text)
+	if !ok && text != "" {
+		p.fail(e.line, "%s: expected true or false, but found %s", show(e.path), show(text))
+	}
+	return value
+}
+
+// setDirectory makes the working directory absolute.
+func (p *parser) setDirectory(f *Function) {
+	given := f.Directory
+	dir, err := filepath.Abs(p.nextToStack(cmp.Or(given, ".")))
+	if err != nil {
+		p.fail(f.At("directory").Line, "%s.directory: %v", show(f.Name), err)
+	} else if info, err := os.Stat(dir); given != "" && !p.Cluster && (err != nil || !info.IsDir()) {
+		p.warn(f.At("directory").Line, "%s.directory: %s is not a directory, so the function cannot start in it", show(f.Name), show(dir))
+	}
+	f.Directory = dir
+}
+
+// nextToStack resolves a path that is relative to the directory of the stack file.
+func (p *parser) nextToStack(path string) string {
+	if filepath.IsAbs(path) || strings.Contains(p.file.Path, "://") {
+		return path
+	}
+	return filepath.Join(filepath.Dir(p.file.Path), path)
+}

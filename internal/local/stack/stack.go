@@ -1,0 +1,145 @@
+// Package stack reads stack files, in the format of faas-cli. It is the only reader, so that a file
+// means the same to weir up, weir generate and the local provider.
+package stack
+
+import (
+	"fmt"
+	"maps"
+	"strconv"
+	"strings"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// File is the content of a stack file.
+type File struct {
+	// Path is the path as the user has given it. It is empty if the functions come from no file.
+	Path string
+	// Functions are in the order of the file.
+	Functions []*Function
+	// Copy is configuration.copy: paths that a build adds to each handler.
+	Copy []string
+	// Warnings are about what is probably a mistake, and Notes about keys that have no effect here.
+	// Each begins with its position.
+	Warnings, Notes []string
+
+	// sources has the text of the stack file and its environment files by path, "" for a missing one.
+	sources map[string]string
+	// unfinished is true if nothing follows the key functions.
+	unfinished bool
+}
+
+// Function is a function of a stack file. Only Name is required.
+type Function struct {
+	Name string
+	// Namespace is empty for the default namespace.
+	Namespace string
+
+	// Fprocess is the command of the handler, as a line that fwatchdog splits.
+	Fprocess string
+	// Command is the command of the handler as a list of arguments. It takes the place of Fprocess.
+	Command []string
+	// URL is the address of a function that runs elsewhere.
+	URL string
+	// Directory is the absolute path of the working directory. Empty is that of weir.
+	Directory string
+	// Environment includes the variables of the environment files. Values may contain $PORT.
+	Environment map[string]string
+	Labels      map[string]string
+	Annotations map[string]string
+
+	// Lang, Handler and BuildArgs are for builds.
+	Lang      string
+	Handler   string
+	BuildArgs map[string]string
+	// TemplateSource is set if configuration.templates lists Lang: a repository, or TemplateStore.
+	TemplateSource string
+	// BuildPort is true if the build has chosen the fixed port of the server. The next build has another one.
+	BuildPort bool
+
+	// The other settings are for clusters.
+	Image                  string
+	Secrets                []string
+	Constraints            []string
+	Limits, Requests       *Resources
+	ReadOnlyRootFilesystem bool
+
+	// Position is that of the function's name.
+	Position Position
+	// Keys has the position of each key that the file sets, such as "limits" and "limits.memory".
+	Keys map[string]Position
+}
+
+// TemplateStore is the source of a template that is listed without one: the store of OpenFaaS.
+const TemplateStore = "store"
+
+// Resources are the limits or requests of a container.
+type Resources struct {
+	Memory, CPU string
+}
+
+// At returns the position of a key, such as At("labels", "weir/max"). If the file does not set the
+// key, it is the position of the nearest key above it, or that of the function.
+func (f *Function) At(path ...string) Position {
+	for ; len(path) > 0; path = path[:len(path)-1] {
+		if p, ok := f.Keys[strings.Join(path, ".")]; ok {
+			return p
+		}
+	}
+	return f.Position
+}
+
+// AtVariable returns the position of a variable of the environment, which may be fprocess.
+func (f *Function) AtVariable(name string) Position {
+	if p, ok := f.Keys["fprocess"]; ok && name == "fprocess" {
+		return p
+	}
+	if p, ok := f.Keys["environment."+name]; ok {
+		return p
+	}
+	return f.Position
+}
+
+// AtSetting returns the position of an invalid label or annotation.
+func (f *Function) AtSetting(s function.InvalidSetting) Position {
+	if strings.HasSuffix(s.Object, "label") {
+		return f.At("labels", s.Key)
+	}
+	return f.At("annotations", s.Key)
+}
+
+// Clone returns a copy whose fields and maps may be changed.
+func (f *Function) Clone() *Function {
+	c := *f
+	c.Environment, c.Labels, c.Annotations = maps.Clone(f.Environment), maps.Clone(f.Labels), maps.Clone(f.Annotations)
+	c.BuildArgs, c.Keys = maps.Clone(f.BuildArgs), maps.Clone(f.Keys)
+	return &c
+}
+
+// Position is a place in a file of the user. The zero value is for what comes from no file.
+type Position struct {
+	File string
+	Line int // 0 if it is unknown
+}
+
+// String returns FILE:LINE.
+func (p Position) String() string {
+	if p.Line == 0 {
+		return p.File
+	}
+	return p.File + ":" + strconv.Itoa(p.Line)
+}
+
+// Sprintf formats a message, with the position before it if there is one.
+func (p Position) Sprintf(format string, args ...any) string {
+	return p.Errorf(format, args...).Error()
+}
+
+// Errorf is like Sprintf, but returns an error.
+func (p Position) Errorf(format string, args ...any) error {
+	err := fmt.Errorf(format, args...)
+	if p.File == "" {
+		return err
+	}
+	return fmt.Errorf("%s: %w", p, err)
+}

@@ -1,0 +1,192 @@
+package stack
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"strings"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/weir-run/weir/internal/base/spelling"
+	"github.com/weir-run/weir/internal/base/yamlerror"
+)
+
+var lineEnds = strings.NewReplacer("\r\n", "\n", "\r", "\n")
+
+// decode returns the text of a file in UTF-8 or UTF-16, without a byte order mark and with \n as
+// the end of lines.
+func decode(data []byte) string {
+	var order binary.ByteOrder
+	switch {
+	case len(data) < 2:
+	case bytes.HasPrefix(data, []byte{0xff, 0xfe}), data[0] != 0 && data[1] == 0:
+		order = binary.LittleEndian
+	case bytes.HasPrefix(data, []byte{0xfe, 0xff}), data[0] == 0 && data[1] != 0:
+		order = binary.BigEndian
+	}
+	text := string(data)
+	if order != nil {
+		units := make([]uint16, len(data)/2)
+		for i := range units {
+			units[i] = order.Uint16(data[2*i:])
+		}
+		text = string(utf16.Decode(units))
+	}
+	return lineEnds.Replace(strings.TrimLeft(text, "\ufeff"))
+}
+
+// document returns the top node of the current file. It is nil after an error.
+func (p *parser) document(text string) *yaml.Node {
+	parsed := text
+	root, more, err := firstDocument(parsed)
+	if err != nil && strings.Contains(text, "${") {
+		// YAML does not allow {image: ${IMAGE}}, but faas-cli does.
+		parsed = maskVariables(text)
+		if root, more, err = firstDocument(parsed); err == nil {
+			unmaskVariables(root)
+		}
+	}
+	if err != nil {
+		line, message := yamlerror.Locate(parsed, func(text string) error { _, _, err := firstDocument(text); return err })
+		// A character far before the error may be harmless, in a block of text.
+		if cause := p.explainCharacters(text, true); cause > 0 && cause >= line-1 {
+			return nil
+		}
+		content := strings.Split(parsed, "\n")[line-1]
+		p.fail(line, "invalid YAML: %s", spelling.Explain(fmt.Sprintf("%.300s", message), yamlAdvice(message, content)))
+		return nil
+	}
+	if more {
+		p.warn(0, "only the first YAML document is read: remove the line --- after it to use the rest")
+	}
+	return root
+}
+
+var (
+	// specialStart matches a line whose value begins with a character that YAML reserves.
+	specialStart = regexp.MustCompile("^\\s*(?:-|[^\\s:]+:)\\s+([*&!@%`|>])")
+	// partlyQuoted matches a line whose value goes on after its closing quote.
+	partlyQuoted = regexp.MustCompile(`^\s*(?:-|[^\s:]+:)\s+(?:"[^"\\]*"|'[^']*')\s*[^\s#,\]}']`)
+)
+
+// yamlAdvice says what to do about an error of the library in a line, or returns "".
+func yamlAdvice(message, line string) string {
+	special := specialStart.FindStringSubmatch(line)
+	switch {
+	case strings.Contains(message, "escape") || strings.Contains(message, "hexdecimal"):
+		return `use single quotes around a value that contains \`
+	case partlyQuoted.MatchString(line):
+		return "put the whole value in quotes, of another kind than those in it"
+	case strings.HasPrefix(message, "mapping values are not allowed"), strings.HasPrefix(message, "did not find expected key"):
+		return `check the indentation of this line and the one before, and put quotes around values that contain ": "`
+	case special != nil:
+		return "put quotes around a value that begins with " + special[1]
+	}
+	return ""
+}
+
+// firstDocument returns the top node of the first document, and whether others follow.
+func firstDocument(text string) (root *yaml.Node, more bool, err error) {
+	decoder := yaml.NewDecoder(strings.NewReader(text))
+	var first, next yaml.Node
+	if err := decoder.Decode(&first); errors.Is(err, io.EOF) {
+		return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!null"}, false, nil
+	} else if err != nil {
+		return nil, false, err
+	}
+	err = decoder.Decode(&next)
+	return first.Content[0], !errors.Is(err, io.EOF) && (err != nil || !isNull(next.Content[0])), nil
+}
+
+const typographicQuotes = "“”„‘’‚«»"
+
+// isInvisible reports whether a character looks like a space or like nothing, but is text to YAML.
+func isInvisible(r rune) bool {
+	return r > unicode.MaxASCII && unicode.IsSpace(r) || r == '\u200b' || r == '\u2060' || r == '\ufeff'
+}
+
+// describe says what is wrong with a character that word processors and web pages put in place of
+// one of YAML, or returns "".
+func describe(r rune) string {
+	switch {
+	case r == '\u00a0' || r == '\u202f':
+		return fmt.Sprintf("a no-break space (%U): replace it with a normal space", r)
+	case isInvisible(r):
+		return fmt.Sprintf("an invisible character (%U): remove it, or replace it with a normal space", r)
+	case strings.ContainsRune(typographicQuotes, r):
+		return fmt.Sprintf(`a typographic quote (%c): replace it with " or '`, r)
+	case r == '–' || r == '—':
+		return fmt.Sprintf("a typographic dash (%c): replace it with - or --", r)
+	case r == '：':
+		return "a full-width colon (：): replace it with : and a space"
+	}
+	return ""
+}
+
+// describeFirst describes the first such character of text.
+func describeFirst(text string) string {
+	for _, r := range text {
+		if problem := describe(r); problem != "" {
+			return problem
+		}
+	}
+	return ""
+}
+
+// lineStart matches a line up to the first character of its value.
+var lineStart = regexp.MustCompile(`^[ \t]*(- +)?([\w./-]+:? *)?.?`)
+
+// explainCharacters reports the first line with a character that is the likely cause of errors. It
+// returns its number, or 0. Some characters are only a cause if the text is invalid YAML.
+func (p *parser) explainCharacters(text string, invalid bool) (number int) {
+	for i, line := range strings.Split(text, "\n") {
+		content := strings.TrimLeft(line, " \t")
+		isControl := func(r rune) bool { return unicode.IsControl(r) && r != '\t' && r != '\u0085' }
+		switch problem := describeFirst(lineStart.FindString(line)); {
+		case !utf8.ValidString(line):
+			p.fail(i+1, "the text is not in UTF-8: save the file as UTF-8")
+		case strings.ContainsFunc(line, isControl):
+			r, _ := utf8.DecodeRuneInString(line[strings.IndexFunc(line, isControl):])
+			p.fail(i+1, "the line has a control character (%U): expected text in UTF-8", r)
+		case invalid && strings.Contains(line[:len(line)-len(content)], "\t"):
+			p.fail(i+1, "the line is indented with a tab, which YAML does not allow: use spaces")
+		case invalid && strings.HasPrefix(line, "```"):
+			p.fail(i+1, "the line is a code fence of Markdown: remove it, and the one at the end")
+		case problem != "":
+			p.fail(i+1, "the line has %s", problem)
+		default:
+			continue
+		}
+		return i + 1
+	}
+	return 0
+}
+
+// checkValue warns of characters that have probably become part of a value by accident.
+func (p *parser) checkValue(line int, path, value string) {
+	first, _ := utf8.DecodeRuneInString(value)
+	last, _ := utf8.DecodeLastRuneInString(value)
+	switch {
+	case isInvisible(first), strings.ContainsRune(typographicQuotes, first) && strings.ContainsRune(typographicQuotes+`"'`, last):
+		p.warn(line, "%s: the value begins with %s", show(path), describe(first))
+	case isInvisible(last):
+		p.warn(line, "%s: the value ends with %s", show(path), describe(last))
+	case isCommand(path) && describeFirst(value) != "":
+		p.warn(line, "%s: the command has %s", show(path), describeFirst(value))
+	}
+}
+
+// show makes text from a file safe for a message.
+func show(text string) string {
+	if len(text) > 200 || strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }) {
+		return fmt.Sprintf("%.200q", text)
+	}
+	return text
+}

@@ -1,0 +1,207 @@
+package local
+
+import (
+	"flag"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/local/stack"
+)
+
+var update = flag.Bool("update", false, "rewrite the golden files")
+
+const stackDir = "../../testdata/stacks"
+
+func parseStack(text []byte, path, namespace string) (*definitions, error) {
+	return Config{Namespace: namespace, Load: func() (*stack.File, error) { return stack.Parse(text, path, stack.Options{}) }}.load()
+}
+
+func readStack(path, namespace string) (*definitions, error) {
+	return Config{Namespace: namespace, Load: (&stack.Reader{Path: path}).Read}.load()
+}
+
+// checkGolden compares text with a golden file.
+func checkGolden(t *testing.T, name, text string) {
+	t.Helper()
+	path := filepath.Join(stackDir, name)
+	if *update {
+		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if text != string(want) {
+		t.Errorf("%s differs; use -update to rewrite it. Got:\n%s", path, text)
+	}
+}
+
+// The error lists all mistakes.
+func TestInvalidStacks(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"faulty", "types"} {
+		text, err := os.ReadFile(filepath.Join(stackDir, name+".yaml"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err = parseStack(text, name+".yaml", "default"); err == nil {
+			t.Fatalf("%s: got no error", name)
+		}
+		checkGolden(t, name+".txt", err.Error()+"\n")
+	}
+}
+
+func TestFullStack(t *testing.T) {
+	t.Parallel()
+	s, err := readStack(filepath.Join(stackDir, "full.yaml"), "default")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var b strings.Builder
+	for _, d := range s.functions {
+		fmt.Fprintf(&b, "%s: image %s, process %q, address %q, grace %s\n", d.ref, d.info.Image, d.info.EnvProcess, d.addr, d.grace)
+		fmt.Fprintf(&b, "  %s %v min %d max %d target %g zero %t after %s\n", d.spec.Type, d.invalidSettings, d.spec.Min, d.spec.Max, d.spec.Target, d.spec.ScaleToZero, d.spec.ZeroAfter)
+		if d.addr == "" {
+			for _, entry := range sortedEnv(environ([]string{"PATH=/bin", "HOME=/h", "LANG=C", "TZ=UTC", "USER=u", "WEIR_STACK=s"}, d.environment, samplePorts)) {
+				fmt.Fprintf(&b, "    %s\n", entry)
+			}
+		}
+	}
+	for _, note := range s.notes {
+		fmt.Fprintf(&b, "note: %s\n", note)
+	}
+	checkGolden(t, "full.txt", b.String())
+}
+
+func TestSampleStackIsValid(t *testing.T) {
+	t.Parallel()
+	s, err := readStack("../../testdata/stack.yaml", "default")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(s.notes) != 0 || len(s.functions) != 3 {
+		t.Errorf("got %d functions and notes %v, want 3 and none", len(s.functions), s.notes)
+	}
+	for _, d := range s.functions {
+		if len(d.invalidSettings) != 0 || !d.spec.ScaleToZero {
+			t.Errorf("%s: got invalid settings %v, scale to zero %t", d.ref, d.invalidSettings, d.spec.ScaleToZero)
+		}
+	}
+}
+
+// Functions of SlimFaas have its defaults, all others have those of weir.
+func TestDefaults(t *testing.T) {
+	t.Parallel()
+	for annotation, max := range map[string]int{"weir/min: '1'": function.DefaultMax, "SlimFaas/Function: 'true'": 1, "SlimFaas/Function: 'false'": function.DefaultMax} {
+		s, err := parseStack([]byte("functions: {a: {fprocess: cat, annotations: {"+annotation+"}}}"), "f", "default")
+		if err != nil {
+			t.Fatal(err)
+		}
+		spec := s.functions[0].spec
+		if spec.Type != function.Capacity || spec.ScaleToZero != (max == 1) || spec.Max != max {
+			t.Errorf("%s: got %+v, want max %d", annotation, spec, max)
+		}
+	}
+}
+
+func TestZeroByte(t *testing.T) {
+	t.Parallel()
+	if _, err := parseStack([]byte(`functions: {a: {fprocess: "c\0at"}}`), "f", "default"); err == nil || !strings.Contains(err.Error(), "zero byte") {
+		t.Error(err)
+	}
+}
+
+func TestExpandPort(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]string{
+		"": "", "$": "$", "$$": "$$", "$PORT": "7", "${PORT}": "7", "${PORT": "${PORT", "$PORTS": "$PORTS", "$PORT_A": "$PORT_A",
+		"a$PORT:b": "a7:b", "$PORT$PORT": "77", "$${PORT}": "$7", "$HOME/$PORT": "$HOME/7", "PORT": "PORT", "$port": "$port",
+	} {
+		if got := expandPort(text, 7); got != want {
+			t.Errorf("%q: got %q, want %q", text, got, want)
+		}
+	}
+}
+
+func TestNextDelay(t *testing.T) {
+	t.Parallel()
+	var got []time.Duration
+	delay := time.Duration(0)
+	for _, life := range []time.Duration{0, 0, time.Second, 59 * time.Second, 0, 0, 0, time.Minute, 0} {
+		delay = nextDelay(delay, life)
+		got = append(got, delay/time.Second)
+	}
+	if want := []time.Duration{1, 2, 4, 8, 16, 30, 30, 1, 2}; !slices.Equal(got, want) {
+		t.Errorf("got delays %d, want %d", got, want)
+	}
+}
+
+func FuzzStack(f *testing.F) {
+	for _, name := range []string{"full.yaml", "faulty.yaml", "../stack.yaml"} {
+		text, err := os.ReadFile(filepath.Join(stackDir, name))
+		if err != nil {
+			f.Fatal(err)
+		}
+		f.Add(text)
+	}
+	f.Add([]byte("functions: {a: {url: 'http://[::1]:80'}}"))
+	f.Add([]byte("functions: &a\n  b: *a\n"))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		s, err := parseStack(text, "f.yaml", "default")
+		if err != nil {
+			for line := range strings.SplitSeq(err.Error(), "\n") {
+				if line == "" {
+					t.Errorf("got an empty line in the error %q", err)
+				}
+			}
+			return
+		}
+		names := map[function.Ref]bool{}
+		for _, d := range s.functions {
+			if _, err := function.ParseRef(d.ref.String(), "x"); err != nil || names[d.ref] {
+				t.Errorf("got the invalid or duplicate name %v", d.ref)
+			}
+			names[d.ref] = true
+			if d.spec.Min < 1 || d.spec.Max < d.spec.Min {
+				t.Errorf("got invalid limits %+v", d.spec)
+			}
+			if d.addr == "" && d.grace <= 0 {
+				t.Errorf("%s: got grace %v, want more than 0", d.ref, d.grace)
+			}
+			for _, entry := range sortedEnv(environ(nil, d.environment, samplePorts)) {
+				if strings.ContainsRune(entry, 0) || strings.HasPrefix(entry, "=") {
+					t.Errorf("got invalid variable %q", entry)
+				}
+			}
+			for name := range maps.Keys(d.environment) {
+				if name == "" || strings.Contains(name, "=") {
+					t.Errorf("got invalid variable name %q", name)
+				}
+			}
+		}
+	})
+}
+
+// TestDirectory: the working directory of replicas is relative to the stack file.
+func TestDirectory(t *testing.T) {
+	t.Parallel()
+	const text = "functions:\n  a: {fprocess: cat}\n  b: {fprocess: cat, directory: sub}\n  c: {fprocess: cat, directory: /other}\n"
+	s, err := parseStack([]byte(text), "/project/stack.yaml", "default")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, want := range []string{"/project", "/project/sub", "/other"} {
+		if got := s.functions[i].directory; got != want {
+			t.Errorf("%s: %s, want %s", s.functions[i].ref, got, want)
+		}
+	}
+}

@@ -1,0 +1,227 @@
+package local
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/host/process"
+)
+
+// elsewhereTimeout is how long a handler may listen only at other addresses than upstream_url before requests fail.
+const elsewhereTimeout = 10 * time.Second
+
+// startup follows the start of one process, and explains why it does not serve.
+type startup struct {
+	r       *replica
+	process *os.Process
+	events  syscall.RawConn
+	// trusted is when the replica may get requests, and publish fires when it does: see checkUpstream.
+	trusted time.Time
+	publish *time.Timer
+
+	mu            sync.Mutex
+	hasEvents     bool
+	partial       []byte // the beginning of the next event
+	open          bool   // fwatchdog has opened its own ports
+	given         int    // PORT
+	listens       bool   // fwatchdog has found the server
+	wanted        int    // the port that the handler has named as in use, or 0
+	namesOwnPort  bool   // its output has named a port of weir run
+	unusable      string
+	stopReason    string   // of the last EventStopping
+	beforeHandler string   // fwatchdog's last message before the handler's start
+	failures      []string // messages that are to be printed when their line arrives
+	last, errors  []string // the last lines of stderr: all, and those of a Command
+}
+
+// readEvents handles the events that have arrived, and reports whether there can be no more. The caller holds mu.
+func (s *startup) readEvents(fd uintptr) (ended bool) {
+	for buffer := make([]byte, 4096); ; {
+		n, err := unix.Read(int(fd), buffer)
+		if n <= 0 {
+			return err != unix.EAGAIN
+		}
+		lines := bytes.Split(append(s.partial, buffer[:n]...), []byte("\n"))
+		s.hasEvents, s.partial = true, lines[len(lines)-1]
+		for _, line := range lines[:len(lines)-1] {
+			if e := (contract.Event{}); json.Unmarshal(line, &e) == nil {
+				s.handle(e)
+			}
+		}
+	}
+}
+
+// catchUp handles the events that were written before the current line of output. The caller holds mu.
+func (s *startup) catchUp() { _ = s.events.Control(func(fd uintptr) { s.readEvents(fd) }) }
+
+// handle acts on an event. The caller holds mu.
+func (s *startup) handle(e contract.Event) {
+	p, command := s.r.w.p, s.r.w.p.cfg.Command
+	if s.r.def.hibernateAfter > 0 && slices.Contains(sleepEvents, e.Kind) {
+		p.setSleep(s.r, e)
+	}
+	switch waited := time.Duration(e.Seconds) * time.Second; {
+	case e.Kind == contract.EventListening:
+		s.open = true
+		s.publish.Reset(time.Until(s.trusted))
+	case e.Kind == contract.EventStarting:
+		s.given, s.beforeHandler = e.Port, e.Text
+	case e.Kind == contract.EventWaiting && e.Elsewhere != "":
+		problem := fmt.Sprintf("the server listens at %.200s, not at its upstream_url: remove that setting, so that weir finds the port", e.Elsewhere)
+		p.setProblem(s.r, problem, waited >= elsewhereTimeout)
+	case e.Kind == contract.EventWaiting:
+		s.unusable = e.Unusable
+		p.setProblem(s.r, s.notListening(waited), false)
+	case e.Kind == contract.EventServing && command != nil && slices.Contains(command.OwnPorts, e.Port):
+		// Some systems allow that for another address. fwatchdog would forward requests to weir.
+		s.listens = false
+		s.r.complained.Store(true)
+		_ = s.process.Kill()
+	case e.Kind == contract.EventServing:
+		if s.listens = true; e.Port == 0 {
+			break // upstream_url has told the port already
+		}
+		if e.Port == s.given && command.serverPort() == 0 {
+			e.Port = 0
+		}
+		p.setServerPort(s.r, e.Port)
+	case e.Kind == contract.EventBusy:
+		p.setWork(s.r, fmt.Sprintf("%.300s", e.Text))
+	case e.Kind == contract.EventKilled:
+		s.r.reportKill("the program")
+	case e.Kind == contract.EventStopping:
+		s.stopReason = e.Text
+	case e.Kind == contract.EventFailure && s.stopReason != "" && strings.Contains(e.Text, s.stopReason): // setSleep has told it
+	case e.Kind == contract.EventFailure && command.brief():
+		first, _, _ := strings.Cut(e.Text, "\n")
+		s.failures = append(s.failures, first)
+	}
+}
+
+// notListening describes a handler that runs, but does not serve. The caller holds mu.
+func (s *startup) notListening(waited time.Duration) string {
+	if port := s.r.w.p.cfg.Command.serverPort(); port != 0 && s.unusable != "" {
+		return fmt.Sprintf("the server listens on %.200s, but not on port %d: correct --server-port, or leave it out", s.unusable, port)
+	}
+	problem, advice := fmt.Sprintf("the program has opened no port after %s", waited), ". "+s.modeAdvice()
+	if s.unusable != "" {
+		problem, advice = fmt.Sprintf("the program serves no HTTP after %s; it listens only on %.200s", waited, s.unusable), ""
+	}
+	if s.r.complained.Load() && !s.listens {
+		advice = ". " + s.r.portAdvice(s.wanted)
+	} else if command := s.r.w.p.cfg.Command; command != nil {
+		advice = ". " + command.ownPortAdvice() + advice
+	}
+	return problem + advice
+}
+
+func (s *startup) modeAdvice() string {
+	if s.r.w.p.cfg.Command != nil {
+		return "If it reads stdin and writes stdout, add --mode streaming"
+	}
+	return "If it reads stdin and writes stdout, remove mode: http"
+}
+
+// timeOut makes requests fail if the server has not started. It may still do so.
+func (s *startup) timeOut(after time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.listens {
+		s.r.w.p.setProblem(s.r, s.notListening(after)+". If it needs more time, raise --start-timeout", true)
+	}
+}
+
+// setProblem records why a running process does not serve. With fail, requests no longer wait for it.
+func (p *Provider) setProblem(r *replica, problem string, fail bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if r.stopping || r.failure != "" || r.w.isStarted(r) {
+		return
+	}
+	if r.problem == "" || fail && r.problem != problem {
+		p.Event(r.def.ref, function.Event{Warning: true, Reason: "NotListening", Message: r.name + ": " + problem})
+	}
+	if r.problem = problem; fail {
+		r.failure = problem
+	}
+	r.w.publish()
+}
+
+// exitError is the end of a process, with what the user can do about it. Clients may see it.
+type exitError struct {
+	status string
+	advice string
+	// early is true if fwatchdog has failed before it opened its ports, served if the server had listened, and
+	// inUse if it has failed to listen because of an address.
+	early, served, inUse bool
+	// output has the last lines of stderr, and errors those of the handler, if clients may see them.
+	output, errors []string
+}
+
+func (e *exitError) Error() string { return e.status }
+
+// explainExit describes the end of the process.
+func (s *startup) explainExit(status process.Status) *exitError {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e := &exitError{status: "ended with " + status.String(), output: s.lastOutput(), early: !s.open && status.Code == 1}
+	if command := s.r.w.p.cfg.Command; command != nil && command.ShowErrors {
+		e.errors = s.errors
+	}
+	e.served = s.listens && time.Now().After(s.trusted) || !s.r.def.server
+	switch {
+	case e.served: // whatever it has printed, it has got its port
+	case s.r.complained.Load():
+		e.inUse, e.advice = true, s.r.portAdvice(s.wanted)
+	case s.namesOwnPort:
+		e.advice = s.r.w.p.cfg.Command.ownPortAdvice()
+	case status.ExitCode() == 0:
+		// Express calls the callback of listen also after an error, and then exits like this.
+		e.advice = "It has opened no port. " + s.r.portAdvice(0) + ". " + s.modeAdvice()
+	}
+	return e
+}
+
+// ownPortAdvice is for a server that may need one of weir's ports.
+func (c *Command) ownPortAdvice() string {
+	var ports []string
+	for _, port := range c.OwnPorts {
+		ports = append(ports, strconv.Itoa(port))
+	}
+	return fmt.Sprintf("If it needs port %s, weir has it: start weir run with --port %d", strings.Join(ports, " or "), c.SparePort)
+}
+
+// portAdvice is for a server that cannot get its port. wanted is the port that its error names, or 0.
+func (r *replica) portAdvice(wanted int) string {
+	p := r.w.p
+	p.mu.Lock()
+	fixed := r.def.port.fixed
+	p.mu.Unlock()
+	const advice = "stop that program, or let the server listen on $PORT"
+	switch command := p.cfg.Command; {
+	case command != nil && wanted != 0 && slices.Contains(command.OwnPorts, wanted):
+		return fmt.Sprintf("It needs port %d, but weir has it: start weir run with --port %d", wanted, command.SparePort)
+	case command != nil && wanted != 0 && PortInUse(wanted):
+		fixed = wanted
+		fallthrough
+	case fixed != 0 && PortInUse(fixed):
+		return fmt.Sprintf("Its port %d is in use by another program: %s", fixed, advice)
+	case fixed != 0:
+		return fmt.Sprintf("Its port %d may be blocked for a minute after its last run: let the server set SO_REUSEADDR, or listen on $PORT", fixed)
+	case command != nil:
+		return command.ownPortAdvice() + ". If its port is in use by another program, " + advice
+	}
+	return "Its port may be in use by another program, or by weir itself (WEIR_LISTEN, WEIR_METRICS_LISTEN, WEIR_DASHBOARD_LISTEN): " + advice
+}

@@ -1,0 +1,31 @@
+// Package templates is the copy of templates/ that is built into weir.
+//
+// It is an archive because go:embed and `go install` leave out directories with a go.mod, which the Go
+// templates have, and file modes. `go test ./internal/local/templates -update` writes it.
+package templates
+
+import (
+	"archive/zip"
+	_ "embed"
+	"io/fs"
+	"strings"
+	"sync"
+)
+
+//go:embed templates.zip
+var archive string
+
+// FS returns a file system with one directory for each template.
+var FS = sync.OnceValue(func() fs.FS {
+	r, err := zip.NewReader(strings.NewReader(archive), int64(len(archive)))
+	if err != nil {
+		panic("the built-in templates are damaged: " + err.Error())
+	}
+	return r
+})
+
+// Names returns the names of the templates in alphabetical order.
+func Names() []string {
+	names, _ := fs.Glob(FS(), "*") // the pattern is valid
+	return names
+}

@@ -1,0 +1,223 @@
+package local
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// workload is a function with its replicas. The caller of its methods holds the Provider's mu.
+type workload struct {
+	p       *Provider
+	def     *definition
+	created time.Time
+	history logHistory // has its own lock
+
+	// want is the requested number of replicas. version changes with want and the definition.
+	want int
+	// scaled is true if the number of replicas was set.
+	scaled  bool
+	version uint64
+	// active are the replicas that should run, oldest first. stopping are those that are stopping.
+	active, stopping []*replica
+	started          int // number of replicas started so far
+	load             map[string]int
+	deleted          bool
+	// rested is when a Command was last scaled to zero because it had failed, after restDelay.
+	rested    time.Time
+	restDelay time.Duration
+	// failedStart describes that failure, until the next replica starts.
+	failedStart string
+	// holdFrom is function.Function.HoldFrom.
+	holdFrom time.Time
+	// hibernation has what outlasts the replicas, and toldStop its StopReason until the next hibernation.
+	hibernation function.Hibernation
+	toldStop    string
+}
+
+// resize sets the number of replicas.
+func (w *workload) resize(n int) {
+	w.p.cfg.Log.Debug("replicas", "function", w.def.ref.String(), "from", w.want, "to", n)
+	w.p.requested += n - w.want
+	w.want = n
+	w.newVersion()
+	for len(w.active) < n {
+		w.startReplica()
+	}
+	for len(w.active) > n {
+		w.stopOneOf(w.active)
+	}
+	w.publish()
+}
+
+// newVersion changes the version, so that a Scale with an old version fails.
+func (w *workload) newVersion() {
+	w.version = w.p.serial.Add(1)
+	w.p.turns.Broadcast() // the maximum may have risen
+}
+
+// startMissing replaces replicas that were stopped.
+func (w *workload) startMissing() {
+	for len(w.active) < w.want {
+		w.startReplica()
+		w.publish()
+	}
+}
+
+func (w *workload) startReplica() {
+	w.started++
+	w.failedStart = ""
+	r := &replica{
+		w: w, def: w.def, created: time.Now(), stop: make(chan struct{}), wake: make(chan struct{}, 1),
+		name: w.def.ref.Name + "-" + strconv.Itoa(w.started),
+	}
+	r.uid = w.p.uid()
+	w.active = append(w.active, r)
+	w.p.replicas.Go(r.run)
+}
+
+// stopOneOf stops one replica: if possible one that does not listen, then one without work, then
+// one whose handler was stopped, then the one with the lowest load, then the newest.
+func (w *workload) stopOneOf(of []*replica) {
+	r := slices.MinFunc(of, func(a, b *replica) int {
+		return cmp.Or(
+			compareBool(a.ports != nil, b.ports != nil),
+			compareBool(a.work != "", b.work != ""),
+			compareBool(a.sleep.kept, b.sleep.kept),
+			cmp.Compare(w.load[a.name], w.load[b.name]),
+			b.created.Compare(a.created))
+	})
+	w.stop(r)
+}
+
+func compareBool(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case b:
+		return -1
+	}
+	return 1
+}
+
+// stop marks a replica as stopping in the Fleet, then stops it.
+func (w *workload) stop(r *replica) {
+	r.stopping = true
+	w.active = slices.DeleteFunc(w.active, func(o *replica) bool { return o == r })
+	w.stopping = append(w.stopping, r)
+	w.publish()
+	close(r.stop)
+	w.p.turns.Broadcast()
+}
+
+// replaceOld replaces replicas with an old definition one by one. It starts a new one first if the maximum
+// allows that, and stops an old one when all new ones are ready. If they never are, the old ones keep
+// running. It returns true if there is nothing to replace.
+func (w *workload) replaceOld() (done bool) {
+	w.stopExcluding()
+	for {
+		var old []*replica
+		ready := true
+		for _, r := range w.active {
+			if !r.def.sameProcess(w.def) {
+				old = append(old, r)
+			} else if !w.isStarted(r) {
+				ready = false
+			}
+		}
+		switch {
+		case len(old) == 0 || w.deleted || !w.p.running:
+			return true
+		case len(w.active) <= w.want && len(w.active) < w.maxProcesses():
+			w.startReplica()
+			w.publish()
+			return false
+		case !ready:
+			return false
+		}
+		w.stopOneOf(old)
+		w.startMissing()
+	}
+}
+
+// isStarted reports whether the Fleet has found the replica ready.
+func (w *workload) isStarted(r *replica) bool {
+	e := w.p.fleet.Get(w.def.ref)
+	return e != nil && slices.ContainsFunc(e.Pods(), func(p *fleet.Pod) bool {
+		return p.Info().UID == r.uid && p.State() == fleet.Started && !p.Status().LacksResources
+	})
+}
+
+// stopAll stops all replicas of a deleted function.
+func (w *workload) stopAll() {
+	w.deleted = true
+	w.history.close()
+	w.p.requested -= w.want
+	w.want = 0
+	for len(w.active) > 0 {
+		w.stop(w.active[0])
+	}
+}
+
+// publish updates the function in the Fleet.
+func (w *workload) publish() {
+	if w.p.fleet == nil || w.deleted {
+		return
+	}
+	verb := "stop"
+	if w.def.hibernateAfter > 0 {
+		verb = "hibernate"
+	}
+	fn := &function.Function{
+		Ref: w.def.ref, Kind: function.KindProcess, Spec: w.spec(), InvalidSettings: w.def.invalidSettings,
+		Replicas: w.want, Version: w.versionText(), NeverScaled: !w.scaled, ManualMax: w.maximum(),
+		Created: w.created, Info: w.def.info, Hibernation: w.describeHibernation(),
+		WorkAdvice: "To " + verb + " it anyway, " + w.p.cfg.Command.howToSet("awake_while_busy", "false"),
+	}
+	if w.p.cfg.Command.oneCopy() {
+		fn.MaxAdvice = oneCopyAdvice
+	}
+	if old, now := w.awaited(), time.Now(); old != nil {
+		fn.AwaitedPod, w.holdFrom = old.name, now.Add(old.def.grace)
+	} else if w.holdFrom.After(now) {
+		w.holdFrom = now
+	}
+	fn.HoldFrom = w.holdFrom
+	if w.failedStart != "" {
+		fn.Reason, fn.Message = ReasonStartFailed, w.failedStart
+	}
+	for _, list := range [][]*replica{w.active, w.stopping} {
+		for _, r := range list {
+			fn.Pods = append(fn.Pods, r.pod())
+		}
+	}
+	if w.def.addr != "" {
+		fn.Kind, fn.Fixed, fn.Replicas = function.KindURL, true, 1
+		fn.Pods = []function.Pod{w.urlPod()}
+	}
+	w.p.fleet.Put(fn)
+}
+
+// urlPod returns the pod of a function with url. The Fleet checks whether it is ready.
+func (w *workload) urlPod() function.Pod {
+	pod := function.Pod{Name: "url", UID: w.def.addr, Addr: w.def.addr, Ready: true, Created: w.created}
+	if port := w.def.spec.MetricsPort; port != 0 {
+		host, _, _ := net.SplitHostPort(w.def.addr) // the address is valid
+		pod.MetricsAddr = net.JoinHostPort(host, strconv.Itoa(port))
+	}
+	return pod
+}
+
+// sameProcess reports whether two definitions start the same process.
+func (d *definition) sameProcess(other *definition) bool {
+	return d == other || d.grace == other.grace && d.directory == other.directory && maps.Equal(d.environment, other.environment)
+}
+
+func (w *workload) versionText() string { return fmt.Sprintf("%s-%d", w.p.id, w.version) }

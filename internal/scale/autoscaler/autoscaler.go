@@ -1,0 +1,519 @@
+// Package autoscaler decides how many replicas each function should have, and
+// gives the reason. Decide is a pure function. The Autoscaler reads the load of pods and
+// gateways once a second, calls Decide, and changes the replicas through the provider.
+// Only the leader among several instances of weir does this.
+package autoscaler
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// Tick is the time between two evaluations of a function. It gives the panic
+// window six points.
+const Tick = time.Second
+
+const (
+	// functionsAtOnce limits how many functions are evaluated concurrently.
+	functionsAtOnce = 64
+	// writesAtOnce limits the concurrent writes to the provider.
+	writesAtOnce = 16
+	// writeTimeout limits one change of replicas, including its retries.
+	writeTimeout = 10 * time.Second
+	// maxTriggers limits the functions that wait for an evaluation outside the
+	// ticks. Any further one is evaluated in the next tick.
+	maxTriggers = 1024
+	// maxHistory is how many changes of a function are kept for Explain.
+	maxHistory = 10
+	// warnInterval is the time between repetitions of the same warning.
+	warnInterval = time.Minute
+)
+
+// Provider changes replicas.
+type Provider interface {
+	// Scale sets the replicas. It returns function.ErrConflict if the function
+	// has changed since version.
+	Scale(ctx context.Context, ref function.Ref, replicas int, version string) error
+	// Wake begins the idle time of handlers that hibernate anew, if the function has replicas.
+	Wake(ctx context.Context, ref function.Ref, replicas int) error
+	// ProtectPods tells the provider how many requests each busy pod has, by pod
+	// name, so that scaling down deletes idle pods first.
+	ProtectPods(ctx context.Context, ref function.Ref, busy map[string]int) error
+	// Event reports something to the function's owner. It never blocks.
+	Event(ref function.Ref, e function.Event)
+	// IsLeader reports whether this instance is the one that scales functions.
+	IsLeader() bool
+	// Peers returns the metrics addresses of the other instances of weir.
+	Peers() []string
+}
+
+// CounterReader reads a pod's counters.
+type CounterReader interface {
+	Read(ctx context.Context, pod *fleet.Pod) (Counters, error)
+}
+
+// Config configures an Autoscaler.
+type Config struct {
+	Fleet    *fleet.Fleet
+	Provider Provider
+	Counters CounterReader
+	// Observers is needed if pods have an observer. IgnoredPeers returns the addresses that no observer
+	// counts, the most important ones first. PodAt returns NAME.NAMESPACE of the pod with an address, or "".
+	// Both may be nil.
+	Observers    ObserverReader
+	IgnoredPeers func() []netip.Prefix
+	PodAt        func(netip.Addr) string
+	// LocalDemand returns the demand at the gateway of this instance.
+	LocalDemand func() fleet.Report
+	// Backlog returns how many async calls of a function are ready to run, over
+	// all instances of weir. It is called concurrently, for each function in each tick, and
+	// must not block. If it is nil there are none.
+	Backlog func(function.Ref) int
+	// PrepareZero leads the callers of a function with Spec.ReadyAtZero to weir, and returns the time
+	// from which its last pod may be removed. It may be nil.
+	PrepareZero func(context.Context, function.Ref) (time.Time, error)
+	// Wake is dispatch.Registry.Wake. It is needed if functions hibernate.
+	Wake func(*fleet.Entry)
+	// Now is the clock of evaluations. If it is nil, it is time.Now.
+	Now func() time.Time
+	Log *slog.Logger
+}
+
+// Autoscaler evaluates every function once per Tick.
+type Autoscaler struct {
+	cfg      Config
+	metrics  *metrics
+	peers    *peers
+	triggers chan function.Ref
+	jobs     chan job
+	writes   chan struct{} // one token per write in progress
+	busy     sync.WaitGroup
+
+	// Used by the goroutine of Run only.
+	leading  bool
+	reports  []fleet.Report // of the other instances of weir, as of the last tick
+	complete bool           // all of them could be read
+
+	mu        sync.Mutex
+	functions map[function.Ref]*trackedFunction
+	warned    map[string]time.Time // last time of each warning
+}
+
+// New returns an Autoscaler. Run starts it.
+func New(cfg Config) *Autoscaler {
+	if cfg.Now == nil {
+		cfg.Now = time.Now
+	}
+	a := &Autoscaler{
+		cfg: cfg, peers: newPeers(), triggers: make(chan function.Ref, maxTriggers),
+		jobs: make(chan job), writes: make(chan struct{}, writesAtOnce),
+		functions: map[function.Ref]*trackedFunction{}, warned: map[string]time.Time{},
+	}
+	a.metrics = newMetrics(a)
+	return a
+}
+
+// Run scales functions until ctx ends. It returns after all its goroutines.
+func (a *Autoscaler) Run(ctx context.Context) error {
+	defer a.peers.close()
+	defer a.busy.Wait()
+	defer close(a.jobs)
+	for range functionsAtOnce {
+		a.busy.Go(func() {
+			for j := range a.jobs {
+				a.evaluate(ctx, j)
+			}
+		})
+	}
+	select {
+	case <-ctx.Done():
+		return nil
+	case <-a.cfg.Fleet.Synced():
+	}
+	ticker := time.NewTicker(Tick)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-ticker.C:
+			a.tick(ctx)
+		case ref := <-a.triggers:
+			a.evaluateNow(ctx, ref)
+		}
+	}
+}
+
+// Trigger requests an evaluation of a function before the next tick, because
+// requests are waiting for a pod. It never blocks.
+func (a *Autoscaler) Trigger(ref function.Ref) {
+	select {
+	case a.triggers <- ref:
+	default:
+	}
+}
+
+func (a *Autoscaler) tick(ctx context.Context) {
+	if !a.checkLeadership() {
+		return
+	}
+	var err error
+	a.reports, a.complete, err = a.peers.read(ctx, a.cfg.Provider.Peers())
+	if err != nil && ctx.Err() == nil {
+		a.warn("peer", "cannot read the demand of another instance of weir; functions are not scaled down until it responds or is removed", err)
+	}
+	demand, dependents := a.demandByFunction(), a.cfg.Fleet.Dependencies().Dependents
+	existing := make(map[function.Ref]bool, a.cfg.Fleet.Len())
+	for e := range a.cfg.Fleet.All() {
+		ref := e.Function().Ref
+		existing[ref] = true
+		a.startEvaluation(ctx, job{entry: e, gateways: demand[ref.String()], need: needOf(dependents[ref], demand), complete: a.complete})
+	}
+	a.removeDeleted(existing)
+}
+
+// evaluateNow evaluates one function with the reports of the last tick.
+func (a *Autoscaler) evaluateNow(ctx context.Context, ref function.Ref) {
+	if e := a.cfg.Fleet.Get(ref); e != nil && a.leading && a.checkLeadership() {
+		demand, dependents := a.demandByFunction(), a.cfg.Fleet.Dependencies().Dependents
+		a.startEvaluation(ctx, job{entry: e, gateways: demand[ref.String()], need: needOf(dependents[ref], demand)})
+	}
+}
+
+// Step evaluates one function as a tick does, or else as a Trigger does, and returns once a change is
+// written. A simulation of one instance of weir calls it in place of Run, and sets Config.Now.
+func (a *Autoscaler) Step(ctx context.Context, e *fleet.Entry, tick bool) Decision {
+	ref := e.Function().Ref
+	t := a.track(ref)
+	a.evaluate(ctx, job{entry: e, tracked: t, gateways: a.demandByFunction()[ref.String()], complete: tick})
+	a.busy.Wait()
+	return t.last
+}
+
+// checkLeadership reports whether this instance is the leader. A new leader does not
+// know what happened before, so it starts with an empty State for each function.
+func (a *Autoscaler) checkLeadership() bool {
+	leading := a.cfg.Provider.IsLeader()
+	if leading && !a.leading {
+		a.mu.Lock()
+		a.functions = map[function.Ref]*trackedFunction{}
+		a.mu.Unlock()
+		a.cfg.Log.Info("became leader: this instance scales the functions")
+	} else if !leading && a.leading {
+		a.cfg.Log.Info("no longer leader: another instance of weir scales the functions")
+	}
+	a.leading = leading
+	return leading
+}
+
+// job is one function to evaluate.
+type job struct {
+	entry    *fleet.Entry
+	tracked  *trackedFunction
+	gateways []gatewayDemand
+	need     Need
+	complete bool // all other instances of weir were read for this evaluation
+}
+
+// gatewayDemand is the demand for one function at one gateway.
+type gatewayDemand struct {
+	gateway string
+	now     time.Time
+	demand  *fleet.Demand
+}
+
+// startEvaluation hands a function to a worker. It skips a function whose previous
+// evaluation is still in progress, so that slow pods delay only their own.
+func (a *Autoscaler) startEvaluation(ctx context.Context, j job) {
+	j.tracked = a.track(j.entry.Function().Ref)
+	if !j.tracked.reserve() {
+		return
+	}
+	select {
+	case a.jobs <- j:
+	case <-ctx.Done():
+		j.tracked.release()
+	}
+}
+
+// demandByFunction groups the demand at all gateways by function name.
+func (a *Autoscaler) demandByFunction() map[string][]gatewayDemand {
+	own := a.cfg.LocalDemand()
+	index := make(map[string][]gatewayDemand, len(own.Functions))
+	for _, r := range append(a.reports[:len(a.reports):len(a.reports)], own) {
+		for i := range r.Functions {
+			d := &r.Functions[i]
+			index[d.Function] = append(index[d.Function], gatewayDemand{r.Gateway, r.Now, d})
+		}
+	}
+	return index
+}
+
+func (a *Autoscaler) backlog(ref function.Ref) int {
+	if a.cfg.Backlog == nil {
+		return 0
+	}
+	return a.cfg.Backlog(ref)
+}
+
+// trackedFunction stores the state of one function between evaluations.
+type trackedFunction struct {
+	ref function.Ref
+
+	// Used only by the evaluation in progress.
+	state    State
+	pods     map[string]Counters       // last reading, by UID
+	gateways map[string]gatewayReading // last reading, by gateway
+	service  serviceTime
+	starts   startTimes
+	fullness fullness
+	// lastEnd is when a request was last seen to have finished in a pod.
+	lastEnd      time.Time
+	observed     map[string]observedPod // by name
+	problemsSent map[string]time.Time   // by the reason of the Event
+	// toldMax and toldWork: advise has reported the maximum, and the present period of work.
+	toldMax, toldWork bool
+	podFailures       fleet.FailureLog
+
+	mu sync.Mutex // guards the fields below
+	// A function is evaluated by one worker at a time, and not while a change of
+	// its replicas is being written.
+	evaluating, writing bool
+	last                Decision
+	awake               awake
+	situation           situation
+	history             []Change
+	activity            activityLog
+	failures            Failures
+}
+
+// reserve reserves the function for one evaluation.
+func (t *trackedFunction) reserve() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.evaluating || t.writing {
+		return false
+	}
+	t.evaluating = true
+	return true
+}
+
+func (t *trackedFunction) release() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.evaluating = false
+}
+
+// gatewayReading is a copy of a gatewayDemand, which does not keep the whole report
+// in memory.
+type gatewayReading struct {
+	now    time.Time
+	demand fleet.Demand
+}
+
+// track returns the function's record, and creates it if necessary.
+func (a *Autoscaler) track(ref function.Ref) *trackedFunction {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	t := a.functions[ref]
+	if t == nil {
+		t = &trackedFunction{ref: ref}
+		a.functions[ref] = t
+	}
+	return t
+}
+
+func (a *Autoscaler) removeDeleted(existing map[function.Ref]bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for ref := range a.functions {
+		if !existing[ref] {
+			delete(a.functions, ref)
+			a.metrics.remove(ref)
+		}
+	}
+}
+
+// evaluate reads a function's load, decides, and starts the write if replicas
+// change.
+func (a *Autoscaler) evaluate(ctx context.Context, j job) {
+	t := j.tracked
+	defer t.release()
+	if j.entry.Deleted() {
+		return
+	}
+	// The function's Version must be older than the demand: if anything changes
+	// later, the write fails with a conflict.
+	fn, now := j.entry.Function(), a.cfg.Now()
+	c := collector{a: a, t: t, fn: fn, pods: j.entry.Pods(), gateways: j.gateways, need: j.need, now: now, peersRead: j.complete}
+	if fn.Hibernation.Keeps && t.state.wakeScheduled(now, &fn.Spec) {
+		a.cfg.Wake(j.entry)
+	}
+	a.postponeHibernation(ctx, fn, j.need)
+	c.readObservers(ctx)
+	c.collect(ctx, false)
+	decision, state := Decide(now, &fn.Spec, &c.demand, t.state)
+	if decision.ReadAll {
+		c.collect(ctx, true)
+		decision, state = Decide(now, &fn.Spec, &c.demand, t.state)
+	}
+	if ctx.Err() != nil {
+		return
+	}
+	failures := c.countFailures()
+	c.saveReadings()
+	t.state = state
+	situation := a.situationOf(j, fn, &c.demand)
+	t.mu.Lock()
+	before := t.last.KeepReason
+	t.last, t.awake, t.situation = decision, c.awake(), situation
+	t.failures = failures
+	t.activity.observe(now, &c.demand, c.rejected)
+	t.mu.Unlock()
+	if decision.Reason == ReasonDirectRequests && before != decision.KeepReason {
+		a.cfg.Log.Warn("idle function not scaled to zero", "function", fn.Ref.String(), "reason", string(decision.Reason), "why", decision.Why())
+		a.cfg.Provider.Event(fn.Ref, function.Event{Warning: true, Reason: "NotScaledToZero", Message: decision.Why()})
+	}
+	c.advise(decision)
+	a.reportProblem(t, c.observers.problem, now)
+	a.metrics.setTarget(fn.Ref, decision)
+	if decision.ChangesReplicas() {
+		a.startWrite(ctx, change{fn, t, decision, c.inFlight})
+	}
+}
+
+// change is a decision to be written.
+type change struct {
+	fn       *function.Function
+	t        *trackedFunction
+	decision Decision
+	inFlight map[string]int // by pod name
+}
+
+// startWrite writes the change in the background, so that a slow provider does not
+// delay other functions.
+func (a *Autoscaler) startWrite(ctx context.Context, c change) {
+	c.t.mu.Lock()
+	c.t.writing = true
+	c.t.mu.Unlock()
+	a.busy.Go(func() {
+		defer func() {
+			c.t.mu.Lock()
+			c.t.writing = false
+			c.t.mu.Unlock()
+		}()
+		select {
+		case a.writes <- struct{}{}:
+		case <-ctx.Done():
+			return
+		}
+		defer func() { <-a.writes }()
+		ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+		defer cancel()
+		a.write(ctx, c)
+	})
+}
+
+// write changes the replicas. A conflict is not an error: the function was changed
+// meanwhile, and the next evaluation takes that into account.
+func (a *Autoscaler) write(ctx context.Context, c change) {
+	ref, d := c.fn.Ref, c.decision
+	if d.Replicas < d.From {
+		if d.Replicas == 0 && !c.fn.Spec.Stopped && a.hasRequests(ref) {
+			return
+		}
+		if d.Replicas == 0 && !a.preparedForZero(ctx, c) {
+			return
+		}
+		busy := make(map[string]int, len(d.BusyPods))
+		for _, name := range d.BusyPods {
+			busy[name] = c.inFlight[name]
+		}
+		if err := a.cfg.Provider.ProtectPods(ctx, ref, busy); err != nil {
+			a.writeFailed(ref, "protect busy pods", err)
+			return
+		}
+	}
+	// If leadership is lost after this check, the new leader's write changes the
+	// version, and this write fails with a conflict.
+	if !a.cfg.Provider.IsLeader() {
+		return
+	}
+	err := a.cfg.Provider.Scale(ctx, ref, d.Replicas, c.fn.Version)
+	switch {
+	case err == nil:
+		a.recordChange(c)
+	case errors.Is(err, function.ErrConflict), errors.Is(err, function.ErrNotFound), errors.Is(err, function.ErrOldPods), ctx.Err() != nil:
+	default:
+		a.writeFailed(ref, fmt.Sprintf("scale from %d to %d", d.From, d.Replicas), err)
+	}
+}
+
+// hasRequests reports whether this gateway or the queue has received requests for
+// the function since Decide considered it idle. A request that arrives at another gateway
+// at this moment is retried and wakes the function again.
+func (a *Autoscaler) hasRequests(ref function.Ref) bool {
+	if a.backlog(ref) > 0 {
+		return true
+	}
+	name := ref.String()
+	for _, d := range a.cfg.LocalDemand().Functions {
+		if d.Function == name {
+			return d.Running > 0 || d.Waiting > 0
+		}
+	}
+	return false
+}
+
+// writeFailed reports an error in the log and as an Event.
+func (a *Autoscaler) writeFailed(ref function.Ref, action string, err error) {
+	if a.warn(ref.String()+" "+action, "cannot change replicas; retrying every second", fmt.Errorf("%s: %s: %w", ref, action, err)) {
+		a.cfg.Provider.Event(ref, function.Event{Warning: true, Reason: "ScalingFailed", Message: fmt.Sprintf("%s: %v", action, err)})
+	}
+}
+
+// recordChange records and reports a change that was made.
+func (a *Autoscaler) recordChange(c change) {
+	d, ref := c.decision, c.fn.Ref
+	made := Change{At: a.cfg.Now(), From: d.From, To: d.Replicas, Reason: d.Reason, Why: d.Why()}
+	c.t.mu.Lock()
+	made.Summary = d.summary(c.t.situation)
+	c.t.history = append(c.t.history[max(0, len(c.t.history)-maxHistory+1):len(c.t.history):len(c.t.history)], made)
+	c.t.activity.addChange(made)
+	c.t.mu.Unlock()
+	a.metrics.countChange(ref, d)
+	a.cfg.Log.Info("scaled", "function", ref.String(), "from", made.From, "to", made.To, "reason", string(made.Reason), "why", made.Why)
+	reason := function.ScaledUp
+	if made.To < made.From {
+		reason = function.ScaledDown
+	}
+	a.cfg.Provider.Event(ref, function.Event{Reason: reason, From: made.From, To: made.To, Message: fmt.Sprintf("%d to %d replicas (%s): %s", made.From, made.To, made.Reason, made.Why)})
+}
+
+// warn logs a warning at most once per warnInterval and key, and reports whether
+// it did.
+func (a *Autoscaler) warn(key, message string, err error) bool {
+	a.mu.Lock()
+	now := a.cfg.Now()
+	last, known := a.warned[key]
+	repeated := known && now.Sub(last) < warnInterval
+	if !repeated {
+		a.warned[key] = now
+	}
+	if len(a.warned) > 4096 {
+		clear(a.warned)
+	}
+	a.mu.Unlock()
+	if !repeated {
+		a.cfg.Log.Warn(message, "error", err)
+	}
+	return !repeated
+}

@@ -1,0 +1,134 @@
+package autoscaler
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+)
+
+// peerStates are the states of an ActivePeer. Those that keep a pod busy are last.
+var peerStates = []string{contract.PeerActive, contract.PeerConnected, contract.PeerWaiting}
+
+// ActivePeer is a client whose traffic an observer has counted.
+type ActivePeer struct {
+	Peer netip.Addr `json:"peer"`
+	// PeerPod is NAME.NAMESPACE of the pod with that address, if weir knows it.
+	PeerPod string `json:"peerPod,omitempty"`
+	// Port and Pod are where it has connected to.
+	Port uint16 `json:"port"`
+	Pod  string `json:"pod"`
+	// At is when it was last active. State is active, waiting or connected.
+	At    time.Time `json:"at"`
+	State string    `json:"state"`
+}
+
+// awake is what keeps a function from being scaled to zero, as of one evaluation.
+type awake struct {
+	// open is the number of requests and connections at the gateways, last when one began or ended.
+	open int
+	last time.Time
+	// connections is the number of lasting connections through weir that keep a pod.
+	connections int
+	// busy: the pods have more work than the gateways know of.
+	busy bool
+	// workAdvice is Function.WorkAdvice, unless an open request keeps the function awake regardless.
+	workAdvice string
+	// problem is why the activity of a pod is unknown, or "".
+	problem string
+	// peers has the busy ones first, then the most recent ones.
+	peers []ActivePeer
+}
+
+func (c *collector) awake() awake {
+	w := awake{problem: c.observers.problem.message}
+	for _, g := range c.gateways {
+		w.open += g.demand.Running + g.demand.Waiting
+		w.last = latest(w.last, latest(g.demand.LastStart, g.demand.LastEnd))
+		for _, p := range g.demand.Pods {
+			w.connections += p.Connections
+		}
+	}
+	w.busy = c.demand.Open > w.open
+	if c.demand.Open == 0 {
+		w.workAdvice = c.fn.WorkAdvice
+	}
+	peers := c.observers.peers
+	slices.SortStableFunc(peers, func(a, b ActivePeer) int {
+		return cmp.Or(slices.Index(peerStates, b.State)-slices.Index(peerStates, a.State), b.At.Compare(a.At))
+	})
+	w.peers = slices.Clone(firstOf(peers, contract.MaxReportedPeers))
+	return w
+}
+
+// explainAwake returns a sentence on what keeps a function awake, and its peers. The sentence is empty if
+// the function is at zero or is never scaled to zero. It must be called without a lock, which PodAt may take.
+func (a *Autoscaler) explainAwake(w awake, d Decision, now time.Time) (string, []ActivePeer) {
+	peers := slices.Clone(w.peers)
+	for i := range peers {
+		if a.cfg.PodAt != nil {
+			peers[i].PeerPod = a.cfg.PodAt(peers[i].Peer)
+		}
+	}
+	if d.Replicas == 0 || d.IdleAfter == 0 {
+		return "", peers
+	}
+	// Older traffic has no effect any more.
+	since := now.Add(-d.IdleAfter)
+	var peer ActivePeer
+	if len(peers) > 0 {
+		peer = peers[0]
+	}
+	switch {
+	case w.problem != "":
+		return w.problem, peers
+	case d.basis.need.keeps():
+		return "It is " + d.basis.need.text() + " (weir/depends-on).", peers
+	case d.Work != "":
+		return w.workSentence(d) + ".", peers
+	case d.Reason == ReasonDirectRequests:
+		return "It is idle, but " + d.Why() + ".", peers
+	case peer.State != "" && peer.State != contract.PeerActive:
+		return peer.sentence(now), peers
+	case w.connections > 0:
+		return fmt.Sprintf("Connections through weir wait for a response, or are open with weir/busy-while-connected: %d.", w.connections), peers
+	case w.open > 0:
+		return fmt.Sprintf("Requests or TCP connections through weir are open: %d.", w.open), peers
+	case d.Backlog > 0:
+		return fmt.Sprintf("Async calls are ready to run: %d.", d.Backlog), peers
+	case peer.At.After(latest(since, w.last)):
+		return peer.sentence(now), peers
+	case w.busy:
+		return "Requests are running in its replicas.", peers
+	case w.last.After(since):
+		return fmt.Sprintf("The last request or TCP connection through weir was %s ago. If it is from a monitor, add its path to weir/ignore-paths.",
+			seconds(max(0, now.Sub(w.last)))), peers
+	}
+	return "", peers
+}
+
+func (w awake) workSentence(d Decision) string {
+	return strings.TrimSuffix("It keeps running because "+d.Work+". "+w.workAdvice, ". ")
+}
+
+func (p ActivePeer) sentence(now time.Time) string {
+	who, where := p.Peer.String(), fmt.Sprintf("port %d of pod %s", p.Port, p.Pod)
+	if p.PeerPod != "" {
+		who += " (pod " + p.PeerPod + ")"
+	}
+	advice := fmt.Sprintf("If no real client uses that address or port, add %s to weir/ignore-peers, or %d to weir/ignore-ports", p.Peer, p.Port)
+	if p.Peer.IsLoopback() {
+		who += " (another container, kubectl port-forward, or any client of a service mesh)"
+	}
+	switch p.State {
+	case contract.PeerWaiting:
+		return fmt.Sprintf("%s waits for a response from %s. %s.", who, where, advice)
+	case contract.PeerConnected:
+		return fmt.Sprintf("%s has an open connection to %s. %s, or remove weir/busy-while-connected.", who, where, advice)
+	}
+	return fmt.Sprintf("%s used %s %s ago. %s.", who, where, seconds(max(0, now.Sub(p.At))), advice)
+}

@@ -1,0 +1,26 @@
+package autoscaler
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+func TestConnectionsKeepPodWithoutLoad(t *testing.T) {
+	testObserved(t, zeroSpec(), 1, func(t *testing.T, c *observedCluster) {
+		c.setGateway(fleet.Demand{Running: 1, Pods: map[string]fleet.PodDemand{"f-0": {UID: "f-0", Connections: 500}}})
+		c.expect(2*c.fn.Spec.ZeroAfter, 1)
+		if e := explain(c.Autoscaler, c.cluster); !strings.Contains(e.KeptAwake, "weir/busy-while-connected: 500") {
+			t.Errorf("%+v", e)
+		}
+		one := collector{a: c.Autoscaler, t: &trackedFunction{}, fn: c.entry().Function(), pods: c.entry().Pods(), gateways: []gatewayDemand{{demand: &c.localDemand().Functions[0]}}}
+		if one.collect(t.Context(), true); !slices.Equal(one.demand.Busy, []string{"f-0"}) {
+			t.Errorf("the pod would be removed first: %+v", one.demand)
+		}
+		c.setGateway(fleet.Demand{})
+		c.expect(c.fn.Spec.ZeroAfter+5*time.Second, 0)
+	})
+}

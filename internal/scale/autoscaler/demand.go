@@ -1,0 +1,368 @@
+package autoscaler
+
+import (
+	"context"
+	"math"
+	"sync"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+const (
+	// minSpan is the shortest time for which a mean is calculated, in seconds. For a
+	// shorter one the present value is more accurate.
+	minSpan = 0.02
+	// startTolerance is how much LastStart may differ between two readings of the
+	// same start, because it is transmitted as a float.
+	startTolerance = time.Millisecond
+)
+
+// collector computes the Demand of one function for one evaluation. The load is
+// known from two sources: pods with fwatchdog have exact counters, of which a
+// sample of pods is read; for all other pods the gateways know what they sent,
+// and an observer adds what its pod got directly.
+type collector struct {
+	a         *Autoscaler
+	t         *trackedFunction
+	fn        *function.Function
+	pods      []*fleet.Pod
+	gateways  []gatewayDemand
+	need      Need
+	now       time.Time
+	peersRead bool // all other instances of weir were read
+
+	observers observerLoad
+	progress  progress // since the last evaluation
+
+	demand   Demand
+	read     map[string]Counters // read in this evaluation, by UID
+	inFlight map[string]int      // present requests in each pod, by pod name
+	rejected float64             // requests that gateways and pods rejected since their last readings
+}
+
+// collect sets c.demand. If all is true it reads every pod instead of a sample, but
+// no pod twice.
+func (c *collector) collect(ctx context.Context, all bool) {
+	c.demand = Demand{
+		Replicas: c.fn.Replicas, PeersRead: c.peersRead, ExternallyScaled: c.fn.ExternallyScaled, Fixed: c.fn.Fixed, NeverScaled: c.fn.NeverScaled,
+		Created: c.fn.Created, LastEnd: c.t.lastEnd, Backlog: float64(c.a.backlog(c.fn.Ref)), Failing: c.fn.Failure() != "", Need: c.need,
+		StartTime: c.t.starts.typical,
+	}
+	c.inFlight, c.rejected = make(map[string]int, len(c.pods)), 0
+	c.progress = progress{}
+	watchdogs, others := c.classify()
+	c.addGateways(others)
+	c.addCounters(ctx, watchdogs, all)
+	c.addObservers()
+	d := &c.demand
+	d.KeepReason = keepReason(c.fn, c.pods)
+	d.DirectRequests = d.KeepReason != ""
+	limits, limited := 0, 0
+	lacking, running := 0, 0 // pods that lack resources, and the requests that run in them
+	for _, p := range c.pods {
+		if p.State() == fleet.Started {
+			d.Started++
+		}
+		for _, g := range c.gateways {
+			if reported := g.demand.Pods[p.Info().Name]; reported.UID == p.Info().UID && p.LearnedLimit() == 0 {
+				p.LearnLimit(reported.Limit)
+			}
+		}
+		if n := p.Limit(); n > 0 {
+			limits, limited = limits+n, limited+1
+		}
+		if p.Status().LacksResources && p.State() == fleet.Started {
+			lacking, running = lacking+1, running+c.inFlight[p.Info().Name]-int(c.read[p.Info().UID].Held)
+		}
+		if work := p.Info().Work; work != "" && p.State() != fleet.Stopping {
+			d.Working, d.Work = d.Working+1, work
+		}
+		busy := c.inFlight[p.Info().Name] > 0
+		if busy && p.State() != fleet.Stopping {
+			d.Busy = append(d.Busy, p.Info().Name)
+			d.UnreadyBusy = d.UnreadyBusy || c.fn.Kind == function.KindDeployment && !p.Info().Ready
+		}
+	}
+	if c.fn.Hibernation.Keeps && d.Started > 0 {
+		d.HibernateAfter = c.fn.Hibernation.After
+	}
+	if limited > 0 {
+		d.MaxInflight = max(1, limits/limited)
+	}
+	switch perPod := max(1, running/max(1, lacking)); {
+	case d.Started == 0:
+		c.t.fullness = fullness{}
+	case lacking == d.Started && c.t.fullness.observe(c.now, perPod):
+		d.FullAt = perPod
+	}
+}
+
+// classify returns the pods whose counters can be read, and the UIDs of those that
+// only the gateways know. A watchdog at a URL is among the latter, because the
+// address of its metrics is unknown. A pod that never responded has no load, but
+// prevents scaling down until it has had zero-after to start.
+func (c *collector) classify() (watchdogs []*fleet.Pod, others map[string]bool) {
+	others = map[string]bool{}
+	for _, p := range c.pods {
+		info, status := p.Info(), p.Status()
+		switch {
+		case p.State() == fleet.Stopping:
+		case info.Observer != nil:
+			others[info.UID] = true
+		case status.Kind == fleet.Watchdog && info.MetricsAddr != "":
+			watchdogs = append(watchdogs, p)
+		case status.Kind == fleet.Watchdog, status.Kind == fleet.NoWatchdog:
+			others[info.UID] = true
+		case c.now.Sub(info.Created) < c.fn.Spec.ZeroAfter:
+			c.demand.UnreadPods++
+		}
+	}
+	return watchdogs, others
+}
+
+// addGateways adds the requests that wait at the gateways, and those that they
+// sent to pods without counters.
+func (c *collector) addGateways(others map[string]bool) {
+	d := &c.demand
+	for _, g := range c.gateways {
+		last, known := c.t.gateways[g.gateway]
+		span := g.now.Sub(last.now).Seconds()
+		known = known && span >= minSpan
+		mean := func(total, before float64, present int) float64 {
+			if !known || total < before {
+				return float64(present)
+			}
+			return (total - before) / span
+		}
+		d.Waiting += mean(g.demand.WaitingSeconds, last.demand.WaitingSeconds, g.demand.Waiting)
+		if known && g.demand.Requests >= last.demand.Requests {
+			d.Arrivals += float64(g.demand.Requests-last.demand.Requests) / span
+		}
+		c.rejected += max(0, float64(g.demand.Rejected)-float64(last.demand.Rejected))
+		d.Open += g.demand.Running + g.demand.Waiting
+		d.LastStart = latest(d.LastStart, g.demand.LastStart)
+		d.LastEnd = latest(d.LastEnd, g.demand.LastEnd)
+		d.LastWake = latest(d.LastWake, g.demand.LastWake)
+		for name, p := range g.demand.Pods {
+			c.inFlight[name] += p.Running + p.Connections
+			if !others[p.UID] {
+				continue
+			}
+			before := last.demand.Pods[name]
+			if before.UID != p.UID {
+				before = fleet.PodDemand{}
+			}
+			d.Running += mean(p.RunningSeconds, before.RunningSeconds, p.Running)
+			if known && p.Attempts >= before.Attempts {
+				d.Rate += float64(p.Attempts-before.Attempts) / span
+			}
+			finished := float64(p.Attempts) - float64(before.Attempts) - float64(p.Running-before.Running)
+			c.progress.add(progress{seconds: max(0, p.RunningSeconds-before.RunningSeconds), finished: max(0, finished), running: float64(p.Running)})
+		}
+	}
+}
+
+// UnreadPodError is the error in the warning about a pod whose metrics cannot be read.
+type UnreadPodError struct{ error }
+
+// addCounters adds the load that the watchdogs counted.
+func (c *collector) addCounters(ctx context.Context, watchdogs []*fleet.Pod, all bool) {
+	d := &c.demand
+	d.Complete, d.LoadKnown = true, len(watchdogs) == 0
+	var grouped [groups][]*fleet.Pod
+	for _, p := range watchdogs {
+		g := groupOf(p, c.now)
+		grouped[g] = append(grouped[g], p)
+	}
+	all = all || len(watchdogs) <= maxUnsettled && len(grouped[settled]) < len(watchdogs)
+	var total rates
+	for _, pods := range grouped {
+		picked := pods
+		if !all {
+			picked = samplePods(pods, c.now)
+		}
+		d.Complete = d.Complete && len(picked) == len(pods)
+		if sum, read := c.readRates(ctx, picked); read > 0 {
+			total.add(sum, float64(len(pods))/float64(read))
+			d.LoadKnown = true
+		}
+	}
+	d.LastEnd = latest(d.LastEnd, c.t.lastEnd)
+	d.Service = c.t.service.after(c.progress).duration()
+	d.Running += total.running
+	d.Queued += total.queued
+	d.Rejected += total.rejected * d.Service.Seconds()
+	d.Rate += total.started
+	d.CPU += total.cpu
+}
+
+// readRates reads the pods, and returns the load and the number of those that responded.
+func (c *collector) readRates(ctx context.Context, picked []*fleet.Pod) (sum rates, read int) {
+	d := &c.demand
+	for _, r := range c.readings(ctx, picked) {
+		if r.err != nil {
+			d.UnreadPods++
+			c.a.warn("pod "+c.fn.String(), "cannot read the metrics of a pod; its function is not scaled down until they can be read", UnreadPodError{r.err})
+			continue
+		}
+		read++
+		if last, known := c.t.pods[r.pod.Info().UID]; known && r.counters.LastStart.Sub(last.LastStart).Abs() < startTolerance {
+			r.counters.LastStart = last.LastStart
+		}
+		c.read[r.pod.Info().UID] = r.counters
+		sum.add(c.rates(r), 1)
+		name := r.pod.Info().Name
+		open := int(math.Ceil(r.counters.InFlight + r.counters.Queued))
+		c.inFlight[name] = max(c.inFlight[name], open)
+		d.Open += open
+		d.LastStart = latest(d.LastStart, r.counters.LastStart)
+	}
+	return sum, read
+}
+
+// saveReadings stores the readings, so that the next evaluation can compare with them.
+// Pods that were not read keep their previous reading.
+func (c *collector) saveReadings() {
+	pods := make(map[string]Counters, len(c.pods))
+	for _, p := range c.pods {
+		uid := p.Info().UID
+		if counters, ok := c.read[uid]; ok {
+			pods[uid] = counters
+		} else if last, ok := c.t.pods[uid]; ok {
+			pods[uid] = last
+		}
+	}
+	c.t.pods = pods
+	c.t.service = c.t.service.after(c.progress)
+	c.t.starts.observe(c.now, c.pods)
+	c.t.gateways = nil
+	if len(c.gateways) > 0 {
+		c.t.gateways = make(map[string]gatewayReading, len(c.gateways))
+		for _, g := range c.gateways {
+			c.t.gateways[g.gateway] = gatewayReading{g.now, *g.demand}
+		}
+	}
+}
+
+func latest(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}
+
+// rates is the load of pods between two readings. running and queued are mean
+// numbers of requests, cpu is mean milli-CPU, rejected and started are requests
+// per second.
+type rates struct{ running, queued, rejected, started, cpu float64 }
+
+// add adds s, multiplied by scale.
+func (r *rates) add(s rates, scale float64) {
+	r.running += s.running * scale
+	r.queued += s.queued * scale
+	r.rejected += s.rejected * scale
+	r.started += s.started * scale
+	r.cpu += s.cpu * scale
+}
+
+// rates compares a reading with the previous one. If there is none, or if the
+// counters went back, it returns the present numbers of requests.
+func (c *collector) rates(r reading) rates {
+	uid, name := r.pod.Info().UID, r.pod.Info().Name
+	last, known := c.t.pods[uid]
+	now := r.counters
+	span := now.At.Sub(last.At).Seconds()
+	if !known || now.InFlightSeconds < last.InFlightSeconds || now.Requests < last.Requests || now.Rejected < last.Rejected {
+		return rates{running: now.InFlight, queued: now.Queued}
+	}
+	rejected := now.Rejected - last.Rejected
+	finished := max(0, now.Requests-last.Requests-rejected)
+	if finished > 0 {
+		c.t.lastEnd = latest(c.t.lastEnd, now.At)
+	}
+	c.progress.add(progress{seconds: now.InFlightSeconds - last.InFlightSeconds, finished: finished, running: now.InFlight})
+	if span < minSpan {
+		return rates{running: now.InFlight, queued: now.Queued}
+	}
+	notRetried := max(0, rejected-c.rejectedFromGateways(name, uid))
+	c.rejected += notRetried
+	return rates{
+		running:  (now.InFlightSeconds - last.InFlightSeconds) / span,
+		queued:   max(0, now.QueuedSeconds-last.QueuedSeconds) / span,
+		rejected: notRetried / span,
+		started:  max(0, finished+now.InFlight-last.InFlight) / span,
+		cpu:      max(0, now.CPUSeconds-last.CPUSeconds) / span * 1000,
+	}
+}
+
+// rejectedFromGateways is how many requests of weir's gateways the pod rejected
+// since the last evaluation. The gateways retry them or let them wait, and count
+// them there.
+func (c *collector) rejectedFromGateways(name, uid string) (n float64) {
+	for _, g := range c.gateways {
+		p, ok := g.demand.Pods[name]
+		if !ok || p.UID != uid {
+			continue
+		}
+		before := c.t.gateways[g.gateway].demand.Pods[name]
+		if before.UID != uid || before.Rejected > p.Rejected {
+			before.Rejected = 0
+		}
+		n += float64(p.Rejected - before.Rejected)
+	}
+	return n
+}
+
+// reading is one pod's counters, or the error of reading them.
+type reading struct {
+	pod      *fleet.Pod
+	counters Counters
+	err      error
+}
+
+// readings returns the readings of the pods. It reads only those that were not read in
+// this evaluation yet.
+func (c *collector) readings(ctx context.Context, pods []*fleet.Pod) []reading {
+	if c.read == nil {
+		c.read = make(map[string]Counters, min(len(c.pods), sampleMax))
+	}
+	var done []reading
+	var missing []*fleet.Pod
+	for _, p := range pods {
+		if counters, ok := c.read[p.Info().UID]; ok {
+			done = append(done, reading{pod: p, counters: counters})
+		} else {
+			missing = append(missing, p)
+		}
+	}
+	if len(missing) == 0 {
+		return done
+	}
+	return append(done, c.a.readPods(ctx, missing)...)
+}
+
+// podsAtOnce limits how many pods of one function are read concurrently.
+const podsAtOnce = 16
+
+func (a *Autoscaler) readPods(ctx context.Context, pods []*fleet.Pod) []reading {
+	readings := make([]reading, len(pods))
+	if len(pods) == 1 {
+		readings[0].pod = pods[0]
+		readings[0].counters, readings[0].err = a.cfg.Counters.Read(ctx, pods[0])
+		return readings
+	}
+	var all sync.WaitGroup
+	slots := make(chan struct{}, podsAtOnce)
+	for i, p := range pods {
+		slots <- struct{}{}
+		all.Go(func() {
+			defer func() { <-slots }()
+			readings[i].pod = p
+			readings[i].counters, readings[i].err = a.cfg.Counters.Read(ctx, p)
+		})
+	}
+	all.Wait()
+	return readings
+}

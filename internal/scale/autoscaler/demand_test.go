@@ -1,0 +1,109 @@
+package autoscaler
+
+import (
+	"log/slog"
+	"math"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// measurer returns a function that lets a Tick pass, and collects the cluster's Demand.
+func (c *cluster) measurer() func(gateway fleet.Demand) Demand {
+	a := New(Config{Fleet: c.fleet, Counters: c, Log: slog.New(slog.DiscardHandler)})
+	return func(gateway fleet.Demand) Demand {
+		time.Sleep(Tick)
+		m := collector{a: a, t: a.track(c.fn.Ref), fn: c.entry().Function(), pods: c.entry().Pods(), now: time.Now(),
+			gateways: []gatewayDemand{{"own", time.Now(), &gateway}}}
+		m.collect(c.t.Context(), false)
+		m.collect(c.t.Context(), false) // as after Decision.ReadAll
+		m.saveReadings()
+		return m.demand
+	}
+}
+
+func TestLongRequestsCountWithTheirDuration(t *testing.T) {
+	for _, kind := range []fleet.Kind{fleet.Watchdog, fleet.NoWatchdog} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, capacitySpec(), 1)
+			c.entry().Pods()[0].Update(fleet.Status{State: fleet.Started, Kind: kind})
+			measure, sent := c.measurer(), fleet.PodDemand{UID: "f-0"}
+			// run keeps a number of requests running, and returns the duration that is measured then.
+			run := func(running, seconds int) (service float64) {
+				c.setLoad(float64(running))
+				c.pods["f-0"].Requests += float64(max(0, sent.Running-running))
+				sent.Attempts += uint64(max(0, running-sent.Running))
+				sent.Running = running
+				for range seconds {
+					sent.RunningSeconds += float64(running)
+					service = measure(fleet.Demand{Pods: map[string]fleet.PodDemand{"f-0": sent}}).Service.Seconds()
+				}
+				return service
+			}
+			for i, step := range []struct {
+				running, seconds int
+				want             float64
+			}{
+				{0, 1, 0}, {1, 12, 0}, {0, 600, 12}, // one request
+				{100, 12, 12}, {50, 1, 12}, {0, 1, 12}, // many that end almost together
+				{3, 40, 40}, // slower ones that have not ended
+			} {
+				if got := run(step.running, step.seconds); math.Abs(got-step.want) > 1 {
+					t.Errorf("%s, step %d: %.1f s, expected %g", kind, i, got, step.want)
+				}
+			}
+		})
+	}
+}
+
+func TestServingPodsDoNotStandForOthers(t *testing.T) {
+	for _, state := range []fleet.State{fleet.Starting, fleet.Started} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, capacitySpec(), 100)
+			c.setLoad(2)
+			old := c.entry().Function().Pods
+			time.Sleep(time.Hour)
+			c.setReplicas(1000)
+			fn := *c.entry().Function()
+			fn.Pods = slices.Concat(old, fn.Pods[100:])
+			c.fleet.Put(&fn)
+			for _, p := range c.entry().Pods()[100:] {
+				p.Update(fleet.Status{State: state, Kind: fleet.Watchdog})
+			}
+			if d := c.measurer()(fleet.Demand{}); math.Round(d.Running) != 200 || len(c.reads) > 2*sampleMax {
+				t.Errorf("with 900 new pods that are %s: %g of 200 requests in %d readings", state, d.Running, len(c.reads))
+			}
+		})
+	}
+}
+
+func TestStartTimeIsThatOfNewPods(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, capacitySpec(), 1)
+		measure := c.measurer()
+		measure(fleet.Demand{})
+		for _, step := range []struct {
+			pod         string
+			takes, want int
+		}{{"f-0", 90, 0}, {"g", 20, 20}, {"g", 5, 20}, {"h", 600, 20}, {"i", 22, 22}, {"j", 0, 20}, {"k", 0, 20}, {"l", 0, 0}} {
+			fn := *c.entry().Function()
+			if fn.Pods[0].Name != step.pod {
+				fn.Pods = []function.Pod{{Name: step.pod, UID: step.pod, Created: time.Now()}}
+				c.fleet.Put(&fn)
+			}
+			c.entry().Pods()[0].Update(fleet.Status{State: fleet.Starting})
+			for range step.takes {
+				measure(fleet.Demand{})
+			}
+			c.entry().Pods()[0].Update(fleet.Status{State: fleet.Started})
+			measure(fleet.Demand{})
+			if got := measure(fleet.Demand{}).StartTime; got != time.Duration(step.want)*time.Second {
+				t.Errorf("%+v: %s", step, got)
+			}
+		}
+	})
+}

@@ -1,0 +1,54 @@
+package autoscaler
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+const (
+	noWatchdogText = "its pods have no fwatchdog, and may get requests directly from their Service, which weir cannot count; " +
+		"add the sidecar that counts them with weir inject, or, if all requests come through weir, set the annotation weir/gateway-only to true"
+	ownServiceText = "its pods have no fwatchdog, so weir cannot count the requests that they get from their Service (weir/service); " +
+		"add the sidecar that counts them with weir inject, or add fwatchdog to the image"
+	oldPodsText   = "older pods without the sidecar still run, whose requests weir cannot count; this ends with the rollout"
+	otherPortText = "its Service (weir/service) also leads to port %d of the pods, whose requests fwatchdog does not count; " +
+		"if that port is not needed at zero, move it to another Service, and set weir/service to the name of the first"
+)
+
+// keepReason returns why a function that looks idle must not be scaled to zero, or "".
+func keepReason(fn *function.Function, pods []*fleet.Pod) string {
+	if fn.KeepReason != "" || fn.Kind != function.KindDeployment && fn.Kind != function.KindStatefulSet {
+		return fn.KeepReason
+	}
+	// An observer counts the traffic of all TCP ports.
+	observed := fn.Observed || slices.ContainsFunc(pods, func(p *fleet.Pod) bool { return p.Info().Observer != nil })
+	if observed {
+		pods = slices.DeleteFunc(slices.Clone(pods), func(p *fleet.Pod) bool { return p.Info().Observer != nil || p.State() == fleet.Stopping })
+		if len(pods) == 0 {
+			return ""
+		}
+	}
+	withoutWatchdog := slices.ContainsFunc(pods, func(p *fleet.Pod) bool {
+		kind := p.Status().Kind
+		return p.State() != fleet.Stopping && (kind == fleet.NoWatchdog || kind == fleet.Unknown && p.Info().Ready)
+	})
+	// Callers of the function's own Service bypass weir while a pod is ready, whatever GatewayOnly says.
+	ownService := len(fn.ServicePorts) > 0 || fn.Spec.Service != "" && fn.Spec.Service != function.NoService
+	switch {
+	case withoutWatchdog && fn.Observed && (ownService || !fn.Spec.GatewayOnly):
+		return oldPodsText
+	case withoutWatchdog && ownService:
+		return ownServiceText
+	case withoutWatchdog && !fn.Spec.GatewayOnly:
+		return noWatchdogText
+	}
+	for _, p := range fn.ServicePorts {
+		if p.Target != 0 { // fwatchdog counts the requests to one port
+			return fmt.Sprintf(otherPortText, p.Target)
+		}
+	}
+	return ""
+}

@@ -1,0 +1,60 @@
+package autoscaler
+
+import (
+	"time"
+
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// failureRetention is how long the Failures of an idle function are shown.
+const failureRetention = time.Hour
+
+// Failures are those of a function at all instances of weir and in its pods.
+type Failures struct {
+	fleet.Failures
+	// Share is Failed divided by Requests.
+	Share float64 `json:"share"`
+}
+
+// countFailures returns the function's Failures. Call it once per evaluation, before saveReadings.
+func (c *collector) countFailures() Failures {
+	for _, p := range c.pods {
+		info := p.Info()
+		now, read := c.read[info.UID]
+		if !read {
+			continue
+		}
+		last, known := c.t.pods[info.UID]
+		if !known {
+			last.At = info.Created
+		}
+		if now.Requests > last.Requests && now.At.Sub(last.At) < fleet.FailureWindow {
+			c.t.podFailures.Add(now.At, int(now.Served-last.Served), int(now.Failed-last.Failed))
+		}
+	}
+	return mergeFailures(c.now, c.gateways, c.t.podFailures.Read())
+}
+
+// mergeFailures adds up the gateways. Pods count most of the same requests again, and also those that bypass
+// weir, so the higher number applies. A source is left out if the others have had much later requests.
+func mergeFailures(now time.Time, gateways []gatewayDemand, pods fleet.Failures) Failures {
+	sum := fleet.Failures{LastRequest: pods.LastRequest}
+	for _, g := range gateways {
+		sum.LastRequest = latest(sum.LastRequest, g.demand.Failures.LastRequest)
+	}
+	from := sum.LastRequest.Add(-fleet.FailureWindow)
+	for _, g := range gateways {
+		if f := g.demand.Failures; f.LastRequest.After(from) {
+			sum.Requests += f.Requests
+			sum.Failed += f.Failed
+		}
+	}
+	if pods.LastRequest.After(from) {
+		sum.Failed = max(sum.Failed, pods.Failed)
+		sum.Requests = max(sum.Requests, pods.Requests, sum.Failed)
+	}
+	if sum.Requests == 0 || now.Sub(sum.LastRequest) > failureRetention {
+		return Failures{}
+	}
+	return Failures{sum, float64(sum.Failed) / float64(sum.Requests)}
+}

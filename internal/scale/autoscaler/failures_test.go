@@ -1,0 +1,76 @@
+package autoscaler
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/test/support/programtest"
+)
+
+func TestMergeFailures(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	of := func(failed, requests int, ago time.Duration) fleet.Failures {
+		return fleet.Failures{Failed: failed, Requests: requests, LastRequest: now.Add(-ago)}
+	}
+	for name, c := range map[string]struct {
+		own, peer, pods  fleet.Failures
+		failed, requests int
+	}{
+		"no requests":       {},
+		"two instances":     {own: of(1, 2, 0), peer: of(2, 8, time.Second), pods: of(3, 10, 0), failed: 3, requests: 10},
+		"errors of weir":    {own: of(4, 5, 0), pods: of(0, 1, 0), failed: 4, requests: 5},
+		"direct requests":   {own: of(0, 1, 0), pods: of(9, 10, 0), failed: 9, requests: 10},
+		"recovered at peer": {own: of(5, 5, 2*time.Minute), peer: of(0, 1, 0), pods: of(5, 5, 2*time.Minute), requests: 1},
+		"idle":              {own: of(5, 5, 30*time.Minute), failed: 5, requests: 5},
+		"long idle":         {own: of(5, 5, 2*time.Hour)},
+	} {
+		gateways := []gatewayDemand{{demand: &fleet.Demand{Failures: c.own}}, {demand: &fleet.Demand{Failures: c.peer}}}
+		if got := mergeFailures(now, gateways, c.pods); got.Failed != c.failed || got.Requests != c.requests {
+			t.Errorf("%s: %d of %d, want %d of %d", name, got.Failed, got.Requests, c.failed, c.requests)
+		}
+	}
+}
+
+func TestDirectRequestsFail(t *testing.T) {
+	address, metrics := serve(t, 0, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusInternalServerError) })
+	s, pod, tracked := NewScraper(), podAt(metrics), new(trackedFunction)
+	defer s.Close()
+	evaluate := func() Failures {
+		counters, err := s.Read(t.Context(), pod)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c := collector{t: tracked, pods: []*fleet.Pod{pod}, now: time.Now(), read: map[string]Counters{pod.Info().UID: counters}}
+		defer c.saveReadings()
+		return c.countFailures()
+	}
+	evaluate()
+	response, err := http.Get("http://" + address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	response.Body.Close()
+	programtest.Eventually(t, "the request is counted", func() bool { return evaluate().Requests > 0 })
+	if got := evaluate(); got.Failed != 1 || got.Share != 1 {
+		t.Errorf("%+v, want 1 of 1", got)
+	}
+}
+
+// A gateway sends a rejected request to another pod.
+func TestRejectionsOfPodsAreNoFailures(t *testing.T) {
+	t.Parallel()
+	c, err := parseMetrics(strings.NewReader(`watchdog_ready 1
+http_requests_total{code="200",method="get"} 1
+http_requests_total{code="429",method="get"} 10
+http_requests_total{code="503",method="get"} 102
+watchdog_rejected_total{reason="inflight"} 10
+watchdog_rejected_total{reason="queue"} 100
+`))
+	if err != nil || c.Served != 3 || c.Failed != 2 {
+		t.Errorf("%+v, %v; want 2 of 3", c, err)
+	}
+}

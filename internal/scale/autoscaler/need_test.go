@@ -1,0 +1,58 @@
+package autoscaler
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// putDependent adds shop, which depends on the cluster's function and is never scaled.
+func (c *cluster) putDependent(fn function.Function) {
+	fn.Ref, fn.Spec, fn.ExternallyScaled = function.Ref{Name: "shop", Namespace: "ns"}, capacitySpec(), true
+	fn.Spec.DependsOn = []function.Ref{c.fn.Ref}
+	c.fleet.Put(&fn)
+}
+
+func TestDependencyRunsWhileItsDependentIsAwake(t *testing.T) {
+	pod, stopping := []function.Pod{{UID: "1"}}, []function.Pod{{UID: "1", Stopping: true}}
+	for name, tc := range map[string]struct {
+		dependent          function.Function
+		replicas, requests int
+		cycle              bool
+		writes, summary    string
+	}{
+		"running":          {dependent: function.Function{Replicas: 1, Pods: pod}, replicas: 1, summary: "needed by shop.ns: 1 replica"},
+		"starting":         {dependent: function.Function{Replicas: 1}, writes: "0>1", summary: "needed by shop.ns: 1 replica"},
+		"stopping":         {dependent: function.Function{Pods: stopping}, replicas: 1, summary: "needed by shop.ns, which is stopping: 1 replica"},
+		"stopping at zero": {dependent: function.Function{Pods: stopping}},
+		"hibernating":      {dependent: function.Function{Replicas: 1, Pods: pod, Hibernation: function.Hibernation{Replicas: 1}}, replicas: 1, writes: "1>0"},
+		"idle URL":         {dependent: function.Function{Replicas: 1, Pods: pod, Fixed: true}, replicas: 1, writes: "1>0"},
+		"busy URL":         {dependent: function.Function{Replicas: 1, Pods: pod, Fixed: true}, replicas: 1, requests: 1},
+		"end of a cycle":   {dependent: function.Function{Replicas: 1, Pods: pod}, replicas: 1, cycle: true, writes: "1>0"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				spec := zeroSpec()
+				if tc.cycle {
+					spec.DependsOn = []function.Ref{{Name: "shop", Namespace: "ns"}}
+				}
+				c := newCluster(t, spec, tc.replicas)
+				c.report.Functions = []fleet.Demand{{Function: "shop.ns", Running: tc.requests}}
+				c.putDependent(tc.dependent)
+				c.run(func(a *Autoscaler) {
+					wait(3 * time.Minute)
+					if got := explain(a, c).Summary; c.written() != tc.writes || tc.summary != "" && got != tc.summary {
+						t.Errorf("wrote %q: %s; want %q: %s", c.written(), got, tc.writes, tc.summary)
+					}
+					c.putDependent(function.Function{})
+					if wait(Tick); c.replicas() != 0 {
+						t.Errorf("after the end of its dependent: %s", explain(a, c).Summary)
+					}
+				})
+			})
+		})
+	}
+}

@@ -1,0 +1,205 @@
+package autoscaler
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+const (
+	// A problem of an observer is reported after problemDelay, because it starts a moment after the application,
+	// or after creationDelay while its image may be pulled. It is reported again after problemInterval, before
+	// Kubernetes deletes the Event.
+	problemDelay    = 10 * time.Second
+	creationDelay   = 2 * time.Minute
+	problemInterval = 30 * time.Minute
+
+	// unsureOther stands for the reasons that this version does not know.
+	unsureOther = "other"
+)
+
+// unsureTexts say why an observer is unsure, and what to do.
+var unsureTexts = map[string]string{
+	contract.UnsureUnsupported: "the kernel or the container runtime does not report sockets (sock_diag). " +
+		"Run the pod on a node and with a runtime that do, or add fwatchdog to the image instead",
+	contract.UnsureLost:  "the kernel has dropped reports of closed connections. If this lasts, give the sidecar more CPU",
+	contract.UnsureStale: "it cannot read the pod's sockets in time. If this lasts, give the sidecar more CPU and memory",
+}
+
+// observedPod is what the autoscaler remembers of a pod with an observer.
+type observedPod struct {
+	last Observed // zero until it was read
+	// troubledSince is since when the pod's activity is unknown, or zero.
+	troubledSince time.Time
+}
+
+// observerProblem is why the activity of a pod is unknown.
+type observerProblem struct {
+	reason, message string
+}
+
+// observerLoad is what the observers of a function add to one evaluation.
+type observerLoad struct {
+	running, rate float64
+	inFlight      map[string]int // by pod name
+	open          int
+	unknown       int // pods
+	// problem is the first one that has lasted long enough to be reported.
+	problem observerProblem
+	peers   []ActivePeer
+}
+
+// readObservers reads the observers of all pods. A sample would not do: an observer that has no rules
+// takes the probes for requests.
+func (c *collector) readObservers(ctx context.Context) {
+	var pods []*fleet.Pod
+	for _, p := range c.pods {
+		if p.Info().Observer != nil && p.State() != fleet.Stopping {
+			pods = append(pods, p)
+		}
+	}
+	before := c.t.observed
+	if c.t.observed = nil; len(pods) == 0 {
+		return
+	}
+	var ignored []netip.Prefix
+	if c.a.cfg.IgnoredPeers != nil {
+		ignored = c.a.cfg.IgnoredPeers()
+	}
+	readings, errs := make([]Observed, len(pods)), make([]error, len(pods))
+	var all sync.WaitGroup
+	slots := make(chan struct{}, podsAtOnce)
+	for i, p := range pods {
+		if info := p.Info(); info.Addr == "" || info.Observer.HostNetwork {
+			errs[i] = errors.New("the pod has no address of its own")
+			continue
+		}
+		slots <- struct{}{}
+		all.Go(func() {
+			defer func() { <-slots }()
+			readings[i], errs[i] = c.a.cfg.Observers.ReadObserver(ctx, p, observerRules(p.Info().Observer, &c.fn.Spec, ignored))
+		})
+	}
+	all.Wait()
+	c.t.observed, c.observers.inFlight = make(map[string]observedPod, len(pods)), make(map[string]int, len(pods))
+	for i, p := range pods {
+		// The name stays when the application restarts, as does the observer.
+		name := p.Info().Name
+		pod := before[name]
+		if errs[i] == nil {
+			c.addObserved(name, pod.last, readings[i])
+			pod.last = readings[i]
+		}
+		pod.troubledSince = c.checkObserver(p, pod, errs[i])
+		c.t.observed[name] = pod
+	}
+}
+
+// addObserved compares a reading with the last one, which may be zero.
+func (c *collector) addObserved(name string, last, now Observed) {
+	// Any change of the time is activity, so the node's clock does not matter. A new observer reports its own
+	// start, and one that was unsure may have missed something.
+	if now.LastActive.Sub(last.LastActive).Abs() >= startTolerance || last.Unsure != "" && now.Unsure == "" {
+		c.t.lastEnd = latest(c.t.lastEnd, now.At)
+	}
+	load := &c.observers
+	load.inFlight[name] = int(math.Ceil(now.InFlight))
+	running, requests := now.InFlight-now.Idle, 0.0
+	if span := now.At.Sub(last.At).Seconds(); !last.At.IsZero() && span >= minSpan && now.InFlightSeconds >= last.InFlightSeconds && now.Requests >= last.Requests {
+		running, requests = (now.InFlightSeconds-last.InFlightSeconds)/span, now.Requests-last.Requests
+		load.rate += requests / span
+	}
+	if now.CountsIdle && c.fn.Spec.BusyWhileConnected { // only connections with new data are known not to be idle
+		running, now.Idle = min(running, requests), max(0, now.InFlight-requests)
+	}
+	load.running += running
+	// Demand.Open is load while no pod is ready, so idle connections count as one.
+	load.open += int(math.Ceil(now.InFlight - now.Idle + min(1, now.Idle)))
+	for _, peer := range now.Peers {
+		peer.Pod = name
+		load.peers = append(load.peers, peer)
+	}
+}
+
+// checkObserver counts a pod whose activity is unknown, and returns its new troubledSince.
+func (c *collector) checkObserver(p *fleet.Pod, pod observedPod, err error) time.Time {
+	info := p.Info()
+	if err == nil && pod.last.Unsure == "" {
+		return time.Time{}
+	}
+	if err != nil && !info.Ready && !info.Observer.ApplicationRuns && p.State() != fleet.Started {
+		// Like any pod that does not start, it has zero-after to do so.
+		if c.now.Sub(info.Created) < c.fn.Spec.ZeroAfter {
+			c.observers.unknown++
+		}
+		return time.Time{}
+	}
+	c.observers.unknown++
+	if pod.troubledSince.IsZero() {
+		return c.now
+	}
+	delay := problemDelay
+	if info.Observer.Starting {
+		delay = creationDelay
+	}
+	if c.observers.problem.reason == "" && c.now.Sub(pod.troubledSince) >= delay {
+		c.observers.problem = problemOf(info, pod.last.Unsure, err)
+	}
+	return pod.troubledSince
+}
+
+func problemOf(info *function.Pod, unsure string, err error) observerProblem {
+	problem := func(reason, format string, args ...any) observerProblem {
+		return observerProblem{reason, fmt.Sprintf("The function is not scaled down, because the sidecar %s of pod %s %s.",
+			contract.ObserverName, info.Name, fmt.Sprintf(format, args...))}
+	}
+	switch o := info.Observer; {
+	case o.HostNetwork:
+		return problem("ObserverUnsure", "cannot tell the pod's traffic from the node's. Remove hostNetwork")
+	case err == nil && unsure == unsureOther:
+		return problem("ObserverUnsure", "may miss traffic. See its log")
+	case err == nil:
+		return problem("ObserverUnsure", "may miss traffic: %s", unsureTexts[unsure])
+	case o.Starting:
+		return problem("ObserverUnavailable", "has not started. See kubectl describe pod")
+	case o.Failure != "":
+		return problem("ObserverUnavailable", "does not run: %.300s. Check its image and its log", o.Failure)
+	case errors.Is(err, errNotObserver):
+		return problem("ObserverUnavailable", "cannot be read on port %d: %v. "+
+			"Check that the application does not use this port, and run weir inject again", o.Port, err)
+	}
+	return problem("ObserverUnavailable", "does not respond on port %d: %v. "+
+		"If a NetworkPolicy selects the pod, allow this port from the pods of weir", info.Observer.Port, err)
+}
+
+// addObservers adds the result of readObservers to the demand.
+func (c *collector) addObservers() {
+	d, load := &c.demand, &c.observers
+	d.ObservedRunning, d.ObservedRate = load.running, load.rate
+	d.UnreadPods += load.unknown
+	d.Open += load.open
+	for name, open := range load.inFlight {
+		c.inFlight[name] += open
+	}
+}
+
+// reportProblem sends an Event, unless one with the same reason was sent recently.
+func (a *Autoscaler) reportProblem(t *trackedFunction, p observerProblem, now time.Time) {
+	if last, sent := t.problemsSent[p.reason]; p.reason == "" || sent && now.Sub(last) < problemInterval {
+		return
+	}
+	if t.problemsSent == nil {
+		t.problemsSent = map[string]time.Time{}
+	}
+	t.problemsSent[p.reason] = now
+	a.cfg.Log.Warn(p.message, "function", t.ref.String(), "reason", p.reason)
+	a.cfg.Provider.Event(t.ref, function.Event{Warning: true, Reason: p.reason, Message: p.message})
+}

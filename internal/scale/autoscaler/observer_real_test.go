@@ -1,0 +1,78 @@
+package autoscaler
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"slices"
+	"testing"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/test/support/programtest"
+)
+
+// TestRealObserver runs itself again in a network namespace, where the observer sees no other test.
+func TestRealObserver(t *testing.T) {
+	programtest.SkipIfShort(t)
+	t.Parallel()
+	const variable = "WEIR_TEST_OBSERVER"
+	if os.Getenv(variable) == "" {
+		if out, err := exec.Command("unshare", "-rn", "ip", "link", "set", "lo", "up").CombinedOutput(); err != nil {
+			t.Skipf("network namespaces are not available: %v %s", err, out)
+		}
+		cmd := exec.Command("unshare", "-rn", "sh", "-c", `ip link set lo up && exec "$0" -test.run '^TestRealObserver$'`, os.Args[0])
+		cmd.Env = append(os.Environ(), variable+"="+programtest.BuildFwatchdog(t))
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("%v\n%s", err, out)
+		}
+		return
+	}
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	app, err := net.Listen("tcp", "127.0.0.1:6379")
+	must(err)
+	defer app.Close()
+	programtest.Start(t, exec.Command(os.Getenv(variable), "observe"))
+	await := func(what, rules string, done func(Observed) bool) (o Observed) {
+		t.Helper()
+		programtest.WaitFor(t, what, func() (err error) {
+			if o, err = readObserverAt(t, contract.ObserverPort, rules); err == nil && !done(o) {
+				err = fmt.Errorf("%+v", o)
+			}
+			return err
+		})
+		return o
+	}
+	if o := await("the largest rules", largestRules(), func(Observed) bool { return true }); o.Unsure == contract.UnsureUnsupported {
+		t.Skip("the kernel does not report sockets")
+	}
+
+	client := netip.MustParseAddr("127.0.0.9")
+	conn, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: client.AsSlice()}}).Dial("tcp", app.Addr().String())
+	must(err)
+	defer conn.Close()
+	_, err = io.WriteString(conn, "PING\r\n")
+	must(err)
+	served, err := app.Accept()
+	must(err)
+	defer served.Close()
+	spec := &function.Spec{BusyWhileConnected: true}
+	await("a busy peer", observerRules(&function.Observer{}, spec, nil), func(o Observed) bool {
+		return o.InFlight == 1 && !o.CountsIdle && slices.ContainsFunc(o.Peers, func(p ActivePeer) bool {
+			return p.Peer == client && p.Port == 6379 && p.State != contract.PeerActive
+		})
+	})
+	var last Observed
+	await("no activity if the peer is ignored", observerRules(&function.Observer{}, spec, []netip.Prefix{netip.PrefixFrom(client, 32)}), func(o Observed) bool {
+		defer func() { last = o }()
+		return o.InFlight == 0 && o.Unsure == "" && o.LastActive.Equal(last.LastActive)
+	})
+}

@@ -1,0 +1,53 @@
+package autoscaler
+
+import (
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+const (
+	// reserveStarts: a replica that was in use stays for this many times as long as it would take to come back. On
+	// recorded traffic, less lets more requests wait at the same cost, and more gains nothing.
+	reserveStarts = 4
+	// maxReserveTime limits what starts cost that were slow by accident, such as in a full cluster.
+	maxReserveTime = 15 * time.Minute
+)
+
+// reserveTime is how long a replica stays after it was last in use. An owner who has set a down-window has decided that.
+func reserveTime(spec *function.Spec, d *Demand) time.Duration {
+	if spec.DownWindow > 0 || spec.DownWindowOff || d.StartTime <= 0 {
+		return 0
+	}
+	return reserveStarts * min(seconds(d.StartTime), maxReserveTime/reserveStarts)
+}
+
+// replicasInUse is how many of the replicas the present load needs. Waiting requests are left out: the replicas that
+// they ask for are only needed to catch up.
+func (d *Demand) replicasInUse(spec *function.Spec, target float64) int {
+	served := *d
+	served.Queued, served.Waiting, served.Backlog, served.Open = 0, 0, 0, 0
+	needed := max(served.load(spec)/target, served.occupiedPods(spec))
+	return min(replicasFor(needed, 1), d.Replicas)
+}
+
+// keepReserve raises wanted to the replicas that were in use within the reserveTime. It never adds a replica.
+func (s *State) keepReserve(spec *function.Spec, d *Demand, out *Decision, wanted int) int {
+	span := reserveTime(spec, d)
+	if span == 0 {
+		s.inUse = maxWindow{}
+		return wanted
+	}
+	s.inUse = s.inUse.record(s.at, d.replicasInUse(spec, out.Target), span)
+	kept := min(s.inUse.max(), d.Replicas)
+	if kept <= max(wanted, out.Min) {
+		return wanted
+	}
+	out.basis.reserve = span
+	return kept
+}
+
+// reserveText explains the replicas that keepReserve has kept.
+func (d Decision) reserveText() string {
+	return "because they were in use in the last " + duration(d.basis.reserve) + ", and a new one takes " + duration(d.StartTime) + " to start"
+}

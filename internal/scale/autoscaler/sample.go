@@ -1,0 +1,66 @@
+package autoscaler
+
+import (
+	"math"
+	"time"
+
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+const (
+	sampleAll = 3 // up to this many pods all are read
+	sampleMax = 16
+	// maxUnsettled is up to how many pods all are read while some are not settled, because their load is uneven then.
+	maxUnsettled = 64
+	// sampleLife is how long the same pods are sampled: their counters give a mean
+	// only from one reading to the next.
+	sampleLife = StableWindow
+)
+
+// A group has pods whose load is alike. A pod that was read stands only for others of its group.
+type group int
+
+const (
+	settled  group = iota
+	young          // clients with open connections have not found it yet
+	lacking        // it lacks a resource, and admits few requests
+	starting       // it serves nothing
+	groups
+)
+
+func groupOf(p *fleet.Pod, now time.Time) group {
+	switch status := p.Status(); {
+	case status.State != fleet.Started:
+		return starting
+	case status.LacksResources:
+		return lacking
+	case now.Sub(p.Info().Created) < StableWindow:
+		return young
+	}
+	return settled
+}
+
+// sampleSize is large enough for an error of 5 % at 95 % confidence.
+func sampleSize(pods int) int {
+	if pods <= sampleAll {
+		return pods
+	}
+	n := float64(pods)
+	return min(sampleMax, int(math.Ceil(n*15.37/(n+14.37))))
+}
+
+// samplePods picks the pods to read. They are spread evenly over the list, because gateways fill pods with few slots
+// from its beginning. Each has its turn.
+func samplePods(pods []*fleet.Pod, now time.Time) []*fleet.Pod {
+	size := sampleSize(len(pods))
+	if size == len(pods) {
+		return pods
+	}
+	turn := uint64(now.Unix()) / uint64(sampleLife.Seconds())
+	first := int(turn % uint64(len(pods)))
+	picked := make([]*fleet.Pod, size)
+	for i := range picked {
+		picked[i] = pods[(first+i*len(pods)/size)%len(pods)]
+	}
+	return picked
+}

@@ -1,0 +1,158 @@
+package autoscaler
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/prometheus/common/expfmt"
+	"github.com/prometheus/common/model"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+const (
+	// scrapeTimeout is how long a pod that hangs can delay the evaluation of its
+	// function.
+	scrapeTimeout = 3 * time.Second
+	// maxScrapeBody is much more than the requested metrics need. The port may
+	// belong to an untrusted program.
+	maxScrapeBody = 1 << 20
+)
+
+// Counters are a pod's counters at one moment. Totals count from the start of the
+// pod.
+type Counters struct {
+	At time.Time
+	// InFlight requests hold a slot; InFlightSeconds is the integral over time.
+	// Queued and QueuedSeconds are the same for requests in the pod's queue.
+	InFlight, InFlightSeconds float64
+	Queued, QueuedSeconds     float64
+	// Held is how many of InFlight a resource guard has not let start.
+	Held float64
+	// Requests counts responses. Rejected counts those that the watchdog sent
+	// because it had no free slot or not enough resources.
+	Requests, Rejected float64
+	CPUSeconds         float64
+	// Served counts the responses that are no rejections of any kind, and Failed those of them with a status of 5xx.
+	Served, Failed float64
+	// MaxInflight is the limit of InFlight; 0 means no limit.
+	MaxInflight int
+	// LastStart is when a request last got a slot; zero if none ever did.
+	LastStart time.Time
+}
+
+// Scraper reads the counters of pods that run fwatchdog.
+type Scraper struct {
+	client http.Client
+}
+
+// families are the requested metrics. They fit into one small packet.
+var families = []string{
+	contract.MetricInFlight, contract.MetricInFlightSeconds, contract.MetricQueueDepth, contract.MetricQueueSeconds,
+	contract.MetricRequests, contract.MetricRejected, contract.MetricCPUSeconds, contract.MetricMaxInflight,
+	contract.MetricLastStart, contract.MetricReady, contract.MetricHeld,
+}
+
+var scrapeQuery = url.Values{"name[]": families}.Encode()
+
+// NewScraper returns a Scraper that reuses one connection to each pod.
+func NewScraper() *Scraper {
+	return &Scraper{client: http.Client{
+		Timeout: scrapeTimeout,
+		Transport: &http.Transport{
+			DialContext:            (&net.Dialer{Timeout: scrapeTimeout}).DialContext,
+			MaxIdleConnsPerHost:    1,
+			IdleConnTimeout:        10 * time.Second,
+			DisableCompression:     true,
+			MaxResponseHeaderBytes: 16 << 10,
+			ReadBufferSize:         4 << 10,
+			WriteBufferSize:        1 << 10,
+		},
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}}
+}
+
+// Close closes idle connections.
+func (s *Scraper) Close() { s.client.CloseIdleConnections() }
+
+// Read reads a pod's counters.
+func (s *Scraper) Read(ctx context.Context, pod *fleet.Pod) (Counters, error) {
+	u := url.URL{Scheme: "http", Host: pod.Info().MetricsAddr, Path: "/metrics", RawQuery: scrapeQuery}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
+	if err != nil {
+		return Counters{}, fmt.Errorf("metrics of pod %s: %w", pod.Info().Name, err)
+	}
+	resp, err := s.client.Do(req)
+	if err != nil {
+		return Counters{}, fmt.Errorf("metrics of pod %s: %w", pod.Info().Name, err)
+	}
+	defer func() { _ = resp.Body.Close() }()
+	at := time.Now()
+	if resp.StatusCode != http.StatusOK {
+		return Counters{}, fmt.Errorf("metrics of pod %s: %s responded %s", pod.Info().Name, u.Host, resp.Status)
+	}
+	c, err := parseMetrics(io.LimitReader(resp.Body, maxScrapeBody))
+	if err != nil {
+		return Counters{}, fmt.Errorf("metrics of pod %s at %s: %w", pod.Info().Name, u.Host, err)
+	}
+	c.At = at
+	return c, nil
+}
+
+// parseMetrics reads Prometheus' text format. It ignores unknown metrics, and takes
+// missing ones as 0. Only watchdog_ready is required: without it the program is
+// not fwatchdog.
+func parseMetrics(r io.Reader) (Counters, error) {
+	parser := expfmt.NewTextParser(model.LegacyValidation)
+	found, err := parser.TextToMetricFamilies(r)
+	if err != nil {
+		return Counters{}, err
+	}
+	sum := func(name string, counts func(label string) bool) (total float64) {
+		for _, m := range found[name].GetMetric() {
+			if counts != nil && len(m.GetLabel()) > 0 && !counts(m.GetLabel()[0].GetValue()) {
+				continue
+			}
+			if v := m.GetCounter().GetValue() + m.GetGauge().GetValue() + m.GetUntyped().GetValue(); v >= 0 && v < 1e18 {
+				total += v
+			}
+		}
+		return total
+	}
+	if found[contract.MetricReady] == nil {
+		return Counters{}, fmt.Errorf("%s is missing: the port does not belong to fwatchdog", contract.MetricReady)
+	}
+	c := Counters{
+		InFlight: sum(contract.MetricInFlight, nil), InFlightSeconds: sum(contract.MetricInFlightSeconds, nil),
+		Queued: sum(contract.MetricQueueDepth, nil), QueuedSeconds: sum(contract.MetricQueueSeconds, nil),
+		Requests: sum(contract.MetricRequests, nil), Rejected: sum(contract.MetricRejected, countsAsDemand),
+		CPUSeconds: sum(contract.MetricCPUSeconds, nil), Held: sum(contract.MetricHeld, nil),
+		// If the limit is automatic this is its present value, not its maximum:
+		// the load that the pod is known to handle.
+		MaxInflight: int(min(sum(contract.MetricMaxInflight, nil), 1e9)),
+	}
+	c.Served = c.Requests - sum(contract.MetricRejected, nil)
+	c.Failed = max(0, sum(contract.MetricRequests, isServerError)-sum(contract.MetricRejected, rejectsWithServerError))
+	if last := sum(contract.MetricLastStart, nil); last > 0 && last < 1e11 {
+		c.LastStart = time.Unix(0, int64(last*1e9))
+	}
+	return c, nil
+}
+
+func isServerError(code string) bool { return strings.HasPrefix(code, "5") }
+
+func rejectsWithServerError(reason string) bool { return reason != contract.RejectInflight }
+
+// countsAsDemand reports whether more pods could have served a request that was
+// rejected for this reason. Requests that a pod rejects because it or its handler
+// stops are sent to another pod.
+func countsAsDemand(reason string) bool {
+	return reason != contract.RejectDraining && reason != contract.RejectHandler
+}

@@ -1,0 +1,94 @@
+package autoscaler
+
+import (
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// basis has the steps of a Decision that only its summary needs.
+type basis struct {
+	// loadKnown and keptRunning are LoadKnown and DirectRequests of the Demand.
+	loadKnown, keptRunning bool
+	// running and waiting are the requests and async calls as counted, of which the load may be an estimate.
+	// rejected: the load includes rejected requests.
+	running, waiting float64
+	rejected         bool
+	// panicLeft is how long panic mode lasts if the load stays low.
+	panicLeft time.Duration
+	// downWindow is set if it keeps replicas, halved if maxDown does, working if their work does.
+	downWindow      time.Duration
+	halved, working bool
+	// reserve is the reserveTime if it keeps replicas.
+	reserve time.Duration
+	// idleSinceSchedule: the last activity was a wake-up time of the schedule.
+	idleSinceSchedule bool
+	// hibernates: the Demand has HibernateAfter.
+	hibernates bool
+	need       Need
+}
+
+func basisOf(spec *function.Spec, d *Demand) basis {
+	b := basis{
+		loadKnown: d.LoadKnown, keptRunning: d.DirectRequests, hibernates: d.HibernateAfter > 0, need: d.Need,
+		running:  validAmount(d.Running) + validAmount(d.ObservedRunning),
+		waiting:  validAmount(d.Queued) + validAmount(d.Waiting) + validAmount(d.Backlog),
+		rejected: spec.Type != function.Queue && min(validAmount(d.Rejected), validAmount(d.Running)) > 0,
+	}
+	if d.Started <= 0 {
+		b.waiting = validAmount(d.Queued) + d.waitingLoad() + validAmount(d.Backlog)
+	}
+	return b
+}
+
+// situation is what a summary tells besides the Decision, as of the same evaluation.
+type situation struct {
+	// open is the number of requests and connections.
+	open int
+	// failure is why no pod can start, startReason why some have not.
+	failure, startReason string
+	// awaited is a dependency that requests wait for. neededBy is the function whose request was the last
+	// activity of this one. Both are NAME.NAMESPACE or empty.
+	awaited, neededBy string
+	// oldPod is Function.AwaitedPod, and oldProcess the same for a local function.
+	oldPod, oldProcess string
+}
+
+func (a *Autoscaler) situationOf(j job, fn *function.Function, d *Demand) situation {
+	s := situation{open: d.Open, oldPod: fn.AwaitedPod}
+	if fn.Kind == function.KindProcess {
+		s.oldPod, s.oldProcess = "", fn.AwaitedPod
+	}
+	if d.Started < d.Replicas {
+		s.failure, s.startReason = fn.Failure(), j.entry.StartReason()
+	}
+	last := latest(d.LastStart, d.LastEnd)
+	for _, g := range j.gateways {
+		if g.demand.LastWake.After(last) {
+			last, s.neededBy = g.demand.LastWake, g.demand.NeededBy
+		}
+		if g.demand.Waiting > 0 && g.demand.Awaits != "" {
+			s.awaited = g.demand.Awaits
+		}
+	}
+	return s
+}
+
+// currentSummary is the summary of the last Decision, unless the replicas were changed since, or hibernate.
+func (a *Autoscaler) currentSummary(ref function.Ref, d Decision, s situation) string {
+	if entry := a.cfg.Fleet.Get(ref); entry != nil && d.Reason != "" {
+		fn := entry.Function()
+		switch now, h := fn.Replicas, fn.Hibernation; {
+		case now > 0 && now == h.Replicas:
+			return function.Hibernating(h.FreedBytes)
+		case h.StopReason != "" && (now == d.From || now == d.Replicas):
+			return d.summary(s) + "; stopped instead of hibernating, because " + h.StopReason
+		case now == d.From, now == d.Replicas:
+		case d.Replicas == 0:
+			return "just woken: " + replicas(now)
+		default:
+			return "just changed by a user or another autoscaler: " + replicas(now)
+		}
+	}
+	return d.summary(s)
+}

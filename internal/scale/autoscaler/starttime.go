@@ -1,0 +1,52 @@
+package autoscaler
+
+import (
+	"slices"
+	"time"
+
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// startsKept is how many starts are remembered. Their median ignores the pod that had to wait for a node or an image.
+const startsKept = 5
+
+// startTimes measures how long new pods take until they serve. A pod that restarts or is unready for a while is not new.
+type startTimes struct {
+	observed bool
+	newest   time.Time            // the creation of the newest pod so far, on the provider's clock
+	pending  map[string]time.Time // when each pod that has yet to serve was first seen, by name
+	recent   []time.Duration
+	// typical is the median of recent, 0 if no start has been seen.
+	typical time.Duration
+}
+
+// observe is called with all pods in every evaluation.
+func (s *startTimes) observe(now time.Time, pods []*fleet.Pod) {
+	known, pending := s.newest, s.pending
+	s.pending = nil
+	for _, p := range pods {
+		info, state := p.Info(), p.State()
+		s.newest = latest(s.newest, info.Created)
+		seen, isNew := pending[info.Name]
+		if info.Created.After(known) {
+			seen, isNew = now, s.observed || state == fleet.Starting
+		}
+		switch {
+		case !isNew || info.Failure != "":
+		case state == fleet.Started:
+			s.add(now.Sub(seen))
+		case state == fleet.Starting:
+			if s.pending == nil {
+				s.pending = map[string]time.Time{}
+			}
+			s.pending[info.Name] = seen
+		}
+	}
+	s.observed = true
+}
+
+func (s *startTimes) add(took time.Duration) {
+	s.recent = append(s.recent[max(0, len(s.recent)-startsKept+1):], took)
+	sorted := slices.Sorted(slices.Values(s.recent))
+	s.typical = sorted[(len(sorted)-1)/2]
+}

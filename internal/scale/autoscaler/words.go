@@ -1,0 +1,87 @@
+package autoscaler
+
+import (
+	"math"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+const (
+	// maxDecimals is more than the tolerance of replicasFor leaves of a load.
+	maxDecimals = 12
+	// negligible is a load that is described as none. It may be a rounding error.
+	negligible = 1e-6
+)
+
+// roundForReader rounds a load and a target to the fewest decimals with which a reader who divides them gets
+// the same replicas. The load gets at least the given decimals, and the target at least three.
+func roundForReader(load, target float64, decimals int) (float64, float64) {
+	for ; decimals <= maxDecimals; decimals++ {
+		l, t := round(load, decimals), round(target, max(3, decimals))
+		// 0.6 is not shown as 1.
+		if replicasFor(l, t) == replicasFor(load, target) && math.Abs(l-load) <= load/4 {
+			return l, t
+		}
+	}
+	return load, target
+}
+
+// roundPart rounds a part of a load, to zero only if it is negligible.
+func roundPart(v float64) float64 {
+	if v < negligible {
+		return 0
+	}
+	v, _ = roundForReader(v, maxLoad, 0)
+	return v
+}
+
+func round(v float64, decimals int) float64 {
+	scale := math.Pow10(decimals)
+	return math.Round(v*scale) / scale
+}
+
+func number(v float64) string { return strconv.FormatFloat(round(v, maxDecimals), 'f', -1, 64) }
+
+// amount is a load with its unit. state follows a number of concurrent requests.
+func amount(v float64, t function.ScaleType, state string) string {
+	switch t {
+	case function.CPU:
+		return number(v) + " milli-CPU in use"
+	case function.RPS:
+		state = "per second"
+	}
+	return number(v) + plural(v, " request ", " requests ") + state
+}
+
+func plural[N int | float64](n N, one, many string) string {
+	if n == 1 {
+		return one
+	}
+	return many
+}
+
+func replicas(n int) string { return strconv.Itoa(n) + plural(n, " replica", " replicas") }
+
+func stay(n int) string { return plural(n, "stays", "stay") }
+
+// duration writes whole seconds as a label accepts them, such as "1h 30m".
+func duration(d time.Duration) string {
+	d = seconds(d)
+	var parts []string
+	for _, unit := range []struct {
+		name   string
+		length time.Duration
+	}{{"d", 24 * time.Hour}, {"h", time.Hour}, {"m", time.Minute}, {"s", time.Second}} {
+		if d >= unit.length {
+			parts = append(parts, strconv.Itoa(int(d/unit.length))+unit.name)
+			d %= unit.length
+		}
+	}
+	if len(parts) == 0 {
+		return "0s"
+	}
+	return strings.Join(parts, " ")
+}

@@ -1,0 +1,105 @@
+package dispatch
+
+import (
+	"sync"
+	"time"
+
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// halfClosedTime is how long a client that has closed its sending side may wait for a response, as for the
+// observer. It may have gone, and some servers never close their side.
+const halfClosedTime = 10 * time.Minute
+
+// Connection is a lasting connection to a pod with an observer, such as a WebSocket. The observer ignores
+// weir's addresses, so its rules are applied here: data is activity, and the connection keeps the pod while
+// its client waits for a response. It has no slot and is no load, because it may only seem to wait.
+type Connection struct {
+	endpoint *endpoint
+
+	mu                      sync.Mutex // guards the fields below
+	active                  time.Time  // the last data
+	clientSentLast          bool
+	clientClosed, podClosed bool
+}
+
+// WillConnect is called for a waiting request that is expected to become a Connection. All of these count as one
+// waiting request: they start a pod, but do not show how many are needed.
+func (d *Dispatcher) WillConnect(w *Waiter) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	now := time.Now()
+	d.stopWaiting(w, now)
+	w.willConnect = true
+	d.startWaiting(w, now)
+}
+
+// Connect exchanges the slot of a request for a Connection, which Release ends. It returns nil, and the request
+// keeps its slot, unless it is a client's and the pod has an observer.
+func (d *Dispatcher) Connect(w *Waiter) *Connection {
+	if w.pod.Info().Observer == nil || w.Async || w.Monitor {
+		return nil
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	now := time.Now()
+	c := &Connection{endpoint: w.endpoint, active: now}
+	d.releaseLocked(w, ResultHandled, now)
+	w.connection, d.lasting[c] = c, struct{}{}
+	return c
+}
+
+// disconnect ends a Connection. That is activity only if it has kept the pod. The caller holds the lock.
+func (d *Dispatcher) disconnect(c *Connection, now time.Time) {
+	active, _ := c.state(d.entry.Load(), now)
+	d.lastEnd, d.lastDisconnect = latest(d.lastEnd, active), now
+	delete(d.lasting, c)
+}
+
+// Sent records data from one side.
+func (c *Connection) Sent(byClient bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.active, c.clientSentLast = time.Now(), byClient
+}
+
+// Closed records that one side sends nothing more.
+func (c *Connection) Closed(byClient bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.clientClosed, c.podClosed = c.clientClosed || byClient, c.podClosed || !byClient
+}
+
+// state returns the last activity, which is now if the connection keeps its pod.
+func (c *Connection) state(e *fleet.Entry, now time.Time) (active time.Time, keeps bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	keeps = c.clientSentLast || e.Function().Spec.BusyWhileConnected
+	if c.clientClosed {
+		keeps = c.clientSentLast && now.Sub(c.active) < halfClosedTime
+	}
+	if keeps && !c.podClosed && !c.endpoint.removed {
+		return now, true
+	}
+	return c.active, false
+}
+
+// addConnections adds the Connections to a demand that has its pods. The caller holds the lock.
+func (d *Dispatcher) addConnections(demand *fleet.Demand, now time.Time) {
+	for c := range d.lasting {
+		active, keeps := c.state(d.entry.Load(), now)
+		if demand.LastEnd = latest(demand.LastEnd, active); keeps {
+			name := c.endpoint.pod.Info().Name
+			pod := demand.Pods[name]
+			pod.Connections++
+			demand.Pods[name], demand.Running = pod, max(1, demand.Running)
+		}
+	}
+}
+
+func latest(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}

@@ -1,0 +1,186 @@
+package dispatch
+
+import (
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// keepAwakeInterval is how often the requests to a function wake its dependencies, and begin their idle
+// time anew. autoscaler.Need keeps them running for as long as the function is awake.
+const keepAwakeInterval = time.Second
+
+// dependencyState is the state of a function's dependencies. The dispatcher's
+// lock guards it.
+type dependencyState struct {
+	keptAwake time.Time // when wakeDependencies was last due
+	// allStarted: since the function itself started, each dependency has had a
+	// started pod. If a dependency stops later, it is woken, but requests do not wait
+	// for it, because the running function may not need it.
+	allStarted bool
+	// pending is the dependency that is waited for; changed is closed when its
+	// state changes.
+	pending function.Ref
+	changed <-chan struct{}
+}
+
+// reset is called when the function has no started pod.
+func (s *dependencyState) reset() { *s = dependencyState{keptAwake: s.keptAwake} }
+
+// ready reports whether all dependencies of the function have started.
+func (s *dependencyState) ready(d *Dispatcher, e *fleet.Entry) bool {
+	if fn := e.Function(); fn.Replicas > 0 && fn.Hibernation.Replicas == fn.Replicas {
+		s.allStarted = false // they may have stopped since it began to hibernate
+	}
+	if s.allStarted {
+		return true
+	}
+	f := d.registry.cfg.Fleet
+	for _, ref := range e.Function().Spec.DependsOn {
+		changed := f.Changed()
+		dependency := f.Get(ref)
+		switch {
+		case ref == d.ref, dependency == nil && f.IsSynced(), d.registry.ignoresDependency(d.ref, ref):
+			continue
+		case dependency != nil:
+			// Taken before the pods are read, so that no change is missed.
+			if changed = dependency.Changed(); dependency.StartedPods() > 0 {
+				continue
+			}
+		}
+		s.pending, s.changed = ref, changed
+		return false
+	}
+	s.allStarted, s.pending, s.changed = true, function.Ref{}, nil
+	return true
+}
+
+// awaitsDependency reports whether requests wait for a dependency. The caller holds the lock.
+func (d *Dispatcher) awaitsDependency() bool { return d.dependencies.pending != (function.Ref{}) }
+
+// keepDependenciesAwake calls wakeDependencies if that is due. The caller must not hold the lock of a
+// dispatcher.
+func (d *Dispatcher) keepDependenciesAwake(e *fleet.Entry, now time.Time) {
+	if d.shouldWakeDependencies(e, now) {
+		d.registry.wakeDependencies(d, e, now)
+	}
+}
+
+// shouldWakeDependencies returns true once in keepAwakeInterval if a request to the function
+// keeps other functions awake.
+func (d *Dispatcher) shouldWakeDependencies(e *fleet.Entry, now time.Time) bool {
+	spec := &e.Function().Spec
+	if any := d.registry.startWithAny.Load(); spec.Stopped || len(spec.DependsOn) == 0 && (any == nil || len(*any) == 0) {
+		return false
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if now.Sub(d.dependencies.keptAwake) < keepAwakeInterval {
+		return false
+	}
+	d.dependencies.keptAwake = now
+	return true
+}
+
+// wakeDependencies wakes, or keeps awake, the dependencies of a function and the
+// functions that start with any other. The caller must not hold the lock of a
+// dispatcher.
+func (r *Registry) wakeDependencies(d *Dispatcher, e *fleet.Entry, now time.Time) {
+	for _, ref := range e.Function().Spec.DependsOn {
+		if dependency := r.cfg.Fleet.Get(ref); dependency != nil && !r.ignoresDependency(d.ref, ref) {
+			r.wakeDependency(dependency, d, now)
+		}
+	}
+	if any := r.startWithAny.Load(); any != nil {
+		for _, other := range *any {
+			r.wakeDependency(other, d, now)
+		}
+	}
+}
+
+// wakeDependency wakes one dependency of a function, and its dependencies in
+// turn.
+func (r *Registry) wakeDependency(e *fleet.Entry, dependent *Dispatcher, now time.Time) {
+	d := r.For(e)
+	if d == dependent {
+		return
+	}
+	d.keepAwake(e, dependent.ref, now)
+	d.keepDependenciesAwake(e, now)
+}
+
+// ignoresDependency reports whether a dependency is neither woken nor waited for;
+// see fleet.Dependencies.
+func (r *Registry) ignoresDependency(from, to function.Ref) bool {
+	ignored := r.ignored.Load()
+	if ignored == nil || len(*ignored) == 0 {
+		return false
+	}
+	_, found := (*ignored)[function.Edge{From: from, To: to}]
+	return found
+}
+
+// updateIgnoredDependencies sets r.ignored, and reports new entries to the log
+// and to the owners of the functions. Only Run calls it.
+func (r *Registry) updateIgnoredDependencies() {
+	var before map[function.Edge]function.InvalidSetting
+	if p := r.ignored.Load(); p != nil {
+		before = *p
+	}
+	ignored := r.cfg.Fleet.Dependencies().Ignored
+	for _, s := range sortedSettings(ignored, func(e function.Edge) bool { return before[e] != ignored[e] }) {
+		r.cfg.Log.Warn("dependency ignored", slog.String("object", s.Object),
+			slog.String("key", s.Key), slog.String("value", s.Value), slog.String("expected", s.Expected))
+	}
+	for edge, s := range ignored {
+		if before[edge] != s {
+			r.cfg.Provider.Event(edge.From, function.Event{Warning: true, Reason: "DependencyIgnored", Message: s.String()})
+		}
+	}
+	r.ignored.Store(&ignored)
+}
+
+// IgnoredDependencies returns the dependencies of a function that are neither woken nor waited for.
+func (r *Registry) IgnoredDependencies(ref function.Ref) []function.InvalidSetting {
+	return sortedSettings(r.cfg.Fleet.Dependencies().Ignored, func(e function.Edge) bool { return e.From == ref })
+}
+
+// sortedSettings returns the settings of the edges that include accepts, sorted
+// by their text.
+func sortedSettings(settings map[function.Edge]function.InvalidSetting, include func(function.Edge) bool) []function.InvalidSetting {
+	var all []function.InvalidSetting
+	for edge, s := range settings {
+		if include(edge) {
+			all = append(all, s)
+		}
+	}
+	slices.SortFunc(all, func(a, b function.InvalidSetting) int { return strings.Compare(a.String(), b.String()) })
+	return all
+}
+
+// checkStopped returns an error if the function's owner has stopped it, or a function that
+// it needs to start. The caller holds the lock.
+func (d *Dispatcher) checkStopped(e *fleet.Entry) error {
+	spec := &e.Function().Spec
+	if spec.Stopped {
+		return StoppedError(d.ref)
+	}
+	if d.dependencies.allStarted {
+		return nil
+	}
+	return d.stoppedDependency(spec)
+}
+
+// stoppedDependency returns an error if a dependency is stopped.
+func (d *Dispatcher) stoppedDependency(spec *function.Spec) error {
+	for _, ref := range spec.DependsOn {
+		if other := d.registry.cfg.Fleet.Get(ref); other != nil && other.Function().Spec.Stopped && !d.registry.ignoresDependency(d.ref, ref) {
+			return functionError(d.ref, ReasonStopped, "its dependency %s was stopped by its owner (weir/stopped)", ref)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,256 @@
+package dispatch
+
+import (
+	"math"
+	"net"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/weir-run/weir/internal/http/proxy"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+const (
+	// When a pod reports room again after a rejection, it does not get all waiting
+	// requests at once, because other gateways also send some. First it gets one
+	// request more than it had. That number doubles after each rampStep, and the
+	// limit ends after rampSteps of them.
+	rampStep  = 20 * time.Millisecond
+	rampSteps = 12
+
+	// A pod that reports that it is full still gets one request after fullRetry, and
+	// then after twice as long each time, up to fullRetryMax. The report is a sample,
+	// which may miss a slot that is free only briefly.
+	fullRetry    = 50 * time.Millisecond
+	fullRetryMax = 800 * time.Millisecond
+)
+
+// endpoints are the pods of a function, as destinations of this gateway.
+type endpoints struct {
+	pods []*fleet.Pod // the list that all was built from
+	all  []*endpoint
+	next int // where the round robin continues
+
+	// Set by selectEndpoint: whether a pod has started, and when a pod that rejected a
+	// request may have a higher limit.
+	anyStarted   bool
+	recheckAfter time.Duration
+}
+
+// endpoint is one pod, and what this gateway sends to it.
+type endpoint struct {
+	pod *fleet.Pod
+	// main is the function's port, others are the ports that a ServicePort names. They are nil
+	// before the first request.
+	main   *Destination
+	others map[int]*Destination
+	// removed: the pod is no longer one of the function's.
+	removed bool
+
+	running           meter  // without monitors
+	monitors          int    // running ones
+	calls             int    // how many of running are asynchronous calls
+	handled, rejected uint64 // attempts
+
+	// After a rejection the pod is limited: to base requests while it is full, to one
+	// more from nextAttempt on, and to more and more after it has reported room at
+	// roomSince. rejections counts consecutive rejections.
+	limited, full          bool
+	base, rejections       int
+	nextAttempt, roomSince time.Time
+	// atLimit: the pod does not report whether it has room, and counts as full until a request ends.
+	atLimit bool
+
+	limitChecked time.Time // by followLimit
+}
+
+// load returns how many slots of the pod are taken.
+func (p *endpoint) load() int { return p.running.n + p.monitors }
+
+type endpointKey struct{ uid, addr string }
+
+func keyOf(p *fleet.Pod) endpointKey {
+	info := p.Info()
+	return endpointKey{info.UID, info.Addr}
+}
+
+// update replaces the endpoints by those of the function's current pods. If the
+// function was deleted, it keeps them, because they may have requests and the function
+// may be created again.
+func (ps *endpoints) update(e *fleet.Entry) {
+	pods := e.Pods()
+	if sameSlice(pods, ps.pods) || e.Deleted() {
+		return
+	}
+	before := make(map[endpointKey]*endpoint, len(ps.all))
+	for _, p := range ps.all {
+		before[keyOf(p.pod)] = p
+	}
+	ps.pods = pods
+	ps.all = make([]*endpoint, 0, len(pods))
+	for _, pod := range pods {
+		key := keyOf(pod)
+		p := before[key]
+		if p == nil {
+			p = &endpoint{}
+		} else {
+			delete(before, key)
+		}
+		p.pod = pod
+		ps.all = append(ps.all, p)
+	}
+	for _, p := range before {
+		p.removed = true
+		p.closeConnections()
+	}
+}
+
+// sameSlice reports whether a and b are the same slice. That suffices to notice
+// a change, because a Fleet never modifies a list that it returned.
+func sameSlice(a, b []*fleet.Pod) bool {
+	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0])
+}
+
+const (
+	// idleTimeout closes unused connections to a pod. It is shorter than
+	// fwatchdog's (120 s), so that no request is sent on a connection that the
+	// pod is closing.
+	idleTimeout = 60 * time.Second
+	// DialTimeout limits connecting to a pod. The address of a lost node does
+	// not refuse connections, it does not respond at all.
+	DialTimeout = 2 * time.Second
+	// unacknowledgedTimeout is when a connection counts as broken because the
+	// pod's node acknowledges nothing.
+	unacknowledgedTimeout = 30 * time.Second
+)
+
+// Destination is one port of a pod.
+type Destination struct {
+	Addr  string // host:port
+	Proxy *proxy.Proxy
+}
+
+func newDestination(addr string, connections *atomic.Uint64) *Destination {
+	to, err := proxy.New("http://" + addr)
+	if err != nil {
+		return nil
+	}
+	to.IdleTimeout, to.DialTimeout, to.UnacknowledgedTimeout = idleTimeout, DialTimeout, unacknowledgedTimeout
+	to.OnConnect = func() { connections.Add(1) }
+	return &Destination{Addr: addr, Proxy: to}
+}
+
+// destination returns a port of the pod, 0 for that of the function, or nil if the pod's address is
+// invalid. New connections to it are counted in connections.
+func (p *endpoint) destination(port int, connections *atomic.Uint64) *Destination {
+	addr := p.pod.Info().Addr
+	if port == 0 {
+		if p.main == nil {
+			p.main = newDestination(addr, connections)
+		}
+		return p.main
+	}
+	if p.others[port] == nil {
+		host, _, err := net.SplitHostPort(addr)
+		if err != nil {
+			return nil
+		}
+		if p.others == nil {
+			p.others = map[int]*Destination{}
+		}
+		p.others[port] = newDestination(net.JoinHostPort(host, strconv.Itoa(port)), connections)
+	}
+	return p.others[port]
+}
+
+// stopReuse closes the connections to the pod, those with a request once it has finished.
+func (p *endpoint) stopReuse() {
+	if p.main != nil {
+		p.main.Proxy.StopReuse()
+	}
+	for _, to := range p.others {
+		if to != nil {
+			to.Proxy.StopReuse()
+		}
+	}
+}
+
+// closeConnections closes the connections to a removed pod, those with a request
+// once it has finished.
+func (p *endpoint) closeConnections() {
+	p.stopReuse()
+	if p.load() == 0 {
+		p.main, p.others = nil, nil
+	}
+}
+
+// recordResult updates the endpoint after an attempt. The caller holds the lock, so
+// that goroutines that MarkFull notifies see the new limit.
+func (p *endpoint) recordResult(result Result, now time.Time) {
+	switch result {
+	case ResultHandled:
+		p.rejections, p.atLimit = 0, false
+	case ResultBroken:
+		if p.pod.Status().Kind == fleet.Watchdog {
+			p.pod.MarkUnreachable()
+		}
+	case ResultUnreachable:
+		p.pod.MarkUnreachable()
+	case ResultDraining:
+		p.rejected++
+		p.pod.MarkStopping()
+	case ResultRejected, ResultAtLimit:
+		p.rejected++
+		if p.atLimit = result == ResultAtLimit; !p.atLimit {
+			p.pod.MarkFull()
+		}
+		p.limited, p.full, p.base = true, true, p.load()
+		p.postponeAttempt(now)
+		p.rejections++
+	}
+}
+
+// postponeAttempt sets when a full pod gets its next request.
+func (p *endpoint) postponeAttempt(now time.Time) {
+	p.nextAttempt = now.Add(min(fullRetry<<min(p.rejections, 10), fullRetryMax))
+}
+
+// addRequest counts a request that is sent to the pod.
+func (p *endpoint) addRequest(w *Waiter, now time.Time) {
+	if p.full && p.load() >= p.base {
+		p.base = p.load() + 1
+		p.postponeAttempt(now)
+	}
+	if w.Monitor {
+		p.monitors++
+	} else {
+		p.running.add(1, now)
+	}
+}
+
+// limitAfterRejection returns how many requests the pod may have at once after it
+// rejected one. hasRoom is what the pod reports.
+func (p *endpoint) limitAfterRejection(hasRoom bool, now time.Time) int {
+	if !p.limited {
+		return math.MaxInt
+	}
+	if p.full {
+		hasRoom = hasRoom && !p.atLimit
+		if !hasRoom && now.Before(p.nextAttempt) {
+			return p.base
+		}
+		if !hasRoom {
+			return p.base + 1
+		}
+		p.full, p.roomSince = false, now
+	}
+	// now may be before roomSince: goroutines read the clock before they get the
+	// dispatcher's lock.
+	steps := max(0, int(now.Sub(p.roomSince)/rampStep))
+	if steps >= rampSteps {
+		p.limited = false
+		return math.MaxInt
+	}
+	return p.base + 1<<steps
+}

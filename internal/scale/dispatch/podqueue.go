@@ -1,0 +1,87 @@
+package dispatch
+
+import (
+	"time"
+
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// A request in a pod's queue (max_queue) cannot move to a new pod. So while more pods can come, requests wait
+// in the gateway, and the queues take only those that it cannot hold any longer.
+
+// canGrow reports whether the function may get more started pods.
+func canGrow(e *fleet.Entry) bool {
+	fn := e.Function()
+	if fn.Fixed {
+		return false
+	}
+	most := max(fn.Spec.Max, fn.Replicas)
+	return fn.ExternallyScaled || len(e.Pods()) < most || e.StartedPods() < most
+}
+
+// avoidsQueues is canGrow, but counts the pods at most once for each choice.
+func (c *criteria) avoidsQueues() bool {
+	if !c.growthKnown {
+		c.grows, c.growthKnown = canGrow(c.entry), true
+	}
+	return c.grows
+}
+
+// overflow moves a client's queued request to the shortest queue of a pod, and reports whether it has.
+// That happens only once, so that the wait ends if the pod rejects the request.
+func (d *Dispatcher) overflow(w *Waiter, e *fleet.Entry, now time.Time) bool {
+	if w.Async || w.Monitor || w.overflowed || !canGrow(e) {
+		return false
+	}
+	c := d.criteria(e, now)
+	d.endpoints.update(e)
+	p := d.endpoints.shortestQueue(&c)
+	if p == nil || !d.dependencies.ready(d, e) {
+		return false
+	}
+	w.overflowed = true
+	d.assignQueued(w, p, now)
+	return true
+}
+
+// overflowOldest makes room for one more waiting request, and reports whether it has.
+func (d *Dispatcher) overflowOldest(e *fleet.Entry, now time.Time) bool {
+	for w := d.queue.head; w != nil; w = w.next {
+		if !w.Monitor && !w.overflowed {
+			return d.overflow(w, e, now)
+		}
+	}
+	return false
+}
+
+// shortestQueue returns the least loaded endpoint whose queue has room, or nil. It may lack
+// resources, because its queue also waits for those.
+func (ps *endpoints) shortestQueue(c *criteria) (best *endpoint) {
+	for _, p := range ps.all {
+		if p.pod.State() != fleet.Started || p.pod.Status().MaxQueue == 0 || p.monitors > 0 {
+			continue
+		}
+		_, accepted := c.limits(p)
+		if p.load() < accepted && (best == nil || p.load() < best.load()) {
+			best = p
+		}
+	}
+	return best
+}
+
+// WantsBack reports whether the pod of w should hand it back if the guards hold it for long, although it has a queue.
+func (d *Dispatcher) WantsBack(w *Waiter) bool {
+	return w.pod.Status().MaxQueue > 0 && !w.overflowed && canGrow(d.entry.Load())
+}
+
+// limitInterval is how often max_inflight=auto can change a pod's limit.
+const limitInterval = 100 * time.Millisecond
+
+// followLimit is called while requests wait for the pod. With an empty queue, it never reports that it is
+// full, so it would be probed too rarely to get the requests for the trial of a higher limit.
+func (p *endpoint) followLimit(now time.Time) {
+	if s := p.pod.Status(); s.MaxQueue > 0 && s.HasRoom && now.Sub(p.limitChecked) >= limitInterval {
+		p.limitChecked = now
+		p.pod.Recheck()
+	}
+}

@@ -1,0 +1,107 @@
+package dispatch
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/test/support/fleettest"
+)
+
+// sendBurst sends n requests, one after the other. They keep their slots.
+func sendBurst(t *testing.T, d *Dispatcher, n int) (all []*testRequest) {
+	for range n {
+		r := &testRequest{d: d}
+		all = append(all, r)
+		go func() { _ = r.acquire(t.Context()) }()
+		synctest.Wait()
+	}
+	return all
+}
+
+func wantPlaces(t *testing.T, d *Dispatcher, inPods, inGateway int) {
+	t.Helper()
+	synctest.Wait()
+	if load := d.Load(); load.Running != inPods || load.Waiting != inGateway {
+		t.Fatalf("%d requests are in pods and %d in the gateway, want %d and %d", load.Running, load.Waiting, inPods, inGateway)
+	}
+}
+
+func TestPodQueuesAreUsedWhenNoPodCanCome(t *testing.T) {
+	for name, c := range map[string]struct {
+		change           func(*function.Function)
+		gateways, inPods int
+	}{
+		"below the maximum":  {func(*function.Function) {}, 1, 2},
+		"two gateways":       {func(*function.Function) {}, 2, 2},
+		"at the maximum":     {func(fn *function.Function) { fn.Spec.Max = 1 }, 1, 10},
+		"outside of weir":    {func(fn *function.Function) { fn.Fixed = true }, 1, 10},
+		"scaled by hand":     {func(fn *function.Function) { fn.Spec.Max, fn.Replicas = 1, 2 }, 1, 2},
+		"another autoscaler": {func(fn *function.Function) { fn.Spec.Max, fn.ExternallyScaled = 1, true }, 1, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				reg, f, _ := newRegistry(t, func(cfg *Config) { cfg.Share = func() (int, int) { return 0, c.gateways } })
+				fn := fleettest.NewFunction("a", 1, 1)
+				c.change(fn)
+				d := reg.For(fleettest.Put(f, fn, fleettest.WatchdogStatus(2, 8)))
+				sendBurst(t, d, 12)
+				wantPlaces(t, d, c.inPods, 12-c.inPods)
+			})
+		})
+	}
+}
+
+func TestNewPodsGetWaitingRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reg, f, _ := newRegistry(t, nil)
+		fn, status := fleettest.NewFunction("a", 3, 3), fleettest.WatchdogStatus(1, 20)
+		fn.Spec.Max = 3
+		f.Put(fn)
+		e := f.Get(fn.Ref)
+		d := reg.For(e)
+		sendBurst(t, d, 9)
+		for i, inPods := range []int{1, 2, 9} {
+			e.Pods()[i].Update(status)
+			wantPlaces(t, d, inPods, 9-inPods)
+		}
+		for name, pod := range d.demand(time.Now()).Pods {
+			if pod.Running != 3 {
+				t.Errorf("%s has %d of 9 requests", name, pod.Running)
+			}
+		}
+	})
+}
+
+func TestPodQueueTakesRequestsAtTheHoldTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reg, f, _ := newRegistry(t, func(c *Config) { c.HoldTime = time.Second })
+		d := reg.For(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(1, 3)))
+		all := sendBurst(t, d, 5)
+		wantPlaces(t, d, 1, 4)
+		time.Sleep(time.Second)
+		wantPlaces(t, d, 4, 0)
+		if !d.WantsBack(&all[0].Waiter) || d.WantsBack(&all[1].Waiter) {
+			t.Error("only a request that can still wait in the gateway should be handed back")
+		}
+		all[1].release(ResultRejected)
+		if err := d.Wait(t.Context(), &all[1].Waiter); errorReason(err) != string(ReasonFull) {
+			t.Errorf("after the pod's queue_timeout: %v", err)
+		}
+	})
+}
+
+func TestPodQueueTakesRequestsBeyondHoldRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reg, f, _ := newRegistry(t, func(c *Config) { c.HoldRequests = 2 })
+		d := reg.For(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(1, 3)))
+		all := sendBurst(t, d, 7)
+		wantPlaces(t, d, 4, 2)
+		for i, r := range all {
+			if r.HasSlot() != (i < 4) {
+				t.Errorf("request %d is in the pod: %t", i, r.HasSlot())
+			}
+		}
+	})
+}

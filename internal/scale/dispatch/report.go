@@ -1,0 +1,177 @@
+package dispatch
+
+import (
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// Load is the present load of one function.
+type Load struct {
+	Requests uint64 // so far
+	// Running requests are at a pod. Waiting ones are Queued, or their body is being read.
+	Running, Waiting, Queued int
+	// Monitors is the number of monitors that run or wait. Of the other numbers, only Queued includes them.
+	Monitors int
+	// Connections is the number of open Connections, which are in none of the other numbers.
+	Connections int
+	// Buffered is the number of bytes of request bodies in memory.
+	Buffered int64
+}
+
+// Load returns the function's present load.
+func (d *Dispatcher) Load() Load {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return Load{Requests: d.requests, Running: d.running.n, Waiting: d.waitingRequests(), Queued: d.queued(),
+		Monitors: d.runningMonitors + d.waitingMonitors, Connections: len(d.lasting), Buffered: d.buffered.Load()}
+}
+
+// CountOutcome counts a request that has just ended, for fleet.Demand.Failures.
+func (d *Dispatcher) CountOutcome(now time.Time, failed bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if failed {
+		d.outcomes.Add(now, 1, 1)
+	} else {
+		d.outcomes.Add(now, 1, 0)
+	}
+}
+
+// RequestCount returns how many requests a function got through this gateway.
+func (r *Registry) RequestCount(ref function.Ref) uint64 {
+	r.mu.RLock()
+	d := r.dispatchers[ref]
+	r.mu.RUnlock()
+	if d == nil {
+		return 0
+	}
+	return d.Load().Requests
+}
+
+// reportOverlap is added to the period that a report of changes covers, because a
+// request reads the clock and may then wait for the dispatcher's lock.
+const reportOverlap = 5 * time.Second
+
+// removedRetention is how long removed dispatchers are remembered. It is longer
+// than the period that a report of changes can cover.
+const removedRetention = 2 * time.Minute
+
+// Report returns the gateway's present load, for the autoscaler.
+func (r *Registry) Report() fleet.Report { return r.report(0) }
+
+// ReportChanges returns what may have changed since an earlier report, given by its Gateway and Revision. If
+// that is not a report of this Registry, it returns everything.
+func (r *Registry) ReportChanges(gateway string, revision int64) fleet.Report {
+	if gateway != r.id {
+		revision = 0
+	}
+	return r.report(revision)
+}
+
+// report returns the functions whose load may have changed since the report with
+// the given revision, or all if since is 0. A revision is the time since the gateway
+// started, in nanoseconds of the monotonic clock.
+func (r *Registry) report(since int64) fleet.Report {
+	now := time.Now()
+	revision := max(1, int64(now.Sub(r.started)))
+	if since < 0 || since > revision {
+		since = 0
+	}
+	from := r.started.Add(time.Duration(since) - reportOverlap)
+	report := fleet.Report{Gateway: r.id, Now: now, Revision: revision, Since: since, Functions: []fleet.Demand{}}
+	if since > 0 {
+		// Without these entries the reader would keep the last load of deleted
+		// functions. If one was created again, a second entry follows, which is used.
+		for _, ref := range r.removedSince(from) {
+			report.Functions = append(report.Functions, fleet.Demand{Function: ref.String()})
+		}
+	}
+	for _, d := range r.allDispatchers() {
+		if since > 0 && d.unchangedSince(from) || since == 0 && d.entry.Load().Deleted() {
+			continue
+		}
+		report.Functions = append(report.Functions, d.demand(now))
+	}
+	return report
+}
+
+// removedSince returns the functions whose dispatchers were removed since t.
+func (r *Registry) removedSince(t time.Time) (all []function.Ref) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	for ref, at := range r.removed {
+		if !at.Before(t) {
+			all = append(all, ref)
+		}
+	}
+	return all
+}
+
+// unchangedSince reports whether the function had no requests since t.
+func (d *Dispatcher) unchangedSince(t time.Time) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.running.n > 0 || d.waiting.n > 0 || len(d.lasting) > 0 {
+		return false
+	}
+	for _, at := range [...]time.Time{d.lastStart, d.lastEnd, d.lastDisconnect, d.wake.lastRequested, d.running.updated, d.waiting.updated} {
+		if !at.Before(t) {
+			return false
+		}
+	}
+	return true
+}
+
+// demand returns the load of one function.
+func (d *Dispatcher) demand(now time.Time) fleet.Demand {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	demand := fleet.Demand{
+		Function: d.ref.String(), Requests: d.requests, Rejected: d.rejected.Load(), Failures: d.outcomes.Read(),
+		Running: d.running.n, RunningSeconds: d.running.seconds(now),
+		Waiting: d.waiting.n, WaitingSeconds: d.waiting.seconds(now),
+		LastStart: d.lastStart, LastEnd: d.lastEnd, LastWake: d.wake.lastRequested,
+	}
+	if d.wake.neededBy != (function.Ref{}) {
+		demand.NeededBy = d.wake.neededBy.String()
+	}
+	if d.awaitsDependency() {
+		demand.Awaits = d.dependencies.pending.String()
+	}
+	d.endpoints.update(d.entry.Load())
+	for _, p := range d.endpoints.all {
+		if p.running.updated.IsZero() {
+			continue // had no request yet
+		}
+		if demand.Pods == nil {
+			demand.Pods = make(map[string]fleet.PodDemand, len(d.endpoints.all))
+		}
+		info := p.pod.Info()
+		demand.Pods[info.Name] = fleet.PodDemand{UID: info.UID, Running: p.running.n, RunningSeconds: p.running.seconds(now),
+			Attempts: p.handled, Rejected: p.rejected, Limit: p.pod.LearnedLimit()}
+	}
+	d.addConnections(&demand, now)
+	return demand
+}
+
+// meter counts requests in progress, and integrates the count over time.
+type meter struct {
+	n        int
+	integral float64   // in seconds, until updated
+	updated  time.Time // when n changed last
+}
+
+func (m *meter) add(n int, now time.Time) {
+	m.integral, m.updated = m.seconds(now), now
+	m.n += n
+}
+
+// seconds returns the integral until now.
+func (m *meter) seconds(now time.Time) float64 {
+	if m.n == 0 {
+		return m.integral
+	}
+	return m.integral + float64(m.n)*max(0, now.Sub(m.updated).Seconds())
+}

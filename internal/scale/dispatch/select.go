@@ -1,0 +1,199 @@
+package dispatch
+
+import (
+	"math/rand/v2"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// Pods that run at most packLimit requests at once are filled one after the
+// other, so that the others stay idle and can be removed.
+const packLimit = 3
+
+// criteria are the facts by which an endpoint is chosen.
+type criteria struct {
+	spec           *function.Spec
+	rank, gateways int
+	now            time.Time
+	class          class
+
+	// These are for avoidsQueues.
+	entry              *fleet.Entry
+	grows, growthKnown bool
+}
+
+func (d *Dispatcher) criteria(e *fleet.Entry, now time.Time) criteria {
+	rank, gateways := d.registry.cfg.Share()
+	gateways = max(1, gateways)
+	return criteria{spec: &e.Function().Spec, rank: min(max(0, rank), gateways-1), gateways: gateways, now: now, entry: e}
+}
+
+// limits returns how many requests of this gateway a pod runs at once, and how
+// many it accepts, including those that it queues. 0 is no limit.
+func (c *criteria) limits(p *endpoint) (running, accepted int) {
+	status := p.pod.Status()
+	if status.Kind != fleet.Watchdog {
+		limit := p.pod.Limit()
+		if limit <= 0 {
+			return 0, 0
+		}
+		// A rejection by most other programs looks like a response, so the shares must not
+		// exceed its limit, unless there are more gateways than slots.
+		running = max(1, c.exactShare(p, limit))
+		return running, running
+	}
+	if status.MaxInflight <= 0 {
+		return 0, 0
+	}
+	return roundedShare(status.MaxInflight, c.gateways), roundedShare(status.MaxInflight+max(0, status.MaxQueue), c.gateways)
+}
+
+// roundedShare returns one gateway's share of a limit. It is rounded up, so that
+// each gateway can use each pod; a fwatchdog rejects what exceeds its limit.
+func roundedShare(limit, gateways int) int {
+	return (limit + gateways - 1) / gateways
+}
+
+// availability is whether a pod can take one more request.
+type availability int
+
+const (
+	unavailable availability = iota
+	wouldQueue               // the request would wait in the pod, or the pod reports that it is full
+	available                // the request would run at once
+)
+
+func (ps *endpoints) availability(p *endpoint, c *criteria) availability {
+	if p.pod.State() != fleet.Started {
+		return unavailable
+	}
+	status, n := p.pod.Status(), p.load()
+	if status.LacksResources {
+		return unavailable
+	}
+	limit := ps.limitOf(p, status.HasRoom, c.now)
+	if c.class == classCall || c.class == classDueCall {
+		switch share := c.ownShare(p); {
+		case n < min(limit, share):
+			return available
+		case c.class == classCall || p.calls >= share:
+			return unavailable
+		}
+	}
+	running, accepted := c.limits(p)
+	if c.class == classMonitor || p.monitors > 0 {
+		accepted = running // fwatchdog has extra slots for monitors, so its queue would not keep the limit
+	}
+	switch {
+	case n >= limit, accepted > 0 && n >= accepted:
+		return unavailable
+	case status.MaxQueue > 0 && running > 0 && n >= status.MaxInflight && c.avoidsQueues():
+		return unavailable // beyond the whole limit, because other gateways may not use their shares
+	case !status.HasRoom, running > 0 && n >= running:
+		return wouldQueue
+	}
+	return available
+}
+
+// limitOf returns the pod's limitAfterRejection. It reduces recheckAfter to the time
+// after which the limit may rise.
+func (ps *endpoints) limitOf(p *endpoint, hasRoom bool, now time.Time) int {
+	limit := p.limitAfterRejection(hasRoom, now)
+	switch {
+	case p.limited && !p.full:
+		ps.recheckAfter = min(ps.recheckAfter, rampStep)
+	case p.limited && p.load() >= limit:
+		ps.recheckAfter = min(ps.recheckAfter, p.nextAttempt.Sub(now))
+	}
+	return limit
+}
+
+// selectEndpoint returns the endpoint for one more request, or nil if there is none:
+//   - without a limit on the pods, the less loaded of two random ones,
+//   - with a limit up to packLimit, the first with a free slot,
+//   - otherwise the next one with a free slot, in turn.
+//
+// If no slot is free, a client's request may wait in a pod once no more pods can come; an asynchronous call
+// may not, unless it is due.
+func (d *Dispatcher) selectEndpoint(e *fleet.Entry, now time.Time, class class) *endpoint {
+	ps := &d.endpoints
+	ps.update(e)
+	ps.recheckAfter = recheckInterval
+	first := ps.firstStarted()
+	if ps.anyStarted = first != nil; !ps.anyStarted {
+		d.dependencies.reset()
+		return nil
+	}
+	if class == classMonitor && atZero(e) || class != classMonitor && !d.dependencies.ready(d, e) {
+		return nil
+	}
+	c := d.criteria(e, now)
+	c.class = class
+	switch running, _ := c.limits(first); {
+	case running == 0:
+		if p := ps.lessLoadedOfTwo(&c); p != nil {
+			return p
+		}
+		return ps.firstFree(&c, 0)
+	case running <= packLimit:
+		return ps.firstFree(&c, 0)
+	}
+	return ps.firstFree(&c, ps.next%len(ps.all))
+}
+
+// firstStarted returns the first started endpoint, or nil.
+func (ps *endpoints) firstStarted() *endpoint {
+	for _, p := range ps.all {
+		if p.pod.State() == fleet.Started {
+			return p
+		}
+	}
+	return nil
+}
+
+// lessLoadedOfTwo compares two random endpoints. It returns nil if neither has a
+// free slot, or if there is only one.
+func (ps *endpoints) lessLoadedOfTwo(c *criteria) *endpoint {
+	n := len(ps.all)
+	if n == 1 {
+		return nil
+	}
+	i := rand.IntN(n)
+	p := ps.all[i]
+	q := ps.all[(i+1+rand.IntN(n-1))%n]
+	if q.load() < p.load() {
+		p, q = q, p
+	}
+	if ps.availability(p, c) == available {
+		return p
+	}
+	if ps.availability(q, c) == available {
+		return q
+	}
+	return nil
+}
+
+// firstFree returns the first endpoint with a free slot, starting at the given index. If
+// there is none, it returns the least loaded one in which the request could wait, or nil.
+func (ps *endpoints) firstFree(c *criteria, start int) *endpoint {
+	var fallback *endpoint
+	for i := range ps.all {
+		at := start + i
+		if at >= len(ps.all) {
+			at -= len(ps.all)
+		}
+		p := ps.all[at]
+		switch ps.availability(p, c) {
+		case available:
+			ps.next = at + 1
+			return p
+		case wouldQueue:
+			if fallback == nil || p.load() < fallback.load() {
+				fallback = p
+			}
+		}
+	}
+	return fallback
+}

@@ -1,0 +1,70 @@
+package dispatch
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// ownShare returns how many asynchronous calls this gateway may have in a pod at
+// once. The shares of all gateways add up to the pod's limit.
+func (c *criteria) ownShare(p *endpoint) int {
+	limit := p.pod.Limit()
+	switch most := c.spec.AsyncPerReplica; {
+	case most > 0 && (limit <= 0 || most < limit):
+		limit = most
+	case limit <= 0:
+		limit = c.defaultLimit()
+	}
+	return c.exactShare(p, limit)
+}
+
+// exactShare returns this gateway's share of a pod's limit.
+func (c *criteria) exactShare(p *endpoint, limit int) int {
+	return fleet.Share(limit, c.rank, c.gateways, p.pod.Info().UID)
+}
+
+// defaultLimit returns how many asynchronous calls a pod without a limit gets at
+// once: the function's target, if that is a number of requests at once.
+func (c *criteria) defaultLimit() int {
+	if c.spec.Type == function.RPS || c.spec.Type == function.CPU {
+		return function.DefaultTarget
+	}
+	return max(1, int(math.Ceil(c.spec.TargetFor(0))))
+}
+
+// HasShare reports whether this gateway may send asynchronous calls to the function.
+func (r *Registry) HasShare(e *fleet.Entry) bool {
+	d := r.For(e)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.endpoints.update(e)
+	return d.hasShare(e, time.Now())
+}
+
+func (d *Dispatcher) hasShare(e *fleet.Entry, now time.Time) bool {
+	c := d.criteria(e, now)
+	switch {
+	case c.gateways == 1:
+		return true
+	case e.StartedPods() == 0:
+		return fleet.Share(1, c.rank, c.gateways, d.name) == 1
+	}
+	return slices.ContainsFunc(d.endpoints.all, func(p *endpoint) bool {
+		return p.pod.State() == fleet.Started && c.ownShare(p) > 0
+	})
+}
+
+// maxShareWait is how long a queued asynchronous call waits for a slot of this gateway while
+// others may have free ones.
+const maxShareWait = time.Second
+
+// mustHandBack reports whether another gateway may be able to send the call w earlier.
+func (d *Dispatcher) mustHandBack(w *Waiter, e *fleet.Entry, now time.Time) bool {
+	_, gateways := d.registry.cfg.Share()
+	return w.Async && gateways > 1 && e.StartedPods() > 0 &&
+		(w.arrived.Add(maxShareWait).Before(now) || !d.hasShare(e, now))
+}

@@ -1,0 +1,66 @@
+package dispatch
+
+import (
+	"errors"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// ErrStarting is why a monitor, or an Impatient request, gets no slot while the function starts.
+var ErrStarting = errors.New("the function is starting")
+
+// patience is how long an Impatient request waits for a start. Browsers see no page during quick starts.
+const patience = 1500 * time.Millisecond
+
+// leaveIfStarting ends the wait of a request for the first pod or a dependency, but not that for a slot.
+// The start goes on without the request.
+func (d *Dispatcher) leaveIfStarting(w *Waiter) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if w.queued && (!isRunning(d.entry.Load()) || d.awaitsDependency()) {
+		now := time.Now()
+		d.wake.wantedUntil = now.Add(wakeWantedTime)
+		d.failQueued(w, ErrStarting, now)
+	}
+}
+
+// Start is what a function's start waits for. Clients may see all of it.
+type Start struct {
+	// Dependency is the function that is waited for, if it is not this one.
+	Dependency function.Ref
+	// Failure is why that function cannot start, or "".
+	Failure string
+	// Reason has the provider's reasons why pods have not started, such as Unschedulable.
+	Reason string
+	// NotWoken is why the provider has not added a replica, or "".
+	NotWoken string
+	// HasPod: a pod exists, and is not stopping.
+	HasPod bool
+}
+
+// Start returns what the function's start waits for.
+func (d *Dispatcher) Start() Start {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	e := d.entry.Load()
+	s := Start{Failure: failureOf(e), Reason: e.StartReason()}
+	if s.Failure != "" {
+		return s
+	}
+	for _, ref := range e.Function().Spec.DependsOn {
+		if other := d.registry.cfg.Fleet.Get(ref); other != nil && !d.registry.ignoresDependency(d.ref, ref) && failureOf(other) != "" {
+			return Start{Dependency: ref, Failure: failureOf(other)}
+		}
+	}
+	if d.awaitsDependency() {
+		return Start{Dependency: d.dependencies.pending}
+	}
+	if atZero(e) && d.wake.err != nil && !errors.Is(d.wake.err, function.ErrOldPods) {
+		s.NotWoken = publicReason(d.wake.err)
+	}
+	for _, p := range e.Function().Pods {
+		s.HasPod = s.HasPod || !p.Stopping
+	}
+	return s
+}

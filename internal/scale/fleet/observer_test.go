@@ -1,0 +1,68 @@
+package fleet
+
+import (
+	"net"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/test/support/programtest"
+)
+
+// The application may be a database. It serves whether or not the observer is ready.
+func TestObservedPodGetsNoConnections(t *testing.T) {
+	t.Parallel()
+	var connections atomic.Int64
+	addr := listen(t, func(net.Conn) { connections.Add(1) })
+	f := runFleet(t, &Prober{RecheckInterval: 10 * time.Millisecond})
+	put := func(ready bool, checks *function.Checks) {
+		f.Put(functionOf(refOf(1), function.Pod{Name: "a", UID: "1", Addr: addr, Observer: &function.Observer{}, Ready: ready, Checks: checks}))
+	}
+	put(false, &function.Checks{Awaited: "an exec probe"})
+	e := f.Get(refOf(1))
+	p := e.Pods()[0]
+	waitFor(t, e, "a probe", func() bool { return p.Status().Kind == NoWatchdog })
+	if p.State() != Starting {
+		t.Fatal("started before its exec probe has passed")
+	}
+	put(false, &function.Checks{Sufficient: true})
+	waitFor(t, e, "started without its observer", func() bool { return p.State() == Started })
+	put(true, nil)
+	put(false, &function.Checks{Sufficient: true})
+	if p.State() != Started {
+		t.Error("out of service because its observer has crashed")
+	}
+	put(true, nil)
+	awaitNoMoreProbes(t, p)
+	if connections.Load() > 0 || p.Status().Assumed {
+		t.Errorf("%d connections; %+v", connections.Load(), p.Status())
+	}
+}
+
+func TestObserverBesideWatchdog(t *testing.T) {
+	t.Parallel()
+	app := startApplication(t)
+	app.ready.Store(true)
+	// of-watchdog passes such a check too early.
+	check := checkAt(app.Server, contract.ReadyPath)
+	check.NeedsWatchdog = true
+	if runCheck(t.Context(), "127.0.0.1", check) == nil {
+		t.Error("another program passes the check")
+	}
+	addr := programtest.FreeAddr(t)
+	startWatchdog(t, addr, "mode=http", "upstream_url="+app.URL, "fprocess=sleep 600")
+	own, _ := net.ResolveTCPAddr("tcp", addr)
+	check.Port = own.Port
+	f := runFleet(t, &Prober{})
+	f.Put(functionOf(refOf(1), function.Pod{
+		Name: "a", UID: "1", Addr: addr, Observer: &function.Observer{BesideWatchdog: true},
+		Checks: &function.Checks{Pending: []function.Check{check}, Sufficient: true},
+	}))
+	e := f.Get(refOf(1))
+	waitFor(t, e, "started before the kubelet knows", func() bool { return e.StartedPods() == 1 })
+	if s := e.Pods()[0].Status(); s.Kind != NoWatchdog || !s.Assumed {
+		t.Errorf("the gateway would not retry what fwatchdog rejects: %+v", s)
+	}
+}

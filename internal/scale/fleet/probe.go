@@ -1,0 +1,361 @@
+package fleet
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+)
+
+// Limits for what a probe reads. Any program may listen at the address.
+const (
+	maxProbeHeader = 8 << 10
+	maxProbeBody   = 256
+	maxInterim     = 5 // 1xx responses before the final one
+)
+
+// probeRequest describes one probe.
+type probeRequest struct {
+	addr    string
+	timeout time.Duration
+	// connectOnly: only check whether the port accepts connections.
+	connectOnly bool
+	// checksOnly: make no connection, except for the pod's checks.
+	checksOnly bool
+	// conn is the connection of the last probe, or nil. With keepAlive the connection stays
+	// open after this probe.
+	conn      *probeConn
+	keepAlive bool
+}
+
+// probeOutcome is how a probe ended.
+type probeOutcome uint8
+
+const (
+	localError  probeOutcome = iota // this machine lacks resources for a probe
+	unreachable                     // no connection
+	noResponse                      // connected, but no complete response
+	connected                       // connected; the probe ends here, because connectOnly is set
+	notHTTP                         // the response is not HTTP
+	responded
+	skipped // checksOnly is set
+)
+
+// probeResult is the result of a probe.
+type probeResult struct {
+	outcome  probeOutcome
+	response readyResponse // if responded
+	timeout  bool
+	conn     *probeConn // to be used by the next probe, or nil
+	err      error      // if localError or unreachable
+	// failures counts consecutive probes that timed out or got no response, including
+	// this one.
+	failures uint8
+}
+
+// readyResponse is the response of /_/ready.
+type readyResponse struct {
+	status int
+	// watchdog: it has valid headers of fwatchdog.
+	watchdog              bool
+	maxInflight, maxQueue int
+	body                  string
+	// likeOfWatchdog: of-watchdog responds without a body, or passes on a response of its handler with a duration.
+	likeOfWatchdog bool
+}
+
+// badGateway reports whether the status is one that a proxy in front of the pod, such as a service
+// mesh's sidecar, sends while the pod itself is unreachable.
+func (r readyResponse) badGateway() bool { return r.status >= 502 && r.status <= 504 }
+
+// probeConn is a connection with its read buffer.
+type probeConn struct {
+	net.Conn
+	in *bufio.Reader
+}
+
+var dialer = net.Dialer{
+	KeepAlive:     -1, // a probe is too short to need it
+	FallbackDelay: -1, // a pod has only one address
+}
+
+// localErrors are caused by this machine: no free file descriptor, port or memory. If they
+// counted as an unreachable pod, weir would consider all pods unreachable at once.
+var localErrors = []error{syscall.EMFILE, syscall.ENFILE, syscall.EADDRNOTAVAIL, syscall.ENOBUFS, syscall.ENOMEM}
+
+func isLocalError(err error) bool {
+	return slices.ContainsFunc(localErrors, func(local error) bool { return errors.Is(err, local) })
+}
+
+// probePod makes one probe. If the pod has closed the connection of the last probe, it
+// opens a new one.
+func probePod(ctx context.Context, r *probeRequest) probeResult {
+	if r.checksOnly {
+		return probeResult{outcome: skipped, conn: r.conn}
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.timeout)
+	defer cancel()
+	if r.conn != nil {
+		if r.connectOnly {
+			_ = r.conn.Close()
+		} else if out := r.conn.get(ctx, r); out.outcome == responded || out.timeout {
+			return out
+		}
+	}
+	conn, err := dialer.DialContext(ctx, "tcp", r.addr)
+	if err != nil {
+		if isLocalError(err) {
+			return probeResult{err: err}
+		}
+		return probeResult{outcome: unreachable, err: err, timeout: ctx.Err() != nil || isTimeout(err)}
+	}
+	if r.connectOnly {
+		_ = conn.Close()
+		return probeResult{outcome: connected}
+	}
+	return (&probeConn{Conn: conn}).get(ctx, r)
+}
+
+// get requests /_/ready. It closes the connection unless the result contains it.
+func (c *probeConn) get(ctx context.Context, r *probeRequest) (out probeResult) {
+	if deadline, ok := ctx.Deadline(); ok {
+		_ = c.SetDeadline(deadline) // if this fails, so does the write below
+	}
+	// If ctx ends before the deadline, abort.
+	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
+	out.outcome = noResponse
+	reusable := false
+	defer func() {
+		if stop() && reusable {
+			out.conn = c
+		} else {
+			_ = c.Close()
+		}
+	}()
+	err := c.writeRequest(r)
+	if err == nil {
+		if c.in == nil {
+			c.in = bufio.NewReaderSize(nil, 1<<10)
+		}
+		source := &limitedReader{r: c.Conn, left: maxProbeHeader + maxProbeBody}
+		c.in.Reset(source)
+		out.response, reusable, err = readResponse(c.in, source)
+		switch {
+		case err == nil:
+			out.outcome = responded
+		case errors.Is(err, errNotHTTP):
+			out.outcome, err = notHTTP, nil
+		}
+	}
+	out.timeout = err != nil && isTimeout(err)
+	reusable = reusable && r.keepAlive && out.response.watchdog
+	return out
+}
+
+func (c *probeConn) writeRequest(r *probeRequest) error {
+	var b [192]byte
+	text := append(b[:0], "GET "+contract.ReadyPath+" HTTP/1.1\r\nHost: "...)
+	text = append(text, r.addr...)
+	text = append(text, "\r\nUser-Agent: weir\r\n"...)
+	if !r.keepAlive {
+		text = append(text, "Connection: close\r\n"...)
+	}
+	_, err := c.Write(append(text, "\r\n"...))
+	return err
+}
+
+func isTimeout(err error) bool {
+	var timeout interface{ Timeout() bool }
+	return errors.Is(err, os.ErrDeadlineExceeded) || errors.As(err, &timeout) && timeout.Timeout()
+}
+
+var errNotHTTP = errors.New("not an HTTP response")
+
+// getRequest tells http.ReadResponse that the response belongs to a GET.
+var getRequest = &http.Request{Method: http.MethodGet}
+
+// limitedReader reads at most left bytes. It keeps the last error, because
+// http.ReadResponse replaces it with its own.
+type limitedReader struct {
+	r    io.Reader
+	left int
+	err  error
+}
+
+func (l *limitedReader) Read(p []byte) (int, error) {
+	if l.left <= 0 {
+		return 0, errNotHTTP // no watchdog sends that much
+	}
+	n, err := l.r.Read(p[:min(len(p), l.left)])
+	l.left -= n
+	if err != nil {
+		l.err = err
+	}
+	return n, err
+}
+
+// readResponse reads one response from in, which reads from source. reusable reports
+// whether the connection can be used for another request. Only the body of a watchdog is
+// read, up to maxProbeBody. Errors are errNotHTTP or those of source, after which the
+// response is incomplete.
+func readResponse(in *bufio.Reader, source *limitedReader) (r readyResponse, reusable bool, err error) {
+	const proto = "HTTP/"
+	// Byte by byte: another program may send fewer than five bytes and then wait for input.
+	for n := range len(proto) {
+		head, err := in.Peek(n + 1)
+		if err != nil {
+			return r, false, err
+		}
+		if string(head) != proto[:n+1] {
+			return r, false, errNotHTTP
+		}
+	}
+	var res *http.Response
+	for range maxInterim {
+		res, err = http.ReadResponse(in, getRequest)
+		if err != nil || res.StatusCode >= 200 || res.StatusCode == http.StatusSwitchingProtocols {
+			break
+		}
+	}
+	if err != nil && source.err != nil {
+		return r, false, source.err
+	} else if err != nil {
+		return r, false, errNotHTTP
+	}
+	if res.StatusCode < 200 {
+		return r, false, errNotHTTP
+	}
+	r.status = res.StatusCode
+	r.maxInflight, r.maxQueue, r.watchdog = readLimits(res.Header)
+	if !r.watchdog {
+		r.likeOfWatchdog = res.ContentLength == 0 && (r.status == 200 || r.status == 429 || r.status == 503) ||
+			res.Header.Get(contract.HeaderDuration) != ""
+		return r, false, nil
+	}
+	body, err := io.ReadAll(io.LimitReader(res.Body, maxProbeBody))
+	if err != nil && source.err == nil {
+		return readyResponse{}, false, errNotHTTP
+	} else if err != nil {
+		return readyResponse{}, false, source.err
+	}
+	rest, err := res.Body.Read(make([]byte, 1))
+	r.body = string(bytes.TrimSpace(body))
+	return r, rest == 0 && errors.Is(err, io.EOF) && !res.Close && in.Buffered() == 0, nil
+}
+
+// readLimits reads the headers of a watchdog. ok is false if there are none or they are
+// invalid.
+func readLimits(h http.Header) (inflight, queue int, ok bool) {
+	if len(h.Values(contract.HeaderMaxInflight)) != 1 || len(h.Values(contract.HeaderMaxQueue)) > 1 {
+		return 0, 0, false
+	}
+	inflight, ok = parseLimit(h.Get(contract.HeaderMaxInflight))
+	if text := h.Get(contract.HeaderMaxQueue); text != "" && ok {
+		queue, ok = parseLimit(text)
+	}
+	if !ok {
+		return 0, 0, false
+	}
+	return inflight, queue, true
+}
+
+// parseLimit accepts up to nine digits, so that the sum of two limits fits into any int.
+func parseLimit(s string) (int, bool) {
+	if len(s) > 9 {
+		return 0, false
+	}
+	n, err := strconv.ParseUint(s, 10, 31)
+	return int(n), err == nil
+}
+
+const (
+	// maxFailures is how many consecutive probes of a started pod must fail before it
+	// counts as not started. A single one may fail because the pod had no CPU.
+	maxFailures = 2
+	// assumeNoWatchdogAfter is the number of probes without a response after which a ready pod
+	// is assumed to have no fwatchdog.
+	assumeNoWatchdogAfter = 3
+)
+
+// statusAfter returns a pod's status after a probe. ready is Pod.ready for a pod without fwatchdog.
+func statusAfter(old Status, ready bool, r probeResult) Status {
+	switch r.outcome {
+	case responded:
+		if r.response.watchdog {
+			return watchdogStatus(r.response)
+		}
+		if r.response.badGateway() && old.Kind != NoWatchdog && (old.Kind == Watchdog || !ready) {
+			return notStarted(old)
+		}
+		return noWatchdogStatus(ready)
+	case notHTTP, connected:
+		return noWatchdogStatus(ready)
+	case skipped:
+		s := noWatchdogStatus(ready)
+		s.Assumed = old.Assumed
+		return s
+	case noResponse:
+		if old.Kind == NoWatchdog || old.Kind == Unknown && ready && r.failures >= assumeNoWatchdogAfter {
+			s := noWatchdogStatus(ready)
+			s.Assumed = true
+			return s
+		}
+	}
+	if old.State == Started && r.failures > 0 && r.failures < maxFailures && (old.Kind == Watchdog || ready) {
+		return old
+	}
+	return notStarted(old)
+}
+
+func watchdogStatus(r readyResponse) Status {
+	s := Status{Kind: Watchdog, MaxInflight: r.maxInflight, MaxQueue: r.maxQueue}
+	switch {
+	case r.status >= 200 && r.status < 300: // a ready_path may respond with any 2xx
+		s.State, s.HasRoom = Started, true
+	case r.status == http.StatusTooManyRequests:
+		s.State = Started
+	case r.status == http.StatusServiceUnavailable && r.body == contract.RejectDraining:
+		s.State = Stopping
+	case r.status == http.StatusServiceUnavailable && lacksResource(r.body):
+		s.State, s.LacksResources = Started, true
+	}
+	return s
+}
+
+// lacksResource reports whether a watchdog is not ready because of a resource. The body
+// begins with its name. A watchdog checks resources only after its handler has started;
+// with any other reason the handler has not.
+func lacksResource(body string) bool {
+	resource, _, _ := strings.Cut(body, ":")
+	switch resource {
+	case contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk:
+		return true
+	}
+	return false
+}
+
+// noWatchdogStatus is the status of a reachable pod without fwatchdog.
+func noWatchdogStatus(ready bool) Status {
+	s := Status{Kind: NoWatchdog}
+	if ready {
+		s.State, s.HasRoom = Started, true
+	}
+	return s
+}
+
+// notStarted is the status of an unreachable pod. Its kind and limits remain known.
+func notStarted(s Status) Status {
+	s.State, s.HasRoom, s.LacksResources = Starting, false, false
+	return s
+}

@@ -1,0 +1,355 @@
+package fleet
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/weir-run/weir/test/support/programtest"
+)
+
+// listen calls serve for each connection, and closes it afterwards.
+func listen(t *testing.T, serve func(net.Conn)) string {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = l.Close() })
+	go func() {
+		for {
+			c, err := l.Accept()
+			if err != nil {
+				return
+			}
+			go func() {
+				defer func() { _ = c.Close() }()
+				serve(c)
+			}()
+		}
+	}()
+	return l.Addr().String()
+}
+
+// respond reads a request, sends the given bytes, and waits until the client closes the
+// connection.
+func respond(text string) func(net.Conn) {
+	return func(c net.Conn) {
+		if _, err := http.ReadRequest(bufio.NewReader(c)); err != nil {
+			return
+		}
+		_, _ = io.WriteString(c, text)
+		_, _ = io.Copy(io.Discard, c)
+	}
+}
+
+const limitHeaders = "X-Watchdog-Max-Inflight: 7\r\nX-Watchdog-Max-Queue: 3\r\n"
+
+func TestProbe(t *testing.T) {
+	t.Parallel()
+	refused, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = refused.Close()
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	secure := httptest.NewUnstartedServer(http.NotFoundHandler())
+	secure.TLS = &tls.Config{}
+	secure.Config.ErrorLog = log.New(io.Discard, "", 0)
+	secure.StartTLS()
+	t.Cleanup(secure.Close)
+
+	hang := func(c net.Conn) { _, _ = io.Copy(io.Discard, c) }
+	for _, c := range []struct {
+		name string
+		addr string
+		want probeResult
+	}{
+		{"refused", refused.Addr().String(), probeResult{outcome: unreachable}},
+		{"invalid address", "nonsense", probeResult{outcome: unreachable}},
+		{"no response", listen(t, hang), probeResult{outcome: noResponse, timeout: true}},
+		{"closed", listen(t, func(net.Conn) {}), probeResult{outcome: noResponse}},
+		{"closed within the header", listen(t, func(c net.Conn) { _, _ = io.WriteString(c, "HTTP/1.1 200 O") }), probeResult{outcome: noResponse}},
+		{"closed within a watchdog's body", listen(t, func(c net.Conn) {
+			_, _ = io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n"+limitHeaders+"\r\nre")
+		}), probeResult{outcome: noResponse}},
+		{"timeout within the header", listen(t, respond("HTTP/1.1 200 OK\r\nX-Watchdog-Max")), probeResult{outcome: noResponse, timeout: true}},
+		{"incomplete body of another program", listen(t, respond("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n")),
+			probeResult{outcome: responded, response: readyResponse{status: 200}}},
+		{"not HTTP", listen(t, respond("SSH-2.0-OpenSSH_9.9\r\n")), probeResult{outcome: notHTTP}},
+		{"not HTTP, no line break", listen(t, respond("\x00\x00\x12\x04")), probeResult{outcome: notHTTP}},
+		{"invalid status line", listen(t, respond("HTTP/1.1 OK\r\n\r\n")), probeResult{outcome: notHTTP}},
+		{"endless header", listen(t, func(c net.Conn) {
+			_, _ = io.WriteString(c, "HTTP/1.1 200 OK\r\n")
+			for line := strings.Repeat("X-A: b\r\n", 100); ; {
+				if _, err := io.WriteString(c, line); err != nil {
+					return
+				}
+			}
+		}), probeResult{outcome: notHTTP}},
+		{"TLS", secure.Listener.Addr().String(), probeResult{outcome: responded, response: readyResponse{status: 400}}},
+		{"not found", listen(t, respond("HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n")),
+			probeResult{outcome: responded, response: readyResponse{status: 404}}},
+		{"HTTP/1.0", listen(t, respond("HTTP/1.0 200 OK\r\n\r\n")), probeResult{outcome: responded, response: readyResponse{status: 200}}},
+		{"101", listen(t, respond("HTTP/1.1 101 Switching Protocols\r\nUpgrade: x\r\n\r\n")), probeResult{outcome: notHTTP}},
+		{"watchdog", listen(t, respond("HTTP/1.1 429 Too Many Requests\r\nContent-Length: 5\r\n"+limitHeaders+"\r\nfull\n")),
+			probeResult{outcome: responded, response: readyResponse{429, true, 7, 3, "full", false}}},
+		{"interim response", listen(t, respond("HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 0\r\n"+limitHeaders+"\r\n")),
+			probeResult{outcome: responded, response: readyResponse{200, true, 7, 3, "", false}}},
+		{"long body of a watchdog", listen(t, respond("HTTP/1.1 503 x\r\nContent-Length: 100000\r\n"+limitHeaders+"\r\n"+strings.Repeat("a", 100000))),
+			probeResult{outcome: responded, response: readyResponse{503, true, 7, 3, strings.Repeat("a", maxProbeBody), false}}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			r := &probeRequest{addr: c.addr, timeout: waitTimeout, keepAlive: true}
+			var out probeResult
+			if c.want.timeout {
+				programtest.WithGrowingTimeout(t, func(timeout time.Duration) bool {
+					r.timeout = timeout
+					out = probePod(t.Context(), r)
+					return !out.timeout || out.outcome == c.want.outcome // else it expired at an earlier step
+				})
+			} else {
+				out = probePod(t.Context(), r)
+			}
+			if out.conn != nil {
+				_ = out.conn.Close()
+				out.conn = nil
+			}
+			if (out.outcome == unreachable) != (out.err != nil) {
+				t.Errorf("outcome %d with error %v", out.outcome, out.err)
+			}
+			out.err = nil
+			if out != c.want {
+				t.Errorf("%+v\nexpected %+v", out, c.want)
+			}
+			if out := probePod(canceled, r); out.conn != nil || out.outcome == responded {
+				t.Errorf("canceled context: %+v", out)
+			}
+		})
+	}
+}
+
+// Without a free file descriptor the outcome is a local error, not an unreachable pod.
+func TestProbeWithoutFileDescriptors(t *testing.T) {
+	addr := listen(t, respond("HTTP/1.1 200 OK\r\n\r\n"))
+	var old syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &old); err != nil {
+		t.Fatal(err)
+	}
+	none := old
+	none.Cur = 3
+	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &none); err != nil {
+		t.Fatal(err)
+	}
+	out := probePod(t.Context(), &probeRequest{addr: addr, timeout: waitTimeout})
+	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &old); err != nil {
+		t.Fatal(err)
+	}
+	if out.outcome != localError || !errors.Is(out.err, syscall.EMFILE) {
+		t.Errorf("%+v, expected a local error", out)
+	}
+}
+
+func readText(text string) (readyResponse, bool, error) {
+	from := &limitedReader{r: strings.NewReader(text), left: maxProbeHeader + maxProbeBody}
+	return readResponse(bufio.NewReaderSize(from, 1<<10), from)
+}
+
+// A response with invalid limits is not from a watchdog.
+func TestLimitHeaders(t *testing.T) {
+	for _, headers := range []string{
+		"", "X-Watchdog-Max-Queue: 3\r\n",
+		"X-Watchdog-Max-Inflight:\r\n", "X-Watchdog-Max-Inflight: many\r\n", "X-Watchdog-Max-Inflight: -1\r\n",
+		"X-Watchdog-Max-Inflight: +1\r\n", "X-Watchdog-Max-Inflight: 0x1\r\n", "X-Watchdog-Max-Inflight: 1.5\r\n",
+		"X-Watchdog-Max-Inflight: 9999999999\r\n", "X-Watchdog-Max-Inflight: 1\r\nX-Watchdog-Max-Inflight: 1\r\n",
+		"X-Watchdog-Max-Inflight: 1\r\nX-Watchdog-Max-Queue: 3 \u00b5\r\n",
+		"X-Watchdog-Max-Inflight: 1\r\nX-Watchdog-Max-Queue: 3\r\nX-Watchdog-Max-Queue: 3\r\n",
+	} {
+		r, _, err := readText("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n" + headers + "\r\n")
+		if err != nil || r != (readyResponse{status: 200, likeOfWatchdog: true}) {
+			t.Errorf("%q: %+v, %v; expected another program's", headers, r, err)
+		}
+	}
+	for headers, want := range map[string]readyResponse{
+		"X-Watchdog-Max-Inflight: 0\r\n":                                          {200, true, 0, 0, "", false},
+		"x-watchdog-max-inflight: 12\r\nX-WATCHDOG-MAX-QUEUE: 999999999\r\n":      {200, true, 12, 999999999, "", false},
+		"X-Watchdog-Max-Inflight: 000000001\r\nX-Watchdog-Max-Queue: 0\r\n":       {200, true, 1, 0, "", false},
+		"X-Watchdog-Max-Inflight: \t 5 \t \r\nSomething: X-Watchdog: nothing\r\n": {200, true, 5, 0, "", false},
+	} {
+		r, reusable, err := readText("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n" + headers + "\r\n")
+		if err != nil || r != want || !reusable {
+			t.Errorf("%q: %+v, reusable %t, %v; expected %+v", headers, r, reusable, err, want)
+		}
+	}
+}
+
+// Probes send one GET to one path, follow no redirect, and reuse the connection.
+func TestProbeReusesConnection(t *testing.T) {
+	t.Parallel()
+	var conns, requests atomic.Int32
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodGet || r.RequestURI != "/_/ready" || r.Host == "" || r.UserAgent() != "weir" {
+			t.Errorf("request %s %s, host %q, user agent %q", r.Method, r.RequestURI, r.Host, r.UserAgent())
+		}
+		w.Header().Set("X-Watchdog-Max-Inflight", "1")
+		w.Header().Set("Location", "http://"+r.Host+"/elsewhere")
+		w.WriteHeader(http.StatusFound)
+		fmt.Fprintf(w, "response %d", requests.Add(1))
+	}))
+	server.Config.ConnState = func(_ net.Conn, s http.ConnState) {
+		if s == http.StateNew {
+			conns.Add(1)
+		}
+	}
+	server.Start()
+	defer server.Close()
+	r := &probeRequest{addr: server.Listener.Addr().String(), timeout: waitTimeout, keepAlive: true}
+	probe := func(n, wantConns int32) {
+		t.Helper()
+		out := probePod(t.Context(), r)
+		if out.outcome != responded || out.response.status != 302 || out.response.body != fmt.Sprintf("response %d", n) || requests.Load() != n || conns.Load() != wantConns {
+			t.Fatalf("%+v after %d requests on %d connections, expected response %d on %d", out, requests.Load(), conns.Load(), n, wantConns)
+		}
+		r.conn = out.conn
+	}
+	probe(1, 1)
+	probe(2, 1)
+	probe(3, 1)
+	server.CloseClientConnections()
+	probe(4, 2)
+	r.keepAlive = false
+	probe(5, 2)
+	if r.conn != nil {
+		t.Error("the connection was kept without keepAlive")
+	}
+	r.connectOnly = true
+	if out := probePod(t.Context(), r); out != (probeResult{outcome: connected}) || requests.Load() != 5 {
+		t.Errorf("connectOnly: %+v after %d requests, expected 5", out, requests.Load())
+	}
+}
+
+func TestStatusAfter(t *testing.T) {
+	starting := Status{Kind: Watchdog, MaxInflight: 4, MaxQueue: 2}
+	started := Status{State: Started, Kind: Watchdog, HasRoom: true, MaxInflight: 4, MaxQueue: 2}
+	full, stopping := started, starting
+	full.HasRoom, stopping.State = false, Stopping
+	lacking := full
+	lacking.LacksResources = true
+	noWatchdog, noWatchdogStarted := Status{Kind: NoWatchdog}, Status{Kind: NoWatchdog, State: Started, HasRoom: true}
+	other := func(status int) probeResult {
+		return probeResult{outcome: responded, response: readyResponse{status: status}}
+	}
+	timeout1 := probeResult{outcome: unreachable, timeout: true, failures: 1}
+	timeout2 := probeResult{outcome: unreachable, timeout: true, failures: 2}
+	assumedStarted := noWatchdogStarted
+	assumedStarted.Assumed = true
+	for i, c := range []struct {
+		old    Status
+		ready  bool
+		result probeResult
+		want   Status
+	}{
+		{Status{}, false, response(200, "ready"), started},
+		{Status{}, false, response(204, ""), started},
+		{Status{}, false, response(503, "starting"), starting},
+		{Status{}, true, response(429, "max_inflight reached"), full},
+		{started, true, response(429, "3 requests wait, ready_queue is 2"), full},
+		{started, true, response(503, "memory: past its mark"), lacking},
+		{Status{}, false, response(503, "memory: too little is known yet of what a request takes"), lacking},
+		{starting, false, response(503, "pids: too little left for one more request"), lacking},
+		{started, true, response(503, "fds: past its mark"), lacking},
+		{started, true, response(503, "disk: past its mark"), lacking},
+		{started, true, response(500, "disk: past its mark"), starting},
+		{started, true, response(503, "rest: past its mark"), starting},
+		{started, true, response(503, ""), starting},
+		{lacking, true, response(200, "ready"), started},
+		{lacking, true, response(429, "max_inflight reached"), full},
+		{lacking, true, response(503, "draining"), stopping},
+		{lacking, true, timeout1, lacking},
+		{lacking, true, timeout2, starting},
+		{started, true, response(503, "ready_path has not answered yet"), starting},
+		{started, true, response(500, "ready_path answered 500"), starting},
+		{started, true, response(503, "dead"), starting},
+		{started, true, response(503, "draining"), stopping},
+		{Status{}, false, response(503, "draining"), stopping},
+		{starting, false, probeResult{outcome: unreachable}, starting},
+		{started, true, probeResult{outcome: unreachable}, starting},
+		{started, true, timeout1, started},
+		{full, true, timeout1, full},
+		{started, true, timeout2, starting},
+		{started, true, probeResult{outcome: noResponse, failures: 1}, started},
+		{started, true, probeResult{outcome: noResponse, failures: 2}, starting},
+		{started, true, probeResult{outcome: noResponse, failures: 200}, starting},
+		{started, true, other(503), starting}, // from a sidecar
+		{started, true, other(404), noWatchdogStarted},
+		{Status{}, false, other(404), noWatchdog},
+		{Status{}, true, other(200), noWatchdogStarted},
+		{Status{}, false, other(503), Status{}},
+		{Status{}, true, other(503), noWatchdogStarted},
+		{Status{}, true, probeResult{outcome: notHTTP}, noWatchdogStarted},
+		{Status{}, false, probeResult{outcome: notHTTP}, noWatchdog},
+		{Status{}, true, probeResult{outcome: noResponse, failures: 2}, Status{}},
+		{Status{}, true, probeResult{outcome: noResponse, failures: 3}, assumedStarted},
+		{Status{}, false, probeResult{outcome: noResponse, failures: 3}, Status{}},
+		{noWatchdog, true, probeResult{outcome: connected}, noWatchdogStarted},
+		{noWatchdog, false, probeResult{outcome: connected}, noWatchdog},
+		{noWatchdogStarted, false, probeResult{outcome: connected}, noWatchdog},
+		{noWatchdogStarted, true, probeResult{outcome: unreachable}, noWatchdog},
+		{noWatchdogStarted, true, timeout1, noWatchdogStarted},
+		{noWatchdogStarted, false, timeout1, noWatchdog},
+		{noWatchdogStarted, true, probeResult{outcome: noResponse, failures: 9}, assumedStarted},
+		{noWatchdogStarted, true, other(503), noWatchdogStarted},
+		{assumedStarted, true, probeResult{outcome: unreachable}, Status{Kind: NoWatchdog, Assumed: true}},
+		{assumedStarted, true, response(200, "ready"), started},
+	} {
+		if got := statusAfter(c.old, c.ready, c.result); got != c.want {
+			t.Errorf("%d: %+v, ready %t, %+v: got %+v, want %+v", i, c.old, c.ready, c.result, got, c.want)
+		}
+	}
+}
+
+func FuzzResponse(f *testing.F) {
+	for _, s := range []string{
+		"HTTP/1.1 200 OK\r\n" + limitHeaders + "Content-Length: 5\r\n\r\nready",
+		"HTTP/1.1 503 x\r\n" + limitHeaders + "Transfer-Encoding: chunked\r\n\r\n8\r\ndraining\r\n0\r\n\r\n",
+		"HTTP/1.0 404 Not Found\r\n\r\n", "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\n\r\n",
+		"SSH-2.0-x\r\n", "HTTP/", "", "\x15\x03\x01", "HTTP/1.1 101 x\r\n\r\n", "HTTP/1.1 302 x\r\nLocation: /\r\n\r\n",
+	} {
+		f.Add([]byte(s), true, uint8(1))
+	}
+	f.Fuzz(func(t *testing.T, data []byte, ready bool, n uint8) {
+		r, reusable, err := readText(string(data))
+		if err != nil && (r != readyResponse{} || reusable) {
+			t.Fatalf("%+v, reusable %t, with error %v", r, reusable, err)
+		}
+		if err == nil && (r.status < 200 || r.status > 999 || len(r.body) > maxProbeBody || r.maxInflight < 0 || r.maxQueue < 0 || r.maxInflight+r.maxQueue < 0) {
+			t.Fatalf("%+v", r)
+		}
+		if !r.watchdog && (r.maxInflight != 0 || r.maxQueue != 0 || reusable) {
+			t.Fatalf("not a watchdog: %+v, reusable %t", r, reusable)
+		}
+		out := probeResult{outcome: responded, response: r}
+		if err != nil {
+			out = probeResult{outcome: noResponse, failures: n}
+		}
+		old := Status{State: State(n % 2), Kind: Kind(n % 3), HasRoom: n%2 == 1 && n&8 != 0}
+		s := statusAfter(old, ready, out)
+		if s.HasRoom && s.State != Started || s.LacksResources && (s.HasRoom || s.State != Started || s.Kind != Watchdog) || s.Assumed && s.Kind != NoWatchdog || s.Kind == NoWatchdog && s.State == Started && !ready && s != old {
+			t.Fatalf("%+v, ready %t, %+v: %+v", old, ready, out, s)
+		}
+	})
+}

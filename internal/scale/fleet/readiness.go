@@ -1,0 +1,157 @@
+package fleet
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// A pod gets requests only while the application's own checks pass. As long as the provider has not seen
+// them pass, the Prober makes them itself, because the kubelet makes them only every few seconds.
+
+// checkInterval is how often checks that have passed are repeated, until the provider agrees.
+const checkInterval = time.Second
+
+// checkState is the result of a pod's pending checks. Pod.mu guards it.
+type checkState struct {
+	passedAt time.Time // zero unless they pass
+	err      error     // why they do not pass
+	timeouts int       // consecutive
+	// cancel ends the checks in progress, whose result is then discarded.
+	cancel context.CancelFunc
+}
+
+// ready reports whether the application is ready in a pod of this kind. p.mu is locked.
+func (p *Pod) ready(kind Kind) bool {
+	info, passed := p.Info(), !p.checks.passedAt.IsZero()
+	if kind == Watchdog {
+		return info.Checks == nil || passed && info.Checks.Awaited == ""
+	}
+	return info.Ready || checksSuffice(info) && (passed || len(info.Checks.Pending) == 0)
+}
+
+// checksSuffice reports whether a pod without fwatchdog can be ready before the provider says so.
+func checksSuffice(info *function.Pod) bool { return info.Checks != nil && info.Checks.Sufficient }
+
+// requireReady takes a pod whose application is not ready out of service. p.mu is locked.
+func (p *Pod) requireReady(s *Status) {
+	if s.State == Started && !p.ready(s.Kind) {
+		*s = notStarted(*s)
+	}
+}
+
+// replaceInfo stores info, and reports whether it has other checks. Their result remains valid if none
+// was added. p.mu is locked.
+func (p *Pod) replaceInfo(info *function.Pod) (checksChanged bool) {
+	var before, after function.Checks
+	if old := p.info.Swap(info); old.Checks != nil {
+		before = *old.Checks
+	}
+	if info.Checks != nil {
+		after = *info.Checks
+	}
+	if slices.Equal(before.Pending, after.Pending) {
+		return before.Awaited != after.Awaited || before.Sufficient != after.Sufficient
+	}
+	if p.checks.cancel != nil {
+		p.checks.cancel()
+	}
+	added := slices.ContainsFunc(after.Pending, func(c function.Check) bool { return !slices.Contains(before.Pending, c) })
+	if added || len(after.Pending) == 0 {
+		p.checks = checkState{}
+	}
+	return true
+}
+
+// needsChecks reports whether a pod's state depends on its checks after the probe out.
+func needsChecks(checks *function.Checks, out probeResult) bool {
+	switch {
+	case checks == nil || checks.Awaited != "" || out.outcome == localError || out.outcome == unreachable:
+		return false
+	case out.response.watchdog:
+		return watchdogStatus(out.response).State == Started
+	case out.response.badGateway(): // the sidecar of a service mesh may pass any TCP check
+		return checks.Sufficient && slices.ContainsFunc(checks.Pending, func(c function.Check) bool { return c.Scheme != "" })
+	}
+	return checks.Sufficient
+}
+
+// check makes a pod's pending checks if they are needed and due. It reports whether they have begun to pass.
+func (pr *Prober) check(ctx context.Context, p *Pod, out probeResult) bool {
+	p.mu.Lock()
+	info, s := p.Info(), &p.checks
+	if !needsChecks(info.Checks, out) || p.Status().State == Started && time.Since(s.passedAt) < checkInterval/2 {
+		p.mu.Unlock()
+		return false
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	s.cancel = cancel
+	pending := info.Checks.Pending
+	if !s.passedAt.IsZero() && (out.outcome == skipped || out.outcome == noResponse) { // a TCP check is a connection without a login, too
+		pending = slices.DeleteFunc(slices.Clone(pending), func(c function.Check) bool { return c.Scheme == "" })
+	}
+	p.mu.Unlock()
+
+	err := runChecks(ctx, info.Addr, pending, pr.Timeout)
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if ctx.Err() != nil || isLocalError(err) {
+		return false
+	}
+	passedBefore := !s.passedAt.IsZero()
+	switch {
+	case err == nil:
+		*s = checkState{passedAt: time.Now()}
+		return !passedBefore
+	case isTimeout(err):
+		if s.timeouts++; passedBefore && s.timeouts < maxFailures {
+			return false
+		}
+	default:
+		s.timeouts = 0
+	}
+	s.passedAt, s.err = time.Time{}, err
+	return false
+}
+
+// runChecks returns the first failure. limit applies to all checks together.
+func runChecks(ctx context.Context, addr string, checks []function.Check, limit time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	ip, _, _ := net.SplitHostPort(addr) // if it is invalid, the checks fail
+	for _, c := range checks {
+		ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+		err := runCheck(ctx, ip, c)
+		cancel()
+		if err != nil {
+			return fmt.Errorf("%s fails: %.200w", c.Name, err)
+		}
+	}
+	return nil
+}
+
+// checksTimeOut reports whether the last checks ended with a timeout.
+func (p *Pod) checksTimeOut() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.checks.timeouts > 0
+}
+
+// checkProblem returns which check keeps the pod from starting, or "".
+func (p *Pod) checkProblem() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch checks := p.Info().Checks; {
+	case checks != nil && checks.Awaited != "":
+		return checks.Awaited + " has not passed"
+	case p.checks.err != nil:
+		return p.checks.err.Error()
+	}
+	return ""
+}

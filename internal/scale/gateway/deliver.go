@@ -1,0 +1,151 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"runtime/debug"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/http/http1"
+	"github.com/weir-run/weir/internal/http/proxy"
+	"github.com/weir-run/weir/internal/scale/dispatch"
+	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+var _ queue.Pods = (*Gateway)(nil)
+
+// reasonCanceled is the Reason of a queue.Answer if the request's context was canceled.
+const reasonCanceled = "cancelled"
+
+// HasShare implements queue.Pods.
+func (g *Gateway) HasShare(e *fleet.Entry) bool { return g.dispatch.HasShare(e) }
+
+// Deliver implements queue.Pods. It sends an asynchronous call to the function
+// like a client's request, but uses only this gateway's own share of the pods.
+// At most limit bytes of the response body are returned. If the context of r is
+// canceled, the connection to the pod is closed.
+//
+// If Reason is empty, the result is the handler's response. Otherwise Reason is a
+// label of weir_refusals_total or a fwatchdog's reason, and Body explains it. If a
+// handler may nevertheless have received the request, Began is true and Status is
+// 502, or 504 after a timeout.
+//
+// placed is called with true when the call has got a slot, before it is sent, and with
+// false when it waits for one again, because the pod has rejected it.
+func (g *Gateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, placed func(bool)) queue.Answer {
+	rec := &responseRecorder{limit: limit, header: http.Header{}}
+	inv := g.newInvocation(rec, r, e, r.RequestURI)
+	inv.waiter.Async, inv.waiter.OnPlaced = true, placed
+	inv.request.MaxBody = 0 // checked when the call was submitted
+	if at := r.Header.Get(contract.HeaderStartTime); at != "" {
+		inv.startTime = at
+	}
+	complete := g.serveRecovering(inv)
+	exceeded := takeDeadline(rec.sent, inv.attemptTime)
+	a := queue.Answer{
+		Began: true, Status: rec.status, Header: rec.sent, Body: rec.body, Size: rec.size,
+		Refused: inv.podWasFull, Took: inv.attemptTime,
+		HandBack: inv.errorResponse != nil && inv.errorResponse.Reason == string(dispatch.ReasonShare),
+	}
+	if complete && inv.errorResponse == nil && !inv.rejectionForwarded {
+		return a
+	}
+	a.Began = inv.maybeHandled
+	switch {
+	case r.Context().Err() != nil:
+		a.Reason = reasonCanceled
+	case a.Began:
+		a.Reason = reasonConnectionLost
+	case inv.rejectionForwarded:
+		a.Reason = knownReason(inv.rejectReason)
+	case inv.errorResponse != nil:
+		a.Reason = inv.errorResponse.Reason
+	default:
+		a.Reason = reasonOther
+	}
+	switch {
+	case a.Reason == reasonCanceled:
+		a.Status, a.Header, a.Body, a.Size = contract.StatusClientClosed, http.Header{}, nil, 0
+	case a.Began && exceeded != "": // fwatchdog has aborted the response
+		a.Status, a.Header, a.Body, a.Size = http.StatusGatewayTimeout, http.Header{}, []byte(exceeded), int64(len(exceeded))
+	case !a.Began && (inv.errorResponse != nil || inv.rejectionForwarded):
+		// The response says why no handler received the request.
+	case inv.errorResponse != nil && (a.Status == http.StatusBadGateway || a.Status == http.StatusGatewayTimeout):
+		// The response says why the attempt failed.
+	default:
+		// The response is incomplete, or is not about the attempt that a handler
+		// may have received.
+		a.Status, a.Header, a.Body, a.Size = http.StatusBadGateway, http.Header{}, nil, 0
+	}
+	return a
+}
+
+// serveRecovering serves the request and reports whether the response is
+// complete. It recovers from panics, as an http.Server does for requests of clients.
+func (g *Gateway) serveRecovering(inv *invocation) (complete bool) {
+	defer func() {
+		switch p := recover(); p {
+		case nil, http.ErrAbortHandler:
+		default:
+			inv.maybeHandled = true
+			g.cfg.Log.Error("panic in an asynchronous call", "function", inv.dispatcher.Name(), "call_id", inv.callID,
+				"panic", p, "stack", string(debug.Stack()))
+		}
+	}()
+	inv.serve()
+	return true
+}
+
+// maybeHandled reports whether a handler may have received the request of a failed
+// attempt.
+func maybeHandled(err *proxy.AttemptError) bool {
+	switch err.Stage {
+	case proxy.Sent, proxy.Responding:
+		return true
+	case proxy.ClientFailed:
+		return errors.Is(err.Err, context.Canceled)
+	}
+	return false
+}
+
+// responseRecorder is an http.ResponseWriter that records a response, with up to
+// limit bytes of the body.
+type responseRecorder struct {
+	limit  int64
+	header http.Header
+
+	status int
+	sent   http.Header // as of WriteHeader
+	body   []byte
+	size   int64 // of the whole body
+}
+
+// Header implements http.ResponseWriter.
+func (rec *responseRecorder) Header() http.Header { return rec.header }
+
+// WriteHeader implements http.ResponseWriter. Interim responses, trailers and
+// hop-by-hop headers are dropped.
+func (rec *responseRecorder) WriteHeader(status int) {
+	if status < http.StatusOK || rec.status != 0 {
+		return
+	}
+	rec.status = status
+	rec.sent = make(http.Header, len(rec.header))
+	for name, values := range rec.header {
+		if !http1.HopByHop(name) && len(values) > 0 {
+			rec.sent[name] = append([]string(nil), values...)
+		}
+	}
+}
+
+// Write implements http.ResponseWriter.
+func (rec *responseRecorder) Write(p []byte) (int, error) {
+	rec.WriteHeader(http.StatusOK)
+	rec.size += int64(len(p))
+	if free := rec.limit - int64(len(rec.body)); free > 0 {
+		rec.body = append(rec.body, p[:min(int64(len(p)), free)]...)
+	}
+	return len(p), nil
+}

@@ -1,0 +1,362 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/http/httpserver"
+	"github.com/weir-run/weir/internal/http/proxy"
+	"github.com/weir-run/weir/internal/http/requestbody"
+	"github.com/weir-run/weir/internal/scale/dispatch"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// invocation is one request to a function, from routing to the end of the
+// response.
+type invocation struct {
+	g          *Gateway
+	dispatcher *dispatch.Dispatcher
+	entry      *fleet.Entry
+	w          http.ResponseWriter
+	r          *http.Request
+	request    *proxy.Request
+	waiter     dispatch.Waiter
+	// trace has the span of the request. It is nil if tracing is off.
+	trace context.Context
+
+	callID, startTime string // values of X-Call-Id and X-Start-Time
+	start             time.Time
+
+	prefix Prefix
+
+	// viaService: the client has connected to the function's own Service.
+	viaService bool
+	// standIn: weir has answered a monitor in place of the function, or sent the starting page.
+	standIn bool
+
+	// status is the status code of the response, 0 until it is known.
+	status int
+	// rejectReason is why the last pod rejected the request.
+	rejectReason string
+	// byLimiter: the last response has the header of a rejection by of-watchdog.
+	byLimiter bool
+	// broken says why the response ended early, after its header was sent. It may be nil.
+	broken error
+	// interrupted: the last pod's fwatchdog reported that the handler exited while it
+	// handled the request, which can be sent to another pod.
+	interrupted bool
+	// attempts counts the attempts that reached a pod, including the current one.
+	attempts int
+	// retried: the request was sent again although a handler may have received it.
+	retried bool
+	waited  time.Duration
+	// reserved is its part of Gateway.transfers.
+	reserved atomic.Int64
+
+	// The fields below are for Deliver.
+
+	// errorResponse is the response if the gateway itself created it.
+	errorResponse *ErrorResponse
+	// rejectionForwarded: the response is that of a fwatchdog that rejected the request.
+	rejectionForwarded bool
+	// podWasFull: a pod rejected an attempt because it was full.
+	podWasFull bool
+	// maybeHandled: the last attempt failed after a handler may have received it.
+	maybeHandled bool
+	// attemptTime is how long the last attempt took.
+	attemptTime time.Duration
+}
+
+// Serve forwards a request to a function and writes the response. path is the raw path and query that the
+// function gets; it may be empty. Health checks, and preflights for a function with Spec.CORS, are answered
+// here. Serve panics with http.ErrAbortHandler to close the client's connection before the response is complete.
+func (g *Gateway) Serve(w http.ResponseWriter, r *http.Request, e *fleet.Entry, prefix Prefix, path string) {
+	switch {
+	case ServeHealthCheck(w, r, e, path):
+	case e.Function().Spec.CORS && IsPreflight(r):
+		g.WritePreflight(w, r)
+	case prefix.lacksSlash(r, path) && !isMonitor(r, withSlash(path), e.Function()):
+		WriteRedirect(w, prefix.Path+withSlash(path))
+	default:
+		inv := g.newInvocation(w, r, e, withSlash(path))
+		inv.prefix = prefix
+		inv.serve()
+		if httpserver.Recycle(w) {
+			inv.recycle()
+		}
+	}
+}
+
+func (g *Gateway) newInvocation(w http.ResponseWriter, r *http.Request, e *fleet.Entry, path string) *invocation {
+	inv := invocations.Get().(*invocation)
+	inv.g, inv.dispatcher, inv.entry, inv.w, inv.r, inv.start = g, g.dispatch.For(e), e, w, r, time.Now()
+	inv.startTime = strconv.FormatInt(inv.start.UnixNano(), 10)
+	inv.request.Reset(w, r)
+	inv.request.Path, inv.request.MaxBody = path, g.cfg.MaxBody
+	if spec := &e.Function().Spec; spec.ReuseAlways {
+		inv.request.Reuse = proxy.ReuseAlways
+	} else if spec.ReuseNever {
+		inv.request.Reuse = proxy.ReuseNever
+	}
+	return inv
+}
+
+func (inv *invocation) serve() {
+	inv.startTrace()
+	defer inv.finish()
+	if fn := inv.entry.Function(); !inv.waiter.Async {
+		inv.waiter.Monitor = isMonitor(inv.r, inv.request.Path, fn)
+		inv.waiter.Impatient = fn.Spec.StartingPage && !inv.waiter.Monitor && isNavigation(inv.r)
+	}
+	if inv.callID = clientCallID(inv.r); inv.callID == "" {
+		inv.callID = newCallID()
+	}
+	inv.request.ResponseFields.Set(contract.HeaderCallID, inv.callID)
+	inv.request.ResponseFields.Set(contract.HeaderStartTime, inv.startTime)
+	if err := inv.awaitEndpoint(); err != nil {
+		inv.fail(err)
+		return
+	}
+	inv.forward()
+}
+
+// awaitEndpoint waits for the first endpoint. The request counts when its body has arrived,
+// and a body that fits into memory is read before it gets a slot. So a slow client neither
+// occupies a slot nor scales the function up.
+func (inv *invocation) awaitEndpoint() error {
+	if inv.g.transfers.full() && !inv.waiter.Async {
+		return errNoMemory()
+	}
+	if err := httpserver.AwaitBody(inv.w); err != nil {
+		return requestbody.ConvertReadError(inv.r, err)
+	}
+	d := inv.dispatcher
+	// The body of an asynchronous call is in memory already.
+	bodyRead := inv.waiter.Async || inv.r.ContentLength == 0 || inv.r.Body == nil || inv.r.Body == http.NoBody
+	if !bodyRead && httpserver.BodyReceived(inv.w) {
+		bodyRead = inv.request.BufferBody(time.Time{}) == nil // the call below returns the error again
+	}
+	if err := d.Admit(&inv.waiter, bodyRead); err != nil || inv.waiter.HasSlot() {
+		return err
+	}
+	if inv.entry.Function().Observed && !inv.waiter.Async && (proxy.IsUpgrade(inv.r) || isEventSource(inv.r)) {
+		d.WillConnect(&inv.waiter)
+	}
+	if err := inv.request.BufferBody(inv.waiter.Deadline()); err != nil {
+		d.Cancel(&inv.waiter)
+		return err
+	}
+	err := inv.waitForSlot()
+	inv.waited = time.Since(inv.start)
+	return err
+}
+
+// waitForSlot waits until the request has a slot.
+func (inv *invocation) waitForSlot() error {
+	endWait := inv.traceWait()
+	err := inv.dispatcher.Wait(inv.r.Context(), &inv.waiter)
+	endWait(err)
+	return err
+}
+
+// forward sends the request to one endpoint after the other, until one responds
+// or tryAgain gives up.
+func (inv *invocation) forward() {
+	for {
+		if inv.waiter.Destination() == nil { // the pod has no valid address
+			inv.dispatcher.Release(&inv.waiter, dispatch.ResultUnreachable)
+			if err := inv.nextEndpoint(causeUnreachable); err != nil {
+				inv.fail(err)
+				return
+			}
+			continue
+		}
+		inv.prepareAttempt()
+		err := inv.attempt()
+		if err == nil {
+			if inv.status == 0 {
+				inv.status = http.StatusSwitchingProtocols
+			}
+			return
+		}
+		var failed *proxy.AttemptError
+		if !errors.As(err, &failed) {
+			inv.fail(err)
+			return
+		}
+		if !inv.tryAgain(failed) {
+			return
+		}
+	}
+}
+
+// prepareAttempt sets what differs between attempts.
+func (inv *invocation) prepareAttempt() {
+	status, own := inv.waiter.Pod().Status(), inv.waiter.Port == 0
+	inv.request.Watchdog, inv.request.MaybeWatchdog = own && status.Kind == fleet.Watchdog, own && status.Assumed
+	inv.request.Plain = !inv.request.MaybeWatchdog && !(own && inv.waiter.Pod().MayHaveLimiter())
+	if len(inv.request.Header) == 0 {
+		inv.setRequestHeaders()
+	}
+	inv.setAsyncTime()
+	inv.markMonitor()
+	inv.markHandBack()
+	if inv.attempts > 0 {
+		inv.request.Header.Set(contract.HeaderAttempt, strconv.Itoa(inv.attempts+1))
+	}
+}
+
+// attempt sends the request to the endpoint. The slot is released in a defer,
+// because a ResponseWriter may panic.
+func (inv *invocation) attempt() (err error) {
+	result := dispatch.ResultHandled
+	if inv.waiter.Async {
+		start := time.Now()
+		defer func() { inv.attemptTime = time.Since(start) }()
+	}
+	inv.attempts++
+	inv.maybeHandled, inv.byLimiter = true, false
+	endAttempt := inv.traceAttempt()
+	defer func() {
+		inv.dispatcher.Release(&inv.waiter, result)
+		endAttempt(err)
+	}()
+	inv.request.HTTP2 = inv.mayUseHTTP2()
+	err = inv.request.SendTo(inv.waiter.Destination().Proxy)
+	if inv.byLimiter {
+		err = inv.checkLimiterResponse(err)
+	}
+	inv.maybeHandled = false
+	if failed, ok := errors.AsType[*proxy.AttemptError](err); ok {
+		result, inv.maybeHandled = inv.resultOf(failed), maybeHandled(failed)
+		if failed.Stage == proxy.NotSent {
+			inv.attempts--
+		}
+	}
+	return err
+}
+
+// resultOf returns what a failed attempt shows about the pod.
+func (inv *invocation) resultOf(err *proxy.AttemptError) dispatch.Result {
+	switch err.Stage {
+	case proxy.NotSent:
+		if err.NoLocalResources() || inv.waiter.Port != 0 { // the function's own port may be open
+			return dispatch.ResultNotSent
+		}
+		return dispatch.ResultUnreachable
+	case proxy.Rejected:
+		if inv.interrupted {
+			return dispatch.ResultBroken
+		}
+		if inv.byLimiter {
+			return dispatch.ResultAtLimit
+		}
+		switch inv.rejectReason {
+		case contract.RejectDraining:
+			return dispatch.ResultDraining
+		case contract.RejectHandler:
+			return dispatch.ResultUnreachable
+		}
+		return dispatch.ResultRejected
+	case proxy.Sent:
+		return dispatch.ResultBroken
+	case proxy.Responding:
+		if errors.Is(err.Err, context.Canceled) {
+			return dispatch.ResultHandled
+		}
+		return dispatch.ResultBroken
+	}
+	return dispatch.ResultHandled
+}
+
+// acceptResponse returns false for the response of a fwatchdog or of-watchdog that rejected the
+// request. The client does not get it.
+func (inv *invocation) acceptResponse(status int, h proxy.ResponseHeader) bool {
+	inv.dispatcher.Responded(&inv.waiter)
+	if inv.waiter.Monitor && status >= http.StatusInternalServerError && inv.dispatcher.AtZero() {
+		inv.rejectReason, inv.interrupted = contract.RejectDraining, false // a program may fail its checks while it stops
+		return false
+	}
+	if status == http.StatusTooManyRequests && !inv.request.Watchdog && inv.waiter.Port == 0 && isLimiterHeader(h) {
+		inv.byLimiter, inv.rejectReason, inv.interrupted = true, contract.RejectInflight, false
+		return false
+	}
+	if !inv.request.Watchdog && !inv.request.MaybeWatchdog {
+		return true
+	}
+	inv.rejectReason = h.Get(contract.HeaderReject)
+	inv.interrupted = h.Get(contract.HeaderInterrupted) != "" && !inv.waiter.Async && !inv.retried && proxy.Idempotent(inv.r.Method)
+	return inv.rejectReason == "" && !inv.interrupted
+}
+
+// isEventSource reports whether r subscribes to events. A stream that responds to a POST is work for that request.
+func isEventSource(r *http.Request) bool {
+	return r.Method == http.MethodGet && r.Header.Get("Accept") == "text/event-stream"
+}
+
+// onLasting is Request.OnLasting.
+func (inv *invocation) onLasting() proxy.Traffic {
+	if !proxy.IsUpgrade(inv.r) && !isEventSource(inv.r) {
+		return nil
+	}
+	return connect(inv.dispatcher, &inv.waiter)
+}
+
+// connect is Dispatcher.Connect for package proxy.
+func connect(d *dispatch.Dispatcher, w *dispatch.Waiter) proxy.Traffic {
+	if c := d.Connect(w); c != nil {
+		return c
+	}
+	return nil
+}
+
+// inspects reports whether modifyResponse reads or replaces a header.
+func (inv *invocation) inspects(status int, name string) bool {
+	switch name {
+	case contract.HeaderReject, contract.HeaderError, headerAllowOrigin, headerExposeHeaders:
+		return true
+	}
+	return status/100 == 3
+}
+
+// modifyResponse is called before the head of a response goes to the client.
+func (inv *invocation) modifyResponse(status int, h http.Header) {
+	inv.status = countedStatus(status, h)
+	delete(h, contract.HeaderError) // a function may pass on the response to a request of its own
+	if inv.rejectionForwarded {
+		h.Set(contract.HeaderError, codeRejected)
+	}
+	inv.prefix.fixRedirect(inv.r, status, h)
+	inv.setClientHeaders(h)
+}
+
+// finish counts and logs the request, and releases its buffers.
+func (inv *invocation) finish() {
+	inv.request.Close()
+	inv.releaseMemory()
+	duration := time.Since(inv.start)
+	status := inv.status
+	if status == 0 { // the ResponseWriter panicked before there was a response
+		status = contract.StatusClientClosed
+	}
+	switch {
+	case inv.waiter.Monitor:
+		inv.g.metrics.monitors.WithLabelValues(inv.dispatcher.Name(), inv.monitorResult()).Inc()
+	case inv.standIn:
+		inv.g.metrics.startingPages.WithLabelValues(inv.dispatcher.Name()).Inc()
+		inv.dispatcher.Done(false)
+	case inv.waiter.Connected():
+		inv.g.metrics.observe(inv.dispatcher.Name(), status, duration)
+	default:
+		inv.g.metrics.observe(inv.dispatcher.Name(), status, duration)
+		inv.dispatcher.Done(!inv.waiter.Async && (inv.rejectionForwarded || inv.errorResponse != nil && status == http.StatusServiceUnavailable))
+	}
+	inv.countOutcome(inv.start.Add(duration))
+	inv.endTrace(status)
+	inv.log(status, duration)
+}

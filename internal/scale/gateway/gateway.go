@@ -1,0 +1,109 @@
+// Package gateway forwards one request to a function: it gets a slot from package dispatch, sends the
+// request, tries another pod if one rejects it, and converts errors into responses. The request is
+// that of a client (Serve), one to the function's own Service (ServicePorts), or an asynchronous
+// call (Deliver).
+package gateway
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"go.opentelemetry.io/otel/propagation"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/dispatch"
+)
+
+// Config configures a Gateway.
+type Config struct {
+	dispatch.Config
+	// AsyncMaxTime is how long the queue lets an asynchronous call run. It replaces the default
+	// timeouts of fwatchdog for such calls; 0 leaves them in place.
+	AsyncMaxTime time.Duration
+	// CORSOrigins are the origins whose pages may use the public routes, and functions
+	// with Spec.CORS. "*" allows all.
+	CORSOrigins []string
+	// MaxBody limits a request body, in bytes. 0 is no limit.
+	MaxBody int64
+	// MemoryLimit is that of the process, in bytes, and limits the number of long bodies. 0 is no limit.
+	MemoryLimit int64
+	// Tracer creates the spans of requests. If nil, there are none.
+	Tracer trace.Tracer
+	// Propagator reads and writes the headers of traces. If nil, they are those of W3C Trace Context.
+	Propagator propagation.TextMapPropagator
+	// AccessLevel is the level of the log line that each request gets.
+	AccessLevel slog.Level
+}
+
+// Gateway is safe for concurrent use.
+type Gateway struct {
+	cfg       Config
+	dispatch  *dispatch.Registry
+	metrics   *metrics
+	errorLog  errorLog
+	draining  atomic.Bool
+	transfers transfers
+	// servicePorts is nil before NewServicePorts.
+	servicePorts *ServicePorts
+}
+
+// New returns a Gateway. Run must be running while it serves requests.
+func New(cfg Config) (*Gateway, error) {
+	if cfg.Propagator == nil {
+		cfg.Propagator = propagation.TraceContext{}
+	}
+	g := &Gateway{cfg: cfg, transfers: transfers{room: roomFor(cfg.MemoryLimit)}}
+	var err error
+	if g.dispatch, err = dispatch.New(cfg.Config, g.forget); err != nil {
+		return nil, err
+	}
+	g.metrics = newMetrics(g.dispatch.Metrics())
+	return g, nil
+}
+
+// Dispatch returns the dispatchers that the gateway uses.
+func (g *Gateway) Dispatch() *dispatch.Registry { return g.dispatch }
+
+// forget drops what is known about a deleted function.
+func (g *Gateway) forget(ref function.Ref) {
+	g.metrics.forget(ref)
+	g.errorLog.forget(ref)
+}
+
+// Run follows changes of the fleet until ctx is canceled.
+func (g *Gateway) Run(ctx context.Context) error { return g.dispatch.Run(ctx) }
+
+// Ready reports whether the gateway knows all functions, and accepts connections to their Services. It is
+// also true while the gateway drains.
+func (g *Gateway) Ready() bool { return g.cfg.Fleet.IsSynced() && g.servicePortsOpen() }
+
+// Drain makes /healthz respond with 503, so that load balancers send no new requests.
+// Requests that still arrive are served.
+func (g *Gateway) Drain() { g.draining.Store(true) }
+
+// Draining reports whether Drain was called.
+func (g *Gateway) Draining() bool { return g.draining.Load() }
+
+// Wait returns nil once no request is in progress, or else the error of ctx. It
+// includes upgraded connections, for which http.Server.Shutdown does not wait.
+func (g *Gateway) Wait(ctx context.Context) error {
+	ticker := time.NewTicker(20 * time.Millisecond)
+	defer ticker.Stop()
+	for {
+		if g.dispatch.InProgress() == 0 {
+			return nil
+		}
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// Close stops background work, closes idle connections, and rejects requests
+// that wait for a pod.
+func (g *Gateway) Close() error { return g.dispatch.Close() }

@@ -1,0 +1,90 @@
+package gateway
+
+import (
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/http/httpserver/httpservertest"
+	"github.com/weir-run/weir/test/support/programtest"
+)
+
+// There is room for eight long bodies, of which six close the gateway to new requests. Twelve begin at once.
+func TestLongBodiesAreLimited(t *testing.T) {
+	t.Parallel()
+	const clients, room = 12, 8
+	for _, path := range []string{"/length", "/chunked", "/upload"} {
+		t.Run(path, func(t *testing.T) {
+			t.Parallel()
+			var arrived, running sync.WaitGroup
+			arrived.Add(clients)
+			var once [clients]sync.Once
+			arrive := func(client int) { once[client].Do(arrived.Done) }
+			end := make(chan struct{})
+			pod := httpservertest.Start(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path != path {
+					http.NotFound(w, r)
+					return
+				}
+				client, _ := strconv.Atoi(r.URL.RawQuery)
+				arrive(client)
+				arrived.Wait()
+				switch path {
+				case "/length":
+					w.Header().Set("Content-Length", strconv.Itoa(1<<40))
+				case "/upload":
+					_, _ = io.CopyN(io.Discard, r.Body, 1)
+					<-end
+					return
+				}
+				_, _ = io.Copy(w, zeros{})
+			}))
+			defer pod.Close()
+			s := newServerFixture(t, func(cfg *Config) { cfg.MemoryLimit = 2 * room << 20 })
+			s.put("f", 1, function.Pod{Name: "f-0", UID: "f-0", Addr: pod.Listener.Addr().String(), Ready: true})
+			url := "http://" + s.addr + "/function/f"
+			status := func() (int, string) {
+				response, err := s.client.Get(url + "/short")
+				if err != nil {
+					return 0, err.Error()
+				}
+				defer response.Body.Close()
+				text, _ := io.ReadAll(response.Body)
+				return response.StatusCode, string(text)
+			}
+			for client := range clients {
+				running.Go(func() {
+					target := url + path + "?" + strconv.Itoa(client)
+					r, _ := http.NewRequest(http.MethodGet, target, nil)
+					if path == "/upload" {
+						r, _ = http.NewRequest(http.MethodPut, target, zeros{})
+						r.ContentLength = 1 << 40
+					}
+					response, err := s.client.Do(r)
+					if arrive(client); err == nil { // the first uploads may have closed the gateway to this one
+						<-end
+						response.Body.Close()
+					}
+				})
+			}
+			arrived.Wait()
+			programtest.Eventually(t, "only what fits runs, and new requests are rejected", func() bool {
+				if n := s.g.dispatch.InProgress(); n > room || n < room*3/4 {
+					return false
+				}
+				code, text := status()
+				return code == http.StatusServiceUnavailable && strings.Contains(text, "no memory left")
+			})
+			close(end)
+			running.Wait()
+			programtest.Eventually(t, "all memory is free again", func() bool {
+				code, _ := status()
+				return code == http.StatusNotFound && s.g.transfers.used.Load() == 0
+			})
+		})
+	}
+}

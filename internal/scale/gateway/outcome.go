@@ -1,0 +1,50 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/http/grpccall"
+)
+
+// countOutcome counts a request that has ended, for the share of failed requests.
+func (inv *invocation) countOutcome(now time.Time) {
+	switch {
+	case inv.waiter.Monitor:
+	case inv.standIn && inv.dispatcher.Start().Failure == "": // the browser is still waiting
+	case inv.waiter.Async && !inv.reachedHandler(): // the queue counts no attempt either
+	default:
+		inv.dispatcher.CountOutcome(now, inv.hasFailed())
+	}
+}
+
+// reachedHandler reports whether a handler has responded to the request, or may have received it.
+func (inv *invocation) reachedHandler() bool {
+	responded := inv.errorResponse == nil && !inv.rejectionForwarded && inv.status != contract.StatusClientClosed
+	return responded || inv.maybeHandled
+}
+
+// hasFailed reports whether the function or weir has failed to serve the request. A client's mistake is no failure.
+func (inv *invocation) hasFailed() bool {
+	if inv.status == contract.StatusClientClosed && inv.waiter.Async {
+		return errors.Is(context.Cause(inv.r.Context()), context.DeadlineExceeded)
+	}
+	if inv.status == http.StatusOK && grpccall.Is(inv.r) {
+		return isGRPCFailure(inv.w.Header())
+	}
+	return inv.status >= http.StatusInternalServerError || inv.rejectionForwarded
+}
+
+// isGRPCFailure reports whether a finished response has a gRPC status that corresponds to 5xx.
+func isGRPCFailure(h http.Header) bool {
+	const name = "Grpc-Status"
+	switch cmp.Or(h.Get(http.TrailerPrefix+name), h.Get(name)) {
+	case "2", "4", "12", "13", "14", "15": // UNKNOWN, DEADLINE_EXCEEDED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE, DATA_LOSS
+		return true
+	}
+	return false
+}

@@ -1,0 +1,24 @@
+package gateway
+
+import (
+	"sync"
+
+	"github.com/weir-run/weir/internal/http/proxy"
+)
+
+// invocations keeps the memory of requests that have ended.
+var invocations = sync.Pool{New: func() any {
+	inv := new(invocation)
+	inv.request = proxy.NewRequest(nil, nil)
+	inv.request.AcceptResponse, inv.request.ModifyResponse, inv.request.Inspects = inv.acceptResponse, inv.modifyResponse, inv.inspects
+	inv.request.OnBuffer = func(delta int) error { return inv.dispatcher.ReserveBuffer(delta) }
+	inv.request.OnLasting, inv.request.OnTransfer = inv.onLasting, inv.reserve
+	return inv
+}}
+
+// recycle lets another request use the memory of inv.
+func (inv *invocation) recycle() {
+	inv.request.Reset(nil, nil)
+	*inv = invocation{request: inv.request}
+	invocations.Put(inv)
+}

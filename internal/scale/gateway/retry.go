@@ -1,0 +1,170 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/http/grpccall"
+	"github.com/weir-run/weir/internal/http/proxy"
+	"github.com/weir-run/weir/internal/scale/dispatch"
+)
+
+// tryAgain decides whether a request is sent again after a failed attempt, and
+// waits for the next endpoint if so. Otherwise it ends the request.
+func (inv *invocation) tryAgain(failed *proxy.AttemptError) bool {
+	if inv.waiter.Monitor && (failed.Stage == proxy.NotSent || failed.Stage == proxy.Rejected || failed.Stage == proxy.Sent) && inv.dispatcher.AtZero() {
+		inv.answerMonitor(dispatch.ErrAtZero)
+		return false
+	}
+	switch failed.Stage {
+	case proxy.NotSent:
+		if failed.NoLocalResources() {
+			inv.fail(newError(reasonResources, "weir has no file descriptors or ports left"))
+			return false
+		}
+		if failed.Final {
+			inv.writeError(newError(reasonConnectionLost, "function %s: the replica cannot be reached, and weir no longer has the whole request body; send the request again", inv.dispatcher.Name()))
+			return false
+		}
+		if inv.waiter.Port != 0 {
+			if err := awaitPort(inv.r.Context(), &inv.waiter); err != nil {
+				inv.fail(err)
+				return false
+			}
+		}
+		if err := inv.nextEndpoint(causeUnreachable); err != nil {
+			inv.fail(err)
+			return false
+		}
+		return true
+	case proxy.Rejected:
+		if inv.interrupted {
+			if !failed.Final && inv.dispatcher.SpendRetry() && inv.switchPod() {
+				return true
+			}
+			inv.request.WriteResponse(failed.Response)
+			return false
+		}
+		inv.g.metrics.podRejections.WithLabelValues(inv.dispatcher.Name(), knownReason(inv.rejectReason)).Inc()
+		if s := failed.Response.Status; s == http.StatusTooManyRequests || s == http.StatusServiceUnavailable {
+			inv.podWasFull = true
+		}
+		if failed.Final {
+			inv.forwardRejection(failed)
+			return false
+		}
+		err := inv.nextEndpoint(causeRejected)
+		switch {
+		case err == nil:
+			return true
+		case inv.rejectReason == contract.RejectHandler, inv.isStandIn(err):
+			// That pod no longer exists, so its response does not help the client.
+			// The error says why no other pod accepted the request.
+			inv.fail(err)
+		default:
+			inv.forwardRejection(failed)
+		}
+		return false
+	case proxy.Sent:
+		return inv.retry(failed)
+	case proxy.Responding:
+		if errors.Is(failed.Err, context.Canceled) {
+			inv.status = contract.StatusClientClosed
+		} else {
+			inv.countAsBroken(failed)
+		}
+		if inv.status != contract.StatusClientClosed && grpccall.Is(inv.r) {
+			inv.w.Header().Set(http.TrailerPrefix+contract.HeaderError, reasonConnectionLost)
+			grpccall.Interrupt(inv.w, brokenStatus(failed), fmt.Sprintf("function %s: the connection to the replica broke during the response", inv.dispatcher.Name()))
+			return false
+		}
+		// Half a response must not look complete.
+		panic(http.ErrAbortHandler)
+	}
+	inv.fail(failed)
+	return false
+}
+
+// The label cause of retries: why the last attempt failed.
+const (
+	causeUnreachable    = "unreachable"
+	causeRejected       = "refused" // by the pod's fwatchdog or of-watchdog
+	causeConnectionLost = "cut"
+)
+
+// nextEndpoint waits for another endpoint after a failed attempt.
+func (inv *invocation) nextEndpoint(cause string) error {
+	if err := inv.waitForSlot(); err != nil {
+		return err
+	}
+	inv.g.metrics.retries.WithLabelValues(inv.dispatcher.Name(), cause).Inc()
+	return nil
+}
+
+// forwardRejection sends the client the response of the pod that rejected the last
+// attempt.
+func (inv *invocation) forwardRejection(failed *proxy.AttemptError) {
+	if inv.r.Context().Err() != nil {
+		inv.abort()
+	}
+	inv.rejectionForwarded = true
+	inv.request.WriteResponse(failed.Response)
+}
+
+// retry sends a request once more after an attempt that a handler may have received, if
+// the request is idempotent, there is another pod, and the function's retry budget allows.
+// Otherwise it ends the request and returns false.
+func (inv *invocation) retry(failed *proxy.AttemptError) bool {
+	reason := ""
+	switch {
+	case inv.waiter.Async:
+		reason = "this counts as one attempt" // the queue retries
+	case failed.Final:
+		reason = "the request cannot be sent again"
+	case !proxy.Idempotent(inv.r.Method):
+		reason = "a " + inv.r.Method + " is not retried, because it may have had an effect"
+	case inv.retried || failed.Repeated:
+		reason = "2 attempts failed" // the request may be the cause
+	case !inv.dispatcher.SpendRetry():
+		reason = "too many requests are being retried already"
+	case !inv.switchPod():
+		reason = "no other replica is free"
+	default:
+		return true
+	}
+	e := newError(reasonConnectionLost, "function %s: the connection to the replica broke before the response; %s", inv.dispatcher.Name(), reason)
+	e.Status = brokenStatus(failed)
+	inv.writeError(e)
+	return false
+}
+
+// countAsBroken replaces the status that the client has received by that of the failure, for the metrics,
+// the log and the trace.
+func (inv *invocation) countAsBroken(failed *proxy.AttemptError) {
+	inv.broken = fmt.Errorf("the response with status %d broke before its end: %w", inv.status, failed.Err)
+	inv.status = brokenStatus(failed)
+	if e := ResponseFor(inv.w, failed); e != nil { // the request body is the cause
+		inv.status = e.Status
+	}
+}
+
+// brokenStatus is the status for an attempt that got no complete response.
+func brokenStatus(failed *proxy.AttemptError) int {
+	if errors.Is(failed.Err, context.DeadlineExceeded) {
+		return http.StatusGatewayTimeout
+	}
+	return http.StatusBadGateway
+}
+
+// switchPod waits for a free slot in another pod than the last one, and reports whether it got one.
+func (inv *invocation) switchPod() bool {
+	if !inv.dispatcher.WaitOther(inv.r.Context(), &inv.waiter) {
+		return false
+	}
+	inv.retried = true
+	inv.g.metrics.retries.WithLabelValues(inv.dispatcher.Name(), causeConnectionLost).Inc()
+	return true
+}

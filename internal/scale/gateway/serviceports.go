@@ -1,0 +1,266 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/http/httpserver"
+	"github.com/weir-run/weir/internal/scale/dispatch"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// ServicePorts accepts connections to the functions' own Services, which reach weir while no pod is
+// ready. Each port of a Service has its own port here, so that the connection identifies the
+// function: the Host of a request may be any name.
+type ServicePorts struct {
+	g         *Gateway
+	newServer func(http.Handler) *httpserver.Server
+
+	mu     sync.Mutex
+	open   map[int]*openPort // by port
+	closed bool
+	// failed has the ports whose error was logged.
+	failed map[int]bool
+	// complete: the ports of all functions were opened once.
+	complete atomic.Bool
+}
+
+type openPort struct {
+	function.ServicePort
+	ref    function.Ref
+	server portServer
+}
+
+// portServer serves one port. *httpserver.Server is one.
+type portServer interface {
+	Serve(l net.Listener) error
+	Shutdown(ctx context.Context) error
+	Close() error
+}
+
+const (
+	// portInterval is the minimum time between two updates of the ports.
+	portInterval = 20 * time.Millisecond
+	// portRetryInterval is how often a port is tried again: one that cannot be opened here, or one
+	// of a pod that accepts no connections yet.
+	portRetryInterval = 100 * time.Millisecond
+	// removedPortTimeout limits the requests to a port that was removed.
+	removedPortTimeout = time.Minute
+)
+
+// NewServicePorts returns the ports of all functions of the Fleet. newServer returns a server for one
+// port. Run opens them. It must be called once, before requests arrive.
+func (g *Gateway) NewServicePorts(newServer func(http.Handler) *httpserver.Server) *ServicePorts {
+	g.servicePorts = &ServicePorts{g: g, newServer: newServer, open: map[int]*openPort{}, failed: map[int]bool{}}
+	return g.servicePorts
+}
+
+// servicePortsOpen reports whether the ports of all functions were opened once. Before that, no
+// Service may have this instance as an endpoint.
+func (g *Gateway) servicePortsOpen() bool {
+	return g.servicePorts == nil || g.servicePorts.complete.Load()
+}
+
+// Run opens and closes ports as the functions change, until ctx is done. It does not close them then.
+func (s *ServicePorts) Run(ctx context.Context) error {
+	synced := s.g.cfg.Fleet.Synced()
+	for {
+		changed := s.g.cfg.Fleet.Changed()
+		var retry <-chan time.Time
+		if !s.update() {
+			retry = time.After(portRetryInterval)
+		}
+		if s.complete.Load() {
+			synced = nil // blocks
+		}
+		select {
+		case <-changed:
+		case <-synced:
+		case <-retry:
+		case <-ctx.Done():
+			return nil
+		}
+		if wait.For(ctx, portInterval) != nil {
+			return nil
+		}
+	}
+}
+
+// update opens and closes ports. It returns false if one could not be opened.
+func (s *ServicePorts) update() (ok bool) {
+	synced := s.g.cfg.Fleet.IsSynced()
+	wanted := map[int]openPort{}
+	for e := range s.g.cfg.Fleet.All() {
+		fn := e.Function()
+		for _, p := range fn.ServicePorts {
+			wanted[p.Listen] = openPort{ServicePort: p, ref: fn.Ref}
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return true
+	}
+	for port, p := range s.open {
+		if w, found := wanted[port]; !found || w.ServicePort != p.ServicePort || w.ref != p.ref {
+			delete(s.open, port)
+			go p.stop()
+		}
+	}
+	ok = true
+	for port, w := range wanted {
+		if s.open[port] == nil && !s.listen(w) {
+			ok = false
+		}
+	}
+	if synced {
+		s.complete.Store(true)
+	}
+	return ok
+}
+
+func (s *ServicePorts) listen(p openPort) bool {
+	l, err := net.Listen("tcp", ":"+strconv.Itoa(p.Listen))
+	if err != nil {
+		if !s.failed[p.Listen] {
+			s.failed[p.Listen] = true
+			s.g.cfg.Log.Warn("port for a function's Service not opened; trying again", "function", p.ref.String(), "port", p.Listen, "error", err)
+		}
+		return false
+	}
+	delete(s.failed, p.Listen)
+	switch h := (&serviceHandler{g: s.g, ref: p.ref, port: p.Target, hostSuffix: ":" + strconv.Itoa(p.Listen)}); {
+	case p.TCP:
+		p.server = newDetectingServer(s.newServer(h), newTCPServer(s.g, p.ref, p.Target), scrapeBytes, h.beginsEndpointScrape)
+	case p.Detect:
+		p.server = newDetectingServer(s.newServer(h), newTCPServer(s.g, p.ref, p.Target), detectBytes, beginsRequest)
+	default:
+		server := s.newServer(h)
+		server.OnNotHTTP = h.reportNotHTTP
+		p.server = server
+	}
+	s.open[p.Listen] = &p
+	go func() {
+		if err := p.server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+			s.g.cfg.Log.Error("port for a function's Service failed", "function", p.ref.String(), "port", p.Listen, "error", err)
+		}
+	}()
+	return true
+}
+
+// stop finishes the requests to a port that is no longer in use.
+func (p *openPort) stop() {
+	ctx, cancel := context.WithTimeout(context.Background(), removedPortTimeout)
+	defer cancel()
+	_ = p.server.Shutdown(ctx)
+	_ = p.server.Close()
+}
+
+// close closes the ports to new connections, so that Run opens none again, and returns their servers.
+func (s *ServicePorts) close() []portServer {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closed = true
+	all := make([]portServer, 0, len(s.open))
+	for _, p := range s.open {
+		all = append(all, p.server)
+	}
+	return all
+}
+
+// Shutdown stops accepting connections, and waits for the running requests until ctx is done.
+func (s *ServicePorts) Shutdown(ctx context.Context) error {
+	var all sync.WaitGroup
+	var failed atomic.Pointer[error]
+	for _, server := range s.close() {
+		all.Go(func() {
+			if err := server.Shutdown(ctx); err != nil {
+				failed.Store(&err)
+			}
+		})
+	}
+	all.Wait()
+	if err := failed.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// Close closes all ports and their connections.
+func (s *ServicePorts) Close() error {
+	for _, server := range s.close() {
+		_ = server.Close()
+	}
+	return nil
+}
+
+// serviceHandler serves the requests to one port of a function's own Service. They get the same
+// responses as from a pod, so weir's routes, password and CORS settings do not apply.
+type serviceHandler struct {
+	g    *Gateway
+	ref  function.Ref
+	port int // of the pods, 0 for that of the function
+	// hostSuffix is the end of the Host of a request for this port of weir.
+	hostSuffix string
+
+	isHTTP   atomic.Bool               // a request has arrived
+	reported atomic.Pointer[time.Time] // the last Event NotHTTP
+}
+
+func (h *serviceHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if !h.isHTTP.Load() {
+		h.isHTTP.Store(true)
+	}
+	target, ok := Target(w, r)
+	if !ok {
+		return
+	}
+	e := h.g.cfg.Fleet.Get(h.ref)
+	if e == nil {
+		WriteError(w, &ErrorResponse{Status: http.StatusServiceUnavailable, Reason: string(dispatch.ReasonGone), Text: "function " + h.ref.String() + " was deleted"})
+		return
+	}
+	if h.isEndpointScrape(r) {
+		h.g.metrics.monitors.WithLabelValues(h.ref.String(), "answered").Inc()
+		answerEndpointScrape(w)
+		return
+	}
+	if h.port == 0 && ServeHealthCheck(w, r, e, target) {
+		return
+	}
+	inv := h.g.newInvocation(w, r, e, target)
+	inv.viaService, inv.waiter.Port = true, h.port
+	inv.serve()
+}
+
+// hasReadyPod reports whether the provider sends connections of the function's Service to a pod.
+func hasReadyPod(e *fleet.Entry) bool {
+	for _, p := range e.Pods() {
+		if info := p.Info(); info.Ready && !info.Stopping {
+			return true
+		}
+	}
+	return false
+}
+
+// awaitPort pauses after a pod has refused a connection to a port other than the function's, which the
+// pod may open later.
+func awaitPort(ctx context.Context, w *dispatch.Waiter) error {
+	if time.Now().After(w.Deadline()) {
+		return newError(reasonPort, "the function's pods accept no connections to port %d", w.Port)
+	}
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(portRetryInterval):
+		return nil
+	}
+}

@@ -1,0 +1,42 @@
+package gateway
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/http/httpserver"
+)
+
+// setAsyncTime tells a fwatchdog how long an asynchronous call may take. In all other cases it
+// removes that header, so that no client can lift a pod's limits.
+func (inv *invocation) setAsyncTime() {
+	h, limit := &inv.request.Header, inv.g.cfg.AsyncMaxTime
+	switch {
+	case inv.waiter.Async && limit > 0 && (inv.request.Watchdog || inv.request.MaybeWatchdog):
+		h.Set(contract.HeaderAsyncTime, limit.String())
+	case inv.waiter.Async || inv.r.Header[contract.HeaderAsyncTime] != nil:
+		h.Set(contract.HeaderAsyncTime, "")
+	}
+}
+
+// takeDeadline removes contract.HeaderDeadline from the header of a response. If the attempt
+// took so long that this deadline has passed, it returns the description of its limit.
+func takeDeadline(h http.Header, took time.Duration) (exceeded string) {
+	after, limit, _ := strings.Cut(h.Get(contract.HeaderDeadline), " ")
+	h.Del(contract.HeaderDeadline)
+	if d, err := time.ParseDuration(after); err != nil || took < d {
+		return ""
+	}
+	return limit
+}
+
+// clientTimeout describes WEIR_CLIENT_TIMEOUT if the client of w has exceeded it, else it returns "".
+func clientTimeout(w http.ResponseWriter) string {
+	if d := httpserver.Stalled(w); d > 0 {
+		return fmt.Sprintf("WEIR_CLIENT_TIMEOUT of %s exceeded", d)
+	}
+	return ""
+}

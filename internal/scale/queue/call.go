@@ -1,0 +1,98 @@
+package queue
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// Message is a call as the client has sent it, or a callback.
+type Message struct {
+	Function function.Ref
+	Method   string
+	// Path is the raw path and query for the function.
+	Path   string
+	Host   string
+	Header http.Header
+	Body   []byte
+	// CallID is the client's X-Call-Id. If it is empty, ID.CallID is used.
+	CallID string
+	// Callback is the X-Callback-Url.
+	Callback string
+	Accepted time.Time
+	Nonce    Nonce
+	// Keyed is true if the call had an Idempotency-Key, from which Nonce was calculated.
+	Keyed bool
+	// Resent is the dead letter that was sent again as this call.
+	Resent ID
+	// ResultOf is the call whose result this message sends to a callback URL, which is in Path.
+	// It is zero for calls.
+	ResultOf ID
+}
+
+// State is the state of a call.
+type State string
+
+// States of a call. The last three are final.
+const (
+	Queued    State = "queued"
+	Running   State = "running"
+	Retrying  State = "retrying"
+	Succeeded State = "succeeded"
+	// Failed: the function responded with a status that is neither 2xx nor retried, and the
+	// call is a dead letter; or the call was canceled. Reason says which.
+	Failed State = "failed"
+	// Dead: there was no success before the last attempt or the maximum age. The call is a dead
+	// letter.
+	Dead State = "dead"
+)
+
+// Ended reports whether the state is final.
+func (s State) Ended() bool { return s == Succeeded || s == Failed || s == Dead }
+
+// Call is the state of a call, as GET /async-call/ID returns it. Zero times are unknown.
+type Call struct {
+	ID       string `json:"id"`
+	CallID   string `json:"callId"`
+	Function string `json:"function"` // NAME.NAMESPACE
+	State    State  `json:"state"`
+	// Reason explains why the call failed or waits.
+	Reason string `json:"reason,omitempty"`
+	// Code is the status of the last response, or 0.
+	Code int `json:"code,omitempty"`
+	// Attempts counts deliveries that a handler has started, and MaxAttempts is their limit.
+	Attempts    int       `json:"attempts"`
+	MaxAttempts int       `json:"maxAttempts,omitempty"`
+	Accepted    time.Time `json:"accepted,omitzero"`
+	Started     time.Time `json:"started,omitzero"` // the last attempt
+	Ended       time.Time `json:"ended,omitzero"`   // the last attempt
+	Next        time.Time `json:"next,omitzero"`    // the next attempt
+	// Seconds is the duration of the last attempt.
+	Seconds  float64   `json:"seconds,omitempty"`
+	Result   *Result   `json:"result,omitempty"`
+	Callback *Callback `json:"callback,omitempty"`
+	Resent   string    `json:"resent,omitempty"` // Message.Resent
+}
+
+// Result is the stored part of the last response.
+type Result struct {
+	ContentType string `json:"contentType,omitempty"`
+	// Body is base64 in JSON. Size is that of the complete body.
+	Body []byte `json:"body,omitempty"`
+	Size int64  `json:"size"`
+	// Cut is true if only the beginning of the body was stored, or none of it. It is not stored itself.
+	Cut bool `json:"cut,omitempty"`
+}
+
+// Callback is the state of a callback.
+type Callback struct {
+	URL      string    `json:"url"` // without its query
+	State    State     `json:"state"`
+	Code     int       `json:"code,omitempty"`
+	Attempts int       `json:"attempts"`
+	Next     time.Time `json:"next,omitzero"`
+	Reason   string    `json:"reason,omitempty"`
+	// Call is the ID of the call that a callback to one of weir's own functions has become.
+	Call string `json:"call,omitempty"`
+}

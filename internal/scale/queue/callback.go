@@ -1,0 +1,182 @@
+package queue
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"fmt"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// CallbackConfig has the settings for sending results to callback URLs.
+//
+// Only http and https are supported. Redirects are not followed, and no proxy is used. Addresses of
+// this host, loopback, link-local, metadata services, multicast and reserved ones are refused.
+// Private networks such as 10.0.0.0/8 are allowed, because receivers are usually in the cluster.
+type CallbackConfig struct {
+	// Allow has hosts, addresses and networks (CIDR) that are allowed in addition, with all
+	// addresses of a host.
+	Allow []string
+	// DenyPrivate also refuses private networks.
+	DenyPrivate bool
+	// Own has the names of weir itself, as HOST or HOST:PORT. A callback to one of them becomes a
+	// call of the function in its path.
+	Own []string
+	// Namespace is the default namespace of functions in such paths.
+	Namespace string
+	// Timeout limits one attempt, from the DNS lookup to the end of the response. The default is 30
+	// seconds.
+	Timeout time.Duration
+	// MaxBody is the maximum size of a result's body. X-Weir-Cut says that it was cut.
+	MaxBody int64
+	// Retry has the limits for retries after 408, 429, 5xx, and if there was no response. Codes is
+	// ignored. The default is 10 attempts within half an hour, with waits from 5 seconds to 10
+	// minutes.
+	Retry function.Retry
+	// MaxAge is how long after the end of its call a callback is tried. The default is 24 hours.
+	MaxAge time.Duration
+	// RootCAs verify the certificates of receivers. The default is those of the system.
+	RootCAs *x509.CertPool
+	// Resolver resolves the names of receivers. The default is that of the system.
+	Resolver *net.Resolver
+}
+
+// maxCallbackDepth limits chains of callbacks to weir's own functions, which might never end.
+const maxCallbackDepth = 16
+
+// callbacks sends the results of calls to their callback URLs. A callback is an item of the queue like a
+// call, with the same leases and rules for retries. It is sent at least once.
+type callbacks struct {
+	q     *Queue
+	cfg   CallbackConfig
+	guard *addressGuard
+	own   map[string]bool
+	send  http.RoundTripper
+	// submit is Queue.Submit: a second submit with the same key is no second call.
+	submit  func(ctx context.Context, m *Message, key string) (ID, bool, error)
+	metrics callbackMetrics
+}
+
+func newCallbacks(cfg CallbackConfig, q *Queue) (*callbacks, error) {
+	cfg.Timeout = cmp.Or(max(0, cfg.Timeout), 30*time.Second)
+	cfg.MaxAge = cmp.Or(max(0, cfg.MaxAge), 24*time.Hour)
+	cfg.Retry.Attempts = cmp.Or(cfg.Retry.Attempts, 10)
+	cfg.Retry.Jitter = cmp.Or(cfg.Retry.Jitter, function.EqualJitter)
+	if cfg.Retry.MinWait == 0 && cfg.Retry.MaxWait == 0 {
+		cfg.Retry.MinWait, cfg.Retry.MaxWait = 5*time.Second, 10*time.Minute
+	}
+	cfg.Retry.Codes = []int{http.StatusRequestTimeout, http.StatusTooManyRequests}
+	for code := 500; code < 600; code++ {
+		cfg.Retry.Codes = append(cfg.Retry.Codes, code)
+	}
+	c := &callbacks{q: q, cfg: cfg, submit: q.Submit, metrics: newCallbackMetrics()}
+	var err error
+	if c.guard, err = newAddressGuard(cfg.Allow); err != nil {
+		return nil, err
+	}
+	c.guard.denyPrivate = cfg.DenyPrivate
+	if c.own, err = ownHosts(cfg.Own); err != nil {
+		return nil, err
+	}
+	c.send = c.transport()
+	return c, nil
+}
+
+// limit returns how much of the body of the response to m its callback has.
+func (c *callbacks) limit(m *Message) int64 {
+	if m.Callback == "" {
+		return 0
+	}
+	return max(c.cfg.MaxBody, 0)
+}
+
+// put queues the callback of an ended call, if it has a callback URL. a is its last response or
+// nil. A second put for the same call within the store's window does nothing.
+func (c *callbacks) put(ctx context.Context, m *Message, id ID, state *Call, a *Answer) error {
+	if m.Callback == "" {
+		return nil
+	}
+	r := &result{
+		call: id, m: m, state: state, ended: state.Ended,
+		status: state.Code, took: time.Duration(state.Seconds * float64(time.Second)),
+	}
+	if a != nil {
+		r.header, r.headerCut = resultHeader(a.Header)
+		r.body, r.size = a.Body, max(a.Size, int64(len(a.Body)))
+		r.body = r.body[:min(int64(len(r.body)), c.limit(m))]
+		r.status, r.took = a.Status, a.Took
+	}
+	if r.status == 0 {
+		r.status = http.StatusGatewayTimeout // the function has not responded
+	}
+	if r.ended.IsZero() {
+		r.ended = time.Now()
+	}
+	store := c.q.cfg.Store
+	if _, _, err := store.Put(ctx, Callbacks, r.encodeWithin(store.MaxData()), callbackKey(id)); err != nil {
+		return fmt.Errorf("callback of item %d: %w", id.Seq, err)
+	}
+	c.q.wake(Callbacks, true)
+	return nil
+}
+
+func callbackKey(id ID) string { return "callback-" + id.String() }
+
+// callbackRecord is the ID of the record of a call's callback.
+func callbackRecord(id ID) ID {
+	return ID{hashed(append([]byte("callback\x00"), id.Nonce[:]...)), id.Seq}
+}
+
+// state returns the state of the callback of an ended call. url is shown as its receiver.
+func (c *callbacks) state(ctx context.Context, id ID, url string) (*Callback, error) {
+	rec, err := c.q.load(ctx, callbackRecord(id))
+	if err != nil {
+		return nil, fmt.Errorf("callback of item %d: %w", id.Seq, err)
+	}
+	if rec == nil {
+		return &Callback{URL: url, State: Queued}, nil
+	}
+	state := rec.State
+	if state == Dead {
+		state = Failed
+	}
+	return &Callback{URL: url, State: state, Code: rec.Code, Attempts: rec.Attempts, Next: rec.Next, Reason: rec.Reason, Call: rec.Became}, nil
+}
+
+// callbackMetrics have no label for the receiver, because clients could create any number of
+// series.
+type callbackMetrics struct {
+	tries    *prometheus.CounterVec
+	ends     *prometheus.CounterVec
+	inflight prometheus.Gauge
+	seconds  prometheus.Histogram
+}
+
+func newCallbackMetrics() callbackMetrics {
+	m := callbackMetrics{
+		tries: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "weir_callback_tries_total",
+			Help: "Attempts to send callbacks, by response status: 2xx, 3xx, 4xx, 5xx, or none."}, []string{"answer"}),
+		ends: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "weir_callbacks_total",
+			Help: "Callbacks by result: delivered, called (a function of weir itself), rejected by the receiver, refused by weir, attempts or expired (given up)."}, []string{"result"}),
+		inflight: prometheus.NewGauge(prometheus.GaugeOpts{Name: "weir_callbacks_in_flight",
+			Help: "Callbacks that are being sent."}),
+		seconds: prometheus.NewHistogram(prometheus.HistogramOpts{Name: "weir_callback_seconds",
+			Help: "From the end of a call to the end of its callback.", Buckets: []float64{.01, .05, .1, .5, 1, 5, 10, 60, 300, 1800, 7200, 86400}}),
+	}
+	for _, result := range []string{"delivered", "called", "rejected", "refused", "attempts", "expired", "undecodable"} {
+		m.ends.WithLabelValues(result)
+	}
+	for _, answer := range []string{"2xx", "3xx", "4xx", "5xx", "none"} {
+		m.tries.WithLabelValues(answer)
+	}
+	return m
+}
+
+func (c *callbacks) collectors() []prometheus.Collector {
+	return []prometheus.Collector{c.metrics.tries, c.metrics.ends, c.metrics.inflight, c.metrics.seconds}
+}

@@ -1,0 +1,86 @@
+package queue
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// CallbackSender is a Queue without functions. It only sends callbacks.
+type CallbackSender struct{ *Queue }
+
+// CallbackParts replaces parts of a CallbackSender.
+type CallbackParts struct {
+	Store  Store
+	Log    *slog.Logger
+	Submit func(ctx context.Context, m *Message, key string) (ID, bool, error)
+	// Send replaces the network, unless it is nil.
+	Send http.RoundTripper
+	// Random replaces all random numbers.
+	Random float64
+	// Local replaces the addresses of this host.
+	Local []net.Addr
+}
+
+func NewCallbackSender(cfg CallbackConfig, parts CallbackParts) (*CallbackSender, error) {
+	q, err := New(Config{
+		Store: parts.Store, Log: parts.Log, Fleet: fleet.New(fleet.Config{Log: parts.Log}), Callbacks: cfg, ResultKeep: 6 * time.Hour,
+	})
+	if err != nil {
+		return nil, err
+	}
+	c := q.callbacks
+	if parts.Submit != nil {
+		c.submit = parts.Submit
+	}
+	if parts.Send != nil {
+		c.send = parts.Send
+	}
+	q.random = func() float64 { return parts.Random }
+	if parts.Local != nil {
+		c.guard.local = func() ([]net.Addr, error) { return parts.Local, nil }
+	}
+	return &CallbackSender{q}, nil
+}
+
+func (s *CallbackSender) Check(url string) error { return s.callbacks.check(url) }
+
+func (s *CallbackSender) Put(ctx context.Context, m *Message, id ID, state *Call, a *Answer) error {
+	return s.callbacks.put(ctx, m, id, state, a)
+}
+
+// Run sends callbacks until ctx ends. Then it waits for the running ones until abort ends.
+func (s *CallbackSender) Run(ctx, abort context.Context) {
+	running, stop := context.WithCancel(context.Background())
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		_ = s.Queue.Run(running, nil)
+	}()
+	select {
+	case <-ctx.Done():
+	case <-abort.Done():
+	}
+	_ = s.Drain(abort)
+	stop()
+	<-ended
+}
+
+func (s *CallbackSender) State(ctx context.Context, id ID, url string) (*Callback, error) {
+	return s.callbacks.state(ctx, id, url)
+}
+
+func (s *CallbackSender) Collectors() []prometheus.Collector { return s.callbacks.collectors() }
+
+const (
+	HeaderDepth        = headerDepth
+	MaxCallbackDepth   = maxCallbackDepth
+	MaxPerReceiver     = maxPerReceiver
+	MaxCallbacksAtOnce = maxCallbacks
+)

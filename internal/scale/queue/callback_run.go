@@ -1,0 +1,126 @@
+package queue
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+)
+
+// reasonRefused is the reason of a callback that weir does not send.
+const reasonRefused = "refused"
+
+// sendCallback sends the callback once, and decides what happens to it.
+func (j *job) sendCallback() decision {
+	if r, ok := j.prepare(); !ok {
+		return r
+	}
+	c := j.q.callbacks
+	c.metrics.inflight.Inc()
+	defer c.metrics.inflight.Dec()
+	start := time.Now()
+	rec := *j.record()
+	r := c.deliver(j, &rec)
+	j.took, j.began = time.Since(start), true
+	return r
+}
+
+func (c *callbacks) deliver(j *job, rec *record) decision {
+	m := j.m
+	rec.MaxAttempts = c.cfg.Retry.Attempts
+	switch {
+	case j.toErr != nil: // it was accepted with other settings, or by another instance
+		return refuse(rec, j.toErr.Error())
+	case depthOf(m.Header) > maxCallbackDepth:
+		return refuse(rec, fmt.Sprintf("%d callbacks have led to one another: this chain seems to have no end", depthOf(m.Header)-1))
+	case j.to.own:
+		return c.submitCall(j, rec)
+	}
+	status, header, err := c.post(j.q.runCtx, j.to, m)
+	switch {
+	case err != nil && j.q.runCtx.Err() != nil: // weir stops, so that this was no attempt
+		return decision{action: handBack}
+	case errors.Is(err, errRefused): // nothing was sent
+		return refuse(rec, explain(err))
+	}
+	a := Answer{Began: true, Status: status, Header: header}
+	if err != nil {
+		a.Reason = explain(err)
+	}
+	c.metrics.tries.WithLabelValues(statusClass(status)).Inc()
+	r := decide(rec, a, c.cfg.Retry, conditions{time.Now(), j.expiry(), j.q.random, 0, "the receiver"})
+	if r.action == retryLater {
+		c.q.cfg.Log.Info("callback will be sent again", "call_id", loggedCallID(rec.CallID), "function", rec.Function,
+			"receiver", j.to.key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts, "wait", r.delay)
+	}
+	return r
+}
+
+// refuse ends a callback that cannot be sent.
+func refuse(rec *record, why string) decision {
+	rec.State, rec.Reason, rec.Next, rec.Ended = Failed, withCause(reasonRefused, shorten(why)), time.Time{}, time.Now()
+	return decision{action: end, rec: rec}
+}
+
+// submitCall submits a callback to one of weir's own functions as a call.
+func (c *callbacks) submitCall(j *job, rec *record) decision {
+	m := ownCall(j.m, j.to, time.Now())
+	if m.Callback != "" {
+		if err := c.check(m.Callback); err != nil {
+			rec.Attempts++
+			rec.Code = http.StatusBadRequest
+			return refuse(rec, contract.HeaderCallbackURL+" of the response: "+err.Error())
+		}
+	}
+	ctx, cancel := context.WithTimeout(j.q.runCtx, storeTimeout)
+	defer cancel()
+	id, _, err := c.submit(ctx, m, callbackKey(j.m.ResultOf))
+	switch {
+	case errors.Is(err, ErrTooLarge):
+		rec.Attempts++
+		rec.Code = http.StatusRequestEntityTooLarge
+		return refuse(rec, err.Error())
+	case err != nil:
+		c.q.cfg.Log.Warn("callback not queued as a call yet", "call_id", loggedCallID(rec.CallID), "function", m.Function.String(), "error", err)
+		return decision{action: handBack, delay: maxStoreWait}
+	}
+	rec.Attempts++
+	rec.State, rec.Code, rec.Reason, rec.Next, rec.Ended = Succeeded, http.StatusAccepted, "", time.Time{}, time.Now()
+	rec.Became = id.String()
+	return decision{action: end, rec: rec}
+}
+
+// end stores the outcome, and removes the callback from the queue. There is no dead letter: the result is
+// kept with the call.
+func (c *callbacks) end(j *job, rec *record) {
+	if !j.saveResult(rec) || !j.ack() {
+		return
+	}
+	reason, _, _ := strings.Cut(rec.Reason, ":")
+	result := reason
+	switch {
+	case rec.Became != "":
+		result = "called"
+	case rec.State == Succeeded:
+		result = "delivered"
+	case reason == reasonStatus:
+		result = "rejected"
+	}
+	c.metrics.ends.WithLabelValues(result).Inc()
+	c.metrics.seconds.Observe(time.Since(j.m.Accepted).Seconds())
+	if rec.State != Succeeded {
+		c.q.cfg.Log.Warn("callback given up", "call_id", loggedCallID(rec.CallID), "function", rec.Function,
+			"receiver", j.to.key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts)
+	}
+}
+
+func statusClass(code int) string {
+	if code < 100 || code > 999 {
+		return "none"
+	}
+	return string(rune('0'+code/100)) + "xx"
+}

@@ -1,0 +1,177 @@
+package queue
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+)
+
+// Headers that are added to those of the function. The first ones are those of OpenFaaS.
+const (
+	headerStatus    = "X-Function-Status"
+	headerName      = "X-Function-Name"
+	headerNamespace = "X-Function-Namespace"
+	// headerRetry has the number of retries of the call, and headerRetryMax the maximum number of
+	// attempts.
+	headerRetry    = "X-Retry"
+	headerRetryMax = "X-Retry-Max"
+	// headerState and headerReason have the final state of the call.
+	headerState  = "X-Weir-State"
+	headerReason = "X-Weir-Reason"
+	// headerCut says that the body or the header is incomplete, and headerBodySize has the size of
+	// the complete body.
+	headerCut      = "X-Weir-Cut"
+	headerBodySize = "X-Weir-Body-Size"
+	// headerDepth counts callbacks that have led to one another.
+	headerDepth = "X-Weir-Callbacks"
+)
+
+// Limits for the response of a receiver. Only its status and Retry-After are used; the body is read
+// so that the connection can be reused.
+const (
+	maxAnswerHeader = 64 << 10
+	maxAnswerBody   = 64 << 10
+)
+
+// idleConnections is the maximum number of idle connections to all receivers. idleTime is shorter
+// than the usual timeout of servers.
+const (
+	idleConnections = 256
+	idleTime        = 30 * time.Second
+)
+
+// transport returns a client for HTTP/1.1 that connects only to allowed addresses.
+func (c *callbacks) transport() *http.Transport {
+	return &http.Transport{
+		DialContext:            c.dial,
+		TLSClientConfig:        &tls.Config{RootCAs: c.cfg.RootCAs, MinVersion: tls.VersionTLS12},
+		TLSNextProto:           map[string]func(string, *tls.Conn) http.RoundTripper{},
+		TLSHandshakeTimeout:    c.cfg.Timeout,
+		MaxResponseHeaderBytes: maxAnswerHeader,
+		MaxIdleConns:           idleConnections,
+		MaxIdleConnsPerHost:    maxPerReceiver,
+		IdleConnTimeout:        idleTime,
+		DisableCompression:     true,
+	}
+}
+
+// dial checks the address after the DNS lookup, so that a name cannot change its address between
+// the check and the connection.
+func (c *callbacks) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	host, _, err := net.SplitHostPort(address)
+	if err != nil {
+		return nil, err
+	}
+	d := net.Dialer{Resolver: c.cfg.Resolver, Timeout: c.cfg.Timeout}
+	if c.guard.allowsHost(host) {
+		return d.DialContext(ctx, network, address)
+	}
+	var allowed atomic.Bool // at least one address of the name
+	var refused atomic.Pointer[error]
+	d.ControlContext = func(_ context.Context, _, address string, _ syscall.RawConn) error {
+		addr, err := netip.ParseAddrPort(address)
+		if err == nil {
+			err = c.guard.check(addr.Addr())
+		}
+		if errors.Is(err, errRefused) {
+			refused.Store(&err)
+		} else {
+			allowed.Store(true)
+		}
+		return err
+	}
+	// The error is errRefused only if all addresses were refused. Otherwise another attempt may succeed.
+	conn, err := d.DialContext(ctx, network, address)
+	if allowed.Load() && errors.Is(err, errRefused) {
+		err = errors.New("no connection to the allowed addresses")
+	} else if !allowed.Load() && refused.Load() != nil {
+		err = *refused.Load()
+	}
+	return conn, err
+}
+
+// post sends the callback once, and returns the response of the receiver.
+func (c *callbacks) post(ctx context.Context, to *receiver, m *Message) (int, http.Header, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, to.url.String(), bytes.NewReader(m.Body))
+	if err != nil {
+		return 0, nil, err
+	}
+	req.Header = m.Header
+	if req.Header.Get("User-Agent") == "" {
+		req.Header.Set("User-Agent", "weir")
+	}
+	resp, err := c.send.RoundTrip(req)
+	if err != nil {
+		return 0, nil, err
+	}
+	defer resp.Body.Close()
+	_, _ = io.CopyN(io.Discard, resp.Body, maxAnswerBody) // to reuse the connection
+	return resp.StatusCode, resp.Header, nil
+}
+
+// depthOf returns how many callbacks have led to a call.
+func depthOf(h http.Header) int {
+	n, err := strconv.ParseUint(h.Get(headerDepth), 10, 31)
+	if err != nil {
+		return 0
+	}
+	return int(n)
+}
+
+// ownCall returns a callback as a call of weir's own function.
+func ownCall(callback *Message, to *receiver, now time.Time) *Message {
+	m := &Message{
+		Function: to.ref, Method: http.MethodPost, Path: to.path, Host: to.url.Host,
+		Header: callback.Header, Body: callback.Body, CallID: callback.CallID, Accepted: now,
+	}
+	if to.async {
+		m.Callback = m.Header.Get(contract.HeaderCallbackURL)
+	}
+	m.Header.Del(contract.HeaderCallbackURL) // functions log headers
+	return m
+}
+
+// explain returns the text of an error without the URL, whose query may be secret.
+func explain(err error) string {
+	var about *url.Error
+	if errors.As(err, &about) {
+		err = about.Err
+	}
+	if errors.Is(err, context.DeadlineExceeded) {
+		return "no answer in time"
+	}
+	return shorten(err.Error())
+}
+
+// maxReason limits the texts of responses and errors in the state of a call.
+const maxReason = 256
+
+func shorten(text string) string {
+	text = strings.ToValidUTF8(strings.Map(spaceControl, text), "�")
+	if len(text) > maxReason {
+		text = strings.ToValidUTF8(text[:maxReason], "") + "…"
+	}
+	return text
+}
+
+func spaceControl(c rune) rune {
+	if c < ' ' || c == 0x7f {
+		return ' '
+	}
+	return c
+}

@@ -1,0 +1,219 @@
+package queue
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"net/url"
+	"strconv"
+	"strings"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// maxCallbackURL is a length that most servers accept.
+const maxCallbackURL = 2048
+
+// Paths for callbacks to weir's own functions, as in the gateway.
+const (
+	ownCallPath  = "/function/"
+	ownAsyncPath = "/async-function/"
+)
+
+// receiver is the destination of a callback: url, or the function ref if own is true.
+type receiver struct {
+	url *url.URL
+	// key identifies the receiver: HOST:PORT, or the name of the function.
+	key string
+	own bool
+	// async is true if the path asks for an asynchronous call. Only then an X-Callback-Url is used.
+	async bool
+	ref   function.Ref
+	// path is the path for the function.
+	path string
+}
+
+// parse returns the destination of a callback URL. The error does not repeat the text.
+func (c *callbacks) parse(text string) (*receiver, error) {
+	u, err := parseCallback(text)
+	if err != nil {
+		return nil, err
+	}
+	r := &receiver{url: u, key: net.JoinHostPort(canonicalHost(u.Hostname()), portOf(u))}
+	if c.own[canonicalHost(u.Hostname())] || c.own[r.key] {
+		return r, r.parseOwn(c.cfg.Namespace)
+	}
+	return r, nil
+}
+
+// check validates a callback URL of a new call, including addresses in it. Names are resolved when
+// the callback is sent.
+func (c *callbacks) check(text string) error {
+	r, err := c.parse(text)
+	if err != nil {
+		return err
+	}
+	host := canonicalHost(r.url.Hostname())
+	if r.own || c.guard.allowsHost(host) {
+		return nil
+	}
+	if host == "localhost" || strings.HasSuffix(host, ".localhost") {
+		return refusal(host, "is loopback")
+	}
+	if addr, err := netip.ParseAddr(host); err == nil {
+		return c.guard.check(addr)
+	}
+	return nil
+}
+
+func parseCallback(text string) (*url.URL, error) {
+	if len(text) > maxCallbackURL {
+		return nil, fmt.Errorf("the URL is %d bytes long, expected at most %d", len(text), maxCallbackURL)
+	}
+	for i := range len(text) {
+		if text[i] <= ' ' || text[i] >= 0x7f {
+			return nil, errors.New("the URL has a space, a control character or a non-ASCII character; percent-encode it")
+		}
+	}
+	u, err := url.Parse(text)
+	if err != nil {
+		return nil, errors.New("the URL is not valid") // err has a part of it, maybe the password
+	}
+	switch {
+	case u.Scheme != "http" && u.Scheme != "https":
+		return nil, errors.New("expected a URL that begins with http:// or https://")
+	case u.User != nil:
+		return nil, errors.New("the URL has a user or password, which the state of the call would show; put a key into the query or into the function's Authorization header")
+	case u.Hostname() == "":
+		return nil, errors.New("the URL has no host")
+	}
+	if port := u.Port(); port != "" {
+		if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
+			return nil, fmt.Errorf("the URL's port is %s, expected 1 to 65535", port)
+		}
+	}
+	if err := checkHost(canonicalHost(u.Hostname())); err != nil {
+		return nil, err
+	}
+	return u, nil
+}
+
+// withoutSecrets returns a callback URL without user, query and fragment, which may contain keys.
+func withoutSecrets(text string) string {
+	u, err := url.Parse(text)
+	if err != nil {
+		return ""
+	}
+	return (&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path, RawPath: u.RawPath}).String()
+}
+
+// canonicalHost returns a host in lower case without the final dot, or an address in its canonical
+// form.
+func canonicalHost(host string) string {
+	host = strings.ToLower(strings.TrimSuffix(host, "."))
+	if addr, err := netip.ParseAddr(host); err == nil {
+		return addr.Unmap().String()
+	}
+	return host
+}
+
+// checkHost accepts addresses, and names that no resolver interprets as an address, such as 127.1,
+// 0x7f.1 or 2130706433.
+func checkHost(host string) error {
+	if addr, err := netip.ParseAddr(host); err == nil {
+		if addr.Zone() != "" {
+			return errors.New("the URL's address has a zone, which is only valid on one host")
+		}
+		return nil
+	}
+	if len(host) > 253 {
+		return errors.New("the URL's host is too long")
+	}
+	labels := strings.Split(host, ".")
+	for _, label := range labels {
+		if label == "" || len(label) > 63 || strings.Trim(strings.ToLower(label), "abcdefghijklmnopqrstuvwxyz0123456789-_") != "" {
+			return fmt.Errorf("the URL's host %q is not a valid name; non-ASCII names need their xn-- form", host)
+		}
+	}
+	if last := strings.ToLower(labels[len(labels)-1]); strings.Trim(last, "0123456789") == "" || strings.HasPrefix(last, "0x") {
+		return fmt.Errorf("the URL's host %q is not a valid address; expected the form 192.0.2.1", host)
+	}
+	return nil
+}
+
+func portOf(u *url.URL) string {
+	switch {
+	case u.Port() != "":
+		return strings.TrimLeft(u.Port(), "0")
+	case u.Scheme == "https":
+		return "443"
+	}
+	return "80"
+}
+
+// parseOwn parses the path of a callback to weir itself.
+func (r *receiver) parseOwn(namespace string) error {
+	target := r.url.RequestURI()
+	rest, ok := strings.CutPrefix(target, ownAsyncPath)
+	if r.async = ok; !ok {
+		rest, ok = strings.CutPrefix(target, ownCallPath)
+	}
+	if !ok {
+		return fmt.Errorf("the URL is weir's own; expected the path %sNAME or %sNAME", ownCallPath, ownAsyncPath)
+	}
+	end := strings.IndexAny(rest, "/?")
+	if end < 0 {
+		end = len(rest)
+	}
+	name, path := rest[:end], rest[end:]
+	if !strings.HasPrefix(path, "/") {
+		path = "/" + path
+	}
+	ref, err := function.ParseRef(name, namespace)
+	if err != nil {
+		return err
+	}
+	r.own, r.ref, r.path, r.key = true, ref, path, ref.String()
+	return nil
+}
+
+// ownHosts parses hosts with an optional port.
+func ownHosts(texts []string) (map[string]bool, error) {
+	own := map[string]bool{}
+	for _, text := range texts {
+		host, port := text, ""
+		if h, p, err := net.SplitHostPort(text); err == nil {
+			host, port = h, p
+		}
+		host = canonicalHost(strings.Trim(host, "[]"))
+		if err := checkHost(host); err != nil {
+			return nil, fmt.Errorf("weir's own host %q: expected HOST or HOST:PORT", text)
+		}
+		if port == "" {
+			own[host] = true
+			continue
+		}
+		if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
+			return nil, fmt.Errorf("weir's own host %q: expected HOST or HOST:PORT, the port from 1 to 65535", text)
+		}
+		own[net.JoinHostPort(host, port)] = true
+	}
+	return own, nil
+}
+
+// CheckCallback returns an error that explains what is wrong with an X-Callback-Url. Its host is
+// resolved when the callback is sent.
+func (q *Queue) CheckCallback(url string) error { return q.callbacks.check(url) }
+
+// CheckAllow validates CallbackConfig.Allow.
+func CheckAllow(allow []string) error {
+	_, err := newAddressGuard(allow)
+	return err
+}
+
+// CheckOwn validates CallbackConfig.Own.
+func CheckOwn(own []string) error {
+	_, err := ownHosts(own)
+	return err
+}

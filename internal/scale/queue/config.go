@@ -1,0 +1,137 @@
+package queue
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// Config has the settings of a Queue. Limits that are zero have their defaults.
+type Config struct {
+	Store Store
+	Fleet *fleet.Fleet
+	Log   *slog.Logger
+	// Share returns the rank of this instance among those with the same store, from 0, and their
+	// number. If it is nil, there is only this one.
+	Share func() (rank, instances int)
+
+	// MaxAge is how long a call may wait for a handler.
+	MaxAge time.Duration
+	// MaxRun limits one request to a pod, without the wait for a slot.
+	MaxRun time.Duration
+	// ResultKeep is how long the result of a call is stored, and ResultSize how much of the body of
+	// the response. A negative size stores none.
+	ResultKeep time.Duration
+	ResultSize int64
+	// Window is how long an Idempotency-Key is remembered.
+	Window time.Duration
+
+	// Callbacks are the settings for callback URLs.
+	Callbacks CallbackConfig
+}
+
+// Defaults of Config.
+const (
+	DefaultMaxAge     = 24 * time.Hour
+	DefaultMaxRun     = 12 * time.Hour
+	DefaultResultKeep = time.Hour
+	DefaultResultSize = 64 << 10
+	DefaultWindow     = time.Hour
+)
+
+const (
+	// pollInterval is how often the backlogs are read. Calls from another instance start that late if its
+	// notification is lost.
+	pollInterval = time.Second
+	// pollTimeout limits one read.
+	pollTimeout = 10 * time.Second
+	// writeTimeout is how long a stopped Queue may still write outcomes to the store.
+	writeTimeout = 5 * time.Second
+)
+
+// Queue processes the asynchronous calls of a Store. It is safe for concurrent use.
+type Queue struct {
+	cfg     Config
+	pods    Pods
+	metrics *metrics
+	// random returns values in [0,1).
+	random    func() float64
+	callbacks *callbacks
+	secret    atomic.Pointer[[32]byte] // of the store
+	callIDs   *callIDIndex
+
+	// fetchCtx ends when no more calls may be fetched.
+	fetchCtx    context.Context
+	cancelFetch context.CancelFunc
+	// The end of runCtx interrupts running calls. writeCtx ends writeTimeout later, and stops writes to the store.
+	runCtx      context.Context
+	interrupt   context.CancelFunc
+	writeCtx    context.Context
+	stopWriting context.CancelFunc
+	goroutines  sync.WaitGroup // of workers and sweeps
+
+	mu      sync.Mutex
+	running bool // Run was called
+	workers map[Lane]*worker
+	jobs    map[ID]*job
+	// ended is signaled when a worker or a job has ended.
+	ended *sync.Cond
+	// ready is the last known number of calls that are ready in the store.
+	ready      map[Lane]int
+	notifiedAt map[Lane]time.Time
+	// cancelled has the IDs of canceled calls that the store may be delivering.
+	cancelled map[ID]time.Time
+	// sweepAt is when the oldest call of a lane may have expired.
+	sweepAt  map[Lane]time.Time
+	sweeping map[Lane]bool
+	// newerLoggedAt is when the log has last reported data of a newer version.
+	newerLoggedAt time.Time
+}
+
+// New returns a Queue. Submit and Call work immediately; Run processes the calls.
+func New(cfg Config) (*Queue, error) {
+	if cfg.Store == nil || cfg.Fleet == nil || cfg.Log == nil {
+		return nil, errors.New("queue: Store, Fleet and Log must be given")
+	}
+	if cfg.Share == nil {
+		cfg.Share = func() (int, int) { return 0, 1 }
+	}
+	cfg.MaxAge = cmp.Or(max(0, cfg.MaxAge), DefaultMaxAge)
+	cfg.MaxRun = cmp.Or(max(0, cfg.MaxRun), DefaultMaxRun)
+	cfg.ResultKeep = cmp.Or(max(0, cfg.ResultKeep), DefaultResultKeep)
+	cfg.ResultSize = max(0, cmp.Or(cfg.ResultSize, DefaultResultSize))
+	cfg.Window = cmp.Or(max(0, cfg.Window), DefaultWindow)
+	q := &Queue{
+		cfg: cfg, random: rand.Float64, callIDs: newCallIDIndex(cfg.Store),
+		workers: map[Lane]*worker{}, jobs: map[ID]*job{}, ready: map[Lane]int{}, notifiedAt: map[Lane]time.Time{},
+		cancelled: map[ID]time.Time{}, sweepAt: map[Lane]time.Time{}, sweeping: map[Lane]bool{},
+	}
+	q.ended = sync.NewCond(&q.mu)
+	q.fetchCtx, q.cancelFetch = context.WithCancel(context.Background())
+	q.runCtx, q.interrupt = context.WithCancel(context.Background())
+	q.writeCtx, q.stopWriting = context.WithCancel(context.Background())
+	var err error
+	if q.callbacks, err = newCallbacks(cfg.Callbacks, q); err != nil {
+		return nil, fmt.Errorf("callbacks: %w", err)
+	}
+	q.metrics = newMetrics(q)
+	return q, nil
+}
+
+// share returns valid values of Config.Share.
+func (q *Queue) share() (rank, instances int) {
+	rank, instances = q.cfg.Share()
+	instances = max(1, instances)
+	return min(max(0, rank), instances-1), instances
+}
+
+// openRecordTime is how long the record of a call without an outcome is stored: longer than a call can last.
+func (q *Queue) openRecordTime() time.Duration { return q.cfg.MaxAge + q.cfg.MaxRun + time.Hour }

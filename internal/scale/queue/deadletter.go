@@ -1,0 +1,171 @@
+package queue
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// DeadLetter is a call that has failed, as /system/dead-letters returns it. If its message could
+// not be read, only ID, Function, State, Reason and Body are set, and Body is the stored data.
+type DeadLetter struct {
+	Call
+	// Number is its position among the dead letters, which are listed in this order.
+	Number uint64 `json:"number"`
+	// Place is Number, for clients that know it by this name.
+	Place  uint64 `json:"place"`
+	Method string `json:"method,omitempty"`
+	Path   string `json:"path,omitempty"`
+	Host   string `json:"host,omitempty"`
+	// CallbackURL has no query.
+	CallbackURL string      `json:"callbackUrl,omitempty"`
+	Header      http.Header `json:"header,omitempty"`
+	// Body is base64 in JSON. Lists contain neither Body nor Header, but BodySize.
+	Body     []byte `json:"body,omitempty"`
+	BodySize int    `json:"bodySize"`
+}
+
+// A dead letter is stored as the record of the call in one line of JSON, and the message.
+
+// ErrUndecodable: a dead letter cannot be sent again, because its content is not a call.
+var ErrUndecodable = errors.New("the dead letter cannot be read as a call")
+
+func encodeLetter(rec *record, message []byte) []byte {
+	return append(append(rec.encode(), '\n'), message...)
+}
+
+func decodeLetter(data []byte) (*record, []byte, error) {
+	head, message, ok := bytes.Cut(data, []byte{'\n'})
+	if version := binaryVersion(data); version > 1 {
+		return nil, nil, newerError("dead letter", version)
+	} else if version == 1 {
+		head, message, ok = cutLetter1(data)
+	}
+	if !ok {
+		return nil, nil, errors.New("dead letter: the data is incomplete")
+	}
+	rec, err := decodeRecord(head)
+	return rec, message, err
+}
+
+// addDeadLetter stores the call as a dead letter. If it is too large, the body of the response is
+// omitted, or a part of a message that cannot be read.
+func (j *job) addDeadLetter(rec *record) bool {
+	message := j.currentDelivery().Item().Data
+	kept := *rec
+	letter := encodeLetter(&kept, message)
+	if most := j.q.cfg.Store.MaxData(); len(letter) > most {
+		if kept.Result != nil {
+			kept.Result = &Result{ContentType: kept.Result.ContentType, Size: kept.Result.Size}
+			letter = encodeLetter(&kept, message)
+		}
+		if over := len(letter) - most; over > 0 {
+			letter = encodeLetter(&kept, message[:max(0, len(message)-over)])
+		}
+	}
+	return j.persist("dead letter", func(ctx context.Context) error {
+		return j.q.cfg.Store.AddDeadLetter(ctx, j.lane, j.id, letter)
+	})
+}
+
+// DeadLetters returns up to n dead letters with numbers above after, oldest first: those of one
+// function, or all if ref is zero. They have no Header and no Body.
+func (q *Queue) DeadLetters(ctx context.Context, ref function.Ref, after uint64, n int) ([]DeadLetter, error) {
+	lane := Lane("")
+	if ref != (function.Ref{}) {
+		lane = LaneOf(ref)
+	}
+	letters, err := q.cfg.Store.ListDeadLetters(ctx, lane, after, n)
+	if err != nil {
+		return nil, err
+	}
+	all := make([]DeadLetter, 0, len(letters))
+	for i := range letters {
+		d, _ := deadLetter(&letters[i])
+		d.Header, d.Body = nil, nil
+		if d.Result != nil {
+			d.Result.Body = nil
+		}
+		all = append(all, d)
+	}
+	return all, nil
+}
+
+// DeadLetter returns a complete dead letter.
+func (q *Queue) DeadLetter(ctx context.Context, id ID) (DeadLetter, error) {
+	letter, err := q.cfg.Store.LoadDeadLetter(ctx, id)
+	if err != nil {
+		return DeadLetter{}, err
+	}
+	d, _ := deadLetter(&letter)
+	return d, nil
+}
+
+// deadLetter decodes a stored dead letter. m is nil if its message cannot be read.
+func deadLetter(letter *StoredLetter) (d DeadLetter, m *Message) {
+	d.Number, d.Place = letter.Seq, letter.Seq
+	rec, data, err := decodeLetter(letter.Data)
+	if err != nil {
+		ref, _ := refOf(letter.Lane)
+		d.Call = Call{ID: letter.ID.String(), Function: ref.String(), State: Dead, Reason: withCause(reasonUndecodable, err.Error())}
+		d.Body, d.BodySize = letter.Data, len(letter.Data)
+		return d, nil
+	}
+	d.Call = rec.Call
+	d.Callback = nil // its state is outdated; Call returns the current one
+	// Also if rec.Undecodable is set: another version of weir may have failed to read a valid message.
+	if m, err = decodeItem(Item{Lane: letter.Lane, Seq: letter.ID.Seq, Data: data}); err != nil {
+		d.Body, d.BodySize = data, len(data)
+		return d, nil
+	}
+	d.Method, d.Path, d.Host, d.CallbackURL, d.Header = m.Method, m.Path, m.Host, withoutSecrets(m.Callback), m.Header
+	if depthOf(m.Header) > 0 { // the path is that of a callback URL
+		d.Path, _, _ = strings.Cut(m.Path, "?")
+	}
+	d.Body, d.BodySize = m.Body, len(m.Body)
+	return d, m
+}
+
+// Resend sends a dead letter again as a new call, and deletes the dead letter when the call is
+// stored. Repeated within the store's window, it creates only one call. The errors also wrap
+// ErrUndecodable, and function.ErrNotFound if the function does not exist.
+func (q *Queue) Resend(ctx context.Context, id ID) (ID, error) {
+	letter, err := q.cfg.Store.LoadDeadLetter(ctx, id)
+	if err != nil {
+		return ID{}, err
+	}
+	d, m := deadLetter(&letter)
+	if m == nil {
+		return ID{}, fmt.Errorf("%w: %s", ErrUndecodable, d.Reason)
+	}
+	if !q.canDeliver(m.lane()) {
+		return ID{}, fmt.Errorf("%w: %s", function.ErrNotFound, m.Function)
+	}
+	again := *m
+	again.Accepted, again.Resent, again.Keyed = time.Now(), id, false
+	if again.CallID == "" {
+		again.CallID = ID{Nonce: m.Nonce}.CallID()
+	}
+	if again.Nonce, err = q.nonce(ctx, "resend", id.String()); err != nil {
+		return ID{}, err
+	}
+	fresh, _, err := q.put(ctx, &again, "resend-"+id.String())
+	if err != nil {
+		return ID{}, err
+	}
+	if err := q.cfg.Store.DeleteDeadLetter(ctx, id); err != nil && !errors.Is(err, ErrNotFound) {
+		q.cfg.Log.Warn("a dead letter was sent again but could not be deleted", "item", id.Seq, "again", fresh.Seq, "error", err)
+	}
+	return fresh, nil
+}
+
+// Drop deletes a dead letter.
+func (q *Queue) Drop(ctx context.Context, id ID) error {
+	return q.cfg.Store.DeleteDeadLetter(ctx, id)
+}

@@ -1,0 +1,194 @@
+package queue
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// Reasons of calls that have failed or are dead.
+const (
+	reasonCancelled   = "cancelled"
+	reasonStatus      = "status" // neither 2xx nor retried
+	reasonAttempts    = "attempts"
+	reasonExpired     = "expired"
+	reasonUndecodable = "undecodable"
+)
+
+// action is what happens to a job.
+type action int
+
+const (
+	// acknowledge: everything is stored already.
+	acknowledge action = iota
+	// handBack: nothing has changed; deliver it again after delay.
+	handBack
+	// retryLater: store its record, and deliver it again after delay.
+	retryLater
+	// end: store its record and its callback, and acknowledge it.
+	end
+	// endDead: like end, and add it to the dead letters.
+	endDead
+)
+
+// decision has what happens to a job, and its new record.
+type decision struct {
+	action action
+	delay  time.Duration
+	rec    *record
+	// answer is the last response, or nil.
+	answer *Answer
+}
+
+func (j *job) cancelledDecision() decision {
+	rec := *j.record()
+	rec.State, rec.Reason, rec.Next, rec.Ended = Failed, reasonCancelled, time.Time{}, time.Now()
+	return decision{action: end, rec: &rec}
+}
+
+func (j *job) expired() decision {
+	rec := *j.record()
+	rec.State, rec.Next, rec.Ended = Dead, time.Time{}, time.Now()
+	rec.Reason = withCause(reasonExpired, rec.Reason)
+	return decision{action: endDead, rec: &rec}
+}
+
+// withCause returns a reason with its cause.
+func withCause(reason, why string) string {
+	if why == "" {
+		return reason
+	}
+	return reason + ": " + why
+}
+
+func (j *job) undecodable(err error) decision {
+	if errors.Is(err, ErrNewer) {
+		return j.leaveToNewer(err)
+	}
+	rec := *j.record()
+	rec.State, rec.Reason, rec.Next, rec.Ended = Dead, withCause(reasonUndecodable, err.Error()), time.Time{}, time.Now()
+	rec.Undecodable = true
+	return decision{action: endDead, rec: &rec}
+}
+
+// decide returns what happens to a call after its request to a pod. cut is the error of the
+// request's context.
+func (j *job) decide(e *fleet.Entry, a Answer, cut error, cancelled bool) decision {
+	rec := *j.record()
+	now := time.Now()
+	if cut != nil && a.Reason != "" {
+		switch {
+		case cancelled:
+			return j.cancelledDecision()
+		case errors.Is(cut, context.DeadlineExceeded) && a.Began:
+			a.Status, a.Reason = http.StatusGatewayTimeout, fmt.Sprintf("it ran for longer than %v (WEIR_ASYNC_MAX_TIME)", j.q.cfg.MaxRun)
+		case j.q.runCtx.Err() != nil:
+			// weir is stopping. An interrupted call was no attempt.
+			rec.State, rec.Started = waiting(&rec), time.Time{}
+			return decision{action: retryLater, rec: &rec}
+		}
+	}
+	r := decide(&rec, a, e.Function().Spec.Retry, conditions{now, j.expiry(), j.q.random, int(j.worker.refusedCount.Load()), "the function"})
+	if cancelled && r.action == retryLater {
+		j.setRecord(r.rec)
+		return j.cancelledDecision()
+	}
+	return r
+}
+
+// waiting returns the state of a call that has not ended and is not running.
+func waiting(rec *record) State {
+	if rec.Attempts > 0 {
+		return Retrying
+	}
+	return Queued
+}
+
+// conditions has the input of a decision. expiry is until when the call may wait. random returns values in
+// [0,1). refusals is the number of consecutive refusals of the function's calls.
+type conditions struct {
+	now, expiry time.Time
+	random      func() float64
+	refusals    int
+	responder   string // for the reason: "the function" or "the receiver"
+}
+
+// decide returns what happens to a call after a response. It changes rec.
+func decide(rec *record, a Answer, rules function.Retry, at conditions) decision {
+	if !a.Began {
+		rec.State = waiting(rec)
+		rec.Refusals++
+		rec.Reason = refusalOf(a)
+		// The call is delivered again at its expiry, and becomes a dead letter.
+		delay := min(refusalWait(max(rec.Refusals, at.refusals), at.random), max(0, at.expiry.Sub(at.now)))
+		rec.Next = at.now.Add(delay)
+		return decision{action: retryLater, delay: delay, rec: rec}
+	}
+	rec.Refusals = 0
+	rec.Attempts++
+	rec.MaxAttempts = max(1, rules.Attempts)
+	rec.Code, rec.Ended, rec.Seconds = a.Status, at.now, a.Took.Seconds()
+	rec.Reason, rec.Next = "", time.Time{}
+	why := fmt.Sprintf("%s answered %d", at.responder, a.Status)
+	if a.Reason != "" {
+		why = reasonOfWeir(a)
+	} else if limit := a.Header.Get(contract.HeaderExceeded); limit != "" {
+		why = shorten(withCause(why, limit))
+	}
+	r := decision{action: end, rec: rec, answer: &a}
+	switch {
+	case !isRetried(&rules, &a) && a.Status/100 == 2:
+		rec.State = Succeeded
+		return r
+	case !isRetried(&rules, &a):
+		r.action, rec.State, rec.Reason = endDead, Failed, withCause(reasonStatus, why)
+		return r
+	case rec.Attempts >= rec.MaxAttempts:
+		return r.dead(withCause(reasonAttempts, why))
+	}
+	delay, asked := retryAfter(&rules, a.Status, a.Header, at.now)
+	if !asked || at.now.Add(delay).After(at.expiry) { // Retry-After must not end the retries
+		delay = backOff(&rules, rec.Attempts, at.random)
+	}
+	rec.Next = at.now.Add(delay)
+	if rec.Next.After(at.expiry) {
+		return r.dead(withCause(reasonExpired, why))
+	}
+	rec.State, rec.Reason = Retrying, why
+	return decision{action: retryLater, delay: delay, rec: rec, answer: &a}
+}
+
+func (r decision) dead(reason string) decision {
+	r.action = endDead
+	r.rec.State, r.rec.Reason, r.rec.Next = Dead, reason, time.Time{}
+	return r
+}
+
+// refusalOf returns the reason why no handler has started a call.
+func refusalOf(a Answer) string {
+	if a.Reason != "" {
+		return reasonOfWeir(a)
+	}
+	return fmt.Sprintf("refused with %d", a.Status)
+}
+
+// reasonOfWeir returns the reason and the text of weir's own response.
+func reasonOfWeir(a Answer) string {
+	said := string(a.Body[:min(len(a.Body), maxReason)])
+	return shorten(withCause(a.Reason, strings.TrimSpace(said)))
+}
+
+// refusalRetry has the waits of calls that no handler has started. Half of the wait is random, so that they
+// are not all delivered at once.
+var refusalRetry = function.Retry{MinWait: time.Second, MaxWait: 30 * time.Second, Jitter: function.EqualJitter}
+
+func refusalWait(n int, random func() float64) time.Duration {
+	return backOff(&refusalRetry, n, random)
+}

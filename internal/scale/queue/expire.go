@@ -1,0 +1,86 @@
+package queue
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+const (
+	// sweepBatch is how many calls are fetched at once.
+	sweepBatch = 16
+	// sweepRetryWait is the wait if the oldest call has expired but is running or delayed.
+	sweepRetryWait = 30 * time.Second
+)
+
+// sweepIfDue looks for expired calls, which may wait for a function that does not exist or is full
+// all the time. Nothing is fetched unless the oldest call has expired, and the store does not
+// deliver calls that are running.
+func (q *Queue) sweepIfDue(lane Lane, ref function.Ref) {
+	now := time.Now()
+	if rank, instances := q.share(); fleet.Share(1, rank, instances, ref.String()) == 0 {
+		return
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.isDraining() || q.sweeping[lane] || now.Before(q.sweepAt[lane]) {
+		return
+	}
+	q.sweeping[lane] = true
+	q.goroutines.Go(func() {
+		at := q.sweep(lane)
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		delete(q.sweeping, lane)
+		q.sweepAt[lane] = at
+	})
+}
+
+// sweep moves expired calls to the dead letters, and returns when to look again.
+func (q *Queue) sweep(lane Lane) time.Time {
+	for {
+		ctx, cancel := context.WithTimeout(q.runCtx, storeTimeout)
+		oldest, err := q.cfg.Store.Oldest(ctx, lane, 0)
+		cancel()
+		now := time.Now()
+		switch expires := oldest.Stored.Add(q.cfg.MaxAge); {
+		case errors.Is(err, ErrNotFound):
+			return time.Time{}
+		case err != nil:
+			return now.Add(sweepRetryWait)
+		case now.Before(expires):
+			return expires
+		}
+		if q.isDraining() || !q.sweepOnce(lane) {
+			return now.Add(sweepRetryWait)
+		}
+	}
+}
+
+// sweepOnce fetches up to sweepBatch calls, and reports whether one had expired.
+func (q *Queue) sweepOnce(lane Lane) (expired bool) {
+	ctx, cancel := context.WithTimeout(q.runCtx, storeTimeout)
+	defer cancel()
+	got, err := q.cfg.Store.Fetch(ctx, lane, sweepBatch, 0)
+	if err != nil {
+		q.cfg.Log.Warn("expired asynchronous calls cannot be fetched from the store, and stay queued until they can", "lane", string(lane), "error", err)
+	}
+	for _, d := range got {
+		j, unreadable := q.newJob(d)
+		var r decision
+		switch {
+		case j == nil:
+			continue
+		case unreadable != nil:
+			r = j.undecodable(unreadable)
+		default:
+			r = j.decideWithoutRun()
+		}
+		expired = expired || r.action == endDead
+		j.settle(r)
+	}
+	return expired
+}

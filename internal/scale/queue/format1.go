@@ -1,0 +1,180 @@
+package queue
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// This file reads format 1. Calls, callbacks and dead letters are binary, and begin with the byte 1. Numbers
+// are varints of package binary, and a text is its length and its bytes.
+
+// Flags of a call.
+const (
+	flagKeyed1 = 1 << iota
+	flagResent1
+)
+
+// decodeCall1 reads the call with a sequence number. It has
+//
+//	the lengths of head and body
+//	head: namespace, name, method, path, host, call ID, callback URL;
+//	      the time in seconds and nanoseconds; the nonce; flags; the ID of a resent call;
+//	      the number of header names, and each name with the number of its values and the values
+//	body
+func decodeCall1(data []byte, seq uint64) (*Message, error) {
+	r := reader1{rest: data[1:]}
+	headSize, bodySize := r.number(), r.number()
+	head := reader1{rest: r.bytes(headSize)}
+	m := &Message{Header: http.Header{}, Body: r.bytes(bodySize)}
+	for _, text := range m.texts1() {
+		*text = head.text()
+	}
+	m.Accepted = time.Unix(head.signed(), int64(head.number())).UTC()
+	m.Nonce = head.nonce()
+	flags := head.number()
+	m.Keyed = flags&flagKeyed1 != 0
+	if flags&flagResent1 != 0 {
+		m.Resent = head.id()
+	}
+	for range head.count() {
+		name := head.text()
+		for range head.count() {
+			m.Header[name] = append(m.Header[name], head.text())
+		}
+	}
+	if err := check1(m, &r, &head); err != nil {
+		return nil, fmt.Errorf("call in format 1: %w", err)
+	}
+	if m.CallID == "" { // its client got the ID as X-Call-Id, and expects it in the callback
+		m.CallID = ID{m.Nonce, seq}.String()
+	}
+	delete(m.Header, contract.HeaderCallbackURL) // it may contain a secret, which is not for the function
+	delete(m.Header, lineLength)
+	return m, nil
+}
+
+// texts1 returns the texts of a call in their stored order.
+func (m *Message) texts1() []*string {
+	return []*string{&m.Function.Namespace, &m.Function.Name, &m.Method, &m.Path, &m.Host, &m.CallID, &m.Callback}
+}
+
+// decodeCallback1 returns the request for a stored result. It has
+//
+//	the ID of the call; call ID, name, namespace, URL, state, reason;
+//	status, size of the body, duration, attempts, their maximum, depth; the time in nanoseconds;
+//	twice the number of header lines, plus 1 if lines are missing; each line's name and value;
+//	the body as a text
+func decodeCallback1(data []byte) (*Message, error) {
+	r := reader1{rest: data[1:]}
+	call, state := &Message{}, &Call{}
+	res := result{call: r.id(), m: call, state: state, header: http.Header{}}
+	call.CallID, call.Function.Name, call.Function.Namespace, call.Callback = r.text(), r.text(), r.text(), r.text()
+	state.State, state.Reason = State(r.text()), r.text()
+	res.status, res.size, res.took = int(r.number()), int64(r.number()), time.Duration(r.number())
+	state.Attempts, state.MaxAttempts = int(r.number()), int(r.number())
+	call.Header = http.Header{headerDepth: {strconv.FormatUint(r.number()-1, 10)}}
+	res.ended = time.Unix(0, r.signed()).UTC()
+	lines := r.number()
+	res.headerCut = lines%2 == 1
+	for n := lines / 2; n > 0 && r.err == nil; n-- {
+		name := r.text()
+		res.header[name] = append(res.header[name], r.text())
+	}
+	res.body = r.bytes(r.number())
+	if err := check1(call, &r); err != nil {
+		return nil, fmt.Errorf("callback in format 1: %w", err)
+	}
+	return res.request(), nil
+}
+
+// check1 returns an error unless the readers have read all their data, and m names a function.
+func check1(m *Message, readers ...*reader1) error {
+	for _, r := range readers {
+		if r.err != nil {
+			return r.err
+		}
+		if len(r.rest) > 0 {
+			return fmt.Errorf("%d bytes too many", len(r.rest))
+		}
+	}
+	_, err := function.ParseRef(m.Function.String(), "")
+	return err
+}
+
+// cutLetter1 splits a dead letter, which has its record as a text, and then its message.
+func cutLetter1(data []byte) (rec, message []byte, ok bool) {
+	r := reader1{rest: data[1:]}
+	rec = r.bytes(r.number())
+	return rec, r.rest, r.err == nil
+}
+
+// decodeCallbackState1 reads the record of a callback, which is a Callback in JSON without a version. The
+// records of calls are the same in formats 1 and 2.
+func decodeCallbackState1(data []byte) (*record, error) {
+	var c Callback
+	if err := json.Unmarshal(data, &c); err != nil || c.State == "" {
+		return nil, errors.New("record of a call: it has no version")
+	}
+	return &record{Call: Call{State: c.State, Code: c.Code, Attempts: c.Attempts, Next: c.Next, Reason: c.Reason}, Became: c.Call}, nil
+}
+
+// reader1 reads the values of format 1. After an error, it returns zero values.
+type reader1 struct {
+	rest []byte
+	err  error
+}
+
+func (r *reader1) fail() { r.rest, r.err = nil, errors.New("the data is incomplete") }
+
+func (r *reader1) number() uint64 {
+	n, size := binary.Uvarint(r.rest)
+	if size <= 0 {
+		r.fail()
+		return 0
+	}
+	r.rest = r.rest[size:]
+	return n
+}
+
+func (r *reader1) signed() int64 {
+	n := r.number()
+	return int64(n>>1) ^ -int64(n&1)
+}
+
+// count returns a number of values, each of which has at least one byte.
+func (r *reader1) count() uint64 {
+	n := r.number()
+	if n > uint64(len(r.rest)) {
+		r.fail()
+		return 0
+	}
+	return n
+}
+
+// bytes returns a part of the data, or nil if n is 0.
+func (r *reader1) bytes(n uint64) (part []byte) {
+	if n > uint64(len(r.rest)) {
+		r.fail()
+	} else if n > 0 {
+		part, r.rest = slices.Clip(r.rest[:n]), r.rest[n:]
+	}
+	return part
+}
+
+func (r *reader1) text() string { return string(r.bytes(r.number())) }
+
+func (r *reader1) nonce() (n Nonce) {
+	copy(n[:], r.bytes(uint64(len(n))))
+	return n
+}
+
+func (r *reader1) id() ID { return ID{r.nonce(), r.number()} }

@@ -1,0 +1,101 @@
+package jetstream
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+// SaveAll implements queue.Store.
+func (s *Store) SaveAll(ctx context.Context, records []queue.Record, keep time.Duration) error {
+	messages := make([]*nats.Msg, len(records))
+	for i, r := range records {
+		messages[i] = s.recordMessage(r.ID, r.Data, keep)
+	}
+	return wrapError(fmt.Sprintf("save %d records", len(records)), s.requestAll(ctx, messages, checkStored))
+}
+
+// checkStored returns the error in a stream's response to a message.
+func checkStored(response []byte) error {
+	var ack struct {
+		Seq   uint64              `json:"seq"`
+		Error *jetstream.APIError `json:"error"`
+	}
+	switch err := json.Unmarshal(response, &ack); {
+	case ack.Error != nil:
+		return ack.Error
+	case err != nil || ack.Seq == 0:
+		return jetstream.ErrInvalidJSAck
+	}
+	return nil
+}
+
+// AckAll implements queue.Store.
+func (s *Store) AckAll(ctx context.Context, deliveries []queue.Delivery) error {
+	if s.server == nil { // with external servers, each takes two requests in a row; see Ack
+		errs := make([]error, len(deliveries))
+		var all sync.WaitGroup
+		for i, d := range deliveries {
+			all.Go(func() { errs[i] = d.Ack(ctx) })
+		}
+		all.Wait()
+		return errors.Join(errs...)
+	}
+	messages := make([]*nats.Msg, len(deliveries))
+	for i, d := range deliveries {
+		messages[i] = &nats.Msg{Subject: d.(*delivery).msg.Reply, Data: []byte("+ACK")}
+	}
+	if err := s.requestAll(ctx, messages, func([]byte) error { return nil }); err != nil {
+		return wrapError(fmt.Sprintf("acknowledge %d items", len(deliveries)), err)
+	}
+	for _, d := range deliveries {
+		d.(*delivery).leases.remove(d.Item().Seq)
+	}
+	return nil
+}
+
+// requestAll sends the messages without waiting in between, and then checks all responses. It tries once.
+func (s *Store) requestAll(ctx context.Context, messages []*nats.Msg, check func(response []byte) error) error {
+	// Each message has its own reply subject, so that a second response to one cannot stand in for another.
+	inbox, open := s.conn.NewInbox()+".", make(map[string]bool, len(messages))
+	responses := make(chan *nats.Msg, 2*len(messages)) // has space for second responses too
+	subscription, err := s.conn.ChanSubscribe(inbox+"*", responses)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = subscription.Unsubscribe() }() // fails only if the connection is closed
+	_, err = attempt(ctx, s, func(ctx context.Context) (any, error) {
+		for i, msg := range messages {
+			msg.Reply = inbox + strconv.Itoa(i)
+			open[msg.Reply] = true
+			if err := errors.Join(ctx.Err(), s.conn.PublishMsg(msg)); err != nil {
+				return nil, err
+			}
+		}
+		for len(open) > 0 {
+			select {
+			case response := <-responses:
+				if status := response.Header.Get("Status"); status != "" {
+					return nil, fmt.Errorf("the server responded with status %s", status)
+				}
+				if err := check(response.Data); err != nil {
+					return nil, err
+				}
+				delete(open, response.Subject)
+			case <-ctx.Done():
+				return nil, ctx.Err()
+			}
+		}
+		return nil, nil
+	})
+	return err
+}

@@ -1,0 +1,27 @@
+package jetstream
+
+import (
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+)
+
+func TestStoreEmbedded(t *testing.T) {
+	t.Parallel()
+	queuetest.TestStore(t, func(t *testing.T) queue.Store {
+		return open(t, Config{Dir: t.TempDir(), Lease: 2 * time.Second, Window: 2 * time.Second})
+	})
+}
+
+func TestStoreExternal(t *testing.T) {
+	t.Parallel()
+	o := startNATS(t, "")
+	var stores atomic.Int32
+	queuetest.TestStore(t, func(t *testing.T) queue.Store {
+		return openAt(t, Config{URL: o.url, Name: fmt.Sprintf("weir-%d", stores.Add(1)), Lease: 2 * time.Second, Window: 2 * time.Second, MaxBytes: 1 << 30, RecordBytes: 1 << 26, LetterBytes: 1 << 26})
+	})
+}

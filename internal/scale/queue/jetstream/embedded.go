@@ -1,0 +1,320 @@
+package jetstream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"golang.org/x/sys/unix"
+
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+const (
+	// startTimeout limits the start of the server, which needs some seconds to read several GiB.
+	startTimeout = 2 * time.Minute
+	// watchInterval is the time between two checks whether the server can write.
+	watchInterval = 500 * time.Millisecond
+	// noLimit disables the server's own limit. The streams and Reserve have limits.
+	noLimit = 1 << 60
+	// syncInterval is how often data is written to the disk if Sync is false.
+	syncInterval = 10 * time.Second
+
+	minReserve = 64 << 20
+	maxReserve = 1 << 30
+)
+
+// embeddedServer is a NATS server in this process.
+type embeddedServer struct {
+	cfg     Config
+	options server.Options
+	log     *serverLog
+
+	mu       sync.Mutex
+	running  *server.Server
+	killed   bool        // the previous server of this directory was killed
+	diskFull atomic.Bool // the log has the warning
+}
+
+func startEmbedded(ctx context.Context, cfg Config) (*embeddedServer, error) {
+	e := &embeddedServer{cfg: cfg, log: &serverLog{log: cfg.Log}}
+	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
+		return nil, err
+	}
+	if err := updateDirectory(cfg.Dir, e.streamDir(cfg.queueName())); err != nil {
+		return nil, err
+	}
+	markerPath := filepath.Join(cfg.Dir, marker)
+	if _, err := os.Stat(markerPath); err == nil {
+		e.killed = true
+	}
+	incomplete, err := checkBlocks(cfg.Dir, e.killed)
+	if err != nil {
+		return nil, err
+	}
+	if len(incomplete) > 0 {
+		cfg.Log.Warn("weir was killed while it was writing; deleting the incomplete end, which was not acknowledged", "files", incomplete)
+	}
+	e.options = server.Options{
+		ServerName: cfg.Name, DontListen: true, NoSigs: true, NoLog: true,
+		JetStream: true, StoreDir: cfg.Dir, JetStreamMaxStore: noLimit, JetStreamMaxMemory: 1 << 20,
+		SyncAlways: cfg.Sync, SyncInterval: syncInterval,
+		MaxPayload: int32(min(cfg.MaxData+maxHeaders, 1<<30)),
+		// The only client is this process. The server must not disconnect it for being slow.
+		MaxPending: 1 << 32, WriteDeadline: time.Minute,
+		Username: cfg.User, Password: cfg.Password,
+	}
+	if err := os.WriteFile(markerPath, nil, 0o600); err != nil {
+		return nil, err
+	}
+	if cfg.Listen != "" {
+		if err := e.setListenAddress(cfg.Listen); err != nil {
+			return nil, err
+		}
+	}
+	if err := e.start(ctx); err != nil {
+		e.stop()
+		return nil, err
+	}
+	return e, nil
+}
+
+func (e *embeddedServer) setListenAddress(address string) error {
+	host, port, err := net.SplitHostPort(address)
+	if err != nil {
+		return fmt.Errorf("address of the embedded NATS server: %w", err)
+	}
+	number, err := strconv.ParseUint(port, 10, 16)
+	if err != nil {
+		return fmt.Errorf("address of the embedded NATS server: %q is not a port", port)
+	}
+	ip := net.ParseIP(host)
+	if open := e.options.Username == ""; open && host != "localhost" && (ip == nil || !ip.IsLoopback()) {
+		return fmt.Errorf("the embedded NATS server would be open to everybody at %s: set a user and a password, or use 127.0.0.1", address)
+	}
+	e.options.DontListen, e.options.Host, e.options.Port = false, host, int(number)
+	if number == 0 {
+		e.options.Port = server.RANDOM_PORT
+	}
+	return nil
+}
+
+// start starts the server and waits until it has read its directory.
+func (e *embeddedServer) start(ctx context.Context) error {
+	e.log.clear()
+	options := e.options
+	srv, err := server.NewServer(&options)
+	if err != nil {
+		return err
+	}
+	srv.SetLoggerV2(e.log, false, false, false)
+	started := make(chan struct{})
+	go func() { defer close(started); srv.Start() }()
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	select {
+	case <-started:
+	case <-ctx.Done():
+		srv.Shutdown()
+		<-started
+		return fmt.Errorf("read the directory: %w: %w", queue.ErrUnavailable, ctx.Err())
+	}
+	e.mu.Lock()
+	e.running = srv
+	e.mu.Unlock()
+	if !srv.ReadyForConnections(callTimeout) {
+		return fmt.Errorf("the server did not start: %s", e.log.text())
+	}
+	if !srv.JetStreamEnabled() {
+		return fmt.Errorf("the server cannot use the directory: %s; check its permissions and the free disk space", e.log.text())
+	}
+	return nil
+}
+
+// marker exists while a server uses the directory. If it exists before a start, the previous server
+// was killed.
+const marker = "weir-store-in-use"
+
+// close stops the server and removes the marker.
+func (e *embeddedServer) close() {
+	e.stop()
+	os.Remove(filepath.Join(e.cfg.Dir, marker))
+}
+
+func (e *embeddedServer) stop() {
+	e.mu.Lock()
+	srv := e.running
+	e.running = nil
+	e.mu.Unlock()
+	if srv != nil {
+		srv.Shutdown()
+		srv.WaitForShutdown()
+	}
+}
+
+// InProcessConn connects to the current server.
+func (e *embeddedServer) InProcessConn() (net.Conn, error) {
+	e.mu.Lock()
+	srv := e.running
+	e.mu.Unlock()
+	if srv == nil {
+		return nil, queue.ErrUnavailable
+	}
+	return srv.InProcessConn()
+}
+
+// createdFile lists the streams that were created in the directory.
+const createdFile = "weir-streams"
+
+// markCreated records that a stream was created.
+func (e *embeddedServer) markCreated(stream string) error {
+	path := filepath.Join(e.cfg.Dir, createdFile)
+	created, err := os.ReadFile(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if slices.Contains(strings.Fields(string(created)), stream) {
+		return nil
+	}
+	return os.WriteFile(path, append(created, stream+"\n"...), 0o600)
+}
+
+// checkNewStream returns an error if the server could not read an existing stream, or if the stream
+// was created before and is missing. A new stream would hide that calls are lost.
+func (e *embeddedServer) checkNewStream(stream string) error {
+	path := e.streamDir(stream)
+	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+		file := filepath.Join(e.cfg.Dir, createdFile)
+		created, err := os.ReadFile(file)
+		if err == nil && slices.Contains(strings.Fields(string(created)), stream) {
+			return fmt.Errorf("%s is missing: restore it from a backup, or delete %s to start with an empty store", path, file)
+		}
+		return nil
+	}
+	return fmt.Errorf("%s cannot be read (%s): restore it from a backup, or move it away to start with an empty queue, without the calls in it", path, e.log.text())
+}
+
+func (e *embeddedServer) streamDir(stream string) string {
+	return filepath.Join(e.cfg.Dir, "jetstream", "$G", "streams", stream)
+}
+
+// messageDir returns the directory with the messages of a stream.
+func (e *embeddedServer) messageDir(stream string) string {
+	return filepath.Join(e.streamDir(stream), "msgs")
+}
+
+// checkSpace returns queue.ErrFull if n more bytes would use the reserved disk space.
+func (e *embeddedServer) checkSpace(n int64) error {
+	var st unix.Statfs_t
+	if err := unix.Statfs(e.cfg.Dir, &st); err != nil {
+		return fmt.Errorf("%w: free space of %s: %w", queue.ErrUnavailable, e.cfg.Dir, err)
+	}
+	reserve := e.cfg.Reserve
+	if reserve == 0 {
+		reserve = min(max(minReserve, int64(st.Blocks)*int64(st.Bsize)/50), maxReserve)
+	}
+	free := int64(st.Bavail) * int64(st.Bsize)
+	if free-n >= reserve {
+		if e.diskFull.CompareAndSwap(true, false) {
+			e.cfg.Log.Info("there is enough disk space for calls again", "dir", e.cfg.Dir, "free", free)
+		}
+		return nil
+	}
+	if e.diskFull.CompareAndSwap(false, true) {
+		e.cfg.Log.Warn("new asynchronous calls are rejected: the disk is nearly full", "dir", e.cfg.Dir, "free", free, "reserve", reserve)
+	}
+	return fmt.Errorf("%w: %s has %d bytes free, of which %d are reserved for calls that are queued already", queue.ErrFull, e.cfg.Dir, free, reserve)
+}
+
+// watch restarts the server after a write error, for example because the disk was full, as soon as
+// there is space. Until then the server does not respond.
+func (e *embeddedServer) watch(ctx context.Context) {
+	for wait.For(ctx, watchInterval) == nil {
+		if !e.hasFailed() {
+			continue
+		}
+		e.cfg.Log.Error("the store of calls cannot write; asynchronous calls are rejected until it can", "dir", e.cfg.Dir, "error", e.log.text())
+		e.stop()
+		for e.checkSpace(0) != nil || e.start(ctx) != nil {
+			e.stop()
+			if wait.For(ctx, watchInterval) != nil {
+				return
+			}
+		}
+		e.cfg.Log.Info("the store of calls can write again", "dir", e.cfg.Dir)
+	}
+}
+
+func (e *embeddedServer) hasFailed() bool {
+	e.mu.Lock()
+	srv := e.running
+	e.mu.Unlock()
+	return srv == nil || !srv.JetStreamEnabled() || e.log.cannotWrite.Load()
+}
+
+// serverLog receives the warnings and errors of the server.
+type serverLog struct {
+	log *slog.Logger
+	// cannotWrite is set when a stream or the server has stopped writing. The server reports this
+	// only in its log.
+	cannotWrite atomic.Bool
+
+	mu    sync.Mutex
+	lines []string
+}
+
+const maxLogLines = 8
+
+func (l *serverLog) write(level slog.Level, format string, args []any) {
+	text := withoutIDs(fmt.Sprintf(format, args...))
+	l.log.Log(context.Background(), level, "NATS server", "text", text)
+	if level < slog.LevelWarn {
+		return
+	}
+	for _, failure := range []string{"critical write error", "Critical write error", "will be DISABLED", "disabling JetStream"} {
+		if strings.Contains(text, failure) {
+			l.cannotWrite.Store(true)
+		}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.lines) < maxLogLines {
+		l.lines = append(l.lines, text)
+	}
+}
+
+func (l *serverLog) clear() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.lines = nil
+	l.cannotWrite.Store(false)
+}
+
+func (l *serverLog) text() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.lines) == 0 {
+		return "the server logged nothing"
+	}
+	return strings.Join(l.lines, "; ")
+}
+
+func (l *serverLog) Noticef(format string, args ...any) { l.write(slog.LevelDebug, format, args) }
+func (l *serverLog) Debugf(format string, args ...any)  {}
+func (l *serverLog) Tracef(format string, args ...any)  {}
+func (l *serverLog) Warnf(format string, args ...any)   { l.write(slog.LevelWarn, format, args) }
+func (l *serverLog) Errorf(format string, args ...any)  { l.write(slog.LevelError, format, args) }
+func (l *serverLog) Fatalf(format string, args ...any)  { l.write(slog.LevelError, format, args) }

@@ -1,0 +1,379 @@
+package jetstream
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+const (
+	// pullWait is the maximum time that one request waits at the server. It limits the delay after
+	// a server was killed.
+	pullWait = 5 * time.Second
+	// pullGrace is the additional time for the response.
+	pullGrace = time.Second
+	// pullBytes is the maximum size of one response, which is in memory twice. A single item may be
+	// larger.
+	pullBytes = 16 << 20
+	// slowPullBytes replaces pullBytes for slowTime after a response was late. On a slow connection, the rest of a
+	// large response would make the next one late too.
+	slowPullBytes = 1 << 20
+	slowTime      = time.Minute
+	// anySize is more than the size of any item.
+	anySize = 1 << 30
+	// clockTolerance is the tolerance for the server's clock and timers.
+	clockTolerance = time.Second
+)
+
+// Fetch implements queue.Store.
+func (s *Store) Fetch(ctx context.Context, lane queue.Lane, n int, timeout time.Duration) ([]queue.Delivery, error) {
+	if err := checkLane(lane); err != nil {
+		return nil, err
+	}
+	if n < 1 {
+		return nil, nil
+	}
+	deadline := time.Now().Add(timeout)
+	bytes := s.pullBytes()
+	for recreated := false; ; {
+		start := time.Now()
+		items, status, err := s.pull(ctx, lane, newPullRequest(n, bytes, min(deadline.Sub(start), pullWait)))
+		switch {
+		case len(items) > 0:
+			return items, nil
+		case errors.Is(ctx.Err(), context.DeadlineExceeded) && time.Since(deadline) > pullGrace:
+			return nil, fmt.Errorf("fetch from %s: %w: the server or the connection to it is too slow", lane, queue.ErrUnavailable)
+		case ctx.Err() != nil:
+			return nil, nil
+		case errors.Is(err, errRefused) && !recreated:
+			// The consumer or the limits of the server were changed.
+			s.lanes.get(lane).ready.Store(false)
+			recreated = true
+			continue
+		case status == itemTooLarge && bytes < anySize:
+			n, bytes = 1, anySize
+			continue
+		case err != nil:
+			return nil, wrapError("fetch from "+string(lane), err)
+		case status == noConsumer:
+			// Another instance has deleted the idle consumer, this server of the cluster does not know the
+			// new consumer yet, or the server does not respond.
+			s.lanes.get(lane).ready.Store(false)
+			if recreated && time.Until(deadline) <= 0 {
+				return nil, fmt.Errorf("fetch from %s: %w: the server does not respond", lane, queue.ErrUnavailable)
+			} else if recreated && wait.For(ctx, retryInterval) != nil {
+				return nil, nil
+			}
+			recreated = true
+			continue
+		case status == noItems: // other instances have fetched the expired items
+			s.lanes.get(lane).leases.removeExpired(start.Add(-clockTolerance))
+		case status == tryLater && wait.For(ctx, min(retryInterval, max(time.Until(deadline), 0))) != nil:
+			return nil, nil
+		}
+		if recreated = false; time.Until(deadline) <= 0 {
+			return nil, nil
+		}
+	}
+}
+
+// pullRequest is a request for items. With no_wait and expires, the server waits only for the first one.
+type pullRequest struct {
+	Batch    int           `json:"batch"`
+	MaxBytes int           `json:"max_bytes"`
+	NoWait   bool          `json:"no_wait"`
+	Expires  time.Duration `json:"expires,omitempty"`
+}
+
+func newPullRequest(n, bytes int, wait time.Duration) pullRequest {
+	return pullRequest{Batch: n, MaxBytes: bytes, NoWait: true, Expires: max(wait, 0)}
+}
+
+func (s *Store) pullBytes() int {
+	if time.Now().Unix() < s.slowUntil.Load() {
+		return slowPullBytes
+	}
+	return pullBytes
+}
+
+var errRefused = errors.New("the NATS server refuses to deliver")
+
+// pull sends one request to the consumer of a lane.
+func (s *Store) pull(ctx context.Context, lane queue.Lane, request pullRequest) ([]queue.Delivery, pullStatus, error) {
+	state := s.lanes.get(lane)
+	state.RLock()
+	defer state.RUnlock()
+	if err := s.ensureLane(ctx, lane, state); err != nil {
+		return nil, noResponse, err
+	}
+	if err := s.checkReconnect(ctx); err != nil {
+		return nil, noResponse, err
+	}
+	if most := int(state.maxBatch.Load()); most > 0 {
+		request.Batch = min(request.Batch, most)
+	}
+	data, err := json.Marshal(request)
+	if err != nil {
+		return nil, noResponse, err
+	}
+	// There must be space for all items and the final response.
+	messages := make(chan *nats.Msg, request.Batch+2)
+	inbox := s.conn.NewInbox()
+	subscription, err := s.conn.ChanSubscribe(inbox, messages)
+	if err != nil {
+		return nil, noResponse, err
+	}
+	subject := s.apiPrefix() + "CONSUMER.MSG.NEXT." + s.queueName() + "." + consumerName(lane)
+	if err := s.conn.PublishRequest(subject, inbox, data); err != nil {
+		subscription.Unsubscribe()
+		return nil, noResponse, err
+	}
+	items, status, err := s.collect(ctx, messages, request)
+	if status == noResponse && len(items) < request.Batch {
+		go s.returnLateItems(subscription, messages)
+	} else {
+		subscription.Unsubscribe()
+	}
+	return items, status, err
+}
+
+// returnLateItems ends a request to which the server may still respond. It returns items that
+// arrive late. Otherwise they would be delayed until their lease ends.
+func (s *Store) returnLateItems(subscription *nats.Subscription, messages <-chan *nats.Msg) {
+	closed := subscription.StatusChanged(nats.SubscriptionClosed)
+	if subscription.Drain() != nil {
+		return // the connection is closed
+	}
+	timer := time.NewTimer(callTimeout)
+	defer timer.Stop()
+	for {
+		select {
+		case msg := <-messages:
+			respondNak(msg)
+		case <-closed:
+			for len(messages) > 0 {
+				respondNak(<-messages)
+			}
+			return
+		case <-timer.C:
+			return
+		}
+	}
+}
+
+func respondNak(msg *nats.Msg) {
+	if msg.Reply != "" {
+		msg.Respond([]byte("-NAK"))
+	}
+}
+
+// collect receives items until the server has ended the request and all items have arrived. In a
+// cluster, items can arrive after the end of the request.
+func (s *Store) collect(ctx context.Context, messages <-chan *nats.Msg, request pullRequest) (items []queue.Delivery, status pullStatus, err error) {
+	timer := time.NewTimer(request.Expires + pullGrace)
+	defer timer.Stop()
+	var transferred chan struct{} // not nil when the response is late
+	for want := request.Batch; len(items) < want; {
+		select {
+		case msg := <-messages:
+			if msg.Reply == "" {
+				status, want = parseStatus(msg), itemsSent(msg, request.Batch, len(items))
+				if status == refused {
+					return items, status, fmt.Errorf("%w: %s %s", errRefused, msg.Header.Get("Status"), msg.Header.Get("Description"))
+				}
+				continue
+			}
+			d, err := s.newDelivery(msg)
+			if err != nil {
+				s.log.Error("received an item with an unknown reply subject", "reply", msg.Reply, "error", err)
+				continue
+			}
+			if items = append(items, d); transferred != nil {
+				return items, noResponse, nil
+			}
+		case <-ctx.Done():
+			for _, d := range items {
+				d.(*delivery).release()
+			}
+			return nil, noResponse, ctx.Err()
+		case <-timer.C:
+			s.slowUntil.Store(time.Now().Add(slowTime).Unix())
+			if len(items) > 0 {
+				return items, noResponse, nil
+			}
+			// A large item may be on its way. If it was returned, it would be late the next time too.
+			done := make(chan struct{})
+			transferred = done
+			go func() { s.awaitTransfers(ctx); close(done) }()
+		case <-transferred:
+			if len(messages) == 0 {
+				return nil, noResponse, nil
+			}
+		}
+	}
+	return items, status, nil
+}
+
+// itemsSent returns how many items the server has sent for a request that it has ended: the size of
+// the batch minus the rest in msg.
+func itemsSent(msg *nats.Msg, batch, received int) int {
+	rest, err := strconv.Atoi(msg.Header.Get("Nats-Pending-Messages"))
+	if err != nil || rest < 0 || rest > batch {
+		return received
+	}
+	return max(batch-rest, received)
+}
+
+// pullStatus is the reason why a request for items has ended.
+type pullStatus int
+
+const (
+	noResponse   pullStatus = iota // the server did not respond
+	noItems                        // the lane has no items to deliver
+	tryLater                       // other requests are first, or the cluster elects a leader
+	itemTooLarge                   // the next item is larger than MaxBytes
+	noConsumer                     // the consumer does not exist
+	refused                        // the request is not allowed, and will not be later
+)
+
+func parseStatus(msg *nats.Msg) pullStatus {
+	description := msg.Header.Get("Description")
+	switch msg.Header.Get("Status") {
+	case "404":
+		return noItems
+	case "408":
+		if description == "Requests Pending" {
+			return tryLater
+		}
+		return noItems
+	case "400":
+		return refused
+	case "409":
+		switch {
+		case strings.HasPrefix(description, "Exceeded MaxRequest"), strings.Contains(description, "push based"):
+			return refused
+		case strings.Contains(description, "Deleted"):
+			return noConsumer
+		case strings.Contains(description, "MaxBytes"):
+			return itemTooLarge
+		}
+		return tryLater
+	case "503":
+		return noConsumer
+	}
+	return tryLater
+}
+
+// delivery implements queue.Delivery.
+type delivery struct {
+	store  *Store
+	leases *leases
+	msg    *nats.Msg
+	item   queue.Item
+	times  int
+	losses int // of the queue, before this delivery
+}
+
+var errAckSubject = errors.New("expected $JS.ACK and nine or twelve parts")
+
+// newDelivery parses the subject for the acknowledgement:
+// $JS.ACK.[DOMAIN.ACCOUNT.]STREAM.CONSUMER.TIMES.SEQ.NUMBER.NANOSECONDS.LEFT[.RANDOM]
+func (s *Store) newDelivery(msg *nats.Msg) (*delivery, error) {
+	parts := strings.Split(msg.Reply, ".")
+	switch {
+	case len(parts) == 9:
+		parts = parts[2:]
+	case len(parts) >= 11:
+		parts = parts[4:]
+	default:
+		return nil, errAckSubject
+	}
+	times, err1 := strconv.Atoi(parts[2])
+	seq, err2 := strconv.ParseUint(parts[3], 10, 64)
+	stored, err3 := strconv.ParseInt(parts[5], 10, 64)
+	if err := errors.Join(err1, err2, err3); err != nil {
+		return nil, err
+	}
+	// In a cluster, any instance may have replaced the consumer, which resets the count.
+	if s.maybeRedelivered(seq) || s.knownQueue.replicas.Load() > 1 && time.Since(time.Unix(0, stored)) > clockTolerance {
+		times = max(times, 2)
+	}
+	d := &delivery{store: s, msg: msg, times: times, losses: s.knownQueue.position().losses, item: queue.Item{
+		Lane: s.laneOf(msg.Subject), Seq: seq, Data: msg.Data, Stored: time.Unix(0, stored), Format: itemFormat(msg.Header),
+	}}
+	d.leases = &s.lanes.get(d.item.Lane).leases
+	d.leases.add(seq, time.Now().Add(s.cfg.Lease))
+	return d, nil
+}
+
+func (d *delivery) Item() queue.Item { return d.item }
+
+func (d *delivery) Times() int { return d.times }
+
+// Ack implements queue.Delivery. It returns when the server has applied it.
+//
+// On external servers the queue has the retention policy limits, and weir deletes each item itself. With a
+// work queue, a cluster of NATS 2.14.9 loses items (TestKilledClusterMembers with 200 rounds):
+//
+//  1. A restarted server ignores the snapshot of a consumer if its own acknowledgement floor is higher, so it
+//     does not learn about the deliveries that it has missed.
+//  2. It treats these items as acknowledged.
+//  3. When it becomes the leader of the stream, it deletes them (checkStateForInterestStream).
+//
+// With limits they remain, and redeliverForgotten finds them. The price is one more request for each call,
+// after its slot is free again. A single external server pays it too, because the number of replicas can
+// change, and the policy cannot. The embedded server has no replicas, and uses a work queue.
+func (d *delivery) Ack(ctx context.Context) error {
+	if d.store.server != nil {
+		if err := d.store.request(ctx, d.msg.Reply, []byte("+ACK")); err != nil {
+			return wrapError(fmt.Sprintf("acknowledge item %d", d.item.Seq), err)
+		}
+	} else {
+		if err := d.store.remove(ctx, d.item.Seq, d.losses); err != nil && !errors.Is(err, queue.ErrNotFound) {
+			return err
+		}
+		if d.store.knownQueue.position().losses != d.losses {
+			return nil
+		}
+		// This only updates the consumer's counts at once. It also notices the deletion by itself.
+		ctx, cancel := context.WithTimeout(ctx, pullGrace)
+		defer cancel()
+		_, _ = d.store.conn.RequestWithContext(ctx, d.msg.Reply, []byte("+ACK"))
+	}
+	d.leases.remove(d.item.Seq)
+	return nil
+}
+
+// Retry implements queue.Delivery.
+func (d *delivery) Retry(ctx context.Context, delay time.Duration) error {
+	body := "-NAK"
+	if delay > 0 {
+		body = fmt.Sprintf(`-NAK {"delay":%d}`, delay.Nanoseconds())
+	}
+	err := d.store.request(ctx, d.msg.Reply, []byte(body))
+	if err == nil {
+		d.leases.extend(d.item.Seq, time.Now().Add(max(delay, 0)))
+	}
+	return wrapError(fmt.Sprintf("delay item %d", d.item.Seq), err)
+}
+
+// Extend implements queue.Delivery.
+func (d *delivery) Extend() error {
+	d.leases.extend(d.item.Seq, time.Now().Add(d.store.cfg.Lease))
+	return wrapError(fmt.Sprintf("extend item %d", d.item.Seq), d.msg.Respond([]byte("+WPI")))
+}
+
+// release returns an item that the caller of Fetch did not get.
+func (d *delivery) release() {
+	d.leases.remove(d.item.Seq)
+	d.msg.Respond([]byte("-NAK"))
+}

@@ -1,0 +1,71 @@
+package jetstream
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+// These have queue.Format. Older versions of weir ignore them, and did not write them.
+const (
+	// formatHeader is a header of each item.
+	formatHeader = "Weir-Format"
+	// formatKey is in the metadata of streams on external servers.
+	formatKey = "weir.format"
+	// formatFile is in the directory of the embedded server. Its streams have no formatKey: a server that is
+	// killed while it changes the settings of a stream cannot read the stream again.
+	formatFile = "weir-format"
+)
+
+var formatText = strconv.Itoa(queue.Format)
+
+// parseFormat returns 0 without a text. A text that is not a number counts as a newer format.
+func parseFormat(text string) int {
+	if text == "" {
+		return 0
+	}
+	if n, err := strconv.Atoi(text); err == nil {
+		return n
+	}
+	return queue.Format + 1
+}
+
+func itemFormat(h nats.Header) int { return parseFormat(h.Get(formatHeader)) }
+
+// checkFormat returns an error if a stream or directory has a newer format.
+func checkFormat(what, format string) error {
+	if parseFormat(format) <= queue.Format {
+		return nil
+	}
+	return fmt.Errorf("%s has format %.20s, and this weir reads formats up to %d: %w; it is left unchanged, so run that version again or a later one",
+		what, format, queue.Format, queue.ErrNewer)
+}
+
+// updateDirectory prepares the directory for the embedded server, unless it has a newer format. Each step can be
+// interrupted and repeated.
+func updateDirectory(dir, queueDir string) error {
+	path := filepath.Join(dir, formatFile)
+	stored, err := os.ReadFile(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	format := strings.TrimSpace(string(stored))
+	if err := checkFormat("the directory", format); err != nil {
+		return err
+	}
+	if err := removeFileConsumers(queueDir); err != nil || format == formatText {
+		return err
+	}
+	if err := os.WriteFile(path+".new", []byte(formatText+"\n"), 0o600); err != nil {
+		return err
+	}
+	return os.Rename(path+".new", path)
+}

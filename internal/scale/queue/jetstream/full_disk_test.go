@@ -1,0 +1,111 @@
+package jetstream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+// mountSmallDisk mounts a file system of 32 MiB.
+func mountSmallDisk(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	if out, err := exec.Command("mount", "-t", "tmpfs", "-o", "size=32m", "tmpfs", dir).CombinedOutput(); err != nil {
+		t.Skipf("mounting a file system needs root: %s", out)
+	}
+	t.Cleanup(func() {
+		if out, err := exec.Command("umount", "-l", dir).CombinedOutput(); err != nil {
+			t.Errorf("%s", out)
+		}
+	})
+	return dir
+}
+
+func TestFullDiskKeepsReserveForRecords(t *testing.T) {
+	t.Parallel()
+	dir := mountSmallDisk(t)
+	s := open(t, Config{Dir: dir, Reserve: 8 << 20})
+	data := strings.Repeat("x", 64<<10)
+	stored := 0
+	for ; ; stored++ {
+		_, _, err := s.Put(t.Context(), lane, []byte(data), "")
+		if errors.Is(err, queue.ErrFull) {
+			t.Log(err)
+			break
+		} else if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if stored < 200 {
+		t.Fatalf("got %d items until the disk was full, want at least 200", stored)
+	}
+	for i := range stored {
+		d := fetch(t, s, lane, 1)[0]
+		if err := s.Save(t.Context(), newID(d.Item().Seq), []byte(data[:4<<10]), time.Hour); err != nil {
+			t.Fatalf("save record %d: %v", i, err)
+		}
+		ack(t, d)
+	}
+	waitFor(t, "there is enough space again", func() bool {
+		_, _, err := s.Put(t.Context(), lane, []byte(data), "")
+		return err == nil
+	})
+}
+
+func TestFullDiskLosesNothing(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("writes until a disk is full")
+	}
+	dir := mountSmallDisk(t)
+	s := open(t, Config{Dir: dir, Reserve: -1 << 40}) // no reserve: writes of the server fail
+	padding := strings.Repeat("x", 64<<10)
+	stored := map[string]bool{}
+	try := func(text string) error {
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		_, _, err := s.Put(ctx, lane, []byte(text+" "+padding), "")
+		if err == nil {
+			stored[text] = true
+		} else if !errors.Is(err, queue.ErrUnavailable) && !errors.Is(err, queue.ErrFull) {
+			t.Fatal(err)
+		}
+		return err
+	}
+	filler := filepath.Join(dir, "other-file")
+	for round := range 3 {
+		if err := os.WriteFile(filler, make([]byte, 8<<20), 0o600); err != nil {
+			t.Log(err)
+		}
+		for i := 0; try(fmt.Sprintf("%d.%d", round, i)) == nil; i++ {
+		}
+		if err := os.Remove(filler); err != nil {
+			t.Fatal(err)
+		}
+		waitFor(t, "the store can write again", func() bool { return try(fmt.Sprintf("after %d", round)) == nil })
+		for _, d := range fetch(t, s, lane, 40) {
+			text, _, _ := strings.Cut(string(d.Item().Data), " x")
+			delete(stored, text)
+			ack(t, d)
+		}
+	}
+	for len(stored) > 0 {
+		all := fetch(t, s, lane, 100)
+		if len(all) == 0 {
+			t.Fatalf("lost items: %v", stored)
+		}
+		for _, d := range all {
+			text, _, _ := strings.Cut(string(d.Item().Data), " x")
+			delete(stored, text)
+		}
+		ack(t, all...)
+	}
+}

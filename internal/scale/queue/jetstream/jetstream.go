@@ -1,0 +1,282 @@
+// Package jetstream stores calls in NATS JetStream, either in an embedded server with a directory
+// or in external servers. It implements queue.Store. Only this package uses NATS.
+//
+// A store has four streams:
+//
+//   - NAME-queue has the items, with one subject for each lane. A subject for each item would cost too much
+//     memory. New items are rejected at MaxBytes, or at MaxLane, so that one lane cannot fill the stream.
+//   - NAME-records has one record for each call, with a time to live. The oldest are deleted when it is full.
+//   - NAME-dead-letters rejects new ones when it is full.
+//   - NAME-meta has the secret, and the lock of format1.go.
+//
+// A lane has a durable pull consumer, which the first Fetch creates, and which is deleted after idleTimeout.
+//
+// blocks.go and loaded.go work around defects of nats-server 2.14, and read its private file format. Check
+// them with each update of the server; a test fails if the format differs.
+package jetstream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"regexp"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+// Config has the settings of a Store. Either Dir or URL must be set.
+type Config struct {
+	// Name is the prefix of all streams and subjects: letters, digits, '-' and '_'. Instances with
+	// the same Name and servers share their calls. The default is "weir".
+	Name string
+	Log  *slog.Logger
+
+	// Dir is the directory of the embedded server. Only one process can use it.
+	Dir string
+	// Sync makes the embedded server write to the disk before it acknowledges an item. Then a power
+	// failure loses no calls.
+	Sync bool
+	// Listen is the HOST:PORT at which the embedded server accepts connections, for example of the
+	// nats command. If it is empty, the server opens no port. Addresses other than loopback require
+	// User and Password.
+	Listen string
+	// Reserve is the free disk space in bytes that Put leaves for records. The default is 64 MiB or
+	// 2 % of the file system, at most 1 GiB.
+	Reserve int64
+
+	// URL has the external servers, separated by commas.
+	URL string
+	// Domain is the JetStream domain, if it is not that of the servers in URL.
+	Domain string
+	// Replicas is the number of external servers that store each item. With 0, new streams get three, or as
+	// many as the servers allow, and existing ones keep theirs.
+	Replicas int
+	// Credentials is a .creds file.
+	Credentials    string
+	User, Password string
+	// CA is a file with the certificates that verify the server, instead of those of the system.
+	// Certificate and Key are the client certificate.
+	CA, Certificate, Key string
+
+	// MaxData is the maximum size of an item in bytes. The default is 8 MiB minus 1 KiB. External
+	// servers have their own limit (max_payload).
+	MaxData int
+	// MaxBytes limits the total size of all items. The default is 16 GiB, or 4 GiB for external
+	// servers, which reserve it at once. MaxLane limits the number of items in a lane. The default
+	// is 1,000,000.
+	MaxBytes, MaxLane int64
+	// RecordBytes and MaxRecords limit the records. The oldest ones are deleted. The defaults are 1
+	// GiB and 1,000,000.
+	RecordBytes, MaxRecords int64
+	// LetterBytes limits the dead letters. New ones are rejected. The default is 1 GiB.
+	LetterBytes int64
+	// Window is how long a key of Put is remembered. The default is 2 minutes. Each remembered Put
+	// takes about 150 bytes of memory. The embedded server remembers only those with a key,
+	// external servers remember all.
+	Window time.Duration
+	// Lease is how long an instance may process an item without Extend. The default is 15 s.
+	Lease time.Duration
+}
+
+const (
+	defaultName          = "weir"
+	defaultMaxData       = 8<<20 - maxHeaders // above 8 MiB, NATS logs a warning
+	defaultBytes         = 16 << 30
+	defaultExternalBytes = 4 << 30
+	defaultMaxLane       = 1_000_000
+	defaultRecordBytes   = 1 << 30
+	defaultLetterBytes   = 1 << 30
+	defaultMaxRecords    = 1_000_000
+	defaultWindow        = 2 * time.Minute
+	defaultLease         = 15 * time.Second
+)
+
+// callTimeout limits each request to the server. A cluster elects a new leader in less time.
+const callTimeout = 10 * time.Second
+
+// attemptTimeout limits one attempt of a request that can be repeated.
+const attemptTimeout = 3 * time.Second
+
+// maxHeaders is the maximum size of an item's subject and headers.
+const maxHeaders = 1 << 10
+
+var validName = regexp.MustCompile(`^[A-Za-z0-9_-]{1,64}$`)
+
+func (c *Config) complete() error {
+	if (c.Dir == "") == (c.URL == "") {
+		return errors.New("expected either a directory or the URL of a NATS server")
+	}
+	if c.Name == "" {
+		c.Name = defaultName
+	}
+	if !validName.MatchString(c.Name) {
+		return fmt.Errorf("%q is not a valid prefix for streams: expected 1 to 64 letters, digits, - and _", c.Name)
+	}
+	if c.Domain != "" && !validName.MatchString(c.Domain) {
+		return fmt.Errorf("%q is not a valid JetStream domain: expected 1 to 64 letters, digits, - and _", c.Domain)
+	}
+	if c.Log == nil {
+		c.Log = slog.New(slog.DiscardHandler)
+	}
+	if c.Dir != "" && c.Replicas > 1 {
+		return errors.New("replicas require external NATS servers")
+	}
+	if c.Dir != "" {
+		c.Replicas = 1
+	}
+	setDefault(&c.MaxData, defaultMaxData)
+	if c.URL != "" {
+		setDefault(&c.MaxBytes, defaultExternalBytes)
+	}
+	setDefault(&c.MaxBytes, defaultBytes)
+	setDefault(&c.MaxLane, defaultMaxLane)
+	setDefault(&c.RecordBytes, defaultRecordBytes)
+	setDefault(&c.MaxRecords, defaultMaxRecords)
+	setDefault(&c.LetterBytes, defaultLetterBytes)
+	setDefault(&c.Window, defaultWindow)
+	setDefault(&c.Lease, defaultLease)
+	return nil
+}
+
+func setDefault[T int | int64 | time.Duration](value *T, fallback T) {
+	if *value == 0 {
+		*value = fallback
+	}
+}
+
+// Store implements queue.Store. Call Close when it is no longer used.
+type Store struct {
+	cfg    Config
+	log    *slog.Logger
+	server *embeddedServer // nil for external servers
+	conn   *nats.Conn
+	js     jetstream.JetStream
+
+	queue, records, letters, meta jetstream.Stream
+
+	// known has all streams by name, and knownQueue is one of them. The map does not change.
+	known      map[string]*knownStream
+	knownQueue *knownStream
+	// quorumAt is when the queue was last seen with a quorum.
+	quorumAt atomic.Pointer[time.Time]
+	// creating is true during Open if none of the streams has ever had a message.
+	creating bool
+
+	// oldQueue is true while the queue is a stream of format 1 on external servers.
+	oldQueue atomic.Bool
+	// maxWindow is the server's limit of the duplicate window, if Config.Window is above it.
+	maxWindow atomic.Int64
+	// slowUntil is the time, in Unix seconds, until which Fetch asks for at most slowPullBytes.
+	slowUntil atomic.Int64
+	// secret is kept in case the server loses it.
+	secret atomic.Pointer[[32]byte]
+	// suspected is signaled if a stream may be lost.
+	suspected chan struct{}
+	search    consumerSearch
+
+	lanes           lanes
+	redelivery      redelivery
+	loaded          loadedBlocks
+	notifications   chan []byte
+	permissionError atomic.Pointer[string] // the last permission that the server denied
+
+	stop    context.CancelFunc
+	running sync.WaitGroup
+}
+
+var _ queue.Store = (*Store)(nil)
+
+// Open starts the embedded server or connects to external ones, and creates missing streams. If the
+// error wraps queue.ErrUnavailable, another attempt may succeed later. Other errors need an
+// administrator.
+func Open(ctx context.Context, cfg Config) (*Store, error) {
+	if err := cfg.complete(); err != nil {
+		return nil, err
+	}
+	s := &Store{cfg: cfg, log: cfg.Log, notifications: make(chan []byte, maxNotifications), suspected: make(chan struct{}, 1)}
+	s.lanes.known = map[queue.Lane]*laneState{}
+	s.known = map[string]*knownStream{}
+	for _, stream := range s.streamConfigs() {
+		s.known[stream.Name] = &knownStream{}
+	}
+	s.knownQueue = s.known[s.queueName()]
+	if err := s.open(ctx); err != nil {
+		s.Close()
+		return nil, err
+	}
+	return s, nil
+}
+
+func (s *Store) open(ctx context.Context) error {
+	if s.cfg.Dir != "" {
+		server, err := startEmbedded(ctx, s.cfg)
+		if err != nil {
+			return fmt.Errorf("store of calls in %s: %w", s.cfg.Dir, err)
+		}
+		s.server = server
+	}
+	if err := s.connect(ctx); err != nil {
+		return err
+	}
+	err := s.streams(ctx)
+	if s.lowerWindow(err) {
+		err = s.streams(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	s.checkPayload()
+	s.redelivery.lastSeq, s.redelivery.connection = s.queue.CachedInfo().State.LastSeq, s.connection()
+	if err := s.subscribe(); err != nil {
+		return wrapError("subscribe to notifications", err)
+	}
+	if s.server != nil {
+		s.loaded.dir, s.loaded.unload = s.server.messageDir(s.queueName()), s.unloadBlock
+	}
+	s.creating = false
+	s.quorumAt.Store(new(time.Now()))
+	for _, stream := range []jetstream.Stream{s.queue, s.records, s.letters, s.meta} {
+		s.observeAtStart(stream.CachedInfo())
+	}
+	background, stop := context.WithCancel(context.Background())
+	s.stop = stop
+	s.running.Go(func() { s.cleanUpConsumers(background) })
+	if s.server != nil {
+		s.running.Go(func() { s.server.watch(background) })
+	} else {
+		s.running.Go(func() { s.watchStreams(background) })
+		s.running.Go(func() { s.watchQuorum(background) })
+	}
+	s.running.Go(func() { s.replaceOldQueue(background) })
+	return nil
+}
+
+// Close closes the connection, and stops the embedded server.
+func (s *Store) Close() error {
+	if s.stop != nil {
+		s.stop()
+	}
+	s.running.Wait()
+	if s.conn != nil {
+		s.conn.Close()
+	}
+	if s.server != nil {
+		s.server.close()
+	}
+	return nil
+}
+
+// Lease implements queue.Store.
+func (s *Store) Lease() time.Duration { return s.cfg.Lease }
+
+// MaxData implements queue.Store.
+func (s *Store) MaxData() int {
+	return min(s.cfg.MaxData, max(int(s.conn.MaxPayload())-maxHeaders, 0))
+}

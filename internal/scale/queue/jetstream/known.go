@@ -1,0 +1,95 @@
+package jetstream
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+// knownStream is what this instance has seen of a stream on external servers.
+type knownStream struct {
+	replicas atomic.Int64
+
+	mu sync.Mutex
+	at position
+}
+
+// position is the last sequence number of a stream, which only a loss can lower.
+type position struct {
+	lastSeq uint64
+	losses  int
+}
+
+func (k *knownStream) position() position {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.at
+}
+
+// advance records the last sequence number in a response, and reports whether it reveals a new loss. before is the
+// position before the request, because responses can overtake each other. added is how many messages it has stored.
+func (k *knownStream) advance(before position, lastSeq, added uint64) (lost bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	switch {
+	case before.losses != k.at.losses: // the response may be about the old stream
+	case lastSeq < before.lastSeq+added:
+		k.at = position{lastSeq, k.at.losses + 1}
+		return true
+	default:
+		k.at.lastSeq = max(k.at.lastSeq, lastSeq)
+	}
+	return false
+}
+
+func (k *knownStream) countLoss() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.at.losses++
+}
+
+// inspect looks up a stream, and observes it.
+func (s *Store) inspect(ctx context.Context, name string) (jetstream.Stream, error) {
+	before := s.known[name].position()
+	stream, err := s.js.Stream(ctx, name)
+	if err == nil {
+		s.observe(before, stream.CachedInfo())
+	}
+	return stream, err
+}
+
+// observe learns from the description of a stream. before is its position before the request.
+func (s *Store) observe(before position, info *jetstream.StreamInfo) {
+	if s.server != nil {
+		return
+	}
+	s.checkReplicas(info)
+	if !hasQuorum(info) {
+		return
+	}
+	name, lastSeq := info.Config.Name, info.State.LastSeq
+	if name == s.queueName() {
+		s.quorumAt.Store(new(time.Now()))
+	}
+	if info.Config.Replicas > 1 && lastSeq > 0 {
+		lastSeq = max(lastSeq, before.lastSeq) // a new leader may still be applying messages
+	}
+	if s.known[name].advance(before, lastSeq, 0) {
+		s.logLoss(name)
+	}
+}
+
+// Health implements queue.HealthReporter.
+func (s *Store) Health() queue.Health {
+	h := queue.Health{Away: s.server == nil && s.sinceQuorum() > leaveAfter, Losses: map[string]int{}}
+	for name, known := range s.known {
+		h.Losses[strings.TrimPrefix(name, s.cfg.Name+"-")] = known.position().losses
+	}
+	return h
+}

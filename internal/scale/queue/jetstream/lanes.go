@@ -1,0 +1,316 @@
+package jetstream
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+const (
+	// idleTimeout is how long a lane is empty before its consumer is deleted to free memory.
+	idleTimeout = 10 * time.Minute
+	// cleanupInterval is the time between two searches for idle consumers.
+	cleanupInterval = time.Minute
+)
+
+// lanes has the lanes that this instance uses.
+type lanes struct {
+	sync.Mutex
+	known map[queue.Lane]*laneState
+}
+
+type laneState struct {
+	// RWMutex is locked for reading during requests to the consumer, and for writing while the
+	// consumer is deleted.
+	sync.RWMutex
+	creating sync.Mutex
+	ready    atomic.Bool
+	leases   leases
+	// maxBatch is the server's limit of items in one request, or 0.
+	maxBatch atomic.Int64
+	// forgotten is an item that the server does not seem to deliver, see redeliverForgotten.
+	forgotten atomic.Uint64
+}
+
+func (l *lanes) get(lane queue.Lane) *laneState {
+	l.Lock()
+	defer l.Unlock()
+	state := l.known[lane]
+	if state == nil {
+		state = &laneState{}
+		l.known[lane] = state
+	}
+	return state
+}
+
+const consumerPrefix = "lane-"
+
+// consumerName returns the name of a lane's consumer. It must not contain dots.
+func consumerName(lane queue.Lane) string {
+	sum := sha256.Sum256([]byte(lane))
+	return consumerPrefix + hex.EncodeToString(sum[:16])
+}
+
+func (s *Store) consumerConfig(lane queue.Lane) jetstream.ConsumerConfig {
+	return jetstream.ConsumerConfig{
+		Durable:       consumerName(lane),
+		FilterSubject: s.subject(lane),
+		DeliverPolicy: jetstream.DeliverAllPolicy,
+		AckPolicy:     jetstream.AckExplicitPolicy,
+		AckWait:       s.cfg.Lease,
+		MaxDeliver:    -1,
+		MaxAckPending: -1,
+		MaxWaiting:    4096, // requests of all instances together
+		// With files, the embedded server would need 20 ms for each consumer when it starts and
+		// stops. Without them, it delivers all items again after a restart, see redelivery.
+		MemoryStorage: s.server != nil,
+	}
+}
+
+// ensureLane creates the consumer of a lane. The caller has locked state for reading.
+func (s *Store) ensureLane(ctx context.Context, lane queue.Lane, state *laneState) error {
+	if state.ready.Load() {
+		return nil
+	}
+	state.creating.Lock()
+	defer state.creating.Unlock()
+	if state.ready.Load() {
+		return nil
+	}
+	c, err := s.createConsumer(ctx, lane)
+	if err != nil {
+		return err
+	}
+	state.maxBatch.Store(int64(c.CachedInfo().Config.MaxRequestBatch))
+	state.ready.Store(true)
+	return nil
+}
+
+// Backlogs implements queue.Store.
+func (s *Store) Backlogs(ctx context.Context) (map[queue.Lane]queue.Backlog, error) {
+	ctx, cancel := withTimeout(ctx)
+	defer cancel()
+	before := s.knownQueue.position()
+	info, err := retry(ctx, s, func(ctx context.Context) (*jetstream.StreamInfo, error) {
+		return s.queue.Info(ctx, jetstream.WithSubjectFilter(s.cfg.Name+".q.>"))
+	})
+	if err != nil {
+		return nil, wrapError("count the lanes", err)
+	}
+	s.observe(before, info)
+	all := make(map[queue.Lane]queue.Backlog, len(info.State.Subjects))
+	for subject, n := range info.State.Subjects {
+		all[s.laneOf(subject)] = queue.Backlog{Items: int(n)}
+	}
+	s.lanes.clearEmpty(all)
+	var unclear []queue.Lane
+	var incomplete []*jetstream.ConsumerInfo
+	count := func(c *jetstream.ConsumerInfo) {
+		lane := s.laneOf(c.Config.FilterSubject)
+		b, ok := all[lane]
+		if c.NumAckPending+int(c.NumPending) < b.Items {
+			incomplete = append(incomplete, c)
+		}
+		if !ok || c.NumAckPending == 0 {
+			return
+		}
+		leased, expired := s.lanes.get(lane).leases.count(time.Now())
+		b.Delivered = max(min(c.NumAckPending, b.Items)-expired, 0)
+		all[lane] = b
+		if expired == 0 && c.NumPending == 0 && c.NumAckPending > leased {
+			unclear = append(unclear, lane)
+		}
+	}
+	switch {
+	case len(all) == 0:
+		return all, nil
+	case len(all)*listFactor < info.State.Consumers:
+		err = s.eachConsumerOf(ctx, all, count)
+	default:
+		err = s.eachConsumer(ctx, count)
+	}
+	if err == nil {
+		err = s.subtractExpired(ctx, unclear, all)
+	}
+	if err == nil {
+		err = s.redeliverForgotten(ctx, incomplete)
+	}
+	if err != nil {
+		return nil, wrapError("count what is delivered", err)
+	}
+	return all, nil
+}
+
+// subtractExpired finds expired items of other instances, which were killed. If a request for a
+// single byte fails because the next item is larger, there is an item to deliver.
+func (s *Store) subtractExpired(ctx context.Context, lanes []queue.Lane, all map[queue.Lane]queue.Backlog) error {
+	for _, lane := range lanes {
+		_, status, err := s.pull(ctx, lane, newPullRequest(1, 1, 0))
+		if err != nil {
+			return err
+		}
+		if b := all[lane]; status == itemTooLarge && b.Delivered > 0 {
+			b.Delivered--
+			all[lane] = b
+		}
+	}
+	return nil
+}
+
+// redeliverForgotten finds items that are stored, but will not be delivered, because their consumer treats
+// them as acknowledged. That happens rarely, after a server was killed. consumers know fewer items than their
+// lanes have. A new consumer delivers all items. An item may also have been stored or removed at this moment,
+// so it counts as forgotten only if the next call finds it again.
+func (s *Store) redeliverForgotten(ctx context.Context, consumers []*jetstream.ConsumerInfo) error {
+	for _, c := range consumers {
+		lane := s.laneOf(c.Config.FilterSubject)
+		oldest, err := s.getMsg(ctx, s.queue, 1, jetstream.WithGetMsgSubject(s.subject(lane)))
+		if errors.Is(err, jetstream.ErrMsgNotFound) {
+			continue
+		} else if err != nil {
+			return err
+		}
+		state := s.lanes.get(lane)
+		isForgotten := func(c *jetstream.ConsumerInfo) bool {
+			return oldest.Sequence <= c.AckFloor.Stream || c.NumAckPending == 0 && c.NumPending == 0
+		}
+		if !isForgotten(c) || state.forgotten.Swap(oldest.Sequence) != oldest.Sequence {
+			continue
+		}
+		s.log.Warn("the NATS server does not deliver a stored item; creating its consumer again", "lane", string(lane), "item", oldest.Sequence)
+		state.Lock()
+		err = s.deleteConsumer(ctx, lane, state, isForgotten)
+		state.Unlock()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// clearEmpty removes the leases of empty lanes.
+func (l *lanes) clearEmpty(backlogs map[queue.Lane]queue.Backlog) {
+	l.Lock()
+	defer l.Unlock()
+	for lane, state := range l.known {
+		if backlogs[lane].Items == 0 {
+			state.leases.clear()
+		}
+	}
+}
+
+// listFactor: listing this many consumers takes as long as a request for a single one.
+const listFactor = 64
+
+func (s *Store) eachConsumerOf(ctx context.Context, all map[queue.Lane]queue.Backlog, do func(*jetstream.ConsumerInfo)) error {
+	for lane := range all {
+		c, err := s.queue.Consumer(ctx, consumerName(lane))
+		if errors.Is(err, jetstream.ErrConsumerNotFound) {
+			continue // no instance has fetched from it yet
+		} else if err != nil {
+			return err
+		}
+		do(c.CachedInfo())
+	}
+	return nil
+}
+
+func (s *Store) eachConsumer(ctx context.Context, do func(*jetstream.ConsumerInfo)) error {
+	list := s.queue.ListConsumers(ctx)
+	for c := range list.Info() {
+		do(c)
+	}
+	return list.Err()
+}
+
+// cleanUpConsumers regularly deletes the consumers of unused lanes.
+func (s *Store) cleanUpConsumers(ctx context.Context) {
+	empty := map[queue.Lane]time.Time{}
+	for wait.For(ctx, cleanupInterval) == nil {
+		if err := s.deleteIdleConsumers(ctx, time.Now(), empty); err != nil && ctx.Err() == nil {
+			s.log.Warn("unused consumers not deleted", "error", err)
+		}
+	}
+}
+
+// deleteIdleConsumers deletes the consumers of lanes that were empty for idleTimeout. It updates
+// empty, which has the time since when each lane is empty.
+func (s *Store) deleteIdleConsumers(ctx context.Context, now time.Time, empty map[queue.Lane]time.Time) error {
+	backlogs, err := s.Backlogs(ctx)
+	if err != nil {
+		return err
+	}
+	idle := map[queue.Lane]bool{}
+	err = s.eachConsumer(ctx, func(c *jetstream.ConsumerInfo) {
+		lane := s.laneOf(c.Config.FilterSubject)
+		_, hasItems := backlogs[lane]
+		idle[lane] = !hasItems && isIdle(c)
+	})
+	if err != nil {
+		return err
+	}
+	for lane := range empty {
+		if !idle[lane] {
+			delete(empty, lane)
+		}
+	}
+	for lane, isIdle := range idle {
+		if !isIdle {
+			continue
+		}
+		if since, known := empty[lane]; !known {
+			empty[lane] = now
+		} else if now.Sub(since) >= idleTimeout {
+			delete(empty, lane)
+			if err := s.deleteIdleConsumer(ctx, lane); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// deleteIdleConsumer deletes the consumer of an empty lane, unless it is in use. If another
+// instance fetches an item at the same moment, the item is delivered again.
+func (s *Store) deleteIdleConsumer(ctx context.Context, lane queue.Lane) error {
+	state := s.lanes.get(lane)
+	if !state.TryLock() {
+		return nil
+	}
+	defer state.Unlock()
+	return s.deleteConsumer(ctx, lane, state, isIdle)
+}
+
+func isIdle(c *jetstream.ConsumerInfo) bool {
+	return c.NumAckPending == 0 && c.NumPending == 0 && c.NumWaiting == 0
+}
+
+// deleteConsumer deletes the consumer of a lane if the condition is still true. The caller has locked
+// state for writing.
+func (s *Store) deleteConsumer(ctx context.Context, lane queue.Lane, state *laneState, condition func(*jetstream.ConsumerInfo) bool) error {
+	ctx, cancel := withTimeout(ctx)
+	defer cancel()
+	c, err := s.queue.Consumer(ctx, consumerName(lane))
+	if errors.Is(err, jetstream.ErrConsumerNotFound) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	if !condition(c.CachedInfo()) {
+		return nil
+	}
+	state.ready.Store(false)
+	if err := s.queue.DeleteConsumer(ctx, consumerName(lane)); err != nil && !errors.Is(err, jetstream.ErrConsumerNotFound) {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,113 @@
+package jetstream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+// This file obeys the limits that the administrator of external servers has set.
+
+// windowLimit matches the error for a stream whose duplicate window is too long.
+var windowLimit = regexp.MustCompile(`duplicates window can not be larger th[ae]n server limit of ([0-9a-zµ.]+)`)
+
+// lowerWindow reports whether err is about the server's limit of the duplicate window, and then uses that limit.
+func (s *Store) lowerWindow(err error) bool {
+	if err == nil {
+		return false
+	}
+	match := windowLimit.FindStringSubmatch(err.Error())
+	if match == nil {
+		return false
+	}
+	limit, err := time.ParseDuration(match[1])
+	if err != nil || limit <= 0 || limit >= s.window() {
+		return false
+	}
+	s.maxWindow.Store(int64(limit))
+	s.log.Warn("the NATS server remembers stored calls for less than WEIR_ASYNC_WINDOW; a call that got no 202 may run twice if it is sent again later than that; raise jetstream.limits.duplicate_window on the servers, or lower WEIR_ASYNC_WINDOW",
+		"duplicate_window", limit, "window", s.cfg.Window)
+	return true
+}
+
+// window returns the duplicate window of the queue.
+func (s *Store) window() time.Duration {
+	if limit := s.maxWindow.Load(); limit > 0 {
+		return time.Duration(limit)
+	}
+	return s.cfg.Window
+}
+
+// checkPayload logs a warning if the server does not accept items of the configured size.
+func (s *Store) checkPayload() {
+	if s.MaxData() < s.cfg.MaxData {
+		s.log.Warn("the largest asynchronous calls do not fit into a NATS message, and get 413; raise max_payload on the servers, or lower WEIR_ASYNC_MAX_BODY",
+			"max_payload", s.conn.MaxPayload(), "needed", s.cfg.MaxData+maxHeaders)
+	}
+}
+
+const (
+	// maxFreed is how many consumers are deleted at once to make room for others.
+	maxFreed = 16
+	// freeInterval is the time until the next search for consumers to delete, if there were none.
+	freeInterval = time.Second
+)
+
+// consumerSearch keeps many waiting lanes from listing the consumers all the time.
+type consumerSearch struct {
+	sync.Mutex
+	next time.Time
+}
+
+// createConsumer creates or updates the consumer of a lane. At the limit of consumers it deletes those of
+// empty lanes.
+//
+// weir sets no limit for the stream, although that would lift the default of NATS 2.15: a server rejects a
+// stream whose limit is above that of the account, which may be set later.
+func (s *Store) createConsumer(ctx context.Context, lane queue.Lane) (jetstream.Consumer, error) {
+	create := func(ctx context.Context) (jetstream.Consumer, error) {
+		return s.js.CreateOrUpdateConsumer(ctx, s.queueName(), s.consumerConfig(lane))
+	}
+	c, err := retry(ctx, s, create)
+	if !hasCode(err, codeMaxConsumers) {
+		return c, err
+	}
+	if freeErr := s.freeConsumers(ctx); freeErr != nil {
+		err = errors.Join(err, freeErr)
+	} else if c, err = retry(ctx, s, create); !hasCode(err, codeMaxConsumers) {
+		return c, err
+	}
+	return nil, fmt.Errorf("NATS allows no more consumers, so these calls wait until another function has none; weir needs one for each function with queued calls, and one for callbacks: raise max_consumers of the account or of the stream %s: %w", s.queueName(), err)
+}
+
+// freeConsumers deletes some consumers of empty lanes.
+func (s *Store) freeConsumers(ctx context.Context) error {
+	s.search.Lock()
+	defer s.search.Unlock()
+	if time.Now().Before(s.search.next) {
+		return nil
+	}
+	ctx, cancel := withTimeout(ctx)
+	defer cancel()
+	var idle []queue.Lane
+	err := s.eachConsumer(ctx, func(c *jetstream.ConsumerInfo) {
+		if isIdle(c) && strings.HasPrefix(c.Name, consumerPrefix) && len(idle) < maxFreed {
+			idle = append(idle, s.laneOf(c.Config.FilterSubject))
+		}
+	})
+	if len(idle) == 0 {
+		s.search.next = time.Now().Add(freeInterval)
+	}
+	for _, lane := range idle {
+		err = errors.Join(err, s.deleteIdleConsumer(ctx, lane))
+	}
+	return err
+}

@@ -1,0 +1,167 @@
+package jetstream
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+const (
+	// unloadTime is how long the server keeps a block of up to 8 MiB in memory after it has read an
+	// item of it.
+	unloadTime = 12 * time.Second
+	// maxLoaded is the maximum number of blocks that Get keeps in memory.
+	maxLoaded = 8
+	// loadTimeout is how long Get waits until another block can be loaded.
+	loadTimeout = 2 * time.Second
+	// scanInterval is the minimum time between two reads of the directory.
+	scanInterval = time.Second
+	// scanSize is how much of a file is read to find its first sequence number.
+	scanSize = 64 << 10
+	// noSeq has the bits that mark a deleted item or one without content.
+	noSeq = 3 << 62
+)
+
+// loadedBlocks limits the memory for blocks that the server has loaded because of Get. Without a
+// limit, a thousand reads of a long queue would take 1 GiB for ten seconds. If there are too many
+// blocks, the server must unload the least recently used one. It unloads a block if its first two
+// items are read in reverse order, because that looks like the end of a scan.
+type loadedBlocks struct {
+	dir    string
+	unload func(ctx context.Context, start uint64) bool
+
+	mu        sync.Mutex
+	firstSeqs map[int]uint64 // by number of the file
+	sorted    []uint64       // the values of firstSeqs
+	scanned   time.Time
+	blocks    []loadedBlock // least recently used first
+}
+
+type loadedBlock struct {
+	firstSeq uint64
+	unloaded time.Time
+}
+
+// load waits until the block of an item may be loaded.
+func (l *loadedBlocks) load(ctx context.Context, seq uint64) error {
+	deadline := time.Now().Add(loadTimeout) // includes the wait for others that load a block
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	firstSeq, ok := l.blockOf(seq)
+	if !ok {
+		return nil
+	}
+	for {
+		now := time.Now()
+		l.blocks = slices.DeleteFunc(l.blocks, func(b loadedBlock) bool { return b.firstSeq == firstSeq || !now.Before(b.unloaded) })
+		if len(l.blocks) < maxLoaded || l.unloadOne(ctx) {
+			l.blocks = append(l.blocks, loadedBlock{firstSeq, now.Add(unloadTime)})
+			return nil
+		}
+		if now.After(deadline) {
+			return fmt.Errorf("item %d: %w: too many calls of a long queue are read at once; try again", seq, queue.ErrUnavailable)
+		}
+		if wait.For(ctx, retryInterval) != nil {
+			return fmt.Errorf("item %d: %w: %w", seq, queue.ErrUnavailable, ctx.Err())
+		}
+	}
+}
+
+func (l *loadedBlocks) unloadOne(ctx context.Context) bool {
+	for i, b := range l.blocks {
+		if l.unload(ctx, b.firstSeq) {
+			l.blocks = slices.Delete(l.blocks, i, i+1)
+			return true
+		}
+	}
+	return false
+}
+
+// blockOf returns the first sequence number of an item's block. It returns false for the last
+// block, which is always in memory.
+func (l *loadedBlocks) blockOf(seq uint64) (firstSeq uint64, ok bool) {
+	if len(l.sorted) == 0 || seq >= l.sorted[len(l.sorted)-1] {
+		l.scan(time.Now())
+	}
+	i, exact := slices.BinarySearch(l.sorted, seq)
+	if !exact {
+		i--
+	}
+	if i < 0 || i >= len(l.sorted)-1 {
+		return 0, false
+	}
+	return l.sorted[i], true
+}
+
+// scan updates the list of blocks.
+func (l *loadedBlocks) scan(now time.Time) {
+	if now.Sub(l.scanned) < scanInterval {
+		return
+	}
+	l.scanned = now
+	entries, err := os.ReadDir(l.dir)
+	if err != nil {
+		return
+	}
+	firstSeqs := make(map[int]uint64, len(entries))
+	l.sorted = l.sorted[:0]
+	for _, n := range blockNumbers(entries) {
+		firstSeq, known := l.firstSeqs[n]
+		if !known {
+			firstSeq, known = firstSeqOf(filepath.Join(l.dir, strconv.Itoa(n)+".blk"))
+		}
+		if known {
+			firstSeqs[n], l.sorted = firstSeq, append(l.sorted, firstSeq)
+		}
+	}
+	l.firstSeqs = firstSeqs
+	slices.Sort(l.sorted)
+}
+
+// firstSeqOf returns the first sequence number in a file.
+func firstSeqOf(path string) (uint64, bool) {
+	file, err := os.Open(path)
+	if err != nil {
+		return 0, false
+	}
+	defer file.Close()
+	data, err := io.ReadAll(io.LimitReader(file, scanSize))
+	for err == nil && len(data) >= recordHeader {
+		if seq := binary.LittleEndian.Uint64(data[4:]); seq&noSeq == 0 {
+			return seq, seq > 0
+		}
+		n, _, _ := parseRecord(data)
+		if n == 0 {
+			break
+		}
+		data = data[n:]
+	}
+	return 0, false
+}
+
+// unloadBlock makes the server unload a block.
+func (s *Store) unloadBlock(ctx context.Context, firstSeq uint64) bool {
+	if s.readBackwards(ctx, firstSeq) {
+		return true
+	}
+	msg, err := s.queue.GetMsg(ctx, firstSeq, jetstream.WithGetMsgSubject(s.subject(">")))
+	return err == nil && s.readBackwards(ctx, msg.Sequence)
+}
+
+func (s *Store) readBackwards(ctx context.Context, firstSeq uint64) bool {
+	_, _ = s.queue.GetMsg(ctx, firstSeq+1) // the item may be deleted
+	_, err := s.queue.GetMsg(ctx, firstSeq)
+	return err == nil
+}

@@ -1,0 +1,167 @@
+package jetstream
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+// retryInterval is the time between two attempts of a request.
+const retryInterval = 100 * time.Millisecond
+
+// Put implements queue.Store. With external servers it retries until ctx ends. A message ID
+// prevents duplicates.
+func (s *Store) Put(ctx context.Context, lane queue.Lane, data []byte, key string) (uint64, bool, error) {
+	action := "put into " + string(lane)
+	if err := checkLane(lane); err != nil {
+		return 0, false, err
+	}
+	if len(data) > s.MaxData() {
+		return 0, false, fmt.Errorf("%s: %w: %d bytes, the maximum is %d", action, queue.ErrTooLarge, len(data), s.MaxData())
+	}
+	if s.server != nil {
+		if err := s.server.checkSpace(int64(len(data))); err != nil {
+			return 0, false, fmt.Errorf("%s: %w", action, err)
+		}
+	}
+	msg := &nats.Msg{Subject: s.subject(lane), Data: data, Header: nats.Header{formatHeader: {formatText}}}
+	switch {
+	case key != "":
+		msg.Header.Set(jetstream.MsgIDHeader, messageID(lane, key))
+	case s.server == nil:
+		msg.Header.Set(jetstream.MsgIDHeader, rand.Text())
+	}
+	before := s.knownQueue.position()
+	ack, err := s.publish(ctx, msg)
+	if err != nil {
+		return 0, false, wrapError(action, err)
+	}
+	if s.server == nil && !ack.Duplicate && s.knownQueue.advance(before, ack.Sequence, 1) {
+		s.logLoss(s.queueName())
+	}
+	return ack.Sequence, ack.Duplicate && key != "", nil
+}
+
+// messageID returns a unique ID for a lane and a key, which may contain any bytes.
+func messageID(lane queue.Lane, key string) string {
+	sum := sha256.Sum256([]byte(string(lane) + "\x00" + key))
+	return base64.RawURLEncoding.EncodeToString(sum[:])
+}
+
+// publish stores a message. It retries only if the server can detect duplicates.
+func (s *Store) publish(ctx context.Context, msg *nats.Msg) (*jetstream.PubAck, error) {
+	if _, hasID := msg.Header[jetstream.MsgIDHeader]; hasID {
+		return s.publishOnce(ctx, msg)
+	}
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	return s.js.PublishMsg(ctx, msg, jetstream.WithRetryAttempts(0))
+}
+
+// publishRetrying stores a message. Without an ID, it may store it twice.
+func (s *Store) publishRetrying(ctx context.Context, msg *nats.Msg) (*jetstream.PubAck, error) {
+	return retry(ctx, s, func(ctx context.Context) (*jetstream.PubAck, error) {
+		return s.js.PublishMsg(ctx, msg, jetstream.WithRetryAttempts(0))
+	})
+}
+
+// request sends a request, and retries until there is a response.
+func (s *Store) request(ctx context.Context, subject string, data []byte) error {
+	_, err := retry(ctx, s, func(ctx context.Context) (*nats.Msg, error) { return s.conn.RequestWithContext(ctx, subject, data) })
+	return err
+}
+
+// Get implements queue.Store.
+func (s *Store) Get(ctx context.Context, seq uint64) (queue.Item, error) {
+	if seq == 0 {
+		return queue.Item{}, fmt.Errorf("item 0: %w", queue.ErrNotFound)
+	}
+	ctx, cancel := withTimeout(ctx)
+	defer cancel()
+	if s.server != nil {
+		if err := s.loaded.load(ctx, seq); err != nil {
+			return queue.Item{}, err
+		}
+	}
+	msg, err := s.getMsg(ctx, s.queue, seq)
+	if err != nil {
+		return queue.Item{}, wrapError(fmt.Sprintf("item %d", seq), err)
+	}
+	return s.item(msg), nil
+}
+
+// Oldest implements queue.Store.
+func (s *Store) Oldest(ctx context.Context, lane queue.Lane, after uint64) (queue.Item, error) {
+	if lane == "" {
+		lane = ">"
+	} else if err := checkLane(lane); err != nil {
+		return queue.Item{}, err
+	}
+	msg, err := s.getMsg(ctx, s.queue, after+1, jetstream.WithGetMsgSubject(s.subject(lane)))
+	if err != nil {
+		return queue.Item{}, wrapError("oldest of "+string(lane), err)
+	}
+	return s.item(msg), nil
+}
+
+// Remove implements queue.Store.
+func (s *Store) Remove(ctx context.Context, seq uint64) error {
+	return s.remove(ctx, seq, s.knownQueue.position().losses)
+}
+
+// remove removes an item that was read after this many losses. After one more, its number may be another item's.
+func (s *Store) remove(ctx context.Context, seq uint64, losses int) error {
+	_, err := retry(ctx, s, func(ctx context.Context) (any, error) {
+		if s.knownQueue.position().losses != losses {
+			return nil, jetstream.ErrMsgNotFound
+		}
+		return nil, s.queue.DeleteMsg(ctx, seq)
+	})
+	return wrapError(fmt.Sprintf("remove item %d", seq), err)
+}
+
+// getMsg reads a message of a stream.
+func (s *Store) getMsg(ctx context.Context, stream jetstream.Stream, seq uint64, opts ...jetstream.GetMsgOpt) (*jetstream.RawStreamMsg, error) {
+	return retry(ctx, s, func(ctx context.Context) (*jetstream.RawStreamMsg, error) { return stream.GetMsg(ctx, seq, opts...) })
+}
+
+func (s *Store) item(msg *jetstream.RawStreamMsg) queue.Item {
+	return queue.Item{Lane: s.laneOf(msg.Subject), Seq: msg.Sequence, Data: msg.Data, Stored: msg.Time, Format: itemFormat(msg.Header)}
+}
+
+// Subjects: NAME.q.LANE for items, NAME.r.NONCE.SEQ for records, NAME.d.LANE.ID for dead letters
+// (with '/' instead of the dots of the lane), NAME.m.… for values that all instances share, and
+// NAME.news for notifications, which are not stored.
+
+func (s *Store) subject(lane queue.Lane) string { return s.cfg.Name + ".q." + string(lane) }
+
+func (s *Store) laneOf(subject string) queue.Lane {
+	return queue.Lane(strings.TrimPrefix(subject, s.cfg.Name+".q."))
+}
+
+// maxLaneName is more than the length of any function's name and namespace.
+const maxLaneName = 400
+
+// checkLane returns an error if a lane is not valid in a subject.
+func checkLane(lane queue.Lane) error {
+	if lane == "" || len(lane) > maxLaneName {
+		return fmt.Errorf("lane %.50q: expected 1 to %d characters", lane, maxLaneName)
+	}
+	for token := range strings.SplitSeq(string(lane), ".") {
+		if token == "" || strings.IndexFunc(token, func(r rune) bool {
+			return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && r != '-' && r != '_'
+		}) >= 0 {
+			return fmt.Errorf("lane %q: expected names of letters, digits, - and _ with single dots between them", lane)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,232 @@
+package jetstream
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+func (s *Store) recordSubject(id queue.ID) string {
+	return s.cfg.Name + ".r." + id.Nonce.String() + "." + strconv.FormatUint(id.Seq, 36)
+}
+
+// recordMessage returns the message for a record. The server counts whole seconds, so keep is rounded up.
+func (s *Store) recordMessage(id queue.ID, record []byte, keep time.Duration) *nats.Msg {
+	msg := &nats.Msg{Subject: s.recordSubject(id), Data: record, Header: nats.Header{}}
+	if keep > 0 {
+		seconds := int64((keep + time.Second - 1) / time.Second)
+		msg.Header.Set(jetstream.MsgTTLHeader, strconv.FormatInt(seconds, 10)+"s")
+	}
+	return msg
+}
+
+// Save implements queue.Store.
+func (s *Store) Save(ctx context.Context, id queue.ID, record []byte, keep time.Duration) error {
+	_, err := s.publishRetrying(ctx, s.recordMessage(id, record, keep))
+	return wrapError("save record of "+itemName(id), err)
+}
+
+// SaveUnless implements queue.Store. Its first write expects that there is no record yet.
+func (s *Store) SaveUnless(ctx context.Context, id queue.ID, record []byte, keep time.Duration, ended func([]byte) bool) error {
+	msg := s.recordMessage(id, record, keep)
+	for expected := uint64(0); ; {
+		msg.Header.Set(jetstream.ExpectedLastSubjSeqHeader, strconv.FormatUint(expected, 10))
+		if _, err := s.publishRetrying(ctx, msg); !isWrongSequence(err) {
+			return wrapError("save record of "+itemName(id), err)
+		}
+		switch stored, err := s.lastMessage(ctx, s.records, msg.Subject); {
+		case err == nil && ended(stored.Data):
+			return queue.ErrEnded
+		case err == nil && stored.Sequence != expected:
+			expected = stored.Sequence
+		case err != nil && !errors.Is(err, jetstream.ErrMsgNotFound):
+			return wrapError("save record of "+itemName(id), err)
+		default: // the record has expired, or the cluster is still replicating another write
+			expected = 0
+			_ = wait.For(ctx, retryInterval)
+		}
+	}
+}
+
+// Load implements queue.Store.
+func (s *Store) Load(ctx context.Context, id queue.ID) ([]byte, error) {
+	msg, err := s.lastMessage(ctx, s.records, s.recordSubject(id))
+	if err != nil {
+		return nil, wrapError("record of "+itemName(id), err)
+	}
+	return msg.Data, nil
+}
+
+// Find implements queue.Store. If there are several records, it returns the last one.
+func (s *Store) Find(ctx context.Context, nonce queue.Nonce) (queue.ID, error) {
+	msg, err := s.lastMessage(ctx, s.records, s.cfg.Name+".r."+nonce.String()+".*")
+	if err != nil {
+		return queue.ID{}, wrapError("record by nonce", err)
+	}
+	text := msg.Subject[strings.LastIndexByte(msg.Subject, '.')+1:]
+	seq, err := strconv.ParseUint(text, 36, 64)
+	if err != nil {
+		return queue.ID{}, fmt.Errorf("message %d of the records was not created by weir: delete it", msg.Sequence)
+	}
+	return queue.ID{Nonce: nonce, Seq: seq}, nil
+}
+
+// OldestRecord implements queue.Store.
+func (s *Store) OldestRecord(ctx context.Context, after uint64) (uint64, []byte, error) {
+	msg, err := s.getMsg(ctx, s.records, after+1, jetstream.WithGetMsgSubject(s.cfg.Name+".r.>"))
+	if err != nil {
+		return 0, nil, wrapError("oldest record", err)
+	}
+	return msg.Sequence, msg.Data, nil
+}
+
+func (s *Store) lastMessage(ctx context.Context, stream jetstream.Stream, subject string) (*jetstream.RawStreamMsg, error) {
+	return retry(ctx, s, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
+		return stream.GetLastMsgForSubject(ctx, subject)
+	})
+}
+
+// laneToken returns a lane as one part of a dead letter's subject.
+func laneToken(lane queue.Lane) string { return strings.ReplaceAll(string(lane), ".", "/") }
+
+func (s *Store) letterSubject(lane, id string) string { return s.cfg.Name + ".d." + lane + "." + id }
+
+// AddDeadLetter implements queue.Store.
+func (s *Store) AddDeadLetter(ctx context.Context, lane queue.Lane, id queue.ID, letter []byte) error {
+	if err := checkLane(lane); err != nil {
+		return err
+	}
+	msg := &nats.Msg{Subject: s.letterSubject(laneToken(lane), id.String()), Data: letter,
+		Header: nats.Header{jetstream.ExpectedLastSubjSeqHeader: {"0"}}}
+	_, err := s.publishRetrying(ctx, msg)
+	if isWrongSequence(err) {
+		// It was stored before, or an earlier attempt waits for a quorum that it may never get.
+		if _, loadErr := s.lastMessage(ctx, s.letters, msg.Subject); loadErr == nil {
+			return nil
+		}
+	}
+	return wrapError("store dead letter of "+itemName(id), err)
+}
+
+// ListDeadLetters implements queue.Store.
+func (s *Store) ListDeadLetters(ctx context.Context, lane queue.Lane, after uint64, n int) ([]queue.StoredLetter, error) {
+	token := "*"
+	if lane != "" {
+		if err := checkLane(lane); err != nil {
+			return nil, err
+		}
+		token = laneToken(lane)
+	}
+	subject := s.letterSubject(token, "*")
+	var all []queue.StoredLetter
+	for len(all) < n {
+		letter, err := s.nextLetter(ctx, subject, after)
+		if errors.Is(err, queue.ErrNotFound) {
+			break
+		} else if err != nil {
+			return nil, err
+		}
+		all, after = append(all, letter), letter.Seq
+	}
+	return all, nil
+}
+
+func (s *Store) nextLetter(ctx context.Context, subject string, after uint64) (queue.StoredLetter, error) {
+	msg, err := s.getMsg(ctx, s.letters, after+1, jetstream.WithGetMsgSubject(subject))
+	if err != nil {
+		return queue.StoredLetter{}, wrapError("list dead letters", err)
+	}
+	return s.parseLetter(msg)
+}
+
+// LoadDeadLetter implements queue.Store.
+func (s *Store) LoadDeadLetter(ctx context.Context, id queue.ID) (queue.StoredLetter, error) {
+	msg, err := s.lastMessage(ctx, s.letters, s.letterSubject("*", id.String()))
+	if err != nil {
+		return queue.StoredLetter{}, wrapError("dead letter of "+itemName(id), err)
+	}
+	return s.parseLetter(msg)
+}
+
+// DeleteDeadLetter implements queue.Store.
+func (s *Store) DeleteDeadLetter(ctx context.Context, id queue.ID) error {
+	letter, err := s.LoadDeadLetter(ctx, id)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := withTimeout(ctx)
+	defer cancel()
+	return wrapError("delete dead letter of "+itemName(id), s.letters.DeleteMsg(ctx, letter.Seq))
+}
+
+func (s *Store) parseLetter(msg *jetstream.RawStreamMsg) (queue.StoredLetter, error) {
+	lane, text, _ := strings.Cut(strings.TrimPrefix(msg.Subject, s.cfg.Name+".d."), ".")
+	id, err := queue.ParseID(text)
+	if err != nil {
+		return queue.StoredLetter{}, fmt.Errorf("message %d of the dead letters was not created by weir: delete it", msg.Sequence)
+	}
+	return queue.StoredLetter{Lane: queue.Lane(strings.ReplaceAll(lane, "/", ".")), ID: id, Seq: msg.Sequence, Data: msg.Data}, nil
+}
+
+// Secret implements queue.Store. The first instance creates it.
+func (s *Store) Secret(ctx context.Context) ([32]byte, error) {
+	subject := s.cfg.Name + ".m.secret"
+	msg, err := s.lastMessage(ctx, s.meta, subject)
+	if errors.Is(err, jetstream.ErrMsgNotFound) {
+		var secret [32]byte
+		if known := s.secret.Load(); known != nil {
+			secret = *known
+		} else {
+			rand.Read(secret[:])
+		}
+		_, err = s.publishRetrying(ctx, &nats.Msg{Subject: subject, Data: secret[:],
+			Header: nats.Header{jetstream.ExpectedLastSubjSeqHeader: {"0"}}})
+		if err == nil || isWrongSequence(err) { // another instance may have created it first
+			msg, err = s.lastMessage(ctx, s.meta, subject)
+		}
+	}
+	if err != nil {
+		return [32]byte{}, wrapError("secret", err)
+	}
+	if len(msg.Data) != 32 {
+		return [32]byte{}, fmt.Errorf("secret: %s has %d bytes instead of 32: delete it; then earlier Idempotency-Keys are not recognized", subject, len(msg.Data))
+	}
+	secret := [32]byte(msg.Data)
+	s.secret.Store(&secret)
+	return secret, nil
+}
+
+// maxNotifications is the size of the channel. If it is full, notifications are dropped.
+const maxNotifications = 1024
+
+// Notify implements queue.Store.
+func (s *Store) Notify(news []byte) error {
+	return wrapError("send notification", s.conn.Publish(s.cfg.Name+".news", news))
+}
+
+// Notifications implements queue.Store.
+func (s *Store) Notifications() <-chan []byte { return s.notifications }
+
+func (s *Store) subscribe() error {
+	if _, err := s.conn.Subscribe(s.cfg.Name+".news", s.receiveNotification); err != nil {
+		return err
+	}
+	return s.conn.FlushTimeout(callTimeout)
+}
+
+func (s *Store) receiveNotification(msg *nats.Msg) {
+	select {
+	case s.notifications <- msg.Data:
+	default:
+	}
+}

@@ -1,0 +1,47 @@
+package jetstream
+
+import (
+	"context"
+	"math"
+	"strconv"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/weir-run/weir/internal/base/wait"
+)
+
+// publishOnce stores a message with an ID, unless the stream has it already.
+//
+// A cluster reports a conflict while it is storing a message with the same ID. NATS 2.11 also does so for the
+// whole duplicate window if it has rejected that message, for example because the queue was full. Then the
+// message gets the next of the IDs ID.1, ID.2 and so on, which is the same in all instances.
+func (s *Store) publishOnce(ctx context.Context, msg *nats.Msg) (*jetstream.PubAck, error) {
+	ack, err := s.publishRetrying(ctx, msg)
+	if !hasCode(err, codeIDConflict) {
+		return ack, err
+	}
+	ctx, cancel := withTimeout(ctx)
+	defer cancel()
+	id := msg.Header.Get(jetstream.MsgIDHeader)
+	for n := 1; hasCode(err, codeIDConflict); {
+		settled := s.isVersion211() && s.awaitEarlier(ctx, msg.Subject)
+		if !settled && wait.For(ctx, retryInterval) != nil {
+			break
+		}
+		if ack, err = s.publishRetrying(ctx, msg); settled && hasCode(err, codeIDConflict) {
+			msg.Header.Set(jetstream.MsgIDHeader, id+"."+strconv.Itoa(n))
+			n++
+			ack, err = s.publishRetrying(ctx, msg)
+		}
+	}
+	return ack, err
+}
+
+// awaitEarlier reports whether a cluster of NATS 2.11 has stored or rejected all earlier messages. It sends one with a
+// condition that is never true, which that version checks in the order of the messages.
+func (s *Store) awaitEarlier(ctx context.Context, subject string) bool {
+	_, err := s.publishRetrying(ctx, &nats.Msg{Subject: subject,
+		Header: nats.Header{jetstream.ExpectedLastSeqHeader: {strconv.FormatInt(math.MaxInt64/10, 10)}}})
+	return isWrongSequence(err)
+}

@@ -1,0 +1,110 @@
+package jetstream
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/weir-run/weir/test/support/programtest"
+)
+
+// smallCluster returns a function that starts a server. Servers 0 and 1 form a cluster, which server 2 can join.
+func smallCluster(t *testing.T, config string) func(i int) *natsServer {
+	var addrs []string
+	for range 3 {
+		addrs = append(addrs, programtest.FreeAddr(t))
+	}
+	return func(i int) *natsServer {
+		return startNATS(t, fmt.Sprintf("cluster { name: c, listen: %s, routes: [nats://%s] }\n%s", addrs[i], strings.Join(addrs[:2], ", nats://"), config))
+	}
+}
+
+func waitReplicas(t *testing.T, s *Store, want int) {
+	t.Helper()
+	for name := range s.known {
+		waitFor(t, fmt.Sprintf("%s has %d replicas", name, want), func() bool {
+			stream, err := s.js.Stream(t.Context(), name)
+			return err == nil && stream.CachedInfo().Config.Replicas == want && hasQuorum(stream.CachedInfo())
+		})
+	}
+}
+
+func TestReplicasWithoutSetting(t *testing.T) {
+	t.Parallel()
+	t.Run("a server is down", func(t *testing.T) {
+		t.Parallel()
+		url, servers := startCluster(t)
+		openAt(t, Config{URL: url, Name: "other"}).Close() // a new cluster needs all of its servers
+		servers[0].kill()
+		s := openAt(t, Config{URL: url})
+		put(t, s, lane, "x")
+		servers[0].start()
+		waitReplicas(t, s, 3)
+	})
+	t.Run("two servers, and later a third", func(t *testing.T) {
+		t.Parallel()
+		start := smallCluster(t, "")
+		start(1)
+		s := openAt(t, Config{URL: start(0).url})
+		waitReplicas(t, s, 2)
+		seq := put(t, s, lane, "early")
+		start(2)
+		waitReplicas(t, s, 3)
+		waitReplicas(t, openAt(t, Config{URL: s.cfg.URL}), 3)
+		if _, err := s.Get(t.Context(), seq); err != nil {
+			t.Error(err)
+		}
+	})
+	t.Run("the account has no space for copies of all streams", func(t *testing.T) {
+		t.Parallel()
+		start := smallCluster(t, "accounts { A { jetstream { max_file: 8500MB }, users: [{user: a, password: a}] } }")
+		start(1)
+		put(t, openAt(t, Config{URL: start(0).url, User: "a", Password: "a"}), lane, "x")
+	})
+}
+
+// The cluster creates the stream again by itself, and uses its numbers again.
+func TestLossOfOnlyCopyIsNoticed(t *testing.T) {
+	t.Parallel()
+	url, servers := startCluster(t)
+	openAt(t, Config{URL: url, Replicas: 1}).Close()
+	s, log := openLogged(t, Config{URL: url})
+	if !log.has("WEIR_NATS_REPLICAS") {
+		t.Error("no warning about the single copy")
+	}
+	put(t, s, lane, "old")
+	running := fetch(t, s, lane, 1)
+	var leader string
+	waitFor(t, "the queue is marked as used", func() bool {
+		info, err := s.queue.Info(t.Context())
+		if err != nil {
+			return false
+		}
+		leader = info.Cluster.Leader
+		return !s.markUsed(t.Context(), info)
+	})
+	s.stop() // only Put can notice the loss
+	s.running.Wait()
+	for _, server := range servers {
+		if strings.HasSuffix(server.url, ":"+leader[1:]) {
+			server.kill()
+			if err := os.RemoveAll(filepath.Join(filepath.Dir(server.config), "jetstream")); err != nil {
+				t.Fatal(err)
+			}
+			server.start()
+		}
+	}
+	if got := openAt(t, Config{URL: url}).Health().Losses["queue"]; got != 1 {
+		t.Errorf("a new instance counts %d losses, want 1", got)
+	}
+	seq := put(t, s, lane, "new")
+	if got := s.Health().Losses["queue"]; got != 1 || !log.has("stream=weir-queue lost=") {
+		t.Errorf("got %d losses, want 1, also in the log", got)
+	}
+	ack(t, running...)
+	if _, err := s.Get(t.Context(), seq); err != nil {
+		t.Errorf("the new item after the end of the old one: %v", err)
+	}
+}

@@ -1,0 +1,249 @@
+package jetstream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+func (c *Config) queueName() string { return c.Name + "-queue" }
+
+func (s *Store) queueName() string { return s.cfg.queueName() }
+
+// baseConfig returns the settings that all streams have. AllowDirect is off, so that reads go to the leader:
+// followers may be behind. A leader that has just lost its connection may still return old data for some
+// seconds. Then a call may run twice, but is not lost.
+func (s *Store) baseConfig() jetstream.StreamConfig {
+	base := jetstream.StreamConfig{Storage: jetstream.FileStorage, Replicas: s.cfg.Replicas}
+	if s.server == nil {
+		base.Metadata = map[string]string{formatKey: formatText}
+	}
+	return base
+}
+
+func (s *Store) queueConfig() jetstream.StreamConfig {
+	items := s.baseConfig()
+	items.Name, items.Subjects = s.queueName(), []string{s.cfg.Name + ".q.>"}
+	items.Description = "weir: calls that are queued"
+	items.Discard, items.DiscardNewPerSubject = jetstream.DiscardNew, true
+	if s.server != nil { // not for external servers, see delivery.Ack
+		items.Retention = jetstream.WorkQueuePolicy
+	}
+	items.MaxBytes, items.MaxMsgsPerSubject = s.cfg.MaxBytes, s.cfg.MaxLane
+	items.Duplicates = s.window()
+	return items
+}
+
+// streamConfigs returns the settings of all streams, in the order in which they are created.
+func (s *Store) streamConfigs() [4]jetstream.StreamConfig {
+	items, records, letters, meta := s.queueConfig(), s.baseConfig(), s.baseConfig(), s.baseConfig()
+
+	records.Name, records.Subjects = s.cfg.Name+"-records", []string{s.cfg.Name + ".r.>"}
+	records.Description = "weir: the records of asynchronous calls"
+	records.MaxMsgsPerSubject, records.AllowMsgTTL = 1, true
+	records.MaxBytes, records.MaxMsgs = s.cfg.RecordBytes, s.cfg.MaxRecords
+
+	letters.Name, letters.Subjects = s.cfg.Name+"-dead-letters", []string{s.cfg.Name + ".d.>"}
+	letters.Description = "weir: calls that were given up"
+	letters.Discard, letters.MaxBytes = jetstream.DiscardNew, s.cfg.LetterBytes
+
+	meta.Name, meta.Subjects = s.cfg.Name+"-meta", []string{s.cfg.Name + ".m.>"}
+	meta.Description = "weir: state that all weir instances share"
+	meta.MaxMsgsPerSubject, meta.MaxBytes = 1, 1<<20
+
+	return [...]jetstream.StreamConfig{meta, items, records, letters}
+}
+
+// streams creates missing streams and updates the settings of existing ones.
+func (s *Store) streams(ctx context.Context) error {
+	all := s.streamConfigs()
+	meta, items, records, letters := all[0], all[1], all[2], all[3]
+	lost, err := s.checkStreams(ctx, all[:])
+	if err != nil {
+		return err
+	}
+	if lost[items.Name] { // the last number is unknown, and other instances may still run calls; see lost.go
+		items.FirstSeq = uint64(time.Now().UnixMilli())
+	}
+	if s.meta, err = s.stream(ctx, meta, lost[meta.Name]); err != nil {
+		return err
+	}
+	if s.server == nil {
+		s.queue, err = s.openOldQueue(ctx)
+	}
+	if err == nil && s.queue == nil {
+		s.queue, err = s.stream(ctx, items, lost[items.Name])
+	}
+	if err == nil {
+		s.records, err = s.stream(ctx, records, lost[records.Name])
+	}
+	if err == nil {
+		s.letters, err = s.stream(ctx, letters, false)
+	}
+	return err
+}
+
+// checkStreams returns an error if one of the streams has a newer format, or is not weir's. Then none may be
+// changed. A stream on external servers is lost if it is missing, although one that is created after it exists.
+func (s *Store) checkStreams(ctx context.Context, all []jetstream.StreamConfig) (lost map[string]bool, err error) {
+	ctx, cancel := withTimeout(ctx)
+	defer cancel()
+	lost = map[string]bool{}
+	laterExists := false
+	s.creating = true
+	for _, want := range slices.Backward(all) {
+		stream, err := s.js.Stream(ctx, want.Name)
+		if errors.Is(err, jetstream.ErrStreamNotFound) {
+			lost[want.Name] = laterExists && s.server == nil
+			continue
+		} else if err != nil {
+			return nil, s.explainError("stream "+want.Name, err)
+		}
+		laterExists = true
+		s.creating = s.creating && stream.CachedInfo().State.LastSeq == 0
+		current := stream.CachedInfo().Config
+		if err := checkFormat("stream "+want.Name, current.Metadata[formatKey]); err != nil {
+			return nil, err
+		}
+		if !isSameKind(current, want) && !s.isOldQueue(current) {
+			return nil, fmt.Errorf("stream %s was not created by weir (retention %s, storage %s, subjects %s), and is left unchanged: give weir's streams another prefix with WEIR_NATS_PREFIX",
+				want.Name, current.Retention, current.Storage, current.Subjects)
+		}
+	}
+	return lost, nil
+}
+
+// stream creates or updates a stream. With existed, it reports a missing one as lost.
+func (s *Store) stream(ctx context.Context, want jetstream.StreamConfig, existed bool) (jetstream.Stream, error) {
+	ctx, cancel := withTimeout(ctx)
+	defer cancel()
+	stream, err := s.js.Stream(ctx, want.Name)
+	if errors.Is(err, jetstream.ErrStreamNotFound) {
+		if s.server != nil {
+			if err := s.server.checkNewStream(want.Name); err != nil {
+				return nil, err
+			}
+		}
+		stream, err = s.createStream(ctx, want)
+		if err == nil && existed {
+			s.known[want.Name].countLoss()
+			s.logLoss(want.Name)
+		}
+		if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // another instance was faster
+			stream, err = s.js.Stream(ctx, want.Name)
+		}
+	}
+	if err != nil {
+		return nil, s.explainError("stream "+want.Name, err)
+	}
+	if s.server != nil {
+		if err := s.server.markCreated(want.Name); err != nil {
+			return nil, err
+		}
+	}
+	if stream, err = s.clearFirstSeq(ctx, stream); err != nil {
+		return nil, s.explainError("change settings of stream "+want.Name, err)
+	}
+	changed, differs := mergeConfig(stream.CachedInfo().Config, want)
+	if !differs {
+		return stream, nil
+	}
+	s.log.Info("updating the settings of a stream", "stream", want.Name)
+	stream, err = s.js.UpdateStream(ctx, changed)
+	return stream, s.explainError("change settings of stream "+want.Name, err)
+}
+
+// clearFirstSeq removes the first sequence number from the settings of a stream, which keeps its numbers. With
+// that setting, NATS 2.11.0 deletes all messages when it starts, unless the first one is gone.
+func (s *Store) clearFirstSeq(ctx context.Context, stream jetstream.Stream) (jetstream.Stream, error) {
+	config := stream.CachedInfo().Config
+	if config.FirstSeq == 0 || !s.isVersion211() {
+		return stream, nil
+	}
+	config.FirstSeq = 0
+	return s.js.UpdateStream(ctx, config)
+}
+
+// isSameKind reports whether a stream has the wanted subject, and the settings that cannot be changed.
+func isSameKind(current, want jetstream.StreamConfig) bool {
+	return current.Retention == want.Retention && current.Storage == want.Storage && slices.Contains(current.Subjects, want.Subjects[0])
+}
+
+// mergeConfig returns the current settings of a stream, changed to those that weir needs, and
+// whether they differ. Other settings, such as the placement, do not change.
+func mergeConfig(current, want jetstream.StreamConfig) (jetstream.StreamConfig, bool) {
+	merged := current
+	merged.Subjects = want.Subjects
+	merged.Discard, merged.DiscardNewPerSubject = want.Discard, want.DiscardNewPerSubject
+	merged.MaxBytes, merged.MaxMsgsPerSubject = want.MaxBytes, want.MaxMsgsPerSubject
+	merged.MaxMsgs, merged.MaxAge = want.MaxMsgs, 0
+	merged.AllowMsgTTL, merged.AllowDirect = want.AllowMsgTTL, false
+	merged.Metadata = map[string]string{}
+	maps.Copy(merged.Metadata, current.Metadata)
+	maps.Copy(merged.Metadata, want.Metadata)
+	if want.Replicas > 0 {
+		merged.Replicas = want.Replicas
+		delete(merged.Metadata, growKey)
+	}
+	if want.Duplicates > 0 {
+		merged.Duplicates = want.Duplicates
+	}
+	unlimited := func(n int64) int64 {
+		if n == 0 {
+			return -1
+		}
+		return n
+	}
+	same := len(current.Subjects) == 1 && current.Subjects[0] == merged.Subjects[0] &&
+		current.Discard == merged.Discard && current.DiscardNewPerSubject == merged.DiscardNewPerSubject &&
+		unlimited(current.MaxBytes) == unlimited(merged.MaxBytes) &&
+		unlimited(current.MaxMsgsPerSubject) == unlimited(merged.MaxMsgsPerSubject) &&
+		unlimited(current.MaxMsgs) == unlimited(merged.MaxMsgs) && current.MaxAge == 0 &&
+		current.AllowMsgTTL == merged.AllowMsgTTL && !current.AllowDirect &&
+		current.Replicas == merged.Replicas && current.Duplicates == merged.Duplicates &&
+		maps.Equal(current.Metadata, merged.Metadata)
+	return merged, !same
+}
+
+// explainError is wrapError with advice for common mistakes in the setup of the server.
+func (s *Store) explainError(action string, err error) error {
+	if err == nil {
+		return nil
+	}
+	if denied := s.permissionError.Load(); denied != nil {
+		return fmt.Errorf("%s: the NATS server denies access: %s; allow this user to publish to %s>, $JS.ACK.> and %s.>, and to subscribe to _INBOX.> and %[4]s.news", action, *denied, s.apiPrefix(), s.cfg.Name)
+	}
+	var api *jetstream.APIError
+	if errors.As(err, &api) {
+		if s.server != nil {
+			return fmt.Errorf("%s in %s cannot be used (%s): %w: restore the directory from a backup, or move it away to start with an empty queue", action, s.cfg.Dir, s.server.log.text(), err)
+		}
+		switch api.ErrorCode {
+		case codeReplicas:
+			return fmt.Errorf("%s: the NATS server is not part of a cluster and cannot store %d replicas: use 1, or the URLs of a cluster", action, s.cfg.Replicas)
+		case codeNoPeers:
+			return fmt.Errorf("%s: %w: the NATS cluster does not have enough servers with space for %d replicas (%s)", action, queue.ErrUnavailable, max(s.cfg.Replicas, 1), api.Description)
+		case codeMaxStreams:
+			return fmt.Errorf("%s: the NATS account allows no more streams, and weir needs four: raise its max_streams", action)
+		case codeInvalidStream:
+			return fmt.Errorf("%s: the NATS server rejects its settings: %w", action, err)
+		case codeStorage, codeAccountResources, codeResources, codeMaxStreamBytes:
+			return fmt.Errorf("%s: the NATS server does not have the space that weir reserves (%s): reduce the limits of the store (WEIR_ASYNC_MAX_STORE), or raise the server's (max_file_store) or the account's (max_file, disk_max_stream_bytes)", action, api.Description)
+		case jetstream.JSErrCodeJetStreamNotEnabled, jetstream.JSErrCodeJetStreamNotEnabledForAccount:
+			return fmt.Errorf("%s: %w", action, errNoJetStream)
+		}
+		if api.Code == 400 || api.Code == 403 {
+			return fmt.Errorf("%s: %w", action, err)
+		}
+	}
+	return wrapError(action, err)
+}
+
+var errNoJetStream = errors.New("the NATS server has no JetStream: start it with nats-server -js, and enable JetStream for this account; if it is a leaf node, set WEIR_NATS_DOMAIN to the domain that has JetStream")

@@ -1,0 +1,420 @@
+package queue
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// runningAfter is how long a call runs before its record says so. Other instances show a shorter call as
+// queued.
+const runningAfter = time.Second
+
+// job is a call or callback that the store has delivered to this instance, until it is acknowledged
+// or handed back.
+type job struct {
+	q    *Queue
+	lane Lane
+	id   ID
+	m    *Message
+	// taken is the time of the delivery.
+	taken time.Time
+	// to is the receiver of a callback. If toErr is set, it has none. started is when it was sent.
+	to      *receiver
+	toErr   error
+	started time.Time
+	// worker is nil if the call must not run. waited is true if the call could not start immediately. Both are
+	// set before it starts.
+	worker *worker
+	waited bool
+	// launched is when the gateway got the call.
+	launched time.Time
+	// These are the results of the current delivery, set before the worker gets the job back. refused is only
+	// true for the first refusal. delay is the wait after it.
+	began, refused bool
+	readRecord     bool
+	took, delay    time.Duration
+	// outcome is set before the worker gets the job back, if it is to be stored in a batch.
+	outcome *decision
+	// done is closed when this instance has finished with the call.
+	done chan struct{}
+
+	// saveToken has one element while nobody writes the record of a running call. Taking the element prevents
+	// further writes.
+	saveToken     chan struct{}
+	savingStopped bool
+
+	mu        sync.Mutex
+	delivery  Delivery
+	cancelled bool
+	// placed is true while the call has a slot in a pod. withdrawn is set if it was taken back from
+	// the gateway before it had one.
+	placed, withdrawn bool
+	saveTimer         *time.Timer // calls saveRunning
+	// hasEnded is true if the record says that the call has ended. Then the record must not change.
+	hasEnded bool
+	cancel   context.CancelCauseFunc // cancels the delivery to a pod
+	timer    *time.Timer             // calls timeOut
+	rec      *record                 // immutable; it is only replaced
+}
+
+func (j *job) currentDelivery() Delivery {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.delivery
+}
+
+func (j *job) record() *record {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.rec
+}
+
+func (j *job) setRecord(r *record) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.rec = r
+}
+
+func (j *job) isCancelled() bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.cancelled
+}
+
+// stop cancels the call and its request to a pod.
+func (j *job) stop() {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.cancelled = true
+	if j.cancel != nil {
+		j.cancel(nil)
+	}
+}
+
+// setPlaced is called when the call has got a slot in a pod, or waits for one again.
+func (j *job) setPlaced(placed bool) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if placed == j.placed {
+		return
+	}
+	j.countPlaced(placed)
+	rec := *j.rec
+	if placed {
+		rec.State, rec.Started = Running, time.Now()
+		j.saveTimer = time.AfterFunc(runningAfter, j.saveRunning)
+		j.timer.Reset(j.q.cfg.MaxRun)
+	} else {
+		rec.State, rec.Started = waiting(&rec), time.Time{}
+		j.saveTimer.Stop()
+		j.timer.Reset(time.Until(j.expiry()))
+	}
+	j.rec = &rec
+}
+
+// timeOut is called when the call has run for MaxRun, or has expired while it waited for a slot.
+func (j *job) timeOut() {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.cancel != nil {
+		j.withdrawn = !j.placed
+		j.cancel(context.DeadlineExceeded)
+	}
+}
+
+// countPlaced updates the number of calls that wait in the gateway. The caller holds mu.
+func (j *job) countPlaced(placed bool) {
+	j.placed = placed
+	if !placed {
+		j.worker.waiting.Add(1)
+		return
+	}
+	j.worker.waiting.Add(-1)
+	select {
+	case j.worker.changed <- struct{}{}: // the gateway has room for another call
+	default:
+	}
+}
+
+// leaveGateway is called when the gateway has finished with the call.
+func (j *job) leaveGateway() {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if !j.placed {
+		j.countPlaced(true)
+	}
+}
+
+// withdraw takes a call back from the gateway if it has no slot.
+func (j *job) withdraw() {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if !j.placed && j.cancel != nil {
+		j.withdrawn = true
+		j.cancel(nil) // before setPlaced returns, so that the gateway sends nothing
+	}
+}
+
+// abandon stops a call that has already ended, here or in another instance. The store may deliver such a call
+// again after a crash.
+func (j *job) abandon() {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.hasEnded = true
+	if j.cancel != nil {
+		j.cancel(nil)
+	}
+}
+
+func (j *job) isAbandoned() bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.hasEnded
+}
+
+// expiry returns until when the call may wait for a handler.
+func (j *job) expiry() time.Time {
+	if j.isCallback() {
+		return j.m.Accepted.Add(j.q.callbacks.cfg.MaxAge)
+	}
+	return j.m.Accepted.Add(j.q.cfg.MaxAge)
+}
+
+func (j *job) isCallback() bool { return j.m.ResultOf != (ID{}) }
+
+// recordID returns the ID of the record of the call or callback.
+func (j *job) recordID() ID {
+	if j.isCallback() {
+		return callbackRecord(j.m.ResultOf)
+	}
+	return j.id
+}
+
+// deliver sends the call to a pod, unless it has ended or expired.
+func (j *job) deliver(e *fleet.Entry) decision {
+	if r, ok := j.prepare(); !ok {
+		return r
+	}
+	ctx, cancel := context.WithCancelCause(j.q.runCtx)
+	defer cancel(nil)
+	j.mu.Lock()
+	j.cancel = cancel
+	j.timer = time.AfterFunc(time.Until(j.expiry()), j.timeOut)
+	defer j.timer.Stop()
+	rec := *j.rec
+	rec.State, rec.Started, rec.Next, rec.Reason = waiting(&rec), time.Time{}, time.Time{}, ""
+	rec.MaxAttempts = max(1, e.Function().Spec.Retry.Attempts)
+	j.rec = &rec
+	cancelled := j.cancelled
+	j.mu.Unlock()
+	if cancelled {
+		return j.cancelledDecision()
+	}
+	req, err := j.request(ctx, &rec)
+	if err != nil {
+		return j.undecodable(err)
+	}
+	a := j.q.pods.Deliver(e, req, j.limit(), j.setPlaced)
+	j.mu.Lock()
+	j.cancel = nil
+	j.took, j.began = time.Since(j.rec.Started), a.Began
+	if j.saveTimer != nil {
+		j.saveTimer.Stop()
+	}
+	cancelled = j.cancelled
+	withdrawn := j.withdrawn
+	j.mu.Unlock()
+	if (withdrawn || a.HandBack) && !cancelled && !a.Began {
+		return decision{action: handBack}
+	}
+	name := j.q.metrics.of(j.m.Function)
+	j.q.metrics.deliveries.WithLabelValues(name).Inc()
+	if a.Refused {
+		j.q.metrics.refused.WithLabelValues(name).Inc()
+	}
+	r := j.decide(e, a, context.Cause(ctx), cancelled)
+	j.refused = !a.Began && r.action == retryLater && j.q.runCtx.Err() == nil && r.rec.Refusals == 1
+	j.delay = r.delay
+	return r
+}
+
+// decideWithoutRun decides what happens to a call that must not run here.
+func (j *job) decideWithoutRun() decision {
+	if r, ok := j.prepare(); !ok {
+		return r
+	}
+	return decision{action: handBack}
+}
+
+// prepare reads the record of the call if there may be one. ok is false if the call must not run now.
+func (j *job) prepare() (r decision, ok bool) {
+	_, instances := j.q.share()
+	redelivered := j.currentDelivery().Times() > 1
+	// Another instance may have canceled the call while it waited here.
+	if redelivered || j.waited && instances > 1 || j.isCallback() {
+		j.readRecord = true
+		rec, err := j.q.load(j.q.runCtx, j.recordID())
+		switch {
+		case errors.Is(err, ErrNewer):
+			return j.leaveToNewer(err), false
+		case err != nil:
+			// Without the record it is not known whether the call has ended.
+			return decision{action: handBack, delay: loadRetryWait}, false
+		case rec != nil:
+			if rec.ID == "" { // the record of a callback in format 1
+				known := j.record()
+				rec.ID, rec.CallID, rec.Function, rec.Accepted = known.ID, known.CallID, known.Function, known.Accepted
+			}
+			j.setRecord(rec)
+		}
+	}
+	rec, now := j.record(), time.Now()
+	switch {
+	case rec.State.Ended():
+		return decision{action: acknowledge}, false
+	case j.isCancelled():
+		return j.cancelledDecision(), false
+	case !now.Before(j.expiry()):
+		return j.expired(), false
+	case rec.Next.After(now):
+		// The instance that delayed the call was killed before the store knew the delay.
+		return decision{action: handBack, delay: rec.Next.Sub(now)}, false
+	}
+	return r, true
+}
+
+// loadRetryWait is the delay of a call whose record cannot be read.
+const loadRetryWait = time.Second
+
+// limit returns how much of the body of the response is needed. Bodies of weir's own responses
+// become reasons.
+func (j *job) limit() int64 {
+	return max(j.q.cfg.ResultSize, j.q.callbacks.limit(j.m), maxReason)
+}
+
+// request returns the request for a pod.
+func (j *job) request(ctx context.Context, rec *record) (*http.Request, error) {
+	m := j.m
+	r, err := http.NewRequestWithContext(ctx, m.Method, "http://"+m.Function.String()+"/", nil)
+	if err != nil {
+		return nil, err
+	}
+	r.RequestURI, r.Host = m.Path, m.Host
+	r.Header = m.Header.Clone()
+	if r.Header == nil {
+		r.Header = http.Header{}
+	}
+	r.Header[contract.HeaderCallID] = []string{rec.CallID}
+	r.Header[contract.HeaderStartTime] = []string{strconv.FormatInt(m.Accepted.UnixNano(), 10)}
+	r.Header[headerRetry] = []string{strconv.Itoa(rec.Attempts)}
+	r.Body, r.ContentLength = http.NoBody, int64(len(m.Body))
+	if len(m.Body) > 0 {
+		r.Body = io.NopCloser(bytes.NewReader(m.Body))
+		r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(m.Body)), nil }
+	}
+	return r, nil
+}
+
+// saveRunning writes the record of a call that runs for a while, so that other instances know. It
+// also notices that another one has canceled the call.
+func (j *job) saveRunning() {
+	select {
+	case <-j.saveToken:
+		defer func() { j.saveToken <- struct{}{} }()
+	default:
+		return // the call has ended
+	}
+	ctx, cancel := context.WithTimeout(j.q.runCtx, storeTimeout)
+	defer cancel()
+	if err := j.saveProgress(ctx); err != nil {
+		j.q.cfg.Log.Debug("the state of a running call was not stored", "call_id", loggedCallID(j.record().CallID), "error", err)
+	}
+}
+
+// stopSaving returns when the record of the running call cannot be written any more.
+func (j *job) stopSaving() {
+	if !j.savingStopped {
+		<-j.saveToken
+	}
+}
+
+// tryStopSaving is like stopSaving, but returns false instead of waiting.
+func (j *job) tryStopSaving() bool {
+	select {
+	case <-j.saveToken:
+		j.savingStopped = true
+	default:
+	}
+	return j.savingStopped
+}
+
+// newJob creates a job for a delivery. It returns nil if there is one already, which then uses the
+// new delivery. If the item cannot be read, unreadable is the reason.
+func (q *Queue) newJob(d Delivery) (j *job, unreadable error) {
+	it := d.Item()
+	j = &job{q: q, lane: it.Lane, taken: time.Now(), delivery: d, done: make(chan struct{}), saveToken: make(chan struct{}, 1)}
+	j.saveToken <- struct{}{}
+	m, unreadable := decodeItem(it)
+	if unreadable != nil {
+		j.m = &Message{Accepted: it.Stored}
+		j.m.Function, _ = refOf(it.Lane)
+		j.id = ID{hashed(it.Data), it.Seq}
+		j.rec = newRecord(j.id, j.m)
+		if it.Lane == Callbacks {
+			j.rec.Function = ""
+		}
+	} else {
+		j.m, j.id = m, ID{m.Nonce, it.Seq}
+		j.rec = newRecord(j.id, m)
+		if j.isCallback() {
+			if j.to, j.toErr = q.callbacks.parse(m.Path); j.toErr != nil {
+				j.to = &receiver{}
+			}
+		}
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if here := q.jobs[j.id]; here != nil {
+		here.mu.Lock()
+		here.delivery = d
+		here.mu.Unlock()
+		return nil, nil
+	}
+	if _, cancelled := q.cancelled[j.id]; cancelled {
+		j.cancelled = true
+	}
+	q.jobs[j.id] = j
+	return j, unreadable
+}
+
+// lane returns the lane that the message belongs to.
+func (m *Message) lane() Lane {
+	if m.ResultOf != (ID{}) {
+		return Callbacks
+	}
+	return LaneOf(m.Function)
+}
+
+// release ends the work of this instance on the call.
+func (j *job) release() {
+	j.q.mu.Lock()
+	if j.q.jobs[j.id] == j {
+		delete(j.q.jobs, j.id)
+		j.q.ended.Broadcast()
+	}
+	j.q.mu.Unlock()
+	select {
+	case <-j.done:
+	default:
+		close(j.done)
+	}
+}

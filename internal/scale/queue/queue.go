@@ -1,0 +1,195 @@
+// Package queue processes asynchronous calls: it decides when a call runs, how many run at once,
+// what counts as an attempt, when the next one is, and what happens to the response. A Store stores
+// the calls, and Pods delivers them to functions.
+//
+// A call is processed at least once. The client gets its acknowledgement after the Store has the
+// call, and the call is removed after its outcome is stored.
+package queue
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// Errors of a Store and a Queue. They are wrapped with details.
+var (
+	// ErrNotFound: there is no such call, or it is not stored any more.
+	ErrNotFound = errors.New("no such call")
+	// ErrFull: a limit of the store is reached. There may be space later.
+	ErrFull = errors.New("the queue is full")
+	// ErrUnavailable: the store does not respond or cannot write. It may have stored what it was
+	// given.
+	ErrUnavailable = errors.New("the queue's store does not respond")
+	// ErrNotOpen: the store was not opened yet, so it has stored nothing.
+	ErrNotOpen = errors.New("the queue's store is not open yet")
+	// ErrTooLarge: the store never accepts a message of this size.
+	ErrTooLarge = errors.New("the message is too large for the queue's store")
+	// ErrEnded: the call has ended already.
+	ErrEnded = errors.New("the call has ended")
+)
+
+// Store stores calls durably. Several goroutines and several instances of weir can use it at once.
+// Its methods return when their context ends, and their errors wrap those above.
+type Store interface {
+	// Put appends data to a lane, and returns its sequence number when it is durable. Sequence
+	// numbers rise and are unique in the store. A second Put with the same lane and key within the
+	// store's window stores nothing, and returns the number of the first one and true.
+	Put(ctx context.Context, lane Lane, data []byte, key string) (seq uint64, duplicate bool, err error)
+	// Get returns the item with a sequence number, unless it was acknowledged or removed.
+	Get(ctx context.Context, seq uint64) (Item, error)
+	// Remove removes an item. If it was delivered already, it is not delivered again.
+	Remove(ctx context.Context, seq uint64) error
+	// Oldest returns the oldest item of a lane, or of all lanes if lane is empty, with a sequence number
+	// above after. It may have been delivered.
+	Oldest(ctx context.Context, lane Lane, after uint64) (Item, error)
+	// Fetch delivers up to n items of a lane, oldest first. It waits at most wait for the first
+	// one. Fewer items, or none, are not an error. Each item is delivered to one instance. An item
+	// whose lease ends without Ack, Retry or Extend is delivered again.
+	Fetch(ctx context.Context, lane Lane, n int, wait time.Duration) ([]Delivery, error)
+	// AckAll is like Ack for each of one or more deliveries, but cheaper. It need not repeat a failed request. After
+	// an error, some of the items may be removed.
+	AckAll(ctx context.Context, deliveries []Delivery) error
+	// Backlogs returns the number of items of all lanes that are not empty.
+	Backlogs(ctx context.Context) (map[Lane]Backlog, error)
+
+	// Save stores the record of a call and replaces an earlier one. It is deleted after keep, or
+	// never if keep is 0. If the records need too much space, the store may delete the oldest ones.
+	Save(ctx context.Context, id ID, record []byte, keep time.Duration) error
+	// SaveAll is like Save for each record, but cheaper. It need not repeat a failed request. After an error, some of
+	// the records may be saved.
+	SaveAll(ctx context.Context, records []Record, keep time.Duration) error
+	// SaveUnless is like Save, but returns ErrEnded instead of replacing a record for which ended is
+	// true. The check and the write are atomic.
+	SaveUnless(ctx context.Context, id ID, record []byte, keep time.Duration, ended func(stored []byte) bool) error
+	// Load returns the record of a call.
+	Load(ctx context.Context, id ID) ([]byte, error)
+	// Find returns the ID of a call that has a record, by its nonce.
+	Find(ctx context.Context, nonce Nonce) (ID, error)
+	// OldestRecord returns the oldest record with a number above after. Each Save gives its record a
+	// higher number than all before.
+	OldestRecord(ctx context.Context, after uint64) (number uint64, record []byte, err error)
+
+	// AddDeadLetter stores a dead letter until it is deleted. A second one of the same call is
+	// ignored.
+	AddDeadLetter(ctx context.Context, lane Lane, id ID, letter []byte) error
+	// ListDeadLetters returns up to n dead letters of a lane, or of all lanes if lane is empty,
+	// oldest first, with numbers above after.
+	ListDeadLetters(ctx context.Context, lane Lane, after uint64, n int) ([]StoredLetter, error)
+	// LoadDeadLetter returns the dead letter of a call.
+	LoadDeadLetter(ctx context.Context, id ID) (StoredLetter, error)
+	// DeleteDeadLetter deletes a dead letter.
+	DeleteDeadLetter(ctx context.Context, id ID) error
+
+	// Notify sends a notification to all instances with this store, including this one. It may be
+	// lost.
+	Notify(message []byte) error
+	// Notifications returns the channel of received notifications, which is always the same.
+	Notifications() <-chan []byte
+
+	// Secret returns random bytes that are the same for all instances and never change.
+	Secret(ctx context.Context) ([32]byte, error)
+	// SharedFormat returns the highest format that all instances which may use the store can read.
+	SharedFormat() int
+	// MaxData returns the maximum size for Put, in bytes.
+	MaxData() int
+	// Lease returns how long a delivered item may go without Extend.
+	Lease() time.Duration
+}
+
+// Lane is a queue within a Store: that of a function's calls, or that of callbacks.
+type Lane string
+
+// Callbacks is the lane of requests to callback URLs.
+const Callbacks Lane = "callback"
+
+const calls = "call."
+
+// LaneOf returns the lane of a function: "call.NAMESPACE.NAME".
+func LaneOf(ref function.Ref) Lane { return Lane(calls + ref.Namespace + "." + ref.Name) }
+
+// refOf returns the function of a lane.
+func refOf(lane Lane) (ref function.Ref, ok bool) {
+	if rest, isCall := strings.CutPrefix(string(lane), calls); isCall {
+		ref.Namespace, ref.Name, _ = strings.Cut(rest, ".")
+	}
+	return ref, ref.Namespace != "" && ref.Name != "" && !strings.Contains(ref.Name, ".")
+}
+
+// Item is stored data with its lane and sequence number.
+type Item struct {
+	Lane   Lane
+	Seq    uint64
+	Data   []byte
+	Stored time.Time
+	// Format is that of the weir that has stored the item, or 0 if it is not known.
+	Format int
+}
+
+// Delivery is an item that this instance is to process.
+type Delivery interface {
+	Item() Item
+	// Times returns how often the item was delivered, including this time.
+	Times() int
+	// Ack removes the item. It returns when the store has done so.
+	Ack(ctx context.Context) error
+	// Retry delivers the item again after delay.
+	Retry(ctx context.Context, delay time.Duration) error
+	// Extend renews the lease.
+	Extend() error
+}
+
+// Record is the encoded record of a call.
+type Record struct {
+	ID   ID
+	Data []byte
+}
+
+// Backlog is the number of items in a lane. Delivered of them are being processed or delayed by
+// Retry.
+type Backlog struct{ Items, Delivered int }
+
+// StoredLetter is a dead letter as it is stored. Seq is its number among the dead letters.
+type StoredLetter struct {
+	Lane Lane
+	ID   ID
+	Seq  uint64
+	Data []byte
+}
+
+// Pods delivers calls to functions. It is implemented by the gateway.
+type Pods interface {
+	// HasShare reports whether any slot of the function's pods belongs to this instance. While no
+	// pod has started, one instance has a share, and its first call wakes the function.
+	HasShare(e *fleet.Entry) bool
+	// Deliver sends a request like that of a client: it wakes the function, and waits for a free
+	// slot. RequestURI has the raw path and query. At most limit bytes of the response's body are
+	// returned. Deliver calls placed with true before it sends the request, and with false if a pod
+	// has rejected it and it waits for another slot. placed must not call Deliver.
+	Deliver(e *fleet.Entry, r *http.Request, limit int64, placed func(bool)) Answer
+}
+
+// Answer is the result of one delivery.
+type Answer struct {
+	// Began is true if a handler may have started the call. Otherwise the delivery was no attempt.
+	Began bool
+	// These are the function's response. If Reason is set, the function has not responded, and they
+	// are weir's own response.
+	Status int
+	Header http.Header
+	Body   []byte
+	// Size is the length of the complete body; Body may have only its beginning.
+	Size   int64
+	Reason string
+	// HandBack is true if the call was not sent, and another instance may have a free slot for it.
+	HandBack bool
+	// Refused is true if a pod has rejected the call (429 or 503 of fwatchdog), also if another one
+	// has accepted it.
+	Refused bool
+	Took    time.Duration
+}

@@ -1,0 +1,238 @@
+package queuetest
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+func saveAndLoad(c *storeTest) {
+	one, two := id(1, 7), id(2, 8)
+	_, err := c.Load(c.ctx, one)
+	c.wantError("Load without a record", err, queue.ErrNotFound)
+	_, err = c.Find(c.ctx, one.Nonce)
+	c.wantError("Find without a record", err, queue.ErrNotFound)
+	c.noError("Save", c.Save(c.ctx, one, []byte("1"), time.Hour))
+	c.noError("Save", c.Save(c.ctx, two, []byte("2"), 0))
+	c.noError("Save again", c.Save(c.ctx, one, []byte("1 again"), 0))
+	for id, want := range map[queue.ID]string{one: "1 again", two: "2"} {
+		if data, err := c.Load(c.ctx, id); err != nil || string(data) != want {
+			c.Errorf("record: got %q, %v, want %q", data, err, want)
+		}
+		if found, err := c.Find(c.ctx, id.Nonce); err != nil || found != id {
+			c.Errorf("Find: got %v, %v, want %v", found, err, id)
+		}
+	}
+	var after uint64
+	for _, want := range []string{"2", "1 again"} {
+		var data []byte
+		if after, data, err = c.OldestRecord(c.ctx, after); err != nil || string(data) != want {
+			c.Errorf("OldestRecord: got %q, %v, want %q", data, err, want)
+		}
+	}
+	_, _, err = c.OldestRecord(c.ctx, after)
+	c.wantError("OldestRecord after the last record", err, queue.ErrNotFound)
+	_, err = c.Load(c.ctx, queue.ID{Nonce: one.Nonce, Seq: 8})
+	c.wantError("Load with another number", err, queue.ErrNotFound)
+}
+
+func saveAll(c *storeTest) {
+	c.noError("Save", c.Save(c.ctx, id(0, 1), []byte("earlier"), 0))
+	var records []queue.Record
+	for n := range byte(100) {
+		records = append(records, queue.Record{ID: id(n, 1), Data: []byte{n}})
+	}
+	c.noError("SaveAll", c.SaveAll(c.ctx, records, time.Hour))
+	for _, r := range records {
+		if data, err := c.Load(c.ctx, r.ID); err != nil || string(data) != string(r.Data) {
+			c.Errorf("record: got %q, %v, want %q", data, err, r.Data)
+		}
+	}
+	c.noError("SaveAll", c.SaveAll(c.ctx, records[:2], time.Second))
+	c.waitFor("the records have expired", func() bool {
+		_, err := c.Load(c.ctx, records[1].ID)
+		return errors.Is(err, queue.ErrNotFound)
+	})
+}
+
+func saveUnless(c *storeTest) {
+	call := id(1, 7)
+	save := func(text string) error {
+		return c.SaveUnless(c.ctx, call, []byte(text), time.Hour, func(stored []byte) bool { return string(stored) == "ended" })
+	}
+	wantRecord := func(want string) {
+		if data, err := c.Load(c.ctx, call); err != nil || string(data) != want {
+			c.Errorf("record: got %q, %v, want %q", data, err, want)
+		}
+	}
+	for _, text := range []string{"first", "second"} {
+		c.noError("SaveUnless", save(text))
+		wantRecord(text)
+	}
+	var writers sync.WaitGroup
+	for range 4 {
+		writers.Go(func() { _ = save("concurrent") })
+	}
+	c.noError("Save", c.Save(c.ctx, call, []byte("ended"), time.Hour))
+	writers.Wait()
+	c.wantError("SaveUnless after the end", save("late"), queue.ErrEnded)
+	wantRecord("ended")
+}
+
+func recordExpiry(c *storeTest) {
+	c.noError("Save", c.Save(c.ctx, id(1, 1), []byte("1"), time.Second))
+	c.noError("Save", c.Save(c.ctx, id(2, 2), []byte("2"), time.Second))
+	c.noError("Save", c.Save(c.ctx, id(2, 2), []byte("2 longer"), time.Hour))
+	c.noError("Save", c.Save(c.ctx, id(3, 3), []byte("3"), time.Second))
+	c.noError("Save", c.Save(c.ctx, id(3, 3), []byte("3 forever"), 0))
+	c.waitFor("the first record has expired", func() bool {
+		_, err := c.Load(c.ctx, id(1, 1))
+		return errors.Is(err, queue.ErrNotFound)
+	})
+	_, err := c.Find(c.ctx, id(1, 1).Nonce)
+	c.wantError("Find", err, queue.ErrNotFound)
+	// This record expires after the time of the replaced ones.
+	c.noError("Save", c.Save(c.ctx, id(4, 4), []byte("4"), time.Second))
+	c.waitFor("the last record has expired", func() bool {
+		_, err := c.Load(c.ctx, id(4, 4))
+		return errors.Is(err, queue.ErrNotFound)
+	})
+	for id, want := range map[queue.ID]string{id(2, 2): "2 longer", id(3, 3): "3 forever"} {
+		if data, err := c.Load(c.ctx, id); err != nil || string(data) != want {
+			c.Errorf("record: got %q, %v, want %q", data, err, want)
+		}
+	}
+}
+
+func deadLetters(c *storeTest) {
+	for i := byte(1); i <= 6; i++ {
+		c.noError("AddDeadLetter", c.AddDeadLetter(c.ctx, []queue.Lane{laneA, laneB}[i%2], id(i, uint64(i)), []byte{i}))
+	}
+	c.noError("AddDeadLetter again", c.AddDeadLetter(c.ctx, laneB, id(1, 1), []byte("other")))
+	list := func(lane queue.Lane, after uint64, n int) (got []byte, last uint64) {
+		c.Helper()
+		all, err := c.ListDeadLetters(c.ctx, lane, after, n)
+		c.noError("ListDeadLetters", err)
+		for _, l := range all {
+			i := l.Data[0]
+			if len(l.Data) != 1 || l.ID != id(i, uint64(i)) || l.Seq <= last || l.Seq <= after || l.Lane != []queue.Lane{laneA, laneB}[i%2] {
+				c.Errorf("got dead letter %+v", l)
+			}
+			got, last = append(got, i), l.Seq
+		}
+		return got, last
+	}
+	check := func(got []byte, want ...byte) {
+		c.Helper()
+		if !slices.Equal(got, want) {
+			c.Errorf("got dead letters %v, want %v", got, want)
+		}
+	}
+	all, _ := list("", 0, 100)
+	check(all, 1, 2, 3, 4, 5, 6)
+	page, last := list("", 0, 4)
+	check(page, 1, 2, 3, 4)
+	page, last = list("", last, 4)
+	check(page, 5, 6)
+	page, _ = list("", last, 4)
+	check(page)
+	page, last = list(laneB, 0, 2)
+	check(page, 1, 3)
+	page, _ = list(laneB, last, 2)
+	check(page, 5)
+	one, err := c.LoadDeadLetter(c.ctx, id(3, 3))
+	if err != nil || one.ID != id(3, 3) || one.Lane != laneB || string(one.Data) != "\x03" {
+		c.Errorf("LoadDeadLetter: got %+v, %v", one, err)
+	}
+	_, err = c.LoadDeadLetter(c.ctx, id(3, 4))
+	c.wantError("LoadDeadLetter with another number", err, queue.ErrNotFound)
+	c.noError("DeleteDeadLetter", c.DeleteDeadLetter(c.ctx, id(3, 3)))
+	c.wantError("DeleteDeadLetter again", c.DeleteDeadLetter(c.ctx, id(3, 3)), queue.ErrNotFound)
+	_, err = c.LoadDeadLetter(c.ctx, id(3, 3))
+	c.wantError("LoadDeadLetter after DeleteDeadLetter", err, queue.ErrNotFound)
+	all, _ = list("", 0, 100)
+	check(all, 1, 2, 4, 5, 6)
+}
+
+func notifications(c *storeTest) {
+	received := c.Notifications()
+	if received != c.Notifications() {
+		c.Error("Notifications: got two channels, want the same")
+	}
+	got := map[string]bool{}
+	// Some notifications may be lost, but not all.
+	for i := 0; len(got) < 3 && i < 100; i++ {
+		c.noError("Notify", c.Notify([]byte{'n', byte(i)}))
+		select {
+		case n := <-received:
+			if len(n) != 2 || n[0] != 'n' {
+				c.Fatalf("got notification %q", n)
+			}
+			got[string(n)] = true
+		case <-time.After(maxWait / 10):
+		}
+	}
+	if len(got) < 3 {
+		c.Errorf("got %d of 100 notifications, want at least 3", len(got))
+	}
+	one, err := c.Secret(c.ctx)
+	c.noError("Secret", err)
+	two, err := c.Secret(c.ctx)
+	c.noError("Secret", err)
+	if one != two || one == [32]byte{} {
+		c.Error("Secret: got zero or two values, want the same random bytes")
+	}
+}
+
+func sizes(c *storeTest) {
+	if c.MaxData() < 1<<16 || c.Lease() <= 0 {
+		c.Fatalf("got MaxData %d, Lease %v", c.MaxData(), c.Lease())
+	}
+	if c.MaxData() > 64<<20 {
+		c.Skip("MaxData is too large for this test")
+	}
+	data := make([]byte, c.MaxData()+1)
+	for i := range data {
+		data[i] = byte(i * 7)
+	}
+	_, _, err := c.Put(c.ctx, laneA, data, "")
+	c.wantError("Put of MaxData+1 bytes", err, queue.ErrTooLarge)
+	seq, _, err := c.Put(c.ctx, laneA, data[1:], "")
+	c.noError("Put of MaxData bytes", err)
+	if it, err := c.Get(c.ctx, seq); err != nil || !slices.Equal(it.Data, data[1:]) {
+		c.Errorf("Get of MaxData bytes: got %d bytes, %v", len(it.Data), err)
+	}
+	if d := c.fetch(laneA, 1)[0]; !slices.Equal(d.Item().Data, data[1:]) {
+		c.Errorf("Fetch of MaxData bytes: got %d bytes", len(d.Item().Data))
+	}
+	c.noError("AddDeadLetter of MaxData bytes", c.AddDeadLetter(c.ctx, laneA, id(1, seq), data[1:]))
+}
+
+func canceledContext(c *storeTest) {
+	seq := c.put(laneA, "x")
+	deliveries := c.fetch(laneA, 1)
+	ctx, cancel := context.WithCancel(c.ctx)
+	cancel()
+	for what, do := range map[string]func() error{
+		"Put":           func() error { _, _, err := c.Put(ctx, laneA, []byte("y"), ""); return err },
+		"Get":           func() error { _, err := c.Get(ctx, seq); return err },
+		"Save":          func() error { return c.Save(ctx, id(1, 1), nil, 0) },
+		"SaveAll":       func() error { return c.SaveAll(ctx, []queue.Record{{ID: id(1, 1)}}, 0) },
+		"AckAll":        func() error { return c.AckAll(ctx, deliveries) },
+		"Load":          func() error { _, err := c.Load(ctx, id(1, 1)); return err },
+		"Backlogs":      func() error { _, err := c.Backlogs(ctx); return err },
+		"AddDeadLetter": func() error { return c.AddDeadLetter(ctx, laneA, id(1, 1), []byte("x")) },
+	} {
+		start := time.Now()
+		if err := do(); err == nil {
+			c.Errorf("%s: got no error", what)
+		}
+		if took := time.Since(start); took > maxWait/2 {
+			c.Errorf("%s: got an error after %v, want it immediately", what, took)
+		}
+	}
+}

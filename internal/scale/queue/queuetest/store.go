@@ -1,0 +1,324 @@
+package queuetest
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+// notificationBuffer is how many notifications an instance can have before more are lost.
+const notificationBuffer = 1024
+
+// Store is the store of one instance of weir. Its methods implement queue.Store.
+type Store struct {
+	m             *Memory
+	notifications chan []byte
+}
+
+var _ queue.Store = (*Store)(nil)
+
+// Put implements queue.Store.
+func (s *Store) Put(ctx context.Context, lane queue.Lane, data []byte, key string) (seq uint64, duplicate bool, err error) {
+	err = s.m.call(ctx, "Put", lane, func() (err error) {
+		seq, duplicate, err = s.m.put(lane, data, key)
+		return err
+	})
+	if err != nil {
+		return 0, false, err
+	}
+	return seq, duplicate, nil
+}
+
+// Get implements queue.Store.
+func (s *Store) Get(ctx context.Context, seq uint64) (found queue.Item, err error) {
+	err = s.m.call(ctx, "Get", "", func() error {
+		it := s.m.items[seq]
+		if it == nil {
+			return queue.ErrNotFound
+		}
+		found = it.Item
+		return nil
+	})
+	return found, err
+}
+
+// Remove implements queue.Store.
+func (s *Store) Remove(ctx context.Context, seq uint64) error {
+	return s.m.call(ctx, "Remove", "", func() error {
+		if !s.m.remove(seq) {
+			return queue.ErrNotFound
+		}
+		return nil
+	})
+}
+
+// Oldest implements queue.Store.
+func (s *Store) Oldest(ctx context.Context, name queue.Lane, after uint64) (found queue.Item, err error) {
+	err = s.m.call(ctx, "Oldest", name, func() error {
+		for seq := after + 1; seq <= s.m.seq; seq++ {
+			if it := s.m.items[seq]; it != nil && (name == "" || it.Lane == name) {
+				found = it.Item
+				return nil
+			}
+		}
+		return queue.ErrNotFound
+	})
+	return found, err
+}
+
+// Fetch implements queue.Store. It returns no error if ctx ends while it waits.
+func (s *Store) Fetch(ctx context.Context, name queue.Lane, n int, wait time.Duration) (taken []queue.Delivery, err error) {
+	deadline := s.m.now().Add(wait)
+	for {
+		var due time.Time
+		var changed <-chan struct{}
+		if err := s.m.call(ctx, "Fetch", name, func() error {
+			taken, due = s.m.deliver(name, n)
+			changed = s.m.lane(name).wait()
+			return nil
+		}); err != nil {
+			return nil, err
+		}
+		left := deadline.Sub(s.m.now())
+		if len(taken) > 0 || left <= 0 {
+			return taken, nil
+		}
+		if !due.IsZero() {
+			left = min(left, due.Sub(s.m.now()))
+		}
+		timer := time.NewTimer(left)
+		select {
+		case <-changed:
+		case <-timer.C:
+		case <-ctx.Done():
+			timer.Stop()
+			return nil, nil
+		}
+		timer.Stop()
+	}
+}
+
+// AckAll implements queue.Store. Injected failures see it as Ack.
+func (s *Store) AckAll(ctx context.Context, deliveries []queue.Delivery) error {
+	return s.m.call(ctx, "Ack", deliveries[0].Item().Lane, func() error {
+		for _, d := range deliveries {
+			s.m.remove(d.Item().Seq)
+		}
+		return nil
+	})
+}
+
+// Backlogs implements queue.Store.
+func (s *Store) Backlogs(ctx context.Context) (all map[queue.Lane]queue.Backlog, err error) {
+	err = s.m.call(ctx, "Backlogs", "", func() error {
+		all = map[queue.Lane]queue.Backlog{}
+		now := s.m.now()
+		for name, l := range s.m.lanes {
+			if l.items == 0 {
+				continue
+			}
+			b := queue.Backlog{Items: l.items}
+			for _, it := range l.delivered {
+				if it.until.After(now) {
+					b.Delivered++
+				}
+			}
+			all[name] = b
+		}
+		return nil
+	})
+	return all, err
+}
+
+// Save implements queue.Store.
+func (s *Store) Save(ctx context.Context, id queue.ID, data []byte, keep time.Duration) error {
+	return s.SaveAll(ctx, []queue.Record{{ID: id, Data: data}}, keep)
+}
+
+// SaveAll implements queue.Store. Injected failures see it as Save.
+func (s *Store) SaveAll(ctx context.Context, records []queue.Record, keep time.Duration) error {
+	return s.m.call(ctx, "Save", "", func() error {
+		for _, r := range records {
+			s.m.save(r.ID, r.Data, keep)
+		}
+		return nil
+	})
+}
+
+// SaveUnless implements queue.Store. Injected failures see it as Save.
+func (s *Store) SaveUnless(ctx context.Context, id queue.ID, data []byte, keep time.Duration, ended func([]byte) bool) error {
+	return s.m.call(ctx, "Save", "", func() error {
+		if stored, err := s.m.record(id.Nonce); err == nil && stored.id == id && ended(stored.data) {
+			return queue.ErrEnded
+		}
+		s.m.save(id, data, keep)
+		return nil
+	})
+}
+
+// save stores a record. The caller holds mu.
+func (m *Memory) save(id queue.ID, data []byte, keep time.Duration) {
+	m.lastRecord++
+	r := record{id: id, number: m.lastRecord, data: slices.Clone(data)}
+	if keep > 0 {
+		r.until = m.now().Add(keep)
+	}
+	m.records[id.Nonce] = r
+}
+
+// record returns a record that has not expired. The caller holds mu.
+func (m *Memory) record(nonce queue.Nonce) (record, error) {
+	r, ok := m.records[nonce]
+	if !ok {
+		return r, queue.ErrNotFound
+	}
+	if !r.until.IsZero() && !m.now().Before(r.until) {
+		delete(m.records, nonce)
+		return r, queue.ErrNotFound
+	}
+	return r, nil
+}
+
+// Load implements queue.Store.
+func (s *Store) Load(ctx context.Context, id queue.ID) (data []byte, err error) {
+	err = s.m.call(ctx, "Load", "", func() error {
+		r, err := s.m.record(id.Nonce)
+		if err == nil && r.id != id {
+			err = queue.ErrNotFound
+		}
+		data = slices.Clone(r.data)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return data, nil
+}
+
+// Find implements queue.Store.
+func (s *Store) Find(ctx context.Context, nonce queue.Nonce) (id queue.ID, err error) {
+	err = s.m.call(ctx, "Find", "", func() error {
+		r, err := s.m.record(nonce)
+		if err == nil {
+			id = r.id
+		}
+		return err
+	})
+	return id, err
+}
+
+// OldestRecord implements queue.Store.
+func (s *Store) OldestRecord(ctx context.Context, after uint64) (number uint64, data []byte, err error) {
+	err = s.m.call(ctx, "OldestRecord", "", func() error {
+		for nonce := range s.m.records {
+			if r, err := s.m.record(nonce); err == nil && r.number > after && (number == 0 || r.number < number) {
+				number, data = r.number, r.data
+			}
+		}
+		if number == 0 {
+			return queue.ErrNotFound
+		}
+		return nil
+	})
+	return number, data, err
+}
+
+// letter returns the index of a dead letter. The caller holds mu.
+func (m *Memory) letter(id queue.ID) (int, bool) {
+	at := slices.IndexFunc(m.letters, func(l queue.StoredLetter) bool { return l.ID == id })
+	return at, at >= 0
+}
+
+// AddDeadLetter implements queue.Store.
+func (s *Store) AddDeadLetter(ctx context.Context, name queue.Lane, id queue.ID, data []byte) error {
+	return s.m.call(ctx, "AddDeadLetter", name, func() error {
+		if len(data) > s.m.cfg.MaxData {
+			return queue.ErrTooLarge
+		}
+		if _, there := s.m.letter(id); there {
+			return nil
+		}
+		s.m.lastLetter++
+		s.m.letters = append(s.m.letters, queue.StoredLetter{Lane: name, ID: id, Seq: s.m.lastLetter, Data: slices.Clone(data)})
+		return nil
+	})
+}
+
+// ListDeadLetters implements queue.Store.
+func (s *Store) ListDeadLetters(ctx context.Context, name queue.Lane, after uint64, n int) (found []queue.StoredLetter, err error) {
+	err = s.m.call(ctx, "ListDeadLetters", name, func() error {
+		first, _ := slices.BinarySearchFunc(s.m.letters, after, func(l queue.StoredLetter, after uint64) int { return cmp.Compare(l.Seq, after+1) })
+		for _, l := range s.m.letters[first:] {
+			if len(found) >= n {
+				break
+			}
+			if name == "" || l.Lane == name {
+				found = append(found, l)
+			}
+		}
+		return nil
+	})
+	return found, err
+}
+
+// LoadDeadLetter implements queue.Store.
+func (s *Store) LoadDeadLetter(ctx context.Context, id queue.ID) (found queue.StoredLetter, err error) {
+	err = s.m.call(ctx, "LoadDeadLetter", "", func() error {
+		at, there := s.m.letter(id)
+		if !there {
+			return queue.ErrNotFound
+		}
+		found = s.m.letters[at]
+		return nil
+	})
+	return found, err
+}
+
+// DeleteDeadLetter implements queue.Store.
+func (s *Store) DeleteDeadLetter(ctx context.Context, id queue.ID) error {
+	return s.m.call(ctx, "DeleteDeadLetter", "", func() error {
+		at, there := s.m.letter(id)
+		if !there {
+			return queue.ErrNotFound
+		}
+		s.m.letters = slices.Delete(s.m.letters, at, at+1)
+		return nil
+	})
+}
+
+// Notify implements queue.Store.
+func (s *Store) Notify(message []byte) error {
+	return s.m.call(context.Background(), "Notify", "", func() error {
+		for _, view := range s.m.stores {
+			select {
+			case view.notifications <- slices.Clone(message):
+			default:
+			}
+		}
+		return nil
+	})
+}
+
+// Notifications implements queue.Store.
+func (s *Store) Notifications() <-chan []byte { return s.notifications }
+
+// Secret implements queue.Store.
+func (s *Store) Secret(ctx context.Context) (secret [32]byte, err error) {
+	err = s.m.call(ctx, "Secret", "", func() error {
+		secret = s.m.secret
+		return nil
+	})
+	return secret, err
+}
+
+// SharedFormat implements queue.Store.
+func (s *Store) SharedFormat() int { return s.m.cfg.SharedFormat }
+
+// MaxData implements queue.Store.
+func (s *Store) MaxData() int { return s.m.cfg.MaxData }
+
+// Lease implements queue.Store.
+func (s *Store) Lease() time.Duration { return s.m.cfg.Lease }

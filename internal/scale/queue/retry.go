@@ -1,0 +1,84 @@
+package queue
+
+import (
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// isRetried reports whether a call is tried again after this response, if there are attempts left.
+// It is if the function has not responded, because the result is unknown.
+func isRetried(rules *function.Retry, a *Answer) bool {
+	return a.Reason != "" || slices.Contains(rules.Codes, a.Status)
+}
+
+// backOff returns the wait before the n-th retry, starting with 1: MinWait × 2^(n-1), at most
+// MaxWait, with jitter. random returns values in [0,1).
+func backOff(rules *function.Retry, n int, random func() float64) time.Duration {
+	wait := doubling(rules.MinWait, rules.MaxWait, n)
+	switch rules.Jitter {
+	case function.FullJitter:
+		return fraction(wait, random())
+	case function.EqualJitter:
+		return wait - fraction(wait/2, random())
+	}
+	return wait
+}
+
+// doubling returns least × 2^(n-1), limited to 0 and most.
+func doubling(least, most time.Duration, n int) time.Duration {
+	least, most = max(0, least), max(0, most)
+	shift := max(1, n) - 1
+	if least == 0 || most == 0 {
+		return 0
+	}
+	if least > most>>shift { // a shift of 63 and more leaves nothing
+		return most
+	}
+	return least << shift
+}
+
+// fraction returns wait × random.
+func fraction(wait time.Duration, random float64) time.Duration {
+	switch {
+	case random >= 1:
+		return wait
+	case random > 0:
+		return min(wait, time.Duration(random*float64(wait)))
+	}
+	return 0
+}
+
+// maxRetryAfter is the longest wait that a response can ask for.
+const maxRetryAfter = time.Hour
+
+// retryAfter returns the wait that a response asks for instead of backOff: the Retry-After of a 429
+// or 503, in seconds or as a date, between MinWait and maxRetryAfter.
+func retryAfter(rules *function.Retry, status int, header http.Header, now time.Time) (wait time.Duration, asked bool) {
+	if status != http.StatusTooManyRequests && status != http.StatusServiceUnavailable {
+		return 0, false
+	}
+	text := strings.TrimSpace(header.Get("Retry-After"))
+	wait, asked = delaySeconds(text)
+	if !asked {
+		at, err := http.ParseTime(text)
+		if err != nil {
+			return 0, false
+		}
+		wait = min(at.Sub(now), maxRetryAfter)
+	}
+	return max(wait, rules.MinWait, 0), true
+}
+
+// delaySeconds parses delay-seconds (RFC 9110): any number of digits.
+func delaySeconds(text string) (time.Duration, bool) {
+	if text == "" || strings.Trim(text, "0123456789") != "" {
+		return 0, false
+	}
+	n, _ := strconv.ParseUint(text, 10, 64) // the largest value if the number is too large
+	return time.Duration(min(n, uint64(maxRetryAfter/time.Second))) * time.Second, true
+}

@@ -1,0 +1,175 @@
+package queue
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/wait"
+)
+
+// Waits between attempts to write to a store that does not respond. The outcome of a call must be
+// stored before the call is removed.
+const (
+	minStoreWait = 100 * time.Millisecond
+	maxStoreWait = 5 * time.Second
+	// storeTimeout limits one call of the store.
+	storeTimeout = 10 * time.Second
+)
+
+// settle stores the outcome of a decision. It gives up only if the Queue has ended. Then the store delivers the
+// call again. later is the time of the next delivery, if the call was delayed.
+func (j *job) settle(r decision) (later time.Time) {
+	defer j.release()
+	j.stopSaving()
+	if j.isAbandoned() {
+		r = decision{action: acknowledge}
+	}
+	switch r.action {
+	case acknowledge:
+		j.ack()
+	case handBack:
+		return j.retry(r.delay)
+	case retryLater:
+		j.setRecord(r.rec)
+		if saved := j.persist("record", j.saveProgress); j.isAbandoned() {
+			j.ack()
+		} else if saved {
+			return j.retry(r.delay)
+		}
+	case end, endDead:
+		j.end(r)
+	}
+	return time.Time{}
+}
+
+// end stores the outcome of a call. The record is written last, because it says that the rest is
+// complete.
+func (j *job) end(r decision) {
+	if j.isCallback() {
+		j.q.callbacks.end(j, r.rec)
+		return
+	}
+	r.rec.Result = j.q.result(r.answer)
+	if r.rec.Reason != reasonCancelled && j.m.Callback != "" && !r.rec.Undecodable {
+		r.rec.Callback = &Callback{URL: withoutSecrets(j.m.Callback), State: Queued}
+	}
+	if r.action == endDead && !j.addDeadLetter(r.rec) {
+		return
+	}
+	if r.rec.Callback != nil && !j.persist("callback", func(ctx context.Context) error {
+		return j.q.callbacks.put(ctx, j.m, j.id, &r.rec.Call, r.answer)
+	}) {
+		return
+	}
+	if j.saveResult(r.rec) && j.ack() {
+		j.q.metrics.ended(j.m.Function, &r.rec.Call)
+		if r.action == endDead {
+			j.q.cfg.Log.Warn("asynchronous call given up", "function", r.rec.Function, "call_id", loggedCallID(r.rec.CallID), "item", j.id.Seq, "reason", r.rec.Reason, "attempts", r.rec.Attempts, "code", r.rec.Code)
+		}
+	}
+}
+
+// result returns the part of the response that is stored.
+func (q *Queue) result(a *Answer) *Result {
+	if a == nil || a.Status == 0 {
+		return nil
+	}
+	body := a.Body[:min(int64(len(a.Body)), q.cfg.ResultSize)]
+	return &Result{ContentType: shorten(a.Header.Get("Content-Type")), Body: body, Size: max(a.Size, int64(len(a.Body)))}
+}
+
+// saveResult stores the last record of a call, without the body of the response if it is too large.
+func (j *job) saveResult(rec *record) bool {
+	j.setRecord(rec)
+	return j.persist("record", func(ctx context.Context) error {
+		err := j.q.cfg.Store.Save(ctx, j.recordID(), rec.encode(), j.q.cfg.ResultKeep)
+		if errors.Is(err, ErrTooLarge) && rec.Result != nil && rec.Result.Body != nil {
+			smaller := *rec
+			smaller.Result = &Result{ContentType: rec.Result.ContentType, Size: rec.Result.Size}
+			err = j.q.cfg.Store.Save(ctx, j.recordID(), smaller.encode(), j.q.cfg.ResultKeep)
+		}
+		return err
+	})
+}
+
+func (j *job) ack() bool {
+	return j.persist("acknowledgement", func(ctx context.Context) error { return j.currentDelivery().Ack(ctx) })
+}
+
+// retry makes the store deliver the call again after delay. The job ends first, because the next delivery may
+// start immediately. If the store does not respond, retry gives up before the lease ends: a late Retry would
+// affect the next delivery.
+func (j *job) retry(delay time.Duration) (later time.Time) {
+	j.release()
+	ctx, cancel := context.WithTimeout(j.q.writeCtx, j.q.cfg.Store.Lease()/2)
+	defer cancel()
+	at := time.Now().Add(delay)
+	if j.persistFor(ctx, "handing back", func(ctx context.Context) error { return j.currentDelivery().Retry(ctx, delay) }) {
+		return at
+	}
+	return time.Time{}
+}
+
+// saveProgress stores the record of a call that has not ended. If another instance has canceled or finished
+// the call meanwhile, its result stays, and the job is abandoned. A record in a newer format stays too.
+func (j *job) saveProgress(ctx context.Context) error {
+	newer := false
+	err := j.q.cfg.Store.SaveUnless(ctx, j.recordID(), j.record().encode(), j.q.openRecordTime(), func(stored []byte) bool {
+		rec, err := decodeRecord(stored)
+		newer = errors.Is(err, ErrNewer)
+		return newer || err == nil && rec.State.Ended()
+	})
+	if !errors.Is(err, ErrEnded) {
+		return err
+	}
+	if !newer {
+		j.abandon()
+	}
+	return nil
+}
+
+// persist repeats a call of the store until it succeeds or the Queue has ended. The lease is
+// extended meanwhile.
+func (j *job) persist(what string, do func(context.Context) error) bool {
+	return j.persistFor(j.q.writeCtx, what, do)
+}
+
+func (j *job) persistFor(limit context.Context, what string, do func(context.Context) error) bool {
+	for pause := minStoreWait; ; pause = min(2*pause, maxStoreWait) {
+		ctx, cancel := context.WithTimeout(limit, storeTimeout)
+		err := do(ctx)
+		cancel()
+		if err == nil || errors.Is(err, ErrNotFound) {
+			return true
+		}
+		if limit.Err() != nil {
+			j.q.cfg.Log.Warn("the outcome of an asynchronous call was not stored, so it will run again", "call_id", loggedCallID(j.record().CallID), "what", what, "error", err)
+			return false
+		}
+		if pause == minStoreWait {
+			j.q.cfg.Log.Warn("the outcome of an asynchronous call is not stored yet; trying again", "call_id", loggedCallID(j.record().CallID), "what", what, "error", err)
+		}
+		_ = wait.For(limit, pause)
+	}
+}
+
+// load returns the record of a call, or nil if there is none.
+func (q *Queue) load(ctx context.Context, id ID) (*record, error) {
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	data, err := q.cfg.Store.Load(ctx, id)
+	if errors.Is(err, ErrNotFound) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	rec, err := decodeRecord(data)
+	if err != nil && !errors.Is(err, ErrNewer) {
+		// Only the number of attempts is lost.
+		q.cfg.Log.Warn("record of an asynchronous call cannot be read", "item", id.Seq, "error", err)
+		return nil, nil
+	}
+	return rec, err
+}

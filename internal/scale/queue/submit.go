@@ -1,0 +1,145 @@
+package queue
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// letterRoom is the size of a dead letter without its message and without the response.
+const letterRoom = 8 << 10
+
+// Submit stores a call, and returns when the store has it. It sets m.Nonce, and m.Accepted if it is
+// zero. Calls of the same function with the same key within Config.Window are stored once;
+// duplicate is true if id is that of an earlier call.
+func (q *Queue) Submit(ctx context.Context, m *Message, key string) (id ID, duplicate bool, err error) {
+	if m.Accepted.IsZero() {
+		m.Accepted = time.Now()
+	}
+	if key == "" {
+		rand.Read(m.Nonce[:])
+		id, _, err = q.put(ctx, m, "")
+		return id, false, err
+	}
+	lane := LaneOf(m.Function)
+	m.Keyed = true
+	if m.Nonce, err = q.nonce(ctx, string(lane), key); err != nil {
+		return ID{}, false, err
+	}
+	// The key has its own record, because that of the call may already have the outcome.
+	known := keyRecord(m.Nonce)
+	switch found, err := q.cfg.Store.Find(ctx, known); {
+	case err == nil:
+		return ID{m.Nonce, found.Seq}, true, nil
+	case !errors.Is(err, ErrNotFound):
+		return ID{}, false, err
+	}
+	if id, duplicate, err = q.put(ctx, m, m.Nonce.String()); err != nil {
+		return ID{}, false, err
+	}
+	if err := q.cfg.Store.Save(ctx, ID{known, id.Seq}, []byte{recordVersion}, q.cfg.Window); err != nil {
+		return ID{}, false, fmt.Errorf("remember the Idempotency-Key: %w", err)
+	}
+	return id, duplicate, nil
+}
+
+// put stores a message, and wakes the instances.
+func (q *Queue) put(ctx context.Context, m *Message, key string) (ID, bool, error) {
+	data := q.encodeCall(m)
+	if most := q.cfg.Store.MaxData() - letterRoom; len(data) > most {
+		return ID{}, false, fmt.Errorf("%w: it has %d bytes with its headers, the maximum is %d", ErrTooLarge, len(data), most)
+	}
+	lane := m.lane()
+	q.addReady(lane, 1) // before Put, because a fetch subtracts the call
+	seq, duplicate, err := q.cfg.Store.Put(ctx, lane, data, key)
+	if err != nil || duplicate {
+		q.addReady(lane, -1)
+	}
+	if err != nil {
+		return ID{}, false, err
+	}
+	if !duplicate {
+		q.metrics.submitted.WithLabelValues(q.metrics.of(m.Function)).Inc()
+		q.notifyNewItem(lane)
+	}
+	return ID{m.Nonce, seq}, duplicate, nil
+}
+
+// addReady changes the number of calls that are ready in a lane.
+func (q *Queue) addReady(lane Lane, by int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if n := q.ready[lane] + by; n > 0 {
+		q.ready[lane] = n
+	} else {
+		delete(q.ready, lane)
+	}
+}
+
+// notifyNewItem wakes the worker of a lane, and notifies the other instances.
+func (q *Queue) notifyNewItem(lane Lane) {
+	now := time.Now()
+	_, instances := q.share()
+	q.mu.Lock()
+	notify := instances > 1 && now.Sub(q.notifiedAt[lane]) >= notifyInterval
+	if notify {
+		q.notifiedAt[lane] = now
+	}
+	q.mu.Unlock()
+	if q.canDeliver(lane) {
+		q.wake(lane, true)
+	}
+	if notify {
+		// The others read the backlogs once a second anyway.
+		_ = q.cfg.Store.Notify(append([]byte{notifyBacklog}, lane...))
+	}
+}
+
+// nonce returns a value that depends only on the arguments, and cannot be guessed without the
+// store's secret.
+func (q *Queue) nonce(ctx context.Context, lane, text string) (n Nonce, err error) {
+	secret := q.secret.Load()
+	if secret == nil {
+		s, err := q.cfg.Store.Secret(ctx)
+		if err != nil {
+			return n, err
+		}
+		secret = &s
+		q.secret.Store(secret)
+	}
+	mac := hmac.New(sha256.New, secret[:])
+	mac.Write([]byte(lane))
+	mac.Write([]byte{0})
+	mac.Write([]byte(text))
+	copy(n[:], mac.Sum(nil))
+	return n, nil
+}
+
+// keyRecord returns the nonce of the record of an Idempotency-Key.
+func keyRecord(n Nonce) Nonce { return hashed(append([]byte("key\x00"), n[:]...)) }
+
+func hashed(data []byte) (n Nonce) {
+	sum := sha256.Sum256(data)
+	copy(n[:], sum[:])
+	return n
+}
+
+// Backlog returns how many calls of a function are ready to run, in all instances. Changes by other
+// instances are up to a second late. Those that wait in the gateway for a slot are not included,
+// because the gateway counts them.
+func (q *Queue) Backlog(ref function.Ref) int {
+	lane := LaneOf(ref)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	n := q.ready[lane]
+	if w := q.workers[lane]; w != nil {
+		n += int(w.heldCount.Load())
+	}
+	return n
+}

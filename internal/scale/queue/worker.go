@@ -1,0 +1,393 @@
+package queue
+
+import (
+	"container/heap"
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+const (
+	// shareInterval is how often a worker checks its share of the pods, which depends on the number of instances.
+	shareInterval = time.Second
+	// fetchWait is how long the store may wait for an item.
+	fetchWait = time.Second
+	// fetchRetryWait is the wait after an error of the store.
+	fetchRetryWait = time.Second
+	// maxQuietFailures is how many fetches in a row may fail without an error in the log.
+	maxQuietFailures = 2
+	// maxHeldTime is how long a call waits here. Then it is handed back, because another instance may have a
+	// free slot.
+	maxHeldTime = time.Second
+	// maxSettling limits the number of calls whose outcomes are being written, in case the store is
+	// slow.
+	maxSettling = 256
+	// maxDelayed limits the number of delayed calls whose time is known here. The others start up to a second
+	// late.
+	maxDelayed = 4096
+)
+
+// worker processes the items of one lane: it delivers the calls of a function to its pods, or sends the
+// callbacks. It exists while there are items.
+type worker struct {
+	q    *Queue
+	lane Lane
+	ref  function.Ref
+	// newItems is signaled when the store may have more items, and changed for any other reason. Both are
+	// buffered.
+	newItems, changed chan struct{}
+	// These are for other goroutines: len(held), the number of running calls, and refusedInRow.
+	heldCount    atomic.Int64
+	inflight     atomic.Int64
+	refusedCount atomic.Int64
+	// cannotFetch is true after more than maxQuietFailures.
+	cannotFetch atomic.Bool
+
+	fetched  chan fetched
+	returned chan *job
+	settled  chan time.Time
+
+	// Only the goroutine of the worker uses the fields below, except flow.waiting.
+	flow
+	// mayHaveMore is true if the store may have more items. held are the fetched items that have not started.
+	mayHaveMore   bool
+	fetching      bool
+	fetchAfter    time.Time
+	failedFetches int // in a row
+	held          []*job
+	heldBytes     int
+	settling      int // includes batch
+	batch         batch
+	delayed       dueTimes
+	// refusedInRow counts consecutive refused calls. After two, no call starts before pausedUntil. lastStart is
+	// when a handler last started one.
+	pausedUntil  time.Time
+	refusedInRow int
+	lastStart    time.Time
+	// loads has the receivers of callbacks, by key.
+	loads map[string]*receiverLoad
+}
+
+type fetched struct {
+	got  []Delivery
+	err  error
+	took time.Duration
+}
+
+func newWorker(q *Queue, lane Lane, ref function.Ref) *worker {
+	return &worker{
+		q: q, lane: lane, ref: ref,
+		newItems: make(chan struct{}, 1), changed: make(chan struct{}, 1),
+		// The buffers are so large that jobs rarely wait for this goroutine.
+		fetched: make(chan fetched, 1), returned: make(chan *job, 64), settled: make(chan time.Time, 64),
+		flow: flow{running: map[*job]struct{}{}}, loads: map[string]*receiverLoad{},
+	}
+}
+
+func (w *worker) run() {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	draining := w.q.fetchCtx.Done()
+	for {
+		now := time.Now()
+		e := w.q.cfg.Fleet.Get(w.ref)
+		var changed <-chan struct{} // the function or its pods
+		if e != nil {
+			changed = e.Changed()
+		}
+		open := w.q.canDeliver(w.lane) && !w.q.isDraining()
+		if open && w.lane == Callbacks {
+			w.checkDelayed(now)
+			w.startCallbacks(now)
+			w.fetch(0, now)
+		} else if open && e != nil {
+			w.checkDelayed(now)
+			w.fetch(w.startCalls(e, now), now)
+		} else {
+			for j := range w.running {
+				j.withdraw()
+			}
+			w.handBack(w.held)
+			w.held, w.heldBytes, w.delayed = nil, 0, nil
+		}
+		if len(w.batch.jobs) > 0 && !w.batch.due.After(now) {
+			w.storeBatch()
+		}
+		w.updateCounts()
+		if w.idle(open) && w.tryEnd() {
+			return
+		}
+		timer.Reset(w.nextWait(now))
+		select {
+		case <-changed:
+		case <-timer.C:
+		case <-w.changed:
+		case <-w.newItems:
+			w.mayHaveMore = true
+		case got := <-w.fetched:
+			w.itemsFetched(got)
+		case j := <-w.returned:
+			w.jobReturned(j)
+		case at := <-w.settled:
+			w.outcomeStored(at)
+		case <-draining:
+			draining = nil
+		}
+		w.receiveReturned()
+	}
+}
+
+// receiveReturned receives all other jobs that have returned.
+func (w *worker) receiveReturned() {
+	for {
+		select {
+		case j := <-w.returned:
+			w.jobReturned(j)
+		case at := <-w.settled:
+			w.outcomeStored(at)
+		default:
+			return
+		}
+	}
+}
+
+// idle reports whether the worker has nothing to do.
+func (w *worker) idle(open bool) bool {
+	if w.fetching || w.settling > 0 || len(w.running) > 0 || len(w.held) > 0 {
+		return false
+	}
+	return !open || !w.mayHaveMore && len(w.delayed) == 0
+}
+
+// tryEnd ends the worker, unless there are new items.
+func (w *worker) tryEnd() bool {
+	w.q.mu.Lock()
+	defer w.q.mu.Unlock()
+	if len(w.newItems) > 0 && !w.q.isDraining() && w.q.canDeliver(w.lane) {
+		return false
+	}
+	delete(w.q.workers, w.lane)
+	w.q.ended.Broadcast()
+	return true
+}
+
+// nextWait returns how long the worker may wait for a signal.
+func (w *worker) nextWait(now time.Time) time.Duration {
+	wait := shareInterval
+	sooner := func(at time.Time) {
+		if at.After(now) {
+			wait = min(wait, at.Sub(now))
+		}
+	}
+	sooner(w.pausedUntil)
+	sooner(w.fetchAfter)
+	sooner(w.batch.due)
+	if len(w.delayed) > 0 {
+		if !w.delayed[0].After(now) {
+			return 0
+		}
+		sooner(w.delayed[0])
+	}
+	if len(w.held) > 0 {
+		sooner(w.held[0].taken.Add(maxHeldTime))
+	}
+	return wait
+}
+
+// checkDelayed sets mayHaveMore if delayed calls are due.
+func (w *worker) checkDelayed(now time.Time) {
+	for len(w.delayed) > 0 && !w.delayed[0].After(now) {
+		heap.Pop(&w.delayed)
+		w.mayHaveMore = true
+	}
+}
+
+// startCalls gives calls to the gateway, and returns how many more it may get.
+func (w *worker) startCalls(e *fleet.Entry, now time.Time) (room int) {
+	w.pace.advance(now)
+	room = w.room(w.q, e)
+	kept := w.held[:0]
+	var old []*job
+	for _, j := range w.held {
+		switch {
+		case j.isCancelled() || !now.Before(j.expiry()):
+			w.finish(j, j.decideWithoutRun)
+		case room > 0 && w.settling < maxSettling && !w.pausedUntil.After(now):
+			w.launch(e, j)
+			room--
+		case now.Sub(j.taken) >= maxHeldTime:
+			old = append(old, j)
+		default:
+			j.waited = true
+			kept = append(kept, j)
+			continue
+		}
+		w.heldBytes -= len(j.m.Body)
+	}
+	clear(w.held[len(kept):])
+	w.held = kept
+	if len(old) > 0 {
+		// The pods were busier than expected.
+		w.meanTime = max(w.meanTime, prefetchNever)
+		w.handBack(old)
+	}
+	return room
+}
+
+// launch processes a call in its own goroutine.
+func (w *worker) launch(e *fleet.Entry, j *job) {
+	w.running[j] = struct{}{}
+	w.waiting.Add(1)
+	j.worker, j.launched = w, time.Now()
+	w.q.goroutines.Go(func() {
+		var r decision
+		if j.isCallback() {
+			r = j.sendCallback()
+		} else {
+			r = j.deliver(e)
+		}
+		j.leaveGateway()
+		if j.began && !j.isCallback() && w.waiting.Load() > 0 && j.tryStopSaving() {
+			j.outcome = &r
+		}
+		if w.returned <- j; j.outcome == nil {
+			w.settled <- j.settle(r)
+		}
+	})
+}
+
+// finish stores the outcome of a call without running it.
+func (w *worker) finish(j *job, rule func() decision) {
+	w.settling++
+	w.q.goroutines.Go(func() { w.settled <- j.settle(rule()) })
+}
+
+func (w *worker) handBack(all []*job) {
+	for _, j := range all {
+		w.finish(j, func() decision { return decision{action: handBack} })
+	}
+}
+
+// jobReturned is called when a job has returned from the gateway.
+func (w *worker) jobReturned(j *job) {
+	delete(w.running, j)
+	w.settling++
+	now := time.Now()
+	if j.outcome != nil {
+		w.addToBatch(j, now)
+	}
+	if j.isCallback() {
+		r := w.loadOf(j.to.key)
+		r.meanTime += (j.took - r.meanTime) / 4
+		return
+	}
+	switch {
+	case j.began:
+		w.addTime(j.took)
+		w.pace.addCall(now)
+		w.readsRecords = j.readRecord
+		w.lastStart, w.refusedInRow = now, 0
+	case !j.refused || w.lastStart.After(j.launched):
+		// The call was not delivered, or only this call is refused: it was refused before, or others have
+		// started meanwhile. Such calls must not delay the others.
+	case !w.pausedUntil.After(now):
+		// The first refusal may concern only this call.
+		if w.refusedInRow++; w.refusedInRow > 1 {
+			w.pausedUntil = now.Add(j.delay)
+		}
+	}
+	w.refusedCount.Store(int64(w.refusedInRow))
+}
+
+// outcomeStored is called when the outcome of a job is stored. later is the time of its next delivery.
+func (w *worker) outcomeStored(later time.Time) {
+	w.settling--
+	if !later.IsZero() && len(w.delayed) < maxDelayed {
+		heap.Push(&w.delayed, later)
+	}
+}
+
+// fetch gets more items from the store. room is how many more calls the gateway may get.
+func (w *worker) fetch(room int, now time.Time) {
+	if !w.mayHaveMore || w.fetching || w.fetchAfter.After(now) || w.pausedUntil.After(now) || w.settling >= maxSettling {
+		return
+	}
+	n := 0
+	if w.lane == Callbacks {
+		n = w.wantedCallbacks()
+	} else {
+		n = w.fetchCount(room, len(w.held), w.heldBytes)
+	}
+	if n <= 0 {
+		return
+	}
+	w.fetching = true
+	w.q.goroutines.Go(func() {
+		ctx, cancel := context.WithTimeout(w.q.runCtx, fetchWait+storeTimeout)
+		defer cancel()
+		start := time.Now()
+		got, err := w.q.cfg.Store.Fetch(ctx, w.lane, n, fetchWait)
+		w.fetched <- fetched{got, err, time.Since(start)}
+	})
+}
+
+// itemsFetched is called with the response of the store.
+func (w *worker) itemsFetched(f fetched) {
+	w.fetching = false
+	if f.err != nil {
+		w.fetchAfter = time.Now().Add(fetchRetryWait)
+		if w.failedFetches++; w.failedFetches == maxQuietFailures+1 {
+			w.q.cfg.Log.Error("queued calls cannot be fetched from the store, and do not run until they can", "lane", string(w.lane), "error", f.err)
+		}
+	} else {
+		if w.failedFetches > maxQuietFailures {
+			w.q.cfg.Log.Info("queued calls can be fetched again", "lane", string(w.lane))
+		}
+		w.failedFetches = 0
+		if len(f.got) == 0 {
+			w.mayHaveMore = false
+		} else { // without the wait for a new item
+			w.pace.addTrip(min(f.took, time.Since(f.got[0].Item().Stored)))
+		}
+	}
+	w.cannotFetch.Store(w.failedFetches > maxQuietFailures)
+	for _, d := range f.got {
+		w.addItem(d)
+	}
+	w.q.addReady(w.lane, -len(f.got))
+}
+
+func (w *worker) addItem(d Delivery) {
+	j, unreadable := w.q.newJob(d)
+	switch {
+	case j == nil:
+	case unreadable != nil:
+		w.finish(j, func() decision { return j.undecodable(unreadable) })
+	default:
+		w.addSize(len(d.Item().Data))
+		w.held = append(w.held, j)
+		w.heldBytes += len(j.m.Body)
+	}
+}
+
+func (w *worker) updateCounts() {
+	w.heldCount.Store(int64(len(w.held)))
+	w.inflight.Store(int64(len(w.running)) - w.waiting.Load())
+}
+
+// dueTimes is a heap of the times at which delayed calls are delivered again.
+type dueTimes []time.Time
+
+func (d dueTimes) Len() int           { return len(d) }
+func (d dueTimes) Less(i, j int) bool { return d[i].Before(d[j]) }
+func (d dueTimes) Swap(i, j int)      { d[i], d[j] = d[j], d[i] }
+func (d *dueTimes) Push(x any)        { *d = append(*d, x.(time.Time)) }
+func (d *dueTimes) Pop() any {
+	old := *d
+	last := old[len(old)-1]
+	*d = old[:len(old)-1]
+	return last
+}

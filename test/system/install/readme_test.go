@@ -1,0 +1,82 @@
+package install_test
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/weir-run/weir/test/support/programtest"
+)
+
+func readPage(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(programtest.File(name))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// TestReadmeBurst runs the README's burst, probes and /metrics, and expects the output that it shows.
+// Conditions replace its two pauses, which are too short for a busy machine.
+func TestReadmeBurst(t *testing.T) {
+	programtest.SkipIfShort(t)
+	if _, err := exec.LookPath("curl"); err != nil {
+		t.Skip("no curl")
+	}
+	t.Parallel()
+	_, section, _ := strings.Cut(readPage(t, "README.md"), "\n## Try the limit\n")
+	blocks := regexp.MustCompile("(?s)```\\w+\n(.*?)```").FindAllStringSubmatch(section, 3)
+	if len(blocks) != 3 {
+		t.Fatal("the README lacks the server's commands, the client's, or their output")
+	}
+	serve, burst, want := blocks[0][1], blocks[1][1], blocks[2][1]
+
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "hold"), []byte("while [ -e hold ]; do sleep 0.05; done"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	shell := func(script string, replacements ...string) *exec.Cmd {
+		cmd := exec.Command("sh", "-c", strings.NewReplacer(replacements...).Replace(script))
+		cmd.Dir, cmd.Env = dir, []string{"PATH=" + os.Getenv("PATH")}
+		return cmd
+	}
+	server := shell(serve, "make build", `mkdir bin; ln -s "$BUILT" bin/fwatchdog`, "sleep 4", "sh hold", " fwatchdog\n", " exec fwatchdog\n")
+	w := programtest.StartWatchdogBy(t, server, "BUILT="+programtest.BuildFwatchdog(t), "listen_address=127.0.0.1").Ready()
+
+	cmd := shell(burst, "localhost:8080", w.Addr, "localhost:8081/metrics", w.MetricsURL, "sleep 1\n", "read _\n", "wait\n", "rm hold; wait\n")
+	input, err := cmd.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	client := programtest.Start(t, cmd)
+	rejections, _, _ := strings.Cut(want, "ready")
+	client.WaitLog(rejections)
+	input.Close()
+	client.Wait()
+	if got := client.FinalLog(); got != want {
+		t.Errorf("the commands printed:\n%sthe README shows:\n%s", got, want)
+	}
+}
+
+// TestHelpNamesLimits compares fwatchdog --help with the generated table of settings.
+func TestHelpNamesLimits(t *testing.T) {
+	programtest.SkipIfShort(t)
+	t.Parallel()
+	help, err := exec.Command(programtest.BuildFwatchdog(t), "--help").CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %s", err, help)
+	}
+	table := readPage(t, "docs/CONFIG.md")
+	for _, name := range []string{"max_inflight", "max_queue", "max_memory", "max_pids", "max_fds", "min_disk"} {
+		row := regexp.MustCompile("(?m)^\\| `" + name + "` \\|[^|]+\\| `(.+?)`").FindStringSubmatch(table)
+		if row == nil {
+			t.Errorf("docs/CONFIG.md has no default of %s", name)
+		} else if want := name + "=" + row[1] + " "; !strings.Contains(string(help), want) {
+			t.Errorf("the help lacks %q", want)
+		}
+	}
+}

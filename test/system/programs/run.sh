@@ -1,0 +1,13 @@
+#!/usr/bin/env bash
+# Installs the programs that the tests of this directory serve, and runs the tests. Arguments are flags of go test.
+set -euo pipefail
+cd "$(dirname "$0")/../../.."
+. test/support/packages.sh
+
+need django-admin:python3-django /usr/share/tomcat10/bin/catalina.sh:tomcat10 java:default-jre-headless
+need node:nodejs npm:npm python3:python3 php:php-cli
+need apache2:apache2-bin nginx:nginx gunicorn:gunicorn busybox:busybox-static
+need haproxy:haproxy pg_createcluster:postgresql
+/usr/bin/python3 -c 'import psycopg2, sqlalchemy' 2>/dev/null || need python3-psycopg2:python3-psycopg2 python3-sqlalchemy:python3-sqlalchemy
+make -s test/system/programs/node_modules
+PROGRAMS=1 CGO_ENABLED=0 go test -trimpath -vet=off -ldflags=-w -count=1 -v -timeout 30m "$@" ./test/system/programs
