@@ -12,7 +12,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/settings"
-	"github.com/weir-run/weir/internal/base/suggest"
+	"github.com/weir-run/weir/internal/base/spelling"
 	"github.com/weir-run/weir/internal/host/process"
 )
 
@@ -298,7 +298,7 @@ func misspelledSettings(environ []string) map[string]string {
 		if slices.Contains(names, name) || strings.HasPrefix(name, prefix+"_") {
 			continue
 		}
-		if meant := suggest.Name(name, names); meant != "" && (name == strings.ToLower(name) || slices.Contains(distinctive, meant)) {
+		if meant := spelling.Suggest(name, names); meant != "" && (name == strings.ToLower(name) || slices.Contains(distinctive, meant)) {
 			misspelled[name] = meant
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
-	"github.com/weir-run/weir/internal/kube/kubeservice"
+	"github.com/weir-run/weir/internal/kube/kubespec"
 )
 
 // Load balancers that cannot start a function, and that only its pods or an Ingress show. kubeservice has the others.
@@ -25,7 +25,7 @@ func hasLoadBalancerGate(p *corev1.Pod) bool {
 // gateGap returns the gap of a function whose pods have that gate, or "".
 func (w *workload) gateGap() string {
 	if w.services.wanted && slices.ContainsFunc(w.pods, func(p *pod) bool { return p.loadBalanced }) {
-		return kubeservice.DirectGap("its pods have the readiness gate of AWS's target type ip or of GKE's network endpoint groups", "use nodes as its targets")
+		return kubespec.DirectGap("its pods have the readiness gate of AWS's target type ip or of GKE's network endpoint groups", "use nodes as its targets")
 	}
 	return ""
 }
@@ -39,7 +39,7 @@ type albIngress struct {
 
 // readIngress returns no Services for other Ingresses.
 func readIngress(i *networkingv1.Ingress) (read albIngress) {
-	target, class := i.Annotations[kubeservice.ALBTargetKey], *cmp.Or(i.Spec.IngressClassName, new(i.Annotations["kubernetes.io/ingress.class"]))
+	target, class := i.Annotations[kubespec.ALBTargetKey], *cmp.Or(i.Spec.IngressClassName, new(i.Annotations["kubernetes.io/ingress.class"]))
 	if read.explicit = target == "ip"; !read.explicit && (target != "" || class != "alb") {
 		return read
 	}
@@ -63,7 +63,7 @@ func (s *services) ingressGaps() map[objectName]string {
 	for _, name := range slices.SortedFunc(maps.Keys(s.ingresses), compareNames) {
 		for _, backend := range s.ingresses[name].services {
 			if svc := s.services[name.namespace][backend]; svc != nil && !svc.instanceTargets && (s.ingresses[name].explicit || !svc.external) {
-				gaps[svc.name] = kubeservice.DirectGap("the Ingress "+name.name+" has the target type ip of AWS", kubeservice.AWSAdvice)
+				gaps[svc.name] = kubespec.DirectGap("the Ingress "+name.name+" has the target type ip of AWS", kubespec.AWSAdvice)
 			}
 		}
 	}

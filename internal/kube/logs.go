@@ -17,7 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/weir-run/weir/internal/base/function"
-	"github.com/weir-run/weir/internal/scale/logmerge"
+	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 const (
@@ -90,7 +90,7 @@ func (v *view) logPods(r logs.Request) ([]logPod, error) {
 // pastLogs merges the logs of the pods by time. If it cannot read some of them, it returns the
 // first error after the logs of the others.
 func (p *Provider) pastLogs(ctx context.Context, a *api, r logs.Request, pods []logPod, yield func(logs.Message) error) error {
-	errs := logmerge.ByTime(ctx, pods, func(ctx context.Context, pod logPod, yield func(logs.Message) error) error {
+	errs := fleet.MergeLogs(ctx, pods, func(ctx context.Context, pod logPod, yield func(logs.Message) error) error {
 		if err := p.readLog(ctx, a, r, pod, sinceOf(r), yield); !notStarted(err) {
 			return err
 		}
@@ -162,7 +162,7 @@ func (f *follower) start(ctx context.Context, pod logPod, r logs.Request) {
 		after = sinceOf(r)
 	}
 	f.readers.Go(func() {
-		err := f.p.readLog(ctx, f.api, r, pod, after, logmerge.SendTo(ctx, f.messages))
+		err := f.p.readLog(ctx, f.api, r, pod, after, fleet.SendLogsTo(ctx, f.messages))
 		select {
 		case f.ended <- streamEnd{pod.name, err}:
 		case <-ctx.Done():

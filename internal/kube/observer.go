@@ -14,7 +14,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 	envsettings "github.com/weir-run/weir/internal/base/settings"
-	"github.com/weir-run/weir/internal/kube/portname"
+	"github.com/weir-run/weir/internal/kube/kubespec"
 )
 
 // meshPorts are the ports of the proxies of service meshes, by the name of their container. A proxy passes
@@ -99,7 +99,7 @@ func (p *pod) setObserverPorts() {
 	o.HTTPPorts, o.AwaitPort = nil, 0
 	for _, c := range p.containers {
 		for _, declared := range c.ports {
-			if hasWord(declared.name, portname.HTTP) {
+			if hasWord(declared.name, kubespec.HTTPPorts) {
 				o.HTTPPorts = append(o.HTTPPorts, uint16(declared.number))
 			}
 		}
@@ -108,7 +108,7 @@ func (p *pod) setObserverPorts() {
 	known := p.rule.fixed != 0 || owner >= 0 // otherwise it may be only the default
 	for _, t := range p.rule.targets {
 		known = known || t.target == port
-		if target, _ := p.containers.lookUp(t.target); target.number != 0 && (hasWord(t.name, portname.HTTP) || !t.tcp && !t.undeclared) {
+		if target, _ := p.containers.lookUp(t.target); target.number != 0 && (hasWord(t.name, kubespec.HTTPPorts) || !t.tcp && !t.undeclared) {
 			o.HTTPPorts = append(o.HTTPPorts, uint16(target.number))
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/weir-run/weir/internal/base/function"
-	"github.com/weir-run/weir/internal/kube/volume"
+	"github.com/weir-run/weir/internal/kube/kubespec"
 )
 
 // A controller does not count the pods that are stopping, so it starts a new one beside them as soon as the
@@ -31,15 +31,15 @@ func writesSharedVolume(pod *corev1.PodSpec) bool {
 }
 
 // sourceOf reads a source in the form that it has in a manifest, so that it needs no list of the kinds.
-func sourceOf(v *corev1.VolumeSource) volume.Source {
-	var byKind map[string]volume.Source
+func sourceOf(v *corev1.VolumeSource) kubespec.Volume {
+	var byKind map[string]kubespec.Volume
 	encoded, _ := json.Marshal(v) // neither can fail for this type
 	_ = json.Unmarshal(encoded, &byKind)
 	for kind, source := range byKind {
 		source.Kind = kind
 		return source
 	}
-	return volume.Source{} // a kind that is newer than weir
+	return kubespec.Volume{} // a kind that is newer than weir
 }
 
 const lingerText = "The workload has one writer, but %s. After an eviction or deletion, the old pod then runs beside its replacement, which can lose data. %s"

@@ -9,7 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"github.com/weir-run/weir/internal/kube/portname"
+	"github.com/weir-run/weir/internal/kube/kubespec"
 )
 
 // portRule is what a workload contributes to the choice of port and container in each of its pods.
@@ -96,7 +96,7 @@ func (all containers) lookUp(port intstr.IntOrString) (found containerPort, cont
 	return containerPort{number: port.IntVal}, -1
 }
 
-func isAuxiliary(name string) bool { return hasWord(name, portname.Auxiliary) }
+func isAuxiliary(name string) bool { return hasWord(name, kubespec.AuxiliaryPorts) }
 
 // isMainName reports whether the port of a Service has no name, or a usual one for requests.
 func isMainName(name string) bool {

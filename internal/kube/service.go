@@ -16,8 +16,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
-	"github.com/weir-run/weir/internal/kube/kubeservice"
-	"github.com/weir-run/weir/internal/kube/portname"
+	"github.com/weir-run/weir/internal/kube/kubespec"
 )
 
 // Callers of a function's own Service reach weir while the function has no ready pod. For this, weir
@@ -45,7 +44,7 @@ type service struct {
 	selector map[string]string
 	families []discoveryv1.AddressType
 	ports    []servicePort
-	verdict  kubeservice.Verdict
+	verdict  kubespec.Verdict
 	// external: it has node ports. instanceTargets: it tells AWS's Ingresses to use them.
 	external, instanceTargets bool
 }
@@ -59,8 +58,8 @@ type servicePort struct {
 }
 
 func readService(s *corev1.Service) *service {
-	read := &service{name: nameOf(s), uid: s.UID, selector: s.Spec.Selector, instanceTargets: s.Annotations[kubeservice.ALBTargetKey] == "instance"}
-	facts := kubeservice.Service{
+	read := &service{name: nameOf(s), uid: s.UID, selector: s.Spec.Selector, instanceTargets: s.Annotations[kubespec.ALBTargetKey] == "instance"}
+	facts := kubespec.Service{
 		Name: s.Name, Type: string(s.Spec.Type), ClusterIP: s.Spec.ClusterIP, ExternalTrafficPolicy: string(s.Spec.ExternalTrafficPolicy),
 		HasSelector: len(s.Spec.Selector) > 0, PublishNotReadyAddresses: s.Spec.PublishNotReadyAddresses,
 		Annotations: s.Annotations, LoadBalancerClass: *cmp.Or(s.Spec.LoadBalancerClass, new("")),
@@ -73,7 +72,7 @@ func readService(s *corev1.Service) *service {
 		read.families = append(read.families, discoveryv1.AddressType(family))
 	}
 	for _, p := range s.Spec.Ports {
-		port := kubeservice.Port{Number: int(p.Port), Protocol: string(p.Protocol)}
+		port := kubespec.Port{Number: int(p.Port), Protocol: string(p.Protocol)}
 		if facts.Ports = append(facts.Ports, port); !port.IsTCP() {
 			continue
 		}
@@ -101,7 +100,7 @@ func isHTTP(p *corev1.ServicePort) bool {
 // isUndeclared reports whether isHTTP is only a guess.
 func isUndeclared(p *corev1.ServicePort) bool {
 	word, _, _ := strings.Cut(p.Name, "-")
-	return p.AppProtocol == nil && p.Port != 80 && isHTTP(p) && !slices.Contains(portname.PlainHTTP, word)
+	return p.AppProtocol == nil && p.Port != 80 && isHTTP(p) && !slices.Contains(kubespec.PlainHTTPPorts, word)
 }
 
 // endpointSlice is an EndpointSlice of weir.
@@ -268,7 +267,7 @@ func chooseServices(all map[string]*service, workloads []*serviceFunction) map[*
 	if len(found) == 0 {
 		return found
 	}
-	index, verdicts := newSelections(workloads), map[*serviceFunction][]kubeservice.Verdict{}
+	index, verdicts := newSelections(workloads), map[*serviceFunction][]kubespec.Verdict{}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		s := all[name]
 		selected := index.of(s.selector)
@@ -286,7 +285,7 @@ func chooseServices(all map[string]*service, workloads []*serviceFunction) map[*
 	for w, result := range found {
 		switch {
 		case len(verdicts[w]) > 0:
-			result.problem, result.gap = kubeservice.Combine(verdicts[w])
+			result.problem, result.gap = kubespec.Combine(verdicts[w])
 		case w.recent && (w.setting == function.AutoService || all[w.setting] == nil):
 		case w.setting == function.AutoService && w.explicit:
 			result.problem = "there is no Service that selects the function's pods"

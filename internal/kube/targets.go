@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"github.com/weir-run/weir/internal/kube/portname"
+	"github.com/weir-run/weir/internal/kube/kubespec"
 )
 
 // serviceTargets stores the Services of a namespace, to find the ports that they lead to.
@@ -87,7 +87,7 @@ func (t *serviceTargets) of(w *workload) (ports []servicePort) {
 	}
 	slices.SortStableFunc(ports, func(a, b servicePort) int {
 		return cmp.Or(trueFirst(!a.tcp, !b.tcp), trueFirst(isMainName(a.name), isMainName(b.name)),
-			trueFirst(!slices.Contains(portname.Doubtful, a.name), !slices.Contains(portname.Doubtful, b.name)))
+			trueFirst(!slices.Contains(kubespec.DoubtfulPorts, a.name), !slices.Contains(kubespec.DoubtfulPorts, b.name)))
 	})
 	return ports
 }

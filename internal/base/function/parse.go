@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/spelling"
-	"github.com/weir-run/weir/internal/base/suggest"
 )
 
 // Sources are the labels and annotations of a workload. If the same key is in several of them,
@@ -256,12 +255,12 @@ func (p *parser) checkUnknownKeys() {
 // similarKey returns the key that was probably meant, or "". A key of several words may
 // also lack its prefix, such as zero-duration.
 func similarKey(key string) string {
-	if meant := suggest.Name(key, knownKeys()); meant != "" || !strings.ContainsAny(key, "-_") || strings.ContainsAny(key, "./") {
+	if meant := spelling.Suggest(key, knownKeys()); meant != "" || !strings.ContainsAny(key, "-_") || strings.ContainsAny(key, "./") {
 		return meant
 	}
 	for _, known := range knownKeys() {
 		name := known[strings.LastIndexAny(known, "./")+1:]
-		if suggest.Name(key, []string{name}) != "" {
+		if spelling.Suggest(key, []string{name}) != "" {
 			return known
 		}
 	}

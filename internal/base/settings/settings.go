@@ -27,7 +27,6 @@ import (
 
 	"github.com/weir-run/weir/internal/base/quantity"
 	"github.com/weir-run/weir/internal/base/spelling"
-	"github.com/weir-run/weir/internal/base/suggest"
 )
 
 // Setting is a field of a struct of settings.
@@ -314,8 +313,8 @@ func Unknown(spec any, prefix string, env map[string]string) map[string]string {
 	}
 	unknown := map[string]string{}
 	for name := range env {
-		if strings.HasPrefix(name, prefix+"_") && !slices.Contains(known, name) && !suggest.IsServiceLink(name) {
-			unknown[name] = suggest.Name(name, known)
+		if strings.HasPrefix(name, prefix+"_") && !slices.Contains(known, name) && !spelling.IsServiceLink(name) {
+			unknown[name] = spelling.Suggest(name, known)
 		}
 	}
 	return unknown

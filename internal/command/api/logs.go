@@ -14,8 +14,8 @@ import (
 	"github.com/openfaas/faas-provider/logs"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/gateway"
-	"github.com/weir-run/weir/internal/scale/logmerge"
 )
 
 // maxLogStreams limits the responses with logs that are written at once.
@@ -135,7 +135,7 @@ func (a *API) readLogs(ctx context.Context, query logs.Request) (<-chan logs.Mes
 	messages, result := make(chan logs.Message), make(chan error, 1)
 	go func() {
 		defer close(messages)
-		result <- a.cfg.Logs.Logs(ctx, query, logmerge.SendTo(ctx, messages))
+		result <- a.cfg.Logs.Logs(ctx, query, fleet.SendLogsTo(ctx, messages))
 	}()
 	return messages, result
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/weir-run/weir/internal/base/suggest"
+	"github.com/weir-run/weir/internal/base/spelling"
 	"github.com/weir-run/weir/internal/command/server"
 	"github.com/weir-run/weir/internal/http/socket"
 )
@@ -112,7 +112,7 @@ func flagError(cmd *cobra.Command, err error) error {
 	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok && unknown.GetSpecifiedShortnames() == "" {
 		var names []string
 		cmd.Flags().VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
-		if meant := suggest.Name(unknown.GetSpecifiedName(), names); meant != "" {
+		if meant := spelling.Suggest(unknown.GetSpecifiedName(), names); meant != "" {
 			return fmt.Errorf("%w: did you mean --%s? see %s --help", err, meant, cmd.CommandPath())
 		}
 	}

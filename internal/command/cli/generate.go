@@ -26,8 +26,8 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/settings"
 	"github.com/weir-run/weir/internal/kube/manifest"
+	"github.com/weir-run/weir/internal/local/build"
 	"github.com/weir-run/weir/internal/local/stack"
-	"github.com/weir-run/weir/internal/local/templates"
 )
 
 // generateOptions have the names that they have in faas-cli, if it has them.
@@ -224,7 +224,7 @@ func templateProcess(f *stack.Function) (string, error) {
 		text, err = os.ReadFile(other)
 	}
 	switch {
-	case errors.Is(err, fs.ErrNotExist) && slices.Contains(templates.Names(), f.Lang):
+	case errors.Is(err, fs.ErrNotExist) && slices.Contains(build.BuiltInNames(), f.Lang):
 		return "", nil // the Dockerfiles of the built-in templates set it
 	case errors.Is(err, fs.ErrNotExist):
 		return "", fmt.Errorf("%w: run faas-cli template pull, or use -read-template=false if the image sets fprocess", err)

@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/weir-run/weir/internal/command/client"
-	"github.com/weir-run/weir/internal/scale/logmerge"
+	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 // maxLogFunctions is half of the logs that one instance of weir sends at once.
@@ -114,7 +114,7 @@ func followLogs(cmd *cobra.Command, functions []client.Function, r faaslogs.Requ
 
 // mergeLogs shows the lines of all functions in order of time.
 func mergeLogs(ctx context.Context, functions []client.Function, r faaslogs.Request, show showLine) error {
-	return errors.Join(logmerge.ByTime(ctx, functions, func(ctx context.Context, f client.Function, yield func(faaslogs.Message) error) error {
+	return errors.Join(fleet.MergeLogs(ctx, functions, func(ctx context.Context, f client.Function, yield func(faaslogs.Message) error) error {
 		// Only one of several functions has the replica.
 		if err := f.Logs(ctx, r, yield); err != nil && (len(functions) == 1 || !client.HasStatus(err, http.StatusNotFound)) {
 			return fmt.Errorf("%s: %w", f.Name, err)

@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/weir-run/weir/internal/base/suggest"
+	"github.com/weir-run/weir/internal/base/spelling"
 	"github.com/weir-run/weir/internal/command/client"
 )
 
@@ -122,7 +122,7 @@ func whichInstance(f client.Function, all []client.Function) string {
 func unknownFunction(all []client.Function, name string) error {
 	names := distinct(all, func(f client.Function) string { return f.Name })
 	advice := "weir has " + shortList(names)
-	if meant := suggest.Function(name, names); len(meant) > 0 {
+	if meant := spelling.SuggestFunction(name, names); len(meant) > 0 {
 		advice = "did you mean " + strings.Join(meant[:min(len(meant), 3)], " or ") + "?"
 	} else if len(names) == 0 {
 		advice = noFunctions

@@ -13,7 +13,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/settings"
-	"github.com/weir-run/weir/internal/base/suggest"
+	"github.com/weir-run/weir/internal/base/spelling"
 	"github.com/weir-run/weir/internal/local/stack"
 	"github.com/weir-run/weir/watchdog"
 )
@@ -56,7 +56,7 @@ func (f *runFlags) applyEnv(fn *stack.Function) error {
 	names, typed, fromFlags := settingNames(), map[string]string{}, maps.Clone(fn.Environment)
 	for _, pair := range f.env {
 		name, value, ok := strings.Cut(pair, "=")
-		setting, meant := names[name], suggest.Name(name, slices.Sorted(maps.Keys(names)))
+		setting, meant := names[name], spelling.Suggest(name, slices.Sorted(maps.Keys(names)))
 		typed[prefixed(setting)] = fmt.Sprintf("--env %.100q", pair)
 		flag, lowerCase := typed[prefixed(setting)], name == strings.ToLower(name)
 		switch isPrefixed := strings.HasPrefix(name, prefixed("")); {

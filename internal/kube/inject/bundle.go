@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/weir-run/weir/internal/kube/kubeservice"
+	"github.com/weir-run/weir/internal/kube/kubespec"
 )
 
 // bundle is what the whole input says about the surroundings of its workloads.
@@ -14,7 +14,7 @@ type bundle struct {
 	// allServices has those with a selector.
 	allServices, policies []*node
 	index                 index
-	verdicts              map[*node]kubeservice.Verdict // of allServices
+	verdicts              map[*node]kubespec.Verdict // of allServices
 }
 
 type workloadLabels struct {

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/weir-run/weir/internal/base/yamlerror"
+	"github.com/weir-run/weir/internal/base/spelling"
 )
 
 // badInputs have the line and a part of the message of their errors.
@@ -156,7 +156,7 @@ func TestSizeLimit(t *testing.T) {
 	for want, input := range map[string]string{
 		"line 50001: the file has more":                   strings.Repeat("---\n", maxDocuments+1),
 		"line 1: the document has more":                   "a: [" + strings.Repeat("a,", maxValues) + "]",
-		"line 2: invalid YAML, here or further down: map": "a: b\nc: d: e\n#" + strings.Repeat("a", yamlerror.MaxSearched),
+		"line 2: invalid YAML, here or further down: map": "a: b\nc: d: e\n#" + strings.Repeat("a", spelling.MaxSearchedYAML),
 	} {
 		if _, _, err := runOn(Options{}, input); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("error %v, want %s", err, want)

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/weir-run/weir/internal/kube/portname"
+	"github.com/weir-run/weir/internal/kube/kubespec"
 )
 
 // What a workload is for: a server, a database or broker, a worker, or a controller.
@@ -19,10 +19,10 @@ func words(alternatives ...string) *regexp.Regexp {
 }
 
 var (
-	httpPortName = words(portname.HTTP...)
+	httpPortName = words(kubespec.HTTPPorts...)
 	httpPorts    = []int{80, 443, 3000, 5000, 8000, 8080, 8443, 50051}
 	// auxiliaryName matches the ports that are not for the application's clients.
-	auxiliaryName = words(slices.Concat(portname.Auxiliary, portname.Doubtful)...)
+	auxiliaryName = words(slices.Concat(kubespec.AuxiliaryPorts, kubespec.DoubtfulPorts)...)
 
 	// dataPorts are those of MySQL, PostgreSQL, SQL Server, Oracle, Redis, Memcached, MongoDB, Cassandra, CouchDB,
 	// CockroachDB, Neo4j, Elasticsearch, etcd, ZooKeeper, AMQP, MQTT, ActiveMQ, Kafka and NATS.

@@ -2,7 +2,7 @@ package inject
 
 import (
 	"github.com/weir-run/weir/internal/base/function"
-	"github.com/weir-run/weir/internal/kube/kubeservice"
+	"github.com/weir-run/weir/internal/kube/kubespec"
 )
 
 // Which Services lead to a workload, and whether weir can use them.
@@ -14,9 +14,9 @@ func (b *bundle) servicesOf(namespace string, podLabels *node) []*node {
 // services returns the Services that select the workload's pods.
 func (w *workload) services() []*node { return w.servicesOf(namespaceOf(w.node), w.podLabels()) }
 
-func checkService(s *node) kubeservice.Verdict {
+func checkService(s *node) kubespec.Verdict {
 	spec := s.get("spec")
-	facts := kubeservice.Service{
+	facts := kubespec.Service{
 		Name: nameOf(s), Type: spec.get("type").String(), ClusterIP: spec.get("clusterIP").String(),
 		InternalTrafficPolicy: spec.get("internalTrafficPolicy").String(), ExternalTrafficPolicy: spec.get("externalTrafficPolicy").String(),
 		HasSelector: len(spec.get("selector").entries()) > 0, PublishNotReadyAddresses: booleans[spec.get("publishNotReadyAddresses").String()],
@@ -26,7 +26,7 @@ func checkService(s *node) kubeservice.Verdict {
 		facts.WithoutNodePorts = !booleans[allocate.String()]
 	}
 	for _, p := range spec.get("ports").list() {
-		facts.Ports = append(facts.Ports, kubeservice.Port{Number: p.get("port").int(), Protocol: p.get("protocol").String()})
+		facts.Ports = append(facts.Ports, kubespec.Port{Number: p.get("port").int(), Protocol: p.get("protocol").String()})
 	}
 	return facts.Check()
 }
@@ -43,7 +43,7 @@ func (b *bundle) checkServices() {
 			}
 		}
 	}
-	b.verdicts = map[*node]kubeservice.Verdict{}
+	b.verdicts = map[*node]kubespec.Verdict{}
 	for _, s := range b.allServices {
 		b.verdicts[s] = checkService(s).Selecting(selected[s])
 	}
@@ -52,7 +52,7 @@ func (b *bundle) checkServices() {
 // serviceGap returns why the Services would make weir keep the workload running, and what to do, or "".
 // setting is that of weir/service.
 func (w *workload) serviceGap(setting string) string {
-	var verdicts []kubeservice.Verdict
+	var verdicts []kubespec.Verdict
 	for _, s := range w.services() {
 		if setting == function.AutoService || setting == nameOf(s) {
 			verdicts = append(verdicts, w.verdicts[s])
@@ -63,6 +63,6 @@ func (w *workload) serviceGap(setting string) string {
 			verdicts = append(verdicts, v)
 		}
 	}
-	_, gap := kubeservice.Combine(verdicts)
+	_, gap := kubespec.Combine(verdicts)
 	return gap
 }

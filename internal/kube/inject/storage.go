@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/weir-run/weir/internal/base/function"
-	"github.com/weir-run/weir/internal/kube/volume"
+	"github.com/weir-run/weir/internal/kube/kubespec"
 )
 
 // Where a workload keeps data, and whether that outlives its pods.
@@ -22,16 +22,16 @@ var (
 )
 
 // sourceOf returns the source of a volume. The default is an emptyDir.
-func sourceOf(v *node) volume.Source {
+func sourceOf(v *node) kubespec.Volume {
 	for _, f := range v.entries() {
 		if s := f.value; f.name != "name" && f.name != "emptyDir" && !s.absent() {
-			return volume.Source{
+			return kubespec.Volume{
 				Kind: f.name, Path: s.get("path").String(), Type: s.get("type").String(), Driver: s.get("driver").String(),
 				ReadOnly: booleans[s.get("readOnly").String()],
 			}
 		}
 	}
-	return volume.Source{Kind: "emptyDir"}
+	return kubespec.Volume{Kind: "emptyDir"}
 }
 
 func named(all []*node, name string) []*node {
@@ -43,11 +43,11 @@ func writableMounts(c *node) []*node {
 }
 
 // mounts returns the mounts that a container can write to, of volumes with one of these lifetimes.
-func (w *workload) mounts(c *node, want ...volume.Lifetime) []*node {
+func (w *workload) mounts(c *node, want ...kubespec.Lifetime) []*node {
 	return filter(writableMounts(c), func(m *node) bool {
-		name, has := m.get("name").String(), volume.NoData
+		name, has := m.get("name").String(), kubespec.NoData
 		if slices.ContainsFunc(w.node.get("spec", "volumeClaimTemplates").list(), func(t *node) bool { return nameOf(t) == name }) {
-			has = volume.Lasting
+			has = kubespec.Lasting
 		} else if volumes := named(w.pod().get("volumes").list(), name); len(volumes) > 0 {
 			has = sourceOf(volumes[0]).Lifetime()
 		}
@@ -60,10 +60,10 @@ func mountPath(mount *node) string { return path.Clean(mount.get("mountPath").St
 // fleetingData returns the mounts of a container that may have data and end with the pod. certain is true if
 // the name of one says that it has data.
 func (w *workload) fleetingData(c *node) (mounts []*node, certain bool) {
-	mounts = filter(w.mounts(c, volume.WithPod, volume.Unknown), func(m *node) bool {
+	mounts = filter(w.mounts(c, kubespec.WithPod, kubespec.Unknown), func(m *node) bool {
 		dir, volumeName := mountPath(m), m.get("name").String()
 		if strings.HasPrefix(dir, "/.") || // the dotfiles of a user without a home
-			slices.ContainsFunc(w.mounts(c, volume.Lasting), func(l *node) bool { return strings.HasPrefix(mountPath(l), dir+"/") }) {
+			slices.ContainsFunc(w.mounts(c, kubespec.Lasting), func(l *node) bool { return strings.HasPrefix(mountPath(l), dir+"/") }) {
 			return false
 		}
 		// The innermost name that says something decides: /data/cache is a cache.
@@ -90,7 +90,7 @@ func (w *workload) whyDataIsLost() string {
 	}
 	for _, c := range w.databases() {
 		_, fleeting := w.fleetingData(c)
-		if fleeting || !slices.ContainsFunc(w.mounts(c, volume.Lasting), func(m *node) bool { return !sidePath.MatchString(mountPath(m)) }) {
+		if fleeting || !slices.ContainsFunc(w.mounts(c, kubespec.Lasting), func(m *node) bool { return !sidePath.MatchString(mountPath(m)) }) {
 			return fmt.Sprintf("the container %.80q is a database or broker without a lasting volume", c.get("name"))
 		}
 	}
@@ -145,7 +145,7 @@ func (w *workload) mayHoldData() bool {
 	return w.kind == function.KindStatefulSet || w.recreates() ||
 		slices.ContainsFunc(w.pod().get("volumes").list(), func(v *node) bool {
 			s := sourceOf(v)
-			return s.Lifetime() != volume.NoData && s.Kind != "emptyDir"
+			return s.Lifetime() != kubespec.NoData && s.Kind != "emptyDir"
 		}) ||
 		slices.ContainsFunc(w.running(), func(c *node) bool { mounts, _ := w.fleetingData(c); return len(mounts) > 0 }) ||
 		w.hasSessions() || !slices.ContainsFunc(w.running(), servesHTTP)

@@ -11,7 +11,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/weir-run/weir/internal/base/yamlerror"
+	"github.com/weir-run/weir/internal/base/spelling"
 )
 
 const (
@@ -58,12 +58,12 @@ func decodeYAML(source string) (*yaml.Node, error) {
 
 // locate returns the syntax error of a document.
 func locate(source string) error {
-	line, message := yamlerror.Locate(source, func(text string) error { _, err := decodeYAML(text); return err })
+	line, message := spelling.LocateYAMLError(source, func(text string) error { _, err := decodeYAML(text); return err })
 	offset := 0
 	for range line - 1 {
 		offset = lineEnd(source, offset)
 	}
-	if len(source) > yamlerror.MaxSearched {
+	if len(source) > spelling.MaxSearchedYAML {
 		return problemAt(offset, "invalid YAML, here or further down: %s", message)
 	}
 	if templateAction.MatchString(source[:lineEnd(source, offset)]) {

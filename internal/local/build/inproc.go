@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 
 	"github.com/weir-run/weir/internal/base/buildinfo"
-	"github.com/weir-run/weir/internal/local/templates"
 )
 
 // Source is where builds get weir's Go module for the handlers that import it.
@@ -24,7 +23,7 @@ type Source struct {
 func (b *builder) separateInproc(ctx context.Context) error {
 	main := filepath.Join(b.dir, "main.go")
 	own, _ := os.ReadFile(main)
-	inproc, err := fs.ReadFile(templates.FS(), "golang-inproc/main.go")
+	inproc, err := fs.ReadFile(BuiltInTemplates(), "golang-inproc/main.go")
 	if err != nil || !bytes.Equal(own, inproc) {
 		return err
 	}

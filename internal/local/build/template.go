@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/weir-run/weir/internal/base/buildinfo"
-	"github.com/weir-run/weir/internal/local/templates"
 )
 
 // storeNames are the built-in templates whose names OpenFaaS uses too, in part for other handlers.
@@ -25,7 +24,7 @@ func (b *builder) findTemplate(root *os.Root, dir string) (settings []byte, copy
 		return settings, func() error { return copyTree(root, dir, b.dir) }, err
 	}
 	lang := filepath.Base(dir)
-	builtIn := slices.Contains(templates.Names(), lang)
+	builtIn := slices.Contains(BuiltInNames(), lang)
 	// Of the template dockerfile, no file is used.
 	if source := b.entry.TemplateSource; builtIn && source != "" && !strings.Contains(source, buildinfo.Module) && lang != "dockerfile" {
 		return nil, nil, fmt.Errorf("template %s not found in %s: run `faas-cli template pull stack`, or remove it from configuration.templates to use weir's built-in template of that name",
@@ -33,7 +32,7 @@ func (b *builder) findTemplate(root *os.Root, dir string) (settings []byte, copy
 	}
 	if !builtIn {
 		return nil, nil, fmt.Errorf("template %s not found in %s: run `faas-cli template store pull %[1]s`, or copy the template there\nbuilt-in templates: %[3]s",
-			lang, filepath.Join(root.Name(), "template"), strings.Join(templates.Names(), ", "))
+			lang, filepath.Join(root.Name(), "template"), strings.Join(BuiltInNames(), ", "))
 	}
 	note := "using weir's built-in template " + lang
 	if slices.Contains(storeNames, lang) {
@@ -45,7 +44,7 @@ func (b *builder) findTemplate(root *os.Root, dir string) (settings []byte, copy
 	if err := checkHandlerFile(root, lang, b.entry.Handler); err != nil {
 		return nil, nil, err
 	}
-	settings, err = fs.ReadFile(templates.FS(), path.Join(lang, "template.yml"))
+	settings, err = fs.ReadFile(BuiltInTemplates(), path.Join(lang, "template.yml"))
 	return settings, func() error { return copyBuiltIn(lang, b.dir) }, err
 }
 
@@ -75,7 +74,7 @@ func checkHandlerFile(root *os.Root, lang, handler string) error {
 // copyBuiltIn copies a built-in template without its example, which would respond in place of a
 // missing handler. It keeps the example's manifests, so that a handler needs none.
 func copyBuiltIn(lang, to string) error {
-	return fs.WalkDir(templates.FS(), lang, func(name string, e fs.DirEntry, err error) error {
+	return fs.WalkDir(BuiltInTemplates(), lang, func(name string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {
 			return err
 		}
@@ -88,7 +87,7 @@ func copyBuiltIn(lang, to string) error {
 }
 
 func copyBuiltInFile(name, to string) error {
-	f, err := templates.FS().Open(name)
+	f, err := BuiltInTemplates().Open(name)
 	if err != nil {
 		return err
 	}

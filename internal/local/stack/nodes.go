@@ -8,7 +8,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/weir-run/weir/internal/base/suggest"
+	"github.com/weir-run/weir/internal/base/spelling"
 )
 
 // Limits for what aliases and variables can make of a small file.
@@ -237,7 +237,7 @@ func (p *parser) pairs(e entry) (entries []entry) {
 // unknownKey returns the message for a key that is not one of known.
 func unknownKey(e entry, known []string) string {
 	message := show(e.path) + ": unknown key; "
-	if meant := suggest.Name(e.key, known); meant != "" {
+	if meant := spelling.Suggest(e.key, known); meant != "" {
 		return message + "did you mean " + meant + "?"
 	}
 	if slices.Contains(known, "labels") && strings.ContainsAny(e.key, "./") {

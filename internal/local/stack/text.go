@@ -15,7 +15,6 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/weir-run/weir/internal/base/spelling"
-	"github.com/weir-run/weir/internal/base/yamlerror"
 )
 
 var lineEnds = strings.NewReplacer("\r\n", "\n", "\r", "\n")
@@ -54,7 +53,7 @@ func (p *parser) document(text string) *yaml.Node {
 		}
 	}
 	if err != nil {
-		line, message := yamlerror.Locate(parsed, func(text string) error { _, _, err := firstDocument(text); return err })
+		line, message := spelling.LocateYAMLError(parsed, func(text string) error { _, _, err := firstDocument(text); return err })
 		// A character far before the error may be harmless, in a block of text.
 		if cause := p.explainCharacters(text, true); cause > 0 && cause >= line-1 {
 			return nil

@@ -1,4 +1,4 @@
-package kubeservice
+package kubespec
 
 import "encoding/json"
 

@@ -1,14 +1,15 @@
-// Package suggest finds the setting that a misspelled name was probably meant to be.
-package suggest
+package spelling
 
 import "strings"
 
+// This file finds the setting that a misspelled name was probably meant to be.
+
 var separators = strings.NewReplacer("-", "", "_", "", ".", "")
 
-// Name returns the known name that is most similar to name, or "" if none is similar
+// Suggest returns the known name that is most similar to name, or "" if none is similar
 // enough. Case and separators (-_.) do not count. From 6 letters on, one typing error is
 // allowed, and from 12 on two. In a shorter name, two neighbors may be swapped.
-func Name(name string, known []string) string {
+func Suggest(name string, known []string) string {
 	name = separators.Replace(strings.ToLower(name))
 	best, least := "", len(name)
 	for _, candidate := range known {

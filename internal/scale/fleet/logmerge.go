@@ -1,5 +1,4 @@
-// Package logmerge combines several logs into one.
-package logmerge
+package fleet
 
 import (
 	"context"
@@ -9,9 +8,11 @@ import (
 	"github.com/openfaas/faas-provider/logs"
 )
 
-// ByTime reads all sources at once, and passes their lines to yield in order of time. It stores only the
+// This file combines several logs into one.
+
+// MergeLogs reads all sources at once, and passes their lines to yield in order of time. It stores only the
 // next line of each. It returns the error of yield alone, or else the result of read for each source.
-func ByTime[S any](ctx context.Context, sources []S, read func(context.Context, S, func(logs.Message) error) error, yield func(S, logs.Message) error) []error {
+func MergeLogs[S any](ctx context.Context, sources []S, read func(context.Context, S, func(logs.Message) error) error, yield func(S, logs.Message) error) []error {
 	var readers sync.WaitGroup
 	defer readers.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -28,7 +29,7 @@ func ByTime[S any](ctx context.Context, sources []S, read func(context.Context, 
 		open = append(open, s)
 		readers.Go(func() {
 			defer close(s.lines)
-			errs[i] = read(ctx, source, SendTo(ctx, s.lines))
+			errs[i] = read(ctx, source, SendLogsTo(ctx, s.lines))
 		})
 	}
 	hasEnded := func(s *stream) bool {
@@ -46,8 +47,8 @@ func ByTime[S any](ctx context.Context, sources []S, read func(context.Context, 
 	return errs
 }
 
-// SendTo returns a function that sends a line to a channel, unless ctx is done first.
-func SendTo(ctx context.Context, lines chan<- logs.Message) func(logs.Message) error {
+// SendLogsTo returns a function that sends a line to a channel, unless ctx is done first.
+func SendLogsTo(ctx context.Context, lines chan<- logs.Message) func(logs.Message) error {
 	return func(m logs.Message) error {
 		select {
 		case lines <- m:

@@ -1,4 +1,4 @@
-package suggest
+package spelling
 
 import "testing"
 
@@ -21,7 +21,7 @@ func TestName(t *testing.T) {
 		"max_memory":                       "",
 		"":                                 "",
 	} {
-		if got := Name(name, known); got != want {
+		if got := Suggest(name, known); got != want {
 			t.Errorf("%q: %q, want %q", name, got, want)
 		}
 	}

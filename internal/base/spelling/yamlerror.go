@@ -1,6 +1,4 @@
-// Package yamlerror finds the line of a syntax error in YAML. The library names no line for some errors,
-// and the start of the enclosing block for others.
-package yamlerror
+package spelling
 
 import (
 	"regexp"
@@ -9,14 +7,17 @@ import (
 	"strings"
 )
 
-// MaxSearched is the size of a text up to which Locate may parse it twenty times.
-const MaxSearched = 2 << 20
+// This file finds the line of a syntax error in YAML. The library names no line for some errors,
+// and the start of the enclosing block for others.
+
+// MaxSearchedYAML is the size of a text up to which LocateYAMLError may parse it twenty times.
+const MaxSearchedYAML = 2 << 20
 
 var prefix = regexp.MustCompile(`^(?:yaml: )?(?:line (\d+): )?`)
 
-// Locate returns the first line, from 1 on, after which parse fails as it does for the whole text, and the
+// LocateYAMLError returns the first line, from 1 on, after which parse fails as it does for the whole text, and the
 // message without a line. In a text larger than MaxSearched, the error may also be further down.
-func Locate(text string, parse func(string) error) (line int, message string) {
+func LocateYAMLError(text string, parse func(string) error) (line int, message string) {
 	lines := strings.SplitAfter(strings.TrimSuffix(text, "\n"), "\n")
 	failure := func(text string) string {
 		if err := parse("\n" + text); err != nil { // the library takes its first line for an unknown one
@@ -26,7 +27,7 @@ func Locate(text string, parse func(string) error) (line int, message string) {
 	}
 	whole := failure(text)
 	match := prefix.FindStringSubmatch(whole)
-	if line, _ = strconv.Atoi(match[1]); len(text) > MaxSearched {
+	if line, _ = strconv.Atoi(match[1]); len(text) > MaxSearchedYAML {
 		return max(1, line-1), whole[len(match[0]):]
 	}
 	return 1 + sort.Search(len(lines)-1, func(i int) bool { return failure(strings.Join(lines[:i+1], "")) == whole }), whole[len(match[0]):]

@@ -1,6 +1,4 @@
-// Package kubeservice decides whether weir can receive the connections to a Kubernetes Service while its function
-// is at zero. The provider acts on that, and weir inject predicts it.
-package kubeservice
+package kubespec
 
 import (
 	"cmp"
@@ -8,6 +6,9 @@ import (
 	"slices"
 	"strings"
 )
+
+// This file decides whether weir can receive the connections to a Kubernetes Service while its function
+// is at zero. The provider acts on that, and weir inject predicts it.
 
 // Service has the fields that matter, with the names and values of the Kubernetes API.
 type Service struct {

@@ -1,4 +1,4 @@
-package templates
+package build
 
 import (
 	"archive/zip"
@@ -82,12 +82,12 @@ func TestSameAsTemplatesDirectory(t *testing.T) {
 		}
 		return
 	}
-	got := readFiles(t, FS())
+	got := readFiles(t, BuiltInTemplates())
 	all := maps.Clone(got)
 	maps.Copy(all, want)
 	for path := range all {
 		if got[path] != want[path] {
-			t.Errorf("templates/%s differs from the built-in copy: run go test ./internal/local/templates -update", path)
+			t.Errorf("templates/%s differs from the built-in copy: run go test ./internal/local/build -run SameAs -update", path)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package logmerge
+package fleet
 
 import (
 	"context"
@@ -28,7 +28,7 @@ func readLetters(_ context.Context, letters string, yield func(logs.Message) err
 
 func TestBrokenLogDoesNotEndTheOthers(t *testing.T) {
 	sources, got := []string{"adf", "", "b!", "ceg"}, ""
-	errs := ByTime(t.Context(), sources, readLetters, func(_ string, m logs.Message) error {
+	errs := MergeLogs(t.Context(), sources, readLetters, func(_ string, m logs.Message) error {
 		got += m.Text
 		return nil
 	})
@@ -39,7 +39,7 @@ func TestBrokenLogDoesNotEndTheOthers(t *testing.T) {
 
 func TestErrorOfYieldEndsAllReaders(t *testing.T) {
 	var ended atomic.Int32
-	errs := ByTime(t.Context(), []string{"ace", "bdf"}, func(ctx context.Context, letters string, yield func(logs.Message) error) error {
+	errs := MergeLogs(t.Context(), []string{"ace", "bdf"}, func(ctx context.Context, letters string, yield func(logs.Message) error) error {
 		defer ended.Add(1)
 		return readLetters(ctx, letters, yield)
 	}, func(string, logs.Message) error { return errBroken })

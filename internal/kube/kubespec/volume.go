@@ -1,11 +1,12 @@
-// Package volume defines which volumes of a pod keep data. weir inject and the Kubernetes provider both use it,
-// so that they agree on which workloads have one writer.
-package volume
+package kubespec
 
 import (
 	"path"
 	"regexp"
 )
+
+// This file defines which volumes of a pod keep data. weir inject and the Kubernetes provider both use it,
+// so that they agree on which workloads have one writer.
 
 var (
 	// systemPath matches what pods mount of their node for other things than their data. The rest of /etc and
@@ -33,8 +34,8 @@ const (
 	Lasting
 )
 
-// Source is the source of a volume. Its fields have the names of the Kubernetes API.
-type Source struct {
+// Volume is the source of a volume. Its fields have the names of the Kubernetes API.
+type Volume struct {
 	// Kind is the name of the source's field in the volume, such as hostPath.
 	Kind               string `json:"-"`
 	Path, Type, Driver string
@@ -42,7 +43,7 @@ type Source struct {
 }
 
 // Lifetime is Lasting for every kind that is not known to be otherwise.
-func (s Source) Lifetime() Lifetime {
+func (s Volume) Lifetime() Lifetime {
 	switch s.Kind {
 	case "configMap", "secret", "downwardAPI", "projected", "image", "gitRepo":
 		return NoData
@@ -64,7 +65,7 @@ func (s Source) Lifetime() Lifetime {
 }
 
 // SharesWrites reports whether a pod and its replacement may write to the same data through a writable mount.
-func (s Source) SharesWrites() bool {
+func (s Volume) SharesWrites() bool {
 	lifetime := s.Lifetime()
 	return !s.ReadOnly && (lifetime == Lasting || lifetime == Unknown)
 }
