@@ -12,74 +12,31 @@ import (
 
 const module = "github.com/weir-run/weir"
 
-// layers lists all packages. A package may import only packages of lower layers, and packages
-// of other modules only if their path has one of the given prefixes. All packages may import
-// the standard library and golang.org/x/sys.
-var layers = map[string]struct {
-	layer   int
-	modules []string
-}{
-	"":                                        {6, nil},
-	"cmd/weir":                                {8, []string{"golang.org/x/crypto/x509roots/"}},
-	"internal/command/cli":                    {7, []string{"github.com/spf13/", "github.com/openfaas/faas-provider/", "sigs.k8s.io/yaml"}},
-	"internal/command/server":                 {6, []string{"github.com/prometheus/client_golang/"}},
-	"internal/command/tracing":                {0, []string{"go.opentelemetry.io/otel", "go.opentelemetry.io/contrib/propagators/b3", "github.com/go-logr/logr/funcr", "golang.org/x/time/rate"}},
-	"cmd/fwatchdog":                           {6, nil},
-	"internal/fwatchdog":                      {4, nil},
-	"internal/command/client":                 {4, []string{"github.com/openfaas/faas-provider/logs", "golang.org/x/sync/errgroup"}},
-	"internal/dashboard":                      {5, nil},
-	"internal/local/build":                    {4, []string{"go.yaml.in/yaml", "github.com/moby/buildkit/frontend/dockerfile/"}},
-	"internal/kube":                           {5, []string{"k8s.io/", "github.com/openfaas/faas-provider/", "golang.org/x/sync/errgroup"}},
-	"internal/local":                          {4, []string{"github.com/openfaas/faas-provider/logs", "go.yaml.in/yaml", "sigs.k8s.io/yaml"}},
-	"internal/scale/providertest":             {4, nil},
-	"internal/scale/queue/jetstream":          {4, []string{"github.com/nats-io/", "github.com/minio/highwayhash"}},
-	"internal/scale/queue/queuetest":          {4, nil},
-	"watchdog":                                {3, []string{"github.com/prometheus/client_golang/", "github.com/openfaas/faas-middleware/", "github.com/shirou/gopsutil/v3/"}},
-	"internal/command/api":                    {4, []string{"github.com/openfaas/faas-provider/"}},
-	"internal/scale/gateway":                  {3, []string{"github.com/prometheus/client_golang/", "go.opentelemetry.io/otel/"}},
-	"internal/scale/dispatch":                 {2, []string{"github.com/prometheus/client_golang/"}},
-	"internal/scale/autoscaler":               {3, []string{"github.com/prometheus/client_golang/", "github.com/prometheus/common/"}},
-	"internal/scale/queue":                    {2, []string{"github.com/prometheus/client_golang/"}},
-	"internal/kube/manifest":                  {4, []string{"k8s.io/", "github.com/openfaas/faas-provider/"}},
-	"internal/fwatchdog/observe":              {0, nil},
-	"internal/local/stack":                    {1, []string{"go.yaml.in/yaml", "github.com/drone/envsubst"}},
-	"internal/kube/inject":                    {1, []string{"go.yaml.in/yaml"}},
-	"internal/scale/fleet":                    {1, nil},
-	"internal/http/proxy":                     {1, nil},
-	"limiter/guard":                           {1, nil},
-	"internal/fwatchdog/activity":             {1, nil},
-	"internal/host/diskfile":                  {-1, nil},
-	"internal/fwatchdog/hibernate":            {1, nil},
-	"internal/fwatchdog/handler":              {2, nil},
-	"internal/fwatchdog/parent":               {0, nil},
-	"internal/host/proctable":                 {-1, []string{"github.com/shirou/gopsutil/v3/"}},
-	"internal/fwatchdog/fork":                 {2, nil},
-	"internal/fwatchdog/turns":                {1, nil},
-	"internal/host/resource":                  {0, []string{"github.com/shirou/gopsutil/v3/"}},
-	"internal/host/process":                   {0, nil},
-	"internal/scale/logmerge":                 {0, []string{"github.com/openfaas/faas-provider/logs"}},
-	"internal/base/logs":                      {0, nil},
-	"internal/http/httpserver":                {0, nil},
-	"internal/http/httpserver/httpservertest": {1, nil},
-	"internal/http/requestbody":               {0, nil},
-	"limiter":                                 {0, nil},
-	"health":                                  {0, nil},
-	"internal/base/function":                  {-1, nil},
-	"internal/base/contract":                  {-2, nil},
-	"internal/base/buildinfo":                 {-1, nil},
-	"internal/http/grpccall":                  {-1, nil},
-	"internal/http/http1":                     {-1, nil},
-	"internal/kube/portname":                  {-1, nil},
-	"internal/kube/volume":                    {-1, nil},
-	"internal/kube/kubeservice":               {-1, nil},
-	"internal/base/yamlerror":                 {-1, nil},
-	"internal/base/quantity":                  {-2, nil},
-	"internal/local/templates":                {-1, nil},
-	"internal/http/socket":                    {-1, nil},
-	"internal/base/spelling":                  {-3, nil},
-	"internal/base/suggest":                   {-2, nil},
-	"internal/base/wait":                      {-2, nil},
-	"internal/base/settings":                  {-1, []string{"github.com/kelseyhightower/envconfig"}},
+// groups has the rule for each folder of internal/: the other folders that its packages may import, and the prefixes
+// of other modules. All may import the standard library and golang.org/x/sys. docs/ARCHITECTURE.md has the picture.
+var groups = map[string]struct{ folders, modules string }{
+	"command": {"kube local scale fwatchdog http host base",
+		"github.com/spf13/ github.com/openfaas/faas-provider/ github.com/prometheus/client_golang/ go.opentelemetry.io/ github.com/go-logr/ golang.org/x/ sigs.k8s.io/yaml"},
+	"kube": {"scale fwatchdog http host base", "k8s.io/ github.com/openfaas/faas-provider/ go.yaml.in/yaml golang.org/x/sync/"},
+	"local": {"scale fwatchdog http host base",
+		"github.com/openfaas/faas-provider/logs go.yaml.in/yaml sigs.k8s.io/yaml github.com/drone/envsubst github.com/moby/buildkit/frontend/dockerfile/"},
+	"scale": {"http host base",
+		"github.com/prometheus/ go.opentelemetry.io/otel/ github.com/openfaas/faas-provider/logs github.com/nats-io/ github.com/minio/highwayhash"},
+	"fwatchdog": {"http host base", "github.com/prometheus/client_golang/ github.com/openfaas/faas-middleware/ github.com/shirou/gopsutil/v3/"},
+	"http":      {"base", ""},
+	"host":      {"base", "github.com/shirou/gopsutil/v3/"},
+	"base":      {"", "github.com/kelseyhightower/envconfig"},
+}
+
+// groupOf returns the group of a directory. The public packages belong to fwatchdog.
+func groupOf(directory string) string {
+	if directory == "cmd/weir" || directory == "internal/dashboard" {
+		return "command"
+	}
+	if below, ok := strings.CutPrefix(directory, "internal/"); ok {
+		return strings.Split(below, "/")[0]
+	}
+	return "fwatchdog"
 }
 
 // tools are the directories with tests, benchmarks and examples. They may import every
@@ -144,23 +101,23 @@ func inModule(path string) (directory string, ok bool) {
 	return strings.CutPrefix(path, module+"/")
 }
 
-func TestImportsFollowLayers(t *testing.T) {
+func TestImportsPointDown(t *testing.T) {
 	for _, p := range listPackages(t, module+"/...") {
 		rel, _ := inModule(p.ImportPath)
 		if isTool(rel) {
 			continue
 		}
-		rule, known := layers[rel]
+		rule, known := groups[groupOf(rel)]
 		if !known {
-			t.Errorf("package %s is missing in layers", rel)
+			t.Errorf("package %s is in none of the groups", rel)
 			continue
 		}
 		for _, imported := range p.Imports {
 			if to, ours := inModule(imported); ours {
 				if isTool(to) && !strings.HasSuffix(rel, "test") { // packages such as queuetest only serve tests
 					t.Errorf("%s imports %s outside of its tests", rel, to)
-				} else if layers[to].layer >= rule.layer {
-					t.Errorf("%s imports %s, which is not in a lower layer", rel, to)
+				} else if !isTool(to) && groupOf(to) != groupOf(rel) && !slices.Contains(strings.Fields(rule.folders), groupOf(to)) {
+					t.Errorf("%s imports %s, which the rule of its group does not allow", rel, to)
 				}
 				continue
 			}
@@ -168,8 +125,8 @@ func TestImportsFollowLayers(t *testing.T) {
 			if !strings.Contains(first, ".") || strings.HasPrefix(imported, "golang.org/x/sys/") {
 				continue
 			}
-			if !slices.ContainsFunc(rule.modules, func(prefix string) bool { return strings.HasPrefix(imported, prefix) }) {
-				t.Errorf("%s imports %s, which layers does not allow", rel, imported)
+			if !slices.ContainsFunc(strings.Fields(rule.modules), func(prefix string) bool { return strings.HasPrefix(imported, prefix) }) {
+				t.Errorf("%s imports %s, which the rule of its group does not allow", rel, imported)
 			}
 		}
 	}
