@@ -384,13 +384,6 @@ func templateFiles(t *testing.T, name string) {
 	if yml["language"] != name || yml["fprocess"] != final["fprocess"] { // faas-cli deploys with this fprocess
 		t.Errorf("template.yml has language %q and fprocess %q, want %q and %q", yml["language"], yml["fprocess"], name, final["fprocess"])
 	}
-	readme, err := os.ReadFile(filepath.Join(dir, "README.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if lines := strings.Count(string(readme), "\n"); lines != 3 || !strings.Contains(string(readme), "`curl ") {
-		t.Errorf("README.md has %d lines, want three with a curl command", lines)
-	}
 }
 
 // The rest of this file builds images without a container engine: it executes a

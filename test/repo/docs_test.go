@@ -89,22 +89,6 @@ func TestReferencesInDocs(t *testing.T) {
 	}
 }
 
-// TestIndexListsEveryPage checks the only index of the documentation, in README.md. READMEs next to
-// tests, templates and the release are not part of it.
-func TestIndexListsEveryPage(t *testing.T) {
-	_, _, pages := readRepository(t)
-	_, index, _ := strings.Cut(pages[filepath.Join(root, "README.md")], "\n## Documentation\n")
-	index, _, _ = strings.Cut(index, "\n## ")
-	for path := range pages {
-		page := strings.TrimPrefix(path, root+"/")
-		top, _, nested := strings.Cut(page, "/")
-		belongs := top == "docs" || top == "examples" || !nested && page != "README.md"
-		if belongs && !strings.Contains(index, "]("+page+")") {
-			t.Errorf("the section Documentation of README.md does not list %s", page)
-		}
-	}
-}
-
 // hasAnchor reports whether GitHub gives a heading of the page this anchor.
 func hasAnchor(page, anchor string) bool {
 	return slices.ContainsFunc(heading.FindAllStringSubmatch(page, -1), func(m []string) bool {

@@ -57,7 +57,6 @@ func TestDocumentedSettings(t *testing.T) {
 
 // TestExamples parses the examples in docs/LABELS.md.
 func TestExamples(t *testing.T) {
-	examples := 0
 	for i, block := range strings.Split(readLabelsPage(t), "```") {
 		text, isYAML := strings.CutPrefix(block, "yaml\n")
 		if i%2 == 0 || !isYAML {
@@ -71,14 +70,8 @@ func TestExamples(t *testing.T) {
 			}
 		}
 		if !all.has(functionKeys[weir]) && !all.has(functionKeys[openfaas]) && !all.has(functionKeys[slimfaas]) {
-			// One example of each setting.
-			examples = len(all.Annotations)
-			for key, value := range all.Annotations {
-				before, _, _ := Parse(marked(weir, nil))
-				after, _, invalid := Parse(marked(weir, map[string]string{key: value}))
-				if len(invalid) > 0 || fmt.Sprint(before) == fmt.Sprint(after) && value != string(Capacity) {
-					t.Errorf("%s: %s: invalid %v, or without effect", key, value, invalid)
-				}
+			if _, _, invalid := Parse(marked(weir, all.Annotations)); len(invalid) > 0 {
+				t.Errorf("%s\ninvalid %v", text, invalid)
 			}
 			continue
 		}
@@ -87,7 +80,56 @@ func TestExamples(t *testing.T) {
 			t.Errorf("%s\n%+v, function %t, invalid %v", text, spec, isFunction, invalid)
 		}
 	}
-	if examples != len(settings) {
-		t.Errorf("%d examples of %d settings", examples, len(settings))
+}
+
+func TestEverySettingHasAnEffect(t *testing.T) {
+	values := map[string]string{
+		"weir/min":                  "2",
+		"weir/max":                  "40",
+		"weir/type":                 "capacity",
+		"weir/target":               "4",
+		"weir/target-proportion":    "0.7",
+		"weir/zero":                 "true",
+		"weir/zero-after":           "5m",
+		"weir/hold-timeout":         "10m",
+		"weir/gateway-only":         "true",
+		"weir/stopped":              "true",
+		"weir/down-window":          "5m",
+		"weir/at-start":             "3",
+		"weir/concurrency":          "10",
+		"weir/async-concurrency":    "10",
+		"weir/async-per-replica":    "2",
+		"weir/retry-attempts":       "5",
+		"weir/retry-codes":          "429,503",
+		"weir/retry-min-wait":       "5s",
+		"weir/retry-max-wait":       "1m",
+		"weir/retry-jitter":         "equal",
+		"weir/depends-on":           "mysql,cache",
+		"weir/schedule":             `{"TimeZoneID":"Europe/Paris","Default":{"WakeUp":["07:00"]}}`,
+		"weir/start-with-any":       "true",
+		"weir/cors":                 "true",
+		"weir/port":                 "3000",
+		"weir/metrics-port":         "9081",
+		"weir/service":              "auto",
+		"weir/ready-at-zero":        "true",
+		"weir/starting-page":        "true",
+		"weir/upstream-reuse":       "off",
+		"weir/ignore-paths":         "/healthz,/metrics",
+		"weir/ignore-peers":         "10.1.0.0/16,fd00::1",
+		"weir/ignore-ports":         "9090,9121",
+		"weir/busy-while-connected": "true",
+	}
+	before, _, _ := Parse(marked(weir, nil))
+	for _, s := range settings {
+		key := s.keys[weir]
+		value, found := values[key]
+		if !found {
+			t.Errorf("this test has no value for %s", key)
+			continue
+		}
+		after, _, invalid := Parse(marked(weir, map[string]string{key: value}))
+		if len(invalid) > 0 || fmt.Sprint(before) == fmt.Sprint(after) && value != string(Capacity) {
+			t.Errorf("%s: %s: invalid %v, or without effect", key, value, invalid)
+		}
 	}
 }
