@@ -1,9 +1,8 @@
-# Every target with a ## line is in `make help`.
+# `make help` shows each target with a ## comment, under the ##@ heading before it.
 GO        ?= go
 VERSION   ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 COMMIT    ?= $(shell git rev-parse --short HEAD 2>/dev/null || echo unknown)
 LDFLAGS    = -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
-# fwatchdog speaks HTTP/1.1 on both sides; the tag leaves net/http's HTTP/2 out.
 # With a higher GOGC, the compiler needs more memory and less time.
 BUILD      = GOGC=400 CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)'
 # Every other value of CGO_ENABLED or -trimpath compiles all dependencies again, which takes minutes.
@@ -21,19 +20,30 @@ NATS       = ./internal/scale/queue/jetstream
 # The commands that draw diagrams are a module of their own. So is test/kube/cluster.
 DRAW       = bench/draw
 # The tests that wait longest start first.
-IN_PROCESS = ./internal/kube $(filter-out $(shell $(GO) list $(BLACK_BOX) $(NATS)),$(shell $(GO) list $(PACKAGES)))
+SLOWEST    = ./test/fwatchdog ./cmd/weir ./internal/kube $(NATS)
+IN_PROCESS = ./internal/kube $(filter-out $(shell $(GO) list -e $(BLACK_BOX) $(NATS)),$(shell $(GO) list -e $(PACKAGES)))
+# The tests of installation. They build for other platforms, and from other directories.
+INSTALL    = ./test/system/install
+IMAGE_TESTS = ^TestImage(OfWeir)?$$
+# The black-box tests of sleep, hibernation and the limits: all in the files that mention one of these.
+RACE_FILES = $(shell grep -liE 'idle_timeout|shortIdle|asleep|hibernat|max_[a-z]+=|min_disk' test/fwatchdog/*_test.go) \
+             $(shell grep -li hibernat cmd/weir/*_test.go)
+RACE_TESTS = ^($(shell sed -n 's/^func \(Test[A-Za-z0-9_]*\).t .*/\1/p' $(RACE_FILES) | paste -s -d '|' -))$$
+# In GOFLAGS, -trimpath also reaches the go commands that tests start.
+TRIMPATH   = GOFLAGS='$(shell $(GO) env GOFLAGS) -trimpath'
 # Most tests wait for processes and timers: more than two can run at a time on
 # two processors. make check and make lint run vet. Tests of the provider use an API server if
-# `make e2e-smoke-deps` installed one.
-TEST       = WEIR_KUBE_BIN=$(if $(wildcard bin/kube/kube-apiserver),$(CURDIR)/bin/kube) $(GO) test -vet=off -ldflags=-w -p $(TEST_JOBS) -parallel 8
-TEST_PLAIN = CGO_ENABLED=0 $(TEST) -trimpath
+# `make e2e-smoke-deps` installed one. -toolexec sets GOGC for the compiler and the linker, but not for the tests.
+TEST       = WEIR_KUBE_BIN=$(if $(wildcard bin/kube/kube-apiserver),$(CURDIR)/bin/kube) $(TRIMPATH) \
+             $(GO) test -toolexec 'env GOGC=400' -vet=off -ldflags=-w -p $(TEST_JOBS) -parallel 8
+TEST_PLAIN = CGO_ENABLED=0 $(TEST)
+# $(call summarize,COMMANDS) shows the progress, the failures and the skipped tests of go test -json.
+summarize  = { $(1) || echo FAIL; } | CGO_ENABLED=0 $(GO) run -trimpath ./test/support/summary
 TEST_E2E   = CGO_ENABLED=0 $(GO) test -trimpath -vet=off -count=1 -v
 # The number of packages that are tested at a time, also in CI. Three keep two processors busy. With more,
 # the load tests of one package disturb those of another.
 TEST_JOBS ?= 3
-# The race detector needs cgo, which Go turns off if there is no C compiler.
-RACE       = $(if $(filter 1,$(shell $(GO) env CGO_ENABLED)),-race)
-STATICCHECK = CGO_ENABLED=0 GOFLAGS='$(shell $(GO) env GOFLAGS) -trimpath' $(GO) run honnef.co/go/tools/cmd/staticcheck@v0.7.0
+STATICCHECK = CGO_ENABLED=0 $(TRIMPATH) $(GO) run honnef.co/go/tools/cmd/staticcheck@v0.7.0
 FUZZTIME  ?= 20s
 IMAGE      ?= ghcr.io/weir-run/fwatchdog:latest
 IMAGE_WEIR ?= ghcr.io/weir-run/weir:latest
@@ -42,33 +52,96 @@ PLATFORM  ?= linux/$(shell $(GO) env GOHOSTARCH)
 # The one that e2e-smoke-deps installs, else the one in PATH.
 HELM      ?= $(firstword $(wildcard bin/kube/helm) helm)
 
-.PHONY: help build samples check test browser test-oldest-nats test-cgroup2 test-containers test-interop test-programs soak faults lint lint-deps e2e-smoke-deps e2e-deps e2e-smoke e2e e2e-long cluster-test bench bench-deps sweep plots sim fuzz run image image-weir kube-install kube-images deb release-snapshot release-check deploy docs tidy screenshot clean
+.PHONY: help build samples check test test-race test-install test-diagrams browser test-oldest-nats test-cgroup2 test-containers test-interop test-programs soak faults lint lint-deps e2e-smoke-deps e2e-deps e2e-smoke e2e e2e-long cluster-test bench bench-deps sweep plots sim fuzz run image image-weir kube-install kube-images deb release-snapshot release-check deploy docs tidy screenshot clean
 
-help: ## Print this
-	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  %-16s %s\n", $$1, $$2}'
+help:
+	@awk -F ':.*## ' '/^##@ / {print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## / {printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+
+##@ Every day
 
 build: ## Build weir, fwatchdog and fwatchdog-classic into bin/
 	$(BUILD) -o bin/weir ./cmd/weir
 	$(BUILD) -o bin/fwatchdog .
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS) -X main.defaultMode=classic' -o bin/fwatchdog-classic .
 
+DASHBOARD = Dashboard: http://localhost:8083 (user admin; the password is in bin/data/password)
+
+# The programs for make run.
+samples:
+	$(BUILD) -tags nokubernetes -o bin/weir-local ./cmd/weir
+	$(BUILD) -o bin/fwatchdog .
+	$(BUILD) -o bin/functions/ ./testdata/functions/...
+
+run: ## Start weir with three sample functions, all at zero, and print the URLs to try
+	@printf '%s\n' '$(DASHBOARD)' 'Building weir; the first time this takes a minute or two.'
+	@$(MAKE) -s samples
+	@printf '%s\n' '' '$(DASHBOARD)' '' 'Try, in another terminal:' \
+	  '  curl -i localhost:8080/function/hello' \
+	  '  echo one two three | curl --data-binary @- localhost:8080/function/wc' \
+	  '  for i in $$(seq 40); do curl -s "localhost:8080/function/slow?ms=2000" & done; wait' \
+	  '  bin/weir-local status' \
+	  '  bin/weir-local status slow' \
+	  '  curl -i -d "one two three" localhost:8080/async-function/wc' \
+	  '  bin/weir-local calls ID     # the ID of the line before' \
+	  '  curl -s localhost:8082/metrics | grep weir_' \
+	  'Ctrl-C drains and stops it.' ''
+	@exec env WEIR_PROVIDER=local WEIR_STACK=testdata/stack.yaml WEIR_DATA_DIR=bin/data WEIR_LISTEN=127.0.0.1:8080 WEIR_METRICS_LISTEN=127.0.0.1:8082 \
+	  WEIR_DASHBOARD_LISTEN=127.0.0.1:8083 bin/weir-local </dev/null
+
 check: ## Vet the code and run the quick tests: under a minute, for every change
 	$(VET) $(PACKAGES)
-	CGO_ENABLED=0 $(GO) test -short -trimpath -vet=off -ldflags=-w -p 4 -parallel 8 $(PACKAGES) # without debug information, linking is faster
+	CGO_ENABLED=0 $(TRIMPATH) $(GO) test -short -vet=off -ldflags=-w -p 4 -parallel 8 $(PACKAGES) # without debug information, linking is faster
 	cd $(DRAW) && $(VET) ./... && $(TEST_PLAIN) -short ./...
 
-test: ## Run the tests that need no node and no browser; with the race detector if there is a C compiler
-	@$(if $(RACE),:,echo 'Testing without the race detector: it needs cgo and a C compiler.')
-	$(if $(RACE),$(TEST) -race,$(TEST_PLAIN)) $(IN_PROCESS)
-	$(TEST_PLAIN) $(NATS) $(BLACK_BOX)
-	cd $(DRAW) && $(TEST_PLAIN) ./...
-	cd test/kube/cluster && $(TEST_PLAIN) .
+test: ## Run the tests, and say which were skipped; needs only Go and git
+	@echo 'Testing takes a few minutes. make help lists the tests that have their own targets.'
+	@$(call summarize,$(TEST_PLAIN) -json -skip '$(IMAGE_TESTS)' $(filter-out $(shell $(GO) list -e $(INSTALL)),$(shell $(GO) list -e $(SLOWEST) $(PACKAGES))) \
+	  && cd test/kube/cluster && $(TEST_PLAIN) -json .)
+
+lint: ## Check Go, JavaScript, Python, shell and the workflows; after make lint-deps
+	.ci/lint/run.sh
+	@files=$$(gofmt -l $$(git ls-files --cached --others --exclude-standard '*.go')); \
+	  test -z "$$files" || { echo "$$files"; echo 'run gofmt -w on these'; exit 1; }
+	$(VET) $(PACKAGES)
+	cd $(DRAW) && $(VET) ./...
+	cd test/kube/cluster && $(VET) .
+	@# These programs are not kept. Without optimization, compiling takes a third less time.
+	GOOS=darwin GOARCH=arm64 GOGC=400 CGO_ENABLED=0 $(GO) build -trimpath -gcflags 'all=-N -l -dwarf=false' -ldflags=-w . ./cmd/...
+	$(STATICCHECK) $(PACKAGES)
+	cd $(DRAW) && $(STATICCHECK) ./...
+
+image: ## Build the image that functions copy fwatchdog from (ENGINE, IMAGE, PLATFORM, GO_IMAGE, IMAGE_FLAGS)
+	$(call build-image,image,Dockerfile.watchdog,$(IMAGE))
+
+# $(call build-image,TARGET,DOCKERFILE,NAME)
+define build-image
+	@engine='$(ENGINE)'; export DOCKER_BUILDKIT=1; \
+	if [ -z "$$engine" ]; then \
+	  if docker info >/dev/null 2>&1; then engine=docker; \
+	  elif podman --version >/dev/null 2>&1; then engine=podman; \
+	  elif buildah --version >/dev/null 2>&1; then engine=buildah; \
+	  else echo 'make $(1) needs docker with a running engine, podman or buildah' >&2; exit 1; fi; \
+	fi; \
+	set --; \
+	if [ $$engine != docker ]; then set -- --format docker --build-arg BUILDPLATFORM=linux/$$($(GO) env GOHOSTARCH); fi; \
+	set -x; $$engine build "$$@" --platform $(PLATFORM) $(if $(GO_IMAGE),--build-arg GO_IMAGE=$(GO_IMAGE)) \
+	  --build-arg VERSION=$(VERSION) --build-arg COMMIT=$(COMMIT) $(IMAGE_FLAGS) -f $(2) -t $(3) .
+endef
+
+##@ More tests
+
+test-race: ## Test the concurrent packages, and fwatchdog's sleep, hibernation and limits, with the race detector; needs a C compiler
+	@$(call summarize,$(TEST) -json -race $(IN_PROCESS) \
+	  && RACE_FWATCHDOG=1 $(TEST_PLAIN) -json -run '$(RACE_TESTS)' -skip '$(IMAGE_TESTS)' ./test/fwatchdog ./cmd/weir)
+
+test-install: ## Test the Go module and the installed programs; as root with buildah, also the images
+	@$(call summarize,$(TEST_PLAIN) -json $(INSTALL) && $(TEST_PLAIN) -json -run '$(IMAGE_TESTS)' ./test/fwatchdog)
+
+test-diagrams: ## Test the simulator, and that the diagrams of the docs are up to date
+	@$(call summarize,cd $(DRAW) && $(TEST_PLAIN) -json ./...)
 
 browser: samples test/browser/node_modules ## Test the dashboard and the starting page in Chromium; with SOAK=1, under load for ten minutes
 	node --test --test-reporter=spec --test-concurrency=1 test/browser/*.test.js
-
-screenshot: samples test/browser/node_modules ## Write docs/dashboard.png
-	node test/browser/screenshot.js docs/dashboard.png
 
 test/browser/node_modules: test/browser/package-lock.json
 	cd test/browser && npm ci --no-audit --no-fund
@@ -106,34 +179,12 @@ soak: ## Run the load, crash and random tests with many rounds; half an hour, be
 faults: ## Inject the faults of test/faults one at a time, and check that tests find each; after make e2e-deps
 	WEIR_KUBE_BIN=$(CURDIR)/bin/kube $(GO) run ./test/faults
 
-lint: ## Check Go, JavaScript, Python, shell and the workflows; after make lint-deps
-	.ci/lint/run.sh
-	@files=$$(gofmt -l $$(git ls-files --cached --others --exclude-standard '*.go')); \
-	  test -z "$$files" || { echo "$$files"; echo 'run gofmt -w on these'; exit 1; }
-	$(VET) $(PACKAGES)
-	cd $(DRAW) && $(VET) ./...
-	cd test/kube/cluster && $(VET) .
-	@# These programs are not kept. Without optimization, compiling takes a third less time.
-	GOOS=darwin GOARCH=arm64 GOGC=400 CGO_ENABLED=0 $(GO) build -trimpath -gcflags 'all=-N -l -dwarf=false' -ldflags=-w . ./cmd/...
-	$(STATICCHECK) $(PACKAGES)
-	cd $(DRAW) && $(STATICCHECK) ./...
+fuzz: ## Run every fuzz target for FUZZTIME (20s) each
+	@set -e; for dir in $$($(GO) list -f '{{.Dir}}' $(PACKAGES)) $$($(GO) list -C $(DRAW) -f '{{.Dir}}' ./...); do \
+	  for target in $$(grep -ho '^func Fuzz[A-Za-z0-9_]*' $$dir/*_test.go 2>/dev/null | sed 's/func //'); do \
+	    echo "$$target in $$dir"; $(GO) test -C $$dir -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME); done; done
 
-lint-deps: .ci/lint/node_modules bin/lint/bin/ruff ## Install the linters into the checkout, with npm and micromamba
-
-.ci/lint/node_modules: .ci/lint/package-lock.json
-	@command -v npm >/dev/null || { echo 'ESLint and tsc need Node and npm: apt-get install nodejs npm' >&2; exit 1; }
-	cd .ci/lint && npm ci --no-audit --no-fund
-
-bin/lint/bin/ruff: .ci/lint/environment.yml
-	$(call conda,bin/lint,-f $<)
-
-# $(call conda,DIRECTORY,PACKAGES) installs programs from conda-forge.
-define conda
-	@command -v micromamba >/dev/null || { echo 'Installing $(1) needs micromamba: see https://mamba.readthedocs.io' >&2; exit 1; }
-	rm -rf $(1)
-	micromamba create -q -y -p "$(CURDIR)/$(1)" --override-channels -c conda-forge $(2)
-	touch $@
-endef
+##@ Tests on Kubernetes
 
 # $(call tool,DIRECTORY) builds a program of a module in test/kube/cluster.
 tool = GOGC=400 CGO_ENABLED=0 $(GO) build -C test/kube/cluster/$(1) -trimpath -buildvcs=false -ldflags '-s -w'
@@ -178,82 +229,10 @@ e2e-long: ## The same with the long loops
 cluster-test: ## Test the Kubernetes node itself, as root, after make e2e-deps
 	cd test/kube/cluster && $(GO) test -count=1 -v -timeout 20m . -cluster
 
-bench: bench-deps ## Measure the tables of docs/PERFORMANCE.md, as root; OF_WATCHDOG=path adds of-watchdog
-	$(GO) run ./bench $(if $(OF_WATCHDOG),-of-watchdog $(OF_WATCHDOG))
-
-bench-deps: bin/express/server.js bin/jupyterlab/bin/jupyter-lab ## Install the programs that make bench runs behind fwatchdog, with apt-get, npm and micromamba
-	bash -c '. test/support/packages.sh && need django-admin:python3-django fincore:util-linux-extra java:default-jre-headless \
-	  convert:imagemagick ffmpeg:ffmpeg gunicorn:gunicorn /usr/bin/flask:python3-flask javac:default-jdk-headless node:nodejs \
-	  /usr/share/tomcat10/bin/catalina.sh:tomcat10 $$(test -d /usr/share/tomcat10-examples || echo tomcat10-examples:tomcat10-examples)'
-
-bin/express/server.js: $(wildcard bench/testdata/express/*)
-	bash -c '. test/support/packages.sh && need node:nodejs npm:npm'
-	mkdir -p $(@D) && cp $(filter %.json,$^) $(@D) && cd $(@D) && npm ci --no-audit --no-fund --ignore-scripts
-	cp $^ $(@D)
-
-bin/jupyterlab/bin/jupyter-lab: bench/testdata/jupyterlab.yml
-	$(call conda,bin/jupyterlab,-f $<)
-
-sweep: ## Measure the curves of docs/BACKPRESSURE.md anew; 8 minutes, as root in a memory cgroup
-	$(GO) run ./bench -sweep docs/backpressure
-	$(MAKE) plots
-
-plots: ## Draw the curves of docs/BACKPRESSURE.md from the data that is checked in
-	cd $(DRAW) && $(GO) run ./plot ../../docs/backpressure ../../docs/BACKPRESSURE.md
-
-fuzz: ## Run every fuzz target for FUZZTIME (20s) each
-	@set -e; for dir in $$($(GO) list -f '{{.Dir}}' $(PACKAGES)); do \
-	  for target in $$(grep -ho '^func Fuzz[A-Za-z0-9_]*' $$dir/*_test.go 2>/dev/null | sed 's/func //'); do \
-	    echo "$$target in $$dir"; $(GO) test -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) $$dir; done; done
-
-DASHBOARD = Dashboard: http://localhost:8083 (user admin; the password is in bin/data/password)
-
-# The programs for make run.
-samples:
-	$(BUILD) -tags nokubernetes -o bin/weir-local ./cmd/weir
-	$(BUILD) -o bin/fwatchdog .
-	$(BUILD) -o bin/functions/ ./testdata/functions/...
-
-run: ## Start weir with three sample functions, all at zero, and print the URLs to try
-	@printf '%s\n' '$(DASHBOARD)' 'Building weir; the first time this takes a minute or two.'
-	@$(MAKE) -s samples
-	@printf '%s\n' '' '$(DASHBOARD)' '' 'Try, in another terminal:' \
-	  '  curl -i localhost:8080/function/hello' \
-	  '  echo one two three | curl --data-binary @- localhost:8080/function/wc' \
-	  '  for i in $$(seq 40); do curl -s "localhost:8080/function/slow?ms=2000" & done; wait' \
-	  '  bin/weir-local status' \
-	  '  bin/weir-local status slow' \
-	  '  curl -i -d "one two three" localhost:8080/async-function/wc' \
-	  '  bin/weir-local calls ID     # the ID of the line before' \
-	  '  curl -s localhost:8082/metrics | grep weir_' \
-	  'Ctrl-C drains and stops it.' ''
-	@exec env WEIR_PROVIDER=local WEIR_STACK=testdata/stack.yaml WEIR_DATA_DIR=bin/data WEIR_LISTEN=127.0.0.1:8080 WEIR_METRICS_LISTEN=127.0.0.1:8082 \
-	  WEIR_DASHBOARD_LISTEN=127.0.0.1:8083 bin/weir-local </dev/null
-
-sim: ## Simulate the autoscaler and update docs/SCALING.md; TRACES=DIR also replays recorded requests
-	$(GO) build -C $(DRAW) -trimpath -o ../../bin/sim ./sim
-	bin/sim -docs docs $(if $(TRACES),-traces "$(TRACES)")
-
-image: ## Build the image that functions copy fwatchdog from (ENGINE, IMAGE, PLATFORM, GO_IMAGE, IMAGE_FLAGS)
-	$(call build-image,image,Dockerfile.watchdog,$(IMAGE))
+##@ Install and release
 
 image-weir: ## Build the image of weir (ENGINE, IMAGE_WEIR, PLATFORM, GO_IMAGE, IMAGE_FLAGS)
 	$(call build-image,image-weir,Dockerfile,$(IMAGE_WEIR))
-
-# $(call build-image,TARGET,DOCKERFILE,NAME)
-define build-image
-	@engine='$(ENGINE)'; export DOCKER_BUILDKIT=1; \
-	if [ -z "$$engine" ]; then \
-	  if docker info >/dev/null 2>&1; then engine=docker; \
-	  elif podman --version >/dev/null 2>&1; then engine=podman; \
-	  elif buildah --version >/dev/null 2>&1; then engine=buildah; \
-	  else echo 'make $(1) needs docker with a running engine, podman or buildah' >&2; exit 1; fi; \
-	fi; \
-	set --; \
-	if [ $$engine != docker ]; then set -- --format docker --build-arg BUILDPLATFORM=linux/$$($(GO) env GOHOSTARCH); fi; \
-	set -x; $$engine build "$$@" --platform $(PLATFORM) $(if $(GO_IMAGE),--build-arg GO_IMAGE=$(GO_IMAGE)) \
-	  --build-arg VERSION=$(VERSION) --build-arg COMMIT=$(COMMIT) $(IMAGE_FLAGS) -f $(2) -t $(3) .
-endef
 
 kube-install: ## Build the images, and install or update weir and a sample in kubectl's cluster (docs/KUBERNETES.md)
 	@$(KUBE_ENV) deploy/install.sh
@@ -282,17 +261,70 @@ release-check: release-snapshot ## Check the workflows, and that a second build 
 	sums=$$(find dist/checksums.txt dist/oci -type f | xargs sha256sum) && $(MAKE) release-snapshot && echo "$$sums" | sha256sum --check --quiet
 	@echo 'both builds are identical'
 
-deploy: ## Write deploy/weir.yaml from the chart (HELM)
-	HELM=$(HELM) deploy/make.sh
+##@ Measure
+
+bench: bench-deps ## Measure the tables of docs/PERFORMANCE.md, as root; OF_WATCHDOG=path adds of-watchdog
+	$(GO) run ./bench $(if $(OF_WATCHDOG),-of-watchdog $(OF_WATCHDOG))
+
+bench-deps: bin/express/server.js bin/jupyterlab/bin/jupyter-lab ## Install the programs that make bench runs behind fwatchdog, with apt-get, npm and micromamba
+	bash -c '. test/support/packages.sh && need django-admin:python3-django fincore:util-linux-extra java:default-jre-headless \
+	  convert:imagemagick ffmpeg:ffmpeg gunicorn:gunicorn /usr/bin/flask:python3-flask javac:default-jdk-headless node:nodejs \
+	  /usr/share/tomcat10/bin/catalina.sh:tomcat10 $$(test -d /usr/share/tomcat10-examples || echo tomcat10-examples:tomcat10-examples)'
+
+bin/express/server.js: $(wildcard bench/testdata/express/*)
+	bash -c '. test/support/packages.sh && need node:nodejs npm:npm'
+	mkdir -p $(@D) && cp $(filter %.json,$^) $(@D) && cd $(@D) && npm ci --no-audit --no-fund --ignore-scripts
+	cp $^ $(@D)
+
+bin/jupyterlab/bin/jupyter-lab: bench/testdata/jupyterlab.yml
+	$(call conda,bin/jupyterlab,-f $<)
+
+sweep: ## Measure the curves of docs/BACKPRESSURE.md anew; 8 minutes, as root in a memory cgroup
+	$(GO) run ./bench -sweep docs/backpressure
+	$(MAKE) plots
+
+sim: ## Simulate the autoscaler and update docs/SCALING.md; TRACES=DIR also replays recorded requests
+	$(GO) build -C $(DRAW) -trimpath -o ../../bin/sim ./sim
+	bin/sim -docs docs $(if $(TRACES),-traces "$(TRACES)")
+
+##@ Generated files
 
 docs: ## Write the generated tables anew
 	$(GO) test ./watchdog ./internal/command/server -run TestDocs -update
+
+deploy: ## Write deploy/weir.yaml from the chart (HELM)
+	HELM=$(HELM) deploy/make.sh
+
+plots: ## Draw the curves of docs/BACKPRESSURE.md from the data that is checked in
+	cd $(DRAW) && $(GO) run ./plot ../../docs/backpressure ../../docs/BACKPRESSURE.md
+
+screenshot: samples test/browser/node_modules ## Write docs/dashboard.png
+	node test/browser/screenshot.js docs/dashboard.png
 
 tidy: ## Update go.mod and go.sum of weir, bench/draw, test/kube/cluster and test/system/interop, after a change of dependencies
 	$(GO) mod tidy
 	cd $(DRAW) && $(GO) mod tidy
 	cd test/kube/cluster && $(GO) mod tidy
 	cd test/system/interop && $(GO) mod tidy
+
+##@ The checkout
+
+lint-deps: .ci/lint/node_modules bin/lint/bin/ruff ## Install the linters into the checkout, with npm and micromamba
+
+.ci/lint/node_modules: .ci/lint/package-lock.json
+	@command -v npm >/dev/null || { echo 'ESLint and tsc need Node and npm: apt-get install nodejs npm' >&2; exit 1; }
+	cd .ci/lint && npm ci --no-audit --no-fund
+
+bin/lint/bin/ruff: .ci/lint/environment.yml
+	$(call conda,bin/lint,-f $<)
+
+# $(call conda,DIRECTORY,PACKAGES) installs programs from conda-forge.
+define conda
+	@command -v micromamba >/dev/null || { echo 'Installing $(1) needs micromamba: see https://mamba.readthedocs.io' >&2; exit 1; }
+	rm -rf $(1)
+	micromamba create -q -y -p "$(CURDIR)/$(1)" --override-channels -c conda-forge $(2)
+	touch $@
+endef
 
 clean: ## Remove what was built
 	rm -rf bin dist

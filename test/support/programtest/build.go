@@ -32,13 +32,13 @@ const (
 	LinkFlags = "-s -w -X main.version=" + Version + " -X main.commit=" + Commit
 )
 
-// FwatchdogTags leaves HTTP/2 out of a program. fwatchdog is built without it.
+// FwatchdogTags leaves HTTP/2 out of a program. The released fwatchdog does not use this tag.
 const FwatchdogTags = "nethttpomithttp2"
 
 // BuildFwatchdog returns the path of fwatchdog.
 func BuildFwatchdog(t testing.TB) string {
 	t.Helper()
-	return Build(t, ".", fwatchdogFlags...)
+	return buildFwatchdog(t, fwatchdogFlags)
 }
 
 var (
@@ -49,7 +49,15 @@ var (
 // BuildFwatchdogClassic returns the path of fwatchdog-classic.
 func BuildFwatchdogClassic(t testing.TB) string {
 	t.Helper()
-	return Build(t, ".", classicFlags...)
+	return buildFwatchdog(t, classicFlags)
+}
+
+func buildFwatchdog(t testing.TB, flags []string) string {
+	t.Helper()
+	if RaceFwatchdog {
+		flags = append([]string{"-race"}, flags...)
+	}
+	return Build(t, ".", flags...)
 }
 
 // BuildWeir returns the path of weir. It has the race detector if the test has.
@@ -157,7 +165,7 @@ func (b *binary) build() error {
 	args := slices.Concat([]string{"build", "-trimpath", "-buildvcs=false", "-ldflags", "-s -w"}, b.flags, []string{"-o", b.path, b.pkg})
 	cmd := exec.Command("go", args...)
 	cmd.Dir = root()
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOGC=400")
 	if slices.Contains(b.flags, "-race") {
 		cmd.Env = append(cmd.Env, "CGO_ENABLED=1")
 	}

@@ -63,7 +63,7 @@ type Program struct {
 
 // Start starts a command in its own process group, or in its own session if cmd requests one.
 // When the test ends, the program and all its descendants are killed. If the test has failed,
-// the log is printed.
+// the log is printed. A report of the race detector in the log fails the test.
 func Start(t testing.TB, cmd *exec.Cmd) *Program {
 	t.Helper()
 	log, ended, err := Spawn(cmd)
@@ -80,6 +80,7 @@ func Start(t testing.TB, cmd *exec.Cmd) *Program {
 		for _, process := range p.descendants {
 			process.Kill()
 		}
+		checkRaces(t, p.Log.String())
 		if output := p.Log.String(); t.Failed() && output != "" {
 			t.Logf("output of %s (process %d):\n%s", filepath.Base(cmd.Path), p.Pid(), Clip(output))
 		}

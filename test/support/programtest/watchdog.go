@@ -36,6 +36,7 @@ func StartWatchdogBy(t testing.TB, cmd *exec.Cmd, env ...string) *Watchdog {
 		"PATH=" + os.Getenv("PATH"),
 		"HOME=" + w.Dir,
 		"TMPDIR=" + w.Dir,
+		raceOptions,
 		"port=" + strconv.Itoa(FreePort(t)),
 		"metrics_port=" + strconv.Itoa(FreePort(t)),
 	}, env...))

@@ -44,7 +44,7 @@ func NewWeir(t testing.TB, env ...string) *Weir {
 		t.Fatal(err)
 	}
 	w.Env = append([]string{
-		"PATH=" + os.Getenv("PATH"), "HOME=" + w.Dir, "TMPDIR=" + temp, "GORACE=halt_on_error=1 atexit_sleep_ms=0",
+		"PATH=" + os.Getenv("PATH"), "HOME=" + w.Dir, "TMPDIR=" + temp, raceOptions,
 		"WEIR_LISTEN=127.0.0.1:0", "WEIR_METRICS_LISTEN=127.0.0.1:0",
 		"WEIR_BASIC_AUTH_PASSWORD=" + WeirPassword,
 	}, env...)
