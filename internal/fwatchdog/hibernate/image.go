@@ -19,8 +19,9 @@ const (
 	// attempts is how often processes are held again if they were caught at a bad moment.
 	attempts = 10
 	// After a pause, processes get up to 1/catchUpShare of it to catch up, within these limits.
-	catchUpShare           = 10
-	minCatchUp, maxCatchUp = 50 * time.Millisecond, time.Second
+	catchUpShare = 10
+	minCatchUp   = 50 * time.Millisecond
+	maxCatchUp   = time.Second
 )
 
 var errChanged = errors.New("does not come to rest")
@@ -49,7 +50,8 @@ func Start(ctx context.Context, dir string, list func() []int) (im *Image, err e
 		im = &Image{tracer: tracer{}, wake: make(chan chan error)}
 		result := make(chan error)
 		go im.trace(ctx, dir, list, result)
-		if err = <-result; !errors.Is(err, errChanged) {
+		err = <-result
+		if !errors.Is(err, errChanged) {
 			break
 		}
 	}
@@ -91,26 +93,35 @@ func (im *Image) trace(ctx context.Context, dir string, list func() []int, resul
 	}
 	result <- err
 	im.store.file.Remove()
-	if tid, ok := errors.AsType[stuckError](err); ok && awaitHeld(int(tid), time.Time{}) == nil {
-		_ = unix.PtraceDetach(int(tid)) // only a thread that has stopped can be released
+	if tid, ok := errors.AsType[stuckError](err); ok {
+		releaseStuck(int(tid))
 	}
 }
 
 // empty holds the processes, and moves their memory to the file.
 func (im *Image) empty(ctx context.Context, dir string, list func() []int) (err error) {
-	if err = im.store.open(dir); err == nil {
-		err = im.tracer.holdAll(ctx, list)
+	if err := im.store.open(dir); err != nil {
+		return err
 	}
-	if im.since = time.Now(); err == nil {
-		im.processes, err = inspectAll(ctx, im.tracer)
+	if err := im.tracer.holdAll(ctx, list); err != nil {
+		return err
 	}
-	if err == nil {
-		im.Bytes, err = im.store.save(ctx, im.processes)
+	im.since = time.Now()
+	im.processes, err = inspectAll(ctx, im.tracer)
+	if err != nil {
+		return err
 	}
-	for i := 0; i < len(im.processes) && err == nil; i++ {
-		im.emptied, err = true, im.processes[i].discard()
+	im.Bytes, err = im.store.save(ctx, im.processes)
+	if err != nil {
+		return err
 	}
-	return err
+	for _, p := range im.processes {
+		im.emptied = true
+		if err := p.discard(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // resume undoes as much of empty as has happened.
@@ -129,7 +140,8 @@ func (im *Image) resume() error {
 		}
 		pause = time.Since(im.since)
 	}
-	deadline := time.Now().Add(min(max(pause/catchUpShare, minCatchUp), maxCatchUp))
+	catchUp := min(max(pause/catchUpShare, minCatchUp), maxCatchUp)
+	deadline := time.Now().Add(catchUp)
 	for _, p := range im.processes {
 		p.shortenTimeouts(pause)
 		if err := p.reenter(); err != nil {

@@ -7,17 +7,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/weir-run/weir/internal/host/proctable"
 )
-
-type pages = proctable.Range
 
 // process is a held process. This file decides whether it is safe to hibernate, and which of its pages are freed.
 type process struct {
@@ -32,30 +27,42 @@ type process struct {
 }
 
 // inspectAll returns the processes, each before its parent, and knows which of their pages may be freed.
-func inspectAll(ctx context.Context, t tracer) (all []*process, err error) {
-	byPID := map[int]*process{}
-	var written []pages
+func inspectAll(ctx context.Context, t tracer) ([]*process, error) {
+	var all []*process
+	var written []pages // of all, which may share their memory
 	for _, pid := range t.pids() {
 		p := &process{pid: pid}
 		if err := p.inspect(t.threads(pid)); err != nil {
 			return nil, describe(pid, err)
 		}
-		all, byPID[pid], written = append(all, p), p, append(written, p.worker.rseq) // of all, which may share their memory
+		all = append(all, p)
+		written = append(written, p.worker.rseq)
+	}
+	sortChildrenFirst(all)
+	for _, p := range all {
+		kept := append(written, commandLine(p.pid)) // ps reads that
+		for _, m := range p.mappings {
+			if err := p.selectPages(ctx, m, kept); err != nil {
+				return all, err // a worker may have been used
+			}
+		}
+	}
+	return all, nil
+}
+
+func sortChildrenFirst(all []*process) {
+	byPID := map[int]*process{}
+	for _, p := range all {
+		byPID[p.pid] = p
 	}
 	depth := func(p *process) (n int) {
-		for ; p != nil && n <= len(all); p = byPID[p.parent] {
+		for p != nil && n <= len(all) {
+			p = byPID[p.parent]
 			n++
 		}
 		return n
 	}
 	slices.SortStableFunc(all, func(a, b *process) int { return depth(b) - depth(a) })
-	for _, p := range all {
-		kept := append(written, proctable.CommandLine(p.pid)) // ps reads that
-		for i := 0; i < len(p.mappings) && err == nil; i++ {
-			err = p.selectPages(ctx, p.mappings[i], kept)
-		}
-	}
-	return all, err // a worker may have been used
 }
 
 // describe makes a process the subject of err. It has no ID, so that the same reason has the same text after each start.
@@ -66,55 +73,27 @@ func describe(pid int, err error) error {
 func (p *process) inspect(threads []int) (err error) {
 	s := proctable.ReadStatus(p.pid)
 	p.parent, _ = strconv.Atoi(s["PPid"])
-	if p.mappings, err = proctable.Mappings(p.pid); err != nil {
+	p.mappings, err = proctable.Mappings(p.pid)
+	if err != nil {
 		return fmt.Errorf("hides its mappings: %w", err)
 	}
-	links, err := proctable.Descriptors(threads)
+	links, err := descriptors(threads)
 	if err != nil {
 		return fmt.Errorf("hides its descriptors: %w", err)
 	}
-	err = step("inspect")
+	results := []error{step("inspect")} // the first failure is reported
 	for _, link := range links {
-		err = cmp.Or(err, checkDescriptor(link))
+		results = append(results, checkDescriptor(link))
 	}
 	for _, m := range p.mappings {
-		err = cmp.Or(err, checkMapping(m))
+		results = append(results, checkMapping(m))
 	}
+	refusal := cmp.Or(results...)
 	if s["VmLck"] != "0 kB" || s["VmPin"] != "0 kB" {
-		return cmp.Or(err, errors.New("has locked or pinned memory"))
+		return cmp.Or(refusal, errors.New("has locked or pinned memory"))
 	}
-	return cmp.Or(err, p.chooseWorker(threads))
-}
-
-// harmlessFiles are the kinds of files without a name that never refer to a process's memory. Others are
-// io_uring, userfaultfd, KVM, perf events and the buffers of GPUs.
-var harmlessFiles = []string{"[eventpoll]", "[eventfd]", "[signalfd]", "[timerfd]", "[pidfd]", "[fanotify]", "inotify"}
-
-// harmlessDevices are the major numbers of /dev/null and its kin, and of terminals.
-var harmlessDevices = []uint32{1, 4, 5, 136}
-
-func checkDescriptor(link string) error {
-	var file unix.Statx_t
-	target, err := os.Readlink(link)
-	if kind, unnamed := strings.CutPrefix(target, "anon_inode:"); unnamed && !slices.Contains(harmlessFiles, kind) {
-		return fmt.Errorf("uses %s, with which the kernel can reach its memory", strings.Trim(kind, "[]"))
-	}
-	if err != nil || unix.Statx(unix.AT_FDCWD, link, unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &file) != nil {
-		return errors.New("has a descriptor that cannot be examined")
-	}
-	switch file.Mode & unix.S_IFMT {
-	case unix.S_IFCHR:
-		if !slices.Contains(harmlessDevices, file.Rdev_major) {
-			return fmt.Errorf("uses the device %q", target)
-		}
-	case unix.S_IFSOCK:
-		name := make([]byte, 32)
-		n, _ := unix.Getxattr(link, "system.sockprotoname", name)
-		if protocol := strings.TrimRight(string(name[:max(n, 0)]), "\x00"); protocol == "XDP" || protocol == "RDS" {
-			return fmt.Errorf("has a socket of %s, which pins memory", protocol)
-		}
-	}
-	return nil
+	err = p.chooseWorker(threads)
+	return cmp.Or(refusal, err)
 }
 
 func checkMapping(m proctable.Mapping) error {
@@ -131,20 +110,30 @@ func checkMapping(m proctable.Mapping) error {
 
 // selectPages adds to p.saved and p.freed the pages that p has written and shares with nobody, except those in kept.
 func (p *process) selectPages(ctx context.Context, m proctable.Mapping, kept []pages) error {
-	// Shared memory, huge pages, shadow stacks, and pages that are tagged, sealed or may be dropped are never freed.
-	shared, fixed := m.Has("sh"), m.Has("sh", "ms", "ht", "ss", "mt", "sl", "dp")
-	if !m.Has("rd") || !m.Has("wr") || !m.Written && !m.Has("sh", "ht") || shared && m.OnDisk() { // nothing to free, and no io_uring
+	shared := m.Has("sh")
+	writable := m.Has("rd") && m.Has("wr")
+	mayHaveData := m.Written || m.Has("sh", "ht")
+	if !writable || !mayHaveData || shared && m.OnDisk() { // nothing to free, and no io_uring
 		return nil
 	}
+	// Shared memory, huge pages, shadow stacks, and pages that are tagged, sealed or may be dropped are never freed.
+	fixed := m.Has("sh", "ms", "ht", "ss", "mt", "sl", "dp")
 	joins := false // nothing that must stay has come since the last page that is freed
-	return proctable.EachPage(ctx, p.pid, m, func(page pages, state proctable.PageState) error {
-		stays := fixed || slices.ContainsFunc(kept, page.Overlaps)
-		if state == proctable.Private && !stays {
-			p.saved, p.freed, joins = proctable.Extend(p.saved, page, false), proctable.Extend(p.freed, page, joins), true
-		} else if stays || state != proctable.Untouched { // which has the same content after madvise
+	return eachPage(ctx, p.pid, m, func(page pages, state pageState) error {
+		stays := fixed || slices.ContainsFunc(kept, page.overlaps)
+		switch {
+		case stays:
+			joins = false
+		case state == pagePrivate:
+			p.saved = extend(p.saved, page, false)
+			p.freed = extend(p.freed, page, joins)
+			joins = true
+		case state == pageUntouched: // has the same content after madvise
+		default:
 			joins = false
 		}
-		if !p.noRing && (state == proctable.Private || state == proctable.Shared && shared) {
+		mayBeRing := state == pagePrivate || state == pageShared && shared
+		if mayBeRing && !p.noRing {
 			return p.checkRing(page)
 		}
 		return nil

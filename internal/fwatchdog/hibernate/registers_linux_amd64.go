@@ -3,9 +3,10 @@ package hibernate
 import "golang.org/x/sys/unix"
 
 const (
-	callCode, callAlignment = "\x0f\x05", 1 // syscall
-	callKeepsRegisters      = true
-	restartUnlessHandled    = 1<<64 - 514 // ERESTARTNOHAND
+	callCode             = "\x0f\x05" // syscall
+	callAlignment        = 1
+	callKeepsRegisters   = true
+	restartUnlessHandled = 1<<64 - 514 // ERESTARTNOHAND
 )
 
 type registers unix.PtraceRegs
@@ -14,7 +15,12 @@ type registers unix.PtraceRegs
 func (r *registers) inCall(*process) (waits, rewound bool) { return int64(r.Orig_rax) >= 0, false }
 
 func (r registers) forCall(at uint64, c call) registers {
-	r.Rip, r.Rax, r.Rdi, r.Rsi, r.Rdx, r.R10 = at, c[0], c[1], c[2], c[3], c[4]
+	r.Rip = at
+	r.Rax = c[0]
+	r.Rdi = c[1]
+	r.Rsi = c[2]
+	r.Rdx = c[3]
+	r.R10 = c[4]
 	r.Orig_rax = ^uint64(0) // there is nothing to restart
 	return r
 }
@@ -26,19 +32,40 @@ func (r *registers) selectTimeout(bool) uint64 {
 	if r.Rax != restartUnlessHandled {
 		return 0
 	}
-	return map[uint64]uint64{unix.SYS_SELECT: r.R8, unix.SYS_PSELECT6: r.R8, unix.SYS_PPOLL: r.Rdx}[r.Orig_rax]
+	switch r.Orig_rax {
+	case unix.SYS_SELECT, unix.SYS_PSELECT6:
+		return r.R8
+	case unix.SYS_PPOLL:
+		return r.Rdx
+	}
+	return 0
 }
 
 // hideInterruption keeps a held thread from getting EINTR without a signal, as it would from epoll_wait and some
 // other calls; see signal(7). They begin anew. Only epoll ends a limited wait instead, or timers would be late.
 func hideInterruption(tid int) {
 	var r registers
-	if r.transfer(unix.PTRACE_GETREGSET, tid) != nil || r.result() != -int64(unix.EINTR) || int64(r.Orig_rax) < 0 || r.Orig_rax == unix.SYS_CLOSE {
+	if err := r.transfer(unix.PTRACE_GETREGSET, tid); err != nil {
+		return
+	}
+	interrupted := int64(r.Orig_rax) >= 0 && r.result() == -int64(unix.EINTR)
+	if !interrupted || r.Orig_rax == unix.SYS_CLOSE {
 		return
 	}
 	r.Rax = restartUnlessHandled
-	if (r.Orig_rax == unix.SYS_EPOLL_WAIT || r.Orig_rax == unix.SYS_EPOLL_PWAIT) && int32(r.R10) >= 0 || r.Orig_rax == unix.SYS_EPOLL_PWAIT2 && r.R10 != 0 {
+	if r.inLimitedEpoll() {
 		r.Rax = 0
 	}
 	_ = r.transfer(unix.PTRACE_SETREGSET, tid)
+}
+
+// inLimitedEpoll reports whether the thread's system call is a wait of epoll with a timeout.
+func (r *registers) inLimitedEpoll() bool {
+	switch r.Orig_rax {
+	case unix.SYS_EPOLL_WAIT, unix.SYS_EPOLL_PWAIT:
+		return int32(r.R10) >= 0
+	case unix.SYS_EPOLL_PWAIT2:
+		return r.R10 != 0
+	}
+	return false
 }

@@ -1,14 +1,11 @@
 package hibernate
 
-import (
-	"golang.org/x/sys/unix"
-
-	"github.com/weir-run/weir/internal/host/proctable"
-)
+import "golang.org/x/sys/unix"
 
 const (
-	callCode, callAlignment = "\x01\x00\x00\xd4", 4 // svc #0
-	callKeepsRegisters      = false                 // it clears those of SVE
+	callCode           = "\x01\x00\x00\xd4" // svc #0
+	callAlignment      = 4
+	callKeepsRegisters = false // it clears those of SVE
 )
 
 type registers unix.PtraceRegs
@@ -17,12 +14,19 @@ type registers unix.PtraceRegs
 // rewound the thread before the stop.
 func (r *registers) inCall(p *process) (waits, rewound bool) {
 	const svc = 0xd4000001
-	code, _ := proctable.ReadWord(p.pid, r.Pc-4) // the last instruction and the next
-	return uint32(code) == svc || code>>32 == svc, code>>32 == svc
+	code, _ := readWord(p.pid, r.Pc-4) // the last instruction and the next
+	rewound = code>>32 == svc
+	waits = rewound || uint32(code) == svc
+	return waits, rewound
 }
 
 func (r registers) forCall(at uint64, c call) registers {
-	r.Pc, r.Regs[8], r.Regs[0], r.Regs[1], r.Regs[2], r.Regs[3] = at, c[0], c[1], c[2], c[3], c[4]
+	r.Pc = at
+	r.Regs[8] = c[0]
+	r.Regs[0] = c[1]
+	r.Regs[1] = c[2]
+	r.Regs[2] = c[3]
+	r.Regs[3] = c[4]
 	return r
 }
 
@@ -33,7 +37,13 @@ func (r *registers) selectTimeout(rewound bool) uint64 {
 	if !rewound {
 		return 0
 	}
-	return map[uint64]uint64{unix.SYS_PSELECT6: r.Regs[4], unix.SYS_PPOLL: r.Regs[2]}[r.Regs[8]]
+	switch r.Regs[8] {
+	case unix.SYS_PSELECT6:
+		return r.Regs[4]
+	case unix.SYS_PPOLL:
+		return r.Regs[2]
+	}
+	return 0
 }
 
 // hideInterruption cannot repeat a call that returns EINTR, because that has replaced its first argument.

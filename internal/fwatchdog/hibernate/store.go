@@ -18,7 +18,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/weir-run/weir/internal/host/diskfile"
-	"github.com/weir-run/weir/internal/host/proctable"
 )
 
 const (
@@ -46,34 +45,53 @@ type chunk struct {
 }
 
 func (s *store) open(dir string) (err error) {
-	if s.file, err = diskfile.Create(dir); err != nil {
+	s.file, err = diskfile.Create(dir)
+	if err != nil {
 		return err
 	}
 	key := make([]byte, 16)
 	_, _ = rand.Read(key)
 	block, _ := aes.NewCipher(key)
 	s.cipher, err = cipher.NewGCM(block)
-	return cmp.Or(err, step("open"))
+	if err != nil {
+		return err
+	}
+	return step("open")
 }
 
 // plan divides the pages into chunks, and returns their size.
 func (s *store) plan(processes []*process) (total uint64) {
 	for _, p := range processes {
 		for _, r := range p.saved {
-			for r.Size() > 0 {
-				n := len(s.chunks) - 1
-				if n < 0 || s.chunks[n].pid != p.pid || s.chunks[n].size == chunkSize || s.chunks[n].ranges[0].Code != r.Code {
-					s.chunks, n = append(s.chunks, chunk{pid: p.pid, offset: total}), n+1
-				}
-				c := &s.chunks[n]
-				part := r.Part(0, min(r.Size(), chunkSize-c.size))
-				c.ranges, c.size, total, r.Start = append(c.ranges, part), c.size+part.Size(), total+part.Size(), part.End
+			for r.size() > 0 {
+				c := s.chunkFor(p.pid, r, total)
+				part := r.part(0, min(r.size(), chunkSize-c.size))
+				c.ranges = append(c.ranges, part)
+				c.size += part.size()
+				total += part.size()
+				r.start = part.end
 			}
 		}
-		p.saved, p.mappings = nil, nil
+		p.saved = nil
+		p.mappings = nil
 	}
 	return total
 }
+
+// chunkFor returns the last chunk if it can take some of r. Otherwise it adds one at offset.
+func (s *store) chunkFor(pid int, r pages, offset uint64) *chunk {
+	if len(s.chunks) > 0 {
+		last := &s.chunks[len(s.chunks)-1]
+		if last.sameKind(pid, r) && last.size < chunkSize {
+			return last
+		}
+	}
+	s.chunks = append(s.chunks, chunk{pid: pid, offset: offset})
+	return &s.chunks[len(s.chunks)-1]
+}
+
+// sameKind reports whether r is written back to the same process as c, and in the same way.
+func (c *chunk) sameKind(pid int, r pages) bool { return c.pid == pid && c.ranges[0].code == r.code }
 
 // save writes the pages of the processes, and returns their size.
 func (s *store) save(ctx context.Context, processes []*process) (int64, error) {
@@ -81,33 +99,59 @@ func (s *store) save(ctx context.Context, processes []*process) (int64, error) {
 	if !s.file.Fits(total) {
 		return 0, fmt.Errorf("the disk of the directory %q is too full", s.file.Dir)
 	}
-	last := new(chunk)
-	return int64(total), s.eachChunk(1, func(c *chunk, data []byte) error {
-		err := cmp.Or(ctx.Err(), step("copy"), proctable.ReadMemory(c.pid, data, c.ranges...))
-		if err == nil && (c.pid != last.pid || c.ranges[0].Code != last.ranges[0].Code) {
-			err, last = proctable.WriteMemory(c.pid, data, c.ranges...), c // or the way back would be tried too late
+	tried := new(chunk) // the last one that was written back as a test
+	err := s.eachChunk(1, func(c *chunk, data []byte) error {
+		canceled := ctx.Err()
+		stepErr := step("copy")
+		readErr := readMemory(c.pid, data, c.ranges...)
+		err := cmp.Or(canceled, stepErr, readErr)
+		if err == nil && !tried.sameKind(c.pid, c.ranges[0]) {
+			err = writeMemory(c.pid, data, c.ranges...) // or the way back would be tried too late
+			tried = c
 		}
 		if err != nil {
 			return describe(c.pid, fmt.Errorf("cannot be copied with process_vm_readv and process_vm_writev: %w", err))
 		}
-		c.tag = [tagSize]byte(s.cipher.Seal(data[:0], c.nonce(), data, nil)[c.size:])
-		if err := cmp.Or(s.file.Store(data, int64(c.offset)), step("write")); err != nil {
-			return fmt.Errorf("the file in %q cannot be written: %w", s.file.Dir, err)
-		}
-		return nil
+		return s.write(c, data)
 	})
+	return int64(total), err
+}
+
+// write encrypts data in place, and puts it into the file.
+func (s *store) write(c *chunk, data []byte) error {
+	sealed := s.cipher.Seal(data[:0], c.nonce(), data, nil)
+	c.tag = [tagSize]byte(sealed[c.size:])
+	storeErr := s.file.Store(data, int64(c.offset))
+	stepErr := step("write")
+	if err := cmp.Or(storeErr, stepErr); err != nil {
+		return fmt.Errorf("the file in %q cannot be written: %w", s.file.Dir, err)
+	}
+	return nil
+}
+
+// read fills data from the file, and decrypts it in place.
+func (s *store) read(c *chunk, data []byte) error {
+	loadErr := s.file.Load(data, int64(c.offset))
+	stepErr := step("read")
+	if err := cmp.Or(loadErr, stepErr); err != nil {
+		return fmt.Errorf("the file with its memory cannot be read: %w", err)
+	}
+	sealed := append(data, c.tag[:]...)
+	if _, err := s.cipher.Open(data[:0], c.nonce(), sealed, nil); err != nil {
+		return errors.New("the file with its memory is damaged")
+	}
+	return nil
 }
 
 // restore writes the pages back.
 func (s *store) restore() error {
 	return s.eachChunk(readers, func(c *chunk, data []byte) error {
-		if err := cmp.Or(s.file.Load(data, int64(c.offset)), step("read")); err != nil {
-			return fmt.Errorf("the file with its memory cannot be read: %w", err)
+		if err := s.read(c, data); err != nil {
+			return err
 		}
-		if _, err := s.cipher.Open(data[:0], c.nonce(), append(data, c.tag[:]...), nil); err != nil {
-			return errors.New("the file with its memory is damaged")
-		}
-		if err := cmp.Or(step("restore"), proctable.WriteMemory(c.pid, data, c.ranges...)); err != nil {
+		stepErr := step("restore")
+		writeErr := writeMemory(c.pid, data, c.ranges...)
+		if err := cmp.Or(stepErr, writeErr); err != nil {
 			return fmt.Errorf("the memory of its process %d cannot be restored: %w", c.pid, err)
 		}
 		return nil
@@ -125,7 +169,8 @@ func (s *store) eachChunk(goroutines int, do func(c *chunk, data []byte) error) 
 		return err
 	}
 	defer func() { _ = unix.Munmap(memory) }()
-	buffer := memory[-uintptr(unsafe.Pointer(&memory[0]))%bufferSize:][:bufferSize]
+	padding := -uintptr(unsafe.Pointer(&memory[0])) % bufferSize
+	buffer := memory[padding:][:bufferSize]
 	_ = unix.Madvise(buffer, unix.MADV_HUGEPAGE)
 	buffer[0] = 0 // or each goroutine would get one, and all but one drop it
 	var next atomic.Int64
@@ -133,9 +178,14 @@ func (s *store) eachChunk(goroutines int, do func(c *chunk, data []byte) error) 
 	errs := make([]error, goroutines)
 	for g := range errs {
 		running.Go(func() {
-			for i := next.Add(1) - 1; errs[g] == nil && i < int64(len(s.chunks)); i = next.Add(1) - 1 {
+			own := buffer[g*bufferSize/readers:]
+			for {
+				i := next.Add(1) - 1
+				if errs[g] != nil || i >= int64(len(s.chunks)) {
+					return
+				}
 				c := &s.chunks[i]
-				errs[g] = do(c, buffer[g*bufferSize/readers:][:c.size])
+				errs[g] = do(c, own[:c.size])
 			}
 		})
 	}

@@ -1,9 +1,7 @@
 package proctable
 
 import (
-	"errors"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 )
@@ -46,22 +44,4 @@ func Threads(pid int) (ids []int) {
 		}
 	}
 	return ids
-}
-
-// Descriptors returns the links in /proc for the open files of the threads, which may each have their own.
-func Descriptors(threads []int) (links []string, err error) {
-	var last []os.DirEntry
-	for _, tid := range threads {
-		entries, err := os.ReadDir(File(tid, "fd"))
-		if err != nil {
-			return nil, errors.Unwrap(err)
-		}
-		if !slices.EqualFunc(entries, last, func(a, b os.DirEntry) bool { return a.Name() == b.Name() }) {
-			for _, entry := range entries {
-				links = append(links, File(tid, "fd/"+entry.Name()))
-			}
-		}
-		last = entries
-	}
-	return links, nil
 }

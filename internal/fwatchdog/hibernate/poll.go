@@ -1,4 +1,6 @@
-package wait
+//go:build linux && (amd64 || arm64)
+
+package hibernate
 
 import (
 	"time"
@@ -6,10 +8,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Poll reports whether done has returned true before the deadline, which may be zero. It is for conditions that are
+// poll reports whether done has returned true before the deadline, which may be zero. It is for conditions that are
 // likely to hold within microseconds: the pauses grow with the time.
-func Poll(deadline time.Time, done func() bool) bool {
-	for began := time.Now(); !done(); {
+func poll(deadline time.Time, done func() bool) bool {
+	began := time.Now()
+	for !done() {
 		if !deadline.IsZero() && time.Now().After(deadline) {
 			return false
 		}

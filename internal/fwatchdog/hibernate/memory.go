@@ -1,0 +1,100 @@
+//go:build linux && (amd64 || arm64)
+
+package hibernate
+
+import (
+	"bytes"
+	"encoding/binary"
+	"io"
+	"os"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/weir-run/weir/internal/host/proctable"
+)
+
+// pages is a range of addresses in another process.
+type pages struct {
+	start, end uint64
+	code       bool // it is executable
+}
+
+// size is in bytes.
+func (r pages) size() uint64 { return r.end - r.start }
+
+// part returns the range between two offsets in r.
+func (r pages) part(from, to uint64) pages { return pages{r.start + from, r.start + to, r.code} }
+
+// overlaps reports whether the ranges have an address in common.
+func (r pages) overlaps(other pages) bool { return r.start < other.end && other.start < r.end }
+
+// extend adds r to list, as a part of the last entry if it follows that directly, or across a gap.
+func extend(list []pages, r pages, acrossGap bool) []pages {
+	n := len(list) - 1
+	if n >= 0 && list[n].code == r.code && (list[n].end == r.start || acrossGap) {
+		list[n].end = r.end
+		return list
+	}
+	return append(list, r)
+}
+
+// readMemory fills buffer from the ranges, whose sizes add up to its length.
+func readMemory(pid int, buffer []byte, from ...pages) error {
+	return copyMemory(unix.ProcessVMReadv, pid, buffer, from)
+}
+
+// readWord returns the 8 bytes at an address.
+func readWord(pid int, at uint64) (uint64, error) {
+	var b [8]byte
+	err := readMemory(pid, b[:], pages{start: at, end: at + 8})
+	return binary.NativeEndian.Uint64(b[:]), err
+}
+
+// writeMemory is the reverse of readMemory. The ranges are all code, or none is.
+func writeMemory(pid int, buffer []byte, to ...pages) error {
+	if !to[0].code {
+		return copyMemory(unix.ProcessVMWritev, pid, buffer, to)
+	}
+	// Only this slower way updates the instruction cache of an ARM processor.
+	memory, err := os.OpenFile(proctable.File(pid, "mem"), os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer memory.Close()
+	for _, r := range to {
+		if _, err := memory.WriteAt(buffer[:r.size()], int64(r.start)); err != nil {
+			return err
+		}
+		buffer = buffer[r.size():]
+	}
+	return nil
+}
+
+func copyMemory(move func(int, []unix.Iovec, []unix.RemoteIovec, uint) (int, error), pid int, buffer []byte, ranges []pages) error {
+	local := unix.Iovec{Base: &buffer[0]}
+	local.SetLen(len(buffer))
+	remote := make([]unix.RemoteIovec, len(ranges))
+	for i, r := range ranges {
+		remote[i] = unix.RemoteIovec{Base: uintptr(r.start), Len: int(r.size())}
+	}
+	n, err := move(pid, []unix.Iovec{local}, remote, 0)
+	if err == nil && n != len(buffer) {
+		return io.ErrUnexpectedEOF
+	}
+	return err
+}
+
+// commandLine returns where a process has its arguments and its environment.
+func commandLine(pid int) (r pages) {
+	const argStart, envEnd = 48 - 3, 51 - 3 // see proc_pid_stat(5)
+	stat, _ := os.ReadFile(proctable.File(pid, "stat"))
+	afterName := stat[bytes.LastIndexByte(stat, ')')+1:]
+	fields := strings.Fields(string(afterName))
+	if len(fields) > envEnd {
+		r.start, _ = strconv.ParseUint(fields[argStart], 10, 64)
+		r.end, _ = strconv.ParseUint(fields[envEnd], 10, 64)
+	}
+	return r
+}
