@@ -73,6 +73,8 @@ type Function struct {
 	// Observed: new pods have an Observer.
 	Observed    bool
 	Hibernation Hibernation
+	// Memory is zero unless the replicas are local processes.
+	Memory Memory
 
 	Created time.Time
 	Pods    []Pod

@@ -1,0 +1,44 @@
+package contract
+
+// Order is what weir tells the fwatchdog of a local replica, as one line of JSON on the socket of ParentPipe. weir
+// sends orders only after EventTakesOrders, because an older fwatchdog takes every byte for a wake-up. A zero byte
+// between orders still wakes the handler. fwatchdog ignores unknown kinds and fields.
+type Order struct {
+	Kind string `json:"kind"`
+	// The kinds say which of these they have.
+	Millis int64  `json:"millis,omitempty"`
+	Text   string `json:"text,omitempty"`
+}
+
+// Kinds of an Order.
+const (
+	// OrderAskFirst makes fwatchdog send EventWantsRoom from now on.
+	OrderAskFirst = "askFirst"
+	// OrderRoom answers EventWantsRoom: the handler may take its memory.
+	OrderRoom = "room"
+	// OrderNoRoom answers EventWantsRoom: the handler stays asleep, and the requests that wait for it get 503 with Text.
+	// fwatchdog asks again while there is still a reason to wake. weir never sends this to a replica that it stops.
+	OrderNoRoom = "noRoom"
+	// OrderGiveWay makes fwatchdog check now whether the handler is in use, as it does at the end of the idle time. The
+	// answer is EventInUse, EventUnused, or, with handler_sleep=hibernate, EventHibernated or EventStopping.
+	OrderGiveWay = "giveWay"
+	// OrderIdleTime replaces IdleTime, and the idle time of a handler that hibernates, with Millis.
+	OrderIdleTime = "idleTime"
+)
+
+// The kinds of an Event that belong to orders.
+const (
+	// EventTakesOrders follows EventListening.
+	EventTakesOrders = "takesOrders"
+	// EventWantsRoom means that a handler that hibernates or was stopped is to run again, for a request, a connection,
+	// a signal or its shutdown. fwatchdog waits for the answer, or for weir's end. That wait counts towards no timeout.
+	EventWantsRoom = "wantsRoom"
+	// EventInUse means that the handler does not give way. Text says why, and can follow "because".
+	EventInUse = "inUse"
+	// EventUnused means that weir may stop the replica.
+	EventUnused = "unused"
+	// EventAsleep means that fwatchdog has stopped the handler, and that all its processes have ended.
+	EventAsleep = "asleep"
+	// EventOutOfMemory precedes fwatchdog's exit if the kernel has killed the handler for lack of memory.
+	EventOutOfMemory = "outOfMemory"
+)

@@ -1,0 +1,14 @@
+package function
+
+// Memory describes the memory of a function on weir's own machine, and how it shares that with others.
+type Memory struct {
+	// UsedBytes is what its replicas hold now, and NeedBytes what weir frees before one starts or wakes.
+	UsedBytes int64 `json:"usedBytes"`
+	NeedBytes int64 `json:"needBytes"`
+	// SleptFor is the function for which this one went to sleep early, until it runs again.
+	SleptFor string `json:"sleptFor,omitempty"`
+	// EarlySleeps counts how often it has done that.
+	EarlySleeps uint64 `json:"earlySleeps"`
+	// Waiting says why a replica may not start or wake yet. It can follow "because".
+	Waiting string `json:"waiting,omitempty"`
+}
