@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/weir-run/weir/internal/fwatchdog/observe"
 	"github.com/weir-run/weir/internal/host/proctable"
 )
 
@@ -14,9 +13,9 @@ import (
 // the client is only a check of the port. The kernel does not tell whose a closed connection was, so new ones are
 // counted: if the handler has accepted more than this process has opened, the rest came from others.
 type clients struct {
-	kernel      *observe.Connections // nil if it does not report them
-	began, read time.Time            // the period, and the last Read
-	known       map[uint64]bool      // the open connections that were counted, or that are older than the period
+	kernel      *connections    // nil if it does not report them
+	began, read time.Time       // the period, and the last Read
+	known       map[uint64]bool // the open connections that were counted, or that are older than the period
 	// accepted is the number of own dials before the period, plus its connections, less those that were reported.
 	accepted int64
 }
@@ -26,7 +25,7 @@ const promptClose = 250 * time.Millisecond
 
 func (c *clients) begin(m *Meter, processes []proctable.Process) {
 	c.end()
-	if c.kernel = observe.OpenConnections(); c.kernel == nil {
+	if c.kernel = openConnections(); c.kernel == nil {
 		return
 	}
 	_, c.accepted = m.Dials()

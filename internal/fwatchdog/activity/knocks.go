@@ -3,13 +3,12 @@ package activity
 import (
 	"slices"
 
-	"github.com/weir-run/weir/internal/fwatchdog/observe"
 	"github.com/weir-run/weir/internal/host/proctable"
 )
 
 // Knocks finds the clients that wait for processes which do not run.
 type Knocks struct {
-	kernel  observe.Lister
+	kernel  lister
 	sockets map[string]bool // the inodes of their listeners, and of the connections that they have accepted from others
 	// accepted means that there are such connections, which cost more to look at.
 	accepted bool
@@ -24,7 +23,7 @@ func WatchKnocks(processes []proctable.Process) *Knocks {
 	}
 	all, _ := k.kernel.Read(true)
 	for _, conn := range all {
-		internal := func(c observe.Connection) bool {
+		internal := func(c connection) bool {
 			return c.Local == conn.Peer && c.Peer == conn.Local && handler.Has(c.Inode)
 		}
 		if (conn.Established || conn.Awaited) && handler.Has(conn.Inode) && slices.Contains(ports, conn.Local.Port()) && !slices.ContainsFunc(all, internal) {

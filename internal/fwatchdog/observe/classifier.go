@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/host/sockdiag"
 )
 
 const (
@@ -131,14 +132,14 @@ func (c *classifier) beginDump(now time.Time) {
 }
 
 // open takes a socket of a dump.
-func (c *classifier) open(s *socket, now time.Time) {
-	if s.state == stateListen {
-		c.addListener(s.local.Port(), now)
+func (c *classifier) open(s *sockdiag.TCP, now time.Time) {
+	if s.State == sockdiag.Listen {
+		c.addListener(s.Local.Port(), now)
 		return
 	}
-	t, conn := c.clock(now), c.connections[s.cookie]
+	t, conn := c.clock(now), c.connections[s.Cookie]
 	if conn == nil {
-		e := endpoint{s.peer.Addr(), s.local.Port()}
+		e := endpoint{s.Peer.Addr(), s.Local.Port()}
 		if !c.listeners.has(e.port) || c.ignores(e) {
 			return
 		}
@@ -147,19 +148,19 @@ func (c *classifier) open(s *socket, now time.Time) {
 			c.missed(now, 0)
 			return
 		}
-		conn = &connection{endpoint: e, firstSeen: t - max(s.sinceIn, s.sinceOut)}
-		c.connections[s.cookie] = conn
+		conn = &connection{endpoint: e, firstSeen: t - max(s.SinceIn, s.SinceOut)}
+		c.connections[s.Cookie] = conn
 	}
 	conn.dump = c.dump
-	conn.halfClosed = s.state == stateCloseWait
-	conn.finished = s.state != stateEstablished && s.state != stateCloseWait
+	conn.halfClosed = s.State == sockdiag.CloseWait
+	conn.finished = s.State != sockdiag.Established && s.State != sockdiag.CloseWait
 	switch {
 	case conn.probe:
 		return
 	case conn.counts:
-	case s.dataIn == 0:
+	case s.DataIn == 0:
 		// A TCP probe does not stay, whatever the server sends.
-		if s.dataOut == 0 || s.state != stateEstablished || t-conn.firstSeen < silentTime {
+		if s.DataOut == 0 || s.State != sockdiag.Established || t-conn.firstSeen < silentTime {
 			return
 		}
 	default:
@@ -170,7 +171,7 @@ func (c *classifier) open(s *socket, now time.Time) {
 			return
 		}
 		// The kubelet has given up, but a slow application has not closed its side.
-		if patience > 0 && s.state != stateEstablished && c.probes.explain(v) {
+		if patience > 0 && s.State != sockdiag.Established && c.probes.explain(v) {
 			conn.probe = true
 			return
 		}
@@ -180,42 +181,42 @@ func (c *classifier) open(s *socket, now time.Time) {
 
 // passedOn reports whether the new traffic d of a connection belongs to probes that a proxy in the pod has
 // passed on, or may still do so.
-func (c *classifier) passedOn(conn *connection, s *socket, d counters, t time.Duration) bool {
-	v := newVisit(s, t, t-s.sinceIn)
-	if !v.local || !conn.counts || d.dataIn == 0 || d.dataIn > maxPassedOn || conn.waitsUntil > t {
+func (c *classifier) passedOn(conn *connection, s *sockdiag.TCP, d sockdiag.Counters, t time.Duration) bool {
+	v := newVisit(s, t, t-s.SinceIn)
+	if !v.local || !conn.counts || d.DataIn == 0 || d.DataIn > maxPassedOn || conn.waitsUntil > t {
 		return false
 	}
-	v.kept, v.bytes = true, d.in/uint64(d.dataIn)
-	if d.dataOut < d.dataIn || s.sinceIn < s.sinceOut { // the response is still missing
+	v.kept, v.bytes = true, d.In/uint64(d.DataIn)
+	if d.DataOut < d.DataIn || s.SinceIn < s.SinceOut { // the response is still missing
 		patience, _ := c.probes.patience(v)
-		return t < v.at+patience && s.state == stateEstablished
+		return t < v.at+patience && s.State == sockdiag.Established
 	}
 	all := true
-	for i := range d.dataIn {
-		if v.blur = 0; i+1 < d.dataIn {
+	for i := range d.DataIn {
+		if v.blur = 0; i+1 < d.DataIn {
 			v.blur = max(0, v.at-c.previousDump)
 		}
 		all = c.probes.explain(v) && all
 	}
 	if all {
-		conn.judged = s.counters
+		conn.judged = s.Counters
 	}
 	return all
 }
 
 // judge accounts for the new traffic of a connection that is not a probe.
-func (c *classifier) judge(conn *connection, s *socket, t time.Duration, closed bool) {
-	d := s.minus(conn.judged)
-	if d.dataIn == 0 || d.in == 0 { // a FIN, or a retransmission
-		d.in, d.dataIn = 0, 0
+func (c *classifier) judge(conn *connection, s *sockdiag.TCP, t time.Duration, closed bool) {
+	d := s.Minus(conn.judged)
+	if d.DataIn == 0 || d.In == 0 { // a FIN, or a retransmission
+		d.In, d.DataIn = 0, 0
 	}
-	if d.in == 0 && d.out == 0 {
-		conn.judged, conn.certain = s.counters, conn.certain && (s.dataOut == 0 || s.unread > 0)
+	if d.In == 0 && d.Out == 0 {
+		conn.judged, conn.certain = s.Counters, conn.certain && (s.DataOut == 0 || s.Unread > 0)
 		return
 	}
 	if are, complete := conn.pings(d); complete {
 		conn.speaksHTTP()
-		conn.judged, conn.pingSince = s.counters, 0
+		conn.judged, conn.pingSince = s.Counters, 0
 		return
 	} else if are && !closed {
 		if conn.pingSince = cmp.Or(conn.pingSince, t); t-conn.pingSince < pingTime {
@@ -229,18 +230,18 @@ func (c *classifier) judge(conn *connection, s *socket, t time.Duration, closed 
 	if !conn.counts {
 		requests = max(1, requests)
 	}
-	conn.active = t - min(s.sinceIn, s.sinceOut)
+	conn.active = t - min(s.SinceIn, s.SinceOut)
 	c.count(conn.endpoint, conn.active, requests)
 	waited, http := conn.waitsUntil > t, c.isHTTP(conn.port)
-	if waited && d.out > maxHeartbeat {
-		c.responded(conn, t-s.sinceOut)
+	if waited && d.Out > maxHeartbeat {
+		c.responded(conn, t-s.SinceOut)
 	}
 	if conn.waitsUntil = 0; peerSentLast(s, d, waited, http) {
 		if conn.ask(s, d, waited); http || onlyHandshake(s) {
 			conn.speaksHTTP()
 		}
 	}
-	conn.judged, conn.pingSince, conn.counts, conn.held = s.counters, 0, true, false
+	conn.judged, conn.pingSince, conn.counts, conn.held = s.Counters, 0, true, false
 }
 
 // responded learns from a wait that has ended at the time t.
@@ -258,7 +259,7 @@ func (c *classifier) isLoad(conn *connection, t time.Duration) bool {
 
 func (c *classifier) addListener(port uint16, now time.Time) {
 	for _, inbound := range c.listeners.add(port, now) {
-		c.closed(&inbound.socket, inbound.at)
+		c.closed(&inbound.TCP, inbound.at)
 	}
 }
 
@@ -292,11 +293,11 @@ func (c *classifier) busy(conn *connection, t time.Duration) string {
 }
 
 // closed takes a socket that the kernel has destroyed.
-func (c *classifier) closed(s *socket, now time.Time) {
-	t, e, conn := c.clock(now), endpoint{s.peer.Addr(), s.local.Port()}, c.connections[s.cookie]
+func (c *classifier) closed(s *sockdiag.TCP, now time.Time) {
+	t, e, conn := c.clock(now), endpoint{s.Peer.Addr(), s.Local.Port()}, c.connections[s.Cookie]
 	switch {
 	case conn != nil:
-		delete(c.connections, s.cookie)
+		delete(c.connections, s.Cookie)
 		if c.busy(conn, t) != "" {
 			c.count(e, t, 0)
 		}
@@ -311,7 +312,7 @@ func (c *classifier) closed(s *socket, now time.Time) {
 		c.listeners.unknown = append(c.listeners.unknown, closing{*s, now})
 		return
 	default:
-		conn = &connection{endpoint: e, firstSeen: t - max(s.sinceIn, s.sinceOut)}
+		conn = &connection{endpoint: e, firstSeen: t - max(s.SinceIn, s.SinceOut)}
 	}
 	v := newVisit(s, t, conn.firstSeen)
 	switch {
@@ -322,18 +323,18 @@ func (c *classifier) closed(s *socket, now time.Time) {
 			c.probes.explain(v)
 		}
 		if conn.waitsUntil > t {
-			c.responded(conn, t-s.sinceOut)
+			c.responded(conn, t-s.SinceOut)
 		}
 		c.count(e, v.end, 0)
 	case conn.counts:
 		c.countedClosings++
-		if s.dataIn > 0 && t-v.at < maxPatience {
+		if s.DataIn > 0 && t-v.at < maxPatience {
 			c.probes.explain(v) // so that a probe is learned although each dump sees it open
 		}
 		c.judge(conn, s, t, true)
-	case s.dataIn == 0 && !v.wiped && !tookData(s):
+	case s.DataIn == 0 && !v.wiped && !tookData(s):
 		c.probes.sawEmpty(e.port, t)
-	case s.dataIn == 0 && !v.wiped, !c.probes.explain(v):
+	case s.DataIn == 0 && !v.wiped, !c.probes.explain(v):
 		c.countedClosings++
 		c.count(e, v.end, 1)
 	}
@@ -341,8 +342,8 @@ func (c *classifier) closed(s *socket, now time.Time) {
 
 // tookData reports whether a client that has sent no data has read the server's, and has closed normally, stayed or
 // taken much. A TCP probe resets the connection, or closes it before the data arrives, which is then not acknowledged.
-func tookData(s *socket) bool {
-	return s.out > 0 && (s.in == 1 && s.acked >= s.out || s.acked > maxGreeting || s.acked > 1 && s.sinceIn-s.sinceAck >= silentTime/2 && s.dataOut > 2)
+func tookData(s *sockdiag.TCP) bool {
+	return s.Out > 0 && (s.In == 1 && s.Acked >= s.Out || s.Acked > maxGreeting || s.Acked > 1 && s.SinceIn-s.SinceAck >= silentTime/2 && s.DataOut > 2)
 }
 
 // advance lets time pass.

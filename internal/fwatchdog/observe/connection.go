@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/weir-run/weir/internal/host/sockdiag"
 )
 
 // endpoint is a peer and the port of the pod to which it connects.
@@ -15,8 +17,8 @@ type endpoint struct {
 // connection is what is known about an open inbound connection. Its times are on the classifier's clock.
 type connection struct {
 	endpoint
-	judged counters // up to here, its traffic is accounted for
-	dump   uint32   // the last one that had it
+	judged sockdiag.Counters // up to here, its traffic is accounted for
+	dump   uint32            // the last one that had it
 	// counts: it has had activity. halfClosed: the peer has sent its FIN. finished: the application has.
 	counts, halfClosed, finished bool
 	// held: it may still turn out to be a probe. probe: it has.
@@ -59,14 +61,14 @@ var recordOverheads = []uint64{0, 22, 29, 21}
 
 // pings reports whether the traffic d can be HTTP/2 pings, at most one from each side, and whether all have
 // their acknowledgment.
-func (c *connection) pings(d counters) (are, complete bool) {
-	if c.judged.in < http2Preface || c.judged.out == 0 {
+func (c *connection) pings(d sockdiag.Counters) (are, complete bool) {
+	if c.judged.In < http2Preface || c.judged.Out == 0 {
 		return false, false
 	}
 	for _, overhead := range recordOverheads {
 		size := 17 + overhead
-		if max(d.dataIn, d.dataOut) <= 2 && uint64(d.dataIn)*size == d.in && uint64(d.dataOut)*size == d.out {
-			return true, d.in == d.out
+		if max(d.DataIn, d.DataOut) <= 2 && uint64(d.DataIn)*size == d.In && uint64(d.DataOut)*size == d.Out {
+			return true, d.In == d.Out
 		}
 	}
 	return false, false
@@ -74,45 +76,45 @@ func (c *connection) pings(d counters) (are, complete bool) {
 
 // onlyHandshake reports whether all traffic of a connection fits the start of HTTP/2 without TLS. Each side sends
 // up to six settings, an acknowledgment, and perhaps a WINDOW_UPDATE.
-func onlyHandshake(s *socket) bool {
+func onlyHandshake(s *sockdiag.TCP) bool {
 	settings := func(n uint64) bool { return n <= 6*6 && n%6 == 0 } // a difference below 0 is a large number
 	fits := func(n uint64) bool { return settings(n) || settings(n-13) }
-	return fits(s.in-http2Preface-9) && fits(s.out-9-9)
+	return fits(s.In-http2Preface-9) && fits(s.Out-9-9)
 }
 
 // peerSentLast reports whether the new traffic d ends with data from the peer, or may do so.
-func peerSentLast(s *socket, d counters, waited, http bool) bool {
+func peerSentLast(s *sockdiag.TCP, d sockdiag.Counters, waited, http bool) bool {
 	switch {
-	case d.dataIn == 0 || s.sinceIn > s.sinceOut:
+	case d.DataIn == 0 || s.SinceIn > s.SinceOut:
 		return false
-	case s.sinceIn < s.sinceOut || d.dataOut == 0 || s.unread > 0:
+	case s.SinceIn < s.SinceOut || d.DataOut == 0 || s.Unread > 0:
 		return true
 	// Both were within one step of the kernel's clock, so the order must follow from something else.
-	case s.unacked > 0, s.sinceAck < s.sinceIn: // a later request would have acknowledged the response
+	case s.Unacked > 0, s.SinceAck < s.SinceIn: // a later request would have acknowledged the response
 		return false
 	}
-	acks := d.allIn - d.dataIn
-	if d == s.counters {
+	acks := d.AllIn - d.DataIn
+	if d == s.Counters {
 		acks -= min(acks, handshakeSegments)
 	}
 	// A client that has begun to acknowledge with its requests would have delayed a last acknowledgment.
-	return waited || d.dataIn > d.dataOut || acks == 0 || !http && acks < d.dataIn
+	return waited || d.DataIn > d.DataOut || acks == 0 || !http && acks < d.DataIn
 }
 
 // httpLimit returns how long the peer's data in d is in flight without a response, if the protocol is HTTP.
-func httpLimit(s *socket, d counters, waited bool) time.Duration {
-	pause := s.sinceOut - s.sinceIn
-	prompt := pause <= replyTime+2*s.rtt
+func httpLimit(s *sockdiag.TCP, d sockdiag.Counters, waited bool) time.Duration {
+	pause := s.SinceOut - s.SinceIn
+	prompt := pause <= replyTime+2*s.RTT
 	// SETTINGS acknowledgments have 9 bytes, WINDOW_UPDATE and RST_STREAM 13, and pings 17.
-	oneFrame := s.in-d.in >= http2Preface && d.dataIn == 1 && (slices.Contains(recordOverheads, d.in-9) || d.in == 13 || d.in == 13+22)
+	oneFrame := s.In-d.In >= http2Preface && d.DataIn == 1 && (slices.Contains(recordOverheads, d.In-9) || d.In == 13 || d.In == 13+22)
 	switch {
-	case s.dataOut == 0 || s.unread > 0:
+	case s.DataOut == 0 || s.Unread > 0:
 		return forever
-	case oneFrame, d.dataOut == 0 && prompt && d.in <= 17+13:
+	case oneFrame, d.DataOut == 0 && prompt && d.In <= 17+13:
 		return shortDoubt
-	case d.dataOut > 0 && d.in < smallSegment*uint64(d.dataIn) && (d.dataOut > 1 || d.out < smallSegment) && pause <= 10*replyTime:
+	case d.DataOut > 0 && d.In < smallSegment*uint64(d.DataIn) && (d.DataOut > 1 || d.Out < smallSegment) && pause <= 10*replyTime:
 		return shortDoubt
-	case pause == 0 && waited && d.dataOut > d.dataIn && d.allIn > d.dataIn: // more likely, two responses
+	case pause == 0 && waited && d.DataOut > d.DataIn && d.AllIn > d.DataIn: // more likely, two responses
 		return shortDoubt
 	case prompt:
 		return longDoubt
@@ -121,9 +123,9 @@ func httpLimit(s *socket, d counters, waited bool) time.Duration {
 }
 
 // ask records that the new traffic d ends with data from the peer. That waits until the server sends something.
-func (c *connection) ask(s *socket, d counters, waited bool) {
+func (c *connection) ask(s *sockdiag.TCP, d sockdiag.Counters, waited bool) {
 	c.asked, c.waitsUntil, c.limit = c.active, forever, httpLimit(s, d, waited)
-	c.certain, c.large = s.dataOut == 0 || s.unread > 0, d.in > maxHeartbeat*uint64(d.dataIn)
+	c.certain, c.large = s.DataOut == 0 || s.Unread > 0, d.In > maxHeartbeat*uint64(d.DataIn)
 }
 
 // speaksHTTP limits a wait that may be for nothing.
@@ -135,6 +137,6 @@ func (c *connection) speaksHTTP() {
 
 // requestsIn estimates the requests in the traffic d. Each needs a segment in both directions, but only one
 // of the two usually has several.
-func requestsIn(d counters) float64 {
-	return float64(min(d.dataIn, max(1, d.dataOut)))
+func requestsIn(d sockdiag.Counters) float64 {
+	return float64(min(d.DataIn, max(1, d.DataOut)))
 }

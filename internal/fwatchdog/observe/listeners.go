@@ -3,6 +3,8 @@ package observe
 import (
 	"slices"
 	"time"
+
+	"github.com/weir-run/weir/internal/host/sockdiag"
 )
 
 const (
@@ -22,7 +24,7 @@ type listeners struct {
 
 // closing is a closed connection.
 type closing struct {
-	socket
+	sockdiag.TCP
 	at time.Time
 }
 
@@ -30,10 +32,10 @@ type closing struct {
 func (l *listeners) add(port uint16, now time.Time) (inbound []closing) {
 	if !l.has(port) {
 		l.unknown = slices.DeleteFunc(l.unknown, func(c closing) bool {
-			if c.local.Port() == port {
+			if c.Local.Port() == port {
 				inbound = append(inbound, c)
 			}
-			return c.local.Port() == port
+			return c.Local.Port() == port
 		})
 	}
 	l.seen[port] = now

@@ -1,31 +1,28 @@
 package observe
 
 import (
+	"bytes"
+	"encoding/binary"
 	"net/netip"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/host/sockdiag"
 )
 
-func FuzzParseMessages(f *testing.F) {
-	m := make([]byte, headerSize+diagSize+4+infoSize)
-	native.PutUint32(m, uint32(len(m)))
-	native.PutUint16(m[4:], messageByFamily)
-	m[headerSize], m[headerSize+5], m[headerSize+7] = familyIPv6, 80, 1
-	native.PutUint16(m[headerSize+diagSize:], 4+infoSize)
-	native.PutUint16(m[headerSize+diagSize+2:], attributeInfo)
-	f.Add(m)
-	f.Add(m[:100])
-	f.Fuzz(func(t *testing.T, b []byte) {
+func FuzzClassify(f *testing.F) {
+	f.Add(uint8(sockdiag.Established), uint16(1), uint32(0), uint32(5), uint32(7), bytes.Repeat([]byte{1}, 32))
+	f.Fuzz(func(_ *testing.T, state uint8, peerPort uint16, unread, sinceIn, sinceOut uint32, counters []byte) {
+		s := &sockdiag.TCP{
+			State: state, Local: netip.AddrPortFrom(pod, 80), Peer: netip.AddrPortFrom(other, peerPort),
+			Unread: unread, SinceIn: time.Duration(sinceIn) * ms, SinceOut: time.Duration(sinceOut) * ms,
+		}
+		_, _ = binary.Decode(counters, binary.NativeEndian, &s.Counters)
 		w := newWorld(1, contract.ObserverRules{})
-		_, _ = parseMessages(b, new(socket), func(s *socket) {
-			if !s.peer.IsValid() || s.peer.Addr().Is4In6() || s.sinceIn < 0 {
-				t.Errorf("invalid socket %+v", s)
-			}
-			w.open(s, epoch)
-			w.closed(s, epoch)
-		})
+		w.open(s, epoch)
+		w.closed(s, epoch)
 	})
 }
 

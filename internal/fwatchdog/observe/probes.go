@@ -1,5 +1,13 @@
 package observe
 
+import (
+	"slices"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/host/sockdiag"
+)
+
 // The model of probe recognition
 //
 // The kubelet's probes must not keep a pod awake, but a client can have their address, size and period. The
@@ -28,13 +36,6 @@ package observe
 //
 // Known limit: beside an exec probe that makes no connection, a client in the pod with the same period passes for
 // the probe. probes_test.go simulates both errors, and must pass after every change to these rules.
-
-import (
-	"slices"
-	"time"
-
-	"github.com/weir-run/weir/internal/base/contract"
-)
 
 const (
 	// maxHistory limits the remembered visits. If they span less than a period, the pod is busy anyway.
@@ -74,11 +75,11 @@ const (
 	roleCompanion
 )
 
-func newVisit(s *socket, t, began time.Duration) visit {
-	peer := s.peer.Addr()
+func newVisit(s *sockdiag.TCP, t, began time.Duration) visit {
+	peer := s.Peer.Addr()
 	return visit{
-		endpoint: endpoint{peer, s.local.Port()}, bytes: s.in, at: began, end: t - min(s.sinceIn, s.sinceOut),
-		local: peer.IsLoopback() || peer == s.local.Addr(), wiped: s.wiped(),
+		endpoint: endpoint{peer, s.Local.Port()}, bytes: s.In, at: began, end: t - min(s.SinceIn, s.SinceOut),
+		local: peer.IsLoopback() || peer == s.Local.Addr(), wiped: s.Wiped(),
 	}
 }
 

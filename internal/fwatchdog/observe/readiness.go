@@ -1,6 +1,10 @@
 package observe
 
-import "time"
+import (
+	"time"
+
+	"github.com/weir-run/weir/internal/host/sockdiag"
+)
 
 // Kubernetes takes a container without a readiness probe for ready as soon as it runs, and sends it calls that are
 // refused. So the observer keeps the pod unready until the application listens. The times count from its start.
@@ -42,9 +46,9 @@ func (w *watcher) ready(unprobed bool) bool {
 // listens reports whether other pods can connect to a port, or with 0 to any but the observer's. It is true if
 // the kernel does not tell.
 func (w *watcher) listens(port uint16) (found bool) {
-	_, err := w.kernel.dump(true, func(s *socket) {
-		p := s.local.Port()
-		found = found || !s.local.Addr().IsLoopback() && (p == port || port == 0 && p != w.classifier.cfg.Port)
+	_, err := w.kernel.Dump(true, func(s *sockdiag.TCP) {
+		p := s.Local.Port()
+		found = found || !s.Local.Addr().IsLoopback() && (p == port || port == 0 && p != w.classifier.cfg.Port)
 	})
 	return found || err != nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/host/sockdiag"
 )
 
 const ms, second = time.Millisecond, time.Second
@@ -37,7 +38,7 @@ type event struct {
 }
 
 type simulated struct {
-	socket
+	sockdiag.TCP
 	w               *world
 	lastIn, lastOut time.Duration
 }
@@ -61,7 +62,7 @@ func (w *world) poll() {
 	now := epoch.Add(w.now)
 	w.beginDump(now)
 	for _, port := range []uint16{80, 81, 9781} {
-		w.open(&socket{state: stateListen, local: netip.AddrPortFrom(pod, port)}, now)
+		w.open(&sockdiag.TCP{State: sockdiag.Listen, Local: netip.AddrPortFrom(pod, port)}, now)
 	}
 	for _, cookie := range slices.Sorted(maps.Keys(w.sockets)) {
 		w.open(w.sockets[cookie].report(), now)
@@ -95,38 +96,38 @@ func (w *world) run(end time.Duration) report {
 func (w *world) connect(at time.Duration, peer netip.Addr, port uint16) *simulated {
 	w.cookies++
 	s := &simulated{w: w, lastIn: at, lastOut: at}
-	s.socket = socket{cookie: w.cookies, state: stateEstablished, local: netip.AddrPortFrom(pod, port), peer: netip.AddrPortFrom(peer, 40000)}
-	s.allIn = 1
-	w.at(at, func() { w.sockets[s.cookie] = s })
+	s.TCP = sockdiag.TCP{Cookie: w.cookies, State: sockdiag.Established, Local: netip.AddrPortFrom(pod, port), Peer: netip.AddrPortFrom(peer, 40000)}
+	s.AllIn = 1
+	w.at(at, func() { w.sockets[s.Cookie] = s })
 	return s
 }
 
-func (s *simulated) report() *socket {
+func (s *simulated) report() *sockdiag.TCP {
 	step := func(t time.Duration) time.Duration { return (s.w.now/(4*ms) - t/(4*ms)) * 4 * ms }
-	s.sinceIn, s.sinceOut = step(s.lastIn), step(s.lastOut)
-	s.sinceAck = min(s.sinceIn, s.sinceOut)
-	return &s.socket
+	s.SinceIn, s.SinceOut = step(s.lastIn), step(s.lastOut)
+	s.SinceAck = min(s.SinceIn, s.SinceOut)
+	return &s.TCP
 }
 
 func (s *simulated) receive(at time.Duration, bytes uint64) *simulated {
-	s.w.at(at, func() { s.in, s.dataIn, s.allIn, s.lastIn = s.in+bytes, s.dataIn+1, s.allIn+1, at })
+	s.w.at(at, func() { s.In, s.DataIn, s.AllIn, s.lastIn = s.In+bytes, s.DataIn+1, s.AllIn+1, at })
 	return s
 }
 
 func (s *simulated) send(at time.Duration, bytes uint64) *simulated {
-	s.w.at(at, func() { s.out, s.dataOut, s.allIn, s.lastOut = s.out+bytes, s.dataOut+1, s.allIn+1, at })
+	s.w.at(at, func() { s.Out, s.DataOut, s.AllIn, s.lastOut = s.Out+bytes, s.DataOut+1, s.AllIn+1, at })
 	return s
 }
 
 func (s *simulated) close(at time.Duration) {
 	s.w.at(at, func() {
-		delete(s.w.sockets, s.cookie)
-		s.in += s.w.random.Uint64N(2) // the FIN does not always arrive
-		s.state = stateClose
+		delete(s.w.sockets, s.Cookie)
+		s.In += s.w.random.Uint64N(2) // the FIN does not always arrive
+		s.State = sockdiag.Close
 		if s.report(); s.w.resets {
-			s.peer, s.counters, s.sinceIn = netip.AddrPortFrom(s.peer.Addr(), 0), counters{}, 0
+			s.Peer, s.Counters, s.SinceIn = netip.AddrPortFrom(s.Peer.Addr(), 0), sockdiag.Counters{}, 0
 		}
-		s.w.closed(&s.socket, epoch.Add(at))
+		s.w.closed(&s.TCP, epoch.Add(at))
 	})
 }
 

@@ -7,19 +7,32 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/host/sockdiag"
 )
 
-// kernel reports the TCP sockets of the network namespace. Only wait may run at the same time as another method.
+// kernel reports the TCP sockets of the network namespace. Only Wait may run at the same time as another method.
 type kernel interface {
-	// dump visits the listeners and then the open connections, and returns the CPU time that this took.
-	dump(onlyListeners bool, visit func(*socket)) (cost time.Duration, err error)
-	// closed visits the sockets that were closed since the last call. An error means that some are missing.
-	closed(visit func(*socket)) error
-	// wait returns when closed has something to visit, or after limit.
-	wait(limit time.Duration)
-	// subscribe turns the reports of closed sockets on or off.
-	subscribe(on bool) error
-	close()
+	// Dump visits the listeners and then the open connections, and returns the CPU time that this took.
+	Dump(onlyListeners bool, visit func(*sockdiag.TCP)) (cost time.Duration, err error)
+	// Closed visits the sockets that were closed since the last call. An error means that some are missing.
+	Closed(visit func(*sockdiag.TCP)) error
+	// Wait returns when Closed has something to visit, or after limit.
+	Wait(limit time.Duration)
+	// Subscribe turns the reports of closed sockets on or off.
+	Subscribe(on bool) error
+	Close()
+}
+
+func openKernel() (kernel, error) {
+	monitor, err := sockdiag.OpenMonitor()
+	if err != nil {
+		return nil, err
+	}
+	if err := monitor.SelfTest(); err != nil {
+		monitor.Close()
+		return nil, err
+	}
+	return monitor, nil
 }
 
 const (
@@ -103,14 +116,14 @@ func (w *watcher) run(ctx context.Context) {
 			next = w.pausedUntil
 		}
 		w.mu.Unlock()
-		w.kernel.wait(time.Until(next))
+		w.kernel.Wait(time.Until(next))
 		if time.Now().Before(next) {
 			time.Sleep(batchTime)
 		}
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.kernel.close()
+	w.kernel.Close()
 	w.kernel = nil
 }
 
@@ -121,7 +134,7 @@ func (w *watcher) interval() time.Duration {
 // update reads the events, and makes a dump if the last one is older than maxAge.
 func (w *watcher) update(now time.Time, maxAge time.Duration) {
 	c := w.classifier
-	if err := w.kernel.closed(func(s *socket) { c.closed(s, now) }); err != nil && now.Sub(w.flooded) < floodTime {
+	if err := w.kernel.Closed(func(s *sockdiag.TCP) { c.closed(s, now) }); err != nil && now.Sub(w.flooded) < floodTime {
 		c.missed(now, 0) // the flood goes on, so nothing is in doubt
 	} else if err != nil {
 		w.lose(now, err)
@@ -129,7 +142,7 @@ func (w *watcher) update(now time.Time, maxAge time.Duration) {
 	if now.Sub(w.dumped) >= maxAge {
 		w.poll(now)
 	} else if c.listeners.crowded() {
-		if _, err := w.kernel.dump(true, func(s *socket) { c.open(s, now) }); err != nil {
+		if _, err := w.kernel.Dump(true, func(s *sockdiag.TCP) { c.open(s, now) }); err != nil {
 			w.lose(now, err)
 		}
 		c.listeners.discard()
@@ -148,7 +161,7 @@ func (w *watcher) lose(now time.Time, err error) {
 
 func (w *watcher) poll(now time.Time) {
 	w.classifier.beginDump(now)
-	cost, err := w.kernel.dump(false, func(s *socket) { w.classifier.open(s, now) })
+	cost, err := w.kernel.Dump(false, func(s *sockdiag.TCP) { w.classifier.open(s, now) })
 	if err == nil {
 		w.classifier.endDump(now)
 	} else if !w.dumpFailed {
@@ -167,7 +180,7 @@ func (w *watcher) throttle(now time.Time) {
 		if now.Before(w.pausedUntil) {
 			return
 		}
-		if err := w.kernel.subscribe(true); err != nil {
+		if err := w.kernel.Subscribe(true); err != nil {
 			w.lose(now, err)
 			w.pausedUntil, w.rate = now.Add(pauseTime), 0
 			return
@@ -175,7 +188,7 @@ func (w *watcher) throttle(now time.Time) {
 		w.pausedUntil = time.Time{}
 	case elapsed > floodTime:
 	case closings >= floodCount && elapsed >= 4*batchTime: // a shorter time says little about the rate
-		_ = w.kernel.subscribe(false)
+		_ = w.kernel.Subscribe(false)
 		w.pausedUntil, w.flooded, w.rate = now.Add(pauseTime), now, float64(closings)/elapsed.Seconds()
 	default:
 		return

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/host/sockdiag"
 )
 
 // fakeKernel closes one connection each millisecond while flood is set.
@@ -20,7 +21,7 @@ type fakeKernel struct {
 	listener                   atomic.Pointer[netip.AddrPort] // instead of port 80
 }
 
-func (k *fakeKernel) dump(_ bool, visit func(*socket)) (time.Duration, error) {
+func (k *fakeKernel) Dump(_ bool, visit func(*sockdiag.TCP)) (time.Duration, error) {
 	if k.broken.Load() {
 		return 0, errors.New("broken")
 	}
@@ -28,23 +29,23 @@ func (k *fakeKernel) dump(_ bool, visit func(*socket)) (time.Duration, error) {
 	if l := k.listener.Load(); l != nil {
 		local = *l
 	}
-	visit(&socket{state: stateListen, local: local})
+	visit(&sockdiag.TCP{State: sockdiag.Listen, Local: local})
 	return 0, nil
 }
 
-func (k *fakeKernel) closed(visit func(*socket)) error {
+func (k *fakeKernel) Closed(visit func(*sockdiag.TCP)) error {
 	for ; time.Since(k.read) >= ms; k.read = k.read.Add(ms) {
 		if k.flood.Load() && !k.off.Load() {
 			k.events.Add(1)
-			visit(&socket{local: netip.AddrPortFrom(pod, 80), peer: netip.AddrPortFrom(other, 1), counters: counters{in: 50, dataIn: 1}})
+			visit(&sockdiag.TCP{Local: netip.AddrPortFrom(pod, 80), Peer: netip.AddrPortFrom(other, 1), Counters: sockdiag.Counters{In: 50, DataIn: 1}})
 		}
 	}
 	return nil
 }
 
-func (k *fakeKernel) wait(limit time.Duration) { time.Sleep(min(limit, ms)) }
-func (k *fakeKernel) subscribe(on bool) error  { k.off.Store(!on); return nil }
-func (k *fakeKernel) close()                   {}
+func (k *fakeKernel) Wait(limit time.Duration) { time.Sleep(min(limit, ms)) }
+func (k *fakeKernel) Subscribe(on bool) error  { k.off.Store(!on); return nil }
+func (k *fakeKernel) Close()                   {}
 
 func watch(t *testing.T, k *fakeKernel) *watcher {
 	k.read = time.Now()

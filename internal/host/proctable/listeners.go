@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/weir-run/weir/internal/host/sockdiag"
 )
 
 // Loopback4 is 127.0.0.1.
@@ -44,6 +46,19 @@ func tcpListeners() ([]Listener, error) {
 	v4, err := os.ReadFile("/proc/net/tcp")
 	v6, _ := os.ReadFile("/proc/net/tcp6") // missing without IPv6
 	return append(parseSockets(v4), parseSockets(v6)...), err
+}
+
+// querySockets asks the kernel for the listening sockets alone. Some kernels and sandboxes do not support that.
+func querySockets() (sockets []Listener, err error) {
+	all, err := sockdiag.TCPListeners()
+	for _, l := range all {
+		sockets = append(sockets, Listener{
+			Address: l.Address,
+			Inode:   strconv.FormatUint(uint64(l.Inode), 10),
+			user:    strconv.FormatUint(uint64(l.User), 10),
+		})
+	}
+	return sockets, err
 }
 
 // parseSockets returns the listening sockets in a table in the format of /proc/net/tcp.

@@ -1,15 +1,9 @@
 package proctable
 
 import (
-	"encoding/binary"
-	"errors"
 	"net/netip"
 	"os"
 	"slices"
-	"strconv"
-	"syscall"
-
-	"golang.org/x/sys/unix"
 )
 
 // Listening returns the listeners of the process root, of its group and of their descendants. With orphans, all
@@ -66,57 +60,4 @@ func (s *Scanner) Scan(root int, orphans bool) (found []netip.AddrPort) {
 	}
 	s.own = own
 	return found
-}
-
-// querySockets asks the kernel for the listening sockets alone, as sock_diag(7) describes. Some
-// kernels and sandboxes do not support that.
-func querySockets() (sockets []Listener, err error) {
-	const (
-		requestSize = unix.NLMSG_HDRLEN + 56 // with struct inet_diag_req_v2
-		replySize   = 72                     // struct inet_diag_msg
-		listenState = 10
-	)
-	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_SOCK_DIAG)
-	if err != nil {
-		return nil, err
-	}
-	defer unix.Close(fd)
-	native, buffer := binary.NativeEndian, make([]byte, 8<<10)
-	for family, addressSize := range map[byte]int{unix.AF_INET: 4, unix.AF_INET6: 16} {
-		request := make([]byte, requestSize)
-		native.PutUint32(request, requestSize)
-		native.PutUint16(request[4:], unix.SOCK_DIAG_BY_FAMILY)
-		native.PutUint16(request[6:], unix.NLM_F_REQUEST|unix.NLM_F_DUMP)
-		request[16], request[17] = family, unix.IPPROTO_TCP
-		native.PutUint32(request[20:], 1<<listenState)
-		if _, err := unix.Write(fd, request); err != nil {
-			return nil, err
-		}
-		for done := false; !done; {
-			n, err := unix.Read(fd, buffer)
-			if err != nil {
-				return nil, err
-			}
-			messages, err := syscall.ParseNetlinkMessage(buffer[:n])
-			if err != nil || len(messages) == 0 {
-				return nil, errors.ErrUnsupported
-			}
-			for _, m := range messages {
-				switch {
-				case m.Header.Type == unix.NLMSG_DONE && len(m.Data) >= 4 && native.Uint32(m.Data) == 0: // otherwise an errno
-					done = true
-				case m.Header.Type == unix.SOCK_DIAG_BY_FAMILY && len(m.Data) >= replySize:
-					addr, _ := netip.AddrFromSlice(m.Data[8 : 8+addressSize])
-					sockets = append(sockets, Listener{
-						Address: netip.AddrPortFrom(addr, binary.BigEndian.Uint16(m.Data[4:])),
-						user:    strconv.FormatUint(uint64(native.Uint32(m.Data[64:])), 10),
-						Inode:   strconv.FormatUint(uint64(native.Uint32(m.Data[68:])), 10),
-					})
-				default:
-					return nil, errors.ErrUnsupported
-				}
-			}
-		}
-	}
-	return sockets, nil
 }

@@ -3,7 +3,6 @@
 package proctable
 
 import (
-	"errors"
 	"net"
 	"net/netip"
 	"strings"
@@ -11,8 +10,6 @@ import (
 
 	"github.com/shirou/gopsutil/v3/process"
 )
-
-func querySockets() ([]Listener, error) { return nil, errors.ErrUnsupported }
 
 // Listening returns the TCP listeners of the process root and its descendants. Orphans cannot be found,
 // because they become children of init.

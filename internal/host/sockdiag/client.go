@@ -1,0 +1,60 @@
+package sockdiag
+
+import (
+	"net/netip"
+	"syscall"
+	"time"
+)
+
+// kernelTimeout limits the wait for a part of a dump, and for the event of the self-test.
+const kernelTimeout = 2 * time.Second
+
+// Client lists sockets many times a second, for one goroutine at a time. Its zero value is ready.
+type Client struct {
+	buffer [32 << 10]byte // the kernel's largest datagram
+	socket TCP
+}
+
+// EachTCP visits the listeners and then the open connections. A socket is valid during its visit.
+func (c *Client) EachTCP(onlyListeners bool, visit func(*TCP)) error {
+	states := uint32(1 << Listen) // the kernel reports listeners first
+	if !onlyListeners {
+		states |= 1<<Established | 1<<FinWait1 | 1<<FinWait2 | 1<<CloseWait | 1<<LastAck | 1<<Closing
+	}
+	// TCPDIAG_GETSOCK with an inet_diag_req gets IPv4 and IPv6 in one walk through the node's hash table.
+	// SOCK_DIAG_BY_FAMILY would need two.
+	var body [60]byte
+	body[3] = 1 << (attributeInfo - 1)
+	native.PutUint32(body[52:], states)
+	q := query{kind: messageGetSock, body: body[:], timeout: kernelTimeout}
+	return q.run(c.buffer[:], func(report []byte) error { return c.socket.parse(report, visit) })
+}
+
+// Listener is a TCP socket that accepts connections.
+type Listener struct {
+	Address     netip.AddrPort // as it was bound, which may be IPv4 within IPv6
+	User, Inode uint32
+}
+
+// TCPListeners never waits, and also works with kernels that are too old for EachTCP.
+func TCPListeners() ([]Listener, error) {
+	var found []Listener
+	add := func(report []byte) error {
+		m := inetReport(report)
+		if !m.valid() {
+			return errMalformed
+		}
+		found = append(found, Listener{Address: m.local(), User: m.user(), Inode: m.inode()})
+		return nil
+	}
+	buffer := make([]byte, 8<<10)
+	for _, family := range []byte{familyIPv4, familyIPv6} {
+		body := [56]byte{family, syscall.IPPROTO_TCP} // inet_diag_req_v2
+		native.PutUint32(body[4:], 1<<Listen)
+		q := query{kind: messageByFamily, body: body[:]}
+		if err := q.run(buffer, add); err != nil {
+			return nil, err
+		}
+	}
+	return found, nil
+}

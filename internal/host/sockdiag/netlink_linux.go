@@ -1,0 +1,55 @@
+package sockdiag
+
+import (
+	"errors"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// run calls visit with the report of each socket, which is a part of buffer. It opens a new netlink socket, so that
+// nothing remains of a query that has failed.
+func (q query) run(buffer []byte, visit func(report []byte) error) error {
+	fd, err := openNetlink(q.timeout)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = unix.Close(fd) }()
+	request := make([]byte, headerSize, 128)
+	request = append(request, q.body...)
+	native.PutUint32(request, uint32(len(request)))
+	native.PutUint16(request[4:], q.kind)
+	native.PutUint16(request[6:], unix.NLM_F_REQUEST|unix.NLM_F_DUMP)
+	if _, err := unix.Write(fd, request); err != nil {
+		return err
+	}
+	for {
+		n, err := unix.Read(fd, buffer)
+		switch {
+		case err == unix.EINTR:
+			continue
+		case err != nil:
+			return err
+		case n == 0:
+			return errors.ErrUnsupported
+		}
+		done, err := parseMessages(buffer[:n], visit)
+		if done || err != nil {
+			return err
+		}
+	}
+}
+
+// openNetlink returns a socket on which a read waits at most for timeout.
+func openNetlink(timeout time.Duration) (int, error) {
+	kind := unix.SOCK_RAW | unix.SOCK_CLOEXEC
+	if timeout == 0 {
+		kind |= unix.SOCK_NONBLOCK
+	}
+	fd, err := unix.Socket(unix.AF_NETLINK, kind, unix.NETLINK_SOCK_DIAG)
+	if err == nil && timeout > 0 {
+		limit := unix.NsecToTimeval(int64(timeout))
+		_ = unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &limit)
+	}
+	return fd, err
+}

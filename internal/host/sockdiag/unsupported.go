@@ -1,0 +1,37 @@
+//go:build !linux
+
+package sockdiag
+
+import (
+	"errors"
+	"time"
+)
+
+func (query) run([]byte, func([]byte) error) error { return errors.ErrUnsupported }
+
+// Monitor does not exist on this system.
+type Monitor struct{ Client }
+
+// OpenMonitor fails on this system.
+func OpenMonitor() (*Monitor, error) { return nil, errors.New("only Linux reports sockets") }
+
+// Dump fails.
+func (*Monitor) Dump(bool, func(*TCP)) (time.Duration, error) { return 0, errors.ErrUnsupported }
+
+// LimitTo fails.
+func (*Monitor) LimitTo([]uint16) error { return errors.ErrUnsupported }
+
+// SelfTest fails.
+func (*Monitor) SelfTest() error { return errors.ErrUnsupported }
+
+// Subscribe fails.
+func (*Monitor) Subscribe(bool) error { return errors.ErrUnsupported }
+
+// Closed fails.
+func (*Monitor) Closed(func(*TCP)) error { return errors.ErrUnsupported }
+
+// Wait does nothing.
+func (*Monitor) Wait(time.Duration) {}
+
+// Close does nothing.
+func (*Monitor) Close() {}
