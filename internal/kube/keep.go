@@ -26,7 +26,7 @@ func (v *view) keepReason(w *workload) string {
 	if w.details.deletesClaims {
 		return deletesClaimsText
 	}
-	if reason := cmp.Or(hpaConflict(w), v.serviceGap(w)); reason != "" {
+	if reason := cmp.Or(w.hpaConflict(), v.serviceGap(w)); reason != "" {
 		return reason
 	}
 	if w.lacksService() && !w.called {
@@ -50,7 +50,7 @@ func (w *workload) lacksService() bool {
 
 // keepNotices report the reasons as soon as they are known, because the function may be at zero already.
 func (v *view) keepNotices(w *workload) (all []notice) {
-	if conflict := hpaConflict(w); conflict != "" {
+	if conflict := w.hpaConflict(); conflict != "" {
 		all = append(all, notice{"HPAScalesToZero", "weir does not scale the function to zero: " + conflict + "."})
 	}
 	switch gap := v.serviceGap(w); {
@@ -73,7 +73,7 @@ func (v *view) serviceGap(w *workload) string {
 
 // hpaConflict describes an HPA that scales the function to zero. Such an HPA only starts a workload that
 // it has stopped itself (KEP-2021), so weir would disable it by scaling to zero.
-func hpaConflict(w *workload) string {
+func (w *workload) hpaConflict() string {
 	if w.zeroHPA == "" {
 		return ""
 	}

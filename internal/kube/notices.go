@@ -23,7 +23,7 @@ func (v *view) notices(w *workload) (all []notice) {
 	for _, setting := range w.details.invalid {
 		all = append(all, notice{"BadSetting", setting.String() + ". The default is used."})
 	}
-	if warning := portWarning(w); warning != "" {
+	if warning := w.portWarning(); warning != "" {
 		all = append(all, notice{"PortGuessed", warning})
 	}
 	if w.details.graceWarning != "" && v.isWatchdog(w) {
@@ -40,7 +40,7 @@ func (v *view) notices(w *workload) (all []notice) {
 	if w.details.drainWarning != "" && v.isWatchdog(w) {
 		all = append(all, notice{"WriterStopsLate", w.details.drainWarning})
 	}
-	all = append(all, observerNotices(w)...)
+	all = append(all, w.observerNotices()...)
 	if w.updateStartNotice(); w.startNotice != (notice{}) {
 		all = append(all, w.startNotice)
 	}

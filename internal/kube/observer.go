@@ -194,7 +194,7 @@ func preStopWarning(template *corev1.PodTemplateSpec) string {
 }
 
 // observerNotices are the notices for a function whose template has an observer.
-func observerNotices(w *workload) (all []notice) {
+func (w *workload) observerNotices() (all []notice) {
 	if w.details.sleepWarning != "" {
 		all = append(all, notice{"WriterStopsLate", w.details.sleepWarning})
 	}

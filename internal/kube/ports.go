@@ -186,7 +186,7 @@ func (c *podContainer) declared() []containerPort {
 
 // portWarning returns a text if only the default speaks for the function's port, while its container
 // has another one.
-func portWarning(w *workload) string {
+func (w *workload) portWarning() string {
 	all, fallback := w.details.containers, intstr.FromInt32(defaultPort)
 	if len(all) == 0 || w.rule.fixed != 0 || all.port(w.rule) != defaultPort {
 		return ""

@@ -10,17 +10,17 @@ import (
 // MaxIgnored limits each list of paths, peers or ports whose traffic does not count.
 const MaxIgnored = 64
 
-func readIgnorePaths(p *parser, v value) string {
+func (p *parser) readIgnorePaths(v value) string {
 	return readList(&p.IgnorePaths, v, "paths that begin with /, without a query or *", func(path string) (string, bool) {
 		return path, path[0] == '/' && !strings.ContainsAny(path, "?* \t\n")
 	})
 }
 
-func readIgnorePeers(p *parser, v value) string {
+func (p *parser) readIgnorePeers(v value) string {
 	return readList(&p.IgnorePeers, v, "IP addresses or ranges such as 10.1.0.0/16", ParsePeer)
 }
 
-func readIgnorePorts(p *parser, v value) string {
+func (p *parser) readIgnorePorts(v value) string {
 	return readList(&p.IgnorePorts, v, "port numbers", ParsePort)
 }
 

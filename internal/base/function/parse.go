@@ -308,20 +308,20 @@ func clip(s string) string {
 // The functions below read one value each. They return what they expected, or "" if the value is
 // valid.
 
-func readMin(p *parser, v value) string         { return readInt(&p.Min, v, 0, MaxReplicas) }
-func readAtStart(p *parser, v value) string     { return readInt(&p.AtStart, v, 0, MaxReplicas) }
-func readPort(p *parser, v value) string        { return readInt(&p.Port, v, 1, 65535) }
-func readMetricsPort(p *parser, v value) string { return readInt(&p.MetricsPort, v, 1, 65535) }
+func (p *parser) readMin(v value) string         { return readInt(&p.Min, v, 0, MaxReplicas) }
+func (p *parser) readAtStart(v value) string     { return readInt(&p.AtStart, v, 0, MaxReplicas) }
+func (p *parser) readPort(v value) string        { return readInt(&p.Port, v, 1, 65535) }
+func (p *parser) readMetricsPort(v value) string { return readInt(&p.MetricsPort, v, 1, 65535) }
 
-func readMax(p *parser, v value) string {
+func (p *parser) readMax(v value) string {
 	if v.by == slimfaas && v.key != "" {
-		return readScale(p, v)
+		return p.readScale(v)
 	}
 	return readInt(&p.Max, v, 1, MaxReplicas)
 }
 
 // readScale reads SlimFaas/Scale. Without triggers SlimFaas does not scale by load.
-func readScale(p *parser, v value) string {
+func (p *parser) readScale(v value) string {
 	scale := struct {
 		ReplicaMax *int
 		Triggers   []json.RawMessage
@@ -341,15 +341,15 @@ func readScale(p *parser, v value) string {
 	return ""
 }
 
-func readConcurrency(p *parser, v value) string {
+func (p *parser) readConcurrency(v value) string {
 	return readInt(&p.Concurrency, v, 0, MaxConcurrency)
 }
 
-func readAsyncConcurrency(p *parser, v value) string {
+func (p *parser) readAsyncConcurrency(v value) string {
 	return readInt(&p.AsyncConcurrency, v, minConcurrency(v), MaxConcurrency)
 }
 
-func readAsyncPerReplica(p *parser, v value) string {
+func (p *parser) readAsyncPerReplica(v value) string {
 	return readInt(&p.AsyncPerReplica, v, minConcurrency(v), MaxConcurrency)
 }
 
@@ -370,7 +370,7 @@ func readInt(to *int, v value, least, most int) string {
 	return ""
 }
 
-func readService(p *parser, v value) string {
+func (p *parser) readService(v value) string {
 	if !isLabel(v.text) {
 		return "auto, none, or the name of a Service"
 	}
@@ -378,7 +378,7 @@ func readService(p *parser, v value) string {
 	return ""
 }
 
-func readType(p *parser, v value) string {
+func (p *parser) readType(v value) string {
 	t := ScaleType(strings.ToLower(v.text))
 	if !slices.Contains([]ScaleType{Capacity, RPS, CPU, Queue}, t) {
 		return "one of capacity, rps, cpu, queue"
@@ -387,7 +387,7 @@ func readType(p *parser, v value) string {
 	return ""
 }
 
-func readTarget(p *parser, v value) string {
+func (p *parser) readTarget(v value) string {
 	if v.by == slimfaas {
 		n := 0
 		expected := readInt(&n, v, 1, MaxConcurrency)
@@ -411,7 +411,7 @@ func readTarget(p *parser, v value) string {
 	return fmt.Sprintf("a number of more than 0 and at most %d", MaxTarget)
 }
 
-func readProportion(p *parser, v value) string {
+func (p *parser) readProportion(v value) string {
 	f, ok := spelling.Share(v.text)
 	if !ok || f < MinProportion || f > 1 {
 		return "a number from 0.01 to 1, or a percentage such as 70%"
@@ -420,17 +420,17 @@ func readProportion(p *parser, v value) string {
 	return ""
 }
 
-func readZero(p *parser, v value) string         { return readBool(&p.zero, v) }
-func readGatewayOnly(p *parser, v value) string  { return readBool(&p.GatewayOnly, v) }
-func readStopped(p *parser, v value) string      { return readBool(&p.Stopped, v) }
-func readStartWithAny(p *parser, v value) string { return readBool(&p.StartWithAny, v) }
-func readCORS(p *parser, v value) string         { return readBool(&p.CORS, v) }
-func readReadyAtZero(p *parser, v value) string  { return readBool(&p.ReadyAtZero, v) }
-func readStartingPage(p *parser, v value) string { return readBool(&p.StartingPage, v) }
+func (p *parser) readZero(v value) string         { return readBool(&p.zero, v) }
+func (p *parser) readGatewayOnly(v value) string  { return readBool(&p.GatewayOnly, v) }
+func (p *parser) readStopped(v value) string      { return readBool(&p.Stopped, v) }
+func (p *parser) readStartWithAny(v value) string { return readBool(&p.StartWithAny, v) }
+func (p *parser) readCORS(v value) string         { return readBool(&p.CORS, v) }
+func (p *parser) readReadyAtZero(v value) string  { return readBool(&p.ReadyAtZero, v) }
+func (p *parser) readStartingPage(v value) string { return readBool(&p.StartingPage, v) }
 
-func readBusyWhileConnected(p *parser, v value) string { return readBool(&p.BusyWhileConnected, v) }
+func (p *parser) readBusyWhileConnected(v value) string { return readBool(&p.BusyWhileConnected, v) }
 
-func readUpstreamReuse(p *parser, v value) string {
+func (p *parser) readUpstreamReuse(v value) string {
 	on, ok := spelling.Bool(v.text)
 	if !ok && !strings.EqualFold(v.text, "auto") {
 		return "auto, on or off"
@@ -448,7 +448,7 @@ func readBool(to *bool, v value) string {
 	return ""
 }
 
-func readZeroAfter(p *parser, v value) string {
+func (p *parser) readZeroAfter(v value) string {
 	t, ok := spelling.Duration(v.text)
 	if v.by == slimfaas {
 		if !ok || t < 0 || t > MaxZeroAfter {
@@ -463,7 +463,7 @@ func readZeroAfter(p *parser, v value) string {
 	return ""
 }
 
-func readHoldTimeout(p *parser, v value) string {
+func (p *parser) readHoldTimeout(v value) string {
 	t, ok := spelling.Duration(v.text)
 	if !ok || t < time.Millisecond || t > MaxHoldTimeout {
 		return expectedDuration + ", from 1ms to 1h"
@@ -472,7 +472,7 @@ func readHoldTimeout(p *parser, v value) string {
 	return ""
 }
 
-func readDownWindow(p *parser, v value) string {
+func (p *parser) readDownWindow(v value) string {
 	if on, ok := spelling.Bool(v.text); ok && !on {
 		p.DownWindow, p.DownWindowOff = 0, true
 		return ""
@@ -485,7 +485,7 @@ func readDownWindow(p *parser, v value) string {
 	return ""
 }
 
-func readRetryAttempts(p *parser, v value) string {
+func (p *parser) readRetryAttempts(v value) string {
 	least := 1
 	if v.by == openfaas {
 		least = 0 // users of OpenFaaS write it to disable retries
@@ -498,7 +498,7 @@ func readRetryAttempts(p *parser, v value) string {
 }
 
 // readRetryCodes rejects the whole list if one code is invalid.
-func readRetryCodes(p *parser, v value) string {
+func (p *parser) readRetryCodes(v value) string {
 	const expected = "status codes from 300 to 599, separated by commas, such as 429,500,503"
 	var codes []int
 	for text := range strings.SplitSeq(v.text, ",") {
@@ -520,8 +520,8 @@ func readRetryCodes(p *parser, v value) string {
 	return ""
 }
 
-func readRetryMinWait(p *parser, v value) string { return readRetryWait(&p.Retry.MinWait, v) }
-func readRetryMaxWait(p *parser, v value) string { return readRetryWait(&p.Retry.MaxWait, v) }
+func (p *parser) readRetryMinWait(v value) string { return readRetryWait(&p.Retry.MinWait, v) }
+func (p *parser) readRetryMaxWait(v value) string { return readRetryWait(&p.Retry.MaxWait, v) }
 
 func readRetryWait(to *time.Duration, v value) string {
 	t, ok := spelling.Duration(v.text)
@@ -532,7 +532,7 @@ func readRetryWait(to *time.Duration, v value) string {
 	return ""
 }
 
-func readRetryJitter(p *parser, v value) string {
+func (p *parser) readRetryJitter(v value) string {
 	j := Jitter(strings.ToLower(v.text))
 	if on, ok := spelling.Bool(v.text); ok && !on || j == "exponential" {
 		j = NoJitter
@@ -545,7 +545,7 @@ func readRetryJitter(p *parser, v value) string {
 }
 
 // readDependsOn reports invalid names, and uses the others.
-func readDependsOn(p *parser, v value) string {
+func (p *parser) readDependsOn(v value) string {
 	names := strings.Split(v.text, ",")
 	if strings.HasPrefix(v.text, "[") {
 		names = nil
@@ -579,7 +579,7 @@ func readDependsOn(p *parser, v value) string {
 	return ""
 }
 
-func readSchedule(p *parser, v value) string {
+func (p *parser) readSchedule(v value) string {
 	zone := "UTC"
 	if v.by == slimfaas {
 		zone = "GB" // the default of SlimFaas

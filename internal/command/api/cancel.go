@@ -25,7 +25,7 @@ var generatedCallID = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]
 // submitOrCancel serves /async-function/. Clients of OpenFaaS and SlimFaas also cancel calls
 // there, by DELETE with the ID or X-Call-Id of a call. It is authorized like other
 // cancellations, and a function with that name takes precedence.
-func submitOrCancel(a *API, w http.ResponseWriter, r *request) {
+func (a *API) submitOrCancel(w http.ResponseWriter, r *request) {
 	if r.Method != http.MethodDelete || strings.HasPrefix(r.rest, "/") || a.cfg.Async == nil || !a.mayBeCall(r) || a.mayBeFunction(r) {
 		withFunction((*API).submit)(a, w, r)
 	} else if a.auth.authorize(w, r.Request) {

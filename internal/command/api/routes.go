@@ -44,7 +44,7 @@ var (
 // to requests whose Host names a function and its namespace.
 var routes = []route{
 	{functionPath, nil, true, true, withFunction((*API).invoke)},
-	{asyncFunctionPath, nil, true, true, submitOrCancel},
+	{asyncFunctionPath, nil, true, true, (*API).submitOrCancel},
 	{"/async-call/", get, true, false, withCall((*API).showCall)},
 	{"/wake-function/", []string{http.MethodGet, http.MethodPost}, true, false, withNamespacedFunction((*API).wake)},
 	{"/wake-functions", []string{http.MethodPost}, true, false, (*API).wakeAll},

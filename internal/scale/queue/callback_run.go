@@ -34,9 +34,9 @@ func (c *callbacks) deliver(j *job, rec *record) decision {
 	rec.MaxAttempts = c.cfg.Retry.Attempts
 	switch {
 	case j.toErr != nil: // it was accepted with other settings, or by another instance
-		return refuse(rec, j.toErr.Error())
+		return rec.refuse(j.toErr.Error())
 	case depthOf(m.Header) > maxCallbackDepth:
-		return refuse(rec, fmt.Sprintf("%d callbacks have led to one another: this chain seems to have no end", depthOf(m.Header)-1))
+		return rec.refuse(fmt.Sprintf("%d callbacks have led to one another: this chain seems to have no end", depthOf(m.Header)-1))
 	case j.to.own:
 		return c.submitCall(j, rec)
 	}
@@ -45,7 +45,7 @@ func (c *callbacks) deliver(j *job, rec *record) decision {
 	case err != nil && j.q.runCtx.Err() != nil: // weir stops, so that this was no attempt
 		return decision{action: handBack}
 	case errors.Is(err, errRefused): // nothing was sent
-		return refuse(rec, explain(err))
+		return rec.refuse(explain(err))
 	}
 	a := Answer{Began: true, Status: status, Header: header}
 	if err != nil {
@@ -61,9 +61,9 @@ func (c *callbacks) deliver(j *job, rec *record) decision {
 }
 
 // refuse ends a callback that cannot be sent.
-func refuse(rec *record, why string) decision {
-	rec.State, rec.Reason, rec.Next, rec.Ended = Failed, withCause(reasonRefused, shorten(why)), time.Time{}, time.Now()
-	return decision{action: end, rec: rec}
+func (r *record) refuse(why string) decision {
+	r.State, r.Reason, r.Next, r.Ended = Failed, withCause(reasonRefused, shorten(why)), time.Time{}, time.Now()
+	return decision{action: end, rec: r}
 }
 
 // submitCall submits a callback to one of weir's own functions as a call.
@@ -73,7 +73,7 @@ func (c *callbacks) submitCall(j *job, rec *record) decision {
 		if err := c.check(m.Callback); err != nil {
 			rec.Attempts++
 			rec.Code = http.StatusBadRequest
-			return refuse(rec, contract.HeaderCallbackURL+" of the response: "+err.Error())
+			return rec.refuse(contract.HeaderCallbackURL + " of the response: " + err.Error())
 		}
 	}
 	ctx, cancel := context.WithTimeout(j.q.runCtx, storeTimeout)
@@ -83,7 +83,7 @@ func (c *callbacks) submitCall(j *job, rec *record) decision {
 	case errors.Is(err, ErrTooLarge):
 		rec.Attempts++
 		rec.Code = http.StatusRequestEntityTooLarge
-		return refuse(rec, err.Error())
+		return rec.refuse(err.Error())
 	case err != nil:
 		c.q.cfg.Log.Warn("callback not queued as a call yet", "call_id", loggedCallID(rec.CallID), "function", m.Function.String(), "error", err)
 		return decision{action: handBack, delay: maxStoreWait}

@@ -91,7 +91,7 @@ func (j *job) decide(e *fleet.Entry, a Answer, cut error, cancelled bool) decisi
 			a.Status, a.Reason = http.StatusGatewayTimeout, fmt.Sprintf("it ran for longer than %v (WEIR_ASYNC_MAX_TIME)", j.q.cfg.MaxRun)
 		case j.q.runCtx.Err() != nil:
 			// weir is stopping. An interrupted call was no attempt.
-			rec.State, rec.Started = waiting(&rec), time.Time{}
+			rec.State, rec.Started = rec.waiting(), time.Time{}
 			return decision{action: retryLater, rec: &rec}
 		}
 	}
@@ -104,8 +104,8 @@ func (j *job) decide(e *fleet.Entry, a Answer, cut error, cancelled bool) decisi
 }
 
 // waiting returns the state of a call that has not ended and is not running.
-func waiting(rec *record) State {
-	if rec.Attempts > 0 {
+func (r *record) waiting() State {
+	if r.Attempts > 0 {
 		return Retrying
 	}
 	return Queued
@@ -123,7 +123,7 @@ type conditions struct {
 // decide returns what happens to a call after a response. It changes rec.
 func decide(rec *record, a Answer, rules function.Retry, at conditions) decision {
 	if !a.Began {
-		rec.State = waiting(rec)
+		rec.State = rec.waiting()
 		rec.Refusals++
 		rec.Reason = refusalOf(a)
 		// The call is delivered again at its expiry, and becomes a dead letter.

@@ -114,7 +114,7 @@ func (j *job) setPlaced(placed bool) {
 		j.saveTimer = time.AfterFunc(runningAfter, j.saveRunning)
 		j.timer.Reset(j.q.cfg.MaxRun)
 	} else {
-		rec.State, rec.Started = waiting(&rec), time.Time{}
+		rec.State, rec.Started = rec.waiting(), time.Time{}
 		j.saveTimer.Stop()
 		j.timer.Reset(time.Until(j.expiry()))
 	}
@@ -211,7 +211,7 @@ func (j *job) deliver(e *fleet.Entry) decision {
 	j.timer = time.AfterFunc(time.Until(j.expiry()), j.timeOut)
 	defer j.timer.Stop()
 	rec := *j.rec
-	rec.State, rec.Started, rec.Next, rec.Reason = waiting(&rec), time.Time{}, time.Time{}, ""
+	rec.State, rec.Started, rec.Next, rec.Reason = rec.waiting(), time.Time{}, time.Time{}, ""
 	rec.MaxAttempts = max(1, e.Function().Spec.Retry.Attempts)
 	j.rec = &rec
 	cancelled := j.cancelled
