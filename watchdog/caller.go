@@ -10,11 +10,11 @@ import (
 )
 
 // addCaller adds the address of the caller to the header of r, because the handler's own peer is the
-// watchdog. The value is stored in ww, which saves an allocation.
+// watchdog. The value is stored in w, which saves an allocation.
 //
 // If a proxy has already named a client, that header stays as it is: handlers count its entries
 // from the end, and prefer X-Forwarded-For to other headers. The address is then in HeaderPeer.
-func addCaller(ww *response, r *http.Request) {
+func (w *response) addCaller(r *http.Request) {
 	h := r.Header
 	name := contract.HeaderForwardedFor
 	if hasValue(h[name]) || hasValue(h["Forwarded"]) || hasValue(h["X-Real-Ip"]) {
@@ -23,8 +23,8 @@ func addCaller(ww *response, r *http.Request) {
 		delete(h, contract.HeaderPeer)
 	}
 	address, _, _ := net.SplitHostPort(r.RemoteAddr)
-	ww.caller[0], _, _ = strings.Cut(address, "%") // without the zone of an IPv6 address
-	h[name] = ww.caller[:]
+	w.caller[0], _, _ = strings.Cut(address, "%") // without the zone of an IPv6 address
+	h[name] = w.caller[:]
 	if connection := h["Connection"]; http1.HasToken(connection, name) {
 		h["Connection"] = withoutToken(connection, name) // otherwise the header would not be forwarded
 	}

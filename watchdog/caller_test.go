@@ -13,7 +13,7 @@ func TestCallerIsAnAddressWithoutPortAndZone(t *testing.T) {
 	} {
 		r := httptest.NewRequest("GET", "/", nil)
 		r.RemoteAddr = remote
-		addCaller(new(response), r)
+		new(response).addCaller(r)
 		if got := r.Header.Get(contract.HeaderForwardedFor); got != want {
 			t.Errorf("%s: %q, want %q", remote, got, want)
 		}

@@ -232,8 +232,12 @@ func (c *clock) checkSilence() {
 // uploadError is the error of a request whose body has not arrived within l. It does not wrap l,
 // because the handler has not timed out.
 func uploadError(l limit) error {
-	return &requestbody.Error{Status: http.StatusRequestTimeout, Err: errors.New(l.Error())}
+	return &requestbody.Error{Status: http.StatusRequestTimeout, Err: lateUpload(l)}
 }
+
+type lateUpload limit
+
+func (l lateUpload) Error() string { return limit(l).Error() }
 
 // deadline returns the first deadline of the request, or zero, and its limit.
 func (c *clock) deadline() (time.Time, limit) {

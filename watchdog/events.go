@@ -15,12 +15,17 @@ import (
 
 // onEvent passes an event of the handler on to the log, to the metrics, and to the weir that has started this process.
 func (w *Watchdog) onEvent(event handler.Event) {
-	if w.hibernation.onEvent(event) {
-		return
-	}
 	switch e := event.(type) {
 	case handler.Change:
+		w.hibernation.onChange(e)
 		w.onChange(e)
+	case handler.Hibernation:
+		w.memory.releaseSoon()
+		w.hibernation.begun(e)
+	case handler.Resumption:
+		w.hibernation.resumed(e)
+	case handler.NoHibernation:
+		w.hibernation.refused(e)
 	case handler.Launch:
 		lines := []string{fmt.Sprintf("Forking: %s, arguments: %q", w.cfg.Command[0], w.cfg.Command[1:])}
 		if e.Port != 0 {
@@ -64,22 +69,19 @@ func (w *Watchdog) onEvent(event handler.Event) {
 			w.log.printf("the handler stays awake %s", e.Reason)
 		}
 	case handler.Busy:
-		w.busy.report(w, e)
+		w.onBusy(e)
 	}
 }
 
-// busyLog remembers the last period of work that was logged.
-type busyLog struct{ last string }
-
-func (l *busyLog) report(w *Watchdog, b handler.Busy) {
+func (w *Watchdog) onBusy(b handler.Busy) {
 	parent.Tell(contract.Event{Kind: contract.EventBusy, Text: b.Text})
 	if w.cfg.HandlerIdleTimeout <= 0 {
 		return
 	}
 	w.metrics.setBusy(b.Kind)
 	// Work that comes and goes is logged once. weir reports it for its own idle time.
-	if period := b.Kind + b.Since.String(); b.Overdue && period != l.last && w.cfg.parentIdleTime != w.cfg.HandlerIdleTimeout {
-		l.last = period
+	if period := b.Kind + b.Since.String(); b.Overdue && period != w.loggedWork && w.cfg.parentIdleTime != w.cfg.HandlerIdleTimeout {
+		w.loggedWork = period
 		advice := "; to stop it regardless, set awake_while_busy=false"
 		if b.Kind == activity.Request {
 			advice = ""
@@ -91,6 +93,8 @@ func (l *busyLog) report(w *Watchdog, b handler.Busy) {
 func (w *Watchdog) onChange(c handler.Change) {
 	took, timeout := c.Took.Round(time.Millisecond), w.cfg.HandlerIdleTimeout
 	switch {
+	case c.To == handler.Serving && c.From.Paused():
+		w.resources.sampleNow()
 	case c.To == handler.Serving:
 		if w.cfg.UpstreamURL != "" {
 			parent.Tell(contract.Event{Kind: contract.EventServing})
@@ -107,7 +111,7 @@ func (w *Watchdog) onChange(c handler.Change) {
 			w.log.printf("the handler is awake; it took %s to start", took)
 			return
 		}
-		if w.hibernation.on() {
+		if w.hibernation.on() && !w.hibernation.noDisk {
 			w.log.printf("the handler hibernates after %s without requests, to a file in %s (handler_sleep)", timeout, w.hibernation.dir)
 		} else if timeout > 0 {
 			w.log.printf("the handler is stopped after %s without requests, and started again for the next one (handler_idle_timeout)", timeout)

@@ -92,7 +92,7 @@ func isProbe(rw http.ResponseWriter) bool {
 // worse off than other requests.
 func (w *Watchdog) serveProbe(ww *response, r *http.Request, arrival time.Time) bool {
 	if !w.supervisor.BeginCheck() {
-		answerProbe(ww, r)
+		ww.answerProbe(r)
 		return true
 	}
 	defer w.supervisor.EndCheck()
@@ -145,17 +145,17 @@ func (m *metrics) observeProbe(code int) { m.probes.WithLabelValues(strconv.Itoa
 const asleepBody = "# OK: fwatchdog answers for this handler while it sleeps\n"
 
 // answerProbe responds in place of a sleeping handler, as weir does for a function at zero.
-func answerProbe(ww *response, r *http.Request) {
-	ww.fromHandler = false
-	h := ww.Header()
+func (w *response) answerProbe(r *http.Request) {
+	w.fromHandler = false
+	h := w.Header()
 	h[contract.HeaderInternal] = internalWatchdog
 	h.Set(contract.HeaderMonitor, "asleep")
 	h.Set("Cache-Control", "no-store")
 	if r.Method == http.MethodPost {
-		grpccall.Succeed(ww, contract.GRPCServing)
+		grpccall.Succeed(w, contract.GRPCServing)
 		return
 	}
 	h.Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
 	h.Set("Content-Length", strconv.Itoa(len(asleepBody)))
-	_, _ = io.WriteString(ww, asleepBody) // fails only if the client disconnected
+	_, _ = io.WriteString(w, asleepBody) // fails only if the client disconnected
 }

@@ -99,7 +99,7 @@ func (w *Watchdog) forkRunner() runner {
 	run := func(rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
 		err := h.Serve(rw, r, deadline(rw, exec, write))
 		if exit, ok := errors.AsType[*fork.ExitError](err); ok && exit.LongOutput != nil {
-			writeLongFailure(w.response(rw), exit)
+			w.response(rw).writeLongFailure(exit)
 			return nil
 		}
 		return err
@@ -111,14 +111,14 @@ func (w *Watchdog) forkRunner() runner {
 }
 
 // writeLongFailure sends the response that fail sends for exit, without a copy of the output.
-func writeLongFailure(ww *response, exit *fork.ExitError) {
+func (w *response) writeLongFailure(exit *fork.ExitError) {
 	defer exit.LongOutput.Close()
-	ww.fromHandler, ww.reason = false, exit.Text
-	h := ww.Header()
+	w.fromHandler, w.reason = false, exit.Text
+	h := w.Header()
 	h["Content-Type"], h[contract.HeaderInternal] = textPlain, internalWatchdog
 	h.Set("Content-Length", strconv.FormatInt(int64(len(exit.Text))+1+exit.LongOutput.Size(), 10))
-	h.Set(contract.HeaderDuration, strconv.FormatFloat(time.Since(ww.handlerStart).Seconds(), 'f', 6, 64))
-	ww.WriteHeader(http.StatusInternalServerError)
-	_, _ = fmt.Fprintln(ww, exit.Text)
-	_, _ = exit.LongOutput.WriteTo(ww)
+	h.Set(contract.HeaderDuration, strconv.FormatFloat(time.Since(w.handlerStart).Seconds(), 'f', 6, 64))
+	w.WriteHeader(http.StatusInternalServerError)
+	_, _ = fmt.Fprintln(w, exit.Text)
+	_, _ = exit.LongOutput.WriteTo(w)
 }

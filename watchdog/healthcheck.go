@@ -82,8 +82,8 @@ func (l *lockFile) answerCheck(rw http.ResponseWriter, r *http.Request) {
 }
 
 // awaitFirstReady requests ready_path until it has succeeded or ctx is done, because nobody else may.
-func (l *lockFile) awaitFirstReady(ctx context.Context, w *Watchdog) {
-	for w.cfg.ReadyPath != "" && wait.For(ctx, readinessPollInterval) == nil && !l.ready.Load() {
+func (w *Watchdog) awaitFirstReady(ctx context.Context) {
+	for w.cfg.ReadyPath != "" && wait.For(ctx, readinessPollInterval) == nil && !w.lock.ready.Load() {
 		if w.health.State() == health.Serving && w.programProblem.Load() == nil {
 			w.unlessAsleep(ctx, w.readyPath.status)
 		}

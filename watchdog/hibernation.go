@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -21,97 +20,102 @@ const sleepHibernate = "hibernate"
 
 // hibernation reports what a hibernating handler does, in the log, the metrics and to weir.
 type hibernation struct {
-	w       *Watchdog // nil unless the handler may hibernate
-	dir     string
+	cfg     *Config
+	log     *logger
+	metrics *metrics
+	dir     string // of the file; empty unless the handler may hibernate
 	freed   prometheus.Gauge
 	results *prometheus.CounterVec
+	noDisk  bool   // dir could not hold the file at the start
 	counted bool   // the current sleep has begun as a hibernation, and is in the metrics
 	refusal string // the last reason that was logged
 }
 
-func (h *hibernation) on() bool { return h.w != nil }
+func (h *hibernation) on() bool { return h.dir != "" }
 
-// prepare returns the directory of the file, or "" if the handler does not hibernate.
-func (h *hibernation) prepare(w *Watchdog) (dir string, err error) {
-	c := &w.cfg
-	if c.HandlerSleep != sleepHibernate {
-		return "", nil
+// prepare chooses the directory and registers the metrics, if the handler is to hibernate.
+func (h *hibernation) prepare() error {
+	if h.cfg.HandlerSleep != sleepHibernate {
+		return nil
 	}
-	if c.HandlerIdleTimeout <= 0 {
-		w.log.printf("warning: handler_sleep=hibernate has no effect until you set handler_idle_timeout")
-		return "", nil
+	if h.cfg.HandlerIdleTimeout <= 0 {
+		h.log.printf("warning: handler_sleep=hibernate has no effect until you set handler_idle_timeout")
+		return nil
 	}
-	if h.dir = c.HibernateDir; h.dir != "" {
-		if err := diskfile.Check(h.dir); err != nil {
-			return "", settings.NewError("hibernate_dir", h.dir, fmt.Sprintf("a writable directory on a disk, but %v", err))
-		}
-	} else {
-		usual := []string{cmp.Or(settings.Environ(c.Environ)["TMPDIR"], "/var/tmp"), "/var/tmp", "/tmp"}
-		if i := slices.IndexFunc(usual, func(dir string) bool { return diskfile.Check(dir) == nil }); i >= 0 {
-			h.dir = usual[i]
-		} else {
-			h.dir = usual[0]
-			w.log.printf("warning: the handler will be stopped, not hibernated, because %v. Set hibernate_dir to a writable directory on a disk", diskfile.Check(h.dir))
-		}
+	h.dir = h.cfg.HibernateDir
+	if h.dir == "" {
+		h.chooseDir()
+	} else if err := diskfile.Check(h.dir); err != nil {
+		return settings.NewError("hibernate_dir", h.dir, fmt.Sprintf("a writable directory on a disk, but %v", err))
 	}
-	h.w, h.freed = w, prometheus.NewGauge(prometheus.GaugeOpts{Name: contract.MetricHibernated, Help: help(contract.MetricHibernated)})
+	h.freed = prometheus.NewGauge(prometheus.GaugeOpts{Name: contract.MetricHibernated, Help: help(contract.MetricHibernated)})
 	h.results = prometheus.NewCounterVec(prometheus.CounterOpts{Name: contract.MetricHibernations, Help: help(contract.MetricHibernations)}, []string{"result"})
 	for _, result := range []string{"ok", "refused", "lost"} {
 		h.results.WithLabelValues(result)
 	}
-	w.metrics.registry.MustRegister(h.freed, h.results)
-	return h.dir, nil
+	h.metrics.registry.MustRegister(h.freed, h.results)
+	return nil
 }
 
-// onEvent reports whether the event needs nothing else.
-func (h *hibernation) onEvent(event handler.Event) (done bool) {
-	w := h.w
-	switch e := event.(type) {
-	case handler.Hibernation:
-		h.counted = true
-		h.freed.Set(float64(e.Freed))
-		h.results.WithLabelValues("ok").Inc()
-		w.metrics.sleeps.Inc()
-		w.memory.releaseSoon()
-		parent.Tell(contract.Event{Kind: contract.EventHibernated, Bytes: e.Freed})
-		w.log.printf("no request for %s: the handler hibernates, and has freed %.1f MiB in %s", w.cfg.HandlerIdleTimeout, float64(e.Freed)/(1<<20), e.Took.Round(time.Millisecond))
-	case handler.Resumption:
-		h.freed.Set(0)
-		w.metrics.wakes.WithLabelValues(wakeOK).Inc()
-		w.metrics.wakeSeconds.Observe(e.Took.Seconds())
-		parent.Tell(contract.Event{Kind: contract.EventResumed, Millis: e.Took.Milliseconds(), Text: e.Reason})
-		w.log.printf("the handler is awake for %s; it took %s to leave hibernation", e.Reason, e.Took.Round(time.Millisecond))
-	case handler.NoHibernation:
-		h.results.WithLabelValues("refused").Inc()
-		parent.Tell(contract.Event{Kind: contract.EventStopping, Text: e.Err.Error()})
-		if e.Err.Error() != h.refusal {
-			h.refusal = e.Err.Error()
-			w.log.failure("warning: the handler cannot hibernate, and is stopped instead, because " + h.refusal)
+// chooseDir takes the first usual directory that can hold the file. If none can, each hibernation tries the first again.
+func (h *hibernation) chooseDir() {
+	first := cmp.Or(settings.Environ(h.cfg.Environ)["TMPDIR"], "/var/tmp")
+	for _, dir := range []string{first, "/var/tmp", "/tmp"} {
+		if diskfile.Check(dir) == nil {
+			h.dir = dir
+			return
 		}
-	case handler.Change:
-		return h.onChange(e)
-	default:
-		return false
 	}
-	return true
+	h.dir = first
+	h.noDisk = true
+	h.log.printf("warning: the handler will be stopped, not hibernated, because %v. Set hibernate_dir to a writable directory on a disk", diskfile.Check(first))
 }
 
-func (h *hibernation) onChange(c handler.Change) (done bool) {
-	switch w := h.w; {
+func (h *hibernation) begun(e handler.Hibernation) {
+	h.counted = true
+	h.freed.Set(float64(e.Freed))
+	h.results.WithLabelValues("ok").Inc()
+	h.metrics.sleeps.Inc()
+	parent.Tell(contract.Event{Kind: contract.EventHibernated, Bytes: e.Freed})
+	h.log.printf("no request for %s: the handler hibernates, and has freed %.1f MiB in %s", h.cfg.HandlerIdleTimeout, float64(e.Freed)/(1<<20), e.Took.Round(time.Millisecond))
+}
+
+func (h *hibernation) resumed(e handler.Resumption) {
+	h.freed.Set(0)
+	h.metrics.wakes.WithLabelValues(wakeOK).Inc()
+	h.metrics.wakeSeconds.Observe(e.Took.Seconds())
+	parent.Tell(contract.Event{Kind: contract.EventResumed, Millis: e.Took.Milliseconds(), Text: e.Reason})
+	h.log.printf("the handler is awake for %s; it took %s to leave hibernation", e.Reason, e.Took.Round(time.Millisecond))
+}
+
+func (h *hibernation) refused(e handler.NoHibernation) {
+	reason := e.Err.Error()
+	h.results.WithLabelValues("refused").Inc()
+	parent.Tell(contract.Event{Kind: contract.EventStopping, Text: reason})
+	if reason != h.refusal {
+		h.refusal = reason
+		h.logStop("warning: the handler cannot hibernate, and is stopped instead, because " + reason)
+	}
+}
+
+func (h *hibernation) onChange(c handler.Change) {
+	switch {
 	case c.To == handler.Serving:
-		if h.counted = false; c.From == handler.Hibernated {
-			w.resources.sampleNow()
-			return true
-		}
+		h.counted = false
 	case c.Cause == handler.ErrHibernatedLong:
-		text := fmt.Sprintf("it has hibernated for %s (hibernate_timeout)", w.cfg.HibernateTimeout)
+		text := fmt.Sprintf("it has hibernated for %s (%s)", h.cfg.HibernateTimeout, contract.Name("hibernate_timeout"))
 		parent.Tell(contract.Event{Kind: contract.EventStopping, Text: text})
-		w.log.printf("stopping the handler, because %s", text)
+		h.log.printf("stopping the handler, because %s", text)
 	case errors.Is(c.Cause, hibernate.ErrKilled), c.Cause == handler.ErrEndedAtWake:
 		h.freed.Set(0)
 		h.results.WithLabelValues("lost").Inc()
 		parent.Tell(contract.Event{Kind: contract.EventStopping, Text: c.Cause.Error()})
-		w.log.failure(fmt.Sprintf("error: %v. What it had only in memory is lost, and the next request starts it anew", c.Cause))
+		h.logStop(fmt.Sprintf("error: %v. What it had only in memory is lost, and the next request starts it anew", c.Cause))
 	}
-	return false
+}
+
+// logStop logs a failure that an EventStopping has reported.
+func (h *hibernation) logStop(text string) {
+	parent.Tell(contract.Event{Kind: contract.EventFailure, Text: text, Repeats: true})
+	h.log.printf("%s", text)
 }

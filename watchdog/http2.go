@@ -70,10 +70,10 @@ func (s *streamResponse) Unwrap() http.ResponseWriter { return s.ResponseWriter 
 
 // interruptCall ends a gRPC call whose response is aborted with a status, and reports whether it
 // has. Clients would report a reset of the stream as INTERNAL, without the reason.
-func interruptCall(ww *response, r *http.Request) bool {
-	if !ww.begun() || ww.abortStatus == 0 || ww.abortStatus == contract.StatusClientClosed || !grpccall.Is(r) {
+func (w *response) interruptCall(r *http.Request) bool {
+	if !w.begun() || w.abortStatus == 0 || w.abortStatus == contract.StatusClientClosed || !grpccall.Is(r) {
 		return false
 	}
-	grpccall.Interrupt(ww, ww.abortStatus, ww.reason)
+	grpccall.Interrupt(w, w.abortStatus, w.reason)
 	return true
 }

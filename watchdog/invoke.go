@@ -42,8 +42,9 @@ func (w *Watchdog) invoke(rw http.ResponseWriter, r *http.Request, arrival, star
 // response is incomplete.
 func (w *Watchdog) fail(ww *response, r *http.Request, err error) {
 	err = w.explainUpload(ww, err)
-	status, body := w.errorResponse(err)
-	if ww.reason = err.Error(); status != http.StatusInternalServerError { // that has the handler's own text
+	shown := forUser(err)
+	status, body := w.errorResponse(shown)
+	if ww.reason = shown.Error(); status != http.StatusInternalServerError { // that has the handler's own text
 		ww.reason, body = w.log.forUser(ww.reason), w.log.forUser(body)
 	}
 	if w.autoLimit != nil && !ww.probe && errors.Is(err, context.DeadlineExceeded) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/host/resource"
 )
@@ -11,7 +12,9 @@ import (
 // oomClaimTime is how long an OOM kill may explain the death of a child. After that, its victim was another process.
 const oomClaimTime = time.Second
 
-const oomAdvice = "raise the memory limit (such as --memory), or lower max_inflight"
+func oomAdvice() string {
+	return "raise the memory limit (such as --memory), or lower " + contract.Name("max_inflight")
+}
 
 // oomLog names OOM kills in the log.
 type oomLog struct {
@@ -23,7 +26,7 @@ type oomLog struct {
 func (o oomLog) claim() bool {
 	taken, _ := o.kills.Claim(1)
 	if taken > 0 {
-		o.log.failure("the kernel has killed the handler because it is out of memory (OOM kill): " + oomAdvice)
+		o.log.failure("the kernel has killed the handler because it is out of memory (OOM kill): " + oomAdvice())
 	}
 	return taken > 0
 }
@@ -41,7 +44,7 @@ func (o oomLog) watch(ctx context.Context, nextSample func() <-chan struct{}) {
 		}
 		_ = wait.For(ctx, oomClaimTime)
 		if taken, _ := o.kills.Claim(left); taken > 0 {
-			o.log.printf("the kernel has killed a process in fwatchdog's cgroup because it is out of memory (OOM kill): %s", oomAdvice)
+			o.log.printf("the kernel has killed a process in fwatchdog's cgroup because it is out of memory (OOM kill): %s", oomAdvice())
 		}
 	}
 }

@@ -175,7 +175,7 @@ func load(command, environ []string, env map[string]string, defaultMode Mode) (C
 	if cfg.JWTAuth {
 		cfg.FunctionNamespace = namespace(env, namespaceFile)
 	}
-	invalid = checkSettings(&cfg, used, invalid, defaultMode)
+	invalid = cfg.checkSettings(used, invalid, defaultMode)
 	return cfg, invalid
 }
 
@@ -234,7 +234,7 @@ func (v *variables) config(used map[string]settings.Variable, defaultMode Mode) 
 
 // checkSettings returns all errors: first the values that could not be parsed, then those
 // that Config.check finds. Each names the variable that the user has set.
-func checkSettings(cfg *Config, used map[string]settings.Variable, invalid []*ConfigError, defaultMode Mode) []*ConfigError {
+func (c *Config) checkSettings(used map[string]settings.Variable, invalid []*ConfigError, defaultMode Mode) []*ConfigError {
 	var errs []*ConfigError
 	reported := make(map[string]bool)
 	report := func(name, value, expected string) {
@@ -269,15 +269,15 @@ func checkSettings(cfg *Config, used map[string]settings.Variable, invalid []*Co
 	}
 	// Prevent additional errors that are only caused by a value which is already reported.
 	if reported["mode"] {
-		cfg.Mode = ModeInproc // which requires no other setting
+		c.Mode = ModeInproc // which requires no other setting
 	}
 	if reported["max_inflight"] {
-		cfg.MaxInflight = 1
+		c.MaxInflight = 1
 	}
 	if reported["max_queue"] || reported["ready_queue"] {
-		cfg.ReadyQueue = 0
+		c.ReadyQueue = 0
 	}
-	cfg.check(report)
+	c.check(report)
 	return errs
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/health"
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/fwatchdog/handler"
 	"github.com/weir-run/weir/internal/http/httpserver"
@@ -43,7 +44,7 @@ func (c *Config) checkSleep(report reportFunc) {
 	switch value := c.HandlerIdleTimeout.String(); {
 	case c.HandlerIdleTimeout <= 0:
 	case c.Mode != ModeHTTP:
-		report("handler_idle_timeout", value, "off, or mode=http: in other modes, no process runs between requests")
+		report("handler_idle_timeout", value, "off, or "+contract.Name("mode")+"=http: in other modes, no process runs between requests")
 	case len(c.Command) == 0:
 		report("handler_idle_timeout", value, "off, or a command in fprocess or after --: fwatchdog can only stop a handler that it has started")
 	}
@@ -84,9 +85,11 @@ func (w *Watchdog) httpRunner() (_ runner, err error) {
 	if c.ReadyPath != "" {
 		cfg.ReadyPath = w.readyPath.freshStatus
 	}
-	if cfg.HibernateDir, err = w.hibernation.prepare(w); err != nil {
+	w.hibernation = hibernation{cfg: c, log: w.log, metrics: w.metrics}
+	if err := w.hibernation.prepare(); err != nil {
 		return nil, err
 	}
+	cfg.HibernateDir = w.hibernation.dir
 	w.proxy, w.supervisor = p, handler.New(cfg)
 	if c.HandlerIdleTimeout > 0 {
 		w.metrics.registerSleep(w.supervisor.Sleeps)
@@ -101,7 +104,7 @@ func (w *Watchdog) forward(rw http.ResponseWriter, r *http.Request, exec, write 
 	if isProbe(rw) {
 		err := w.proxy.Serve(rw, r, exec, write)
 		if ww := rw.(*response); err != nil && s.Sleeps() && !ww.begun() && !errors.Is(err, context.Canceled) {
-			answerProbe(ww, r) // the stop has interrupted it
+			ww.answerProbe(r) // the stop has interrupted it
 			return nil
 		}
 		return err
@@ -109,7 +112,7 @@ func (w *Watchdog) forward(rw http.ResponseWriter, r *http.Request, exec, write 
 	s.BeginRequest(r)
 	defer s.EndRequest(r)
 	if s.Holds() || rw.(*response).ticket == nil {
-		if err := holdRequest(w, rw, r, &exec, &write); err != nil {
+		if err := w.holdRequest(rw, r, &exec, &write); err != nil {
 			return err
 		}
 	}
@@ -118,14 +121,14 @@ func (w *Watchdog) forward(rw http.ResponseWriter, r *http.Request, exec, write 
 
 // holdRequest waits for the handler, at most until the exec deadline or the limit on silence. It then extends the
 // deadlines by the waiting time, and waits for a ticket.
-func holdRequest(w *Watchdog, rw http.ResponseWriter, r *http.Request, exec, write *time.Time) error {
+func (w *Watchdog) holdRequest(rw http.ResponseWriter, r *http.Request, exec, write *time.Time) error {
 	begin, c, credit := time.Now(), clockOf(rw), w.supervisor.StopLeft()
 	if credit > 0 {
 		*exec = wait.Earlier(c.pause(r, credit), after(c.arrival, requestTimeout(r)))
 	}
 	err := w.awaitHandler(r.Context(), *exec)
 	if errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Errorf("%w: %v", errNotListening, timeoutOf(rw))
+		return fmt.Errorf("%w: %v", errNotListening, forUser(timeoutOf(rw)))
 	} else if err != nil {
 		return err
 	}

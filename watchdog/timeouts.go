@@ -4,6 +4,9 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/http/requestbody"
 )
 
 // This file decides which timeouts apply; docs/FWATCHDOG.md states the rule. clock.go applies
@@ -117,6 +120,30 @@ func (l limit) Error() string {
 }
 
 func (l limit) Unwrap() error { return context.DeadlineExceeded }
+
+// forUser returns a time limit with the name by which the user sets it, and any other error as it is. Headers keep
+// the name of the setting, because programs read them.
+func forUser(err error) error {
+	switch e := err.(type) {
+	case limit:
+		return e.forUser()
+	case queueTimeoutError:
+		return queueTimeoutError(limit(e).forUser())
+	case *requestbody.Error:
+		if late, ok := e.Err.(lateUpload); ok {
+			return uploadError(limit(late).forUser())
+		}
+	}
+	return err
+}
+
+func (l limit) forUser() limit {
+	switch l.name {
+	case "exec_timeout", "read_timeout", "write_timeout", "client_timeout", "queue_timeout": // others come from the request
+		l.name = contract.Name(l.name)
+	}
+	return l
+}
 
 // after returns start+d, or no deadline if d is 0.
 func after(start time.Time, d time.Duration) time.Time {

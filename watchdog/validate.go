@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/settings"
 )
 
@@ -42,7 +43,7 @@ func (c *Config) check(report reportFunc) {
 	c.checkProbePaths(report)
 	c.checkSleep(report)
 	if c.MinDisk != (Threshold{}) && c.DiskPath == "" {
-		report("disk_path", "", "a directory, unless min_disk is off")
+		report("disk_path", "", "a directory, unless "+contract.Name("min_disk")+" is off")
 	}
 	if c.MaxHeader < 0 || c.MaxHeader > maxHeader {
 		report("max_header", strconv.FormatInt(c.MaxHeader, 10), fmt.Sprintf("a number of bytes up to %d", maxHeader))
@@ -73,10 +74,10 @@ func (c *Config) check(report reportFunc) {
 	}
 	if c.JWTAuth {
 		if c.FunctionName == "" {
-			report("OPENFAAS_NAME", "", "the function's name, because jwt_auth is on")
+			report("OPENFAAS_NAME", "", "the function's name, because "+contract.Name("jwt_auth")+" is on")
 		}
 		if c.FunctionNamespace == "" {
-			report("OPENFAAS_NAMESPACE", "", "the function's namespace, because jwt_auth is on")
+			report("OPENFAAS_NAMESPACE", "", "the function's namespace, because "+contract.Name("jwt_auth")+" is on")
 		}
 	}
 }
@@ -195,9 +196,9 @@ func (c *Config) checkQueue(report reportFunc) {
 		report("max_queue", strconv.Itoa(c.MaxQueue), "a number that is not negative")
 		return
 	case c.MaxQueue > 0 && c.MaxInflight <= 0:
-		report("max_queue", strconv.Itoa(c.MaxQueue), "max_inflight to be set too, because without a limit no request waits")
+		report("max_queue", strconv.Itoa(c.MaxQueue), contract.Name("max_inflight")+" to be set too, because without a limit no request waits")
 	}
 	if c.ReadyQueue < 0 || c.ReadyQueue > c.MaxQueue {
-		report("ready_queue", strconv.Itoa(c.ReadyQueue), "a number from 0 to max_queue")
+		report("ready_queue", strconv.Itoa(c.ReadyQueue), "a number from 0 to "+contract.Name("max_queue"))
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/weir-run/weir/internal/base/buildinfo"
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/fwatchdog/observe"
 	"github.com/weir-run/weir/internal/fwatchdog/parent"
 	"github.com/weir-run/weir/internal/http/socket"
@@ -100,6 +101,7 @@ const gcPercent = 200
 // handler.
 func run(version, commit string, defaultMode watchdog.Mode) error {
 	weir := parent.Connect()
+	contract.UseFlags(os.Getenv(contract.Run) != "")
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(gcPercent)
 	}

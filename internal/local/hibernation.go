@@ -31,7 +31,7 @@ func (r *definitions) hibernation(d *definition, e *stack.Function, cfg *watchdo
 		cfg.HandlerIdleTimeout, d.environment["handler_idle_timeout"] = d.spec.ZeroAfter, d.spec.ZeroAfter.String()
 	}
 	if d.hibernateAfter = cfg.HandlerIdleTimeout; d.hibernateAfter <= 0 {
-		r.warnings = append(r.warnings, e.Position.Sprintf("%s: handler_sleep=hibernate has no effect: it needs a server (mode=http), and weir/zero=true for an idle time", e.Name))
+		r.warnings = append(r.warnings, e.Position.Sprintf("%s: "+contract.Name("handler_sleep")+"=hibernate has no effect: it needs a server ("+contract.Name("mode")+"=http), and "+contract.Name("weir/zero")+"=true for an idle time", e.Name))
 		delete(d.environment, settings.Lookup(d.environment, "handler_sleep").Name) // each replica would repeat that
 	} else if dir := cfg.HibernateDir; dir != "" {
 		if !filepath.IsAbs(dir) {

@@ -9,8 +9,8 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 )
 
-// This file is only for an older fwatchdog, which writes no events: docs/VERSIONS.md promises that weir works
-// with it. The texts are those of such versions, so they never change.
+// This file is only for an older fwatchdog, which writes no events, or fewer fields: docs/VERSIONS.md promises that
+// weir works with it. The texts are those of such versions, so they never change.
 
 var (
 	olderMessage   = regexp.MustCompile(`^(?:\d{4}/\d\d/\d\d \d\d:\d\d:\d\d |\{"time":"[^"]*","level":"INFO","msg":")(.*?)(?:"\})?$`)
@@ -62,4 +62,15 @@ func (s *startup) readOlder(line string) {
 		defer p.mu.Unlock()
 		s.listens = s.r.w.isStarted(s.r)
 	}
+}
+
+// completeOlder sets Repeats for a fwatchdog whose events lack that field. The caller holds mu.
+func (s *startup) completeOlder(e contract.Event) contract.Event {
+	switch {
+	case e.Kind == contract.EventStopping:
+		s.stopReason = e.Text
+	case e.Kind == contract.EventFailure && !e.Repeats:
+		e.Repeats = s.stopReason != "" && strings.Contains(e.Text, s.stopReason)
+	}
+	return e
 }

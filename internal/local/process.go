@@ -34,7 +34,7 @@ type watchdogProcess struct {
 const outputTimeout = 2 * time.Second
 
 // startProcess runs the program at path in the directory dir, and passes its output and its events to s.
-func startProcess(path, dir string, env []string, s *startup) (*watchdogProcess, error) {
+func (s *startup) startProcess(path, dir string, env []string) (*watchdogProcess, error) {
 	childEnd, parentEnd, err := socketPair()
 	if err != nil {
 		return nil, err
@@ -159,7 +159,7 @@ func removeOld(parent string, log *slog.Logger, abort <-chan struct{}) {
 		if unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
 			killed := cleanUp(dir, graceMargin, abort)
 			if killed > 0 {
-				log.Warn("processes that a killed weir had left were killed without waiting for kill_grace, so unsaved data is lost", "after", graceMargin)
+				log.Warn("processes that a killed weir had left were killed without waiting for "+contract.Name("kill_grace")+", so unsaved data is lost", "after", graceMargin)
 			}
 			log.Info("removed the temporary directory that a killed weir had left", "directory", dir, "processes", killed)
 		}

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 )
 
@@ -172,7 +173,7 @@ func (r *replica) runProcess() error {
 	env := p.cfg.replicaEnviron(r.def, ports, tempDir)
 	r.complained.Store(false)
 	start := &startup{r: r, trusted: time.Now().Add(delay), publish: time.NewTimer(listenTimeout + delay)}
-	process, err := startProcess(p.fwatchdog, r.def.directory, env, start)
+	process, err := start.startProcess(p.fwatchdog, r.def.directory, env)
 	if err != nil {
 		return fmt.Errorf("start %s in %s: %w", p.fwatchdog, r.def.directory, err)
 	}
@@ -214,11 +215,11 @@ func (r *replica) waitForExit(process *watchdogProcess, start *startup, ports po
 		case <-hurry:
 			hurry, hurryTimer = nil, time.After(hurryTime)
 		case <-hurryTimer:
-			r.w.p.cfg.Log.Warn("replica killed at the second signal, so unsaved data is lost. After one signal, it has the time of kill_grace", "function", r.def.ref.String(), "replica", r.name)
+			r.w.p.cfg.Log.Warn("replica killed at the second signal, so unsaved data is lost. After one signal, it has the time of "+contract.Name("kill_grace"), "function", r.def.ref.String(), "replica", r.name)
 			_ = process.Signal(unix.SIGTERM) // at the second one, fwatchdog kills all its processes
 			killTimer = time.After(graceMargin)
 		case <-killTimer:
-			r.w.p.cfg.Log.Warn("replica killed: its fwatchdog did not stop within shutdown_timeout and kill_grace", "function", r.def.ref.String(), "replica", r.name, "grace", r.def.grace)
+			r.w.p.cfg.Log.Warn("replica killed: its fwatchdog did not stop within "+contract.Name("shutdown_timeout")+" and "+contract.Name("kill_grace"), "function", r.def.ref.String(), "replica", r.name, "grace", r.def.grace)
 			_ = process.Signal(unix.SIGKILL)
 		}
 	}

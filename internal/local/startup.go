@@ -40,7 +40,7 @@ type startup struct {
 	wanted        int    // the port that the handler has named as in use, or 0
 	namesOwnPort  bool   // its output has named a port of weir run
 	unusable      string
-	stopReason    string   // of the last EventStopping
+	stopReason    string   // of the last EventStopping, for completeOlder
 	beforeHandler string   // fwatchdog's last message before the handler's start
 	failures      []string // messages that are to be printed when their line arrives
 	last, errors  []string // the last lines of stderr: all, and those of a Command
@@ -57,7 +57,7 @@ func (s *startup) readEvents(fd uintptr) (ended bool) {
 		s.hasEvents, s.partial = true, lines[len(lines)-1]
 		for _, line := range lines[:len(lines)-1] {
 			if e := (contract.Event{}); json.Unmarshal(line, &e) == nil {
-				s.handle(e)
+				s.handle(s.completeOlder(e))
 			}
 		}
 	}
@@ -79,7 +79,7 @@ func (s *startup) handle(e contract.Event) {
 	case e.Kind == contract.EventStarting:
 		s.given, s.beforeHandler = e.Port, e.Text
 	case e.Kind == contract.EventWaiting && e.Elsewhere != "":
-		problem := fmt.Sprintf("the server listens at %.200s, not at its upstream_url: remove that setting, so that weir finds the port", e.Elsewhere)
+		problem := fmt.Sprintf("the server listens at %.200s, not at its "+contract.Name("upstream_url")+": remove that setting, so that weir finds the port", e.Elsewhere)
 		p.setProblem(s.r, problem, waited >= elsewhereTimeout)
 	case e.Kind == contract.EventWaiting:
 		s.unusable = e.Unusable
@@ -101,9 +101,7 @@ func (s *startup) handle(e contract.Event) {
 		p.setWork(s.r, fmt.Sprintf("%.300s", e.Text))
 	case e.Kind == contract.EventKilled:
 		s.r.reportKill("the program")
-	case e.Kind == contract.EventStopping:
-		s.stopReason = e.Text
-	case e.Kind == contract.EventFailure && s.stopReason != "" && strings.Contains(e.Text, s.stopReason): // setSleep has told it
+	case e.Kind == contract.EventFailure && e.Repeats: // setSleep has told it
 	case e.Kind == contract.EventFailure && command.brief():
 		first, _, _ := strings.Cut(e.Text, "\n")
 		s.failures = append(s.failures, first)

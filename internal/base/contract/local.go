@@ -26,6 +26,7 @@ type Event struct {
 	Text      string `json:"text,omitempty"`
 	Elsewhere string `json:"elsewhere,omitempty"`
 	Unusable  string `json:"unusable,omitempty"`
+	Repeats   bool   `json:"repeats,omitempty"`
 }
 
 // Kinds of an Event. Those about the handler are for mode http, and are repeated at each wake-up.
@@ -45,7 +46,7 @@ const (
 	EventServing = "serving"
 	// EventFailure precedes a line of the log that a user of weir run must see, and has it in Text, without the
 	// time. In every mode, these are a request with the status 500 or 504, a handler that cannot sleep or
-	// hibernate, and a command that is not found or not executable.
+	// hibernate, and a command that is not found or not executable. With Repeats, an EventStopping has told the cause.
 	EventFailure = "failure"
 	// EventKilled means that the handler has got SIGKILL, because it still ran after kill_grace.
 	EventKilled = "killed"

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/command/server"
 	"github.com/weir-run/weir/internal/local"
@@ -49,7 +50,8 @@ in your home directory, and continue when you run the same command, or the same 
   weir run --mode streaming -- wc -w`,
 		DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			r, err := prepareRun(&f, args, cmd.OutOrStdout())
+			contract.UseFlags(true)
+			r, err := f.prepareRun(args, cmd.OutOrStdout())
 			if err != nil {
 				return err
 			}
@@ -112,7 +114,7 @@ type run struct {
 }
 
 // prepareRun checks the command line, and chooses the settings with which weir serves the command.
-func prepareRun(f *runFlags, args []string, stdout io.Writer) (*run, error) {
+func (f *runFlags) prepareRun(args []string, stdout io.Writer) (*run, error) {
 	dir, err := os.Getwd()
 	if err != nil {
 		return nil, fmt.Errorf("current directory: %w", err)

@@ -35,7 +35,7 @@ func (b briefLog) event(e function.Event) {
 	case e.Reason == function.Woken:
 		b.print("starting")
 	case e.Reason == function.Hibernates:
-		b.print(nameFlags(e.Message))
+		b.print(e.Message)
 	case scaled && e.To == 0:
 		b.print("scaled to zero; the next request starts it again")
 	case scaled:

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -92,9 +91,11 @@ func (f *runFlags) applyEnv(fn *stack.Function) error {
 	}
 	_, err := watchdog.FromEnv(env, watchdog.ModeStreaming)
 	if invalid, ok := errors.AsType[*watchdog.ConfigError](err); ok && typed[invalid.Name] != "" {
-		return fmt.Errorf("%s: expected %s", typed[invalid.Name], nameFlags(invalid.Expected))
+		return fmt.Errorf("%s: expected %s", typed[invalid.Name], invalid.Expected)
+	} else if ok && names[invalid.Name] != "" {
+		return settings.NewError(contract.Name(names[invalid.Name]), invalid.Value, invalid.Expected)
 	} else if ok {
-		return errors.New(nameFlags(settings.NewError(cmp.Or(names[invalid.Name], invalid.Name), invalid.Value, invalid.Expected).Error()))
+		return invalid
 	}
 	return err
 }

@@ -7,11 +7,14 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/local/stack"
 )
 
 func parseRun(t *testing.T, line string) (*runFlags, *stack.Function, error) {
 	t.Helper()
+	contract.UseFlags(true)
+	defer contract.UseFlags(false)
 	f, flags := new(runFlags), pflag.NewFlagSet("run", pflag.ContinueOnError)
 	f.define(flags)
 	if err := flags.Parse(strings.Fields(line)); err != nil {

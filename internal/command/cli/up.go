@@ -55,7 +55,7 @@ weir listens on 127.0.0.1:8080, with its metrics on port 8082 and its dashboard 
 			if os.Getenv("WEIR_LISTEN") == "" {
 				values["WEIR_LISTEN"], values["WEIR_DASHBOARD_LISTEN"] = "127.0.0.1:8080", cmp.Or(os.Getenv("WEIR_DASHBOARD_LISTEN"), "127.0.0.1:8083")
 			}
-			return withLog(o, values, func(l *launch) error { return up(l, file) })
+			return withLog(o, values, func(l *launch) error { return l.up(file) })
 		},
 	}
 	cmd.Flags().StringVarP(&file, "file", "f", "", "the stack `FILE` (default stack.yaml, stack.yml, or the only YAML file with functions)")
@@ -63,7 +63,7 @@ weir listens on 127.0.0.1:8080, with its metrics on port 8082 and its dashboard 
 }
 
 // up builds and serves the functions of a stack file, and builds them again whenever their sources change.
-func up(l *launch, file string) error {
+func (l *launch) up(file string) error {
 	dir, err := buildDir(file)
 	if err != nil {
 		return err

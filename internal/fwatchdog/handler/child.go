@@ -165,7 +165,7 @@ func (s *Supervisor) exitError() error {
 	return &ExitError{Code: status.ExitCode(), Text: status.String()}
 }
 
-// serve returns when the handler has exited, or with ErrIdle in the state Stopping or Hibernated. If the child exits with code 0,
+// serve returns when the handler has exited, or with ErrIdle in the state Stopping or Pausing. If the child exits with code 0,
 // but a process that it has started accepts connections, that process is the handler.
 func (s *Supervisor) serve(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)

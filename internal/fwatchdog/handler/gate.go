@@ -223,7 +223,7 @@ func (s *Supervisor) StopLeft() time.Duration {
 // Sleeps reports whether the handler is between two periods of serving. It then counts as ready, because it would
 // otherwise not get the request that wakes it.
 func (s *Supervisor) Sleeps() bool {
-	return s != nil && slices.Contains([]State{Stopping, Asleep, Waking, Hibernated}, s.State())
+	return s != nil && slices.Contains([]State{Stopping, Asleep, Waking, Pausing, Hibernated}, s.State())
 }
 
 func (g *gate) checking() bool {

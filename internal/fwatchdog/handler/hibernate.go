@@ -1,7 +1,6 @@
 package handler
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,25 +19,31 @@ const (
 	signalChecks = 5
 )
 
-// hibernate takes an idle handler through the state Hibernated. It returns true if the same processes are to serve
+// hibernate takes an idle handler from Pausing through Hibernated. It returns true if the same processes are to serve
 // again, and false in the state Stopping.
 func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
 	s.awaitChecks(ctx)
 	s.cfg.Proxy.Reset() // the handler would close these connections as soon as it wakes
 	wanted, cancel := context.WithCancel(s.current().wanted)
 	defer cancel()
-	defer context.AfterFunc(ctx, cancel)()
-	for s.isAwaited() && time.Since(s.since) < probeGrace && wait.For(wanted, minProbeInterval) == nil {
+	stop := context.AfterFunc(ctx, cancel)
+	defer stop()
+	for s.isAwaited() && time.Since(s.since) < probeGrace {
+		if wait.For(wanted, minProbeInterval) != nil {
+			break
+		}
 	}
 	err := s.hibernateUntil(wanted)
 	switch {
 	case err == nil && s.current().wanted.Err() != nil:
-		if s.cfg.Proxy.Check(ctx) == nil || ctx.Err() != nil {
+		err = s.cfg.Proxy.Check(ctx)
+		if err == nil || ctx.Err() != nil {
 			s.trial.Store(newAttempt())
 			return true
 		}
 		err = ErrEndedAtWake // the request goes to a new one
-	case errors.Is(err, hibernate.ErrKilled), err == ErrHibernatedLong && wanted.Err() == nil:
+	case errors.Is(err, hibernate.ErrKilled):
+	case err == ErrHibernatedLong && wanted.Err() == nil:
 	case err == nil, wanted.Err() != nil:
 		return true
 	default:
@@ -63,29 +68,41 @@ func (s *Supervisor) hibernateUntil(wanted context.Context) error {
 	if !s.cfg.OwnsProcess {
 		return errors.New("the Go program that runs it has not set OwnsProcess")
 	}
-	image, err := hibernate.Start(wanted, s.cfg.HibernateDir, func() (pids []int) {
-		for _, p := range s.cfg.Reaper.Processes() {
-			pids = append(pids, p.PID)
-		}
-		return pids
-	})
+	image, err := hibernate.Start(wanted, s.cfg.HibernateDir, s.pids)
 	if err != nil {
 		return err
 	}
-	s.cfg.OnEvent(Hibernation{Freed: image.Bytes, Took: time.Since(s.since)})
+	took := time.Since(s.since)
+	s.change(Change{To: Hibernated})
+	s.cfg.OnEvent(Hibernation{Freed: image.Bytes, Took: took})
 	reason, cause := s.awaitWakeReason(wanted, image)
 	began := time.Now()
-	if err = image.Wake(); err == nil {
-		s.cfg.OnEvent(Resumption{Reason: reason, Took: time.Since(began)})
+	if err := image.Wake(); err != nil {
+		return err
 	}
-	return cmp.Or(err, cause)
+	s.cfg.OnEvent(Resumption{Reason: reason, Took: time.Since(began)})
+	return cause
+}
+
+func (s *Supervisor) pids() (pids []int) {
+	for _, p := range s.cfg.Reaper.Processes() {
+		pids = append(pids, p.PID)
+	}
+	return pids
 }
 
 // awaitWakeReason returns when a hibernated handler must run. After an error, it runs only to be stopped.
 func (s *Supervisor) awaitWakeReason(wanted context.Context, image *hibernate.Image) (reason string, err error) {
 	knocks := activity.WatchKnocks(s.cfg.Reaper.Processes())
-	for i := 1; wait.For(wanted, knockInterval) == nil && !s.cfg.Draining(); i++ {
-		switch port, err := knocks.Port(); {
+	for i := 1; ; i++ {
+		if wait.For(wanted, knockInterval) != nil {
+			break
+		}
+		if s.cfg.Draining() {
+			break
+		}
+		port, err := knocks.Port()
+		switch {
 		case err != nil:
 			return "its stop", fmt.Errorf("the kernel does not report connections to its ports (tcp_diag): %w", err)
 		case port != 0:

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/host/process"
 )
@@ -76,7 +77,7 @@ func (s *Supervisor) watchIdle(ctx context.Context, work *workWatch, idle chan<-
 		status, ok := s.askReadyPath(ctx)
 		if !ok || s.cfg.Draining() {
 			if !ok && pause <= 0 {
-				stayAwake(Awake{Reason: fmt.Sprintf("while its ready_path fails: status %d", status)})
+				stayAwake(Awake{Reason: fmt.Sprintf("while its "+contract.Name("ready_path")+" fails: status %d", status)})
 			}
 			pause = recheckInterval
 		} else if first {
@@ -99,11 +100,11 @@ func (s *Supervisor) watchIdle(ctx context.Context, work *workWatch, idle chan<-
 	}
 }
 
-// leaveIfIdle changes to Stopping or Hibernated if the handler has been idle for the timeout, and reports whether it has.
+// leaveIfIdle changes to Stopping or Pausing if the handler has been idle for the timeout, and reports whether it has.
 func (s *Supervisor) leaveIfIdle() bool {
 	to := Stopping
 	if s.cfg.HibernateDir != "" {
-		to = Hibernated
+		to = Pausing
 	}
 	s.mu.Lock()
 	idle := len(s.requests) == 0 && time.Since(s.idleSince) >= s.cfg.IdleTimeout
@@ -200,7 +201,7 @@ func (s *Supervisor) blockedPortHint() string {
 		return ""
 	}
 	return fmt.Sprintf(" (its address %s is in use. Unless a server sets SO_REUSEADDR, closed connections block its port for a minute: "+
-		"set that option, or listen on $PORT without upstream_url)", address)
+		"set that option, or listen on $PORT without "+contract.Name("upstream_url")+")", address)
 }
 
 // wake starts the handler, and waits until it is ready.
@@ -211,7 +212,7 @@ func (s *Supervisor) wake(ctx context.Context) error {
 	missing := "it accepted no connections"
 	err := s.start(ctx, wakeProbeInterval)
 	if err == nil { // at the first start, readiness probes keep requests away until then
-		missing, err = "its ready_path did not return 200", s.awaitReadyPath(ctx)
+		missing, err = "its "+contract.Name("ready_path")+" did not return 200", s.awaitReadyPath(ctx)
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		s.history.givenUp = min(limit, unlimitedWakeTime) // it may only have become slower

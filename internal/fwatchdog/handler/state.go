@@ -13,6 +13,8 @@ import (
 //	Starting ─▶ Serving ─▶ Stopping ─▶ Asleep ─▶ Waking ─▶ Serving
 //	              ▲ │        ▲ ▲                   │
 //	              │ ▼        │ └───── failed ──────┘
+//	              ├ Pausing ─┤
+//	              │ ▼        │
 //	           Hibernated ───┘
 //
 // From every state, it reaches Exited: through Stopping after Supervisor.Stop, directly if the handler exits by itself.
@@ -26,8 +28,19 @@ const (
 	Asleep     // no process runs; the next request starts one
 	Waking     // a later start, until the handler is ready
 	Exited     // for good: requests fail
-	Hibernated // its processes are held without their memory, or on their way there or back
+	Hibernated // its processes are held without their memory, or on their way back
+	Pausing    // on its way to Hibernated, which may still be refused or called off
 )
+
+func (s State) String() string {
+	return [...]string{
+		Starting: "starting", Serving: "serving", Stopping: "stopping", Asleep: "asleep", Waking: "waking",
+		Exited: "exited", Hibernated: "hibernated", Pausing: "pausing",
+	}[s]
+}
+
+// Paused reports whether the same processes continue if Serving follows.
+func (s State) Paused() bool { return s == Pausing || s == Hibernated }
 
 // Causes of a Change.
 var (
@@ -49,14 +62,26 @@ type ExitError struct {
 
 func (e *ExitError) Error() string { return "handler exited: " + e.Text }
 
-// Event is a Change, Launch, Choice, Delay, NoPort, Kill, Busy, Awake, Hibernation, Resumption or NoHibernation.
-type Event any
+// Event is what a Supervisor reports.
+type Event interface{ event() }
+
+func (Change) event()        {}
+func (Launch) event()        {}
+func (Choice) event()        {}
+func (Delay) event()         {}
+func (NoPort) event()        {}
+func (Kill) event()          {}
+func (Busy) event()          {}
+func (Awake) event()         {}
+func (Hibernation) event()   {}
+func (Resumption) event()    {}
+func (NoHibernation) event() {}
 
 // Change is a change of the state. Requests that wait for it continue only after it has been reported.
 type Change struct {
 	From, To State
 	Took     time.Duration // the time in From
-	// Cause is ErrIdle or wraps ErrWakeFailed for Stopping and Asleep, and is the reason for Exited. From Hibernated,
+	// Cause is ErrIdle or wraps ErrWakeFailed for Stopping and Asleep, and is the reason for Exited. From a pause,
 	// it may also be ErrHibernatedLong or ErrEndedAtWake, or wrap hibernate.ErrKilled. It is nil after Supervisor.Stop.
 	Cause error
 	Pause time.Duration // the least time until the next start

@@ -123,13 +123,13 @@ func (s *Supervisor) supervise(ctx context.Context) error {
 		return err
 	}
 	for {
-		if s.cfg.OnDemand && s.cfg.ReadyPath == nil && s.State() != Hibernated {
+		if s.cfg.OnDemand && s.cfg.ReadyPath == nil && !s.State().Paused() {
 			s.loadingUntil.Store(new(time.Now().Add(loadingTime)))
 		}
 		s.change(Change{To: Serving})
 		err := s.serve(ctx)
 		if err == ErrIdle {
-			if s.State() == Hibernated && s.hibernate(ctx) {
+			if s.State() == Pausing && s.hibernate(ctx) {
 				continue
 			}
 			s.sleep(ctx)
