@@ -27,7 +27,7 @@ func (c *Child) denied() error {
 		return deniedError(c.pid)
 	}
 	if err == nil {
-		for _, p := range proctable.Select(func(pid int) bool {
+		for _, p := range proctable.SelectOwn(func(pid int) bool {
 			group, err := syscall.Getpgid(pid)
 			return err == nil && group == c.pid && isDenied(pid)
 		}) {

@@ -11,7 +11,7 @@ import (
 // signalServer sends sig to the server that c is or has started, and not to its workers: for
 // them, a signal that reloads the server is often fatal. If no process listens, the group gets it.
 func (r *Reaper) signalServer(c *Child, sig syscall.Signal) {
-	all := proctable.All()
+	all := proctable.Own()
 	t := serverTree{sig: sig, listening: proctable.Listeners(), children: map[int][]proctable.Process{}}
 	for _, p := range all {
 		t.children[p.Parent] = append(t.children[p.Parent], p)

@@ -18,7 +18,7 @@ import (
 // directly or through a filter.
 func (c *Child) members() []proctable.Process {
 	hasGroup := c.Signal(0) == nil // otherwise the ID may be that of another group
-	found := proctable.Select(func(pid int) bool {
+	found := proctable.SelectOwn(func(pid int) bool {
 		if group, err := syscall.Getpgid(pid); hasGroup && err == nil && group == c.pid {
 			return true
 		}
@@ -34,7 +34,7 @@ func (c *Child) members() []proctable.Process {
 	if len(inputs) == 0 || c.server { // Reaper.Stop takes care of the daemons of a server
 		return found
 	}
-	return append(found, proctable.Select(func(pid int) bool { return proctable.PipeAt(pid, 1).In(inputs...) && !proctable.Contains(found, pid) })...)
+	return append(found, proctable.SelectOwn(func(pid int) bool { return proctable.PipeAt(pid, 1).In(inputs...) && !proctable.Contains(found, pid) })...)
 }
 
 func (c *Child) writesOutput(pid int) bool { return proctable.PipeAt(pid, 1).In(c.pipes[1:]...) }

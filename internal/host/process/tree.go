@@ -37,7 +37,7 @@ func (r *Reaper) daemons() []proctable.Process {
 		return nil
 	}
 	children := r.all()
-	return slices.DeleteFunc(r.among(proctable.All()), func(p proctable.Process) bool { return inGroup(p, children) })
+	return slices.DeleteFunc(r.among(proctable.Own()), func(p proctable.Process) bool { return inGroup(p, children) })
 }
 
 // SpareExisting makes Processes, Running, Terminate and Stop ignore the daemons that run now, and their process

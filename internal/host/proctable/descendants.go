@@ -10,18 +10,22 @@ import (
 )
 
 // Below returns at least the running descendants of pid, and others only if they cannot be found without All.
-func Below(pid int) (found []Process) {
-	const many = 1000
-	pids := Descendants(os.DirFS("/"), pid, many, math.MaxInt)
-	if _, err := os.Stat("/proc/thread-self/children"); err != nil || len(pids) == many || !hasProc() {
+func Below(pid int) []Process {
+	pids, complete := walk(pid)
+	if !complete {
 		return All()
 	}
-	for _, pid := range pids[1:] {
-		if p, ok := readProc(pid); ok {
-			found = append(found, p)
-		}
+	return readSelected(pids, anyProcess)
+}
+
+// walk returns the descendants of pid, unless the kernel does not list them, or they are so many that All is faster.
+func walk(pid int) (descendants []int, complete bool) {
+	const many = 1000
+	if _, err := os.Stat("/proc/thread-self/children"); err != nil || !hasProc() {
+		return nil, false
 	}
-	return found
+	pids := Descendants(os.DirFS("/"), pid, many, math.MaxInt)
+	return pids[1:], len(pids) < many
 }
 
 // Descendants returns pid and its descendants, for callers that ask often: unlike All, it costs no more on a machine

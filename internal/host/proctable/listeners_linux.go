@@ -14,7 +14,7 @@ func Listening(root int, orphans bool) []Listener {
 }
 
 func tree(root int, orphans bool) []Process {
-	return WithDescendants(All(), func(p Process) bool { return p.PID == root || p.Group == root || orphans && p.Parent == os.Getpid() })
+	return WithDescendants(Own(), func(p Process) bool { return p.PID == root || p.Group == root || orphans && p.Parent == os.Getpid() })
 }
 
 // Scanner is a faster Listening for TCP. It examines processes only while there are sockets that were opened after

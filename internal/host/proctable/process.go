@@ -24,12 +24,16 @@ type Process struct {
 }
 
 // Select returns the running processes whose pid is selected.
-func Select(selected func(pid int) bool) (found []Process) {
+func Select(selected func(pid int) bool) []Process {
 	if !hasProc() {
 		return nil
 	}
-	for _, name := range fileNames("/proc") {
-		if pid, err := strconv.Atoi(name); err == nil && selected(pid) {
+	return readSelected(numberedFiles("/proc"), selected)
+}
+
+func readSelected(pids []int, selected func(pid int) bool) (found []Process) {
+	for _, pid := range pids {
+		if selected(pid) {
 			if p, ok := readProc(pid); ok {
 				found = append(found, p)
 			}
@@ -38,6 +42,8 @@ func Select(selected func(pid int) bool) (found []Process) {
 	return found
 }
 
+func anyProcess(int) bool { return true }
+
 // hasProc returns false if /proc is missing, or that of another PID namespace.
 func hasProc() bool {
 	self, _ := os.Readlink("/proc/self")
@@ -45,7 +51,7 @@ func hasProc() bool {
 }
 
 // All returns the running processes.
-func All() []Process { return Select(func(int) bool { return true }) }
+func All() []Process { return Select(anyProcess) }
 
 // fileNames returns the names in dir, or none after an error.
 func fileNames(dir string) []string {
@@ -56,6 +62,16 @@ func fileNames(dir string) []string {
 	defer f.Close()
 	names, _ := f.Readdirnames(-1)
 	return names
+}
+
+// numberedFiles returns the names in dir that are numbers.
+func numberedFiles(dir string) (numbers []int) {
+	for _, name := range fileNames(dir) {
+		if n, err := strconv.Atoi(name); err == nil {
+			numbers = append(numbers, n)
+		}
+	}
+	return numbers
 }
 
 // File returns the path of a file in the directory of a process or thread.

@@ -37,11 +37,4 @@ func (s Status) Signals(key string) uint64 {
 }
 
 // Threads returns the IDs of the threads of a process.
-func Threads(pid int) (ids []int) {
-	for _, name := range fileNames(File(pid, "task")) {
-		if id, err := strconv.Atoi(name); err == nil {
-			ids = append(ids, id)
-		}
-	}
-	return ids
-}
+func Threads(pid int) []int { return numberedFiles(File(pid, "task")) }

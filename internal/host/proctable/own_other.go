@@ -1,0 +1,5 @@
+//go:build !linux
+
+package proctable
+
+func isSubreaper() bool { return false }
