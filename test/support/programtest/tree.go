@@ -2,11 +2,14 @@ package programtest
 
 import (
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
+
+	"github.com/weir-run/weir/internal/host/proctable"
 )
 
 // Process is a process of this machine.
@@ -19,9 +22,7 @@ type Process struct {
 // Descendants returns the children of a process, their children, and so on.
 func Descendants(pid int) []Process {
 	children := map[int][]Process{}
-	dirs, _ := filepath.Glob("/proc/[0-9]*")
-	for _, dir := range dirs {
-		pid, _ := strconv.Atoi(filepath.Base(dir))
+	for _, pid := range candidates(pid) {
 		if s, ok := lookUp(pid); ok {
 			children[s.parent] = append(children[s.parent], Process{pid, s.born})
 		}
@@ -31,6 +32,20 @@ func Descendants(pid int) []Process {
 		all = append(all, children[all[i].Pid]...)
 	}
 	return all
+}
+
+// candidates returns the IDs of at least the descendants of a process. Only on a kernel that does
+// not list children are these all processes, which takes much longer to read.
+func candidates(pid int) (pids []int) {
+	if _, err := os.Stat("/proc/thread-self/children"); err == nil {
+		return proctable.Descendants(os.DirFS("/"), pid, math.MaxInt, math.MaxInt)
+	}
+	dirs, _ := filepath.Glob("/proc/[0-9]*")
+	for _, dir := range dirs {
+		pid, _ := strconv.Atoi(filepath.Base(dir))
+		pids = append(pids, pid)
+	}
+	return pids
 }
 
 // Gone reports whether all threads of the process have ended. Before that, its sockets may still

@@ -23,7 +23,7 @@ var WaitTimeout = func() time.Duration {
 }()
 
 // Poll calls check until it returns nil. After WaitTimeout, it returns the last error of
-// check. The pause between calls grows from 1 ms to 20 ms.
+// check. The pause between calls grows from 1 ms to 50 ms.
 func Poll(check func() error) error { return PollContext(context.Background(), check) }
 
 // PollContext is Poll that also gives up when ctx ends.
@@ -41,7 +41,7 @@ func PollContext(ctx context.Context, check func() error) error {
 		if ctx.Err() != nil {
 			return fmt.Errorf("%w: %w", context.Cause(ctx), err)
 		}
-		time.Sleep(min(time.Millisecond+waited/20, 20*time.Millisecond))
+		time.Sleep(min(time.Millisecond+waited/20, 50*time.Millisecond))
 	}
 }
 

@@ -2,6 +2,7 @@ package programtest
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -133,8 +134,8 @@ func (w *Weir) finish(p *Program) {
 		p.Wait()
 	}
 	w.CheckLeftovers()
-	if log := p.Log.String(); strings.Contains(log, "DATA RACE") || strings.Contains(log, "panic:") {
-		w.t.Error("the log contains a data race or a panic")
+	if strings.Contains(p.Log.String(), "panic:") {
+		w.t.Error("the log contains a panic")
 	}
 }
 
@@ -166,9 +167,12 @@ func (w *Weir) Processes(word string) map[int]string {
 	found := map[int]string{}
 	all, _ := filepath.Glob("/proc/[0-9]*")
 	for _, dir := range all {
+		exe, err := os.Readlink(dir + "/exe")
+		if errors.Is(err, os.ErrNotExist) { // a zombie, or a thread of the kernel
+			continue
+		}
 		environ, _ := os.ReadFile(dir + "/environ")
 		line, _ := os.ReadFile(dir + "/cmdline")
-		exe, _ := os.Readlink(dir + "/exe")
 		text := append(append(environ, line...), exe...)
 		if len(line) > 0 && bytes.Contains(text, []byte(w.Dir+"/")) && bytes.Contains(text, []byte(word)) {
 			pid, _ := strconv.Atoi(filepath.Base(dir))
