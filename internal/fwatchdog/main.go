@@ -142,7 +142,10 @@ func run(version, commit string, defaultMode watchdog.Mode) error {
 		<-signals
 		w.Kill()
 	}()
-	if weir != nil {
+	if err := w.Listen(); err != nil {
+		return err
+	}
+	if weir != nil { // Wake needs what Listen has prepared
 		go func() {
 			for b := make([]byte, 1); ; w.Wake() {
 				if _, err := weir.Read(b); err != nil {
@@ -153,9 +156,6 @@ func run(version, commit string, defaultMode watchdog.Mode) error {
 			time.Sleep(parentGrace)
 			w.Kill()
 		}()
-	}
-	if err := w.Listen(); err != nil {
-		return err
 	}
 	go func() {
 		for range winch { // never a second stop signal: one resize sends many
