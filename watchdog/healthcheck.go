@@ -31,7 +31,6 @@ const (
 
 // Probe is a complete exec probe. It returns the exit code: 0 if the watchdog with this environment has been
 // ready once and does not drain, otherwise 1 with the reason on stderr. It never wakes the handler.
-// Like FromEnv, it may change the environment of this process while it runs.
 func Probe(environ []string, stderr io.Writer) int {
 	path := LockPath(environ)
 	locked := Locked(path) // first, because the reason is written first

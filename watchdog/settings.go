@@ -77,8 +77,9 @@ func (v *inflight) UnmarshalText(text []byte) error {
 // Config.Handler afterwards. The error joins one *ConfigError for each invalid
 // setting, except for those of Config.Warnings.
 //
-// Call FromEnv at the start of a program: it changes the environment of this
-// process while it runs, and restores it before it returns.
+// With os.Environ(), call FromEnv at the start of a program: it changes the
+// environment of this process while it runs, and restores it before it returns.
+// With any other environ, it changes nothing.
 func FromEnv(environ []string, defaultMode Mode) (Config, error) {
 	return FromCommand(nil, environ, defaultMode)
 }
@@ -156,7 +157,11 @@ func (c *Config) Warnings() []string {
 // load reads the settings in env. The Config is only valid if there are no errors.
 func load(command, environ []string, env map[string]string, defaultMode Mode) (Config, []*ConfigError) {
 	var v variables
-	used, invalid := settings.Load(&v, prefix, true, env)
+	read := settings.Load
+	if slices.Equal(environ, os.Environ()) {
+		read = settings.LoadOwn
+	}
+	used, invalid := read(&v, prefix, true, env)
 	if len(command) > 0 {
 		v.FunctionProcess = slices.Clone(command)
 	}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/settings"
+	"github.com/weir-run/weir/internal/base/settings/settingstest"
 	"github.com/weir-run/weir/internal/http/proxy"
 )
 
@@ -464,7 +465,7 @@ func nameCell(s settings.Setting) string { return "`" + strings.Join(s.Names, "`
 
 func defaultCell(s settings.Setting) string {
 	if derived := s.Tag.Get("derived"); derived != "" {
-		return settings.Markdown(derived)
+		return settingstest.Markdown(derived)
 	}
 	def := code(s.Tag.Get("default"))
 	if classic, ok := s.Tag.Lookup("classic"); ok {
@@ -497,7 +498,7 @@ func modesNote(s settings.Setting) string {
 func configPage() string {
 	var table strings.Builder
 	for _, s := range settings.List(new(variables)) {
-		fmt.Fprintf(&table, "| %s | %s | %s | %s%s |\n", nameCell(s), s.Kind(), defaultCell(s), settings.Markdown(s.Tag.Get("desc")), modesNote(s))
+		fmt.Fprintf(&table, "| %s | %s | %s | %s%s |\n", nameCell(s), settingstest.Kind(s), defaultCell(s), settingstest.Markdown(s.Tag.Get("desc")), modesNote(s))
 	}
 	list := func(names []string) string { return "`" + strings.Join(names, "`, `") + "`" }
 	return fmt.Sprintf(strings.ReplaceAll(configText, "´", "`"),
@@ -588,16 +589,6 @@ func FuzzFromEnv(f *testing.F) {
 		f.Add(seed, uint8(1))
 		f.Add(seed, uint8(2))
 	}
-	// Setting and unsetting a variable makes the environment's internal list one entry longer
-	// each time. If the variable always exists, its entry is reused.
-	for _, s := range settings.List(new(variables)) {
-		if key := prefix + "_" + strings.ToUpper(s.Names[0]); os.Getenv(key) == "" {
-			if err := os.Setenv(key, ""); err != nil {
-				f.Fatal(err)
-			}
-			f.Cleanup(func() { _ = os.Unsetenv(key) })
-		}
-	}
 	f.Fuzz(func(t *testing.T, lines string, mode uint8) {
 		modes := []Mode{ModeStreaming, ModeClassic, ModeInproc}
 		environ := strings.Split(lines, "\n")
@@ -628,3 +619,5 @@ func FuzzFromEnv(f *testing.F) {
 		}
 	})
 }
+
+func TestBothLoadersAgree(t *testing.T) { settingstest.CompareLoaders[variables](t, prefix) }

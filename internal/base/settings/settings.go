@@ -14,16 +14,11 @@ import (
 	"encoding"
 	"errors"
 	"fmt"
-	"os"
 	"reflect"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
-
-	"github.com/kelseyhightower/envconfig"
 
 	"github.com/weir-run/weir/internal/base/quantity"
 	"github.com/weir-run/weir/internal/base/spelling"
@@ -50,19 +45,6 @@ func list(t reflect.Type) []Setting {
 		}
 	}
 	return all
-}
-
-// Markdown returns a description for the documentation.
-func Markdown(desc string) string {
-	return regexp.MustCompile(`'([^' ]+)'`).ReplaceAllString(desc, "`$1`")
-}
-
-// Kind returns the type of the setting for the documentation.
-func (s *Setting) Kind() string {
-	name := s.Type.Name()
-	return cmp.Or(map[string]string{
-		"string": "text", "Mode": "text", "level": "choice", "int": "number", "int64": "bytes", "inflight": "number or auto",
-	}[name], strings.ToLower(name))
 }
 
 // Environ returns the variables in environ, which has the format of os.Environ. If a
@@ -111,24 +93,20 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("%s=%q%s: expected %s", e.Name, value, more, expected)
 }
 
-// environLock is held while Load changes the environment of this process.
-var environLock sync.Mutex
-
 // Load sets the fields of the struct that spec points to. Variables are named PREFIX_NAME;
 // with lowerCase also name, as in OpenFaaS. An empty variable is the same as an unset one.
 //
 // Load returns the variables that it used, by the first name of their setting, and all
 // invalid ones. Their settings have the default.
 //
-// envconfig reads only the environment of this process. Load therefore changes it, and
-// restores it before it returns. Call Load before anything else is started.
-//
-// Load sets PREFIX_NAME for every setting, also for those with their default: envconfig would
-// otherwise look for NAME, and PORT=3000 in an image would change the port. It passes only
-// valid values, because envconfig stops at the first error.
+// Load neither reads nor changes the environment of this process. For that, see LoadOwn.
 func Load(spec any, prefix string, lowerCase bool, env map[string]string) (used map[string]Variable, invalid []*Error) {
-	environLock.Lock()
-	defer environLock.Unlock()
+	fields := reflect.ValueOf(spec).Elem()
+	return resolve(spec, prefix, lowerCase, env, func(s Setting, text string) { setField(fields.FieldByName(s.Name), text) })
+}
+
+// resolve calls set for every setting, with its value or default as translate returns it.
+func resolve(spec any, prefix string, lowerCase bool, env map[string]string, set func(Setting, string)) (used map[string]Variable, invalid []*Error) {
 	used = map[string]Variable{}
 	for _, s := range List(spec) {
 		name := s.Names[0]
@@ -144,25 +122,26 @@ func Load(spec any, prefix string, lowerCase bool, env map[string]string) (used 
 				text = value
 			}
 		}
-		defer setenv(prefix+"_"+strings.ToUpper(name), text)()
-	}
-	if err := envconfig.Process(prefix, spec); err != nil {
-		panic(err) // translate has checked all values
+		set(s, text)
 	}
 	return used, invalid
 }
 
-// setenv sets a variable of this process until restore is called.
-func setenv(name, value string) (restore func()) {
-	before, wasSet := os.LookupEnv(name)
-	if err := os.Setenv(name, value); err != nil {
-		panic(err) // translate has checked the value
-	}
-	return func() {
-		if wasSet { // Unsetenv would move the variable to the end of os.Environ
-			_ = os.Setenv(name, before)
+// setField stores a result of translate, which is always valid.
+func setField(field reflect.Value, text string) {
+	switch v := field.Addr().Interface().(type) {
+	case encoding.TextUnmarshaler:
+		_ = v.UnmarshalText([]byte(text))
+	case *bool:
+		*v = text == "true"
+	case *time.Duration:
+		*v, _ = time.ParseDuration(text)
+	default:
+		if field.Kind() == reflect.String {
+			field.SetString(text)
 		} else {
-			_ = os.Unsetenv(name)
+			n, _ := strconv.ParseInt(text, 10, 64)
+			field.SetInt(n)
 		}
 	}
 }

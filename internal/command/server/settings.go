@@ -104,12 +104,12 @@ func (l *level) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// ReadConfig reads the settings from variables. The error has a line for every invalid
+// ReadConfig reads the settings of this process at its start. The error has a line for every invalid
 // variable, with its value and what was expected.
 func ReadConfig(env map[string]string) (*Config, error) {
 	s := new(Config)
 	settings.Saturate(s, Prefix, env)
-	used, invalid := settings.Load(s, Prefix, false, env)
+	used, invalid := settings.LoadOwn(s, Prefix, false, env)
 	if used["drain_interval"].Value == "" && s.Provider == "kubernetes" {
 		s.DrainInterval = defaultDrainInterval
 	}

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/weir-run/weir/internal/base/settings"
+	"github.com/weir-run/weir/internal/base/settings/settingstest"
 	"github.com/weir-run/weir/internal/scale/queue"
 )
 
@@ -230,14 +231,14 @@ expected and exits with code 1. It warns of unknown variables that begin with ` 
 		if heading := headings[setting.Tag.Get("envconfig")]; heading != "" {
 			fmt.Fprintf(&b, "\n## %s\n\n| variable | type | default | meaning |\n|---|---|---|---|\n", heading)
 		}
-		kind, def := setting.Kind(), "unset"
+		kind, def := settingstest.Kind(setting), "unset"
 		if setting.Tag.Get("oneof") != "" {
 			kind = "choice"
 		}
 		if d := setting.Tag.Get("default"); d != "" {
 			def = "`" + d + "`"
 		}
-		fmt.Fprintf(&b, "| `%s_%s` | %s | %s | %s |\n", Prefix, setting.Tag.Get("envconfig"), kind, def, settings.Markdown(setting.Tag.Get("desc")))
+		fmt.Fprintf(&b, "| `%s_%s` | %s | %s | %s |\n", Prefix, setting.Tag.Get("envconfig"), kind, def, settingstest.Markdown(setting.Tag.Get("desc")))
 	}
 	const page = "../../../docs/CONFIG-WEIR.md"
 	if *update {
@@ -325,3 +326,5 @@ func TestLockDataDir(t *testing.T) {
 	}
 	unlock()
 }
+
+func TestBothLoadersAgree(t *testing.T) { settingstest.CompareLoaders[Config](t, Prefix) }

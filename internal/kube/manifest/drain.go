@@ -1,8 +1,6 @@
 package manifest
 
 import (
-	"strings"
-	"sync"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/settings"
@@ -15,24 +13,15 @@ type Drain struct{ Interval, Shutdown, KillGrace time.Duration }
 // Total returns the grace period that fwatchdog needs.
 func (d *Drain) Total() time.Duration { return d.Interval + d.Shutdown + d.KillGrace }
 
-// drains has the results of DrainOf. Reading settings changes the environment of this process, which leaks
-// a little memory each time, and workloads are read again at every change of their status.
-var drains sync.Map
-
 // DrainOf returns how a fwatchdog with these variables stops, or nil if one of its times is invalid.
 func DrainOf(env map[string]string) *Drain {
 	var times []string // other settings may need variables of the image to be valid
 	for _, name := range []string{"read_timeout", "write_timeout", "exec_timeout", "healthcheck_interval", "shutdown_timeout", "kill_grace"} {
 		times = append(times, name+"="+settings.Lookup(env, name).Value)
 	}
-	key := strings.Join(times, "\x00")
-	if known, found := drains.Load(key); found {
-		return known.(*Drain)
+	cfg, err := watchdog.FromCommand([]string{"handler"}, times, watchdog.ModeHTTP)
+	if err != nil || len(cfg.Warnings()) > 0 {
+		return nil
 	}
-	var d *Drain
-	if cfg, err := watchdog.FromCommand([]string{"handler"}, times, watchdog.ModeHTTP); err == nil && len(cfg.Warnings()) == 0 {
-		d = &Drain{cfg.HealthcheckInterval, cfg.ShutdownTimeout, cfg.KillGrace}
-	}
-	drains.Store(key, d)
-	return d
+	return &Drain{cfg.HealthcheckInterval, cfg.ShutdownTimeout, cfg.KillGrace}
 }
