@@ -58,7 +58,7 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		}
 		w.log.printf("not ready after %s: %s", e.After, reason)
 	case handler.NoPort:
-		w.log.printf("the handler has exited before it served a port. %s", w.ownPortsHint())
+		w.log.printf("the handler has exited before it served a port; see its output for the cause. Only if that is a port: %s", w.ownPortsHint())
 	case handler.Kill:
 		parent.Tell(contract.Event{Kind: contract.EventKilled})
 		w.log.printf("warning: the handler still runs %s after SIGTERM (kill_grace): killing it. If it needs longer to save its data, raise kill_grace", e.Grace.Round(time.Millisecond))

@@ -15,7 +15,8 @@ import (
 var weirCommands = []string{"calls", "completion", "generate", "help", "inject", "logs", "run", "scale", "status", "up", "version", "wake"}
 
 const wrongName = `This program is fwatchdog, not weir: Go gives it that name when it installs %s
-without /cmd/... at the end. To install weir and fwatchdog, run:
+without /cmd/... at the end. In a checkout, "make build" puts weir and fwatchdog into bin/.
+To install them from a published module, run:
 
   %s
 `

@@ -122,8 +122,12 @@ func (w *workload) keepOnly(r *replica, why string) {
 		return
 	}
 	if w.def.spec.Max > 1 {
+		advice := "let it listen only on $PORT"
+		if w.p.cfg.Command.oneCopy() {
+			advice += ", and add --max-replicas"
+		}
 		w.p.Event(w.def.ref, function.Event{Warning: true, Reason: "FixedPort",
-			Message: why + ", so it runs as one replica; for more, let it listen only on $PORT"})
+			Message: why + ", so it runs as one replica; for more, " + advice})
 	}
 	for _, other := range slices.Clone(w.active) {
 		if other != r && !r.stopping {

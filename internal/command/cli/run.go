@@ -129,6 +129,7 @@ func (f *runFlags) prepareRun(args []string, stdout io.Writer) (*run, error) {
 		return strings.HasPrefix(v, server.Prefix+"_")
 	})
 	r.command.Variables = f.env
+	f.noteInherited(os.Environ())
 	if len(args) > 0 {
 		if err := checkProgram(args[0], slices.Concat(r.command.Environ, f.env)); err != nil {
 			return nil, err
@@ -191,6 +192,9 @@ func (r *run) printURLs(ctx context.Context, w *server.Server, user string) {
 		password = "password: cat " + shellWord(r.passwordFile)
 	}
 	line("Login", "user "+user+", "+password)
+	if env := r.function.Environment; env["mode"] == "http" && env["http_upstream_url"] == "" && r.command.ServerPort == 0 {
+		text += "\nTo find the server's port, weir may ask it for /metrics. A 404 for that in its log is harmless.\n"
+	}
 	fmt.Fprintln(r.stdout, text)
 }
 

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -98,6 +99,19 @@ func (f *runFlags) applyEnv(fn *stack.Function) error {
 		return invalid
 	}
 	return err
+}
+
+// noteInherited notes the variables of weir's environment that look like settings, and that no flag sets.
+func (f *runFlags) noteInherited(environ []string) {
+	names, given := settingNames(), settings.Environ(f.env)
+	for _, name := range slices.Sorted(maps.Keys(settings.Environ(environ))) {
+		setting := names[name]
+		hasFlag := given[name] != "" || f.changed(strings.TrimPrefix(contract.RunFlags[setting], "--"))
+		if setting != "" && !hasFlag {
+			flag := cmp.Or(chosenByRun[setting], contract.Name(setting))
+			f.notes = append(f.notes, fmt.Sprintf("only the command gets the variable %s; to set it for weir run, use %s", name, flag))
+		}
+	}
 }
 
 // applyLabels adds the labels of --label to fn, and checks them.

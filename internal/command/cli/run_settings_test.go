@@ -80,3 +80,13 @@ func TestNameFlags(t *testing.T) {
 		}
 	}
 }
+
+func TestRunNotesInheritedSettings(t *testing.T) {
+	for line, want := range map[string]int{"": 1, "--max-inflight 2": 0, "-e max_inflight=2": 0} {
+		f, _, _ := parseRun(t, line)
+		f.noteInherited([]string{"max_inflight=1", "PORT=3000", "HOME=/"})
+		if len(f.notes) != want {
+			t.Errorf("%q: got the notes %q, want %d", line, f.notes, want)
+		}
+	}
+}
