@@ -39,8 +39,6 @@ type Config struct {
 	Environ []string `ignored:"true"`
 	// Handler serves the requests of ModeInproc.
 	Handler http.Handler `ignored:"true"`
-	// byRun is true if weir run has started this process, so that its user sets everything with flags.
-	byRun bool `ignored:"true"`
 	// ignored are the invalid variables that FromEnv has left to the handler.
 	ignored []*ConfigError `ignored:"true"`
 	// replica and serverPort are contract.Replica and contract.ServerPort. A replica without a mode refuses servers.

@@ -44,9 +44,7 @@ func (w *Watchdog) fail(ww *response, r *http.Request, err error) {
 	err = w.explainUpload(ww, err)
 	shown := forUser(err)
 	status, body := w.errorResponse(shown)
-	if ww.reason = shown.Error(); status != http.StatusInternalServerError { // that has the handler's own text
-		ww.reason, body = w.log.forUser(ww.reason), w.log.forUser(body)
-	}
+	ww.reason = shown.Error()
 	if w.autoLimit != nil && !ww.probe && errors.Is(err, context.DeadlineExceeded) {
 		if ww.lingering != nil { // in the same sample as its duration
 			ww.releaseLater(w.autoLimit.ObserveTimeout)

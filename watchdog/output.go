@@ -24,7 +24,6 @@ type output struct {
 func (o *output) open(stdout, stderr io.Writer, c *Config) {
 	o.stderr = logs.New(stderr)
 	o.log, o.accessLog = newLogger(o.stderr, c.LogFormat), newLogger(o.stderr.Batched(), c.LogFormat)
-	o.log.byRun = c.byRun
 	o.prefix, o.maxLine = c.PrefixLogs && o.log.json == nil, c.LogBufferSize
 	o.stderr.OnDropped = func(lines uint64) { o.log.printf("%d log lines dropped: nobody has read stderr", lines) }
 	if sameFile(stdout, stderr) {

@@ -175,7 +175,6 @@ func load(command, environ []string, env map[string]string, defaultMode Mode) (C
 	if cfg.DiskPath == "" {
 		cfg.DiskPath = tempDir(environ)
 	}
-	cfg.byRun = env[contract.Run] != ""
 	cfg.FunctionName = env["OPENFAAS_NAME"]
 	if cfg.JWTAuth {
 		cfg.FunctionNamespace = namespace(env, namespaceFile)

@@ -1,7 +1,6 @@
 package contract
 
 import (
-	"regexp"
 	"strings"
 	"sync/atomic"
 )
@@ -32,21 +31,4 @@ func Name(setting string) string {
 		return "--label " + setting
 	}
 	return "--env " + setting
-}
-
-// NameFlags rewrites a message of weir or fwatchdog for a user of weir run: each label, and each name for which
-// isSetting is true, becomes the flag that sets it. Plain words such as "mode" count only before a "=".
-func NameFlags(message string, isSetting func(string) bool) string {
-	return regexp.MustCompile(`(--env |--label )?[\w/-]+=?`).ReplaceAllStringFunc(message, func(word string) string {
-		switch name := strings.TrimSuffix(word, "="); {
-		case !strings.ContainsAny(word, "_/="):
-		case RunFlags[name] != "":
-			return RunFlags[name] + word[len(name):]
-		case strings.HasPrefix(name, "weir/"):
-			return "--label " + word
-		case isSetting(name):
-			return "--env " + word
-		}
-		return word
-	})
 }

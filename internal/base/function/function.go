@@ -351,12 +351,6 @@ const (
 	MaxRetryWait = 24 * time.Hour
 )
 
-// Defaults returns the Spec of a function with `weir/function: "true"` and no other setting.
-func Defaults() Spec {
-	spec, _, _ := Parse(Sources{Annotations: map[string]string{weirPrefix + "function": "true"}})
-	return spec
-}
-
 // WakeReplicas is the number that a wake-up requests: max(1, min, at-start), at most max.
 func (s *Spec) WakeReplicas() int { return min(max(1, s.Min, s.AtStart), max(1, s.Max)) }
 

@@ -511,7 +511,7 @@ func TestTargetFor(t *testing.T) {
 
 // TestDefaults compares the constants with the table of settings.
 func TestDefaults(t *testing.T) {
-	d := Defaults()
+	d, _, _ := Parse(Sources{Annotations: map[string]string{"weir/function": "true"}})
 	slim, _, _ := Parse(marked(slimfaas, nil))
 	if d.Max != DefaultMax || d.Proportion != DefaultProportion || d.ZeroAfter != DefaultZeroAfter || slim.ZeroAfter != SlimFaasZeroAfter {
 		t.Errorf("%+v, SlimFaas %+v", d, slim)

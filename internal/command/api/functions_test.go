@@ -25,7 +25,7 @@ import (
 func figlet() *function.Function {
 	return &function.Function{
 		Ref: function.Ref{Name: "figlet", Namespace: "fn"}, Kind: function.KindDeployment,
-		Spec: function.Defaults(), Replicas: 3, Created: time.Date(2026, 5, 4, 3, 2, 1, 0, time.UTC),
+		Spec: fleettest.DefaultSpec(), Replicas: 3, Created: time.Date(2026, 5, 4, 3, 2, 1, 0, time.UTC),
 		InvalidSettings: []function.InvalidSetting{{Object: "Deployment fn/figlet, label", Key: "weir/min", Value: "x", Expected: "a number"}},
 		Info: function.Info{
 			Image: "ghcr.io/x/figlet:1", EnvProcess: "figlet", EnvVars: map[string]string{"a": "b"},
@@ -350,7 +350,7 @@ func TestIgnoredDependencies(t *testing.T) {
 	t.Parallel()
 	a := newAPIFixture(t, nil)
 	for name, dependency := range map[string]string{"a": "b", "b": "a"} {
-		fn := &function.Function{Ref: function.Ref{Name: name, Namespace: "fn"}, Spec: function.Defaults()}
+		fn := &function.Function{Ref: function.Ref{Name: name, Namespace: "fn"}, Spec: fleettest.DefaultSpec()}
 		fn.Spec.DependsOn = []function.Ref{{Name: dependency, Namespace: "fn"}}
 		a.fleet.Put(fn)
 	}

@@ -92,7 +92,7 @@ func newAPIFixture(t testing.TB, change func(*testConfig)) *apiFixture {
 
 // put adds a function with one pod without fwatchdog, or none.
 func (a *apiFixture) put(ref function.Ref, running bool) *fleet.Entry {
-	fn := &function.Function{Ref: ref, Kind: function.KindDeployment, Spec: function.Defaults(), Version: "1"}
+	fn := &function.Function{Ref: ref, Kind: function.KindDeployment, Spec: fleettest.DefaultSpec(), Version: "1"}
 	if running {
 		fn.Replicas = 1
 		fn.Pods = []function.Pod{{Name: ref.Name + "-1", UID: ref.String(), Addr: a.pod.Listener.Addr().String(), Ready: true}}

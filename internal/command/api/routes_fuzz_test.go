@@ -12,6 +12,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/http/http1"
 	"github.com/weir-run/weir/internal/scale/fleet"
+	"github.com/weir-run/weir/test/support/fleettest"
 )
 
 // echoTarget matches the request targets that name the function echo.fn,
@@ -39,7 +40,7 @@ func FuzzHandler(f *testing.F) {
 	a.fleet.Delete(function.Ref{Name: "echo", Namespace: "far"})
 	ref := function.Ref{Name: "echo", Namespace: "fn"}
 	a.fleet.Put(&function.Function{
-		Ref: ref, Spec: function.Defaults(), Replicas: 1,
+		Ref: ref, Spec: fleettest.DefaultSpec(), Replicas: 1,
 		Pods: []function.Pod{{Name: "p", UID: "p", Addr: pod.Listener.Addr().String(), Ready: true}},
 	})
 	a.fleet.Get(ref).Pods()[0].Update(fleet.Status{State: fleet.Started, Kind: fleet.NoWatchdog, HasRoom: true})

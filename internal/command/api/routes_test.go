@@ -16,6 +16,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/gateway"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/test/support/fleettest"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -290,7 +291,7 @@ func TestNo404BeforeSynced(t *testing.T) {
 			t.Errorf("%s %s: %d, Retry-After %q; want %d", c.host, c.target, rec.Code, rec.Header().Get("Retry-After"), c.want)
 		}
 	}
-	a.handler.cfg.Fleet.Put(&function.Function{Ref: function.Ref{Name: "echo", Namespace: "fn"}, Spec: function.Defaults()})
+	a.handler.cfg.Fleet.Put(&function.Function{Ref: function.Ref{Name: "echo", Namespace: "fn"}, Spec: fleettest.DefaultSpec()})
 	if rec := a.request("GET", "/status-function/echo", "", nil); rec.Code != 200 {
 		t.Errorf("a function that is known already: %d", rec.Code)
 	}

@@ -150,7 +150,7 @@ func (r *run) serve(l *launch) error {
 	if brief := (briefLog{out: l.Output}); !r.verbose {
 		l.Log, l.stopping, r.command.Brief = slog.New(brief), brief.stopping, brief.event
 	}
-	l.Listeners, l.Local, l.Reword, l.hangupStops = r.listeners, r.configure, nameFlags, true
+	l.Listeners, l.Local, l.hangupStops = r.listeners, r.configure, true
 	l.started = func(ctx context.Context, w *server.Server) { r.printURLs(ctx, w, l.config.BasicAuthUser) }
 	return l.serve()
 }

@@ -56,7 +56,7 @@ func (b briefLog) WithAttrs(attrs []slog.Attr) slog.Handler {
 func (b briefLog) WithGroup(string) slog.Handler { return b }
 
 func (b briefLog) Handle(_ context.Context, record slog.Record) error {
-	text := nameFlags(record.Message)
+	text := record.Message
 	for _, a := range append(slices.Collect(record.Attrs), b.attrs...) {
 		// The provider says why a replica has not started, or has exited and so has no metrics.
 		if _, unread := a.Value.Any().(autoscaler.UnreadPodError); unread || a.Equal(slog.String("reason", string(dispatch.ReasonNotStarted))) {

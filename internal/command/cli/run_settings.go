@@ -36,11 +36,6 @@ var settingNames = sync.OnceValue(func() map[string]string {
 	return names
 })
 
-// nameFlags makes a message name the flags of weir run.
-func nameFlags(message string) string {
-	return contract.NameFlags(message, func(name string) bool { return settingNames()[name] != "" })
-}
-
 func prefixed(setting string) string { return settings.WatchdogPrefix + "_" + strings.ToUpper(setting) }
 
 // checkConflict returns an error if a flag has given a setting another value than typed does.

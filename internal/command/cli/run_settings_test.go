@@ -67,20 +67,6 @@ func TestRunKeepsOneCopyUnlessAskedForMore(t *testing.T) {
 	}
 }
 
-func TestNameFlags(t *testing.T) {
-	for message, want := range map[string]string{
-		"exec_timeout of 2s exceeded":                          "--timeout of 2s exceeded",
-		"after SIGTERM (kill_grace): set mode=http":            "after SIGTERM (--env kill_grace): set --mode=http",
-		"add its path to weir/ignore-paths. Or raise weir/max": "add its path to --label weir/ignore-paths. Or raise --max-replicas",
-		"set --env kill_grace=1m or --label weir/zero=false":   "set --env kill_grace=1m or --label weir/zero=false",
-		"GET /max_body in /src/weir/x, my_app, port and mode":  "GET /max_body in /src/weir/x, my_app, port and mode",
-	} {
-		if got := nameFlags(message); got != want {
-			t.Errorf("got %q, want %q", got, want)
-		}
-	}
-}
-
 func TestRunNotesInheritedSettings(t *testing.T) {
 	for line, want := range map[string]int{"": 1, "--max-inflight 2": 0, "-e max_inflight=2": 0} {
 		f, _, _ := parseRun(t, line)

@@ -50,8 +50,6 @@ type Options struct {
 	// Local and Queue, if not nil, complete the configuration of the local provider and of the queue.
 	Local func(*local.Config)
 	Queue func(*queue.Config)
-	// Reword, if not nil, rewrites the texts of a function's status.
-	Reword func(string) string
 }
 
 // Server is the gateway, the autoscaler and the queue. Use New, Listen, Run and Close in this order.
@@ -381,10 +379,5 @@ func (w *Server) share() (rank, instances int) {
 
 // explain returns the autoscaler's explanation of a function's replicas.
 func (w *Server) explain(ref function.Ref) any {
-	explanation := w.autoscaler.Explain(ref)
-	if e, ok := explanation.(autoscaler.Explanation); ok && w.options.Reword != nil {
-		e.Summary, e.Why, e.KeptAwake = w.options.Reword(e.Summary), w.options.Reword(e.Why), w.options.Reword(e.KeptAwake)
-		return e
-	}
-	return explanation
+	return w.autoscaler.Explain(ref)
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/weir-run/weir/internal/base/contract"
 )
 
 // MemoryError means that a body does not fit into the free memory.
@@ -19,9 +21,9 @@ type MemoryError struct {
 }
 
 func (e *MemoryError) Error() string {
-	advice := "raise the memory limit, or stream it with mode=streaming, or mode=http without http_buffer_req_body"
+	advice := "raise the memory limit, or stream it with " + contract.Name("mode") + "=streaming, or " + contract.Name("mode") + "=http without " + contract.Name("http_buffer_req_body")
 	if e.Crowded {
-		advice = "other bodies use it, so retry later, lower max_inflight or raise the memory limit"
+		advice = "other bodies use it, so retry later, lower " + contract.Name("max_inflight") + " or raise the memory limit"
 	}
 	return fmt.Sprintf("not enough memory to buffer %d bytes or more; %s", e.Size, advice)
 }

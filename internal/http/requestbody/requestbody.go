@@ -10,10 +10,16 @@ import (
 	"net"
 	"net/http"
 	"os"
+
+	"github.com/weir-run/weir/internal/base/contract"
 )
 
 // ErrTooLarge is wrapped by the Error of a body that exceeds its maximum size.
-var ErrTooLarge = errors.New("larger than max_body")
+var ErrTooLarge error = tooLargeError{}
+
+type tooLargeError struct{}
+
+func (tooLargeError) Error() string { return "larger than " + contract.Name("max_body") }
 
 // Error means that the client has not sent a valid request body, or that there is no room for it.
 type Error struct {

@@ -87,7 +87,7 @@ func (a *Autoscaler) explainAwake(w awake, d Decision, now time.Time) (string, [
 	case w.problem != "":
 		return w.problem, peers
 	case d.basis.need.keeps():
-		return "It is " + d.basis.need.text() + " (weir/depends-on).", peers
+		return "It is " + d.basis.need.text() + " (" + contract.Name("weir/depends-on") + ").", peers
 	case d.Work != "":
 		return w.workSentence(d) + ".", peers
 	case d.Reason == ReasonDirectRequests:
@@ -95,7 +95,7 @@ func (a *Autoscaler) explainAwake(w awake, d Decision, now time.Time) (string, [
 	case peer.State != "" && peer.State != contract.PeerActive:
 		return peer.sentence(now), peers
 	case w.connections > 0:
-		return fmt.Sprintf("Connections through weir wait for a response, or are open with weir/busy-while-connected: %d.", w.connections), peers
+		return fmt.Sprintf("Connections through weir wait for a response, or are open with "+contract.Name("weir/busy-while-connected")+": %d.", w.connections), peers
 	case w.open > 0:
 		return fmt.Sprintf("Requests or TCP connections through weir are open: %d.", w.open), peers
 	case d.Backlog > 0:
@@ -105,7 +105,7 @@ func (a *Autoscaler) explainAwake(w awake, d Decision, now time.Time) (string, [
 	case w.busy:
 		return "Requests are running in its replicas.", peers
 	case w.last.After(since):
-		return fmt.Sprintf("The last request or TCP connection through weir was %s ago. If it is from a monitor, add its path to weir/ignore-paths.",
+		return fmt.Sprintf("The last request or TCP connection through weir was %s ago. If it is from a monitor, add its path to "+contract.Name("weir/ignore-paths")+".",
 			seconds(max(0, now.Sub(w.last)))), peers
 	}
 	return "", peers
@@ -120,7 +120,7 @@ func (p ActivePeer) sentence(now time.Time) string {
 	if p.PeerPod != "" {
 		who += " (pod " + p.PeerPod + ")"
 	}
-	advice := fmt.Sprintf("If no real client uses that address or port, add %s to weir/ignore-peers, or %d to weir/ignore-ports", p.Peer, p.Port)
+	advice := fmt.Sprintf("If no real client uses that address or port, add %s to "+contract.Name("weir/ignore-peers")+", or %d to "+contract.Name("weir/ignore-ports"), p.Peer, p.Port)
 	if p.Peer.IsLoopback() {
 		who += " (another container, kubectl port-forward, or any client of a service mesh)"
 	}
@@ -128,7 +128,7 @@ func (p ActivePeer) sentence(now time.Time) string {
 	case contract.PeerWaiting:
 		return fmt.Sprintf("%s waits for a response from %s. %s.", who, where, advice)
 	case contract.PeerConnected:
-		return fmt.Sprintf("%s has an open connection to %s. %s, or remove weir/busy-while-connected.", who, where, advice)
+		return fmt.Sprintf("%s has an open connection to %s. %s, or remove "+contract.Name("weir/busy-while-connected")+".", who, where, advice)
 	}
 	return fmt.Sprintf("%s used %s %s ago. %s.", who, where, seconds(max(0, now.Sub(p.At))), advice)
 }

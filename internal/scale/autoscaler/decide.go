@@ -6,6 +6,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 )
 
@@ -686,14 +687,14 @@ func (d Decision) Why() string {
 	case ReasonDirectRequests:
 		return "not scaled to zero: " + cmp.Or(d.KeepReason, noWatchdogText)
 	case ReasonStopped:
-		return "stopped by weir/stopped"
+		return "stopped by " + contract.Name("weir/stopped")
 	case ReasonExternallyScaled:
 		return "another autoscaler sets the replicas; weir only scales to and from zero"
 	case ReasonNoData:
 		return fmt.Sprintf("%d replicas have started, but the metrics of none are available%s", d.Started, d.backlogText())
 	case ReasonBounds:
 		if d.From == 0 {
-			return fmt.Sprintf("started because scale-to-zero is off (weir/zero is not set): min %d, max %d", d.Min, d.Max)
+			return fmt.Sprintf("started because scale-to-zero is off ("+contract.Name("weir/zero")+" is not set): min %d, max %d", d.Min, d.Max)
 		}
 		return fmt.Sprintf("%d replicas, outside of min %d and max %d", d.From, d.Min, d.Max)
 	case ReasonIncomplete:

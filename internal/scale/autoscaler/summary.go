@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 )
 
@@ -22,7 +23,7 @@ func (d Decision) summary(s situation) string {
 	case ReasonFixed:
 		return "runs outside of weir, which does not scale it"
 	case ReasonStopped:
-		return "stopped by its owner (weir/stopped): no replicas"
+		return "stopped by its owner (" + contract.Name("weir/stopped") + "): no replicas"
 	case ReasonIdle:
 		if d.Replicas > 0 {
 			return "no requests for " + duration(d.Idle) + ": " + replicas(d.Replicas) + " " + stay(d.Replicas) + " to hibernate"
@@ -192,7 +193,7 @@ func (d Decision) hold() string {
 	case b.working:
 		return "while they work"
 	case b.downWindow > 0:
-		return "because they were needed in the last " + duration(b.downWindow) + " (weir/down-window)"
+		return "because they were needed in the last " + duration(b.downWindow) + " (" + contract.Name("weir/down-window") + ")"
 	case b.reserve > 0:
 		return d.reserveText()
 	case b.halved:

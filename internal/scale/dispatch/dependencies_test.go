@@ -277,7 +277,7 @@ func wokenNames(p *fleettest.Provider) (names []string) {
 func TestReportIgnoredDependencies(t *testing.T) {
 	reg, f, p := newRegistry(t, nil)
 	put := func(name string, dependencies ...string) {
-		fn := &function.Function{Ref: fleettest.RefOf(name), Spec: function.Defaults()}
+		fn := &function.Function{Ref: fleettest.RefOf(name), Spec: fleettest.DefaultSpec()}
 		for _, dependency := range dependencies {
 			fn.Spec.DependsOn = append(fn.Spec.DependsOn, fleettest.RefOf(dependency))
 		}

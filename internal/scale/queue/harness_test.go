@@ -16,6 +16,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/test/support/fleettest"
 )
 
 var fn = function.Ref{Name: "fn", Namespace: "ns"}
@@ -96,7 +97,7 @@ func (env *testEnv) failStore(method string, lane queue.Lane, n int) {
 
 // putFunction creates or changes a function whose pods run up to limit calls at once.
 func (env *testEnv) putFunction(ref function.Ref, limit int, change func(*function.Spec)) *fakeFunction {
-	spec := function.Defaults()
+	spec := fleettest.DefaultSpec()
 	spec.Retry = function.Retry{Attempts: 3, Codes: []int{429, 500, 503}, MinWait: time.Second, MaxWait: 3 * time.Second, Jitter: function.NoJitter}
 	if change != nil {
 		change(&spec)

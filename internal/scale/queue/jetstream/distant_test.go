@@ -14,6 +14,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/test/support/fleettest"
 )
 
 // BenchmarkDistantBacklog runs a backlog of calls of 2 ms in 50 slots, with a round trip of 30 ms to NATS. An old
@@ -23,7 +24,7 @@ func BenchmarkDistantBacklog(b *testing.B) {
 		b.Run(age, func(b *testing.B) {
 			server, log := startNATS(b, ""), slog.New(slog.DiscardHandler)
 			ref, functions := function.Ref{Name: "f", Namespace: "fn"}, fleet.New(fleet.Config{Log: log})
-			functions.Put(&function.Function{Ref: ref, Spec: function.Defaults()})
+			functions.Put(&function.Function{Ref: ref, Spec: fleettest.DefaultSpec()})
 			newQueue := func(url string) *queue.Queue {
 				q, err := queue.New(queue.Config{Store: open(b, Config{URL: url, Log: log, MaxData: 1 << 16}), Fleet: functions, Log: log})
 				if err != nil {
