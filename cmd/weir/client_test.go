@@ -249,7 +249,7 @@ func TestCallsCommand(t *testing.T) {
 	c.run("calls retry "+done, 1, `succeeded`)
 	c.run("calls show --result "+failed, 1, `has not succeeded`)
 	c.run("calls retyr "+done, 1, `did you mean retry`)
-	c.run("calls cancl", 2, `did you mean cancel`)
+	c.run("calls cancl", 1, `did you mean cancel`)
 	c.run("calls cancel "+running, 0, `canceled`)
 	c.run("calls cancel "+running, 1, `has ended`)
 	again := strings.Fields(c.run("calls retry "+failed, 0, `queued again as`))

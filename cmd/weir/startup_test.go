@@ -103,7 +103,7 @@ func TestCommandLine(t *testing.T) {
 	t.Parallel()
 	p := newProgram(t)
 	p.Args = []string{"serve"}
-	expectLines(t, runToExit(t, p, 2), `unknown command "serve": "weir --help" lists the commands`)
+	expectLines(t, runToExit(t, p, 1), `unknown command "serve": "weir --help" lists the commands`)
 	p = newProgram(t)
 	p.Args = []string{"-version"}
 	expectLines(t, runToExit(t, p, 0), "Version: dev")

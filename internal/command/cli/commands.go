@@ -104,7 +104,7 @@ func noCommand(cmd *cobra.Command, args []string) error {
 	if meant := cmd.SuggestionsFor(args[0]); len(meant) > 0 {
 		advice = "did you mean " + strings.Join(meant, " or ") + "? " + advice
 	}
-	return &exitError{code: 2, err: fmt.Errorf("unknown command %.100q: %s", args[0], advice)}
+	return fmt.Errorf("unknown command %.100q: %s", args[0], advice)
 }
 
 // flagError adds the flag that was probably meant, and where to find help.
