@@ -72,7 +72,7 @@ func (w *Watchdog) holdBack(ww *response, r *http.Request, arrival time.Time) bo
 // release frees the slot of a request that started at start, and returns the time.
 func (w *Watchdog) release(ww *response, start time.Time) time.Time {
 	now := time.Now()
-	duration := now.Sub(start)
+	duration := min(now.Sub(start), w.room.SinceWait())
 	w.requestDuration.observe(duration)
 	if w.autoLimit != nil {
 		w.autoLimit.Observe(duration)

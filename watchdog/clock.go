@@ -178,7 +178,18 @@ func (c *clock) freeze(r *http.Request) time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.frozen = time.Now()
+	return c.callerDeadline(r)
+}
+
+func (c *clock) callerDeadline(r *http.Request) time.Time {
 	return wait.Earlier(after(c.arrival, requestTimeout(r)), after(c.arrival, c.asyncTime))
+}
+
+// liftDeadlines keeps the connection or stream open through a wait of unknown length. extend sets them again.
+func (c *clock) liftDeadlines() {
+	control := http.NewResponseController(c.response)
+	_ = control.SetReadDeadline(time.Time{})
+	_ = control.SetWriteDeadline(time.Time{})
 }
 
 // thaw undoes freeze, and returns the new deadlines.
@@ -211,7 +222,7 @@ func (c *clock) checkSilence() {
 		c.setTimer(t.silence.value)
 		return
 	}
-	if left := l.value - f.silentFor(); left > 0 {
+	if left := l.value - min(f.silentFor(), c.w.room.SinceWait()); left > 0 {
 		c.setTimer(left)
 		return
 	}
@@ -289,7 +300,7 @@ func (c *clock) explain(err error) error {
 	timedOut, canceled := errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled)
 	stall := httpserver.Stalled(c.response)
 	switch {
-	case errors.Is(err, errNotListening), errors.Is(err, handler.ErrWakeFailed):
+	case errors.Is(err, errNotListening), errors.Is(err, handler.ErrWakeFailed), isNoRoom(err):
 		return err
 	case stall > 0 && (timedOut || canceled):
 		return limit{name: "client_timeout", value: stall}

@@ -34,7 +34,7 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 
 	s := w.limiter.Stats()
 	w.log.printf("No new connections allowed, draining: %d requests", s.Running+s.Waiting)
-	timeout, cancel := context.WithTimeout(context.Background(), w.cfg.ShutdownTimeout)
+	timeout, cancel := w.room.WithDeadline(context.Background(), time.Now().Add(w.cfg.ShutdownTimeout), context.DeadlineExceeded)
 	defer cancel()
 	closed := w.shutdownServer(timeout)
 	for timeout.Err() == nil && !w.onlyStreamsLeft(closed) {

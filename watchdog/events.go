@@ -22,6 +22,8 @@ func (w *Watchdog) onEvent(event handler.Event) {
 	case handler.Hibernation:
 		w.memory.releaseSoon()
 		w.hibernation.begun(e)
+	case handler.StillHibernates:
+		parent.Tell(w.hibernation.told)
 	case handler.Resumption:
 		w.hibernation.resumed(e)
 	case handler.NoHibernation:
@@ -68,6 +70,12 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		} else {
 			w.log.printf("the handler stays awake %s", e.Reason)
 		}
+	case handler.InUse:
+		parent.Tell(contract.Event{Kind: contract.EventInUse, Text: e.Reason})
+	case handler.Unused:
+		parent.Tell(contract.Event{Kind: contract.EventUnused})
+	case handler.OutOfMemory:
+		parent.Tell(contract.Event{Kind: contract.EventOutOfMemory})
 	case handler.Busy:
 		w.onBusy(e)
 	}
@@ -91,7 +99,10 @@ func (w *Watchdog) onBusy(b handler.Busy) {
 }
 
 func (w *Watchdog) onChange(c handler.Change) {
-	took, timeout := c.Took.Round(time.Millisecond), w.cfg.HandlerIdleTimeout
+	took, timeout := c.Took.Round(time.Millisecond), w.supervisor.IdleTimeout()
+	if c.To == handler.Asleep {
+		parent.Tell(contract.Event{Kind: contract.EventAsleep})
+	}
 	switch {
 	case c.To == handler.Serving && c.From.Paused():
 		w.resources.sampleNow()
@@ -118,7 +129,7 @@ func (w *Watchdog) onChange(c handler.Change) {
 		}
 		w.memory.releaseSoon()
 	case c.To == handler.Stopping && c.Cause == handler.ErrIdle:
-		w.log.printf("no request for %s: stopping the handler", timeout)
+		w.log.printf("no request for %s: stopping the handler", c.Idle)
 	case c.To == handler.Stopping && errors.Is(c.Cause, handler.ErrWakeFailed):
 		w.metrics.wakes.WithLabelValues(wakeFailed).Inc()
 		w.log.printf("%v; the waiting requests get 502, and the next request starts it again, in %s at the earliest", c.Cause, c.Pause)

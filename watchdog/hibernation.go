@@ -29,6 +29,8 @@ type hibernation struct {
 	noDisk  bool   // dir could not hold the file at the start
 	counted bool   // the current sleep has begun as a hibernation, and is in the metrics
 	refusal string // the last reason that was logged
+
+	told contract.Event // the last EventHibernated
 }
 
 func (h *hibernation) on() bool { return h.dir != "" }
@@ -76,8 +78,9 @@ func (h *hibernation) begun(e handler.Hibernation) {
 	h.freed.Set(float64(e.Freed))
 	h.results.WithLabelValues("ok").Inc()
 	h.metrics.sleeps.Inc()
-	parent.Tell(contract.Event{Kind: contract.EventHibernated, Bytes: e.Freed})
-	h.log.printf("no request for %s: the handler hibernates, and has freed %.1f MiB in %s", h.cfg.HandlerIdleTimeout, float64(e.Freed)/(1<<20), e.Took.Round(time.Millisecond))
+	h.told = contract.Event{Kind: contract.EventHibernated, Bytes: e.Freed}
+	parent.Tell(h.told)
+	h.log.printf("no request for %s: the handler hibernates, and has freed %.1f MiB in %s", e.Idle, float64(e.Freed)/(1<<20), e.Took.Round(time.Millisecond))
 }
 
 func (h *hibernation) resumed(e handler.Resumption) {

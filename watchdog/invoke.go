@@ -69,6 +69,10 @@ func (w *Watchdog) fail(ww *response, r *http.Request, err error) {
 		w.rejectFor(ww, r, err)
 		return
 	}
+	if isNoRoom(err) {
+		w.reject(ww, r, status, contract.RejectRoom, body)
+		return
+	}
 	if errors.Is(err, errNotListening) {
 		w.reject(ww, r, http.StatusServiceUnavailable, contract.RejectQueue, body)
 		return
@@ -119,7 +123,7 @@ func (w *Watchdog) errorResponse(err error) (status int, body string) {
 		return http.StatusRequestHeaderFieldsTooLarge, err.Error() + "\n"
 	case errors.Is(err, proxy.ErrUnreachable), errors.Is(err, proxy.ErrBadResponse), errors.Is(err, fork.ErrResponseTooLarge):
 		return http.StatusBadGateway, err.Error() + "\n"
-	case errors.Is(err, errNotListening):
+	case errors.Is(err, errNotListening), isNoRoom(err):
 		return http.StatusServiceUnavailable, err.Error() + "\n"
 	}
 	return http.StatusInternalServerError, err.Error() + "\n"

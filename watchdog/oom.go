@@ -20,6 +20,8 @@ func oomAdvice() string {
 type oomLog struct {
 	kills *resource.OOMKills
 	log   *logger
+	// shared means that the cgroup also has the other replicas of weir, so that a kill may be a neighbour's.
+	shared bool
 }
 
 // claim reports whether an OOM kill explains the SIGKILL of a child, and logs it.
@@ -43,7 +45,7 @@ func (o oomLog) watch(ctx context.Context, nextSample func() <-chan struct{}) {
 			continue
 		}
 		_ = wait.For(ctx, oomClaimTime)
-		if taken, _ := o.kills.Claim(left); taken > 0 {
+		if taken, _ := o.kills.Claim(left); taken > 0 && !o.shared {
 			o.log.printf("the kernel has killed a process in fwatchdog's cgroup because it is out of memory (OOM kill): %s", oomAdvice())
 		}
 	}

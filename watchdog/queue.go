@@ -45,8 +45,11 @@ func (w *Watchdog) waitForSlot(rw http.ResponseWriter, r *http.Request, arrival 
 	if err := w.awaitBody(rw, r, arrival, deadline, cause); err != nil {
 		return err
 	}
-	ctx, stop := w.waitContext(r, deadline, cause)
+	own := queueTimeoutError{name: contract.HeaderTimeout, value: requestTimeout(r)}
+	ctx, stop := w.waitContext(r, after(arrival, own.value), own)
 	defer stop()
+	ctx, cancel := w.room.WithDeadline(ctx, deadline, cause)
+	defer cancel()
 	defer w.bufferBody(rw, r)()
 	var queued time.Time
 	err := w.limiter.Wait(ctx, func() { queued = time.Now() })
@@ -152,7 +155,7 @@ func (w *Watchdog) queueDeadline(r *http.Request, arrival time.Time) (deadline t
 func (w *Watchdog) resume(rw http.ResponseWriter, arrival time.Time, waited time.Duration) {
 	w.metrics.queueWait.Observe(waited.Seconds())
 	if w.autoLimit != nil {
-		w.autoLimit.ObserveWait(waited)
+		w.autoLimit.ObserveWait(min(waited, w.room.SinceWait()))
 	}
 	w.restartDeadlines(rw, arrival.Add(waited))
 }

@@ -82,6 +82,9 @@ func (w *Watchdog) httpRunner() (_ runner, err error) {
 		Reaper: w.reaper, Proxy: p, CopyOutput: w.output.copy, OnEvent: w.onEvent, Logf: w.log.printf,
 		Draining: func() bool { return w.health.State() >= health.Draining },
 	}
+	if w.room != nil {
+		cfg.AwaitRoom = w.room.Await
+	}
 	if c.ReadyPath != "" {
 		cfg.ReadyPath = w.readyPath.freshStatus
 	}
@@ -126,7 +129,12 @@ func (w *Watchdog) holdRequest(rw http.ResponseWriter, r *http.Request, exec, wr
 	if credit > 0 {
 		*exec = wait.Earlier(c.pause(r, credit), after(c.arrival, requestTimeout(r)))
 	}
-	err := w.awaitHandler(r.Context(), *exec)
+	if w.room != nil {
+		c.liftDeadlines()
+	}
+	ctx, cancel := w.room.WithDeadline(r.Context(), *exec, context.DeadlineExceeded)
+	defer cancel()
+	err := w.awaitHandler(ctx, c.callerDeadline(r))
 	if errors.Is(err, context.DeadlineExceeded) {
 		return fmt.Errorf("%w: %v", errNotListening, forUser(timeoutOf(rw)))
 	} else if err != nil {

@@ -16,7 +16,6 @@ import (
 	"runtime/debug"
 	"strings"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -100,7 +99,8 @@ const gcPercent = 200
 // run starts the watchdog. The first stop signal drains it, and the second one kills the
 // handler.
 func run(version, commit string, defaultMode watchdog.Mode) error {
-	weir := parent.Connect()
+	parent.Connect()
+	defer parent.Flush()
 	contract.UseFlags(os.Getenv(contract.Run) != "")
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(gcPercent)
@@ -145,18 +145,6 @@ func run(version, commit string, defaultMode watchdog.Mode) error {
 	if err := w.Listen(); err != nil {
 		return err
 	}
-	if weir != nil { // Wake needs what Listen has prepared
-		go func() {
-			for b := make([]byte, 1); ; w.Wake() {
-				if _, err := weir.Read(b); err != nil {
-					break
-				}
-			}
-			drain(errors.New("weir has ended"))
-			time.Sleep(parentGrace)
-			w.Kill()
-		}()
-	}
 	go func() {
 		for range winch { // never a second stop signal: one resize sends many
 			if w.StopsOnWINCH() {
@@ -196,7 +184,3 @@ func runObserver() error {
 	}()
 	return observe.Run(ctx, cfg, log.Printf)
 }
-
-// parentGrace is how long requests may take to finish after the end of the weir that has started this
-// program.
-const parentGrace = 5 * time.Second

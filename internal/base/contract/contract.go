@@ -127,6 +127,8 @@ const (
 	// RejectHandler is used with status 502: the handler has exited, or accepts no
 	// connections.
 	RejectHandler = "handler"
+	// RejectRoom follows OrderNoRoom. weir passes the response on, with this value in HeaderError.
+	RejectRoom = "room"
 	// The resource that is nearly used up.
 	RejectMemory = "memory"
 	RejectFds    = "fds"

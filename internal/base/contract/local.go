@@ -8,6 +8,10 @@ const (
 	// ServerPort is the only port that fwatchdog looks for. The handler gets it in PORT.
 	ServerPort = "WEIR_SERVER_PORT"
 	// Replica is always set. If the user has chosen no mode, a request then fails if its process is an HTTP server.
+	//
+	// The TMPDIR of each replica is a directory of its own, and they have one parent. Each fwatchdog holds a shared flock
+	// on that parent. After weir's end, one whose handler sleeps takes a shared flock on its own directory, to show that
+	// it has still to save, and wakes the handler once it has the parent's lock exclusively.
 	Replica = "WEIR_REPLICA"
 	// IdleTime is the function's weir/zero-after, as Go writes a duration. fwatchdog reports EventBusy within it.
 	IdleTime = "WEIR_IDLE_TIME"

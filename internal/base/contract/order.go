@@ -20,7 +20,8 @@ const (
 	// fwatchdog asks again while there is still a reason to wake. weir never sends this to a replica that it stops.
 	OrderNoRoom = "noRoom"
 	// OrderGiveWay makes fwatchdog check now whether the handler is in use, as it does at the end of the idle time. The
-	// answer is EventInUse, EventUnused, or, with handler_sleep=hibernate, EventHibernated or EventStopping.
+	// answer is EventInUse, EventUnused, or, with handler_sleep=hibernate, EventHibernated or EventStopping. Orders that
+	// precede the answer may share it. A handler that already hibernates repeats its EventHibernated.
 	OrderGiveWay = "giveWay"
 	// OrderIdleTime replaces IdleTime, and the idle time of a handler that hibernates, with Millis.
 	OrderIdleTime = "idleTime"

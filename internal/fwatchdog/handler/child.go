@@ -178,23 +178,21 @@ func (s *Supervisor) serve(ctx context.Context) error {
 		s.launch.watched = true
 		helpers.Go(func() { s.launch.finder.watch(ctx) })
 	}
-	idle, again := make(chan struct{}), make(chan struct{}, 1)
+	watch := s.newIdleWatch(work)
 	if s.cfg.BusyWithin > 0 {
 		helpers.Go(func() { work.run(ctx) })
 	}
-	if s.cfg.IdleTimeout > 0 {
-		helpers.Go(func() { s.watchIdle(ctx, work, idle, again) })
-	}
+	helpers.Go(func() { watch.run(ctx) })
 	var daemonCheck <-chan time.Time
 	for child := s.childDone(); ; {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-idle:
-			if s.leaveIfIdle() {
+		case unusedSince := <-watch.idle:
+			if s.leaveIfIdle(unusedSince) {
 				return ErrIdle
 			}
-			again <- struct{}{}
+			watch.again <- struct{}{}
 		case <-child:
 			if s.pid.Swap(0) != 0 { // otherwise that is known from before a hibernation
 				if s.exitedEarly() != nil || s.cfg.Proxy.Probe(ctx) != nil {

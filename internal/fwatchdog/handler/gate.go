@@ -94,7 +94,7 @@ func (g *gate) current() *attempt {
 }
 
 // Await wakes a handler that sleeps, and waits until it serves or has exited. The error wraps ErrWakeFailed, or is
-// context.DeadlineExceeded or the cause of ctx.
+// that of Config.AwaitRoom, context.DeadlineExceeded or the cause of ctx.
 func (g *gate) Await(ctx context.Context, deadline time.Time) error {
 	var timeout <-chan time.Time
 	if !deadline.IsZero() {
@@ -118,7 +118,9 @@ func (g *gate) Wake() {
 	g.current().want()
 }
 
-func (s *Supervisor) counts() bool { return s.cfg.IdleTimeout > 0 || s.cfg.BusyWithin > 0 }
+func (s *Supervisor) counts() bool {
+	return s.cfg.IdleTimeout > 0 || s.cfg.BusyWithin > 0 || s.cfg.OnDemand
+}
 
 // BeginRequest keeps the handler from falling asleep until EndRequest. Call it before Holds.
 func (s *Supervisor) BeginRequest(r *http.Request) {

@@ -24,17 +24,17 @@ const (
 func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
 	s.awaitChecks(ctx)
 	s.cfg.Proxy.Reset() // the handler would close these connections as soon as it wakes
-	wanted, cancel := context.WithCancel(s.current().wanted)
+	wanted, cancel := s.untilWanted(ctx)
 	defer cancel()
-	stop := context.AfterFunc(ctx, cancel)
-	defer stop()
 	for s.isAwaited() && time.Since(s.since) < probeGrace {
 		if wait.For(wanted, minProbeInterval) != nil {
 			break
 		}
 	}
-	err := s.hibernateUntil(wanted)
+	err := s.hibernateUntil(ctx, wanted)
+	needed := ctx.Err() != nil || s.current().wanted.Err() != nil
 	switch {
+	case err == errAborted:
 	case err == nil && s.current().wanted.Err() != nil:
 		err = s.cfg.Proxy.Check(ctx)
 		if err == nil || ctx.Err() != nil {
@@ -43,11 +43,11 @@ func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
 		}
 		err = ErrEndedAtWake // the request goes to a new one
 	case errors.Is(err, hibernate.ErrKilled):
-	case err == ErrHibernatedLong && wanted.Err() == nil:
-	case err == nil, wanted.Err() != nil:
+	case err == ErrHibernatedLong && !needed:
+	case err == nil, needed:
 		return true
 	default:
-		s.cfg.OnEvent(NoHibernation{err})
+		s.announce(NoHibernation{err})
 		err = ErrIdle
 	}
 	s.change(Change{To: Stopping, Cause: err})
@@ -64,7 +64,7 @@ func (s *Supervisor) isAwaited() bool {
 }
 
 // hibernateUntil returns when the handler runs again, or has been killed.
-func (s *Supervisor) hibernateUntil(wanted context.Context) error {
+func (s *Supervisor) hibernateUntil(ctx, wanted context.Context) error {
 	if !s.cfg.OwnsProcess {
 		return errors.New("the Go program that runs it has not set OwnsProcess")
 	}
@@ -74,8 +74,12 @@ func (s *Supervisor) hibernateUntil(wanted context.Context) error {
 	}
 	took := time.Since(s.since)
 	s.change(Change{To: Hibernated})
-	s.cfg.OnEvent(Hibernation{Freed: image.Bytes, Took: took})
-	reason, cause := s.awaitWakeReason(wanted, image)
+	s.announce(Hibernation{Idle: s.idleFor, Freed: image.Bytes, Took: took})
+	reason, cause := s.awaitWake(ctx, image)
+	if cause == errAborted {
+		_ = image.Wake() // only releases the killed processes
+		return cause
+	}
 	began := time.Now()
 	if err := image.Wake(); err != nil {
 		return err

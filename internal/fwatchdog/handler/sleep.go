@@ -59,65 +59,6 @@ func (s *Supervisor) askReadyPath(ctx context.Context) (status int, ok bool) {
 	return status, status/100 == 2
 }
 
-// watchIdle sends to idle when the handler may sleep, and continues after a value from again. A handler that is not
-// ready stays awake, because it would count as ready while it sleeps.
-func (s *Supervisor) watchIdle(ctx context.Context, work *workWatch, idle chan<- struct{}, again <-chan struct{}) {
-	reported := map[bool]bool{}
-	stayAwake := func(e Awake) {
-		if !reported[e.Error] && ctx.Err() == nil {
-			reported[e.Error] = true
-			s.cfg.OnEvent(e)
-		}
-	}
-	for pause := time.Duration(0); wait.For(ctx, pause) == nil; {
-		first := s.history.longest == 0 // the first start lasts until ready_path succeeds too
-		if pause = s.idleLeft(s.cfg.IdleTimeout); pause > 0 && !first {
-			continue
-		}
-		status, ok := s.askReadyPath(ctx)
-		if !ok || s.cfg.Draining() {
-			if !ok && pause <= 0 {
-				stayAwake(Awake{Reason: fmt.Sprintf("while its "+contract.Name("ready_path")+" fails: status %d", status)})
-			}
-			pause = recheckInterval
-		} else if first {
-			s.history.longest = time.Since(s.history.began)
-			s.restartIdleTime()
-		} else if err := s.maySignal(); err != nil {
-			stayAwake(Awake{Reason: "because " + err.Error(), Error: true})
-			pause = maxWorkInterval
-		} else {
-			work.checkLastMoment(ctx)
-			select {
-			case idle <- struct{}{}:
-			case <-ctx.Done():
-			}
-			select {
-			case <-again:
-			case <-ctx.Done():
-			}
-		}
-	}
-}
-
-// leaveIfIdle changes to Stopping or Pausing if the handler has been idle for the timeout, and reports whether it has.
-func (s *Supervisor) leaveIfIdle() bool {
-	to := Stopping
-	if s.cfg.HibernateDir != "" {
-		to = Pausing
-	}
-	s.mu.Lock()
-	idle := len(s.requests) == 0 && time.Since(s.idleSince) >= s.cfg.IdleTimeout
-	if idle {
-		s.enterLocked(to)
-	}
-	s.mu.Unlock()
-	if idle {
-		s.report(Change{From: Serving, To: to, Cause: ErrIdle})
-	}
-	return idle
-}
-
 func (s *Supervisor) awaitChecks(ctx context.Context) {
 	for s.checking() && time.Since(s.since) < probeGrace && wait.For(ctx, time.Millisecond) == nil {
 	}
@@ -157,6 +98,9 @@ func (s *Supervisor) wakeForRequests(ctx context.Context) error {
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()
+		}
+		if !s.awaitRoom(ctx) {
+			continue
 		}
 		s.change(Change{To: Waking})
 		err := s.wake(ctx)

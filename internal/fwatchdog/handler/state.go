@@ -44,7 +44,7 @@ func (s State) Paused() bool { return s == Pausing || s == Hibernated }
 
 // Causes of a Change.
 var (
-	// ErrIdle means that the handler has had no request for Config.IdleTimeout.
+	// ErrIdle means that the handler has had no request for Config.IdleTimeout, or gives way.
 	ErrIdle = errors.New("idle")
 	// ErrHibernatedLong means that it has hibernated for Config.HibernateTimeout.
 	ErrHibernatedLong = errors.New("hibernated for long")
@@ -65,17 +65,21 @@ func (e *ExitError) Error() string { return "handler exited: " + e.Text }
 // Event is what a Supervisor reports.
 type Event interface{ event() }
 
-func (Change) event()        {}
-func (Launch) event()        {}
-func (Choice) event()        {}
-func (Delay) event()         {}
-func (NoPort) event()        {}
-func (Kill) event()          {}
-func (Busy) event()          {}
-func (Awake) event()         {}
-func (Hibernation) event()   {}
-func (Resumption) event()    {}
-func (NoHibernation) event() {}
+func (Change) event()          {}
+func (Launch) event()          {}
+func (Choice) event()          {}
+func (Delay) event()           {}
+func (NoPort) event()          {}
+func (Kill) event()            {}
+func (Busy) event()            {}
+func (Awake) event()           {}
+func (Hibernation) event()     {}
+func (Resumption) event()      {}
+func (NoHibernation) event()   {}
+func (InUse) event()           {}
+func (Unused) event()          {}
+func (StillHibernates) event() {}
+func (OutOfMemory) event()     {}
 
 // Change is a change of the state. Requests that wait for it continue only after it has been reported.
 type Change struct {
@@ -84,6 +88,7 @@ type Change struct {
 	// Cause is ErrIdle or wraps ErrWakeFailed for Stopping and Asleep, and is the reason for Exited. From a pause,
 	// it may also be ErrHibernatedLong or ErrEndedAtWake, or wrap hibernate.ErrKilled. It is nil after Supervisor.Stop.
 	Cause error
+	Idle  time.Duration // with ErrIdle, for how long the handler has been idle
 	Pause time.Duration // the least time until the next start
 }
 
@@ -126,7 +131,8 @@ type Awake struct {
 
 // Hibernation reports that the handler's memory has been freed.
 type Hibernation struct {
-	Freed int64 // bytes
+	Idle  time.Duration // before it
+	Freed int64         // bytes
 	Took  time.Duration
 }
 
@@ -135,6 +141,18 @@ type Resumption struct {
 	Reason string
 	Took   time.Duration
 }
+
+// InUse answers GiveWay: the handler stays. Reason can follow "because".
+type InUse struct{ Reason string }
+
+// Unused answers GiveWay: the handler may be stopped.
+type Unused struct{}
+
+// StillHibernates answers GiveWay after a Hibernation.
+type StillHibernates struct{}
+
+// OutOfMemory precedes the state Exited if the kernel has killed the handler for lack of memory.
+type OutOfMemory struct{}
 
 // NoHibernation reports why an idle handler is stopped instead.
 type NoHibernation struct{ Err error }

@@ -41,6 +41,8 @@ type Config struct {
 	Proxy  *proxy.Proxy
 	// ReadyPath returns the status of the handler's own readiness check. It is nil if there is none.
 	ReadyPath func(context.Context) int
+	// AwaitRoom returns when a handler that sleeps may run again. The requests that wait get its error. It may be nil.
+	AwaitRoom func(context.Context) error
 	// Draining keeps the handler from falling asleep.
 	Draining func() bool
 	// CopyOutput reads the stream stdout or stderr to its end.
@@ -60,6 +62,10 @@ type Supervisor struct {
 	// loadingUntil is nil once the handler is known to have loaded.
 	loadingUntil atomic.Pointer[time.Time]
 
+	question question
+	idleTime atomic.Int64 // of SetIdleTime, or 0
+	recheck  chan struct{}
+
 	cancel context.CancelFunc
 	grace  time.Duration // set by Stop, before it closes stop
 	stop   chan struct{}
@@ -69,13 +75,17 @@ type Supervisor struct {
 	ownPorts []int
 	launch   *launch // nil while no process runs
 	since    time.Time
+	idleFor  time.Duration // before the last sleep
 	history  startHistory
 }
 
 // New returns a Supervisor in the state Starting.
 func New(cfg Config) *Supervisor {
 	first := newAttempt()
-	return &Supervisor{cfg: cfg, gate: gate{first: first, next: first, requests: map[*http.Request]time.Time{}}, stop: make(chan struct{})}
+	return &Supervisor{
+		cfg: cfg, gate: gate{first: first, next: first, requests: map[*http.Request]time.Time{}},
+		stop: make(chan struct{}), recheck: make(chan struct{}, 1),
+	}
 }
 
 // Start starts the handler, which cannot get one of ownPorts. The channel receives an error if it cannot be started or
@@ -89,6 +99,9 @@ func (s *Supervisor) Start(ownPorts ...int) <-chan error {
 	exit := make(chan error, 1)
 	s.done.Go(func() {
 		if err := s.supervise(ctx); ctx.Err() == nil {
+			if exit, ok := err.(*ExitError); ok && exit.Code != 0 && s.launch.Status().OOM {
+				s.cfg.OnEvent(OutOfMemory{})
+			}
 			s.change(Change{To: Exited, Cause: err})
 			exit <- err
 		}
@@ -149,10 +162,12 @@ func (s *Supervisor) change(c Change) {
 	if c.From = s.State(); c.From != Exited {
 		s.report(c)
 		s.enter(c.To)
+		s.answerFromState()
 	}
 }
 
 func (s *Supervisor) report(c Change) {
 	c.Took, s.since = time.Since(s.since), time.Now()
+	c.Idle = s.idleFor
 	s.cfg.OnEvent(c)
 }

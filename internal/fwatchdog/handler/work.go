@@ -48,10 +48,10 @@ func (s *Supervisor) isUsePort(port uint16) bool {
 }
 
 func (w *workWatch) run(ctx context.Context) {
-	interval := min(max(w.s.cfg.BusyWithin/3, minWorkInterval), maxWorkInterval)
+	interval := min(max(w.s.busyWithin()/3, minWorkInterval), maxWorkInterval)
 	for pause := interval; wait.For(ctx, pause) == nil; {
 		w.check()
-		pause = min(interval, max(w.s.idleLeft(w.s.cfg.BusyWithin).Abs()/2, lastWorkInterval))
+		pause = min(interval, max(w.s.idleLeft(w.s.busyWithin()).Abs()/2, lastWorkInterval))
 	}
 }
 
@@ -85,8 +85,15 @@ func (w *workWatch) check() time.Duration {
 	if w.uses = uses; cause.Kind != "" {
 		w.s.restartIdleTime()
 	}
-	w.report(Busy{Cause: cause, Overdue: cause.Kind != "" && time.Since(since) >= w.s.cfg.BusyWithin, Since: since})
+	w.report(Busy{Cause: cause, Overdue: cause.Kind != "" && time.Since(since) >= w.s.busyWithin(), Since: since})
 	return time.Since(w.began)
+}
+
+// cause returns what the last check has found, or "".
+func (w *workWatch) cause() string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.last.Text
 }
 
 func (w *workWatch) report(b Busy) {
@@ -99,7 +106,7 @@ func (w *workWatch) report(b Busy) {
 // checkLastMoment is check for a handler that is about to sleep.
 func (w *workWatch) checkLastMoment(ctx context.Context) {
 	// A shorter idle time leaves no room for a measurement. A stalled machine may have left none either.
-	if w.s.cfg.BusyWithin >= 3*minWorkInterval && w.check() < minWorkInterval && w.s.cfg.MeasureWork && wait.For(ctx, minWorkInterval) == nil {
+	if w.s.busyWithin() >= 3*minWorkInterval && w.check() < minWorkInterval && w.s.cfg.MeasureWork && wait.For(ctx, minWorkInterval) == nil {
 		w.check()
 	}
 }

@@ -2,6 +2,7 @@
 package parent
 
 import (
+	"bufio"
 	"encoding/json"
 	"os"
 	"strconv"
@@ -11,29 +12,59 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 )
 
-// fd is 0 without a parent. file keeps it open.
-var (
-	fd   int
-	file *os.File
-)
+// weir is nil without a parent.
+var weir *outbox
 
-// Connect returns the connection, or nil. Call it before anything is started, so that no child process inherits the
-// descriptor or the variable.
-func Connect() *os.File {
-	if fd, _ = strconv.Atoi(os.Getenv(contract.ParentPipe)); fd <= 0 {
-		return nil
+// Connect takes the connection, if there is one. Call it before anything is started, so that no child process inherits
+// the descriptor or the variable.
+func Connect() {
+	fd, _ := strconv.Atoi(os.Getenv(contract.ParentPipe))
+	if fd <= 0 {
+		return
 	}
 	_ = os.Unsetenv(contract.ParentPipe)
 	unix.CloseOnExec(fd)
-	_ = unix.SetNonblock(fd, true) // so that a Read does not occupy a thread
-	file = os.NewFile(uintptr(fd), "parent")
-	return file
+	weir = newOutbox(fd)
 }
 
-// Tell sends e if there is a parent. It never blocks: if weir does not read, the event is lost.
+// Connected reports whether there is a parent.
+func Connected() bool { return weir != nil }
+
+// Tell sends e if there is a parent. It never blocks.
 func Tell(e contract.Event) {
-	if file != nil {
-		line, _ := json.Marshal(e)
-		_, _ = unix.Write(fd, append(line, '\n'))
+	if weir != nil {
+		weir.send(e)
+	}
+}
+
+// Flush gives weir a moment to take the last events.
+func Flush() {
+	if weir != nil {
+		weir.flush()
+	}
+}
+
+// Follow calls obey for each order, and wake for each zero byte. It returns when weir has ended.
+func Follow(obey func(contract.Order), wake func()) {
+	readOrders(bufio.NewReader(weir.file), obey, wake)
+}
+
+func readOrders(from *bufio.Reader, obey func(contract.Order), wake func()) {
+	var line []byte
+	for {
+		switch b, err := from.ReadByte(); {
+		case err != nil:
+			return
+		case b == 0:
+			wake()
+		case b != '\n':
+			line = append(line, b)
+		default:
+			var order contract.Order
+			if json.Unmarshal(line, &order) == nil {
+				obey(order)
+			}
+			line = nil
+		}
 	}
 }

@@ -37,6 +37,8 @@ type Reaper struct {
 	// OOMKilled, if set, is asked for the cause when a child, or the last command of its shell, has died of SIGKILL.
 	OOMKilled func() bool
 
+	oomScore oomScore
+
 	apache  atomic.Bool // see hasRunApache
 	orphans bool
 	wake    chan os.Signal // SIGCHLD, also sent by Close

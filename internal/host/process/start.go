@@ -68,6 +68,8 @@ func (r *Reaper) fork(c *Child, path string, s *Spec) error {
 		attr.Sys.Ctty = int(s.Terminal.Fd())
 	}
 	argv := append([]string{s.Path}, s.Args...)
+	r.oomScore.addForks(1)
+	defer r.oomScore.addForks(-1)
 	pid, err := syscall.ForkExec(path, argv, &attr)
 	switch {
 	case s.Terminal == nil:

@@ -257,6 +257,8 @@ func (inv *invocation) resultOf(err *proxy.AttemptError) dispatch.Result {
 			return dispatch.ResultAtLimit
 		}
 		switch inv.rejectReason {
+		case contract.RejectRoom: // the replica is not full, and asks again for the next request
+			return dispatch.ResultNotSent
 		case contract.RejectDraining:
 			return dispatch.ResultDraining
 		case contract.RejectHandler:
@@ -328,7 +330,9 @@ func (inv *invocation) inspects(status int, name string) bool {
 func (inv *invocation) modifyResponse(status int, h http.Header) {
 	inv.status = countedStatus(status, h)
 	delete(h, contract.HeaderError) // a function may pass on the response to a request of its own
-	if inv.rejectionForwarded {
+	if inv.rejectionForwarded && inv.rejectReason == contract.RejectRoom {
+		h.Set(contract.HeaderError, contract.RejectRoom)
+	} else if inv.rejectionForwarded {
 		h.Set(contract.HeaderError, codeRejected)
 	}
 	inv.prefix.fixRedirect(inv.r, status, h)

@@ -152,7 +152,7 @@ func codeLabel(code int) string {
 // share one label.
 func knownReason(reason string) string {
 	switch reason {
-	case contract.RejectInflight, contract.RejectQueue, contract.RejectDraining,
+	case contract.RejectInflight, contract.RejectQueue, contract.RejectDraining, contract.RejectRoom,
 		contract.RejectHandler, contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk:
 		return reason
 	}

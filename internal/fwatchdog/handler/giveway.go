@@ -1,0 +1,114 @@
+package handler
+
+import (
+	"cmp"
+	"sync"
+	"time"
+)
+
+// How the idle time is changed, or ended early.
+
+// SetIdleTime replaces Config.BusyWithin, and the Config.IdleTimeout of a handler that hibernates.
+func (s *Supervisor) SetIdleTime(d time.Duration) {
+	if d > 0 && (s.cfg.IdleTimeout == 0 || s.cfg.HibernateDir != "") {
+		s.idleTime.Store(int64(d))
+		s.recheckIdle()
+	}
+}
+
+// IdleTimeout returns the present value of Config.IdleTimeout.
+func (s *Supervisor) IdleTimeout() time.Duration {
+	if s.cfg.IdleTimeout == 0 {
+		return 0
+	}
+	return cmp.Or(time.Duration(s.idleTime.Load()), s.cfg.IdleTimeout)
+}
+
+func (s *Supervisor) busyWithin() time.Duration {
+	return cmp.Or(time.Duration(s.idleTime.Load()), s.cfg.BusyWithin)
+}
+
+// recheckIdle ends the pause of the idleWatch.
+func (s *Supervisor) recheckIdle() {
+	select {
+	case s.recheck <- struct{}{}:
+	default:
+	}
+}
+
+// question is the state of GiveWay. Answers are reported under mu, so that none follows an event that has outdated it.
+type question struct {
+	mu   sync.Mutex
+	open bool
+	// standing is the answer in the state Hibernated. It is nil while the handler is on its way there.
+	standing Event
+}
+
+// GiveWay ends the idle time now, and returns at once. The answer is InUse, Unused, Hibernation, StillHibernates or
+// NoHibernation. Calls that precede it share it.
+func (s *Supervisor) GiveWay() {
+	s.question.mu.Lock()
+	s.question.open = true
+	s.question.mu.Unlock()
+	s.answerFromState()
+}
+
+func (s *Supervisor) isAsked() bool {
+	s.question.mu.Lock()
+	defer s.question.mu.Unlock()
+	return s.question.open
+}
+
+// answerFromState answers an open question, or passes it to the idleWatch. It follows each change of the state.
+func (s *Supervisor) answerFromState() {
+	q := &s.question
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	state := s.State()
+	if state != Hibernated {
+		q.standing = nil
+	}
+	switch {
+	case !q.open:
+	case state == Serving:
+		s.recheckIdle()
+	case state.Paused():
+		s.answerLocked(q.standing)
+	case state == Exited:
+		s.answerLocked(Unused{})
+	case state == Starting, s.current().wanted.Err() != nil:
+		s.answerLocked(InUse{"it is starting"})
+	default:
+		s.answerLocked(Unused{})
+	}
+}
+
+// answer reports e if there is an open question.
+func (s *Supervisor) answer(e Event) {
+	s.question.mu.Lock()
+	defer s.question.mu.Unlock()
+	s.answerLocked(e)
+}
+
+func (s *Supervisor) answerLocked(e Event) {
+	if s.question.open && e != nil {
+		s.question.open = false
+		s.cfg.OnEvent(e)
+	}
+}
+
+// announce reports e in any case, and takes it for the answer to an open question.
+func (s *Supervisor) announce(e Event) {
+	s.question.mu.Lock()
+	defer s.question.mu.Unlock()
+	s.question.open = false
+	s.cfg.OnEvent(e)
+}
+
+// answerFromNowOn makes e the answer for as long as the state is Hibernated.
+func (s *Supervisor) answerFromNowOn(e Event) {
+	s.question.mu.Lock()
+	defer s.question.mu.Unlock()
+	s.question.standing = e
+	s.answerLocked(e)
+}

@@ -1,0 +1,143 @@
+package handler
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+)
+
+// idleWatch finds the moment at which a handler in the state Serving may sleep: the end of its idle time, or a call of
+// GiveWay. Both lead to the same check.
+type idleWatch struct {
+	s    *Supervisor
+	work *workWatch
+	// idle gets a time: the handler may sleep unless it has been used since. If it stays awake, again follows.
+	idle     chan time.Time
+	again    chan struct{}
+	reported map[bool]bool // by Awake.Error
+}
+
+func (s *Supervisor) newIdleWatch(work *workWatch) *idleWatch {
+	return &idleWatch{s: s, work: work, idle: make(chan time.Time), again: make(chan struct{}, 1), reported: map[bool]bool{}}
+}
+
+func (w *idleWatch) run(ctx context.Context) {
+	for ctx.Err() == nil {
+		pause := w.check(ctx)
+		select {
+		case <-time.After(pause):
+		case <-w.s.recheck:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// check returns the time until the next one. A handler that is not ready stays awake, because it would count as ready
+// while it sleeps.
+func (w *idleWatch) check(ctx context.Context) (pause time.Duration) {
+	s := w.s
+	asked, timeout := s.isAsked(), s.IdleTimeout()
+	left := time.Duration(math.MaxInt64)
+	if timeout > 0 {
+		left = s.idleLeft(timeout)
+	}
+	first := timeout > 0 && s.history.longest == 0 // the first start lasts until ready_path succeeds too
+	if left > 0 && !first && !asked {
+		return left
+	}
+	if status, ok := s.askReadyPath(ctx); !ok {
+		reason := fmt.Sprintf("its %s fails: status %d", contract.Name("ready_path"), status)
+		s.answer(InUse{reason})
+		if left <= 0 {
+			w.stayAwake(ctx, Awake{Reason: "while " + reason})
+		}
+		return recheckInterval
+	}
+	if s.cfg.Draining() {
+		s.answer(InUse{"it is shutting down"})
+		return recheckInterval
+	}
+	if first {
+		s.history.longest = time.Since(s.history.began)
+		s.restartIdleTime()
+		return 0
+	}
+	if err := s.maySignal(); err != nil {
+		s.answer(InUse{err.Error()})
+		w.stayAwake(ctx, Awake{Reason: "because " + err.Error(), Error: true})
+		return maxWorkInterval
+	}
+	if asked {
+		w.giveWay(ctx)
+	} else {
+		w.work.checkLastMoment(ctx)
+		w.offerSleep(ctx, time.Now().Add(-s.IdleTimeout()))
+	}
+	return 0
+}
+
+func (w *idleWatch) giveWay(ctx context.Context) {
+	s, began := w.s, time.Now()
+	w.work.checkLastMoment(ctx)
+	if s.cfg.HibernateDir != "" {
+		w.offerSleep(ctx, began)
+	}
+	switch {
+	case ctx.Err() != nil: // the next state has the answer
+	case s.usedSince(began):
+		s.answer(InUse{cmp.Or(w.work.cause(), "it has just been used")})
+	default:
+		s.answer(Unused{})
+	}
+}
+
+// offerSleep returns if the handler stays awake, or when ctx is done.
+func (w *idleWatch) offerSleep(ctx context.Context, unusedSince time.Time) {
+	select {
+	case w.idle <- unusedSince:
+	case <-ctx.Done():
+	}
+	select {
+	case <-w.again:
+	case <-ctx.Done():
+	}
+}
+
+func (w *idleWatch) stayAwake(ctx context.Context, e Awake) {
+	if !w.reported[e.Error] && ctx.Err() == nil {
+		w.reported[e.Error] = true
+		w.s.cfg.OnEvent(e)
+	}
+}
+
+func (g *gate) usedSince(t time.Time) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.usedSinceLocked(t)
+}
+
+func (g *gate) usedSinceLocked(t time.Time) bool { return len(g.requests) > 0 || g.idleSince.After(t) }
+
+// leaveIfIdle changes to Stopping or Pausing unless the handler has been used since t, and reports whether it has changed.
+func (s *Supervisor) leaveIfIdle(t time.Time) bool {
+	to := Stopping
+	if s.cfg.HibernateDir != "" {
+		to = Pausing
+	}
+	s.mu.Lock()
+	idle := !s.usedSinceLocked(t)
+	if idle {
+		s.idleFor = min(s.IdleTimeout(), time.Since(s.idleSince).Round(time.Millisecond))
+		s.enterLocked(to)
+	}
+	s.mu.Unlock()
+	if idle {
+		s.report(Change{From: Serving, To: to, Cause: ErrIdle})
+		s.answerFromState()
+	}
+	return idle
+}

@@ -1,0 +1,76 @@
+package handler
+
+import (
+	"context"
+	"errors"
+	"syscall"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/fwatchdog/hibernate"
+)
+
+// A handler that sleeps runs again only when there is room for it in memory.
+
+// askAgainPause follows a refusal, unless a request arrives. A connection or a signal keeps waiting, and would
+// otherwise ask without a break.
+const askAgainPause = time.Second
+
+var errAborted = errors.New("killed while it waited for room")
+
+// awaitRoom reports whether the handler may run. If not, the requests that wait for it have failed.
+func (s *Supervisor) awaitRoom(ctx context.Context) bool {
+	if s.cfg.AwaitRoom == nil {
+		return true
+	}
+	err := s.cfg.AwaitRoom(ctx)
+	if err != nil && ctx.Err() == nil {
+		s.fail(s.current(), err)
+	}
+	return err == nil
+}
+
+// untilWanted returns a context that also ends when a request waits for the handler.
+func (s *Supervisor) untilWanted(ctx context.Context) (context.Context, context.CancelFunc) {
+	wanted, cancel := context.WithCancel(s.current().wanted)
+	stop := context.AfterFunc(ctx, cancel)
+	return wanted, func() {
+		stop()
+		cancel()
+	}
+}
+
+// untilAborted returns a context that ends with Config.Abort.
+func (s *Supervisor) untilAborted() (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(context.Background())
+	go func() {
+		select {
+		case <-s.cfg.Abort:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, cancel
+}
+
+// awaitWake is awaitWakeReason, followed by the wait for room. That wait outlasts ctx, because a handler must run to
+// save its data. After errAborted, its processes have been killed.
+func (s *Supervisor) awaitWake(ctx context.Context, image *hibernate.Image) (reason string, err error) {
+	aborted, cancel := s.untilAborted()
+	defer cancel()
+	for pause := time.Duration(0); aborted.Err() == nil; pause = askAgainPause {
+		s.answerFromNowOn(StillHibernates{})
+		_ = wait.For(s.current().wanted, pause)
+		wanted, cancel := s.untilWanted(ctx)
+		reason, err = s.awaitWakeReason(wanted, image)
+		cancel()
+		s.answerFromNowOn(InUse{"it wakes for " + reason})
+		if s.awaitRoom(aborted) {
+			return reason, err
+		}
+	}
+	for _, p := range s.cfg.Reaper.Processes() {
+		_ = syscall.Kill(p.PID, syscall.SIGKILL)
+	}
+	return "", errAborted
+}
