@@ -20,7 +20,7 @@ NATS       = ./internal/scale/queue/jetstream
 # The commands that draw diagrams are a module of their own. So is test/kube/cluster.
 DRAW       = bench/draw
 # The tests that wait longest start first.
-SLOWEST    = ./test/fwatchdog ./cmd/weir ./internal/kube $(NATS)
+SLOWEST    = ./test/fwatchdog ./cmd/weir $(NATS)
 IN_PROCESS = ./internal/kube $(filter-out $(shell $(GO) list -e $(BLACK_BOX) $(NATS)),$(shell $(GO) list -e $(PACKAGES)))
 # The tests of installation. They build for other platforms, and from other directories.
 INSTALL    = ./test/system/install
@@ -32,11 +32,13 @@ RACE_TESTS = ^($(shell sed -n 's/^func \(Test[A-Za-z0-9_]*\).t .*/\1/p' $(RACE_F
 # In GOFLAGS, -trimpath also reaches the go commands that tests start.
 TRIMPATH   = GOFLAGS='$(shell $(GO) env GOFLAGS) -trimpath'
 # Most tests wait for processes and timers: more than two can run at a time on
-# two processors. make check and make lint run vet. Tests of the provider use an API server if
-# `make e2e-smoke-deps` installed one. -toolexec sets GOGC for the compiler and the linker, but not for the tests.
-TEST       = WEIR_KUBE_BIN=$(if $(wildcard bin/kube/kube-apiserver),$(CURDIR)/bin/kube) $(TRIMPATH) \
+# two processors. make check and make lint run vet. bin/kube may have helm and faas-cli.
+# -toolexec sets GOGC for the compiler and the linker, but not for the tests.
+TEST       = PATH="$(CURDIR)/bin/kube:$$PATH" $(TRIMPATH) \
              $(GO) test -toolexec 'env GOGC=400' -vet=off -ldflags=-w -p $(TEST_JOBS) -parallel 8
 TEST_PLAIN = CGO_ENABLED=0 $(TEST)
+# The tests that need an API server run only here, and only if `make e2e-smoke-deps` has installed one.
+TEST_RACE  = WEIR_KUBE_BIN=$(if $(wildcard bin/kube/kube-apiserver),$(CURDIR)/bin/kube) $(TEST) -race
 # $(call summarize,COMMANDS) shows the progress, the failures and the skipped tests of go test -json.
 summarize  = { $(1) || echo FAIL; } | CGO_ENABLED=0 $(GO) run -trimpath ./test/support/summary
 TEST_E2E   = CGO_ENABLED=0 $(GO) test -trimpath -vet=off -count=1 -v
@@ -131,7 +133,7 @@ endef
 ##@ More tests
 
 test-race: ## Test the concurrent packages, and fwatchdog's sleep, hibernation and limits, with the race detector; needs a C compiler
-	@$(call summarize,$(TEST) -json -race $(IN_PROCESS) \
+	@$(call summarize,$(TEST_RACE) -json $(IN_PROCESS) \
 	  && RACE_FWATCHDOG=1 $(TEST_PLAIN) -json -run '$(RACE_TESTS)' -skip '$(IMAGE_TESTS)' ./test/fwatchdog ./cmd/weir)
 
 test-install: ## Test the Go module and the installed programs; as root with buildah, also the images
@@ -170,9 +172,9 @@ test/system/programs/node_modules: test/system/programs/package-lock.json
 	cd test/system/programs && npm ci --no-audit --no-fund --ignore-scripts
 
 soak: ## Run the load, crash and random tests with many rounds; half an hour, before a release and after changes of concurrent code
-	SOAK=1 $(TEST) -race -count=1 -timeout 3h $(IN_PROCESS)
+	SOAK=1 $(TEST_RACE) -count=1 -timeout 3h $(IN_PROCESS)
 	@# With the race detector, NATS can exceed the timeout for a message of 8 MiB. make test runs that test.
-	SOAK=1 $(TEST) -race -count=1 -timeout 3h -skip TestStoreEmbedded/Sizes $(NATS)
+	SOAK=1 $(TEST_RACE) -count=1 -timeout 3h -skip TestStoreEmbedded/Sizes $(NATS)
 	SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h $(BLACK_BOX)
 	cd $(DRAW) && SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h ./...
 

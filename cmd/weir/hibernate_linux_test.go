@@ -35,7 +35,7 @@ http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), H).serve_forever(
 func withCounter(p *program) *program {
 	programtest.SkipIfShort(p.t)
 	if _, err := exec.LookPath("python3"); err != nil {
-		p.t.Skip("no python3")
+		p.t.Skip("python3 is not installed")
 	}
 	p.Write("counter.py", counterServer)
 	return p

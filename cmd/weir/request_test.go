@@ -50,7 +50,7 @@ func TestReadme(t *testing.T) {
 		t.Skip("builds five programs")
 	}
 	if _, err := exec.LookPath("curl"); err != nil {
-		t.Skip("no curl")
+		t.Skip("curl is not installed")
 	}
 	text, err := os.ReadFile("../../testdata/stack.yaml")
 	if err != nil {
@@ -478,7 +478,7 @@ func TestTemplates(t *testing.T) {
 		t.Run(interpreter, func(t *testing.T) {
 			t.Parallel()
 			if _, err := exec.LookPath(interpreter); err != nil {
-				t.Skip("not installed")
+				t.Skip(interpreter, "is not installed")
 			}
 			p := startLocal(t, fmt.Sprintf("functions: {f: {fprocess: %s %s, environment: {mode: http, PYTHONDONTWRITEBYTECODE: 1}}}",
 				interpreter, programtest.File("templates/"+server)))

@@ -70,7 +70,7 @@ func TestRunNamesItsPortToServerThatComplainsOnStdout(t *testing.T) {
 // runLoadingServer serves a program whose /health fails until the file loaded exists, while it answers all else.
 func runLoadingServer(t *testing.T, flags ...string) *program {
 	if _, err := exec.LookPath("python3"); err != nil {
-		t.Skip("no python3")
+		t.Skip("python3 is not installed")
 	}
 	p := newRun(t, append(flags, "--ready-path", "/health", "python3", "server.py")...)
 	p.Write("server.py", `import http.server, os

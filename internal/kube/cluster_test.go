@@ -80,7 +80,7 @@ var shared struct {
 func realCluster(t *testing.T) *cluster {
 	t.Helper()
 	if os.Getenv(kubeBin) == "" {
-		t.Skip(kubeBin + " is not set: it names the directory with kube-apiserver and kube-controller-manager (make e2e-smoke-deps installs them)")
+		t.Skip("needs an API server in " + kubeBin + ": make e2e-smoke-deps test-race")
 	}
 	shared.once.Do(func() { shared.c, shared.err = startCluster(t, os.Getenv(kubeBin)) })
 	if shared.err != nil {

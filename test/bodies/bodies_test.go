@@ -150,7 +150,7 @@ func TestEveryBodyArrives(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			if exec.Command("sh", "-c", h.needs).Run() != nil {
-				t.Skip("not installed")
+				t.Skip(strings.ToLower(strings.Fields(name)[0]), "is not installed")
 			}
 			dir, port := t.TempDir(), strconv.Itoa(programtest.FreePort(t))
 			direct := "127.0.0.1:" + port

@@ -72,7 +72,7 @@ func interpreter(t testing.TB, name string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
 	if err != nil {
-		t.Skipf("%s is not installed: %v", name, err)
+		t.Skipf("%s is not installed", name)
 	}
 	if name == "python3" { // the path may be that of a wrapper script
 		if out, err := exec.Command(path, "-c", "import sys; print(sys.executable)").Output(); err == nil {

@@ -20,6 +20,7 @@ func startWithLittleMemory(t *testing.T, mode, script string, env ...string) *fw
 }
 
 func TestOOMKillIsNamed(t *testing.T) {
+	needsExactMemory(t)
 	t.Parallel()
 	const named = "killed the handler because it is out of memory (OOM kill): raise"
 	t.Run("behind a wrapper", func(t *testing.T) {

@@ -45,6 +45,14 @@ func newCgroup(t testing.TB, limits cgroup.Limits) *cgroup.Group {
 	return c
 }
 
+// needsExactMemory skips a test whose memory limit leaves no room for the race detector, which adds 30 MiB or more.
+func needsExactMemory(t testing.TB) {
+	t.Helper()
+	if programtest.RaceFwatchdog {
+		t.Skip("the race detector does not fit into the test's memory limit")
+	}
+}
+
 // startLimited starts fwatchdog in a new control group with the handler
 // testdata/children/hog, if env names no other, and waits until it is ready.
 func startLimited(t testing.TB, limits cgroup.Limits, env ...string) *limitedWatchdog {
@@ -115,6 +123,7 @@ func (w *fwatchdog) wantExhausted(resource string) {
 // When memory runs out fwatchdog rejects requests until there is enough again, or
 // the limit is raised. If it runs out without load, stuck_timeout restarts the pod.
 func TestMemoryRunsOut(t *testing.T) {
+	needsExactMemory(t)
 	programtest.SkipIfShort(t)
 	t.Parallel()
 	const stuckTimeout = time.Second

@@ -41,6 +41,7 @@ func (w *limitedWatchdog) fill(share float64) {
 }
 
 func TestHandlerRestsNearMemoryLimit(t *testing.T) {
+	needsExactMemory(t)
 	programtest.SkipIfShort(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -70,6 +71,7 @@ func TestHandlerRestsNearMemoryLimit(t *testing.T) {
 
 // A threshold that is set does not rise. Its guard clears although usage never falls to 80 %.
 func TestSetThresholdClearsAtRestingLevel(t *testing.T) {
+	needsExactMemory(t)
 	programtest.SkipIfShort(t)
 	t.Parallel()
 	w := startLimited(t, cgroup.Limits{Memory: 256 * mib}, "max_memory=90%")
@@ -84,6 +86,7 @@ func TestSetThresholdClearsAtRestingLevel(t *testing.T) {
 
 // The handler leaves 20 MiB, which four requests of 8 MiB would exceed.
 func TestLargeRequestsAboveRestingLevel(t *testing.T) {
+	needsExactMemory(t)
 	programtest.SkipIfShort(t)
 	t.Parallel()
 	w := startLimited(t, cgroup.Limits{Memory: 256 * mib})

@@ -76,6 +76,7 @@ func TestRequestsTakeTurns(t *testing.T) {
 }
 
 func TestRequestsThatFitAreNotPaused(t *testing.T) {
+	needsExactMemory(t)
 	w := startJobs(t)
 	const job = "$HOG 'mib=15&ms=300' </dev/null"
 	w.wantServed(w.together(job, job, job)...)
@@ -99,6 +100,7 @@ func TestRequestIsEndedIfPausingIsNotEnough(t *testing.T) {
 
 // The larger request ends only after the smaller one, as if that held a lock.
 func TestPauseEndsIfLargestRequestWaits(t *testing.T) {
+	needsExactMemory(t)
 	w := startJobs(t)
 	all := w.together("$HOG 'mib=140&file=end' </dev/null", "until [ -e grow ]; do sleep 0.05; done; $HOG 'mib=55&ramp=1s' </dev/null; : >end")
 	eventually(t, "the first request has its memory", func() bool { return w.ratio("memory") > 0.55 })

@@ -95,7 +95,7 @@ func FuzzEnviron(f *testing.F) {
 		r, err := http.ReadRequest(bufio.NewReader(strings.NewReader(
 			"POST " + target + " HTTP/1.1\r\nHost: h\r\n" + name1 + ": " + value1 + "\r\n" + name2 + ": " + value2 + "\r\n\r\n")))
 		if err != nil {
-			t.Skip()
+			t.Skip("the fuzz input is not a valid request")
 		}
 		h := Handler{Environ: []string{"PATH=/bin", "Http_X_Y=mine", "Http_Path=mine"}, CGIHeaders: true}
 		if classic {

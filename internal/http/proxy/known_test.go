@@ -71,7 +71,7 @@ func (s realServer) run(t *testing.T) string {
 		t.Skip("starts a server")
 	}
 	if exec.Command("sh", "-c", s.needs).Run() != nil {
-		t.Skip("not installed")
+		t.Skip("an HTTP server such as nginx, uvicorn or Tomcat is not installed")
 	}
 	address := programtest.FreeAddr(t)
 	_, port, _ := net.SplitHostPort(address)

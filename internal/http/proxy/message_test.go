@@ -315,7 +315,7 @@ func startProgram(t *testing.T, interpreter, script string, args ...string) stri
 	t.Helper()
 	path, err := exec.LookPath(interpreter)
 	if err != nil {
-		t.Skip(interpreter, " is not installed")
+		t.Skip(interpreter, "is not installed")
 	}
 	file := filepath.Join(t.TempDir(), "handler.js")
 	if err := os.WriteFile(file, []byte(script), 0o600); err != nil {

@@ -25,7 +25,7 @@ func readPage(t *testing.T, name string) string {
 func TestReadmeBurst(t *testing.T) {
 	programtest.SkipIfShort(t)
 	if _, err := exec.LookPath("curl"); err != nil {
-		t.Skip("no curl")
+		t.Skip("curl is not installed")
 	}
 	t.Parallel()
 	_, section, _ := strings.Cut(readPage(t, "README.md"), "\n## Try the limit\n")
