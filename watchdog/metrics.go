@@ -170,7 +170,7 @@ func (m *metrics) registerGuards(g *resources) {
 
 // setBusy takes the kind of an activity.Cause.
 func (m *metrics) setBusy(kind string) {
-	for _, cause := range []string{activity.CPU, activity.Port, activity.Request} {
+	for _, cause := range []string{activity.CPU, activity.Port, activity.Lock, activity.Request} {
 		m.busy.WithLabelValues(cause).Set(map[string]float64{kind: 1}[cause])
 	}
 }

@@ -81,17 +81,17 @@ func needsProc(t *testing.T) {
 	}
 }
 
-// The jobs compete for processors with all other tests, so these run alone.
 func TestWorkKeepsTheHandlerAwake(t *testing.T) {
+	t.Parallel()
 	needsProc(t)
 	for _, path := range []string{"/thread", "/children"} {
-		w := startCareful(t, "handler_idle_timeout=1500ms")
-		wantStatus(t, w.do("POST", path, ""), 200)
-		w.WaitLog("stays awake because its processes use")
-		w.wantMetric("watchdog_handler_asleep", 0)
-		w.create("enough")
 		t.Run(path, func(t *testing.T) {
 			t.Parallel()
+			w := startCareful(t, "handler_idle_timeout=1500ms")
+			wantStatus(t, w.do("POST", path, ""), 200)
+			w.WaitLog("stays awake because its processes use")
+			w.wantMetric("watchdog_handler_asleep", 0)
+			w.create("enough")
 			eventually(t, "the job ends, and the handler sleeps", func() bool { return w.has("computed") && w.metric("watchdog_handler_asleep") == 1 })
 		})
 	}

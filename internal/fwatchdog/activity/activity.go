@@ -1,9 +1,10 @@
-// Package activity finds out whether a handler works although it gets no requests from fwatchdog: whether its
-// processes compute, and whether clients use its ports directly. It finds nothing without Linux's /proc.
+// Package activity decides whether a handler is in use although it gets no requests from fwatchdog: whether its
+// processes compute, whether clients use its sockets directly, and whether it is in a transaction. A Meter asks that
+// while the handler runs, and Knocks while it hibernates. They find nothing without Linux's /proc.
 package activity
 
 import (
-	"fmt"
+	"cmp"
 	"time"
 
 	"github.com/weir-run/weir/internal/host/proctable"
@@ -15,70 +16,76 @@ type Cause struct {
 	Text string // can follow "because"
 }
 
-// The kinds of a Cause. A Meter does not report Request.
+// The kinds of a Cause. Port includes Unix sockets. A Meter does not report Request.
 const (
 	CPU     = "cpu"
 	Port    = "port"
+	Lock    = "lock"
 	Request = "request"
 )
 
-const (
-	// Processes are busy if they use 1/busyShare of a processor. Idle servers use under 1 %, and file watchers
-	// that poll about 3 %.
-	busyShare = 10
-	// minBusyTime keeps one collection of garbage from counting in a short measurement.
-	minBusyTime = 50 * time.Millisecond
-)
+// MinPeriod is the shortest time in which a Meter can tell a job from a timer.
+const MinPeriod = 100 * time.Millisecond
 
-// Meter measures periods without requests. Set the fields before Begin. One goroutine at a time may use it.
-type Meter struct {
+// Handler is what is watched.
+type Handler struct {
 	Processes func() []proctable.Process
-	// Counts reports whether connections to a port of the handler are use.
-	Counts func(port uint16) bool
 	// Dials counts this process's own connections to the handler.
 	Dials func() (begun, ended int64)
-	// CheckTime is how long health checks have been in the handler so far. Their CPU time is no work.
+	// CheckTime is how long health checks have been in the handler so far. What they cause is no work.
 	CheckTime func() time.Duration
+	// Checking reports whether one is there now.
+	Checking func() bool
+	// Locks is nil if the handler's file locks do not matter.
+	Locks *Locks
+}
 
-	at      time.Time     // of the last measurement; zero outside of a period
-	cpu     time.Duration // at that time, without CheckTime
-	clients clients
+// Meter measures periods without requests. One goroutine at a time may use it.
+type Meter struct {
+	Handler
+
+	cpu     cpuSample // of the last measurement
+	clients *clients  // nil outside of a period
 }
 
 // Measuring reports whether a period has begun.
-func (m *Meter) Measuring() bool { return !m.at.IsZero() }
+func (m *Meter) Measuring() bool { return m.clients != nil }
+
+// Resting reports whether all threads slept at the last measurement.
+func (m *Meter) Resting() bool {
+	for _, t := range m.cpu.threads {
+		if t.Runnable {
+			return false
+		}
+	}
+	return true
+}
 
 // Begin begins a period, and ends the last one.
 func (m *Meter) Begin() {
+	m.End()
 	processes := m.Processes()
-	m.at, m.cpu = time.Now(), m.cpuTime(processes)
-	m.clients.begin(m, processes)
+	m.cpu = m.cpu.next(processes, m.CheckTime())
+	m.clients = watchClients(m.Handler, processes)
+	m.Locks.update(processes)
 }
 
 // End ends a period, and releases what it has needed.
 func (m *Meter) End() {
-	m.at = time.Time{}
-	m.clients.end()
+	if m.clients != nil {
+		m.clients.close()
+		m.clients = nil
+	}
 }
 
 // Measure returns what the handler has done since the last call, or since Begin.
 func (m *Meter) Measure() Cause {
 	processes := m.Processes()
-	before, elapsed := m.cpu, time.Since(m.at)
-	m.at, m.cpu = time.Now(), m.cpuTime(processes)
-	if port := m.clients.usedPort(m, processes); port != 0 {
-		return Cause{Port, fmt.Sprintf("clients use its own port %d directly", port)}
+	cpu := m.cpu.next(processes, m.CheckTime())
+	work := cpu.workSince(m.cpu)
+	if cpu.at.Sub(m.cpu.at) >= MinPeriod { // a shorter time also belongs to the next measurement
+		m.cpu = cpu
 	}
-	if used := m.cpu - before; used >= max(elapsed/busyShare, minBusyTime) {
-		return Cause{CPU, fmt.Sprintf("its processes use %d %% of a processor", 100*used/elapsed)}
-	}
-	return Cause{}
-}
-
-func (m *Meter) cpuTime(processes []proctable.Process) time.Duration {
-	total := -m.CheckTime()
-	for _, p := range processes {
-		total += p.CPU
-	}
-	return total
+	m.Locks.update(processes)
+	return cmp.Or(m.clients.use(processes), work, m.Locks.use(processes))
 }

@@ -1,101 +1,177 @@
 package activity
 
 import (
-	"net/netip"
-	"os"
+	"cmp"
 	"slices"
 	"time"
 
 	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/internal/host/sockdiag"
 )
 
-// clients finds connections to the handler that come neither from it nor from this process. One without data from
-// the client is only a check of the port. The kernel does not tell whose a closed connection was, so new ones are
-// counted: if the handler has accepted more than this process has opened, the rest came from others.
+// clients finds the clients of a handler that runs: those that stay connected, and those that come and go between two
+// looks. The kernel does not tell whose a closed connection was. So for TCP, new ones are counted: if the handler has
+// accepted more than this process has opened, the rest came from others. Unix sockets have a tripwire.
 type clients struct {
-	kernel      *connections    // nil if it does not report them
-	began, read time.Time       // the period, and the last Read
-	known       map[uint64]bool // the open connections that were counted, or that are older than the period
+	Handler
+	kernel      *sockdiag.Monitor // nil if it does not report sockets
+	ports       []uint16          // whose closed connections it reports
+	began, read time.Time         // the period, and the last look
+
+	open    map[connectionKey]bool // at the last look
+	counted map[uint64]bool        // the TCP connections that were counted, or are older than the period
 	// accepted is the number of own dials before the period, plus its connections, less those that were reported.
 	accepted int64
+
+	wire      *tripwire // nil without Unix listeners
+	wired     door      // the first of them
+	ownVisits visits    // before the wire was laid
+}
+
+type connectionKey struct {
+	door
+	id uint64
+}
+
+// visits changes whenever this process uses the handler.
+type visits struct {
+	dials  int64
+	checks time.Duration
 }
 
 // promptClose is how soon after its last request a connection is closed if that is not delayed.
 const promptClose = 250 * time.Millisecond
 
-func (c *clients) begin(m *Meter, processes []proctable.Process) {
-	c.end()
-	if c.kernel = openConnections(); c.kernel == nil {
-		return
+func watchClients(h Handler, processes []proctable.Process) *clients {
+	kernel, err := sockdiag.OpenMonitor()
+	if err != nil {
+		return &clients{}
 	}
-	_, c.accepted = m.Dials()
-	c.began, c.read, c.known = time.Now(), time.Now(), map[uint64]bool{}
-	open, _ := c.kernel.Read(m.ports(proctable.OpenSockets(processes...), ownSockets()))
-	for _, conn := range open {
-		c.known[conn.ID] = true
+	c := &clients{Handler: h, kernel: kernel, began: time.Now(), read: time.Now(), counted: map[uint64]bool{}}
+	_, c.accepted = h.Dials()
+	s := c.look(processes)
+	for _, conn := range s.connections {
+		if conn.port != 0 {
+			c.counted[conn.id] = true
+		}
 	}
+	c.unixVisitor(s)
+	c.lastingClient(s)
+	return c
 }
 
-func (c *clients) end() {
+func (c *clients) close() {
 	if c.kernel != nil {
 		c.kernel.Close()
 	}
-	*c = clients{}
+	c.wire.remove()
 }
 
-func ownSockets() *proctable.Sockets {
-	return proctable.OpenSockets(proctable.Process{PID: os.Getpid()})
+// use reports whether a client has used the handler since the last call.
+func (c *clients) use(processes []proctable.Process) Cause {
+	if c.kernel == nil {
+		return Cause{}
+	}
+	s := c.look(processes)
+	visited := cmp.Or(c.tcpVisitor(s), c.unixVisitor(s))
+	if used := cmp.Or(c.lastingClient(s), visited); used != (door{}) {
+		return Cause{Port, "clients use its own " + used.String() + " directly"}
+	}
+	return Cause{}
 }
 
-// ports returns the handler's ports that count.
-func (m *Meter) ports(handler, own *proctable.Sockets) (ports []uint16) {
-	for _, l := range handler.TCPListeners() {
-		if !own.Has(l.Inode) && m.Counts(l.Address.Port()) {
-			ports = append(ports, l.Address.Port())
+// look reads the handler's sockets, and subscribes to the closed connections of its ports.
+func (c *clients) look(processes []proctable.Process) *sockets {
+	s := socketsOf(processes)
+	_ = s.read(&c.kernel.Client, false)
+	var ports []uint16
+	for _, l := range s.listeners {
+		if l.port != 0 && !slices.Contains(ports, l.port) {
+			ports = append(ports, l.port)
 		}
 	}
-	slices.Sort(ports)
-	return slices.Compact(ports)
+	if !slices.Equal(ports, c.ports) && c.kernel.LimitTo(ports) == nil && c.kernel.Subscribe(true) == nil {
+		c.ports = ports
+	}
+	return s
 }
 
-// usedPort returns a port that a client has used since the last call, or 0.
-func (c *clients) usedPort(m *Meter, processes []proctable.Process) (used uint16) {
-	if c.kernel == nil {
-		return 0
+// lastingClient returns the door of a client that was connected at the last look too. A newer connection may seem a
+// stranger's only because it was opened after the descriptors were read.
+func (c *clients) lastingClient(s *sockets) (used door) {
+	before := c.open
+	c.open = map[connectionKey]bool{}
+	for _, conn := range s.connections {
+		key := connectionKey{conn.door, conn.id}
+		c.open[key] = true
+		if before[key] && conn.isClient() {
+			used = conn.door
+		}
 	}
-	handler, own := proctable.OpenSockets(processes...), ownSockets()
-	ports := m.ports(handler, own)
-	open, closed := c.kernel.Read(ports)
-	inodes := map[[2]netip.AddrPort]string{}
-	for _, conn := range open {
-		inodes[[2]netip.AddrPort{conn.Local, conn.Peer}] = conn.Inode
+	return used
+}
+
+// tcpVisitor returns a port at which a client has asked something on a new connection.
+func (c *clients) tcpVisitor(s *sockets) door {
+	var newest door
+	count := func(conn connection) {
+		if conn.asked && !c.counted[conn.id] {
+			c.counted[conn.id] = true
+			c.accepted++
+			newest = conn.door
+		}
 	}
-	var newest uint16
-	for _, conn := range open {
-		client, here := inodes[[2]netip.AddrPort{conn.Peer, conn.Local}]
-		closing := !conn.Established || client == "0" || !here && conn.Peer.Addr().IsLoopback()
+	for _, conn := range s.connections {
 		switch {
-		case !conn.HasData || !slices.Contains(ports, conn.Local.Port()):
-		case handler.Has(client):
-			c.known[conn.ID] = true
-		case !c.known[conn.ID]:
-			c.known[conn.ID], c.accepted, newest = true, c.accepted+1, conn.Local.Port()
-		case !closing && !own.Has(client):
-			used = conn.Local.Port()
+		case conn.port == 0:
+		case conn.from == itself:
+			c.counted[conn.id] = true
+		default:
+			count(conn)
 		}
 	}
 	// A socket that the handler closes late, as Tomcat does, may be older than the period although no list had it.
-	// Its SinceData ends at some time after the last Read.
+	// Its SinceIn ends at some time after the last look.
 	young := c.read.Sub(c.began) + promptClose
 	c.read = time.Now()
-	for _, conn := range closed {
-		if !c.known[conn.ID] && conn.HasData && conn.SinceData < young {
-			c.accepted, newest = c.accepted+1, conn.Local.Port()
+	_ = c.kernel.Closed(func(t *sockdiag.TCP) { // of many hundreds, the first suffice
+		if t.Peer.Port() != 0 && t.SinceIn < young {
+			count(tcpConnection(t))
 		}
-		delete(c.known, conn.ID)
+		delete(c.counted, t.Cookie)
+	})
+	dials, _ := c.Dials()
+	if c.accepted <= dials {
+		return door{}
 	}
-	if dials, _ := m.Dials(); c.accepted > dials {
-		c.accepted, used = dials, newest
+	c.accepted = dials
+	return newest
+}
+
+// unixVisitor returns a Unix socket of the handler if one has got a connection for which there is no other
+// explanation: a health check, which nginx may pass on to PHP, or a new connection of the handler to itself.
+func (c *clients) unixVisitor(s *sockets) (visited door) {
+	if c.wire.remove() {
+		visited = c.wired
 	}
-	return used
+	before, checking := c.ownVisits, c.Checking()
+	begun, ended := c.Dials()
+	c.ownVisits = visits{begun + ended, c.CheckTime()}
+	c.wire = nil
+	if listeners := slices.DeleteFunc(slices.Clone(s.listeners), func(l socket) bool { return l.port != 0 }); len(listeners) > 0 {
+		c.wire, c.wired = layTripwire(s.handler, listeners), listeners[0].door
+	}
+	if checking || c.ownVisits != before {
+		return door{}
+	}
+	for _, conn := range s.connections {
+		switch {
+		case conn.port != 0 || c.open[connectionKey{conn.door, conn.id}]:
+		case conn.isClient():
+			return conn.door
+		case conn.from == itself:
+			visited = door{}
+		}
+	}
+	return visited
 }

@@ -1,48 +1,176 @@
 package activity
 
 import (
-	"slices"
+	"fmt"
+	"time"
 
 	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/internal/host/sockdiag"
 )
 
-// Knocks finds the clients that wait for processes which do not run.
+const (
+	// pollInterval is how often sockets are checked if the kernel does not ring for them.
+	pollInterval = 500 * time.Millisecond
+	// lockInterval is how often the machine's locks are read for a handler that holds one.
+	lockInterval = 5 * time.Second
+)
+
+// Knocks finds those who wait for a handler whose processes do not run: whoever used it when the pause began, and
+// whoever arrives afterwards. Call Awaited before the pause, and Watch once it has begun. One goroutine at a time may
+// use it.
 type Knocks struct {
-	kernel  lister
-	sockets map[string]bool // the inodes of their listeners, and of the connections that they have accepted from others
-	// accepted means that there are such connections, which cost more to look at.
-	accepted bool
+	Handler
+	// OnlyUnanswered means that a client which is merely connected does not end the pause.
+	OnlyUnanswered bool
+
+	abandoned map[door]int // the messages that were in the queues of the listeners before the pause
+	processes []proctable.Process
+	kernel    sockdiag.Client
+	sockets   *sockets
+	arrivals  map[uint32]uint64 // at the beginning, by inode, of the listeners and the connections of strangers
+	connected bool              // there are such connections, which cost more to look at
+
+	rings chan struct{}
+	stop  func()
+
+	locksRead time.Time
+
+	reason string
+	err    error
 }
 
-// WatchKnocks looks at the sockets that the processes have now.
-func WatchKnocks(processes []proctable.Process) *Knocks {
-	k, handler, own := &Knocks{sockets: map[string]bool{}}, proctable.OpenSockets(processes...), ownSockets()
-	var ports []uint16
-	for _, l := range handler.TCPListeners() {
-		k.sockets[l.Inode], ports = !own.Has(l.Inode), append(ports, l.Address.Port())
-	}
-	all, _ := k.kernel.Read(true)
-	for _, conn := range all {
-		internal := func(c connection) bool {
-			return c.Local == conn.Peer && c.Peer == conn.Local && handler.Has(c.Inode)
-		}
-		if (conn.Established || conn.Awaited) && handler.Has(conn.Inode) && slices.Contains(ports, conn.Local.Port()) && !slices.ContainsFunc(all, internal) {
-			k.sockets[conn.Inode], k.accepted = true, true
-		}
-	}
-	return k
+// Awaited reports whether a client would wake the handler at once.
+func (k *Knocks) Awaited() bool {
+	k.look()
+	k.abandoned = k.sockets.queued()
+	return k.client() != ""
 }
 
-// Port returns a port at which a client may wait, or 0.
-func (k *Knocks) Port() (uint16, error) {
-	if len(k.sockets) == 0 {
-		return 0, nil
-	}
-	all, err := k.kernel.Read(k.accepted)
-	for _, conn := range all {
-		if conn.Awaited && k.sockets[conn.Inode] {
-			return conn.Local.Port(), nil
+func (k *Knocks) look() {
+	k.processes = k.Processes()
+	k.sockets = socketsOf(k.processes)
+	k.err = k.sockets.read(&k.kernel, false)
+}
+
+// queued counts the connections with a message that the handler has not accepted.
+func (s *sockets) queued() map[door]int {
+	count := map[door]int{}
+	for _, c := range s.connections {
+		if c.inode == 0 && c.asked && c.from != itself {
+			count[c.door]++
 		}
 	}
-	return 0, err
+	return count
+}
+
+// client returns the reason to end a pause at its beginning, or "".
+func (k *Knocks) client() (reason string) {
+	queued := k.sockets.queued()
+	for _, c := range k.sockets.connections {
+		switch {
+		case c.isClient() && (c.unanswered || !k.OnlyUnanswered),
+			c.from == stranger && c.recent && !c.spoken, // it may wait for a greeting
+			queued[c.door] > k.abandoned[c.door]:
+			return c.knock()
+		}
+	}
+	return ""
+}
+
+func (d door) knock() string { return "a connection to its " + d.String() }
+
+// Watch looks at the handler, which must not run until Close.
+func (k *Knocks) Watch() {
+	k.arrivals, k.rings = map[uint32]uint64{}, make(chan struct{}, 1)
+	k.look()
+	k.reason = k.client()
+	k.Locks.update(k.processes)
+	if path := k.Locks.transaction(); path != "" {
+		k.reason = fmt.Sprintf("its transaction on %q", path)
+	}
+	watched := k.sockets.reachable()
+	k.connected = len(watched) > len(k.sockets.listeners)
+	for _, s := range watched {
+		k.arrivals[s.inode] = s.arrivals
+	}
+	if k.stop = ringOnArrival(k.sockets.handler, watched, k.ring); k.stop == nil {
+		k.stop = ringEvery(pollInterval, k.ring)
+	}
+}
+
+// reachable returns the sockets at which something can arrive from others.
+func (s *sockets) reachable() (all []socket) {
+	for _, c := range s.connections {
+		if c.from == stranger && c.inode != 0 {
+			all = append(all, c.socket)
+		}
+	}
+	return append(all, s.listeners...)
+}
+
+func ringEvery(interval time.Duration, ring func()) (stop func()) {
+	done := make(chan struct{})
+	go func() {
+		for ticks := time.Tick(interval); ; {
+			select {
+			case <-ticks:
+				ring()
+			case <-done:
+				return
+			}
+		}
+	}()
+	return func() { close(done) }
+}
+
+func (k *Knocks) ring() {
+	select {
+	case k.rings <- struct{}{}:
+	default:
+	}
+}
+
+// Close releases what Watch has needed.
+func (k *Knocks) Close() { k.stop() }
+
+// Wait returns why the handler must run, in words that can follow "for". It returns "" after a value from tick, or
+// when done is closed. After an error, nobody can wake the handler.
+func (k *Knocks) Wait(done <-chan struct{}, tick <-chan time.Time) (reason string, err error) {
+	for k.reason == "" && k.err == nil {
+		select {
+		case <-k.rings:
+			k.reason, k.err = k.arrival()
+		case <-tick:
+			k.reason = k.lockWaiter()
+			return k.reason, nil
+		case <-done:
+			return "", nil
+		}
+	}
+	return k.reason, k.err
+}
+
+func (k *Knocks) arrival() (reason string, err error) {
+	err = k.sockets.read(&k.kernel, !k.connected)
+	all := k.sockets.listeners
+	for _, c := range k.sockets.connections {
+		all = append(all, c.socket)
+	}
+	for _, s := range all {
+		if before, watched := k.arrivals[s.inode]; watched && s.arrivals > before {
+			return s.knock(), nil
+		}
+	}
+	return "", err
+}
+
+func (k *Knocks) lockWaiter() (reason string) {
+	if time.Since(k.locksRead) < lockInterval {
+		return ""
+	}
+	k.locksRead = time.Now()
+	if path := k.Locks.awaited(k.processes); path != "" {
+		return fmt.Sprintf("a program that waits for its lock on %q", path)
+	}
+	return ""
 }

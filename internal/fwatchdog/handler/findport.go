@@ -64,8 +64,7 @@ var (
 	usualPorts = []uint16{80, 3000, 4000, 4567, 5000, 8000, 8080, 8888, 9292}
 	// toolPorts are the defaults of debuggers and metrics exporters. They are left alone for
 	// doubtDelay, because some debuggers accept only one connection.
-	toolPorts    = append([]uint16{2345, 5005, 5678, 6060, 9229}, metricsPorts...)
-	metricsPorts = []uint16{2112, 9090, 9100, 9404, 9464}
+	toolPorts = []uint16{2112, 2345, 5005, 5678, 6060, 9090, 9100, 9229, 9404, 9464}
 )
 
 // handlerPort is a port on which the handler listens.

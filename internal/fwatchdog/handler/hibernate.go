@@ -3,20 +3,11 @@ package handler
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/fwatchdog/activity"
 	"github.com/weir-run/weir/internal/fwatchdog/hibernate"
-)
-
-const (
-	// knockInterval is how often the ports of a hibernated handler are checked. The kernel tells only their owner
-	// about a connection.
-	knockInterval = 100 * time.Millisecond
-	// Its processes are checked for signals at every signalChecks-th time.
-	signalChecks = 5
 )
 
 // hibernate takes an idle handler from Pausing through Hibernated. It returns true if the same processes are to serve
@@ -26,6 +17,7 @@ func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
 	s.cfg.Proxy.Reset() // the handler would close these connections as soon as it wakes
 	wanted, cancel := s.untilWanted(ctx)
 	defer cancel()
+	s.knocks = &activity.Knocks{Handler: s.watched(), OnlyUnanswered: !s.measuresWork()}
 	for s.isAwaited() && time.Since(s.since) < probeGrace {
 		if wait.For(wanted, minProbeInterval) != nil {
 			break
@@ -54,15 +46,6 @@ func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
 	return false
 }
 
-// isAwaited reports whether a connection would wake the handler at once. It is usually one of this process.
-func (s *Supervisor) isAwaited() bool {
-	if s.cfg.Proxy.Identifying() {
-		return true
-	}
-	port, _ := activity.WatchKnocks(s.cfg.Reaper.Processes()).Port()
-	return port != 0
-}
-
 // hibernateUntil returns when the handler runs again, or has been killed.
 func (s *Supervisor) hibernateUntil(ctx, wanted context.Context) error {
 	if !s.cfg.OwnsProcess {
@@ -72,6 +55,8 @@ func (s *Supervisor) hibernateUntil(ctx, wanted context.Context) error {
 	if err != nil {
 		return err
 	}
+	s.knocks.Watch()
+	defer s.knocks.Close()
 	took := time.Since(s.since)
 	s.change(Change{To: Hibernated})
 	s.announce(Hibernation{Idle: s.idleFor, Freed: image.Bytes, Took: took})
@@ -93,32 +78,4 @@ func (s *Supervisor) pids() (pids []int) {
 		pids = append(pids, p.PID)
 	}
 	return pids
-}
-
-// awaitWakeReason returns when a hibernated handler must run. After an error, it runs only to be stopped.
-func (s *Supervisor) awaitWakeReason(wanted context.Context, image *hibernate.Image) (reason string, err error) {
-	knocks := activity.WatchKnocks(s.cfg.Reaper.Processes())
-	for i := 1; ; i++ {
-		if wait.For(wanted, knockInterval) != nil {
-			break
-		}
-		if s.cfg.Draining() {
-			break
-		}
-		port, err := knocks.Port()
-		switch {
-		case err != nil:
-			return "its stop", fmt.Errorf("the kernel does not report connections to its ports (tcp_diag): %w", err)
-		case port != 0:
-			return fmt.Sprint("a connection to its port ", port), nil
-		case i%signalChecks == 0 && image.NeedsWake():
-			return "a signal", nil
-		case s.cfg.HibernateTimeout > 0 && time.Since(s.since) >= s.cfg.HibernateTimeout:
-			return "its stop", ErrHibernatedLong
-		}
-	}
-	if s.current().wanted.Err() != nil {
-		return "a request", nil
-	}
-	return "the shutdown", nil
 }

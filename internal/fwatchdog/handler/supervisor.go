@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/weir-run/weir/internal/fwatchdog/activity"
 	"github.com/weir-run/weir/internal/host/process"
 	"github.com/weir-run/weir/internal/http/proxy"
 )
@@ -77,6 +78,8 @@ type Supervisor struct {
 	since    time.Time
 	idleFor  time.Duration // before the last sleep
 	history  startHistory
+	locks    *activity.Locks  // of the present processes
+	knocks   *activity.Knocks // of the last hibernation
 }
 
 // New returns a Supervisor in the state Starting.
@@ -139,6 +142,7 @@ func (s *Supervisor) supervise(ctx context.Context) error {
 		if s.cfg.OnDemand && s.cfg.ReadyPath == nil && !s.State().Paused() {
 			s.loadingUntil.Store(new(time.Now().Add(loadingTime)))
 		}
+		s.watchLocks()
 		s.change(Change{To: Serving})
 		err := s.serve(ctx)
 		if err == ErrIdle {

@@ -3,8 +3,6 @@ package handler
 import (
 	"context"
 	"fmt"
-	"net/netip"
-	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -18,9 +16,12 @@ import (
 const (
 	// Work is measured three times within the idle time, and within these limits. Towards its end, the interval
 	// shrinks to lastWorkInterval, because weir stops a replica without asking.
-	minWorkInterval  = 100 * time.Millisecond
+	minWorkInterval  = activity.MinPeriod
 	maxWorkInterval  = 5 * time.Second
 	lastWorkInterval = 500 * time.Millisecond
+	// A handler may sleep at once if it has rested for restTime. Otherwise it is measured for lastLook.
+	restTime = time.Second
+	lastLook = 250 * time.Millisecond
 )
 
 // workWatch follows the work of a handler in the state Serving.
@@ -30,21 +31,35 @@ type workWatch struct {
 	meter activity.Meter
 	uses  uint64    // gate.uses at the last check
 	began time.Time // the meter
+	found time.Time // when the meter last found work
 	last  Busy
 }
 
 func (s *Supervisor) newWorkWatch() *workWatch {
-	return &workWatch{s: s, meter: activity.Meter{
-		Processes: s.cfg.Reaper.Processes, Counts: s.isUsePort, CheckTime: s.timeInChecks,
-		Dials: func() (int64, int64) { return s.cfg.Proxy.Dials.Begun.Load(), s.cfg.Proxy.Dials.Ended.Load() },
-	}}
+	return &workWatch{s: s, meter: activity.Meter{Handler: s.watched()}}
 }
 
-// isUsePort leaves out the usual ports of metrics, unless requests go there.
-func (s *Supervisor) isUsePort(port uint16) bool {
-	_, address := s.cfg.Proxy.Address()
-	main, _ := netip.ParseAddrPort(address)
-	return port == main.Port() || !slices.Contains(metricsPorts, port)
+func (s *Supervisor) watched() activity.Handler {
+	h := activity.Handler{
+		Processes: s.cfg.Reaper.Processes, CheckTime: s.timeInChecks, Checking: s.checking,
+		Dials: func() (int64, int64) { return s.cfg.Proxy.Dials.Begun.Load(), s.cfg.Proxy.Dials.Ended.Load() },
+	}
+	if s.measuresWork() {
+		h.Locks = s.locks
+	}
+	return h
+}
+
+// measuresWork is false if only requests count, or if the idle time leaves no room for a measurement.
+func (s *Supervisor) measuresWork() bool {
+	return s.cfg.MeasureWork && s.busyWithin() >= 3*minWorkInterval
+}
+
+// watchLocks notes the locks of a handler that has just started. They matter only for hibernation: a stop releases them.
+func (s *Supervisor) watchLocks() {
+	if state := s.State(); s.cfg.HibernateDir != "" && (state == Starting || state == Waking) {
+		s.locks = activity.WatchLocks(s.cfg.Reaper.Processes())
+	}
 }
 
 func (w *workWatch) run(ctx context.Context) {
@@ -61,9 +76,8 @@ func (w *workWatch) end() {
 	w.report(Busy{})
 }
 
-// check measures the time since the last check, and begins the idle time anew if the handler has worked. It
-// returns for how long it has been measuring.
-func (w *workWatch) check() time.Duration {
+// check measures the time since the last check, and begins the idle time anew if the handler has worked.
+func (w *workWatch) check() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	uses, since, open := w.s.lastUse()
@@ -81,12 +95,14 @@ func (w *workWatch) check() time.Duration {
 		if now, _, _ := w.s.lastUse(); now != uses {
 			cause = activity.Cause{} // it may have been that request
 		}
+		if cause.Kind != "" {
+			w.found = time.Now()
+		}
 	}
 	if w.uses = uses; cause.Kind != "" {
 		w.s.restartIdleTime()
 	}
 	w.report(Busy{Cause: cause, Overdue: cause.Kind != "" && time.Since(since) >= w.s.busyWithin(), Since: since})
-	return time.Since(w.began)
 }
 
 // cause returns what the last check has found, or "".
@@ -103,10 +119,23 @@ func (w *workWatch) report(b Busy) {
 	}
 }
 
-// checkLastMoment is check for a handler that is about to sleep.
+// checkLastMoment is check for a handler that is about to sleep, also before the end of its idle time. It waits at most
+// for lastLook.
 func (w *workWatch) checkLastMoment(ctx context.Context) {
-	// A shorter idle time leaves no room for a measurement. A stalled machine may have left none either.
-	if w.s.busyWithin() >= 3*minWorkInterval && w.check() < minWorkInterval && w.s.cfg.MeasureWork && wait.For(ctx, minWorkInterval) == nil {
+	if !w.s.measuresWork() {
+		return
+	}
+	w.check()
+	rest := min(restTime, w.s.busyWithin()/2)
+	w.mu.Lock()
+	working := w.last.Kind != "" || time.Since(w.found) < rest // a job may pause for a moment
+	rested := time.Since(w.began) >= rest && w.meter.Resting()
+	measuring := w.meter.Measuring() // otherwise a request is open
+	w.mu.Unlock()
+	switch {
+	case working:
+		w.s.restartIdleTime()
+	case measuring && !rested && wait.For(ctx, lastLook) == nil:
 		w.check()
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	hostprocess "github.com/weir-run/weir/internal/host/process"
 )
 
 // An io_uring can be in a program's own memory and without a descriptor, so that nothing in /proc shows it.
@@ -35,7 +37,7 @@ func (p *process) checkRing(page pages) error {
 		return nil
 	}
 	p.noRing = true
-	answer, err := tryCall(enterRing)
+	answer, err := hostprocess.TryCall(enterRing)
 	if err != nil {
 		return fmt.Errorf("no process can be started to test io_uring: %w", err)
 	}

@@ -88,12 +88,24 @@ func parseSockets(table []byte) (sockets []Listener) {
 // Sockets has the inodes of the sockets that some processes have open. The descriptors of a process that has
 // changed its user are hidden even from root in a container, which lacks CAP_SYS_PTRACE. All TCP sockets of
 // such a user count instead.
-type Sockets struct{ inodes, hiddenUsers map[string]bool }
+type Sockets struct {
+	inodes      map[string]Descriptor
+	hiddenUsers map[string]bool
+}
 
-func (s *Sockets) has(l Listener) bool { return s.inodes[l.Inode] || s.hiddenUsers[l.user] }
+// Descriptor is an open file of a process.
+type Descriptor struct{ PID, FD int }
+
+func (s *Sockets) has(l Listener) bool { return s.Has(l.Inode) || s.Hides(l.user) }
 
 // Has reports whether the socket with this inode is known to be one of s.
-func (s *Sockets) Has(inode string) bool { return s.inodes[inode] }
+func (s *Sockets) Has(inode string) bool { return s.inodes[inode] != Descriptor{} }
+
+// Hides reports whether one of the processes has this user ID, and hidden descriptors.
+func (s *Sockets) Hides(user string) bool { return s.hiddenUsers[user] }
+
+// Descriptor returns one for the socket with this inode, or zero.
+func (s *Sockets) Descriptor(inode string) Descriptor { return s.inodes[inode] }
 
 // TCPListeners returns those among s.
 func (s *Sockets) TCPListeners() []Listener {
@@ -103,7 +115,7 @@ func (s *Sockets) TCPListeners() []Listener {
 
 // OpenSockets returns the sockets that the processes have open now.
 func OpenSockets(all ...Process) *Sockets {
-	s := &Sockets{map[string]bool{}, map[string]bool{}}
+	s := &Sockets{map[string]Descriptor{}, map[string]bool{}}
 	for _, p := range all {
 		if _, err := os.Readlink(File(p.PID, "cwd")); errors.Is(err, fs.ErrPermission) { // protected like the descriptors
 			if users := strings.Fields(ReadStatus(p.PID)["Uid"]); len(users) > 1 {
@@ -111,10 +123,10 @@ func OpenSockets(all ...Process) *Sockets {
 			}
 			continue
 		}
-		for _, fd := range fileNames(File(p.PID, "fd")) {
-			target, _ := os.Readlink(File(p.PID, "fd/"+fd))
+		for _, fd := range numberedFiles(File(p.PID, "fd")) {
+			target, _ := os.Readlink(File(p.PID, "fd/"+strconv.Itoa(fd)))
 			if inode, ok := strings.CutPrefix(target, "socket:["); ok {
-				s.inodes[strings.TrimSuffix(inode, "]")] = true
+				s.inodes[strings.TrimSuffix(inode, "]")] = Descriptor{p.PID, fd}
 			}
 		}
 	}

@@ -10,7 +10,7 @@ import (
 // descendants of this process count. Other containers of a pod do not, although they share its network.
 func Listening(root int, orphans bool) []Listener {
 	open, own := OpenSockets(tree(root, orphans)...), OpenSockets(Process{PID: os.Getpid()})
-	return slices.DeleteFunc(Listeners(), func(l Listener) bool { return !open.has(l) || own.inodes[l.Inode] })
+	return slices.DeleteFunc(Listeners(), func(l Listener) bool { return !open.has(l) || own.Has(l.Inode) })
 }
 
 func tree(root int, orphans bool) []Process {

@@ -21,6 +21,8 @@ type Process struct {
 	Forked             bool // it still runs the program of its parent
 	// CPU is the processor time that it has used, with that of the children that it has waited for.
 	CPU time.Duration
+	// ChildFaults counts the page faults of those children, so it grows with each of them.
+	ChildFaults uint64
 }
 
 // Select returns the running processes whose pid is selected.
@@ -96,6 +98,7 @@ func readProc(pid int) (Process, bool) {
 	p.Group, _ = strconv.Atoi(fields[2])
 	flags, _ := strconv.ParseUint(fields[6], 10, 64)
 	p.Forked = flags&forkNoExec != 0
+	p.ChildFaults, _ = strconv.ParseUint(fields[8], 10, 64)
 	for _, field := range fields[11:15] {
 		ticks, _ := strconv.ParseInt(field, 10, 64)
 		p.CPU += time.Duration(ticks) * clockTick

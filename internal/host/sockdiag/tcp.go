@@ -11,7 +11,7 @@ type TCP struct {
 	Cookie      uint64 // unique while the kernel runs
 	Local, Peer netip.AddrPort
 	State       uint8
-	Inode       uint32
+	Inode, User uint32
 	Counters
 	// Unread bytes wait for the application; Unacked bytes were written by it, and wait for the peer.
 	Unread, Unacked uint32
@@ -95,7 +95,7 @@ func (s *TCP) parse(m inetReport, visit func(*TCP)) error {
 	ms := func(at int) time.Duration { return time.Duration(max(0, int32(u32(at)))) * time.Millisecond }
 	*s = TCP{
 		Cookie: uint64(native.Uint32(m[44:])) | uint64(native.Uint32(m[48:]))<<32,
-		Local:  unmap(m.local()), Peer: unmap(m.peer()), State: m[1], Inode: m.inode(),
+		Local:  unmap(m.local()), Peer: unmap(m.peer()), State: m[1], Inode: m.inode(), User: m.user(),
 		Unread: native.Uint32(m[56:]), Unacked: native.Uint32(m[60:]), Acked: u64(120),
 		Counters: Counters{In: u64(128), Out: u64(200) - u64(208), AllOut: u32(136), AllIn: u32(140), DataIn: u32(152), DataOut: u32(156)},
 		SinceOut: ms(44), SinceIn: ms(52), SinceAck: ms(56), RTT: time.Duration(u32(68)) * time.Microsecond,

@@ -1,0 +1,100 @@
+package activity
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/weir-run/weir/internal/host/proctable"
+)
+
+const (
+	// Processes work if they want 1/busyShare of a processor. Idle servers use under 1 %, and file watchers
+	// that poll about 3 %.
+	busyShare = 10
+	// minBusyTime keeps one collection of garbage from counting in a short measurement.
+	minBusyTime = 50 * time.Millisecond
+	// On an overloaded machine, timers wait for a processor too. But a timer gets less than 1/timerShare of it, and
+	// sleeps again within timerTime.
+	timerShare = 100
+	timerTime  = time.Millisecond
+)
+
+// cpuSample is what processes have asked of the processors until some time.
+type cpuSample struct {
+	at      time.Time
+	used    time.Duration // with their former children
+	checks  time.Duration // Handler.CheckTime
+	threads map[int]thread
+	reaped  map[int]uint64 // proctable.Process.ChildFaults by PID
+	// spawning means that a runnable process is new since the sample before, or that one of its children has ended.
+	spawning bool
+}
+
+type thread struct {
+	proctable.Thread
+	timer bool // it has behaved like one when it last ran
+}
+
+// next returns the sample that follows s, which may be zero.
+func (s cpuSample) next(processes []proctable.Process, checks time.Duration) cpuSample {
+	now := cpuSample{at: time.Now(), checks: checks, threads: map[int]thread{}, reaped: map[int]uint64{}}
+	for _, p := range processes {
+		now.used += p.CPU
+		now.reaped[p.PID] = p.ChildFaults
+		if reaped, known := s.reaped[p.PID]; p.Busy && (!known || reaped != p.ChildFaults) {
+			now.spawning = true
+		}
+		for _, id := range proctable.Threads(p.PID) {
+			if t, ok := proctable.ReadThread(id); ok {
+				now.threads[id] = s.threads[id].next(t)
+			}
+		}
+	}
+	return now
+}
+
+func (t thread) next(now proctable.Thread) thread {
+	if now.Ran == t.Ran {
+		return thread{now, t.timer}
+	}
+	return thread{now, now.Ran-t.Ran < time.Duration(now.Sleeps-t.Sleeps)*timerTime}
+}
+
+// workSince returns what the processes have done between an earlier sample and s.
+func (s cpuSample) workSince(before cpuSample) Cause {
+	elapsed := s.at.Sub(before.at)
+	used := s.used - before.used - (s.checks - before.checks)
+	switch {
+	case used >= max(elapsed/busyShare, minBusyTime):
+		return Cause{CPU, fmt.Sprintf("its processes use %d %% of a processor", 100*used/elapsed)}
+	case elapsed >= MinPeriod && (s.neverRested(before) || s.wantedMore(before)):
+		return Cause{CPU, "its processes use all the processor time that they get, and wait for more"}
+	}
+	return Cause{}
+}
+
+// neverRested finds a job however little it gets: a thread that has not slept, or a script that runs one command
+// after another.
+func (s cpuSample) neverRested(before cpuSample) bool {
+	for id, t := range s.threads {
+		if old := before.threads[id]; old.Runnable && t.Runnable && t.Sleeps == old.Sleeps && !t.timer {
+			return true
+		}
+	}
+	return before.spawning && s.spawning
+}
+
+// wantedMore finds a job that also sleeps, for a disk or for its other threads: it has used 1/busyShare of the time in
+// which it was not kept waiting.
+func (s cpuSample) wantedMore(before cpuSample) bool {
+	elapsed := s.at.Sub(before.at)
+	var ran, waited time.Duration
+	for id, t := range s.threads {
+		if old := before.threads[id]; t.Ran-old.Ran >= elapsed/timerShare {
+			ran += t.Ran - old.Ran
+			waited += t.Waited - old.Waited
+		}
+	}
+	ran -= s.checks - before.checks
+	return ran > 0 && waited >= minBusyTime && ran >= (elapsed-waited)/busyShare
+}

@@ -1,0 +1,46 @@
+package activity
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/weir-run/weir/internal/host/proctable"
+)
+
+func TestJobsAndTimers(t *testing.T) {
+	const ms = time.Millisecond
+	type second = proctable.Thread // what a thread does in one
+	job := second{Runnable: true, Ran: 3 * ms, Waited: 900 * ms}
+	timer := second{Runnable: true, Ran: 2 * ms, Waited: 800 * ms, Sleeps: 20}
+	stalled := second{Runnable: true}
+	for name, c := range map[string]struct {
+		threads      int
+		earlier, now second
+		checks       time.Duration
+		want         string
+	}{
+		"a job on a free machine":     {threads: 1, now: second{Ran: 150 * ms, Sleeps: 500}, want: CPU},
+		"a starved job":               {threads: 1, earlier: timer, now: job, want: CPU},
+		"a job that gets nothing":     {threads: 1, earlier: job, now: stalled, want: CPU},
+		"two threads that take turns": {threads: 2, now: second{Ran: 20 * ms, Waited: 450 * ms, Sleeps: 100}, want: CPU},
+		"timers that wait":            {threads: 30, earlier: timer, now: timer},
+		"timers that get nothing":     {threads: 30, earlier: timer, now: stalled},
+		"a file watcher that waits":   {threads: 1, now: second{Ran: 30 * ms, Waited: 300 * ms, Sleeps: 1}},
+		"health checks":               {threads: 1, now: second{Ran: 200 * ms, Waited: 300 * ms, Sleeps: 9}, checks: 500 * ms},
+	} {
+		before := cpuSample{threads: map[int]thread{}}
+		after := cpuSample{at: before.at.Add(time.Second), checks: c.checks, threads: map[int]thread{}}
+		for id, total := range slices.Repeat([]second{c.now}, c.threads) {
+			total.Ran += c.earlier.Ran
+			total.Waited += c.earlier.Waited
+			total.Sleeps += c.earlier.Sleeps
+			before.threads[id] = thread{}.next(c.earlier)
+			after.threads[id] = before.threads[id].next(total)
+			after.used += c.now.Ran
+		}
+		if got := after.workSince(before); got.Kind != c.want {
+			t.Errorf("%s: got %+v, want %q", name, got, c.want)
+		}
+	}
+}

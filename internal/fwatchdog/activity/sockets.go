@@ -1,0 +1,179 @@
+package activity
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/internal/host/sockdiag"
+)
+
+// door is where a handler listens: a TCP port, or the name of a Unix socket.
+type door struct {
+	port uint16
+	name string
+}
+
+func (d door) String() string {
+	if d.port != 0 {
+		return fmt.Sprint("port ", d.port)
+	}
+	return fmt.Sprintf("socket %q", d.name)
+}
+
+// party is who has the other end of a connection.
+type party int
+
+const (
+	nobody party = iota // it has been closed
+	itself              // the handler
+	watchdog
+	stranger
+)
+
+// socket is a listener of the handler, or its end of a connection to one.
+type socket struct {
+	door
+	inode    uint32 // 0 until it is accepted
+	arrivals uint64 // while the handler does not run, this grows with each connection or message
+}
+
+type connection struct {
+	socket
+	id   uint64 // unique among those of its door
+	from party
+	// asked means that the other end has sent data, and spoken that either has. Unix sockets do not tell, so they have.
+	asked, spoken bool
+	unanswered    bool // the handler is known to have the next turn
+	recent        bool // the other end has connected or sent data within replyTime
+}
+
+// isClient is the definition of a client, for staying awake and for waking. A connection on which nobody has
+// said anything is only a check of the port, or a browser's spare one.
+func (c connection) isClient() bool { return c.from == stranger && (c.spoken || c.inode == 0) }
+
+// replyTime is how long the other end is assumed to wait for a reply where the kernel cannot tell.
+const replyTime = time.Second
+
+// sockets is one look at those of a handler.
+type sockets struct {
+	handler, own *proctable.Sockets
+	listeners    []socket
+	connections  []connection
+}
+
+func socketsOf(processes []proctable.Process) *sockets {
+	return &sockets{handler: proctable.OpenSockets(processes...), own: proctable.OpenSockets(proctable.Process{PID: os.Getpid()})}
+}
+
+// read replaces the listeners and the connections. Without the module unix_diag, it finds only those of TCP.
+func (s *sockets) read(kernel *sockdiag.Client, onlyListeners bool) error {
+	s.listeners, s.connections = nil, nil
+	s.readUnix(kernel, true)
+	if len(s.listeners) > 0 && !onlyListeners {
+		s.listeners, s.connections = nil, nil
+		s.readUnix(kernel, false)
+	}
+	return s.readTCP(kernel, onlyListeners)
+}
+
+func decimal(n uint32) string { return strconv.FormatUint(uint64(n), 10) }
+
+// isHandlers leaves out what the handler has only inherited.
+func (s *sockets) isHandlers(inode, user uint32) bool {
+	return (s.handler.Has(decimal(inode)) || s.handler.Hides(decimal(user))) && !s.own.Has(decimal(inode))
+}
+
+// partyOf returns who has a socket. If the handler's descriptors are hidden, a user of its own identifies it.
+func (s *sockets) partyOf(inode, user uint32) party {
+	switch {
+	case inode == 0:
+		return nobody
+	case s.own.Has(decimal(inode)):
+		return watchdog
+	case s.handler.Has(decimal(inode)), s.handler.Hides(decimal(user)) && int(user) != os.Geteuid():
+		return itself
+	}
+	return stranger
+}
+
+func (s *sockets) readTCP(kernel *sockdiag.Client, onlyListeners bool) error {
+	var addresses []netip.AddrPort
+	listensAt := func(to netip.AddrPort) bool {
+		return slices.ContainsFunc(addresses, func(a netip.AddrPort) bool {
+			return a == to || a.Port() == to.Port() && a.Addr().IsUnspecified()
+		})
+	}
+	var incoming []sockdiag.TCP
+	callers := map[[2]netip.AddrPort]party{}
+	err := kernel.EachTCP(onlyListeners, func(t *sockdiag.TCP) {
+		switch {
+		case t.State == sockdiag.Listen && s.isHandlers(t.Inode, t.User):
+			addresses = append(addresses, t.Local)
+			s.listeners = append(s.listeners, socket{door{port: t.Local.Port()}, t.Inode, uint64(t.Unread)})
+		case t.Peer.Port() == 0:
+		case listensAt(t.Local):
+			incoming = append(incoming, *t)
+		case listensAt(t.Peer):
+			callers[[2]netip.AddrPort{t.Local, t.Peer}] = s.partyOf(t.Inode, t.User)
+		}
+	})
+	for _, t := range incoming {
+		c := tcpConnection(&t)
+		caller, local := callers[[2]netip.AddrPort{t.Peer, t.Local}]
+		switch {
+		case t.State != sockdiag.Established && t.State != sockdiag.CloseWait && caller != itself: // the handler has closed it
+		case local:
+			c.from = caller
+		case t.State == sockdiag.Established, c.recent && !t.Peer.Addr().IsLoopback(): // it may have closed only its half
+			c.from = stranger
+		}
+		s.connections = append(s.connections, c)
+	}
+	return err
+}
+
+func tcpConnection(t *sockdiag.TCP) connection {
+	return connection{
+		socket:     socket{door{port: t.Local.Port()}, t.Inode, uint64(t.DataIn)},
+		id:         t.Cookie,
+		asked:      t.DataIn > 0,
+		spoken:     t.DataIn > 0 || t.DataOut > 0,
+		unanswered: t.DataOut == 0 || t.SinceIn < t.SinceOut,
+		recent:     t.SinceIn < replyTime,
+	}
+}
+
+func (s *sockets) readUnix(kernel *sockdiag.Client, onlyListeners bool) {
+	var named []sockdiag.Unix
+	users := map[uint32]uint32{}
+	listening := map[string]bool{}
+	_ = kernel.EachUnix(onlyListeners, func(u sockdiag.Unix) {
+		users[u.Inode] = u.User
+		if u.Name != "" && s.isHandlers(u.Inode, u.User) {
+			named = append(named, u)
+			listening[u.Name] = listening[u.Name] || u.State == sockdiag.Listen
+		}
+	})
+	add := func(end socket, peer uint32) {
+		s.connections = append(s.connections, connection{
+			socket: end, id: uint64(peer), from: s.partyOf(peer, users[peer]),
+			asked: true, spoken: true, unanswered: end.inode == 0 || end.arrivals > 0,
+		})
+	}
+	for _, u := range named {
+		at := door{name: u.Name}
+		if u.State == sockdiag.Listen {
+			s.listeners = append(s.listeners, socket{at, u.Inode, uint64(len(u.Queue))})
+		} else if listening[u.Name] {
+			add(socket{at, u.Inode, uint64(u.Unread)}, u.Peer)
+		}
+		for _, peer := range u.Queue {
+			add(socket{door: at}, peer)
+		}
+	}
+}

@@ -1,0 +1,29 @@
+package proctable
+
+import (
+	"bytes"
+	"os"
+	"time"
+)
+
+// Thread is what the scheduler has counted for a thread.
+type Thread struct {
+	Runnable bool // it has a processor, or waits for one
+	// Ran is its time on a processor, and Waited its time in line for one, without a wait that still lasts. Both
+	// are 0 on a kernel without CONFIG_SCHED_INFO.
+	Ran, Waited time.Duration
+	Sleeps      uint64 // how often it has given up the processor by itself
+}
+
+// ReadThread returns false if the thread has exited, or if the kernel does not count for it.
+func ReadThread(id int) (Thread, bool) {
+	const sleeps = "\nvoluntary_ctxt_switches:"
+	status, _ := os.ReadFile(File(id, "status"))
+	times, _ := os.ReadFile(File(id, "schedstat"))
+	return Thread{
+		Runnable: bytes.Contains(status, []byte("\nState:\tR")),
+		Ran:      time.Duration(numberAfter(times, "")),
+		Waited:   time.Duration(numberAfter(times, " ")),
+		Sleeps:   numberAfter(status, sleeps),
+	}, bytes.Contains(status, []byte(sleeps))
+}
