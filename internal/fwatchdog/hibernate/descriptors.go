@@ -46,6 +46,9 @@ func checkDescriptor(link string) error {
 	if err != nil {
 		return errUnknownDescriptor
 	}
+	if target == ringName {
+		return ErrIOUring
+	}
 	kind, unnamed := strings.CutPrefix(target, "anon_inode:")
 	if unnamed && !slices.Contains(harmlessFiles, kind) {
 		return fmt.Errorf("uses %s, with which the kernel can reach its memory", strings.Trim(kind, "[]"))

@@ -18,3 +18,6 @@ import "errors"
 
 // ErrKilled is wrapped by the errors after which the processes were killed. After any other, they run as before.
 var ErrKilled = errors.New("the hibernated handler was killed")
+
+// ErrIOUring is wrapped by the refusals that DenyIOUring prevents.
+var ErrIOUring = errors.New("uses io_uring, with which the kernel can reach its memory")

@@ -33,6 +33,8 @@ var step = func(string) error { return nil }
 type Image struct {
 	// Bytes is how much memory was freed.
 	Bytes int64
+	// Total is how much the processes had, without mapped files. A page that they share counts once.
+	Total int64
 
 	tracer    tracer
 	processes []*process // children before their parents
@@ -116,12 +118,32 @@ func (im *Image) empty(ctx context.Context, dir string, list func() []int) (err 
 		return err
 	}
 	for _, p := range im.processes {
+		im.Total += memoryShare(p.pid)
+	}
+	im.Total = max(im.Total, im.Bytes)
+	for _, p := range im.processes {
 		im.emptied = true
+		if err := p.suspendHugePages(); err != nil {
+			return err
+		}
 		if err := p.discard(); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// refill writes the memory back, in the order that hugepages.go explains.
+func (im *Image) refill() error {
+	if err := im.store.restore(im.store.scattered); err != nil {
+		return err
+	}
+	for _, p := range im.processes {
+		if err := p.resumeHugePages(); err != nil {
+			return err
+		}
+	}
+	return im.store.restore(im.store.blocks)
 }
 
 // resume undoes as much of empty as has happened.
@@ -132,7 +154,7 @@ func (im *Image) empty(ctx context.Context, dir string, list func() []int) (err 
 func (im *Image) resume() error {
 	var pause time.Duration
 	if im.emptied {
-		if err := im.store.restore(); err != nil {
+		if err := im.refill(); err != nil {
 			return err
 		}
 		if err := im.tracer.check(); err != nil {

@@ -36,6 +36,10 @@ func TestMain(m *testing.M) {
 	if os.Getenv("SUBJECT") == "" {
 		os.Exit(m.Run())
 	}
+	if setting := os.Getenv("SPARSE"); setting != "" {
+		runSparseSubject(setting)
+		return
+	}
 	memory := make([]byte, subjectSize)
 	rand.NewChaCha8([32]byte{}).Read(memory)
 	if os.Getenv("LOOKALIKES") != "" {

@@ -24,6 +24,9 @@ type process struct {
 	timeouts    []uint64  // see shortenTimeouts
 	saved       []pages   // what the file has
 	freed       []pages   // the same, joined where nothing is between them
+
+	getsHugePages   bool    // in a mapping with saved pages
+	hugePageSetting *uint64 // its own, if suspendHugePages has changed that
 }
 
 // inspectAll returns the processes, each before its parent, and knows which of their pages may be freed.
@@ -100,6 +103,8 @@ func checkMapping(m proctable.Mapping) error {
 	switch {
 	case strings.HasPrefix(m.Name, "/[aio]"):
 		return errors.New("uses Linux AIO, with which the kernel can reach its memory")
+	case m.Name == ringName:
+		return ErrIOUring
 	case m.Has("um", "uw", "ui"):
 		return errors.New("uses userfaultfd")
 	case strings.HasPrefix(m.Name, "anon_inode:") || m.Has("io", "pf", "mm") && !strings.HasPrefix(m.Name, "[v"): // [vdso], [vvar]
@@ -127,6 +132,7 @@ func (p *process) selectPages(ctx context.Context, m proctable.Mapping, kept []p
 		case state == pagePrivate:
 			p.saved = extend(p.saved, page, false)
 			p.freed = extend(p.freed, page, joins)
+			p.getsHugePages = p.getsHugePages || m.HugePages
 			joins = true
 		case state == pageUntouched: // has the same content after madvise
 		default:

@@ -98,3 +98,16 @@ func commandLine(pid int) (r pages) {
 	}
 	return r
 }
+
+// memoryShare returns the bytes of a process's anonymous and shared memory. Each page is divided among its users.
+func memoryShare(pid int) (share int64) {
+	rollup, _ := os.ReadFile(proctable.File(pid, "smaps_rollup"))
+	for line := range strings.Lines(string(rollup)) {
+		fields := strings.Fields(line)
+		if len(fields) > 1 && (fields[0] == "Pss_Anon:" || fields[0] == "Pss_Shmem:") {
+			kiB, _ := strconv.ParseInt(fields[1], 10, 64)
+			share += kiB << 10
+		}
+	}
+	return share
+}

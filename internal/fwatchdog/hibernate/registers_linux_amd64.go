@@ -21,6 +21,7 @@ func (r registers) forCall(at uint64, c call) registers {
 	r.Rsi = c[2]
 	r.Rdx = c[3]
 	r.R10 = c[4]
+	r.R8 = c[5]
 	r.Orig_rax = ^uint64(0) // there is nothing to restart
 	return r
 }

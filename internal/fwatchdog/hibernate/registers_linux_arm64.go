@@ -27,6 +27,7 @@ func (r registers) forCall(at uint64, c call) registers {
 	r.Regs[1] = c[2]
 	r.Regs[2] = c[3]
 	r.Regs[3] = c[4]
+	r.Regs[4] = c[5]
 	return r
 }
 

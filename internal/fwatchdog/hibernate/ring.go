@@ -3,7 +3,6 @@
 package hibernate
 
 import (
-	"errors"
 	"fmt"
 	"unsafe"
 
@@ -11,6 +10,9 @@ import (
 
 	hostprocess "github.com/weir-run/weir/internal/host/process"
 )
+
+// ringName is how /proc shows a descriptor or a mapping of an io_uring.
+const ringName = "anon_inode:[io_uring]"
 
 // An io_uring can be in a program's own memory and without a descriptor, so that nothing in /proc shows it.
 
@@ -37,7 +39,7 @@ func (p *process) checkRing(page pages) error {
 		return nil
 	}
 	p.noRing = true
-	answer, err := hostprocess.TryCall(enterRing)
+	answer, err := hostprocess.TryCall([5]uint64(enterRing[:]))
 	if err != nil {
 		return fmt.Errorf("no process can be started to test io_uring: %w", err)
 	}
@@ -53,7 +55,7 @@ func (p *process) checkRing(page pages) error {
 			return err
 		}
 		if answer != unix.EINVAL {
-			return describe(p.pid, errors.New("uses io_uring, with which the kernel can reach its memory"))
+			return describe(p.pid, ErrIOUring)
 		}
 	}
 	return nil

@@ -11,6 +11,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"unsafe"
@@ -34,7 +35,9 @@ const (
 type store struct {
 	file   *diskfile.File
 	cipher cipher.AEAD
-	chunks []chunk
+	size   uint64
+	// Each chunk is in one of these; see splitBlocks.
+	scattered, blocks []*chunk
 }
 
 type chunk struct {
@@ -59,35 +62,34 @@ func (s *store) open(dir string) (err error) {
 	return step("open")
 }
 
-// plan divides the pages into chunks, and returns their size.
-func (s *store) plan(processes []*process) (total uint64) {
+// plan divides the pages into chunks.
+func (s *store) plan(processes []*process) {
 	for _, p := range processes {
-		for _, r := range p.saved {
-			for r.size() > 0 {
-				c := s.chunkFor(p.pid, r, total)
-				part := r.part(0, min(r.size(), chunkSize-c.size))
-				c.ranges = append(c.ranges, part)
-				c.size += part.size()
-				total += part.size()
-				r.start = part.end
-			}
-		}
+		blocks, scattered := splitBlocks(p.saved)
+		s.scattered = append(s.scattered, s.allot(p.pid, scattered)...)
+		s.blocks = append(s.blocks, s.allot(p.pid, blocks)...)
 		p.saved = nil
 		p.mappings = nil
 	}
-	return total
 }
 
-// chunkFor returns the last chunk if it can take some of r. Otherwise it adds one at offset.
-func (s *store) chunkFor(pid int, r pages, offset uint64) *chunk {
-	if len(s.chunks) > 0 {
-		last := &s.chunks[len(s.chunks)-1]
-		if last.sameKind(pid, r) && last.size < chunkSize {
-			return last
+// allot returns chunks for the ranges, at the end of the file.
+func (s *store) allot(pid int, ranges []pages) (chunks []*chunk) {
+	var c *chunk
+	for _, r := range ranges {
+		for r.size() > 0 {
+			if c == nil || c.size == chunkSize || !c.sameKind(pid, r) {
+				c = &chunk{pid: pid, offset: s.size}
+				chunks = append(chunks, c)
+			}
+			part := r.part(0, min(r.size(), chunkSize-c.size))
+			c.ranges = append(c.ranges, part)
+			c.size += part.size()
+			s.size += part.size()
+			r.start = part.end
 		}
 	}
-	s.chunks = append(s.chunks, chunk{pid: pid, offset: offset})
-	return &s.chunks[len(s.chunks)-1]
+	return chunks
 }
 
 // sameKind reports whether r is written back to the same process as c, and in the same way.
@@ -95,12 +97,14 @@ func (c *chunk) sameKind(pid int, r pages) bool { return c.pid == pid && c.range
 
 // save writes the pages of the processes, and returns their size.
 func (s *store) save(ctx context.Context, processes []*process) (int64, error) {
-	total := s.plan(processes)
-	if !s.file.Fits(total) {
+	s.plan(processes)
+	if !s.file.Fits(s.size) {
 		return 0, fmt.Errorf("the disk of the directory %q is too full", s.file.Dir)
 	}
+	all := slices.Concat(s.scattered, s.blocks)
+	slices.SortFunc(all, func(a, b *chunk) int { return cmp.Compare(a.offset, b.offset) })
 	tried := new(chunk) // the last one that was written back as a test
-	err := s.eachChunk(1, func(c *chunk, data []byte) error {
+	err := eachChunk(all, 1, func(c *chunk, data []byte) error {
 		canceled := ctx.Err()
 		stepErr := step("copy")
 		readErr := readMemory(c.pid, data, c.ranges...)
@@ -114,7 +118,7 @@ func (s *store) save(ctx context.Context, processes []*process) (int64, error) {
 		}
 		return s.write(c, data)
 	})
-	return int64(total), err
+	return int64(s.size), err
 }
 
 // write encrypts data in place, and puts it into the file.
@@ -143,9 +147,9 @@ func (s *store) read(c *chunk, data []byte) error {
 	return nil
 }
 
-// restore writes the pages back.
-func (s *store) restore() error {
-	return s.eachChunk(readers, func(c *chunk, data []byte) error {
+// restore writes the pages of some chunks back.
+func (s *store) restore(chunks []*chunk) error {
+	return eachChunk(chunks, readers, func(c *chunk, data []byte) error {
 		if err := s.read(c, data); err != nil {
 			return err
 		}
@@ -162,7 +166,10 @@ func (s *store) restore() error {
 func (c *chunk) nonce() []byte { return binary.BigEndian.AppendUint64(make([]byte, 4), c.offset) }
 
 // eachChunk calls do for all chunks, in that many goroutines.
-func (s *store) eachChunk(goroutines int, do func(c *chunk, data []byte) error) error {
+func eachChunk(chunks []*chunk, goroutines int, do func(c *chunk, data []byte) error) error {
+	if len(chunks) == 0 {
+		return nil
+	}
 	// Unlike Go's memory, this can be aligned, and leaves no secrets behind.
 	memory, err := unix.Mmap(-1, 0, 2*bufferSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
 	if err != nil {
@@ -181,10 +188,10 @@ func (s *store) eachChunk(goroutines int, do func(c *chunk, data []byte) error) 
 			own := buffer[g*bufferSize/readers:]
 			for {
 				i := next.Add(1) - 1
-				if errs[g] != nil || i >= int64(len(s.chunks)) {
+				if errs[g] != nil || i >= int64(len(chunks)) {
 					return
 				}
-				c := &s.chunks[i]
+				c := chunks[i]
 				errs[g] = do(c, own[:c.size])
 			}
 		})

@@ -7,13 +7,18 @@ import (
 	"errors"
 )
 
+var errUnsupported = errors.New("that needs Linux on amd64 or arm64")
+
 // Image does not exist on this system.
-type Image struct{ Bytes int64 }
+type Image struct{ Bytes, Total int64 }
 
 // Start fails on this system.
 func Start(context.Context, string, func() []int) (*Image, error) {
-	return nil, errors.New("that needs Linux on amd64 or arm64")
+	return nil, errUnsupported
 }
+
+// DenyIOUring fails on this system.
+func DenyIOUring() error { return errUnsupported }
 
 // Wake does nothing.
 func (*Image) Wake() error { return nil }

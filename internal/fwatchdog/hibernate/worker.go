@@ -15,7 +15,7 @@ import (
 const callTime = time.Minute
 
 // call is the number of a system call, and its arguments.
-type call = [5]uint64
+type call = [6]uint64
 
 // worker is a thread that can make system calls for its process. No other process may free its pages.
 type worker struct {
@@ -27,6 +27,7 @@ type worker struct {
 	// rewound means that its next instruction repeats the system call in which it has waited; see reenter.
 	rewound bool
 	used    bool  // it has made a call for this package
+	result  int64 // of the last one
 	unfit   error // why it must not be used
 }
 
@@ -36,9 +37,14 @@ func (p *process) discard() error {
 	for _, r := range p.freed {
 		calls = append(calls, call{unix.SYS_MADVISE, r.start, r.size(), unix.MADV_DONTNEED})
 	}
+	return p.runFor("free its memory", calls...)
+}
+
+// runFor lets the worker make calls that must all succeed. purpose can follow "cannot".
+func (p *process) runFor(purpose string, calls ...call) error {
 	failure, err := p.worker.run(calls...)
 	if err == nil && failure != 0 {
-		return describe(p.pid, fmt.Errorf("cannot free its memory: %w", failure))
+		return describe(p.pid, fmt.Errorf("cannot %s: %w", purpose, failure))
 	}
 	return err
 }
@@ -106,7 +112,9 @@ func (w *worker) call(c call) (failure unix.Errno, err error) {
 		err = w.runToCall() // its exit
 	}
 	readErr := r.transfer(unix.PTRACE_GETREGSET, w.tid)
-	return unix.Errno(-r.result()), cmp.Or(err, readErr)
+	w.result = r.result()
+	failure = unix.Errno(max(-w.result, 0))
+	return failure, cmp.Or(err, readErr)
 }
 
 // runToCall continues the worker until the next entry or exit of a system call.

@@ -34,6 +34,7 @@ type Mapping struct {
 	Name        string
 	file        string // device and inode; "" without a file
 	Written     bool   // it has anonymous pages
+	HugePages   bool   // it may get transparent huge pages
 	flags       []string
 }
 
@@ -68,6 +69,8 @@ func parseMappings(smaps string) (all []Mapping, err error) {
 			}
 		case len(f) >= 2 && f[0] == "Anonymous:":
 			m.Written = f[1] != "0"
+		case len(f) >= 2 && f[0] == "THPeligible:":
+			m.HugePages = f[1] != "0"
 		case len(f) >= 1 && f[0] == "VmFlags:":
 			m.flags = f[1:]
 		}

@@ -1,0 +1,62 @@
+//go:build linux && (amd64 || arm64)
+
+package hibernate
+
+import (
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// With transparent huge pages, the kernel answers a write to one page by filling the whole block around it. So they
+// are off for a process until its scattered pages are back. Its full blocks come last, and can be huge pages again.
+
+// blockSize is the size of the largest transparent huge page: what one page of 8-byte entries maps.
+var blockSize = uint64(os.Getpagesize() / 8 * os.Getpagesize())
+
+// splitBlocks divides ranges into the full blocks that they contain, and the rest. Some results may be empty.
+func splitBlocks(ranges []pages) (blocks, scattered []pages) {
+	for _, r := range ranges {
+		from := min(-r.start%blockSize, r.size())
+		to := from + (r.size()-from)/blockSize*blockSize
+		blocks = append(blocks, r.part(from, to))
+		scattered = append(scattered, r.part(0, from), r.part(to, r.size()))
+	}
+	return blocks, scattered
+}
+
+// hugePagesOff is a setting of PR_GET_THP_DISABLE. The other bits of a setting are flags, which make exceptions.
+const hugePagesOff = 1
+
+func setHugePages(setting uint64) call {
+	return call{unix.SYS_PRCTL, unix.PR_SET_THP_DISABLE, setting & hugePagesOff, setting &^ hugePagesOff}
+}
+
+// suspendHugePages turns them off if p could get any. Unless the error wraps ErrKilled, the worker is as it was.
+func (p *process) suspendHugePages() error {
+	if !p.getsHugePages {
+		return nil
+	}
+	const purpose = "turn off huge pages"
+	if err := p.runFor(purpose, call{unix.SYS_PRCTL, unix.PR_GET_THP_DISABLE}); err != nil {
+		return err
+	}
+	own := uint64(p.worker.result)
+	if own == hugePagesOff { // through a process that has the same memory, and will also restore the setting
+		return nil
+	}
+	if err := p.runFor(purpose, setHugePages(hugePagesOff)); err != nil {
+		return err
+	}
+	p.hugePageSetting = &own
+	return nil
+}
+
+// resumeHugePages gives p its own setting back. Its error wraps ErrKilled.
+func (p *process) resumeHugePages() error {
+	if p.hugePageSetting == nil {
+		return nil
+	}
+	_, err := p.worker.run(setHugePages(*p.hugePageSetting)) // if the kernel refuses, p still works with small pages
+	return err
+}
