@@ -70,6 +70,7 @@ type Config struct {
 	HandlerSleep        string        `envconfig:"handler_sleep" default:"stop" modes:"http" desc:"How an idle handler sleeps: 'stop', or 'hibernate' to keep its memory in a file."`
 	HibernateDir        string        `envconfig:"hibernate_dir" derived:"the first of 'TMPDIR', '/var/tmp' and '/tmp' that is writable and on a disk" modes:"http" desc:"Directory for that file. It must not be in memory (tmpfs)."`
 	HibernateTimeout    time.Duration `envconfig:"hibernate_timeout" default:"off" modes:"http" desc:"Stop a handler that has hibernated for this long. It is woken first, so that it can save its data."`
+	DenyIOUring         bool          `envconfig:"deny_io_uring" default:"false" modes:"http" desc:"Make io_uring unavailable to fwatchdog and the handler, so that Node 22 and 24 can hibernate outside a container. This also sets no_new_privs, so programs such as sudo gain no privileges."`
 	// unset has the timeouts that were not set. One counts as set when a program assigns another
 	// value to its field.
 	unset defaultTimeouts `ignored:"true"`

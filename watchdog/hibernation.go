@@ -78,9 +78,9 @@ func (h *hibernation) begun(e handler.Hibernation) {
 	h.freed.Set(float64(e.Freed))
 	h.results.WithLabelValues("ok").Inc()
 	h.metrics.sleeps.Inc()
-	h.told = contract.Event{Kind: contract.EventHibernated, Bytes: e.Freed}
+	h.told = contract.Event{Kind: contract.EventHibernated, Bytes: e.Freed, Total: e.Total}
 	parent.Tell(h.told)
-	h.log.printf("no request for %s: the handler hibernates, and has freed %.1f MiB in %s", e.Idle, float64(e.Freed)/(1<<20), e.Took.Round(time.Millisecond))
+	h.log.printf("no request for %s: the handler hibernates, and has freed %s in %s", e.Idle, contract.Freed(e.Freed, e.Total), e.Took.Round(time.Millisecond))
 }
 
 func (h *hibernation) resumed(e handler.Resumption) {
@@ -93,12 +93,36 @@ func (h *hibernation) resumed(e handler.Resumption) {
 
 func (h *hibernation) refused(e handler.NoHibernation) {
 	reason := e.Err.Error()
+	if errors.Is(e.Err, hibernate.ErrIOUring) && !h.cfg.DenyIOUring {
+		reason += ". If it also works without, as Node does, " + h.howToDenyIOUring()
+	}
 	h.results.WithLabelValues("refused").Inc()
 	parent.Tell(contract.Event{Kind: contract.EventStopping, Text: reason})
 	if reason != h.refusal {
 		h.refusal = reason
 		h.logStop("warning: the handler cannot hibernate, and is stopped instead, because " + reason)
 	}
+}
+
+// denyIOUring applies deny_io_uring. Call it before the handler starts.
+func (h *hibernation) denyIOUring() {
+	if !h.cfg.DenyIOUring {
+		return
+	}
+	if err := hibernate.DenyIOUring(); err != nil {
+		h.log.printf("warning: deny_io_uring has no effect (%v), so a handler that uses io_uring is stopped instead of hibernating", err)
+	}
+}
+
+func (h *hibernation) howToDenyIOUring() string {
+	const setting = "deny_io_uring"
+	switch flag := contract.Name(setting); {
+	case flag != setting:
+		return "start weir run with " + flag + "=true"
+	case h.cfg.replica:
+		return "add " + setting + ": true to the function's environment"
+	}
+	return "set " + setting + "=true"
 }
 
 func (h *hibernation) onChange(c handler.Change) {

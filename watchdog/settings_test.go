@@ -134,6 +134,7 @@ func TestEverySetting(t *testing.T) {
 		{"handler_sleep", "HandlerSleep", "hibernate", "stop", "hibernate", "stop", nil},
 		{"hibernate_dir", "HibernateDir", "/a", "/b", "/a", "/b", nil},
 		{"hibernate_timeout", "HibernateTimeout", "off", "1h", time.Duration(0), time.Hour, nil},
+		{"deny_io_uring", "DenyIOUring", "true", "off", true, false, nil},
 		{"awake_while_busy", "AwakeWhileBusy", "false", "on", false, true, nil},
 		{"max_inflight", "MaxInflight", "64", "-1", 64, -1, nil},
 		{"max_inflight", "MaxInflight", "auto:7", "auto", 7, 1000, nil},

@@ -92,6 +92,7 @@ func (w *Watchdog) httpRunner() (_ runner, err error) {
 	if err := w.hibernation.prepare(); err != nil {
 		return nil, err
 	}
+	w.hibernation.denyIOUring()
 	cfg.HibernateDir = w.hibernation.dir
 	w.proxy, w.supervisor = p, handler.New(cfg)
 	if c.HandlerIdleTimeout > 0 {

@@ -19,7 +19,7 @@ import (
 // sleepState is what weir knows about the handler of a replica that may hibernate.
 type sleepState struct {
 	kept, hibernates bool // see function.Hibernation.Keeps
-	freed            int64
+	freed, total     int64
 	message          string // function.Pod.Message
 }
 
@@ -53,7 +53,7 @@ func (p *Provider) setSleep(r *replica, e contract.Event) {
 		r.sleep.kept, r.sleep.message, h.StopReason, news = true, "", "", false
 		r.w.newVersion() // the autoscaler may have just decided to stop it
 	case contract.EventHibernated:
-		r.sleep, r.w.toldStop = sleepState{true, true, e.Bytes, function.Hibernating(e.Bytes)}, ""
+		r.sleep, r.w.toldStop = sleepState{true, true, e.Bytes, e.Total, function.Hibernating(e.Bytes, e.Total)}, ""
 	case contract.EventResumed:
 		took := time.Duration(e.Millis) * time.Millisecond
 		r.sleep = sleepState{kept: true, message: fmt.Sprintf("woke from hibernation in %s, for %s", took, e.Text)}
@@ -75,6 +75,7 @@ func (w *workload) describeHibernation() function.Hibernation {
 		h.After, h.Keeps = cmp.Or(h.After, r.def.hibernateAfter), h.Keeps || r.sleep.kept
 		if r.sleep.hibernates {
 			h.Replicas, h.FreedBytes = h.Replicas+1, h.FreedBytes+r.sleep.freed
+			h.TotalBytes += r.sleep.total
 		}
 	}
 	if h.After = cmp.Or(h.After, w.def.hibernateAfter); h.After == 0 {

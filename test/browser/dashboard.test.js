@@ -72,7 +72,7 @@ test('a function hibernates, and the button wakes it', { skip: process.platform 
   const { weir, page, shows } = await open(t, { hello });
   await page.getByRole('link', { name: 'hello' }).click();
   await weir.call('/function/hello');
-  await shows('#functions small', /^hibernating until the next request; [\d.]+ MiB of memory freed$/);
+  await shows('#functions small', /^hibernating until the next request; [\d.]+ of [\d.]+ MiB of memory freed$/);
   await shows('#pods li', /started · hibernating/);
   await page.locator('#wake').click();
   await shows('#wakes', /^Wake-ups from hibernation: \d+; the last took \d+ ms\.$/);

@@ -66,7 +66,7 @@ func TestHibernationRefusesUnsafePrograms(t *testing.T) {
 	for trait, reason := range map[string]string{
 		"mlock":                  "locked",
 		"device=" + someDevice(): someDevice(),
-		"io_uring":               "io_uring",
+		"io_uring":               "set deny_io_uring=true",
 		"mapped-io_uring":        "io_uring",
 		"hidden-io_uring":        "io_uring",
 		"smallest-io_uring":      "io_uring",

@@ -27,6 +27,7 @@ type Event struct {
 	Seconds   int    `json:"seconds,omitempty"`
 	Millis    int64  `json:"millis,omitempty"`
 	Bytes     int64  `json:"bytes,omitempty"`
+	Total     int64  `json:"total,omitempty"`
 	Text      string `json:"text,omitempty"`
 	Elsewhere string `json:"elsewhere,omitempty"`
 	Unusable  string `json:"unusable,omitempty"`
@@ -58,7 +59,7 @@ const (
 	// idle. That holds until the next such event without Text. Text names the cause, and can follow "because":
 	// "its processes use 97 % of a processor", "clients use its own port 8000 directly" or "GET /events is still open".
 	EventBusy = "busy"
-	// EventHibernated means that the handler has begun to hibernate, and has freed Bytes of memory.
+	// EventHibernated means that the handler has begun to hibernate, and has freed Bytes of its Total memory.
 	EventHibernated = "hibernated"
 	// EventResumed ends that, after a wake-up of Millis. Text says for what, such as "a request".
 	EventResumed = "resumed"

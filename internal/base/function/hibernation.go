@@ -1,8 +1,9 @@
 package function
 
 import (
-	"fmt"
 	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
 )
 
 // Hibernation describes a local function whose idle handlers hibernate. For any other, it is zero.
@@ -14,6 +15,8 @@ type Hibernation struct {
 	// Replicas is how many hibernate now, and FreedBytes the memory that they have freed.
 	Replicas   int   `json:"replicas"`
 	FreedBytes int64 `json:"freedBytes"`
+	// TotalBytes is what they had before, without mapped files. It is 0 with an older fwatchdog.
+	TotalBytes int64 `json:"totalBytes"`
 	// Wakes counts the ends of hibernations. They have taken WakeSeconds together.
 	Wakes           uint64  `json:"wakes"`
 	WakeSeconds     float64 `json:"wakeSeconds"`
@@ -25,7 +28,7 @@ type Hibernation struct {
 // Hibernates is the reason of the Events about hibernation.
 const Hibernates = "Hibernates"
 
-// Hibernating describes a hibernation that has freed some memory.
-func Hibernating(bytes int64) string {
-	return fmt.Sprintf("hibernating until the next request; %.1f MiB of memory freed", float64(bytes)/(1<<20))
+// Hibernating describes a hibernation that has freed some bytes of a total.
+func Hibernating(bytes, total int64) string {
+	return "hibernating until the next request; " + contract.Freed(bytes, total) + " of memory freed"
 }

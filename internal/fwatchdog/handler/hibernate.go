@@ -59,7 +59,7 @@ func (s *Supervisor) hibernateUntil(ctx, wanted context.Context) error {
 	defer s.knocks.Close()
 	took := time.Since(s.since)
 	s.change(Change{To: Hibernated})
-	s.announce(Hibernation{Idle: s.idleFor, Freed: image.Bytes, Took: took})
+	s.announce(Hibernation{Idle: s.idleFor, Freed: image.Bytes, Total: image.Total, Took: took})
 	reason, cause := s.awaitWake(ctx, image)
 	if cause == errAborted {
 		_ = image.Wake() // only releases the killed processes

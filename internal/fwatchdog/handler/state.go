@@ -133,6 +133,7 @@ type Awake struct {
 type Hibernation struct {
 	Idle  time.Duration // before it
 	Freed int64         // bytes
+	Total int64         // what it had
 	Took  time.Duration
 }
 

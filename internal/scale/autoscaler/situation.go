@@ -80,7 +80,7 @@ func (a *Autoscaler) currentSummary(ref function.Ref, d Decision, s situation) s
 		fn := entry.Function()
 		switch now, h := fn.Replicas, fn.Hibernation; {
 		case now > 0 && now == h.Replicas:
-			return function.Hibernating(h.FreedBytes)
+			return function.Hibernating(h.FreedBytes, h.TotalBytes)
 		case h.StopReason != "" && (now == d.From || now == d.Replicas):
 			return d.summary(s) + "; stopped instead of hibernating, because " + h.StopReason
 		case now == d.From, now == d.Replicas:

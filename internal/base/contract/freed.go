@@ -1,0 +1,16 @@
+package contract
+
+import "fmt"
+
+// Freed writes the sizes of an EventHibernated for people, such as "26 of 348 MiB".
+func Freed(bytes, total int64) string {
+	const mib = 1 << 20
+	if total < bytes { // an older fwatchdog reports no total
+		return fmt.Sprintf("%.1f MiB", float64(bytes)/mib)
+	}
+	decimals := 0
+	if total < 10*mib {
+		decimals = 1
+	}
+	return fmt.Sprintf("%.*f of %.*f MiB", decimals, float64(bytes)/mib, decimals, float64(total)/mib)
+}
