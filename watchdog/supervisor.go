@@ -85,6 +85,7 @@ func (w *Watchdog) httpRunner() (_ runner, err error) {
 	if w.room != nil {
 		cfg.AwaitRoom = w.room.Await
 	}
+	cfg.HasNeighbors = c.replica
 	if c.ReadyPath != "" {
 		cfg.ReadyPath = w.readyPath.freshStatus
 	}

@@ -75,6 +75,8 @@ func (r *definitions) process(d *definition, e *stack.Function) {
 		if upstream == "" || portVariable.MatchString(upstream) {
 			env["http_port"] = cmp.Or(env["http_port"], "$PORT") // servers of templates listen on it
 			d.port.unknown = upstream == "" && !portVariable.MatchString(command)
+		} else if strings.HasPrefix(upstream, "unix:") {
+			d.port.socket = upstream
 		} else if d.port.fixed = localPort(upstream); d.port.fixed != 0 && !e.BuildPort && e.Annotations["weir/max"] != "1" {
 			r.notes = append(r.notes, fmt.Sprintf("%s: upstream_url %.100q has a fixed port, so the function runs as one replica: for more, let the handler listen on $PORT", name, upstream))
 		}

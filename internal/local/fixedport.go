@@ -24,11 +24,17 @@ type serverPort struct {
 	unknown bool
 	// fixed is the port on which every replica listens, or 0.
 	fixed int
+	// socket is the upstream_url of a Unix socket on which every replica listens, or "".
+	socket string
 	// collides is true if a second replica has failed because of another port.
 	collides bool
 }
 
 func (s *serverPort) single() bool { return s.fixed != 0 || s.collides }
+
+func (s *serverPort) sameAddress(other *serverPort) bool {
+	return s.fixed != 0 && s.fixed == other.fixed || s.socket != "" && s.socket == other.socket
+}
 
 // excludes reports whether processes of two versions of a function may need the same port.
 func (s *serverPort) excludes(other *serverPort) bool {
@@ -66,8 +72,10 @@ func PortInUse(port int) bool {
 // mayNeedPortOf reports whether the process of another replica may have the port that r needs. A function
 // that a reload has removed may be the same one with another name.
 func (r *replica) mayNeedPortOf(other *replica) bool {
-	samePort := r.def.port.fixed != 0 && r.def.port.fixed == other.def.port.fixed
-	related := r.def.ref == other.def.ref || other.w.deleted || samePort && other.stopping
+	if other.stopping && r.def.port.sameAddress(other.def.port) {
+		return true
+	}
+	related := r.def.ref == other.def.ref || other.w.deleted
 	return related && other.def.port.excludes(r.def.port)
 }
 
@@ -146,6 +154,9 @@ const takenPortDelay = 5 * time.Second
 // checkUpstream keeps requests from another program that listens at a fixed upstream_url. It returns
 // how long the replica must get no requests. A Command is not started at all.
 func (r *replica) checkUpstream() (delay time.Duration, err error) {
+	if err := r.checkNeighbors(); err != nil {
+		return 0, err
+	}
 	port := cmp.Or(r.w.p.cfg.Command.serverPort(), localPort(lookupSetting(r.def.environment, "http_upstream_url", "upstream_url")))
 	switch {
 	case !r.def.server || port == 0 || !PortInUse(port):

@@ -37,6 +37,7 @@ type startup struct {
 	open          bool   // fwatchdog has opened its own ports
 	given         int    // PORT
 	listens       bool   // fwatchdog has found the server
+	addressTaken  bool   // by another replica
 	wanted        int    // the port that the handler has named as in use, or 0
 	namesOwnPort  bool   // its output has named a port of weir run
 	unusable      string
@@ -99,6 +100,8 @@ func (s *startup) handle(e contract.Event) {
 		p.setServerPort(s.r, e.Port)
 	case e.Kind == contract.EventBusy:
 		p.setWork(s.r, fmt.Sprintf("%.300s", e.Text))
+	case e.Kind == contract.EventAddressTaken:
+		s.addressTaken = true
 	case e.Kind == contract.EventKilled:
 		s.r.reportKill("the program")
 	case e.Kind == contract.EventFailure && e.Repeats: // setSleep has told it
@@ -180,6 +183,9 @@ func (s *startup) explainExit(status process.Status) *exitError {
 	}
 	e.served = s.listens && time.Now().After(s.trusted) || !s.r.def.server
 	switch {
+	case s.addressTaken:
+		e.served = false
+		e.inUse, e.advice = true, s.r.neighborAdvice()
 	case e.served: // whatever it has printed, it has got its port
 	case s.r.complained.Load():
 		e.inUse, e.advice = true, s.r.portAdvice(s.wanted)

@@ -53,6 +53,8 @@ const (
 	// time. In every mode, these are a request with the status 500 or 504, a handler that cannot sleep or
 	// hibernate, and a command that is not found or not executable. With Repeats, an EventStopping has told the cause.
 	EventFailure = "failure"
+	// EventAddressTaken precedes fwatchdog's exit if another replica has the handler's address.
+	EventAddressTaken = "addressTaken"
 	// EventKilled means that the handler has got SIGKILL, because it still ran after kill_grace.
 	EventKilled = "killed"
 	// EventBusy means that the handler works although no request begins or ends, so that it must not be stopped as

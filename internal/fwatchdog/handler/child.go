@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/host/claim"
 	"github.com/weir-run/weir/internal/host/process"
 )
 
@@ -40,6 +41,9 @@ type launch struct {
 // start starts the command, if there is one, and waits until the handler accepts connections.
 func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error {
 	if len(s.cfg.Command) > 0 && s.launch == nil {
+		if err := s.neighbors.reserve(ctx); err != nil {
+			return err
+		}
 		if err := s.startProcess(); err != nil {
 			return err
 		}
@@ -48,8 +52,8 @@ func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error
 	for interval := minProbeInterval; ; interval = min(2*interval, maxInterval) {
 		err := errNoChoice
 		if s.findPort(ctx) {
-			if err = s.cfg.Proxy.Probe(ctx); err == nil {
-				return nil
+			if err = s.probe(ctx); err == nil || errors.Is(err, claim.ErrTaken) {
+				return err
 			}
 		}
 		if time.Since(begin) >= nextDelay && ctx.Err() == nil {

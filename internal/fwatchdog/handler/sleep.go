@@ -14,6 +14,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/host/claim"
 	"github.com/weir-run/weir/internal/host/process"
 )
 
@@ -87,6 +88,9 @@ func (s *Supervisor) removeHandler(ctx context.Context) {
 			_ = os.Remove(path) // if this fails, the handler reports it
 		}
 	}
+	if s.launch == nil {
+		s.neighbors.release()
+	}
 }
 
 // wakeForRequests starts the handler whenever a request waits for it, until a start succeeds or ctx is done.
@@ -115,7 +119,10 @@ func (s *Supervisor) wakeForRequests(ctx context.Context) error {
 			s.refused.Store(false)
 			return nil
 		}
-		s.failWake(ctx, s.current(), fmt.Errorf("%v%s", err, s.blockedPortHint()))
+		if !errors.Is(err, claim.ErrTaken) {
+			err = fmt.Errorf("%v%s", err, s.blockedPortHint())
+		}
+		s.failWake(ctx, s.current(), err)
 	}
 }
 

@@ -23,6 +23,8 @@ type Config struct {
 	OnlyPort uint16
 	// OwnsProcess means that all descendants of this process are the handler's, and that it gets the terminal.
 	OwnsProcess bool
+	// HasNeighbors means that other replicas use the same ports and paths.
+	HasNeighbors bool
 
 	IdleTimeout time.Duration   // 0 if the handler never sleeps
 	WakeTimeout time.Duration   // how long requests wait for a start; 0 if they never give up
@@ -62,6 +64,7 @@ type Supervisor struct {
 	refused atomic.Bool // the handler has refused the last connection
 	// loadingUntil is nil once the handler is known to have loaded.
 	loadingUntil atomic.Pointer[time.Time]
+	neighbors    *neighbors
 
 	question question
 	idleTime atomic.Int64 // of SetIdleTime, or 0
@@ -87,7 +90,7 @@ func New(cfg Config) *Supervisor {
 	first := newAttempt()
 	return &Supervisor{
 		cfg: cfg, gate: gate{first: first, next: first, requests: map[*http.Request]time.Time{}},
-		stop: make(chan struct{}), recheck: make(chan struct{}, 1),
+		stop: make(chan struct{}), recheck: make(chan struct{}, 1), neighbors: newNeighbors(&cfg),
 	}
 }
 

@@ -38,6 +38,12 @@ func Listeners() []Listener {
 	return found
 }
 
+// TCPListeners is a faster Listeners without Unix sockets.
+func TCPListeners() []Listener {
+	found, _ := tcpListeners()
+	return found
+}
+
 func tcpListeners() ([]Listener, error) {
 	if sockets, err := querySockets(); err == nil {
 		return sockets, nil

@@ -87,6 +87,9 @@ type Proxy struct {
 	Reuse Reuse
 	// OnConnect, if set, is called for each new connection that can carry requests.
 	OnConnect func()
+	// Vet, if set, is called before a new connection is used. The connection is closed after an error, and
+	// replaced if again is true.
+	Vet func(context.Context) (again bool, err error)
 	// Follower, if set, gets the requests that Serve gives up while the upstream may be working on them. The
 	// upstream sees the disconnect, but can still answer.
 	Follower Follower
@@ -266,10 +269,7 @@ func (p *Proxy) dial(ctx context.Context, deadline time.Time) (*conn, error) {
 		d.Timeout = defaultDialTimeout
 	}
 	moved := p.moved.Load()
-	network, address := p.Address()
-	p.Dials.Begun.Add(1)
-	nc, err := d.DialContext(ctx, network, address)
-	p.Dials.Ended.Add(1)
+	nc, err := p.dialVetted(ctx, &d)
 	if err == nil {
 		p.server.connected()
 		if p.OnConnect != nil {
@@ -292,6 +292,27 @@ func (p *Proxy) dial(ctx context.Context, deadline time.Time) (*conn, error) {
 		return nil, context.DeadlineExceeded
 	}
 	return nil, fmt.Errorf("%w: %w", ErrUnreachable, err)
+}
+
+// dialVetted returns the first connection that Vet accepts.
+func (p *Proxy) dialVetted(ctx context.Context, d *net.Dialer) (net.Conn, error) {
+	network, address := p.Address()
+	for {
+		p.Dials.Begun.Add(1)
+		c, err := d.DialContext(ctx, network, address)
+		p.Dials.Ended.Add(1)
+		if err != nil || p.Vet == nil {
+			return c, err
+		}
+		again, err := p.Vet(ctx)
+		if err == nil && !again {
+			return c, nil
+		}
+		_ = c.Close()
+		if err != nil {
+			return nil, err
+		}
+	}
 }
 
 // conn is a connection to the upstream.

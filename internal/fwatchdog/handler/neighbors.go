@@ -1,0 +1,143 @@
+package handler
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/settings"
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/host/claim"
+	"github.com/weir-run/weir/internal/http/proxy"
+)
+
+const (
+	// intruderTime is how long a neighbor may listen at an address that this handler has claimed. Its own fwatchdog
+	// usually notices that, and stops it, much sooner.
+	intruderTime = 10 * time.Second
+	// intruderInterval is the interval of checks meanwhile. Each reads all processes.
+	intruderInterval = 200 * time.Millisecond
+)
+
+var errUnconfirmed = errors.New("the server at the handler's address may be another program")
+
+// neighbors keeps requests from the servers of other replicas on this machine. It is nil without Config.HasNeighbors.
+type neighbors struct {
+	cfg   *Config
+	claim claim.Claim
+	// confirmed is true once the server at the handler's address is known to be no neighbor's.
+	confirmed atomic.Bool
+	// joinable is the handler's address if a neighbor can still listen there too.
+	joinable atomic.Pointer[claim.Address]
+}
+
+// newNeighbors also returns nil without a command: such a function is meant to use another's server.
+func newNeighbors(cfg *Config) *neighbors {
+	if !cfg.HasNeighbors || len(cfg.Command) == 0 {
+		return nil
+	}
+	n := &neighbors{cfg: cfg}
+	cfg.Proxy.Vet = n.vet
+	return n
+}
+
+// reserve claims the handler's address before its start, if that is known. The error wraps claim.ErrTaken.
+func (n *neighbors) reserve(ctx context.Context) error {
+	if n == nil || n.cfg.FindPort && n.cfg.OnlyPort == 0 {
+		return nil
+	}
+	network, address := n.cfg.Proxy.Address()
+	if n.cfg.FindPort {
+		address = fmt.Sprint("localhost:", n.cfg.OnlyPort)
+	}
+	if err := n.claim.Reserve(ctx, claim.Resolve(ctx, network, address)); err != nil {
+		return taken(address)
+	}
+	return nil
+}
+
+func taken(address string) error {
+	return fmt.Errorf("the handler's address %s is %w", address, claim.ErrTaken)
+}
+
+// confirm returns nil if a server listens at the handler's address, and is no neighbor's. An error that wraps
+// claim.ErrTaken is final.
+func (n *neighbors) confirm(ctx context.Context) error {
+	if n == nil {
+		return nil
+	}
+	n.confirmed.Store(false)
+	if err := n.cfg.Proxy.Check(ctx); err != nil {
+		return fmt.Errorf("%w: %v", proxy.ErrUnreachable, err)
+	}
+	network, address := n.cfg.Proxy.Address()
+	resolved := claim.Resolve(ctx, network, address)
+	if err := n.claim.Take(resolved); err != nil {
+		return taken(address)
+	}
+	waited, err := n.awaitIntruder(ctx, resolved)
+	if err != nil {
+		return err
+	}
+	if waited {
+		return errUnconfirmed // the handler itself may not listen yet
+	}
+	if n.isFixed(address) && resolved.Joinable() {
+		n.joinable.Store(&resolved)
+	}
+	n.confirmed.Store(true)
+	return nil
+}
+
+// isFixed is false for a port that weir has chosen for this replica alone.
+func (n *neighbors) isFixed(address string) bool {
+	return n.cfg.OnlyPort != 0 || !strings.HasSuffix(address, ":"+settings.Environ(n.cfg.Environ)["PORT"])
+}
+
+// vet is proxy.Proxy.Vet.
+func (n *neighbors) vet(ctx context.Context) (again bool, err error) {
+	if !n.confirmed.Load() {
+		return false, errUnconfirmed
+	}
+	address := n.joinable.Load()
+	if address == nil {
+		return false, nil
+	}
+	return n.awaitIntruder(ctx, *address)
+}
+
+// awaitIntruder waits until no neighbor listens at the handler's address.
+func (n *neighbors) awaitIntruder(ctx context.Context, resolved claim.Address) (waited bool, err error) {
+	deadline := time.Now().Add(intruderTime)
+	for n.claim.CheckListeners(resolved) != nil {
+		waited = true
+		if time.Now().After(deadline) {
+			_, address := n.cfg.Proxy.Address()
+			return waited, taken(address)
+		}
+		if err := wait.For(ctx, intruderInterval); err != nil {
+			return waited, err
+		}
+	}
+	return waited, nil
+}
+
+// release is for a handler whose processes have ended.
+func (n *neighbors) release() {
+	if n != nil {
+		n.confirmed.Store(false)
+		n.joinable.Store(nil)
+		n.claim.Release()
+	}
+}
+
+// probe returns nil if the handler itself accepts connections.
+func (s *Supervisor) probe(ctx context.Context) error {
+	if err := s.neighbors.confirm(ctx); err != nil {
+		return err
+	}
+	return s.cfg.Proxy.Probe(ctx)
+}

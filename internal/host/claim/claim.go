@@ -1,0 +1,108 @@
+// Package claim keeps the replicas on one machine from mistaking each other's servers for their own, whichever weir
+// has started them. It has two means, and needs both:
+//
+//   - A replica locks its server's address. That works before the server listens, and if the listener belongs to none
+//     of the replica's processes, as with docker run.
+//   - On Linux, it looks at who listens there. A neighbor that chooses its own port locks it only afterwards.
+//
+// A server that already listens, and belongs to no replica, is there for all of them.
+package claim
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"sync"
+)
+
+// ErrTaken means that an address belongs to another replica.
+var ErrTaken = errors.New("in use by another function or replica")
+
+// Claim has the addresses of the server that this process's descendants run. The zero value has none. It is safe for
+// concurrent use.
+type Claim struct {
+	mu      sync.Mutex
+	locks   map[endpoint]io.Closer
+	outside bool            // the server was there before
+	cleared map[string]bool // inodes of the listeners that are known not to be a neighbor's
+}
+
+// Check returns ErrTaken if a replica has the address. It makes no connection, so it wakes nobody.
+func Check(a Address) error {
+	if slices.ContainsFunc(a, isLocked) {
+		return ErrTaken
+	}
+	return new(Claim).CheckListeners(a)
+}
+
+// Reserve is Take for a server that is about to start.
+func (c *Claim) Reserve(ctx context.Context, a Address) error {
+	if err := Check(a); err != nil {
+		return err
+	}
+	outside := a.accepts(ctx)
+	c.mu.Lock()
+	c.outside = outside
+	c.mu.Unlock()
+	return c.Take(a)
+}
+
+// Take locks an address, or returns ErrTaken. If the system has no lock to give, the server runs without one.
+func (c *Claim) Take(a Address) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.outside {
+		if slices.ContainsFunc(a, isLocked) {
+			return ErrTaken
+		}
+		return nil
+	}
+	if c.locks == nil {
+		c.locks = map[endpoint]io.Closer{}
+	}
+	for _, e := range a {
+		if c.locks[e] != nil {
+			continue
+		}
+		held, err := lock(e)
+		if err == ErrTaken {
+			return err
+		}
+		if err == nil {
+			c.locks[e] = held
+		}
+	}
+	return nil
+}
+
+// CheckListeners returns ErrTaken if a connection to the address can reach a process of another replica. It reads
+// processes only if a listener is new.
+func (c *Claim) CheckListeners(a Address) error {
+	inodes := a.listeners()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	unknown := slices.DeleteFunc(slices.Clone(inodes), func(inode string) bool { return c.cleared[inode] })
+	if len(unknown) == 0 {
+		return nil
+	}
+	if neighborHasAny(unknown) {
+		return ErrTaken
+	}
+	c.cleared = map[string]bool{}
+	for _, inode := range inodes {
+		c.cleared[inode] = true
+	}
+	return nil
+}
+
+// Release gives up all addresses, as does the end of this process.
+func (c *Claim) Release() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, held := range c.locks {
+		_ = held.Close()
+	}
+	c.locks = nil
+	c.outside = false
+}

@@ -1,0 +1,73 @@
+package claim
+
+import (
+	"bytes"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/host/proctable"
+)
+
+// listeners returns the inodes of the sockets that can get a connection to a.
+func (a Address) listeners() (inodes []string) {
+	for _, e := range a {
+		if e.path != "" {
+			inodes = append(inodes, unixListeners(e.path)...)
+		} else {
+			inodes = append(inodes, tcpListeners(e.tcp)...)
+		}
+	}
+	return inodes
+}
+
+func unixListeners(path string) (inodes []string) {
+	for _, l := range proctable.Listeners() {
+		if filepath.IsAbs(l.Path) && filepath.Base(l.Path) == filepath.Base(path) && realPath(l.Path) == path {
+			inodes = append(inodes, l.Inode)
+		}
+	}
+	return inodes
+}
+
+// tcpListeners follows the kernel, which prefers the sockets with the most specific address.
+func tcpListeners(to netip.AddrPort) (inodes []string) {
+	all := proctable.TCPListeners()
+	for _, ip := range []netip.Addr{to.Addr(), netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
+		if ip.Is4() && to.Addr().Is6() {
+			continue
+		}
+		for _, l := range all {
+			if l.Address.Port() == to.Port() && l.Address.Addr().Unmap() == ip {
+				inodes = append(inodes, l.Inode)
+			}
+		}
+		if len(inodes) > 0 {
+			break
+		}
+	}
+	return inodes
+}
+
+// neighborHasAny reports whether another replica has one of the sockets.
+func neighborHasAny(inodes []string) bool {
+	self := proctable.Process{PID: os.Getpid()}
+	if isReplica(self) { // its own sockets, the usual case, need no look at the whole machine
+		own := proctable.WithDescendants(proctable.Below(self.PID), func(p proctable.Process) bool { return p.Parent == self.PID })
+		inodes = slices.DeleteFunc(inodes, proctable.OpenSockets(own...).Has)
+	}
+	if len(inodes) == 0 {
+		return false
+	}
+	others := slices.DeleteFunc(proctable.All(), func(p proctable.Process) bool { return p.PID == self.PID })
+	neighbors := proctable.WithDescendants(others, isReplica)
+	return slices.ContainsFunc(inodes, proctable.OpenSockets(neighbors...).Has)
+}
+
+// isReplica reports whether p is a fwatchdog that a weir has started. Its handler may overwrite its own environment.
+func isReplica(p proctable.Process) bool {
+	environ := append([]byte{0}, p.Environ()...)
+	return bytes.Contains(environ, []byte("\x00"+contract.Replica+"="))
+}
