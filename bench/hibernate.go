@@ -44,7 +44,7 @@ type nap struct {
 // hibernatePrograms compares the first response of real programs after a stop and after a hibernation.
 func hibernatePrograms(ctx context.Context, s settings, r *report) error {
 	if _, err := os.Stat("bin/express"); err != nil {
-		return errors.New("the programs are not installed: run make bench-deps, and then bench, in the root of the repository")
+		return errNoPrograms
 	}
 	rows := [][]string{{"program", "first response, ms: stop / hibernate", "of which restoring", "times sooner", "anonymous MiB: awake / hibernated", "fwatchdog, MiB"}}
 	var all []float64

@@ -14,6 +14,7 @@
 //	go run ./bench -only guards -rows '^ffmpeg.*cold' -rounds 1 -logs /tmp/logs -fwatchdog bin/fwatchdog
 //	go run ./bench -only sleep                        measure only handler_idle_timeout
 //	go run ./bench -only hibernate                    measure only handler_sleep=hibernate, after make bench-deps
+//	go run ./bench -only many                         run 100 apps in 1 GiB, after make bench-deps
 //	go run ./bench -only gateway                      measure only weir
 //	go run ./bench -only async                        measure only weir's async calls
 //	go run ./bench -only sidecar                      measure only fwatchdog observe
@@ -48,7 +49,7 @@
 //     handler is behind weir. Those of the async cases are real fwatchdogs.
 //   - The sidecar cases run in two network namespaces of their own. No other observer may run on the
 //     machine.
-//   - Network namespaces need root or user namespaces. The cases guard reaction, guards, quota and quiet pod are skipped without root.
+//   - Network namespaces need root or user namespaces. The cases guard reaction, guards, many, quota and quiet pod are skipped without root.
 //   - of-watchdog always uses port 8081 for its metrics, so that port must be free.
 //
 // The function of each case describes its load.
@@ -107,6 +108,8 @@ var cases = []benchCase{
 	{"sleep memory", 0, "", sleepMemory},
 	{"hibernate programs", 5, "django-admin fincore java node", hibernatePrograms},
 	{"hibernate overhead", 5, "fincore", hibernateOverhead},
+	{"many apps", 0, "django-admin java javac node weir", manyApps},
+	{"many sleepers", 0, "weir", manySleepers},
 	{"gateway throughput", 3, "weir", gatewayThroughput},
 	{"gateway latency", 3, "weir", awake(gatewayLatency)},
 	{"gateway waiting requests", 0, "weir", gatewayWaiting},
@@ -163,7 +166,10 @@ type settings struct {
 	dir  string // a temporary directory
 }
 
-var errNotMet = errors.New("a requirement is not met")
+var (
+	errNotMet     = errors.New("a requirement is not met")
+	errNoPrograms = errors.New("the programs are not installed: run make bench-deps, and then bench, in the root of the repository")
+)
 
 func main() {
 	if len(os.Args) > 3 && os.Args[1] == "role" {
@@ -191,7 +197,7 @@ func parseFlags(args []string) (s settings) {
 	flag.StringVar(&s.only, "only", "", "run only the cases whose name contains one of these comma-separated words")
 	flag.Var(&s.shapes, "shapes", "measure only these comma-separated `shapes` in the cases shapes, quota and chain")
 	flag.TextVar(&s.rows, "rows", regexp.MustCompile(""), "measure only the rows of the case guards that match this `regexp`")
-	flag.StringVar(&s.logs, "logs", "", "keep fwatchdog's log of each run of the case guards in this `directory`")
+	flag.StringVar(&s.logs, "logs", "", "keep fwatchdog's log of each run of the case guards, and weir's log of a failed run of many, in this `directory`")
 	flag.DurationVar(&s.time, "time", 500*time.Millisecond, "duration of a measurement; wrk rounds it up to seconds")
 	flag.IntVar(&s.rounds, "rounds", 0, "measurements of each system in a case; by default 3 to 11, depending on the case")
 	flag.IntVar(&s.queued, "queued", queuedCalls, "number of calls in the case \"async long queue\"")

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs the tests of the guards, PID 1, sleep, hibernation and the sidecar on cgroup v2: on this machine if they can create
-# cgroups of that version here, and otherwise in the guest of test/system/guest. A skipped test is a failure.
+# Runs the tests of the guards, PID 1, sleep, hibernation, many apps and the sidecar on cgroup v2: on this machine if they
+# can create cgroups of that version here, and otherwise in the guest of test/system/guest. A skipped test is a failure.
 # Arguments are flags of go test, such as -run NAME.
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
@@ -38,6 +38,7 @@ failed=0
 run test/fwatchdog/{cgroup2,downloads,oom,buffered}_test.go | show 2 || failed=1
 run internal/host/resource/{cgroup,cpu}_test.go | show 2 || failed=1
 run bench/cgroup/cgroup_test.go | show 2 || failed=1
+MANY_APPS=1 GUEST_ENV="MANY_APPS ${GUEST_ENV:-}" run bench/many_test.go | show 2 || failed=1
 run test/fwatchdog/hibernate*_test.go | show 2 || failed=1
 run internal/fwatchdog/hibernate/*_test.go | show 2 || failed=1
 [ ${#where[@]} = 0 ] || run test/fwatchdog/guest_test.go | show 2 || failed=1
