@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/quantity"
 	"github.com/weir-run/weir/internal/local/stack"
 	"github.com/weir-run/weir/watchdog"
 )
@@ -36,6 +37,10 @@ type definition struct {
 	server bool
 	// hibernateAfter is the idle time after which that server hibernates, or 0.
 	hibernateAfter time.Duration
+	// hibernateDir is the absolute path of hibernate_dir, or "".
+	hibernateDir string
+	// requestedMemory is requests.memory in bytes, or 0.
+	requestedMemory int64
 	// port changes while replicas run.
 	port *serverPort
 }
@@ -101,6 +106,9 @@ func (r *definitions) process(d *definition, e *stack.Function) {
 	}
 	if cfg.HandlerSleep == "hibernate" && err == nil {
 		r.hibernation(d, e, &cfg)
+	}
+	if e.Requests != nil {
+		d.requestedMemory, _ = quantity.Parse(e.Requests.Memory) // the parser has warned of a mistake
 	}
 	d.killGrace = cfg.KillGrace
 	d.grace = cfg.HealthcheckInterval + cfg.ShutdownTimeout + cfg.KillGrace + graceMargin

@@ -27,6 +27,11 @@ var sleepEvents = []string{contract.EventServing, contract.EventHibernated, cont
 
 // hibernation applies handler_sleep=hibernate. cfg has the settings of the replicas.
 func (r *definitions) hibernation(d *definition, e *stack.Function, cfg *watchdog.Config) {
+	if d.spec.Group != "" {
+		r.warnings = append(r.warnings, e.Position.Sprintf("%s: it is stopped instead of hibernating, because a member of a weir/group would keep its GPU", e.Name))
+		d.environment[settings.Lookup(d.environment, "handler_sleep").Name] = "stop"
+		return
+	}
 	if d.spec.ScaleToZero && d.server && lookupSetting(d.environment, "handler_idle_timeout") == "" {
 		cfg.HandlerIdleTimeout, d.environment["handler_idle_timeout"] = d.spec.ZeroAfter, d.spec.ZeroAfter.String()
 	}
@@ -37,6 +42,7 @@ func (r *definitions) hibernation(d *definition, e *stack.Function, cfg *watchdo
 		if !filepath.IsAbs(dir) {
 			dir = filepath.Join(d.directory, dir)
 		}
+		d.hibernateDir = dir
 		if err := diskfile.Check(dir); err != nil {
 			r.addError(e.AtVariable("hibernate_dir"), "%s: hibernate_dir=%.100q: expected a writable directory on a disk, but %v", e.Name, cfg.HibernateDir, err)
 		}

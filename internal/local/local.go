@@ -23,7 +23,9 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/host/resource"
 	"github.com/weir-run/weir/internal/local/stack"
+	"github.com/weir-run/weir/internal/scale/autoscaler"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -49,9 +51,15 @@ type Config struct {
 	// TempDir is the default TMPDIR of a stack file's handlers, and contains weir's directory for the
 	// fwatchdogs. The default is /tmp.
 	TempDir string
-	// MaxReplicas limits the replicas of all functions together. The default is DefaultMaxReplicas.
+	// MaxReplicas limits the replicas of all functions that are awake. The default is DefaultMaxReplicas.
 	// During an update there may be one more for each function.
 	MaxReplicas int
+	// Uses is autoscaler.Autoscaler.Uses. If it is nil, there are no requests.
+	Uses func() map[function.Ref]autoscaler.Use
+	// Headroom measures the free memory. The default is resource.Headroom.Read.
+	Headroom func() (free, swap int64, known bool)
+	// HoldTime is the default of weir/hold-timeout.
+	HoldTime time.Duration
 
 	Log *slog.Logger
 	// Output receives the output of the replicas, with the name of the replica before each line. If
@@ -78,7 +86,7 @@ type Provider struct {
 	functions map[function.Ref]*workload
 	first     *definitions // those of New, whose messages Run logs
 	fleet     *fleet.Fleet // nil before Run
-	requested int          // replicas of all functions together
+	keeper    *keeper
 	// started are the replicas that have a process. turns wakes those that wait to start one.
 	started []*replica
 	turns   sync.Cond
@@ -95,6 +103,12 @@ func New(cfg Config) (*Provider, error) {
 	}
 	if cfg.Output == nil {
 		cfg.Output = io.Discard
+	}
+	if cfg.Uses == nil {
+		cfg.Uses = func() map[function.Ref]autoscaler.Use { return nil }
+	}
+	if cfg.Headroom == nil {
+		cfg.Headroom = resource.NewHeadroom().Read
 	}
 	if cfg.Load == nil {
 		cfg.Load = (&stack.Reader{Path: cfg.Stack, Options: stack.Options{LookupEnv: cfg.lookupEnv}}).Read
@@ -115,6 +129,7 @@ func New(cfg Config) (*Provider, error) {
 		done: make(chan struct{}), hurry: make(chan struct{}),
 	}
 	p.turns.L = &p.mu
+	p.keeper = &keeper{p: p, news: make(chan struct{}, 1)}
 	for _, d := range s.functions {
 		p.add(d)
 	}
@@ -155,6 +170,9 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	}
 	p.mu.Unlock()
 	f.MarkSynced()
+	var keeping sync.WaitGroup
+	ended := make(chan struct{})
+	keeping.Go(func() { p.keeper.run(ended) })
 
 	<-ctx.Done()
 	p.mu.Lock()
@@ -163,6 +181,8 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	p.mu.Unlock()
 	p.stopInOrder()
 	p.replicas.Wait()
+	close(ended)
+	keeping.Wait()
 	return nil
 }
 
@@ -246,8 +266,8 @@ func (p *Provider) scale(w *workload, n int) error {
 		p.Event(ref, function.Event{Warning: true, Reason: "MaxReached", Message: fmt.Sprintf("%d replicas requested, the maximum is %d", n, limit)})
 		n = limit
 	}
-	if limit := w.want + p.cfg.MaxReplicas - p.requested; n > limit && n > w.want {
-		message := fmt.Sprintf("%d replicas requested, but all functions together may have %d, and have %d already", n, p.cfg.MaxReplicas, p.requested)
+	if limit, awake := p.keeper.placesFor(w); n > limit && n > w.want {
+		message := fmt.Sprintf("%d replicas requested, but all functions together may have %d, and have %d already", n, p.cfg.MaxReplicas, awake)
 		if limit <= w.want {
 			return fmt.Errorf("%s: %w: %s", ref, function.ErrNoCapacity, message)
 		}
@@ -278,10 +298,11 @@ func (p *Provider) ProtectPods(_ context.Context, ref function.Ref, busy map[str
 func (p *Provider) uid() string { return p.id + "-" + strconv.FormatUint(p.serial.Add(1), 10) }
 
 // setProcess records the new process of a replica.
-func (p *Provider) setProcess(r *replica, uid string) {
+func (p *Provider) setProcess(r *replica, uid string, process *startup) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	r.uid, r.ports, r.backOff, r.failure = uid, nil, false, ""
+	r.seat.onProcess(process)
 	r.w.publish()
 }
 

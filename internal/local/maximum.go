@@ -94,6 +94,7 @@ func (r *replica) endTurn() (stopping bool) {
 	defer p.mu.Unlock()
 	p.started = slices.DeleteFunc(p.started, func(other *replica) bool { return other == r })
 	r.problem, r.work = "", ""
+	r.seat.leave()
 	p.turns.Broadcast()
 	return r.stopping
 }

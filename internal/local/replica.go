@@ -67,6 +67,10 @@ type replica struct {
 	// work is function.Pod.Work.
 	work  string
 	sleep sleepState
+	// seat is nil unless it has a process, or waits for room.
+	seat *seat
+	// killed is true from an OOM kill until the next start.
+	killed bool
 }
 
 // run runs one process after another until stop is closed.
@@ -74,6 +78,10 @@ func (r *replica) run() {
 	defer r.w.p.removeReplica(r)
 	delay := r.w.p.firstDelay(r)
 	for attempts := 1; r.awaitTurn(); {
+		if !r.w.p.keeper.awaitRoom(r) {
+			r.endTurn()
+			return
+		}
 		start := time.Now()
 		err := r.runProcess()
 		if stopping := r.endTurn(); stopping {
@@ -177,7 +185,7 @@ func (r *replica) runProcess() error {
 	if err != nil {
 		return fmt.Errorf("start %s in %s: %w", p.fwatchdog, r.def.directory, err)
 	}
-	p.setProcess(r, uid)
+	p.setProcess(r, uid, start)
 	r.waitForExit(process, start, ports)
 	process.finish()
 	p.setPorts(r, nil)
@@ -219,6 +227,10 @@ func (r *replica) waitForExit(process *watchdogProcess, start *startup, ports po
 			_ = process.Signal(unix.SIGTERM) // at the second one, fwatchdog kills all its processes
 			killTimer = time.After(graceMargin)
 		case <-killTimer:
+			if left := r.w.p.keeper.graceLeft(r); left > 0 && hurryTimer == nil {
+				killTimer = time.After(left)
+				continue
+			}
 			r.w.p.cfg.Log.Warn("replica killed: its fwatchdog did not stop within "+contract.Name("shutdown_timeout")+" and "+contract.Name("kill_grace"), "function", r.def.ref.String(), "replica", r.name, "grace", r.def.grace)
 			_ = process.Signal(unix.SIGKILL)
 		}
@@ -239,7 +251,9 @@ func (r *replica) pod() function.Pod {
 		Name: r.name, UID: r.uid, Created: r.created, GracePeriod: r.def.grace,
 		Stopping: r.stopping, Work: r.work, Ready: r.ports != nil && !r.stopping, LastExit: r.lastExit, Exit: r.exit, Message: r.sleep.message,
 	}
-	if r.backOff {
+	if r.seat != nil && r.seat.waiting != "" {
+		pod.Reason, pod.Message = "WaitingForRoom", r.seat.waiting
+	} else if r.backOff {
 		pod.Reason, pod.Failure = "BackOff", r.failure
 	} else if other := r.awaited(); other != nil {
 		pod.Reason, pod.Message = "WaitingForOldReplica", "the maximum of replicas includes "+other.name+" until it has ended"

@@ -37,6 +37,7 @@ func (cfg Config) load() (*definitions, error) {
 			r.notes[i] = f.Position.Sprintf("%s", r.notes[i])
 		}
 	}
+	r.checkGroups()
 	if errors.Join(r.errs...) != nil {
 		for _, warning := range r.warnings { // it may be the cause
 			r.errs = append(r.errs, errors.New(warning))

@@ -67,12 +67,19 @@ func (s *startup) readEvents(fd uintptr) (ended bool) {
 // catchUp handles the events that were written before the current line of output. The caller holds mu.
 func (s *startup) catchUp() { _ = s.events.Control(func(fd uintptr) { s.readEvents(fd) }) }
 
+// order sends an order, and never blocks. The socket has room, because weir waits for answers. It needs no lock.
+func (s *startup) order(o contract.Order) {
+	line, _ := json.Marshal(o) // never fails
+	_ = s.events.Control(func(fd uintptr) { _, _ = unix.Write(int(fd), append(line, '\n')) })
+}
+
 // handle acts on an event. The caller holds mu.
 func (s *startup) handle(e contract.Event) {
 	p, command := s.r.w.p, s.r.w.p.cfg.Command
 	if s.r.def.hibernateAfter > 0 && slices.Contains(sleepEvents, e.Kind) {
 		p.setSleep(s.r, e)
 	}
+	p.keeper.onEvent(s, e)
 	switch waited := time.Duration(e.Seconds) * time.Second; {
 	case e.Kind == contract.EventListening:
 		s.open = true

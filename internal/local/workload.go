@@ -40,12 +40,12 @@ type workload struct {
 	// hibernation has what outlasts the replicas, and toldStop its StopReason until the next hibernation.
 	hibernation function.Hibernation
 	toldStop    string
+	memory      memoryState
 }
 
 // resize sets the number of replicas.
 func (w *workload) resize(n int) {
 	w.p.cfg.Log.Debug("replicas", "function", w.def.ref.String(), "from", w.want, "to", n)
-	w.p.requested += n - w.want
 	w.want = n
 	w.newVersion()
 	for len(w.active) < n {
@@ -73,7 +73,7 @@ func (w *workload) startMissing() {
 
 func (w *workload) startReplica() {
 	w.started++
-	w.failedStart = ""
+	w.failedStart, w.memory.killed = "", false
 	r := &replica{
 		w: w, def: w.def, created: time.Now(), stop: make(chan struct{}), wake: make(chan struct{}, 1),
 		name: w.def.ref.Name + "-" + strconv.Itoa(w.started),
@@ -110,6 +110,7 @@ func compareBool(a, b bool) int {
 // stop marks a replica as stopping in the Fleet, then stops it.
 func (w *workload) stop(r *replica) {
 	r.stopping = true
+	r.seat.onStop()
 	w.active = slices.DeleteFunc(w.active, func(o *replica) bool { return o == r })
 	w.stopping = append(w.stopping, r)
 	w.publish()
@@ -159,7 +160,6 @@ func (w *workload) isStarted(r *replica) bool {
 func (w *workload) stopAll() {
 	w.deleted = true
 	w.history.close()
-	w.p.requested -= w.want
 	w.want = 0
 	for len(w.active) > 0 {
 		w.stop(w.active[0])
@@ -189,6 +189,7 @@ func (w *workload) publish() {
 	} else if w.holdFrom.After(now) {
 		w.holdFrom = now
 	}
+	w.describeMemory(fn)
 	fn.HoldFrom = w.holdFrom
 	if w.failedStart != "" {
 		fn.Reason, fn.Message = ReasonStartFailed, w.failedStart
@@ -217,7 +218,7 @@ func (w *workload) urlPod() function.Pod {
 
 // sameProcess reports whether two definitions start the same process.
 func (d *definition) sameProcess(other *definition) bool {
-	return d == other || d.grace == other.grace && d.directory == other.directory && maps.Equal(d.environment, other.environment)
+	return d == other || d.grace == other.grace && d.spec.Group == other.spec.Group && d.directory == other.directory && maps.Equal(d.environment, other.environment)
 }
 
 func (w *workload) versionText() string { return fmt.Sprintf("%s-%d", w.p.id, w.version) }

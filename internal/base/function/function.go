@@ -65,7 +65,8 @@ type Function struct {
 	KeepReason string
 	// AwaitedPod is the name of an old pod that must end before the function can start from zero, or "".
 	AwaitedPod string
-	// HoldFrom is when the hold time of a request begins at the earliest. It leaves out the wait for a local AwaitedPod.
+	// HoldFrom is when the hold time of a request begins at the earliest. It leaves out the wait for a local AwaitedPod,
+	// and for room.
 	HoldFrom time.Time
 	// MaxAdvice, if it is set, is told once when the load needs more replicas than Spec.Max. WorkAdvice says
 	// how to stop the function in spite of Pod.Work.
@@ -75,6 +76,10 @@ type Function struct {
 	Hibernation Hibernation
 	// Memory is zero unless the replicas are local processes.
 	Memory Memory
+	// NoRoom says why no replica can start beside the other functions, or is "". Clients may see it.
+	NoRoom string
+	// Paused: new requests wait, so that the replicas can finish theirs and stop.
+	Paused bool
 
 	Created time.Time
 	Pods    []Pod
@@ -258,6 +263,8 @@ type Spec struct {
 	StartWithAny bool
 	// DependsOnKey is the label or annotation that DependsOn was read from.
 	DependsOnKey string
+	// Group names the local functions of which one runs at a time, or is "".
+	Group string
 	// Schedule may be nil.
 	Schedule *Schedule
 

@@ -378,6 +378,17 @@ func (p *parser) readService(v value) string {
 	return ""
 }
 
+func (p *parser) readGroup(v value) string {
+	if p.src.Kind != KindProcess {
+		return "no group: only the programs of a stack file on one machine can take turns"
+	}
+	if !isLabel(v.text) {
+		return "a name of lower case letters, digits and '-' between them, at most 63 long"
+	}
+	p.Group = v.text
+	return ""
+}
+
 func (p *parser) readType(v value) string {
 	t := ScaleType(strings.ToLower(v.text))
 	if !slices.Contains([]ScaleType{Capacity, RPS, CPU, Queue}, t) {

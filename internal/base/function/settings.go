@@ -59,6 +59,7 @@ var settings = []setting{
 	{perSystem{weirPrefix + "retry-max-wait", "com.openfaas.retry.max_wait", ""}, perSystem{"120s", "120s", "8s"}, (*parser).readRetryMaxWait},
 	{perSystem{weirPrefix + "retry-jitter", "com.openfaas.retry.jitter", ""}, perSystem{string(FullJitter), string(FullJitter), string(NoJitter)}, (*parser).readRetryJitter},
 	{perSystem{weirPrefix + "depends-on", "", "SlimFaas/DependsOn"}, perSystem{}, (*parser).readDependsOn},
+	{perSystem{weirPrefix + "group", "", ""}, perSystem{}, (*parser).readGroup},
 	{perSystem{weirPrefix + "schedule", "", "SlimFaas/Schedule"}, perSystem{}, (*parser).readSchedule},
 	{perSystem{weirPrefix + "start-with-any", "", "SlimFaas/ReplicasStartAsSoonAsOneFunctionRetrieveARequest"}, perSystem{}, (*parser).readStartWithAny},
 	{perSystem{weirPrefix + "cors", "", ""}, perSystem{"false", "false", "true"}, (*parser).readCORS},

@@ -59,14 +59,16 @@ type backend struct {
 	namespace string        // of functions that are called without one
 }
 
-func newBackend(s *Config, o Options) (backend, error) {
+func (w *Server) newBackend() (backend, error) {
+	s, o := w.config, w.options
 	if s.Provider != "local" {
 		return kubeBackend(s, o)
 	}
 	namespace := cmp.Or(s.Namespace, "default")
 	cfg := local.Config{
 		Stack: s.Stack, Namespace: namespace, Fwatchdog: s.Fwatchdog,
-		Environ: os.Environ(), TempDir: os.TempDir(), Log: o.Log, Output: o.Output,
+		Environ: os.Environ(), TempDir: os.TempDir(), Log: o.Log, Output: o.Output, HoldTime: s.HoldTimeout,
+		Uses: func() map[function.Ref]autoscaler.Use { return w.autoscaler.Uses() }, // which is created later
 	}
 	if o.Local != nil {
 		o.Local(&cfg)

@@ -107,7 +107,7 @@ func New(s *Config, o Options) (_ *Server, err error) {
 		w.token = rand.Text()
 	}
 	w.fleet = fleet.New(fleet.Config{Log: log, Probe: &fleet.Prober{Log: log}})
-	if w.backend, err = newBackend(s, o); err != nil {
+	if w.backend, err = w.newBackend(); err != nil {
 		return nil, err
 	}
 	w.scraper = autoscaler.NewScraper()

@@ -272,6 +272,7 @@ func (p *parser) isUnused(e entry) bool {
 	switch {
 	case p.Cluster && slices.Contains(localKeys, e.key):
 		p.add(&p.file.Notes, e.line, "%s has no effect on a cluster", show(e.path))
+	case !p.Cluster && e.key == "requests": // its memory is only a hint here, so a mistake is only a warning
 	case !p.Cluster && slices.Contains(clusterKeys, e.key):
 		p.add(&p.file.Notes, e.line, "%s has no effect on local functions", show(e.path))
 	case p.Cluster:

@@ -62,6 +62,17 @@ func (s *dependencyState) ready(d *Dispatcher, e *fleet.Entry) bool {
 // awaitsDependency reports whether requests wait for a dependency. The caller holds the lock.
 func (d *Dispatcher) awaitsDependency() bool { return d.dependencies.pending != (function.Ref{}) }
 
+// awaitedDependency returns that dependency, or nil. The caller holds the lock.
+func (d *Dispatcher) awaitedDependency() *function.Function {
+	if !d.awaitsDependency() {
+		return nil
+	}
+	if e := d.registry.cfg.Fleet.Get(d.dependencies.pending); e != nil {
+		return e.Function()
+	}
+	return nil
+}
+
 // keepDependenciesAwake calls wakeDependencies if that is due. The caller must not hold the lock of a
 // dispatcher.
 func (d *Dispatcher) keepDependenciesAwake(e *fleet.Entry, now time.Time) {

@@ -350,7 +350,7 @@ func (d *Dispatcher) assignQueued(w *Waiter, p *endpoint, now time.Time) {
 // assignFreed assigns the free slots of an endpoint to queued requests.
 func (d *Dispatcher) assignFreed(p *endpoint, now time.Time) {
 	e := d.entry.Load()
-	if d.queued() == 0 || e.Deleted() {
+	if d.queued() == 0 || e.Deleted() || e.Function().Paused {
 		return
 	}
 	if !d.dependencies.ready(d, e) {

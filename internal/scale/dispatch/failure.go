@@ -11,8 +11,14 @@ import (
 const restartTime = 15 * time.Second
 
 // checkFailing returns an error if it is pointless for a client to wait, because the function, or one
-// that it needs to start, keeps crashing or has no image. The caller holds the lock.
+// that it needs to start, has no room, keeps crashing or has no image. The caller holds the lock.
 func (d *Dispatcher) checkFailing(e *fleet.Entry, now time.Time) error {
+	if text := e.Function().NoRoom; text != "" {
+		return functionError(d.ref, ReasonRoom, "%s", text)
+	}
+	if other := d.awaitedDependency(); other != nil && other.NoRoom != "" {
+		return functionError(d.ref, ReasonRoom, "its dependency %s: %s", other.Ref, other.NoRoom)
+	}
 	if d.dependencies.allStarted || now.Sub(d.lastHandled) < restartTime {
 		return nil
 	}

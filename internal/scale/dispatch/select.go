@@ -126,6 +126,9 @@ func (d *Dispatcher) selectEndpoint(e *fleet.Entry, now time.Time, class class) 
 		d.dependencies.reset()
 		return nil
 	}
+	if e.Function().Paused {
+		return nil
+	}
 	if class == classMonitor && atZero(e) || class != classMonitor && !d.dependencies.ready(d, e) {
 		return nil
 	}

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
 )
 
 // Defaults of a Prober.
@@ -461,6 +463,9 @@ func (pr *Prober) updateStatus(p *Pod, out probeResult) {
 		p.likeOfWatchdog.Store(true)
 	}
 	old := *p.Status()
+	if out.outcome == noResponse && p.entry.Function().Kind == function.KindProcess {
+		old.Kind = Watchdog // a local replica always is one, so it only lacks CPU
+	}
 	p.change(func(s *Status) {
 		*s = statusAfter(old, p.ready(NoWatchdog), out)
 		if o := p.Info().Observer; o != nil {

@@ -58,6 +58,7 @@ var responses = map[dispatch.Reason]struct{ status, retryAfter int }{
 	dispatch.ReasonNotWoken:     {http.StatusServiceUnavailable, retryAfterStart},
 	dispatch.ReasonNotStarted:   {http.StatusServiceUnavailable, retryAfterStart},
 	dispatch.ReasonDependency:   {http.StatusServiceUnavailable, retryAfterStart},
+	dispatch.ReasonRoom:         {http.StatusServiceUnavailable, retryAfterStart},
 	dispatch.ReasonFull:         {http.StatusServiceUnavailable, retryAfterFull},
 	dispatch.ReasonShare:        {http.StatusServiceUnavailable, retryAfterFull},
 	reasonBody:                  {http.StatusRequestEntityTooLarge, 0},

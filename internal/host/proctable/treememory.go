@@ -1,0 +1,34 @@
+package proctable
+
+import (
+	"cmp"
+	"os"
+)
+
+// Tree returns pid and its descendants, if they run.
+func Tree(pid int) []Process {
+	root, runs := readProc(pid)
+	if !runs {
+		return nil
+	}
+	return append(WithDescendants(Below(pid), func(p Process) bool { return p.Parent == pid }), root)
+}
+
+// MemoryOf is the sum of Process.Memory, except that pages count once if a process shares them with its forks.
+func MemoryOf(all []Process) (total int64) {
+	shares := map[int]bool{}
+	for _, p := range all {
+		if p.Forked {
+			shares[p.PID], shares[p.Parent] = true, true
+		}
+	}
+	for _, p := range all {
+		var share int64
+		if shares[p.PID] { // the kernel visits each page for this file
+			text, _ := os.ReadFile(File(p.PID, "smaps_rollup"))
+			share = int64(numberAfter(text, "\nPss_Anon:")+numberAfter(text, "\nPss_Shmem:")) << 10
+		}
+		total += cmp.Or(share, p.Memory())
+	}
+	return total
+}

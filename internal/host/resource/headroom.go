@@ -1,0 +1,31 @@
+package resource
+
+import "runtime"
+
+// Headroom measures how much memory further programs can get. It is used by one goroutine.
+type Headroom struct{ limit *HardLimit }
+
+// NewHeadroom takes memory.high for a limit, because programs stall above it.
+func NewHeadroom() Headroom {
+	if runtime.GOOS != "linux" { // macOS swaps
+		return Headroom{}
+	}
+	limit := NewHardLimit()
+	limit.memory.ignoreHigh = false
+	return Headroom{limit}
+}
+
+// Read returns the bytes that both the cgroups of this process and the machine have free, and the usable swap space.
+func (h Headroom) Read() (free, swap int64, known bool) {
+	if h.limit == nil {
+		return 0, 0, false
+	}
+	free, limit := h.limit.Free()
+	_, available, err := readMachineMemory()
+	if err == nil {
+		free = min(free, int64(available))
+	} else if limit == 0 {
+		return 0, 0, false
+	}
+	return free, h.limit.FreeSwap(), true
+}

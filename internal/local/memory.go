@@ -1,0 +1,194 @@
+package local
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/host/diskfile"
+	"github.com/weir-run/weir/internal/local/room"
+	"github.com/weir-run/weir/internal/scale/autoscaler"
+)
+
+// The status of a function that is at zero after an OOM kill.
+const (
+	reasonKilled  = "OutOfMemory"
+	messageKilled = "the kernel has killed it for lack of memory, so it starts again only for a request"
+)
+
+// memoryState is what the keeper knows about a function.
+type memoryState struct {
+	// peak and least are those of room.Replica, from the last run. sizedBy is the seat of that run.
+	peak, least int64
+	sizedBy     *seat
+	// asked is set while it is asked to give way, and declined is when it last did not.
+	asked    *demand
+	declined time.Time
+	paused   bool
+	killed   bool
+
+	sleptFor    string
+	earlySleeps uint64
+	toldRefusal time.Time
+	published   memoryStatus
+}
+
+// memoryStatus is the keeper's part of a function.Function.
+type memoryStatus struct {
+	function.Memory
+	noRoom string
+	paused bool
+	// queued: its requests wait for the keeper, which limits that time itself.
+	queued bool
+}
+
+func (m *memoryState) decline() { m.asked, m.declined = nil, time.Now() }
+
+// seats yields the seats of the function's replicas.
+func (w *workload) seats(yield func(*seat) bool) {
+	for _, list := range [...][]*replica{w.active, w.stopping} {
+		for _, r := range list {
+			if r.seat != nil && !yield(r.seat) {
+				return
+			}
+		}
+	}
+}
+
+func (w *workload) isAwake() bool {
+	return slices.ContainsFunc(slices.Collect(w.seats), func(s *seat) bool { return s.phase.Awake() })
+}
+
+// hasProcess reports whether a replica that is not stopping has a fwatchdog.
+func (w *workload) hasProcess() bool {
+	return slices.ContainsFunc(w.active, func(r *replica) bool { return r.seat != nil && r.seat.phase != room.Absent })
+}
+
+// sleepers counts the replicas whose program sleeps, and is not about to wake.
+func (w *workload) sleepers() (n int) {
+	for s := range w.seats {
+		if s.phase == room.Asleep && !s.waits && !s.r.stopping {
+			n++
+		}
+	}
+	return n
+}
+
+// yields reports whether the function may sleep early. At the shutdown, functions stop in their own order.
+func (w *workload) yields() bool { return w.def.spec.ScaleToZero && w.p.running }
+
+// lastUse includes the start, and the work that fwatchdog has found.
+func (w *workload) lastUse(use autoscaler.Use) time.Time {
+	times := []time.Time{w.created, use.Last, w.memory.declined}
+	for s := range w.seats {
+		times = append(times, s.admitted.Add(s.startTime))
+	}
+	return slices.MaxFunc(times, time.Time.Compare)
+}
+
+// learnSize takes the size of a replica that serves. A new run replaces the sizes of one that has ended.
+func (w *workload) learnSize(s *seat) {
+	m := &w.memory
+	if m.sizedBy == nil || m.sizedBy.r.seat != m.sizedBy {
+		m.sizedBy, m.peak, m.least = s, 0, s.used
+	}
+	m.peak = max(m.peak, s.peak)
+	m.least = min(m.least, s.used)
+}
+
+func (w *workload) usedMemory() (bytes int64) {
+	for s := range w.seats {
+		bytes += s.used
+	}
+	return bytes
+}
+
+func (w *workload) neededMemory() int64 {
+	return max(w.memory.peak, w.memory.least, w.def.requestedMemory)
+}
+
+// stopEarly scales the function to zero for another one.
+func (w *workload) stopEarly(why demand) {
+	w.memory.asked = nil
+	if w.want > 0 && w.p.running {
+		w.sleptEarly(why)
+		w.resize(0)
+	}
+}
+
+var lackNames = map[room.Lack]string{room.Memory: "memory", room.Place: "a replica", room.Turn: "its turn", room.Disk: "disk space"}
+
+func (w *workload) sleptEarly(why demand) {
+	message := "function sleeps early to make room"
+	if w.memory.asked == nil && !w.isAwake() {
+		message = "sleeping function is stopped to make room"
+	}
+	w.p.cfg.Log.Info(message, "function", w.def.ref.String(), "for", why.by.String(), "needs", lackNames[why.lack])
+	w.memory.asked, w.memory.sleptFor = nil, why.by.String()
+	w.memory.earlySleeps++
+}
+
+func (w *workload) memoryStatus() memoryStatus {
+	m := &w.memory
+	status := memoryStatus{paused: m.paused, Memory: function.Memory{
+		UsedBytes: w.usedMemory(), NeedBytes: w.neededMemory(), SleptFor: m.sleptFor, EarlySleeps: m.earlySleeps,
+	}}
+	for s := range w.seats {
+		status.Waiting = cmp.Or(status.Waiting, s.waiting)
+		if !w.hasProcess() {
+			status.noRoom = cmp.Or(status.noRoom, s.refusal)
+			status.queued = status.queued || s.waiting != "" && !s.isExtra()
+		}
+	}
+	return status
+}
+
+// publishMemory publishes the function if the keeper has changed its status.
+func (w *workload) publishMemory() {
+	if w.memoryStatus() != w.memory.published {
+		w.publish()
+	}
+}
+
+// describeMemory adds the keeper's part to fn.
+func (w *workload) describeMemory(fn *function.Function) {
+	status := w.memoryStatus()
+	w.memory.published = status
+	fn.Memory, fn.NoRoom, fn.Paused = status.Memory, status.noRoom, status.paused
+	if status.queued || status.paused {
+		w.holdFrom = time.Now().Add(function.MaxHoldTimeout)
+	}
+	if w.memory.killed {
+		fn.Reason, fn.Message = reasonKilled, messageKilled
+	}
+}
+
+// disk is the file system to which a program hibernates. It is zero if there is none.
+type disk struct {
+	dir    string
+	device uint64
+}
+
+// hibernationDisk makes the choice of a fwatchdog whose TMPDIR is in tempDir.
+func (d *definition) hibernationDisk(tempDir string) disk {
+	for _, dir := range []string{cmp.Or(d.hibernateDir, tempDir), "/var/tmp", "/tmp"} {
+		var stat unix.Stat_t
+		if d.hibernateAfter > 0 && diskfile.Check(dir) == nil && unix.Stat(dir, &stat) == nil {
+			return disk{dir, uint64(stat.Dev)}
+		}
+	}
+	return disk{}
+}
+
+// free returns the bytes that hibernation may take. It leaves the last 1 % alone, as fwatchdog does.
+func (d disk) free() int64 {
+	var fs unix.Statfs_t
+	if unix.Statfs(d.dir, &fs) != nil {
+		return math.MaxInt64
+	}
+	return (int64(fs.Bavail) - int64(fs.Blocks)/100) * int64(fs.Bsize)
+}

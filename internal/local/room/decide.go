@@ -1,0 +1,164 @@
+package room
+
+import (
+	"cmp"
+	"slices"
+)
+
+// plan is a decision in progress. Its replicas are copies, which show the effects of the steps so far.
+type plan struct {
+	Snapshot
+	all   []*entry // the longest idle one first
+	steps []Step
+	// total is the memory that the replicas can have together, and reserve the part of it that stays free.
+	total, reserve int64
+	// claims are the replicas for which memory is being freed. Later ones do not get that memory.
+	claims []*entry
+	// placesClaimed counts the replicas that wait although they have a place, or will get one.
+	placesClaimed int
+	// next has the first replica in the queue for each group.
+	next map[string]*entry
+}
+
+type entry struct {
+	Replica
+	index int
+}
+
+// Decide returns what to do now. It does not modify s.
+func Decide(s Snapshot) []Step {
+	p := &plan{Snapshot: s, total: s.Free, next: map[string]*entry{}}
+	for i, r := range s.Replicas {
+		p.all = append(p.all, &entry{r, i})
+		p.total += r.Used
+	}
+	p.reserve = p.total / reserveShare
+	queue := p.where(func(r *entry) bool { return r.Waits })
+	slices.SortStableFunc(queue, func(a, b *entry) int { return cmp.Compare(a.rank(), b.rank()) })
+	slices.SortStableFunc(p.all, func(a, b *entry) int { return cmp.Compare(b.Idle, a.Idle) })
+	for _, w := range queue {
+		p.serve(w)
+	}
+	if s.Measured {
+		p.followGrowth()
+		p.limitSleepers()
+		p.freeDisks()
+	}
+	return p.steps
+}
+
+// rank puts those first on which the memory of others depends.
+func (r *entry) rank() int {
+	switch {
+	case r.Extra:
+		return 3
+	case r.Urgent:
+		return 0
+	case r.Stopping:
+		return 1
+	}
+	return 2
+}
+
+// serve adds the steps for one replica in the queue.
+func (p *plan) serve(w *entry) {
+	if !p.hasTurn(w) || !p.hasPlace(w) {
+		return
+	}
+	verb := p.findMemory(w)
+	p.add(verb, w, w, Memory)
+	if verb == Admit || verb == Risk {
+		w.Phase, w.Age, w.Waits = Starting, 0, false
+		w.Fresh, w.Grows, w.InUse = true, true, true
+	} else if slices.Contains(p.claims, w) && !w.Stopping {
+		p.placesClaimed++
+	}
+}
+
+// hasTurn reports whether the group of w lets it run. Otherwise it adds the steps for w.
+func (p *plan) hasTurn(w *entry) bool {
+	if w.Group == "" || w.Stopping {
+		return true
+	}
+	if w.Replaces {
+		p.add(Replace, w, w, Turn)
+		return false
+	}
+	if first := p.next[w.Group]; first != nil && first.Function != w.Function {
+		p.add(Wait, w, first, Turn)
+		return false
+	}
+	p.next[w.Group] = w
+	holders := p.where(func(r *entry) bool {
+		return r.Group == w.Group && (r.Function != w.Function || r.Stopping) && (r.Phase.Awake() || r.Stored > 0)
+	})
+	if len(holders) == 0 {
+		return true
+	}
+	verb := Wait
+	for _, r := range holders {
+		switch turn := max(MinTurn, r.StartTime); {
+		case w.Extra, r.Stopping, r.Phase == Starting:
+		case w.Stalled >= turn+w.Patience:
+			verb = Refuse
+		case w.Stalled >= turn && !r.Fresh:
+			p.add(Drain, r, w, Turn)
+		case r.unused():
+			p.giveWay(r, w, Turn)
+		}
+	}
+	p.add(verb, w, holders[0], Turn)
+	return false
+}
+
+// hasPlace reports whether one more replica may be awake. Otherwise it adds the steps for w.
+func (p *plan) hasPlace(w *entry) bool {
+	holders := p.where(func(r *entry) bool { return r.Phase.Awake() && !r.Stopping })
+	missing := len(holders) + p.placesClaimed + 1 - p.Places
+	if missing <= 0 || w.Stopping || w.Replaces {
+		return true
+	}
+	leaving := func() int { return len(p.where(func(r *entry) bool { return r.Phase == Leaving && !r.Stopping })) }
+	for _, r := range holders {
+		if !w.Extra && r.mayGiveWay() && leaving() < missing {
+			p.giveWay(r, w, Place)
+		}
+	}
+	verb := Wait
+	if !w.Extra && w.Stalled >= w.Patience && len(p.claims) == 0 && !slices.ContainsFunc(holders, (*entry).changes) {
+		verb = Refuse
+	}
+	p.placesClaimed++
+	p.add(verb, w, w, Place)
+	return false
+}
+
+// giveWay asks the function of r to sleep for w.
+func (p *plan) giveWay(r, w *entry, lack Lack) {
+	p.add(GiveWay, r, w, lack)
+	for _, other := range p.all {
+		if other.Function == r.Function && other.Phase == Running {
+			other.Phase, other.Age = Leaving, 0
+		}
+	}
+}
+
+func (r *entry) unused() bool { return r.Phase == Running && !r.InUse && !r.Needed && !r.Fresh }
+
+func (r *entry) mayGiveWay() bool { return r.Yields && r.unused() }
+
+// changes reports whether r is in a phase that ends by itself.
+func (r *entry) changes() bool { return r.Phase == Starting || r.Phase == Leaving }
+
+func (p *plan) add(verb Verb, r, other *entry, lack Lack) {
+	p.steps = append(p.steps, Step{verb, r.index, other.index, lack})
+}
+
+func (p *plan) where(selected func(*entry) bool) (found []*entry) {
+	for _, r := range p.all {
+		if selected(r) {
+			found = append(found, r)
+		}
+	}
+	return found
+}

@@ -1,0 +1,178 @@
+package room
+
+import (
+	"cmp"
+	"slices"
+)
+
+// budget says when memory becomes available. Each amount includes the one before.
+type budget struct {
+	now    int64 // neither used nor promised
+	coming int64 // without another step
+	soon   int64 // if all idle functions sleep, and those that have just started
+	ever   int64 // if all sleep that may
+}
+
+func (p *plan) budget() budget {
+	now := p.Free
+	var coming, soon, ever int64
+	for _, r := range p.all {
+		var promised, likely int64
+		if r.Grows {
+			promised, likely = p.promise(r), p.likely(r)
+		}
+		now -= promised
+		brief := r.Age < briefTime
+		// Nobody sleeps for the part of a promise that is only caution.
+		if brief {
+			coming += promised - likely
+		} else {
+			ever += promised - likely
+		}
+		switch held, leaves := r.Used+likely, r.Phase == Leaving || r.Stopping; {
+		case !r.Phase.Awake():
+		case leaves && brief:
+			coming += held
+		case leaves:
+			ever += held
+		case !r.Yields:
+		case brief || !r.InUse:
+			soon += held
+		default:
+			ever += held
+		}
+	}
+	for _, r := range p.claims {
+		now -= p.promise(r)
+		coming += p.promise(r) - p.likely(r)
+	}
+	return budget{now, now + coming, now + coming + soon, now + coming + soon + ever}
+}
+
+// requested ignores an amount that must be meant for another machine.
+func (p *plan) requested(r *entry) int64 {
+	if r.Requested > p.total {
+		return 0
+	}
+	return r.Requested
+}
+
+// promise returns how much memory is kept for r while it starts.
+func (p *plan) promise(r *entry) int64 {
+	guess := max(p.Typical, min(p.total/guessShare, maxGuess))
+	size := cmp.Or(max(r.Peak, p.requested(r)), guess)
+	return max(0, size-r.Used)
+}
+
+// likely returns how much of its promise r will probably take.
+func (p *plan) likely(r *entry) int64 {
+	return min(p.promise(r), max(0, cmp.Or(r.Peak, p.Typical)-r.Used))
+}
+
+// need returns how much must be free for w. A program of unknown size may be like the largest one that could give way.
+func (p *plan) need(w *entry) int64 {
+	need := p.promise(w)
+	if w.Peak == 0 && p.requested(w) == 0 {
+		for _, r := range p.all {
+			if r.Yields && r.Phase.Awake() {
+				need = max(need, r.Used, r.Peak)
+			}
+		}
+	}
+	return need
+}
+
+// cannotFit reports whether it is certain that w does not fit, and that other functions are the cause.
+func (p *plan) cannotFit(w *entry) bool {
+	available := p.Free + w.Used
+	for _, r := range p.all {
+		if r.Phase == Leaving || r.Phase.Awake() && r.Yields && (!r.InUse || r.Age < briefTime) {
+			available += r.Used
+		}
+	}
+	least := w.Least
+	if least == 0 && available < p.total/2 { // otherwise the amount may just be generous
+		least = w.Requested
+	}
+	return available+p.Swap < least && least <= p.total
+}
+
+// findMemory returns the verb for w, and adds the steps that free memory for it.
+func (p *plan) findMemory(w *entry) Verb {
+	if !p.Measured {
+		return Admit
+	}
+	b, need := p.budget(), p.need(w)
+	fitsBeside := p.likely(w)+p.reserve/2 <= b.now+p.Swap
+	switch {
+	case need+p.reserve <= b.now && len(p.claims) == 0:
+		return Admit
+	case w.Replaces && !fitsBeside:
+		return Replace
+	case w.Replaces, w.Extra && w.Peak > 0 && fitsBeside && len(p.claims) == 0:
+		return Admit
+	case w.Extra:
+		return Wait
+	case need+p.reserve <= b.soon:
+		return p.claim(w)
+	case len(p.claims) > 0:
+		return Wait
+	}
+	return p.withoutReserve(w, b)
+}
+
+// withoutReserve is findMemory for a replica for which the idle functions cannot free enough.
+func (p *plan) withoutReserve(w *entry, b budget) Verb {
+	need, mayImprove := p.need(w), b.ever > b.soon
+	switch {
+	case need+p.reserve/2 <= b.soon+p.Swap:
+	case w.Urgent && p.likely(w) <= b.soon:
+	case p.stopSleepersFor(w, b):
+		return Wait
+	case mayImprove && w.Stalled < min(w.Patience/2, maxDoubt):
+		return Wait
+	case slices.ContainsFunc(p.all, func(r *entry) bool { return r.changes() && r.Age >= briefTime }):
+		return Wait
+	case !p.cannotFit(w):
+	case mayImprove && w.Stalled < w.Patience:
+		return Wait
+	case w.Yields && !w.Stopping:
+		return Refuse
+	}
+	// It runs with as much as can be freed.
+	switch {
+	case b.soon > b.now:
+		return p.claim(w)
+	case need > b.now+p.Swap && p.total > p.Free+w.Used:
+		return Risk
+	}
+	return Admit
+}
+
+// claim lets idle functions sleep for w, and keeps their memory for it.
+func (p *plan) claim(w *entry) Verb {
+	wanted := p.need(w) + p.reserve
+	for _, r := range p.all {
+		if r.mayGiveWay() && p.budget().coming < wanted {
+			p.giveWay(r, w, Memory)
+		}
+	}
+	p.claims = append(p.claims, w)
+	return Wait
+}
+
+// followGrowth lets idle functions sleep when those in use have taken half of the reserve.
+func (p *plan) followGrowth() {
+	inUse := p.where(func(r *entry) bool { return r.InUse && r.Phase.Awake() })
+	if len(inUse) == 0 || p.Free+p.Swap >= p.reserve/2 {
+		return
+	}
+	largest := slices.MaxFunc(inUse, bySize)
+	for _, r := range p.all {
+		if r.mayGiveWay() && p.budget().coming < p.reserve {
+			p.giveWay(r, largest, Memory)
+		}
+	}
+}
+
+func bySize(a, b *entry) int { return cmp.Compare(a.Used, b.Used) }

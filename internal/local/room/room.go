@@ -1,0 +1,124 @@
+// Package room decides which replicas on one machine may start or wake, and which functions sleep early for them.
+// Replicas wait in one queue for three things: the turn in their group, a place, and memory. Decide is a pure
+// function. docs/MEMORY.md describes its rules for users.
+package room
+
+import "time"
+
+// Snapshot is the machine at one moment. All sizes are bytes.
+type Snapshot struct {
+	// Measured is false if the memory is unknown. Nothing waits for memory then.
+	Measured bool
+	// Free is the memory below the nearest limit, and Swap what the kernel can move away before it kills.
+	Free, Swap int64
+	// Typical is the median size of the functions that have run, or 0.
+	Typical int64
+	// Places is how many replicas may be awake.
+	Places int
+	// Disks has the free space for hibernation, by Replica.Disk.
+	Disks map[uint64]int64
+	// Replicas are in the order in which they have joined the queue.
+	Replicas []Replica
+}
+
+// Phase is what the program of a replica does.
+type Phase int
+
+const (
+	Absent   Phase = iota // the replica has no process
+	Asleep                // the program hibernates, or fwatchdog has stopped it
+	Starting              // it starts or wakes
+	Running
+	Leaving // it stops, or was asked to give way
+)
+
+// Awake reports whether the program has its memory.
+func (p Phase) Awake() bool { return p >= Starting }
+
+// Replica is a replica that has a process, or waits for one.
+type Replica struct {
+	Function, Group string
+	Phase           Phase
+	// Age is the time in this phase, and StartTime how long its start has taken.
+	Age, StartTime time.Duration
+	// Stopping: it ends. If it hibernates, it wakes first in order to save.
+	Stopping bool
+	// Fresh: it has yet to serve the request for which it was started. Grows: it has yet to reach its size.
+	Fresh, Grows bool
+
+	// Used is what it holds now. Peak and Least are its largest and smallest measured size when it is awake, and
+	// Requested is what its owner has declared. These three are 0 if they are unknown.
+	Used, Peak, Least, Requested int64
+	// Stored is the size of its file on Disk while it hibernates. Disk is 0 if it never does.
+	Stored int64
+	Disk   uint64
+
+	// Yields: its function may sleep early, and may be refused. InUse: that function or one of its dependents is in use.
+	Yields, InUse bool
+	// Needed: a dependent has to sleep first. Urgent: a dependent is awake, and may wait for it.
+	Needed, Urgent bool
+	// Idle is the time since the last use of its function.
+	Idle time.Duration
+
+	// Waits: it is in the queue. It is Absent or Asleep then.
+	Waits bool
+	// Extra: its function has its minimum without it. Replaces: an older replica serves until it has started.
+	Extra, Replaces bool
+	// Stalled is the time since the queue before it has advanced, and Patience the limit for that.
+	Stalled, Patience time.Duration
+}
+
+// Lack is what a replica waits for.
+type Lack int
+
+const (
+	Memory Lack = iota
+	Place
+	Turn
+	Disk
+)
+
+// Verb is the kind of a Step.
+type Verb int
+
+// Each replica in the queue gets exactly one of these.
+const (
+	Admit   Verb = iota
+	Risk         // admit it although it may not fit
+	Wait         // it stays in the queue
+	Refuse       // its requests fail
+	Replace      // it waits, and the replica that it replaces stops first
+)
+
+// These apply to all replicas of a function.
+const (
+	GiveWay Verb = iota + Replace + 1 // sleep, unless fwatchdog finds it in use
+	Drain                             // hold new requests back, and stop after the running ones
+	Stop                              // stop a sleeper
+)
+
+// Step is one thing to do. Replica and For are indexes of Snapshot.Replicas.
+type Step struct {
+	Verb    Verb
+	Replica int
+	// For is the replica that gains from the step. For one that waits for its Turn, it is the one that has the turn.
+	For  int
+	Lack Lack
+}
+
+const (
+	// briefTime is how long the queue stands still for a start, a first request or a stop. After that, replicas
+	// that fit may pass one that does not.
+	briefTime = 5 * time.Second
+	// maxDoubt limits the wait of a replica that may fit although busy functions leave it too little.
+	maxDoubt = 30 * time.Second
+	// MinTurn is how long a busy member of a group keeps its turn while another one waits.
+	MinTurn = 10 * time.Second
+	// A fifth of the memory stays free for requests and for the programs' code. Without half of that,
+	// fwatchdog's guard holds requests back.
+	reserveShare = 5
+	// A program that has never run gets an eighth of the memory, but at most maxGuess.
+	guessShare, maxGuess = 8, 128 << 20
+	// Sleepers may keep a third of the memory when it is short.
+	sleeperShare = 3
+)

@@ -1,0 +1,95 @@
+package room
+
+import (
+	"maps"
+	"slices"
+)
+
+// A sleeper keeps its fwatchdog, and a file if it hibernates. To free these, it is stopped.
+
+func used(r *entry) int64   { return r.Used }
+func stored(r *entry) int64 { return r.Stored }
+
+func sum(all []*entry, size func(*entry) int64) (total int64) {
+	for _, r := range all {
+		total += size(r)
+	}
+	return total
+}
+
+// shortfall returns how much r lacks even if all functions sleep that may.
+func (p *plan) shortfall(r *entry, b budget) int64 {
+	return p.likely(r) + p.reserve/4 - b.ever - p.Swap
+}
+
+// stoppable returns the sleepers that stop or may be stopped, and that can get the room to save.
+func (p *plan) stoppable(b budget) []*entry {
+	return p.where(func(r *entry) bool {
+		if r.Phase != Asleep || r.Stored > 0 && p.shortfall(r, b) > 0 {
+			return false
+		}
+		awake := func(other *entry) bool { return other.Function == r.Function && other.Phase != Asleep }
+		return r.Stopping || r.Yields && !r.InUse && !r.Needed && !r.Waits && !slices.ContainsFunc(p.all, awake)
+	})
+}
+
+// stopOldest stops sleepers for w, until those that stop have the missing size together.
+func (p *plan) stopOldest(sleepers []*entry, missing int64, size func(*entry) int64, w *entry, lack Lack) {
+	for _, r := range sleepers {
+		if r.Stopping {
+			missing -= size(r)
+		}
+	}
+	for _, r := range sleepers {
+		if missing > 0 && !r.Stopping {
+			p.add(Stop, r, w, lack)
+			r.Stopping = true
+			missing -= size(r)
+		}
+	}
+}
+
+// stopSleepersFor stops sleepers if w fits only without them, and reports whether it has to wait for that.
+func (p *plan) stopSleepersFor(w *entry, b budget) bool {
+	missing := p.shortfall(w, b)
+	if missing <= 0 {
+		return false
+	}
+	sleepers := slices.DeleteFunc(p.stoppable(b), func(r *entry) bool { return r == w })
+	if len(sleepers) == 0 || p.likely(w) > b.ever+p.Swap+sum(sleepers, used) {
+		return false
+	}
+	p.stopOldest(sleepers, missing, used, w, Memory)
+	return true
+}
+
+// limitSleepers stops the sleepers beyond their share, if memory is short.
+func (p *plan) limitSleepers() {
+	inUse := p.where(func(r *entry) bool { return r.InUse })
+	if len(inUse) == 0 || len(p.claims) == 0 && p.Free >= p.reserve {
+		return
+	}
+	p.claims = nil // a sleeper that stops comes before them
+	sleepers := p.stoppable(p.budget())
+	p.stopOldest(sleepers, sum(sleepers, used)-p.total/sleeperShare, used, inUse[0], Memory)
+}
+
+// freeDisks stops sleepers whose files would keep a program that is awake from hibernating.
+func (p *plan) freeDisks() {
+	for _, disk := range slices.Sorted(maps.Keys(p.Disks)) {
+		awake := p.where(func(r *entry) bool { return r.Disk == disk && r.Phase == Running })
+		changes := func(r *entry) bool { return r.Disk == disk && r.Phase == Leaving } // its file grows or goes
+		if len(awake) == 0 || slices.ContainsFunc(p.all, changes) {
+			continue
+		}
+		largest := slices.MaxFunc(awake, bySize)
+		missing := largest.Used - p.Disks[disk]
+		if missing <= 0 {
+			continue
+		}
+		sleepers := slices.DeleteFunc(p.stoppable(p.budget()), func(r *entry) bool { return r.Disk != disk || r.Stored == 0 })
+		if missing <= sum(sleepers, stored) {
+			p.stopOldest(sleepers, missing, stored, largest, Disk)
+		}
+	}
+}

@@ -1,0 +1,290 @@
+package local
+
+import (
+	"os"
+	"slices"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/internal/local/room"
+	"github.com/weir-run/weir/internal/scale/autoscaler"
+)
+
+const (
+	// growthTime is how long memory stays promised to a start that takes no more of it.
+	growthTime = 30 * time.Second
+	// visitTime is how long a replica that has started waits for its first request. A starting page needs that.
+	visitTime = 3 * time.Second
+	mebibyte  = 1 << 20
+)
+
+// seat is what the keeper knows about one fwatchdog, from its wait for room until all its processes have ended. The
+// Provider's mu protects it. Fields without a comment are those of room.Replica.
+type seat struct {
+	k           *keeper
+	r           *replica
+	pid         int      // 0 before the start
+	process     *startup // for orders
+	takesOrders bool
+	disk        disk
+
+	phase        room.Phase
+	since        time.Time // in this phase
+	startTime    time.Duration
+	fresh, grows bool
+	serves       bool   // false from a sleep until fwatchdog has the handler back
+	handled      uint64 // requests before it was admitted
+	unused       bool   // its answer to OrderGiveWay
+
+	waits              bool
+	advanced, admitted time.Time // the queue before it has moved; it has left the queue
+	waiting            string    // function.Memory.Waiting
+	refusal            string    // function.Function.NoRoom
+	refused            time.Time
+	// risked is the memory that was free when it was admitted with room.Risk, or 0.
+	risked int64
+
+	used, peak, stored int64
+	measured, grew     time.Time // measured is zero after a change of the phase
+}
+
+// awaitRoom waits until r may start a process, and returns false if it is stopped before. In both cases, call leave
+// afterwards. It takes the lock itself.
+func (k *keeper) awaitRoom(r *replica) bool {
+	s := &seat{k: k, r: r, serves: true, disk: r.def.hibernationDisk(k.p.tempDir)}
+	k.p.mu.Lock()
+	defer k.p.mu.Unlock()
+	r.seat = s
+	s.enqueue()
+	for s.waits && !r.stopping {
+		k.p.turns.Wait()
+	}
+	return !r.stopping
+}
+
+func (s *seat) enqueue() {
+	s.waits, s.advanced = true, time.Now()
+	s.k.seats = append(slices.DeleteFunc(s.k.seats, s.is), s)
+	s.k.notify()
+}
+
+func (s *seat) is(other *seat) bool { return other == s }
+
+// leave is called when all processes have ended.
+func (s *seat) leave() {
+	s.k.seats = slices.DeleteFunc(s.k.seats, s.is)
+	s.r.seat = nil
+	if !s.r.w.isAwake() {
+		s.r.w.memory.asked = nil
+	}
+	s.k.notify()
+}
+
+// advance tells those behind s that the queue has moved.
+func (s *seat) advance(now time.Time) {
+	for _, other := range s.k.seats[slices.Index(s.k.seats, s)+1:] {
+		other.advanced = now
+	}
+}
+
+func (s *seat) enter(phase room.Phase) {
+	if phase.Awake() && s.r.stopping {
+		phase = room.Leaving
+	}
+	s.phase, s.since, s.measured = phase, time.Now(), time.Time{}
+	s.k.notify()
+}
+
+// onStop is called when the replica begins to stop. s may be nil.
+func (s *seat) onStop() {
+	if s != nil {
+		s.fresh, s.refusal = false, ""
+		s.waits = s.waits && s.phase != room.Absent
+		s.enter(s.phase)
+	}
+}
+
+// onProcess is called when fwatchdog has been started.
+func (s *seat) onProcess(process *startup) {
+	s.pid = process.process.Pid
+	if s.risked > 0 {
+		s.setOOMScore([]byte("1000")) // it has no data to lose yet
+	}
+}
+
+func (s *seat) setOOMScore(score []byte) {
+	for _, p := range proctable.Tree(s.pid) {
+		_ = os.WriteFile(proctable.File(p.PID, "oom_score_adj"), score, 0)
+	}
+}
+
+// onEvent follows the events of a fwatchdog. It takes the lock itself.
+func (k *keeper) onEvent(process *startup, e contract.Event) {
+	k.p.mu.Lock()
+	defer k.p.mu.Unlock()
+	s := process.r.seat
+	switch e.Kind {
+	case contract.EventTakesOrders:
+		s.process, s.takesOrders = process, true
+		process.order(contract.Order{Kind: contract.OrderAskFirst})
+	case contract.EventWantsRoom:
+		s.sleep()
+		s.enqueue()
+	case contract.EventHibernated:
+		s.sleep()
+		s.stored = max(s.stored, e.Bytes)
+	case contract.EventAsleep:
+		s.sleep()
+		s.stored = 0
+	case contract.EventResumed, contract.EventServing:
+		s.serves, s.stored = true, 0
+		if s.phase == room.Asleep { // it has not asked
+			s.enter(room.Running)
+		}
+	case contract.EventUnused, contract.EventStopping:
+		s.unused = true
+		k.notify()
+	case contract.EventInUse:
+		s.r.w.memory.decline()
+		k.notify()
+	case contract.EventOutOfMemory:
+		s.onKill()
+	}
+}
+
+func (s *seat) sleep() {
+	if s.phase == room.Asleep {
+		return
+	}
+	s.settle()
+	s.used, s.serves = 0, false
+	s.enter(room.Asleep)
+	if w := s.r.w; w.memory.asked != nil && !w.isAwake() && !s.unused {
+		w.sleptEarly(*w.memory.asked)
+	}
+}
+
+// onKill learns from an OOM kill. A program that was killed at its start needs more than it has got.
+func (s *seat) onKill() {
+	s.r.killed = true
+	m := &s.r.w.memory
+	if s.fresh {
+		m.peak = max(m.peak, 2*s.peak, s.risked)
+	}
+	if s.risked > 0 {
+		m.least = s.risked + s.risked/8
+	}
+	s.fresh, s.grows, s.risked = false, false, 0
+	s.enter(room.Leaving)
+}
+
+// followStart notices that the program is ready, and that it has served its first request.
+func (s *seat) followStart(use autoscaler.Use, now time.Time) {
+	if !s.fresh && !s.grows {
+		return
+	}
+	s.grows = s.grows && now.Sub(s.grew) < growthTime
+	ready := s.serves && s.r.w.isStarted(s.r)
+	switch {
+	case s.phase == room.Leaving:
+	case ready && s.startTime == 0:
+		s.startTime = now.Sub(s.admitted)
+		s.enter(room.Running)
+		s.advance(now)
+	case s.phase == room.Starting && !s.grows:
+		s.phase = room.Running // it may never be ready, so it keeps the queue waiting no longer
+	}
+	served := use.Pods[s.r.name].Attempts > s.handled
+	unwanted := !use.Open() && (!s.r.w.yields() || now.Sub(s.r.w.lastUse(use)) >= visitTime)
+	if s.phase == room.Running && (served || unwanted || ready && s.isExtra()) {
+		s.settle()
+	}
+}
+
+// settle ends the start.
+func (s *seat) settle() {
+	s.fresh, s.grows, s.measured = false, false, time.Time{}
+	if s.risked > 0 {
+		own, _ := os.ReadFile("/proc/self/oom_score_adj")
+		s.setOOMScore(own)
+		s.risked = 0
+	}
+}
+
+// measurement is the size of a seat's processes in the phase that has begun at since.
+type measurement struct {
+	seat  *seat
+	pid   int
+	since time.Time
+	bytes int64
+}
+
+// idleMeasuring is how often a program is measured that is awake, but gets no requests.
+const idleMeasuring = 30 * time.Second
+
+func (s *seat) needsMeasuring(use autoscaler.Use, now time.Time) bool {
+	switch age := now.Sub(s.measured); {
+	case s.pid == 0:
+		return false
+	case s.phase == room.Asleep:
+		return s.measured.IsZero()
+	case s.grows:
+		return age >= 2*busyRound
+	case use.Open() || use.Last.After(s.measured) || s.r.work != "":
+		return age >= quietRound/2
+	default:
+		return age >= idleMeasuring
+	}
+}
+
+func (s *seat) record(m *measurement, now time.Time) {
+	if !m.since.Equal(s.since) {
+		return
+	}
+	if m.bytes > s.used+mebibyte {
+		s.grew = now
+	}
+	s.measured = now
+	if m.bytes == 0 { // it has just ended
+		return
+	}
+	s.used, s.peak = m.bytes, max(s.peak, m.bytes)
+	if s.phase == room.Running && !s.fresh && s.startTime > 0 {
+		s.r.w.learnSize(s)
+	}
+}
+
+// isExtra reports whether s is a start beyond the function's minimum.
+func (s *seat) isExtra() bool {
+	before := 0
+	for _, other := range s.r.w.active {
+		if other == s.r {
+			return s.phase != room.Asleep && before >= s.r.w.def.spec.Min
+		}
+		if other.def.sameProcess(s.r.def) {
+			before++
+		}
+	}
+	return false
+}
+
+// replaced returns an old replica that is to stop when s has started, or nil.
+func (s *seat) replaced() *replica {
+	w := s.r.w
+	i := slices.IndexFunc(w.active, func(r *replica) bool { return !r.def.sameProcess(w.def) })
+	if i < 0 || len(w.active) <= w.want || s.phase != room.Absent || !s.r.def.sameProcess(w.def) {
+		return nil
+	}
+	return w.active[i]
+}
+
+// graceLeft returns how much longer r may take to stop, because it has waited for room. It takes the lock itself.
+func (k *keeper) graceLeft(r *replica) time.Duration {
+	k.p.mu.Lock()
+	defer k.p.mu.Unlock()
+	if r.seat.waits {
+		return r.def.grace
+	}
+	return r.def.grace - time.Since(r.seat.admitted)
+}

@@ -1,0 +1,51 @@
+package autoscaler
+
+import (
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// Use is what keeps a function from being stopped right now, as far as this instance of weir knows.
+type Use struct {
+	// Running counts requests and connections. Waiting includes the async calls that are ready to run.
+	Running, Waiting int
+	// Last is the last request or wake-up.
+	Last time.Time
+	// NeededBy are the dependents that keep it; see Need.
+	NeededBy []function.Ref
+	// Pods has the requests by the name of the pod.
+	Pods map[string]fleet.PodDemand
+}
+
+// Open reports whether requests or async calls run or wait.
+func (u Use) Open() bool { return u.Running > 0 || u.Waiting > 0 }
+
+// Uses returns the present Use of all functions. It may be called at any time.
+func (a *Autoscaler) Uses() map[function.Ref]Use {
+	demand := map[string][]gatewayDemand{}
+	own := a.cfg.LocalDemand()
+	for i := range own.Functions {
+		demand[own.Functions[i].Function] = []gatewayDemand{{demand: &own.Functions[i]}}
+	}
+	dependents := a.cfg.Fleet.Dependencies().Dependents
+	uses := map[function.Ref]Use{}
+	for entry := range a.cfg.Fleet.All() {
+		ref := entry.Function().Ref
+		u := Use{Waiting: a.backlog(ref)}
+		for _, g := range demand[ref.String()] {
+			d := g.demand
+			u.Running, u.Pods = d.Running, d.Pods
+			u.Waiting += d.Waiting
+			u.Last = latest(d.LastWake, latest(d.LastStart, d.LastEnd))
+		}
+		for _, e := range dependents[ref] {
+			if needOf([]*fleet.Entry{e}, demand).keeps() {
+				u.NeededBy = append(u.NeededBy, e.Function().Ref)
+			}
+		}
+		uses[ref] = u
+	}
+	return uses
+}
