@@ -87,7 +87,7 @@ var families = []family{
 	{contract.MetricCPUSeconds, "counter", "", "CPU seconds of the container, from its cgroup; outside a container, CPU seconds of the watchdog and the handler."},
 	{contract.MetricLogLinesDropped, "counter", "", "Log lines, including those of the handler, that were dropped because nobody read them."},
 	{contract.MetricAsleep, "gauge", "", "1 while the handler sleeps or wakes. The `watchdog_handler_` metrics exist only with `handler_idle_timeout`."},
-	{contract.MetricBusy, "gauge", "cause", "1 while `cpu`, `port` or an open `request` keeps the handler awake."},
+	{contract.MetricBusy, "gauge", "cause", "1 while `cpu`, `port`, `lock` or an open `request` keeps the handler awake."},
 	{contract.MetricHibernated, "gauge", "", "Memory that the hibernating handler has given back; 0 while it does not hibernate."},
 	{contract.MetricHibernations, "counter", "result", "Hibernations: `ok`, `refused` for a stop instead, and `lost` if the handler had to be killed."},
 	{contract.MetricSleeps, "counter", "", "Times that the handler was stopped for being idle."},

@@ -51,6 +51,7 @@ func (w *Watchdog) newResources() (_ *resources, err error) {
 	}
 	g.Log, g.SetAlarm = w.log.printf, g.alarm.Set
 	g.HandlerPID = func() int { return w.supervisor.PID() }
+	g.Asleep = func() bool { return w.supervisor.Sleeps() }
 	if takesTurns {
 		g.turns = turns.New(resource.NewHardLimit())
 		g.turns.OnPause, g.turns.Logf = g.Gate.Suspend, w.log.printf

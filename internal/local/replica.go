@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -172,8 +173,11 @@ func (r *replica) runProcess() error {
 	if err := os.Mkdir(tempDir, 0o700); err != nil {
 		return fmt.Errorf("temporary directory: %w", err)
 	}
+	leftNothing := false
 	defer func() {
-		if cleanUp(tempDir, r.def.killGrace, p.hurry) > 0 {
+		if leftNothing { // cleanUp would read all processes of the machine
+			_ = os.RemoveAll(tempDir)
+		} else if cleanUp(tempDir, r.def.killGrace, p.hurry) > 0 {
 			r.reportKill("a process that it has left")
 		}
 	}()
@@ -188,6 +192,8 @@ func (r *replica) runProcess() error {
 	p.setProcess(r, uid, start)
 	r.waitForExit(process, start, ports)
 	process.finish()
+	// On Linux, fwatchdog adopts its handler's orphans, and ends them before a regular exit.
+	leftNothing = runtime.GOOS == "linux" && start.hasEvents && process.status.ExitCode() == 0
 	p.setPorts(r, nil)
 	exit := start.explainExit(process.status)
 	if exit.inUse && !exit.early && !PortInUse(ports.handler) {
@@ -248,7 +254,7 @@ func (r *replica) reportKill(who string) {
 // pod returns the replica as a pod. The caller holds the Provider's mu.
 func (r *replica) pod() function.Pod {
 	pod := function.Pod{
-		Name: r.name, UID: r.uid, Created: r.created, GracePeriod: r.def.grace,
+		Name: r.name, UID: r.uid, Created: r.created, GracePeriod: r.def.grace, Asleep: r.sleep.hibernates,
 		Stopping: r.stopping, Work: r.work, Ready: r.ports != nil && !r.stopping, LastExit: r.lastExit, Exit: r.exit, Message: r.sleep.message,
 	}
 	if r.seat != nil && r.seat.waiting != "" {

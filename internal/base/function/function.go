@@ -120,6 +120,8 @@ type Pod struct {
 	Observer *Observer
 	// Stopping: the pod was told to stop.
 	Stopping bool
+	// Asleep: its handler hibernates, and the provider reports when that ends. So weir need not poll it.
+	Asleep bool
 	// Work is why the pod is in use although no request begins or ends, or "". It can follow "because".
 	Work    string
 	Created time.Time

@@ -13,6 +13,8 @@ const (
 	busyShare = 10
 	// minBusyTime keeps one collection of garbage from counting in a short measurement.
 	minBusyTime = 50 * time.Millisecond
+	// minStarvedTime replaces it for processes that have also waited for that long.
+	minStarvedTime = 10 * time.Millisecond
 	// On an overloaded machine, timers wait for a processor too. But a timer gets less than 1/timerShare of it, and
 	// sleeps again within timerTime.
 	timerShare = 100
@@ -96,5 +98,5 @@ func (s cpuSample) wantedMore(before cpuSample) bool {
 		}
 	}
 	ran -= s.checks - before.checks
-	return ran > 0 && waited >= minBusyTime && ran >= (elapsed-waited)/busyShare
+	return ran >= minStarvedTime && waited >= minBusyTime && ran >= (elapsed-waited)/busyShare
 }

@@ -71,6 +71,9 @@ func (im *Image) Wake() error {
 func (im *Image) NeedsWake() bool {
 	const stopSignals = 1<<(unix.SIGTERM-1) | 1<<(unix.SIGINT-1) | 1<<(unix.SIGQUIT-1)
 	return slices.ContainsFunc(im.processes, func(p *process) bool {
+		if proctable.Undisturbed(p.pid, stopSignals) {
+			return false
+		}
 		s := proctable.ReadStatus(p.pid)
 		return s.Exited() || s.Signals("ShdPnd")&stopSignals != 0
 	})

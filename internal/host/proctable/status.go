@@ -1,9 +1,11 @@
 package proctable
 
 import (
+	"bytes"
 	"os"
 	"strconv"
 	"strings"
+	"syscall"
 )
 
 // Status has the lines of proc_pid_status(5), of a process or a thread. It is empty if that is gone.
@@ -34,6 +36,22 @@ func (s Status) Busy() bool { return s.in("RD") }
 func (s Status) Signals(key string) uint64 {
 	set, _ := strconv.ParseUint(s[key], 16, 64)
 	return set
+}
+
+// Undisturbed reports whether a process is certainly held by its tracer, and has none of the signals pending. It costs a
+// fraction of ReadStatus, and leaves almost no garbage.
+func Undisturbed(pid int, signals uint64) bool {
+	fd, err := syscall.Open(File(pid, "status"), syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
+	if err != nil {
+		return false
+	}
+	defer syscall.Close(fd)
+	var text [2048]byte
+	_, _ = syscall.Read(fd, text[:])
+	_, rest, _ := bytes.Cut(text[:], []byte("\nShdPnd:\t"))
+	set, _, complete := bytes.Cut(rest, []byte("\n"))
+	pending, err := strconv.ParseUint(string(set), 16, 64)
+	return complete && err == nil && pending&signals == 0 && bytes.Contains(text[:], []byte("\nState:\tt"))
 }
 
 // Threads returns the IDs of the threads of a process.

@@ -61,6 +61,8 @@ type Guard struct {
 	// HandlerPID returns the process whose descriptors are watched in addition to
 	// our own, or 0. It may be nil.
 	HandlerPID func() int
+	// Asleep reports whether the handler sleeps. Samples are then taken only on demand. It may be nil.
+	Asleep func() bool
 	// SetAlarm must have RequestSample called after d, or not at all if d is 0. Most alarms are stopped
 	// before they ring, which should be cheap.
 	SetAlarm func(d time.Duration)

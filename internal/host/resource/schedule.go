@@ -51,22 +51,33 @@ func (g *Guard) Run(ctx context.Context) {
 	g.disk = make(chan struct{}, 1)
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	for {
+	for requested := true; ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-timer.C:
+			if !requested && g.interval.Load() == int64(restInterval) && g.sleeps(g.Gate.load()) {
+				timer.Reset(restInterval)
+				continue
+			}
 		case <-g.sampleNow:
+			requested = true
 			if wait := minInterval - time.Since(g.last); wait > 0 {
 				timer.Reset(wait)
 				continue
 			}
 		}
+		requested = false
 		now, load := time.Now(), g.Gate.load()
 		g.sampleAll(now)
 		timer.Reset(g.plan(now, load))
 		g.LoadChanged() // a request may have started meanwhile
 	}
+}
+
+// sleeps reports whether the handler sleeps, and no request is about to wake it.
+func (g *Guard) sleeps(load load) bool {
+	return load.open()+load.waiting == 0 && g.Asleep != nil && g.Asleep()
 }
 
 // sampleAll samples the processes, and the disk unless its last sample still hangs.
@@ -95,6 +106,8 @@ func (g *Guard) plan(now time.Time, load load) (interval time.Duration) {
 		g.steady = 0
 	}
 	switch {
+	case g.sleeps(load):
+		interval = restInterval
 	case load.waiting > 0 && min(now.Sub(load.lastStart), now.Sub(load.lastEnd)) < currentInterval:
 		interval = minInterval
 	case g.samplers[0].urgent || g.samplers[1].urgent:

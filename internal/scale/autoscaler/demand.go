@@ -211,6 +211,7 @@ func (c *collector) readRates(ctx context.Context, picked []*fleet.Pod) (sum rat
 		if last, known := c.t.pods[r.pod.Info().UID]; known && r.counters.LastStart.Sub(last.LastStart).Abs() < startTolerance {
 			r.counters.LastStart = last.LastStart
 		}
+		r.counters.asleep = r.pod.Info().Asleep && r.counters.InFlight+r.counters.Queued == 0
 		c.read[r.pod.Info().UID] = r.counters
 		sum.add(c.rates(r), 1)
 		name := r.pod.Info().Name
@@ -283,7 +284,7 @@ func (c *collector) rates(r reading) rates {
 		c.t.lastEnd = latest(c.t.lastEnd, now.At)
 	}
 	c.progress.add(progress{seconds: now.InFlightSeconds - last.InFlightSeconds, finished: finished, running: now.InFlight})
-	if span < minSpan {
+	if span < minSpan || last.asleep {
 		return rates{running: now.InFlight, queued: now.Queued}
 	}
 	notRetried := max(0, rejected-c.rejectedFromGateways(name, uid))
@@ -323,7 +324,7 @@ type reading struct {
 }
 
 // readings returns the readings of the pods. It reads only those that were not read in
-// this evaluation yet.
+// this evaluation yet, and a pod that sleeps only once, until it gets a request.
 func (c *collector) readings(ctx context.Context, pods []*fleet.Pod) []reading {
 	if c.read == nil {
 		c.read = make(map[string]Counters, min(len(c.pods), sampleMax))
@@ -333,6 +334,8 @@ func (c *collector) readings(ctx context.Context, pods []*fleet.Pod) []reading {
 	for _, p := range pods {
 		if counters, ok := c.read[p.Info().UID]; ok {
 			done = append(done, reading{pod: p, counters: counters})
+		} else if last := c.t.pods[p.Info().UID]; last.asleep && p.Info().Asleep && c.inFlight[p.Info().Name] == 0 {
+			done = append(done, reading{pod: p, counters: last})
 		} else {
 			missing = append(missing, p)
 		}

@@ -107,3 +107,22 @@ func TestStartTimeIsThatOfNewPods(t *testing.T) {
 		}
 	})
 }
+
+func TestSleeperIsReadOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, capacitySpec(), 1)
+		measure := c.measurer()
+		for _, asleep := range []bool{true, false} {
+			c.entry().Pods()[0].Info().Asleep = asleep
+			clear(c.reads)
+			for range 3 {
+				if d := measure(fleet.Demand{}); !d.LoadKnown || d.UnreadPods > 0 {
+					t.Errorf("asleep %v: %+v", asleep, d)
+				}
+			}
+			if once := c.reads["f-0"] == 1; once != asleep {
+				t.Errorf("asleep %v: %v reads", asleep, c.reads)
+			}
+		}
+	})
+}

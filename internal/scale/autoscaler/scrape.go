@@ -46,6 +46,8 @@ type Counters struct {
 	MaxInflight int
 	// LastStart is when a request last got a slot; zero if none ever did.
 	LastStart time.Time
+
+	asleep bool // the pod slept, and had no requests
 }
 
 // Scraper reads the counters of pods that run fwatchdog.

@@ -464,7 +464,7 @@ func (p *Pod) setInfo(info *function.Pod) {
 			p.requireReady(s)
 		}
 	})
-	if checksChanged || old.Ready != info.Ready || old.Stopping != info.Stopping {
+	if checksChanged || old.Ready != info.Ready || old.Stopping != info.Stopping || old.Asleep && !info.Asleep {
 		p.probeSoon()
 	}
 }

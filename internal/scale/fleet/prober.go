@@ -533,6 +533,8 @@ func (pr *Prober) nextProbe(p *Pod, now time.Time) (c class, pause time.Duration
 		return healthy, 0, false // it does not speak HTTP, and cannot start before the provider reports a change
 	case state == Started && info.Checks == nil && !p.needsConnection():
 		return healthy, 0, false
+	case state == Started && status.HasRoom && info.Asleep:
+		return healthy, 0, false
 	case noWatchdogNotReady: // the provider's information changed during the probe
 		return urgent, 0, true
 	case state == Started && status.HasRoom && s.failures == 0 && info.Checks != nil:

@@ -354,6 +354,19 @@ func TestPodWithoutResponse(t *testing.T) {
 	})
 }
 
+func TestSleepersAreNotProbed(t *testing.T) {
+	testProber(t, func(string, int) (probeResult, time.Duration) { return response(200, "ready"), 0 }, func(f *Fleet, pods *fakePods) {
+		sleeper := podOf(1)
+		sleeper.Asleep = true
+		f.Put(functionOf(refOf(1), sleeper))
+		time.Sleep(time.Minute)
+		within(t, "probes while it sleeps", len(pods.times(addr1)), 1, 1)
+		f.Put(functionOf(refOf(1), podOf(1)))
+		time.Sleep(time.Minute)
+		within(t, "probes after its wake-up", len(pods.times(addr1)), 10, 17)
+	})
+}
+
 func TestStoppingPodsAreNotProbed(t *testing.T) {
 	testProber(t, func(addr string, n int) (probeResult, time.Duration) {
 		if addr == addr1 {
