@@ -27,6 +27,8 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		parent.Tell(w.hibernation.told)
 	case handler.Resumption:
 		w.hibernation.resumed(e)
+	case handler.Loss:
+		w.hibernation.lost(e)
 	case handler.NoHibernation:
 		w.hibernation.refused(e)
 	case handler.Launch:
@@ -50,6 +52,8 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		where := ""
 		if elsewhere != "" {
 			where = "; the handler listens elsewhere, so set upstream_url=" + elsewhere
+		} else if e.Sockets != nil {
+			where = "; if the handler serves HTTP on its Unix socket, set upstream_url=" + strings.Join(e.Sockets, " or ")
 		} else if len(w.cfg.Command) > 0 {
 			where = "; the handler does not listen anywhere yet"
 		}

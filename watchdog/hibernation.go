@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -91,6 +92,13 @@ func (h *hibernation) resumed(e handler.Resumption) {
 	h.log.printf("the handler is awake for %s; it took %s to leave hibernation", e.Reason, e.Took.Round(time.Millisecond))
 }
 
+func (h *hibernation) lost(e handler.Loss) {
+	text := fmt.Sprintf("these processes ended right after the wake-up, and their memory is lost: %.120s. "+
+		"If the server took the pause for a hang, raise the timeout of its workers", strings.Join(e.Processes, ", "))
+	parent.Tell(contract.Event{Kind: contract.EventLoss, Text: text})
+	h.logStop("warning: " + text)
+}
+
 func (h *hibernation) refused(e handler.NoHibernation) {
 	reason := e.Err.Error()
 	if errors.Is(e.Err, hibernate.ErrIOUring) && !h.cfg.DenyIOUring {
@@ -141,7 +149,7 @@ func (h *hibernation) onChange(c handler.Change) {
 	}
 }
 
-// logStop logs a failure that an EventStopping has reported.
+// logStop logs a failure that an EventStopping or EventLoss has reported.
 func (h *hibernation) logStop(text string) {
 	parent.Tell(contract.Event{Kind: contract.EventFailure, Text: text, Repeats: true})
 	h.log.printf("%s", text)

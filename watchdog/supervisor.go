@@ -95,6 +95,9 @@ func (w *Watchdog) httpRunner() (_ runner, err error) {
 	}
 	w.hibernation.denyIOUring()
 	cfg.HibernateDir = w.hibernation.dir
+	if w.room != nil && w.hibernation.on() {
+		w.room.MayHibernate()
+	}
 	w.proxy, w.supervisor = p, handler.New(cfg)
 	if c.HandlerIdleTimeout > 0 {
 		w.metrics.registerSleep(w.supervisor.Sleeps)
@@ -116,13 +119,21 @@ func (w *Watchdog) forward(rw http.ResponseWriter, r *http.Request, exec, write 
 	}
 	s.BeginRequest(r)
 	defer s.EndRequest(r)
-	if s.Holds() || rw.(*response).ticket == nil {
-		if err := w.holdRequest(rw, r, &exec, &write); err != nil {
+	for {
+		if s.Holds() || rw.(*response).ticket == nil {
+			if err := w.holdRequest(rw, r, &exec, &write); err != nil {
+				return err
+			}
+		}
+		if err := s.Serve(rw, r, exec, write); err != handler.ErrRepeat {
 			return err
 		}
+		w.resources.leave(rw.(*response).takeTicket(), time.Now()) // the memory of the start is not this request's
 	}
-	return s.Serve(rw, r, exec, write)
 }
+
+// Begun is begun for package handler.
+func (w *response) Begun() bool { return w.begun() }
 
 // holdRequest waits for the handler, at most until the exec deadline or the limit on silence. It then extends the
 // deadlines by the waiting time, and waits for a ticket.

@@ -23,7 +23,7 @@ type sleepState struct {
 	message          string // function.Pod.Message
 }
 
-var sleepEvents = []string{contract.EventServing, contract.EventHibernated, contract.EventResumed, contract.EventStopping}
+var sleepEvents = []string{contract.EventServing, contract.EventHibernated, contract.EventResumed, contract.EventLoss, contract.EventStopping}
 
 // hibernation applies handler_sleep=hibernate. cfg has the settings of the replicas.
 func (r *definitions) hibernation(d *definition, e *stack.Function, cfg *watchdog.Config) {
@@ -64,6 +64,8 @@ func (p *Provider) setSleep(r *replica, e contract.Event) {
 		took := time.Duration(e.Millis) * time.Millisecond
 		r.sleep = sleepState{kept: true, message: fmt.Sprintf("woke from hibernation in %s, for %s", took, e.Text)}
 		h.Wakes, h.WakeSeconds, h.LastWakeSeconds = h.Wakes+1, h.WakeSeconds+took.Seconds(), took.Seconds()
+	case contract.EventLoss:
+		r.sleep.message = e.Text
 	case contract.EventStopping:
 		r.sleep = sleepState{message: "stopped instead of hibernating, because " + e.Text}
 		news, r.w.toldStop, h.StopReason = r.w.toldStop != e.Text, e.Text, e.Text

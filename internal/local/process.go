@@ -156,7 +156,7 @@ func removeOld(parent string, log *slog.Logger, abort <-chan struct{}) {
 			_ = unix.Rmdir(dir)
 			continue
 		}
-		if unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
+		if unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil && awaitSleepers(dir, log, abort) {
 			killed := cleanUp(dir, graceMargin, abort)
 			if killed > 0 {
 				log.Warn("processes that a killed weir had left were killed without waiting for "+contract.Name("kill_grace")+", so unsaved data is lost", "after", graceMargin)

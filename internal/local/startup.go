@@ -86,7 +86,7 @@ func (s *startup) handle(e contract.Event) {
 		s.publish.Reset(time.Until(s.trusted))
 	case e.Kind == contract.EventStarting:
 		s.given, s.beforeHandler = e.Port, e.Text
-	case e.Kind == contract.EventWaiting && e.Elsewhere != "":
+	case e.Kind == contract.EventWaiting && e.Elsewhere != "" && s.given == 0: // an older fwatchdog also sends it without upstream_url
 		problem := fmt.Sprintf("the server listens at %.200s, not at its "+contract.Name("upstream_url")+": remove that setting, so that weir finds the port", e.Elsewhere)
 		p.setProblem(s.r, problem, waited >= elsewhereTimeout)
 	case e.Kind == contract.EventWaiting:

@@ -10,8 +10,8 @@ const (
 	// Replica is always set. If the user has chosen no mode, a request then fails if its process is an HTTP server.
 	//
 	// The TMPDIR of each replica is a directory of its own, and they have one parent. Each fwatchdog holds a shared flock
-	// on that parent. After weir's end, one whose handler sleeps takes a shared flock on its own directory, to show that
-	// it has still to save, and wakes the handler once it has the parent's lock exclusively.
+	// on that parent. After weir's end, it wakes a handler only when it has that lock exclusively. If its handler may
+	// hibernate, it also holds a shared flock on its own directory, for which the next weir waits.
 	Replica = "WEIR_REPLICA"
 	// IdleTime is the function's weir/zero-after, as Go writes a duration. fwatchdog reports EventBusy within it.
 	IdleTime = "WEIR_IDLE_TIME"
@@ -43,8 +43,8 @@ const (
 	// with upstream_url. Text is the last message that fwatchdog logs before the handler's output.
 	EventStarting = "starting"
 	// EventWaiting means that the handler does not serve after Seconds. It accompanies each log line about that.
-	// Unusable lists the handler's TCP ports if fwatchdog looks for one and has chosen none. Otherwise, Elsewhere
-	// lists the URLs at which the handler listens, if there are any.
+	// Unusable lists the handler's TCP ports if fwatchdog looks for one and has chosen none. With upstream_url, Elsewhere
+	// lists the URLs of the TCP ports on which the handler listens, if there are any.
 	EventWaiting = "waiting"
 	// EventServing means that the handler listens, and precedes its first request. Port is the one that fwatchdog
 	// has chosen, and 0 with upstream_url. It follows each new choice, and may be repeated without one.
@@ -65,6 +65,8 @@ const (
 	EventHibernated = "hibernated"
 	// EventResumed ends that, after a wake-up of Millis. Text says for what, such as "a request".
 	EventResumed = "resumed"
+	// EventLoss means that some of the handler's processes have ended right after EventResumed. Text names them.
+	EventLoss = "loss"
 	// EventStopping means that fwatchdog stops the handler, which was to hibernate, or has lost it. Text says why, and can
 	// follow "because". The next request starts it again.
 	EventStopping = "stopping"

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"sync"
 	"time"
 
@@ -50,14 +51,19 @@ func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error
 	}
 	begin, nextDelay := time.Now(), firstDelay
 	for interval := minProbeInterval; ; interval = min(2*interval, maxInterval) {
+		late := time.Since(begin) >= nextDelay
+		var urls []string
+		if late && s.launch != nil { // before the probe, so that a port which opens meanwhile does not count as a wrong one
+			urls = URLs(s.launch.Pid(), s.cfg.OwnsProcess)
+		}
 		err := errNoChoice
 		if s.findPort(ctx) {
 			if err = s.probe(ctx); err == nil || errors.Is(err, claim.ErrTaken) {
 				return err
 			}
 		}
-		if time.Since(begin) >= nextDelay && ctx.Err() == nil {
-			s.reportDelay(Delay{After: nextDelay, Err: err})
+		if late && ctx.Err() == nil {
+			s.reportDelay(Delay{After: nextDelay, Err: err}, urls)
 			nextDelay *= 2
 		}
 		if err := wait.For(ctx, interval); err != nil {
@@ -79,12 +85,16 @@ func (s *Supervisor) findPort(ctx context.Context) bool {
 	return !s.cfg.FindPort || s.launch.finder.find(ctx)
 }
 
-func (s *Supervisor) reportDelay(d Delay) {
+func (s *Supervisor) reportDelay(d Delay, urls []string) {
 	if s.cfg.FindPort {
 		d.Unusable = s.launch.finder.describe(0)
 	}
-	if d.Unusable == "" && s.launch != nil {
-		d.Elsewhere = URLs(s.launch.Pid(), s.cfg.OwnsProcess)
+	for _, url := range urls {
+		if strings.HasPrefix(url, "unix:") {
+			d.Sockets = append(d.Sockets, url)
+		} else if !s.cfg.FindPort {
+			d.Elsewhere = append(d.Elsewhere, url)
+		}
 	}
 	s.cfg.OnEvent(d)
 }
@@ -187,6 +197,9 @@ func (s *Supervisor) serve(ctx context.Context) error {
 		helpers.Go(func() { work.run(ctx) })
 	}
 	helpers.Go(func() { watch.run(ctx) })
+	if processes := s.resumed.Load(); processes != nil {
+		helpers.Go(func() { s.watchResumed(ctx, *processes) })
+	}
 	var daemonCheck <-chan time.Time
 	for child := s.childDone(); ; {
 		select {

@@ -237,13 +237,21 @@ func (g *gate) checking() bool {
 // trialExitWait is how long a request whose connection has failed during a trial waits for the handler's exit.
 const trialExitWait = 2 * time.Second
 
-// Serve is Proxy.Serve. It ends the trial after a response, and names the reason if the trial fails.
+// Serve is Proxy.Serve. It ends the trial after a response, and names the reason if the trial fails. The error may be
+// ErrRepeat.
 func (s *Supervisor) Serve(rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
 	trial := s.trial.Load()
-	if until := s.loadingUntil.Load(); until != nil {
-		return s.endTrial(trial, r, s.serveLoading(until, rw, r, exec, write))
+	if s.resumed.Load() != nil && isRepeatable(r) {
+		return s.endTrial(trial, r, s.sendResumed(rw, r, exec, write))
 	}
-	return s.endTrial(trial, r, s.cfg.Proxy.Serve(rw, r, exec, write))
+	return s.endTrial(trial, r, s.send(rw, r, exec, write))
+}
+
+func (s *Supervisor) send(rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
+	if until := s.loadingUntil.Load(); until != nil {
+		return s.serveLoading(until, rw, r, exec, write)
+	}
+	return s.cfg.Proxy.Serve(rw, r, exec, write)
 }
 
 func (s *Supervisor) endTrial(trial *attempt, r *http.Request, err error) error {

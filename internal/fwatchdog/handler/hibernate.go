@@ -42,6 +42,7 @@ func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
 		s.announce(NoHibernation{err})
 		err = ErrIdle
 	}
+	s.resumed.Store(nil)
 	s.change(Change{To: Stopping, Cause: err})
 	return false
 }
@@ -50,6 +51,9 @@ func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
 func (s *Supervisor) hibernateUntil(ctx, wanted context.Context) error {
 	if !s.cfg.OwnsProcess {
 		return errors.New("the Go program that runs it has not set OwnsProcess")
+	}
+	if err := s.checkOwnServer(); err != nil {
+		return err
 	}
 	image, err := hibernate.Start(wanted, s.cfg.HibernateDir, s.pids)
 	if err != nil {
@@ -66,6 +70,7 @@ func (s *Supervisor) hibernateUntil(ctx, wanted context.Context) error {
 		return cause
 	}
 	began := time.Now()
+	s.resumed.Store(new(s.cfg.Reaper.Processes()))
 	if err := image.Wake(); err != nil {
 		return err
 	}

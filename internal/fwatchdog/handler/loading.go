@@ -19,10 +19,14 @@ const (
 	maxLoadingPause = 250 * time.Millisecond
 )
 
+func isRepeatable(r *http.Request) bool {
+	return (r.Method == http.MethodGet || r.Method == http.MethodHead) && r.ContentLength == 0
+}
+
 // serveLoading is Proxy.Serve while the handler may be loading. It repeats a GET or HEAD that gets 503. That ends with
 // the first response that only a loaded application gives; redirects often work earlier.
 func (s *Supervisor) serveLoading(until *time.Time, rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
-	repeatable := (r.Method == http.MethodGet || r.Method == http.MethodHead) && r.ContentLength == 0
+	repeatable := isRepeatable(r)
 	// The last attempt must have time to pass its 503 on.
 	last := wait.Earlier(*until, wait.Earlier(exec, write)).Add(-2 * maxLoadingPause)
 	accept := func(status int, _ proxy.ResponseHeader) bool {

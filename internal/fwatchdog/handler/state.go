@@ -76,6 +76,7 @@ func (Awake) event()           {}
 func (Hibernation) event()     {}
 func (Resumption) event()      {}
 func (NoHibernation) event()   {}
+func (Loss) event()            {}
 func (InUse) event()           {}
 func (Unused) event()          {}
 func (StillHibernates) event() {}
@@ -106,7 +107,8 @@ type Delay struct {
 	After     time.Duration
 	Err       error    // of the last attempt to connect
 	Unusable  string   // describes the handler's ports, if none of them was chosen
-	Elsewhere []string // otherwise the URLs at which it listens
+	Elsewhere []string // without Config.FindPort, the URLs of its TCP ports
+	Sockets   []string // the URLs of its Unix sockets, which many programs open long before their port
 }
 
 // NoPort reports that the handler has exited before one of its ports was chosen.
@@ -142,6 +144,9 @@ type Resumption struct {
 	Reason string
 	Took   time.Duration
 }
+
+// Loss names processes that have ended right after a Resumption.
+type Loss struct{ Processes []string }
 
 // InUse answers GiveWay: the handler stays. Reason can follow "because".
 type InUse struct{ Reason string }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/weir-run/weir/internal/fwatchdog/activity"
 	"github.com/weir-run/weir/internal/host/process"
+	"github.com/weir-run/weir/internal/host/proctable"
 	"github.com/weir-run/weir/internal/http/proxy"
 )
 
@@ -65,6 +66,8 @@ type Supervisor struct {
 	// loadingUntil is nil once the handler is known to have loaded.
 	loadingUntil atomic.Pointer[time.Time]
 	neighbors    *neighbors
+	// resumed has the processes of a hibernation that has just ended, and is otherwise nil.
+	resumed atomic.Pointer[[]proctable.Process]
 
 	question question
 	idleTime atomic.Int64 // of SetIdleTime, or 0

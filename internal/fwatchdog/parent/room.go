@@ -31,6 +31,9 @@ func NewRoom(dir string) *Room {
 	return &Room{answers: make(chan error, 1), alone: make(chan struct{}), turns: joinTurns(dir)}
 }
 
+// MayHibernate makes the successor of a killed weir wait for this process, which may need a turn.
+func (r *Room) MayHibernate() { r.turns.announce() }
+
 // AskFirst obeys contract.OrderAskFirst.
 func (r *Room) AskFirst() { r.asks.Store(true) }
 

@@ -10,23 +10,25 @@ import (
 // turns lets the sleepers of a killed weir wake one after another, and only after its other replicas have ended; see
 // contract.Replica. The locks last until this process exits. Where they do not work, nobody waits.
 type turns struct {
-	dir    string
-	shared int // the descriptor of its parent
+	own, shared int // descriptors of the replica's directory, and of its parent
 }
 
 func joinTurns(dir string) turns {
-	return turns{dir: dir, shared: lockShared(filepath.Dir(dir))}
+	t := turns{own: openDir(dir), shared: openDir(filepath.Dir(dir))}
+	_ = unix.Flock(t.shared, unix.LOCK_SH|unix.LOCK_NB)
+	return t
 }
 
-func lockShared(dir string) (fd int) {
+func openDir(dir string) (fd int) {
 	fd, _ = unix.Open(dir, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
-	_ = unix.Flock(fd, unix.LOCK_SH|unix.LOCK_NB)
 	return fd
 }
 
+// announce makes the next weir wait for this process.
+func (t turns) announce() { _ = unix.Flock(t.own, unix.LOCK_SH|unix.LOCK_NB) }
+
 // await returns when every other replica has ended or waits too.
 func (t turns) await(ctx context.Context) error {
-	lockShared(t.dir)
 	locked := make(chan struct{})
 	go func() {
 		defer close(locked)

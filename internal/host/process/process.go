@@ -92,6 +92,7 @@ type Child struct {
 	terminate   sync.Once
 	spared      []proctable.Process // the filters that have not received SIGTERM; set in terminate
 	interrupted atomic.Bool
+	killed      atomic.Bool // by Signal, and therefore not by the kernel
 
 	// mu is locked while a signal is sent and while the child is reaped. Until the
 	// child is reaped the kernel does not reuse its pid; afterwards signals are sent
@@ -117,6 +118,9 @@ func (c *Child) Signal(sig syscall.Signal) error {
 	defer c.mu.Unlock()
 	if c.orphans != nil {
 		return c.orphans.signal(sig)
+	}
+	if sig == syscall.SIGKILL {
+		c.killed.Store(true)
 	}
 	err := syscall.Kill(-c.pid, sig)
 	if errors.Is(err, syscall.ESRCH) {

@@ -166,7 +166,7 @@ func (r *Reaper) reap(c *Child) {
 	c.status = statusOf(ws, err)
 	groupErr := c.orphans.signal(0)
 	c.mu.Unlock()
-	c.status.OOM = c.status.ExitCode() == 128+int(syscall.SIGKILL) && r.OOMKilled != nil && r.OOMKilled()
+	c.status.OOM = c.status.ExitCode() == 128+int(syscall.SIGKILL) && !c.killed.Load() && r.OOMKilled != nil && r.OOMKilled()
 
 	if !errors.Is(groupErr, os.ErrProcessDone) {
 		r.mu.Lock()

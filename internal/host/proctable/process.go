@@ -25,6 +25,9 @@ type Process struct {
 	ChildFaults uint64
 }
 
+// Name returns the name that the kernel had for p, also after its end.
+func (p Process) Name() string { return p.name }
+
 // Select returns the running processes whose pid is selected.
 func Select(selected func(pid int) bool) []Process {
 	if !hasProc() {

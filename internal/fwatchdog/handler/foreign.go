@@ -1,0 +1,37 @@
+package handler
+
+import (
+	"fmt"
+	"net"
+	"path/filepath"
+	"runtime"
+	"strconv"
+
+	"github.com/weir-run/weir/internal/host/proctable"
+)
+
+// checkOwnServer returns an error if the command only controls a server that runs elsewhere. To hibernate it would free
+// nothing of that server, whereas it passes SIGTERM on.
+func (s *Supervisor) checkOwnServer() error {
+	if runtime.GOOS != "linux" { // hibernate.Start has the better reason
+		return nil
+	}
+	network, address := s.cfg.Proxy.Address()
+	for _, l := range proctable.Listening(s.launch.Pid(), s.cfg.OwnsProcess) {
+		if listensAt(l, network, address) {
+			return nil
+		}
+	}
+	return fmt.Errorf("none of its processes listens at %s: the server runs outside of them, as with docker run", address)
+}
+
+func listensAt(l proctable.Listener, network, address string) bool {
+	if network != "unix" {
+		_, port, _ := net.SplitHostPort(address)
+		return port == strconv.Itoa(int(l.Address.Port()))
+	}
+	if target, err := filepath.EvalSymlinks(address); err == nil {
+		address = target
+	}
+	return filepath.Base(l.Path) == filepath.Base(address) // the server may have used a relative path
+}

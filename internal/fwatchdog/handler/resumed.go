@@ -1,0 +1,80 @@
+package handler
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/internal/http/proxy"
+)
+
+// Right after a hibernation, a handler acts on all that it has missed. A master kills the workers that it has not
+// heard from, and a reloader restarts the server for a file that has changed.
+
+const (
+	// That moment lasts for resumeChecks times resumeInterval. puma looks at its workers every five seconds.
+	resumeChecks   = 4
+	resumeInterval = 1500 * time.Millisecond
+	// reopenTime is how long a request that has broken then waits for the server to listen again.
+	reopenTime = 20 * time.Second
+	// maxBreaks limits how often it is sent, because it may be the cause.
+	maxBreaks = 2
+)
+
+// ErrRepeat means that a request has got no response, and should wait for the next start of the handler.
+var ErrRepeat = errors.New("the handler is being started again")
+
+// watchResumed reports which of the processes end right after their hibernation.
+func (s *Supervisor) watchResumed(ctx context.Context, processes []proctable.Process) {
+	defer s.resumed.Store(nil)
+	for range resumeChecks {
+		if wait.For(ctx, resumeInterval) != nil && s.State() != Pausing || s.cfg.Draining() {
+			return
+		}
+		var ended []string
+		running := s.cfg.Reaper.Processes()
+		processes = slices.DeleteFunc(processes, func(p proctable.Process) bool {
+			gone := !proctable.Contains(running, p.PID)
+			if gone && p.Name() != "sleep" { // that one is meant to end
+				ended = append(ended, fmt.Sprintf("%d (%q)", p.PID, p.Name()))
+			}
+			return gone
+		})
+		if ended != nil {
+			s.cfg.OnEvent(Loss{ended})
+		}
+		if ctx.Err() != nil {
+			return
+		}
+	}
+}
+
+// sendResumed is send for a request that may be repeated if it gets no response.
+func (s *Supervisor) sendResumed(rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
+	last := wait.Earlier(time.Now().Add(reopenTime), wait.Earlier(exec, write)).Add(-2 * maxLoadingPause)
+	response, _ := rw.(interface{ Begun() bool })
+	breaks := 0
+	for pause := minLoadingPause; ; pause = min(2*pause, maxLoadingPause) {
+		err := s.send(rw, r, exec, write)
+		if errors.Is(err, proxy.ErrBadResponse) {
+			breaks++
+			pause = maxLoadingPause // the port of a server that exits stays open for a moment
+		} else if !errors.Is(err, proxy.ErrUnreachable) {
+			return err
+		}
+		if response == nil || response.Begun() || breaks == maxBreaks || time.Now().After(last) {
+			return err
+		}
+		if wait.For(r.Context(), pause) != nil || s.cfg.Draining() {
+			return err
+		}
+		if s.Holds() {
+			return ErrRepeat
+		}
+	}
+}
