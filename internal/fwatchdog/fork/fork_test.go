@@ -318,7 +318,7 @@ func TestNotStarted(t *testing.T) {
 		t.Fatal(err)
 	}
 	inAllModes(t, func(t *testing.T, m Mode) {
-		for path, cause := range map[string]error{"/nonexistent/program": process.ErrNotFound, notExecutable: process.ErrNotExecutable} {
+		for path, cause := range map[string]error{filepath.Join(t.TempDir(), "missing"): process.ErrNotFound, notExecutable: process.ErrNotExecutable} {
 			s := serve(t, []string{path}, mode(m))
 			response, out, err := s.post(strings.NewReader("body"))
 			if err != nil || response.StatusCode != 500 {
