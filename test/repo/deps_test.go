@@ -102,7 +102,7 @@ func inModule(path string) (directory string, ok bool) {
 }
 
 func TestImportsPointDown(t *testing.T) {
-	for _, p := range listPackages(t, module+"/...") {
+	for _, p := range listPackages(t, root+"/...") {
 		rel, _ := inModule(p.ImportPath)
 		if isTool(rel) {
 			continue
@@ -162,7 +162,7 @@ func TestSingleImporters(t *testing.T) {
 		"k8s.io/":             {"internal/kube", "internal/kube/manifest"},
 		"github.com/nats-io/": {"internal/scale/queue/jetstream"},
 	}
-	for _, p := range listPackages(t, module+"/...") {
+	for _, p := range listPackages(t, root+"/...") {
 		rel, _ := inModule(p.ImportPath)
 		for prefix, allowed := range importers {
 			for _, imported := range p.Imports {
