@@ -216,6 +216,27 @@ func TestHibernationEndsForOwnPorts(t *testing.T) {
 	}
 }
 
+// Containers forbid the call with which fwatchdog waits for connections, and a systemd unit may kill for it.
+func TestHibernationEndsWithoutPidfd(t *testing.T) {
+	t.Parallel()
+	for _, filter := range []string{"forbid", "kill-at"} {
+		t.Run(filter, func(t *testing.T) {
+			t.Parallel()
+			cmd := subjectCommand(t)
+			needTrait(t, cmd, "seccomp")
+			cmd.Path, cmd.Args = cmd.Dir+"/subject", []string{"subject", filter, fmt.Sprint(unix.SYS_PIDFD_GETFD), cmd.Path}
+			w := startSubjectBy(t, cmd, "counter")
+			w.waitHibernated()
+			conn, err := net.Dial("tcp", w.handler)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			w.WaitLog("awake for a connection")
+		})
+	}
+}
+
 func TestHibernationOutlastsChecks(t *testing.T) {
 	t.Parallel()
 	for _, readyPath := range []string{"", "/ready"} {
@@ -225,7 +246,6 @@ func TestHibernationOutlastsChecks(t *testing.T) {
 			pid := w.count(1)
 			w.waitHibernated()
 			wakes := w.metric(wakesOK)
-			// fwatchdog looks at the handler's ports several times meanwhile.
 			for over := after(200 * time.Millisecond); !over(); time.Sleep(50 * time.Millisecond) {
 				for _, p := range [][]string{{"/_/ready"}, {"/_/health"}, {"/healthz"}, {"/", "User-Agent: kube-probe/1.33"}, {"/metrics", "User-Agent: Prometheus/3"}} {
 					wantStatus(t, w.do("GET", p[0], "", p[1:]...), 200)

@@ -73,7 +73,11 @@ func wantKnock(t *testing.T, k *Knocks) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), programtest.WaitTimeout)
 	defer cancel()
-	if reason, err := k.Wait(ctx.Done(), nil); !strings.HasPrefix(reason, "a connection") {
+	var tick <-chan time.Time
+	if !mayBorrow() {
+		tick = time.After(0)
+	}
+	if reason, err := k.Wait(ctx.Done(), tick); !strings.HasPrefix(reason, "a connection") {
 		t.Errorf("the handler wakes for %q, %v", reason, err)
 	}
 }

@@ -18,7 +18,7 @@ const (
 	// On an overloaded machine, timers wait for a processor too. But a timer gets less than 1/timerShare of it, and
 	// sleeps again within timerTime.
 	timerShare = 100
-	timerTime  = time.Millisecond
+	timerTime  = 400 * time.Microsecond
 )
 
 // cpuSample is what processes have asked of the processors until some time.
@@ -92,7 +92,9 @@ func (s cpuSample) wantedMore(before cpuSample) bool {
 	elapsed := s.at.Sub(before.at)
 	var ran, waited time.Duration
 	for id, t := range s.threads {
-		if old := before.threads[id]; t.Ran-old.Ran >= elapsed/timerShare {
+		old := before.threads[id]
+		starved := !t.timer && t.Waited-old.Waited >= elapsed/2
+		if starved || t.Ran-old.Ran >= elapsed/timerShare {
 			ran += t.Ran - old.Ran
 			waited += t.Waited - old.Waited
 		}

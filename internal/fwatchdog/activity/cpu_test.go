@@ -24,6 +24,7 @@ func TestJobsAndTimers(t *testing.T) {
 		"a starved job":               {threads: 1, earlier: timer, now: job, want: CPU},
 		"a job that gets nothing":     {threads: 1, earlier: job, now: stalled, want: CPU},
 		"two threads that take turns": {threads: 2, now: second{Ran: 20 * ms, Waited: 450 * ms, Sleeps: 100}, want: CPU},
+		"threads under a CPU limit":   {threads: 4, now: second{Ran: 7 * ms, Waited: 900 * ms, Sleeps: 12}, want: CPU},
 		"timers that wait":            {threads: 30, earlier: timer, now: timer},
 		"timers that get nothing":     {threads: 30, earlier: timer, now: stalled},
 		"a file watcher that waits":   {threads: 1, now: second{Ran: 30 * ms, Waited: 300 * ms, Sleeps: 1}},

@@ -1,6 +1,7 @@
 package activity
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -8,12 +9,8 @@ import (
 	"github.com/weir-run/weir/internal/host/sockdiag"
 )
 
-const (
-	// pollInterval is how often sockets are checked if the kernel does not ring for them.
-	pollInterval = 500 * time.Millisecond
-	// lockInterval is how often the machine's locks are read for a handler that holds one.
-	lockInterval = 5 * time.Second
-)
+// lockInterval is how often the machine's locks are read for a handler that holds one.
+const lockInterval = 5 * time.Second
 
 // Knocks finds those who wait for a handler whose processes do not run: whoever used it when the pause began, and
 // whoever arrives afterwards. Call Awaited before the pause, and Watch once it has begun. One goroutine at a time may
@@ -31,7 +28,7 @@ type Knocks struct {
 	connected bool              // there are such connections, which cost more to look at
 
 	rings chan struct{}
-	stop  func()
+	stop  func() // nil if the kernel does not ring, so that each tick must look
 
 	locksRead time.Time
 
@@ -93,9 +90,7 @@ func (k *Knocks) Watch() {
 	for _, s := range watched {
 		k.arrivals[s.inode] = s.arrivals
 	}
-	if k.stop = ringOnArrival(k.sockets.handler, watched, k.ring); k.stop == nil {
-		k.stop = ringEvery(pollInterval, k.ring)
-	}
+	k.stop = ringOnArrival(k.sockets.handler, watched, k.ring)
 }
 
 // reachable returns the sockets at which something can arrive from others.
@@ -108,21 +103,6 @@ func (s *sockets) reachable() (all []socket) {
 	return append(all, s.listeners...)
 }
 
-func ringEvery(interval time.Duration, ring func()) (stop func()) {
-	done := make(chan struct{})
-	go func() {
-		for ticks := time.Tick(interval); ; {
-			select {
-			case <-ticks:
-				ring()
-			case <-done:
-				return
-			}
-		}
-	}()
-	return func() { close(done) }
-}
-
 func (k *Knocks) ring() {
 	select {
 	case k.rings <- struct{}{}:
@@ -131,7 +111,11 @@ func (k *Knocks) ring() {
 }
 
 // Close releases what Watch has needed.
-func (k *Knocks) Close() { k.stop() }
+func (k *Knocks) Close() {
+	if k.stop != nil {
+		k.stop()
+	}
+}
 
 // Wait returns why the handler must run, in words that can follow "for". It returns "" after a value from tick, or
 // when done is closed. After an error, nobody can wake the handler.
@@ -141,8 +125,11 @@ func (k *Knocks) Wait(done <-chan struct{}, tick <-chan time.Time) (reason strin
 		case <-k.rings:
 			k.reason, k.err = k.arrival()
 		case <-tick:
-			k.reason = k.lockWaiter()
-			return k.reason, nil
+			if k.stop == nil {
+				k.reason, k.err = k.arrival()
+			}
+			k.reason = cmp.Or(k.reason, k.lockWaiter())
+			return k.reason, k.err
 		case <-done:
 			return "", nil
 		}

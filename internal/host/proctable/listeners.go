@@ -113,12 +113,6 @@ func (s *Sockets) Hides(user string) bool { return s.hiddenUsers[user] }
 // Descriptor returns one for the socket with this inode, or zero.
 func (s *Sockets) Descriptor(inode string) Descriptor { return s.inodes[inode] }
 
-// TCPListeners returns those among s.
-func (s *Sockets) TCPListeners() []Listener {
-	all, _ := tcpListeners()
-	return slices.DeleteFunc(all, func(l Listener) bool { return !s.has(l) })
-}
-
 // OpenSockets returns the sockets that the processes have open now.
 func OpenSockets(all ...Process) *Sockets {
 	s := &Sockets{map[string]Descriptor{}, map[string]bool{}}
