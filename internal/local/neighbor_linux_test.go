@@ -65,7 +65,8 @@ func TestNeighborGetsNoRequests(t *testing.T) {
 			s.scale("b", 1)
 			programtest.Eventually(t, "the refusal", func() bool {
 				s.wantGreeting("a", "a")
-				return strings.Contains(s.log.String(), "is in use by")
+				log := s.log.String()
+				return strings.Contains(log, "in use by the function a") || strings.Contains(log, "that a weir has started")
 			})
 			s.scale("a", 0)
 			s.waitReplicas("a", 0)

@@ -43,7 +43,7 @@ var faults = []fault{
 		"test/fwatchdog", "TestRequestsTakeTurns"},
 	{"a request never reaches a neighbor on the same port",
 		"internal/host/claim/claim.go", "if neighborHasAny(unknown) {", "if false {",
-		"internal/local", "TestNeighbor"},
+		"internal/local", "TestNeighborGetsNoRequests"},
 	{"huge pages do not enlarge a program at its wake-up",
 		"internal/fwatchdog/hibernate/hugepages.go", "if !p.getsHugePages {", "if true {",
 		"internal/fwatchdog/hibernate", "TestHugePagesDoNotEnlargeAProgram"},
