@@ -3,12 +3,14 @@ package watchdog
 import (
 	"context"
 	"fmt"
+	"os"
 	"runtime"
 	"sync"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/fwatchdog/turns"
+	"github.com/weir-run/weir/internal/host/proctable"
 	"github.com/weir-run/weir/internal/host/resource"
 	"github.com/weir-run/weir/limiter"
 )
@@ -33,6 +35,10 @@ func (w *Watchdog) newResources() (_ *resources, err error) {
 	// A program that changes Config has set the threshold too.
 	d, set := defaults(), w.cfg.thresholdsFromEnv
 	takesTurns := w.cfg.forks() && !w.cfg.MaxMemory.Off() && runtime.GOOS == "linux"
+	var ownMemory func() int64
+	if w.cfg.replica {
+		ownMemory = func() int64 { return proctable.MemoryOf(proctable.Tree(os.Getpid())) }
+	}
 	g := &resources{
 		Guard: resource.New(resource.Config{
 			MaxMemory: w.cfg.MaxMemory, MaxFileDescriptors: w.cfg.MaxFds, MaxProcesses: w.cfg.MaxPids,
@@ -42,7 +48,7 @@ func (w *Watchdog) newResources() (_ *resources, err error) {
 				resource.Processes:       !set.pids && w.cfg.MaxPids == d.MaxPids,
 				resource.Disk:            !set.disk && w.cfg.MinDisk == d.MinDisk,
 			},
-			DetectLeaks: w.cfg.StuckTimeout > 0, TakesTurns: takesTurns,
+			DetectLeaks: w.cfg.StuckTimeout > 0, TakesTurns: takesTurns, OwnMemory: ownMemory,
 			MinFreeDisk: w.cfg.MinDisk, DiskPath: w.cfg.DiskPath, DiskSize: uint64(w.cfg.DiskSize),
 		}),
 	}

@@ -37,6 +37,8 @@ type definition struct {
 	server bool
 	// hibernateAfter is the idle time after which that server hibernates, or 0.
 	hibernateAfter time.Duration
+	// ownIdleTime means that the user has set it with handler_idle_timeout.
+	ownIdleTime bool
 	// hibernateDir is the absolute path of hibernate_dir, or "".
 	hibernateDir string
 	// requestedMemory is requests.memory in bytes, or 0.

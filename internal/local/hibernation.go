@@ -32,7 +32,11 @@ func (r *definitions) hibernation(d *definition, e *stack.Function, cfg *watchdo
 		d.environment[settings.Lookup(d.environment, "handler_sleep").Name] = "stop"
 		return
 	}
-	if d.spec.ScaleToZero && d.server && lookupSetting(d.environment, "handler_idle_timeout") == "" {
+	d.ownIdleTime = lookupSetting(d.environment, "handler_idle_timeout") != ""
+	if d.ownIdleTime && d.schedulesIdleTime() {
+		r.warnings = append(r.warnings, e.Position.Sprintf("%s: the idle times of weir/schedule do not apply to hibernation, because handler_idle_timeout is set: remove that setting", e.Name))
+	}
+	if d.spec.ScaleToZero && d.server && !d.ownIdleTime {
 		cfg.HandlerIdleTimeout, d.environment["handler_idle_timeout"] = d.spec.ZeroAfter, d.spec.ZeroAfter.String()
 	}
 	if d.hibernateAfter = cfg.HandlerIdleTimeout; d.hibernateAfter <= 0 {
@@ -56,6 +60,7 @@ func (p *Provider) setSleep(r *replica, e contract.Event) {
 	h, news := &r.w.hibernation, true
 	switch e.Text = fmt.Sprintf("%.300s", e.Text); e.Kind {
 	case contract.EventServing:
+		r.warnOfIgnoredSchedule()
 		r.sleep.kept, r.sleep.message, h.StopReason, news = true, "", "", false
 		r.w.newVersion() // the autoscaler may have just decided to stop it
 	case contract.EventHibernated:
@@ -80,7 +85,7 @@ func (p *Provider) setSleep(r *replica, e contract.Event) {
 func (w *workload) describeHibernation() function.Hibernation {
 	h := w.hibernation
 	for _, r := range w.active {
-		h.After, h.Keeps = cmp.Or(h.After, r.def.hibernateAfter), h.Keeps || r.sleep.kept
+		h.After, h.Keeps = cmp.Or(h.After, r.hibernateAfter()), h.Keeps || r.sleep.kept
 		if r.sleep.hibernates {
 			h.Replicas, h.FreedBytes = h.Replicas+1, h.FreedBytes+r.sleep.freed
 			h.TotalBytes += r.sleep.total

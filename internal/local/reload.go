@@ -64,6 +64,7 @@ func (p *Provider) redefine(w *workload, d *definition) {
 		}
 	}
 	w.def = d
+	w.applySchedule()
 	w.newVersion()
 	if changed {
 		p.reportInvalidSettings(w)

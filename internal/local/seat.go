@@ -27,6 +27,7 @@ type seat struct {
 	pid         int      // 0 before the start
 	process     *startup // for orders
 	takesOrders bool
+	idleTime    time.Duration // of the last OrderIdleTime, or 0
 	disk        disk
 
 	phase        room.Phase
@@ -128,6 +129,7 @@ func (k *keeper) onEvent(process *startup, e contract.Event) {
 	case contract.EventTakesOrders:
 		s.process, s.takesOrders = process, true
 		process.order(contract.Order{Kind: contract.OrderAskFirst})
+		s.r.w.applySchedule()
 	case contract.EventWantsRoom:
 		s.sleep()
 		s.enqueue()

@@ -37,6 +37,8 @@ type workload struct {
 	failedStart string
 	// holdFrom is function.Function.HoldFrom.
 	holdFrom time.Time
+	// followsSchedule means that a timer will call applySchedule.
+	followsSchedule bool
 	// hibernation has what outlasts the replicas, and toldStop its StopReason until the next hibernation.
 	hibernation function.Hibernation
 	toldStop    string

@@ -41,6 +41,8 @@ type Config struct {
 	// DetectLeaks means that memory which stays in use after requests does not raise
 	// the threshold.
 	DetectLeaks bool
+	// OwnMemory returns the bytes of this function, if other programs share its cgroup. It may be nil.
+	OwnMemory func() int64
 	// TakesTurns means that requests are paused if they need more memory than there is.
 	TakesTurns bool
 	// While free space or free inodes of the file system of DiskPath are below
@@ -134,7 +136,7 @@ func (g *Guard) newProcessSampler(cfg Config, root fs.FS) *sampler {
 	}
 	return g.newSampler(cfg,
 		&monitor{kind: Memory, name: "memory", threshold: cfg.MaxMemory, source: newMemory(root), perWaiter: 4 * minMemory, turns: cfg.TakesTurns,
-			rest: restingLevel{policy: memoryRest}, estimator: &estimator{guess: initialMemory, min: minMemory}},
+			rest: restingLevel{policy: memoryRest}, estimator: &estimator{guess: initialMemory, min: minMemory}, neighbors: neighbors{own: cfg.OwnMemory}},
 		&monitor{kind: FileDescriptors, name: "file descriptors of the watchdog", threshold: cfg.MaxFileDescriptors, source: newOwnDescriptors(root), perWaiter: 2,
 			// Later samples include the idle connections of clients.
 			rest: restingLevel{policy: restAtStart}, estimator: &estimator{guess: watchdogDescriptorsPerRequest, fixed: true}},

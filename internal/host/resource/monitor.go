@@ -22,6 +22,7 @@ type monitor struct {
 	// usage counts.
 	estimator *estimator
 	rest      restingLevel
+	neighbors neighbors
 
 	// Results of the last sample.
 	samples   []sample
@@ -185,7 +186,7 @@ const pausableShare = 0.7
 
 // allow returns what the last sample allows. o has the load right before it.
 func (m *monitor) allow(o observation) allowance {
-	o.used, o.remaining, o.steady = m.used, m.remaining, m.steady
+	o.used, o.remaining, o.steady = m.neighbors.without(m.used, m.remaining), m.remaining, m.steady
 	// Garbage crosses a default threshold often. The estimate is enough as soon as it is collected.
 	o.tripped = !m.tripped.IsZero() && (m.exceeded() || m.kind != Memory || !m.isDefault)
 	a := allowAll

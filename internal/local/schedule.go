@@ -1,0 +1,55 @@
+package local
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// fwatchdog hibernates a handler by itself, so it must know the idle times of weir/schedule. Callers hold the Provider's mu.
+
+func (d *definition) schedulesIdleTime() bool {
+	return d.spec.Schedule != nil && len(d.spec.Schedule.IdleTimeouts) > 0
+}
+
+// applySchedule gives the replicas the idle time that applies now, and repeats that for as long as there are any.
+func (w *workload) applySchedule() {
+	now := time.Now()
+	idleTime := w.def.spec.Schedule.IdleTimeout(now, w.def.spec.ZeroAfter)
+	for s := range w.seats {
+		if s.takesOrders && !s.r.def.ownIdleTime && idleTime != cmp.Or(s.idleTime, s.r.def.spec.ZeroAfter) {
+			s.idleTime = idleTime
+			s.process.order(contract.Order{Kind: contract.OrderIdleTime, Millis: idleTime.Milliseconds()})
+			w.publish()
+		}
+	}
+	if w.followsSchedule || !w.def.schedulesIdleTime() || len(w.active) == 0 {
+		return
+	}
+	w.followsSchedule = true
+	nextMinute := now.Truncate(time.Minute).Add(time.Minute) // a schedule has no seconds
+	time.AfterFunc(nextMinute.Sub(now), func() {
+		w.p.mu.Lock()
+		defer w.p.mu.Unlock()
+		w.followsSchedule = false
+		w.applySchedule()
+	})
+}
+
+// hibernateAfter returns the present idle time of the handler, or 0 if it does not hibernate.
+func (r *replica) hibernateAfter() time.Duration {
+	if r.def.hibernateAfter == 0 || r.seat == nil {
+		return r.def.hibernateAfter
+	}
+	return cmp.Or(r.seat.idleTime, r.def.hibernateAfter)
+}
+
+// warnOfIgnoredSchedule is called when a handler that may hibernate has started.
+func (r *replica) warnOfIgnoredSchedule() {
+	if r.w.def.schedulesIdleTime() && !r.seat.takesOrders {
+		r.w.p.Event(r.def.ref, function.Event{Warning: true, Reason: "BadSetting",
+			Message: "the idle times of weir/schedule do not apply to hibernation, because fwatchdog is too old: update it"})
+	}
+}
