@@ -84,6 +84,14 @@ func TestRunHibernates(t *testing.T) {
 	}
 }
 
+func TestHibernationFollowsTheSchedule(t *testing.T) {
+	t.Parallel()
+	const schedule = `weir/schedule={"Default":{"ScaleDownTimeout":[{"Time":"00:00","Value":1}]}}`
+	p := withCounter(newRun(t, "--sleep", "hibernate", "--idle", "1h", "--label", schedule, "python3", "counter.py")).launchRun()
+	p.get("/function/f").check(t, http.StatusOK, "count 1.")
+	p.waitHibernation(0)
+}
+
 func TestStackHibernates(t *testing.T) {
 	t.Parallel()
 	p := withCounter(newLocal(t, "functions:\n"+stackEntry("f", "python3 counter.py", []string{"handler_sleep: hibernate"}, []string{`weir/zero: "true"`, "weir/zero-after: 1s"}), "WEIR_DATA_DIR=data"))

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/host/process"
 	"github.com/weir-run/weir/internal/host/proctable"
 	"github.com/weir-run/weir/internal/local/room"
 	"github.com/weir-run/weir/internal/scale/autoscaler"
@@ -209,7 +210,8 @@ func (s *seat) settle() {
 	s.fresh, s.grows, s.measured = false, false, time.Time{}
 	if s.risked > 0 {
 		own, _ := os.ReadFile("/proc/self/oom_score_adj")
-		s.setOOMScore(own)
+		s.setOOMScore([]byte(process.ChildOOMScore(string(own))))
+		_ = os.WriteFile(proctable.File(s.pid, "oom_score_adj"), own, 0)
 		s.risked = 0
 	}
 }

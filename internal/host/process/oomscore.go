@@ -1,7 +1,6 @@
 package process
 
 import (
-	"io"
 	"os"
 	"strconv"
 	"strings"
@@ -19,25 +18,24 @@ const (
 // the processes that it has started by then. Its zero value does nothing.
 type oomScore struct {
 	file *os.File
-	own  int
 
 	mu    sync.Mutex
 	forks int
+	own   string // from before them; weir may change it at any time
 }
 
 // SacrificeChildren makes Linux kill the children before this process when memory runs out. Call it before Start.
 func (r *Reaper) SacrificeChildren() {
-	file, err := os.OpenFile("/proc/self/oom_score_adj", os.O_RDWR, 0)
-	if err != nil {
-		return
+	r.oomScore.file, _ = os.OpenFile("/proc/self/oom_score_adj", os.O_RDWR, 0)
+}
+
+// ChildOOMScore returns the oom_score_adj that SacrificeChildren gives to the children of a process with the score own.
+func ChildOOMScore(own string) string {
+	score, err := strconv.Atoi(strings.TrimSpace(own))
+	if err != nil || score == -maxOOMScore { // the user has forbidden all kills
+		return own
 	}
-	text, _ := io.ReadAll(file)
-	own, err := strconv.Atoi(strings.TrimSpace(string(text)))
-	if err != nil || own == -maxOOMScore { // the user has forbidden all kills
-		_ = file.Close()
-		return
-	}
-	r.oomScore.file, r.oomScore.own = file, own
+	return strconv.Itoa(min(score+oomPenalty, maxOOMScore))
 }
 
 // addForks changes the number of forks in progress.
@@ -47,10 +45,14 @@ func (s *oomScore) addForks(n int) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.forks += n
-	score := s.own
-	if s.forks > 0 {
-		score = min(score+oomPenalty, maxOOMScore)
+	if s.forks == 0 {
+		var text [8]byte
+		length, _ := s.file.ReadAt(text[:], 0)
+		s.own = string(text[:length])
+		_, _ = s.file.WriteString(ChildOOMScore(s.own))
 	}
-	_, _ = s.file.WriteString(strconv.Itoa(score))
+	s.forks += n
+	if s.forks == 0 {
+		_, _ = s.file.WriteString(s.own)
+	}
 }

@@ -1,0 +1,27 @@
+package local
+
+import (
+	"log/slog"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+func TestSleepersOfKilledWeirAreAwaited(t *testing.T) {
+	t.Parallel()
+	replica, err := os.Open(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer replica.Close()
+	aborted := make(chan struct{})
+	close(aborted)
+	for lock, want := range map[int]bool{unix.LOCK_SH: false, unix.LOCK_UN: true} {
+		_ = unix.Flock(int(replica.Fd()), lock)
+		if ended := awaitSleepers(filepath.Dir(replica.Name()), slog.New(slog.DiscardHandler), aborted); ended != want {
+			t.Errorf("after the flock operation %d, the sleepers have ended: %t", lock, ended)
+		}
+	}
+}
