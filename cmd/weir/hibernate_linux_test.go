@@ -67,7 +67,7 @@ func TestRunHibernates(t *testing.T) {
 	wakes := p.waitHibernation(0)
 	p.Until("the autoscaler would have stopped it", func() bool { return longIdle.MatchString(p.get("/system/function/f").text) })
 	p.get("/function/f/health", "User-Agent: kube-probe/1.30").check(t, http.StatusOK, "while it sleeps")
-	c.run("status", 0, `^f +1/1 +1 +(0%|-) +hibernating until the next request; [1-9][\d.]+ of [1-9][\d.]+ MiB of memory freed$`)
+	c.run("status", 0, `^f +1/1 +1 +(0%|-) +(\S+ +)?hibernating until the next request; [1-9][\d.]+ of [1-9][\d.]+ MiB of memory freed$`)
 	p.get("/function/f").check(t, http.StatusOK, "count 2.")
 	wakes = p.waitHibernation(wakes + 1)
 	c.run("status f", 0, `^Wake-ups: +\d+ from hibernation; the last took \d+ms$`, `^ +f-1 +started +hibernating`)

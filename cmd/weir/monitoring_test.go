@@ -22,6 +22,9 @@ import (
 
 const monitoringDir = "../../chart/monitoring"
 
+// takingTurns are the annotations of functions of which one runs at a time.
+var takingTurns = append([]string{"weir/group: gpu"}, scaledToZero...)
+
 // A real Prometheus scrapes weir and fwatchdog under load and with faults. Every query of the Grafana
 // dashboards returns a value above zero, and every alert becomes active, but none before the faults.
 func TestGrafanaDashboardsAndAlerts(t *testing.T) {
@@ -37,6 +40,8 @@ func TestGrafanaDashboardsAndAlerts(t *testing.T) {
 		loggingFunction(t, "stuck", requests, oneSlot, append([]string{`weir/max: "1"`}, scaledToZero...))+
 		loggingFunction(t, "failing", requests, nil, scaledToZero)+
 		function(t, "napping", []string{"handler_sleep: hibernate"}, []string{`weir/zero: "true"`, "weir/zero-after: 1s"})+
+		loggingFunction(t, "chat", requests, nil, takingTurns)+
+		loggingFunction(t, "draw", requests, nil, takingTurns)+
 		stackEntry("broken", "sleep 600", nil, scaledToZero)+
 		stackEntry("idle", "sleep 600", nil, scaledToZero)+
 		"  remote:\n    url: "+queueing.URL+"\n", "WEIR_HOLD_TIMEOUT=1s")
@@ -61,12 +66,17 @@ scrape_configs:
 	prometheus.waitFor("weir_hibernated_bytes")
 	p.request("POST", "/wake-function/napping", "").check(t, http.StatusNoContent)
 
+	p.request("POST", "/wake-function/chat", "").check(t, http.StatusNoContent)
+	prometheus.waitFor(`gateway_service_ready_count{function_name="chat.default"}`)
+	p.submitAccepted("draw?ms=600000", "")
+	prometheus.waitFor(`gateway_service_ready_count{function_name="draw.default"}`)
+
 	fullDisk := programtest.StartWatchdog(t, "mode=streaming", "fprocess=true", "min_disk=1000Ti", fmt.Sprint("metrics_port=", fullDiskMetrics))
 	var load sync.WaitGroup
 	t.Cleanup(load.Wait)
 	for target, clients := range map[string]int{
 		p.URL + "/function/busy?ms=500": 4, p.URL + "/function/broken": 2, p.URL + "/function/remote": 1, queueing.URL: 3, fullDisk.URL: 1,
-		p.URL + "/async-function/failing?status=400": 1, p.URL + "/async-function/stuck?ms=600000": 6,
+		p.URL + "/async-function/failing?status=400": 1, p.URL + "/async-function/stuck?ms=600000": 6, p.URL + "/function/chat": 1,
 	} {
 		for range clients {
 			load.Go(func() {
@@ -83,6 +93,7 @@ scrape_configs:
 	for _, query := range dashboardQueries(t) {
 		prometheus.waitFor(query)
 	}
+	prometheus.waitFor(`weir_waiting_for_room{reason="turn"}`)
 	text, err := os.ReadFile(rules)
 	if err != nil {
 		t.Fatal(err)

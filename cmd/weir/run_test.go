@@ -150,7 +150,7 @@ func TestCommandsExplainFailedRun(t *testing.T) {
 	p := newRun(t, "sh", "-c", "test -e fixed && exec "+fixedServer(t)+" 127.0.0.1:$PORT; echo no database >&2; exit 3").launchRun()
 	c := newTerminal(t, p.Dir)
 	c.run("wake f --timeout 1h", 1, `f has not started: .*exit status 3.*no database`)
-	c.run("status", 0, `^f +0/0 +0 +- +the last start has failed`)
+	c.run("status", 0, `^f +0/0 +0 +- +(\S+ +)?the last start has failed`)
 	c.run("status f", 0, `^Problem: .*exit status 3.*no database`)
 	p.Write("fixed", "")
 	c.run("wake f --wait", 0, `f is ready`)

@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/command/api"
 	"github.com/weir-run/weir/internal/scale/autoscaler"
 	"github.com/weir-run/weir/internal/scale/fleet"
@@ -105,7 +106,8 @@ type functionRow struct {
 	// Fixed: weir cannot scale the function.
 	Fixed bool `json:"fixed,omitempty"`
 	// Problem is why pods do not start.
-	Problem string `json:"problem,omitempty"`
+	Problem string          `json:"problem,omitempty"`
+	Memory  function.Memory `json:"memory,omitzero"`
 	// Activity is nil if it is unknown.
 	*autoscaler.Activity
 }
@@ -121,7 +123,7 @@ func (cfg Config) serveOverview(w http.ResponseWriter, r *http.Request) {
 	for e := range cfg.Fleet.All() {
 		fn := e.Function()
 		row := functionRow{Name: fn.Ref.String(), Replicas: fn.Replicas, Ready: e.StartedPods(), Max: fn.Spec.Max, Fixed: fn.Fixed,
-			Problem: e.StartReason()}
+			Problem: e.StartReason(), Memory: fn.Memory}
 		if activity, known := activities[row.Name]; known {
 			row.Activity = &activity
 		}

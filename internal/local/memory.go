@@ -16,7 +16,7 @@ import (
 
 // The status of a function that is at zero after an OOM kill.
 const (
-	reasonKilled  = "OutOfMemory"
+	reasonKilled  = function.OutOfMemory
 	messageKilled = "the kernel has killed it for lack of memory, so it starts again only for a request"
 )
 
@@ -132,13 +132,17 @@ func (w *workload) sleptEarly(why demand) {
 	w.memory.earlySleeps++
 }
 
+var waitingReasons = map[room.Lack]string{room.Memory: "memory", room.Place: "replicas", room.Turn: "turn"}
+
 func (w *workload) memoryStatus() memoryStatus {
 	m := &w.memory
 	status := memoryStatus{paused: m.paused, Memory: function.Memory{
 		UsedBytes: w.usedMemory(), NeedBytes: w.neededMemory(), SleptFor: m.sleptFor, EarlySleeps: m.earlySleeps,
 	}}
 	for s := range w.seats {
-		status.Waiting = cmp.Or(status.Waiting, s.waiting)
+		if status.Waiting == "" && s.waiting != "" {
+			status.Waiting, status.WaitingReason = s.waiting, waitingReasons[s.lack]
+		}
 		if !w.hasProcess() {
 			status.noRoom = cmp.Or(status.noRoom, s.refusal)
 			status.queued = status.queued || s.waiting != "" && !s.isExtra()

@@ -42,6 +42,7 @@ type seat struct {
 	waits              bool
 	advanced, admitted time.Time // the queue before it has moved; it has left the queue
 	waiting            string    // function.Memory.Waiting
+	lack               room.Lack // the cause of that
 	refusal            string    // function.Function.NoRoom
 	refused            time.Time
 	// risked is the memory that was free when it was admitted with room.Risk, or 0.

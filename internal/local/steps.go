@@ -49,9 +49,9 @@ func (k *keeper) take(steps []room.Step, seats []*seat, free int64, now time.Tim
 		case room.Admit:
 			k.admit(s, now)
 		case room.Wait:
-			s.waiting = k.explain(s, step.Lack, other)
+			s.waiting, s.lack = k.explain(s, step.Lack, other), step.Lack
 		case room.Refuse:
-			s.waiting = k.explain(s, step.Lack, other)
+			s.waiting, s.lack = k.explain(s, step.Lack, other), step.Lack
 			k.refuse(s, step.Lack, free, now)
 		case room.Replace:
 			if old := s.replaced(); old != nil {

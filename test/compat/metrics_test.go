@@ -23,7 +23,10 @@ import (
 
 // rareMetrics have series only after events that TestRunningPrograms does not cause. Their labels
 // are read from their collectors.
-var rareMetrics = []string{"weir_monitor_requests_total", "weir_pod_refusals_total", "weir_repeats_total", "weir_scale_decisions_total", "weir_starting_pages_total"}
+var rareMetrics = []string{
+	"weir_monitor_requests_total", "weir_pod_refusals_total", "weir_repeats_total", "weir_scale_decisions_total", "weir_starting_pages_total",
+	"weir_slept_early", "weir_waiting_for_room",
+}
 
 // checkMetrics lists the metrics of programs that have been used, with their types and labels.
 // programs has their names by the URL of their metrics.

@@ -84,6 +84,7 @@ func (s *session) callFunctions() {
 
 func (s *session) describeFunctions() {
 	s.await("/system/function/cat", `"autoscaling"`)
+	s.await("/system/function/cat", `"usedBytes":[1-9]`)
 	for _, target := range []string{"/status-function/cat", "/status-function/none", "/status-functions", "/status-functions-stream"} {
 		s.see("GET", target, "")
 	}

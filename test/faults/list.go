@@ -121,6 +121,9 @@ var faults = []fault{
 		"internal/command/api", "TestRoutesNeedCredentials"},
 
 	// Scaling: docs/SCALING.md
+	{"the status says for whom a function has slept early",
+		"internal/scale/autoscaler/room.go", `case m.SleptFor != "" && fn.Replicas == 0:`, "case false:",
+		"internal/scale/autoscaler", "TestSummaryWithRoom"},
 	{"replicas do not exceed weir/max",
 		"internal/scale/autoscaler/decide.go", "bounded := min(max(wanted, out.Min), out.Max)", "bounded := max(wanted, out.Min)",
 		"internal/scale/autoscaler", "TestBacklogAddsReplicas"},

@@ -1,5 +1,8 @@
 package function
 
+// OutOfMemory is the Reason of a local function that stays at zero after an OOM kill.
+const OutOfMemory = "OutOfMemory"
+
 // Memory describes the memory of a function on weir's own machine, and how it shares that with others.
 type Memory struct {
 	// UsedBytes is what its replicas hold now, and NeedBytes what weir frees before one starts or wakes.
@@ -11,4 +14,9 @@ type Memory struct {
 	EarlySleeps uint64 `json:"earlySleeps"`
 	// Waiting says why a replica may not start or wake yet. It can follow "because".
 	Waiting string `json:"waiting,omitempty"`
+	// WaitingReason is the word for that: memory, replicas or turn.
+	WaitingReason string `json:"waitingReason,omitempty"`
 }
+
+// IsZero reports whether nothing is known, as in Kubernetes.
+func (m Memory) IsZero() bool { return m == Memory{} }

@@ -49,6 +49,7 @@ type functionDescription struct {
 	InvalidSettings []function.InvalidSetting `json:"faults,omitempty"`
 	Pods            []podStatus               `json:"pods,omitempty"`
 	Hibernation     function.Hibernation      `json:"hibernation,omitzero"`
+	Memory          function.Memory           `json:"memory,omitzero"`
 	// Missing is why pods cannot be created, and MissingReason the CamelCase word for that.
 	Missing       string `json:"missing,omitempty"`
 	MissingReason string `json:"missingReason,omitempty"`
@@ -129,7 +130,7 @@ func (a *API) listFunctions(w http.ResponseWriter, r *request) {
 
 func (a *API) describeFunction(w http.ResponseWriter, r *request) {
 	fn := r.entry.Function()
-	d := functionDescription{functionStatus: a.functionStatus(r.entry), Pods: podStatuses(r.entry), Hibernation: fn.Hibernation}
+	d := functionDescription{functionStatus: a.functionStatus(r.entry), Pods: podStatuses(r.entry), Hibernation: fn.Hibernation, Memory: fn.Memory}
 	if fn.Reason != "" {
 		d.Missing, d.MissingReason = fn.Reason+": "+fn.Message, fn.Reason
 	}

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
 
+	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/command/client"
 	"github.com/weir-run/weir/internal/local"
 )
@@ -24,6 +26,7 @@ func newStatusCommand() *cobra.Command {
 		Short:      "Show the functions, their replicas, and why they have that many",
 		Long: `Show a table of the functions of all namespaces: how many of their replicas are ready, how many requests
 they have had, the share that failed in the minute up to the last one, and the reason for the number of replicas.
+For functions that weir runs as processes, it also shows their memory.
 
 With a name, show that reason with its details, each replica, the settings that weir has rejected, and the
 last changes.`,
@@ -103,14 +106,18 @@ func hasGivenUp(d *client.Description) bool { return d.MissingReason == local.Re
 
 func statusTable(functions []client.Function, states []*client.Description, severalInstances bool) *table {
 	t := new(table)
-	row := func(name, ready, requests, failed, gateway, status string) {
-		if severalInstances {
-			t.row(name, ready, requests, failed, gateway, status)
-		} else {
-			t.row(name, ready, requests, failed, status)
+	hasMemory := slices.ContainsFunc(states, func(d *client.Description) bool { return d != nil && !d.Memory.IsZero() })
+	row := func(name, ready, requests, failed, memory, gateway, status string) {
+		cells := []string{name, ready, requests, failed}
+		if hasMemory {
+			cells = append(cells, memory)
 		}
+		if severalInstances {
+			cells = append(cells, gateway)
+		}
+		t.row(append(cells, status)...)
 	}
-	row("NAME", "READY", "REQUESTS", "FAILED", "GATEWAY", "STATUS")
+	row("NAME", "READY", "REQUESTS", "FAILED", "MEMORY", "GATEWAY", "STATUS")
 	for i, d := range states {
 		if d == nil {
 			continue
@@ -122,7 +129,7 @@ func statusTable(functions []client.Function, states []*client.Description, seve
 		if len(d.Faults) > 0 {
 			status += "; " + countOf(len(d.Faults), "setting") + " rejected"
 		}
-		row(functions[i].Name, fmt.Sprintf("%d/%d", d.AvailableReplicas, d.Replicas), requestCount(d), failedShare(d), functions[i].Client.URL, status)
+		row(functions[i].Name, fmt.Sprintf("%d/%d", d.AvailableReplicas, d.Replicas), requestCount(d), failedShare(d), usedMemory(d.Memory), functions[i].Client.URL, status)
 	}
 	return t
 }
@@ -143,6 +150,28 @@ func failedShare(d *client.Description) string {
 	return strconv.Itoa(100*f.Failed/f.Requests) + "%"
 }
 
+// mebibytes rounds up, so that only nothing is 0.
+func mebibytes(bytes int64) int64 { return (bytes + 1<<20 - 1) >> 20 }
+
+// usedMemory returns one word, like the columns before it.
+func usedMemory(m function.Memory) string {
+	if m.UsedBytes == 0 {
+		return "-"
+	}
+	return fmt.Sprintf("%dMiB", mebibytes(m.UsedBytes))
+}
+
+func memoryDetails(m function.Memory) string {
+	used := fmt.Sprintf("%d MiB in use", mebibytes(m.UsedBytes))
+	switch {
+	case m.NeedBytes > 0:
+		return fmt.Sprintf("%s; a replica needs %d MiB", used, mebibytes(m.NeedBytes))
+	case m.UsedBytes > 0:
+		return used
+	}
+	return ""
+}
+
 func statusDetails(f client.Function, d *client.Description) *table {
 	t, e := new(table), &d.Autoscaling
 	t.row(f.Name + ": " + decision(d))
@@ -159,6 +188,10 @@ func statusDetails(f client.Function, d *client.Description) *table {
 			text += "; see weir logs " + f.Name
 		}
 		t.field("Failed", text)
+	}
+	t.field("Memory", memoryDetails(d.Memory))
+	if n := d.Memory.EarlySleeps; n > 0 {
+		t.field("Slept early", countOf(int(n), "time")+" to make room for others")
 	}
 	if h := d.Hibernation; h.Wakes > 0 {
 		t.field("Wake-ups", fmt.Sprintf("%d from hibernation; the last took %.0fms", h.Wakes, 1000*h.LastWakeSeconds))

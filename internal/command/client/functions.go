@@ -36,6 +36,7 @@ type Description struct {
 	Missing           string
 	MissingReason     string
 	Hibernation       function.Hibernation
+	Memory            function.Memory
 	Pods              []struct {
 		Name, State, Reason, Message string
 		// Exit is LastExit without LastOutput. It may be empty if there is no output.

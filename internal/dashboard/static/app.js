@@ -110,6 +110,19 @@ function failedShare(failures) {
   return failures.failed > 0 && percent === 0 ? '<1%' : `${percent}%`;
 }
 
+/** @type {(bytes: number) => string} */
+const mebibytes = bytes => `${number(Math.ceil(bytes / 2 ** 20))} MiB`;
+
+/**
+ * @param {{usedBytes: number, needBytes: number, earlySleeps: number}} memory
+ * @returns {string}
+ */
+function memoryDetails({ usedBytes, needBytes, earlySleeps }) {
+  const sizes = join('; ', `${mebibytes(usedBytes)} in use`, needBytes && `a replica needs ${mebibytes(needBytes)}`);
+  const sleeps = `${number(earlySleeps)} ${earlySleeps === 1 ? 'time' : 'times'}`;
+  return join('\n', (usedBytes || needBytes) && `Memory: ${sizes}.`, earlySleeps && `Slept early: ${sleeps} to make room for others.`);
+}
+
 const ranks = {
   name: () => 0,
   load: f => f.running + f.waiting + f.backlog || 0,
@@ -119,9 +132,11 @@ const ranks = {
 function showFunctions() {
   const all = overview.functions;
   const sum = field => number(all.reduce((total, f) => total + (f[field] ?? 0), 0));
+  const memory = all.reduce((total, f) => total + (f.memory?.usedBytes ?? 0), 0);
+  $('#list').classList.toggle('with-memory', all.some(f => f.memory));
   setText($('#totals'), `Functions: ${all.length} · scaled to zero: ${all.filter(f => f.replicas === 0).length} · ` +
     `ready replicas: ${sum('ready')} · running: ${sum('running')} · waiting: ${sum('waiting')} · ` +
-    `with failures: ${all.filter(f => f.failures?.failed).length}`);
+    `with failures: ${all.filter(f => f.failures?.failed).length}` + (memory ? ` · memory: ${mebibytes(memory)}` : ''));
 
   const filter = $('#filter').value.trim().toLowerCase();
   const rank = ranks[$('#order').value];
@@ -140,6 +155,7 @@ function showFunctions() {
     setText(row.cells[5], number(f.rejected), f.rejected);
     setText(row.cells[6], failedShare(f.failures), f.failures?.failed);
     setText(row.cells[7], number(f.backlog));
+    setText(row.cells[8], f.memory?.usedBytes ? mebibytes(f.memory.usedBytes) : '–');
   });
   const empty = all.length ? 'No function has such a name.' : 'No functions. Annotate a Deployment with weir/function=true, or add one to the stack file.';
   setText($('#range'), shown.length ? `${first + 1} to ${first + shown.length} of ${found.length}` : empty);
@@ -172,6 +188,7 @@ function showSelected() {
   const failures = f?.failures;
   setText($('#failures'), failures ? `Failed: ${failedShare(failures)} (${number(failures.failed)} of ${number(failures.requests)}) ` +
     `in the minute up to the last request, ${time(failures.lastRequest)}.` : '', failures?.failed);
+  setText($('#memory'), f?.memory ? memoryDetails(f.memory) : '');
   $('#replicas').max = f?.max ?? '';
   $('#replicas').defaultValue = f?.replicas ?? ''; // does not replace what the user has typed
 

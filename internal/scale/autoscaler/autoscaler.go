@@ -376,6 +376,7 @@ func (a *Autoscaler) evaluate(ctx context.Context, j job) {
 	before := t.last.KeepReason
 	t.last, t.awake, t.situation = decision, c.awake(), situation
 	t.failures = failures
+	t.activity.observeEarlyStop(now, fn)
 	t.activity.observe(now, &c.demand, c.rejected)
 	t.mu.Unlock()
 	if decision.Reason == ReasonDirectRequests && before != decision.KeepReason {

@@ -74,8 +74,8 @@ func (a *Autoscaler) situationOf(j job, fn *function.Function, d *Demand) situat
 	return s
 }
 
-// currentSummary is the summary of the last Decision, unless the replicas were changed since, or hibernate.
-func (a *Autoscaler) currentSummary(ref function.Ref, d Decision, s situation) string {
+// scalingSummary is the summary of the last Decision, unless the replicas were changed since, or hibernate.
+func (a *Autoscaler) scalingSummary(ref function.Ref, d Decision, s situation) string {
 	if entry := a.cfg.Fleet.Get(ref); entry != nil && d.Reason != "" {
 		fn := entry.Function()
 		switch now, h := fn.Replicas, fn.Hibernation; {

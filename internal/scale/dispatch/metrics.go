@@ -10,6 +10,7 @@ import (
 // metrics collects the metrics about waiting requests and scaling from zero.
 type metrics struct {
 	registry *Registry
+	memory   *memoryMetrics
 
 	// These are counted when something happens. The series of wakes disappear with the function.
 	wakes                                 *prometheus.CounterVec
@@ -30,6 +31,7 @@ func newMetrics(r *Registry) *metrics {
 	}
 	return &metrics{
 		registry: r,
+		memory:   newMemoryMetrics(r.cfg.Fleet),
 		wakes: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "weir_wakes_total",
 			Help: "Scale-from-zero requests sent to the provider."}, []string{"function_name", "result"}),
 		wakeScale:     wake("scale", "Scale from zero: time from the first request until the provider accepted the replicas."),
@@ -52,9 +54,9 @@ func newMetrics(r *Registry) *metrics {
 // Metrics returns the collector of the Registry's metrics. Before it collects, it forgets deleted functions.
 func (r *Registry) Metrics() prometheus.Collector { return r.metrics }
 
-// collectors returns the metrics that are counted when something happens.
+// collectors returns the metrics that collect themselves.
 func (m *metrics) collectors() []prometheus.Collector {
-	return []prometheus.Collector{m.wakes, m.wakeScale, m.wakeStarted, m.wakeFirstByte}
+	return []prometheus.Collector{m.wakes, m.wakeScale, m.wakeStarted, m.wakeFirstByte, m.memory}
 }
 
 // Describe implements prometheus.Collector.

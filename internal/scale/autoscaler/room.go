@@ -1,0 +1,50 @@
+package autoscaler
+
+import (
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// The local provider makes room without the autoscaler. This file adds that to the explanations.
+
+// currentSummary explains the replicas that a function has now.
+func (a *Autoscaler) currentSummary(ref function.Ref, d Decision, s situation) string {
+	summary := a.scalingSummary(ref, d, s)
+	if entry := a.cfg.Fleet.Get(ref); entry != nil {
+		return withRoom(summary, entry.Function(), entry.StartedPods())
+	}
+	return summary
+}
+
+// withRoom returns summary, unless the function waits for room, has made room, or was killed for lack of it.
+func withRoom(summary string, fn *function.Function, started int) string {
+	m := fn.Memory
+	hibernates := fn.Replicas > 0 && fn.Replicas == fn.Hibernation.Replicas
+	switch {
+	case m.Waiting != "" && hibernates:
+		return "waiting to wake, because " + m.Waiting
+	case m.Waiting != "" && fn.Replicas > 0 && started == 0:
+		return "waiting to start, because " + m.Waiting
+	case m.Waiting != "":
+		return summary + "; a replica waits, because " + m.Waiting
+	case fn.Spec.Stopped:
+	case fn.Reason == function.OutOfMemory && fn.Replicas == 0:
+		return fn.Message
+	case m.SleptFor != "" && hibernates:
+		return sleptEarly(m) + ": " + summary
+	case m.SleptFor != "" && fn.Replicas == 0:
+		return sleptEarly(m) + ": scaled to zero until the next request"
+	}
+	return summary
+}
+
+func sleptEarly(m function.Memory) string { return "slept early to make room for " + m.SleptFor }
+
+// observeEarlyStop records a change that observe would take for a user's.
+func (l *activityLog) observeEarlyStop(now time.Time, fn *function.Function) {
+	if fn.Memory.SleptFor != "" && fn.Replicas == 0 && l.expected > 0 {
+		why := sleptEarly(fn.Memory)
+		l.addChange(Change{At: now, From: l.expected, Summary: why, Why: why})
+	}
+}
