@@ -7,6 +7,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/internal/host/resource"
 	"github.com/weir-run/weir/internal/local/room"
 	"github.com/weir-run/weir/internal/scale/autoscaler"
 )
@@ -23,12 +24,18 @@ const (
 // keeper lets replicas start and wake when there is room. In each round it gathers a room.Snapshot, and takes the steps
 // of room.Decide. The Provider's mu protects it, and the caller of its methods holds that, unless they say otherwise.
 type keeper struct {
-	p *Provider
+	p        *Provider
+	headroom resource.Headroom
+	kills    *resource.OOMKills
 	// seats are in the order in which they have last joined the queue.
 	seats []*seat
 	// uses is the gateway's knowledge at the beginning of the round.
 	uses map[function.Ref]autoscaler.Use
 	news chan struct{}
+}
+
+func newKeeper(p *Provider) *keeper {
+	return &keeper{p: p, headroom: resource.NewHeadroom(), kills: resource.NewOOMKills(), news: make(chan struct{}, 1)}
 }
 
 // notify causes a round. It needs no lock.
@@ -74,6 +81,9 @@ func (k *keeper) round() time.Duration {
 	for _, m := range due {
 		m.seat.record(m, now)
 	}
+	for _, s := range k.seats {
+		k.dismiss(s, now)
+	}
 	seats, snapshot := slices.Clone(k.seats), k.snapshot(now)
 	k.take(room.Decide(snapshot), seats, snapshot.Free, now)
 	for _, w := range k.p.functions {
@@ -88,7 +98,6 @@ func (k *keeper) follow(now time.Time) (due []*measurement) {
 		use := k.uses[s.r.def.ref]
 		s.followStart(use, now)
 		k.followGiveWay(s.r.w, use, now)
-		k.dismiss(s, use, now)
 		if s.needsMeasuring(use, now) {
 			due = append(due, &measurement{seat: s, pid: s.pid, since: s.since})
 		}
@@ -118,7 +127,7 @@ func (k *keeper) pause() time.Duration {
 
 func (k *keeper) snapshot(now time.Time) room.Snapshot {
 	snapshot := room.Snapshot{Places: k.p.cfg.MaxReplicas, Typical: k.typicalSize(), Disks: map[uint64]int64{}}
-	snapshot.Free, snapshot.Swap, snapshot.Measured = k.p.cfg.Headroom()
+	snapshot.Free, snapshot.Swap, snapshot.Measured = k.headroom.Read()
 	for _, s := range k.seats {
 		r := k.describe(s, now)
 		snapshot.Replicas = append(snapshot.Replicas, r)
@@ -154,6 +163,12 @@ func (k *keeper) describe(s *seat, now time.Time) room.Replica {
 		Yields: w.yields(), InUse: k.inUse(w, now), Needed: len(use.NeededBy) > 0, Idle: now.Sub(w.lastUse(use)),
 		Waits: s.waits, Stalled: now.Sub(s.advanced), Patience: cmp.Or(w.def.spec.HoldTimeout, k.p.cfg.HoldTime),
 	}
+	if now.Sub(w.memory.killedAt) < killMemory {
+		r.Least = max(r.Least, w.memory.tooLittle)
+	}
+	if s.phase == room.Running && !r.InUse && r.Idle >= s.r.def.hibernateAfter {
+		r.Disk = 0 // it may be writing its file, which would then count twice
+	}
 	if s.stored > 0 {
 		r.Least = s.stored + s.used
 		r.Peak = max(r.Peak, r.Least)
@@ -181,7 +196,8 @@ func (k *keeper) inUse(w *workload, now time.Time) bool {
 		return true
 	}
 	for s := range w.seats {
-		if s.fresh || s.r.work != "" && !s.takesOrders {
+		// The report of work may be from the start, so fwatchdog is asked to confirm it.
+		if s.fresh || s.r.work != "" && (!s.takesOrders || now.Sub(w.memory.declined) < workAskPause) {
 			return true
 		}
 		if s.phase.Awake() && !s.takesOrders && (s.r.def.hibernateAfter > 0 || now.Sub(w.lastUse(use)) < olderIdleTime) {

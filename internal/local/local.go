@@ -23,7 +23,6 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
-	"github.com/weir-run/weir/internal/host/resource"
 	"github.com/weir-run/weir/internal/local/stack"
 	"github.com/weir-run/weir/internal/scale/autoscaler"
 	"github.com/weir-run/weir/internal/scale/fleet"
@@ -56,8 +55,6 @@ type Config struct {
 	MaxReplicas int
 	// Uses is autoscaler.Autoscaler.Uses. If it is nil, there are no requests.
 	Uses func() map[function.Ref]autoscaler.Use
-	// Headroom measures the free memory. The default is resource.Headroom.Read.
-	Headroom func() (free, swap int64, known bool)
 	// HoldTime is the default of weir/hold-timeout.
 	HoldTime time.Duration
 
@@ -107,9 +104,6 @@ func New(cfg Config) (*Provider, error) {
 	if cfg.Uses == nil {
 		cfg.Uses = func() map[function.Ref]autoscaler.Use { return nil }
 	}
-	if cfg.Headroom == nil {
-		cfg.Headroom = resource.NewHeadroom().Read
-	}
 	if cfg.Load == nil {
 		cfg.Load = (&stack.Reader{Path: cfg.Stack, Options: stack.Options{LookupEnv: cfg.lookupEnv}}).Read
 	}
@@ -129,7 +123,7 @@ func New(cfg Config) (*Provider, error) {
 		done: make(chan struct{}), hurry: make(chan struct{}),
 	}
 	p.turns.L = &p.mu
-	p.keeper = &keeper{p: p, news: make(chan struct{}, 1)}
+	p.keeper = newKeeper(p)
 	for _, d := range s.functions {
 		p.add(d)
 	}

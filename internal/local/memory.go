@@ -20,11 +20,17 @@ const (
 	messageKilled = "the kernel has killed it for lack of memory, so it starts again only for a request"
 )
 
+// killMemory is how long a kill proves that a program does not fit. A neighbor may have been the cause.
+const killMemory = 5 * time.Minute
+
 // memoryState is what the keeper knows about a function.
 type memoryState struct {
 	// peak and least are those of room.Replica, from the last run. sizedBy is the seat of that run.
 	peak, least int64
 	sizedBy     *seat
+	// tooLittle is a size that a start at killedAt has not survived with.
+	tooLittle int64
+	killedAt  time.Time
 	// asked is set while it is asked to give way, and declined is when it last did not.
 	asked    *demand
 	declined time.Time
@@ -94,7 +100,7 @@ func (w *workload) lastUse(use autoscaler.Use) time.Time {
 func (w *workload) learnSize(s *seat) {
 	m := &w.memory
 	if m.sizedBy == nil || m.sizedBy.r.seat != m.sizedBy {
-		m.sizedBy, m.peak, m.least = s, 0, s.used
+		m.sizedBy, m.peak, m.least, m.tooLittle = s, 0, s.used, 0
 	}
 	m.peak = max(m.peak, s.peak)
 	m.least = min(m.least, s.used)
@@ -108,7 +114,7 @@ func (w *workload) usedMemory() (bytes int64) {
 }
 
 func (w *workload) neededMemory() int64 {
-	return max(w.memory.peak, w.memory.least, w.def.requestedMemory)
+	return max(w.memory.peak, w.memory.tooLittle, w.def.requestedMemory)
 }
 
 // stopEarly scales the function to zero for another one.

@@ -192,6 +192,7 @@ func (r *replica) runProcess() error {
 	p.setProcess(r, uid, start)
 	r.waitForExit(process, start, ports)
 	process.finish()
+	p.keeper.onExit(r, process.status.ExitCode())
 	// On Linux, fwatchdog adopts its handler's orphans, and ends them before a regular exit.
 	leftNothing = runtime.GOOS == "linux" && start.hasEvents && process.status.ExitCode() == 0
 	p.setPorts(r, nil)

@@ -3,6 +3,7 @@ package local
 import (
 	"os"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
@@ -17,7 +18,9 @@ const (
 	growthTime = 30 * time.Second
 	// visitTime is how long a replica that has started waits for its first request. A starting page needs that.
 	visitTime = 3 * time.Second
-	mebibyte  = 1 << 20
+	// firstVictim is the oom_score_adj of a program that the kernel is to kill before all others.
+	firstVictim = "1000"
+	mebibyte    = 1 << 20
 )
 
 // seat is what the keeper knows about one fwatchdog, from its wait for room until all its processes have ended. The
@@ -84,9 +87,13 @@ func (s *seat) leave() {
 	s.k.notify()
 }
 
-// advance tells those behind s that the queue has moved.
+// advance tells those behind s that the queue has moved. A replica that stops comes before all others.
 func (s *seat) advance(now time.Time) {
-	for _, other := range s.k.seats[slices.Index(s.k.seats, s)+1:] {
+	behind := s.k.seats
+	if !s.r.stopping {
+		behind = behind[slices.Index(behind, s)+1:]
+	}
+	for _, other := range behind {
 		other.advanced = now
 	}
 }
@@ -112,7 +119,7 @@ func (s *seat) onStop() {
 func (s *seat) onProcess(process *startup) {
 	s.pid = process.process.Pid
 	if s.risked > 0 {
-		s.setOOMScore([]byte("1000")) // it has no data to lose yet
+		s.setOOMScore([]byte(firstVictim)) // it has no data to lose yet
 	}
 }
 
@@ -169,6 +176,20 @@ func (s *seat) sleep() {
 	}
 }
 
+// onExit notices an OOM kill that fwatchdog has not reported, because it is older, or was the victim. It takes the lock
+// itself.
+func (k *keeper) onExit(r *replica, code int) {
+	if code != 128+int(syscall.SIGKILL) {
+		return
+	}
+	kills, _ := k.kills.Claim(1)
+	k.p.mu.Lock()
+	defer k.p.mu.Unlock()
+	if kills > 0 {
+		r.seat.onKill()
+	}
+}
+
 // onKill learns from an OOM kill. A program that was killed at its start needs more than it has got.
 func (s *seat) onKill() {
 	s.r.killed = true
@@ -177,7 +198,7 @@ func (s *seat) onKill() {
 		m.peak = max(m.peak, 2*s.peak, s.risked)
 	}
 	if s.risked > 0 {
-		m.least = s.risked + s.risked/8
+		m.tooLittle, m.killedAt = s.risked+s.risked/8, time.Now()
 	}
 	s.fresh, s.grows, s.risked = false, false, 0
 	s.enter(room.Leaving)
@@ -189,7 +210,8 @@ func (s *seat) followStart(use autoscaler.Use, now time.Time) {
 		return
 	}
 	s.grows = s.grows && now.Sub(s.grew) < growthTime
-	ready := s.serves && s.r.w.isStarted(s.r)
+	served := use.Pods[s.r.name].Attempts > s.handled
+	ready := s.serves && (served || s.r.w.isStarted(s.r))
 	switch {
 	case s.phase == room.Leaving:
 	case ready && s.startTime == 0:
@@ -199,8 +221,11 @@ func (s *seat) followStart(use autoscaler.Use, now time.Time) {
 	case s.phase == room.Starting && !s.grows:
 		s.phase = room.Running // it may never be ready, so it keeps the queue waiting no longer
 	}
-	served := use.Pods[s.r.name].Attempts > s.handled
-	unwanted := !use.Open() && (!s.r.w.yields() || now.Sub(s.r.w.lastUse(use)) >= visitTime)
+	visited := s.r.w.lastUse(use)
+	if ready {
+		visited = s.since
+	}
+	unwanted := !use.Open() && (!s.r.w.yields() || now.Sub(visited) >= visitTime)
 	if s.phase == room.Running && (served || unwanted || ready && s.isExtra()) {
 		s.settle()
 	}

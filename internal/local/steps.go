@@ -17,8 +17,9 @@ import (
 // How the keeper takes the steps of room.Decide.
 
 const (
-	// askPause is how long a function counts as in use after it has declined to give way.
-	askPause = time.Second
+	// askPause is how long a function counts as in use after it has declined to give way. workAskPause applies
+	// while it also reports work.
+	askPause, workAskPause = time.Second, 5 * time.Second
 	// askTimeout is how long the answer may take, which includes a hibernation.
 	askTimeout = time.Minute
 	// refusalTime is how long requests fail after a refusal. Later ones wait again.
@@ -44,6 +45,8 @@ func (k *keeper) take(steps []room.Step, seats []*seat, free int64, now time.Tim
 		case room.Risk:
 			if s.phase == room.Absent && s.r.def.server {
 				s.risked = free
+			} else if s.r.stopping && s.pid != 0 {
+				s.setOOMScore([]byte(firstVictim))
 			}
 			k.admit(s, now)
 		case room.Admit:
@@ -151,14 +154,15 @@ func (k *keeper) holders(w *workload, now time.Time) string {
 }
 
 // dismiss scales a function to zero whose start nobody waits for, after a refusal or an OOM kill.
-func (k *keeper) dismiss(s *seat, use autoscaler.Use, now time.Time) {
+func (k *keeper) dismiss(s *seat, now time.Time) {
 	expired := s.refusal != "" && now.Sub(s.refused) >= refusalTime
 	if expired {
 		s.refusal = ""
 	}
 	w := s.r.w
-	wanted := use.Open() || len(use.NeededBy) > 0
-	if !expired && !s.r.killed || !s.waits || s.r.stopping || wanted || !w.yields() || w.hasProcess() {
+	use := k.uses[w.def.ref]
+	wanted := use.Open() || len(use.NeededBy) > 0 || !w.yields() && w.def.spec.Group == ""
+	if !expired && !s.r.killed || !s.waits || s.r.stopping || wanted || w.hasProcess() {
 		return
 	}
 	w.memory.killed = s.r.killed

@@ -1,6 +1,14 @@
 package main
 
 var faults = []fault{
+	// Making room: docs/MEMORY.md
+	{"a function in use never gives way",
+		"internal/local/room/decide.go", "r.Phase == Running && !r.InUse &&", "r.Phase == Running &&",
+		"internal/local/room", "TestRulesHoldForAnySnapshot"},
+	{"memory is promised only once",
+		"internal/local/room/memory.go", "now -= promised", "now -= 0",
+		"internal/local/room", "TestDecide"},
+
 	// Admission: docs/FWATCHDOG.md, docs/BACKPRESSURE.md
 	{"at most max_inflight requests run",
 		"limiter/limiter.go", "if l.running >= l.limit {", "if l.running > l.limit {",

@@ -105,6 +105,7 @@ func TestEverySettingHasAnEffect(t *testing.T) {
 		"weir/retry-max-wait":       "1m",
 		"weir/retry-jitter":         "equal",
 		"weir/depends-on":           "mysql,cache",
+		"weir/group":                "gpu",
 		"weir/schedule":             `{"TimeZoneID":"Europe/Paris","Default":{"WakeUp":["07:00"]}}`,
 		"weir/start-with-any":       "true",
 		"weir/cors":                 "true",
@@ -127,7 +128,9 @@ func TestEverySettingHasAnEffect(t *testing.T) {
 			t.Errorf("this test has no value for %s", key)
 			continue
 		}
-		after, _, invalid := Parse(marked(weir, map[string]string{key: value}))
+		src := marked(weir, map[string]string{key: value})
+		src.Kind = KindProcess
+		after, _, invalid := Parse(src)
 		if len(invalid) > 0 || fmt.Sprint(before) == fmt.Sprint(after) && value != string(Capacity) {
 			t.Errorf("%s: %s: invalid %v, or without effect", key, value, invalid)
 		}

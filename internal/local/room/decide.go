@@ -97,7 +97,7 @@ func (p *plan) hasTurn(w *entry) bool {
 	}
 	verb := Wait
 	for _, r := range holders {
-		switch turn := max(MinTurn, r.StartTime); {
+		switch turn := max(minTurn, r.StartTime); {
 		case w.Extra, r.Stopping, r.Phase == Starting:
 		case w.Stalled >= turn+w.Patience:
 			verb = Refuse
@@ -125,12 +125,18 @@ func (p *plan) hasPlace(w *entry) bool {
 		}
 	}
 	verb := Wait
-	if !w.Extra && w.Stalled >= w.Patience && len(p.claims) == 0 && !slices.ContainsFunc(holders, (*entry).changes) {
+	if !w.Extra && (p.overdue(w) || w.Stalled >= w.Patience && len(p.claims) == 0 && !slices.ContainsFunc(holders, (*entry).changes)) {
 		verb = Refuse
 	}
 	p.placesClaimed++
 	p.add(verb, w, w, Place)
 	return false
+}
+
+// overdue reports whether w waits in vain for functions that seem idle, but decline again and again.
+func (p *plan) overdue(w *entry) bool {
+	startsOrStops := func(r *entry) bool { return r.Phase == Starting || r.Stopping && r.Phase.Awake() }
+	return w.Stalled >= w.Patience+maxDoubt && !slices.ContainsFunc(p.all, startsOrStops)
 }
 
 // giveWay asks the function of r to sleep for w.

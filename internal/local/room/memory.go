@@ -106,13 +106,17 @@ func (p *plan) findMemory(w *entry) Verb {
 	fitsBeside := p.likely(w)+p.reserve/2 <= b.now+p.Swap
 	switch {
 	case need+p.reserve <= b.now && len(p.claims) == 0:
-		return Admit
+		return p.admission(w, b)
 	case w.Replaces && !fitsBeside:
 		return Replace
 	case w.Replaces, w.Extra && w.Peak > 0 && fitsBeside && len(p.claims) == 0:
 		return Admit
 	case w.Extra:
 		return Wait
+	case p.overdue(w) && w.Yields && !w.Stopping && w.Least > p.Free+p.Swap+w.Used:
+		return Refuse
+	case p.overdue(w):
+		return Risk
 	case need+p.reserve <= b.soon:
 		return p.claim(w)
 	case len(p.claims) > 0:
@@ -140,10 +144,16 @@ func (p *plan) withoutReserve(w *entry, b budget) Verb {
 		return Refuse
 	}
 	// It runs with as much as can be freed.
-	switch {
-	case b.soon > b.now:
+	if b.soon > b.now {
 		return p.claim(w)
-	case need > b.now+p.Swap && p.total > p.Free+w.Used:
+	}
+	return p.admission(w, b)
+}
+
+// admission returns Risk if w may not fit, and the kernel might then kill another program.
+func (p *plan) admission(w *entry, b budget) Verb {
+	others, available := p.total-p.Free-w.Used, b.now+p.Swap
+	if others > 0 && p.need(w) > available || w.Peak == 0 && others > available {
 		return Risk
 	}
 	return Admit
@@ -163,7 +173,7 @@ func (p *plan) claim(w *entry) Verb {
 
 // followGrowth lets idle functions sleep when those in use have taken half of the reserve.
 func (p *plan) followGrowth() {
-	inUse := p.where(func(r *entry) bool { return r.InUse && r.Phase.Awake() })
+	inUse := p.where(func(r *entry) bool { return r.InUse && !r.Waits && !r.Extra })
 	if len(inUse) == 0 || p.Free+p.Swap >= p.reserve/2 {
 		return
 	}

@@ -112,8 +112,8 @@ const (
 	briefTime = 5 * time.Second
 	// maxDoubt limits the wait of a replica that may fit although busy functions leave it too little.
 	maxDoubt = 30 * time.Second
-	// MinTurn is how long a busy member of a group keeps its turn while another one waits.
-	MinTurn = 10 * time.Second
+	// minTurn is how long a busy member of a group keeps its turn while another one waits.
+	minTurn = 10 * time.Second
 	// A fifth of the memory stays free for requests and for the programs' code. Without half of that,
 	// fwatchdog's guard holds requests back.
 	reserveShare = 5

@@ -65,7 +65,7 @@ func (p *plan) stopSleepersFor(w *entry, b budget) bool {
 
 // limitSleepers stops the sleepers beyond their share, if memory is short.
 func (p *plan) limitSleepers() {
-	inUse := p.where(func(r *entry) bool { return r.InUse })
+	inUse := p.where(func(r *entry) bool { return r.InUse && !r.Extra })
 	if len(inUse) == 0 || len(p.claims) == 0 && p.Free >= p.reserve {
 		return
 	}
@@ -78,7 +78,7 @@ func (p *plan) limitSleepers() {
 func (p *plan) freeDisks() {
 	for _, disk := range slices.Sorted(maps.Keys(p.Disks)) {
 		awake := p.where(func(r *entry) bool { return r.Disk == disk && r.Phase == Running })
-		changes := func(r *entry) bool { return r.Disk == disk && r.Phase == Leaving } // its file grows or goes
+		changes := func(r *entry) bool { return r.Disk == disk && (r.Phase == Leaving || r.Stopping) } // its file grows or goes
 		if len(awake) == 0 || slices.ContainsFunc(p.all, changes) {
 			continue
 		}

@@ -24,9 +24,11 @@ func needOf(dependents []*fleet.Entry, demand map[string][]gatewayDemand) (n Nee
 	for _, e := range dependents {
 		fn := e.Function()
 		runs, hasProcess := fn.Replicas > fn.Hibernation.Replicas, len(fn.Pods) > fn.Hibernation.Replicas
+		requested := slices.ContainsFunc(demand[fn.Ref.String()], func(g gatewayDemand) bool { return g.demand.Running+g.demand.Waiting > 0 })
 		if fn.Fixed { // it runs outside of weir, which knows only its requests
-			hasProcess = false
-			runs = slices.ContainsFunc(demand[fn.Ref.String()], func(g gatewayDemand) bool { return g.demand.Running+g.demand.Waiting > 0 })
+			runs, hasProcess = requested, false
+		} else if requested && fn.Hibernation.Replicas > 0 { // it waits for room
+			runs = true
 		}
 		if !runs && !hasProcess {
 			continue

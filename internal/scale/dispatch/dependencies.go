@@ -62,15 +62,17 @@ func (s *dependencyState) ready(d *Dispatcher, e *fleet.Entry) bool {
 // awaitsDependency reports whether requests wait for a dependency. The caller holds the lock.
 func (d *Dispatcher) awaitsDependency() bool { return d.dependencies.pending != (function.Ref{}) }
 
-// awaitedDependency returns that dependency, or nil. The caller holds the lock.
-func (d *Dispatcher) awaitedDependency() *function.Function {
-	if !d.awaitsDependency() {
+// awaitedDependencies returns the dependencies, until all have started. The caller holds the lock.
+func (d *Dispatcher) awaitedDependencies(e *fleet.Entry) (all []*function.Function) {
+	if d.dependencies.allStarted {
 		return nil
 	}
-	if e := d.registry.cfg.Fleet.Get(d.dependencies.pending); e != nil {
-		return e.Function()
+	for _, ref := range e.Function().Spec.DependsOn {
+		if other := d.registry.cfg.Fleet.Get(ref); other != nil && !d.registry.ignoresDependency(d.ref, ref) {
+			all = append(all, other.Function())
+		}
 	}
-	return nil
+	return all
 }
 
 // keepDependenciesAwake calls wakeDependencies if that is due. The caller must not hold the lock of a

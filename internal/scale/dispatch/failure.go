@@ -16,8 +16,10 @@ func (d *Dispatcher) checkFailing(e *fleet.Entry, now time.Time) error {
 	if text := e.Function().NoRoom; text != "" {
 		return functionError(d.ref, ReasonRoom, "%s", text)
 	}
-	if other := d.awaitedDependency(); other != nil && other.NoRoom != "" {
-		return functionError(d.ref, ReasonRoom, "its dependency %s: %s", other.Ref, other.NoRoom)
+	for _, other := range d.awaitedDependencies(e) {
+		if other.NoRoom != "" {
+			return functionError(d.ref, ReasonRoom, "its dependency %s: %s", other.Ref, other.NoRoom)
+		}
 	}
 	if d.dependencies.allStarted || now.Sub(d.lastHandled) < restartTime {
 		return nil

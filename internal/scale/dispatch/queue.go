@@ -133,7 +133,7 @@ func (d *Dispatcher) timeLeft(w *Waiter, e *fleet.Entry, now time.Time) time.Dur
 
 // holdTimeLeft returns the rest of a hold time that has begun at start, or at Function.HoldFrom if that is later.
 func (d *Dispatcher) holdTimeLeft(e *fleet.Entry, start, now time.Time) time.Duration {
-	if other := d.awaitedDependency(); other != nil {
+	for _, other := range d.awaitedDependencies(e) {
 		start = latest(start, other.HoldFrom)
 	}
 	return d.holdTime(e) - min(now.Sub(start), now.Sub(e.Function().HoldFrom))

@@ -1,0 +1,237 @@
+package room
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+const mib = 1 << 20
+
+// replicas reads a list such as "a 300 busy, b 100 waits". The number is the size in MiB, and 0 is unknown. By default
+// a replica runs, is idle and has weir/zero. The first one is idle for longest.
+func replicas(text string) (all []Replica) {
+	for i, item := range strings.Split(text, ", ") {
+		r := Replica{Phase: Running, Age: time.Hour, Yields: true, Idle: time.Hour - time.Duration(i), Patience: 2 * time.Minute}
+		_, _ = fmt.Sscan(item, &r.Function, &r.Peak)
+		r.Peak *= mib
+		r.Used, r.Least = r.Peak, r.Peak
+		options := map[string]func(){
+			"waits":     func() { r.Phase, r.Used, r.Waits, r.InUse = Absent, 0, true, true },
+			"sleeps":    func() { r.Phase, r.Used, r.Stored, r.Disk = Asleep, r.Peak/2, r.Peak/2, 1 },
+			"starts":    func() { r.Phase, r.Used, r.Fresh, r.Grows, r.InUse = Starting, 0, true, true, true },
+			"leaves":    func() { r.Phase, r.Age = Leaving, 0 },
+			"stops":     func() { r.Stopping = true },
+			"busy":      func() { r.InUse = true },
+			"fresh":     func() { r.Fresh, r.InUse = true, true },
+			"always":    func() { r.Yields = false },
+			"needed":    func() { r.Needed = true },
+			"urgent":    func() { r.Urgent = true },
+			"extra":     func() { r.Extra = true },
+			"replaces":  func() { r.Replaces = true },
+			"requested": func() { r.Requested, r.Peak, r.Least = r.Peak, 0, 0 },
+			"gpu":       func() { r.Group = "gpu" },
+			"disk":      func() { r.Disk = 1 },
+		}
+		for _, word := range strings.Fields(item)[2:] {
+			if stalled, err := time.ParseDuration(word); err == nil {
+				r.Stalled = stalled
+			} else {
+				options[word]()
+			}
+		}
+		all = append(all, r)
+	}
+	return all
+}
+
+func machine(limit int64, all []Replica) Snapshot {
+	s := Snapshot{Measured: true, Free: limit * mib, Places: 64, Replicas: all}
+	for _, r := range all {
+		s.Free -= r.Used
+	}
+	return s
+}
+
+func describe(s Snapshot) string {
+	verbs := []string{"admit", "risk", "wait", "refuse", "replace", "ask", "drain", "stop"}
+	var all []string
+	for _, step := range Decide(s) {
+		all = append(all, verbs[step.Verb]+" "+s.Replicas[step.Replica].Function)
+	}
+	return strings.Join(all, ", ")
+}
+
+func TestDecide(t *testing.T) {
+	twoPlaces := func(s *Snapshot) { s.Places = 2 }
+	for _, c := range []struct {
+		name, replicas, want string
+		change               func(*Snapshot)
+	}{
+		{"plenty", "a 300, b 300 waits", "admit b", nil},
+		{"the oldest gives way", "a 300, b 300, c 300 waits", "ask a, wait c", nil},
+		{"not one in use", "a 300 busy, b 300, c 300 waits", "ask b, wait c", nil},
+		{"not a second one", "a 300 leaves, b 300, c 300 waits", "wait c", nil},
+		{"a dependent goes first", "db 600 needed, app 10, c 600 waits", "ask app, wait c", nil},
+		{"promises count", "a 500 waits, b 500 waits", "admit a, wait b", nil},
+		{"freed memory is kept", "a 600 leaves, b 600 waits, c 10 waits", "wait b, wait c", nil},
+		{"a long request is passed", "a 600 busy, b 600 waits, c 10 waits", "wait b, admit c", nil},
+		{"a slow start is passed", "a 600 starts, b 600 waits 1h, c 10 waits", "wait b, admit c", nil},
+		{"a dependency is first", "a 500 waits, db 500 waits urgent", "admit db, wait a", nil},
+		{"the second model is like the first", "a 600, b 0 waits", "ask a, wait b", nil},
+		{"nobody sleeps for guesses", "a 10, z 600 always, b 0 waits, c 0 waits, d 0 waits", "risk b, wait c, wait d", nil},
+		{"a single large program", "a 950 waits", "admit a", nil},
+		{"and it stays", "a 950", "", nil},
+		{"others use the machine", "a 2000 waits", "admit a", nil},
+		{"a request for a cluster", "a 10, b 64000 requested waits", "admit b", nil},
+		{"a generous request", "a 300 always, b 900 requested waits", "risk b", nil},
+		{"a request on a full machine", "a 600 always, b 600 requested waits", "refuse b", nil},
+		{"nobody sleeps in vain", "a 600 always, z 10, b 600 waits", "refuse b", nil},
+		{"busy for too long", "a 600 busy, b 600 waits 2m", "refuse b", nil},
+		{"declines for too long", "a 600, b 600 waits 3m", "refuse b", nil},
+		{"in doubt it runs", "a 600 busy, b 0 waits 30s", "risk b", nil},
+		{"without weir/zero it runs", "a 600 always, b 600 waits always", "risk b", nil},
+		{"swap", "a 600 always, b 600 waits", "admit b", func(s *Snapshot) { s.Swap = 1000 * mib }},
+		{"macOS", "a 600, b 600 waits", "admit b", func(s *Snapshot) { s.Measured = false }},
+		{"an extra replica", "a 400, b 300 busy, b 300 waits extra 1h", "wait b", nil},
+		{"an update", "a 600 busy, a 600 waits replaces", "replace a", nil},
+		{"late growth", "a 200, b 50, c 700 busy", "ask a", nil},
+		{"shutdown", "a 500 waits sleeps stops, b 500 waits sleeps stops", "admit a, wait b", nil},
+		{"sleepers fill memory", "a 300 sleeps, b 300 sleeps, c 300 sleeps, d 400 busy", "stop a", nil},
+		{"fits only without sleepers", "a 200 sleeps, b 200 sleeps, c 820 waits", "stop a, wait c", nil},
+		{"sleepers fill the disk", "a 200 sleeps, b 200 sleeps, c 100 disk", "stop a", func(s *Snapshot) { s.Disks = map[uint64]int64{1: mib} }},
+		{"one file is enough", "a 200 waits sleeps stops, b 200 sleeps, c 100 disk", "admit a", func(s *Snapshot) { s.Disks = map[uint64]int64{1: mib} }},
+		{"sleepers have no place", "a 2 sleeps, b 2 sleeps, c 1 waits", "admit c", twoPlaces},
+		{"the oldest yields its place", "a 1, b 1, c 1 waits", "ask a, wait c", twoPlaces},
+		{"no place", "a 1 busy, b 1 busy, c 1 waits 2m", "refuse c", twoPlaces},
+		{"one member at a time", "a 1 gpu waits, b 1 gpu waits, c 1 waits", "admit a, wait b, admit c", nil},
+		{"an idle member", "a 1 gpu always, b 1 gpu waits", "ask a, wait b", nil},
+		{"a member that ends", "a 1 gpu leaves stops, b 1 gpu waits 1h", "wait b", nil},
+		{"a busy member", "a 1 gpu busy, b 1 gpu waits 9s", "wait b", nil},
+		{"its turn ends", "a 1 gpu busy, b 1 gpu waits 10s", "drain a, wait b", nil},
+		{"but not before it has served", "a 1 gpu fresh, b 1 gpu waits 10s", "wait b", nil},
+		{"an endless request", "a 1 gpu busy, b 1 gpu waits 3m", "refuse b", nil},
+	} {
+		s := machine(1000, replicas(c.replicas))
+		if c.change != nil {
+			c.change(&s)
+		}
+		if got := describe(s); got != c.want {
+			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+func TestUnknownProgramsStartAtOnceOnALargeMachine(t *testing.T) {
+	got := describe(machine(8000, slices.Repeat(replicas("a 0 waits"), 40)))
+	if strings.Count(got, "admit") != 40 {
+		t.Error(got)
+	}
+}
+
+func TestRulesHoldForAnySnapshot(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	pick := func(words ...string) string { return words[random.IntN(len(words))] }
+	for range 3000 {
+		var items []string
+		for i := range 1 + random.IntN(10) {
+			phase := pick("", "", "fresh", "sleeps", "starts", "leaves", "leaves stops", "waits", "waits", "waits extra", "waits sleeps", "waits sleeps stops")
+			items = append(items, fmt.Sprint("f", i, " ", random.IntN(400), " ", phase, pick(" ", " ", " busy", " always", " needed"), pick(" ", " ", " gpu"), pick(" 0s", " 40s", " 1h")))
+		}
+		text := strings.Join(items, ", ")
+		s := Snapshot{Measured: true, Free: random.Int64N(1000 * mib), Places: 1 + random.IntN(8), Replicas: replicas(text)}
+		if broken := brokenRule(s); broken != "" || !slices.Equal(s.Replicas, replicas(text)) {
+			t.Fatalf("%s\n%s, with %d MiB and %d places\n%s", broken, text, s.Free/mib, s.Places, describe(s))
+		}
+	}
+}
+
+func brokenRule(s Snapshot) string {
+	awake, members, answers := 0, 0, map[int]int{}
+	count := func(r Replica) {
+		if !r.Stopping {
+			awake++
+		}
+		if r.Group != "" {
+			members++
+		}
+	}
+	for _, r := range s.Replicas {
+		if r.Phase.Awake() {
+			count(r)
+		}
+	}
+	for _, step := range Decide(s) {
+		r := s.Replicas[step.Replica]
+		if step.Verb < GiveWay {
+			answers[step.Replica]++
+		}
+		switch step.Verb {
+		case Admit, Risk:
+			count(r)
+			if !r.Stopping && (awake > s.Places || r.Group != "" && members > 1) {
+				return "too many run"
+			}
+		case Refuse:
+			if r.Stopping || r.Extra || !r.Yields && step.Lack == Memory {
+				return "a replica is refused that must wait or run"
+			}
+		case GiveWay, Stop:
+			if r.InUse || r.Needed || r.Fresh || !r.Yields && step.Lack != Turn {
+				return "a function gives way that must stay"
+			}
+			if s.Replicas[step.For].Extra {
+				return "a function gives way to an extra replica"
+			}
+		}
+	}
+	for i, r := range s.Replicas {
+		if r.Waits != (answers[i] == 1) {
+			return "not one answer for each replica in the queue"
+		}
+	}
+	return ""
+}
+
+// Programs of known sizes are all requested at once, and take random times for each phase.
+func TestBurstIsServedWithinTheLimit(t *testing.T) {
+	random := rand.New(rand.NewPCG(3, 4))
+	for range 30 {
+		var all []Replica
+		for i := range 20 {
+			all = append(all, replicas(fmt.Sprint("f", i, " ", 1+random.IntN(1+random.IntN(950)), " waits"))...)
+		}
+		for round := 0; slices.ContainsFunc(all, func(r Replica) bool { return r.InUse }); round++ {
+			s := machine(1000, all)
+			if s.Free < 0 || round > 2000 {
+				t.Fatalf("round %d, %d MiB free: %s", round, s.Free/mib, describe(s))
+			}
+			for _, step := range Decide(s) {
+				switch r := &all[step.Replica]; step.Verb {
+				case Admit:
+					r.Phase, r.Age, r.Waits, r.Grows = Starting, 0, false, true
+				case GiveWay:
+					r.Phase, r.Age = Leaving, 0
+				case Refuse, Risk:
+					t.Fatalf("%+v", step)
+				}
+			}
+			for i := range all {
+				r := &all[i]
+				r.Age += time.Second
+				switch {
+				case random.IntN(4) > 0:
+				case r.Phase == Starting:
+					r.Phase, r.Age, r.Used = Running, 0, r.Peak
+				case r.Phase == Running:
+					r.InUse, r.Grows = false, false
+				case r.Phase == Leaving:
+					r.Phase, r.Used = Absent, 0
+				}
+			}
+		}
+	}
+}
