@@ -27,10 +27,10 @@ const (
 // crowd is a set of apps that do not fit into their memory.
 type crowd struct {
 	apps []app
-	// Together, the apps must need at least factor times limit bytes.
-	limit, factor int64
-	// skewed and atOnce are the numbers of visits in these patterns.
-	skewed, atOnce int
+	// limit is the bytes that they get, and minNeed what they must need together.
+	limit, minNeed int64
+	// These are numbers of visits.
+	skewed, atOnce, afterReload int
 }
 
 // manyApps runs 100 apps in 1 GiB.
@@ -39,7 +39,7 @@ func manyApps(ctx context.Context, s settings, r *report) error {
 	if err != nil {
 		return err
 	}
-	c := crowd{apps: s.standIns(manyCount, 30, 80, 50, 100, 40, 90, 60), limit: 1 << 30, factor: 5, skewed: 200, atOnce: 40}
+	c := crowd{apps: s.standIns(manyCount, 30, 80, 50, 100, 40, 90, 60), limit: 1 << 30, minNeed: 5 << 30, skewed: 100, atOnce: 40, afterReload: 70}
 	servers = slices.Repeat(servers, realCopies)
 	for i, a := range servers {
 		at := i * manyCount / len(servers)
@@ -77,14 +77,14 @@ func (c crowd) measure(ctx context.Context, h *appHost, r *report) error {
 	run := &crowdRun{host: h, report: r}
 	random := rand.New(rand.NewPCG(1, 1)) // all runs have the same visits
 	first := h.visitInTurn(c.apps)
-	run.requireSize(first, c.factor*c.limit)
+	run.requireSize(first, c.minNeed)
 	run.addVisits("in turn, first start", first)
 	burst := shuffled(random, c.apps)[:c.atOnce]
 	for _, step := range []func(){
 		func() { run.addVisits("skewed", h.visitInTurn(skewed(random, c.apps, c.skewed))) },
 		func() { run.addVisits(fmt.Sprint(len(burst), " at once"), h.visitAtOnce(burst)) },
 		func() { run.timeWithSleepers(ctx, "reload", h.reload) },
-		func() { run.addVisits("in turn, after the reload", h.visitInTurn(c.apps)) },
+		func() { run.addVisits("in turn, after the reload", h.visitInTurn(c.apps[:c.afterReload])) },
 	} {
 		if h.hasKills() {
 			break // apps that keep killing each other make each step take minutes

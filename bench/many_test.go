@@ -32,7 +32,8 @@ func TestManyApps(t *testing.T) {
 	} else {
 		s.weir, s.fwatchdog = programtest.BuildWeir(t), programtest.BuildFwatchdog(t)
 	}
-	c := crowd{apps: s.standIns(16, 24, 40, 28, 36), limit: 256 << 20, factor: 2, skewed: 16, atOnce: 10}
+	// The sizes are small because hibernation is slow in an emulator.
+	c := crowd{apps: s.standIns(10, 14, 18), limit: 128 << 20, minNeed: 160 << 20, skewed: 5, atOnce: 6, afterReload: 8}
 	for _, sleep := range sleepModes {
 		t.Run(sleep, func(t *testing.T) {
 			h := c.host(sleep)
