@@ -31,6 +31,8 @@ type crowd struct {
 	limit, minNeed int64
 	// These are numbers of visits.
 	skewed, atOnce, afterReload int
+	// minSleepers must sleep before the reload, and before the shutdown.
+	minSleepers int
 }
 
 // manyApps runs 100 apps in 1 GiB.
@@ -39,7 +41,7 @@ func manyApps(ctx context.Context, s settings, r *report) error {
 	if err != nil {
 		return err
 	}
-	c := crowd{apps: s.standIns(manyCount, 30, 80, 50, 100, 40, 90, 60), limit: 1 << 30, minNeed: 5 << 30, skewed: 100, atOnce: 40, afterReload: 70}
+	c := crowd{apps: s.standIns(manyCount, 30, 80, 50, 100, 40, 90, 60), limit: 1 << 30, minNeed: 5 << 30, skewed: 100, atOnce: 40, afterReload: 70, minSleepers: manyCount / 4}
 	servers = slices.Repeat(servers, realCopies)
 	for i, a := range servers {
 		at := i * manyCount / len(servers)
@@ -83,7 +85,7 @@ func (c crowd) measure(ctx context.Context, h *appHost, r *report) error {
 	for _, step := range []func(){
 		func() { run.addVisits("skewed", h.visitInTurn(skewed(random, c.apps, c.skewed))) },
 		func() { run.addVisits(fmt.Sprint(len(burst), " at once"), h.visitAtOnce(burst)) },
-		func() { run.timeWithSleepers(ctx, "reload", h.reload) },
+		func() { run.timeWithSleepers(ctx, "reload", c.minSleepers, h.reload) },
 		func() { run.addVisits("in turn, after the reload", h.visitInTurn(c.apps[:c.afterReload])) },
 	} {
 		if h.hasKills() {
@@ -91,7 +93,7 @@ func (c crowd) measure(ctx context.Context, h *appHost, r *report) error {
 		}
 		step()
 	}
-	run.timeWithSleepers(ctx, "shutdown", h.stop)
+	run.timeWithSleepers(ctx, "shutdown", c.minSleepers, h.stop)
 	run.requireNoHarm()
 	return errors.Join(run.problems...)
 }
@@ -155,10 +157,9 @@ func (c *crowdRun) addVisits(pattern string, visits []visit) {
 	}
 }
 
-// timeWithSleepers times a step, which proves nothing unless at least a quarter of the apps sleep before it.
-func (c *crowdRun) timeWithSleepers(ctx context.Context, name string, step func(context.Context) error) {
+// timeWithSleepers times a step, which proves nothing unless enough apps sleep before it.
+func (c *crowdRun) timeWithSleepers(ctx context.Context, name string, least int, step func(context.Context) error) {
 	sleepers, uncounted := c.host.sleepers()
-	least := len(c.host.apps) / 4
 	c.require("sleepers before the "+name, fmt.Sprint("≥ ", least), fmt.Sprint(sleepers), sleepers >= least)
 	began := time.Now()
 	if err := errors.Join(uncounted, step(ctx)); err != nil {
