@@ -9,14 +9,15 @@ import (
 // A request in a pod's queue (max_queue) cannot move to a new pod. So while more pods can come, requests wait
 // in the gateway, and the queues take only those that it cannot hold any longer.
 
-// canGrow reports whether the function may get more started pods.
+// canGrow reports whether requests that wait in the gateway can bring the function more started pods. Another
+// autoscaler sees only those in the pods.
 func canGrow(e *fleet.Entry) bool {
 	fn := e.Function()
-	if fn.Fixed {
+	if fn.Fixed || fn.ExternallyScaled {
 		return false
 	}
 	most := max(fn.Spec.Max, fn.Replicas)
-	return fn.ExternallyScaled || len(e.Pods()) < most || e.StartedPods() < most
+	return len(e.Pods()) < most || e.StartedPods() < most
 }
 
 // avoidsQueues is canGrow, but counts the pods at most once for each choice.

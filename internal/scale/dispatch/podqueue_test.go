@@ -38,7 +38,7 @@ func TestPodQueuesAreUsedWhenNoPodCanCome(t *testing.T) {
 		"at the maximum":     {func(fn *function.Function) { fn.Spec.Max = 1 }, 1, 10},
 		"outside of weir":    {func(fn *function.Function) { fn.Fixed = true }, 1, 10},
 		"scaled by hand":     {func(fn *function.Function) { fn.Spec.Max, fn.Replicas = 1, 2 }, 1, 2},
-		"another autoscaler": {func(fn *function.Function) { fn.Spec.Max, fn.ExternallyScaled = 1, true }, 1, 2},
+		"another autoscaler": {func(fn *function.Function) { fn.ExternallyScaled = true }, 1, 10},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
