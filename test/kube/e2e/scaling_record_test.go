@@ -102,7 +102,7 @@ var (
 	scaledEvent = regexp.MustCompile(`^(\d+) to (\d+) replicas \((\S+)\): (.*)$`)
 	wokenLine   = regexp.MustCompile(`msg=woken function=(\S+) replicas=(\d+) `)
 	wokenEvent  = regexp.MustCompile(`^scaled from zero: (\d+) replicas requested$`)
-	loadReason  = regexp.MustCompile(`^(\S+) (.+) \(60s average (\S+), 6s average (\S+)\), target (\S+) per replica(?:, plus \S+ replicas for running and waiting requests \(60s average (\S+), 6s average (\S+)\))?: (\d+) wanted \(min (\d+), max (\d+)\), (\d+) started(, panic mode)?(?:, \d+ async calls ready to run)?$`)
+	loadReason  = regexp.MustCompile(`^(\S+) (.+) \(60s average (\S+), 6s average (\S+)\), target (\S+) per replica(?:, plus \S+ replicas for running and waiting requests \(60s average (\S+), 6s average (\S+)\))?: (\d+) wanted \(min (\d+), max (\d+)\), (\d+) started(, panic mode)?(?:, \d+ async calls ready to run)?(; replicas stay .+)?$`)
 )
 
 // firstRequest is the reason in the record of a change from zero that a gateway made for a
@@ -225,6 +225,8 @@ type numbers struct {
 	load, stable, panicLoad, target float64
 	wanted, min, max, started       int
 	panicking                       bool
+	// keepsReplicas: some stay only because a new one would take long to start.
+	keepsReplicas bool
 }
 
 func (e scalingRecord) numbers(t *testing.T) numbers {
@@ -247,7 +249,7 @@ func (e scalingRecord) numbers(t *testing.T) numbers {
 	return numbers{
 		load: float(m[1]), stable: float(m[3]) + target*float(m[6]), panicLoad: float(m[4]) + target*float(m[7]), target: target,
 		wanted: integer(t, m[8]), min: integer(t, m[9]), max: integer(t, m[10]), started: integer(t, m[11]),
-		panicking: m[12] != "",
+		panicking: m[12] != "", keepsReplicas: m[13] != "",
 	}
 }
 
@@ -268,7 +270,7 @@ func (e scalingRecord) checkFormula(n numbers) error {
 		return min(max(r, n.min), n.max)
 	}
 	switch low, high := replicas(load*(1-rounded)), replicas(load*(1+rounded)); {
-	case e.To < low || e.To > high:
+	case e.To < low || e.To > high && !(n.keepsReplicas && e.To < e.From):
 		return fmt.Errorf("%v: the result of the formula is %d to %d", e, low, high)
 	case n.wanted != e.To:
 		return fmt.Errorf("%v: the reason contains %d wanted", e, n.wanted)
