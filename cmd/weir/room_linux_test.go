@@ -90,6 +90,28 @@ func TestMoreProgramsThanFit(t *testing.T) {
 	}
 }
 
+// After a restart of weir, no size is known yet.
+func TestFirstStartsTakeTurns(t *testing.T) {
+	t.Parallel()
+	var stack string
+	for i := range 3 {
+		stack += roomEntry(fmt.Sprint("a", i), "150", "stop", scaledToZero...)
+	}
+	p, kills := startLimited(t, 300, stack)
+	var waits []func() int
+	for i := range 3 {
+		waits = append(waits, p.startGet(fmt.Sprintf("/function/a%d/work", i)))
+	}
+	for _, wait := range waits {
+		if status := wait(); status != http.StatusOK {
+			t.Errorf("got %d, want 200", status)
+		}
+	}
+	if n := kills(); n != 0 {
+		t.Errorf("got %d OOM kills", n)
+	}
+}
+
 // startGet returns a function that waits for the status, which is 0 after an error.
 func (p *program) startGet(path string) (wait func() int) {
 	status := make(chan int, 1)

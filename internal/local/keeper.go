@@ -158,7 +158,8 @@ func (k *keeper) describe(s *seat, now time.Time) room.Replica {
 	r := room.Replica{
 		Function: w.def.ref.String(), Group: cmp.Or(s.r.def.spec.Group, w.def.spec.Group),
 		Phase: s.phase, Age: now.Sub(s.since), StartTime: s.startTime, Stopping: s.r.stopping, Fresh: s.fresh, Grows: s.grows,
-		Used: s.used, Peak: w.memory.peak, Least: w.memory.least, Requested: s.r.def.requestedMemory,
+		Steady: now.Sub(s.grew),
+		Used:   s.used, Peak: w.memory.peak, Least: w.memory.least, Requested: s.r.def.requestedMemory,
 		Stored: s.stored, Disk: s.disk.device,
 		Yields: w.yields(), InUse: k.inUse(w, now), Needed: len(use.NeededBy) > 0, Idle: now.Sub(w.lastUse(use)),
 		Waits: s.waits, Stalled: now.Sub(s.advanced), Patience: cmp.Or(w.def.spec.HoldTimeout, k.p.cfg.HoldTime),

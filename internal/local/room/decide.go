@@ -66,9 +66,12 @@ func (p *plan) serve(w *entry) {
 		return
 	}
 	verb := p.findMemory(w)
+	if (verb == Admit || verb == Risk) && p.tooManyFirstStarts(w) {
+		verb = Wait
+	}
 	p.add(verb, w, w, Memory)
 	if verb == Admit || verb == Risk {
-		w.Phase, w.Age, w.Waits = Starting, 0, false
+		w.Phase, w.Age, w.Steady, w.Waits = Starting, 0, 0, false
 		w.Fresh, w.Grows, w.InUse = true, true, true
 	} else if slices.Contains(p.claims, w) && !w.Stopping {
 		p.placesClaimed++

@@ -69,10 +69,23 @@ func (p *plan) likely(r *entry) int64 {
 	return min(p.promise(r), max(0, cmp.Or(r.Peak, p.Typical)-r.Used))
 }
 
+func (p *plan) sizeIsUnknown(r *entry) bool { return r.Peak == 0 && p.requested(r) == 0 }
+
+// tooManyFirstStarts reports whether w has to wait until other programs of unknown size have shown theirs.
+func (p *plan) tooManyFirstStarts(w *entry) bool {
+	if !p.Measured || !p.sizeIsUnknown(w) {
+		return false
+	}
+	growing := p.where(func(r *entry) bool {
+		return p.sizeIsUnknown(r) && r.Grows && r.Steady < steadyTime && r.Age < maxDoubt
+	})
+	return len(growing) > 0 && int64(len(growing)+1)*firstStartSize > p.Free+p.Swap
+}
+
 // need returns how much must be free for w. A program of unknown size may be like the largest one that could give way.
 func (p *plan) need(w *entry) int64 {
 	need := p.promise(w)
-	if w.Peak == 0 && p.requested(w) == 0 {
+	if p.sizeIsUnknown(w) {
 		for _, r := range p.all {
 			if r.Yields && r.Phase.Awake() {
 				need = max(need, r.Used, r.Peak)

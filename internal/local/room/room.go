@@ -45,6 +45,8 @@ type Replica struct {
 	Stopping bool
 	// Fresh: it has yet to serve the request for which it was started. Grows: it has yet to reach its size.
 	Fresh, Grows bool
+	// Steady is the time since its size has last risen, or since it has left the queue.
+	Steady time.Duration
 
 	// Used is what it holds now. Peak and Least are its largest and smallest measured size when it is awake, and
 	// Requested is what its owner has declared. These three are 0 if they are unknown.
@@ -119,6 +121,9 @@ const (
 	reserveShare = 5
 	// A program that has never run gets an eighth of the memory, but at most maxGuess.
 	guessShare, maxGuess = 8, 128 << 20
+	// Such programs may all be far larger, so as many grow at a time as can get firstStartSize each, but at least one.
+	// One that has not grown for steadyTime lets the next one start.
+	firstStartSize, steadyTime = 512 << 20, time.Second
 	// Sleepers may keep a third of the memory when it is short.
 	sleeperShare = 3
 )

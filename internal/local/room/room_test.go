@@ -23,6 +23,8 @@ func replicas(text string) (all []Replica) {
 			"waits":     func() { r.Phase, r.Used, r.Waits, r.InUse = Absent, 0, true, true },
 			"sleeps":    func() { r.Phase, r.Used, r.Stored, r.Disk = Asleep, r.Peak/2, r.Peak/2, 1 },
 			"starts":    func() { r.Phase, r.Used, r.Fresh, r.Grows, r.InUse = Starting, 0, true, true, true },
+			"young":     func() { r.Age = time.Second },
+			"steady":    func() { r.Steady = time.Second },
 			"leaves":    func() { r.Phase, r.Age = Leaving, 0 },
 			"stops":     func() { r.Stopping = true },
 			"busy":      func() { r.InUse = true },
@@ -82,6 +84,10 @@ func TestDecide(t *testing.T) {
 		{"a slow start is passed", "a 600 starts, b 600 waits 1h, c 10 waits", "wait b, admit c", nil},
 		{"a dependency is first", "a 500 waits, db 500 waits urgent", "admit db, wait a", nil},
 		{"the second model is like the first", "a 600, b 0 waits", "ask a, wait b", nil},
+		{"first starts take turns", "a 0 waits, b 0 waits, c 10 waits", "admit a, wait b, admit c", nil},
+		{"a first start that grows", "a 0 starts young, b 0 waits", "wait b", nil},
+		{"one that does not", "a 0 starts young steady, b 0 waits", "admit b", nil},
+		{"one that grows for long", "a 0 starts, b 0 waits", "admit b", nil},
 		{"nobody sleeps for guesses", "a 10, z 600 always, b 0 waits, c 0 waits, d 0 waits", "risk b, wait c, wait d", nil},
 		{"a single large program", "a 950 waits", "admit a", nil},
 		{"and it stays", "a 950", "", nil},
@@ -126,7 +132,7 @@ func TestDecide(t *testing.T) {
 }
 
 func TestUnknownProgramsStartAtOnceOnALargeMachine(t *testing.T) {
-	got := describe(machine(8000, slices.Repeat(replicas("a 0 waits"), 40)))
+	got := describe(machine(24000, slices.Repeat(replicas("a 0 waits"), 40)))
 	if strings.Count(got, "admit") != 40 {
 		t.Error(got)
 	}
