@@ -57,8 +57,12 @@ func (p *plan) requested(r *entry) int64 {
 	return r.Requested
 }
 
-// promise returns how much memory is kept for r while it starts.
+// promise returns how much memory is kept for r while it starts. A guess ends when r is ready and has stopped growing,
+// because its first request may be long, or wait for a dependency that needs this memory.
 func (p *plan) promise(r *entry) int64 {
+	if p.sizeIsUnknown(r) && r.Phase == Running && r.Steady >= steadyTime {
+		return 0
+	}
 	guess := max(p.Typical, min(p.total/guessShare, maxGuess))
 	size := cmp.Or(max(r.Peak, p.requested(r)), guess)
 	return max(0, size-r.Used)

@@ -123,7 +123,7 @@ const (
 	guessShare, maxGuess = 8, 128 << 20
 	// Such programs may all be far larger, so as many grow at a time as can get firstStartSize each, but at least one.
 	// One that has not grown for steadyTime lets the next one start.
-	firstStartSize, steadyTime = 512 << 20, time.Second
+	firstStartSize, steadyTime = 512 << 20, 500 * time.Millisecond
 	// Sleepers may keep a third of the memory when it is short.
 	sleeperShare = 3
 )
