@@ -21,7 +21,7 @@ const (
 
 // followWeir obeys orders until weir has ended, and then ends the Watchdog.
 func (w *Watchdog) followWeir(drain context.CancelCauseFunc) {
-	parent.Follow(w.obey, w.Wake)
+	parent.Follow(func(order contract.Order) { w.obey(order, drain) }, w.Wake)
 	sleeps := w.supervisor != nil && w.supervisor.State().Paused()
 	w.room.WeirEnded()
 	drain(errors.New("weir has ended"))
@@ -30,8 +30,12 @@ func (w *Watchdog) followWeir(drain context.CancelCauseFunc) {
 	}
 }
 
-func (w *Watchdog) obey(order contract.Order) {
+func (w *Watchdog) obey(order contract.Order, drain context.CancelCauseFunc) {
 	switch order.Kind {
+	case contract.OrderStop:
+		drain(errors.New("weir stops this replica"))
+	case contract.OrderKill:
+		w.Kill()
 	case contract.OrderAskFirst:
 		w.room.AskFirst()
 	case contract.OrderRoom:

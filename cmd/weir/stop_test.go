@@ -14,7 +14,7 @@ import (
 
 // saver is the script of a server that runs after SIGTERM until the file saved exists.
 func saver(t *testing.T) string {
-	return fmt.Sprintf(`trap "echo saving; until [ -e saved ]; do sleep 0.05; done; exit" TERM; %s & wait`, programtest.Build(t, "testdata/functions/hello"))
+	return fmt.Sprintf(`trap "echo saving; until [ -e saved ]; do sleep 0.05; done; sleep 0.1; echo has saved; exit" TERM; %s & wait`, programtest.Build(t, "testdata/functions/hello"))
 }
 
 func TestSecondSignalKillsSlowProgram(t *testing.T) {
@@ -26,6 +26,27 @@ func TestSecondSignalKillsSlowProgram(t *testing.T) {
 	p.Signal(syscall.SIGINT)
 	if log := p.FinalLog(); !strings.Contains(log, "replica killed at the second signal") || strings.Contains(log, "30s after SIGTERM") {
 		t.Error("the program was not killed with a warning at the second signal")
+	}
+}
+
+// By default, systemd sends SIGTERM to all processes of a service.
+func TestSignalToAllProcessesLeavesTimeToSave(t *testing.T) {
+	t.Parallel()
+	p := newRun(t, "--", "sh", "-c", `echo "fwatchdog $PPID"; `+saver(t)).launchRun()
+	p.get("/function/f").check(t, http.StatusOK)
+	p.Signal(syscall.SIGTERM)
+	_, after, _ := strings.Cut(p.LogUpTo("f-1 | saving"), "f-1 | fwatchdog ")
+	var fwatchdog int
+	if _, err := fmt.Sscan(after, &fwatchdog); err != nil {
+		t.Fatal(err)
+	}
+	if err := syscall.Kill(fwatchdog, syscall.SIGTERM); err != nil {
+		t.Fatal(err)
+	}
+	p.Write("saved", "")
+	p.Wait()
+	if !strings.Contains(p.Log.String(), "f-1 | has saved") {
+		t.Error("the program was killed while it saved")
 	}
 }
 

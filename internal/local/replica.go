@@ -225,13 +225,13 @@ func (r *replica) waitForExit(process *watchdogProcess, start *startup, ports po
 			start.timeOut(command.StartTimeout)
 		case <-stop:
 			stop, hurry = nil, r.w.p.hurry
-			_ = process.Signal(unix.SIGTERM)
+			r.terminate(process, contract.OrderStop)
 			killTimer = time.After(r.def.grace)
 		case <-hurry:
 			hurry, hurryTimer = nil, time.After(hurryTime)
 		case <-hurryTimer:
 			r.w.p.cfg.Log.Warn("replica killed at the second signal, so unsaved data is lost. After one signal, it has the time of "+contract.Name("kill_grace"), "function", r.def.ref.String(), "replica", r.name)
-			_ = process.Signal(unix.SIGTERM) // at the second one, fwatchdog kills all its processes
+			r.terminate(process, contract.OrderKill)
 			killTimer = time.After(graceMargin)
 		case <-killTimer:
 			if left := r.w.p.keeper.graceLeft(r); left > 0 && hurryTimer == nil {
@@ -241,6 +241,17 @@ func (r *replica) waitForExit(process *watchdogProcess, start *startup, ports po
 			r.w.p.cfg.Log.Warn("replica killed: its fwatchdog did not stop within "+contract.Name("shutdown_timeout")+" and "+contract.Name("kill_grace"), "function", r.def.ref.String(), "replica", r.name, "grace", r.def.grace)
 			_ = process.Signal(unix.SIGKILL)
 		}
+	}
+}
+
+// terminate sends contract.OrderStop or OrderKill. A fwatchdog that takes no orders gets SIGTERM for each.
+func (r *replica) terminate(process *watchdogProcess, order string) {
+	r.w.p.mu.Lock()
+	defer r.w.p.mu.Unlock()
+	if r.seat.takesOrders {
+		r.seat.process.order(contract.Order{Kind: order})
+	} else {
+		_ = process.Signal(unix.SIGTERM)
 	}
 }
 

@@ -25,6 +25,10 @@ const (
 	OrderGiveWay = "giveWay"
 	// OrderIdleTime replaces IdleTime, and the idle time of a handler that hibernates, with Millis.
 	OrderIdleTime = "idleTime"
+	// OrderStop and OrderKill act like the first and the second SIGTERM, but do not count as signals. A supervisor that
+	// signals all processes would otherwise cause the second one.
+	OrderStop = "stop"
+	OrderKill = "kill"
 )
 
 // The kinds of an Event that belong to orders.
