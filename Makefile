@@ -179,7 +179,7 @@ soak: ## Run the load, crash and random tests with many rounds; half an hour, be
 	cd $(DRAW) && SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h ./...
 
 faults: ## Inject the faults of test/faults one at a time, and check that tests find each; after make e2e-deps
-	WEIR_KUBE_BIN=$(CURDIR)/bin/kube $(GO) run ./test/faults
+	WEIR_KUBE_BIN=$(CURDIR)/bin/kube CGO_ENABLED=0 $(TRIMPATH) $(GO) run ./test/faults
 
 fuzz: ## Run every fuzz target for FUZZTIME (20s) each
 	@set -e; for dir in $$($(GO) list -f '{{.Dir}}' $(PACKAGES)) $$($(GO) list -C $(DRAW) -f '{{.Dir}}' ./...); do \

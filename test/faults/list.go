@@ -8,6 +8,9 @@ var faults = []fault{
 	{"memory is promised only once",
 		"internal/local/room/memory.go", "now -= promised", "now -= 0",
 		"internal/local/room", "TestDecide"},
+	{"programs of unknown size start one after another",
+		"internal/local/room/memory.go", "return len(growing) > 0 &&", "return false &&",
+		"internal/local/room", "TestDecide"},
 
 	// Admission: docs/FWATCHDOG.md, docs/BACKPRESSURE.md
 	{"at most max_inflight requests run",

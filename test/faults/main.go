@@ -66,7 +66,7 @@ func (f fault) check() (failed []string, err error) {
 		return nil, err
 	}
 	// GOFLAGS also applies to the programs that tests build.
-	output, err := runTests(f.pkg, f.tests, "GOFLAGS=-overlay="+overlay)
+	output, err := runTests(f.pkg, f.tests, "GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+overlay)
 	if err == nil {
 		return nil, fmt.Errorf("the tests %s of %s pass with the fault, are skipped, or do not exist", f.tests, f.pkg)
 	}
