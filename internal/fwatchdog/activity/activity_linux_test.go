@@ -149,12 +149,13 @@ func TestWhatIsATransaction(t *testing.T) {
 		later time.Duration
 		want  bool
 	}{
-		{"f = open('job', 'w')", 0, false},
-		{"flock(f, LOCK_EX)", 0, true},
+		{"f = open('job', 'w')", 0, true}, // the lock on pid may be that of a job
+		{"pass", 15 * time.Second, false},
+		{"flock(f, LOCK_EX)", 9 * time.Minute, true},
 		{"flock(f, LOCK_UN)", 0, false},
 		{"lockf(f, LOCK_EX)", time.Minute, true},
 		{"f = open('ofd', 'w'); fcntl(f, F_OFD_SETLK, struct.pack('hhqqq', F_WRLCK, 0, 0, 0, 0))", 0, true},
-		{"pass", unknownTime, false},
+		{"pass", 10 * time.Minute, false},
 		{"sql = sqlite3.connect('db', isolation_level=None).execute; sql('pragma synchronous=off'); sql('create table t(x)')", 0, false},
 		{"sql('begin'); sql('select * from t').fetchall()", time.Minute, true},
 		{"sql('insert into t values(1)')", time.Hour, true},
@@ -166,7 +167,8 @@ func TestWhatIsATransaction(t *testing.T) {
 		p.do(step.line)
 		locks.update(p.Processes())
 		for lock, held := range locks.held {
-			locks.held[lock] = heldLock{held.path, held.since.Add(-step.later)}
+			held.since = held.since.Add(-step.later)
+			locks.held[lock] = held
 		}
 		if got := locks.use(p.Processes()); (got.Kind == Lock) != step.want {
 			t.Errorf("%s after %s: got %+v", step.later, step.line, got)

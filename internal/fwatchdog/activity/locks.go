@@ -1,9 +1,9 @@
 package activity
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
-	"math"
 	"strings"
 	"time"
 
@@ -11,63 +11,51 @@ import (
 )
 
 // The kernel does not tell whether a lock is for a transaction or for the life of its process. So a lock counts as a
-// transaction until it has been held for some time, which depends on what is known about it.
+// transaction until it has been held for some time.
 const (
-	// unknownTime is for a lock that is taken for the first time. It may be that of a database that is opened late.
-	unknownTime = 15 * time.Second
-	// likelyTime is for a lock that has been released before, or that nearly always is.
-	likelyTime = 10 * time.Minute
-	forever    = time.Duration(math.MaxInt64)
-
-	// maxReleased limits the memory for programs that lock ever new files.
-	maxReleased = 1000
+	// startLockTime is for a lock that the handler had when it began to serve. Most of these are for life.
+	startLockTime = 15 * time.Second
+	// laterLockTime is for any other. It may still be that of a database that the first request has opened.
+	laterLockTime = 10 * time.Minute
 )
 
 // The bytes that SQLite locks: in a database, and in the file NAME-shm of its WAL mode.
 const (
-	sqlitePending, sqliteLast = 1 << 30, 1<<30 + 511
-	walWriter, walOpen        = 120, 128
+	sqlitePending, sqliteReserved = 1 << 30, 1<<30 + 1
+	walWriter, walOpen            = 120, 128
 )
 
 // Locks follows the file locks of one start of a handler. Its methods also work for nil, which has none.
 type Locks struct {
-	held     map[proctable.Lock]heldLock
-	released map[proctable.Lock]bool
+	held map[proctable.Lock]heldLock
 }
 
 type heldLock struct {
 	path  string
-	since time.Time // zero if it has been held since the start
+	since time.Time
+	limit time.Duration // for which it counts as a transaction
 }
 
 // WatchLocks must be called before the handler's first request.
 func WatchLocks(processes []proctable.Process) *Locks {
-	l := &Locks{released: map[proctable.Lock]bool{}}
-	l.set(proctable.HeldLocks(processes), time.Time{})
+	l := &Locks{}
+	l.read(processes, startLockTime)
 	return l
 }
 
 func (l *Locks) update(processes []proctable.Process) {
 	if l != nil {
-		l.set(proctable.HeldLocks(processes), time.Now())
+		l.read(processes, laterLockTime)
 	}
 }
 
-func (l *Locks) set(paths map[proctable.Lock]string, now time.Time) {
+// read gives limit to the locks that are new.
+func (l *Locks) read(processes []proctable.Process, limit time.Duration) {
+	paths := proctable.HeldLocks(processes)
 	dropIdleWAL(paths)
-	if len(l.released) > maxReleased {
-		clear(l.released)
-	}
 	held := map[proctable.Lock]heldLock{}
 	for lock, path := range paths {
-		held[lock] = heldLock{path, now}
-	}
-	for lock, old := range l.held {
-		if paths[lock] == "" {
-			l.released[lock] = true
-		} else {
-			held[lock] = old
-		}
+		held[lock] = cmp.Or(l.held[lock], heldLock{path, time.Now(), limit})
 	}
 	l.held = held
 }
@@ -85,16 +73,11 @@ func dropIdleWAL(paths map[proctable.Lock]string) {
 	})
 }
 
-// transactionTime returns for how long a lock counts as a transaction.
-func (l *Locks) transactionTime(lock proctable.Lock) time.Duration {
+// isSQLiteWrite reports whether SQLite holds the lock only during a write transaction. That is not so for its exclusive
+// lock on a database, which locking_mode=EXCLUSIVE keeps.
+func isSQLiteWrite(lock proctable.Lock) bool {
 	within := func(first, last int64) bool { return lock.First >= first && lock.Last <= last }
-	switch {
-	case lock.Exclusive && (within(sqlitePending, sqlitePending+1) || within(walWriter, walOpen)):
-		return forever
-	case within(sqlitePending, sqliteLast), within(walWriter, walOpen), l.released[lock]: // locking_mode=EXCLUSIVE keeps the first
-		return likelyTime
-	}
-	return unknownTime
+	return lock.Exclusive && (within(sqlitePending, sqliteReserved) || within(walWriter, walOpen))
 }
 
 // transaction returns the file of one, or "".
@@ -103,7 +86,7 @@ func (l *Locks) transaction() (path string) {
 		return ""
 	}
 	for lock, held := range l.held {
-		if limit := l.transactionTime(lock); limit == forever || time.Since(held.since) < limit {
+		if isSQLiteWrite(lock) || time.Since(held.since) < held.limit {
 			return held.path
 		}
 	}
