@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/fwatchdog/activity"
 )
 
 // idleWatch finds the moment at which a handler in the state Serving may sleep: the end of its idle time, or a call of
@@ -71,25 +72,29 @@ func (w *idleWatch) check(ctx context.Context) (pause time.Duration) {
 		w.stayAwake(ctx, Awake{Reason: "because " + err.Error(), Error: true})
 		return maxWorkInterval
 	}
-	if asked {
-		w.giveWay(ctx)
-	} else {
-		w.work.checkLastMoment(ctx)
+	began := time.Now()
+	w.work.checkLastMoment(ctx)
+	switch cause := w.work.cause(); {
+	case cause.Kind == activity.Lock:
+		s.answer(InUse{cause.Text})
+		return w.work.pause()
+	case asked:
+		w.giveWay(ctx, began)
+	default:
 		w.offerSleep(ctx, time.Now().Add(-s.IdleTimeout()))
 	}
 	return 0
 }
 
-func (w *idleWatch) giveWay(ctx context.Context) {
-	s, began := w.s, time.Now()
-	w.work.checkLastMoment(ctx)
+func (w *idleWatch) giveWay(ctx context.Context, began time.Time) {
+	s := w.s
 	if s.cfg.HibernateDir != "" {
 		w.offerSleep(ctx, began)
 	}
 	switch {
 	case ctx.Err() != nil: // the next state has the answer
 	case s.usedSince(began):
-		s.answer(InUse{cmp.Or(w.work.cause(), "it has just been used")})
+		s.answer(InUse{cmp.Or(w.work.cause().Text, "it has just been used")})
 	default:
 		s.answer(Unused{})
 	}

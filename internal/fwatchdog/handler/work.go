@@ -63,12 +63,23 @@ func (s *Supervisor) watchLocks() {
 }
 
 func (w *workWatch) run(ctx context.Context) {
-	interval := min(max(w.s.busyWithin()/3, minWorkInterval), maxWorkInterval)
-	for pause := interval; wait.For(ctx, pause) == nil; {
+	for pause := w.interval(); wait.For(ctx, pause) == nil; pause = w.pause() {
 		w.check()
-		pause = min(interval, max(w.s.idleLeft(w.s.busyWithin()).Abs()/2, lastWorkInterval))
 	}
 }
+
+func (w *workWatch) interval() time.Duration {
+	return min(max(w.s.busyWithin()/3, minWorkInterval), maxWorkInterval)
+}
+
+// pause returns the time until the next check.
+func (w *workWatch) pause() time.Duration {
+	return min(w.interval(), max(w.s.idleLeft(w.s.busyWithin()).Abs()/2, lastWorkInterval))
+}
+
+// isWork reports whether a cause begins the idle time anew. A lock only postpones the sleep for as long as it is held:
+// otherwise a timer with short transactions would keep the handler awake forever.
+func isWork(c activity.Cause) bool { return c.Kind != "" && c.Kind != activity.Lock }
 
 // end must follow the last check.
 func (w *workWatch) end() {
@@ -95,21 +106,21 @@ func (w *workWatch) check() {
 		if now, _, _ := w.s.lastUse(); now != uses {
 			cause = activity.Cause{} // it may have been that request
 		}
-		if cause.Kind != "" {
+		if isWork(cause) {
 			w.found = time.Now()
 		}
 	}
-	if w.uses = uses; cause.Kind != "" {
+	if w.uses = uses; isWork(cause) {
 		w.s.restartIdleTime()
 	}
 	w.report(Busy{Cause: cause, Overdue: cause.Kind != "" && time.Since(since) >= w.s.busyWithin(), Since: since})
 }
 
-// cause returns what the last check has found, or "".
-func (w *workWatch) cause() string {
+// cause returns what the last check has found.
+func (w *workWatch) cause() activity.Cause {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.last.Text
+	return w.last.Cause
 }
 
 func (w *workWatch) report(b Busy) {
@@ -128,7 +139,7 @@ func (w *workWatch) checkLastMoment(ctx context.Context) {
 	w.check()
 	rest := min(restTime, w.s.busyWithin()/2)
 	w.mu.Lock()
-	working := w.last.Kind != "" || time.Since(w.found) < rest // a job may pause for a moment
+	working := isWork(w.last.Cause) || time.Since(w.found) < rest // a job may pause for a moment
 	rested := time.Since(w.began) >= rest && w.meter.Resting()
 	measuring := w.meter.Measuring() // otherwise a request is open
 	w.mu.Unlock()
