@@ -15,6 +15,7 @@ import (
 	"github.com/weir-run/weir/internal/base/settings"
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/internal/host/sockdiag"
 	"github.com/weir-run/weir/internal/http/proxy"
 )
 
@@ -25,6 +26,9 @@ const (
 	doubtDelay = 3 * time.Second
 	// namedDelay is how long other ports are passed over if the command names the one in PORT.
 	namedDelay = 8 * time.Second
+	// acceptDelay is how long after the start a port that accepts no connections is passed over. It may be that of a
+	// server that still loads, so this is less than the default of weir run's --start-timeout.
+	acceptDelay = 25 * time.Second
 	// identifyWait is how long the responses of new ports are awaited before the choice.
 	identifyWait = 100 * time.Millisecond
 	// watchTime is how long after the choice a better port is still looked for.
@@ -86,6 +90,7 @@ type portFinder struct {
 	use    func(address string)
 	report func(Event)
 	dials  *proxy.Dials // also counts the connections of identify
+	began  time.Time    // the start
 	// The ports that the last start has not chosen are passed over until sideUntil: if one opens
 	// first, it must not get the waiting requests.
 	side      []uint16
@@ -112,6 +117,7 @@ func (s *Supervisor) prepareFinder(l *launch) (port uint16, environ []string, er
 		use:    s.cfg.Proxy.SetAddress,
 		report: s.cfg.OnEvent,
 		dials:  &s.cfg.Proxy.Dials,
+		began:  time.Now(),
 		side:   s.history.others, sideUntil: time.Now().Add(doubtDelay + s.history.longest),
 	}
 	environ = slices.DeleteFunc(slices.Clone(s.cfg.Environ), func(v string) bool { return strings.HasPrefix(v, "PORT=") })
@@ -247,6 +253,9 @@ func (f *portFinder) choose() {
 		if p.kind != portGiven && (f.only || f.named && time.Since(p.opened) < namedDelay) {
 			continue
 		}
+		if p.kind == portSilent && f.chosen == nil && time.Since(f.began) < acceptDelay && hasBacklog(p.address.Port()) {
+			continue // a request would only wait behind that of identify, and miss a port that opens later
+		}
 		if f.chosen == nil || p.kind < f.chosen.kind || closed && !p.preceding {
 			f.chosen, f.logged = p, -1
 			for _, other := range f.ports {
@@ -261,6 +270,12 @@ func (f *portFinder) choose() {
 	}
 	f.logged = len(f.ports)
 	f.report(Choice{f.chosen.address, f.describe(f.chosen.address.Port())})
+}
+
+// hasBacklog reports whether connections to a port wait to be accepted. It is false where the kernel does not tell.
+func hasBacklog(port uint16) (found bool) {
+	_ = new(sockdiag.Client).EachTCP(true, func(l *sockdiag.TCP) { found = found || l.Local.Port() == port && l.Unread > 0 })
+	return found
 }
 
 // sorted returns the open ports, the best first.

@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/internal/host/sockdiag"
 	"github.com/weir-run/weir/internal/http/proxy"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 func TestIdentify(t *testing.T) {
@@ -77,4 +79,36 @@ func TestChoosePort(t *testing.T) {
 	want("an equal port changes nothing", "127.0.0.1:7")
 	open(9, portGiven, 0)
 	want("PORT is the best", "127.0.0.1:9")
+}
+
+func TestPortThatAcceptsNothingIsPassedOver(t *testing.T) {
+	t.Parallel()
+	if err := new(sockdiag.Client).EachTCP(true, func(*sockdiag.TCP) {}); err != nil {
+		t.Skip("needs tcp_diag: ", err)
+	}
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	address := l.Addr().(*net.TCPAddr).AddrPort()
+	go identify(t.Context(), address, new(proxy.Dials))
+	chosen := func(age time.Duration) bool {
+		f := &portFinder{began: time.Now().Add(-age), use: func(string) {}, report: func(Event) {}}
+		f.ports = map[uint16]*handlerPort{address.Port(): {address: address, kind: portSilent, opened: f.began}}
+		f.choose()
+		return f.chosen != nil
+	}
+	programtest.Eventually(t, "the port is passed over", func() bool { return !chosen(doubtDelay) })
+	if !chosen(acceptDelay) {
+		t.Error("a server that loads for long is not chosen")
+	}
+	c, err := l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if !chosen(doubtDelay) {
+		t.Error("a server that only leaves /metrics unanswered is not chosen")
+	}
 }
