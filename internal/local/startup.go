@@ -19,9 +19,6 @@ import (
 	"github.com/weir-run/weir/internal/host/process"
 )
 
-// elsewhereTimeout is how long a handler may listen only at other addresses than upstream_url before requests fail.
-const elsewhereTimeout = 10 * time.Second
-
 // startup follows the start of one process, and explains why it does not serve.
 type startup struct {
 	r       *replica
@@ -33,14 +30,15 @@ type startup struct {
 
 	mu            sync.Mutex
 	hasEvents     bool
-	partial       []byte // the beginning of the next event
-	open          bool   // fwatchdog has opened its own ports
-	given         int    // PORT
-	listens       bool   // fwatchdog has found the server
-	addressTaken  bool   // by another replica
-	wanted        int    // the port that the handler has named as in use, or 0
-	namesOwnPort  bool   // its output has named a port of weir run
-	unusable      string
+	partial       []byte   // the beginning of the next event
+	open          bool     // fwatchdog has opened its own ports
+	given         int      // PORT
+	listens       bool     // fwatchdog has found the server
+	addressTaken  bool     // by another replica
+	wanted        int      // the port that the handler has named as in use, or 0
+	namesOwnPort  bool     // its output has named a port of weir run
+	unusable      string   // of the last EventWaiting
+	elsewhere     string   // likewise
 	stopReason    string   // of the last EventStopping, for completeOlder
 	beforeHandler string   // fwatchdog's last message before the handler's start
 	failures      []string // messages that are to be printed when their line arrives
@@ -86,11 +84,8 @@ func (s *startup) handle(e contract.Event) {
 		s.publish.Reset(time.Until(s.trusted))
 	case e.Kind == contract.EventStarting:
 		s.given, s.beforeHandler = e.Port, e.Text
-	case e.Kind == contract.EventWaiting && e.Elsewhere != "" && s.given == 0: // an older fwatchdog also sends it without upstream_url
-		problem := fmt.Sprintf("the server listens at %.200s, not at its "+contract.Name("upstream_url")+": remove that setting, so that weir finds the port", e.Elsewhere)
-		p.setProblem(s.r, problem, waited >= elsewhereTimeout)
 	case e.Kind == contract.EventWaiting:
-		s.unusable = e.Unusable
+		s.unusable, s.elsewhere = e.Unusable, e.Elsewhere
 		p.setProblem(s.r, s.notListening(waited), false)
 	case e.Kind == contract.EventServing && command != nil && slices.Contains(command.OwnPorts, e.Port):
 		// Some systems allow that for another address. fwatchdog would forward requests to weir.
@@ -120,6 +115,10 @@ func (s *startup) handle(e contract.Event) {
 
 // notListening describes a handler that runs, but does not serve. The caller holds mu.
 func (s *startup) notListening(waited time.Duration) string {
+	if s.elsewhere != "" && s.given == 0 { // an older fwatchdog also sends it without upstream_url
+		return fmt.Sprintf("the server listens only at %.200s after %s, not at its %s. Unless it is still starting, remove that setting, so that weir finds the port",
+			s.elsewhere, waited, contract.Name("upstream_url"))
+	}
 	if port := s.r.w.p.cfg.Command.serverPort(); port != 0 && s.unusable != "" {
 		return fmt.Sprintf("the server listens on %.200s, but not on port %d: correct --server-port, or leave it out", s.unusable, port)
 	}
