@@ -38,5 +38,5 @@ func TestTransactionsPostponeOnlyTheHibernationItself(t *testing.T) {
 	w.WaitLog("stays awake because it holds a lock")
 	eventually(t, "the handler does not give way", func() bool { return strings.Contains(p.giveWay().Text, "holds a lock") })
 	writeFile(t, filepath.Join(cmd.Dir, "enough"), "")
-	w.waitHibernated()                                 // although no gap is as long as the idle time
+	w.waitHibernated() // although no gap is as long as the idle time
 }
