@@ -111,11 +111,11 @@ func (c *clients) lastingClient(s *sockets) (used door) {
 	return used
 }
 
-// tcpVisitor returns a port at which a client has asked something on a new connection.
+// tcpVisitor returns a port at which a client has had a new connection with data.
 func (c *clients) tcpVisitor(s *sockets) door {
 	var newest door
 	count := func(conn connection) {
-		if conn.asked && !c.counted[conn.id] {
+		if conn.spoken && !c.counted[conn.id] {
 			c.counted[conn.id] = true
 			c.accepted++
 			newest = conn.door

@@ -1,0 +1,52 @@
+package activity
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/weir-run/weir/internal/host/sockdiag"
+	"github.com/weir-run/weir/test/support/programtest"
+)
+
+// startPair returns a server that has bound the socket l, and a client. Both have its address in the variable at.
+func startPair(t *testing.T, kind, address string) (server, client *puppet) {
+	if err := new(sockdiag.Client).EachUnix(true, func(sockdiag.Unix) {}); err != nil {
+		t.Skip("needs unix_diag: ", err)
+	}
+	dir := t.TempDir()
+	server, client = startPuppet(t, dir), startPuppet(t, dir)
+	at := server.do("l = socket(" + kind + "); l.bind(" + address + "); result = at = l.getsockname()")
+	client.do("at = " + at)
+	return server, client
+}
+
+const anyPort = "('127.0.0.1', 0)"
+
+func (p *puppet) meter() *Meter {
+	m := &Meter{Handler: p.Handler}
+	m.Begin()
+	p.t.Cleanup(m.End)
+	return m
+}
+
+// wantUse repeats visit until m finds a client.
+func wantUse(t *testing.T, m *Meter, visit func()) {
+	t.Helper()
+	programtest.WaitFor(t, "the client counts", func() error {
+		visit()
+		if cause := m.Measure(); cause.Kind != Port {
+			return fmt.Errorf("got %+v", cause)
+		}
+		return nil
+	})
+}
+
+func TestShortClientThatOnlyListensCounts(t *testing.T) {
+	server, client := startPair(t, "AF_INET", anyPort)
+	server.do("l.listen()")
+	wantUse(t, server.meter(), func() {
+		client.do("c = create_connection(at)")
+		server.do("a = l.accept()[0]; a.send(b'news'); a.close()")
+		client.do("c.recv(9); c.close()")
+	})
+}
