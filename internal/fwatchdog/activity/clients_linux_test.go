@@ -3,6 +3,7 @@ package activity
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/weir-run/weir/internal/host/sockdiag"
 	"github.com/weir-run/weir/test/support/programtest"
@@ -49,4 +50,16 @@ func TestShortClientThatOnlyListensCounts(t *testing.T) {
 		server.do("a = l.accept()[0]; a.send(b'news'); a.close()")
 		client.do("c.recv(9); c.close()")
 	})
+}
+
+func TestSleeperTicksLessOftenIfTheKernelRings(t *testing.T) {
+	server, _ := startPair(t, "AF_INET", anyPort)
+	server.do("l.listen()")
+	k := server.pause()
+	if k.stop == nil {
+		t.Skip("needs pidfd_getfd")
+	}
+	if ringing, looking := k.TickInterval(), new(Knocks).TickInterval(); ringing != 2*time.Second || looking != time.Second {
+		t.Errorf("it ticks every %s, and every %s if it must look", ringing, looking)
+	}
 }

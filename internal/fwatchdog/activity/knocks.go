@@ -110,6 +110,15 @@ func (k *Knocks) ring() {
 	}
 }
 
+// TickInterval is the interval of the ticks for Wait. Ticks are most of what a sleeper costs, so they are rarer if
+// no client waits for them.
+func (k *Knocks) TickInterval() time.Duration {
+	if k.stop == nil {
+		return time.Second
+	}
+	return 2 * time.Second
+}
+
 // Close releases what Watch has needed.
 func (k *Knocks) Close() {
 	if k.stop != nil {

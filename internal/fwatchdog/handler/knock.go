@@ -10,10 +10,6 @@ import (
 
 // What ends a hibernation.
 
-// signalInterval is how often a hibernated handler is checked for signals. The kernel tells nobody about a signal to a
-// process that is held.
-const signalInterval = time.Second
-
 // isAwaited reports whether a connection would wake the handler at once.
 func (s *Supervisor) isAwaited() bool {
 	return s.knocks.Awaited() || s.cfg.Proxy.Identifying()
@@ -21,7 +17,7 @@ func (s *Supervisor) isAwaited() bool {
 
 // awaitWakeReason returns when a hibernated handler must run. After an error, it runs only to be stopped.
 func (s *Supervisor) awaitWakeReason(wanted context.Context, image *hibernate.Image) (reason string, err error) {
-	tick := time.NewTicker(signalInterval)
+	tick := time.NewTicker(s.knocks.TickInterval()) // the kernel tells nobody about a signal to a process that is held
 	defer tick.Stop()
 	for {
 		knock, err := s.knocks.Wait(wanted.Done(), tick.C)
