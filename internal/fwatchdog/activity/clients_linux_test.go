@@ -63,3 +63,26 @@ func TestSleeperTicksLessOftenIfTheKernelRings(t *testing.T) {
 		t.Errorf("it ticks every %s, and every %s if it must look", ringing, looking)
 	}
 }
+
+func TestCheckOfThePortWakesOnlyWhenTheQueueIsFull(t *testing.T) {
+	const check = "create_connection(at).close()"
+	for name, last := range map[string]string{
+		"a client that waits for a greeting": "c = create_connection(at)",
+		"one that has closed its half":       "c = create_connection(at); c.shutdown(SHUT_WR)",
+		"a message":                          "c = create_connection(at); c.send(b'x'); c.close()",
+		"no place for a client":              check + "; " + check,
+	} {
+		t.Run(name, func(t *testing.T) {
+			server, client := startPair(t, "AF_INET", anyPort)
+			server.do("l.listen(4)")
+			client.do(check)
+			k := server.pause()
+			client.do(check)
+			if reason, _ := k.arrival(); reason != "" {
+				t.Fatalf("a check wakes the handler for %q", reason)
+			}
+			client.do(last)
+			wantKnock(t, k)
+		})
+	}
+}

@@ -9,8 +9,12 @@ import (
 	"github.com/weir-run/weir/internal/host/sockdiag"
 )
 
-// lockInterval is how often the machine's locks are read for a handler that holds one.
-const lockInterval = 5 * time.Second
+const (
+	// lockInterval is how often the machine's locks are read for a handler that holds one.
+	lockInterval = 5 * time.Second
+	// portCheckTime is how long a monitor may take to close its connection. It delays the wake-up for a client.
+	portCheckTime = 20 * time.Millisecond
+)
 
 // Knocks finds those who wait for a handler whose processes do not run: whoever used it when the pause began, and
 // whoever arrives afterwards. Call Awaited before the pause, and Watch once it has begun. One goroutine at a time may
@@ -24,8 +28,8 @@ type Knocks struct {
 	processes []proctable.Process
 	kernel    sockdiag.Client
 	sockets   *sockets
-	arrivals  map[uint32]uint64 // at the beginning, by inode, of the listeners and the connections of strangers
-	connected bool              // there are such connections, which cost more to look at
+	arrivals  map[uint32]int // at the beginning, by inode, of the listeners and the connections of strangers
+	connected bool           // there are such connections, which cost more to look at
 
 	rings chan struct{}
 	stop  func() // nil if the kernel does not ring, so that each tick must look
@@ -78,7 +82,7 @@ func (d door) knock() string { return "a connection to its " + d.String() }
 
 // Watch looks at the handler, which must not run until Close.
 func (k *Knocks) Watch() {
-	k.arrivals, k.rings = map[uint32]uint64{}, make(chan struct{}, 1)
+	k.arrivals, k.rings = map[uint32]int{}, make(chan struct{}, 1)
 	k.look()
 	k.reason = k.client()
 	k.Locks.update(k.processes)
@@ -148,16 +152,26 @@ func (k *Knocks) Wait(done <-chan struct{}, tick <-chan time.Time) (reason strin
 
 func (k *Knocks) arrival() (reason string, err error) {
 	err = k.sockets.read(&k.kernel, !k.connected)
+	if k.grown() == "" {
+		return "", err
+	}
+	time.Sleep(portCheckTime)
+	err = k.sockets.read(&k.kernel, false)
+	return k.grown(), err
+}
+
+// grown returns the reason to wake if a socket has more arrivals than at the beginning.
+func (k *Knocks) grown() (reason string) {
 	all := k.sockets.listeners
 	for _, c := range k.sockets.connections {
 		all = append(all, c.socket)
 	}
 	for _, s := range all {
 		if before, watched := k.arrivals[s.inode]; watched && s.arrivals > before {
-			return s.knock(), nil
+			return s.knock()
 		}
 	}
-	return "", err
+	return ""
 }
 
 func (k *Knocks) lockWaiter() (reason string) {

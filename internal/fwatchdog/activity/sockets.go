@@ -39,7 +39,8 @@ const (
 type socket struct {
 	door
 	inode    uint32 // 0 until it is accepted
-	arrivals uint64 // while the handler does not run, this grows with each connection or message
+	arrivals int    // while the handler does not run, this grows with each connection or message
+	full     bool   // the listener's queue has at most one place left
 }
 
 type connection struct {
@@ -73,12 +74,9 @@ func socketsOf(processes []proctable.Process) *sockets {
 // read replaces the listeners and the connections. Without the module unix_diag, it finds only those of TCP.
 func (s *sockets) read(kernel *sockdiag.Client, onlyListeners bool) error {
 	s.listeners, s.connections = nil, nil
-	s.readUnix(kernel, true)
-	if len(s.listeners) > 0 && !onlyListeners {
-		s.listeners, s.connections = nil, nil
-		s.readUnix(kernel, false)
-	}
-	return s.readTCP(kernel, onlyListeners)
+	err := s.readTCP(kernel, onlyListeners)
+	s.readUnix(kernel, onlyListeners)
+	return err
 }
 
 func decimal(n uint32) string { return strconv.FormatUint(uint64(n), 10) }
@@ -101,10 +99,11 @@ func (s *sockets) partyOf(inode, user uint32) party {
 	return stranger
 }
 
+// readTCP expects no listeners in s.
 func (s *sockets) readTCP(kernel *sockdiag.Client, onlyListeners bool) error {
-	var addresses []netip.AddrPort
-	listensAt := func(to netip.AddrPort) bool {
-		return slices.ContainsFunc(addresses, func(a netip.AddrPort) bool {
+	var addresses []netip.AddrPort // of the listeners
+	listenerAt := func(to netip.AddrPort) int {
+		return slices.IndexFunc(addresses, func(a netip.AddrPort) bool {
 			return a == to || a.Port() == to.Port() && a.Addr().IsUnspecified()
 		})
 	}
@@ -114,11 +113,11 @@ func (s *sockets) readTCP(kernel *sockdiag.Client, onlyListeners bool) error {
 		switch {
 		case t.State == sockdiag.Listen && s.isHandlers(t.Inode, t.User):
 			addresses = append(addresses, t.Local)
-			s.listeners = append(s.listeners, socket{door{port: t.Local.Port()}, t.Inode, uint64(t.Unread)})
+			s.listeners = append(s.listeners, listener(door{port: t.Local.Port()}, t.Inode, t.Unread, t.Unacked))
 		case t.Peer.Port() == 0:
-		case listensAt(t.Local):
+		case listenerAt(t.Local) >= 0:
 			incoming = append(incoming, *t)
-		case listensAt(t.Peer):
+		case listenerAt(t.Peer) >= 0:
 			callers[[2]netip.AddrPort{t.Local, t.Peer}] = s.partyOf(t.Inode, t.User)
 		}
 	})
@@ -133,13 +132,27 @@ func (s *sockets) readTCP(kernel *sockdiag.Client, onlyListeners bool) error {
 			c.from = stranger
 		}
 		s.connections = append(s.connections, c)
+		if c.inode == 0 && c.from == nobody && !c.spoken && t.Peer.Addr().IsLoopback() {
+			s.discountCheck(listenerAt(t.Local))
+		}
 	}
 	return err
 }
 
+func listener(at door, inode, queued, backlog uint32) socket {
+	return socket{door: at, inode: inode, arrivals: int(queued), full: queued >= backlog}
+}
+
+// discountCheck takes a check of the port out of the arrivals of a listener, unless checks are about to lock clients out.
+func (s *sockets) discountCheck(listener int) {
+	if l := &s.listeners[listener]; !l.full {
+		l.arrivals--
+	}
+}
+
 func tcpConnection(t *sockdiag.TCP) connection {
 	return connection{
-		socket:     socket{door{port: t.Local.Port()}, t.Inode, uint64(t.DataIn)},
+		socket:     socket{door: door{port: t.Local.Port()}, inode: t.Inode, arrivals: int(t.DataIn)},
 		id:         t.Cookie,
 		asked:      t.DataIn > 0,
 		spoken:     t.DataIn > 0 || t.DataOut > 0,
@@ -168,9 +181,9 @@ func (s *sockets) readUnix(kernel *sockdiag.Client, onlyListeners bool) {
 	for _, u := range named {
 		at := door{name: u.Name}
 		if u.State == sockdiag.Listen {
-			s.listeners = append(s.listeners, socket{at, u.Inode, uint64(len(u.Queue))})
+			s.listeners = append(s.listeners, listener(at, u.Inode, uint32(len(u.Queue)), u.Backlog))
 		} else if listening[u.Name] {
-			add(socket{at, u.Inode, uint64(u.Unread)}, u.Peer)
+			add(socket{door: at, inode: u.Inode, arrivals: int(u.Unread)}, u.Peer)
 		}
 		for _, peer := range u.Queue {
 			add(socket{door: at}, peer)

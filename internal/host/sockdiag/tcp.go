@@ -14,6 +14,7 @@ type TCP struct {
 	Inode, User uint32
 	Counters
 	// Unread bytes wait for the application; Unacked bytes were written by it, and wait for the peer.
+	// For a listener, they are the length of its queue and its backlog.
 	Unread, Unacked uint32
 	Acked           uint64 // bytes, and 1 for a FIN
 	// The time since the last data in each direction, and since the last acknowledgment from the peer.

@@ -11,9 +11,10 @@ type Unix struct {
 	// Peer is the inode of the other end, or 0 if that is closed or not yet accepted.
 	Peer uint32
 	// Queue has the Peer of each connection that waits at a listener.
-	Queue  []uint32
-	Unread uint32 // bytes of a connection
-	User   uint32 // 0 before Linux 5.3
+	Queue   []uint32
+	Backlog uint32 // of a listener
+	Unread  uint32 // bytes of a connection
+	User    uint32 // 0 before Linux 5.3
 }
 
 // From Linux's unix_diag.h.
@@ -60,6 +61,9 @@ func parseUnix(m []byte, visit func(Unix)) error {
 		Peer:   firstWord(values[attributePeer]),
 		Unread: firstWord(values[attributeUnread]),
 		User:   firstWord(values[attributeUser]),
+	}
+	if lengths := values[attributeUnread]; len(lengths) >= 8 {
+		s.Backlog = firstWord(lengths[4:])
 	}
 	for queue := values[attributeQueue]; len(queue) >= 4; queue = queue[4:] {
 		s.Queue = append(s.Queue, firstWord(queue))
