@@ -86,3 +86,27 @@ func TestCheckOfThePortWakesOnlyWhenTheQueueIsFull(t *testing.T) {
 		})
 	}
 }
+
+// A Wait follows one with a reason if weir has refused room.
+func TestRefusedSleeperAsksOnlyWhileAClientWaits(t *testing.T) {
+	for family, address := range map[string]string{"AF_INET": anyPort, "AF_UNIX": "'door'"} {
+		t.Run(family, func(t *testing.T) {
+			server, client := startPair(t, family, address)
+			server.do("l.listen(3)")
+			connect := "c = socket(" + family + "); c.connect(at); c.send(b'x')"
+			k := server.pause()
+			for range 2 {
+				client.do(connect)
+				wantKnock(t, k)
+				wantKnock(t, k)
+				client.do("c.close()")
+				if reason, _ := k.Wait(nil, time.After(0)); reason != "" {
+					t.Fatalf("the client has left, and the handler wakes for %q", reason)
+				}
+			}
+			client.do(connect + "; c.close()") // fills the queue, so that later clients might not be noticed
+			wantKnock(t, k)
+			wantKnock(t, k)
+		})
+	}
+}

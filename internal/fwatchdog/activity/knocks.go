@@ -3,6 +3,7 @@ package activity
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/weir-run/weir/internal/host/proctable"
@@ -37,6 +38,7 @@ type Knocks struct {
 	locksRead time.Time
 
 	reason string
+	told   bool // Wait has returned the reason
 	err    error
 }
 
@@ -44,6 +46,7 @@ type Knocks struct {
 func (k *Knocks) Awaited() bool {
 	k.look()
 	k.abandoned = k.sockets.queued()
+	k.rings = make(chan struct{}, 1)
 	return k.client() != ""
 }
 
@@ -82,7 +85,7 @@ func (d door) knock() string { return "a connection to its " + d.String() }
 
 // Watch looks at the handler, which must not run until Close.
 func (k *Knocks) Watch() {
-	k.arrivals, k.rings = map[uint32]int{}, make(chan struct{}, 1)
+	k.arrivals = map[uint32]int{}
 	k.look()
 	k.reason = k.client()
 	k.Locks.update(k.processes)
@@ -131,8 +134,13 @@ func (k *Knocks) Close() {
 }
 
 // Wait returns why the handler must run, in words that can follow "for". It returns "" after a value from tick, or
-// when done is closed. After an error, nobody can wake the handler.
+// when done is closed. After an error, nobody can wake the handler. If the handler could not wake for a reason, the next
+// call returns only one that still holds.
 func (k *Knocks) Wait(done <-chan struct{}, tick <-chan time.Time) (reason string, err error) {
+	if k.told {
+		k.watchAnew()
+	}
+	defer func() { k.told = reason != "" }()
 	for k.reason == "" && k.err == nil {
 		select {
 		case <-k.rings:
@@ -148,6 +156,18 @@ func (k *Knocks) Wait(done <-chan struct{}, tick <-chan time.Time) (reason strin
 		}
 	}
 	return k.reason, k.err
+}
+
+// watchAnew forgets the clients that have left. If they have filled a queue, new ones could not be noticed, so the
+// reason stays.
+func (k *Knocks) watchAnew() {
+	k.look()
+	if slices.ContainsFunc(k.sockets.listeners, func(l socket) bool { return l.full }) {
+		return
+	}
+	k.abandoned = k.sockets.queued()
+	k.Close()
+	k.Watch()
 }
 
 func (k *Knocks) arrival() (reason string, err error) {

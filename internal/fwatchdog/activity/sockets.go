@@ -40,7 +40,7 @@ type socket struct {
 	door
 	inode    uint32 // 0 until it is accepted
 	arrivals int    // while the handler does not run, this grows with each connection or message
-	full     bool   // the listener's queue has at most one place left
+	full     bool   // the listener's queue has reached its backlog
 }
 
 type connection struct {
