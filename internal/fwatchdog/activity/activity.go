@@ -46,6 +46,7 @@ type Meter struct {
 
 	cpu     cpuSample // of the last measurement
 	clients *clients  // nil outside of a period
+	bell    doorbell
 }
 
 // Measuring reports whether a period has begun.
@@ -66,7 +67,7 @@ func (m *Meter) Begin() {
 	m.End()
 	processes := m.Processes()
 	m.cpu = m.cpu.next(processes, m.CheckTime())
-	m.clients = watchClients(m.Handler, processes)
+	m.clients = watchClients(m.Handler, &m.bell, processes)
 	m.Locks.update(processes)
 }
 

@@ -11,7 +11,7 @@ import (
 
 // clients finds the clients of a handler that runs: those that stay connected, and those that come and go between two
 // looks. The kernel does not tell whose a closed connection was. So for TCP, new ones are counted: if the handler has
-// accepted more than this process has opened, the rest came from others. Unix sockets have a tripwire.
+// accepted more than this process has opened, the rest came from others. Unix sockets have a doorbell.
 type clients struct {
 	Handler
 	kernel      *sockdiag.Monitor // nil if it does not report sockets
@@ -23,9 +23,8 @@ type clients struct {
 	// accepted is the number of own dials before the period, plus its connections, less those that were reported.
 	accepted int64
 
-	wire      *tripwire // nil without Unix listeners
-	wired     door      // the first of them
-	ownVisits visits    // before the wire was laid
+	bell      *doorbell
+	ownVisits visits // at the last look
 }
 
 type connectionKey struct {
@@ -39,15 +38,20 @@ type visits struct {
 	checks time.Duration
 }
 
+func (h Handler) visits() visits {
+	begun, ended := h.Dials()
+	return visits{begun + ended, h.CheckTime()}
+}
+
 // promptClose is how soon after its last request a connection is closed if that is not delayed.
 const promptClose = 250 * time.Millisecond
 
-func watchClients(h Handler, processes []proctable.Process) *clients {
+func watchClients(h Handler, bell *doorbell, processes []proctable.Process) *clients {
 	kernel, err := sockdiag.OpenMonitor()
 	if err != nil {
 		return &clients{}
 	}
-	c := &clients{Handler: h, kernel: kernel, began: time.Now(), read: time.Now(), counted: map[uint64]bool{}}
+	c := &clients{Handler: h, kernel: kernel, bell: bell, began: time.Now(), read: time.Now(), counted: map[uint64]bool{}}
 	_, c.accepted = h.Dials()
 	s := c.look(processes)
 	for _, conn := range s.connections {
@@ -63,8 +67,8 @@ func watchClients(h Handler, processes []proctable.Process) *clients {
 func (c *clients) close() {
 	if c.kernel != nil {
 		c.kernel.Close()
+		c.bell.watch(c.Handler, nil, nil)
 	}
-	c.wire.remove()
 }
 
 // use reports whether a client has used the handler since the last call.
@@ -149,25 +153,17 @@ func (c *clients) tcpVisitor(s *sockets) door {
 }
 
 // unixVisitor returns a Unix socket of the handler if one has got a connection for which there is no other
-// explanation: a health check, which nginx may pass on to PHP, or a new connection of the handler to itself.
+// explanation: a health check, or a new connection of the handler to itself.
 func (c *clients) unixVisitor(s *sockets) (visited door) {
-	if c.wire.remove() {
-		visited = c.wired
-	}
+	doors := slices.DeleteFunc(slices.Clone(s.listeners), func(l socket) bool { return l.port != 0 })
+	visited = c.bell.watch(c.Handler, s.handler, doors)
 	before, checking := c.ownVisits, c.Checking()
-	begun, ended := c.Dials()
-	c.ownVisits = visits{begun + ended, c.CheckTime()}
-	c.wire = nil
-	if listeners := slices.DeleteFunc(slices.Clone(s.listeners), func(l socket) bool { return l.port != 0 }); len(listeners) > 0 {
-		c.wire, c.wired = layTripwire(s.handler, listeners), listeners[0].door
-	}
-	if checking || c.ownVisits != before {
-		return door{}
-	}
+	c.ownVisits = c.visits()
+	checked := checking || c.ownVisits != before // the connection of a check may seem a stranger's
 	for _, conn := range s.connections {
 		switch {
 		case conn.port != 0 || c.open[connectionKey{conn.door, conn.id}]:
-		case conn.isClient():
+		case conn.isClient() && !checked:
 			return conn.door
 		case conn.from == itself:
 			visited = door{}

@@ -185,6 +185,7 @@ func (s *Supervisor) serve(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	work := s.newWorkWatch()
 	defer work.end()
+	s.meter.Store(&work.meter)
 	var helpers sync.WaitGroup
 	defer helpers.Wait()
 	defer cancel()

@@ -183,6 +183,7 @@ func (s *Supervisor) BeginCheck() bool {
 	if s == nil || !s.counts() {
 		return true
 	}
+	defer s.noteCheck()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.Sleeps() {
@@ -197,6 +198,7 @@ func (s *Supervisor) BeginCheck() bool {
 // EndCheck undoes BeginCheck.
 func (s *Supervisor) EndCheck() {
 	if s != nil && s.counts() {
+		defer s.noteCheck()
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.checks--; s.checks == 0 {
@@ -204,6 +206,9 @@ func (s *Supervisor) EndCheck() {
 		}
 	}
 }
+
+// noteCheck must be called without mu.
+func (s *Supervisor) noteCheck() { s.meter.Load().NoteCheck() }
 
 func (g *gate) timeInChecks() time.Duration {
 	g.mu.Lock()

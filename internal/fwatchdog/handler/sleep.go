@@ -56,6 +56,9 @@ func (s *Supervisor) askReadyPath(ctx context.Context) (status int, ok bool) {
 	if s.cfg.ReadyPath == nil {
 		return http.StatusOK, true
 	}
+	if s.BeginCheck() { // what it causes is no use
+		defer s.EndCheck()
+	}
 	status = s.cfg.ReadyPath(ctx)
 	return status, status/100 == 2
 }

@@ -69,6 +69,8 @@ type Supervisor struct {
 	// resumed has the processes of a hibernation that has just ended, and is otherwise nil.
 	resumed atomic.Pointer[[]proctable.Process]
 
+	meter atomic.Pointer[activity.Meter] // of the last time in the state Serving
+
 	question question
 	idleTime atomic.Int64 // of SetIdleTime, or 0
 	recheck  chan struct{}

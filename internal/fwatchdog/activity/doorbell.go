@@ -1,0 +1,56 @@
+package activity
+
+import (
+	"sync"
+
+	"github.com/weir-run/weir/internal/host/proctable"
+)
+
+// doorbell keeps a tripwire at the doors of which the kernel has no record, except while a health check is in the
+// handler: nginx may pass that on to PHP. Its methods are safe for concurrent use.
+type doorbell struct {
+	mu     sync.Mutex
+	owners *proctable.Sockets
+	doors  []socket
+	wire   *tripwire
+	dials  int64 // the beginnings and ends of this process's connections, before the wire was laid
+	rung   bool
+}
+
+// watch returns the first of the present doors if any of them has had a visitor, and goes on with new ones.
+func (b *doorbell) watch(h Handler, owners *proctable.Sockets, doors []socket) (visited door) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.removeWire(h)
+	if b.rung {
+		visited = b.doors[0].door
+	}
+	b.owners, b.doors, b.rung = owners, doors, false
+	b.layWire(h)
+	return visited
+}
+
+// NoteCheck must follow each change of Checking. Any goroutine may call it, also for nil.
+func (m *Meter) NoteCheck() {
+	if m == nil {
+		return
+	}
+	m.bell.mu.Lock()
+	defer m.bell.mu.Unlock()
+	m.bell.removeWire(m.Handler)
+	m.bell.layWire(m.Handler)
+}
+
+func (b *doorbell) layWire(h Handler) {
+	if len(b.doors) > 0 && !h.Checking() {
+		b.dials = h.visits().dials
+		b.wire = layTripwire(b.owners, b.doors)
+	}
+}
+
+func (b *doorbell) removeWire(h Handler) {
+	if b.wire.remove() && b.dials == h.visits().dials {
+		b.rung = true
+	}
+	b.wire = nil
+}
