@@ -18,8 +18,8 @@ type clients struct {
 	ports       []uint16          // whose closed connections it reports
 	began, read time.Time         // the period, and the last look
 
-	open    map[connectionKey]bool // at the last look
-	counted map[uint64]bool        // the TCP connections that were counted, or are older than the period
+	open    map[connectionKey]connection // at the last look
+	counted map[uint64]bool              // the TCP connections that were counted, or are older than the period
 	// accepted is the number of own dials before the period, plus its connections, less those that were reported.
 	accepted int64
 
@@ -101,14 +101,16 @@ func (c *clients) look(processes []proctable.Process) *sockets {
 }
 
 // lastingClient returns the door of a client that was connected at the last look too. A newer connection may seem a
-// stranger's only because it was opened after the descriptors were read.
+// stranger's only because it was opened after the descriptors were read. A namesake is a client while it talks.
 func (c *clients) lastingClient(s *sockets) (used door) {
 	before := c.open
-	c.open = map[connectionKey]bool{}
+	c.open = map[connectionKey]connection{}
 	for _, conn := range s.connections {
 		key := connectionKey{conn.door, conn.id}
-		c.open[key] = true
-		if before[key] && conn.isClient() {
+		c.open[key] = conn
+		earlier, lasts := before[key]
+		talks := conn.from == namesake && conn.segments > earlier.segments
+		if lasts && (conn.isClient() || talks) {
 			used = conn.door
 		}
 	}
@@ -155,14 +157,15 @@ func (c *clients) tcpVisitor(s *sockets) door {
 // unixVisitor returns a Unix socket of the handler if one has got a connection for which there is no other
 // explanation: a health check, or a new connection of the handler to itself.
 func (c *clients) unixVisitor(s *sockets) (visited door) {
-	doors := slices.DeleteFunc(slices.Clone(s.listeners), func(l socket) bool { return l.port != 0 })
+	doors := slices.DeleteFunc(slices.Clone(s.listeners), func(l socket) bool { return l.port != 0 || !s.handler.Has(decimal(l.inode)) })
 	visited = c.bell.watch(c.Handler, s.handler, doors)
 	before, checking := c.ownVisits, c.Checking()
 	c.ownVisits = c.visits()
 	checked := checking || c.ownVisits != before // the connection of a check may seem a stranger's
 	for _, conn := range s.connections {
+		_, old := c.open[connectionKey{conn.door, conn.id}]
 		switch {
-		case conn.port != 0 || c.open[connectionKey{conn.door, conn.id}]:
+		case conn.port != 0 || old:
 		case conn.isClient() && !checked:
 			return conn.door
 		case conn.from == itself:

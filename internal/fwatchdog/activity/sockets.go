@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/weir-run/weir/internal/host/proctable"
@@ -33,6 +34,7 @@ const (
 	itself              // the handler
 	watchdog
 	stranger
+	namesake // it has the user of a process of the handler whose descriptors are hidden, so it may be either
 )
 
 // socket is a listener of the handler, or its end of a connection to one.
@@ -45,8 +47,9 @@ type socket struct {
 
 type connection struct {
 	socket
-	id   uint64 // unique among those of its door
-	from party
+	id       uint64 // unique among those of its door
+	from     party
+	segments uint32 // with data, in both directions; 0 for a Unix socket
 	// asked means that the other end has sent data, and spoken that either has. Unix sockets do not tell, so they have.
 	asked, spoken bool
 	unanswered    bool // the handler is known to have the next turn
@@ -63,12 +66,20 @@ const replyTime = time.Second
 // sockets is one look at those of a handler.
 type sockets struct {
 	handler, own *proctable.Sockets
+	others       func() *proctable.Sockets // of all processes but the handler's; needed only if its descriptors are hidden
 	listeners    []socket
 	connections  []connection
 }
 
 func socketsOf(processes []proctable.Process) *sockets {
-	return &sockets{handler: proctable.OpenSockets(processes...), own: proctable.OpenSockets(proctable.Process{PID: os.Getpid()})}
+	return &sockets{
+		handler: proctable.OpenSockets(processes...),
+		own:     proctable.OpenSockets(proctable.Process{PID: os.Getpid()}),
+		others: sync.OnceValue(func() *proctable.Sockets {
+			others := proctable.Select(func(pid int) bool { return !proctable.Contains(processes, pid) })
+			return proctable.OpenSockets(others...)
+		}),
+	}
 }
 
 // read replaces the listeners and the connections. Without the module unix_diag, it finds only those of TCP.
@@ -81,20 +92,31 @@ func (s *sockets) read(kernel *sockdiag.Client, onlyListeners bool) error {
 
 func decimal(n uint32) string { return strconv.FormatUint(uint64(n), 10) }
 
-// isHandlers leaves out what the handler has only inherited.
+// isHandlers leaves out what the handler has only inherited. A process with hidden descriptors may have any socket
+// that no other program is seen to have, if that has its user, or the one with which it was started.
 func (s *sockets) isHandlers(inode, user uint32) bool {
-	return (s.handler.Has(decimal(inode)) || s.handler.Hides(decimal(user))) && !s.own.Has(decimal(inode))
+	switch {
+	case s.own.Has(decimal(inode)):
+		return false
+	case s.handler.Has(decimal(inode)):
+		return true
+	case s.handler.Hides(decimal(user)), s.handler.HidesAny() && int(user) == os.Geteuid():
+		return !s.others().Has(decimal(inode))
+	}
+	return false
 }
 
-// partyOf returns who has a socket. If the handler's descriptors are hidden, a user of its own identifies it.
+// partyOf returns who has a socket.
 func (s *sockets) partyOf(inode, user uint32) party {
 	switch {
 	case inode == 0:
 		return nobody
 	case s.own.Has(decimal(inode)):
 		return watchdog
-	case s.handler.Has(decimal(inode)), s.handler.Hides(decimal(user)) && int(user) != os.Geteuid():
+	case s.handler.Has(decimal(inode)):
 		return itself
+	case s.handler.Hides(decimal(user)) && int(user) != os.Geteuid():
+		return namesake
 	}
 	return stranger
 }
@@ -125,7 +147,7 @@ func (s *sockets) readTCP(kernel *sockdiag.Client, onlyListeners bool) error {
 		c := tcpConnection(&t)
 		caller, local := callers[[2]netip.AddrPort{t.Peer, t.Local}]
 		switch {
-		case t.State != sockdiag.Established && t.State != sockdiag.CloseWait && caller != itself: // the handler has closed it
+		case t.State != sockdiag.Established && t.State != sockdiag.CloseWait && caller != itself && caller != namesake: // the handler has closed it
 		case local:
 			c.from = caller
 		case t.State == sockdiag.Established, c.recent && !t.Peer.Addr().IsLoopback(): // it may have closed only its half
@@ -154,6 +176,7 @@ func tcpConnection(t *sockdiag.TCP) connection {
 	return connection{
 		socket:     socket{door: door{port: t.Local.Port()}, inode: t.Inode, arrivals: int(t.DataIn)},
 		id:         t.Cookie,
+		segments:   t.DataIn + t.DataOut,
 		asked:      t.DataIn > 0,
 		spoken:     t.DataIn > 0 || t.DataOut > 0,
 		unanswered: t.DataOut == 0 || t.SinceIn < t.SinceOut,
@@ -173,8 +196,12 @@ func (s *sockets) readUnix(kernel *sockdiag.Client, onlyListeners bool) {
 		}
 	})
 	add := func(end socket, peer uint32) {
+		from := s.partyOf(peer, users[peer])
+		if from == namesake && s.others().Hides(decimal(users[peer])) { // the kernel does not tell whether it talks
+			from = stranger
+		}
 		s.connections = append(s.connections, connection{
-			socket: end, id: uint64(peer), from: s.partyOf(peer, users[peer]),
+			socket: end, id: uint64(peer), from: from,
 			asked: true, spoken: true, unanswered: end.inode == 0 || end.arrivals > 0,
 		})
 	}

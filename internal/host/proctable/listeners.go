@@ -110,6 +110,9 @@ func (s *Sockets) Has(inode string) bool { return s.inodes[inode] != Descriptor{
 // Hides reports whether one of the processes has this user ID, and hidden descriptors.
 func (s *Sockets) Hides(user string) bool { return s.hiddenUsers[user] }
 
+// HidesAny reports whether one of the processes has hidden descriptors.
+func (s *Sockets) HidesAny() bool { return len(s.hiddenUsers) > 0 }
+
 // Descriptor returns one for the socket with this inode, or zero.
 func (s *Sockets) Descriptor(inode string) Descriptor { return s.inodes[inode] }
 
