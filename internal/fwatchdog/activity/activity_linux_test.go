@@ -77,7 +77,7 @@ func wantKnock(t *testing.T, k *Knocks) {
 	if !mayBorrow() {
 		tick = time.After(0)
 	}
-	if reason, err := k.Wait(ctx.Done(), tick); !strings.HasPrefix(reason, "a connection") {
+	if reason, err := k.Wait(ctx.Done(), tick); !strings.Contains(reason, " to its ") {
 		t.Errorf("the handler wakes for %q, %v", reason, err)
 	}
 }

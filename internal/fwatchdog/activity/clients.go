@@ -11,7 +11,7 @@ import (
 
 // clients finds the clients of a handler that runs: those that stay connected, and those that come and go between two
 // looks. The kernel does not tell whose a closed connection was. So for TCP, new ones are counted: if the handler has
-// accepted more than this process has opened, the rest came from others. Unix sockets have a doorbell.
+// accepted more than this process has opened, the rest came from others. Other doors have a doorbell.
 type clients struct {
 	Handler
 	kernel      *sockdiag.Monitor // nil if it does not report sockets
@@ -59,7 +59,7 @@ func watchClients(h Handler, bell *doorbell, processes []proctable.Process) *cli
 			c.counted[conn.id] = true
 		}
 	}
-	c.unixVisitor(s)
+	c.otherVisitor(s)
 	c.lastingClient(s)
 	return c
 }
@@ -77,7 +77,7 @@ func (c *clients) use(processes []proctable.Process) Cause {
 		return Cause{}
 	}
 	s := c.look(processes)
-	visited := cmp.Or(c.tcpVisitor(s), c.unixVisitor(s))
+	visited := cmp.Or(c.tcpVisitor(s), c.otherVisitor(s))
 	if used := cmp.Or(c.lastingClient(s), visited); used != (door{}) {
 		return Cause{Port, "clients use its own " + used.String() + " directly"}
 	}
@@ -154,11 +154,11 @@ func (c *clients) tcpVisitor(s *sockets) door {
 	return newest
 }
 
-// unixVisitor returns a Unix socket of the handler if one has got a connection for which there is no other
+// otherVisitor returns a Unix socket or a mailbox of the handler if one has had a visitor for which there is no other
 // explanation: a health check, or a new connection of the handler to itself.
-func (c *clients) unixVisitor(s *sockets) (visited door) {
+func (c *clients) otherVisitor(s *sockets) (visited door) {
 	doors := slices.DeleteFunc(slices.Clone(s.listeners), func(l socket) bool { return l.port != 0 || !s.handler.Has(decimal(l.inode)) })
-	visited = c.bell.watch(c.Handler, s.handler, doors)
+	visited = c.bell.watch(c.Handler, s.handler, append(doors, s.emptyMailboxes()...))
 	before, checking := c.ownVisits, c.Checking()
 	c.ownVisits = c.visits()
 	checked := checking || c.ownVisits != before // the connection of a check may seem a stranger's

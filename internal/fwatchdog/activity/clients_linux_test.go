@@ -110,3 +110,60 @@ func TestRefusedSleeperAsksOnlyWhileAClientWaits(t *testing.T) {
 		})
 	}
 }
+
+// doorPort is an expression for a free UDP port that the kernel would not choose by itself.
+const doorPort = "next(p for p in range(20000 + __import__('os').getpid() % 9999, 32000) if ':%04X ' % p not in open('/proc/net/udp').read())"
+
+func TestDatagramsAreUse(t *testing.T) {
+	for family, address := range map[string]string{"AF_INET": "('127.0.0.1', " + doorPort + ")", "AF_UNIX": "'door'"} {
+		t.Run(family, func(t *testing.T) {
+			server, client := startPair(t, family+", SOCK_DGRAM", address)
+			client.do("c = socket(" + family + ", SOCK_DGRAM); c.connect(at)")
+			if mayBorrow() {
+				wantUse(t, server.meter(), func() {
+					fmt.Fprintln(server.in, "l.recv(1)")
+					client.do("c.send(b'x')")
+					server.out.Scan()
+				})
+			}
+			k := server.pause()
+			if reason, _ := k.arrival(); k.reason+reason != "" {
+				t.Fatalf("without a datagram, the handler wakes for %q", k.reason+reason)
+			}
+			client.do("c.send(b'x')")
+			wantKnock(t, k)
+			wantKnock(t, k) // after a refusal
+
+			m, k := server.meter(), server.pause() // the handler has not read it
+			client.do("c.send(b'x')")
+			wantNoUse(t, m, k)
+		})
+	}
+}
+
+func TestNoiseAndRepliesAreNoUse(t *testing.T) {
+	for name, address := range map[string]string{"may get broadcasts": "('', " + doorPort + ")", "gets replies": anyPort} {
+		t.Run(name, func(t *testing.T) {
+			server, client := startPair(t, "AF_INET, SOCK_DGRAM", address)
+			m, k := server.meter(), server.pause()
+			client.do("socket(AF_INET, SOCK_DGRAM).sendto(b'x', ('127.0.0.1', at[1]))")
+			wantNoUse(t, m, k)
+		})
+	}
+}
+
+func TestDatagramsAtThePortOfATCPServerWake(t *testing.T) {
+	server, client := startPair(t, "AF_INET", anyPort)
+	server.do("l.listen(); u = socket(AF_INET, SOCK_DGRAM); u.bind(('', at[1]))")
+	k := server.pause()
+	client.do("socket(AF_INET, SOCK_DGRAM).sendto(b'x', at)")
+	wantKnock(t, k)
+}
+
+func wantNoUse(t *testing.T, m *Meter, k *Knocks) {
+	t.Helper()
+	cause := m.Measure()
+	if reason, _ := k.arrival(); cause.Kind == Port || k.reason+reason != "" {
+		t.Errorf("the handler stays awake for %q, and wakes for %q", cause.Text, k.reason+reason)
+	}
+}

@@ -26,11 +26,12 @@ type Knocks struct {
 	OnlyUnanswered bool
 
 	abandoned map[door]int // the messages that were in the queues of the listeners before the pause
+	mailboxes []socket     // those that were empty before the pause
 	processes []proctable.Process
 	kernel    sockdiag.Client
 	sockets   *sockets
-	arrivals  map[uint32]int // at the beginning, by inode, of the listeners and the connections of strangers
-	connected bool           // there are such connections, which cost more to look at
+	arrivals  map[uint32]int // at the beginning, by inode, of the listeners, mailboxes and connections of strangers
+	connected bool           // there are such connections or mailboxes, which cost more to look at
 
 	rings chan struct{}
 	stop  func() // nil if the kernel does not ring, so that each tick must look
@@ -46,6 +47,7 @@ type Knocks struct {
 func (k *Knocks) Awaited() bool {
 	k.look()
 	k.abandoned = k.sockets.queued()
+	k.mailboxes = k.sockets.emptyMailboxes()
 	k.rings = make(chan struct{}, 1)
 	return k.client() != ""
 }
@@ -81,7 +83,12 @@ func (k *Knocks) client() (reason string) {
 	return ""
 }
 
-func (d door) knock() string { return "a connection to its " + d.String() }
+func (d door) knock() string {
+	if d.datagram {
+		return "a datagram to its " + d.String()
+	}
+	return "a connection to its " + d.String()
+}
 
 // Watch looks at the handler, which must not run until Close.
 func (k *Knocks) Watch() {
@@ -92,7 +99,7 @@ func (k *Knocks) Watch() {
 	if path := k.Locks.transaction(); path != "" {
 		k.reason = fmt.Sprintf("its transaction on %q", path)
 	}
-	watched := k.sockets.reachable()
+	watched := append(k.sockets.reachable(), k.mailboxes...)
 	k.connected = len(watched) > len(k.sockets.listeners)
 	for _, s := range watched {
 		k.arrivals[s.inode] = s.arrivals
@@ -182,7 +189,7 @@ func (k *Knocks) arrival() (reason string, err error) {
 
 // grown returns the reason to wake if a socket has more arrivals than at the beginning.
 func (k *Knocks) grown() (reason string) {
-	all := k.sockets.listeners
+	all := slices.Concat(k.sockets.listeners, k.sockets.mailboxes)
 	for _, c := range k.sockets.connections {
 		all = append(all, c.socket)
 	}

@@ -13,17 +13,21 @@ import (
 	"github.com/weir-run/weir/internal/host/sockdiag"
 )
 
-// door is where a handler listens: a TCP port, or the name of a Unix socket.
+// door is where a handler listens: a port, or the name of a Unix socket.
 type door struct {
-	port uint16
-	name string
+	port     uint16
+	name     string
+	datagram bool
 }
 
 func (d door) String() string {
-	if d.port != 0 {
-		return fmt.Sprint("port ", d.port)
+	switch {
+	case d.port == 0:
+		return fmt.Sprintf("socket %q", d.name)
+	case d.datagram:
+		return fmt.Sprint("UDP port ", d.port)
 	}
-	return fmt.Sprintf("socket %q", d.name)
+	return fmt.Sprint("port ", d.port)
 }
 
 // party is who has the other end of a connection.
@@ -37,7 +41,7 @@ const (
 	namesake // it has the user of a process of the handler whose descriptors are hidden, so it may be either
 )
 
-// socket is a listener of the handler, or its end of a connection to one.
+// socket is a listener or a mailbox of the handler, or its end of a connection to a listener.
 type socket struct {
 	door
 	inode    uint32 // 0 until it is accepted
@@ -69,6 +73,7 @@ type sockets struct {
 	others       func() *proctable.Sockets // of all processes but the handler's; needed only if its descriptors are hidden
 	listeners    []socket
 	connections  []connection
+	mailboxes    []socket // where clients send datagrams
 }
 
 func socketsOf(processes []proctable.Process) *sockets {
@@ -82,11 +87,14 @@ func socketsOf(processes []proctable.Process) *sockets {
 	}
 }
 
-// read replaces the listeners and the connections. Without the module unix_diag, it finds only those of TCP.
+// read replaces the sockets. Without the modules unix_diag and udp_diag, it finds only those of TCP.
 func (s *sockets) read(kernel *sockdiag.Client, onlyListeners bool) error {
-	s.listeners, s.connections = nil, nil
+	s.listeners, s.connections, s.mailboxes = nil, nil, nil
 	err := s.readTCP(kernel, onlyListeners)
 	s.readUnix(kernel, onlyListeners)
+	if !onlyListeners {
+		s.readUDP(kernel)
+	}
 	return err
 }
 
@@ -190,7 +198,11 @@ func (s *sockets) readUnix(kernel *sockdiag.Client, onlyListeners bool) {
 	listening := map[string]bool{}
 	_ = kernel.EachUnix(onlyListeners, func(u sockdiag.Unix) {
 		users[u.Inode] = u.User
-		if u.Name != "" && s.isHandlers(u.Inode, u.User) {
+		switch {
+		case u.Name == "":
+		case u.Datagram && u.Peer == 0:
+			s.addMailbox(door{name: u.Name, datagram: true}, u.Inode, u.Unread)
+		case u.State != sockdiag.Close && s.isHandlers(u.Inode, u.User):
 			named = append(named, u)
 			listening[u.Name] = listening[u.Name] || u.State == sockdiag.Listen
 		}

@@ -9,8 +9,8 @@ import (
 	"github.com/weir-run/weir/internal/host/proctable"
 )
 
-// tripwire notices connections to the Unix listeners of a handler that runs. The kernel keeps no record of them, and
-// epoll drops its event if the handler accepts first. But the thread in epoll_wait has then been woken and has gone
+// tripwire notices Unix connections and datagrams for a handler that runs. The kernel keeps no record of them, and
+// epoll drops its event if the handler takes them first. But the thread in epoll_wait has then been woken and has gone
 // back to sleep, and the kernel counts that.
 type tripwire struct {
 	epoll, cut int // cut is an eventfd that ends the wait

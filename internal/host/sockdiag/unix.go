@@ -1,11 +1,15 @@
 package sockdiag
 
-import "strings"
+import (
+	"strings"
+	"syscall"
+)
 
-// Unix is the kernel's report of a Unix socket that listens or has been connected.
+// Unix is the kernel's report of a Unix socket.
 type Unix struct {
-	Inode uint32
-	State uint8 // Listen or Established
+	Inode    uint32
+	State    uint8 // Listen, Established or Close
+	Datagram bool
 	// Name is its path, or @ and its abstract name. A connection that was accepted has the name of its listener.
 	Name string
 	// Peer is the inode of the other end, or 0 if that is closed or not yet accepted.
@@ -13,7 +17,7 @@ type Unix struct {
 	// Queue has the Peer of each connection that waits at a listener.
 	Queue   []uint32
 	Backlog uint32 // of a listener
-	Unread  uint32 // bytes of a connection
+	Unread  uint32 // bytes of a connection, or of the first datagram
 	User    uint32 // 0 before Linux 5.3
 }
 
@@ -29,11 +33,11 @@ const (
 	attributeUser, showUser     = 7, 0x40
 )
 
-// EachUnix visits the listeners and the connections. Both ends of a connection are in the client's network namespace.
+// EachUnix visits the listeners and all other sockets. Both ends of a connection are in the client's network namespace.
 func (c *Client) EachUnix(onlyListeners bool, visit func(Unix)) error {
 	states := uint32(1 << Listen)
 	if !onlyListeners {
-		states |= 1 << Established
+		states |= 1<<Established | 1<<Close
 	}
 	body := [24]byte{familyUnix} // unix_diag_req
 	native.PutUint32(body[4:], states)
@@ -55,12 +59,13 @@ func parseUnix(m []byte, visit func(Unix)) error {
 		values[kind] = value
 	}
 	s := Unix{
-		Inode:  firstWord(m[4:]),
-		State:  m[2],
-		Name:   strings.ReplaceAll(strings.TrimSuffix(string(values[attributeName]), "\x00"), "\x00", "@"),
-		Peer:   firstWord(values[attributePeer]),
-		Unread: firstWord(values[attributeUnread]),
-		User:   firstWord(values[attributeUser]),
+		Inode:    firstWord(m[4:]),
+		State:    m[2],
+		Datagram: m[1] == syscall.SOCK_DGRAM,
+		Name:     strings.ReplaceAll(strings.TrimSuffix(string(values[attributeName]), "\x00"), "\x00", "@"),
+		Peer:     firstWord(values[attributePeer]),
+		Unread:   firstWord(values[attributeUnread]),
+		User:     firstWord(values[attributeUser]),
 	}
 	if lengths := values[attributeUnread]; len(lengths) >= 8 {
 		s.Backlog = firstWord(lengths[4:])
