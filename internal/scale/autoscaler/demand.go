@@ -237,7 +237,7 @@ func (c *collector) saveReadings() {
 	}
 	c.t.pods = pods
 	c.t.service = c.t.service.after(c.progress)
-	c.t.starts.observe(c.now, c.pods)
+	c.t.starts.observe(c.now, c.pods, c.fn.Memory.WaitingReason != "")
 	c.t.gateways = nil
 	if len(c.gateways) > 0 {
 		c.t.gateways = make(map[string]gatewayReading, len(c.gateways))

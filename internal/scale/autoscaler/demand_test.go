@@ -108,6 +108,25 @@ func TestStartTimeIsThatOfNewPods(t *testing.T) {
 	})
 }
 
+func TestWaitingForRoomIsNoStartTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, capacitySpec(), 0)
+		measure, created := c.measurer(), time.Now()
+		// For the last 5 s the pod has a process, and only another one waits.
+		for _, addr := range slices.Concat(make([]string, 12), slices.Repeat([]string{"a:1"}, 5)) {
+			fn := c.fn
+			fn.Pods, fn.Memory.WaitingReason = []function.Pod{{Name: "a", UID: "a", Addr: addr, Created: created}}, "turn"
+			c.fleet.Put(&fn)
+			measure(fleet.Demand{})
+		}
+		c.entry().Pods()[0].Update(fleet.Status{State: fleet.Started})
+		measure(fleet.Demand{})
+		if got := measure(fleet.Demand{}).StartTime; got != 5*time.Second {
+			t.Errorf("got %s, want 5s", got)
+		}
+	})
+}
+
 func TestSleeperIsReadOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, capacitySpec(), 1)

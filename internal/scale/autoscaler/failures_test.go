@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/test/support/programtest"
 )
@@ -44,7 +45,7 @@ func TestDirectRequestsFail(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c := collector{t: tracked, pods: []*fleet.Pod{pod}, now: time.Now(), read: map[string]Counters{pod.Info().UID: counters}}
+		c := collector{t: tracked, fn: new(function.Function), pods: []*fleet.Pod{pod}, now: time.Now(), read: map[string]Counters{pod.Info().UID: counters}}
 		defer c.saveReadings()
 		return c.countFailures()
 	}

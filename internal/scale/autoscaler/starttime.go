@@ -14,14 +14,15 @@ const startsKept = 5
 type startTimes struct {
 	observed bool
 	newest   time.Time            // the creation of the newest pod so far, on the provider's clock
-	pending  map[string]time.Time // when each pod that has yet to serve was first seen, by name
+	pending  map[string]time.Time // when each pod that has yet to serve was first seen, by name; zero while it waits for room
 	recent   []time.Duration
 	// typical is the median of recent, 0 if no start has been seen.
 	typical time.Duration
 }
 
-// observe is called with all pods in every evaluation.
-func (s *startTimes) observe(now time.Time, pods []*fleet.Pod) {
+// observe is called with all pods in every evaluation. If roomAwaited, the starts of those without an address have
+// not begun, because they wait for room or for their turn.
+func (s *startTimes) observe(now time.Time, pods []*fleet.Pod, roomAwaited bool) {
 	known, pending := s.newest, s.pending
 	s.pending = nil
 	for _, p := range pods {
@@ -31,6 +32,9 @@ func (s *startTimes) observe(now time.Time, pods []*fleet.Pod) {
 		if info.Created.After(known) {
 			seen, isNew = now, s.observed || state == fleet.Starting
 		}
+		if seen.IsZero() {
+			seen = now
+		}
 		switch {
 		case !isNew || info.Failure != "":
 		case state == fleet.Started:
@@ -38,6 +42,9 @@ func (s *startTimes) observe(now time.Time, pods []*fleet.Pod) {
 		case state == fleet.Starting:
 			if s.pending == nil {
 				s.pending = map[string]time.Time{}
+			}
+			if roomAwaited && info.Addr == "" {
+				seen = time.Time{}
 			}
 			s.pending[info.Name] = seen
 		}
