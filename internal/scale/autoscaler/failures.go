@@ -28,7 +28,8 @@ func (c *collector) countFailures() Failures {
 		if !known {
 			last.At = info.Created
 		}
-		if now.Requests > last.Requests && now.At.Sub(last.At) < fleet.FailureWindow {
+		recent := last.asleep || now.At.Sub(last.At) < fleet.FailureWindow // a sleeper is not read until it wakes
+		if now.Requests > last.Requests && recent {
 			c.t.podFailures.Add(now.At, int(now.Served-last.Served), int(now.Failed-last.Failed))
 		}
 	}

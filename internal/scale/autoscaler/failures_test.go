@@ -61,6 +61,20 @@ func TestDirectRequestsFail(t *testing.T) {
 	}
 }
 
+func TestFailuresAfterALongPause(t *testing.T) {
+	t.Parallel()
+	// If the pod was awake, the requests may be as old as the last reading.
+	for asleep, want := range map[bool]int{true: 2, false: 0} {
+		pod, now := podAt("a:1"), time.Now()
+		last := map[string]Counters{pod.Info().UID: {At: now.Add(-time.Hour), asleep: asleep}}
+		read := map[string]Counters{pod.Info().UID: {At: now, Requests: 2, Served: 2, Failed: 2}}
+		c := collector{t: &trackedFunction{pods: last}, pods: []*fleet.Pod{pod}, now: now, read: read}
+		if got := c.countFailures().Failed; got != want {
+			t.Errorf("asleep %t: %d have failed, want %d", asleep, got, want)
+		}
+	}
+}
+
 // A gateway sends a rejected request to another pod.
 func TestRejectionsOfPodsAreNoFailures(t *testing.T) {
 	t.Parallel()
