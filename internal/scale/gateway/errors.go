@@ -126,7 +126,7 @@ func (inv *invocation) isStandIn(err error) bool {
 // the connection. If the client has closed only its sending side, which looks the same,
 // it would otherwise get an empty 200.
 func (inv *invocation) abort() {
-	inv.status = contract.StatusClientClosed
+	inv.status, inv.unanswered = contract.StatusClientClosed, inv.attempts > 0 || inv.waited > 0
 	panic(http.ErrAbortHandler)
 }
 

@@ -47,6 +47,8 @@ type invocation struct {
 	byLimiter bool
 	// broken says why the response ended early, after its header was sent. It may be nil.
 	broken error
+	// unanswered: the client has left while it waited for a slot or for the response to begin.
+	unanswered bool
 	// interrupted: the last pod's fwatchdog reported that the handler exited while it
 	// handled the request, which can be sent to another pod.
 	interrupted bool

@@ -36,7 +36,7 @@ func (inv *invocation) hasFailed() bool {
 	if inv.status == http.StatusOK && grpccall.Is(inv.r) {
 		return isGRPCFailure(inv.w.Header())
 	}
-	return inv.status >= http.StatusInternalServerError || inv.rejectionForwarded
+	return inv.status >= http.StatusInternalServerError || inv.rejectionForwarded || inv.unanswered
 }
 
 // isGRPCFailure reports whether a finished response has a gRPC status that corresponds to 5xx.

@@ -116,6 +116,43 @@ func TestCallThatRunsTooLongHasFailed(t *testing.T) {
 	}
 }
 
+func TestClientThatLeavesWithoutAResponseHasFailed(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		request string
+		failed  int
+	}{
+		"before the response": {"GET /function/f/hang HTTP/1.1\r\nHost: x\r\n\r\n", 1},
+		"during the response": {"GET /function/f/stream HTTP/1.1\r\nHost: x\r\n\r\n", 0},
+		"during its upload":   {"POST /function/f/hang HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nhalf", 0},
+	} {
+		s, arrived := newServerFixture(t, nil), make(chan struct{})
+		s.start("f", noWatchdogPod(t, "p", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			switch r.URL.Path {
+			case "/stream":
+				_, _ = io.WriteString(w, "first")
+				_ = http.NewResponseController(w).Flush()
+				<-r.Context().Done()
+			case "/hang":
+				close(arrived)
+				<-r.Context().Done()
+			}
+		})))
+		conn := s.dial(c.request)
+		switch name {
+		case "before the response":
+			<-arrived
+		case "during the response":
+			_, _ = conn.Read(make([]byte, 1))
+		}
+		conn.Close()
+		programtest.Eventually(t, "the request is counted", func() bool { return s.demand("f").Failures.Requests == 1 })
+		if got := s.demand("f").Failures.Failed; got != c.failed {
+			t.Errorf("%s: %d have failed, want %d", name, got, c.failed)
+		}
+	}
+}
+
 func TestForwardedRejectionHasFailed(t *testing.T) {
 	t.Parallel()
 	g, functions, _ := newGateway(t, func(c *Config) { c.HoldTime = 50 * time.Millisecond })
