@@ -31,7 +31,7 @@ func (e queueTimeoutError) Unwrap() error { return errQueueTimeout }
 // waitForSlot waits for a slot for r and takes it. The error is limiter.ErrFull,
 // a resource.Shortage, context.Canceled, one of the errors above, or a *requestbody.Error.
 //
-// Only queue_timeout and the client's X-Timeout limit the waiting time. The other
+// Only queue_timeout, the client's X-Timeout and weir's X-Weir-Hand-Back limit the waiting time. The other
 // timeouts start afterwards. The handler does not receive any part of the request while
 // it waits.
 func (w *Watchdog) waitForSlot(rw http.ResponseWriter, r *http.Request, arrival time.Time) error {
@@ -46,6 +46,9 @@ func (w *Watchdog) waitForSlot(rw http.ResponseWriter, r *http.Request, arrival 
 		return err
 	}
 	own := queueTimeoutError{name: contract.HeaderTimeout, value: requestTimeout(r)}
+	if d := headerDuration(r, contract.HeaderHandBack); d > 0 && (own.value == 0 || d < own.value) {
+		own = queueTimeoutError{name: contract.HeaderHandBack, value: d}
+	}
 	ctx, stop := w.waitContext(r, after(arrival, own.value), own)
 	defer stop()
 	ctx, cancel := w.room.WithDeadline(ctx, deadline, cause)

@@ -839,3 +839,17 @@ func TestHandlerExitRejectsTheQueue(t *testing.T) {
 	<-done
 	b.wantNothingReceived()
 }
+
+func TestQueueHandsRequestsBack(t *testing.T) {
+	t.Parallel()
+	b := startBusy(t, echo)
+	request := func(handBack string) string {
+		return "GET / HTTP/1.1\r\nHost: x\r\n" + fromGateway + contract.HeaderHandBack + ": " + handBack + "\r\n\r\n"
+	}
+	stays := b.enqueue(1, request("true"))
+	if resp := b.send(request("1ms")).want(503, ""); resp.Header.Get(contract.HeaderReject) != contract.RejectQueue {
+		t.Errorf("header %v", resp.Header)
+	}
+	b.release()
+	stays.want(200, "")
+}

@@ -75,6 +75,26 @@ func (d *Dispatcher) WantsBack(w *Waiter) bool {
 	return w.pod.Status().MaxQueue > 0 && !w.overflowed && canGrow(d.entry.Load())
 }
 
+// Direct clients or other gateways may have taken a slot that seems free. Then the pod hands the request back.
+const (
+	// minQueueTime is not 0, because a pod may free a slot a moment after its response has arrived.
+	minQueueTime = 20 * time.Millisecond
+	// maxMoveTime is enough for a quick new pod. An older request stays in a queue: the slots may never be left free.
+	maxMoveTime = 4 * time.Second
+	// avoidTime is how long after its pause a pod that has handed a request back is the last choice.
+	avoidTime = time.Second
+)
+
+// QueueTime returns how long a client's request should wait in a pod that is to hand it back, or 0 for no limit. It
+// grows with the request's age, so that a queue that moves soon serves it.
+func (w *Waiter) QueueTime() time.Duration {
+	age := time.Since(w.arrived)
+	if w.Async || w.Monitor || age >= min(maxMoveTime, w.hold/2) {
+		return 0
+	}
+	return max(minQueueTime, age/2)
+}
+
 // limitInterval is how often max_inflight=auto can change a pod's limit.
 const limitInterval = 100 * time.Millisecond
 

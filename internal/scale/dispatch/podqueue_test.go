@@ -105,3 +105,37 @@ func TestPodQueueTakesRequestsBeyondHoldRequests(t *testing.T) {
 		}
 	})
 }
+
+func TestQueueTimeGrowsWithTheAge(t *testing.T) {
+	for _, c := range []struct{ hold, age, want time.Duration }{
+		{time.Minute, 0, minQueueTime},
+		{time.Minute, 2 * time.Second, time.Second},
+		{time.Minute, maxMoveTime, 0},
+		{2 * time.Second, time.Second, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := Waiter{hold: c.hold, arrived: time.Now().Add(-c.age)}
+			if got := w.QueueTime(); got != c.want {
+				t.Errorf("%+v: got %s", c, got)
+			}
+		})
+	}
+}
+
+func TestHandedBackRequestReachesTheIdlePod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reg, f, _ := newRegistry(t, nil)
+		e := fleettest.Put(f, fleettest.NewFunction("a", 8, 8), fleettest.WatchdogStatus(1, 3))
+		r := acquireNow(t, reg.For(e))
+		for range 7 {
+			time.Sleep(r.QueueTime())
+			r.release(ResultAtLimit)
+			if err := r.d.Wait(t.Context(), &r.Waiter); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if r.Pod() != e.Pods()[7] {
+			t.Errorf("the request is at %s again", r.Pod().Info().Name)
+		}
+	})
+}

@@ -93,6 +93,8 @@ func (ps *endpoints) availability(p *endpoint, c *criteria) availability {
 		return unavailable // beyond the whole limit, because other gateways may not use their shares
 	case !status.HasRoom, running > 0 && n >= running:
 		return wouldQueue
+	case status.MaxQueue > 0 && p.atLimit && c.now.Sub(p.nextAttempt) < avoidTime:
+		return wouldQueue
 	}
 	return available
 }

@@ -49,6 +49,8 @@ type invocation struct {
 	broken error
 	// unanswered: the client has left while it waited for a slot or for the response to begin.
 	unanswered bool
+	// briefWait: the last pod was asked to hand the request back after its QueueTime.
+	briefWait bool
 	// interrupted: the last pod's fwatchdog reported that the handler exited while it
 	// handled the request, which can be sent to another pod.
 	interrupted bool
@@ -255,7 +257,7 @@ func (inv *invocation) resultOf(err *proxy.AttemptError) dispatch.Result {
 		if inv.interrupted {
 			return dispatch.ResultBroken
 		}
-		if inv.byLimiter {
+		if inv.byLimiter || inv.briefWait && inv.rejectReason == contract.RejectQueue { // its probes would not show that it is full
 			return dispatch.ResultAtLimit
 		}
 		switch inv.rejectReason {

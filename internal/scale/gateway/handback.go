@@ -1,13 +1,31 @@
 package gateway
 
-import "github.com/weir-run/weir/internal/base/contract"
+import (
+	"time"
 
-// markHandBack tells a fwatchdog with a queue whether weir would rather keep the request for a new pod.
+	"github.com/weir-run/weir/internal/base/contract"
+)
+
+// markHandBack tells a fwatchdog with a queue whether weir would rather keep the request for another pod.
 func (inv *invocation) markHandBack() {
+	wanted := inv.dispatcher.WantsBack(&inv.waiter)
+	var limit time.Duration
+	if wanted && inv.keepsBody() {
+		limit = inv.waiter.QueueTime()
+	}
+	inv.briefWait = limit > 0
 	switch {
-	case inv.dispatcher.WantsBack(&inv.waiter):
+	case inv.briefWait:
+		inv.request.Header.Set(contract.HeaderHandBack, limit.Round(time.Millisecond).String())
+	case wanted:
 		inv.request.Header.Set(contract.HeaderHandBack, "true")
 	case inv.waiter.Pod().Status().MaxQueue > 0:
 		inv.request.Header.Set(contract.HeaderHandBack, "") // that of an earlier attempt, or of the client
 	}
+}
+
+// keepsBody reports whether the whole body is in memory before it is sent, so that it can certainly be sent again.
+func (inv *invocation) keepsBody() bool {
+	r := inv.r
+	return 0 <= r.ContentLength && r.ContentLength <= contract.StreamWindow && r.Header["Expect"] == nil && len(r.Trailer) == 0
 }
