@@ -27,6 +27,10 @@ type serviceTime struct {
 
 // after returns the serviceTime that includes p.
 func (s serviceTime) after(p progress) serviceTime {
+	if p.finished > s.running {
+		// Requests begin and end between two readings, so a much older one, such as a stream, says nothing about them.
+		s.collected = min(s.collected, p.seconds)
+	}
 	s.collected += p.seconds
 	s.running = p.running
 	if p.finished > 0 {
