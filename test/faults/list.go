@@ -119,7 +119,7 @@ var faults = []fault{
 		"internal/scale/dispatch/dispatcher.go", "d.held() >= d.registry.cfg.HoldRequests", "d.held() > d.registry.cfg.HoldRequests",
 		"internal/scale/dispatch", "TestWaitEnds"},
 	{"a rejected request is sent again",
-		"internal/scale/gateway/retry.go", "if failed.Final {\n\t\t\tinv.forwardRejection", "if true {\n\t\t\tinv.forwardRejection",
+		"internal/scale/gateway/retry.go", "failed.Final || inv.rejectReason", "true || inv.rejectReason",
 		"internal/scale/gateway", "TestPodRejectsUntilTimeout"},
 	{"a request that is sent again has its whole body",
 		"internal/http/proxy/request.go", "req.bufferUpload(p[:n])", "",
