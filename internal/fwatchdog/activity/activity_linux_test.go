@@ -149,8 +149,7 @@ func TestWhatIsATransaction(t *testing.T) {
 		later time.Duration
 		want  bool
 	}{
-		{"f = open('job', 'w')", 0, true}, // the lock on pid may be that of a job
-		{"pass", 15 * time.Second, false},
+		{"f = open('job', 'w')", 0, false}, // the lock on pid is from the start
 		{"flock(f, LOCK_EX)", 9 * time.Minute, true},
 		{"flock(f, LOCK_UN)", 0, false},
 		{"lockf(f, LOCK_EX)", time.Minute, true},

@@ -10,14 +10,10 @@ import (
 	"github.com/weir-run/weir/internal/host/proctable"
 )
 
-// The kernel does not tell whether a lock is for a transaction or for the life of its process. So a lock counts as a
-// transaction until it has been held for some time.
-const (
-	// startLockTime is for a lock that the handler had when it began to serve. Most of these are for life.
-	startLockTime = 15 * time.Second
-	// laterLockTime is for any other. It may still be that of a database that the first request has opened.
-	laterLockTime = 10 * time.Minute
-)
+// The kernel does not tell whether a lock is for a transaction or for the life of its process. One that the handler had
+// when it began to serve is taken to be for life. Any other counts as a transaction for up to transactionTime: it may
+// still be that of a database that the first request has opened.
+const transactionTime = 10 * time.Minute
 
 // The bytes that SQLite locks: in a database, and in the file NAME-shm of its WAL mode.
 const (
@@ -32,30 +28,29 @@ type Locks struct {
 
 type heldLock struct {
 	path  string
-	since time.Time
-	limit time.Duration // for which it counts as a transaction
+	since time.Time // zero if it has been held since the start
 }
 
 // WatchLocks must be called before the handler's first request.
 func WatchLocks(processes []proctable.Process) *Locks {
 	l := &Locks{}
-	l.read(processes, startLockTime)
+	l.read(processes, time.Time{})
 	return l
 }
 
 func (l *Locks) update(processes []proctable.Process) {
 	if l != nil {
-		l.read(processes, laterLockTime)
+		l.read(processes, time.Now())
 	}
 }
 
-// read gives limit to the locks that are new.
-func (l *Locks) read(processes []proctable.Process, limit time.Duration) {
+// read gives the time since to the locks that are new.
+func (l *Locks) read(processes []proctable.Process, since time.Time) {
 	paths := proctable.HeldLocks(processes)
 	dropIdleWAL(paths)
 	held := map[proctable.Lock]heldLock{}
 	for lock, path := range paths {
-		held[lock] = cmp.Or(l.held[lock], heldLock{path, time.Now(), limit})
+		held[lock] = cmp.Or(l.held[lock], heldLock{path, since})
 	}
 	l.held = held
 }
@@ -86,7 +81,7 @@ func (l *Locks) transaction() (path string) {
 		return ""
 	}
 	for lock, held := range l.held {
-		if isSQLiteWrite(lock) || time.Since(held.since) < held.limit {
+		if isSQLiteWrite(lock) || time.Since(held.since) < transactionTime {
 			return held.path
 		}
 	}
