@@ -436,9 +436,14 @@ func (w *fwatchdog) hold(id string) (release func()) {
 func (w *fwatchdog) metric(name string) float64 {
 	r, err := client.Get(w.MetricsURL)
 	if err != nil {
+		w.t.Logf("no metrics: %v", err)
 		return math.NaN()
 	}
-	for line := range strings.Lines(readResponse(r).body) {
+	scrape := readResponse(r)
+	if scrape.err != nil || r.StatusCode != http.StatusOK {
+		w.t.Logf("no metrics: status %d, error %v: %.200s", r.StatusCode, scrape.err, scrape.body)
+	}
+	for line := range strings.Lines(scrape.body) {
 		if value, ok := strings.CutPrefix(line, name+" "); ok {
 			v, _ := strconv.ParseFloat(strings.TrimSpace(value), 64)
 			return v

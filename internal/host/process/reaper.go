@@ -65,6 +65,11 @@ type Reaper struct {
 // process that it did not start, as PID 1 and a subreaper must. In that case it must
 // be the only Reaper, and os/exec cannot be used.
 func NewReaper(orphans bool) *Reaper {
+	// At the first call, package os tests the kernel with a child that shares this process's memory. Stop would take that
+	// child for an orphan, and its SIGTERM would reach this process's signal handlers.
+	if self, err := os.FindProcess(os.Getpid()); err == nil {
+		_ = self.Release()
+	}
 	r := &Reaper{
 		orphans:  orphans,
 		wake:     make(chan os.Signal, 1),
