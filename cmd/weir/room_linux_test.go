@@ -90,25 +90,31 @@ func TestMoreProgramsThanFit(t *testing.T) {
 	}
 }
 
-// After a restart of weir, no size is known yet.
+// After a restart of weir, no size is known yet. A launcher stays small for a while before it runs the program.
 func TestFirstStartsTakeTurns(t *testing.T) {
 	t.Parallel()
-	var stack string
-	for i := range 3 {
-		stack += roomEntry(fmt.Sprint("a", i), "150", "stop", scaledToZero...)
-	}
-	p, kills := startLimited(t, 300, stack)
-	var waits []func() int
-	for i := range 3 {
-		waits = append(waits, p.startGet(fmt.Sprintf("/function/a%d/work", i)))
-	}
-	for _, wait := range waits {
-		if status := wait(); status != http.StatusOK {
-			t.Errorf("got %d, want 200", status)
-		}
-	}
-	if n := kills(); n != 0 {
-		t.Errorf("got %d OOM kills", n)
+	for name, launcher := range map[string]string{
+		"waits":    "sleep 1",
+		"computes": "timeout 7 nice sh -c 'while :; do :; done'",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			first := strings.Replace(roomEntry("a0", "150", "stop", scaledToZero...), "python3", "sh launch.sh python3", 1)
+			p, kills := startLimited(t, 300, first+roomEntry("a1", "150", "stop", scaledToZero...)+roomEntry("a2", "150", "stop", scaledToZero...))
+			p.Write("launch.sh", "echo launching; "+launcher+"; echo launched; exec \"$@\"\n")
+			waits := []func() int{p.startGet("/function/a0/work")}
+			p.WaitLog("stdout: launching")
+			waits = append(waits, p.startGet("/function/a1/work"), p.startGet("/function/a2/work"))
+			for _, wait := range waits {
+				if status := wait(); status != http.StatusOK {
+					t.Errorf("got %d, want 200", status)
+				}
+			}
+			before, _, _ := strings.Cut(p.Log.String(), "stdout: launched")
+			if n := kills(); n != 0 || strings.Count(before, "Forking") != 1 {
+				t.Errorf("want no other start during the first one, and no OOM kill; got %d kills", n)
+			}
+		})
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
-	"github.com/weir-run/weir/internal/host/proctable"
 	"github.com/weir-run/weir/internal/host/resource"
 	"github.com/weir-run/weir/internal/local/room"
 	"github.com/weir-run/weir/internal/scale/autoscaler"
@@ -72,7 +71,7 @@ func (k *keeper) round() time.Duration {
 	k.p.mu.Unlock()
 
 	for _, m := range due {
-		m.bytes = proctable.MemoryOf(proctable.Tree(m.pid))
+		m.take()
 	}
 
 	k.p.mu.Lock()
@@ -158,7 +157,7 @@ func (k *keeper) describe(s *seat, now time.Time) room.Replica {
 	r := room.Replica{
 		Function: w.def.ref.String(), Group: cmp.Or(s.r.def.spec.Group, w.def.spec.Group),
 		Phase: s.phase, Age: now.Sub(s.since), StartTime: s.startTime, Stopping: s.r.stopping, Fresh: s.fresh, Grows: s.grows,
-		Steady: now.Sub(s.grew),
+		Steady: max(0, s.measured.Sub(s.changed)),
 		Used:   s.used, Peak: w.memory.peak, Least: w.memory.least, Requested: s.r.def.requestedMemory,
 		Stored: s.stored, Disk: s.disk.device,
 		Yields: w.yields(), InUse: k.inUse(w, now), Needed: len(use.NeededBy) > 0, Idle: now.Sub(w.lastUse(use)),

@@ -53,6 +53,8 @@ type seat struct {
 
 	used, peak, stored int64
 	measured, grew     time.Time // measured is zero after a change of the phase
+	changed            time.Time // the beginning of room.Replica.Steady
+	cpu                time.Duration
 }
 
 // awaitRoom waits until r may start a process, and returns false if it is stopped before. In both cases, call leave
@@ -103,6 +105,7 @@ func (s *seat) enter(phase room.Phase) {
 		phase = room.Leaving
 	}
 	s.phase, s.since, s.measured = phase, time.Now(), time.Time{}
+	s.changed = s.since
 	s.k.notify()
 }
 
@@ -239,49 +242,6 @@ func (s *seat) settle() {
 		s.setOOMScore([]byte(process.ChildOOMScore(string(own))))
 		_ = os.WriteFile(proctable.File(s.pid, "oom_score_adj"), own, 0)
 		s.risked = 0
-	}
-}
-
-// measurement is the size of a seat's processes in the phase that has begun at since.
-type measurement struct {
-	seat  *seat
-	pid   int
-	since time.Time
-	bytes int64
-}
-
-// idleMeasuring is how often a program is measured that is awake, but gets no requests.
-const idleMeasuring = 30 * time.Second
-
-func (s *seat) needsMeasuring(use autoscaler.Use, now time.Time) bool {
-	switch age := now.Sub(s.measured); {
-	case s.pid == 0:
-		return false
-	case s.phase == room.Asleep:
-		return s.measured.IsZero()
-	case s.grows:
-		return age >= 2*busyRound
-	case use.Open() || use.Last.After(s.measured) || s.r.work != "":
-		return age >= quietRound/2
-	default:
-		return age >= idleMeasuring
-	}
-}
-
-func (s *seat) record(m *measurement, now time.Time) {
-	if !m.since.Equal(s.since) {
-		return
-	}
-	if m.bytes > s.used+mebibyte {
-		s.grew = now
-	}
-	s.measured = now
-	if m.bytes == 0 { // it has just ended
-		return
-	}
-	s.used, s.peak = m.bytes, max(s.peak, m.bytes)
-	if s.phase == room.Running && !s.fresh && s.startTime > 0 {
-		s.r.w.learnSize(s)
 	}
 }
 

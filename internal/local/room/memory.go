@@ -60,7 +60,7 @@ func (p *plan) requested(r *entry) int64 {
 // promise returns how much memory is kept for r while it starts. A guess ends when r is ready and has stopped growing,
 // because its first request may be long, or wait for a dependency that needs this memory.
 func (p *plan) promise(r *entry) int64 {
-	if p.sizeIsUnknown(r) && r.Phase == Running && r.Steady >= steadyTime {
+	if p.sizeIsUnknown(r) && r.Phase == Running && r.isSteady() {
 		return 0
 	}
 	guess := max(p.Typical, min(p.total/guessShare, maxGuess))
@@ -75,13 +75,20 @@ func (p *plan) likely(r *entry) int64 {
 
 func (p *plan) sizeIsUnknown(r *entry) bool { return r.Peak == 0 && p.requested(r) == 0 }
 
+func (r *entry) isSteady() bool {
+	if r.Phase == Starting {
+		return r.Steady >= briefTime
+	}
+	return r.Steady >= steadyTime
+}
+
 // tooManyFirstStarts reports whether w has to wait until other programs of unknown size have shown theirs.
 func (p *plan) tooManyFirstStarts(w *entry) bool {
 	if !p.Measured || !p.sizeIsUnknown(w) {
 		return false
 	}
 	growing := p.where(func(r *entry) bool {
-		return p.sizeIsUnknown(r) && r.Grows && r.Steady < steadyTime && r.Age < maxDoubt
+		return p.sizeIsUnknown(r) && r.Grows && !r.isSteady() && r.Age < maxDoubt
 	})
 	return len(growing) > 0 && int64(len(growing)+1)*firstStartSize > p.Free+p.Swap
 }

@@ -45,7 +45,7 @@ type Replica struct {
 	Stopping bool
 	// Fresh: it has yet to serve the request for which it was started. Grows: it has yet to reach its size.
 	Fresh, Grows bool
-	// Steady is the time since its size has last risen, or since it has left the queue.
+	// Steady is for how long it has been seen in this phase without growing. While it starts, it must not compute either.
 	Steady time.Duration
 
 	// Used is what it holds now. Peak and Least are its largest and smallest measured size when it is awake, and
@@ -122,7 +122,8 @@ const (
 	// A program that has never run gets an eighth of the memory, but at most maxGuess.
 	guessShare, maxGuess = 8, 128 << 20
 	// Such programs may all be far larger, so as many grow at a time as can get firstStartSize each, but at least one.
-	// One that has not grown for steadyTime lets the next one start.
+	// One that is ready, and steady for steadyTime, lets the next one start. Before it is ready, that takes briefTime:
+	// a launcher script stays small for a while.
 	firstStartSize, steadyTime = 512 << 20, 500 * time.Millisecond
 	// Sleepers may keep a third of the memory when it is short.
 	sleeperShare = 3

@@ -1,0 +1,70 @@
+package local
+
+import (
+	"time"
+
+	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/internal/local/room"
+	"github.com/weir-run/weir/internal/scale/autoscaler"
+)
+
+// measurement is the size of a seat's processes in the phase that has begun at since.
+type measurement struct {
+	seat  *seat
+	pid   int
+	since time.Time
+	bytes int64
+	// cpu and busy leave out fwatchdog, which looks for the program's port.
+	cpu  time.Duration
+	busy bool
+}
+
+// take needs no lock.
+func (m *measurement) take() {
+	tree := proctable.Tree(m.pid)
+	m.bytes = proctable.MemoryOf(tree)
+	for _, p := range tree {
+		if p.PID != m.pid {
+			m.cpu += p.CPU
+			m.busy = m.busy || p.Busy
+		}
+	}
+}
+
+// idleMeasuring is how often a program is measured that is awake, but gets no requests.
+const idleMeasuring = 30 * time.Second
+
+func (s *seat) needsMeasuring(use autoscaler.Use, now time.Time) bool {
+	switch age := now.Sub(s.measured); {
+	case s.pid == 0:
+		return false
+	case s.phase == room.Asleep:
+		return s.measured.IsZero()
+	case s.grows:
+		return age >= 2*busyRound
+	case use.Open() || use.Last.After(s.measured) || s.r.work != "":
+		return age >= quietRound/2
+	default:
+		return age >= idleMeasuring
+	}
+}
+
+func (s *seat) record(m *measurement, now time.Time) {
+	if !m.since.Equal(s.since) {
+		return
+	}
+	if m.bytes > s.used+mebibyte {
+		s.grew, s.changed = now, now
+	}
+	if s.phase == room.Starting && (m.busy || m.cpu != s.cpu) {
+		s.changed = now
+	}
+	s.measured, s.cpu = now, m.cpu
+	if m.bytes == 0 { // it has just ended
+		return
+	}
+	s.used, s.peak = m.bytes, max(s.peak, m.bytes)
+	if s.phase == room.Running && !s.fresh && s.startTime > 0 {
+		s.r.w.learnSize(s)
+	}
+}
