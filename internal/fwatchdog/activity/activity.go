@@ -79,8 +79,9 @@ func (m *Meter) End() {
 	}
 }
 
-// Measure returns what the handler has done since the last call, or since Begin.
-func (m *Meter) Measure() Cause {
+// Measure returns what the handler has done since the last call, or since Begin. A visit is a datagram, or a connection
+// from this machine that has not lasted. It is use unless the handler has made it itself, which the kernel does not tell.
+func (m *Meter) Measure() (use, visit Cause) {
 	processes := m.Processes()
 	cpu := m.cpu.next(processes, m.CheckTime())
 	work := cpu.workSince(m.cpu)
@@ -88,5 +89,6 @@ func (m *Meter) Measure() Cause {
 		m.cpu = cpu
 	}
 	m.Locks.update(processes)
-	return cmp.Or(m.clients.use(processes), work, m.Locks.use(processes))
+	client, visit := m.clients.use(processes)
+	return cmp.Or(client, work, m.Locks.use(processes)), visit
 }

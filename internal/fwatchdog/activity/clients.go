@@ -71,17 +71,20 @@ func (c *clients) close() {
 	}
 }
 
-// use reports whether a client has used the handler since the last call.
-func (c *clients) use(processes []proctable.Process) Cause {
+// use is the clients' part of Meter.Measure.
+func (c *clients) use(processes []proctable.Process) (client, visit Cause) {
 	if c.kernel == nil {
-		return Cause{}
+		return client, visit
 	}
 	s := c.look(processes)
-	visited := cmp.Or(c.tcpVisitor(s), c.otherVisitor(s))
-	if used := cmp.Or(c.lastingClient(s), visited); used != (door{}) {
-		return Cause{Port, "clients use its own " + used.String() + " directly"}
+	remote, local := c.tcpVisitors(s)
+	if visited := cmp.Or(local, c.otherVisitor(s)); visited != (door{}) {
+		visit = Cause{Port, "clients use its own " + visited.String() + " directly, or it does so itself"}
 	}
-	return Cause{}
+	if used := cmp.Or(c.lastingClient(s), remote); used != (door{}) {
+		client = Cause{Port, "clients use its own " + used.String() + " directly"}
+	}
+	return client, visit
 }
 
 // look reads the handler's sockets, and subscribes to the closed connections of its ports.
@@ -117,14 +120,17 @@ func (c *clients) lastingClient(s *sockets) (used door) {
 	return used
 }
 
-// tcpVisitor returns a port at which a client has had a new connection with data.
-func (c *clients) tcpVisitor(s *sockets) door {
-	var newest door
+// tcpVisitors returns ports that have had a new connection with data: from another machine, and from this one.
+func (c *clients) tcpVisitors(s *sockets) (remote, local door) {
 	count := func(conn connection) {
 		if conn.spoken && !c.counted[conn.id] {
 			c.counted[conn.id] = true
 			c.accepted++
-			newest = conn.door
+			if conn.remote {
+				remote = conn.door
+			} else {
+				local = conn.door
+			}
 		}
 	}
 	for _, conn := range s.connections {
@@ -148,10 +154,10 @@ func (c *clients) tcpVisitor(s *sockets) door {
 	})
 	dials, _ := c.Dials()
 	if c.accepted <= dials {
-		return door{}
+		return door{}, door{}
 	}
 	c.accepted = dials
-	return newest
+	return remote, local
 }
 
 // otherVisitor returns a Unix socket or a mailbox of the handler if one has had a visitor for which there is no other

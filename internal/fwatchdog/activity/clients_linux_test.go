@@ -1,7 +1,10 @@
 package activity
 
 import (
+	"cmp"
 	"fmt"
+	"net/netip"
+	"os"
 	"testing"
 	"time"
 
@@ -30,12 +33,17 @@ func (p *puppet) meter() *Meter {
 	return m
 }
 
+func (m *Meter) anyUse() Cause {
+	use, visit := m.Measure()
+	return cmp.Or(visit, use)
+}
+
 // wantUse repeats visit until m finds a client.
 func wantUse(t *testing.T, m *Meter, visit func()) {
 	t.Helper()
 	programtest.WaitFor(t, "the client counts", func() error {
 		visit()
-		if cause := m.Measure(); cause.Kind != Port {
+		if cause := m.anyUse(); cause.Kind != Port {
 			return fmt.Errorf("got %+v", cause)
 		}
 		return nil
@@ -115,10 +123,20 @@ func TestRefusedSleeperAsksOnlyWhileAClientWaits(t *testing.T) {
 const doorPort = "next(p for p in range(20000 + __import__('os').getpid() % 9999, 32000) if ':%04X ' % p not in open('/proc/net/udp').read())"
 
 func TestDatagramsAreUse(t *testing.T) {
-	for family, address := range map[string]string{"AF_INET": "('127.0.0.1', " + doorPort + ")", "AF_UNIX": "'door'"} {
-		t.Run(family, func(t *testing.T) {
-			server, client := startPair(t, family+", SOCK_DGRAM", address)
-			client.do("c = socket(" + family + ", SOCK_DGRAM); c.connect(at)")
+	for name, c := range map[string]struct{ family, address string }{
+		"one address": {"AF_INET", "('127.0.0.1', " + doorPort + ")"}, "all addresses": {"AF_INET", "('', " + doorPort + ")"},
+		"IPv6": {"AF_INET6", "('::', " + doorPort + ")"}, "path": {"AF_UNIX", "'door'"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if _, err := os.Stat("/proc/net/if_inet6"); err != nil && c.family == "AF_INET6" {
+				t.Skip("needs IPv6")
+			}
+			server, client := startPair(t, c.family+", SOCK_DGRAM", c.address)
+			if c.family != "AF_UNIX" {
+				client.do("c = socket(AF_INET, SOCK_DGRAM); c.connect(('127.0.0.1', at[1]))")
+			} else {
+				client.do("c = socket(AF_UNIX, SOCK_DGRAM); c.connect(at)")
+			}
 			if mayBorrow() {
 				wantUse(t, server.meter(), func() {
 					fmt.Fprintln(server.in, "l.recv(1)")
@@ -141,14 +159,21 @@ func TestDatagramsAreUse(t *testing.T) {
 	}
 }
 
-func TestNoiseAndRepliesAreNoUse(t *testing.T) {
-	for name, address := range map[string]string{"may get broadcasts": "('', " + doorPort + ")", "gets replies": anyPort} {
-		t.Run(name, func(t *testing.T) {
-			server, client := startPair(t, "AF_INET, SOCK_DGRAM", address)
-			m, k := server.meter(), server.pause()
-			client.do("socket(AF_INET, SOCK_DGRAM).sendto(b'x', ('127.0.0.1', at[1]))")
-			wantNoUse(t, m, k)
-		})
+func TestRepliesAreNoUse(t *testing.T) {
+	server, client := startPair(t, "AF_INET, SOCK_DGRAM", anyPort)
+	m, k := server.meter(), server.pause()
+	client.do("socket(AF_INET, SOCK_DGRAM).sendto(b'x', at)")
+	wantNoUse(t, m, k)
+}
+
+func TestWhichUDPPortsServe(t *testing.T) {
+	for address, want := range map[string]bool{
+		"0.0.0.0:8125": true, "[::]:53": true, "127.0.0.1:5353": true, "0.0.0.0:64738": true,
+		"0.0.0.0:5353": false, "[::]:1900": false, "239.1.2.3:7000": false, "0.0.0.0:32768": false, "127.0.0.1:60999": false,
+	} {
+		if got := isServerPort(netip.MustParseAddrPort(address), portRange{32768, 60999}); got != want {
+			t.Errorf("%s: got %v", address, got)
+		}
 	}
 }
 
@@ -162,7 +187,7 @@ func TestDatagramsAtThePortOfATCPServerWake(t *testing.T) {
 
 func wantNoUse(t *testing.T, m *Meter, k *Knocks) {
 	t.Helper()
-	cause := m.Measure()
+	cause := m.anyUse()
 	if reason, _ := k.arrival(); cause.Kind == Port || k.reason+reason != "" {
 		t.Errorf("the handler stays awake for %q, and wakes for %q", cause.Text, k.reason+reason)
 	}

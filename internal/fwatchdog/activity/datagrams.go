@@ -2,6 +2,7 @@ package activity
 
 import (
 	"fmt"
+	"net/netip"
 	"os"
 	"slices"
 	"sync"
@@ -9,24 +10,32 @@ import (
 	"github.com/weir-run/weir/internal/host/sockdiag"
 )
 
-// firstEphemeralPort is the lowest port that the kernel gives to a socket that has asked for none.
-var firstEphemeralPort = sync.OnceValue(func() uint16 {
-	port := uint16(32768) // Linux's default
+type portRange struct{ first, last uint16 }
+
+// ephemeralPorts are those that the kernel gives to sockets that have asked for none.
+var ephemeralPorts = sync.OnceValue(func() portRange {
+	ports := portRange{32768, 60999} // Linux's default
 	text, _ := os.ReadFile("/proc/sys/net/ipv4/ip_local_port_range")
-	_, _ = fmt.Sscan(string(text), &port)
-	return port
+	_, _ = fmt.Sscan(string(text), &ports.first, &ports.last)
+	return ports
 })
 
-// readUDP adds the handler's UDP sockets at which a datagram must be from a client, because the kernel does not tell
-// who has sent one, or to whom. An ephemeral port gets replies, and one on all addresses gets broadcasts. The number
-// of one of its TCP ports marks a server all the same, as for DNS and HTTP/3.
+// discoveryPorts get the announcements of a whole network: NetBIOS, SSDP, WS-Discovery, mDNS and LLMNR.
+var discoveryPorts = []uint16{137, 138, 1900, 3702, 5353, 5355}
+
+// isServerPort reports whether a datagram to this address is likely from a client. The kernel does not tell who has sent
+// one, or to whom. An ephemeral port gets the replies to the handler's own queries.
+func isServerPort(at netip.AddrPort, ephemeral portRange) bool {
+	noisy := at.Addr().IsMulticast() || at.Addr().IsUnspecified() && slices.Contains(discoveryPorts, at.Port())
+	return !noisy && (at.Port() < ephemeral.first || at.Port() > ephemeral.last)
+}
+
+// readUDP adds the handler's UDP servers. The number of one of its TCP ports also marks one, as for HTTP/3.
 func (s *sockets) readUDP(kernel *sockdiag.Client) {
 	_ = kernel.EachUDP(func(u sockdiag.UDP) {
-		address, port := u.Local.Addr(), u.Local.Port()
-		private := !address.IsUnspecified() && !address.IsMulticast() && port < firstEphemeralPort()
-		twin := slices.ContainsFunc(s.listeners, func(l socket) bool { return l.port == port })
-		if private || twin {
-			s.addMailbox(door{port: port, datagram: true}, u.Inode, u.Unread)
+		twin := slices.ContainsFunc(s.listeners, func(l socket) bool { return l.port == u.Local.Port() })
+		if twin || isServerPort(u.Local, ephemeralPorts()) {
+			s.addMailbox(door{port: u.Local.Port(), datagram: true}, u.Inode, u.Unread)
 		}
 	})
 }

@@ -58,6 +58,7 @@ type connection struct {
 	asked, spoken bool
 	unanswered    bool // the handler is known to have the next turn
 	recent        bool // the other end has connected or sent data within replyTime
+	remote        bool // it has another address, so it is not the handler
 }
 
 // isClient is the definition of a client, for staying awake and for waking. A connection on which nobody has
@@ -189,6 +190,7 @@ func tcpConnection(t *sockdiag.TCP) connection {
 		spoken:     t.DataIn > 0 || t.DataOut > 0,
 		unanswered: t.DataOut == 0 || t.SinceIn < t.SinceOut,
 		recent:     t.SinceIn < replyTime,
+		remote:     t.Peer.Addr() != t.Local.Addr() && !t.Peer.Addr().IsLoopback(),
 	}
 }
 

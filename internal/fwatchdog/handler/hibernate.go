@@ -38,6 +38,9 @@ func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
 	case err == ErrHibernatedLong && !needed:
 	case err == nil, needed:
 		return true
+	case err == errNeeded, s.mayHaveClient():
+		s.visits.trusted = time.Now()
+		return true
 	default:
 		s.announce(NoHibernation{err})
 		err = ErrIdle
@@ -55,7 +58,7 @@ func (s *Supervisor) hibernateUntil(ctx, wanted context.Context) error {
 	if err := s.checkOwnServer(); err != nil {
 		return err
 	}
-	image, err := hibernate.Start(wanted, s.cfg.HibernateDir, s.pids)
+	image, err := hibernate.Start(wanted, s.cfg.HibernateDir, s.pids, s.awaitClient)
 	if err != nil {
 		return err
 	}

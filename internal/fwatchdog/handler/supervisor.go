@@ -71,6 +71,8 @@ type Supervisor struct {
 
 	meter atomic.Pointer[activity.Meter] // of the last time in the state Serving
 
+	visits visits
+
 	question question
 	idleTime atomic.Int64 // of SetIdleTime, or 0
 	recheck  chan struct{}

@@ -36,7 +36,7 @@ type workWatch struct {
 }
 
 func (s *Supervisor) newWorkWatch() *workWatch {
-	return &workWatch{s: s, meter: activity.Meter{Handler: s.watched()}}
+	return &workWatch{s: s, meter: activity.Meter{Handler: s.watched()}, found: s.visits.trusted}
 }
 
 func (s *Supervisor) watched() activity.Handler {
@@ -102,9 +102,12 @@ func (w *workWatch) check() {
 		w.meter.Begin()
 		w.began = time.Now()
 	default:
-		cause = w.meter.Measure()
+		use, visit := w.meter.Measure()
 		if now, _, _ := w.s.lastUse(); now != uses {
-			cause = activity.Cause{} // it may have been that request
+			break // it may have been that request
+		}
+		if cause = use; visit.Kind != "" && !isWork(use) && w.s.visitCounts() {
+			cause = visit
 		}
 		if isWork(cause) {
 			w.found = time.Now()

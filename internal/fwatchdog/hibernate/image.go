@@ -38,18 +38,20 @@ type Image struct {
 
 	tracer    tracer
 	processes []*process // children before their parents
+	held      func(context.Context, *Image) error
 	store     store
 	emptied   bool // memory may be missing
 	since     time.Time
 	wake      chan chan error
 }
 
-// Start hibernates the processes that list returns, with a file in dir. ctx cancels that until the memory is freed.
+// Start hibernates the processes that list returns, with a file in dir. ctx cancels that until the memory is freed, and
+// so does an error from held, which is called while they are held with all their memory. It may call NeedsWake.
 // After an error, the Image is of no use.
-func Start(ctx context.Context, dir string, list func() []int) (im *Image, err error) {
+func Start(ctx context.Context, dir string, list func() []int, held func(context.Context, *Image) error) (im *Image, err error) {
 	for i := range attempts {
 		time.Sleep(time.Duration(i) * time.Millisecond)
-		im = &Image{tracer: tracer{}, wake: make(chan chan error)}
+		im = &Image{tracer: tracer{}, held: held, wake: make(chan chan error)}
 		result := make(chan error)
 		go im.trace(ctx, dir, list, result)
 		err = <-result
@@ -116,6 +118,9 @@ func (im *Image) empty(ctx context.Context, dir string, list func() []int) (err 
 	if err != nil {
 		return err
 	}
+	if err := im.held(ctx, im); err != nil {
+		return err
+	}
 	im.Bytes, err = im.store.save(ctx, im.processes)
 	if err != nil {
 		return err
@@ -155,7 +160,6 @@ func (im *Image) refill() error {
 // gunicorn would kill workers that it has not heard from. The caller's request comes last, when the processes have
 // seen which of their connections were closed meanwhile.
 func (im *Image) resume() error {
-	var pause time.Duration
 	if im.emptied {
 		if err := im.refill(); err != nil {
 			return err
@@ -163,6 +167,9 @@ func (im *Image) resume() error {
 		if err := im.tracer.check(); err != nil {
 			return err // the others might wait for its locks forever
 		}
+	}
+	var pause time.Duration
+	if !im.since.IsZero() {
 		pause = time.Since(im.since)
 	}
 	catchUp := min(max(pause/catchUpShare, minCatchUp), maxCatchUp)

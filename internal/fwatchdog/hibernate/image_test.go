@@ -147,8 +147,10 @@ func at(t *testing.T, name string, n int32, do func() error) {
 	})
 }
 
+func goOn(context.Context, *Image) error { return nil }
+
 func cycle(ctx context.Context, dir string, all subjects) error {
-	im, err := Start(ctx, dir, all.pids)
+	im, err := Start(ctx, dir, all.pids, goOn)
 	if err != nil {
 		return err
 	}
@@ -157,7 +159,7 @@ func cycle(ctx context.Context, dir string, all subjects) error {
 
 func TestHibernateFreesAndRestores(t *testing.T) {
 	all := startSubjects(t)
-	im, err := Start(t.Context(), diskDir(t), all.pids)
+	im, err := Start(t.Context(), diskDir(t), all.pids, goOn)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -260,7 +262,7 @@ func TestHibernateChecksTheFile(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			all := startSubjects(t)
-			im, err := Start(t.Context(), diskDir(t), all.pids)
+			im, err := Start(t.Context(), diskDir(t), all.pids, goOn)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -276,7 +278,7 @@ func TestHibernateChecksTheFile(t *testing.T) {
 
 func TestHibernateNoticesSIGTERM(t *testing.T) {
 	all := startSubjects(t)
-	im, err := Start(t.Context(), diskDir(t), all.pids)
+	im, err := Start(t.Context(), diskDir(t), all.pids, goOn)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -316,7 +318,7 @@ func TestHibernateLeavesOwnMemoryAlone(t *testing.T) {
 		}
 		return child != 0
 	})
-	im, err := Start(t.Context(), diskDir(t), func() []int { return append(all.pids(), child) })
+	im, err := Start(t.Context(), diskDir(t), func() []int { return append(all.pids(), child) }, goOn)
 	if err != nil {
 		t.Fatal(err)
 	}
