@@ -2,6 +2,7 @@ package main_test
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -159,18 +160,21 @@ func (c *natsCluster) streams() map[string]raftGroup {
 func (c *natsCluster) waitReplicated() map[string]raftGroup {
 	c.t.Helper()
 	var all map[string]raftGroup
-	programtest.Eventually(c.t, "every stream is complete on all servers", func() bool {
+	programtest.WaitFor(c.t, "every stream is complete on all servers", func() error {
 		all = c.streams()
 		for _, g := range all {
 			ok := g.Leader != "" && len(g.Replicas) == 2
 			for _, r := range g.Replicas {
 				ok = ok && r.Current && !r.Offline
 			}
-			if !ok {
-				return false
+			if !ok || len(all) < 3 {
+				return fmt.Errorf("got %+v", all)
 			}
 		}
-		return len(all) >= 3
+		if len(all) == 0 {
+			return errors.New("no streams")
+		}
+		return nil
 	})
 	return all
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // slowProxy returns the URL of a proxy at which each large response of the server takes longer than attemptTimeout.
@@ -69,7 +71,11 @@ func TestSlowLargeItemIsRead(t *testing.T) {
 func TestItemAboveLoweredLimitIsFetched(t *testing.T) {
 	t.Parallel()
 	server := startNATS(t, "max_payload: 20MB")
-	put(t, openAt(t, Config{URL: server.url, MaxData: 2 * pullBytes}), lane, strings.Repeat("x", pullBytes+1))
+	s := openAt(t, Config{URL: server.url, MaxData: 2 * pullBytes})
+	programtest.WaitFor(t, "the item is stored", func() error { // a busy machine may need more than callTimeout
+		_, _, err := s.Put(t.Context(), lane, make([]byte, pullBytes+1), "once")
+		return err
+	})
 	if got := fetch(t, openAt(t, Config{URL: server.url}), lane, 4); len(got) != 1 {
 		t.Errorf("got %d items, want 1", len(got))
 	}
