@@ -23,19 +23,19 @@ const (
 	// maxEntries and maxDepth limit a walk. Further files are not counted.
 	maxEntries = 100_000
 	maxDepth   = 32
-	// walkPause times the duration of a walk passes before the next, so that many
-	// files cost at most 1 % of a processor.
-	walkPause = 100
+	// entryPause passes for each file before the next walk, so that many files cost about 1 % of a
+	// processor. A walk's duration would be a bad measure, because a busy machine may interrupt it.
+	entryPause = 500 * time.Microsecond
 )
 
 func (d *directory) read(dst []sample) ([]sample, error) {
-	if start := time.Now(); !start.Before(d.next) {
+	if !time.Now().Before(d.next) {
 		entries := maxEntries
 		used, err := spaceOf(d.path+"/.", maxDepth, &entries) // path itself may be a link
 		if err != nil {
 			return dst, fmt.Errorf("size of the files: %w", err)
 		}
-		d.used, d.next = used, start.Add(walkPause*time.Since(start))
+		d.used, d.next = used, time.Now().Add(time.Duration(maxEntries-entries)*entryPause)
 	}
 	return append(dst, sample{used: d.used, limit: d.size}), nil
 }

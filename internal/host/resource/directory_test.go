@@ -1,0 +1,26 @@
+package resource
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+)
+
+func TestPauseBetweenWalksFollowsTheNumberOfFiles(t *testing.T) {
+	const files = 200
+	d := &directory{path: t.TempDir(), size: 1 << 20}
+	for i := range files {
+		if err := os.Mkdir(filepath.Join(d.path, fmt.Sprint(i)), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	before := time.Now()
+	if _, err := d.read(nil); err != nil {
+		t.Fatal(err)
+	}
+	if ended := d.next.Add(-files * entryPause); ended.Before(before) || ended.After(time.Now()) {
+		t.Errorf("the next walk is in %s, want %s", time.Until(d.next), files*entryPause)
+	}
+}
