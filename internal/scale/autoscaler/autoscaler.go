@@ -184,7 +184,7 @@ func (a *Autoscaler) tick(ctx context.Context) {
 func (a *Autoscaler) evaluateNow(ctx context.Context, ref function.Ref) {
 	if e := a.cfg.Fleet.Get(ref); e != nil && a.leading && a.checkLeadership() {
 		demand, dependents := a.demandByFunction(), a.cfg.Fleet.Dependencies().Dependents
-		a.startEvaluation(ctx, job{entry: e, gateways: demand[ref.String()], need: needOf(dependents[ref], demand)})
+		a.startEvaluation(ctx, job{entry: e, gateways: demand[ref.String()], need: needOf(dependents[ref], demand), triggered: true})
 	}
 }
 
@@ -193,7 +193,7 @@ func (a *Autoscaler) evaluateNow(ctx context.Context, ref function.Ref) {
 func (a *Autoscaler) Step(ctx context.Context, e *fleet.Entry, tick bool) Decision {
 	ref := e.Function().Ref
 	t := a.track(ref)
-	a.evaluate(ctx, job{entry: e, tracked: t, gateways: a.demandByFunction()[ref.String()], complete: tick})
+	a.evaluate(ctx, job{entry: e, tracked: t, gateways: a.demandByFunction()[ref.String()], complete: tick, triggered: !tick})
 	a.busy.Wait()
 	return t.last
 }
@@ -221,6 +221,8 @@ type job struct {
 	gateways []gatewayDemand
 	need     Need
 	complete bool // all other instances of weir were read for this evaluation
+	// triggered: the evaluation is between ticks, so their reports are those of the last tick.
+	triggered bool
 }
 
 // gatewayDemand is the demand for one function at one gateway.
@@ -353,7 +355,7 @@ func (a *Autoscaler) evaluate(ctx context.Context, j job) {
 	// The function's Version must be older than the demand: if anything changes
 	// later, the write fails with a conflict.
 	fn, now := j.entry.Function(), a.cfg.Now()
-	c := collector{a: a, t: t, fn: fn, pods: j.entry.Pods(), gateways: j.gateways, need: j.need, now: now, peersRead: j.complete}
+	c := collector{a: a, t: t, fn: fn, pods: j.entry.Pods(), gateways: j.gateways, need: j.need, now: now, peersRead: j.complete, triggered: j.triggered}
 	if fn.Hibernation.Keeps && t.state.wakeScheduled(now, &fn.Spec) {
 		a.cfg.Wake(j.entry)
 	}

@@ -32,6 +32,7 @@ type collector struct {
 	need      Need
 	now       time.Time
 	peersRead bool // all other instances of weir were read
+	triggered bool // the evaluation is between ticks
 
 	observers observerLoad
 	progress  progress // since the last evaluation
@@ -212,8 +213,8 @@ func (c *collector) readRates(ctx context.Context, picked []*fleet.Pod) (sum rat
 			r.counters.LastStart = last.LastStart
 		}
 		r.counters.asleep = r.pod.Info().Asleep && r.counters.InFlight+r.counters.Queued == 0
+		sum.add(c.rates(&r), 1)
 		c.read[r.pod.Info().UID] = r.counters
-		sum.add(c.rates(r), 1)
 		name := r.pod.Info().Name
 		open := int(math.Ceil(r.counters.InFlight + r.counters.Queued))
 		c.inFlight[name] = max(c.inFlight[name], open)
@@ -269,8 +270,8 @@ func (r *rates) add(s rates, scale float64) {
 }
 
 // rates compares a reading with the previous one. If there is none, or if the
-// counters went back, it returns the present numbers of requests.
-func (c *collector) rates(r reading) rates {
+// counters went back, it returns the present numbers of requests. It sets r.counters.unclaimed.
+func (c *collector) rates(r *reading) rates {
 	uid, name := r.pod.Info().UID, r.pod.Info().Name
 	last, known := c.t.pods[uid]
 	now := r.counters
@@ -284,10 +285,21 @@ func (c *collector) rates(r reading) rates {
 		c.t.lastEnd = latest(c.t.lastEnd, now.At)
 	}
 	c.progress.add(progress{seconds: now.InFlightSeconds - last.InFlightSeconds, finished: finished, running: now.InFlight})
+	// The gateways' reports are older than the reading, so a rejection counts only once
+	// they have not claimed it in a later tick. Those of a pod that the last evaluation
+	// skipped count at once, because they belong to this longer span.
+	unclaimed := max(0, last.unclaimed+rejected-c.rejectedFromGateways(name, uid))
+	r.counters.unclaimed = unclaimed
 	if span < minSpan || last.asleep {
 		return rates{running: now.InFlight, queued: now.Queued}
 	}
-	notRetried := max(0, rejected-c.rejectedFromGateways(name, uid))
+	var notRetried float64
+	if skipped := last.At.Before(c.t.state.tick); skipped || len(c.gateways) == 0 {
+		notRetried = unclaimed
+	} else if !c.triggered {
+		notRetried = max(0, unclaimed-rejected)
+	}
+	r.counters.unclaimed -= notRetried
 	c.rejected += notRetried
 	return rates{
 		running:  (now.InFlightSeconds - last.InFlightSeconds) / span,

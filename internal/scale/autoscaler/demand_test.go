@@ -145,3 +145,66 @@ func TestSleeperIsReadOnce(t *testing.T) {
 		}
 	})
 }
+
+// Gateways retry what a pod rejects, and count it as waiting. Their reports are older than
+// the pod's counters: a little in a tick, and between ticks a peer's report is that of the last tick.
+func TestOnlyDirectRejectionsCount(t *testing.T) {
+	type step struct {
+		tick           bool
+		rejected, peer uint64 // totals: of the pod, and those in the peer's report
+		want           int    // rejections that count in this step
+	}
+	for name, row := range map[string]struct {
+		hasPeer bool
+		steps   []step
+	}{
+		"between ticks":    {true, []step{{false, 10, 0, 0}, {false, 20, 0, 0}, {true, 20, 20, 0}, {true, 20, 20, 0}}},
+		"after the report": {true, []step{{true, 10, 7, 0}, {false, 10, 7, 0}, {true, 20, 16, 0}, {true, 20, 20, 0}}},
+		"some are direct":  {true, []step{{true, 10, 4, 0}, {false, 15, 4, 0}, {true, 20, 8, 7}, {true, 20, 8, 5}, {true, 20, 8, 0}}},
+		"all are direct":   {false, []step{{true, 10, 0, 10}, {true, 15, 0, 5}, {true, 15, 0, 0}}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, capacitySpec(), 1)
+			a := New(Config{Fleet: c.fleet, Provider: c, Counters: c, LocalDemand: c.localDemand, Log: slog.New(slog.DiscardHandler)})
+			counted := 0
+			for i, s := range slices.Concat([]step{{tick: true}}, row.steps) {
+				time.Sleep(Tick / 2)
+				c.pods["f-0"].Requests, c.pods["f-0"].Rejected = float64(s.rejected), float64(s.rejected)
+				if s.tick && row.hasPeer {
+					a.reports = []fleet.Report{{Gateway: "peer", Now: time.Now(), Functions: []fleet.Demand{
+						{Function: "f.ns", Pods: map[string]fleet.PodDemand{"f-0": {UID: "f-0", Rejected: s.peer}}},
+					}}}
+				}
+				a.Step(t.Context(), c.entry(), s.tick)
+				total := int(a.track(c.fn.Ref).activity.read(time.Now(), true).Rejected)
+				if got := total - counted; got != s.want {
+					t.Errorf("%s, step %d: %d rejections count, want %d", name, i, got, s.want)
+				}
+				counted = total
+			}
+		})
+	}
+}
+
+// A pod outside the sample collects rejections for a long time. They do not all belong to one tick.
+func TestRejectionsOfAnUnreadPodAreSpread(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, capacitySpec(), 1)
+		c.report.Functions = []fleet.Demand{{Function: "f.ns"}}
+		c.setLoad(4)
+		a := New(Config{Fleet: c.fleet, Provider: c, Counters: c, LocalDemand: c.localDemand, Log: slog.New(slog.DiscardHandler)})
+		pod := c.pods["f-0"]
+		for i := range 20 {
+			c.pods["f-0"] = pod
+			if 5 <= i && i < 15 {
+				c.pods["f-0"] = nil
+			}
+			// Four requests of a second run, and one is rejected.
+			if d := a.Step(t.Context(), c.entry(), true); d.Load > 5.5 {
+				t.Errorf("second %d: load %g, want about 5", i, d.Load)
+			}
+			time.Sleep(Tick)
+			pod.Requests, pod.Rejected = pod.Requests+5, pod.Rejected+1
+		}
+	})
+}

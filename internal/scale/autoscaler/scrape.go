@@ -48,6 +48,8 @@ type Counters struct {
 	LastStart time.Time
 
 	asleep bool // the pod slept, and had no requests
+	// unclaimed is how many of Rejected do not count yet, because a gateway may still report them.
+	unclaimed float64
 }
 
 // Scraper reads the counters of pods that run fwatchdog.
