@@ -270,14 +270,14 @@ func (r *rates) add(s rates, scale float64) {
 }
 
 // rates compares a reading with the previous one. If there is none, or if the
-// counters went back, it returns the present numbers of requests. It sets r.counters.unclaimed.
+// counters went back, it returns firstRates. It sets r.counters.unclaimed.
 func (c *collector) rates(r *reading) rates {
 	uid, name := r.pod.Info().UID, r.pod.Info().Name
 	last, known := c.t.pods[uid]
 	now := r.counters
 	span := now.At.Sub(last.At).Seconds()
 	if !known || now.InFlightSeconds < last.InFlightSeconds || now.Requests < last.Requests || now.Rejected < last.Rejected {
-		return rates{running: now.InFlight, queued: now.Queued}
+		return c.firstRates(now)
 	}
 	rejected := now.Rejected - last.Rejected
 	finished := max(0, now.Requests-last.Requests-rejected)
@@ -308,6 +308,16 @@ func (c *collector) rates(r *reading) rates {
 		started:  max(0, finished+now.InFlight-last.InFlight) / span,
 		cpu:      max(0, now.CPUSeconds-last.CPUSeconds) / span * 1000,
 	}
+}
+
+// firstRates returns the present numbers of requests, but no more than the pod's totals allow as means since
+// the last evaluation. Until a new pod got its requests, they were counted at a gateway or in other pods.
+func (c *collector) firstRates(now Counters) rates {
+	span := c.now.Sub(c.t.state.tick).Seconds()
+	if c.t.state.tick.IsZero() || span < minSpan {
+		return rates{running: now.InFlight, queued: now.Queued}
+	}
+	return rates{running: min(now.InFlight, now.InFlightSeconds/span), queued: min(now.Queued, now.QueuedSeconds/span)}
 }
 
 // rejectedFromGateways is how many requests of weir's gateways the pod rejected

@@ -208,3 +208,25 @@ func TestRejectionsOfAnUnreadPodAreSpread(t *testing.T) {
 		}
 	})
 }
+
+func TestRequestsThatMoveToANewPodCountOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, capacitySpec(), 1)
+		a := New(Config{Fleet: c.fleet, Provider: c, Counters: c, LocalDemand: c.localDemand, Log: slog.New(slog.DiscardHandler)})
+		expect := func(when string) {
+			t.Helper()
+			if d := a.Step(t.Context(), c.entry(), true); math.Abs(d.Load-4) > 1e-6 {
+				t.Errorf("%s: the load of 4 clients is %g", when, d.Load)
+			}
+		}
+		c.setLoad(4)
+		expect("in the first evaluation")
+		time.Sleep(Tick * 3 / 4)
+		c.setReplicas(2)
+		c.setLoad(2)
+		time.Sleep(Tick / 4)
+		expect("at the first reading of the new pod")
+		time.Sleep(Tick)
+		expect("at its second reading")
+	})
+}
