@@ -76,6 +76,15 @@ func TestOwnShortConnectionsLetItHibernate(t *testing.T) {
 	}
 }
 
+func TestRequestEndsThePause(t *testing.T) {
+	t.Parallel()
+	w, _ := startPingServer(t, "tcp", 0)
+	address := w.do("GET", "/", "").body
+	w.WaitLog("it is paused to find out")
+	wantBody(t, w.do("GET", "/", ""), address)
+	w.waitHibernated()
+}
+
 // The log names the client only after a pause has found it, or has failed.
 func TestShortClientCountsBesideOwnConnections(t *testing.T) {
 	t.Parallel()

@@ -59,6 +59,9 @@ func (s *Supervisor) hibernateUntil(ctx, wanted context.Context) error {
 		return err
 	}
 	image, err := hibernate.Start(wanted, s.cfg.HibernateDir, s.pids, s.awaitClient)
+	if errors.Is(err, context.Canceled) {
+		return nil // it may have been paused for long, so this is like a wake-up
+	}
 	if err != nil {
 		return err
 	}

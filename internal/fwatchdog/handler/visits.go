@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/weir-run/weir/internal/fwatchdog/activity"
 	"github.com/weir-run/weir/internal/fwatchdog/hibernate"
 )
 
@@ -16,7 +17,10 @@ import (
 // trustedIdleTimes is for how many idle times visits count after a pause that has found a client, or has failed.
 const trustedIdleTimes = 3
 
-var errNeeded = errors.New("the handler is needed")
+var (
+	errNeeded = errors.New("the handler is needed")
+	doubt     = activity.Cause{Kind: activity.Port, Text: "its own sockets were used; it is paused to find out whether by a client or by itself"}
+)
 
 // visits belongs to the workWatch in the state Serving, and otherwise to the goroutine of Start.
 type visits struct {
@@ -47,6 +51,8 @@ func (s *Supervisor) awaitClient(wanted context.Context, image *hibernate.Image)
 	if !s.mayHaveClient() {
 		return nil
 	}
+	s.cfg.OnEvent(Busy{Cause: doubt, Since: s.since, Overdue: !s.isAsked()})
+	defer s.cfg.OnEvent(Busy{})
 	s.resumed.Store(new(s.cfg.Reaper.Processes()))
 	s.knocks.Watch()
 	defer s.knocks.Close()
