@@ -46,5 +46,6 @@ func canJoin(e endpoint) bool {
 	}
 	defer unix.Close(fd)
 	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEPORT, 1) // or Bind fails
+	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1) // or an earlier server's closed connections block it
 	return unix.Bind(fd, address) == nil
 }

@@ -1,0 +1,56 @@
+package claim
+
+import (
+	"io"
+	"net"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+func listen(t *testing.T, address string, reusePort int) net.Listener {
+	t.Helper()
+	config := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
+		return c.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, reusePort) })
+	}}
+	l, err := config.Listen(t.Context(), "tcp", address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { l.Close() })
+	return l
+}
+
+// serveOnce ends a server, and leaves a connection in TIME_WAIT at its port.
+func serveOnce(t *testing.T, l net.Listener) {
+	t.Helper()
+	defer l.Close()
+	client, err := net.Dial("tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	server, err := l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	server.Close()
+	if _, err := io.ReadAll(client); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestJoinableDependsOnlyOnThePresentServer(t *testing.T) {
+	for _, earlier := range []int{0, 1} {
+		for _, present := range []int{0, 1} {
+			first := listen(t, "127.0.0.1:0", earlier)
+			address := first.Addr().String()
+			serveOnce(t, first)
+			listen(t, address, present)
+			if got := Resolve(t.Context(), "tcp", address).Joinable(); got != (present == 1) {
+				t.Errorf("SO_REUSEPORT=%d after a server with %d: joinable is %t", present, earlier, got)
+			}
+		}
+	}
+}
