@@ -1,8 +1,12 @@
 package activity
 
 import (
+	"bytes"
+	"fmt"
+	"os"
 	"runtime"
-	"sync/atomic"
+	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -14,8 +18,8 @@ import (
 // back to sleep, and the kernel counts that.
 type tripwire struct {
 	epoll, cut int // cut is an eventfd that ends the wait
-	thread     atomic.Int64
-	sleeps     atomic.Int64 // of the thread, if nothing wakes it
+	thread     int
+	sleeps     uint64 // of the thread, if nothing wakes it
 	tripped    chan bool
 }
 
@@ -26,7 +30,7 @@ func layTripwire(owners *proctable.Sockets, listeners []socket) *tripwire {
 		return nil
 	}
 	takeEvents(epoll) // of connections that the handler has left in its queue
-	w := &tripwire{epoll: epoll, tripped: make(chan bool)}
+	w := &tripwire{epoll: epoll, tripped: make(chan bool, 1)}
 	w.cut, err = unix.Eventfd(0, unix.EFD_CLOEXEC)
 	if err == nil {
 		err = unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, w.cut, &unix.EpollEvent{Events: unix.EPOLLIN, Fd: cutEvent})
@@ -35,23 +39,43 @@ func layTripwire(owners *proctable.Sockets, listeners []socket) *tripwire {
 		w.close()
 		return nil
 	}
-	go func() { w.tripped <- w.wait() }()
+	thread := make(chan int, 1)
+	go func() {
+		runtime.LockOSThread()
+		defer runtime.UnlockOSThread()
+		thread <- unix.Gettid()
+		w.tripped <- w.wait()
+	}()
+	w.thread = <-thread
+	w.sleeps = w.awaitSleep()
 	return w
 }
 
 const cutEvent = 1
 
+// wait blocks the standard signals, because they would wake the thread too.
 func (w *tripwire) wait() (tripped bool) {
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	var event [1]unix.EpollEvent
-	var usage unix.Rusage
+	var event unix.EpollEvent
+	blocked := uint64(1<<31 - 1)
 	for {
-		_ = unix.Getrusage(unix.RUSAGE_THREAD, &usage)
-		w.sleeps.Store(int64(usage.Nvcsw) + 1)
-		w.thread.Store(int64(unix.Gettid()))
-		if n, err := unix.EpollWait(w.epoll, event[:], -1); err != unix.EINTR {
-			return n > 0 && event[0].Fd != cutEvent
+		_, _, err := unix.Syscall6(unix.SYS_EPOLL_PWAIT, uintptr(w.epoll), uintptr(unsafe.Pointer(&event)), 1, ^uintptr(0),
+			uintptr(unsafe.Pointer(&blocked)), unsafe.Sizeof(blocked))
+		if err != unix.EINTR {
+			return err == 0 && event.Fd != cutEvent
+		}
+	}
+}
+
+// awaitSleep returns the thread's sleeps once it is in epoll_wait. On its way there, Go may put it to sleep too. Where
+// the kernel does not show the system call, any sleep must do.
+func (w *tripwire) awaitSleep() uint64 {
+	const interval, limit = 20 * time.Microsecond, 5 * time.Second
+	for began := time.Now(); ; time.Sleep(interval) {
+		call, err := os.ReadFile(proctable.File(w.thread, "syscall"))
+		inWait := err != nil || bytes.HasPrefix(call, fmt.Append(nil, unix.SYS_EPOLL_PWAIT, " "))
+		thread, _ := proctable.ReadThread(w.thread)
+		if inWait && !thread.Runnable || len(w.tripped) > 0 || time.Since(began) > limit {
+			return thread.Sleeps
 		}
 	}
 }
@@ -62,8 +86,8 @@ func (w *tripwire) remove() (tripped bool) {
 		return false
 	}
 	defer w.close()
-	thread, _ := proctable.ReadThread(int(w.thread.Load()))
-	woken := int64(thread.Sleeps) > w.sleeps.Load()
+	thread, _ := proctable.ReadThread(w.thread)
+	woken := thread.Runnable || thread.Sleeps > w.sleeps
 	_, _ = unix.Write(w.cut, []byte{7: 1})
 	return <-w.tripped || woken
 }
