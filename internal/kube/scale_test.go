@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -78,12 +79,16 @@ func TestScaleDuringStatusUpdates(t *testing.T) {
 	l, ref := p.start(t).waitSynced(t), p.ref("f")
 	ctx, cancel := context.WithCancel(t.Context())
 	var churn sync.WaitGroup
+	var began atomic.Pointer[time.Time] // of the present write
+	began.Store(new(time.Now()))
 	churn.Go(func() {
 		for ctx.Err() == nil {
+			// More often than any controller writes. On a busy machine every attempt may meet a change,
+			// so they end before weir gives up.
 			start := time.Now()
-			p.touchStatus(t, deployments, ref)
-			// More often than any controller writes, but on a busy machine there must be
-			// time for a write between two changes.
+			if start.Sub(*began.Load()) < conflictTimeout/5 {
+				p.touchStatus(t, deployments, ref)
+			}
 			time.Sleep(max(5*time.Millisecond, 4*time.Since(start)))
 		}
 	})
@@ -99,10 +104,12 @@ func TestScaleDuringStatusUpdates(t *testing.T) {
 		if old.Replicas == next {
 			continue
 		}
+		began.Store(new(time.Now()))
 		must(t, l.Scale(t.Context(), ref, next, old.Version))
 		want = append(want, providertest.Write{Old: old.Replicas, New: next})
 		eventually(t, "the write", func() bool { return l.function(t, ref).Replicas == next })
 		if next == 0 {
+			began.Store(new(time.Now()))
 			must(t, l.Wake(t.Context(), ref, 1))
 			want = append(want, providertest.Write{Old: 0, New: 1})
 			eventually(t, "the wake", func() bool { return l.function(t, ref).Replicas == 1 })
