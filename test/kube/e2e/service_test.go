@@ -249,6 +249,7 @@ func TestServiceFromZeroDuringChanges(t *testing.T) {
 	f := r.deploy(t, behindService("changes"))
 	f.waitForSlice(t)
 	all, sockets := newServiceClients(f, t, 50)
+	const proxyRestarts = "kube-proxy restarts"
 	for _, c := range []struct {
 		what   string
 		change func()
@@ -258,13 +259,22 @@ func TestServiceFromZeroDuringChanges(t *testing.T) {
 			r.c.k(t, "-n", r.namespace, "rollout", "status", "deployment/weir", "--timeout", waitTimeout.String())
 			r.instances(t, 2)
 		}},
-		{"kube-proxy restarts", func() { r.c.fault(t, "proxy-restart") }},
+		{proxyRestarts, func() { r.c.fault(t, "proxy-restart") }},
 		{"the function is updated", func() {
 			r.c.k(t, "-n", r.namespace, "set", "env", "deployment/"+f.name, fmt.Sprintf("UPDATE=%d", time.Now().UnixNano()))
 		}},
 	} {
 		before, failed, mark, changed := all.done, len(all.errors), r.c.auditPosition(t), make(chan struct{})
 		f.waitForZero(t)
+		if c.what == proxyRestarts { // it must have seen the scaling: see "Data planes" in SERVICE.md
+			eventually(t, "no pod", func() error {
+				pods, err := f.pods()
+				if len(pods) > 0 {
+					err = fmt.Errorf("%d pods", len(pods))
+				}
+				return err
+			})
+		}
 		go func() {
 			defer close(changed)
 			c.change()
