@@ -230,6 +230,15 @@ func (w *fwatchdog) begin(method, path, body string, headers ...string) *pending
 	return p
 }
 
+func (p *pending) ended() bool {
+	select {
+	case <-p.done:
+		return true
+	default:
+		return false
+	}
+}
+
 // result waits for the response, or for the error that came instead.
 func (p *pending) result() (response, error) {
 	<-p.done

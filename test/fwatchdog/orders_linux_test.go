@@ -142,7 +142,12 @@ func TestWaitForRoomUsesUpNoTimeout(t *testing.T) {
 		_, _ = p.Write([]byte{0})
 		p.next(contract.EventWantsRoom)
 		held, queued := w.begin("POST", "/", "a"), w.begin("POST", "/", "b")
-		w.waitMetric(contract.MetricQueueDepth, 1)
+		eventually(t, "both requests wait, or one has timed out on its way there", func() bool {
+			return w.metric(contract.MetricQueueDepth) == 1 || held.ended() || queued.ended()
+		})
+		if held.ended() || queued.ended() {
+			return false
+		}
 		w.Signal(syscall.SIGTERM)
 		time.Sleep(2 * timeout)
 		p.order(contract.OrderRoom)
