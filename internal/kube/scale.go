@@ -24,8 +24,8 @@ const (
 	// conflictTimeout is how long a write is repeated because the object's status
 	// changes at the same time. Each attempt costs two requests.
 	conflictTimeout = 5 * time.Second
-	// minAttempts are made even if a slow API server has used up that time.
-	minAttempts = 3
+	// lateAttempts are made after that time, because a slow API server may have used it up.
+	lateAttempts = 3
 	// fieldManager names weir in the managedFields of objects.
 	fieldManager = "weir"
 )
@@ -95,12 +95,15 @@ func (p *Provider) Scale(ctx context.Context, ref function.Ref, replicas int, ve
 
 // change writes the replicas if needed says so. After a conflict it reads the object, and asks again.
 func (p *Provider) change(ctx context.Context, t target, replicas int, needed func(target) (bool, error)) error {
-	for start, attempt := time.Now(), 1; ; attempt++ {
+	for start, late := time.Now(), 0; ; {
 		if yes, err := needed(t); !yes {
 			return err
 		}
+		if time.Since(start) > conflictTimeout {
+			late++
+		}
 		err := p.write(ctx, t, replicas)
-		if !errors.Is(err, function.ErrConflict) || attempt >= minAttempts && time.Since(start) > conflictTimeout {
+		if !errors.Is(err, function.ErrConflict) || late == lateAttempts {
 			return err
 		}
 		if t, err = p.read(ctx, t); err != nil {

@@ -146,3 +146,24 @@ func TestScaleConflictsWithWake(t *testing.T) {
 		}
 	}
 }
+
+// An API server that stalls during an attempt uses up the time for all of them.
+func TestScaleIsRepeatedAfterAStall(t *testing.T) {
+	t.Parallel()
+	p := newTestNamespace(t, deployments)
+	p.make(t, providertest.Function{Name: "f", Settings: settings()})
+	l, ref := p.start(t).waitSynced(t), p.ref("f")
+	first, err := l.view.target(ref)
+	must(t, err)
+	const stalled = 3
+	attempt := 0
+	must(t, l.change(t.Context(), first, 2, func(target) (bool, error) {
+		if attempt++; attempt <= stalled {
+			p.touchStatus(t, deployments, ref)
+		}
+		if attempt == stalled {
+			time.Sleep(conflictTimeout)
+		}
+		return true, nil
+	}))
+}
