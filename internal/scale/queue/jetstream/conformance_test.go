@@ -12,8 +12,8 @@ import (
 
 func TestStoreEmbedded(t *testing.T) {
 	t.Parallel()
-	queuetest.TestStore(t, func(t *testing.T) queue.Store {
-		return open(t, Config{Dir: t.TempDir(), Lease: 2 * time.Second, Window: 2 * time.Second})
+	queuetest.TestStore(t, func(t *testing.T, lease time.Duration) queue.Store {
+		return open(t, Config{Dir: t.TempDir(), Lease: lease, Window: 2 * time.Second})
 	})
 }
 
@@ -21,7 +21,7 @@ func TestStoreExternal(t *testing.T) {
 	t.Parallel()
 	o := startNATS(t, "")
 	var stores atomic.Int32
-	queuetest.TestStore(t, func(t *testing.T) queue.Store {
-		return openAt(t, Config{URL: o.url, Name: fmt.Sprintf("weir-%d", stores.Add(1)), Lease: 2 * time.Second, Window: 2 * time.Second, MaxBytes: 1 << 30, RecordBytes: 1 << 26, LetterBytes: 1 << 26})
+	queuetest.TestStore(t, func(t *testing.T, lease time.Duration) queue.Store {
+		return openAt(t, Config{URL: o.url, Name: fmt.Sprintf("weir-%d", stores.Add(1)), Lease: lease, Window: 2 * time.Second, MaxBytes: 1 << 30, RecordBytes: 1 << 26, LetterBytes: 1 << 26})
 	})
 }

@@ -13,43 +13,46 @@ import (
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
-// TestStore checks that a Store behaves as queue.Store documents. open returns an empty store, whose lease
-// must be a few seconds, and whose window must be at least one second.
-func TestStore(t *testing.T, open func(t *testing.T) queue.Store) {
+// TestStore checks that a Store behaves as queue.Store documents. open returns an empty store, whose window
+// must be at least one second.
+func TestStore(t *testing.T, open func(t *testing.T, lease time.Duration) queue.Store) {
+	// A short lease can end by accident on a busy machine, so only the parts that wait for its end have one.
+	const short, long = 2 * time.Second, 30 * time.Second
 	for _, part := range []struct {
-		name string
-		test func(*storeTest)
+		name  string
+		test  func(*storeTest)
+		lease time.Duration
 	}{
-		{"PutAndGet", putAndGet},
-		{"Order", deliveryOrder},
-		{"DuplicateKeys", duplicateKeys},
-		{"ConcurrentKeys", concurrentKeys},
-		{"Remove", remove},
-		{"FetchWaits", fetchWaits},
-		{"ConcurrentFetch", concurrentFetch},
-		{"Ack", ack},
-		{"AckAll", ackAll},
-		{"Retry", retry},
-		{"RetryWithoutDelay", retryWithoutDelay},
-		{"Lease", lease},
-		{"Extend", extend},
-		{"RemovedIsNotDelivered", removedIsNotDelivered},
-		{"Oldest", oldest},
-		{"Backlogs", backlogs},
-		{"Records", saveAndLoad},
-		{"SaveAll", saveAll},
-		{"SaveUnless", saveUnless},
-		{"RecordExpiry", recordExpiry},
-		{"DeadLetters", deadLetters},
-		{"Notifications", notifications},
-		{"Sizes", sizes},
-		{"CanceledContext", canceledContext},
+		{"PutAndGet", putAndGet, long},
+		{"Order", deliveryOrder, long},
+		{"DuplicateKeys", duplicateKeys, long},
+		{"ConcurrentKeys", concurrentKeys, long},
+		{"Remove", remove, long},
+		{"FetchWaits", fetchWaits, long},
+		{"ConcurrentFetch", concurrentFetch, long},
+		{"Ack", ack, short},
+		{"AckAll", ackAll, short},
+		{"Retry", retry, short},
+		{"RetryWithoutDelay", retryWithoutDelay, long},
+		{"Lease", lease, short},
+		{"Extend", extend, short},
+		{"RemovedIsNotDelivered", removedIsNotDelivered, short},
+		{"Oldest", oldest, long},
+		{"Backlogs", backlogs, long},
+		{"Records", saveAndLoad, long},
+		{"SaveAll", saveAll, long},
+		{"SaveUnless", saveUnless, long},
+		{"RecordExpiry", recordExpiry, long},
+		{"DeadLetters", deadLetters, long},
+		{"Notifications", notifications, long},
+		{"Sizes", sizes, long},
+		{"CanceledContext", canceledContext, long},
 	} {
 		t.Run(part.name, func(t *testing.T) {
 			t.Parallel()
 			ctx, cancel := context.WithTimeout(t.Context(), partTimeout)
 			defer cancel()
-			part.test(&storeTest{t, open(t), ctx})
+			part.test(&storeTest{t, open(t, part.lease), ctx})
 		})
 	}
 }

@@ -17,11 +17,9 @@ func concurrentFetch(c *storeTest) {
 	var mu sync.Mutex
 	var all sync.WaitGroup
 	seen := map[uint64]int{}
-	var late sync.Map // items whose lease has ended before their Ack, as on a slow disk
 	for range 4 {
 		all.Go(func() {
 			for {
-				start := time.Now()
 				got, err := c.Fetch(c.ctx, laneA, 7, 200*time.Millisecond)
 				if err != nil {
 					c.Error(err)
@@ -40,9 +38,6 @@ func concurrentFetch(c *storeTest) {
 					if err := d.Ack(c.ctx); err != nil {
 						c.Error(err)
 					}
-					if time.Since(start) >= c.Lease() {
-						late.Store(d.Item().Seq, true)
-					}
 				}
 				if done {
 					return
@@ -52,7 +47,7 @@ func concurrentFetch(c *storeTest) {
 	}
 	all.Wait()
 	for seq, times := range seen {
-		if _, excused := late.Load(seq); times != 1 && !excused {
+		if times != 1 {
 			c.Errorf("item %d was delivered %d times, want once", seq, times)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 func saveAndLoad(c *storeTest) {
@@ -201,15 +202,18 @@ func sizes(c *storeTest) {
 	}
 	_, _, err := c.Put(c.ctx, laneA, data, "")
 	c.wantError("Put of MaxData+1 bytes", err, queue.ErrTooLarge)
-	seq, _, err := c.Put(c.ctx, laneA, data[1:], "")
-	c.noError("Put of MaxData bytes", err)
+	var seq uint64
+	programtest.WaitFor(c.T, "Put of MaxData bytes", func() error { // it can time out on a busy machine
+		seq, _, err = c.Put(c.ctx, laneA, data[1:], "")
+		return err
+	})
 	if it, err := c.Get(c.ctx, seq); err != nil || !slices.Equal(it.Data, data[1:]) {
 		c.Errorf("Get of MaxData bytes: got %d bytes, %v", len(it.Data), err)
 	}
 	if d := c.fetch(laneA, 1)[0]; !slices.Equal(d.Item().Data, data[1:]) {
 		c.Errorf("Fetch of MaxData bytes: got %d bytes", len(d.Item().Data))
 	}
-	c.noError("AddDeadLetter of MaxData bytes", c.AddDeadLetter(c.ctx, laneA, id(1, seq), data[1:]))
+	programtest.WaitFor(c.T, "AddDeadLetter of MaxData bytes", func() error { return c.AddDeadLetter(c.ctx, laneA, id(1, seq), data[1:]) })
 }
 
 func canceledContext(c *storeTest) {

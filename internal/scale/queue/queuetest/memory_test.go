@@ -9,7 +9,7 @@ import (
 )
 
 func TestMemory(t *testing.T) {
-	queuetest.TestStore(t, func(t *testing.T) queue.Store {
-		return queuetest.NewMemory(queuetest.Config{Lease: time.Second}).Store()
+	queuetest.TestStore(t, func(t *testing.T, lease time.Duration) queue.Store {
+		return queuetest.NewMemory(queuetest.Config{Lease: lease}).Store()
 	})
 }
