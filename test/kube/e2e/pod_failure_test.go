@@ -146,7 +146,7 @@ func (f *function) startLongRequests(t *testing.T, instances []string) *runningL
 	var posts atomic.Int64
 	l := startLoad(t, load{URLs: instances, Clients: longRequests, N: longRequests, Next: func(n int64) request {
 		s := request{Path: f.path() + "?ms=4000"}
-		if posts.Add(1)%2 == 0 {
+		if posts.Add(1) <= longRequests/2 { // if the methods took turns like the pods, one pod could get all POSTs
 			s.Body = randomBody(n, 5)
 		}
 		return s
