@@ -59,11 +59,6 @@ const limitHeaders = "X-Watchdog-Max-Inflight: 7\r\nX-Watchdog-Max-Queue: 3\r\n"
 
 func TestProbe(t *testing.T) {
 	t.Parallel()
-	refused, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_ = refused.Close()
 	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
 	secure := httptest.NewUnstartedServer(http.NotFoundHandler())
@@ -78,7 +73,7 @@ func TestProbe(t *testing.T) {
 		addr string
 		want probeResult
 	}{
-		{"refused", refused.Addr().String(), probeResult{outcome: unreachable}},
+		{"refused", programtest.FreeAddr(t), probeResult{outcome: unreachable}},
 		{"invalid address", "nonsense", probeResult{outcome: unreachable}},
 		{"no response", listen(t, hang), probeResult{outcome: noResponse, timeout: true}},
 		{"closed", listen(t, func(net.Conn) {}), probeResult{outcome: noResponse}},
