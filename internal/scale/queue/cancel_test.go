@@ -49,7 +49,8 @@ func TestCancel(t *testing.T) {
 		"waiting for a retry":                   {instances: 1, limit: 1, wait: 500 * time.Millisecond, code: 500, runs: 1},
 		"waiting for a retry of other instance": {instances: 2, elsewhere: true, limit: 2, wait: 500 * time.Millisecond, code: 500, runs: 1},
 		"function without pods":                 {instances: 1, limit: 0, before: 3, wait: time.Second, code: 200},
-		"prefetched":                            {instances: 1, limit: 1, before: 20, wait: 195 * time.Millisecond, duration: 10 * time.Millisecond, code: 200},
+		// The 18th call runs. The next two may wait in the gateway, where either can be first.
+		"prefetched": {instances: 1, limit: 1, before: 20, wait: 175 * time.Millisecond, duration: 10 * time.Millisecond, code: 200},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runTest(t, queuetest.Config{}, func(env *testEnv) {
