@@ -242,10 +242,10 @@ func (p *Provider) PrepareZero(ctx context.Context, ref function.Ref) (from time
 	if p.services == nil || a == nil {
 		return time.Time{}, nil
 	}
-	for start := time.Now(); ; {
+	for retries := newConflictRetries(); ; {
 		from, err = p.services.hold(ctx, a.slices, ref)
 		// After a conflict, the watch reports the new version.
-		if !apierrors.IsConflict(err) || time.Since(start) > conflictTimeout || wait.For(ctx, serviceInterval) != nil {
+		if !apierrors.IsConflict(err) || !retries.allow() || wait.For(ctx, serviceInterval) != nil {
 			break
 		}
 	}

@@ -41,7 +41,7 @@ func (t *target) id() string { return string(t.uid[max(0, len(t.uid)-12):]) }
 func (p *Provider) editRecords(ctx context.Context, a *api, scope string, edit func(records)) (records, error) {
 	p.recordsMu[scope].Lock()
 	defer p.recordsMu[scope].Unlock()
-	for start := time.Now(); ; {
+	for retries := newConflictRetries(); ; {
 		lease, all := p.claims.nextRenewal(scope), records{}
 		stored := lease != nil && json.Unmarshal([]byte(lease.Annotations[recordsKey]), &all) == nil && all != nil
 		if !stored {
@@ -62,7 +62,7 @@ func (p *Provider) editRecords(ctx context.Context, a *api, scope string, edit f
 			return all, nil
 		}
 		// After a conflict, the watch reports the new version.
-		if !apierrors.IsConflict(err) || time.Since(start) > conflictTimeout || wait.For(ctx, serviceInterval) != nil {
+		if !apierrors.IsConflict(err) || !retries.allow() || wait.For(ctx, serviceInterval) != nil {
 			return nil, errors.New(call.wrap(err).Error()) // not a conflict or deletion of the function
 		}
 	}

@@ -21,11 +21,6 @@ import (
 const (
 	// writeTimeout is the timeout of one request that reads or writes replicas.
 	writeTimeout = 10 * time.Second
-	// conflictTimeout is how long a write is repeated because the object's status
-	// changes at the same time. Each attempt costs two requests.
-	conflictTimeout = 5 * time.Second
-	// lateAttempts are made after that time, because a slow API server may have used it up.
-	lateAttempts = 3
 	// fieldManager names weir in the managedFields of objects.
 	fieldManager = "weir"
 )
@@ -95,15 +90,12 @@ func (p *Provider) Scale(ctx context.Context, ref function.Ref, replicas int, ve
 
 // change writes the replicas if needed says so. After a conflict it reads the object, and asks again.
 func (p *Provider) change(ctx context.Context, t target, replicas int, needed func(target) (bool, error)) error {
-	for start, late := time.Now(), 0; ; {
+	for retries := newConflictRetries(); ; {
 		if yes, err := needed(t); !yes {
 			return err
 		}
-		if time.Since(start) > conflictTimeout {
-			late++
-		}
 		err := p.write(ctx, t, replicas)
-		if !errors.Is(err, function.ErrConflict) || late == lateAttempts {
+		if !errors.Is(err, function.ErrConflict) || !retries.allow() {
 			return err
 		}
 		if t, err = p.read(ctx, t); err != nil {

@@ -10,6 +10,9 @@ import (
 	"testing"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/providertest"
 )
@@ -166,4 +169,22 @@ func TestScaleIsRepeatedAfterAStall(t *testing.T) {
 		}
 		return true, nil
 	}))
+}
+
+func TestRecordsAreStoredAfterAStall(t *testing.T) {
+	t.Parallel()
+	p := newTestNamespace(t, deployments)
+	l := p.start(t).waitSynced(t)
+	eventually(t, "the claim", func() bool { return l.claims.nextRenewal(p.namespace) != nil })
+	stall := sync.OnceFunc(func() {
+		_, err := p.admin.CoordinationV1().Leases(p.namespace).Patch(t.Context(), claimName(p.namespace, "weir"),
+			types.MergePatchType, []byte(`{"metadata":{"labels":{"changed":"yes"}}}`), metav1.PatchOptions{})
+		must(t, err)
+		time.Sleep(conflictTimeout)
+	})
+	_, err := l.editRecords(t.Context(), l.api.Load(), p.namespace, func(all records) {
+		stall()
+		all["f"] = record{Replicas: 2}
+	})
+	must(t, err)
 }
