@@ -4,7 +4,6 @@ import (
 	"errors"
 	"net"
 	"net/http"
-	"os"
 	"syscall"
 	"time"
 
@@ -90,10 +89,7 @@ func (s *Server) acceptEstablished(l net.Listener) {
 			s.logf("connections not accepted during the shutdown: %v", acceptErr)
 			return
 		}
-		file := os.NewFile(uintptr(fd), "accepted")
-		conn, err := net.FileConn(file)
-		_ = file.Close()
-		if err == nil {
+		if conn, err := socket.Adopt(uintptr(fd)); err == nil {
 			s.start(conn)
 		}
 	}

@@ -138,6 +138,25 @@ func TestShutdownAfterFlood(t *testing.T) {
 	}
 }
 
+// A TCP health check may reset its connection before the server has accepted it.
+func TestShutdownWithResetConnection(t *testing.T) {
+	t.Parallel()
+	s, _ := startServer(t, echo)
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	gone, waiting := dial(t, l.Addr().String()), dial(t, l.Addr().String())
+	gone.SetLinger(0)
+	gone.Close()
+	io.WriteString(waiting, "GET /waiting HTTP/1.0\r\n\r\n")
+	s.acceptEstablished(l)
+	if got := readBody(t, bufio.NewReader(waiting)); !strings.Contains(got, "GET /waiting") {
+		t.Errorf("got %s", got)
+	}
+}
+
 // TestBodyReceived: it is true only if reading the body cannot wait for the client.
 func TestBodyReceived(t *testing.T) {
 	t.Parallel()

@@ -161,3 +161,18 @@ func TestAcceptor(t *testing.T) {
 		t.Error("the port is still open")
 	}
 }
+
+// net/http's server for HTTP/2 panics without the client's address.
+func TestDetachAfterReset(t *testing.T) {
+	c, client := accept(t, "127.0.0.1:0", "127.0.0.1")
+	client.(*net.TCPConn).SetLinger(0)
+	client.Close()
+	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+		t.Fatalf("read: %v", err)
+	}
+	detached := c.Detach()
+	defer detached.Close()
+	if got := detached.RemoteAddr(); got == nil || got.String() != client.LocalAddr().String() {
+		t.Errorf("got the address %v, want %s", got, client.LocalAddr())
+	}
+}

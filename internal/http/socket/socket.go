@@ -293,3 +293,16 @@ func (s *Conn) Acknowledge() { _ = s.Raw.Control(acknowledge) }
 
 // Watcher is notified by Conn.Watch. The call must not block.
 type Watcher interface{ Disconnected() }
+
+// Adopt returns a connection of package net for a socket, and closes fd. It fails if the peer has reset the
+// connection: then the kernel no longer tells its address, and servers cannot do without one.
+func Adopt(fd uintptr) (net.Conn, error) {
+	file := os.NewFile(fd, "connection")
+	defer file.Close()
+	conn, err := net.FileConn(file)
+	if err == nil && conn.RemoteAddr() == nil {
+		_ = conn.Close()
+		return nil, syscall.ENOTCONN
+	}
+	return conn, err
+}

@@ -59,8 +59,9 @@ func (s *Conn) becomeStream(l *loop) bool {
 	return true
 }
 
-// Detach returns the connection for others to use, and as one of package net unless no file descriptor is left.
-// Call SetDeadline before, to remove the deadlines. s must not be used afterwards, and the caller may block.
+// Detach returns the connection for others to use, and as one of package net unless it was reset or no file
+// descriptor is left. Call SetDeadline before, to remove the deadlines. s must not be used afterwards, and the
+// caller may block.
 func (s *Conn) Detach() net.Conn {
 	st := s.stream
 	if st == nil {
@@ -72,9 +73,7 @@ func (s *Conn) Detach() net.Conn {
 	if err != nil {
 		return st
 	}
-	file := os.NewFile(fd, "connection")
-	defer file.Close()
-	standard, err := net.FileConn(file)
+	standard, err := Adopt(fd)
 	if err != nil {
 		return st
 	}
