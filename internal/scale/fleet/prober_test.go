@@ -561,7 +561,7 @@ func TestUnreachableReason(t *testing.T) {
 	refused := syscall.ECONNREFUSED
 	testProber(t, func(_ string, n int) (probeResult, time.Duration) {
 		if n < 5 {
-			return probeResult{outcome: unreachable, err: refused}, 0
+			return probeResult{outcome: unreachable, err: refused}, time.Millisecond
 		}
 		return response(200, ""), 0
 	}, func(f *Fleet, pods *fakePods) {

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -167,9 +168,9 @@ func TestServicePortHTTP2(t *testing.T) {
 	fleettest.Put(fleet, fn, fleettest.NoWatchdogStatus)
 	openServicePorts(t, g)
 	programtest.Eventually(t, "an open port", g.servicePortsOpen)
-	connections := 0
+	var connections atomic.Int32
 	transport := &http.Transport{Protocols: unencryptedHTTP2(), DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
-		connections++
+		connections.Add(1)
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}}
 	t.Cleanup(transport.CloseIdleConnections)
@@ -184,8 +185,8 @@ func TestServicePortHTTP2(t *testing.T) {
 			t.Errorf("%s %q, %v", response.Proto, text, err)
 		}
 		programtest.Eventually(t, "the end of the connection", func() bool { return g.servicePorts.connections() == 0 })
-		if connections != i+1 {
-			t.Errorf("%d connections for %d requests", connections, i+1)
+		if connections.Swap(0) == 0 { // the client may also dial twice
+			t.Errorf("request %d needed no new connection", i)
 		}
 	}
 }

@@ -106,6 +106,7 @@ func TestCallThatAnotherVersionCouldNotReadCanBeSentAgain(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		ref, id := function.Ref{Name: "resize", Namespace: "shop"}, queue.ID{Seq: 1}
 		env.putFunction(ref, 1, nil)
+		env.setLatency(time.Millisecond) // the callback expires before its host is looked up
 		weir := env.start(0, func(c *queue.Config) { c.Callbacks.MaxAge = time.Nanosecond })
 		_ = env.memory.Store().AddDeadLetter(ctx, queue.LaneOf(ref), id, append([]byte(`{"v":1,"state":"dead","undecodable":true}`+"\n"), message...))
 		if _, err := weir.Resend(ctx, id); err != nil {
