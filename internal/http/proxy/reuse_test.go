@@ -356,10 +356,7 @@ func TestUpstreamGoneAtRetry(t *testing.T) {
 			{"DELETE", false, ErrUnreachable, NotSent},
 			{"DELETE", true, ErrBadResponse, Sent},
 		} {
-			l, err := net.Listen("tcp", "127.0.0.1:0")
-			if err != nil {
-				t.Fatal(err)
-			}
+			l := programtest.Listen(t)
 			f := newProxyServer(t, via, newProxy(t, "http://"+l.Addr().String()))
 			f.p.addIdle(t)
 			conn, err := l.Accept()

@@ -157,10 +157,11 @@ func TestWatchdogWithoutResources(t *testing.T) {
 func TestServerWithoutWatchdogGetsOneRequest(t *testing.T) {
 	t.Parallel()
 	var requests, conns atomic.Int32
-	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := &httptest.Server{Listener: programtest.Listen(t), Config: &http.Server{}}
+	server.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		requests.Add(1)
 		_, _ = io.WriteString(w, "OK")
-	}))
+	})
 	server.Config.ConnState = func(_ net.Conn, s http.ConnState) {
 		if s == http.StateNew {
 			conns.Add(1)

@@ -20,6 +20,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // newNetworkTest sends callbacks over the network, with short waits between attempts. Loopback is allowed
@@ -59,7 +60,8 @@ func (s *senderTest) waitForEnd(id queue.ID) queue.Callback {
 
 func startServer(t *testing.T, h http.HandlerFunc) *httptest.Server {
 	t.Helper()
-	server := httptest.NewServer(h)
+	server := &httptest.Server{Listener: programtest.Listen(t), Config: &http.Server{Handler: h}}
+	server.Start()
 	t.Cleanup(server.Close)
 	return server
 }

@@ -75,4 +75,16 @@ func FreeAddr(t testing.TB) string {
 	return address(FreePort(t))
 }
 
+// Listen listens at a FreeAddr. After the test has closed the listener, no other test gets its port, and so
+// connections are refused.
+func Listen(t testing.TB) net.Listener {
+	t.Helper()
+	l, err := net.Listen("tcp", FreeAddr(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = l.Close() })
+	return l
+}
+
 func address(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
