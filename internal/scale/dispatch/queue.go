@@ -46,10 +46,6 @@ func (d *Dispatcher) serveQueue(e *fleet.Entry) (next time.Duration, dependencyC
 	now := time.Now()
 	d.dismissMonitors(e, now)
 	d.assignAll(e, now)
-	// With 0 replicas the started pod is one that has not stopped yet.
-	if d.endpoints.anyStarted && e.Function().Replicas > 0 {
-		d.observePodStarted(now)
-	}
 	if d.queued() == 0 {
 		d.watching = false
 		return 0, nil, false
@@ -94,6 +90,10 @@ func (d *Dispatcher) serveFirst(w *Waiter, e *fleet.Entry, now time.Time) (done 
 			return true
 		}
 		p := d.selectEndpoint(e, now, d.classOf(w))
+		// With 0 replicas the started pod is one that has not stopped yet.
+		if w.coldStart && d.endpoints.anyStarted && e.Function().Replicas > 0 {
+			d.observePodStarted(now)
+		}
 		switch {
 		case p != nil:
 			d.assignQueued(w, p, now)

@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/test/support/fleettest"
@@ -287,7 +289,7 @@ func TestRequestedReplicasDoNotAppear(t *testing.T) {
 func TestScaledToZeroDuringWake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg, f, p := newRegistry(t, nil)
-		c := newFakeCluster(f, p, 0)
+		c := newFakeCluster(f, p, time.Millisecond) // so that the requests wait
 		p.OnWake = func(ctx context.Context, ref function.Ref, n int) error {
 			err := c.wake(ctx, ref, n)
 			time.Sleep(replicasTimeout / 10)
@@ -305,6 +307,27 @@ func TestScaledToZeroDuringWake(t *testing.T) {
 		time.Sleep(time.Minute)
 		if got := p.WakeCount(); got != 3 {
 			t.Errorf("%d wakes", got)
+		}
+	})
+}
+
+// Requests that wait for a slot long after a wake-up say nothing about how long it took.
+func TestStartTimeIsThatOfAWaitingRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reg, f, p := newRegistry(t, nil)
+		c := newFakeCluster(f, p, 2*time.Second)
+		e := fleettest.Put(f, fleettest.NewFunction("a", 0, 0), fleet.Status{})
+		reg.Wake(e)
+		time.Sleep(time.Hour)
+		mustSendAtOnce(t, reg, e, 20, time.Second)
+		c.scaleToZero(e.Function().Ref)
+		mustSendAtOnce(t, reg, e, 20, time.Second)
+
+		metrics := prometheus.NewRegistry()
+		metrics.MustRegister(reg.metrics.wakeStarted)
+		all, _ := metrics.Gather()
+		if h := all[0].GetMetric()[0].GetHistogram(); h.GetSampleCount() != 1 || h.GetSampleSum() != 2 {
+			t.Errorf("got %d starts in %v s, want 1 in 2 s", h.GetSampleCount(), h.GetSampleSum())
 		}
 	})
 }
