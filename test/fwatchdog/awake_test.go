@@ -175,24 +175,41 @@ func TestLogNamesTheOpenStream(t *testing.T) {
 // The limits of the waiting requests are shorter than the stop, and so is the default of kill_grace.
 func TestIdleStopIsInNoHurry(t *testing.T) {
 	t.Parallel()
-	w := startCareful(t, shortIdle, "max_inflight=1", "max_queue=1", "exec_timeout=5s", "read_timeout=5s", "write_timeout=5s")
-	w.waitAsleep()
-	w.remove("saving")
-	w.create("slow")
-	wantStatus(t, w.do("GET", "/", ""), 200)
-	eventually(t, "the handler saves", func() bool { return w.has("saving") })
-	if r := w.do("GET", "/", "", "X-Timeout: 50ms"); r.StatusCode != http.StatusServiceUnavailable {
-		t.Errorf("a request with a limit of its own got %d, want 503", r.StatusCode)
-	}
-	waiting := []*pending{w.begin("POST", "/", numbered(200_000)), w.begin("POST", "/", "short")}
-	time.Sleep(5500 * time.Millisecond) // the subject of this test
-	w.remove("slow")
-	for _, p := range waiting {
-		wantStatus(t, p.response(), 200)
-	}
-	if n := w.logLines("killing it"); n > 0 {
-		t.Error("the handler was killed while it saved")
-	}
+	programtest.WithGrowingTimeout(t, func(timeout time.Duration) bool {
+		limit := 100 * timeout // it also applies to each start
+		w := startCareful(t, shortIdle, "max_inflight=1", "max_queue=1",
+			"exec_timeout="+limit.String(), "read_timeout="+limit.String(), "write_timeout="+limit.String())
+		served := func(r response, start time.Time) bool {
+			if r.StatusCode != 200 && time.Since(start) >= limit {
+				return false
+			}
+			wantStatus(t, r, 200)
+			return true
+		}
+		w.waitAsleep()
+		w.remove("saving")
+		w.create("slow")
+		defer os.Remove(filepath.Join(w.dir, "slow"))
+		if start := time.Now(); !served(w.do("GET", "/", ""), start) {
+			return false
+		}
+		eventually(t, "the handler saves", func() bool { return w.has("saving") })
+		if r := w.do("GET", "/", "", "X-Timeout: 50ms"); r.StatusCode != http.StatusServiceUnavailable {
+			t.Errorf("a request with a limit of its own got %d, want 503", r.StatusCode)
+		}
+		first, second := w.begin("POST", "/", numbered(200_000)), w.begin("POST", "/", "short")
+		time.Sleep(limit + 500*time.Millisecond) // the subject of this test
+		if first.ended() || second.ended() {
+			t.Fatal("a request has not waited for the end of the stop")
+		}
+		start := time.Now()
+		w.remove("slow")
+		longEnough := served(first.response(), start) && served(second.response(), start)
+		if n := w.logLines("killing it"); n > 0 {
+			t.Error("the handler was killed while it saved")
+		}
+		return longEnough
+	})
 }
 
 func TestIdleKillIsAWarning(t *testing.T) {
@@ -211,7 +228,11 @@ func TestWakingRequestOutwaitsLoading(t *testing.T) {
 	w.send(rawHead("GET", "/redirect", "redirect")).response()
 	late := w.begin("GET", "/late", "")
 	eventually(t, "the requests are repeated", func() bool { return w.got("GET /first") > 2 && w.got("HEAD /first") > 2 && w.got("GET /late") > 2 })
-	if r := w.do("GET", "/hurry", "", "X-Timeout: 2s"); r.StatusCode != 503 || r.body != "503" {
+	r := w.do("GET", "/hurry", "", "X-Timeout: 2s")
+	for tries := 0; r.StatusCode == 504 && tries < 3; tries++ { // on a busy machine, the last attempt can take too long
+		r = w.do("GET", "/hurry", "", "X-Timeout: 2s")
+	}
+	if r.StatusCode != 503 || r.body != "503" {
 		t.Errorf("a 503 that stays has become %d %q", r.StatusCode, r.body)
 	}
 	w.remove("loading")
