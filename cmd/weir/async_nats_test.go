@@ -120,6 +120,15 @@ type raftGroup struct {
 	}
 }
 
+// complete reports whether the group has a leader and two current replicas.
+func (g raftGroup) complete() bool {
+	ok := g.Leader != "" && len(g.Replicas) == 2
+	for _, r := range g.Replicas {
+		ok = ok && r.Current && !r.Offline
+	}
+	return ok
+}
+
 // streams returns the state of all streams that the servers report.
 func (c *natsCluster) streams() map[string]raftGroup {
 	all := map[string]raftGroup{}
@@ -163,11 +172,7 @@ func (c *natsCluster) waitReplicated() map[string]raftGroup {
 	programtest.WaitFor(c.t, "every stream is complete on all servers", func() error {
 		all = c.streams()
 		for _, g := range all {
-			ok := g.Leader != "" && len(g.Replicas) == 2
-			for _, r := range g.Replicas {
-				ok = ok && r.Current && !r.Offline
-			}
-			if !ok || len(all) < 3 {
+			if !g.complete() || len(all) < 3 {
 				return fmt.Errorf("got %+v", all)
 			}
 		}

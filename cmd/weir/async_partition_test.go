@@ -1,6 +1,7 @@
 package main_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
 	"net"
@@ -20,6 +21,7 @@ func TestLedgerSurvivesWipeAndPartition(t *testing.T) {
 	t.Parallel()
 	programtest.SkipIfShort(t)
 	nats := newDivisibleCluster(t)
+	nats.waitForEachOther() // NATS can forget a replica that is added later
 	c := newCrashTest(t)
 	p, _ := c.start(c.remoteStack(), "WEIR_NATS_URL="+nats.urls())
 	nats.waitReplicated()
@@ -69,6 +71,31 @@ func newDivisibleCluster(t testing.TB) *divisibleCluster {
 			fmt.Sprintf("cluster { name: three, listen: %q, advertise: %q, routes: [%s] }", addr, deadEnd, strings.Join(routes, ", "))))
 	}
 	return c
+}
+
+// waitForEachOther waits until the leader of the cluster can put a stream on all servers.
+func (c *divisibleCluster) waitForEachOther() {
+	c.t.Helper()
+	programtest.Eventually(c.t, "the leader knows both other servers", func() bool {
+		return slices.ContainsFunc(c.servers, func(s *natsServer) bool {
+			var state struct {
+				Meta raftGroup `json:"meta_cluster"`
+			}
+			_ = json.Unmarshal(s.report("/jsz"), &state)
+			return state.Meta.Leader == s.name && state.Meta.complete()
+		})
+	})
+}
+
+// report returns a page of the server's monitoring, or nil.
+func (s *natsServer) report(path string) []byte {
+	response, err := client.Get(s.monitor + path)
+	if err != nil {
+		return nil
+	}
+	defer response.Body.Close()
+	text, _ := io.ReadAll(response.Body)
+	return text
 }
 
 // serve returns an address whose connections go to handle.
@@ -133,13 +160,7 @@ func (c *divisibleCluster) waitForWeir(not int) (used int) {
 	c.t.Helper()
 	programtest.Eventually(c.t, "weir uses a server that has peers", func() bool {
 		used = slices.IndexFunc(c.servers, func(s *natsServer) bool {
-			response, err := client.Get(s.monitor + "/connz")
-			if err != nil {
-				return false
-			}
-			defer response.Body.Close()
-			text, _ := io.ReadAll(response.Body)
-			return strings.Contains(string(text), `"weir `)
+			return strings.Contains(string(s.report("/connz")), `"weir `)
 		})
 		return used >= 0 && used != not
 	})

@@ -168,6 +168,8 @@ type Store struct {
 	quorumAt atomic.Pointer[time.Time]
 	// creating is true during Open if none of the streams has ever had a message.
 	creating bool
+	// peersDue is when it stops waiting for more servers, or zero before the wait.
+	peersDue time.Time
 
 	// oldQueue is true while the queue is a stream of format 1 on external servers.
 	oldQueue atomic.Bool

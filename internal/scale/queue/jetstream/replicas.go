@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/weir-run/weir/internal/base/wait"
 )
 
 // This file chooses the replicas if Config.Replicas is 0.
@@ -15,6 +18,10 @@ const (
 	defaultReplicas = 3
 	// growKey is in the metadata of a stream that got fewer replicas because the servers allowed no more.
 	growKey = "weir.grow"
+	// peersWait is how long a new store waits for a third server, and peersInterval how often it asks. Servers that
+	// start together need a moment to find each other, and NATS 2.14 may for a while forget a replica that was added later.
+	peersWait     = 5 * time.Second
+	peersInterval = 250 * time.Millisecond
 )
 
 // withReplicas returns config with n replicas, which weir has chosen.
@@ -50,15 +57,29 @@ func (s *Store) createStream(ctx context.Context, want jetstream.StreamConfig) (
 	if want.Replicas > 0 {
 		return s.js.CreateStream(ctx, want)
 	}
-	for n := defaultReplicas; n > 0; n-- {
+	for n := defaultReplicas; n > 0; {
 		if stream, err = s.js.CreateStream(ctx, withReplicas(want, n)); !tooManyReplicas(err) {
 			return stream, err
+		}
+		if !s.waitForPeers(ctx, err) {
+			n--
 		}
 	}
 	if s.makeRoom(ctx) {
 		return s.js.CreateStream(ctx, withReplicas(want, 1))
 	}
 	return nil, err
+}
+
+// waitForPeers pauses if a store that is being created lacks servers, and reports whether to ask again.
+func (s *Store) waitForPeers(ctx context.Context, err error) bool {
+	if api, ok := errors.AsType[*jetstream.APIError](err); !ok || api.ErrorCode != codeNoPeers || !s.creating {
+		return false
+	}
+	if s.peersDue.IsZero() {
+		s.peersDue = time.Now().Add(peersWait)
+	}
+	return time.Now().Before(s.peersDue) && wait.For(ctx, peersInterval) == nil
 }
 
 // makeRoom reduces the streams of a store that is being created to one replica, because they may have reserved the

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/weir-run/weir/test/support/programtest"
 )
@@ -55,6 +56,20 @@ func TestReplicasWithoutSetting(t *testing.T) {
 		waitReplicas(t, openAt(t, Config{URL: s.cfg.URL}), 3)
 		if _, err := s.Get(t.Context(), seq); err != nil {
 			t.Error(err)
+		}
+	})
+	t.Run("the third server is a moment late", func(t *testing.T) {
+		t.Parallel()
+		start := smallCluster(t, "")
+		start(1)
+		url := start(0).url
+		openAt(t, Config{URL: url, Name: "other", Replicas: 1}).Close() // the cluster has a leader
+		began, opened := time.Now(), make(chan *Store)
+		go func() { defer close(opened); opened <- openAt(t, Config{URL: url}) }()
+		time.Sleep(peersWait / 5)
+		start(2)
+		if s := <-opened; s != nil && s.queue.CachedInfo().Config.Replicas < 3 && time.Since(began) < peersWait {
+			t.Errorf("the queue has %d replicas after %v", s.queue.CachedInfo().Config.Replicas, time.Since(began))
 		}
 	})
 	t.Run("the account has no space for copies of all streams", func(t *testing.T) {
