@@ -24,13 +24,13 @@ const firstPort, lastPort = 6100, 8000
 func FreePort(t testing.TB) int {
 	t.Helper()
 	nextPort.CompareAndSwap(0, uint32(os.Getpid()*97%(lastPort-firstPort)+1))
-	for range lastPort - firstPort {
+	for try := range 2 * (lastPort - firstPort) {
 		port := firstPort + int(nextPort.Add(1))%(lastPort-firstPort)
 		reservation, err := net.Listen("unix", fmt.Sprintf("@weir-test-port-%d", port))
 		if err != nil {
 			continue
 		}
-		if !isFree(port) {
+		if !isFree(port, try >= lastPort-firstPort) { // reuse only when no other port is left
 			_ = reservation.Close()
 			continue
 		}
@@ -42,14 +42,16 @@ func FreePort(t testing.TB) int {
 }
 
 // isFree binds the port but does not listen. A child process that another test is just starting
-// has a copy of the socket, and would block the port if the socket listened.
-func isFree(port int) bool {
+// has a copy of the socket, and would block the port if the socket listened. Without reuse, the closed
+// connections of an earlier server count too, as they do for a server without SO_REUSEADDR.
+func isFree(port int, reuse bool) bool {
 	fd, address := openSocket(port)
 	if fd < 0 {
 		return false
 	}
 	defer unix.Close(fd)
-	return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1) == nil && unix.Bind(fd, address) == nil
+	setReuse := func() bool { return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1) == nil }
+	return (!reuse || setReuse()) && unix.Bind(fd, address) == nil && setReuse() // the last one is for such a copy
 }
 
 // openSocket returns a socket that child processes do not inherit, and the address of the port on

@@ -51,3 +51,25 @@ func TestFreePortListensNowhere(t *testing.T) {
 		_ = l.Close()
 	}
 }
+
+func TestFreePortHasNoClosedConnections(t *testing.T) {
+	var used int
+	t.Run("an earlier server", func(t *testing.T) {
+		l := Listen(t)
+		used = l.Addr().(*net.TCPAddr).Port
+		client, err := net.Dial("tcp", l.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer client.Close()
+		server, err := l.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		server.Close()
+	})
+	nextPort.Store(uint32(used - firstPort + lastPort - firstPort - 1))
+	if FreePort(t) == used {
+		t.Errorf("port %d is free, and has a closed connection", used)
+	}
+}
