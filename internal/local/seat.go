@@ -127,8 +127,10 @@ func (s *seat) onProcess(process *startup) {
 }
 
 func (s *seat) setOOMScore(score []byte) {
+	set := func(pid int) { _ = os.WriteFile(proctable.File(pid, "oom_score_adj"), score, 0) }
+	set(s.pid) // before the search, so that a handler that it misses inherits the score
 	for _, p := range proctable.Tree(s.pid) {
-		_ = os.WriteFile(proctable.File(p.PID, "oom_score_adj"), score, 0)
+		set(p.PID)
 	}
 }
 
