@@ -201,7 +201,7 @@ func TestPortTakenBeforeStart(t *testing.T) {
 	wrapper := filepath.Join(t.TempDir(), "wrapper")
 	script := "#!/bin/bash\nif mkdir $MARK 2>/dev/null; then PORT=$metrics_port " + hello(t) + " &\n" +
 		"until (exec 3<>/dev/tcp/127.0.0.1/$metrics_port) 2>/dev/null; do sleep 0.05; done; fi\nexec " + programtest.BuildFwatchdog(t) + "\n"
-	if err := os.WriteFile(wrapper, []byte(script), 0o700); err != nil {
+	if err := programtest.WriteFile(wrapper, []byte(script), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	s.open(func(c *Config) { c.Fwatchdog = wrapper })

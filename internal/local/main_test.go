@@ -60,7 +60,7 @@ func newFixture(t testing.TB, stack string) *fixture {
 
 func (s *fixture) write(stack string) {
 	s.t.Helper()
-	if err := os.WriteFile(s.stack, []byte(stack), 0o600); err != nil {
+	if err := programtest.WriteFile(s.stack, []byte(stack), 0o600); err != nil {
 		s.t.Fatal(err)
 	}
 }

@@ -571,7 +571,7 @@ func wantFailed(t testing.TB, r response, status int) {
 
 func writeFile(t testing.TB, file, text string) {
 	t.Helper()
-	if err := os.WriteFile(file, []byte(text), 0o755); err != nil {
+	if err := programtest.WriteFile(file, []byte(text), 0o755); err != nil {
 		t.Fatal(err)
 	}
 }

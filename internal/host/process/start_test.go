@@ -9,8 +9,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 
@@ -24,7 +26,7 @@ func write(t *testing.T, path, text string, mode fs.FileMode) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(path, []byte(text), mode); err != nil {
+	if err := programtest.WriteFile(path, []byte(text), mode); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -208,27 +210,17 @@ func helpLimit() error {
 	r := NewReaper(false)
 	// Threads count as processes: make the runtime create enough of them now.
 	const threads = 8
-	var release []*os.File
+	var locked, released sync.WaitGroup
+	locked.Add(threads)
 	for range threads {
-		pr, pw, err := os.Pipe()
-		if err != nil {
-			return err
-		}
-		pr.Fd() // makes it blocking, so that a read needs a thread
-		go io.Copy(io.Discard, pr)
-		release = append(release, pw)
+		released.Go(func() {
+			runtime.LockOSThread()
+			defer runtime.UnlockOSThread()
+			locked.Done()
+			locked.Wait()
+		})
 	}
-	if err := programtest.Poll(func() error {
-		if tasks, err := os.ReadDir("/proc/self/task"); err == nil && len(tasks) <= threads {
-			return fmt.Errorf("the runtime has created only %d threads", len(tasks))
-		}
-		return nil
-	}); err != nil {
-		return err
-	}
-	for _, pw := range release {
-		pw.Close()
-	}
+	released.Wait()
 	spec := Spec{Path: "/bin/true"}
 	var old unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NPROC, &old); err != nil {

@@ -67,7 +67,7 @@ func (w *Weir) Write(name, text string) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		w.t.Fatal(err)
 	}
-	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
+	if err := WriteFile(path, []byte(text), 0o644); err != nil {
 		w.t.Fatal(err)
 	}
 }
