@@ -420,3 +420,25 @@ func TestProgramWithoutHTTP2(t *testing.T) {
 		t.Errorf("HTTP/1.1: %s, %q", got.Status, got.body)
 	}
 }
+
+// The handler's body ends early when its client stalls, and this handler then responds with 200 at once.
+func TestStalledClientNeverGetsTheHandlersResponse(t *testing.T) {
+	t.Parallel()
+	w, client := startHTTP(t, "client_timeout=20ms"), http2Client(t)
+	var clients sync.WaitGroup
+	for range 50 {
+		clients.Go(func() {
+			for range 20 {
+				body, sender := io.Pipe()
+				if r, err := client.Post(w.URL+"/echo", "text/plain", body); err == nil { // the connection may time out too
+					if got := readResponse(r); got.StatusCode == http.StatusOK {
+						t.Errorf("got %s, %q; want 408", got.Status, got.body)
+					}
+				}
+				sender.Close()
+			}
+		})
+	}
+	clients.Wait()
+	w.waitMetric("http_requests_in_flight", 0)
+}

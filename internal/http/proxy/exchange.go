@@ -595,6 +595,10 @@ func (x *exchange) fill() error {
 	if x.watchClientOnTimeout(err) {
 		err = x.in.fill()
 	}
+	// A read that was interrupted can still return what arrives later: here, the response to a body that was cut off.
+	if err == nil && x.upload != nil && x.conn.interrupted.Load() {
+		return os.ErrDeadlineExceeded
+	}
 	return err
 }
 
