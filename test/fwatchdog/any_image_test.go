@@ -51,7 +51,11 @@ func TestRealServersNeedNoVariables(t *testing.T) {
 				t.Skip("needs a subreaper")
 			}
 			c.command[0] = interpreter(t, c.command[0])
-			w := startArgs(t, dir, c.command)
+			var env []string
+			if name == "node" {
+				env = []string{"PORT="} // fwatchdog chooses one
+			}
+			w := startArgs(t, dir, c.command, env...)
 			w.waitStatus("/_/health", 200)
 			wantBody(t, w.do("GET", "/", ""), "app") // waits for the handler
 			w.ready().WaitLog(c.log)

@@ -207,9 +207,13 @@ func sizes(c *storeTest) {
 		seq, _, err = c.Put(c.ctx, laneA, data[1:], "")
 		return err
 	})
-	if it, err := c.Get(c.ctx, seq); err != nil || !slices.Equal(it.Data, data[1:]) {
-		c.Errorf("Get of MaxData bytes: got %d bytes, %v", len(it.Data), err)
-	}
+	programtest.WaitFor(c.T, "Get of MaxData bytes", func() error {
+		it, err := c.Get(c.ctx, seq)
+		if err == nil && !slices.Equal(it.Data, data[1:]) {
+			c.Errorf("Get of MaxData bytes: got %d bytes", len(it.Data))
+		}
+		return err
+	})
 	if d := c.fetch(laneA, 1)[0]; !slices.Equal(d.Item().Data, data[1:]) {
 		c.Errorf("Fetch of MaxData bytes: got %d bytes", len(d.Item().Data))
 	}
