@@ -1,8 +1,11 @@
 package proxy
 
 import (
+	"bufio"
+	"context"
 	"errors"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"testing"
@@ -29,5 +32,21 @@ func TestSetAddress(t *testing.T) {
 		if err := p.Serve(w, httptest.NewRequest("GET", "/", nil), time.Time{}, time.Time{}); err != nil || w.Body.String() != want {
 			t.Errorf("%q, %v; want %q", w.Body, err, want)
 		}
+	}
+}
+
+// A server that accepts a connection and then closes its listener is no longer there for a later check.
+func TestVetSeesAServerThatLeavesAfterTheConnection(t *testing.T) {
+	t.Parallel()
+	p := newProxy(t, rawUpstream(t, func(net.Conn, *bufio.Reader) {}))
+	intruder := errors.New("another program listens there")
+	p.Vet = func(context.Context) (bool, error) {
+		if p.Dials.Begun.Load() == 0 {
+			return false, intruder
+		}
+		return false, nil
+	}
+	if err := p.Probe(t.Context()); !errors.Is(err, intruder) {
+		t.Errorf("got %v, want the error of Vet", err)
 	}
 }

@@ -87,8 +87,8 @@ type Proxy struct {
 	Reuse Reuse
 	// OnConnect, if set, is called for each new connection that can carry requests.
 	OnConnect func()
-	// Vet, if set, is called before a new connection is used. The connection is closed after an error, and
-	// replaced if again is true.
+	// Vet, if set, is called before and after a connection is opened, so that it also sees a server that leaves
+	// meanwhile. The connection is closed after an error, and replaced if again is true.
 	Vet func(context.Context) (again bool, err error)
 	// Follower, if set, gets the requests that Serve gives up while the upstream may be working on them. The
 	// upstream sees the disconnect, but can still answer.
@@ -297,6 +297,11 @@ func (p *Proxy) dial(ctx context.Context, deadline time.Time) (*conn, error) {
 // dialVetted returns the first connection that Vet accepts.
 func (p *Proxy) dialVetted(ctx context.Context, d *net.Dialer) (net.Conn, error) {
 	network, address := p.Address()
+	if p.Vet != nil {
+		if _, err := p.Vet(ctx); err != nil {
+			return nil, err
+		}
+	}
 	for {
 		p.Dials.Begun.Add(1)
 		c, err := d.DialContext(ctx, network, address)
