@@ -70,7 +70,6 @@ type Provider struct {
 	id        string // random, different after each start of weir
 	fwatchdog string
 	serial    atomic.Uint64 // for IDs and versions
-	ports     *portPool
 	replicas  sync.WaitGroup
 	done      chan struct{} // closed when the context of Run ends
 	hurry     chan struct{} // closed by Hurry
@@ -119,7 +118,7 @@ func New(cfg Config) (*Provider, error) {
 	_, _ = rand.Read(random) // never fails
 	p := &Provider{
 		cfg: cfg, id: hex.EncodeToString(random), fwatchdog: fwatchdog,
-		ports: newPortPool(), functions: map[function.Ref]*workload{}, first: s,
+		functions: map[function.Ref]*workload{}, first: s,
 		done: make(chan struct{}), hurry: make(chan struct{}),
 	}
 	p.turns.L = &p.mu

@@ -162,11 +162,11 @@ func (r *replica) runProcess() error {
 	if err != nil {
 		return err
 	}
-	ports, err := p.ports.take()
+	ports, release, err := reservePorts()
 	if err != nil {
 		return fmt.Errorf("start: %w", err)
 	}
-	defer p.ports.release(ports)
+	defer release()
 	ports.handler = cmp.Or(p.cfg.Command.serverPort(), ports.handler)
 	uid := p.uid()
 	tempDir := filepath.Join(p.tempDir, r.name+"."+uid)

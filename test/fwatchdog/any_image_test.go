@@ -51,17 +51,28 @@ func TestRealServersNeedNoVariables(t *testing.T) {
 				t.Skip("needs a subreaper")
 			}
 			c.command[0] = interpreter(t, c.command[0])
-			var env []string
-			if name == "node" {
-				env = []string{"PORT="} // fwatchdog chooses one
-			}
-			w := startArgs(t, dir, c.command, env...)
+			w := startArgs(t, dir, c.command)
 			w.waitStatus("/_/health", 200)
 			wantBody(t, w.do("GET", "/", ""), "app") // waits for the handler
 			w.ready().WaitLog(c.log)
 			w.Signal(sigterm)
 			w.wantExit(0)
 		})
+	}
+}
+
+// Whoever listens on PORT gets the requests, so a program that asks the kernel for any port must not get that one.
+func TestPORTIsNoEphemeralPort(t *testing.T) {
+	t.Parallel()
+	var first, last, port int
+	text, _ := os.ReadFile("/proc/sys/net/ipv4/ip_local_port_range")
+	if _, err := fmt.Sscan(string(text), &first, &last); err != nil || last > 60999 {
+		t.Skipf("needs the ephemeral ports of Linux, not %q", text)
+	}
+	w := startArgs(t, "", []string{"sh", "-c", "LISTEN=127.0.0.1:$PORT exec " + child(t, "http")}).ready()
+	_, rest, _ := strings.Cut(w.LogUpTo("waiting for the port"), "PORT=")
+	if _, err := fmt.Sscanf(rest, "%d", &port); err != nil || port >= first && port <= last {
+		t.Errorf("PORT is %d (%v), and the kernel gives out %d to %d", port, err, first, last)
 	}
 }
 

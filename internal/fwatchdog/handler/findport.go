@@ -12,7 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/weir-run/weir/internal/base/settings"
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/host/proctable"
 	"github.com/weir-run/weir/internal/host/sockdiag"
@@ -104,10 +103,9 @@ type portFinder struct {
 
 // prepareFinder sets l.finder, and returns the handler's PORT and its environment. Call it before the handler starts.
 func (s *Supervisor) prepareFinder(l *launch) (port uint16, environ []string, err error) {
-	if port, err = freePort(settings.Environ(s.cfg.Environ)["PORT"], s.ownPorts...); err != nil {
+	if port, err = s.portForHandler(); err != nil {
 		return 0, nil, fmt.Errorf("free port for the handler: %w", err)
 	}
-	port = cmp.Or(s.cfg.OnlyPort, port)
 	scanner := proctable.NewScanner(port)
 	l.finder = &portFinder{
 		given:  cmp.Or(s.history.port, port), // to examine the port of the last start again could take seconds
@@ -125,22 +123,6 @@ func (s *Supervisor) prepareFinder(l *launch) (port uint16, environ []string, er
 }
 
 func notDigit(r rune) bool { return r < '0' || r > '9' }
-
-// freePort returns preferred if that is a free port and none of own, and else any free port.
-func freePort(preferred string, own ...int) (uint16, error) {
-	port, err := strconv.ParseUint(preferred, 10, 16)
-	if err != nil || slices.Contains(own, int(port)) {
-		port = 0
-	}
-	l, err := net.Listen("tcp", fmt.Sprintf(":%d", port))
-	if err != nil {
-		if l, err = net.Listen("tcp", ":0"); err != nil {
-			return 0, err
-		}
-	}
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).AddrPort().Port(), nil
-}
 
 // find updates the choice, and reports whether there is one.
 func (f *portFinder) find(ctx context.Context) bool {

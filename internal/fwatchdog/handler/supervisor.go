@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/fwatchdog/activity"
+	"github.com/weir-run/weir/internal/host/claim"
 	"github.com/weir-run/weir/internal/host/process"
 	"github.com/weir-run/weir/internal/host/proctable"
 	"github.com/weir-run/weir/internal/http/proxy"
@@ -84,7 +85,8 @@ type Supervisor struct {
 
 	// Only the goroutine of Start uses these.
 	ownPorts []int
-	launch   *launch // nil while no process runs
+	port     claim.Port // of the last launch, if it was chosen from handlerPorts
+	launch   *launch    // nil while no process runs
 	since    time.Time
 	idleFor  time.Duration // before the last sleep
 	history  startHistory
@@ -122,6 +124,7 @@ func (s *Supervisor) Start(ownPorts ...int) <-chan error {
 		s.change(Change{To: Stopping})
 		s.cfg.Reaper.SpareNone()
 		s.stopProcesses(s.grace)
+		s.port.Release()
 		s.change(Change{To: Exited})
 	})
 	return exit

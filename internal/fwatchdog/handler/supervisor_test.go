@@ -89,8 +89,7 @@ func (s *supervised) request(ctx context.Context) error {
 func TestEachChangeIsReported(t *testing.T) {
 	t.Parallel()
 	broken := filepath.Join(t.TempDir(), "broken")
-	environ := []string{"BROKEN=" + broken, fmt.Sprint("PORT=", programtest.FreePort(t))} // another test could take any other
-	s, _ := supervise(t, Config{Command: os.Args[:1], Environ: environ, IdleTimeout: time.Millisecond})
+	s, _ := supervise(t, Config{Command: os.Args[:1], Environ: []string{"BROKEN=" + broken}, IdleTimeout: time.Millisecond})
 	programtest.Eventually(t, "the handler sleeps", func() bool { return s.State() == Asleep })
 	if err := os.WriteFile(broken, nil, 0o600); err != nil {
 		t.Fatal(err)

@@ -5,7 +5,8 @@
 //     of the replica's processes, as with docker run.
 //   - On Linux, it looks at who listens there. A neighbor that chooses its own port locks it only afterwards.
 //
-// A server that already listens, and belongs to no replica, is there for all of them.
+// A server that already listens, and belongs to no replica, is there for all of them. Ports has the ports for servers
+// that have none of their own.
 package claim
 
 import (
@@ -65,7 +66,7 @@ func (c *Claim) Take(a Address) error {
 		if c.locks[e] != nil {
 			continue
 		}
-		held, err := lock(e)
+		held, err := lock(e.lockName())
 		if err == ErrTaken {
 			return err
 		}

@@ -11,8 +11,8 @@ import (
 )
 
 // lockFile locks an empty file, which stays. It is not in TMPDIR, because each replica has its own.
-func lockFile(e endpoint, flags, how int) (io.Closer, error) {
-	path := fmt.Sprintf("/tmp/.%s-%d", e.lockName(), os.Geteuid())
+func lockFile(name string, flags, how int) (io.Closer, error) {
+	path := fmt.Sprintf("/tmp/.%s-%d", name, os.Geteuid())
 	f, err := os.OpenFile(path, flags|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0o600)
 	if err != nil {
 		return nil, err
@@ -24,10 +24,10 @@ func lockFile(e endpoint, flags, how int) (io.Closer, error) {
 	return f, nil
 }
 
-func lock(e endpoint) (io.Closer, error) { return lockFile(e, os.O_CREATE, unix.LOCK_EX) }
+func lock(name string) (io.Closer, error) { return lockFile(name, os.O_CREATE, unix.LOCK_EX) }
 
 func isLocked(e endpoint) bool {
-	held, err := lockFile(e, os.O_RDONLY, unix.LOCK_SH)
+	held, err := lockFile(e.lockName(), os.O_RDONLY, unix.LOCK_SH)
 	if err == nil {
 		_ = held.Close()
 	}

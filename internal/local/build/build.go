@@ -35,8 +35,7 @@ type Config struct {
 // Project is a stack file with its handlers and templates.
 type Project struct {
 	cfg     Config
-	sources string // directory of the stack file
-	ports   atomic.Uint32
+	sources string   // directory of the stack file
 	noted   sync.Map // functions and built-in templates that have been printed
 
 	reader    stack.Reader

@@ -3,22 +3,20 @@ package build
 import (
 	"bytes"
 	"cmp"
-	"errors"
-	"net"
 	"net/url"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
+
+	"github.com/weir-run/weir/internal/host/claim"
 )
 
-// Ports for servers that listen on a fixed port. They are above those of the local provider, and
-// below those that Linux uses for outgoing connections.
-const (
-	lowestPort = 30000
-	portCount  = 2700
-)
+// fixedPorts are for servers that listen on a fixed port. They are above those of the local provider, and below
+// those that Linux uses for outgoing connections. Each build gets another, so that the old and the new one can run at
+// the same time.
+var fixedPorts = claim.NewPorts(30000, 32699)
 
 // maxSource is the maximum size of a template's file that may contain the port of the server.
 const maxSource = 1 << 20
@@ -57,10 +55,12 @@ func (b *builder) usePort() error {
 	if len(fixed) == 0 {
 		return nil
 	}
-	free, err := b.project.freePort()
+	reserved, err := fixedPorts.Reserve()
 	if err != nil {
 		return err
 	}
+	defer reserved.Release() // a replica claims its upstream_url
+	free := strconv.Itoa(reserved.Number)
 	for path, text := range fixed {
 		text = port.ReplaceAll(text, []byte(free))
 		// Only fwatchdog connects to the server.
@@ -99,16 +99,4 @@ func (b *builder) templateSources() (map[string][]byte, error) {
 		}
 	}
 	return files, nil
-}
-
-// freePort returns another port each time, so that the old and the new build of a function can run
-// at the same time.
-func (p *Project) freePort() (string, error) {
-	for range portCount {
-		port := strconv.Itoa(lowestPort + int(p.ports.Add(1)%portCount))
-		if l, err := net.Listen("tcp", ":"+port); err == nil {
-			return port, l.Close()
-		}
-	}
-	return "", errors.New("no free port for the handler")
 }

@@ -39,7 +39,6 @@ func StartWatchdogBy(t testing.TB, cmd *exec.Cmd, env ...string) *Watchdog {
 		raceOptions,
 		"port=" + strconv.Itoa(FreePort(t)),
 		"metrics_port=" + strconv.Itoa(FreePort(t)),
-		"PORT=" + strconv.Itoa(FreePort(t)), // another test could take the one that fwatchdog would choose
 	}, env...))
 	for _, e := range cmd.Env {
 		switch name, value, _ := strings.Cut(e, "="); name {
