@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/weir-run/weir/test/support/programtest"
@@ -120,6 +121,40 @@ func TestNeighborComesWhileAHandlerIsStopped(t *testing.T) {
 }
 
 // With docker run -p, a daemon opens the port after the command has started.
+// The neighbor is not refused, because the address is only its second one.
+func TestNeighborTakesTheAddressOfAServerThatRuns(t *testing.T) {
+	t.Parallel()
+	socket, port := filepath.Join(t.TempDir(), "s"), programtest.FreeAddr(t)
+	for address, upstream := range map[string]string{socket: "unix://" + socket, port: "http://" + port} {
+		t.Run(upstream[:4], func(t *testing.T) {
+			t.Parallel()
+			server := programtest.Build(t, "testdata/functions/fixed")
+			watcher := fmt.Sprintf("%s %s; echo crashed; exec sleep 600;", server, address) // like node --watch
+			s := newFixture(t, "functions:\n"+greeter(t, "a", watcher, "", "upstream_url: '"+upstream+"'")+
+				greeter(t, "b", "", address+" 127.0.0.1:$PORT", "http_port: $PORT")).open()
+			s.scale("a", 1)
+			a := s.waitReplicas("a", 1)[0].Addr
+			var pid int
+			if _, err := fmt.Sscanf(s.get(a, "/"), "a from process %d", &pid); err != nil {
+				t.Fatal(err)
+			}
+			_ = syscall.Kill(pid, syscall.SIGKILL)
+			waitText(t, &s.out, "crashed\n")
+			s.scale("b", 1)
+			s.wantGreeting("b", "b")
+
+			response, err := http.Get("http://" + a)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer response.Body.Close()
+			if body, _ := io.ReadAll(response.Body); response.StatusCode == http.StatusOK {
+				t.Errorf("a request to a got %q", body)
+			}
+		})
+	}
+}
+
 func TestNeighborsAndAnOutsideServer(t *testing.T) {
 	programtest.SkipIfShort(t)
 	t.Parallel()

@@ -30,8 +30,9 @@ type neighbors struct {
 	claim claim.Claim
 	// confirmed is true once the server at the handler's address is known to be no neighbor's.
 	confirmed atomic.Bool
-	// joinable is the handler's address if a neighbor can still listen there too.
-	joinable atomic.Pointer[claim.Address]
+	// fixed is the handler's address if a neighbor may want it too. A neighbor can replace a Unix socket, share a port
+	// through SO_REUSEPORT, or take it while the server restarts.
+	fixed atomic.Pointer[claim.Address]
 }
 
 // newNeighbors also returns nil without a command: such a function is meant to use another's server.
@@ -78,15 +79,15 @@ func (n *neighbors) confirm(ctx context.Context) error {
 	if err := n.claim.Take(resolved); err != nil {
 		return taken(address)
 	}
-	waited, err := n.awaitIntruder(ctx, resolved)
+	_, waited, err := n.awaitIntruder(ctx, resolved)
 	if err != nil {
 		return err
 	}
 	if waited {
 		return errUnconfirmed // the handler itself may not listen yet
 	}
-	if n.isFixed(address) && resolved.Joinable() {
-		n.joinable.Store(&resolved)
+	if n.isFixed(address) {
+		n.fixed.Store(&resolved)
 	}
 	n.confirmed.Store(true)
 	return nil
@@ -98,38 +99,39 @@ func (n *neighbors) isFixed(address string) bool {
 }
 
 // vet is proxy.Proxy.Vet.
-func (n *neighbors) vet(ctx context.Context) (again bool, err error) {
+func (n *neighbors) vet(ctx context.Context) (holds func() bool, err error) {
 	if !n.confirmed.Load() {
-		return false, errUnconfirmed
+		return nil, errUnconfirmed
 	}
-	address := n.joinable.Load()
+	address := n.fixed.Load()
 	if address == nil {
-		return false, nil
+		return nil, nil
 	}
-	return n.awaitIntruder(ctx, *address)
+	view, _, err := n.awaitIntruder(ctx, *address)
+	return func() bool { return address.View() == view }, err
 }
 
 // awaitIntruder waits until no neighbor listens at the handler's address.
-func (n *neighbors) awaitIntruder(ctx context.Context, resolved claim.Address) (waited bool, err error) {
-	deadline := time.Now().Add(intruderTime)
-	for n.claim.CheckListeners(resolved) != nil {
-		waited = true
+func (n *neighbors) awaitIntruder(ctx context.Context, resolved claim.Address) (view claim.View, waited bool, err error) {
+	for deadline := time.Now().Add(intruderTime); ; waited = true {
+		if view, err = n.claim.CheckListeners(resolved); err == nil {
+			return view, waited, nil
+		}
 		if time.Now().After(deadline) {
 			_, address := n.cfg.Proxy.Address()
-			return waited, taken(address)
+			return "", true, taken(address)
 		}
 		if err := wait.For(ctx, intruderInterval); err != nil {
-			return waited, err
+			return "", true, err
 		}
 	}
-	return waited, nil
 }
 
 // release is for a handler whose processes have ended.
 func (n *neighbors) release() {
 	if n != nil {
 		n.confirmed.Store(false)
-		n.joinable.Store(nil)
+		n.fixed.Store(nil)
 		n.claim.Release()
 	}
 }

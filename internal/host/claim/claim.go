@@ -25,8 +25,8 @@ var ErrTaken = errors.New("in use by another function or replica")
 type Claim struct {
 	mu      sync.Mutex
 	locks   map[endpoint]io.Closer
-	outside bool            // the server was there before
-	cleared map[string]bool // inodes of the listeners that are known not to be a neighbor's
+	outside bool // the server was there before
+	cleared View // has no neighbor
 }
 
 // Check returns ErrTaken if a replica has the address. It makes no connection, so it wakes nobody.
@@ -34,7 +34,8 @@ func Check(a Address) error {
 	if slices.ContainsFunc(a, isLocked) {
 		return ErrTaken
 	}
-	return new(Claim).CheckListeners(a)
+	_, err := new(Claim).CheckListeners(a)
+	return err
 }
 
 // Reserve is Take for a server that is about to start.
@@ -77,24 +78,17 @@ func (c *Claim) Take(a Address) error {
 	return nil
 }
 
-// CheckListeners returns ErrTaken if a connection to the address can reach a process of another replica. It reads
-// processes only if a listener is new.
-func (c *Claim) CheckListeners(a Address) error {
-	inodes := a.listeners()
+// CheckListeners returns ErrTaken if a connection to the address can reach a process of another replica. The answer
+// holds for as long as the address has the same View. It reads processes only if that is new.
+func (c *Claim) CheckListeners(a Address) (View, error) {
+	view := a.View()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	unknown := slices.DeleteFunc(slices.Clone(inodes), func(inode string) bool { return c.cleared[inode] })
-	if len(unknown) == 0 {
-		return nil
+	if view != c.cleared && neighborHasAny(a.listeners()) {
+		return "", ErrTaken
 	}
-	if neighborHasAny(unknown) {
-		return ErrTaken
-	}
-	c.cleared = map[string]bool{}
-	for _, inode := range inodes {
-		c.cleared[inode] = true
-	}
-	return nil
+	c.cleared = view
+	return view, nil
 }
 
 // Release gives up all addresses, as does the end of this process.

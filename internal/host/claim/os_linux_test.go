@@ -40,17 +40,3 @@ func serveOnce(t *testing.T, l net.Listener) {
 		t.Fatal(err)
 	}
 }
-
-func TestJoinableDependsOnlyOnThePresentServer(t *testing.T) {
-	for _, earlier := range []int{0, 1} {
-		for _, present := range []int{0, 1} {
-			first := listen(t, "127.0.0.1:0", earlier)
-			address := first.Addr().String()
-			serveOnce(t, first)
-			listen(t, address, present)
-			if got := Resolve(t.Context(), "tcp", address).Joinable(); got != (present == 1) {
-				t.Errorf("SO_REUSEPORT=%d after a server with %d: joinable is %t", present, earlier, got)
-			}
-		}
-	}
-}

@@ -33,6 +33,3 @@ func isLocked(e endpoint) bool {
 	}
 	return err == ErrTaken
 }
-
-// Joinable returns false, because CheckListeners could not find out who has joined.
-func (Address) Joinable() bool { return false }

@@ -2,14 +2,35 @@ package claim
 
 import (
 	"bytes"
+	"fmt"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/host/proctable"
 )
+
+// View identifies the sockets that can get a connection to an address. It is empty if there are none.
+type View string
+
+// View is fast enough for each connection.
+func (a Address) View() View {
+	var parts []string
+	for _, e := range a {
+		var file unix.Stat_t
+		if e.path == "" {
+			parts = append(parts, tcpListeners(e.tcp)...)
+		} else if unix.Stat(e.path, &file) == nil { // each socket has a new file
+			parts = append(parts, fmt.Sprint(file.Ino, file.Mtim))
+		}
+	}
+	return View(strings.Join(parts, ","))
+}
 
 // listeners returns the inodes of the sockets that can get a connection to a.
 func (a Address) listeners() (inodes []string) {
@@ -24,7 +45,7 @@ func (a Address) listeners() (inodes []string) {
 }
 
 func unixListeners(path string) (inodes []string) {
-	for _, l := range proctable.Listeners() {
+	for _, l := range proctable.UnixSockets() {
 		if filepath.IsAbs(l.Path) && filepath.Base(l.Path) == filepath.Base(path) && realPath(l.Path) == path {
 			inodes = append(inodes, l.Inode)
 		}
@@ -34,13 +55,13 @@ func unixListeners(path string) (inodes []string) {
 
 // tcpListeners follows the kernel, which prefers the sockets with the most specific address.
 func tcpListeners(to netip.AddrPort) (inodes []string) {
-	all := proctable.TCPListeners()
+	all := proctable.TCPListeners(to.Port())
 	for _, ip := range []netip.Addr{to.Addr(), netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
 		if ip.Is4() && to.Addr().Is6() {
 			continue
 		}
 		for _, l := range all {
-			if l.Address.Port() == to.Port() && l.Address.Addr().Unmap() == ip {
+			if l.Address.Addr().Unmap() == ip {
 				inodes = append(inodes, l.Inode)
 			}
 		}

@@ -28,35 +28,42 @@ type Listener struct {
 
 // Listeners returns the TCP and Unix listeners of this network namespace. See proc_net(5).
 func Listeners() []Listener {
-	found, _ := tcpListeners()
+	return append(TCPListeners(0), unixSockets(true)...)
+}
+
+// UnixSockets returns all Unix sockets, also those that do not listen yet.
+func UnixSockets() []Listener { return unixSockets(false) }
+
+func unixSockets(onlyListeners bool) (found []Listener) {
 	table, _ := os.ReadFile("/proc/net/unix")
 	for line := range strings.Lines(string(table)) {
-		if f := strings.Fields(line); len(f) > 6 && f[3] == "00010000" {
+		if f := strings.Fields(line); len(f) > 6 && (f[3] == "00010000" || !onlyListeners) {
 			found = append(found, Listener{Path: strings.Join(f[7:], " "), Inode: f[6]})
 		}
 	}
 	return found
 }
 
-// TCPListeners is a faster Listeners without Unix sockets.
-func TCPListeners() []Listener {
-	found, _ := tcpListeners()
+// TCPListeners returns those on a port, or all for 0. It is much faster than Listeners.
+func TCPListeners(port uint16) []Listener {
+	found, _ := tcpListeners(port)
 	return found
 }
 
-func tcpListeners() ([]Listener, error) {
-	if sockets, err := querySockets(); err == nil {
+func tcpListeners(port uint16) ([]Listener, error) {
+	if sockets, err := querySockets(port); err == nil {
 		return sockets, nil
 	}
 	// These files take milliseconds to read, because the kernel visits all connections of the machine.
 	v4, err := os.ReadFile("/proc/net/tcp")
 	v6, _ := os.ReadFile("/proc/net/tcp6") // missing without IPv6
-	return append(parseSockets(v4), parseSockets(v6)...), err
+	all := append(parseSockets(v4), parseSockets(v6)...)
+	return slices.DeleteFunc(all, func(l Listener) bool { return port != 0 && l.Address.Port() != port }), err
 }
 
 // querySockets asks the kernel for the listening sockets alone. Some kernels and sandboxes do not support that.
-func querySockets() (sockets []Listener, err error) {
-	all, err := sockdiag.TCPListeners()
+func querySockets(port uint16) (sockets []Listener, err error) {
+	all, err := sockdiag.TCPListeners(port)
 	for _, l := range all {
 		sockets = append(sockets, Listener{
 			Address: l.Address,

@@ -28,7 +28,7 @@ type Scanner struct {
 // NewScanner must be called before the server starts. Whoever listens on the port given counts as the server.
 func NewScanner(given uint16) *Scanner {
 	s := &Scanner{given: given, old: map[string]bool{}}
-	sockets, _ := tcpListeners()
+	sockets, _ := tcpListeners(0)
 	for _, socket := range sockets {
 		s.old[socket.Inode] = true
 	}
@@ -37,7 +37,7 @@ func NewScanner(given uint16) *Scanner {
 
 // Scan returns the addresses at which the server listens.
 func (s *Scanner) Scan(root int, orphans bool) (found []netip.AddrPort) {
-	sockets, err := tcpListeners()
+	sockets, err := tcpListeners(0)
 	if err != nil { // without /proc, only PORT can be used
 		return []netip.AddrPort{netip.AddrPortFrom(Loopback4, s.given)}
 	}

@@ -20,7 +20,7 @@ func TestBothSourcesOfSocketsAgree(t *testing.T) {
 		if i < 0 {
 			t.Fatalf("%s is not in %v", l.Addr(), parsed)
 		}
-		queried, err := querySockets()
+		queried, err := querySockets(0)
 		if err != nil {
 			t.Skipf("no sock_diag: %v", err)
 		}

@@ -1,8 +1,8 @@
 package sockdiag
 
 import (
+	"encoding/binary"
 	"net/netip"
-	"syscall"
 	"time"
 )
 
@@ -21,13 +21,18 @@ func (c *Client) EachTCP(onlyListeners bool, visit func(*TCP)) error {
 	if !onlyListeners {
 		states |= 1<<Established | 1<<FinWait1 | 1<<FinWait2 | 1<<CloseWait | 1<<LastAck | 1<<Closing
 	}
-	// TCPDIAG_GETSOCK with an inet_diag_req gets IPv4 and IPv6 in one walk through the node's hash table.
-	// SOCK_DIAG_BY_FAMILY would need two.
-	var body [60]byte
-	body[3] = 1 << (attributeInfo - 1)
-	native.PutUint32(body[52:], states)
-	q := query{kind: messageGetSock, body: body[:], timeout: kernelTimeout}
+	q := tcpQuery(states, 0)
+	q.body[3], q.timeout = 1<<(attributeInfo-1), kernelTimeout
 	return q.run(c.buffer[:], func(report []byte) error { return c.socket.parse(report, visit) })
+}
+
+// tcpQuery asks for the sockets with a local port, or with any for 0. TCPDIAG_GETSOCK with an inet_diag_req gets IPv4
+// and IPv6 in one walk through the node's hash table. SOCK_DIAG_BY_FAMILY would need two.
+func tcpQuery(states uint32, port uint16) query {
+	body := make([]byte, 60)
+	binary.BigEndian.PutUint16(body[4:], port)
+	native.PutUint32(body[52:], states)
+	return query{kind: messageGetSock, body: body}
 }
 
 // Listener is a TCP socket that accepts connections.
@@ -36,8 +41,9 @@ type Listener struct {
 	User, Inode uint32
 }
 
-// TCPListeners never waits, and also works with kernels that are too old for EachTCP.
-func TCPListeners() ([]Listener, error) {
+// TCPListeners returns those on a port, or all for 0. It never waits, and also works with kernels that are too old for
+// EachTCP.
+func TCPListeners(port uint16) ([]Listener, error) {
 	var found []Listener
 	add := func(report []byte) error {
 		m := inetReport(report)
@@ -47,14 +53,8 @@ func TCPListeners() ([]Listener, error) {
 		found = append(found, Listener{Address: m.local(), User: m.user(), Inode: m.inode()})
 		return nil
 	}
-	buffer := make([]byte, 8<<10)
-	for _, family := range []byte{familyIPv4, familyIPv6} {
-		body := [56]byte{family, syscall.IPPROTO_TCP} // inet_diag_req_v2
-		native.PutUint32(body[4:], 1<<Listen)
-		q := query{kind: messageByFamily, body: body[:]}
-		if err := q.run(buffer, add); err != nil {
-			return nil, err
-		}
+	if err := tcpQuery(1<<Listen, port).run(make([]byte, 8<<10), add); err != nil {
+		return nil, err
 	}
 	return found, nil
 }

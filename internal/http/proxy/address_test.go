@@ -35,18 +35,25 @@ func TestSetAddress(t *testing.T) {
 	}
 }
 
-// A server that accepts a connection and then closes its listener is no longer there for a later check.
-func TestVetSeesAServerThatLeavesAfterTheConnection(t *testing.T) {
+// An intruder that waits for the request on a connection could not exit while Vet waits for it to leave.
+func TestVetReplacesAConnectionAndKeepsNoneOpen(t *testing.T) {
 	t.Parallel()
-	p := newProxy(t, rawUpstream(t, func(net.Conn, *bufio.Reader) {}))
+	closed := make(chan error, 1)
+	p := newProxy(t, rawUpstream(t, func(_ net.Conn, r *bufio.Reader) {
+		_, err := r.ReadByte()
+		closed <- err
+	}))
 	intruder := errors.New("another program listens there")
-	p.Vet = func(context.Context) (bool, error) {
+	p.Vet = func(context.Context) (func() bool, error) {
 		if p.Dials.Begun.Load() == 0 {
-			return false, intruder
+			return func() bool { return false }, nil // it has come meanwhile
 		}
-		return false, nil
+		if err := receive(t, closed); err != io.EOF {
+			t.Errorf("the intruder has read %v, want EOF", err)
+		}
+		return nil, intruder
 	}
-	if err := p.Probe(t.Context()); !errors.Is(err, intruder) {
-		t.Errorf("got %v, want the error of Vet", err)
+	if err := p.Probe(t.Context()); !errors.Is(err, intruder) || p.Dials.Begun.Load() != 1 {
+		t.Errorf("got %v after %d connections, want the error of Vet after one", err, p.Dials.Begun.Load())
 	}
 }

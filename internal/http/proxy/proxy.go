@@ -87,9 +87,9 @@ type Proxy struct {
 	Reuse Reuse
 	// OnConnect, if set, is called for each new connection that can carry requests.
 	OnConnect func()
-	// Vet, if set, is called before and after a connection is opened, so that it also sees a server that leaves
-	// meanwhile. The connection is closed after an error, and replaced if again is true.
-	Vet func(context.Context) (again bool, err error)
+	// Vet, if set, must allow each new connection before it is opened. If it returns holds, that is asked afterwards,
+	// and the connection is replaced if it returns false.
+	Vet func(context.Context) (holds func() bool, err error)
 	// Follower, if set, gets the requests that Serve gives up while the upstream may be working on them. The
 	// upstream sees the disconnect, but can still answer.
 	Follower Follower
@@ -295,28 +295,22 @@ func (p *Proxy) dial(ctx context.Context, deadline time.Time) (*conn, error) {
 }
 
 // dialVetted returns the first connection that Vet accepts.
-func (p *Proxy) dialVetted(ctx context.Context, d *net.Dialer) (net.Conn, error) {
+func (p *Proxy) dialVetted(ctx context.Context, d *net.Dialer) (c net.Conn, err error) {
 	network, address := p.Address()
-	if p.Vet != nil {
-		if _, err := p.Vet(ctx); err != nil {
-			return nil, err
-		}
-	}
 	for {
+		var holds func() bool
+		if p.Vet != nil {
+			if holds, err = p.Vet(ctx); err != nil {
+				return nil, err
+			}
+		}
 		p.Dials.Begun.Add(1)
-		c, err := d.DialContext(ctx, network, address)
+		c, err = d.DialContext(ctx, network, address)
 		p.Dials.Ended.Add(1)
-		if err != nil || p.Vet == nil {
+		if err != nil || holds == nil || holds() {
 			return c, err
 		}
-		again, err := p.Vet(ctx)
-		if err == nil && !again {
-			return c, nil
-		}
 		_ = c.Close()
-		if err != nil {
-			return nil, err
-		}
 	}
 }
 
