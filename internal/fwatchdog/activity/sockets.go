@@ -150,6 +150,13 @@ func (s *sockets) readTCP(kernel *sockdiag.Client, onlyListeners bool) error {
 			incoming = append(incoming, *t)
 		case listenerAt(t.Peer) >= 0:
 			callers[[2]netip.AddrPort{t.Local, t.Peer}] = s.partyOf(t.Inode, t.User)
+		default: // a server for one client, such as a debugger, closes its listener
+			party := s.partyOf(t.Inode, t.User)
+			if party == itself && !ephemeralPorts().has(t.Local.Port()) {
+				incoming = append(incoming, *t)
+			} else if party == itself || party == watchdog {
+				callers[[2]netip.AddrPort{t.Local, t.Peer}] = party
+			}
 		}
 	})
 	for _, t := range incoming {
@@ -223,7 +230,7 @@ func (s *sockets) readUnix(kernel *sockdiag.Client, onlyListeners bool) {
 		at := door{name: u.Name}
 		if u.State == sockdiag.Listen {
 			s.listeners = append(s.listeners, listener(at, u.Inode, uint32(len(u.Queue)), u.Backlog))
-		} else if listening[u.Name] {
+		} else if listening[u.Name] || !u.Datagram && u.Name[0] != '@' { // only a server gives a connection a path
 			add(socket{door: at, inode: u.Inode, arrivals: int(u.Unread)}, u.Peer)
 		}
 		for _, peer := range u.Queue {
