@@ -40,3 +40,33 @@ func TestTransactionsPostponeOnlyTheHibernationItself(t *testing.T) {
 	writeFile(t, filepath.Join(cmd.Dir, "enough"), "")
 	w.waitHibernated() // although no gap is as long as the idle time
 }
+
+// lockingApp takes a lock for its whole life while it loads, which is after gunicorn has opened the port.
+const lockingApp = `
+import fcntl, time
+time.sleep(.3)
+lock = open("lock", "w")
+fcntl.flock(lock, fcntl.LOCK_EX)
+def app(environ, respond):
+    respond("200 OK", [])
+    return []
+`
+
+func TestLockOfALoadingWorkerIsNoTransaction(t *testing.T) {
+	t.Parallel()
+	for _, network := range []string{"tcp", "unix"} {
+		t.Run(network, func(t *testing.T) {
+			t.Parallel()
+			cmd := subjectCommand(t)
+			cmd.SysProcAttr.Credential = nil // that user may not reach Python
+			writeFile(t, filepath.Join(cmd.Dir, "app.py"), lockingApp)
+			bind, upstream := "", ""
+			if socket := filepath.Join(cmd.Dir, "s"); network == "unix" {
+				bind, upstream = " --bind unix:"+socket, "unix://"+socket
+			}
+			w := startSubjectBy(t, cmd, "", "fprocess="+interpreter(t, "gunicorn")+bind+" app:app", "upstream_url="+upstream, "handler_idle_timeout=500ms")
+			wantStatus(t, w.do("GET", "/", ""), 200)
+			w.waitHibernated()
+		})
+	}
+}

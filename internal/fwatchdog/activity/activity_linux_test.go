@@ -139,6 +139,17 @@ func TestWhoIsAClient(t *testing.T) {
 	}
 }
 
+func TestLockThatFollowsOneFromTheStartIsNew(t *testing.T) {
+	p := startPuppet(t, t.TempDir())
+	p.do("first = open('job', 'w'); flock(first, LOCK_EX)")
+	locks := WatchLocks(p.Processes())
+	p.do("second = open('job', 'w'); first.close(); flock(second, LOCK_EX)")
+	locks.update(p.Processes())
+	if got := locks.use(p.Processes()); got.Kind != Lock {
+		t.Errorf("got %+v", got)
+	}
+}
+
 func TestWhatIsATransaction(t *testing.T) {
 	dir := t.TempDir()
 	p := startPuppet(t, dir)

@@ -155,7 +155,7 @@ func (s *Supervisor) supervise(ctx context.Context) error {
 		if s.cfg.OnDemand && s.cfg.ReadyPath == nil && !s.State().Paused() {
 			s.loadingUntil.Store(new(time.Now().Add(loadingTime)))
 		}
-		s.watchLocks()
+		s.watchLocks(ctx)
 		s.change(Change{To: Serving})
 		err := s.serve(ctx)
 		if err == ErrIdle {

@@ -55,13 +55,6 @@ func (s *Supervisor) measuresWork() bool {
 	return s.cfg.MeasureWork && s.busyWithin() >= 3*minWorkInterval
 }
 
-// watchLocks notes the locks of a handler that has just started. They matter only for hibernation: a stop releases them.
-func (s *Supervisor) watchLocks() {
-	if state := s.State(); s.cfg.HibernateDir != "" && (state == Starting || state == Waking) {
-		s.locks = activity.WatchLocks(s.cfg.Reaper.Processes())
-	}
-}
-
 func (w *workWatch) run(ctx context.Context) {
 	for pause := w.interval(); wait.For(ctx, pause) == nil; pause = w.pause() {
 		w.check()

@@ -12,6 +12,8 @@ type Lock struct {
 	File        string // its device and inode
 	Exclusive   bool
 	First, Last int64 // byte
+	// Descriptor tells a lock that is held from an equal one before it, if the file was opened again in between.
+	Descriptor string
 }
 
 // HeldLocks returns the locks of the processes, each with the path of its file.
@@ -26,6 +28,7 @@ func HeldLocks(all []Process) map[Lock]string {
 			info, _ := os.ReadFile(File(p.PID, "fdinfo/"+fd))
 			for line := range strings.Lines(string(info)) {
 				if lock, _, ok := parseLock(line); ok {
+					lock.Descriptor = fd
 					held[lock] = path
 				}
 			}
