@@ -1,11 +1,17 @@
 package main_test
 
 import (
+	"net"
 	"net/http"
+	"os"
+	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // gatedServer responds when the file "respond" exists, and ends after SIGTERM when "end" does.
@@ -75,4 +81,41 @@ func TestShutdownStopsDependenciesLast(t *testing.T) {
 	p.Write("end", "")
 	p.Wait()
 	p.expectAppEndedFirst()
+}
+
+// askingServer writes its port to a file, and responds with whether its dependency listens.
+const askingServer = `import http.server, os, socket
+class H(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        with socket.socket() as s:
+            self.send_response(500 if s.connect_ex(("127.0.0.1", int(os.environ["DB"]))) else 200)
+        self.end_headers()
+open("port", "w").write(os.environ["PORT"])
+http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), H).serve_forever()
+`
+
+func TestDirectClientOfASleeperWaitsForDependencies(t *testing.T) {
+	t.Parallel()
+	db := strconv.Itoa(programtest.FreePort(t))
+	sleeps := []string{`weir/zero: "true"`, "weir/zero-after: 1s"}
+	p := newLocal(t, "functions:\n"+
+		stackEntry("f", "python3 app.py", []string{"handler_sleep: hibernate", "DB: " + db}, append(sleeps, "weir/depends-on: db"))+
+		stackEntry("db", "python3 -m http.server --bind 127.0.0.1 "+db, nil, sleeps))
+	p.Write("app.py", askingServer)
+	p.Launch().Ready()
+	p.request("GET", "/function/f", "").check(t, http.StatusOK)
+	p.Until("db has stopped", func() bool {
+		c, err := net.Dial("tcp", "127.0.0.1:"+db)
+		return err != nil || c.Close() != nil
+	})
+
+	port, _ := os.ReadFile(filepath.Join(p.Dir, "port"))
+	response, err := http.Get("http://127.0.0.1:" + string(port))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		t.Error("the handler woke before its dependency had started")
+	}
 }

@@ -95,6 +95,9 @@ func (k *keeper) round() time.Duration {
 func (k *keeper) follow(now time.Time) (due []*measurement) {
 	for _, s := range k.seats {
 		use := k.uses[s.r.def.ref]
+		if s.awaitsDependency {
+			s.resume(now)
+		}
 		s.followStart(use, now)
 		k.followGiveWay(s.r.w, use, now)
 		if s.needsMeasuring(use, now) {
@@ -107,7 +110,7 @@ func (k *keeper) follow(now time.Time) (due []*measurement) {
 func (k *keeper) pause() time.Duration {
 	awake, yields := 0, false
 	for _, s := range k.seats {
-		if s.waits && !s.isExtra() || s.grows || s.r.w.memory.asked != nil {
+		if s.waits && !s.isExtra() || s.grows || s.awaitsDependency || s.r.w.memory.asked != nil {
 			return busyRound
 		}
 		if s.phase.Awake() || s.waits || s.measured.IsZero() {

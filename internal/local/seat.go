@@ -42,6 +42,8 @@ type seat struct {
 	handled      uint64 // requests before it was admitted
 	unused       bool   // its answer to OrderGiveWay
 
+	awaitsDependency bool // it has got room, but has not been told yet
+
 	waits              bool
 	advanced, admitted time.Time // the queue before it has moved; it has left the queue
 	waiting            string    // function.Memory.Waiting

@@ -92,7 +92,7 @@ func (k *keeper) admit(s *seat, now time.Time) {
 	s.enter(room.Starting)
 	s.advance(now)
 	if s.takesOrders {
-		s.process.order(contract.Order{Kind: contract.OrderRoom})
+		s.resume(now)
 	}
 	k.p.turns.Broadcast()
 }

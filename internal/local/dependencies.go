@@ -1,0 +1,42 @@
+package local
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// The gateway holds requests until the dependencies of their function have started. A direct client goes around it, so
+// a sleeper that has got room waits for them too. The caller holds the Provider's mu.
+
+// resume lets a sleeper run. After its hold timeout, it runs without its dependencies, as it would without weir.
+func (s *seat) resume(now time.Time) {
+	w := s.r.w
+	missing, lacks := w.missingDependency()
+	patient := now.Sub(s.admitted) < cmp.Or(w.def.spec.HoldTimeout, w.p.cfg.HoldTime)
+	s.awaitsDependency = lacks && patient && !s.r.stopping
+	switch {
+	case !s.awaitsDependency:
+		s.process.order(contract.Order{Kind: contract.OrderRoom})
+	case s.r.sleep.hibernates: // the autoscaler starts the dependencies of a function that is awake
+		s.r.sleep = sleepState{kept: true, message: "wakes when its dependency " + missing.String() + " has started"}
+		w.publish()
+	}
+}
+
+// missingDependency returns a dependency that has yet to start.
+func (w *workload) missingDependency() (function.Ref, bool) {
+	isThis := func(e *fleet.Entry) bool { return e.Function().Ref == w.def.ref }
+	for _, ref := range w.def.spec.DependsOn {
+		e := w.p.fleet.Get(ref)
+		ignored := !slices.ContainsFunc(w.p.fleet.Dependencies().Dependents[ref], isThis)
+		if e != nil && !ignored && !e.Function().Spec.Stopped && e.StartedPods() == 0 {
+			return ref, true
+		}
+	}
+	return function.Ref{}, false
+}
