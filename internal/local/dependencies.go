@@ -1,12 +1,12 @@
 package local
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/local/room"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -17,8 +17,7 @@ import (
 func (s *seat) resume(now time.Time) {
 	w := s.r.w
 	missing, lacks := w.missingDependency()
-	patient := now.Sub(s.admitted) < cmp.Or(w.def.spec.HoldTimeout, w.p.cfg.HoldTime)
-	s.awaitsDependency = lacks && patient && !s.r.stopping
+	s.awaitsDependency = lacks && !s.r.stopping && now.Sub(s.admitted) < s.holdTimeout()
 	switch {
 	case !s.awaitsDependency:
 		s.process.order(contract.Order{Kind: contract.OrderRoom})
@@ -39,4 +38,15 @@ func (w *workload) missingDependency() (function.Ref, bool) {
 		}
 	}
 	return function.Ref{}, false
+}
+
+// needOfDependencies returns room.Replica.Dependencies. A sleeper that stops wakes those that hibernate, but starts none.
+func (s *seat) needOfDependencies() (bytes int64) {
+	for _, ref := range s.r.w.def.spec.DependsOn {
+		other := s.k.p.functions[ref]
+		if s.phase == room.Asleep && other != nil && !other.isAwake() && (other.hasProcess() || !s.r.stopping) {
+			bytes += max(0, other.neededMemory()-other.usedMemory())
+		}
+	}
+	return bytes
 }

@@ -164,7 +164,7 @@ func (k *keeper) describe(s *seat, now time.Time) room.Replica {
 		Used:   s.used, Peak: w.memory.peak, Least: w.memory.least, Requested: s.r.def.requestedMemory,
 		Stored: s.stored, Disk: s.disk.device,
 		Yields: w.yields(), InUse: k.inUse(w, now), Needed: len(use.NeededBy) > 0, Idle: now.Sub(w.lastUse(use)),
-		Waits: s.waits, Stalled: now.Sub(s.advanced), Patience: cmp.Or(w.def.spec.HoldTimeout, k.p.cfg.HoldTime),
+		Waits: s.waits, Stalled: now.Sub(s.advanced), Patience: s.holdTimeout(),
 	}
 	if now.Sub(w.memory.killedAt) < killMemory {
 		r.Least = max(r.Least, w.memory.tooLittle)
@@ -181,7 +181,8 @@ func (k *keeper) describe(s *seat, now time.Time) room.Replica {
 	}
 	if s.waits {
 		r.Replaces = s.replaced() != nil
-		r.Extra = !r.Replaces && s.isExtra()
+		r.Extra = !r.Replaces && (s.isExtra() || s.isUnasked(use))
+		r.Dependencies = s.needOfDependencies()
 		r.Urgent = slices.ContainsFunc(k.seats, func(other *seat) bool {
 			return other.phase.Awake() && slices.Contains(use.NeededBy, other.r.def.ref)
 		})

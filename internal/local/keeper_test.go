@@ -3,6 +3,10 @@ package local
 import (
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler"
 )
 
 func TestIdleFunctionYieldsItsPlace(t *testing.T) {
@@ -15,6 +19,36 @@ func TestIdleFunctionYieldsItsPlace(t *testing.T) {
 	s.waitReplicas("b", 1)
 	if a := s.fleet.Get(ref("a")).Function(); a.Replicas != 0 || a.Memory.SleptFor != "b.default" {
 		t.Errorf("a has %d replicas and %+v", a.Replicas, a.Memory)
+	}
+}
+
+func TestWhichStartsTakeNobodysRoom(t *testing.T) {
+	ended, dependent := time.Now(), []function.Ref{ref("app")}
+	zero, member := function.Spec{ScaleToZero: true}, function.Spec{Group: "gpu"}
+	for name, c := range map[string]struct {
+		spec          function.Spec
+		use           autoscaler.Use
+		crashed, want bool
+	}{
+		"a start by hand":                {spec: zero},
+		"after a crash":                  {zero, autoscaler.Use{Last: ended.Add(-time.Second)}, true, true},
+		"with a request that waits":      {zero, autoscaler.Use{Waiting: 1}, true, false},
+		"with a wake-up since the crash": {zero, autoscaler.Use{Last: ended.Add(time.Second)}, true, false},
+		"of a database":                  {zero, autoscaler.Use{NeededBy: dependent}, true, false},
+		"without weir/zero":              {crashed: true},
+		"a member after a crash":         {spec: member, crashed: true, want: true},
+		"a member with a dependent":      {member, autoscaler.Use{NeededBy: dependent}, false, true},
+		"which gets a request":           {member, autoscaler.Use{NeededBy: dependent, Last: ended.Add(time.Second)}, false, false},
+	} {
+		p := &Provider{running: true}
+		w := &workload{p: p, def: &definition{spec: c.spec}, memory: memoryState{ended: ended}}
+		s := &seat{k: &keeper{p: p, uses: map[function.Ref]autoscaler.Use{{}: c.use}}, r: &replica{w: w, def: w.def}, waits: true}
+		if c.crashed {
+			s.r.exit = &function.Exit{}
+		}
+		if got := s.k.describe(s, ended).Extra; got != c.want {
+			t.Errorf("%s: got %t", name, got)
+		}
 	}
 }
 

@@ -31,6 +31,7 @@ type memoryState struct {
 	// tooLittle is a size that a start at killedAt has not survived with.
 	tooLittle int64
 	killedAt  time.Time
+	ended     time.Time // its last process
 	// asked is set while it is asked to give way, and declined is when it last did not.
 	asked    *demand
 	declined time.Time

@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"os"
 	"slices"
 	"syscall"
@@ -85,6 +86,9 @@ func (s *seat) is(other *seat) bool { return other == s }
 func (s *seat) leave() {
 	s.k.seats = slices.DeleteFunc(s.k.seats, s.is)
 	s.r.seat = nil
+	if s.pid != 0 {
+		s.r.w.memory.ended = time.Now()
+	}
 	if !s.r.w.isAwake() {
 		s.r.w.memory.asked = nil
 	}
@@ -261,6 +265,24 @@ func (s *seat) isExtra() bool {
 		}
 	}
 	return false
+}
+
+// isUnasked reports whether s is a start that nobody has asked for since the function last ran: after a crash, or of a
+// group's member that has a dependent. Such starts would push other functions out again and again.
+func (s *seat) isUnasked(use autoscaler.Use) bool {
+	w, crashed, needed := s.r.w, s.r.exit != nil, len(use.NeededBy) > 0
+	switch {
+	case s.phase != room.Absent, use.Open(), use.Last.After(w.memory.ended):
+		return false
+	case w.def.spec.Group != "":
+		return crashed || needed
+	}
+	return crashed && !needed && w.yields()
+}
+
+// holdTimeout is how long the requests of its function wait for a start.
+func (s *seat) holdTimeout() time.Duration {
+	return cmp.Or(s.r.w.def.spec.HoldTimeout, s.k.p.cfg.HoldTime)
 }
 
 // replaced returns an old replica that is to stop when s has started, or nil.

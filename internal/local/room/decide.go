@@ -12,6 +12,9 @@ type plan struct {
 	steps []Step
 	// total is the memory that the replicas can have together, and reserve the part of it that stays free.
 	total, reserve int64
+	// unseen is what replicas may have taken since they were measured. It is missing from total, so no refusal and no
+	// stop of a sleeper may depend on it.
+	unseen int64
 	// claims are the replicas for which memory is being freed. Later ones do not get that memory.
 	claims []*entry
 	// placesClaimed counts the replicas that wait although they have a place, or will get one.
@@ -33,6 +36,7 @@ func Decide(s Snapshot) []Step {
 		p.total += r.Used
 	}
 	p.reserve = p.total / reserveShare
+	p.unseen = sum(p.where(func(r *entry) bool { return r.Grows && r.Age < briefTime && !r.isSteady() }), p.likely)
 	queue := p.where(func(r *entry) bool { return r.Waits })
 	slices.SortStableFunc(queue, func(a, b *entry) int { return cmp.Compare(a.rank(), b.rank()) })
 	slices.SortStableFunc(p.all, func(a, b *entry) int { return cmp.Compare(b.Idle, a.Idle) })
@@ -101,7 +105,10 @@ func (p *plan) hasTurn(w *entry) bool {
 	verb := Wait
 	for _, r := range holders {
 		switch turn := max(minTurn, r.StartTime); {
-		case w.Extra, r.Stopping, r.Phase == Starting:
+		case w.Extra, r.Stopping:
+		case w.Stalled >= turn && r.failsToStart():
+			p.add(Drain, r, w, Turn)
+		case r.Phase == Starting:
 		case w.Stalled >= turn+w.Patience:
 			verb = Refuse
 		case w.Stalled >= turn && !r.Fresh:
@@ -153,6 +160,9 @@ func (p *plan) giveWay(r, w *entry, lack Lack) {
 }
 
 func (r *entry) unused() bool { return r.Phase == Running && !r.InUse && !r.Needed && !r.Fresh }
+
+// failsToStart reports whether the requests for which r was started have given up.
+func (r *entry) failsToStart() bool { return r.Fresh && r.StartTime == 0 && r.Age >= r.Patience }
 
 func (r *entry) mayGiveWay() bool { return r.Yields && r.unused() }
 

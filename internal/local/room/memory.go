@@ -106,9 +106,12 @@ func (p *plan) need(w *entry) int64 {
 	return need
 }
 
-// cannotFit reports whether it is certain that w does not fit, and that other functions are the cause.
-func (p *plan) cannotFit(w *entry) bool {
-	available := p.Free + w.Used
+// wanted is need, and what the dependencies of w will need. Without them, a sleeper might be unable to save.
+func (p *plan) wanted(w *entry) int64 { return p.need(w) + w.Dependencies }
+
+// cannotFit reports whether w does not fit even with more memory, and other functions are the cause.
+func (p *plan) cannotFit(w *entry, more int64) bool {
+	available := p.Free + w.Used + more
 	for _, r := range p.all {
 		if r.Phase == Leaving || r.Phase.Awake() && r.Yields && (!r.InUse || r.Age < briefTime) {
 			available += r.Used
@@ -126,7 +129,7 @@ func (p *plan) findMemory(w *entry) Verb {
 	if !p.Measured {
 		return Admit
 	}
-	b, need := p.budget(), p.need(w)
+	b, need := p.budget(), p.wanted(w)
 	fitsBeside := p.likely(w)+p.reserve/2 <= b.now+p.Swap
 	switch {
 	case need+p.reserve <= b.now && len(p.claims) == 0:
@@ -151,8 +154,10 @@ func (p *plan) findMemory(w *entry) Verb {
 
 // withoutReserve is findMemory for a replica for which the idle functions cannot free enough.
 func (p *plan) withoutReserve(w *entry, b budget) Verb {
-	need, mayImprove := p.need(w), b.ever > b.soon
+	need, mayImprove := p.wanted(w), b.ever > b.soon
 	switch {
+	case !w.Stopping && !w.Urgent && p.stopSurplusSleepers(w):
+		return Wait
 	case need+p.reserve/2 <= b.soon+p.Swap:
 	case w.Urgent && p.likely(w) <= b.soon:
 	case p.stopSleepersFor(w, b):
@@ -161,7 +166,9 @@ func (p *plan) withoutReserve(w *entry, b budget) Verb {
 		return Wait
 	case slices.ContainsFunc(p.all, func(r *entry) bool { return r.changes() && r.Age >= briefTime }):
 		return Wait
-	case !p.cannotFit(w):
+	case !p.cannotFit(w, 0):
+	case !p.cannotFit(w, p.unseen):
+		return Wait
 	case mayImprove && w.Stalled < w.Patience:
 		return Wait
 	case w.Yields && !w.Stopping:
@@ -185,7 +192,7 @@ func (p *plan) admission(w *entry, b budget) Verb {
 
 // claim lets idle functions sleep for w, and keeps their memory for it.
 func (p *plan) claim(w *entry) Verb {
-	wanted := p.need(w) + p.reserve
+	wanted := p.wanted(w) + p.reserve
 	for _, r := range p.all {
 		if r.mayGiveWay() && p.budget().coming < wanted {
 			p.giveWay(r, w, Memory)

@@ -39,7 +39,7 @@ func (p Phase) Awake() bool { return p >= Starting }
 type Replica struct {
 	Function, Group string
 	Phase           Phase
-	// Age is the time in this phase, and StartTime how long its start has taken.
+	// Age is the time in this phase, and StartTime how long its start has taken, or 0 until it is ready.
 	Age, StartTime time.Duration
 	// Stopping: it ends. If it hibernates, it wakes first in order to save.
 	Stopping bool
@@ -51,6 +51,8 @@ type Replica struct {
 	// Used is what it holds now. Peak and Least are its largest and smallest measured size when it is awake, and
 	// Requested is what its owner has declared. These three are 0 if they are unknown.
 	Used, Peak, Least, Requested int64
+	// Dependencies is what the dependencies of a sleeper need in order to run beside it.
+	Dependencies int64
 	// Stored is the size of its file on Disk while it hibernates. Disk is 0 if it never does.
 	Stored int64
 	Disk   uint64
@@ -64,7 +66,7 @@ type Replica struct {
 
 	// Waits: it is in the queue. It is Absent or Asleep then.
 	Waits bool
-	// Extra: its function has its minimum without it. Replaces: an older replica serves until it has started.
+	// Extra: nobody needs it now, as when its function has its minimum without it. Replaces: an older replica serves until it has started.
 	Extra, Replaces bool
 	// Stalled is the time since the queue before it has advanced, and Patience the limit for that.
 	Stalled, Patience time.Duration

@@ -30,7 +30,7 @@ func replicas(text string) (all []Replica) {
 			"leaves":    func() { r.Phase, r.Age = Leaving, 0 },
 			"stops":     func() { r.Stopping = true },
 			"busy":      func() { r.InUse = true },
-			"fresh":     func() { r.Fresh, r.InUse = true, true },
+			"fresh":     func() { r.Fresh, r.InUse, r.StartTime = true, true, time.Second },
 			"always":    func() { r.Yields = false },
 			"needed":    func() { r.Needed = true },
 			"urgent":    func() { r.Urgent = true },
@@ -39,6 +39,7 @@ func replicas(text string) (all []Replica) {
 			"requested": func() { r.Requested, r.Peak, r.Least = r.Peak, 0, 0 },
 			"gpu":       func() { r.Group = "gpu" },
 			"disk":      func() { r.Disk = 1 },
+			"needs-db":  func() { r.Dependencies = 400 * mib },
 		}
 		for _, word := range strings.Fields(item)[2:] {
 			if stalled, err := time.ParseDuration(word); err == nil {
@@ -111,6 +112,12 @@ func TestDecide(t *testing.T) {
 		{"an update", "a 600 busy, a 600 waits replaces", "replace a", nil},
 		{"late growth", "a 200, b 50, c 700 busy", "ask a", nil},
 		{"shutdown", "a 500 waits sleeps stops, b 500 waits sleeps stops", "admit a, wait b", nil},
+		{"a sleeper leaves room for its dependency", "a 250 waits sleeps stops needs-db, b 250 waits sleeps stops needs-db, c 200 always", "admit a, wait b", nil},
+		{"but runs if that cannot fit", "a 250 waits sleeps stops needs-db, c 600 always", "admit a", nil},
+		{"growth that is not measured yet", "z 1 always, a 500 starts young, b 550 waits", "wait b", func(s *Snapshot) { s.Free -= 450 * mib }},
+		{"stops no sleeper", "z 400 sleeps, a 500 starts young, b 400 waits", "wait b", func(s *Snapshot) { s.Free -= 450 * mib }},
+		{"sleepers go before the reserve", "a 500 sleeps, b 500 sleeps, c 440 waits", "stop a, wait c", nil},
+		{"those that must stay count too", "a 400 sleeps, b 600 sleeps always, c 440 waits", "stop a, wait c", nil},
 		{"sleepers fill memory", "a 300 sleeps, b 300 sleeps, c 300 sleeps, d 400 busy", "stop a", nil},
 		{"fits only without sleepers", "a 200 sleeps, b 200 sleeps, c 820 waits", "stop a, wait c", nil},
 		{"sleepers fill the disk", "a 200 sleeps, b 200 sleeps, c 100 disk", "stop a", func(s *Snapshot) { s.Disks = map[uint64]int64{1: mib} }},
@@ -124,6 +131,8 @@ func TestDecide(t *testing.T) {
 		{"a busy member", "a 1 gpu busy, b 1 gpu waits 9s", "wait b", nil},
 		{"its turn ends", "a 1 gpu busy, b 1 gpu waits 10s", "drain a, wait b", nil},
 		{"but not before it has served", "a 1 gpu fresh, b 1 gpu waits 10s", "wait b", nil},
+		{"a member that loads", "a 1 gpu starts stuck, b 1 gpu waits 3m", "wait b", nil},
+		{"one that never gets ready", "a 1 gpu starts, b 1 gpu waits 3m", "drain a, wait b", nil},
 		{"an endless request", "a 1 gpu busy, b 1 gpu waits 3m", "refuse b", nil},
 	} {
 		s := machine(1000, replicas(c.replicas))

@@ -59,7 +59,7 @@ func (p *plan) stopSleepersFor(w *entry, b budget) bool {
 	if len(sleepers) == 0 || p.likely(w) > b.ever+p.Swap+sum(sleepers, used) {
 		return false
 	}
-	p.stopOldest(sleepers, missing, used, w, Memory)
+	p.stopOldest(sleepers, missing-p.unseen, used, w, Memory)
 	return true
 }
 
@@ -70,8 +70,19 @@ func (p *plan) limitSleepers() {
 		return
 	}
 	p.claims = nil // a sleeper that stops comes before them
+	p.stopSurplusSleepers(inUse[0])
+}
+
+// stopSurplusSleepers stops sleepers for w while all together have more than their share, and reports whether any stop.
+func (p *plan) stopSurplusSleepers(w *entry) bool {
+	all := p.where(func(r *entry) bool { return r.Phase == Asleep })
+	surplus := sum(all, used) - (p.total+p.unseen)/sleeperShare
+	if surplus <= 0 {
+		return false
+	}
 	sleepers := p.stoppable(p.budget())
-	p.stopOldest(sleepers, sum(sleepers, used)-p.total/sleeperShare, used, inUse[0], Memory)
+	p.stopOldest(sleepers, surplus, used, w, Memory)
+	return len(sleepers) > 0
 }
 
 // freeDisks stops sleepers whose files would keep a program that is awake from hibernating.
