@@ -13,12 +13,12 @@ const (
 	busyShare = 10
 	// minBusyTime keeps one collection of garbage from counting in a short measurement.
 	minBusyTime = 50 * time.Millisecond
-	// minStarvedTime replaces it for processes that have also waited for that long.
-	minStarvedTime = 10 * time.Millisecond
-	// On an overloaded machine, timers wait for a processor too. But a timer gets less than 1/timerShare of it, and
-	// sleeps again within timerTime.
-	timerShare = 100
-	timerTime  = 400 * time.Microsecond
+	// Processes that have also waited for that long need only minStarvedTime, and 1/starvedShare of a processor. On an
+	// overloaded machine, timers wait too, but those of most idle servers use less.
+	minStarvedTime = 5 * time.Millisecond
+	starvedShare   = 200
+	// A timer sleeps again within timerTime.
+	timerTime = 400 * time.Microsecond
 )
 
 // cpuSample is what processes have asked of the processors until some time.
@@ -93,12 +93,9 @@ func (s cpuSample) wantedMore(before cpuSample) bool {
 	var ran, waited time.Duration
 	for id, t := range s.threads {
 		old := before.threads[id]
-		starved := !t.timer && t.Waited-old.Waited >= elapsed/2
-		if starved || t.Ran-old.Ran >= elapsed/timerShare {
-			ran += t.Ran - old.Ran
-			waited += t.Waited - old.Waited
-		}
+		ran += t.Ran - old.Ran
+		waited += t.Waited - old.Waited
 	}
 	ran -= s.checks - before.checks
-	return ran >= minStarvedTime && waited >= minBusyTime && ran >= (elapsed-waited)/busyShare
+	return waited >= minBusyTime && ran >= max(minStarvedTime, elapsed/starvedShare, (elapsed-waited)/busyShare)
 }

@@ -12,7 +12,7 @@ func TestJobsAndTimers(t *testing.T) {
 	const ms = time.Millisecond
 	type second = proctable.Thread // what a thread does in one
 	job := second{Runnable: true, Ran: 3 * ms, Waited: 900 * ms}
-	timer := second{Runnable: true, Ran: 2 * ms, Waited: 800 * ms, Sleeps: 20}
+	timer := second{Runnable: true, Ran: ms / 2, Waited: 800 * ms, Sleeps: 5}
 	stalled := second{Runnable: true}
 	for name, c := range map[string]struct {
 		threads      int
@@ -25,7 +25,10 @@ func TestJobsAndTimers(t *testing.T) {
 		"a job that gets nothing":     {threads: 1, earlier: job, now: stalled, want: CPU},
 		"two threads that take turns": {threads: 2, now: second{Ran: 20 * ms, Waited: 450 * ms, Sleeps: 100}, want: CPU},
 		"threads under a CPU limit":   {threads: 4, now: second{Ran: 7 * ms, Waited: 900 * ms, Sleeps: 12}, want: CPU},
-		"timers that wait":            {threads: 30, earlier: timer, now: timer},
+		"a job that waits for a disk": {threads: 1, now: second{Ran: 9 * ms, Waited: 950 * ms, Sleeps: 240}, want: CPU},
+		"a pool with tiny tasks":      {threads: 5, now: second{Ran: 3 * ms, Waited: 350 * ms, Sleeps: 120}, want: CPU},
+		"a fast timer that waits":     {threads: 1, now: second{Ran: 9 * ms, Waited: 300 * ms, Sleeps: 50}},
+		"timers that wait":            {threads: 8, earlier: timer, now: timer},
 		"timers that get nothing":     {threads: 30, earlier: timer, now: stalled},
 		"a file watcher that waits":   {threads: 1, now: second{Ran: 30 * ms, Waited: 300 * ms, Sleeps: 1}},
 		"health checks":               {threads: 1, now: second{Ran: 200 * ms, Waited: 300 * ms, Sleeps: 9}, checks: 500 * ms},
