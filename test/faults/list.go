@@ -53,7 +53,7 @@ var faults = []fault{
 		"internal/fwatchdog/turns/job.go", "p.Group != j.child.Pid() {", "false {",
 		"test/fwatchdog", "TestRequestsTakeTurns"},
 	{"a request never reaches a neighbor on the same port",
-		"internal/host/claim/claim.go", "if view != c.cleared && neighborHasAny(a.listeners()) {", "if false {",
+		"internal/host/claim/watch.go", "if neighborHasAny(a.listeners()) {", "if false {",
 		"internal/local", "TestNeighborGetsNoRequests"},
 	{"huge pages do not enlarge a program at its wake-up",
 		"internal/fwatchdog/hibernate/hugepages.go", "if !p.getsHugePages {", "if true {",

@@ -32,7 +32,7 @@ type neighbors struct {
 	confirmed atomic.Bool
 	// fixed is the handler's address if a neighbor may want it too. A neighbor can replace a Unix socket, share a port
 	// through SO_REUSEPORT, or take it while the server restarts.
-	fixed atomic.Pointer[claim.Address]
+	fixed atomic.Pointer[claim.Watch]
 }
 
 // newNeighbors also returns nil without a command: such a function is meant to use another's server.
@@ -79,7 +79,8 @@ func (n *neighbors) confirm(ctx context.Context) error {
 	if err := n.claim.Take(resolved); err != nil {
 		return taken(address)
 	}
-	_, waited, err := n.awaitIntruder(ctx, resolved)
+	watch := &claim.Watch{Address: resolved}
+	_, waited, err := n.awaitIntruder(ctx, watch)
 	if err != nil {
 		return err
 	}
@@ -87,7 +88,7 @@ func (n *neighbors) confirm(ctx context.Context) error {
 		return errUnconfirmed // the handler itself may not listen yet
 	}
 	if n.isFixed(address) {
-		n.fixed.Store(&resolved)
+		n.fixed.Store(watch)
 	}
 	n.confirmed.Store(true)
 	return nil
@@ -103,26 +104,24 @@ func (n *neighbors) vet(ctx context.Context) (holds func() bool, err error) {
 	if !n.confirmed.Load() {
 		return nil, errUnconfirmed
 	}
-	address := n.fixed.Load()
-	if address == nil {
-		return nil, nil
+	if watch := n.fixed.Load(); watch != nil {
+		holds, _, err = n.awaitIntruder(ctx, watch)
 	}
-	view, _, err := n.awaitIntruder(ctx, *address)
-	return func() bool { return address.View() == view }, err
+	return holds, err
 }
 
-// awaitIntruder waits until no neighbor listens at the handler's address.
-func (n *neighbors) awaitIntruder(ctx context.Context, resolved claim.Address) (view claim.View, waited bool, err error) {
+// awaitIntruder is watch.Check that waits until no neighbor listens.
+func (n *neighbors) awaitIntruder(ctx context.Context, watch *claim.Watch) (holds func() bool, waited bool, err error) {
 	for deadline := time.Now().Add(intruderTime); ; waited = true {
-		if view, err = n.claim.CheckListeners(resolved); err == nil {
-			return view, waited, nil
+		if holds, err = watch.Check(); err == nil {
+			return holds, waited, nil
 		}
 		if time.Now().After(deadline) {
 			_, address := n.cfg.Proxy.Address()
-			return "", true, taken(address)
+			return nil, true, taken(address)
 		}
 		if err := wait.For(ctx, intruderInterval); err != nil {
-			return "", true, err
+			return nil, true, err
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 // handlerPorts are above the ephemeral range of Linux (32768 to 60999). Below it are the ports that programs have by
 // default, and the handler may start such a program.
-var handlerPorts = claim.NewPorts(62000, 65535)
+var handlerPorts = claim.NewPorts(62000, 65535, 1)
 
 // portForHandler returns the value of PORT for the next start.
 func (s *Supervisor) portForHandler() (uint16, error) {

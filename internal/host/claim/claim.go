@@ -26,7 +26,6 @@ type Claim struct {
 	mu      sync.Mutex
 	locks   map[endpoint]io.Closer
 	outside bool // the server was there before
-	cleared View // has no neighbor
 }
 
 // Check returns ErrTaken if a replica has the address. It makes no connection, so it wakes nobody.
@@ -34,8 +33,10 @@ func Check(a Address) error {
 	if slices.ContainsFunc(a, isLocked) {
 		return ErrTaken
 	}
-	_, err := new(Claim).CheckListeners(a)
-	return err
+	if neighborHasAny(a.listeners()) {
+		return ErrTaken
+	}
+	return nil
 }
 
 // Reserve is Take for a server that is about to start.
@@ -76,19 +77,6 @@ func (c *Claim) Take(a Address) error {
 		}
 	}
 	return nil
-}
-
-// CheckListeners returns ErrTaken if a connection to the address can reach a process of another replica. The answer
-// holds for as long as the address has the same View. It reads processes only if that is new.
-func (c *Claim) CheckListeners(a Address) (View, error) {
-	view := a.View()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if view != c.cleared && neighborHasAny(a.listeners()) {
-		return "", ErrTaken
-	}
-	c.cleared = view
-	return view, nil
 }
 
 // Release gives up all addresses, as does the end of this process.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"slices"
 
 	"golang.org/x/sys/unix"
 )
@@ -26,4 +27,28 @@ func lock(name string) (io.Closer, error) {
 func isLocked(e endpoint) bool {
 	c, err := net.DialUnix("unixgram", nil, lockAddress(e.lockName()))
 	return err == nil && c.Close() == nil
+}
+
+// joinable reports whether the server at a has set SO_REUSEPORT, so that a neighbor can listen beside it at any time.
+func (a Address) joinable() bool {
+	return slices.ContainsFunc(a, func(e endpoint) bool { return e.path == "" && len(tcpListeners(e.tcp)) > 0 && canJoin(e) })
+}
+
+// canJoin binds a socket that does not listen, and so gets no connection.
+func canJoin(e endpoint) bool {
+	ip, port := e.tcp.Addr(), int(e.tcp.Port())
+	family := unix.AF_INET6
+	var address unix.Sockaddr = &unix.SockaddrInet6{Addr: ip.As16(), Port: port}
+	if ip.Is4() {
+		family = unix.AF_INET
+		address = &unix.SockaddrInet4{Addr: ip.As4(), Port: port}
+	}
+	fd, err := unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return false
+	}
+	defer unix.Close(fd)
+	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEPORT, 1) // or Bind fails
+	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1) // or an earlier server's closed connections block it
+	return unix.Bind(fd, address) == nil
 }

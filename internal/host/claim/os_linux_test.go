@@ -3,6 +3,7 @@ package claim
 import (
 	"io"
 	"net"
+	"strconv"
 	"syscall"
 	"testing"
 
@@ -38,5 +39,43 @@ func serveOnce(t *testing.T, l net.Listener) {
 	server.Close()
 	if _, err := io.ReadAll(client); err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestWatchNoticesAnotherServer(t *testing.T) {
+	for _, host := range []string{"127.0.0.1", "0.0.0.0", ""} {
+		for reusePort := range 2 {
+			port := ":" + strconv.Itoa(ownPorts(t, 1).first)
+			first := listen(t, host+port, reusePort)
+			w := &Watch{Address: Resolve(t.Context(), "tcp", "127.0.0.1"+port)}
+			holds, err := w.Check()
+			if err != nil || !holds() || w.exclusive != (reusePort == 0) {
+				t.Fatalf("%s, SO_REUSEPORT=%d: %v, exclusive is %t", host+port, reusePort, err, w.exclusive)
+			}
+			if reusePort == 0 {
+				first.Close()
+			}
+			listen(t, host+port, reusePort)
+			if holds() {
+				t.Errorf("%s, SO_REUSEPORT=%d: the new listener is not noticed", host+port, reusePort)
+			}
+			if holds, err = w.Check(); err != nil || !holds() {
+				t.Errorf("%s, SO_REUSEPORT=%d: the new listener is not accepted: %v", host+port, reusePort, err)
+			}
+		}
+	}
+}
+
+func TestJoinableDependsOnlyOnThePresentServer(t *testing.T) {
+	for _, earlier := range []int{0, 1} {
+		for _, present := range []int{0, 1} {
+			first := listen(t, "127.0.0.1:0", earlier)
+			address := first.Addr().String()
+			serveOnce(t, first)
+			listen(t, address, present)
+			if got := Resolve(t.Context(), "tcp", address).joinable(); got != (present == 1) {
+				t.Errorf("SO_REUSEPORT=%d after a server with %d: joinable is %t", present, earlier, got)
+			}
+		}
 	}
 }

@@ -33,3 +33,6 @@ func isLocked(e endpoint) bool {
 	}
 	return err == ErrTaken
 }
+
+// joinable returns false, because CheckListeners could not find out who has joined.
+func (Address) joinable() bool { return false }

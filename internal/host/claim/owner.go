@@ -13,23 +13,29 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/internal/host/sockdiag"
 )
 
-// View identifies the sockets that can get a connection to an address. It is empty if there are none.
-type View string
-
-// View is fast enough for each connection.
-func (a Address) View() View {
+// view identifies the sockets that can get a connection to a. find is tcpListeners or firstListener.
+func (a Address) view(find func(netip.AddrPort) []string) string {
 	var parts []string
 	for _, e := range a {
 		var file unix.Stat_t
 		if e.path == "" {
-			parts = append(parts, tcpListeners(e.tcp)...)
+			parts = append(parts, find(e.tcp)...)
 		} else if unix.Stat(e.path, &file) == nil { // each socket has a new file
 			parts = append(parts, fmt.Sprint(file.Ino, file.Mtim))
 		}
 	}
-	return View(strings.Join(parts, ","))
+	return strings.Join(parts, ",")
+}
+
+// firstListener is a faster tcpListeners for an address that is not joinable.
+func firstListener(to netip.AddrPort) []string {
+	if inode, err := sockdiag.ListenerAt(to); err == nil {
+		return []string{fmt.Sprint(inode)}
+	}
+	return nil
 }
 
 // listeners returns the inodes of the sockets that can get a connection to a.

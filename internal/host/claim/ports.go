@@ -14,18 +14,19 @@ import (
 // may be Docker's daemon. So nobody else may get it by chance: the range must lie outside of the ports that the kernel
 // chooses, and all processes that take ports from it lock them. It is safe for concurrent use.
 type Ports struct {
-	first, count int
+	first, count int // of the blocks
+	size         int // of each
 	next         atomic.Uint32
 }
 
-// NewPorts returns the range from first to last.
-func NewPorts(first, last int) *Ports {
-	p := &Ports{first: first, count: last - first + 1}
+// NewPorts returns the range from first to last, which is given out in blocks of consecutive ports.
+func NewPorts(first, last, block int) *Ports {
+	p := &Ports{first: first, count: (last - first + 1) / block, size: block}
 	p.next.Store(uint32(rand.IntN(p.count)))
 	return p
 }
 
-// Port is a reserved port. The zero value is none.
+// Port is the first port of a reserved block. The zero value is none.
 type Port struct {
 	Number int
 	lock   io.Closer // nil if the system has none to give
@@ -38,25 +39,35 @@ func (p Port) Release() {
 	}
 }
 
-// Reserve returns the next port that is free. It takes one with closed connections only if no other is left, because
+// Reserve returns the next block that is free. It takes one with closed connections only if no other is left, because
 // they block a server without SO_REUSEADDR.
 func (p *Ports) Reserve() (Port, error) {
 	for try := range 2 * p.count {
-		port := Port{Number: p.first + int(p.next.Add(1))%p.count}
-		if try >= p.count { // other goroutines move next too, so this pass leaves out no port
-			port.Number = p.first + try - p.count
+		index, reuse := int(p.next.Add(1))%p.count, try >= p.count
+		if reuse { // other goroutines move next too, and this pass must leave out none
+			index = try - p.count
 		}
+		port := Port{Number: p.first + index*p.size}
 		held, err := lock(fmt.Sprint("weir-port-", port.Number)) // versions recognize each other by this name
 		if err == ErrTaken {
 			continue
 		}
 		port.lock = held
-		if canBind(port.Number, try >= p.count) {
+		if p.isFree(port.Number, reuse) {
 			return port, nil
 		}
 		port.Release()
 	}
-	return Port{}, fmt.Errorf("no free port from %d to %d", p.first, p.first+p.count-1)
+	return Port{}, fmt.Errorf("no free port from %d to %d", p.first, p.first+p.count*p.size-1)
+}
+
+func (p *Ports) isFree(block int, reuse bool) bool {
+	for i := range p.size {
+		if !canBind(block+i, reuse) {
+			return false
+		}
+	}
+	return true
 }
 
 // canBind does not listen: a child that is being started has a copy of the socket, which would block the port.

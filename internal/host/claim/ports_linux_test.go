@@ -18,7 +18,7 @@ func ownPorts(t *testing.T, count int) *Ports {
 		}
 		t.Cleanup(func() { held.Close() })
 		if canBind(first, false) && canBind(first+1, false) && canBind(first+2, false) && canBind(first+3, false) {
-			return NewPorts(first, first+count-1)
+			return NewPorts(first, first+count-1, 1)
 		}
 	}
 	t.Fatal("no free ports")
@@ -37,7 +37,7 @@ func reserve(t *testing.T, p *Ports) Port {
 
 func TestPortIsReservedBeforeItsServerListens(t *testing.T) {
 	one := ownPorts(t, 2)
-	other := NewPorts(one.first, one.first+1) // as in another process
+	other := NewPorts(one.first, one.first+1, 1) // as in another process
 	a, b := reserve(t, one), reserve(t, other)
 	if a.Number == b.Number {
 		t.Fatalf("both have got port %d", a.Number)
@@ -63,6 +63,16 @@ func TestPortOfAnotherProgramIsNotFree(t *testing.T) {
 			t.Errorf("got a port at which %v listens", l.Addr())
 		}
 		l.Close()
+	}
+}
+
+func TestAllPortsOfABlockAreFree(t *testing.T) {
+	first := ownPorts(t, 4).first
+	listen(t, "127.0.0.1:"+strconv.Itoa(first+1), 0)
+	p := NewPorts(first, first+3, 2)
+	p.next.Store(1) // the turn of the first block
+	if got := reserve(t, p).Number; got != first+2 {
+		t.Errorf("got the block at %d, and %d is in use", got, first+1)
 	}
 }
 
@@ -93,7 +103,7 @@ func TestReservedPortIsFreeBesideForks(t *testing.T) {
 			}
 		})
 	}
-	p := NewPorts(6100, 7999) // of programtest
+	p := NewPorts(6100, 7999, 1) // of programtest
 	for range 300 {
 		listen(t, ":"+strconv.Itoa(reserve(t, p).Number), 0).Close()
 	}

@@ -2,7 +2,9 @@ package sockdiag
 
 import (
 	"encoding/binary"
+	"math"
 	"net/netip"
+	"syscall"
 	"time"
 )
 
@@ -57,4 +59,25 @@ func TCPListeners(port uint16) ([]Listener, error) {
 		return nil, err
 	}
 	return found, nil
+}
+
+// ListenerAt returns the inode of a listener that a connection to the address would reach. It is ten times as fast as
+// TCPListeners, but of several with SO_REUSEPORT it finds only one.
+func ListenerAt(address netip.AddrPort) (inode uint32, err error) {
+	body := [56]byte{familyIPv6, syscall.IPPROTO_TCP} // inet_diag_req_v2
+	if address.Addr().Is4() {
+		body[0] = familyIPv4
+	}
+	binary.BigEndian.PutUint16(body[8:], address.Port())
+	copy(body[12:], address.Addr().AsSlice())
+	native.PutUint64(body[48:], math.MaxUint64) // any cookie
+	var buffer [1 << 10]byte
+	err = query{kind: messageByFamily, body: body[:], single: true}.run(buffer[:], func(report []byte) error {
+		if !inetReport(report).valid() {
+			return errMalformed
+		}
+		inode = inetReport(report).inode()
+		return nil
+	})
+	return inode, err
 }

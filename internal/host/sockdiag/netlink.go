@@ -30,6 +30,8 @@ var errMalformed = errors.New("the kernel's report of a socket is malformed")
 type query struct {
 	kind uint16 // messageGetSock or messageByFamily
 	body []byte
+	// single asks for the one socket that a packet would reach, which needs no walk through the kernel's table.
+	single bool
 	// timeout limits the wait for each part of the reply. With 0, it must be there at once.
 	timeout time.Duration
 }

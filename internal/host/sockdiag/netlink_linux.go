@@ -19,7 +19,11 @@ func (q query) run(buffer []byte, visit func(report []byte) error) error {
 	request = append(request, q.body...)
 	native.PutUint32(request, uint32(len(request)))
 	native.PutUint16(request[4:], q.kind)
-	native.PutUint16(request[6:], unix.NLM_F_REQUEST|unix.NLM_F_DUMP)
+	flags := uint16(unix.NLM_F_REQUEST)
+	if !q.single {
+		flags |= unix.NLM_F_DUMP
+	}
+	native.PutUint16(request[6:], flags)
 	if _, err := unix.Write(fd, request); err != nil {
 		return err
 	}
@@ -34,7 +38,7 @@ func (q query) run(buffer []byte, visit func(report []byte) error) error {
 			return errors.ErrUnsupported
 		}
 		done, err := parseMessages(buffer[:n], visit)
-		if done || err != nil {
+		if done || q.single || err != nil {
 			return err
 		}
 	}

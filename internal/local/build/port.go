@@ -16,7 +16,7 @@ import (
 // fixedPorts are for servers that listen on a fixed port. They are above those of the local provider, and below
 // those that Linux uses for outgoing connections. Each build gets another, so that the old and the new one can run at
 // the same time.
-var fixedPorts = claim.NewPorts(30000, 32699)
+var fixedPorts = claim.NewPorts(30000, 32699, 1)
 
 // maxSource is the maximum size of a template's file that may contain the port of the server.
 const maxSource = 1 << 20
