@@ -36,6 +36,7 @@ type Handler struct {
 	CheckTime func() time.Duration
 	// Checking reports whether one is there now.
 	Checking func() bool
+	Doors    *Doors
 	// Locks is nil if the handler's file locks do not matter.
 	Locks *Locks
 }

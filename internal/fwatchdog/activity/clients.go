@@ -89,7 +89,7 @@ func (c *clients) use(processes []proctable.Process) (client, visit Cause) {
 
 // look reads the handler's sockets, and subscribes to the closed connections of its ports.
 func (c *clients) look(processes []proctable.Process) *sockets {
-	s := socketsOf(processes)
+	s := socketsOf(processes, c.Doors)
 	_ = s.read(&c.kernel.Client, false)
 	var ports []uint16
 	for _, l := range s.listeners {

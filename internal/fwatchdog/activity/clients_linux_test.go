@@ -61,11 +61,11 @@ func TestShortClientThatOnlyListensCounts(t *testing.T) {
 }
 
 func TestClientCountsAfterItsListenerHasClosed(t *testing.T) {
-	fixedPort := fmt.Sprintf("('127.0.0.1', %d)", programtest.FreePort(t))
-	for family, address := range map[string]string{"AF_INET": fixedPort, "AF_UNIX": "'door'"} {
+	for family, address := range map[string]string{"AF_INET": anyPort, "AF_UNIX": "'door'"} {
 		server, client := startPair(t, family, address)
 		connect := "c = socket(" + family + "); c.connect(at); c.send(b'x')"
 		server.do("l.listen(); " + connect + "; own = l.accept()")
+		server.NoteDoors()
 		client.do(connect)
 		server.do("a = l.accept()[0]; a.recv(1); l.close()")
 		server.wantClient(family+", a client", true)
@@ -75,10 +75,11 @@ func TestClientCountsAfterItsListenerHasClosed(t *testing.T) {
 }
 
 func TestConnectionToAnotherServerIsNoClient(t *testing.T) {
+	source := map[string]string{"AF_INET": fmt.Sprintf("('127.0.0.1', %d)", programtest.FreePort(t)), "AF_UNIX": "'source'"}
 	for family, address := range map[string]string{"AF_INET": anyPort, "AF_UNIX": "'door'"} {
 		database, handler := startPair(t, family, address)
 		database.do("l.listen()")
-		handler.do("c = socket(" + family + "); c.family == AF_UNIX and c.bind(''); c.connect(at); c.send(b'x')")
+		handler.do("c = socket(" + family + "); c.bind(" + source[family] + "); c.connect(at); c.send(b'x')")
 		database.do("a = l.accept()[0]; a.send(b'y')")
 		handler.wantClient(family, false)
 	}

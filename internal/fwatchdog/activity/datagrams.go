@@ -12,8 +12,6 @@ import (
 
 type portRange struct{ first, last uint16 }
 
-func (r portRange) has(port uint16) bool { return port >= r.first && port <= r.last }
-
 // ephemeralPorts are those that the kernel gives to sockets that have asked for none.
 var ephemeralPorts = sync.OnceValue(func() portRange {
 	ports := portRange{32768, 60999} // Linux's default
@@ -29,7 +27,7 @@ var discoveryPorts = []uint16{137, 138, 1900, 3702, 5353, 5355}
 // one, or to whom. An ephemeral port gets the replies to the handler's own queries.
 func isServerPort(at netip.AddrPort, ephemeral portRange) bool {
 	noisy := at.Addr().IsMulticast() || at.Addr().IsUnspecified() && slices.Contains(discoveryPorts, at.Port())
-	return !noisy && !ephemeral.has(at.Port())
+	return !noisy && (at.Port() < ephemeral.first || at.Port() > ephemeral.last)
 }
 
 // readUDP adds the handler's UDP servers. The number of one of its TCP ports also marks one, as for HTTP/3.

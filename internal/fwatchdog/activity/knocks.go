@@ -54,7 +54,7 @@ func (k *Knocks) Awaited() bool {
 
 func (k *Knocks) look() {
 	k.processes = k.Processes()
-	k.sockets = socketsOf(k.processes)
+	k.sockets = socketsOf(k.processes, k.Doors)
 	k.err = k.sockets.read(&k.kernel, false)
 }
 

@@ -72,13 +72,15 @@ const replyTime = time.Second
 type sockets struct {
 	handler, own *proctable.Sockets
 	others       func() *proctable.Sockets // of all processes but the handler's; needed only if its descriptors are hidden
+	doors        *Doors
 	listeners    []socket
 	connections  []connection
 	mailboxes    []socket // where clients send datagrams
 }
 
-func socketsOf(processes []proctable.Process) *sockets {
+func socketsOf(processes []proctable.Process, doors *Doors) *sockets {
 	return &sockets{
+		doors:   doors,
 		handler: proctable.OpenSockets(processes...),
 		own:     proctable.OpenSockets(proctable.Process{PID: os.Getpid()}),
 		others: sync.OnceValue(func() *proctable.Sockets {
@@ -95,6 +97,7 @@ func (s *sockets) read(kernel *sockdiag.Client, onlyListeners bool) error {
 	s.readUnix(kernel, onlyListeners)
 	if !onlyListeners {
 		s.readUDP(kernel)
+		s.doors.update(s)
 	}
 	return err
 }
@@ -146,17 +149,10 @@ func (s *sockets) readTCP(kernel *sockdiag.Client, onlyListeners bool) error {
 			addresses = append(addresses, t.Local)
 			s.listeners = append(s.listeners, listener(door{port: t.Local.Port()}, t.Inode, t.Unread, t.Unacked))
 		case t.Peer.Port() == 0:
-		case listenerAt(t.Local) >= 0:
+		case listenerAt(t.Local) >= 0, s.doors.known[door{port: t.Local.Port()}] && s.partyOf(t.Inode, t.User) == itself:
 			incoming = append(incoming, *t)
-		case listenerAt(t.Peer) >= 0:
+		case listenerAt(t.Peer) >= 0, s.doors.known[door{port: t.Peer.Port()}]:
 			callers[[2]netip.AddrPort{t.Local, t.Peer}] = s.partyOf(t.Inode, t.User)
-		default: // a server for one client, such as a debugger, closes its listener
-			party := s.partyOf(t.Inode, t.User)
-			if party == itself && !ephemeralPorts().has(t.Local.Port()) {
-				incoming = append(incoming, *t)
-			} else if party == itself || party == watchdog {
-				callers[[2]netip.AddrPort{t.Local, t.Peer}] = party
-			}
 		}
 	})
 	for _, t := range incoming {
@@ -230,7 +226,7 @@ func (s *sockets) readUnix(kernel *sockdiag.Client, onlyListeners bool) {
 		at := door{name: u.Name}
 		if u.State == sockdiag.Listen {
 			s.listeners = append(s.listeners, listener(at, u.Inode, uint32(len(u.Queue)), u.Backlog))
-		} else if listening[u.Name] || !u.Datagram && u.Name[0] != '@' { // only a server gives a connection a path
+		} else if listening[u.Name] || s.doors.known[at] {
 			add(socket{door: at, inode: u.Inode, arrivals: int(u.Unread)}, u.Peer)
 		}
 		for _, peer := range u.Queue {

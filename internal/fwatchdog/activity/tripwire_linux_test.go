@@ -17,7 +17,7 @@ func TestEveryVisitorAndNothingElseTripsTheWire(t *testing.T) {
 	}
 	server, _ := startPair(t, "AF_UNIX", "''")
 	server.do("l.listen()")
-	s := socketsOf(server.Processes())
+	s := socketsOf(server.Processes(), server.Doors)
 	if err := s.read(new(sockdiag.Client), true); err != nil || len(s.listeners) != 1 {
 		t.Fatalf("%d listeners: %v", len(s.listeners), err)
 	}

@@ -16,13 +16,22 @@ func (s *Supervisor) checkOwnServer() error {
 	if runtime.GOOS != "linux" { // hibernate.Start has the better reason
 		return nil
 	}
+	if len(s.ownListeners()) > 0 {
+		return nil
+	}
+	_, address := s.cfg.Proxy.Address()
+	return fmt.Errorf("none of its processes listens at %s: the server runs outside of them, as with docker run", address)
+}
+
+// ownListeners returns the inodes of the handler's sockets at its address.
+func (s *Supervisor) ownListeners() (inodes []string) {
 	network, address := s.cfg.Proxy.Address()
 	for _, l := range proctable.Listening(s.launch.Pid(), s.cfg.OwnsProcess) {
 		if listensAt(l, network, address) {
-			return nil
+			inodes = append(inodes, l.Inode)
 		}
 	}
-	return fmt.Errorf("none of its processes listens at %s: the server runs outside of them, as with docker run", address)
+	return inodes
 }
 
 func listensAt(l proctable.Listener, network, address string) bool {

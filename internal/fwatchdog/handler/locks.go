@@ -2,9 +2,8 @@ package handler
 
 import (
 	"context"
-	"net"
-	"path/filepath"
-	"strconv"
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/wait"
@@ -19,10 +18,11 @@ const workerTime = 10 * time.Second
 // watchLocks notes the locks of a handler that has just started. They matter only for hibernation: a stop releases them.
 // Servers such as gunicorn listen before they load the application, so it waits until connections are accepted.
 func (s *Supervisor) watchLocks(ctx context.Context) {
-	if state := s.State(); s.cfg.HibernateDir == "" || state != Starting && state != Waking {
+	if state := s.State(); s.cfg.HibernateDir == "" || s.launch == nil || state != Starting && state != Waking {
 		return
 	}
-	for began := time.Now(); isQueued(s.cfg.Proxy.Address()) && time.Since(began) < workerTime; {
+	inodes := s.ownListeners()
+	for began := time.Now(); isQueued(inodes) && time.Since(began) < workerTime; {
 		s.cfg.Proxy.Reset() // a single worker would wait for a request on the connection of the probe
 		if wait.For(ctx, max(minProbeInterval, time.Since(began)/readyPathShare)) != nil {
 			break
@@ -31,15 +31,11 @@ func (s *Supervisor) watchLocks(ctx context.Context) {
 	s.locks = activity.WatchLocks(s.cfg.Reaper.Processes())
 }
 
-// isQueued is hasBacklog for the arguments of net.Dial.
-func isQueued(network, address string) (found bool) {
-	if network != "unix" {
-		_, text, _ := net.SplitHostPort(address)
-		port, _ := strconv.ParseUint(text, 10, 16)
-		return hasBacklog(uint16(port))
-	}
-	_ = new(sockdiag.Client).EachUnix(true, func(l sockdiag.Unix) {
-		found = found || len(l.Queue) > 0 && filepath.Base(l.Name) == filepath.Base(address)
-	})
+// isQueued reports whether connections wait to be accepted at one of the listeners.
+func isQueued(inodes []string) (found bool) {
+	note := func(inode uint32, queued bool) { found = found || queued && slices.Contains(inodes, fmt.Sprint(inode)) }
+	kernel := new(sockdiag.Client)
+	_ = kernel.EachTCP(true, func(l *sockdiag.TCP) { note(l.Inode, l.Unread > 0) })
+	_ = kernel.EachUnix(true, func(l sockdiag.Unix) { note(l.Inode, len(l.Queue) > 0) })
 	return found
 }

@@ -91,6 +91,7 @@ type Supervisor struct {
 	idleFor  time.Duration // before the last sleep
 	history  startHistory
 	locks    *activity.Locks  // of the present processes
+	doors    activity.Doors   // also of the workWatch, while that runs
 	knocks   *activity.Knocks // of the last hibernation
 }
 

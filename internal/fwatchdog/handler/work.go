@@ -41,7 +41,7 @@ func (s *Supervisor) newWorkWatch() *workWatch {
 
 func (s *Supervisor) watched() activity.Handler {
 	h := activity.Handler{
-		Processes: s.cfg.Reaper.Processes, CheckTime: s.timeInChecks, Checking: s.checking,
+		Processes: s.cfg.Reaper.Processes, CheckTime: s.timeInChecks, Checking: s.checking, Doors: &s.doors,
 		Dials: func() (int64, int64) { return s.cfg.Proxy.Dials.Begun.Load(), s.cfg.Proxy.Dials.Ended.Load() },
 	}
 	if s.measuresWork() {
@@ -56,6 +56,11 @@ func (s *Supervisor) measuresWork() bool {
 }
 
 func (w *workWatch) run(ctx context.Context) {
+	if w.s.cfg.MeasureWork && wait.For(ctx, minWorkInterval) == nil { // not while the first request is served
+		w.mu.Lock()
+		w.meter.NoteDoors()
+		w.mu.Unlock()
+	}
 	for pause := w.interval(); wait.For(ctx, pause) == nil; pause = w.pause() {
 		w.check()
 	}
