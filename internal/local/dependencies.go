@@ -14,10 +14,11 @@ import (
 // a sleeper that has got room waits for them too. The caller holds the Provider's mu.
 
 // resume lets a sleeper run. After its hold timeout, it runs without its dependencies, as it would without weir.
+// During the shutdown, none is started.
 func (s *seat) resume(now time.Time) {
 	w := s.r.w
 	missing, lacks := w.missingDependency()
-	s.awaitsDependency = lacks && !s.r.stopping && now.Sub(s.admitted) < s.holdTimeout()
+	s.awaitsDependency = lacks && !s.r.stopping && w.p.running && now.Sub(s.admitted) < s.holdTimeout()
 	switch {
 	case !s.awaitsDependency:
 		s.process.order(contract.Order{Kind: contract.OrderRoom})
@@ -40,12 +41,39 @@ func (w *workload) missingDependency() (function.Ref, bool) {
 	return function.Ref{}, false
 }
 
+// isAwaited reports whether a sleeper waits for w in order to wake.
+func (w *workload) isAwaited() bool {
+	return slices.ContainsFunc(w.p.keeper.seats, func(s *seat) bool {
+		return s.awaitsDependency && slices.Contains(s.r.w.withDependencies(), w)
+	})
+}
+
+// withDependencies returns w and all functions that run while it does.
+func (w *workload) withDependencies() []*workload {
+	return reachable(w, w.p.functions, func(w *workload) []function.Ref { return w.def.spec.DependsOn })
+}
+
+// reachable returns first, and all that its edges lead to.
+func reachable[T comparable](first T, byRef map[function.Ref]T, edges func(T) []function.Ref) []T {
+	all := []T{first}
+	for i := 0; i < len(all); i++ {
+		for _, ref := range edges(all[i]) {
+			if next, ok := byRef[ref]; ok && !slices.Contains(all, next) {
+				all = append(all, next)
+			}
+		}
+	}
+	return all
+}
+
 // needOfDependencies returns room.Replica.Dependencies. A sleeper that stops wakes those that hibernate, but starts none.
 func (s *seat) needOfDependencies() (bytes int64) {
-	for _, ref := range s.r.w.def.spec.DependsOn {
-		other := s.k.p.functions[ref]
-		if s.phase == room.Asleep && other != nil && !other.isAwake() && (other.hasProcess() || !s.r.stopping) {
-			bytes += max(0, other.neededMemory()-other.usedMemory())
+	if s.phase != room.Asleep {
+		return 0
+	}
+	for _, other := range s.r.w.withDependencies()[1:] {
+		if !other.isAwake() && (other.hasProcess() || !s.r.stopping) {
+			bytes += max(0, other.memory.peak-other.usedMemory())
 		}
 	}
 	return bytes

@@ -1,8 +1,6 @@
 package local
 
 import (
-	"slices"
-
 	"github.com/weir-run/weir/internal/base/function"
 )
 
@@ -28,13 +26,5 @@ func (r *definitions) checkGroups() {
 
 // withDependencies returns d and all functions that run while it does.
 func (d *definition) withDependencies(byRef map[function.Ref]*definition) []*definition {
-	all := []*definition{d}
-	for i := 0; i < len(all); i++ {
-		for _, ref := range all[i].spec.DependsOn {
-			if next := byRef[ref]; next != nil && !slices.Contains(all, next) {
-				all = append(all, next)
-			}
-		}
-	}
-	return all
+	return reachable(d, byRef, func(d *definition) []function.Ref { return d.spec.DependsOn })
 }

@@ -98,6 +98,9 @@ func (k *keeper) follow(now time.Time) (due []*measurement) {
 		if s.awaitsDependency {
 			s.resume(now)
 		}
+		if s.waits && s.isOptional(use) { // its patience begins when somebody needs it
+			s.advanced = now
+		}
 		s.followStart(use, now)
 		k.followGiveWay(s.r.w, use, now)
 		if s.needsMeasuring(use, now) {
@@ -181,7 +184,7 @@ func (k *keeper) describe(s *seat, now time.Time) room.Replica {
 	}
 	if s.waits {
 		r.Replaces = s.replaced() != nil
-		r.Extra = !r.Replaces && (s.isExtra() || s.isUnasked(use))
+		r.Extra = !r.Replaces && s.isOptional(use)
 		r.Dependencies = s.needOfDependencies()
 		r.Urgent = slices.ContainsFunc(k.seats, func(other *seat) bool {
 			return other.phase.Awake() && slices.Contains(use.NeededBy, other.r.def.ref)
@@ -210,7 +213,7 @@ func (k *keeper) inUse(w *workload, now time.Time) bool {
 	}
 	return slices.ContainsFunc(use.NeededBy, func(ref function.Ref) bool {
 		dependent := k.p.functions[ref]
-		return dependent == nil || !dependent.yields() || !dependent.isAwake() || k.inUse(dependent, now)
+		return dependent == nil || !dependent.yields() || !dependent.isAwake() || len(dependent.stopping) > 0 || k.inUse(dependent, now)
 	})
 }
 

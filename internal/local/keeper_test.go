@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/local/room"
 	"github.com/weir-run/weir/internal/scale/autoscaler"
 )
 
@@ -46,9 +47,29 @@ func TestWhichStartsTakeNobodysRoom(t *testing.T) {
 		if c.crashed {
 			s.r.exit = &function.Exit{}
 		}
-		if got := s.k.describe(s, ended).Extra; got != c.want {
-			t.Errorf("%s: got %t", name, got)
+		p.keeper, s.k.seats = s.k, []*seat{s}
+		s.k.follow(ended)
+		if got := s.k.describe(s, ended); got.Extra != c.want || (got.Stalled == 0) != c.want {
+			t.Errorf("%s: Extra is %t after a wait of %s", name, got.Extra, got.Stalled)
 		}
+	}
+}
+
+func TestSleeperThatAwaitsItsDependency(t *testing.T) {
+	p := &Provider{running: true}
+	p.keeper = &keeper{p: p}
+	add := func(name string, peak int64, dependencies ...function.Ref) *workload {
+		return &workload{p: p, def: &definition{ref: ref(name), spec: function.Spec{Group: name, DependsOn: dependencies}, requestedMemory: 1 << 40}, memory: memoryState{peak: peak}}
+	}
+	app, db := add("app", 1, ref("mid")), add("db", 100)
+	p.functions = map[function.Ref]*workload{ref("app"): app, ref("mid"): add("mid", 10, ref("db")), ref("db"): db}
+	sleeper := &seat{k: p.keeper, r: &replica{w: app}, phase: room.Asleep, awaitsDependency: true}
+	p.keeper.seats = []*seat{sleeper}
+	if got := sleeper.needOfDependencies(); got != 110 {
+		t.Errorf("its dependencies need %d, want the measured sizes of the whole chain", got)
+	}
+	if (&seat{k: p.keeper, r: &replica{w: db}}).isUnasked(autoscaler.Use{NeededBy: []function.Ref{ref("mid")}}) {
+		t.Error("the member of a group for which it waits takes no turn")
 	}
 }
 

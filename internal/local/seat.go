@@ -267,12 +267,14 @@ func (s *seat) isExtra() bool {
 	return false
 }
 
+func (s *seat) isOptional(use autoscaler.Use) bool { return s.isExtra() || s.isUnasked(use) }
+
 // isUnasked reports whether s is a start that nobody has asked for since the function last ran: after a crash, or of a
 // group's member that has a dependent. Such starts would push other functions out again and again.
 func (s *seat) isUnasked(use autoscaler.Use) bool {
 	w, crashed, needed := s.r.w, s.r.exit != nil, len(use.NeededBy) > 0
 	switch {
-	case s.phase != room.Absent, use.Open(), use.Last.After(w.memory.ended):
+	case s.phase != room.Absent, use.Open(), use.Last.After(w.memory.ended), w.isAwaited():
 		return false
 	case w.def.spec.Group != "":
 		return crashed || needed

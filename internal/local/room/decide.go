@@ -55,13 +55,15 @@ func Decide(s Snapshot) []Step {
 func (r *entry) rank() int {
 	switch {
 	case r.Extra:
-		return 3
-	case r.Urgent:
+		return 4
+	case r.Urgent && r.Dependencies == 0: // the end of a chain
 		return 0
-	case r.Stopping:
+	case r.Urgent:
 		return 1
+	case r.Stopping:
+		return 2
 	}
-	return 2
+	return 3
 }
 
 // serve adds the steps for one replica in the queue.

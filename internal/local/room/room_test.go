@@ -86,6 +86,7 @@ func TestDecide(t *testing.T) {
 		{"a long request is passed", "a 600 busy, b 600 waits, c 10 waits", "wait b, admit c", nil},
 		{"a slow start is passed", "a 600 starts, b 600 waits 1h, c 10 waits", "wait b, admit c", nil},
 		{"a dependency is first", "a 500 waits, db 500 waits urgent", "admit db, wait a", nil},
+		{"the end of a chain is first", "a 300 leaves, mid 100 waits sleeps urgent needs-db, db 400 waits urgent", "admit db, wait mid", nil},
 		{"the second model is like the first", "a 600, b 0 waits", "ask a, wait b", nil},
 		{"first starts take turns", "a 0 waits, b 0 waits, c 10 waits", "admit a, wait b, admit c", nil},
 		{"a first start that grows", "a 0 starts young, b 0 waits", "wait b", nil},

@@ -24,6 +24,7 @@ type cluster struct {
 	t     *testing.T
 	fleet *fleet.Fleet
 	fn    function.Function
+	wakes atomic.Int32
 
 	mu      sync.Mutex
 	pods    map[string]*Counters // by name; nil if the pod cannot be read
@@ -146,7 +147,10 @@ func (c *cluster) Event(_ function.Ref, e function.Event) {
 	c.events = append(c.events, e)
 }
 
-func (c *cluster) Wake(context.Context, function.Ref, int) error { return nil }
+func (c *cluster) Wake(context.Context, function.Ref, int) error {
+	c.wakes.Add(1)
+	return nil
+}
 
 func (c *cluster) IsLeader() bool  { return c.leading.Load() }
 func (c *cluster) Peers() []string { return nil }

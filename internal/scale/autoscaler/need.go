@@ -56,9 +56,11 @@ func (n Need) text() string {
 }
 
 // postponeHibernation begins the idle time of a needed function's handlers anew, because fwatchdog
-// hibernates them by itself.
+// hibernates them by itself. Dependents that stop wake none: a reload stops many sleepers at once, and all their
+// dependencies may not fit into memory. A connection wakes the one that is needed.
 func (a *Autoscaler) postponeHibernation(ctx context.Context, fn *function.Function, n Need) {
-	if n.keeps() && fn.Hibernation.After > 0 && fn.Replicas > 0 && !fn.Spec.Stopped {
+	needed := n.Wakes || n.keeps() && fn.Hibernation.Replicas == 0
+	if needed && fn.Hibernation.After > 0 && fn.Replicas > 0 && !fn.Spec.Stopped {
 		_ = a.cfg.Provider.Wake(ctx, fn.Ref, fn.Replicas) // it is local, and the next tick repeats it
 	}
 }

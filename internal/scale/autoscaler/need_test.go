@@ -56,3 +56,17 @@ func TestDependencyRunsWhileItsDependentIsAwake(t *testing.T) {
 		})
 	}
 }
+
+func TestDependentThatStopsWakesNoSleeper(t *testing.T) {
+	for _, tc := range []struct{ wakes, hibernates, want bool }{{true, true, true}, {false, false, true}, {false, true, false}} {
+		c := newCluster(t, zeroSpec(), 1)
+		c.fn.Replicas, c.fn.Hibernation.After = 1, time.Minute
+		if tc.hibernates {
+			c.fn.Hibernation.Replicas = 1
+		}
+		a := &Autoscaler{cfg: Config{Provider: c}}
+		if a.postponeHibernation(t.Context(), &c.fn, Need{Dependents: 1, Wakes: tc.wakes}); (c.wakes.Load() > 0) != tc.want {
+			t.Errorf("%+v: %d wake-ups", tc, c.wakes.Load())
+		}
+	}
+}
