@@ -61,7 +61,7 @@ func TCPListeners(port uint16) ([]Listener, error) {
 	return found, nil
 }
 
-// ListenerAt returns the inode of a listener that a connection to the address would reach. It is ten times as fast as
+// ListenerAt returns the inode of a listener that a connection to the address would reach. It is much faster than
 // TCPListeners, but of several with SO_REUSEPORT it finds only one.
 func ListenerAt(address netip.AddrPort) (inode uint32, err error) {
 	body := [56]byte{familyIPv6, syscall.IPPROTO_TCP} // inet_diag_req_v2

@@ -2,19 +2,42 @@ package sockdiag
 
 import (
 	"errors"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// run calls visit with the report of each socket, which is a part of buffer. It opens a new netlink socket, so that
-// nothing remains of a query that has failed.
-func (q query) run(buffer []byte, visit func(report []byte) error) error {
+// shared is the socket for single queries. To open one takes longer than such a query, whose one reply is there at once.
+var shared struct {
+	sync.Mutex
+	open bool
+	fd   int
+}
+
+// run calls visit with the report of each socket, which is a part of buffer. A dump gets a new netlink socket, so that
+// nothing remains of one that has failed.
+func (q query) run(buffer []byte, visit func(report []byte) error) (err error) {
+	if q.single {
+		shared.Lock()
+		defer shared.Unlock()
+		if !shared.open {
+			if shared.fd, err = openNetlink(0); err != nil {
+				return err
+			}
+			shared.open = true
+		}
+		return q.runOn(shared.fd, buffer, visit)
+	}
 	fd, err := openNetlink(q.timeout)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = unix.Close(fd) }()
+	return q.runOn(fd, buffer, visit)
+}
+
+func (q query) runOn(fd int, buffer []byte, visit func(report []byte) error) error {
 	request := make([]byte, headerSize, 128)
 	request = append(request, q.body...)
 	native.PutUint32(request, uint32(len(request)))
