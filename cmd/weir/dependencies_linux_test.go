@@ -83,34 +83,6 @@ func TestShutdownStopsDependenciesLast(t *testing.T) {
 	p.expectAppEndedFirst()
 }
 
-func TestReloadReplacesDependenciesLast(t *testing.T) {
-	t.Parallel()
-	for _, replicas := range []string{"1", "2"} { // with 2, the old replica stops when the new one is ready
-		t.Run(replicas, func(t *testing.T) {
-			t.Parallel()
-			stack := func(version string) string {
-				return "functions:\n" + stackEntry("db", "python3 counter.py", []string{version}, []string{`weir/max: "1"`}) +
-					stackEntry("app", "python3 app.py", []string{version, "kill_grace: 5m"}, []string{"weir/depends-on: db", "weir/max: '" + replicas + "'"})
-			}
-			p := withCounter(newLocal(t, stack("V: old")))
-			p.Write("app.py", gatedServer)
-			p.Write("respond", "")
-			p.Launch().Ready()
-			t.Cleanup(func() { p.Write("end", "") })
-			p.request("POST", "/function/app", "").check(t, http.StatusOK)
-			p.Write("stack.yaml", stack("V: new"))
-			p.Signal(syscall.SIGHUP)
-			p.WaitLog("app saves")
-			if strings.Contains(p.Log.String(), "stack reloaded") {
-				t.Error("the reload has not waited for app")
-			}
-			p.Write("end", "")
-			p.WaitLog("saved 0")
-			p.WaitLog("app ends")
-		})
-	}
-}
-
 // askingServer writes its port to a file, and responds with whether its dependency listens.
 const askingServer = `import http.server, os, socket
 class H(http.server.BaseHTTPRequestHandler):

@@ -7,8 +7,8 @@ import (
 )
 
 // Reload reads the stack file again. It adds and removes functions, and replaces replicas with
-// changed settings one by one. It waits for functions that stop before it changes their dependencies.
-// If the file has mistakes, nothing changes, and the error is like that of New.
+// changed settings one by one. If the file has mistakes, nothing changes, and the error is like
+// that of New.
 func (p *Provider) Reload() error {
 	p.reloading.Lock()
 	defer p.reloading.Unlock()
@@ -19,7 +19,26 @@ func (p *Provider) Reload() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.logMessages(s)
-	p.applyInOrder(p.changesTo(s.functions))
+	known := map[function.Ref]bool{}
+	for _, d := range s.functions {
+		known[d.ref] = true
+		w := p.functions[d.ref]
+		if w != nil && (w.def.addr != "") == (d.addr != "") {
+			p.redefine(w, d)
+			continue
+		}
+		if w != nil {
+			p.remove(w)
+		}
+		w = p.add(d)
+		p.reportInvalidSettings(w)
+		w.publish()
+	}
+	for ref, w := range p.functions {
+		if !known[ref] {
+			p.remove(w)
+		}
+	}
 	return nil
 }
 
