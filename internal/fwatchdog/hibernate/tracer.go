@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/internal/host/ptrace"
 )
 
 // holdTime is how long a thread may take to stop. One that waits for a disk cannot.
@@ -109,7 +110,7 @@ func (t tracer) hold(pid, tid int) error {
 		return err
 	}
 	t[tid] = pid
-	hideInterruption(tid)
+	ptrace.HideInterruption(tid)
 	return nil
 }
 
@@ -118,7 +119,7 @@ func seize(tid int) error {
 	if err := step("hold"); err != nil {
 		return err
 	}
-	return ptrace(unix.PTRACE_SEIZE, tid, 0, unix.PTRACE_O_EXITKILL|unix.PTRACE_O_TRACESYSGOOD)
+	return ptrace.Request(unix.PTRACE_SEIZE, tid, 0, unix.PTRACE_O_EXITKILL|unix.PTRACE_O_TRACESYSGOOD)
 }
 
 // sharesOwnMemory is true for a child of vfork, which Go also starts on its own. To free its pages would free these.

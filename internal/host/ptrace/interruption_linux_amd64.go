@@ -1,0 +1,35 @@
+package ptrace
+
+import "golang.org/x/sys/unix"
+
+// RestartUnlessHandled is the result ERESTARTNOHAND of a system call.
+const RestartUnlessHandled = 1<<64 - 514
+
+// HideInterruption keeps a held thread from getting EINTR without a signal, as it would from epoll_wait and some
+// other calls; see signal(7). They begin anew. Only epoll ends a limited wait instead, or timers would be late.
+func HideInterruption(tid int) {
+	var r unix.PtraceRegs
+	if err := Transfer(unix.PTRACE_GETREGSET, tid, &r); err != nil {
+		return
+	}
+	interrupted := int64(r.Orig_rax) >= 0 && int64(r.Rax) == -int64(unix.EINTR)
+	if !interrupted || r.Orig_rax == unix.SYS_CLOSE {
+		return
+	}
+	r.Rax = RestartUnlessHandled
+	if inLimitedEpoll(&r) {
+		r.Rax = 0
+	}
+	_ = Transfer(unix.PTRACE_SETREGSET, tid, &r)
+}
+
+// inLimitedEpoll reports whether the thread's system call is a wait of epoll with a timeout.
+func inLimitedEpoll(r *unix.PtraceRegs) bool {
+	switch r.Orig_rax {
+	case unix.SYS_EPOLL_WAIT, unix.SYS_EPOLL_PWAIT:
+		return int32(r.R10) >= 0
+	case unix.SYS_EPOLL_PWAIT2:
+		return r.R10 != 0
+	}
+	return false
+}
