@@ -59,7 +59,8 @@ func watchClients(h Handler, bell *doorbell, processes []proctable.Process) *cli
 			c.counted[conn.id] = true
 		}
 	}
-	c.otherVisitor(s)
+	c.rearmBell(s)
+	c.otherVisitor(s, door{})
 	c.lastingClient(s)
 	return c
 }
@@ -71,14 +72,19 @@ func (c *clients) close() {
 	}
 }
 
-// use is the clients' part of Meter.Measure.
-func (c *clients) use(processes []proctable.Process) (client, visit Cause) {
+// use is the clients' part of Meter.Measure. A connection that the handler opens during the look seems a client's. If
+// it is traced, that connection is still open, and a second look finds it.
+func (c *clients) use(processes []proctable.Process, traced bool) (client, visit Cause) {
 	if c.kernel == nil {
 		return client, visit
 	}
 	s := c.look(processes)
+	rung := c.rearmBell(s)
+	if traced && (rung != door{} || slices.ContainsFunc(s.connections, connection.isClient)) {
+		s = c.look(c.Processes())
+	}
 	remote, local := c.tcpVisitors(s)
-	if visited := cmp.Or(local, c.otherVisitor(s)); visited != (door{}) {
+	if visited := cmp.Or(local, c.otherVisitor(s, rung)); visited != (door{}) {
 		visit = Cause{Port, "clients use its own " + visited.String() + " directly, or it does so itself"}
 	}
 	if used := cmp.Or(c.lastingClient(s), remote); used != (door{}) {
@@ -160,11 +166,16 @@ func (c *clients) tcpVisitors(s *sockets) (remote, local door) {
 	return remote, local
 }
 
-// otherVisitor returns a Unix socket or a mailbox of the handler if one has had a visitor for which there is no other
-// explanation: a health check, or a new connection of the handler to itself.
-func (c *clients) otherVisitor(s *sockets) (visited door) {
+// rearmBell returns a Unix socket or a mailbox of the handler if one has had a visitor since the last call.
+func (c *clients) rearmBell(s *sockets) (rung door) {
 	doors := slices.DeleteFunc(slices.Clone(s.listeners), func(l socket) bool { return l.port != 0 || !s.handler.Has(decimal(l.inode)) })
-	visited = c.bell.watch(c.Handler, s.handler, append(doors, s.emptyMailboxes()...))
+	return c.bell.watch(c.Handler, s.handler, append(doors, s.emptyMailboxes()...))
+}
+
+// otherVisitor returns the door of a new client of a Unix socket, or rung if there is no other explanation for that: a
+// health check, or a new connection of the handler to itself.
+func (c *clients) otherVisitor(s *sockets, rung door) (visited door) {
+	visited = rung
 	before, checking := c.ownVisits, c.Checking()
 	c.ownVisits = c.visits()
 	checked := checking || c.ownVisits != before // the connection of a check may seem a stranger's

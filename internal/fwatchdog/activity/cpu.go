@@ -30,6 +30,8 @@ type cpuSample struct {
 	reaped  map[int]uint64 // proctable.Process.ChildFaults by PID
 	// spawning means that a runnable process is new since the sample before, or that one of its children has ended.
 	spawning bool
+	// tracer is the thread of a trace, or 0. It slows a job, so it counts as one of the job's threads.
+	tracer int
 }
 
 type thread struct {
@@ -38,7 +40,7 @@ type thread struct {
 }
 
 // next returns the sample that follows s, which may be zero.
-func (s cpuSample) next(processes []proctable.Process, checks time.Duration) cpuSample {
+func (s cpuSample) next(processes []proctable.Process, checks time.Duration, tracer int) cpuSample {
 	now := cpuSample{at: time.Now(), checks: checks, threads: map[int]thread{}, reaped: map[int]uint64{}}
 	for _, p := range processes {
 		now.used += p.CPU
@@ -52,7 +54,19 @@ func (s cpuSample) next(processes []proctable.Process, checks time.Duration) cpu
 			}
 		}
 	}
+	if t, ok := proctable.ReadThread(tracer); ok {
+		now.threads[tracer], now.tracer = thread{Thread: t}, tracer
+	}
 	return now
+}
+
+func (s cpuSample) resting() bool {
+	for _, t := range s.threads {
+		if t.Runnable {
+			return false
+		}
+	}
+	return true
 }
 
 func (t thread) next(now proctable.Thread) thread {
@@ -66,6 +80,7 @@ func (t thread) next(now proctable.Thread) thread {
 func (s cpuSample) workSince(before cpuSample) Cause {
 	elapsed := s.at.Sub(before.at)
 	used := s.used - before.used - (s.checks - before.checks)
+	used += s.threads[s.tracer].Ran - before.threads[s.tracer].Ran
 	switch {
 	case used >= max(elapsed/busyShare, minBusyTime):
 		return Cause{CPU, fmt.Sprintf("its processes use %d %% of a processor", 100*used/elapsed)}
@@ -76,14 +91,14 @@ func (s cpuSample) workSince(before cpuSample) Cause {
 }
 
 // neverRested finds a job however little it gets: a thread that has not slept, or a script that runs one command
-// after another.
+// after another. A traced job sleeps at each system call, so any runnable thread must do.
 func (s cpuSample) neverRested(before cpuSample) bool {
 	for id, t := range s.threads {
 		if old := before.threads[id]; old.Runnable && t.Runnable && t.Sleeps == old.Sleeps && !t.timer {
 			return true
 		}
 	}
-	return before.spawning && s.spawning
+	return before.spawning && s.spawning || s.tracer != 0 && !before.resting() && !s.resting()
 }
 
 // wantedMore finds a job that also sleeps, for a disk or for its other threads: it has used 1/busyShare of the time in

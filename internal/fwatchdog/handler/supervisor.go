@@ -74,9 +74,10 @@ type Supervisor struct {
 
 	visits visits
 
-	question question
-	idleTime atomic.Int64 // of SetIdleTime, or 0
-	recheck  chan struct{}
+	question        question
+	idleTime        atomic.Int64 // of SetIdleTime, or 0
+	recheck         chan struct{}
+	parentStopsIdle atomic.Bool
 
 	cancel context.CancelFunc
 	grace  time.Duration // set by Stop, before it closes stop

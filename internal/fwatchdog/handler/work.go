@@ -29,6 +29,7 @@ type workWatch struct {
 	s     *Supervisor
 	mu    sync.Mutex
 	meter activity.Meter
+	trace visitTrace
 	uses  uint64    // gate.uses at the last check
 	began time.Time // the meter
 	found time.Time // when the meter last found work
@@ -36,7 +37,9 @@ type workWatch struct {
 }
 
 func (s *Supervisor) newWorkWatch() *workWatch {
-	return &workWatch{s: s, meter: activity.Meter{Handler: s.watched()}, found: s.visits.trusted}
+	w := &workWatch{s: s, meter: activity.Meter{Handler: s.watched()}, found: s.visits.trusted}
+	w.trace = visitTrace{s: s, meter: &w.meter}
+	return w
 }
 
 func (s *Supervisor) watched() activity.Handler {
@@ -58,7 +61,9 @@ func (s *Supervisor) measuresWork() bool {
 func (w *workWatch) run(ctx context.Context) {
 	if w.s.cfg.MeasureWork && wait.For(ctx, minWorkInterval) == nil { // not while the first request is served
 		w.mu.Lock()
-		w.meter.NoteDoors()
+		if !w.meter.Measuring() {
+			w.meter.NoteDoors()
+		}
 		w.mu.Unlock()
 	}
 	for pause := w.interval(); wait.For(ctx, pause) == nil; pause = w.pause() {
@@ -101,9 +106,10 @@ func (w *workWatch) check() {
 		w.began = time.Now()
 	default:
 		use, visit := w.meter.Measure()
-		if now, _, _ := w.s.lastUse(); now != uses {
+		if !w.s.noRequestSince(uses) {
 			break // it may have been that request
 		}
+		w.trace.update(use, visit, uses, since)
 		if cause = use; visit.Kind != "" && !isWork(use) && w.s.visitCounts() {
 			cause = visit
 		}

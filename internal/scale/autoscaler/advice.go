@@ -7,7 +7,7 @@ import (
 )
 
 // advise tells the owner of a local function once that its load needs more replicas than it may have, and once
-// for each period of work that only this work keeps it awake.
+// for each time without requests that only work keeps it awake.
 func (c *collector) advise(d Decision) {
 	warn := func(reason, message string) {
 		c.a.cfg.Provider.Event(c.fn.Ref, function.Event{Warning: true, Reason: reason, Message: message})
@@ -17,15 +17,14 @@ func (c *collector) advise(d Decision) {
 		warn("MaxReached", c.fn.MaxAdvice)
 	}
 	if d.Work == "" || d.IdleAfter == 0 {
-		c.t.toldWork = false
 		return
 	}
 	last := latest(c.demand.LastStart, c.demand.LastEnd)
 	for _, p := range c.pods {
 		last = latest(last, p.Info().Created)
 	}
-	if !c.t.toldWork && c.now.Sub(last) >= d.IdleAfter {
-		c.t.toldWork = true
+	if last.After(c.t.toldWork) && c.now.Sub(last) >= d.IdleAfter {
+		c.t.toldWork = c.now
 		warn("KeptAwake", fmt.Sprintf("no new request for %s, but the program is busy. %s", d.IdleAfter, c.awake().workSentence(d)))
 	}
 }

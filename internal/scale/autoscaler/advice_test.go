@@ -44,7 +44,13 @@ func TestWorkKeepsFunctionAwake(t *testing.T) {
 			if wait(50 * time.Second); len(c.told("KeptAwake")) > 0 {
 				t.Error("the work is logged before the idle time has passed")
 			}
-			wait(5 * time.Minute)
+			for range 5 { // work that comes and goes is logged once
+				wait(50 * time.Second)
+				c.setWork(0)
+				wait(10 * time.Second)
+				c.setWork(1)
+			}
+			wait(10 * time.Second)
 			e, told := explain(a, c), c.told("KeptAwake")
 			if c.replicas() != 1 || !strings.Contains(e.Summary, computing) || !strings.Contains(e.KeptAwake, computing+". Turn it off") {
 				t.Errorf("got %d replicas and %+v", c.replicas(), e)

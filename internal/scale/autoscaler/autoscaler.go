@@ -281,9 +281,10 @@ type trackedFunction struct {
 	lastEnd      time.Time
 	observed     map[string]observedPod // by name
 	problemsSent map[string]time.Time   // by the reason of the Event
-	// toldMax and toldWork: advise has reported the maximum, and the present period of work.
-	toldMax, toldWork bool
-	podFailures       fleet.FailureLog
+	// toldMax and toldWork: whether advise has reported the maximum, and when it last reported work.
+	toldMax     bool
+	toldWork    time.Time
+	podFailures fleet.FailureLog
 
 	mu sync.Mutex // guards the fields below
 	// A function is evaluated by one worker at a time, and not while a change of

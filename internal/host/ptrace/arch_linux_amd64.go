@@ -2,6 +2,8 @@ package ptrace
 
 import "golang.org/x/sys/unix"
 
+const nativeArch = unix.AUDIT_ARCH_X86_64
+
 // RestartUnlessHandled is the result ERESTARTNOHAND of a system call.
 const RestartUnlessHandled = 1<<64 - 514
 
