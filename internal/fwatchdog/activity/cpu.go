@@ -91,14 +91,14 @@ func (s cpuSample) workSince(before cpuSample) Cause {
 }
 
 // neverRested finds a job however little it gets: a thread that has not slept, or a script that runs one command
-// after another. A traced job sleeps at each system call, so any runnable thread must do.
+// after another. A traced job sleeps at each system call, and so looks like a timer.
 func (s cpuSample) neverRested(before cpuSample) bool {
 	for id, t := range s.threads {
-		if old := before.threads[id]; old.Runnable && t.Runnable && t.Sleeps == old.Sleeps && !t.timer {
+		if old := before.threads[id]; old.Runnable && t.Runnable && t.Sleeps == old.Sleeps && (!t.timer || s.tracer != 0) {
 			return true
 		}
 	}
-	return before.spawning && s.spawning || s.tracer != 0 && !before.resting() && !s.resting()
+	return before.spawning && s.spawning
 }
 
 // wantedMore finds a job that also sleeps, for a disk or for its other threads: it has used 1/busyShare of the time in
@@ -110,6 +110,9 @@ func (s cpuSample) wantedMore(before cpuSample) bool {
 		old := before.threads[id]
 		ran += t.Ran - old.Ran
 		waited += t.Waited - old.Waited
+	}
+	if s.tracer != 0 && waited >= elapsed/2 && !before.resting() && !s.resting() { // in place of neverRested
+		return true
 	}
 	ran -= s.checks - before.checks
 	return waited >= minBusyTime && ran >= max(minStarvedTime, elapsed/starvedShare, (elapsed-waited)/busyShare)

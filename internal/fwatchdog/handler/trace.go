@@ -7,7 +7,7 @@ import (
 )
 
 // visitTrace decides when a handler that is stopped when idle is traced, so that its own visits do not count. That slows
-// it, so it begins only when nothing but visits keeps the handler from stopping, and at most once within an idle time.
+// it, so it begins only when nothing but visits has kept the handler awake for an idle time, or keeps it from giving way.
 type visitTrace struct {
 	s     *Supervisor
 	meter *activity.Meter
@@ -36,9 +36,7 @@ func (t *visitTrace) update(use, visit activity.Cause, uses uint64, lastRequest 
 }
 
 func (t *visitTrace) isDue(lastRequest time.Time) bool {
-	s, idle := t.s, t.s.busyWithin()
-	if !s.stopsIdle() || !s.cfg.OwnsProcess || !s.measuresWork() || time.Since(t.began) < idle {
-		return false
-	}
-	return s.isAsked() || min(time.Since(lastRequest), time.Since(t.inUse)) >= idle
+	s := t.s
+	quiet := min(time.Since(lastRequest), time.Since(t.inUse), time.Since(t.began))
+	return s.stopsIdle() && s.cfg.OwnsProcess && s.measuresWork() && (quiet >= s.busyWithin() || s.isAsked())
 }

@@ -2,7 +2,10 @@ package ptrace
 
 import "golang.org/x/sys/unix"
 
-const nativeArch = unix.AUDIT_ARCH_X86_64
+const (
+	nativeArch   = unix.AUDIT_ARCH_X86_64
+	sysEpollWait = unix.SYS_EPOLL_WAIT
+)
 
 // RestartUnlessHandled is the result ERESTARTNOHAND of a system call.
 const RestartUnlessHandled = 1<<64 - 514
@@ -19,19 +22,10 @@ func HideInterruption(tid int) {
 		return
 	}
 	r.Rax = RestartUnlessHandled
-	if inLimitedEpoll(&r) {
+	if isLimitedEpoll(r.Orig_rax, r.R10) {
 		r.Rax = 0
 	}
 	_ = Transfer(unix.PTRACE_SETREGSET, tid, &r)
 }
 
-// inLimitedEpoll reports whether the thread's system call is a wait of epoll with a timeout.
-func inLimitedEpoll(r *unix.PtraceRegs) bool {
-	switch r.Orig_rax {
-	case unix.SYS_EPOLL_WAIT, unix.SYS_EPOLL_PWAIT:
-		return int32(r.R10) >= 0
-	case unix.SYS_EPOLL_PWAIT2:
-		return r.R10 != 0
-	}
-	return false
-}
+func (call) hideInterruption(tid int) { HideInterruption(tid) }

@@ -8,7 +8,6 @@ import (
 	"runtime"
 	"sync"
 	"sync/atomic"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -27,7 +26,7 @@ type Follower struct {
 	connected func()
 	thread    atomic.Int64 // 0 after the end
 
-	connecting  map[int]bool // the threads that are in connect or accept
+	calls       map[int]call // the last of each thread
 	interrupted map[int]bool // the threads whose first stop is still to come
 	ending      bool
 }
@@ -39,7 +38,7 @@ func Follow(processes []proctable.Process, wanted func() bool, connected func())
 	if !survivesPtrace() {
 		return nil
 	}
-	f := &Follower{wanted: wanted, connected: connected, connecting: map[int]bool{}, interrupted: map[int]bool{}}
+	f := &Follower{wanted: wanted, connected: connected, calls: map[int]call{}, interrupted: map[int]bool{}}
 	began := make(chan bool)
 	onSpareThread(func() {
 		f.thread.Store(int64(unix.Gettid()))
@@ -94,7 +93,11 @@ func onSpareThread(work func()) {
 
 func (f *Follower) seize(pid int) {
 	for _, tid := range proctable.Threads(pid) {
-		if Request(unix.PTRACE_SEIZE, tid, 0, unix.PTRACE_O_TRACESYSGOOD|unix.PTRACE_O_TRACECLONE) == nil && unix.PtraceInterrupt(tid) == nil {
+		if Request(unix.PTRACE_SEIZE, tid, 0, unix.PTRACE_O_TRACESYSGOOD|unix.PTRACE_O_TRACECLONE) != nil {
+			continue
+		}
+		f.calls[tid] = waitingCall(tid)
+		if unix.PtraceInterrupt(tid) == nil {
 			f.interrupted[tid] = true
 		}
 	}
@@ -130,45 +133,34 @@ func (f *Follower) inspect(tid int, s Stop) (signal Stop, signalFollows bool) {
 	case s == CallStop:
 		return 0, f.inspectCall(tid)
 	case s.IsHeld():
-		HideInterruption(tid)
+		f.calls[tid].hideInterruption(tid)
 		f.ending = f.ending || s&0xff != Stop(unix.SIGTRAP) // job control has stopped it
 	case s>>8 == 0:
 		if proctable.ReadStatus(tid).Signals("SigCgt")&(1<<(s-1)) == 0 { // only a traced thread is woken for an ignored signal
-			HideInterruption(tid)
+			f.calls[tid].hideInterruption(tid)
 		}
 		return s, false
 	}
 	return 0, false
 }
 
-// callInfo is the beginning of struct ptrace_syscall_info.
-type callInfo struct {
-	op    uint8
-	arch  uint32
-	_     [2]uint64
-	value int64 // the number of the call at its entry, and its result at the exit
-}
-
 func (f *Follower) inspectCall(tid int) (interrupted bool) {
-	var info callInfo
-	err := Request(unix.PTRACE_GET_SYSCALL_INFO, tid, unsafe.Sizeof(info), uintptr(unsafe.Pointer(&info)))
-	switch {
-	case err == unix.ESRCH:
-	case err != nil, info.arch != nativeArch: // Linux before 5.3, or a 32-bit program
-		f.ending = true
-	case info.op == unix.PTRACE_SYSCALL_INFO_ENTRY:
-		switch info.value {
-		case unix.SYS_CONNECT, unix.SYS_ACCEPT, unix.SYS_ACCEPT4:
-			f.connecting[tid] = true
-		case unix.SYS_EXECVE, unix.SYS_EXECVEAT, unix.SYS_PTRACE:
-			f.ending = true
-		}
-	default:
-		if f.connecting[tid] && !f.ending && (info.value >= 0 || info.value == -int64(unix.EINPROGRESS)) {
+	c, entry, err := readCall(tid)
+	if err != nil { // Linux before 5.3, or a 32-bit program, unless the thread has been killed
+		f.ending = f.ending || err != unix.ESRCH
+		return false
+	}
+	if entry {
+		f.calls[tid] = c
+		f.ending = f.ending || c.number == unix.SYS_EXECVE || c.number == unix.SYS_EXECVEAT || c.number == unix.SYS_PTRACE
+		return false
+	}
+	result := int64(c.number)
+	switch f.calls[tid].number {
+	case unix.SYS_CONNECT, unix.SYS_ACCEPT, unix.SYS_ACCEPT4:
+		if !f.ending && (result >= 0 || result == -int64(unix.EINPROGRESS)) {
 			f.connected()
 		}
-		delete(f.connecting, tid)
-		return info.value == -int64(unix.EINTR)
 	}
-	return false
+	return result == -int64(unix.EINTR)
 }

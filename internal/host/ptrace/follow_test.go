@@ -1,0 +1,262 @@
+//go:build linux && (amd64 || arm64)
+
+package ptrace
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"os/signal"
+	"runtime"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/test/support/programtest"
+)
+
+func init() {
+	if os.Getenv("SUBJECT") != "" {
+		runtime.LockOSThread() // main then keeps the main thread
+	}
+}
+
+func TestMain(m *testing.M) {
+	if os.Getenv("SUBJECT") == "" {
+		os.Exit(m.Run())
+	}
+	runSubject()
+}
+
+// runSubject answers each line of its input with one line. It ignores SIGUSR1, and catches SIGUSR2.
+func runSubject() {
+	caught := make(chan os.Signal, 1)
+	signal.Ignore(unix.SIGUSR1)
+	signal.Notify(caught, unix.SIGUSR2)
+	epoll, _ := unix.EpollCreate1(0)
+	_ = unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, 0, &unix.EpollEvent{Events: unix.EPOLLIN})
+	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
+		var answer any = "ok"
+		switch command, timeout := in.Text(), -1; command {
+		case "epoll for an hour":
+			timeout = 3600_000
+			fallthrough
+		case "epoll":
+			answer = fmt.Sprint(unix.EpollWait(epoll, make([]unix.EpollEvent, 1), timeout))
+		case "signal":
+			answer = <-caught
+		case "connect":
+			answer = onNewThread(connectToItself)
+		case "child":
+			out, _ := exec.Command("grep", "TracerPid", "/proc/self/status").Output()
+			answer = strings.Fields(string(out))
+		case "exec":
+			answer = syscall.Exec("/bin/sh", []string{"sh", "-c", "grep TracerPid /proc/$$/status; cat"}, os.Environ())
+		case "ptrace":
+			_ = unix.PtraceCont(0, 0)
+			answer = proctable.ReadStatus(os.Getpid())["TracerPid"]
+		}
+		fmt.Println(answer)
+	}
+}
+
+// onNewThread uses up more threads than the subject has.
+func onNewThread(work func() error) (err error) {
+	done := make(chan struct{})
+	for i := range 21 {
+		go func() {
+			runtime.LockOSThread()
+			if i == 20 {
+				err = work()
+			}
+			done <- struct{}{}
+		}()
+		<-done
+	}
+	return err
+}
+
+func connectToItself() error {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err == nil {
+		_, err = net.Dial("tcp", l.Addr().String())
+	}
+	if err == nil {
+		_, err = l.Accept()
+	}
+	return err
+}
+
+type subject struct {
+	*testing.T
+	pid         int
+	in          io.Writer
+	out         *bufio.Scanner
+	follower    *Follower
+	unwanted    atomic.Bool
+	connections atomic.Int32
+}
+
+func startSubject(t *testing.T) *subject {
+	cmd := exec.Command(os.Args[0])
+	cmd.Env = append(os.Environ(), "SUBJECT=1", "GODEBUG=asyncpreemptoff=1")
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: unix.SIGKILL}
+	in, _ := cmd.StdinPipe()
+	out, _ := cmd.StdoutPipe()
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	s := &subject{T: t, pid: cmd.Process.Pid, in: in, out: bufio.NewScanner(out)}
+	t.Cleanup(func() {
+		_ = cmd.Process.Kill()
+		s.waitEnded()
+		_ = cmd.Wait()
+	})
+	s.want("hello", "ok")
+	return s
+}
+
+func (s *subject) follow() {
+	s.Helper()
+	s.follower = Follow([]proctable.Process{{PID: s.pid}}, func() bool { return !s.unwanted.Load() }, func() { s.connections.Add(1) })
+	if s.follower == nil {
+		s.Skip("needs ptrace")
+	}
+}
+
+func (s *subject) send(command string) { _, _ = fmt.Fprintln(s.in, command) }
+
+func (s *subject) wantAnswer(want string) {
+	s.Helper()
+	if s.out.Scan(); s.out.Text() != want {
+		s.Fatalf("got %q, want %q", s.out.Text(), want)
+	}
+}
+
+func (s *subject) want(command, answer string) {
+	s.Helper()
+	s.send(command)
+	s.wantAnswer(answer)
+}
+
+func (s *subject) signal(signal unix.Signal) { _ = unix.Tgkill(s.pid, s.pid, signal) }
+
+func (s *subject) waitEnded() {
+	s.Helper()
+	programtest.Eventually(s, "the Follower has ended", func() bool {
+		return s.follower.Thread() == 0 && proctable.ReadStatus(s.pid)["TracerPid"] == "0"
+	})
+}
+
+func (s *subject) waitInEpoll() {
+	s.Helper()
+	waitsIn := func(tid int, calls ...uint64) bool {
+		status := proctable.ReadStatus(tid)
+		return status.Signals("SigPnd") == 0 && strings.HasPrefix(status["State"], "S") && slices.Contains(calls, waitingCall(tid).number)
+	}
+	programtest.Eventually(s, "it waits in epoll, and its other threads rest", func() bool {
+		return waitsIn(s.pid, sysEpollWait, unix.SYS_EPOLL_PWAIT) &&
+			!slices.ContainsFunc(proctable.Threads(s.pid), func(tid int) bool {
+				return tid != s.pid && !waitsIn(tid, unix.SYS_FUTEX, unix.SYS_RESTART_SYSCALL, unix.SYS_EPOLL_PWAIT)
+			})
+	})
+}
+
+func TestBothEndsOfAConnectionAreReported(t *testing.T) {
+	s := startSubject(t)
+	s.follow()
+	s.want("connect", "<nil>")
+	if n := s.connections.Load(); n != 2 {
+		t.Errorf("got %d reports", n)
+	}
+	s.unwanted.Store(true)
+	s.want("connect", "<nil>")
+	if s.waitEnded(); s.connections.Load() != 2 {
+		t.Error("a connection was reported after the end")
+	}
+}
+
+func TestOnlyCaughtSignalsInterrupt(t *testing.T) {
+	s := startSubject(t)
+	s.send("epoll")
+	s.waitInEpoll()
+	s.follow()
+	s.waitInEpoll()
+	s.signal(unix.SIGUSR1)
+	s.waitInEpoll()
+	s.want("epoll", "1 <nil>")
+
+	s.waitInEpoll()
+	s.signal(unix.SIGUSR2)
+	s.wantAnswer("-1 interrupted system call")
+	s.want("signal", unix.SIGUSR2.String())
+
+	s.send("epoll")
+	s.waitInEpoll()
+	s.unwanted.Store(true)
+	s.signal(unix.SIGUSR1)
+	s.waitInEpoll()
+	s.want("hello", "1 <nil>")
+}
+
+func TestTimersAreNotLate(t *testing.T) {
+	s := startSubject(t)
+	s.send("epoll for an hour")
+	s.waitInEpoll()
+	s.follow()
+	s.wantAnswer("0 <nil>")
+}
+
+func TestSignalThatEndsTheTraceArrives(t *testing.T) {
+	s := startSubject(t)
+	s.follow()
+	s.send("signal")
+	s.unwanted.Store(true)
+	s.signal(unix.SIGUSR2)
+	s.wantAnswer(unix.SIGUSR2.String())
+}
+
+func TestOtherProgramsAreNotTraced(t *testing.T) {
+	s := startSubject(t)
+	s.follow()
+	s.want("child", "[TracerPid: 0]")
+	if s.follower.Thread() == 0 {
+		t.Error("a child has ended the trace")
+	}
+	s.want("exec", "TracerPid:\t0")
+}
+
+func TestSubjectMayUsePtrace(t *testing.T) {
+	s := startSubject(t)
+	s.follow()
+	s.want("ptrace", "0")
+}
+
+func TestStoppedSubjectStaysStopped(t *testing.T) {
+	s := startSubject(t)
+	s.follow()
+	s.signal(unix.SIGSTOP)
+	s.waitEnded()
+	programtest.Eventually(t, "it is stopped", func() bool { return programtest.Stopped(s.pid) })
+	s.signal(unix.SIGCONT)
+	s.want("hello", "ok")
+}
+
+func TestSpareThreadIsNoParent(t *testing.T) {
+	s := startSubject(t)
+	for range 50 {
+		thread := make(chan int, 1)
+		onSpareThread(func() { thread <- unix.Gettid() })
+		tid := <-thread
+		programtest.Eventually(t, "the thread has ended", func() bool { return proctable.ReadStatus(tid).Exited() })
+	}
+	s.want("hello", "ok")
+}
