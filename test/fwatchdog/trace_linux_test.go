@@ -1,8 +1,11 @@
 package fwatchdog_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/weir-run/weir/internal/base/contract"
 )
@@ -60,6 +63,17 @@ func TestOwnShortConnectionsCountWithoutPtrace(t *testing.T) {
 	w.WaitLog("directly, or it does so itself")
 	if wantStatus(t, w.do("GET", "/", ""), 200); strings.Contains(w.Log.String(), traceBegins) {
 		t.Error("the log reports a trace")
+	}
+}
+
+func TestHandlerWithItsOwnFilterIsNotTraced(t *testing.T) {
+	t.Parallel()
+	cmd := subjectCommand(t)
+	needTrait(t, cmd, "seccomp")
+	command := fmt.Sprintf("fprocess=./subject kill-at %d /usr/bin/python3 server.py tcp", unix.SYS_RESTART_SYSCALL)
+	w, _ := startPingServer(t, cmd, "tcp", stopWhenIdle, command)
+	if log := w.LogUpTo("directly, or it does so itself"); strings.Contains(log, traceBegins) {
+		t.Error("it is traced")
 	}
 }
 

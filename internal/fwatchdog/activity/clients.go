@@ -60,7 +60,7 @@ func watchClients(h Handler, bell *doorbell, processes []proctable.Process) *cli
 		}
 	}
 	c.rearmBell(s)
-	c.otherVisitor(s, door{})
+	c.otherVisitor(s, rings{})
 	c.lastingClient(s)
 	return c
 }
@@ -80,7 +80,7 @@ func (c *clients) use(processes []proctable.Process, traced bool) (client, visit
 	}
 	s := c.look(processes)
 	rung := c.rearmBell(s)
-	if traced && (rung != door{} || slices.ContainsFunc(s.connections, connection.isClient)) {
+	if traced && (rung.count > 0 || slices.ContainsFunc(s.connections, connection.isClient)) {
 		s = c.look(c.Processes())
 	}
 	remote, local := c.tcpVisitors(s)
@@ -166,16 +166,15 @@ func (c *clients) tcpVisitors(s *sockets) (remote, local door) {
 	return remote, local
 }
 
-// rearmBell returns a Unix socket or a mailbox of the handler if one has had a visitor since the last call.
-func (c *clients) rearmBell(s *sockets) (rung door) {
+// rearmBell returns the visits to the Unix sockets and mailboxes of the handler since the last call.
+func (c *clients) rearmBell(s *sockets) rings {
 	doors := slices.DeleteFunc(slices.Clone(s.listeners), func(l socket) bool { return l.port != 0 || !s.handler.Has(decimal(l.inode)) })
 	return c.bell.watch(c.Handler, s.handler, append(doors, s.emptyMailboxes()...))
 }
 
-// otherVisitor returns the door of a new client of a Unix socket, or rung if there is no other explanation for that: a
-// health check, or a new connection of the handler to itself.
-func (c *clients) otherVisitor(s *sockets, rung door) (visited door) {
-	visited = rung
+// otherVisitor returns the door of a new client of a Unix socket, or that of the rings if they outnumber the handler's new
+// connections to itself.
+func (c *clients) otherVisitor(s *sockets, rung rings) (visited door) {
 	before, checking := c.ownVisits, c.Checking()
 	c.ownVisits = c.visits()
 	checked := checking || c.ownVisits != before // the connection of a check may seem a stranger's
@@ -186,8 +185,11 @@ func (c *clients) otherVisitor(s *sockets, rung door) (visited door) {
 		case conn.isClient() && !checked:
 			return conn.door
 		case conn.from == itself:
-			visited = door{}
+			rung.count--
 		}
+	}
+	if rung.count > 0 {
+		visited = rung.at
 	}
 	return visited
 }

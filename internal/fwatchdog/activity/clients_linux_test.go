@@ -60,6 +60,23 @@ func TestShortClientThatOnlyListensCounts(t *testing.T) {
 	})
 }
 
+func TestOwnConnectionHidesNoDatagram(t *testing.T) {
+	if !mayBorrow() {
+		t.Skip("needs pidfd_getfd")
+	}
+	server, client := startPair(t, "AF_UNIX, SOCK_DGRAM", "'box'")
+	server.do("door = socket(AF_UNIX); door.bind('door'); door.listen(); kept = []")
+	m := server.meter()
+	const own = "c = socket(AF_UNIX); c.connect('door'); kept += [c, door.accept()]"
+	if server.do(own); m.anyUse().Kind == Port {
+		t.Fatal("its own connection counts")
+	}
+	wantUse(t, m, func() {
+		client.do("socket(AF_UNIX, SOCK_DGRAM).sendto(b'x', at)")
+		server.do("l.recv(1); " + own)
+	})
+}
+
 func TestClientCountsAfterItsListenerHasClosed(t *testing.T) {
 	for family, address := range map[string]string{"AF_INET": anyPort, "AF_UNIX": "'door'"} {
 		server, client := startPair(t, family, address)

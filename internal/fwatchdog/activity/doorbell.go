@@ -14,20 +14,25 @@ type doorbell struct {
 	doors  []socket
 	wire   *tripwire
 	dials  int64 // the beginnings and ends of this process's connections, before the wire was laid
-	rung   bool
+	rings  int
 }
 
-// watch returns the first of the present doors if any of them has had a visitor, and goes on with new ones.
-func (b *doorbell) watch(h Handler, owners *proctable.Sockets, doors []socket) (visited door) {
+type rings struct {
+	count int
+	at    door
+}
+
+// watch returns how many visitors the present doors have had, and the first of those doors. It goes on with new ones.
+func (b *doorbell) watch(h Handler, owners *proctable.Sockets, doors []socket) (r rings) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.removeWire(h)
-	if b.rung {
-		visited = b.doors[0].door
+	if b.rings > 0 {
+		r = rings{b.rings, b.doors[0].door}
 	}
-	b.owners, b.doors, b.rung = owners, doors, false
+	b.owners, b.doors, b.rings = owners, doors, 0
 	b.layWire(h)
-	return visited
+	return r
 }
 
 // NoteCheck must follow each change of Checking. Any goroutine may call it, also for nil.
@@ -49,8 +54,8 @@ func (b *doorbell) layWire(h Handler) {
 }
 
 func (b *doorbell) removeWire(h Handler) {
-	if b.wire.remove() && b.dials == h.visits().dials {
-		b.rung = true
+	if arrivals := b.wire.remove(); arrivals > 0 && b.dials == h.visits().dials {
+		b.rings += arrivals
 	}
 	b.wire = nil
 }

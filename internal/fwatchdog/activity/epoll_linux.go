@@ -23,7 +23,7 @@ var mayBorrow = sync.OnceValue(func() bool {
 
 // openEpoll returns an epoll instance that gets an event whenever something arrives at sockets of other processes.
 // It neither changes them nor keeps them open: epoll watches a socket for as long as any process has it.
-func openEpoll(owners *proctable.Sockets, sockets []socket) (epoll int, err error) {
+func openEpoll(owners *proctable.Sockets, sockets []socket, events uint32) (epoll int, err error) {
 	if !mayBorrow() {
 		return 0, errors.ErrUnsupported
 	}
@@ -32,7 +32,7 @@ func openEpoll(owners *proctable.Sockets, sockets []socket) (epoll int, err erro
 		return 0, err
 	}
 	for _, s := range sockets {
-		if err := watch(epoll, owners.Descriptor(decimal(s.inode))); err != nil {
+		if err := watch(epoll, owners.Descriptor(decimal(s.inode)), events); err != nil {
 			_ = unix.Close(epoll)
 			return 0, err
 		}
@@ -40,7 +40,7 @@ func openEpoll(owners *proctable.Sockets, sockets []socket) (epoll int, err erro
 	return epoll, nil
 }
 
-func watch(epoll int, d proctable.Descriptor) error {
+func watch(epoll int, d proctable.Descriptor, events uint32) error {
 	owner, err := unix.PidfdOpen(d.PID, 0)
 	if err != nil {
 		return err
@@ -51,7 +51,7 @@ func watch(epoll int, d proctable.Descriptor) error {
 		return err
 	}
 	defer unix.Close(borrowed)
-	return unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, borrowed, &unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLET})
+	return unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, borrowed, &unix.EpollEvent{Events: events | unix.EPOLLET})
 }
 
 // takeEvents reports whether there were any.
@@ -68,7 +68,7 @@ func takeEvents(epoll int) (found bool) {
 // ringOnArrival calls ring if something waits at one of the sockets, and whenever more arrives. It returns nil if the
 // system does not allow that.
 func ringOnArrival(owners *proctable.Sockets, sockets []socket, ring func()) (stop func()) {
-	epoll, err := openEpoll(owners, sockets)
+	epoll, err := openEpoll(owners, sockets, unix.EPOLLIN)
 	if err != nil {
 		return nil
 	}

@@ -3,7 +3,6 @@ package activity
 import (
 	"cmp"
 	"sync"
-	"sync/atomic"
 
 	"github.com/weir-run/weir/internal/host/proctable"
 	"github.com/weir-run/weir/internal/host/ptrace"
@@ -13,11 +12,10 @@ import (
 // open: the thread that has made or accepted it waits meanwhile. A connection that it does not see remains a visit.
 type trace struct {
 	follower *ptrace.Follower
-	ended    atomic.Bool
 
 	mu            sync.Mutex // also for clients
-	clients       *clients
-	client, visit Cause // since the last call of use
+	clients       *clients   // nil after the end
+	client, visit Cause      // since the last call of use
 }
 
 // Trace makes Measure leave out the handler's own connections, until EndTrace, the end of the period, or wanted returns
@@ -26,7 +24,7 @@ func (m *Meter) Trace(wanted func() bool) {
 	m.EndTrace()
 	t := &trace{clients: m.clients}
 	processes := m.Processes()
-	t.follower = ptrace.Follow(processes, func() bool { return !t.ended.Load() && wanted() }, t.look)
+	t.follower = ptrace.Follow(processes, wanted, t.look)
 	if t.follower != nil {
 		m.trace = t
 		m.cpu = m.cpu.next(processes, m.CheckTime(), m.tracer())
@@ -47,17 +45,17 @@ func (m *Meter) tracer() int {
 // EndTrace does nothing if there is none.
 func (m *Meter) EndTrace() {
 	if t := m.trace; t != nil {
+		t.follower.End()
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		t.ended.Store(true)
-		m.trace = nil
+		t.clients, m.trace = nil, nil
 	}
 }
 
 func (t *trace) look() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.ended.Load() {
+	if t.clients != nil {
 		t.note(t.clients.Processes())
 	}
 }

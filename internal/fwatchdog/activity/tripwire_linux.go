@@ -13,9 +13,9 @@ import (
 	"github.com/weir-run/weir/internal/host/proctable"
 )
 
-// tripwire notices Unix connections and datagrams for a handler that runs. The kernel keeps no record of them, and
-// epoll drops its event if the handler takes them first. But the thread in epoll_wait has then been woken and has gone
-// back to sleep, and the kernel counts that.
+// tripwire counts Unix connections and datagrams for a handler that runs. The kernel keeps no record of them, and epoll
+// drops its event if the handler takes them first. So the wire asks for EPOLLRDBAND, which each arrival announces, and
+// which is never true. The thread in epoll_wait is woken and goes back to sleep, and the kernel counts that.
 type tripwire struct {
 	epoll, cut int // cut is an eventfd that ends the wait
 	thread     int
@@ -25,11 +25,11 @@ type tripwire struct {
 
 // layTripwire returns nil if the system does not allow one.
 func layTripwire(owners *proctable.Sockets, listeners []socket) *tripwire {
-	epoll, err := openEpoll(owners, listeners)
+	epoll, err := openEpoll(owners, listeners, unix.EPOLLRDBAND)
 	if err != nil {
 		return nil
 	}
-	takeEvents(epoll) // of connections that the handler has left in its queue
+	takeEvents(epoll) // of sockets that have failed or were shut down
 	w := &tripwire{epoll: epoll, tripped: make(chan bool, 1)}
 	w.cut, err = unix.Eventfd(0, unix.EFD_CLOEXEC)
 	if err == nil {
@@ -80,16 +80,19 @@ func (w *tripwire) awaitSleep() uint64 {
 	}
 }
 
-// remove reports whether there has been a connection. w may be nil.
-func (w *tripwire) remove() (tripped bool) {
+// remove returns the number of arrivals, or less if some came at the same moment. w may be nil.
+func (w *tripwire) remove() (arrivals int) {
 	if w == nil {
-		return false
+		return 0
 	}
 	defer w.close()
 	thread, _ := proctable.ReadThread(w.thread)
-	woken := thread.Runnable || thread.Sleeps > w.sleeps
+	arrivals = int(max(thread.Sleeps, w.sleeps) - w.sleeps)
 	_, _ = unix.Write(w.cut, []byte{7: 1})
-	return <-w.tripped || woken
+	if <-w.tripped || thread.Runnable {
+		arrivals++
+	}
+	return arrivals
 }
 
 func (w *tripwire) close() {

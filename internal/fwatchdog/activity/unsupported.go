@@ -10,4 +10,4 @@ type tripwire struct{}
 
 func layTripwire(*proctable.Sockets, []socket) *tripwire { return nil }
 
-func (*tripwire) remove() (tripped bool) { return false }
+func (*tripwire) remove() (arrivals int) { return 0 }

@@ -7,6 +7,12 @@ const (
 	sysEpollWait = unix.SYS_EPOLL_WAIT
 )
 
+// The calls for isResumable and clones that arm64 lacks.
+var (
+	olderWaits  = []uint64{unix.SYS_POLL, unix.SYS_SELECT, unix.SYS_EPOLL_WAIT, unix.SYS_PAUSE}
+	olderClones = []uint64{unix.SYS_FORK, unix.SYS_VFORK}
+)
+
 // RestartUnlessHandled is the result ERESTARTNOHAND of a system call.
 const RestartUnlessHandled = 1<<64 - 514
 

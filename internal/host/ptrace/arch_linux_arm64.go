@@ -7,6 +7,8 @@ const (
 	sysEpollWait = 1<<64 - 1 // it has none
 )
 
+var olderWaits, olderClones []uint64
+
 // HideInterruption cannot repeat a call that returns EINTR, because that has replaced its first argument.
 func HideInterruption(int) {}
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -38,6 +39,29 @@ func waitingCall(tid int) (c call) {
 	text, _ := os.ReadFile(proctable.File(tid, "syscall"))
 	_, _ = fmt.Sscan(string(text), &c.number, &c.args[0], &c.args[1], &c.args[2], &c.args[3], &c.args[4], &c.args[5], &c.sp, &c.pc)
 	return c
+}
+
+// isResumable reports whether an interruption can be hidden. Others would return only a part of their data, or wait for
+// their whole timeout again.
+func (c call) isResumable() bool {
+	switch c.number {
+	case unix.SYS_FUTEX, unix.SYS_NANOSLEEP, unix.SYS_CLOCK_NANOSLEEP, unix.SYS_RESTART_SYSCALL, unix.SYS_RT_SIGSUSPEND,
+		unix.SYS_PPOLL, unix.SYS_PSELECT6, unix.SYS_EPOLL_PWAIT, unix.SYS_EPOLL_PWAIT2,
+		unix.SYS_ACCEPT, unix.SYS_ACCEPT4, unix.SYS_FLOCK, unix.SYS_FCNTL, unix.SYS_SEMOP, unix.SYS_WAIT4, unix.SYS_WAITID:
+		return true
+	case unix.SYS_SEMTIMEDOP:
+		return c.args[3] == 0
+	}
+	return slices.Contains(olderWaits, c.number)
+}
+
+func (c call) connects() bool {
+	return c.number == unix.SYS_CONNECT || c.number == unix.SYS_ACCEPT || c.number == unix.SYS_ACCEPT4
+}
+
+// clones reports whether a call starts a thread or a process.
+func (c call) clones() bool {
+	return c.number == unix.SYS_CLONE || c.number == unix.SYS_CLONE3 || slices.Contains(olderClones, c.number)
 }
 
 // isLimitedEpoll reports whether a call is a wait of epoll with a timeout, which is its fourth argument.

@@ -4,6 +4,7 @@ package ptrace
 
 import (
 	"bufio"
+	"bytes"
 	"fmt"
 	"io"
 	"net"
@@ -41,6 +42,7 @@ func runSubject() {
 	caught := make(chan os.Signal, 1)
 	signal.Ignore(unix.SIGUSR1)
 	signal.Notify(caught, unix.SIGUSR2)
+	input := []unix.PollFd{{Events: unix.POLLIN}}
 	epoll, _ := unix.EpollCreate1(0)
 	_ = unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, 0, &unix.EpollEvent{Events: unix.EPOLLIN})
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
@@ -51,6 +53,8 @@ func runSubject() {
 			fallthrough
 		case "epoll":
 			answer = fmt.Sprint(unix.EpollWait(epoll, make([]unix.EpollEvent, 1), timeout))
+		case "write":
+			_, _ = unix.Write(1, bytes.Repeat([]byte("x\n"), 1<<19))
 		case "signal":
 			answer = <-caught
 		case "connect":
@@ -58,6 +62,12 @@ func runSubject() {
 		case "child":
 			out, _ := exec.Command("grep", "TracerPid", "/proc/self/status").Output()
 			answer = strings.Fields(string(out))
+		case "ignored child":
+			signal.Ignore(unix.SIGCHLD)
+			sleep := exec.Command("sleep", "3600")
+			sleep.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: unix.SIGKILL}
+			_ = sleep.Start()
+			answer = proctable.ReadStatus(os.Getpid())["TracerPid"]
 		case "exec":
 			answer = syscall.Exec("/bin/sh", []string{"sh", "-c", "grep TracerPid /proc/$$/status; cat"}, os.Environ())
 		case "ptrace":
@@ -65,6 +75,9 @@ func runSubject() {
 			answer = proctable.ReadStatus(os.Getpid())["TracerPid"]
 		}
 		fmt.Println(answer)
+		if in.Text() == "hello" {
+			_, _ = unix.Poll(input, -1)
+		}
 	}
 }
 
@@ -126,6 +139,10 @@ func startSubject(t *testing.T) *subject {
 
 func (s *subject) follow() {
 	s.Helper()
+	programtest.Eventually(s, "it waits", func() bool {
+		c := waitingCall(s.pid)
+		return c.isResumable() || c.number == unix.SYS_WRITE
+	})
 	s.follower = Follow([]proctable.Process{{PID: s.pid}}, func() bool { return !s.unwanted.Load() }, func() { s.connections.Add(1) })
 	if s.follower == nil {
 		s.Skip("needs ptrace")
@@ -135,8 +152,8 @@ func (s *subject) follow() {
 func (s *subject) send(command string) { _, _ = fmt.Fprintln(s.in, command) }
 
 func (s *subject) wantAnswer(want string) {
-	s.Helper()
 	if s.out.Scan(); s.out.Text() != want {
+		s.Helper()
 		s.Fatalf("got %q, want %q", s.out.Text(), want)
 	}
 }
@@ -152,7 +169,7 @@ func (s *subject) signal(signal unix.Signal) { _ = unix.Tgkill(s.pid, s.pid, sig
 func (s *subject) waitEnded() {
 	s.Helper()
 	programtest.Eventually(s, "the Follower has ended", func() bool {
-		return s.follower.Thread() == 0 && proctable.ReadStatus(s.pid)["TracerPid"] == "0"
+		return (s.follower == nil || s.follower.Thread() == 0) && proctable.ReadStatus(s.pid)["TracerPid"] == "0"
 	})
 }
 
@@ -215,6 +232,27 @@ func TestTimersAreNotLate(t *testing.T) {
 	s.wantAnswer("0 <nil>")
 }
 
+func TestWriteIsNotCut(t *testing.T) {
+	s := startSubject(t)
+	s.send("write")
+	programtest.Eventually(t, "it writes", func() bool { return waitingCall(s.pid).args[2] == 1<<20 })
+	s.follow()
+	for range 1 << 19 {
+		s.wantAnswer("x")
+	}
+}
+
+func TestEndReleasesThreadsThatWait(t *testing.T) {
+	s := startSubject(t)
+	s.send("epoll")
+	s.waitInEpoll()
+	s.follow()
+	s.waitInEpoll()
+	s.follower.End()
+	s.waitEnded()
+	s.want("hello", "1 <nil>")
+}
+
 func TestSignalThatEndsTheTraceArrives(t *testing.T) {
 	s := startSubject(t)
 	s.follow()
@@ -232,6 +270,12 @@ func TestOtherProgramsAreNotTraced(t *testing.T) {
 		t.Error("a child has ended the trace")
 	}
 	s.want("exec", "TracerPid:\t0")
+}
+
+func TestParentWithoutHandlerIsReleased(t *testing.T) {
+	s := startSubject(t)
+	s.follow()
+	s.want("ignored child", "0")
 }
 
 func TestSubjectMayUsePtrace(t *testing.T) {
@@ -253,9 +297,7 @@ func TestStoppedSubjectStaysStopped(t *testing.T) {
 func TestSpareThreadIsNoParent(t *testing.T) {
 	s := startSubject(t)
 	for range 50 {
-		thread := make(chan int, 1)
-		onSpareThread(func() { thread <- unix.Gettid() })
-		tid := <-thread
+		tid := onSpareThread(func() {})
 		programtest.Eventually(t, "the thread has ended", func() bool { return proctable.ReadStatus(tid).Exited() })
 	}
 	s.want("hello", "ok")

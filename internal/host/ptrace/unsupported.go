@@ -12,3 +12,6 @@ func Follow([]proctable.Process, func() bool, func()) *Follower { return nil }
 
 // Thread returns 0.
 func (*Follower) Thread() int { return 0 }
+
+// End does nothing.
+func (*Follower) End() {}

@@ -1,0 +1,41 @@
+//go:build linux && (amd64 || arm64)
+
+package ptrace
+
+import (
+	"fmt"
+	"os"
+	"sync"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/weir-run/weir/internal/host/process"
+	"github.com/weir-run/weir/internal/host/proctable"
+)
+
+// Who can be traced without harm.
+
+// survivesPtrace is false under a seccomp filter that refuses ptrace, which it may do by killing this process.
+var survivesPtrace = sync.OnceValue(func() bool {
+	if ownStatus()["Seccomp"] == "0" {
+		return true
+	}
+	errno, _ := process.TryCall([5]uint64{unix.SYS_PTRACE, unix.PTRACE_SEIZE})
+	return errno == unix.ESRCH
+})
+
+var ownStatus = sync.OnceValue(func() proctable.Status { return proctable.ReadStatus(os.Getpid()) })
+
+// HasOwnFilter reports whether a thread has a seccomp filter that this process lacks. It may be killed for any system
+// call that it would not have made by itself, even restart_syscall.
+func HasOwnFilter(tid int) bool {
+	s := proctable.ReadStatus(tid)
+	return s["Seccomp"] != ownStatus()["Seccomp"] || s["Seccomp_filters"] != ownStatus()["Seccomp_filters"]
+}
+
+// ignoresItsChildren reports whether a thread has a child process, and no handler for SIGCHLD. Under a trace, that signal
+// would be sent regardless, and could cut a write short.
+func ignoresItsChildren(tid int) bool {
+	children, _ := os.ReadFile(proctable.File(tid, fmt.Sprintf("task/%d/children", tid)))
+	return len(children) > 0 && proctable.ReadStatus(tid).Signals("SigCgt")&(1<<(unix.SIGCHLD-1)) == 0
+}
