@@ -72,15 +72,15 @@ func (c *clients) close() {
 	}
 }
 
-// use is the clients' part of Meter.Measure. A connection that the handler opens during the look seems a client's. If
-// it is traced, that connection is still open, and a second look finds it.
+// use is the clients' part of Meter.Measure. A connection seems a stranger's if the handler opens it during the look, or
+// in a newer process. If the handler is traced, that connection is still open, and a second look finds it.
 func (c *clients) use(processes []proctable.Process, traced bool) (client, visit Cause) {
 	if c.kernel == nil {
 		return client, visit
 	}
 	s := c.look(processes)
 	rung := c.rearmBell(s)
-	if traced && (rung.count > 0 || slices.ContainsFunc(s.connections, connection.isClient)) {
+	if traced && (c.outnumbersOwn(rung, s) || slices.ContainsFunc(s.connections, func(conn connection) bool { return conn.from == stranger })) {
 		s = c.look(c.Processes())
 	}
 	remote, local := c.tcpVisitors(s)
@@ -172,24 +172,33 @@ func (c *clients) rearmBell(s *sockets) rings {
 	return c.bell.watch(c.Handler, s.handler, append(doors, s.emptyMailboxes()...))
 }
 
-// otherVisitor returns the door of a new client of a Unix socket, or that of the rings if they outnumber the handler's new
-// connections to itself.
+// otherVisitor returns the door of a new client of a Unix socket, or that of rings which the handler has not caused.
 func (c *clients) otherVisitor(s *sockets, rung rings) (visited door) {
 	before, checking := c.ownVisits, c.Checking()
 	c.ownVisits = c.visits()
 	checked := checking || c.ownVisits != before // the connection of a check may seem a stranger's
 	for _, conn := range s.connections {
-		_, old := c.open[connectionKey{conn.door, conn.id}]
-		switch {
-		case conn.port != 0 || old:
-		case conn.isClient() && !checked:
+		if c.isNewUnix(conn) && conn.isClient() && !checked {
 			return conn.door
-		case conn.from == itself:
+		}
+	}
+	if c.outnumbersOwn(rung, s) {
+		return rung.at
+	}
+	return door{}
+}
+
+// outnumbersOwn reports whether there are more rings than new connections of the handler to itself.
+func (c *clients) outnumbersOwn(rung rings, s *sockets) bool {
+	for _, conn := range s.connections {
+		if c.isNewUnix(conn) && conn.from == itself {
 			rung.count--
 		}
 	}
-	if rung.count > 0 {
-		visited = rung.at
-	}
-	return visited
+	return rung.count > 0
+}
+
+func (c *clients) isNewUnix(conn connection) bool {
+	_, old := c.open[connectionKey{conn.door, conn.id}]
+	return conn.port == 0 && !old
 }

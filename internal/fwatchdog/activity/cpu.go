@@ -30,8 +30,7 @@ type cpuSample struct {
 	reaped  map[int]uint64 // proctable.Process.ChildFaults by PID
 	// spawning means that a runnable process is new since the sample before, or that one of its children has ended.
 	spawning bool
-	// tracer is the thread of a trace, or 0. It slows a job, so it counts as one of the job's threads.
-	tracer int
+	traced   bool // the thread of a trace is among the threads
 }
 
 type thread struct {
@@ -39,7 +38,7 @@ type thread struct {
 	timer bool // it has behaved like one when it last ran
 }
 
-// next returns the sample that follows s, which may be zero.
+// next returns the sample that follows s, which may be zero. tracer is the thread of a trace, or 0.
 func (s cpuSample) next(processes []proctable.Process, checks time.Duration, tracer int) cpuSample {
 	now := cpuSample{at: time.Now(), checks: checks, threads: map[int]thread{}, reaped: map[int]uint64{}}
 	for _, p := range processes {
@@ -55,7 +54,8 @@ func (s cpuSample) next(processes []proctable.Process, checks time.Duration, tra
 		}
 	}
 	if t, ok := proctable.ReadThread(tracer); ok {
-		now.threads[tracer], now.tracer = thread{Thread: t}, tracer
+		t.Ran, t.Waited = 0, t.Ran+t.Waited // the processes wait for it
+		now.threads[tracer], now.traced = thread{Thread: t}, true
 	}
 	return now
 }
@@ -80,7 +80,6 @@ func (t thread) next(now proctable.Thread) thread {
 func (s cpuSample) workSince(before cpuSample) Cause {
 	elapsed := s.at.Sub(before.at)
 	used := s.used - before.used - (s.checks - before.checks)
-	used += s.threads[s.tracer].Ran - before.threads[s.tracer].Ran
 	switch {
 	case used >= max(elapsed/busyShare, minBusyTime):
 		return Cause{CPU, fmt.Sprintf("its processes use %d %% of a processor", 100*used/elapsed)}
@@ -94,7 +93,7 @@ func (s cpuSample) workSince(before cpuSample) Cause {
 // after another. A traced job sleeps at each system call, and so looks like a timer.
 func (s cpuSample) neverRested(before cpuSample) bool {
 	for id, t := range s.threads {
-		if old := before.threads[id]; old.Runnable && t.Runnable && t.Sleeps == old.Sleeps && (!t.timer || s.tracer != 0) {
+		if old := before.threads[id]; old.Runnable && t.Runnable && t.Sleeps == old.Sleeps && (!t.timer || s.traced) {
 			return true
 		}
 	}
@@ -111,7 +110,7 @@ func (s cpuSample) wantedMore(before cpuSample) bool {
 		ran += t.Ran - old.Ran
 		waited += t.Waited - old.Waited
 	}
-	if s.tracer != 0 && waited >= elapsed/2 && !before.resting() && !s.resting() { // in place of neverRested
+	if s.traced && waited >= elapsed/2 && !before.resting() && !s.resting() { // in place of neverRested
 		return true
 	}
 	ran -= s.checks - before.checks

@@ -34,12 +34,11 @@ func TestJobsAndTimers(t *testing.T) {
 		"a file watcher that waits":   {threads: 1, now: second{Ran: 30 * ms, Waited: 300 * ms, Sleeps: 1}},
 		"a traced job that starves":   {threads: 1, earlier: timer, now: timer, traced: true, want: CPU},
 		"one that gets nothing":       {threads: 1, earlier: timer, now: stalled, traced: true, want: CPU},
-		"one that the trace slows":    {threads: 1, now: second{Ran: 60 * ms, Sleeps: 9000}, traced: true, want: CPU},
 		"a traced timer":              {threads: 1, earlier: timer, now: second{Runnable: true, Ran: 9 * ms, Waited: 90 * ms, Sleeps: 500}, traced: true},
 		"health checks":               {threads: 1, now: second{Ran: 200 * ms, Waited: 300 * ms, Sleeps: 9}, checks: 500 * ms},
 	} {
 		before := cpuSample{threads: map[int]thread{}}
-		after := cpuSample{at: before.at.Add(time.Second), checks: c.checks, threads: map[int]thread{}}
+		after := cpuSample{at: before.at.Add(time.Second), checks: c.checks, traced: c.traced, threads: map[int]thread{}}
 		for id, total := range slices.Repeat([]second{c.now}, c.threads) {
 			total.Ran += c.earlier.Ran
 			total.Waited += c.earlier.Waited
@@ -47,10 +46,6 @@ func TestJobsAndTimers(t *testing.T) {
 			before.threads[id] = thread{}.next(c.earlier)
 			after.threads[id] = before.threads[id].next(total)
 			after.used += c.now.Ran
-		}
-		if c.traced { // the tracer does as much as one thread
-			after.tracer = -1
-			before.threads[-1], after.threads[-1] = before.threads[0], after.threads[0]
 		}
 		if got := after.workSince(before); got.Kind != c.want {
 			t.Errorf("%s: got %+v, want %q", name, got, c.want)

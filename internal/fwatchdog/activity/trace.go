@@ -3,32 +3,39 @@ package activity
 import (
 	"cmp"
 	"sync"
+	"sync/atomic"
 
 	"github.com/weir-run/weir/internal/host/proctable"
 	"github.com/weir-run/weir/internal/host/ptrace"
 )
 
+// maxFindings ends a trace, which would only slow the clients. The first may be a connection that is older than the trace.
+const maxFindings = 2
+
 // trace tells the handler's short connections to itself from those of clients, by looking at each while it is still
 // open: the thread that has made or accepted it waits meanwhile. A connection that it does not see remains a visit.
 type trace struct {
 	follower *ptrace.Follower
+	findings atomic.Int32 // the looks that have found a client or a visit
 
-	mu            sync.Mutex // also for clients
-	clients       *clients   // nil after the end
-	client, visit Cause      // since the last call of use
+	mu            sync.Mutex          // also for clients
+	clients       *clients            // nil after the end
+	processes     []proctable.Process // of the last measurement
+	client, visit Cause               // since the last call of use
 }
 
-// Trace makes Measure leave out the handler's own connections, until EndTrace, the end of the period, or wanted returns
-// false. It slows the handler's system calls, and does nothing where that is not allowed; see ptrace.Follower.
-func (m *Meter) Trace(wanted func() bool) {
+// Trace makes Measure leave out the handler's own connections, until there are clients, the period ends, EndTrace is
+// called or wanted returns false. It slows the handler, and does nothing where ptrace.Follow cannot.
+func (m *Meter) Trace(wanted func() bool) (began bool) {
 	m.EndTrace()
-	t := &trace{clients: m.clients}
 	processes := m.Processes()
-	t.follower = ptrace.Follow(processes, wanted, t.look)
+	t := &trace{clients: m.clients, processes: processes}
+	t.follower = ptrace.Follow(processes, func() bool { return t.findings.Load() < maxFindings && wanted() }, t.look)
 	if t.follower != nil {
 		m.trace = t
 		m.cpu = m.cpu.next(processes, m.CheckTime(), m.tracer())
 	}
+	return m.trace != nil
 }
 
 // Tracing reports whether a Trace lasts.
@@ -56,12 +63,15 @@ func (t *trace) look() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.clients != nil {
-		t.note(t.clients.Processes())
+		t.note()
 	}
 }
 
-func (t *trace) note(processes []proctable.Process) {
-	client, visit := t.clients.use(processes, true)
+func (t *trace) note() {
+	client, visit := t.clients.use(t.processes, true)
+	if client.Kind != "" || visit.Kind != "" {
+		t.findings.Add(1)
+	}
 	t.client, t.visit = cmp.Or(t.client, client), cmp.Or(t.visit, visit)
 }
 
@@ -73,7 +83,8 @@ func (m *Meter) useOfSockets(processes []proctable.Process) (client, visit Cause
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.note(processes)
+	t.processes = processes
+	t.note()
 	client, visit, t.client, t.visit = t.client, t.visit, Cause{}, Cause{}
 	return client, visit
 }

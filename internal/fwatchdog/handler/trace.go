@@ -6,37 +6,43 @@ import (
 	"github.com/weir-run/weir/internal/fwatchdog/activity"
 )
 
+// maxTracePause is the most idle times between two traces. Each trace that ends early makes that pause one longer.
+const maxTracePause = 4
+
 // visitTrace decides when a handler that is stopped when idle is traced, so that its own visits do not count. That slows
 // it, so it begins only when nothing but visits has kept the handler awake for an idle time, or keeps it from giving way.
 type visitTrace struct {
 	s     *Supervisor
 	meter *activity.Meter
 
-	began   time.Time // the last trace
-	inUse   time.Time // when the handler last had more than visits, or a trace has found a client
-	visited bool      // during the last trace
+	uses     uint64    // gate.uses at the last update
+	attempts int       // since the last request
+	busy     time.Time // when the handler last had more than visits, or was traced
 }
 
 // update follows each measurement. uses and lastRequest are from gate.lastUse.
 func (t *visitTrace) update(use, visit activity.Cause, uses uint64, lastRequest time.Time) {
-	switch tracing := t.meter.Tracing(); {
-	case isWork(use), tracing && visit.Kind != "" && t.visited:
-		t.meter.EndTrace()
-		t.inUse = time.Now()
-	case visit.Kind == "":
-	case tracing:
-		t.visited = true // the first may be older than the trace
-	case t.isDue(lastRequest):
-		t.meter.Trace(func() bool { return t.s.noRequestSince(uses) && t.s.stopsIdle() })
-		if t.meter.Tracing() && t.began.Before(lastRequest) {
-			t.s.cfg.Logf("only short connections from this machine keep the handler awake; tracing its system calls to find out whether they are its own")
-		}
-		t.began, t.visited = time.Now(), false
+	if uses != t.uses {
+		t.uses, t.attempts = uses, 0
 	}
+	switch s := t.s; {
+	case isWork(use):
+		t.meter.EndTrace()
+	case t.meter.Tracing():
+	case visit.Kind != "" && t.isDue(lastRequest):
+		began := t.meter.Trace(func() bool { return s.noRequestSince(uses) && s.stopsIdle() && !s.cfg.Draining() })
+		if t.attempts++; began && t.attempts == 1 {
+			s.cfg.Logf("only short connections from this machine keep the handler awake; tracing its system calls to find out whether they are its own")
+		}
+	default:
+		return
+	}
+	t.busy = time.Now()
 }
 
 func (t *visitTrace) isDue(lastRequest time.Time) bool {
 	s := t.s
-	quiet := min(time.Since(lastRequest), time.Since(t.inUse), time.Since(t.began))
-	return s.stopsIdle() && s.cfg.OwnsProcess && s.measuresWork() && (quiet >= s.busyWithin() || s.isAsked())
+	pause := s.busyWithin() * time.Duration(min(max(t.attempts, 1), maxTracePause))
+	quiet := min(time.Since(lastRequest), time.Since(t.busy))
+	return s.stopsIdle() && s.cfg.OwnsProcess && s.measuresWork() && (quiet >= pause || s.isAsked())
 }

@@ -3,8 +3,8 @@
 package ptrace
 
 import (
-	"fmt"
 	"os"
+	"strconv"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -33,9 +33,9 @@ func HasOwnFilter(tid int) bool {
 	return s["Seccomp"] != ownStatus()["Seccomp"] || s["Seccomp_filters"] != ownStatus()["Seccomp_filters"]
 }
 
-// ignoresItsChildren reports whether a thread has a child process, and no handler for SIGCHLD. Under a trace, that signal
-// would be sent regardless, and could cut a write short.
-func ignoresItsChildren(tid int) bool {
-	children, _ := os.ReadFile(proctable.File(tid, fmt.Sprintf("task/%d/children", tid)))
-	return len(children) > 0 && proctable.ReadStatus(tid).Signals("SigCgt")&(1<<(unix.SIGCHLD-1)) == 0
+// ignoresEndOf reports whether what a thread has started is a process, and it has no handler for SIGCHLD. Under a trace,
+// that signal would be sent regardless, and could cut a write short.
+func ignoresEndOf(tid, started int) bool {
+	isProcess := proctable.ReadStatus(started)["Tgid"] == strconv.Itoa(started)
+	return isProcess && proctable.ReadStatus(tid).Signals("SigCgt")&(1<<(unix.SIGCHLD-1)) == 0
 }

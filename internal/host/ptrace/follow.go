@@ -21,8 +21,8 @@ const (
 )
 
 // Follower watches the system calls of running processes, and hides that from them as far as Linux allows. It follows
-// new threads, but no new processes, and ends before a thread does what tracing would disturb: running another program,
-// which would gain no privileges, or tracing a process itself.
+// new threads and forks, but releases a thread before it runs another program, which would gain no privileges. It ends
+// before one prepares a trace of its own.
 //
 // It ends with its thread, at which the kernel releases all others without interrupting them. The same happens if this
 // process dies. A process.Reaper that reaps orphans must run, because the kernel hands threads that exit to their tracer.
@@ -101,11 +101,12 @@ func (f *Follower) seize(tid int) {
 	for began := time.Now(); proctable.ReadStatus(tid).Busy() && time.Since(began) < restTime; {
 		time.Sleep(pollInterval)
 	}
-	if HasOwnFilter(tid) || ignoresItsChildren(tid) {
+	if HasOwnFilter(tid) {
 		return
 	}
+	const options = unix.PTRACE_O_TRACESYSGOOD | unix.PTRACE_O_TRACECLONE | unix.PTRACE_O_TRACEFORK
 	c := waitingCall(tid)
-	if c.isResumable() && Request(unix.PTRACE_SEIZE, tid, 0, unix.PTRACE_O_TRACESYSGOOD|unix.PTRACE_O_TRACECLONE) == nil {
+	if c.isResumable() && Request(unix.PTRACE_SEIZE, tid, 0, options) == nil {
 		f.calls[tid] = c
 		f.interrupt(tid)
 	}
@@ -128,12 +129,13 @@ func (f *Follower) run() {
 		}
 		delete(f.interrupted, tid)
 		f.endIf(!f.wanted())
-		signal := f.inspect(tid, s)
+		signal, release := f.inspect(tid, s)
 		request := unix.PTRACE_SYSCALL
 		if f.isDone() {
 			return
-		} else if !f.interrupted[tid] && (f.ending.Load() || f.calls[tid].clones() && ignoresItsChildren(tid)) {
+		} else if release || f.ending.Load() && !f.interrupted[tid] {
 			request = unix.PTRACE_DETACH
+			delete(f.calls, tid)
 		}
 		_ = Request(request, tid, 0, uintptr(signal)) // fails if it has been killed
 	}
@@ -153,19 +155,19 @@ func (f *Follower) isDone() bool {
 	return len(f.interrupted) == 0
 }
 
-// inspect returns the signal that a stopped thread is to get.
-func (f *Follower) inspect(tid int, s Stop) (signal Stop) {
+// inspect returns the signal that a stopped thread is to get, and whether it must not be traced any further.
+func (f *Follower) inspect(tid int, s Stop) (signal Stop, release bool) {
 	switch {
 	case s == CallStop:
-		f.inspectCall(tid)
+		return 0, f.inspectCall(tid)
 	case s.IsHeld():
 		f.hideInterruption(tid, 0)
 		f.endIf(s&0xff != Stop(unix.SIGTRAP)) // job control has stopped it
 	case s>>8 == 0:
 		f.hideInterruption(tid, 1<<(s-1))
-		return s
+		return s, false
 	}
-	return 0
+	return 0, false
 }
 
 // hideInterruption leaves EINTR only to a thread that is about to catch a signal. While it is traced, those that it
@@ -178,17 +180,21 @@ func (f *Follower) hideInterruption(tid int, arriving uint64) {
 	}
 }
 
-func (f *Follower) inspectCall(tid int) {
+func (f *Follower) inspectCall(tid int) (release bool) {
 	c, entry, err := readCall(tid)
 	switch result := int64(c.number); {
 	case err != nil: // Linux before 5.3, or a 32-bit program, unless the thread has been killed
 		f.endIf(err != unix.ESRCH)
 	case entry:
 		f.calls[tid] = c
-		f.endIf(c.number == unix.SYS_EXECVE || c.number == unix.SYS_EXECVEAT || c.number == unix.SYS_PTRACE)
+		f.endIf(c.number == unix.SYS_PTRACE || c.number == unix.SYS_PRCTL && c.args[0] == unix.PR_SET_PTRACER)
+		return c.number == unix.SYS_EXECVE || c.number == unix.SYS_EXECVEAT
 	case result == -int64(unix.EINTR):
 		f.interrupt(tid) // only in the next stop can the call be resumed, and another thread may take the signal
 	case f.calls[tid].connects() && !f.ending.Load() && (result >= 0 || result == -int64(unix.EINPROGRESS)):
 		f.connected()
+	case f.calls[tid].clones():
+		return ignoresEndOf(tid, int(result))
 	}
+	return false
 }

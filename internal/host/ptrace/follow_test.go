@@ -17,6 +17,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -62,6 +63,14 @@ func runSubject() {
 		case "child":
 			out, _ := exec.Command("grep", "TracerPid", "/proc/self/status").Output()
 			answer = strings.Fields(string(out))
+		case "fork":
+			pid, _, _ := syscall.RawSyscall6(unix.SYS_CLONE, uintptr(unix.SIGCHLD), 0, 0, 0, 0, 0)
+			if pid == 0 { // waits for the end of the input
+				_, _, _ = syscall.RawSyscall6(unix.SYS_PPOLL, uintptr(unsafe.Pointer(&unix.PollFd{})), 1, 0, 0, 0, 0)
+				_, _, _ = syscall.RawSyscall(unix.SYS_EXIT_GROUP, 0, 0, 0)
+			}
+			answer = proctable.ReadStatus(int(pid))["TracerPid"] != "0"
+			_ = unix.Kill(int(pid), unix.SIGKILL)
 		case "ignored child":
 			signal.Ignore(unix.SIGCHLD)
 			sleep := exec.Command("sleep", "3600")
@@ -262,13 +271,11 @@ func TestSignalThatEndsTheTraceArrives(t *testing.T) {
 	s.wantAnswer(unix.SIGUSR2.String())
 }
 
-func TestOtherProgramsAreNotTraced(t *testing.T) {
+func TestForksAreTracedButNoOtherPrograms(t *testing.T) {
 	s := startSubject(t)
 	s.follow()
 	s.want("child", "[TracerPid: 0]")
-	if s.follower.Thread() == 0 {
-		t.Error("a child has ended the trace")
-	}
+	s.want("fork", "true")
 	s.want("exec", "TracerPid:\t0")
 }
 
