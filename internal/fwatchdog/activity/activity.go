@@ -61,7 +61,7 @@ func (m *Meter) Resting() bool { return m.cpu.resting() }
 func (m *Meter) Begin() {
 	m.End()
 	processes := m.Processes()
-	m.cpu = m.cpu.next(processes, m.CheckTime(), 0)
+	m.cpu = m.nextCPU(processes)
 	m.clients = watchClients(m.Handler, &m.bell, processes)
 	m.Locks.update(processes)
 }
@@ -79,7 +79,7 @@ func (m *Meter) End() {
 // from this machine that has not lasted. It is use unless the handler has made it itself, which only a Trace tells.
 func (m *Meter) Measure() (use, visit Cause) {
 	processes := m.Processes()
-	cpu := m.cpu.next(processes, m.CheckTime(), m.tracer())
+	cpu := m.nextCPU(processes)
 	work := cpu.workSince(m.cpu)
 	if cpu.at.Sub(m.cpu.at) >= MinPeriod { // a shorter time also belongs to the next measurement
 		m.cpu = cpu

@@ -60,7 +60,7 @@ func watchClients(h Handler, bell *doorbell, processes []proctable.Process) *cli
 		}
 	}
 	c.rearmBell(s)
-	c.otherVisitor(s, rings{})
+	c.otherVisitor(s, rings{}, false)
 	c.lastingClient(s)
 	return c
 }
@@ -84,7 +84,7 @@ func (c *clients) use(processes []proctable.Process, traced bool) (client, visit
 		s = c.look(c.Processes())
 	}
 	remote, local := c.tcpVisitors(s)
-	if visited := cmp.Or(local, c.otherVisitor(s, rung)); visited != (door{}) {
+	if visited := cmp.Or(local, c.otherVisitor(s, rung, traced)); visited != (door{}) {
 		visit = Cause{Port, "clients use its own " + visited.String() + " directly, or it does so itself"}
 	}
 	if used := cmp.Or(c.lastingClient(s), remote); used != (door{}) {
@@ -173,7 +173,7 @@ func (c *clients) rearmBell(s *sockets) rings {
 }
 
 // otherVisitor returns the door of a new client of a Unix socket, or that of rings which the handler has not caused.
-func (c *clients) otherVisitor(s *sockets, rung rings) (visited door) {
+func (c *clients) otherVisitor(s *sockets, rung rings, traced bool) (visited door) {
 	before, checking := c.ownVisits, c.Checking()
 	c.ownVisits = c.visits()
 	checked := checking || c.ownVisits != before // the connection of a check may seem a stranger's
@@ -182,7 +182,8 @@ func (c *clients) otherVisitor(s *sockets, rung rings) (visited door) {
 			return conn.door
 		}
 	}
-	if c.outnumbersOwn(rung, s) {
+	// A connection that a check has caused has not rung. A trace looks at it before the check ends.
+	if checking || checked && !traced || c.outnumbersOwn(rung, s) {
 		return rung.at
 	}
 	return door{}

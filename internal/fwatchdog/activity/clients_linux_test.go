@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -74,6 +75,19 @@ func TestOwnConnectionHidesNoDatagram(t *testing.T) {
 	wantUse(t, m, func() {
 		client.do("socket(AF_UNIX, SOCK_DGRAM).sendto(b'x', at)")
 		server.do("l.recv(1); " + own)
+	})
+
+	var checking atomic.Bool
+	server.Checking = checking.Load
+	m = server.meter()
+	wantUse(t, m, func() { // during a health check, its own connection does not ring
+		checking.Store(false)
+		m.NoteCheck()
+		client.do("socket(AF_UNIX, SOCK_DGRAM).sendto(b'x', at)")
+		server.do("l.recv(1)")
+		checking.Store(true)
+		m.NoteCheck()
+		server.do(own)
 	})
 }
 

@@ -30,16 +30,19 @@ type cpuSample struct {
 	reaped  map[int]uint64 // proctable.Process.ChildFaults by PID
 	// spawning means that a runnable process is new since the sample before, or that one of its children has ended.
 	spawning bool
-	traced   bool // the thread of a trace is among the threads
+	traced   bool // threads has the tracer
 }
+
+// tracer is the key of the thread of a trace. It takes time from a job, so it counts as one of the job's threads.
+const tracer = 0
 
 type thread struct {
 	proctable.Thread
 	timer bool // it has behaved like one when it last ran
 }
 
-// next returns the sample that follows s, which may be zero. tracer is the thread of a trace, or 0.
-func (s cpuSample) next(processes []proctable.Process, checks time.Duration, tracer int) cpuSample {
+// next returns the sample that follows s, which may be zero.
+func (s cpuSample) next(processes []proctable.Process, checks time.Duration) cpuSample {
 	now := cpuSample{at: time.Now(), checks: checks, threads: map[int]thread{}, reaped: map[int]uint64{}}
 	for _, p := range processes {
 		now.used += p.CPU
@@ -52,10 +55,6 @@ func (s cpuSample) next(processes []proctable.Process, checks time.Duration, tra
 				now.threads[id] = s.threads[id].next(t)
 			}
 		}
-	}
-	if t, ok := proctable.ReadThread(tracer); ok {
-		t.Ran, t.Waited = 0, t.Ran+t.Waited // the processes wait for it
-		now.threads[tracer], now.traced = thread{Thread: t}, true
 	}
 	return now
 }
@@ -80,6 +79,9 @@ func (t thread) next(now proctable.Thread) thread {
 func (s cpuSample) workSince(before cpuSample) Cause {
 	elapsed := s.at.Sub(before.at)
 	used := s.used - before.used - (s.checks - before.checks)
+	if s.traced {
+		used += s.threads[tracer].Ran - before.threads[tracer].Ran
+	}
 	switch {
 	case used >= max(elapsed/busyShare, minBusyTime):
 		return Cause{CPU, fmt.Sprintf("its processes use %d %% of a processor", 100*used/elapsed)}

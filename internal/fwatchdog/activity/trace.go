@@ -21,7 +21,7 @@ type trace struct {
 	mu            sync.Mutex          // also for clients
 	clients       *clients            // nil after the end
 	processes     []proctable.Process // of the last measurement
-	client, visit Cause               // since the last call of use
+	client, visit Cause               // since the last measurement
 }
 
 // Trace makes Measure leave out the handler's own connections, until there are clients, the period ends, EndTrace is
@@ -33,20 +33,23 @@ func (m *Meter) Trace(wanted func() bool) (began bool) {
 	t.follower = ptrace.Follow(processes, func() bool { return t.findings.Load() < maxFindings && wanted() }, t.look)
 	if t.follower != nil {
 		m.trace = t
-		m.cpu = m.cpu.next(processes, m.CheckTime(), m.tracer())
+		m.cpu = m.nextCPU(processes)
 	}
 	return m.trace != nil
 }
 
 // Tracing reports whether a Trace lasts.
-func (m *Meter) Tracing() bool { return m.tracer() != 0 }
+func (m *Meter) Tracing() bool { return m.trace != nil && !m.trace.follower.Ended() }
 
-// tracer returns the ID of the thread that traces, or 0.
-func (m *Meter) tracer() int {
-	if m.trace == nil {
-		return 0
+// nextCPU returns the sample that follows m.cpu.
+func (m *Meter) nextCPU(processes []proctable.Process) cpuSample {
+	s := m.cpu.next(processes, m.CheckTime())
+	if m.trace != nil {
+		if t, ok := m.trace.follower.Usage(); ok {
+			s.threads[tracer], s.traced = thread{Thread: t}, true
+		}
 	}
-	return m.trace.follower.Thread()
+	return s
 }
 
 // EndTrace does nothing if there is none.
@@ -63,12 +66,12 @@ func (t *trace) look() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.clients != nil {
-		t.note()
+		t.note(true)
 	}
 }
 
-func (t *trace) note() {
-	client, visit := t.clients.use(t.processes, true)
+func (t *trace) note(traced bool) {
+	client, visit := t.clients.use(t.processes, traced)
 	if client.Kind != "" || visit.Kind != "" {
 		t.findings.Add(1)
 	}
@@ -84,7 +87,7 @@ func (m *Meter) useOfSockets(processes []proctable.Process) (client, visit Cause
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.processes = processes
-	t.note()
+	t.note(m.Tracing())
 	client, visit, t.client, t.visit = t.client, t.visit, Cause{}, Cause{}
 	return client, visit
 }

@@ -59,6 +59,14 @@ func (c call) connects() bool {
 	return c.number == unix.SYS_CONNECT || c.number == unix.SYS_ACCEPT || c.number == unix.SYS_ACCEPT4
 }
 
+// conflicts reports whether a call prepares another trace, or a seccomp filter; see HasOwnFilter.
+func (c call) conflicts() bool {
+	if c.number == unix.SYS_PRCTL {
+		return c.args[0] == unix.PR_SET_PTRACER || c.args[0] == unix.PR_SET_SECCOMP
+	}
+	return c.number == unix.SYS_PTRACE || c.number == unix.SYS_SECCOMP
+}
+
 // clones reports whether a call starts a thread or a process.
 func (c call) clones() bool {
 	return c.number == unix.SYS_CLONE || c.number == unix.SYS_CLONE3 || slices.Contains(olderClones, c.number)

@@ -18,19 +18,22 @@ const (
 	// restTime is how long Follow waits for a thread that runs, and endTime how long End waits for one that does not stop.
 	restTime = 10 * time.Millisecond
 	endTime  = time.Second
+	// maxStops within a second end a trace. The kernel reports stops in a fixed order, so busy threads would starve others.
+	maxStops = 20_000
 )
 
 // Follower watches the system calls of running processes, and hides that from them as far as Linux allows. It follows
 // new threads and forks, but releases a thread before it runs another program, which would gain no privileges. It ends
-// before one prepares a trace of its own.
+// before one prepares a trace or a seccomp filter of its own.
 //
 // It ends with its thread, at which the kernel releases all others without interrupting them. The same happens if this
 // process dies. A process.Reaper that reaps orphans must run, because the kernel hands threads that exit to their tracer.
 type Follower struct {
-	wanted    func() bool
-	connected func()
-	thread    int
-	ending    atomic.Bool
+	wanted      func() bool
+	connected   func()
+	thread      int
+	ending      atomic.Bool
+	inConnected atomic.Int64 // the CPU time of connected
 
 	calls       map[int]call // the last of each thread
 	interrupted map[int]bool // the threads whose next stop may have an interruption to hide
@@ -80,12 +83,15 @@ func reapThreads(processes []proctable.Process) {
 	}
 }
 
-// Thread returns the ID of the thread that does the work, or 0 after the end.
-func (f *Follower) Thread() int {
-	if f.ending.Load() {
-		return 0
-	}
-	return f.thread
+// Ended reports whether the Follower has ended, or is about to.
+func (f *Follower) Ended() bool { return f.ending.Load() }
+
+// Usage is that of the thread that traces. Its time in connected counts as Waited, not as Ran.
+func (f *Follower) Usage() (t proctable.Thread, ok bool) {
+	inConnected := time.Duration(f.inConnected.Load())
+	t, ok = proctable.ReadThread(f.thread)
+	t.Ran, t.Waited = t.Ran-inConnected, t.Waited+inConnected
+	return t, ok && !f.Ended()
 }
 
 // End returns when the threads are released, so that a signal reaches the one that would get it without a trace.
@@ -120,6 +126,7 @@ func (f *Follower) interrupt(tid int) {
 
 // run ends only when no interruption is left to hide. WNOWAIT leaves a signal with its thread, which gets it at the end.
 func (f *Follower) run() {
+	second, stops := time.Now(), 0
 	for !f.isDone() {
 		tid, s, err := Wait(unix.P_ALL, 0, unix.WNOWAIT|unix.WNOTHREAD)
 		if err == unix.EINTR {
@@ -128,12 +135,15 @@ func (f *Follower) run() {
 			return
 		}
 		delete(f.interrupted, tid)
-		f.endIf(!f.wanted())
+		if stops++; time.Since(second) > time.Second {
+			second, stops = time.Now(), 0
+		}
+		f.endIf(stops > maxStops || !f.wanted())
 		signal, release := f.inspect(tid, s)
 		request := unix.PTRACE_SYSCALL
 		if f.isDone() {
 			return
-		} else if release || f.ending.Load() && !f.interrupted[tid] {
+		} else if release || f.Ended() && !f.interrupted[tid] {
 			request = unix.PTRACE_DETACH
 			delete(f.calls, tid)
 		}
@@ -148,10 +158,13 @@ func (f *Follower) endIf(condition bool) {
 }
 
 func (f *Follower) isDone() bool {
-	if !f.ending.Load() {
+	if !f.Ended() {
 		return false
 	}
-	maps.DeleteFunc(f.interrupted, func(tid int, _ bool) bool { return proctable.ReadStatus(tid).Exited() })
+	maps.DeleteFunc(f.interrupted, func(tid int, _ bool) bool {
+		s := proctable.ReadStatus(tid)
+		return s.Exited() || s["TracerPid"] == "0" // after execve in another thread
+	})
 	return len(f.interrupted) == 0
 }
 
@@ -187,12 +200,14 @@ func (f *Follower) inspectCall(tid int) (release bool) {
 		f.endIf(err != unix.ESRCH)
 	case entry:
 		f.calls[tid] = c
-		f.endIf(c.number == unix.SYS_PTRACE || c.number == unix.SYS_PRCTL && c.args[0] == unix.PR_SET_PTRACER)
+		f.endIf(c.conflicts())
 		return c.number == unix.SYS_EXECVE || c.number == unix.SYS_EXECVEAT
 	case result == -int64(unix.EINTR):
 		f.interrupt(tid) // only in the next stop can the call be resumed, and another thread may take the signal
-	case f.calls[tid].connects() && !f.ending.Load() && (result >= 0 || result == -int64(unix.EINPROGRESS)):
+	case f.calls[tid].connects() && !f.Ended() && (result >= 0 || result == -int64(unix.EINPROGRESS)):
+		before := threadTime()
 		f.connected()
+		f.inConnected.Add(int64(threadTime() - before))
 	case f.calls[tid].clones():
 		return ignoresEndOf(tid, int(result))
 	}

@@ -78,9 +78,9 @@ func runSubject() {
 			_ = sleep.Start()
 			answer = proctable.ReadStatus(os.Getpid())["TracerPid"]
 		case "exec":
-			answer = syscall.Exec("/bin/sh", []string{"sh", "-c", "grep TracerPid /proc/$$/status; cat"}, os.Environ())
-		case "ptrace":
-			_ = unix.PtraceCont(0, 0)
+			answer = syscall.Exec("/bin/sh", []string{"sh", "-c", "grep TracerPid /proc/$$/status"}, os.Environ())
+		case "ptrace", "seccomp":
+			_, _, _ = unix.RawSyscall(map[string]uintptr{"ptrace": unix.SYS_PTRACE, "seccomp": unix.SYS_SECCOMP}[command], 99, 0, 0) // no valid request
 			answer = proctable.ReadStatus(os.Getpid())["TracerPid"]
 		}
 		fmt.Println(answer)
@@ -178,7 +178,7 @@ func (s *subject) signal(signal unix.Signal) { _ = unix.Tgkill(s.pid, s.pid, sig
 func (s *subject) waitEnded() {
 	s.Helper()
 	programtest.Eventually(s, "the Follower has ended", func() bool {
-		return (s.follower == nil || s.follower.Thread() == 0) && proctable.ReadStatus(s.pid)["TracerPid"] == "0"
+		return (s.follower == nil || s.follower.Ended()) && proctable.ReadStatus(s.pid)["TracerPid"] == "0"
 	})
 }
 
@@ -285,10 +285,12 @@ func TestParentWithoutHandlerIsReleased(t *testing.T) {
 	s.want("ignored child", "0")
 }
 
-func TestSubjectMayUsePtrace(t *testing.T) {
-	s := startSubject(t)
-	s.follow()
-	s.want("ptrace", "0")
+func TestConflictsEndTheTrace(t *testing.T) {
+	for _, command := range []string{"ptrace", "seccomp"} {
+		s := startSubject(t)
+		s.follow()
+		s.want(command, "0")
+	}
 }
 
 func TestStoppedSubjectStaysStopped(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"os"
 	"runtime"
 	"sync"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -27,6 +28,13 @@ func onSpareThread(work func()) (tid int) {
 		runtime.UnlockOSThread()
 	}()
 	return <-thread
+}
+
+// threadTime is the CPU time of this thread.
+func threadTime() time.Duration {
+	var t unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &t)
+	return time.Duration(t.Nano())
 }
 
 // interruptSignal makes the system call of a thread of this process fail with EINTR. Go catches and drops each real-time

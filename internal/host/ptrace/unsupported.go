@@ -10,8 +10,11 @@ type Follower struct{}
 // Follow returns nil.
 func Follow([]proctable.Process, func() bool, func()) *Follower { return nil }
 
-// Thread returns 0.
-func (*Follower) Thread() int { return 0 }
+// Ended returns true.
+func (*Follower) Ended() bool { return true }
+
+// Usage returns false.
+func (*Follower) Usage() (proctable.Thread, bool) { return proctable.Thread{}, false }
 
 // End does nothing.
 func (*Follower) End() {}
