@@ -35,7 +35,7 @@ func TestShortClientEndsTheTrace(t *testing.T) {
 			pid := w.waitProcesses(1)[0].Pid
 			for _, traced := range []bool{true, false, true} {
 				eventually(t, "a trace begins or ends", func() bool {
-					visit()
+					defer visit() // afterwards, because two visits end a trace
 					return isTraced(pid) == traced
 				})
 			}
