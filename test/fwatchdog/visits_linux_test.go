@@ -13,7 +13,7 @@ import (
 )
 
 // pingServer has a cache on a second port, or on a Unix socket, and pings it on a new connection ten times a second. Its
-// response is the address of the cache. With the argument "child", other programs send the pings, twice a second.
+// response is the address of the cache. With the argument "child", other programs send the pings, once a second.
 const pingServer = `
 import http.server as h, os, socket as s, sys, threading, time
 family, address = (s.AF_UNIX, os.path.abspath("door")) if sys.argv[1] == "unix" else (s.AF_INET, ("127.0.0.1", 0))
@@ -26,7 +26,7 @@ def ping():
         time.sleep(0.1)
         if "child" in sys.argv:
             code = f"import _socket as s; c = s.socket({int(family)}); c.connect({at!r}); c.send(b'x'); c.recv(1)"
-            os.spawnl(os.P_WAIT, sys.executable, "python", "-S", "-c", code); time.sleep(0.4)
+            os.spawnl(os.P_WAIT, sys.executable, "python", "-S", "-c", code); time.sleep(0.9)
         else:
             with s.socket(family) as c: c.connect(at); c.send(b"x"); c.recv(1)
 for job in serve, ping: threading.Thread(target=job, daemon=True).start()
