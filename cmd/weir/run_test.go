@@ -19,7 +19,11 @@ import (
 
 // newRun returns weir run on any port; it is not started yet.
 func newRun(t *testing.T, args ...string) *program {
-	p := newProgram(t, "WEIR_FWATCHDOG="+programtest.BuildFwatchdog(t))
+	env := []string{"WEIR_FWATCHDOG=" + programtest.BuildFwatchdog(t)}
+	if slices.Contains(args, "--port") { // the dashboard would take a port nearby, which another test may have reserved
+		env = append(env, "WEIR_DASHBOARD_LISTEN=127.0.0.1:0")
+	}
+	p := newProgram(t, env...)
 	p.Args = append([]string{"run", "--name", "f"}, args...)
 	return p
 }
