@@ -100,8 +100,9 @@ func TestNoStartBesideOldPod(t *testing.T) {
 			refused("Scale by an instance that may not know of the zero", second.Scale(t.Context(), ref, 1, ""))
 			refused("Wake before the watch has reported the zero", first.Wake(t.Context(), ref, 1))
 			eventually(t, "the old pod in the status", func() bool {
-				_, seen := p.get(t, "f")
-				return seen && second.function(t, ref).AwaitedPod != ""
+				meta, seen := p.get(t, "f")
+				fn := second.function(t, ref)
+				return seen && fn.Version == versionOf(meta.UID, meta.Generation) && fn.AwaitedPod != ""
 			})
 			refused("Scale with a version", second.Scale(t.Context(), ref, 1, second.function(t, ref).Version))
 

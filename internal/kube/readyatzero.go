@@ -101,7 +101,7 @@ func (w *workload) readyAtZero() readyAtZero {
 	if !w.details.spec.ReadyAtZero {
 		return readyAtZero{}
 	}
-	scaledToZero := w.replicas == 0 || w.pendingWrite.version != "" && w.pendingWrite.replicas == 0
+	scaledToZero := w.replicas == 0 || w.pendingWrite != nil && w.pendingWrite.replicas == 0
 	return readyAtZero{enabled: true, needed: scaledToZero || !w.hasReadyPod()}
 }
 

@@ -1,7 +1,6 @@
 package kube
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,6 +39,12 @@ type target struct {
 	selector labels.Selector
 	// oneWriter: it must not start from zero while an old pod exists.
 	oneWriter bool
+}
+
+// written returns t as it is after weir's own write.
+func (t target) written(version string, replicas int) target {
+	t.version, t.replicas, t.generation, t.seen = version, replicas, 0, false
+	return t
 }
 
 func (t *target) objectRef() objectRef {
@@ -144,7 +149,7 @@ func (p *Provider) write(ctx context.Context, t target, replicas int) error {
 	if err != nil {
 		return call.wrap(err)
 	}
-	p.view.recordWrite(t, written.ResourceVersion, replicas)
+	p.view.recordWrite(t.written(written.ResourceVersion, replicas))
 	return nil
 }
 
@@ -175,8 +180,8 @@ func (p *Provider) read(ctx context.Context, t target) (target, error) {
 	if parsed.target.uid == "" {
 		return target{}, fmt.Errorf("%w: %s is being deleted", function.ErrNotFound, t.ref)
 	}
-	if latest := parsed.target; latest.replicas != t.replicas {
-		p.view.recordWrite(latest, latest.version, latest.replicas)
+	if parsed.target.replicas != t.replicas {
+		p.view.recordWrite(parsed.target)
 	}
 	return parsed.target, nil
 }
@@ -193,11 +198,14 @@ func (v *view) target(ref function.Ref) (target, error) {
 		}
 		return target{}, fmt.Errorf("%w: %s", function.ErrNotFound, ref)
 	}
-	t := w.target
-	if w.pendingWrite.version != "" && isNewer(w.pendingWrite.version, w.version) {
-		t.replicas, t.version, t.generation, t.seen = w.pendingWrite.replicas, w.pendingWrite.version, 0, false
+	return w.latest(), nil
+}
+
+func (w *workload) latest() target {
+	if w.pendingWrite != nil {
+		return *w.pendingWrite
 	}
-	return t, nil
+	return w.target
 }
 
 // servedWorkload returns the workload that is served under a name, or nil.
@@ -213,11 +221,11 @@ func (v *view) servedWorkload(ref function.Ref) *workload {
 }
 
 // recordWrite remembers a write of replicas until the watch has reported it.
-func (v *view) recordWrite(t target, version string, replicas int) {
+func (v *view) recordWrite(t target) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if w := v.servedWorkload(t.ref); w != nil && w.uid == t.uid && isNewer(version, cmp.Or(w.pendingWrite.version, w.version)) {
-		w.pendingWrite = pendingWrite{version, replicas}
+	if w := v.servedWorkload(t.ref); w != nil && w.uid == t.uid && isNewer(t.version, w.latest().version) {
+		w.pendingWrite = &t
 	}
 }
 

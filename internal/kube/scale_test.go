@@ -37,13 +37,13 @@ func TestPendingWrite(t *testing.T) {
 	}
 	seen("9", 4, 1)
 	before := expect("first version", "9", 4, 1)
-	v.recordWrite(before, "10", 0) // newer, although "10" < "9" as a string
+	v.recordWrite(before.written("10", 0)) // newer, although "10" < "9" as a string
 	expect("after the write", "10", 0, 0)
 	seen("9", 4, 1)
 	expect("the old version again", "10", 0, 0)
 	seen("10", 5, 0)
 	expect("the written version", "10", 5, 0)
-	v.recordWrite(before, "8", 7)
+	v.recordWrite(before.written("8", 7))
 	expect("an older write", "10", 5, 0)
 	seen("11", 6, 3)
 	expect("a write by another client", "11", 6, 3)
@@ -187,4 +187,22 @@ func TestRecordsAreStoredAfterAStall(t *testing.T) {
 		all["f"] = record{Replicas: 2}
 	})
 	must(t, err)
+}
+
+// An object that weir has read may be ahead of the watch by a change of its status alone.
+func TestVersionHoldsAfterARead(t *testing.T) {
+	t.Parallel()
+	p := newTestNamespace(t, deployments)
+	p.make(t, providertest.Function{Name: "f", Settings: settings()})
+	l, ref := p.start(t).waitSynced(t), p.ref("f")
+	stale, err := l.view.target(ref)
+	must(t, err)
+	p.resize(t, ref, 1)
+	eventually(t, "the new replicas", func() bool { return l.function(t, ref).Replicas == 1 })
+	version := l.function(t, ref).Version
+	l.stop() // its watch stays behind
+	p.touchStatus(t, deployments, ref)
+	_, err = l.read(t.Context(), stale)
+	must(t, err)
+	must(t, l.Scale(t.Context(), ref, 2, version))
 }

@@ -72,7 +72,9 @@ type workload struct {
 	// rollsOut: its last rollout is incomplete. called is record.Called.
 	rollsOut, called bool
 	pods             []*pod // by name
-	pendingWrite     pendingWrite
+	// pendingWrite is the state after a change of replicas, usually weir's own, that the watch has not
+	// reported yet, or nil.
+	pendingWrite *target
 	// published is the function as last put into the Fleet, or nil;
 	// publishedDetails are the details that it was made of.
 	published        *function.Function
@@ -90,13 +92,6 @@ type workload struct {
 	// startNotice is the notice about pods that do not start, and startStage what failed.
 	startNotice notice
 	startStage  string
-}
-
-// pendingWrite is a change of replicas, usually weir's own, that the watch may not have
-// reported yet.
-type pendingWrite struct {
-	version  string
-	replicas int
 }
 
 // details change only when a user edits the object.
@@ -194,8 +189,8 @@ func readWorkload(meta *metav1.ObjectMeta, replicas *int32, labelSelector *metav
 func (w *workload) update(latest *workload) (selectorChanged bool) {
 	selectorChanged = w.selector.String() != latest.selector.String()
 	w.target, w.creation, w.rollsOut = latest.target, latest.creation, latest.rollsOut
-	if !isNewer(w.pendingWrite.version, w.version) {
-		w.pendingWrite = pendingWrite{}
+	if w.pendingWrite != nil && !isNewer(w.pendingWrite.version, w.version) {
+		w.pendingWrite = nil
 	}
 	if !reflect.DeepEqual(w.details, latest.details) {
 		w.details = latest.details
