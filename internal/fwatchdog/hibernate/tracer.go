@@ -11,7 +11,6 @@ import (
 	"os"
 	"slices"
 	"strconv"
-	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -88,7 +87,7 @@ func (t tracer) hold(pid, tid int) error {
 	case s.Exited(), isHeld(tid):
 		return nil
 	case s["TracerPid"] == strconv.Itoa(unix.Gettid()): // under its former ID
-	case s["Uid"] != ownStatus()["Uid"]:
+	case s["Uid"] != proctable.OwnStatus()["Uid"]:
 		return errors.New("runs as another user")
 	case s["TracerPid"] != "0":
 		return errors.New("has another tracer, such as a debugger")
@@ -126,8 +125,6 @@ func seize(tid int) error {
 func sharesOwnMemory(pid int) bool {
 	return commandLine(pid) == commandLine(os.Getpid())
 }
-
-var ownStatus = sync.OnceValue(func() proctable.Status { return proctable.ReadStatus(os.Getpid()) })
 
 func (t tracer) check() error {
 	for tid, pid := range t {

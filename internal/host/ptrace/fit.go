@@ -3,7 +3,6 @@
 package ptrace
 
 import (
-	"os"
 	"strconv"
 	"sync"
 
@@ -17,20 +16,18 @@ import (
 
 // survivesPtrace is false under a seccomp filter that refuses ptrace, which it may do by killing this process.
 var survivesPtrace = sync.OnceValue(func() bool {
-	if ownStatus()["Seccomp"] == "0" {
+	if proctable.OwnStatus()["Seccomp"] == "0" {
 		return true
 	}
 	errno, _ := process.TryCall([5]uint64{unix.SYS_PTRACE, unix.PTRACE_SEIZE})
 	return errno == unix.ESRCH
 })
 
-var ownStatus = sync.OnceValue(func() proctable.Status { return proctable.ReadStatus(os.Getpid()) })
-
 // HasOwnFilter reports whether a thread has a seccomp filter that this process lacks. It may be killed for any system
 // call that it would not have made by itself, even restart_syscall.
 func HasOwnFilter(tid int) bool {
 	s := proctable.ReadStatus(tid)
-	return s["Seccomp"] != ownStatus()["Seccomp"] || s["Seccomp_filters"] != ownStatus()["Seccomp_filters"]
+	return s["Seccomp"] != proctable.OwnStatus()["Seccomp"] || s["Seccomp_filters"] != proctable.OwnStatus()["Seccomp_filters"]
 }
 
 // ignoresEndOf reports whether what a thread has started is a process, and it has no handler for SIGCHLD. Under a trace,

@@ -18,9 +18,10 @@ const (
 	// restTime is how long Follow waits for a thread that runs, and endTime how long End waits for one that does not stop.
 	restTime = 10 * time.Millisecond
 	endTime  = time.Second
-	// maxStops within a second end a trace. The kernel reports stops in a fixed order, so busy threads would starve others.
-	maxStops = 20_000
 )
+
+// maxStops within a second end a trace. The kernel reports stops in a fixed order, so busy threads would starve others.
+var maxStops = 20_000
 
 // Follower watches the system calls of running processes, and hides that from them as far as Linux allows. It follows
 // new threads and forks, but releases a thread before it runs another program, which would gain no privileges. It ends
@@ -56,7 +57,7 @@ func Follow(processes []proctable.Process, wanted func() bool, connected func())
 			}
 		}
 		began <- len(f.interrupted) > 0
-		f.run()
+		f.run(maxStops)
 	})
 	for {
 		select {
@@ -125,7 +126,7 @@ func (f *Follower) interrupt(tid int) {
 }
 
 // run ends only when no interruption is left to hide. WNOWAIT leaves a signal with its thread, which gets it at the end.
-func (f *Follower) run() {
+func (f *Follower) run(maxStops int) {
 	second, stops := time.Now(), 0
 	for !f.isDone() {
 		tid, s, err := Wait(unix.P_ALL, 0, unix.WNOWAIT|unix.WNOTHREAD)

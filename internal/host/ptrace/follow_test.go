@@ -79,6 +79,10 @@ func runSubject() {
 			answer = proctable.ReadStatus(os.Getpid())["TracerPid"]
 		case "exec":
 			answer = syscall.Exec("/bin/sh", []string{"sh", "-c", "grep TracerPid /proc/$$/status"}, os.Environ())
+		case "calls while traced":
+			for proctable.ReadStatus(os.Getpid())["TracerPid"] != "0" {
+				runtime.Gosched()
+			}
 		case "ptrace", "seccomp":
 			_, _, _ = unix.RawSyscall(map[string]uintptr{"ptrace": unix.SYS_PTRACE, "seccomp": unix.SYS_SECCOMP}[command], 99, 0, 0) // no valid request
 			answer = proctable.ReadStatus(os.Getpid())["TracerPid"]
@@ -291,6 +295,34 @@ func TestConflictsEndTheTrace(t *testing.T) {
 		s.follow()
 		s.want(command, "0")
 	}
+}
+
+func TestManyCallsEndTheTrace(t *testing.T) {
+	usual := maxStops
+	maxStops = 50 // which a busy machine reaches too
+	t.Cleanup(func() { maxStops = usual })
+	s := startSubject(t)
+	s.follow()
+	s.send("calls while traced")
+	s.waitEnded()
+	s.wantAnswer("ok")
+}
+
+func TestExecDoesNotWaitForABlockedTracer(t *testing.T) {
+	s := startSubject(t)
+	seized := make(chan error)
+	onSpareThread(func() {
+		seized <- Request(unix.PTRACE_SEIZE, proctable.Threads(s.pid)[1], 0, 0)
+		<-t.Context().Done()
+	})
+	if <-seized != nil {
+		t.Skip("needs ptrace")
+	}
+	s.send("exec")
+	programtest.Eventually(t, "it has run the other program", func() bool {
+		reapThreads([]proctable.Process{{PID: s.pid}})
+		return proctable.ReadStatus(s.pid).Exited()
+	})
 }
 
 func TestStoppedSubjectStaysStopped(t *testing.T) {
