@@ -23,10 +23,10 @@ def serve():
         with door.accept()[0] as c: c.send(c.recv(1))
 def ping():
     while True:
-        time.sleep(0.1)
+        time.sleep(0.3)
         if "child" in sys.argv:
             code = f"import _socket as s; c = s.socket({int(family)}); c.connect({at!r}); c.send(b'x'); c.recv(1)"
-            os.spawnl(os.P_WAIT, sys.executable, "python", "-S", "-c", code); time.sleep(0.9)
+            os.spawnl(os.P_WAIT, sys.executable, "python", "-S", "-c", code); time.sleep(0.7)
         else:
             with s.socket(family) as c: c.connect(at); c.send(b"x"); c.recv(1)
 for job in serve, ping: threading.Thread(target=job, daemon=True).start()

@@ -30,7 +30,8 @@ type cpuSample struct {
 	reaped  map[int]uint64 // proctable.Process.ChildFaults by PID
 	// spawning means that a runnable process is new since the sample before, or that one of its children has ended.
 	spawning bool
-	traced   bool // threads has the tracer
+	traced   bool          // threads has the tracer
+	tracing  time.Duration // all its CPU time
 }
 
 // tracer is the key of the thread of a trace. It takes time from a job, so it counts as one of the job's threads.
@@ -59,6 +60,13 @@ func (s cpuSample) next(processes []proctable.Process, checks time.Duration) cpu
 	return now
 }
 
+// addTracer counts its looks as waits, so that those for a few connections do not seem a starved job.
+func (s *cpuSample) addTracer(t proctable.Thread, looks time.Duration) {
+	s.traced, s.tracing = true, t.Ran
+	t.Ran, t.Waited = t.Ran-looks, t.Waited+looks
+	s.threads[tracer] = thread{Thread: t}
+}
+
 func (s cpuSample) resting() bool {
 	for _, t := range s.threads {
 		if t.Runnable {
@@ -80,7 +88,7 @@ func (s cpuSample) workSince(before cpuSample) Cause {
 	elapsed := s.at.Sub(before.at)
 	used := s.used - before.used - (s.checks - before.checks)
 	if s.traced {
-		used += s.threads[tracer].Ran - before.threads[tracer].Ran
+		used += s.tracing - before.tracing
 	}
 	switch {
 	case used >= max(elapsed/busyShare, minBusyTime):

@@ -52,3 +52,18 @@ func TestJobsAndTimers(t *testing.T) {
 		}
 	}
 }
+
+func TestLooksCountOnlyIfTheyTakeAsLongAsAJob(t *testing.T) {
+	const ms = time.Millisecond
+	for _, c := range []struct {
+		looks, waited time.Duration
+		want          string
+	}{{300 * ms, 0, CPU}, {30 * ms, 0, ""}, {30 * ms, 800 * ms, ""}} {
+		before := cpuSample{threads: map[int]thread{}}
+		after := cpuSample{at: before.at.Add(time.Second), used: 5 * ms, threads: map[int]thread{}}
+		after.addTracer(proctable.Thread{Ran: c.looks + ms, Waited: c.waited}, c.looks)
+		if got := after.workSince(before); got.Kind != c.want {
+			t.Errorf("%+v: got %+v", c, got)
+		}
+	}
+}

@@ -45,8 +45,8 @@ func (m *Meter) Tracing() bool { return m.trace != nil && !m.trace.follower.Ende
 func (m *Meter) nextCPU(processes []proctable.Process) cpuSample {
 	s := m.cpu.next(processes, m.CheckTime())
 	if m.trace != nil {
-		if t, ok := m.trace.follower.Usage(); ok {
-			s.threads[tracer], s.traced = thread{Thread: t}, true
+		if t, looks, ok := m.trace.follower.Usage(); ok {
+			s.addTracer(t, looks)
 		}
 	}
 	return s

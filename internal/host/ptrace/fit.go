@@ -30,9 +30,10 @@ func HasOwnFilter(tid int) bool {
 	return s["Seccomp"] != proctable.OwnStatus()["Seccomp"] || s["Seccomp_filters"] != proctable.OwnStatus()["Seccomp_filters"]
 }
 
-// ignoresEndOf reports whether what a thread has started is a process, and it has no handler for SIGCHLD. Under a trace,
-// that signal would be sent regardless, and could cut a write short.
-func ignoresEndOf(tid, started int) bool {
-	isProcess := proctable.ReadStatus(started)["Tgid"] == strconv.Itoa(started)
-	return isProcess && proctable.ReadStatus(tid).Signals("SigCgt")&(1<<(unix.SIGCHLD-1)) == 0
+// ignoresChildren reports whether a thread has no handler for SIGCHLD. Under a trace, that signal would be sent regardless,
+// and could interrupt a call of any thread.
+func ignoresChildren(tid int) bool {
+	return proctable.ReadStatus(tid).Signals("SigCgt")&(1<<(unix.SIGCHLD-1)) == 0
 }
+
+func isProcess(id int) bool { return proctable.ReadStatus(id)["Tgid"] == strconv.Itoa(id) }

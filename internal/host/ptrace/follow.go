@@ -20,8 +20,14 @@ const (
 	endTime  = time.Second
 )
 
-// maxStops within a second end a trace. The kernel reports stops in a fixed order, so busy threads would starve others.
-var maxStops = 20_000
+// load is what the tracer has done within a second.
+type load struct {
+	stops       int
+	inConnected time.Duration // by the clock
+}
+
+// maxLoad ends a trace. The kernel reports stops in a fixed order, so busy threads would starve others.
+var maxLoad = load{stops: 20_000, inConnected: time.Second / 2}
 
 // Follower watches the system calls of running processes, and hides that from them as far as Linux allows. It follows
 // new threads and forks, but releases a thread before it runs another program, which would gain no privileges. It ends
@@ -36,6 +42,8 @@ type Follower struct {
 	ending      atomic.Bool
 	inConnected atomic.Int64 // the CPU time of connected
 
+	load, maxLoad load
+
 	calls       map[int]call // the last of each thread
 	interrupted map[int]bool // the threads whose next stop may have an interruption to hide
 }
@@ -47,7 +55,7 @@ func Follow(processes []proctable.Process, wanted func() bool, connected func())
 	if !survivesPtrace() {
 		return nil
 	}
-	f := &Follower{wanted: wanted, connected: connected, calls: map[int]call{}, interrupted: map[int]bool{}}
+	f := &Follower{wanted: wanted, connected: connected, maxLoad: maxLoad, calls: map[int]call{}, interrupted: map[int]bool{}}
 	began := make(chan bool)
 	f.thread = onSpareThread(func() {
 		defer f.ending.Store(true)
@@ -57,7 +65,7 @@ func Follow(processes []proctable.Process, wanted func() bool, connected func())
 			}
 		}
 		began <- len(f.interrupted) > 0
-		f.run(maxStops)
+		f.run()
 	})
 	for {
 		select {
@@ -87,12 +95,11 @@ func reapThreads(processes []proctable.Process) {
 // Ended reports whether the Follower has ended, or is about to.
 func (f *Follower) Ended() bool { return f.ending.Load() }
 
-// Usage is that of the thread that traces. Its time in connected counts as Waited, not as Ran.
-func (f *Follower) Usage() (t proctable.Thread, ok bool) {
-	inConnected := time.Duration(f.inConnected.Load())
+// Usage is that of the thread that traces. inConnected is the part of its CPU time that connected has taken.
+func (f *Follower) Usage() (t proctable.Thread, inConnected time.Duration, ok bool) {
+	inConnected = time.Duration(f.inConnected.Load())
 	t, ok = proctable.ReadThread(f.thread)
-	t.Ran, t.Waited = t.Ran-inConnected, t.Waited+inConnected
-	return t, ok && !f.Ended()
+	return t, inConnected, ok && !f.Ended()
 }
 
 // End returns when the threads are released, so that a signal reaches the one that would get it without a trace.
@@ -108,7 +115,7 @@ func (f *Follower) seize(tid int) {
 	for began := time.Now(); proctable.ReadStatus(tid).Busy() && time.Since(began) < restTime; {
 		time.Sleep(pollInterval)
 	}
-	if HasOwnFilter(tid) {
+	if HasOwnFilter(tid) || proctable.HasChildren(tid) && ignoresChildren(tid) {
 		return
 	}
 	const options = unix.PTRACE_O_TRACESYSGOOD | unix.PTRACE_O_TRACECLONE | unix.PTRACE_O_TRACEFORK
@@ -126,8 +133,8 @@ func (f *Follower) interrupt(tid int) {
 }
 
 // run ends only when no interruption is left to hide. WNOWAIT leaves a signal with its thread, which gets it at the end.
-func (f *Follower) run(maxStops int) {
-	second, stops := time.Now(), 0
+func (f *Follower) run() {
+	second := time.Now()
 	for !f.isDone() {
 		tid, s, err := Wait(unix.P_ALL, 0, unix.WNOWAIT|unix.WNOTHREAD)
 		if err == unix.EINTR {
@@ -136,10 +143,11 @@ func (f *Follower) run(maxStops int) {
 			return
 		}
 		delete(f.interrupted, tid)
-		if stops++; time.Since(second) > time.Second {
-			second, stops = time.Now(), 0
+		f.load.stops++
+		f.endIf(f.load.stops > f.maxLoad.stops || f.load.inConnected > f.maxLoad.inConnected || !f.wanted())
+		if time.Since(second) > time.Second {
+			second, f.load = time.Now(), load{}
 		}
-		f.endIf(stops > maxStops || !f.wanted())
 		signal, release := f.inspect(tid, s)
 		request := unix.PTRACE_SYSCALL
 		if f.isDone() {
@@ -206,11 +214,12 @@ func (f *Follower) inspectCall(tid int) (release bool) {
 	case result == -int64(unix.EINTR):
 		f.interrupt(tid) // only in the next stop can the call be resumed, and another thread may take the signal
 	case f.calls[tid].connects() && !f.Ended() && (result >= 0 || result == -int64(unix.EINPROGRESS)):
-		before := threadTime()
+		began, before := time.Now(), threadTime()
 		f.connected()
+		f.load.inConnected += time.Since(began)
 		f.inConnected.Add(int64(threadTime() - before))
 	case f.calls[tid].clones():
-		return ignoresEndOf(tid, int(result))
+		return isProcess(int(result)) && ignoresChildren(tid)
 	}
 	return false
 }

@@ -7,6 +7,7 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"os"
 	"os/exec"
@@ -17,6 +18,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -33,6 +35,7 @@ func init() {
 
 func TestMain(m *testing.M) {
 	if os.Getenv("SUBJECT") == "" {
+		maxLoad = load{math.MaxInt, time.Hour} // a busy machine may reach the usual one
 		os.Exit(m.Run())
 	}
 	runSubject()
@@ -79,9 +82,11 @@ func runSubject() {
 			answer = proctable.ReadStatus(os.Getpid())["TracerPid"]
 		case "exec":
 			answer = syscall.Exec("/bin/sh", []string{"sh", "-c", "grep TracerPid /proc/$$/status"}, os.Environ())
-		case "calls while traced":
+		case "calls while traced", "connections while traced":
 			for proctable.ReadStatus(os.Getpid())["TracerPid"] != "0" {
-				runtime.Gosched()
+				if command == "connections while traced" {
+					_ = connectToItself()
+				}
 			}
 		case "ptrace", "seccomp":
 			_, _, _ = unix.RawSyscall(map[string]uintptr{"ptrace": unix.SYS_PTRACE, "seccomp": unix.SYS_SECCOMP}[command], 99, 0, 0) // no valid request
@@ -287,6 +292,13 @@ func TestParentWithoutHandlerIsReleased(t *testing.T) {
 	s := startSubject(t)
 	s.follow()
 	s.want("ignored child", "0")
+	s.follower.End()
+	s.waitEnded()
+	s.want("hello", "ok")
+	s.follow()
+	if tracer := proctable.ReadStatus(s.pid)["TracerPid"]; tracer != "0" {
+		t.Errorf("the parent of an older child is traced by %s", tracer)
+	}
 }
 
 func TestConflictsEndTheTrace(t *testing.T) {
@@ -297,15 +309,20 @@ func TestConflictsEndTheTrace(t *testing.T) {
 	}
 }
 
-func TestManyCallsEndTheTrace(t *testing.T) {
-	usual := maxStops
-	maxStops = 50 // which a busy machine reaches too
-	t.Cleanup(func() { maxStops = usual })
-	s := startSubject(t)
-	s.follow()
-	s.send("calls while traced")
-	s.waitEnded()
-	s.wantAnswer("ok")
+func TestLoadEndsTheTrace(t *testing.T) {
+	unlimited := maxLoad
+	defer func() { maxLoad = unlimited }()
+	for command, limit := range map[string]load{
+		"calls while traced":       {50, time.Hour},
+		"connections while traced": {math.MaxInt, time.Microsecond},
+	} {
+		maxLoad = limit
+		s := startSubject(t)
+		s.follow()
+		s.send(command)
+		s.waitEnded()
+		s.wantAnswer("ok")
+	}
 }
 
 func TestExecDoesNotWaitForABlockedTracer(t *testing.T) {

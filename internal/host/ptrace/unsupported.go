@@ -2,7 +2,11 @@
 
 package ptrace
 
-import "github.com/weir-run/weir/internal/host/proctable"
+import (
+	"time"
+
+	"github.com/weir-run/weir/internal/host/proctable"
+)
 
 // Follower does not exist on this system.
 type Follower struct{}
@@ -14,7 +18,7 @@ func Follow([]proctable.Process, func() bool, func()) *Follower { return nil }
 func (*Follower) Ended() bool { return true }
 
 // Usage returns false.
-func (*Follower) Usage() (proctable.Thread, bool) { return proctable.Thread{}, false }
+func (*Follower) Usage() (proctable.Thread, time.Duration, bool) { return proctable.Thread{}, 0, false }
 
 // End does nothing.
 func (*Follower) End() {}
