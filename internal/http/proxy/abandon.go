@@ -137,6 +137,7 @@ type hiddenStream struct {
 
 	mu      sync.Mutex
 	sentAll bool
+	wrote   chan struct{} // closed when the first attempt to send has ended
 
 	done     chan struct{} // closed when the fields below are set
 	response *http.Response
@@ -148,11 +149,13 @@ type hiddenStream struct {
 func roundTripHidden(t *http.Transport, out *http.Request) (*http.Response, *hiddenStream, error) {
 	client := out.Context()
 	ctx, reset := context.WithCancel(context.Background())
-	s := &hiddenStream{reset: reset, done: make(chan struct{})}
+	s := &hiddenStream{reset: reset, wrote: make(chan struct{}), done: make(chan struct{})}
+	noteWrite := sync.OnceFunc(func() { close(s.wrote) })
 	out = out.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteRequest: func(info httptrace.WroteRequestInfo) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.sentAll = info.Err == nil
+		noteWrite()
 	}}))
 	if open := out.GetBody; open != nil {
 		out.GetBody = func() (io.ReadCloser, error) {
@@ -171,16 +174,26 @@ func roundTripHidden(t *http.Transport, out *http.Request) (*http.Response, *hid
 	select {
 	case <-s.done:
 	case <-client.Done():
-		s.mu.Lock()
-		sentAll := s.sentAll
-		s.mu.Unlock()
-		if sentAll {
+		if s.awaitSent() {
 			return nil, s, context.Cause(client)
 		}
 	}
 	context.AfterFunc(client, reset)
 	<-s.done
 	return s.response, nil, s.err
+}
+
+// awaitSent reports whether all of the request is sent. net/http says so only after the upstream has got it.
+func (s *hiddenStream) awaitSent() bool {
+	const patience = 250 * time.Millisecond
+	select {
+	case <-s.wrote:
+	case <-s.done:
+	case <-time.After(patience):
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.sentAll
 }
 
 func (s *hiddenStream) answer() error {
