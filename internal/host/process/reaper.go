@@ -162,7 +162,8 @@ func (r *Reaper) reapEach() {
 // reap reaps a child that is a zombie.
 func (r *Reaper) reap(c *Child) {
 	r.mu.Lock()
-	delete(r.children, c.pid) // before the kernel can reuse the pid
+	delete(r.children, c.pid)          // before the kernel can reuse the pid
+	r.orphaned = append(r.orphaned, c) // at once, or the rest of its group would seem daemons
 	r.mu.Unlock()
 
 	c.mu.Lock()
@@ -173,9 +174,9 @@ func (r *Reaper) reap(c *Child) {
 	c.mu.Unlock()
 	c.status.OOM = c.status.ExitCode() == 128+int(syscall.SIGKILL) && !c.killed.Load() && r.OOMKilled != nil && r.OOMKilled()
 
-	if !errors.Is(groupErr, os.ErrProcessDone) {
+	if errors.Is(groupErr, os.ErrProcessDone) {
 		r.mu.Lock()
-		r.orphaned = append(r.orphaned, c)
+		r.orphaned = slices.DeleteFunc(r.orphaned, func(other *Child) bool { return other == c })
 		r.mu.Unlock()
 	}
 	close(c.done)

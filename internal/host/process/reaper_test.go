@@ -200,6 +200,22 @@ func TestStoppedChildIsNotDone(t *testing.T) {
 	}
 }
 
+// Otherwise the rest of its group would seem daemons, and get SIGTERM again.
+func TestChildStaysKnownWhileItIsReaped(t *testing.T) {
+	t.Parallel()
+	r := newReaper(t)
+	c := start(t, r, sh("exec sleep 600"))
+	c.mu.Lock() // holds the Reaper halfway
+	defer c.mu.Unlock()
+	if err := syscall.Kill(c.pid, syscall.SIGKILL); err != nil {
+		t.Fatal(err)
+	}
+	programtest.Eventually(t, "the Reaper has found the zombie", func() bool { return r.child(c.pid) == nil })
+	if len(r.all()) != 1 {
+		t.Error("its group is unknown")
+	}
+}
+
 // A child can exit before Start has registered it. A Reaper with orphans reaps the
 // children of other tests, and so this test is not parallel.
 func TestChildExitsBeforeItIsRegistered(t *testing.T) {
