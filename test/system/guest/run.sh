@@ -10,9 +10,10 @@ directory=$(realpath --relative-to "$checkout" .)
 cd "$checkout"
 test/system/guest/image.sh
 arch=$(go env GOARCH)
-# Both processors have instructions for AES, which hibernation uses.
+# Both processors have instructions for AES, which hibernation uses. With cmpxchg16b, qemu 7.2 can corrupt the flags
+# register, which crashes the guest's kernel.
 case $arch in
-amd64) cpu=x86_64 console=ttyS0 machine=(-smp 2 -cpu Westmere) ;;
+amd64) cpu=x86_64 console=ttyS0 machine=(-smp 2 -cpu 'Westmere,-cx16') ;;
 arm64) cpu=aarch64 console=ttyAMA0 machine=(-smp 1 -machine virt -cpu cortex-a72) ;;
 esac
 [ -z "${GUEST_LINUX:-}" ] || machine+=(-smp 1) # with -icount, Linux 6.1 hangs when it starts the second processor
