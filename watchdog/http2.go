@@ -30,7 +30,6 @@ func (w *Watchdog) enableHTTP2() {
 type streamResponse struct {
 	http.ResponseWriter
 	call      bool
-	goAway    bool // see askToReconnect
 	ownStatus int
 	ownText   strings.Builder
 }
@@ -40,9 +39,6 @@ func (s *streamResponse) WriteHeader(status int) {
 	// net/http turns this header into GOAWAY. Clients repeat a call that crosses a GOAWAY only once, so a
 	// drain has a single one, when the port closes.
 	delete(h, "Connection")
-	if s.goAway {
-		h["Connection"] = connectionClose
-	}
 	if s.call && status >= http.StatusBadRequest && h[contract.HeaderInternal] != nil {
 		s.ownStatus = status
 		return

@@ -14,38 +14,37 @@ const (
 	// spare. So after closeBurst connections, it closes one per closeInterval.
 	closeBurst    = 100
 	closeInterval = 20 * time.Millisecond
-	// goAwayInterval is longer than a client needs to reconnect, so that no call crosses two GOAWAYs.
-	goAwayInterval = 100 * time.Millisecond
 )
 
-// askToReconnect makes the rejection of r end its connection. A Service balances connections, so the
+// askToReconnect makes the rejection of r end its HTTP/1 connection. A Service balances connections, so the
 // client would otherwise stay with this pod while others are idle.
 func (w *Watchdog) askToReconnect(ww *response, r *http.Request) {
+	if r.ProtoMajor != 1 {
+		return // a GOAWAY would fail other requests on the connection
+	}
 	if r.Header[contract.HeaderStartTime] != nil || w.probes.match(r) {
 		return // gateways and probes choose the pod themselves
 	}
 	if r.Close || w.health.State() == health.Draining {
 		return // the connection ends anyway
 	}
-	if stream, ok := ww.ResponseWriter.(*streamResponse); ok {
-		stream.goAway = w.goAways.allow(time.Now(), goAwayInterval, 1)
-	} else if w.closes.allow(time.Now(), closeInterval, closeBurst) {
+	if w.closes.allow(time.Now()) {
 		ww.Header()["Connection"] = connectionClose
 	}
 }
 
-// rateLimit is a token bucket. It starts full.
-type rateLimit struct {
+// closeLimit is a token bucket. It starts full.
+type closeLimit struct {
 	mu     sync.Mutex
 	fullAt time.Time
 }
 
-// allow takes a token if there is one. The bucket holds burst tokens, and gains one per interval.
-func (l *rateLimit) allow(now time.Time, interval time.Duration, burst int) bool {
+// allow takes a token if there is one. The bucket holds closeBurst tokens, and gains one per closeInterval.
+func (l *closeLimit) allow(now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	refill := max(0, l.fullAt.Sub(now)) + interval
-	if refill > time.Duration(burst)*interval {
+	refill := max(0, l.fullAt.Sub(now)) + closeInterval
+	if refill > closeBurst*closeInterval {
 		return false
 	}
 	l.fullAt = now.Add(refill)

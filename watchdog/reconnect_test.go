@@ -39,7 +39,7 @@ func TestRejectionClosesOnlyDirectConnections(t *testing.T) {
 }
 
 func TestClosesAreLimited(t *testing.T) {
-	var closes rateLimit
+	var closes closeLimit
 	now := time.Now()
 	for _, step := range []struct {
 		pause time.Duration
@@ -47,7 +47,7 @@ func TestClosesAreLimited(t *testing.T) {
 	}{{0, 100}, {time.Second, 50}, {time.Hour, 100}} {
 		now = now.Add(step.pause)
 		got := 0
-		for got < 1000 && closes.allow(now, closeInterval, closeBurst) {
+		for got < 1000 && closes.allow(now) {
 			got++
 		}
 		if got != step.want {

@@ -10,23 +10,22 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// The dialer stands for a Service that sends only the first connection to the full pod.
-func TestRejectedGRPCClientReachesAnotherPod(t *testing.T) {
+// A GOAWAY would fail the requests that are on their way. This client would connect again after one.
+func TestRejectionKeepsHTTP2Connection(t *testing.T) {
 	t.Parallel()
-	full, idle := startGRPC(t, "max_inflight=1"), startGRPC(t)
-	var connected atomic.Bool
-	c := dialGRPC(t, full.Addr, grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
-		if connected.Swap(true) {
-			addr = idle.Addr
-		}
+	var dials atomic.Int32
+	c := dialGRPC(t, startGRPC(t, "max_inflight=1").Addr, grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+		dials.Add(1)
 		return new(net.Dialer).DialContext(ctx, "tcp", addr)
 	}))
 	running := c.open().echo("a")
-	_, err := c.call(numbered(200 << 10))
-	wantCode(t, err, codes.Unavailable, "Concurrent request limit exceeded")
-	eventually(t, "the idle pod serves a call", func() bool {
-		_, err := c.call("b")
-		return err == nil
-	})
-	running.echo("on the old connection").finish()
+	before := dials.Load()
+	for range 10 {
+		_, err := c.call(numbered(200 << 10))
+		wantCode(t, err, codes.Unavailable, "Concurrent request limit exceeded")
+	}
+	running.echo("b").finish()
+	if n := dials.Load() - before; n != 0 {
+		t.Errorf("the client had to connect %d more times", n)
+	}
 }
