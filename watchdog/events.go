@@ -92,15 +92,32 @@ func (w *Watchdog) onBusy(b handler.Busy) {
 		return
 	}
 	w.metrics.setBusy(b.Kind)
-	// Work that comes and goes is logged once. weir reports it for its own idle time.
-	if period := b.Kind + b.Since.String(); b.Overdue && period != w.loggedWork && w.cfg.parentIdleTime != w.cfg.HandlerIdleTimeout {
-		w.loggedWork = period
-		advice := "; to stop it regardless, set awake_while_busy=false"
-		if b.Kind == activity.Request {
-			advice = ""
-		}
-		w.log.printf("no new request for %s, but the handler stays awake because %s%s", w.cfg.HandlerIdleTimeout, b.Text, advice)
+	if b.Overdue && w.cfg.parentIdleTime != w.cfg.HandlerIdleTimeout { // weir reports it for its own idle time
+		w.logWork(b)
 	}
+}
+
+// logWork logs work once between two requests, even if it comes and goes. It logs direct clients only once at all,
+// because a health check would cause the same line after every request.
+func (w *Watchdog) logWork(b handler.Busy) {
+	period := b.Kind + b.Since.String()
+	advice := "; to let it sleep regardless, set awake_while_busy=false"
+	switch {
+	case b.Kind == activity.Port:
+		if w.loggedClients {
+			return
+		}
+		w.loggedClients = true
+		advice = "; send health checks and HTTP clients to fwatchdog's port instead" + advice
+	case period == w.loggedWork:
+		return
+	default:
+		w.loggedWork = period
+	}
+	if b.Kind == activity.Request {
+		advice = ""
+	}
+	w.log.printf("no new request for %s, but the handler stays awake because %s%s", w.cfg.HandlerIdleTimeout, b.Text, advice)
 }
 
 func (w *Watchdog) onChange(c handler.Change) {

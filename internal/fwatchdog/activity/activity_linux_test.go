@@ -64,7 +64,7 @@ func (p *puppet) wantClient(what string, want bool) {
 	m := Meter{Handler: p.Handler}
 	m.Begin()
 	defer m.End()
-	cause, k := m.anyUse(), p.pause()
+	cause, k := m.Measure(), p.pause()
 	if arrival, _ := k.arrival(); (cause.Kind == Port) != want || (k.reason+arrival != "") != want {
 		p.t.Errorf("%s: the handler stays awake for %q, and wakes for %q", what, cause.Text, k.reason+arrival)
 	}
@@ -112,7 +112,7 @@ func TestWhoIsAClient(t *testing.T) {
 
 			m := Meter{Handler: server.Handler}
 			m.Begin()
-			for deadline := time.Now().Add(programtest.WaitTimeout); mayBorrow() && m.anyUse().Kind != Port; {
+			for deadline := time.Now().Add(programtest.WaitTimeout); mayBorrow() && m.Measure().Kind != Port; {
 				if time.Now().After(deadline) {
 					t.Fatal("short connections are not noticed")
 				}

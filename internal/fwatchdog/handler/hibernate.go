@@ -38,9 +38,6 @@ func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
 	case err == ErrHibernatedLong && !needed:
 	case err == nil, needed:
 		return true
-	case err == errNeeded, s.mayHaveClient():
-		s.visits.trusted = time.Now()
-		return true
 	default:
 		s.announce(NoHibernation{err})
 		err = ErrIdle
@@ -58,9 +55,9 @@ func (s *Supervisor) hibernateUntil(ctx, wanted context.Context) error {
 	if err := s.checkOwnServer(); err != nil {
 		return err
 	}
-	image, err := hibernate.Start(wanted, s.cfg.HibernateDir, s.pids, s.awaitClient)
+	image, err := hibernate.Start(wanted, s.cfg.HibernateDir, s.pids)
 	if errors.Is(err, context.Canceled) {
-		return nil // it may have been paused for long, so this is like a wake-up
+		return nil // it may have been paused while its memory was saved, so this is like a wake-up
 	}
 	if err != nil {
 		return err

@@ -38,20 +38,18 @@ type Image struct {
 
 	tracer    tracer
 	processes []*process // children before their parents
-	held      func(context.Context, *Image) error
 	store     store
 	emptied   bool // memory may be missing
 	since     time.Time
 	wake      chan chan error
 }
 
-// Start hibernates the processes that list returns, with a file in dir. ctx cancels that until the memory is freed, and
-// so does an error from held, which is called while they are held with all their memory. It may call NeedsWake.
+// Start hibernates the processes that list returns, with a file in dir. ctx cancels that until the memory is freed.
 // After an error, the Image is of no use.
-func Start(ctx context.Context, dir string, list func() []int, held func(context.Context, *Image) error) (im *Image, err error) {
+func Start(ctx context.Context, dir string, list func() []int) (im *Image, err error) {
 	for i := range attempts {
 		time.Sleep(time.Duration(i) * time.Millisecond)
-		im = &Image{tracer: tracer{}, held: held, wake: make(chan chan error)}
+		im = &Image{tracer: tracer{}, wake: make(chan chan error)}
 		result := make(chan error)
 		go im.trace(ctx, dir, list, result)
 		err = <-result
@@ -116,9 +114,6 @@ func (im *Image) empty(ctx context.Context, dir string, list func() []int) (err 
 	im.since = time.Now()
 	im.processes, err = inspectAll(ctx, im.tracer)
 	if err != nil {
-		return err
-	}
-	if err := im.held(ctx, im); err != nil {
 		return err
 	}
 	im.Bytes, err = im.store.save(ctx, im.processes)

@@ -147,10 +147,8 @@ func at(t *testing.T, name string, n int32, do func() error) {
 	})
 }
 
-func goOn(context.Context, *Image) error { return nil }
-
 func cycle(ctx context.Context, dir string, all subjects) error {
-	im, err := Start(ctx, dir, all.pids, goOn)
+	im, err := Start(ctx, dir, all.pids)
 	if err != nil {
 		return err
 	}
@@ -159,7 +157,7 @@ func cycle(ctx context.Context, dir string, all subjects) error {
 
 func TestHibernateFreesAndRestores(t *testing.T) {
 	all := startSubjects(t)
-	im, err := Start(t.Context(), diskDir(t), all.pids, goOn)
+	im, err := Start(t.Context(), diskDir(t), all.pids)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -262,7 +260,7 @@ func TestHibernateChecksTheFile(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			all := startSubjects(t)
-			im, err := Start(t.Context(), diskDir(t), all.pids, goOn)
+			im, err := Start(t.Context(), diskDir(t), all.pids)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -278,7 +276,7 @@ func TestHibernateChecksTheFile(t *testing.T) {
 
 func TestHibernateNoticesSIGTERM(t *testing.T) {
 	all := startSubjects(t)
-	im, err := Start(t.Context(), diskDir(t), all.pids, goOn)
+	im, err := Start(t.Context(), diskDir(t), all.pids)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -318,7 +316,7 @@ func TestHibernateLeavesOwnMemoryAlone(t *testing.T) {
 		}
 		return child != 0
 	})
-	im, err := Start(t.Context(), diskDir(t), func() []int { return append(all.pids(), child) }, goOn)
+	im, err := Start(t.Context(), diskDir(t), func() []int { return append(all.pids(), child) })
 	if err != nil {
 		t.Fatal(err)
 	}
