@@ -78,7 +78,7 @@ func TestRequestsTakeTurns(t *testing.T) {
 func TestRequestsThatFitAreNotPaused(t *testing.T) {
 	needsExactMemory(t)
 	w := startJobs(t)
-	const job = "$HOG 'mib=15&ms=300' </dev/null"
+	const job = "$HOG 'mib=28&ramp=1s&ms=300' </dev/null"
 	w.wantServed(w.together(job, job, job)...)
 	w.wantServed(w.begin("POST", "/", "$HOG mib=220 </dev/null"))
 	if n := w.metric(pausesMetric); n != 0 {

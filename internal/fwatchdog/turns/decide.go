@@ -36,6 +36,11 @@ const (
 	maxStall     = time.Minute
 )
 
+// plenty reports whether so much memory is free that no request is paused, whatever it claims: a pause can break a
+// program. A later start leaves too little for the largest request, because paused ones keep their memory. From 60 %,
+// the ImageMagick load of bench comes close to the limit; from 70 %, some of six Ghostscript jobs fail.
+func (s situation) plenty() bool { return s.free > s.limit/2 }
+
 // reserve is the memory that only the largest request may use. It must last until the next look.
 func (s situation) reserve() int64 { return min(s.limit/10, 512<<20) }
 
@@ -57,7 +62,7 @@ func (s situation) claim(r state, largest bool) int64 {
 // may grow if there is room for their claim after those of all larger ones.
 func (s situation) decide(all []state) (pause []bool) {
 	pause = make([]bool, len(all))
-	if len(all) < 2 || s.stalled >= maxStall {
+	if len(all) < 2 || s.plenty() || s.stalled >= maxStall {
 		return pause
 	}
 	order := make([]int, len(all))
