@@ -32,8 +32,9 @@ func TestManyApps(t *testing.T) {
 	} else {
 		s.weir, s.fwatchdog = programtest.BuildWeir(t), programtest.BuildFwatchdog(t)
 	}
-	// The sizes are small because hibernation is slow in an emulator.
-	c := crowd{apps: s.standIns(11, 16, 20), limit: 192 << 20, minNeed: 200 << 20, skewed: 5, atOnce: 6, afterReload: 11, minSleepers: 1}
+	// The sizes are small because hibernation is slow in an emulator. The apps need twice the limit, and the burst
+	// alone exceeds it.
+	c := crowd{apps: s.standIns(22, 16, 20), limit: 192 << 20, minNeed: 2 * 192 << 20, skewed: 5, atOnce: 12, afterReload: 11, minSleepers: 1}
 	for _, sleep := range sleepModes {
 		t.Run(sleep, func(t *testing.T) {
 			h := c.host(sleep)

@@ -50,6 +50,8 @@ type Config struct {
 	// TempDir is the default TMPDIR of a stack file's handlers, and contains weir's directory for the
 	// fwatchdogs. The default is /tmp.
 	TempDir string
+	// CacheDir is where the sizes of the programs outlast a restart. It may be empty.
+	CacheDir string
 	// MaxReplicas limits the replicas of all functions that are awake. The default is DefaultMaxReplicas.
 	// During an update there may be one more for each function.
 	MaxReplicas int
@@ -83,6 +85,7 @@ type Provider struct {
 	first     *definitions // those of New, whose messages Run logs
 	fleet     *fleet.Fleet // nil before Run
 	keeper    *keeper
+	sizes     *sizeCache
 	// started are the replicas that have a process. turns wakes those that wait to start one.
 	started []*replica
 	turns   sync.Cond
@@ -122,7 +125,7 @@ func New(cfg Config) (*Provider, error) {
 		done: make(chan struct{}), hurry: make(chan struct{}),
 	}
 	p.turns.L = &p.mu
-	p.keeper = newKeeper(p)
+	p.keeper, p.sizes = newKeeper(p), openSizeCache(cfg.CacheDir, cfg.Stack)
 	for _, d := range s.functions {
 		p.add(d)
 	}
@@ -134,6 +137,8 @@ func (p *Provider) add(d *definition) *workload {
 		*d.port = serverPort{fixed: port}
 	}
 	w := &workload{p: p, def: d, created: time.Now()}
+	w.memory.sizeKey = d.sizeKey()
+	w.memory.peak = p.sizes.peaks[w.memory.sizeKey]
 	w.newVersion()
 	p.functions[d.ref] = w
 	return w
@@ -166,6 +171,7 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	var keeping sync.WaitGroup
 	ended := make(chan struct{})
 	keeping.Go(func() { p.keeper.run(ended) })
+	keeping.Go(func() { p.sizes.run(p.cfg.Log, ended) })
 
 	<-ctx.Done()
 	p.mu.Lock()

@@ -66,5 +66,7 @@ func (s *seat) record(m *measurement, now time.Time) {
 	s.used, s.peak = m.bytes, max(s.peak, m.bytes)
 	if s.phase == room.Running && !s.fresh && s.startTime > 0 {
 		s.r.w.learnSize(s)
+	} else if !s.grows {
+		s.r.w.raiseSize(s)
 	}
 }

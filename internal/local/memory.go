@@ -28,15 +28,19 @@ type memoryState struct {
 	// peak and least are those of room.Replica, from the last run. sizedBy is the seat of that run.
 	peak, least int64
 	sizedBy     *seat
+	sizeKey     string // of the program that peak was measured for
 	// tooLittle is a size that a start at killedAt has not survived with.
 	tooLittle int64
 	killedAt  time.Time
 	ended     time.Time // its last process
+	needed    time.Time // by a dependent, whose calls may bypass the gateway
 	// asked is set while it is asked to give way, and declined is when it last did not.
 	asked    *demand
 	declined time.Time
-	paused   bool
-	killed   bool
+	// paused: new requests are held back. drained is since when none has been running in that pause, or zero.
+	paused  bool
+	drained time.Time
+	killed  bool
 
 	sleptFor    string
 	earlySleeps uint64
@@ -54,6 +58,18 @@ type memoryStatus struct {
 }
 
 func (m *memoryState) decline() { m.asked, m.declined = nil, time.Now() }
+
+// followUse needs a use that is newer than paused. Only such a count of requests is final.
+func (m *memoryState) followUse(use autoscaler.Use, now time.Time) {
+	if len(use.NeededBy) > 0 {
+		m.needed = now
+	}
+	if !m.paused || use.Running > 0 {
+		m.drained = time.Time{}
+	} else if m.drained.IsZero() {
+		m.drained = now
+	}
+}
 
 // seats yields the seats of the function's replicas.
 func (w *workload) seats(yield func(*seat) bool) {
@@ -102,9 +118,29 @@ func (w *workload) learnSize(s *seat) {
 	m := &w.memory
 	if m.sizedBy == nil || m.sizedBy.r.seat != m.sizedBy {
 		m.sizedBy, m.peak, m.least, m.tooLittle = s, 0, s.used, 0
+		m.sizeKey = s.r.def.sizeKey()
 	}
 	m.peak = max(m.peak, s.peak)
 	m.least = min(m.least, s.used)
+}
+
+// raiseSize learns from a replica that has not served yet, or no longer does. It may not have reached its full size,
+// and one that was never ready may have been only a launcher.
+func (w *workload) raiseSize(s *seat) {
+	if m := &w.memory; s.startTime > 0 && s.peak > m.peak && s.r.def.sameProcess(w.def) {
+		m.peak, m.sizeKey = s.peak, w.def.sizeKey()
+	}
+}
+
+// withoutHeld leaves out the requests that the keeper itself holds back. They wait for the next start.
+func (w *workload) withoutHeld(use autoscaler.Use) autoscaler.Use {
+	if drained := w.memory.drained; !drained.IsZero() {
+		use.Waiting = 0
+		if use.Last.After(drained) {
+			use.Last = drained
+		}
+	}
+	return use
 }
 
 func (w *workload) usedMemory() (bytes int64) {

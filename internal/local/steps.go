@@ -33,14 +33,16 @@ type demand struct {
 	by   function.Ref
 	lack room.Lack
 	at   time.Time
+	// agreed: all replicas have answered that they are unused.
+	agreed bool
 }
 
 // take takes the steps. Their indexes refer to seats.
 func (k *keeper) take(steps []room.Step, seats []*seat, free int64, now time.Time) {
-	draining := map[*workload]bool{}
+	held := map[*workload]bool{}
 	for _, step := range steps {
 		s, other := seats[step.Replica], seats[step.For].r.def.ref
-		w, why := s.r.w, demand{other, step.Lack, now}
+		w, why := s.r.w, demand{by: other, lack: step.Lack, at: now}
 		switch step.Verb {
 		case room.Risk:
 			if s.phase == room.Absent && s.r.def.server {
@@ -62,18 +64,20 @@ func (k *keeper) take(steps []room.Step, seats []*seat, free int64, now time.Tim
 			}
 		case room.GiveWay:
 			k.ask(w, why)
+		case room.Hold:
+			held[w] = true
 		case room.Drain:
-			// Only a count of requests that is newer than the pause is final.
-			if w.memory.paused && k.uses[w.def.ref].Running == 0 {
+			if drained := w.memory.drained; !drained.IsZero() && isQuiet(drained, now) {
 				w.stopEarly(why)
 			}
-			draining[w] = w.want > 0
+			held[w] = w.want > 0
 		case room.Stop:
 			w.stopEarly(why)
 		}
 	}
 	for _, w := range k.p.functions {
-		w.memory.paused = draining[w]
+		m := &w.memory
+		m.paused = held[w] || m.asked != nil && (m.paused || m.asked.agreed)
 	}
 }
 
@@ -184,13 +188,14 @@ func (k *keeper) ask(w *workload, why demand) {
 	k.notify()
 }
 
-// followGiveWay stops w when all its replicas have answered that they are unused. A request that arrives at this
-// moment is finished by the replica, or starts the next one.
+// followGiveWay stops w when all its replicas have answered that they are unused. It first holds new requests back
+// for one round, so that none is served just before the stop.
 func (k *keeper) followGiveWay(w *workload, use autoscaler.Use, now time.Time) {
 	asked := w.memory.asked
 	if asked == nil {
 		return
 	}
+	use = w.withoutHeld(use)
 	answered, hibernates := true, false
 	for s := range w.seats {
 		answered = answered && (s.unused || s.r.stopping || s.phase != room.Running)
@@ -200,6 +205,9 @@ func (k *keeper) followGiveWay(w *workload, use autoscaler.Use, now time.Time) {
 	case !answered && now.Sub(asked.at) < askTimeout:
 	case !answered, hibernates, use.Open(), use.Last.After(asked.at), len(use.NeededBy) > 0:
 		w.memory.decline()
+	case !w.memory.paused:
+		asked.agreed = true
+		k.notify()
 	default:
 		w.stopEarly(*asked)
 	}

@@ -82,8 +82,12 @@ func startSleeper(t *testing.T, env ...string) (subject, *parentEnd) {
 	w := startSubjectBy(t, cmd, "counter", replicaSettings(append(env, "handler_idle_timeout=1h")...)...)
 	p.next(contract.EventTakesOrders)
 	p.order(contract.OrderAskFirst)
+	used := time.Now()
 	w.count(1)
 	p.giveWayUntil(contract.EventHibernated)
+	if quiet := time.Since(used); quiet < contract.QuietTime {
+		t.Errorf("it has given way %s after a request", quiet)
+	}
 	return w, p
 }
 

@@ -65,8 +65,9 @@ func (w *Server) newBackend() (backend, error) {
 		return kubeBackend(s, o)
 	}
 	namespace := cmp.Or(s.Namespace, "default")
+	state, _ := StateDir() // without it, sizes are not stored
 	cfg := local.Config{
-		Stack: s.Stack, Namespace: namespace, Fwatchdog: s.Fwatchdog,
+		Stack: s.Stack, Namespace: namespace, Fwatchdog: s.Fwatchdog, CacheDir: cmp.Or(s.DataDir, state),
 		Environ: os.Environ(), TempDir: os.TempDir(), Log: o.Log, Output: o.Output, HoldTime: s.HoldTimeout,
 		Uses: func() map[function.Ref]autoscaler.Use { return w.autoscaler.Uses() }, // which is created later
 	}

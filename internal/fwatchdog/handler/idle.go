@@ -79,21 +79,21 @@ func (w *idleWatch) check(ctx context.Context) (pause time.Duration) {
 		s.answer(InUse{cause.Text})
 		return w.work.pause()
 	case asked:
-		w.giveWay(ctx, began)
+		w.giveWay(ctx, began.Add(-contract.QuietTime))
 	default:
 		w.offerSleep(ctx, time.Now().Add(-s.IdleTimeout()))
 	}
 	return 0
 }
 
-func (w *idleWatch) giveWay(ctx context.Context, began time.Time) {
+func (w *idleWatch) giveWay(ctx context.Context, unusedSince time.Time) {
 	s := w.s
 	if s.cfg.HibernateDir != "" {
-		w.offerSleep(ctx, began)
+		w.offerSleep(ctx, unusedSince)
 	}
 	switch {
 	case ctx.Err() != nil: // the next state has the answer
-	case s.usedSince(began):
+	case s.usedSince(unusedSince):
 		s.answer(InUse{cmp.Or(w.work.cause().Text, "it has just been used")})
 	default:
 		s.answer(Unused{})

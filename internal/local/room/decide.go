@@ -3,6 +3,8 @@ package room
 import (
 	"cmp"
 	"slices"
+
+	"github.com/weir-run/weir/internal/base/contract"
 )
 
 // plan is a decision in progress. Its replicas are copies, which show the effects of the steps so far.
@@ -111,7 +113,7 @@ func (p *plan) hasTurn(w *entry) bool {
 		case w.Stalled >= turn && r.failsToStart():
 			p.add(Drain, r, w, Turn)
 		case r.Phase == Starting:
-		case w.Stalled >= turn+w.Patience:
+		case w.Stalled >= turn+contract.QuietTime+w.Patience:
 			verb = Refuse
 		case w.Stalled >= turn && !r.Fresh:
 			p.add(Drain, r, w, Turn)
@@ -151,9 +153,14 @@ func (p *plan) overdue(w *entry) bool {
 	return w.Stalled >= w.Patience+maxDoubt && !slices.ContainsFunc(p.all, startsOrStops)
 }
 
-// giveWay asks the function of r to sleep for w.
+// giveWay asks the function of r to sleep for w. If that is too early, the plan still counts on it.
 func (p *plan) giveWay(r, w *entry, lack Lack) {
-	p.add(GiveWay, r, w, lack)
+	switch {
+	case !r.JustUsed:
+		p.add(GiveWay, r, w, lack)
+	case lack != Turn && w.Waits && w.Stalled >= minTurn:
+		p.add(Hold, r, w, lack)
+	}
 	for _, other := range p.all {
 		if other.Function == r.Function && other.Phase == Running {
 			other.Phase, other.Age = Leaving, 0

@@ -61,6 +61,8 @@ type Replica struct {
 	Yields, InUse bool
 	// Needed: a dependent has to sleep first. Urgent: a dependent is awake, and may wait for it.
 	Needed, Urgent bool
+	// JustUsed: its function has not had contract.QuietTime since its last response, so it cannot give way yet.
+	JustUsed bool
 	// Idle is the time since the last use of its function.
 	Idle time.Duration
 
@@ -97,8 +99,9 @@ const (
 // These apply to all replicas of a function.
 const (
 	GiveWay Verb = iota + Replace + 1 // sleep, unless fwatchdog finds it in use
-	Drain                             // hold new requests back, and stop after the running ones
+	Drain                             // hold new requests back, and stop after the running ones and the quiet time
 	Stop                              // stop a sleeper
+	Hold                              // hold new requests back, so that it gets its quiet time
 )
 
 // Step is one thing to do. Replica and For are indexes of Snapshot.Replicas.
@@ -116,7 +119,8 @@ const (
 	briefTime = 5 * time.Second
 	// maxDoubt limits the wait of a replica that may fit although busy functions leave it too little.
 	maxDoubt = 30 * time.Second
-	// minTurn is how long a busy member of a group keeps its turn while another one waits.
+	// minTurn is how long a busy member of a group keeps its turn while another one waits. Frequent short requests
+	// keep a function's memory or place for as long.
 	minTurn = 10 * time.Second
 	// A fifth of the memory stays free for requests and for the programs' code. Without half of that,
 	// fwatchdog's guard holds requests back.

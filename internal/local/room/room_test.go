@@ -30,6 +30,7 @@ func replicas(text string) (all []Replica) {
 			"leaves":    func() { r.Phase, r.Age = Leaving, 0 },
 			"stops":     func() { r.Stopping = true },
 			"busy":      func() { r.InUse = true },
+			"just-used": func() { r.JustUsed = true },
 			"fresh":     func() { r.Fresh, r.InUse, r.StartTime = true, true, time.Second },
 			"always":    func() { r.Yields = false },
 			"needed":    func() { r.Needed = true },
@@ -62,7 +63,7 @@ func machine(limit int64, all []Replica) Snapshot {
 }
 
 func describe(s Snapshot) string {
-	verbs := []string{"admit", "risk", "wait", "refuse", "replace", "ask", "drain", "stop"}
+	verbs := []string{"admit", "risk", "wait", "refuse", "replace", "ask", "drain", "stop", "hold"}
 	var all []string
 	for _, step := range Decide(s) {
 		all = append(all, verbs[step.Verb]+" "+s.Replicas[step.Replica].Function)
@@ -79,6 +80,11 @@ func TestDecide(t *testing.T) {
 		{"plenty", "a 300, b 300 waits", "admit b", nil},
 		{"the oldest gives way", "a 300, b 300, c 300 waits", "ask a, wait c", nil},
 		{"not one in use", "a 300 busy, b 300, c 300 waits", "ask b, wait c", nil},
+		{"not right after a response", "a 600 just-used, b 600 waits", "wait b", nil},
+		{"nor for a place", "a 1 just-used, b 1 busy, c 1 waits", "wait c", twoPlaces},
+		{"nor for a turn", "a 1 gpu just-used, b 1 gpu waits", "wait b", nil},
+		{"nor for growth", "a 250 just-used, c 700 busy 1h", "", nil},
+		{"frequent requests are held", "a 300 just-used, b 300 just-used, c 300 waits 10s", "hold a, wait c", nil},
 		{"not a second one", "a 300 leaves, b 300, c 300 waits", "wait c", nil},
 		{"a dependent goes first", "db 600 needed, app 10, c 600 waits", "ask app, wait c", nil},
 		{"promises count", "a 500 waits, b 500 waits", "admit a, wait b", nil},
@@ -160,7 +166,7 @@ func TestRulesHoldForAnySnapshot(t *testing.T) {
 		var items []string
 		for i := range 1 + random.IntN(10) {
 			phase := pick("", "", "fresh", "sleeps", "starts", "leaves", "leaves stops", "waits", "waits", "waits extra", "waits sleeps", "waits sleeps stops")
-			items = append(items, fmt.Sprint("f", i, " ", random.IntN(400), " ", phase, pick(" ", " ", " busy", " always", " needed"), pick(" ", " ", " gpu"), pick(" 0s", " 40s", " 1h")))
+			items = append(items, fmt.Sprint("f", i, " ", random.IntN(400), " ", phase, pick(" ", " ", " busy", " always", " needed", " just-used"), pick(" ", " ", " gpu"), pick(" 0s", " 40s", " 1h")))
 		}
 		text := strings.Join(items, ", ")
 		s := Snapshot{Measured: true, Free: random.Int64N(1000 * mib), Places: 1 + random.IntN(8), Replicas: replicas(text)}
@@ -200,8 +206,8 @@ func brokenRule(s Snapshot) string {
 			if r.Stopping || r.Extra || !r.Yields && step.Lack == Memory {
 				return "a replica is refused that must wait or run"
 			}
-		case GiveWay, Stop:
-			if r.InUse || r.Needed || r.Fresh || !r.Yields && step.Lack != Turn {
+		case GiveWay, Stop, Hold:
+			if r.JustUsed && step.Verb == GiveWay || r.InUse || r.Needed || r.Fresh || !r.Yields && step.Lack != Turn {
 				return "a function gives way that must stay"
 			}
 			if s.Replicas[step.For].Extra {
