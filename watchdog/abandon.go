@@ -46,7 +46,7 @@ func (b *abandonedWork) Follow(rw http.ResponseWriter, r *http.Request, a *proxy
 		return
 	}
 	r, a.Cause = r.Clone(context.Background()), c.explain(a.Cause)
-	start := c.response.handlerStart
+	start := c.response.ticket.Start
 	if b.w.cfg.MaxInflight > 0 {
 		b.followInSlot(rw, r, a, start)
 		return
@@ -56,21 +56,19 @@ func (b *abandonedWork) Follow(rw http.ResponseWriter, r *http.Request, a *proxy
 		a.Drop()
 		return
 	}
-	ticket := c.response.takeTicket()
+	ended := b.w.admission.Detach(&c.response.ticket)
 	go func() {
 		b.wait(r, a, start)
 		b.slotless.Add(-1)
-		b.w.resources.leave(ticket, time.Now())
+		ended()
 	}()
 }
 
-// followInSlot keeps the slot of a request, and keeps the handler awake.
+// followInSlot keeps the slot of a request, which keeps the handler awake.
 func (b *abandonedWork) followInSlot(rw http.ResponseWriter, r *http.Request, a *proxy.Abandoned, start time.Time) {
 	done := make(chan struct{})
-	b.w.supervisor.BeginRequest(r)
 	go func() {
 		defer close(done)
-		defer b.w.supervisor.EndRequest(r)
 		b.wait(r, a, start)
 	}()
 	httpserver.WillBlock(rw)

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/fwatchdog/admission"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -241,7 +242,7 @@ func TestAbandonedHoldsQueue(t *testing.T) {
 	s.leave(rawGet("/job"))
 	s.until("the request is logged", func() bool { return strings.Contains(s.output.String(), "/job") })
 	c := s.send(rawGet("/"))
-	s.until("the next request waits", func() bool { return s.limiter.Waiting() == 1 })
+	s.until("the next request waits", func() bool { return s.admission.Stats().Waiting[admission.Slot] == 1 })
 	s.finish()
 	s.wantStatus(c, 200)
 }

@@ -16,6 +16,7 @@ import (
 	concurrencylimiter "github.com/openfaas/faas-middleware/concurrency-limiter"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/fwatchdog/admission"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -175,36 +176,6 @@ func TestAbortedHTTP10ResponseEndsWithAReset(t *testing.T) {
 	})
 }
 
-func TestRetryAfter(t *testing.T) {
-	t.Parallel()
-	for _, c := range []struct {
-		env     string
-		mean    time.Duration
-		waiting int
-		want    string
-	}{
-		{"max_queue=0", 0, 0, "1"},
-		{"max_queue=0", time.Millisecond, 0, "1"},
-		{"max_queue=0", 2100 * time.Millisecond, 0, "3"},
-		{"max_queue=0", time.Hour, 0, "300"},
-		{"max_queue=9", time.Second, 0, "1"},
-		{"max_queue=9", 1500 * time.Millisecond, 3, "6"},
-		{"max_queue=9", time.Minute, 5, "300"},
-	} {
-		b := startBusy(t, echo, c.env)
-		if c.mean > 0 {
-			b.requestDuration.observe(c.mean)
-		}
-		for i := range c.waiting {
-			b.enqueue(i+1, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
-		}
-		if got := b.retryAfter(); got != c.want {
-			t.Errorf("%+v: %s", c, got)
-		}
-		b.Kill()
-	}
-}
-
 // newIdle returns a watchdog whose handler does nothing, a ResponseWriter and a request.
 func newIdle(b *testing.B, env ...string) (*Watchdog, *discardWriter, *http.Request) {
 	b.Helper()
@@ -254,9 +225,7 @@ func BenchmarkAdmit(b *testing.B) {
 func BenchmarkReject(b *testing.B) {
 	w, out, r := newIdle(b, "max_inflight=1")
 	rw := &response{ResponseWriter: out, health: w.health}
-	if err := w.limiter.Try(1); err != nil {
-		b.Fatal(err)
-	}
+	reserve(b, w, admission.Limited)
 	b.ReportAllocs()
 	for b.Loop() {
 		w.admit(rw, r)

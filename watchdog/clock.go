@@ -10,7 +10,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/wait"
-	"github.com/weir-run/weir/internal/fwatchdog/handler"
+	"github.com/weir-run/weir/internal/fwatchdog/admission"
 	"github.com/weir-run/weir/internal/http/grpccall"
 	"github.com/weir-run/weir/internal/http/httpserver"
 	"github.com/weir-run/weir/internal/http/requestbody"
@@ -39,34 +39,33 @@ type clockState struct {
 	cancel    context.CancelCauseFunc // of a request that does not come from httpserver
 	grpc      bool                    // the client need not send anything while its stream is open
 	watching  bool                    // the limit on silence applies
-	frozen    time.Time               // since when the request waits for resources, or zero
+	frozen    time.Time               // since when the request is paused, or zero
 	silence   error                   // not nil if silence has ended the request
 }
 
 var clocks = sync.Pool{New: func() any { return new(clock) }}
 
-// startClock starts the clock of a request that gets its slot at start. Use the returned request
+// startClock starts the clock of a request that has been admitted. Use the returned request
 // in place of r, and call stop when the runner has returned.
-func (w *Watchdog) startClock(ww *response, r *http.Request, arrival, start time.Time) (*clock, *http.Request) {
-	c, t := clocks.Get().(*clock), &w.timeouts
+func (w *Watchdog) startClock(ww *response, r *http.Request) (*clock, *http.Request) {
+	c, t, start := clocks.Get().(*clock), &w.timeouts, ww.ticket.Start
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clockState = clockState{
-		w: w, response: ww, arrival: arrival,
-		exec: after(start, t.exec), write: after(start, t.write), execLimit: limit{name: "exec_timeout", value: t.exec},
-		asyncTime: headerDuration(r, contract.HeaderAsyncTime),
+		w: w, response: ww, arrival: ww.ticket.Arrival,
+		exec: wait.Deadline(start, t.exec), write: wait.Deadline(start, t.write), execLimit: limit{name: "exec_timeout", value: t.exec},
+		asyncTime: ww.ticket.AsyncTime,
 	}
 	ww.clock = c
 	if c.asyncTime > 0 {
 		delete(r.Header, contract.HeaderAsyncTime)
 	}
-	c.shorten(limit{name: contract.HeaderTimeout, value: requestTimeout(r)})
-	c.shorten(c.asyncLimit())
+	c.applyCallerLimits()
 	if !c.exec.IsZero() && c.write.IsZero() {
 		c.setWriteDeadline()
 	}
 	c.watching = t.silence.value > 0 && c.asyncTime == 0
-	if (c.watching || w.cfg.StuckTimeout > 0) && r.Body != nil && r.Body != http.NoBody {
+	if (c.watching || w.cfg.StuckTimeout > 0) && r.Body != nil && r.Body != http.NoBody && ww.flow.body == nil {
 		ww.flow.body, r.Body = r.Body, (*flowBody)(&ww.flow)
 	}
 	if !c.watching {
@@ -112,26 +111,21 @@ func clockOf(rw http.ResponseWriter) *clock {
 	return nil
 }
 
-// requestTimeout returns the client's X-Timeout, or 0 if it is missing or invalid.
-func requestTimeout(r *http.Request) time.Duration { return headerDuration(r, contract.HeaderTimeout) }
-
-func headerDuration(r *http.Request, name string) time.Duration {
-	values := r.Header[name]
-	if len(values) == 0 {
-		return 0
-	}
-	d, _ := time.ParseDuration(values[0]) // 0 if it is invalid
-	return min(max(0, d), maxDuration)
-}
-
 func (c *clock) asyncLimit() limit { return limit{name: "WEIR_ASYNC_MAX_TIME", value: c.asyncTime} }
 
-// shorten applies a limit that counts from the arrival, if it ends before the others.
-func (c *clock) shorten(l limit) {
-	if l.value == 0 {
-		return
+// callerDeadline returns the first deadline that the caller has set, or zero, and its limit. These count from the arrival,
+// but without the start of the handler.
+func (c *clock) callerDeadline() (time.Time, limit) {
+	t := &c.response.ticket
+	l := limit{name: contract.HeaderTimeout, value: t.Timeout}
+	if c.asyncTime > 0 && (l.value == 0 || c.asyncTime < l.value) {
+		l = c.asyncLimit()
 	}
-	if deadline := c.arrival.Add(l.value); c.exec.IsZero() || deadline.Before(c.exec) {
+	return wait.Deadline(c.arrival.Add(t.Waits.For(admission.Start)), l.value), l
+}
+
+func (c *clock) applyCallerLimits() {
+	if deadline, l := c.callerDeadline(); !deadline.IsZero() && (c.exec.IsZero() || deadline.Before(c.exec)) {
 		c.exec, c.execLimit = deadline, l
 	}
 }
@@ -148,59 +142,33 @@ func (c *clock) setWriteDeadline() {
 	}
 }
 
-// pause gives r, which waits for the handler to stop, d more for all of its limits, and returns its exec deadline.
-func (c *clock) pause(r *http.Request, d time.Duration) (exec time.Time) {
-	exec, _ = c.extend(r, d)
-	c.response.progressAt(time.Since(flowEpoch) + d)
-	return exec
-}
-
-// extend moves the deadlines by the time that r has waited for the handler to start, and returns them.
-func (c *clock) extend(r *http.Request, waited time.Duration) (exec, write time.Time) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if read := c.w.timeouts.read; read > 0 && r.ContentLength != 0 {
-		_ = http.NewResponseController(c.response).SetReadDeadline(time.Now().Add(read + max(0, waited)))
-	}
-	if !c.exec.IsZero() {
-		c.exec = c.exec.Add(waited)
-	}
-	if !c.write.IsZero() {
-		c.write = c.write.Add(waited)
-	}
-	c.setWriteDeadline()
-	c.response.Progress()
-	return c.exec, c.write
-}
-
-// freeze stops the limits of the function while r waits for resources. It returns the deadline that the caller has set, or zero.
-func (c *clock) freeze(r *http.Request) time.Time {
+// freeze stops the limits of the function while the request is paused. It returns the deadline that the caller has set, or zero.
+func (c *clock) freeze() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.frozen = time.Now()
-	return c.callerDeadline(r)
+	deadline, _ := c.callerDeadline()
+	return deadline
 }
 
-func (c *clock) callerDeadline(r *http.Request) time.Time {
-	return wait.Earlier(after(c.arrival, requestTimeout(r)), after(c.arrival, c.asyncTime))
-}
-
-// liftDeadlines keeps the connection or stream open through a wait of unknown length. extend sets them again.
-func (c *clock) liftDeadlines() {
-	control := http.NewResponseController(c.response)
-	_ = control.SetReadDeadline(time.Time{})
-	_ = control.SetWriteDeadline(time.Time{})
-}
-
-// thaw undoes freeze, and returns the new deadlines.
-func (c *clock) thaw(r *http.Request) (exec, write time.Time) {
-	c.extend(r, time.Since(c.frozen))
+// thaw undoes freeze, and returns the new deadlines and the length of the pause.
+func (c *clock) thaw(r *http.Request) (exec, write time.Time, paused time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.frozen = time.Time{}
-	c.shorten(limit{name: contract.HeaderTimeout, value: requestTimeout(r)})
-	c.shorten(c.asyncLimit())
-	return c.exec, c.write
+	paused, c.frozen = time.Since(c.frozen), time.Time{}
+	if read := c.w.timeouts.read; read > 0 && r.ContentLength != 0 {
+		_ = http.NewResponseController(c.response).SetReadDeadline(time.Now().Add(read + paused))
+	}
+	if !c.exec.IsZero() {
+		c.exec = c.exec.Add(paused)
+	}
+	if !c.write.IsZero() {
+		c.write = c.write.Add(paused)
+	}
+	c.setWriteDeadline()
+	c.response.Progress()
+	c.applyCallerLimits()
+	return c.exec, c.write, paused
 }
 
 // checkSilence ends the request if it has been silent for too long, and otherwise sets the timer
@@ -218,11 +186,11 @@ func (c *clock) checkSilence() {
 		l = t.uploadSilence
 	}
 	// Other limits apply here: client_timeout, and a read_timeout that is set.
-	if l.value == 0 || !c.frozen.IsZero() || f.writes.Load() > 0 || f.uploading() && time.Since(c.arrival) < t.read {
+	if l.value == 0 || !c.frozen.IsZero() || f.writes.Load() > 0 || f.uploading() && time.Since(c.response.ticket.Start) < t.read {
 		c.setTimer(t.silence.value)
 		return
 	}
-	if left := l.value - min(f.silentFor(), c.w.room.SinceWait()); left > 0 {
+	if left := l.value - f.silentFor(); left > 0 {
 		c.setTimer(left)
 		return
 	}
@@ -300,8 +268,6 @@ func (c *clock) explain(err error) error {
 	timedOut, canceled := errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled)
 	stall := httpserver.Stalled(c.response)
 	switch {
-	case errors.Is(err, errNotListening), errors.Is(err, handler.ErrWakeFailed), isNoRoom(err):
-		return err
 	case stall > 0 && (timedOut || canceled):
 		return limit{name: "client_timeout", value: stall}
 	case (timedOut || canceled) && !deadline.IsZero() && !time.Now().Before(deadline):

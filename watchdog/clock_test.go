@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/weir-run/weir/internal/base/wait"
 )
 
 func TestPauseCountsOnlyForTheClientsTimeout(t *testing.T) {
@@ -22,16 +24,16 @@ func TestPauseCountsOnlyForTheClientsTimeout(t *testing.T) {
 				t.Fatal(err)
 			}
 			w, r, start := &Watchdog{cfg: cfg, timeouts: cfg.timeouts()}, httptest.NewRequest("GET", "/", nil), time.Now()
-			r.Header.Set("X-Timeout", c.header)
 			// A clock of the pool may have a timer from outside the bubble.
-			k := &clock{clockState: clockState{w: w, response: w.response(httptest.NewRecorder()), arrival: start, exec: after(start, w.timeouts.exec), watching: c.want == 0}}
+			k := &clock{clockState: clockState{w: w, response: w.response(httptest.NewRecorder()), arrival: start, exec: wait.Deadline(start, w.timeouts.exec), watching: c.want == 0}}
+			k.response.ticket.Timeout, _ = time.ParseDuration(c.header)
 			k.response.Progress()
 			k.checkSilence()
-			k.freeze(r)
+			k.freeze()
 			time.Sleep(time.Minute)
-			exec, _ := k.thaw(r)
+			exec, _, _ := k.thaw(r)
 			k.checkSilence()
-			if !exec.Equal(after(start, c.want)) || k.explain(nil) != nil {
+			if !exec.Equal(wait.Deadline(start, c.want)) || k.explain(nil) != nil {
 				t.Errorf("%v: the deadline is after %s, and the error is %v", c, exec.Sub(start), k.explain(nil))
 			}
 		})

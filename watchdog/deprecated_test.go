@@ -66,7 +66,7 @@ func TestLogDebug(t *testing.T) {
 			}
 			cfg.Handler = http.NotFoundHandler()
 			c.change(&cfg)
-			if logs := start(t, cfg).autoLimit.OnChange != nil; logs != c.want {
+			if logs := start(t, cfg).admission.OnLimit != nil; logs != c.want {
 				t.Errorf("changes of the limit are logged: %t, want %t", logs, c.want)
 			}
 		})

@@ -7,6 +7,7 @@ import (
 
 	"github.com/weir-run/weir/health"
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/fwatchdog/admission"
 	"github.com/weir-run/weir/internal/fwatchdog/handler"
 )
 
@@ -32,8 +33,7 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 		return ErrKilled
 	}
 
-	s := w.limiter.Stats()
-	w.log.printf("No new connections allowed, draining: %d requests", s.Running+s.Waiting)
+	w.log.printf("No new connections allowed, draining: %d requests", w.admission.Stats().Requests())
 	timeout, cancel := w.room.WithDeadline(context.Background(), time.Now().Add(w.cfg.ShutdownTimeout), context.DeadlineExceeded)
 	defer cancel()
 	closed := w.shutdownServer(timeout)
@@ -74,7 +74,7 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 }
 
 // running returns the number of requests and probes that have a slot.
-func (w *Watchdog) running() int { return w.limiter.Running() + w.probes.slots.Running() }
+func (w *Watchdog) running() int { return w.admission.Stats().WithSlot() }
 
 // onlyStreamsLeft reports whether all requests have their responses, except endless streams and
 // upgraded connections. closed is the result of shutdownServer.
@@ -83,7 +83,7 @@ func (w *Watchdog) onlyStreamsLeft(closed <-chan struct{}) bool {
 	if w.proxy != nil {
 		upgraded = w.proxy.Upgraded()
 	}
-	if w.running() > streams+upgraded || w.limiter.Waiting() > 0 {
+	if s := w.admission.Stats(); s.WithSlot() > streams+upgraded || s.Waiting[admission.Slot] > 0 {
 		return false
 	}
 	select {
@@ -140,12 +140,12 @@ const (
 	exitPollInterval = 100 * time.Millisecond
 )
 
-// rejectWaiting rejects the requests in the queue, and those that a guard holds back.
+// rejectWaiting rejects the requests that have not started.
 func (w *Watchdog) rejectWaiting() {
-	if w.limiter.Waiting()+w.resources.Gate.Waiting() == 0 {
+	if w.admission.Stats().Waiting == [admission.Causes]int{} {
 		return
 	}
-	w.closeQueue(errShuttingDown)
+	w.admission.Close(admission.ErrShuttingDown)
 	ctx, cancel := context.WithTimeout(context.Background(), rejectTime)
 	defer cancel()
 	<-w.shutdownServer(ctx)
@@ -155,7 +155,7 @@ func (w *Watchdog) rejectWaiting() {
 func (w *Watchdog) declareDead() {
 	w.health.Set(health.Dead)
 	w.lock.close()
-	w.closeQueue(errHandlerExited)
+	w.admission.Close(admission.ErrHandlerExited)
 }
 
 // failRequests responds with 502 to all requests.
@@ -195,7 +195,7 @@ func (w *Watchdog) awaitReleased(ctx context.Context) <-chan struct{} {
 // stop ends all connections and processes. The connections are closed first, so that no client takes the end of a
 // process for the end of its response.
 func (w *Watchdog) stop() {
-	w.closeQueue(errShuttingDown) // otherwise a waiting request would get the slot of an aborted one
+	w.admission.Close(admission.ErrShuttingDown) // otherwise a waiting request would get the slot of an aborted one
 	if w.proxy != nil {
 		w.proxy.Close()
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/weir-run/weir/health"
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/fwatchdog/activity"
+	"github.com/weir-run/weir/internal/fwatchdog/admission"
 	"github.com/weir-run/weir/internal/fwatchdog/handler"
 	"github.com/weir-run/weir/internal/fwatchdog/parent"
 	"github.com/weir-run/weir/internal/host/claim"
@@ -127,7 +128,7 @@ func (w *Watchdog) onChange(c handler.Change) {
 	}
 	switch {
 	case c.To == handler.Serving && c.From.Paused():
-		w.resources.sampleNow()
+		w.resources.SampleNow()
 	case c.To == handler.Serving:
 		if w.cfg.UpstreamURL != "" {
 			parent.Tell(contract.Event{Kind: contract.EventServing})
@@ -137,7 +138,7 @@ func (w *Watchdog) onChange(c handler.Change) {
 		}
 		w.health.Set(health.Serving)
 		w.unanswered.reset()
-		w.resources.sampleNow() // what the handler holds before its first request
+		w.resources.SampleNow() // what the handler holds before its first request
 		if c.From == handler.Waking {
 			w.metrics.wakes.WithLabelValues(wakeOK).Inc()
 			w.metrics.wakeSeconds.Observe(c.Took.Seconds())
@@ -160,7 +161,7 @@ func (w *Watchdog) onChange(c handler.Change) {
 			w.metrics.sleeps.Inc()
 		}
 		w.memory.releaseSoon()
-		if w.starting.Load() > 0 {
+		if w.admission.Stats().Waiting[admission.Start] > 0 {
 			w.log.printf("the handler took %s to stop, and requests have arrived meanwhile", took)
 		} else {
 			w.log.printf("the handler sleeps until the next request; it took %s to stop", took)

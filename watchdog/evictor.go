@@ -3,6 +3,8 @@ package watchdog
 import (
 	"time"
 
+	"github.com/weir-run/weir/internal/fwatchdog/admission"
+	"github.com/weir-run/weir/internal/fwatchdog/guard"
 	"github.com/weir-run/weir/internal/host/resource"
 	"github.com/weir-run/weir/internal/http/httpserver"
 )
@@ -13,10 +15,11 @@ func (w *Watchdog) newEvictor() *httpserver.Evictor {
 	return &httpserver.Evictor{
 		Descriptors: resource.NewDescriptorCount(w.cfg.MaxFds),
 		Admitted: func() int {
-			return w.limiter.Running() - int(w.starting.Load()) - w.resources.Gate.Waiting() + w.limiter.Waiting()
+			s := w.admission.Stats()
+			return s.Requests() - s.Waiting[admission.Start] - s.Held()
 		},
-		PerRequest: resource.DescriptorsPerRequest,
-		Refresh:    w.resources.sampleNow,
+		PerRequest: guard.DescriptorsPerRequest,
+		Refresh:    w.resources.SampleNow,
 		OnEvict: func() {
 			if time.Since(logged) > time.Minute {
 				logged = time.Now()

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/fwatchdog/admission"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -16,9 +17,9 @@ const kubelet = "kube-probe/1.35"
 
 func TestWhichRequestsAreProbes(t *testing.T) {
 	cfg := mustConfig(t, ModeInproc, "exempt_probe_paths=/healthz, /a b,", "exempt_probe_user_agents=UptimeRobot, ,My Check")
-	probes := newExemptProbes(&cfg)
+	probes := cfg.classifier()
 	cfg.ExemptProbes = false
-	off := newExemptProbes(&cfg)
+	off := cfg.classifier()
 	check := func(want bool, method, path, body string, header ...string) {
 		t.Helper()
 		r := httptest.NewRequest(method, path, strings.NewReader(body))
@@ -28,8 +29,8 @@ func TestWhichRequestsAreProbes(t *testing.T) {
 		for i := 0; i < len(header); i += 2 {
 			r.Header.Set(header[i], header[i+1])
 		}
-		if probes.match(r) != want || off.match(r) {
-			t.Errorf("%s %s %q: %t, want %t; with exempt_probes=false: %t", method, path, header, probes.match(r), want, off.match(r))
+		if (probes.Classify(r) == admission.Probe) != want || (off.Classify(r) == admission.Probe) {
+			t.Errorf("%s %s %q: %t, want %t; with exempt_probes=false: %t", method, path, header, (probes.Classify(r) == admission.Probe), want, (off.Classify(r) == admission.Probe))
 		}
 	}
 	for _, agent := range []string{
@@ -56,7 +57,7 @@ func TestWhichRequestsAreProbes(t *testing.T) {
 	check(true, "POST", contract.GRPCHealthPath, "12345", "User-Agent", "grpc_health_probe grpc-go/1.72.1")
 	for method, want := range map[string]bool{"OPTIONS": true, "GET": false} { // without Host and User-Agent
 		r := httptest.NewRequest(method, "/", nil)
-		if r.Host = ""; probes.match(r) != want {
+		if r.Host = ""; (probes.Classify(r) == admission.Probe) != want {
 			t.Errorf("%s as HAProxy sends it: %t", method, !want)
 		}
 	}
@@ -78,6 +79,8 @@ func TestInvalidProbePaths(t *testing.T) {
 	}
 }
 
+const minProbes, maxProxiedProbes, maxProbes = 2, 4, 8
+
 func TestForgedProbesAreLimited(t *testing.T) {
 	t.Parallel()
 	entered, leave := make(chan struct{}), make(chan struct{})
@@ -98,11 +101,11 @@ func TestForgedProbesAreLimited(t *testing.T) {
 	}
 	want := func(status int, when, forwardedFor string) {
 		t.Helper()
-		probes, requests := w.probes.slots.Running(), w.limiter.Running()
+		probes, requests := w.admission.Stats().Probes, w.admission.Stats().InFlight
 		if resp, _ := get(t, w.url, "User-Agent", kubelet, contract.HeaderForwardedFor, forwardedFor); resp.StatusCode != status {
 			t.Errorf("%s: status %d, want %d", when, resp.StatusCode, status)
 		}
-		programtest.Eventually(t, "the slot is free", func() bool { return w.probes.slots.Running() == probes && w.limiter.Running() == requests })
+		programtest.Eventually(t, "the slot is free", func() bool { return w.admission.Stats().Probes == probes && w.admission.Stats().InFlight == requests })
 	}
 	const proxied, direct = "192.0.2.1", ""
 	hold(maxProxiedProbes, proxied)
@@ -112,7 +115,7 @@ func TestForgedProbesAreLimited(t *testing.T) {
 	want(200, "clients of a proxy have taken all that they can", direct)
 	hold(maxProbes-maxProxiedProbes, direct)
 	want(429, "all slots are taken", direct)
-	if probes, requests := w.probes.slots.Running(), w.limiter.Running(); probes != maxProbes || requests != 1 {
+	if probes, requests := w.admission.Stats().Probes, w.admission.Stats().InFlight; probes != maxProbes || requests != 1 {
 		t.Errorf("%d probes and %d requests run, want %d and 1", probes, requests, maxProbes)
 	}
 }
@@ -145,7 +148,9 @@ func TestProbesPassTheResourceGuard(t *testing.T) {
 		if got, want := status(kubelet), map[bool]int{true: 404, false: 503}[taken < minProbes]; got != want {
 			t.Errorf("with %d running probes: status %d, want %d", taken, got, want)
 		}
-		w.probes.slots.TryAcquire()
+		if taken < minProbes {
+			reserve(t, w, admission.Probe)
+		}
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/fwatchdog/admission"
 	"github.com/weir-run/weir/internal/fwatchdog/fork"
 	"github.com/weir-run/weir/internal/host/resource"
 )
@@ -91,9 +92,10 @@ func (w *Watchdog) forkRunner() runner {
 			return time.Time{}
 		}
 		if paused {
-			return c.freeze(r)
+			return c.freeze()
 		}
-		exec, write := c.thaw(r)
+		exec, write, d := c.thaw(r)
+		w.admission.AddWait(&c.response.ticket, admission.Pause, d)
 		return deadline(rw, exec, write)
 	}
 	run := func(rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
@@ -117,7 +119,7 @@ func (w *response) writeLongFailure(exit *fork.ExitError) {
 	h := w.Header()
 	h["Content-Type"], h[contract.HeaderInternal] = textPlain, internalWatchdog
 	h.Set("Content-Length", strconv.FormatInt(int64(len(exit.Text))+1+exit.LongOutput.Size(), 10))
-	h.Set(contract.HeaderDuration, strconv.FormatFloat(time.Since(w.handlerStart).Seconds(), 'f', 6, 64))
+	h.Set(contract.HeaderDuration, strconv.FormatFloat(time.Since(w.ticket.Start).Seconds(), 'f', 6, 64))
 	w.WriteHeader(http.StatusInternalServerError)
 	_, _ = fmt.Fprintln(w, exit.Text)
 	_, _ = exit.LongOutput.WriteTo(w)

@@ -36,7 +36,7 @@ func TestInprocTimeoutDoesNotWaitForTheHandler(t *testing.T) {
 	if late.Load() != http.ErrHandlerTimeout.Error() {
 		t.Errorf("a late write returned %v", late.Load())
 	}
-	programtest.Eventually(t, "the slot is free", func() bool { return w.limiter.Stats().Running == 0 })
+	programtest.Eventually(t, "the slot is free", func() bool { return w.admission.Stats().InFlight == 0 })
 }
 
 // The headers become environment variables of the process, whose size is limited.

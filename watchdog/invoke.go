@@ -1,6 +1,7 @@
 package watchdog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -12,32 +13,34 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/fwatchdog/fork"
 	"github.com/weir-run/weir/internal/fwatchdog/handler"
-	"github.com/weir-run/weir/internal/host/resource"
 	"github.com/weir-run/weir/internal/http/proxy"
 	"github.com/weir-run/weir/internal/http/requestbody"
 )
 
-// invoke runs an admitted request within its time limits.
-func (w *Watchdog) invoke(rw http.ResponseWriter, r *http.Request, arrival, start time.Time) {
-	ww := w.response(rw)
+// invoke runs an admitted request within its time limits. repeat means that it must be admitted and sent again.
+func (w *Watchdog) invoke(ww *response, r *http.Request) (repeat bool) {
 	ww.streamMark = streamMark{streams: &w.streams, request: r}
 	defer ww.unmark()
-	c, r := w.startClock(ww, r, arrival, start)
+	c, r := w.startClock(ww, r)
 	defer c.stop()
-	ww.handlerStart, ww.fromHandler = start, true
+	ww.fromHandler = true
 	err := w.run(ww, r, c.exec, c.write)
 	ww.fromHandler = false
 	if err == nil && ww.writeTimedOut { // the modes static and inproc do not return errors of writes
 		err = context.DeadlineExceeded
 	}
+	if err == handler.ErrRepeat {
+		return true
+	}
 	if err != nil {
 		w.fail(ww, r, c.explain(err))
-	} else if !ww.probe {
+	} else if !isProbe(ww) {
 		w.unanswered.reset()
 	}
+	return false
 }
 
-// fail responds to an admitted request whose runner returned err. If the response has
+// fail responds to a request whose admission or runner returned err. If the response has
 // already begun, fail aborts the connection, so that the client can see that the
 // response is incomplete.
 func (w *Watchdog) fail(ww *response, r *http.Request, err error) {
@@ -45,13 +48,7 @@ func (w *Watchdog) fail(ww *response, r *http.Request, err error) {
 	shown := forUser(err)
 	status, body := w.errorResponse(shown)
 	ww.reason = shown.Error()
-	if w.autoLimit != nil && !ww.probe && errors.Is(err, context.DeadlineExceeded) {
-		if ww.lingering != nil { // in the same sample as its duration
-			ww.releaseLater(w.autoLimit.ObserveTimeout)
-		} else {
-			w.autoLimit.ObserveTimeout()
-		}
-	}
+	ww.ticket.TimedOut = errors.Is(err, context.DeadlineExceeded)
 	w.noteFailure(ww, err)
 	if errors.Is(err, context.Canceled) {
 		ww.reason = "client disconnected"
@@ -64,17 +61,8 @@ func (w *Watchdog) fail(ww *response, r *http.Request, err error) {
 		ww.Header()["Connection"] = connectionClose
 	}
 	ww.Header().Del("Trailer")
-	if _, short := errors.AsType[resource.Shortage](err); short || err == errShuttingDown || err == errHandlerExited { // returned by holdRequest
-		ww.reason = ""
-		w.rejectFor(ww, r, err)
-		return
-	}
 	if isNoRoom(err) {
 		w.reject(ww, r, status, contract.RejectRoom, body)
-		return
-	}
-	if errors.Is(err, errNotListening) {
-		w.reject(ww, r, http.StatusServiceUnavailable, contract.RejectQueue, body)
 		return
 	}
 	// weir would hold a rejected request for another pod, and its client would never learn the reason.
@@ -93,7 +81,7 @@ func (w *Watchdog) fail(ww *response, r *http.Request, err error) {
 	if status == http.StatusRequestTimeout || status == http.StatusGatewayTimeout {
 		ww.Header().Set(contract.HeaderExceeded, err.Error())
 	}
-	ww.Header().Set(contract.HeaderDuration, strconv.FormatFloat(time.Since(ww.handlerStart).Seconds(), 'f', 6, 64))
+	ww.Header().Set(contract.HeaderDuration, strconv.FormatFloat(time.Since(cmp.Or(ww.ticket.Start, ww.ticket.Arrival)).Seconds(), 'f', 6, 64))
 	writeOwnResponse(ww, status, body)
 }
 
@@ -123,7 +111,7 @@ func (w *Watchdog) errorResponse(err error) (status int, body string) {
 		return http.StatusRequestHeaderFieldsTooLarge, err.Error() + "\n"
 	case errors.Is(err, proxy.ErrUnreachable), errors.Is(err, proxy.ErrBadResponse), errors.Is(err, fork.ErrResponseTooLarge):
 		return http.StatusBadGateway, err.Error() + "\n"
-	case errors.Is(err, errNotListening), isNoRoom(err):
+	case isNoRoom(err):
 		return http.StatusServiceUnavailable, err.Error() + "\n"
 	}
 	return http.StatusInternalServerError, err.Error() + "\n"

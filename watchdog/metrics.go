@@ -14,18 +14,18 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/fwatchdog/activity"
+	"github.com/weir-run/weir/internal/fwatchdog/admission"
+	"github.com/weir-run/weir/internal/fwatchdog/guard"
 	"github.com/weir-run/weir/internal/host/resource"
-	"github.com/weir-run/weir/limiter"
 )
 
 // metrics contains the metrics of one watchdog, which has its own registry.
 type metrics struct {
-	registry  *prometheus.Registry
-	requests  *prometheus.CounterVec
-	duration  *prometheus.HistogramVec
-	rejected  *prometheus.CounterVec
-	probes    *prometheus.CounterVec
-	queueWait prometheus.Histogram
+	registry *prometheus.Registry
+	requests *prometheus.CounterVec
+	duration *prometheus.HistogramVec
+	rejected *prometheus.CounterVec
+	probes   *prometheus.CounterVec
 	// With handler_idle_timeout only.
 	sleeps      prometheus.Counter
 	wakes       *prometheus.CounterVec
@@ -49,13 +49,13 @@ var methods = [...]string{"GET", "POST", "PUT", "HEAD", "PATCH", "DELETE", "OPTI
 
 // gauges contains the sources of the metrics that are read for each scrape.
 type gauges struct {
-	limiter *limiter.Limiter
+	stats func() admission.Stats
 	// highest is the maximum of an automatic limit, 0 for a fixed one.
 	highest int
 	ready   func() bool
 	cpu     func() (seconds float64, ok bool)
 	// usage returns the used share of each resource that is known.
-	usage func() map[resource.Kind]float64
+	usage func() map[guard.Kind]float64
 	// dropped is the number of lost log lines.
 	dropped func() uint64
 }
@@ -80,6 +80,10 @@ var families = []family{
 	{contract.MetricConnections, "counter", "", "New connections to the handler; only in mode http."},
 	{contract.MetricResourceUsage, "gauge", "resource", "Usage divided by limit, for `memory`, `fds` (watchdog or handler, whichever is higher), `pids` and `disk` (bytes or inodes, whichever is higher). Absent if it is unknown or the threshold is off."},
 	{contract.MetricHeld, "gauge", "", "Requests in flight that a resource guard has not let start yet."},
+	{contract.MetricHeldSeconds, "counter", "cause", "Total time in which requests in flight have waited for the handler's `start`, `memory`, `fds`, `pids` or `disk`. Its rate is their mean number."},
+	{contract.MetricWait, "histogram", "cause", "Seconds that requests have waited, whether or not they were served: for one of those causes, for a `slot`, or in a `pause`."},
+	{contract.MetricIdleMemory, "gauge", "", "Memory in use that belongs to no request; 0 if it is unknown."},
+	{contract.MetricRequestMemory, "gauge", "", "Memory that one request of the largest route needs; 0 if it is unknown."},
 	{contract.MetricPaused, "gauge", "", "Requests whose processes are paused until memory returns."},
 	{contract.MetricPauses, "counter", "", "Times that a request was paused."},
 	{contract.MetricEnded, "counter", "", "Requests that were ended because pausing was not enough."},
@@ -116,8 +120,6 @@ func newMetrics(g gauges) *metrics {
 			Name: contract.MetricRejected, Help: help(contract.MetricRejected)}, []string{"reason"}),
 		probes: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: contract.MetricProbes, Help: help(contract.MetricProbes)}, []string{"code"}),
-		queueWait: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: contract.MetricQueueWait, Help: help(contract.MetricQueueWait), Buckets: prometheus.DefBuckets}),
 	}
 	for _, reason := range []string{
 		contract.RejectInflight, contract.RejectQueue, contract.RejectDraining,
@@ -126,7 +128,7 @@ func newMetrics(g gauges) *metrics {
 		m.rejected.WithLabelValues(reason)
 	}
 	m.probes.WithLabelValues("200")
-	m.registry.MustRegister(m.requests, m.duration, m.rejected, m.probes, m.queueWait, newGaugeCollector(g),
+	m.registry.MustRegister(m.requests, m.duration, m.rejected, m.probes, newGaugeCollector(g),
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return m
 }
@@ -153,17 +155,18 @@ func (m *metrics) registerSleep(sleeps func() bool) {
 	m.registry.MustRegister(asleep, m.busy, m.sleeps, m.wakes, m.wakeSeconds)
 }
 
-// registerGuards adds the metrics of requests that wait for resources.
+// registerGuards adds the metrics of the need for memory, and of pauses.
 func (m *metrics) registerGuards(g *resources) {
-	gauge := func(name string, read func() int) prometheus.Collector {
-		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help(name)}, func() float64 { return float64(read()) })
+	gauge := func(name string, read func() float64) prometheus.Collector {
+		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help(name)}, read)
 	}
 	counter := func(name string, read func() uint64) prometheus.Collector {
 		return prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help(name)}, func() float64 { return float64(read()) })
 	}
 	m.registry.MustRegister(
-		gauge(contract.MetricHeld, g.Gate.Waiting),
-		gauge(contract.MetricPaused, func() int { return g.turns.Stats().Paused }),
+		gauge(contract.MetricIdleMemory, func() float64 { idle, _ := g.Gate.Needs(); return idle }),
+		gauge(contract.MetricRequestMemory, func() float64 { _, request := g.Gate.Needs(); return request }),
+		gauge(contract.MetricPaused, func() float64 { return float64(g.turns.Stats().Paused) }),
 		counter(contract.MetricPauses, func() uint64 { return g.turns.Stats().Pauses }),
 		counter(contract.MetricEnded, func() uint64 { return g.turns.Stats().Ended }))
 }
@@ -218,13 +221,13 @@ func (m *metrics) newSeries(index, code int) *series {
 	return &series{m.requests.WithLabelValues(label, method), m.duration.WithLabelValues(label, method)}
 }
 
-// gaugeCollector reads the limiter once per scrape, so that its metrics are
+// gaugeCollector reads the admission once per scrape, so that its metrics are
 // consistent.
 type gaugeCollector struct {
 	gauges
-	inFlight, inFlightSeconds, lastStart, max, highest *prometheus.Desc
-	queued, queuedSeconds, queueRatio                  *prometheus.Desc
-	ready, cpu, usage, logLinesDropped                 *prometheus.Desc
+	inFlight, inFlightSeconds, lastStart, max, highest   *prometheus.Desc
+	queued, queuedSeconds, queueRatio, held, heldSeconds *prometheus.Desc
+	ready, cpu, usage, logLinesDropped                   *prometheus.Desc
 }
 
 func newGaugeCollector(g gauges) *gaugeCollector {
@@ -241,6 +244,8 @@ func newGaugeCollector(g gauges) *gaugeCollector {
 		queued:          desc(contract.MetricQueueDepth),
 		queuedSeconds:   desc(contract.MetricQueueSeconds),
 		queueRatio:      desc(contract.MetricQueueRatio),
+		held:            desc(contract.MetricHeld),
+		heldSeconds:     desc(contract.MetricHeldSeconds, "cause"),
 		ready:           desc(contract.MetricReady),
 		cpu:             desc(contract.MetricCPUSeconds),
 		usage:           desc(contract.MetricResourceUsage, "resource"),
@@ -251,7 +256,7 @@ func newGaugeCollector(g gauges) *gaugeCollector {
 func (c *gaugeCollector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		c.inFlight, c.inFlightSeconds, c.lastStart, c.max, c.highest,
-		c.queued, c.queuedSeconds, c.queueRatio, c.ready, c.cpu, c.usage, c.logLinesDropped,
+		c.queued, c.queuedSeconds, c.queueRatio, c.held, c.heldSeconds, c.ready, c.cpu, c.usage, c.logLinesDropped,
 	} {
 		out <- d
 	}
@@ -261,24 +266,28 @@ func (c *gaugeCollector) Collect(out chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
-	counter := func(d *prometheus.Desc, v float64) {
-		out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, v)
+	counter := func(d *prometheus.Desc, v float64, labels ...string) {
+		out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, v, labels...)
 	}
-	s, limit := c.limiter.Stats(), c.limiter.Limit()
-	gauge(c.inFlight, float64(s.Running))
-	counter(c.inFlightSeconds, s.RunningSeconds)
+	s := c.stats()
+	gauge(c.inFlight, float64(s.InFlight))
+	counter(c.inFlightSeconds, s.InFlightSeconds)
 	last := 0.0
 	if !s.LastStart.IsZero() {
 		last = float64(s.LastStart.UnixNano()) / 1e9
 	}
 	gauge(c.lastStart, last)
-	gauge(c.max, float64(limit))
+	gauge(c.max, float64(s.Limit))
 	if c.gauges.highest > 0 {
 		gauge(c.highest, float64(c.gauges.highest))
 	}
-	gauge(c.queued, float64(s.Waiting))
-	counter(c.queuedSeconds, s.WaitingSeconds)
-	gauge(c.queueRatio, float64(s.Waiting)/float64(max(1, limit)))
+	gauge(c.queued, float64(s.Waiting[admission.Slot]))
+	counter(c.queuedSeconds, s.WaitingSeconds[admission.Slot])
+	gauge(c.queueRatio, float64(s.Waiting[admission.Slot])/float64(max(1, s.Limit)))
+	gauge(c.held, float64(s.Held()))
+	for cause := admission.Start; cause <= admission.Disk; cause++ {
+		counter(c.heldSeconds, s.WaitingSeconds[cause], cause.String())
+	}
 	ready := 0.0
 	if c.gauges.ready() {
 		ready = 1

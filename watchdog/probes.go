@@ -20,7 +20,7 @@ import (
 func (w *Watchdog) readyHandler() http.Handler {
 	ready := w.health.Ready(w.ready)
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
-		rw.Header().Set(contract.HeaderMaxInflight, strconv.Itoa(max(0, w.limiter.Limit())))
+		rw.Header().Set(contract.HeaderMaxInflight, strconv.Itoa(w.admission.Limit()))
 		rw.Header().Set(contract.HeaderMaxQueue, strconv.Itoa(w.cfg.MaxQueue))
 		ready.ServeHTTP(rw, r)
 	})
@@ -64,17 +64,7 @@ func (w *Watchdog) capacity() (status int, reason string) {
 	if reason := w.programProblem.Load(); reason != nil {
 		return http.StatusServiceUnavailable, *reason
 	}
-	if reason := w.resources.shortage(); reason != "" {
-		return http.StatusServiceUnavailable, reason
-	}
-	if w.cfg.MaxQueue > 0 {
-		if n := w.limiter.Waiting(); n > w.cfg.ReadyQueue {
-			return http.StatusTooManyRequests, fmt.Sprintf("%d requests wait, ready_queue is %d", n, w.cfg.ReadyQueue)
-		}
-	} else if w.limiter.Met() {
-		return http.StatusTooManyRequests, "max_inflight reached"
-	}
-	return http.StatusOK, "ready"
+	return w.admission.Ready()
 }
 
 // readyPathTTL is how long a response of the function's ready_path is reused. Frequent

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"runtime"
 	"strconv"
@@ -17,12 +18,15 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/fwatchdog/admission"
 	"github.com/weir-run/weir/internal/http/socket"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // These tests check the rules of the queue. test/fwatchdog tests the queue with the
 // program and all modes.
+
+const shortBody, maxWaitingBytes = 64 << 10, 8 << 20
 
 // busyWatchdog is a watchdog with one slot, which is taken until release is called.
 type busyWatchdog struct {
@@ -56,12 +60,19 @@ func startBusy(t testing.TB, h http.HandlerFunc, env ...string) *busyWatchdog {
 func startReserved(t testing.TB, h http.HandlerFunc, env ...string) *busyWatchdog {
 	t.Helper()
 	b := startWithOneSlot(t, h, env...)
-	if err := b.limiter.Try(1); err != nil {
-		t.Fatal(err)
-	}
-	b.release = sync.OnceFunc(b.limiter.Release)
+	b.release = sync.OnceFunc(reserve(t, b.Watchdog, admission.Limited))
 	t.Cleanup(b.release)
 	return b
+}
+
+// reserve takes a slot.
+func reserve(t testing.TB, w *Watchdog, class admission.Class) (release func()) {
+	t.Helper()
+	ticket := &admission.Ticket{Class: class, Arrival: time.Now()}
+	if err := w.admission.Admit(ticket, httptest.NewRecorder(), httptest.NewRequest("GET", "/", nil)); err != nil {
+		t.Fatal(err)
+	}
+	return func() { w.admission.Release(ticket) }
 }
 
 func startWithOneSlot(t testing.TB, h http.HandlerFunc, env ...string) *busyWatchdog {
@@ -122,7 +133,7 @@ func (b *busyWatchdog) tryEnqueue(raw string) (c *client, ok bool) {
 		b.t.Fatal(err)
 	}
 	programtest.Eventually(b.t, "the request waits or has ended", func() bool {
-		ok = b.limiter.Waiting() == 1
+		ok = b.admission.Stats().Waiting[admission.Slot] == 1
 		return ok || peer.Readable()
 	})
 	return c, ok
@@ -131,7 +142,7 @@ func (b *busyWatchdog) tryEnqueue(raw string) (c *client, ok bool) {
 func (b *busyWatchdog) awaitWaiting(n int) {
 	b.t.Helper()
 	programtest.WaitFor(b.t, "the queue has its length", func() error {
-		if got := b.limiter.Waiting(); got != n {
+		if got := b.admission.Stats().Waiting[admission.Slot]; got != n {
 			return fmt.Errorf("%d requests wait, want %d", got, n)
 		}
 		return nil
@@ -153,7 +164,7 @@ func (b *busyWatchdog) wantNothingReceived() {
 
 func (b *busyWatchdog) wantSharedSpaceFree() {
 	b.t.Helper()
-	programtest.Eventually(b.t, "the space for waiting bodies is free", func() bool { return b.waitingBytes.Load() == 0 })
+	programtest.Eventually(b.t, "the space for waiting bodies is free", func() bool { return b.admission.Stats().WaitingBytes == 0 })
 }
 
 func (b *busyWatchdog) awaitDrain() {
@@ -346,9 +357,7 @@ func TestSpaceForWaitingBodiesIsLimited(t *testing.T) {
 	for i := range 10 {
 		clients = append(clients, b.enqueue(i+1, post("long", body)))
 	}
-	if n := b.waitingBytes.Load(); n != maxWaitingBytes {
-		t.Errorf("%d bytes are in use, want %d", n, maxWaitingBytes)
-	}
+	programtest.Eventually(t, "all the space is in use, and no more", func() bool { return b.admission.Stats().WaitingBytes == maxWaitingBytes })
 	b.release()
 	var responses []*http.Response
 	for _, c := range clients { // each keeps the slot until its response is read
@@ -426,7 +435,9 @@ func TestClientThatDisconnectsJustBeforeItsSlot(t *testing.T) {
 		leaving := b.enqueue(1, "GET / HTTP/1.1\r\nHost: x\r\n\r\nGET / HTTP/1.1\r\nHost: x\r\n\r\n") // net/http does not notice the disconnect
 		leaving.closeAndWait()
 		b.release()
-		programtest.Eventually(t, "no request runs or waits", func() bool { return b.limiter.Running() == 0 && b.limiter.Waiting() == 0 })
+		programtest.Eventually(t, "no request runs or waits", func() bool {
+			return b.admission.Stats().InFlight == 0 && b.admission.Stats().Waiting[admission.Slot] == 0
+		})
 		b.wantNothingReceived()
 		b.shutDown()
 	}
@@ -735,7 +746,7 @@ func TestBodyThatTheHandlerDoesNotRead(t *testing.T) {
 				var c *client
 				if shape == "partial" { // it could not enter the queue, because its body never arrives
 					b.release()
-					programtest.Eventually(t, "the slot is free", func() bool { return b.limiter.Running() == 0 })
+					programtest.Eventually(t, "the slot is free", func() bool { return b.admission.Stats().InFlight == 0 })
 					c = b.send(raw)
 				} else {
 					c = b.enqueue(1, raw)
@@ -756,7 +767,7 @@ func TestBodyThatTheHandlerDoesNotRead(t *testing.T) {
 				go io.WriteString(c.conn, smuggled+smuggled) // the first may still belong to the body
 				_, _ = io.Copy(io.Discard, c.in)
 				c.conn.Close()
-				programtest.Eventually(t, "no request runs", func() bool { return b.limiter.Running() == 0 })
+				programtest.Eventually(t, "no request runs", func() bool { return b.admission.Stats().InFlight == 0 })
 				for _, id := range b.handlerReceived() {
 					if id == "smuggled" {
 						t.Error("a body was served as a request")
@@ -852,4 +863,17 @@ func TestQueueHandsRequestsBack(t *testing.T) {
 	}
 	b.release()
 	stays.want(200, "")
+}
+
+func TestWaitShowsBesideTheHandlersTiming(t *testing.T) {
+	t.Parallel()
+	for format, logged := range map[string]string{"text": "s (slot)", "json": `"wait_seconds":{"slot":`} {
+		b := startBusy(t, func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Server-Timing", "db;dur=5") }, "log_format="+format)
+		c := b.enqueue(1, post("", ""))
+		b.release()
+		if got := c.want(200, "").Header["Server-Timing"]; len(got) != 2 || got[0] != "db;dur=5" || !strings.HasPrefix(got[1], "fwatchdog-slot;dur=") {
+			t.Errorf("Server-Timing: %q", got)
+		}
+		programtest.Eventually(t, "the wait is logged", func() bool { return strings.Count(b.output.String(), logged) == 1 })
+	}
 }

@@ -22,7 +22,7 @@ func (w *Watchdog) askToReconnect(ww *response, r *http.Request) {
 	if r.ProtoMajor != 1 {
 		return // a GOAWAY would fail other requests on the connection
 	}
-	if r.Header[contract.HeaderStartTime] != nil || w.probes.match(r) {
+	if r.Header[contract.HeaderStartTime] != nil || ww.fromMonitor {
 		return // gateways and probes choose the pod themselves
 	}
 	if r.Close || w.health.State() == health.Draining {

@@ -2,7 +2,6 @@ package watchdog
 
 import (
 	"io"
-	"net/http"
 	"testing"
 	"time"
 
@@ -52,29 +51,6 @@ func TestClosesAreLimited(t *testing.T) {
 		}
 		if got != step.want {
 			t.Errorf("%d closes after %s, want %d", got, step.pause, step.want)
-		}
-	}
-}
-
-func TestGuardsHandRequestsBack(t *testing.T) {
-	gateway := http.Header{contract.HeaderStartTime: {"1"}}
-	growing := http.Header{contract.HeaderStartTime: {"1"}, contract.HeaderHandBack: {"true"}}
-	for _, c := range []struct {
-		queue  int
-		header http.Header
-		length int64
-		want   time.Duration
-	}{
-		{0, nil, 0, maxHold},
-		{0, gateway, 0, maxGatewayHold},
-		{0, gateway, -1, maxHold},
-		{5, gateway, 0, 0},
-		{5, growing, 0, maxGatewayHold},
-		{5, growing, contract.StreamWindow + 1, 0},
-	} {
-		cfg := Config{MaxQueue: c.queue}
-		if got := cfg.longestHold(&http.Request{Header: c.header, ContentLength: c.length}); got != c.want {
-			t.Errorf("%+v: got %s", c, got)
 		}
 	}
 }

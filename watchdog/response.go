@@ -12,7 +12,7 @@ import (
 
 	"github.com/weir-run/weir/health"
 	"github.com/weir-run/weir/internal/base/contract"
-	"github.com/weir-run/weir/internal/host/resource"
+	"github.com/weir-run/weir/internal/fwatchdog/admission"
 )
 
 // Header values that are shared by all responses. They must not be changed.
@@ -44,14 +44,13 @@ type response struct {
 	http.ResponseWriter
 	health       *health.Health // during a drain, connections are closed after the response
 	arrival, end time.Time      // of the request; they save readings of the clock, and may be zero
-	handlerStart time.Time      // when the request was passed to the handler
 	status       int            // 0 if no response was sent
 	bytes        int64
 	// fromHandler is true while the handler writes the response.
 	fromHandler bool
 	hijacked    bool
-	// probe is true for a health check or scrape, which does not count as load.
-	probe bool
+	// fromMonitor is true for a health check or scrape, even if it has to use an ordinary slot.
+	fromMonitor bool
 	// caller is the value of the request header that addCaller sets.
 	caller [1]string
 	// abortStatus, if not 0, is logged and counted instead of status, because the
@@ -61,8 +60,7 @@ type response struct {
 	reason string
 	// lingering, if set, is closed when the processes of the request have exited.
 	lingering <-chan struct{}
-	// ticket is set while the resource guard counts the request as running.
-	ticket *resource.Ticket
+	ticket    admission.Ticket
 	streamMark
 
 	flow
@@ -118,9 +116,10 @@ func (w *response) WriteHeader(status int) {
 		h["Connection"] = connectionClose
 	}
 	w.markSubscription(h)
-	if w.fromHandler && w.clock != nil {
-		w.clock.w.noteAnswer(w, w.endless)
+	if w.endless {
+		w.noteEndless()
 	}
+	addServerTiming(h, &w.ticket.Waits)
 	w.status = status
 	w.ResponseWriter.WriteHeader(status)
 }
@@ -174,9 +173,9 @@ func (w *response) Flush() { _ = w.FlushError() }
 func (w *response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	conn, rw, err := http.NewResponseController(w.ResponseWriter).Hijack()
 	if err == nil {
-		if w.hijacked = true; w.clock != nil {
-			w.clock.w.noteAnswer(w, true)
-		}
+		w.hijacked = true
+		addServerTiming(w.Header(), &w.ticket.Waits)
+		w.noteEndless()
 		w.beginWrite()
 		if w.status == 0 {
 			w.status = http.StatusSwitchingProtocols

@@ -20,7 +20,7 @@ func (w *Watchdog) stuckReason() string {
 		return fmt.Sprintf("stuck: requests time out, and the handler has answered none for %s", timeout)
 	}
 	// With at most one request in flight, the cause is a leak and not the load. Only a restart releases the resource.
-	w.resources.refresh()
+	w.resources.Refresh()
 	if kind, since, ok := w.resources.Tripped(); ok && min(time.Since(since), time.Since(w.resources.Crowded())) >= timeout {
 		return fmt.Sprintf("stuck: %s threshold exceeded for %s with at most one request in flight", kind, timeout)
 	}
@@ -34,7 +34,8 @@ func (w *Watchdog) hangs(timeout time.Duration) bool {
 		last = time.Now()
 	}
 	// One timeout may be the fault of its request, unless no other can get a slot.
-	enough := n > 1 || n == 1 && w.limiter.Met() && w.limiter.Stats().LastStart.Before(first)
+	s := w.admission.Stats()
+	enough := n > 1 || n == 1 && s.Full() && s.LastStart.Before(first)
 	return enough && last.Sub(first) >= timeout && !w.supervisor.Sleeps()
 }
 
@@ -70,7 +71,7 @@ func (u *unanswered) count() (n int64, first, last time.Time) {
 func (w *Watchdog) noteFailure(ww *response, err error) {
 	l, _ := errors.AsType[limit](err)
 	switch _, exited := errors.AsType[*fork.ExitError](err); {
-	case ww.probe:
+	case isProbe(ww):
 	case exited, ww.begun() && (ww.eventStream || !isOwnTimeout(err) || ww.silentFor() < l.value/2):
 		w.unanswered.reset()
 	case isOwnTimeout(err) && !ww.awaitsClient():

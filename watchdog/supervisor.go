@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"slices"
 	"strconv"
@@ -12,21 +11,12 @@ import (
 
 	"github.com/weir-run/weir/health"
 	"github.com/weir-run/weir/internal/base/contract"
-	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/fwatchdog/handler"
 	"github.com/weir-run/weir/internal/http/httpserver"
 	"github.com/weir-run/weir/internal/http/proxy"
 )
 
-// Mode http: package handler runs the process, and requests wait for it here.
-
-// minStartupWaiters is how many requests may always wait for the handler to start, even
-// if max_inflight is lower. A small container can hold this many connections.
-const minStartupWaiters = 1000
-
-// errNotListening means that the request was not passed to the handler because
-// it does not accept connections yet.
-var errNotListening = errors.New("the handler does not accept connections yet")
+// Mode http: package handler runs the process.
 
 // defaultIdleGrace is the grace period of Kubernetes. Nothing hurries an idle stop, whereas at shutdown a container
 // engine kills everything after 10 s.
@@ -99,6 +89,7 @@ func (w *Watchdog) httpRunner() (_ runner, err error) {
 		w.room.MayHibernate()
 	}
 	w.proxy, w.supervisor = p, handler.New(cfg)
+	w.admission.Handler = w.supervisor
 	if c.HandlerIdleTimeout > 0 {
 		w.metrics.registerSleep(w.supervisor.Sleeps)
 	}
@@ -117,55 +108,8 @@ func (w *Watchdog) forward(rw http.ResponseWriter, r *http.Request, exec, write 
 		}
 		return err
 	}
-	s.BeginRequest(r)
-	defer s.EndRequest(r)
-	for {
-		if s.Holds() || rw.(*response).ticket == nil {
-			if err := w.holdRequest(rw, r, &exec, &write); err != nil {
-				return err
-			}
-		}
-		if err := s.Serve(rw, r, exec, write); err != handler.ErrRepeat {
-			return err
-		}
-		w.resources.leave(rw.(*response).takeTicket(), time.Now()) // the memory of the start is not this request's
-	}
+	return s.Serve(rw, r, exec, write)
 }
 
 // Begun is begun for package handler.
 func (w *response) Begun() bool { return w.begun() }
-
-// holdRequest waits for the handler, at most until the exec deadline or the limit on silence. It then extends the
-// deadlines by the waiting time, and waits for a ticket.
-func (w *Watchdog) holdRequest(rw http.ResponseWriter, r *http.Request, exec, write *time.Time) error {
-	begin, c, credit := time.Now(), clockOf(rw), w.supervisor.StopLeft()
-	if credit > 0 {
-		*exec = wait.Earlier(c.pause(r, credit), after(c.arrival, requestTimeout(r)))
-	}
-	if w.room != nil {
-		c.liftDeadlines()
-	}
-	ctx, cancel := w.room.WithDeadline(r.Context(), *exec, context.DeadlineExceeded)
-	defer cancel()
-	err := w.awaitHandler(ctx, c.callerDeadline(r))
-	if errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Errorf("%w: %v", errNotListening, forUser(timeoutOf(rw)))
-	} else if err != nil {
-		return err
-	}
-	*exec, *write = c.extend(r, time.Since(begin)-credit)
-	if ww := c.response; ww.ticket == nil && w.supervisor.State() != handler.Exited && !w.tryTicket(ww, r, time.Now()) {
-		deadline, _ := w.queueDeadline(r, time.Now())
-		err = w.waitForTicket(ww, r, wait.Earlier(deadline, c.freeze(r)))
-		*exec, *write = c.thaw(r)
-	}
-	return err
-}
-
-func (w *Watchdog) awaitHandler(ctx context.Context, deadline time.Time) error {
-	defer w.starting.Add(-1)
-	if maxWaiting := max(w.cfg.MaxInflight, minStartupWaiters); w.starting.Add(1) > int64(maxWaiting) {
-		return fmt.Errorf("%w, and %d requests are waiting for it", errNotListening, maxWaiting)
-	}
-	return w.supervisor.Await(ctx, deadline)
-}

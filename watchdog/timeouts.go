@@ -127,8 +127,6 @@ func forUser(err error) error {
 	switch e := err.(type) {
 	case limit:
 		return e.forUser()
-	case queueTimeoutError:
-		return queueTimeoutError(limit(e).forUser())
 	case *requestbody.Error:
 		if late, ok := e.Err.(lateUpload); ok {
 			return uploadError(limit(late).forUser())
@@ -139,16 +137,8 @@ func forUser(err error) error {
 
 func (l limit) forUser() limit {
 	switch l.name {
-	case "exec_timeout", "read_timeout", "write_timeout", "client_timeout", "queue_timeout": // others come from the request
+	case "exec_timeout", "read_timeout", "write_timeout", "client_timeout": // others come from the request
 		l.name = contract.Name(l.name)
 	}
 	return l
-}
-
-// after returns start+d, or no deadline if d is 0.
-func after(start time.Time, d time.Duration) time.Time {
-	if d == 0 {
-		return time.Time{}
-	}
-	return start.Add(d)
 }

@@ -25,3 +25,11 @@ func Earlier(a, b time.Time) time.Time {
 	}
 	return a
 }
+
+// Deadline returns start+d, or the zero time, which is no deadline, if d is 0.
+func Deadline(start time.Time, d time.Duration) time.Time {
+	if d == 0 {
+		return time.Time{}
+	}
+	return start.Add(d)
+}

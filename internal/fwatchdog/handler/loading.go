@@ -29,11 +29,16 @@ func (s *Supervisor) serveLoading(until *time.Time, rw http.ResponseWriter, r *h
 	repeatable := isRepeatable(r)
 	// The last attempt must have time to pass its 503 on.
 	last := wait.Earlier(*until, wait.Earlier(exec, write)).Add(-2 * maxLoadingPause)
+	began, waited := time.Now(), time.Duration(0)
 	accept := func(status int, _ proxy.ResponseHeader) bool {
 		if status != http.StatusServiceUnavailable && status/100 != 3 || time.Now().After(*until) {
 			s.loadingUntil.CompareAndSwap(until, nil)
 		}
-		return status != http.StatusServiceUnavailable || !repeatable || time.Now().After(last) || s.cfg.Draining()
+		final := status != http.StatusServiceUnavailable || !repeatable || time.Now().After(last) || s.cfg.Draining()
+		if w, ok := rw.(interface{ WaitedForStart(time.Duration) }); ok && final {
+			w.WaitedForStart(waited)
+		}
+		return final
 	}
 	for pause := minLoadingPause; ; pause = min(2*pause, maxLoadingPause) {
 		if err := s.cfg.Proxy.ServeIf(rw, r, exec, write, accept); !errors.Is(err, proxy.ErrRejected) {
@@ -45,5 +50,6 @@ func (s *Supervisor) serveLoading(until *time.Time, rw http.ResponseWriter, r *h
 		if err := wait.For(r.Context(), pause); err != nil {
 			return err
 		}
+		waited = time.Since(began)
 	}
 }

@@ -23,7 +23,9 @@ func (s *Supervisor) awaitRoom(ctx context.Context) bool {
 	if s.cfg.AwaitRoom == nil {
 		return true
 	}
+	s.stalls.run(true)
 	err := s.cfg.AwaitRoom(ctx)
+	s.stalls.run(false)
 	if err != nil && ctx.Err() == nil {
 		s.fail(s.current(), err)
 	}

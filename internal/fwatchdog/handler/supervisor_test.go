@@ -1,6 +1,7 @@
 package handler
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -79,7 +80,12 @@ func (s *supervised) wantStates(t *testing.T, want ...State) {
 func (s *supervised) request(ctx context.Context) error {
 	r := httptest.NewRequestWithContext(ctx, http.MethodGet, "/", nil)
 	if s.BeginRequest(r); s.Holds() {
-		if err := s.Await(ctx, time.Now().Add(programtest.WaitTimeout)); err != nil {
+		start := s.Want()
+		select {
+		case <-start.Done():
+		case <-ctx.Done():
+		}
+		if err := cmp.Or(ctx.Err(), start.Err()); err != nil {
 			return err
 		}
 	}

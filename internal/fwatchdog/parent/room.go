@@ -15,7 +15,7 @@ type NoRoom string
 func (e NoRoom) Error() string { return string(e) }
 
 // Room gets the permission for a sleeping handler to take its memory: from weir, or after weir's end by taking turns
-// with its other replicas. SinceWait and WithDeadline also work for nil, which never waits.
+// with its other replicas. WithDeadline also works for nil, which never waits.
 type Room struct {
 	asks    atomic.Bool
 	answers chan error
@@ -77,11 +77,8 @@ func (r *Room) Await(ctx context.Context) error {
 	}
 }
 
-// SinceWait returns the time since Await has last waited, which is 0 while it does.
-func (r *Room) SinceWait() time.Duration {
-	if r == nil {
-		return math.MaxInt64
-	}
+// sinceWait returns the time since Await has last waited, which is 0 while it does.
+func (r *Room) sinceWait() time.Duration {
 	if r.waiting.Load() {
 		return 0
 	}
@@ -103,7 +100,7 @@ func (r *Room) WithDeadline(ctx context.Context, deadline time.Time, cause error
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
-		for left := timeout; left > 0; left = timeout - r.SinceWait() {
+		for left := timeout; left > 0; left = timeout - r.sinceWait() {
 			select {
 			case <-time.After(max(left, time.Millisecond)):
 			case <-ctx.Done():

@@ -30,15 +30,15 @@ func BenchmarkSample(b *testing.B) {
 	handler := newHandlerDescriptors(root, func() int { return child.pid })
 	sources := []struct {
 		name   string
-		source source
+		source Source
 	}{
 		{"memory", newMemory(root)}, {"pids", newPids(root)}, {"own", newOwnDescriptors(root)},
 		{"handler", handler}, {"bytes", bytes}, {"inodes", inodes},
 	}
 	b.Run("all", func(b *testing.B) {
-		measure(b, func(dst []sample) (all []sample, err error) {
+		measure(b, func(dst []Sample) (all []Sample, err error) {
 			for _, s := range sources {
-				if dst, err = s.source.read(dst); err != nil && err != errNoData {
+				if dst, err = s.source.Read(dst); err != nil && err != ErrNoData {
 					return dst, err
 				}
 			}
@@ -46,13 +46,13 @@ func BenchmarkSample(b *testing.B) {
 		})
 	})
 	for _, s := range sources {
-		b.Run(s.name, func(b *testing.B) { measure(b, s.source.read) })
+		b.Run(s.name, func(b *testing.B) { measure(b, s.source.Read) })
 	}
 }
 
-func measure(b *testing.B, read func([]sample) ([]sample, error)) {
+func measure(b *testing.B, read func([]Sample) ([]Sample, error)) {
 	samples, err := read(nil)
-	if err != nil && err != errNoData {
+	if err != nil && err != ErrNoData {
 		b.Fatal(err)
 	}
 	b.ReportAllocs()

@@ -33,14 +33,14 @@ const maxLevels = 32
 // of those above it that have a limit. read reads one cgroup; own is true for the
 // innermost. If read returns fs.ErrNotExist, the cgroup does not have the
 // controller.
-func (c *cgroup) appendLevels(dst []sample, read func(dir string, own bool) (sample, error)) ([]sample, error) {
+func (c *cgroup) appendLevels(dst []Sample, read func(dir string, own bool) (Sample, error)) ([]Sample, error) {
 	start := len(dst)
 	var missing error
 	for _, dir := range c.dirs {
 		own := len(dst) == start
 		s, err := read(dir, own)
 		switch {
-		case err == nil && (own || s.limit > 0):
+		case err == nil && (own || s.Limit > 0):
 			dst = append(dst, s)
 		case !own || err == nil:
 			// A cgroup above that has no limit or cannot be read.
@@ -254,14 +254,14 @@ type memory struct {
 // newMemory returns a source with a sample for each memory cgroup that limits this
 // process. If there is none, it compares our cgroup with the memory of the
 // machine. macOS has no cgroups, so its only sample is the whole machine.
-func newMemory(root fs.FS) source {
+func newMemory(root fs.FS) Source {
 	if _, host := root.(hostFS); host && runtime.GOOS == "darwin" {
 		return machineMemory(readMachineMemory)
 	}
 	return &memory{cgroup: cgroup{files: files{root: root}, controller: "memory"}, host: readMachineMemory}
 }
 
-func (m *memory) read(dst []sample) ([]sample, error) {
+func (m *memory) Read(dst []Sample) ([]Sample, error) {
 	if m.hostTotal == 0 {
 		m.hostTotal, _, _ = m.host() // used as the limit of a cgroup that has none
 	}
@@ -279,24 +279,24 @@ func (m *memory) read(dst []sample) ([]sample, error) {
 	return m.readLevels(dst)
 }
 
-func (m *memory) readLevels(dst []sample) ([]sample, error) {
+func (m *memory) readLevels(dst []Sample) ([]Sample, error) {
 	all, err := m.appendLevels(dst, m.readLevel)
 	if err != nil {
 		if errors.Is(err, fs.ErrNotExist) && m.isRoot() {
-			return m.host.read(dst)
+			return m.host.Read(dst)
 		}
 		return dst, err
 	}
 	own := &all[len(dst)]
 	limited := false
 	for _, s := range all[len(dst):] {
-		limited = limited || s.limit > 0 && s.limit <= m.lowest
+		limited = limited || s.Limit > 0 && s.Limit <= m.lowest
 	}
 	switch {
 	case m.lowest > 0 && !limited: // the limit of a cgroup that is not visible
-		own.limit = m.lowest
-	case len(all) == len(dst)+1 && own.limit == 0:
-		own.limit = m.hostTotal
+		own.Limit = m.lowest
+	case len(all) == len(dst)+1 && own.Limit == 0:
+		own.Limit = m.hostTotal
 	}
 	return all, nil
 }
@@ -308,25 +308,25 @@ var (
 	cachesV2 = []string{"inactive_file", "active_file", "slab_reclaimable"}
 )
 
-func (m *memory) readLevel(dir string, own bool) (s sample, err error) {
+func (m *memory) readLevel(dir string, own bool) (s Sample, err error) {
 	usage, limit, caches := "/memory.usage_in_bytes", "/memory.limit_in_bytes", cachesV1
 	if m.v2 {
 		usage, limit, caches = "/memory.current", "/memory.max", cachesV2
 	}
-	if s.limit, err = m.limit(dir + limit); err != nil {
+	if s.Limit, err = m.limit(dir + limit); err != nil {
 		return s, err
 	}
 	if m.v2 && !m.ignoreHigh {
 		// Above memory.high, the kernel kills nothing, but slows the processes down until requests stall.
 		// If the file cannot be read, memory.max still applies.
-		if high, _ := m.limit(dir + "/memory.high"); high > 0 && (s.limit == 0 || high < s.limit) {
-			s.limit = high
+		if high, _ := m.limit(dir + "/memory.high"); high > 0 && (s.Limit == 0 || high < s.Limit) {
+			s.Limit = high
 		}
 	}
-	if s.limit = m.effective(s.limit); s.limit == 0 && !own {
+	if s.Limit = m.effective(s.Limit); s.Limit == 0 && !own {
 		return s, nil
 	}
-	if s.used, err = m.number(dir + usage); err != nil {
+	if s.Used, err = m.number(dir + usage); err != nil {
 		return s, incomplete(err)
 	}
 	stat, err := m.text(dir + "/memory.stat")
@@ -341,7 +341,7 @@ func (m *memory) readLevel(dir string, own bool) (s sample, err error) {
 		if i == 0 && !ok {
 			return s, fmt.Errorf("%s/memory.stat: no %s: %w", dir, name, errFormat)
 		}
-		s.used -= min(s.used, cache)
+		s.Used -= min(s.Used, cache)
 	}
 	if own {
 		lowest, _ := field(stat, "hierarchical_memory_limit") // only in version 1
@@ -376,11 +376,11 @@ type pids struct {
 
 // newPids returns a source with a sample for each pids cgroup that limits this
 // process. If there is none, the samples are our cgroup and the whole machine.
-func newPids(root fs.FS) source {
+func newPids(root fs.FS) Source {
 	return &pids{cgroup: cgroup{files: files{root: root}, controller: "pids"}}
 }
 
-func (p *pids) read(dst []sample) ([]sample, error) {
+func (p *pids) Read(dst []Sample) ([]Sample, error) {
 	if p.hostLimit == 0 {
 		p.hostLimit = p.readHostLimit()
 	}
@@ -400,7 +400,7 @@ func (p *pids) read(dst []sample) ([]sample, error) {
 	return p.readLevels(dst)
 }
 
-func (p *pids) readLevels(dst []sample) ([]sample, error) {
+func (p *pids) readLevels(dst []Sample) ([]Sample, error) {
 	all, err := p.appendLevels(dst, p.readLevel)
 	if errors.Is(err, fs.ErrNotExist) { // the root cgroup, which has no pids.max
 		return p.readHost(dst)
@@ -408,28 +408,28 @@ func (p *pids) readLevels(dst []sample) ([]sample, error) {
 	if err != nil {
 		return dst, err
 	}
-	if len(all) == len(dst)+1 && all[len(dst)].limit == 0 {
+	if len(all) == len(dst)+1 && all[len(dst)].Limit == 0 {
 		return p.readHost(all)
 	}
 	return all, nil
 }
 
-func (p *pids) readLevel(dir string, own bool) (s sample, err error) {
-	if s.limit, err = p.limit(dir + "/pids.max"); err != nil {
+func (p *pids) readLevel(dir string, own bool) (s Sample, err error) {
+	if s.Limit, err = p.limit(dir + "/pids.max"); err != nil {
 		return s, err
 	}
-	if p.hostLimit > 0 && s.limit >= p.hostLimit {
-		s.limit = 0
+	if p.hostLimit > 0 && s.Limit >= p.hostLimit {
+		s.Limit = 0
 	}
-	if s.limit == 0 && !own {
+	if s.Limit == 0 && !own {
 		return s, nil
 	}
-	s.used, err = p.number(dir + "/pids.current")
+	s.Used, err = p.number(dir + "/pids.current")
 	return s, incomplete(err)
 }
 
 // readHost appends the processes and threads of the whole machine.
-func (p *pids) readHost(dst []sample) ([]sample, error) {
+func (p *pids) readHost(dst []Sample) ([]Sample, error) {
 	text, err := p.text("proc/loadavg")
 	if err != nil {
 		return dst, err
@@ -438,7 +438,7 @@ func (p *pids) readHost(dst []sample) ([]sample, error) {
 	if !ok {
 		return dst, fmt.Errorf("proc/loadavg: %w", errFormat)
 	}
-	return append(dst, sample{used: tasks, limit: p.hostLimit}), nil
+	return append(dst, Sample{Used: tasks, Limit: p.hostLimit}), nil
 }
 
 // readHostLimit returns how many processes and threads the machine can have, 0 if

@@ -55,41 +55,41 @@ func memoryOf(root fs.FS) *memory {
 // expected.
 var trees = []struct {
 	name         string
-	memory, pids []sample
+	memory, pids []Sample
 }{
-	{"v1-host", []sample{{200 * mib, hostTotal}}, []sample{{31, 0}, {77, 20896}}},
-	{"v1-container", []sample{{140 * mib, 256 * mib}}, []sample{{12, 100}}},
-	{"v1-container-namespace", []sample{{140 * mib, 256 * mib}}, []sample{{12, 0}, {hostTasks, hostLimit}}},
-	{"v1-pod", []sample{{140 * mib, 512 * mib}}, []sample{{12, 0}, {hostTasks, hostLimit}}},
-	{"v1-nested", []sample{{140 * mib, 0}, {240 * mib, 512 * mib}}, []sample{{12, 0}, {15, 100}}},
-	{"v1-64k-pages", []sample{{140 * mib, hostTotal}}, []sample{{12, 100}}},
-	{"v2-nested", []sample{{200 * mib, 400 * mib}, {680 * mib, 800 * mib}}, []sample{{31, 64}, {90, 500}}},
-	{"v2-unlimited", []sample{{200 * mib, hostTotal}}, []sample{{31, 0}, {hostTasks, hostLimit}}},
-	{"v2-root", []sample{{2000 * mib, hostTotal}}, []sample{{hostTasks, hostLimit}}},
-	{"v2-not-delegated", []sample{{700 * mib, 1024 * mib}}, []sample{{90, 500}}},
-	{"v2-container", []sample{{140 * mib, 256 * mib}}, []sample{{12, 100}}},
-	{"v2-container-namespace", []sample{{140 * mib, 256 * mib}}, []sample{{12, 100}}},
-	{"v2-above-namespace", []sample{{140 * mib, 256 * mib}, {340 * mib, 512 * mib}}, []sample{{12, 100}}},
+	{"v1-host", []Sample{{200 * mib, hostTotal}}, []Sample{{31, 0}, {77, 20896}}},
+	{"v1-container", []Sample{{140 * mib, 256 * mib}}, []Sample{{12, 100}}},
+	{"v1-container-namespace", []Sample{{140 * mib, 256 * mib}}, []Sample{{12, 0}, {hostTasks, hostLimit}}},
+	{"v1-pod", []Sample{{140 * mib, 512 * mib}}, []Sample{{12, 0}, {hostTasks, hostLimit}}},
+	{"v1-nested", []Sample{{140 * mib, 0}, {240 * mib, 512 * mib}}, []Sample{{12, 0}, {15, 100}}},
+	{"v1-64k-pages", []Sample{{140 * mib, hostTotal}}, []Sample{{12, 100}}},
+	{"v2-nested", []Sample{{200 * mib, 400 * mib}, {680 * mib, 800 * mib}}, []Sample{{31, 64}, {90, 500}}},
+	{"v2-unlimited", []Sample{{200 * mib, hostTotal}}, []Sample{{31, 0}, {hostTasks, hostLimit}}},
+	{"v2-root", []Sample{{2000 * mib, hostTotal}}, []Sample{{hostTasks, hostLimit}}},
+	{"v2-not-delegated", []Sample{{700 * mib, 1024 * mib}}, []Sample{{90, 500}}},
+	{"v2-container", []Sample{{140 * mib, 256 * mib}}, []Sample{{12, 100}}},
+	{"v2-container-namespace", []Sample{{140 * mib, 256 * mib}}, []Sample{{12, 100}}},
+	{"v2-above-namespace", []Sample{{140 * mib, 256 * mib}, {340 * mib, 512 * mib}}, []Sample{{12, 100}}},
 	{"v2-beside-namespace", nil, nil},
-	{"v2-renamed", []sample{{140 * mib, 256 * mib}}, []sample{{12, 100}}},
-	{"v2-several-mounts", []sample{{140 * mib, 256 * mib}, {240 * mib, 512 * mib}, {640 * mib, 1024 * mib}}, []sample{{12, 100}, {20, 200}}},
-	{"v2-no-memory", nil, []sample{{12, 100}}},
-	{"hybrid-v1", []sample{{140 * mib, 256 * mib}}, []sample{{hostTasks, hostLimit}}},
-	{"hybrid-v2", []sample{{140 * mib, 256 * mib}}, []sample{{12, 100}}},
-	{"over-the-machine", []sample{{140 * mib, hostTotal}}, []sample{{12, 0}, {hostTasks, hostLimit}}},
-	{"less-than-cache", []sample{{0, 256 * mib}}, []sample{{12, 8}}},
-	{"garbage-above", []sample{{140 * mib, 256 * mib}, {640 * mib, 1024 * mib}}, []sample{{12, 100}}},
+	{"v2-renamed", []Sample{{140 * mib, 256 * mib}}, []Sample{{12, 100}}},
+	{"v2-several-mounts", []Sample{{140 * mib, 256 * mib}, {240 * mib, 512 * mib}, {640 * mib, 1024 * mib}}, []Sample{{12, 100}, {20, 200}}},
+	{"v2-no-memory", nil, []Sample{{12, 100}}},
+	{"hybrid-v1", []Sample{{140 * mib, 256 * mib}}, []Sample{{hostTasks, hostLimit}}},
+	{"hybrid-v2", []Sample{{140 * mib, 256 * mib}}, []Sample{{12, 100}}},
+	{"over-the-machine", []Sample{{140 * mib, hostTotal}}, []Sample{{12, 0}, {hostTasks, hostLimit}}},
+	{"less-than-cache", []Sample{{0, 256 * mib}}, []Sample{{12, 8}}},
+	{"garbage-above", []Sample{{140 * mib, 256 * mib}, {640 * mib, 1024 * mib}}, []Sample{{12, 100}}},
 	{"garbage-own", nil, nil},
 	{"garbage-stat", nil, nil},
-	{"garbage-paths", nil, []sample{{hostTasks, hostLimit}}},
+	{"garbage-paths", nil, []Sample{{hostTasks, hostLimit}}},
 	{"no-mount", nil, nil},
-	{"no-controllers", nil, []sample{{hostTasks, hostLimit}}},
+	{"no-controllers", nil, []Sample{{hostTasks, hostLimit}}},
 }
 
 func TestMemoryOfTheMachine(t *testing.T) {
 	t.Setenv("HOST_PROC", t.TempDir()) // gopsutil must not follow it
-	got, err := machineMemory(readMachineMemory).read(nil)
-	if err != nil || len(got) != 1 || got[0].used == 0 || got[0].used >= got[0].limit {
+	got, err := machineMemory(readMachineMemory).Read(nil)
+	if err != nil || len(got) != 1 || got[0].Used == 0 || got[0].Used >= got[0].Limit {
 		t.Errorf("%v, %v", got, err)
 	}
 }
@@ -100,18 +100,18 @@ func TestRecordedCgroups(t *testing.T) {
 			root := loadTree(t, c.name)
 			for _, s := range []struct {
 				name   string
-				source source
-				want   []sample
+				source Source
+				want   []Sample
 			}{{"memory", memoryOf(root), c.memory}, {"pids", newPids(root), c.pids}} {
 				// The second read uses what the first has found.
 				for range 2 {
-					before := []sample{{1, 2}}
-					got, err := s.source.read(before)
+					before := []Sample{{1, 2}}
+					got, err := s.source.Read(before)
 					if (err != nil) != (s.want == nil) {
 						t.Errorf("%s: error %v, want samples %v", s.name, err, s.want)
 					}
 					if err != nil {
-						if errors.Is(err, errNoData) || len(got) != 1 {
+						if errors.Is(err, ErrNoData) || len(got) != 1 {
 							t.Errorf("%s: %v with error %v", s.name, got, err)
 						}
 						continue
@@ -134,7 +134,7 @@ func TestAllRecordedCgroupsAreTested(t *testing.T) {
 		name := strings.TrimSuffix(filepath.Base(path), ".txt")
 		if !slices.ContainsFunc(trees, func(c struct {
 			name         string
-			memory, pids []sample
+			memory, pids []Sample
 		}) bool {
 			return c.name == name
 		}) {
@@ -152,21 +152,21 @@ func TestMissingCgroupFiles(t *testing.T) {
 		}
 		root := loadTree(t, c.name)
 		m, p := memoryOf(root), newPids(root)
-		m.read(nil) // reads the size of the machine, which does not change
-		p.read(nil)
+		m.Read(nil) // reads the size of the machine, which does not change
+		p.Read(nil)
 		for name, file := range root {
 			for _, invalid := range []*fstest.MapFile{nil, {}, {Data: []byte("\x00\n")}, {Mode: fs.ModeDir}} {
 				if root[name] = invalid; invalid == nil {
 					delete(root, name)
 				}
 				for range locateInterval {
-					for _, s := range []source{m, p} {
-						samples, err := s.read(nil)
+					for _, s := range []Source{m, p} {
+						samples, err := s.Read(nil)
 						if err == nil && len(samples) == 0 {
 							t.Fatalf("%s without %s: neither a sample nor an error", c.name, name)
 						}
 						for _, s := range samples {
-							if s.limit > hostTotal {
+							if s.Limit > hostTotal {
 								t.Fatalf("%s without %s: %v", c.name, name, samples)
 							}
 						}
@@ -175,13 +175,13 @@ func TestMissingCgroupFiles(t *testing.T) {
 				root[name] = file
 			}
 			for range locateInterval {
-				m.read(nil)
-				p.read(nil)
+				m.Read(nil)
+				p.Read(nil)
 			}
-			if got, err := m.read(nil); (err != nil) != (c.memory == nil) || err == nil && !slices.Equal(got, c.memory) {
+			if got, err := m.Read(nil); (err != nil) != (c.memory == nil) || err == nil && !slices.Equal(got, c.memory) {
 				t.Fatalf("%s with %s again: memory %v, %v, want %v", c.name, name, got, err, c.memory)
 			}
-			if got, err := p.read(nil); (err != nil) != (c.pids == nil) || err == nil && !slices.Equal(got, c.pids) {
+			if got, err := p.Read(nil); (err != nil) != (c.pids == nil) || err == nil && !slices.Equal(got, c.pids) {
 				t.Fatalf("%s with %s again: pids %v, %v, want %v", c.name, name, got, err, c.pids)
 			}
 		}
@@ -196,12 +196,12 @@ func TestChangedCgroupLimits(t *testing.T) {
 		want uint64
 	}{{"268435456\n", 256 * mib}, {"536870912\n", 512 * mib}, {"104857600\n", 100 * mib}, {"max\n", hostTotal}} {
 		root["sys/fs/cgroup/memory.max"].Data = []byte(limit.text)
-		if got, err := m.read(nil); err != nil || !slices.Equal(got, []sample{{140 * mib, limit.want}}) {
+		if got, err := m.Read(nil); err != nil || !slices.Equal(got, []Sample{{140 * mib, limit.want}}) {
 			t.Errorf("memory.max %q: %v, %v", limit.text, got, err)
 		}
 	}
 	root["sys/fs/cgroup/pids.max"].Data = []byte("17\n")
-	if got, err := p.read(nil); err != nil || !slices.Equal(got, []sample{{12, 17}}) {
+	if got, err := p.Read(nil); err != nil || !slices.Equal(got, []Sample{{12, 17}}) {
 		t.Errorf("pids.max 17: %v, %v", got, err)
 	}
 }
@@ -228,8 +228,8 @@ func TestLowerOfMemoryHighAndMaxCounts(t *testing.T) {
 		for name, text := range c.files {
 			root[name] = &fstest.MapFile{Data: []byte(text)}
 		}
-		want := []sample{{200 * mib, c.service}, {680 * mib, c.slice}}
-		if got, err := memoryOf(root).read(nil); err != nil || !slices.Equal(got, want) {
+		want := []Sample{{200 * mib, c.service}, {680 * mib, c.slice}}
+		if got, err := memoryOf(root).Read(nil); err != nil || !slices.Equal(got, want) {
 			t.Errorf("%s: %v, %v, want %v", c.name, got, err, want)
 		}
 	}
@@ -239,13 +239,13 @@ func TestLowerOfMemoryHighAndMaxCounts(t *testing.T) {
 func TestMoveToAnotherCgroup(t *testing.T) {
 	root := loadTree(t, "v2-nested")
 	m := memoryOf(root)
-	m.read(nil)
+	m.Read(nil)
 	root["proc/self/cgroup"] = &fstest.MapFile{Data: []byte("0::/system.slice/app.slice\n")}
-	var got []sample
+	var got []Sample
 	for range locateInterval {
-		got, _ = m.read(nil)
+		got, _ = m.Read(nil)
 	}
-	if want := []sample{{680 * mib, 800 * mib}}; !slices.Equal(got, want) {
+	if want := []Sample{{680 * mib, 800 * mib}}; !slices.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
 	}
 }
@@ -255,23 +255,23 @@ func TestMoveToAnotherCgroup(t *testing.T) {
 func TestRemovedCgroup(t *testing.T) {
 	root := loadTree(t, "v2-nested")
 	m, p := memoryOf(root), newPids(root)
-	m.read(nil)
-	p.read(nil)
+	m.Read(nil)
+	p.Read(nil)
 	const own = "sys/fs/cgroup/system.slice/app.slice/app.service"
 	for _, name := range []string{"/memory.current", "/pids.current"} {
 		file := root[own+name]
 		delete(root, own+name)
-		s := source(m)
+		s := Source(m)
 		if name == "/pids.current" {
 			s = p
 		}
-		if got, err := s.read(nil); err == nil {
+		if got, err := s.Read(nil); err == nil {
 			t.Errorf("without %s: %v", name, got)
 		}
 		root[own+name] = file
 	}
-	m.read(nil)
-	p.read(nil)
+	m.Read(nil)
+	p.Read(nil)
 	for name := range root {
 		if strings.HasPrefix(name, own) {
 			delete(root, name)
@@ -280,10 +280,10 @@ func TestRemovedCgroup(t *testing.T) {
 	root[own+"/memory.max"] = &fstest.MapFile{Data: []byte("nothing\n")} // a cgroup that is being removed
 	root[own+"/pids.max"] = root[own+"/memory.max"]
 	root["proc/self/cgroup"] = &fstest.MapFile{Data: []byte("0::/system.slice/app.slice\n")}
-	if got, err := m.read(nil); err != nil || !slices.Equal(got, []sample{{680 * mib, 800 * mib}}) {
+	if got, err := m.Read(nil); err != nil || !slices.Equal(got, []Sample{{680 * mib, 800 * mib}}) {
 		t.Errorf("memory: %v, %v", got, err)
 	}
-	if got, err := p.read(nil); err != nil || !slices.Equal(got, []sample{{40, 0}, {90, 500}}) {
+	if got, err := p.Read(nil); err != nil || !slices.Equal(got, []Sample{{40, 0}, {90, 500}}) {
 		t.Errorf("pids: %v, %v", got, err)
 	}
 }
@@ -347,30 +347,30 @@ func TestFindInMount(t *testing.T) {
 func TestUnknownMachineSize(t *testing.T) {
 	unlimited := memoryOf(loadTree(t, "v2-unlimited"))
 	unlimited.host = func() (uint64, uint64, error) { return 0, 0, fs.ErrPermission }
-	if got, err := unlimited.read(nil); err != nil || !slices.Equal(got, []sample{{200 * mib, 0}}) {
+	if got, err := unlimited.Read(nil); err != nil || !slices.Equal(got, []Sample{{200 * mib, 0}}) {
 		t.Errorf("unlimited: %v, %v", got, err)
 	}
 	root := memoryOf(loadTree(t, "v2-root"))
 	root.host = unlimited.host
-	if got, err := root.read(nil); !errors.Is(err, fs.ErrPermission) || len(got) > 0 {
+	if got, err := root.Read(nil); !errors.Is(err, fs.ErrPermission) || len(got) > 0 {
 		t.Errorf("root: %v, %v", got, err)
 	}
 	pages := memoryOf(loadTree(t, "v1-64k-pages"))
 	pages.host = unlimited.host
-	if got, err := pages.read(nil); err != nil || !slices.Equal(got, []sample{{140 * mib, 0}}) {
+	if got, err := pages.Read(nil); err != nil || !slices.Equal(got, []Sample{{140 * mib, 0}}) {
 		t.Errorf("no limit, pages of 64 KiB: %v, %v", got, err)
 	}
 	files := loadTree(t, "v2-unlimited")
 	files["proc/sys/kernel/pid_max"] = &fstest.MapFile{Data: []byte("32768\n")}
-	if got, err := newPids(files).read(nil); err != nil || got[1] != (sample{hostTasks, 32768}) {
+	if got, err := newPids(files).Read(nil); err != nil || got[1] != (Sample{hostTasks, 32768}) {
 		t.Errorf("small pid_max: %v, %v", got, err)
 	}
 	delete(files, "proc/sys/kernel/pid_max")
-	if got, err := newPids(files).read(nil); err != nil || got[1] != (sample{hostTasks, hostLimit}) {
+	if got, err := newPids(files).Read(nil); err != nil || got[1] != (Sample{hostTasks, hostLimit}) {
 		t.Errorf("without pid_max: %v, %v", got, err)
 	}
 	delete(files, "proc/sys/kernel/threads-max")
-	if got, err := newPids(files).read(nil); err != nil || got[1] != (sample{hostTasks, 0}) {
+	if got, err := newPids(files).Read(nil); err != nil || got[1] != (Sample{hostTasks, 0}) {
 		t.Errorf("without either: %v, %v", got, err)
 	}
 }
@@ -378,14 +378,14 @@ func TestUnknownMachineSize(t *testing.T) {
 // TestThisMachine reads the cgroups of the test.
 func TestThisMachine(t *testing.T) {
 	root := newHostFS()
-	for name, s := range map[string]source{"memory": newMemory(root), "pids": newPids(root)} {
-		got, err := s.read(nil)
+	for name, s := range map[string]Source{"memory": newMemory(root), "pids": newPids(root)} {
+		got, err := s.Read(nil)
 		if err != nil {
 			t.Logf("%s: %v", name, err) // there may be no such cgroup
 			continue
 		}
-		limited := slices.ContainsFunc(got, func(s sample) bool { return s.limit > 0 })
-		if len(got) == 0 || got[0].used == 0 || !limited {
+		limited := slices.ContainsFunc(got, func(s Sample) bool { return s.Limit > 0 })
+		if len(got) == 0 || got[0].Used == 0 || !limited {
 			t.Errorf("%s: %v", name, got)
 		}
 		t.Logf("%s: %v", name, got)
@@ -470,20 +470,20 @@ func TestMemoryOfRealCgroup(t *testing.T) {
 	h := startHelper(t, 0, 0)
 	l.enter(t, h)
 	before := h.read(t, "memory")
-	if limited := before[len(before)-1].limit; limited != 256*mib {
+	if limited := before[len(before)-1].Limit; limited != 256*mib {
 		t.Errorf("limit of the outer cgroup: %v", before)
 	}
 	h.read(t, strconv.Itoa(40*mib))
 	after := h.read(t, "memory")
 	// The kernel charges memory in batches, so that some may already be counted before.
-	if more := int64(after[0].used) - int64(before[0].used); more < 39*mib || more > 60*mib {
+	if more := int64(after[0].Used) - int64(before[0].Used); more < 39*mib || more > 60*mib {
 		t.Errorf("%v, then %v with 40 MiB more", before, after)
 	}
 	for _, limit := range []uint64{128 * mib, 192 * mib, 112 * mib} {
 		l.set(t, l.inner, limit)
 		got := h.read(t, "memory")
 		// The two cgroups are not read at the same instant.
-		if got[0].limit != limit || got[1].limit != 256*mib || got[1].used+mib < got[0].used {
+		if got[0].Limit != limit || got[1].Limit != 256*mib || got[1].Used+mib < got[0].Used {
 			t.Errorf("limit %d: %v", limit, got)
 		}
 	}
@@ -493,20 +493,20 @@ func TestPidsOfRealCgroup(t *testing.T) {
 	l := newNestedCgroups(t, "pids", "pids.max", "pids.max")
 	h := startHelper(t, 0, 0)
 	l.enter(t, h)
-	if got := h.read(t, "pids"); got[0].used == 0 || got[0].limit != 0 {
+	if got := h.read(t, "pids"); got[0].Used == 0 || got[0].Limit != 0 {
 		t.Errorf("no limit: %v", got)
 	}
 	l.set(t, l.outer, 500)
-	if got := h.read(t, "pids"); got[0].limit != 0 || got[1].limit != 500 {
+	if got := h.read(t, "pids"); got[0].Limit != 0 || got[1].Limit != 500 {
 		t.Errorf("limit of the outer cgroup: %v", got)
 	}
 	l.set(t, l.inner, 200)
 	got := h.read(t, "pids")
-	if got[0].limit != 200 || got[1].limit != 500 || got[0].used != got[1].used {
+	if got[0].Limit != 200 || got[1].Limit != 500 || got[0].Used != got[1].Used {
 		t.Errorf("limits of both cgroups: %v", got)
 	}
 	tasks, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", h.pid))
-	if err != nil || got[0].used != uint64(len(tasks)) {
+	if err != nil || got[0].Used != uint64(len(tasks)) {
 		t.Errorf("%v, but there are %d tasks, %v", got, len(tasks), err)
 	}
 }
@@ -524,15 +524,15 @@ func TestMemoryInContainer(t *testing.T) {
 			h := startHelperIn(t, fmt.Sprintf(`echo $$ > %s/cgroup.procs; exec %s sh -ec 'mount --bind %s %s; exec "$0" "$@"' "$0" "$@"`,
 				l.inner, unshare, l.inner, l.top), 0, 0)
 			got := h.read(t, "memory")
-			if len(got) != 1 || got[0].used == 0 {
+			if len(got) != 1 || got[0].Used == 0 {
 				t.Errorf("%v", got)
 			}
 			// Version 1 shows limits above the mounted cgroup.
-			if l.limit == "memory.limit_in_bytes" && got[0].limit != 256*mib {
+			if l.limit == "memory.limit_in_bytes" && got[0].Limit != 256*mib {
 				t.Errorf("limit of an invisible cgroup: %v", got)
 			}
 			l.set(t, l.inner, 128*mib)
-			if got := h.read(t, "memory"); len(got) != 1 || got[0].limit != 128*mib {
+			if got := h.read(t, "memory"); len(got) != 1 || got[0].Limit != 128*mib {
 				t.Errorf("own limit: %v", got)
 			}
 		})
@@ -602,20 +602,20 @@ func FuzzCgroupFiles(f *testing.F) {
 				}
 			}
 			for _, c := range []struct {
-				source source
+				source Source
 				limit  uint64
 				count  int
 			}{{memoryOf(root), hostTotal, 1}, {newPids(root), hostLimit, 2}} {
-				got, err := c.source.read(nil)
+				got, err := c.source.Read(nil)
 				if (err == nil) != (len(got) > 0) || len(got) > c.count {
 					t.Fatalf("%s: %v, %v", name, got, err)
 				}
 				for _, s := range got {
-					if s.limit > c.limit {
+					if s.Limit > c.limit {
 						t.Fatalf("%s: %v", name, got)
 					}
 				}
-				if len(got) > 0 && got[len(got)-1].limit == 0 {
+				if len(got) > 0 && got[len(got)-1].Limit == 0 {
 					t.Fatalf("%s: %v has no limit", name, got)
 				}
 			}
@@ -628,7 +628,7 @@ func TestMemoryWithoutStat(t *testing.T) {
 	for name, stat := range map[string]string{"v1-container": "memory/memory.stat", "v2-container": "memory.stat"} {
 		root := loadTree(t, name)
 		delete(root, "sys/fs/cgroup/"+stat)
-		if got, err := memoryOf(root).read(nil); err != nil || !slices.Equal(got, []sample{{200 * mib, 256 * mib}}) {
+		if got, err := memoryOf(root).Read(nil); err != nil || !slices.Equal(got, []Sample{{200 * mib, 256 * mib}}) {
 			t.Errorf("%s: %v, %v", name, got, err)
 		}
 	}

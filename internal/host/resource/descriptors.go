@@ -22,7 +22,7 @@ type descriptors struct {
 type process struct {
 	pid        int
 	fd, limits string // file names
-	last       sample
+	last       Sample
 	counted    reuse // of last
 }
 
@@ -49,7 +49,7 @@ func (d *descriptors) count(p *process) (uint64, error) {
 		return uint64(max(0, info.Size())), nil
 	}
 	if p.counted.allowed() {
-		return p.last.used, nil
+		return p.last.Used, nil
 	}
 	n, err := d.countEntries(p.fd)
 	p.counted = reuseFor(n / entriesPerRead)
@@ -118,7 +118,7 @@ func (d *descriptors) update(p *process) error {
 	if err != nil {
 		return err
 	}
-	p.last = sample{used: used, limit: limit}
+	p.last = Sample{Used: used, Limit: limit}
 	return nil
 }
 
@@ -145,11 +145,11 @@ type ownDescriptors struct {
 	self *process
 }
 
-func newOwnDescriptors(root fs.FS) source {
+func newOwnDescriptors(root fs.FS) Source {
 	return &ownDescriptors{descriptors: descriptors{files: files{root: root}}, self: newProcess("self")}
 }
 
-func (o *ownDescriptors) read(dst []sample) ([]sample, error) {
+func (o *ownDescriptors) Read(dst []Sample) ([]Sample, error) {
 	if err := o.update(o.self); err != nil {
 		return dst, err
 	}
@@ -162,7 +162,7 @@ func (o *ownDescriptors) read(dst []sample) ([]sample, error) {
 type handlerDescriptors struct {
 	descriptors
 	pid func() int
-	// starting reports whether no request has run yet. Each read then searches for
+	// starting reports whether the handler may still be starting workers. Each read then searches for
 	// processes, so that workers count for the resting level. It may be nil.
 	starting  func() bool
 	processes []*process // the handler first
@@ -172,7 +172,7 @@ type handlerDescriptors struct {
 
 // newHandlerDescriptors returns a source for the process pid, which is 0 while
 // there is no handler.
-func newHandlerDescriptors(root fs.FS, pid func() int) source {
+func newHandlerDescriptors(root fs.FS, pid func() int) Source {
 	return &handlerDescriptors{descriptors: descriptors{files: files{root: root}}, pid: pid}
 }
 
@@ -189,18 +189,18 @@ const (
 	descendantsPerRead = 2
 )
 
-func (h *handlerDescriptors) read(dst []sample) ([]sample, error) {
+func (h *handlerDescriptors) Read(dst []Sample) ([]Sample, error) {
 	pid := h.pid()
 	if pid <= 0 {
 		h.processes = nil
-		return dst, errNoData
+		return dst, ErrNoData
 	}
 	if len(h.processes) == 0 || h.processes[0].pid != pid || !h.found.allowed() || h.starting != nil && h.starting() {
 		h.findProcesses(pid)
 	}
 	if err := h.update(h.processes[0]); errors.Is(err, fs.ErrNotExist) {
 		h.processes = nil
-		return dst, errNoData // it has exited
+		return dst, ErrNoData // it has exited
 	} else if err != nil {
 		return dst, err
 	}
@@ -217,7 +217,7 @@ func (h *handlerDescriptors) read(dst []sample) ([]sample, error) {
 // updateDescendant updates p. If that fails, the process has probably exited.
 func (h *handlerDescriptors) updateDescendant(p *process) {
 	if h.update(p) != nil {
-		p.last = sample{}
+		p.last = Sample{}
 	}
 }
 
@@ -225,7 +225,7 @@ func (h *handlerDescriptors) updateDescendant(p *process) {
 func (h *handlerDescriptors) highest() *process {
 	highest := h.processes[0]
 	for _, p := range h.processes[1:] {
-		if p.last.usage() > highest.last.usage() {
+		if p.last.Usage() > highest.last.Usage() {
 			highest = p
 		}
 	}

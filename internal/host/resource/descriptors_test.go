@@ -48,21 +48,21 @@ func TestOwnDescriptors(t *testing.T) {
 		addProcess(root, "self", "1024", 40, sizeIsCount)
 		own := newOwnDescriptors(root)
 		for range 3 {
-			if got, err := own.read([]sample{{1, 2}}); err != nil || !slices.Equal(got, []sample{{1, 2}, {40, 1024}}) {
+			if got, err := own.Read([]Sample{{1, 2}}); err != nil || !slices.Equal(got, []Sample{{1, 2}, {40, 1024}}) {
 				t.Errorf("size is count: %v: %v, %v", sizeIsCount, got, err)
 			}
 		}
 		root["proc/self/limits"].Data = []byte(limitsText("16"))
-		if got, err := own.read(nil); err != nil || !slices.Equal(got, []sample{{40, 16}}) {
+		if got, err := own.Read(nil); err != nil || !slices.Equal(got, []Sample{{40, 16}}) {
 			t.Errorf("size is count: %v, lower limit: %v, %v", sizeIsCount, got, err)
 		}
 		root["proc/self/limits"].Data = []byte(limitsText("unlimited"))
-		if got, err := own.read(nil); err != nil || !slices.Equal(got, []sample{{40, 0}}) {
+		if got, err := own.Read(nil); err != nil || !slices.Equal(got, []Sample{{40, 0}}) {
 			t.Errorf("size is count: %v, no limit: %v, %v", sizeIsCount, got, err)
 		}
 		for _, invalid := range []string{"", "\n", limitsText("many"), limitsText("-1"), "Max open files 7", "Max open files            \n"} {
 			root["proc/self/limits"].Data = []byte(invalid)
-			if got, err := own.read(nil); err == nil || errors.Is(err, errNoData) || len(got) > 0 {
+			if got, err := own.Read(nil); err == nil || errors.Is(err, ErrNoData) || len(got) > 0 {
 				t.Errorf("size is count: %v, limits %q: %v, %v", sizeIsCount, invalid, got, err)
 			}
 		}
@@ -72,7 +72,7 @@ func TestOwnDescriptors(t *testing.T) {
 				delete(root, name)
 			}
 		}
-		if got, err := own.read(nil); err == nil || len(got) > 0 {
+		if got, err := own.Read(nil); err == nil || len(got) > 0 {
 			t.Errorf("size is count: %v, no directory: %v, %v", sizeIsCount, got, err)
 		}
 	}
@@ -84,7 +84,7 @@ func TestDirectorySizeIsNotTheCount(t *testing.T) {
 		root := fstest.MapFS{}
 		addProcess(root, "self", "1024", 40, true)
 		root["proc/self/fd"].Data = make([]byte, size)
-		if got, err := newOwnDescriptors(root).read(nil); err != nil || !slices.Equal(got, []sample{{40, 1024}}) {
+		if got, err := newOwnDescriptors(root).Read(nil); err != nil || !slices.Equal(got, []Sample{{40, 1024}}) {
 			t.Errorf("size %d: %v, %v", size, got, err)
 		}
 	}
@@ -96,7 +96,7 @@ func TestDirectoryIsListedOnce(t *testing.T) {
 	addProcess(root.MapFS, "self", "1024", 40, true)
 	own := newOwnDescriptors(root)
 	for range 10 {
-		own.read(nil)
+		own.Read(nil)
 	}
 	if n := root.opened["proc/self/fd"]; n != 1 {
 		t.Errorf("opened %d times", n)
@@ -108,7 +108,7 @@ func TestLongDirectoriesAreListedLessOften(t *testing.T) {
 	addProcess(root.MapFS, "self", "10000", 5*entriesPerRead, false)
 	own := newOwnDescriptors(root)
 	for range 60 {
-		if got, err := own.read(nil); err != nil || !slices.Equal(got, []sample{{5 * entriesPerRead, 10000}}) {
+		if got, err := own.Read(nil); err != nil || !slices.Equal(got, []Sample{{5 * entriesPerRead, 10000}}) {
 			t.Fatalf("%v, %v", got, err)
 		}
 	}
@@ -134,7 +134,7 @@ func TestHandlerDescriptors(t *testing.T) {
 	handler := newHandlerDescriptors(root, func() int { return pid })
 	wantNothing := func(what string) {
 		t.Helper()
-		if got, err := handler.read(nil); !errors.Is(err, errNoData) || len(got) > 0 {
+		if got, err := handler.Read(nil); !errors.Is(err, ErrNoData) || len(got) > 0 {
 			t.Errorf("%s: %v, %v", what, got, err)
 		}
 	}
@@ -144,7 +144,7 @@ func TestHandlerDescriptors(t *testing.T) {
 	pid = 41
 	wantNothing("exited before the first read")
 	addProcess(root, "41", "100", 7, true)
-	if got, err := handler.read(nil); err != nil || !slices.Equal(got, []sample{{7, 100}}) {
+	if got, err := handler.Read(nil); err != nil || !slices.Equal(got, []Sample{{7, 100}}) {
 		t.Errorf("%v, %v", got, err)
 	}
 	root["proc/41/limits"].Data = nil
@@ -153,29 +153,29 @@ func TestHandlerDescriptors(t *testing.T) {
 	wantNothing("exited")
 	addProcess(root, "42", "200", 7, true)
 	pid = 42
-	if got, err := handler.read(nil); err != nil || !slices.Equal(got, []sample{{7, 200}}) {
+	if got, err := handler.Read(nil); err != nil || !slices.Equal(got, []Sample{{7, 200}}) {
 		t.Errorf("next handler: %v, %v", got, err)
 	}
 	addProcess(root, "43", "300", 7, true)
 	pid = 43
-	if got, err := handler.read(nil); err != nil || !slices.Equal(got, []sample{{7, 300}}) {
+	if got, err := handler.Read(nil); err != nil || !slices.Equal(got, []Sample{{7, 300}}) {
 		t.Errorf("new handler while the old one exists: %v, %v", got, err)
 	}
 	pid = 42
 	root["proc/42/limits"].Data = []byte("invalid\n")
-	if got, err := handler.read(nil); err == nil || errors.Is(err, errNoData) {
+	if got, err := handler.Read(nil); err == nil || errors.Is(err, ErrNoData) {
 		t.Errorf("invalid limits: %v, %v", got, err)
 	}
 }
 
 // readUntil reads until the sample is want. It stops after enough reads to find and read
 // all processes.
-func readUntil(t *testing.T, s source, want sample) {
+func readUntil(t *testing.T, s Source, want Sample) {
 	t.Helper()
-	var got []sample
+	var got []Sample
 	for range findInterval + maxProcesses {
 		var err error
-		if got, err = s.read(got[:0]); err != nil || len(got) != 1 {
+		if got, err = s.Read(got[:0]); err != nil || len(got) != 1 {
 			t.Fatalf("%v, %v", got, err)
 		}
 		if got[0] == want {
@@ -195,23 +195,23 @@ func TestDescriptorsOfDescendants(t *testing.T) {
 	addProcess(root, "14", "100", 30, true)
 	addProcess(root, "20", "100", 100, true) // not a descendant
 	handler := newHandlerDescriptors(root, func() int { return 10 }).(*handlerDescriptors)
-	readUntil(t, handler, sample{30, 100})
+	readUntil(t, handler, Sample{30, 100})
 	if n := len(handler.processes); n != 5 {
 		t.Errorf("found %d processes", n)
 	}
 	addProcess(root, "11", "1000", 999, true)
-	readUntil(t, handler, sample{999, 1000})
+	readUntil(t, handler, Sample{999, 1000})
 	for name := range root {
 		if strings.HasPrefix(name, "proc/11/") {
 			delete(root, name)
 		}
 	}
-	readUntil(t, handler, sample{30, 100})
+	readUntil(t, handler, Sample{30, 100})
 	root["proc/14/limits"].Data = []byte("invalid")
-	readUntil(t, handler, sample{20, 100})
+	readUntil(t, handler, Sample{20, 100})
 	addProcess(root, "12", "100", 1, true, "15 ")
 	addProcess(root, "15", "100", 40, true)
-	readUntil(t, handler, sample{40, 100})
+	readUntil(t, handler, Sample{40, 100})
 }
 
 // Each read updates the process with the highest usage, and a few of the others.
@@ -225,10 +225,10 @@ func TestHighestDescendantIsAlwaysRead(t *testing.T) {
 	}
 	addProcess(root, "10", "1000", 1, true, all.String())
 	handler := newHandlerDescriptors(root, func() int { return 10 })
-	readUntil(t, handler, sample{maxProcesses - 2, 1000})
+	readUntil(t, handler, Sample{maxProcesses - 2, 1000})
 	for n := 900; n < 910; n++ {
 		addProcess(root, strconv.Itoa(100+maxProcesses-2), "1000", n, true)
-		if got, err := handler.read(nil); err != nil || got[0].used != uint64(n) {
+		if got, err := handler.Read(nil); err != nil || got[0].Used != uint64(n) {
 			t.Errorf("%v, %v, want %d", got, err, n)
 		}
 	}
@@ -246,7 +246,7 @@ func TestManyDescendants(t *testing.T) {
 	threads := slices.Repeat([]string{all.String()}, 3*maxThreads)
 	addProcess(root.MapFS, "10", "1000", 1, true, threads...)
 	handler := newHandlerDescriptors(root, func() int { return 10 }).(*handlerDescriptors)
-	readUntil(t, handler, sample{2, 1000})
+	readUntil(t, handler, Sample{2, 1000})
 	if n := len(handler.processes); n != maxProcesses {
 		t.Errorf("%d processes", n)
 	}
@@ -294,18 +294,18 @@ func TestDescriptorsOfRealProcesses(t *testing.T) {
 	}
 	setSoftLimit(h.pid, 500)
 	setSoftLimit(h.child, 500)
-	readUntil(t, handler, sample{count(h.child), 500})
+	readUntil(t, handler, Sample{count(h.child), 500})
 	setSoftLimit(h.child, 400)
-	readUntil(t, handler, sample{count(h.child), 400})
+	readUntil(t, handler, Sample{count(h.child), 400})
 	setSoftLimit(h.pid, 60)
-	readUntil(t, handler, sample{count(h.pid), 60})
+	readUntil(t, handler, Sample{count(h.pid), 60})
 }
 
 func TestOwnRealDescriptors(t *testing.T) {
 	needDescriptors(t, 600)
 	for _, sizeIsCount := range []bool{true, false} {
 		own := newOwnDescriptors(newHostFS()).(*ownDescriptors)
-		before, err := own.read(nil)
+		before, err := own.Read(nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -321,16 +321,16 @@ func TestOwnRealDescriptors(t *testing.T) {
 			}
 			defer f.Close()
 		}
-		after, err := own.read(nil)
+		after, err := own.Read(nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		// The runtime may open some as well.
-		if more := after[0].used - before[0].used; more < 300 || more > 310 {
+		if more := after[0].Used - before[0].Used; more < 300 || more > 310 {
 			t.Errorf("size is count: %v: %v before, %v after", sizeIsCount, before, after)
 		}
 		var r unix.Rlimit
-		if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &r); err != nil || after[0].limit != r.Cur {
+		if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &r); err != nil || after[0].Limit != r.Cur {
 			t.Errorf("%v, limit %d, %v", after, r.Cur, err)
 		}
 	}
@@ -340,26 +340,26 @@ func TestOwnRealDescriptors(t *testing.T) {
 func TestSourcesCloseFiles(t *testing.T) {
 	root, pid := newHostFS(), os.Getpid()
 	bytes, inodes := newDisk(t.TempDir())
-	sources := []source{newMemory(root), newPids(root), newOwnDescriptors(root), newHandlerDescriptors(root, func() int { return pid }), bytes, inodes}
+	sources := []Source{newMemory(root), newPids(root), newOwnDescriptors(root), newHandlerDescriptors(root, func() int { return pid }), bytes, inodes}
 	for _, s := range sources {
-		s.read(nil) // the first open file also opens the poller
+		s.Read(nil) // the first open file also opens the poller
 	}
 	count := newOwnDescriptors(root)
-	before, err := count.read(nil)
+	before, err := count.Read(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i := range 20 {
 		pid = []int{os.Getpid(), 1, 1 << 22, 0}[i%4]
 		for _, s := range sources {
-			s.read(nil)
+			s.Read(nil)
 		}
 		f := files{root: root}
 		f.text("proc/self/fd") // a directory
 		f.text("nowhere")
 		f.number("proc/self/stat")
 	}
-	if after, err := count.read(nil); err != nil || after[0].used > before[0].used {
+	if after, err := count.Read(nil); err != nil || after[0].Used > before[0].Used {
 		t.Errorf("%v before, %v after, %v", before, after, err)
 	}
 }

@@ -28,7 +28,7 @@ const (
 	entryPause = 500 * time.Microsecond
 )
 
-func (d *directory) read(dst []sample) ([]sample, error) {
+func (d *directory) Read(dst []Sample) ([]Sample, error) {
 	if !time.Now().Before(d.next) {
 		entries := maxEntries
 		used, err := spaceOf(d.path+"/.", maxDepth, &entries) // path itself may be a link
@@ -37,7 +37,7 @@ func (d *directory) read(dst []sample) ([]sample, error) {
 		}
 		d.used, d.next = used, time.Now().Add(time.Duration(maxEntries-entries)*entryPause)
 	}
-	return append(dst, sample{used: d.used, limit: d.size}), nil
+	return append(dst, Sample{Used: d.used, Limit: d.size}), nil
 }
 
 // spaceOf returns the bytes that are allocated for the files below path. It follows no

@@ -17,7 +17,7 @@ func TestPauseBetweenWalksFollowsTheNumberOfFiles(t *testing.T) {
 		}
 	}
 	before := time.Now()
-	if _, err := d.read(nil); err != nil {
+	if _, err := d.Read(nil); err != nil {
 		t.Fatal(err)
 	}
 	if ended := d.next.Add(-files * entryPause); ended.Before(before) || ended.After(time.Now()) {

@@ -14,13 +14,13 @@ type diskSpace struct {
 	inodes bool
 }
 
-func newDisk(path string) (bytes, inodes source) {
+func newDisk(path string) (bytes, inodes Source) {
 	return diskSpace{path: path}, diskSpace{path: path, inodes: true}
 }
 
-func (d diskSpace) read(dst []sample) ([]sample, error) {
+func (d diskSpace) Read(dst []Sample) ([]Sample, error) {
 	if isReadOnly(d.path) { // an image such as squashfs has no free space, and no request can fill it
-		return dst, errNoData
+		return dst, ErrNoData
 	}
 	usage, err := disk.Usage(d.path)
 	if err != nil {
@@ -31,9 +31,9 @@ func (d diskSpace) read(dst []sample) ([]sample, error) {
 		total, free = usage.InodesTotal, usage.InodesFree
 	}
 	if total == 0 { // some file systems do not count inodes, and some do not count bytes either
-		return dst, errNoData
+		return dst, ErrNoData
 	}
-	return append(dst, sample{used: total - min(total, free), limit: total}), nil
+	return append(dst, Sample{Used: total - min(total, free), Limit: total}), nil
 }
 
 // isReadOnly asks the kernel, because gopsutil has this flag only in its list of all mounts.

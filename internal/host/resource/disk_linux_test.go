@@ -21,16 +21,16 @@ func TestDiskEqualsStatfs(t *testing.T) {
 		if err := unix.Statfs(dir, &before); err != nil {
 			t.Fatal(err)
 		}
-		b, err := bytes.read(nil)
+		b, err := bytes.Read(nil)
 		if err != nil || len(b) != 1 {
 			t.Fatalf("bytes: %v, %v", b, err)
 		}
-		i, err := inodes.read(nil)
+		i, err := inodes.Read(nil)
 		if before.Files == 0 {
-			if !errors.Is(err, errNoData) || len(i) > 0 {
+			if !errors.Is(err, ErrNoData) || len(i) > 0 {
 				t.Fatalf("inodes: %v, %v", i, err)
 			}
-			i = []sample{{0, 0}}
+			i = []Sample{{0, 0}}
 		} else if err != nil || len(i) != 1 {
 			t.Fatalf("inodes: %v, %v", i, err)
 		}
@@ -41,10 +41,10 @@ func TestDiskEqualsStatfs(t *testing.T) {
 			continue
 		}
 		size := uint64(before.Bsize)
-		if want := (sample{(before.Blocks - before.Bavail) * size, before.Blocks * size}); b[0] != want {
+		if want := (Sample{(before.Blocks - before.Bavail) * size, before.Blocks * size}); b[0] != want {
 			t.Errorf("bytes: %v, want %v", b[0], want)
 		}
-		if want := (sample{before.Files - before.Ffree, before.Files}); before.Files > 0 && i[0] != want {
+		if want := (Sample{before.Files - before.Ffree, before.Files}); before.Files > 0 && i[0] != want {
 			t.Errorf("inodes: %v, want %v", i[0], want)
 		}
 		return
@@ -62,34 +62,34 @@ func TestDiskAfterWrites(t *testing.T) {
 	}
 	defer unix.Unmount(dir, unix.MNT_DETACH)
 	bytes, inodes := newDisk(dir)
-	read := func(s source) sample {
+	read := func(s Source) Sample {
 		t.Helper()
-		got, err := s.read(nil)
+		got, err := s.Read(nil)
 		if err != nil || len(got) != 1 {
 			t.Fatalf("%v, %v", got, err)
 		}
 		return got[0]
 	}
-	if got := read(bytes); got != (sample{0, 8 << 20}) {
+	if got := read(bytes); got != (Sample{0, 8 << 20}) {
 		t.Errorf("empty: %v", got)
 	}
 	empty := read(inodes)
-	if empty.limit != 100 {
+	if empty.Limit != 100 {
 		t.Errorf("empty: %v inodes", empty)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "a"), make([]byte, 5<<20), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := read(bytes); got != (sample{5 << 20, 8 << 20}) {
+	if got := read(bytes); got != (Sample{5 << 20, 8 << 20}) {
 		t.Errorf("after 5 MiB: %v", got)
 	}
-	if got := read(inodes); got != (sample{empty.used + 1, 100}) {
+	if got := read(inodes); got != (Sample{empty.Used + 1, 100}) {
 		t.Errorf("after a new file: %v inodes", got)
 	}
 	// The remount fails while a new process of another test still has the file open.
 	programtest.WaitFor(t, "it is read-only", func() error { return unix.Mount("", dir, "", unix.MS_REMOUNT|unix.MS_RDONLY, "") })
-	for _, s := range []source{bytes, inodes} {
-		if got, err := s.read(nil); !errors.Is(err, errNoData) || len(got) > 0 {
+	for _, s := range []Source{bytes, inodes} {
+		if got, err := s.Read(nil); !errors.Is(err, ErrNoData) || len(got) > 0 {
 			t.Errorf("read-only: %v, %v", got, err)
 		}
 	}
@@ -97,15 +97,15 @@ func TestDiskAfterWrites(t *testing.T) {
 
 func TestDiskWithoutSpace(t *testing.T) {
 	bytes, inodes := newDisk(filepath.Join(t.TempDir(), "nowhere"))
-	for _, s := range []source{bytes, inodes} {
-		if got, err := s.read(nil); !errors.Is(err, os.ErrNotExist) || len(got) > 0 {
+	for _, s := range []Source{bytes, inodes} {
+		if got, err := s.Read(nil); !errors.Is(err, os.ErrNotExist) || len(got) > 0 {
 			t.Errorf("%v, %v", got, err)
 		}
 	}
 	// A file system without bytes or inodes.
 	bytes, inodes = newDisk("/proc")
-	for _, s := range []source{bytes, inodes} {
-		if got, err := s.read(nil); !errors.Is(err, errNoData) || len(got) > 0 {
+	for _, s := range []Source{bytes, inodes} {
+		if got, err := s.Read(nil); !errors.Is(err, ErrNoData) || len(got) > 0 {
 			t.Errorf("/proc: %v, %v", got, err)
 		}
 	}

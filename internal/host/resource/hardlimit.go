@@ -10,7 +10,7 @@ import (
 // HardLimit measures how far this process is from an OOM kill. It needs Linux, and is used by one goroutine.
 type HardLimit struct {
 	memory      *memory
-	samples     []sample
+	samples     []Sample
 	machineSwap func() uint64 // free bytes
 }
 
@@ -30,8 +30,8 @@ func newHardLimit(root fs.FS) *HardLimit {
 
 // Free returns the bytes below the nearest limit, and that limit. They are math.MaxInt64 and 0 if they are unknown.
 func (h *HardLimit) Free() (free, limit int64) {
-	h.samples, _ = h.memory.read(h.samples[:0])
-	return nearest(h.samples)
+	h.samples, _ = h.memory.Read(h.samples[:0])
+	return Nearest(h.samples)
 }
 
 // FreeSwap returns how many bytes the kernel would move to swap space before it kills a process. Call it after Free.

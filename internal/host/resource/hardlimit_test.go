@@ -23,7 +23,7 @@ func TestFreeSwap(t *testing.T) {
 			root["c/memory."+file] = &fstest.MapFile{Data: []byte(text + "\n")}
 		}
 		h := newHardLimit(root)
-		h.memory.dirs, h.memory.v2, h.machineSwap = []string{"c"}, c.v2, always(uint64(500))
+		h.memory.dirs, h.memory.v2, h.machineSwap = []string{"c"}, c.v2, func() uint64 { return uint64(500) }
 		if got := h.FreeSwap(); got != c.want {
 			t.Errorf("%s: %d bytes, want %d", name, got, c.want)
 		}

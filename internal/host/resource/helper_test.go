@@ -15,6 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+const mib = 1 << 20
+
 // helper is a child process that runs this test binary. It opens descriptors, may start
 // a child of its own, and reads sources on request.
 type helper struct {
@@ -80,7 +82,7 @@ type helperResult struct {
 
 // read makes the helper read a source. If name is a number, the helper allocates that
 // many bytes instead.
-func (h *helper) read(t *testing.T, name string) (samples []sample) {
+func (h *helper) read(t *testing.T, name string) (samples []Sample) {
 	t.Helper()
 	if _, err := fmt.Fprintln(h.in, name); err != nil {
 		t.Fatal(err)
@@ -97,7 +99,7 @@ func (h *helper) read(t *testing.T, name string) (samples []sample) {
 		t.Fatalf("helper: %s", result.Error)
 	}
 	for _, s := range result.Samples {
-		samples = append(samples, sample{s[0], s[1]})
+		samples = append(samples, Sample{s[0], s[1]})
 	}
 	return samples
 }
@@ -120,7 +122,7 @@ func TestHelper(t *testing.T) {
 	}
 	fmt.Println("ready", child)
 	root := newHostFS()
-	sources := map[string]source{"memory": newMemory(root), "pids": newPids(root)}
+	sources := map[string]Source{"memory": newMemory(root), "pids": newPids(root)}
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
 		var result helperResult
 		if n, err := strconv.Atoi(in.Text()); err == nil {
@@ -128,11 +130,11 @@ func TestHelper(t *testing.T) {
 			if _, err := unix.Mmap(-1, 0, n, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE|unix.MAP_POPULATE); err != nil {
 				t.Fatal(err)
 			}
-		} else if samples, err := sources[in.Text()].read(nil); err != nil {
+		} else if samples, err := sources[in.Text()].Read(nil); err != nil {
 			result.Error = err.Error()
 		} else {
 			for _, s := range samples {
-				result.Samples = append(result.Samples, [2]uint64{s.used, s.limit})
+				result.Samples = append(result.Samples, [2]uint64{s.Used, s.Limit})
 			}
 		}
 		line, err := json.Marshal(result)

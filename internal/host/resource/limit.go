@@ -9,11 +9,11 @@ import (
 
 // MemoryLimit returns the lowest limit on the memory of this process, or 0 if it is unknown.
 func MemoryLimit() int64 {
-	samples, _ := newMemory(newHostFS()).read(nil)
+	samples, _ := newMemory(newHostFS()).Read(nil)
 	var lowest uint64
 	for _, s := range samples {
-		if lowest == 0 || 0 < s.limit && s.limit < lowest {
-			lowest = s.limit
+		if lowest == 0 || 0 < s.Limit && s.Limit < lowest {
+			lowest = s.Limit
 		}
 	}
 	return int64(min(lowest, math.MaxInt64))
@@ -33,19 +33,16 @@ func NewFreeMemory() func() int64 {
 	}
 }
 
-// nearest returns the amount below the nearest limit, and that limit. Without one, they are math.MaxInt64 and 0.
-func nearest(samples []sample) (free, limit int64) {
+// Nearest returns the amount below the nearest limit, and that limit. Without one, they are math.MaxInt64 and 0.
+func Nearest(samples []Sample) (free, limit int64) {
 	free = math.MaxInt64
 	for _, s := range samples {
-		if left := int64(s.limit - min(s.limit, s.used)); s.limit > 0 && left < free {
-			free, limit = left, int64(s.limit)
+		if left := int64(s.Limit - min(s.Limit, s.Used)); s.Limit > 0 && left < free {
+			free, limit = left, int64(s.Limit)
 		}
 	}
 	return free, limit
 }
-
-// DescriptorsPerRequest is how many descriptors of this process the guard reserves for a request.
-const DescriptorsPerRequest = watchdogDescriptorsPerRequest
 
 // NewDescriptorCount returns a function that counts the descriptors of this process, 0 if that is impossible, and
 // says how many its limit and t allow. It must not be called concurrently.
@@ -63,7 +60,7 @@ func NewDescriptorCount(t Threshold) func() (used, allowed int) {
 		if errors.Is(err, syscall.EMFILE) {
 			used = allowed
 		}
-		if threshold, ok := t.used(allowed); ok {
+		if threshold, ok := t.Used(allowed); ok {
 			allowed = min(allowed, threshold)
 		}
 		return int(used), int(allowed)

@@ -18,7 +18,7 @@ func readMachineMemory() (total, available uint64, err error) {
 		return 0, 0, fmt.Errorf("sysctl kern.memorystatus_level: %w", err)
 	}
 	if percent == 0 { // its value until the kernel first calculates it
-		return 0, 0, errNoData
+		return 0, 0, ErrNoData
 	}
 	return total, total * uint64(percent) / 100, nil
 }

@@ -14,30 +14,30 @@ import (
 )
 
 var (
-	// errNoData is returned by a source that has no sample in normal operation: the
+	// ErrNoData is returned by a source that has no sample in normal operation: the
 	// handler has not started, or a file system is read-only or has no inodes.
-	errNoData = errors.New("no data")
+	ErrNoData = errors.New("no data")
 	// errFormat is returned for a file whose content the kernel would not write.
 	errFormat = errors.New("unexpected content")
 )
 
-// sample is the usage of a resource and its limit, 0 if that is unknown. used can
-// be higher than limit if the limit was lowered.
-type sample struct{ used, limit uint64 }
+// Sample is the usage of a resource and its limit, 0 if that is unknown. Used can
+// be higher than Limit if the limit was lowered.
+type Sample struct{ Used, Limit uint64 }
 
-// usage is used ÷ limit, 0 without a limit.
-func (s sample) usage() float64 {
-	if s.limit == 0 {
+// Usage is Used ÷ Limit, 0 without a limit.
+func (s Sample) Usage() float64 {
+	if s.Limit == 0 {
 		return 0
 	}
-	return float64(s.used) / float64(s.limit)
+	return float64(s.Used) / float64(s.Limit)
 }
 
-// source reads the usage of a resource. It appends its samples to dst; if there
+// Source reads the usage of a resource. It appends its samples to dst; if there
 // are several, the first is that of the innermost cgroup. A source is used by one
-// goroutine. After an error, read can be called again.
-type source interface {
-	read(dst []sample) ([]sample, error)
+// goroutine. After an error, Read can be called again.
+type Source interface {
+	Read(dst []Sample) ([]Sample, error)
 }
 
 // reuse says how long a source may use a result that is expensive to get.
@@ -46,8 +46,11 @@ type reuse struct {
 	until time.Time
 }
 
+// readInterval is the usual time between two reads of a source.
+const readInterval = 200 * time.Millisecond
+
 // reuseFor allows n reads, or fewer if samples are rare.
-func reuseFor(n int) reuse { return reuse{n, time.Now().Add(time.Duration(n) * currentInterval)} }
+func reuseFor(n int) reuse { return reuse{n, time.Now().Add(time.Duration(n) * readInterval)} }
 
 // allowed is called once in each read.
 func (r *reuse) allowed() bool {

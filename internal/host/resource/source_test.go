@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+	"testing/synctest"
+	"time"
 )
 
 func TestMaxFile(t *testing.T) {
@@ -35,6 +37,22 @@ func FuzzNumbers(f *testing.F) {
 		line := append([]byte("name "), text...)
 		if m, ok2 := field(line, "name"); ok && (!ok2 || m != n) {
 			t.Fatalf("%q: %d, %v", line, m, ok2)
+		}
+	})
+}
+
+// A move to another cgroup, or a new process of the handler, must be found even if samples are rare.
+func TestReuseEndsWithReadsOrTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := reuseFor(2)
+		for i, want := range []bool{true, true, false} {
+			if r.allowed() != want {
+				t.Errorf("read %d: reused %t", i, !want)
+			}
+		}
+		r = reuseFor(findInterval)
+		if time.Sleep(10 * time.Second); r.allowed() {
+			t.Error("reused after a rest")
 		}
 	})
 }

@@ -4,9 +4,11 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/http/socket"
 )
 
@@ -95,6 +97,7 @@ func (x *exchange) switchingProtocolsHead() []byte {
 	h := http.Header{}
 	x.head.copyTo(h)
 	x.modifyHeader(h)
+	h[contract.HeaderServerTiming] = slices.Concat(h[contract.HeaderServerTiming], x.w.Header()[contract.HeaderServerTiming])
 	b := append([]byte(nil), "HTTP/1.1 101 "+http.StatusText(http.StatusSwitchingProtocols)+"\r\n"...)
 	b = appendField(b, "Connection", "Upgrade")
 	b = appendField(b, "Upgrade", x.head.upgrade)

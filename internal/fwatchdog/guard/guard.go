@@ -1,18 +1,16 @@
-// Package resource protects a function against running out of memory, file descriptors, processes or disk space. A Guard
-// samples their usage in the background and computes how many requests may run. Its Gate lets the others wait, or rejects them.
-//
-// gopsutil reads the machine's memory and the disk. It does not read cgroup v2, counts descriptors by listing them, and finds
-// children by starting pgrep, so those are read here. Files are not kept open between samples: that would halve their
-// cost, but use the descriptors that are being guarded.
-package resource
+// Package guard protects a function against running out of memory, file descriptors, processes or disk space. A Guard
+// samples their usage in the background, and learns what the requests of each route need. Its Gate says whether one more
+// may start. Package admission lets the others wait.
+package guard
 
 import (
-	"io/fs"
 	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/weir-run/weir/internal/host/resource"
 )
 
 // Kind is a kind of resource. Its text is a metric label and the reason of a
@@ -27,14 +25,16 @@ const (
 	Disk            Kind = "disk"
 )
 
-// Kinds are all kinds, in a fixed order.
-var Kinds = []Kind{Memory, FileDescriptors, Processes, Disk}
+// Noun returns the name of the resource in messages.
+func (k Kind) Noun() string {
+	return map[Kind]string{Memory: "memory", FileDescriptors: "file descriptors", Processes: "processes", Disk: "disk space"}[k]
+}
 
 // Config sets the thresholds. The zero Threshold turns the guard of a resource
 // off.
 type Config struct {
 	// While usage is at or above one of these thresholds, requests are rejected.
-	MaxMemory, MaxFileDescriptors, MaxProcesses Threshold
+	MaxMemory, MaxFileDescriptors, MaxProcesses resource.Threshold
 	// Defaults has the resources whose threshold the user has not set. It rises if the handler needs most of the limit
 	// without requests, and rejects fewer requests.
 	Defaults map[Kind]bool
@@ -43,11 +43,9 @@ type Config struct {
 	DetectLeaks bool
 	// OwnMemory returns the bytes of this function, if other programs share its cgroup. It may be nil.
 	OwnMemory func() int64
-	// TakesTurns means that requests are paused if they need more memory than there is.
-	TakesTurns bool
 	// While free space or free inodes of the file system of DiskPath are below
 	// this threshold, requests are rejected.
-	MinFreeDisk Threshold
+	MinFreeDisk resource.Threshold
 	DiskPath    string
 	// DiskSize is how many bytes the files in DiskPath may take, if the file system
 	// does not enforce that; otherwise 0. MinFreeDisk also applies to it.
@@ -65,6 +63,10 @@ type Guard struct {
 	HandlerPID func() int
 	// Asleep reports whether the handler sleeps. Samples are then taken only on demand. It may be nil.
 	Asleep func() bool
+	// Quiet reports whether no thread of the handler wants to run. It may be nil.
+	Quiet func() bool
+	// OnChange is called, without a lock, when the Gate may give other answers. It may be nil.
+	OnChange func()
 	// SetAlarm must have RequestSample called after d, or not at all if d is 0. Most alarms are stopped
 	// before they ring, which should be cheap.
 	SetAlarm func(d time.Duration)
@@ -86,15 +88,12 @@ type Guard struct {
 // New returns a Guard. Before its first sample it allows any number of requests.
 func New(cfg Config) *Guard {
 	g := &Guard{sampleNow: make(chan struct{}, 1)}
-	g.Gate.allowed = allowAll
-	g.samplers = [2]*sampler{g.newProcessSampler(cfg, newHostFS()), g.newDiskSampler(cfg)}
+	g.Gate.allowed, g.Gate.estimate = allowAll, estimator{newTable(), nothingRead}
+	g.samplers = [2]*sampler{g.newProcessSampler(cfg), g.newDiskSampler(cfg)}
 	if runtime.GOOS != "linux" {
 		// Without /proc and cgroups, only the share of the machine's memory is known, which says nothing about requests.
 		s := g.samplers[0]
 		s.monitors = slices.DeleteFunc(s.monitors, func(m *monitor) bool { return m.kind != Memory || m.threshold.Absolute() })
-		for _, m := range s.monitors {
-			m.estimator = nil
-		}
 	}
 	for _, s := range g.samplers {
 		s.allowed = allowAll
@@ -102,69 +101,59 @@ func New(cfg Config) *Guard {
 	return g
 }
 
-// The assumed need of a request before any request has been observed.
 const (
-	// initialMemory is enough to encode a video or to render a page.
-	initialMemory = 256 << 20
-	// minMemory is enough for two connections with their buffers.
-	minMemory = 32 << 10
-	// initialProcesses is enough for the threads of a browser.
-	initialProcesses = 128
-	// minProcesses is for handlers with an event loop, which start no processes.
-	minProcesses = 1.0 / 64
-	// watchdogDescriptorsPerRequest is enough for the pipes of a process, or for
+	// DescriptorsPerRequest is enough for the pipes of a process, or for
 	// the connections to the handler. The number of descriptors per request is not
 	// estimated from samples, because they include idle keep-alive connections.
-	watchdogDescriptorsPerRequest = 6
+	DescriptorsPerRequest = 6
 	// handlerDescriptorsPerRequest is enough for a connection and a file.
 	handlerDescriptorsPerRequest = 2
 )
 
 // newProcessSampler watches what the processes of this container use.
-func (g *Guard) newProcessSampler(cfg Config, root fs.FS) *sampler {
+func (g *Guard) newProcessSampler(cfg Config) *sampler {
 	handler := func() int {
 		if g.HandlerPID == nil {
 			return 0
 		}
 		return g.HandlerPID()
 	}
-	handlerFiles := newHandlerDescriptors(root, handler).(*handlerDescriptors)
-	handlerFiles.starting = func() bool { return g.Gate.load().unused() }
+	handlerFiles := resource.HandlerDescriptors(handler, func() bool { return g.Gate.load().unused() })
 	memoryRest := restAlways
 	if cfg.DetectLeaks {
 		memoryRest = restBeforeRequests
 	}
 	return g.newSampler(cfg,
-		&monitor{kind: Memory, name: "memory", threshold: cfg.MaxMemory, source: newMemory(root), perWaiter: 4 * minMemory, turns: cfg.TakesTurns,
-			rest: restingLevel{policy: memoryRest}, estimator: &estimator{guess: initialMemory, min: minMemory}, neighbors: neighbors{own: cfg.OwnMemory}},
-		&monitor{kind: FileDescriptors, name: "file descriptors of the watchdog", threshold: cfg.MaxFileDescriptors, source: newOwnDescriptors(root), perWaiter: 2,
+		&monitor{kind: Memory, name: "memory", threshold: cfg.MaxMemory, source: resource.Memory(), perWaiter: 4 * minMemory,
+			rest: restingLevel{policy: memoryRest}, neighbors: neighbors{own: cfg.OwnMemory}},
+		&monitor{kind: FileDescriptors, name: "file descriptors of the watchdog", threshold: cfg.MaxFileDescriptors, source: resource.OwnDescriptors(), perWaiter: 2,
 			// Later samples include the idle connections of clients.
-			rest: restingLevel{policy: restAtStart}, estimator: &estimator{guess: watchdogDescriptorsPerRequest, fixed: true}},
+			rest: restingLevel{policy: restAtStart}, perRequest: DescriptorsPerRequest},
 		&monitor{kind: FileDescriptors, name: "file descriptors of the handler", threshold: cfg.MaxFileDescriptors, source: handlerFiles,
-			rest: restingLevel{policy: restBeforeRequests}, estimator: &estimator{guess: handlerDescriptorsPerRequest, fixed: true}},
-		&monitor{kind: Processes, name: "processes and threads", threshold: cfg.MaxProcesses, source: newPids(root),
-			rest: restingLevel{policy: restBeforeRequests}, estimator: &estimator{guess: initialProcesses, min: minProcesses}},
+			rest: restingLevel{policy: restBeforeRequests}, perRequest: handlerDescriptorsPerRequest},
+		&monitor{kind: Processes, name: "processes and threads", threshold: cfg.MaxProcesses, source: resource.Processes(),
+			rest: restingLevel{policy: restBeforeRequests}},
 	)
 }
 
 // newDiskSampler watches the disk. It is separate because a network file system
 // may not respond.
 func (g *Guard) newDiskSampler(cfg Config) *sampler {
-	bytes, inodes := newDisk(cfg.DiskPath)
+	space, inodes := resource.Disk(cfg.DiskPath)
 	inodeThreshold := cfg.MinFreeDisk
 	if inodeThreshold.Absolute() {
-		inodeThreshold = Threshold{} // a number of bytes does not apply to inodes
+		inodeThreshold = resource.Threshold{} // a number of bytes does not apply to inodes
 	}
 	sizeThreshold := cfg.MinFreeDisk
 	if cfg.DiskSize == 0 {
-		sizeThreshold = Threshold{}
+		sizeThreshold = resource.Threshold{}
 	}
 	return g.newSampler(cfg,
-		&monitor{kind: Disk, name: "disk space", threshold: cfg.MinFreeDisk, free: true, source: bytes},
+		&monitor{kind: Disk, name: "disk space", threshold: cfg.MinFreeDisk, free: true, source: space},
 		&monitor{kind: Disk, name: "inodes", threshold: inodeThreshold, free: true, source: inodes},
 		// If files are never deleted, single requests exceed the size, and the kubelet replaces the
 		// pod. Without them, it would reject requests for ever.
-		&monitor{kind: Disk, name: "disk_size", threshold: sizeThreshold, free: true, single: true, source: &directory{path: cfg.DiskPath, size: cfg.DiskSize}},
+		&monitor{kind: Disk, name: "disk_size", threshold: sizeThreshold, free: true, single: true, source: resource.Directory(cfg.DiskPath, cfg.DiskSize)},
 	)
 }
 
@@ -214,6 +203,18 @@ func (g *Guard) Crowded() time.Time {
 	return g.crowded
 }
 
+// Suspend lets no request start while others are paused for lack of memory.
+func (g *Guard) Suspend(on bool) {
+	g.Gate.change(func() { g.Gate.suspended = on })
+	g.changed()
+}
+
+func (g *Guard) changed() {
+	if g.OnChange != nil {
+		g.OnChange()
+	}
+}
+
 func (g *Guard) log(format string, args ...any) {
 	if g.Log != nil {
 		g.Log("resource guard: "+format, args...)
@@ -224,8 +225,7 @@ func (g *Guard) log(format string, args ...any) {
 type sampler struct {
 	guard    *Guard
 	monitors []*monitor
-	last     time.Time   // of the last sample
-	starts   []time.Time // a buffer for observation.starts
+	last     time.Time // of the last sample
 
 	// The results of the last sample, guarded by Guard.mu.
 	allowed  allowance
@@ -242,25 +242,38 @@ type status struct {
 
 // sample reads all resources, and tells the Gate what they allow.
 func (s *sampler) sample(now time.Time) {
-	g, o, elapsed, urgent := s.guard, observation{at: now}, now.Sub(s.last), false
-	o.load, o.starts = g.Gate.survey(now, s.starts[:0])
-	s.last, s.starts = now, o.starts
+	g, elapsed, urgent := s.guard, now.Sub(s.last), false
+	estimates, r := s == g.samplers[0] && runtime.GOOS == "linux", nothingRead
+	g.Gate.settleStreams(now)
+	o := g.Gate.load()
+	s.last, r.at = now, now
+	// Reading all threads is expensive, and matters only while requests wait for the end of a step.
+	r.quiet = estimates && o.waiting > 0 && g.Quiet != nil && g.Gate.anyRoute(func(r *route) bool { return r.running > r.width }) && g.Quiet()
 	allowed, statuses := allowAll, make([]status, 0, len(s.monitors))
 	for _, m := range s.monitors {
-		if !m.read(o.load, g) {
+		if !m.read(o, g) {
 			continue
 		}
 		m.updateTrip(now, g)
-		allowed = allowed.and(m.allow(o))
+		allowed = allowed.and(m.allow(o, now))
+		m.addTo(&r)
 		urgent = urgent || m.urgent(elapsed) || o.waiting > 0 && m.growth > 0
 		statuses = append(statuses, status{m.kind, m.usage, m.tripped})
 	}
 	g.mu.Lock()
-	defer g.mu.Unlock()
 	s.allowed, s.statuses, s.urgent = allowed, statuses, urgent
 	if o.running > 1 {
 		g.crowded = now
 	}
 	g.nearlyOut.Store(g.samplers[0].allowed.nearlyOut)
-	g.Gate.allow(g.samplers[0].allowed.and(g.samplers[1].allowed), now)
+	g.Gate.change(func() {
+		if g.Gate.allowed = g.samplers[0].allowed.and(g.samplers[1].allowed); estimates {
+			g.Gate.estimate.update(r)
+		}
+	})
+	g.mu.Unlock()
+	g.changed()
+	if advice := g.Gate.advice(now); advice != "" {
+		g.log("%s", advice)
+	}
 }

@@ -1,7 +1,6 @@
-package resource
+package guard
 
 import (
-	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -28,13 +27,13 @@ func TestNoGuardRejectsForGood(t *testing.T) {
 				source.set(100, 1000)
 				c.source, c.threshold = source, threshold(t, "90%")
 				g, _ := runGuard(t, &c.monitor)
-				g.Gate.Try(Request{Path: "/events"}, time.Now()).Responding(true)
+				try(g, get("/events"), time.Now()).MarkEndless()
 				source.set(c.used, 1000)
 				look(g, time.Second)
 				served := 0
 				for range all {
 					advance(200 * time.Millisecond)
-					if ticket := g.Gate.Try(Request{Path: "/", Writes: c.writes}, time.Now()); ticket != nil {
+					if ticket := try(g, Request{Path: "/", Method: map[bool]string{false: "GET", true: "POST"}[c.writes]}, time.Now()); ticket != nil {
 						if served++; enter(g) != nil {
 							t.Fatal("two requests run above the threshold")
 						}
@@ -44,13 +43,13 @@ func TestNoGuardRejectsForGood(t *testing.T) {
 				if served != c.want {
 					t.Errorf("%d requests were served, want %d", served, c.want)
 				}
-				if c.want == trials && g.Gate.Unready() == "" {
+				if c.want == trials && g.Gate.Unready(false) == "" {
 					t.Error("ready although requests are rejected")
 				}
-				if advance(trialReadyTime); g.Gate.Unready() != "" {
-					t.Errorf("a load balancer would never send another request: %s", g.Gate.Unready())
+				if advance(trialReadyTime); g.Gate.Unready(false) != "" {
+					t.Errorf("a load balancer would never send another request: %s", g.Gate.Unready(false))
 				}
-				if g.Gate.Try(Request{Path: "/events"}, time.Now()) != nil {
+				if try(g, get("/events"), time.Now()) != nil {
 					t.Error("streams pile up above the threshold")
 				}
 			})
@@ -58,25 +57,12 @@ func TestNoGuardRejectsForGood(t *testing.T) {
 	}
 }
 
-func TestGateServesInOrderAndBoundsTheWait(t *testing.T) {
-	g, now := &Gate{allowed: allowAll}, time.Now()
-	g.allowed.running = 1
-	ticket := g.Try(Request{}, now)
-	var waiting []*waiter
-	for range maxWaiting {
-		waiting = append(waiting, g.join(Request{}, now))
-	}
-	if err := g.join(Request{}, now).err; err != Shortage(Memory) {
-		t.Errorf("one request too many: %v", err)
-	}
-	for i, w := range waiting {
-		if g.Leave(ticket, now); w.ticket == nil || g.Waiting() != maxWaiting-1-i {
-			t.Fatalf("it is the turn of request %d, and %d wait", i, g.Waiting())
+func TestWaitingRequestsAreBounded(t *testing.T) {
+	g, now := New(Config{}), time.Now()
+	g.Suspend(true)
+	for i := range maxWaiting + 1 {
+		if lacks, hope := g.Gate.Try(g.Gate.Join(get("/"), now), now); lacks != Memory || hope != (i < maxWaiting) {
+			t.Fatalf("request %d lacks %q, and may wait: %t", i, lacks, hope)
 		}
-		ticket = w.ticket
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	if _, err := g.Wait(ctx, Request{}, cancel); err != Shortage(Memory) || g.Waiting() != 0 {
-		t.Errorf("after its context has ended: %v, and %d wait", err, g.Waiting())
 	}
 }

@@ -1,33 +1,32 @@
-package resource
+package guard
 
 import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
+
+	"github.com/weir-run/weir/internal/host/resource"
 )
 
 // monitor compares one resource with its threshold. It is used by one goroutine.
 type monitor struct {
-	kind      Kind
-	name      string // for the log
-	threshold Threshold
-	isDefault bool // the user has not set the threshold
-	free      bool // the threshold applies to the free amount, not to the used amount
-	single    bool // one request may run while the guard is tripped, as for memory
-	turns     bool // see Config.TakesTurns
-	source    source
-	perWaiter float64 // what is reserved for a waiting request
-	// estimator predicts how many requests fit. It is nil if only the current
-	// usage counts.
-	estimator *estimator
-	rest      restingLevel
-	neighbors neighbors
+	kind       Kind
+	name       string // for the log
+	threshold  resource.Threshold
+	isDefault  bool // the user has not set the threshold
+	free       bool // the threshold applies to the free amount, not to the used amount
+	single     bool // one request may run while the guard is tripped, as for memory
+	source     resource.Source
+	perWaiter  float64 // what is reserved for a waiting request
+	perRequest float64 // and for a running one, unless the estimator measures that
+	rest       restingLevel
+	neighbors  neighbors
 
 	// Results of the last sample.
-	samples   []sample
+	samples   []resource.Sample
 	known     bool    // a sample could be taken
-	steady    bool    // no request started or ended while it was taken
 	idle      bool    // no request ran before or after it was taken
 	raised    float64 // highest share of a limit to which the threshold is raised, or 0
 	usage     float64 // highest share of a limit
@@ -64,10 +63,9 @@ const logInterval = 10 * time.Second
 // does not limit requests.
 func (m *monitor) read(load load, g *Guard) bool {
 	var err error
-	m.samples, err = m.source.read(m.samples[:0])
+	m.samples, err = m.source.Read(m.samples[:0])
 	after := g.Gate.load()
-	m.steady = after.running == load.running && after.finished == load.finished
-	m.idle = m.steady && load.running == 0
+	m.idle = load.running == 0 && after.running == 0 && after.finished == load.finished
 	if err == nil {
 		m.rest.update(m.samples, load, m.idle)
 	}
@@ -76,7 +74,7 @@ func (m *monitor) read(load load, g *Guard) bool {
 	case known && m.failureLogged:
 		m.failureLogged = false
 		g.log("%s can be read again", m.name)
-	case err != nil && !errors.Is(err, errNoData) && !m.failureLogged:
+	case err != nil && !errors.Is(err, resource.ErrNoData) && !m.failureLogged:
 		m.failureLogged = true
 		g.log("%s cannot be read, not limiting requests by it: %v", m.name, err)
 	}
@@ -88,7 +86,7 @@ func (m *monitor) read(load load, g *Guard) bool {
 
 // relevant are the samples that the threshold applies to. An absolute threshold
 // applies to our own cgroup, not to those above it.
-func (m *monitor) relevant() []sample {
+func (m *monitor) relevant() []resource.Sample {
 	if m.threshold.Absolute() {
 		return m.samples[:min(1, len(m.samples))]
 	}
@@ -101,19 +99,19 @@ func (m *monitor) measure() (known bool) {
 	usage, remaining, cleared := 0.0, math.Inf(1), true
 	m.raised = 0
 	for i, s := range m.relevant() {
-		used, limit := float64(s.used), float64(s.limit)
-		if s.limit > 0 {
+		used, limit := float64(s.Used), float64(s.Limit)
+		if s.Limit > 0 {
 			usage = max(usage, used/limit)
 		}
 		if m.free {
-			if s.limit == 0 {
+			if s.Limit == 0 {
 				continue
 			}
-			free, threshold := limit-used, float64(m.threshold.free(s.limit))
+			free, threshold := limit-used, float64(m.threshold.Free(s.Limit))
 			remaining = min(remaining, free-threshold)
 			cleared = cleared && free >= clearFree*threshold
 		} else {
-			n, ok := m.threshold.used(s.limit)
+			n, ok := m.threshold.Used(s.Limit)
 			if !ok {
 				continue
 			}
@@ -129,7 +127,7 @@ func (m *monitor) measure() (known bool) {
 	if !known {
 		return false
 	}
-	used := float64(m.samples[0].used)
+	used := float64(m.samples[0].Used)
 	m.growth = used - m.used
 	if !m.known {
 		m.growth = 0
@@ -181,29 +179,20 @@ func (m *monitor) updateTrip(now time.Time, g *Guard) {
 // usedUpShare is the share of descriptors or processes above which even a single request will probably fail.
 const usedUpShare = 0.98
 
-// pausableShare is the share of memory up to which a new request can be paused in time.
-const pausableShare = 0.7
-
-// allow returns what the last sample allows. o has the load right before it.
-func (m *monitor) allow(o observation) allowance {
-	o.used, o.remaining, o.steady = m.neighbors.without(m.used, m.remaining), m.remaining, m.steady
-	// Garbage crosses a default threshold often. The estimate is enough as soon as it is collected.
-	o.tripped = !m.tripped.IsZero() && (m.exceeded() || m.kind != Memory || !m.isDefault)
+// allow returns what the last sample allows. o is the load right before it.
+func (m *monitor) allow(o load, now time.Time) allowance {
 	a := allowAll
-	if m.estimator != nil {
-		a = m.estimator.update(o)
+	if a.resource = m.kind; m.perRequest > 0 {
+		a.running = count(float64(o.running) + m.remaining/m.perRequest)
 	}
-	a.resource = m.kind
-	if m.turns && m.usage < pausableShare {
-		a.occupied = false
-	}
-	if free, _ := nearest(m.samples); m.perWaiter > 0 {
+	if free, _ := resource.Nearest(m.samples); m.perWaiter > 0 {
 		if m.kind == FileDescriptors { // those above the threshold are for probes
 			free = int64(m.remaining)
 		}
 		a.waiting = count(float64(o.waiting) + float64(free)/m.perWaiter)
 	}
-	if !o.tripped {
+	// Garbage crosses a default threshold often. The estimate is enough as soon as it is collected.
+	if m.tripped.IsZero() || m.kind == Memory && m.isDefault && !m.exceeded() {
 		return a
 	}
 	a.running, a.tripped = 0, m.tripped
@@ -216,10 +205,8 @@ func (m *monitor) allow(o observation) allowance {
 		a.nearlyOut = !a.usedUp
 	}
 	// Above a default threshold, requests wait for as long as they get their turns.
-	stalled := o.running > 0 && min(o.at.Sub(m.tripped), o.at.Sub(o.lastStart), o.at.Sub(o.lastEnd)) > settleTime
-	if !m.isDefault || m.single || a.usedUp || stalled {
-		a.plausible, a.measuring = 0, false
-	}
+	stalled := o.running > 0 && min(now.Sub(m.tripped), now.Sub(o.lastStart), now.Sub(o.lastEnd)) > settleTime
+	a.rejects = !m.isDefault || m.single || a.usedUp || stalled
 	return a
 }
 
@@ -241,7 +228,7 @@ func (m *monitor) describeThreshold() string {
 func (m *monitor) describe() string {
 	highest := m.samples[0]
 	for _, s := range m.relevant() {
-		if s.limit > 0 && (highest.limit == 0 || s.usage() > highest.usage()) {
+		if s.Limit > 0 && (highest.Limit == 0 || s.Usage() > highest.Usage()) {
 			highest = s
 		}
 	}
@@ -250,10 +237,23 @@ func (m *monitor) describe() string {
 		amount = func(n uint64) string { return fmt.Sprintf("%d MiB", n>>20) }
 	}
 	if m.free {
-		return fmt.Sprintf("%s of %s free", amount(highest.limit-min(highest.limit, highest.used)), amount(highest.limit))
+		return fmt.Sprintf("%s of %s free", amount(highest.Limit-min(highest.Limit, highest.Used)), amount(highest.Limit))
 	}
-	if highest.limit == 0 {
-		return amount(highest.used) + " used"
+	if highest.Limit == 0 {
+		return amount(highest.Used) + " used"
 	}
-	return fmt.Sprintf("%s of %s used", amount(highest.used), amount(highest.limit))
+	return fmt.Sprintf("%s of %s used", amount(highest.Used), amount(highest.Limit))
+}
+
+// addTo adds the last sample to r, if the need of this resource is estimated.
+func (m *monitor) addTo(r *reading) {
+	if i := slices.Index(estimated[:], m.kind); i >= 0 {
+		r.used[i], r.remaining[i] = m.neighbors.without(m.used, m.remaining), m.remaining
+	}
+	if m.kind == Memory {
+		_, limit := resource.Nearest(m.samples)
+		if r.memoryLimit = float64(limit); m.threshold.Absolute() {
+			r.memoryLimit = m.used + m.remaining
+		}
+	}
 }

@@ -1,4 +1,4 @@
-package resource
+package guard
 
 import (
 	"context"
@@ -26,7 +26,7 @@ func newPod(t *testing.T, need uint64) *pod {
 	p.memory.set(p.base, podMemory)
 	p.disk.set(0, 1000)
 	p.Guard, _ = runGuard(t,
-		&monitor{kind: Memory, threshold: threshold(t, "90%"), source: p.memory, estimator: &estimator{guess: initialMemory, min: minMemory}},
+		&monitor{kind: Memory, threshold: threshold(t, "90%"), source: p.memory},
 		&monitor{kind: Disk, threshold: threshold(t, "1%"), free: true, source: p.disk})
 	return p
 }
@@ -44,7 +44,7 @@ func (p *pod) start() bool {
 		p.waits++
 		_ = p.WaitForSample(context.Background())
 	}
-	ticket := p.Gate.Try(Request{}, time.Now())
+	ticket := try(p.Guard, get("/"), time.Now())
 	if ticket == nil {
 		return false
 	}
@@ -115,8 +115,8 @@ func TestRareRequestsAreObserved(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			const need = 30 * mib
 			p := newPod(t, need)
-			p.samplers[0].monitors[0].estimator.guess = mib // so that only the measured need limits the burst
 			p.serve(t, 100, 50*time.Millisecond, period)
+			p.Gate.change(func() { p.Gate.estimate.named()[0].proven = 100 }) // so that only the measured need limits the burst
 			for p.start() {
 			}
 			if n := len(p.running); n < 3 || n*need > podMemory {
@@ -181,22 +181,6 @@ func TestSamplesWhileRequestsRun(t *testing.T) {
 			}
 		}); n < 10 {
 			t.Errorf("%d samples in 400 ms while usage grows towards the threshold", n)
-		}
-	})
-}
-
-// A move to another cgroup, or a new process of the handler, must be found even if samples are rare.
-func TestReuseEndsWithReadsOrTime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := reuseFor(2)
-		for i, want := range []bool{true, true, false} {
-			if r.allowed() != want {
-				t.Errorf("read %d: reused %t", i, !want)
-			}
-		}
-		r = reuseFor(findInterval)
-		if advance(restInterval); r.allowed() {
-			t.Error("reused after a rest")
 		}
 	})
 }

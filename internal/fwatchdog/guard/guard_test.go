@@ -1,4 +1,4 @@
-package resource
+package guard
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/weir-run/weir/internal/host/resource"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -18,7 +19,7 @@ type fakeSource struct {
 	block chan struct{} // if not nil, read waits for it
 
 	mu      sync.Mutex
-	samples []sample
+	samples []resource.Sample
 	err     error
 	count   int
 }
@@ -29,9 +30,9 @@ func (f *fakeSource) reads() int {
 	return f.count
 }
 
-func (f *fakeSource) set(used, limit uint64) { f.setAll(sample{used, limit}) }
+func (f *fakeSource) set(used, limit uint64) { f.setAll(resource.Sample{Used: used, Limit: limit}) }
 
-func (f *fakeSource) setAll(s ...sample) {
+func (f *fakeSource) setAll(s ...resource.Sample) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.samples, f.err = s, nil
@@ -43,7 +44,7 @@ func (f *fakeSource) fail(err error) {
 	f.err = err
 }
 
-func (f *fakeSource) read(dst []sample) ([]sample, error) {
+func (f *fakeSource) Read(dst []resource.Sample) ([]resource.Sample, error) {
 	if f.block != nil {
 		<-f.block
 	}
@@ -82,9 +83,9 @@ func (l *fakeLog) String() string {
 	return strings.Join(l.lines, "\n")
 }
 
-func threshold(t *testing.T, text string) Threshold {
+func threshold(t *testing.T, text string) resource.Threshold {
 	t.Helper()
-	m, err := ParseThreshold(text)
+	m, err := resource.ParseThreshold(text)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -120,7 +121,18 @@ func runGuard(t *testing.T, monitors ...*monitor) (*Guard, *fakeLog) {
 // enter starts a request if the guard allows that, and otherwise returns nil.
 func enter(g *Guard) *Ticket {
 	defer g.LoadChanged()
-	return g.Gate.Try(Request{Path: "/", Writes: true}, time.Now())
+	return try(g, Request{Method: "POST", Path: "/"}, time.Now())
+}
+
+func get(path string) Request { return Request{Method: "GET", Path: path} }
+
+func try(g *Guard, r Request, now time.Time) *Ticket {
+	t := g.Gate.Join(r, now)
+	if lacks, _ := g.Gate.Try(t, now); lacks != "" {
+		g.Gate.Leave(t, now)
+		return nil
+	}
+	return t
 }
 
 func allowed(g *Guard) allowance {
@@ -229,22 +241,22 @@ func TestGuardAcceptsSingleRequestWithoutMemory(t *testing.T) {
 func TestGuardWithNestedLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := new(fakeSource)
-		source.setAll(sample{100, 0}, sample{500, 1000})
+		source.setAll(resource.Sample{Used: 100, Limit: 0}, resource.Sample{Used: 500, Limit: 1000})
 		g, _ := runGuard(t, &monitor{kind: Processes, name: "it", threshold: threshold(t, "90%"), source: source})
 		if got := g.Usage()[Processes]; got != 0.5 {
 			t.Errorf("usage %v", got)
 		}
-		source.setAll(sample{100, 0}, sample{950, 1000})
+		source.setAll(resource.Sample{Used: 100, Limit: 0}, resource.Sample{Used: 950, Limit: 1000})
 		look(g, maxReaction)
 		if allowed(g).running != 0 {
 			t.Error("accepts requests although the cgroup above is full")
 		}
-		source.setAll(sample{100, 105}, sample{950, 2000})
+		source.setAll(resource.Sample{Used: 100, Limit: 105}, resource.Sample{Used: 950, Limit: 2000})
 		look(g, 10*time.Second)
 		if allowed(g).running != 0 || g.Usage()[Processes] < 0.95 {
 			t.Error("accepts requests above a lowered limit")
 		}
-		source.setAll(sample{100, 1050}, sample{950, 2000})
+		source.setAll(resource.Sample{Used: 100, Limit: 1050}, resource.Sample{Used: 950, Limit: 2000})
 		look(g, 10*time.Second)
 		if allowed(g).running != unlimited {
 			t.Error("rejects requests below a raised limit")
@@ -256,7 +268,7 @@ func TestGuardWithNestedLimits(t *testing.T) {
 func TestGuardWithAbsoluteThreshold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := new(fakeSource)
-		source.setAll(sample{899, 0}, sample{5000, 10000})
+		source.setAll(resource.Sample{Used: 899, Limit: 0}, resource.Sample{Used: 5000, Limit: 10000})
 		g, _ := runGuard(t, &monitor{kind: Processes, name: "it", threshold: threshold(t, "900"), source: source})
 		look(g, time.Second)
 		if allowed(g).running != unlimited {
@@ -277,7 +289,7 @@ func TestGuardWithAbsoluteThreshold(t *testing.T) {
 func TestGuardWithUnreadableSource(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source, empty := new(fakeSource), new(fakeSource)
-		empty.fail(errNoData)
+		empty.fail(resource.ErrNoData)
 		source.set(950, 1000)
 		g, l := runGuard(t,
 			&monitor{kind: Processes, name: "processes", threshold: threshold(t, "90%"), source: source},
@@ -388,7 +400,7 @@ func TestGuardWithConfig(t *testing.T) {
 	}{
 		{"all off", Config{}},
 		{"memory", Config{MaxMemory: threshold(t, "100%")}},
-		{"disk", Config{MinFreeDisk: Threshold{absolute: 1}, DiskPath: t.TempDir()}},
+		{"disk", Config{MinFreeDisk: threshold(t, "1"), DiskPath: t.TempDir()}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			g := New(c.Config)

@@ -1,4 +1,6 @@
-package resource
+package guard
+
+import "github.com/weir-run/weir/internal/host/resource"
 
 // Thresholds are meant for what requests use. A handler may also hold most of a
 // resource without any request: a fixed heap, a model, a pool of threads. That is
@@ -30,11 +32,11 @@ const (
 // restingLevel is the usage without requests.
 type restingLevel struct {
 	policy  restPolicy
-	samples []sample // as the source returned them
+	samples []resource.Sample // as the source returned them
 	final   bool
 }
 
-func (r *restingLevel) update(samples []sample, load load, idle bool) {
+func (r *restingLevel) update(samples []resource.Sample, load load, idle bool) {
 	if r.policy == restIgnored || r.policy == restBeforeRequests && !load.unused() {
 		r.final = true
 	}
@@ -50,6 +52,6 @@ func (r *restingLevel) raise(threshold float64, i int, limit float64) float64 {
 	if i >= len(r.samples) {
 		return threshold
 	}
-	rest := float64(r.samples[i].used)
+	rest := float64(r.samples[i].Used)
 	return max(threshold, min(rest+restShare*(limit-rest), maxRaised*limit))
 }

@@ -1,4 +1,4 @@
-package resource
+package guard
 
 import (
 	"context"
@@ -114,7 +114,7 @@ func (g *Guard) plan(now time.Time, load load) (interval time.Duration) {
 		interval = urgentInterval
 	case load.open() > 0:
 		interval = busyInterval
-	case tripped || ended >= manyRequests:
+	case tripped || ended >= manyRequests || load.waiting > 0 || g.Gate.anyRoute(g.Gate.estimate.releasing):
 		interval = currentInterval
 	case g.steady >= steadySamples:
 		interval = steadyInterval
@@ -192,5 +192,22 @@ func (g *Guard) WaitForSample(ctx context.Context) error {
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
+	}
+}
+
+// sampleTimeout limits the wait for a sample, which takes less than a millisecond unless the container has used up its CPU quota.
+const sampleTimeout = time.Second
+
+// SampleNow waits for a new sample.
+func (g *Guard) SampleNow() {
+	ctx, cancel := context.WithTimeout(context.Background(), sampleTimeout)
+	defer cancel()
+	_ = g.WaitForSample(ctx)
+}
+
+// Refresh waits for a new sample unless the last one is current.
+func (g *Guard) Refresh() {
+	if g.NeedsSample(time.Now(), false) {
+		g.SampleNow()
 	}
 }

@@ -1,0 +1,119 @@
+package admission
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/http/httptest"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/fwatchdog/guard"
+)
+
+// call is a request that runs in the current bubble.
+type call struct {
+	Ticket
+	result chan error
+	leave  context.CancelFunc
+}
+
+func send(t *testing.T, c *Controller, class Class) *call {
+	ctx, leave := context.WithCancel(t.Context())
+	k := &call{Ticket: Ticket{Class: class, Arrival: time.Now()}, result: make(chan error, 1), leave: leave}
+	go func() {
+		k.result <- c.Admit(&k.Ticket, httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "GET", "/", nil))
+	}()
+	synctest.Wait()
+	return k
+}
+
+func (k *call) want(t *testing.T, reason string) {
+	t.Helper()
+	got, err := "", <-k.result
+	if r, ok := err.(*Rejection); ok {
+		got = r.Reason
+	} else if err != nil {
+		got = err.Error()
+	}
+	if got != reason {
+		t.Fatalf("got %v, want %q", err, reason)
+	}
+}
+
+func TestWaitsHaveTheirCauses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := guard.New(guard.Config{})
+		c := New(Config{MaxInflight: 1, MaxQueue: 1}, g)
+		first, second := send(t, c, Limited), send(t, c, Limited)
+		first.want(t, "")
+		send(t, c, Limited).want(t, contract.RejectQueue)
+		time.Sleep(2 * time.Second)
+		g.Suspend(true)
+		c.Release(&first.Ticket)
+		time.Sleep(3 * time.Second)
+		if s := c.Stats(); s.InFlight != 1 || s.Held() != 1 || s.WaitingSeconds != [Causes]float64{Slot: 2, Memory: 3} {
+			t.Errorf("%+v", s)
+		}
+		g.Suspend(false)
+		second.want(t, "")
+		if got := fmt.Sprint(maps.Collect(first.Waits.All), maps.Collect(second.Waits.All)); got != "map[] map[slot:2s memory:3s]" {
+			t.Error(got)
+		}
+	})
+}
+
+func TestHeldRequestKeepsItsSlotUntilItGivesUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := guard.New(guard.Config{})
+		c := New(Config{MaxInflight: 2}, g)
+		g.Suspend(true)
+		leaving, staying := send(t, c, Limited), send(t, c, Limited)
+		send(t, c, Limited).want(t, contract.RejectInflight)
+		leaving.leave()
+		leaving.want(t, context.Canceled.Error())
+		staying.want(t, contract.RejectMemory)
+		if s, waited := c.Stats(), staying.Waits.For(Memory); s.Requests() != 0 || s.Held() != 0 || waited != maxHold {
+			t.Errorf("after %s: %+v", waited, s)
+		}
+	})
+}
+
+func TestQueueTimeoutCoversSlotAndGuard(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := guard.New(guard.Config{})
+		c := New(Config{MaxInflight: 1, MaxQueue: 1, QueueTimeout: time.Minute}, g)
+		first, second := send(t, c, Limited), send(t, c, Limited)
+		time.Sleep(20 * time.Second)
+		g.Suspend(true)
+		c.Release(&first.Ticket)
+		if second.want(t, contract.RejectMemory); time.Since(second.Arrival) != time.Minute {
+			t.Errorf("rejected after %s", time.Since(second.Arrival))
+		}
+	})
+}
+
+func TestRetryAfter(t *testing.T) {
+	for _, k := range []struct {
+		mean                 time.Duration
+		queue, waiting, want int
+	}{
+		{0, 0, 0, 1}, {time.Millisecond, 0, 0, 1}, {2100 * time.Millisecond, 0, 0, 3}, {time.Hour, 0, 0, 300},
+		{time.Second, 9, 0, 1}, {1500 * time.Millisecond, 9, 3, 6}, {time.Minute, 9, 5, 300},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := New(Config{MaxInflight: 1, MaxQueue: k.queue}, guard.New(guard.Config{}))
+			first := send(t, c, Limited)
+			time.Sleep(k.mean)
+			c.Release(&first.Ticket)
+			for range 1 + k.waiting {
+				send(t, c, Limited)
+			}
+			if got := c.RetryAfter(); got != k.want {
+				t.Errorf("%+v: %d", k, got)
+			}
+		})
+	}
+}

@@ -1,0 +1,70 @@
+package admission
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/weir-run/weir/internal/base/contract"
+)
+
+// Class says which slots a request uses.
+type Class int
+
+const (
+	// Limited requests are the load: they share max_inflight.
+	Limited Class = iota
+	// A Probe is a health check or scrape of the handler's own paths. It neither wakes the handler nor waits for the guard.
+	Probe
+	classes
+)
+
+const (
+	// maxProbes is enough for the kubelet, two scrapers and a load balancer in three zones.
+	maxProbes = 8
+	// maxProxiedProbes keeps slots free for the kubelet, whatever clients send through an Ingress.
+	maxProxiedProbes = maxProbes / 2
+	// minProbes may run even if resources are nearly used up: the kubelet would otherwise restart a
+	// container that is only busy. Its liveness and readiness probes may coincide.
+	minProbes = 2
+)
+
+// Classifier finds the class of a request.
+type Classifier struct {
+	ExemptProbes bool
+	// ProbePaths and ProbeAgents add to the well-known monitors.
+	ProbePaths, ProbeAgents []string
+}
+
+// Classify returns the class of r.
+func (k *Classifier) Classify(r *http.Request) Class {
+	if k.isProbe(r) {
+		return Probe
+	}
+	return Limited
+}
+
+// isProbe leaves the decision to the gateway that r comes from, if any: it has counted all that it has not marked.
+func (k *Classifier) isProbe(r *http.Request) bool {
+	if !k.ExemptProbes || !contract.MayBeMonitor(r, r.URL.Path) {
+		return false
+	}
+	if r.Header[contract.HeaderStartTime] != nil {
+		return r.Header[contract.HeaderMonitor] != nil
+	}
+	return contract.FromMonitor(r) || r.Method != http.MethodPost && slices.Contains(k.ProbePaths, r.URL.Path) ||
+		slices.ContainsFunc(k.ProbeAgents, func(part string) bool { return strings.Contains(r.UserAgent(), part) })
+}
+
+// takeOwnSlot gives t a slot of its class, or makes it Limited. So a forged User-Agent gains few slots, and a real probe is
+// never worse off than other requests.
+func (c *Controller) takeOwnSlot(t *Ticket) {
+	allowed := max(minProbes, c.guard.Gate.Room())
+	if t.request.Header[contract.HeaderPeer] != nil {
+		allowed = min(allowed-1, maxProxiedProbes)
+	}
+	if t.hasSlot = c.slots[Probe].TryAt(t.Arrival, allowed) == nil; !t.hasSlot {
+		c.Handler.EndCheck()
+		t.Class = Limited
+	}
+}

@@ -1,0 +1,92 @@
+package admission
+
+import (
+	"container/list"
+	"time"
+)
+
+// minStartWaiters is how many requests may always wait for the handler to start, even if max_inflight is lower. A small
+// container can hold this many connections.
+const minStartWaiters = 1000
+
+// waiter is a request in the list.
+type waiter struct {
+	*Ticket
+	progress
+	element *list.Element
+	changed chan struct{} // has a value after a change of progress
+}
+
+// progress is how far a waiting request has come.
+type progress struct {
+	lacks  Cause // none once it has left the list
+	err    error
+	since  time.Time             // it has lacked that
+	waited [Causes]time.Duration // until since
+}
+
+// waitList has all waiting requests, each part in order of arrival: first those with a slot, then a divider, then the
+// others. Controller.mu guards it.
+type waitList struct {
+	all     list.List
+	divider *list.Element
+	count   [Causes]int
+	// seconds is the integral of count up to now.
+	seconds [Causes]float64
+	now     time.Time
+}
+
+func (l *waitList) init() { l.divider = l.all.PushBack(nil) }
+
+func (l *waitList) add(t *Ticket, lacks Cause, now time.Time) *waiter {
+	l.integrate(now)
+	w := &waiter{Ticket: t, progress: progress{lacks: lacks, since: l.now}, changed: make(chan struct{}, 1)}
+	if w.element = l.all.PushBack(w); lacks != Slot {
+		l.all.MoveBefore(w.element, l.divider)
+	}
+	l.count[lacks]++
+	return w
+}
+
+// update records what w lacks now. If that is none, it leaves the list with err.
+func (l *waitList) update(w *waiter, lacks Cause, err error, now time.Time) {
+	if lacks == w.lacks {
+		return
+	}
+	l.integrate(now)
+	l.count[w.lacks]--
+	if lacks == none {
+		l.all.Remove(w.element)
+	} else if l.count[lacks]++; w.lacks == Slot {
+		l.all.MoveBefore(w.element, l.divider)
+	}
+	w.waited[w.lacks] += l.now.Sub(w.since)
+	w.lacks, w.err, w.since = lacks, err, l.now
+	select {
+	case w.changed <- struct{}{}:
+	default:
+	}
+}
+
+// integrate never goes back: callers read the clock before they get the lock.
+func (l *waitList) integrate(now time.Time) {
+	if now.After(l.now) {
+		for cause, n := range l.count {
+			l.seconds[cause] += float64(n) * now.Sub(l.now).Seconds()
+		}
+		l.now = now
+	}
+}
+
+// withSlot iterates over the requests that have a slot. The current one may leave the list.
+func (l *waitList) withSlot(yield func(*waiter) bool) {
+	for e := l.all.Front(); e != l.divider; {
+		w := e.Value.(*waiter)
+		if e = e.Next(); !yield(w) {
+			return
+		}
+	}
+}
+
+// nextForSlot returns the request that gets the next slot. One must be waiting for it.
+func (l *waitList) nextForSlot() *waiter { return l.divider.Next().Value.(*waiter) }

@@ -1,0 +1,72 @@
+package admission
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"sync/atomic"
+	"time"
+
+	"github.com/weir-run/weir/limiter"
+)
+
+// maxRetryAfter is the maximum of Retry-After in seconds. Longer estimates are not reliable.
+const maxRetryAfter = 5 * 60
+
+// pace learns from the durations of Limited requests: for Retry-After, and for an automatic limit.
+type pace struct {
+	// mean is an exponential moving average of the seconds of about 16 requests. Concurrent calls of observe may lose a
+	// sample, which does not matter here.
+	mean atomic.Uint64
+	auto *limiter.AutoLimit // nil for a fixed limit
+}
+
+func (p *pace) observe(t *Ticket, now time.Time) {
+	d := now.Sub(t.Start)
+	mean := cmp.Or(math.Float64frombits(p.mean.Load()), d.Seconds())
+	p.mean.Store(math.Float64bits(mean + (d.Seconds()-mean)/16))
+	if p.auto != nil {
+		if p.auto.Observe(d + t.Waits.For(Start)); t.TimedOut {
+			p.auto.ObserveTimeout()
+		}
+	}
+}
+
+func (p *pace) observeWait(d time.Duration) {
+	if p.auto != nil {
+		p.auto.ObserveWait(d)
+	}
+}
+
+func (c *Controller) newAutoLimit() *limiter.AutoLimit {
+	a := limiter.NewAutoLimit(c.slots[Limited], c.cfg.MaxInflight)
+	a.GuardTripped = func() bool {
+		_, _, tripped := c.guard.Tripped()
+		return tripped
+	}
+	a.OnChange = func(change limiter.Change) {
+		if c.reconsider(); c.OnLimit != nil {
+			c.OnLimit(change)
+		}
+	}
+	return a
+}
+
+// Run adjusts an automatic limit until ctx ends. For a fixed one, it returns at once.
+func (c *Controller) Run(ctx context.Context) {
+	if c.pace.auto != nil {
+		c.pace.auto.Run(ctx)
+	}
+}
+
+// RetryAfter estimates when a slot will be free, in seconds from 1 to maxRetryAfter: the mean duration of a request, or with
+// a queue the time that a new request would wait.
+func (c *Controller) RetryAfter() int {
+	seconds := math.Float64frombits(c.pace.mean.Load())
+	if c.cfg.MaxQueue > 0 {
+		if s := c.Stats(); s.Limit > 0 {
+			seconds *= float64(s.Waiting[Slot]+1) / float64(s.Limit)
+		}
+	}
+	return int(math.Ceil(min(max(1, seconds), maxRetryAfter)))
+}

@@ -1,0 +1,81 @@
+package admission
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"time"
+)
+
+// Stats is a consistent snapshot of a Controller.
+type Stats struct {
+	// Limit is the number of slots, or 0. InFlight requests have one, and the last of them got it at LastStart.
+	Limit, InFlight int
+	LastStart       time.Time
+	// Probes have slots of their own.
+	Probes int
+	// Waiting counts requests by what they lack. Unless that is a Slot, they have one.
+	Waiting [Causes]int
+	// These are the integrals of InFlight and Waiting.
+	InFlightSeconds float64
+	WaitingSeconds  [Causes]float64
+	// WaitingBytes is the memory for the long bodies of waiting requests.
+	WaitingBytes int64
+}
+
+// Stats returns the current counts.
+func (c *Controller) Stats() Stats {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.waiting.integrate(time.Now())
+	s := c.slots[Limited].Stats()
+	return Stats{
+		Limit: c.Limit(), InFlight: s.Running, InFlightSeconds: s.RunningSeconds, LastStart: s.LastStart, Probes: c.slots[Probe].Running(),
+		Waiting: c.waiting.count, WaitingSeconds: c.waiting.seconds, WaitingBytes: c.bodies.bytes.Load(),
+	}
+}
+
+// Limit returns the number of slots, or 0 if there is no limit.
+func (c *Controller) Limit() int { return c.slots[Limited].Limit() }
+
+// Full reports whether no slot is free.
+func (s Stats) Full() bool { return s.Limit > 0 && s.InFlight >= s.Limit }
+
+// Held returns the number of requests that wait for the guard.
+func (s Stats) Held() int { return sumOfResources(s.Waiting) }
+
+// Requests returns the number of requests that run or wait, without probes.
+func (s Stats) Requests() int { return s.InFlight + s.Waiting[Slot] }
+
+// WithSlot returns the number of requests that have a slot of any class.
+func (s Stats) WithSlot() int { return s.InFlight + s.Probes }
+
+// longHold is when a wait for the guard makes the pod unready.
+const longHold = time.Second
+
+// Ready returns 200 if another request would run, or with a queue, if at most ready_queue requests are waiting. The reason
+// of a 503 begins with the name of a resource, which gateways evaluate.
+func (c *Controller) Ready() (status int, reason string) {
+	c.guard.Refresh()
+	s := c.Stats()
+	switch reason := cmp.Or(c.guard.Gate.Unready(s.Full() && c.cfg.MaxQueue > 0), c.heldLong()); {
+	case reason != "":
+		return http.StatusServiceUnavailable, reason
+	case c.cfg.MaxQueue > 0 && s.Waiting[Slot] > c.cfg.ReadyQueue:
+		return http.StatusTooManyRequests, fmt.Sprintf("%d requests wait, ready_queue is %d", s.Waiting[Slot], c.cfg.ReadyQueue)
+	case c.cfg.MaxQueue == 0 && s.Full():
+		return http.StatusTooManyRequests, "max_inflight reached"
+	}
+	return http.StatusOK, "ready"
+}
+
+func (c *Controller) heldLong() (reason string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for w := range c.waiting.withSlot {
+		if w.lacks != Start && time.Since(w.since)+sumOfResources(w.waited) >= longHold {
+			return w.lacks.String() + ": requests are held back"
+		}
+	}
+	return ""
+}

@@ -1,0 +1,51 @@
+package admission
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/fwatchdog/guard"
+)
+
+// A Ticket is the state of one request. The caller provides it, so that a request that does not wait allocates nothing.
+type Ticket struct {
+	// Class becomes Limited in Admit if the slots of the class are taken.
+	Class Class
+	// Start is when the request was admitted.
+	Arrival, Start time.Time
+	// Timeout is the client's X-Timeout, and AsyncTime the limit of an asynchronous call. Admit sets them; 0 means none.
+	Timeout, AsyncTime time.Duration
+	// TimedOut is set by the caller before Release if a time limit has ended the request.
+	TimedOut bool
+	Waits    Waits
+
+	// While the request is in the list, Controller.mu guards these.
+	request *http.Request
+	hasSlot bool
+	guard   *guard.Ticket
+}
+
+func (t *Ticket) begin(r *http.Request) {
+	t.request, t.Timeout, t.AsyncTime = r, headerDuration(r, contract.HeaderTimeout), headerDuration(r, contract.HeaderAsyncTime)
+}
+
+// MarkEndless records that a server has responded with an event stream or has upgraded the connection.
+func (t *Ticket) MarkEndless() {
+	if t.guard != nil {
+		t.guard.MarkEndless()
+	}
+}
+
+// maxHeaderDuration keeps sums of durations from overflowing.
+const maxHeaderDuration = 100 * 365 * 24 * time.Hour
+
+// headerDuration returns 0 if the header is missing or invalid.
+func headerDuration(r *http.Request, name string) time.Duration {
+	values := r.Header[name]
+	if len(values) == 0 {
+		return 0
+	}
+	d, _ := time.ParseDuration(values[0])
+	return min(max(0, d), maxHeaderDuration)
+}

@@ -1,0 +1,76 @@
+package admission
+
+import (
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/fwatchdog/guard"
+)
+
+// Cause is what a request waits for.
+type Cause int
+
+// The causes. Pause is the only one that Admit does not wait for: see package turns.
+const (
+	Slot Cause = iota
+	Start
+	Memory
+	Descriptors
+	Processes
+	Disk
+	Pause
+	// Causes is their number.
+	Causes
+
+	none Cause = -1
+)
+
+var causeNames = [Causes]string{
+	contract.WaitSlot, contract.WaitStart, contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk, contract.WaitPause,
+}
+
+// String returns the name in logs, headers and labels.
+func (c Cause) String() string { return causeNames[c] }
+
+// causeOf returns none for "".
+func causeOf(kind guard.Kind) Cause { return Cause(slices.Index(causeNames[:], string(kind))) }
+
+// sumOfResources adds up the causes that come from the guard.
+func sumOfResources[T int | time.Duration](by [Causes]T) T {
+	return by[Memory] + by[Descriptors] + by[Processes] + by[Disk]
+}
+
+// Waits is how long a request has waited. It is safe for concurrent use, because a pause may end while the response begins.
+type Waits struct{ by [Causes]atomic.Int64 }
+
+// For returns the wait for one cause.
+func (w *Waits) For(cause Cause) time.Duration { return time.Duration(w.by[cause].Load()) }
+
+// All iterates over the causes for which the request has waited.
+func (w *Waits) All(yield func(Cause, time.Duration) bool) {
+	for cause := range Causes {
+		if d := w.For(cause); d > 0 && !yield(cause, d) {
+			return
+		}
+	}
+}
+
+// AddWait records a wait of t. The caller uses it for those that come after the admission.
+func (c *Controller) AddWait(t *Ticket, cause Cause, d time.Duration) {
+	if t.Waits.by[cause].Add(int64(d)); d > 0 && t.Class != Probe {
+		c.OnWait(cause, d)
+	}
+}
+
+// report records the waits of a request that has left the list.
+func (c *Controller) report(w *waiter) {
+	for cause, d := range w.waited {
+		c.AddWait(w.Ticket, Cause(cause), d)
+	}
+	if d := w.waited[Slot]; d > 0 && w.hasSlot {
+		c.OnSlot(d)
+		c.pace.observeWait(d)
+	}
+}

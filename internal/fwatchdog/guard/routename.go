@@ -1,0 +1,92 @@
+package guard
+
+import (
+	"net/url"
+	"strings"
+)
+
+// routeName is the beginning of a path without its IDs, and whether the method writes.
+type routeName struct {
+	prefix string    // such as /api/v1, which says nothing about the work
+	parts  [3]string // the next segments
+	writes bool
+}
+
+const (
+	// anyPart stands for an ID or the name of a file.
+	anyPart = "*"
+	// maxPart is the length of the longest segment that may be a word.
+	maxPart = 32
+)
+
+// nameOf does not allocate: the result refers to the memory of r.Path.
+func nameOf(r Request) routeName {
+	name, n, end := routeName{writes: r.writes()}, 0, -1
+	for part := range strings.SplitSeq(r.Path, "/") {
+		switch end += 1 + len(part); {
+		case part == "":
+			continue
+		case n == 0 && end <= maxPart && (part == "api" || len(part) == 2 && part[0] == 'v' && isDigit(part[1])):
+			name.prefix = r.Path[:end]
+			continue
+		case !isWord(strings.TrimSuffix(part, ".php")):
+			part = anyPart
+		}
+		if name.parts[n], n = part, n+1; n == len(name.parts) {
+			break
+		}
+	}
+	return name
+}
+
+// isWord allows one digit between other characters, as in html2pdf.
+func isWord(part string) bool {
+	if len(part) > maxPart {
+		return false
+	}
+	hasDigit := false
+	for i := range len(part) {
+		digit := isDigit(part[i])
+		if part[i] == '.' || digit && (hasDigit || i == 0 || i == len(part)-1) {
+			return false
+		}
+		hasDigit = hasDigit || digit
+	}
+	return true
+}
+
+func isDigit(c byte) bool { return '0' <= c && c <= '9' }
+
+// resembles reports whether two paths may differ only by a name that looks like a word, as /thumb/cat and /thumb/dog do.
+func (n *routeName) resembles(other *routeName) bool {
+	for i, part := range n.parts {
+		if part == other.parts[i] && (i == 0 || part != "" && part != anyPart) {
+			return n.writes == other.writes
+		}
+	}
+	return false
+}
+
+// top returns the name with only its first segment.
+func (n routeName) top() routeName {
+	clear(n.parts[1:])
+	return n
+}
+
+func (n routeName) clone() routeName {
+	n.prefix = strings.Clone(n.prefix)
+	for i, part := range n.parts {
+		n.parts[i] = strings.Clone(part)
+	}
+	return n
+}
+
+// String returns a path that is safe to log.
+func (n routeName) String() string {
+	for i, part := range n.parts {
+		if part != anyPart {
+			n.parts[i] = url.PathEscape(part)
+		}
+	}
+	return n.prefix + "/" + strings.TrimRight(strings.Join(n.parts[:], "/"), "/")
+}

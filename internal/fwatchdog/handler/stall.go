@@ -1,0 +1,43 @@
+package handler
+
+import (
+	"sync"
+	"time"
+)
+
+// Stalled returns the total time in which the handler could not start, because its processes were being stopped or there was
+// no room for it. That time does not count towards the timeouts of waiting requests.
+func (s *Supervisor) Stalled() time.Duration {
+	if s == nil {
+		return 0
+	}
+	return s.stalls.total()
+}
+
+// stopwatch adds up periods of time. It is safe for concurrent use.
+type stopwatch struct {
+	mu    sync.Mutex
+	past  time.Duration
+	since time.Time // zero while it does not run
+}
+
+func (w *stopwatch) run(on bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.past, w.since = w.totalLocked(), (time.Time{}); on {
+		w.since = time.Now()
+	}
+}
+
+func (w *stopwatch) total() time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.totalLocked()
+}
+
+func (w *stopwatch) totalLocked() time.Duration {
+	if w.since.IsZero() {
+		return w.past
+	}
+	return w.past + time.Since(w.since)
+}

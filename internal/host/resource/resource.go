@@ -1,0 +1,29 @@
+// Package resource measures the memory, file descriptors, processes and disk space that a process uses, and its limits.
+//
+// gopsutil reads the machine's memory and the disk. It does not read cgroup v2, counts descriptors by listing them, and finds
+// children by starting pgrep, so those are read here. Files are not kept open between samples: that would halve their
+// cost, but use the descriptors that are being measured.
+package resource
+
+// Memory measures the bytes of this process's cgroups, without caches.
+func Memory() Source { return newMemory(newHostFS()) }
+
+// Processes counts the processes and threads of this process's cgroups.
+func Processes() Source { return newPids(newHostFS()) }
+
+// OwnDescriptors counts the descriptors of this process.
+func OwnDescriptors() Source { return newOwnDescriptors(newHostFS()) }
+
+// HandlerDescriptors counts those of the process pid, or of its descendant that is nearest to its limit. pid returns 0
+// while there is no process. As long as starting returns true, each read searches for new descendants.
+func HandlerDescriptors(pid func() int, starting func() bool) Source {
+	h := newHandlerDescriptors(newHostFS(), pid).(*handlerDescriptors)
+	h.starting = starting
+	return h
+}
+
+// Disk measures the file system of path.
+func Disk(path string) (bytes, inodes Source) { return newDisk(path) }
+
+// Directory compares the bytes of the files below path with size.
+func Directory(path string, size uint64) Source { return &directory{path: path, size: size} }

@@ -1,0 +1,64 @@
+package watchdog
+
+import (
+	"log/slog"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/fwatchdog/admission"
+)
+
+// Each wait of a request shows with its length and cause: in a header, in the request's log line and in a histogram.
+
+// waitBuckets reach ten minutes.
+var waitBuckets = []float64{0.005, 0.025, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 20, 30, 60, 120, 300, 600}
+
+// registerWaits adds the histograms of a's waits.
+func (m *metrics) registerWaits(a *admission.Controller) {
+	slot := prometheus.NewHistogram(prometheus.HistogramOpts{Name: contract.MetricQueueWait, Help: help(contract.MetricQueueWait), Buckets: prometheus.DefBuckets})
+	all := prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: contract.MetricWait, Help: help(contract.MetricWait), Buckets: waitBuckets}, []string{"cause"})
+	all.WithLabelValues(admission.Slot.String()) // rate() misses what a series has when it first appears
+	all.WithLabelValues(admission.Memory.String())
+	m.registry.MustRegister(slot, all)
+	a.OnSlot = func(d time.Duration) { slot.Observe(d.Seconds()) }
+	a.OnWait = func(cause admission.Cause, d time.Duration) { all.WithLabelValues(cause.String()).Observe(d.Seconds()) }
+}
+
+// addServerTiming adds the waits to the header of a response, after the handler's own entries.
+func addServerTiming(h http.Header, waits *admission.Waits) {
+	for cause, d := range waits.All {
+		h[contract.HeaderServerTiming] = append(slices.Clip(h[contract.HeaderServerTiming]), contract.ServerTiming("fwatchdog", cause.String(), d))
+	}
+}
+
+// appendWaits adds the waits to a line of the text log.
+func appendWaits(b []byte, waits *admission.Waits) []byte {
+	separator := " - waited "
+	for cause, d := range waits.All {
+		b = wait.AppendSeconds(append(b, separator...), d, 4)
+		b, separator = append(append(append(b, "s ("...), cause.String()...), ')'), ", "
+	}
+	return b
+}
+
+// appendWaitAttrs adds them to a line of the JSON log.
+func appendWaitAttrs(attrs []any, waits *admission.Waits) []any {
+	var seconds []any
+	for cause, d := range waits.All {
+		seconds = append(seconds, cause.String(), d.Seconds())
+	}
+	if seconds == nil {
+		return attrs
+	}
+	return append(attrs, slog.Group("wait_seconds", seconds...))
+}
+
+// WaitedForStart is for package handler, which repeats a request while the handler loads.
+func (w *response) WaitedForStart(d time.Duration) {
+	w.clock.w.admission.AddWait(&w.ticket, admission.Start, d)
+}
