@@ -31,6 +31,8 @@ type definition struct {
 	environment map[string]string
 	// directory is the working directory of replicas.
 	directory string
+	// needs are the functions that it depends on, also through others.
+	needs []function.Ref
 	// grace is the maximum time that a replica may take to stop. It includes killGrace, the setting kill_grace.
 	grace, killGrace time.Duration
 	// server is true if replicas start an HTTP server.

@@ -18,7 +18,7 @@ import (
 func (s *seat) resume(now time.Time) {
 	w := s.r.w
 	missing, lacks := w.missingDependency()
-	s.awaitsDependency = lacks && !s.r.stopping && w.p.running && now.Sub(s.admitted) < s.holdTimeout()
+	s.awaitsDependency = lacks && !s.r.isRetired() && w.p.running && now.Sub(s.admitted) < s.holdTimeout()
 	switch {
 	case !s.awaitsDependency:
 		s.process.order(contract.Order{Kind: contract.OrderRoom})
@@ -53,6 +53,26 @@ func (w *workload) withDependencies() []*workload {
 	return reachable(w, w.p.functions, func(w *workload) []function.Ref { return w.def.spec.DependsOn })
 }
 
+// resolveNeeds sets the needs of each definition. In a cycle, it ignores the same dependency as the Fleet.
+func (r *definitions) resolveNeeds() {
+	byRef, specs := map[function.Ref]*definition{}, map[function.Ref]*function.Spec{}
+	for _, d := range r.functions {
+		byRef[d.ref], specs[d.ref] = d, &d.spec
+	}
+	ignored := function.CheckDependencies(specs)
+	edges := func(d *definition) []function.Ref {
+		return slices.DeleteFunc(slices.Clone(d.spec.DependsOn), func(to function.Ref) bool {
+			_, is := ignored[function.Edge{From: d.ref, To: to}]
+			return is
+		})
+	}
+	for _, d := range r.functions {
+		for _, needed := range reachable(d, byRef, edges)[1:] {
+			d.needs = append(d.needs, needed.ref)
+		}
+	}
+}
+
 // reachable returns first, and all that its edges lead to.
 func reachable[T comparable](first T, byRef map[function.Ref]T, edges func(T) []function.Ref) []T {
 	all := []T{first}
@@ -71,8 +91,17 @@ func (s *seat) needOfDependencies() (bytes int64) {
 	if s.phase != room.Asleep {
 		return 0
 	}
-	for _, other := range s.r.w.withDependencies()[1:] {
-		if !other.isAwake() && (other.hasProcess() || !s.r.stopping) {
+	var lingering []*workload
+	all := s.r.w.withDependencies()
+	for _, r := range s.k.p.retired {
+		if slices.Contains(r.outlasts, s.r) {
+			if lingering = append(lingering, r.w); !slices.Contains(all, r.w) {
+				all = append(all, r.w)
+			}
+		}
+	}
+	for _, other := range all[1:] {
+		if !other.isAwake() && (other.hasProcess() || slices.Contains(lingering, other) || !s.r.isRetired()) {
 			bytes += max(0, other.memory.peak-other.usedMemory())
 		}
 	}

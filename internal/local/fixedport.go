@@ -72,7 +72,7 @@ func PortInUse(port int) bool {
 // mayNeedPortOf reports whether the process of another replica may have the port that r needs. A function
 // that a reload has removed may be the same one with another name.
 func (r *replica) mayNeedPortOf(other *replica) bool {
-	if other.stopping && r.def.port.sameAddress(other.def.port) {
+	if other.isRetired() && r.def.port.sameAddress(other.def.port) {
 		return true
 	}
 	related := r.def.ref == other.def.ref || other.w.deleted
@@ -115,7 +115,7 @@ func (p *Provider) limitAfterCollision(r *replica) {
 	defer p.mu.Unlock()
 	w := r.w
 	i := slices.IndexFunc(w.active, func(other *replica) bool { return other != r && w.isStarted(other) })
-	if i < 0 || r.stopping || w.active[i].complained.Load() {
+	if i < 0 || r.isRetired() || w.active[i].complained.Load() {
 		return
 	}
 	first := w.active[i]
@@ -138,7 +138,7 @@ func (w *workload) keepOnly(r *replica, why string) {
 			Message: why + ", so it runs as one replica; for more, " + advice})
 	}
 	for _, other := range slices.Clone(w.active) {
-		if other != r && !r.stopping {
+		if other != r && !r.isRetired() {
 			w.stop(other)
 		}
 	}

@@ -16,7 +16,6 @@ import (
 	"maps"
 	"math"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -90,6 +89,9 @@ type Provider struct {
 	started []*replica
 	turns   sync.Cond
 	running bool // true from the start of Run until its context ends
+	// retired are the replicas that linger or are stopping, including those of removed functions.
+	retired       []*replica
+	collectsStops bool // true during stopTogether
 }
 
 // New reads the stack file. The error lists all mistakes with file and line.
@@ -124,6 +126,7 @@ func New(cfg Config) (*Provider, error) {
 		functions: map[function.Ref]*workload{}, first: s,
 		done: make(chan struct{}), hurry: make(chan struct{}),
 	}
+	p.cfg.Uses = func() map[function.Ref]autoscaler.Use { return p.withLingering(cfg.Uses()) }
 	p.turns.L = &p.mu
 	p.keeper, p.sizes = newKeeper(p), openSizeCache(cfg.CacheDir, cfg.Stack)
 	for _, d := range s.functions {
@@ -177,8 +180,14 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	p.mu.Lock()
 	p.running = false
 	close(p.done)
+	p.stopTogether(func() {
+		for _, w := range p.functions {
+			for len(w.active) > 0 {
+				w.stop(w.active[0])
+			}
+		}
+	})
 	p.mu.Unlock()
-	p.stopInOrder()
 	p.replicas.Wait()
 	close(ended)
 	keeping.Wait()
@@ -336,13 +345,4 @@ func (p *Provider) setWork(r *replica, work string) {
 	}
 	r.work = work
 	r.w.publish()
-}
-
-// removeReplica removes a replica that has stopped.
-func (p *Provider) removeReplica(r *replica) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	w := r.w
-	w.stopping = slices.DeleteFunc(w.stopping, func(other *replica) bool { return other == r })
-	w.publish()
 }

@@ -52,7 +52,7 @@ func (r *replica) awaited() (found *replica) {
 		}
 	}
 	for _, other := range started {
-		if (room <= 0 && same(other) || r.mayNeedPortOf(other)) && (found == nil || other.stopping) {
+		if (room <= 0 && same(other) || r.mayNeedPortOf(other) || r.startsAfter(other)) && (found == nil || other.isRetired()) {
 			found = other
 		}
 	}
@@ -66,7 +66,7 @@ func (w *workload) awaited() (found *replica) {
 		if other == nil {
 			return nil
 		}
-		if other.stopping {
+		if other.isRetired() {
 			found = other
 		}
 	}
@@ -95,6 +95,7 @@ func (r *replica) endTurn() (stopping bool) {
 	p.started = slices.DeleteFunc(p.started, func(other *replica) bool { return other == r })
 	r.problem, r.work = "", ""
 	r.seat.leave()
+	p.signalUnneeded()
 	p.turns.Broadcast()
 	return r.stopping
 }

@@ -88,21 +88,27 @@ func (w *workload) isAwake() bool {
 
 // hasProcess reports whether a replica that is not stopping has a fwatchdog.
 func (w *workload) hasProcess() bool {
-	return slices.ContainsFunc(w.active, func(r *replica) bool { return r.seat != nil && r.seat.phase != room.Absent })
+	return slices.ContainsFunc(w.active, (*replica).hasProcess)
 }
+
+func (r *replica) hasProcess() bool { return r.seat != nil && r.seat.phase != room.Absent }
+
+func (r *replica) isAwake() bool { return r.seat != nil && r.seat.phase.Awake() }
 
 // sleepers counts the replicas whose program sleeps, and is not about to wake.
 func (w *workload) sleepers() (n int) {
 	for s := range w.seats {
-		if s.phase == room.Asleep && !s.waits && !s.r.stopping {
+		if s.phase == room.Asleep && !s.waits && !s.r.isRetired() {
 			n++
 		}
 	}
 	return n
 }
 
-// yields reports whether the function may sleep early. At the shutdown, functions stop in their own order.
-func (w *workload) yields() bool { return w.def.spec.ScaleToZero && w.p.running }
+// yields reports whether the function may sleep early. That would not free the memory of a lingering replica.
+func (w *workload) yields() bool {
+	return w.def.spec.ScaleToZero && w.p.running && !slices.ContainsFunc(w.stopping, (*replica).lingers)
+}
 
 // lastUse includes the start, and the work that fwatchdog has found.
 func (w *workload) lastUse(use autoscaler.Use) time.Time {

@@ -19,11 +19,20 @@ func (p *Provider) Reload() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.logMessages(s)
+	p.stopTogether(func() { p.apply(s) })
+	return nil
+}
+
+func (p *Provider) apply(s *definitions) {
+	var changed []*workload
 	known := map[function.Ref]bool{}
 	for _, d := range s.functions {
 		known[d.ref] = true
 		w := p.functions[d.ref]
 		if w != nil && (w.def.addr != "") == (d.addr != "") {
+			if !d.sameProcess(w.def) {
+				changed = append(changed, w)
+			}
 			p.redefine(w, d)
 			continue
 		}
@@ -39,7 +48,26 @@ func (p *Provider) Reload() error {
 			p.remove(w)
 		}
 	}
-	return nil
+	for _, w := range changed {
+		w.stopBeforeDependencies()
+	}
+	for _, w := range changed {
+		w.publish() // what its replicas wait for is known only now
+	}
+}
+
+// stopBeforeDependencies stops the old replicas that are about to lose a dependency. If they served until the new ones
+// are ready, they could not save to it.
+func (w *workload) stopBeforeDependencies() {
+	for _, r := range slices.Clone(w.active) {
+		isLost := func(other *replica) bool {
+			return r.dependsOn(other) && other.lingers() && other.hasProcess() && !other.w.hasProcess()
+		}
+		if !r.def.sameProcess(w.def) && slices.ContainsFunc(w.p.retired, isLost) {
+			w.stop(r)
+			w.startMissing()
+		}
+	}
 }
 
 func (p *Provider) remove(w *workload) {
@@ -64,6 +92,11 @@ func (p *Provider) redefine(w *workload, d *definition) {
 		}
 	}
 	w.def = d
+	for _, r := range w.active {
+		if r.def.sameProcess(d) {
+			r.needs = d.needs
+		}
+	}
 	w.applySchedule()
 	w.newVersion()
 	if changed {

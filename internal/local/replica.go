@@ -54,9 +54,16 @@ type replica struct {
 	complained atomic.Bool
 
 	// The Provider's mu protects these fields:
-	stopping bool
-	uid      string // of the current or the last process
-	ports    *ports // nil if it does not listen
+	retired  time.Time // when weir decided to stop it
+	stopping bool      // stop is closed
+	// needs are those of the last definition that has described its process.
+	needs []function.Ref
+	// outlasts are the dependents for which it lingers. hadDependents stays true when they have ended.
+	outlasts      []*replica
+	hadDependents bool
+
+	uid   string // of the current or the last process
+	ports *ports // nil if it does not listen
 	// backOff is true during the delay after an exit. lastExit and exit describe the last exit.
 	backOff  bool
 	lastExit string
@@ -278,11 +285,17 @@ func (r *replica) pod() function.Pod {
 		if r.mayNeedPortOf(other) {
 			pod.Reason, pod.Message = "WaitingForPort", "it may need the same port as "+other.name
 		}
-		if !other.stopping {
+		if r.startsAfter(other) {
+			pod.Reason, pod.Message = "WaitingForOldReplica", "it starts when "+other.name+" and its stopping dependents have ended"
+		}
+		if !other.isRetired() {
 			pod.Failure = other.failure
 		}
 	} else if r.problem != "" && !r.w.isStarted(r) {
 		pod.Reason, pod.Message, pod.Failure = "NotListening", r.problem, r.failure
+	}
+	if len(r.outlasts) > 0 && pod.Reason == "" {
+		pod.Message = "stops when its stopping dependents have ended"
 	}
 	if r.ports != nil {
 		pod.Addr, pod.MetricsAddr = loopback(r.ports.function), loopback(r.ports.metrics)

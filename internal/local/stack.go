@@ -38,6 +38,7 @@ func (cfg Config) load() (*definitions, error) {
 		}
 	}
 	r.checkGroups()
+	r.resolveNeeds()
 	if errors.Join(r.errs...) != nil {
 		for _, warning := range r.warnings { // it may be the cause
 			r.errs = append(r.errs, errors.New(warning))

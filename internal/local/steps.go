@@ -39,12 +39,22 @@ type demand struct {
 
 // take takes the steps. Their indexes refer to seats.
 func (k *keeper) take(steps []room.Step, seats []*seat, free int64, now time.Time) {
+	k.p.stopTogether(func() { k.takeEach(steps, seats, free, now) })
+}
+
+func (k *keeper) takeEach(steps []room.Step, seats []*seat, free int64, now time.Time) {
 	held := map[*workload]bool{}
 	for _, step := range steps {
 		s, other := seats[step.Replica], seats[step.For].r.def.ref
 		w, why := s.r.w, demand{by: other, lack: step.Lack, at: now}
+		if (step.Verb == room.Risk || step.Verb == room.Refuse) && s.awaitsLingering() {
+			step.Verb = room.Wait
+		}
 		switch step.Verb {
 		case room.Risk:
+			if k.p.signalEarlyFor(s) {
+				return // the other steps assume that s wakes now
+			}
 			if s.phase == room.Absent && s.r.def.server {
 				s.risked = free
 			} else if s.r.stopping && s.pid != 0 {
@@ -59,7 +69,7 @@ func (k *keeper) take(steps []room.Step, seats []*seat, free int64, now time.Tim
 			s.waiting, s.lack = k.explain(s, step.Lack, other), step.Lack
 			k.refuse(s, step.Lack, free, now)
 		case room.Replace:
-			if old := s.replaced(); old != nil {
+			if old := s.replaced(); old != nil && !old.hasStoppingDependent() { // it would linger, and free nothing
 				w.stop(old)
 			}
 		case room.GiveWay:
@@ -166,7 +176,7 @@ func (k *keeper) dismiss(s *seat, now time.Time) {
 	w := s.r.w
 	use := k.uses[w.def.ref]
 	wanted := use.Open() || len(use.NeededBy) > 0 || !w.yields() && w.def.spec.Group == ""
-	if !expired && !s.r.killed || !s.waits || s.r.stopping || wanted || w.hasProcess() {
+	if !expired && !s.r.killed || !s.waits || s.r.isRetired() || wanted || w.hasProcess() {
 		return
 	}
 	w.memory.killed = s.r.killed

@@ -25,7 +25,7 @@ type workload struct {
 	// scaled is true if the number of replicas was set.
 	scaled  bool
 	version uint64
-	// active are the replicas that should run, oldest first. stopping are those that are stopping.
+	// active are the replicas that should run, oldest first. stopping are the retired ones.
 	active, stopping []*replica
 	started          int // number of replicas started so far
 	load             map[string]int
@@ -77,7 +77,7 @@ func (w *workload) startReplica() {
 	w.started++
 	w.failedStart, w.memory.killed = "", false
 	r := &replica{
-		w: w, def: w.def, created: time.Now(), stop: make(chan struct{}), wake: make(chan struct{}, 1),
+		w: w, def: w.def, needs: w.def.needs, created: time.Now(), stop: make(chan struct{}), wake: make(chan struct{}, 1),
 		name: w.def.ref.Name + "-" + strconv.Itoa(w.started),
 	}
 	r.uid = w.p.uid()
@@ -107,17 +107,6 @@ func compareBool(a, b bool) int {
 		return -1
 	}
 	return 1
-}
-
-// stop marks a replica as stopping in the Fleet, then stops it.
-func (w *workload) stop(r *replica) {
-	r.stopping = true
-	r.seat.onStop()
-	w.active = slices.DeleteFunc(w.active, func(o *replica) bool { return o == r })
-	w.stopping = append(w.stopping, r)
-	w.publish()
-	close(r.stop)
-	w.p.turns.Broadcast()
 }
 
 // replaceOld replaces replicas with an old definition one by one. It starts a new one first if the maximum
@@ -187,7 +176,7 @@ func (w *workload) publish() {
 		fn.MaxAdvice = oneCopyAdvice
 	}
 	if old, now := w.awaited(), time.Now(); old != nil {
-		fn.AwaitedPod, w.holdFrom = old.name, now.Add(old.def.grace)
+		fn.AwaitedPod, w.holdFrom = old.name, now.Add(old.stopTime())
 	} else if w.holdFrom.After(now) {
 		w.holdFrom = now
 	}

@@ -1,0 +1,169 @@
+package local
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler"
+)
+
+// One rule orders all stops: a replica gets its signal after its stopping dependents have ended, because they may need
+// it to save their data. Until then it lingers: it no longer counts as a replica of its function, but serves and wakes
+// as before. The caller holds the Provider's mu.
+
+// stop retires a replica, which then stops as soon as the rule allows.
+func (w *workload) stop(r *replica) {
+	p := w.p
+	r.retired = time.Now()
+	w.active = slices.DeleteFunc(w.active, func(other *replica) bool { return other == r })
+	w.stopping = append(w.stopping, r)
+	for _, other := range p.retired {
+		r.outlast(other)
+		other.outlast(r)
+	}
+	p.retired = append(p.retired, r)
+	p.signalUnneeded()
+}
+
+// stopTogether sends no signal until f has returned, so f may stop replicas in any order.
+func (p *Provider) stopTogether(f func()) {
+	p.collectsStops = true
+	f()
+	p.collectsStops = false
+	p.signalUnneeded()
+}
+
+func (r *replica) isRetired() bool { return !r.retired.IsZero() }
+
+func (r *replica) lingers() bool { return r.isRetired() && !r.stopping }
+
+func (r *replica) dependsOn(other *replica) bool { return slices.Contains(r.needs, other.def.ref) }
+
+// outlast lets r wait for other if that is a dependent. The wait is limited: each dependent is killed after its grace,
+// later ones do not count, and neither does one that closes a cycle, as it can after a reload has reversed a dependency.
+func (r *replica) outlast(other *replica) {
+	if r.lingers() && other.dependsOn(r) && !other.created.After(r.retired) && !slices.Contains(other.withOutlasted(), r) {
+		r.outlasts, r.hadDependents = append(r.outlasts, other), true
+	}
+}
+
+// withOutlasted returns r, and all replicas that end before it gets its signal.
+func (r *replica) withOutlasted() []*replica {
+	all := []*replica{r}
+	for i := 0; i < len(all); i++ {
+		for _, other := range all[i].outlasts {
+			if !slices.Contains(all, other) {
+				all = append(all, other)
+			}
+		}
+	}
+	return all
+}
+
+// stopTime returns how long a retired replica may take to end.
+func (r *replica) stopTime() (total time.Duration) {
+	for _, other := range r.withOutlasted() {
+		total += other.def.grace
+	}
+	return total
+}
+
+// signalUnneeded applies the rule. A replica without a process leaves its dependents to its successor, except at the
+// shutdown, when there is none.
+func (p *Provider) signalUnneeded() {
+	if p.collectsStops {
+		return
+	}
+	for _, r := range p.retired {
+		if r.lingers() && (len(r.outlasts) == 0 || p.running && !r.hasProcess()) {
+			r.signal()
+		}
+	}
+}
+
+// signal marks r as stopping in the Fleet, then stops it.
+func (r *replica) signal() {
+	r.stopping, r.outlasts = true, nil
+	r.seat.onStop()
+	r.w.publish()
+	close(r.stop)
+	r.w.p.turns.Broadcast()
+}
+
+// removeReplica removes a replica that has stopped. It takes the lock itself.
+func (p *Provider) removeReplica(r *replica) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	isThis := func(other *replica) bool { return other == r }
+	r.w.stopping, p.retired = slices.DeleteFunc(r.w.stopping, isThis), slices.DeleteFunc(p.retired, isThis)
+	for _, other := range p.retired {
+		other.outlasts = slices.DeleteFunc(other.outlasts, isThis)
+	}
+	r.w.publish()
+	p.signalUnneeded()
+	p.turns.Broadcast()
+}
+
+// hasStoppingDependent reports whether a retired replica depends on the function of r.
+func (r *replica) hasStoppingDependent() bool {
+	return slices.ContainsFunc(r.w.p.retired, func(other *replica) bool { return other.dependsOn(r) })
+}
+
+// startsAfter reports whether r must not start beside old, the last replica of a function, which has had to linger. A
+// successor may need its GPU, and a new dependent would connect to a database that is about to stop. That is the lesser
+// harm if old's dependents need r in order to end.
+func (r *replica) startsAfter(old *replica) bool {
+	return old.hadDependents && !old.w.hasProcess() && (r.def.ref == old.def.ref || r.dependsOn(old) && !r.hasStoppingDependent())
+}
+
+// withLingering adds the dependents of lingering replicas to uses, because the gateway forgets what a reload has
+// removed. It takes the lock itself.
+func (p *Provider) withLingering(uses map[function.Ref]autoscaler.Use) map[function.Ref]autoscaler.Use {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !slices.ContainsFunc(p.retired, (*replica).lingers) {
+		return uses
+	}
+	all := maps.Collect(maps.All(uses))
+	for _, r := range p.retired {
+		use := all[r.def.ref]
+		for _, other := range r.outlasts {
+			// Between two functions that exist, an old dependency could make keeper.inUse follow a cycle.
+			if p.functions[r.def.ref] == nil || p.functions[other.def.ref] == nil {
+				use.NeededBy = append(slices.Clip(use.NeededBy), other.def.ref)
+			}
+		}
+		all[r.def.ref] = use
+	}
+	return all
+}
+
+// awaitsLingering reports whether s, for which memory is short, waits for that of a lingering replica. One that others
+// need cannot, because the lingering one may be waiting for them.
+func (s *seat) awaitsLingering() bool {
+	needed := s.r.isRetired() || s.r.hasStoppingDependent() || len(s.k.uses[s.r.def.ref].NeededBy) > 0
+	return !needed && slices.ContainsFunc(s.k.p.retired, func(r *replica) bool { return r.lingers() && r.isAwake() })
+}
+
+// signalEarlyFor is the exception to the rule. A stopping sleeper that cannot fit would be killed before it saves
+// anything, so a replica that lingers only for sleepers stops first, if possible a dependency of this one. It returns
+// true if one does.
+func (p *Provider) signalEarlyFor(s *seat) bool {
+	if free, swap, _ := s.k.headroom.Read(); !s.r.stopping || s.stored <= free+swap {
+		return false
+	}
+	var found *replica
+	for _, r := range p.retired {
+		if r.lingers() && r.isAwake() && !slices.ContainsFunc(r.outlasts, (*replica).isAwake) && (found == nil || s.r.dependsOn(r)) {
+			found = r
+		}
+	}
+	if found != nil {
+		p.Event(found.def.ref, function.Event{Warning: true, Reason: "NoRoom", Message: found.name + " stops before its dependents, because " +
+			s.r.name + " needs its memory to wake and stop. They cannot save data to it. To avoid this, add memory"})
+		found.signal()
+	}
+	return found != nil
+}
