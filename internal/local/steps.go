@@ -50,11 +50,12 @@ func (k *keeper) takeEach(steps []room.Step, seats []*seat, free int64, now time
 		if (step.Verb == room.Risk || step.Verb == room.Refuse) && s.awaitsLingering() {
 			step.Verb = room.Wait
 		}
+		admits := step.Verb == room.Risk || step.Verb == room.Admit
+		if admits && s.letsOthersSave(free) || step.Verb == room.Risk && k.p.signalEarlyFor(s) {
+			return // the other steps assume that s wakes now
+		}
 		switch step.Verb {
 		case room.Risk:
-			if k.p.signalEarlyFor(s) {
-				return // the other steps assume that s wakes now
-			}
 			if s.phase == room.Absent && s.r.def.server {
 				s.risked = free
 			} else if s.r.stopping && s.pid != 0 {

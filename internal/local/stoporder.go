@@ -167,3 +167,17 @@ func (p *Provider) signalEarlyFor(s *seat) bool {
 	}
 	return found != nil
 }
+
+// letsOthersSave moves a stopping sleeper to the end of the queue if it hardly fits with its dependencies, while those
+// of another one are awake. That one frees their memory when it ends. It returns true if s has to wait.
+func (s *seat) letsOthersSave(free int64) bool {
+	if need := s.needOfDependencies(); !s.r.stopping || need == 0 || s.stored+need <= free/2 {
+		return false
+	}
+	canSave := func(r *replica) bool { return r.stopping && r.seat != nil && r.seat.needOfDependencies() == 0 }
+	if !slices.ContainsFunc(s.k.p.retired, func(r *replica) bool { return r.isAwake() && slices.ContainsFunc(r.outlasts, canSave) }) {
+		return false
+	}
+	s.k.seats = append(slices.DeleteFunc(s.k.seats, s.is), s)
+	return true
+}
