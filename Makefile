@@ -148,7 +148,7 @@ browser: samples test/browser/node_modules ## Test the dashboard and the startin
 test/browser/node_modules: test/browser/package-lock.json
 	cd test/browser && npm ci --no-audit --no-fund
 
-test-oldest-nats: ## Test the store with the oldest nats-server that docs/ASYNC.md allows
+test-oldest-nats: ## Test the store with the oldest nats-server that docs/guides/async.md allows
 	GOBIN=$(CURDIR)/bin/oldest-nats $(GO) install github.com/nats-io/nats-server/v2@v2.11.0
 	NATS_SERVER=$(CURDIR)/bin/oldest-nats/nats-server $(TEST_PLAIN) -count=1 $(NATS)
 
@@ -236,7 +236,7 @@ cluster-test: ## Test the Kubernetes node itself, as root, after make e2e-deps
 image-weir: ## Build the image of weir (ENGINE, IMAGE_WEIR, PLATFORM, GO_IMAGE, IMAGE_FLAGS)
 	$(call build-image,image-weir,Dockerfile,$(IMAGE_WEIR))
 
-kube-install: ## Build the images, and install or update weir and a sample in kubectl's cluster (docs/KUBERNETES.md)
+kube-install: ## Build the images, and install or update weir and a sample in kubectl's cluster (docs/reference/kubernetes.md)
 	@$(KUBE_ENV) deploy/install.sh
 
 kube-images: ## Only build the images and send them to that cluster, with the chart's version as their tag
@@ -265,7 +265,7 @@ release-check: release-snapshot ## Check the workflows, and that a second build 
 
 ##@ Measure
 
-bench: bench-deps ## Measure the tables of docs/PERFORMANCE.md, as root; OF_WATCHDOG=path adds of-watchdog
+bench: bench-deps ## Measure the tables of docs/internals/performance.md, as root; OF_WATCHDOG=path adds of-watchdog
 	$(GO) run ./bench $(if $(OF_WATCHDOG),-of-watchdog $(OF_WATCHDOG))
 
 bench-deps: bin/express/server.js bin/jupyterlab/bin/jupyter-lab ## Install the programs that make bench runs behind fwatchdog, with apt-get, npm and micromamba
@@ -281,11 +281,11 @@ bin/express/server.js: $(wildcard bench/testdata/express/*)
 bin/jupyterlab/bin/jupyter-lab: bench/testdata/jupyterlab.yml
 	$(call conda,bin/jupyterlab,-f $<)
 
-sweep: ## Measure the curves of docs/BACKPRESSURE.md anew; 8 minutes, as root in a memory cgroup
+sweep: ## Measure the curves of docs/guides/limits.md anew; 8 minutes, as root in a memory cgroup
 	$(GO) run ./bench -sweep docs/backpressure
 	$(MAKE) plots
 
-sim: ## Simulate the autoscaler and update docs/SCALING.md; TRACES=DIR also replays recorded requests
+sim: ## Simulate the autoscaler and update docs/guides/scaling.md; TRACES=DIR also replays recorded requests
 	$(GO) build -C $(DRAW) -trimpath -o ../../bin/sim ./sim
 	bin/sim -docs docs $(if $(TRACES),-traces "$(TRACES)")
 
@@ -297,8 +297,8 @@ docs: ## Write the generated tables anew
 deploy: ## Write deploy/weir.yaml from the chart (HELM)
 	HELM=$(HELM) deploy/make.sh
 
-plots: ## Draw the curves of docs/BACKPRESSURE.md from the data that is checked in
-	cd $(DRAW) && $(GO) run ./plot ../../docs/backpressure ../../docs/BACKPRESSURE.md
+plots: ## Draw the curves of docs/guides/limits.md from the data that is checked in
+	cd $(DRAW) && $(GO) run ./plot ../../docs/backpressure ../../docs/guides/limits.md
 
 screenshot: samples test/browser/node_modules ## Write docs/dashboard.png
 	node test/browser/screenshot.js docs/dashboard.png

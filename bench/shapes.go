@@ -256,7 +256,7 @@ func (c comparison) medians(format func(float64) string, get func(sample) float6
 	return strings.Join(cells, " / ")
 }
 
-// shapeTable returns the heading of a table of docs/PERFORMANCE.md.
+// shapeTable returns the heading of a table of docs/internals/performance.md.
 func shapeTable(routes []route) [][]string {
 	var names []string
 	for _, to := range routes {

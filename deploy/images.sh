@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the images weir, fwatchdog and hello from this checkout, and sends them to the cluster of
-# kubectl's current context. make kube-images runs it; docs/KUBERNETES.md lists the variables.
+# kubectl's current context. make kube-images runs it; docs/reference/kubernetes.md lists the variables.
 #
 # The tag is the version of the chart. With -unique, it is a hash of the images' contents.
 # The only output on stdout is the line PREFIX TAG: the images are PREFIX/NAME:TAG.

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs or updates weir and the sample function, with images that are built from this checkout, and builds bin/weir.
-# make kube-install runs it; docs/KUBERNETES.md lists the variables.
+# make kube-install runs it; docs/reference/kubernetes.md lists the variables.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

@@ -29,7 +29,7 @@ func ParseThreshold(text string) (Threshold, error) { return resource.ParseThres
 
 // Config configures a Watchdog. The zero value is invalid: start with
 // DefaultConfig or FromEnv. Only FromEnv reads environment variables. The tags describe
-// the settings and are the source of docs/CONFIG.md; internal/base/settings explains them.
+// the settings and are the source of docs/reference/fwatchdog-settings.md; internal/base/settings explains them.
 type Config struct {
 	Mode Mode `envconfig:"mode" default:"streaming" classic:"classic" desc:"How the handler gets requests: 'streaming', 'serializing', 'http', 'static' or 'classic'. With a command after '--', the default is 'http'."`
 	// Command is the handler's program and its arguments. It is empty in the modes

@@ -429,7 +429,7 @@ func TestTags(t *testing.T) {
 // TestDocs compares the documentation with the table of settings; -update rewrites
 // it.
 func TestDocs(t *testing.T) {
-	golden(t, filepath.Join("..", "docs", "CONFIG.md"), func([]byte) []byte { return []byte(configPage()) })
+	golden(t, filepath.Join("..", "docs", "reference", "fwatchdog-settings.md"), func([]byte) []byte { return []byte(configPage()) })
 }
 
 // replaceBetween replaces the text between two lines of page.
@@ -514,10 +514,10 @@ const configText = `# Settings of fwatchdog
 Settings are environment variables. Use the lower-case name from the table, or ´WATCHDOG_<NAME>´ in upper case,
 which takes precedence. An empty variable counts as unset. If a setting has two names, the first takes precedence,
 except that a bool is true if either is. The handler gets all variables unchanged, except for
-[´PORT´](FWATCHDOG.md#the-port-of-the-handler).
+[´PORT´](fwatchdog.md#the-port-of-the-handler).
 
-The defaults of ´read_timeout´, ´write_timeout´ and ´exec_timeout´ [limit only silence](FWATCHDOG.md#timeouts).
-[BACKPRESSURE.md](BACKPRESSURE.md) explains the limits and thresholds.
+The defaults of ´read_timeout´, ´write_timeout´ and ´exec_timeout´ [limit only silence](fwatchdog.md#timeouts).
+[limits.md](../guides/limits.md) explains the limits and thresholds.
 
 | name | type | default | meaning |
 |---|---|---|---|

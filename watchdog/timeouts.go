@@ -9,7 +9,7 @@ import (
 	"github.com/weir-run/weir/internal/http/requestbody"
 )
 
-// This file decides which timeouts apply; docs/FWATCHDOG.md states the rule. clock.go applies
+// This file decides which timeouts apply; docs/reference/fwatchdog.md states the rule. clock.go applies
 // them to a request.
 
 // defaultValue is the value that a timeout got because it was not set.

@@ -1,5 +1,5 @@
 // Command fwatchdog is the entrypoint of a function's container. It is configured by
-// environment variables: see docs/CONFIG.md. Arguments after -- are the handler's command.
+// environment variables: see docs/reference/fwatchdog-settings.md. Arguments after -- are the handler's command.
 package main
 
 import (

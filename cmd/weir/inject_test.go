@@ -71,7 +71,7 @@ func TestInjectAsPostRenderer(t *testing.T) {
 	dir := t.TempDir()
 	self, _ := os.Executable()
 	manifest, _ := os.ReadFile(shopManifest)
-	guide, _ := os.ReadFile("../../docs/KUBERNETES.md")
+	guide, _ := os.ReadFile("../../docs/reference/kubernetes.md")
 	_, plugin, _ := strings.Cut(string(guide), "```yaml\n{apiVersion: v1, type: postrenderer")
 	plugin, _, _ = strings.Cut("{apiVersion: v1, type: postrenderer"+plugin, "```")
 	files := map[string]string{

@@ -1,5 +1,5 @@
 // Command weir is a gateway and autoscaler for functions, which are ordinary
-// Deployments on Kubernetes or processes on this machine. docs/CONFIG-WEIR.md
+// Deployments on Kubernetes or processes on this machine. docs/reference/weir-settings.md
 // lists its settings, all of which are environment variables.
 package main
 

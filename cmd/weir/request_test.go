@@ -42,7 +42,7 @@ func curlCommands(t *testing.T, page, end string) (commands []string) {
 	return commands
 }
 
-// TestReadme runs the commands of README.md and docs/MACHINE.md with the built program and the sample
+// TestReadme runs the commands of README.md and docs/start/machine.md with the built program and the sample
 // stack, from zero replicas until everything is scaled to zero again.
 func TestReadme(t *testing.T) {
 	t.Parallel()
@@ -81,7 +81,7 @@ func TestReadme(t *testing.T) {
 
 	want := []string{"HTTP/1.1 200 OK", "HTTP/1.1 200 OK", "1       3      14", "2s later, from process ", "\nslow ", "\nReplicas: ",
 		"HTTP/1.1 202 Accepted", "State: ", "no call has failed"}
-	commands := append(curlCommands(t, "README.md", "In a container"), curlCommands(t, "docs/MACHINE.md", "Next steps")...)
+	commands := append(curlCommands(t, "README.md", "In a container"), curlCommands(t, "docs/start/machine.md", "Next steps")...)
 	if len(commands) != len(want) {
 		t.Fatalf("the pages have %d commands, the test expects %d: %q", len(commands), len(want), commands)
 	}

@@ -74,7 +74,7 @@ exec_timeout limits the time of a request, and max_body the size of its body.
 Example: max_inflight=2 fprocess='sleep 4' fwatchdog
 
 The probes are /_/ready and /_/health, and port 8081 has /metrics.
-All settings: https://github.com/weir-run/weir/blob/main/docs/CONFIG.md
+All settings: https://github.com/weir-run/weir/blob/main/docs/reference/fwatchdog-settings.md
 
 observe runs no handler: as a sidecar, it reports the activity of the pod's TCP connections.
 

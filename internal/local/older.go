@@ -9,7 +9,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 )
 
-// This file is only for an older fwatchdog, which writes no events, or fewer fields: docs/VERSIONS.md promises that
+// This file is only for an older fwatchdog, which writes no events, or fewer fields: docs/guides/updating.md promises that
 // weir works with it. The texts are those of such versions, so they never change.
 
 var (

@@ -1,4 +1,4 @@
-# The functions of weir: https://github.com/weir-run/weir/blob/main/docs/STACK.md
+# The functions of weir: https://github.com/weir-run/weir/blob/main/docs/reference/stack.md
 # After a change, run: systemctl reload weir
 functions:
   # curl -d 'one two three' localhost:8080/function/words

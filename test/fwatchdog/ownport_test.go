@@ -9,7 +9,7 @@ import (
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
-// As docs/HTTP.md says: an image has a PORT and a health check for it, and fwatchdog takes that port.
+// As docs/reference/http.md says: an image has a PORT and a health check for it, and fwatchdog takes that port.
 func TestHealthCheckOnTheHandlersFormerPort(t *testing.T) {
 	t.Parallel()
 	port, file := fmt.Sprint(programtest.FreePort(t)), filepath.Join(t.TempDir(), "server.py")

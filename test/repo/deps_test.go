@@ -13,7 +13,7 @@ import (
 const module = "github.com/weir-run/weir"
 
 // groups has the rule for each folder of internal/: the other folders that its packages may import, and the prefixes
-// of other modules. All may import the standard library and golang.org/x/sys. docs/ARCHITECTURE.md has the picture.
+// of other modules. All may import the standard library and golang.org/x/sys. docs/internals/architecture.md has the picture.
 var groups = map[string]struct{ folders, modules string }{
 	"command": {"kube local scale fwatchdog http host base",
 		"github.com/spf13/ github.com/openfaas/faas-provider/ github.com/prometheus/client_golang/ go.opentelemetry.io/ github.com/go-logr/ golang.org/x/ sigs.k8s.io/yaml"},

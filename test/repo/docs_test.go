@@ -130,10 +130,10 @@ func TestImagesBelongToTheProject(t *testing.T) {
 	}
 }
 
-// TestMigratingShowsTestedManifests checks that docs/MIGRATING.md contains or links to the
+// TestMigratingShowsTestedManifests checks that docs/guides/migrating.md contains or links to the
 // manifests that TestMigrating applies.
 func TestMigratingShowsTestedManifests(t *testing.T) {
-	page, err := os.ReadFile(filepath.Join(root, "docs/MIGRATING.md"))
+	page, err := os.ReadFile(filepath.Join(root, "docs/guides/migrating.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -148,7 +148,7 @@ func TestMigratingShowsTestedManifests(t *testing.T) {
 		}
 		linked := strings.Contains(string(page), "/migrating/"+filepath.Base(path)+")")
 		if !linked && !strings.Contains(string(page), "```yaml\n"+string(text)+"```\n") {
-			t.Errorf("docs/MIGRATING.md neither contains nor links to %s", path)
+			t.Errorf("docs/guides/migrating.md neither contains nor links to %s", path)
 		}
 	}
 }

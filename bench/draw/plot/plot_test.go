@@ -13,7 +13,7 @@ import (
 
 const (
 	dir  = "../../../docs/backpressure"
-	page = "../../../docs/BACKPRESSURE.md"
+	page = "../../../docs/guides/limits.md"
 )
 
 // generated returns the contents of all generated files by path.

@@ -21,7 +21,7 @@ import (
 
 const (
 	diagrams = "../../../docs/scaling"
-	page     = "../../../docs/SCALING.md"
+	page     = "../../../docs/guides/scaling.md"
 )
 
 // simulated has the result of each scenario, calculated once for all tests.

@@ -19,7 +19,7 @@ const weirPrefix = "weir/"
 // functionKeys are the keys that mark a workload as a function. The one of OpenFaaS may have any value.
 var functionKeys = perSystem{weirPrefix + "function", "faas_function", "SlimFaas/Function"}
 
-// setting is one row of the table in docs/LABELS.md.
+// setting is one row of the table in docs/reference/labels.md.
 type setting struct {
 	// keys are empty for systems that do not have the setting.
 	keys perSystem

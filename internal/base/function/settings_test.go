@@ -10,14 +10,14 @@ import (
 
 func readLabelsPage(t *testing.T) string {
 	t.Helper()
-	text, err := os.ReadFile("../../../docs/LABELS.md")
+	text, err := os.ReadFile("../../../docs/reference/labels.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	return string(text)
 }
 
-// TestDocumentedSettings compares the tables in docs/LABELS.md with the settings.
+// TestDocumentedSettings compares the tables in docs/reference/labels.md with the settings.
 func TestDocumentedSettings(t *testing.T) {
 	own, others, _ := strings.Cut(readLabelsPage(t), "\n## Keys of OpenFaaS and SlimFaas\n")
 	code := func(text string) string {
@@ -55,7 +55,7 @@ func TestDocumentedSettings(t *testing.T) {
 	}
 }
 
-// TestExamples parses the examples in docs/LABELS.md.
+// TestExamples parses the examples in docs/reference/labels.md.
 func TestExamples(t *testing.T) {
 	for i, block := range strings.Split(readLabelsPage(t), "```") {
 		text, isYAML := strings.CutPrefix(block, "yaml\n")

@@ -62,7 +62,7 @@ func (l *launch) configure(env map[string]string) (err error) {
 		if isClientVariable(name) {
 			continue
 		}
-		log.Warn("unknown setting ignored: see docs/CONFIG-WEIR.md", "variable", name, "meant", cmp.Or(meant, "?"))
+		log.Warn("unknown setting ignored: see docs/reference/weir-settings.md", "variable", name, "meant", cmp.Or(meant, "?"))
 	}
 	return nil
 }

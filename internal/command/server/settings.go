@@ -15,7 +15,7 @@ import (
 const Prefix = "WEIR"
 
 // Config is the configuration from the environment. internal/base/settings explains the tags, which are also
-// the source of docs/CONFIG-WEIR.md.
+// the source of docs/reference/weir-settings.md.
 type Config struct {
 	Provider  string `envconfig:"PROVIDER" oneof:"kubernetes,local" default:"kubernetes" desc:"What runs the functions: kubernetes, or local for processes on this machine."`
 	Namespace string `envconfig:"NAMESPACE" desc:"The namespaces to serve, separated by commas, or * for all. A name without a namespace is looked up in the first. Default: weir's own. The local provider uses it for functions without a namespace, and otherwise the namespace named default."`
@@ -79,7 +79,7 @@ type Config struct {
 	PodName    string `envconfig:"POD_NAME" desc:"The name of weir's pod, for leader election. Default: the host name."`
 	Release    string `envconfig:"RELEASE" default:"weir" desc:"The name of the Lease for leader election. All pods of the installation have it in the label app.kubernetes.io/instance."`
 
-	Services   string `envconfig:"SERVICES" oneof:"off,annotated,all" default:"off" desc:"Which functions wake through their own Kubernetes Services: off, annotated (those with weir/service) or all. weir needs permission to write EndpointSlices; see docs/SERVICE.md."`
+	Services   string `envconfig:"SERVICES" oneof:"off,annotated,all" default:"off" desc:"Which functions wake through their own Kubernetes Services: off, annotated (those with weir/service) or all. weir needs permission to write EndpointSlices; see docs/guides/service.md."`
 	PullPolicy string `envconfig:"IMAGE_PULL_POLICY" oneof:"Always,IfNotPresent,Never" default:"Always" desc:"The pull policy of functions that faas-cli deploys: Always, IfNotPresent or Never. It does not apply to images named by digest."`
 
 	IgnorePeers          string `envconfig:"IGNORE_PEERS" desc:"IP addresses or ranges, separated by commas, whose connections every sidecar ignores."`

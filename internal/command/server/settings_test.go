@@ -212,7 +212,7 @@ func TestUnknownSettings(t *testing.T) {
 	}
 }
 
-// TestDocs compares docs/CONFIG-WEIR.md with the tags of the settings. -update writes it.
+// TestDocs compares docs/reference/weir-settings.md with the tags of the settings. -update writes it.
 func TestDocs(t *testing.T) {
 	var b strings.Builder
 	b.WriteString(`# Settings of weir
@@ -240,7 +240,7 @@ expected and exits with code 1. It warns of unknown variables that begin with ` 
 		}
 		fmt.Fprintf(&b, "| `%s_%s` | %s | %s | %s |\n", Prefix, setting.Tag.Get("envconfig"), kind, def, settingstest.Markdown(setting.Tag.Get("desc")))
 	}
-	const page = "../../../docs/CONFIG-WEIR.md"
+	const page = "../../../docs/reference/weir-settings.md"
 	if *update {
 		if err := os.WriteFile(page, []byte(b.String()), 0o644); err != nil {
 			t.Fatal(err)

@@ -7,7 +7,7 @@
 // httputil.ReverseProxy with http.Transport needs four goroutine switches for each
 // request instead of one wait for the socket, copies the request and its headers, and
 // allocates 32 KiB for each body. BenchmarkProxy compares the two. reverseproxy_test.go
-// sends the same bytes through both, and docs/HTTP.md describes what is forwarded
+// sends the same bytes through both, and docs/reference/http.md describes what is forwarded
 // and rejected. Features that neither program needs, such as TLS, do not belong here.
 //
 // Deadlines are set on the connection, without timers or contexts. A response is flushed

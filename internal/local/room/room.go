@@ -1,6 +1,6 @@
 // Package room decides which replicas on one machine may start or wake, and which functions sleep early for them.
 // Replicas wait in one queue for three things: the turn in their group, a place, and memory. Decide is a pure
-// function. docs/MEMORY.md describes its rules for users.
+// function. docs/guides/many-apps.md describes its rules for users.
 package room
 
 import "time"

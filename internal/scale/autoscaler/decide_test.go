@@ -528,7 +528,7 @@ func TestWhy(t *testing.T) {
 	s := steadySimulation(t, target10(), 3, 30)
 	s.d.Running = 65
 	s.decide(6 * time.Second)
-	// docs/SCALING.md explains this sentence.
+	// docs/guides/scaling.md explains this sentence.
 	const want = "65 concurrent requests (60s average 33.5, 6s average 65), target 10 per replica: 7 wanted (min 1, max 20), 3 started, panic mode"
 	if got := s.last.Why(); got != want {
 		t.Errorf("%s\nwant %s", got, want)

@@ -97,7 +97,7 @@ func TestUninstall(t *testing.T) {
 
 // The commands of the cluster guide and of README.md work when they are pasted into a shell.
 func TestReadme(t *testing.T) {
-	const guide = "docs/CLUSTER.md"
+	const guide = "docs/start/cluster.md"
 	c := requireNode(t)
 	namespace := c.namespace(t, "e2e-readme")
 	// As typed by a user: every command runs, even if one fails. At the end the port is closed.

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// The manifests of docs/MIGRATING.md work: each function starts with its first request, and is
+// The manifests of docs/guides/migrating.md work: each function starts with its first request, and is
 // scaled to zero again. Stack files of faas-cli are converted with weir generate.
 func TestMigrating(t *testing.T) {
 	r := sharedRelease(t)

@@ -27,7 +27,7 @@ func TestPrometheusCountsPodsOnce(t *testing.T) {
 	a.inject(t, "--zero-after=1h")
 	a.onlyPod(t)
 
-	page, err := os.ReadFile(root + "/docs/MONITORING.md")
+	page, err := os.ReadFile(root + "/docs/guides/monitoring.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -254,7 +254,7 @@ func (e scalingRecord) numbers(t *testing.T) numbers {
 }
 
 // checkFormula returns an error if a change does not follow from its numbers by
-// the formula of docs/SCALING.md.
+// the formula of docs/guides/scaling.md.
 func (e scalingRecord) checkFormula(n numbers) error {
 	load := n.stable
 	if n.panicking {

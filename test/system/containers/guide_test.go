@@ -9,7 +9,7 @@ import (
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
-const guide = "docs/CONTAINER.md"
+const guide = "docs/start/container.md"
 
 // TestGuide runs the commands of the container guide, for a user who has no image of this project.
 func TestGuide(t *testing.T) {

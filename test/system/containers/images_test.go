@@ -31,7 +31,7 @@ func TestImages(t *testing.T) {
 	if err := os.CopyFS(context, os.DirFS("testdata")); err != nil {
 		t.Fatal(err)
 	}
-	writeFile(t, filepath.Join(context, "Dockerfile"), codeBlock(t, "docs/CONTAINER.md", "dockerfile"))
+	writeFile(t, filepath.Join(context, "Dockerfile"), codeBlock(t, "docs/start/container.md", "dockerfile"))
 	podman(t, "build", "--pull-never", "--tag=localhost/function", context)
 
 	t.Run("function", testFunction)

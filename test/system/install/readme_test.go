@@ -70,11 +70,11 @@ func TestHelpNamesLimits(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v: %s", err, help)
 	}
-	table := readPage(t, "docs/CONFIG.md")
+	table := readPage(t, "docs/reference/fwatchdog-settings.md")
 	for _, name := range []string{"max_inflight", "max_queue", "max_memory", "max_pids", "max_fds", "min_disk"} {
 		row := regexp.MustCompile("(?m)^\\| `" + name + "` \\|[^|]+\\| `(.+?)`").FindStringSubmatch(table)
 		if row == nil {
-			t.Errorf("docs/CONFIG.md has no default of %s", name)
+			t.Errorf("docs/reference/fwatchdog-settings.md has no default of %s", name)
 		} else if want := name + "=" + row[1] + " "; !strings.Contains(string(help), want) {
 			t.Errorf("the help lacks %q", want)
 		}

@@ -20,7 +20,7 @@ import (
 // guideBlock returns the block of the machine guide that contains a text, after replacing pairs of old and new strings.
 func guideBlock(t *testing.T, text string, pairs ...string) string {
 	t.Helper()
-	guide, err := os.ReadFile(programtest.File("docs/MACHINE.md"))
+	guide, err := os.ReadFile(programtest.File("docs/start/machine.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
