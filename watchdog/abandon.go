@@ -96,7 +96,7 @@ func (b *abandonedWork) wait(r *http.Request, a *proxy.Abandoned, start time.Tim
 	case how == proxy.Answered && time.Since(abandoned) > reactionTime:
 		b.w.unanswered.reset()
 	case how == proxy.Overdue && b.w.cfg.MaxInflight > 0:
-		b.w.log.printf("%.20s %.200s was abandoned %s ago (%v), and the handler has not answered: freeing its slot. If the work takes that long, raise exec_timeout",
+		b.w.log.warnf("%.20s %.200s was abandoned %s ago (%v), and the handler has not answered: freeing its slot. If the work takes that long, raise exec_timeout",
 			r.Method, r.URL.EscapedPath(), b.limit, a.Cause)
 	}
 }

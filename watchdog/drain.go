@@ -58,7 +58,7 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 	if timeout.Err() == nil {
 		return nil
 	}
-	w.log.printf("shutdown_timeout of %s exceeded: aborting %d requests", w.cfg.ShutdownTimeout, w.running())
+	w.log.errorf("shutdown_timeout of %s exceeded: aborting %d requests", w.cfg.ShutdownTimeout, w.running())
 	w.rejectWaiting()
 	if w.running() == 0 || !w.reaper.Running() {
 		return nil

@@ -64,12 +64,12 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		} else if e.Unusable != "" {
 			reason = fmt.Sprintf("the handler listens only on %s; to use one of these, set upstream_url=http://HOST:PORT. %s", e.Unusable, w.ownPortsHint())
 		}
-		w.log.printf("not ready after %s: %s", e.After, reason)
+		w.log.warnf("not ready after %s: %s", e.After, reason)
 	case handler.NoPort:
-		w.log.printf("the handler has exited before it served a port; see its output for the cause. Only if that is a port: %s", w.ownPortsHint())
+		w.log.errorf("the handler has exited before it served a port; see its output for the cause. Only if that is a port: %s", w.ownPortsHint())
 	case handler.Kill:
 		parent.Tell(contract.Event{Kind: contract.EventKilled})
-		w.log.printf("warning: the handler still runs %s after SIGTERM (kill_grace): killing it. If it needs longer to save its data, raise kill_grace", e.Grace.Round(time.Millisecond))
+		w.log.warnf("warning: the handler still runs %s after SIGTERM (kill_grace): killing it. If it needs longer to save its data, raise kill_grace", e.Grace.Round(time.Millisecond))
 	case handler.Awake:
 		if e.Error {
 			w.log.failure("error: the handler stays awake " + e.Reason)
@@ -155,7 +155,7 @@ func (w *Watchdog) onChange(c handler.Change) {
 		w.log.printf("no request for %s: stopping the handler", c.Idle)
 	case c.To == handler.Stopping && errors.Is(c.Cause, handler.ErrWakeFailed):
 		w.metrics.wakes.WithLabelValues(wakeFailed).Inc()
-		w.log.printf("%v; the waiting requests get 502, and the next request starts it again, in %s at the earliest", c.Cause, c.Pause)
+		w.log.errorf("%v; the waiting requests get 502, and the next request starts it again, in %s at the earliest", c.Cause, c.Pause)
 	case c.To == handler.Asleep && c.Cause == handler.ErrIdle:
 		if !w.hibernation.counted {
 			w.metrics.sleeps.Inc()

@@ -23,7 +23,7 @@ func (w *Watchdog) newEvictor() *httpserver.Evictor {
 		OnEvict: func() {
 			if time.Since(logged) > time.Minute {
 				logged = time.Now()
-				w.log.printf("file descriptors are short: closing idle connections, whose clients must connect again; raise ulimit -n or max_fds to keep them")
+				w.log.warnf("file descriptors are short: closing idle connections, whose clients must connect again; raise ulimit -n or max_fds to keep them")
 			}
 			w.resources.RequestSample()
 		},

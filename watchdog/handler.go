@@ -27,7 +27,7 @@ func (w *Watchdog) newRunner() (runner, error) {
 		return w.forkRunner(), nil
 	case ModeStatic:
 		if _, err := os.Stat(w.cfg.StaticPath); err != nil {
-			w.log.printf("static_path: %v: all requests get a 404 response until it exists", err)
+			w.log.errorf("static_path: %v: all requests get a 404 response until it exists", err)
 		}
 		return static(w.cfg.StaticPath, w.cfg.StaticListing), nil
 	case ModeInproc:
@@ -73,7 +73,7 @@ func (w *Watchdog) forkRunner() runner {
 		MarshalRequest: w.cfg.MarshalRequest,
 		KillGrace:      w.cfg.KillGrace,
 		Lingering:      holdSlot,
-		Logf:           w.log.printf,
+		Logf:           w.log.warnf,
 		Examine:        modeHint(w.log),
 	}
 	h.Memory.Free = resource.NewFreeMemory()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"time"
 
@@ -42,7 +43,7 @@ func (h *hibernation) prepare() error {
 		return nil
 	}
 	if h.cfg.HandlerIdleTimeout <= 0 {
-		h.log.printf("warning: handler_sleep=hibernate has no effect until you set handler_idle_timeout")
+		h.log.warnf("warning: handler_sleep=hibernate has no effect until you set handler_idle_timeout")
 		return nil
 	}
 	h.dir = h.cfg.HibernateDir
@@ -71,7 +72,7 @@ func (h *hibernation) chooseDir() {
 	}
 	h.dir = first
 	h.noDisk = true
-	h.log.printf("warning: the handler will be stopped, not hibernated, because %v. Set hibernate_dir to a writable directory on a disk", diskfile.Check(first))
+	h.log.warnf("warning: the handler will be stopped, not hibernated, because %v. Set hibernate_dir to a writable directory on a disk", diskfile.Check(first))
 }
 
 func (h *hibernation) begun(e handler.Hibernation) {
@@ -96,7 +97,7 @@ func (h *hibernation) lost(e handler.Loss) {
 	text := fmt.Sprintf("these processes ended right after the wake-up, and their memory is lost: %.120s. "+
 		"If the server took the pause for a hang, raise the timeout of its workers", strings.Join(e.Processes, ", "))
 	parent.Tell(contract.Event{Kind: contract.EventLoss, Text: text})
-	h.logStop("warning: " + text)
+	h.logStop(slog.LevelWarn, "warning: "+text)
 }
 
 func (h *hibernation) refused(e handler.NoHibernation) {
@@ -108,7 +109,7 @@ func (h *hibernation) refused(e handler.NoHibernation) {
 	parent.Tell(contract.Event{Kind: contract.EventStopping, Text: reason})
 	if reason != h.refusal {
 		h.refusal = reason
-		h.logStop("warning: the handler cannot hibernate, and is stopped instead, because " + reason)
+		h.logStop(slog.LevelWarn, "warning: the handler cannot hibernate, and is stopped instead, because "+reason)
 	}
 }
 
@@ -118,7 +119,7 @@ func (h *hibernation) denyIOUring() {
 		return
 	}
 	if err := hibernate.DenyIOUring(); err != nil {
-		h.log.printf("warning: deny_io_uring has no effect (%v), so a handler that uses io_uring is stopped instead of hibernating", err)
+		h.log.warnf("warning: deny_io_uring has no effect (%v), so a handler that uses io_uring is stopped instead of hibernating", err)
 	}
 }
 
@@ -145,12 +146,12 @@ func (h *hibernation) onChange(c handler.Change) {
 		h.freed.Set(0)
 		h.results.WithLabelValues("lost").Inc()
 		parent.Tell(contract.Event{Kind: contract.EventStopping, Text: c.Cause.Error()})
-		h.logStop(fmt.Sprintf("error: %v. What it had only in memory is lost, and the next request starts it anew", c.Cause))
+		h.logStop(slog.LevelError, fmt.Sprintf("error: %v. What it had only in memory is lost, and the next request starts it anew", c.Cause))
 	}
 }
 
 // logStop logs a failure that an EventStopping or EventLoss has reported.
-func (h *hibernation) logStop(text string) {
+func (h *hibernation) logStop(level slog.Level, text string) {
 	parent.Tell(contract.Event{Kind: contract.EventFailure, Text: text, Repeats: true})
-	h.log.printf("%s", text)
+	h.log.logf(level, "%s", text)
 }

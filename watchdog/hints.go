@@ -28,7 +28,7 @@ func modeHint(log *logger) func(pid int) {
 		last = time.Now()
 		if found := handler.URLs(pid, false); len(found) > 0 {
 			logged = true
-			log.printf("the process of a request that takes long listens at %s: if it is an HTTP server, set mode=http and upstream_url=%s",
+			log.warnf("the process of a request that takes long listens at %s: if it is an HTTP server, set mode=http and upstream_url=%s",
 				strings.Join(found, ", "), found[0])
 		}
 	}

@@ -52,7 +52,7 @@ const maxReason = 4 << 10
 type lockFile struct {
 	path     string
 	suppress bool
-	printf   func(format string, args ...any)
+	log      *logger
 
 	ready atomic.Bool // the handler has been ready once
 
@@ -74,7 +74,7 @@ func (l *lockFile) removeStale() {
 		}
 	}
 	if err := os.Remove(path); err != nil && Locked(path) && !l.suppress {
-		l.printf("cannot remove an old lock file (%v), so exec probes always succeed: use HTTP probes, or set TMPDIR to a writable directory", err)
+		l.log.warnf("cannot remove an old lock file (%v), so exec probes always succeed: use HTTP probes, or set TMPDIR to a writable directory", err)
 	}
 	if path != "" {
 		_ = os.Remove(path + reasonSuffix)
@@ -102,14 +102,14 @@ func (l *lockFile) update(problem error) {
 	if problem != nil {
 		return
 	}
-	l.printf("Writing lock-file to: %s", path)
+	l.log.printf("Writing lock-file to: %s", path)
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o660)
 	switch {
 	case err != nil:
-		l.printf("cannot write the lock file (%v): requests are served, and -run-healthcheck works, but probes that test the file fail; "+
+		l.log.warnf("cannot write the lock file (%v): requests are served, and -run-healthcheck works, but probes that test the file fail; "+
 			"set TMPDIR to a writable directory, or set suppress_lock=true", err)
 	case lockInUse(f):
-		l.printf("the lock file %s belongs to another watchdog, so exec probes check that one; set another TMPDIR", path)
+		l.log.warnf("the lock file %s belongs to another watchdog, so exec probes check that one; set another TMPDIR", path)
 		l.removeReason()
 		_ = f.Close()
 	default:
@@ -166,9 +166,9 @@ func (l *lockFile) removeFiles() {
 	if l.file == nil {
 		return
 	}
-	l.printf("Removing lock-file : %s", l.path)
+	l.log.printf("Removing lock-file : %s", l.path)
 	if err := os.Remove(l.path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		l.printf("cannot remove the lock file (%v), so exec probes still succeed", err)
+		l.log.warnf("cannot remove the lock file (%v), so exec probes still succeed", err)
 	}
 	_ = l.file.Close()
 	l.file = nil

@@ -46,7 +46,7 @@ func (o oomLog) watch(ctx context.Context, nextSample func() <-chan struct{}) {
 		}
 		_ = wait.For(ctx, oomClaimTime)
 		if taken, _ := o.kills.Claim(left); taken > 0 && !o.shared {
-			o.log.printf("the kernel has killed a process in fwatchdog's cgroup because it is out of memory (OOM kill): %s", oomAdvice())
+			o.log.errorf("the kernel has killed a process in fwatchdog's cgroup because it is out of memory (OOM kill): %s", oomAdvice())
 		}
 	}
 }

@@ -25,13 +25,13 @@ func (o *output) open(stdout, stderr io.Writer, c *Config) {
 	o.stderr = logs.New(stderr)
 	o.log, o.accessLog = newLogger(o.stderr, c.LogFormat), newLogger(o.stderr.Batched(), c.LogFormat)
 	o.prefix, o.maxLine = c.PrefixLogs && o.log.json == nil, c.LogBufferSize
-	o.stderr.OnDropped = func(lines uint64) { o.log.printf("%d log lines dropped: nobody has read stderr", lines) }
+	o.stderr.OnDropped = func(lines uint64) { o.log.warnf("%d log lines dropped: nobody has read stderr", lines) }
 	if sameFile(stdout, stderr) {
 		o.stdout = o.stderr // two buffers would write into each other's lines
 		return
 	}
 	o.stdout = logs.New(stdout)
-	o.stdout.OnDropped = func(lines uint64) { o.log.printf("%d log lines dropped: nobody has read stdout", lines) }
+	o.stdout.OnDropped = func(lines uint64) { o.log.warnf("%d log lines dropped: nobody has read stdout", lines) }
 }
 
 func (o *output) shrink() {
@@ -73,7 +73,7 @@ func (o *output) copy(stream string, from *os.File) {
 		}
 	}
 	if err := process.CopyLines(o.lines(stream, to), from, o.maxLine, format); err != nil {
-		o.log.printf("read the handler's %s: %v", stream, err)
+		o.log.errorf("read the handler's %s: %v", stream, err)
 	}
 }
 

@@ -3,6 +3,7 @@ package watchdog
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -186,7 +187,7 @@ const (
 // nobody sends probes, until ctx is done. It ignores the function's ready_path.
 // While it is ready, it checks that after each measurement, which needs no timer.
 func (w *Watchdog) logReadiness(ctx context.Context) {
-	l := newReadinessLog(w.log.printf)
+	l := newReadinessLog(w.log.logf)
 	for ctx.Err() == nil {
 		sampled := w.resources.NextSample()
 		if status, _ := w.capacity(); status == http.StatusOK && l.logged == status && l.current == status && !w.supervisor.Refuses() {
@@ -205,15 +206,15 @@ func (w *Watchdog) logReadiness(ctx context.Context) {
 }
 
 type readinessLog struct {
-	printf  func(format string, args ...any)
+	logf    func(level slog.Level, format string, args ...any)
 	logged  int       // the status that was logged last
 	current int       // the status that was observed last
 	changes int       // number of changes since the last line
 	credit  time.Time // for the rate limit: each line adds readinessLogInterval
 }
 
-func newReadinessLog(printf func(format string, args ...any)) *readinessLog {
-	return &readinessLog{printf: printf, logged: http.StatusOK, current: http.StatusOK}
+func newReadinessLog(logf func(level slog.Level, format string, args ...any)) *readinessLog {
+	return &readinessLog{logf: logf, logged: http.StatusOK, current: http.StatusOK}
 }
 
 // observe logs status if it differs from the logged one and the rate allows it.
@@ -234,9 +235,9 @@ func (l *readinessLog) observe(now time.Time, status int, reason string) {
 		suffix = fmt.Sprintf(" (%d changes since the last line about this)", l.changes)
 	}
 	if status == http.StatusOK {
-		l.printf("/_/ready returns 200 again%s", suffix)
+		l.logf(slog.LevelInfo, "/_/ready returns 200 again%s", suffix)
 	} else {
-		l.printf("/_/ready returns %d: %s%s", status, reason, suffix)
+		l.logf(slog.LevelWarn, "/_/ready returns %d: %s%s", status, reason, suffix)
 	}
 	l.logged, l.changes = status, 0
 }

@@ -2,6 +2,7 @@ package watchdog
 
 import (
 	"fmt"
+	"log/slog"
 	"net/http"
 	"slices"
 	"strings"
@@ -85,7 +86,7 @@ func TestReadyWithQueue(t *testing.T) {
 
 func TestReadinessLog(t *testing.T) {
 	var lines []string
-	l := newReadinessLog(func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) })
+	l := newReadinessLog(func(_ slog.Level, format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) })
 	now := time.Unix(0, 0)
 	observe := func(status int, reason string, times int) {
 		for range times {
@@ -110,7 +111,7 @@ func TestReadinessLog(t *testing.T) {
 
 func TestReadinessLogIsRateLimited(t *testing.T) {
 	var lines []string
-	l := newReadinessLog(func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) })
+	l := newReadinessLog(func(_ slog.Level, format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) })
 	now := time.Unix(0, 0)
 	const hour = int(time.Hour / readinessPollInterval)
 	for i := range hour {
