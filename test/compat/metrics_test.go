@@ -25,7 +25,7 @@ import (
 // are read from their collectors.
 var rareMetrics = []string{
 	"weir_monitor_requests_total", "weir_pod_refusals_total", "weir_repeats_total", "weir_scale_decisions_total", "weir_starting_pages_total",
-	"weir_slept_early", "weir_waiting_for_room",
+	"weir_slept_early", "weir_wait_seconds", "weir_waiting_for_room",
 }
 
 // checkMetrics lists the metrics of programs that have been used, with their types and labels.

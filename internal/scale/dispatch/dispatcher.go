@@ -39,6 +39,7 @@ type Dispatcher struct {
 	// queue holds the clients' requests, asyncQueue the asynchronous calls.
 	queue, asyncQueue waitList
 	lastTicket        uint64
+	waitClock         waitClock
 	// calls is how many asynchronous calls have a slot. overtaken is how many clients have got one
 	// while calls were queued, since the last call did.
 	calls, overtaken int
@@ -202,6 +203,10 @@ func (d *Dispatcher) enqueue(w *Waiter) (queued bool) {
 	if !w.waiting {
 		d.startWaiting(w, now)
 	}
+	if d.queued() == 0 {
+		d.waitClock = waitClock{cause: d.waitCause(e), since: now}
+	}
+	d.waitClock.addTo(w, -1, now)
 	w.queued, w.err = true, nil
 	first := d.queueOf(w).insert(w)
 	w.notifyPlaced(false)
@@ -373,6 +378,7 @@ func (d *Dispatcher) failQueued(w *Waiter, err error, now time.Time) {
 
 func (d *Dispatcher) dequeue(w *Waiter, now time.Time) {
 	w.queued = false
+	d.waitClock.addTo(w, 1, now)
 	d.queueOf(w).remove(w)
 	d.stopWaiting(w, now)
 	if d.queued() == 0 && d.watching {

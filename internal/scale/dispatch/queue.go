@@ -50,6 +50,7 @@ func (d *Dispatcher) serveQueue(e *fleet.Entry) (next time.Duration, dependencyC
 		d.watching = false
 		return 0, nil, false
 	}
+	d.waitClock.set(d.waitCause(e), now)
 	if d.waiting.n > 0 { // not only monitors
 		d.startWake(e, now)
 	}

@@ -37,6 +37,8 @@ type Waiter struct {
 	err      error
 	// coldStart: the request arrived when no pod had started, and has had no response.
 	coldStart bool
+	// waits is valid while the request is not queued; see waitClock.
+	waits [waitCauses]time.Duration
 	// overflowed: the request went to a pod's queue because the gateway could not hold it any longer.
 	overflowed bool
 	// willConnect is set by WillConnect, connection by Connect.

@@ -341,6 +341,7 @@ func (inv *invocation) modifyResponse(status int, h http.Header) {
 	}
 	inv.prefix.fixRedirect(inv.r, status, h)
 	inv.setClientHeaders(h)
+	inv.addServerTiming(h)
 }
 
 // finish counts and logs the request, and releases its buffers.
@@ -365,6 +366,7 @@ func (inv *invocation) finish() {
 		inv.dispatcher.Done(!inv.waiter.Async && (inv.rejectionForwarded || inv.errorResponse != nil && status == http.StatusServiceUnavailable))
 	}
 	inv.countOutcome(inv.start.Add(duration))
+	inv.observeWaits()
 	inv.endTrace(status)
 	inv.log(status, duration)
 }

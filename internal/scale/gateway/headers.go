@@ -80,6 +80,7 @@ var closeValue = []string{"close"}
 func (inv *invocation) setResponseHeaders(h http.Header) {
 	inv.request.ResponseFields.ApplyTo(h)
 	inv.setClientHeaders(h)
+	inv.addServerTiming(h)
 }
 
 // setClientHeaders sets the headers for CORS and for the client's connection.

@@ -41,7 +41,7 @@ func (inv *invocation) log(status int, duration time.Duration) {
 	}
 	log.LogAttrs(context.Background(), level, "request",
 		slog.String("function", inv.dispatcher.Name()), slog.String("method", inv.r.Method), slog.String("path", loggedPath(inv.r.RequestURI)),
-		slog.Int("status", status), slog.Duration("duration", duration), slog.Duration("waited", inv.waited),
+		slog.Int("status", status), slog.Duration("duration", duration), slog.Duration("waited", inv.waited), inv.waitsAttr(),
 		slog.Int("attempts", inv.attempts), slog.String("call_id", inv.callID), reason)
 }
 

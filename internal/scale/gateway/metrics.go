@@ -24,7 +24,7 @@ type metrics struct {
 	dispatch                                    prometheus.Collector
 	invocations, retries, errors, podRejections *prometheus.CounterVec
 	monitors, startingPages                     *prometheus.CounterVec
-	seconds                                     *prometheus.HistogramVec
+	seconds, waits                              *prometheus.HistogramVec
 
 	mu sync.RWMutex
 	// finished contains the series of invocations and seconds by function, because a lookup by labels is slow.
@@ -49,6 +49,8 @@ func newMetrics(dispatch prometheus.Collector) *metrics {
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "gateway_functions_seconds",
 			Help:    "Duration of requests, including the time waiting for a pod.",
 			Buckets: []float64{.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 120}}, []string{"function_name", "code"}),
+		waits: prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "weir_wait_seconds",
+			Help: "Time that HTTP requests were queued, whether or not they were served.", Buckets: waitBuckets}, []string{"function_name", "cause"}),
 		retries:       counter("weir_repeats_total", "Retried requests by why the previous attempt failed.", "cause"),
 		errors:        counter("weir_refusals_total", "Requests that the gateway answered with an error of its own.", "reason"),
 		podRejections: counter("weir_pod_refusals_total", "Attempts rejected by a pod's fwatchdog or of-watchdog.", "reason"),
@@ -72,7 +74,7 @@ func (g *Gateway) MetricsHandler(more ...prometheus.Collector) http.Handler {
 
 // collectors returns all metrics. Those of the dispatchers are first, because they forget deleted functions.
 func (m *metrics) collectors() []prometheus.Collector {
-	return []prometheus.Collector{m.dispatch, m.invocations, m.seconds, m.retries, m.errors, m.podRejections, m.monitors, m.startingPages}
+	return []prometheus.Collector{m.dispatch, m.invocations, m.seconds, m.waits, m.retries, m.errors, m.podRejections, m.monitors, m.startingPages}
 }
 
 // Describe implements prometheus.Collector.
@@ -95,7 +97,7 @@ func (m *metrics) forget(ref function.Ref) {
 	defer m.mu.Unlock()
 	delete(m.finished, ref.String())
 	name := prometheus.Labels{"function_name": ref.String()}
-	for _, v := range []interface{ DeletePartialMatch(prometheus.Labels) int }{m.invocations, m.seconds, m.retries, m.errors, m.podRejections, m.monitors, m.startingPages} {
+	for _, v := range []interface{ DeletePartialMatch(prometheus.Labels) int }{m.invocations, m.seconds, m.waits, m.retries, m.errors, m.podRejections, m.monitors, m.startingPages} {
 		v.DeletePartialMatch(name)
 	}
 }

@@ -1,0 +1,74 @@
+package dispatch
+
+import (
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// waitCause is why the requests of a function are queued.
+type waitCause int
+
+const (
+	forRoom waitCause = iota
+	forStart
+	forDependency
+	forResources
+	forSlot
+	waitCauses
+)
+
+var waitCauseNames = [waitCauses]string{
+	forRoom: contract.RejectRoom, forStart: contract.WaitStart, forDependency: "dependency", forResources: "resources", forSlot: contract.WaitSlot,
+}
+
+// waitClock sums up how long each cause has applied. All queued requests have the same cause at one time, so
+// the waits of each are the difference of two readings.
+type waitClock struct {
+	cause  waitCause
+	since  time.Time
+	totals [waitCauses]time.Duration
+}
+
+func (c *waitClock) set(cause waitCause, now time.Time) {
+	c.totals[c.cause] += now.Sub(c.since)
+	c.cause, c.since = cause, now
+}
+
+// addTo adds the present reading to a request's waits: with the sign -1 when it is queued, and 1 when it leaves.
+func (c *waitClock) addTo(w *Waiter, sign time.Duration, now time.Time) {
+	c.set(c.cause, now)
+	for cause, total := range c.totals {
+		w.waits[cause] += sign * total
+	}
+}
+
+// waitCause returns the present cause. The caller holds the lock.
+func (d *Dispatcher) waitCause(e *fleet.Entry) waitCause {
+	if d.awaitsDependency() {
+		return forDependency
+	}
+	cause := forStart
+	if e.Function().Memory.WaitingReason != "" {
+		cause = forRoom
+	}
+	for _, p := range e.Pods() {
+		if p.State() == fleet.Started {
+			if !p.Status().LacksResources {
+				return forSlot
+			}
+			cause = forResources
+		}
+	}
+	return cause
+}
+
+// Waits yields how long the request was queued for each cause, over all of its attempts.
+func (w *Waiter) Waits(yield func(cause string, d time.Duration) bool) {
+	for cause, d := range w.waits {
+		if d > 0 && !yield(waitCauseNames[cause], d) {
+			return
+		}
+	}
+}
