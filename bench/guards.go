@@ -19,6 +19,9 @@ const (
 	fewRuns    = 2
 	// maxLostPercent applies to the requests of a load that survives without guards.
 	maxLostPercent = 1
+	// A first burst may take maxSlowdown times as long as without guards, plus maxDelaySeconds.
+	maxSlowdown     = 1.25
+	maxDelaySeconds = 1
 )
 
 // guards runs the workloads in a memory cgroup, with all guards off and with the default ones. It needs root.
@@ -27,9 +30,7 @@ func guards(ctx context.Context, s settings, r *report) error {
 	if len(trials) == 0 {
 		return fmt.Errorf(`no row matches %q; a row is a name in bench/workloads.go with ", cold", ", warm" or ", scarce CPU"`, &s.rows)
 	}
-	rows := [][]string{{"load", "limit, MiB",
-		"with guards: runs", "served / rejected / failed", "OOM kills", "seconds per run",
-		"without: runs", "served / rejected / failed", "OOM kills", "seconds per run"}}
+	var sums guardSummary
 	for _, t := range trials {
 		with, without, err := t.compare(ctx, s)
 		switch {
@@ -44,12 +45,15 @@ func guards(ctx context.Context, s settings, r *report) error {
 			continue
 		}
 		for i, name := range t.rows {
-			rows = append(rows, slices.Concat([]string{name, fmt.Sprint(t.limitMiB)}, with[i].cells(), without[i].cells()))
+			sums.add(t.name, with[i], without[i])
 			// After a kill in an earlier row, the program may be gone.
 			requireGuarded(r, name, with[i], anyKill(without[:i+1]))
+			if t.firstBurst {
+				requireFast(r, name, with[i], without[i])
+			}
 		}
 	}
-	r.addTable(rows)
+	r.addTable(sums.rows())
 	return nil
 }
 
@@ -66,6 +70,13 @@ func requireGuarded(r *report, row string, with outcome, killedWithout bool) {
 		fmt.Sprintf("%s, %.1f %% lost", kills, with.lostPercent()), with.kills == 0 && with.lostPercent() <= maxLostPercent)
 }
 
+// requireFast adds the requirement for the time of a first burst.
+func requireFast(r *report, row string, with, without outcome) {
+	limit := maxSlowdown*without.secondsPerRun() + maxDelaySeconds
+	seconds := with.secondsPerRun()
+	r.addRequirement(row+": time", fmt.Sprintf("≤ %.1f s", limit), fmt.Sprintf("%.1f s", seconds), seconds <= limit)
+}
+
 // trial is a workload that gets its traffic once for each row, after a single start.
 type trial struct {
 	workload
@@ -77,12 +88,12 @@ type trial struct {
 func selectTrials(wanted func(row string) bool) (trials []trial) {
 	for _, w := range workloads {
 		cold, warm, scarce := w.name+", cold", w.name+", warm", w.name+", scarce CPU"
-		if wanted(warm) {
+		if wanted(warm) && !w.firstBurst {
 			trials = append(trials, trial{w, 0, []string{cold, warm}})
 		} else if wanted(cold) {
 			trials = append(trials, trial{w, 0, []string{cold}})
 		}
-		if wanted(scarce) {
+		if wanted(scarce) && !w.firstBurst {
 			trials = append(trials, trial{w, w.scarceCPU, []string{scarce}})
 		}
 	}
@@ -149,10 +160,7 @@ func (o outcome) lostPercent() float64 {
 	return 100 * float64(o.rejected+o.failed) / float64(o.served+o.rejected+o.failed)
 }
 
-func (o outcome) cells() []string {
-	return []string{fmt.Sprint(o.runs), fmt.Sprintf("%d / %d / %d", o.served, o.rejected, o.failed),
-		fmt.Sprint(o.kills), fmt.Sprintf("%.1f", o.seconds/float64(o.runs))}
-}
+func (o outcome) secondsPerRun() float64 { return o.seconds / float64(o.runs) }
 
 func anyKill(outcomes []outcome) bool {
 	return slices.ContainsFunc(outcomes, func(o outcome) bool { return o.kills > 0 })

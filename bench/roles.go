@@ -36,6 +36,7 @@ var roles = map[string]func(addr string, args []string) error{
 	"auto":         autoHandler,
 	"allocator":    allocator,
 	"garbage":      garbageHandler,
+	"harmless":     harmlessHandler,
 	"stand-in":     standIn,
 	// Programs for comparison.
 	"reverseproxy": reverseProxy,

@@ -63,7 +63,7 @@ func impatient(times int, patience time.Duration) traffic {
 	}
 }
 
-// withStream keeps an event stream open during other traffic. It counts as served if it lasts.
+// withStream keeps a response open during other traffic. It counts as served if it lasts.
 func withStream(path string, other traffic) traffic {
 	return func(ctx context.Context, c *caller) {
 		ctx, cancel := context.WithCancel(ctx)

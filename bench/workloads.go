@@ -15,6 +15,8 @@ import (
 type workload struct {
 	name     string
 	limitMiB int64
+	// firstBurst means that the load is harmless, runs only cold, and must be about as fast as without guards.
+	firstBurst bool
 	// scarceCPU is a quota in processors that slows the program down.
 	scarceCPU float64
 	// setup is for sh. It runs outside the cgroup, so that the page cache of the program is not charged to the first run.
@@ -30,6 +32,7 @@ const (
 	makeVideo  = "ffmpeg -v error -f lavfi -i testsrc=size=1366x768:rate=20:duration=1.5 -pix_fmt yuv420p -preset ultrafast video.mp4"
 	makeImages = "convert -size 800x600 gradient:red-blue small.jpg; convert small.jpg -sample 4800x3600 large.jpg"
 	gunicorn   = "gunicorn --threads 8 --bind 127.0.0.1:$PORT app:app"
+	harmless   = "'$BENCH' role harmless 127.0.0.1:$PORT"
 )
 
 // mixedImages has a tenth of large images. They come in pairs, as happens now and then in a random order.
@@ -75,6 +78,26 @@ var workloads = []workload{
 		name: "Node", limitMiB: 128, scarceCPU: 0.1, setup: "node --check garbage.js",
 		mode: "http", command: "node garbage.js $PORT",
 		traffic: closedLoop(6, 200, "/"),
+	},
+	{
+		name: "80 slow requests", limitMiB: 256, firstBurst: true,
+		mode: "http", command: harmless,
+		traffic: closedLoop(80, 80, "/slow"),
+	},
+	{
+		name: "60 token streams", limitMiB: 256, firstBurst: true,
+		mode: "http", command: harmless,
+		traffic: closedLoop(60, 60, "/tokens"),
+	},
+	{
+		name: "40 shell lines", limitMiB: 128, firstBurst: true,
+		mode: "streaming", command: "sh -c 'sleep 2; echo done'",
+		traffic: closedLoop(40, 40, "/"),
+	},
+	{
+		name: "a page beside a heavy job", limitMiB: 256, firstBurst: true,
+		mode: "http", command: harmless,
+		traffic: withStream("/export", closedLoop(4, 160, "/page")),
 	},
 }
 
