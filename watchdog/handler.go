@@ -3,6 +3,7 @@ package watchdog
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"os"
 	"strconv"
@@ -12,7 +13,6 @@ import (
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/fwatchdog/admission"
 	"github.com/weir-run/weir/internal/fwatchdog/fork"
-	"github.com/weir-run/weir/internal/host/resource"
 )
 
 // runner passes an admitted request to the handler. exec and write are deadlines; zero
@@ -65,7 +65,8 @@ func (w *Watchdog) forkRunner() runner {
 		Stderr:         w.output.lines("stderr", w.stderr),
 		PrefixLogs:     w.output.prefix,
 		LogBufferSize:  w.cfg.LogBufferSize,
-		Log:            w.log.timestamped(),
+		Log:            w.log.timestamped(slog.LevelInfo),
+		ErrorLog:       w.log.timestamped(slog.LevelError),
 		Debug:          w.output.lines("stdout", w.stdout),
 		CombineOutput:  w.cfg.CombineOutput,
 		WriteDebug:     w.cfg.WriteDebug,
@@ -76,7 +77,7 @@ func (w *Watchdog) forkRunner() runner {
 		Logf:           w.log.warnf,
 		Examine:        modeHint(w.log),
 	}
-	h.Memory.Free = resource.NewFreeMemory()
+	h.Memory.Free = w.newFreeMemory()
 	eventStream := isEventStream(w.cfg.ContentType)
 	deadline := func(rw http.ResponseWriter, exec, write time.Time) time.Time {
 		if eventStream {

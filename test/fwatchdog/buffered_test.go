@@ -43,10 +43,10 @@ func TestBufferedBodiesStayWithinMemory(t *testing.T) {
 	t.Parallel()
 	const fits, tooLong, noMemory = 33_000_000, 80_000_000, "not enough memory to buffer"
 	output := func(size int) string { return fmt.Sprintf("head -c %d /dev/zero", size) }
-	classic := startWithLittleMemory(t, "classic", runHeader, "max_memory=off").ready()
-	marshal := startWithLittleMemory(t, "classic", runHeader, "max_memory=off", "marshal_request=true").ready()
-	serializing := startWithLittleMemory(t, "serializing", runHeader, "max_memory=off", "max_body=100Gi").ready()
-	proxy := startWithLittleMemory(t, "http", "exec "+child(t, "http"), "max_memory=off", "http_buffer_req_body=true").ready()
+	classic := startWithLittleMemory(t, "classic", runHeader, "max_memory=100Gi").ready()
+	marshal := startWithLittleMemory(t, "classic", runHeader, "max_memory=100Gi", "marshal_request=true").ready()
+	serializing := startWithLittleMemory(t, "serializing", runHeader, "max_memory=100Gi", "max_body=100Gi").ready()
+	proxy := startWithLittleMemory(t, "http", "exec "+child(t, "http"), "max_memory=100Gi", "http_buffer_req_body=true").ready()
 	for i, c := range []struct {
 		w       *fwatchdog
 		command string

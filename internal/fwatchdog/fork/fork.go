@@ -106,6 +106,8 @@ type Handler struct {
 	// the deadline that applies from then on.
 	Turns  *turns.Scheduler
 	Paused func(w http.ResponseWriter, r *http.Request, paused bool) time.Time
+	// ErrorLog, if set, gets the lines about failures instead of Log.
+	ErrorLog io.Writer
 	// Logf, if set, logs warnings.
 	Logf func(format string, args ...any)
 
@@ -144,6 +146,7 @@ type Handler struct {
 	baseEnv   []string // variables in Environ that a request cannot replace
 	headerEnv []string // Http_… in Environ: a request header replaces them
 	logger    *log.Logger
+	failures  *log.Logger
 }
 
 func (h *Handler) init() {
@@ -153,6 +156,10 @@ func (h *Handler) init() {
 		out = io.Discard
 	}
 	h.logger = log.New(out, "", log.LstdFlags)
+	h.failures = h.logger
+	if h.ErrorLog != nil {
+		h.failures = log.New(h.ErrorLog, "", log.LstdFlags)
+	}
 	if h.Debug == nil {
 		h.Debug = out
 	}
@@ -237,7 +244,7 @@ func (h *Handler) classic(w http.ResponseWriter, r *http.Request, deadline time.
 	input, err := h.readBody(w, r, deadline)
 	if err != nil {
 		if h.WriteDebug {
-			h.logger.Printf("Error=%s, ReadLen=0", err)
+			h.failures.Printf("Error=%s, ReadLen=0", err)
 		}
 		return err
 	}
@@ -309,10 +316,10 @@ func (h *Handler) printOutput(out *requestbody.Buffer, write func(piece []byte))
 // classicError logs an error. It adds the output to an ExitError, or closes it.
 func (h *Handler) classicError(err error, out *requestbody.Buffer) error {
 	if errors.Is(err, context.DeadlineExceeded) {
-		h.logger.Printf("Killing process: %s", strings.Join(h.Command, " "))
+		h.failures.Printf("Killing process: %s", strings.Join(h.Command, " "))
 	}
 	if h.WriteDebug {
-		h.logger.Printf("Success=false, Error=%s", err)
+		h.failures.Printf("Success=false, Error=%s", err)
 		h.printOutput(out, func(piece []byte) { h.logger.Printf("Out=%s", piece) })
 	}
 	if exit, ok := errors.AsType[*ExitError](err); ok {

@@ -6,15 +6,13 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
 )
 
 // cgroup finds the cgroup of this process for one controller, and the cgroups
-// above it that are visible here. If it cannot, the guard is off: no request is rejected
-// because of a guess.
+// above it that are visible here.
 type cgroup struct {
 	files
 	controller string
@@ -238,133 +236,6 @@ func (c *cgroup) contains(dir string) bool {
 		}
 	}
 	return false
-}
-
-// memory reads the memory cgroup. The usage does not include caches, which the kernel frees
-// before it kills processes. The kubelet counts active file pages as used; by that measure, a
-// function that reads a file of 230 MB in 256 MiB would be rejected for most of the time.
-type memory struct {
-	cgroup
-	host       machineMemory
-	ignoreHigh bool
-	hostTotal  uint64 // 0 until it is known
-	lowest     uint64 // limit of our cgroup and of all above it, visible or not; 0 if unknown
-}
-
-// newMemory returns a source with a sample for each memory cgroup that limits this
-// process. If there is none, it compares our cgroup with the memory of the
-// machine. macOS has no cgroups, so its only sample is the whole machine.
-func newMemory(root fs.FS) Source {
-	if _, host := root.(hostFS); host && runtime.GOOS == "darwin" {
-		return machineMemory(readMachineMemory)
-	}
-	return &memory{cgroup: cgroup{files: files{root: root}, controller: "memory"}, host: readMachineMemory}
-}
-
-func (m *memory) Read(dst []Sample) ([]Sample, error) {
-	if m.hostTotal == 0 {
-		m.hostTotal, _, _ = m.host() // used as the limit of a cgroup that has none
-	}
-	if err := m.locate(); err != nil {
-		return dst, err
-	}
-	all, err := m.readLevels(dst)
-	if err == nil {
-		return all, nil
-	}
-	m.reset() // the process may have been moved
-	if m.locate() != nil {
-		return dst, err
-	}
-	return m.readLevels(dst)
-}
-
-func (m *memory) readLevels(dst []Sample) ([]Sample, error) {
-	all, err := m.appendLevels(dst, m.readLevel)
-	if err != nil {
-		if errors.Is(err, fs.ErrNotExist) && m.isRoot() {
-			return m.host.Read(dst)
-		}
-		return dst, err
-	}
-	own := &all[len(dst)]
-	limited := false
-	for _, s := range all[len(dst):] {
-		limited = limited || s.Limit > 0 && s.Limit <= m.lowest
-	}
-	switch {
-	case m.lowest > 0 && !limited: // the limit of a cgroup that is not visible
-		own.Limit = m.lowest
-	case len(all) == len(dst)+1 && own.Limit == 0:
-		own.Limit = m.hostTotal
-	}
-	return all, nil
-}
-
-// The fields of memory.stat with caches: file pages, including mapped ones but not tmpfs and
-// locked pages, and in version 2 also entries of directories.
-var (
-	cachesV1 = []string{"total_inactive_file", "total_active_file"}
-	cachesV2 = []string{"inactive_file", "active_file", "slab_reclaimable"}
-)
-
-func (m *memory) readLevel(dir string, own bool) (s Sample, err error) {
-	usage, limit, caches := "/memory.usage_in_bytes", "/memory.limit_in_bytes", cachesV1
-	if m.v2 {
-		usage, limit, caches = "/memory.current", "/memory.max", cachesV2
-	}
-	if s.Limit, err = m.limit(dir + limit); err != nil {
-		return s, err
-	}
-	if m.v2 && !m.ignoreHigh {
-		// Above memory.high, the kernel kills nothing, but slows the processes down until requests stall.
-		// If the file cannot be read, memory.max still applies.
-		if high, _ := m.limit(dir + "/memory.high"); high > 0 && (s.Limit == 0 || high < s.Limit) {
-			s.Limit = high
-		}
-	}
-	if s.Limit = m.effective(s.Limit); s.Limit == 0 && !own {
-		return s, nil
-	}
-	if s.Used, err = m.number(dir + usage); err != nil {
-		return s, incomplete(err)
-	}
-	stat, err := m.text(dir + "/memory.stat")
-	if errors.Is(err, fs.ErrNotExist) { // as in gVisor; caches then count as used
-		return s, nil
-	}
-	if err != nil {
-		return s, err
-	}
-	for i, name := range caches {
-		cache, ok := field(stat, name)
-		if i == 0 && !ok {
-			return s, fmt.Errorf("%s/memory.stat: no %s: %w", dir, name, errFormat)
-		}
-		s.Used -= min(s.Used, cache)
-	}
-	if own {
-		lowest, _ := field(stat, "hierarchical_memory_limit") // only in version 1
-		m.lowest = m.effective(lowest)
-	}
-	return s, nil
-}
-
-// effective returns limit, or 0 if it has no effect because the machine does not
-// have more memory.
-func (m *memory) effective(limit uint64) uint64 {
-	if limit >= noLimit || m.hostTotal > 0 && limit >= m.hostTotal {
-		return 0
-	}
-	return limit
-}
-
-// isRoot reports whether the topmost visible cgroup is the root of version 2. Only
-// the root has a memory.stat but no memory.current: its usage is that of the
-// machine.
-func (m *memory) isRoot() bool {
-	_, err := fs.Stat(m.root, m.dirs[len(m.dirs)-1]+"/memory.stat")
-	return m.v2 && err == nil
 }
 
 // pids reads the pids cgroup, which counts processes and threads. The limit per user

@@ -45,9 +45,13 @@ const (
 	hostTasks, hostLimit     = 1042, 63317
 )
 
+// machine is the last sample if no cgroup has a limit.
+var machine = Sample{100 * mib, 100*mib + hostAvailable}
+
 func memoryOf(root fs.FS) *memory {
 	m := newMemory(root).(*memory)
 	m.host = func() (total, available uint64, err error) { return hostTotal, hostAvailable, nil }
+	m.share.measure = func() uint64 { return machine.Used }
 	return m
 }
 
@@ -57,38 +61,37 @@ var trees = []struct {
 	name         string
 	memory, pids []Sample
 }{
-	{"v1-host", []Sample{{200 * mib, hostTotal}}, []Sample{{31, 0}, {77, 20896}}},
+	{"v1-host", []Sample{{200 * mib, 0}, machine}, []Sample{{31, 0}, {77, 20896}}},
 	{"v1-container", []Sample{{140 * mib, 256 * mib}}, []Sample{{12, 100}}},
 	{"v1-container-namespace", []Sample{{140 * mib, 256 * mib}}, []Sample{{12, 0}, {hostTasks, hostLimit}}},
 	{"v1-pod", []Sample{{140 * mib, 512 * mib}}, []Sample{{12, 0}, {hostTasks, hostLimit}}},
 	{"v1-nested", []Sample{{140 * mib, 0}, {240 * mib, 512 * mib}}, []Sample{{12, 0}, {15, 100}}},
-	{"v1-64k-pages", []Sample{{140 * mib, hostTotal}}, []Sample{{12, 100}}},
+	{"v1-64k-pages", []Sample{{140 * mib, 0}, machine}, []Sample{{12, 100}}},
 	{"v2-nested", []Sample{{200 * mib, 400 * mib}, {680 * mib, 800 * mib}}, []Sample{{31, 64}, {90, 500}}},
-	{"v2-unlimited", []Sample{{200 * mib, hostTotal}}, []Sample{{31, 0}, {hostTasks, hostLimit}}},
-	{"v2-root", []Sample{{2000 * mib, hostTotal}}, []Sample{{hostTasks, hostLimit}}},
+	{"v2-unlimited", []Sample{{200 * mib, 0}, machine}, []Sample{{31, 0}, {hostTasks, hostLimit}}},
+	{"v2-root", []Sample{machine}, []Sample{{hostTasks, hostLimit}}},
 	{"v2-not-delegated", []Sample{{700 * mib, 1024 * mib}}, []Sample{{90, 500}}},
 	{"v2-container", []Sample{{140 * mib, 256 * mib}}, []Sample{{12, 100}}},
 	{"v2-container-namespace", []Sample{{140 * mib, 256 * mib}}, []Sample{{12, 100}}},
 	{"v2-above-namespace", []Sample{{140 * mib, 256 * mib}, {340 * mib, 512 * mib}}, []Sample{{12, 100}}},
-	{"v2-beside-namespace", nil, nil},
+	{"v2-beside-namespace", []Sample{machine}, nil},
 	{"v2-renamed", []Sample{{140 * mib, 256 * mib}}, []Sample{{12, 100}}},
 	{"v2-several-mounts", []Sample{{140 * mib, 256 * mib}, {240 * mib, 512 * mib}, {640 * mib, 1024 * mib}}, []Sample{{12, 100}, {20, 200}}},
-	{"v2-no-memory", nil, []Sample{{12, 100}}},
+	{"v2-no-memory", []Sample{machine}, []Sample{{12, 100}}},
 	{"hybrid-v1", []Sample{{140 * mib, 256 * mib}}, []Sample{{hostTasks, hostLimit}}},
 	{"hybrid-v2", []Sample{{140 * mib, 256 * mib}}, []Sample{{12, 100}}},
-	{"over-the-machine", []Sample{{140 * mib, hostTotal}}, []Sample{{12, 0}, {hostTasks, hostLimit}}},
+	{"over-the-machine", []Sample{{140 * mib, 0}, machine}, []Sample{{12, 0}, {hostTasks, hostLimit}}},
 	{"less-than-cache", []Sample{{0, 256 * mib}}, []Sample{{12, 8}}},
 	{"garbage-above", []Sample{{140 * mib, 256 * mib}, {640 * mib, 1024 * mib}}, []Sample{{12, 100}}},
 	{"garbage-own", nil, nil},
 	{"garbage-stat", nil, nil},
-	{"garbage-paths", nil, []Sample{{hostTasks, hostLimit}}},
-	{"no-mount", nil, nil},
-	{"no-controllers", nil, []Sample{{hostTasks, hostLimit}}},
+	{"garbage-paths", []Sample{machine}, []Sample{{hostTasks, hostLimit}}},
+	{"no-mount", []Sample{machine}, nil},
+	{"no-controllers", []Sample{machine}, []Sample{{hostTasks, hostLimit}}},
 }
 
 func TestMemoryOfTheMachine(t *testing.T) {
-	t.Setenv("HOST_PROC", t.TempDir()) // gopsutil must not follow it
-	got, err := machineMemory(readMachineMemory).Read(nil)
+	got, err := newMachineMemory(newHostFS()).Read(nil)
 	if err != nil || len(got) != 1 || got[0].Used == 0 || got[0].Used >= got[0].Limit {
 		t.Errorf("%v, %v", got, err)
 	}
@@ -194,9 +197,9 @@ func TestChangedCgroupLimits(t *testing.T) {
 	for _, limit := range []struct {
 		text string
 		want uint64
-	}{{"268435456\n", 256 * mib}, {"536870912\n", 512 * mib}, {"104857600\n", 100 * mib}, {"max\n", hostTotal}} {
+	}{{"268435456\n", 256 * mib}, {"536870912\n", 512 * mib}, {"104857600\n", 100 * mib}, {"max\n", 0}} {
 		root["sys/fs/cgroup/memory.max"].Data = []byte(limit.text)
-		if got, err := m.Read(nil); err != nil || !slices.Equal(got, []Sample{{140 * mib, limit.want}}) {
+		if got, err := m.Read(nil); err != nil || got[0] != (Sample{140 * mib, limit.want}) {
 			t.Errorf("memory.max %q: %v, %v", limit.text, got, err)
 		}
 	}
@@ -524,7 +527,7 @@ func TestMemoryInContainer(t *testing.T) {
 			h := startHelperIn(t, fmt.Sprintf(`echo $$ > %s/cgroup.procs; exec %s sh -ec 'mount --bind %s %s; exec "$0" "$@"' "$0" "$@"`,
 				l.inner, unshare, l.inner, l.top), 0, 0)
 			got := h.read(t, "memory")
-			if len(got) != 1 || got[0].Used == 0 {
+			if len(got) == 0 || got[0].Used == 0 {
 				t.Errorf("%v", got)
 			}
 			// Version 1 shows limits above the mounted cgroup.
@@ -605,7 +608,7 @@ func FuzzCgroupFiles(f *testing.F) {
 				source Source
 				limit  uint64
 				count  int
-			}{{memoryOf(root), hostTotal, 1}, {newPids(root), hostLimit, 2}} {
+			}{{memoryOf(root), hostTotal, 2}, {newPids(root), hostLimit, 2}} {
 				got, err := c.source.Read(nil)
 				if (err == nil) != (len(got) > 0) || len(got) > c.count {
 					t.Fatalf("%s: %v, %v", name, got, err)

@@ -3,8 +3,6 @@ package resource
 import (
 	"io/fs"
 	"math"
-
-	"github.com/shirou/gopsutil/v3/mem"
 )
 
 // HardLimit measures how far this process is from an OOM kill. It needs Linux, and is used by one goroutine.
@@ -18,12 +16,12 @@ type HardLimit struct {
 func NewHardLimit() *HardLimit { return newHardLimit(newHostFS()) }
 
 func newHardLimit(root fs.FS) *HardLimit {
-	h := &HardLimit{memory: newMemory(root).(*memory), machineSwap: func() uint64 {
-		if stat, err := mem.VirtualMemory(); err == nil {
-			return stat.SwapFree
-		}
-		return 0
-	}}
+	h := &HardLimit{memory: newMemory(root).(*memory)}
+	h.machineSwap = func() uint64 {
+		text, _ := h.memory.text(meminfo)
+		free, _ := column(text, "SwapFree:", 0)
+		return free << 10
+	}
 	h.memory.ignoreHigh = true
 	return h
 }

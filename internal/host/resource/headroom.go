@@ -11,7 +11,7 @@ func NewHeadroom() Headroom {
 		return Headroom{}
 	}
 	limit := NewHardLimit()
-	limit.memory.ignoreHigh = false
+	limit.memory.ignoreHigh, limit.memory.share.measure = false, nil
 	return Headroom{limit}
 }
 
@@ -21,7 +21,7 @@ func (h Headroom) Read() (free, swap int64, known bool) {
 		return 0, 0, false
 	}
 	free, limit := h.limit.Free()
-	_, available, err := readMachineMemory()
+	_, available, err := h.limit.memory.host()
 	if err == nil {
 		free = min(free, int64(available))
 	} else if limit == 0 {

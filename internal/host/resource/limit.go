@@ -8,8 +8,15 @@ import (
 )
 
 // MemoryLimit returns the lowest limit on the memory of this process, or 0 if it is unknown.
-func MemoryLimit() int64 {
-	samples, _ := newMemory(newHostFS()).Read(nil)
+func MemoryLimit() int64 { return memoryLimit(newMemory(newHostFS())) }
+
+func memoryLimit(source Source) int64 {
+	var samples []Sample
+	if m, ok := source.(*memory); !ok {
+		samples, _ = source.Read(nil)
+	} else if samples, _ = m.readCgroups(nil); len(samples) > 0 || m.isRoot() {
+		samples = append(samples, Sample{Limit: m.hostTotal}) // not what is available at this moment
+	}
 	var lowest uint64
 	for _, s := range samples {
 		if lowest == 0 || 0 < s.Limit && s.Limit < lowest {
@@ -27,6 +34,7 @@ func NewFreeMemory() func() int64 {
 		return func() int64 { return math.MaxInt64 }
 	}
 	limit := NewHardLimit()
+	limit.memory.share.measure = nil
 	return func() int64 {
 		free, _ := limit.Free()
 		return free + min(limit.FreeSwap(), math.MaxInt64-free)

@@ -3,24 +3,47 @@
 package resource
 
 import (
-	"context"
+	"errors"
 	"fmt"
-
-	"github.com/shirou/gopsutil/v3/common"
-	"github.com/shirou/gopsutil/v3/mem"
+	"io/fs"
 )
 
-func readMachineMemory() (total, available uint64, err error) { return readMeminfo("/proc") }
+func newMachineMemory(root fs.FS) machineMemory {
+	f := files{root: root}
+	var noZFS reuse
+	return func() (total, available uint64, err error) {
+		text, err := f.text(meminfo)
+		if err != nil {
+			return 0, 0, err
+		}
+		total, _ = column(text, "MemTotal:", 0)
+		available, ok := column(text, "MemAvailable:", 0)
+		if !ok { // some sandboxes
+			cached, _ := column(text, "Cached:", 0)
+			available, ok = column(text, "MemFree:", 0)
+			available += cached
+		}
+		if total == 0 || !ok {
+			return 0, 0, fmt.Errorf("%s: %w", meminfo, errFormat)
+		}
+		total, available = total<<10, available<<10
+		if !noZFS.allowed() {
+			if text, err = f.text("proc/spl/kstat/zfs/arcstats"); errors.Is(err, fs.ErrNotExist) {
+				noZFS = reuseFor(locateInterval - 1)
+			}
+			available += zfsCache(text, total)
+		}
+		return total, min(total, available), nil
+	}
+}
 
-// readMeminfo names the directory, because gopsutil would follow a HOST_PROC that is meant for the handler.
-func readMeminfo(proc string) (total, available uint64, err error) {
-	ctx := context.WithValue(context.Background(), common.EnvKey, common.EnvMap{common.HostProcEnvKey: proc})
-	stat, err := mem.VirtualMemoryWithContext(ctx)
-	if err != nil {
-		return 0, 0, fmt.Errorf("%s/meminfo: %w", proc, err)
+// zfsCache returns the bytes that ZFS frees on demand, which MemAvailable leaves out. In LXC, total is the limit of
+// the container, while the cache is the host's and makes no room below that limit.
+func zfsCache(arcstats []byte, total uint64) uint64 {
+	if host, _ := column(arcstats, "memory_all_bytes ", 1); host > total+total/100 {
+		return 0
 	}
-	if stat.Total == 0 { // gopsutil ignores errors of the file
-		return 0, 0, fmt.Errorf("%s/meminfo cannot be read, or has no MemTotal", proc)
-	}
-	return stat.Total, stat.Available, nil
+	size, _ := column(arcstats, "size ", 1)
+	least, _ := column(arcstats, "c_min ", 1)
+	return size - min(size, least)
 }

@@ -1,11 +1,12 @@
 // Package resource measures the memory, file descriptors, processes and disk space that a process uses, and its limits.
 //
-// gopsutil reads the machine's memory and the disk. It does not read cgroup v2, counts descriptors by listing them, and finds
+// gopsutil reads the disk. It does not read cgroup v2, counts descriptors by listing them, and finds
 // children by starting pgrep, so those are read here. Files are not kept open between samples: that would halve their
 // cost, but use the descriptors that are being measured.
 package resource
 
-// Memory measures the bytes of this process's cgroups, without caches.
+// Memory measures the bytes of this process's cgroups, without caches. If they have no limit, the last sample is the
+// memory of this process and its descendants, and its limit is that plus the machine's available memory.
 func Memory() Source { return newMemory(newHostFS()) }
 
 // Processes counts the processes and threads of this process's cgroups.

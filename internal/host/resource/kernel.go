@@ -1,0 +1,33 @@
+package resource
+
+import "bytes"
+
+// Estimates of the kernel memory that cannot be freed.
+const (
+	kernelPerThread  = 32 << 10  // its stack and state
+	kernelPerProcess = 128 << 10 // its mappings and first page tables
+	pageTableRatio   = 512       // bytes that one byte of a page table maps
+)
+
+// recountStep is the change of kernel memory after which processes and threads are counted again.
+const recountStep = 1 << 20
+
+// kernelMemory estimates the kernel's caches in a cgroup of version 1. That version has one number for cached
+// directory entries, which can fill the cgroup, and for memory that cannot be freed. Buffers of pipes pass for caches.
+type kernelMemory struct {
+	tasks   uint64 // bytes for the processes and threads of our cgroup
+	counted uint64 // its kernel memory when they were counted
+}
+
+// caches returns the bytes that the kernel can free in the cgroup dir, whose processes use mapped bytes.
+func (k *kernelMemory) caches(f *files, dir string, own bool, mapped uint64) uint64 {
+	all, _ := f.number(dir + "/memory.kmem.usage_in_bytes")
+	if own && distance(all, k.counted) > recountStep {
+		lines := func(name string) uint64 {
+			text, _ := f.text(dir + name)
+			return uint64(bytes.Count(text, []byte("\n")))
+		}
+		k.counted, k.tasks = all, lines("/tasks")*kernelPerThread+lines("/cgroup.procs")*kernelPerProcess
+	}
+	return all - min(all, k.tasks+mapped/pageTableRatio)
+}
