@@ -43,6 +43,7 @@ func TestBufferedBodiesStayWithinMemory(t *testing.T) {
 	t.Parallel()
 	const fits, tooLong, noMemory = 33_000_000, 80_000_000, "not enough memory to buffer"
 	output := func(size int) string { return fmt.Sprintf("head -c %d /dev/zero", size) }
+	// A threshold above the limit holds no request back, but leaves the check of bodies on.
 	classic := startWithLittleMemory(t, "classic", runHeader, "max_memory=100Gi").ready()
 	marshal := startWithLittleMemory(t, "classic", runHeader, "max_memory=100Gi", "marshal_request=true").ready()
 	serializing := startWithLittleMemory(t, "serializing", runHeader, "max_memory=100Gi", "max_body=100Gi").ready()
