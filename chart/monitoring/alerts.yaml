@@ -88,11 +88,14 @@ groups:
           summary: "{{ $labels.pod }} rejects {{ $value | humanizePercentage }} of its requests."
           description: Add replicas, or find out what has become slow.
       - alert: FunctionLacksResources
-        expr: sum by (namespace, pod, reason) (rate(watchdog_rejected_total{reason=~"memory|fds|pids|disk"}[5m])) > 0
+        expr: |
+          sum by (namespace, pod, reason) (rate(watchdog_rejected_total{reason=~"memory|fds|pids|disk"}[5m])) > 0
+            or sum by (namespace, pod, reason) (
+              label_replace(rate(watchdog_held_seconds_total{cause=~"memory|fds|pids|disk"}[5m]), "reason", "$1", "cause", "(.*)")) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.pod }} rejects requests for lack of {{ $labels.reason }}."
+          summary: "{{ $labels.pod }} delays or rejects requests for lack of {{ $labels.reason }}."
           description: Lower max_inflight, raise the limit of the container, or look for a leak.
       - alert: FunctionNotReady
         expr: avg_over_time(watchdog_ready[10m]) < 0.5 and watchdog_ready

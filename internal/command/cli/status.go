@@ -190,6 +190,13 @@ func statusDetails(f client.Function, d *client.Description) *table {
 		t.field("Failed", text)
 	}
 	t.field("Memory", memoryDetails(d.Memory))
+	if w := e.MemoryWait; !w.At.IsZero() {
+		text := relativeTime(w.At)
+		if w.RequestBytes > 0 {
+			text += fmt.Sprintf("; a replica uses %d MiB when idle, and a request needs up to %d MiB", mebibytes(w.IdleBytes), mebibytes(w.RequestBytes))
+		}
+		t.field("Waited for memory", text)
+	}
 	if n := d.Memory.EarlySleeps; n > 0 {
 		t.field("Slept early", countOf(int(n), "time")+" to make room for others")
 	}

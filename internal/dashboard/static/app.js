@@ -123,6 +123,18 @@ function memoryDetails({ usedBytes, needBytes, earlySleeps }) {
   return join('\n', (usedBytes || needBytes) && `Memory: ${sizes}.`, earlySleeps && `Slept early: ${sleeps} to make room for others.`);
 }
 
+function memoryWaitDetails({ at, idleBytes, requestBytes }) {
+  const need = requestBytes && `a replica uses ${mebibytes(idleBytes)} when idle, and a request needs up to ${mebibytes(requestBytes)}`;
+  return `Waited for memory: ${join('; ', time(at), need)}.`;
+}
+
+// countHeldAsWaiting changes a function or a sample, whose running includes the requests that pods hold.
+function countHeldAsWaiting(load) {
+  if (!load.held) return;
+  load.running -= load.held;
+  load.waiting += load.held;
+}
+
 const ranks = {
   name: () => 0,
   load: f => f.running + f.waiting + f.backlog || 0,
@@ -188,7 +200,7 @@ function showSelected() {
   const failures = f?.failures;
   setText($('#failures'), failures ? `Failed: ${failedShare(failures)} (${number(failures.failed)} of ${number(failures.requests)}) ` +
     `in the minute up to the last request, ${time(failures.lastRequest)}.` : '', failures?.failed);
-  setText($('#memory'), f?.memory ? memoryDetails(f.memory) : '');
+  setText($('#memory'), join('\n', f?.memory && memoryDetails(f.memory), f?.memoryWait && memoryWaitDetails(f.memoryWait)));
   $('#replicas').max = f?.max ?? '';
   $('#replicas').defaultValue = f?.replicas ?? ''; // does not replace what the user has typed
 
@@ -262,6 +274,7 @@ function pollCalls(section, path, field, buttons) {
 const polls = [
   poll(() => `overview?details=${selectedName()}`, response => {
     overview = response;
+    overview.functions.flatMap(f => [f, ...(f.samples ?? [])]).forEach(countHeldAsWaiting);
     $('main').classList.remove('stale');
     setText($('#warning'), overview.warning ?? '');
     setText($('#version'), overview.version);

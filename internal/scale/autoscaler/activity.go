@@ -22,11 +22,15 @@ type Activity struct {
 	// Running and Waiting are mean numbers of requests since the previous evaluation.
 	Running float32 `json:"running"`
 	Waiting float32 `json:"waiting"`
+	// Held is how many of Running have a slot, but wait in their pods.
+	Held float32 `json:"held,omitempty"`
 	// Rejected is the number of requests that weir or a pod rejected in the last two minutes.
 	// Attempts that weir retried do not count.
 	Rejected int `json:"rejected"`
 	// Failures is zero without recent requests.
 	Failures Failures `json:"failures,omitzero"`
+	// MemoryWait is zero unless requests have waited for memory in the last minute.
+	MemoryWait MemoryWait `json:"memoryWait,omitzero"`
 	// Backlog is how many async calls are ready to run.
 	Backlog int `json:"backlog"`
 	// Summary explains the last decision in a plain sentence, and Why has the details.
@@ -44,6 +48,7 @@ type Sample struct {
 	Waiting  float32 `json:"waiting"`
 	Rejected int32   `json:"rejected"`
 	Replicas int32   `json:"replicas"`
+	Held     float32 `json:"held,omitempty"`
 }
 
 // activityLog records the Activity of one function.
@@ -63,7 +68,7 @@ type timedSample struct {
 
 // observe records an evaluation. rejected counts requests since the previous one.
 func (l *activityLog) observe(now time.Time, d *Demand, rejected float64) {
-	s := timedSample{now.Unix(), Sample{float32(d.Running + d.ObservedRunning), float32(d.Waiting + d.Queued), int32(rejected), int32(d.Replicas)}}
+	s := timedSample{now.Unix(), Sample{float32(d.Running + d.ObservedRunning), float32(d.Waiting + d.Queued), int32(rejected), int32(d.Replicas), float32(d.held())}}
 	if len(l.samples) == 0 {
 		s.Rejected = 0 // those before the first evaluation may be old
 		l.samples, l.expected = []timedSample{s}, d.Replicas
@@ -96,7 +101,7 @@ func (l *activityLog) addChange(c Change) {
 func (l *activityLog) read(now time.Time, details bool) (a Activity) {
 	first := now.Unix() - activitySeconds + 1
 	for i, s := range l.samples {
-		a.Running, a.Waiting = s.Running, s.Waiting
+		a.Running, a.Waiting, a.Held = s.Running, s.Waiting, s.Held
 		if s.second < first {
 			s.second, s.Rejected = first, 0
 		}
@@ -154,7 +159,7 @@ func (a *Autoscaler) ownActivities(details string) map[string]Activity {
 		name := t.ref.String()
 		t.mu.Lock()
 		activity, decision, situation := t.activity.read(now, name == details), t.last, t.situation
-		activity.Failures = t.failures
+		activity.Failures, activity.MemoryWait = t.failures, t.memoryWait
 		t.mu.Unlock()
 		if decision.Reason != "" {
 			activity.Why, activity.Backlog = decision.Why(), decision.Backlog

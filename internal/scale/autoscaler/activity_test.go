@@ -20,7 +20,7 @@ func TestActivityLog(t *testing.T) {
 	l.observe(at(6), &Demand{Replicas: 2}, 0)
 
 	a := l.read(at(6), true)
-	want := []Sample{{}, {}, {2, 5, 7, 1}, {2, 5, 0, 1}, {Replicas: 1}, {Replicas: 3}, {Replicas: 2}}
+	want := []Sample{{}, {}, {2, 5, 7, 1, 0}, {2, 5, 0, 1, 0}, {Replicas: 1}, {Replicas: 3}, {Replicas: 2}}
 	if !slices.Equal(a.Samples, want) || a.Rejected != 7 {
 		t.Errorf("samples %v with %d rejected, want %v with 7", a.Samples, a.Rejected, want)
 	}

@@ -85,6 +85,8 @@ type Demand struct {
 	// Running is the mean number of requests in the pods. If only a sample was
 	// read, it is scaled to all pods.
 	Running float64
+	// Held is how many of Running wait in their pods. It is only for explanations.
+	Held float64
 	// Rejected is the concurrency that rejected requests would have had (rate of
 	// rejections × mean service time), without those of weir's own gateways. At
 	// most Running is counted.

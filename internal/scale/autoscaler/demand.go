@@ -193,6 +193,7 @@ func (c *collector) addCounters(ctx context.Context, watchdogs []*fleet.Pod, all
 	d.LastEnd = latest(d.LastEnd, c.t.lastEnd)
 	d.Service = c.t.service.after(c.progress).duration()
 	d.Running += total.running
+	d.Held += total.held
 	d.Queued += total.queued
 	d.Rejected += total.rejected * d.Service.Seconds()
 	d.Rate += total.started
@@ -255,14 +256,15 @@ func latest(a, b time.Time) time.Time {
 	return a
 }
 
-// rates is the load of pods between two readings. running and queued are mean
+// rates is the load of pods between two readings. running, held and queued are mean
 // numbers of requests, cpu is mean milli-CPU, rejected and started are requests
 // per second.
-type rates struct{ running, queued, rejected, started, cpu float64 }
+type rates struct{ running, held, queued, rejected, started, cpu float64 }
 
 // add adds s, multiplied by scale.
 func (r *rates) add(s rates, scale float64) {
 	r.running += s.running * scale
+	r.held += s.held * scale
 	r.queued += s.queued * scale
 	r.rejected += s.rejected * scale
 	r.started += s.started * scale
@@ -291,7 +293,7 @@ func (c *collector) rates(r *reading) rates {
 	unclaimed := max(0, last.unclaimed+rejected-c.rejectedFromGateways(name, uid))
 	r.counters.unclaimed = unclaimed
 	if span < minSpan || last.asleep {
-		return rates{running: now.InFlight, queued: now.Queued}
+		return rates{running: now.InFlight, held: now.Held, queued: now.Queued}
 	}
 	var notRetried float64
 	if skipped := last.At.Before(c.t.state.tick); skipped || len(c.gateways) == 0 {
@@ -303,6 +305,7 @@ func (c *collector) rates(r *reading) rates {
 	c.rejected += notRetried
 	return rates{
 		running:  (now.InFlightSeconds - last.InFlightSeconds) / span,
+		held:     meanHeld(last, now),
 		queued:   max(0, now.QueuedSeconds-last.QueuedSeconds) / span,
 		rejected: notRetried / span,
 		started:  max(0, finished+now.InFlight-last.InFlight) / span,
@@ -315,9 +318,10 @@ func (c *collector) rates(r *reading) rates {
 func (c *collector) firstRates(now Counters) rates {
 	span := c.now.Sub(c.t.state.tick).Seconds()
 	if c.t.state.tick.IsZero() || span < minSpan {
-		return rates{running: now.InFlight, queued: now.Queued}
+		return rates{running: now.InFlight, held: now.Held, queued: now.Queued}
 	}
-	return rates{running: min(now.InFlight, now.InFlightSeconds/span), queued: min(now.Queued, now.QueuedSeconds/span)}
+	running := min(now.InFlight, now.InFlightSeconds/span)
+	return rates{running: running, held: running * now.Held / max(1, now.InFlight), queued: min(now.Queued, now.QueuedSeconds/span)}
 }
 
 // rejectedFromGateways is how many requests of weir's gateways the pod rejected

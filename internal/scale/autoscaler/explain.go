@@ -48,6 +48,8 @@ type Explanation struct {
 	Max         int                `json:"max"`
 	// Failures is zero without recent requests.
 	Failures Failures `json:"failures,omitzero"`
+	// MemoryWait is zero unless requests have waited for memory in the last minute.
+	MemoryWait MemoryWait `json:"memoryWait,omitzero"`
 	// Backlog is how many async calls were ready to run.
 	Backlog int `json:"backlog"`
 	// StartSeconds is how long recent replicas took to start, in whole seconds.
@@ -119,7 +121,7 @@ func (a *Autoscaler) ownExplanation(ref function.Ref) Explanation {
 	for i := len(t.history) - 1; i >= 0; i-- {
 		e.Changes = append(e.Changes, t.history[i])
 	}
-	e.Failures = t.failures
+	e.Failures, e.MemoryWait = t.failures, t.memoryWait
 	d, awake, situation := t.last, t.awake, t.situation
 	t.mu.Unlock()
 	if d.Reason == "" {

@@ -53,3 +53,39 @@ func TestFirstStepsOfTheGuardsAddNoReplicas(t *testing.T) {
 		})
 	})
 }
+
+func TestHeldRequestsShowAsWaiting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, capacitySpec(), 1)
+		c.setLoad(4)
+		pod := c.pods["f-0"]
+		pod.Held = 3
+		c.run(func(a *Autoscaler) {
+			const summary = "1 request running and 3 waiting, 5 per replica: 1 replica"
+			wait(3 * time.Second)
+			if e := explain(a, c); e.Summary != summary || e.Load != 4 || e.MemoryWait != (MemoryWait{}) {
+				t.Errorf("an older fwatchdog: %+v", e)
+			}
+			for range 3 {
+				c.mu.Lock()
+				pod.Held, pod.IdleBytes, pod.RequestBytes = 0, 40, 130
+				pod.HeldSeconds += 3
+				pod.MemorySeconds += 3
+				c.mu.Unlock()
+				wait(time.Second)
+			}
+			got := a.ownActivities("")[c.fn.Ref.String()]
+			if got.Summary != summary+"; requests wait for memory" || got.Running != 4 || got.Held != 3 || got.MemoryWait.IdleBytes != 40 {
+				t.Errorf("during the wait: %+v", got)
+			}
+			wait(10 * time.Second)
+			if e := explain(a, c); e.Summary != "4 requests running, 5 per replica: 1 replica" || e.MemoryWait.RequestBytes != 130 {
+				t.Errorf("after it: %+v", e)
+			}
+			wait(time.Minute)
+			if e := explain(a, c); e.MemoryWait != (MemoryWait{}) {
+				t.Errorf("a minute later: %+v", e)
+			}
+		})
+	})
+}

@@ -36,6 +36,10 @@ type Counters struct {
 	Queued, QueuedSeconds     float64
 	// Held is how many of InFlight a resource guard has not let start.
 	Held float64
+	// HeldSeconds is the total time in which requests of InFlight have waited, and MemorySeconds the part of it for
+	// memory. IdleBytes and RequestBytes are those of a MemoryWait. An older fwatchdog has none of the four.
+	HeldSeconds, MemorySeconds float64
+	IdleBytes, RequestBytes    int64
 	// Requests counts responses. Rejected counts those that the watchdog sent
 	// because it had no free slot or not enough resources.
 	Requests, Rejected float64
@@ -57,11 +61,12 @@ type Scraper struct {
 	client http.Client
 }
 
-// families are the requested metrics. They fit into one small packet.
+// families are the requested metrics.
 var families = []string{
 	contract.MetricInFlight, contract.MetricInFlightSeconds, contract.MetricQueueDepth, contract.MetricQueueSeconds,
 	contract.MetricRequests, contract.MetricRejected, contract.MetricCPUSeconds, contract.MetricMaxInflight,
-	contract.MetricLastStart, contract.MetricReady, contract.MetricHeld,
+	contract.MetricLastStart, contract.MetricReady, contract.MetricHeld, contract.MetricHeldSeconds,
+	contract.MetricIdleMemory, contract.MetricRequestMemory,
 }
 
 var scrapeQuery = url.Values{"name[]": families}.Encode()
@@ -138,6 +143,8 @@ func parseMetrics(r io.Reader) (Counters, error) {
 		Queued: sum(contract.MetricQueueDepth, nil), QueuedSeconds: sum(contract.MetricQueueSeconds, nil),
 		Requests: sum(contract.MetricRequests, nil), Rejected: sum(contract.MetricRejected, countsAsDemand),
 		CPUSeconds: sum(contract.MetricCPUSeconds, nil), Held: sum(contract.MetricHeld, nil),
+		HeldSeconds: sum(contract.MetricHeldSeconds, nil), MemorySeconds: sum(contract.MetricHeldSeconds, isMemory),
+		IdleBytes: int64(sum(contract.MetricIdleMemory, nil)), RequestBytes: int64(sum(contract.MetricRequestMemory, nil)),
 		// If the limit is automatic this is its present value, not its maximum:
 		// the load that the pod is known to handle.
 		MaxInflight: int(min(sum(contract.MetricMaxInflight, nil), 1e9)),
@@ -149,6 +156,8 @@ func parseMetrics(r io.Reader) (Counters, error) {
 	}
 	return c, nil
 }
+
+func isMemory(cause string) bool { return cause == contract.RejectMemory }
 
 func isServerError(code string) bool { return strings.HasPrefix(code, "5") }
 

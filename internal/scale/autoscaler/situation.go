@@ -38,6 +38,7 @@ func basisOf(spec *function.Spec, d *Demand) basis {
 	if d.Started <= 0 {
 		b.waiting = validAmount(d.Queued) + d.waitingLoad() + validAmount(d.Backlog)
 	}
+	b.running, b.waiting = b.running-d.held(), b.waiting+d.held()
 	return b
 }
 
@@ -52,6 +53,8 @@ type situation struct {
 	awaited, neededBy string
 	// oldPod is Function.AwaitedPod, and oldProcess the same for a local function.
 	oldPod, oldProcess string
+	// waitsForMemory: the MemoryWait still lasts.
+	waitsForMemory bool
 }
 
 func (a *Autoscaler) situationOf(j job, fn *function.Function, d *Demand) situation {

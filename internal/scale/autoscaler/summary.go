@@ -221,7 +221,7 @@ func (d Decision) obstacle() string {
 	return cause
 }
 
-// delays names the replicas and the dependency that have not started, or is empty.
+// delays names the replicas and the dependency that have not started, and a lack of memory, or is empty.
 func (d Decision) delays(s situation) (text string) {
 	if missing := min(d.From, d.Replicas) - d.Started; missing > 0 {
 		who := strconv.Itoa(missing)
@@ -234,6 +234,9 @@ func (d Decision) delays(s situation) (text string) {
 		} else if s.startReason != "" {
 			text = "; " + who + plural(missing, " has", " have") + " not started (" + s.startReason + ")"
 		}
+	}
+	if s.waitsForMemory {
+		text += "; requests wait for memory"
 	}
 	if s.awaited != "" {
 		text += "; requests wait for the dependency " + s.awaited + " to start"

@@ -1,0 +1,46 @@
+package autoscaler
+
+import "time"
+
+// A pod holds a request that has a slot until there are resources for it, and the handler is awake. For scaling,
+// the request runs. For a reader, it waits.
+
+// minMemoryWait is the mean number of requests that a pod must hold for memory before that is reported. The
+// short holds while a guard measures a route stay below it.
+const minMemoryWait = 0.5
+
+// MemoryWait describes when a pod last held requests because of its memory.
+type MemoryWait struct {
+	At time.Time `json:"at"`
+	// IdleBytes belongs to no request, and RequestBytes is the need of one request of the largest route.
+	// They are 0 if they are unknown.
+	IdleBytes    int64 `json:"idleBytes"`
+	RequestBytes int64 `json:"requestBytes"`
+}
+
+// meanHeld is the mean number of held requests between two readings. An older fwatchdog has only the present one.
+func meanHeld(last, now Counters) float64 {
+	if now.HeldSeconds == 0 {
+		return now.Held
+	}
+	return max(0, now.HeldSeconds-last.HeldSeconds) / now.At.Sub(last.At).Seconds()
+}
+
+// held is the part of Running that waits.
+func (d *Demand) held() float64 { return min(validAmount(d.Held), validAmount(d.Running)) }
+
+// memoryWait returns the wait in the pod with the largest need, or else previous, until that is a minute old.
+// It must be called before saveReadings.
+func (c *collector) memoryWait(previous MemoryWait) (w MemoryWait) {
+	for uid, now := range c.read {
+		last, known := c.t.pods[uid]
+		span := max(Tick, now.At.Sub(last.At)).Seconds()
+		if known && now.MemorySeconds-last.MemorySeconds >= minMemoryWait*span && now.RequestBytes >= w.RequestBytes {
+			w = MemoryWait{c.now, now.IdleBytes, now.RequestBytes}
+		}
+	}
+	if w.At.IsZero() && c.now.Sub(previous.At) < time.Minute {
+		return previous
+	}
+	return w
+}
