@@ -289,6 +289,7 @@ func (d *Dispatcher) Done(rejected bool) {
 // assign gives the request a slot in an endpoint.
 func (d *Dispatcher) assign(w *Waiter, p *endpoint, now time.Time) {
 	w.endpoint, w.pod, w.to, w.err = p, p.pod, p.destination(w.Port, &d.connections), nil
+	w.assigned = now
 	p.addRequest(w, now)
 	if w.Monitor {
 		d.runningMonitors++

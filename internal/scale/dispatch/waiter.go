@@ -39,6 +39,8 @@ type Waiter struct {
 	coldStart bool
 	// waits is valid while the request is not queued; see waitClock.
 	waits [waitCauses]time.Duration
+	// assigned is when the request got its present or last slot.
+	assigned time.Time
 	// overflowed: the request went to a pod's queue because the gateway could not hold it any longer.
 	overflowed bool
 	// willConnect is set by WillConnect, connection by Connect.

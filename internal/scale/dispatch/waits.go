@@ -64,7 +64,22 @@ func (d *Dispatcher) waitCause(e *fleet.Entry) waitCause {
 	return cause
 }
 
-// Waits yields how long the request was queued for each cause, over all of its attempts.
+// AttemptTime returns the time since the request got its last slot.
+func (w *Waiter) AttemptTime() time.Duration { return time.Since(w.assigned) }
+
+// AddRejectedAttempt counts the time of an attempt as a wait, if the reason is one for which pods let requests wait.
+func (w *Waiter) AddRejectedAttempt(reason string, d time.Duration) {
+	switch reason {
+	case contract.RejectQueue:
+		w.waits[forSlot] += d
+	case contract.RejectHandler:
+		w.waits[forStart] += d
+	case contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk:
+		w.waits[forResources] += d
+	}
+}
+
+// Waits yields how long the request has waited for each cause, over all of its attempts.
 func (w *Waiter) Waits(yield func(cause string, d time.Duration) bool) {
 	for cause, d := range w.waits {
 		if d > 0 && !yield(waitCauseNames[cause], d) {

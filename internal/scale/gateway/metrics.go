@@ -50,7 +50,7 @@ func newMetrics(dispatch prometheus.Collector) *metrics {
 			Help:    "Duration of requests, including the time waiting for a pod.",
 			Buckets: []float64{.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 120}}, []string{"function_name", "code"}),
 		waits: prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "weir_wait_seconds",
-			Help: "Time that HTTP requests were queued, whether or not they were served.", Buckets: waitBuckets}, []string{"function_name", "cause"}),
+			Help: "Time that HTTP requests have waited for a pod, whether or not they were served.", Buckets: waitBuckets}, []string{"function_name", "cause"}),
 		retries:       counter("weir_repeats_total", "Retried requests by why the previous attempt failed.", "cause"),
 		errors:        counter("weir_refusals_total", "Requests that the gateway answered with an error of its own.", "reason"),
 		podRejections: counter("weir_pod_refusals_total", "Attempts rejected by a pod's fwatchdog or of-watchdog.", "reason"),

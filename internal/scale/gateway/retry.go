@@ -56,13 +56,16 @@ func (inv *invocation) tryAgain(failed *proxy.AttemptError) bool {
 			inv.forwardRejection(failed)
 			return false
 		}
+		inPod := inv.waiter.AttemptTime()
 		err := inv.nextEndpoint(causeRejected)
 		switch {
 		case err == nil:
+			inv.waiter.AddRejectedAttempt(inv.rejectReason, inPod) // a forwarded rejection reports this wait itself
 			return true
 		case inv.rejectReason == contract.RejectHandler, inv.isStandIn(err):
 			// That pod no longer exists, so its response does not help the client.
 			// The error says why no other pod accepted the request.
+			inv.waiter.AddRejectedAttempt(inv.rejectReason, inPod)
 			inv.fail(err)
 		default:
 			inv.forwardRejection(failed)

@@ -4,10 +4,12 @@ import (
 	"net/http"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -41,6 +43,27 @@ func TestWaitShowsInAnError(t *testing.T) {
 	s := newServerFixture(t, func(c *Config) { c.HoldTime = 50 * time.Millisecond })
 	s.putWith("f", 1, func(fn *function.Function) { fn.Memory.WaitingReason = "memory" })
 	if res := s.mustSend("GET", "/f/", nil); !regexp.MustCompile(`^weir-room;dur=\d{1,5}\.\d$`).MatchString(res.header.Get("Server-Timing")) {
+		t.Errorf("%+v", res)
+	}
+}
+
+// The client never sees the response that reports this wait.
+func TestWaitInAPodThatRejectsShows(t *testing.T) {
+	t.Parallel()
+	s := newServerFixture(t, func(c *Config) { c.Fleet = fleet.New(fleet.Config{Log: c.Log}) })
+	var rejected atomic.Bool
+	first := noWatchdogPod(t, "p", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if !rejected.Swap(true) {
+			w.Header().Set("X-Watchdog-Reject", "memory")
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+	}))
+	second := first
+	second.Name, second.UID = "q", "q"
+	for _, p := range s.put("f", 2, first, second).Pods() {
+		p.Update(fleet.Status{State: fleet.Started, Kind: fleet.Watchdog, HasRoom: true})
+	}
+	if res := s.mustSend("GET", "/f/", nil); res.code != 200 || !strings.HasPrefix(res.header.Get("Server-Timing"), "weir-resources;") {
 		t.Errorf("%+v", res)
 	}
 }
