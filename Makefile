@@ -281,11 +281,11 @@ bin/express/server.js: $(wildcard bench/testdata/express/*)
 bin/jupyterlab/bin/jupyter-lab: bench/testdata/jupyterlab.yml
 	$(call conda,bin/jupyterlab,-f $<)
 
-sweep: ## Measure the curves of docs/guides/limits.md anew; 8 minutes, as root in a memory cgroup
+sweep: ## Measure the curves of docs/internals/performance.md anew; 8 minutes, as root in a memory cgroup
 	$(GO) run ./bench -sweep docs/backpressure
 	$(MAKE) plots
 
-sim: ## Simulate the autoscaler and update docs/guides/scaling.md; TRACES=DIR also replays recorded requests
+sim: ## Simulate the autoscaler and update docs/internals/performance.md; TRACES=DIR also replays recorded requests
 	$(GO) build -C $(DRAW) -trimpath -o ../../bin/sim ./sim
 	bin/sim -docs docs $(if $(TRACES),-traces "$(TRACES)")
 
@@ -297,8 +297,8 @@ docs: ## Write the generated tables anew
 deploy: ## Write deploy/weir.yaml from the chart (HELM)
 	HELM=$(HELM) deploy/make.sh
 
-plots: ## Draw the curves of docs/guides/limits.md from the data that is checked in
-	cd $(DRAW) && $(GO) run ./plot ../../docs/backpressure ../../docs/guides/limits.md
+plots: ## Draw the curves of docs/internals/performance.md from the data that is checked in
+	cd $(DRAW) && $(GO) run ./plot ../../docs/backpressure ../../docs/internals/performance.md
 
 screenshot: samples test/browser/node_modules ## Write docs/dashboard.png
 	node test/browser/screenshot.js docs/dashboard.png

@@ -18,7 +18,7 @@
 //	go run ./bench -only gateway                      measure only weir
 //	go run ./bench -only async                        measure only weir's async calls
 //	go run ./bench -only sidecar                      measure only fwatchdog observe
-//	go run ./bench -sweep docs/backpressure           measure the data of docs/guides/limits.md
+//	go run ./bench -sweep docs/backpressure           measure the data of docs/internals/performance.md
 //
 // It prints Markdown tables, and exits with 1 if a requirement is not met. The flag -h lists
 // all flags.
@@ -202,7 +202,7 @@ func parseFlags(args []string) (s settings) {
 	flag.IntVar(&s.rounds, "rounds", 0, "measurements of each system in a case; by default 3 to 11, depending on the case")
 	flag.IntVar(&s.queued, "queued", queuedCalls, "number of calls in the case \"async long queue\"")
 	flag.BoolVar(&s.quiet, "quiet", false, "send the logs of the watchdogs to /dev/null instead of a pipe")
-	flag.StringVar(&s.sweepTo, "sweep", "", "only measure the data of docs/guides/limits.md, and write it to this directory")
+	flag.StringVar(&s.sweepTo, "sweep", "", "only measure the data of docs/internals/performance.md, and write it to this directory")
 	_ = flag.CommandLine.Parse(args) // exits on errors
 	return s
 }

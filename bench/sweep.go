@@ -19,7 +19,7 @@ import (
 )
 
 // The sweep measures goodput, latency and rejections for each kind of limit, with an
-// open load of 0.1 to 10 times the capacity of a handler. docs/guides/limits.md shows the
+// open load of 0.1 to 10 times the capacity of a handler. docs/internals/performance.md shows the
 // results.
 
 const (

@@ -81,17 +81,17 @@ type Config struct {
 	MaxInflight  int           `ignored:"true"`
 	AutoInflight bool          `ignored:"true"`
 	MaxQueue     int           `envconfig:"max_queue" default:"0" desc:"How many requests may wait for a slot. It needs 'max_inflight'."`
-	QueueTimeout time.Duration `envconfig:"queue_timeout" derived:"'exec_timeout'; if that is not set, at least the default of 'shutdown_timeout'" desc:"How long a request may wait for a slot or a resource guard before it gets 503; 0 means no limit."`
+	QueueTimeout time.Duration `envconfig:"queue_timeout" derived:"'exec_timeout'; if that is not set, at least the default of 'shutdown_timeout'" desc:"How long a request may wait for a slot or a resource guard before it gets 503; 0 means no limit of its own. Without 'max_queue', a wait for a guard ends after 30s at the latest."`
 	ReadyQueue   int           `envconfig:"ready_queue" derived:"half of 'max_queue'" desc:"'/_/ready' returns 429 while more requests than this are waiting."`
 
 	ExemptProbes          bool   `envconfig:"exempt_probes" default:"true" desc:"Do not count health checks and scrapes as load."`
 	ExemptProbePaths      string `envconfig:"exempt_probe_paths" desc:"Comma-separated paths whose GET, HEAD and OPTIONS requests are health checks or scrapes: '/healthz,/metrics'."`
 	ExemptProbeUserAgents string `envconfig:"exempt_probe_user_agents" desc:"Comma-separated parts of User-Agents that send health checks or scrapes: 'UptimeRobot,Datadog'."`
 
-	MaxMemory    Threshold     `envconfig:"max_memory" default:"90%" desc:"Hold back or reject requests that would raise the memory in use above this. 'off' also turns off the pausing of requests in the fork modes."`
-	MaxFds       Threshold     `envconfig:"max_fds" default:"90%" desc:"Reject requests while the handler or fwatchdog has more open file descriptors than this."`
-	MaxPids      Threshold     `envconfig:"max_pids" default:"90%" desc:"Reject requests while there are more processes and threads than this."`
-	MinDisk      Threshold     `envconfig:"min_disk" default:"1%" desc:"Reject requests while less disk space than this is free. A percentage also applies to inodes. A read-only file system is never full."`
+	MaxMemory    Threshold     `envconfig:"max_memory" default:"90%" desc:"Hold back or reject requests that would raise the memory in use above this. 'off' turns off every check of memory, including the pausing of requests and the check of buffered bodies."`
+	MaxFds       Threshold     `envconfig:"max_fds" default:"90%" desc:"Hold back or reject requests while the handler or fwatchdog has more open file descriptors than this."`
+	MaxPids      Threshold     `envconfig:"max_pids" default:"90%" desc:"Hold back or reject requests while there are more processes and threads than this."`
+	MinDisk      Threshold     `envconfig:"min_disk" default:"1%" desc:"Hold back or reject requests while less disk space than this is free. A percentage also applies to inodes. A read-only file system is never full."`
 	DiskPath     string        `envconfig:"disk_path" derived:"'TMPDIR', or '/tmp'" desc:"A directory on the file system that 'min_disk' applies to."`
 	DiskSize     int64         `envconfig:"disk_size" default:"0" desc:"Size of 'disk_path' if its file system does not enforce one, such as the 'sizeLimit' of an 'emptyDir'. While less than 'min_disk' of it is free, one request runs at a time. 0 means none."`
 	StuckTimeout time.Duration `envconfig:"stuck_timeout" default:"off" desc:"Fail '/_/health' once a resource has been past its threshold for this long with at most one request running, or once requests have only timed out for this long. Kubernetes then restarts the container."`

@@ -60,7 +60,7 @@ type gauges struct {
 	dropped func() uint64
 }
 
-// family is a row of the metrics table in docs/reference/fwatchdog.md.
+// family is a row of the metrics table in docs/reference/metrics.md.
 type family struct{ name, kind, labels, help string }
 
 var families = []family{

@@ -19,7 +19,7 @@ const (
 	endMetrics   = "<!-- metrics:end -->"
 )
 
-// TestDocsOfMetrics compares the table in docs/reference/fwatchdog.md with families; -update
+// TestDocsOfMetrics compares the table in docs/reference/metrics.md with families; -update
 // rewrites it.
 func TestDocsOfMetrics(t *testing.T) {
 	var table strings.Builder
@@ -31,7 +31,7 @@ func TestDocsOfMetrics(t *testing.T) {
 		}
 		fmt.Fprintf(&table, "| `%s` | %s | %s | %s |\n", f.name, f.kind, labels, f.help)
 	}
-	golden(t, filepath.Join("..", "docs", "reference", "fwatchdog.md"), func(page []byte) []byte {
+	golden(t, filepath.Join("..", "docs", "reference", "metrics.md"), func(page []byte) []byte {
 		return replaceBetween(t, page, beginMetrics, table.String(), endMetrics)
 	})
 }

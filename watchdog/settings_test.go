@@ -517,7 +517,7 @@ except that a bool is true if either is. The handler gets all variables unchange
 [´PORT´](fwatchdog.md#the-port-of-the-handler).
 
 The defaults of ´read_timeout´, ´write_timeout´ and ´exec_timeout´ [limit only silence](fwatchdog.md#timeouts).
-[limits.md](../guides/limits.md) explains the limits and thresholds.
+[The limits guide](../guides/limits.md) explains the limits and thresholds.
 
 | name | type | default | meaning |
 |---|---|---|---|

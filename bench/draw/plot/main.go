@@ -1,7 +1,7 @@
-// Command plot draws the diagrams of docs/guides/limits.md and writes its table. The data comes
+// Command plot draws the diagrams of docs/internals/performance.md and writes its table. The data comes
 // from `bench -sweep`.
 //
-//	go run -C bench/draw ./plot ../../docs/backpressure ../../docs/guides/limits.md
+//	go run -C bench/draw ./plot ../../docs/backpressure ../../docs/internals/performance.md
 package main
 
 import (

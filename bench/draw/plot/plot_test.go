@@ -13,7 +13,7 @@ import (
 
 const (
 	dir  = "../../../docs/backpressure"
-	page = "../../../docs/guides/limits.md"
+	page = "../../../docs/internals/performance.md"
 )
 
 // generated returns the contents of all generated files by path.

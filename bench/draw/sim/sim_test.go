@@ -21,7 +21,7 @@ import (
 
 const (
 	diagrams = "../../../docs/scaling"
-	page     = "../../../docs/guides/scaling.md"
+	page     = "../../../docs/internals/performance.md"
 )
 
 // simulated has the result of each scenario, calculated once for all tests.

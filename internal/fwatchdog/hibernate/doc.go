@@ -12,6 +12,14 @@
 //   - After any failure from which the exact state cannot be restored, all processes are killed.
 //
 // A process.Reaper that reaps orphans must run, because the kernel hands threads that exit to their tracer.
+//
+// Hibernation has these side effects:
+//
+//   - A wake-up needs the handler's memory and 2 MiB more.
+//   - Pages that were released with MADV_FREE are saved too, and count as used afterwards.
+//   - Part of a huge page that processes have shared since a fork may come back as a copy for each.
+//   - A process that is killed meanwhile cannot release robust mutexes that it shares with other programs.
+//   - On arm64, system calls such as epoll_wait return EINTR, as they do after SIGCONT.
 package hibernate
 
 import "errors"

@@ -2,6 +2,9 @@
 // namespace without being in their path, and reports them in the metrics that weir reads from fwatchdog.
 //
 // A watcher passes the kernel's reports to a classifier, which has neither a clock nor system calls.
+//
+// A probe can count as use if it comes seconds late, or if probe scripts overlap. So can an empty connection that the
+// server resets (SO_LINGER 0), because Linux then hides whether it carried data.
 package observe
 
 import (

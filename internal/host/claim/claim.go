@@ -7,6 +7,9 @@
 //
 // A server that already listens, and belongs to no replica, is there for all of them. Ports has the ports for servers
 // that have none of their own.
+//
+// For a fixed address, the look is repeated for each new connection: a neighbor can replace a Unix socket, or take a
+// port while the server restarts.
 package claim
 
 import (

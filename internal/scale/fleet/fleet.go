@@ -1,6 +1,10 @@
 // Package fleet stores what weir knows about all functions and their pods. A provider
 // writes the functions, the Prober writes the status of their pods, and the gateway and
 // the autoscaler read both. They can wait for changes of one function or of any function.
+//
+// weir runs HTTP and TCP probes itself. It waits for the kubelet if a probe has exec, grpc, host or a successThreshold
+// above 1. Without fwatchdog, it also waits if the pod has readiness gates, a TCP probe with an initial delay, or no
+// probe that weir can run.
 package fleet
 
 import (

@@ -2,6 +2,9 @@
 // request, tries another pod if one rejects it, and converts errors into responses. The request is
 // that of a client (Serve), one to the function's own Service (ServicePorts), or an asynchronous
 // call (Deliver).
+//
+// Long bodies are sent with Expect: 100-continue, so that a pod can reject them while a retry is possible. Only
+// watchdogs get that header: since Go 1.27, a Go handler loses such a body if it sets the status before reading.
 package gateway
 
 import (

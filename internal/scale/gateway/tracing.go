@@ -16,7 +16,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue"
 )
 
-// This file creates the spans that docs/guides/monitoring.md describes. Without a Tracer, invocation.trace is nil,
+// This file creates the spans that docs/reference/metrics.md describes. Without a Tracer, invocation.trace is nil,
 // and trace headers are forwarded like all others.
 
 // startSpan starts the span of a request to a function, in the client's trace if there is one. Spans contain

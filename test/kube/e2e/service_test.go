@@ -266,7 +266,7 @@ func TestServiceFromZeroDuringChanges(t *testing.T) {
 	} {
 		before, failed, mark, changed := all.done, len(all.errors), r.c.auditPosition(t), make(chan struct{})
 		f.waitForZero(t)
-		if c.what == proxyRestarts { // it must have seen the scaling: see "Data planes" in docs/guides/service.md
+		if c.what == proxyRestarts { // it must have seen the scaling: see "Data planes" in docs/reference/kubernetes.md
 			eventually(t, "no pod", func() error {
 				pods, err := f.pods()
 				if len(pods) > 0 {

@@ -17,10 +17,10 @@ import (
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
-// guideBlock returns the block of the machine guide that contains a text, after replacing pairs of old and new strings.
+// guideBlock returns the block of the hosting guide that contains a text, after replacing pairs of old and new strings.
 func guideBlock(t *testing.T, text string, pairs ...string) string {
 	t.Helper()
-	guide, err := os.ReadFile(programtest.File("docs/start/machine.md"))
+	guide, err := os.ReadFile(programtest.File("docs/guides/hosting.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

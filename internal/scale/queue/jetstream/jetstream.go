@@ -13,6 +13,9 @@
 //
 // blocks.go and loaded.go work around defects of nats-server 2.14, and read its private file format. Check
 // them with each update of the server; a test fails if the format differs.
+//
+// With NATS 2.14, a stream that has grown from two copies to three can leave out the third for about five minutes after
+// a change of its leader. If one of the first two servers fails in that time, calls get 503.
 package jetstream
 
 import (
