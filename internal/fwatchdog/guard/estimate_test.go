@@ -212,6 +212,9 @@ func TestEstimatePreventsOutOfMemory(t *testing.T) {
 		"event streams":                         {func(m *containerModel) { m.endless, m.duration = true, always(10*time.Second) }, 3},
 		"after another route":                   {func(m *containerModel) { m.browse(always("/list")); m.size = always(150.0 * mib) }, 0.9},
 		"after a route with the same beginning": {func(m *containerModel) { m.browse(always("/api/users/7")); m.path = always("/api/users/7/export") }, 3},
+		"after preflights":                      {func(m *containerModel) { m.browse(always("OPTIONS /a")); m.path = always("POST /a") }, 3},
+		"after other files":                     {func(m *containerModel) { m.browse(always("/style.css")); m.path = m.names("/%s.pdf") }, 3},
+		"several new routes":                    {func(m *containerModel) { m.path, m.size = m.names("POST /%s"), always(130.0*mib) }, 0.8},
 		"after a scanner":                       {func(m *containerModel) { m.browse(m.names("/%s")); m.size = always(150.0 * mib) }, 0.9},
 		"names, after a scanner":                {func(m *containerModel) { m.browse(m.names("/%s")); m.path = m.names("/thumb/%s") }, 3},
 		"a name at the end":                     {func(m *containerModel) { m.path, m.size = m.names("/thumb/%s"), always(150.0*mib) }, 0.9},
@@ -379,5 +382,16 @@ func TestGuardSaysWhatFits(t *testing.T) {
 	}
 	if idle, need := m.guard.Gate.Needs(); math.Abs(idle-22*mib) > mib || math.Abs(need-130*mib) > mib {
 		t.Errorf("idle %.0f, a request %.0f", idle, need)
+	}
+}
+
+func TestNewPagePassesAJob(t *testing.T) {
+	for _, page := range []string{"/", "/reports/list", "POST /cancel"} {
+		m := newContainerModel(0)
+		m.path, m.size, m.duration = always("/reports/export"), always(150.0*mib), always(time.Minute)
+		m.run(3, 2*time.Second)
+		if m.send(page); len(m.running) != 2 {
+			t.Errorf("%s waits", page)
+		}
 	}
 }

@@ -124,7 +124,13 @@ func enter(g *Guard) *Ticket {
 	return try(g, Request{Method: "POST", Path: "/"}, time.Now())
 }
 
-func get(path string) Request { return Request{Method: "GET", Path: path} }
+// get takes a path, or another method and a path.
+func get(path string) Request {
+	if method, path, ok := strings.Cut(path, " "); ok {
+		return Request{Method: method, Path: path}
+	}
+	return Request{Method: "GET", Path: path}
+}
 
 func try(g *Guard, r Request, now time.Time) *Ticket {
 	t := g.Gate.Join(r, now)

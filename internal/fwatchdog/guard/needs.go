@@ -22,7 +22,7 @@ func (g *Gate) Needs() (idle, request float64) {
 		return 0, 0
 	}
 	for _, r := range g.estimate.all {
-		if r.proven > 0 {
+		if r.proven > 0 && r != g.estimate.light {
 			request = max(request, r.need(bytes))
 		}
 	}

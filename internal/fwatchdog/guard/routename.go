@@ -1,26 +1,33 @@
 package guard
 
 import (
+	"net/http"
 	"net/url"
+	"path"
 	"strings"
 )
 
 // routeName is the beginning of a path without its IDs, and whether the method writes.
 type routeName struct {
-	prefix string    // such as /api/v1, which says nothing about the work
-	parts  [3]string // the next segments
-	writes bool
+	prefix            string    // such as /api/v1, which says nothing about the work
+	parts             [3]string // the next segments
+	extension         string    // of a file, such as .pdf
+	writes, preflight bool
 }
 
 const (
 	// anyPart stands for an ID or the name of a file.
 	anyPart = "*"
 	// maxPart is the length of the longest segment that may be a word.
-	maxPart = 32
+	maxPart      = 32
+	maxExtension = len(".html")
 )
 
 // nameOf does not allocate: the result refers to the memory of r.Path.
 func nameOf(r Request) routeName {
+	if r.Method == http.MethodOptions { // a browser's preflight says nothing about the request that follows
+		return routeName{parts: [3]string{anyPart}, preflight: true}
+	}
 	name, n, end := routeName{writes: r.writes()}, 0, -1
 	for part := range strings.SplitSeq(r.Path, "/") {
 		switch end += 1 + len(part); {
@@ -30,6 +37,9 @@ func nameOf(r Request) routeName {
 			name.prefix = r.Path[:end]
 			continue
 		case !isWord(strings.TrimSuffix(part, ".php")):
+			if ext := path.Ext(part); len(ext) <= maxExtension && isWord(strings.TrimPrefix(ext, ".")) {
+				name.extension = ext
+			}
 			part = anyPart
 		}
 		if name.parts[n], n = part, n+1; n == len(name.parts) {
@@ -61,7 +71,7 @@ func isDigit(c byte) bool { return '0' <= c && c <= '9' }
 func (n *routeName) resembles(other *routeName) bool {
 	for i, part := range n.parts {
 		if part == other.parts[i] && (i == 0 || part != "" && part != anyPart) {
-			return n.writes == other.writes
+			return n.writes == other.writes && n.preflight == other.preflight
 		}
 	}
 	return false
@@ -74,7 +84,7 @@ func (n routeName) top() routeName {
 }
 
 func (n routeName) clone() routeName {
-	n.prefix = strings.Clone(n.prefix)
+	n.prefix, n.extension = strings.Clone(n.prefix), strings.Clone(n.extension)
 	for i, part := range n.parts {
 		n.parts[i] = strings.Clone(part)
 	}
@@ -88,5 +98,5 @@ func (n routeName) String() string {
 			n.parts[i] = url.PathEscape(part)
 		}
 	}
-	return n.prefix + "/" + strings.TrimRight(strings.Join(n.parts[:], "/"), "/")
+	return n.prefix + "/" + strings.TrimRight(strings.Join(n.parts[:], "/"), "/") + url.PathEscape(n.extension)
 }
