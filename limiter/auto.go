@@ -1,6 +1,7 @@
 package limiter
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"sync/atomic"
@@ -22,6 +23,13 @@ type AutoLimit struct {
 	// GuardTripped, if set, is called by Run every tickInterval. It reports
 	// whether a resource guard currently rejects requests.
 	GuardTripped func() bool
+	// Lasting, if set, is called by Run every tickInterval. It returns how many slots belong to
+	// connections that do not end by themselves, such as WebSockets. They are added to the
+	// limit, up to its maximum. Do not call Observe for them.
+	Lasting func() int
+	// Unused, if set, is called like Lasting. It returns how many requests have a slot, but still
+	// wait for something else. Leave that wait out of the duration for Observe.
+	Unused func() int
 
 	// Changed is called like OnChange, and after it if both are set.
 	//
@@ -70,6 +78,7 @@ const (
 	CauseTryLower  Cause = "trying a lower limit"
 	CauseRevert    Cause = "trial brought no improvement"
 	CauseGuard     Cause = "a resource guard rejects requests"
+	CauseLasting   Cause = "lasting connections have opened or closed"
 )
 
 const (
@@ -138,8 +147,23 @@ func (a *AutoLimit) Run(ctx context.Context) {
 		s := a.takeSample()
 		s.seconds, s.running = now.Sub(last).Seconds(), running-lastRunning
 		last, lastRunning = now, running
-		a.apply(a.search.tick(s, a.guardTripped()))
+		a.apply(a.decide(s))
 	}
+}
+
+// decide keeps lasting connections out of the search, which would wait for their end.
+func (a *AutoLimit) decide(s sample) decision {
+	lasting, unused := 0, 0
+	if a.Lasting != nil {
+		lasting = a.Lasting()
+	}
+	if a.Unused != nil {
+		unused = a.Unused()
+	}
+	s.running = max(0, s.running-float64(lasting+unused)*s.seconds)
+	d := a.search.tick(s, a.guardTripped())
+	d.limit, d.cause = min(d.limit+lasting, a.search.highest), cmp.Or(d.cause, CauseLasting)
+	return d
 }
 
 // takeSample returns and resets the counters. A request that ends at the same

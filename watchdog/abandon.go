@@ -41,7 +41,7 @@ func (w *Watchdog) newAbandonedWork() *abandonedWork {
 // Follow implements proxy.Follower.
 func (b *abandonedWork) Follow(rw http.ResponseWriter, r *http.Request, a *proxy.Abandoned) {
 	c := clockOf(rw)
-	if c == nil || isProbe(rw) { // ready_path and probes are not load
+	if c == nil || !c.response.isLoad() { // ready_path has no clock
 		a.Drop()
 		return
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/overload"
 	"github.com/weir-run/weir/internal/fwatchdog/admission"
 	"github.com/weir-run/weir/limiter"
 )
@@ -16,12 +17,13 @@ func (w *Watchdog) newAdmission() *admission.Controller {
 		return admission.Timeout{Name: contract.Name(name), Value: d}
 	}
 	a := admission.New(admission.Config{
-		MaxInflight: c.MaxInflight, MaxQueue: c.MaxQueue, ReadyQueue: c.ReadyQueue, Auto: c.AutoInflight, QueueTimeout: c.QueueTimeout,
+		MaxInflight: c.MaxInflight, MaxQueue: c.MaxQueue, ReadyQueue: c.ReadyQueue, Auto: c.AutoInflight, Forks: c.forks(), QueueTimeout: c.QueueTimeout,
 		StartTimeout:      timeout(cmp.Or(t.silence.name, "exec_timeout"), cmp.Or(t.exec, t.silence.value)),
 		AsyncStartTimeout: timeout("exec_timeout", t.exec),
 		ProbeStartTimeout: admission.Timeout{Name: "the probe's timeout", Value: c.readyPathTimeout()},
 		ReadTimeout:       t.read, WriteTimeout: t.serverWrite(),
 	}, w.resources.Guard)
+	a.OnOverload = func() { w.log.printf("%s", overload.Message) }
 	if c.logsDebug() {
 		a.OnLimit = func(c limiter.Change) {
 			w.log.printf("max_inflight: %d, was %d: %s; %.1f in flight on average, mean duration %s", c.To, c.From, c.Cause, c.InFlight, c.Duration.Round(time.Microsecond))

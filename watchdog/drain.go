@@ -142,7 +142,7 @@ const (
 
 // rejectWaiting rejects the requests that have not started.
 func (w *Watchdog) rejectWaiting() {
-	if w.admission.Stats().Waiting == [admission.Causes]int{} {
+	if !w.admission.Stats().AnyWaiting {
 		return
 	}
 	w.admission.Close(admission.ErrShuttingDown)

@@ -9,7 +9,6 @@ import (
 	"github.com/weir-run/weir/health"
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/fwatchdog/activity"
-	"github.com/weir-run/weir/internal/fwatchdog/admission"
 	"github.com/weir-run/weir/internal/fwatchdog/handler"
 	"github.com/weir-run/weir/internal/fwatchdog/parent"
 	"github.com/weir-run/weir/internal/host/claim"
@@ -161,7 +160,7 @@ func (w *Watchdog) onChange(c handler.Change) {
 			w.metrics.sleeps.Inc()
 		}
 		w.memory.releaseSoon()
-		if w.admission.Stats().Waiting[admission.Start] > 0 {
+		if w.admission.Stats().AnyWaiting {
 			w.log.printf("the handler took %s to stop, and requests have arrived meanwhile", took)
 		} else {
 			w.log.printf("the handler sleeps until the next request; it took %s to stop", took)

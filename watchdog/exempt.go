@@ -8,15 +8,17 @@ import (
 	"strings"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/light"
 	"github.com/weir-run/weir/internal/fwatchdog/admission"
 	"github.com/weir-run/weir/internal/http/grpccall"
 )
 
-// Probes are health checks and scrapes of the handler's own paths. They are not load: they have
-// slots of their own, and only watchdog_probe_requests_total counts them.
+// Probes are health checks and scrapes of the handler's own paths. They and light requests are not load: they have
+// slots and metrics of their own.
 
 func (c *Config) classifier() admission.Classifier {
-	return admission.Classifier{ExemptProbes: c.ExemptProbes, ProbePaths: splitList(c.ExemptProbePaths), ProbeAgents: splitList(c.ExemptProbeUserAgents)}
+	list, _ := light.Parse(c.LightRequests) // see checkLight
+	return admission.Classifier{Light: list, ExemptProbes: c.ExemptProbes, ProbePaths: splitList(c.ExemptProbePaths), ProbeAgents: splitList(c.ExemptProbeUserAgents)}
 }
 
 // splitList returns the items of a comma-separated list that are not empty.
@@ -35,6 +37,17 @@ func (c *Config) checkProbePaths(report reportFunc) {
 		report("exempt_probe_paths", c.ExemptProbePaths, "paths that begin with /, without a query or *, separated by commas")
 	}
 }
+
+func (c *Config) checkLight(report reportFunc) {
+	if list, err := light.Parse(c.LightRequests); err != nil {
+		report("light_requests", c.LightRequests, err.Error())
+	} else if list != nil && c.Mode != ModeHTTP && c.Mode != ModeInproc {
+		report("light_requests", c.LightRequests, "no list, or "+contract.Name("mode")+"=http: only a server has light requests")
+	}
+}
+
+// isLoad reports whether the request has a slot of max_inflight.
+func (w *response) isLoad() bool { return w.ticket.Class == admission.Limited }
 
 // userAgent is a faster r.UserAgent.
 func userAgent(r *http.Request) string {

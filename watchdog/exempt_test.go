@@ -176,3 +176,23 @@ func TestProbesNeedAToken(t *testing.T) {
 		t.Error("the probe counts as activity")
 	}
 }
+
+func TestLightRequestsPassAJob(t *testing.T) {
+	t.Parallel()
+	b := startBusy(t, echo, "max_queue=0", "light_requests=get /status,POST /jobs/*/cancel")
+	for request, status := range map[string]int{"GET /status?id=7": 200, "POST /jobs/7/cancel": 200, "POST /status": 429, "POST /jobs/%2e%2e/cancel": 429} {
+		b.send(request+" HTTP/1.1\r\nHost: x\r\n\r\n").want(status, "")
+	}
+	if resp, _ := get(t, b.url+contract.ReadyPath); resp.StatusCode != 429 || resp.Header.Get(contract.HeaderLight) != "GET /status, POST /jobs/*/cancel" {
+		t.Errorf("readiness: %d %v", resp.StatusCode, resp.Header)
+	}
+	programtest.Eventually(t, "only their own metric counts them", func() bool {
+		_, page := get(t, b.metrics)
+		return strings.Contains(page, contract.MetricLight+`{code="200"} 2`) && !strings.Contains(page, contract.MetricRequests+`{code="200"`)
+	})
+	for mode, list := range map[Mode]string{ModeInproc: "GET status", ModeStreaming: "GET"} {
+		if _, err := fromEnv(t, mode, "fprocess=cat", "WATCHDOG_LIGHT_REQUESTS="+list); err == nil || !strings.Contains(err.Error(), "LIGHT_REQUESTS") {
+			t.Errorf("%q in mode %s: %v", list, mode, err)
+		}
+	}
+}

@@ -34,7 +34,7 @@ func (w *Watchdog) invoke(ww *response, r *http.Request) (repeat bool) {
 	}
 	if err != nil {
 		w.fail(ww, r, c.explain(err))
-	} else if !isProbe(ww) {
+	} else if ww.isLoad() {
 		w.unanswered.reset()
 	}
 	return false
@@ -50,6 +50,9 @@ func (w *Watchdog) fail(ww *response, r *http.Request, err error) {
 	ww.reason = shown.Error()
 	ww.ticket.TimedOut = errors.Is(err, context.DeadlineExceeded)
 	w.noteFailure(ww, err)
+	if l, _ := errors.AsType[limit](err); errors.Is(err, context.Canceled) || l.name == contract.HeaderTimeout {
+		w.admission.Abandon(&ww.ticket)
+	}
 	if errors.Is(err, context.Canceled) {
 		ww.reason = "client disconnected"
 	}

@@ -26,6 +26,7 @@ type metrics struct {
 	duration *prometheus.HistogramVec
 	rejected *prometheus.CounterVec
 	probes   *prometheus.CounterVec
+	light    *prometheus.CounterVec
 	// With handler_idle_timeout only.
 	sleeps      prometheus.Counter
 	wakes       *prometheus.CounterVec
@@ -68,7 +69,7 @@ var families = []family{
 	{contract.MetricDuration, "histogram", "code, method", "Seconds from the request header to the end of the response."},
 	{contract.MetricInFlight, "gauge", "", "Requests that have a slot."},
 	{contract.MetricInFlightSeconds, "counter", "", "Total time in flight, summed over all requests. Its rate is the exact mean number of requests in flight, for any scrape interval."},
-	{contract.MetricLastStart, "gauge", "", "Unix time at which a request last got a slot; 0 before the first."},
+	{contract.MetricLastStart, "gauge", "", "Unix time at which a request last got a slot, or a light request began; 0 before the first."},
 	{contract.MetricMaxInflight, "gauge", "", "Current limit of requests in flight; 0 means no limit."},
 	{contract.MetricHighestInflight, "gauge", "", "Maximum of watchdog_max_inflight with `max_inflight=auto`; otherwise absent."},
 	{contract.MetricQueueDepth, "gauge", "", "Requests that wait for a slot."},
@@ -77,6 +78,8 @@ var families = []family{
 	{contract.MetricQueueWait, "histogram", "", "Seconds that requests waited for their slot. Requests that did not wait, or got no slot, are not included."},
 	{contract.MetricRejected, "counter", "reason", "Requests that were rejected before the handler received them."},
 	{contract.MetricProbes, "counter", "code", "Responses to health checks and scrapes of the handler. The other metrics of requests do not include them."},
+	{contract.MetricLight, "counter", "code", "Responses to `light_requests`. The other counts of requests do not include them."},
+	{contract.MetricLightInFlight, "gauge", "", "Light requests in progress."},
 	{contract.MetricConnections, "counter", "", "New connections to the handler; only in mode http."},
 	{contract.MetricResourceUsage, "gauge", "resource", "Usage divided by limit, for `memory`, `fds` (watchdog or handler, whichever is higher), `pids` and `disk` (bytes or inodes, whichever is higher). Absent if it is unknown or the threshold is off."},
 	{contract.MetricHeld, "gauge", "", "Requests in flight that a resource guard has not let start yet."},
@@ -118,6 +121,8 @@ func newMetrics(g gauges) *metrics {
 			Name: contract.MetricDuration, Help: help(contract.MetricDuration), Buckets: prometheus.DefBuckets}, codeMethod),
 		rejected: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: contract.MetricRejected, Help: help(contract.MetricRejected)}, []string{"reason"}),
+		light: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: contract.MetricLight, Help: help(contract.MetricLight)}, []string{"code"}),
 		probes: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: contract.MetricProbes, Help: help(contract.MetricProbes)}, []string{"code"}),
 	}
@@ -128,7 +133,8 @@ func newMetrics(g gauges) *metrics {
 		m.rejected.WithLabelValues(reason)
 	}
 	m.probes.WithLabelValues("200")
-	m.registry.MustRegister(m.requests, m.duration, m.rejected, m.probes, newGaugeCollector(g),
+	m.light.WithLabelValues("200")
+	m.registry.MustRegister(m.requests, m.duration, m.rejected, m.probes, m.light, newGaugeCollector(g),
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return m
 }
@@ -225,9 +231,9 @@ func (m *metrics) newSeries(index, code int) *series {
 // consistent.
 type gaugeCollector struct {
 	gauges
-	inFlight, inFlightSeconds, lastStart, max, highest   *prometheus.Desc
-	queued, queuedSeconds, queueRatio, held, heldSeconds *prometheus.Desc
-	ready, cpu, usage, logLinesDropped                   *prometheus.Desc
+	inFlight, inFlightSeconds, lastStart, max, highest, light *prometheus.Desc
+	queued, queuedSeconds, queueRatio, held, heldSeconds      *prometheus.Desc
+	ready, cpu, usage, logLinesDropped                        *prometheus.Desc
 }
 
 func newGaugeCollector(g gauges) *gaugeCollector {
@@ -244,6 +250,7 @@ func newGaugeCollector(g gauges) *gaugeCollector {
 		queued:          desc(contract.MetricQueueDepth),
 		queuedSeconds:   desc(contract.MetricQueueSeconds),
 		queueRatio:      desc(contract.MetricQueueRatio),
+		light:           desc(contract.MetricLightInFlight),
 		held:            desc(contract.MetricHeld),
 		heldSeconds:     desc(contract.MetricHeldSeconds, "cause"),
 		ready:           desc(contract.MetricReady),
@@ -255,7 +262,7 @@ func newGaugeCollector(g gauges) *gaugeCollector {
 
 func (c *gaugeCollector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		c.inFlight, c.inFlightSeconds, c.lastStart, c.max, c.highest,
+		c.inFlight, c.inFlightSeconds, c.lastStart, c.max, c.highest, c.light,
 		c.queued, c.queuedSeconds, c.queueRatio, c.held, c.heldSeconds, c.ready, c.cpu, c.usage, c.logLinesDropped,
 	} {
 		out <- d
@@ -272,9 +279,10 @@ func (c *gaugeCollector) Collect(out chan<- prometheus.Metric) {
 	s := c.stats()
 	gauge(c.inFlight, float64(s.InFlight))
 	counter(c.inFlightSeconds, s.InFlightSeconds)
+	gauge(c.light, float64(s.Light))
 	last := 0.0
-	if !s.LastStart.IsZero() {
-		last = float64(s.LastStart.UnixNano()) / 1e9
+	if !s.LastUse.IsZero() {
+		last = float64(s.LastUse.UnixNano()) / 1e9
 	}
 	gauge(c.lastStart, last)
 	gauge(c.max, float64(s.Limit))

@@ -19,10 +19,13 @@ import (
 
 // readyHandler serves /_/ready. It adds the limits that gateways need.
 func (w *Watchdog) readyHandler() http.Handler {
-	ready := w.health.Ready(w.ready)
+	ready, light := w.health.Ready(w.ready), w.classifier.Light.String()
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		rw.Header().Set(contract.HeaderMaxInflight, strconv.Itoa(w.admission.Limit()))
 		rw.Header().Set(contract.HeaderMaxQueue, strconv.Itoa(w.cfg.MaxQueue))
+		if light != "" {
+			rw.Header().Set(contract.HeaderLight, light)
+		}
 		ready.ServeHTTP(rw, r)
 	})
 }

@@ -9,7 +9,7 @@ import (
 
 // reject responds to a request that the handler has not received.
 func (w *Watchdog) reject(rw http.ResponseWriter, r *http.Request, status int, reason, body string) {
-	if !isProbe(rw) {
+	if w.response(rw).isLoad() {
 		w.metrics.rejected.WithLabelValues(reason).Inc()
 	}
 	w.askToReconnect(w.response(rw), r)

@@ -64,7 +64,7 @@ func (m *streamMark) unmark() {
 
 // noteEndless is called when the handler has begun an endless stream, or has upgraded the connection.
 func (w *response) noteEndless() {
-	if w.fromHandler && !w.clock.w.cfg.forks() { // in the fork modes, a stream has a process of its own
-		w.ticket.MarkEndless()
+	if w.fromHandler {
+		w.clock.w.admission.MarkLasting(&w.ticket)
 	}
 }

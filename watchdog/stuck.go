@@ -71,7 +71,7 @@ func (u *unanswered) count() (n int64, first, last time.Time) {
 func (w *Watchdog) noteFailure(ww *response, err error) {
 	l, _ := errors.AsType[limit](err)
 	switch _, exited := errors.AsType[*fork.ExitError](err); {
-	case isProbe(ww):
+	case !ww.isLoad():
 	case exited, ww.begun() && (ww.eventStream || !isOwnTimeout(err) || ww.silentFor() < l.value/2):
 		w.unanswered.reset()
 	case isOwnTimeout(err) && !ww.awaitsClient():

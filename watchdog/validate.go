@@ -41,6 +41,7 @@ func (c *Config) check(report reportFunc) {
 	c.checkTimes(report)
 	c.checkQueue(report)
 	c.checkProbePaths(report)
+	c.checkLight(report)
 	c.checkSleep(report)
 	if c.MinDisk != (Threshold{}) && c.DiskPath == "" {
 		report("disk_path", "", "a directory, unless "+contract.Name("min_disk")+" is off")

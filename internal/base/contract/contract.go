@@ -74,6 +74,8 @@ const (
 	// HeaderMaxInflight and HeaderMaxQueue are set by /_/ready.
 	HeaderMaxInflight = "X-Watchdog-Max-Inflight"
 	HeaderMaxQueue    = "X-Watchdog-Max-Queue"
+	// HeaderLight is set by /_/ready to light_requests, unless that is empty.
+	HeaderLight = "X-Watchdog-Light-Requests"
 )
 
 // StatusClientClosed is logged and counted if the client closed the connection before it
@@ -150,6 +152,8 @@ const (
 	MetricQueueRatio      = "queue_ratio"
 	MetricQueueWait       = "watchdog_queue_wait_seconds"
 	MetricRejected        = "watchdog_rejected_total"
+	MetricLight           = "watchdog_light_requests_total"
+	MetricLightInFlight   = "watchdog_light_requests_in_flight"
 	MetricProbes          = "watchdog_probe_requests_total"
 	MetricConnections     = "watchdog_upstream_connections_total"
 	MetricResourceUsage   = "watchdog_resource_usage_ratio"

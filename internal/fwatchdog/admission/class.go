@@ -1,11 +1,14 @@
 package admission
 
 import (
+	"math"
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/light"
 )
 
 // Class says which slots a request uses.
@@ -16,6 +19,8 @@ const (
 	Limited Class = iota
 	// A Probe is a health check or scrape of the handler's own paths. It neither wakes the handler nor waits for the guard.
 	Probe
+	// Light requests use the handler, but are no load. Only the thresholds of the guard apply to them.
+	Light
 	classes
 )
 
@@ -34,12 +39,16 @@ type Classifier struct {
 	ExemptProbes bool
 	// ProbePaths and ProbeAgents add to the well-known monitors.
 	ProbePaths, ProbeAgents []string
+	Light                   light.List
 }
 
 // Classify returns the class of r.
 func (k *Classifier) Classify(r *http.Request) Class {
 	if k.isProbe(r) {
 		return Probe
+	}
+	if k.Light.Has(r, r.RequestURI) {
+		return Light
 	}
 	return Limited
 }
@@ -56,15 +65,28 @@ func (k *Classifier) isProbe(r *http.Request) bool {
 		slices.ContainsFunc(k.ProbeAgents, func(part string) bool { return strings.Contains(r.UserAgent(), part) })
 }
 
-// takeOwnSlot gives t a slot of its class, or makes it Limited. So a forged User-Agent gains few slots, and a real probe is
-// never worse off than other requests.
+// takeOwnSlot gives t a slot of its class, or makes it Limited. So a forged User-Agent gains few slots, and no class is worse
+// off than ordinary requests.
 func (c *Controller) takeOwnSlot(t *Ticket) {
-	allowed := max(minProbes, c.guard.Gate.Room())
-	if t.request.Header[contract.HeaderPeer] != nil {
-		allowed = min(allowed-1, maxProxiedProbes)
+	allowed := math.MaxInt
+	if t.Class == Probe {
+		if allowed = max(minProbes, c.guard.Gate.Room()); t.request.Header[contract.HeaderPeer] != nil {
+			allowed = min(allowed-1, maxProxiedProbes)
+		}
 	}
-	if t.hasSlot = c.slots[Probe].TryAt(t.Arrival, allowed) == nil; !t.hasSlot {
+	if c.takeSlot(t, t.Arrival, allowed) {
+		return
+	}
+	if t.Class == Probe {
 		c.Handler.EndCheck()
-		t.Class = Limited
 	}
+	t.Class = Limited
+}
+
+// takeSlot takes a slot of t's class if fewer than allowed are taken. Except for a probe, it keeps the handler awake.
+func (c *Controller) takeSlot(t *Ticket, now time.Time, allowed int) bool {
+	if t.hasSlot = c.slots[t.Class].TryAt(now, allowed) == nil; t.hasSlot && t.Class != Probe {
+		c.Handler.BeginRequest(t.request)
+	}
+	return t.hasSlot
 }

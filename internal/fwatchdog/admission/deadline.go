@@ -34,7 +34,7 @@ func (c *Config) deadline(t *Ticket, p progress, stalled time.Duration) (deadlin
 		limit(t.Arrival.Add(stalled), queue)
 		limit(t.Arrival, Timeout{contract.HeaderHandBack, headerDuration(t.request, contract.HeaderHandBack)})
 	case p.lacks != Start:
-		limit(t.Arrival.Add(max(stalled, p.waited[Start])), queue)
+		limit(t.Arrival.Add(max(stalled, p.waited[Start]+t.Waits.For(Start))), queue)
 		limit(p.since.Add(-sumOfResources(p.waited)), Timeout{Value: c.longestHold(t.request)})
 	case t.Class == Probe:
 		limit(p.since, c.ProbeStartTimeout)

@@ -2,7 +2,10 @@ package admission
 
 import (
 	"container/list"
+	"iter"
 	"time"
+
+	"github.com/weir-run/weir/internal/base/overload"
 )
 
 // minStartWaiters is how many requests may always wait for the handler to start, even if max_inflight is lower. A small
@@ -30,8 +33,10 @@ type progress struct {
 type waitList struct {
 	all     list.List
 	divider *list.Element
-	count   [Causes]int
-	// seconds is the integral of count up to now.
+	order   overload.Order
+	// count has all requests, and load those that are Limited.
+	count, load [Causes]int
+	// seconds is the integral of load up to now.
 	seconds [Causes]float64
 	now     time.Time
 }
@@ -44,7 +49,7 @@ func (l *waitList) add(t *Ticket, lacks Cause, now time.Time) *waiter {
 	if w.element = l.all.PushBack(w); lacks != Slot {
 		l.all.MoveBefore(w.element, l.divider)
 	}
-	l.count[lacks]++
+	l.tally(w, lacks, 1)
 	return w
 }
 
@@ -54,10 +59,10 @@ func (l *waitList) update(w *waiter, lacks Cause, err error, now time.Time) {
 		return
 	}
 	l.integrate(now)
-	l.count[w.lacks]--
+	l.tally(w, w.lacks, -1)
 	if lacks == none {
 		l.all.Remove(w.element)
-	} else if l.count[lacks]++; w.lacks == Slot {
+	} else if l.tally(w, lacks, 1); w.lacks == Slot {
 		l.all.MoveBefore(w.element, l.divider)
 	}
 	w.waited[w.lacks] += l.now.Sub(w.since)
@@ -68,25 +73,42 @@ func (l *waitList) update(w *waiter, lacks Cause, err error, now time.Time) {
 	}
 }
 
+func (l *waitList) tally(w *waiter, cause Cause, n int) {
+	if l.count[cause] += n; w.Class == Limited {
+		l.load[cause] += n
+	}
+}
+
 // integrate never goes back: callers read the clock before they get the lock.
 func (l *waitList) integrate(now time.Time) {
 	if now.After(l.now) {
-		for cause, n := range l.count {
+		for cause, n := range l.load {
 			l.seconds[cause] += float64(n) * now.Sub(l.now).Seconds()
 		}
 		l.now = now
 	}
 }
 
-// withSlot iterates over the requests that have a slot. The current one may leave the list.
-func (l *waitList) withSlot(yield func(*waiter) bool) {
-	for e := l.all.Front(); e != l.divider; {
-		w := e.Value.(*waiter)
-		if e = e.Next(); !yield(w) {
-			return
+// withSlot iterates over the requests that have a slot, in the order in which they may start. The current one may leave the list.
+func (l *waitList) withSlot(now time.Time) iter.Seq[*waiter] {
+	return func(yield func(*waiter) bool) {
+		e, next := l.all.Front(), (*list.Element).Next
+		if e != l.divider && l.order.NewestFirst(now, e.Value.(*waiter).Arrival) {
+			e, next = l.divider.Prev(), (*list.Element).Prev
+		}
+		for e != nil && e != l.divider {
+			w := e.Value.(*waiter)
+			if e = next(e); !yield(w) {
+				return
+			}
 		}
 	}
 }
 
 // nextForSlot returns the request that gets the next slot. One must be waiting for it.
-func (l *waitList) nextForSlot() *waiter { return l.divider.Next().Value.(*waiter) }
+func (l *waitList) nextForSlot(now time.Time) *waiter {
+	if oldest := l.divider.Next().Value.(*waiter); !l.order.NewestFirst(now, oldest.Arrival) {
+		return oldest
+	}
+	return l.all.Back().Value.(*waiter)
+}

@@ -15,18 +15,23 @@ const maxRetryAfter = 5 * 60
 
 // pace learns from the durations of Limited requests: for Retry-After, and for an automatic limit.
 type pace struct {
-	// mean is an exponential moving average of the seconds of about 16 requests. Concurrent calls of observe may lose a
-	// sample, which does not matter here.
+	// mean is an exponential moving average of the seconds of about 16 requests.
 	mean atomic.Uint64
 	auto *limiter.AutoLimit // nil for a fixed limit
+	// lasting counts the slots of streams and upgraded connections, whose durations say nothing about the handler.
+	lasting atomic.Int64
 }
 
 func (p *pace) observe(t *Ticket, now time.Time) {
+	if t.lasting {
+		p.lasting.Add(-1)
+		return
+	}
 	d := now.Sub(t.Start)
 	mean := cmp.Or(math.Float64frombits(p.mean.Load()), d.Seconds())
 	p.mean.Store(math.Float64bits(mean + (d.Seconds()-mean)/16))
 	if p.auto != nil {
-		if p.auto.Observe(d + t.Waits.For(Start)); t.TimedOut {
+		if p.auto.Observe(d); t.TimedOut {
 			p.auto.ObserveTimeout()
 		}
 	}
@@ -43,6 +48,11 @@ func (c *Controller) newAutoLimit() *limiter.AutoLimit {
 	a.GuardTripped = func() bool {
 		_, _, tripped := c.guard.Tripped()
 		return tripped
+	}
+	a.Lasting = func() int { return int(c.pace.lasting.Load()) }
+	a.Unused = func() int {
+		s := c.Stats()
+		return s.Waiting[Start] + s.Held()
 	}
 	a.OnChange = func(change limiter.Change) {
 		if c.reconsider(); c.OnLimit != nil {
@@ -65,7 +75,7 @@ func (c *Controller) RetryAfter() int {
 	seconds := math.Float64frombits(c.pace.mean.Load())
 	if c.cfg.MaxQueue > 0 {
 		if s := c.Stats(); s.Limit > 0 {
-			seconds *= float64(s.Waiting[Slot]+1) / float64(s.Limit)
+			seconds *= float64(s.Waiting[Slot]+1) / float64(max(1, s.Limit-int(c.pace.lasting.Load())))
 		}
 	}
 	return int(math.Ceil(min(max(1, seconds), maxRetryAfter)))

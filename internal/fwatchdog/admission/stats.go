@@ -4,18 +4,22 @@ import (
 	"cmp"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 )
 
 // Stats is a consistent snapshot of a Controller.
 type Stats struct {
-	// Limit is the number of slots, or 0. InFlight requests have one, and the last of them got it at LastStart.
+	// Limit is the number of slots, or 0. InFlight requests have one.
 	Limit, InFlight int
-	LastStart       time.Time
-	// Probes have slots of their own.
-	Probes int
-	// Waiting counts requests by what they lack. Unless that is a Slot, they have one.
+	// LastStart is when a request last got one, and LastUse the same with Light requests.
+	LastStart, LastUse time.Time
+	// Probes and Light requests have slots of their own.
+	Probes, Light int
+	// Waiting counts Limited requests by what they lack. Unless that is a Slot, they have one.
 	Waiting [Causes]int
+	// AnyWaiting includes the other classes.
+	AnyWaiting bool
 	// These are the integrals of InFlight and Waiting.
 	InFlightSeconds float64
 	WaitingSeconds  [Causes]float64
@@ -28,10 +32,12 @@ func (c *Controller) Stats() Stats {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.waiting.integrate(time.Now())
-	s := c.slots[Limited].Stats()
+	s, light := c.slots[Limited].Stats(), c.slots[Light].Stats()
+	lastUse := slices.MaxFunc([]time.Time{s.LastStart, light.LastStart}, time.Time.Compare)
 	return Stats{
 		Limit: c.Limit(), InFlight: s.Running, InFlightSeconds: s.RunningSeconds, LastStart: s.LastStart, Probes: c.slots[Probe].Running(),
-		Waiting: c.waiting.count, WaitingSeconds: c.waiting.seconds, WaitingBytes: c.bodies.bytes.Load(),
+		Light: light.Running, LastUse: lastUse, AnyWaiting: c.waiting.count != [Causes]int{},
+		Waiting: c.waiting.load, WaitingSeconds: c.waiting.seconds, WaitingBytes: c.bodies.bytes.Load(),
 	}
 }
 
@@ -45,10 +51,10 @@ func (s Stats) Full() bool { return s.Limit > 0 && s.InFlight >= s.Limit }
 func (s Stats) Held() int { return sumOfResources(s.Waiting) }
 
 // Requests returns the number of requests that run or wait, without probes.
-func (s Stats) Requests() int { return s.InFlight + s.Waiting[Slot] }
+func (s Stats) Requests() int { return s.InFlight + s.Light + s.Waiting[Slot] }
 
 // WithSlot returns the number of requests that have a slot of any class.
-func (s Stats) WithSlot() int { return s.InFlight + s.Probes }
+func (s Stats) WithSlot() int { return s.InFlight + s.Light + s.Probes }
 
 // longHold is when a wait for the guard makes the pod unready.
 const longHold = time.Second
@@ -72,7 +78,7 @@ func (c *Controller) Ready() (status int, reason string) {
 func (c *Controller) heldLong() (reason string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for w := range c.waiting.withSlot {
+	for w := range c.waiting.withSlot(time.Now()) {
 		if w.lacks != Start && time.Since(w.since)+sumOfResources(w.waited) >= longHold {
 			return w.lacks.String() + ": requests are held back"
 		}

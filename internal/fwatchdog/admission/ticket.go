@@ -20,6 +20,8 @@ type Ticket struct {
 	TimedOut bool
 	Waits    Waits
 
+	lasting, abandoned bool
+
 	// While the request is in the list, Controller.mu guards these.
 	request *http.Request
 	hasSlot bool
@@ -28,13 +30,6 @@ type Ticket struct {
 
 func (t *Ticket) begin(r *http.Request) {
 	t.request, t.Timeout, t.AsyncTime = r, headerDuration(r, contract.HeaderTimeout), headerDuration(r, contract.HeaderAsyncTime)
-}
-
-// MarkEndless records that a server has responded with an event stream or has upgraded the connection.
-func (t *Ticket) MarkEndless() {
-	if t.guard != nil {
-		t.guard.MarkEndless()
-	}
 }
 
 // maxHeaderDuration keeps sums of durations from overflowing.

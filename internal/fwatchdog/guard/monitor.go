@@ -107,11 +107,11 @@ func (m *monitor) measure() (known bool) {
 			if s.Limit == 0 {
 				continue
 			}
-			free, threshold := limit-used, float64(m.threshold.Free(s.Limit))
+			free, threshold := limit-used, float64(resource.FreeAt(m.threshold, s.Limit))
 			remaining = min(remaining, free-threshold)
 			cleared = cleared && free >= clearFree*threshold
 		} else {
-			n, ok := m.threshold.Used(s.Limit)
+			n, ok := resource.UsedAt(m.threshold, s.Limit)
 			if !ok {
 				continue
 			}

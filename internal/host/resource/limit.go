@@ -68,7 +68,7 @@ func NewDescriptorCount(t Threshold) func() (used, allowed int) {
 		if errors.Is(err, syscall.EMFILE) {
 			used = allowed
 		}
-		if threshold, ok := t.Used(allowed); ok {
+		if threshold, ok := UsedAt(t, allowed); ok {
 			allowed = min(allowed, threshold)
 		}
 		return int(used), int(allowed)
