@@ -23,7 +23,7 @@ func (w *Watchdog) newAdmission() *admission.Controller {
 		ProbeStartTimeout: admission.Timeout{Name: "the probe's timeout", Value: c.readyPathTimeout()},
 		ReadTimeout:       t.read, WriteTimeout: t.serverWrite(),
 	}, w.resources.Guard)
-	a.OnOverload = func() { w.log.printf("%s", overload.Message) }
+	a.OnOverload = func() { w.log.warnf("%s", overload.Message) }
 	if c.logsDebug() {
 		a.OnLimit = func(c limiter.Change) {
 			w.log.printf("max_inflight: %d, was %d: %s; %.1f in flight on average, mean duration %s", c.To, c.From, c.Cause, c.InFlight, c.Duration.Round(time.Microsecond))

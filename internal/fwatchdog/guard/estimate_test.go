@@ -181,6 +181,10 @@ func TestEstimatePreventsOutOfMemory(t *testing.T) {
 	growing := func(r *modelRequest, age time.Duration) float64 {
 		return r.size * min(1, age.Seconds()/r.end.Sub(r.start).Seconds())
 	}
+	twoRoutes := func(m *containerModel, size float64) {
+		m.size, m.duration = always(size*mib), m.between(300*time.Millisecond, 900*time.Millisecond)
+		m.path = func() string { return []string{"POST /resize", "POST /convert"}[m.random.IntN(2)] }
+	}
 	late := func(delay time.Duration) func(m *containerModel) {
 		return func(m *containerModel) {
 			m.duration = always(delay + delay/2)
@@ -212,6 +216,8 @@ func TestEstimatePreventsOutOfMemory(t *testing.T) {
 		"event streams":                         {func(m *containerModel) { m.endless, m.duration = true, always(10*time.Second) }, 3},
 		"after another route":                   {func(m *containerModel) { m.browse(always("/list")); m.size = always(150.0 * mib) }, 0.9},
 		"after a route with the same beginning": {func(m *containerModel) { m.browse(always("/api/users/7")); m.path = always("/api/users/7/export") }, 3},
+		"two routes in turn":                    {func(m *containerModel) { twoRoutes(m, 130) }, 0.8},
+		"two routes together":                   {func(m *containerModel) { twoRoutes(m, 50) }, 1.5},
 		"after preflights":                      {func(m *containerModel) { m.browse(always("OPTIONS /a")); m.path = always("POST /a") }, 3},
 		"after other files":                     {func(m *containerModel) { m.browse(always("/style.css")); m.path = m.names("/%s.pdf") }, 3},
 		"several new routes":                    {func(m *containerModel) { m.path, m.size = m.names("POST /%s"), always(130.0*mib) }, 0.8},

@@ -268,6 +268,7 @@ func (s *sampler) sample(now time.Time) {
 	g.nearlyOut.Store(g.samplers[0].allowed.nearlyOut)
 	g.Gate.change(func() {
 		if g.Gate.allowed = g.samplers[0].allowed.and(g.samplers[1].allowed); estimates {
+			r.used[bytes] -= float64(o.waiting) * minMemory // their connections are no growth of the running requests
 			g.Gate.estimate.update(r)
 		}
 	})

@@ -111,7 +111,8 @@ func TestManyShortRequestsSetNoAlarm(t *testing.T) {
 
 // Requests that no sample has seen would count as small, and a later burst would get the handler killed.
 func TestRareRequestsAreObserved(t *testing.T) {
-	for _, period := range []time.Duration{100 * time.Millisecond, steadyInterval, restInterval, time.Minute} {
+	// With a period of exactly busyInterval, each sample would find the same usage, as with a cache.
+	for _, period := range []time.Duration{110 * time.Millisecond, steadyInterval, restInterval, time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			const need = 30 * mib
 			p := newPod(t, need)
