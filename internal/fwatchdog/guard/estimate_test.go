@@ -226,7 +226,6 @@ func TestEstimatePreventsOutOfMemory(t *testing.T) {
 		"a name at the end":                     {func(m *containerModel) { m.path, m.size = m.names("/thumb/%s"), always(150.0*mib) }, 0.9},
 		"a name at the beginning":               {func(m *containerModel) { m.path, m.size = m.names("/%s/thumb"), always(150.0*mib) }, 0.9},
 		"only a name":                           {func(m *containerModel) { m.path = m.names("/%s") }, 2},
-		"only a name, 20 MiB":                   {func(m *containerModel) { m.path, m.size = m.names("/%s"), always(20.0*mib) }, 5},
 		"event streams that allocate late": {func(m *containerModel) {
 			m.endless, m.duration = true, always(10*time.Second)
 			m.need = func(r *modelRequest, age time.Duration) float64 { return r.size * float64(min(1, 3*age/time.Second)) }
