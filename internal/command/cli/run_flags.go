@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/light"
 	"github.com/weir-run/weir/internal/host/diskfile"
 	"github.com/weir-run/weir/internal/host/process"
 	"github.com/weir-run/weir/internal/local"
@@ -29,7 +30,7 @@ type runFlags struct {
 	port                           int // -1 if it is not set
 	serverPort                     int
 	verbose                        bool
-	readyPath                      string
+	readyPath, lightRequests       string
 	env, labels                    []string // NAME=VALUE
 	// changed reports whether the user has given a flag.
 	changed func(flag string) bool
@@ -79,6 +80,12 @@ func (f *runFlags) function(args []string, dir string) (_ *stack.Function, start
 		_, invalid := watchdog.FromEnv([]string{"fprocess=true", "max_inflight=" + f.maxInflight}, watchdog.ModeStreaming)
 		check(invalid == nil && f.maxInflight[0] != '-', "max-inflight", f.maxInflight, "a number, auto, or auto:64 with a maximum")
 		fn.Environment["max_inflight"] = f.maxInflight
+	}
+	if f.lightRequests != "" {
+		_, invalid := light.Parse(f.lightRequests)
+		check(invalid == nil, "light-requests", f.lightRequests, fmt.Sprint(invalid))
+		check(f.mode == "http", "mode", f.mode, "http with --light-requests")
+		fn.Environment["light_requests"] = f.lightRequests
 	}
 	if f.readyPath != "" {
 		fn.Environment["ready_path"] = f.readyPath

@@ -31,6 +31,7 @@ func TestRunErrorsNameTheFlag(t *testing.T) {
 		"-e WATCHDOG_MAX_BODY=big":                     `--env "WATCHDOG_MAX_BODY=big": expected`,
 		"-e upstream_url=ftp://x":                      `--env "upstream_url=ftp://x": expected`,
 		"-e kill_grase=1":                              `--env "kill_grase": fwatchdog has no such setting; did you mean kill_grace?`,
+		"--light-requests jobs":                        `--light-requests "jobs": expected a list`,
 		"-e max_queue=3":                               `--env "max_queue=3": expected --max-inflight to be set`,
 		"-e port=3000":                                 "use --port or --server-port",
 		"-e fprocess=cat":                              "use the command after --",

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/weir-run/weir/internal/scale/fleet"
@@ -22,5 +23,25 @@ func TestConnectionsKeepPodWithoutLoad(t *testing.T) {
 		}
 		c.setGateway(fleet.Demand{})
 		c.expect(c.fn.Spec.ZeroAfter+5*time.Second, 0)
+	})
+}
+
+func TestLightRequestsKeepPodWithoutLoad(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, zeroSpec(), 1)
+		measure := c.measurer()
+		measure(fleet.Demand{})
+		d := measure(fleet.Demand{Requests: 50, Light: 50, Running: 1, Pods: map[string]fleet.PodDemand{"f-0": {UID: "f-0", Light: 50}}})
+		if len(d.Busy) != 1 || d.Running+d.Arrivals != 0 {
+			t.Errorf("through weir: %+v", d)
+		}
+		c.pods["f-0"].Light = 50
+		if d = measure(fleet.Demand{}); d.Open != 1 || len(d.Busy) != 1 || d.Running != 0 {
+			t.Errorf("direct: %+v", d)
+		}
+		c.pods["f-0"].Light, c.pods["f-0"].LightEnded = 0, 50
+		if d = measure(fleet.Demand{}); d.Open != 0 || d.Rate != 0 || !d.LastEnd.Equal(time.Now()) {
+			t.Errorf("ended: %+v", d)
+		}
 	})
 }

@@ -40,6 +40,7 @@ type collector struct {
 	demand   Demand
 	read     map[string]Counters // read in this evaluation, by UID
 	inFlight map[string]int      // present requests in each pod, by pod name
+	hasLight map[string]bool     // the pods in which a gateway has light requests, by name
 	rejected float64             // requests that gateways and pods rejected since their last readings
 }
 
@@ -52,7 +53,7 @@ func (c *collector) collect(ctx context.Context, all bool) {
 		StartTime: c.t.starts.typical,
 	}
 	c.inFlight, c.rejected = make(map[string]int, len(c.pods)), 0
-	c.progress = progress{}
+	c.progress, c.hasLight = progress{}, map[string]bool{}
 	watchdogs, others := c.classify()
 	c.addGateways(others)
 	c.addCounters(ctx, watchdogs, all)
@@ -80,7 +81,7 @@ func (c *collector) collect(ctx context.Context, all bool) {
 		if work := p.Info().Work; work != "" && p.State() != fleet.Stopping {
 			d.Working, d.Work = d.Working+1, work
 		}
-		busy := c.inFlight[p.Info().Name] > 0
+		busy := c.inFlight[p.Info().Name] > 0 || c.hasLight[p.Info().Name] || c.read[p.Info().UID].Light > 0
 		if busy && p.State() != fleet.Stopping {
 			d.Busy = append(d.Busy, p.Info().Name)
 			d.UnreadyBusy = d.UnreadyBusy || c.fn.Kind == function.KindDeployment && !p.Info().Ready
@@ -139,7 +140,7 @@ func (c *collector) addGateways(others map[string]bool) {
 		}
 		d.Waiting += mean(g.demand.WaitingSeconds, last.demand.WaitingSeconds, g.demand.Waiting)
 		if known && g.demand.Requests >= last.demand.Requests {
-			d.Arrivals += float64(g.demand.Requests-last.demand.Requests) / span
+			d.Arrivals += max(0, float64(g.demand.Requests-last.demand.Requests)-float64(g.demand.Light)+float64(last.demand.Light)) / span
 		}
 		c.rejected += max(0, float64(g.demand.Rejected)-float64(last.demand.Rejected))
 		d.Open += g.demand.Running + g.demand.Waiting
@@ -148,6 +149,9 @@ func (c *collector) addGateways(others map[string]bool) {
 		d.LastWake = latest(d.LastWake, g.demand.LastWake)
 		for name, p := range g.demand.Pods {
 			c.inFlight[name] += p.Running + p.Connections
+			if p.Light > 0 {
+				c.hasLight[name] = true
+			}
 			if !others[p.UID] {
 				continue
 			}
@@ -213,13 +217,15 @@ func (c *collector) readRates(ctx context.Context, picked []*fleet.Pod) (sum rat
 		if last, known := c.t.pods[r.pod.Info().UID]; known && r.counters.LastStart.Sub(last.LastStart).Abs() < startTolerance {
 			r.counters.LastStart = last.LastStart
 		}
-		r.counters.asleep = r.pod.Info().Asleep && r.counters.InFlight+r.counters.Queued == 0
+		r.counters.asleep = r.pod.Info().Asleep && r.counters.InFlight+r.counters.Queued+r.counters.Light == 0
 		sum.add(c.rates(&r), 1)
 		c.read[r.pod.Info().UID] = r.counters
 		name := r.pod.Info().Name
 		open := int(math.Ceil(r.counters.InFlight + r.counters.Queued))
 		c.inFlight[name] = max(c.inFlight[name], open)
-		d.Open += open
+		if d.Open += open; r.counters.Light > 0 {
+			d.Open = max(1, d.Open)
+		}
 		d.LastStart = latest(d.LastStart, r.counters.LastStart)
 	}
 	return sum, read
@@ -283,7 +289,7 @@ func (c *collector) rates(r *reading) rates {
 	}
 	rejected := now.Rejected - last.Rejected
 	finished := max(0, now.Requests-last.Requests-rejected)
-	if finished > 0 {
+	if finished > 0 || now.LightEnded > last.LightEnded {
 		c.t.lastEnd = latest(c.t.lastEnd, now.At)
 	}
 	c.progress.add(progress{seconds: now.InFlightSeconds - last.InFlightSeconds, finished: finished, running: now.InFlight})
@@ -360,7 +366,7 @@ func (c *collector) readings(ctx context.Context, pods []*fleet.Pod) []reading {
 	for _, p := range pods {
 		if counters, ok := c.read[p.Info().UID]; ok {
 			done = append(done, reading{pod: p, counters: counters})
-		} else if last := c.t.pods[p.Info().UID]; last.asleep && p.Info().Asleep && c.inFlight[p.Info().Name] == 0 {
+		} else if last := c.t.pods[p.Info().UID]; last.asleep && p.Info().Asleep && c.inFlight[p.Info().Name] == 0 && !c.hasLight[p.Info().Name] {
 			done = append(done, reading{pod: p, counters: last})
 		} else {
 			missing = append(missing, p)

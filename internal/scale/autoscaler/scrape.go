@@ -46,9 +46,11 @@ type Counters struct {
 	CPUSeconds         float64
 	// Served counts the responses that are no rejections of any kind, and Failed those of them with a status of 5xx.
 	Served, Failed float64
+	// Light requests are in progress, and LightEnded counts their responses. Both are activity, but no load.
+	Light, LightEnded float64
 	// MaxInflight is the limit of InFlight; 0 means no limit.
 	MaxInflight int
-	// LastStart is when a request last got a slot; zero if none ever did.
+	// LastStart is when a request last started; zero if none ever did.
 	LastStart time.Time
 
 	asleep bool // the pod slept, and had no requests
@@ -66,7 +68,7 @@ var families = []string{
 	contract.MetricInFlight, contract.MetricInFlightSeconds, contract.MetricQueueDepth, contract.MetricQueueSeconds,
 	contract.MetricRequests, contract.MetricRejected, contract.MetricCPUSeconds, contract.MetricMaxInflight,
 	contract.MetricLastStart, contract.MetricReady, contract.MetricHeld, contract.MetricHeldSeconds,
-	contract.MetricIdleMemory, contract.MetricRequestMemory,
+	contract.MetricIdleMemory, contract.MetricRequestMemory, contract.MetricLight, contract.MetricLightInFlight,
 }
 
 var scrapeQuery = url.Values{"name[]": families}.Encode()
@@ -145,6 +147,7 @@ func parseMetrics(r io.Reader) (Counters, error) {
 		CPUSeconds: sum(contract.MetricCPUSeconds, nil), Held: sum(contract.MetricHeld, nil),
 		HeldSeconds: sum(contract.MetricHeldSeconds, nil), MemorySeconds: sum(contract.MetricHeldSeconds, isMemory),
 		IdleBytes: int64(sum(contract.MetricIdleMemory, nil)), RequestBytes: int64(sum(contract.MetricRequestMemory, nil)),
+		Light: sum(contract.MetricLightInFlight, nil), LightEnded: sum(contract.MetricLight, nil),
 		// If the limit is automatic this is its present value, not its maximum:
 		// the load that the pod is known to handle.
 		MaxInflight: int(min(sum(contract.MetricMaxInflight, nil), 1e9)),

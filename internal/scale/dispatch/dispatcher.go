@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/light"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -60,6 +61,8 @@ type Dispatcher struct {
 	lasting        map[*Connection]struct{}
 	connecting     int
 	lastDisconnect time.Time
+	// Light requests are neither in running nor in waiting.
+	light lightCounts
 
 	wake         wakeState
 	dependencies dependencyState
@@ -125,13 +128,17 @@ func (d *Dispatcher) startRequest(w *Waiter, ready bool) (time.Time, error) {
 func (d *Dispatcher) place(w *Waiter, e *fleet.Entry, ready bool, now time.Time) error {
 	d.lastTicket++
 	w.ticket, w.arrived, w.hold = d.lastTicket, now, d.holdTime(e)
-	if d.isNext(w) {
-		if p := d.selectEndpoint(e, now, d.classOf(w)); ready && p != nil {
-			d.assign(w, p, now)
-			return nil
-		}
+	if w.listed = w.isIn(e.Light()); w.listed && !w.Monitor {
+		d.light.total++
 	}
-	if d.held() >= d.registry.cfg.HoldRequests && !d.overflowOldest(e, now) {
+	p := d.selectFor(w, e, now)
+	if ready && p != nil {
+		d.assign(w, p, now)
+		return nil
+	}
+	// A queue full of jobs does not keep out a light request whose body is still to be read.
+	exempt := w.listed && !w.Monitor && p != nil && d.light.waiting < light.MaxRunning
+	if !exempt && d.held() >= d.registry.cfg.HoldRequests && !d.overflowOldest(e, now) {
 		return functionError(d.ref, ReasonHoldRequests, "too many requests are waiting already (%d)", d.held())
 	}
 	w.coldStart = !d.endpoints.anyStarted
@@ -142,15 +149,23 @@ func (d *Dispatcher) place(w *Waiter, e *fleet.Entry, ready bool, now time.Time)
 // held returns how many requests wait, including monitors.
 func (d *Dispatcher) held() int { return d.waitingRequests() + d.waitingMonitors }
 
-func (d *Dispatcher) waitingRequests() int { return d.waiting.n + max(0, d.connecting-1) }
+func (d *Dispatcher) waitingRequests() int {
+	return d.waiting.n + d.light.waiting + max(0, d.connecting-1)
+}
 
-func (d *Dispatcher) startWaiting(w *Waiter, now time.Time) { d.countWaiting(w, 1, now) }
-func (d *Dispatcher) stopWaiting(w *Waiter, now time.Time)  { d.countWaiting(w, -1, now) }
+func (d *Dispatcher) startWaiting(w *Waiter, now time.Time) {
+	w.waitsLight = w.listed && !d.exceedsLight(w, now)
+	d.countWaiting(w, 1, now)
+}
+
+func (d *Dispatcher) stopWaiting(w *Waiter, now time.Time) { d.countWaiting(w, -1, now) }
 
 func (d *Dispatcher) countWaiting(w *Waiter, n int, now time.Time) {
 	switch w.waiting = n > 0; {
 	case w.Monitor:
 		d.waitingMonitors += n
+	case w.waitsLight:
+		d.light.waiting += n
 	case w.willConnect:
 		d.waiting.add(min(1, d.connecting+n)-min(1, d.connecting), now)
 		d.connecting += n
@@ -191,8 +206,10 @@ func (d *Dispatcher) enqueue(w *Waiter) (queued bool) {
 	defer d.mu.Unlock()
 	now := time.Now()
 	e := d.entry.Load()
-	if d.isNext(w) && !e.Deleted() {
-		if p := d.selectEndpoint(e, now, d.classOf(w)); p != nil {
+	d.classifyQueue(e.Light(), now)
+	w.listed = w.isIn(d.light.list)
+	if !e.Deleted() {
+		if p := d.selectFor(w, e, now); p != nil {
 			if w.waiting {
 				d.stopWaiting(w, now)
 			}
@@ -208,6 +225,9 @@ func (d *Dispatcher) enqueue(w *Waiter) (queued bool) {
 	}
 	d.waitClock.addTo(w, -1, now)
 	w.queued, w.err = true, nil
+	if w.listed {
+		d.light.queued++
+	}
 	first := d.queueOf(w).insert(w)
 	w.notifyPlaced(false)
 	switch {
@@ -217,7 +237,7 @@ func (d *Dispatcher) enqueue(w *Waiter) (queued bool) {
 		if d.endpoints.anyStarted && d.registry.cfg.Trigger != nil && !w.Monitor {
 			d.registry.cfg.Trigger(d.ref)
 		}
-	case first, w.Monitor:
+	case first, w.Monitor, w.listed && d.light.queued == 1:
 		d.triggerRecheck()
 	}
 	return true
@@ -253,6 +273,10 @@ func (d *Dispatcher) Release(w *Waiter, result Result) {
 func (d *Dispatcher) releaseLocked(w *Waiter, result Result, now time.Time) {
 	p := w.endpoint
 	w.endpoint = nil
+	if w.light {
+		d.releaseLight(w, p, result, now)
+		return
+	}
 	if w.Monitor {
 		p.monitors--
 		d.runningMonitors--
@@ -286,10 +310,14 @@ func (d *Dispatcher) Done(rejected bool) {
 	d.mu.Unlock()
 }
 
-// assign gives the request a slot in an endpoint.
+// assign gives the request a slot in an endpoint, unless it is light there.
 func (d *Dispatcher) assign(w *Waiter, p *endpoint, now time.Time) {
 	w.endpoint, w.pod, w.to, w.err = p, p.pod, p.destination(w.Port, &d.connections), nil
 	w.assigned = now
+	if w.light = w.listed && d.isLightIn(w, p, now); w.light {
+		d.countLight(w, p, 1, now)
+		return
+	}
 	p.addRequest(w, now)
 	if w.Monitor {
 		d.runningMonitors++
@@ -330,6 +358,10 @@ func (d *Dispatcher) assignOther(w *Waiter) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now, e := time.Now(), d.entry.Load()
+	if p, _ := d.lightEndpoint(w, e, w.pod, now); w.listed && p != nil {
+		d.assign(w, p, now)
+		return true
+	}
 	d.endpoints.update(e)
 	c := d.criteria(e, now)
 	var best *endpoint
@@ -379,6 +411,9 @@ func (d *Dispatcher) failQueued(w *Waiter, err error, now time.Time) {
 
 func (d *Dispatcher) dequeue(w *Waiter, now time.Time) {
 	w.queued = false
+	if w.listed {
+		d.light.queued--
+	}
 	d.waitClock.addTo(w, 1, now)
 	d.queueOf(w).remove(w)
 	d.stopWaiting(w, now)
@@ -394,7 +429,7 @@ func (d *Dispatcher) refresh() (unused bool) {
 	defer d.mu.Unlock()
 	e := d.entry.Load()
 	d.endpoints.update(e)
-	return e.Deleted() && d.running.n+d.runningMonitors+len(d.lasting)+d.held() == 0 && !d.watching && !d.wake.active
+	return e.Deleted() && d.running.n+d.light.running+d.runningMonitors+len(d.lasting)+d.held() == 0 && !d.watching && !d.wake.active
 }
 
 // close closes idle connections. If the function was deleted or the gateway

@@ -53,6 +53,8 @@ type endpoint struct {
 	calls             int    // how many of running are asynchronous calls
 	handled, rejected uint64 // attempts
 
+	light lightRoom
+
 	// After a rejection the pod is limited: to base requests while it is full, to one
 	// more from nextAttempt on, and to more and more after it has reported room at
 	// roomSince. rejections counts consecutive rejections.

@@ -45,16 +45,20 @@ func (d *Dispatcher) serveQueue(e *fleet.Entry) (next time.Duration, dependencyC
 	defer d.mu.Unlock()
 	now := time.Now()
 	d.dismissMonitors(e, now)
+	d.assignLight(e, now)
 	d.assignAll(e, now)
 	if d.queued() == 0 {
 		d.watching = false
 		return 0, nil, false
 	}
 	d.waitClock.set(d.waitCause(e), now)
-	if d.waiting.n > 0 { // not only monitors
+	if d.waitingRequests() > 0 { // not only monitors
 		d.startWake(e, now)
 	}
 	next = d.endpoints.recheckAfter
+	if d.light.queued > 0 {
+		next = min(next, lightPause)
+	}
 	for _, q := range []*waitList{&d.queue, &d.asyncQueue} {
 		if q.n > 0 && d.timeLeft(q.head, e, now) > 0 {
 			next = min(next, d.timeLeft(q.head, e, now))
@@ -91,10 +95,7 @@ func (d *Dispatcher) serveFirst(w *Waiter, e *fleet.Entry, now time.Time) (done 
 			return true
 		}
 		p := d.selectEndpoint(e, now, d.classOf(w))
-		// With 0 replicas the started pod is one that has not stopped yet.
-		if w.coldStart && d.endpoints.anyStarted && e.Function().Replicas > 0 {
-			d.observePodStarted(now)
-		}
+		d.noteStart(w, e, now)
 		switch {
 		case p != nil:
 			d.assignQueued(w, p, now)
@@ -119,6 +120,14 @@ func (d *Dispatcher) serveFirst(w *Waiter, e *fleet.Entry, now time.Time) (done 
 		}
 	}
 	return true
+}
+
+// noteStart records the end of a cold start that w has waited for.
+func (d *Dispatcher) noteStart(w *Waiter, e *fleet.Entry, now time.Time) {
+	// With 0 replicas the started pod is one that has not stopped yet.
+	if w.coldStart && d.endpoints.anyStarted && e.Function().Replicas > 0 {
+		d.observePodStarted(now)
+	}
 }
 
 // holdTime returns how long the function's requests wait for a slot.

@@ -24,7 +24,7 @@ type Load struct {
 func (d *Dispatcher) Load() Load {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return Load{Requests: d.requests, Running: d.running.n, Waiting: d.waitingRequests(), Queued: d.queued(),
+	return Load{Requests: d.requests, Running: d.running.n + d.light.running, Waiting: d.waitingRequests(), Queued: d.queued(),
 		Monitors: d.runningMonitors + d.waitingMonitors, Connections: len(d.lasting), Buffered: d.buffered.Load()}
 }
 
@@ -113,7 +113,7 @@ func (r *Registry) removedSince(t time.Time) (all []function.Ref) {
 func (d *Dispatcher) unchangedSince(t time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.running.n > 0 || d.waiting.n > 0 || len(d.lasting) > 0 {
+	if d.running.n > 0 || d.light.running > 0 || d.waitingRequests() > 0 || len(d.lasting) > 0 {
 		return false
 	}
 	for _, at := range [...]time.Time{d.lastStart, d.lastEnd, d.lastDisconnect, d.wake.lastRequested, d.running.updated, d.waiting.updated} {
@@ -150,9 +150,10 @@ func (d *Dispatcher) demand(now time.Time) fleet.Demand {
 		}
 		info := p.pod.Info()
 		demand.Pods[info.Name] = fleet.PodDemand{UID: info.UID, Running: p.running.n, RunningSeconds: p.running.seconds(now),
-			Attempts: p.handled, Rejected: p.rejected, Limit: p.pod.LearnedLimit()}
+			Attempts: p.handled, Rejected: p.rejected, Light: p.light.running, Limit: p.pod.LearnedLimit()}
 	}
 	d.addConnections(&demand, now)
+	d.addLight(&demand)
 	return demand
 }
 

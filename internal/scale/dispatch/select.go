@@ -121,17 +121,9 @@ func (ps *endpoints) limitOf(p *endpoint, hasRoom bool, now time.Time) int {
 // may not, unless it is due.
 func (d *Dispatcher) selectEndpoint(e *fleet.Entry, now time.Time, class class) *endpoint {
 	ps := &d.endpoints
-	ps.update(e)
 	ps.recheckAfter = recheckInterval
-	first := ps.firstStarted()
-	if ps.anyStarted = first != nil; !ps.anyStarted {
-		d.dependencies.reset()
-		return nil
-	}
-	if e.Function().Paused {
-		return nil
-	}
-	if class == classMonitor && atZero(e) || class != classMonitor && !d.dependencies.ready(d, e) {
+	first := d.firstServing(e, class)
+	if first == nil {
 		return nil
 	}
 	c := d.criteria(e, now)
@@ -146,6 +138,24 @@ func (d *Dispatcher) selectEndpoint(e *fleet.Entry, now time.Time, class class) 
 		return ps.firstFree(&c, 0)
 	}
 	return ps.firstFree(&c, ps.next%len(ps.all))
+}
+
+// firstServing returns the first started endpoint, or nil if no pod may get a request of the class now.
+func (d *Dispatcher) firstServing(e *fleet.Entry, class class) *endpoint {
+	ps := &d.endpoints
+	ps.update(e)
+	first := ps.firstStarted()
+	if ps.anyStarted = first != nil; !ps.anyStarted {
+		d.dependencies.reset()
+		return nil
+	}
+	if e.Function().Paused {
+		return nil
+	}
+	if class == classMonitor && atZero(e) || class != classMonitor && !d.dependencies.ready(d, e) {
+		return nil
+	}
+	return first
 }
 
 // firstStarted returns the first started endpoint, or nil.

@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"net/http"
 	"time"
 
 	"github.com/weir-run/weir/internal/scale/fleet"
@@ -12,6 +13,9 @@ import (
 type Waiter struct {
 	// These are set before Admit.
 
+	// Request and Target, its raw path and query in the pod, decide whether it is light. Request may be nil.
+	Request *http.Request
+	Target  string
 	// Port is the port of the pod that the request is for, 0 for that of the function.
 	Port int
 	// Monitor: the request takes a slot like others, but is no demand and wakes nothing. It does not wait
@@ -43,6 +47,8 @@ type Waiter struct {
 	assigned time.Time
 	// overflowed: the request went to a pod's queue because the gateway could not hold it any longer.
 	overflowed bool
+	// See light.go for listed and light. waitsLight: the request is counted in lightCounts.waiting.
+	listed, light, waitsLight bool
 	// willConnect is set by WillConnect, connection by Connect.
 	willConnect bool
 	connection  *Connection

@@ -207,7 +207,7 @@ func (d *Dispatcher) awaitReplicas(e *fleet.Entry, timeout time.Duration) (finis
 func (d *Dispatcher) finishWake(e *fleet.Entry, timedOut bool) (finished bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	unneeded := d.waiting.n == 0 && (d.wake.canceled || time.Now().After(d.wake.wantedUntil))
+	unneeded := d.waitingRequests() == 0 && (d.wake.canceled || time.Now().After(d.wake.wantedUntil))
 	// With podStarted, the function had replicas and may be at zero again.
 	// After ErrOldPods, the fleet may still show the replicas of the old pods.
 	started := (d.wake.podStarted || e.Function().Replicas > 0) && !errors.Is(d.wake.err, function.ErrOldPods)

@@ -30,7 +30,7 @@ type Demand struct {
 	// Function is NAME.NAMESPACE.
 	Function string `json:"function"`
 	// Running requests were sent to a pod, Waiting ones wait for one. The seconds are
-	// their integrals over time. Running is at least 1 while a pod has Connections, so that a leader
+	// their integrals over time. Running is at least 1 while a pod has Connections or light requests, so that a leader
 	// of any version keeps the function.
 	Running        int     `json:"running"`
 	Waiting        int     `json:"held"`
@@ -38,6 +38,8 @@ type Demand struct {
 	WaitingSeconds float64 `json:"heldSeconds"`
 	// Requests counts all requests.
 	Requests uint64 `json:"calls"`
+	// Light counts those of them that were in light_requests.
+	Light uint64 `json:"light,omitempty"`
 	// Rejected counts the requests of clients that no pod could accept.
 	Rejected uint64 `json:"rejected,omitempty"`
 	// Failures are only displayed. An older weir reports none.
@@ -66,6 +68,8 @@ type PodDemand struct {
 	Rejected uint64 `json:"refused"`
 	// Connections counts the lasting connections that keep the pod. They are no load.
 	Connections int `json:"connections,omitempty"`
+	// Light counts the light requests that run. They also keep the pod, and are no load.
+	Light int `json:"light,omitempty"`
 	// Limit is Pod.LearnedLimit.
 	Limit int `json:"limit,omitempty"`
 }

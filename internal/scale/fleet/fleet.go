@@ -19,6 +19,7 @@ import (
 	"sync/atomic"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/settings"
 )
 
 // Config configures a Fleet.
@@ -66,6 +67,7 @@ func (f *Fleet) Put(fn *function.Function) {
 	e := f.entries[fn.Ref]
 	if e == nil {
 		e = &Entry{fleet: f}
+		e.light.set(settings.Lookup(fn.Info.EnvVars, "light_requests").Value)
 		f.entries[fn.Ref] = e
 	}
 	if !sameDependencies(e.Function(), fn) {
@@ -149,6 +151,7 @@ type Entry struct {
 	fn      atomic.Pointer[function.Function]
 	pods    atomic.Pointer[[]*Pod]
 	deleted atomic.Bool
+	light   lightState
 	changed broadcast
 }
 
@@ -319,6 +322,8 @@ type Status struct {
 	// MaxInflight and MaxQueue are the limits that a watchdog reports; 0 means no limit
 	// and no queue. For a pod without fwatchdog they are 0; see Pod.Limit.
 	MaxInflight, MaxQueue int
+	// Light is the light_requests that a watchdog reports.
+	Light string
 }
 
 // Pod is one replica, for as long as its process and its address are the same. It is
@@ -447,6 +452,9 @@ func (p *Pod) change(change func(*Status)) {
 		p.status.Store(&s)
 	}
 	p.mu.Unlock()
+	if s.Light != old.Light || s.Kind != old.Kind || s.State != old.State && p.entry.Light() != nil {
+		p.entry.learnLight()
+	}
 	if changed {
 		p.entry.broadcast()
 	}

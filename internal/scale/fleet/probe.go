@@ -73,6 +73,7 @@ type readyResponse struct {
 	body                  string
 	// likeOfWatchdog: of-watchdog responds without a body, or passes on a response of its handler with a duration.
 	likeOfWatchdog bool
+	light          string
 }
 
 // badGateway reports whether the status is one that a proxy in front of the pod, such as a service
@@ -250,6 +251,7 @@ func readResponse(in *bufio.Reader, source *limitedReader) (r readyResponse, reu
 		return readyResponse{}, false, source.err
 	}
 	rest, err := res.Body.Read(make([]byte, 1))
+	r.light = res.Header.Get(contract.HeaderLight)
 	r.body = string(bytes.TrimSpace(body))
 	return r, rest == 0 && errors.Is(err, io.EOF) && !res.Close && in.Buffered() == 0, nil
 }
@@ -319,7 +321,7 @@ func statusAfter(old Status, ready bool, r probeResult) Status {
 }
 
 func watchdogStatus(r readyResponse) Status {
-	s := Status{Kind: Watchdog, MaxInflight: r.maxInflight, MaxQueue: r.maxQueue}
+	s := Status{Kind: Watchdog, MaxInflight: r.maxInflight, MaxQueue: r.maxQueue, Light: r.light}
 	switch {
 	case r.status >= 200 && r.status < 300: // a ready_path may respond with any 2xx
 		s.State, s.HasRoom = Started, true

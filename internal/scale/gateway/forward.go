@@ -114,6 +114,7 @@ func (inv *invocation) serve() {
 	inv.startTrace()
 	defer inv.finish()
 	if fn := inv.entry.Function(); !inv.waiter.Async {
+		inv.waiter.Request, inv.waiter.Target = inv.r, inv.request.Path
 		inv.waiter.Monitor = isMonitor(inv.r, inv.request.Path, fn)
 		inv.waiter.Impatient = fn.Spec.StartingPage && !inv.waiter.Monitor && isNavigation(inv.r)
 	}

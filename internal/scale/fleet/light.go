@@ -1,0 +1,47 @@
+package fleet
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/weir-run/weir/internal/base/light"
+)
+
+// lightState is what is known about the light requests of a function.
+type lightState struct {
+	mu   sync.Mutex // serializes changes
+	list atomic.Pointer[light.List]
+}
+
+// Light returns the requests that are light in any pod, or nil if there are none. Without pods, it returns those of the
+// last ones, and at first those in the function's variables. The pointer changes only with the list.
+func (e *Entry) Light() *light.List { return e.light.list.Load() }
+
+// learnLight is called when the lists of the pods may have changed.
+func (e *Entry) learnLight() {
+	e.light.mu.Lock()
+	defer e.light.mu.Unlock()
+	var texts []string
+	for _, p := range e.Pods() {
+		if s := p.Status(); s.Kind != Unknown && s.State != Stopping && !slices.Contains(texts, s.Light) {
+			texts = append(texts, s.Light)
+		}
+	}
+	if len(texts) > 0 {
+		e.light.set(texts...)
+	}
+}
+
+func (s *lightState) set(texts ...string) {
+	var all light.List
+	for _, text := range texts {
+		list, _ := light.Parse(text) // an invalid one selects nothing
+		all = append(all, list...)
+	}
+	if old := s.list.Load(); len(all) == 0 {
+		s.list.Store(nil)
+	} else if old == nil || !slices.Equal(*old, all) {
+		s.list.Store(&all)
+	}
+}
