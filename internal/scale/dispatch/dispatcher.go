@@ -8,6 +8,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/light"
+	"github.com/weir-run/weir/internal/base/overload"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -39,6 +40,7 @@ type Dispatcher struct {
 	endpoints endpoints
 	// queue holds the clients' requests, asyncQueue the asynchronous calls.
 	queue, asyncQueue waitList
+	order             overload.Order // of queue
 	lastTicket        uint64
 	waitClock         waitClock
 	// calls is how many asynchronous calls have a slot. overtaken is how many clients have got one
@@ -251,6 +253,9 @@ func (d *Dispatcher) Cancel(w *Waiter) {
 	now := time.Now()
 	switch {
 	case w.queued:
+		if w.isClient() {
+			d.order.LeftQueue(now)
+		}
 		d.dequeue(w, now)
 	case w.waiting:
 		d.stopWaiting(w, now)
@@ -292,6 +297,7 @@ func (d *Dispatcher) releaseLocked(w *Waiter, result Result, now time.Time) {
 		p.handled++
 		d.lastHandled = now
 	}
+	d.noteUse(w, result, now)
 	p.recordResult(result, now)
 	if p.removed {
 		p.closeConnections()

@@ -84,7 +84,7 @@ func (d *Dispatcher) nextFor(p *endpoint, c *criteria) *Waiter {
 		}
 		c.class = d.classOf(w)
 		if d.endpoints.availability(p, c) != unavailable {
-			return w
+			return d.whoseTurn(w, c.now)
 		}
 	}
 	return nil

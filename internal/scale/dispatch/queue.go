@@ -98,7 +98,7 @@ func (d *Dispatcher) serveFirst(w *Waiter, e *fleet.Entry, now time.Time) (done 
 		d.noteStart(w, e, now)
 		switch {
 		case p != nil:
-			d.assignQueued(w, p, now)
+			d.assignQueued(d.whoseTurn(w, now), p, now)
 		case w.Monitor && !isRunning(e):
 			d.failQueued(w, d.withoutPod(e, now), now)
 		case d.mustHandBack(w, e, now):

@@ -29,6 +29,9 @@ type Waiter struct {
 	Async    bool
 	OnPlaced func(bool)
 
+	// Abandoned is set before Release if the client has left before the end of a response that has one.
+	Abandoned bool
+
 	// ticket is the request's position in the order of arrival.
 	ticket  uint64
 	arrived time.Time

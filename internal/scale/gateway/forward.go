@@ -49,6 +49,8 @@ type invocation struct {
 	broken error
 	// unanswered: the client has left while it waited for a slot or for the response to begin.
 	unanswered bool
+	// lasting: the request has become a lasting connection, which its client may end at any time.
+	lasting bool
 	// briefWait: the last pod was asked to hand the request back after its QueueTime.
 	briefWait bool
 	// interrupted: the last pod's fwatchdog reported that the handler exited while it
@@ -243,6 +245,7 @@ func (inv *invocation) attempt() (err error) {
 			inv.attempts--
 		}
 	}
+	inv.waiter.Abandoned = err != nil && inv.r.Context().Err() != nil && !inv.lasting
 	return err
 }
 
@@ -311,6 +314,7 @@ func (inv *invocation) onLasting() proxy.Traffic {
 	if !proxy.IsUpgrade(inv.r) && !isEventSource(inv.r) {
 		return nil
 	}
+	inv.lasting = true
 	return connect(inv.dispatcher, &inv.waiter)
 }
 
