@@ -75,6 +75,11 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		} else {
 			w.log.printf("the handler stays awake %s", e.Reason)
 		}
+	case handler.Renewal:
+		w.metrics.restarts.Inc()
+		w.log.printf("restarting the handler after %d requests (handler_max_requests); open streams: %d", e.Requests, e.Streams)
+	case handler.Postponement:
+		w.log.warnf("the restart for handler_max_requests is postponed, because %v; the handler serves on until the next attempt", e.Reason)
 	case handler.InUse:
 		parent.Tell(contract.Event{Kind: contract.EventInUse, Text: e.Reason})
 	case handler.Unused:
@@ -165,7 +170,7 @@ func (w *Watchdog) onChange(c handler.Change) {
 		} else {
 			w.log.printf("the handler sleeps until the next request; it took %s to stop", took)
 		}
-	case c.To == handler.Waking:
+	case c.To == handler.Waking && c.Cause == nil:
 		w.log.printf("a request is waiting: waking the handler")
 	case c.To == handler.Exited && c.Cause != nil:
 		if errors.Is(c.Cause, claim.ErrTaken) {

@@ -27,7 +27,8 @@ type metrics struct {
 	rejected *prometheus.CounterVec
 	probes   *prometheus.CounterVec
 	light    *prometheus.CounterVec
-	// With handler_idle_timeout only.
+	// With handler_idle_timeout or handler_max_requests only.
+	restarts    prometheus.Counter
 	sleeps      prometheus.Counter
 	wakes       *prometheus.CounterVec
 	wakeSeconds prometheus.Histogram
@@ -93,11 +94,12 @@ var families = []family{
 	{contract.MetricReady, "gauge", "", "1 if /_/ready returns 200. The response of the function's ready_path is ignored."},
 	{contract.MetricCPUSeconds, "counter", "", "CPU seconds of the container, from its cgroup; outside a container, CPU seconds of the watchdog and the handler."},
 	{contract.MetricLogLinesDropped, "counter", "", "Log lines, including those of the handler, that were dropped because nobody read them."},
-	{contract.MetricAsleep, "gauge", "", "1 while the handler sleeps or wakes. The `watchdog_handler_` metrics exist only with `handler_idle_timeout`."},
+	{contract.MetricAsleep, "gauge", "", "1 while the handler sleeps, wakes or restarts. The `watchdog_handler_` metrics exist only with `handler_idle_timeout` or `handler_max_requests`."},
 	{contract.MetricBusy, "gauge", "cause", "1 while `cpu`, `port`, `lock` or an open `request` keeps the handler awake."},
 	{contract.MetricHibernated, "gauge", "", "Memory that the hibernating handler has given back; 0 while it does not hibernate."},
 	{contract.MetricHibernations, "counter", "result", "Hibernations: `ok`, `refused` for a stop instead, and `lost` if the handler had to be killed."},
 	{contract.MetricSleeps, "counter", "", "Times that the handler was stopped for being idle."},
+	{contract.MetricRestarts, "counter", "", "Restarts for `handler_max_requests`. Their starts also count as wakes."},
 	{contract.MetricWakes, "counter", "result", "Starts of a sleeping handler: `ok` or `failed`."},
 	{contract.MetricWakeSeconds, "histogram", "", "Duration of successful starts of a sleeping handler."},
 }
@@ -142,9 +144,10 @@ func newMetrics(g gauges) *metrics {
 // Values of the label result.
 const wakeOK, wakeFailed = "ok", "failed"
 
-// registerSleep adds the metrics of handler_idle_timeout.
+// registerSleep adds the metrics of handler_idle_timeout and handler_max_requests.
 func (m *metrics) registerSleep(sleeps func() bool) {
 	m.sleeps = prometheus.NewCounter(prometheus.CounterOpts{Name: contract.MetricSleeps, Help: help(contract.MetricSleeps)})
+	m.restarts = prometheus.NewCounter(prometheus.CounterOpts{Name: contract.MetricRestarts, Help: help(contract.MetricRestarts)})
 	m.wakes = prometheus.NewCounterVec(prometheus.CounterOpts{Name: contract.MetricWakes, Help: help(contract.MetricWakes)}, []string{"result"})
 	m.wakeSeconds = prometheus.NewHistogram(prometheus.HistogramOpts{
 		Name: contract.MetricWakeSeconds, Help: help(contract.MetricWakeSeconds), Buckets: prometheus.ExponentialBuckets(0.01, 2, 15)})
@@ -158,7 +161,7 @@ func (m *metrics) registerSleep(sleeps func() bool) {
 	})
 	m.busy = prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: contract.MetricBusy, Help: help(contract.MetricBusy)}, []string{"cause"})
 	m.setBusy("")
-	m.registry.MustRegister(asleep, m.busy, m.sleeps, m.wakes, m.wakeSeconds)
+	m.registry.MustRegister(asleep, m.busy, m.sleeps, m.restarts, m.wakes, m.wakeSeconds)
 }
 
 // registerGuards adds the metrics of the need for memory, and of pauses.

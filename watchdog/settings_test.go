@@ -152,6 +152,7 @@ func TestEverySetting(t *testing.T) {
 		{"disk_path", "DiskPath", "/data", "x", "/data", "x", nil},
 		{"disk_size", "DiskSize", "1Gi", "0", int64(1 << 30), int64(0), nil},
 		{"stuck_timeout", "StuckTimeout", "5m", "off", 5 * time.Minute, time.Duration(0), nil},
+		{"handler_max_requests", "HandlerMaxRequests", "500", "0", 500, 0, []string{"mode=http"}},
 		{"handler_idle_timeout", "HandlerIdleTimeout", "5m", "off", 5 * time.Minute, time.Duration(0), []string{"mode=http"}},
 		{"log_level", "LogLevel", "debug", "info", "debug", "info", nil},
 		{"max_header", "MaxHeader", "1Mi", "4096", int64(1 << 20), int64(4096), nil},

@@ -30,6 +30,17 @@ func (c *Config) idleGrace() time.Duration {
 	return c.KillGrace
 }
 
+func (c *Config) restartsHandler() bool { return c.HandlerIdleTimeout > 0 || c.HandlerMaxRequests > 0 }
+
+func (c *Config) checkMaxRequests(report reportFunc) {
+	switch n := c.HandlerMaxRequests; {
+	case n < 0:
+		report("handler_max_requests", strconv.Itoa(n), "a number that is not negative")
+	case n > 0 && (c.Mode != ModeHTTP || len(c.Command) == 0):
+		report("handler_max_requests", strconv.Itoa(n), "0, or "+contract.Name("mode")+"=http with a command: fwatchdog can only restart a server that it has started")
+	}
+}
+
 func (c *Config) checkSleep(report reportFunc) {
 	switch value := c.HandlerIdleTimeout.String(); {
 	case c.HandlerIdleTimeout <= 0:
@@ -69,6 +80,7 @@ func (w *Watchdog) httpRunner() (_ runner, err error) {
 		Command: c.Command, Environ: c.Environ, FindPort: c.UpstreamURL == "", OnlyPort: uint16(only), OwnsProcess: w.ownsProcess(),
 		IdleTimeout: c.HandlerIdleTimeout, WakeTimeout: cmp.Or(w.timeouts.exec, w.timeouts.silence.value), IdleGrace: c.idleGrace(), Abort: w.kill, HibernateTimeout: c.HibernateTimeout,
 		BusyWithin: cmp.Or(c.HandlerIdleTimeout, c.parentIdleTime), MeasureWork: c.AwakeWhileBusy, OnDemand: c.HandlerIdleTimeout > 0 || c.replica,
+		MaxRequests: c.HandlerMaxRequests, JobTimeout: cmp.Or(w.timeouts.exec, w.timeouts.write, w.timeouts.silence.value),
 		Reaper: w.reaper, Proxy: p, CopyOutput: w.output.copy, OnEvent: w.onEvent, Logf: w.log.printf,
 		Draining: func() bool { return w.health.State() >= health.Draining },
 	}
@@ -90,7 +102,7 @@ func (w *Watchdog) httpRunner() (_ runner, err error) {
 	}
 	w.proxy, w.supervisor = p, handler.New(cfg)
 	w.admission.Handler = w.supervisor
-	if c.HandlerIdleTimeout > 0 {
+	if c.restartsHandler() {
 		w.metrics.registerSleep(w.supervisor.Sleeps)
 	}
 	w.readyPath.run = p.Serve // ready_path must not wake the handler

@@ -43,6 +43,7 @@ func (c *Config) check(report reportFunc) {
 	c.checkProbePaths(report)
 	c.checkLight(report)
 	c.checkSleep(report)
+	c.checkMaxRequests(report)
 	if c.MinDisk != (Threshold{}) && c.DiskPath == "" {
 		report("disk_path", "", "a directory, unless "+contract.Name("min_disk")+" is off")
 	}

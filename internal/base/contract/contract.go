@@ -173,6 +173,7 @@ const (
 	MetricHibernated      = "watchdog_handler_hibernated_bytes"
 	MetricHibernations    = "watchdog_handler_hibernations_total"
 	MetricSleeps          = "watchdog_handler_sleeps_total"
+	MetricRestarts        = "watchdog_handler_restarts_total"
 	MetricWakes           = "watchdog_handler_wakes_total"
 	MetricWakeSeconds     = "watchdog_handler_wake_seconds"
 )

@@ -6,6 +6,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/fwatchdog/guard"
+	"github.com/weir-run/weir/internal/fwatchdog/handler"
 )
 
 // A Ticket is the state of one request. The caller provides it, so that a request that does not wait allocates nothing.
@@ -26,6 +27,7 @@ type Ticket struct {
 	request *http.Request
 	hasSlot bool
 	guard   *guard.Ticket
+	job     *handler.Job
 }
 
 func (t *Ticket) begin(r *http.Request) {

@@ -179,8 +179,8 @@ func (s *Supervisor) exitError() error {
 	return &ExitError{Code: status.ExitCode(), Text: status.String()}
 }
 
-// serve returns when the handler has exited, or with ErrIdle in the state Stopping or Pausing. If the child exits with code 0,
-// but a process that it has started accepts connections, that process is the handler.
+// serve returns when the handler has exited, with ErrIdle in the state Stopping or Pausing, or with ErrMaxRequests.
+// If the child exits with code 0, but a process that it has started accepts connections, that process is the handler.
 func (s *Supervisor) serve(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	work := s.newWorkWatch()
@@ -201,11 +201,17 @@ func (s *Supervisor) serve(ctx context.Context) error {
 	if processes := s.resumed.Load(); processes != nil {
 		helpers.Go(func() { s.watchResumed(ctx, *processes) })
 	}
+	finished := make(chan struct{})
+	if s.cfg.MaxRequests > 0 {
+		helpers.Go(func() { s.watchCount(ctx, work, finished) })
+	}
 	var daemonCheck <-chan time.Time
 	for child := s.childDone(); ; {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
+		case <-finished:
+			return ErrMaxRequests
 		case unusedSince := <-watch.idle:
 			if s.leaveIfIdle(unusedSince) {
 				return ErrIdle

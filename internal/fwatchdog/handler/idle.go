@@ -46,7 +46,7 @@ func (w *idleWatch) check(ctx context.Context) (pause time.Duration) {
 	if timeout > 0 {
 		left = s.idleLeft(timeout)
 	}
-	first := timeout > 0 && s.history.longest == 0 // the first start lasts until ready_path succeeds too
+	first := (timeout > 0 || s.cfg.MaxRequests > 0) && s.history.longest == 0 // the first start lasts until ready_path succeeds too
 	if left > 0 && !first && !asked {
 		return left
 	}
@@ -134,6 +134,9 @@ func (s *Supervisor) leaveIfIdle(t time.Time) bool {
 		to = Pausing
 	}
 	s.mu.Lock()
+	if s.State() == Finishing {
+		s.idleSince = time.Now()
+	}
 	idle := !s.usedSinceLocked(t)
 	if idle {
 		s.idleFor = min(s.IdleTimeout(), time.Since(s.idleSince).Round(time.Millisecond))

@@ -70,11 +70,16 @@ func (s *Supervisor) awaitChecks(ctx context.Context) {
 
 // sleep takes an idle handler from Stopping to Asleep.
 func (s *Supervisor) sleep(ctx context.Context) {
+	s.retire(ctx)
+	s.change(Change{To: Asleep, Cause: ErrIdle})
+}
+
+// retire stops a handler that has not failed.
+func (s *Supervisor) retire(ctx context.Context) {
 	s.awaitChecks(ctx)
 	s.history.notePorts(s.launch.finder)
 	s.history.pause = 0
 	s.removeHandler(ctx)
-	s.change(Change{To: Asleep, Cause: ErrIdle})
 }
 
 // removeHandler stops the handler's processes, and removes what would be in the way of the next ones.
@@ -106,10 +111,15 @@ func (s *Supervisor) wakeForRequests(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if !s.awaitRoom(ctx) {
+		switch {
+		case s.State() == Stopping: // see stopForRenewal
+			s.change(Change{To: Waking, Cause: ErrMaxRequests})
+			s.stalls.run(true) // wake has a limit of its own
+		case s.awaitRoom(ctx):
+			s.change(Change{To: Waking})
+		default:
 			continue
 		}
-		s.change(Change{To: Waking})
 		err := s.wake(ctx)
 		if ctx.Err() != nil {
 			return ctx.Err()

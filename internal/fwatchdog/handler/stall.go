@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Stalled returns the total time in which the handler could not start, because its processes were being stopped or there was
-// no room for it. That time does not count towards the timeouts of waiting requests.
+// Stalled returns the total time in which the handler could not start, because its processes were being stopped or renewed,
+// or there was no room for it. That time does not count towards the timeouts of waiting requests.
 func (s *Supervisor) Stalled() time.Duration {
 	if s == nil {
 		return 0

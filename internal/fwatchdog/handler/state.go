@@ -8,7 +8,7 @@ import (
 	"github.com/weir-run/weir/internal/fwatchdog/activity"
 )
 
-// State is the state of a handler. Without Config.IdleTimeout, it goes from Starting to Exited.
+// State is the state of a handler. Without Config.IdleTimeout and Config.MaxRequests, it goes from Starting to Exited.
 //
 //	Starting ─▶ Serving ─▶ Stopping ─▶ Asleep ─▶ Waking ─▶ Serving
 //	              ▲ │        ▲ ▲                   │
@@ -17,6 +17,7 @@ import (
 //	              │ ▼        │
 //	           Hibernated ───┘
 //
+// After Config.MaxRequests, it goes from Serving through Finishing and Stopping to Waking, or from Finishing back to Serving.
 // From every state, it reaches Exited: through Stopping after Supervisor.Stop, directly if the handler exits by itself.
 type State int32
 
@@ -30,12 +31,13 @@ const (
 	Exited     // for good: requests fail
 	Hibernated // its processes are held without their memory, or on their way back
 	Pausing    // on its way to Hibernated, which may still be refused or called off
+	Finishing  // it completes its work before a restart; no Change reports the way here or back
 )
 
 func (s State) String() string {
 	return [...]string{
 		Starting: "starting", Serving: "serving", Stopping: "stopping", Asleep: "asleep", Waking: "waking",
-		Exited: "exited", Hibernated: "hibernated", Pausing: "pausing",
+		Exited: "exited", Hibernated: "hibernated", Pausing: "pausing", Finishing: "finishing",
 	}[s]
 }
 
@@ -46,6 +48,8 @@ func (s State) Paused() bool { return s == Pausing || s == Hibernated }
 var (
 	// ErrIdle means that the handler has had no request for Config.IdleTimeout, or gives way.
 	ErrIdle = errors.New("idle")
+	// ErrMaxRequests is the cause of Stopping and Waking in a Renewal.
+	ErrMaxRequests = errors.New("the handler has served its requests")
 	// ErrHibernatedLong means that it has hibernated for Config.HibernateTimeout.
 	ErrHibernatedLong = errors.New("hibernated for long")
 	// ErrEndedAtWake means that a hibernated handler has not survived what it found at its wake-up, such as a closed connection.
@@ -80,6 +84,8 @@ func (Loss) event()            {}
 func (InUse) event()           {}
 func (Unused) event()          {}
 func (StillHibernates) event() {}
+func (Renewal) event()         {}
+func (Postponement) event()    {}
 func (OutOfMemory) event()     {}
 
 // Change is a change of the state. Requests that wait for it continue only after it has been reported.
@@ -156,6 +162,12 @@ type Unused struct{}
 
 // StillHibernates answers GiveWay after a Hibernation.
 type StillHibernates struct{}
+
+// Renewal precedes the restart of a handler that has received Requests. It ends the Streams.
+type Renewal struct{ Requests, Streams int }
+
+// Postponement reports the first time that a Renewal has to wait. Reason can follow "because".
+type Postponement struct{ Reason error }
 
 // OutOfMemory precedes the state Exited if the kernel has killed the handler for lack of memory.
 type OutOfMemory struct{}
