@@ -30,7 +30,10 @@ func TestLightRequestsKeepPodWithoutLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, zeroSpec(), 1)
 		measure := c.measurer()
-		measure(fleet.Demand{})
+		cold := measure(fleet.Demand{Waiting: 1, OnlyLight: true})
+		if cold.Started = 0; cold.Open != 1 || cold.waitingLoad() != 0 {
+			t.Errorf("during a start: %+v", cold)
+		}
 		d := measure(fleet.Demand{Requests: 50, Light: 50, Running: 1, Pods: map[string]fleet.PodDemand{"f-0": {UID: "f-0", Light: 50}}})
 		if len(d.Busy) != 1 || d.Running+d.Arrivals != 0 {
 			t.Errorf("through weir: %+v", d)

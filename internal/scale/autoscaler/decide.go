@@ -113,6 +113,8 @@ type Demand struct {
 	// or wait. A function with any is not scaled to zero. While no pod has started
 	// it is the load.
 	Open int
+	// OpenLight is the part of Open that stands for light requests.
+	OpenLight int
 	// Created is the creation of the workload. LastStart and LastEnd are the
 	// latest times of a request, LastWake that of a wake-up. Zero means never.
 	Created, LastStart, LastEnd, LastWake time.Time
@@ -353,11 +355,11 @@ func (d *Demand) occupiedPods(spec *function.Spec) float64 {
 // for how long there were too few pods, not how many more are needed. So it is at most
 // the higher one of two numbers: the concurrency of new requests, and the concurrency
 // that finishes all waiting requests within a panic window. While no pod has started,
-// every open request counts.
+// every open request counts, except light ones.
 func (d *Demand) waitingLoad() float64 {
 	waiting, service := validAmount(d.Waiting), d.Service.Seconds()
 	if d.Started <= 0 {
-		return max(waiting, float64(d.Open))
+		return max(waiting, float64(d.Open-d.OpenLight))
 	}
 	if service <= 0 {
 		return waiting

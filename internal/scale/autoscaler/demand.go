@@ -138,7 +138,12 @@ func (c *collector) addGateways(others map[string]bool) {
 			}
 			return (total - before) / span
 		}
-		d.Waiting += mean(g.demand.WaitingSeconds, last.demand.WaitingSeconds, g.demand.Waiting)
+		waiting := g.demand.Waiting
+		if g.demand.OnlyLight {
+			waiting = 0
+			d.OpenLight++
+		}
+		d.Waiting += mean(g.demand.WaitingSeconds, last.demand.WaitingSeconds, waiting)
 		if known && g.demand.Requests >= last.demand.Requests {
 			d.Arrivals += max(0, float64(g.demand.Requests-last.demand.Requests)-float64(g.demand.Light)+float64(last.demand.Light)) / span
 		}
@@ -223,8 +228,8 @@ func (c *collector) readRates(ctx context.Context, picked []*fleet.Pod) (sum rat
 		name := r.pod.Info().Name
 		open := int(math.Ceil(r.counters.InFlight + r.counters.Queued))
 		c.inFlight[name] = max(c.inFlight[name], open)
-		if d.Open += open; r.counters.Light > 0 {
-			d.Open = max(1, d.Open)
+		if d.Open += open; r.counters.Light > 0 && d.Open == 0 {
+			d.Open, d.OpenLight = 1, 1
 		}
 		d.LastStart = latest(d.LastStart, r.counters.LastStart)
 	}

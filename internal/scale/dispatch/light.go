@@ -34,7 +34,7 @@ type lightRoom struct {
 func (r *lightRoom) taken() int { return r.running + r.monitors }
 
 func (w *Waiter) isIn(list *light.List) bool {
-	return list != nil && w.Request != nil && !w.Async && w.Port == 0 && list.Has(w.Request, w.Target)
+	return list != nil && w.Request != nil && !w.Async && w.Port == 0 && w.Request.IsIn(*list)
 }
 
 // hasLightRoom reports whether the pod takes one more of the requests on its list.
@@ -168,13 +168,14 @@ func (d *Dispatcher) releaseLight(w *Waiter, p *endpoint, result Result, now tim
 	d.assignLight(d.entry.Load(), now)
 }
 
-// addLight shows the listed requests as one open request, without the seconds from which the load is computed.
+// addLight shows the listed requests as one open request, unless others keep the function awake.
 func (d *Dispatcher) addLight(demand *fleet.Demand) {
 	demand.Light = d.light.total
 	switch {
-	case d.light.waiting > 0 && (!d.endpoints.anyStarted || d.awaitsDependency()):
-		demand.Waiting = max(1, demand.Waiting)
-	case d.light.waiting+d.light.running > 0:
-		demand.Running = max(1, demand.Running)
+	case demand.Running > 0:
+	case d.light.running > 0:
+		demand.Running, demand.OnlyLight = 1, demand.Waiting == 0
+	case d.light.waiting > 0 && demand.Waiting == 0:
+		demand.Waiting, demand.OnlyLight = 1, true
 	}
 }

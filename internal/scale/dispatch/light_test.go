@@ -17,9 +17,13 @@ func oneSlotWith(list string) fleet.Status {
 	return s
 }
 
+type withMethod string
+
+func (m withMethod) IsIn(l light.List) bool { return l.Has(&http.Request{Method: string(m)}, "/") }
+
 // arrive returns a request once it runs or waits.
 func arrive(t *testing.T, d *Dispatcher, method string) *testRequest {
-	r := &testRequest{d: d, Waiter: Waiter{Request: &http.Request{Method: method}, Target: "/"}}
+	r := &testRequest{d: d, Waiter: Waiter{Request: withMethod(method)}}
 	go func() { _ = r.acquire(t.Context()) }()
 	synctest.Wait()
 	return r
@@ -82,7 +86,7 @@ func TestLightWakesWithoutLoad(t *testing.T) {
 			arrive(t, d, "GET")
 		}
 		time.Sleep(time.Second)
-		if got := d.demand(time.Now()); provider.WakeCount() == 0 || got.Waiting != 1 || got.WaitingSeconds != 0 {
+		if got := d.demand(time.Now()); provider.WakeCount() == 0 || got.Waiting != 1 || !got.OnlyLight || got.WaitingSeconds != 0 {
 			t.Errorf("%d wakes, %+v", provider.WakeCount(), got)
 		}
 		e := fleettest.Put(f, fleettest.NewFunction("a", 1, 1), oneSlotWith("GET"))

@@ -1,9 +1,9 @@
 package dispatch
 
 import (
-	"net/http"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/light"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -13,9 +13,8 @@ import (
 type Waiter struct {
 	// These are set before Admit.
 
-	// Request and Target, its raw path and query in the pod, decide whether it is light. Request may be nil.
-	Request *http.Request
-	Target  string
+	// Request says whether a list of light requests has it. It may be nil.
+	Request interface{ IsIn(light.List) bool }
 	// Port is the port of the pod that the request is for, 0 for that of the function.
 	Port int
 	// Monitor: the request takes a slot like others, but is no demand and wakes nothing. It does not wait

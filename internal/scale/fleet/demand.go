@@ -40,6 +40,8 @@ type Demand struct {
 	Requests uint64 `json:"calls"`
 	// Light counts those of them that were in light_requests.
 	Light uint64 `json:"light,omitempty"`
+	// OnlyLight: the one request in Running or Waiting stands for light requests, and is no load.
+	OnlyLight bool `json:"onlyLight,omitempty"`
 	// Rejected counts the requests of clients that no pod could accept.
 	Rejected uint64 `json:"rejected,omitempty"`
 	// Failures are only displayed. An older weir reports none.

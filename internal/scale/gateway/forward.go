@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/light"
 	"github.com/weir-run/weir/internal/http/httpserver"
 	"github.com/weir-run/weir/internal/http/proxy"
 	"github.com/weir-run/weir/internal/http/requestbody"
@@ -116,7 +117,7 @@ func (inv *invocation) serve() {
 	inv.startTrace()
 	defer inv.finish()
 	if fn := inv.entry.Function(); !inv.waiter.Async {
-		inv.waiter.Request, inv.waiter.Target = inv.r, inv.request.Path
+		inv.waiter.Request = inv
 		inv.waiter.Monitor = isMonitor(inv.r, inv.request.Path, fn)
 		inv.waiter.Impatient = fn.Spec.StartingPage && !inv.waiter.Monitor && isNavigation(inv.r)
 	}
@@ -131,6 +132,9 @@ func (inv *invocation) serve() {
 	}
 	inv.forward()
 }
+
+// IsIn is for dispatch.Waiter.Request.
+func (inv *invocation) IsIn(list light.List) bool { return list.Has(inv.r, inv.request.Path) }
 
 // awaitEndpoint waits for the first endpoint. The request counts when its body has arrived,
 // and a body that fits into memory is read before it gets a slot. So a slow client neither
