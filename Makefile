@@ -165,11 +165,14 @@ test-interop: ## Run grpc-go's interop client against fwatchdog and weir
 	GOGC=400 CGO_ENABLED=0 $(GO) build -C test/system/interop -trimpath -buildvcs=false -ldflags '-s -w' -o $(CURDIR)/bin/interop/ tool
 	INTEROP=$(CURDIR)/bin/interop $(GO) test -ldflags=-w -count=1 -v -run '^TestGRPCInterop$$' ./test/fwatchdog
 
-test-programs: ## Serve real programs, such as json-server and PHP, and check that sleep costs them nothing
+test-programs: ## Serve real programs, such as PHP and Streamlit, with sleep and limits (with micromamba)
 	test/system/programs/run.sh
 
 test/system/programs/node_modules: test/system/programs/package-lock.json
 	cd test/system/programs && npm ci --no-audit --no-fund --ignore-scripts
+
+bin/streamlit/bin/streamlit: test/system/programs/testdata/streamlit.yml
+	$(call conda,bin/streamlit,-f $<)
 
 soak: ## Run the load, crash and random tests with many rounds; half an hour, before a release and after changes of concurrent code
 	SOAK=1 $(TEST_RACE) -count=1 -timeout 3h $(IN_PROCESS)
