@@ -92,6 +92,8 @@ var families = []family{
 	{contract.MetricPauses, "counter", "", "Times that a request was paused."},
 	{contract.MetricEnded, "counter", "", "Requests that were ended because pausing was not enough."},
 	{contract.MetricReady, "gauge", "", "1 if /_/ready returns 200. The response of the function's ready_path is ignored."},
+	{contract.MetricDrainSeconds, "gauge", "", "How long requests may run after SIGTERM: `healthcheck_interval` plus `exec_timeout`; 0 if that sets no total limit."},
+	{contract.MetricDrainRisk, "gauge", "cause", "1 if SIGTERM could now end a request early: `exec_timeout` sets no total limit, `shutdown_timeout` is shorter, `streams` are open, or requests are `waiting`."},
 	{contract.MetricCPUSeconds, "counter", "", "CPU seconds of the container, from its cgroup; outside a container, CPU seconds of the watchdog and the handler."},
 	{contract.MetricLogLinesDropped, "counter", "", "Log lines, including those of the handler, that were dropped because nobody read them."},
 	{contract.MetricAsleep, "gauge", "", "1 while the handler sleeps, wakes or restarts. The `watchdog_handler_` metrics exist only with `handler_idle_timeout` or `handler_max_requests`."},

@@ -459,6 +459,8 @@ func readPod(p *corev1.Pod) (namespace string, parsed *pod) {
 	if grace := p.Spec.TerminationGracePeriodSeconds; grace != nil {
 		parsed.info.GracePeriod = time.Duration(min(*grace, math.MaxInt32)) * time.Second
 	}
+	parsed.info.PreStop, parsed.info.MayStopEarly = terminationOf(&p.Spec)
+	parsed.info.Pending = p.Status.Phase == corev1.PodPending
 	parsed.info.Ready, parsed.info.Checks, parsed.info.Observer = isReady(p), pendingChecks(p), observerOf(p)
 	parsed.containers = containersOf(p.Annotations, p.Spec.Containers, p.Spec.InitContainers)
 	parsed.failure = parsed.containers.readStates(&p.Status)

@@ -215,7 +215,7 @@ func TestReadPod(t *testing.T) {
 	setRunning(p, "198.51.100.7")
 	p.Status.ContainerStatuses[1].RestartCount = 5 // restarts of a sidecar do not matter
 	ns, kept := readPod(p)
-	want := function.Pod{Name: "f-1", UID: "u", Ready: true, Created: created.Time, GracePeriod: time.Minute}
+	want := function.Pod{Name: "f-1", UID: "u", Ready: true, Created: created.Time, GracePeriod: time.Minute, MayStopEarly: true}
 	if ns != "ns" || kept.info != want || kept.cost != "7" || kept.uid != "u" || kept.ip != "198.51.100.7" {
 		t.Errorf("read as %q %+v", ns, kept)
 	}

@@ -138,6 +138,14 @@ const (
 	RejectDisk   = "disk"
 )
 
+// Values of the label cause of MetricDrainRisk.
+const (
+	DrainUnlimited = "exec_timeout"
+	DrainTooShort  = "shutdown_timeout"
+	DrainStreams   = "streams"
+	DrainWaiting   = "waiting"
+)
+
 // Metrics of the watchdog.
 const (
 	MetricRequests        = "http_requests_total"
@@ -166,6 +174,8 @@ const (
 	MetricPauses          = "watchdog_request_pauses_total"
 	MetricEnded           = "watchdog_requests_out_of_memory_total"
 	MetricReady           = "watchdog_ready"
+	MetricDrainSeconds    = "watchdog_drain_seconds"
+	MetricDrainRisk       = "watchdog_drain_risk"
 	MetricCPUSeconds      = "watchdog_cpu_seconds_total"
 	MetricLogLinesDropped = "watchdog_log_lines_dropped_total"
 	MetricAsleep          = "watchdog_handler_asleep"

@@ -118,6 +118,8 @@ type Pod struct {
 	Checks *Checks
 	// Observer is nil if the pod has none. With one, Ready may be false only because of it.
 	Observer *Observer
+	// Pending: it waits for a node, an image or an init container.
+	Pending bool
 	// Stopping: the pod was told to stop.
 	Stopping bool
 	// Asleep: its handler hibernates, and the provider reports when that ends. So weir need not poll it.
@@ -130,6 +132,10 @@ type Pod struct {
 	MaxInflight int
 	// GracePeriod is the time between TERM and KILL, 0 if unknown.
 	GracePeriod time.Duration
+	// PreStop is how much of GracePeriod a hook sleeps before TERM is sent.
+	PreStop time.Duration
+	// MayStopEarly: a hook or another container may end requests while the application drains.
+	MayStopEarly bool
 	// Reason is a CamelCase word that says why no process runs, Message explains it, and
 	// LastExit says how the last one ended. They are only displayed, and may be empty.
 	Reason, Message, LastExit string

@@ -58,8 +58,9 @@ type Demand struct {
 	// than zero-after.
 	UnreadPods int
 	// UnreadyBusy: a pod that is not ready has requests. Scaling down would delete
-	// this pod first.
+	// this pod first, and they might not finish. DrainAdvice is the remedy.
 	UnreadyBusy bool
+	DrainAdvice string
 	// ExternallyScaled: another autoscaler changes the replicas, except from and to
 	// zero.
 	ExternallyScaled bool
@@ -180,6 +181,8 @@ type Decision struct {
 	Reason  Reason
 	// BusyPods has the names of the pods to be deleted last.
 	BusyPods []string
+	// DrainAdvice is the remedy for ReasonUnready.
+	DrainAdvice string
 
 	// Type is the kind of load. Load is the present one, Stable and Panic are the
 	// means over the two windows.
@@ -577,7 +580,7 @@ func (s *State) finish(spec *function.Spec, d *Demand, out *Decision) {
 	case !d.PeersRead:
 		out.Reason = ReasonPeers
 	case d.UnreadyBusy:
-		out.Reason = ReasonUnready
+		out.Reason, out.DrainAdvice = ReasonUnready, d.DrainAdvice
 	default:
 		out.BusyPods = d.Busy
 		return
@@ -708,7 +711,7 @@ func (d Decision) Why() string {
 	case ReasonPeers:
 		return d.notReduced("another instance of weir did not respond")
 	case ReasonUnready:
-		return d.notReduced("a replica that is not ready has requests, and would be deleted first")
+		return d.notReduced("a replica that is not ready would be deleted first, and might not finish its requests; " + d.DrainAdvice)
 	}
 	return d.numbers()
 }

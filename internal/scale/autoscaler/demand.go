@@ -84,7 +84,10 @@ func (c *collector) collect(ctx context.Context, all bool) {
 		busy := c.inFlight[p.Info().Name] > 0 || c.hasLight[p.Info().Name] || c.read[p.Info().UID].Light > 0
 		if busy && p.State() != fleet.Stopping {
 			d.Busy = append(d.Busy, p.Info().Name)
-			d.UnreadyBusy = d.UnreadyBusy || c.fn.Kind == function.KindDeployment && !p.Info().Ready
+			if !d.UnreadyBusy && c.fn.Kind == function.KindDeployment && !p.Info().Ready {
+				d.DrainAdvice = drainAdvice(p.Info(), c.read[p.Info().UID])
+				d.UnreadyBusy = d.DrainAdvice != ""
+			}
 		}
 	}
 	if c.fn.Hibernation.Keeps && d.Started > 0 {
@@ -103,8 +106,8 @@ func (c *collector) collect(ctx context.Context, all bool) {
 
 // classify returns the pods whose counters can be read, and the UIDs of those that
 // only the gateways know. A watchdog at a URL is among the latter, because the
-// address of its metrics is unknown. A pod that never responded has no load, but
-// prevents scaling down until it has had zero-after to start.
+// address of its metrics is unknown. A pod that never responded has no load. Unless it
+// is pending, it prevents scaling down until it has had zero-after to start.
 func (c *collector) classify() (watchdogs []*fleet.Pod, others map[string]bool) {
 	others = map[string]bool{}
 	for _, p := range c.pods {
@@ -117,6 +120,7 @@ func (c *collector) classify() (watchdogs []*fleet.Pod, others map[string]bool) 
 			watchdogs = append(watchdogs, p)
 		case status.Kind == fleet.Watchdog, status.Kind == fleet.NoWatchdog:
 			others[info.UID] = true
+		case info.Pending:
 		case c.now.Sub(info.Created) < c.fn.Spec.ZeroAfter:
 			c.demand.UnreadPods++
 		}

@@ -136,8 +136,8 @@ func (c *collector) checkObserver(p *fleet.Pod, pod observedPod, err error) time
 		return time.Time{}
 	}
 	if err != nil && !info.Ready && !info.Observer.ApplicationRuns && p.State() != fleet.Started {
-		// Like any pod that does not start, it has zero-after to do so.
-		if c.now.Sub(info.Created) < c.fn.Spec.ZeroAfter {
+		// Like any pod that runs but does not respond, it has zero-after to start.
+		if !info.Pending && c.now.Sub(info.Created) < c.fn.Spec.ZeroAfter {
 			c.observers.unknown++
 		}
 		return time.Time{}

@@ -52,6 +52,9 @@ type Counters struct {
 	MaxInflight int
 	// LastStart is when a request last started; zero if none ever did.
 	LastStart time.Time
+	// DrainSeconds is how long requests may run after SIGTERM, 0 if that is unknown. DrainRisk is a cause of drainRisks, or "".
+	DrainSeconds float64
+	DrainRisk    string
 
 	asleep bool // the pod slept, and had no requests
 	// unclaimed is how many of Rejected do not count yet, because a gateway may still report them.
@@ -69,6 +72,7 @@ var families = []string{
 	contract.MetricRequests, contract.MetricRejected, contract.MetricCPUSeconds, contract.MetricMaxInflight,
 	contract.MetricLastStart, contract.MetricReady, contract.MetricHeld, contract.MetricHeldSeconds,
 	contract.MetricIdleMemory, contract.MetricRequestMemory, contract.MetricLight, contract.MetricLightInFlight,
+	contract.MetricDrainSeconds, contract.MetricDrainRisk,
 }
 
 var scrapeQuery = url.Values{"name[]": families}.Encode()
@@ -151,6 +155,15 @@ func parseMetrics(r io.Reader) (Counters, error) {
 		// If the limit is automatic this is its present value, not its maximum:
 		// the load that the pod is known to handle.
 		MaxInflight: int(min(sum(contract.MetricMaxInflight, nil), 1e9)),
+	}
+	if sum(contract.MetricDrainRisk, nil) == 0 { // a newer fwatchdog may know more causes
+		c.DrainSeconds = sum(contract.MetricDrainSeconds, nil)
+	}
+	for _, risk := range drainRisks {
+		if sum(contract.MetricDrainRisk, func(cause string) bool { return cause == risk.cause }) > 0 {
+			c.DrainRisk = risk.cause
+			break
+		}
 	}
 	c.Served = c.Requests - sum(contract.MetricRejected, nil)
 	c.Failed = max(0, sum(contract.MetricRequests, isServerError)-sum(contract.MetricRejected, rejectsWithServerError))

@@ -1,0 +1,38 @@
+package watchdog
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/weir-run/weir/internal/base/contract"
+)
+
+// registerDrainForecast adds the metrics from which weir learns whether it may delete a pod that has requests.
+func (w *Watchdog) registerDrainForecast() {
+	gauge := func(name string, labels prometheus.Labels, read func() float64) {
+		w.metrics.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help(name), ConstLabels: labels}, read))
+	}
+	risk := func(cause string, applies func() bool) {
+		gauge(contract.MetricDrainRisk, prometheus.Labels{"cause": cause}, func() float64 {
+			if applies() {
+				return 1
+			}
+			return 0
+		})
+	}
+	// Only exec_timeout limits every request: an event stream may outlast write_timeout.
+	longest := w.timeouts.exec
+	gauge(contract.MetricDrainSeconds, nil, func() float64 {
+		if longest == 0 {
+			return 0
+		}
+		return w.cfg.HealthcheckInterval.Seconds() + longest.Seconds()
+	})
+	risk(contract.DrainUnlimited, func() bool { return longest == 0 })
+	risk(contract.DrainTooShort, func() bool { return w.cfg.ShutdownTimeout < longest })
+	risk(contract.DrainStreams, func() bool {
+		// Files are sent without regard to exec_timeout.
+		return w.streams.all.Load() > 0 || w.proxy != nil && w.proxy.Upgraded() > 0 || w.cfg.Mode == ModeStatic && w.running() > 0
+	})
+	// exec_timeout counts neither waits nor pauses.
+	risk(contract.DrainWaiting, func() bool { return w.admission.Stats().AnyWaiting || w.resources.turns.Stats().Paused > 0 })
+}
