@@ -29,7 +29,7 @@ spec:
             - {name: http, containerPort: 8080}
             - {name: metrics, containerPort: 8081}
           readinessProbe: {httpGet: {path: /_/ready, port: http}, periodSeconds: 2, failureThreshold: 1}
-          livenessProbe: {httpGet: {path: /_/health, port: http}}
+          livenessProbe: {httpGet: {path: /_/health, port: http}, timeoutSeconds: 5}
           resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {memory: 256Mi}}
           securityContext:
             runAsNonRoot: true
