@@ -147,6 +147,8 @@ func (f *Fleet) Changed() <-chan struct{} { return f.changed.next() }
 
 // Entry is one function for as long as it exists.
 type Entry struct {
+	awaiting atomic.Int32 // callers of AwaitRoom
+
 	fleet   *Fleet
 	fn      atomic.Pointer[function.Function]
 	pods    atomic.Pointer[[]*Pod]
@@ -201,6 +203,19 @@ func (e *Entry) StartReason() string {
 // Changed returns a channel that is closed at the next change of the function, its pods
 // or their status. Call it before reading, or a change may be missed.
 func (e *Entry) Changed() <-chan struct{} { return e.changed.next() }
+
+// AwaitRoom has the function's full pods probed often, until done is called.
+func (e *Entry) AwaitRoom() (done func()) {
+	if e.awaiting.Add(1) == 1 {
+		for _, p := range e.Pods() {
+			p.RecheckRoom()
+		}
+	}
+	return func() { e.awaiting.Add(-1) }
+}
+
+// RoomAwaited reports whether a caller of AwaitRoom still waits.
+func (e *Entry) RoomAwaited() bool { return e.awaiting.Load() > 0 }
 
 func (e *Entry) broadcast() {
 	e.changed.send()
@@ -419,6 +434,13 @@ func (p *Pod) MarkFull() { p.changeAndProbe(func(s *Status) { s.HasRoom = false 
 
 // Recheck schedules a probe, because the status may be out of date.
 func (p *Pod) Recheck() { p.probeSoon() }
+
+// RecheckRoom has a full pod probed no later than AwaitedInterval after its last probe.
+func (p *Pod) RecheckRoom() {
+	if pr := p.entry.fleet.cfg.Probe; pr != nil && !p.Status().HasRoom {
+		pr.advanceFull(p)
+	}
+}
 
 // MarkUnreachable is called when a connection to the pod failed or broke. The pod is
 // Starting until a probe succeeds.

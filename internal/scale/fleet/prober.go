@@ -25,6 +25,10 @@ const (
 	DefaultMaxConcurrent = 512
 )
 
+// AwaitedInterval is the pause between two probes of a full pod while requests wait. Only a probe shows
+// that another gateway or a direct client has released a slot.
+const AwaitedInterval = 50 * time.Millisecond
+
 const (
 	// firstInterval is the first pause, because a pod often serves a few milliseconds after
 	// it got its address. After about 15 probes the pause has grown to Interval.
@@ -35,9 +39,9 @@ const (
 	// kernel repeats it only after a second.
 	urgentTimeout = 500 * time.Millisecond
 	// A full pod is probed after firstFullInterval, then less and less often until the
-	// pause is fullInterval. It may have room again at any moment.
+	// pause is fullInterval, or AwaitedInterval.
 	firstFullInterval = 10 * time.Millisecond
-	fullInterval      = 50 * time.Millisecond
+	fullInterval      = time.Second
 	// After resourceAttempts probes a pod that lacks a resource is probed less often,
 	// because it may lack it forever.
 	resourceAttempts = 200
@@ -262,6 +266,17 @@ func (pr *Prober) probeSoon(p *Pod) {
 		pr.advance(p, before.nextAt)
 	}
 	pr.wakeRun()
+}
+
+// advanceFull is Pod.RecheckRoom.
+func (pr *Prober) advanceFull(p *Pod) {
+	pr.mu.Lock()
+	defer pr.mu.Unlock()
+	s := &p.probe
+	if t := s.lastAt.Add(AwaitedInterval); s.class == full && t.Before(s.nextAt) {
+		pr.advance(p, t)
+		pr.wakeRun()
+	}
 }
 
 // advance moves a pod's next probe forward to t, but keeps minPause. pr.mu is locked.
@@ -546,10 +561,12 @@ func (pr *Prober) nextProbe(p *Pod, now time.Time) (c class, pause time.Duration
 		return slow, 10 * pr.Interval, true
 	case state == Started && status.HasRoom:
 		return healthy, pr.RecheckInterval, true
+	case state == Started && !p.entry.RoomAwaited():
+		return full, min(firstFullInterval<<min(s.attempts, 8), fullInterval), true
 	case state == Started && status.LacksResources && s.attempts > resourceAttempts:
 		return full, 10 * pr.Interval, true
 	case state == Started:
-		return full, min(firstFullInterval<<min(s.attempts, 8), fullInterval), true
+		return full, min(firstFullInterval<<min(s.attempts, 8), AwaitedInterval), true
 	}
 	age := now.Sub(s.notStartedSince)
 	// A probe that times out occupies a slot until then, which must not delay urgent pods.

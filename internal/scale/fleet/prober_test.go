@@ -184,6 +184,7 @@ func TestProbesOfFullPod(t *testing.T) {
 		if n := len(pods.times(addr1)); n != 1 {
 			t.Fatalf("%d probes of a started pod in its first second", n)
 		}
+		defer p.Entry().AwaitRoom()()
 		begin := time.Since(pods.begin)
 		p.MarkFull()
 		if p.Status().HasRoom || p.State() != Started {
@@ -202,11 +203,34 @@ func TestProbesOfFullPod(t *testing.T) {
 	})
 }
 
+func TestFullPodIsProbedOftenOnlyWhileRequestsWait(t *testing.T) {
+	testProber(t, func(string, int) (probeResult, time.Duration) { return response(429, ""), 0 }, func(f *Fleet, pods *fakePods) {
+		probesIn := func(d time.Duration) int {
+			before := len(pods.times(addr1))
+			time.Sleep(d)
+			synctest.Wait()
+			return len(pods.times(addr1)) - before
+		}
+		f.Put(functionOf(refOf(1), podOf(1)))
+		time.Sleep(5 * time.Second)
+		for range 5 {
+			within(t, "in 10 s while nobody waits", probesIn(10*time.Second), 8, 15)
+			before := len(pods.times(addr1))
+			done := f.Get(refOf(1)).AwaitRoom()
+			time.Sleep(AwaitedInterval + 1)
+			within(t, "when a request begins to wait", len(pods.times(addr1))-before, 1, 2)
+			within(t, "in a second of waiting", probesIn(time.Second), 16, 26)
+			done()
+		}
+	})
+}
+
 func TestProbesOfPodWithoutResources(t *testing.T) {
 	testProber(t, func(string, int) (probeResult, time.Duration) {
 		return response(503, "disk: past its mark"), time.Millisecond
 	}, func(f *Fleet, pods *fakePods) {
 		f.Put(functionOf(refOf(1), podOf(1)))
+		defer f.Get(refOf(1)).AwaitRoom()()
 		time.Sleep(time.Minute)
 		times := pods.times(addr1)
 		within(t, "in the first five seconds", countBetween(times, 0, 5*time.Second), 85, 125)
