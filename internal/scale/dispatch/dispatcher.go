@@ -42,6 +42,7 @@ type Dispatcher struct {
 	queue, asyncQueue waitList
 	order             overload.Order // of queue
 	lastTicket        uint64
+	queuedSince       time.Time // when queue was last empty
 	waitClock         waitClock
 	// calls is how many asynchronous calls have a slot. overtaken is how many clients have got one
 	// while calls were queued, since the last call did.
@@ -230,6 +231,9 @@ func (d *Dispatcher) enqueue(w *Waiter) (queued bool) {
 	if w.listed {
 		d.light.queued++
 	}
+	if d.queue.n == 0 {
+		d.queuedSince = now
+	}
 	first := d.queueOf(w).insert(w)
 	w.notifyPlaced(false)
 	switch {
@@ -303,6 +307,7 @@ func (d *Dispatcher) releaseLocked(w *Waiter, result Result, now time.Time) {
 		p.closeConnections()
 		return
 	}
+	d.yield(p, result, now)
 	d.assignFreed(p, now)
 }
 
@@ -344,6 +349,7 @@ const switchInterval = 10 * time.Millisecond
 // WaitOther waits for a free slot in another pod than the request's last one. It returns false if the
 // function has no other pod, if there is no free slot within the hold time, or if ctx is done.
 func (d *Dispatcher) WaitOther(ctx context.Context, w *Waiter) bool {
+	defer d.entry.Load().AwaitRoom()()
 	for !d.assignOther(w) {
 		e := d.entry.Load()
 		if max(len(e.Pods()), e.Function().Replicas) < 2 || time.Now().After(w.Deadline()) {

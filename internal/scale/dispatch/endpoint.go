@@ -54,6 +54,7 @@ type endpoint struct {
 	handled, rejected uint64 // attempts
 
 	light lightRoom
+	offer offer
 
 	// After a rejection the pod is limited: to base requests while it is full, to one
 	// more from nextAttempt on, and to more and more after it has reported room at
@@ -193,6 +194,7 @@ func (p *endpoint) recordResult(result Result, now time.Time) {
 	switch result {
 	case ResultHandled:
 		p.rejections, p.atLimit = 0, false
+		p.pod.RecheckRoom()
 	case ResultBroken:
 		if p.pod.Status().Kind == fleet.Watchdog {
 			p.pod.MarkUnreachable()

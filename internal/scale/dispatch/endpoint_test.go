@@ -55,10 +55,12 @@ func TestPick(t *testing.T) {
 		}
 		checkFull(t, reg.For(e))
 	})
-	t.Run("two gateways share the limit, rounded up", func(t *testing.T) {
+	t.Run("one of two gateways: its share of each pod, then all other slots", func(t *testing.T) {
 		reg, f, _ := newRegistry(t, func(c *Config) { c.Share = func() (int, int) { return 0, 2 } })
-		d := reg.For(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(5, 2)))
-		acquire(t, d, 4)
+		d := reg.For(fleettest.Put(f, fleettest.NewFunction("a", 2, 2), fleettest.WatchdogStatus(3, 0)))
+		if got, want := acquire(t, d, 6), []string{"a-0", "a-0", "a-1", "a-1", "a-0", "a-1"}; !slices.Equal(got, want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
 		checkFull(t, d)
 	})
 	t.Run("pods without fwatchdog: the function's concurrency", func(t *testing.T) {

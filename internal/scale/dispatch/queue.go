@@ -16,8 +16,15 @@ const recheckInterval = time.Second
 func (d *Dispatcher) watch() {
 	timer := time.NewTimer(recheckInterval)
 	defer timer.Stop()
+	awaited := d.entry.Load()
+	done := awaited.AwaitRoom()
+	defer func() { done() }()
 	for {
 		e := d.entry.Load()
+		if e != awaited {
+			done()
+			awaited, done = e, e.AwaitRoom()
+		}
 		changed := e.Changed()
 		next, dependencyChanged, more := d.serveQueue(e)
 		if !more {

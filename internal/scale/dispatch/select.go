@@ -30,8 +30,8 @@ func (d *Dispatcher) criteria(e *fleet.Entry, now time.Time) criteria {
 	return criteria{spec: &e.Function().Spec, rank: min(max(0, rank), gateways-1), gateways: gateways, now: now, entry: e}
 }
 
-// limits returns how many requests of this gateway a pod runs at once, and how
-// many it accepts, including those that it queues. 0 is no limit.
+// limits returns this gateway's share of the requests that a pod runs at once, and how
+// many it may send, including those that the pod queues. 0 is no limit.
 func (c *criteria) limits(p *endpoint) (running, accepted int) {
 	status := p.pod.Status()
 	if status.Kind != fleet.Watchdog {
@@ -47,7 +47,9 @@ func (c *criteria) limits(p *endpoint) (running, accepted int) {
 	if status.MaxInflight <= 0 {
 		return 0, 0
 	}
-	return roundedShare(status.MaxInflight, c.gateways), roundedShare(status.MaxInflight+max(0, status.MaxQueue), c.gateways)
+	// Other gateways may not use their shares, so each may try all slots. It leaves them room in the queue.
+	accepted = max(status.MaxInflight, roundedShare(status.MaxInflight+max(0, status.MaxQueue), c.gateways))
+	return roundedShare(status.MaxInflight, c.gateways), accepted
 }
 
 // roundedShare returns one gateway's share of a limit. It is rounded up, so that
@@ -56,12 +58,13 @@ func roundedShare(limit, gateways int) int {
 	return (limit + gateways - 1) / gateways
 }
 
-// availability is whether a pod can take one more request.
+// availability is whether a pod can take one more request. A higher one is preferred.
 type availability int
 
 const (
 	unavailable availability = iota
 	wouldQueue               // the request would wait in the pod, or the pod reports that it is full
+	beyondShare              // the request would run at once, unless other gateways use their shares
 	available                // the request would run at once
 )
 
@@ -84,22 +87,24 @@ func (ps *endpoints) availability(p *endpoint, c *criteria) availability {
 	}
 	running, accepted := c.limits(p)
 	if c.class == classMonitor || p.monitors > 0 {
-		accepted = running // fwatchdog has extra slots for monitors, so its queue would not keep the limit
+		accepted = min(accepted, p.pod.Limit()) // fwatchdog has extra slots for monitors, so its queue would not keep the limit
 	}
 	switch {
 	case n >= limit, accepted > 0 && n >= accepted:
 		return unavailable
 	case status.MaxQueue > 0 && running > 0 && n >= status.MaxInflight && c.avoidsQueues():
 		return unavailable // beyond the whole limit, because other gateways may not use their shares
-	case !status.HasRoom, running > 0 && n >= running:
+	case !status.HasRoom, running > 0 && n >= max(running, status.MaxInflight):
 		return wouldQueue
 	case status.MaxQueue > 0 && p.atLimit && c.now.Sub(p.nextAttempt) < avoidTime:
 		return wouldQueue
+	case running > 0 && n >= running:
+		return beyondShare
 	}
 	return available
 }
 
-// limitOf returns the pod's limitAfterRejection. It reduces recheckAfter to the time
+// limitOf returns the pod's limitAfterRejection, or that of its offer. It reduces recheckAfter to the time
 // after which the limit may rise.
 func (ps *endpoints) limitOf(p *endpoint, hasRoom bool, now time.Time) int {
 	limit := p.limitAfterRejection(hasRoom, now)
@@ -109,6 +114,10 @@ func (ps *endpoints) limitOf(p *endpoint, hasRoom bool, now time.Time) int {
 	case p.limited && p.load() >= limit:
 		ps.recheckAfter = min(ps.recheckAfter, p.nextAttempt.Sub(now))
 	}
+	if now.Before(p.offer.end) {
+		ps.recheckAfter = min(ps.recheckAfter, p.offer.end.Sub(now))
+		return min(limit, p.offer.keep)
+	}
 	return limit
 }
 
@@ -117,6 +126,7 @@ func (ps *endpoints) limitOf(p *endpoint, hasRoom bool, now time.Time) int {
 //   - with a limit up to packLimit, the first with a free slot,
 //   - otherwise the next one with a free slot, in turn.
 //
+// Slots of this gateway's share come first.
 // If no slot is free, a client's request may wait in a pod once no more pods can come; an asynchronous call
 // may not, unless it is due.
 func (d *Dispatcher) selectEndpoint(e *fleet.Entry, now time.Time, class class) *endpoint {
@@ -190,23 +200,24 @@ func (ps *endpoints) lessLoadedOfTwo(c *criteria) *endpoint {
 	return nil
 }
 
-// firstFree returns the first endpoint with a free slot, starting at the given index. If
-// there is none, it returns the least loaded one in which the request could wait, or nil.
+// firstFree returns the first endpoint that is available, starting at the given index. If
+// there is none, it returns the least loaded of those with the best availability, or nil.
 func (ps *endpoints) firstFree(c *criteria, start int) *endpoint {
 	var fallback *endpoint
+	best := unavailable
 	for i := range ps.all {
 		at := start + i
 		if at >= len(ps.all) {
 			at -= len(ps.all)
 		}
 		p := ps.all[at]
-		switch ps.availability(p, c) {
+		switch a := ps.availability(p, c); a {
 		case available:
 			ps.next = at + 1
 			return p
-		case wouldQueue:
-			if fallback == nil || p.load() < fallback.load() {
-				fallback = p
+		case beyondShare, wouldQueue:
+			if a > best || a == best && p.load() < fallback.load() {
+				fallback, best = p, a
 			}
 		}
 	}

@@ -1,0 +1,51 @@
+package dispatch
+
+import (
+	"time"
+
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// A gateway may use all slots of a fwatchdog. It refills a slot before other gateways can see that it is free, and
+// does not know whether they have waiting requests. So that these do not starve, a gateway with more than its share of a
+// full pod offers them a slot from time to time, by leaving it free.
+const (
+	// offerTime is enough for a gateway with waiting requests to probe the pod and send one.
+	offerTime = 2 * fleet.AwaitedInterval
+	// offerInterval limits the cost of offers that nobody takes to 5 % of one slot.
+	offerInterval = 20 * offerTime
+)
+
+// offer is the state of the offers in one pod.
+type offer struct {
+	keep      int // the most requests that the pod may have before end
+	end, next time.Time
+}
+
+// yield makes way for other gateways after an attempt has released its slot. The caller holds the lock.
+func (d *Dispatcher) yield(p *endpoint, result Result, now time.Time) {
+	status, o := p.pod.Status(), &p.offer
+	had, places := p.load()+1, status.MaxInflight+max(0, status.MaxQueue)
+	if full := had >= places || p.limited || !status.HasRoom; !full || status.MaxInflight <= 0 {
+		return
+	}
+	gateways := d.criteria(d.entry.Load(), now).gateways
+	if gateways == 1 {
+		return
+	}
+	if result == ResultRejected && p.load() >= max(1, places/gateways) {
+		p.nextAttempt = now.Add(fullRetryMax) // it has its share, and probes find a slot that stays free
+	}
+	share := roundedShare(places, gateways)
+	// A slot that cannot be divided may be the pod's only one, so it is offered only under lasting overload.
+	takesTurns := had*gateways > places && d.queue.n > 0 && now.Sub(d.queuedSince) >= offerInterval
+	switch {
+	case result == ResultRejected && p.load() > share:
+		o.next = o.end // others use the pod, and may need more of it
+	case result == ResultRejected && p.load()*gateways <= places:
+		o.next = now.Add(offerInterval) // a slot that it wins is not offered again at once
+	case result == ResultHandled && !now.Before(o.next) && (had > share || takesTurns):
+		*o = offer{keep: p.load(), end: now.Add(offerTime), next: now.Add(offerInterval)}
+		d.triggerRecheck()
+	}
+}
