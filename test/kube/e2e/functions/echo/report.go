@@ -3,10 +3,10 @@ package main
 import (
 	"log"
 	"net/http"
-	"time"
 )
 
-var reportClient = &http.Client{Timeout: 10 * time.Second}
+// A test may delay its response to keep a request running.
+var reportClient = &http.Client{Timeout: maxPause}
 
 // report sends an empty POST request, and returns the status of the response, or 599 without
 // a response.
