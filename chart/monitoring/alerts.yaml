@@ -16,13 +16,16 @@ groups:
           summary: "{{ $labels.function_name }} has replicas, but no ready pod."
           description: The dashboard of weir and /system/function/NAME show the reason for each pod.
       - alert: FunctionFails
+        # 499 is a client that has left. That is also the normal end of an event stream, so it needs a larger share.
         expr: |
-          sum by (function_name) (rate(gateway_function_invocation_total{code=~"5.."}[5m]))
+          sum by (function_name) (rate(gateway_function_invocation_total{code=~"5..|499"}[5m]))
+            / sum by (function_name) (rate(gateway_function_invocation_total[5m])) > 0.8
+          or sum by (function_name) (rate(gateway_function_invocation_total{code=~"5.."}[5m]))
             / sum by (function_name) (rate(gateway_function_invocation_total[5m])) > 0.05
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.function_name }} fail."
+          summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.function_name }} fail, or their clients give up."
           description: See the log of the function. weir_refusals_total counts the errors that come from weir.
       - alert: FunctionRequestsWait
         # Async calls also wait in the gateway, which is normal.
@@ -78,10 +81,29 @@ groups:
           description: The log of weir says what is lost. Send lost calls again, and give the servers persistent volumes and three replicas.
   - name: fwatchdog
     rules:
+      - alert: FunctionPodFails
+        # Like FunctionFails, but includes direct calls. Rejections for lack of resources have their own alerts.
+        expr: |
+          (
+            sum by (namespace, pod) (rate(http_requests_total{code="499"}[5m]))
+              / sum by (namespace, pod) (rate(http_requests_total[5m])) > 0.8
+            or (
+              sum by (namespace, pod) (rate(http_requests_total{code=~"5.."}[5m]))
+                - (sum by (namespace, pod) (rate(watchdog_rejected_total{reason!~"inflight|handler"}[5m]))
+                  or 0 * sum by (namespace, pod) (watchdog_ready))
+            ) / sum by (namespace, pod) (rate(http_requests_total[5m])) > 0.05
+          ) and on (namespace, pod) watchdog_ready
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.pod }} fail, or their clients give up."
+          description: The log of the pod has the status and the duration of each request.
       - alert: FunctionRejectsRequests
+        # A rejection that weir retries reaches no client. Retries have no label for the pod, so totals are compared.
         expr: |
           sum by (namespace, pod) (rate(watchdog_rejected_total{reason!~"draining|handler"}[5m]))
             / sum by (namespace, pod) (rate(http_requests_total[5m])) > 0.05
+          unless on () sum(rate(weir_repeats_total{cause="refused"}[5m])) >= 0.9 * sum(rate(watchdog_rejected_total[5m]))
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -98,9 +120,13 @@ groups:
           summary: "{{ $labels.pod }} delays or rejects requests for lack of {{ $labels.reason }}."
           description: Lower max_inflight, raise the limit of the container, or look for a leak.
       - alert: FunctionNotReady
-        expr: avg_over_time(watchdog_ready[10m]) < 0.5 and watchdog_ready
+        # A full pod is not ready either, but it runs requests.
+        expr: |
+          avg_over_time(watchdog_ready[10m])
+            + avg_over_time(http_requests_in_flight[10m]) - avg_over_time(watchdog_requests_held[10m]) < 0.5
+          and watchdog_ready
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.pod }} was not ready for more than half of the last ten minutes."
+          summary: "{{ $labels.pod }} was neither ready nor running requests for more than half of the last ten minutes."
           description: Its log and its /_/ready say why.

@@ -34,6 +34,7 @@ func TestGrafanaDashboardsAndAlerts(t *testing.T) {
 		t.Skip("prometheus is not installed")
 	}
 	queueing := programtest.StartWatchdog(t, "mode=streaming", "fprocess=sleep 1", "max_inflight=1", "max_queue=1", "ready_queue=0").Ready()
+	crashing := programtest.StartWatchdog(t, "mode=serializing", "fprocess=false").Ready()
 	requests, oneSlot := newRequestLog(t), []string{"max_inflight: 1"}
 	p := startAsync(t, "functions:\n"+
 		loggingFunction(t, "busy", requests, oneSlot, append([]string{`weir/max: "2"`}, scaledToZero...))+
@@ -59,7 +60,8 @@ scrape_configs:
       - targets: [%q]
       - {targets: ["127.0.0.1:%d"], labels: {namespace: default, pod: queueing}}
       - {targets: ["127.0.0.1:%d"], labels: {namespace: default, pod: full-disk}}
-`, rules, strings.Split(p.MetricsURL, "/")[2], queueing.MetricsPort, fullDiskMetrics))
+      - {targets: ["127.0.0.1:%d"], labels: {namespace: default, pod: crashing}}
+`, rules, strings.Split(p.MetricsURL, "/")[2], queueing.MetricsPort, fullDiskMetrics, crashing.MetricsPort))
 	prometheus.waitFor("weir_leading and on () watchdog_ready and on () absent(ALERTS)")
 
 	p.request("POST", "/wake-function/napping", "").check(t, http.StatusNoContent)
@@ -75,7 +77,7 @@ scrape_configs:
 	var load sync.WaitGroup
 	t.Cleanup(load.Wait)
 	for target, clients := range map[string]int{
-		p.URL + "/function/busy?ms=500": 4, p.URL + "/function/broken": 2, p.URL + "/function/remote": 1, queueing.URL: 3, fullDisk.URL: 1,
+		p.URL + "/function/busy?ms=500": 4, p.URL + "/function/broken": 2, p.URL + "/function/remote": 1, queueing.URL: 3, fullDisk.URL: 1, crashing.URL: 1,
 		p.URL + "/async-function/failing?status=400": 1, p.URL + "/async-function/stuck?ms=600000": 6, p.URL + "/function/chat": 1,
 	} {
 		for range clients {

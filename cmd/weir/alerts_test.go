@@ -1,0 +1,77 @@
+package main_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// promtool evaluates the alerts and the panel Errors for 20 minutes of metrics, with their real windows and delays.
+func TestAlertsFireOnlyForFaults(t *testing.T) {
+	t.Parallel()
+	if _, err := exec.LookPath("promtool"); err != nil {
+		t.Skip("promtool is not installed")
+	}
+	const (
+		never, always, many, few = "0x20", "1x20", "0+600x20", "0+200x20"
+
+		ready, inFlight, held = "watchdog_ready", "http_requests_in_flight", "watchdog_requests_held"
+		full, retried         = `watchdog_rejected_total{reason="inflight"}`, `weir_repeats_total{cause="refused"}`
+	)
+	type series = map[string]string
+	type object = map[string]any
+	pod := func(code int) string { return fmt.Sprintf(`http_requests_total{code="%d"}`, code) }
+	gateway := func(code int) string {
+		return fmt.Sprintf(`gateway_function_invocation_total{function_name="f",code="%d"}`, code)
+	}
+	rules, err := filepath.Abs(monitoringDir + "/alerts.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	queries := dashboardQueries(t)
+	errorsPanel := queries[slices.IndexFunc(queries, func(q string) bool { return strings.Contains(q, `code=~"5..`) })]
+	for name, c := range map[string]struct {
+		series series
+		alerts string
+		errors float64
+	}{
+		"busy pod":               {series: series{ready: strings.Repeat("0 0 1 ", 7), inFlight: strings.Repeat("1 1 0 ", 7), held: never, pod(200): many}},
+		"one long job":           {series: series{ready: never, inFlight: always, held: never}},
+		"retried rejections":     {series: series{ready: always, pod(200): many, pod(429): few, full: few, retried: few}},
+		"some streams end":       {series: series{ready: always, pod(200): many, pod(499): few, gateway(200): many, gateway(499): few}, errors: 0.25},
+		"no fwatchdog":           {series: series{pod(500): many}},
+		"unready and idle":       {series: series{ready: never, inFlight: never, held: never}, alerts: "FunctionNotReady"},
+		"only held requests":     {series: series{ready: never, inFlight: always, held: always}, alerts: "FunctionNotReady"},
+		"errors":                 {series: series{gateway(200): many, gateway(500): few}, alerts: "FunctionFails", errors: 0.25},
+		"clients give up":        {series: series{gateway(499): many}, alerts: "FunctionFails", errors: 1},
+		"direct errors":          {series: series{ready: always, pod(500): many}, alerts: "FunctionPodFails"},
+		"direct clients give up": {series: series{ready: always, pod(499): many}, alerts: "FunctionPodFails"},
+		"direct rejections":      {series: series{ready: always, pod(200): many, pod(429): few, full: few, retried: never}, alerts: "FunctionRejectsRequests"},
+		"lack of memory":         {series: series{ready: always, pod(503): few, `watchdog_rejected_total{reason="memory"}`: few}, alerts: "FunctionLacksResources FunctionRejectsRequests"},
+	} {
+		input, firing := []object{{"series": "weir_leading", "values": always}}, []object{}
+		for metric, values := range c.series {
+			input = append(input, object{"series": metric, "values": values})
+		}
+		for alert := range strings.FieldsSeq(c.alerts) {
+			firing = append(firing, object{"labels": fmt.Sprintf("{alertname=%q}", alert), "value": 1})
+		}
+		checks := []object{
+			{"eval_time": "20m", "expr": `count by (alertname) (ALERTS{alertstate="firing"})`, "exp_samples": firing},
+			{"eval_time": "20m", "expr": "round(sum(" + errorsPanel + "), 0.01) or vector(0)", "exp_samples": []object{{"labels": "{}", "value": c.errors}}},
+		}
+		text, _ := json.Marshal(object{"rule_files": []string{rules}, "tests": []object{{"interval": "1m", "input_series": input, "promql_expr_test": checks}}})
+		file := filepath.Join(t.TempDir(), "test.json")
+		if err := os.WriteFile(file, text, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if out, err := exec.Command("promtool", "test", "rules", file).CombinedOutput(); err != nil {
+			t.Errorf("%s: %v\n%s", name, err, out)
+		}
+	}
+}
