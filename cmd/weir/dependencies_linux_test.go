@@ -59,7 +59,7 @@ func TestDependenciesOutlastTheirDependent(t *testing.T) {
 	t.Parallel()
 	p := startChain(t, "2s")
 	p.submitAccepted("app", "")
-	kept := regexp.MustCompile(`"summary":"needed by middle.default: .*"idleSeconds":([4-9]|\d\d)`)
+	kept := regexp.MustCompile(`"summary":"1 replica, needed by middle.default".*"idleSeconds":([4-9]|\d\d)`)
 	p.Until("f is awake after its idle time", func() bool { return kept.MatchString(p.get("/system/function/f").text) })
 	p.Write("respond", "")
 	p.Until("middle waits for the end of app", func() bool {

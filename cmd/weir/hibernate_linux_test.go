@@ -67,7 +67,8 @@ func TestRunHibernates(t *testing.T) {
 	wakes := p.waitHibernation(0)
 	p.Until("the autoscaler would have stopped it", func() bool { return longIdle.MatchString(p.get("/system/function/f").text) })
 	p.get("/function/f/health", "User-Agent: kube-probe/1.30").check(t, http.StatusOK, "while it sleeps")
-	c.run("status", 0, `^f +1/1 +1 +(0%|-) +(\S+ +)?hibernating until the next request; [1-9][\d.]+ of [1-9][\d.]+ MiB of memory freed$`)
+	c.run("status", 0, `^f +1/1 +1 +(0%|-) +(\S+ +)?hibernating until the next request$`)
+	c.run("status f", 0, `^Memory freed: +[1-9][\d.]+ of [1-9][\d.]+ MiB$`)
 	p.get("/function/f").check(t, http.StatusOK, "count 2.")
 	wakes = p.waitHibernation(wakes + 1)
 	c.run("status f", 0, `^Wake-ups: +\d+ from hibernation; the last took \d+ms$`, `^ +f-1 +started +hibernating`)
@@ -121,7 +122,7 @@ func TestRunSaysOnceWhyItStopsInsteadOfHibernating(t *testing.T) {
 	for round := 1; round <= 2; round++ {
 		_ = os.Mkdir(dir, 0o700)
 		p.get("/function/f").check(t, http.StatusOK, "count 1.")
-		p.waitDescription("scaled to zero until the next one; stopped instead of hibernating, because no file can be made")
+		p.waitDescription(`scaled to zero until the next request","facts":[{"label":"Last sleep","text":"stopped instead of hibernating, because no file can be made`)
 		p.Until("it has saved", func() bool { return strings.Count(p.Log.String(), "saved 1") == round })
 	}
 	if n := strings.Count(p.FinalLog(), "no file can be made"); n != 1 {

@@ -63,7 +63,7 @@ test('failed requests show, and come first among the problems', async t => {
   await page.locator('#order').selectOption('problems');
   assert.deepEqual(await page.locator('[data-label=Failed]').allTextContents(), ['75%', '0%', '–']);
   await page.getByRole('link', { name: 'shaky' }).click();
-  await shows('#failures.problem', '75% (3 of 4)');
+  await shows('[data-key=Failed] .problem', '75% (3 of 4)');
 });
 
 test('a function hibernates, and the button wakes it', { skip: process.platform !== 'linux' }, async t => {
@@ -72,24 +72,32 @@ test('a function hibernates, and the button wakes it', { skip: process.platform 
   const { weir, page, shows } = await open(t, { hello });
   await page.getByRole('link', { name: 'hello' }).click();
   await weir.call('/function/hello');
-  await shows('#functions small', /^hibernating until the next request; [\d.]+ of [\d.]+ MiB of memory freed$/);
+  await shows('#functions small', /^hibernating until the next request$/);
+  await shows('[data-key="Memory freed"] dd', /^[\d.]+ of [\d.]+ MiB$/);
   await shows('#pods li', /started · hibernating/);
   await page.locator('#wake').click();
-  await shows('#wakes', /^Wake-ups from hibernation: \d+; the last took \d+ ms\.$/);
+  await shows('[data-key=Wake-ups] dd', /^\d+ from hibernation; the last took \d+ ms$/);
 });
 
 test('a decision is explained in a sentence, with the details below it', async t => {
   const { weir, page, shows } = await open(t, { slow: sample('slow', 10, { 'weir/max': '3', 'weir/target-proportion': '90%' }) });
-  await shows('#functions small', /^no requests: scaled to zero until the next one$/);
+  await shows('#functions small', /^scaled to zero until the next request$/);
   await page.getByRole('link', { name: 'slow' }).click();
   for (let i = 0; i < 23; i++) weir.call('/function/slow?ms=120000');
-  const sentence = /^23 requests running, 9 per replica: 3 replicas$/;
+  const sentence = /^3 replicas for 23 requests at once$/;
   await shows('#summary', sentence);
   await shows('#functions small', sentence);
-  await shows('#why', /3 of 3 replicas ready.*60s average/);
+  await shows('[data-key=Load] dd', /^23 requests running$/);
+  await shows('[data-key=Target] dd', /^9 per replica$/);
+  await shows('[data-key=Replicas] dd', /^3 of 3 ready$/);
+  assert.ok(await page.locator('#why').isHidden());
+  await page.getByText('Details of the decision').click();
+  await shows('#why', /60s average/);
   const top = async selector => (await page.locator(selector).boundingBox()).y;
-  assert.ok((await top('#summary')) < (await top('#why')));
-  await shows('#changes li', /→ 3.*9 per replica: .*60s average/s);
+  assert.ok((await top('#summary')) < (await top('#facts')));
+  await shows('#changes li[title*="60s average"]', /→ 3.*replicas/);
+  for (let i = 0; i < 12; i++) weir.call('/function/slow?ms=120000');
+  await shows('#summary', /^needs 4 replicas, but the maximum is 3$/);
 });
 
 test('wake and scale with the keyboard', async t => {
@@ -157,13 +165,13 @@ test('what keeps a function awake is shown as text', async t => {
   const { weir, page, shows } = await open(t, { hello: sample('hello', 5) });
   await weir.call('/function/hello');
   await page.getByRole('link', { name: 'hello' }).click();
-  await shows('#awake', 'through weir');
+  await shows('[data-key="Kept awake"] dd', 'through weir');
   assert.ok(await page.locator('#clients').isHidden());
   // Only Kubernetes has sidecars.
   const markup = '<img/src=x/onerror=alert(1)>';
   const activePeers = [{ peer: '192.0.2.1', peerPod: markup, port: 6379, pod: 'hello-1', at: new Date(), state: 'waiting' }];
   await page.route('**/system/function/*', route => route.fulfill({ json: { autoscaling: { keptAwake: markup, activePeers } } }));
-  await shows('#awake', markup);
+  await shows('[data-key="Kept awake"] dd', markup);
   await shows('#peers li', /192.0.2.1 · <img.*waiting.*port 6379 of hello-1/);
   assert.equal(await page.locator('main img').count(), 0);
 });

@@ -18,13 +18,13 @@ test('the dashboard shows memory, who slept for whom, and why one waits', async 
 
   await page.getByRole('link', { name: 'chat' }).click();
   await weir.call('/function/chat?ms=1');
-  await shows('#memory', /^Memory: [1-9]\d* MiB in use; a replica needs [1-9]\d* MiB\.$/);
+  await shows('[data-key=Memory] dd', /^[1-9]\d* MiB in use; a replica needs [1-9]\d* MiB$/);
   await shows('#changes', '0 → 1');
 
   weir.call('/function/draw?ms=100000');
   await shows('#summary', 'slept early to make room for draw.default');
   await shows('#changes', /1 → 0slept early/);
-  await shows('#memory', /0 MiB in use.*Slept early: 1 time /s);
+  await shows('#facts', /Memory0 MiB in use.*Slept early1 time /s);
   await shows('[data-key="draw.default"] .memory', /^[1-9]\d* MiB$/);
   await shows('[data-key="unused.default"] .memory', '–');
   await shows('#totals', /memory: [1-9]\d* MiB/);

@@ -176,8 +176,8 @@ func statusDetails(f client.Function, d *client.Description) *table {
 	t, e := new(table), &d.Autoscaling
 	t.row(f.Name + ": " + decision(d))
 	t.row()
-	if e.Why != decision(d) {
-		t.field("Details", e.Why)
+	for _, fact := range e.Facts {
+		t.field(fact.Label, fact.Text)
 	}
 	t.field("Problem", d.Missing)
 	t.field("Kept awake", e.KeptAwake)
@@ -207,6 +207,9 @@ func statusDetails(f client.Function, d *client.Description) *table {
 		t.field("Waiting calls", strconv.Itoa(e.Backlog))
 	}
 	t.field("URL", f.Client.URL+"/function/"+f.Name)
+	if e.Why != decision(d) {
+		t.field("Details", e.Why)
+	}
 	section := func(title string, rows int) {
 		if rows > 0 {
 			t.row()

@@ -84,9 +84,10 @@ function setChildren(parent, template, items, update) {
   if (document.activeElement !== focused) focused.focus({ preventScroll: true }); // it was moved
 }
 
-// setList shows items of the form {key, title, summary, text, isProblem, buttons: {label: onclick}}.
+// setList shows items of the form {key, title, summary, text, tooltip, isProblem, buttons: {label: onclick}}.
 function setList(list, items) {
   setChildren(list, '#item', items, (element, item) => {
+    element.title = item.tooltip ?? '';
     setText($('b', element), item.title);
     setText($('span', element), item.summary ?? '');
     setText($('small', element), item.text, item.isProblem);
@@ -94,6 +95,18 @@ function setList(list, items) {
     for (const [textContent, onclick] of Object.entries(item.buttons ?? {})) {
       $('.buttons', element).append(Object.assign(document.createElement('button'), { textContent, onclick }));
     }
+  });
+}
+
+/**
+ * setFacts shows those labelled rows that have a text.
+ * @param {Element} list
+ * @param {{label: string, text?: string | 0, isProblem?: boolean}[]} facts
+ */
+function setFacts(list, facts) {
+  setChildren(list, '#fact', facts.filter(fact => fact.text).map(fact => ({ ...fact, key: fact.label })), (row, fact) => {
+    setText($('dt', row), fact.label);
+    setText($('dd', row), fact.text, fact.isProblem);
   });
 }
 
@@ -115,17 +128,20 @@ const mebibytes = bytes => `${number(Math.ceil(bytes / 2 ** 20))} MiB`;
 
 /**
  * @param {{usedBytes: number, needBytes: number, earlySleeps: number}} memory
- * @returns {string}
+ * @returns {{label: string, text: string | 0}[]}
  */
-function memoryDetails({ usedBytes, needBytes, earlySleeps }) {
+function memoryFacts({ usedBytes, needBytes, earlySleeps }) {
   const sizes = join('; ', `${mebibytes(usedBytes)} in use`, needBytes && `a replica needs ${mebibytes(needBytes)}`);
   const sleeps = `${number(earlySleeps)} ${earlySleeps === 1 ? 'time' : 'times'}`;
-  return join('\n', (usedBytes || needBytes) && `Memory: ${sizes}.`, earlySleeps && `Slept early: ${sleeps} to make room for others.`);
+  return [
+    { label: 'Memory', text: (usedBytes || needBytes) && sizes },
+    { label: 'Slept early', text: earlySleeps && `${sleeps} to make room for others` },
+  ];
 }
 
 function memoryWaitDetails({ at, idleBytes, requestBytes }) {
   const need = requestBytes && `a replica uses ${mebibytes(idleBytes)} when idle, and a request needs up to ${mebibytes(requestBytes)}`;
-  return `Waited for memory: ${join('; ', time(at), need)}.`;
+  return join('; ', time(at), need);
 }
 
 // countHeldAsWaiting changes a function or a sample, whose running includes the requests that pods hold.
@@ -196,11 +212,17 @@ function showSelected() {
   $('#scale').hidden = !f || Boolean(f.fixed);
   setText($('#name'), name);
   setText($('#summary'), f?.summary ?? '', f?.problem);
-  setText($('#why'), f ? join(': ', `${f.ready} of ${f.replicas} replicas ready`, f.why) : '');
+  setText($('#why'), f?.why ?? '');
   const failures = f?.failures;
-  setText($('#failures'), failures ? `Failed: ${failedShare(failures)} (${number(failures.failed)} of ${number(failures.requests)}) ` +
-    `in the minute up to the last request, ${time(failures.lastRequest)}.` : '', failures?.failed);
-  setText($('#memory'), join('\n', f?.memory && memoryDetails(f.memory), f?.memoryWait && memoryWaitDetails(f.memoryWait)));
+  const failed = failures && `${failedShare(failures)} (${number(failures.failed)} of ${number(failures.requests)}) ` +
+    `in the minute up to ${time(failures.lastRequest)}`;
+  setFacts($('#facts'), [
+    ...(f?.facts ?? []),
+    { label: 'Replicas', text: f && `${f.ready} of ${f.replicas} ready` },
+    { label: 'Failed', text: failed, isProblem: failures?.failed > 0 },
+    ...(f?.memory ? memoryFacts(f.memory) : []),
+    { label: 'Waited for memory', text: f?.memoryWait && memoryWaitDetails(f.memoryWait) },
+  ]);
   $('#replicas').max = f?.max ?? '';
   $('#replicas').defaultValue = f?.replicas ?? ''; // does not replace what the user has typed
 
@@ -212,12 +234,12 @@ function showSelected() {
     key: c.at,
     title: `${c.from} → ${c.to}`,
     summary: c.summary,
-    text: join(' · ', time(c.at), c.why !== c.summary && c.why),
+    text: time(c.at),
+    tooltip: c.why,
   })));
 }
 
-function showAwake({ keptAwake = '', activePeers = [] }) {
-  setText($('#awake'), keptAwake);
+function showClients({ activePeers = [] }) {
   $('#clients').hidden = activePeers.length === 0;
   setList($('#peers'), activePeers.map(p => ({
     key: `${p.peer} ${p.port} ${p.pod}`,
@@ -226,10 +248,13 @@ function showAwake({ keptAwake = '', activePeers = [] }) {
   })));
 }
 
-function showPods({ pods = [], faults = [], missing, autoscaling = {}, hibernation = { wakes: 0, lastWakeSeconds: 0 } }) {
+function showPods({ pods = [], faults = [], missing, autoscaling = { keptAwake: '', activePeers: [] }, hibernation = { wakes: 0, lastWakeSeconds: 0 } }) {
   const { wakes, lastWakeSeconds } = hibernation;
-  showAwake(autoscaling);
-  setText($('#wakes'), wakes ? `Wake-ups from hibernation: ${wakes}; the last took ${Math.round(1000 * lastWakeSeconds)} ms.` : '');
+  showClients(autoscaling);
+  setFacts($('#sleep'), [
+    { label: 'Kept awake', text: autoscaling.keptAwake },
+    { label: 'Wake-ups', text: wakes && `${wakes} from hibernation; the last took ${Math.round(1000 * lastWakeSeconds)} ms` },
+  ]);
   const invalid = faults.map(f => `${f.key}="${f.value}" is invalid: expected ${f.expected}`);
   setText($('#problems'), join('\n', missing, ...invalid), true);
   setList($('#pods'), pods.map(pod => {
@@ -318,7 +343,7 @@ addEventListener('keydown', event => {
 });
 addEventListener('hashchange', () => {
   const previous = $('tr.selected a');
-  for (const list of document.querySelectorAll('#side ul, #side p')) list.replaceChildren(); // of the previous function
+  for (const list of document.querySelectorAll('#side ul, #side dl, #side p')) list.replaceChildren(); // of the previous function
   $('#scale').reset();
   showFunctions();
   showSelected();

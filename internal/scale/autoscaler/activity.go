@@ -36,6 +36,8 @@ type Activity struct {
 	// Summary explains the last decision in a plain sentence, and Why has the details.
 	Summary string `json:"summary"`
 	Why     string `json:"why"`
+	// Facts are the figures behind Summary, only for the function that was asked for.
+	Facts []Fact `json:"facts,omitempty"`
 	// Samples has one element for each second, oldest first. Changes, newest first, includes those
 	// that the autoscaler has not made. Both are set only for the function that was asked for.
 	Samples []Sample `json:"samples,omitempty"`
@@ -163,7 +165,10 @@ func (a *Autoscaler) ownActivities(details string) map[string]Activity {
 		t.mu.Unlock()
 		if decision.Reason != "" {
 			activity.Why, activity.Backlog = decision.Why(), decision.Backlog
-			activity.Summary = a.currentSummary(t.ref, decision, situation)
+			m := a.currentSummary(t.ref, decision, situation)
+			if activity.Summary = m.headline; name == details {
+				activity.Facts = m.facts
+			}
 			all[name] = activity
 		}
 	}

@@ -29,9 +29,10 @@ type Explanation struct {
 	// Leading is false if another instance of weir is the leader. The other fields are
 	// then the leader's.
 	Leading bool `json:"leading"`
-	// Summary explains the replicas in one plain sentence, such as "23 requests running, 9 per replica:
-	// 3 replicas". It is never empty.
+	// Summary is the result and its one cause, such as "needs 2 replicas, but the maximum is 1". It is never empty.
 	Summary string `json:"summary"`
+	// Facts are the figures behind Summary.
+	Facts []Fact `json:"facts,omitempty"`
 	// Reason and Why are those of the last Decision, even if it changed nothing.
 	Reason      Reason             `json:"reason,omitempty"`
 	Why         string             `json:"why,omitempty"`
@@ -74,7 +75,7 @@ func (a *Autoscaler) Explain(ref function.Ref) any {
 		return a.ownExplanation(ref)
 	}
 	if e, ok := a.leadersExplanation(ref); ok {
-		e.Leading, e.Summary = false, cmp.Or(e.Summary, e.Why, Decision{}.summary(situation{})) // an older leader sends none
+		e.Leading, e.Summary = false, cmp.Or(e.Summary, e.Why, Decision{}.summary(situation{}).headline) // an older leader sends none
 		return e
 	}
 	e := Explanation{Why: "the load and the last decision are unknown because no leader responds; try again in a few seconds", Changes: []Change{}}
@@ -113,7 +114,7 @@ func (a *Autoscaler) ownExplanation(ref function.Ref) Explanation {
 	a.mu.Lock()
 	t := a.functions[ref]
 	a.mu.Unlock()
-	e := Explanation{Leading: a.cfg.Provider.IsLeader(), Summary: Decision{}.summary(situation{}), Changes: []Change{}}
+	e := Explanation{Leading: a.cfg.Provider.IsLeader(), Summary: Decision{}.summary(situation{}).headline, Changes: []Change{}}
 	if t == nil {
 		return e
 	}
@@ -130,7 +131,8 @@ func (a *Autoscaler) ownExplanation(ref function.Ref) Explanation {
 	e.Reason, e.Why, e.Type = d.Reason, d.Why(), d.Type
 	e.Load, e.Stable, e.Panic, e.Target, e.InPanicMode = d.Load, d.Stable, d.Panic, d.Target, d.InPanicMode
 	e.Wanted, e.Replicas, e.Started, e.Min, e.Max = d.Wanted, d.Replicas, d.Started, d.Min, d.Max
-	e.Summary, e.Backlog = a.currentSummary(ref, d, situation), d.Backlog
+	m := a.currentSummary(ref, d, situation)
+	e.Summary, e.Facts, e.Backlog = m.headline, m.facts, d.Backlog
 	e.StartSeconds = seconds(d.StartTime).Seconds()
 	e.KeptAwake, e.ActivePeers = a.explainAwake(awake, d, time.Now())
 	if e.IdleSeconds = d.Idle.Seconds(); !d.basis.hibernates {

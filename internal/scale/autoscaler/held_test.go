@@ -61,9 +61,9 @@ func TestHeldRequestsShowAsWaiting(t *testing.T) {
 		pod := c.pods["f-0"]
 		pod.Held = 3
 		c.run(func(a *Autoscaler) {
-			const summary = "1 request running and 3 waiting, 5 per replica: 1 replica"
+			const usual = "1 replica for 4 requests at once | Load: 1 request running and 3 waiting | Target: 5 per replica"
 			wait(3 * time.Second)
-			if e := explain(a, c); e.Summary != summary || e.Load != 4 || e.MemoryWait != (MemoryWait{}) {
+			if e := explain(a, c); (summary{e.Summary, e.Facts}).String() != usual || e.Load != 4 || e.MemoryWait != (MemoryWait{}) {
 				t.Errorf("an older fwatchdog: %+v", e)
 			}
 			for range 3 {
@@ -74,12 +74,12 @@ func TestHeldRequestsShowAsWaiting(t *testing.T) {
 				c.mu.Unlock()
 				wait(time.Second)
 			}
-			got := a.ownActivities("")[c.fn.Ref.String()]
-			if got.Summary != summary+"; requests wait for memory" || got.Running != 4 || got.Held != 3 || got.MemoryWait.IdleBytes != 40 {
+			got := a.ownActivities(c.fn.Ref.String())[c.fn.Ref.String()]
+			if (summary{got.Summary, got.Facts}).String() != "requests wait for memory | Scaling: "+usual || got.Running != 4 || got.Held != 3 || got.MemoryWait.IdleBytes != 40 {
 				t.Errorf("during the wait: %+v", got)
 			}
 			wait(10 * time.Second)
-			if e := explain(a, c); e.Summary != "4 requests running, 5 per replica: 1 replica" || e.MemoryWait.RequestBytes != 130 {
+			if e := explain(a, c); e.Summary != "1 replica for 4 requests at once" || e.MemoryWait.RequestBytes != 130 {
 				t.Errorf("after it: %+v", e)
 			}
 			wait(time.Minute)

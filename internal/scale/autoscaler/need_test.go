@@ -24,9 +24,9 @@ func TestDependencyRunsWhileItsDependentIsAwake(t *testing.T) {
 		cycle              bool
 		writes, summary    string
 	}{
-		"running":          {dependent: function.Function{Replicas: 1, Pods: pod}, replicas: 1, summary: "needed by shop.ns: 1 replica"},
-		"starting":         {dependent: function.Function{Replicas: 1}, writes: "0>1", summary: "needed by shop.ns: 1 replica"},
-		"stopping":         {dependent: function.Function{Pods: stopping}, replicas: 1, summary: "needed by shop.ns, which is stopping: 1 replica"},
+		"running":          {dependent: function.Function{Replicas: 1, Pods: pod}, replicas: 1, summary: "1 replica, needed by shop.ns"},
+		"starting":         {dependent: function.Function{Replicas: 1}, writes: "0>1", summary: "1 replica, needed by shop.ns"},
+		"stopping":         {dependent: function.Function{Pods: stopping}, replicas: 1, summary: "1 replica, needed by shop.ns, which is stopping"},
 		"stopping at zero": {dependent: function.Function{Pods: stopping}},
 		"hibernating":      {dependent: function.Function{Replicas: 1, Pods: pod, Hibernation: function.Hibernation{Replicas: 1}}, replicas: 1, writes: "1>0"},
 		"idle URL":         {dependent: function.Function{Replicas: 1, Pods: pod, Fixed: true}, replicas: 1, writes: "1>0"},

@@ -9,34 +9,34 @@ import (
 // The local provider makes room without the autoscaler. This file adds that to the explanations.
 
 // currentSummary explains the replicas that a function has now.
-func (a *Autoscaler) currentSummary(ref function.Ref, d Decision, s situation) string {
-	summary := a.scalingSummary(ref, d, s)
+func (a *Autoscaler) currentSummary(ref function.Ref, d Decision, s situation) summary {
+	usual := a.scalingSummary(ref, d, s)
 	if entry := a.cfg.Fleet.Get(ref); entry != nil {
-		return withRoom(summary, entry.Function(), entry.StartedPods())
+		return withRoom(usual, entry.Function(), entry.StartedPods())
 	}
-	return summary
+	return usual
 }
 
-// withRoom returns summary, unless the function waits for room, has made room, or was killed for lack of it.
-func withRoom(summary string, fn *function.Function, started int) string {
+// withRoom returns usual, unless the function waits for room, has made room, or was killed for lack of it.
+func withRoom(usual summary, fn *function.Function, started int) summary {
 	m := fn.Memory
 	hibernates := fn.Replicas > 0 && fn.Replicas == fn.Hibernation.Replicas
 	switch {
 	case m.Waiting != "" && hibernates:
-		return "waiting to wake, because " + m.Waiting
+		return summary{headline: "waiting to wake, because " + m.Waiting}
 	case m.Waiting != "" && fn.Replicas > 0 && started == 0:
-		return "waiting to start, because " + m.Waiting
+		return summary{headline: "waiting to start, because " + m.Waiting}
 	case m.Waiting != "":
-		return summary + "; a replica waits, because " + m.Waiting
+		usual.lead("a replica waits, because " + m.Waiting)
 	case fn.Spec.Stopped:
 	case fn.Reason == function.OutOfMemory && fn.Replicas == 0:
-		return fn.Message
+		return summary{headline: fn.Message}
 	case m.SleptFor != "" && hibernates:
-		return sleptEarly(m) + ": " + summary
+		usual.lead(sleptEarly(m))
 	case m.SleptFor != "" && fn.Replicas == 0:
-		return sleptEarly(m) + ": scaled to zero until the next request"
+		return summary{headline: sleptEarly(m)}
 	}
-	return summary
+	return usual
 }
 
 func sleptEarly(m function.Memory) string { return "slept early to make room for " + m.SleptFor }

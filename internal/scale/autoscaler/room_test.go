@@ -16,19 +16,19 @@ func TestSummaryWithRoom(t *testing.T) {
 	}{
 		{function.Memory{}, 0, 0, 0, "USUAL"},
 		{function.Memory{EarlySleeps: 1}, 1, 1, 1, "USUAL"},
-		{slept, 0, 0, 0, "slept early to make room for b: scaled to zero until the next request"},
-		{slept, 1, 1, 1, "slept early to make room for b: USUAL"},
+		{slept, 0, 0, 0, "slept early to make room for b"},
+		{slept, 1, 1, 1, "slept early to make room for b | Scaling: USUAL"},
 		{slept, 1, 0, 0, "USUAL"},
 		{waits, 1, 0, 0, "waiting to start, because WHY"},
 		{waits, 1, 1, 1, "waiting to wake, because WHY"},
-		{waits, 2, 1, 0, "USUAL; a replica waits, because WHY"},
+		{waits, 2, 1, 0, "a replica waits, because WHY | Scaling: USUAL"},
 	} {
 		fn := &function.Function{Memory: c.memory, Replicas: c.replicas, Hibernation: function.Hibernation{Replicas: c.hibernated}}
-		if got := withRoom("USUAL", fn, c.started); got != c.want {
+		if got := withRoom(summary{headline: "USUAL"}, fn, c.started).String(); got != c.want {
 			t.Errorf("%+v: got %q", c, got)
 		}
 	}
-	if got := withRoom("USUAL", &function.Function{Reason: function.OutOfMemory, Message: "KILLED"}, 0); got != "KILLED" {
+	if got := withRoom(summary{headline: "USUAL"}, &function.Function{Reason: function.OutOfMemory, Message: "KILLED"}, 0).String(); got != "KILLED" {
 		t.Errorf("after an OOM kill: got %q", got)
 	}
 }

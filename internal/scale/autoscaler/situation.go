@@ -3,6 +3,7 @@ package autoscaler
 import (
 	"time"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 )
 
@@ -78,19 +79,21 @@ func (a *Autoscaler) situationOf(j job, fn *function.Function, d *Demand) situat
 }
 
 // scalingSummary is the summary of the last Decision, unless the replicas were changed since, or hibernate.
-func (a *Autoscaler) scalingSummary(ref function.Ref, d Decision, s situation) string {
+func (a *Autoscaler) scalingSummary(ref function.Ref, d Decision, s situation) summary {
 	if entry := a.cfg.Fleet.Get(ref); entry != nil && d.Reason != "" {
 		fn := entry.Function()
 		switch now, h := fn.Replicas, fn.Hibernation; {
 		case now > 0 && now == h.Replicas:
-			return function.Hibernating(h.FreedBytes, h.TotalBytes)
+			return summary{"hibernating until the next request", []Fact{{"Memory freed", contract.Freed(h.FreedBytes, h.TotalBytes)}}}
 		case h.StopReason != "" && (now == d.From || now == d.Replicas):
-			return d.summary(s) + "; stopped instead of hibernating, because " + h.StopReason
+			m := d.summary(s)
+			m.add("Last sleep", "stopped instead of hibernating, because "+h.StopReason)
+			return m
 		case now == d.From, now == d.Replicas:
 		case d.Replicas == 0:
-			return "just woken: " + replicas(now)
+			return summary{headline: replicas(now) + ", just woken"}
 		default:
-			return "just changed by a user or another autoscaler: " + replicas(now)
+			return summary{headline: replicas(now) + ", just set by a user or another autoscaler"}
 		}
 	}
 	return d.summary(s)

@@ -11,11 +11,23 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// summary explains the Decision in one plain sentence: the cause, then the replicas that follow from it. Why
-// has the details.
-func (d Decision) summary(s situation) string {
+const memoryHeadline = "requests wait for memory"
+
+// summary explains the Decision. Why has the whole calculation.
+func (d Decision) summary(s situation) summary {
+	if headline := d.headlineWithoutLoad(s); headline != "" {
+		return summary{headline: headline}
+	}
+	m := d.runningSummary(s)
+	m.add("Remedy", d.remedy())
+	d.addDelays(&m, s)
+	return m
+}
+
+// headlineWithoutLoad is for the states in which the amount of load does not matter. Otherwise it is empty.
+func (d Decision) headlineWithoutLoad(s situation) string {
 	if s.oldPod != "" && d.Reason != ReasonStopped {
-		return "scaled to zero; no pod starts until the old pod " + s.oldPod + " has ended"
+		return "no pod starts until the old pod " + s.oldPod + " has ended"
 	}
 	switch d.Reason {
 	case "":
@@ -23,71 +35,93 @@ func (d Decision) summary(s situation) string {
 	case ReasonFixed:
 		return "runs outside of weir, which does not scale it"
 	case ReasonStopped:
-		return "stopped by its owner (" + contract.Name("weir/stopped") + "): no replicas"
+		return "stopped by its owner (" + contract.Name("weir/stopped") + ")"
 	case ReasonIdle:
 		if d.Replicas > 0 {
-			return "no requests for " + duration(d.Idle) + ": " + replicas(d.Replicas) + " " + stay(d.Replicas) + " to hibernate"
+			return "keeps " + replicas(d.Replicas) + " to hibernate after " + duration(d.Idle) + " without requests"
 		}
-		return "no requests for " + duration(d.Idle) + ": scaling to zero"
+		return "scaling to zero after " + duration(d.Idle) + " without requests"
 	case ReasonAtZero:
 		if s.open > 0 || d.Backlog > 0 {
-			return "requests are waiting: starting from zero"
+			return "starting from zero for waiting requests"
 		}
-		return "no requests: scaled to zero until the next one"
+		return "scaled to zero until the next request"
 	case ReasonWake:
 		if d.basis.need.Wakes {
-			return d.basis.need.text() + ": starting " + replicas(d.Replicas)
+			return "starting " + replicas(d.Replicas) + ", " + d.basis.need.text()
 		}
-		return "requests are waiting: starting " + replicas(d.Replicas)
+		return "starting " + replicas(d.Replicas) + " for waiting requests"
 	case ReasonSchedule:
-		return "wake-up time of the schedule: " + replicas(d.Replicas)
+		return "starting " + replicas(d.Replicas) + " on schedule"
 	}
 	switch {
 	case d.From == 0:
-		return "scale to zero is off: " + replicas(d.Replicas) + ", the minimum"
+		return "starting " + replicas(d.Replicas) + " because scale to zero is off"
 	case s.failure != "" && d.Started == 0:
-		return replicas(d.Replicas) + " requested, but no replica can start: " + s.failure
+		return "no replica can start: " + s.failure
 	}
-	if d.Work != "" {
-		return d.runningSummary(s) + "; kept awake because " + d.Work + d.delays(s)
-	}
-	return d.runningSummary(s) + d.delays(s)
+	return ""
 }
 
 // runningSummary is for a function that has replicas and keeps some.
-func (d Decision) runningSummary(s situation) string {
+func (d Decision) runningSummary(s situation) (m summary) {
+	count := replicas(d.Replicas)
 	switch {
 	case d.Reason == ReasonDirectRequests || d.Wanted == 0:
-		return fmt.Sprintf("no requests for %s, but %s %s because %s", duration(d.Idle), replicas(d.Replicas), stay(d.Replicas), d.obstacle())
+		m.headline = "keeps " + count + " because " + d.obstacle()
+		m.add("Load", "no requests for "+duration(d.Idle))
 	case d.Reason == ReasonExternallyScaled:
-		return "another autoscaler, such as an HPA, has set " + replicas(d.Replicas) + d.countdown()
+		m.headline = count + ", set by another autoscaler"
+		m.add("Next", d.countdown())
 	case d.Reason == ReasonNoData:
-		return "the load is unknown because no replica reports metrics: " + replicas(d.Replicas) + " " + stay(d.Replicas)
+		m.headline = "keeps " + count + " because no replica reports its load"
 	case !d.basis.loadKnown:
-		return "the load is unknown because no replica reports metrics: " + replicas(d.Replicas) + ", the minimum"
+		m.headline = count + ", the minimum"
+		m.add("Load", "unknown because no replica reports metrics")
+	default:
+		return d.boundedSummary(s)
 	}
-	cause, needed := d.cause(s)
-	result := replicas(d.Replicas)
-	switch {
-	case needed > d.Replicas && d.Replicas == d.Max:
-		result = fmt.Sprintf("%s needed, but the maximum is %d", replicas(needed), d.Max)
-	case needed > d.Replicas:
-		result = fmt.Sprintf("%s needed, %d in this step", replicas(needed), d.Replicas)
-	case needed == d.Replicas:
-	case d.Replicas > d.Min:
-		enough := max(1, needed)
-		result = fmt.Sprintf("%s %s enough, but %d stay %s", replicas(enough), plural(enough, "is", "are"), d.Replicas, d.hold())
-	case needed > 0:
-		result = fmt.Sprintf("%s %s enough, but the minimum is %d", replicas(needed), plural(needed, "is", "are"), d.Min)
-	case d.Min > 1 || d.countdown() == "" && d.Work == "" && (d.IdleAfter == 0 || !d.basis.need.keeps()):
-		result += ", the minimum"
+	if s.waitsForMemory {
+		m.lead(memoryHeadline)
 	}
-	return cause + ": " + result + d.countdown()
+	return m
 }
 
-// cause describes the load, and returns the replicas that it needs. It prefers the present load, which the
-// reader can see elsewhere, to an average that leads to the same replicas.
-func (d Decision) cause(s situation) (text string, needed int) {
+// boundedSummary leads with whatever makes the replicas differ from those that the load needs.
+func (d Decision) boundedSummary(s situation) summary {
+	m, needed := d.loadSummary(s)
+	count, needs, next := replicas(d.Replicas), "needs "+replicas(needed), d.countdown()
+	if s.waitsForMemory {
+		needs += " for lack of memory"
+	}
+	switch {
+	case needed > d.Replicas && d.Replicas == d.Max:
+		m.headline = fmt.Sprintf("%s, but the maximum is %d", needs, d.Max)
+	case needed > d.Replicas:
+		m.headline = fmt.Sprintf("%s, and gets %d in this step", needs, d.Replicas)
+	case needed == d.Replicas:
+	case d.Replicas > d.Min:
+		m.headline = "keeps " + count + " " + d.hold()
+		m.add("Needed", replicas(max(1, needed)))
+	case d.Min == 1 && d.Work != "":
+		m.headline = "kept awake because " + d.Work
+	case d.Min == 1 && d.IdleAfter > 0 && d.basis.need.keeps():
+		m.headline = count + ", " + d.basis.need.text()
+	case next != "":
+		m.headline, next = next+" unless it is used", ""
+	default:
+		m.headline = count + ", the minimum"
+	}
+	m.add("Next", next)
+	if s.waitsForMemory && needed <= d.Replicas {
+		m.lead(memoryHeadline)
+	}
+	return m
+}
+
+// loadSummary describes the load, and returns the replicas that it needs. It prefers the present load, which the
+// reader can see elsewhere, to an average that leads to the same replicas. Without load, there is no headline.
+func (d Decision) loadSummary(s situation) (m summary, needed int) {
 	load, extra, window := d.Stable, d.ExtraStable, "minute"
 	needed = d.forStable()
 	if d.InPanicMode && d.forPanic() > needed {
@@ -100,24 +134,29 @@ func (d Decision) cause(s situation) (text string, needed int) {
 		load, extra, needed = d.Load, d.Extra, now
 	}
 	if needed <= 1 && load+extra < negligible {
-		return d.idleCause(s), 0
+		m.add("Load", d.idleCause(s))
+		return m, 0
 	}
 	if load < negligible {
 		load = 0
 	}
 	forLoad := replicasFor(load, d.Target)
 	shown, target := roundForReader(load, d.Target, 0)
+	total := amount(shown, d.Type, "at once")
 	if present {
-		text = d.presentLoad(shown)
+		m.headline = replicas(needed) + " for " + total
+		m.add("Load", d.presentLoad(shown))
 	} else {
-		text = "on average " + amount(shown, d.Type, "at once") + " in the last " + window
+		m.headline = replicas(needed) + " for the load of the last " + window
+		m.add("Load", "on average "+total+" in the last "+window)
 	}
-	text += ", " + number(target) + " per replica"
+	m.add("Target", number(target)+" per replica")
 	if forLoad < needed {
 		filled, _ := roundForReader(load/d.Target+extra, 1, 1)
-		text += ", but running and waiting requests fill " + number(filled) + plural(filled, " replica", " replicas")
+		m.headline = replicas(needed) + " to fit all running and waiting requests"
+		m.add("Capacity", "running and waiting requests fill "+number(filled)+plural(filled, " replica", " replicas"))
 	}
-	return text, needed
+	return m, needed
 }
 
 // presentLoad describes the present load, rounded to shown, with its parts.
@@ -155,8 +194,6 @@ func (d Decision) idleCause(s situation) string {
 	switch {
 	case s.open > 0:
 		return strconv.Itoa(s.open) + plural(s.open, " request or connection open", " requests or connections open")
-	case d.IdleAfter > 0 && d.basis.need.keeps():
-		return d.basis.need.text()
 	case d.IdleAfter > 0 && d.basis.idleSinceSchedule:
 		return "no requests since the scheduled wake-up " + duration(d.Idle) + " ago"
 	case d.IdleAfter > 0 && s.neededBy != "" && d.countdown() == "":
@@ -180,9 +217,9 @@ func (d Decision) countdown() string {
 		return ""
 	}
 	if d.basis.hibernates {
-		return "; hibernates in " + duration(d.IdleAfter-idle)
+		return "hibernates in " + duration(d.IdleAfter-idle)
 	}
-	return "; scales to zero in " + duration(d.IdleAfter-idle)
+	return "scales to zero in " + duration(d.IdleAfter-idle)
 }
 
 // hold says why there are more replicas than the load and the minimum need.
@@ -191,7 +228,7 @@ func (d Decision) hold() string {
 	case d.Replicas > d.Wanted:
 		return "because " + d.obstacle()
 	case b.working:
-		return "while they work"
+		return "because " + cmp.Or(d.Work, "they work")
 	case b.downWindow > 0:
 		return "because they were needed in the last " + duration(b.downWindow) + " (" + contract.Name("weir/down-window") + ")"
 	case b.reserve > 0:
@@ -215,31 +252,36 @@ func (d Decision) obstacle() string {
 	case ReasonPeers:
 		return "another instance of weir does not respond"
 	case ReasonUnready:
-		return "a replica that is not ready still has requests"
+		return "scaling down could cut off a request"
 	}
-	cause, _, _ := strings.Cut(cmp.Or(d.KeepReason, noWatchdogText), "; ") // the advice is in Why
+	cause, _, _ := strings.Cut(cmp.Or(d.KeepReason, noWatchdogText), "; ")
 	return cause
 }
 
-// delays names the replicas and the dependency that have not started, and a lack of memory, or is empty.
-func (d Decision) delays(s situation) (text string) {
-	if missing := min(d.From, d.Replicas) - d.Started; missing > 0 {
-		who := strconv.Itoa(missing)
-		if d.Replicas == 1 {
-			who = "it"
-		}
-		text = "; " + who + plural(missing, " is starting", " are starting")
-		if s.oldProcess != "" {
-			text = "; requests wait until the old replica " + s.oldProcess + " has stopped"
-		} else if s.startReason != "" {
-			text = "; " + who + plural(missing, " has", " have") + " not started (" + s.startReason + ")"
-		}
+// remedy says how to remove the obstacle, or is empty.
+func (d Decision) remedy() string {
+	switch d.Reason {
+	case ReasonUnready:
+		return d.DrainAdvice
+	case ReasonDirectRequests:
+		_, advice, _ := strings.Cut(cmp.Or(d.KeepReason, noWatchdogText), "; ")
+		return advice
 	}
-	if s.waitsForMemory {
-		text += "; requests wait for memory"
+	return ""
+}
+
+// addDelays names the replicas and the dependency that have not started. Only a normal start is no headline.
+func (d Decision) addDelays(m *summary, s situation) {
+	switch missing := min(d.From, d.Replicas) - d.Started; {
+	case missing <= 0:
+	case s.oldProcess != "":
+		m.lead("requests wait until the old replica " + s.oldProcess + " has stopped")
+	case s.startReason != "":
+		m.lead(replicas(missing) + plural(missing, " has", " have") + " not started (" + s.startReason + ")")
+	default:
+		m.add("Starting", replicas(missing))
 	}
 	if s.awaited != "" {
-		text += "; requests wait for the dependency " + s.awaited + " to start"
+		m.lead("requests wait for the dependency " + s.awaited + " to start")
 	}
-	return text
 }

@@ -65,8 +65,6 @@ func plural[N int | float64](n N, one, many string) string {
 
 func replicas(n int) string { return strconv.Itoa(n) + plural(n, " replica", " replicas") }
 
-func stay(n int) string { return plural(n, "stays", "stay") }
-
 // duration writes whole seconds as a label accepts them, such as "1h 30m".
 func duration(d time.Duration) string {
 	d = seconds(d)
