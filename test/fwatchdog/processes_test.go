@@ -26,12 +26,15 @@ func TestSlotIsHeldUntilTheProcessExits(t *testing.T) {
 	gate := filepath.Join(t.TempDir(), "gate")
 	w := start(t, "mode=serializing", "max_inflight=1", "kill_grace=1h", script(t, `
 		trap 'echo cleaning >&2; until [ -e `+gate+` ]; do sleep 0.01; done; exit' TERM
-		sleep 600 & wait`)).ready()
+		while :; do sleep 0.1; done`)).ready()
+	cleaning := func() bool { return strings.Contains(w.Log.String(), "cleaning\n") }
 	programtest.WithGrowingTimeout(t, func(timeout time.Duration) bool {
 		wantStatus(t, w.do("GET", "/", "", "X-Timeout: "+timeout.String()), 504)
-		return w.metric("http_requests_in_flight") == 1
+		// If SIGTERM comes before bash has set its trap, bash exits, but the request counts until then.
+		eventually(t, "the process cleans up or has exited", func() bool { return cleaning() || w.metric("http_requests_in_flight") == 0 })
+		return cleaning()
 	})
-	w.WaitLog("cleaning\n")
+	w.wantMetric("http_requests_in_flight", 1)
 	wantStatus(t, w.do("GET", "/", ""), 429)
 	writeFile(t, gate, "")
 	w.waitMetric("http_requests_in_flight", 0)

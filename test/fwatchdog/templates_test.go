@@ -127,6 +127,7 @@ func echoes(t *testing.T, w *fwatchdog) {
 // drains checks that a request which ends after SIGTERM is answered.
 func drains(t *testing.T, w *fwatchdog) {
 	t.Helper()
+	w.waitMetric("http_requests_in_flight", 0) // an earlier request still counts for a moment after its response
 	c := w.send(rawHead("POST", "/echo", "1", "Content-Type: text/plain", "Transfer-Encoding: chunked") + "7\r\nbefore \r\n")
 	w.waitMetric("http_requests_in_flight", 1)
 	w.Signal(sigterm)
@@ -528,7 +529,7 @@ func copyTree(t testing.TB, source, target string) {
 		mkdir(t, filepath.Dir(target))
 		data, err := os.ReadFile(source)
 		if err == nil {
-			err = os.WriteFile(target, data, info.Mode().Perm())
+			err = programtest.WriteFile(target, data, info.Mode().Perm())
 		}
 		if err != nil {
 			t.Fatal(err)

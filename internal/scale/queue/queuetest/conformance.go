@@ -14,7 +14,7 @@ import (
 )
 
 // TestStore checks that a Store behaves as queue.Store documents. open returns an empty store, whose window
-// must be at least one second.
+// must be longer than partTimeout, so that no key expires during a test.
 func TestStore(t *testing.T, open func(t *testing.T, lease time.Duration) queue.Store) {
 	// A short lease can end by accident on a busy machine, so only the parts that wait for its end have one.
 	const short, long = 2 * time.Second, 30 * time.Second

@@ -10,6 +10,6 @@ import (
 
 func TestMemory(t *testing.T) {
 	queuetest.TestStore(t, func(t *testing.T, lease time.Duration) queue.Store {
-		return queuetest.NewMemory(queuetest.Config{Lease: lease}).Store()
+		return queuetest.NewMemory(queuetest.Config{Lease: lease, Window: time.Hour}).Store()
 	})
 }
