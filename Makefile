@@ -25,26 +25,36 @@ IN_PROCESS = ./internal/kube $(filter-out $(shell $(GO) list -e $(BLACK_BOX) $(N
 # The tests of installation. They build for other platforms, and from other directories.
 INSTALL    = ./test/system/install
 IMAGE_TESTS = ^TestImage(OfWeir)?$$
+# These need a machine that does nothing else, so make test leaves them to make test-load. They run real
+# programs, which have no virtual clock. Floods, in which no write to the store may time out:
+LOAD_NAMES  = BacklogScalesUp BacklogsAreIndependent AsyncUsesAllSlots
+# Failures in a NATS cluster, whose servers take a slow peer for a lost one:
+LOAD_NAMES += LedgerSurvivesWipeAndPartition KilledClusterMembers KilledClusterMemberLosesNothing DeadLetterNeedsQuorum
+# Requests that must be served within a few seconds, and work that is recognized by its CPU time:
+LOAD_NAMES += OpenLoad RenewalServesAQueue RenewalWaitsForWork RenewalYieldsToADrain
+LOAD_TESTS  = ^Test($(shell echo $(LOAD_NAMES) | tr ' ' '|'))$$
+LOAD_PACKAGES = $(sort $(dir $(shell grep -rlF --include '*_test.go' $(foreach name,$(LOAD_NAMES),-e 'func Test$(name)') $(filter-out ./bin/ ./dist/,$(wildcard ./*/)))))
 # The black-box tests of sleep, hibernation and the limits: all in the files that mention one of these.
 RACE_FILES = $(shell grep -liE 'idle_timeout|shortIdle|asleep|hibernat|max_[a-z]+=|min_disk' test/fwatchdog/*_test.go) \
              $(shell grep -li hibernat cmd/weir/*_test.go)
 RACE_TESTS = ^($(shell sed -n 's/^func \(Test[A-Za-z0-9_]*\).t .*/\1/p' $(RACE_FILES) | paste -s -d '|' -))$$
 # In GOFLAGS, -trimpath also reaches the go commands that tests start.
 TRIMPATH   = GOFLAGS='$(shell $(GO) env GOFLAGS) -trimpath'
-# Most tests wait for processes and timers: more than two can run at a time on
-# two processors. make check and make lint run vet. bin/kube may have helm and faas-cli.
+# make check and make lint run vet. bin/kube may have helm and faas-cli.
 # -toolexec sets GOGC for the compiler and the linker, but not for the tests.
 TEST       = PATH="$(CURDIR)/bin/kube:$$PATH" $(TRIMPATH) \
-             $(GO) test -toolexec 'env GOGC=400' -vet=off -ldflags=-w -p $(TEST_JOBS) -parallel 8
+             $(GO) test -toolexec 'env GOGC=400' -vet=off -ldflags=-w -timeout 30m -p $(TEST_JOBS) -parallel $(TEST_PARALLEL)
 TEST_PLAIN = CGO_ENABLED=0 $(TEST)
 # The tests that need an API server run only here, and only if `make e2e-smoke-deps` has installed one.
 TEST_RACE  = WEIR_KUBE_BIN=$(if $(wildcard bin/kube/kube-apiserver),$(CURDIR)/bin/kube) $(TEST) -race
 # $(call summarize,COMMANDS) shows the progress, the failures and the skipped tests of go test -json.
 summarize  = { $(1) || echo FAIL; } | CGO_ENABLED=0 $(GO) run -trimpath ./test/support/summary
 TEST_E2E   = CGO_ENABLED=0 $(GO) test -trimpath -vet=off -count=1 -v
-# The number of packages that are tested at a time, also in CI. Three keep two processors busy. With more,
-# the load tests of one package disturb those of another.
-TEST_JOBS ?= 3
+# How many packages are tested at a time, and how many tests in each. Most tests wait for processes and
+# timers, so it takes several to keep a processor busy.
+CPUS          := $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
+TEST_JOBS     ?= $(shell echo $$(($(CPUS) / 2 + 2)))
+TEST_PARALLEL ?= $(shell echo $$(($(CPUS) < 4 ? 2 * $(CPUS) + 1 : 8)))
 STATICCHECK = CGO_ENABLED=0 $(TRIMPATH) $(GO) run honnef.co/go/tools/cmd/staticcheck@v0.7.0
 FUZZTIME  ?= 20s
 IMAGE      ?= ghcr.io/weir-run/fwatchdog:latest
@@ -54,7 +64,7 @@ PLATFORM  ?= linux/$(shell $(GO) env GOHOSTARCH)
 # The one that e2e-smoke-deps installs, else the one in PATH.
 HELM      ?= $(firstword $(wildcard bin/kube/helm) helm)
 
-.PHONY: help build samples check test test-race test-install test-diagrams browser test-oldest-nats test-cgroup2 test-containers test-interop test-programs soak faults lint lint-deps e2e-smoke-deps e2e-deps e2e-smoke e2e e2e-long cluster-test bench bench-deps sweep plots sim fuzz run image image-weir kube-install kube-images deb release-snapshot release-check deploy docs tidy screenshot clean
+.PHONY: help build samples check test test-load test-race test-install test-diagrams browser test-oldest-nats test-cgroup2 test-containers test-interop test-programs soak faults lint lint-deps e2e-smoke-deps e2e-deps e2e-smoke e2e e2e-long cluster-test bench bench-deps sweep plots sim fuzz run image image-weir kube-install kube-images deb release-snapshot release-check deploy docs tidy screenshot clean
 
 help:
 	@awk -F ':.*## ' '/^##@ / {print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## / {printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -97,7 +107,7 @@ check: ## Vet the code and run the quick tests: under a minute, for every change
 
 test: ## Run the tests, and say which were skipped; needs only Go and git
 	@echo 'Testing takes a few minutes. make help lists the tests that have their own targets.'
-	@$(call summarize,$(TEST_PLAIN) -json -skip '$(IMAGE_TESTS)' $(filter-out $(shell $(GO) list -e $(INSTALL)),$(shell $(GO) list -e $(SLOWEST) $(PACKAGES))) \
+	@$(call summarize,$(TEST_PLAIN) -json -skip '$(IMAGE_TESTS)|$(LOAD_TESTS)' $(filter-out $(shell $(GO) list -e $(INSTALL)),$(shell $(GO) list -e $(SLOWEST) $(PACKAGES))) \
 	  && cd test/kube/cluster && $(TEST_PLAIN) -json .)
 
 lint: ## Check Go, JavaScript, Python, shell and the workflows; after make lint-deps
@@ -132,9 +142,12 @@ endef
 
 ##@ More tests
 
+test-load: ## Run the tests that need an idle machine, such as floods and network partitions
+	@$(call summarize,$(TEST_PLAIN) -json -p 1 -run '$(LOAD_TESTS)' $(LOAD_PACKAGES))
+
 test-race: ## Test the concurrent packages, and fwatchdog's sleep, hibernation and limits, with the race detector; needs a C compiler
 	@$(call summarize,$(TEST_RACE) -json $(IN_PROCESS) \
-	  && RACE_FWATCHDOG=1 $(TEST_PLAIN) -json -run '$(RACE_TESTS)' -skip '$(IMAGE_TESTS)' ./test/fwatchdog ./cmd/weir)
+	  && RACE_FWATCHDOG=1 $(TEST_PLAIN) -json -parallel 8 -run '$(RACE_TESTS)' -skip '$(IMAGE_TESTS)' ./test/fwatchdog ./cmd/weir)
 
 test-install: ## Test the Go module and the installed programs; as root with buildah, also the images
 	@$(call summarize,$(TEST_PLAIN) -json $(INSTALL) && $(TEST_PLAIN) -json -run '$(IMAGE_TESTS)' ./test/fwatchdog)
