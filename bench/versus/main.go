@@ -5,7 +5,6 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -64,7 +63,7 @@ func main() {
 	}
 }
 
-func (o *options) run() error {
+func (o *options) run() (err error) {
 	var trials []*trial
 	for run := 1; run <= o.runs; run++ {
 		for _, l := range loads(run) {
@@ -84,14 +83,15 @@ func (o *options) run() error {
 	case o.weir == "" || o.instance == "" || o.peer == "":
 		return errUsage
 	}
-	count, err := watchPods(context.Background())
+	pods, err := watchPods()
 	if err != nil {
 		return err
 	}
+	defer func() { err = errors.Join(err, pods.close()) }()
 	var running sync.WaitGroup
 	errs := make([]error, 2*len(trials))
 	for i, t := range trials {
-		weir, peer := o.targets(t, count)
+		weir, peer := o.targets(t, pods.count)
 		if err := errors.Join(weir.waitForZero(), peer.waitForZero()); err != nil {
 			return err
 		}

@@ -1,48 +1,102 @@
 package main
 
 import (
-	"context"
-	"errors"
-	"time"
-
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
-	"k8s.io/client-go/tools/cache"
-	"k8s.io/client-go/tools/clientcmd"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"sync"
 )
 
-var errNoPodList = errors.New("cannot list the pods; check KUBECONFIG")
+const (
+	// podLabel has the value weir-FUNCTION or peer-FUNCTION.
+	podLabel = "versus"
+	podsPath = "/api/v1/pods?labelSelector=" + podLabel
+)
 
-// podLabel has the value weir-FUNCTION or peer-FUNCTION.
-const podLabel = "versus"
+type object struct {
+	Metadata struct {
+		UID, ResourceVersion string
+		Labels               map[string]string
+	}
+}
 
-// watchPods returns a function that counts the pods with a value of podLabel, in all namespaces.
-// Pending and terminating pods count, too.
-func watchPods(ctx context.Context) (func(value string) int, error) {
-	config, err := clientcmd.BuildConfigFromKubeconfigGetter("", clientcmd.NewDefaultClientConfigLoadingRules().Load)
+// A podWatch follows the pods of all namespaces with kubectl, also pending and terminating ones.
+type podWatch struct {
+	cmd    *exec.Cmd
+	labels sync.Map // by UID
+	ended  chan error
+}
+
+func kubectlGet(path string) *exec.Cmd {
+	cmd := exec.Command("kubectl", "get", "--raw", path)
+	cmd.Stderr = os.Stderr
+	return cmd
+}
+
+func watchPods() (*podWatch, error) {
+	var list struct {
+		object
+		Items []object
+	}
+	text, err := kubectlGet(podsPath).Output()
+	if err == nil {
+		err = json.Unmarshal(text, &list)
+	}
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("list pods: %w", err)
 	}
-	client, err := coreclient.NewForConfig(config)
+	w := &podWatch{ended: make(chan error, 1)}
+	for _, pod := range list.Items {
+		w.add(pod)
+	}
+	w.cmd = kubectlGet(podsPath + "&watch=true&timeoutSeconds=86400&resourceVersion=" + list.Metadata.ResourceVersion)
+	stream, err := w.cmd.StdoutPipe()
+	if err == nil {
+		err = w.cmd.Start()
+	}
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("watch pods: %w", err)
 	}
-	source := cache.NewFilteredListWatchFromClient(client.RESTClient(), "pods", metav1.NamespaceAll,
-		func(o *metav1.ListOptions) { o.LabelSelector = podLabel })
-	informer := cache.NewSharedInformer(source, &corev1.Pod{}, 0)
-	go informer.RunWithContext(ctx)
-	listing, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	if !cache.WaitForCacheSync(listing.Done(), informer.HasSynced) {
-		return nil, errNoPodList
-	}
-	return func(value string) (n int) {
-		for _, pod := range informer.GetStore().List() {
-			if pod.(*corev1.Pod).Labels[podLabel] == value {
-				n++
-			}
+	go func() { w.ended <- w.follow(json.NewDecoder(stream)) }()
+	return w, nil
+}
+
+func (w *podWatch) add(pod object) { w.labels.Store(pod.Metadata.UID, pod.Metadata.Labels[podLabel]) }
+
+func (w *podWatch) follow(events *json.Decoder) error {
+	for {
+		var event struct {
+			Type   string
+			Object object
 		}
-		return n
-	}, nil
+		if err := events.Decode(&event); err != nil {
+			return err
+		}
+		switch event.Type {
+		case "ADDED":
+			w.add(event.Object)
+		case "DELETED":
+			w.labels.Delete(event.Object.Metadata.UID)
+		}
+	}
+}
+
+func (w *podWatch) count(label string) (n int) {
+	for _, l := range w.labels.Range {
+		if l == label {
+			n++
+		}
+	}
+	return n
+}
+
+// close returns an error if the watch has ended before.
+func (w *podWatch) close() (err error) {
+	if len(w.ended) > 0 {
+		err = fmt.Errorf("the watch of the pods ended early, so the pod-seconds are wrong; run again: %w", <-w.ended)
+	}
+	w.cmd.Process.Kill()
+	w.cmd.Wait()
+	return err
 }
