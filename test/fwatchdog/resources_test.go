@@ -471,26 +471,20 @@ func TestDiskIsFull(t *testing.T) {
 }
 
 // If the use of a resource cannot be read, fwatchdog logs that once and does not
-// limit it.
+// limit it. For memory, it watches the machine's instead.
 func TestControlGroupsNotReadable(t *testing.T) {
 	programtest.SkipIfShort(t)
 	t.Parallel()
 	w := startCommand(t, inMountNamespace(t, "mount -t tmpfs none /sys/fs/cgroup"), "mode=http", "fprocess="+child(t, "hog"), "max_memory=90%").ready()
-	for _, resource := range []string{"memory", "pids"} {
-		w.WaitLog(resource)
-	}
+	w.WaitLog("pids")
 	l := &load{clients: 20, path: "/take?kib=100&ms=5", want: "taken"}
 	l.run(w, once)
 	l.wantFair(t)
-	for _, resource := range []string{"memory", "pids"} {
-		if v := w.metric(`watchdog_resource_usage_ratio{resource="` + resource + `"}`); v >= 0 {
-			t.Errorf("the use of %s is %v, want none", resource, v)
-		}
+	if pids, memory := w.ratio("pids"), w.ratio("memory"); pids >= 0 || !(memory > 0) {
+		t.Errorf("the use of pids is %v and that of memory %v, want only the second", pids, memory)
 	}
-	for _, resource := range []string{"memory", "pids"} {
-		if n := w.logLines(resource); n != 1 {
-			t.Errorf("%d lines of the log are about %s, want 1", n, resource)
-		}
+	if n := w.logLines("pids"); n != 1 {
+		t.Errorf("%d lines of the log are about pids, want 1", n)
 	}
 }
 
