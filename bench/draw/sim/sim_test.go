@@ -220,7 +220,7 @@ func TestDocument(t *testing.T) {
 		if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%s is out of date: run make sim (%v)", filepath.Base(path), err)
 		}
-		if path != page && !bytes.Contains(text, []byte("](scaling/"+filepath.Base(path)+")")) {
+		if path != page && !bytes.Contains(text, []byte("](../scaling/"+filepath.Base(path)+")")) {
 			t.Errorf("the document does not show %s", path)
 		}
 	}
