@@ -435,7 +435,7 @@ func (p *Pod) MarkFull() { p.changeAndProbe(func(s *Status) { s.HasRoom = false 
 // Recheck schedules a probe, because the status may be out of date.
 func (p *Pod) Recheck() { p.probeSoon() }
 
-// RecheckRoom has a full pod probed no later than AwaitedInterval after its last probe.
+// RecheckRoom has a full pod probed as soon as if requests waited.
 func (p *Pod) RecheckRoom() {
 	if pr := p.entry.fleet.cfg.Probe; pr != nil && !p.Status().HasRoom {
 		pr.advanceFull(p)

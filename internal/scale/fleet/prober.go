@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"math/rand/v2"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -36,7 +37,7 @@ const (
 	// urgentFor is how long a pod that does not start is in the class urgent.
 	urgentFor = 10 * time.Second
 	// urgentTimeout is short because the first SYN to a new address may be lost, and the
-	// kernel repeats it only after a second.
+	// kernel repeats it only after a second. It no longer applies once a fwatchdog has responded.
 	urgentTimeout = 500 * time.Millisecond
 	// A full pod is probed after firstFullInterval, then less and less often until the
 	// pause is fullInterval, or AwaitedInterval.
@@ -101,6 +102,13 @@ type probeState struct {
 	connectError        error // of the last probe, if it could not connect
 	spokeHTTP           bool
 	hangUps             int // consecutive probes whose connection the pod has closed without a response
+	// lag is the longest time that the pod has lately taken to say that it is full. It fades by an eighth with each probe.
+	lag time.Duration
+}
+
+// awaitedPause is AwaitedInterval, or longer for a pod that responds slowly: it lacks CPU, which probes take from its requests.
+func (s *probeState) awaitedPause() time.Duration {
+	return min(max(AwaitedInterval, s.lag), fullInterval)
 }
 
 // phase is where a pod is between two probes.
@@ -273,7 +281,7 @@ func (pr *Prober) advanceFull(p *Pod) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
 	s := &p.probe
-	if t := s.lastAt.Add(AwaitedInterval); s.class == full && t.Before(s.nextAt) {
+	if t := s.lastAt.Add(s.awaitedPause()); s.class == full && t.Before(s.nextAt) {
 		pr.advance(p, t)
 		pr.wakeRun()
 	}
@@ -361,7 +369,7 @@ func (pr *Prober) start(ctx context.Context, p *Pod, now time.Time) {
 		timeout:     pr.Timeout,
 	}
 	s.conn = nil
-	if !s.notStartedSince.IsZero() && now.Sub(s.notStartedSince) < urgentFor {
+	if p.Status().Kind != Watchdog && !s.notStartedSince.IsZero() && now.Sub(s.notStartedSince) < urgentFor {
 		r.timeout = min(r.timeout, urgentTimeout)
 	}
 	pr.probes.Go(func() { pr.runProbe(ctx, p, r) })
@@ -411,6 +419,9 @@ func (pr *Prober) runProbe(ctx context.Context, p *Pod, r *probeRequest) {
 	defer pr.mu.Unlock()
 	s := &p.probe
 	pr.queues[s.class].active--
+	if s.lag -= s.lag / 8; out.outcome == noResponse && s.class == full || out.response.status == http.StatusTooManyRequests {
+		s.lag = max(s.lag, time.Since(s.lastAt)) // other probes may also wait for the handler's ready_path
+	}
 	s.conn = out.conn
 	if s.conn != nil {
 		pr.idleConns++
@@ -541,6 +552,7 @@ func (pr *Prober) nextProbe(p *Pod, now time.Time) (c class, pause time.Duration
 	s, status, state := &p.probe, p.Status(), p.State()
 	info := p.Info()
 	noWatchdogNotReady := status.Kind == NoWatchdog && !info.Ready && !checksSuffice(info)
+	fullPause := min(max(firstFullInterval<<min(s.attempts, 8), s.lag), fullInterval)
 	switch {
 	case state == Stopping, noWatchdogNotReady && state == Starting:
 		return healthy, 0, false
@@ -562,11 +574,11 @@ func (pr *Prober) nextProbe(p *Pod, now time.Time) (c class, pause time.Duration
 	case state == Started && status.HasRoom:
 		return healthy, pr.RecheckInterval, true
 	case state == Started && !p.entry.RoomAwaited():
-		return full, min(firstFullInterval<<min(s.attempts, 8), fullInterval), true
+		return full, fullPause, true
 	case state == Started && status.LacksResources && s.attempts > resourceAttempts:
 		return full, 10 * pr.Interval, true
 	case state == Started:
-		return full, min(firstFullInterval<<min(s.attempts, 8), AwaitedInterval), true
+		return full, min(fullPause, s.awaitedPause()), true
 	}
 	age := now.Sub(s.notStartedSince)
 	// A probe that times out occupies a slot until then, which must not delay urgent pods.

@@ -225,6 +225,38 @@ func TestFullPodIsProbedOftenOnlyWhileRequestsWait(t *testing.T) {
 	})
 }
 
+// A pod without enough CPU responds quickly until it has used its share, and then stalls.
+func TestProbesLeaveScarceCPUToRequests(t *testing.T) {
+	var recovered atomic.Bool
+	testProber(t, func(_ string, n int) (probeResult, time.Duration) {
+		if n%10 == 1 && !recovered.Load() {
+			return response(429, ""), time.Second
+		}
+		return response(429, ""), time.Millisecond
+	}, func(f *Fleet, pods *fakePods) {
+		f.Put(functionOf(refOf(1), podOf(1)))
+		defer f.Get(refOf(1)).AwaitRoom()()
+		time.Sleep(time.Minute)
+		within(t, "in a minute of waiting", len(pods.times(addr1)), 40, 120)
+		recovered.Store(true)
+		time.Sleep(time.Minute)
+		within(t, "in a second after it has recovered", countBetween(pods.times(addr1), 80*time.Second, 81*time.Second), 16, 26)
+	})
+}
+
+func TestSlowWatchdogIsUsedAgainAtOnce(t *testing.T) {
+	testProber(t, func(_ string, n int) (probeResult, time.Duration) {
+		return response(200, "ready"), []time.Duration{0, time.Hour, time.Hour, time.Second}[min(n, 3)]
+	}, func(f *Fleet, pods *fakePods) {
+		f.Put(functionOf(refOf(1), podOf(1)))
+		e := f.Get(refOf(1))
+		waitStarted(e)
+		waitNotStarted(e)
+		waitStarted(e)
+		within(t, "probes until it serves again", len(pods.times(addr1)), 4, 4)
+	})
+}
+
 func TestProbesOfPodWithoutResources(t *testing.T) {
 	testProber(t, func(string, int) (probeResult, time.Duration) {
 		return response(503, "disk: past its mark"), time.Millisecond
