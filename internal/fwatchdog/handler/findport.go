@@ -142,11 +142,15 @@ func (f *portFinder) find(ctx context.Context) bool {
 
 // watch calls find for watchTime, because a handler may open its main port after another one.
 func (f *portFinder) watch(ctx context.Context) {
-	end := time.Now().Add(watchTime)
-	for pause := minProbeInterval; time.Now().Before(end) && wait.For(ctx, pause) == nil; pause *= 2 {
+	began := time.Now()
+	for pause := minProbeInterval; time.Since(began) < watchTime && wait.For(ctx, pause) == nil; {
 		f.find(ctx)
-		if f.chosen.kind != portGiven { // otherwise further ports only matter for the log
-			pause = min(pause, maxScanPause/2)
+		switch pause *= 2; f.chosen.kind {
+		case portGiven: // further ports only matter for the log
+		case portUsual: // rarely wrong, and scans take CPU that a new pod may lack
+			pause = min(pause, max(maxScanPause, time.Since(began)/scanPauseFactor))
+		default:
+			pause = min(pause, maxScanPause)
 		}
 	}
 }

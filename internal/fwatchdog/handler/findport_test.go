@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/weir-run/weir/internal/host/proctable"
@@ -110,5 +111,18 @@ func TestPortThatAcceptsNothingIsPassedOver(t *testing.T) {
 	defer c.Close()
 	if !chosen(doubtDelay) {
 		t.Error("a server that only leaves /metrics unanswered is not chosen")
+	}
+}
+
+func TestScansSlowDownAfterAUsualPort(t *testing.T) {
+	for kind, want := range map[portKind][2]int{portGiven: {5, 20}, portUsual: {40, 70}, portHTTP: {470, 500}} {
+		synctest.Test(t, func(t *testing.T) {
+			p, scans := &handlerPort{address: netip.AddrPortFrom(proctable.Loopback4, 3000), kind: kind, examined: time.Now()}, 0
+			f := &portFinder{chosen: p, ports: map[uint16]*handlerPort{3000: p}, logged: 1}
+			f.scan = func() []netip.AddrPort { scans++; return []netip.AddrPort{p.address} }
+			if f.watch(t.Context()); scans < want[0] || scans > want[1] {
+				t.Errorf("%d scans after a port of kind %d, want %d to %d", scans, kind, want[0], want[1])
+			}
+		})
 	}
 }
