@@ -400,3 +400,17 @@ func TestNewPagePassesAJob(t *testing.T) {
 		}
 	}
 }
+
+func TestWarmUpOfWatchdogDelaysNoRequest(t *testing.T) {
+	// A larger watchdog holds bodies, which the requests need.
+	for size, want := range map[float64]int{3 * mib: 40, 30 * mib: 1} {
+		m := newContainerModel(0)
+		began := m.now
+		own := func() float64 { return size + 3*mib*m.now.Sub(began).Seconds() }
+		m.heap, m.guard.WatchdogMemory = func(float64) float64 { return own() }, func() int64 { return int64(own()) }
+		m.duration = always(5 * time.Second)
+		if m.run(40, time.Second); len(m.running) != want {
+			t.Errorf("%d requests run beside a watchdog that grows from %g MiB, want %d", len(m.running), size/mib, want)
+		}
+	}
+}

@@ -65,6 +65,8 @@ type Guard struct {
 	Asleep func() bool
 	// Quiet reports whether no thread of the handler wants to run. It may be nil.
 	Quiet func() bool
+	// WatchdogMemory returns the bytes of this process. It may be nil.
+	WatchdogMemory func() int64
 	// OnChange is called, without a lock, when the Gate may give other answers. It may be nil.
 	OnChange func()
 	// SetAlarm must have RequestSample called after d, or not at all if d is 0. Most alarms are stopped
@@ -248,7 +250,10 @@ func (s *sampler) sample(now time.Time) {
 	o := g.Gate.load()
 	s.last, r.at = now, now
 	// Reading all threads is expensive, and matters only while requests wait for the end of a step.
-	r.quiet = estimates && o.waiting > 0 && g.Quiet != nil && g.Gate.anyRoute(func(r *route) bool { return r.running > r.width }) && g.Quiet()
+	r.quiet = estimates && o.waiting > 0 && g.Quiet != nil && g.Gate.anyRoute((*route).unmeasured) && g.Quiet()
+	if estimates && g.WatchdogMemory != nil && g.Gate.anyRoute((*route).unmeasured) {
+		r.warmUp = min(float64(g.WatchdogMemory()), maxWarmUp)
+	}
 	allowed, statuses := allowAll, make([]status, 0, len(s.monitors))
 	for _, m := range s.monitors {
 		if !m.read(o, g) {

@@ -18,10 +18,10 @@ const (
 	// urgentSteps busyIntervals when it continues to grow at the same rate, or if it grows while requests wait.
 	urgentInterval = 25 * time.Millisecond
 	urgentSteps    = 4
-	// busyInterval applies while requests run.
+	// busyInterval applies while requests run that may reach a threshold, or that others wait for.
 	busyInterval = 100 * time.Millisecond
-	// currentInterval is how long a sample is current. It applies while a guard is tripped, and after
-	// manyRequests have ended between two samples.
+	// currentInterval is how long a sample is current. It applies while only small requests run, while a guard is
+	// tripped, and after manyRequests have ended between two samples.
 	currentInterval = 200 * time.Millisecond
 	manyRequests    = 20
 	// steadyInterval applies when requests have ended before each of the last steadySamples.
@@ -112,9 +112,9 @@ func (g *Guard) plan(now time.Time, load load) (interval time.Duration) {
 		interval = minInterval
 	case g.samplers[0].urgent || g.samplers[1].urgent:
 		interval = urgentInterval
-	case load.open() > 0:
+	case load.open() > 0 && (tripped || load.waiting > 0 || g.Gate.anyRoute(g.Gate.estimate.needsWatching)):
 		interval = busyInterval
-	case tripped || ended >= manyRequests || load.waiting > 0 || g.Gate.anyRoute(g.Gate.estimate.releasing):
+	case load.open() > 0 || tripped || ended >= manyRequests || load.waiting > 0 || g.Gate.anyRoute(g.Gate.estimate.releasing):
 		interval = currentInterval
 	case g.steady >= steadySamples:
 		interval = steadyInterval

@@ -163,6 +163,27 @@ func TestRequestSeesFullDisk(t *testing.T) {
 	}
 }
 
+func TestSmallRequestsAreSampledLessOften(t *testing.T) {
+	for need, want := range map[uint64]int{0: 5, 10 * mib: 10} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPod(t, need)
+			p.start()
+			advance(10 * time.Second)
+			if n := p.samplesDuring(func() { advance(time.Second) }); n != want {
+				t.Errorf("%d samples/s with a measured request of %d MiB, want %d", n, need/mib, want)
+			}
+			p.end()
+			p.change(func() { p.base = podMemory * 3 / 4 })
+			advance(time.Minute)
+			p.start()
+			advance(10 * time.Second)
+			if n := p.samplesDuring(func() { advance(time.Second) }); n != 10 {
+				t.Errorf("%d samples/s near the threshold", n)
+			}
+		})
+	}
+}
+
 func TestSamplesWhileRequestsRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPod(t, 0)
