@@ -104,10 +104,10 @@ var oneDash = []string{"weir", "weir generate"}
 func TestFlags(t *testing.T) {
 	t.Parallel()
 	weir, fwatchdog, today := programtest.BuildWeir(t), programtest.BuildFwatchdog(t), surface{}
-	ctx, cancel := context.WithTimeout(t.Context(), programtest.WaitTimeout)
-	defer cancel()
 	// accepts runs the program, and records the arguments if it accepts them.
 	accepts := func(program, binary string, args []string, more ...string) (output string) {
+		ctx, cancel := context.WithTimeout(t.Context(), programtest.WaitTimeout)
+		defer cancel()
 		cmd := exec.CommandContext(ctx, binary, slices.Concat(args, more)...)
 		cmd.Dir, cmd.Env = t.TempDir(), []string{}
 		help, err := cmd.CombinedOutput()
