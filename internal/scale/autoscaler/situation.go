@@ -82,6 +82,7 @@ func (a *Autoscaler) situationOf(j job, fn *function.Function, d *Demand) situat
 func (a *Autoscaler) scalingSummary(ref function.Ref, d Decision, s situation) summary {
 	if entry := a.cfg.Fleet.Get(ref); entry != nil && d.Reason != "" {
 		fn := entry.Function()
+		d.Started = max(d.Started, entry.StartedPods()) // the reader sees the present number beside it
 		switch now, h := fn.Replicas, fn.Hibernation; {
 		case now > 0 && now == h.Replicas:
 			return summary{"hibernating until the next request", []Fact{{"Memory freed", contract.Freed(h.FreedBytes, h.TotalBytes)}}}

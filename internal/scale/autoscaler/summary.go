@@ -68,13 +68,13 @@ func (d Decision) runningSummary(s situation) (m summary) {
 	count := replicas(d.Replicas)
 	switch {
 	case d.Reason == ReasonDirectRequests || d.Wanted == 0:
-		m.headline = "keeps " + count + " because " + d.obstacle()
+		m.headline = d.keeps() + " because " + d.obstacle()
 		m.add("Load", "no requests for "+duration(d.Idle))
 	case d.Reason == ReasonExternallyScaled:
 		m.headline = count + ", set by another autoscaler"
 		m.add("Next", d.countdown())
 	case d.Reason == ReasonNoData:
-		m.headline = "keeps " + count + " because no replica reports its load"
+		m.headline = d.keeps() + " because no replica reports its load"
 	case !d.basis.loadKnown:
 		m.headline = count + ", the minimum"
 		m.add("Load", "unknown because no replica reports metrics")
@@ -101,7 +101,7 @@ func (d Decision) boundedSummary(s situation) summary {
 		m.headline = fmt.Sprintf("%s, and gets %d in this step", needs, d.Replicas)
 	case needed == d.Replicas:
 	case d.Replicas > d.Min:
-		m.headline = "keeps " + count + " " + d.hold()
+		m.headline = d.keeps() + " " + d.hold()
 		m.add("Needed", replicas(max(1, needed)))
 	case d.Min == 1 && d.Work != "":
 		m.headline = "kept awake because " + d.Work
@@ -220,6 +220,14 @@ func (d Decision) countdown() string {
 		return "hibernates in " + duration(d.IdleAfter-idle)
 	}
 	return "scales to zero in " + duration(d.IdleAfter-idle)
+}
+
+// keeps begins the headline for replicas that the present load does not explain.
+func (d Decision) keeps() string {
+	if d.Replicas > d.From {
+		return "scales up to " + replicas(d.Replicas)
+	}
+	return "keeps " + replicas(d.Replicas)
 }
 
 // hold says why there are more replicas than the load and the minimum need.

@@ -172,6 +172,10 @@ func TestSummaryOfARunningAutoscaler(t *testing.T) {
 			c.setReplicas(1)
 			expect("1 replica, just woken")
 			wait(10 * time.Second)
+			before := Decision{Reason: ReasonNoData, From: 1, Replicas: 1, Wanted: 1}
+			if got := a.scalingSummary(function.Ref{Name: "f", Namespace: "ns"}, before, situation{startReason: "Pending"}).String(); strings.Contains(got, "start") {
+				t.Errorf("%q, although the replica has started since that decision", got)
+			}
 			report(fleet.Demand{LastWake: time.Now(), NeededBy: "shop.ns"})
 			wait(20 * time.Second)
 			expect("scales to zero in 40s unless it is used")
@@ -195,7 +199,7 @@ var (
 // summaryViolations checks a summary as a reader would, for the random decisions of the property test.
 func summaryViolations(d Decision) (all []string) {
 	text, headline := d.summary(situation{}).String(), d.summary(situation{}).headline
-	if badWords.MatchString(text) {
+	if badWords.MatchString(text) || d.Replicas > d.From && strings.HasPrefix(headline, "keeps") {
 		all = append(all, "wrong words: "+text)
 	}
 	m := division.FindStringSubmatch(text)
