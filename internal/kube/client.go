@@ -138,8 +138,9 @@ func redirectKlog(log *slog.Logger) {
 // debugHandler changes the level of every record to debug.
 type debugHandler struct{ slog.Handler }
 
-func (d debugHandler) Enabled(ctx context.Context, _ slog.Level) bool {
-	return d.Handler.Enabled(ctx, slog.LevelDebug)
+// Enabled leaves out the levels below debug, at which client-go logs whole bodies, including those of Secrets.
+func (d debugHandler) Enabled(ctx context.Context, level slog.Level) bool {
+	return level >= slog.LevelDebug && d.Handler.Enabled(ctx, slog.LevelDebug)
 }
 
 func (d debugHandler) Handle(ctx context.Context, r slog.Record) error {
