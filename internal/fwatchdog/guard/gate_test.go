@@ -66,3 +66,18 @@ func TestWaitingRequestsAreBounded(t *testing.T) {
 		}
 	}
 }
+
+func TestNotReadyWhenAMediumRequestNoLongerFits(t *testing.T) {
+	for need, ready := range map[uint64]bool{2 * mib: true, 16 * mib: false} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPod(t, need)
+			p.change(func() { p.base = 208 * mib })
+			advance(time.Minute)
+			p.start()
+			advance(time.Second)
+			if why := p.Gate.Unready(false); (why == "") != ready {
+				t.Errorf("a request takes %d of the last 22 MiB: unready for %q", need/mib, why)
+			}
+		})
+	}
+}
