@@ -113,7 +113,8 @@ func (w *fwatchdog) wantExhausted(resource string) {
 	var ready response
 	eventually(w.t, "/_/ready returns 503 for "+resource, func() bool {
 		ready = w.do("GET", "/_/ready", "")
-		return ready.StatusCode == 503 && strings.Contains(ready.body, resource)
+		// Readiness can fail earlier, when only large requests no longer fit.
+		return ready.StatusCode == 503 && strings.Contains(ready.body, resource+": threshold exceeded")
 	})
 	wantRejected(w.t, w.do("GET", "/take", ""), 503, resource)
 	wantStatus(w.t, w.do("GET", "/_/health", ""), 200)
