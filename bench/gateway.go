@@ -21,6 +21,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/weir-run/weir/test/support/programtest"
+
+	"github.com/weir-run/weir/internal/host/proctable"
 )
 
 // lookup is a ReverseProxy that queries its provider for each request.
@@ -396,7 +398,7 @@ func milliseconds(d time.Duration) float64 { return float64(d.Microseconds()) / 
 // wakeOnce scales the function to zero and sends a request. It returns the total time
 // for the client, and the stages as measured by weir, in milliseconds.
 func wakeOnce(ctx context.Context, weir *server) (took float64, stages []float64, err error) {
-	if err := scaleToZero(ctx, weir.addr); err != nil {
+	if err := scaleToZero(ctx, weir); err != nil {
 		return 0, nil, err
 	}
 	before, err := wakeSums(weir)
@@ -436,7 +438,8 @@ func wakeSums(weir *server) ([]float64, error) {
 }
 
 // scaleToZero scales the function to zero and waits until all replicas have stopped.
-func scaleToZero(ctx context.Context, addr string) error {
+func scaleToZero(ctx context.Context, weir *server) error {
+	addr := weir.addr
 	resp, err := http.Post("http://admin:"+password+"@"+addr+"/system/scale-function/"+wakeName, "application/json",
 		strings.NewReader(`{"serviceName":"`+wakeName+`","replicas":0}`))
 	if err != nil {
@@ -458,6 +461,10 @@ func scaleToZero(ctx context.Context, addr string) error {
 		}
 		if f.Replicas+f.AvailableReplicas > 0 {
 			return fmt.Errorf("%d replicas, %d of them available, after scaling to zero", f.Replicas, f.AvailableReplicas)
+		}
+		// The status leaves out a replica that stops, and the next one would wait for it.
+		if left := proctable.Below(weir.pid()); len(left) > 0 {
+			return fmt.Errorf("%d processes still run after scaling to zero", len(left))
 		}
 		return nil
 	})
