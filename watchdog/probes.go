@@ -13,6 +13,7 @@ import (
 	"github.com/weir-run/weir/health"
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/fwatchdog/handler"
 )
 
 // Readiness: /_/ready.
@@ -32,6 +33,13 @@ func (w *Watchdog) readyHandler() http.Handler {
 
 // ready returns the response of /_/ready while the watchdog serves.
 func (w *Watchdog) ready(r *http.Request) (status int, reason string) {
+	if w.supervisor != nil && w.supervisor.State() == handler.Starting {
+		// The handler listens, but requests still wait for the sample of its idle memory.
+		select {
+		case <-w.supervisor.Want().Done():
+		case <-r.Context().Done():
+		}
+	}
 	if status, reason := w.capacity(); status != http.StatusOK {
 		return status, reason
 	}

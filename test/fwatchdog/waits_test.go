@@ -3,6 +3,7 @@ package fwatchdog_test
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/weir-run/weir/bench/cgroup"
 	"github.com/weir-run/weir/test/support/programtest"
@@ -33,5 +34,19 @@ func TestWaitForMemoryShows(t *testing.T) {
 	}
 	if need := w.metric("watchdog_request_memory_bytes") / mib; need < 120 || need > 150 {
 		t.Errorf("a request needs %.0f MiB", need)
+	}
+}
+
+func TestFirstRequestAfterReadinessDoesNotWait(t *testing.T) {
+	t.Parallel()
+	for range 10 {
+		w := start(t, "mode=http", "fprocess="+child(t, "hog"))
+		// Without a pause, so that the request follows the first 200 at once.
+		for end := time.Now().Add(programtest.WaitTimeout); w.status("/_/ready") != 200 && time.Now().Before(end); {
+		}
+		r := w.do("GET", "/take", "")
+		if wantBody(t, r, "taken"); r.Header.Get("Server-Timing") != "" {
+			t.Fatalf("Server-Timing: %s", r.Header.Get("Server-Timing"))
+		}
 	}
 }
