@@ -20,9 +20,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/weir-run/weir/test/support/programtest"
-
 	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // lookup is a ReverseProxy that queries its provider for each request.

@@ -84,6 +84,7 @@ type Guard struct {
 	mu      sync.Mutex
 	updated chan struct{} // closed after the next sample; nil when nobody waits for it
 	crowded time.Time     // of the last sample with more than one running request
+	neared  time.Time     // of the last sample whose growth would reach a threshold within nearTime
 	alarmed bool          // the alarm was set after the last sample
 }
 
@@ -244,7 +245,7 @@ type status struct {
 
 // sample reads all resources, and tells the Gate what they allow.
 func (s *sampler) sample(now time.Time) {
-	g, elapsed, urgent := s.guard, now.Sub(s.last), false
+	g, elapsed, urgent, nearing := s.guard, now.Sub(s.last), false, false
 	estimates, r := s == g.samplers[0] && runtime.GOOS == "linux", nothingRead
 	g.Gate.settleStreams(now)
 	o := g.Gate.load()
@@ -262,11 +263,15 @@ func (s *sampler) sample(now time.Time) {
 		m.updateTrip(now, g)
 		allowed = allowed.and(m.allow(o, now))
 		m.addTo(&r)
-		urgent = urgent || m.urgent(elapsed) || o.waiting > 0 && m.growth > 0
+		urgent = urgent || m.reaches(elapsed, urgentSteps*busyInterval) || o.waiting > 0 && m.growth > 0
+		nearing = nearing || m.reaches(elapsed, nearTime)
 		statuses = append(statuses, status{m.kind, m.usage, m.tripped})
 	}
 	g.mu.Lock()
 	s.allowed, s.statuses, s.urgent = allowed, statuses, urgent
+	if nearing {
+		g.neared = now
+	}
 	if o.running > 1 {
 		g.crowded = now
 	}

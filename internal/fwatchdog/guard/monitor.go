@@ -210,11 +210,10 @@ func (m *monitor) allow(o load, now time.Time) allowance {
 	return a
 }
 
-// urgent reports whether usage grows above its threshold, or would reach it within urgentSteps
-// intervals when it continues to grow at the same rate.
-func (m *monitor) urgent(elapsed time.Duration) bool {
-	return m.growth > 0 && (m.remaining > 0 || !m.idle) && elapsed > 0 &&
-		m.growth/elapsed.Seconds()*(urgentSteps*busyInterval).Seconds() > m.remaining
+// reaches reports whether usage grows above its threshold, or would reach it within d when it continues to
+// grow as in the elapsed time.
+func (m *monitor) reaches(elapsed, d time.Duration) bool {
+	return m.growth > 0 && (m.remaining > 0 || !m.idle) && elapsed > 0 && m.growth/elapsed.Seconds()*d.Seconds() > m.remaining
 }
 
 func (m *monitor) describeThreshold() string {

@@ -20,6 +20,8 @@ const (
 	urgentSteps    = 4
 	// busyInterval applies while requests run that may reach a threshold, or that others wait for.
 	busyInterval = 100 * time.Millisecond
+	// It also applies for a second after a sample by which usage would reach its threshold within nearTime.
+	nearTime = 2 * steadyInterval
 	// currentInterval is how long a sample is current. It applies while only small requests run, while a guard is
 	// tripped, and after manyRequests have ended between two samples.
 	currentInterval = 200 * time.Millisecond
@@ -112,7 +114,8 @@ func (g *Guard) plan(now time.Time, load load) (interval time.Duration) {
 		interval = minInterval
 	case g.samplers[0].urgent || g.samplers[1].urgent:
 		interval = urgentInterval
-	case load.open() > 0 && (tripped || load.waiting > 0 || g.Gate.anyRoute(g.Gate.estimate.needsWatching)):
+	case now.Sub(g.neared) < steadyInterval,
+		load.open() > 0 && (tripped || load.waiting > 0 || g.Gate.anyRoute(g.Gate.estimate.needsWatching)):
 		interval = busyInterval
 	case load.open() > 0 || tripped || ended >= manyRequests || load.waiting > 0 || g.Gate.anyRoute(g.Gate.estimate.releasing):
 		interval = currentInterval

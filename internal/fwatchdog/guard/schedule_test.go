@@ -206,3 +206,21 @@ func TestSamplesWhileRequestsRun(t *testing.T) {
 		}
 	})
 }
+
+// A sample between two requests must not make the next one late.
+func TestLeakIsSeenAtItsThreshold(t *testing.T) {
+	for range 50 {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPod(t, 0)
+			p.serve(t, 100, 10*time.Millisecond, 23*time.Millisecond)
+			for used := uint64(800); p.start(); used++ {
+				if p.disk.set(used, 1000); used == 1000 {
+					t.Fatal("requests have filled the disk, 230 ms after its threshold")
+				}
+				advance(10 * time.Millisecond)
+				p.end()
+				advance(13 * time.Millisecond)
+			}
+		})
+	}
+}
