@@ -20,6 +20,11 @@ var ephemeralPorts = sync.OnceValue(func() portRange {
 	return ports
 })
 
+// IsEphemeral reports whether the kernel may give this port to a socket that has asked for none.
+func IsEphemeral(port uint16) bool {
+	return port >= ephemeralPorts().first && port <= ephemeralPorts().last
+}
+
 // discoveryPorts get the announcements of a whole network: NetBIOS, SSDP, WS-Discovery, mDNS and LLMNR.
 var discoveryPorts = []uint16{137, 138, 1900, 3702, 5353, 5355}
 

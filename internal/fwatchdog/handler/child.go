@@ -70,7 +70,7 @@ func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error
 			return err
 		}
 		if err := s.exitedEarly(); err != nil {
-			if s.cfg.FindPort {
+			if s.cfg.FindPort && s.launch.Status().ExitCode() != 0 {
 				s.cfg.OnEvent(NoPort{})
 			}
 			return err
@@ -83,6 +83,22 @@ var errNoChoice = errors.New("no port has been chosen")
 // findPort reports whether the handler's address is known.
 func (s *Supervisor) findPort(ctx context.Context) bool {
 	return !s.cfg.FindPort || s.launch.finder.find(ctx)
+}
+
+// watchPort lets the finder watch after the start, and again whenever the handler refuses a connection.
+func (s *Supervisor) watchPort(ctx context.Context) {
+	if !s.launch.watched {
+		s.launch.watched = true
+		s.launch.finder.watch(ctx, s.refusals)
+	}
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.refusals:
+			s.launch.finder.watch(ctx, s.refusals)
+		}
+	}
 }
 
 func (s *Supervisor) reportDelay(d Delay, urls []string) {
@@ -189,9 +205,8 @@ func (s *Supervisor) serve(ctx context.Context) error {
 	var helpers sync.WaitGroup
 	defer helpers.Wait()
 	defer cancel()
-	if s.cfg.FindPort && !s.launch.watched {
-		s.launch.watched = true
-		helpers.Go(func() { s.launch.finder.watch(ctx) })
+	if s.cfg.FindPort {
+		helpers.Go(func() { s.watchPort(ctx) })
 	}
 	watch := s.newIdleWatch(work)
 	if s.cfg.BusyWithin > 0 {

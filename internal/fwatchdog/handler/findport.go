@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/fwatchdog/activity"
 	"github.com/weir-run/weir/internal/host/proctable"
 	"github.com/weir-run/weir/internal/host/sockdiag"
 	"github.com/weir-run/weir/internal/http/proxy"
@@ -32,6 +32,8 @@ const (
 	identifyWait = 100 * time.Millisecond
 	// watchTime is how long after the choice a better port is still looked for.
 	watchTime = 2 * time.Minute
+	// lateScanPause is the pause between scans after watchTime, while the chosen port may not be the server's.
+	lateScanPause = 5 * time.Second
 	// The pause after a scan is scanPauseFactor times as long as the scan, so that a slow start
 	// costs little CPU, but at most maxScanPause.
 	scanPauseFactor = 10
@@ -78,6 +80,26 @@ type handlerPort struct {
 	examined  time.Time     // when identify was last started
 	result    chan portKind // of identify; nil unless it runs
 	preceding bool          // it was open when the current choice was made
+	random    bool          // the kernel seems to have chosen its number
+	lineage   []int         // its process and the ancestors of that; nil if they are unknown
+	loading   time.Time     // opened, or when it was last seen to leave connections unaccepted
+}
+
+// below reports whether the process of p descends from that of o.
+func (p *handlerPort) below(o *handlerPort) bool {
+	return len(p.lineage) > 0 && len(o.lineage) > 0 && slices.Contains(p.lineage[1:], o.lineage[0])
+}
+
+// helps reports whether p is taken for a helper of the server at o. A helper has a random port. Its server is a
+// process above it that serves or still loads, or else one that serves on a fixed port.
+func (p *handlerPort) helps(o *handlerPort) bool {
+	switch {
+	case !p.random || p.kind == portGiven || o.below(p):
+		return false
+	case p.below(o):
+		return o.kind <= portDoubtful || o.kind == portSilent && time.Since(o.loading) < doubtDelay
+	}
+	return !o.random && o.kind <= min(p.kind, portDoubtful)
 }
 
 // portFinder chooses one of the handler's ports. One goroutine at a time may use it.
@@ -86,17 +108,24 @@ type portFinder struct {
 	named  bool                    // the command has that value
 	only   bool                    // no other port may be chosen
 	scan   func() []netip.AddrPort // where the handler listens
+	owners func() map[uint16][]int // the lineage of each port
+	stated []string                // the numbers in the command and its environment
 	use    func(address string)
 	report func(Event)
 	dials  *proxy.Dials // also counts the connections of identify
 	began  time.Time    // the start
 	// The ports that the last start has not chosen are passed over until sideUntil: if one opens
-	// first, it must not get the waiting requests.
+	// first, it must not get the waiting requests. If that start has chosen a fixed port, random
+	// ones are passed over for acceptDelay longer.
 	side      []uint16
+	wasFixed  bool
 	sideUntil time.Time
 
 	ports    map[uint16]*handlerPort
 	chosen   *handlerPort // nil before the choice; may be closed
+	closedAt time.Time    // when chosen was first seen closed, or zero
+	lost     []uint16     // ports that were replaced because they had closed; each is chosen again if it returns
+	standIn  bool         // chosen has only been chosen because a better port has closed
 	nextScan time.Time
 	logged   int // the number of ports in the last Choice; -1 after a new choice
 }
@@ -112,17 +141,29 @@ func (s *Supervisor) prepareFinder(l *launch) (port uint16, environ []string, er
 		only:   s.cfg.OnlyPort != 0,
 		named:  slices.Contains(strings.FieldsFunc(strings.Join(s.cfg.Command[1:], " "), notDigit), strconv.Itoa(int(port))),
 		scan:   func() []netip.AddrPort { return scanner.Scan(l.Pid(), s.cfg.OwnsProcess) },
+		owners: func() map[uint16][]int { return proctable.Lineages(l.Pid(), s.cfg.OwnsProcess) },
+		stated: append(strings.FieldsFunc(strings.Join(slices.Concat(s.cfg.Command, s.cfg.Environ), " "), notDigit), strconv.Itoa(int(port))),
 		use:    s.cfg.Proxy.SetAddress,
 		report: s.cfg.OnEvent,
 		dials:  &s.cfg.Proxy.Dials,
 		began:  time.Now(),
-		side:   s.history.others, sideUntil: time.Now().Add(doubtDelay + s.history.longest),
+		side:   s.history.others, wasFixed: s.history.fixed, sideUntil: time.Now().Add(doubtDelay + s.history.longest),
 	}
 	environ = slices.DeleteFunc(slices.Clone(s.cfg.Environ), func(v string) bool { return strings.HasPrefix(v, "PORT=") })
 	return port, append(environ, "PORT="+strconv.Itoa(int(port))), nil
 }
 
 func notDigit(r rune) bool { return r < '0' || r > '9' }
+
+// isRandom reports whether a port is in the kernel's ephemeral range, and nothing shows that somebody has asked for it.
+func (f *portFinder) isRandom(port uint16) bool {
+	return activity.IsEphemeral(port) && !slices.Contains(usualPorts, port) && !slices.Contains(f.stated, strconv.Itoa(int(port)))
+}
+
+// closed reports whether the chosen port has closed.
+func (f *portFinder) closed() bool {
+	return f.chosen != nil && f.ports[f.chosen.address.Port()] != f.chosen
+}
 
 // find updates the choice, and reports whether there is one.
 func (f *portFinder) find(ctx context.Context) bool {
@@ -140,14 +181,26 @@ func (f *portFinder) find(ctx context.Context) bool {
 	return f.chosen != nil
 }
 
-// watch calls find for watchTime, because a handler may open its main port after another one.
-func (f *portFinder) watch(ctx context.Context) {
+// watch calls find for watchTime, because a handler may open its main port after another one. It goes on while
+// the choice may be a helper's port or a stand-in. A refused connection ends a pause.
+func (f *portFinder) watch(ctx context.Context, refusals <-chan struct{}) {
 	began := time.Now()
-	for pause := minProbeInterval; time.Since(began) < watchTime && wait.For(ctx, pause) == nil; {
+	for pause := minProbeInterval; time.Since(began) < watchTime || f.chosen.random || f.standIn; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-refusals:
+			began, pause = time.Now(), minProbeInterval
+		case <-time.After(pause):
+		}
 		f.find(ctx)
-		switch pause *= 2; f.chosen.kind {
-		case portGiven: // further ports only matter for the log
-		case portUsual: // rarely wrong, and scans take CPU that a new pod may lack
+		switch pause *= 2; {
+		case time.Since(began) >= watchTime:
+			pause = lateScanPause
+		case f.closed():
+			pause = min(pause, maxScanPause)
+		case f.chosen.kind == portGiven: // further ports only matter for the log
+		case f.chosen.kind == portUsual: // rarely wrong, and scans take CPU that a new pod may lack
 			pause = min(pause, max(maxScanPause, time.Since(began)/scanPauseFactor))
 		default:
 			pause = min(pause, maxScanPause)
@@ -158,12 +211,14 @@ func (f *portFinder) watch(ctx context.Context) {
 // update makes f.ports the ports that are open now.
 func (f *portFinder) update() {
 	listeners := f.scan()
-	if f.chosen == nil && time.Now().Before(f.sideUntil) {
-		listeners = slices.DeleteFunc(listeners, func(a netip.AddrPort) bool { return a.Port() != f.given && slices.Contains(f.side, a.Port()) })
+	if late := time.Since(f.sideUntil); f.chosen == nil {
+		listeners = slices.DeleteFunc(listeners, func(a netip.AddrPort) bool {
+			return a.Port() != f.given && (late < 0 && slices.Contains(f.side, a.Port()) || late < acceptDelay && f.wasFixed && f.isRandom(a.Port()))
+		})
 	}
 	// Of several addresses with one port, IPv4 comes first.
 	slices.SortFunc(listeners, netip.AddrPort.Compare)
-	open := map[uint16]*handlerPort{}
+	open, added := map[uint16]*handlerPort{}, false
 	for _, l := range listeners {
 		port := l.Port()
 		if open[port] != nil || len(open) >= maxPorts && port != f.given {
@@ -172,15 +227,21 @@ func (f *portFinder) update() {
 		if open[port] = f.ports[port]; open[port] != nil {
 			continue
 		}
-		p := &handlerPort{address: connectAddress(l), kind: portSilent, opened: time.Now()}
+		p := &handlerPort{address: connectAddress(l), kind: portSilent, opened: time.Now(), loading: time.Now(), random: f.isRandom(port)}
 		if port == f.given {
 			p.kind = portGiven
 		} else if slices.Contains(toolPorts, port) {
 			p.kind = portReserved
 		}
-		open[port] = p
+		open[port], added = p, true
 	}
 	f.ports = open
+	if added && (len(open) > 1 || open[f.given] == nil) { // the usual start, with PORT alone, does not pay for this
+		lineages := f.owners()
+		for port, p := range open {
+			p.lineage = lineages[port]
+		}
+	}
 }
 
 // connectAddress returns the address to connect to if a server listens at l.
@@ -206,9 +267,11 @@ func hasLoopback6() bool {
 // that respond later get their kind in a later call.
 func (f *portFinder) examine(ctx context.Context) (waited bool) {
 	for _, p := range f.ports {
-		due := p.examined.IsZero() && (p.kind != portReserved || f.chosen == nil && time.Since(p.opened) >= doubtDelay)
+		undecided := f.chosen == nil || f.chosen.random && f.closed()
+		due := p.examined.IsZero() && (p.kind != portReserved || undecided && time.Since(p.opened) >= doubtDelay)
 		// A server may close connections while it starts.
-		again := p.kind == portNotHTTP && f.chosen == nil && time.Since(p.examined) >= min(time.Since(p.opened)/2+maxProbeInterval, doubtDelay)
+		wanted := undecided || f.chosen.random && f.chosen.below(p) && time.Since(p.opened) < watchTime
+		again := p.kind == portNotHTTP && wanted && time.Since(p.examined) >= min(time.Since(p.opened)/2+maxProbeInterval, doubtDelay)
 		if p.result == nil && (due || again) {
 			p.examined, p.result, waited = time.Now(), make(chan portKind, 1), true
 			go func(result chan<- portKind) { result <- identify(ctx, p.address, f.dials) }(p.result)
@@ -228,11 +291,22 @@ func (f *portFinder) examine(ctx context.Context) (waited bool) {
 	return waited
 }
 
-// choose uses the best port. It changes an earlier choice only for a better kind, or for a port
-// that was opened in place of the chosen one.
+// choose uses the best port. It changes an earlier choice only as replaces says.
 func (f *portFinder) choose() {
-	closed := f.chosen != nil && f.ports[f.chosen.address.Port()] != f.chosen
-	for _, p := range f.sorted() {
+	if f.closed() && f.closedAt.IsZero() {
+		f.closedAt = time.Now()
+	}
+	all := f.sorted()
+	for _, p := range all {
+		if p.kind == portSilent && len(all) > 1 && time.Since(p.opened) < watchTime && hasBacklog(p.address.Port()) {
+			p.loading = time.Now()
+		}
+	}
+	for _, p := range all {
+		// A server keeps its helpers while it has closed its port for a reload.
+		if slices.ContainsFunc(all, p.helps) || f.closed() && p.below(f.chosen) && p.helps(f.chosen) {
+			continue
+		}
 		if p.kind > portSilent || p.kind >= portDoubtful && time.Since(p.opened) < doubtDelay {
 			continue
 		}
@@ -242,8 +316,13 @@ func (f *portFinder) choose() {
 		if p.kind == portSilent && f.chosen == nil && time.Since(f.began) < acceptDelay && hasBacklog(p.address.Port()) {
 			continue // a request would only wait behind that of identify, and miss a port that opens later
 		}
-		if f.chosen == nil || p.kind < f.chosen.kind || closed && !p.preceding {
-			f.chosen, f.logged = p, -1
+		if f.chosen == nil || f.replaces(p) {
+			if f.closed() {
+				f.lost = append(f.lost[max(len(f.lost)-maxPorts, 0):], f.chosen.address.Port())
+			}
+			f.lost = slices.DeleteFunc(f.lost, func(port uint16) bool { return port == p.address.Port() })
+			f.standIn = f.closed() && p.preceding && !f.chosen.helps(p)
+			f.chosen, f.closedAt, f.logged = p, time.Time{}, -1
 			for _, other := range f.ports {
 				other.preceding = true
 			}
@@ -256,6 +335,14 @@ func (f *portFinder) choose() {
 	}
 	f.logged = len(f.ports)
 	f.report(Choice{f.chosen.address, f.describe(f.chosen.address.Port())})
+}
+
+// replaces reports whether p is better than the chosen port. If that has closed, a port that was opened in its place
+// follows at once, and any other after doubtDelay: a short reload must not send requests to a side port.
+func (f *portFinder) replaces(p *handlerPort) bool {
+	return p.kind < f.chosen.kind || f.chosen.helps(p) ||
+		p.kind == f.chosen.kind && slices.Contains(f.lost, p.address.Port()) ||
+		f.closed() && (!p.preceding || time.Since(f.closedAt) >= doubtDelay)
 }
 
 // hasBacklog reports whether connections to a port wait to be accepted. It is false where the kernel does not tell.

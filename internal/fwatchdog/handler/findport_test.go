@@ -1,11 +1,13 @@
 package handler
 
 import (
+	"cmp"
 	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -82,6 +84,76 @@ func TestChoosePort(t *testing.T) {
 	want("PORT is the best", "127.0.0.1:9")
 }
 
+func TestChooseBesideHelpers(t *testing.T) {
+	// A port with the number 100 or more is random. Its lineage has its process first.
+	type port struct {
+		number  uint16
+		kind    portKind
+		lineage []int
+	}
+	type step struct {
+		open []port
+		want uint16 // at once
+		then uint16 // after doubtDelay
+	}
+	top, child, sibling := []int{2, 1}, []int{3, 2, 1}, []int{4, 1}
+	server, helper, side := port{10, portHTTP, top}, port{100, portHTTP, child}, port{20, portHTTP, top}
+	for name, steps := range map[string][]step{
+		"helper of a gRPC server":   {{[]port{{10, portHTTP2, top}}, 10, 10}, {[]port{{10, portHTTP2, top}, helper}, 10, 10}},
+		"helper beside the server":  {{[]port{{100, portHTTP, sibling}}, 100, 100}, {[]port{{100, portHTTP, sibling}, server}, 10, 10}},
+		"helper in a long reload":   {{[]port{server}, 10, 10}, {[]port{server, helper}, 10, 10}, {[]port{helper}, 10, 10}},
+		"side port in a reload":     {{[]port{server, side}, 10, 10}, {[]port{side}, 10, 20}, {[]port{server, side}, 10, 10}},
+		"move to a random port":     {{[]port{server}, 10, 10}, {[]port{{100, portHTTP, top}}, 100, 100}},
+		"child with a fixed port":   {{[]port{{100, portHTTP, top}}, 100, 100}, {[]port{{100, portHTTP, top}, {10, portHTTP, child}}, 100, 100}},
+		"silent port of a sibling":  {{[]port{{10, portSilent, sibling}, helper}, 100, 100}},
+		"silent port of a launcher": {{[]port{{10, portSilent, top}, helper}, 0, 100}},
+		"metrics of a launcher":     {{[]port{{10, portMetrics, top}, helper}, 100, 100}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var used uint16
+			f := &portFinder{use: func(a string) { used = netip.MustParseAddrPort(a).Port() }, report: func(Event) {}}
+			for i, s := range steps {
+				open := map[uint16]*handlerPort{}
+				for _, p := range s.open {
+					open[p.number] = cmp.Or(f.ports[p.number], &handlerPort{
+						address: netip.AddrPortFrom(proctable.Loopback4, p.number), kind: p.kind,
+						random: p.number >= 100, lineage: p.lineage, opened: time.Now(), loading: time.Now(),
+					})
+				}
+				f.ports = open
+				for _, want := range []uint16{s.want, s.then} {
+					if f.choose(); used != want {
+						t.Errorf("%s, step %d: port %d, want %d", name, i, used, want)
+					}
+					time.Sleep(doubtDelay)
+				}
+			}
+		})
+	}
+}
+
+func TestRefusalLongAfterTheStartChoosesAnew(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var port, used atomic.Value
+		port.Store(netip.MustParseAddrPort("127.0.0.1:10"))
+		f := &portFinder{given: 10, use: func(a string) { used.Store(a) }, report: func(Event) {}}
+		f.scan = func() []netip.AddrPort {
+			f.given = port.Load().(netip.AddrPort).Port() // so that it is not examined
+			return []netip.AddrPort{port.Load().(netip.AddrPort)}
+		}
+		f.find(t.Context())
+		s := New(Config{})
+		s.launch = &launch{finder: f}
+		go s.watchPort(t.Context())
+		time.Sleep(time.Hour)
+		port.Store(netip.MustParseAddrPort("127.0.0.1:20"))
+		s.NoteRefusal()
+		if time.Sleep(maxScanPause); used.Load() != "127.0.0.1:20" {
+			t.Errorf("requests go to %s", used.Load())
+		}
+	})
+}
+
 func TestPortThatAcceptsNothingIsPassedOver(t *testing.T) {
 	t.Parallel()
 	if err := new(sockdiag.Client).EachTCP(true, func(*sockdiag.TCP) {}); err != nil {
@@ -120,7 +192,7 @@ func TestScansSlowDownAfterAUsualPort(t *testing.T) {
 			p, scans := &handlerPort{address: netip.AddrPortFrom(proctable.Loopback4, 3000), kind: kind, examined: time.Now()}, 0
 			f := &portFinder{chosen: p, ports: map[uint16]*handlerPort{3000: p}, logged: 1}
 			f.scan = func() []netip.AddrPort { scans++; return []netip.AddrPort{p.address} }
-			if f.watch(t.Context()); scans < want[0] || scans > want[1] {
+			if f.watch(t.Context(), nil); scans < want[0] || scans > want[1] {
 				t.Errorf("%d scans after a port of kind %d, want %d to %d", scans, kind, want[0], want[1])
 			}
 		})

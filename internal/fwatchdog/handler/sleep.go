@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"syscall"
 	"time"
 
@@ -48,6 +49,7 @@ type startHistory struct {
 	pause   time.Duration // after the last failed start; 0 after a sleep
 	givenUp time.Duration // after how long a start was last given up; 0 after a success
 	port    uint16        // the chosen port, if that was not the one in PORT
+	fixed   bool          // the chosen port was not a random one
 	others  []uint16      // the ports that were not chosen
 }
 
@@ -197,11 +199,12 @@ func (s *Supervisor) awaitReadyPath(ctx context.Context) error {
 	}
 }
 
-// notePorts remembers the choice of f, which may be nil.
+// notePorts remembers the choice of f, which may be nil, unless the server's port may be another one.
 func (h *startHistory) notePorts(f *portFinder) {
-	if f == nil {
+	if f == nil || f.standIn || f.chosen.random && slices.ContainsFunc(f.sorted(), func(p *handlerPort) bool { return p.kind == portSilent || f.chosen.below(p) }) {
 		return
 	}
+	h.fixed = !f.chosen.random
 	chosen := f.chosen.address.Port()
 	if chosen != f.given {
 		h.port = chosen

@@ -117,7 +117,7 @@ type Delay struct {
 	Sockets   []string // the URLs of its Unix sockets, which many programs open long before their port
 }
 
-// NoPort reports that the handler has exited before one of its ports was chosen.
+// NoPort reports that the handler has failed before one of its ports was chosen.
 type NoPort struct{}
 
 // Kill reports that SIGTERM has not ended the handler in time.

@@ -13,6 +13,30 @@ func Listening(root int, orphans bool) []Listener {
 	return slices.DeleteFunc(Listeners(), func(l Listener) bool { return !open.has(l) || own.Has(l.Inode) })
 }
 
+// Lineages returns, for each TCP port of Listening, the ID of its process followed by those of the ancestors up to
+// root. Of processes that share a port, the highest counts. Ports of processes with hidden descriptors are missing.
+func Lineages(root int, orphans bool) map[uint16][]int {
+	all, listeners := tree(root, orphans), TCPListeners(0)
+	parents := map[int]int{}
+	for _, p := range all {
+		parents[p.PID] = p.Parent
+	}
+	found := map[uint16][]int{}
+	for _, p := range all {
+		var lineage []int
+		for pid := p.PID; parents[pid] != 0 && !slices.Contains(lineage, pid); pid = parents[pid] {
+			lineage = append(lineage, pid)
+		}
+		open := OpenSockets(p)
+		for _, l := range listeners {
+			if port := l.Address.Port(); open.Has(l.Inode) && (found[port] == nil || len(lineage) < len(found[port])) {
+				found[port] = lineage
+			}
+		}
+	}
+	return found
+}
+
 func tree(root int, orphans bool) []Process {
 	return WithDescendants(Own(), func(p Process) bool { return p.PID == root || p.Group == root || orphans && p.Parent == os.Getpid() })
 }

@@ -32,6 +32,9 @@ func Listening(root int, _ bool) (found []Listener) {
 	return found
 }
 
+// Lineages tells the processes of ports only on Linux.
+func Lineages(int, bool) map[uint16][]int { return nil }
+
 // Scanner is a faster Listening.
 type Scanner struct{ given uint16 }
 
