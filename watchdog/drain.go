@@ -98,7 +98,10 @@ func (w *Watchdog) onlyStreamsLeft(closed <-chan struct{}) bool {
 // handler has exited, or ctx is done.
 func (w *Watchdog) terminateAndWait(ctx context.Context) error {
 	w.reaper.Terminate()
-	return w.awaitResponses(ctx, w.reaper.Running)
+	return w.awaitResponses(ctx, func() bool {
+		w.reaper.TerminateDaemons()
+		return w.reaper.Running()
+	})
 }
 
 // awaitResponses waits until all responses have ended or ctx is done. If handlerRuns is set, it

@@ -1,7 +1,6 @@
 package process
 
 import (
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -29,21 +28,22 @@ func (r *Reaper) Running() bool {
 		len(r.daemons()) > 0 || len(r.daemons()) > 0
 }
 
-// Terminate calls Terminate for all children, and sends SIGTERM to the daemons that they have
-// started. No process group gets it twice.
+// Terminate calls Terminate for all children, and then TerminateDaemons.
 func (r *Reaper) Terminate() {
-	daemons := r.daemons()
 	for _, c := range r.all() {
 		c.interrupted.Store(true)
 		c.Terminate()
 	}
-	r.terminateDaemons(daemons)
+	r.TerminateDaemons()
 }
 
 // Interrupted reports whether Reaper.Terminate has stopped the child.
 func (c *Child) Interrupted() bool { return c.interrupted.Load() }
 
-func (r *Reaper) terminateDaemons(daemons []proctable.Process) {
+// TerminateDaemons sends SIGTERM to the daemons that no other process will stop. No process group gets it twice.
+// Call it repeatedly during a stop, because a process can lose its parent at any time.
+func (r *Reaper) TerminateDaemons() {
+	daemons := r.unsupervised()
 	r.terminating.Lock()
 	defer r.terminating.Unlock()
 	own := syscall.Getpgrp()
@@ -84,8 +84,7 @@ func (r *Reaper) Stop(grace time.Duration, abort <-chan struct{}) (killed bool) 
 			})
 		}
 		killed = !await(grace, abort, func() bool {
-			// A process can become a daemon at any time. Those with a parent are its business.
-			r.terminateDaemons(slices.DeleteFunc(r.daemons(), func(p proctable.Process) bool { return p.Parent != os.Getpid() }))
+			r.TerminateDaemons()
 			return aborted() || !r.stoppable()
 		})
 	}

@@ -61,7 +61,9 @@ func (r *Reaper) fork(c *Child, path string, s *Spec) error {
 			f = null
 		}
 		attr.Files[i] = f.Fd()
-		c.pipes[i] = proctable.OwnPipe(attr.Files[i])
+		if f != os.Stdout && f != os.Stderr { // their other writers and filters are not the child's
+			c.pipes[i] = proctable.OwnPipe(attr.Files[i])
+		}
 	}
 	if s.Terminal != nil {
 		attr.Sys.Foreground = true

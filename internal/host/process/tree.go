@@ -40,6 +40,30 @@ func (r *Reaper) daemons() []proctable.Process {
 	return slices.DeleteFunc(r.among(proctable.Own()), func(p proctable.Process) bool { return inGroup(p, children) })
 }
 
+// unsupervised returns the daemons whose process group has no supervisor. A supervisor is the parent of a member,
+// in another group: an init such as tini, or supervisord. It stops the group itself, in its own order.
+// A child of r that ignores SIGTERM is no supervisor, because it never learns of the stop.
+func (r *Reaper) unsupervised() []proctable.Process {
+	daemons, self := r.daemons(), os.Getpid()
+	groupOf, supervised := map[int]int{}, map[int]bool{}
+	for _, p := range daemons {
+		groupOf[p.PID] = p.Group
+	}
+	for _, p := range daemons {
+		if group, isDaemon := groupOf[p.Parent]; p.Parent == self || isDaemon && group == p.Group {
+			continue
+		}
+		if r.child(p.Parent) == nil || !ignores(p.Parent, syscall.SIGTERM) {
+			supervised[p.Group] = true
+		}
+	}
+	return slices.DeleteFunc(daemons, func(p proctable.Process) bool { return supervised[p.Group] })
+}
+
+func ignores(pid int, sig syscall.Signal) bool {
+	return proctable.ReadStatus(pid).Signals("SigIgn")&(1<<(sig-1)) != 0
+}
+
 // SpareExisting makes Processes, Running, Terminate and Stop ignore the daemons that run now, and their process
 // groups, until SpareNone is called. They were started by the script that has executed this program, so nothing
 // would start them again. PID 1 also ignores what others start in its container later, as with docker exec.
