@@ -35,6 +35,8 @@ type Config struct {
 	// Command is the handler's program and its arguments. It is empty in the modes
 	// static and inproc, and in mode http if the handler is started elsewhere.
 	Command []string `ignored:"true"`
+	// fromArguments means that Command has followed --.
+	fromArguments bool `ignored:"true"`
 	// Environ is the environment of the handler.
 	Environ []string `ignored:"true"`
 	// Handler serves the requests of ModeInproc.

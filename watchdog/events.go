@@ -54,6 +54,8 @@ func (w *Watchdog) onEvent(event handler.Event) {
 			where = "; the handler listens elsewhere, so set upstream_url=" + elsewhere
 		} else if e.Sockets != nil {
 			where = "; if the handler serves HTTP on its Unix socket, set upstream_url=" + strings.Join(e.Sockets, " or ")
+		} else if w.interactive && e.Unusable == "" {
+			return // it may be a shell, whose user needs no advice about ports
 		} else if len(w.cfg.Command) > 0 {
 			where = "; the handler does not listen anywhere yet"
 		}

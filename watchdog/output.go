@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/weir-run/weir/internal/base/logs"
+	"github.com/weir-run/weir/internal/fwatchdog/handler"
 	"github.com/weir-run/weir/internal/host/process"
 )
 
@@ -19,6 +20,7 @@ type output struct {
 	stdout, stderr *logs.Writer
 	prefix         bool // the handler's lines get date, time and stream as text
 	maxLine        int
+	interactive    bool // the handler writes to the terminal itself
 }
 
 func (o *output) open(stdout, stderr io.Writer, c *Config) {
@@ -37,6 +39,26 @@ func (o *output) open(stdout, stderr io.Writer, c *Config) {
 func (o *output) shrink() {
 	o.stdout.Shrink()
 	o.stderr.Shrink()
+}
+
+// sharedStreams returns the streams of this process that a command after -- gets, as it would from any init.
+func (c *Config) sharedStreams(stdout, stderr io.Writer) (s handler.Streams) {
+	if !c.fromArguments {
+		return s
+	}
+	// Not /dev/null, because some servers exit at the end of their input. The Supervisor passes a terminal on.
+	if input, err := os.Stdin.Stat(); err == nil && input.Mode()&os.ModeCharDevice == 0 {
+		s.Stdin = os.Stdin
+	}
+	changesLines := c.PrefixLogs || c.LogFormat == "json" || c.LogBufferSize != defaults().LogBufferSize
+	switch {
+	case changesLines || stdout != os.Stdout || stderr != os.Stderr:
+	case process.IsControllingTerminal(os.Stdout) && process.IsControllingTerminal(os.Stderr):
+		s.Stdout, s.Stderr = os.Stdout, os.Stderr
+	case !sameFile(stdout, stderr): // otherwise the log would be written into the handler's lines
+		s.Stdout = os.Stdout
+	}
+	return s
 }
 
 func sameFile(a, b io.Writer) bool {

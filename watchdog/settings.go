@@ -167,6 +167,7 @@ func load(command, environ []string, env map[string]string, defaultMode Mode) (C
 	}
 	cfg := v.config(used, defaultMode)
 	cfg.fillLogDebug()
+	cfg.fromArguments = len(command) > 0
 	cfg.Environ = handlerEnviron(environ)
 	cfg.replica, cfg.serverPort = env[contract.Replica] != "", env[contract.ServerPort]
 	cfg.parentIdleTime, _ = time.ParseDuration(env[contract.IdleTime])

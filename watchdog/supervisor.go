@@ -88,6 +88,10 @@ func (w *Watchdog) httpRunner() (_ runner, err error) {
 		cfg.AwaitRoom = w.room.Await
 	}
 	cfg.HasNeighbors = c.replica
+	if w.ownsProcess() {
+		cfg.Streams = c.sharedStreams(w.Stdout, w.Stderr)
+	}
+	w.interactive = cfg.Streams.Stderr != nil
 	if c.ReadyPath != "" {
 		cfg.ReadyPath = w.readyPath.freshStatus
 	}

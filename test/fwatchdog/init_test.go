@@ -246,6 +246,14 @@ func signalMask(t testing.TB, status, name string) uint64 {
 // terminal.
 func startOnTerminal(t testing.TB, cmd *exec.Cmd, env ...string) (w *fwatchdog, terminal *os.File) {
 	t.Helper()
+	terminal = giveTerminal(t, cmd)
+	defer cmd.Stdin.(*os.File).Close()
+	return startCommand(t, cmd, env...), terminal
+}
+
+// giveTerminal makes a new pseudo terminal the input and the controlling terminal of cmd, and returns its other end.
+func giveTerminal(t testing.TB, cmd *exec.Cmd) *os.File {
+	t.Helper()
 	terminal, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
 		t.Skipf("no pseudo terminals: %v", err)
@@ -262,13 +270,13 @@ func startOnTerminal(t testing.TB, cmd *exec.Cmd, env ...string) (w *fwatchdog, 
 	if err != nil {
 		t.Skipf("no pseudo terminals: %v", err)
 	}
-	defer stdin.Close()
+	t.Cleanup(func() { stdin.Close() })
 	cmd.Stdin = stdin
 	if cmd.SysProcAttr == nil {
 		cmd.SysProcAttr = &syscall.SysProcAttr{}
 	}
 	cmd.SysProcAttr.Setsid, cmd.SysProcAttr.Setctty = true, true
-	return startCommand(t, cmd, env...), terminal
+	return terminal
 }
 
 // The handler is the foreground job of the terminal: it reads from it, runs jobs

@@ -1,6 +1,7 @@
 package handler
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -128,9 +129,11 @@ func (s *Supervisor) startProcess() (err error) {
 	stdout, childStdout, err2 := os.Pipe()
 	stderr, childStderr, err3 := os.Pipe()
 	defer closeFiles(childStdin, childStdout, childStderr)
+	shared := s.cfg.Streams
 	spec := process.Spec{
 		Path: s.cfg.Command[0], Args: s.cfg.Command[1:], Env: environ,
-		Stdin: childStdin, Stdout: childStdout, Stderr: childStderr, Server: true,
+		Stdin: cmp.Or(shared.Stdin, childStdin), Stdout: cmp.Or(shared.Stdout, childStdout), Stderr: cmp.Or(shared.Stderr, childStderr),
+		Server: true,
 	}
 	if s.hasTerminal() {
 		spec.Terminal, spec.Stdin = os.Stdin, os.Stdin
