@@ -212,7 +212,14 @@ func (p Process) Catches(sig unix.Signal) bool {
 // Memory returns the bytes that p has in memory, without mapped files of a disk.
 func (p Process) Memory() int64 {
 	text, _ := os.ReadFile(File(p.PID, "status"))
-	return int64(numberAfter(text, "\nRssAnon:")+numberAfter(text, "\nRssShmem:")) << 10
+	return memoryIn(text)
+}
+
+func memoryIn(status []byte) int64 {
+	if !bytes.Contains(status, []byte("\nRssAnon:")) { // gVisor has only the sum, which includes mapped files
+		return int64(numberAfter(status, "\nVmRSS:")) << 10
+	}
+	return int64(numberAfter(status, "\nRssAnon:")+numberAfter(status, "\nRssShmem:")) << 10
 }
 
 // numberAfter returns 0 if text does not contain key.
