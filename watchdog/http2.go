@@ -19,7 +19,7 @@ func (w *Watchdog) enableHTTP2() {
 		stream := &streamResponse{ResponseWriter: rw, call: grpccall.Is(r)}
 		next.ServeHTTP(stream, r)
 		if stream.ownStatus != 0 {
-			grpccall.Respond(rw, stream.ownStatus, stream.ownText.String())
+			grpccall.Respond(rw, r, stream.ownStatus, stream.ownText.String())
 		}
 	}), maxStreams, contract.StreamWindow, w.log.std())
 }

@@ -442,3 +442,20 @@ func TestStalledClientNeverGetsTheHandlersResponse(t *testing.T) {
 	clients.Wait()
 	w.waitMetric("http_requests_in_flight", 0)
 }
+
+func TestGRPCPushbackEndsBeforeDeadline(t *testing.T) {
+	t.Parallel()
+	w := startGRPC(t, "max_inflight=1")
+	c := dialGRPC(t, w.Addr)
+	defer c.open().echo("a").finish()
+	var trailer metadata.MD
+	programtest.Eventually(t, "a call is rejected within its deadline", func() bool {
+		ctx, cancel := context.WithTimeout(c.ctx, time.Second)
+		defer cancel()
+		_, _ = c.with(ctx).call("b", grpc.Trailer(&trailer))
+		return trailer["x-watchdog-reject"] != nil
+	})
+	if pushback := trailer["grpc-retry-pushback-ms"]; pushback != nil {
+		t.Errorf("pushback %s", pushback)
+	}
+}

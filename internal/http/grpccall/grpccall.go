@@ -47,12 +47,16 @@ func Endless(r *http.Request) bool {
 
 // Respond ends a call whose response has not begun with the gRPC status for an HTTP status. The
 // response is "trailers-only", which is the only kind that clients retry, so the caller must
-// neither write nor flush afterwards. A Retry-After in the header of w becomes the pushback.
-func Respond(w http.ResponseWriter, status int, message string) {
+// neither write nor flush afterwards. A Retry-After in the header of w becomes the pushback,
+// unless that would take more than half of the time that the call has left. The client then uses its own backoff.
+func Respond(w http.ResponseWriter, r *http.Request, status int, message string) {
 	h := w.Header()
 	h["Content-Type"], h["Content-Length"] = []string{"application/grpc"}, nil
 	if seconds, err := strconv.Atoi(h.Get("Retry-After")); err == nil {
-		h.Set(headerPushback, strconv.Itoa(1000*min(seconds, maxPushback)))
+		pushback := time.Duration(min(seconds, maxPushback)) * time.Second
+		if deadline, ok := Deadline(r); !ok || pushback <= time.Until(deadline)/2 {
+			h.Set(headerPushback, strconv.FormatInt(pushback.Milliseconds(), 10))
+		}
 	}
 	h.Set(headerStatus, code(status))
 	h.Set(headerMessage, encodeMessage(message))

@@ -2,6 +2,7 @@ package grpccall
 
 import (
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"strings"
 	"testing"
@@ -44,5 +45,19 @@ func TestMessageIsEncoded(t *testing.T) {
 	encoded := encodeMessage(message + "\n")
 	if decoded, err := url.PathUnescape(encoded); err != nil || decoded != message || strings.ContainsAny(encoded, "\r\nä") {
 		t.Errorf("%q, %v", encoded, err)
+	}
+}
+
+func TestPushbackLeavesTimeForRetry(t *testing.T) {
+	for _, c := range []struct{ retryAfter, timeout, want string }{
+		{"1", "", "1000"}, {"60", "", "5000"}, {"60", "1H", "5000"}, {"", "1H", ""},
+		{"1", "500m", ""}, {"1", "1100m", ""}, {"3", "5S", ""}, {"60", "9S", ""}, {"1", "1n", ""},
+	} {
+		w := httptest.NewRecorder()
+		w.Header().Set("Retry-After", c.retryAfter)
+		Respond(w, NoteDeadline(&http.Request{Header: http.Header{HeaderTimeout: {c.timeout}}}, time.Now()), http.StatusTooManyRequests, "full")
+		if got := w.Header().Get(headerPushback); got != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
 	}
 }

@@ -142,7 +142,7 @@ func (inv *invocation) writeError(e *ErrorResponse) {
 	inv.setResponseHeaders(h)
 	e.setHeaders(h)
 	if grpccall.Is(inv.r) {
-		grpccall.Respond(inv.w, e.Status, e.Text)
+		grpccall.Respond(inv.w, inv.r, e.Status, e.Text)
 		return
 	}
 	http.Error(inv.w, e.Text, e.Status)

@@ -118,7 +118,7 @@ func TestRejectedHTTP2RequestIsSentAgain(t *testing.T) {
 				w.Header().Set(contract.HeaderReject, contract.RejectInflight)
 				if grpccall.Is(r) {
 					time.Sleep(20 * time.Millisecond) // as in a queue: weir sends as much as it may
-					grpccall.Respond(w, http.StatusTooManyRequests, "full")
+					grpccall.Respond(w, r, http.StatusTooManyRequests, "full")
 				} else {
 					w.WriteHeader(http.StatusTooManyRequests)
 				}
