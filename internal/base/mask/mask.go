@@ -1,0 +1,169 @@
+// Package mask removes secrets from text that is logged.
+package mask
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+)
+
+// hidden replaces a secret.
+const hidden = "…"
+
+// Secrets returns text without the passwords of URLs, the IDs of results, and the values of flags, query
+// parameters and variables whose names suggest a secret. It needs linear time, and allocates only if it finds one.
+func Secrets(text string) string {
+	var masked []byte
+	done := 0 // masked has replaced text[:done]
+	for i := 0; i < len(text); i++ {
+		var from, to int
+		switch text[i] {
+		case '=', ' ':
+			from, to = valueAfter(text, i)
+		case ':':
+			from, to = passwordAfter(text, i)
+		case '-':
+			from, to = resultAround(text, i)
+		}
+		if from < to && from >= done {
+			masked = append(append(masked, text[done:from]...), hidden...)
+			done, i = to, to-1
+		}
+	}
+	if masked == nil {
+		return text
+	}
+	return string(append(masked, text[done:]...))
+}
+
+// Command applies Secrets to a copy of the arguments. It knows where a value ends, even one with spaces.
+func Command(args []string) []string {
+	masked := slices.Clone(args)
+	for i, arg := range args {
+		name, value, _ := strings.Cut(arg, "=")
+		switch {
+		case i > 0 && strings.HasPrefix(args[i-1], "-") && isSecret(args[i-1]) && !strings.HasPrefix(arg, "--"):
+			masked[i] = hidden
+		case value != "" && isSecret(name) && (i == 0 || args[i-1] != "-c"): // a script goes on after the value
+			masked[i] = name + "=" + hidden
+		default:
+			masked[i] = Secrets(arg)
+		}
+	}
+	return masked
+}
+
+// Parts and endings of names, in lower case.
+var (
+	secretParts     = bytes.Fields([]byte("key token secret passw passphrase signature credential"))
+	secretEndings   = bytes.Fields([]byte("pass pwd sig"))
+	harmlessEndings = bytes.Fields([]byte("file path dir stdin tokens tokenizer keyword keywords"))
+)
+
+// isSecret reports whether name is a single name that suggests a secret.
+func isSecret(name string) bool {
+	if len(name) < len("key") || runBefore(name, len(name), inName) > 0 {
+		return false
+	}
+	var buffer [64]byte
+	lower := buffer[:copy(buffer[:], name[max(0, len(name)-len(buffer)):])]
+	for i := range lower {
+		lower[i] |= 'a' - 'A' // only letters are compared
+	}
+	has := func(part []byte) bool { return bytes.Contains(lower, part) }
+	endsIn := func(ending []byte) bool { return bytes.HasSuffix(lower, ending) }
+	return (slices.ContainsFunc(secretParts, has) || slices.ContainsFunc(secretEndings, endsIn)) && !slices.ContainsFunc(harmlessEndings, endsIn)
+}
+
+func inID(c byte) bool { return 'a' <= c && c <= 'z' || '0' <= c && c <= '9' }
+
+func inName(c byte) bool {
+	return inID(c) || 'A' <= c && c <= 'Z' || c == '-' || c == '_' || c == '.' || c == '%' || c == '[' || c == ']'
+}
+
+// runBefore returns where the run of bytes begins that ends before text[i].
+func runBefore(text string, i int, in func(byte) bool) int {
+	for i > 0 && in(text[i-1]) {
+		i--
+	}
+	return i
+}
+
+// wordEnds are the bytes that end a value or a URL in a sentence.
+const wordEnds = " \t\r\n\""
+
+// end returns the index of the first of ends from text[i] on that no backslash escapes, or len(text).
+func end(text string, i int, ends string) int {
+	for ; i < len(text) && strings.IndexByte(ends, text[i]) < 0; i++ {
+		if text[i] == '\\' {
+			i++
+		}
+	}
+	return min(i, len(text))
+}
+
+// valueAfter finds the value of NAME=VALUE or -NAME VALUE. text[i] follows the name.
+func valueAfter(text string, i int) (from, to int) {
+	start, before := runBefore(text, i, inName), byte(' ')
+	if start > 0 {
+		before = text[start-1]
+	}
+	isFlag := text[start] == '-' && (before == ' ' || before == '"' || before == '\'')
+	if text[i] == ' ' && !isFlag || !isSecret(text[start:i]) {
+		return 0, 0
+	}
+	from = i + 1
+	if text[i] == ' ' {
+		from = len(text) - len(strings.TrimLeft(text[i:], " "))
+	}
+	switch value := text[from:]; {
+	case value == "" || text[i] == ' ' && strings.HasPrefix(value, "--"):
+		return 0, 0
+	case before == '?' || before == '&':
+		return from, end(text, from, wordEnds+"&")
+	case value[0] == '"' || value[0] == '\'':
+		return from, end(text, min(end(text, from+1, value[:1])+1, len(text)), wordEnds)
+	}
+	return from, end(text, from, wordEnds)
+}
+
+// passwordAfter finds the password in ://USER:PASSWORD@ at text[i], or the token in ://TOKEN@. A password may
+// have bytes that should be escaped, because errors repeat such URLs.
+func passwordAfter(text string, i int) (from, to int) {
+	rest, ok := strings.CutPrefix(text[i:], "://")
+	if !ok {
+		return 0, 0
+	}
+	from = len(text) - len(rest)
+	rest, _, _ = strings.Cut(rest, "://")
+	rest = rest[:end(rest, 0, wordEnds)]
+	authority := rest[:end(rest, 0, "/?#")]
+	user, password, hasColon := strings.Cut(authority, ":")
+	at := strings.LastIndexByte(authority, '@')
+	if at < 0 && strings.Trim(password, "0123456789") != "" && !strings.HasPrefix(user, "[") { // no port follows the colon
+		at = strings.LastIndexByte(rest, '@')
+	}
+	if hasColon && len(user) < at {
+		return from + len(user) + 1, from + at
+	}
+	return from, from + at
+}
+
+// nonceLength is the length of the secret part of a queue.ID.
+const nonceLength = 26
+
+// resultAround finds the ID of a result by the hyphen at text[i]: that of its path, or its own.
+func resultAround(text string, i int) (from, to int) {
+	if strings.HasPrefix(text[i:], "-call/") && strings.HasSuffix(text[:i], "/async") {
+		from = i + len("-call/")
+		return from, end(text, from, wordEnds+"/?&:,;")
+	}
+	from, to = runBefore(text, i, inID), i+1
+	if i-from != nonceLength || strings.ContainsAny(text[from:i], "0189") { // base 32 has no such digits
+		return 0, 0
+	}
+	for to < len(text) && inID(text[to]) {
+		to++
+	}
+	return from, to
+}
