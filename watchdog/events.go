@@ -8,6 +8,7 @@ import (
 
 	"github.com/weir-run/weir/health"
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/mask"
 	"github.com/weir-run/weir/internal/fwatchdog/activity"
 	"github.com/weir-run/weir/internal/fwatchdog/handler"
 	"github.com/weir-run/weir/internal/fwatchdog/parent"
@@ -32,7 +33,8 @@ func (w *Watchdog) onEvent(event handler.Event) {
 	case handler.NoHibernation:
 		w.hibernation.refused(e)
 	case handler.Launch:
-		lines := []string{fmt.Sprintf("Forking: %s, arguments: %q", w.cfg.Command[0], w.cfg.Command[1:])}
+		command := mask.Command(w.cfg.Command)
+		lines := []string{fmt.Sprintf("Forking: %s, arguments: %q", command[0], command[1:])}
 		if e.Port != 0 {
 			lines = append(lines, fmt.Sprintf("upstream_url is not set: starting the handler with PORT=%d, and waiting for the port that it opens", e.Port))
 		}

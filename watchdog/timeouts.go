@@ -1,6 +1,7 @@
 package watchdog
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -95,6 +96,18 @@ func (c *Config) timeouts() (t timeouts) {
 		t.uploadSilence = limit{name: "read_timeout", value: c.ReadTimeout, silence: true}
 	}
 	return t
+}
+
+// inEffect returns the timeouts for the log: 0 for one that ends no request, because another one is set.
+func (t *timeouts) inEffect(c *Config) (read, write, exec time.Duration) {
+	read, write, exec = cmp.Or(t.read, t.uploadSilence.value), t.write, t.exec
+	if t.silence.name == "exec_timeout" {
+		exec = t.silence.value
+	}
+	if t.silence.value > 0 {
+		write = c.WriteTimeout
+	}
+	return read, write, exec
 }
 
 // serverWrite is the write timeout of a connection, which leaves time to report write_timeout.

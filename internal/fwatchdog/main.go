@@ -21,6 +21,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/buildinfo"
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/mask"
 	"github.com/weir-run/weir/internal/fwatchdog/observe"
 	"github.com/weir-run/weir/internal/fwatchdog/parent"
 	"github.com/weir-run/weir/internal/http/socket"
@@ -71,7 +72,9 @@ The main limits, with their defaults:
   min_disk=1%       free disk space below which requests are held back
 exec_timeout limits the time of a request, and max_body the size of its body.
 
-Example: max_inflight=2 fprocess='sleep 4' fwatchdog
+Examples:
+  max_inflight=2 fwatchdog -- python3 -m http.server    a server
+  max_inflight=2 fprocess='sleep 4' fwatchdog           a process for each request
 
 The probes are /_/ready and /_/health, and port 8081 has /metrics.
 All settings: https://github.com/weir-run/weir/blob/main/docs/reference/fwatchdog-settings.md
@@ -86,11 +89,16 @@ func hasCommand() bool { return flag.NArg() > 0 && os.Args[len(os.Args)-flag.NAr
 // command returns the arguments after --.
 func command() []string {
 	if flag.NArg() > 0 && !hasCommand() {
-		log.Printf("the arguments %q are ignored: put -- before them if they are the handler's command", flag.Args())
+		log.Printf("the arguments %q are ignored: put -- before them if they are the handler's command", mask.Command(flag.Args()))
 		return nil
 	}
 	return flag.Args()
 }
+
+// noCommand explains the usual cause of a -- without a command.
+const noCommand = `No command follows --. In a Dockerfile, ENTRYPOINT clears the CMD of the base image.
+Put the image's old entrypoint after --, and repeat its CMD. This command prints both lines for the base image:
+docker inspect -f 'ENTRYPOINT ["fwatchdog", "--"{{range .Config.Entrypoint}}, {{json .}}{{end}}]{{println}}CMD {{json .Config.Cmd}}' IMAGE`
 
 // gcPercent is higher than Go's default because the heap is small: it would be collected 20 times a
 // second under load. The heap may then grow to 8 MB instead of 4 MB.
@@ -111,7 +119,11 @@ func run(version, commit string, defaultMode watchdog.Mode) error {
 		slog.SetDefault(jsonLog) // jwt_auth uses the package log
 	}
 	cfg, err := watchdog.FromCommand(command(), os.Environ(), defaultMode)
+	bare := flag.NArg() == 0 && os.Args[len(os.Args)-1] == "--"
 	if err != nil {
+		if bare && lacksHandler(defaultMode) {
+			err = errors.Join(err, errors.New(noCommand))
+		}
 		log.Printf("Version: %s\tSHA: %s", version, commit)
 		for line := range strings.SplitSeq(err.Error(), "\n") {
 			if jsonLog != nil {
@@ -123,6 +135,9 @@ func run(version, commit string, defaultMode watchdog.Mode) error {
 		return err
 	}
 	if cfg.Mode == watchdog.ModeHTTP {
+		if bare && len(cfg.Command) == 0 { // valid with upstream_url
+			log.Print(noCommand)
+		}
 		socket.ReserveProcessors(os.Getenv("GOMAXPROCS") != "")
 	}
 	w, err := watchdog.New(cfg)
@@ -162,7 +177,7 @@ const observerGCPercent = 25
 func runObserver() error {
 	cfg, err := observe.FromEnviron(os.Environ())
 	if len(os.Args) > 2 {
-		err = fmt.Errorf("observe takes no arguments, but got %q: its settings are environment variables", os.Args[2:])
+		err = fmt.Errorf("observe takes no arguments, but got %q: its settings are environment variables", mask.Command(os.Args[2:]))
 	}
 	if err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/mask"
 	"github.com/weir-run/weir/internal/base/settings"
 	"github.com/weir-run/weir/internal/local/stack"
 )
@@ -88,7 +89,7 @@ func (r *definitions) function(e *stack.Function, namespace string) {
 		r.addError(e.Position, "%s: both url and fprocess: expected url for what runs elsewhere, else fprocess", name)
 	default:
 		if d.addr = hostPort(e.URL); d.addr == "" {
-			r.addError(e.At("url"), "%s: url=%.100q: expected http://HOST or http://HOST:PORT, with a port from 1 to 65535", name, e.URL)
+			r.addError(e.At("url"), "%s: url=%.100q: expected http://HOST or http://HOST:PORT, with a port from 1 to 65535", name, mask.Secrets(e.URL))
 		}
 		if len(e.Environment) > 0 {
 			r.notes = append(r.notes, name+": environment is not used, for the function runs elsewhere")

@@ -5,6 +5,7 @@ package contract
 import (
 	"encoding/hex"
 	"strings"
+	"time"
 )
 
 // Paths that the watchdog serves itself. Requests for other paths go to the handler.
@@ -85,6 +86,10 @@ const StatusClientClosed = 499
 // StreamWindow is how many bytes of a request body with HTTP/2 fwatchdog receives before it admits
 // the request. weir keeps at least that much, so that it can send a rejected request to another pod.
 const StreamWindow = 64 << 10
+
+// IdleConnectionTime is how long fwatchdog, and by default weir, keeps a client's unused connection. A load balancer
+// must close it first, or a request can meet the close and fail. Those of Google wait for 600 s.
+const IdleConnectionTime = 620 * time.Second
 
 // maxCallID limits a call ID, in bytes.
 const maxCallID = 256

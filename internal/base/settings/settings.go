@@ -20,6 +20,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/mask"
 	"github.com/weir-run/weir/internal/base/quantity"
 	"github.com/weir-run/weir/internal/base/spelling"
 )
@@ -86,7 +87,7 @@ func (e *Error) Error() string {
 	if e.Value == "" {
 		return fmt.Sprintf("%s is not set: expected %s", e.Name, expected)
 	}
-	value, more := e.Value, ""
+	value, more := mask.Secrets(e.Value), ""
 	if len(value) > maxErrorValue {
 		value, more = value[:maxErrorValue], "…"
 	}

@@ -11,6 +11,7 @@ import (
 	"unicode"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/mask"
 	"github.com/weir-run/weir/internal/scale/autoscaler"
 	"github.com/weir-run/weir/internal/scale/dispatch"
 )
@@ -23,6 +24,7 @@ type briefLog struct {
 }
 
 func (b briefLog) print(text string) {
+	text = mask.Secrets(text)
 	if strings.ContainsFunc(text, unicode.IsControl) {
 		text = strconv.Quote(text)
 	}

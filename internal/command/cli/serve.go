@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"github.com/weir-run/weir/internal/base/logs"
+	"github.com/weir-run/weir/internal/base/mask"
 	"github.com/weir-run/weir/internal/base/settings"
 	"github.com/weir-run/weir/internal/command/server"
 )
@@ -39,7 +40,7 @@ func withLog(o server.Options, values map[string]string, run func(*launch) error
 		err = run(l)
 	}
 	if err != nil {
-		fmt.Fprintf(o.Output, "weir %s: %v\n", o.Version, err)
+		fmt.Fprintf(o.Output, "weir %s: %s\n", o.Version, mask.Secrets(err.Error()))
 		err = &exitError{code: 1}
 	}
 	_ = o.Output.Close() // the log is closed, so the error cannot be reported
@@ -56,6 +57,7 @@ func (l *launch) configure(env map[string]string) (err error) {
 	if l.config.LogFormat == "json" {
 		log = slog.New(slog.NewJSONHandler(l.Output, options))
 	}
+	log = slog.New(maskedLog{log.Handler()})
 	l.Log = log
 	l.Output.OnDropped = func(lines uint64) { log.Warn("log lines dropped: nobody has read stderr", "lines", lines) }
 	for name, meant := range settings.Unknown(l.config, server.Prefix, env) {

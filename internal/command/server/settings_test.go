@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/settings"
 	"github.com/weir-run/weir/internal/base/settings/settingstest"
 	"github.com/weir-run/weir/internal/scale/queue"
@@ -328,3 +329,11 @@ func TestLockDataDir(t *testing.T) {
 }
 
 func TestBothLoadersAgree(t *testing.T) { settingstest.CompareLoaders[Config](t, Prefix) }
+
+func TestIdleConnectionsLastAsLongAsInFwatchdog(t *testing.T) {
+	var c Config
+	settings.Load(&c, Prefix, false, nil)
+	if c.IdleTimeout != contract.IdleConnectionTime {
+		t.Errorf("weir: %s, fwatchdog: %s", c.IdleTimeout, contract.IdleConnectionTime)
+	}
+}

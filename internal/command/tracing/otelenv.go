@@ -139,7 +139,7 @@ func (e otelEnv) resource() (all []attribute.KeyValue) {
 		case key != "" && found && err == nil && utf8.ValidString(value):
 			all = append(all, attribute.String(strings.TrimSpace(key), value))
 		case key != "" || found:
-			e.ignore("OTEL_RESOURCE_ATTRIBUTES", "KEY=VALUE with percent-encoding, separated by commas")
+			e.ignore("OTEL_RESOURCE_ATTRIBUTES", "NAME=VALUE with percent-encoding, separated by commas")
 		}
 	}
 	if name := e.get("OTEL_SERVICE_NAME"); name != "" {

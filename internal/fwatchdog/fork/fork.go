@@ -27,6 +27,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/mask"
 	"github.com/weir-run/weir/internal/fwatchdog/turns"
 	"github.com/weir-run/weir/internal/host/process"
 	"github.com/weir-run/weir/internal/http/requestbody"
@@ -238,8 +239,8 @@ func (h *Handler) classic(w http.ResponseWriter, r *http.Request, deadline time.
 	}
 	h.logger.Println("Forking fprocess.")
 	if h.WriteDebug && h.CGIHeaders {
-		h.logger.Println("Query ", r.URL.RawQuery)
-		h.logger.Println("Path ", r.URL.Path)
+		h.logger.Println("Query ", mask.Secrets("?" + r.URL.RawQuery)[1:])
+		h.logger.Println("Path ", mask.Secrets(r.URL.Path))
 	}
 	input, err := h.readBody(w, r, deadline)
 	if err != nil {
@@ -316,7 +317,7 @@ func (h *Handler) printOutput(out *requestbody.Buffer, write func(piece []byte))
 // classicError logs an error. It adds the output to an ExitError, or closes it.
 func (h *Handler) classicError(err error, out *requestbody.Buffer) error {
 	if errors.Is(err, context.DeadlineExceeded) {
-		h.failures.Printf("Killing process: %s", strings.Join(h.Command, " "))
+		h.failures.Printf("Killing process: %s", strings.Join(mask.Command(h.Command), " "))
 	}
 	if h.WriteDebug {
 		h.failures.Printf("Success=false, Error=%s", err)

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/mask"
 )
 
 const (
@@ -33,6 +34,7 @@ func newOutbox(fd int) *outbox {
 }
 
 func (o *outbox) send(e contract.Event) {
+	e.Text = mask.Secrets(e.Text) // as in the log, where weir looks for the same text
 	line, _ := json.Marshal(e)
 	line = append(line, '\n')
 	o.mu.Lock()

@@ -14,6 +14,8 @@ import (
 	"github.com/moby/buildkit/frontend/dockerfile/instructions"
 	"github.com/moby/buildkit/frontend/dockerfile/parser"
 	"github.com/moby/buildkit/frontend/dockerfile/shell"
+
+	"github.com/weir-run/weir/internal/base/mask"
 )
 
 // image has the settings of a stage of a Dockerfile. RUN instructions are not executed.
@@ -153,7 +155,7 @@ var imageVariables = []string{"PATH", "HOME", "USER", "PYTHONPATH", "GOPATH", "N
 // directory of the image.
 func (i *image) settings(dir string) (map[string]string, error) {
 	if !slices.ContainsFunc(i.command, func(word string) bool { return strings.Contains(word, "fwatchdog") }) {
-		return nil, fmt.Errorf("the Dockerfile: the command of the image is %q: expected fwatchdog", i.command)
+		return nil, fmt.Errorf("the Dockerfile: the command of the image is %q: expected fwatchdog", mask.Command(i.command))
 	}
 	env := map[string]string{}
 	for name, value := range i.env {

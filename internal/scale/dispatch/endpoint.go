@@ -117,7 +117,7 @@ func sameSlice(a, b []*fleet.Pod) bool {
 
 const (
 	// idleTimeout closes unused connections to a pod. It is shorter than
-	// fwatchdog's (120 s), so that no request is sent on a connection that the
+	// that of any fwatchdog (120 s in older ones), so that no request is sent on a connection that the
 	// pod is closing.
 	idleTimeout = 60 * time.Second
 	// DialTimeout limits connecting to a pod. The address of a lost node does

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/mask"
 	"github.com/weir-run/weir/internal/scale/dispatch"
 )
 
@@ -19,9 +20,7 @@ const maxLoggedPath = 256
 // may ask for below a function's URL by mistake.
 func loggedPath(target string) string {
 	path, _, _ := strings.Cut(target, "?")
-	if before, _, ok := strings.Cut(path, "/async-call/"); ok {
-		path = before + "/async-call/…"
-	}
+	path = mask.Secrets(path)
 	if len(path) > maxLoggedPath {
 		path = path[:maxLoggedPath] + "…"
 	}
