@@ -168,8 +168,11 @@ test-oldest-nats: ## Test the store with the oldest nats-server that docs/guides
 test-cgroup2: ## Test the guards, PID 1, sleep, hibernation and the sidecar on cgroup v2: as root on this machine if it has that, else in qemu
 	test/system/cgroup2/run.sh
 
-test-containers: ## Build the images with podman, and run them and examples/compose (as root, with micromamba)
+test-containers: ## Build the images with podman, and run them, the README's lines on real programs, and examples/compose (as root, with micromamba)
 	test/system/containers/run.sh
+
+bin/ollama/bin/ollama:
+	$(call conda,bin/ollama,'ollama=0.24.0=cpu*')
 
 bin/compose/bin/docker-compose:
 	$(call conda,bin/compose,docker-compose=5.5.1)

@@ -7,6 +7,7 @@ services:
     command: [python3, -m, http.server, --bind, 127.0.0.1, "0"]
     environment:
       handler_idle_timeout: 30s
+      prefix_logs: "false"
       # No load balancer has to notice that the container stops.
       healthcheck_interval: "0"
     ports:

@@ -29,6 +29,10 @@ func TestGuide(t *testing.T) {
 			writeFile(t, filepath.Join(dir, "Dockerfile"), codeBlock(t, guide, "dockerfile"))
 		case words[0] == "burst":
 			checkBurst(t)
+		case words[0] == "echo":
+			if got := output(t, cmd); got != "migrated" {
+				t.Errorf("the one-off command printed %q, want migrated", got)
+			}
 		case words[0] == "curl":
 			if got := output(t, cmd); got != "Hello" {
 				t.Errorf("the page is %q, want Hello", got)
@@ -52,22 +56,6 @@ func TestGuide(t *testing.T) {
 	if left := podman(t, "ps", "--all", "--quiet"); left != "" {
 		t.Errorf("containers remain: %s", left)
 	}
-}
-
-// TestReadmeDockerfile builds the Dockerfile of the README around the guide's server.
-func TestReadmeDockerfile(t *testing.T) {
-	useEmptyStore(t)
-	run(t, "make", "image")
-	dir := t.TempDir()
-	writeFile(t, filepath.Join(dir, "index.py"), codeBlock(t, guide, "python"))
-	writeFile(t, filepath.Join(dir, "Dockerfile"), codeBlock(t, "README.md", "dockerfile"))
-	podman(t, "build", "--tag=localhost/readme", dir)
-	id := startContainer(t, "--publish=127.0.0.1:8080-8081:8080-8081", "localhost/readme")
-	waitStatus(t, function+"/_/ready", 200)
-	if name := podman(t, "exec", id, "cat", "/proc/1/comm"); name != "fwatchdog" {
-		t.Errorf("PID 1 is %s", name)
-	}
-	checkBurst(t)
 }
 
 // burst returns the commands of the guide that send a burst. They must run in one shell.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs podman and Docker Compose, and runs the tests of this directory with them. Arguments are flags of go test.
+# Installs podman, Docker Compose and ollama, and runs the tests of this directory with them. Arguments are flags of go test.
 # The tests have their own network, processes, mounts and store of images, so nothing of them remains, and they
 # cannot reach a registry.
 set -euo pipefail
@@ -14,11 +14,12 @@ prepare() {
     echo "These tests need root, for namespaces and cgroups: sudo env \"PATH=\$PATH\" make test-containers" >&2
     exit 1
   fi
-  make -s bin/compose/bin/docker-compose
+  make -s bin/compose/bin/docker-compose bin/ollama/bin/ollama
   if [ ! "$base" -nt test/system/containers/run.sh ]; then
     echo 'Making a base image from Debian packages'
     private_apt "$work/apt" "$(go env GOHOSTARCH)"
-    unpack "$work/root" coreutils dash python3 systemd
+    unpack "$work/root" coreutils dash python3 systemd \
+      gettext-base gosu nginx python3-uvicorn redis-server supervisor # for testdata/images
     ln -s python3 "$work/root/usr/bin/python"
     tar -C "$work/root" -cf "$work/base.tar" .
     mkdir -p "$(dirname "$base")"
@@ -54,7 +55,7 @@ graphroot = "$work/store"
 runroot = "/run/containers/storage"
 END
   trap 'podman rm --all --force --time 0 >/dev/null' EXIT # for their cgroups
-  PATH=$PWD/bin/compose/bin:$PATH no_proxy='*' CONTAINERS_BASE=$base go test -count=1 -v -timeout 40m "$@" ./test/system/containers
+  PATH=$PWD/bin/compose/bin:$PATH no_proxy='*' CONTAINERS_BASE=$base CGO_ENABLED=0 go test -trimpath -count=1 -v -timeout 40m "$@" ./test/system/containers
 }
 
 if [ $$ = 1 ] && [ -n "${CONTAINERS_WORK:-}" ]; then

@@ -1,0 +1,295 @@
+package containers_test
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/weir-run/weir/test/support/programtest"
+)
+
+// TestReadme applies the README's section "In a container" to the images of testdata/images. They have real programs,
+// and the ENTRYPOINT and CMD of popular images.
+func TestReadme(t *testing.T) {
+	useEmptyStore(t)
+	t.Setenv("BUILDAH_FORMAT", "docker") // podman's own format has no HEALTHCHECK
+	shell(t, programtest.File("."), readmeCommand(t, "make image"))
+	for _, name := range []string{"nginx", "gosu", "supervisord", "ollama", "uvicorn"} {
+		podman(t, "build", "--pull-never", "--tag="+name, "--build-context=ollama="+programtest.File("bin/ollama"),
+			programtest.File("test/system/containers/testdata/images/"+name))
+	}
+
+	const setup = `{"setup":"done"}`
+	for _, image := range []image{
+		{name: "nginx", port: 80, page: "from the template", logLine: setup},
+		{name: "gosu", port: 2368, page: "user 1000", logLine: setup, saves: true},
+		{name: "supervisord", port: 3000, page: "PONG", saves: true},
+		// With more CPU, ollama's helper can end before fwatchdog has seen its port.
+		{name: "ollama", port: 11434, page: "Ollama is running", started: "inference compute", flags: []string{"--cpus=0.1"}},
+	} {
+		t.Run(image.name, image.compare)
+	}
+	t.Run("as written", testAsWritten)
+	t.Run("burst", testReadmeBurst)
+	t.Run("input", testInput)
+	t.Run("server on 8080", testServerOn8080)
+	t.Run("assigned port", testAssignedPort)
+	t.Run("page for localhost", testPageForLocalhost)
+	t.Run("forwarded headers", testForwardedHeaders)
+}
+
+// image is a directory of testdata/images, and what it does with and without fwatchdog.
+type image struct {
+	name    string
+	flags   []string // of docker run
+	port    int      // of its server
+	started string   // is in the log once the start is over
+	page    string   // at /
+	logLine string   // a whole line of its output
+	saves   bool     // at a stop, it writes "last write" to /data/saved
+}
+
+func (i image) compare(t *testing.T) {
+	t.Run("alone", func(t *testing.T) {
+		data := t.TempDir()
+		startAlone(t, i.name, i.port, append(i.flags, "--volume="+data+":/data")...)
+		i.check(t, data)
+	})
+	t.Run("with fwatchdog", func(t *testing.T) {
+		data := t.TempDir()
+		build(t, readmeDockerfile(t, i.name))
+		startApp(t, append(i.flags, "--volume="+data+":/data")...)
+		waitStatus(t, function+"/_/ready", 200)
+		podman(t, "healthcheck", "run", "app")
+		if name := podman(t, "exec", "app", "cat", "/proc/1/comm"); name != "fwatchdog" {
+			t.Errorf("PID 1 is %s", name)
+		}
+		i.check(t, data)
+	})
+}
+
+// check uses the container app, and stops it. data is its volume.
+func (i image) check(t *testing.T, data string) {
+	programtest.Eventually(t, "the start is over", func() bool { return strings.Contains(appLog(), i.started) })
+	waitStatus(t, function, 200)
+	wantBody(t, get(function), i.page)
+
+	shell(t, "", readmeCommand(t, "docker stop"))
+	wantExit(t, "app")
+	if i.logLine != "" && !strings.Contains("\n"+appLog(), "\n"+i.logLine+"\n") {
+		t.Errorf("the log has no line %s", i.logLine)
+	}
+	if saved, err := os.ReadFile(filepath.Join(data, "saved")); i.saves && !strings.Contains(string(saved), "last write") {
+		t.Errorf("the last write is lost: %q, %v", saved, err)
+	}
+}
+
+// The README's Dockerfile ends with what its command prints for nginx, and its commands work without a change.
+func testAsWritten(t *testing.T) {
+	dockerfile := codeBlock(t, "README.md", "dockerfile")
+	if got := readmeDockerfile(t, "nginx"); got != dockerfile {
+		t.Errorf("with the output of docker inspect, the Dockerfile is:\n%sthe README has:\n%s", got, dockerfile)
+	}
+	build(t, dockerfile)
+	startApp(t)
+	if got := shell(t, "", readmeCommand(t, "curl --retry")); got != "from the template" {
+		t.Errorf("the page is %q", got)
+	}
+	shell(t, "", readmeCommand(t, "docker stop"))
+	shell(t, "", readmeCommand(t, "docker rm"))
+}
+
+// The README's settings limit the guide's server.
+func testReadmeBurst(t *testing.T) {
+	server := filepath.Join(t.TempDir(), "index.py")
+	writeFile(t, server, codeBlock(t, guide, "python"))
+	build(t, readmeDockerfile(t, "python:3.13-slim")+`CMD ["python", "/index.py"]`)
+	startApp(t, "--volume="+server+":/index.py:ro", "--publish=127.0.0.1:8081:8081")
+	waitStatus(t, function+"/_/ready", 200)
+	checkBurst(t)
+}
+
+// A command gets the container's terminal or piped input. Without either, its input does not end.
+func testInput(t *testing.T) {
+	build(t, readmeDockerfile(t, "gosu"))
+	removeAppLater(t)
+	for _, c := range []struct{ flags, input, want string }{
+		{"-i", "echo user $(id -u); exit 3\n", "\nuser 1000\n"},
+		{"-it", "test -t 0 && test -t 1 && echo terminal of $(id -u); exit 3\n", "terminal of 1000\r\n"},
+	} {
+		for _, image := range []string{"gosu", "app"} {
+			cmd := exec.Command("podman", "run", "--rm", "--name=app", "--tmpfs=/data", c.flags, image, "sh")
+			cmd.Stdin = strings.NewReader(c.input)
+			shell := programtest.Start(t, cmd)
+			if code := shell.Wait(); code != 3 || !strings.Contains(shell.FinalLog(), c.want) {
+				t.Errorf("%s with %s: exit code %d and %q, want 3 and %q", image, c.flags, code, shell.FinalLog(), c.want)
+			}
+		}
+	}
+
+	// This server exits at the end of its input.
+	build(t, readmeDockerfile(t, "python:3.13-slim")+`CMD ["sh", "-c", "exec 3<&0; (cat <&3; kill $$) & exec python -m http.server 3000"]`)
+	startApp(t)
+	waitStatus(t, function, 200)
+}
+
+func testServerOn8080(t *testing.T) {
+	build(t, readmeDockerfile(t, "python:3.13-slim")+`CMD ["python", "-m", "http.server", "8080"]`)
+	startApp(t, "--env=port=8000", "--publish=127.0.0.1:8000:8000")
+	waitStatus(t, "http://127.0.0.1:8000/_/ready", 200)
+	waitStatus(t, "http://127.0.0.1:8000/", 200)
+	podman(t, "healthcheck", "run", "app")
+}
+
+// With each remedy of the guide, fwatchdog has the port that a platform assigns, and the server another one.
+func testAssignedPort(t *testing.T) {
+	dockerfile := readmeDockerfile(t, "uvicorn")
+	withShell := regexp.MustCompile(`(?m)^ENTRYPOINT .*\n`).ReplaceAllLiteralString(dockerfile, guideText(t, `ENTRYPOINT \["sh".*\n`))
+	for name, dockerfile := range map[string]string{"fixed": dockerfile + "ENV " + guideText(t, `port=10000`), "changing": withShell} {
+		t.Run(name, func(t *testing.T) {
+			const url = "http://127.0.0.1:10000"
+			build(t, dockerfile)
+			startApp(t, "--env=PORT=10000", "--publish=127.0.0.1:10000:10000")
+			waitStatus(t, url, 200)
+			if r := get(url + "/_/ready"); r.header.Get("X-Watchdog-Max-Inflight") != "2" {
+				t.Errorf("fwatchdog does not have the port: %+v", r)
+			}
+			podman(t, "healthcheck", "run", "app")
+			shell(t, "", readmeCommand(t, "docker stop"))
+			wantExit(t, "app")
+		})
+	}
+}
+
+// nginx's "allow 127.0.0.1" admits everybody behind fwatchdog, until it has the lines of the guide.
+func testPageForLocalhost(t *testing.T) {
+	want := func(t *testing.T, status int) {
+		waitStatus(t, function, 200)
+		for _, header := range []http.Header{{}, {"X-Forwarded-For": {"127.0.0.1"}}, {"X-Forwarded-For": {""}}, {"X-Forwarded-For": {"0"}},
+			{"X-Real-Ip": {"127.0.0.1"}, "X-Watchdog-Peer": {"0"}}, {"Connection": {"X-Forwarded-For, X-Watchdog-Peer"}}} {
+			if r := getWith(function+"/private", header); r.status != status {
+				t.Errorf("with %v: status %d, want %d", header, r.status, status)
+			}
+		}
+		podman(t, "exec", "app", "python", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1/private')")
+	}
+	build(t, readmeDockerfile(t, "nginx"))
+	t.Run("alone", func(t *testing.T) { startAlone(t, "nginx", 80); want(t, 403) })
+	t.Run("with fwatchdog", func(t *testing.T) { startApp(t); want(t, 200) })
+	t.Run("with the remedy", func(t *testing.T) {
+		lines := filepath.Join(t.TempDir(), "private.conf")
+		writeFile(t, lines, codeBlock(t, guide, "nginx"))
+		startApp(t, "--volume="+lines+":/etc/nginx/private.conf:ro")
+		want(t, 403)
+	})
+}
+
+// uvicorn believes any caller's headers behind fwatchdog, until it has the setting of the guide.
+func testForwardedHeaders(t *testing.T) {
+	want := func(t *testing.T, believed bool) {
+		waitStatus(t, function, 200)
+		r := getWith(function, http.Header{"X-Forwarded-For": {"203.0.113.9"}, "X-Forwarded-Proto": {"https"}})
+		if r.status != 200 || strings.HasPrefix(r.body, "https ") != believed || strings.HasSuffix(r.body, " 203.0.113.9") != believed {
+			t.Errorf("%d %q; the headers should be believed: %v", r.status, r.body, believed)
+		}
+	}
+	dockerfile := readmeDockerfile(t, "uvicorn")
+	t.Run("alone", func(t *testing.T) { startAlone(t, "uvicorn", 8000); want(t, false) })
+	t.Run("with fwatchdog", func(t *testing.T) { build(t, dockerfile); startApp(t); want(t, true) })
+	t.Run("with the remedy", func(t *testing.T) {
+		build(t, dockerfile+guideText(t, "ENV FORWARDED_ALLOW_IPS[^`]*"))
+		startApp(t)
+		want(t, false)
+	})
+}
+
+func getWith(url string, header http.Header) response {
+	r, _ := http.NewRequest("GET", url, nil)
+	r.Header = header
+	return read(client.Do(r))
+}
+
+// guideText returns the first match of a pattern in the guide.
+func guideText(t *testing.T, pattern string) string {
+	t.Helper()
+	text, err := os.ReadFile(programtest.File(guide))
+	found := regexp.MustCompile(pattern).Find(text)
+	if found == nil {
+		t.Fatalf("%s has no %s: %v", guide, pattern, err)
+	}
+	return string(found)
+}
+
+// readmeCommand returns the README's first command that begins with prefix.
+func readmeCommand(t *testing.T, prefix string) string {
+	t.Helper()
+	for line := range strings.Lines(strings.Join(codeBlocks(t, "README.md", "sh"), "")) {
+		if strings.HasPrefix(line, prefix) {
+			return strings.TrimSpace(line)
+		}
+	}
+	t.Fatalf("the README has no command %s", prefix)
+	return ""
+}
+
+// shell returns the output of a command of the docs, which it runs in dir with podman in place of docker.
+func shell(t *testing.T, dir, command string) string {
+	t.Helper()
+	cmd := exec.Command("sh", "-c", strings.ReplaceAll(command, "docker ", "podman "))
+	cmd.Dir = dir
+	return output(t, cmd)
+}
+
+// readmeDockerfile returns the README's Dockerfile for another image, with the last lines from the README's command.
+func readmeDockerfile(t *testing.T, image string) string {
+	t.Helper()
+	start, _, _ := strings.Cut(codeBlock(t, "README.md", "dockerfile"), "ENTRYPOINT ")
+	inspect := strings.TrimSuffix(readmeCommand(t, "docker inspect"), "nginx") + image
+	return strings.Replace(start, "FROM nginx", "FROM "+image, 1) + shell(t, "", inspect) + "\n"
+}
+
+// build makes the image app with the README's command.
+func build(t *testing.T, dockerfile string) {
+	t.Helper()
+	dir := t.TempDir()
+	writeFile(t, filepath.Join(dir, "Dockerfile"), dockerfile)
+	shell(t, dir, readmeCommand(t, "docker build"))
+}
+
+// startApp starts the container app with the README's command, and further flags.
+func startApp(t *testing.T, flags ...string) {
+	t.Helper()
+	removeAppLater(t)
+	command := "docker run"
+	for _, flag := range flags {
+		command += " '" + flag + "'"
+	}
+	shell(t, "", strings.Replace(readmeCommand(t, "docker run"), "docker run", command, 1))
+}
+
+// startAlone starts an image without fwatchdog as the container app, and publishes its port in place of fwatchdog's.
+func startAlone(t *testing.T, image string, port int, flags ...string) {
+	t.Helper()
+	removeAppLater(t)
+	args := []string{"run", "--detach", "--name=app", "--stop-timeout=40", fmt.Sprintf("--publish=127.0.0.1:8080:%d", port)}
+	podman(t, append(append(args, flags...), image)...)
+}
+
+func removeAppLater(t *testing.T) {
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("log of the container:\n%s", programtest.Clip(appLog()))
+		}
+		podman(t, "rm", "--force", "--ignore", "--time=0", "app")
+	})
+}
+
+func appLog() string {
+	log, _ := exec.Command("podman", "logs", "app").CombinedOutput()
+	return string(log)
+}

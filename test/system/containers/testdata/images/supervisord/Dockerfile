@@ -1,0 +1,4 @@
+# An app and its database in one image, which has no CMD.
+FROM python:3.13-slim
+COPY supervisord.conf app.py /
+ENTRYPOINT ["supervisord", "-c", "/supervisord.conf"]
