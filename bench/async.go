@@ -438,13 +438,16 @@ func (s settings) processOnce(ctx context.Context, size poolSize) (d processingR
 		return d, err
 	}
 	d.cpu = after - before
-	if d.journalSummary, err = readJournals(journals); err != nil {
+	d.journalSummary, err = readJournals(journals)
+	if err != nil {
 		return d, err
 	}
-	if d.deliveries, err = weir.metric("weir_async_deliveries_total"); err != nil {
+	d.deliveries, err = weir.metric("weir_async_deliveries_total")
+	if err != nil {
 		return d, err
 	}
-	if d.rejected, err = weir.metric("weir_async_refused_total"); err != nil {
+	d.rejected, err = weir.metric("weir_async_refused_total")
+	if err != nil {
 		return d, err
 	}
 	replicas, err := replicasOf(weir)
@@ -603,7 +606,8 @@ func asyncLongQueue(ctx context.Context, s settings, r *report) error {
 	r.addRequirement("peak resident memory, including the time in which calls were submitted", queuedBound, megabytes(peak), peak <= maxQueuedMemory)
 	weir.kill()
 	began = time.Now()
-	if weir, err = async.start(ctx); err != nil {
+	weir, err = async.start(ctx)
+	if err != nil {
 		return err
 	}
 	r.note("after kill -9: from the start until calls are accepted, s", fmt.Sprintf("%.2f", time.Since(began).Seconds()))
@@ -633,7 +637,8 @@ func (s settings) fillQueue(ctx context.Context, weir *server) (ids []string, er
 		if err != nil {
 			return nil, err
 		}
-		if submitted, err = weir.metric("queue_worker_messages_submitted_total"); err != nil {
+		submitted, err = weir.metric("queue_worker_messages_submitted_total")
+		if err != nil {
 			return nil, err
 		}
 		if due := int(min(1, submitted/float64(s.queued)) * queuedSample); due > len(ids) {
@@ -653,7 +658,8 @@ func pendingCalls(ctx context.Context, weir *server) (pending float64, err error
 	defer cancel()
 	for {
 		before := pending
-		if pending, err = weir.metric("queue_worker_pending_messages"); err == nil && pending > 0 && pending == before {
+		pending, err = weir.metric("queue_worker_pending_messages")
+		if err == nil && pending > 0 && pending == before {
 			return pending, nil
 		}
 		select {

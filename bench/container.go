@@ -37,10 +37,12 @@ func (s settings) startContainer(ctx context.Context, w workload, cpu float64, e
 		env = append(env, "upstream_url=http://"+addr)
 	}
 	c := &container{}
-	if c.cgroup, err = cgroup.New(cgroup.Limits{Memory: w.limitMiB << 20, CPU: cpu}); err != nil {
+	c.cgroup, err = cgroup.New(cgroup.Limits{Memory: w.limitMiB << 20, CPU: cpu})
+	if err != nil {
 		return nil, err
 	}
-	if c.server, err = s.spawnWatchdog(ctx, w.name, c.cgroup.Argv("env", "-C", s.dir, path), env...); err == nil {
+	c.server, err = s.spawnWatchdog(ctx, w.name, c.cgroup.Argv("env", "-C", s.dir, path), env...)
+	if err == nil {
 		_, err = c.await(ctx, "/_/ready", isOK)
 	}
 	if err == nil && w.mode == "http" {

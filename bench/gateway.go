@@ -413,7 +413,8 @@ func wakeOnce(ctx context.Context, weir *server) (took float64, stages []float64
 	if err != nil {
 		return 0, nil, fmt.Errorf("request at zero replicas: %w", err)
 	}
-	if stages, err = wakeSums(weir); err != nil {
+	stages, err = wakeSums(weir)
+	if err != nil {
 		return 0, nil, err
 	}
 	for i := range stages {
@@ -429,7 +430,8 @@ func wakeSums(weir *server) ([]float64, error) {
 	sums := make([]float64, len(wakeStages))
 	for i, stage := range wakeStages {
 		var err error
-		if sums[i], err = weir.metric(stage.metric); err != nil {
+		sums[i], err = weir.metric(stage.metric)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -102,7 +102,8 @@ func selectTrials(wanted func(row string) bool) (trials []trial) {
 
 // compare returns the sum of all runs for each row.
 func (t trial) compare(ctx context.Context, s settings) (with, without []outcome, err error) {
-	if s.dir, err = t.prepare(ctx, s.dir); err != nil {
+	s.dir, err = t.prepare(ctx, s.dir)
+	if err != nil {
 		return nil, nil, err
 	}
 	with, without = make([]outcome, len(t.rows)), make([]outcome, len(t.rows))

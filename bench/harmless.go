@@ -33,7 +33,8 @@ func harmlessHandler(addr string, _ []string) error {
 func sendRepeatedly(w http.ResponseWriter, text string, d time.Duration) {
 	const interval = 100 * time.Millisecond
 	for range d / interval {
-		if fmt.Fprint(w, text); http.NewResponseController(w).Flush() != nil {
+		fmt.Fprint(w, text)
+		if http.NewResponseController(w).Flush() != nil {
 			return
 		}
 		time.Sleep(interval)

@@ -90,7 +90,8 @@ func measureNaps(ctx context.Context, s settings, p program) (naps [2][]nap, err
 		return err
 	}
 	for i, mode := range sleepModes {
-		if sites[i], err = s.startSite(ctx, p, "handler_sleep="+mode, "handler_idle_timeout=1s"); err != nil {
+		sites[i], err = s.startSite(ctx, p, "handler_sleep="+mode, "handler_idle_timeout=1s")
+		if err != nil {
 			return naps, err
 		}
 		defer sites[i].stop()

@@ -51,7 +51,8 @@ func impatientClients(ctx context.Context, s settings, r *report) error {
 	var urls []string
 	for _, system := range impatientSystems {
 		for range impatientLoads {
-			if urls = append(urls, system.start(ctx, s, g)); g.err != nil {
+			urls = append(urls, system.start(ctx, s, g))
+			if g.err != nil {
 				return g.err
 			}
 		}
@@ -159,11 +160,13 @@ func haproxyQueue(line string) queueStarter {
 			return ""
 		}
 		var addr string
-		if addr, g.err = freeAddr(); g.err != nil {
+		addr, g.err = freeAddr()
+		if g.err != nil {
 			return ""
 		}
 		file := filepath.Join(s.dir, addr+".cfg")
-		if g.err = os.WriteFile(file, fmt.Appendf(nil, haproxyQueueConfig, addr, handler.addr, impatientSlots, line), 0o600); g.err != nil {
+		g.err = os.WriteFile(file, fmt.Appendf(nil, haproxyQueueConfig, addr, handler.addr, impatientSlots, line), 0o600)
+		if g.err != nil {
 			return ""
 		}
 		return "http://" + g.add(s.startLogged(ctx, "HAProxy", addr, nil, nil, "haproxy", "-db", "-f", file)).addr

@@ -251,7 +251,8 @@ func autoLimit(ctx context.Context, s settings, r *report) error {
 	for i, c := range autoCases {
 		reports[i].begin(r.current)
 		all.Go(func() {
-			if auto[i], errs[i] = c.measure(ctx, s, autoSetting); errs[i] == nil && len(c.fixed) > 0 {
+			auto[i], errs[i] = c.measure(ctx, s, autoSetting)
+			if errs[i] == nil && len(c.fixed) > 0 {
 				fixed[i], errs[i] = c.bestFixed(ctx, s, &reports[i])
 			}
 		})

@@ -132,7 +132,8 @@ func (l loadGenerator) run(ctx context.Context) (result, error) {
 		loadGenerator: l, to: to, events: make([]unix.EpollEvent, 256), random: rand.New(rand.NewPCG(1, 2)), waiting: list.New(),
 		result: result{elapsed: l.time, reasons: map[string]int{}},
 	}
-	if d.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
+	d.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC)
+	if err != nil {
 		return result{}, fmt.Errorf("epoll: %w", err)
 	}
 	defer unix.Close(d.epoll)

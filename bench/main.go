@@ -229,10 +229,12 @@ func (s settings) run(ctx context.Context) error {
 	if err := checkInstalled(slices.DeleteFunc(needs, func(name string) bool { return name == weirName })); err != nil {
 		return err
 	}
-	if s.self, err = os.Executable(); err != nil {
+	s.self, err = os.Executable()
+	if err != nil {
 		return err
 	}
-	if s.dir, err = os.MkdirTemp("", "bench"); err != nil {
+	s.dir, err = os.MkdirTemp("", "bench")
+	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(s.dir)

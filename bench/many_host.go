@@ -37,7 +37,8 @@ type appHost struct {
 // start starts weir. After a success, the caller must call close.
 func (h *appHost) start(ctx context.Context, s settings) (err error) {
 	h.client = &http.Client{Timeout: hostTimeout, Transport: &http.Transport{DisableKeepAlives: true}}
-	if h.dir, err = os.MkdirTemp(s.dir, "many"); err != nil {
+	h.dir, err = os.MkdirTemp(s.dir, "many")
+	if err != nil {
 		return err
 	}
 	weir, noWeir := filepath.Abs(s.weir)
@@ -46,7 +47,8 @@ func (h *appHost) start(ctx context.Context, s settings) (err error) {
 	if err := errors.Join(noWeir, noWatchdog, noAddr, h.writeNextRelease()); err != nil {
 		return err
 	}
-	if h.cgroup, err = cgroup.New(cgroup.Limits{Memory: h.limit}); err != nil {
+	h.cgroup, err = cgroup.New(cgroup.Limits{Memory: h.limit})
+	if err != nil {
 		return err
 	}
 	env := []string{

@@ -60,7 +60,8 @@ func parseResponse(b []byte) (response, error) {
 		value = bytes.TrimSpace(value)
 		switch {
 		case len(name) == 14 && bytes.EqualFold(name, []byte("Content-Length")):
-			if body, err = strconv.Atoi(string(value)); err != nil || body < 0 || body > maxResponse {
+			body, err = strconv.Atoi(string(value))
+			if err != nil || body < 0 || body > maxResponse {
 				return response{}, errInvalid
 			}
 		case len(name) == 17 && bytes.EqualFold(name, []byte("Transfer-Encoding")):

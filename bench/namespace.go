@@ -63,10 +63,12 @@ func namespaceRole(name string, args []string) (err error) {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	r, s := &report{current: name}, parseFlags(args[1:])
-	if s.self, err = os.Executable(); err != nil {
+	s.self, err = os.Executable()
+	if err != nil {
 		return err
 	}
-	if s.dir, err = os.MkdirTemp(args[0], "namespace"); err != nil {
+	s.dir, err = os.MkdirTemp(args[0], "namespace")
+	if err != nil {
 		return err
 	}
 	if err = prepareNamespace(ctx); err == nil {

@@ -77,11 +77,13 @@ func (o *observer) close() {
 func (o *observer) start(ctx context.Context) (first reading, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.server, err = startServer(ctx, "observer", observerAddr, false, nil, o.argv...); err != nil {
+	o.server, err = startServer(ctx, "observer", observerAddr, false, nil, o.argv...)
+	if err != nil {
 		return reading{}, err
 	}
 	err = eventually(ctx, func() error {
-		if first, err = o.scrape(); err == nil && first.unsure > 0 {
+		first, err = o.scrape()
+		if err == nil && first.unsure > 0 {
 			return fmt.Errorf("the observer is not sure after its start\n%s", o.server.output())
 		}
 		return err
@@ -170,7 +172,8 @@ func (o *observer) scrape() (got reading, err error) {
 		contract.MetricRequests: &got.requests, contract.MetricInFlight: &got.inFlight,
 		contract.MetricLastStart: &got.lastActive, contract.MetricObserverUnsure: &got.unsure,
 	} {
-		if *to, err = sumMetric(string(text), name); err != nil {
+		*to, err = sumMetric(string(text), name)
+		if err != nil {
 			return reading{}, fmt.Errorf("metrics of the observer (%s): %s: %w", resp.Status, name, err)
 		}
 	}

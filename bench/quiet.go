@@ -26,7 +26,8 @@ const (
 func quietPod(ctx context.Context, s settings, r *report) (err error) {
 	var cgroups [2]*cgroup.Group
 	for i := range cgroups {
-		if cgroups[i], err = cgroup.New(cgroup.Limits{Memory: quietMemory}); errors.Is(err, cgroup.ErrUnavailable) {
+		cgroups[i], err = cgroup.New(cgroup.Limits{Memory: quietMemory})
+		if errors.Is(err, cgroup.ErrUnavailable) {
 			r.skip(err)
 			return nil
 		} else if err != nil {

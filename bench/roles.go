@@ -78,7 +78,8 @@ func fixedResponse(addr string) error {
 		for _, event := range events[:max(n, 0)] {
 			fd := int(event.Fd)
 			if fd == listener {
-				if fd, _, err = unix.Accept4(listener, unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC); err == nil {
+				fd, _, err = unix.Accept4(listener, unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC)
+				if err == nil {
 					_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1)
 					err = watch(fd)
 				}

@@ -60,7 +60,8 @@ func spawnServer(ctx context.Context, name, addr string, quiet bool, env []strin
 	s.cmd.WaitDelay = stopTimeout
 	// In its own process group, the server does not get SIGINT from the terminal. Only
 	// bench gets it, and stops the servers.
-	if s.out, s.ended, err = programtest.Spawn(s.cmd); err != nil {
+	s.out, s.ended, err = programtest.Spawn(s.cmd)
+	if err != nil {
 		s.cancel()
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
@@ -206,7 +207,8 @@ func memoryOf(weir *server) (u memoryUsage, err error) {
 	for name, to := range map[string]*float64{
 		"go_memstats_heap_inuse_bytes": &u.heap, "go_memstats_stack_inuse_bytes": &u.stack, "process_resident_memory_bytes": &u.resident,
 	} {
-		if *to, err = weir.metric(name); err != nil {
+		*to, err = weir.metric(name)
+		if err != nil {
 			return memoryUsage{}, err
 		}
 	}

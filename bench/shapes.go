@@ -280,14 +280,16 @@ func (c comparison) row(sh shape) []string {
 func compareProxies(ctx context.Context, s settings, r *report, cpu float64) (rates [][]float64, err error) {
 	var quotas [3]*cgroup.Group
 	for i := 0; cpu > 0 && i < len(quotas); i++ {
-		if quotas[i], err = cgroup.New(cgroup.Limits{CPU: cpu}); err != nil {
+		quotas[i], err = cgroup.New(cgroup.Limits{CPU: cpu})
+		if err != nil {
 			return nil, err
 		}
 		defer func() { err = errors.Join(err, quotas[i].Close()) }()
 	}
 	g := &group{}
 	defer g.stop()
-	if g.add(s.startShapeHandler(ctx)); g.err != nil {
+	g.add(s.startShapeHandler(ctx))
+	if g.err != nil {
 		return nil, g.err
 	}
 	routes := []route{
@@ -359,7 +361,8 @@ const (
 func chain(ctx context.Context, s settings, r *report) error {
 	g := &group{}
 	defer g.stop()
-	if g.add(s.startShapeHandler(ctx)); g.err != nil {
+	g.add(s.startShapeHandler(ctx))
+	if g.err != nil {
 		return g.err
 	}
 	watchdog, nginx := g.add(s.startFwatchdogProxy(ctx, nil)), g.add(s.startNginxProxy(ctx, nil))

@@ -106,7 +106,8 @@ var workloadFiles embed.FS
 
 // prepare returns a new directory in parent, with the files of testdata/guards and those that setup makes.
 func (w workload) prepare(ctx context.Context, parent string) (dir string, err error) {
-	if dir, err = os.MkdirTemp(parent, "workload"); err != nil {
+	dir, err = os.MkdirTemp(parent, "workload")
+	if err != nil {
 		return "", err
 	}
 	files, _ := fs.Sub(workloadFiles, "testdata/guards") // the path is valid

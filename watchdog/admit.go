@@ -36,7 +36,8 @@ func (w *Watchdog) newAdmission() *admission.Controller {
 func (w *Watchdog) admit(rw http.ResponseWriter, r *http.Request) {
 	ww := w.response(rw)
 	t := &ww.ticket
-	if t.Arrival = ww.arrival; w.cfg.JWTAuth || t.Arrival.IsZero() { // the check of a token may have fetched keys
+	t.Arrival = ww.arrival
+	if w.cfg.JWTAuth || t.Arrival.IsZero() { // the check of a token may have fetched keys
 		t.Arrival = time.Now()
 	}
 	defer w.release(ww)

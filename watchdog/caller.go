@@ -36,7 +36,8 @@ func hasValue(values []string) bool { return len(values) > 1 || len(values) == 1
 func withoutToken(lists []string, token string) []string {
 	var rest []string
 	for item := range strings.SplitSeq(strings.Join(lists, ","), ",") {
-		if item = strings.Trim(item, " \t"); !strings.EqualFold(item, token) {
+		item = strings.Trim(item, " \t")
+		if !strings.EqualFold(item, token) {
 			rest = append(rest, item)
 		}
 	}

@@ -24,7 +24,8 @@ func (c *Config) classifier() admission.Classifier {
 // splitList returns the items of a comma-separated list that are not empty.
 func splitList(list string) (items []string) {
 	for item := range strings.SplitSeq(list, ",") {
-		if item = strings.TrimSpace(item); item != "" {
+		item = strings.TrimSpace(item)
+		if item != "" {
 			items = append(items, item)
 		}
 	}

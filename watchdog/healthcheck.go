@@ -42,7 +42,8 @@ func Probe(environ []string, stderr io.Writer) int {
 	}
 	result := ""
 	if !locked {
-		if result = askPort(environ); result == checkPassed {
+		result = askPort(environ)
+		if result == checkPassed {
 			return 0
 		}
 		fmt.Fprintln(stderr, "unable to find lock file.")

@@ -86,7 +86,8 @@ func (l *lockFile) removeStale() {
 func (l *lockFile) update(problem error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.problem = problem; l.suppress || l.closed {
+	l.problem = problem
+	if l.suppress || l.closed {
 		return
 	}
 	l.removeFiles()
@@ -121,7 +122,8 @@ func (l *lockFile) update(problem error) {
 func (l *lockFile) setReady() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.ready.Store(true); l.problem == nil {
+	l.ready.Store(true)
+	if l.problem == nil {
 		l.removeReason()
 	}
 }

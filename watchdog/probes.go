@@ -53,7 +53,8 @@ func (w *Watchdog) ready(r *http.Request) (status int, reason string) {
 func (w *Watchdog) unlessAsleep(ctx context.Context, check func(context.Context) (int, string)) (status int, reason string) {
 	if w.supervisor.BeginCheck() {
 		defer w.supervisor.EndCheck()
-		if status, reason = check(ctx); !w.supervisor.Sleeps() {
+		status, reason = check(ctx)
+		if !w.supervisor.Sleeps() {
 			return status, reason
 		}
 	}
@@ -154,7 +155,8 @@ func (c *readyPathCheck) request(done chan struct{}) {
 	if err := c.run(&w, r, deadline, deadline); err != nil {
 		return
 	}
-	if code = max(w.status, http.StatusOK); code/100 == 2 && c.onReady != nil {
+	code = max(w.status, http.StatusOK)
+	if code/100 == 2 && c.onReady != nil {
 		c.onReady()
 	}
 }

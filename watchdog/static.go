@@ -59,7 +59,8 @@ func (s staticFiles) Open(name string) (http.File, error) {
 		return f, nil
 	}
 	if err == nil && !s.listing {
-		if info, err = root.Stat(filepath.Join(name, "index.html")); err == nil && info.IsDir() {
+		info, err = root.Stat(filepath.Join(name, "index.html"))
+		if err == nil && info.IsDir() {
 			err = fs.ErrNotExist
 		}
 	}

@@ -50,7 +50,8 @@ type unanswered struct {
 func (u *unanswered) add() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.last = time.Now(); u.n.Add(1) == 1 {
+	u.last = time.Now()
+	if u.n.Add(1) == 1 {
 		u.first = u.last
 	}
 }

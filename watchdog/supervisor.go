@@ -65,7 +65,8 @@ func (w *Watchdog) Wake() {
 func (w *Watchdog) httpRunner() (_ runner, err error) {
 	c, p := &w.cfg, proxy.NewWithoutAddress()
 	if c.UpstreamURL != "" {
-		if p, err = proxy.New(c.UpstreamURL); err != nil {
+		p, err = proxy.New(c.UpstreamURL)
+		if err != nil {
 			return nil, err
 		}
 	}

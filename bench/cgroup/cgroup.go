@@ -62,17 +62,20 @@ func New(l Limits) (*Group, error) {
 	name := fmt.Sprintf("weir-%d-%d", os.Getpid(), serial.Add(1))
 	var err error
 	if l.Memory > 0 || l.MemoryHigh > 0 {
-		if c.memory, err = c.add("memory", name); err != nil {
+		c.memory, err = c.add("memory", name)
+		if err != nil {
 			return nil, err
 		}
 	}
 	if l.Pids > 0 {
-		if c.pids, err = c.add("pids", name); err != nil {
+		c.pids, err = c.add("pids", name)
+		if err != nil {
 			return nil, err
 		}
 	}
 	if l.CPU > 0 {
-		if c.cpu, err = c.add("cpu", name); err != nil {
+		c.cpu, err = c.add("cpu", name)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -27,7 +27,8 @@ func (a *api) fitPodSecurity(ctx context.Context, config *apps.DeploymentApplyCo
 		return nil
 	}
 	manifest.Restrict(config, container, &pod.Spec)
-	if _, refusal = a.tryPod(ctx, config); refusal != nil {
+	_, refusal = a.tryPod(ctx, config)
+	if refusal != nil {
 		return deployErrorf(function.ErrForbidden, "nothing was changed, because no pod of the function could start: %v: "+
 			"correct this with kubectl -n %s edit deployment %s, or deploy to another namespace", refusal, *config.Namespace, *config.Name)
 	}

@@ -350,7 +350,8 @@ func (c *claims) report() {
 			}
 		}
 		if text != c.reported[scope] {
-			if c.reported[scope], c.sent[scope] = text, false; text != "" {
+			c.reported[scope], c.sent[scope] = text, false
+			if text != "" {
 				c.cfg.Log.Warn(text)
 			} else {
 				c.cfg.Log.Info("no other installation of weir is configured for the namespace any more", "namespace", cmp.Or(scope, "*"))
@@ -371,7 +372,8 @@ func (c *claims) reportOthers() {
 		if it.forAll() || c.scopeOf(name.namespace) != allNamespaces || text == c.reported[name.namespace] {
 			continue
 		}
-		if c.reported[name.namespace] = text; text != "" {
+		c.reported[name.namespace] = text
+		if text != "" {
 			c.cfg.Log.Info(text)
 		}
 	}

@@ -159,7 +159,8 @@ func (p *Provider) changeDeployment(ctx context.Context, a *api, d *openfaas.Fun
 		if err != nil {
 			return err
 		}
-		if live, err = a.ownFields(ctx, live); err != nil {
+		live, err = a.ownFields(ctx, live)
+		if err != nil {
 			return err
 		}
 		config, err := apps.ExtractDeployment(live, fieldManager)

@@ -253,7 +253,8 @@ func (s *services) update() (writes []sliceWrite) {
 			u.writes = append(u.writes, sliceWrite{slice: old, remove: true})
 		}
 	}
-	if s.handovers = u.nextHandovers; s.timer != nil {
+	s.handovers = u.nextHandovers
+	if s.timer != nil {
 		s.timer.Stop()
 	}
 	if u.repeat > 0 {

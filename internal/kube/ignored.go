@@ -64,7 +64,8 @@ type scrapers struct {
 func (s *scrapers) put(name objectName, addresses []netip.Prefix) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if delete(s.pods, name); len(addresses) > 0 {
+	delete(s.pods, name)
+	if len(addresses) > 0 {
 		s.pods[name] = addresses
 	}
 }

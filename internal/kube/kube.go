@@ -212,7 +212,8 @@ func (p *Provider) Conflict(namespace string) string {
 	}
 	text := ""
 	for _, scope := range p.scopes {
-		if text = cmp.Or(p.claims.conflict(scope), p.view.skipReason(scope)); text == "" {
+		text = cmp.Or(p.claims.conflict(scope), p.view.skipReason(scope))
+		if text == "" {
 			return ""
 		}
 	}

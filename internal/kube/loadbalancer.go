@@ -40,7 +40,8 @@ type albIngress struct {
 // readIngress returns no Services for other Ingresses.
 func readIngress(i *networkingv1.Ingress) (read albIngress) {
 	target, class := i.Annotations[kubespec.ALBTargetKey], *cmp.Or(i.Spec.IngressClassName, new(i.Annotations["kubernetes.io/ingress.class"]))
-	if read.explicit = target == "ip"; !read.explicit && (target != "" || class != "alb") {
+	read.explicit = target == "ip"
+	if !read.explicit && (target != "" || class != "alb") {
 		return read
 	}
 	add := func(b *networkingv1.IngressBackend) {

@@ -219,7 +219,8 @@ func (p *Provider) readLog(ctx context.Context, a *api, r logs.Request, pod logP
 		if err != nil {
 			return nil
 		}
-		if m.Text = string(line); !continued {
+		m.Text = string(line)
+		if !continued {
 			timestamp, rest, _ := strings.Cut(m.Text, " ")
 			if t, err := time.Parse(time.RFC3339Nano, timestamp); err == nil {
 				m.Timestamp, m.Text = t, rest

@@ -32,7 +32,8 @@ func (s *services) monitor(ctx context.Context) {
 	for wait.For(ctx, monitorInterval) == nil {
 		current := map[string]bool{}
 		for _, ip := range s.peers.candidates() {
-			if current[ip] = true; running[ip] == nil {
+			current[ip] = true
+			if running[ip] == nil {
 				ctx, cancel := context.WithCancel(ctx)
 				running[ip] = cancel
 				go s.monitorInstance(ctx, ip)
@@ -78,7 +79,8 @@ func (s *services) askReady(ctx context.Context, ip string) (net.Conn, error) {
 	_, err = fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: weir\r\n\r\n", contract.PeerReadyPath)
 	if err == nil {
 		var response *http.Response
-		if response, err = http.ReadResponse(bufio.NewReader(conn), nil); err == nil && response.StatusCode != http.StatusNoContent {
+		response, err = http.ReadResponse(bufio.NewReader(conn), nil)
+		if err == nil && response.StatusCode != http.StatusNoContent {
 			err = fmt.Errorf("%s: %s", ip, response.Status)
 		}
 	}

@@ -41,7 +41,8 @@ func (v *view) notices(w *workload) (all []notice) {
 		all = append(all, notice{"WriterStopsLate", w.details.drainWarning})
 	}
 	all = append(all, w.observerNotices()...)
-	if w.updateStartNotice(); w.startNotice != (notice{}) {
+	w.updateStartNotice()
+	if w.startNotice != (notice{}) {
 		all = append(all, w.startNotice)
 	}
 	return all

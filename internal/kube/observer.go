@@ -82,7 +82,8 @@ func observerOf(p *corev1.Pod) *function.Observer {
 			o.ApplicationRuns = o.ApplicationRuns || s.State.Running != nil
 		} else if s.State.Running == nil {
 			why, lastExit := podCause(&p.Status, s.Name)
-			if o.Starting = why.isNormal(); !o.Starting {
+			o.Starting = why.isNormal()
+			if !o.Starting {
 				o.Failure = why.text(lastExit)
 			}
 		}

@@ -92,7 +92,8 @@ func (p *Provider) checkOldPods(ctx context.Context, a *api, t target) error {
 	}
 	call := apiCall{"list", "pods", t.ref.Namespace}
 	pods, err := a.core.Pods(t.ref.Namespace).List(ctx, metav1.ListOptions{LabelSelector: t.selector.String(), FieldSelector: livePods})
-	if p.errors.observe(call, err); err != nil {
+	p.errors.observe(call, err)
+	if err != nil {
 		return call.wrap(err)
 	}
 	p.view.mu.Lock()

@@ -200,7 +200,8 @@ func (u *serviceUpdate) chooseListing(fn *serviceFunction, slice, old *endpointS
 		u.nextHandovers[slice.name] = h
 	}
 	if ready && len(slice.addresses) > 0 {
-		if slice.listing = asReady; old != nil {
+		slice.listing = asReady
+		if old != nil {
 			slice.hold = old.hold
 		}
 	}
@@ -208,7 +209,8 @@ func (u *serviceUpdate) chooseListing(fn *serviceFunction, slice, old *endpointS
 
 // repeatIn asks for the next update after d at the latest.
 func (u *serviceUpdate) repeatIn(d time.Duration) {
-	if d = max(d, serviceInterval); u.repeat == 0 || d < u.repeat {
+	d = max(d, serviceInterval)
+	if u.repeat == 0 || d < u.repeat {
 		u.repeat = d
 	}
 }
@@ -219,7 +221,8 @@ func (s *services) checkEndpoints(ctx context.Context, client discoveryclient.En
 	list, err := client.EndpointSlices(slice.name.namespace).List(ctx, metav1.ListOptions{
 		LabelSelector: discoveryv1.LabelServiceName + "=" + slice.service + "," + discoveryv1.LabelManagedBy + "!=" + managedByWeir,
 	})
-	if s.errors.observe(apiCall{"list", sliceResource, slice.name.namespace}, err); err != nil {
+	s.errors.observe(apiCall{"list", sliceResource, slice.name.namespace}, err)
+	if err != nil {
 		return
 	}
 	isReady := func(e discoveryv1.Endpoint) bool { return e.Conditions.Ready == nil || *e.Conditions.Ready }

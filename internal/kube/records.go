@@ -57,7 +57,8 @@ func (p *Provider) editRecords(ctx context.Context, a *api, scope string, edit f
 		metav1.SetMetaDataAnnotation(&lease.ObjectMeta, recordsKey, string(text))
 		call := apiCall{"update", leaseResource, lease.Namespace}
 		written, err := a.leases.Leases(lease.Namespace).Update(ctx, lease, metav1.UpdateOptions{})
-		if p.errors.observe(call, err); err == nil {
+		p.errors.observe(call, err)
+		if err == nil {
 			p.claims.put(written)
 			return all, nil
 		}

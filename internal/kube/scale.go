@@ -103,7 +103,8 @@ func (p *Provider) change(ctx context.Context, t target, replicas int, needed fu
 		if !errors.Is(err, function.ErrConflict) || !retries.allow() {
 			return err
 		}
-		if t, err = p.read(ctx, t); err != nil {
+		t, err = p.read(ctx, t)
+		if err != nil {
 			return err
 		}
 	}
@@ -164,12 +165,14 @@ func (p *Provider) read(ctx context.Context, t target) (target, error) {
 	if t.kind == statefulSets {
 		call.resource = "statefulsets.apps"
 		var s *appsv1.StatefulSet
-		if s, err = a.scaling.StatefulSets(t.ref.Namespace).Get(ctx, t.ref.Name, metav1.GetOptions{}); err == nil {
+		s, err = a.scaling.StatefulSets(t.ref.Namespace).Get(ctx, t.ref.Name, metav1.GetOptions{})
+		if err == nil {
 			parsed = readStatefulSet(s)
 		}
 	} else {
 		var d *appsv1.Deployment
-		if d, err = a.scaling.Deployments(t.ref.Namespace).Get(ctx, t.ref.Name, metav1.GetOptions{}); err == nil {
+		d, err = a.scaling.Deployments(t.ref.Namespace).Get(ctx, t.ref.Name, metav1.GetOptions{})
+		if err == nil {
 			parsed = readDeployment(d)
 		}
 	}

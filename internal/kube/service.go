@@ -73,7 +73,8 @@ func readService(s *corev1.Service) *service {
 	}
 	for _, p := range s.Spec.Ports {
 		port := kubespec.Port{Number: int(p.Port), Protocol: string(p.Protocol)}
-		if facts.Ports = append(facts.Ports, port); !port.IsTCP() {
+		facts.Ports = append(facts.Ports, port)
+		if !port.IsTCP() {
 			continue
 		}
 		target := p.TargetPort
@@ -277,7 +278,8 @@ func chooseServices(all map[string]*service, workloads []*serviceFunction) map[*
 			if result == nil || w.setting != function.AutoService && w.setting != name {
 				continue
 			}
-			if verdicts[w] = append(verdicts[w], verdict); verdict.Problem == "" {
+			verdicts[w] = append(verdicts[w], verdict)
+			if verdict.Problem == "" {
 				result.services = append(result.services, s)
 			}
 		}

@@ -169,18 +169,21 @@ func (p *Provider) watchServices(a *api, ns string) *resourceWatch {
 	read := func(o *corev1.Service) *change {
 		parsed := readService(o)
 		return &change{parsed.name, func() {
-			if p.view.putTargets(parsed); p.services != nil {
+			p.view.putTargets(parsed)
+			if p.services != nil {
 				p.services.putService(parsed)
 			}
 		}}
 	}
 	remove := func(name objectName) {
-		if p.view.putTargets(&service{name: name}); p.services != nil {
+		p.view.putTargets(&service{name: name})
+		if p.services != nil {
 			p.services.deleteService(name)
 		}
 	}
 	retain := func(names map[objectName]bool) {
-		if p.view.retainTargets(ns, names); p.services != nil {
+		p.view.retainTargets(ns, names)
+		if p.services != nil {
 			p.services.retainServices(ns, names)
 		}
 	}

@@ -54,7 +54,8 @@ func (p *Provider) StartFunctions(ctx context.Context) error {
 			for i := range list.Items {
 				found(readDeployment(&list.Items[i]).workload)
 			}
-			if o.Continue = list.Continue; o.Continue == "" {
+			o.Continue = list.Continue
+			if o.Continue == "" {
 				break
 			}
 		}
@@ -67,7 +68,8 @@ func (p *Provider) StartFunctions(ctx context.Context) error {
 			for i := range list.Items {
 				found(readStatefulSet(&list.Items[i]).workload)
 			}
-			if o.Continue = list.Continue; o.Continue == "" {
+			o.Continue = list.Continue
+			if o.Continue == "" {
 				break
 			}
 		}

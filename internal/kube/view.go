@@ -388,7 +388,8 @@ func (v *view) setHPATarget(ns *namespaceView, name string, target workloadKey) 
 	}
 	delete(ns.hpas, name)
 	if old != (workloadKey{}) {
-		if ns.hpaCount[old]--; ns.hpaCount[old] == 0 {
+		ns.hpaCount[old]--
+		if ns.hpaCount[old] == 0 {
 			delete(ns.hpaCount, old)
 		}
 		v.publish(ns, old.name)
@@ -474,7 +475,8 @@ func (ns *namespaceView) assign(p *pod) {
 		return
 	}
 	ns.unassign(p)
-	if p.workload = w; w != nil {
+	p.workload = w
+	if w != nil {
 		i, _ := slices.BinarySearchFunc(w.pods, p.info.Name, func(q *pod, name string) int { return cmp.Compare(q.info.Name, name) })
 		w.pods = slices.Insert(w.pods, i, p)
 	}

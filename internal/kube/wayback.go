@@ -67,7 +67,8 @@ func (p *Provider) keepRecords(ctx context.Context, a *api, scope string) {
 		}
 		workloads, called, leader := map[string]workloadState{}, []string{}, p.IsLeader()
 		for _, w := range p.view.snapshot(scope) {
-			switch workloads[w.id()] = w; {
+			workloads[w.id()] = w
+			switch {
 			case w.hasService:
 				viaService[w.id()] = p.requests(w.ref)
 			case w.lacksService && p.requests(w.ref) > viaService[w.id()]:
@@ -84,7 +85,8 @@ func (p *Provider) keepRecords(ctx context.Context, a *api, scope string) {
 				all.dropOutdated(workloads)
 			}
 		})
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			continue // it is logged
 		}
 		p.view.setCalled(scope, all)

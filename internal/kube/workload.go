@@ -337,7 +337,8 @@ const endpointDelay = 2 * time.Second
 func variables(c *corev1.Container) map[string]string {
 	env := make(map[string]string, len(c.Env))
 	for _, e := range c.Env {
-		if env[e.Name] = e.Value; e.ValueFrom != nil {
+		env[e.Name] = e.Value
+		if e.ValueFrom != nil {
 			env[e.Name] = "$(" + e.Name + ")"
 		}
 	}
@@ -506,7 +507,8 @@ func (p *pod) choose(r *portRule) {
 		p.info.Failure = cmp.Or(c.failure, p.containers[j].failure)
 	}
 	p.info.Failure = cmp.Or(p.info.Failure, p.containers.sidecarFailure(c))
-	if p.info.UID = string(p.uid); restarts > 0 {
+	p.info.UID = string(p.uid)
+	if restarts > 0 {
 		p.info.UID += "/" + strconv.Itoa(restarts)
 	}
 	why := c.why

@@ -76,7 +76,8 @@ func (r *definitions) process(d *definition, e *stack.Function) {
 		r.addError(e.Position, "%s: no fprocess: %s", name, adviceWithoutCommand(e))
 		return
 	}
-	if d.server = isHTTP && command != ""; d.server {
+	d.server = isHTTP && command != ""
+	if d.server {
 		if port := env["http_port"]; upstream == "" && port != "" {
 			upstream = "http://127.0.0.1:" + port
 			env["upstream_url"] = upstream
@@ -86,7 +87,10 @@ func (r *definitions) process(d *definition, e *stack.Function) {
 			d.port.unknown = upstream == "" && !portVariable.MatchString(command)
 		} else if strings.HasPrefix(upstream, "unix:") {
 			d.port.socket = upstream
-		} else if d.port.fixed = localPort(upstream); d.port.fixed != 0 && !e.BuildPort && e.Annotations["weir/max"] != "1" {
+		} else {
+			d.port.fixed = localPort(upstream)
+		}
+		if d.port.fixed != 0 && !e.BuildPort && e.Annotations["weir/max"] != "1" {
 			r.notes = append(r.notes, fmt.Sprintf("%s: upstream_url %.100q has a fixed port, so the function runs as one replica: for more, let the handler listen on $PORT", name, upstream))
 		}
 	}

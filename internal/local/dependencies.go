@@ -95,7 +95,8 @@ func (s *seat) needOfDependencies() (bytes int64) {
 	all := s.r.w.withDependencies()
 	for _, r := range s.k.p.retired {
 		if slices.Contains(r.outlasts, s.r) {
-			if lingering = append(lingering, r.w); !slices.Contains(all, r.w) {
+			lingering = append(lingering, r.w)
+			if !slices.Contains(all, r.w) {
 				all = append(all, r.w)
 			}
 		}

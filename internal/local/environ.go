@@ -36,7 +36,8 @@ func (c *Config) replicaEnviron(d *definition, ports ports, dir string) []string
 	}
 	handler["PORT"], handler[replicaVariable] = env["PORT"], dir
 	if temp := env["TMPDIR"]; temp != "" {
-		if handler["TMPDIR"] = temp; lookupSetting(env, "disk_path") == "" {
+		handler["TMPDIR"] = temp
+		if lookupSetting(env, "disk_path") == "" {
 			env["disk_path"] = temp
 		}
 	}

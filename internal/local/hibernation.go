@@ -39,7 +39,8 @@ func (r *definitions) hibernation(d *definition, e *stack.Function, cfg *watchdo
 	if d.spec.ScaleToZero && d.server && !d.ownIdleTime {
 		cfg.HandlerIdleTimeout, d.environment["handler_idle_timeout"] = d.spec.ZeroAfter, d.spec.ZeroAfter.String()
 	}
-	if d.hibernateAfter = cfg.HandlerIdleTimeout; d.hibernateAfter <= 0 {
+	d.hibernateAfter = cfg.HandlerIdleTimeout
+	if d.hibernateAfter <= 0 {
 		r.warnings = append(r.warnings, e.Position.Sprintf("%s: "+contract.Name("handler_sleep")+"=hibernate has no effect: it needs a server ("+contract.Name("mode")+"=http), and "+contract.Name("weir/zero")+"=true for an idle time", e.Name))
 		delete(d.environment, settings.Lookup(d.environment, "handler_sleep").Name) // each replica would repeat that
 	} else if dir := cfg.HibernateDir; dir != "" {
@@ -58,7 +59,8 @@ func (p *Provider) setSleep(r *replica, e contract.Event) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	h, news := &r.w.hibernation, true
-	switch e.Text = fmt.Sprintf("%.300s", e.Text); e.Kind {
+	e.Text = fmt.Sprintf("%.300s", e.Text)
+	switch e.Kind {
 	case contract.EventServing:
 		r.warnOfIgnoredSchedule()
 		r.sleep.kept, r.sleep.message, h.StopReason, news = true, "", "", false
@@ -91,7 +93,8 @@ func (w *workload) describeHibernation() function.Hibernation {
 			h.TotalBytes += r.sleep.total
 		}
 	}
-	if h.After = cmp.Or(h.After, w.def.hibernateAfter); h.After == 0 {
+	h.After = cmp.Or(h.After, w.def.hibernateAfter)
+	if h.After == 0 {
 		return function.Hibernation{}
 	}
 	return h

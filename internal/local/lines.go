@@ -45,7 +45,8 @@ func (s *startup) copyLine(line string) (text string) {
 			})
 		}
 		if prefix != nil && cfg.Command.brief() {
-			if line = line[len(prefix[0]):]; prefix[1] == "" && !s.takeFailure(line) {
+			line = line[len(prefix[0]):]
+			if prefix[1] == "" && !s.takeFailure(line) {
 				return ""
 			}
 		}

@@ -20,7 +20,8 @@ func (w *workload) maximum() int {
 // spec returns the specification of the function, with the maximum for the autoscaler.
 func (w *workload) spec() function.Spec {
 	spec := w.def.spec
-	if spec.Max = w.maximum(); w.p.cfg.Command.oneCopy() {
+	spec.Max = w.maximum()
+	if w.p.cfg.Command.oneCopy() {
 		spec.Max = min(spec.Max, max(spec.WakeReplicas(), w.want))
 	}
 	spec.Min, spec.AtStart = min(spec.Min, spec.Max), min(spec.AtStart, spec.Max)

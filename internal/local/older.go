@@ -54,7 +54,8 @@ func (s *startup) readOlder(line string) {
 	}
 	if e := olderEvent(line); e.Kind != "" {
 		// A fwatchdog with events has written the first one by now, but its goroutine may be late.
-		if s.catchUp(); !s.hasEvents {
+		s.catchUp()
+		if !s.hasEvents {
 			s.handle(e)
 		}
 	} else if p := s.r.w.p; s.open && s.given == 0 && !s.listens { // with upstream_url, no line says that the server listens

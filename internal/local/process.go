@@ -78,7 +78,8 @@ func (s *startup) startProcess(path, dir string, env []string) (*watchdogProcess
 	go func() {
 		defer close(p.done)
 		state, err := p.Wait() // cmd.Wait would close the pipes before they are read
-		if p.status.Code = state.ExitCode(); err == nil && !state.Exited() {
+		p.status.Code = state.ExitCode()
+		if err == nil && !state.Exited() {
 			p.status = process.Status{Signal: state.Sys().(syscall.WaitStatus).Signal()}
 		}
 	}()
@@ -120,11 +121,13 @@ const lockName = "lock"
 // makeDirectory creates and locks a directory for the temporary directories of the replicas.
 func makeDirectory(parent string) (dir string, lock *os.File, err error) {
 	for range 10 {
-		if dir, err = os.MkdirTemp(parent, directoryPattern); err != nil {
+		dir, err = os.MkdirTemp(parent, directoryPattern)
+		if err != nil {
 			return "", nil, fmt.Errorf("temporary directory for replicas: %w; set TMPDIR to a writable directory", err)
 		}
 		path := filepath.Join(dir, lockName)
-		if lock, err = os.OpenFile(path, os.O_CREATE|os.O_RDWR|os.O_EXCL, 0o600); err != nil {
+		lock, err = os.OpenFile(path, os.O_CREATE|os.O_RDWR|os.O_EXCL, 0o600)
+		if err != nil {
 			continue
 		}
 		// Another instance that starts at the same time may have removed the directory.

@@ -32,7 +32,8 @@ func (s *startup) followReadyPath(timeout time.Duration, done <-chan struct{}) {
 		}
 		s.mu.Unlock()
 		p.mu.Lock()
-		if ready = r.w.isStarted(r); ready && r.problem != "" {
+		ready = r.w.isStarted(r)
+		if ready && r.problem != "" {
 			r.problem, r.failure = "", ""
 			r.w.publish()
 		}

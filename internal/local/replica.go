@@ -125,7 +125,8 @@ func (r *replica) reportExit(err error, runTime, delay time.Duration) (failedCom
 			advice = ". " + exit.advice
 		}
 		public = exit.Error() + advice
-		if last.Output = exit.output; len(exit.output) > 0 {
+		last.Output = exit.output
+		if len(exit.output) > 0 {
 			output = "; last output: " + strings.Join(exit.output, " | ")
 		}
 	}

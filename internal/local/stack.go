@@ -73,7 +73,8 @@ func (r *definitions) function(e *stack.Function, namespace string) {
 	name := e.Name
 	d := &definition{source: e, port: new(serverPort), environment: maps.Clone(e.Environment), directory: e.Directory}
 	var err error
-	if d.ref, err = function.ParseRef(name, cmp.Or(e.Namespace, namespace)); err != nil || d.ref.Name != name {
+	d.ref, err = function.ParseRef(name, cmp.Or(e.Namespace, namespace))
+	if err != nil || d.ref.Name != name {
 		r.addError(e.Position, "%q in namespace %q: expected names of lower case letters, digits and '-' between them, at most 63 long", name, cmp.Or(e.Namespace, namespace))
 	}
 	for _, variable := range slices.Sorted(maps.Keys(e.Environment)) {
@@ -88,7 +89,8 @@ func (r *definitions) function(e *stack.Function, namespace string) {
 	case e.Fprocess != "":
 		r.addError(e.Position, "%s: both url and fprocess: expected url for what runs elsewhere, else fprocess", name)
 	default:
-		if d.addr = hostPort(e.URL); d.addr == "" {
+		d.addr = hostPort(e.URL)
+		if d.addr == "" {
 			r.addError(e.At("url"), "%s: url=%.100q: expected http://HOST or http://HOST:PORT, with a port from 1 to 65535", name, mask.Secrets(e.URL))
 		}
 		if len(e.Environment) > 0 {

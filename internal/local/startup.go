@@ -93,7 +93,8 @@ func (s *startup) handle(e contract.Event) {
 		s.r.complained.Store(true)
 		_ = s.process.Kill()
 	case e.Kind == contract.EventServing:
-		if s.listens = true; e.Port == 0 {
+		s.listens = true
+		if e.Port == 0 {
 			break // upstream_url has told the port already
 		}
 		if e.Port == s.given && command.serverPort() == 0 {
@@ -160,7 +161,8 @@ func (p *Provider) setProblem(r *replica, problem string, fail bool) {
 	if r.problem == "" || fail && r.problem != problem {
 		p.Event(r.def.ref, function.Event{Warning: true, Reason: "NotListening", Message: r.name + ": " + problem})
 	}
-	if r.problem = problem; fail {
+	r.problem = problem
+	if fail {
 		r.failure = problem
 	}
 	r.w.publish()

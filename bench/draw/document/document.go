@@ -64,12 +64,14 @@ func (d Content) Files(dir, document string) (map[string][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if text, err = replaceTable(text, d.Marker, d.Table); err != nil {
+	text, err = replaceTable(text, d.Marker, d.Table)
+	if err != nil {
 		return nil, fmt.Errorf("%s: %w", document, err)
 	}
 	files := map[string][]byte{document: text}
 	for name, diagram := range d.Diagrams {
-		if files[filepath.Join(dir, name)], err = diagram.Draw(); err != nil {
+		files[filepath.Join(dir, name)], err = diagram.Draw()
+		if err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
 	}

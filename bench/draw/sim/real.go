@@ -82,7 +82,8 @@ func (r *realRun) run(ctx context.Context) error {
 	if err := r.writeStack(stack, census.Addr()); err != nil {
 		return err
 	}
-	if r.addr, err = freeAddr(); err != nil {
+	r.addr, err = freeAddr()
+	if err != nil {
 		return err
 	}
 	ctx, stop := context.WithCancelCause(ctx)

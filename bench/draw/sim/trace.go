@@ -118,7 +118,8 @@ func readText(r io.Reader) (text string, err error) {
 	buffered := bufio.NewReader(r)
 	r = buffered
 	if head, _ := buffered.Peek(len(gzipMagic)); string(head) == gzipMagic {
-		if r, err = gzip.NewReader(buffered); err != nil {
+		r, err = gzip.NewReader(buffered)
+		if err != nil {
 			return "", err
 		}
 	}

@@ -44,7 +44,8 @@ func ParsePeer(text string) (netip.Prefix, bool) {
 // ParseList parses up to MaxIgnored items that are separated by commas. If one is invalid, it returns none.
 func ParseList[T any](list string, parse func(string) (T, bool)) (all []T, ok bool) {
 	for text := range strings.SplitSeq(list, ",") {
-		if text = strings.TrimSpace(text); text == "" {
+		text = strings.TrimSpace(text)
+		if text == "" {
 			continue
 		}
 		item, ok := parse(text)
@@ -58,7 +59,8 @@ func ParseList[T any](list string, parse func(string) (T, bool)) (all []T, ok bo
 
 func readList[T any](to *[]T, v value, items string, parse func(string) (T, bool)) (expected string) {
 	var ok bool
-	if *to, ok = ParseList(v.text, parse); !ok {
+	*to, ok = ParseList(v.text, parse)
+	if !ok {
 		return fmt.Sprintf("up to %d %s, separated by commas", MaxIgnored, items)
 	}
 	return ""

@@ -229,7 +229,8 @@ func (w *Writer) schedule() {
 	if sinceWrite >= batchDelay {
 		w.streak = 0
 	}
-	switch w.timed = w.needed; {
+	w.timed = w.needed
+	switch {
 	case w.needed == atOnce:
 		w.timer.Reset(0)
 	case w.needed == batched && w.streak >= maxStreak:

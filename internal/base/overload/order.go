@@ -29,7 +29,8 @@ type Order struct {
 
 // Served records that a client has stayed for its response.
 func (o *Order) Served() {
-	if o.waste *= fading; o.waste < 1-fading {
+	o.waste *= fading
+	if o.waste < 1-fading {
 		o.waste = 0
 	}
 }

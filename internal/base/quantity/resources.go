@@ -86,7 +86,8 @@ func Cause(text string) string {
 func split(text string) (digits, unit string) {
 	text = strings.TrimSpace(text)
 	unit = strings.TrimLeft(text, "0123456789.")
-	if digits = text[:len(text)-len(unit)]; len(digits) > maxLength {
+	digits = text[:len(text)-len(unit)]
+	if len(digits) > maxLength {
 		return "", text
 	}
 	return digits, strings.TrimSpace(unit)

@@ -64,7 +64,8 @@ func Duration(text string) (time.Duration, bool) {
 		if times == 0 || err != nil || d > (1<<63-1-total)/times {
 			return 0, false
 		}
-		if total += d * times; rest == "" {
+		total += d * times
+		if rest == "" {
 			return total, true
 		}
 		rest = strings.TrimPrefix(strings.TrimLeft(strings.TrimPrefix(rest, ","), " \t"), "and ")

@@ -27,7 +27,8 @@ func LocateYAMLError(text string, parse func(string) error) (line int, message s
 	}
 	whole := failure(text)
 	match := prefix.FindStringSubmatch(whole)
-	if line, _ = strconv.Atoi(match[1]); len(text) > MaxSearchedYAML {
+	line, _ = strconv.Atoi(match[1])
+	if len(text) > MaxSearchedYAML {
 		return max(1, line-1), whole[len(match[0]):]
 	}
 	return 1 + sort.Search(len(lines)-1, func(i int) bool { return failure(strings.Join(lines[:i+1], "")) == whole }), whole[len(match[0]):]

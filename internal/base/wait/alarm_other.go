@@ -12,7 +12,8 @@ func NewAlarm(ring func()) (*Alarm, error) { return &Alarm{time.AfterFunc(0, rin
 
 // Set makes the alarm ring after d, or not at all if d is 0.
 func (a *Alarm) Set(d time.Duration) {
-	if a.timer.Stop(); d > 0 {
+	a.timer.Stop()
+	if d > 0 {
 		a.timer.Reset(d)
 	}
 }

@@ -180,18 +180,21 @@ func (a *API) resend(ctx context.Context, q Async, letters []queue.DeadLetter, n
 func (a *API) parsePage(r *request) (ref function.Ref, after uint64, n int, err error) {
 	query := r.URL.Query()
 	if name := query.Get("function"); name != "" {
-		if ref, err = function.ParseRef(name, a.cfg.Namespace); err != nil {
+		ref, err = function.ParseRef(name, a.cfg.Namespace)
+		if err != nil {
 			return ref, 0, 0, err
 		}
 	}
 	if text := query.Get("after"); text != "" {
-		if after, err = strconv.ParseUint(text, 10, 64); err != nil {
+		after, err = strconv.ParseUint(text, 10, 64)
+		if err != nil {
 			return ref, 0, 0, fmt.Errorf("after=%.32q: expected the value of next from the previous page", text)
 		}
 	}
 	n = defaultPageSize
 	if text := query.Get("limit"); text != "" {
-		if n, err = strconv.Atoi(text); err != nil || n < 1 || n > maxPageSize {
+		n, err = strconv.Atoi(text)
+		if err != nil || n < 1 || n > maxPageSize {
 			return ref, 0, 0, fmt.Errorf("limit=%.32q: expected 1 to %d", text, maxPageSize)
 		}
 	}

@@ -80,12 +80,14 @@ func parseLogsQuery(q url.Values) (r logs.Request, err error) {
 		r.Since = &since
 	}
 	if text := q.Get("tail"); text != "" {
-		if r.Tail, err = strconv.Atoi(text); err != nil {
+		r.Tail, err = strconv.Atoi(text)
+		if err != nil {
 			return r, fmt.Errorf("tail=%.64q: expected a number of lines", text)
 		}
 	}
 	if text := q.Get("follow"); text != "" {
-		if r.Follow, err = strconv.ParseBool(text); err != nil {
+		r.Follow, err = strconv.ParseBool(text)
+		if err != nil {
 			return r, fmt.Errorf("follow=%.64q: expected true or false", text)
 		}
 	}

@@ -36,11 +36,13 @@ func parseHost(host string) (ref function.Ref, ok bool) {
 // one that weir does not know to be its own, so ok is also false if a route serves the request.
 func (a *API) hostRef(r *http.Request, target string) (ref function.Ref, ok bool) {
 	host := hostName(r.Host)
-	if ref, ok = parseLocalhost(host); ok {
+	ref, ok = parseLocalhost(host)
+	if ok {
 		ref = a.withoutSubdomain(ref)
 		ok = a.localhostIsFunction(ref, r, target)
-	} else if ref, ok = parseHost(host); ok {
-		ok = !a.own[ref] && (ref.Namespace != "" || !hasRoute(r, target))
+	} else {
+		ref, ok = parseHost(host)
+		ok = ok && !a.own[ref] && (ref.Namespace != "" || !hasRoute(r, target))
 	}
 	if !ok {
 		return function.Ref{}, false

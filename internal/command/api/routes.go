@@ -169,7 +169,8 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	req := &request{Request: r}
-	if req.entry = a.byHost(r, target); req.entry != nil {
+	req.entry = a.byHost(r, target)
+	if req.entry != nil {
 		req.rest = target
 		a.invoke(w, req)
 		return

@@ -121,7 +121,8 @@ func (f *statusFeed) awaitChange(ctx context.Context, to eventWriter, changed <-
 		if f.api.gateway.Draining() {
 			return false
 		}
-		if silent += drainCheckInterval; silent < keepAliveInterval {
+		silent += drainCheckInterval
+		if silent < keepAliveInterval {
 			continue
 		}
 		silent = 0

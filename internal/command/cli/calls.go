@@ -67,7 +67,8 @@ are not listed, but "weir calls show ID" finds them until their result expires, 
 			}
 		}
 		functions, err := c.functions(cmd, args...)
-		if cmd.SuggestionsMinimumDistance = 2; errors.Is(err, errNoFunction) && len(cmd.SuggestionsFor(args[0])) > 0 {
+		cmd.SuggestionsMinimumDistance = 2
+		if errors.Is(err, errNoFunction) && len(cmd.SuggestionsFor(args[0])) > 0 {
 			return noCommand(cmd, args)
 		}
 		if err != nil {

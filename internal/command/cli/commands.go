@@ -25,7 +25,8 @@ func Main(args []string, o server.Options) int {
 		return 0
 	}
 	exit := &exitError{code: 1, err: err}
-	if errors.As(err, &exit); exit.err != nil {
+	errors.As(err, &exit)
+	if exit.err != nil {
 		fmt.Fprintln(os.Stderr, "weir:", err)
 	}
 	return exit.code

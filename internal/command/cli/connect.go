@@ -102,7 +102,8 @@ func (c *connection) connect(cmd *cobra.Command) error {
 		if err != nil {
 			return usageError("--url or %s: %w", urlVariable, err)
 		}
-		if instances = slices.DeleteFunc(instances, func(i client.Instance) bool { return !i.IsAt(u) }); len(instances) == 0 {
+		instances = slices.DeleteFunc(instances, func(i client.Instance) bool { return !i.IsAt(u) })
+		if len(instances) == 0 {
 			return c.connectRemote(cmd, u, user, password)
 		}
 	}
@@ -166,7 +167,8 @@ func (c *connection) connectRemote(cmd *cobra.Command, u *url.URL, user, passwor
 	user, password = cmp.Or(user, u.User.Username()), cmp.Or(password, inURL)
 	if password == "" && client.IsLoopback(u) { // the server's own settings, as with kubectl exec
 		user = cmp.Or(user, os.Getenv("WEIR_BASIC_AUTH_USER"))
-		if password, err = passwordFrom(os.Getenv("WEIR_BASIC_AUTH_PASSWORD"), os.Getenv("WEIR_BASIC_AUTH_PASSWORD_FILE")); err != nil {
+		password, err = passwordFrom(os.Getenv("WEIR_BASIC_AUTH_PASSWORD"), os.Getenv("WEIR_BASIC_AUTH_PASSWORD_FILE"))
+		if err != nil {
 			return err
 		}
 	}

@@ -126,7 +126,8 @@ func (o generateOptions) read() (*stack.File, error) {
 		return stack.Parse(text, name, options)
 	}
 	if o.file == "" {
-		if o.file, err = stack.Find("."); errors.Is(err, stack.ErrNoFile) {
+		o.file, err = stack.Find(".")
+		if errors.Is(err, stack.ErrNoFile) {
 			return nil, errors.New("neither stack.yaml nor stack.yml exists in this directory: name the stack file with -f")
 		} else if err != nil {
 			return nil, err

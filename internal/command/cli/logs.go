@@ -68,7 +68,8 @@ goes on while the function is at zero, and shows new replicas too; Ctrl-C ends i
 		}
 		lines := 0
 		show := func(f client.Function, m faaslogs.Message) error {
-			if lines++; format.json {
+			lines++
+			if format.json {
 				return printJSON(cmd.OutOrStdout(), m, "")
 			}
 			prefix := cmp.Or(m.Instance, f.Ref.Name)

@@ -71,7 +71,8 @@ func (c *connection) functions(cmd *cobra.Command, names ...string) (found []cli
 		return nil, err
 	}
 	if len(names) == 0 {
-		if found = c.inNamespace(all); len(found) == 0 && len(all) > 0 {
+		found = c.inNamespace(all)
+		if len(found) == 0 && len(all) > 0 {
 			return nil, fmt.Errorf("the namespace %q has no functions; these have: %s", c.namespace, shortList(namespacesOf(all)))
 		}
 		return found, nil

@@ -35,7 +35,8 @@ func (o *outputFormat) String() string {
 }
 
 func (o *outputFormat) Set(text string) error {
-	if o.json = text == "json"; !o.json && text != "text" && text != "table" {
+	o.json = text == "json"
+	if !o.json && text != "text" && text != "table" {
 		return errors.New("expected text or json")
 	}
 	return nil

@@ -121,7 +121,8 @@ func (f *runFlags) prepareRun(args []string, stdout io.Writer) (*run, error) {
 		return nil, fmt.Errorf("current directory: %w", err)
 	}
 	r := &run{stdout: stdout, unlock: func() {}, verbose: f.verbose || os.Getenv("WEIR_LOG_LEVEL") != "" || os.Getenv("WEIR_LOG_FORMAT") != ""}
-	if r.function, r.command.StartTimeout, err = f.function(args, dir); err != nil {
+	r.function, r.command.StartTimeout, err = f.function(args, dir)
+	if err != nil {
 		return nil, &exitError{code: 2, err: err}
 	}
 	r.spec, r.command.ServerPort, r.command.OneCopy = f.spec, f.serverPort, f.oneCopy(r.function)

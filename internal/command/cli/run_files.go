@@ -18,7 +18,8 @@ func (r *run) chooseFiles(f runFlags) (err error) {
 	r.passwordFile = os.Getenv("WEIR_BASIC_AUTH_PASSWORD_FILE")
 	if r.passwordFile == "" && os.Getenv("WEIR_BASIC_AUTH_PASSWORD") == "" {
 		// The one of weir up, so that the user has one password for all dashboards.
-		if r.passwordFile, _, err = server.StoredPassword(os.Getenv("WEIR_DATA_DIR")); err != nil {
+		r.passwordFile, _, err = server.StoredPassword(os.Getenv("WEIR_DATA_DIR"))
+		if err != nil {
 			return fmt.Errorf("store a password for the dashboard: %w; set WEIR_DATA_DIR to a writable directory", err)
 		}
 		r.settings["WEIR_BASIC_AUTH_PASSWORD_FILE"] = r.passwordFile
@@ -33,7 +34,8 @@ func (r *run) chooseFiles(f runFlags) (err error) {
 		identity = append(identity, r.function.Command...)
 	}
 	var dir string
-	if dir, r.unlock, err = lockRunDir(fmt.Sprintf("%s-%.6x", r.function.Name, sha256.Sum256(fmt.Appendf(nil, "%q", identity)))); err != nil {
+	dir, r.unlock, err = lockRunDir(fmt.Sprintf("%s-%.6x", r.function.Name, sha256.Sum256(fmt.Appendf(nil, "%q", identity))))
+	if err != nil {
 		return fmt.Errorf("directory for asynchronous calls: %w; set WEIR_DATA_DIR to a writable directory", err)
 	}
 	r.settings["WEIR_DATA_DIR"] = filepath.Join(dir, "data")
@@ -52,7 +54,8 @@ func lockRunDir(name string) (dir string, unlock func(), err error) {
 	}
 	dir = first
 	for n := 2; ; n++ {
-		if unlock, err = server.LockDir(dir); err == nil || n > maxSameRuns {
+		unlock, err = server.LockDir(dir)
+		if err == nil || n > maxSameRuns {
 			return dir, unlock, err
 		}
 		dir = fmt.Sprintf("%s-%d", first, n)

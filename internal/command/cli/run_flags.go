@@ -90,7 +90,8 @@ func (f *runFlags) function(args []string, dir string) (_ *stack.Function, start
 	if f.readyPath != "" {
 		fn.Environment["ready_path"] = f.readyPath
 	}
-	if check(slices.Contains(runSleeps, f.sleep), "sleep", f.sleep, "stop or hibernate"); f.changed("sleep") {
+	check(slices.Contains(runSleeps, f.sleep), "sleep", f.sleep, "stop or hibernate")
+	if f.changed("sleep") {
 		fn.Environment["handler_sleep"] = f.sleep
 	}
 	if err == nil {
@@ -112,7 +113,8 @@ func (f *runFlags) function(args []string, dir string) (_ *stack.Function, start
 	if fn.Environment["ready_path"] != "" && !f.changed("start-timeout") {
 		f.startTimeout = readyStartTimeout
 	}
-	if startTimeout = duration("start-timeout", f.startTimeout); startTimeout >= time.Minute { // requests wait for 2 minutes by default
+	startTimeout = duration("start-timeout", f.startTimeout)
+	if startTimeout >= time.Minute { // requests wait for 2 minutes by default
 		fn.Annotations["weir/hold-timeout"] = min(startTimeout+time.Minute, time.Hour).String()
 	}
 	if paths := fn.Environment["exempt_probe_paths"]; paths != "" { // the gateway decides what a health check is

@@ -67,7 +67,8 @@ func (r *run) openPorts(f runFlags, args []string) error {
 	r.command.ShowErrors = true
 	switch address := os.Getenv("WEIR_LISTEN"); {
 	case f.port >= 0:
-		if port, err = open("WEIR_LISTEN", f.port); err != nil {
+		port, err = open("WEIR_LISTEN", f.port)
+		if err != nil {
 			return fmt.Errorf("--port %d: %w; choose another port, or leave out --port", f.port, err)
 		}
 	case address != "":
@@ -75,7 +76,8 @@ func (r *run) openPorts(f runFlags, args []string) error {
 		port, _ = strconv.Atoi(text)
 		r.command.ShowErrors = strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
 	default:
-		if port, err = open("WEIR_LISTEN", append(usual, 0)...); err != nil {
+		port, err = open("WEIR_LISTEN", append(usual, 0)...)
+		if err != nil {
 			return err
 		}
 	}

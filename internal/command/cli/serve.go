@@ -49,7 +49,8 @@ func withLog(o server.Options, values map[string]string, run func(*launch) error
 
 // configure reads the settings, and creates the logger that they describe.
 func (l *launch) configure(env map[string]string) (err error) {
-	if l.config, err = server.ReadConfig(env); err != nil {
+	l.config, err = server.ReadConfig(env)
+	if err != nil {
 		return fmt.Errorf("invalid settings:\n%w", err)
 	}
 	options := &slog.HandlerOptions{Level: l.config.LogLevel}
@@ -73,7 +74,8 @@ func (l *launch) configure(env map[string]string) (err error) {
 // immediately; HUP reloads the stack.
 func (l *launch) serve() (err error) {
 	if l.config.Provider == "local" {
-		if l.config.Fwatchdog, err = findFwatchdog(l.config.Fwatchdog, l.Version, l.Commit); err != nil {
+		l.config.Fwatchdog, err = findFwatchdog(l.config.Fwatchdog, l.Version, l.Commit)
+		if err != nil {
 			return err
 		}
 	}

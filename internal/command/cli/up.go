@@ -42,7 +42,8 @@ weir listens on 127.0.0.1:8080, with its metrics on port 8082 and its dashboard 
 				return fmt.Errorf("unexpected argument %q: expected weir up [-f FILE]", args[0])
 			}
 			if file == "" {
-				if file, err = stack.Find("."); errors.Is(err, stack.ErrNoFile) {
+				file, err = stack.Find(".")
+				if errors.Is(err, stack.ErrNoFile) {
 					return fmt.Errorf("%w: create stack.yaml as `weir help up` shows, use -f FILE, or serve a program without a file with `weir run -- COMMAND`", err)
 				} else if err != nil {
 					return err

@@ -42,7 +42,8 @@ func (c *Client) listCalls(ctx context.Context, route, name string, limit int) (
 		if err := c.get(ctx, pagePath(route, name, after, limit-len(all)), &page); err != nil {
 			return nil, err
 		}
-		if all = append(append(all, page.Calls...), page.DeadLetters...); page.Next <= after {
+		all = append(append(all, page.Calls...), page.DeadLetters...)
+		if page.Next <= after {
 			break
 		}
 		after = page.Next
@@ -87,7 +88,8 @@ func (c *Client) RetryAll(ctx context.Context, name string) (resent int, failed 
 		if err := c.get(ctx, pagePath(route, name, after, pageSize), &page); err != nil {
 			return 0, nil, err
 		}
-		if left += len(page.DeadLetters); page.Next <= after {
+		left += len(page.DeadLetters)
+		if page.Next <= after {
 			break
 		}
 		after = page.Next
@@ -103,7 +105,8 @@ func (c *Client) RetryAll(ctx context.Context, name string) (resent int, failed 
 			return resent, failed, err
 		}
 		maps.Copy(failed, page.Failed)
-		if resent += page.Resent; page.Next <= after {
+		resent += page.Resent
+		if page.Next <= after {
 			break
 		}
 		after = page.Next

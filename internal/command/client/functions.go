@@ -61,7 +61,8 @@ func (c *Client) Functions(ctx context.Context) ([]Function, error) {
 	all := make([]Function, len(names))
 	for i, f := range names {
 		all[i] = Function{Client: c, Name: f.Name}
-		if all[i].Ref.Name, all[i].Ref.Namespace, _ = strings.Cut(f.Name, "."); all[i].Ref.Namespace != "" {
+		all[i].Ref.Name, all[i].Ref.Namespace, _ = strings.Cut(f.Name, ".")
+		if all[i].Ref.Namespace != "" {
 			namespaces = slices.DeleteFunc(namespaces, func(n string) bool { return n == all[i].Ref.Namespace })
 		}
 	}
@@ -95,7 +96,8 @@ func DescribeAll(ctx context.Context, functions []Function) ([]*Description, err
 	group.SetLimit(parallelRequests)
 	for i, f := range functions {
 		group.Go(func() (err error) {
-			if all[i], err = f.Describe(ctx); HasStatus(err, http.StatusNotFound) {
+			all[i], err = f.Describe(ctx)
+			if HasStatus(err, http.StatusNotFound) {
 				return nil
 			}
 			return err

@@ -165,7 +165,8 @@ func lockDataDir(dir string) (unlock func(), err error) {
 	if dir == "" {
 		return func() {}, nil
 	}
-	if unlock, err = LockDir(dir); err != nil {
+	unlock, err = LockDir(dir)
+	if err != nil {
 		return nil, fmt.Errorf("WEIR_DATA_DIR=%q: %w", dir, err)
 	}
 	return unlock, nil

@@ -78,7 +78,8 @@ func usePasswordSecret(s *Config, o Options) (stop func(), err error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
-	if s.BasicAuthPassword, err = p.Password(ctx, s.BasicAuthSecret, s.BasicAuthPassword); err != nil {
+	s.BasicAuthPassword, err = p.Password(ctx, s.BasicAuthSecret, s.BasicAuthPassword)
+	if err != nil {
 		return nil, fmt.Errorf("no password from WEIR_BASIC_AUTH_SECRET=%q: %w", s.BasicAuthSecret, err)
 	}
 	ctx, stop = context.WithCancel(context.Background())

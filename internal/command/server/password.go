@@ -58,12 +58,14 @@ func (w *Server) logLogin() {
 // configuration directory, and generates it if necessary.
 func StoredPassword(dir string) (file, password string, err error) {
 	if dir == "" {
-		if dir, err = os.UserConfigDir(); err != nil {
+		dir, err = os.UserConfigDir()
+		if err != nil {
 			return "", "", err
 		}
 		dir = filepath.Join(dir, "weir")
 	}
-	if file, err = filepath.Abs(filepath.Join(dir, passwordFile)); err != nil {
+	file, err = filepath.Abs(filepath.Join(dir, passwordFile))
+	if err != nil {
 		return "", "", err
 	}
 	if err = os.MkdirAll(dir, 0o700); err != nil {
@@ -82,7 +84,8 @@ func StoredPassword(dir string) (file, password string, err error) {
 		return "", "", err
 	}
 	text, err := io.ReadAll(io.LimitReader(f, maxPassword))
-	if password = strings.TrimSpace(string(text)); err != nil || password != "" {
+	password = strings.TrimSpace(string(text))
+	if err != nil || password != "" {
 		return file, password, err
 	}
 	password = rand.Text()

@@ -107,7 +107,8 @@ func New(s *Config, o Options) (_ *Server, err error) {
 		w.token = rand.Text()
 	}
 	w.fleet = fleet.New(fleet.Config{Log: log, Probe: &fleet.Prober{Log: log}})
-	if w.backend, err = w.newBackend(); err != nil {
+	w.backend, err = w.newBackend()
+	if err != nil {
 		return nil, err
 	}
 	w.scraper = autoscaler.NewScraper()
@@ -214,10 +215,12 @@ func (w *Server) newServer(handler http.Handler) *httpserver.Server {
 // Listen opens the ports, except those in Options.Listeners.
 func (w *Server) Listen() (err error) {
 	listen := func(variable, address string, open func(string) (net.Listener, error)) (l net.Listener) {
-		if l = w.options.Listeners[address]; l != nil || err != nil || address == "" {
+		l = w.options.Listeners[address]
+		if l != nil || err != nil || address == "" {
 			return l
 		}
-		if l, err = open(address); err != nil {
+		l, err = open(address)
+		if err != nil {
 			err = fmt.Errorf("%s: %w", variable, err)
 			return nil
 		}
@@ -333,7 +336,8 @@ func (w *Server) drain(force context.Context) {
 	var ports sync.WaitGroup
 	ports.Go(func() { _ = w.servicePorts.Shutdown(ctx) }) // gateway.Wait reports its requests
 	err := w.server.Shutdown(ctx)
-	if ports.Wait(); err != nil {
+	ports.Wait()
+	if err != nil {
 		w.logAborted(ctx, "requests aborted: still running %s")
 	}
 	calls.Wait() // asynchronous calls are also requests of the gateway

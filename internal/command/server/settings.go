@@ -125,7 +125,8 @@ func ReadConfig(env map[string]string) (*Config, error) {
 // splitList splits a text at its commas, and ignores empty parts.
 func splitList(text string) (all []string) {
 	for item := range strings.SplitSeq(text, ",") {
-		if item = strings.TrimSpace(item); item != "" {
+		item = strings.TrimSpace(item)
+		if item != "" {
 			all = append(all, item)
 		}
 	}

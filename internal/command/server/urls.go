@@ -88,7 +88,8 @@ func (w *Server) LogFunctionURLs(ctx context.Context) {
 		var added []function.Ref
 		for e := range w.fleet.All() {
 			ref := e.Function().Ref
-			if current[ref] = true; !logged[ref] {
+			current[ref] = true
+			if !logged[ref] {
 				added = append(added, ref)
 			}
 		}

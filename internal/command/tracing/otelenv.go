@@ -51,7 +51,8 @@ func (e otelEnv) isTrue(name string) bool {
 // names returns the items of a list that are among the known ones.
 func (e otelEnv) names(name string, known ...string) (found []string) {
 	for item := range strings.SplitSeq(strings.ToLower(e.get(name)), ",") {
-		switch item = strings.TrimSpace(item); {
+		item = strings.TrimSpace(item)
+		switch {
 		case item == "" || slices.Contains(found, item):
 		case slices.Contains(known, item):
 			found = append(found, item)

@@ -70,7 +70,8 @@ func (k *Classifier) isProbe(r *http.Request) bool {
 func (c *Controller) takeOwnSlot(t *Ticket) {
 	allowed := math.MaxInt
 	if t.Class == Probe {
-		if allowed = max(minProbes, c.guard.Gate.Room()); t.request.Header[contract.HeaderPeer] != nil {
+		allowed = max(minProbes, c.guard.Gate.Room())
+		if t.request.Header[contract.HeaderPeer] != nil {
 			allowed = min(allowed-1, maxProxiedProbes)
 		}
 	}
@@ -85,7 +86,8 @@ func (c *Controller) takeOwnSlot(t *Ticket) {
 
 // takeSlot takes a slot of t's class if fewer than allowed are taken. Except for a probe, it keeps the handler awake.
 func (c *Controller) takeSlot(t *Ticket, now time.Time, allowed int) bool {
-	if t.hasSlot = c.slots[t.Class].TryAt(now, allowed) == nil; t.hasSlot && t.Class != Probe {
+	t.hasSlot = c.slots[t.Class].TryAt(now, allowed) == nil
+	if t.hasSlot && t.Class != Probe {
 		c.Handler.BeginRequest(t.request)
 	}
 	return t.hasSlot

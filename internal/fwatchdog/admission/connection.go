@@ -60,7 +60,8 @@ type bodyBudget struct{ bytes atomic.Int64 }
 // buffer lets a long body arrive, because a disconnect can be detected only after that, and returns the bytes that it has
 // counted. If there is not enough memory, a disconnect is detected when the request starts.
 func (b *bodyBudget) buffer(rw http.ResponseWriter, r *http.Request) (size int64) {
-	if size = min(r.ContentLength, maxBuffered); size < 0 {
+	size = min(r.ContentLength, maxBuffered)
+	if size < 0 {
 		size = maxBuffered
 	}
 	if size <= shortBody {

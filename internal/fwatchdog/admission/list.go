@@ -46,7 +46,8 @@ func (l *waitList) init() { l.divider = l.all.PushBack(nil) }
 func (l *waitList) add(t *Ticket, lacks Cause, now time.Time) *waiter {
 	l.integrate(now)
 	w := &waiter{Ticket: t, progress: progress{lacks: lacks, since: l.now}, changed: make(chan struct{}, 1)}
-	if w.element = l.all.PushBack(w); lacks != Slot {
+	w.element = l.all.PushBack(w)
+	if lacks != Slot {
 		l.all.MoveBefore(w.element, l.divider)
 	}
 	l.tally(w, lacks, 1)
@@ -62,8 +63,11 @@ func (l *waitList) update(w *waiter, lacks Cause, err error, now time.Time) {
 	l.tally(w, w.lacks, -1)
 	if lacks == none {
 		l.all.Remove(w.element)
-	} else if l.tally(w, lacks, 1); w.lacks == Slot {
-		l.all.MoveBefore(w.element, l.divider)
+	} else {
+		l.tally(w, lacks, 1)
+		if w.lacks == Slot {
+			l.all.MoveBefore(w.element, l.divider)
+		}
 	}
 	w.waited[w.lacks] += l.now.Sub(w.since)
 	w.lacks, w.err, w.since = lacks, err, l.now
@@ -74,7 +78,8 @@ func (l *waitList) update(w *waiter, lacks Cause, err error, now time.Time) {
 }
 
 func (l *waitList) tally(w *waiter, cause Cause, n int) {
-	if l.count[cause] += n; w.Class == Limited {
+	l.count[cause] += n
+	if w.Class == Limited {
 		l.load[cause] += n
 	}
 }
@@ -98,7 +103,8 @@ func (l *waitList) withSlot(now time.Time) iter.Seq[*waiter] {
 		}
 		for e != nil && e != l.divider {
 			w := e.Value.(*waiter)
-			if e = next(e); !yield(w) {
+			e = next(e)
+			if !yield(w) {
 				return
 			}
 		}

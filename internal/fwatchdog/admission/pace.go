@@ -31,7 +31,8 @@ func (p *pace) observe(t *Ticket, now time.Time) {
 	mean := cmp.Or(math.Float64frombits(p.mean.Load()), d.Seconds())
 	p.mean.Store(math.Float64bits(mean + (d.Seconds()-mean)/16))
 	if p.auto != nil {
-		if p.auto.Observe(d); t.TimedOut {
+		p.auto.Observe(d)
+		if t.TimedOut {
 			p.auto.ObserveTimeout()
 		}
 	}
@@ -55,7 +56,8 @@ func (c *Controller) newAutoLimit() *limiter.AutoLimit {
 		return s.Waiting[Start] + s.Held()
 	}
 	a.OnChange = func(change limiter.Change) {
-		if c.reconsider(); c.OnLimit != nil {
+		c.reconsider()
+		if c.OnLimit != nil {
 			c.OnLimit(change)
 		}
 	}

@@ -117,14 +117,16 @@ func (c *call) start(deadline time.Time, stderr stderrTarget) error {
 
 func (c *call) openPipes(spec *process.Spec, stderr stderrTarget) (err error) {
 	if c.body != nil || len(c.input) > 0 || c.longInput != nil {
-		if spec.Stdin, c.stdin, err = os.Pipe(); err != nil {
+		spec.Stdin, c.stdin, err = os.Pipe()
+		if err != nil {
 			return err
 		}
 		if err = c.fillStdin(); err != nil {
 			return err
 		}
 	}
-	if c.stdout, spec.Stdout, err = newOutput(); err != nil {
+	c.stdout, spec.Stdout, err = newOutput()
+	if err != nil {
 		return err
 	}
 	switch stderr {
@@ -158,7 +160,8 @@ func (c *call) fillStdin() error {
 	if err != nil {
 		return err
 	}
-	if c.input = c.input[n:]; len(c.input) == 0 {
+	c.input = c.input[n:]
+	if len(c.input) == 0 {
 		err = c.stdin.Close()
 		c.stdin = nil
 	}
@@ -310,7 +313,8 @@ func (c *call) sendBody() {
 	processReads, total := true, int64(0)
 	for {
 		n, err := c.body.Read(buf[:])
-		if total += int64(n); c.h.MaxBody > 0 && c.h.Mode == Streaming && total > c.h.MaxBody {
+		total += int64(n)
+		if c.h.MaxBody > 0 && c.h.Mode == Streaming && total > c.h.MaxBody {
 			err = requestbody.ErrTooLarge
 			n = 0
 		}

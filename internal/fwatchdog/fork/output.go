@@ -97,7 +97,8 @@ func (o *output) readAvailable(p []byte) (n int) {
 	_ = o.raw.Control(func(fd uintptr) {
 		for {
 			var err error
-			if n, err = unix.Read(int(fd), p); !errors.Is(err, unix.EINTR) {
+			n, err = unix.Read(int(fd), p)
+			if !errors.Is(err, unix.EINTR) {
 				return
 			}
 		}

@@ -162,7 +162,8 @@ func (g *Guard) newDiskSampler(cfg Config) *sampler {
 
 func (g *Guard) newSampler(cfg Config, all ...*monitor) *sampler {
 	for _, m := range all {
-		if m.isDefault = cfg.Defaults[m.kind]; !m.isDefault {
+		m.isDefault = cfg.Defaults[m.kind]
+		if !m.isDefault {
 			m.rest.policy = restIgnored
 		}
 	}
@@ -277,7 +278,8 @@ func (s *sampler) sample(now time.Time) {
 	}
 	g.nearlyOut.Store(g.samplers[0].allowed.nearlyOut)
 	g.Gate.change(func() {
-		if g.Gate.allowed = g.samplers[0].allowed.and(g.samplers[1].allowed); estimates {
+		g.Gate.allowed = g.samplers[0].allowed.and(g.samplers[1].allowed)
+		if estimates {
 			r.used[bytes] -= float64(o.waiting) * minMemory // their connections are no growth of the running requests
 			g.Gate.estimate.update(r)
 		}

@@ -182,7 +182,8 @@ const usedUpShare = 0.98
 // allow returns what the last sample allows. o is the load right before it.
 func (m *monitor) allow(o load, now time.Time) allowance {
 	a := allowAll
-	if a.resource = m.kind; m.perRequest > 0 {
+	a.resource = m.kind
+	if m.perRequest > 0 {
 		a.running = count(float64(o.running) + m.remaining/m.perRequest)
 	}
 	if free, _ := resource.Nearest(m.samples); m.perWaiter > 0 {
@@ -251,7 +252,8 @@ func (m *monitor) addTo(r *reading) {
 	}
 	if m.kind == Memory {
 		_, limit := resource.Nearest(m.samples)
-		if r.memoryLimit = float64(limit); m.threshold.Absolute() {
+		r.memoryLimit = float64(limit)
+		if m.threshold.Absolute() {
 			r.memoryLimit = m.used + m.remaining
 		}
 	}

@@ -30,7 +30,8 @@ func nameOf(r Request) routeName {
 	}
 	name, n, end := routeName{writes: r.writes()}, 0, -1
 	for part := range strings.SplitSeq(r.Path, "/") {
-		switch end += 1 + len(part); {
+		end += 1 + len(part)
+		switch {
 		case part == "":
 			continue
 		case n == 0 && end <= maxPart && (part == "api" || len(part) == 2 && part[0] == 'v' && isDigit(part[1])):
@@ -42,7 +43,8 @@ func nameOf(r Request) routeName {
 			}
 			part = anyPart
 		}
-		if name.parts[n], n = part, n+1; n == len(name.parts) {
+		name.parts[n], n = part, n+1
+		if n == len(name.parts) {
 			break
 		}
 	}

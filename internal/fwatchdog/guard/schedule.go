@@ -104,7 +104,8 @@ func (g *Guard) plan(now time.Time, load load) (interval time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	ended := load.finished - g.finished
-	if g.steady++; ended == 0 && load.open() == 0 {
+	g.steady++
+	if ended == 0 && load.open() == 0 {
 		g.steady = 0
 	}
 	switch {

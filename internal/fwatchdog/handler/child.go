@@ -120,7 +120,8 @@ func (s *Supervisor) startProcess() (err error) {
 	l, environ := &launch{}, s.cfg.Environ
 	var event Launch
 	if s.cfg.FindPort {
-		if event.Port, environ, err = s.prepareFinder(l); err != nil {
+		event.Port, environ, err = s.prepareFinder(l)
+		if err != nil {
 			return err
 		}
 	}

@@ -132,7 +132,8 @@ type portFinder struct {
 
 // prepareFinder sets l.finder, and returns the handler's PORT and its environment. Call it before the handler starts.
 func (s *Supervisor) prepareFinder(l *launch) (port uint16, environ []string, err error) {
-	if port, err = s.portForHandler(); err != nil {
+	port, err = s.portForHandler()
+	if err != nil {
 		return 0, nil, fmt.Errorf("free port for the handler: %w", err)
 	}
 	scanner := proctable.NewScanner(port)
@@ -194,7 +195,8 @@ func (f *portFinder) watch(ctx context.Context, refusals <-chan struct{}) {
 		case <-time.After(pause):
 		}
 		f.find(ctx)
-		switch pause *= 2; {
+		pause *= 2
+		switch {
 		case time.Since(began) >= watchTime:
 			pause = lateScanPause
 		case f.closed():
@@ -224,7 +226,8 @@ func (f *portFinder) update() {
 		if open[port] != nil || len(open) >= maxPorts && port != f.given {
 			continue
 		}
-		if open[port] = f.ports[port]; open[port] != nil {
+		open[port] = f.ports[port]
+		if open[port] != nil {
 			continue
 		}
 		p := &handlerPort{address: connectAddress(l), kind: portSilent, opened: time.Now(), loading: time.Now(), random: f.isRandom(port)}

@@ -55,7 +55,8 @@ func (s *Supervisor) BeginJob(r *http.Request, light bool) (j *Job, ok bool) {
 		return nil, false
 	}
 	j = &Job{light: light, mayWrite: !light || !isRepeatable(r), began: time.Now(), stalled: s.Stalled()}
-	if l.running[j] = (struct{}{}); !light {
+	l.running[j] = (struct{}{})
+	if !light {
 		l.limited++
 		l.count++
 	}
@@ -93,7 +94,8 @@ func (s *Supervisor) EndJob(j *Job) {
 // remove reports whether j was among the running jobs.
 func (l *jobList) remove(j *Job) bool {
 	_, found := l.running[j]
-	if delete(l.running, j); found && !j.light {
+	delete(l.running, j)
+	if found && !j.light {
 		l.limited--
 	}
 	if j.mayWrite {

@@ -113,7 +113,8 @@ func (n *neighbors) vet(ctx context.Context) (holds func() bool, err error) {
 // awaitIntruder is watch.Check that waits until no neighbor listens.
 func (n *neighbors) awaitIntruder(ctx context.Context, watch *claim.Watch) (holds func() bool, waited bool, err error) {
 	for deadline := time.Now().Add(intruderTime); ; waited = true {
-		if holds, err = watch.Check(); err == nil {
+		holds, err = watch.Check()
+		if err == nil {
 			return holds, waited, nil
 		}
 		if time.Now().After(deadline) {

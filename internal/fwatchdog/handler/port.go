@@ -27,7 +27,8 @@ func (s *Supervisor) portForHandler() (uint16, error) {
 			return port, nil
 		}
 	}
-	if s.port, err = handlerPorts.Reserve(); err != nil {
+	s.port, err = handlerPorts.Reserve()
+	if err != nil {
 		return tryPort(0) // a security policy may allow only ephemeral ports
 	}
 	return uint16(s.port.Number), nil

@@ -48,7 +48,8 @@ func (s *Supervisor) watchCount(ctx context.Context, work *workWatch, finished c
 			close(finished)
 			return
 		}
-		if s.postpone(err); !reported && err != errDraining {
+		s.postpone(err)
+		if !reported && err != errDraining {
 			reported = true
 			s.cfg.OnEvent(Postponement{err})
 		}
@@ -118,7 +119,8 @@ func (s *Supervisor) passLight(ctx context.Context) {
 func (s *Supervisor) postpone(cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.jobs.retry = time.Now().Add(max(minRetry, retryFactor*time.Since(s.entered))); cause != errOverdue {
+	s.jobs.retry = time.Now().Add(max(minRetry, retryFactor*time.Since(s.entered)))
+	if cause != errOverdue {
 		s.jobs.retryIdle = s.jobs.retry
 	}
 	s.enterLocked(Serving)

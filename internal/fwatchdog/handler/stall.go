@@ -24,7 +24,8 @@ type stopwatch struct {
 func (w *stopwatch) run(on bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.past, w.since = w.totalLocked(), (time.Time{}); on {
+	w.past, w.since = w.totalLocked(), (time.Time{})
+	if on {
 		w.since = time.Now()
 	}
 }

@@ -166,7 +166,8 @@ func (c *classifier) open(s *sockdiag.TCP, now time.Time) {
 	default:
 		v := newVisit(s, t, conn.firstSeen)
 		patience, places := c.probes.patience(v)
-		if conn.held = t < v.at+patience && c.held[conn.endpoint] < places; conn.held {
+		conn.held = t < v.at+patience && c.held[conn.endpoint] < places
+		if conn.held {
 			c.held[conn.endpoint]++
 			return
 		}
@@ -193,7 +194,8 @@ func (c *classifier) passedOn(conn *connection, s *sockdiag.TCP, d sockdiag.Coun
 	}
 	all := true
 	for i := range d.DataIn {
-		if v.blur = 0; i+1 < d.DataIn {
+		v.blur = 0
+		if i+1 < d.DataIn {
 			v.blur = max(0, v.at-c.previousDump)
 		}
 		all = c.probes.explain(v) && all
@@ -219,7 +221,8 @@ func (c *classifier) judge(conn *connection, s *sockdiag.TCP, t time.Duration, c
 		conn.judged, conn.pingSince = s.Counters, 0
 		return
 	} else if are && !closed {
-		if conn.pingSince = cmp.Or(conn.pingSince, t); t-conn.pingSince < pingTime {
+		conn.pingSince = cmp.Or(conn.pingSince, t)
+		if t-conn.pingSince < pingTime {
 			return
 		}
 	}
@@ -236,8 +239,10 @@ func (c *classifier) judge(conn *connection, s *sockdiag.TCP, t time.Duration, c
 	if waited && d.Out > maxHeartbeat {
 		c.responded(conn, t-s.SinceOut)
 	}
-	if conn.waitsUntil = 0; peerSentLast(s, d, waited, http) {
-		if conn.ask(s, d, waited); http || onlyHandshake(s) {
+	conn.waitsUntil = 0
+	if peerSentLast(s, d, waited, http) {
+		conn.ask(s, d, waited)
+		if http || onlyHandshake(s) {
 			conn.speaksHTTP()
 		}
 	}
@@ -365,7 +370,8 @@ func (c *classifier) report(now time.Time, withPeers bool) report {
 	}
 	for _, conn := range c.connections {
 		if state := c.busy(conn, t); state != "" {
-			if r.inFlight++; !c.isLoad(conn, t) {
+			r.inFlight++
+			if !c.isLoad(conn, t) {
 				r.idle++
 			}
 			add(peerActivity{conn.endpoint, state, c.start.Add(max(conn.active, conn.firstSeen))})

@@ -78,7 +78,8 @@ func (ps *probes) learnCompanions(p *probe, now time.Duration) {
 		})
 		var s *series
 		if i := slices.IndexFunc(missing, func(s *series) bool { return p.alike(&s.last, v) }); i >= 0 {
-			if s = missing[i]; !wanted && !s.active {
+			s = missing[i]
+			if !wanted && !s.active {
 				continue
 			}
 			missing = slices.Delete(missing, i, i+1)
@@ -91,7 +92,8 @@ func (ps *probes) learnCompanions(p *probe, now time.Duration) {
 		s.trust = min(s.trust+1, maxTrust)
 		if !s.active {
 			s.last, s.due, s.wasDue = *v, v.at+p.period, v.at
-			if s.active = s.trust == maxTrust || early && s.trust >= earlyTrust; s.active {
+			s.active = s.trust == maxTrust || early && s.trust >= earlyTrust
+			if s.active {
 				s.trust = max(s.trust, maxTrust/2)
 				ps.catchUp(s)
 			}

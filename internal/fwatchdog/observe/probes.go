@@ -229,7 +229,8 @@ func (ps *probes) explain(v visit) bool {
 	}
 	switch {
 	case best == nil:
-		if v.probe = ps.find(v); v.probe != nil {
+		v.probe = ps.find(v)
+		if v.probe != nil {
 			v.role = roleProbe
 		} else {
 			ps.noteSurplus(&v)
@@ -350,12 +351,14 @@ func (ps *probes) recurs(p *probe, v *visit, periods int) (worst time.Duration, 
 		for i := range ps.history {
 			if h := &ps.history[i]; h.role == roleClient && p.alike(h, v) {
 				distance := (v.at - time.Duration(n)*p.period - h.at).Abs()
-				if off = min(off, distance); distance < p.period/2 {
+				off = min(off, distance)
+				if distance < p.period/2 {
 					crowd++
 				}
 			}
 		}
-		if worst = max(worst, off); worst > p.jitter || crowd > (1+maxCompanions/2)*len(ps.all) {
+		worst = max(worst, off)
+		if worst > p.jitter || crowd > (1+maxCompanions/2)*len(ps.all) {
 			return 0, false
 		}
 	}

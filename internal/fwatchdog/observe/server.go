@@ -58,7 +58,8 @@ func (c *clients) track(conn net.Conn, state http.ConnState) {
 	if state != http.StateNew {
 		return
 	}
-	if c.all = append(c.all, conn); len(c.all) <= maxClients {
+	c.all = append(c.all, conn)
+	if len(c.all) <= maxClients {
 		return
 	}
 	peer := func(conn net.Conn) netip.Addr { return conn.RemoteAddr().(*net.TCPAddr).AddrPort().Addr() }

@@ -147,7 +147,8 @@ func (s *Scheduler) look() {
 	defer s.mu.Unlock()
 	now, step := time.Now(), max(0, s.free-free)
 	changed := max(free-s.measuredFree, s.measuredFree-free) > limit/measureSteps
-	if s.free = free; changed {
+	s.free = free
+	if changed {
 		s.changed, s.measuredFree = now, free
 	} else {
 		step = 0
@@ -169,7 +170,8 @@ func (s *Scheduler) schedule(at situation, now time.Time) {
 	at.known = slices.Max(s.peaks[:])
 	states := make([]state, len(s.jobs))
 	for i, j := range s.jobs {
-		if states[i] = j.state(now); !states[i].growing || j.Ended() {
+		states[i] = j.state(now)
+		if !states[i].growing || j.Ended() {
 			at.known = max(at.known, j.peak)
 		}
 	}
@@ -199,13 +201,15 @@ func (s *Scheduler) setPaused(j *Job, paused bool, now time.Time) {
 	case paused:
 		j.pause()
 		s.stats.Pauses++
-		if s.stats.Paused++; s.stats.Paused == 1 {
+		s.stats.Paused++
+		if s.stats.Paused == 1 {
 			s.OnPause(true)
 		}
 	case j.Paused():
 		j.resume(now)
 		s.changed = now
-		if s.stats.Paused--; s.stats.Paused == 0 {
+		s.stats.Paused--
+		if s.stats.Paused == 0 {
 			s.OnPause(false)
 		}
 	}

@@ -89,7 +89,8 @@ func openSocket(port int) (fd int, address unix.Sockaddr, err error) {
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	address = &unix.SockaddrInet6{Port: port}
-	if fd, err = unix.Socket(unix.AF_INET6, unix.SOCK_STREAM, 0); err == nil {
+	fd, err = unix.Socket(unix.AF_INET6, unix.SOCK_STREAM, 0)
+	if err == nil {
 		_ = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_V6ONLY, 0) // the system's default may leave out IPv4
 	} else {
 		address = &unix.SockaddrInet4{Port: port}

@@ -39,7 +39,8 @@ func (f *File) Remove() {
 func Create(dir string) (*File, error) {
 	file, err := os.OpenFile(dir, os.O_RDWR|os.O_EXCL|unix.O_TMPFILE, 0)
 	if errors.Is(err, unix.EOPNOTSUPP) { // NFS, FUSE, and overlayfs before Linux 6.10
-		if file, err = os.OpenFile(filepath.Join(dir, ".fwatchdog-"+rand.Text()), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0); err == nil {
+		file, err = os.OpenFile(filepath.Join(dir, ".fwatchdog-"+rand.Text()), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0)
+		if err == nil {
 			_ = os.Remove(file.Name())
 		}
 	}

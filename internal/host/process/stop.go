@@ -151,7 +151,8 @@ func (c *Child) remaining() (filters, others []proctable.Process) {
 func (c *Child) Stop(grace, filterTime time.Duration) (killed bool) {
 	c.Terminate()
 	if len(c.spared) > 0 {
-		if killed = !await(grace, nil, func() bool { _, others := c.remaining(); return len(others) == 0 }); killed {
+		killed = !await(grace, nil, func() bool { _, others := c.remaining(); return len(others) == 0 })
+		if killed {
 			c.KillBackground()
 		}
 		await(filterTime, nil, func() bool { filters, _ := c.remaining(); return len(filters) == 0 })

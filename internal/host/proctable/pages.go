@@ -61,7 +61,8 @@ func parseMappings(smaps string) (all []Mapping, err error) {
 		switch f := strings.Fields(line); {
 		case len(f) >= 5 && !strings.HasSuffix(f[0], ":"):
 			all = append(all, Mapping{Permissions: f[1], Name: strings.Join(f[5:], " "), Written: true})
-			if m = &all[len(all)-1]; f[4] != "0" {
+			m = &all[len(all)-1]
+			if f[4] != "0" {
 				m.file = f[3] + " " + f[4]
 			}
 			if _, err := fmt.Sscanf(f[0], "%x-%x", &m.Start, &m.End); err != nil || m.Start >= m.End {

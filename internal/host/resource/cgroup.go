@@ -92,7 +92,8 @@ func (c *cgroup) locate() error {
 		return fmt.Errorf("proc/self/cgroup: no %s controller: %w", c.controller, errNoController)
 	}
 	large := files{root: c.root} // with its own buffer, which is large and not needed later
-	if text, err = large.text("proc/self/mountinfo"); err != nil {
+	text, err = large.text("proc/self/mountinfo")
+	if err != nil {
 		return err
 	}
 	dir, top := "", ""
@@ -208,7 +209,8 @@ func (m mount) find(c *cgroup, name string) (dir string, ok bool) {
 	below, ok := strings.CutPrefix(name, m.root)
 	if ok && (below == "" || below[0] == '/' || strings.HasSuffix(m.root, "/")) {
 		dir = m.dir
-		if below = strings.Trim(below, "/"); below != "" {
+		below = strings.Trim(below, "/")
+		if below != "" {
 			dir = strings.TrimPrefix(m.dir+"/"+below, "./")
 		}
 		// Stat returns an error for names that contain "..".
@@ -286,7 +288,8 @@ func (p *pids) readLevels(dst []Sample) ([]Sample, error) {
 }
 
 func (p *pids) readLevel(dir string, own bool) (s Sample, err error) {
-	if s.Limit, err = p.limit(dir + "/pids.max"); err != nil {
+	s.Limit, err = p.limit(dir + "/pids.max")
+	if err != nil {
 		return s, err
 	}
 	if p.hostLimit > 0 && s.Limit >= p.hostLimit {

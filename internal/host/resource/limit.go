@@ -14,8 +14,11 @@ func memoryLimit(source Source) int64 {
 	var samples []Sample
 	if m, ok := source.(*memory); !ok {
 		samples, _ = source.Read(nil)
-	} else if samples, _ = m.readCgroups(nil); len(samples) > 0 || m.isRoot() {
-		samples = append(samples, Sample{Limit: m.hostTotal}) // not what is available at this moment
+	} else {
+		samples, _ = m.readCgroups(nil)
+		if len(samples) > 0 || m.isRoot() {
+			samples = append(samples, Sample{Limit: m.hostTotal}) // not what is available at this moment
+		}
 	}
 	var lowest uint64
 	for _, s := range samples {

@@ -13,7 +13,8 @@ func newMachineMemory(fs.FS) machineMemory { return readMachineMemory }
 // gopsutil starts vm_stat for each sample if cgo is off. It also counts active caches and memory that
 // can be compressed as used, so that a healthy Mac looks much fuller than it is.
 func readMachineMemory() (total, available uint64, err error) {
-	if total, err = unix.SysctlUint64("hw.memsize"); err != nil {
+	total, err = unix.SysctlUint64("hw.memsize")
+	if err != nil {
 		return 0, 0, fmt.Errorf("sysctl hw.memsize: %w", err)
 	}
 	percent, err := unix.SysctlUint32("kern.memorystatus_level")

@@ -28,7 +28,8 @@ func newMachineMemory(root fs.FS) machineMemory {
 		}
 		total, available = total<<10, available<<10
 		if !noZFS.allowed() {
-			if text, err = f.text("proc/spl/kstat/zfs/arcstats"); errors.Is(err, fs.ErrNotExist) {
+			text, err = f.text("proc/spl/kstat/zfs/arcstats")
+			if errors.Is(err, fs.ErrNotExist) {
 				noZFS = reuseFor(locateInterval - 1)
 			}
 			available += zfsCache(text, total)

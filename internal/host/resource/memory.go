@@ -117,7 +117,8 @@ func (m *memory) readLevel(dir string, own bool) (s Sample, err error) {
 	if m.v2 {
 		usage, limit, caches = "/memory.current", "/memory.max", cachesV2
 	}
-	if s.Limit, err = m.limit(dir + limit); err != nil {
+	s.Limit, err = m.limit(dir + limit)
+	if err != nil {
 		return s, err
 	}
 	if m.v2 && !m.ignoreHigh {
@@ -127,10 +128,12 @@ func (m *memory) readLevel(dir string, own bool) (s Sample, err error) {
 			s.Limit = high
 		}
 	}
-	if s.Limit = m.effective(s.Limit); s.Limit == 0 && !own {
+	s.Limit = m.effective(s.Limit)
+	if s.Limit == 0 && !own {
 		return s, nil
 	}
-	if s.Used, err = m.number(dir + usage); err != nil {
+	s.Used, err = m.number(dir + usage)
+	if err != nil {
 		return s, incomplete(err)
 	}
 	stat, err := m.text(dir + "/memory.stat")

@@ -22,7 +22,8 @@ func (q query) run(buffer []byte, visit func(report []byte) error) (err error) {
 		shared.Lock()
 		defer shared.Unlock()
 		if !shared.open {
-			if shared.fd, err = openNetlink(0); err != nil {
+			shared.fd, err = openNetlink(0)
+			if err != nil {
 				return err
 			}
 			shared.open = true

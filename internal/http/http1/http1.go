@@ -179,7 +179,8 @@ func scanField(text string) (name, value string, end int) {
 	if i == len(text) || text[i] != ':' {
 		return "", "", 0
 	}
-	if name = text[:i]; wrongCase != 0 {
+	name = text[:i]
+	if wrongCase != 0 {
 		name = textproto.CanonicalMIMEHeaderKey(name)
 	}
 	end = i + 1 + valueLength(text[i+1:])

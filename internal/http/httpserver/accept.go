@@ -74,7 +74,8 @@ func (s *Server) acceptEstablished(l net.Listener) {
 		fd, acceptErr := -1, error(nil)
 		syscall.ForkLock.RLock() // no process starts before CloseOnExec
 		err := raw.Control(func(listening uintptr) {
-			if fd, _, acceptErr = unix.Accept(int(listening)); acceptErr == nil {
+			fd, _, acceptErr = unix.Accept(int(listening))
+			if acceptErr == nil {
 				unix.CloseOnExec(fd)
 			}
 		})

@@ -73,7 +73,8 @@ func (b *body) read(p []byte) (n int, err error) {
 		}
 	} else {
 		n, err = b.conn.Read(p[:min(int64(len(p)), b.left)])
-		if b.left -= int64(n); b.left == 0 {
+		b.left -= int64(n)
+		if b.left == 0 {
 			err = io.EOF
 		} else if err == io.EOF {
 			err = io.ErrUnexpectedEOF
@@ -116,7 +117,8 @@ func (b *body) readTrailer() error {
 		if err != nil {
 			return err
 		}
-		if size += len(text); size > maxTrailer {
+		size += len(text)
+		if size > maxTrailer {
 			return errHeaderTooLarge
 		}
 		line, _ := http1.CutLine(string(text))

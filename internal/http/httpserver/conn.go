@@ -228,7 +228,8 @@ func (c *conn) readHead(h *head, start time.Time) error {
 // parseHead removes a complete header of n bytes from input, and parses it.
 func (c *conn) parseHead(h *head, n int) error {
 	text := string(c.input[:n])
-	if c.input = c.input[n:]; len(c.input) == 0 {
+	c.input = c.input[n:]
+	if len(c.input) == 0 {
 		c.freeInput()
 	}
 	return h.parse(text)
@@ -273,7 +274,8 @@ func (c *conn) Read(p []byte) (int, error) {
 		return c.receive(p)
 	}
 	n := copy(p, c.input)
-	if c.input = c.input[n:]; len(c.input) == 0 {
+	c.input = c.input[n:]
+	if len(c.input) == 0 {
 		c.freeInput()
 	}
 	return n, nil
@@ -307,7 +309,8 @@ func (c *conn) receive(p []byte) (int, error) {
 		if !c.prepareRead(start) {
 			return 0, os.ErrDeadlineExceeded
 		}
-		if n, err = c.socket.Read(p); !isTimeout(err) {
+		n, err = c.socket.Read(p)
+		if !isTimeout(err) {
 			return n, err
 		}
 	}
@@ -325,7 +328,8 @@ func (c *conn) await(n int) error {
 		}
 		before := arrived
 		var err error
-		if arrived, err = await(c.socket, n); !isTimeout(err) {
+		arrived, err = await(c.socket, n)
+		if !isTimeout(err) {
 			return err
 		}
 		if arrived > before {

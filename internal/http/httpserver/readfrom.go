@@ -47,7 +47,8 @@ func (w *response) writePipe(p *socket.Pipe) (int64, error) {
 	}
 	w.next = socket.More
 	err := w.flush(p.Prefix, false)
-	if w.next = socket.Unknown; err != nil {
+	w.next = socket.Unknown
+	if err != nil {
 		return 0, err
 	}
 	w.mu.Lock()

@@ -61,7 +61,8 @@ func (h *head) parse(text string) error {
 		h.minor = 1
 	case "HTTP/1.0":
 	case "HTTP/2.0":
-		if h.http2 = h.method == "PRI" && h.target == "*" && fields == "\r\n"; h.http2 {
+		h.http2 = h.method == "PRI" && h.target == "*" && fields == "\r\n"
+		if h.http2 {
 			return nil
 		}
 		return errVersion
@@ -81,7 +82,8 @@ func (h *head) parse(text string) error {
 func (h *head) parseTarget() error {
 	var err error
 	if h.method == http.MethodConnect && !strings.HasPrefix(h.target, "/") {
-		if h.url, err = url.ParseRequestURI("http://" + h.target); err == nil {
+		h.url, err = url.ParseRequestURI("http://" + h.target)
+		if err == nil {
 			h.url.Scheme = ""
 		}
 	} else if path, query, ok := splitPlainTarget(h.target); ok {
@@ -233,7 +235,8 @@ func (h *head) announcedTrailers() (http.Header, error) {
 	trailer := http.Header{}
 	for _, list := range lists {
 		for name := range strings.SplitSeq(list, ",") {
-			if name = http.CanonicalHeaderKey(strings.Trim(name, " \t")); name == "" {
+			name = http.CanonicalHeaderKey(strings.Trim(name, " \t"))
+			if name == "" {
 				continue
 			}
 			if !isTrailer(name) {

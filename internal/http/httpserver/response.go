@@ -289,7 +289,8 @@ func (w *response) beginWrite(n int) error {
 	if !allowsBody(w.status) {
 		return http.ErrBodyNotAllowed
 	}
-	if w.written += int64(n); w.length >= 0 && w.written > w.length {
+	w.written += int64(n)
+	if w.length >= 0 && w.written > w.length {
 		return http.ErrContentLength
 	}
 	return w.failed
@@ -423,7 +424,8 @@ func EndResponse(w http.ResponseWriter, wanted bool) {
 		return
 	}
 	r.awaited = wanted
-	if r.complete(); r.resets {
+	r.complete()
+	if r.resets {
 		r.conn.closeWrite()
 	}
 }
@@ -447,7 +449,8 @@ func (w *response) finish() bool {
 	if w.conn.hijacked {
 		return false
 	}
-	if w.complete(); w.failed != nil {
+	w.complete()
+	if w.failed != nil {
 		return false
 	}
 	if w.head.method != http.MethodHead && allowsBody(w.status) && w.length >= 0 && w.written != w.length {

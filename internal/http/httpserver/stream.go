@@ -50,7 +50,8 @@ func (s *stream) Write(p []byte) (written int, err error) {
 		s.read.restart() // a client that reads is not stalled
 		s.write.begin()
 		n, err := s.ResponseWriter.Write(p[written:min(len(p), written+maxFrame)])
-		if written += n; err != nil || written == len(p) {
+		written += n
+		if err != nil || written == len(p) {
 			return written, err
 		}
 	}
@@ -137,7 +138,8 @@ func (l *waitLimit) apply() {
 	if least := l.since.Add(l.least); !deadline.IsZero() && deadline.Before(least) {
 		deadline = least
 	}
-	if deadline = wait.Earlier(deadline, stall); deadline.IsZero() {
+	deadline = wait.Earlier(deadline, stall)
+	if deadline.IsZero() {
 		return
 	}
 	switch left := time.Until(deadline); {

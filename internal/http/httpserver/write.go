@@ -88,7 +88,8 @@ func (c *conn) writeFile(file *os.File, n int64) (total int64, err error) {
 	for progress := (writeProgress{at: time.Now()}); c.prepareWrite(progress.at); {
 		rest := &io.LimitedReader{R: file, N: n - total}
 		part, err := io.Copy(c.socket.Conn, rest)
-		if total += part; !isTimeout(err) {
+		total += part
+		if !isTimeout(err) {
 			return total, err
 		}
 		// Without sendfile, more may have been read than written.

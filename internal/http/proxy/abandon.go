@@ -161,7 +161,8 @@ func roundTripHidden(t *http.Transport, out *http.Request) (*http.Response, *hid
 		out.GetBody = func() (io.ReadCloser, error) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			if s.sentAll = false; client.Err() != nil {
+			s.sentAll = false
+			if client.Err() != nil {
 				return nil, client.Err() // the buffer may belong to another request by now
 			}
 			return open()
@@ -197,7 +198,8 @@ func (s *hiddenStream) awaitSent() bool {
 }
 
 func (s *hiddenStream) answer() error {
-	if <-s.done; s.err == nil {
+	<-s.done
+	if s.err == nil {
 		_ = s.response.Body.Close()
 	}
 	return s.err

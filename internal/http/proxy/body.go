@@ -87,7 +87,8 @@ func (x *exchange) readMore(flush bool) error {
 			return clientError{err}
 		}
 	}
-	if x.in.useLargeBuffer(); x.in.large != nil {
+	x.in.useLargeBuffer()
+	if x.in.large != nil {
 		x.watchUpstream()
 	}
 	return x.fill()
@@ -110,7 +111,8 @@ func (x *exchange) copyChunks() error {
 		if err := x.copyContent(size, true); err != nil {
 			return err
 		}
-		if line, err = x.chunkLine(); err != nil {
+		line, err = x.chunkLine()
+		if err != nil {
 			return err
 		}
 		if len(line) > 0 {

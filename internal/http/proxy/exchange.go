@@ -258,7 +258,8 @@ func (x *exchange) appendBufferedBody() error {
 		x.out = append(x.out, '\r', '\n')
 	}
 	var ok bool
-	if x.out, ok = appendTrailers(append(x.out, "0\r\n"...), x.r.Trailer); !ok {
+	x.out, ok = appendTrailers(append(x.out, "0\r\n"...), x.r.Trailer)
+	if !ok {
 		return &requestbody.Error{Status: http.StatusBadRequest, Err: errTrailer}
 	}
 	return nil

@@ -170,7 +170,8 @@ func (x *exchange) requestHTTP2(ctx context.Context) (*http.Request, error) {
 		return nil, &requestbody.Error{Status: http.StatusBadRequest, Err: errTarget}
 	}
 	host := cmp.Or(r.Host, x.proxy.host)
-	if path = x.proxy.base + path; strings.HasPrefix(path, "//") {
+	path = x.proxy.base + path
+	if strings.HasPrefix(path, "//") {
 		path = "//" + host + path // otherwise net/url takes the first segment for a host
 	}
 	out := (&http.Request{
@@ -206,7 +207,8 @@ func (x *exchange) headerHTTP2() http.Header {
 		}
 	}
 	for _, f := range x.request.Header {
-		if h[f.name] = nil; f.value != "" && forwardable(f.name) && f.name != "Expect" {
+		h[f.name] = nil
+		if f.value != "" && forwardable(f.name) && f.name != "Expect" {
 			h[f.name] = []string{f.value}
 		}
 	}

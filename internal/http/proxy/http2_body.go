@@ -119,7 +119,8 @@ func (s *sharedBody) read(p []byte, closed <-chan struct{}) (int, error) {
 		}
 	}
 	n := copy(p, s.rest)
-	if s.rest = s.rest[n:]; len(s.rest) > 0 {
+	s.rest = s.rest[n:]
+	if len(s.rest) > 0 {
 		return n, nil
 	}
 	return n, s.err
@@ -129,7 +130,8 @@ func (s *sharedBody) receive() {
 	n, err := s.request.r.Body.Read(s.buf)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.total += int64(n); s.request.MaxBody > 0 && s.total > s.request.MaxBody {
+	s.total += int64(n)
+	if s.request.MaxBody > 0 && s.total > s.request.MaxBody {
 		n, err = 0, requestbody.ErrTooLarge
 	}
 	s.rest, s.err = s.buf[:n], err

@@ -109,7 +109,8 @@ func matches(pattern, s string) bool {
 		return ok && s == ""
 	}
 	for ok {
-		if part, pattern, more = strings.Cut(pattern, "*"); !more {
+		part, pattern, more = strings.Cut(pattern, "*")
+		if !more {
 			return strings.HasSuffix(s, part)
 		}
 		_, s, ok = strings.Cut(s, part)

@@ -18,7 +18,8 @@ func (x *exchange) copyLong() error {
 			if err != nil {
 				return clientError{err}
 			}
-			if left -= n; n > 0 {
+			left -= n
+			if n > 0 {
 				continue
 			}
 		}
@@ -42,7 +43,8 @@ func (x *exchange) copyLong() error {
 // sent nothing.
 func (x *exchange) splice(to io.ReaderFrom, left int64) (int64, error) {
 	buffered := x.in.buffered()
-	if left -= int64(len(buffered)); left < minSplice {
+	left -= int64(len(buffered))
+	if left < minSplice {
 		return 0, nil
 	}
 	pipe := x.conn.FillPipe(left)
@@ -58,7 +60,8 @@ func (x *exchange) splice(to io.ReaderFrom, left int64) (int64, error) {
 
 // readAhead moves to a large buffer, and adds what has arrived.
 func (b *reader) readAhead() {
-	if b.useLargeBuffer(); b.large != nil && b.w < len(b.buf) {
+	b.useLargeBuffer()
+	if b.large != nil && b.w < len(b.buf) {
 		n, _ := b.src.TryRead(b.buf[b.w:])
 		b.w, b.total = b.w+n, b.total+n
 	}

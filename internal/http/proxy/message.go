@@ -207,7 +207,8 @@ func upgradeProtocols(r *http.Request) string {
 	var protocols []string
 	for _, list := range r.Header["Upgrade"] {
 		for protocol := range strings.SplitSeq(list, ",") {
-			if protocol = strings.Trim(protocol, " \t"); protocol != "" && !carriesHTTP(protocol) {
+			protocol = strings.Trim(protocol, " \t")
+			if protocol != "" && !carriesHTTP(protocol) {
 				protocols = append(protocols, protocol)
 			}
 		}
@@ -280,7 +281,8 @@ func (h *responseHead) parse(head string) error {
 	if err != nil {
 		return err
 	}
-	if h.fields, err = parseFields(h.fields, rest); err != nil {
+	h.fields, err = parseFields(h.fields, rest)
+	if err != nil {
 		return err
 	}
 	validLength, validCoding, identity := true, true, false
@@ -356,13 +358,15 @@ func parseFields(fields []field, block string) ([]field, error) {
 		name, value, next, ok := http1.NextField(rest)
 		if !ok {
 			var line string
-			if line, next = http1.CutLine(rest); line == "" {
+			line, next = http1.CutLine(rest)
+			if line == "" {
 				return fields, nil
 			}
 			if (line[0] == ' ' || line[0] == '\t') && len(fields) > 0 {
 				return parseFields(fields[:0], unfold.Replace(block))
 			}
-			if name, value, ok = strings.Cut(line, ":"); ok { // a first line that begins with a space stays invalid
+			name, value, ok = strings.Cut(line, ":")
+			if ok { // a first line that begins with a space stays invalid
 				name, value, ok = http1.CutField(strings.TrimRight(name, " \t") + ":" + value)
 			}
 		}

@@ -300,7 +300,8 @@ func (p *Proxy) dialVetted(ctx context.Context, d *net.Dialer) (c net.Conn, err 
 	for {
 		var holds func() bool
 		if p.Vet != nil {
-			if holds, err = p.Vet(ctx); err != nil {
+			holds, err = p.Vet(ctx)
+			if err != nil {
 				return nil, err
 			}
 		}
@@ -376,7 +377,8 @@ func (c *conn) SetWriteDeadline(t time.Time) error {
 func (c *conn) setDeadline(set func(net.Conn, time.Time) error, t time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.shortWait = (time.Time{}); c.interrupted.Load() {
+	c.shortWait = (time.Time{})
+	if c.interrupted.Load() {
 		return net.ErrClosed
 	}
 	return set(c.Conn.Conn, t)
@@ -405,7 +407,8 @@ func (c *conn) limitWait(now time.Time, d time.Duration, limit time.Time) {
 // writeBoth sends a and b in one system call, if the socket accepts them.
 func (c *conn) writeBoth(a, b []byte) error {
 	n, err := c.TryWriteAll([][]byte{a, b}, socket.Unknown)
-	if c.sent += int64(n); err == nil && n < len(a) {
+	c.sent += int64(n)
+	if err == nil && n < len(a) {
 		_, err = c.Write(a[n:])
 	}
 	if err == nil {

@@ -139,7 +139,8 @@ func (x *exchange) watchUpstream() {
 		socket.LimitBuffers(x.conn.Conn.Conn)
 	}
 	if x.watcher == nil && !x.awaitsWait {
-		if x.awaitsWait = httpserver.OnWriteWait(x.w, x); !x.awaitsWait {
+		x.awaitsWait = httpserver.OnWriteWait(x.w, x)
+		if !x.awaitsWait {
 			x.WriteWaits()
 		}
 	}
@@ -153,7 +154,8 @@ func (x *exchange) WriteWaits() {
 		if x.head.length >= 0 {
 			return
 		}
-		if x.transferErr = x.request.reserve(MaxTransfer); x.transferErr != nil {
+		x.transferErr = x.request.reserve(MaxTransfer)
+		if x.transferErr != nil {
 			x.conn.abort()
 			x.watcher.Disconnected()
 		}

@@ -234,7 +234,8 @@ func (p *Proxy) recognize(dated bool) (*knownServer, error) {
 	response, err := p.ask(!dated, request)
 	known := recognize(response)
 	if known != nil && known.fragments != nil {
-		if response, err = p.ask(false, known.fragments...); recognize(response) != known {
+		response, err = p.ask(false, known.fragments...)
+		if recognize(response) != known {
 			return nil, err
 		}
 	}

@@ -79,7 +79,8 @@ func (b *Buffer) grow() error {
 		return nil
 	}
 	var err *MemoryError
-	if b.blocks, err = b.memory.extend(b.blocks, int(more)); err != nil {
+	b.blocks, err = b.memory.extend(b.blocks, int(more))
+	if err != nil {
 		err.Size = max(b.size, b.expected)
 		b.head, b.size = nil, 0
 		return err
@@ -108,7 +109,8 @@ func (b *Buffer) Read(p []byte) (n int, err error) {
 		b.head = b.head[n:]
 	case len(b.blocks) > 0:
 		n = copy(p, b.blocks[0][b.offset:])
-		if b.offset += n; b.offset == len(b.blocks[0]) {
+		b.offset += n
+		if b.offset == len(b.blocks[0]) {
 			b.memory.free(b.blocks[:1])
 			b.blocks, b.offset = b.blocks[1:], 0
 		}

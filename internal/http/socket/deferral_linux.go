@@ -28,11 +28,13 @@ type deferral struct {
 }
 
 func (l *listener) countConnection() {
-	if l.count++; l.count < floodConnections {
+	l.count++
+	if l.count < floodConnections {
 		return
 	}
 	before := l.counted
-	if l.count, l.counted = 0, time.Now(); l.counted.Sub(before) > floodTime {
+	l.count, l.counted = 0, time.Now()
+	if l.counted.Sub(before) > floodTime {
 		return
 	}
 	l.mu.Lock()
@@ -54,7 +56,8 @@ func (l *listener) setDeferring(on bool) {
 		return
 	}
 	seconds := 1 // then the kernel passes on a silent connection too
-	if l.deferring = on; !on {
+	l.deferring = on
+	if !on {
 		seconds, l.until = 0, time.Now()
 	}
 	_ = (*streamRaw)(l.stream).Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_DEFER_ACCEPT, seconds) })

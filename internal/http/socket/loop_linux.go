@@ -101,7 +101,8 @@ func newLoop(mayBeBusy bool) (_ *loop, err error) {
 	l := &loop{recent: recentPoll, poller: poller{mayBeBusy: mayBeBusy}}
 	l.supervisor = time.AfterFunc(time.Hour, l.supervise)
 	l.supervisor.Stop()
-	if l.alarm, err = wait.NewAlarm(l.ring); err != nil {
+	l.alarm, err = wait.NewAlarm(l.ring)
+	if err != nil {
 		return nil, err
 	}
 	if err := l.open(); err != nil {

@@ -33,7 +33,8 @@ var startMonitor = sync.OnceValue(func() *monitor {
 	}
 	_ = unix.SetNonblock(fd, true) // lets Go's own poller wait for it
 	m := &monitor{file: os.NewFile(uintptr(fd), "epoll"), watchers: map[int32]watched{}}
-	if m.raw, err = m.file.SyscallConn(); err != nil {
+	m.raw, err = m.file.SyscallConn()
+	if err != nil {
 		return nil
 	}
 	go m.run()

@@ -58,7 +58,8 @@ func checkAll() {
 			delete(m.watchers, w)
 		}
 	}
-	if m.running = len(m.watchers) > 0; m.running {
+	m.running = len(m.watchers) > 0
+	if m.running {
 		time.AfterFunc(checkInterval, checkAll)
 	}
 	m.mu.Unlock()

@@ -81,7 +81,8 @@ func takePipe() *Pipe {
 func (p *Pipe) Free() {
 	pipes.Lock()
 	defer pipes.Unlock()
-	if p.Prefix, p.task = nil, nil; p.length > 0 {
+	p.Prefix, p.task = nil, nil
+	if p.length > 0 {
 		p.close()
 		return
 	}
@@ -129,7 +130,8 @@ func (p *Pipe) Read(b []byte) (n int, err error) {
 // Drain writes the content to s, without Prefix. It waits until the write deadline or, if wait is false,
 // returns ErrWouldBlock. Only the goroutine that has filled the Pipe may call it.
 func (p *Pipe) Drain(s *Conn, wait bool) (err error) {
-	if p.wait = wait; p.task != nil && p.task == s.Task() {
+	p.wait = wait
+	if p.task != nil && p.task == s.Task() {
 		err = s.stream.out.do(p.onDrain, p.task)
 	} else {
 		err = s.Raw.Write(p.onDrain)
@@ -151,7 +153,8 @@ func (p *Pipe) fill(fd uintptr) bool {
 func (p *Pipe) drain(fd uintptr) bool {
 	for p.length > 0 {
 		var n int
-		if n, p.errno = splice(uintptr(p.ends[0]), fd, p.length); n == 0 {
+		n, p.errno = splice(uintptr(p.ends[0]), fd, p.length)
+		if n == 0 {
 			return p.errno != unix.EAGAIN || !p.wait
 		}
 		p.length -= n

@@ -46,10 +46,12 @@ type poller struct {
 }
 
 func (p *poller) open() (err error) {
-	if p.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
+	p.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC)
+	if err != nil {
 		return err
 	}
-	if p.wakeup, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK); err != nil {
+	p.wakeup, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
+	if err != nil {
 		return errors.Join(err, unix.Close(p.epoll))
 	}
 	p.onReadable = func(uintptr) bool { return p.collect(0) }
@@ -77,11 +79,13 @@ func (p *poller) interrupt() {
 // addWork is called with the number of tasks that will run, and how many of them have got a new request.
 func (p *poller) addWork(tasks, requests int) {
 	p.yields = min(p.yields+yieldsPerRequest*requests, maxYields)
-	if p.work += tasks; p.work < busyWork || !p.mayBeBusy {
+	p.work += tasks
+	if p.work < busyWork || !p.mayBeBusy {
 		return
 	}
 	before := p.counted
-	if p.work, p.counted = 0, wait.Now(); p.file != nil && p.counted.Sub(before) < busyTime {
+	p.work, p.counted = 0, wait.Now()
+	if p.file != nil && p.counted.Sub(before) < busyTime {
 		_ = p.file.Close()
 		p.file = nil
 		runtime.Gosched() // starts a thread for Go's poller, in which this one may have waited

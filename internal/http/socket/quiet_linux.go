@@ -18,7 +18,8 @@ const quietSleep, quietRuns = 5 * time.Millisecond, 8
 func (l *loop) startSupervision() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.sinceSleep++; l.sinceSleep <= quietRuns {
+	l.sinceSleep++
+	if l.sinceSleep <= quietRuns {
 		l.setAlarm(stallTime)
 		return
 	}
@@ -60,7 +61,8 @@ func (d *side) postpone() bool {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if d.armed = l.alarmed; d.armed && !d.timed {
+	d.armed = l.alarmed
+	if d.armed && !d.timed {
 		l.postponed, d.postponed = append(l.postponed, d), true
 	}
 	return d.armed

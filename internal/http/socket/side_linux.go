@@ -40,7 +40,8 @@ func (d *side) do(attempt func(fd uintptr) bool, t *Task) (err error) {
 	s := d.stream
 	s.mu.Lock()
 	if t != nil {
-		if t.turn++; t.turn > maxTurn+t.bonus {
+		t.turn++
+		if t.turn > maxTurn+t.bonus {
 			d.ready = true
 			d.pause(t)
 		}
@@ -52,7 +53,8 @@ func (d *side) do(attempt func(fd uintptr) bool, t *Task) (err error) {
 	}
 	for err == nil {
 		d.unchanged = d.drained && !d.ready
-		if d.ready, d.drained = false, false; attempt(s.fd) {
+		d.ready, d.drained = false, false
+		if attempt(s.fd) {
 			break
 		}
 		err = d.wait(t)
@@ -88,7 +90,8 @@ func (d *side) wait(t *Task) error {
 			}
 			continue
 		}
-		if d.waiting = true; t != nil {
+		d.waiting = true
+		if t != nil {
 			d.pause(t)
 		} else {
 			s.task.WillBlock()
@@ -117,7 +120,8 @@ func (d *side) park(t *Task) {
 		return
 	}
 	d.stream.mu.Lock()
-	if d.parked = t; d.done() {
+	d.parked = t
+	if d.done() {
 		d.wake(nil)
 	}
 	d.stream.mu.Unlock()
@@ -126,7 +130,8 @@ func (d *side) park(t *Task) {
 // wake lets whoever waits continue. current is the loop that calls it, or nil.
 func (d *side) wake(current *loop) {
 	t := d.parked
-	switch d.parked = nil; {
+	d.parked = nil
+	switch {
 	case t == nil:
 		d.stream.changed.Broadcast()
 	case t.loop == current && d.waitsFirst:
@@ -146,14 +151,16 @@ func (d *side) setDeadline(deadline time.Time) error {
 		return net.ErrClosed
 	}
 	d.timed = d.timed && !deadline.Before(d.deadline)
-	if d.deadline, d.armed, d.expired = deadline, false, false; d.waiting {
+	d.deadline, d.armed, d.expired = deadline, false, false
+	if d.waiting {
 		d.arm()
 	}
 	return nil
 }
 
 func (d *side) arm() {
-	if d.armed = true; d.deadline.IsZero() {
+	d.armed = true
+	if d.deadline.IsZero() {
 		d.stopTimer()
 		return
 	}
@@ -173,13 +180,15 @@ func (d *side) arm() {
 func (d *side) checkDeadline() {
 	d.stream.mu.Lock()
 	defer d.stream.mu.Unlock()
-	if d.timed = false; d.armed && !d.stream.closed {
+	d.timed = false
+	if d.armed && !d.stream.closed {
 		d.arm()
 	}
 }
 
 func (d *side) stopTimer() {
-	if d.timed = false; d.timer != nil {
+	d.timed = false
+	if d.timer != nil {
 		d.timer.Stop()
 	}
 }

@@ -78,7 +78,8 @@ func New(c net.Conn) (*Conn, error) {
 		return nil, err
 	}
 	s := &Conn{Conn: c, Raw: raw, IsReadable: readable}
-	if s.stream, _ = c.(*stream); s.stream == nil {
+	s.stream, _ = c.(*stream)
+	if s.stream == nil {
 		_ = raw.Control(limitUnsent)
 	}
 	s.onRead, s.onWrite = s.tryRead, s.tryWrite
@@ -102,7 +103,8 @@ func (s *Conn) tryRead(fd uintptr) bool {
 			return true
 		}
 		// After an error, there may still be a response.
-		if s.request = nil; err == nil && s.readWait {
+		s.request = nil
+		if err == nil && s.readWait {
 			return false // it is too early for the response
 		}
 	}

@@ -134,7 +134,8 @@ func (s *stream) Close() error {
 	if s.closed {
 		return net.ErrClosed
 	}
-	if s.closed = true; s.watched != 0 {
+	s.closed = true
+	if s.watched != 0 {
 		s.loop.forget(s)
 	}
 	_, _, _ = syscall.RawSyscall(unix.SYS_CLOSE, s.fd, 0, 0) // does not block: SO_LINGER has no time

@@ -85,7 +85,8 @@ func (s *Conn) UseIn(t *Task) {
 		t.WillBlock()
 		return
 	}
-	if s.stream.task, s.stream.reader = t, t; t != nil && s.stream.loop != t.loop {
+	s.stream.task, s.stream.reader = t, t
+	if t != nil && s.stream.loop != t.loop {
 		s.stream.moveTo(t.loop)
 	}
 }

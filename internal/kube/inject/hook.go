@@ -29,12 +29,14 @@ func (w *workload) withHooks(old []*node) (containers []*node, repaired bool) {
 		return containers, false
 	}
 	for i, c := range old {
-		if containers[i] = w.removeHook(c); sleepOf(containers[i].get("lifecycle", "preStop")) > 0 {
+		containers[i] = w.removeHook(c)
+		if sleepOf(containers[i].get("lifecycle", "preStop")) > 0 {
 			w.warn("keeps the preStop hook of the container %.80q, whose sleep lets it write beside the pod that replaces it: "+
 				"remove the sleep, unless two pods can share the data", c.get("name"))
 		}
 	}
-	if repaired = !slices.Equal(containers, old); repaired {
+	repaired = !slices.Equal(containers, old)
+	if repaired {
 		w.warn("has one writer, so the preStop sleep of an earlier weir inject is removed: it let an old pod write beside its replacement")
 	}
 	return containers, repaired

@@ -148,7 +148,8 @@ func readAll(inputs []Input) ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		if left -= n; left < 0 {
+		left -= n
+		if left < 0 {
 			return nil, fmt.Errorf("%s: the input is larger than the limit of %d MiB: split it", input.Name, MaxInput>>20)
 		}
 		sources = append(sources, b.String())
@@ -310,7 +311,8 @@ func (r *run) object(o *node, apiVersion, kind string) (*node, error) {
 		items := slices.Clone(o.get("items").list())
 		for i, item := range items {
 			var err error
-			if items[i], err = r.object(item, strings.TrimPrefix(apiVersion, "v1"), itemKind); err != nil {
+			items[i], err = r.object(item, strings.TrimPrefix(apiVersion, "v1"), itemKind)
+			if err != nil {
 				return nil, err
 			}
 		}

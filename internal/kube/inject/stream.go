@@ -70,7 +70,8 @@ func split(source string) ([]document, error) {
 		if offset > start && err == nil {
 			var parts []document
 			parts, err = splitJSON(document{text: source[start:offset], offset: start})
-			if documents = append(documents, parts...); len(documents) > maxDocuments {
+			documents = append(documents, parts...)
+			if len(documents) > maxDocuments {
 				err = problemAt(documents[maxDocuments].offset, "the file has more than %d documents: split it", maxDocuments)
 			}
 		}

@@ -115,7 +115,8 @@ func expectAt(n *node, want kind, name string, path []string) error {
 	}
 	here := want
 	if len(path) > 0 {
-		if here = mapping; path[0] == "[]" {
+		here = mapping
+		if path[0] == "[]" {
 			here = list
 		}
 	}

@@ -120,7 +120,8 @@ func (r *yamlReader) read(y *yaml.Node, depth int) *node {
 	default:
 		n.setFields(children)
 	}
-	if n.flow = y.Style&yaml.FlowStyle != 0; n.flow {
+	n.flow = y.Style&yaml.FlowStyle != 0
+	if n.flow {
 		r.closeBracket(n, children)
 	}
 	if y.Anchor != "" {

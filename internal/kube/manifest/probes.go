@@ -68,7 +68,8 @@ func setProbeNumbers(c *core.ContainerApplyConfiguration, annotations, last map[
 		if last[n.key] == "" {
 			continue
 		}
-		if *n.field = nil; n.fallback != 0 {
+		*n.field = nil
+		if n.fallback != 0 {
 			*n.field = &n.fallback
 		}
 	}

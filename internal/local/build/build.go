@@ -207,14 +207,16 @@ func (b *builder) build(ctx context.Context, extra []string) error {
 	if err != nil {
 		return err
 	}
-	if b.env, err = image.settings(b.dir); err != nil {
+	b.env, err = image.settings(b.dir)
+	if err != nil {
 		return err
 	}
 	if b.entry.Lang == "dockerfile" && b.env["fprocess"] != "" {
 		fprocess = "" // that of template.yml is only an example
 	}
 	maps.Copy(b.env, b.entry.Environment)
-	if fprocess = cmp.Or(b.entry.Fprocess, b.entry.Environment["fprocess"], fprocess); fprocess != "" {
+	fprocess = cmp.Or(b.entry.Fprocess, b.entry.Environment["fprocess"], fprocess)
+	if fprocess != "" {
 		b.env["fprocess"] = fprocess
 	}
 	b.env["prefix_logs"] = cmp.Or(b.env["prefix_logs"], "false") // weir adds the name of the function

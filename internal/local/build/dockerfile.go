@@ -55,7 +55,8 @@ func readDockerfile(file string, args map[string]string) (*image, error) {
 		if err != nil {
 			return nil, fmt.Errorf("the Dockerfile: %w", err)
 		}
-		if last, err = d.stage(d.stages[strings.ToLower(base)], stage); err != nil {
+		last, err = d.stage(d.stages[strings.ToLower(base)], stage)
+		if err != nil {
 			return nil, fmt.Errorf("the Dockerfile: %w", err)
 		}
 		d.stages[strings.ToLower(stage.Name)] = last

@@ -94,7 +94,8 @@ func (b *builder) templateSources() (map[string][]byte, error) {
 			continue
 		}
 		path := filepath.Join(b.dir, entry.Name())
-		if files[path], err = os.ReadFile(path); err != nil {
+		files[path], err = os.ReadFile(path)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -204,7 +204,8 @@ func (p *Project) Watch(ctx context.Context, reload func()) {
 		case <-ticker.C:
 		}
 		sum, shortened := p.reader.Sum()
-		if sum = p.sourcesSum(sum); sum != last { // editors may still be writing
+		sum = p.sourcesSum(sum)
+		if sum != last { // editors may still be writing
 			last, since = sum, time.Now()
 			continue
 		}

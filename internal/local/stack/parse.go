@@ -217,7 +217,8 @@ func (p *parser) function(e entry) {
 		case "directory":
 			f.Directory = p.text(field)
 		case "lang":
-			if f.Lang = p.text(field); strings.EqualFold(f.Lang, "dockerfile") { // as in faas-cli
+			f.Lang = p.text(field)
+			if strings.EqualFold(f.Lang, "dockerfile") { // as in faas-cli
 				f.Lang = "dockerfile"
 			}
 		case "handler":

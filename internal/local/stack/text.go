@@ -48,7 +48,8 @@ func (p *parser) document(text string) *yaml.Node {
 	if err != nil && strings.Contains(text, "${") {
 		// YAML does not allow {image: ${IMAGE}}, but faas-cli does.
 		parsed = maskVariables(text)
-		if root, more, err = firstDocument(parsed); err == nil {
+		root, more, err = firstDocument(parsed)
+		if err == nil {
 			unmaskVariables(root)
 		}
 	}

@@ -54,7 +54,8 @@ func variableEnd(text string) int {
 			depth++
 			nested++
 		} else if text[i] == '}' {
-			if depth--; depth == 0 {
+			depth--
+			if depth == 0 {
 				return i + 1
 			}
 		}

@@ -166,7 +166,8 @@ func (a *Autoscaler) ownActivities(details string) map[string]Activity {
 		if decision.Reason != "" {
 			activity.Why, activity.Backlog = decision.Why(), decision.Backlog
 			m := a.currentSummary(t.ref, decision, situation)
-			if activity.Summary = m.headline; name == details {
+			activity.Summary = m.headline
+			if name == details {
 				activity.Facts = m.facts
 			}
 			all[name] = activity

@@ -232,7 +232,8 @@ func (c *collector) readRates(ctx context.Context, picked []*fleet.Pod) (sum rat
 		name := r.pod.Info().Name
 		open := int(math.Ceil(r.counters.InFlight + r.counters.Queued))
 		c.inFlight[name] = max(c.inFlight[name], open)
-		if d.Open += open; r.counters.Light > 0 && d.Open == 0 {
+		d.Open += open
+		if r.counters.Light > 0 && d.Open == 0 {
 			d.Open, d.OpenLight = 1, 1
 		}
 		d.LastStart = latest(d.LastStart, r.counters.LastStart)

@@ -135,7 +135,8 @@ func (a *Autoscaler) ownExplanation(ref function.Ref) Explanation {
 	e.Summary, e.Facts, e.Backlog = m.headline, m.facts, d.Backlog
 	e.StartSeconds = seconds(d.StartTime).Seconds()
 	e.KeptAwake, e.ActivePeers = a.explainAwake(awake, d, time.Now())
-	if e.IdleSeconds = d.Idle.Seconds(); !d.basis.hibernates {
+	e.IdleSeconds = d.Idle.Seconds()
+	if !d.basis.hibernates {
 		e.ZeroAfterSeconds = d.IdleAfter.Seconds()
 	}
 	return e

@@ -33,7 +33,8 @@ func needOf(dependents []*fleet.Entry, demand map[string][]gatewayDemand) (n Nee
 		if !runs && !hasProcess {
 			continue
 		}
-		if n.Dependents++; n.Dependents == 1 {
+		n.Dependents++
+		if n.Dependents == 1 {
 			n.By = fn.Ref
 		}
 		n.Wakes = n.Wakes || runs && !fn.Spec.Stopped

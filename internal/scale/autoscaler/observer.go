@@ -67,7 +67,8 @@ func (c *collector) readObservers(ctx context.Context) {
 		}
 	}
 	before := c.t.observed
-	if c.t.observed = nil; len(pods) == 0 {
+	c.t.observed = nil
+	if len(pods) == 0 {
 		return
 	}
 	var ignored []netip.Prefix

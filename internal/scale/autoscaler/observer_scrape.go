@@ -149,7 +149,8 @@ func parseObserved(r io.Reader, at time.Time) (Observed, error) {
 	o.Idle, o.CountsIdle = min(sum(contract.MetricObserverIdle), o.InFlight), found[contract.MetricObserverIdle] == nil
 	each(contract.MetricObserverUnsure, func(value float64, labels map[string]string) {
 		if value > 0 && unsureTexts[o.Unsure] == "" {
-			if o.Unsure = labels["reason"]; unsureTexts[o.Unsure] == "" {
+			o.Unsure = labels["reason"]
+			if unsureTexts[o.Unsure] == "" {
 				o.Unsure = unsureOther
 			}
 		}

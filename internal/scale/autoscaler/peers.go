@@ -86,7 +86,8 @@ func (p *peers) read(ctx context.Context, addresses []string) (reports []fleet.R
 		if results[i].err != nil {
 			complete, err = false, results[i].err
 			known := false
-			if current, known = p.last[address]; !known {
+			current, known = p.last[address]
+			if !known {
 				continue
 			}
 		}

@@ -88,7 +88,8 @@ func (c *Connection) state(e *fleet.Entry, now time.Time) (active time.Time, kee
 func (d *Dispatcher) addConnections(demand *fleet.Demand, now time.Time) {
 	for c := range d.lasting {
 		active, keeps := c.state(d.entry.Load(), now)
-		if demand.LastEnd = latest(demand.LastEnd, active); keeps {
+		demand.LastEnd = latest(demand.LastEnd, active)
+		if keeps {
 			name := c.endpoint.pod.Info().Name
 			pod := demand.Pods[name]
 			pod.Connections++

@@ -48,7 +48,8 @@ func (s *dependencyState) ready(d *Dispatcher, e *fleet.Entry) bool {
 			continue
 		case dependency != nil:
 			// Taken before the pods are read, so that no change is missed.
-			if changed = dependency.Changed(); dependency.StartedPods() > 0 {
+			changed = dependency.Changed()
+			if dependency.StartedPods() > 0 {
 				continue
 			}
 		}

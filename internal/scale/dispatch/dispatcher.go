@@ -131,7 +131,8 @@ func (d *Dispatcher) startRequest(w *Waiter, ready bool) (time.Time, error) {
 func (d *Dispatcher) place(w *Waiter, e *fleet.Entry, ready bool, now time.Time) error {
 	d.lastTicket++
 	w.ticket, w.arrived, w.hold = d.lastTicket, now, d.holdTime(e)
-	if w.listed = w.isIn(e.Light()); w.listed && !w.Monitor {
+	w.listed = w.isIn(e.Light())
+	if w.listed && !w.Monitor {
 		d.light.total++
 	}
 	p := d.selectFor(w, e, now)
@@ -164,7 +165,8 @@ func (d *Dispatcher) startWaiting(w *Waiter, now time.Time) {
 func (d *Dispatcher) stopWaiting(w *Waiter, now time.Time) { d.countWaiting(w, -1, now) }
 
 func (d *Dispatcher) countWaiting(w *Waiter, n int, now time.Time) {
-	switch w.waiting = n > 0; {
+	w.waiting = n > 0
+	switch {
 	case w.Monitor:
 		d.waitingMonitors += n
 	case w.waitsLight:
@@ -325,7 +327,8 @@ func (d *Dispatcher) Done(rejected bool) {
 func (d *Dispatcher) assign(w *Waiter, p *endpoint, now time.Time) {
 	w.endpoint, w.pod, w.to, w.err = p, p.pod, p.destination(w.Port, &d.connections), nil
 	w.assigned = now
-	if w.light = w.listed && d.isLightIn(w, p, now); w.light {
+	w.light = w.listed && d.isLightIn(w, p, now)
+	if w.light {
 		d.countLight(w, p, 1, now)
 		return
 	}

@@ -206,7 +206,8 @@ func (p *endpoint) recordResult(result Result, now time.Time) {
 		p.pod.MarkStopping()
 	case ResultRejected, ResultAtLimit:
 		p.rejected++
-		if p.atLimit = result == ResultAtLimit; !p.atLimit {
+		p.atLimit = result == ResultAtLimit
+		if !p.atLimit {
 			p.pod.MarkFull()
 		}
 		p.limited, p.full, p.base = true, true, p.load()

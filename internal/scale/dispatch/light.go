@@ -57,7 +57,8 @@ func (d *Dispatcher) lightEndpoint(w *Waiter, e *fleet.Entry, except *fleet.Pod,
 		if p.pod == except || !p.hasLightRoom(&c) {
 			continue
 		}
-		if anyRoom = true; w.isIn(&p.light.list) && (best == nil || p.suitsLightBetter(best)) {
+		anyRoom = true
+		if w.isIn(&p.light.list) && (best == nil || p.suitsLightBetter(best)) {
 			best = p
 		}
 	}
@@ -108,7 +109,8 @@ func (d *Dispatcher) classifyQueue(list *light.List, now time.Time) {
 	d.light.list, d.light.queued = list, 0
 	for w := d.queue.head; w != nil; w = w.next {
 		d.stopWaiting(w, now)
-		if w.listed = w.isIn(list); w.listed {
+		w.listed = w.isIn(list)
+		if w.listed {
 			d.light.queued++
 		}
 		d.startWaiting(w, now)
@@ -123,7 +125,8 @@ func (d *Dispatcher) assignLight(e *fleet.Entry, now time.Time) {
 	}
 	for next := d.queue.head; next != nil && d.light.queued > 0; {
 		w := next
-		if next = w.next; !w.listed || d.timeLeft(w, e, now) <= 0 {
+		next = w.next
+		if !w.listed || d.timeLeft(w, e, now) <= 0 {
 			continue
 		}
 		p, anyRoom := d.lightEndpoint(w, e, nil, now)

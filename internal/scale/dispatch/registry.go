@@ -135,7 +135,8 @@ func (r *Registry) For(e *fleet.Entry) *Dispatcher {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if d = r.dispatchers[ref]; d == nil {
+	d = r.dispatchers[ref]
+	if d == nil {
 		d = newDispatcher(r, e)
 		r.dispatchers[ref] = d
 	} else if !e.Deleted() && d.entry.Swap(e) != e {

@@ -155,7 +155,8 @@ func (d *Dispatcher) firstServing(e *fleet.Entry, class class) *endpoint {
 	ps := &d.endpoints
 	ps.update(e)
 	first := ps.firstStarted()
-	if ps.anyStarted = first != nil; !ps.anyStarted {
+	ps.anyStarted = first != nil
+	if !ps.anyStarted {
 		d.dependencies.reset()
 		return nil
 	}

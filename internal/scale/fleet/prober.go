@@ -419,7 +419,8 @@ func (pr *Prober) runProbe(ctx context.Context, p *Pod, r *probeRequest) {
 	defer pr.mu.Unlock()
 	s := &p.probe
 	pr.queues[s.class].active--
-	if s.lag -= s.lag / 8; out.outcome == noResponse && s.class == full || out.response.status == http.StatusTooManyRequests {
+	s.lag -= s.lag / 8
+	if out.outcome == noResponse && s.class == full || out.response.status == http.StatusTooManyRequests {
 		s.lag = max(s.lag, time.Since(s.lastAt)) // other probes may also wait for the handler's ready_path
 	}
 	s.conn = out.conn

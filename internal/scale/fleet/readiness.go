@@ -110,7 +110,8 @@ func (pr *Prober) check(ctx context.Context, p *Pod, out probeResult) bool {
 		*s = checkState{passedAt: time.Now()}
 		return !passedBefore
 	case isTimeout(err):
-		if s.timeouts++; passedBefore && s.timeouts < maxFailures {
+		s.timeouts++
+		if passedBefore && s.timeouts < maxFailures {
 			return false
 		}
 	default:

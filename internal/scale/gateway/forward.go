@@ -121,7 +121,8 @@ func (inv *invocation) serve() {
 		inv.waiter.Monitor = isMonitor(inv.r, inv.request.Path, fn)
 		inv.waiter.Impatient = fn.Spec.StartingPage && !inv.waiter.Monitor && isNavigation(inv.r)
 	}
-	if inv.callID = clientCallID(inv.r); inv.callID == "" {
+	inv.callID = clientCallID(inv.r)
+	if inv.callID == "" {
 		inv.callID = newCallID()
 	}
 	inv.request.ResponseFields.Set(contract.HeaderCallID, inv.callID)

@@ -60,7 +60,8 @@ func New(cfg Config) (*Gateway, error) {
 	}
 	g := &Gateway{cfg: cfg, transfers: transfers{room: roomFor(cfg.MemoryLimit)}}
 	var err error
-	if g.dispatch, err = dispatch.New(cfg.Config, g.forget); err != nil {
+	g.dispatch, err = dispatch.New(cfg.Config, g.forget)
+	if err != nil {
 		return nil, err
 	}
 	g.metrics = newMetrics(g.dispatch.Metrics())

@@ -9,7 +9,8 @@ import (
 // Target returns the path and query of a request as the client sent them. For CONNECT, and for a
 // target without a path, it writes an error and returns false.
 func Target(w http.ResponseWriter, r *http.Request) (target string, ok bool) {
-	if target, ok = rawTarget(r); !ok {
+	target, ok = rawTarget(r)
+	if !ok {
 		WriteText(w, http.StatusBadRequest, targetError(r))
 	}
 	return target, ok

@@ -83,7 +83,8 @@ func (s *tcpServer) forward(client net.Conn) error {
 	if err != nil && errors.Is(context.Cause(ctx), errClientGone) {
 		status, err = contract.StatusClientClosed, errClientGone
 	}
-	if stopWatching(); err != nil {
+	stopWatching()
+	if err != nil {
 		return err
 	}
 	defer upstream.Close()

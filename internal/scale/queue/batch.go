@@ -23,7 +23,8 @@ func (w *worker) addToBatch(j *job, now time.Time) {
 	if len(w.batch.jobs) == 0 {
 		w.batch.due = now.Add(batchTime)
 	}
-	if w.batch.jobs = append(w.batch.jobs, j); len(w.batch.jobs) == maxBatch {
+	w.batch.jobs = append(w.batch.jobs, j)
+	if len(w.batch.jobs) == maxBatch {
 		w.storeBatch()
 	}
 }

@@ -76,11 +76,13 @@ func newCallbacks(cfg CallbackConfig, q *Queue) (*callbacks, error) {
 	}
 	c := &callbacks{q: q, cfg: cfg, submit: q.Submit, metrics: newCallbackMetrics()}
 	var err error
-	if c.guard, err = newAddressGuard(cfg.Allow); err != nil {
+	c.guard, err = newAddressGuard(cfg.Allow)
+	if err != nil {
 		return nil, err
 	}
 	c.guard.denyPrivate = cfg.DenyPrivate
-	if c.own, err = ownHosts(cfg.Own); err != nil {
+	c.own, err = ownHosts(cfg.Own)
+	if err != nil {
 		return nil, err
 	}
 	c.send = c.transport()

@@ -156,7 +156,8 @@ func portOf(u *url.URL) string {
 func (r *receiver) parseOwn(namespace string) error {
 	target := r.url.RequestURI()
 	rest, ok := strings.CutPrefix(target, ownAsyncPath)
-	if r.async = ok; !ok {
+	r.async = ok
+	if !ok {
 		rest, ok = strings.CutPrefix(target, ownCallPath)
 	}
 	if !ok {

@@ -119,7 +119,8 @@ func New(cfg Config) (*Queue, error) {
 	q.runCtx, q.interrupt = context.WithCancel(context.Background())
 	q.writeCtx, q.stopWriting = context.WithCancel(context.Background())
 	var err error
-	if q.callbacks, err = newCallbacks(cfg.Callbacks, q); err != nil {
+	q.callbacks, err = newCallbacks(cfg.Callbacks, q)
+	if err != nil {
 		return nil, fmt.Errorf("callbacks: %w", err)
 	}
 	q.metrics = newMetrics(q)

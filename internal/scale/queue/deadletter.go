@@ -120,7 +120,8 @@ func deadLetter(letter *StoredLetter) (d DeadLetter, m *Message) {
 	d.Call = rec.Call
 	d.Callback = nil // its state is outdated; Call returns the current one
 	// Also if rec.Undecodable is set: another version of weir may have failed to read a valid message.
-	if m, err = decodeItem(Item{Lane: letter.Lane, Seq: letter.ID.Seq, Data: data}); err != nil {
+	m, err = decodeItem(Item{Lane: letter.Lane, Seq: letter.ID.Seq, Data: data})
+	if err != nil {
 		d.Body, d.BodySize = data, len(data)
 		return d, nil
 	}
@@ -152,7 +153,8 @@ func (q *Queue) Resend(ctx context.Context, id ID) (ID, error) {
 	if again.CallID == "" {
 		again.CallID = ID{Nonce: m.Nonce}.CallID()
 	}
-	if again.Nonce, err = q.nonce(ctx, "resend", id.String()); err != nil {
+	again.Nonce, err = q.nonce(ctx, "resend", id.String())
+	if err != nil {
 		return ID{}, err
 	}
 	fresh, _, err := q.put(ctx, &again, "resend-"+id.String())

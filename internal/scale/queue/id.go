@@ -57,10 +57,12 @@ func ParseID(text string) (ID, error) {
 	nonce, seq, _ := strings.Cut(text, "-")
 	var id ID
 	var err error
-	if id.Nonce, err = parseNonce(nonce); err != nil {
+	id.Nonce, err = parseNonce(nonce)
+	if err != nil {
 		return ID{}, err
 	}
-	if id.Seq, err = strconv.ParseUint(seq, 36, 64); err != nil || id.Seq == 0 || id.String() != text {
+	id.Seq, err = strconv.ParseUint(seq, 36, 64)
+	if err != nil || id.Seq == 0 || id.String() != text {
 		return ID{}, errID
 	}
 	return id, nil

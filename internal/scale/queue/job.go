@@ -376,7 +376,8 @@ func (q *Queue) newJob(d Delivery) (j *job, unreadable error) {
 		j.m, j.id = m, ID{m.Nonce, it.Seq}
 		j.rec = newRecord(j.id, m)
 		if j.isCallback() {
-			if j.to, j.toErr = q.callbacks.parse(m.Path); j.toErr != nil {
+			j.to, j.toErr = q.callbacks.parse(m.Path)
+			if j.toErr != nil {
 				j.to = &receiver{}
 			}
 		}

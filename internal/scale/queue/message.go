@@ -133,7 +133,8 @@ func decode(data []byte) (*Message, error) {
 	}
 	length := int64(-1)
 	for {
-		if line, rest = http1.CutLine(rest); line == "" {
+		line, rest = http1.CutLine(rest)
+		if line == "" {
 			break
 		}
 		name, value, ok := strings.Cut(line, ": ")
@@ -143,7 +144,8 @@ func decode(data []byte) (*Message, error) {
 		case length >= 0:
 			m.Header[name] = append(m.Header[name], value)
 		case name == lineLength:
-			if length, ok = http1.ParseLength(value); !ok {
+			length, ok = http1.ParseLength(value)
+			if !ok {
 				return nil, fmt.Errorf("%s: %.64q", name, value)
 			}
 		default:

@@ -121,7 +121,8 @@ func (q *Queue) find(ctx context.Context, id ID) (*record, error) {
 		}
 		return rec, nil
 	}
-	if rec, err = q.load(ctx, id); err != nil || rec != nil {
+	rec, err = q.load(ctx, id)
+	if err != nil || rec != nil {
 		if rec != nil && !rec.State.Ended() {
 			rec.Reason = reasonMissing
 		}

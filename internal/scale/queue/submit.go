@@ -29,7 +29,8 @@ func (q *Queue) Submit(ctx context.Context, m *Message, key string) (id ID, dupl
 	}
 	lane := LaneOf(m.Function)
 	m.Keyed = true
-	if m.Nonce, err = q.nonce(ctx, string(lane), key); err != nil {
+	m.Nonce, err = q.nonce(ctx, string(lane), key)
+	if err != nil {
 		return ID{}, false, err
 	}
 	// The key has its own record, because that of the call may already have the outcome.
@@ -40,7 +41,8 @@ func (q *Queue) Submit(ctx context.Context, m *Message, key string) (id ID, dupl
 	case !errors.Is(err, ErrNotFound):
 		return ID{}, false, err
 	}
-	if id, duplicate, err = q.put(ctx, m, m.Nonce.String()); err != nil {
+	id, duplicate, err = q.put(ctx, m, m.Nonce.String())
+	if err != nil {
 		return ID{}, false, err
 	}
 	if err := q.cfg.Store.Save(ctx, ID{known, id.Seq}, []byte{recordVersion}, q.cfg.Window); err != nil {

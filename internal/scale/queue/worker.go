@@ -253,7 +253,8 @@ func (w *worker) launch(e *fleet.Entry, j *job) {
 		if j.began && !j.isCallback() && w.waiting.Load() > 0 && j.tryStopSaving() {
 			j.outcome = &r
 		}
-		if w.returned <- j; j.outcome == nil {
+		w.returned <- j
+		if j.outcome == nil {
 			w.settled <- j.settle(r)
 		}
 	})
@@ -295,7 +296,8 @@ func (w *worker) jobReturned(j *job) {
 		// started meanwhile. Such calls must not delay the others.
 	case !w.pausedUntil.After(now):
 		// The first refusal may concern only this call.
-		if w.refusedInRow++; w.refusedInRow > 1 {
+		w.refusedInRow++
+		if w.refusedInRow > 1 {
 			w.pausedUntil = now.Add(j.delay)
 		}
 	}
@@ -339,7 +341,8 @@ func (w *worker) itemsFetched(f fetched) {
 	w.fetching = false
 	if f.err != nil {
 		w.fetchAfter = time.Now().Add(fetchRetryWait)
-		if w.failedFetches++; w.failedFetches == maxQuietFailures+1 {
+		w.failedFetches++
+		if w.failedFetches == maxQuietFailures+1 {
 			w.q.cfg.Log.Error("queued calls cannot be fetched from the store, and do not run until they can", "lane", string(w.lane), "error", f.err)
 		}
 	} else {

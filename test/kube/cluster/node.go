@@ -102,7 +102,8 @@ func newNode(dir, netns string) (*node, error) {
 	}
 	n := &node{netns: netns, died: make(chan error, 1)}
 	var err error
-	if n.dir, err = filepath.Abs(dir); err != nil {
+	n.dir, err = filepath.Abs(dir)
+	if err != nil {
 		return nil, err
 	}
 	n.group, err = findCgroup("weir-" + netns)
@@ -115,7 +116,8 @@ func (n *node) check(bin string) error {
 		return fmt.Errorf("programs of the Debian packages %s are missing: run cluster deps", strings.Join(pkgs, ", "))
 	}
 	var err error
-	if n.bin, err = filepath.Abs(bin); err != nil {
+	n.bin, err = filepath.Abs(bin)
+	if err != nil {
 		return err
 	}
 	for _, name := range []string{"pause", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kube-proxy"} {
@@ -262,7 +264,8 @@ func (n *node) prepare(ctx context.Context) error {
 		return err
 	}
 	var err error
-	if n.pki, err = newPKI(n.file("pki")); err != nil {
+	n.pki, err = newPKI(n.file("pki"))
+	if err != nil {
 		return err
 	}
 	const admins = "system:masters" // the group with all permissions

@@ -41,7 +41,8 @@ func (s *Store) connect(ctx context.Context) error {
 	if err != nil {
 		return s.connectError(err)
 	}
-	if s.js, err = jetstream.NewWithAPIPrefix(s.conn, s.apiPrefix()); err != nil {
+	s.js, err = jetstream.NewWithAPIPrefix(s.conn, s.apiPrefix())
+	if err != nil {
 		return fmt.Errorf("JetStream: %w", err)
 	}
 	return s.checkServer(ctx)

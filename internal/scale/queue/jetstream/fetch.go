@@ -80,7 +80,8 @@ func (s *Store) Fetch(ctx context.Context, lane queue.Lane, n int, timeout time.
 		case status == tryLater && wait.For(ctx, min(retryInterval, max(time.Until(deadline), 0))) != nil:
 			return nil, nil
 		}
-		if recreated = false; time.Until(deadline) <= 0 {
+		recreated = false
+		if time.Until(deadline) <= 0 {
 			return nil, nil
 		}
 	}
@@ -197,7 +198,8 @@ func (s *Store) collect(ctx context.Context, messages <-chan *nats.Msg, request 
 				s.log.Error("received an item with an unknown reply subject", "reply", msg.Reply, "error", err)
 				continue
 			}
-			if items = append(items, d); transferred != nil {
+			items = append(items, d)
+			if transferred != nil {
 				return items, noResponse, nil
 			}
 		case <-ctx.Done():

@@ -150,7 +150,8 @@ func (r *replacer) update(ctx context.Context, mayDelete bool) (jetstream.Stream
 		return nil, errLocked
 	}
 	if stream != nil && mayDelete {
-		if mayDelete, err = r.isUnused(ctx, stream); err != nil {
+		mayDelete, err = r.isUnused(ctx, stream)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -163,7 +164,8 @@ func (r *replacer) update(ctx context.Context, mayDelete bool) (jetstream.Stream
 		return nil, err
 	}
 	// After an error the lock stays, because a request may still be on its way.
-	if stream, err = r.updateLocked(ctx, mayDelete); err == nil {
+	stream, err = r.updateLocked(ctx, mayDelete)
+	if err == nil {
 		err = r.save(ctx, replacement{})
 	}
 	if err != nil {
@@ -181,7 +183,8 @@ func (r *replacer) updateLocked(ctx context.Context, mayDelete bool) (jetstream.
 		config, _ := mergeConfig(stream.CachedInfo().Config, r.queueConfig())
 		var lastSeq uint64
 		if mayDelete {
-			if lastSeq, mayDelete, err = r.closeQueue(ctx, stream); err != nil {
+			lastSeq, mayDelete, err = r.closeQueue(ctx, stream)
+			if err != nil {
 				return nil, err
 			}
 		}
@@ -200,7 +203,8 @@ func (r *replacer) updateLocked(ctx context.Context, mayDelete bool) (jetstream.
 	if r.Stream == nil {
 		return nil, nil
 	}
-	if stream, err = r.js.CreateStream(ctx, *r.Stream); err == nil {
+	stream, err = r.js.CreateStream(ctx, *r.Stream)
+	if err == nil {
 		_, err = r.clearFirstSeq(ctx, stream)
 	}
 	if err != nil && !errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) {

@@ -34,7 +34,8 @@ func (l *leases) extend(seq uint64, end time.Time) {
 func (l *leases) remove(seq uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if delete(l.ends, seq); len(l.ends) == 0 {
+	delete(l.ends, seq)
+	if len(l.ends) == 0 {
 		l.ends = nil // free the memory: a map does not shrink
 	}
 }

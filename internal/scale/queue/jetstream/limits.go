@@ -82,8 +82,11 @@ func (s *Store) createConsumer(ctx context.Context, lane queue.Lane) (jetstream.
 	}
 	if freeErr := s.freeConsumers(ctx); freeErr != nil {
 		err = errors.Join(err, freeErr)
-	} else if c, err = retry(ctx, s, create); !hasCode(err, codeMaxConsumers) {
-		return c, err
+	} else {
+		c, err = retry(ctx, s, create)
+		if !hasCode(err, codeMaxConsumers) {
+			return c, err
+		}
 	}
 	return nil, fmt.Errorf("NATS allows no more consumers, so these calls wait until another function has none; weir needs one for each function with queued calls, and one for callbacks: raise max_consumers of the account or of the stream %s: %w", s.queueName(), err)
 }

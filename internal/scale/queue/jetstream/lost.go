@@ -71,7 +71,8 @@ func (s *Store) restoreStream(ctx context.Context, want jetstream.StreamConfig) 
 	stream, err := s.inspect(check, want.Name)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
 		want.FirstSeq = s.known[want.Name].position().lastSeq + seqGap
-		if stream, err = s.stream(ctx, want, true); err != nil {
+		stream, err = s.stream(ctx, want, true)
+		if err != nil {
 			s.lowerWindow(err)
 			return err
 		}

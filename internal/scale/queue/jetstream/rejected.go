@@ -29,7 +29,8 @@ func (s *Store) publishOnce(ctx context.Context, msg *nats.Msg) (*jetstream.PubA
 		if !settled && wait.For(ctx, retryInterval) != nil {
 			break
 		}
-		if ack, err = s.publishRetrying(ctx, msg); settled && hasCode(err, codeIDConflict) {
+		ack, err = s.publishRetrying(ctx, msg)
+		if settled && hasCode(err, codeIDConflict) {
 			msg.Header.Set(jetstream.MsgIDHeader, id+"."+strconv.Itoa(n))
 			n++
 			ack, err = s.publishRetrying(ctx, msg)

@@ -58,7 +58,8 @@ func (s *Store) createStream(ctx context.Context, want jetstream.StreamConfig) (
 		return s.js.CreateStream(ctx, want)
 	}
 	for n := defaultReplicas; n > 0; {
-		if stream, err = s.js.CreateStream(ctx, withReplicas(want, n)); !tooManyReplicas(err) {
+		stream, err = s.js.CreateStream(ctx, withReplicas(want, n))
+		if !tooManyReplicas(err) {
 			return stream, err
 		}
 		if !s.waitForPeers(ctx, err) {

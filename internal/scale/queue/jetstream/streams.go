@@ -72,7 +72,8 @@ func (s *Store) streams(ctx context.Context) error {
 	if lost[items.Name] { // the last number is unknown, and other instances may still run calls; see lost.go
 		items.FirstSeq = uint64(time.Now().UnixMilli())
 	}
-	if s.meta, err = s.stream(ctx, meta, lost[meta.Name]); err != nil {
+	s.meta, err = s.stream(ctx, meta, lost[meta.Name])
+	if err != nil {
 		return err
 	}
 	if s.server == nil {
@@ -148,7 +149,8 @@ func (s *Store) stream(ctx context.Context, want jetstream.StreamConfig, existed
 			return nil, err
 		}
 	}
-	if stream, err = s.clearFirstSeq(ctx, stream); err != nil {
+	stream, err = s.clearFirstSeq(ctx, stream)
+	if err != nil {
 		return nil, s.explainError("change settings of stream "+want.Name, err)
 	}
 	changed, differs := mergeConfig(stream.CachedInfo().Config, want)

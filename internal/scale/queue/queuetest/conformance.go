@@ -145,7 +145,8 @@ func putAndGet(c *storeTest) {
 		c.wantError(fmt.Sprintf("Get of %d", seq), err, queue.ErrNotFound)
 	}
 	empty := c.put(queue.Callbacks, "")
-	if it, err = c.Get(c.ctx, empty); err != nil || it.Lane != queue.Callbacks || len(it.Data) != 0 {
+	it, err = c.Get(c.ctx, empty)
+	if err != nil || it.Lane != queue.Callbacks || len(it.Data) != 0 {
 		c.Errorf("item without data: got %+v, %v", it, err)
 	}
 }
@@ -183,12 +184,14 @@ func duplicateKeys(c *storeTest) {
 	if err != nil || duplicate || seq == first {
 		c.Errorf("another lane: got number %d, duplicate %v, %v", seq, duplicate, err)
 	}
-	if seq, duplicate, err = c.Put(c.ctx, laneA, []byte("3"), "Key"); err != nil || duplicate || seq == first {
+	seq, duplicate, err = c.Put(c.ctx, laneA, []byte("3"), "Key")
+	if err != nil || duplicate || seq == first {
 		c.Errorf("another key: got number %d, duplicate %v, %v", seq, duplicate, err)
 	}
 	// The key is still known when the item is gone.
 	c.noError("Ack", c.fetch(laneA, 1)[0].Ack(c.ctx))
-	if seq, duplicate, err = c.Put(c.ctx, laneA, []byte("4"), "key"); err != nil || !duplicate || seq != first {
+	seq, duplicate, err = c.Put(c.ctx, laneA, []byte("4"), "key")
+	if err != nil || !duplicate || seq != first {
 		c.Errorf("after Ack: got number %d, duplicate %v, %v, want %d, true", seq, duplicate, err, first)
 	}
 }

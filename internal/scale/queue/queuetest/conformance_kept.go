@@ -31,7 +31,8 @@ func saveAndLoad(c *storeTest) {
 	var after uint64
 	for _, want := range []string{"2", "1 again"} {
 		var data []byte
-		if after, data, err = c.OldestRecord(c.ctx, after); err != nil || string(data) != want {
+		after, data, err = c.OldestRecord(c.ctx, after)
+		if err != nil || string(data) != want {
 			c.Errorf("OldestRecord: got %q, %v, want %q", data, err, want)
 		}
 	}

@@ -138,7 +138,8 @@ func echo(w http.ResponseWriter, r *http.Request) {
 	var body []byte
 	var err error
 	if r.Method == http.MethodPost || r.Method == http.MethodPut {
-		if body, err = io.ReadAll(r.Body); err != nil {
+		body, err = io.ReadAll(r.Body)
+		if err != nil {
 			log.Printf("%s body: %v", r.Method, err)
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
