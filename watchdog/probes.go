@@ -35,8 +35,9 @@ func (w *Watchdog) readyHandler() http.Handler {
 func (w *Watchdog) ready(r *http.Request) (status int, reason string) {
 	if w.supervisor != nil && w.supervisor.State() == handler.Starting {
 		// The handler listens, but requests still wait for the sample of its idle memory.
+		started, _ := w.supervisor.Want()
 		select {
-		case <-w.supervisor.Want().Done():
+		case <-started:
 		case <-r.Context().Done():
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/http"
 	"net/http/httptest"
 	"testing"
 	"testing/synctest"
@@ -91,6 +92,45 @@ func TestQueueTimeoutCoversSlotAndGuard(t *testing.T) {
 		c.Release(&first.Ticket)
 		if second.want(t, contract.RejectMemory); time.Since(second.Arrival) != time.Minute {
 			t.Errorf("rejected after %s", time.Since(second.Arrival))
+		}
+	})
+}
+
+func TestQueueIsBoundedAndInOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New(Config{MaxInflight: 1, MaxQueue: 3, QueueTimeout: time.Minute}, guard.New(guard.Config{}))
+		calls := []*call{send(t, c, Limited), send(t, c, Limited), send(t, c, Limited), send(t, c, Limited)}
+		send(t, c, Limited).want(t, contract.RejectQueue)
+		for _, k := range calls {
+			k.want(t, "")
+			c.Release(&k.Ticket)
+		}
+	})
+}
+
+// onWait calls f when its request has joined the list, but before that request looks at its progress.
+type onWait struct {
+	http.ResponseWriter
+	f func()
+}
+
+func (w onWait) SetReadDeadline(time.Time) error {
+	w.f()
+	return nil
+}
+
+func TestWaiterThatLeavesAsItGetsASlotFreesIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New(Config{MaxInflight: 1, MaxQueue: 1}, guard.New(guard.Config{}))
+		first := send(t, c, Limited)
+		ctx, leave := context.WithCancel(t.Context())
+		rw := onWait{httptest.NewRecorder(), func() {
+			c.Release(&first.Ticket)
+			leave()
+		}}
+		err := c.Admit(&Ticket{Arrival: time.Now()}, rw, httptest.NewRequestWithContext(ctx, "GET", "/", nil))
+		if s := c.Stats(); err != context.Canceled || s.Requests() != 0 {
+			t.Errorf("%v, %+v", err, s)
 		}
 	})
 }

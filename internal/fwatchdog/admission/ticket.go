@@ -6,7 +6,6 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/fwatchdog/guard"
-	"github.com/weir-run/weir/internal/fwatchdog/handler"
 )
 
 // A Ticket is the state of one request. The caller provides it, so that a request that does not wait allocates nothing.
@@ -27,11 +26,18 @@ type Ticket struct {
 	request *http.Request
 	hasSlot bool
 	guard   *guard.Ticket
-	job     *handler.Job
+	job     Job
 }
 
 func (t *Ticket) begin(r *http.Request) {
 	t.request, t.Timeout, t.AsyncTime = r, headerDuration(r, contract.HeaderTimeout), headerDuration(r, contract.HeaderAsyncTime)
+}
+
+func (t *Ticket) endJob() {
+	if t.job != nil {
+		t.job.End()
+		t.job = nil
+	}
 }
 
 // maxHeaderDuration keeps sums of durations from overflowing.

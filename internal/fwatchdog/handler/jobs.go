@@ -17,7 +17,13 @@ const (
 )
 
 // A Job is a request that the handler has received, until its work has ended. It is nil without Config.MaxRequests.
-type Job struct {
+type Job = interface {
+	MarkStream()
+	End()
+}
+
+type job struct {
+	s               *Supervisor
 	light, mayWrite bool
 	began           time.Time
 	stalled         time.Duration // Stalled at that time
@@ -25,7 +31,7 @@ type Job struct {
 
 // jobList is guarded by gate.mu.
 type jobList struct {
-	running          map[*Job]struct{} // without streams
+	running          map[*job]struct{} // without streams
 	limited, streams int               // limited are the running ones that are not light
 	count, allowed   int               // for the present process
 	longest          time.Duration
@@ -43,9 +49,9 @@ func (s *Supervisor) resetCount() {
 	s.jobs.retry, s.jobs.retryIdle = time.Time{}, time.Time{}
 }
 
-// BeginJob is the last step of an admission. If ok, call EndJob afterwards; otherwise r must wait for a Wakeup.
-func (s *Supervisor) BeginJob(r *http.Request, light bool) (j *Job, ok bool) {
-	if s == nil || s.cfg.MaxRequests == 0 {
+// BeginJob is the last step of an admission. Unless ok, r must wait for a start.
+func (s *Supervisor) BeginJob(r *http.Request, light bool) (_ Job, ok bool) {
+	if s.cfg.MaxRequests == 0 {
 		return nil, true
 	}
 	s.mu.Lock()
@@ -54,7 +60,7 @@ func (s *Supervisor) BeginJob(r *http.Request, light bool) (j *Job, ok bool) {
 	if passes := light && s.State() == Finishing && (l.limited > 0 || l.lightPasses); s.Holds() && !passes {
 		return nil, false
 	}
-	j = &Job{light: light, mayWrite: !light || !isRepeatable(r), began: time.Now(), stalled: s.Stalled()}
+	j := &job{s: s, light: light, mayWrite: !light || !isRepeatable(r), began: time.Now(), stalled: s.Stalled()}
 	l.running[j] = (struct{}{})
 	if !light {
 		l.limited++
@@ -65,10 +71,8 @@ func (s *Supervisor) BeginJob(r *http.Request, light bool) (j *Job, ok bool) {
 }
 
 // MarkStream records that j does not end by itself.
-func (s *Supervisor) MarkStream(j *Job) {
-	if j == nil {
-		return
-	}
+func (j *job) MarkStream() {
+	s := j.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.jobs.remove(j) {
@@ -76,11 +80,9 @@ func (s *Supervisor) MarkStream(j *Job) {
 	}
 }
 
-// EndJob undoes BeginJob.
-func (s *Supervisor) EndJob(j *Job) {
-	if j == nil {
-		return
-	}
+// End undoes BeginJob.
+func (j *job) End() {
+	s := j.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if l := &s.jobs; l.remove(j) { // it may have waited for a request that was held
@@ -92,7 +94,7 @@ func (s *Supervisor) EndJob(j *Job) {
 }
 
 // remove reports whether j was among the running jobs.
-func (l *jobList) remove(j *Job) bool {
+func (l *jobList) remove(j *job) bool {
 	_, found := l.running[j]
 	delete(l.running, j)
 	if found && !j.light {

@@ -7,12 +7,7 @@ import (
 
 // Stalled returns the total time in which the handler could not start, because its processes were being stopped or renewed,
 // or there was no room for it. That time does not count towards the timeouts of waiting requests.
-func (s *Supervisor) Stalled() time.Duration {
-	if s == nil {
-		return 0
-	}
-	return s.stalls.total()
-}
+func (s *Supervisor) Stalled() time.Duration { return s.stalls.total() }
 
 // stopwatch adds up periods of time. It is safe for concurrent use.
 type stopwatch struct {

@@ -41,6 +41,8 @@ func (s State) String() string {
 	}[s]
 }
 
+func (s State) holds() bool { return s != Serving && s != Exited }
+
 // Paused reports whether the same processes continue if Serving follows.
 func (s State) Paused() bool { return s == Pausing || s == Hibernated }
 

@@ -80,12 +80,12 @@ func (s *supervised) wantStates(t *testing.T, want ...State) {
 func (s *supervised) request(ctx context.Context) error {
 	r := httptest.NewRequestWithContext(ctx, http.MethodGet, "/", nil)
 	if s.BeginRequest(r); s.Holds() {
-		start := s.Want()
+		done, result := s.Want()
 		select {
-		case <-start.Done():
+		case <-done:
 		case <-ctx.Done():
 		}
-		if err := cmp.Or(ctx.Err(), start.Err()); err != nil {
+		if err := cmp.Or(ctx.Err(), result()); err != nil {
 			return err
 		}
 	}

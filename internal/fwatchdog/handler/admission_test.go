@@ -1,0 +1,208 @@
+package handler
+
+import (
+	"context"
+	"errors"
+	"net/http/httptest"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/weir-run/weir/internal/fwatchdog/admission"
+	"github.com/weir-run/weir/internal/fwatchdog/guard"
+	"github.com/weir-run/weir/internal/host/process"
+)
+
+// These tests put package admission in front of a Supervisor without processes, on a virtual clock. Each takes the part of
+// Supervisor.supervise.
+
+const startTimeout = 10 * time.Second
+
+type rig struct {
+	*Supervisor
+	t         *testing.T
+	admission *admission.Controller
+	finished  chan struct{} // closed when the handler may be stopped for its restart
+}
+
+// withRig calls f in the state Starting. There is one slot, and a queue with a timeout of startTimeout.
+func withRig(t *testing.T, cfg Config, f func(*testing.T, *rig)) {
+	cfg.Reaper, cfg.Draining, cfg.OnEvent = process.NewReaper(false), func() bool { return false }, func(Event) {}
+	defer cfg.Reaper.Close()
+	synctest.Test(t, func(t *testing.T) {
+		limits := admission.Config{MaxInflight: 1, MaxQueue: 1, QueueTimeout: startTimeout, StartTimeout: admission.Timeout{Value: startTimeout}}
+		r := &rig{New(cfg), t, admission.New(limits, guard.New(guard.Config{})), make(chan struct{})}
+		r.admission.Handler = r.Supervisor
+		r.resetCount()
+		go r.watchCount(t.Context(), nil, r.finished)
+		f(t, r)
+	})
+}
+
+// pass takes the handler through states, and lets the requests react to each.
+func (r *rig) pass(states ...State) {
+	for _, to := range states {
+		r.change(Change{To: to})
+		synctest.Wait()
+	}
+}
+
+func (r *rig) isWanted() bool { return r.current().wanted.Err() != nil }
+
+type request struct {
+	admission.Ticket
+	result chan error
+}
+
+func (r *rig) request(class admission.Class) *request {
+	q := &request{admission.Ticket{Class: class, Arrival: time.Now()}, make(chan error, 1)}
+	go func() {
+		q.result <- r.admission.Admit(&q.Ticket, httptest.NewRecorder(), httptest.NewRequestWithContext(r.t.Context(), "GET", "/", nil))
+	}()
+	synctest.Wait()
+	return q
+}
+
+var errWaits = errors.New("the request still waits")
+
+// want checks the present result of requests, without letting time pass.
+func (r *rig) want(want error, requests ...*request) {
+	r.t.Helper()
+	synctest.Wait()
+	for i, q := range requests {
+		got := errWaits
+		if len(q.result) > 0 {
+			got = <-q.result
+		}
+		if !errors.Is(got, want) {
+			r.t.Fatalf("%s, request %d: got %v, want %v", r.State(), i, got, want)
+		}
+	}
+}
+
+func TestAllClassesWaitForTheFirstStart(t *testing.T) {
+	withRig(t, Config{}, func(t *testing.T, r *rig) {
+		all := []*request{r.request(admission.Limited), r.request(admission.Light), r.request(admission.Probe)}
+		time.Sleep(3 * time.Second)
+		r.want(errWaits, all...)
+		r.pass(Serving)
+		r.want(nil, all...)
+		for _, q := range all {
+			if d := q.Waits.For(admission.Start); d != 3*time.Second {
+				t.Errorf("class %d has waited %s", q.Class, d)
+			}
+		}
+	})
+}
+
+func TestRequestsWakeTheHandlerAndProbesDoNot(t *testing.T) {
+	for _, class := range []admission.Class{admission.Limited, admission.Light} {
+		withRig(t, Config{IdleTimeout: time.Minute}, func(t *testing.T, r *rig) {
+			r.pass(Serving, Stopping, Asleep)
+			r.want(admission.ErrAsleep, r.request(admission.Probe))
+			if r.isWanted() {
+				t.Fatal("a probe wakes the handler")
+			}
+			q := r.request(class)
+			if !r.isWanted() {
+				t.Fatalf("class %d does not wake the handler", class)
+			}
+			r.pass(Waking)
+			r.want(errWaits, q)
+			r.pass(Serving)
+			r.want(nil, q)
+			if r.leaveIfIdle(time.Now()) {
+				t.Fatal("the handler sleeps during a request")
+			}
+			r.admission.Release(&q.Ticket)
+			if !r.leaveIfIdle(time.Now()) {
+				t.Error("the handler stays awake after the request")
+			}
+		})
+	}
+}
+
+func TestFailedWakeUpFailsOnlyTheRequestsThatWaitForIt(t *testing.T) {
+	withRig(t, Config{IdleTimeout: time.Minute}, func(t *testing.T, r *rig) {
+		r.pass(Serving, Stopping, Asleep)
+		first, light, queued := r.request(admission.Limited), r.request(admission.Light), r.request(admission.Limited)
+		r.pass(Waking, Stopping)
+		r.fail(r.current(), ErrWakeFailed)
+		r.want(ErrWakeFailed, first, light)
+		if !r.isWanted() {
+			t.Error("the queued request does not ask for another start")
+		}
+		r.pass(Asleep, Waking, Serving)
+		r.want(nil, queued)
+	})
+}
+
+func TestStartTimeoutBeginsAfterTheWaitForRoom(t *testing.T) {
+	cfg := Config{IdleTimeout: time.Minute, AwaitRoom: func(context.Context) error {
+		time.Sleep(time.Hour)
+		return nil
+	}}
+	withRig(t, cfg, func(t *testing.T, r *rig) {
+		r.pass(Serving, Stopping, Asleep)
+		q := r.request(admission.Limited)
+		r.awaitRoom(t.Context())
+		r.pass(Waking)
+		if err := <-q.result; err == nil || time.Since(q.Arrival) != time.Hour+startTimeout {
+			t.Errorf("%v after %s", err, time.Since(q.Arrival))
+		}
+	})
+}
+
+func TestLightRequestsPassUntilTheLastJobEnds(t *testing.T) {
+	withRig(t, Config{MaxRequests: 1}, func(t *testing.T, r *rig) {
+		r.pass(Serving)
+		last, next, early := r.request(admission.Limited), r.request(admission.Limited), r.request(admission.Light)
+		r.want(nil, last, early, r.request(admission.Probe))
+		r.admission.Release(&early.Ticket)
+		r.admission.Release(&last.Ticket)
+		late := r.request(admission.Light)
+		<-r.finished
+		r.pass(Stopping, Waking)
+		r.want(errWaits, next, late)
+		r.resetCount()
+		r.pass(Serving)
+		r.want(nil, next, late)
+	})
+}
+
+func TestRestartDoesNotUseUpTimeouts(t *testing.T) {
+	withRig(t, Config{MaxRequests: 1}, func(t *testing.T, r *rig) {
+		r.pass(Serving)
+		r.admission.Release(&r.request(admission.Limited).Ticket)
+		withSlot, queued := r.request(admission.Limited), r.request(admission.Limited)
+		<-r.finished
+		r.pass(Stopping)
+		time.Sleep(time.Hour)
+		r.resetCount()
+		r.pass(Waking, Serving)
+		r.want(nil, withSlot)
+		r.want(errWaits, queued)
+	})
+}
+
+func TestRestartWaitsForDetachedWorkButNotForStreams(t *testing.T) {
+	withRig(t, Config{MaxRequests: 2}, func(t *testing.T, r *rig) {
+		r.pass(Serving)
+		stream, abandoned := r.request(admission.Light), r.request(admission.Limited)
+		r.admission.MarkLasting(&stream.Ticket)
+		ended := r.admission.Detach(&abandoned.Ticket)
+		r.admission.Release(&abandoned.Ticket)
+		r.admission.Release(&r.request(admission.Limited).Ticket)
+		held := r.request(admission.Limited)
+		r.want(errWaits, held)
+		time.Sleep(overdueMargin + 2*finishInterval)
+		r.want(nil, held) // the restart is postponed
+		r.admission.Release(&held.Ticket)
+		ended()
+		began := time.Now()
+		<-r.finished
+		if d := time.Since(began); d != streamTime {
+			t.Errorf("the restart has waited %s for a stream, want %s", d, streamTime)
+		}
+	})
+}
