@@ -14,6 +14,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/fwatchdog/admission"
+	"github.com/weir-run/weir/internal/fwatchdog/call"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -249,6 +250,7 @@ func TestAbandonedHoldsQueue(t *testing.T) {
 
 func TestAbandonedWithoutLimit(t *testing.T) {
 	s := startStubborn(t, "tcp", "max_fds=off", "max_pids=off")
+	const maxSlotless = 64
 	const n = maxSlotless + 2
 	for range n {
 		s.leave(rawGet("/job"))
@@ -264,5 +266,5 @@ func (w *Watchdog) abandonedWithoutSlot() int {
 	if w.proxy == nil {
 		return 0
 	}
-	return int(w.proxy.Follower.(*abandonedWork).slotless.Load())
+	return w.proxy.Follower.(*call.Follower).Slotless()
 }

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/openfaas/faas-middleware/auth"
+
+	"github.com/weir-run/weir/internal/fwatchdog/call"
 )
 
 // issuerTimeout limits the request for the issuer's keys at the start. It is long
@@ -71,14 +73,14 @@ func checkClaims(cfg Config, next http.Handler) http.Handler {
 		header := rw.Header()
 		if err != nil {
 			header["Www-Authenticate"] = []string{"Bearer realm=function"}
-			writeOwnResponse(rw, http.StatusUnauthorized, fmt.Sprintf("invalid token: %v\n", err))
+			call.Respond(rw, http.StatusUnauthorized, fmt.Sprintf("invalid token: %v\n", err))
 			return
 		}
 		matches := func(pattern string) bool { return matchName(pattern, function) }
 		granted := claims.Authentication
 		if !slices.ContainsFunc(granted.Permissions, matches) ||
 			len(granted.Audience) > 0 && !slices.ContainsFunc(granted.Audience, matches) {
-			writeOwnResponse(rw, http.StatusForbidden, "the token does not permit calls of "+function+"\n")
+			call.Respond(rw, http.StatusForbidden, "the token does not permit calls of "+function+"\n")
 			return
 		}
 		next.ServeHTTP(rw, r)

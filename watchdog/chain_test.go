@@ -17,6 +17,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/fwatchdog/admission"
+	"github.com/weir-run/weir/internal/fwatchdog/call"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -193,7 +194,7 @@ func newIdle(b *testing.B, env ...string) (*Watchdog, *discardWriter, *http.Requ
 		b.Fatal(err)
 	}
 	b.Cleanup(func() { _ = w.Close() })
-	w.run = func(http.ResponseWriter, *http.Request, time.Time, time.Time) error { return nil }
+	w.chain.Run = func(*call.Call) error { return nil }
 	return w, &discardWriter{header: http.Header{}}, httptest.NewRequest(http.MethodGet, "/", nil)
 }
 
@@ -204,7 +205,7 @@ func (d *discardWriter) WriteHeader(int)             {}
 func (d *discardWriter) Write(p []byte) (int, error) { return len(p), nil }
 
 // BenchmarkAdmit measures the time per request for the limiter, the resource guard,
-// deadlines and statistics.
+// deadlines, the log and statistics.
 func BenchmarkAdmit(b *testing.B) {
 	for name, env := range map[string][]string{
 		"no limit":     nil,
@@ -213,10 +214,9 @@ func BenchmarkAdmit(b *testing.B) {
 	} {
 		b.Run(name, func(b *testing.B) {
 			w, out, r := newIdle(b, env...)
-			rw := &response{ResponseWriter: out, health: w.health}
 			b.ReportAllocs()
 			for b.Loop() {
-				w.admit(rw, r)
+				w.chain.ServeHTTP(out, r)
 			}
 		})
 	}
@@ -224,10 +224,9 @@ func BenchmarkAdmit(b *testing.B) {
 
 func BenchmarkReject(b *testing.B) {
 	w, out, r := newIdle(b, "max_inflight=1")
-	rw := &response{ResponseWriter: out, health: w.health}
 	reserve(b, w, admission.Limited)
 	b.ReportAllocs()
 	for b.Loop() {
-		w.admit(rw, r)
+		w.chain.ServeHTTP(out, r)
 	}
 }

@@ -79,7 +79,8 @@ func (w *Watchdog) running() int { return w.admission.Stats().WithSlot() }
 // onlyStreamsLeft reports whether all requests have their responses, except endless streams and
 // upgraded connections. closed is the result of shutdownServer.
 func (w *Watchdog) onlyStreamsLeft(closed <-chan struct{}) bool {
-	streams, upgraded := int(w.streams.all.Load()), 0
+	streams, http1Streams := w.chain.Streams.Open()
+	upgraded := 0
 	if w.proxy != nil {
 		upgraded = w.proxy.Upgraded()
 	}
@@ -90,7 +91,7 @@ func (w *Watchdog) onlyStreamsLeft(closed <-chan struct{}) bool {
 	case <-closed:
 		return true
 	default: // another connection may have a request that was not read yet
-		return streams > 0 && !w.server.Accepting() && w.server.Connections() <= int(w.streams.http1.Load())
+		return streams > 0 && !w.server.Accepting() && w.server.Connections() <= http1Streams
 	}
 }
 

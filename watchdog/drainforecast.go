@@ -20,7 +20,7 @@ func (w *Watchdog) registerDrainForecast() {
 		})
 	}
 	// Only exec_timeout limits every request: an event stream may outlast write_timeout.
-	longest := w.timeouts.exec
+	longest := w.timeouts.Exec
 	gauge(contract.MetricDrainSeconds, nil, func() float64 {
 		if longest == 0 {
 			return 0
@@ -30,8 +30,9 @@ func (w *Watchdog) registerDrainForecast() {
 	risk(contract.DrainUnlimited, func() bool { return longest == 0 })
 	risk(contract.DrainTooShort, func() bool { return w.cfg.ShutdownTimeout < longest })
 	risk(contract.DrainStreams, func() bool {
+		streams, _ := w.chain.Streams.Open()
 		// Files are sent without regard to exec_timeout.
-		return w.streams.all.Load() > 0 || w.proxy != nil && w.proxy.Upgraded() > 0 || w.cfg.Mode == ModeStatic && w.running() > 0
+		return streams > 0 || w.proxy != nil && w.proxy.Upgraded() > 0 || w.cfg.Mode == ModeStatic && w.running() > 0
 	})
 	// exec_timeout counts neither waits nor pauses.
 	risk(contract.DrainWaiting, func() bool { return w.admission.Stats().AnyWaiting || w.resources.turns.Stats().Paused > 0 })

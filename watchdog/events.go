@@ -145,7 +145,7 @@ func (w *Watchdog) onChange(c handler.Change) {
 			w.lock.setReady()
 		}
 		w.health.Set(health.Serving)
-		w.unanswered.reset()
+		w.chain.Unanswered.Reset()
 		w.resources.SampleNow() // what the handler holds before its first request
 		if c.From == handler.Waking {
 			w.metrics.wakes.WithLabelValues(wakeOK).Inc()

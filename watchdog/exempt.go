@@ -1,16 +1,12 @@
 package watchdog
 
 import (
-	"io"
-	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/light"
 	"github.com/weir-run/weir/internal/fwatchdog/admission"
-	"github.com/weir-run/weir/internal/http/grpccall"
 )
 
 // Probes are health checks and scrapes of the handler's own paths. They and light requests are not load: they have
@@ -45,43 +41,4 @@ func (c *Config) checkLight(report reportFunc) {
 	} else if list != nil && c.Mode != ModeHTTP && c.Mode != ModeInproc {
 		report("light_requests", c.LightRequests, "no list, or "+contract.Name("mode")+"=http: only a server has light requests")
 	}
-}
-
-// isLoad reports whether the request has a slot of max_inflight.
-func (w *response) isLoad() bool { return w.ticket.Class == admission.Limited }
-
-// userAgent is a faster r.UserAgent.
-func userAgent(r *http.Request) string {
-	if values := r.Header["User-Agent"]; len(values) > 0 {
-		return values[0]
-	}
-	return ""
-}
-
-// isProbe reports whether rw belongs to a probe.
-func isProbe(rw http.ResponseWriter) bool {
-	ww, ok := rw.(*response)
-	return ok && ww.ticket.Class == admission.Probe
-}
-
-// observeProbe counts a probe.
-func (m *metrics) observeProbe(code int) { m.probes.WithLabelValues(strconv.Itoa(code)).Inc() }
-
-// asleepBody is a comment in Prometheus' text format, so a scrape succeeds without samples.
-const asleepBody = "# OK: fwatchdog answers for this handler while it sleeps\n"
-
-// answerProbe responds in place of a sleeping handler, as weir does for a function at zero.
-func (w *response) answerProbe(r *http.Request) {
-	w.fromHandler = false
-	h := w.Header()
-	h[contract.HeaderInternal] = internalWatchdog
-	h.Set(contract.HeaderMonitor, "asleep")
-	h.Set("Cache-Control", "no-store")
-	if r.Method == http.MethodPost {
-		grpccall.Succeed(w, contract.GRPCServing)
-		return
-	}
-	h.Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-	h.Set("Content-Length", strconv.Itoa(len(asleepBody)))
-	_, _ = io.WriteString(w, asleepBody) // fails only if the client disconnected
 }

@@ -82,10 +82,10 @@ func (l *lockFile) answerCheck(rw http.ResponseWriter, r *http.Request) {
 }
 
 // awaitFirstReady requests ready_path until it has succeeded or ctx is done, because nobody else may.
-func (w *Watchdog) awaitFirstReady(ctx context.Context) {
-	for w.cfg.ReadyPath != "" && wait.For(ctx, readinessPollInterval) == nil && !w.lock.ready.Load() {
-		if w.health.State() == health.Serving && w.programProblem.Load() == nil {
-			w.unlessAsleep(ctx, w.readyPath.status)
+func (p *probes) awaitFirstReady(ctx context.Context) {
+	for p.cfg.ReadyPath != "" && wait.For(ctx, readinessPollInterval) == nil && !p.lock.ready.Load() {
+		if p.health.State() == health.Serving && p.programProblem.Load() == nil {
+			p.unlessAsleep(ctx, p.readyPath.status)
 		}
 	}
 }

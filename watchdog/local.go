@@ -2,9 +2,7 @@ package watchdog
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,6 +10,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/settings"
+	"github.com/weir-run/weir/internal/fwatchdog/call"
 	"github.com/weir-run/weir/internal/fwatchdog/fork"
 	"github.com/weir-run/weir/internal/fwatchdog/handler"
 	"github.com/weir-run/weir/internal/host/proctable"
@@ -47,12 +46,10 @@ const (
 // helperPorts are the defaults of the browsers and drivers that programs start for their work.
 var helperPorts = []uint16{2828, 4444, 9222, 9515}
 
-var errServer = errors.New("the program is an HTTP server")
-
-// refuseServers returns run with a check that ends a request if its process serves HTTP. Such a
+// refuseServers makes h end a request if its process serves HTTP. Such a
 // process never exits, so the request would hang until its timeout.
-func (w *Watchdog) refuseServers(h *fork.Handler, run runner) runner {
-	given, _ := strconv.ParseUint(settings.Environ(w.cfg.Environ)["PORT"], 10, 16)
+func refuseServers(h *fork.Handler) {
+	given, _ := strconv.ParseUint(settings.Environ(h.Environ)["PORT"], 10, 16)
 	before := proctable.NewScanner(0)
 	h.Examine, h.RefuseInterval = nil, serverCheckInterval
 	h.Refuse = func(pid int) error {
@@ -66,22 +63,9 @@ func (w *Watchdog) refuseServers(h *fork.Handler, run runner) runner {
 			}
 			if port == uint16(given) || handler.ServesApplication(ctx, l) {
 				return fmt.Errorf("%w (it listens on port %d), but it runs as a program that responds on stdout: "+
-					"add \"mode: http\" to the function's environment in the stack file, or \"mode: streaming\" if this is intended", errServer, port)
+					"add \"mode: http\" to the function's environment in the stack file, or \"mode: streaming\" if this is intended", call.ErrServer, port)
 			}
 		}
 		return nil
-	}
-	return func(rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
-		err := run(rw, r, exec, write)
-		ww, ok := rw.(*response)
-		if !ok || !errors.Is(err, errServer) || !ww.begun() || r.Header.Get(contract.HeaderAsyncTime) != "" {
-			return err
-		}
-		// The server's first lines have been sent with the status 200. The explanation follows them, and the
-		// response ends normally, because clients and proxies drop the end of an aborted one.
-		ww.reason = err.Error()
-		_ = http.NewResponseController(rw).SetWriteDeadline(time.Now().Add(writeGrace))
-		_, err = fmt.Fprintf(rw, "\n%v\n", err)
-		return err
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"net/http/httptest"
 	"testing"
+
+	"github.com/weir-run/weir/internal/fwatchdog/call"
 )
 
 func TestLevelsInJSON(t *testing.T) {
@@ -23,7 +25,7 @@ func TestLevelsInJSON(t *testing.T) {
 	l.failure("command not found")
 	expect("ERROR")
 	for status, want := range map[int]string{200: "INFO", 404: "INFO", 429: "WARN", 503: "WARN", 500: "ERROR", 502: "ERROR", 504: "ERROR"} {
-		l.access(httptest.NewRequest("GET", "/", nil), &response{status: status}, 0, false, false)
+		l.access(&call.Call{Request: httptest.NewRequest("GET", "/", nil), Status: status}, false, false)
 		expect(want)
 	}
 }

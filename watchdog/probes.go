@@ -5,25 +5,48 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"net/url"
 	"strconv"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/weir-run/weir/health"
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/fwatchdog/admission"
+	"github.com/weir-run/weir/internal/fwatchdog/call"
 	"github.com/weir-run/weir/internal/fwatchdog/handler"
+	"github.com/weir-run/weir/internal/http/httpserver"
 )
 
-// Readiness: /_/ready.
+// probes decides the responses of /_/ready and /_/health. stuck.go has the latter.
+type probes struct {
+	cfg        *Config
+	health     *health.Health
+	admission  *admission.Controller
+	resources  *resources
+	supervisor *handler.Supervisor // nil except in mode http
+	unanswered *call.Unanswered
+	readyPath  *readyPathCheck
+	lock       *lockFile
+	log        *logger
+	// programProblem is why the program of a fork mode cannot be started, or nil.
+	programProblem atomic.Pointer[string]
+}
+
+func (w *Watchdog) newProbes() *probes {
+	return &probes{
+		cfg: &w.cfg, health: w.health, admission: w.admission, resources: w.resources, unanswered: &w.chain.Unanswered, lock: &w.lock, log: w.log,
+		readyPath: &readyPathCheck{path: w.cfg.ReadyPath, run: w.chain.Check, timeout: w.cfg.readyPathTimeout(), onReady: w.lock.setReady},
+	}
+}
 
 // readyHandler serves /_/ready. It adds the limits that gateways need.
-func (w *Watchdog) readyHandler() http.Handler {
-	ready, light := w.health.Ready(w.ready), w.classifier.Light.String()
+func (p *probes) readyHandler() http.Handler {
+	ready, light := p.health.Ready(p.ready), p.cfg.classifier().Light.String()
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
-		rw.Header().Set(contract.HeaderMaxInflight, strconv.Itoa(w.admission.Limit()))
-		rw.Header().Set(contract.HeaderMaxQueue, strconv.Itoa(w.cfg.MaxQueue))
+		httpserver.WillBlock(rw)
+		rw.Header().Set(contract.HeaderMaxInflight, strconv.Itoa(p.admission.Limit()))
+		rw.Header().Set(contract.HeaderMaxQueue, strconv.Itoa(p.cfg.MaxQueue))
 		if light != "" {
 			rw.Header().Set(contract.HeaderLight, light)
 		}
@@ -32,30 +55,30 @@ func (w *Watchdog) readyHandler() http.Handler {
 }
 
 // ready returns the response of /_/ready while the watchdog serves.
-func (w *Watchdog) ready(r *http.Request) (status int, reason string) {
-	if w.supervisor != nil && w.supervisor.State() == handler.Starting {
+func (p *probes) ready(r *http.Request) (status int, reason string) {
+	if p.supervisor != nil && p.supervisor.State() == handler.Starting {
 		// The handler listens, but requests still wait for the sample of its idle memory.
-		started, _ := w.supervisor.Want()
+		started, _ := p.supervisor.Want()
 		select {
 		case <-started:
 		case <-r.Context().Done():
 		}
 	}
-	if status, reason := w.capacity(); status != http.StatusOK {
+	if status, reason := p.capacity(); status != http.StatusOK {
 		return status, reason
 	}
-	if w.cfg.ReadyPath == "" {
-		return w.unlessAsleep(r.Context(), w.checkHandler)
+	if p.cfg.ReadyPath == "" {
+		return p.unlessAsleep(r.Context(), p.checkHandler)
 	}
-	return w.unlessAsleep(r.Context(), w.readyPath.status)
+	return p.unlessAsleep(r.Context(), p.readyPath.status)
 }
 
 // unlessAsleep returns the result of a readiness check of the handler. A handler that sleeps is ready.
-func (w *Watchdog) unlessAsleep(ctx context.Context, check func(context.Context) (int, string)) (status int, reason string) {
-	if w.supervisor.BeginCheck() {
-		defer w.supervisor.EndCheck()
+func (p *probes) unlessAsleep(ctx context.Context, check func(context.Context) (int, string)) (status int, reason string) {
+	if p.supervisor.BeginCheck() {
+		defer p.supervisor.EndCheck()
 		status, reason = check(ctx)
-		if !w.supervisor.Sleeps() {
+		if !p.supervisor.Sleeps() {
 			return status, reason
 		}
 	}
@@ -63,9 +86,9 @@ func (w *Watchdog) unlessAsleep(ctx context.Context, check func(context.Context)
 }
 
 // checkHandler returns 503 if the handler of mode http accepts no connections.
-func (w *Watchdog) checkHandler(ctx context.Context) (status int, reason string) {
-	if w.supervisor != nil {
-		if err := w.supervisor.Check(ctx); err != nil {
+func (p *probes) checkHandler(ctx context.Context) (status int, reason string) {
+	if p.supervisor != nil {
+		if err := p.supervisor.Check(ctx); err != nil {
 			return http.StatusServiceUnavailable, "the handler accepts no connections: " + err.Error()
 		}
 	}
@@ -74,116 +97,12 @@ func (w *Watchdog) checkHandler(ctx context.Context) (status int, reason string)
 
 // capacity returns 200 if another request would run, or with a queue, if at most
 // ready_queue requests are waiting.
-func (w *Watchdog) capacity() (status int, reason string) {
-	if reason := w.programProblem.Load(); reason != nil {
+func (p *probes) capacity() (status int, reason string) {
+	if reason := p.programProblem.Load(); reason != nil {
 		return http.StatusServiceUnavailable, *reason
 	}
-	return w.admission.Ready()
+	return p.admission.Ready()
 }
-
-// readyPathTTL is how long a response of the function's ready_path is reused. Frequent
-// probes of kubelet and gateway then cause at most two requests per second.
-const readyPathTTL = 500 * time.Millisecond
-
-// readyPathCheck requests the function's ready_path. Concurrent probes share one
-// request, which continues if they are canceled.
-type readyPathCheck struct {
-	path    string
-	run     runner
-	timeout time.Duration
-	onReady func() // called after each success, if it is set
-
-	mu      sync.Mutex
-	pending chan struct{} // closed when the request in progress is finished; nil if there is none
-	code    int
-	updated time.Time
-}
-
-func (c *readyPathCheck) status(ctx context.Context) (int, string) {
-	c.mu.Lock()
-	if c.pending == nil && (c.updated.IsZero() || time.Since(c.updated) > readyPathTTL) {
-		c.pending = make(chan struct{})
-		go c.request(c.pending)
-	}
-	pending := c.pending
-	c.mu.Unlock()
-	if pending != nil {
-		select {
-		case <-pending:
-		case <-ctx.Done():
-			return http.StatusServiceUnavailable, "ready_path has not responded yet"
-		}
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.code, "ready_path responded with " + strconv.Itoa(c.code)
-}
-
-// freshStatus is status without the reuse of an earlier response.
-func (c *readyPathCheck) freshStatus(ctx context.Context) int {
-	c.mu.Lock()
-	c.updated = time.Time{}
-	c.mu.Unlock()
-	status, _ := c.status(ctx)
-	return status
-}
-
-func (c *readyPathCheck) request(done chan struct{}) {
-	ctx, cancel := context.WithTimeout(context.Background(), c.timeout)
-	code := http.StatusServiceUnavailable
-	defer func() {
-		if recover() != nil { // an inproc handler may panic
-			code = http.StatusInternalServerError
-		}
-		cancel()
-		c.mu.Lock()
-		c.code, c.updated, c.pending = code, time.Now(), nil
-		c.mu.Unlock()
-		close(done)
-	}()
-	target, err := url.ParseRequestURI(c.path)
-	if err != nil {
-		return // Config.Validate rejects such a path
-	}
-	r := (&http.Request{
-		Method: http.MethodGet, URL: target, RequestURI: c.path,
-		Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
-		Header: http.Header{}, Body: http.NoBody, Host: "localhost",
-		RemoteAddr: "127.0.0.1:0",
-	}).WithContext(ctx)
-	w := statusRecorder{header: http.Header{}}
-	deadline, _ := ctx.Deadline()
-	if err := c.run(&w, r, deadline, deadline); err != nil {
-		return
-	}
-	code = max(w.status, http.StatusOK)
-	if code/100 == 2 && c.onReady != nil {
-		c.onReady()
-	}
-}
-
-// statusRecorder is a ResponseWriter that stores the status and discards the
-// rest.
-type statusRecorder struct {
-	header http.Header
-	status int
-}
-
-func (s *statusRecorder) Header() http.Header { return s.header }
-
-func (s *statusRecorder) WriteHeader(status int) {
-	if s.status == 0 && status >= 200 {
-		s.status = status
-	}
-}
-
-func (s *statusRecorder) Write(p []byte) (int, error) {
-	s.WriteHeader(http.StatusOK)
-	return len(p), nil
-}
-
-func (s *statusRecorder) FlushError() error { return nil }
-func (s *statusRecorder) Flush()            {}
 
 // Changes of readiness in the log.
 
@@ -200,19 +119,19 @@ const (
 // logReadiness logs when the watchdog becomes not ready and ready again, even if
 // nobody sends probes, until ctx is done. It ignores the function's ready_path.
 // While it is ready, it checks that after each measurement, which needs no timer.
-func (w *Watchdog) logReadiness(ctx context.Context) {
-	l := newReadinessLog(w.log.logf)
+func (p *probes) logReadiness(ctx context.Context) {
+	l := newReadinessLog(p.log.logf)
 	for ctx.Err() == nil {
-		sampled := w.resources.NextSample()
-		if status, _ := w.capacity(); status == http.StatusOK && l.logged == status && l.current == status && !w.supervisor.Refuses() {
+		sampled := p.resources.NextSample()
+		if status, _ := p.capacity(); status == http.StatusOK && l.logged == status && l.current == status && !p.supervisor.Refuses() {
 			select {
 			case <-ctx.Done():
 			case <-sampled:
 			}
-		} else if wait.For(ctx, readinessPollInterval) == nil && w.health.State() == health.Serving {
-			status, reason := w.capacity()
-			if status == http.StatusOK && w.supervisor.Refuses() {
-				status, reason = w.unlessAsleep(ctx, w.checkHandler)
+		} else if wait.For(ctx, readinessPollInterval) == nil && p.health.State() == health.Serving {
+			status, reason := p.capacity()
+			if status == http.StatusOK && p.supervisor.Refuses() {
+				status, reason = p.unlessAsleep(ctx, p.checkHandler)
 			}
 			l.observe(time.Now(), status, reason)
 		}

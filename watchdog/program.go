@@ -15,14 +15,14 @@ const programCheckInterval = 2 * time.Second
 
 // monitorProgram writes the lock file. In the modes with a process for each request, it makes
 // readiness and exec probes fail while the program cannot be started, until stop is called.
-func (w *Watchdog) monitorProgram() (stop func()) {
-	if !w.cfg.forks() {
-		w.lock.update(nil)
+func (p *probes) monitorProgram(reaper *process.Reaper) (stop func()) {
+	if !p.cfg.forks() {
+		p.lock.update(nil)
 		return func() {}
 	}
-	checker := process.Checker{Reaper: w.reaper, Spec: process.Spec{Path: w.cfg.Command[0], Env: w.cfg.Environ}}
+	checker := process.Checker{Reaper: reaper, Spec: process.Spec{Path: p.cfg.Command[0], Env: p.cfg.Environ}}
 	last := checker.Check()
-	w.setProgramError(last)
+	p.setProgramError(last)
 	ctx, cancel := context.WithCancel(context.Background())
 	var monitor sync.WaitGroup
 	monitor.Go(func() {
@@ -36,7 +36,7 @@ func (w *Watchdog) monitorProgram() (stop func()) {
 			}
 			if err := checker.Check(); fmt.Sprint(err) != fmt.Sprint(last) {
 				last = err
-				w.setProgramError(err)
+				p.setProgramError(err)
 			}
 		}
 	})
@@ -47,14 +47,14 @@ func (w *Watchdog) monitorProgram() (stop func()) {
 }
 
 // setProgramError records why the program cannot be started, or with nil that it can.
-func (w *Watchdog) setProgramError(err error) {
+func (p *probes) setProgramError(err error) {
 	if err == nil {
-		w.lock.update(nil)
-		w.programProblem.Store(nil)
+		p.lock.update(nil)
+		p.programProblem.Store(nil)
 		return
 	}
 	err = fmt.Errorf("the handler cannot be started: %w", err)
-	w.log.failure(err.Error() + "; not ready until it can: correct the command or the image")
-	w.lock.update(err)
-	w.programProblem.Store(new(err.Error()))
+	p.log.failure(err.Error() + "; not ready until it can: correct the command or the image")
+	p.lock.update(err)
+	p.programProblem.Store(new(err.Error()))
 }

@@ -3,7 +3,6 @@ package watchdog
 import (
 	"io"
 	"testing"
-	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
 )
@@ -33,24 +32,6 @@ func TestRejectionClosesOnlyDirectConnections(t *testing.T) {
 			if resp, _ := b.send(head + "Host: x\r\n\r\n").response(); resp.Close {
 				t.Errorf("%s: %q closes the connection", setting, head)
 			}
-		}
-	}
-}
-
-func TestClosesAreLimited(t *testing.T) {
-	var closes closeLimit
-	now := time.Now()
-	for _, step := range []struct {
-		pause time.Duration
-		want  int
-	}{{0, 100}, {time.Second, 50}, {time.Hour, 100}} {
-		now = now.Add(step.pause)
-		got := 0
-		for got < 1000 && closes.allow(now) {
-			got++
-		}
-		if got != step.want {
-			t.Errorf("%d closes after %s, want %d", got, step.pause, step.want)
 		}
 	}
 }

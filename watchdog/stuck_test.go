@@ -25,7 +25,7 @@ func TestStuck(t *testing.T) {
 			for range c.n {
 				s.wantStatus(s.send(c.request), 504)
 			}
-			s.until("the verdict is right", func() bool { return (s.stuckReason() == "") == (c.health == 200) })
+			s.until("the verdict is right", func() bool { return (s.probes.stuckReason() == "") == (c.health == 200) })
 			s.wantStatus(s.send(rawGet(contract.HealthPath)), c.health)
 		})
 	}
@@ -36,7 +36,7 @@ func TestStuckBehindImpatientClientsUntilItAnswers(t *testing.T) {
 	s := startStubborn(t, "tcp", "stuck_timeout=1ns", "exec_timeout=1s")
 	s.leave(rawGet("/hang"))
 	s.leave(rawGet("/hang"))
-	s.until("it is stuck", func() bool { return s.stuckReason() != "" })
+	s.until("it is stuck", func() bool { return s.probes.stuckReason() != "" })
 	s.wantStatus(s.send(rawGet("/")), 200)
-	s.until("it is alive", func() bool { return s.stuckReason() == "" })
+	s.until("it is alive", func() bool { return s.probes.stuckReason() == "" })
 }

@@ -2,15 +2,13 @@ package watchdog
 
 import (
 	"cmp"
-	"context"
-	"errors"
-	"net/http"
 	"slices"
 	"strconv"
 	"time"
 
 	"github.com/weir-run/weir/health"
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/fwatchdog/call"
 	"github.com/weir-run/weir/internal/fwatchdog/handler"
 	"github.com/weir-run/weir/internal/http/httpserver"
 	"github.com/weir-run/weir/internal/http/proxy"
@@ -62,7 +60,7 @@ func (w *Watchdog) Wake() {
 }
 
 // httpRunner sets w.proxy and w.supervisor.
-func (w *Watchdog) httpRunner() (_ runner, err error) {
+func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 	c, p := &w.cfg, proxy.NewWithoutAddress()
 	if c.UpstreamURL != "" {
 		p, err = proxy.New(c.UpstreamURL)
@@ -75,13 +73,14 @@ func (w *Watchdog) httpRunner() (_ runner, err error) {
 		p.MaxBody = c.maxBuffered()
 	}
 	p.Reuse, p.OnConnect, p.HTTP2 = reuseModes[c.Reuse], w.metrics.countConnections(), httpserver.HasHTTP2
-	p.Follower, p.HideDisconnect = w.newAbandonedWork(), c.HideDisconnect
+	p.HideDisconnect, p.Memory.Free = c.HideDisconnect, c.newFreeMemory()
+	p.Follower = &call.Follower{Timeout: cmp.Or(w.timeouts.Exec, c.WriteTimeout), KeepsSlot: c.MaxInflight > 0, Warnf: w.log.warnf}
 	only, _ := strconv.ParseUint(c.serverPort, 10, 16)
 	cfg := handler.Config{
 		Command: c.Command, Environ: c.Environ, FindPort: c.UpstreamURL == "", OnlyPort: uint16(only), OwnsProcess: w.ownsProcess(),
-		IdleTimeout: c.HandlerIdleTimeout, WakeTimeout: cmp.Or(w.timeouts.exec, w.timeouts.silence.value), IdleGrace: c.idleGrace(), Abort: w.kill, HibernateTimeout: c.HibernateTimeout,
+		IdleTimeout: c.HandlerIdleTimeout, WakeTimeout: cmp.Or(w.timeouts.Exec, w.timeouts.Silence.Value), IdleGrace: c.idleGrace(), Abort: w.kill, HibernateTimeout: c.HibernateTimeout,
 		BusyWithin: cmp.Or(c.HandlerIdleTimeout, c.parentIdleTime), MeasureWork: c.AwakeWhileBusy, OnDemand: c.HandlerIdleTimeout > 0 || c.replica,
-		MaxRequests: c.HandlerMaxRequests, JobTimeout: cmp.Or(w.timeouts.exec, w.timeouts.write, w.timeouts.silence.value),
+		MaxRequests: c.HandlerMaxRequests, JobTimeout: w.timeouts.Job(),
 		Reaper: w.reaper, Proxy: p, CopyOutput: w.output.copy, OnEvent: w.onEvent, Logf: w.log.printf,
 		Draining: func() bool { return w.health.State() >= health.Draining },
 	}
@@ -94,7 +93,7 @@ func (w *Watchdog) httpRunner() (_ runner, err error) {
 	}
 	w.interactive = cfg.Streams.Stderr != nil
 	if c.ReadyPath != "" {
-		cfg.ReadyPath = w.readyPath.freshStatus
+		cfg.ReadyPath = w.probes.readyPath.freshStatus
 	}
 	w.hibernation = hibernation{cfg: c, log: w.log, metrics: w.metrics}
 	if err := w.hibernation.prepare(); err != nil {
@@ -106,27 +105,10 @@ func (w *Watchdog) httpRunner() (_ runner, err error) {
 		w.room.MayHibernate()
 	}
 	w.proxy, w.supervisor = p, handler.New(cfg)
+	w.probes.supervisor = w.supervisor
 	w.admission.Handler = w.supervisor
 	if c.restartsHandler() {
 		w.metrics.registerSleep(w.supervisor.Sleeps)
 	}
-	w.readyPath.run = p.Serve // ready_path must not wake the handler
-	return w.forward, nil
+	return call.Forward(w.supervisor, p), nil
 }
-
-// forward is the runner of mode http.
-func (w *Watchdog) forward(rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
-	s := w.supervisor
-	if isProbe(rw) {
-		err := w.proxy.Serve(rw, r, exec, write)
-		if ww := rw.(*response); err != nil && s.Sleeps() && !ww.begun() && !errors.Is(err, context.Canceled) {
-			ww.answerProbe(r) // the stop has interrupted it
-			return nil
-		}
-		return err
-	}
-	return s.Serve(rw, r, exec, write)
-}
-
-// Begun is begun for package handler.
-func (w *response) Begun() bool { return w.begun() }

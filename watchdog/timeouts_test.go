@@ -49,7 +49,7 @@ func TestDefaultsDoNotUndercutTimeoutsThatAreSet(t *testing.T) {
 				t.Fatal(err)
 			}
 			l := w.timeouts
-			if got := (limits{l.read, l.write, l.exec, l.silence.value, l.uploadSilence.value, w.cfg.QueueTimeout, w.cfg.ShutdownTimeout}); got != c.want {
+			if got := (limits{l.Read, l.Write, l.Exec, l.Silence.Value, l.UploadSilence.Value, w.cfg.QueueTimeout, w.cfg.ShutdownTimeout}); got != c.want {
 				t.Errorf("%s, Config %d: %v, want %v", c.variable, i, got, c.want)
 			}
 		}

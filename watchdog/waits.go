@@ -2,8 +2,6 @@ package watchdog
 
 import (
 	"log/slog"
-	"net/http"
-	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -29,13 +27,6 @@ func (m *metrics) registerWaits(a *admission.Controller) {
 	a.OnWait = func(cause admission.Cause, d time.Duration) { all.WithLabelValues(cause.String()).Observe(d.Seconds()) }
 }
 
-// addServerTiming adds the waits to the header of a response, after the handler's own entries.
-func addServerTiming(h http.Header, waits *admission.Waits) {
-	for cause, d := range waits.All {
-		h[contract.HeaderServerTiming] = append(slices.Clip(h[contract.HeaderServerTiming]), contract.ServerTiming("fwatchdog", cause.String(), d))
-	}
-}
-
 // appendWaits adds the waits to a line of the text log.
 func appendWaits(b []byte, waits *admission.Waits) []byte {
 	separator := " - waited "
@@ -56,9 +47,4 @@ func appendWaitAttrs(attrs []any, waits *admission.Waits) []any {
 		return attrs
 	}
 	return append(attrs, slog.Group("wait_seconds", seconds...))
-}
-
-// WaitedForStart is for package handler, which repeats a request while the handler loads.
-func (w *response) WaitedForStart(d time.Duration) {
-	w.clock.w.admission.AddWait(&w.ticket, admission.Start, d)
 }

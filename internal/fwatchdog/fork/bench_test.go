@@ -32,7 +32,7 @@ func BenchmarkFork(b *testing.B) {
 		h := &Handler{Mode: m, Reaper: reaper, Command: []string{"cat"}, Environ: env, CGIHeaders: true,
 			ContentType: "text/plain", MaxBuffered: 1 << 20, Stderr: null, PrefixLogs: true, LogBufferSize: 65536}
 		return func(w http.ResponseWriter, r *http.Request) {
-			if err := h.Serve(w, r, time.Now().Add(time.Minute)); err != nil {
+			if err := h.Serve(&wrappedWriter{ResponseWriter: w}, r, time.Now().Add(time.Minute)); err != nil {
 				b.Error(err)
 			}
 		}

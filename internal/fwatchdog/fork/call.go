@@ -36,7 +36,7 @@ var past = time.Unix(1, 0)
 // three: watch, sendBody or sendInput, and logStderr.
 type call struct {
 	h       *Handler
-	w       http.ResponseWriter
+	w       Response
 	r       *http.Request
 	control *http.ResponseController
 
@@ -66,7 +66,7 @@ type call struct {
 	bodyAbandoned bool
 }
 
-func newCall(h *Handler, w http.ResponseWriter, r *http.Request) *call {
+func newCall(h *Handler, w Response, r *http.Request) *call {
 	return &call{h: h, w: w, r: r, control: http.NewResponseController(w), over: make(chan struct{})}
 }
 
@@ -213,7 +213,7 @@ func (c *call) watch(deadline time.Time) {
 	expired, paused := expiry(deadline), false
 	setPaused := func(now bool) {
 		if now != paused {
-			paused, expired = now, expiry(c.h.Paused(c.w, c.r, now))
+			paused, expired = now, expiry(c.w.SetPaused(now))
 		}
 	}
 	var examination *time.Timer
@@ -386,11 +386,10 @@ func (c *call) copyOutput(w http.ResponseWriter) {
 
 // readOutput appends the whole output to out. The call fails if that exceeds limit bytes or the free memory.
 func (c *call) readOutput(out *requestbody.Buffer, limit int64) {
-	progress, _ := c.w.(Progresser)
 	for {
 		n, err := out.Fill(c.read)
-		if n > 0 && progress != nil {
-			progress.Progress()
+		if n > 0 {
+			c.w.Progress()
 		}
 		if limit > 0 && out.Size() > limit {
 			c.kill(ErrResponseTooLarge)

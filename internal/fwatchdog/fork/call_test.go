@@ -414,7 +414,7 @@ func startCall(t *testing.T, script string) *call {
 	t.Helper()
 	s := serveShell(t, script, mode(Serializing))
 	s.h.once.Do(s.h.init)
-	c := newCall(s.h, httptest.NewRecorder(), httptest.NewRequest("GET", "/", nil))
+	c := newCall(s.h, &wrappedWriter{ResponseWriter: httptest.NewRecorder()}, httptest.NewRequest("GET", "/", nil))
 	if err := c.start(time.Time{}, toNowhere); err != nil {
 		t.Fatal(err)
 	}

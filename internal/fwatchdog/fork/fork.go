@@ -59,8 +59,16 @@ type ExitError struct {
 
 func (e *ExitError) Error() string { return e.Text }
 
-// Progresser is a ResponseWriter that is told when the process writes output that is buffered.
-type Progresser interface{ Progress() }
+// Response is the ResponseWriter of a request, which also learns what the processes of the request do.
+type Response interface {
+	http.ResponseWriter
+	// Progress is called when the process has written output that is buffered.
+	Progress()
+	// SetPaused is called at the start and the end of each pause, and returns the deadline that applies from then on.
+	SetPaused(paused bool) time.Time
+	// Linger is called if Serve returns while processes still run. done is closed when they have exited.
+	Linger(done <-chan struct{})
+}
 
 // Mode is how the request body and the response are transferred.
 type Mode int
@@ -100,13 +108,8 @@ type Handler struct {
 	Memory requestbody.Memory
 	// KillGrace is the time between SIGTERM and SIGKILL.
 	KillGrace time.Duration
-	// Lingering, if set, is called by Serve if it returns while processes of the request
-	// still run. done is closed when they have exited.
-	Lingering func(w http.ResponseWriter, done <-chan struct{})
-	// Turns, if set, may pause the processes. Paused is then called at the start and the end of each pause, and returns
-	// the deadline that applies from then on.
-	Turns  *turns.Scheduler
-	Paused func(w http.ResponseWriter, r *http.Request, paused bool) time.Time
+	// Turns, if set, may pause the processes.
+	Turns *turns.Scheduler
 	// ErrorLog, if set, gets the lines about failures instead of Log.
 	ErrorLog io.Writer
 	// Logf, if set, logs warnings.
@@ -168,12 +171,12 @@ func (h *Handler) init() {
 
 // Serve starts a process for r and writes its output to w. The process is stopped at the
 // deadline, unless that is zero, and when the client disconnects. When Serve returns, its
-// group has exited, or Lingering was called.
+// group has exited, or w.Linger was called.
 //
 // The error is context.DeadlineExceeded, context.Canceled, ErrInterrupted, ErrOutOfMemory, an *ExitError, a
 // *requestbody.Error, or wraps ErrNotStarted or ErrResponseTooLarge. If Serve has
 // already written to w, the response is incomplete, and the caller must abort it.
-func (h *Handler) Serve(w http.ResponseWriter, r *http.Request, deadline time.Time) error {
+func (h *Handler) Serve(w Response, r *http.Request, deadline time.Time) error {
 	h.once.Do(h.init)
 	switch h.Mode {
 	case Serializing:
@@ -187,7 +190,7 @@ func (h *Handler) Serve(w http.ResponseWriter, r *http.Request, deadline time.Ti
 
 // stream sends the response header with the first output, or when the process has
 // succeeded without any.
-func (h *Handler) stream(w http.ResponseWriter, r *http.Request, deadline time.Time) error {
+func (h *Handler) stream(w Response, r *http.Request, deadline time.Time) error {
 	c := newCall(h, w, r)
 	if hasBody(r) {
 		c.body = r.Body
@@ -207,7 +210,7 @@ func (h *Handler) stream(w http.ResponseWriter, r *http.Request, deadline time.T
 }
 
 // serialize sends the output of a process that has succeeded.
-func (h *Handler) serialize(w http.ResponseWriter, r *http.Request, deadline time.Time) error {
+func (h *Handler) serialize(w Response, r *http.Request, deadline time.Time) error {
 	started := time.Now()
 	body, err := h.readBody(w, r, deadline)
 	if err != nil {
@@ -225,7 +228,7 @@ func (h *Handler) serialize(w http.ResponseWriter, r *http.Request, deadline tim
 }
 
 // classic is serialize with the methods, the log and the headers of classic-watchdog.
-func (h *Handler) classic(w http.ResponseWriter, r *http.Request, deadline time.Time) error {
+func (h *Handler) classic(w Response, r *http.Request, deadline time.Time) error {
 	started := time.Now()
 	switch r.Method {
 	case http.MethodGet, http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete:
@@ -361,7 +364,7 @@ func (h *Handler) setContentType(w http.ResponseWriter) {
 }
 
 // run runs a process and closes input. out has its output even if an error is returned.
-func (h *Handler) run(w http.ResponseWriter, r *http.Request, deadline time.Time, input, out *requestbody.Buffer, stderr stderrTarget) error {
+func (h *Handler) run(w Response, r *http.Request, deadline time.Time, input, out *requestbody.Buffer, stderr stderrTarget) error {
 	defer input.Close()
 	c := newCall(h, w, r)
 	switch content, short := input.Short(); {

@@ -37,6 +37,8 @@ type server struct {
 	results chan error    // what Serve returned, in order
 	stderr  *lockedBuffer
 	client  *http.Client
+	// lingering, if set, gets the argument of Response.Linger.
+	lingering chan<- (<-chan struct{})
 }
 
 type option func(*server)
@@ -86,7 +88,16 @@ func inAllModes(t *testing.T, test func(*testing.T, Mode)) {
 // wrappedWriter is like the ResponseWriter that fwatchdog passes to Serve.
 type wrappedWriter struct {
 	http.ResponseWriter
-	written bool
+	written   bool
+	lingering chan<- (<-chan struct{}) // may be nil
+}
+
+func (w *wrappedWriter) Progress()                {}
+func (w *wrappedWriter) SetPaused(bool) time.Time { return time.Time{} }
+func (w *wrappedWriter) Linger(done <-chan struct{}) {
+	if w.lingering != nil {
+		w.lingering <- done
+	}
 }
 
 func (w *wrappedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
@@ -100,7 +111,7 @@ func (w *wrappedWriter) Write(p []byte) (int, error) {
 }
 
 func (s *server) handle(rw http.ResponseWriter, r *http.Request) {
-	w := &wrappedWriter{ResponseWriter: rw}
+	w := &wrappedWriter{ResponseWriter: rw, lingering: s.lingering}
 	var deadline time.Time
 	timeout := s.timeout
 	if d, err := time.ParseDuration(r.Header.Get("X-Timeout")); err == nil {

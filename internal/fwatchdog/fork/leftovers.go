@@ -140,9 +140,7 @@ func (c *call) cleanUp(failed bool) {
 	select {
 	case <-done:
 	case <-time.After(settleTime):
-		if c.h.Lingering != nil {
-			c.h.Lingering(c.w, done)
-		}
+		c.w.Linger(done)
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"os/exec"
 	"strings"
@@ -135,9 +134,7 @@ func TestKillAfterGrace(t *testing.T) {
 	t.Parallel()
 	pid, lingering := newPidFile(t), make(chan (<-chan struct{}), 1)
 	s := serveShell(t, "trap '' TERM; echo $$ >"+string(pid)+"; cat; echo 0 >"+string(pid), grace(500*time.Millisecond),
-		with(func(h *Handler) {
-			h.Lingering = func(_ http.ResponseWriter, done <-chan struct{}) { lingering <- done }
-		}))
+		func(s *server) { s.lingering = lingering })
 	conn, _ := s.dial("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\n" + strings.Repeat("x", 10))
 	started := pid.read(t)
 	conn.Close()

@@ -25,7 +25,7 @@ func isRepeatable(r *http.Request) bool {
 
 // serveLoading is Proxy.Serve while the handler may be loading. It repeats a GET or HEAD that gets 503. That ends with
 // the first response that only a loaded application gives; redirects often work earlier.
-func (s *Supervisor) serveLoading(until *time.Time, rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
+func (s *Supervisor) serveLoading(until *time.Time, rw Response, r *http.Request, exec, write time.Time) error {
 	repeatable := isRepeatable(r)
 	// The last attempt must have time to pass its 503 on.
 	last := wait.Earlier(*until, wait.Earlier(exec, write)).Add(-2 * maxLoadingPause)
@@ -35,8 +35,8 @@ func (s *Supervisor) serveLoading(until *time.Time, rw http.ResponseWriter, r *h
 			s.loadingUntil.CompareAndSwap(until, nil)
 		}
 		final := status != http.StatusServiceUnavailable || !repeatable || time.Now().After(last) || s.cfg.Draining()
-		if w, ok := rw.(interface{ WaitedForStart(time.Duration) }); ok && final {
-			w.WaitedForStart(waited)
+		if final {
+			rw.WaitedForStart(waited)
 		}
 		return final
 	}
@@ -44,9 +44,7 @@ func (s *Supervisor) serveLoading(until *time.Time, rw http.ResponseWriter, r *h
 		if err := s.cfg.Proxy.ServeIf(rw, r, exec, write, accept); !errors.Is(err, proxy.ErrRejected) {
 			return err
 		}
-		if p, ok := rw.(interface{ Progress() }); ok {
-			p.Progress() // the handler is not silent
-		}
+		rw.Progress() // the handler is not silent
 		if err := wait.For(r.Context(), pause); err != nil {
 			return err
 		}

@@ -55,9 +55,8 @@ func (s *Supervisor) watchResumed(ctx context.Context, processes []proctable.Pro
 }
 
 // sendResumed is send for a request that may be repeated if it gets no response.
-func (s *Supervisor) sendResumed(rw http.ResponseWriter, r *http.Request, exec, write time.Time) error {
+func (s *Supervisor) sendResumed(rw Response, r *http.Request, exec, write time.Time) error {
 	last := wait.Earlier(time.Now().Add(reopenTime), wait.Earlier(exec, write)).Add(-2 * maxLoadingPause)
-	response, _ := rw.(interface{ Begun() bool })
 	breaks := 0
 	for pause := minLoadingPause; ; pause = min(2*pause, maxLoadingPause) {
 		err := s.send(rw, r, exec, write)
@@ -67,7 +66,7 @@ func (s *Supervisor) sendResumed(rw http.ResponseWriter, r *http.Request, exec, 
 		} else if !errors.Is(err, proxy.ErrUnreachable) {
 			return err
 		}
-		if response == nil || response.Begun() || breaks == maxBreaks || time.Now().After(last) {
+		if rw.Begun() || breaks == maxBreaks || time.Now().After(last) {
 			return err
 		}
 		if wait.For(r.Context(), pause) != nil || s.cfg.Draining() {

@@ -89,7 +89,7 @@ func (s *supervised) request(ctx context.Context) error {
 			return err
 		}
 	}
-	return s.Serve(httptest.NewRecorder(), r, time.Time{}, time.Time{})
+	return s.Serve(recorder{httptest.NewRecorder()}, r, time.Time{}, time.Time{})
 }
 
 func TestEachChangeIsReported(t *testing.T) {
@@ -137,3 +137,10 @@ func TestLastOutputIsCopiedBeforeTheEnd(t *testing.T) {
 		t.Errorf("the handler counted as stopped after %v, while its output was copied", waited)
 	}
 }
+
+// recorder is a Response.
+type recorder struct{ *httptest.ResponseRecorder }
+
+func (r recorder) Begun() bool                { return r.Body.Len() > 0 }
+func (recorder) Progress()                    {}
+func (recorder) WaitedForStart(time.Duration) {}

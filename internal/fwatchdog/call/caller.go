@@ -1,30 +1,29 @@
-package watchdog
+package call
 
 import (
 	"net"
-	"net/http"
 	"strings"
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/http/http1"
 )
 
-// addCaller adds the address of the caller to the header of r, because the handler's own peer is the
-// watchdog. The value is stored in w, which saves an allocation.
+// addCaller adds the address of the caller to the header of the request, because the handler's own peer is the
+// watchdog. The value is stored in c, which saves an allocation.
 //
 // If a proxy has already named a client, that header stays as it is: handlers count its entries
 // from the end, and prefer X-Forwarded-For to other headers. The address is then in HeaderPeer.
-func (w *response) addCaller(r *http.Request) {
-	h := r.Header
+func (c *Call) addCaller() {
+	h := c.Request.Header
 	name := contract.HeaderForwardedFor
 	if hasValue(h[name]) || hasValue(h["Forwarded"]) || hasValue(h["X-Real-Ip"]) {
 		name = contract.HeaderPeer
 	} else {
 		delete(h, contract.HeaderPeer)
 	}
-	address, _, _ := net.SplitHostPort(r.RemoteAddr)
-	w.caller[0], _, _ = strings.Cut(address, "%") // without the zone of an IPv6 address
-	h[name] = w.caller[:]
+	address, _, _ := net.SplitHostPort(c.Request.RemoteAddr)
+	c.caller[0], _, _ = strings.Cut(address, "%") // without the zone of an IPv6 address
+	h[name] = c.caller[:]
 	if connection := h["Connection"]; http1.HasToken(connection, name) {
 		h["Connection"] = withoutToken(connection, name) // otherwise the header would not be forwarded
 	}

@@ -1,4 +1,5 @@
-package watchdog
+// Package static serves the files of a directory, for mode static.
+package static
 
 import (
 	"errors"
@@ -10,32 +11,23 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"time"
-
-	"github.com/weir-run/weir/internal/base/wait"
 )
 
-// static serves files. It sets a write deadline for the connection, because
-// http.FileServer cannot be interrupted.
-func static(dir string, listing bool) runner {
-	files := http.FileServer(staticFiles{dir, listing})
-	return func(w http.ResponseWriter, r *http.Request, exec, write time.Time) error {
-		_ = http.NewResponseController(w).SetWriteDeadline(wait.Earlier(exec, write))
-		files.ServeHTTP(w, r)
-		return nil
-	}
+// Handler serves the files of dir. With listing, it also lists the directories that have no index.html.
+func Handler(dir string, listing bool) http.Handler {
+	return http.FileServer(visibleFiles{dir, listing})
 }
 
-// staticFiles opens the files of a directory that clients may read: none that are hidden,
+// visibleFiles opens the files of a directory that clients may read: none that are hidden,
 // except in /.well-known (RFC 8615), and none outside of it, whatever symbolic links say.
 // A directory can only be opened if it has an index.html, or with listing.
-type staticFiles struct {
+type visibleFiles struct {
 	dir     string
 	listing bool
 }
 
 // Open implements http.FileSystem.
-func (s staticFiles) Open(name string) (http.File, error) {
+func (s visibleFiles) Open(name string) (http.File, error) {
 	name = strings.TrimPrefix(path.Clean("/"+name), "/")
 	visible := name
 	if first, rest, _ := strings.Cut(name, "/"); first == ".well-known" {
@@ -46,13 +38,13 @@ func (s staticFiles) Open(name string) (http.File, error) {
 	}
 	root, err := os.OpenRoot(s.dir)
 	if err != nil {
-		return nil, staticError(err)
+		return nil, openError(err)
 	}
 	defer root.Close()
 	name = filepath.FromSlash(path.Join(".", name))
 	f, err := root.Open(name)
 	if err != nil {
-		return nil, staticError(err)
+		return nil, openError(err)
 	}
 	info, err := f.Stat()
 	if err == nil && !info.IsDir() {
@@ -66,16 +58,16 @@ func (s staticFiles) Open(name string) (http.File, error) {
 	}
 	if err != nil {
 		f.Close()
-		return nil, staticError(err)
+		return nil, openError(err)
 	}
-	return staticDir{f}, nil
+	return visibleDir{f}, nil
 }
 
 func hidden(name string) bool { return strings.HasPrefix(name, ".") }
 
-// staticError returns fs.ErrNotExist, unless access is denied or the system has a problem.
+// openError returns fs.ErrNotExist, unless access is denied or the system has a problem.
 // The error for a path that leaves the directory has no errno.
-func staticError(err error) error {
+func openError(err error) error {
 	var errno syscall.Errno
 	if !errors.As(err, &errno) || errno == syscall.ENOTDIR || errno == syscall.ELOOP || errno == syscall.ENAMETOOLONG {
 		return fs.ErrNotExist
@@ -83,10 +75,10 @@ func staticError(err error) error {
 	return err
 }
 
-// staticDir lists only files that are not hidden.
-type staticDir struct{ http.File }
+// visibleDir lists only files that are not hidden.
+type visibleDir struct{ http.File }
 
-func (d staticDir) Readdir(n int) ([]fs.FileInfo, error) {
+func (d visibleDir) Readdir(n int) ([]fs.FileInfo, error) {
 	all, err := d.File.Readdir(n)
 	return slices.DeleteFunc(all, func(f fs.FileInfo) bool { return hidden(f.Name()) }), err
 }

@@ -1,4 +1,4 @@
-package watchdog
+package call
 
 import (
 	"net/http/httptest"
@@ -13,7 +13,7 @@ func TestCallerIsAnAddressWithoutPortAndZone(t *testing.T) {
 	} {
 		r := httptest.NewRequest("GET", "/", nil)
 		r.RemoteAddr = remote
-		new(response).addCaller(r)
+		(&Call{Request: r}).addCaller()
 		if got := r.Header.Get(contract.HeaderForwardedFor); got != want {
 			t.Errorf("%s: %q, want %q", remote, got, want)
 		}

@@ -1,4 +1,4 @@
-package watchdog
+package static
 
 import (
 	"net/http"
@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
 
 func TestStaticFiles(t *testing.T) {
@@ -35,12 +34,10 @@ func TestStaticFiles(t *testing.T) {
 		}
 	}
 	for _, listing := range []bool{false, true} {
-		serve := static(public, listing)
+		files := Handler(public, listing)
 		get := func(path string) (int, string) {
 			w := httptest.NewRecorder()
-			if err := serve(w, httptest.NewRequest(http.MethodGet, path, nil), time.Time{}, time.Time{}); err != nil {
-				t.Fatal(err)
-			}
+			files.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
 			return w.Code, w.Body.String()
 		}
 		listed := http.StatusNotFound
@@ -62,7 +59,9 @@ func TestStaticFiles(t *testing.T) {
 			}
 		}
 	}
-	if w := httptest.NewRecorder(); static(filepath.Join(dir, "missing"), false)(w, httptest.NewRequest(http.MethodGet, "/x", nil), time.Time{}, time.Time{}) != nil || w.Code != http.StatusNotFound {
+	w := httptest.NewRecorder()
+	Handler(filepath.Join(dir, "missing"), false).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/x", nil))
+	if w.Code != http.StatusNotFound {
 		t.Errorf("missing directory: %d", w.Code)
 	}
 }

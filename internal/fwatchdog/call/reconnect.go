@@ -1,11 +1,9 @@
-package watchdog
+package call
 
 import (
-	"net/http"
 	"sync"
 	"time"
 
-	"github.com/weir-run/weir/health"
 	"github.com/weir-run/weir/internal/base/contract"
 )
 
@@ -16,20 +14,21 @@ const (
 	closeInterval = 20 * time.Millisecond
 )
 
-// askToReconnect makes the rejection of r end its HTTP/1 connection. A Service balances connections, so the
+// askToReconnect makes the rejection of a request end its HTTP/1 connection. A Service balances connections, so the
 // client would otherwise stay with this pod while others are idle.
-func (w *Watchdog) askToReconnect(ww *response, r *http.Request) {
+func (c *Call) askToReconnect() {
+	r := c.Request
 	if r.ProtoMajor != 1 {
 		return // a GOAWAY would fail other requests on the connection
 	}
-	if r.Header[contract.HeaderStartTime] != nil || ww.fromMonitor {
+	if r.Header[contract.HeaderStartTime] != nil || c.fromMonitor {
 		return // gateways and probes choose the pod themselves
 	}
-	if r.Close || w.health.State() == health.Draining {
+	if r.Close || c.chain.Draining() {
 		return // the connection ends anyway
 	}
-	if w.closes.allow(time.Now()) {
-		ww.Header()["Connection"] = connectionClose
+	if c.chain.closes.allow(time.Now()) {
+		c.Header()["Connection"] = connectionClose
 	}
 }
 

@@ -1,4 +1,4 @@
-package watchdog
+package call
 
 import (
 	"io"
@@ -22,7 +22,7 @@ type flow struct {
 	failed   atomic.Bool // a read of body has failed
 }
 
-// Progress records that data has moved. Package fork calls it for output that it buffers.
+// Progress records that data has moved. Runners call it for output that they buffer or discard.
 func (f *flow) Progress() { f.progressAt(time.Since(flowEpoch)) }
 
 func (f *flow) progressAt(sinceEpoch time.Duration) { f.last.Store(int64(sinceEpoch)) }

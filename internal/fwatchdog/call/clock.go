@@ -1,10 +1,9 @@
-package watchdog
+package call
 
 import (
 	"context"
 	"errors"
 	"net/http"
-	"strings"
 	"sync"
 	"time"
 
@@ -13,11 +12,10 @@ import (
 	"github.com/weir-run/weir/internal/fwatchdog/admission"
 	"github.com/weir-run/weir/internal/http/grpccall"
 	"github.com/weir-run/weir/internal/http/httpserver"
-	"github.com/weir-run/weir/internal/http/requestbody"
 )
 
 // clock applies the time limits to one request, and knows which of them has ended it. Runners keep
-// the two deadlines. They know nothing of the limit on silence, which ends the request's context.
+// the two deadlines, and know nothing of the limit on silence, which ends the request's context.
 // Clocks are reused, so that a request allocates no timer.
 type clock struct {
 	mu sync.Mutex
@@ -29,11 +27,10 @@ type clock struct {
 }
 
 type clockState struct {
-	w           *Watchdog
-	response    *response // nil while the clock is not in use
-	arrival     time.Time
-	exec, write time.Time // deadlines; zero means none
-	execLimit   limit     // the reason for exec
+	call        *Call         // nil while the clock is not in use
+	request     *http.Request // of call, before startClock has replaced it
+	exec, write time.Time     // deadlines; zero means none
+	execLimit   Limit         // the reason for exec
 	// asyncTime is WEIR_ASYNC_MAX_TIME if the request is an asynchronous call, else 0.
 	asyncTime time.Duration
 	cancel    context.CancelCauseFunc // of a request that does not come from httpserver
@@ -45,18 +42,21 @@ type clockState struct {
 
 var clocks = sync.Pool{New: func() any { return new(clock) }}
 
-// startClock starts the clock of a request that has been admitted. Use the returned request
-// in place of r, and call stop when the runner has returned.
-func (w *Watchdog) startClock(ww *response, r *http.Request) (*clock, *http.Request) {
-	c, t, start := clocks.Get().(*clock), &w.timeouts, ww.ticket.Start
+// startClock starts the clock of a request that has been admitted. Stop the clock when the Runner has returned.
+func (c *Call) startClock() {
+	c.clock = clocks.Get().(*clock)
+	c.clock.start(c)
+}
+
+func (c *clock) start(call *Call) {
+	r, t, start := call.Request, &call.chain.Timeouts, call.Ticket.Start
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clockState = clockState{
-		w: w, response: ww, arrival: ww.ticket.Arrival,
-		exec: wait.Deadline(start, t.exec), write: wait.Deadline(start, t.write), execLimit: limit{name: "exec_timeout", value: t.exec},
-		asyncTime: ww.ticket.AsyncTime,
+		call: call, request: r,
+		exec: wait.Deadline(start, t.Exec), write: wait.Deadline(start, t.Write), execLimit: Limit{Name: "exec_timeout", Value: t.Exec},
+		asyncTime: call.Ticket.AsyncTime,
 	}
-	ww.clock = c
 	if c.asyncTime > 0 {
 		delete(r.Header, contract.HeaderAsyncTime)
 	}
@@ -64,23 +64,22 @@ func (w *Watchdog) startClock(ww *response, r *http.Request) (*clock, *http.Requ
 	if !c.exec.IsZero() && c.write.IsZero() {
 		c.setWriteDeadline()
 	}
-	c.watching = t.silence.value > 0 && c.asyncTime == 0
-	if (c.watching || w.cfg.StuckTimeout > 0) && r.Body != nil && r.Body != http.NoBody && ww.flow.body == nil {
-		ww.flow.body, r.Body = r.Body, (*flowBody)(&ww.flow)
+	c.watching = t.Silence.Value > 0 && c.asyncTime == 0
+	if (c.watching || call.chain.WatchUploads) && r.Body != nil && r.Body != http.NoBody && call.flow.body == nil {
+		call.flow.body, r.Body = r.Body, (*flowBody)(&call.flow)
 	}
 	if !c.watching {
-		return c, r
+		return
 	}
 	if r.ProtoMajor > 1 {
 		var ctx context.Context
 		ctx, c.cancel = context.WithCancelCause(r.Context())
-		r, c.grpc = r.WithContext(ctx), grpccall.Is(r)
+		call.Request, c.grpc = r.WithContext(ctx), grpccall.Is(r)
 	}
-	ww.progressAt(start.Sub(flowEpoch))
-	if c.timerSet == 0 || c.timerSet > t.silence.value {
-		c.setTimer(t.silence.value)
+	call.progressAt(start.Sub(flowEpoch))
+	if c.timerSet == 0 || c.timerSet > t.Silence.Value {
+		c.setTimer(t.Silence.Value)
 	}
-	return c, r
 }
 
 func (c *clock) setTimer(d time.Duration) {
@@ -97,31 +96,23 @@ func (c *clock) stop() {
 	if c.cancel != nil {
 		c.cancel(nil)
 	}
-	c.response.clock = nil
+	c.call.clock, c.call.Request = nil, c.request
 	c.clockState = clockState{}
 	c.mu.Unlock()
 	clocks.Put(c)
 }
 
-// clockOf returns the clock of the request that rw responds to. The request for ready_path has none.
-func clockOf(rw http.ResponseWriter) *clock {
-	if ww, ok := rw.(*response); ok {
-		return ww.clock
-	}
-	return nil
-}
-
-func (c *clock) asyncLimit() limit { return limit{name: "WEIR_ASYNC_MAX_TIME", value: c.asyncTime} }
+func (c *clock) asyncLimit() Limit { return Limit{Name: "WEIR_ASYNC_MAX_TIME", Value: c.asyncTime} }
 
 // callerDeadline returns the first deadline that the caller has set, or zero, and its limit. These count from the arrival,
 // but without the start of the handler.
-func (c *clock) callerDeadline() (time.Time, limit) {
-	t := &c.response.ticket
-	l := limit{name: contract.HeaderTimeout, value: t.Timeout}
-	if c.asyncTime > 0 && (l.value == 0 || c.asyncTime < l.value) {
+func (c *clock) callerDeadline() (time.Time, Limit) {
+	t := &c.call.Ticket
+	l := Limit{Name: contract.HeaderTimeout, Value: t.Timeout}
+	if c.asyncTime > 0 && (l.Value == 0 || c.asyncTime < l.Value) {
 		l = c.asyncLimit()
 	}
-	return wait.Deadline(c.arrival.Add(t.Waits.For(admission.Start)), l.value), l
+	return wait.Deadline(t.Arrival.Add(t.Waits.For(admission.Start)), l.Value), l
 }
 
 func (c *clock) applyCallerLimits() {
@@ -134,11 +125,11 @@ func (c *clock) applyCallerLimits() {
 // process for each request, exec limits only the process.
 func (c *clock) setWriteDeadline() {
 	deadline := c.write
-	if mode := c.w.cfg.Mode; deadline.IsZero() && (mode == ModeHTTP || mode == ModeInproc) {
+	if mode := c.call.chain.Mode; deadline.IsZero() && (mode == Proxy || mode == InProcess) {
 		deadline = c.exec
 	}
 	if !deadline.IsZero() {
-		_ = http.NewResponseController(c.response).SetWriteDeadline(deadline.Add(writeGrace))
+		_ = http.NewResponseController(c.call).SetWriteDeadline(deadline.Add(WriteGrace))
 	}
 }
 
@@ -152,12 +143,12 @@ func (c *clock) freeze() time.Time {
 }
 
 // thaw undoes freeze, and returns the new deadlines and the length of the pause.
-func (c *clock) thaw(r *http.Request) (exec, write time.Time, paused time.Duration) {
+func (c *clock) thaw() (exec, write time.Time, paused time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	paused, c.frozen = time.Since(c.frozen), time.Time{}
-	if read := c.w.timeouts.read; read > 0 && r.ContentLength != 0 {
-		_ = http.NewResponseController(c.response).SetReadDeadline(time.Now().Add(read + paused))
+	if read := c.call.chain.Timeouts.Read; read > 0 && c.request.ContentLength != 0 {
+		_ = http.NewResponseController(c.call).SetReadDeadline(time.Now().Add(read + paused))
 	}
 	if !c.exec.IsZero() {
 		c.exec = c.exec.Add(paused)
@@ -166,7 +157,7 @@ func (c *clock) thaw(r *http.Request) (exec, write time.Time, paused time.Durati
 		c.write = c.write.Add(paused)
 	}
 	c.setWriteDeadline()
-	c.response.Progress()
+	c.call.Progress()
 	c.applyCallerLimits()
 	return c.exec, c.write, paused
 }
@@ -180,17 +171,17 @@ func (c *clock) checkSilence() {
 	if !c.watching || c.silence != nil {
 		return
 	}
-	t, f := &c.w.timeouts, &c.response.flow
-	l, reading := t.silence, f.reading.Load() && !c.grpc
+	t, f := &c.call.chain.Timeouts, &c.call.flow
+	l, reading := t.Silence, f.reading.Load() && !c.grpc
 	if reading {
-		l = t.uploadSilence
+		l = t.UploadSilence
 	}
 	// Other limits apply here: client_timeout, and a read_timeout that is set.
-	if l.value == 0 || !c.frozen.IsZero() || f.writes.Load() > 0 || f.uploading() && time.Since(c.response.ticket.Start) < t.read {
-		c.setTimer(t.silence.value)
+	if l.Value == 0 || !c.frozen.IsZero() || f.writes.Load() > 0 || f.uploading() && time.Since(c.call.Ticket.Start) < t.Read {
+		c.setTimer(t.Silence.Value)
 		return
 	}
-	if left := l.value - f.silentFor(); left > 0 {
+	if left := l.Value - f.silentFor(); left > 0 {
 		c.setTimer(left)
 		return
 	}
@@ -201,63 +192,48 @@ func (c *clock) checkSilence() {
 	if c.cancel != nil {
 		c.cancel(context.DeadlineExceeded)
 	} else {
-		httpserver.Expire(c.response)
+		httpserver.Expire(c.call)
 	}
 	if f.uploading() {
-		_ = http.NewResponseController(c.response).SetReadDeadline(time.Unix(1, 0))
+		_ = http.NewResponseController(c.call).SetReadDeadline(time.Unix(1, 0))
 	}
 }
 
-// uploadError is the error of a request whose body has not arrived within l. It does not wrap l,
-// because the handler has not timed out.
-func uploadError(l limit) error {
-	return &requestbody.Error{Status: http.StatusRequestTimeout, Err: lateUpload(l)}
-}
-
-type lateUpload limit
-
-func (l lateUpload) Error() string { return limit(l).Error() }
-
 // deadline returns the first deadline of the request, or zero, and its limit.
-func (c *clock) deadline() (time.Time, limit) {
+func (c *clock) deadline() (time.Time, Limit) {
 	if c.write.IsZero() || !c.exec.IsZero() && !c.write.Before(c.exec) || c.outlastsWrite() {
 		return c.exec, c.execLimit
 	}
-	return c.write, limit{name: "write_timeout", value: c.w.timeouts.write}
+	return c.write, Limit{Name: "write_timeout", Value: c.call.chain.Timeouts.Write}
 }
 
 // outlastsWrite reports whether the response is an event stream to which write_timeout does not apply.
 func (c *clock) outlastsWrite() bool {
-	switch c.w.cfg.Mode {
-	case ModeHTTP:
-		return c.response.eventStream
-	case ModeStatic, ModeInproc:
+	switch c.call.chain.Mode {
+	case Proxy:
+		return c.call.eventStream
+	case InProcess:
 		return false
 	}
-	return isEventStream(c.w.cfg.ContentType)
-}
-
-func isEventStream(contentType string) bool {
-	const name = "text/event-stream"
-	return len(contentType) >= len(name) && strings.EqualFold(contentType[:len(name)], name)
+	return isEventStream(c.call.chain.ContentType)
 }
 
 // beginResponse is called with the header of the handler's response. A response that is aborted
 // cannot say why, so the gateway learns the deadline of an asynchronous call in advance.
 func (c *clock) beginResponse(h http.Header) {
 	if types := h["Content-Type"]; len(types) > 0 {
-		c.response.eventStream = isEventStream(types[0])
+		c.call.eventStream = isEventStream(types[0])
 	}
 	if c.asyncTime > 0 {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		deadline, l := c.deadline()
-		h.Set(contract.HeaderDeadline, deadline.Sub(c.arrival).String()+" "+l.Error())
+		h.Set(contract.HeaderDeadline, deadline.Sub(c.call.Ticket.Arrival).String()+" "+l.Error())
 	}
 }
 
 // maxAsyncLead is how much earlier than this clock the gateway's timer of an asynchronous call may
-// expire. It starts before the call is sent.
+// expire. That timer starts before the call is sent.
 const maxAsyncLead = 250 * time.Millisecond
 
 // explain returns the limit that has ended the request, if err was caused by one, and otherwise err.
@@ -266,39 +242,16 @@ func (c *clock) explain(err error) error {
 	defer c.mu.Unlock()
 	deadline, l := c.deadline()
 	timedOut, canceled := errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled)
-	stall := httpserver.Stalled(c.response)
+	stall := httpserver.Stalled(c.call)
 	switch {
 	case stall > 0 && (timedOut || canceled):
-		return limit{name: "client_timeout", value: stall}
+		return Limit{Name: "client_timeout", Value: stall}
 	case (timedOut || canceled) && !deadline.IsZero() && !time.Now().Before(deadline):
 		return l
 	case c.silence != nil:
 		return c.silence
-	case canceled && c.asyncTime > 0 && time.Since(c.arrival) > c.asyncTime-maxAsyncLead:
+	case canceled && c.asyncTime > 0 && time.Since(c.call.Ticket.Arrival) > c.asyncTime-maxAsyncLead:
 		return c.asyncLimit()
 	}
 	return err
-}
-
-// explainUpload adds the limit to the error of a body that has not arrived in time.
-func (w *Watchdog) explainUpload(ww *response, err error) error {
-	var request *requestbody.Error
-	if !errors.As(err, &request) || request.Status != http.StatusRequestTimeout {
-		return err
-	}
-	if stall := httpserver.Stalled(ww); stall > 0 {
-		return uploadError(limit{name: "client_timeout", value: stall})
-	}
-	if w.timeouts.read > 0 {
-		return uploadError(limit{name: "read_timeout", value: w.timeouts.read})
-	}
-	return err
-}
-
-// timeoutOf returns the limit that has just ended the request that rw responds to.
-func timeoutOf(rw http.ResponseWriter) error {
-	if c := clockOf(rw); c != nil {
-		return c.explain(context.DeadlineExceeded)
-	}
-	return context.DeadlineExceeded
 }

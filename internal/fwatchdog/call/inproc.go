@@ -1,4 +1,4 @@
-package watchdog
+package call
 
 import (
 	"bufio"
@@ -16,17 +16,18 @@ import (
 	"github.com/weir-run/weir/internal/http/requestbody"
 )
 
-// inproc calls a handler of this program. Its context expires at a time limit, and the
-// client then gets a timeout response immediately. If the handler continues, its output
-// is discarded, and the request keeps its slot until the handler returns.
-func inproc(h http.Handler) runner {
-	return func(w http.ResponseWriter, r *http.Request, exec, write time.Time) error {
+// Embed returns the Runner for a handler of this program. The context of its request expires at a time limit, and the
+// client then gets a timeout response immediately. If the handler continues, its output is discarded, and the request
+// keeps its slot until the handler returns.
+func Embed(h http.Handler) Runner {
+	return func(c *Call) error {
+		r := c.Request
 		if http1.HasToken(r.Header["Connection"], "Expect") { // from weir, which only waits for the admission
-			httpserver.Continue(w)
+			httpserver.Continue(c)
 			delete(r.Header, "Expect")
 		}
-		deadline := wait.Earlier(exec, write)
-		iw := &inprocWriter{w: w, header: http.Header{}}
+		deadline := wait.Earlier(c.deadlines())
+		iw := &inprocWriter{call: c, header: http.Header{}}
 		ctx := r.Context()
 		if !deadline.IsZero() {
 			var cancel context.CancelFunc
@@ -47,11 +48,20 @@ func inproc(h http.Handler) runner {
 	}
 }
 
+// ServeFiles returns the Runner for an http.FileServer. Only a write deadline can interrupt that handler.
+func ServeFiles(files http.Handler) Runner {
+	return func(c *Call) error {
+		_ = http.NewResponseController(c).SetWriteDeadline(wait.Earlier(c.deadlines()))
+		files.ServeHTTP(c, c.Request)
+		return nil
+	}
+}
+
 // inprocWriter is the ResponseWriter of an inproc handler. With it, the watchdog can
 // respond to a timeout while the handler still runs.
 type inprocWriter struct {
 	mu       sync.Mutex
-	w        http.ResponseWriter
+	call     *Call
 	header   http.Header
 	begun    bool // the header was sent
 	expired  bool
@@ -70,12 +80,12 @@ func (i *inprocWriter) writeHeader(status int) {
 	if i.begun || i.expired || i.detached {
 		return
 	}
-	h := i.w.Header()
+	h := i.call.Header()
 	for k, v := range i.header {
 		h[k] = v
 	}
 	i.begun = status >= 200 || status == http.StatusSwitchingProtocols
-	i.w.WriteHeader(status)
+	i.call.WriteHeader(status)
 }
 
 func (i *inprocWriter) Write(p []byte) (int, error) {
@@ -85,7 +95,7 @@ func (i *inprocWriter) Write(p []byte) (int, error) {
 		return 0, http.ErrHandlerTimeout
 	}
 	i.writeHeader(http.StatusOK)
-	return i.w.Write(p)
+	return i.call.Write(p)
 }
 
 // FlushError is for http.ResponseController, Flush for http.Flusher.
@@ -96,13 +106,13 @@ func (i *inprocWriter) FlushError() error {
 		return http.ErrHandlerTimeout
 	}
 	i.writeHeader(http.StatusOK)
-	return http.NewResponseController(i.w).Flush()
+	return http.NewResponseController(i.call).Flush()
 }
 
 func (i *inprocWriter) Flush() { _ = i.FlushError() }
 
 // Unwrap makes http.ResponseController work.
-func (i *inprocWriter) Unwrap() http.ResponseWriter { return i.w }
+func (i *inprocWriter) Unwrap() http.ResponseWriter { return i.call }
 
 // Hijack implements http.Hijacker. Upgraded connections have no time limit.
 func (i *inprocWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
@@ -111,7 +121,7 @@ func (i *inprocWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	if i.expired {
 		return nil, nil, http.ErrHandlerTimeout
 	}
-	conn, rw, err := http.NewResponseController(i.w).Hijack()
+	conn, rw, err := http.NewResponseController(i.call).Hijack()
 	i.detached = err == nil
 	return conn, rw, err
 }
@@ -126,18 +136,22 @@ func (i *inprocWriter) expire() {
 	}
 	i.expired = true
 	if i.begun {
-		_ = http.NewResponseController(i.w).SetWriteDeadline(time.Unix(1, 0))
+		_ = http.NewResponseController(i.call).SetWriteDeadline(time.Unix(1, 0))
 		return
 	}
 	// The server reads no further request until the handler returns.
-	i.w.Header()["Connection"] = connectionClose
-	status, err := http.StatusGatewayTimeout, timeoutOf(i.w)
+	i.call.Header()["Connection"] = connectionClose
+	status, err := http.StatusGatewayTimeout, context.DeadlineExceeded
+	if clock := i.call.clock; clock != nil {
+		err = clock.explain(err)
+	}
 	if request := (*requestbody.Error)(nil); errors.As(err, &request) {
 		status = request.Status
 	}
-	i.w.Header().Set(contract.HeaderExceeded, err.Error())
-	writeOwnResponse(i.w, status, err.Error()+"\n")
-	_ = http.NewResponseController(i.w).Flush()
+	i.call.Header().Set(contract.HeaderExceeded, err.Error())
+	i.call.fromHandler = false
+	Respond(i.call, status, err.Error()+"\n")
+	_ = http.NewResponseController(i.call).Flush()
 }
 
 // detach waits for a running call of expire, and makes later calls do nothing. After a
@@ -159,7 +173,7 @@ func (i *inprocWriter) finish() error {
 		return context.DeadlineExceeded
 	}
 	i.writeHeader(http.StatusOK)
-	h := i.w.Header()
+	h := i.call.Header()
 	for k, v := range i.header {
 		h[k] = v // only trailers still have an effect
 	}

@@ -1,4 +1,4 @@
-package watchdog
+package call
 
 import (
 	"net/http"
@@ -8,20 +8,15 @@ import (
 	"github.com/weir-run/weir/internal/http/grpccall"
 )
 
-// maxStreams limits the concurrent requests of one HTTP/2 connection. gRPC clients use a single
-// connection, and hold back further calls.
-const maxStreams = 1000
-
-// enableHTTP2 lets the server accept HTTP/2 without TLS.
-func (w *Watchdog) enableHTTP2() {
-	next := w.server.Handler
-	w.server.EnableHTTP2(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
-		stream := &streamResponse{ResponseWriter: rw, call: grpccall.Is(r)}
+// WithHTTP2 adapts next, which contains a Chain, to the requests that arrive with HTTP/2.
+func WithHTTP2(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+		stream := &streamResponse{ResponseWriter: rw, grpc: grpccall.Is(r)}
 		next.ServeHTTP(stream, r)
 		if stream.ownStatus != 0 {
 			grpccall.Respond(rw, r, stream.ownStatus, stream.ownText.String())
 		}
-	}), maxStreams, contract.StreamWindow, w.log.std())
+	})
 }
 
 // streamResponse is the ResponseWriter of a request with HTTP/2. For a gRPC call, it holds back
@@ -29,7 +24,7 @@ func (w *Watchdog) enableHTTP2() {
 // status.
 type streamResponse struct {
 	http.ResponseWriter
-	call      bool
+	grpc      bool
 	ownStatus int
 	ownText   strings.Builder
 }
@@ -39,7 +34,7 @@ func (s *streamResponse) WriteHeader(status int) {
 	// net/http turns this header into GOAWAY. Clients repeat a call that crosses a GOAWAY only once, so a
 	// drain has a single one, when the port closes.
 	delete(h, "Connection")
-	if s.call && status >= http.StatusBadRequest && h[contract.HeaderInternal] != nil {
+	if s.grpc && status >= http.StatusBadRequest && h[contract.HeaderInternal] != nil {
 		s.ownStatus = status
 		return
 	}
@@ -64,12 +59,12 @@ func (s *streamResponse) FlushError() error {
 // Unwrap makes http.ResponseController work.
 func (s *streamResponse) Unwrap() http.ResponseWriter { return s.ResponseWriter }
 
-// interruptCall ends a gRPC call whose response is aborted with a status, and reports whether it
+// interruptGRPC ends a gRPC call whose response is aborted with a status, and reports whether it
 // has. Clients would report a reset of the stream as INTERNAL, without the reason.
-func (w *response) interruptCall(r *http.Request) bool {
-	if !w.begun() || w.abortStatus == 0 || w.abortStatus == contract.StatusClientClosed || !grpccall.Is(r) {
+func (c *Call) interruptGRPC() bool {
+	if !c.aborted || c.Status == contract.StatusClientClosed || !grpccall.Is(c.Request) {
 		return false
 	}
-	grpccall.Interrupt(w, w.abortStatus, w.reason)
+	grpccall.Interrupt(c, c.Status, c.Reason)
 	return true
 }

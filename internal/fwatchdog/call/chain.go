@@ -1,0 +1,174 @@
+package call
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"runtime/debug"
+	"sync"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/mask"
+	"github.com/weir-run/weir/internal/fwatchdog/admission"
+	"github.com/weir-run/weir/internal/fwatchdog/handler"
+	"github.com/weir-run/weir/internal/http/httpserver"
+)
+
+// Mode is the kind of a Runner. Time limits and error responses depend on it.
+type Mode int
+
+const (
+	InProcess Mode = iota // an http.Handler of this program, or static files
+	Proxy                 // a server
+	Fork                  // a process for each request
+	Classic               // Fork with the error responses of classic-watchdog
+)
+
+// Chain is the http.Handler for the requests of one handler. Set its fields before the first request; all
+// functions are required.
+type Chain struct {
+	Classifier admission.Classifier
+	Admission  *admission.Controller
+	Timeouts   Timeouts
+	Mode       Mode
+	Run        Runner
+	// ContentType is that of all responses in the modes Fork and Classic.
+	ContentType string
+	// WatchUploads tells a stalled upload from a hung handler, for Unanswered, even without a limit on silence.
+	WatchUploads bool
+
+	// While Draining returns true, connections are closed after their response.
+	Draining func() bool
+	// Rejected is called with the contract.HeaderReject of each rejected request that is load.
+	Rejected func(reason string)
+	// Done is called at the end of each request. It must not keep the Call.
+	Done   func(*Call)
+	Errorf func(format string, args ...any)
+
+	// The Chain counts these for the drain and the liveness probe.
+	Streams    Streams
+	Unanswered Unanswered
+
+	authenticated http.Handler // nil without Authenticate
+	closes        closeLimit   // of askToReconnect
+	calls         sync.Pool    // in mode Proxy
+}
+
+// Authenticate puts a middleware before the admission. The middleware must pass its ResponseWriter on unchanged.
+func (ch *Chain) Authenticate(middleware func(next http.Handler) (http.Handler, error)) (err error) {
+	ch.authenticated, err = middleware(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+		c := rw.(*Call)
+		c.Request, c.Ticket.Arrival = r, time.Now() // the middleware may have fetched keys
+		c.admit()
+	}))
+	return err
+}
+
+// ServeHTTP is the step observe.
+func (ch *Chain) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
+	c, _ := ch.calls.Get().(*Call)
+	if c == nil {
+		c = new(Call)
+	}
+	c.ResponseWriter, c.Request, c.chain, c.Arrival = rw, r, ch, time.Now()
+	c.Ticket.Class, c.Ticket.Arrival = ch.Classifier.Classify(r), c.Arrival
+	c.fromMonitor = c.Ticket.Class == admission.Probe
+	if c.fromMonitor {
+		delete(r.Header, contract.HeaderMonitor) // the handler might pass it on to other functions
+	}
+	c.addCaller()
+	defer c.finish()
+	if ch.authenticated != nil {
+		httpserver.WillBlock(c) // the middleware computes for long, and its log is not buffered
+		ch.authenticated.ServeHTTP(c, r)
+	} else {
+		c.admit()
+	}
+}
+
+// finish recovers a panic, reports the end of the request, and aborts an incomplete response. It must be deferred.
+func (c *Call) finish() {
+	panicked, ch := recover(), c.chain
+	if panicked != nil && panicked != http.ErrAbortHandler {
+		c.Reason = fmt.Sprintf("panic: %v", panicked)
+		ch.Errorf("panic serving %s %.200s: %v\n%s", c.Request.Method, mask.Secrets(c.Request.RequestURI), panicked, debug.Stack())
+	}
+	switch {
+	case c.aborted:
+	case panicked != nil: // also after a header, because the response is incomplete
+		c.Status = http.StatusInternalServerError
+	case c.Status == 0:
+		c.Status = http.StatusOK // the server sends 200 if the handler writes nothing
+	}
+	if c.End.IsZero() {
+		c.End = time.Now()
+	}
+	ch.Done(c)
+	if panicked != nil && !c.interruptGRPC() {
+		panic(http.ErrAbortHandler)
+	}
+	// The other modes give the request to a user's handler, or to goroutines that can outlive the request.
+	if ch.Mode == Proxy && httpserver.Recycle(c.ResponseWriter) {
+		*c = Call{}
+		ch.calls.Put(c)
+	}
+}
+
+// admit passes the request to the handler, or fails before the handler has received any part of the request.
+func (c *Call) admit() {
+	defer c.release()
+	err := c.chain.Admission.Admit(&c.Ticket, c, c.Request)
+	for err == nil && c.invoke() {
+		err = c.chain.Admission.Readmit(&c.Ticket, c)
+	}
+	if rejection, ok := err.(*admission.Rejection); ok {
+		if rejection.Reason != contract.RejectInflight { // its status says it all
+			c.Reason = rejection.Text
+		}
+		c.reject(rejection.Status, rejection.Reason, rejection.Text+"\n")
+	} else if err == admission.ErrAsleep {
+		c.answerProbe()
+	} else if err != nil {
+		c.fail(err)
+	}
+}
+
+// release frees the slot as soon as the work of the request has ended.
+func (c *Call) release() {
+	if c.lingering == nil {
+		c.End = c.chain.Admission.Release(&c.Ticket)
+		return
+	}
+	go func() {
+		<-c.lingering
+		c.chain.Admission.Release(&c.Ticket)
+	}()
+}
+
+// invoke runs an admitted request within its time limits. repeat means that the request must be admitted and sent again.
+func (c *Call) invoke() (repeat bool) {
+	defer c.endStream()
+	c.startClock()
+	defer c.clock.stop()
+	c.fromHandler = true
+	err := c.chain.Run(c)
+	c.fromHandler = false
+	if err == nil && c.writeTimedOut { // mode InProcess does not return the errors of writes
+		err = context.DeadlineExceeded
+	}
+	if err == handler.ErrRepeat {
+		return true
+	}
+	if err != nil {
+		c.fail(c.clock.explain(err))
+	} else if c.isLoad() {
+		c.chain.Unanswered.Reset()
+	}
+	return false
+}
+
+// Check gives r straight to the Runner, for a readiness check. Only the context of r limits its time.
+func (ch *Chain) Check(rw http.ResponseWriter, r *http.Request) error {
+	return ch.Run(&Call{ResponseWriter: rw, Request: r, chain: ch})
+}

@@ -1,0 +1,71 @@
+package call
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/fwatchdog/admission"
+	"github.com/weir-run/weir/internal/fwatchdog/fork"
+)
+
+// ErrServer is for fork.Handler.Refuse.
+var ErrServer = errors.New("the program is an HTTP server")
+
+// StartProcess returns the Runner of the modes Fork and Classic.
+func StartProcess(h *fork.Handler) Runner {
+	return func(c *Call) error {
+		err := h.Serve(c, c.Request, c.processDeadline(c.deadlines()))
+		if exit, ok := errors.AsType[*fork.ExitError](err); ok && exit.LongOutput != nil {
+			c.writeLongFailure(exit)
+			return nil
+		}
+		if errors.Is(err, ErrServer) && c.clock != nil && c.Begun() && c.Request.Header.Get(contract.HeaderAsyncTime) == "" {
+			// The server's first lines have been sent with the status 200. The explanation follows them, and the
+			// response ends normally, because clients and proxies drop the end of an aborted one.
+			c.Reason = err.Error()
+			_ = http.NewResponseController(c).SetWriteDeadline(time.Now().Add(WriteGrace))
+			_, err = fmt.Fprintf(c, "\n%v\n", err)
+		}
+		return err
+	}
+}
+
+// processDeadline returns when the process is stopped. For an event stream, it also extends the time for writes.
+func (c *Call) processDeadline(exec, write time.Time) time.Time {
+	if isEventStream(c.chain.ContentType) {
+		_ = http.NewResponseController(c).SetWriteDeadline(exec)
+		return exec
+	}
+	return wait.Earlier(exec, write)
+}
+
+// SetPaused implements fork.Response.
+func (c *Call) SetPaused(paused bool) (deadline time.Time) {
+	if c.clock == nil { // a readiness check has its deadline in its context
+		return time.Time{}
+	}
+	if paused {
+		return c.clock.freeze()
+	}
+	exec, write, d := c.clock.thaw()
+	c.chain.Admission.AddWait(&c.Ticket, admission.Pause, d)
+	return c.processDeadline(exec, write)
+}
+
+// writeLongFailure sends the response that fail sends for exit, without a copy of the output.
+func (c *Call) writeLongFailure(exit *fork.ExitError) {
+	defer exit.LongOutput.Close()
+	c.fromHandler, c.Reason = false, exit.Text
+	h := c.Header()
+	h["Content-Type"], h[contract.HeaderInternal] = textPlain, internalWatchdog
+	h.Set("Content-Length", strconv.FormatInt(int64(len(exit.Text))+1+exit.LongOutput.Size(), 10))
+	c.setDuration()
+	c.WriteHeader(http.StatusInternalServerError)
+	_, _ = fmt.Fprintln(c, exit.Text)
+	_, _ = exit.LongOutput.WriteTo(c)
+}

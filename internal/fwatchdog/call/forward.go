@@ -1,0 +1,33 @@
+package call
+
+import (
+	"context"
+	"errors"
+
+	"github.com/weir-run/weir/internal/fwatchdog/admission"
+	"github.com/weir-run/weir/internal/fwatchdog/handler"
+	"github.com/weir-run/weir/internal/http/proxy"
+)
+
+// Forward returns the Runner of mode Proxy. p is the proxy of s.
+func Forward(s *handler.Supervisor, p *proxy.Proxy) Runner {
+	return func(c *Call) (err error) {
+		exec, write := c.deadlines()
+		switch {
+		case c.clock == nil: // a readiness check must not wake the handler
+			return p.Serve(c.ResponseWriter, c.Request, exec, write)
+		case c.Ticket.Class == admission.Probe:
+			err = p.Serve(c, c.Request, exec, write)
+			if err != nil && s.Sleeps() && !c.Begun() && !errors.Is(err, context.Canceled) {
+				c.answerProbe() // the handler's stop has interrupted the probe
+				return nil
+			}
+		default:
+			err = s.Serve(c, c.Request, exec, write)
+		}
+		if errors.Is(err, proxy.ErrUnreachable) {
+			s.NoteRefusal()
+		}
+		return err
+	}
+}

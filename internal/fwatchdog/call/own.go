@@ -1,0 +1,73 @@
+package call
+
+import (
+	"io"
+	"net/http"
+	"strconv"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/http/grpccall"
+)
+
+// The responses of fwatchdog itself.
+
+// Header values that are shared by all responses. They must not be changed.
+var (
+	textPlain          = []string{"text/plain"}
+	connectionClose    = []string{"close"}
+	internalWatchdog   = []string{contract.InternalWatchdog}
+	internalMiddleware = []string{contract.InternalMiddleware}
+)
+
+// Respond writes a text that is marked as fwatchdog's own response.
+func Respond(w http.ResponseWriter, status int, body string) {
+	h := w.Header()
+	h["Content-Type"] = textPlain
+	h[contract.HeaderInternal] = internalWatchdog
+	h["Content-Length"] = []string{strconv.Itoa(len(body))}
+	h.Del("Content-Encoding")
+	w.WriteHeader(status)
+	_, _ = w.Write([]byte(body))
+}
+
+// reject responds to a request that the handler has not received.
+func (c *Call) reject(status int, reason, body string) {
+	if c.isLoad() {
+		c.chain.Rejected(reason)
+	}
+	c.askToReconnect()
+	h := c.Header()
+	if reason == contract.RejectHandler {
+		h["Connection"] = connectionClose
+	}
+	h["Content-Type"] = textPlain
+	h["Retry-After"] = []string{strconv.Itoa(c.chain.Admission.RetryAfter())}
+	h[contract.HeaderReject] = []string{reason}
+	if status == http.StatusTooManyRequests {
+		h[contract.HeaderInternal] = internalMiddleware
+	} else {
+		h[contract.HeaderInternal] = internalWatchdog
+	}
+	h["Content-Length"] = []string{strconv.Itoa(len(body))}
+	c.WriteHeader(status)
+	_, _ = c.Write([]byte(body))
+}
+
+// asleepBody is a comment in Prometheus' text format, so a scrape succeeds without samples.
+const asleepBody = "# OK: fwatchdog answers for this handler while it sleeps\n"
+
+// answerProbe responds in place of a sleeping handler, as weir does for a function at zero.
+func (c *Call) answerProbe() {
+	c.fromHandler = false
+	h := c.Header()
+	h[contract.HeaderInternal] = internalWatchdog
+	h.Set(contract.HeaderMonitor, "asleep")
+	h.Set("Cache-Control", "no-store")
+	if c.Request.Method == http.MethodPost {
+		grpccall.Succeed(c, contract.GRPCServing)
+		return
+	}
+	h.Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
+	h.Set("Content-Length", strconv.Itoa(len(asleepBody)))
+	_, _ = io.WriteString(c, asleepBody) // fails only if the client disconnected
+}

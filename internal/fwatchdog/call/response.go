@@ -1,0 +1,120 @@
+package call
+
+import (
+	"bufio"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"slices"
+
+	"github.com/weir-run/weir/internal/base/contract"
+)
+
+// A Call is a ResponseWriter that records the status and the length of the response. From responses of the handler,
+// it removes the headers that mark fwatchdog's own.
+
+// Begun reports whether the client may have received a part of the response.
+func (c *Call) Begun() bool { return c.Status != 0 }
+
+// Unwrap makes http.ResponseController work.
+func (c *Call) Unwrap() http.ResponseWriter { return c.ResponseWriter }
+
+func (c *Call) WriteHeader(status int) {
+	if c.Begun() {
+		return
+	}
+	h := c.Header()
+	if c.fromHandler {
+		delete(h, contract.HeaderReject)
+		delete(h, contract.HeaderInterrupted)
+		delete(h, contract.HeaderInternal)
+		delete(h, contract.HeaderExceeded)
+		delete(h, contract.HeaderDeadline)
+		if c.clock != nil && status >= 200 {
+			c.clock.beginResponse(h)
+		}
+		c.Progress()
+	}
+	if status >= 100 && status < 200 && status != http.StatusSwitchingProtocols {
+		c.ResponseWriter.WriteHeader(status)
+		return
+	}
+	if c.chain.Draining() && status != http.StatusSwitchingProtocols {
+		h["Connection"] = connectionClose
+	}
+	if c.clock != nil && isEndless(c.Request, h) {
+		c.beginStream()
+	}
+	c.addServerTiming()
+	c.Status = status
+	c.ResponseWriter.WriteHeader(status)
+}
+
+func (c *Call) Write(p []byte) (int, error) {
+	if c.Status == 0 {
+		c.WriteHeader(http.StatusOK)
+	}
+	c.beginWrite()
+	n, err := c.ResponseWriter.Write(p)
+	c.wrote(err)
+	c.Bytes += int64(n)
+	return n, err
+}
+
+// ReadFrom lets the server send files with sendfile.
+func (c *Call) ReadFrom(src io.Reader) (int64, error) {
+	if c.Status == 0 {
+		c.WriteHeader(http.StatusOK)
+	}
+	c.beginWrite()
+	n, err := io.Copy(c.ResponseWriter, src)
+	c.wrote(err)
+	c.Bytes += n
+	return n, err
+}
+
+// FlushError is for http.ResponseController, Flush for http.Flusher.
+func (c *Call) FlushError() error {
+	if c.Status == 0 {
+		c.WriteHeader(http.StatusOK)
+	}
+	c.beginWrite()
+	err := http.NewResponseController(c.ResponseWriter).Flush()
+	c.wrote(err)
+	return err
+}
+
+// wrote is called with the result of a write to the client.
+func (c *Call) wrote(err error) {
+	c.endWrite()
+	if err != nil && errors.Is(err, os.ErrDeadlineExceeded) {
+		c.writeTimedOut = true
+	}
+}
+
+func (c *Call) Flush() { _ = c.FlushError() }
+
+// Hijack implements http.Hijacker. The request keeps its slot until the handler
+// returns.
+func (c *Call) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	conn, rw, err := http.NewResponseController(c.ResponseWriter).Hijack()
+	if err == nil {
+		c.addServerTiming()
+		c.markLasting()
+		c.beginWrite()
+		if c.Status == 0 {
+			c.Status = http.StatusSwitchingProtocols
+		}
+	}
+	return conn, rw, err
+}
+
+// addServerTiming adds the waits to the header of the response, after the handler's own entries.
+func (c *Call) addServerTiming() {
+	for cause, d := range c.Ticket.Waits.All {
+		h := c.Header()
+		h[contract.HeaderServerTiming] = append(slices.Clip(h[contract.HeaderServerTiming]), contract.ServerTiming("fwatchdog", cause.String(), d))
+	}
+}

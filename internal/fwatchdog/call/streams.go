@@ -1,0 +1,56 @@
+package call
+
+import (
+	"net/http"
+	"strings"
+	"sync/atomic"
+
+	"github.com/weir-run/weir/internal/http/grpccall"
+)
+
+// Streams counts the endless streams: responses that only the handler can end. A drain does not wait
+// for them before it sends SIGTERM. The proxy counts upgraded connections itself.
+type Streams struct{ all, http1 atomic.Int64 }
+
+// Open returns the number of streams, and of those among them that have a connection of their own.
+func (s *Streams) Open() (all, http1 int) { return int(s.all.Load()), int(s.http1.Load()) }
+
+func (s *Streams) add(r *http.Request, n int64) {
+	s.all.Add(n)
+	if r.ProtoMajor == 1 {
+		s.http1.Add(n)
+	}
+}
+
+// isEndless recognizes endless gRPC calls, and event streams that respond to GET, as those of EventSource do, whose
+// clients reconnect. An event stream that responds to POST is usually a result that arrives in parts, such as the
+// answer of a language model, and may finish like any other response.
+func isEndless(r *http.Request, response http.Header) bool {
+	types := response["Content-Type"]
+	return grpccall.Endless(r) || r.Method == http.MethodGet && len(types) > 0 && isEventStream(types[0])
+}
+
+func isEventStream(contentType string) bool {
+	const name = "text/event-stream"
+	return len(contentType) >= len(name) && strings.EqualFold(contentType[:len(name)], name)
+}
+
+// beginStream counts the response as an endless stream until endStream.
+func (c *Call) beginStream() {
+	c.endless = true
+	c.chain.Streams.add(c.Request, 1)
+	c.markLasting()
+}
+
+func (c *Call) endStream() {
+	if c.endless {
+		c.chain.Streams.add(c.Request, -1)
+	}
+}
+
+// markLasting tells the admission that the handler has begun an endless stream, or has upgraded the connection.
+func (c *Call) markLasting() {
+	if c.fromHandler {
+		c.chain.Admission.MarkLasting(&c.Ticket)
+	}
+}
