@@ -57,7 +57,7 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		} else if e.Sockets != nil {
 			where = "; if the handler serves HTTP on its Unix socket, set upstream_url=" + strings.Join(e.Sockets, " or ")
 		} else if w.interactive && e.Unusable == "" {
-			return // it may be a shell, whose user needs no advice about ports
+			return // the command may be a shell, whose user needs no advice about ports
 		} else if len(w.cfg.Command) > 0 {
 			where = "; the handler does not listen anywhere yet"
 		}

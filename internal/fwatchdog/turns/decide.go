@@ -59,7 +59,7 @@ func (s situation) claim(r state, largest bool) int64 {
 }
 
 // decide returns which requests should be paused. The largest always runs, so that its memory becomes free. The others
-// may grow if there is room for their claim after those of all larger ones.
+// may grow if their claim fits after those of all larger ones.
 func (s situation) decide(all []state) (pause []bool) {
 	pause = make([]bool, len(all))
 	if len(all) < 2 || s.plenty() || s.stalled >= maxStall {
@@ -81,16 +81,16 @@ func (s situation) decide(all []state) (pause []bool) {
 		return pause
 	}
 	others = slices.DeleteFunc(others, func(i int) bool { return !all[i].growing || all[i].stopping })
-	room := s.free - reserve - s.claim(largest, true)
+	left := s.free - reserve - s.claim(largest, true)
 	for _, i := range others {
-		room -= s.claim(all[i], false)
-		pause[i] = room < 0
+		left -= s.claim(all[i], false)
+		pause[i] = left < 0
 	}
 	for rank, i := range others {
 		switch {
 		case s.stalled >= patience && rank == len(others)-1: // one at a time, so that the reserve lasts
 			pause[i] = false
-		case room < 0 && s.unknown(largest): // it may need all that is left
+		case left < 0 && s.unknown(largest): // it may need all that is left
 			pause[i] = true
 		}
 	}
