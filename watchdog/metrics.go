@@ -182,7 +182,7 @@ func (m *metrics) registerGuards(g *resources) {
 		counter(contract.MetricEnded, func() uint64 { return g.turns.Stats().Ended }))
 }
 
-// setBusy takes the kind of an activity.Cause.
+// setBusy takes the kind of an activity.Use.
 func (m *metrics) setBusy(kind string) {
 	for _, cause := range []string{activity.CPU, activity.Port, activity.Lock, activity.Request} {
 		m.busy.WithLabelValues(cause).Set(map[string]float64{kind: 1}[cause])

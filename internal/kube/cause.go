@@ -9,20 +9,20 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// cause is Kubernetes' own reason why a pod does not run, such as Unschedulable, and its
+// obstacle is Kubernetes' own reason why a pod does not run, such as Unschedulable, and its
 // explanation. It is empty if there is none.
-type cause struct{ reason, message string }
+type obstacle struct{ reason, message string }
 
 // isNormal reports whether every pod that starts has this reason.
-func (c cause) isNormal() bool {
+func (c obstacle) isNormal() bool {
 	return c.reason == "" || c.reason == "ContainerCreating" || c.reason == "PodInitializing"
 }
 
-// podCause returns why the function's container does not run, and how its process ended last.
-func podCause(status *corev1.PodStatus, container string) (why cause, lastExit string) {
+// podObstacle returns why the function's container does not run, and how its process ended last.
+func podObstacle(status *corev1.PodStatus, container string) (why obstacle, lastExit string) {
 	for _, c := range status.Conditions {
 		if c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {
-			return cause{c.Reason, c.Message}, ""
+			return obstacle{c.Reason, c.Message}, ""
 		}
 	}
 	for _, c := range status.ContainerStatuses {
@@ -31,7 +31,7 @@ func podCause(status *corev1.PodStatus, container string) (why cause, lastExit s
 		}
 		end := c.State.Terminated
 		if end != nil {
-			why = cause{end.Reason, end.Message}
+			why = obstacle{end.Reason, end.Message}
 		} else {
 			end = c.LastTerminationState.Terminated
 		}
@@ -39,18 +39,18 @@ func podCause(status *corev1.PodStatus, container string) (why cause, lastExit s
 			lastExit = exitText(end)
 		}
 		if c.State.Waiting != nil {
-			why = cause{c.State.Waiting.Reason, c.State.Waiting.Message}
+			why = obstacle{c.State.Waiting.Reason, c.State.Waiting.Message}
 		}
 	}
 	if why.reason != "PodInitializing" {
 		return why, lastExit
 	}
 	for _, c := range status.InitContainerStatuses {
-		if w := c.State.Waiting; w != nil && !(cause{reason: w.Reason}).isNormal() {
-			return cause{w.Reason, strings.TrimSuffix("init container "+c.Name+": "+w.Message, ": ")}, lastExit
+		if w := c.State.Waiting; w != nil && !(obstacle{reason: w.Reason}).isNormal() {
+			return obstacle{w.Reason, strings.TrimSuffix("init container "+c.Name+": "+w.Message, ": ")}, lastExit
 		}
 		if end := c.State.Terminated; end != nil && !isCompleted(&c) {
-			return cause{end.Reason, fmt.Sprintf("init container %s: exit code %d", c.Name, end.ExitCode)}, lastExit
+			return obstacle{end.Reason, fmt.Sprintf("init container %s: exit code %d", c.Name, end.ExitCode)}, lastExit
 		}
 	}
 	return why, lastExit
@@ -60,8 +60,8 @@ func exitText(end *corev1.ContainerStateTerminated) string {
 	return fmt.Sprintf("%s, exit code %d", end.Reason, end.ExitCode)
 }
 
-// text describes the cause, and how the process ended last if it has. Kubernetes often has no message.
-func (c cause) text(lastExit string) string {
+// text describes the obstacle, and how the process ended last if it has. Kubernetes often has no message.
+func (c obstacle) text(lastExit string) string {
 	text := strings.TrimSuffix(c.reason+": "+c.message, ": ")
 	switch {
 	case lastExit == "":
@@ -72,14 +72,14 @@ func (c cause) text(lastExit string) string {
 	return text + "; last exit: " + lastExit + "; see kubectl logs"
 }
 
-// creationCause returns why a Deployment's pods cannot be created, for example because of a quota.
-func creationCause(d *appsv1.Deployment) cause {
+// creationObstacle returns why a Deployment's pods cannot be created, for example because of a quota.
+func creationObstacle(d *appsv1.Deployment) obstacle {
 	for _, c := range d.Status.Conditions {
 		if c.Type == appsv1.DeploymentReplicaFailure && c.Status == corev1.ConditionTrue {
-			return cause{c.Reason, c.Message}
+			return obstacle{c.Reason, c.Message}
 		}
 	}
-	return cause{}
+	return obstacle{}
 }
 
 // updateStartNotice updates w.startNotice. It stays the same until all pods are ready, although
@@ -96,7 +96,7 @@ func (w *workload) updateStartNotice() {
 		}
 	}
 	for _, p := range w.pods {
-		if why := (cause{p.info.Reason, p.info.Message}); !p.info.Ready && !p.info.Stopping && !why.isNormal() {
+		if why := (obstacle{p.info.Reason, p.info.Message}); !p.info.Ready && !p.info.Stopping && !why.isNormal() {
 			stage := "container"
 			if !p.scheduled {
 				stage = "scheduling"

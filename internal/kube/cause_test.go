@@ -22,24 +22,24 @@ func TestPodCause(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		status   corev1.PodStatus
-		want     cause
+		want     obstacle
 		lastExit string
 	}{
-		{"not scheduled yet", corev1.PodStatus{}, cause{}, ""},
+		{"not scheduled yet", corev1.PodStatus{}, obstacle{}, ""},
 		{"unschedulable", corev1.PodStatus{Conditions: []corev1.PodCondition{
-			{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Reason: "Unschedulable", Message: "0/1 nodes"}}}, cause{"Unschedulable", "0/1 nodes"}, ""},
-		{"starting", corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{waiting("f", "ContainerCreating", "")}}, cause{"ContainerCreating", ""}, ""},
-		{"no image", corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{waiting("f", "ErrImagePull", "not found")}}, cause{"ErrImagePull", "not found"}, ""},
-		{"another container has no image", corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{waiting("sidecar", "ErrImagePull", ""), {Name: "f"}}}, cause{}, ""},
+			{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Reason: "Unschedulable", Message: "0/1 nodes"}}}, obstacle{"Unschedulable", "0/1 nodes"}, ""},
+		{"starting", corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{waiting("f", "ContainerCreating", "")}}, obstacle{"ContainerCreating", ""}, ""},
+		{"no image", corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{waiting("f", "ErrImagePull", "not found")}}, obstacle{"ErrImagePull", "not found"}, ""},
+		{"another container has no image", corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{waiting("sidecar", "ErrImagePull", ""), {Name: "f"}}}, obstacle{}, ""},
 		{"an init container has no image", corev1.PodStatus{
 			InitContainerStatuses: []corev1.ContainerStatus{{Name: "done"}, waiting("init", "ErrImagePull", "not found"), waiting("later", "PodInitializing", "")},
 			ContainerStatuses:     []corev1.ContainerStatus{waiting("f", "PodInitializing", "")},
-		}, cause{"ErrImagePull", "init container init: not found"}, ""},
-		{"has just ended", corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{{Name: "f", State: corev1.ContainerState{Terminated: end}}}}, cause{"OOMKilled", ""}, "OOMKilled, exit code 137"},
+		}, obstacle{"ErrImagePull", "init container init: not found"}, ""},
+		{"has just ended", corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{{Name: "f", State: corev1.ContainerState{Terminated: end}}}}, obstacle{"OOMKilled", ""}, "OOMKilled, exit code 137"},
 		{"restarted", corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{{Name: "f", State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}},
-			LastTerminationState: corev1.ContainerState{Terminated: end}}}}, cause{}, "OOMKilled, exit code 137"},
+			LastTerminationState: corev1.ContainerState{Terminated: end}}}}, obstacle{}, "OOMKilled, exit code 137"},
 	} {
-		if got, lastExit := podCause(&c.status, "f"); got != c.want || lastExit != c.lastExit {
+		if got, lastExit := podObstacle(&c.status, "f"); got != c.want || lastExit != c.lastExit {
 			t.Errorf("%s: %+v, last exit %q; expected %+v, %q", c.name, got, lastExit, c.want, c.lastExit)
 		}
 	}

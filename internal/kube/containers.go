@@ -27,7 +27,7 @@ type podContainer struct {
 	// The state of the container is empty in a template.
 	ready    bool
 	restarts int
-	why      cause
+	why      obstacle
 	lastExit string
 	failure  string // see podFailure
 }
@@ -138,7 +138,7 @@ func functionContainer(annotations map[string]string, ordinary []corev1.Containe
 }
 
 // readStates adds the state of each container. It returns why the first one that fails does not run.
-func (all containers) readStates(status *corev1.PodStatus) (failure cause) {
+func (all containers) readStates(status *corev1.PodStatus) (failure obstacle) {
 	for i := range all {
 		c := &all[i]
 		c.failure = podFailure(status, c.name.Value())
@@ -146,7 +146,7 @@ func (all containers) readStates(status *corev1.PodStatus) (failure cause) {
 		if c.native {
 			statuses = status.InitContainerStatuses
 		} else {
-			c.why, c.lastExit = podCause(status, c.name.Value())
+			c.why, c.lastExit = podObstacle(status, c.name.Value())
 		}
 		for j := range statuses {
 			s := &statuses[j]
@@ -154,8 +154,8 @@ func (all containers) readStates(status *corev1.PodStatus) (failure cause) {
 				continue
 			}
 			c.ready, c.restarts = s.Ready, int(s.RestartCount)
-			if w := s.State.Waiting; w != nil && failure.reason == "" && !(cause{reason: w.Reason}).isNormal() {
-				failure = cause{w.Reason, "container " + s.Name + ": " + w.Message}
+			if w := s.State.Waiting; w != nil && failure.reason == "" && !(obstacle{reason: w.Reason}).isNormal() {
+				failure = obstacle{w.Reason, "container " + s.Name + ": " + w.Message}
 			}
 		}
 	}

@@ -38,18 +38,18 @@ func (p *Provider) diagnose(ctx context.Context, client coreclient.EventsGetter)
 }
 
 // lastWarning returns the latest warning about an object.
-func (p *Provider) lastWarning(ctx context.Context, client coreclient.EventsGetter, o objectRef) (why cause) {
+func (p *Provider) lastWarning(ctx context.Context, client coreclient.EventsGetter, o objectRef) (why obstacle) {
 	ctx, cancel := context.WithTimeout(ctx, diagnoseTimeout)
 	defer cancel()
 	list, err := client.Events(o.namespace).List(ctx, metav1.ListOptions{FieldSelector: "type=Warning,involvedObject.uid=" + string(o.uid)})
 	p.errors.observe(apiCall{"list", "events", o.namespace}, err)
 	if err != nil {
-		return cause{}
+		return obstacle{}
 	}
 	latest := time.Now().Add(-oldEvent)
 	for _, e := range list.Items {
 		if e.Source.Component != "weir" && e.LastTimestamp.After(latest) {
-			latest, why = e.LastTimestamp.Time, cause{e.Reason, e.Message}
+			latest, why = e.LastTimestamp.Time, obstacle{e.Reason, e.Message}
 		}
 	}
 	return why
@@ -87,7 +87,7 @@ func (v *view) unexplained() (all []objectRef) {
 }
 
 // explain stores the reason until the object changes.
-func (v *view) explain(o objectRef, why cause) {
+func (v *view) explain(o objectRef, why obstacle) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	ns := v.namespaces[o.namespace]

@@ -81,7 +81,7 @@ func observerOf(p *corev1.Pod) *function.Observer {
 		if s.Name != contract.ObserverName {
 			o.ApplicationRuns = o.ApplicationRuns || s.State.Running != nil
 		} else if s.State.Running == nil {
-			why, lastExit := podCause(&p.Status, s.Name)
+			why, lastExit := podObstacle(&p.Status, s.Name)
 			o.Starting = why.isNormal()
 			if !o.Starting {
 				o.Failure = why.text(lastExit)

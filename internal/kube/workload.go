@@ -68,7 +68,7 @@ type workload struct {
 	setBacks       setBacks
 
 	// creation is why pods cannot be created.
-	creation cause
+	creation obstacle
 	// rollsOut: its last rollout is incomplete. called is record.Called.
 	rollsOut, called bool
 	pods             []*pod // by name
@@ -125,7 +125,7 @@ func readDeployment(d *appsv1.Deployment) parsedObject {
 		kind: deployments, seen: d.Status.ObservedGeneration >= d.Generation, oneWriter: d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType,
 	})
 	if w := parsed.workload; w != nil {
-		w.creation, w.rollsOut = creationCause(d), deploymentRollsOut(d, w.replicas)
+		w.creation, w.rollsOut = creationObstacle(d), deploymentRollsOut(d, w.replicas)
 	}
 	return parsed
 }
@@ -431,7 +431,7 @@ type pod struct {
 	cost string // the deletion cost
 	// failure is why one of the containers does not run. rule is the one that port and container follow from.
 	containers containers
-	failure    cause
+	failure    obstacle
 	rule       *portRule
 	// container is the name of the function's container.
 	container unique.Handle[string]

@@ -2,7 +2,7 @@
 //
 // Requests start in order of arrival. Under lasting overload, each would then start just before its client leaves, and
 // nobody would get a response. So once slots are wasted like that, the newest request starts first, for as long as clients
-// keep leaving. A request that has waited longer than any of them did keeps its turn.
+// keep leaving. A request that has waited longer than any of those clients did keeps its turn.
 package overload
 
 import "time"
@@ -11,10 +11,10 @@ import "time"
 const Message = "clients leave soon after their wait ends, so the newest requests now start first until that stops; add capacity to serve them all"
 
 const (
-	// The order changes when the wasted slots add up to enoughWaste. Each useful one multiplies that sum by fading.
+	// The order changes when the wasted slots add up to enoughWaste. Each slot that was of use multiplies that sum by fading.
 	enoughWaste = 2.5
 	fading      = 0.9
-	// The change lasts for holdFactor times the patience of the clients after the last one has left.
+	// The change lasts for holdFactor times the patience of the clients after the last client has left.
 	holdFactor = 10
 	// A request keeps its turn once it has waited 1/marginShare longer than that patience.
 	marginShare = 8
@@ -35,8 +35,8 @@ func (o *Order) Served() {
 	}
 }
 
-// Abandoned records that a client has left while its request ran, and reports whether that has changed the order. Do not call
-// it for a stream that only its client ends.
+// Abandoned records that a client has left while its request ran, and reports whether the order has changed. Do not call
+// Abandoned for a stream that only its client ends.
 func (o *Order) Abandoned(now time.Time, waited, ran time.Duration) (changed bool) {
 	if waited <= ran { // it was not mainly the wait that took too long
 		return false
@@ -60,7 +60,7 @@ func (o *Order) LeftQueue(now time.Time) {
 	}
 }
 
-// NewestFirst reports whether the next slot goes to the newest request, and not to the one that has waited since oldest.
+// NewestFirst reports whether the next slot goes to the newest request, and not to the oldest, which arrived at the time oldest.
 func (o *Order) NewestFirst(now, oldest time.Time) bool {
 	return now.Before(o.until) && now.Sub(oldest) < o.patience+o.patience/marginShare
 }

@@ -64,9 +64,9 @@ func (p *puppet) wantClient(what string, want bool) {
 	m := Meter{Handler: p.Handler}
 	m.Begin()
 	defer m.End()
-	cause, k := m.Measure(), p.pause()
-	if arrival, _ := k.arrival(); (cause.Kind == Port) != want || (k.reason+arrival != "") != want {
-		p.t.Errorf("%s: the handler stays awake for %q, and wakes for %q", what, cause.Text, k.reason+arrival)
+	use, k := m.Measure(), p.pause()
+	if arrival, _ := k.arrival(); (use.Kind == Port) != want || (k.reason+arrival != "") != want {
+		p.t.Errorf("%s: the handler stays awake for %q, and wakes for %q", what, use.Text, k.reason+arrival)
 	}
 }
 

@@ -35,7 +35,7 @@ func isServerPort(at netip.AddrPort, ephemeral portRange) bool {
 	return !noisy && (at.Port() < ephemeral.first || at.Port() > ephemeral.last)
 }
 
-// readUDP adds the handler's UDP servers. The number of one of its TCP ports also marks one, as for HTTP/3.
+// readUDP adds the handler's UDP servers. The number of one of its TCP ports also marks a UDP server, as for HTTP/3.
 func (s *sockets) readUDP(kernel *sockdiag.Client) {
 	_ = kernel.EachUDP(func(u sockdiag.UDP) {
 		twin := slices.ContainsFunc(s.listeners, func(l socket) bool { return l.port == u.Local.Port() })
@@ -52,7 +52,7 @@ func (s *sockets) addMailbox(at door, inode, unread uint32) {
 	}
 }
 
-// emptyMailboxes returns those that the handler reads. Datagrams that it ignores are no use.
+// emptyMailboxes returns the mailboxes that the handler reads. Datagrams that it ignores do not count as use.
 func (s *sockets) emptyMailboxes() []socket {
 	return slices.DeleteFunc(slices.Clone(s.mailboxes), func(m socket) bool { return m.arrivals > 0 })
 }

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// lockInterval is how often the machine's locks are read for a handler that holds one.
+	// lockInterval is how often the machine's locks are read for a handler that holds a lock.
 	lockInterval = 5 * time.Second
 	// portCheckTime is how long a monitor may take to close its connection. It delays the wake-up for a client.
 	portCheckTime = 20 * time.Millisecond

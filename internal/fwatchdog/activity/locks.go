@@ -75,7 +75,7 @@ func isSQLiteWrite(lock proctable.Lock) bool {
 	return lock.Exclusive && (within(sqlitePending, sqliteReserved) || within(walWriter, walOpen))
 }
 
-// transaction returns the file of one, or "".
+// transaction returns the file of a transaction, or "".
 func (l *Locks) transaction() (path string) {
 	if l == nil {
 		return ""
@@ -103,12 +103,12 @@ func (l *Locks) awaited(processes []proctable.Process) (path string) {
 	return ""
 }
 
-func (l *Locks) use(processes []proctable.Process) Cause {
+func (l *Locks) use(processes []proctable.Process) Use {
 	if path := l.transaction(); path != "" {
-		return Cause{Lock, fmt.Sprintf("it holds a lock on %q, and may be in a transaction", path)}
+		return Use{Lock, fmt.Sprintf("it holds a lock on %q, and may be in a transaction", path)}
 	}
 	if path := l.awaited(processes); path != "" {
-		return Cause{Lock, fmt.Sprintf("another program waits for its lock on %q", path)}
+		return Use{Lock, fmt.Sprintf("another program waits for its lock on %q", path)}
 	}
-	return Cause{}
+	return Use{}
 }

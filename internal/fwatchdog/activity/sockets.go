@@ -34,7 +34,7 @@ func (d door) String() string {
 type party int
 
 const (
-	nobody party = iota // it has been closed
+	nobody party = iota // the other end has been closed
 	itself              // the handler
 	watchdog
 	stranger
@@ -54,7 +54,7 @@ type connection struct {
 	id       uint64 // unique among those of its door
 	from     party
 	segments uint32 // with data, in both directions; 0 for a Unix socket
-	// asked means that the other end has sent data, and spoken that either has. Unix sockets do not tell, so they have.
+	// asked means that the other end has sent data, and spoken that either has. Both are true for Unix sockets, which do not tell.
 	asked, spoken bool
 	unanswered    bool // the handler is known to have the next turn
 	recent        bool // the other end has connected or sent data within replyTime
@@ -68,7 +68,7 @@ func (c connection) isClient() bool { return c.from == stranger && (c.spoken || 
 // replyTime is how long the other end is assumed to wait for a reply where the kernel cannot tell.
 const replyTime = time.Second
 
-// sockets is one look at those of a handler.
+// sockets is one look at a handler's sockets.
 type sockets struct {
 	handler, own *proctable.Sockets
 	others       func() *proctable.Sockets // of all processes but the handler's; needed only if its descriptors are hidden
@@ -105,7 +105,7 @@ func (s *sockets) read(kernel *sockdiag.Client, onlyListeners bool) error {
 func decimal(n uint32) string { return strconv.FormatUint(uint64(n), 10) }
 
 // isHandlers leaves out what the handler has only inherited. A process with hidden descriptors may have any socket
-// that no other program is seen to have, if that has its user, or the one with which it was started.
+// that no other program is seen to have, if the socket belongs to the present or the first user of that process.
 func (s *sockets) isHandlers(inode, user uint32) bool {
 	switch {
 	case s.own.Has(decimal(inode)):

@@ -70,7 +70,7 @@ func (k *Classifier) isProbe(r *http.Request) bool {
 func (c *Controller) takeOwnSlot(t *Ticket) {
 	allowed := math.MaxInt
 	if t.Class == Probe {
-		allowed = max(minProbes, c.guard.Gate.Room())
+		allowed = max(minProbes, c.guard.Gate.HowManyFit())
 		if t.request.Header[contract.HeaderPeer] != nil {
 			allowed = min(allowed-1, maxProxiedProbes)
 		}
@@ -84,7 +84,7 @@ func (c *Controller) takeOwnSlot(t *Ticket) {
 	t.Class = Limited
 }
 
-// takeSlot takes a slot of t's class if fewer than allowed are taken. Except for a probe, it keeps the handler awake.
+// takeSlot takes a slot of t's class if fewer than allowed are taken. Except for a probe, a request with a slot keeps the handler awake.
 func (c *Controller) takeSlot(t *Ticket, now time.Time, allowed int) bool {
 	t.hasSlot = c.slots[t.Class].TryAt(now, allowed) == nil
 	if t.hasSlot && t.Class != Probe {

@@ -57,7 +57,7 @@ func (c *Controller) keepConnection(rw http.ResponseWriter, r *http.Request) (re
 // bodyBudget counts the bytes of the long bodies of waiting requests.
 type bodyBudget struct{ bytes atomic.Int64 }
 
-// buffer lets a long body arrive, because a disconnect can be detected only after that, and returns the bytes that it has
+// buffer lets a long body arrive, because a disconnect can be detected only after the body, and returns the bytes that it has
 // counted. If there is not enough memory, a disconnect is detected when the request starts.
 func (b *bodyBudget) buffer(rw http.ResponseWriter, r *http.Request) (size int64) {
 	size = min(r.ContentLength, maxBuffered)

@@ -21,7 +21,7 @@ const (
 )
 
 // deadline returns until when t may wait for what it lacks, or zero, and the limit that ends then. stalled is the part of
-// its wait in which the handler could not start. That counts only towards the limits of the caller.
+// its wait in which the handler could not start. That part counts only towards the limits of the caller.
 func (c *Config) deadline(t *Ticket, p progress, stalled time.Duration) (deadline time.Time, first Timeout) {
 	limit := func(from time.Time, timeout Timeout) {
 		if end := from.Add(timeout.Value); timeout.Value > 0 && (deadline.IsZero() || end.Before(deadline)) {

@@ -22,10 +22,10 @@ type waiter struct {
 
 // progress is how far a waiting request has come.
 type progress struct {
-	lacks  Cause // none once it has left the list
+	lacks  Cause // none once the request has left the list
 	err    error
-	since  time.Time             // it has lacked that
-	waited [Causes]time.Duration // until since
+	since  time.Time             // when lacks last changed
+	waited [Causes]time.Duration // the waits that have ended by then
 }
 
 // waitList has all waiting requests, each part in order of arrival: first those with a slot, then a divider, then the
@@ -34,7 +34,7 @@ type waitList struct {
 	all     list.List
 	divider *list.Element
 	order   overload.Order
-	// count has all requests, and load those that are Limited.
+	// count has the number of waiting requests for each cause, and load the number of Limited ones.
 	count, load [Causes]int
 	// seconds is the integral of load up to now.
 	seconds [Causes]float64
@@ -54,7 +54,7 @@ func (l *waitList) add(t *Ticket, lacks Cause, now time.Time) *waiter {
 	return w
 }
 
-// update records what w lacks now. If that is none, it leaves the list with err.
+// update records what w lacks now. With none, w leaves the list with err.
 func (l *waitList) update(w *waiter, lacks Cause, err error, now time.Time) {
 	if lacks == w.lacks {
 		return

@@ -12,11 +12,11 @@ import (
 type Stats struct {
 	// Limit is the number of slots, or 0. InFlight requests have one.
 	Limit, InFlight int
-	// LastStart is when a request last got one, and LastUse the same with Light requests.
+	// LastStart is when a request last got a slot, and LastUse the same with Light requests.
 	LastStart, LastUse time.Time
 	// Probes and Light requests have slots of their own.
 	Probes, Light int
-	// Waiting counts Limited requests by what they lack. Unless that is a Slot, they have one.
+	// Waiting counts Limited requests by what they lack. Those that lack anything but a Slot have their slot.
 	Waiting [Causes]int
 	// AnyWaiting includes the other classes.
 	AnyWaiting bool
@@ -56,15 +56,15 @@ func (s Stats) Requests() int { return s.InFlight + s.Light + s.Waiting[Slot] }
 // WithSlot returns the number of requests that have a slot of any class.
 func (s Stats) WithSlot() int { return s.InFlight + s.Light + s.Probes }
 
-// longHold is when a wait for the guard makes the pod unready.
-const longHold = time.Second
+// unreadyAfter is when a wait for the guard makes the pod unready.
+const unreadyAfter = time.Second
 
 // Ready returns 200 if another request would run, or with a queue, if at most ready_queue requests are waiting. The reason
 // of a 503 begins with the name of a resource, which gateways evaluate.
 func (c *Controller) Ready() (status int, reason string) {
 	c.guard.Refresh()
 	s := c.Stats()
-	switch reason := cmp.Or(c.guard.Gate.Unready(s.Full() && c.cfg.MaxQueue > 0), c.heldLong()); {
+	switch reason := cmp.Or(c.guard.Gate.Unready(s.Full() && c.cfg.MaxQueue > 0), c.longGuardWait()); {
 	case reason != "":
 		return http.StatusServiceUnavailable, reason
 	case c.cfg.MaxQueue > 0 && s.Waiting[Slot] > c.cfg.ReadyQueue:
@@ -75,11 +75,12 @@ func (c *Controller) Ready() (status int, reason string) {
 	return http.StatusOK, "ready"
 }
 
-func (c *Controller) heldLong() (reason string) {
+// longGuardWait returns why the pod is not ready if a request has waited unreadyAfter for the guard, and otherwise "".
+func (c *Controller) longGuardWait() (reason string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for w := range c.waiting.withSlot(time.Now()) {
-		if w.lacks != Start && time.Since(w.since)+sumOfResources(w.waited) >= longHold {
+		if w.lacks != Start && time.Since(w.since)+sumOfResources(w.waited) >= unreadyAfter {
 			return w.lacks.String() + ": requests are held back"
 		}
 	}

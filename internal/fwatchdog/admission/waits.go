@@ -57,7 +57,7 @@ func (w *Waits) All(yield func(Cause, time.Duration) bool) {
 	}
 }
 
-// AddWait records a wait of t. The caller uses it for those that come after the admission.
+// AddWait records a wait of t. The caller uses AddWait for the waits that come after the admission.
 func (c *Controller) AddWait(t *Ticket, cause Cause, d time.Duration) {
 	t.Waits.by[cause].Add(int64(d))
 	if d > 0 && t.Class != Probe {

@@ -14,7 +14,7 @@ type allowance struct {
 	// running is how many requests may run, not counting streams. resource does not allow more.
 	running  int
 	resource Kind
-	// waiting is the number of waiting requests for which fwatchdog itself has room.
+	// waiting is the number of waiting requests that fwatchdog itself can hold.
 	waiting int
 
 	// tripped is since when a threshold has been exceeded, or zero.

@@ -119,14 +119,14 @@ func (m *containerModel) send(path string) {
 }
 
 func (m *containerModel) decided(t *Ticket) bool {
-	switch lacks, hope := m.guard.Gate.Try(t, m.now); {
+	switch lacks, mayWait := m.guard.Gate.Try(t, m.now); {
 	case lacks == "":
 		m.started, m.current = m.started+1, t.Path
 		if m.endless {
 			t.MarkEndless()
 		}
 		m.running = append(m.running, modelRequest{t, m.size(), m.now, m.now.Add(m.duration())})
-	case !hope || m.now.Sub(t.joined) > 30*time.Second:
+	case !mayWait || m.now.Sub(t.joined) > 30*time.Second:
 		m.guard.Gate.Leave(t, m.now)
 		m.rejected++
 		m.clients = append(m.clients, m.now.Add(100*time.Millisecond))
@@ -331,7 +331,7 @@ func TestEstimateRejectsWhatCannotFit(t *testing.T) {
 		t.Errorf("%d run, %d wait, %d are rejected", len(m.running), len(m.waiting), m.rejected)
 	}
 	gate := &m.guard.Gate
-	if _, hope := gate.Try(gate.Join(Request{Method: "GET", Path: "/", Queues: true}, m.now), m.now); !hope {
+	if _, mayWait := gate.Try(gate.Join(Request{Method: "GET", Path: "/", Queues: true}, m.now), m.now); !mayWait {
 		t.Error("rejected despite max_queue")
 	}
 	if reason := gate.Unready(false); !strings.HasPrefix(reason, "memory") {

@@ -61,8 +61,8 @@ func TestWaitingRequestsAreBounded(t *testing.T) {
 	g, now := New(Config{}), time.Now()
 	g.Suspend(true)
 	for i := range maxWaiting + 1 {
-		if lacks, hope := g.Gate.Try(g.Gate.Join(get("/"), now), now); lacks != Memory || hope != (i < maxWaiting) {
-			t.Fatalf("request %d lacks %q, and may wait: %t", i, lacks, hope)
+		if lacks, mayWait := g.Gate.Try(g.Gate.Join(get("/"), now), now); lacks != Memory || mayWait != (i < maxWaiting) {
+			t.Fatalf("request %d lacks %q, and may wait: %t", i, lacks, mayWait)
 		}
 	}
 }

@@ -35,8 +35,8 @@ func (k Kind) Noun() string {
 type Config struct {
 	// While usage is at or above one of these thresholds, requests are rejected.
 	MaxMemory, MaxFileDescriptors, MaxProcesses resource.Threshold
-	// Defaults has the resources whose threshold the user has not set. It rises if the handler needs most of the limit
-	// without requests, and rejects fewer requests.
+	// Defaults has the resources whose threshold the user has not set. Such a threshold rises if the handler needs most of
+	// the limit without requests, and rejects fewer requests.
 	Defaults map[Kind]bool
 	// DetectLeaks means that memory which stays in use after requests does not raise
 	// the threshold.
@@ -155,7 +155,7 @@ func (g *Guard) newDiskSampler(cfg Config) *sampler {
 		&monitor{kind: Disk, name: "disk space", threshold: cfg.MinFreeDisk, free: true, source: space},
 		&monitor{kind: Disk, name: "inodes", threshold: inodeThreshold, free: true, source: inodes},
 		// If files are never deleted, single requests exceed the size, and the kubelet replaces the
-		// pod. Without them, it would reject requests for ever.
+		// pod. Without single requests, the guard would reject requests for ever.
 		&monitor{kind: Disk, name: "disk_size", threshold: sizeThreshold, free: true, single: true, source: resource.Directory(cfg.DiskPath, cfg.DiskSize)},
 	)
 }

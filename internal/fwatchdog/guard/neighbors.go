@@ -5,16 +5,16 @@ import "math"
 // minNeighborStep is the smallest change of usage for which the processes are measured.
 const minNeighborStep = 1 << 20
 
-// neighbors tells the memory of this function from that of other programs in its cgroup. Their growth leaves less room,
+// neighbors tells the memory of this function from that of other programs in its cgroup. Their growth leaves less memory,
 // but says nothing about what a request needs.
 type neighbors struct {
 	own func() int64 // nil if there are no others
-	// At the last call of own, they had others of total.
+	// At the last call of own, total bytes were in use, of which the other programs had others.
 	others, total float64
 }
 
 // without returns the function's part of used. To measure processes costs more than a sample, so changes that are small
-// beside the remaining room count as the function's.
+// beside the remaining memory count as the function's.
 func (n *neighbors) without(used, remaining float64) float64 {
 	if n.own != nil && math.Abs(used-n.total) > max(maxNoise*remaining, minNeighborStep) {
 		n.total = used

@@ -4,7 +4,7 @@ import "github.com/weir-run/weir/internal/host/resource"
 
 // Thresholds are meant for what requests use. A handler may also hold most of a
 // resource without any request: a fixed heap, a model, a pool of threads. That is
-// its resting level. A default threshold leaves room above it.
+// its resting level. A default threshold leaves a margin above that level.
 
 // restPolicy says which samples without a running request set the resting level.
 type restPolicy int
@@ -22,7 +22,7 @@ const (
 )
 
 const (
-	// restShare is how much of the room above the resting level requests may use. The
+	// restShare is how much of what is free above the resting level requests may use. The
 	// remainder is for errors of the estimate.
 	restShare = 2.0 / 3
 	// maxRaised is the highest share of the limit to which a threshold is raised.
@@ -47,7 +47,7 @@ func (r *restingLevel) update(samples []resource.Sample, load load, idle bool) {
 }
 
 // raise returns the threshold for sample i: threshold, or more if that leaves too
-// little room above the resting level.
+// little above the resting level.
 func (r *restingLevel) raise(threshold float64, i int, limit float64) float64 {
 	if i >= len(r.samples) {
 		return threshold

@@ -20,7 +20,7 @@ func TestThresholdAboveRestingLevel(t *testing.T) {
 		"leak":                  {restBeforeRequests, 100, 100, 900, true},
 		"leak above a big heap": {restBeforeRequests, 100, 920, 975, true},
 		"loaded late":           {restAlways, 100, 100, 980, false},
-		"no room at all":        {restAlways, 100, 100, 990, true},
+		"nothing is free":       {restAlways, 100, 100, 990, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

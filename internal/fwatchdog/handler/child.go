@@ -237,7 +237,7 @@ func (s *Supervisor) serve(ctx context.Context) error {
 			}
 			watch.again <- struct{}{}
 		case <-child:
-			if s.pid.Swap(0) != 0 { // otherwise that is known from before a hibernation
+			if s.pid.Swap(0) != 0 { // otherwise the exit is known from before a hibernation
 				if s.exitedEarly() != nil || s.cfg.Proxy.Probe(ctx) != nil {
 					return s.exitError()
 				}

@@ -81,7 +81,7 @@ type handlerPort struct {
 	result    chan portKind // of identify; nil unless it runs
 	preceding bool          // it was open when the current choice was made
 	random    bool          // the kernel seems to have chosen its number
-	lineage   []int         // its process and the ancestors of that; nil if they are unknown
+	lineage   []int         // the port's process and its ancestors; nil if unknown
 	loading   time.Time     // opened, or when it was last seen to leave connections unaccepted
 }
 
@@ -340,7 +340,7 @@ func (f *portFinder) choose() {
 	f.report(Choice{f.chosen.address, f.describe(f.chosen.address.Port())})
 }
 
-// replaces reports whether p is better than the chosen port. If that has closed, a port that was opened in its place
+// replaces reports whether p is better than the chosen port. If the chosen one has closed, a port that was opened in its place
 // follows at once, and any other after doubtDelay: a short reload must not send requests to a side port.
 func (f *portFinder) replaces(p *handlerPort) bool {
 	return p.kind < f.chosen.kind || f.chosen.helps(p) ||

@@ -10,8 +10,8 @@ import (
 	"github.com/weir-run/weir/internal/host/proctable"
 )
 
-// checkOwnServer returns an error if the command only controls a server that runs elsewhere. To hibernate it would free
-// nothing of that server, whereas it passes SIGTERM on.
+// checkOwnServer returns an error if the command only controls a server that runs elsewhere. Hibernation would free
+// nothing of that server, whereas a stop does: the command passes SIGTERM on.
 func (s *Supervisor) checkOwnServer() error {
 	if runtime.GOOS != "linux" { // hibernate.Start has the better reason
 		return nil

@@ -33,7 +33,7 @@ func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
 			s.trial.Store(newAttempt())
 			return true
 		}
-		err = ErrEndedAtWake // the request goes to a new one
+		err = ErrEndedAtWake // the request goes to a new process
 	case errors.Is(err, hibernate.ErrKilled):
 	case err == ErrHibernatedLong && !needed:
 	case err == nil, needed:
@@ -57,7 +57,7 @@ func (s *Supervisor) hibernateUntil(ctx, wanted context.Context) error {
 	}
 	image, err := hibernate.Start(wanted, s.cfg.HibernateDir, s.pids)
 	if errors.Is(err, context.Canceled) {
-		return nil // it may have been paused while its memory was saved, so this is like a wake-up
+		return nil // the handler may have been paused while its memory was saved, so this is like a wake-up
 	}
 	if err != nil {
 		return err

@@ -16,7 +16,7 @@ import (
 type idleWatch struct {
 	s    *Supervisor
 	work *workWatch
-	// idle gets a time: the handler may sleep unless it has been used since. If it stays awake, again follows.
+	// idle gets a time: the handler may sleep unless it has been used since then. If it stays awake, again gets a value.
 	idle     chan time.Time
 	again    chan struct{}
 	reported map[bool]bool // by Awake.Error
@@ -37,7 +37,7 @@ func (w *idleWatch) run(ctx context.Context) {
 	}
 }
 
-// check returns the time until the next one. A handler that is not ready stays awake, because it would count as ready
+// check returns the time until the next check. A handler that is not ready stays awake, because it would count as ready
 // while it sleeps.
 func (w *idleWatch) check(ctx context.Context) (pause time.Duration) {
 	s := w.s
@@ -74,9 +74,9 @@ func (w *idleWatch) check(ctx context.Context) (pause time.Duration) {
 	}
 	began := time.Now()
 	w.work.checkLastMoment(ctx)
-	switch cause := w.work.cause(); {
-	case cause.Kind == activity.Lock:
-		s.answer(InUse{cause.Text})
+	switch use := w.work.lastFound(); {
+	case use.Kind == activity.Lock:
+		s.answer(InUse{use.Text})
 		return w.work.pause()
 	case asked:
 		w.giveWay(ctx, began.Add(-contract.QuietTime))
@@ -94,7 +94,7 @@ func (w *idleWatch) giveWay(ctx context.Context, unusedSince time.Time) {
 	switch {
 	case ctx.Err() != nil: // the next state has the answer
 	case s.usedSince(unusedSince):
-		s.answer(InUse{cmp.Or(w.work.cause().Text, "it has just been used")})
+		s.answer(InUse{cmp.Or(w.work.lastFound().Text, "it has just been used")})
 	default:
 		s.answer(Unused{})
 	}

@@ -26,13 +26,13 @@ type job struct {
 	s               *Supervisor
 	light, mayWrite bool
 	began           time.Time
-	stalled         time.Duration // Stalled at that time
+	stalled         time.Duration // Supervisor.Stalled when the job began
 }
 
 // jobList is guarded by gate.mu.
 type jobList struct {
 	running          map[*job]struct{} // without streams
-	limited, streams int               // limited are the running ones that are not light
+	limited, streams int               // limited counts the running jobs that are not light
 	count, allowed   int               // for the present process
 	longest          time.Duration
 	lastWrite        time.Time // the end of the last job that may have written
@@ -85,7 +85,7 @@ func (j *job) End() {
 	s := j.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if l := &s.jobs; l.remove(j) { // it may have waited for a request that was held
+	if l := &s.jobs; l.remove(j) { // the job may have waited for a request that was held
 		l.longest = max(l.longest, time.Since(j.began)-(s.Stalled()-j.stalled))
 	} else {
 		l.streams--

@@ -36,7 +36,7 @@ func (s *Supervisor) watchCount(ctx context.Context, work *workWatch, finished c
 		case <-ctx.Done():
 			return
 		}
-		if s.State() != Finishing { // that was for an earlier process
+		if s.State() != Finishing { // the signal was for an earlier process
 			continue
 		}
 		s.answerFromState()
@@ -70,12 +70,12 @@ func (s *Supervisor) finish(ctx context.Context, work *workWatch) error {
 			return err
 		}
 		deadline = wait.Earlier(deadline, time.Now().Add(backgroundTime))
-		cause := work.measure(ctx, restTime)
-		if cause.Kind == "" {
+		use := work.measure(ctx, restTime)
+		if use.Kind == "" {
 			return s.awaitJobs(ctx, contract.QuietTime)
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("%s (to restart it regardless, set %s=false)", cause.Text, contract.Name("awake_while_busy"))
+			return fmt.Errorf("%s (to restart it regardless, set %s=false)", use.Text, contract.Name("awake_while_busy"))
 		}
 		s.passLight(ctx)
 	}
@@ -102,7 +102,7 @@ func (s *Supervisor) awaitJobs(ctx context.Context, quiet time.Duration) error {
 	}
 }
 
-// passLight admits light requests between two measurements. During one, they would look like work.
+// passLight admits light requests between two measurements. During a measurement, they would look like work.
 func (s *Supervisor) passLight(ctx context.Context) {
 	set := func(passes bool) {
 		s.mu.Lock()
@@ -126,7 +126,7 @@ func (s *Supervisor) postpone(cause error) {
 	s.enterLocked(Serving)
 }
 
-// stopForRenewal stops a handler that has finished. It does not become Asleep, so it keeps its room in memory.
+// stopForRenewal stops a handler that has finished. It does not become Asleep, so it need not ask for room again.
 func (s *Supervisor) stopForRenewal(ctx context.Context) {
 	s.mu.Lock()
 	e := Renewal{Requests: s.jobs.count, Streams: s.jobs.streams}

@@ -10,7 +10,7 @@ import (
 	"github.com/weir-run/weir/internal/fwatchdog/hibernate"
 )
 
-// A handler that sleeps runs again only when there is room for it in memory.
+// A handler that sleeps runs again only when the local provider gives it room: the permission to start or wake.
 
 // askAgainPause follows a refusal, unless a request arrives. A connection or a signal keeps waiting, and would
 // otherwise ask without a break.

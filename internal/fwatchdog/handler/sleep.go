@@ -44,8 +44,8 @@ const (
 
 // startHistory is what earlier starts have shown about the handler.
 type startHistory struct {
-	began   time.Time     // the first one
-	longest time.Duration // until it was ready
+	began   time.Time     // the first start
+	longest time.Duration // the longest time until the handler was ready
 	pause   time.Duration // after the last failed start; 0 after a sleep
 	givenUp time.Duration // after how long a start was last given up; 0 after a success
 	port    uint16        // the chosen port, if that was not the one in PORT
@@ -58,7 +58,7 @@ func (s *Supervisor) askReadyPath(ctx context.Context) (status int, ok bool) {
 	if s.cfg.ReadyPath == nil {
 		return http.StatusOK, true
 	}
-	if s.BeginCheck() { // what it causes is no use
+	if s.BeginCheck() { // the work for this request must not keep the handler awake
 		defer s.EndCheck()
 	}
 	status = s.cfg.ReadyPath(ctx)
@@ -181,7 +181,7 @@ func (s *Supervisor) wake(ctx context.Context) error {
 		missing, err = "its "+contract.Name("ready_path")+" did not return 200", s.awaitReadyPath(ctx)
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
-		s.history.givenUp = min(limit, unlimitedWakeTime) // it may only have become slower
+		s.history.givenUp = min(limit, unlimitedWakeTime) // the handler may only have become slower
 		return fmt.Errorf("%s within %s", missing, limit.Round(time.Millisecond))
 	}
 	return err

@@ -6,7 +6,7 @@ import (
 )
 
 // Stalled returns the total time in which the handler could not start, because its processes were being stopped or renewed,
-// or there was no room for it. That time does not count towards the timeouts of waiting requests.
+// or it waited for room. That time does not count towards the timeouts of waiting requests.
 func (s *Supervisor) Stalled() time.Duration { return s.stalls.total() }
 
 // stopwatch adds up periods of time. It is safe for concurrent use.

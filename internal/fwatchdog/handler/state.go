@@ -52,7 +52,7 @@ var (
 	ErrIdle = errors.New("idle")
 	// ErrMaxRequests is the cause of Stopping and Waking in a Renewal.
 	ErrMaxRequests = errors.New("the handler has served its requests")
-	// ErrHibernatedLong means that it has hibernated for Config.HibernateTimeout.
+	// ErrHibernatedLong means that the handler has hibernated for Config.HibernateTimeout.
 	ErrHibernatedLong = errors.New("hibernated for long")
 	// ErrEndedAtWake means that a hibernated handler has not survived what it found at its wake-up, such as a closed connection.
 	ErrEndedAtWake = errors.New("the handler has ended right after its hibernation")
@@ -125,12 +125,11 @@ type NoPort struct{}
 // Kill reports that SIGTERM has not ended the handler in time.
 type Kill struct{ Grace time.Duration }
 
-// Busy reports that the Cause of the handler's work has another kind, or that it has become Overdue. The Cause is
-// zero when the work has ended.
+// Busy reports that the handler's Use has another kind, or has become Overdue. Use is zero when the work has ended.
 type Busy struct {
-	activity.Cause
+	activity.Use
 	Since   time.Time // when a request last began or ended
-	Overdue bool      // that was at least Config.BusyWithin ago
+	Overdue bool      // Since was at least Config.BusyWithin ago
 }
 
 // Awake reports, once for each Reason, that an idle handler must not be stopped.
@@ -141,9 +140,9 @@ type Awake struct {
 
 // Hibernation reports that the handler's memory has been freed.
 type Hibernation struct {
-	Idle  time.Duration // before it
+	Idle  time.Duration // before the hibernation
 	Freed int64         // bytes
-	Total int64         // what it had
+	Total int64         // the bytes that the handler had
 	Took  time.Duration
 }
 
