@@ -62,9 +62,9 @@ type podStatus struct {
 	State string `json:"state"`
 	// Kind is watchdog, plain or unknown.
 	Kind string `json:"nature"`
-	// HasRoom: the pod accepts another request. LacksResources: it accepts none
+	// HasFreeSlot: the pod accepts another request. LacksResources: it accepts none
 	// because it is short of memory, file descriptors, processes or disk.
-	HasRoom        bool `json:"room"`
+	HasFreeSlot    bool `json:"room"`
 	LacksResources bool `json:"guarded,omitempty"`
 	// Reason is why the pod does not serve, if that is known, and Message explains it.
 	Reason   string `json:"reason,omitempty"`
@@ -78,7 +78,7 @@ func podStatuses(e *fleet.Entry) (all []podStatus) {
 		info, status := p.Info(), p.Status()
 		all = append(all, podStatus{
 			Name: info.Name, State: p.State().String(), Kind: status.Kind.String(),
-			HasRoom: status.HasRoom, LacksResources: status.LacksResources,
+			HasFreeSlot: status.HasFreeSlot, LacksResources: status.LacksResources,
 			Reason: cmp.Or(info.Reason, p.UnreachableReason()), Message: info.Message, LastExit: info.LastExit, Exit: info.Exit,
 		})
 	}

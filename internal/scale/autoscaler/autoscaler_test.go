@@ -64,7 +64,7 @@ func (c *cluster) setReplicas(replicas int) {
 	c.mu.Unlock()
 	c.fleet.Put(&fn)
 	for _, p := range c.entry().Pods() {
-		p.Update(fleet.Status{State: fleet.Started, Kind: fleet.Watchdog, HasRoom: true, MaxInflight: 10})
+		p.Update(fleet.Status{State: fleet.Started, Kind: fleet.Watchdog, HasFreeSlot: true, MaxInflight: 10})
 	}
 }
 
@@ -257,12 +257,12 @@ func TestPodsWithoutFwatchdogAreNotScaledToZero(t *testing.T) {
 		status   fleet.Status
 		replicas int
 	}{
-		"Deployment":       {func(*function.Function) {}, fleet.Status{State: fleet.Started, Kind: fleet.NoWatchdog, HasRoom: true}, 1},
-		"StatefulSet":      {func(f *function.Function) { f.Kind = function.KindStatefulSet }, fleet.Status{State: fleet.Started, Kind: fleet.NoWatchdog, HasRoom: true}, 1},
+		"Deployment":       {func(*function.Function) {}, fleet.Status{State: fleet.Started, Kind: fleet.NoWatchdog, HasFreeSlot: true}, 1},
+		"StatefulSet":      {func(f *function.Function) { f.Kind = function.KindStatefulSet }, fleet.Status{State: fleet.Started, Kind: fleet.NoWatchdog, HasFreeSlot: true}, 1},
 		"unreachable":      {func(*function.Function) {}, fleet.Status{}, 1},
-		"all through weir": {func(f *function.Function) { f.Spec.GatewayOnly = true }, fleet.Status{State: fleet.Started, Kind: fleet.NoWatchdog, HasRoom: true}, 0},
-		"process":          {func(f *function.Function) { f.Kind = function.KindProcess }, fleet.Status{State: fleet.Started, Kind: fleet.NoWatchdog, HasRoom: true}, 0},
-		"with a fwatchdog": {func(*function.Function) {}, fleet.Status{State: fleet.Started, Kind: fleet.Watchdog, HasRoom: true}, 0},
+		"all through weir": {func(f *function.Function) { f.Spec.GatewayOnly = true }, fleet.Status{State: fleet.Started, Kind: fleet.NoWatchdog, HasFreeSlot: true}, 0},
+		"process":          {func(f *function.Function) { f.Kind = function.KindProcess }, fleet.Status{State: fleet.Started, Kind: fleet.NoWatchdog, HasFreeSlot: true}, 0},
+		"with a fwatchdog": {func(*function.Function) {}, fleet.Status{State: fleet.Started, Kind: fleet.Watchdog, HasFreeSlot: true}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -445,7 +445,7 @@ func TestAutoscalerDoesNotReadWatchdogsAtURLs(t *testing.T) {
 		fn.Kind, fn.Fixed, fn.Replicas = function.KindURL, true, 1
 		fn.Pods = []function.Pod{{Name: "f-0", UID: "f-0", Addr: "198.51.100.1:80", Ready: true, Created: time.Now()}}
 		c.fleet.Put(&fn)
-		c.entry().Pods()[0].Update(fleet.Status{State: fleet.Started, Kind: fleet.Watchdog, HasRoom: true, MaxInflight: 10})
+		c.entry().Pods()[0].Update(fleet.Status{State: fleet.Started, Kind: fleet.Watchdog, HasFreeSlot: true, MaxInflight: 10})
 		c.run(func(*Autoscaler) {
 			wait(5 * time.Second)
 			c.mu.Lock()

@@ -53,7 +53,7 @@ func (c *observedCluster) resize(replicas int) {
 	c.fleet.Put(&fn)
 	for _, p := range c.entry().Pods() {
 		if p.Info().Ready {
-			p.Update(fleet.Status{State: fleet.Started, Kind: fleet.NoWatchdog, HasRoom: true})
+			p.Update(fleet.Status{State: fleet.Started, Kind: fleet.NoWatchdog, HasFreeSlot: true})
 		}
 	}
 }

@@ -8,12 +8,12 @@ import (
 )
 
 // halfClosedTime is how long a client that has closed its sending side may wait for a response, as for the
-// observer. It may have gone, and some servers never close their side.
+// observer. The client may have gone, and some servers never close their side.
 const halfClosedTime = 10 * time.Minute
 
 // Connection is a lasting connection to a pod with an observer, such as a WebSocket. The observer ignores
 // weir's addresses, so its rules are applied here: data is activity, and the connection keeps the pod while
-// its client waits for a response. It has no slot and is no load, because it may only seem to wait.
+// its client waits for a response. A Connection has no slot and is no load, because its client may only seem to wait.
 type Connection struct {
 	endpoint *endpoint
 
@@ -23,7 +23,7 @@ type Connection struct {
 	clientClosed, podClosed bool
 }
 
-// WillConnect is called for a waiting request that is expected to become a Connection. All of these count as one
+// WillConnect is called for a waiting request that is expected to become a Connection. All such requests count as one
 // waiting request: they start a pod, but do not show how many are needed.
 func (d *Dispatcher) WillConnect(w *Waiter) {
 	d.mu.Lock()
@@ -49,7 +49,7 @@ func (d *Dispatcher) Connect(w *Waiter) *Connection {
 	return c
 }
 
-// disconnect ends a Connection. That is activity only if it has kept the pod. The caller holds the lock.
+// disconnect ends a Connection. The end counts as activity only if the connection has kept the pod running. The caller holds the lock.
 func (d *Dispatcher) disconnect(c *Connection, now time.Time) {
 	active, _ := c.state(d.entry.Load(), now)
 	d.lastEnd, d.lastDisconnect = latest(d.lastEnd, active), now

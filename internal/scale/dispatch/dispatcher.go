@@ -82,7 +82,7 @@ const (
 	ResultDraining                  // the pod rejected the request because it is stopping
 	ResultUnreachable               // the pod's address accepts no connections
 	ResultBroken                    // the handler received the request, and the connection broke
-	ResultAtLimit                   // ResultRejected by a pod that does not report when it has room again
+	ResultAtLimit                   // ResultRejected by a pod that does not report when it has a free slot again
 )
 
 func newDispatcher(r *Registry, e *fleet.Entry) *Dispatcher {
@@ -352,7 +352,7 @@ const switchInterval = 10 * time.Millisecond
 // WaitOther waits for a free slot in another pod than the request's last one. It returns false if the
 // function has no other pod, if there is no free slot within the hold time, or if ctx is done.
 func (d *Dispatcher) WaitOther(ctx context.Context, w *Waiter) bool {
-	defer d.entry.Load().AwaitRoom()()
+	defer d.entry.Load().AwaitSlot()()
 	for !d.assignOther(w) {
 		e := d.entry.Load()
 		if max(len(e.Pods()), e.Function().Replicas) < 2 || time.Now().After(w.Deadline()) {

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// When a pod reports room again after a rejection, it does not get all waiting
+	// When a pod reports a free slot after a rejection, it does not get all waiting
 	// requests at once, because other gateways also send some. First it gets one
 	// request more than it had. That number doubles after each rampStep, and the
 	// limit ends after rampSteps of them.
@@ -53,16 +53,16 @@ type endpoint struct {
 	calls             int    // how many of running are asynchronous calls
 	handled, rejected uint64 // attempts
 
-	light lightRoom
+	light podLight
 	offer offer
 
 	// After a rejection the pod is limited: to base requests while it is full, to one
-	// more from nextAttempt on, and to more and more after it has reported room at
-	// roomSince. rejections counts consecutive rejections.
+	// more from nextAttempt on, and to more and more after it has reported a free slot at
+	// freeSince. rejections counts consecutive rejections.
 	limited, full          bool
 	base, rejections       int
-	nextAttempt, roomSince time.Time
-	// atLimit: the pod does not report whether it has room, and counts as full until a request ends.
+	nextAttempt, freeSince time.Time
+	// atLimit: the pod does not report whether it has a free slot, and counts as full until a request ends.
 	atLimit bool
 
 	limitChecked time.Time // by followLimit
@@ -194,7 +194,7 @@ func (p *endpoint) recordResult(result Result, now time.Time) {
 	switch result {
 	case ResultHandled:
 		p.rejections, p.atLimit = 0, false
-		p.pod.RecheckRoom()
+		p.pod.RecheckIfFull()
 	case ResultBroken:
 		if p.pod.Status().Kind == fleet.Watchdog {
 			p.pod.MarkUnreachable()
@@ -235,24 +235,24 @@ func (p *endpoint) addRequest(w *Waiter, now time.Time) {
 }
 
 // limitAfterRejection returns how many requests the pod may have at once after it
-// rejected one. hasRoom is what the pod reports.
-func (p *endpoint) limitAfterRejection(hasRoom bool, now time.Time) int {
+// rejected one. hasFreeSlot is what the pod reports.
+func (p *endpoint) limitAfterRejection(hasFreeSlot bool, now time.Time) int {
 	if !p.limited {
 		return math.MaxInt
 	}
 	if p.full {
-		hasRoom = hasRoom && !p.atLimit
-		if !hasRoom && now.Before(p.nextAttempt) {
+		hasFreeSlot = hasFreeSlot && !p.atLimit
+		if !hasFreeSlot && now.Before(p.nextAttempt) {
 			return p.base
 		}
-		if !hasRoom {
+		if !hasFreeSlot {
 			return p.base + 1
 		}
-		p.full, p.roomSince = false, now
+		p.full, p.freeSince = false, now
 	}
-	// now may be before roomSince: goroutines read the clock before they get the
+	// now may be before freeSince: goroutines read the clock before they get the
 	// dispatcher's lock.
-	steps := max(0, int(now.Sub(p.roomSince)/rampStep))
+	steps := max(0, int(now.Sub(p.freeSince)/rampStep))
 	if steps >= rampSteps {
 		p.limited = false
 		return math.MaxInt

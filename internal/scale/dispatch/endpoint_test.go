@@ -113,11 +113,11 @@ func TestPick(t *testing.T) {
 			}
 		}
 	})
-	t.Run("pods without room last", func(t *testing.T) {
+	t.Run("full pods last", func(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
 		e := fleettest.Put(f, fleettest.NewFunction("a", 2, 2), fleettest.WatchdogStatus(2, 0))
 		status := fleettest.WatchdogStatus(2, 0)
-		status.HasRoom = false
+		status.HasFreeSlot = false
 		e.Pods()[0].Update(status)
 		if got, want := acquire(t, reg.For(e), 3), []string{"a-1", "a-1", "a-0"}; !slices.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
@@ -144,8 +144,8 @@ func TestRecordResult(t *testing.T) {
 		d := reg.For(e)
 		acquireNow(t, d).release(result)
 		p := e.Pods()[0]
-		if p.State() != want || p.Status().HasRoom != (result == ResultNotSent || result == ResultHandled) {
-			t.Errorf("result %d: %v, HasRoom %v", result, p.State(), p.Status().HasRoom)
+		if p.State() != want || p.Status().HasFreeSlot != (result == ResultNotSent || result == ResultHandled) {
+			t.Errorf("result %d: %v, HasFreeSlot %v", result, p.State(), p.Status().HasFreeSlot)
 		}
 		checkIdle(t, d)
 	}
@@ -158,7 +158,7 @@ func TestRecordResult(t *testing.T) {
 	}
 }
 
-// TestRamp: after a rejection, a pod that reports room does not get all waiting
+// TestRamp: after a rejection, a pod that reports a free slot does not get all waiting
 // requests at once.
 func TestRamp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

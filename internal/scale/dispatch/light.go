@@ -7,9 +7,9 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// A request is listed if any pod has it in light_requests, and light while it runs in such a pod without a slot. It
-// keeps the function and that pod, but is no load. If no pod takes it, it waits in the clients' queue, and leaves that
-// out of turn as soon as one does. Asynchronous calls are never listed, because the slots set their pace.
+// A request is listed if it matches the light_requests of any pod, and light while it runs in such a pod without a slot.
+// A light request keeps the function and its pod running, but is no load. A listed request waits in the clients' queue
+// only until a pod accepts it as light, whatever its position. Asynchronous calls are never listed, because the slots set their pace.
 
 // lightPause is how long a pod gets no light requests after it has rejected one.
 const lightPause = 200 * time.Millisecond
@@ -23,22 +23,22 @@ type lightCounts struct {
 	waiting int // those that are no load, without monitors
 }
 
-// lightRoom is the part of an endpoint for light requests.
-type lightRoom struct {
+// podLight is the part of an endpoint for light requests.
+type podLight struct {
 	text              string // of list
 	list              light.List
 	running, monitors int
 	pausedUntil       time.Time
 }
 
-func (r *lightRoom) taken() int { return r.running + r.monitors }
+func (r *podLight) taken() int { return r.running + r.monitors }
 
 func (w *Waiter) isIn(list *light.List) bool {
 	return list != nil && w.Request != nil && !w.Async && w.Port == 0 && w.Request.IsIn(*list)
 }
 
-// hasLightRoom reports whether the pod takes one more of the requests on its list.
-func (p *endpoint) hasLightRoom(c *criteria) bool {
+// acceptsLight reports whether the pod takes one more of the requests on its list.
+func (p *endpoint) acceptsLight(c *criteria) bool {
 	r := &p.light
 	if text := p.pod.Status().Light; text != r.text {
 		r.text = text
@@ -48,21 +48,21 @@ func (p *endpoint) hasLightRoom(c *criteria) bool {
 		r.taken() < roundedShare(light.MaxRunning, c.gateways)
 }
 
-// lightEndpoint returns where w would be light, or nil. except may be nil. anyRoom is false if the result is nil for
+// lightEndpoint returns where w would be light, or nil. except may be nil. anyAccepts is false if the result is nil for
 // all requests.
-func (d *Dispatcher) lightEndpoint(w *Waiter, e *fleet.Entry, except *fleet.Pod, now time.Time) (best *endpoint, anyRoom bool) {
+func (d *Dispatcher) lightEndpoint(w *Waiter, e *fleet.Entry, except *fleet.Pod, now time.Time) (best *endpoint, anyAccepts bool) {
 	d.endpoints.update(e)
 	c := d.criteria(e, now)
 	for _, p := range d.endpoints.all {
-		if p.pod == except || !p.hasLightRoom(&c) {
+		if p.pod == except || !p.acceptsLight(&c) {
 			continue
 		}
-		anyRoom = true
+		anyAccepts = true
 		if w.isIn(&p.light.list) && (best == nil || p.suitsLightBetter(best)) {
 			best = p
 		}
 	}
-	return best, anyRoom
+	return best, anyAccepts
 }
 
 // suitsLightBetter compares p with an earlier endpoint. A pod that lacks the resources for a job may have enough for a
@@ -91,7 +91,7 @@ func (d *Dispatcher) selectFor(w *Waiter, e *fleet.Entry, now time.Time) *endpoi
 // isLightIn reports whether a listed request needs no slot of the endpoint.
 func (d *Dispatcher) isLightIn(w *Waiter, p *endpoint, now time.Time) bool {
 	c := d.criteria(d.entry.Load(), now)
-	return p.hasLightRoom(&c) && w.isIn(&p.light.list)
+	return p.acceptsLight(&c) && w.isIn(&p.light.list)
 }
 
 // exceedsLight reports whether pods have started, but none takes a listed request as a light one.
@@ -117,7 +117,7 @@ func (d *Dispatcher) classifyQueue(list *light.List, now time.Time) {
 	}
 }
 
-// assignLight sends off the queued requests that a pod takes as light ones.
+// assignLight assigns the queued requests that a pod accepts as light.
 func (d *Dispatcher) assignLight(e *fleet.Entry, now time.Time) {
 	d.classifyQueue(e.Light(), now)
 	if d.light.queued == 0 || e.Deleted() || d.checkStopped(e) != nil || d.firstServing(e, classClient) == nil {
@@ -129,8 +129,8 @@ func (d *Dispatcher) assignLight(e *fleet.Entry, now time.Time) {
 		if !w.listed || d.timeLeft(w, e, now) <= 0 {
 			continue
 		}
-		p, anyRoom := d.lightEndpoint(w, e, nil, now)
-		if !anyRoom {
+		p, anyAccepts := d.lightEndpoint(w, e, nil, now)
+		if !anyAccepts {
 			return
 		}
 		if p != nil {

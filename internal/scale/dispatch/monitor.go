@@ -97,8 +97,8 @@ func (d *Dispatcher) AtZero() bool {
 	return atZero(e) && d.withoutPod(e, time.Now()) == ErrAtZero
 }
 
-// AwaitZero is AtZero for a monitor that has found no working pod. It waits briefly for the news that the pods
-// were scaled away.
+// AwaitZero is AtZero for a monitor that has found no working pod. It waits briefly, because the provider may
+// not have reported the scaling to zero yet.
 func (d *Dispatcher) AwaitZero(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, zeroNoticeTime)
 	defer cancel()

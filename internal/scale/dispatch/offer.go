@@ -7,8 +7,8 @@ import (
 )
 
 // A gateway may use all slots of a fwatchdog. It refills a slot before other gateways can see that it is free, and
-// does not know whether they have waiting requests. So that these do not starve, a gateway with more than its share of a
-// full pod offers them a slot from time to time, by leaving it free.
+// does not know whether they have waiting requests. So that their requests do not starve, a gateway with more than its share of a
+// full pod offers a slot from time to time, by leaving it free.
 const (
 	// offerTime is enough for a gateway with waiting requests to probe the pod and send one.
 	offerTime = 2 * fleet.AwaitedInterval
@@ -26,7 +26,7 @@ type offer struct {
 func (d *Dispatcher) yield(p *endpoint, result Result, now time.Time) {
 	status, o := p.pod.Status(), &p.offer
 	had, places := p.load()+1, status.MaxInflight+max(0, status.MaxQueue)
-	if full := had >= places || p.limited || !status.HasRoom; !full || status.MaxInflight <= 0 {
+	if full := had >= places || p.limited || !status.HasFreeSlot; !full || status.MaxInflight <= 0 {
 		return
 	}
 	gateways := d.criteria(d.entry.Load(), now).gateways

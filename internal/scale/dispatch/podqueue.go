@@ -7,10 +7,10 @@ import (
 )
 
 // A request in a pod's queue (max_queue) cannot move to a new pod. So while more pods can come, requests wait
-// in the gateway, and the queues take only those that it cannot hold any longer.
+// in the gateway, and the queues take only the requests that the gateway cannot hold any longer.
 
 // canGrow reports whether requests that wait in the gateway can bring the function more started pods. Another
-// autoscaler sees only those in the pods.
+// autoscaler sees only the requests in the pods.
 func canGrow(e *fleet.Entry) bool {
 	fn := e.Function()
 	if fn.Fixed || fn.ExternallyScaled {
@@ -28,8 +28,8 @@ func (c *criteria) avoidsQueues() bool {
 	return c.grows
 }
 
-// overflow moves a client's queued request to the shortest queue of a pod, and reports whether it has.
-// That happens only once, so that the wait ends if the pod rejects the request.
+// overflow moves a client's queued request to the shortest queue of a pod, and reports whether the request has moved.
+// A request moves only once, so that the wait ends if the pod rejects the request.
 func (d *Dispatcher) overflow(w *Waiter, e *fleet.Entry, now time.Time) bool {
 	if w.Async || w.Monitor || w.overflowed || !canGrow(e) {
 		return false
@@ -45,7 +45,7 @@ func (d *Dispatcher) overflow(w *Waiter, e *fleet.Entry, now time.Time) bool {
 	return true
 }
 
-// overflowOldest makes room for one more waiting request, and reports whether it has.
+// overflowOldest applies overflow to the oldest request, so that one more can wait. It reports whether a request has moved.
 func (d *Dispatcher) overflowOldest(e *fleet.Entry, now time.Time) bool {
 	for w := d.queue.head; w != nil; w = w.next {
 		if !w.Monitor && !w.overflowed {
@@ -55,8 +55,8 @@ func (d *Dispatcher) overflowOldest(e *fleet.Entry, now time.Time) bool {
 	return false
 }
 
-// shortestQueue returns the least loaded endpoint whose queue has room, or nil. It may lack
-// resources, because its queue also waits for those.
+// shortestQueue returns the least loaded endpoint whose queue is not full, or nil. The pod may lack
+// resources, because its queue also waits for resources.
 func (ps *endpoints) shortestQueue(c *criteria) (best *endpoint) {
 	for _, p := range ps.all {
 		if p.pod.State() != fleet.Started || p.pod.Status().MaxQueue == 0 || p.monitors > 0 {
@@ -70,7 +70,7 @@ func (ps *endpoints) shortestQueue(c *criteria) (best *endpoint) {
 	return best
 }
 
-// WantsBack reports whether the pod of w should hand it back if the guards hold it for long, although it has a queue.
+// WantsBack reports whether the pod of w should hand the request back if the guards hold it for long, although the pod has a queue.
 func (d *Dispatcher) WantsBack(w *Waiter) bool {
 	return w.pod.Status().MaxQueue > 0 && !w.overflowed && canGrow(d.entry.Load())
 }
@@ -85,8 +85,8 @@ const (
 	avoidTime = time.Second
 )
 
-// QueueTime returns how long a client's request should wait in a pod that is to hand it back, or 0 for no limit. It
-// grows with the request's age, so that a queue that moves soon serves it.
+// QueueTime returns how long a client's request should wait in a pod that is to hand it back, or 0 for no limit. The time
+// grows with the request's age, so that the request is soon served by a queue that moves.
 func (w *Waiter) QueueTime() time.Duration {
 	age := time.Since(w.arrived)
 	if w.Async || w.Monitor || age >= min(maxMoveTime, w.hold/2) {
@@ -98,10 +98,10 @@ func (w *Waiter) QueueTime() time.Duration {
 // limitInterval is how often max_inflight=auto can change a pod's limit.
 const limitInterval = 100 * time.Millisecond
 
-// followLimit is called while requests wait for the pod. With an empty queue, it never reports that it is
+// followLimit is called while requests wait for the pod. With an empty queue, a pod never reports that it is
 // full, so it would be probed too rarely to get the requests for the trial of a higher limit.
 func (p *endpoint) followLimit(now time.Time) {
-	if s := p.pod.Status(); s.MaxQueue > 0 && s.HasRoom && now.Sub(p.limitChecked) >= limitInterval {
+	if s := p.pod.Status(); s.MaxQueue > 0 && s.HasFreeSlot && now.Sub(p.limitChecked) >= limitInterval {
 		p.limitChecked = now
 		p.pod.Recheck()
 	}

@@ -17,13 +17,13 @@ func (d *Dispatcher) watch() {
 	timer := time.NewTimer(recheckInterval)
 	defer timer.Stop()
 	awaited := d.entry.Load()
-	done := awaited.AwaitRoom()
+	done := awaited.AwaitSlot()
 	defer func() { done() }()
 	for {
 		e := d.entry.Load()
 		if e != awaited {
 			done()
-			awaited, done = e, e.AwaitRoom()
+			awaited, done = e, e.AwaitSlot()
 		}
 		changed := e.Changed()
 		next, dependencyChanged, more := d.serveQueue(e)

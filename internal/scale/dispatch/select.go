@@ -47,7 +47,7 @@ func (c *criteria) limits(p *endpoint) (running, accepted int) {
 	if status.MaxInflight <= 0 {
 		return 0, 0
 	}
-	// Other gateways may not use their shares, so each may try all slots. It leaves them room in the queue.
+	// Other gateways may not use their shares, so each may try all slots. Each uses only its share of the pod's queue.
 	accepted = max(status.MaxInflight, roundedShare(status.MaxInflight+max(0, status.MaxQueue), c.gateways))
 	return roundedShare(status.MaxInflight, c.gateways), accepted
 }
@@ -76,7 +76,7 @@ func (ps *endpoints) availability(p *endpoint, c *criteria) availability {
 	if status.LacksResources {
 		return unavailable
 	}
-	limit := ps.limitOf(p, status.HasRoom, c.now)
+	limit := ps.limitOf(p, status.HasFreeSlot, c.now)
 	if c.class == classCall || c.class == classDueCall {
 		switch share := c.ownShare(p); {
 		case n < min(limit, share):
@@ -94,7 +94,7 @@ func (ps *endpoints) availability(p *endpoint, c *criteria) availability {
 		return unavailable
 	case status.MaxQueue > 0 && running > 0 && n >= status.MaxInflight && c.avoidsQueues():
 		return unavailable // beyond the whole limit, because other gateways may not use their shares
-	case !status.HasRoom, running > 0 && n >= max(running, status.MaxInflight):
+	case !status.HasFreeSlot, running > 0 && n >= max(running, status.MaxInflight):
 		return wouldQueue
 	case status.MaxQueue > 0 && p.atLimit && c.now.Sub(p.nextAttempt) < avoidTime:
 		return wouldQueue
@@ -106,8 +106,8 @@ func (ps *endpoints) availability(p *endpoint, c *criteria) availability {
 
 // limitOf returns the pod's limitAfterRejection, or that of its offer. It reduces recheckAfter to the time
 // after which the limit may rise.
-func (ps *endpoints) limitOf(p *endpoint, hasRoom bool, now time.Time) int {
-	limit := p.limitAfterRejection(hasRoom, now)
+func (ps *endpoints) limitOf(p *endpoint, hasFreeSlot bool, now time.Time) int {
+	limit := p.limitAfterRejection(hasFreeSlot, now)
 	switch {
 	case p.limited && !p.full:
 		ps.recheckAfter = min(ps.recheckAfter, rampStep)

@@ -61,7 +61,7 @@ func TestOwnShares(t *testing.T) {
 		"no limit, CPU target": {fleettest.WatchdogStatus(0, 0), func(f *function.Function) { f.Spec.Type, f.Spec.Target = function.CPU, 900 },
 			function.DefaultTarget},
 		"starting": {fleet.Status{Kind: fleet.Watchdog, MaxInflight: 5}, nil, 0},
-		"stopping": {fleet.Status{State: fleet.Stopping, Kind: fleet.Watchdog, MaxInflight: 5, HasRoom: true}, nil, 0},
+		"stopping": {fleet.Status{State: fleet.Stopping, Kind: fleet.Watchdog, MaxInflight: 5, HasFreeSlot: true}, nil, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := fleet.New(fleet.Config{})

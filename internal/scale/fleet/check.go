@@ -87,8 +87,8 @@ func checkRequest(addr string, c function.Check) *http.Request {
 	return &http.Request{Method: http.MethodGet, URL: target, Header: header, Host: header.Get("Host")}
 }
 
-// checkRedirect follows redirects within the port. One to another host passes, as for the kubelet. The
-// kubelet would follow one to another port, so that check is left to it.
+// checkRedirect follows redirects within the port. A redirect to another host passes, as for the kubelet. The
+// kubelet would follow a redirect to another port, so such a check is left to the kubelet.
 func checkRedirect(next *http.Request, via []*http.Request) error {
 	switch first := via[0].URL; {
 	case next.URL.Hostname() != first.Hostname():

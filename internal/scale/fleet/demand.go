@@ -38,7 +38,7 @@ type Demand struct {
 	WaitingSeconds float64 `json:"heldSeconds"`
 	// Requests counts all requests.
 	Requests uint64 `json:"calls"`
-	// Light counts those of them that were in light_requests.
+	// Light counts the requests that matched light_requests.
 	Light uint64 `json:"light,omitempty"`
 	// OnlyLight: the one request in Running or Waiting stands for light requests, and is no load.
 	OnlyLight bool `json:"onlyLight,omitempty"`

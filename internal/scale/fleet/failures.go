@@ -5,7 +5,7 @@ import "time"
 const (
 	// FailureWindow is how far Failures reach back from the last request.
 	FailureWindow = time.Minute
-	// failureStep is how much further they may reach.
+	// failureStep is the resolution of the window, which may be longer by this much.
 	failureStep = 10 * time.Second
 )
 

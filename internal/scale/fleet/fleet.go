@@ -147,7 +147,7 @@ func (f *Fleet) Changed() <-chan struct{} { return f.changed.next() }
 
 // Entry is one function for as long as it exists.
 type Entry struct {
-	awaiting atomic.Int32 // callers of AwaitRoom
+	awaiting atomic.Int32 // callers of AwaitSlot
 
 	fleet   *Fleet
 	fn      atomic.Pointer[function.Function]
@@ -204,18 +204,18 @@ func (e *Entry) StartReason() string {
 // or their status. Call it before reading, or a change may be missed.
 func (e *Entry) Changed() <-chan struct{} { return e.changed.next() }
 
-// AwaitRoom has the function's full pods probed often, until done is called.
-func (e *Entry) AwaitRoom() (done func()) {
+// AwaitSlot has the function's full pods probed often, until done is called.
+func (e *Entry) AwaitSlot() (done func()) {
 	if e.awaiting.Add(1) == 1 {
 		for _, p := range e.Pods() {
-			p.RecheckRoom()
+			p.RecheckIfFull()
 		}
 	}
 	return func() { e.awaiting.Add(-1) }
 }
 
-// RoomAwaited reports whether a caller of AwaitRoom still waits.
-func (e *Entry) RoomAwaited() bool { return e.awaiting.Load() > 0 }
+// SlotAwaited reports whether a caller of AwaitSlot still waits.
+func (e *Entry) SlotAwaited() bool { return e.awaiting.Load() > 0 }
 
 func (e *Entry) broadcast() {
 	e.changed.send()
@@ -326,12 +326,12 @@ type Status struct {
 	State State
 	Kind  Kind
 	// Assumed: Kind is NoWatchdog only because the pod does not respond to probes. It may have
-	// a fwatchdog that lacks CPU. Or it has an observer, so that it is not asked, and signs of fwatchdog.
+	// a fwatchdog that lacks CPU. Or the pod shows signs of fwatchdog, but gets no HTTP probes because it has an observer.
 	Assumed bool
-	// HasRoom: the pod would accept the next request.
-	HasRoom bool
+	// HasFreeSlot: the pod would accept the next request, to run it or to queue it.
+	HasFreeSlot bool
 	// LacksResources: the watchdog of a Started pod would reject the next request
-	// because of memory, file descriptors, processes or disk. It gets none until that
+	// because of memory, file descriptors, processes or disk. The pod gets no requests until that
 	// changes.
 	LacksResources bool
 	// MaxInflight and MaxQueue are the limits that a watchdog reports; 0 means no limit
@@ -353,7 +353,7 @@ type Pod struct {
 
 	learnedLimit   atomic.Int64
 	likeOfWatchdog atomic.Bool
-	// unreachable: a request could not connect, and no probe has done so since.
+	// unreachable: a request could not connect, and no probe has connected since.
 	unreachable atomic.Bool
 }
 
@@ -429,15 +429,15 @@ func (p *Pod) UnreachableReason() string {
 func (p *Pod) Update(s Status) { p.change(func(old *Status) { *old = s }) }
 
 // MarkFull is called when the pod has rejected a request because it was full. It gets no
-// requests until a probe finds room.
-func (p *Pod) MarkFull() { p.changeAndProbe(func(s *Status) { s.HasRoom = false }) }
+// requests until a probe finds a free slot.
+func (p *Pod) MarkFull() { p.changeAndProbe(func(s *Status) { s.HasFreeSlot = false }) }
 
 // Recheck schedules a probe, because the status may be out of date.
 func (p *Pod) Recheck() { p.probeSoon() }
 
-// RecheckRoom has a full pod probed as soon as if requests waited.
-func (p *Pod) RecheckRoom() {
-	if pr := p.entry.fleet.cfg.Probe; pr != nil && !p.Status().HasRoom {
+// RecheckIfFull schedules the probe of a full pod as early as for waiting requests.
+func (p *Pod) RecheckIfFull() {
+	if pr := p.entry.fleet.cfg.Probe; pr != nil && !p.Status().HasFreeSlot {
 		pr.advanceFull(p)
 	}
 }
@@ -452,7 +452,7 @@ func (p *Pod) MarkUnreachable() {
 // MarkStopping is called when the pod has rejected a request because it is draining.
 func (p *Pod) MarkStopping() { p.changeAndProbe(setStopping) }
 
-func setStopping(s *Status) { s.HasRoom, s.LacksResources, s.State = false, false, Stopping }
+func setStopping(s *Status) { s.HasFreeSlot, s.LacksResources, s.State = false, false, Stopping }
 
 // changeAndProbe applies what a request has found, and schedules a probe to verify it.
 func (p *Pod) changeAndProbe(change func(*Status)) {
@@ -512,7 +512,7 @@ func (p *Pod) remove() {
 }
 
 // Share divides a limit among the instances of weir, and returns the part of the one with this rank. key names
-// what is limited. It decides who gets the remainder, so that all get about the same over many keys.
+// what is limited. The key decides who gets the remainder, so that all get about the same over many keys.
 func Share(limit, rank, instances int, key string) int {
 	if limit%instances != 0 {
 		h := fnv.New32a()

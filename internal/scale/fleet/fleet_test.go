@@ -132,14 +132,14 @@ func TestRestartedPodIsANewPod(t *testing.T) {
 	info := podOf(1)
 	f.Put(functionOf(refOf(1), info))
 	old := f.Get(refOf(1)).Pods()[0]
-	old.Update(Status{State: Started, Kind: Watchdog, HasRoom: true, MaxInflight: 3})
+	old.Update(Status{State: Started, Kind: Watchdog, HasFreeSlot: true, MaxInflight: 3})
 	info.UID = "restarted"
 	f.Put(functionOf(refOf(1), info))
 	p := f.Get(refOf(1)).Pods()[0]
 	if p == old || p.State() != Starting || *p.Status() != (Status{}) || old.State() != Stopping {
 		t.Errorf("the same: %t, %v, %+v; the old one is %v", p == old, p.State(), *p.Status(), old.State())
 	}
-	old.Update(Status{State: Started, HasRoom: true})
+	old.Update(Status{State: Started, HasFreeSlot: true})
 	if old.State() != Stopping || old.Status().State != Stopping {
 		t.Error("a stopping pod has started")
 	}
@@ -151,7 +151,7 @@ func TestProviderStopsPod(t *testing.T) {
 	f.Put(functionOf(refOf(1), podOf(1)))
 	e := f.Get(refOf(1))
 	p := e.Pods()[0]
-	p.Update(Status{State: Started, HasRoom: true})
+	p.Update(Status{State: Started, HasFreeSlot: true})
 	if e.StartedPods() != 1 {
 		t.Fatal("not started")
 	}

@@ -14,8 +14,8 @@ type lightState struct {
 	list atomic.Pointer[light.List]
 }
 
-// Light returns the requests that are light in any pod, or nil if there are none. Without pods, it returns those of the
-// last ones, and at first those in the function's variables. The pointer changes only with the list.
+// Light returns the requests that are light in any pod, or nil if there are none. Without pods, it returns the list of the
+// last pods, or before the first pod the list in the function's variables. The pointer changes only with the list.
 func (e *Entry) Light() *light.List { return e.light.list.Load() }
 
 // learnLight is called when the lists of the pods may have changed.

@@ -324,7 +324,7 @@ func watchdogStatus(r readyResponse) Status {
 	s := Status{Kind: Watchdog, MaxInflight: r.maxInflight, MaxQueue: r.maxQueue, Light: r.light}
 	switch {
 	case r.status >= 200 && r.status < 300: // a ready_path may respond with any 2xx
-		s.State, s.HasRoom = Started, true
+		s.State, s.HasFreeSlot = Started, true
 	case r.status == http.StatusTooManyRequests:
 		s.State = Started
 	case r.status == http.StatusServiceUnavailable && r.body == contract.RejectDraining:
@@ -337,7 +337,7 @@ func watchdogStatus(r readyResponse) Status {
 
 // lacksResource reports whether a watchdog is not ready because of a resource. The body
 // begins with its name. A watchdog checks resources only after its handler has started;
-// with any other reason the handler has not.
+// any other reason means that the handler has not started.
 func lacksResource(body string) bool {
 	resource, _, _ := strings.Cut(body, ":")
 	switch resource {
@@ -351,13 +351,13 @@ func lacksResource(body string) bool {
 func noWatchdogStatus(ready bool) Status {
 	s := Status{Kind: NoWatchdog}
 	if ready {
-		s.State, s.HasRoom = Started, true
+		s.State, s.HasFreeSlot = Started, true
 	}
 	return s
 }
 
 // notStarted is the status of an unreachable pod. Its kind and limits remain known.
 func notStarted(s Status) Status {
-	s.State, s.HasRoom, s.LacksResources = Starting, false, false
+	s.State, s.HasFreeSlot, s.LacksResources = Starting, false, false
 	return s
 }

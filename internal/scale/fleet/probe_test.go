@@ -239,12 +239,12 @@ func TestProbeReusesConnection(t *testing.T) {
 
 func TestStatusAfter(t *testing.T) {
 	starting := Status{Kind: Watchdog, MaxInflight: 4, MaxQueue: 2}
-	started := Status{State: Started, Kind: Watchdog, HasRoom: true, MaxInflight: 4, MaxQueue: 2}
+	started := Status{State: Started, Kind: Watchdog, HasFreeSlot: true, MaxInflight: 4, MaxQueue: 2}
 	full, stopping := started, starting
-	full.HasRoom, stopping.State = false, Stopping
+	full.HasFreeSlot, stopping.State = false, Stopping
 	lacking := full
 	lacking.LacksResources = true
-	noWatchdog, noWatchdogStarted := Status{Kind: NoWatchdog}, Status{Kind: NoWatchdog, State: Started, HasRoom: true}
+	noWatchdog, noWatchdogStarted := Status{Kind: NoWatchdog}, Status{Kind: NoWatchdog, State: Started, HasFreeSlot: true}
 	other := func(status int) probeResult {
 		return probeResult{outcome: responded, response: readyResponse{status: status}}
 	}
@@ -341,9 +341,9 @@ func FuzzResponse(f *testing.F) {
 		if err != nil {
 			out = probeResult{outcome: noResponse, failures: n}
 		}
-		old := Status{State: State(n % 2), Kind: Kind(n % 3), HasRoom: n%2 == 1 && n&8 != 0}
+		old := Status{State: State(n % 2), Kind: Kind(n % 3), HasFreeSlot: n%2 == 1 && n&8 != 0}
 		s := statusAfter(old, ready, out)
-		if s.HasRoom && s.State != Started || s.LacksResources && (s.HasRoom || s.State != Started || s.Kind != Watchdog) || s.Assumed && s.Kind != NoWatchdog || s.Kind == NoWatchdog && s.State == Started && !ready && s != old {
+		if s.HasFreeSlot && s.State != Started || s.LacksResources && (s.HasFreeSlot || s.State != Started || s.Kind != Watchdog) || s.Assumed && s.Kind != NoWatchdog || s.Kind == NoWatchdog && s.State == Started && !ready && s != old {
 			t.Fatalf("%+v, ready %t, %+v: %+v", old, ready, out, s)
 		}
 	})

@@ -44,7 +44,7 @@ const (
 	firstFullInterval = 10 * time.Millisecond
 	fullInterval      = time.Second
 	// After resourceAttempts probes a pod that lacks a resource is probed less often,
-	// because it may lack it forever.
+	// because the shortage may never end.
 	resourceAttempts = 200
 	// minPause is the minimum pause between two probes of a pod, even if many requests fail.
 	minPause = 10 * time.Millisecond
@@ -58,15 +58,15 @@ const (
 )
 
 // Prober determines the status of pods. At first it probes a new pod often, then less and
-// less often until the pod has started. A pod with room is rechecked every few seconds.
+// less often until the pod has started. A pod with a free slot is rechecked every few seconds.
 // Fields that are zero have their defaults. A Prober belongs to one Fleet.
 type Prober struct {
 	Log *slog.Logger
 	// Interval is the pause between two probes of a new pod. In the first 200 ms it is
 	// shorter. It grows to ten times this within 10 s, and to forty times within a minute.
 	Interval time.Duration
-	// RecheckInterval is the mean pause between two probes of a pod with room. It is longer
-	// if there are more than a thousand of these (healthyRate).
+	// RecheckInterval is the mean pause between two probes of a pod with a free slot. It is longer
+	// if there are more than a thousand such pods (healthyRate).
 	RecheckInterval time.Duration
 	// Timeout limits one probe. For a new pod it is at most urgentTimeout.
 	Timeout time.Duration
@@ -133,7 +133,7 @@ const (
 	// slow pods have not started within urgentFor, or their probes time out.
 	slow
 	full
-	healthy // started, with room
+	healthy // started, with a free slot
 	classes
 )
 
@@ -276,7 +276,7 @@ func (pr *Prober) probeSoon(p *Pod) {
 	pr.wakeRun()
 }
 
-// advanceFull is Pod.RecheckRoom.
+// advanceFull is Pod.RecheckIfFull.
 func (pr *Prober) advanceFull(p *Pod) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
@@ -383,11 +383,11 @@ func (p *Pod) connectOnly() bool {
 
 // needsConnection reports whether a probe must connect to the pod's port. Databases log each connection without
 // a login, and MySQL blocks a host after 100 of them. So where other evidence suffices, none is made to a pod
-// that may be one. pr.mu is locked.
+// that may be a database. pr.mu is locked.
 func (p *Pod) needsConnection() bool {
 	info, status := p.Info(), p.Status()
 	if o := info.Observer; o != nil {
-		unverified := o.AwaitPort != 0 && !(info.Ready && o.Awaits) // no probe shows that it listens
+		unverified := o.AwaitPort != 0 && !(info.Ready && o.Awaits) // no probe shows that the application listens
 		return status.State != Started && (unverified || p.unreachable.Load())
 	}
 	return status.State != Started || status.Kind != NoWatchdog || p.probe.spokeHTTP || status.Assumed && info.Checks == nil
@@ -453,8 +453,8 @@ func (pr *Prober) warn(err error) {
 	}
 }
 
-// acceptResult counts failures, and reports whether the result is valid. It is not if a
-// request has found something else during the probe, which is more recent.
+// acceptResult counts failures, and reports whether the result is valid. The result is invalid if a
+// request has changed the pod's status during the probe, because that change is more recent.
 func (pr *Prober) acceptResult(p *Pod, out *probeResult) bool {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
@@ -491,7 +491,7 @@ func (pr *Prober) updateStatus(p *Pod, out probeResult) {
 	}
 	old := *p.Status()
 	if out.outcome == noResponse && p.entry.Function().Kind == function.KindProcess {
-		old.Kind = Watchdog // a local replica always is one, so it only lacks CPU
+		old.Kind = Watchdog // a local replica always has a fwatchdog, so it only lacks CPU
 	}
 	p.change(func(s *Status) {
 		*s = statusAfter(old, p.ready(NoWatchdog), out)
@@ -548,7 +548,7 @@ func (pr *Prober) unschedule(p *Pod) {
 }
 
 // nextProbe returns the class of a pod and the pause before its next probe. needed is false if
-// it needs none until something changes. pr.mu is locked.
+// the pod needs no probe until something changes. pr.mu is locked.
 func (pr *Prober) nextProbe(p *Pod, now time.Time) (c class, pause time.Duration, needed bool) {
 	s, status, state := &p.probe, p.Status(), p.State()
 	info := p.Info()
@@ -558,23 +558,23 @@ func (pr *Prober) nextProbe(p *Pod, now time.Time) (c class, pause time.Duration
 	case state == Stopping, noWatchdogNotReady && state == Starting:
 		return healthy, 0, false
 	case s.hangUps > 0 && status.Kind == Unknown && info.Checks != nil && info.Checks.Awaited != "":
-		return healthy, 0, false // it does not speak HTTP, and cannot start before the provider reports a change
+		return healthy, 0, false // the pod does not speak HTTP, and cannot start before the provider reports a change
 	case state == Started && info.Checks == nil && !p.needsConnection():
 		return healthy, 0, false
-	case state == Started && status.HasRoom && info.Asleep:
+	case state == Started && status.HasFreeSlot && info.Asleep:
 		return healthy, 0, false
 	case noWatchdogNotReady: // the provider's information changed during the probe
 		return urgent, 0, true
-	case state == Started && status.HasRoom && s.failures == 0 && info.Checks != nil:
+	case state == Started && status.HasFreeSlot && s.failures == 0 && info.Checks != nil:
 		return healthy, min(pr.RecheckInterval, checkInterval), true
 	case state == Started && status.Assumed && info.Checks == nil:
 		doublings := min(max(0, s.hangUps-assumeNoWatchdogAfter), maxDoublings)
 		return healthy, max(pr.RecheckInterval, assumedRecheckInterval<<doublings), true
 	case state == Started && s.failures > 0:
 		return slow, 10 * pr.Interval, true
-	case state == Started && status.HasRoom:
+	case state == Started && status.HasFreeSlot:
 		return healthy, pr.RecheckInterval, true
-	case state == Started && !p.entry.RoomAwaited():
+	case state == Started && !p.entry.SlotAwaited():
 		return full, fullPause, true
 	case state == Started && status.LacksResources && s.attempts > resourceAttempts:
 		return full, 10 * pr.Interval, true

@@ -156,7 +156,7 @@ func TestProbesOfStartedPod(t *testing.T) {
 		if n := len(pods.times(addr1)); n != 11 {
 			t.Errorf("started after probe %d, expected 11", n)
 		}
-		if s := *e.Pods()[0].Status(); s != (Status{State: Started, Kind: Watchdog, HasRoom: true, MaxInflight: 4, MaxQueue: 2}) {
+		if s := *e.Pods()[0].Status(); s != (Status{State: Started, Kind: Watchdog, HasFreeSlot: true, MaxInflight: 4, MaxQueue: 2}) {
 			t.Errorf("%+v", s)
 		}
 		waitNotStarted(e)
@@ -184,13 +184,13 @@ func TestProbesOfFullPod(t *testing.T) {
 		if n := len(pods.times(addr1)); n != 1 {
 			t.Fatalf("%d probes of a started pod in its first second", n)
 		}
-		defer p.Entry().AwaitRoom()()
+		defer p.Entry().AwaitSlot()()
 		begin := time.Since(pods.begin)
 		p.MarkFull()
-		if p.Status().HasRoom || p.State() != Started {
-			t.Fatal("after MarkFull it has room, or is not started")
+		if p.Status().HasFreeSlot || p.State() != Started {
+			t.Fatal("after MarkFull it has a free slot, or is not started")
 		}
-		for !p.Status().HasRoom {
+		for !p.Status().HasFreeSlot {
 			<-p.Entry().Changed()
 		}
 		times := pods.times(addr1)[1:]
@@ -216,7 +216,7 @@ func TestFullPodIsProbedOftenOnlyWhileRequestsWait(t *testing.T) {
 		for range 5 {
 			within(t, "in 10 s while nobody waits", probesIn(10*time.Second), 8, 15)
 			before := len(pods.times(addr1))
-			done := f.Get(refOf(1)).AwaitRoom()
+			done := f.Get(refOf(1)).AwaitSlot()
 			time.Sleep(AwaitedInterval + 1)
 			within(t, "when a request begins to wait", len(pods.times(addr1))-before, 1, 2)
 			within(t, "in a second of waiting", probesIn(time.Second), 16, 26)
@@ -235,7 +235,7 @@ func TestProbesLeaveScarceCPUToRequests(t *testing.T) {
 		return response(429, ""), time.Millisecond
 	}, func(f *Fleet, pods *fakePods) {
 		f.Put(functionOf(refOf(1), podOf(1)))
-		defer f.Get(refOf(1)).AwaitRoom()()
+		defer f.Get(refOf(1)).AwaitSlot()()
 		time.Sleep(time.Minute)
 		within(t, "in a minute of waiting", len(pods.times(addr1)), 40, 120)
 		recovered.Store(true)
@@ -262,7 +262,7 @@ func TestProbesOfPodWithoutResources(t *testing.T) {
 		return response(503, "disk: past its mark"), time.Millisecond
 	}, func(f *Fleet, pods *fakePods) {
 		f.Put(functionOf(refOf(1), podOf(1)))
-		defer f.Get(refOf(1)).AwaitRoom()()
+		defer f.Get(refOf(1)).AwaitSlot()()
 		time.Sleep(time.Minute)
 		times := pods.times(addr1)
 		within(t, "in the first five seconds", countBetween(times, 0, 5*time.Second), 85, 125)
@@ -311,11 +311,11 @@ func TestOutdatedResultsAreDiscarded(t *testing.T) {
 		for range 100 {
 			p.MarkFull()
 			time.Sleep(10 * time.Millisecond)
-			if p.Status().HasRoom {
+			if p.Status().HasFreeSlot {
 				return
 			}
 		}
-		t.Error("no room for a second, though the pod responds 200")
+		t.Error("no free slot for a second, though the pod responds 200")
 	})
 }
 
@@ -365,11 +365,11 @@ func TestPodsWithoutWatchdog(t *testing.T) {
 		}
 		setReady(true)
 		time.Sleep(100 * time.Millisecond)
-		if s := *p.Status(); s != (Status{Kind: NoWatchdog, State: Started, HasRoom: true}) {
+		if s := *p.Status(); s != (Status{Kind: NoWatchdog, State: Started, HasFreeSlot: true}) {
 			t.Errorf("ready: %+v", s)
 		}
 		setReady(false)
-		if p.State() != Starting || p.Status().HasRoom {
+		if p.State() != Starting || p.Status().HasFreeSlot {
 			t.Error("started, but not ready")
 		}
 		setReady(true)
@@ -483,7 +483,7 @@ func TestLocalErrorsDoNotChangeStatus(t *testing.T) {
 		f.Put(functionOf(refOf(1), podOf(1)))
 		time.Sleep(time.Minute)
 		p := f.Get(refOf(1)).Pods()[0]
-		if p.State() != Started || !p.Status().HasRoom {
+		if p.State() != Started || !p.Status().HasFreeSlot {
 			t.Errorf("%+v", *p.Status())
 		}
 		p.MarkUnreachable()

@@ -11,7 +11,7 @@ import (
 )
 
 // A pod gets requests only while the application's own checks pass. As long as the provider has not seen
-// them pass, the Prober makes them itself, because the kubelet makes them only every few seconds.
+// the checks pass, the Prober runs them itself, because the kubelet runs them only every few seconds.
 
 // checkInterval is how often checks that have passed are repeated, until the provider agrees.
 const checkInterval = time.Second

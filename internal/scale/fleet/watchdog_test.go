@@ -89,8 +89,8 @@ func TestWatchdogLifecycle(t *testing.T) {
 	if err := os.WriteFile(start, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, e, "started, with room", func() bool {
-		return *p.Status() == Status{State: Started, Kind: Watchdog, HasRoom: true, MaxInflight: 1}
+	waitFor(t, e, "started, with a free slot", func() bool {
+		return *p.Status() == Status{State: Started, Kind: Watchdog, HasFreeSlot: true, MaxInflight: 1}
 	})
 
 	ctx, cancel := context.WithCancel(t.Context())
@@ -103,11 +103,11 @@ func TestWatchdogLifecycle(t *testing.T) {
 		}
 		done <- err
 	}()
-	waitFor(t, e, "full while its slot is taken", func() bool { return p.State() == Started && !p.Status().HasRoom })
+	waitFor(t, e, "full while its slot is taken", func() bool { return p.State() == Started && !p.Status().HasFreeSlot })
 	p.MarkFull()
 	cancel()
 	<-done
-	waitFor(t, e, "room after the request", func() bool { return p.Status().HasRoom })
+	waitFor(t, e, "a free slot after the request", func() bool { return p.Status().HasFreeSlot })
 
 	w.Signal(syscall.SIGTERM)
 	waitFor(t, e, "stopping while it drains", func() bool { return p.State() == Stopping })
@@ -118,7 +118,7 @@ func TestWatchdogLifecycle(t *testing.T) {
 	next := e.Pods()[0]
 	w = startWatchdog(t, info.Addr, "fprocess=cat", "max_inflight=3", "max_queue=5")
 	waitFor(t, e, "the next process started", func() bool {
-		return *next.Status() == Status{State: Started, Kind: Watchdog, HasRoom: true, MaxInflight: 3, MaxQueue: 5}
+		return *next.Status() == Status{State: Started, Kind: Watchdog, HasFreeSlot: true, MaxInflight: 3, MaxQueue: 5}
 	})
 	w.Kill()
 	waitFor(t, e, "not started after a kill", func() bool { return next.State() == Starting })
@@ -179,7 +179,7 @@ func TestServerWithoutWatchdogGetsOneRequest(t *testing.T) {
 	waitFor(t, e, "no fwatchdog, not started", func() bool { return *p.Status() == Status{Kind: NoWatchdog} })
 	info.Ready = true
 	f.Put(functionOf(refOf(1), info))
-	waitFor(t, e, "started after the provider says ready", func() bool { return *p.Status() == Status{Kind: NoWatchdog, State: Started, HasRoom: true} })
+	waitFor(t, e, "started after the provider says ready", func() bool { return *p.Status() == Status{Kind: NoWatchdog, State: Started, HasFreeSlot: true} })
 	waitFor(t, e, "rechecked", func() bool { return conns.Load() >= 5 })
 	p.MarkUnreachable()
 	waitFor(t, e, "started again", func() bool { return p.State() == Started })

@@ -138,7 +138,7 @@ func TestDeliverRejected(t *testing.T) {
 }
 
 // TestDeliverAfterRejection: a call that a pod rejected is sent again once the
-// pod has room, also if the pod has not responded to probes.
+// pod has a free slot, also if the pod has not responded to probes.
 func TestDeliverAfterRejection(t *testing.T) {
 	t.Parallel()
 	for name, assumed := range map[string]bool{"watchdog": false, "assumed to have none": true} {
@@ -150,7 +150,7 @@ func TestDeliverAfterRejection(t *testing.T) {
 			release := s.occupy(one.pod)
 			defer release()
 			if assumed {
-				e.Pods()[0].Update(fleet.Status{State: fleet.Started, Kind: fleet.NoWatchdog, Assumed: true, HasRoom: true})
+				e.Pods()[0].Update(fleet.Status{State: fleet.Started, Kind: fleet.NoWatchdog, Assumed: true, HasFreeSlot: true})
 			}
 			answers := make(chan queue.Answer, 1)
 			go func() { answers <- s.g.Deliver(e, asyncRequest(t.Context(), "POST", "/request", "x"), 99, nil) }()

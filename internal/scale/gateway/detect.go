@@ -15,7 +15,7 @@ import (
 
 const (
 	// detectTimeout is how long a client has to begin an HTTP request or end a health check. A client that
-	// waits for the server to speak first is delayed by it. A slower HTTP client is still served, over TCP.
+	// waits for the server to speak first is delayed by this time. A slower HTTP client is still served, over TCP.
 	detectTimeout = 250 * time.Millisecond
 	// detectBytes is how much of a request line is looked at.
 	detectBytes = 512
@@ -31,8 +31,8 @@ type detectingServer struct {
 	tcp *tcpServer
 }
 
-// newDetectingServer serves a connection with HTTP if isHTTP says so of its first bytes, of which it gets up to
-// size. known is false if that depends on the next ones. A connection that ends without data, such as a load
+// newDetectingServer serves a connection with HTTP if isHTTP accepts the first bytes. isHTTP gets up to size
+// bytes, and returns known=false if it needs more. A connection that ends without data, such as a load
 // balancer's health check, is not forwarded either, because it must start no pod.
 func newDetectingServer(server *httpserver.Server, tcp *tcpServer, size int, isHTTP func(head []byte) (yes, known bool)) detectingServer {
 	server.Divert = func(conn net.Conn) (serve func()) {
@@ -88,7 +88,7 @@ func peek(conn net.Conn, size int, enough func(head []byte) bool) error {
 }
 
 // beginsRequest reports whether head is the beginning of an HTTP request for a path, or HTTP/2's preface.
-// known is false if that depends on the next bytes.
+// known is false if the answer depends on the next bytes.
 func beginsRequest(head []byte) (isHTTP, known bool) {
 	line, _, complete := bytes.Cut(head, []byte("\n"))
 	final := complete || len(head) >= detectBytes

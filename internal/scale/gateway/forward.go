@@ -62,7 +62,7 @@ type invocation struct {
 	// retried: the request was sent again although a handler may have received it.
 	retried bool
 	waited  time.Duration
-	// reserved is its part of Gateway.transfers.
+	// reserved is the request's part of Gateway.transfers.
 	reserved atomic.Int64
 
 	// The fields below are for Deliver.
@@ -266,7 +266,7 @@ func (inv *invocation) resultOf(err *proxy.AttemptError) dispatch.Result {
 		if inv.interrupted {
 			return dispatch.ResultBroken
 		}
-		if inv.byLimiter || inv.briefWait && inv.rejectReason == contract.RejectQueue { // its probes would not show that it is full
+		if inv.byLimiter || inv.briefWait && inv.rejectReason == contract.RejectQueue { // probes would not show that the pod is full
 			return dispatch.ResultAtLimit
 		}
 		switch inv.rejectReason {
@@ -290,7 +290,7 @@ func (inv *invocation) resultOf(err *proxy.AttemptError) dispatch.Result {
 }
 
 // acceptResponse returns false for the response of a fwatchdog or of-watchdog that rejected the
-// request. The client does not get it.
+// request. The client does not get such a response.
 func (inv *invocation) acceptResponse(status int, h proxy.ResponseHeader) bool {
 	inv.dispatcher.Responded(&inv.waiter)
 	if inv.waiter.Monitor && status >= http.StatusInternalServerError && inv.dispatcher.AtZero() {

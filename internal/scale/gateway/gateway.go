@@ -31,11 +31,11 @@ type Config struct {
 	CORSOrigins []string
 	// MaxBody limits a request body, in bytes. 0 is no limit.
 	MaxBody int64
-	// MemoryLimit is that of the process, in bytes, and limits the number of long bodies. 0 is no limit.
+	// MemoryLimit is the memory limit of the process, in bytes, and limits the number of long bodies. 0 is no limit.
 	MemoryLimit int64
 	// Tracer creates the spans of requests. If nil, there are none.
 	Tracer trace.Tracer
-	// Propagator reads and writes the headers of traces. If nil, they are those of W3C Trace Context.
+	// Propagator reads and writes the headers of traces. Nil selects W3C Trace Context.
 	Propagator propagation.TextMapPropagator
 	// AccessLevel is the level of the log line that each request gets.
 	AccessLevel slog.Level
@@ -58,7 +58,7 @@ func New(cfg Config) (*Gateway, error) {
 	if cfg.Propagator == nil {
 		cfg.Propagator = propagation.TraceContext{}
 	}
-	g := &Gateway{cfg: cfg, transfers: transfers{room: roomFor(cfg.MemoryLimit)}}
+	g := &Gateway{cfg: cfg, transfers: transfers{limit: transferLimit(cfg.MemoryLimit)}}
 	var err error
 	g.dispatch, err = dispatch.New(cfg.Config, g.forget)
 	if err != nil {

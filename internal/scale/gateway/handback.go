@@ -20,7 +20,7 @@ func (inv *invocation) markHandBack() {
 	case wanted:
 		inv.request.Header.Set(contract.HeaderHandBack, "true")
 	case inv.waiter.Pod().Status().MaxQueue > 0:
-		inv.request.Header.Set(contract.HeaderHandBack, "") // that of an earlier attempt, or of the client
+		inv.request.Header.Set(contract.HeaderHandBack, "") // an earlier attempt or the client may have set the header
 	}
 }
 

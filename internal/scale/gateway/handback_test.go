@@ -58,7 +58,7 @@ func TestDirectClientsDoNotStarveRequests(t *testing.T) {
 	t.Parallel()
 	s, handedBack := newServerFixture(t, func(c *Config) { c.HoldTime = 600 * time.Millisecond }), new(atomic.Int64)
 	s.start("f", queuePod(t, "busy", "5", handedBack))
-	// The pod reports that it has room, but must get a pause after each attempt.
+	// The pod reports a free slot, but must get a pause after each attempt.
 	if r := s.mustSend("GET", "/f/", nil); r.code != http.StatusOK || handedBack.Load() > 3 {
 		t.Errorf("got %+v after %d attempts", r, handedBack.Load())
 	}

@@ -34,15 +34,15 @@ func writeHealth(w http.ResponseWriter, r *http.Request, e *fleet.Entry, path st
 		WriteError(w, &ErrorResponse{Status: http.StatusServiceUnavailable, Reason: contract.ErrorStopped, Text: dispatch.StoppedError(fn.Ref).Text})
 		return
 	}
-	started, hasRoom := 0, false
+	started, hasFreeSlot := 0, false
 	for _, p := range e.Pods() {
 		if p.State() == fleet.Started {
 			started++
-			hasRoom = hasRoom || p.Status().HasRoom
+			hasFreeSlot = hasFreeSlot || p.Status().HasFreeSlot
 		}
 	}
 	switch {
-	case hasRoom:
+	case hasFreeSlot:
 		WriteText(w, http.StatusOK, "OK")
 	case started > 0:
 		WriteError(w, &ErrorResponse{Status: http.StatusTooManyRequests, Reason: string(dispatch.ReasonFull), Text: "all pods of " + e.Function().String() + " are full; a request would wait"})

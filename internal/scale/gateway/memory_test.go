@@ -13,10 +13,10 @@ import (
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
-// There is room for eight long bodies, of which six close the gateway to new requests. Twelve begin at once.
+// There is memory for eight long bodies, of which six close the gateway to new requests. Twelve begin at once.
 func TestLongBodiesAreLimited(t *testing.T) {
 	t.Parallel()
-	const clients, room = 12, 8
+	const clients, fitting = 12, 8
 	for _, path := range []string{"/length", "/chunked", "/upload"} {
 		t.Run(path, func(t *testing.T) {
 			t.Parallel()
@@ -44,7 +44,7 @@ func TestLongBodiesAreLimited(t *testing.T) {
 				_, _ = io.Copy(w, zeros{})
 			}))
 			defer pod.Close()
-			s := newServerFixture(t, func(cfg *Config) { cfg.MemoryLimit = 2 * room << 20 })
+			s := newServerFixture(t, func(cfg *Config) { cfg.MemoryLimit = 2 * fitting << 20 })
 			s.put("f", 1, function.Pod{Name: "f-0", UID: "f-0", Addr: pod.Listener.Addr().String(), Ready: true})
 			url := "http://" + s.addr + "/function/f"
 			status := func() (int, string) {
@@ -73,7 +73,7 @@ func TestLongBodiesAreLimited(t *testing.T) {
 			}
 			arrived.Wait()
 			programtest.Eventually(t, "only what fits runs, and new requests are rejected", func() bool {
-				if n := s.g.dispatch.InProgress(); n > room || n < room*3/4 {
+				if n := s.g.dispatch.InProgress(); n > fitting || n < fitting*3/4 {
 					return false
 				}
 				code, text := status()

@@ -72,7 +72,7 @@ func (g *Gateway) MetricsHandler(more ...prometheus.Collector) http.Handler {
 	return promhttp.HandlerFor(r, promhttp.HandlerOpts{MaxRequestsInFlight: 8})
 }
 
-// collectors returns all metrics. Those of the dispatchers are first, because they forget deleted functions.
+// collectors returns all metrics. The dispatchers' metrics come first, because they forget deleted functions.
 func (m *metrics) collectors() []prometheus.Collector {
 	return []prometheus.Collector{m.dispatch, m.invocations, m.seconds, m.waits, m.retries, m.errors, m.podRejections, m.monitors, m.startingPages}
 }

@@ -10,7 +10,7 @@ import (
 // notHTTPInterval is the minimum time between two Events NotHTTP for one port.
 const notHTTPInterval = 10 * time.Minute
 
-// reportNotHTTP tells the function's owner of a client that has not sent an HTTP request. It is silent
+// reportNotHTTP tells the function's owner of a client that has not sent an HTTP request. It reports nothing
 // once the port has had a request: browsers, for example, open connections that they never use.
 func (h *serviceHandler) reportNotHTTP() {
 	last, now := h.reported.Load(), time.Now()

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Prefix is the part of a request's path that names the function. It is zero if the Host does.
+// Prefix is the part of a request's path that names the function. It is zero if the Host names the function.
 //
 // Most web apps ignore X-Forwarded-Prefix, so weir keeps a browser below the prefix itself. It does not
 // behind a proxy, where the browser may see other paths than weir.

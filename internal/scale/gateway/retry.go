@@ -52,7 +52,7 @@ func (inv *invocation) tryAgain(failed *proxy.AttemptError) bool {
 		if s := failed.Response.Status; s == http.StatusTooManyRequests || s == http.StatusServiceUnavailable {
 			inv.podWasFull = true
 		}
-		if failed.Final || inv.rejectReason == contract.RejectRoom { // that request has waited already
+		if failed.Final || inv.rejectReason == contract.RejectRoom { // the request has waited for room in the replica already
 			inv.forwardRejection(failed)
 			return false
 		}

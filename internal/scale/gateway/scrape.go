@@ -12,7 +12,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 )
 
-// Prometheus scrapes every endpoint of a Service, and weir is one of them. If weir forwarded these scrapes,
+// Prometheus scrapes every endpoint of a Service, and weir is one of the endpoints. If weir forwarded these scrapes,
 // each instance would add a copy of a pod's series.
 
 // scrapeBytes is enough for the head of a scrape with a long token.

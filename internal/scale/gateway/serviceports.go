@@ -57,7 +57,7 @@ const (
 )
 
 // NewServicePorts returns the ports of all functions of the Fleet. newServer returns a server for one
-// port. Run opens them. It must be called once, before requests arrive.
+// port. Run opens the ports. NewServicePorts must be called once, before requests arrive.
 func (g *Gateway) NewServicePorts(newServer func(http.Handler) *httpserver.Server) *ServicePorts {
 	g.servicePorts = &ServicePorts{g: g, newServer: newServer, open: map[int]*openPort{}, failed: map[int]bool{}}
 	return g.servicePorts
@@ -69,7 +69,7 @@ func (g *Gateway) servicePortsOpen() bool {
 	return g.servicePorts == nil || g.servicePorts.complete.Load()
 }
 
-// Run opens and closes ports as the functions change, until ctx is done. It does not close them then.
+// Run opens and closes ports as the functions change, until ctx is done. The ports stay open when Run returns.
 func (s *ServicePorts) Run(ctx context.Context) error {
 	synced := s.g.cfg.Fleet.Synced()
 	for {
@@ -207,7 +207,7 @@ func (s *ServicePorts) Close() error {
 type serviceHandler struct {
 	g    *Gateway
 	ref  function.Ref
-	port int // of the pods, 0 for that of the function
+	port int // of the pods, 0 for the function's own port
 	// hostSuffix is the end of the Host of a request for this port of weir.
 	hostSuffix string
 

@@ -87,10 +87,10 @@ func TestWaitingRequestGetsSlotOfOthers(t *testing.T) {
 				}
 			})
 			e := s.fleet.Get(s.dispatcher("a").Ref())
-			programtest.Eventually(t, "the pod is probed often", e.RoomAwaited)
+			programtest.Eventually(t, "the pod is probed often", e.SlotAwaited)
 			release()
 			waiting.Wait()
-			programtest.Eventually(t, "the pod is probed rarely", func() bool { return !e.RoomAwaited() })
+			programtest.Eventually(t, "the pod is probed rarely", func() bool { return !e.SlotAwaited() })
 		})
 	}
 }

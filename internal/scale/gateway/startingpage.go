@@ -14,7 +14,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/dispatch"
 )
 
-// reloadStarting is after how many seconds the page reloads. It stays visible while the next request waits.
+// reloadStarting is the number of seconds until the page reloads. The page stays visible while the next request waits.
 const reloadStarting = 1
 
 const startingStyle = `:root{color-scheme:light dark}` +

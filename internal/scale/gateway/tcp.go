@@ -120,7 +120,7 @@ func dialPod(ctx context.Context, d *dispatch.Dispatcher, w *dispatch.Waiter) (n
 }
 
 // watchClient returns a context that ends when the client resets its connection, or closes it without having
-// sent anything. One that has sent data and closed its side may still wait for the response.
+// sent anything. A client that has sent data and closed its side may still wait for the response.
 func watchClient(parent context.Context, client net.Conn) (ctx context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(parent)
 	stopped := make(chan struct{})

@@ -20,7 +20,7 @@ func (inv *invocation) addServerTiming(h http.Header) {
 	}
 }
 
-// waitsAttr returns the waits for the log. Without any it is empty, and is not logged.
+// waitsAttr returns the waits for the log. Without waits the attribute is empty, and is not logged.
 func (inv *invocation) waitsAttr() slog.Attr {
 	var seconds []slog.Attr
 	for cause, d := range inv.waiter.Waits {
