@@ -28,16 +28,14 @@ type Connection struct {
 func (d *Dispatcher) WillConnect(w *Waiter) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	now := time.Now()
-	d.stopWaiting(w, now)
 	w.willConnect = true
-	d.startWaiting(w, now)
+	d.startWaiting(w, time.Now())
 }
 
 // Connect exchanges the slot of a request for a Connection, which Release ends. It returns nil, and the request
 // keeps its slot, unless it is a client's and the pod has an observer.
 func (d *Dispatcher) Connect(w *Waiter) *Connection {
-	if w.pod.Info().Observer == nil || w.Async || w.Monitor {
+	if w.pod.Info().Observer == nil || !w.isClient() {
 		return nil
 	}
 	d.mu.Lock()
@@ -45,15 +43,15 @@ func (d *Dispatcher) Connect(w *Waiter) *Connection {
 	now := time.Now()
 	c := &Connection{endpoint: w.endpoint, active: now}
 	d.releaseLocked(w, ResultHandled, now)
-	w.connection, d.lasting[c] = c, struct{}{}
+	w.connection, d.counts.connections[c] = c, struct{}{}
 	return c
 }
 
-// disconnect ends a Connection. The end counts as activity only if the connection has kept the pod running. The caller holds the lock.
-func (d *Dispatcher) disconnect(c *Connection, now time.Time) {
-	active, _ := c.state(d.entry.Load(), now)
-	d.lastEnd, d.lastDisconnect = latest(d.lastEnd, active), now
-	delete(d.lasting, c)
+// disconnect ends a Connection. The end counts as activity only if the connection has kept the pod running.
+func (c *counts) disconnect(conn *Connection, e *fleet.Entry, now time.Time) {
+	active, _ := conn.state(e, now)
+	c.lastEnd, c.lastDisconnect = latest(c.lastEnd, active), now
+	delete(c.connections, conn)
 }
 
 // Sent records data from one side.
@@ -84,13 +82,13 @@ func (c *Connection) state(e *fleet.Entry, now time.Time) (active time.Time, kee
 	return c.active, false
 }
 
-// addConnections adds the Connections to a demand that has its pods. The caller holds the lock.
-func (d *Dispatcher) addConnections(demand *fleet.Demand, now time.Time) {
-	for c := range d.lasting {
-		active, keeps := c.state(d.entry.Load(), now)
+// addConnections adds the Connections to a demand that has its pods.
+func (c *counts) addConnections(demand *fleet.Demand, e *fleet.Entry, now time.Time) {
+	for conn := range c.connections {
+		active, keeps := conn.state(e, now)
 		demand.LastEnd = latest(demand.LastEnd, active)
 		if keeps {
-			name := c.endpoint.pod.Info().Name
+			name := conn.endpoint.pod.Info().Name
 			pod := demand.Pods[name]
 			pod.Connections++
 			demand.Pods[name], demand.Running = pod, max(1, demand.Running)

@@ -14,9 +14,13 @@ import (
 // time anew. autoscaler.Need keeps them running for as long as the function is awake.
 const keepAwakeInterval = time.Second
 
-// dependencyState is the state of a function's dependencies. The dispatcher's
+// dependencies knows whether the functions that one function depends on have started. The dispatcher's
 // lock guards it.
-type dependencyState struct {
+type dependencies struct {
+	ref     function.Ref // of the dependent function
+	fleet   *fleet.Fleet
+	ignores func(from, to function.Ref) bool
+
 	keptAwake time.Time // when wakeDependencies was last due
 	// allStarted: since the function itself started, each dependency has had a
 	// started pod. If a dependency stops later, it is woken, but requests do not wait
@@ -29,22 +33,31 @@ type dependencyState struct {
 }
 
 // reset is called when the function has no started pod.
-func (s *dependencyState) reset() { *s = dependencyState{keptAwake: s.keptAwake} }
+func (s *dependencies) reset() { s.allStarted, s.pending, s.changed = false, function.Ref{}, nil }
+
+// of returns the dependencies that exist and are not ignored. It needs no lock.
+func (s *dependencies) of(e *fleet.Entry) (all []*fleet.Entry) {
+	for _, ref := range e.Function().Spec.DependsOn {
+		if other := s.fleet.Get(ref); other != nil && !s.ignores(s.ref, ref) {
+			all = append(all, other)
+		}
+	}
+	return all
+}
 
 // ready reports whether all dependencies of the function have started.
-func (s *dependencyState) ready(d *Dispatcher, e *fleet.Entry) bool {
+func (s *dependencies) ready(e *fleet.Entry) bool {
 	if fn := e.Function(); fn.Replicas > 0 && fn.Hibernation.Replicas == fn.Replicas {
-		s.allStarted = false // they may have stopped since it began to hibernate
+		s.allStarted = false // the dependencies may have stopped since the function began to hibernate
 	}
 	if s.allStarted {
 		return true
 	}
-	f := d.registry.cfg.Fleet
 	for _, ref := range e.Function().Spec.DependsOn {
-		changed := f.Changed()
-		dependency := f.Get(ref)
+		changed := s.fleet.Changed()
+		dependency := s.fleet.Get(ref)
 		switch {
-		case ref == d.ref, dependency == nil && f.IsSynced(), d.registry.ignoresDependency(d.ref, ref):
+		case ref == s.ref, dependency == nil && s.fleet.IsSynced(), s.ignores(s.ref, ref):
 			continue
 		case dependency != nil:
 			// Taken before the pods are read, so that no change is missed.
@@ -60,20 +73,25 @@ func (s *dependencyState) ready(d *Dispatcher, e *fleet.Entry) bool {
 	return true
 }
 
-// awaitsDependency reports whether requests wait for a dependency. The caller holds the lock.
-func (d *Dispatcher) awaitsDependency() bool { return d.dependencies.pending != (function.Ref{}) }
+// awaiting reports whether requests wait for a dependency.
+func (s *dependencies) awaiting() bool { return s.pending != (function.Ref{}) }
 
-// awaitedDependencies returns the dependencies, until all have started. The caller holds the lock.
-func (d *Dispatcher) awaitedDependencies(e *fleet.Entry) (all []*function.Function) {
-	if d.dependencies.allStarted {
+// awaited returns the dependencies, until all have started.
+func (s *dependencies) awaited(e *fleet.Entry) []*fleet.Entry {
+	if s.allStarted {
 		return nil
 	}
-	for _, ref := range e.Function().Spec.DependsOn {
-		if other := d.registry.cfg.Fleet.Get(ref); other != nil && !d.registry.ignoresDependency(d.ref, ref) {
-			all = append(all, other.Function())
+	return s.of(e)
+}
+
+// failing returns the first dependency that cannot start, and why. failure is "" if there is none.
+func (s *dependencies) failing(e *fleet.Entry) (ref function.Ref, failure string) {
+	for _, other := range s.of(e) {
+		if failure := failureOf(other); failure != "" {
+			return other.Function().Ref, failure
 		}
 	}
-	return all
+	return function.Ref{}, ""
 }
 
 // keepDependenciesAwake calls wakeDependencies if that is due. The caller must not hold the lock of a
@@ -104,10 +122,8 @@ func (d *Dispatcher) shouldWakeDependencies(e *fleet.Entry, now time.Time) bool 
 // functions that start with any other. The caller must not hold the lock of a
 // dispatcher.
 func (r *Registry) wakeDependencies(d *Dispatcher, e *fleet.Entry, now time.Time) {
-	for _, ref := range e.Function().Spec.DependsOn {
-		if dependency := r.cfg.Fleet.Get(ref); dependency != nil && !r.ignoresDependency(d.ref, ref) {
-			r.wakeDependency(dependency, d, now)
-		}
+	for _, dependency := range d.dependencies.of(e) {
+		r.wakeDependency(dependency, d, now)
 	}
 	if any := r.startWithAny.Load(); any != nil {
 		for _, other := range *any {
@@ -123,7 +139,7 @@ func (r *Registry) wakeDependency(e *fleet.Entry, dependent *Dispatcher, now tim
 	if d == dependent {
 		return
 	}
-	d.keepAwake(e, dependent.ref, now)
+	d.waker.keepAwake(e, dependent.ref, now)
 	d.keepDependenciesAwake(e, now)
 }
 
@@ -174,27 +190,4 @@ func sortedSettings(settings map[function.Edge]function.InvalidSetting, include 
 	}
 	slices.SortFunc(all, func(a, b function.InvalidSetting) int { return strings.Compare(a.String(), b.String()) })
 	return all
-}
-
-// checkStopped returns an error if the function's owner has stopped it, or a function that
-// it needs to start. The caller holds the lock.
-func (d *Dispatcher) checkStopped(e *fleet.Entry) error {
-	spec := &e.Function().Spec
-	if spec.Stopped {
-		return StoppedError(d.ref)
-	}
-	if d.dependencies.allStarted {
-		return nil
-	}
-	return d.stoppedDependency(spec)
-}
-
-// stoppedDependency returns an error if a dependency is stopped.
-func (d *Dispatcher) stoppedDependency(spec *function.Spec) error {
-	for _, ref := range spec.DependsOn {
-		if other := d.registry.cfg.Fleet.Get(ref); other != nil && other.Function().Spec.Stopped && !d.registry.ignoresDependency(d.ref, ref) {
-			return functionError(d.ref, ReasonStopped, "its dependency %s was stopped by its owner (weir/stopped)", ref)
-		}
-	}
-	return nil
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// Dispatcher assigns the requests of one function to its pods. It also holds
-// the function's counters, and the state of its scaling from zero. It exists as
+// Dispatcher assigns the requests of one function to its pods. It has the lock, and connects
+// parts that each have one job and no pointer to the Dispatcher. A dispatcher exists as
 // long as the function does. If the function is deleted and soon created again, the
 // same dispatcher continues.
 //
@@ -36,40 +36,17 @@ type Dispatcher struct {
 	// outcomes is guarded by mu.
 	outcomes fleet.FailureLog
 
-	mu        sync.Mutex // guards the fields below
-	endpoints endpoints
-	// queue holds the clients' requests, asyncQueue the asynchronous calls.
-	queue, asyncQueue waitList
-	order             overload.Order // of queue
-	lastTicket        uint64
-	queuedSince       time.Time // when queue was last empty
-	waitClock         waitClock
-	// calls is how many asynchronous calls have a slot. overtaken is how many clients have got one
-	// while calls were queued, since the last call did.
-	calls, overtaken int
-	watching         bool // watch is running
+	mu           sync.Mutex // guards the fields below
+	queues       queues
+	counts       counts
+	endpoints    endpoints
+	dependencies dependencies
+	waker        waker
+	policy       waitPolicy
+	retryBudget  retryBudget
+	watching     bool // watch is running
 	// recheck makes watch look for free slots. It has a buffer of one.
 	recheck chan struct{}
-
-	// running requests are at a pod, waiting ones are not: they are queued, or
-	// their body is being read.
-	running, waiting   meter
-	requests           uint64 // total
-	lastStart, lastEnd time.Time
-	lastHandled        time.Time // the end of the last attempt that a handler received
-
-	// Monitors are in none of the numbers above, except for the queue.
-	runningMonitors, waitingMonitors int
-	// Neither are Connections. connecting is how many requests wait to become one; they are one of waiting.
-	lasting        map[*Connection]struct{}
-	connecting     int
-	lastDisconnect time.Time
-	// Light requests are neither in running nor in waiting.
-	light lightCounts
-
-	wake         wakeState
-	dependencies dependencyState
-	retryBudget  retryBudget
 }
 
 // Result is what an attempt showed about its pod.
@@ -87,7 +64,13 @@ const (
 
 func newDispatcher(r *Registry, e *fleet.Entry) *Dispatcher {
 	d := &Dispatcher{registry: r, ref: e.Function().Ref, name: e.Function().Ref.String(), recheck: make(chan struct{}, 1)}
-	d.lasting = map[*Connection]struct{}{}
+	d.counts.connections = map[*Connection]struct{}{}
+	d.queues.running = &d.counts.running
+	d.dependencies = dependencies{ref: d.ref, fleet: r.cfg.Fleet, ignores: r.ignoresDependency}
+	d.endpoints = endpoints{share: r.cfg.Share, dependencies: &d.dependencies}
+	d.waker = waker{ref: d.ref, ctx: r.ctx, provider: r.cfg.Provider, log: r.cfg.Log, metrics: &r.metrics.wakeMetrics,
+		mu: &d.mu, waiting: d.counts.waitingRequests, onFinish: d.recheckIfQueued}
+	d.policy = waitPolicy{ref: d.ref, defaultHold: r.cfg.HoldTime, dependencies: &d.dependencies, waker: &d.waker}
 	d.entry.Store(e)
 	return d
 }
@@ -103,7 +86,7 @@ func (d *Dispatcher) Ref() function.Ref { return d.ref }
 // the slot. Otherwise it counts as waiting, and the caller must call Wait or Cancel.
 // The error is an *Error, or for a monitor also ErrAtZero or ErrStarting.
 func (d *Dispatcher) Admit(w *Waiter, ready bool) error {
-	if w.Monitor {
+	if w.Kind == KindMonitor {
 		return d.admitMonitor(w, ready)
 	}
 	now, err := d.startRequest(w, ready)
@@ -117,23 +100,22 @@ func (d *Dispatcher) startRequest(w *Waiter, ready bool) (time.Time, error) {
 	defer d.mu.Unlock()
 	now := time.Now()
 	e := d.entry.Load()
-	if err := d.checkStopped(e); err != nil {
+	if err := d.policy.checkStopped(e); err != nil {
 		return now, err
 	}
-	d.requests++
-	d.lastStart = now
+	d.counts.requests++
+	d.counts.lastStart = now
 	d.retryBudget.addRequest(now)
-	d.startWake(e, now)
+	d.waker.startWake(e, now)
 	return now, d.place(w, e, ready, now)
 }
 
 // place gives a new request a slot, or counts it as waiting. The caller holds the lock.
 func (d *Dispatcher) place(w *Waiter, e *fleet.Entry, ready bool, now time.Time) error {
-	d.lastTicket++
-	w.ticket, w.arrived, w.hold = d.lastTicket, now, d.holdTime(e)
+	w.ticket, w.arrived, w.hold = d.queues.nextTicket(), now, d.policy.holdTime(e)
 	w.listed = w.isIn(e.Light())
-	if w.listed && !w.Monitor {
-		d.light.total++
+	if w.listed && w.Kind != KindMonitor {
+		d.counts.light.total++
 	}
 	p := d.selectFor(w, e, now)
 	if ready && p != nil {
@@ -141,42 +123,39 @@ func (d *Dispatcher) place(w *Waiter, e *fleet.Entry, ready bool, now time.Time)
 		return nil
 	}
 	// A queue full of jobs does not keep out a light request whose body is still to be read.
-	exempt := w.listed && !w.Monitor && p != nil && d.light.waiting < light.MaxRunning
-	if !exempt && d.held() >= d.registry.cfg.HoldRequests && !d.overflowOldest(e, now) {
-		return functionError(d.ref, ReasonHoldRequests, "too many requests are waiting already (%d)", d.held())
+	exempt := w.listed && w.Kind != KindMonitor && p != nil && d.counts.light.waiting < light.MaxRunning
+	if !exempt && d.counts.held() >= d.registry.cfg.HoldRequests && !d.overflowOldest(e, now) {
+		return functionError(d.ref, ReasonHoldRequests, "too many requests are waiting already (%d)", d.counts.held())
 	}
 	w.coldStart = !d.endpoints.anyStarted
 	d.startWaiting(w, now)
 	return nil
 }
 
-// held returns how many requests wait, including monitors.
-func (d *Dispatcher) held() int { return d.waitingRequests() + d.waitingMonitors }
-
-func (d *Dispatcher) waitingRequests() int {
-	return d.waiting.n + d.light.waiting + max(0, d.connecting-1)
-}
-
+// startWaiting counts a request as waiting, or updates how a waiting one is counted.
 func (d *Dispatcher) startWaiting(w *Waiter, now time.Time) {
-	w.waitsLight = w.listed && !d.exceedsLight(w, now)
-	d.countWaiting(w, 1, now)
+	switch {
+	case w.listed && !d.endpoints.exceedsLight(w, d.entry.Load(), now):
+		d.counts.move(w, waitsAsLight, now)
+	case w.willConnect:
+		d.counts.move(w, waitsToConnect, now)
+	default:
+		d.counts.move(w, waitsForSlot, now)
+	}
 }
 
-func (d *Dispatcher) stopWaiting(w *Waiter, now time.Time) { d.countWaiting(w, -1, now) }
-
-func (d *Dispatcher) countWaiting(w *Waiter, n int, now time.Time) {
-	w.waiting = n > 0
-	switch {
-	case w.Monitor:
-		d.waitingMonitors += n
-	case w.waitsLight:
-		d.light.waiting += n
-	case w.willConnect:
-		d.waiting.add(min(1, d.connecting+n)-min(1, d.connecting), now)
-		d.connecting += n
-	default:
-		d.waiting.add(n, now)
+// selectFor returns the endpoint for a request that is not queued, or nil if it must wait.
+func (d *Dispatcher) selectFor(w *Waiter, e *fleet.Entry, now time.Time) *endpoint {
+	class := d.queues.classOf(w)
+	if w.listed && d.endpoints.firstServing(e, class) != nil {
+		if p, _ := d.endpoints.lightEndpoint(w, e, nil, now); p != nil {
+			return p
+		}
 	}
+	if !d.queues.isNext(w, d.dependencies.awaiting()) {
+		return nil
+	}
+	return d.endpoints.choose(e, now, class)
 }
 
 // Wait blocks until the request has a slot. A request that a pod rejected keeps
@@ -189,7 +168,7 @@ func (d *Dispatcher) Wait(ctx context.Context, w *Waiter) error {
 		return w.err
 	}
 	var impatient <-chan time.Time
-	if w.Impatient {
+	if w.Kind == KindPage {
 		impatient = time.Tick(patience)
 	}
 	for {
@@ -212,40 +191,27 @@ func (d *Dispatcher) enqueue(w *Waiter) (queued bool) {
 	now := time.Now()
 	e := d.entry.Load()
 	d.classifyQueue(e.Light(), now)
-	w.listed = w.isIn(d.light.list)
+	w.listed = w.isIn(d.queues.lightList)
 	if !e.Deleted() {
 		if p := d.selectFor(w, e, now); p != nil {
-			if w.waiting {
-				d.stopWaiting(w, now)
-			}
 			d.assign(w, p, now)
 			return false
 		}
 	}
-	if !w.waiting {
+	if !w.state.waits() {
 		d.startWaiting(w, now)
 	}
-	if d.queued() == 0 {
-		d.waitClock = waitClock{cause: d.waitCause(e), since: now}
-	}
-	d.waitClock.addTo(w, -1, now)
-	w.queued, w.err = true, nil
-	if w.listed {
-		d.light.queued++
-	}
-	if d.queue.n == 0 {
-		d.queuedSince = now
-	}
-	first := d.queueOf(w).insert(w)
+	w.err = nil
+	first := d.queues.add(w, causeOfWait(e, d.dependencies.awaiting()), now)
 	w.notifyPlaced(false)
 	switch {
 	case !d.watching:
 		d.watching = true
 		go d.watch()
-		if d.endpoints.anyStarted && d.registry.cfg.Trigger != nil && !w.Monitor {
+		if d.endpoints.anyStarted && d.registry.cfg.Trigger != nil && w.Kind != KindMonitor {
 			d.registry.cfg.Trigger(d.ref)
 		}
-	case first, w.Monitor, w.listed && d.light.queued == 1:
+	case first, w.Kind == KindMonitor, w.listed && d.queues.listed == 1:
 		d.triggerRecheck()
 	}
 	return true
@@ -258,13 +224,11 @@ func (d *Dispatcher) Cancel(w *Waiter) {
 	defer d.mu.Unlock()
 	now := time.Now()
 	switch {
-	case w.queued:
-		if w.isClient() {
-			d.order.LeftQueue(now)
-		}
+	case w.isQueued():
+		d.queues.canceled(w, now)
 		d.dequeue(w, now)
-	case w.waiting:
-		d.stopWaiting(w, now)
+	case w.state.waits():
+		d.counts.move(w, uncounted, now)
 	case w.endpoint != nil:
 		d.releaseLocked(w, ResultNotSent, now)
 	}
@@ -275,51 +239,45 @@ func (d *Dispatcher) Release(w *Waiter, result Result) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if w.connection != nil {
-		d.disconnect(w.connection, time.Now())
+		d.counts.disconnect(w.connection, d.entry.Load(), time.Now())
 		return
 	}
 	d.releaseLocked(w, result, time.Now())
 }
 
 func (d *Dispatcher) releaseLocked(w *Waiter, result Result, now time.Time) {
-	p := w.endpoint
+	p, hadSlot := w.endpoint, w.state == runsInSlot
 	w.endpoint = nil
-	if w.light {
-		d.releaseLight(w, p, result, now)
-		return
-	}
-	if w.Monitor {
-		p.monitors--
-		d.runningMonitors--
-	} else {
-		p.running.add(-1, now)
-		d.running.add(-1, now)
-	}
-	if w.Async {
-		d.calls--
-		p.calls--
-	}
-	if !w.Monitor && (result == ResultHandled || result == ResultBroken) {
+	if w.Kind != KindMonitor && (result == ResultHandled || result == ResultBroken) {
 		p.handled++
-		d.lastHandled = now
+		d.counts.lastHandled = now
 	}
-	d.noteUse(w, result, now)
-	p.recordResult(result, now)
-	if p.removed {
-		p.closeConnections()
+	p.release(w, result, now)
+	d.counts.move(w, uncounted, now)
+	if !hadSlot {
+		d.assignLight(d.entry.Load(), now)
 		return
 	}
-	d.yield(p, result, now)
+	if d.queues.slotReleased(w, result, now) {
+		go d.registry.cfg.Log.Warn(overload.Message, "function", d.name) // the log may block
+	}
+	if p.removed {
+		return
+	}
+	if d.endpoints.offerSlot(p, result, d.queues.clientsQueuedFor(now), now) {
+		d.triggerRecheck()
+	}
 	d.assignFreed(p, now)
 }
 
-// Done counts a finished request other than a monitor or a Connection. rejected is whether it was a client's, and no pod could accept it.
+// Done counts a finished request other than a monitor or a Connection. rejected is true for a client's request
+// that no pod could accept.
 func (d *Dispatcher) Done(rejected bool) {
 	if rejected {
 		d.rejected.Add(1)
 	}
 	d.mu.Lock()
-	d.lastEnd = time.Now()
+	d.counts.lastEnd = time.Now()
 	d.mu.Unlock()
 }
 
@@ -327,22 +285,14 @@ func (d *Dispatcher) Done(rejected bool) {
 func (d *Dispatcher) assign(w *Waiter, p *endpoint, now time.Time) {
 	w.endpoint, w.pod, w.to, w.err = p, p.pod, p.destination(w.Port, &d.connections), nil
 	w.assigned = now
-	w.light = w.listed && d.isLightIn(w, p, now)
-	if w.light {
-		d.countLight(w, p, 1, now)
+	if w.listed && d.endpoints.isLightIn(w, p, now) {
+		d.counts.move(w, runsAsLight, now)
+		p.count(w, 1, now)
 		return
 	}
+	d.counts.move(w, runsInSlot, now)
 	p.addRequest(w, now)
-	if w.Monitor {
-		d.runningMonitors++
-	} else {
-		d.running.add(1, now)
-	}
-	if w.Async {
-		d.calls++
-		p.calls++
-	}
-	d.countTurn(w)
+	d.queues.slotTaken(w)
 	w.notifyPlaced(true)
 }
 
@@ -367,30 +317,16 @@ func (d *Dispatcher) WaitOther(ctx context.Context, w *Waiter) bool {
 	return true
 }
 
-// assignOther gives the request a free slot in the least loaded pod other than its last one.
-// It returns false if there is none.
+// assignOther assigns the request to another pod than its last one. It returns false if no such pod has a free slot.
 func (d *Dispatcher) assignOther(w *Waiter) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	now, e := time.Now(), d.entry.Load()
-	if p, _ := d.lightEndpoint(w, e, w.pod, now); w.listed && p != nil {
+	now := time.Now()
+	p := d.endpoints.chooseOther(w, d.entry.Load(), now)
+	if p != nil {
 		d.assign(w, p, now)
-		return true
 	}
-	d.endpoints.update(e)
-	c := d.criteria(e, now)
-	var best *endpoint
-	for _, p := range d.endpoints.all {
-		free := keyOf(p.pod) != keyOf(w.pod) && d.endpoints.availability(p, &c) != unavailable
-		if free && (best == nil || p.load() < best.load()) {
-			best = p
-		}
-	}
-	if best == nil {
-		return false
-	}
-	d.assign(w, best, now)
-	return true
+	return p != nil
 }
 
 // assignQueued is assign for a queued request.
@@ -403,16 +339,20 @@ func (d *Dispatcher) assignQueued(w *Waiter, p *endpoint, now time.Time) {
 // assignFreed assigns the free slots of an endpoint to queued requests.
 func (d *Dispatcher) assignFreed(p *endpoint, now time.Time) {
 	e := d.entry.Load()
-	if d.queued() == 0 || e.Deleted() || e.Function().Paused {
+	if d.queues.len() == 0 || e.Deleted() || e.Function().Paused {
 		return
 	}
-	if !d.dependencies.ready(d, e) {
+	if !d.dependencies.ready(e) {
 		d.triggerRecheck() // monitors need no dependencies
 		return
 	}
 	p.followLimit(now)
-	c := d.criteria(e, now)
-	for w := d.nextFor(p, &c); w != nil; w = d.nextFor(p, &c) {
+	c := d.endpoints.criteria(e, now)
+	freeFor := func(class class) bool {
+		c.class = class
+		return d.endpoints.availability(p, &c) != unavailable
+	}
+	for w := d.queues.next(freeFor, now); w != nil; w = d.queues.next(freeFor, now) {
 		d.assignQueued(w, p, now)
 	}
 }
@@ -425,14 +365,9 @@ func (d *Dispatcher) failQueued(w *Waiter, err error, now time.Time) {
 }
 
 func (d *Dispatcher) dequeue(w *Waiter, now time.Time) {
-	w.queued = false
-	if w.listed {
-		d.light.queued--
-	}
-	d.waitClock.addTo(w, 1, now)
-	d.queueOf(w).remove(w)
-	d.stopWaiting(w, now)
-	if d.queued() == 0 && d.watching {
+	d.queues.remove(w, now)
+	d.counts.move(w, uncounted, now)
+	if d.queues.len() == 0 && d.watching {
 		d.triggerRecheck()
 	}
 }
@@ -444,7 +379,7 @@ func (d *Dispatcher) refresh() (unused bool) {
 	defer d.mu.Unlock()
 	e := d.entry.Load()
 	d.endpoints.update(e)
-	return e.Deleted() && d.running.n+d.light.running+d.runningMonitors+len(d.lasting)+d.held() == 0 && !d.watching && !d.wake.active
+	return e.Deleted() && d.counts.inProgress()+d.counts.monitors.running+d.counts.monitors.waiting == 0 && !d.watching && !d.waker.active
 }
 
 // close closes idle connections. If the function was deleted or the gateway

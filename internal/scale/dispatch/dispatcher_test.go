@@ -369,7 +369,7 @@ func (rt *randomTest) request(r *rand.Rand) {
 	ctx, cancel := context.WithTimeout(rt.t.Context(), timeout)
 	defer cancel()
 	req := &testRequest{d: rt.d}
-	req.Waiter.Async = r.IntN(2) == 0
+	req.Kind = callIf(r.IntN(2) == 0)
 	err := req.acquire(ctx)
 	for attempt := 0; err == nil; attempt++ {
 		pod := req.pod
@@ -399,7 +399,7 @@ func (rt *randomTest) request(r *rand.Rand) {
 func (rt *randomTest) start(req *testRequest) {
 	rt.add(req, 1)
 	share := rt.limit
-	if req.Waiter.Async {
+	if req.Kind == KindCall {
 		rank, gateways := rt.d.registry.cfg.Share()
 		share = fleet.Share(rt.limit, rank, gateways, req.pod.Info().UID)
 	}
@@ -417,7 +417,7 @@ func (rt *randomTest) add(req *testRequest, n int) {
 	defer rt.mu.Unlock()
 	name := req.pod.Info().UID
 	rt.running[name] += n
-	if req.Waiter.Async {
+	if req.Kind == KindCall {
 		rt.async[name] += n
 	}
 }

@@ -26,13 +26,17 @@ const (
 	fullRetryMax = 800 * time.Millisecond
 )
 
-// endpoints are the pods of a function, as destinations of this gateway.
+// endpoints are the pods of a function, as destinations of this gateway. The type chooses the pod for a request.
+// The dispatcher's lock guards it.
 type endpoints struct {
+	share        func() (rank, gateways int) // Config.Share
+	dependencies *dependencies               // requests get no pod until these have started
+
 	pods []*fleet.Pod // the list that all was built from
 	all  []*endpoint
 	next int // where the round robin continues
 
-	// Set by selectEndpoint: whether a pod has started, and when a pod that rejected a
+	// Set by choose: whether a pod has started, and when a pod that rejected a
 	// request may have a higher limit.
 	anyStarted   bool
 	recheckAfter time.Duration
@@ -227,10 +231,39 @@ func (p *endpoint) addRequest(w *Waiter, now time.Time) {
 		p.base = p.load() + 1
 		p.postponeAttempt(now)
 	}
-	if w.Monitor {
-		p.monitors++
-	} else {
-		p.running.add(1, now)
+	p.count(w, 1, now)
+}
+
+// count counts a request that starts (1) or ends (-1).
+func (p *endpoint) count(w *Waiter, n int, now time.Time) {
+	switch {
+	case w.state == runsAsLight && w.Kind == KindMonitor:
+		p.light.monitors += n
+	case w.state == runsAsLight:
+		p.light.running += n
+		p.running.add(0, now) // so that reports include the pod
+	case w.Kind == KindMonitor:
+		p.monitors += n
+	default:
+		p.running.add(n, now)
+	}
+	if w.Kind == KindCall {
+		p.calls += n
+	}
+}
+
+// release ends an attempt in the pod.
+func (p *endpoint) release(w *Waiter, result Result, now time.Time) {
+	p.count(w, -1, now)
+	isLight := w.state == runsAsLight
+	if isLight && (result == ResultRejected || result == ResultAtLimit) {
+		p.light.pausedUntil = now.Add(lightPause)
+	}
+	if !isLight || result != ResultHandled { // the success of a light request does not show that a slot is free
+		p.recordResult(result, now)
+	}
+	if p.removed {
+		p.closeConnections()
 	}
 }
 

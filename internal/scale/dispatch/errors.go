@@ -51,26 +51,6 @@ func StoppedError(ref function.Ref) *Error {
 	return functionError(ref, ReasonStopped, "it was stopped by its owner (weir/stopped)")
 }
 
-// timeoutError returns why a request got no slot within the hold time.
-func (d *Dispatcher) timeoutError(e *fleet.Entry) error {
-	fn, hold := e.Function(), d.holdTime(e)
-	switch err := d.wake.err; {
-	case fn.Replicas == 0 && !fn.Fixed && err != nil:
-		return functionError(d.ref, ReasonNotWoken, "not scaled from zero within %s: %s; %s", hold, publicReason(err), remedy(err))
-	case !d.endpoints.anyStarted && fn.Fixed:
-		return functionError(d.ref, ReasonNotStarted, "no response from its address within %s; see /system/function/%s", hold, d.ref)
-	case !d.endpoints.anyStarted:
-		why := triedPort(e) + "; see the log of the replicas"
-		if reason := e.StartReason(); reason != "" {
-			why = fmt.Sprintf(": %s; see /system/function/%s", reason, d.ref)
-		}
-		return functionError(d.ref, ReasonNotStarted, "no replica started within %s (%d of %d exist)%s", hold, len(e.Pods()), fn.Replicas, why)
-	case d.dependencies.pending != (function.Ref{}):
-		return functionError(d.ref, ReasonDependency, "its dependency %s did not start within %s", d.dependencies.pending, hold)
-	}
-	return functionError(d.ref, ReasonFull, "no free slot in its replicas (%d started) within %s", e.StartedPods(), hold)
-}
-
 // triedPort names the port of a pod for an error, without its address. It returns "" if no pod has one.
 func triedPort(e *fleet.Entry) string {
 	for _, p := range e.Function().Pods {

@@ -38,6 +38,13 @@ type testRequest struct {
 	Waiter
 }
 
+func callIf(async bool) Kind {
+	if async {
+		return KindCall
+	}
+	return KindClient
+}
+
 // acquire waits for a slot.
 func (r *testRequest) acquire(ctx context.Context) error {
 	if err := r.d.Admit(&r.Waiter, true); err != nil || r.endpoint != nil {
@@ -87,27 +94,27 @@ func checkQueues(t testing.TB, d *Dispatcher) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	n := 0
-	for class, q := range map[class]*waitList{classClient: &d.queue, classCall: &d.asyncQueue} {
+	for class, q := range map[class]*waitList{classClient: &d.queues.clients, classCall: &d.queues.calls} {
 		last := uint64(0)
-		for w := q.head; w != nil; w = w.next {
+		for w := range q.all {
 			if w.ticket <= last {
 				t.Errorf("ticket %d is behind %d", w.ticket, last)
 			}
 			last = w.ticket
 			n++
 		}
-		if q.n == 0 {
+		if q.len() == 0 {
 			continue
 		}
-		if p := d.selectEndpoint(d.entry.Load(), time.Now(), class); p != nil {
-			t.Errorf("%d requests are queued, but pod %s has a free slot", q.n, p.pod.Info().Name)
+		if p := d.endpoints.choose(d.entry.Load(), time.Now(), class); p != nil {
+			t.Errorf("%d requests are queued, but pod %s has a free slot", q.len(), p.pod.Info().Name)
 		}
 		if !d.watching {
-			t.Errorf("%d requests are queued, but watch is not running", q.n)
+			t.Errorf("%d requests are queued, but watch is not running", q.len())
 		}
 	}
-	if n != d.queued() || n != d.waiting.n {
-		t.Errorf("%d requests are queued, but queued() is %d and waiting %d", n, d.queued(), d.waiting.n)
+	if n != d.queues.len() || n != d.counts.waiting.n {
+		t.Errorf("%d requests are queued, but queued() is %d and waiting %d", n, d.queues.len(), d.counts.waiting.n)
 	}
 }
 
@@ -116,9 +123,9 @@ func checkIdle(t testing.TB, d *Dispatcher) {
 	t.Helper()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.queued() != 0 || d.waiting.n != 0 || d.running.n != 0 || d.calls != 0 || d.watching || d.buffered.Load() != 0 {
+	if d.queues.len() != 0 || d.counts.waiting.n != 0 || d.counts.running.n != 0 || d.queues.runningCalls != 0 || d.watching || d.buffered.Load() != 0 {
 		t.Errorf("not idle: %d queued, %d waiting, %d running, watching %v, %d bytes buffered",
-			d.queued(), d.waiting.n, d.running.n, d.watching, d.buffered.Load())
+			d.queues.len(), d.counts.waiting.n, d.counts.running.n, d.watching, d.buffered.Load())
 	}
 	for _, p := range d.endpoints.all {
 		if p.running.n != 0 || p.calls != 0 {

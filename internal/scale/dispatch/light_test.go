@@ -70,7 +70,7 @@ func TestLightInRollout(t *testing.T) {
 		e := fleettest.Put(f, fleettest.NewFunction("a", 2, 2), oneSlotWith("PUT"))
 		e.Pods()[1].Update(oneSlotWith("GET"))
 		for i, method := range []string{"PUT", "GET", "PUT", "GET"} {
-			if r := arrive(t, reg.For(e), method); !r.light || r.Pod() != e.Pods()[i%2] {
+			if r := arrive(t, reg.For(e), method); r.state != runsAsLight || r.Pod() != e.Pods()[i%2] {
 				t.Errorf("%s is not light in the pod that lists it", method)
 			}
 		}

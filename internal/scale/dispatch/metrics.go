@@ -11,14 +11,17 @@ import (
 type metrics struct {
 	registry *Registry
 	memory   *memoryMetrics
-
-	// These are counted when something happens. The series of wakes disappear with the function.
-	wakes                                 *prometheus.CounterVec
-	wakeScale, wakeStarted, wakeFirstByte prometheus.Histogram
+	wakeMetrics
 
 	// These are calculated when the metrics are read.
 	started, connections, inflight, waiting, replicas, readyPods, minReplicas *prometheus.Desc
 	hibernated, hibernationWakes                                              *prometheus.Desc
+}
+
+// wakeMetrics are counted when something happens. The series of wakes disappear with the function.
+type wakeMetrics struct {
+	wakes                                 *prometheus.CounterVec
+	wakeScale, wakeStarted, wakeFirstByte prometheus.Histogram
 }
 
 func newMetrics(r *Registry) *metrics {
@@ -32,11 +35,13 @@ func newMetrics(r *Registry) *metrics {
 	return &metrics{
 		registry: r,
 		memory:   newMemoryMetrics(r.cfg.Fleet),
-		wakes: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "weir_wakes_total",
-			Help: "Scale-from-zero requests sent to the provider."}, []string{"function_name", "result"}),
-		wakeScale:     wake("scale", "Scale from zero: time from the first request until the provider accepted the replicas."),
-		wakeStarted:   wake("started", "Scale from zero: time from the first request until the first pod was ready."),
-		wakeFirstByte: wake("first_byte", "Scale from zero: time from the first request until the first response to a waiting request."),
+		wakeMetrics: wakeMetrics{
+			wakes: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "weir_wakes_total",
+				Help: "Scale-from-zero requests sent to the provider."}, []string{"function_name", "result"}),
+			wakeScale:     wake("scale", "Scale from zero: time from the first request until the provider accepted the replicas."),
+			wakeStarted:   wake("started", "Scale from zero: time from the first request until the first pod was ready."),
+			wakeFirstByte: wake("first_byte", "Scale from zero: time from the first request until the first response to a waiting request."),
+		},
 
 		started:     desc("gateway_function_invocation_started", "Received requests."),
 		connections: desc("weir_upstream_connections_total", "New connections to pods."),

@@ -22,23 +22,24 @@ type offer struct {
 	end, next time.Time
 }
 
-// yield makes way for other gateways after an attempt has released its slot. The caller holds the lock.
-func (d *Dispatcher) yield(p *endpoint, result Result, now time.Time) {
+// offerSlot makes way for other gateways after an attempt has released its slot, and reports whether an offer begins.
+// queuedFor is how long this gateway has had queued clients.
+func (ps *endpoints) offerSlot(p *endpoint, result Result, queuedFor time.Duration, now time.Time) bool {
 	status, o := p.pod.Status(), &p.offer
 	had, places := p.load()+1, status.MaxInflight+max(0, status.MaxQueue)
 	if full := had >= places || p.limited || !status.HasFreeSlot; !full || status.MaxInflight <= 0 {
-		return
+		return false
 	}
-	gateways := d.criteria(d.entry.Load(), now).gateways
+	_, gateways := ps.position()
 	if gateways == 1 {
-		return
+		return false
 	}
 	if result == ResultRejected && p.load() >= max(1, places/gateways) {
 		p.nextAttempt = now.Add(fullRetryMax) // it has its share, and probes find a slot that stays free
 	}
 	share := roundedShare(places, gateways)
 	// A slot that cannot be divided may be the pod's only one, so it is offered only under lasting overload.
-	takesTurns := had*gateways > places && d.queue.n > 0 && now.Sub(d.queuedSince) >= offerInterval
+	takesTurns := had*gateways > places && queuedFor >= offerInterval
 	switch {
 	case result == ResultRejected && p.load() > share:
 		o.next = o.end // others use the pod, and may need more of it
@@ -46,6 +47,7 @@ func (d *Dispatcher) yield(p *endpoint, result Result, now time.Time) {
 		o.next = now.Add(offerInterval) // a slot that it wins is not offered again at once
 	case result == ResultHandled && !now.Before(o.next) && (had > share || takesTurns):
 		*o = offer{keep: p.load(), end: now.Add(offerTime), next: now.Add(offerInterval)}
-		d.triggerRecheck()
+		return true
 	}
+	return false
 }

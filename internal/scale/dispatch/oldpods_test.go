@@ -52,7 +52,7 @@ func TestStartAfterOldPods(t *testing.T) {
 				if got := f.Get(fn.Ref).Function().Replicas; got != row.want {
 					t.Errorf("%d replicas, want %d", got, row.want)
 				}
-				if reg.For(f.Get(fn.Ref)).wake.active {
+				if reg.For(f.Get(fn.Ref)).waker.active {
 					t.Error("scaleUp still runs")
 				}
 			})

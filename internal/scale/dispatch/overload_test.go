@@ -27,7 +27,7 @@ func TestOverloadServesClients(t *testing.T) {
 				send := func(async bool, patience time.Duration) bool {
 					ctx, cancel := context.WithTimeout(t.Context(), patience)
 					defer cancel()
-					r := &testRequest{d: d, Waiter: Waiter{Async: async}}
+					r := &testRequest{d: d, Waiter: Waiter{Kind: callIf(async)}}
 					if r.acquire(ctx) != nil {
 						return false
 					}

@@ -31,13 +31,13 @@ func (c *criteria) avoidsQueues() bool {
 // overflow moves a client's queued request to the shortest queue of a pod, and reports whether the request has moved.
 // A request moves only once, so that the wait ends if the pod rejects the request.
 func (d *Dispatcher) overflow(w *Waiter, e *fleet.Entry, now time.Time) bool {
-	if w.Async || w.Monitor || w.overflowed || !canGrow(e) {
+	if !w.isClient() || w.overflowed || !canGrow(e) {
 		return false
 	}
-	c := d.criteria(e, now)
+	c := d.endpoints.criteria(e, now)
 	d.endpoints.update(e)
 	p := d.endpoints.shortestQueue(&c)
-	if p == nil || !d.dependencies.ready(d, e) {
+	if p == nil || !d.dependencies.ready(e) {
 		return false
 	}
 	w.overflowed = true
@@ -47,8 +47,8 @@ func (d *Dispatcher) overflow(w *Waiter, e *fleet.Entry, now time.Time) bool {
 
 // overflowOldest applies overflow to the oldest request, so that one more can wait. It reports whether a request has moved.
 func (d *Dispatcher) overflowOldest(e *fleet.Entry, now time.Time) bool {
-	for w := d.queue.head; w != nil; w = w.next {
-		if !w.Monitor && !w.overflowed {
+	for w := range d.queues.clients.all {
+		if w.Kind != KindMonitor && !w.overflowed {
 			return d.overflow(w, e, now)
 		}
 	}
@@ -89,7 +89,7 @@ const (
 // grows with the request's age, so that the request is soon served by a queue that moves.
 func (w *Waiter) QueueTime() time.Duration {
 	age := time.Since(w.arrived)
-	if w.Async || w.Monitor || age >= min(maxMoveTime, w.hold/2) {
+	if !w.isClient() || age >= min(maxMoveTime, w.hold/2) {
 		return 0
 	}
 	return max(minQueueTime, age/2)

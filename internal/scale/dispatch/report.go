@@ -24,8 +24,8 @@ type Load struct {
 func (d *Dispatcher) Load() Load {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return Load{Requests: d.requests, Running: d.running.n + d.light.running, Waiting: d.waitingRequests(), Queued: d.queued(),
-		Monitors: d.runningMonitors + d.waitingMonitors, Connections: len(d.lasting), Buffered: d.buffered.Load()}
+	return Load{Requests: d.counts.requests, Running: d.counts.running.n + d.counts.light.running, Waiting: d.counts.waitingRequests(), Queued: d.queues.len(),
+		Monitors: d.counts.monitors.running + d.counts.monitors.waiting, Connections: len(d.counts.connections), Buffered: d.buffered.Load()}
 }
 
 // CountOutcome counts a request that has just ended, for fleet.Demand.Failures.
@@ -113,10 +113,10 @@ func (r *Registry) removedSince(t time.Time) (all []function.Ref) {
 func (d *Dispatcher) unchangedSince(t time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.running.n > 0 || d.light.running > 0 || d.waitingRequests() > 0 || len(d.lasting) > 0 {
+	if d.counts.inProgress() > 0 {
 		return false
 	}
-	for _, at := range [...]time.Time{d.lastStart, d.lastEnd, d.lastDisconnect, d.wake.lastRequested, d.running.updated, d.waiting.updated} {
+	for _, at := range [...]time.Time{d.counts.lastStart, d.counts.lastEnd, d.counts.lastDisconnect, d.waker.lastRequested, d.counts.running.updated, d.counts.waiting.updated} {
 		if !at.Before(t) {
 			return false
 		}
@@ -129,15 +129,15 @@ func (d *Dispatcher) demand(now time.Time) fleet.Demand {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	demand := fleet.Demand{
-		Function: d.ref.String(), Requests: d.requests, Rejected: d.rejected.Load(), Failures: d.outcomes.Read(),
-		Running: d.running.n, RunningSeconds: d.running.seconds(now),
-		Waiting: d.waiting.n, WaitingSeconds: d.waiting.seconds(now),
-		LastStart: d.lastStart, LastEnd: d.lastEnd, LastWake: d.wake.lastRequested,
+		Function: d.ref.String(), Requests: d.counts.requests, Rejected: d.rejected.Load(), Failures: d.outcomes.Read(),
+		Running: d.counts.running.n, RunningSeconds: d.counts.running.seconds(now),
+		Waiting: d.counts.waiting.n, WaitingSeconds: d.counts.waiting.seconds(now),
+		LastStart: d.counts.lastStart, LastEnd: d.counts.lastEnd, LastWake: d.waker.lastRequested,
 	}
-	if d.wake.neededBy != (function.Ref{}) {
-		demand.NeededBy = d.wake.neededBy.String()
+	if d.waker.neededBy != (function.Ref{}) {
+		demand.NeededBy = d.waker.neededBy.String()
 	}
-	if d.awaitsDependency() {
+	if d.dependencies.awaiting() {
 		demand.Awaits = d.dependencies.pending.String()
 	}
 	d.endpoints.update(d.entry.Load())
@@ -152,27 +152,7 @@ func (d *Dispatcher) demand(now time.Time) fleet.Demand {
 		demand.Pods[info.Name] = fleet.PodDemand{UID: info.UID, Running: p.running.n, RunningSeconds: p.running.seconds(now),
 			Attempts: p.handled, Rejected: p.rejected, Light: p.light.running, Limit: p.pod.LearnedLimit()}
 	}
-	d.addConnections(&demand, now)
-	d.addLight(&demand)
+	d.counts.addConnections(&demand, d.entry.Load(), now)
+	d.counts.addLight(&demand)
 	return demand
-}
-
-// meter counts requests in progress, and integrates the count over time.
-type meter struct {
-	n        int
-	integral float64   // in seconds, until updated
-	updated  time.Time // when n changed last
-}
-
-func (m *meter) add(n int, now time.Time) {
-	m.integral, m.updated = m.seconds(now), now
-	m.n += n
-}
-
-// seconds returns the integral until now.
-func (m *meter) seconds(now time.Time) float64 {
-	if m.n == 0 {
-		return m.integral
-	}
-	return m.integral + float64(m.n)*max(0, now.Sub(m.updated).Seconds())
 }

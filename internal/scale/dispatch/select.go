@@ -24,10 +24,16 @@ type criteria struct {
 	grows, growthKnown bool
 }
 
-func (d *Dispatcher) criteria(e *fleet.Entry, now time.Time) criteria {
-	rank, gateways := d.registry.cfg.Share()
+// position returns this gateway's rank and the number of gateways, within their valid ranges.
+func (ps *endpoints) position() (rank, gateways int) {
+	rank, gateways = ps.share()
 	gateways = max(1, gateways)
-	return criteria{spec: &e.Function().Spec, rank: min(max(0, rank), gateways-1), gateways: gateways, now: now, entry: e}
+	return min(max(0, rank), gateways-1), gateways
+}
+
+func (ps *endpoints) criteria(e *fleet.Entry, now time.Time) criteria {
+	rank, gateways := ps.position()
+	return criteria{spec: &e.Function().Spec, rank: rank, gateways: gateways, now: now, entry: e}
 }
 
 // limits returns this gateway's share of the requests that a pod runs at once, and how
@@ -121,7 +127,7 @@ func (ps *endpoints) limitOf(p *endpoint, hasFreeSlot bool, now time.Time) int {
 	return limit
 }
 
-// selectEndpoint returns the endpoint for one more request, or nil if there is none:
+// choose returns the endpoint for one more request, or nil if there is none:
 //   - without a limit on the pods, the less loaded of two random ones,
 //   - with a limit up to packLimit, the first with a free slot,
 //   - otherwise the next one with a free slot, in turn.
@@ -129,14 +135,13 @@ func (ps *endpoints) limitOf(p *endpoint, hasFreeSlot bool, now time.Time) int {
 // Slots of this gateway's share come first.
 // If no slot is free, a client's request may wait in a pod once no more pods can come; an asynchronous call
 // may not, unless it is due.
-func (d *Dispatcher) selectEndpoint(e *fleet.Entry, now time.Time, class class) *endpoint {
-	ps := &d.endpoints
+func (ps *endpoints) choose(e *fleet.Entry, now time.Time, class class) *endpoint {
 	ps.recheckAfter = recheckInterval
-	first := d.firstServing(e, class)
+	first := ps.firstServing(e, class)
 	if first == nil {
 		return nil
 	}
-	c := d.criteria(e, now)
+	c := ps.criteria(e, now)
 	c.class = class
 	switch running, _ := c.limits(first); {
 	case running == 0:
@@ -150,20 +155,34 @@ func (d *Dispatcher) selectEndpoint(e *fleet.Entry, now time.Time, class class) 
 	return ps.firstFree(&c, ps.next%len(ps.all))
 }
 
+// chooseOther returns the least loaded endpoint with a free slot, other than the last pod of w, or nil.
+func (ps *endpoints) chooseOther(w *Waiter, e *fleet.Entry, now time.Time) (best *endpoint) {
+	if p, _ := ps.lightEndpoint(w, e, w.pod, now); w.listed && p != nil {
+		return p
+	}
+	c := ps.criteria(e, now)
+	for _, p := range ps.all {
+		free := keyOf(p.pod) != keyOf(w.pod) && ps.availability(p, &c) != unavailable
+		if free && (best == nil || p.load() < best.load()) {
+			best = p
+		}
+	}
+	return best
+}
+
 // firstServing returns the first started endpoint, or nil if no pod may get a request of the class now.
-func (d *Dispatcher) firstServing(e *fleet.Entry, class class) *endpoint {
-	ps := &d.endpoints
+func (ps *endpoints) firstServing(e *fleet.Entry, class class) *endpoint {
 	ps.update(e)
 	first := ps.firstStarted()
 	ps.anyStarted = first != nil
 	if !ps.anyStarted {
-		d.dependencies.reset()
+		ps.dependencies.reset()
 		return nil
 	}
 	if e.Function().Paused {
 		return nil
 	}
-	if class == classMonitor && atZero(e) || class != classMonitor && !d.dependencies.ready(d, e) {
+	if class == classMonitor && atZero(e) || class != classMonitor && !ps.dependencies.ready(e) {
 		return nil
 	}
 	return first

@@ -42,18 +42,18 @@ func (r *Registry) HasShare(e *fleet.Entry) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.endpoints.update(e)
-	return d.hasShare(e, time.Now())
+	return d.endpoints.hasShare(e, time.Now())
 }
 
-func (d *Dispatcher) hasShare(e *fleet.Entry, now time.Time) bool {
-	c := d.criteria(e, now)
+func (ps *endpoints) hasShare(e *fleet.Entry, now time.Time) bool {
+	c := ps.criteria(e, now)
 	switch {
 	case c.gateways == 1:
 		return true
 	case e.StartedPods() == 0:
-		return fleet.Share(1, c.rank, c.gateways, d.name) == 1
+		return fleet.Share(1, c.rank, c.gateways, e.Function().Ref.String()) == 1
 	}
-	return slices.ContainsFunc(d.endpoints.all, func(p *endpoint) bool {
+	return slices.ContainsFunc(ps.all, func(p *endpoint) bool {
 		return p.pod.State() == fleet.Started && c.ownShare(p) > 0
 	})
 }
@@ -63,8 +63,8 @@ func (d *Dispatcher) hasShare(e *fleet.Entry, now time.Time) bool {
 const maxShareWait = time.Second
 
 // mustHandBack reports whether another gateway may be able to send the call w earlier.
-func (d *Dispatcher) mustHandBack(w *Waiter, e *fleet.Entry, now time.Time) bool {
-	_, gateways := d.registry.cfg.Share()
-	return w.Async && gateways > 1 && e.StartedPods() > 0 &&
-		(w.arrived.Add(maxShareWait).Before(now) || !d.hasShare(e, now))
+func (ps *endpoints) mustHandBack(w *Waiter, e *fleet.Entry, now time.Time) bool {
+	_, gateways := ps.position()
+	return w.Kind == KindCall && gateways > 1 && e.StartedPods() > 0 &&
+		(w.arrived.Add(maxShareWait).Before(now) || !ps.hasShare(e, now))
 }

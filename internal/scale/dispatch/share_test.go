@@ -77,7 +77,7 @@ func TestOwnShares(t *testing.T) {
 				})
 				d := reg.For(e)
 				for {
-					w := Waiter{Async: true}
+					w := Waiter{Kind: KindCall}
 					if err := d.Admit(&w, true); err != nil {
 						t.Fatal(err)
 					}
@@ -105,7 +105,7 @@ func TestPlaced(t *testing.T) {
 		d := reg.For(e)
 		var placed []bool
 		newAsyncRequest := func() *testRequest {
-			return &testRequest{d: d, Waiter: Waiter{Async: true, OnPlaced: func(yes bool) { placed = append(placed, yes) }}}
+			return &testRequest{d: d, Waiter: Waiter{Kind: KindCall, OnPlaced: func(yes bool) { placed = append(placed, yes) }}}
 		}
 		running := []*testRequest{acquireNow(t, d), acquireNow(t, d)}
 		for range 4 {
@@ -123,8 +123,8 @@ func TestPlaced(t *testing.T) {
 		got := make(chan error, 1)
 		go func() { got <- waiting.acquire(t.Context()) }()
 		synctest.Wait()
-		if d.asyncQueue.n != 1 || d.queue.n != 0 || len(placed) != 5 || placed[4] {
-			t.Fatalf("%d calls and %d requests are queued, placed: %v", d.asyncQueue.n, d.queue.n, placed)
+		if d.queues.calls.len() != 1 || d.queues.clients.len() != 0 || len(placed) != 5 || placed[4] {
+			t.Fatalf("%d calls and %d requests are queued, placed: %v", d.queues.calls.len(), d.queues.clients.len(), placed)
 		}
 		checkQueues(t, d)
 		running = append(running, acquireNow(t, d)) // waits in a pod, although a call is queued
@@ -132,7 +132,7 @@ func TestPlaced(t *testing.T) {
 			running[i].release(ResultHandled)
 		}
 		synctest.Wait()
-		if d.asyncQueue.n != 1 {
+		if d.queues.calls.len() != 1 {
 			t.Error("an asynchronous call waits in a pod")
 		}
 		for _, i := range []int{1, 2, 3, 4, 6, 7} {
@@ -160,7 +160,7 @@ func TestHandBack(t *testing.T) {
 		d := reg.For(f.Get(fn.Ref))
 		acquire := func() chan error {
 			got := make(chan error, 1)
-			r := &testRequest{d: d, Waiter: Waiter{Async: true}}
+			r := &testRequest{d: d, Waiter: Waiter{Kind: KindCall}}
 			go func() {
 				err := r.acquire(t.Context())
 				if err == nil {
@@ -217,7 +217,7 @@ func TestNoShare(t *testing.T) {
 			reg, f, _ := newRegistry(t, func(c *Config) { c.Share = func() (int, int) { return rank, 2 } })
 			fn := fleettest.NewFunction("a", 1, 0)
 			f.Put(fn)
-			r := &testRequest{d: reg.For(f.Get(fn.Ref)), Waiter: Waiter{Async: true}}
+			r := &testRequest{d: reg.For(f.Get(fn.Ref)), Waiter: Waiter{Kind: KindCall}}
 			got := make(chan error, 1)
 			start := time.Now()
 			go func() { got <- r.acquire(t.Context()) }()

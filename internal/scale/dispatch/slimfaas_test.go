@@ -24,7 +24,7 @@ func TestNumberParallelRequestPerPod(t *testing.T) {
 			e.Pods()[0].Update(fleettest.NoWatchdogStatus)
 			got := 0
 			for range requests {
-				w := &Waiter{Async: async}
+				w := &Waiter{Kind: callIf(async)}
 				if err := r.For(e).Admit(w, true); err != nil {
 					t.Fatal(err)
 				}

@@ -7,20 +7,20 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// ErrStarting is why a monitor, or an Impatient request, gets no slot while the function starts.
+// ErrStarting is why a monitor, or a request of KindPage, gets no slot while the function starts.
 var ErrStarting = errors.New("the function is starting")
 
-// patience is how long an Impatient request waits for a start. Browsers see no page during quick starts.
+// patience is how long a request of KindPage waits for a start. Browsers see no page during quick starts.
 const patience = 1500 * time.Millisecond
 
-// leaveIfStarting ends the wait of a request for the first pod or a dependency, but not that for a slot.
+// leaveIfStarting ends the wait of a request for the first pod or a dependency, but not a wait for a slot.
 // The start goes on without the request.
 func (d *Dispatcher) leaveIfStarting(w *Waiter) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if w.queued && (!isRunning(d.entry.Load()) || d.awaitsDependency()) {
+	if w.isQueued() && (!isRunning(d.entry.Load()) || d.dependencies.awaiting()) {
 		now := time.Now()
-		d.wake.wantedUntil = now.Add(wakeWantedTime)
+		d.waker.wantedUntil = now.Add(wakeWantedTime)
 		d.failQueued(w, ErrStarting, now)
 	}
 }
@@ -48,16 +48,14 @@ func (d *Dispatcher) Start() Start {
 	if s.Failure != "" {
 		return s
 	}
-	for _, ref := range e.Function().Spec.DependsOn {
-		if other := d.registry.cfg.Fleet.Get(ref); other != nil && !d.registry.ignoresDependency(d.ref, ref) && failureOf(other) != "" {
-			return Start{Dependency: ref, Failure: failureOf(other)}
-		}
+	if ref, failure := d.dependencies.failing(e); failure != "" {
+		return Start{Dependency: ref, Failure: failure}
 	}
-	if d.awaitsDependency() {
+	if d.dependencies.awaiting() {
 		return Start{Dependency: d.dependencies.pending}
 	}
-	if atZero(e) && d.wake.err != nil && !errors.Is(d.wake.err, function.ErrOldPods) {
-		s.NotWoken = publicReason(d.wake.err)
+	if atZero(e) && d.waker.err != nil && !errors.Is(d.waker.err, function.ErrOldPods) {
+		s.NotWoken = publicReason(d.waker.err)
 	}
 	for _, p := range e.Function().Pods {
 		s.HasPod = s.HasPod || !p.Stopping

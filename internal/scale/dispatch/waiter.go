@@ -1,10 +1,25 @@
 package dispatch
 
 import (
+	"container/list"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/light"
 	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// Kind says which rules apply to a request. It does not change after Admit.
+type Kind int
+
+const (
+	// KindClient is the ordinary request of a client.
+	KindClient Kind = iota
+	// KindPage is KindClient, except that Wait returns ErrStarting if the function still starts after patience.
+	KindPage
+	// KindMonitor is a health check or scrape. It takes a slot, but is no demand, wakes nothing, and waits for no start.
+	KindMonitor
+	// KindCall is an asynchronous call. It gets only slots of this gateway's own share of a pod.
+	KindCall
 )
 
 // Waiter is a request that waits for a slot in a pod, and later has it. While the
@@ -13,22 +28,15 @@ import (
 type Waiter struct {
 	// These are set before Admit.
 
-	// Request says whether a list of light requests has it. It may be nil.
+	Kind Kind
+	// Request says whether it matches a list of light requests. It may be nil.
 	Request interface{ IsIn(light.List) bool }
-	// Port is the port of the pod that the request is for, 0 for that of the function.
+	// Port is the port of the pod that the request is for, 0 for the function's own port.
 	Port int
-	// Monitor: the request takes a slot like others, but is no demand and wakes nothing. It does not wait
-	// for a start.
-	Monitor bool
-	// Impatient: Wait returns ErrStarting if the function still starts after patience.
-	Impatient bool
-	// Async: the request is an asynchronous call. It gets only slots of this
-	// gateway's own share of a pod. OnPlaced, which may be nil, is called with
-	// whether the request has a slot, while the dispatcher is locked.
-	Async    bool
+	// OnPlaced is called with whether the request has a slot, while the dispatcher is locked. It may be nil.
 	OnPlaced func(bool)
 
-	// Abandoned is set before Release if the client has left before the end of a response that has one.
+	// Abandoned is set before Release if the client has left before the end of a finite response.
 	Abandoned bool
 
 	// ticket is the request's position in the order of arrival.
@@ -49,17 +57,21 @@ type Waiter struct {
 	assigned time.Time
 	// overflowed: the request went to a pod's queue because the gateway could not hold it any longer.
 	overflowed bool
-	// See light.go for listed and light. waitsLight: the request is counted in lightCounts.waiting.
-	listed, light, waitsLight bool
+	// listed: the request matches the light_requests of a pod; see light.go.
+	listed bool
 	// willConnect is set by WillConnect, connection by Connect.
 	willConnect bool
 	connection  *Connection
 
-	waiting, queued bool // counted in dispatcher.waiting; in a waitList
+	state   state         // set by counts.move
+	element *list.Element // nil unless the request is in a waitList
 	// ready receives a value when endpoint or err was set.
-	ready      chan struct{}
-	prev, next *Waiter
+	ready chan struct{}
 }
+
+func (w *Waiter) isClient() bool { return w.Kind == KindClient || w.Kind == KindPage }
+
+func (w *Waiter) isQueued() bool { return w.element != nil }
 
 func (w *Waiter) notifyPlaced(placed bool) {
 	if w.OnPlaced != nil {
@@ -81,56 +93,3 @@ func (w *Waiter) Destination() *Destination { return w.to }
 
 // Deadline returns when the request stops waiting.
 func (w *Waiter) Deadline() time.Time { return w.arrived.Add(w.hold) }
-
-// waitList is a queue of requests in the order of their tickets.
-type waitList struct {
-	head, tail *Waiter
-	n          int
-}
-
-// insert adds a request and reports whether it is now the first. A new request
-// belongs near the end, one that a pod rejected near the start, so the search
-// proceeds from both ends.
-func (q *waitList) insert(w *Waiter) (first bool) {
-	after, before := q.tail, q.head
-	for after != nil && after.ticket > w.ticket && before.ticket < w.ticket {
-		after, before = after.prev, before.next
-	}
-	switch {
-	case after == nil || after.ticket < w.ticket:
-		before = nil
-		if after != nil {
-			before = after.next
-		}
-	default:
-		after = before.prev
-	}
-	w.prev, w.next = after, before
-	if after == nil {
-		q.head = w
-	} else {
-		after.next = w
-	}
-	if before == nil {
-		q.tail = w
-	} else {
-		before.prev = w
-	}
-	q.n++
-	return after == nil
-}
-
-func (q *waitList) remove(w *Waiter) {
-	if w.prev == nil {
-		q.head = w.next
-	} else {
-		w.prev.next = w.next
-	}
-	if w.next == nil {
-		q.tail = w.prev
-	} else {
-		w.next.prev = w.prev
-	}
-	w.prev, w.next = nil, nil
-	q.n--
-}

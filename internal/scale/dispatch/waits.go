@@ -24,7 +24,7 @@ var waitCauseNames = [waitCauses]string{
 }
 
 // waitClock sums up how long each cause has applied. All queued requests have the same cause at one time, so
-// the waits of each are the difference of two readings.
+// a request's waits are the difference of two readings.
 type waitClock struct {
 	cause  waitCause
 	since  time.Time
@@ -44,9 +44,9 @@ func (c *waitClock) addTo(w *Waiter, sign time.Duration, now time.Time) {
 	}
 }
 
-// waitCause returns the present cause. The caller holds the lock.
-func (d *Dispatcher) waitCause(e *fleet.Entry) waitCause {
-	if d.awaitsDependency() {
+// causeOfWait returns what the queued requests of a function wait for at present.
+func causeOfWait(e *fleet.Entry, awaitsDependency bool) waitCause {
+	if awaitsDependency {
 		return forDependency
 	}
 	cause := forStart

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -32,25 +34,34 @@ const (
 	oldPodsInterval = 50 * time.Millisecond
 )
 
-// wakeState is the state of scaling a function from zero. The dispatcher's lock
-// guards it.
-type wakeState struct {
+// waker scales one function from zero.
+type waker struct {
+	ref      function.Ref
+	ctx      context.Context
+	provider Provider
+	log      *slog.Logger
+	metrics  *wakeMetrics
+	// waiting returns how many requests wait, and onFinish is called when a wake ends. Both are called with mu locked.
+	waiting  func() int
+	onFinish func()
+
+	mu *sync.Mutex // the dispatcher's; guards the fields below
 	// active: the goroutine scaleUp is running.
 	active bool
 	// err is the last error of Provider.Wake, loggedErr the last one that was
 	// logged.
 	err, loggedErr error
 	// lastRequested is when the function was last needed, by a request or
-	// otherwise. Until wantedUntil it is needed without a request that waits.
+	// otherwise. Until wantedUntil the function is needed without a request that waits.
 	lastRequested, wantedUntil time.Time
-	// neededBy is the dependent function that needed it at lastRequested, if any.
+	// neededBy is the dependent function that needed this one at lastRequested, if any.
 	neededBy function.Ref
 	// replicas is the number that a user has asked for, or 0. canceled: a user has asked for zero since.
 	replicas int
 	canceled bool
 
 	// start is when the last wake started. podStarted and responded are whether
-	// the times until then were observed.
+	// the metrics have recorded its first started pod and its first response.
 	start                 time.Time
 	podStarted, responded bool
 	podStartedAt          time.Time // valid if podStarted
@@ -61,7 +72,7 @@ type wakeState struct {
 func (r *Registry) Wake(e *fleet.Entry) {
 	now := time.Now()
 	d := r.For(e)
-	d.keepAwake(e, function.Ref{}, now)
+	d.waker.keepAwake(e, function.Ref{}, now)
 	r.wakeDependencies(d, e, now)
 }
 
@@ -72,66 +83,65 @@ func (r *Registry) ScaleLater(e *fleet.Entry, replicas int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if replicas > 0 {
-		d.wake.wantedUntil = time.Now().Add(wakeWantedTime)
-		d.launchWake(e, time.Now())
+		d.waker.wantedUntil = time.Now().Add(wakeWantedTime)
+		d.waker.launchWake(e, time.Now())
 	}
-	d.wake.replicas, d.wake.canceled = replicas, replicas == 0
+	d.waker.replicas, d.waker.canceled = replicas, replicas == 0
 }
 
 // keepAwake has the same effect on the function's replicas as a request.
-func (d *Dispatcher) keepAwake(e *fleet.Entry, neededBy function.Ref, now time.Time) {
+func (s *waker) keepAwake(e *fleet.Entry, neededBy function.Ref, now time.Time) {
 	if fn := e.Function(); fn.Hibernation.After > 0 && fn.Replicas > 0 {
-		_ = d.registry.cfg.Provider.Wake(d.registry.ctx, d.ref, fn.Spec.WakeReplicas()) // it is local, and does not wait
+		_ = s.provider.Wake(s.ctx, s.ref, fn.Spec.WakeReplicas()) // only the local provider hibernates, and its Wake does not wait
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.wake.lastRequested, d.wake.wantedUntil = now, now.Add(wakeWantedTime)
-	d.startWake(e, now)
-	d.wake.neededBy = neededBy
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lastRequested, s.wantedUntil = now, now.Add(wakeWantedTime)
+	s.startWake(e, now)
+	s.neededBy = neededBy
 }
 
 // startWake starts to scale the function from zero if it has no replicas, once
 // for all requests. The caller holds the lock.
-func (d *Dispatcher) startWake(e *fleet.Entry, now time.Time) {
+func (s *waker) startWake(e *fleet.Entry, now time.Time) {
 	fn := e.Function()
 	if fn.Replicas > 0 || fn.Fixed || fn.Spec.Stopped || e.Deleted() {
 		return
 	}
-	d.launchWake(e, now)
+	s.launchWake(e, now)
 }
 
 // launchWake starts scaleUp unless it is running. The caller holds the lock.
-func (d *Dispatcher) launchWake(e *fleet.Entry, now time.Time) {
-	s := &d.wake
+func (s *waker) launchWake(e *fleet.Entry, now time.Time) {
 	s.lastRequested, s.neededBy, s.canceled = now, function.Ref{}, false
 	if s.active {
 		return
 	}
 	s.active, s.err, s.loggedErr, s.replicas = true, nil, nil, 0
 	s.start, s.podStarted, s.responded = now, false, false
-	go d.scaleUp(e)
+	go s.scaleUp(e)
 }
 
 // scaleUp calls the provider until the function has replicas or is no longer
 // needed. It does not depend on the context of a request, because other requests may
 // wait after the client of the first one has disconnected.
-func (d *Dispatcher) scaleUp(e *fleet.Entry) {
+func (s *waker) scaleUp(e *fleet.Entry) {
 	retry := wakeRetry
 	for {
-		d.mu.Lock()
-		replicas := cmp.Or(d.wake.replicas, e.Function().Spec.WakeReplicas())
-		d.mu.Unlock()
-		ctx, cancel := context.WithTimeout(d.registry.ctx, wakeTimeout)
-		err := d.registry.cfg.Provider.Wake(ctx, d.ref, replicas)
+		s.mu.Lock()
+		replicas := cmp.Or(s.replicas, e.Function().Spec.WakeReplicas())
+		s.mu.Unlock()
+		ctx, cancel := context.WithTimeout(s.ctx, wakeTimeout)
+		err := s.provider.Wake(ctx, s.ref, replicas)
 		cancel()
-		d.recordWake(err, replicas)
+		s.recordWake(err, replicas)
 		pause := retry
 		if err == nil {
 			pause = replicasTimeout
 		} else if errors.Is(err, function.ErrOldPods) {
 			pause = oldPodsInterval
 		}
-		if d.awaitReplicas(e, pause) {
+		if s.awaitReplicas(e, pause) {
 			return
 		}
 		retry = min(2*retry, wakeRetryMax)
@@ -140,93 +150,90 @@ func (d *Dispatcher) scaleUp(e *fleet.Entry) {
 
 // recordWake counts and logs a call of Provider.Wake. Repeated errors of the
 // same kind are logged once.
-func (d *Dispatcher) recordWake(err error, replicas int) {
-	d.mu.Lock()
+func (s *waker) recordWake(err error, replicas int) {
+	s.mu.Lock()
 	now := time.Now()
-	s := &d.wake
 	changed := !sameProviderError(err, s.loggedErr)
 	s.err = err
 	if err != nil {
 		s.loggedErr = err
 	}
-	if errors.Is(err, function.ErrOldPods) { // the start is still wanted, however long they take
+	if errors.Is(err, function.ErrOldPods) { // the start is still wanted, however long the old pods take
 		s.wantedUntil = now.Add(wakeWantedTime)
 	}
 	duration := now.Sub(s.start)
-	d.mu.Unlock()
+	s.mu.Unlock()
 
-	log := d.registry.cfg.Log.With("function", d.ref.String())
+	log := s.log.With("function", s.ref.String())
 	switch {
-	case d.registry.ctx.Err() != nil:
+	case s.ctx.Err() != nil:
 		return
 	case err == nil:
-		d.registry.metrics.wakes.WithLabelValues(d.name, "done").Inc()
-		d.registry.metrics.wakeScale.Observe(duration.Seconds())
+		s.metrics.wakes.WithLabelValues(s.ref.String(), "done").Inc()
+		s.metrics.wakeScale.Observe(duration.Seconds())
 		log.Info("woken", "replicas", replicas, "after", duration)
-		d.registry.cfg.Provider.Event(d.ref, function.Event{Reason: function.Woken,
+		s.provider.Event(s.ref, function.Event{Reason: function.Woken,
 			Message: fmt.Sprintf("scaled from zero: %d replicas requested", replicas)})
 	case errors.Is(err, function.ErrOldPods):
 		if changed {
 			log.Info("function starts when its old pods have ended", "cause", err)
-			d.registry.cfg.Provider.Event(d.ref, function.Event{Reason: "WaitingForOldPods", Message: fmt.Sprintf(
+			s.provider.Event(s.ref, function.Event{Reason: "WaitingForOldPods", Message: fmt.Sprintf(
 				"%v; the function starts afterwards, because its pods share a volume or its strategy is Recreate", err)})
 		}
 	default:
-		d.registry.metrics.wakes.WithLabelValues(d.name, "failed").Inc()
+		s.metrics.wakes.WithLabelValues(s.ref.String(), "failed").Inc()
 		if !changed {
 			return
 		}
 		log.Error("function not scaled from zero; trying again", "error", err, "remedy", remedy(err))
-		d.registry.cfg.Provider.Event(d.ref, function.Event{Warning: true, Reason: "NotWoken",
+		s.provider.Event(s.ref, function.Event{Warning: true, Reason: "NotWoken",
 			Message: fmt.Sprintf("requests are waiting, but the function could not be scaled from zero: %v; %s", err, remedy(err))})
 	}
 }
 
 // awaitReplicas waits until the function has replicas, but not longer than
 // timeout. It reports whether the wake is finished.
-func (d *Dispatcher) awaitReplicas(e *fleet.Entry, timeout time.Duration) (finished bool) {
+func (s *waker) awaitReplicas(e *fleet.Entry, timeout time.Duration) (finished bool) {
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	for {
 		changed := e.Changed()
-		if d.finishWake(e, false) {
+		if s.finishWake(e, false) {
 			return true
 		}
 		select {
 		case <-changed:
 		case <-timer.C:
-			return d.finishWake(e, true)
-		case <-d.registry.ctx.Done():
-			return d.finishWake(e, true)
+			return s.finishWake(e, true)
+		case <-s.ctx.Done():
+			return s.finishWake(e, true)
 		}
 	}
 }
 
 // finishWake ends the wake if the function has replicas, or is no longer needed
 // after the timeout. It reports whether it did.
-func (d *Dispatcher) finishWake(e *fleet.Entry, timedOut bool) (finished bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	unneeded := d.waitingRequests() == 0 && (d.wake.canceled || time.Now().After(d.wake.wantedUntil))
+func (s *waker) finishWake(e *fleet.Entry, timedOut bool) (finished bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	unneeded := s.waiting() == 0 && (s.canceled || time.Now().After(s.wantedUntil))
 	// With podStarted, the function had replicas and may be at zero again.
 	// After ErrOldPods, the fleet may still show the replicas of the old pods.
-	started := (d.wake.podStarted || e.Function().Replicas > 0) && !errors.Is(d.wake.err, function.ErrOldPods)
-	finished = started || e.Function().Spec.Stopped || e.Deleted() || d.registry.ctx.Err() != nil || timedOut && unneeded
+	started := (s.podStarted || e.Function().Replicas > 0) && !errors.Is(s.err, function.ErrOldPods)
+	finished = started || e.Function().Spec.Stopped || e.Deleted() || s.ctx.Err() != nil || timedOut && unneeded
 	if finished {
-		d.wake.active = false
-		if d.queued() > 0 {
-			d.triggerRecheck()
-		}
+		s.active = false
+		s.onFinish()
 	}
 	return finished
 }
 
 // observePodStarted records how long a wake took until a pod started. The caller
 // holds the lock.
-func (d *Dispatcher) observePodStarted(now time.Time) {
-	if s := &d.wake; !s.podStarted && !s.start.IsZero() {
+func (s *waker) observePodStarted(now time.Time) {
+	if !s.podStarted && !s.start.IsZero() {
 		s.podStarted, s.podStartedAt = true, now
-		d.registry.metrics.wakeStarted.Observe(now.Sub(s.start).Seconds())
+		s.metrics.wakeStarted.Observe(now.Sub(s.start).Seconds())
 	}
 }
 
@@ -240,7 +247,7 @@ func (d *Dispatcher) Responded(w *Waiter) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
-	if s := &d.wake; s.podStarted && !s.responded {
+	if s := &d.waker; s.podStarted && !s.responded {
 		s.responded = true
 		d.registry.metrics.wakeFirstByte.Observe(now.Sub(s.start).Seconds())
 	}
@@ -251,7 +258,7 @@ func (d *Dispatcher) Responded(w *Waiter) {
 func (d *Dispatcher) WaitedForWake(w *Waiter, start time.Time) (podStarted time.Time, waited bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	s := &d.wake
+	s := &d.waker
 	switch {
 	case !w.coldStart || s.start.IsZero():
 		return time.Time{}, false

@@ -108,7 +108,7 @@ func TestWakeOnce(t *testing.T) {
 		}
 		synctest.Wait()
 		checkIdle(t, reg.For(e))
-		if reg.For(e).wake.active {
+		if reg.For(e).waker.active {
 			t.Error("scaleUp still runs")
 		}
 	})
@@ -356,7 +356,7 @@ func BenchmarkWake(b *testing.B) {
 				d := reg.For(f.Get(fleettest.RefOf(name)))
 				for active := true; active; { // the previous wake
 					d.mu.Lock()
-					active = d.wake.active
+					active = d.waker.active
 					d.mu.Unlock()
 				}
 				f.Put(fleettest.NewFunction(name, 0, 0))

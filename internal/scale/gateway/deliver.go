@@ -37,7 +37,7 @@ func (g *Gateway) HasShare(e *fleet.Entry) bool { return g.dispatch.HasShare(e) 
 func (g *Gateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, placed func(bool)) queue.Answer {
 	rec := &responseRecorder{limit: limit, header: http.Header{}}
 	inv := g.newInvocation(rec, r, e, r.RequestURI)
-	inv.waiter.Async, inv.waiter.OnPlaced = true, placed
+	inv.waiter.Kind, inv.waiter.OnPlaced = dispatch.KindCall, placed
 	inv.request.MaxBody = 0 // checked when the call was submitted
 	if at := r.Header.Get(contract.HeaderStartTime); at != "" {
 		inv.startTime = at

@@ -98,7 +98,7 @@ func ResponseFor(w http.ResponseWriter, err error) *ErrorResponse {
 // fail ends the request with the response for an error.
 func (inv *invocation) fail(err error) {
 	switch e := ResponseFor(inv.w, err); {
-	case inv.isStandIn(err) && inv.waiter.Monitor:
+	case inv.isStandIn(err) && inv.isMonitor():
 		inv.answerMonitor(err)
 	case inv.isStandIn(err):
 		inv.writeStartingPage()
@@ -116,7 +116,7 @@ func (inv *invocation) fail(err error) {
 
 // isStandIn reports whether an error leads to the answer for a monitor or to the starting page.
 func (inv *invocation) isStandIn(err error) bool {
-	if e, ok := errors.AsType[*dispatch.Error](err); ok && inv.waiter.Impatient {
+	if e, ok := errors.AsType[*dispatch.Error](err); ok && inv.waiter.Kind == dispatch.KindPage {
 		return e.Reason == dispatch.ReasonNotWoken || e.Reason == dispatch.ReasonNotStarted || e.Reason == dispatch.ReasonDependency
 	}
 	return errors.Is(err, dispatch.ErrAtZero) || errors.Is(err, dispatch.ErrStarting)
@@ -131,7 +131,7 @@ func (inv *invocation) abort() {
 }
 
 func (inv *invocation) writeError(e *ErrorResponse) {
-	if !inv.waiter.Monitor {
+	if !inv.isMonitor() {
 		inv.g.RecordError(inv.dispatcher.Ref(), e)
 	} else if inv.metStoppingPod(e) {
 		inv.answerMonitor(dispatch.ErrAtZero)

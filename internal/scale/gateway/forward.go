@@ -116,10 +116,13 @@ func (g *Gateway) newInvocation(w http.ResponseWriter, r *http.Request, e *fleet
 func (inv *invocation) serve() {
 	inv.startTrace()
 	defer inv.finish()
-	if fn := inv.entry.Function(); !inv.waiter.Async {
-		inv.waiter.Request = inv
-		inv.waiter.Monitor = isMonitor(inv.r, inv.request.Path, fn)
-		inv.waiter.Impatient = fn.Spec.StartingPage && !inv.waiter.Monitor && isNavigation(inv.r)
+	inv.waiter.Request = inv
+	switch fn := inv.entry.Function(); {
+	case inv.isAsync(): // Deliver has set the kind
+	case isMonitor(inv.r, inv.request.Path, fn):
+		inv.waiter.Kind = dispatch.KindMonitor
+	case fn.Spec.StartingPage && isNavigation(inv.r):
+		inv.waiter.Kind = dispatch.KindPage
 	}
 	inv.callID = clientCallID(inv.r)
 	if inv.callID == "" {
@@ -134,6 +137,10 @@ func (inv *invocation) serve() {
 	inv.forward()
 }
 
+func (inv *invocation) isAsync() bool { return inv.waiter.Kind == dispatch.KindCall }
+
+func (inv *invocation) isMonitor() bool { return inv.waiter.Kind == dispatch.KindMonitor }
+
 // IsIn is for dispatch.Waiter.Request.
 func (inv *invocation) IsIn(list light.List) bool { return list.Has(inv.r, inv.request.Path) }
 
@@ -141,7 +148,7 @@ func (inv *invocation) IsIn(list light.List) bool { return list.Has(inv.r, inv.r
 // and a body that fits into memory is read before it gets a slot. So a slow client neither
 // occupies a slot nor scales the function up.
 func (inv *invocation) awaitEndpoint() error {
-	if inv.g.transfers.full() && !inv.waiter.Async {
+	if inv.g.transfers.full() && !inv.isAsync() {
 		return errNoMemory()
 	}
 	if err := httpserver.AwaitBody(inv.w); err != nil {
@@ -149,14 +156,14 @@ func (inv *invocation) awaitEndpoint() error {
 	}
 	d := inv.dispatcher
 	// The body of an asynchronous call is in memory already.
-	bodyRead := inv.waiter.Async || inv.r.ContentLength == 0 || inv.r.Body == nil || inv.r.Body == http.NoBody
+	bodyRead := inv.isAsync() || inv.r.ContentLength == 0 || inv.r.Body == nil || inv.r.Body == http.NoBody
 	if !bodyRead && httpserver.BodyReceived(inv.w) {
 		bodyRead = inv.request.BufferBody(time.Time{}) == nil // the call below returns the error again
 	}
 	if err := d.Admit(&inv.waiter, bodyRead); err != nil || inv.waiter.HasSlot() {
 		return err
 	}
-	if inv.entry.Function().Observed && !inv.waiter.Async && (proxy.IsUpgrade(inv.r) || isEventSource(inv.r)) {
+	if inv.entry.Function().Observed && !inv.isAsync() && (proxy.IsUpgrade(inv.r) || isEventSource(inv.r)) {
 		d.WillConnect(&inv.waiter)
 	}
 	if err := inv.request.BufferBody(inv.waiter.Deadline()); err != nil {
@@ -227,7 +234,7 @@ func (inv *invocation) prepareAttempt() {
 // because a ResponseWriter may panic.
 func (inv *invocation) attempt() (err error) {
 	result := dispatch.ResultHandled
-	if inv.waiter.Async {
+	if inv.isAsync() {
 		start := time.Now()
 		defer func() { inv.attemptTime = time.Since(start) }()
 	}
@@ -293,7 +300,7 @@ func (inv *invocation) resultOf(err *proxy.AttemptError) dispatch.Result {
 // request. The client does not get such a response.
 func (inv *invocation) acceptResponse(status int, h proxy.ResponseHeader) bool {
 	inv.dispatcher.Responded(&inv.waiter)
-	if inv.waiter.Monitor && status >= http.StatusInternalServerError && inv.dispatcher.AtZero() {
+	if inv.isMonitor() && status >= http.StatusInternalServerError && inv.dispatcher.AtZero() {
 		inv.rejectReason, inv.interrupted = contract.RejectDraining, false // a program may fail its checks while it stops
 		return false
 	}
@@ -305,7 +312,7 @@ func (inv *invocation) acceptResponse(status int, h proxy.ResponseHeader) bool {
 		return true
 	}
 	inv.rejectReason = h.Get(contract.HeaderReject)
-	inv.interrupted = h.Get(contract.HeaderInterrupted) != "" && !inv.waiter.Async && !inv.retried && proxy.Idempotent(inv.r.Method)
+	inv.interrupted = h.Get(contract.HeaderInterrupted) != "" && !inv.isAsync() && !inv.retried && proxy.Idempotent(inv.r.Method)
 	return inv.rejectReason == "" && !inv.interrupted
 }
 
@@ -364,7 +371,7 @@ func (inv *invocation) finish() {
 		status = contract.StatusClientClosed
 	}
 	switch {
-	case inv.waiter.Monitor:
+	case inv.isMonitor():
 		inv.g.metrics.monitors.WithLabelValues(inv.dispatcher.Name(), inv.monitorResult()).Inc()
 	case inv.standIn:
 		inv.g.metrics.startingPages.WithLabelValues(inv.dispatcher.Name()).Inc()
@@ -373,7 +380,7 @@ func (inv *invocation) finish() {
 		inv.g.metrics.observe(inv.dispatcher.Name(), status, duration)
 	default:
 		inv.g.metrics.observe(inv.dispatcher.Name(), status, duration)
-		inv.dispatcher.Done(!inv.waiter.Async && (inv.rejectionForwarded || inv.errorResponse != nil && status == http.StatusServiceUnavailable))
+		inv.dispatcher.Done(!inv.isAsync() && (inv.rejectionForwarded || inv.errorResponse != nil && status == http.StatusServiceUnavailable))
 	}
 	inv.countOutcome(inv.start.Add(duration))
 	inv.observeWaits()

@@ -11,7 +11,7 @@ import (
 // fwatchdog gets only gRPC calls in this way. HTTP/1.1 is faster, and fwatchdog translates it for
 // a handler that needs HTTP/2.
 func (inv *invocation) mayUseHTTP2() bool {
-	return inv.r.ProtoMajor == 2 && !inv.waiter.Async && (!inv.request.Watchdog || grpccall.Is(inv.r))
+	return inv.r.ProtoMajor == 2 && !inv.isAsync() && (!inv.request.Watchdog || grpccall.Is(inv.r))
 }
 
 // countedStatus returns the status of a response for log and metrics. fwatchdog rejects a gRPC

@@ -29,7 +29,7 @@ func errNoMemory() *ErrorResponse {
 // reserve is Request.OnTransfer. A request counts with the largest size that it has reported.
 func (inv *invocation) reserve(size int64) error {
 	t := &inv.g.transfers
-	if inv.waiter.Async { // the bodies of a call are in memory, and have limits of their own
+	if inv.isAsync() { // the bodies of a call are in memory, and have limits of their own
 		return nil
 	}
 	for held := inv.reserved.Load(); size > held; held = inv.reserved.Load() {

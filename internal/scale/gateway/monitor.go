@@ -57,9 +57,9 @@ func exemptsProbes(fn *function.Function) bool {
 // both programs count the same requests.
 func (inv *invocation) markMonitor() {
 	switch {
-	case inv.waiter.Monitor && (inv.request.Watchdog || inv.request.MaybeWatchdog):
+	case inv.isMonitor() && (inv.request.Watchdog || inv.request.MaybeWatchdog):
 		inv.request.Header.Set(contract.HeaderMonitor, "1")
-	case inv.waiter.Monitor || inv.r.Header[contract.HeaderMonitor] != nil:
+	case inv.isMonitor() || inv.r.Header[contract.HeaderMonitor] != nil:
 		inv.request.Header.Set(contract.HeaderMonitor, "")
 	}
 }

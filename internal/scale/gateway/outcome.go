@@ -14,9 +14,9 @@ import (
 // countOutcome counts a request that has ended, for the share of failed requests.
 func (inv *invocation) countOutcome(now time.Time) {
 	switch {
-	case inv.waiter.Monitor:
+	case inv.isMonitor():
 	case inv.standIn && inv.dispatcher.Start().Failure == "": // the browser is still waiting
-	case inv.waiter.Async && !inv.reachedHandler(): // the queue counts no attempt either
+	case inv.isAsync() && !inv.reachedHandler(): // the queue counts no attempt either
 	default:
 		inv.dispatcher.CountOutcome(now, inv.hasFailed())
 	}
@@ -30,7 +30,7 @@ func (inv *invocation) reachedHandler() bool {
 
 // hasFailed reports whether the function or weir has failed to serve the request. A client's mistake is no failure.
 func (inv *invocation) hasFailed() bool {
-	if inv.status == contract.StatusClientClosed && inv.waiter.Async {
+	if inv.status == contract.StatusClientClosed && inv.isAsync() {
 		return errors.Is(context.Cause(inv.r.Context()), context.DeadlineExceeded)
 	}
 	if inv.status == http.StatusOK && grpccall.Is(inv.r) {

@@ -15,7 +15,7 @@ import (
 // tryAgain decides whether a request is sent again after a failed attempt, and
 // waits for the next endpoint if so. Otherwise it ends the request.
 func (inv *invocation) tryAgain(failed *proxy.AttemptError) bool {
-	if inv.waiter.Monitor && (failed.Stage == proxy.NotSent || failed.Stage == proxy.Rejected || failed.Stage == proxy.Sent) && inv.dispatcher.AtZero() {
+	if inv.isMonitor() && (failed.Stage == proxy.NotSent || failed.Stage == proxy.Rejected || failed.Stage == proxy.Sent) && inv.dispatcher.AtZero() {
 		inv.answerMonitor(dispatch.ErrAtZero)
 		return false
 	}
@@ -52,7 +52,7 @@ func (inv *invocation) tryAgain(failed *proxy.AttemptError) bool {
 		if s := failed.Response.Status; s == http.StatusTooManyRequests || s == http.StatusServiceUnavailable {
 			inv.podWasFull = true
 		}
-		if failed.Final || inv.rejectReason == contract.RejectRoom { // the request has waited for room in the replica already
+		if failed.Final || inv.rejectReason == contract.RejectRoom { // the request has already waited in the replica for room
 			inv.forwardRejection(failed)
 			return false
 		}
@@ -123,7 +123,7 @@ func (inv *invocation) forwardRejection(failed *proxy.AttemptError) {
 func (inv *invocation) retry(failed *proxy.AttemptError) bool {
 	reason := ""
 	switch {
-	case inv.waiter.Async:
+	case inv.isAsync():
 		reason = "this counts as one attempt" // the queue retries
 	case failed.Final:
 		reason = "the request cannot be sent again"

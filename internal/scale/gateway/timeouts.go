@@ -15,9 +15,9 @@ import (
 func (inv *invocation) setAsyncTime() {
 	h, limit := &inv.request.Header, inv.g.cfg.AsyncMaxTime
 	switch {
-	case inv.waiter.Async && limit > 0 && (inv.request.Watchdog || inv.request.MaybeWatchdog):
+	case inv.isAsync() && limit > 0 && (inv.request.Watchdog || inv.request.MaybeWatchdog):
 		h.Set(contract.HeaderAsyncTime, limit.String())
-	case inv.waiter.Async || inv.r.Header[contract.HeaderAsyncTime] != nil:
+	case inv.isAsync() || inv.r.Header[contract.HeaderAsyncTime] != nil:
 		h.Set(contract.HeaderAsyncTime, "")
 	}
 }

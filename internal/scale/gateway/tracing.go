@@ -60,7 +60,7 @@ func (inv *invocation) startTrace() {
 		return
 	}
 	operation, kind := "request", trace.SpanKindServer
-	if inv.waiter.Async {
+	if inv.isAsync() {
 		operation, kind = "deliver", trace.SpanKindConsumer
 	}
 	inv.trace, _ = inv.g.startSpan(inv.r, operation, inv.dispatcher.Name(), kind)

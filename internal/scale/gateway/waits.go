@@ -30,7 +30,7 @@ func (inv *invocation) waitsAttr() slog.Attr {
 }
 
 func (inv *invocation) observeWaits() {
-	if inv.waiter.Monitor {
+	if inv.isMonitor() {
 		return
 	}
 	for cause, d := range inv.waiter.Waits {

@@ -1,7 +1,6 @@
 package dispatch
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/weir-run/weir/internal/scale/fleet"
@@ -45,7 +44,7 @@ func (d *Dispatcher) watch() {
 }
 
 // serveQueue assigns free slots, and rejects requests that have waited too long. more
-// reports whether requests are still queued. In that case it must be called again
+// reports whether requests are still queued. In that case serveQueue must be called again
 // when next has passed, or when dependencyChanged is closed, which may be nil.
 func (d *Dispatcher) serveQueue(e *fleet.Entry) (next time.Duration, dependencyChanged <-chan struct{}, more bool) {
 	d.mu.Lock()
@@ -53,39 +52,36 @@ func (d *Dispatcher) serveQueue(e *fleet.Entry) (next time.Duration, dependencyC
 	now := time.Now()
 	d.dismissMonitors(e, now)
 	d.assignLight(e, now)
-	d.assignAll(e, now)
-	if d.queued() == 0 {
+	for d.serveNext(e, now) {
+	}
+	if d.queues.len() == 0 {
 		d.watching = false
 		return 0, nil, false
 	}
-	d.waitClock.set(d.waitCause(e), now)
-	if d.waitingRequests() > 0 { // not only monitors
-		d.startWake(e, now)
+	d.queues.clock.set(causeOfWait(e, d.dependencies.awaiting()), now)
+	if d.counts.waitingRequests() > 0 { // not only monitors
+		d.waker.startWake(e, now)
 	}
 	next = d.endpoints.recheckAfter
-	if d.light.queued > 0 {
+	if d.queues.listed > 0 {
 		next = min(next, lightPause)
 	}
-	for _, q := range []*waitList{&d.queue, &d.asyncQueue} {
-		if q.n > 0 && d.timeLeft(q.head, e, now) > 0 {
-			next = min(next, d.timeLeft(q.head, e, now))
+	for w := range d.queues.heads {
+		if left := d.policy.timeLeft(w, e, now); left > 0 {
+			next = min(next, left)
 		}
 	}
 	return max(next, time.Millisecond), d.dependencies.changed, true
 }
 
-// assignAll assigns all free slots, in the order of the queues.
-func (d *Dispatcher) assignAll(e *fleet.Entry, now time.Time) {
-	for {
-		first, second := d.firstWaiters()
-		switch {
-		case first == nil:
-			return
-		case d.serveFirst(first, e, now):
-		case second == nil || !d.serveFirst(second, e, now):
-			return
+// serveNext ends the wait of one request, in the order of the queues. It returns false if all must go on waiting.
+func (d *Dispatcher) serveNext(e *fleet.Entry, now time.Time) bool {
+	for w := range d.queues.heads {
+		if d.serveFirst(w, e, now) {
+			return true
 		}
 	}
+	return false
 }
 
 // serveFirst ends the wait of the first request of a queue if there is a free
@@ -97,29 +93,29 @@ func (d *Dispatcher) serveFirst(w *Waiter, e *fleet.Entry, now time.Time) (done 
 	case e.Deleted() && d.entry.Load() == e:
 		d.failQueued(w, deletedError(d.ref), now)
 	default:
-		if err := d.checkStopped(e); err != nil {
+		if err := d.policy.checkStopped(e); err != nil {
 			d.failQueued(w, err, now)
 			return true
 		}
-		p := d.selectEndpoint(e, now, d.classOf(w))
+		p := d.endpoints.choose(e, now, d.queues.classOf(w))
 		d.noteStart(w, e, now)
 		switch {
 		case p != nil:
-			d.assignQueued(d.whoseTurn(w, now), p, now)
-		case w.Monitor && !isRunning(e):
-			d.failQueued(w, d.withoutPod(e, now), now)
-		case d.mustHandBack(w, e, now):
+			d.assignQueued(d.queues.whoseTurn(w, now), p, now)
+		case w.Kind == KindMonitor && !isRunning(e):
+			d.failQueued(w, d.policy.withoutPod(e, now), now)
+		case d.endpoints.mustHandBack(w, e, now):
 			d.failQueued(w, functionError(d.ref, ReasonShare, "other instances of weir may have free slots in its replicas"), now)
-		case w.Async && w.pod == nil && e.StartedPods() > 0:
+		case w.Kind == KindCall && w.pod == nil && e.StartedPods() > 0:
 			return false // no pod has rejected the call, so the hold timeout does not apply
-		case d.timeLeft(w, e, now) <= 0:
+		case d.policy.timeLeft(w, e, now) <= 0:
 			if !d.overflow(w, e, now) {
-				d.failQueued(w, d.timeoutError(e), now)
+				d.failQueued(w, d.policy.timeoutError(e, d.endpoints.anyStarted), now)
 			}
-		case w.Async:
+		case w.Kind == KindCall:
 			return false // no client waits, and the call runs as soon as a failing function is fixed
 		default:
-			err := d.checkFailing(e, now)
+			err := d.policy.checkFailing(e, d.counts.lastHandled, now)
 			if err == nil {
 				return false
 			}
@@ -133,27 +129,8 @@ func (d *Dispatcher) serveFirst(w *Waiter, e *fleet.Entry, now time.Time) (done 
 func (d *Dispatcher) noteStart(w *Waiter, e *fleet.Entry, now time.Time) {
 	// With 0 replicas the started pod is one that has not stopped yet.
 	if w.coldStart && d.endpoints.anyStarted && e.Function().Replicas > 0 {
-		d.observePodStarted(now)
+		d.waker.observePodStarted(now)
 	}
-}
-
-// holdTime returns how long the function's requests wait for a slot.
-func (d *Dispatcher) holdTime(e *fleet.Entry) time.Duration {
-	return cmp.Or(e.Function().Spec.HoldTimeout, d.registry.cfg.HoldTime)
-}
-
-// timeLeft returns how much longer a queued request may wait. It uses the present hold time, so that
-// requests time out in the order of their queue even if the setting changes.
-func (d *Dispatcher) timeLeft(w *Waiter, e *fleet.Entry, now time.Time) time.Duration {
-	return d.holdTimeLeft(e, w.arrived, now)
-}
-
-// holdTimeLeft returns the rest of a hold time that has begun at start, or at Function.HoldFrom if that is later.
-func (d *Dispatcher) holdTimeLeft(e *fleet.Entry, start, now time.Time) time.Duration {
-	for _, other := range d.awaitedDependencies(e) {
-		start = latest(start, other.HoldFrom)
-	}
-	return d.holdTime(e) - min(now.Sub(start), now.Sub(e.Function().HoldFrom))
 }
 
 // triggerRecheck makes watch look for free slots now.
@@ -161,5 +138,12 @@ func (d *Dispatcher) triggerRecheck() {
 	select {
 	case d.recheck <- struct{}{}:
 	default:
+	}
+}
+
+// recheckIfQueued is triggerRecheck if requests are queued. The caller holds the lock.
+func (d *Dispatcher) recheckIfQueued() {
+	if d.queues.len() > 0 {
+		d.triggerRecheck()
 	}
 }

@@ -26,7 +26,7 @@ func TestClientsGoFirst(t *testing.T) {
 			var order []string
 			for _, name := range []string{"call 1", "call 2", "call 3", "client 1", "client 2"} {
 				go func() {
-					r := &testRequest{d: d, Waiter: Waiter{Async: name[1] == 'a'}}
+					r := &testRequest{d: d, Waiter: Waiter{Kind: callIf(name[1] == 'a')}}
 					if err := r.acquire(t.Context()); err != nil {
 						t.Error(err)
 						return
@@ -67,7 +67,7 @@ func TestBacklogUnderClientLoad(t *testing.T) {
 			send := func(async bool, takes time.Duration, count *atomic.Int64) {
 				for ctx.Err() == nil {
 					// A call that was handed back returns, as from the queue.
-					if r := (&testRequest{d: d, Waiter: Waiter{Async: async}}); r.acquire(ctx) == nil {
+					if r := (&testRequest{d: d, Waiter: Waiter{Kind: callIf(async)}}); r.acquire(ctx) == nil {
 						count.Add(1)
 						time.Sleep(takes)
 						r.release(ResultHandled)
@@ -119,7 +119,7 @@ func TestBacklogWithOneSlot(t *testing.T) {
 		order := ""
 		for _, kind := range "AAA" + "cccccccccccccccccccc" {
 			go func() {
-				if r := (&testRequest{d: d, Waiter: Waiter{Async: kind == 'A'}}); r.acquire(t.Context()) == nil {
+				if r := (&testRequest{d: d, Waiter: Waiter{Kind: callIf(kind == 'A')}}); r.acquire(t.Context()) == nil {
 					order += string(kind)
 					r.release(ResultHandled)
 				}

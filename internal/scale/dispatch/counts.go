@@ -1,0 +1,110 @@
+package dispatch
+
+import (
+	"time"
+
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// state is how a request is counted at present.
+type state int
+
+const (
+	uncounted state = iota
+	waitsForSlot
+	waitsAsLight   // expected to need no slot
+	waitsToConnect // expected to become a Connection
+	runsInSlot
+	runsAsLight
+)
+
+func (s state) waits() bool { return s == waitsForSlot || s == waitsAsLight || s == waitsToConnect }
+
+// counts has the numbers of one function's requests. The dispatcher's lock guards it.
+type counts struct {
+	// running requests are at a pod, waiting ones are not: they are queued, or their body is being read.
+	// Monitors, light requests and Connections are no load, and are counted apart.
+	running, waiting meter
+	monitors         struct{ running, waiting int }
+	light            struct {
+		total            uint64 // of listed requests
+		running, waiting int
+	}
+	connections map[*Connection]struct{}
+	connecting  int // requests that wait to become Connections; together they add 1 to waiting
+
+	requests                           uint64 // total, without monitors
+	lastStart, lastEnd, lastDisconnect time.Time
+	lastHandled                        time.Time // the end of the last attempt that a handler received
+}
+
+// move changes the state of a request, and the numbers with it.
+func (c *counts) move(w *Waiter, to state, now time.Time) {
+	c.add(w, -1, now)
+	w.state = to
+	c.add(w, 1, now)
+}
+
+func (c *counts) add(w *Waiter, n int, now time.Time) {
+	switch {
+	case w.state == uncounted:
+	case w.Kind == KindMonitor && w.state.waits():
+		c.monitors.waiting += n
+	case w.Kind == KindMonitor:
+		c.monitors.running += n
+	case w.state == runsInSlot:
+		c.running.add(n, now)
+	case w.state == runsAsLight:
+		c.light.running += n
+	case w.state == waitsForSlot:
+		c.waiting.add(n, now)
+	case w.state == waitsAsLight:
+		c.light.waiting += n
+	case w.state == waitsToConnect:
+		c.waiting.add(min(1, c.connecting+n)-min(1, c.connecting), now)
+		c.connecting += n
+	}
+}
+
+// waitingRequests returns how many requests wait, without monitors.
+func (c *counts) waitingRequests() int { return c.waiting.n + c.light.waiting + max(0, c.connecting-1) }
+
+// held returns how many requests wait, including monitors.
+func (c *counts) held() int { return c.waitingRequests() + c.monitors.waiting }
+
+// inProgress returns the number of requests and Connections, without monitors.
+func (c *counts) inProgress() int {
+	return c.running.n + c.light.running + c.waitingRequests() + len(c.connections)
+}
+
+// addLight shows the listed requests as one open request, unless others keep the function awake.
+func (c *counts) addLight(demand *fleet.Demand) {
+	demand.Light = c.light.total
+	switch {
+	case demand.Running > 0:
+	case c.light.running > 0:
+		demand.Running, demand.OnlyLight = 1, demand.Waiting == 0
+	case c.light.waiting > 0 && demand.Waiting == 0:
+		demand.Waiting, demand.OnlyLight = 1, true
+	}
+}
+
+// meter counts requests in progress, and integrates the count over time.
+type meter struct {
+	n        int
+	integral float64   // in seconds, until updated
+	updated  time.Time // when n changed last
+}
+
+func (m *meter) add(n int, now time.Time) {
+	m.integral, m.updated = m.seconds(now), now
+	m.n += n
+}
+
+// seconds returns the integral until now.
+func (m *meter) seconds(now time.Time) float64 {
+	if m.n == 0 {
+		return m.integral
+	}
+	return m.integral + float64(m.n)*max(0, now.Sub(m.updated).Seconds())
+}

@@ -1,0 +1,156 @@
+package dispatch
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// restartTime is how long requests still wait for a failing function after it has handled one. If
+// only some requests crash it, it serves the others after a restart, which Kubernetes delays by 10 s.
+const restartTime = 15 * time.Second
+
+// waitPolicy decides how long the requests of one function may wait, and returns the error if waiting is pointless.
+// It changes nothing. Its callers hold the dispatcher's lock.
+type waitPolicy struct {
+	ref          function.Ref
+	defaultHold  time.Duration
+	dependencies *dependencies
+	waker        *waker
+}
+
+// holdTime returns how long the function's requests wait for a slot.
+func (p *waitPolicy) holdTime(e *fleet.Entry) time.Duration {
+	return cmp.Or(e.Function().Spec.HoldTimeout, p.defaultHold)
+}
+
+// timeLeft returns how much longer a queued request may wait. It uses the present hold time, so that
+// requests time out in the order of their queue even if the setting changes.
+func (p *waitPolicy) timeLeft(w *Waiter, e *fleet.Entry, now time.Time) time.Duration {
+	return p.holdTimeLeft(e, w.arrived, now)
+}
+
+// holdTimeLeft returns the rest of a hold time that has begun at start, or at Function.HoldFrom if that is later.
+func (p *waitPolicy) holdTimeLeft(e *fleet.Entry, start, now time.Time) time.Duration {
+	for _, other := range p.dependencies.awaited(e) {
+		start = latest(start, other.Function().HoldFrom)
+	}
+	return p.holdTime(e) - min(now.Sub(start), now.Sub(e.Function().HoldFrom))
+}
+
+// timeoutError returns why a request got no slot within the hold time.
+func (p *waitPolicy) timeoutError(e *fleet.Entry, anyStarted bool) error {
+	fn, hold := e.Function(), p.holdTime(e)
+	switch err := p.waker.err; {
+	case fn.Replicas == 0 && !fn.Fixed && err != nil:
+		return functionError(p.ref, ReasonNotWoken, "not scaled from zero within %s: %s; %s", hold, publicReason(err), remedy(err))
+	case !anyStarted && fn.Fixed:
+		return functionError(p.ref, ReasonNotStarted, "no response from its address within %s; see /system/function/%s", hold, p.ref)
+	case !anyStarted:
+		why := triedPort(e) + "; see the log of the replicas"
+		if reason := e.StartReason(); reason != "" {
+			why = fmt.Sprintf(": %s; see /system/function/%s", reason, p.ref)
+		}
+		return functionError(p.ref, ReasonNotStarted, "no replica started within %s (%d of %d exist)%s", hold, len(e.Pods()), fn.Replicas, why)
+	case p.dependencies.awaiting():
+		return functionError(p.ref, ReasonDependency, "its dependency %s did not start within %s", p.dependencies.pending, hold)
+	}
+	return functionError(p.ref, ReasonFull, "no free slot in its replicas (%d started) within %s", e.StartedPods(), hold)
+}
+
+// checkStopped returns an error if the owner has stopped the function, or a dependency that it needs to start.
+func (p *waitPolicy) checkStopped(e *fleet.Entry) error {
+	if e.Function().Spec.Stopped {
+		return StoppedError(p.ref)
+	}
+	return p.stoppedAmong(p.dependencies.awaited(e))
+}
+
+// stoppedAmong returns an error if one of the dependencies is stopped.
+func (p *waitPolicy) stoppedAmong(dependencies []*fleet.Entry) error {
+	for _, other := range dependencies {
+		if fn := other.Function(); fn.Spec.Stopped {
+			return functionError(p.ref, ReasonStopped, "its dependency %s was stopped by its owner (weir/stopped)", fn.Ref)
+		}
+	}
+	return nil
+}
+
+// checkFailing returns an error if it is pointless for a client to wait, because the function, or a dependency
+// that it needs to start, gets no room from the local provider, keeps crashing or has no image.
+func (p *waitPolicy) checkFailing(e *fleet.Entry, lastHandled, now time.Time) error {
+	if text := e.Function().NoRoom; text != "" {
+		return functionError(p.ref, ReasonRoom, "%s", text)
+	}
+	for _, other := range p.dependencies.awaited(e) {
+		if fn := other.Function(); fn.NoRoom != "" {
+			return functionError(p.ref, ReasonRoom, "its dependency %s: %s", fn.Ref, fn.NoRoom)
+		}
+	}
+	if p.dependencies.allStarted || now.Sub(lastHandled) < restartTime {
+		return nil
+	}
+	return p.startFailure(e)
+}
+
+// startFailure returns an error if the function, or one that it depends on, cannot start.
+func (p *waitPolicy) startFailure(e *fleet.Entry) error {
+	if failure := failureOf(e); failure != "" {
+		return functionError(p.ref, ReasonNotStarted, "it cannot start: %s; see /system/function/%s", failure, p.ref)
+	}
+	if ref, failure := p.dependencies.failing(e); failure != "" {
+		return functionError(p.ref, ReasonDependency, "its dependency %s cannot start: %s; see /system/function/%s", ref, failure, ref)
+	}
+	return nil
+}
+
+// failureOf is Function.Failure, unless a pod has started: probes may find that before the provider.
+func failureOf(e *fleet.Entry) string {
+	if failure := e.Function().Failure(); failure != "" && e.StartedPods() == 0 {
+		return failure
+	}
+	return ""
+}
+
+// withoutPod returns the state of a function without a running pod: ErrAtZero or ErrStarting if a request can
+// expect a response, otherwise an *Error.
+func (p *waitPolicy) withoutPod(e *fleet.Entry, now time.Time) error {
+	fn := e.Function()
+	switch {
+	case e.Deleted():
+		return deletedError(p.ref)
+	case fn.Spec.Stopped:
+		return StoppedError(p.ref)
+	}
+	if err := cmp.Or(p.stoppedAmong(p.dependencies.of(e)), p.startFailure(e)); err != nil {
+		return err
+	}
+	switch {
+	case atZero(e) && p.waker.active && p.waker.err != nil:
+		return functionError(p.ref, ReasonNotWoken, "not scaled from zero: %s", publicReason(p.waker.err))
+	case atZero(e):
+		return ErrAtZero
+	case fn.Fixed || !p.mayStart(e, now):
+		return functionError(p.ref, ReasonNotStarted, "%s; see /system/function/%s", cmp.Or(e.StartReason(), "no replica is ready"), p.ref)
+	}
+	return ErrStarting
+}
+
+// mayStart reports whether a start looks normal: a pod has not crashed and is younger than the hold
+// time, or nothing prevents the creation of pods.
+func (p *waitPolicy) mayStart(e *fleet.Entry, now time.Time) bool {
+	normal := e.Function().Reason == ""
+	for _, pod := range e.Pods() {
+		if pod.State() == fleet.Stopping {
+			continue
+		}
+		if info := pod.Info(); info.LastExit == "" && (info.Created.IsZero() || p.holdTimeLeft(e, info.Created, now) > 0) {
+			return true
+		}
+		normal = false
+	}
+	return normal
+}

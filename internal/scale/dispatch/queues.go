@@ -1,0 +1,196 @@
+package dispatch
+
+import (
+	"time"
+
+	"github.com/weir-run/weir/internal/base/light"
+	"github.com/weir-run/weir/internal/base/overload"
+)
+
+// Clients get a free slot before asynchronous calls, because a client waits for its response. So that
+// calls also run under constant load, one in callShare slots goes to a call, as long as calls have less
+// than that part of the busy slots. Without the second condition, long calls would collect all slots.
+const callShare = 10
+
+// class says which slots a request may take.
+type class int
+
+const (
+	// classClient takes any slot, and may wait in a pod.
+	classClient class = iota
+	// classCall takes a slot only while the pod has fewer requests than this gateway's own share.
+	classCall
+	// classDueCall is a call whose turn has come. It takes what a client would, since clients may keep a
+	// pod's queue filled, but calls together never exceed this gateway's own share.
+	classDueCall
+	// classMonitor takes any slot, but does not wait in a pod, or for dependencies.
+	classMonitor
+)
+
+// queues holds the requests of one function that wait for a slot, and alone decides which is next. It knows no pods.
+// Both lists stay in order of arrival even under overload, so that requests time out at their heads. The dispatcher's
+// lock guards it.
+type queues struct {
+	running *meter // the function's busy slots; only read
+
+	clients, calls waitList       // clients includes monitors
+	order          overload.Order // of clients
+	lastTicket     uint64
+	clientsSince   time.Time // when clients was last empty
+	clock          waitClock
+	// runningCalls is how many calls have a slot. overtaken is how many other requests have got a slot
+	// while calls were queued, since the last call got one.
+	runningCalls, overtaken int
+	// listed is how many queued requests match lightList.
+	lightList *light.List
+	listed    int
+}
+
+func (q *queues) len() int { return q.clients.len() + q.calls.len() }
+
+func (q *queues) listOf(w *Waiter) *waitList {
+	if w.Kind == KindCall {
+		return &q.calls
+	}
+	return &q.clients
+}
+
+// nextTicket returns the position of a new request in the order of arrival.
+func (q *queues) nextTicket() uint64 {
+	q.lastTicket++
+	return q.lastTicket
+}
+
+// add queues a request, and reports whether it is the oldest of its list. cause applies only if no request is queued yet.
+func (q *queues) add(w *Waiter, cause waitCause, now time.Time) (oldest bool) {
+	if q.len() == 0 {
+		q.clock = waitClock{cause: cause, since: now}
+	}
+	if q.clients.len() == 0 {
+		q.clientsSince = now
+	}
+	if w.listed {
+		q.listed++
+	}
+	q.clock.addTo(w, -1, now)
+	q.listOf(w).insert(w)
+	return q.listOf(w).oldest() == w
+}
+
+func (q *queues) remove(w *Waiter, now time.Time) {
+	if w.listed {
+		q.listed--
+	}
+	q.clock.addTo(w, 1, now)
+	q.listOf(w).remove(w)
+}
+
+// setLightList marks the queued requests that match a list, and reports whether the list is new.
+func (q *queues) setLightList(list *light.List) (changed bool) {
+	if list == q.lightList {
+		return false
+	}
+	q.lightList, q.listed = list, 0
+	for w := range q.clients.all {
+		w.listed = w.isIn(list)
+		if w.listed {
+			q.listed++
+		}
+	}
+	return true
+}
+
+// clientsQueuedFor returns how long the clients' list has not been empty.
+func (q *queues) clientsQueuedFor(now time.Time) time.Duration {
+	if q.clients.len() == 0 {
+		return 0
+	}
+	return now.Sub(q.clientsSince)
+}
+
+func (q *queues) classOf(w *Waiter) class {
+	switch {
+	case w.Kind == KindMonitor:
+		return classMonitor
+	case w.isClient():
+		return classClient
+	case q.callIsDue():
+		return classDueCall
+	}
+	return classCall
+}
+
+// callIsDue reports whether the next slot belongs to an asynchronous call.
+func (q *queues) callIsDue() bool {
+	return q.overtaken >= callShare-1 && q.runningCalls <= q.running.n/callShare
+}
+
+// isNext reports whether no queued request comes before w. A monitor passes requests that wait for a dependency.
+func (q *queues) isNext(w *Waiter, awaitsDependency bool) bool {
+	if w.Kind == KindMonitor && awaitsDependency {
+		return true
+	}
+	return q.clients.len() == 0 && (w.Kind != KindCall || q.calls.len() == 0)
+}
+
+// heads yields the oldest request of each list, in the order in which the lists get slots.
+func (q *queues) heads(yield func(*Waiter) bool) {
+	first, second := q.clients.oldest(), q.calls.oldest()
+	if first == nil || second != nil && q.callIsDue() {
+		first, second = second, first
+	}
+	if first != nil && yield(first) && second != nil {
+		yield(second)
+	}
+}
+
+// whoseTurn returns who gets the slot that was found for the head of a list.
+func (q *queues) whoseTurn(head *Waiter, now time.Time) *Waiter {
+	if head.isClient() && q.order.NewestFirst(now, head.arrived) {
+		return q.clients.newestClient()
+	}
+	return head
+}
+
+// next returns who gets a slot that is free for some classes, or nil if no queued request may take it.
+func (q *queues) next(freeFor func(class) bool, now time.Time) *Waiter {
+	for w := range q.heads {
+		if freeFor(q.classOf(w)) {
+			return q.whoseTurn(w, now)
+		}
+	}
+	return nil
+}
+
+// slotTaken counts a request that gets a slot, whether or not it was queued.
+func (q *queues) slotTaken(w *Waiter) {
+	switch {
+	case w.Kind == KindCall:
+		q.runningCalls++
+		q.overtaken = 0
+	case q.calls.len() > 0:
+		q.overtaken++
+	}
+}
+
+// slotReleased records whether a slot was of use to its client. It reports whether overload.Message is to be logged.
+func (q *queues) slotReleased(w *Waiter, result Result, now time.Time) (overloaded bool) {
+	switch {
+	case w.Kind == KindCall:
+		q.runningCalls--
+	case w.Kind == KindMonitor:
+	case w.Abandoned:
+		waited := w.waits[forSlot] + w.waits[forResources] // a slow start is no overload
+		return q.order.Abandoned(now, waited, now.Sub(w.arrived)-waited)
+	case result == ResultHandled:
+		q.order.Served()
+	}
+	return false
+}
+
+// canceled records that a queued request has given up.
+func (q *queues) canceled(w *Waiter, now time.Time) {
+	if w.isClient() {
+		q.order.LeftQueue(now)
+	}
+}
