@@ -1,11 +1,13 @@
 package socket
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"strconv"
 	"syscall"
 	"unsafe"
@@ -74,8 +76,7 @@ type listener struct {
 	addr   net.Addr
 	deferral
 
-	loops    []*loop // get the connections in turn
-	accepted uint
+	loops []*loop
 
 	// onReadable and its results are fields so that a call does not allocate.
 	onReadable func(fd uintptr) bool
@@ -103,8 +104,16 @@ func (l *listener) Accept() (net.Conn, error) {
 		return nil, &net.OpError{Op: "accept", Net: "tcp", Addr: l.addr, Err: err}
 	}
 	l.countConnection()
-	l.accepted++
-	return newStream(l.client, l.loops[l.accepted%uint(len(l.loops))], &peerAddress{addressOf(&l.from)}), nil
+	s := newStream(l.client, l.leastUsedLoop(), &peerAddress{addressOf(&l.from)})
+	s.accepted = true
+	s.loop.clients.Add(1)
+	return s, nil
+}
+
+// leastUsedLoop returns the first of the loops with the fewest clients. Clients that come one after the other thus
+// stay in the listener's loop, as does their connection to the upstream, and no other loop has to wake up.
+func (l *listener) leastUsedLoop() *loop {
+	return slices.MinFunc(l.loops, func(a, b *loop) int { return cmp.Compare(a.clients.Load(), b.clients.Load()) })
 }
 
 func (l *listener) tryAccept(fd uintptr) bool {

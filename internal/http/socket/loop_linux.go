@@ -41,6 +41,7 @@ type loop struct {
 
 	running atomic.Pointer[Task] // whoever clears it drives the loop
 	runs    atomic.Uint64        // how often a task was started or resumed
+	clients atomic.Int32         // open connections that a listener has given to the loop
 
 	supervisor *time.Timer
 	supervised atomic.Bool // supervisor is set, or its function runs

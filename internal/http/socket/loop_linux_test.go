@@ -322,3 +322,35 @@ func TestMoreRequestsThanARound(t *testing.T) {
 		}
 	}
 }
+
+// TestLeastUsedLoop: clients that come one after the other wake one loop, and those that stay use all loops.
+func TestLeastUsedLoop(t *testing.T) {
+	l, err := ListenHTTP("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	own := []*loop{testLoop(t, false), testLoop(t, false)}
+	l.(*listener).loops = own
+	for i, step := range []struct {
+		loop  int
+		stays bool
+	}{{0, false}, {0, false}, {0, true}, {1, false}, {1, true}, {0, true}, {1, true}} {
+		client, err := net.Dial("tcp", l.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer client.Close()
+		c, err := l.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		if c.(*stream).loop != own[step.loop] {
+			t.Errorf("client %d is not in loop %d", i, step.loop)
+		}
+		if !step.stays {
+			c.Close()
+		}
+	}
+}

@@ -29,7 +29,8 @@ type stream struct {
 	in, out   side
 	changed   sync.Cond // for goroutines that wait for a side
 
-	peer net.Addr
+	peer     net.Addr
+	accepted bool // counts as a client of its loop, which never changes
 }
 
 func newStream(fd uintptr, l *loop, peer net.Addr) *stream {
@@ -135,6 +136,9 @@ func (s *stream) Close() error {
 		return net.ErrClosed
 	}
 	s.closed = true
+	if s.accepted {
+		s.loop.clients.Add(-1)
+	}
 	if s.watched != 0 {
 		s.loop.forget(s)
 	}
