@@ -61,7 +61,7 @@ var watchdogModules = map[string]string{
 	"github.com/golang-jwt/jwt/v5":         "used by faas-middleware",
 	"github.com/rakutentech/jwk-go":        "used by faas-middleware",
 	"golang.org/x/crypto":                  "used by jwk-go",
-	"github.com/shirou/gopsutil/v3":        "reads disk usage, and the CPU time and the sockets of the handler's processes",
+	"github.com/shirou/gopsutil/v3":        "reads the CPU time and the sockets of the handler's processes",
 	"github.com/tklauser/go-sysconf":       "used by gopsutil",
 	"github.com/tklauser/numcpus":          "used by gopsutil",
 	"golang.org/x/sys":                     "system calls",

@@ -4,7 +4,10 @@ import (
 	"context"
 	"math/rand/v2"
 	"runtime"
+	"slices"
 	"time"
+
+	"github.com/weir-run/weir/internal/host/resource"
 )
 
 // A sample costs more CPU time than a small request, so samples are frequent only while requests run or are
@@ -84,18 +87,31 @@ func (g *Guard) sleeps(load load) bool {
 
 // sampleAll samples the processes, and the disk unless its last sample still hangs.
 func (g *Guard) sampleAll(now time.Time) {
-	done := make(chan struct{})
+	processes, disk := g.samplers[0], g.samplers[1]
 	select {
 	case g.disk <- struct{}{}:
-		go func() { g.samplers[1].sample(now); <-g.disk; close(done) }()
 	default:
-		close(done)
+		processes.sample(now)
+		return
 	}
-	g.samplers[0].sample(now)
+	if !disk.mayHang() { // another goroutine would cost more than the sample
+		processes.sample(now)
+		disk.sample(now)
+		<-g.disk
+		return
+	}
+	done := make(chan struct{})
+	go func() { disk.sample(now); <-g.disk; close(done) }()
+	processes.sample(now)
 	select {
 	case <-done:
 	case <-time.After(diskTimeout):
 	}
+}
+
+// mayHang reports whether a sample of the disk may take long. No sample may run during the call.
+func (s *sampler) mayHang() bool {
+	return slices.ContainsFunc(s.monitors, func(m *monitor) bool { return !resource.IsLocal(m.source) })
 }
 
 // plan returns the interval after a sample that began at now with load, and wakes those who wait for it.

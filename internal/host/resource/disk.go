@@ -2,8 +2,9 @@ package resource
 
 import (
 	"fmt"
+	"runtime"
+	"slices"
 
-	"github.com/shirou/gopsutil/v3/disk"
 	"golang.org/x/sys/unix"
 )
 
@@ -12,23 +13,27 @@ import (
 type diskSpace struct {
 	path   string
 	inodes bool
+	local  bool // see IsLocal
 }
 
 func newDisk(path string) (bytes, inodes Source) {
-	return diskSpace{path: path}, diskSpace{path: path, inodes: true}
+	return &diskSpace{path: path}, &diskSpace{path: path, inodes: true}
 }
 
-func (d diskSpace) Read(dst []Sample) ([]Sample, error) {
-	if isReadOnly(d.path) { // an image such as squashfs has no free space, and no request can fill it
-		return dst, ErrNoData
-	}
-	usage, err := disk.Usage(d.path)
+func (d *diskSpace) Read(dst []Sample) ([]Sample, error) {
+	const readOnly = 1 // ST_RDONLY of Linux and MNT_RDONLY of macOS
+	var stat unix.Statfs_t
+	err := unix.Statfs(d.path, &stat)
+	d.local = err == nil && runtime.GOOS == "linux" && slices.Contains(localFileSystems, uint32(stat.Type))
 	if err != nil {
 		return dst, fmt.Errorf("file system of %q: %w", d.path, err)
 	}
-	total, free := usage.Total, usage.Free // usage.Used leaves out the reserved space
+	if stat.Flags&readOnly != 0 { // an image such as squashfs has no free space, and no request can fill it
+		return dst, ErrNoData
+	}
+	total, free := stat.Blocks*uint64(stat.Bsize), stat.Bavail*uint64(stat.Bsize)
 	if d.inodes {
-		total, free = usage.InodesTotal, usage.InodesFree
+		total, free = stat.Files, stat.Ffree
 	}
 	if total == 0 { // some file systems do not count inodes, and some do not count bytes either
 		return dst, ErrNoData
@@ -36,9 +41,11 @@ func (d diskSpace) Read(dst []Sample) ([]Sample, error) {
 	return append(dst, Sample{Used: total - min(total, free), Limit: total}), nil
 }
 
-// isReadOnly asks the kernel, because gopsutil has this flag only in its list of all mounts.
-func isReadOnly(path string) bool {
-	const readOnly = 1 // ST_RDONLY of Linux and MNT_RDONLY of macOS
-	var stat unix.Statfs_t
-	return unix.Statfs(path, &stat) == nil && stat.Flags&readOnly != 0
+// localFileSystems are Linux's numbers for ext4, XFS, Btrfs, tmpfs and overlayfs, which know their free space without I/O.
+var localFileSystems = []uint32{0xef53, 0x58465342, 0x9123683e, 0x01021994, 0x794c7630}
+
+// IsLocal reports whether s comes from Disk, and its last Read has found a file system that answers at once.
+func IsLocal(s Source) bool {
+	d, ok := s.(*diskSpace)
+	return ok && d.local
 }

@@ -110,3 +110,25 @@ func TestDiskWithoutSpace(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyKnownFileSystemsAreLocal(t *testing.T) {
+	var shm unix.Statfs_t
+	if unix.Statfs("/dev/shm", &shm) != nil || shm.Type != unix.TMPFS_MAGIC {
+		t.Skip("/dev/shm is no tmpfs")
+	}
+	link := filepath.Join(t.TempDir(), "disk")
+	s, _ := Disk(link)
+	if IsLocal(s) || IsLocal(Directory("/dev/shm", 1)) {
+		t.Error("local before the first read")
+	}
+	for _, target := range []string{"/dev/shm", "/proc", "/dev/shm", "nowhere"} {
+		_ = os.Remove(link)
+		if err := os.Symlink(target, link); err != nil {
+			t.Fatal(err)
+		}
+		_, _ = s.Read(nil)
+		if got := IsLocal(s); got != (target == "/dev/shm") {
+			t.Errorf("%s: local is %t", target, got)
+		}
+	}
+}

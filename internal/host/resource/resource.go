@@ -1,8 +1,8 @@
 // Package resource measures the memory, file descriptors, processes and disk space that a process uses, and its limits.
 //
-// gopsutil reads the disk. It does not read cgroup v2, counts descriptors by listing them, and finds
-// children by starting pgrep, so those are read here. Files are not kept open between samples: that would halve their
-// cost, but use the descriptors that are being measured.
+// gopsutil does not read cgroup v2, counts descriptors by listing them, and finds children by starting pgrep,
+// so this package asks the kernel itself. Files are not kept open between samples: that would halve the cost
+// of a sample, but use the descriptors that are being measured.
 package resource
 
 // Memory measures the bytes of this process's cgroups, without caches. If they have no limit, the last sample is the
