@@ -121,11 +121,12 @@ func run(version, commit string, defaultMode watchdog.Mode) error {
 	cfg, err := watchdog.FromCommand(command(), os.Environ(), defaultMode)
 	bare := flag.NArg() == 0 && os.Args[len(os.Args)-1] == "--"
 	if err != nil {
+		text := err.Error()
 		if bare && lacksHandler(defaultMode) {
-			err = errors.Join(err, errors.New(noCommand))
+			text += "\n" + noCommand
 		}
 		log.Printf("Version: %s\tSHA: %s", version, commit)
-		for line := range strings.SplitSeq(err.Error(), "\n") {
+		for line := range strings.SplitSeq(text, "\n") {
 			if jsonLog != nil {
 				jsonLog.Error(line)
 			} else {
