@@ -84,6 +84,8 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		w.log.printf("restarting the handler after %d requests (handler_max_requests); open streams: %d", e.Requests, e.Streams)
 	case handler.Postponement:
 		w.log.warnf("the restart for handler_max_requests is postponed, because %v; the handler serves on until the next attempt", e.Reason)
+	case handler.LongHold:
+		w.log.warnf("the restart for handler_max_requests has held new requests for %s, and still waits for the handler's work to end; add a replica to serve them meanwhile", e.For)
 	case handler.InUse:
 		parent.Tell(contract.Event{Kind: contract.EventInUse, Text: e.Reason})
 	case handler.Unused:

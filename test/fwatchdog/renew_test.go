@@ -5,6 +5,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // These tests are about handler_max_requests.
@@ -20,6 +21,10 @@ def compute() -> None:
     end = time.time() + 4
     while time.time() < end: pass
     print("computed", flush=True)
+def monitor() -> int:
+    server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    return server.server_port
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         print("began", self.path, flush=True)
@@ -27,6 +32,7 @@ class Handler(BaseHTTPRequestHandler):
         if self.path == "/slow": time.sleep(4); print("computed", flush=True)
         if self.path == "/cancel": canceled.set()
         if self.path == "/background": threading.Thread(target=compute).start()
+        if self.path == "/monitor": print("monitor at", monitor(), flush=True)
         if self.path == "/self": urllib.request.urlopen(self.headers["X-Url"]).read()
         self.send_response(200)
         if self.path == "/events": self.send_header("Content-Type", "text/event-stream")
@@ -100,6 +106,24 @@ func TestRenewalWaitsForWork(t *testing.T) {
 			w.waitMetric(restartsTotal, 1)
 		})
 	}
+}
+
+func TestRenewalIgnoresAClientOnAnotherPort(t *testing.T) {
+	w := startRenewed(t, "light_requests=/monitor")
+	w.servedBy("/monitor")
+	w.WaitLog("monitor at ")
+	_, rest, _ := strings.Cut(w.Log.String(), "monitor at ")
+	url := "http://127.0.0.1:" + strings.Fields(rest)[0]
+	w.servedBy("/")
+	polls := time.Tick(400 * time.Millisecond)
+	eventually(t, "the restart is done or postponed for the client", func() bool {
+		<-polls
+		if r, err := client.Get(url); err == nil { // fails during the restart
+			r.Body.Close()
+		}
+		return w.metric(restartsTotal) > 0 || strings.Contains(w.Log.String(), "because clients use its own")
+	})
+	w.wantMetric(restartsTotal, 1)
 }
 
 func TestRenewalEndsAStream(t *testing.T) {

@@ -27,7 +27,7 @@ type Handler interface {
 // alias, so that a Handler need not import this package.
 type Job = interface {
 	MarkStream()
-	End()
+	End(abandoned bool)
 }
 
 // alwaysThere is the Handler of the modes that have no process to wait for.

@@ -35,7 +35,7 @@ func (t *Ticket) begin(r *http.Request) {
 
 func (t *Ticket) endJob() {
 	if t.job != nil {
-		t.job.End()
+		t.job.End(t.abandoned)
 		t.job = nil
 	}
 }

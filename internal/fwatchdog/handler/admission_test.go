@@ -195,7 +195,7 @@ func TestRestartWaitsForDetachedWorkButNotForStreams(t *testing.T) {
 		r.admission.Release(&r.request(admission.Limited).Ticket)
 		held := r.request(admission.Limited)
 		r.want(errWaits, held)
-		time.Sleep(overdueMargin + 2*finishInterval)
+		time.Sleep(overdueAge + 2*finishInterval)
 		r.want(nil, held) // the restart is postponed
 		r.admission.Release(&held.Ticket)
 		ended()

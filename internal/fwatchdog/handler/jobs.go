@@ -11,15 +11,16 @@ import (
 const (
 	// A process gets up to 1/jitterShare fewer requests, so that replicas do not restart together.
 	jitterShare = 10
-	// A job is overdue after overdueFactor times the longest one so far, plus overdueMargin.
+	// A restart waits for a job until the job is overdueAge old. If most jobs are slower than that, it also waits for
+	// overdueFactor times the longest one.
+	overdueAge    = 3 * time.Second
 	overdueFactor = 2
-	overdueMargin = time.Second
 )
 
 // A Job is a request that the handler has received, until its work has ended. It is nil without Config.MaxRequests.
 type Job = interface {
 	MarkStream()
-	End()
+	End(abandoned bool)
 }
 
 type job struct {
@@ -34,11 +35,36 @@ type jobList struct {
 	running          map[*job]struct{} // without streams
 	limited, streams int               // limited counts the running jobs that are not light
 	count, allowed   int               // for the present process
-	longest          time.Duration
-	lastWrite        time.Time // the end of the last job that may have written
-	lightPasses      bool      // in the state Finishing, although no limited job runs
+	cutStreams       int               // by the last restart
+	ended            durations         // of the jobs since the restart is due
+	lastWrite        time.Time         // the end of the last job that may have written
+	lightPasses      bool              // in the state Finishing, although no limited job runs
 	// After a postponement, Finishing begins again at retry, or at retryIdle if no job runs.
 	retry, retryIdle time.Time
+}
+
+// durations describes jobs that the handler has completed.
+type durations struct {
+	slow, quick int
+	longest     time.Duration
+}
+
+func (d *durations) add(took time.Duration) {
+	d.longest = max(d.longest, took)
+	if took > overdueAge {
+		d.slow++
+	} else {
+		d.quick++
+	}
+}
+
+// patience returns the age up to which a job may hold the other requests. Usually a slow job ends beside the others, and
+// the restart follows at once. But where slow jobs are the rule, one always runs unless new ones are held.
+func (d *durations) patience() time.Duration {
+	if d.slow > max(1, d.quick) {
+		return overdueAge + overdueFactor*d.longest
+	}
+	return overdueAge
 }
 
 // resetCount begins the count for a new process.
@@ -46,6 +72,8 @@ func (s *Supervisor) resetCount() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.jobs.count, s.jobs.allowed = 0, s.cfg.MaxRequests-rand.N(s.cfg.MaxRequests/jitterShare+1)
+	s.jobs.allowed += s.jobs.cutStreams // their clients connect again, and must not cause the next restart
+	s.jobs.cutStreams, s.jobs.ended = 0, durations{}
 	s.jobs.retry, s.jobs.retryIdle = time.Time{}, time.Time{}
 }
 
@@ -80,15 +108,16 @@ func (j *job) MarkStream() {
 	}
 }
 
-// End undoes BeginJob.
-func (j *job) End() {
+// End undoes BeginJob. A job that is light, or that its client has abandoned, says nothing about how long work takes.
+func (j *job) End(abandoned bool) {
 	s := j.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if l := &s.jobs; l.remove(j) { // the job may have waited for a request that was held
-		l.longest = max(l.longest, time.Since(j.began)-(s.Stalled()-j.stalled))
-	} else {
+	switch l := &s.jobs; {
+	case !l.remove(j):
 		l.streams--
+	case l.count >= l.allowed && !j.light && !abandoned: // the job may have waited for a request that was held
+		l.ended.add(time.Since(j.began) - (s.Stalled() - j.stalled))
 	}
 	s.finishIfDue()
 }
@@ -116,6 +145,9 @@ func (s *Supervisor) finishIfDue() {
 	if l.count < l.allowed || s.State() != Serving || time.Now().Before(retry) || s.cfg.Draining() {
 		return
 	}
+	if !l.retry.IsZero() && s.hasOverdueJob() { // the first attempt has reported that
+		return
+	}
 	l.lightPasses = false
 	s.enterLocked(Finishing)
 	select {
@@ -124,10 +156,10 @@ func (s *Supervisor) finishIfDue() {
 	}
 }
 
-// hasOverdueJob reports whether a job may be waiting for a request that is held. Such a call cannot be recognized, because
-// it may come through a gateway or another service. The job keeps half of its time limit. The caller holds mu.
+// hasOverdueJob reports whether a job has run too long to hold requests for it. It may even be waiting for one of them,
+// through a gateway or another service, so it keeps half of its time limit. The caller holds mu.
 func (s *Supervisor) hasOverdueJob() bool {
-	limit := overdueFactor*s.jobs.longest + overdueMargin
+	limit := s.jobs.ended.patience()
 	if s.cfg.JobTimeout > 0 {
 		limit = min(limit, s.cfg.JobTimeout/2)
 	}

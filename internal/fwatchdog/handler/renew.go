@@ -10,20 +10,23 @@ import (
 	"github.com/weir-run/weir/internal/base/wait"
 )
 
-// The restart after Config.MaxRequests. It interrupts only endless streams: for all other work, it is postponed.
+// The restart after Config.MaxRequests. It interrupts only endless streams and the clients of the handler's other ports.
+// For all other work, it is postponed.
 
 const (
 	finishInterval = 10 * time.Millisecond
 	// How long requests are held for endless streams, and for work in the background.
 	streamTime     = 5 * time.Second
 	backgroundTime = 10 * time.Second
+	// longHold is when a LongHold is reported.
+	longHold = 10 * time.Second
 	// After a postponement, the handler serves for retryFactor times as long as it has held requests, and at least minRetry.
 	retryFactor = 5
 	minRetry    = time.Second
 )
 
 var (
-	errOverdue  = errors.New("a request takes long, and may be waiting for one that is held")
+	errOverdue  = errors.New("a request takes long, and would hold all others")
 	errDraining = errors.New("fwatchdog is shutting down")
 )
 
@@ -40,7 +43,9 @@ func (s *Supervisor) watchCount(ctx context.Context, work *workWatch, finished c
 			continue
 		}
 		s.answerFromState()
+		report := time.AfterFunc(longHold, func() { s.cfg.OnEvent(LongHold{longHold}) })
 		err := s.finish(ctx, work)
+		report.Stop()
 		if ctx.Err() != nil {
 			return
 		}
@@ -128,12 +133,17 @@ func (s *Supervisor) postpone(cause error) {
 
 // stopForRenewal stops a handler that has finished. It does not become Asleep, so it need not ask for room again.
 func (s *Supervisor) stopForRenewal(ctx context.Context) {
-	s.mu.Lock()
-	e := Renewal{Requests: s.jobs.count, Streams: s.jobs.streams}
-	s.mu.Unlock()
-	s.cfg.OnEvent(e)
+	s.announceRenewal()
 	s.Want()
 	s.resumed.Store(nil)
 	s.change(Change{To: Stopping, Cause: ErrMaxRequests})
 	s.retire(ctx)
+}
+
+func (s *Supervisor) announceRenewal() {
+	s.mu.Lock()
+	s.jobs.cutStreams = s.jobs.streams
+	e := Renewal{Requests: s.jobs.count, Streams: s.jobs.streams}
+	s.mu.Unlock()
+	s.cfg.OnEvent(e)
 }

@@ -88,6 +88,7 @@ func (Unused) event()          {}
 func (StillHibernates) event() {}
 func (Renewal) event()         {}
 func (Postponement) event()    {}
+func (LongHold) event()        {}
 func (OutOfMemory) event()     {}
 
 // Change is a change of the state. Requests that wait for it continue only after it has been reported.
@@ -169,6 +170,9 @@ type Renewal struct{ Requests, Streams int }
 
 // Postponement reports the first time that a Renewal has to wait. Reason can follow "because".
 type Postponement struct{ Reason error }
+
+// LongHold reports that a Renewal has held requests for that long, and still waits for the handler's work.
+type LongHold struct{ For time.Duration }
 
 // OutOfMemory precedes the state Exited if the kernel has killed the handler for lack of memory.
 type OutOfMemory struct{}
