@@ -3,6 +3,10 @@
 // Requests start in order of arrival. Under lasting overload, each would then start just before its client leaves, and
 // nobody would get a response. So once slots are wasted like that, the newest request starts first, for as long as clients
 // keep leaving. A request that has waited longer than any of those clients did keeps its turn.
+//
+// A client that leaves during its response may have lost patience, or may have read enough. Only the first kind also leaves
+// while it waits. So such clients cause only a trial: for a short time, the oldest requests wait a little longer than those
+// clients have stayed. The order changes only if a client then leaves the queue.
 package overload
 
 import "time"
@@ -14,7 +18,8 @@ const (
 	// The order changes when the wasted slots add up to enoughWaste. Each slot that was of use multiplies that sum by fading.
 	enoughWaste = 2.5
 	fading      = 0.9
-	// The change lasts for holdFactor times the patience of the clients after the last client has left.
+	// The change lasts for holdFactor times the patience of the clients after the last client has left. Trials that find no
+	// greater patience are as far apart.
 	holdFactor = 10
 	// A request keeps its turn once it has waited 1/marginShare longer than that patience.
 	marginShare = 8
@@ -22,45 +27,117 @@ const (
 
 // Order belongs to one queue, whose lock guards it. The zero Order is that of arrival.
 type Order struct {
-	waste    float64
-	patience time.Duration // the longest time after which a client has left
+	// unanswered counts the clients that have left before their response, and answered those that have left during it.
+	unanswered, answered waste
+	change, trial        period
+	nextTrial            time.Time
+	timedOut             time.Time // when a request last timed out in order of arrival
+}
+
+// waste counts the slots whose clients have left.
+type waste struct {
+	slots   float64
+	longest time.Duration // the longest time after which one of these clients has left
+}
+
+func (w *waste) add(stayed time.Duration) (enough bool) {
+	w.slots, w.longest = w.slots+1, max(w.longest, stayed)
+	return w.slots >= enoughWaste
+}
+
+func (w *waste) fade() {
+	w.slots *= fading
+	if w.slots < 1-fading {
+		*w = waste{}
+	}
+}
+
+// period is a time in which the newest request starts first.
+type period struct {
+	patience time.Duration
 	until    time.Time
+}
+
+func (p period) active(now time.Time) bool { return now.Before(p.until) }
+
+func (p period) passesOver(now, arrived time.Time) bool {
+	return p.active(now) && now.Sub(arrived) < p.patience+p.patience/marginShare
 }
 
 // Served records that a client has stayed for its response.
 func (o *Order) Served() {
-	o.waste *= fading
-	if o.waste < 1-fading {
-		o.waste = 0
-	}
+	o.unanswered.fade()
+	o.answered.fade()
 }
 
-// Abandoned records that a client has left while its request ran, and reports whether the order has changed. Do not call
-// Abandoned for a stream that only its client ends.
-func (o *Order) Abandoned(now time.Time, waited, ran time.Duration) (changed bool) {
+// Abandoned records that a client has left while its request ran, and reports whether the order has changed. answered means that
+// the response had begun. Do not call Abandoned for a stream that only its client ends.
+func (o *Order) Abandoned(now time.Time, waited, ran time.Duration, answered bool) (changed bool) {
 	if waited <= ran { // it was not mainly the wait that took too long
 		return false
 	}
-	active := now.Before(o.until)
-	if !active && o.waste == 0 {
-		o.patience = 0
+	if answered {
+		return o.leftResponse(now, waited+ran)
 	}
-	o.waste, o.patience = o.waste+1, max(o.patience, waited+ran)
-	if !active && o.waste < enoughWaste {
+	if enough := o.unanswered.add(waited + ran); !enough && !o.change.active(now) {
 		return false
 	}
-	o.waste, o.until = 0, now.Add(holdFactor*o.patience)
-	return !active
+	patience := o.unanswered.longest
+	o.unanswered = waste{}
+	return o.hold(now, patience)
 }
 
-// LeftQueue records that a client has left while its request waited. A timeout of the queue does not count.
-func (o *Order) LeftQueue(now time.Time) {
-	if now.Before(o.until) {
-		o.until = now.Add(holdFactor * o.patience)
+func (o *Order) leftResponse(now time.Time, stayed time.Duration) (changed bool) {
+	if o.trial.active(now.Add(-stayed)) { // the trial may have made the wait longer
+		return false
 	}
+	if !o.answered.add(stayed) {
+		return false
+	}
+	patience := o.answered.longest
+	o.answered = waste{}
+	switch {
+	case now.Sub(o.timedOut) < patience: // the queue's timeout shows the overload, and would end each wait before its client does
+		return o.hold(now, patience)
+	case !now.Before(o.nextTrial):
+		o.trial, o.nextTrial = period{patience, now.Add(patience)}, now.Add(holdFactor*patience)
+	}
+	return false
+}
+
+// LeftQueue records that a client has left while its request waited, and reports whether the order has changed.
+func (o *Order) LeftQueue(now, arrived time.Time) (changed bool) {
+	stayed := now.Sub(arrived)
+	switch active := o.change.active(now); {
+	case o.trial.active(now) && stayed >= o.trial.patience/2: // an earlier end has another reason
+		if !active || stayed > o.change.patience {
+			o.nextTrial = o.trial.until // other clients may have still more patience
+		}
+		return o.hold(now, stayed)
+	case active:
+		o.hold(now, 0)
+	}
+	return false
+}
+
+// TimedOut records that the timeout of the queue has ended a wait for a slot.
+func (o *Order) TimedOut(now, arrived time.Time) {
+	if !o.change.active(arrived) && !o.trial.active(arrived) { // else the request may have been passed over
+		o.timedOut = now
+	}
+}
+
+// hold begins or prolongs the change, and reports whether it has begun.
+func (o *Order) hold(now time.Time, patience time.Duration) (begun bool) {
+	active := o.change.active(now)
+	if active {
+		patience = max(patience, o.change.patience)
+	}
+	o.change = period{patience, now.Add(holdFactor * patience)}
+	return !active
 }
 
 // NewestFirst reports whether the next slot goes to the newest request, and not to the oldest, which arrived at the time oldest.
 func (o *Order) NewestFirst(now, oldest time.Time) bool {
-	return now.Before(o.until) && now.Sub(oldest) < o.patience+o.patience/marginShare
+	return o.change.passesOver(now, oldest) || o.trial.passesOver(now, oldest)
 }

@@ -15,6 +15,11 @@ import (
 
 // Two slots serve jobs of half a second, which go on when their clients leave. Each fiftieth client never leaves.
 func TestOverloadServesClientsThatStay(t *testing.T) {
+	t.Run("responses at the end", func(t *testing.T) { testOverload(t, false) })
+	t.Run("streams", func(t *testing.T) { testOverload(t, true) })
+}
+
+func testOverload(t *testing.T, streams bool) {
 	const job, duration, capacity = 500 * time.Millisecond, 2 * time.Minute, 480
 	for _, factor := range []float64{1.25, 2, 10} {
 		for _, spread := range []time.Duration{0, 4 * time.Second} {
@@ -40,7 +45,7 @@ func TestOverloadServesClientsThatStay(t *testing.T) {
 						}
 						if left := patience - time.Since(k.Arrival); left < job {
 							time.Sleep(left)
-							c.Abandon(&k.Ticket)
+							c.Abandon(&k.Ticket, streams)
 						} else {
 							good.Add(1)
 						}

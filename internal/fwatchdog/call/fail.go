@@ -29,7 +29,7 @@ func (c *Call) fail(err error) {
 	c.Ticket.TimedOut = errors.Is(err, context.DeadlineExceeded)
 	c.noteFailure(err)
 	if l, _ := errors.AsType[Limit](err); errors.Is(err, context.Canceled) || l.Name == contract.HeaderTimeout {
-		c.chain.Admission.Abandon(&c.Ticket)
+		c.chain.Admission.Abandon(&c.Ticket, c.Begun() && l.Name != contract.HeaderTimeout)
 	}
 	if errors.Is(err, context.Canceled) {
 		c.Reason = "client disconnected"

@@ -225,7 +225,9 @@ func (d *Dispatcher) Cancel(w *Waiter) {
 	now := time.Now()
 	switch {
 	case w.isQueued():
-		d.queues.canceled(w, now)
+		if d.queues.canceled(w, now) {
+			d.logOverload()
+		}
 		d.dequeue(w, now)
 	case w.state.waits():
 		d.counts.move(w, uncounted, now)
@@ -259,7 +261,7 @@ func (d *Dispatcher) releaseLocked(w *Waiter, result Result, now time.Time) {
 		return
 	}
 	if d.queues.slotReleased(w, result, now) {
-		go d.registry.cfg.Log.Warn(overload.Message, "function", d.name) // the log may block
+		d.logOverload()
 	}
 	if p.removed {
 		return
@@ -268,6 +270,10 @@ func (d *Dispatcher) releaseLocked(w *Waiter, result Result, now time.Time) {
 		d.triggerRecheck()
 	}
 	d.assignFreed(p, now)
+}
+
+func (d *Dispatcher) logOverload() {
+	go d.registry.cfg.Log.Warn(overload.Message, "function", d.name) // the log may block
 }
 
 // Done counts a finished request other than a monitor or a Connection. rejected is true for a client's request
@@ -359,6 +365,7 @@ func (d *Dispatcher) assignFreed(p *endpoint, now time.Time) {
 
 // failQueued ends the wait of a queued request with an error.
 func (d *Dispatcher) failQueued(w *Waiter, err error, now time.Time) {
+	d.queues.failed(w, err, now)
 	d.dequeue(w, now)
 	w.err = err
 	w.ready <- struct{}{}

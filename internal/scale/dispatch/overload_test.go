@@ -16,6 +16,11 @@ import (
 
 // TestOverloadServesClients: clients arrive at random and leave after 3 s. Patient ones and calls are among them.
 func TestOverloadServesClients(t *testing.T) {
+	t.Run("responses at the end", func(t *testing.T) { testOverload(t, false) })
+	t.Run("streams", func(t *testing.T) { testOverload(t, true) })
+}
+
+func testOverload(t *testing.T, streams bool) {
 	const slots, job, length = 2, 500 * time.Millisecond, 2 * time.Minute
 	for _, factor := range []float64{1.25, 2, 10} {
 		t.Run(fmt.Sprint(factor), func(t *testing.T) {
@@ -27,7 +32,7 @@ func TestOverloadServesClients(t *testing.T) {
 				send := func(async bool, patience time.Duration) bool {
 					ctx, cancel := context.WithTimeout(t.Context(), patience)
 					defer cancel()
-					r := &testRequest{d: d, Waiter: Waiter{Kind: callIf(async)}}
+					r := &testRequest{d: d, Waiter: Waiter{Kind: callIf(async), Answered: streams}}
 					if r.acquire(ctx) != nil {
 						return false
 					}

@@ -181,16 +181,21 @@ func (q *queues) slotReleased(w *Waiter, result Result, now time.Time) (overload
 	case w.Kind == KindMonitor:
 	case w.Abandoned:
 		waited := w.waits[forSlot] + w.waits[forResources] // a slow start is no overload
-		return q.order.Abandoned(now, waited, now.Sub(w.arrived)-waited)
+		return q.order.Abandoned(now, waited, now.Sub(w.arrived)-waited, w.Answered)
 	case result == ResultHandled:
 		q.order.Served()
 	}
 	return false
 }
 
-// canceled records that a queued request has given up.
-func (q *queues) canceled(w *Waiter, now time.Time) {
-	if w.isClient() {
-		q.order.LeftQueue(now)
+// canceled records that a queued request has given up. It reports whether overload.Message is to be logged.
+func (q *queues) canceled(w *Waiter, now time.Time) (overloaded bool) {
+	return w.isClient() && q.order.LeftQueue(now, w.arrived)
+}
+
+// failed records that err has ended the wait of a queued request.
+func (q *queues) failed(w *Waiter, err error, now time.Time) {
+	if e, ok := err.(*Error); ok && e.Reason == ReasonFull && w.isClient() {
+		q.order.TimedOut(now, w.arrived)
 	}
 }

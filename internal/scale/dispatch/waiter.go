@@ -36,8 +36,9 @@ type Waiter struct {
 	// OnPlaced is called with whether the request has a slot, while the dispatcher is locked. It may be nil.
 	OnPlaced func(bool)
 
-	// Abandoned is set before Release if the client has left before the end of a finite response.
-	Abandoned bool
+	// Abandoned is set before Release if the client has left before the end of a finite response, and Answered if that
+	// response had begun.
+	Abandoned, Answered bool
 
 	// ticket is the request's position in the order of arrival.
 	ticket  uint64

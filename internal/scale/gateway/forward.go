@@ -258,6 +258,7 @@ func (inv *invocation) attempt() (err error) {
 		}
 	}
 	inv.waiter.Abandoned = err != nil && inv.r.Context().Err() != nil && !inv.lasting
+	inv.waiter.Answered = inv.status != 0
 	return err
 }
 
