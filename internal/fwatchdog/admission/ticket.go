@@ -6,6 +6,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/fwatchdog/guard"
+	"github.com/weir-run/weir/internal/http/proxy"
 )
 
 // A Ticket is the state of one request. The caller provides it, so that a request that does not wait allocates nothing.
@@ -31,6 +32,12 @@ type Ticket struct {
 
 func (t *Ticket) begin(r *http.Request) {
 	t.request, t.Timeout, t.AsyncTime = r, headerDuration(r, contract.HeaderTimeout), headerDuration(r, contract.HeaderAsyncTime)
+}
+
+// asksForStream recognizes the requests of WebSocket and EventSource.
+func (t *Ticket) asksForStream() bool {
+	r := t.request
+	return proxy.IsUpgrade(r) || r.Method == http.MethodGet && r.Header.Get("Accept") == "text/event-stream"
 }
 
 func (t *Ticket) endJob() {

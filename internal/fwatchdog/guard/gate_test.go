@@ -1,6 +1,7 @@
 package guard
 
 import (
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -77,6 +78,74 @@ func TestNotReadyWhenAMediumRequestNoLongerFits(t *testing.T) {
 			advance(time.Second)
 			if why := p.Gate.Unready(false); (why == "") != ready {
 				t.Errorf("a request takes %d of the last 22 MiB: unready for %q", need/mib, why)
+			}
+		})
+	}
+}
+
+func TestOpenStreamShutsOutNoPage(t *testing.T) {
+	subscribe := func(path string) Request { return Request{Method: "GET", Path: path, Stream: true} }
+	for name, c := range map[string]struct{ stream, page, again Request }{
+		"event stream":                  {subscribe("/events"), get("/"), subscribe("/events")},
+		"stream that is not announced":  {get("/app/events/1"), get("/app/page"), get("/app/events/2")},
+		"WebSocket at the page's path":  {subscribe("/"), get("/"), subscribe("/")},
+		"WebSocket below the same path": {subscribe("/a/b/c/socket"), get("/a/b/c/page"), subscribe("/a/b/c/socket")},
+	} {
+		for _, kind := range []Kind{Memory, Disk} {
+			for _, routes := range []string{"own", "light", "beyond the table"} {
+				t.Run(name+"/"+string(kind)+"/"+routes, func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) {
+						source := new(fakeSource)
+						source.set(mib, podMemory)
+						g, _ := runGuard(t, &monitor{kind: kind, free: kind == Disk, isDefault: kind == Disk, source: source, threshold: threshold(t, "10%")})
+						for i := 0; routes == "beyond the table" && i < maxRoutes; i++ {
+							g.Gate.change(func() {
+								busy := g.Gate.estimate.add(routeName{prefix: fmt.Sprint(i)}, new(Ticket))
+								busy.tickets, busy.proven = 1, 1
+							})
+						}
+						stream, page, again := c.stream, c.page, c.again
+						stream.Light, page.Light, again.Light = routes == "light", routes == "light", routes == "light"
+						source.set(podMemory, podMemory)
+						look(g, time.Minute)
+						try(g, stream, time.Now()).MarkEndless()
+						look(g, time.Minute)
+
+						waiting := g.Gate.Join(again, time.Now())
+						for range 3 {
+							if lacks, _ := g.Gate.Try(waiting, time.Now()); lacks != kind {
+								t.Fatalf("another copy of the stream lacks %q", lacks)
+							}
+							ticket := try(g, page, time.Now())
+							if ticket == nil {
+								t.Fatal("the page is shut out")
+							}
+							g.Gate.Leave(ticket, time.Now())
+							look(g, trialInterval)
+						}
+					})
+				})
+			}
+		}
+	}
+}
+
+func TestStreamsWithNamesInTheirPathsDoNotPileUp(t *testing.T) {
+	for _, announced := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPod(t, 0)
+			look(p.Guard, time.Second)
+			camera := func(name string) Request {
+				return Request{Method: "GET", Path: "/camera/" + name, Light: true, Stream: announced}
+			}
+			try(p.Guard, camera("door"), time.Now()).MarkEndless()
+			p.change(func() { p.base = podMemory * 95 / 100 })
+			look(p.Guard, 10*time.Second)
+			if try(p.Guard, camera("garden"), time.Now()) != nil {
+				t.Errorf("a second heavy stream has started; announced: %t", announced)
+			}
+			if try(p.Guard, Request{Method: "GET", Path: "/", Light: true}, time.Now()) == nil {
+				t.Errorf("the page is shut out; announced: %t", announced)
 			}
 		})
 	}
