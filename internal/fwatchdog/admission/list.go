@@ -1,11 +1,10 @@
 package admission
 
 import (
-	"container/list"
-	"iter"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/overload"
+	"github.com/weir-run/weir/internal/base/waitlist"
 )
 
 // minStartWaiters is how many requests may always wait for the handler to start, even if max_inflight is lower. A small
@@ -16,7 +15,7 @@ const minStartWaiters = 1000
 type waiter struct {
 	*Ticket
 	progress
-	element *list.Element
+	entry   *waitlist.Entry[*waiter]
 	changed chan struct{} // has a value after a change of progress
 }
 
@@ -28,12 +27,12 @@ type progress struct {
 	waited [Causes]time.Duration // the waits that have ended by then
 }
 
-// waitList has all waiting requests, each part in order of arrival: first those with a slot, then a divider, then the
-// others. Controller.mu guards it.
+// waitList has all waiting requests. Controller.mu guards it.
 type waitList struct {
-	all     list.List
-	divider *list.Element
-	order   overload.Order
+	// The requests in forSlot wait for a slot, and those in withSlot for the handler or the guard.
+	forSlot, withSlot waitlist.List[*waiter]
+	order             overload.Order
+	lastTicket        uint64
 	// count has the number of waiting requests for each cause, and load the number of Limited ones.
 	count, load [Causes]int
 	// seconds is the integral of load up to now.
@@ -41,15 +40,25 @@ type waitList struct {
 	now     time.Time
 }
 
-func (l *waitList) init() { l.divider = l.all.PushBack(nil) }
+func (l *waitList) init() { l.forSlot.Order, l.withSlot.Order = &l.order, &l.order }
+
+func (l *waitList) partFor(lacks Cause) *waitlist.List[*waiter] {
+	if lacks == Slot {
+		return &l.forSlot
+	}
+	return &l.withSlot
+}
+
+// push puts w at the end of the part for what w lacks.
+func (l *waitList) push(w *waiter, lacks Cause) {
+	l.lastTicket++
+	w.entry = l.partFor(lacks).Add(w, l.lastTicket, w.Arrival)
+}
 
 func (l *waitList) add(t *Ticket, lacks Cause, now time.Time) *waiter {
 	l.integrate(now)
 	w := &waiter{Ticket: t, progress: progress{lacks: lacks, since: l.now}, changed: make(chan struct{}, 1)}
-	w.element = l.all.PushBack(w)
-	if lacks != Slot {
-		l.all.MoveBefore(w.element, l.divider)
-	}
+	l.push(w, lacks)
 	l.tally(w, lacks, 1)
 	return w
 }
@@ -62,11 +71,12 @@ func (l *waitList) update(w *waiter, lacks Cause, err error, now time.Time) {
 	l.integrate(now)
 	l.tally(w, w.lacks, -1)
 	if lacks == none {
-		l.all.Remove(w.element)
+		l.partFor(w.lacks).Remove(w.entry)
 	} else {
 		l.tally(w, lacks, 1)
 		if w.lacks == Slot {
-			l.all.MoveBefore(w.element, l.divider)
+			l.forSlot.Remove(w.entry)
+			l.push(w, lacks)
 		}
 	}
 	w.waited[w.lacks] += l.now.Sub(w.since)
@@ -92,29 +102,4 @@ func (l *waitList) integrate(now time.Time) {
 		}
 		l.now = now
 	}
-}
-
-// withSlot iterates over the requests that have a slot, in the order in which they may start. The current one may leave the list.
-func (l *waitList) withSlot(now time.Time) iter.Seq[*waiter] {
-	return func(yield func(*waiter) bool) {
-		e, next := l.all.Front(), (*list.Element).Next
-		if e != l.divider && l.order.NewestFirst(now, e.Value.(*waiter).Arrival) {
-			e, next = l.divider.Prev(), (*list.Element).Prev
-		}
-		for e != nil && e != l.divider {
-			w := e.Value.(*waiter)
-			e = next(e)
-			if !yield(w) {
-				return
-			}
-		}
-	}
-}
-
-// nextForSlot returns the request that gets the next slot. One must be waiting for it.
-func (l *waitList) nextForSlot(now time.Time) *waiter {
-	if oldest := l.divider.Next().Value.(*waiter); !l.order.NewestFirst(now, oldest.Arrival) {
-		return oldest
-	}
-	return l.all.Back().Value.(*waiter)
 }

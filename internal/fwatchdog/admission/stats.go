@@ -79,7 +79,7 @@ func (c *Controller) Ready() (status int, reason string) {
 func (c *Controller) longGuardWait() (reason string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for w := range c.waiting.withSlot(time.Now()) {
+	for w := range c.waiting.withSlot.InOrder(time.Now()) {
 		if w.lacks != Start && time.Since(w.since)+sumOfResources(w.waited) >= unreadyAfter {
 			return w.lacks.String() + ": requests are held back"
 		}

@@ -65,7 +65,7 @@ const (
 func newDispatcher(r *Registry, e *fleet.Entry) *Dispatcher {
 	d := &Dispatcher{registry: r, ref: e.Function().Ref, name: e.Function().Ref.String(), recheck: make(chan struct{}, 1)}
 	d.counts.connections = map[*Connection]struct{}{}
-	d.queues.running = &d.counts.running
+	d.queues.init(&d.counts.running)
 	d.dependencies = dependencies{ref: d.ref, fleet: r.cfg.Fleet, ignores: r.ignoresDependency}
 	d.endpoints = endpoints{share: r.cfg.Share, dependencies: &d.dependencies}
 	d.waker = waker{ref: d.ref, ctx: r.ctx, provider: r.cfg.Provider, log: r.cfg.Log, metrics: &r.metrics.wakeMetrics,
@@ -146,16 +146,24 @@ func (d *Dispatcher) startWaiting(w *Waiter, now time.Time) {
 
 // selectFor returns the endpoint for a request that is not queued, or nil if it must wait.
 func (d *Dispatcher) selectFor(w *Waiter, e *fleet.Entry, now time.Time) *endpoint {
-	class := d.queues.classOf(w)
-	if w.listed && d.endpoints.firstServing(e, class) != nil {
-		if p, _ := d.endpoints.lightEndpoint(w, e, nil, now); p != nil {
+	if w.listed && d.endpoints.firstServing(e, d.queues.classOf(w)) != nil {
+		if p, _ := d.endpoints.lightEndpoint(w, e, now); p != nil {
 			return p
 		}
 	}
 	if !d.queues.isNext(w, d.dependencies.awaiting()) {
 		return nil
 	}
-	return d.endpoints.choose(e, now, class)
+	return d.chooseFor(w, e, now)
+}
+
+// chooseFor returns an endpoint with a slot that w may take, or nil.
+func (d *Dispatcher) chooseFor(w *Waiter, e *fleet.Entry, now time.Time) *endpoint {
+	p := d.endpoints.choose(e, now, d.queues.classOf(w))
+	if p != nil && w.avoids(p) {
+		return d.endpoints.chooseOther(w, e, now)
+	}
+	return p
 }
 
 // Wait blocks until the request has a slot. A request that a pod rejected keeps
@@ -168,7 +176,7 @@ func (d *Dispatcher) Wait(ctx context.Context, w *Waiter) error {
 		return w.err
 	}
 	var impatient <-chan time.Time
-	if w.Kind == KindPage {
+	if w.Kind == KindPage && !w.retrying {
 		impatient = time.Tick(patience)
 	}
 	for {
@@ -184,7 +192,7 @@ func (d *Dispatcher) Wait(ctx context.Context, w *Waiter) error {
 	}
 }
 
-// enqueue queues the request, or assigns it a free slot and returns false.
+// enqueue queues the request, or returns false with a free slot or with w.err.
 func (d *Dispatcher) enqueue(w *Waiter) (queued bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -197,6 +205,10 @@ func (d *Dispatcher) enqueue(w *Waiter) (queued bool) {
 			d.assign(w, p, now)
 			return false
 		}
+	}
+	if w.lacksOtherPod(e) {
+		w.err = errNoOtherPod
+		return false
 	}
 	if !w.state.waits() {
 		d.startWaiting(w, now)
@@ -302,39 +314,6 @@ func (d *Dispatcher) assign(w *Waiter, p *endpoint, now time.Time) {
 	w.notifyPlaced(true)
 }
 
-// switchInterval is how often WaitOther looks for a free slot.
-const switchInterval = 10 * time.Millisecond
-
-// WaitOther waits for a free slot in another pod than the request's last one. It returns false if the
-// function has no other pod, if there is no free slot within the hold time, or if ctx is done.
-func (d *Dispatcher) WaitOther(ctx context.Context, w *Waiter) bool {
-	defer d.entry.Load().AwaitSlot()()
-	for !d.assignOther(w) {
-		e := d.entry.Load()
-		if max(len(e.Pods()), e.Function().Replicas) < 2 || time.Now().After(w.Deadline()) {
-			return false
-		}
-		select {
-		case <-ctx.Done():
-			return false
-		case <-time.After(switchInterval):
-		}
-	}
-	return true
-}
-
-// assignOther assigns the request to another pod than its last one. It returns false if no such pod has a free slot.
-func (d *Dispatcher) assignOther(w *Waiter) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	now := time.Now()
-	p := d.endpoints.chooseOther(w, d.entry.Load(), now)
-	if p != nil {
-		d.assign(w, p, now)
-	}
-	return p != nil
-}
-
 // assignQueued is assign for a queued request.
 func (d *Dispatcher) assignQueued(w *Waiter, p *endpoint, now time.Time) {
 	d.dequeue(w, now)
@@ -358,7 +337,7 @@ func (d *Dispatcher) assignFreed(p *endpoint, now time.Time) {
 		c.class = class
 		return d.endpoints.availability(p, &c) != unavailable
 	}
-	for w := d.queues.next(freeFor, now); w != nil; w = d.queues.next(freeFor, now) {
+	for w := d.queues.next(p, freeFor, now); w != nil; w = d.queues.next(p, freeFor, now) {
 		d.assignQueued(w, p, now)
 	}
 }

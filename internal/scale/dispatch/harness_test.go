@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/waitlist"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/test/support/fleettest"
 )
@@ -94,23 +95,23 @@ func checkQueues(t testing.TB, d *Dispatcher) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	n := 0
-	for class, q := range map[class]*waitList{classClient: &d.queues.clients, classCall: &d.queues.calls} {
+	for class, q := range map[class]*waitlist.List[*Waiter]{classClient: &d.queues.clients, classCall: &d.queues.calls} {
 		last := uint64(0)
-		for w := range q.all {
+		for w := range q.All {
 			if w.ticket <= last {
 				t.Errorf("ticket %d is behind %d", w.ticket, last)
 			}
 			last = w.ticket
 			n++
 		}
-		if q.len() == 0 {
+		if q.Len() == 0 {
 			continue
 		}
 		if p := d.endpoints.choose(d.entry.Load(), time.Now(), class); p != nil {
-			t.Errorf("%d requests are queued, but pod %s has a free slot", q.len(), p.pod.Info().Name)
+			t.Errorf("%d requests are queued, but pod %s has a free slot", q.Len(), p.pod.Info().Name)
 		}
 		if !d.watching {
-			t.Errorf("%d requests are queued, but watch is not running", q.len())
+			t.Errorf("%d requests are queued, but watch is not running", q.Len())
 		}
 	}
 	if n != d.queues.len() || n != d.counts.waiting.n {

@@ -39,17 +39,17 @@ func (p *endpoint) acceptsLight(gateways int, now time.Time) bool {
 		r.taken() < roundedShare(light.MaxRunning, gateways)
 }
 
-// lightEndpoint returns where w would be light, or nil. except may be nil. anyAccepts is false if the result is nil for
+// lightEndpoint returns where w would be light, or nil. anyAccepts is false if the result is nil for
 // all requests.
-func (ps *endpoints) lightEndpoint(w *Waiter, e *fleet.Entry, except *fleet.Pod, now time.Time) (best *endpoint, anyAccepts bool) {
+func (ps *endpoints) lightEndpoint(w *Waiter, e *fleet.Entry, now time.Time) (best *endpoint, anyAccepts bool) {
 	ps.update(e)
 	_, gateways := ps.position()
 	for _, p := range ps.all {
-		if p.pod == except || !p.acceptsLight(gateways, now) {
+		if !p.acceptsLight(gateways, now) {
 			continue
 		}
 		anyAccepts = true
-		if w.isIn(&p.light.list) && (best == nil || p.suitsLightBetter(best)) {
+		if w.isIn(&p.light.list) && !w.avoids(p) && (best == nil || p.suitsLightBetter(best)) {
 			best = p
 		}
 	}
@@ -74,14 +74,14 @@ func (ps *endpoints) isLightIn(w *Waiter, p *endpoint, now time.Time) bool {
 
 // exceedsLight reports whether pods have started, but none takes a listed request as a light one.
 func (ps *endpoints) exceedsLight(w *Waiter, e *fleet.Entry, now time.Time) bool {
-	p, _ := ps.lightEndpoint(w, e, nil, now)
+	p, _ := ps.lightEndpoint(w, e, now)
 	return p == nil && e.StartedPods() > 0
 }
 
 // classifyQueue applies a new list to the queued requests.
 func (d *Dispatcher) classifyQueue(list *light.List, now time.Time) {
 	if d.queues.setLightList(list) {
-		for w := range d.queues.clients.all {
+		for w := range d.queues.clients.All {
 			d.startWaiting(w, now)
 		}
 	}
@@ -93,14 +93,14 @@ func (d *Dispatcher) assignLight(e *fleet.Entry, now time.Time) {
 	if d.queues.listed == 0 || e.Deleted() || d.policy.checkStopped(e) != nil || d.endpoints.firstServing(e, classClient) == nil {
 		return
 	}
-	for w := range d.queues.clients.all {
+	for w := range d.queues.clients.All {
 		if d.queues.listed == 0 {
 			return
 		}
 		if !w.listed || d.policy.timeLeft(w, e, now) <= 0 {
 			continue
 		}
-		p, anyAccepts := d.endpoints.lightEndpoint(w, e, nil, now)
+		p, anyAccepts := d.endpoints.lightEndpoint(w, e, now)
 		if !anyAccepts {
 			return
 		}

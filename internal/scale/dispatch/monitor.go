@@ -39,7 +39,7 @@ func (d *Dispatcher) dismissMonitors(e *fleet.Entry, now time.Time) {
 		return
 	}
 	err := d.policy.withoutPod(e, now)
-	for w := range d.queues.clients.all {
+	for w := range d.queues.clients.All {
 		if w.Kind == KindMonitor {
 			d.failQueued(w, err, now)
 		}

@@ -29,9 +29,9 @@ func (c *criteria) avoidsQueues() bool {
 }
 
 // overflow moves a client's queued request to the shortest queue of a pod, and reports whether the request has moved.
-// A request moves only once, so that the wait ends if the pod rejects the request.
+// A request moves only once, so that the wait ends if the pod rejects the request. A retry stays, because it avoids a pod.
 func (d *Dispatcher) overflow(w *Waiter, e *fleet.Entry, now time.Time) bool {
-	if !w.isClient() || w.overflowed || !canGrow(e) {
+	if !w.isClient() || w.overflowed || w.retrying || !canGrow(e) {
 		return false
 	}
 	c := d.endpoints.criteria(e, now)
@@ -47,8 +47,8 @@ func (d *Dispatcher) overflow(w *Waiter, e *fleet.Entry, now time.Time) bool {
 
 // overflowOldest applies overflow to the oldest request, so that one more can wait. It reports whether a request has moved.
 func (d *Dispatcher) overflowOldest(e *fleet.Entry, now time.Time) bool {
-	for w := range d.queues.clients.all {
-		if w.Kind != KindMonitor && !w.overflowed {
+	for w := range d.queues.clients.All {
+		if w.Kind != KindMonitor && !w.overflowed && !w.retrying {
 			return d.overflow(w, e, now)
 		}
 	}

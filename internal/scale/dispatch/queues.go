@@ -5,6 +5,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/light"
 	"github.com/weir-run/weir/internal/base/overload"
+	"github.com/weir-run/weir/internal/base/waitlist"
 )
 
 // Clients get a free slot before asynchronous calls, because a client waits for its response. So that
@@ -27,14 +28,14 @@ const (
 	classMonitor
 )
 
-// queues holds the requests of one function that wait for a slot, and alone decides which is next. It knows no pods.
+// queues holds the requests of one function that wait for a slot, and decides which list is next. It chooses no pods.
 // Both lists stay in order of arrival even under overload, so that requests time out at their heads. The dispatcher's
 // lock guards it.
 type queues struct {
 	running *meter // the function's busy slots; only read
 
-	clients, calls waitList       // clients includes monitors
-	order          overload.Order // of clients
+	clients, calls waitlist.List[*Waiter] // clients includes monitors
+	order          overload.Order         // of clients
 	lastTicket     uint64
 	clientsSince   time.Time // when clients was last empty
 	clock          waitClock
@@ -46,9 +47,13 @@ type queues struct {
 	listed    int
 }
 
-func (q *queues) len() int { return q.clients.len() + q.calls.len() }
+func (q *queues) init(running *meter) {
+	q.running, q.clients.Order, q.calls.Order = running, &q.order, new(overload.Order)
+}
 
-func (q *queues) listOf(w *Waiter) *waitList {
+func (q *queues) len() int { return q.clients.Len() + q.calls.Len() }
+
+func (q *queues) listOf(w *Waiter) *waitlist.List[*Waiter] {
 	if w.Kind == KindCall {
 		return &q.calls
 	}
@@ -61,20 +66,25 @@ func (q *queues) nextTicket() uint64 {
 	return q.lastTicket
 }
 
-// add queues a request, and reports whether it is the oldest of its list. cause applies only if no request is queued yet.
-func (q *queues) add(w *Waiter, cause waitCause, now time.Time) (oldest bool) {
+// add queues a request, and reports whether it is one of heads. cause applies only if no request is queued yet.
+func (q *queues) add(w *Waiter, cause waitCause, now time.Time) (isHead bool) {
 	if q.len() == 0 {
 		q.clock = waitClock{cause: cause, since: now}
 	}
-	if q.clients.len() == 0 {
+	if q.clients.Len() == 0 {
 		q.clientsSince = now
 	}
 	if w.listed {
 		q.listed++
 	}
 	q.clock.addTo(w, -1, now)
-	q.listOf(w).insert(w)
-	return q.listOf(w).oldest() == w
+	w.entry = q.listOf(w).Add(w, w.ticket, w.arrived)
+	for head := range q.heads {
+		if head == w {
+			return true
+		}
+	}
+	return false
 }
 
 func (q *queues) remove(w *Waiter, now time.Time) {
@@ -82,7 +92,8 @@ func (q *queues) remove(w *Waiter, now time.Time) {
 		q.listed--
 	}
 	q.clock.addTo(w, 1, now)
-	q.listOf(w).remove(w)
+	q.listOf(w).Remove(w.entry)
+	w.entry = nil
 }
 
 // setLightList marks the queued requests that match a list, and reports whether the list is new.
@@ -91,7 +102,7 @@ func (q *queues) setLightList(list *light.List) (changed bool) {
 		return false
 	}
 	q.lightList, q.listed = list, 0
-	for w := range q.clients.all {
+	for w := range q.clients.All {
 		w.listed = w.isIn(list)
 		if w.listed {
 			q.listed++
@@ -102,7 +113,7 @@ func (q *queues) setLightList(list *light.List) (changed bool) {
 
 // clientsQueuedFor returns how long the clients' list has not been empty.
 func (q *queues) clientsQueuedFor(now time.Time) time.Duration {
-	if q.clients.len() == 0 {
+	if q.clients.Len() == 0 {
 		return 0
 	}
 	return now.Sub(q.clientsSince)
@@ -130,33 +141,45 @@ func (q *queues) isNext(w *Waiter, awaitsDependency bool) bool {
 	if w.Kind == KindMonitor && awaitsDependency {
 		return true
 	}
-	return q.clients.len() == 0 && (w.Kind != KindCall || q.calls.len() == 0)
+	return q.clients.Len() == 0 && (w.Kind != KindCall || q.calls.Len() == 0)
 }
 
-// heads yields the oldest request of each list, in the order in which the lists get slots.
+// heads yields the oldest request of each list, in the order in which the lists get slots. A retry cannot use every
+// slot, so the request behind a retry is a head too.
 func (q *queues) heads(yield func(*Waiter) bool) {
-	first, second := q.clients.oldest(), q.calls.oldest()
-	if first == nil || second != nil && q.callIsDue() {
-		first, second = second, first
+	call := q.calls.Oldest()
+	if call != nil && q.callIsDue() {
+		if !yield(call) {
+			return
+		}
+		call = nil
 	}
-	if first != nil && yield(first) && second != nil {
-		yield(second)
+	for w := range q.clients.All {
+		if !yield(w) {
+			return
+		}
+		if !w.retrying {
+			break
+		}
+	}
+	if call != nil {
+		yield(call)
 	}
 }
 
-// whoseTurn returns who gets the slot that was found for the head of a list.
-func (q *queues) whoseTurn(head *Waiter, now time.Time) *Waiter {
-	if head.isClient() && q.order.NewestFirst(now, head.arrived) {
-		return q.clients.newestClient()
+// whoseTurn returns who gets the slot in p that was found for one of heads.
+func (q *queues) whoseTurn(head *Waiter, p *endpoint, now time.Time) *Waiter {
+	if !head.isClient() {
+		return head
 	}
-	return head
+	return q.clients.Next(now, func(w *Waiter) bool { return w.isClient() && !w.avoids(p) })
 }
 
-// next returns who gets a slot that is free for some classes, or nil if no queued request may take it.
-func (q *queues) next(freeFor func(class) bool, now time.Time) *Waiter {
+// next returns who gets a slot in p that is free for some classes, or nil if no queued request may take it.
+func (q *queues) next(p *endpoint, freeFor func(class) bool, now time.Time) *Waiter {
 	for w := range q.heads {
-		if freeFor(q.classOf(w)) {
-			return q.whoseTurn(w, now)
+		if !w.avoids(p) && freeFor(q.classOf(w)) {
+			return q.whoseTurn(w, p, now)
 		}
 	}
 	return nil
@@ -168,7 +191,7 @@ func (q *queues) slotTaken(w *Waiter) {
 	case w.Kind == KindCall:
 		q.runningCalls++
 		q.overtaken = 0
-	case q.calls.len() > 0:
+	case q.calls.Len() > 0:
 		q.overtaken++
 	}
 }

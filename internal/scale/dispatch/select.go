@@ -157,9 +157,6 @@ func (ps *endpoints) choose(e *fleet.Entry, now time.Time, class class) *endpoin
 
 // chooseOther returns the least loaded endpoint with a free slot, other than the last pod of w, or nil.
 func (ps *endpoints) chooseOther(w *Waiter, e *fleet.Entry, now time.Time) (best *endpoint) {
-	if p, _ := ps.lightEndpoint(w, e, w.pod, now); w.listed && p != nil {
-		return p
-	}
 	c := ps.criteria(e, now)
 	for _, p := range ps.all {
 		free := keyOf(p.pod) != keyOf(w.pod) && ps.availability(p, &c) != unavailable

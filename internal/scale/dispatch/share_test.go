@@ -123,8 +123,8 @@ func TestPlaced(t *testing.T) {
 		got := make(chan error, 1)
 		go func() { got <- waiting.acquire(t.Context()) }()
 		synctest.Wait()
-		if d.queues.calls.len() != 1 || d.queues.clients.len() != 0 || len(placed) != 5 || placed[4] {
-			t.Fatalf("%d calls and %d requests are queued, placed: %v", d.queues.calls.len(), d.queues.clients.len(), placed)
+		if d.queues.calls.Len() != 1 || d.queues.clients.Len() != 0 || len(placed) != 5 || placed[4] {
+			t.Fatalf("%d calls and %d requests are queued, placed: %v", d.queues.calls.Len(), d.queues.clients.Len(), placed)
 		}
 		checkQueues(t, d)
 		running = append(running, acquireNow(t, d)) // waits in a pod, although a call is queued
@@ -132,7 +132,7 @@ func TestPlaced(t *testing.T) {
 			running[i].release(ResultHandled)
 		}
 		synctest.Wait()
-		if d.queues.calls.len() != 1 {
+		if d.queues.calls.Len() != 1 {
 			t.Error("an asynchronous call waits in a pod")
 		}
 		for _, i := range []int{1, 2, 3, 4, 6, 7} {

@@ -1,10 +1,10 @@
 package dispatch
 
 import (
-	"container/list"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/light"
+	"github.com/weir-run/weir/internal/base/waitlist"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -58,21 +58,26 @@ type Waiter struct {
 	assigned time.Time
 	// overflowed: the request went to a pod's queue because the gateway could not hold it any longer.
 	overflowed bool
+	// retrying: the request is in WaitOther.
+	retrying bool
 	// listed: the request matches the light_requests of a pod; see light.go.
 	listed bool
 	// willConnect is set by WillConnect, connection by Connect.
 	willConnect bool
 	connection  *Connection
 
-	state   state         // set by counts.move
-	element *list.Element // nil unless the request is in a waitList
+	state state                    // set by counts.move
+	entry *waitlist.Entry[*Waiter] // nil unless the request is queued
 	// ready receives a value when endpoint or err was set.
 	ready chan struct{}
 }
 
 func (w *Waiter) isClient() bool { return w.Kind == KindClient || w.Kind == KindPage }
 
-func (w *Waiter) isQueued() bool { return w.element != nil }
+func (w *Waiter) isQueued() bool { return w.entry != nil }
+
+// avoids reports whether the request is a retry, and its last attempt was in p.
+func (w *Waiter) avoids(p *endpoint) bool { return w.retrying && keyOf(p.pod) == keyOf(w.pod) }
 
 func (w *Waiter) notifyPlaced(placed bool) {
 	if w.OnPlaced != nil {

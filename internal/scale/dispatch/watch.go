@@ -97,11 +97,13 @@ func (d *Dispatcher) serveFirst(w *Waiter, e *fleet.Entry, now time.Time) (done 
 			d.failQueued(w, err, now)
 			return true
 		}
-		p := d.endpoints.choose(e, now, d.queues.classOf(w))
+		p := d.chooseFor(w, e, now)
 		d.noteStart(w, e, now)
 		switch {
 		case p != nil:
-			d.assignQueued(d.queues.whoseTurn(w, now), p, now)
+			d.assignQueued(d.queues.whoseTurn(w, p, now), p, now)
+		case w.lacksOtherPod(e):
+			d.failQueued(w, errNoOtherPod, now)
 		case w.Kind == KindMonitor && !isRunning(e):
 			d.failQueued(w, d.policy.withoutPod(e, now), now)
 		case d.endpoints.mustHandBack(w, e, now):

@@ -12,6 +12,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/dispatch"
 )
 
+var errNoOtherSlot = errors.New("no other replica is free")
+
 // tryAgain decides whether a request is sent again after a failed attempt, and
 // waits for the next endpoint if so. Otherwise it ends the request.
 func (inv *invocation) tryAgain(failed *proxy.AttemptError) bool {
@@ -134,7 +136,7 @@ func (inv *invocation) retry(failed *proxy.AttemptError) bool {
 	case !inv.dispatcher.SpendRetry():
 		reason = "too many requests are being retried already"
 	case !inv.switchPod():
-		reason = "no other replica is free"
+		reason = errNoOtherSlot.Error()
 	default:
 		return true
 	}
@@ -164,9 +166,12 @@ func brokenStatus(failed *proxy.AttemptError) int {
 
 // switchPod waits for a free slot in another pod than the last one, and reports whether it got one.
 func (inv *invocation) switchPod() bool {
+	endWait := inv.traceWait()
 	if !inv.dispatcher.WaitOther(inv.r.Context(), &inv.waiter) {
+		endWait(errNoOtherSlot)
 		return false
 	}
+	endWait(nil)
 	inv.retried = true
 	inv.g.metrics.retries.WithLabelValues(inv.dispatcher.Name(), causeConnectionLost).Inc()
 	return true
