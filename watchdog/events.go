@@ -90,6 +90,10 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		parent.Tell(contract.Event{Kind: contract.EventInUse, Text: e.Reason})
 	case handler.Unused:
 		parent.Tell(contract.Event{Kind: contract.EventUnused})
+	case handler.Unasked:
+		parent.Tell(contract.Event{Kind: contract.EventUnasked})
+	case handler.Asked:
+		parent.Tell(contract.Event{Kind: contract.EventAsked})
 	case handler.OutOfMemory:
 		parent.Tell(contract.Event{Kind: contract.EventOutOfMemory})
 	case handler.Busy:
@@ -165,7 +169,7 @@ func (w *Watchdog) onChange(c handler.Change) {
 		w.log.printf("no request for %s: stopping the handler", c.Idle)
 	case c.To == handler.Stopping && errors.Is(c.Cause, handler.ErrWakeFailed):
 		w.metrics.wakes.WithLabelValues(wakeFailed).Inc()
-		w.log.errorf("%v; the waiting requests get 502, and the next request starts it again, in %s at the earliest", c.Cause, c.Pause)
+		w.log.errorf("%v; the waiting requests get 502, and /_/ready fails until a start succeeds. The next one follows in %s at the earliest", c.Cause, c.Pause)
 	case c.To == handler.Asleep && c.Cause == handler.ErrIdle:
 		if !w.hibernation.counted {
 			w.metrics.sleeps.Inc()
@@ -176,6 +180,8 @@ func (w *Watchdog) onChange(c handler.Change) {
 		} else {
 			w.log.printf("the handler sleeps until the next request; it took %s to stop", took)
 		}
+	case c.To == handler.Waking && w.supervisor.Failure() != nil:
+		w.log.printf("trying again to start the handler")
 	case c.To == handler.Waking && c.Cause == nil:
 		w.log.printf("a request is waiting: waking the handler")
 	case c.To == handler.Exited && c.Cause != nil:

@@ -102,6 +102,7 @@ var families = []family{
 	{contract.MetricHibernations, "counter", "result", "Hibernations: `ok`, `refused` for a stop instead, and `lost` if the handler had to be killed."},
 	{contract.MetricSleeps, "counter", "", "Times that the handler was stopped for being idle."},
 	{contract.MetricRestarts, "counter", "", "Restarts for `handler_max_requests`. Their starts also count as wakes."},
+	{contract.MetricRestartSeconds, "counter", "", "Total time in which new requests had to wait for a restart, including postponed ones."},
 	{contract.MetricWakes, "counter", "result", "Starts of a sleeping handler: `ok` or `failed`."},
 	{contract.MetricWakeSeconds, "histogram", "", "Duration of successful starts of a sleeping handler."},
 }
@@ -147,7 +148,7 @@ func newMetrics(g gauges) *metrics {
 const wakeOK, wakeFailed = "ok", "failed"
 
 // registerSleep adds the metrics of handler_idle_timeout and handler_max_requests.
-func (m *metrics) registerSleep(sleeps func() bool) {
+func (m *metrics) registerSleep(sleeps func() bool, restartTime func() time.Duration) {
 	m.sleeps = prometheus.NewCounter(prometheus.CounterOpts{Name: contract.MetricSleeps, Help: help(contract.MetricSleeps)})
 	m.restarts = prometheus.NewCounter(prometheus.CounterOpts{Name: contract.MetricRestarts, Help: help(contract.MetricRestarts)})
 	m.wakes = prometheus.NewCounterVec(prometheus.CounterOpts{Name: contract.MetricWakes, Help: help(contract.MetricWakes)}, []string{"result"})
@@ -163,7 +164,9 @@ func (m *metrics) registerSleep(sleeps func() bool) {
 	})
 	m.busy = prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: contract.MetricBusy, Help: help(contract.MetricBusy)}, []string{"cause"})
 	m.setBusy("")
-	m.registry.MustRegister(asleep, m.busy, m.sleeps, m.restarts, m.wakes, m.wakeSeconds)
+	restartSeconds := prometheus.NewCounterFunc(prometheus.CounterOpts{Name: contract.MetricRestartSeconds, Help: help(contract.MetricRestartSeconds)},
+		func() float64 { return restartTime().Seconds() })
+	m.registry.MustRegister(asleep, m.busy, m.sleeps, m.restarts, restartSeconds, m.wakes, m.wakeSeconds)
 }
 
 // registerGuards adds the metrics of the need for memory, and of pauses.

@@ -50,6 +50,9 @@ func (p *probes) readyHandler() http.Handler {
 		if light != "" {
 			rw.Header().Set(contract.HeaderLight, light)
 		}
+		if p.cfg.restartsHandler() {
+			rw.Header().Set(contract.HeaderHandler, handlerCondition(p.supervisor))
+		}
 		ready.ServeHTTP(rw, r)
 	})
 }
@@ -100,6 +103,9 @@ func (p *probes) checkHandler(ctx context.Context) (status int, reason string) {
 func (p *probes) capacity() (status int, reason string) {
 	if reason := p.programProblem.Load(); reason != nil {
 		return http.StatusServiceUnavailable, *reason
+	}
+	if err := p.supervisor.Failure(); err != nil {
+		return http.StatusServiceUnavailable, err.Error()
 	}
 	return p.admission.Ready()
 }

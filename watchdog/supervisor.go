@@ -2,6 +2,7 @@ package watchdog
 
 import (
 	"cmp"
+	"net/http"
 	"slices"
 	"strconv"
 	"time"
@@ -59,6 +60,22 @@ func (w *Watchdog) Wake() {
 	}
 }
 
+// handlerCondition returns the value of contract.HeaderHandler.
+func handlerCondition(s *handler.Supervisor) string {
+	switch {
+	case s.Failure() != nil:
+		return contract.HandlerFailed
+	case s.Restarting():
+		return contract.HandlerRestarting
+	}
+	return contract.HandlerNormal
+}
+
+// handsBack reports whether another pod would serve r sooner than this one, whose handler r would wait for.
+func (w *Watchdog) handsBack(r *http.Request) bool {
+	return r.Header.Get(contract.HeaderHasOther) == "true" && handlerCondition(w.supervisor) != contract.HandlerNormal
+}
+
 // httpRunner sets w.proxy and w.supervisor.
 func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 	c, p := &w.cfg, proxy.NewWithoutAddress()
@@ -108,7 +125,8 @@ func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 	w.probes.supervisor = w.supervisor
 	w.admission.Handler = w.supervisor
 	if c.restartsHandler() {
-		w.metrics.registerSleep(w.supervisor.Sleeps)
+		w.metrics.registerSleep(w.supervisor.Sleeps, w.supervisor.RestartTime)
+		w.admission.HandsBack, w.chain.Failure = w.handsBack, w.supervisor.Failure
 	}
 	return call.Forward(w.supervisor, p), nil
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/local/room"
 	"github.com/weir-run/weir/internal/scale/autoscaler"
@@ -51,6 +52,20 @@ func TestWhichStartsTakeNobodysRoom(t *testing.T) {
 		s.k.follow(ended)
 		if got := s.k.describe(s, ended); got.Extra != c.want || (got.Stalled == 0) != c.want {
 			t.Errorf("%s: Extra is %t after a wait of %s", name, got.Extra, got.Stalled)
+		}
+	}
+}
+
+func TestRetryOfAFailedStartTakesNobodysRoom(t *testing.T) {
+	p := &Provider{running: true}
+	w := &workload{p: p, def: &definition{}}
+	busy := map[function.Ref]autoscaler.Use{{}: {Running: 1}} // in another replica
+	s := &seat{k: &keeper{p: p, uses: busy}, r: &replica{w: w, def: w.def}, phase: room.Asleep, waits: true}
+	p.keeper, s.k.seats, s.r.seat = s.k, []*seat{s}, s
+	for _, kind := range []string{contract.EventUnasked, contract.EventAsked} {
+		s.k.onEvent(&startup{r: s.r}, contract.Event{Kind: kind})
+		if extra := s.k.describe(s, time.Now()).Extra; extra != (kind == contract.EventUnasked) {
+			t.Errorf("after the event %s, Extra is %t", kind, extra)
 		}
 	}
 }

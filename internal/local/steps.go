@@ -105,6 +105,10 @@ func (k *keeper) admit(s *seat, now time.Time) {
 		s.r.w.memory.sleptFor = ""
 	}
 	s.enter(room.Starting)
+	if s.retries { // the start may hang again, so it gives way like an idle program
+		s.fresh = false
+		s.enter(room.Running)
+	}
 	s.advance(now)
 	if s.takesOrders {
 		s.resume(now)

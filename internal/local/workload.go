@@ -85,12 +85,13 @@ func (w *workload) startReplica() {
 	w.p.replicas.Go(r.run)
 }
 
-// stopOneOf stops one replica: if possible one that does not listen, then one without work, then
-// one whose handler was stopped, then the one with the lowest load, then the newest.
+// stopOneOf stops one replica: if possible one that does not listen, then one whose handler cannot start again, then
+// one without work, then one whose handler was stopped, then the one with the lowest load, then the newest.
 func (w *workload) stopOneOf(of []*replica) {
 	r := slices.MinFunc(of, func(a, b *replica) int {
 		return cmp.Or(
 			compareBool(a.ports != nil, b.ports != nil),
+			compareBool(!w.hasFailed(a), !w.hasFailed(b)),
 			compareBool(a.work != "", b.work != ""),
 			compareBool(a.sleep.kept, b.sleep.kept),
 			cmp.Compare(w.load[a.name], w.load[b.name]),
@@ -143,7 +144,15 @@ func (w *workload) replaceOld() (done bool) {
 func (w *workload) isStarted(r *replica) bool {
 	e := w.p.fleet.Get(w.def.ref)
 	return e != nil && slices.ContainsFunc(e.Pods(), func(p *fleet.Pod) bool {
-		return p.Info().UID == r.uid && p.State() == fleet.Started && !p.Status().LacksResources
+		return p.Info().UID == r.uid && p.State() == fleet.Started && !p.Status().LacksResources && p.Status().Condition != fleet.Failed
+	})
+}
+
+// hasFailed reports whether the Fleet has found that the replica's handler cannot start again.
+func (w *workload) hasFailed(r *replica) bool {
+	e := w.p.fleet.Get(w.def.ref)
+	return e != nil && slices.ContainsFunc(e.Pods(), func(p *fleet.Pod) bool {
+		return p.Info().UID == r.uid && p.Status().Condition == fleet.Failed
 	})
 }
 

@@ -276,10 +276,11 @@ func TestFailedWake(t *testing.T) {
 			if took := time.Since(begin); took < 250*time.Millisecond {
 				t.Errorf("two attempts within %v", took)
 			}
-			w.wantMetric(wakesFailed, 2)
+			eventually(t, "both failures are counted", func() bool { return w.metric(wakesFailed) >= 2 })
 			w.waitProcesses(0)
-			wantStatus(t, w.do("GET", "/_/ready", ""), 200)
+			wantStatus(t, w.do("GET", "/_/ready", ""), 503)
 			s.set("exec $HTTP")
+			w.waitStatus("/_/ready", 200)
 			wantBody(t, w.do("POST", "/echo", "works"), "works")
 		})
 	}
@@ -306,8 +307,10 @@ func TestSleepBehindWeir(t *testing.T) {
 	wantStatus(t, call("Prometheus/3"), 200)
 	w.wantMetric(wakesOK, 1)
 	s.set("exit 3")
-	if r := call("client"); r.StatusCode != 502 || !strings.Contains(r.body, "exit status 3") {
-		t.Errorf("%d %q, want 502 with the reason", r.StatusCode, r.body)
+	for range 3 { // also once weir knows that the pod is not ready
+		if r := call("client"); r.StatusCode != 502 || !strings.Contains(r.body, "exit status 3") {
+			t.Errorf("%d %q, want 502 with the reason", r.StatusCode, r.body)
+		}
 	}
 }
 
@@ -348,7 +351,6 @@ func TestExitBeforeTheFirstResponseIsAFailedWake(t *testing.T) {
 			t.Fatalf("body %q, want the reason", r.body)
 		}
 		w.WaitLog("in " + pause + " at the earliest")
-		wantStatus(t, w.do("GET", "/_/ready", ""), 200)
 	}
 	w.wantMetric(wakesFailed, 2)
 	wantBody(t, w.do("POST", "/echo", "works"), "works")

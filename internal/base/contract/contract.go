@@ -134,6 +134,8 @@ const (
 	// RejectHandler is used with status 502: the handler has exited, or accepts no
 	// connections.
 	RejectHandler = "handler"
+	// RejectRestart is only for requests with HeaderHasOther.
+	RejectRestart = "restart"
 	// RejectRoom follows OrderNoRoom. weir passes the response on, with this value in HeaderError.
 	RejectRoom = "room"
 	// The resource that is nearly used up.
@@ -189,6 +191,7 @@ const (
 	MetricHibernations    = "watchdog_handler_hibernations_total"
 	MetricSleeps          = "watchdog_handler_sleeps_total"
 	MetricRestarts        = "watchdog_handler_restarts_total"
+	MetricRestartSeconds  = "watchdog_handler_restart_seconds_total"
 	MetricWakes           = "watchdog_handler_wakes_total"
 	MetricWakeSeconds     = "watchdog_handler_wake_seconds"
 )

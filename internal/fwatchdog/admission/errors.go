@@ -26,7 +26,8 @@ var (
 	// ErrAsleep is the error of a Probe while the handler sleeps.
 	ErrAsleep = errors.New("the handler sleeps")
 
-	errNeedsBody = errors.New("the body has not arrived")
+	errRestarting = &Rejection{http.StatusServiceUnavailable, contract.RejectRestart, "the handler is being started again" + retryLater}
+	errNeedsBody  = errors.New("the body has not arrived")
 )
 
 const (

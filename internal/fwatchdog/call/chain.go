@@ -46,6 +46,9 @@ type Chain struct {
 	Done   func(*Call)
 	Errorf func(format string, args ...any)
 
+	// Failure returns why the handler cannot start again, or nil. The field may be nil.
+	Failure func() error
+
 	// The Chain counts these for the drain and the liveness probe.
 	Streams    Streams
 	Unanswered Unanswered

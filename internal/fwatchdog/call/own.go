@@ -56,9 +56,16 @@ func (c *Call) reject(status int, reason, body string) {
 // asleepBody is a comment in Prometheus' text format, so a scrape succeeds without samples.
 const asleepBody = "# OK: fwatchdog answers for this handler while it sleeps\n"
 
-// answerProbe responds in place of a sleeping handler, as weir does for a function at zero.
+// answerProbe responds in place of a sleeping handler, as weir does for a function at zero. The probe
+// fails if the handler cannot start.
 func (c *Call) answerProbe() {
 	c.fromHandler = false
+	if c.chain.Failure != nil {
+		if err := c.chain.Failure(); err != nil {
+			Respond(c, http.StatusServiceUnavailable, err.Error()+"\n")
+			return
+		}
+	}
 	h := c.Header()
 	h[contract.HeaderInternal] = internalWatchdog
 	h.Set(contract.HeaderMonitor, "asleep")

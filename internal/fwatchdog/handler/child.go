@@ -220,6 +220,9 @@ func (s *Supervisor) serve(ctx context.Context) error {
 	if processes := s.resumed.Load(); processes != nil {
 		helpers.Go(func() { s.watchResumed(ctx, *processes) })
 	}
+	if s.Failure() != nil {
+		helpers.Go(func() { s.awaitRecovery(ctx) })
+	}
 	finished := make(chan struct{})
 	if s.cfg.MaxRequests > 0 {
 		helpers.Go(func() { s.watchCount(ctx, work, finished) })

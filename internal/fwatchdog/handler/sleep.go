@@ -51,6 +51,9 @@ type startHistory struct {
 	port    uint16        // the chosen port, if that was not the one in PORT
 	fixed   bool          // the chosen port was not a random one
 	others  []uint16      // the ports that were not chosen
+
+	retryDelay  time.Duration // until a failed start is repeated without a request
+	failedTrial time.Duration // how long the handler ran in its last failed trial
 }
 
 // askReadyPath accepts every 2xx, as do the probes that get this status from /_/ready.
@@ -103,13 +106,10 @@ func (s *Supervisor) removeHandler(ctx context.Context) {
 	}
 }
 
-// wakeForRequests starts the handler whenever a request waits for it, until a start succeeds or ctx is done.
+// wakeForRequests starts the handler whenever there is a reason, until a start succeeds or ctx is done.
 func (s *Supervisor) wakeForRequests(ctx context.Context) error {
 	for {
-		select {
-		case <-s.current().wanted.Done():
-		case <-ctx.Done():
-		}
+		s.awaitReasonToStart(ctx)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -117,7 +117,7 @@ func (s *Supervisor) wakeForRequests(ctx context.Context) error {
 		case s.State() == Stopping: // see stopForRenewal
 			s.change(Change{To: Waking, Cause: ErrMaxRequests})
 			s.stalls.run(true) // wake has a limit of its own
-		case s.awaitRoom(ctx):
+		case s.awaitRoomToStart(ctx):
 			s.change(Change{To: Waking})
 		default:
 			continue
@@ -130,6 +130,8 @@ func (s *Supervisor) wakeForRequests(ctx context.Context) error {
 			s.history.longest, s.history.givenUp = max(s.history.longest, time.Since(s.since)), 0
 			if s.cfg.ReadyPath == nil {
 				s.trial.Store(newAttempt())
+			} else {
+				s.failure.Store(nil)
 			}
 			s.refused.Store(false)
 			return nil
@@ -145,6 +147,7 @@ func (s *Supervisor) wakeForRequests(ctx context.Context) error {
 func (s *Supervisor) failWake(ctx context.Context, a *attempt, cause error) {
 	s.history.pause = min(max(2*s.history.pause, minRetryPause), maxRetryPause)
 	cause = fmt.Errorf("%w: %v", ErrWakeFailed, cause)
+	s.noteFailure(cause)
 	s.change(Change{To: Stopping, Cause: cause, Pause: s.history.pause})
 	s.fail(a, cause)
 	s.removeHandler(ctx)

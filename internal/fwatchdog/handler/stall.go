@@ -9,6 +9,12 @@ import (
 // or it waited for room. That time does not count towards the timeouts of waiting requests.
 func (s *Supervisor) Stalled() time.Duration { return s.stalls.total() }
 
+// Restarting reports whether requests wait because of Config.MaxRequests.
+func (s *Supervisor) Restarting() bool { return s != nil && s.restarts.runs() }
+
+// RestartTime returns the total time of Restarting.
+func (s *Supervisor) RestartTime() time.Duration { return s.restarts.total() }
+
 // stopwatch adds up periods of time. It is safe for concurrent use.
 type stopwatch struct {
 	mu    sync.Mutex
@@ -23,6 +29,12 @@ func (w *stopwatch) run(on bool) {
 	if on {
 		w.since = time.Now()
 	}
+}
+
+func (w *stopwatch) runs() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return !w.since.IsZero()
 }
 
 func (w *stopwatch) total() time.Duration {

@@ -26,7 +26,7 @@ const (
 	Starting State = iota // the first start, until the handler accepts connections
 	Serving
 	Stopping   // its processes have been told to exit
-	Asleep     // no process runs; the next request starts one
+	Asleep     // no process runs; the next request starts one, or the retry after a failure
 	Waking     // a later start, until the handler is ready
 	Exited     // for good: requests fail
 	Hibernated // its processes are held without their memory, or on their way back
@@ -90,6 +90,8 @@ func (Renewal) event()         {}
 func (Postponement) event()    {}
 func (LongHold) event()        {}
 func (OutOfMemory) event()     {}
+func (Unasked) event()         {}
+func (Asked) event()           {}
 
 // Change is a change of the state. Requests that wait for it continue only after it has been reported.
 type Change struct {
@@ -176,6 +178,12 @@ type LongHold struct{ For time.Duration }
 
 // OutOfMemory precedes the state Exited if the kernel has killed the handler for lack of memory.
 type OutOfMemory struct{}
+
+// Unasked precedes a call of Config.AwaitRoom for which no request waits.
+type Unasked struct{}
+
+// Asked ends Unasked: a request waits now, or the call has returned. It may be repeated.
+type Asked struct{}
 
 // NoHibernation reports why an idle handler is stopped instead.
 type NoHibernation struct{ Err error }

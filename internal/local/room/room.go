@@ -4,7 +4,7 @@
 //
 // Programs of unknown size start one after another unless memory is plentiful, because each may need more than the
 // guess. One that has not finished its start does not give way for memory: it may be migrating its data. Nothing sleeps
-// for replicas beyond a function's minimum, or for a restart after a crash that no request needs.
+// for replicas beyond a function's minimum, or for a restart after a crash or a failed start that no request needs.
 package room
 
 import "time"

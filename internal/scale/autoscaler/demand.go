@@ -288,7 +288,7 @@ func (r *rates) add(s rates, scale float64) {
 }
 
 // rates compares a reading with the previous one. If there is none, or if the
-// counters went back, it returns firstRates. It sets r.counters.unclaimed.
+// counters went back, it returns firstRates. It sets r.counters.unclaimed and r.counters.restart.
 func (c *collector) rates(r *reading) rates {
 	uid, name := r.pod.Info().UID, r.pod.Info().Name
 	last, known := c.t.pods[uid]
@@ -302,14 +302,22 @@ func (c *collector) rates(r *reading) rates {
 	if finished > 0 || now.LightEnded > last.LightEnded {
 		c.t.lastEnd = latest(c.t.lastEnd, now.At)
 	}
-	c.progress.add(progress{seconds: now.InFlightSeconds - last.InFlightSeconds, finished: finished, running: now.InFlight})
+	restart, restarted := last.restart.after(last, now, finished)
+	r.counters.restart = restart
+	if !restarted {
+		c.progress.add(progress{seconds: now.InFlightSeconds - last.InFlightSeconds, finished: finished, running: now.InFlight})
+	}
 	// The gateways' reports are older than the reading, so a rejection counts only once
 	// they have not claimed it in a later tick. Those of a pod that the last evaluation
 	// skipped count at once, because they belong to this longer span.
 	unclaimed := max(0, last.unclaimed+rejected-c.rejectedFromGateways(name, uid))
 	r.counters.unclaimed = unclaimed
 	if span < minSpan || last.asleep {
-		return rates{running: now.InFlight, held: now.Held, queued: now.Queued}
+		present := rates{running: now.InFlight, held: now.Held, queued: now.Queued}
+		if restarted {
+			return restart.limit(present, 0)
+		}
+		return present
 	}
 	var notRetried float64
 	if skipped := last.At.Before(c.t.state.tick); skipped || len(c.gateways) == 0 {
@@ -319,7 +327,7 @@ func (c *collector) rates(r *reading) rates {
 	}
 	r.counters.unclaimed -= notRetried
 	c.rejected += notRetried
-	return rates{
+	measured := rates{
 		running:  (now.InFlightSeconds - last.InFlightSeconds) / span,
 		held:     meanHeld(last, now),
 		queued:   max(0, now.QueuedSeconds-last.QueuedSeconds) / span,
@@ -327,6 +335,11 @@ func (c *collector) rates(r *reading) rates {
 		started:  max(0, finished+now.InFlight-last.InFlight) / span,
 		cpu:      max(0, now.CPUSeconds-last.CPUSeconds) / span * 1000,
 	}
+	if restarted {
+		return restart.limit(measured, c.t.service.duration())
+	}
+	r.counters.restart.usual = measured
+	return measured
 }
 
 // firstRates returns the present numbers of requests, but no more than the pod's totals allow as means since

@@ -48,6 +48,8 @@ type Counters struct {
 	Served, Failed float64
 	// Light requests are in progress, and LightEnded counts their responses. Both are activity, but no load.
 	Light, LightEnded float64
+	// RestartSeconds is the total time in which new requests had to wait for a restart of the handler.
+	RestartSeconds float64
 	// MaxInflight is the limit of InFlight; 0 means no limit.
 	MaxInflight int
 	// LastStart is when a request last started; zero if none ever did.
@@ -56,7 +58,8 @@ type Counters struct {
 	DrainSeconds float64
 	DrainRisk    string
 
-	asleep bool // the pod slept, and had no requests
+	restart restartState
+	asleep  bool // the pod slept, and had no requests
 	// unclaimed is how many of Rejected do not count yet, because a gateway may still report them.
 	unclaimed float64
 }
@@ -72,7 +75,7 @@ var families = []string{
 	contract.MetricRequests, contract.MetricRejected, contract.MetricCPUSeconds, contract.MetricMaxInflight,
 	contract.MetricLastStart, contract.MetricReady, contract.MetricHeld, contract.MetricHeldSeconds,
 	contract.MetricIdleMemory, contract.MetricRequestMemory, contract.MetricLight, contract.MetricLightInFlight,
-	contract.MetricDrainSeconds, contract.MetricDrainRisk,
+	contract.MetricDrainSeconds, contract.MetricDrainRisk, contract.MetricRestartSeconds,
 }
 
 var scrapeQuery = url.Values{"name[]": families}.Encode()
@@ -152,6 +155,7 @@ func parseMetrics(r io.Reader) (Counters, error) {
 		HeldSeconds: sum(contract.MetricHeldSeconds, nil), MemorySeconds: sum(contract.MetricHeldSeconds, isMemory),
 		IdleBytes: int64(sum(contract.MetricIdleMemory, nil)), RequestBytes: int64(sum(contract.MetricRequestMemory, nil)),
 		Light: sum(contract.MetricLightInFlight, nil), LightEnded: sum(contract.MetricLight, nil),
+		RestartSeconds: sum(contract.MetricRestartSeconds, nil),
 		// If the limit is automatic this is its present value, not its maximum:
 		// the load that the pod is known to handle.
 		MaxInflight: int(min(sum(contract.MetricMaxInflight, nil), 1e9)),
@@ -183,5 +187,5 @@ func rejectsWithServerError(reason string) bool { return reason != contract.Reje
 // rejected for this reason. Requests that a pod rejects because it or its handler
 // stops are sent to another pod.
 func countsAsDemand(reason string) bool {
-	return reason != contract.RejectDraining && reason != contract.RejectHandler
+	return reason != contract.RejectDraining && reason != contract.RejectHandler && reason != contract.RejectRestart
 }

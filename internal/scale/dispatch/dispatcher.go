@@ -60,6 +60,7 @@ const (
 	ResultUnreachable               // the pod's address accepts no connections
 	ResultBroken                    // the handler received the request, and the connection broke
 	ResultAtLimit                   // ResultRejected by a pod that does not report when it has a free slot again
+	ResultRestarting                // the pod rejected the request because its handler restarts, or has failed to
 )
 
 func newDispatcher(r *Registry, e *fleet.Entry) *Dispatcher {

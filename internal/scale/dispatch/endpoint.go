@@ -205,6 +205,8 @@ func (p *endpoint) recordResult(result Result, now time.Time) {
 		}
 	case ResultUnreachable:
 		p.pod.MarkUnreachable()
+	case ResultRestarting:
+		p.pod.MarkRestarting()
 	case ResultDraining:
 		p.rejected++
 		p.pod.MarkStopping()

@@ -35,7 +35,7 @@ func (p *endpoint) acceptsLight(gateways int, now time.Time) bool {
 		r.text = text
 		r.list, _ = light.Parse(text) // an invalid one selects nothing
 	}
-	return len(r.list) > 0 && p.pod.State() == fleet.Started && !now.Before(r.pausedUntil) &&
+	return len(r.list) > 0 && p.pod.State() == fleet.Started && !p.pod.Avoided() && !now.Before(r.pausedUntil) &&
 		r.taken() < roundedShare(light.MaxRunning, gateways)
 }
 

@@ -59,7 +59,7 @@ func (d *Dispatcher) overflowOldest(e *fleet.Entry, now time.Time) bool {
 // resources, because its queue also waits for resources.
 func (ps *endpoints) shortestQueue(c *criteria) (best *endpoint) {
 	for _, p := range ps.all {
-		if p.pod.State() != fleet.Started || p.pod.Status().MaxQueue == 0 || p.monitors > 0 {
+		if p.pod.State() != fleet.Started || p.pod.Status().MaxQueue == 0 || p.monitors > 0 || p.pod.Avoided() {
 			continue
 		}
 		_, accepted := c.limits(p)
@@ -74,6 +74,9 @@ func (ps *endpoints) shortestQueue(c *criteria) (best *endpoint) {
 func (d *Dispatcher) WantsBack(w *Waiter) bool {
 	return w.pod.Status().MaxQueue > 0 && !w.overflowed && canGrow(d.entry.Load())
 }
+
+// HasOther reports whether the pod of w should hand the request back if it would wait for a restart of the handler.
+func (w *Waiter) HasOther() bool { return w.Port == 0 && !w.overflowed && w.pod.MayHandBack() }
 
 // Direct clients or other gateways may have taken a slot that seems free. Then the pod hands the request back.
 const (

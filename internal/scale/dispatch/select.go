@@ -79,7 +79,7 @@ func (ps *endpoints) availability(p *endpoint, c *criteria) availability {
 		return unavailable
 	}
 	status, n := p.pod.Status(), p.load()
-	if status.LacksResources {
+	if status.LacksResources || p.pod.Avoided() {
 		return unavailable
 	}
 	limit := ps.limitOf(p, status.HasFreeSlot, c.now)

@@ -72,7 +72,7 @@ func (w *Waiter) AddRejectedAttempt(reason string, d time.Duration) {
 	switch reason {
 	case contract.RejectQueue:
 		w.waits[forSlot] += d
-	case contract.RejectHandler:
+	case contract.RejectHandler, contract.RejectRestart:
 		w.waits[forStart] += d
 	case contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk:
 		w.waits[forResources] += d

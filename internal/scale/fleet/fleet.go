@@ -337,6 +337,8 @@ type Status struct {
 	// MaxInflight and MaxQueue are the limits that a watchdog reports; 0 means no limit
 	// and no queue. For a pod without fwatchdog they are 0; see Pod.Limit.
 	MaxInflight, MaxQueue int
+	// Condition is that of a watchdog's handler.
+	Condition Condition
 	// Light is the light_requests that a watchdog reports.
 	Light string
 }
@@ -437,7 +439,7 @@ func (p *Pod) Recheck() { p.probeSoon() }
 
 // RecheckIfFull schedules the probe of a full pod as early as for waiting requests.
 func (p *Pod) RecheckIfFull() {
-	if pr := p.entry.fleet.cfg.Probe; pr != nil && !p.Status().HasFreeSlot {
+	if pr := p.entry.fleet.cfg.Probe; pr != nil && (!p.Status().HasFreeSlot || p.Status().Condition == Restarting) {
 		pr.advanceFull(p)
 	}
 }

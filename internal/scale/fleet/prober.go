@@ -561,6 +561,10 @@ func (pr *Prober) nextProbe(p *Pod, now time.Time) (c class, pause time.Duration
 		return healthy, 0, false // the pod does not speak HTTP, and cannot start before the provider reports a change
 	case state == Started && info.Checks == nil && !p.needsConnection():
 		return healthy, 0, false
+	case state == Started && status.Condition == Restarting && s.failures == 0 && p.entry.SlotAwaited():
+		return full, min(fullPause, s.awaitedPause()), true
+	case state == Started && status.Condition > Normal && s.failures == 0:
+		return full, fullPause, true
 	case state == Started && status.HasFreeSlot && info.Asleep:
 		return healthy, 0, false
 	case noWatchdogNotReady: // the provider's information changed during the probe

@@ -37,9 +37,10 @@ func (p *Pod) ready(kind Kind) bool {
 // checksSuffice reports whether a pod without fwatchdog can be ready before the provider says so.
 func checksSuffice(info *function.Pod) bool { return info.Checks != nil && info.Checks.Sufficient }
 
-// requireReady takes a pod whose application is not ready out of service. p.mu is locked.
+// requireReady takes a pod whose application is not ready out of service. A Failed one stays, so that clients learn
+// the reason. p.mu is locked.
 func (p *Pod) requireReady(s *Status) {
-	if s.State == Started && !p.ready(s.Kind) {
+	if s.State == Started && s.Condition != Failed && !p.ready(s.Kind) {
 		*s = notStarted(*s)
 	}
 }

@@ -225,6 +225,7 @@ func (inv *invocation) prepareAttempt() {
 	inv.setAsyncTime()
 	inv.markMonitor()
 	inv.markHandBack()
+	inv.markHasOther()
 	if inv.attempts > 0 {
 		inv.request.Header.Set(contract.HeaderAttempt, strconv.Itoa(inv.attempts+1))
 	}
@@ -280,6 +281,8 @@ func (inv *invocation) resultOf(err *proxy.AttemptError) dispatch.Result {
 		switch inv.rejectReason {
 		case contract.RejectRoom: // the replica is not full, and asks again for the next request
 			return dispatch.ResultNotSent
+		case contract.RejectRestart:
+			return dispatch.ResultRestarting
 		case contract.RejectDraining:
 			return dispatch.ResultDraining
 		case contract.RejectHandler:
@@ -311,6 +314,9 @@ func (inv *invocation) acceptResponse(status int, h proxy.ResponseHeader) bool {
 	}
 	if !inv.request.Watchdog && !inv.request.MaybeWatchdog {
 		return true
+	}
+	if pod := inv.waiter.Pod(); status == http.StatusBadGateway && pod.Status().Condition == fleet.Normal && h.Get(contract.HeaderInternal) != "" {
+		pod.Recheck() // the handler may have failed to start
 	}
 	inv.rejectReason = h.Get(contract.HeaderReject)
 	inv.interrupted = h.Get(contract.HeaderInterrupted) != "" && !inv.isAsync() && !inv.retried && proxy.Idempotent(inv.r.Method)

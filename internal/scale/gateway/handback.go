@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 // markHandBack tells a fwatchdog with a queue whether weir would rather keep the request for another pod.
@@ -21,6 +22,16 @@ func (inv *invocation) markHandBack() {
 		inv.request.Header.Set(contract.HeaderHandBack, "true")
 	case inv.waiter.Pod().Status().MaxQueue > 0:
 		inv.request.Header.Set(contract.HeaderHandBack, "") // an earlier attempt or the client may have set the header
+	}
+}
+
+// markHasOther tells a fwatchdog whether another pod can take the request while the handler restarts.
+func (inv *invocation) markHasOther() {
+	switch {
+	case inv.waiter.HasOther() && inv.keepsBody():
+		inv.request.Header.Set(contract.HeaderHasOther, "true")
+	case inv.attempts > 0 || inv.waiter.Pod().Status().Condition != fleet.Unreported || inv.r.Header[contract.HeaderHasOther] != nil:
+		inv.request.Header.Set(contract.HeaderHasOther, "") // an earlier attempt or the client may have set the header
 	}
 }
 

@@ -155,7 +155,7 @@ func codeLabel(code int) string {
 func knownReason(reason string) string {
 	switch reason {
 	case contract.RejectInflight, contract.RejectQueue, contract.RejectDraining, contract.RejectRoom,
-		contract.RejectHandler, contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk:
+		contract.RejectHandler, contract.RejectRestart, contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk:
 		return reason
 	}
 	return "other"

@@ -1,0 +1,18 @@
+package contract
+
+// HeaderHandler is set by /_/ready if fwatchdog may start its handler more than once. Such a fwatchdog obeys HeaderHasOther.
+const HeaderHandler = "X-Watchdog-Handler"
+
+// Values of HeaderHandler.
+const (
+	// HandlerNormal includes a handler that sleeps or wakes.
+	HandlerNormal = "normal"
+	// HandlerRestarting means that requests wait for a restart. It does not change the status of /_/ready.
+	HandlerRestarting = "restarting"
+	// HandlerFailed comes with the status 503. A request still causes a start, and gets the reason if that fails too.
+	HandlerFailed = "failed"
+)
+
+// HeaderHasOther is set to "true" by weir if it can send the request to another pod. A request that would wait for
+// a handler that restarts or has failed then gets RejectRestart.
+const HeaderHasOther = "X-Weir-Has-Other"

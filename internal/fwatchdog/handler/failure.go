@@ -1,0 +1,80 @@
+package handler
+
+import (
+	"context"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/wait"
+)
+
+// A handler that has failed to start again makes its pod unready. Such a pod may get no requests, so the Supervisor
+// repeats the start by itself, and decides without a response whether that has worked.
+
+const (
+	// The delay of a start that no request waits for doubles from minRetryDelay to maxRetryDelay.
+	minRetryDelay = time.Second
+	maxRetryDelay = 30 * time.Second
+	// A handler on trial has recovered when it has run for proofFactor times as long as in its last failed trial,
+	// but at least for minProofTime and at most for loadingTime.
+	proofFactor  = 2
+	minProofTime = 2 * time.Second
+)
+
+// Failure returns the error of the last start until the handler has recovered, and otherwise nil.
+func (s *Supervisor) Failure() error {
+	if s == nil {
+		return nil
+	}
+	if err := s.failure.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// noteFailure must precede the change of the state.
+func (s *Supervisor) noteFailure(cause error) {
+	h := &s.history
+	if s.failure.Swap(&cause) == nil {
+		h.retryDelay, h.failedTrial = 0, 0
+	}
+	h.retryDelay = min(max(2*h.retryDelay, minRetryDelay), maxRetryDelay)
+	if ran := time.Since(s.since); s.State() != Waking && ran < loadingTime { // a later exit is no failure to load
+		h.failedTrial = ran
+	}
+}
+
+// awaitRecovery ends the failure of a handler that keeps running. ctx ends with the state Serving.
+func (s *Supervisor) awaitRecovery(ctx context.Context) {
+	if wait.For(ctx, min(max(proofFactor*s.history.failedTrial, minProofTime), loadingTime)) == nil {
+		s.failure.Store(nil)
+	}
+}
+
+// awaitReasonToStart returns when a request waits for the handler, when a failed start is to be repeated, or when ctx is done.
+func (s *Supervisor) awaitReasonToStart(ctx context.Context) {
+	var retry <-chan time.Time
+	if s.Failure() != nil {
+		retry = time.Tick(s.history.retryDelay)
+	}
+	for {
+		select {
+		case <-s.current().wanted.Done():
+		case <-ctx.Done():
+		case <-retry:
+			if s.cfg.Draining() {
+				continue
+			}
+		}
+		return
+	}
+}
+
+// awaitRoomToStart is awaitRoom, and reports for how long no request waits for the room.
+func (s *Supervisor) awaitRoomToStart(ctx context.Context) bool {
+	if wanted := s.current().wanted; wanted.Err() == nil && s.cfg.AwaitRoom != nil {
+		s.cfg.OnEvent(Unasked{})
+		defer s.cfg.OnEvent(Asked{})
+		defer context.AfterFunc(wanted, func() { s.cfg.OnEvent(Asked{}) })()
+	}
+	return s.awaitRoom(ctx)
+}

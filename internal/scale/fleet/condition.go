@@ -1,0 +1,44 @@
+package fleet
+
+import "github.com/weir-run/weir/internal/base/contract"
+
+// Condition is what a watchdog reports about a handler that it may start more than once. The pod is Started in each
+// Condition: if no pod is in a better one, it gets the requests, and serves them after a start or says why it cannot.
+type Condition uint8
+
+// The conditions, from the best to the worst.
+const (
+	Unreported Condition = iota // as good as Normal
+	Normal
+	Restarting
+	Failed // the handler could not start again
+)
+
+var conditions = map[string]Condition{
+	contract.HandlerNormal: Normal, contract.HandlerRestarting: Restarting, contract.HandlerFailed: Failed,
+}
+
+// Avoided reports whether the pod should get no requests, because a started one is in a better Condition.
+func (p *Pod) Avoided() bool {
+	c := p.Status().Condition
+	return c > Normal && p.hasOtherBetterThan(c)
+}
+
+// MayHandBack reports whether the pod can reject a request when it restarts, and another one would then serve the request.
+func (p *Pod) MayHandBack() bool {
+	return p.Status().Condition != Unreported && p.hasOtherBetterThan(Restarting)
+}
+
+func (p *Pod) hasOtherBetterThan(c Condition) bool {
+	for _, other := range p.entry.Pods() {
+		if other != p && other.State() == Started && other.Status().Condition < c {
+			return true
+		}
+	}
+	return false
+}
+
+// MarkRestarting is called when the pod has rejected a request with contract.RejectRestart.
+func (p *Pod) MarkRestarting() {
+	p.changeAndProbe(func(s *Status) { s.Condition = max(s.Condition, Restarting) })
+}
