@@ -61,7 +61,7 @@ func simulate(t *testing.T, maxRequests int, clients ...client) (restarts int, l
 					mu.Unlock()
 					time.Sleep(c.takes)
 					if c.leaves {
-						a.Abandon(ticket)
+						a.Abandon(ticket, false)
 					}
 					a.Release(ticket)
 					if c.once {
