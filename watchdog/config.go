@@ -86,6 +86,7 @@ type Config struct {
 	MaxQueue     int           `envconfig:"max_queue" default:"0" desc:"How many requests may wait for a slot. It needs 'max_inflight'."`
 	QueueTimeout time.Duration `envconfig:"queue_timeout" derived:"'exec_timeout'; if that is not set, at least the default of 'shutdown_timeout'" desc:"How long a request may wait for a slot or a resource guard before it gets 503; 0 means no limit of its own. Without 'max_queue', a wait for a guard ends after 30s at the latest."`
 	ReadyQueue   int           `envconfig:"ready_queue" derived:"half of 'max_queue'" desc:"'/_/ready' returns 429 while more requests than this are waiting."`
+	FairQueue    string        `envconfig:"fair_queue" desc:"Lets clients take turns for slots, in fwatchdog and in weir: 'address', or the header that identifies a client, such as 'Authorization' or 'X-Forwarded-For'. It needs 'max_inflight', and without weir also 'max_queue'."`
 
 	LightRequests         string `envconfig:"light_requests" modes:"http, inproc" desc:"Requests that need no slot of 'max_inflight': methods, paths or both, such as 'GET, POST /jobs/*/cancel'. '*' is one segment of a path, or at its end one or more. Up to 256 run at once; further ones need a slot."`
 	ExemptProbes          bool   `envconfig:"exempt_probes" default:"true" desc:"Do not count health checks and scrapes as load."`

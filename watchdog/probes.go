@@ -43,12 +43,16 @@ func (w *Watchdog) newProbes() *probes {
 // readyHandler serves /_/ready. It adds the limits that gateways need.
 func (p *probes) readyHandler() http.Handler {
 	ready, light := p.health.Ready(p.ready), p.cfg.classifier().Light.String()
+	fairQueue := string(p.cfg.fairQueue())
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		httpserver.WillBlock(rw)
 		rw.Header().Set(contract.HeaderMaxInflight, strconv.Itoa(p.admission.Limit()))
 		rw.Header().Set(contract.HeaderMaxQueue, strconv.Itoa(p.cfg.MaxQueue))
 		if light != "" {
 			rw.Header().Set(contract.HeaderLight, light)
+		}
+		if fairQueue != "" {
+			rw.Header().Set(contract.HeaderFairQueue, fairQueue)
 		}
 		if p.cfg.restartsHandler() {
 			rw.Header().Set(contract.HeaderHandler, handlerCondition(p.supervisor))

@@ -42,6 +42,7 @@ func (c *Config) check(report reportFunc) {
 	c.checkQueue(report)
 	c.checkProbePaths(report)
 	c.checkLight(report)
+	c.checkFairQueue(report)
 	c.checkSleep(report)
 	c.checkMaxRequests(report)
 	if c.MinDisk != (Threshold{}) && c.DiskPath == "" {

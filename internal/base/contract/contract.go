@@ -77,6 +77,8 @@ const (
 	HeaderMaxQueue    = "X-Watchdog-Max-Queue"
 	// HeaderLight is set by /_/ready to light_requests, unless that is empty.
 	HeaderLight = "X-Watchdog-Light-Requests"
+	// HeaderFairQueue is set by /_/ready to fair_queue, unless that is empty.
+	HeaderFairQueue = "X-Watchdog-Fair-Queue"
 )
 
 // StatusClientClosed is logged and counted if the client closed the connection before it

@@ -1,6 +1,8 @@
 // Package waitlist is the list in which requests wait, in fwatchdog and in the gateway. It alone decides which is next.
 //
-// Requests start in order of arrival, unless package overload says that the newest starts first.
+// Requests start in order of arrival. Requests that have a Client take turns instead: a free slot goes to the client with
+// the fewest running requests, and among equals to the one that has waited longest for its turn. While package overload
+// says so, both the turns and the requests of a client begin with the newest.
 package waitlist
 
 import (
@@ -17,6 +19,9 @@ type Entry[T any] struct {
 	ticket  uint64
 	arrival time.Time
 	inAll   *list.Element
+	// account is nil for a request of Nobody.
+	account   *account
+	inAccount *list.Element
 }
 
 // List has waiting requests. Set Order before use. The lock of the owner guards both.
@@ -24,6 +29,14 @@ type List[T any] struct {
 	Order *overload.Order
 
 	all list.List // of *Entry[T], by ticket
+
+	accounts map[Client]*account
+	turns    list.List // of the accounts with waiting requests
+	longest  byWaiting
+	// lead is limited by maxLead. It changes by leadStep when chosen, the last result of Next, leaves the list.
+	lead, leadStep int
+	chosen         *Entry[T]
+	direction      direction // of the last Next
 }
 
 // direction is the end at which a walk through a list begins.
@@ -78,15 +91,23 @@ func insert[T any](l *list.List, e *Entry[T]) *list.Element {
 func (l *List[T]) Len() int { return l.all.Len() }
 
 // Add lets a request wait. Tickets rise in order of arrival, so a request that returns with its ticket gets its place back.
-func (l *List[T]) Add(request T, ticket uint64, arrival time.Time) *Entry[T] {
+func (l *List[T]) Add(request T, c Client, ticket uint64, arrival time.Time) *Entry[T] {
 	e := &Entry[T]{value: request, ticket: ticket, arrival: arrival}
 	e.inAll = insert(&l.all, e)
+	l.join(e, c)
 	return e
 }
 
 // Remove ends the wait of a request.
 func (l *List[T]) Remove(e *Entry[T]) {
 	l.all.Remove(e.inAll)
+	l.leave(e)
+	if e == l.chosen {
+		l.lead, l.chosen = max(0, l.lead+l.leadStep), nil
+	}
+	if l.Len() == 0 {
+		l.lead, l.direction = 0, fromFront
+	}
 }
 
 // Oldest returns the request with the lowest ticket, or the zero T.
@@ -128,5 +149,19 @@ func (l *List[T]) Next(now time.Time, may func(T) bool) (request T) {
 	if oldest == nil {
 		return request
 	}
-	return find(&l.all, l.directionAt(now, oldest), may).value
+	l.direction = l.directionAt(now, oldest)
+	if oldest.account == nil {
+		return find(&l.all, l.direction, may).value
+	}
+	l.chosen, l.leadStep = oldest, -1
+	if l.lead < maxLead || l.direction == fromBack {
+		l.chosen = l.leastServed(may)
+	}
+	switch {
+	case l.direction == fromBack:
+		l.leadStep = 0
+	case l.chosen != oldest:
+		l.leadStep = 1
+	}
+	return l.chosen.value
 }

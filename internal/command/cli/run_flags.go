@@ -15,6 +15,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/light"
+	"github.com/weir-run/weir/internal/base/waitlist"
 	"github.com/weir-run/weir/internal/host/diskfile"
 	"github.com/weir-run/weir/internal/host/process"
 	"github.com/weir-run/weir/internal/local"
@@ -31,6 +32,7 @@ type runFlags struct {
 	serverPort                     int
 	verbose                        bool
 	readyPath, lightRequests       string
+	fairQueue                      string
 	env, labels                    []string // NAME=VALUE
 	// changed reports whether the user has given a flag.
 	changed func(flag string) bool
@@ -86,6 +88,11 @@ func (f *runFlags) function(args []string, dir string) (_ *stack.Function, start
 		check(invalid == nil, "light-requests", f.lightRequests, fmt.Sprint(invalid))
 		check(f.mode == "http", "mode", f.mode, "http with --light-requests")
 		fn.Environment["light_requests"] = f.lightRequests
+	}
+	if f.fairQueue != "" {
+		_, invalid := waitlist.ParseKey(f.fairQueue)
+		check(invalid == nil, "fair-queue", f.fairQueue, fmt.Sprint(invalid))
+		fn.Environment["fair_queue"] = f.fairQueue
 	}
 	if f.readyPath != "" {
 		fn.Environment["ready_path"] = f.readyPath

@@ -32,6 +32,8 @@ func TestRunErrorsNameTheFlag(t *testing.T) {
 		"-e upstream_url=ftp://x":                      `--env "upstream_url=ftp://x": expected`,
 		"-e kill_grase=1":                              `--env "kill_grase": fwatchdog has no such setting; did you mean kill_grace?`,
 		"--light-requests jobs":                        `--light-requests "jobs": expected a list`,
+		"--fair-queue on --max-inflight 1":             `--fair-queue "on": expected address`,
+		"--fair-queue address":                         `--fair-queue="address": expected --max-inflight to be set`,
 		"-e max_queue=3":                               `--env "max_queue=3": expected --max-inflight to be set`,
 		"-e port=3000":                                 "use --port or --server-port",
 		"-e fprocess=cat":                              "use the command after --",

@@ -52,7 +52,11 @@ func (l *waitList) partFor(lacks Cause) *waitlist.List[*waiter] {
 // push puts w at the end of the part for what w lacks.
 func (l *waitList) push(w *waiter, lacks Cause) {
 	l.lastTicket++
-	w.entry = l.partFor(lacks).Add(w, l.lastTicket, w.Arrival)
+	client := waitlist.Nobody
+	if lacks == Slot {
+		client = w.client
+	}
+	w.entry = l.partFor(lacks).Add(w, client, l.lastTicket, w.Arrival)
 }
 
 func (l *waitList) add(t *Ticket, lacks Cause, now time.Time) *waiter {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/waitlist"
 	"github.com/weir-run/weir/internal/fwatchdog/guard"
 	"github.com/weir-run/weir/internal/http/proxy"
 )
@@ -25,6 +26,7 @@ type Ticket struct {
 
 	// While the request is in the list, Controller.mu guards these.
 	request *http.Request
+	client  waitlist.Client
 	hasSlot bool
 	guard   *guard.Ticket
 	job     Job

@@ -114,7 +114,7 @@ func (d *Dispatcher) startRequest(w *Waiter, ready bool) (time.Time, error) {
 // place gives a new request a slot, or counts it as waiting. The caller holds the lock.
 func (d *Dispatcher) place(w *Waiter, e *fleet.Entry, ready bool, now time.Time) error {
 	w.ticket, w.arrived, w.hold = d.queues.nextTicket(), now, d.policy.holdTime(e)
-	w.listed = w.isIn(e.Light())
+	w.listed, w.client = w.isIn(e.Light()), w.clientBy(e.FairQueue())
 	if w.listed && w.Kind != KindMonitor {
 		d.counts.light.total++
 	}
@@ -125,7 +125,8 @@ func (d *Dispatcher) place(w *Waiter, e *fleet.Entry, ready bool, now time.Time)
 	}
 	// A queue full of jobs does not keep out a light request whose body is still to be read.
 	exempt := w.listed && w.Kind != KindMonitor && p != nil && d.counts.light.waiting < light.MaxRunning
-	if !exempt && d.counts.held() >= d.registry.cfg.HoldRequests && !d.overflowOldest(e, now) {
+	// A request without its body displaces none, because it does not yet count for its client.
+	if !exempt && d.counts.held() >= d.registry.cfg.HoldRequests && !d.overflowOldest(e, now) && !(ready && d.displace(w, now)) {
 		return functionError(d.ref, ReasonHoldRequests, "too many requests are waiting already (%d)", d.counts.held())
 	}
 	w.coldStart = !d.endpoints.anyStarted
@@ -199,8 +200,8 @@ func (d *Dispatcher) enqueue(w *Waiter) (queued bool) {
 	defer d.mu.Unlock()
 	now := time.Now()
 	e := d.entry.Load()
-	d.classifyQueue(e.Light(), now)
-	w.listed = w.isIn(d.queues.lightList)
+	d.classifyQueue(e, now)
+	w.listed, w.client = w.isIn(d.queues.lightList), w.clientBy(d.queues.fairQueue)
 	if !e.Deleted() {
 		if p := d.selectFor(w, e, now); p != nil {
 			d.assign(w, p, now)

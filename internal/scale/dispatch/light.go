@@ -78,9 +78,10 @@ func (ps *endpoints) exceedsLight(w *Waiter, e *fleet.Entry, now time.Time) bool
 	return p == nil && e.StartedPods() > 0
 }
 
-// classifyQueue applies a new list to the queued requests.
-func (d *Dispatcher) classifyQueue(list *light.List, now time.Time) {
-	if d.queues.setLightList(list) {
+// classifyQueue applies new values of light_requests and fair_queue to the queued requests.
+func (d *Dispatcher) classifyQueue(e *fleet.Entry, now time.Time) {
+	d.queues.setFairQueue(e.FairQueue())
+	if d.queues.setLightList(e.Light()) {
 		for w := range d.queues.clients.All {
 			d.startWaiting(w, now)
 		}
@@ -89,7 +90,7 @@ func (d *Dispatcher) classifyQueue(list *light.List, now time.Time) {
 
 // assignLight assigns the queued requests that a pod accepts as light.
 func (d *Dispatcher) assignLight(e *fleet.Entry, now time.Time) {
-	d.classifyQueue(e.Light(), now)
+	d.classifyQueue(e, now)
 	if d.queues.listed == 0 || e.Deleted() || d.policy.checkStopped(e) != nil || d.endpoints.firstServing(e, classClient) == nil {
 		return
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/light"
+	"github.com/weir-run/weir/internal/base/waitlist"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/test/support/fleettest"
 )
@@ -20,6 +21,11 @@ func oneSlotWith(list string) fleet.Status {
 type withMethod string
 
 func (m withMethod) IsIn(l light.List) bool { return l.Has(&http.Request{Method: string(m)}, "/") }
+
+// Client takes the method for the name of the client.
+func (m withMethod) Client(k waitlist.Key) waitlist.Client {
+	return k.Client(&http.Request{RemoteAddr: string(m)}, false)
+}
 
 // arrive returns a request once it runs or waits.
 func arrive(t *testing.T, d *Dispatcher, method string) *testRequest {

@@ -36,6 +36,7 @@ type queues struct {
 
 	clients, calls waitlist.List[*Waiter] // clients includes monitors
 	order          overload.Order         // of clients
+	fairQueue      waitlist.Key           // by which the queued clients were identified
 	lastTicket     uint64
 	clientsSince   time.Time // when clients was last empty
 	clock          waitClock
@@ -78,7 +79,7 @@ func (q *queues) add(w *Waiter, cause waitCause, now time.Time) (isHead bool) {
 		q.listed++
 	}
 	q.clock.addTo(w, -1, now)
-	w.entry = q.listOf(w).Add(w, w.ticket, w.arrived)
+	w.entry = q.listOf(w).Add(w, w.client, w.ticket, w.arrived)
 	for head := range q.heads {
 		if head == w {
 			return true
@@ -187,6 +188,7 @@ func (q *queues) next(p *endpoint, freeFor func(class) bool, now time.Time) *Wai
 
 // slotTaken counts a request that gets a slot, whether or not it was queued.
 func (q *queues) slotTaken(w *Waiter) {
+	q.clients.Started(w.client)
 	switch {
 	case w.Kind == KindCall:
 		q.runningCalls++
@@ -198,6 +200,7 @@ func (q *queues) slotTaken(w *Waiter) {
 
 // slotReleased records whether a slot was of use to its client. It reports whether overload.Message is to be logged.
 func (q *queues) slotReleased(w *Waiter, result Result, now time.Time) (overloaded bool) {
+	q.clients.Ended(w.client)
 	switch {
 	case w.Kind == KindCall:
 		q.runningCalls--

@@ -29,8 +29,11 @@ type Waiter struct {
 	// These are set before Admit.
 
 	Kind Kind
-	// Request says whether it matches a list of light requests. It may be nil.
-	Request interface{ IsIn(light.List) bool }
+	// Request says whether it matches a list of light requests, and who has sent it. It may be nil.
+	Request interface {
+		IsIn(light.List) bool
+		Client(waitlist.Key) waitlist.Client
+	}
 	// Port is the port of the pod that the request is for, 0 for the function's own port.
 	Port int
 	// OnPlaced is called with whether the request has a slot, while the dispatcher is locked. It may be nil.
@@ -58,6 +61,8 @@ type Waiter struct {
 	assigned time.Time
 	// overflowed: the request went to a pod's queue because the gateway could not hold it any longer.
 	overflowed bool
+	// client does not change while the request has a slot; see fair.go.
+	client waitlist.Client
 	// retrying: the request is in WaitOther.
 	retrying bool
 	// listed: the request matches the light_requests of a pod; see light.go.

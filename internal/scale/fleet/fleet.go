@@ -68,6 +68,7 @@ func (f *Fleet) Put(fn *function.Function) {
 	if e == nil {
 		e = &Entry{fleet: f}
 		e.light.set(settings.Lookup(fn.Info.EnvVars, "light_requests").Value)
+		e.fair.set(settings.Lookup(fn.Info.EnvVars, "fair_queue").Value)
 		f.entries[fn.Ref] = e
 	}
 	if !sameDependencies(e.Function(), fn) {
@@ -154,6 +155,7 @@ type Entry struct {
 	pods    atomic.Pointer[[]*Pod]
 	deleted atomic.Bool
 	light   lightState
+	fair    fairState
 	changed broadcast
 }
 
@@ -341,6 +343,8 @@ type Status struct {
 	Condition Condition
 	// Light is the light_requests that a watchdog reports.
 	Light string
+	// FairQueue is the fair_queue that a watchdog reports.
+	FairQueue string
 }
 
 // Pod is one replica, for as long as its process and its address are the same. It is
@@ -478,6 +482,9 @@ func (p *Pod) change(change func(*Status)) {
 	p.mu.Unlock()
 	if s.Light != old.Light || s.Kind != old.Kind || s.State != old.State && p.entry.Light() != nil {
 		p.entry.learnLight()
+	}
+	if s.FairQueue != old.FairQueue || s.Kind != old.Kind || s.State != old.State {
+		p.entry.learnFairQueue()
 	}
 	if changed {
 		p.entry.broadcast()

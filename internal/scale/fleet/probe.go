@@ -72,9 +72,9 @@ type readyResponse struct {
 	maxInflight, maxQueue int
 	body                  string
 	// likeOfWatchdog: of-watchdog responds without a body, or passes on a response of its handler with a duration.
-	likeOfWatchdog bool
-	light          string
-	condition      Condition
+	likeOfWatchdog   bool
+	light, fairQueue string
+	condition        Condition
 }
 
 // badGateway reports whether the status is one that a proxy in front of the pod, such as a service
@@ -252,7 +252,7 @@ func readResponse(in *bufio.Reader, source *limitedReader) (r readyResponse, reu
 		return readyResponse{}, false, source.err
 	}
 	rest, err := res.Body.Read(make([]byte, 1))
-	r.light = res.Header.Get(contract.HeaderLight)
+	r.light, r.fairQueue = res.Header.Get(contract.HeaderLight), res.Header.Get(contract.HeaderFairQueue)
 	r.condition = conditions[res.Header.Get(contract.HeaderHandler)]
 	r.body = string(bytes.TrimSpace(body))
 	return r, rest == 0 && errors.Is(err, io.EOF) && !res.Close && in.Buffered() == 0, nil
@@ -323,7 +323,7 @@ func statusAfter(old Status, ready bool, r probeResult) Status {
 }
 
 func watchdogStatus(r readyResponse) Status {
-	s := Status{Kind: Watchdog, MaxInflight: r.maxInflight, MaxQueue: r.maxQueue, Light: r.light, Condition: r.condition}
+	s := Status{Kind: Watchdog, MaxInflight: r.maxInflight, MaxQueue: r.maxQueue, Light: r.light, FairQueue: r.fairQueue, Condition: r.condition}
 	switch {
 	case r.status >= 200 && r.status < 300: // a ready_path may respond with any 2xx
 		s.State, s.HasFreeSlot = Started, true

@@ -101,11 +101,11 @@ func TestProbe(t *testing.T) {
 		{"HTTP/1.0", listen(t, respond("HTTP/1.0 200 OK\r\n\r\n")), probeResult{outcome: responded, response: readyResponse{status: 200}}},
 		{"101", listen(t, respond("HTTP/1.1 101 Switching Protocols\r\nUpgrade: x\r\n\r\n")), probeResult{outcome: notHTTP}},
 		{"watchdog", listen(t, respond("HTTP/1.1 429 Too Many Requests\r\nContent-Length: 5\r\n"+limitHeaders+"\r\nfull\n")),
-			probeResult{outcome: responded, response: readyResponse{429, true, 7, 3, "full", false, "", Unreported}}},
+			probeResult{outcome: responded, response: readyResponse{429, true, 7, 3, "full", false, "", "", Unreported}}},
 		{"interim response", listen(t, respond("HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 0\r\n"+limitHeaders+"\r\n")),
-			probeResult{outcome: responded, response: readyResponse{200, true, 7, 3, "", false, "", Unreported}}},
+			probeResult{outcome: responded, response: readyResponse{200, true, 7, 3, "", false, "", "", Unreported}}},
 		{"long body of a watchdog", listen(t, respond("HTTP/1.1 503 x\r\nContent-Length: 100000\r\n"+limitHeaders+"\r\n"+strings.Repeat("a", 100000))),
-			probeResult{outcome: responded, response: readyResponse{503, true, 7, 3, strings.Repeat("a", maxProbeBody), false, "", Unreported}}},
+			probeResult{outcome: responded, response: readyResponse{503, true, 7, 3, strings.Repeat("a", maxProbeBody), false, "", "", Unreported}}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -180,10 +180,10 @@ func TestLimitHeaders(t *testing.T) {
 		}
 	}
 	for headers, want := range map[string]readyResponse{
-		"X-Watchdog-Max-Inflight: 0\r\n":                                          {200, true, 0, 0, "", false, "", Unreported},
-		"x-watchdog-max-inflight: 12\r\nX-WATCHDOG-MAX-QUEUE: 999999999\r\n":      {200, true, 12, 999999999, "", false, "", Unreported},
-		"X-Watchdog-Max-Inflight: 000000001\r\nX-Watchdog-Max-Queue: 0\r\n":       {200, true, 1, 0, "", false, "", Unreported},
-		"X-Watchdog-Max-Inflight: \t 5 \t \r\nSomething: X-Watchdog: nothing\r\n": {200, true, 5, 0, "", false, "", Unreported},
+		"X-Watchdog-Max-Inflight: 0\r\n":                                          {200, true, 0, 0, "", false, "", "", Unreported},
+		"x-watchdog-max-inflight: 12\r\nX-WATCHDOG-MAX-QUEUE: 999999999\r\n":      {200, true, 12, 999999999, "", false, "", "", Unreported},
+		"X-Watchdog-Max-Inflight: 000000001\r\nX-Watchdog-Max-Queue: 0\r\n":       {200, true, 1, 0, "", false, "", "", Unreported},
+		"X-Watchdog-Max-Inflight: \t 5 \t \r\nSomething: X-Watchdog: nothing\r\n": {200, true, 5, 0, "", false, "", "", Unreported},
 	} {
 		r, reusable, err := readText("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n" + headers + "\r\n")
 		if err != nil || r != want || !reusable {

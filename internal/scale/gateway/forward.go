@@ -10,6 +10,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/light"
+	"github.com/weir-run/weir/internal/base/waitlist"
 	"github.com/weir-run/weir/internal/http/httpserver"
 	"github.com/weir-run/weir/internal/http/proxy"
 	"github.com/weir-run/weir/internal/http/requestbody"
@@ -143,6 +144,9 @@ func (inv *invocation) isMonitor() bool { return inv.waiter.Kind == dispatch.Kin
 
 // IsIn is for dispatch.Waiter.Request.
 func (inv *invocation) IsIn(list light.List) bool { return list.Has(inv.r, inv.request.Path) }
+
+// Client is for dispatch.Waiter.Request.
+func (inv *invocation) Client(key waitlist.Key) waitlist.Client { return key.Client(inv.r, false) }
 
 // awaitEndpoint waits for the first endpoint. The request counts when its body has arrived,
 // and a body that fits into memory is read before it gets a slot. So a slow client neither

@@ -1,0 +1,164 @@
+package waitlist
+
+import (
+	"container/heap"
+	"container/list"
+)
+
+// maxLead is by how many the starts that pass the oldest request may outnumber the starts of the oldest request. It is
+// enough for the requests of a page. Beyond it, every second slot goes to the oldest request, because many clients may
+// be one that changes its identity, and one client may be a proxy with many users.
+const maxLead = 16
+
+// account is the state of one client. It exists only while the client has a request that waits or runs.
+type account struct {
+	client  Client
+	running int
+	waiting list.List // of entries, by ticket
+	// These are valid while a request waits.
+	inTurns *list.Element
+	inHeap  int
+}
+
+// byWaiting is a heap whose first account has the most waiting requests.
+type byWaiting []*account
+
+func (h *byWaiting) Len() int           { return len(*h) }
+func (h *byWaiting) Less(i, j int) bool { return (*h)[i].waiting.Len() > (*h)[j].waiting.Len() }
+
+func (h *byWaiting) Swap(i, j int) {
+	s := *h
+	s[i], s[j] = s[j], s[i]
+	s[i].inHeap, s[j].inHeap = i, j
+}
+
+func (h *byWaiting) Push(v any) {
+	a := v.(*account)
+	a.inHeap, *h = len(*h), append(*h, a)
+}
+
+func (h *byWaiting) Pop() any {
+	last := len(*h) - 1
+	a := (*h)[last]
+	(*h)[last], *h = nil, (*h)[:last]
+	return a
+}
+
+func (l *List[T]) accountOf(c Client) *account {
+	if l.accounts == nil {
+		l.accounts = map[Client]*account{}
+	}
+	if l.accounts[c] == nil {
+		l.accounts[c] = &account{client: c}
+	}
+	return l.accounts[c]
+}
+
+func (l *List[T]) closeIfUnused(a *account) {
+	if a.running == 0 && a.waiting.Len() == 0 {
+		delete(l.accounts, a.client)
+	}
+}
+
+// join adds a waiting request to the account of its client.
+func (l *List[T]) join(e *Entry[T], c Client) {
+	if c == Nobody {
+		return
+	}
+	a := l.accountOf(c)
+	e.account, e.inAccount = a, insert(&a.waiting, e)
+	if a.waiting.Len() == 1 {
+		a.inTurns = l.turns.PushBack(a)
+		heap.Push(&l.longest, a)
+	} else {
+		heap.Fix(&l.longest, a.inHeap)
+	}
+	if e.inAll == l.all.Front() { // a request that returns has not used its turn
+		l.turns.MoveToFront(a.inTurns)
+	}
+}
+
+// leave undoes join.
+func (l *List[T]) leave(e *Entry[T]) {
+	a := e.account
+	if a == nil {
+		return
+	}
+	a.waiting.Remove(e.inAccount)
+	e.account = nil
+	if a.waiting.Len() > 0 {
+		heap.Fix(&l.longest, a.inHeap)
+		return
+	}
+	l.turns.Remove(a.inTurns)
+	heap.Remove(&l.longest, a.inHeap)
+	l.closeIfUnused(a)
+}
+
+// Regroup gives each waiting request another client.
+func (l *List[T]) Regroup(clientOf func(T) Client) {
+	for e := range walk[*Entry[T]](&l.all, fromFront) {
+		l.leave(e)
+	}
+	for e := range walk[*Entry[T]](&l.all, fromFront) {
+		l.join(e, clientOf(e.value))
+	}
+}
+
+// Started records that a request has got a slot, whether or not the request has waited. Ended must follow.
+func (l *List[T]) Started(c Client) {
+	if c != Nobody {
+		l.accountOf(c).running++
+	}
+}
+
+// Ended records that a request has freed its slot, which ends the turn of its client.
+func (l *List[T]) Ended(c Client) {
+	if c == Nobody {
+		return
+	}
+	a := l.accounts[c]
+	a.running--
+	switch {
+	case a.waiting.Len() == 0:
+		l.closeIfUnused(a)
+	case l.direction == fromBack:
+		l.turns.MoveToFront(a.inTurns)
+	default:
+		l.turns.MoveToBack(a.inTurns)
+	}
+}
+
+// leastServed returns the next request of the client with the fewest running requests, or nil. The search ends at the
+// first client without a slot, so it takes about as many steps as there are slots.
+func (l *List[T]) leastServed(may func(T) bool) (best *Entry[T]) {
+	for a := range walk[*account](&l.turns, l.direction) {
+		if best != nil && a.running >= best.account.running {
+			continue
+		}
+		if e := find(&a.waiting, l.direction, may); e != nil {
+			best = e
+			if a.running == 0 {
+				break
+			}
+		}
+	}
+	return best
+}
+
+// Surplus returns the request that must leave a full list to admit one of the newcomer, or the zero T. That is the newest
+// request of the client that has most, unless the newcomer would then have more. No request must leave once there are over half
+// as many clients as requests, so that a client cannot empty the list by changing its identity.
+func (l *List[T]) Surplus(newcomer Client) (request T) {
+	if newcomer == Nobody || len(l.longest) == 0 {
+		return request
+	}
+	own, most := 0, &l.longest[0].waiting
+	if a := l.accounts[newcomer]; a != nil {
+		own = a.waiting.Len()
+	}
+	if most.Len() <= own+1 || 2*l.turns.Len() > l.Len() {
+		return request
+	}
+	return most.Back().Value.(*Entry[T]).value
+}

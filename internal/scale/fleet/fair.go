@@ -1,0 +1,43 @@
+package fleet
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"github.com/weir-run/weir/internal/base/waitlist"
+)
+
+// fairState is what is known about the fair_queue of a function.
+type fairState struct {
+	mu  sync.Mutex // serializes changes
+	key atomic.Pointer[waitlist.Key]
+}
+
+// FairQueue returns the fair_queue of the first pod that has one. Without pods, it returns the value of the last pods,
+// or before the first pod the value in the function's variables.
+func (e *Entry) FairQueue() waitlist.Key {
+	if key := e.fair.key.Load(); key != nil {
+		return *key
+	}
+	return waitlist.Off
+}
+
+// learnFairQueue is called when the values of the pods may have changed.
+func (e *Entry) learnFairQueue() {
+	e.fair.mu.Lock()
+	defer e.fair.mu.Unlock()
+	text, known := "", false
+	for _, p := range e.Pods() {
+		if s := p.Status(); s.Kind != Unknown && s.State != Stopping && text == "" {
+			text, known = s.FairQueue, true
+		}
+	}
+	if known {
+		e.fair.set(text)
+	}
+}
+
+func (s *fairState) set(text string) {
+	key, _ := waitlist.ParseKey(text) // an invalid one is Off
+	s.key.Store(&key)
+}
