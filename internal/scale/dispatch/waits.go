@@ -87,3 +87,11 @@ func (w *Waiter) Waits(yield func(cause string, d time.Duration) bool) {
 		}
 	}
 }
+
+// Waited returns the sum of Waits.
+func (w *Waiter) Waited() (sum time.Duration) {
+	for _, d := range w.waits {
+		sum += d
+	}
+	return sum
+}

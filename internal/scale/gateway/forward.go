@@ -181,9 +181,9 @@ func (inv *invocation) awaitEndpoint() error {
 
 // waitForSlot waits until the request has a slot.
 func (inv *invocation) waitForSlot() error {
-	endWait := inv.traceWait()
+	start := time.Now()
 	err := inv.dispatcher.Wait(inv.r.Context(), &inv.waiter)
-	endWait(err)
+	inv.traceWait(start, err)
 	return err
 }
 

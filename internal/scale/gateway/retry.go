@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/http/grpccall"
@@ -166,12 +167,17 @@ func brokenStatus(failed *proxy.AttemptError) int {
 
 // switchPod waits for a free slot in another pod than the last one, and reports whether it got one.
 func (inv *invocation) switchPod() bool {
-	endWait := inv.traceWait()
+	start, waited := time.Now(), inv.waiter.Waited()
+	var err error
 	if !inv.dispatcher.WaitOther(inv.r.Context(), &inv.waiter) {
-		endWait(errNoOtherSlot)
+		err = errNoOtherSlot
+	}
+	if inv.waiter.Waited() > waited {
+		inv.traceWait(start, err)
+	}
+	if err != nil {
 		return false
 	}
-	endWait(nil)
 	inv.retried = true
 	inv.g.metrics.retries.WithLabelValues(inv.dispatcher.Name(), causeConnectionLost).Inc()
 	return true

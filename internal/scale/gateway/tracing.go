@@ -83,28 +83,25 @@ func (inv *invocation) endTrace(status int) {
 	endSpan(span, status, err)
 }
 
-// traceWait starts the span of a wait for a slot. If the function is scaled from zero meanwhile, a second span
-// shows the part of the time until its first pod was ready.
-func (inv *invocation) traceWait() (end func(error)) {
+// traceWait records the span of a wait for a slot that has just ended. If the function was scaled from zero meanwhile,
+// a second span shows the part of the time until its first pod was ready.
+func (inv *invocation) traceWait(start time.Time, err error) {
 	if inv.trace == nil {
-		return func(error) {}
+		return
 	}
-	start := time.Now()
 	ctx, span := inv.g.cfg.Tracer.Start(inv.trace, "wait", trace.WithTimestamp(start))
-	return func(err error) {
-		if inv.isStandIn(err) {
-			err = nil
-		}
-		if podStarted, waited := inv.dispatcher.WaitedForWake(&inv.waiter, start); waited {
-			_, child := inv.g.cfg.Tracer.Start(ctx, "wake", trace.WithTimestamp(start))
-			if podStarted.IsZero() {
-				endSpan(child, 0, err)
-			} else {
-				child.End(trace.WithTimestamp(podStarted))
-			}
-		}
-		endSpan(span, 0, err)
+	if inv.isStandIn(err) {
+		err = nil
 	}
+	if podStarted, waited := inv.dispatcher.WaitedForWake(&inv.waiter, start); waited {
+		_, child := inv.g.cfg.Tracer.Start(ctx, "wake", trace.WithTimestamp(start))
+		if podStarted.IsZero() {
+			endSpan(child, 0, err)
+		} else {
+			child.End(trace.WithTimestamp(podStarted))
+		}
+	}
+	endSpan(span, 0, err)
 }
 
 // traceAttempt starts the span of an attempt, which is the parent of the function's own spans.
