@@ -29,18 +29,29 @@ const (
 var impatientLoads = []float64{1.25, 2, 10}
 
 // queueStarter starts a queue with a handler of its own, and returns its URL. Errors are in the group.
-type queueStarter func(context.Context, settings, *group) string
+type queueStarter func(context.Context, settings, *group, queueHandler) string
+
+// queueHandler describes a slotsHandler.
+type queueHandler struct {
+	slots int
+	work  time.Duration
+}
+
+func (h queueHandler) args() []string { return []string{strconv.Itoa(h.slots), h.work.String(), "1"} }
 
 var impatientSystems = []struct {
 	name    string
 	bounded bool
 	start   queueStarter
+	path    string
 }{
-	{"fwatchdog, `max_queue=1000`", true, fwatchdogQueue},
-	{"weir, one replica", true, weirQueue},
-	{"HAProxy", false, haproxyQueue("")},
-	{"HAProxy, `option abortonclose`", false, haproxyQueue("option abortonclose")},
-	{"HAProxy, `timeout queue 2s`", false, haproxyQueue("timeout queue 2s")},
+	{"fwatchdog, `max_queue=1000`", true, fwatchdogQueue(), "/work"},
+	{"weir, one replica", true, weirQueue(), "/work"},
+	{"fwatchdog, streams", true, fwatchdogQueue(), "/stream"},
+	{"weir, streams", true, weirQueue(), "/stream"},
+	{"HAProxy", false, haproxyQueue(""), "/work"},
+	{"HAProxy, `option abortonclose`", false, haproxyQueue("option abortonclose"), "/work"},
+	{"HAProxy, `timeout queue 2s`", false, haproxyQueue("timeout queue 2s"), "/work"},
 }
 
 // impatientClients measures how much of a handler's capacity reaches clients that leave after a timeout. The
@@ -51,7 +62,7 @@ func impatientClients(ctx context.Context, s settings, r *report) error {
 	var urls []string
 	for _, system := range impatientSystems {
 		for range impatientLoads {
-			urls = append(urls, system.start(ctx, s, g))
+			urls = append(urls, system.start(ctx, s, g, queueHandler{impatientSlots, impatientWork})+system.path)
 			if g.err != nil {
 				return g.err
 			}
@@ -60,7 +71,7 @@ func impatientClients(ctx context.Context, s settings, r *report) error {
 	good := make([]float64, len(urls))
 	var cells sync.WaitGroup
 	for i, url := range urls {
-		cells.Go(func() { good[i] = callImpatiently(ctx, url+"/work", impatientLoads[i%len(impatientLoads)]) })
+		cells.Go(func() { good[i] = callImpatiently(ctx, url, impatientLoads[i%len(impatientLoads)]) })
 	}
 	cells.Wait()
 
@@ -113,29 +124,33 @@ func callImpatiently(ctx context.Context, url string, load float64) float64 {
 	return 100 * float64(good.Load()) / float64(impatientSlots*impatientTime/impatientWork)
 }
 
-// impatientHandlerArgs are the arguments of slotsHandler.
-var impatientHandlerArgs = []string{strconv.Itoa(impatientSlots), impatientWork.String(), "1"}
-
-func fwatchdogQueue(ctx context.Context, s settings, g *group) string {
-	handler := g.add(s.startRole(ctx, "", "slots", impatientHandlerArgs...))
-	if g.err != nil {
-		return ""
+// fwatchdogQueue adds settings of the form name=value.
+func fwatchdogQueue(env ...string) queueStarter {
+	return func(ctx context.Context, s settings, g *group, h queueHandler) string {
+		handler := g.add(s.startRole(ctx, "", "slots", h.args()...))
+		if g.err != nil {
+			return ""
+		}
+		all := append([]string{"mode=http", "upstream_url=http://" + handler.addr, "max_inflight=" + strconv.Itoa(h.slots), "max_queue=1000"}, env...)
+		return "http://" + g.add(s.watchdog(ctx, fwatchdogName, s.fwatchdog, all...)).addr
 	}
-	return "http://" + g.add(s.watchdog(ctx, fwatchdogName, s.fwatchdog, "mode=http", "upstream_url=http://"+handler.addr,
-		"max_inflight="+strconv.Itoa(impatientSlots), "max_queue=1000")).addr
 }
 
-func weirQueue(ctx context.Context, s settings, g *group) string {
-	weir := g.add(s.startWeir(ctx, fmt.Sprintf(`functions:
+// weirQueue adds settings of the form name=value to the function.
+func weirQueue(env ...string) queueStarter {
+	return func(ctx context.Context, s settings, g *group, h queueHandler) string {
+		all := append([]string{"mode=http", "max_inflight=" + strconv.Itoa(h.slots)}, env...)
+		weir := g.add(s.startWeir(ctx, fmt.Sprintf(`functions:
   app:
     fprocess: %s
-    environment: {mode: http, max_inflight: %d}
+    environment: {%s}
     labels: {weir/max: "1"}
-`, strings.Join(s.role("slots", "127.0.0.1:$PORT", impatientHandlerArgs...), " "), impatientSlots)))
-	if g.err == nil {
-		g.err = waitForStatus(ctx, weir.addr, "/function/app/", isOK)
+`, strings.Join(s.role("slots", "127.0.0.1:$PORT", h.args()...), " "), strings.ReplaceAll(strings.Join(all, ", "), "=", ": "))))
+		if g.err == nil {
+			g.err = waitForStatus(ctx, weir.addr, "/function/app/", isOK)
+		}
+		return "http://" + weir.addr + "/function/app"
 	}
-	return "http://" + weir.addr + "/function/app"
 }
 
 const haproxyQueueConfig = `global
@@ -154,8 +169,8 @@ listen proxy
 
 // haproxyQueue adds a line to haproxyQueueConfig.
 func haproxyQueue(line string) queueStarter {
-	return func(ctx context.Context, s settings, g *group) string {
-		handler := g.add(s.startRole(ctx, "", "slots", impatientHandlerArgs...))
+	return func(ctx context.Context, s settings, g *group, h queueHandler) string {
+		handler := g.add(s.startRole(ctx, "", "slots", h.args()...))
 		if g.err != nil {
 			return ""
 		}
@@ -165,7 +180,7 @@ func haproxyQueue(line string) queueStarter {
 			return ""
 		}
 		file := filepath.Join(s.dir, addr+".cfg")
-		g.err = os.WriteFile(file, fmt.Appendf(nil, haproxyQueueConfig, addr, handler.addr, impatientSlots, line), 0o600)
+		g.err = os.WriteFile(file, fmt.Appendf(nil, haproxyQueueConfig, addr, handler.addr, h.slots, line), 0o600)
 		if g.err != nil {
 			return ""
 		}

@@ -13,6 +13,7 @@
 //	go run ./bench -only guards                       run real programs with and without guards, after make bench-deps
 //	go run ./bench -only guards -rows '^ffmpeg.*cold' -rounds 1 -logs /tmp/logs -fwatchdog bin/fwatchdog
 //	go run ./bench -only impatient                    compare the queues with that of HAProxy under lasting overload
+//	go run ./bench -only batch                        measure fair_queue with a person beside a batch, and compare with HAProxy
 //	go run ./bench -only sleep                        measure only handler_idle_timeout
 //	go run ./bench -only hibernate                    measure only handler_sleep=hibernate, after make bench-deps
 //	go run ./bench -only many                         run 100 apps in 1 GiB, after make bench-deps
@@ -98,6 +99,7 @@ var cases = []benchCase{
 	{"overload", 11, "", awake(func(ctx context.Context, s settings, r *report) error { return overload(ctx, s, r, 5*time.Millisecond) })},
 	{"overload of a slower handler", 11, "", awake(func(ctx context.Context, s settings, r *report) error { return overload(ctx, s, r, slowerWork) })},
 	{"overload with impatient clients", 0, "ip haproxy weir", impatientClients},
+	{"a person beside a batch", 0, "ip haproxy weir", personBesideBatch},
 	{"guard reaction", 0, "", guardReaction},
 	{"guards", 0, "convert ffmpeg gunicorn java javac node", guards},
 	{"auto limit", 0, "", autoLimit},

@@ -239,7 +239,9 @@ func slotsHandler(addr string, args []string) error {
 	memory = (memory + os.Getpagesize() - 1) &^ (os.Getpagesize() - 1)
 	free := make(chan struct{}, n)
 	return http.ListenAndServe(addr, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != "/work" {
+		if r.URL.Path == "/stream" { // the same work, but the header comes at once
+			_ = http.NewResponseController(w).Flush()
+		} else if r.URL.Path != "/work" {
 			return
 		}
 		// Not on the Go heap, which would not return the memory to the kernel immediately.
