@@ -64,7 +64,7 @@ func TestFewestRunningGoesFirst(t *testing.T) {
 	q := newQueue("aabb")
 	q.Started('a')
 	q.Started('a')
-	if q.start().client != 'b' || q.start().client != 'b' {
+	if first, second := q.start(), q.start(); first.client != 'b' || second.client != 'b' {
 		t.Error("the client with more slots has got another")
 	}
 }
