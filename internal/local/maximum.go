@@ -46,14 +46,14 @@ func (r *replica) awaited() (found *replica) {
 	same := func(other *replica) bool {
 		return other.def.ref == r.def.ref || other.w.deleted && other.def.sameProcess(r.def)
 	}
-	room := r.w.maxProcesses()
+	free := r.w.maxProcesses()
 	for _, other := range started {
 		if same(other) {
-			room--
+			free--
 		}
 	}
 	for _, other := range started {
-		if (room <= 0 && same(other) || r.mayNeedPortOf(other) || r.startsAfter(other)) && (found == nil || other.isRetired()) {
+		if (free <= 0 && same(other) || r.mayNeedPortOf(other) || r.startsAfter(other)) && (found == nil || other.isRetired()) {
 			found = other
 		}
 	}

@@ -64,11 +64,19 @@ func TestSingleCopyEndsBeforeTheNextStarts(t *testing.T) {
 			defer s.finishSaving()
 			s.scale("f", 1)
 			s.get(s.waitReplicas("f", 1)[0].Addr, "/")
+			eventually(t, "the port is known", func() string { // fwatchdog's event can arrive after its response
+				s.mu.Lock()
+				defer s.mu.Unlock()
+				if s.functions[ref("f")].def.port.unknown {
+					return "not yet"
+				}
+				return ""
+			})
 			name := restart(s, t)
 			s.waitEvents("start stopping")
 			if name != "" {
 				if fn := s.fleet.Get(ref(name)).Function(); fn.AwaitedPod != "f-1" || fn.Pods[0].Reason != "WaitingForOldReplica" || !fn.HoldFrom.After(time.Now()) {
-					t.Errorf("got %+v, want it to wait for f-1", fn)
+					t.Errorf("it waits for %q until %s with the reason %q, want f-1", fn.AwaitedPod, fn.HoldFrom, fn.Pods[0].Reason)
 				}
 			}
 			s.finishSaving()
