@@ -37,6 +37,8 @@ type Config struct {
 	Command []string `ignored:"true"`
 	// fromArguments means that Command has followed --.
 	fromArguments bool `ignored:"true"`
+	// wrapPort is the port of Wrap, or 0.
+	wrapPort uint16 `ignored:"true"`
 	// Environ is the environment of the handler.
 	Environ []string `ignored:"true"`
 	// Handler serves the requests of ModeInproc.
@@ -62,11 +64,11 @@ type Config struct {
 	// value, pass it to FromEnv, as in "exec_timeout=30s".
 	ReadTimeout         time.Duration `envconfig:"read_timeout" default:"30s" desc:"Maximum time to read a request, not counting its wait in the queue; 0 means no limit."`
 	WriteTimeout        time.Duration `envconfig:"write_timeout" default:"30s" desc:"Maximum time from passing a request to the handler until the end of the response; must be above 0. It does not apply to upgraded connections and event streams."`
-	ExecTimeout         time.Duration `envconfig:"exec_timeout" default:"30s" classic:"0" desc:"Maximum time that a request may run in the handler; 0 means no limit. It does not apply to upgraded connections."`
+	ExecTimeout         time.Duration `envconfig:"exec_timeout" default:"30s" classic:"0" desc:"Maximum time that a request may run in the handler; 0 means no limit, which is the default with '-wrap'. It does not apply to upgraded connections."`
 	ClientTimeout       time.Duration `envconfig:"client_timeout" default:"60s" desc:"How long a client may stall while it sends its request or reads the response; 0 means no limit. It does not apply to upgraded connections."`
 	HealthcheckInterval time.Duration `envconfig:"healthcheck_interval" derived:"the smaller of 'write_timeout' and 5s" desc:"How long new connections are still accepted after SIGTERM."`
 	ShutdownTimeout     time.Duration `envconfig:"shutdown_timeout" derived:"'write_timeout' if it is set, else the longest of 30s, 'exec_timeout' and 'read_timeout'" desc:"How long requests may take to finish after 'healthcheck_interval'."`
-	KillGrace           time.Duration `envconfig:"kill_grace" default:"5s" modes:"streaming, serializing, http, classic" desc:"Time between SIGTERM and SIGKILL to the handler's processes. If it is unset, an idle handler gets 30s."`
+	KillGrace           time.Duration `envconfig:"kill_grace" default:"5s" modes:"streaming, serializing, http, classic" desc:"Time between the stop signal and SIGKILL to the handler. If it is unset, an idle handler gets 30s, and with '-wrap' a stopping one also gets what is left of 'shutdown_timeout'."`
 	HandlerIdleTimeout  time.Duration `envconfig:"handler_idle_timeout" default:"off" modes:"http" desc:"Stop the handler after this time without requests, and start it again for the next one. 'off' or 0 keeps it running."`
 	HandlerMaxRequests  int           `envconfig:"handler_max_requests" default:"0" modes:"http" desc:"Restart the handler after this many requests, less up to 10% at random. Probes and light requests do not count. 0 means never."`
 	AwakeWhileBusy      bool          `envconfig:"awake_while_busy" default:"true" modes:"http" desc:"Do not stop a handler as idle while its processes compute, or clients use its own ports or Unix sockets, and do not hibernate it during a transaction. It also applies to the replicas of a local weir."`
@@ -117,7 +119,7 @@ type Config struct {
 	LockPath  string `ignored:"true"`
 	ReadyPath string `envconfig:"ready_path" desc:"A path of the function that must return 200 before '/_/ready' does."`
 
-	PrefixLogs    bool   `envconfig:"prefix_logs" default:"true" modes:"streaming, serializing, http, classic" desc:"Add date, time and stream to each line of the handler's output. It has no effect with 'log_format=json'."`
+	PrefixLogs    bool   `envconfig:"prefix_logs" default:"true" modes:"streaming, serializing, http, classic" desc:"Add date, time and stream to each line of the handler's output. It has no effect with 'log_format=json'. With '-wrap', the default is 'false'."`
 	LogBufferSize int    `envconfig:"log_buffer_size" default:"65536" modes:"streaming, serializing, http, classic" desc:"Longer lines of the handler's output are split after this many bytes; -1 means no limit."`
 	LogCallID     bool   `envconfig:"log_callid" alias:"log_call_id" default:"false" desc:"Add the request's 'X-Call-Id' to the access log."`
 	LogFormat     string `envconfig:"log_format" default:"text" desc:"'text' or 'json'. With 'json', the handler's JSON objects pass unchanged, and its other lines get the fields 'time', 'stream' and 'msg'."`

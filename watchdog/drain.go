@@ -3,12 +3,14 @@ package watchdog
 import (
 	"context"
 	"errors"
+	"syscall"
 	"time"
 
 	"github.com/weir-run/weir/health"
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/fwatchdog/admission"
 	"github.com/weir-run/weir/internal/fwatchdog/handler"
+	"github.com/weir-run/weir/internal/host/process"
 )
 
 // drain continues to serve for healthcheck_interval, so that clients and Services can
@@ -20,6 +22,9 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 		reason = cause.Error()
 	}
 	w.log.printf("%s: no new connections in %s", reason, w.cfg.HealthcheckInterval)
+	if sig, ok := errors.AsType[StopSignal](cause); ok && w.cfg.wraps() {
+		w.reaper.SetStopSignal(syscall.Signal(sig))
+	}
 	w.health.Set(health.Draining)
 	w.lock.close()
 	interval := time.NewTimer(w.cfg.HealthcheckInterval)
@@ -36,6 +41,9 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 	w.log.printf("No new connections allowed, draining: %d requests", w.admission.Stats().Requests())
 	timeout, cancel := w.room.WithDeadline(context.Background(), time.Now().Add(w.cfg.ShutdownTimeout), context.DeadlineExceeded)
 	defer cancel()
+	if w.cfg.wraps() && w.cfg.unset.kill.is(w.cfg.KillGrace) {
+		w.killAt = time.Now().Add(w.cfg.ShutdownTimeout + w.cfg.KillGrace)
+	}
 	closed := w.shutdownServer(timeout)
 	for timeout.Err() == nil && !w.onlyStreamsLeft(closed) {
 		select {
@@ -95,12 +103,12 @@ func (w *Watchdog) onlyStreamsLeft(closed <-chan struct{}) bool {
 	}
 }
 
-// terminateAndWait sends SIGTERM to the handler, and waits until the responses have ended, the
+// terminateAndWait asks the handler to exit, and waits until the responses have ended, the
 // handler has exited, or ctx is done.
 func (w *Watchdog) terminateAndWait(ctx context.Context) error {
 	w.reaper.Terminate()
 	return w.awaitResponses(ctx, func() bool {
-		w.reaper.TerminateDaemons()
+		w.reaper.Terminate()
 		return w.reaper.Running()
 	})
 }
@@ -197,8 +205,8 @@ func (w *Watchdog) awaitReleased(ctx context.Context) <-chan struct{} {
 }
 
 // stop ends all connections and processes. The connections are closed first, so that no client takes the end of a
-// process for the end of its response.
-func (w *Watchdog) stop() {
+// process for the end of its response. It returns how the handler of mode http has exited.
+func (w *Watchdog) stop() (status process.Status) {
 	w.admission.Close(admission.ErrShuttingDown) // otherwise a waiting request would get the slot of an aborted one
 	if w.proxy != nil {
 		w.proxy.Close()
@@ -210,11 +218,12 @@ func (w *Watchdog) stop() {
 		grace = time.Until(w.killAt)
 	}
 	if w.supervisor != nil {
-		w.supervisor.Stop(grace)
-	} else if w.reaper.Stop(grace, w.kill) {
+		status = w.supervisor.Stop(grace)
+	} else if w.reaper.Stop(grace, 0, w.kill) {
 		w.onEvent(handler.Kill{Grace: w.cfg.KillGrace})
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), abortTime)
 	defer cancel()
 	<-w.awaitReleased(ctx)
+	return status
 }

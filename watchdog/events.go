@@ -52,7 +52,9 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		elsewhere := strings.Join(e.Elsewhere, " or ")
 		parent.Tell(contract.Event{Kind: contract.EventWaiting, Seconds: int(e.After.Seconds()), Unusable: e.Unusable, Elsewhere: elsewhere})
 		where := ""
-		if elsewhere != "" {
+		if elsewhere != "" && w.cfg.namedPort() != 0 {
+			where = wrapAdvice(e.Elsewhere)
+		} else if elsewhere != "" {
 			where = "; the handler listens elsewhere, so set upstream_url=" + elsewhere
 		} else if e.Sockets != nil {
 			where = "; if the handler serves HTTP on its Unix socket, set upstream_url=" + strings.Join(e.Sockets, " or ")
@@ -62,7 +64,9 @@ func (w *Watchdog) onEvent(event handler.Event) {
 			where = "; the handler does not listen anywhere yet"
 		}
 		reason := fmt.Sprintf("found no TCP port of the handler%s. %s", where, w.ownPortsHint())
-		if w.cfg.UpstreamURL != "" {
+		if port := w.cfg.namedPort(); port != 0 {
+			reason = fmt.Sprintf("%v (-wrap %d)%s", e.Err, port, where)
+		} else if w.cfg.UpstreamURL != "" {
 			reason = fmt.Sprintf("%v (upstream_url=%s)%s", e.Err, w.cfg.UpstreamURL, where)
 		} else if e.Unusable != "" {
 			reason = fmt.Sprintf("the handler listens only on %s; to use one of these, set upstream_url=http://HOST:PORT. %s", e.Unusable, w.ownPortsHint())
@@ -72,7 +76,8 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		w.log.errorf("the handler has exited before it served a port; see its output for the cause. Only if that is a port: %s", w.ownPortsHint())
 	case handler.Kill:
 		parent.Tell(contract.Event{Kind: contract.EventKilled})
-		w.log.warnf("warning: the handler still runs %s after SIGTERM (kill_grace): killing it. If it needs longer to save its data, raise kill_grace", e.Grace.Round(time.Millisecond))
+		w.log.warnf("warning: the handler still runs %s after %v (kill_grace): killing it. If it needs longer to save its data, raise kill_grace",
+			e.Grace.Round(time.Millisecond), StopSignal(w.reaper.StopSignal()))
 	case handler.Awake:
 		if e.Error {
 			w.log.failure("error: the handler stays awake " + e.Reason)
@@ -197,6 +202,10 @@ func (w *Watchdog) ownPortsHint() string {
 	if w.cfg.replica { // weir has chosen the watchdog's ports
 		return "It should listen on $PORT, or on a port that no other program uses"
 	}
-	return fmt.Sprintf("It cannot listen on %d or %d, because fwatchdog does. If its address is already in use, let it listen on $PORT or any other port, "+
-		"or move fwatchdog: set port (now %[1]d, where callers connect) or metrics_port (now %[2]d)", w.Port(), w.MetricsPort())
+	other := "$PORT or any other port"
+	if w.cfg.wraps() {
+		other = "another port"
+	}
+	return fmt.Sprintf("It cannot listen on %d or %d, because fwatchdog does. If its address is already in use, let it listen on %s, "+
+		"or move fwatchdog: set port (now %[1]d, where callers connect) or metrics_port (now %[2]d)", w.Port(), w.MetricsPort(), other)
 }

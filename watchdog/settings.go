@@ -87,7 +87,11 @@ func FromEnv(environ []string, defaultMode Mode) (Config, error) {
 // FromCommand is FromEnv for a program that has the handler's command as its arguments. Unless
 // command is empty, it replaces fprocess, and a defaultMode of ModeStreaming becomes ModeHTTP.
 func FromCommand(command, environ []string, defaultMode Mode) (Config, error) {
-	env := settings.Environ(environ)
+	return fromVariables(command, environ, settings.Environ(environ), defaultMode)
+}
+
+// fromVariables reads the settings from env, which it changes.
+func fromVariables(command, environ []string, env map[string]string, defaultMode Mode) (Config, error) {
 	if defaultMode == ModeClassic {
 		// classic-watchdog has no setting "mode": in its images, that variable is for the handler.
 		delete(env, "mode")

@@ -4,7 +4,6 @@ package fwatchdog
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -16,8 +15,6 @@ import (
 	"runtime/debug"
 	"strings"
 	"syscall"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/weir-run/weir/internal/base/buildinfo"
 	"github.com/weir-run/weir/internal/base/contract"
@@ -33,6 +30,9 @@ func Main(version, commit, defaultMode string) {
 	version, commit = buildinfo.Complete(version, commit)
 	showVersion := flag.Bool("version", false, "print the version and exit")
 	probe := flag.Bool("run-healthcheck", false, "exit with 0 if the running fwatchdog has been ready and does not drain, else with 1")
+	var wrap *string // nil without the flag
+	flag.Func("wrap", "run COMMAND as an existing image's server, which listens on `PORT`: without timeouts, and with its own log, stop signal and exit code",
+		func(port string) error { wrap = &port; return nil })
 	explainName := func() bool { return explainWrongName(version, commit, watchdog.Mode(defaultMode)) }
 	flag.Usage = func() {
 		io.WriteString(flag.CommandLine.Output(), usage)
@@ -53,11 +53,11 @@ func Main(version, commit, defaultMode string) {
 	case explainName():
 		os.Exit(1)
 	default:
-		os.Exit(watchdog.ExitCode(run(version, commit, watchdog.Mode(defaultMode))))
+		os.Exit(watchdog.ExitCode(run(version, commit, wrap, watchdog.Mode(defaultMode))))
 	}
 }
 
-const usage = `Usage: fwatchdog [flags] [-- COMMAND [ARGUMENT...]]
+const usage = `Usage: fwatchdog [-wrap PORT] [-- COMMAND [ARGUMENT...]]
        fwatchdog observe
 
 Runs COMMAND, an HTTP server, and forwards requests from port 8080 to it. Without COMMAND,
@@ -73,8 +73,8 @@ The main limits, with their defaults:
 exec_timeout limits the time of a request, and max_body the size of its body.
 
 Examples:
-  max_inflight=2 fwatchdog -- python3 -m http.server    a server
-  max_inflight=2 fprocess='sleep 4' fwatchdog           a process for each request
+  max_inflight=2 fwatchdog -wrap 8000 -- python3 -m http.server    a server
+  max_inflight=2 fprocess='sleep 4' fwatchdog                      a process for each request
 
 The probes are /_/ready and /_/health, and port 8081 has /metrics.
 All settings: https://github.com/weir-run/weir/blob/main/docs/reference/fwatchdog-settings.md
@@ -95,6 +95,14 @@ func command() []string {
 	return flag.Args()
 }
 
+// readConfig takes the value of -wrap, or nil.
+func readConfig(wrap *string, defaultMode watchdog.Mode) (watchdog.Config, error) {
+	if wrap != nil {
+		return watchdog.Wrap(*wrap, flag.Args(), os.Environ())
+	}
+	return watchdog.FromCommand(command(), os.Environ(), defaultMode)
+}
+
 // noCommand explains the usual cause of a -- without a command.
 const noCommand = `No command follows --. In a Dockerfile, ENTRYPOINT clears the CMD of the base image.
 Put the image's old entrypoint after --, and repeat its CMD. This command prints both lines for the base image:
@@ -106,7 +114,7 @@ const gcPercent = 200
 
 // run starts the watchdog. The first stop signal drains it, and the second one kills the
 // handler.
-func run(version, commit string, defaultMode watchdog.Mode) error {
+func run(version, commit string, wrap *string, defaultMode watchdog.Mode) error {
 	parent.Connect()
 	defer parent.Flush()
 	contract.UseFlags(os.Getenv(contract.Run) != "")
@@ -118,11 +126,11 @@ func run(version, commit string, defaultMode watchdog.Mode) error {
 	if jsonLog != nil {
 		slog.SetDefault(jsonLog) // jwt_auth uses the package log
 	}
-	cfg, err := watchdog.FromCommand(command(), os.Environ(), defaultMode)
+	cfg, err := readConfig(wrap, defaultMode)
 	bare := flag.NArg() == 0 && os.Args[len(os.Args)-1] == "--"
 	if err != nil {
 		text := err.Error()
-		if bare && lacksHandler(defaultMode) {
+		if bare && (wrap != nil || lacksHandler(defaultMode)) {
 			text += "\n" + noCommand
 		}
 		log.Printf("Version: %s\tSHA: %s", version, commit)
@@ -154,7 +162,7 @@ func run(version, commit string, defaultMode watchdog.Mode) error {
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // otherwise a closed log pipe would stop the program
 	ctx, drain := context.WithCancelCause(context.Background())
 	go func() {
-		drain(errors.New(unix.SignalName((<-signals).(syscall.Signal))))
+		drain(watchdog.StopSignal((<-signals).(syscall.Signal)))
 		<-signals
 		w.Kill()
 	}()
@@ -164,7 +172,7 @@ func run(version, commit string, defaultMode watchdog.Mode) error {
 	go func() {
 		for range winch { // never a second stop signal: one resize sends many
 			if w.StopsOnWINCH() {
-				drain(errors.New("SIGWINCH"))
+				drain(watchdog.StopSignal(syscall.SIGWINCH))
 			}
 		}
 	}()
@@ -194,7 +202,7 @@ func runObserver() error {
 	signal.Ignore(syscall.SIGPIPE)
 	ctx, drain := context.WithCancelCause(context.Background())
 	go func() {
-		drain(errors.New(unix.SignalName((<-signals).(syscall.Signal))))
+		drain(watchdog.StopSignal((<-signals).(syscall.Signal)))
 		<-signals
 		os.Exit(0)
 	}()

@@ -23,8 +23,13 @@ import (
 // skipped if that is not permitted.
 func asPID1(t testing.TB) *exec.Cmd {
 	t.Helper()
-	prepare := func(program string) *exec.Cmd {
-		cmd := exec.Command("/bin/sh", "-c", `mount -t proc proc /proc && exec "$0"`, program)
+	return commandAsPID1(t, fwatchdogPath(t))
+}
+
+func commandAsPID1(t testing.TB, command ...string) *exec.Cmd {
+	t.Helper()
+	prepare := func(command ...string) *exec.Cmd {
+		cmd := exec.Command("/bin/sh", append([]string{"-c", `mount -t proc proc /proc && exec "$@"`, "sh"}, command...)...)
 		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID, Unshareflags: syscall.CLONE_NEWNS}
 		if uid, gid := os.Getuid(), os.Getgid(); uid != 0 {
 			cmd.SysProcAttr.Cloneflags |= syscall.CLONE_NEWUSER
@@ -36,7 +41,7 @@ func asPID1(t testing.TB) *exec.Cmd {
 	if out, err := prepare("true").CombinedOutput(); err != nil {
 		t.Skipf("PID namespaces are not permitted: %v %s", err, out)
 	}
-	return prepare(fwatchdogPath(t))
+	return prepare(command...)
 }
 
 // forEachInit runs a test with fwatchdog as PID 1, and as a subreaper below another

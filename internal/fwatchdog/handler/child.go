@@ -8,11 +8,13 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/host/claim"
 	"github.com/weir-run/weir/internal/host/process"
+	"github.com/weir-run/weir/internal/host/proctable"
 )
 
 const (
@@ -29,13 +31,16 @@ const (
 	// outputTimeout limits the wait for the last output of a stopped handler. A process
 	// that has left the handler's process group may keep the pipe open.
 	outputTimeout = time.Second
+	// maxRestGrace limits how much longer a stop takes if the command has used up the grace, and leaves other processes.
+	maxRestGrace = 5 * time.Second
 )
 
 // launch is one run of the command.
 type launch struct {
 	*process.Child
-	finder         *portFinder // nil without Config.FindPort
-	watched        bool        // the finder has had its time after the start
+	finder         *portFinder        // nil without Config.FindPort
+	scanner        *proctable.Scanner // nil without Config.NamedPort
+	watched        bool               // the finder has had its time after the start
 	output         sync.WaitGroup
 	stopForwarding func() // of signals
 }
@@ -71,7 +76,7 @@ func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error
 			return err
 		}
 		if err := s.exitedEarly(); err != nil {
-			if s.cfg.FindPort && s.launch.Status().ExitCode() != 0 {
+			if (s.cfg.FindPort || s.cfg.NamedPort != 0) && s.launch.Status().ExitCode() != 0 {
 				s.cfg.OnEvent(NoPort{})
 			}
 			return err
@@ -83,6 +88,9 @@ var errNoChoice = errors.New("no port has been chosen")
 
 // findPort reports whether the handler's address is known.
 func (s *Supervisor) findPort(ctx context.Context) bool {
+	if s.cfg.NamedPort != 0 {
+		s.findNamedPort()
+	}
 	return !s.cfg.FindPort || s.launch.finder.find(ctx)
 }
 
@@ -124,6 +132,8 @@ func (s *Supervisor) startProcess() (err error) {
 		if err != nil {
 			return err
 		}
+	} else if s.cfg.NamedPort != 0 {
+		l.scanner = proctable.NewScanner(0)
 	}
 	s.cfg.OnEvent(event)
 	childStdin, stdin, err1 := os.Pipe()
@@ -255,16 +265,22 @@ func (s *Supervisor) serve(ctx context.Context) error {
 	}
 }
 
-// stopProcesses stops all processes, with SIGKILL after grace, and collects their last output.
-func (s *Supervisor) stopProcesses(grace time.Duration) {
-	if s.cfg.Reaper.Stop(grace, s.cfg.Abort) {
+// stopProcesses stops all processes, with SIGKILL after grace, and collects their last output. It returns how the
+// command has exited, or SIGKILL if any process has needed that.
+func (s *Supervisor) stopProcesses(grace time.Duration) (status process.Status) {
+	killed := s.cfg.Reaper.Stop(grace, min(s.cfg.IdleGrace, maxRestGrace), s.cfg.Abort)
+	if killed {
 		s.cfg.OnEvent(Kill{grace})
 	}
 	l := s.launch
 	if l == nil || s.cfg.Reaper.Denied() != nil { // the next start continues with l, so that there is no second copy
-		return
+		return status
 	}
 	<-l.Done()
+	status = l.Status()
+	if killed {
+		status = process.Status{Signal: syscall.SIGKILL}
+	}
 	l.stopForwarding()
 	s.launch = nil
 	s.pid.Store(0)
@@ -274,4 +290,5 @@ func (s *Supervisor) stopProcesses(grace time.Duration) {
 	case <-copied:
 	case <-time.After(outputTimeout):
 	}
+	return status
 }

@@ -3,11 +3,13 @@ package handler
 import (
 	"fmt"
 	"net"
+	"net/netip"
 	"slices"
 	"strconv"
 
 	"github.com/weir-run/weir/internal/base/settings"
 	"github.com/weir-run/weir/internal/host/claim"
+	"github.com/weir-run/weir/internal/host/proctable"
 )
 
 // handlerPorts are above the ephemeral range of Linux (32768 to 60999). Below it are the ports that programs have by
@@ -32,6 +34,17 @@ func (s *Supervisor) portForHandler() (uint16, error) {
 		return tryPort(0) // a security policy may allow only ephemeral ports
 	}
 	return uint16(s.port.Number), nil
+}
+
+// findNamedPort sets the address at which the handler listens on Config.NamedPort, such as ::1 or that of the container.
+// Until one is seen, it is 127.0.0.1: the listener may be hidden, or belong to a process that the command only controls.
+func (s *Supervisor) findNamedPort() {
+	found := slices.DeleteFunc(s.launch.scanner.Scan(s.launch.Pid(), s.cfg.OwnsProcess), func(a netip.AddrPort) bool { return a.Port() != s.cfg.NamedPort })
+	address := netip.AddrPortFrom(proctable.Loopback4, s.cfg.NamedPort)
+	if len(found) > 0 {
+		address = connectAddress(slices.MinFunc(found, netip.AddrPort.Compare))
+	}
+	s.cfg.Proxy.SetAddress(address.String())
 }
 
 // tryPort returns port if a server can listen there. For 0, the kernel chooses one.

@@ -125,7 +125,7 @@ type Delay struct {
 // NoPort reports that the handler has failed before one of its ports was chosen.
 type NoPort struct{}
 
-// Kill reports that SIGTERM has not ended the handler in time.
+// Kill reports that the stop signal has not ended the handler in time.
 type Kill struct{ Grace time.Duration }
 
 // Busy reports that the handler's Use has another kind, or has become Overdue. Use is zero when the work has ended.

@@ -89,6 +89,7 @@ type Child struct {
 	done   chan struct{}
 	status Status // valid once done is closed
 
+	request     stopRequest // only for a server
 	terminate   sync.Once
 	spared      []proctable.Process // the filters that have not received SIGTERM; set in terminate
 	interrupted atomic.Bool
@@ -128,6 +129,19 @@ func (c *Child) Signal(sig syscall.Signal) error {
 		err = syscall.Kill(c.pid, sig)
 	}
 	return doneError(err)
+}
+
+// signalAlone is Signal for the child without its group.
+func (c *Child) signalAlone(sig syscall.Signal) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.orphans != nil {
+		return os.ErrProcessDone
+	}
+	if sig == syscall.SIGKILL {
+		c.killed.Store(true)
+	}
+	return syscall.Kill(c.pid, sig)
 }
 
 // Kill sends SIGKILL to the child's group, like Signal.

@@ -37,7 +37,8 @@ type Reaper struct {
 	// OOMKilled, if set, is asked for the cause when a child, or the last command of its shell, has died of SIGKILL.
 	OOMKilled func() bool
 
-	oomScore oomScore
+	oomScore   oomScore
+	stopSignal atomic.Int32 // of SetStopSignal, or 0
 
 	apache  atomic.Bool // see hasRunApache
 	orphans bool

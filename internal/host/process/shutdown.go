@@ -1,6 +1,7 @@
 package process
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -28,21 +29,62 @@ func (r *Reaper) Running() bool {
 		len(r.daemons()) > 0 || len(r.daemons()) > 0
 }
 
-// Terminate calls Terminate for all children, and then TerminateDaemons.
+// SetStopSignal makes the command of a server get sig in place of SIGTERM.
+func (r *Reaper) SetStopSignal(sig syscall.Signal) { r.stopSignal.Store(int32(sig)) }
+
+// StopSignal returns the signal that the command of a server gets.
+func (r *Reaper) StopSignal() syscall.Signal {
+	return cmp.Or(syscall.Signal(r.stopSignal.Load()), syscall.SIGTERM)
+}
+
+// Terminate asks all processes to exit. The command of a server gets the stop signal first; see stopRequest. When it has
+// exited, the groups of all children and the daemons get SIGTERM. Call Terminate repeatedly during a stop: it sends
+// the signals that have become due, and none twice.
 func (r *Reaper) Terminate() {
+	if !r.requestStop() {
+		return
+	}
 	for _, c := range r.all() {
 		c.interrupted.Store(true)
 		c.Terminate()
 	}
-	r.TerminateDaemons()
+	r.terminateDaemons()
+}
+
+// requestStop advances the stopRequest of each server, and reports whether all are over.
+func (r *Reaper) requestStop() (over bool) {
+	over = true
+	for _, c := range r.servers() {
+		over = c.request.advance(c, r.StopSignal()) && over
+	}
+	return over
+}
+
+func (r *Reaper) servers() []*Child {
+	return slices.DeleteFunc(r.all(), func(c *Child) bool { return !c.server })
+}
+
+// stopServers takes the stopRequest of each server to its end, by SIGKILL after grace, unless it is aborted. It returns
+// the grace of the remaining processes.
+func (r *Reaper) stopServers(grace, restGrace time.Duration, aborted func() bool) (left time.Duration, killed bool) {
+	deadline := time.Now().Add(grace)
+	for _, c := range r.servers() {
+		over := func() bool { return aborted() || r.requestStop() }
+		if !await(time.Until(deadline), c.done, over) && !await(c.request.extraTime(), c.done, over) {
+			killed = true
+			c.request.kill(c)
+		}
+		left = max(left, time.Until(c.request.endTime().Add(restGrace)))
+	}
+	return max(left, time.Until(deadline)), killed
 }
 
 // Interrupted reports whether Reaper.Terminate has stopped the child.
 func (c *Child) Interrupted() bool { return c.interrupted.Load() }
 
-// TerminateDaemons sends SIGTERM to the daemons that no other process will stop. No process group gets it twice.
+// terminateDaemons sends SIGTERM to the daemons that no other process will stop. No process group gets it twice.
 // Call it repeatedly during a stop, because a process can lose its parent at any time.
-func (r *Reaper) TerminateDaemons() {
+func (r *Reaper) terminateDaemons() {
 	daemons := r.unsupervised()
 	r.terminating.Lock()
 	defer r.terminating.Unlock()
@@ -60,9 +102,10 @@ func (r *Reaper) TerminateDaemons() {
 }
 
 // Stop calls Terminate, and kills all processes that still run after grace, or when abort is
-// closed. Filters may take up to killTime longer. Stop reports whether grace was too short.
+// closed. The processes that a server's command leaves get SIGTERM only at its end, so they have at least
+// restGrace from then on. Filters may take up to killTime longer. Stop reports whether grace was too short.
 // Denied reports the processes that remain.
-func (r *Reaper) Stop(grace time.Duration, abort <-chan struct{}) (killed bool) {
+func (r *Reaper) Stop(grace, restGrace time.Duration, abort <-chan struct{}) (killed bool) {
 	aborted := func() bool {
 		select {
 		case <-abort:
@@ -74,6 +117,7 @@ func (r *Reaper) Stop(grace time.Duration, abort <-chan struct{}) (killed bool) 
 	r.hasRunApache() // while it runs
 	var stopping sync.WaitGroup
 	var stubborn atomic.Bool
+	grace, serverKilled := r.stopServers(grace, restGrace, aborted)
 	if !aborted() {
 		r.Terminate()
 		for _, c := range r.all() {
@@ -84,7 +128,7 @@ func (r *Reaper) Stop(grace time.Duration, abort <-chan struct{}) (killed bool) 
 			})
 		}
 		killed = !await(grace, abort, func() bool {
-			r.TerminateDaemons()
+			r.terminateDaemons()
 			return aborted() || !r.stoppable()
 		})
 	}
@@ -97,7 +141,7 @@ func (r *Reaper) Stop(grace time.Duration, abort <-chan struct{}) (killed bool) 
 	r.terminating.Lock()
 	clear(r.terminated) // the processes of a later Start may get the same IDs
 	r.terminating.Unlock()
-	return killed || stubborn.Load() && !aborted()
+	return killed || serverKilled || stubborn.Load() && !aborted()
 }
 
 // killDaemons repeats SIGKILL until there are none, because they may fork meanwhile.

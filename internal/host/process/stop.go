@@ -186,9 +186,7 @@ func (c *Child) StopWriters(grace time.Duration) {
 
 // Gone reports whether the child and all processes of its group have exited.
 func (c *Child) Gone() bool {
-	select {
-	case <-c.done:
-	default:
+	if !c.exited() {
 		return false
 	}
 	if errors.Is(c.Signal(0), os.ErrProcessDone) {

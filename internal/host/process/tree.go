@@ -42,7 +42,7 @@ func (r *Reaper) daemons() []proctable.Process {
 
 // unsupervised returns the daemons whose process group has no supervisor. A supervisor is the parent of a member,
 // in another group: an init such as tini, or supervisord. It stops the group itself, in its own order.
-// A child of r that ignores SIGTERM is no supervisor, because it never learns of the stop.
+// A server's command is no supervisor: if it still runs after its stopRequest, it has not received the signal.
 func (r *Reaper) unsupervised() []proctable.Process {
 	daemons, self := r.daemons(), os.Getpid()
 	groupOf, supervised := map[int]int{}, map[int]bool{}
@@ -53,15 +53,11 @@ func (r *Reaper) unsupervised() []proctable.Process {
 		if group, isDaemon := groupOf[p.Parent]; p.Parent == self || isDaemon && group == p.Group {
 			continue
 		}
-		if r.child(p.Parent) == nil || !ignores(p.Parent, syscall.SIGTERM) {
+		if c := r.child(p.Parent); c == nil || !c.server && !ignores(c.pid, syscall.SIGTERM) {
 			supervised[p.Group] = true
 		}
 	}
 	return slices.DeleteFunc(daemons, func(p proctable.Process) bool { return supervised[p.Group] })
-}
-
-func ignores(pid int, sig syscall.Signal) bool {
-	return proctable.ReadStatus(pid).Signals("SigIgn")&(1<<(sig-1)) != 0
 }
 
 // SpareExisting makes Processes, Running, Terminate and Stop ignore the daemons that run now, and their process

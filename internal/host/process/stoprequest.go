@@ -1,0 +1,166 @@
+package process
+
+import (
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/weir-run/weir/internal/host/proctable"
+)
+
+// trapDelay is how long a shell's trap may wait for the foreground command, such as the "sleep 1" of a loop.
+const trapDelay = time.Second
+
+// stopRequest is the first step of a server's stop: the command gets the stop signal alone, as it does from tini, and
+// stops its children in its own order.
+//
+// A shell does not pass the signal on to the command that it runs in the foreground: it dies, or its trap waits for the
+// end of that command. So a foreground command gets the signal too: when the server's command has exited, or after
+// trapDelay if its shell has a trap.
+type stopRequest struct {
+	mu         sync.Mutex
+	signal     syscall.Signal
+	began      time.Time
+	command    bool // it has received a signal that it does not ignore
+	foreground []foregroundCommand
+	delayed    bool      // a foreground command has waited for trapDelay
+	ended      time.Time // zero until the step is over
+}
+
+type foregroundCommand struct {
+	pid      int
+	trapped  bool // its shell catches the signal
+	signaled bool
+}
+
+// advance sends the signals that are due, each once, and reports whether the step is over. Call it repeatedly.
+func (s *stopRequest) advance(c *Child, sig syscall.Signal) (over bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.ended.IsZero() {
+		return true
+	}
+	if s.began.IsZero() {
+		s.signal, s.began = sig, time.Now()
+		if !c.exited() {
+			s.foreground = s.findForeground(c)
+			s.command = s.send(c, c.pid)
+		}
+	}
+	runs := s.command && !c.exited()
+	s.foreground = slices.DeleteFunc(s.foreground, func(f foregroundCommand) bool { return !c.hasMember(f.pid) })
+	over = !runs
+	for i := range s.foreground {
+		f := &s.foreground[i]
+		if !f.signaled && (!runs || f.trapped && time.Since(s.began) >= trapDelay) {
+			f.signaled, s.delayed = s.send(c, f.pid), s.delayed || runs
+		}
+		over = over && !f.signaled
+	}
+	if over {
+		s.ended = time.Now()
+	}
+	return over
+}
+
+// extraTime returns how much of its grace a foreground command has lost by waiting for a trap.
+func (s *stopRequest) extraTime() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.delayed {
+		return trapDelay
+	}
+	return 0
+}
+
+func (s *stopRequest) endTime() time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.ended
+}
+
+// kill ends the step by killing the processes that have received the signal.
+func (s *stopRequest) kill(c *Child) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, f := range s.foreground {
+		if f.signaled && c.hasMember(f.pid) {
+			_ = syscall.Kill(f.pid, syscall.SIGKILL)
+		}
+	}
+	if s.command {
+		_ = c.signalAlone(syscall.SIGKILL)
+	}
+	s.ended = time.Now()
+}
+
+// signalFor returns the stop signal, or SIGTERM if pid ignores that one, as bash does with SIGQUIT. It returns 0 if
+// pid ignores both.
+func (s *stopRequest) signalFor(pid int) syscall.Signal {
+	for _, sig := range []syscall.Signal{s.signal, syscall.SIGTERM} {
+		if !ignores(pid, sig) {
+			return sig
+		}
+	}
+	return 0
+}
+
+// send reports whether pid has received a signal. The next step reports a process that may not be signaled.
+func (s *stopRequest) send(c *Child, pid int) bool {
+	switch sig := s.signalFor(pid); {
+	case sig == 0:
+		return false
+	case pid == c.pid:
+		return c.signalAlone(sig) == nil
+	default:
+		return syscall.Kill(pid, sig) == nil
+	}
+}
+
+// findForeground returns the commands that the shells in the group of c wait for.
+func (s *stopRequest) findForeground(c *Child) (found []foregroundCommand) {
+	members := c.members()
+	filters := c.filters(members)
+	for _, shell := range members {
+		if shell.Group != c.pid || !shell.IsShell() || proctable.Contains(filters, shell.PID) {
+			continue
+		}
+		sig := s.signalFor(shell.PID)
+		for _, p := range members {
+			if p.Parent == shell.PID && p.Group == c.pid && !proctable.Contains(filters, p.PID) && !inBackground(p) {
+				found = append(found, foregroundCommand{pid: p.PID, trapped: sig == 0 || shell.Catches(sig)})
+			}
+		}
+	}
+	return found
+}
+
+// inBackground reports whether p has one of the marks that a shell gives to a command before &: its input is /dev/null,
+// and it ignores SIGINT. The program may have removed one, and the input of another user's process is hidden.
+func inBackground(p proctable.Process) bool {
+	return p.HasNullInput() || ignores(p.PID, syscall.SIGINT)
+}
+
+// ignores reports whether sig has no effect on pid.
+func ignores(pid int, sig syscall.Signal) bool {
+	if sig == syscall.SIGWINCH { // the only stop signal that is ignored by default
+		return !proctable.Process{PID: pid}.Catches(sig)
+	}
+	return proctable.ReadStatus(pid).Signals("SigIgn")&(1<<(sig-1)) != 0
+}
+
+func (c *Child) exited() bool {
+	select {
+	case <-c.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// hasMember reports whether pid runs in the child's group.
+func (c *Child) hasMember(pid int) bool {
+	group, err := syscall.Getpgid(pid)
+	return err == nil && group == c.pid && !proctable.ReadStatus(pid).Exited()
+}

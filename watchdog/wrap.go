@@ -1,0 +1,86 @@
+package watchdog
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/weir-run/weir/internal/base/settings"
+)
+
+// fwatchdog -wrap PORT: a server that was not written for fwatchdog behaves as it does behind tini.
+
+// wrapDefaults replace the defaults of these settings.
+var wrapDefaults = map[string]string{"exec_timeout": "0", "prefix_logs": "false"}
+
+// Wrap is FromCommand for an HTTP server that was not written for the watchdog, and listens on port: "80", or "80/tcp" as in
+// a Dockerfile. The Watchdog looks for no other port, and leaves the variable PORT alone. Unless environ says otherwise,
+// requests have no timeout, the server's log has no prefix, and a stopping server gets the time that requests have not
+// used. The server gets the [StopSignal] in place of SIGTERM, and Run returns an *ExitError if it does not exit with 0.
+func Wrap(port string, command, environ []string) (Config, error) {
+	number, err := strconv.ParseUint(strings.TrimSuffix(strings.TrimSpace(port), "/tcp"), 10, 16)
+	if err != nil || number == 0 {
+		return Config{}, settings.NewError("-wrap", port, "the one port on which the server serves HTTP, from 1 to 65535, as in: fwatchdog -wrap 80 -- COMMAND")
+	}
+	if len(command) == 0 {
+		return Config{}, errors.New("-wrap needs the server's command, as in: fwatchdog -wrap 80 -- COMMAND")
+	}
+	env := settings.Environ(environ)
+	for name, value := range wrapDefaults {
+		if env[name] == "" { // a name with the prefix comes first in any case
+			env[name] = value
+		}
+	}
+	cfg, err := fromVariables(command, environ, env, ModeHTTP)
+	if err != nil {
+		return Config{}, err
+	}
+	cfg.wrapPort = uint16(number)
+	if cfg.UpstreamURL == "" {
+		cfg.UpstreamURL = cfg.wrapURL()
+	}
+	if err := cfg.checkWrap(); err != nil {
+		return Config{}, err
+	}
+	return cfg, nil
+}
+
+func (c *Config) wraps() bool { return c.wrapPort != 0 }
+
+func (c *Config) wrapURL() string { return fmt.Sprint("http://127.0.0.1:", c.wrapPort) }
+
+// namedPort returns the port of -wrap, or 0 if there is none or upstream_url replaces it.
+func (c *Config) namedPort() uint16 {
+	if c.UpstreamURL != c.wrapURL() {
+		return 0
+	}
+	return c.wrapPort
+}
+
+func (c *Config) checkWrap() error {
+	port := int(c.namedPort())
+	switch {
+	case c.Mode != ModeHTTP:
+		return settings.NewError("mode", string(c.Mode), "http or unset, because -wrap runs a server")
+	case port == 0:
+	case port == c.Port:
+		return fmt.Errorf("-wrap %d: fwatchdog itself listens on this port, so the server cannot. Move fwatchdog with a setting such as port=8000, and publish that port", port)
+	case port == c.MetricsPort:
+		return fmt.Errorf("-wrap %d: fwatchdog serves its metrics on this port, so the server cannot use it. Move them with a setting such as metrics_port=8001", port)
+	}
+	return nil
+}
+
+// wrapAdvice says what to do if the server does not listen on the port of -wrap, but at these URLs.
+func wrapAdvice(urls []string) string {
+	var flags []string
+	for _, text := range urls {
+		if u, err := url.Parse(text); err == nil && !slices.Contains(flags, "-wrap "+u.Port()) {
+			flags = append(flags, "-wrap "+u.Port())
+		}
+	}
+	return "; the handler listens elsewhere, so if it has finished starting, use " + strings.Join(flags, " or ")
+}
