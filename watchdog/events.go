@@ -48,6 +48,8 @@ func (w *Watchdog) onEvent(event handler.Event) {
 			e.Others = "; it also listens on " + e.Others + ". To choose another port, set upstream_url=http://HOST:PORT"
 		}
 		w.log.printf("forwarding requests to the handler at %s%s", e.Address, e.Others)
+	case handler.Ambiguity:
+		w.warnOfAmbiguity(e)
 	case handler.Delay:
 		elsewhere := strings.Join(e.Elsewhere, " or ")
 		parent.Tell(contract.Event{Kind: contract.EventWaiting, Seconds: int(e.After.Seconds()), Unusable: e.Unusable, Elsewhere: elsewhere})
@@ -104,6 +106,17 @@ func (w *Watchdog) onEvent(event handler.Event) {
 	case handler.Busy:
 		w.onBusy(e)
 	}
+}
+
+// warnOfAmbiguity also reaches the user of weir run.
+func (w *Watchdog) warnOfAmbiguity(a handler.Ambiguity) {
+	remedy := "start fwatchdog with -wrap PORT"
+	if w.cfg.replica {
+		remedy = "set " + contract.Name("http_upstream_url")
+	}
+	text := fmt.Sprintf("warning: the handler serves HTTP at both %s and %s. All requests go to the first, which is a guess; to name the port, %s", a.Chosen, a.Other, remedy)
+	parent.Tell(contract.Event{Kind: contract.EventFailure, Text: text})
+	w.log.warnf("%s", text)
 }
 
 func (w *Watchdog) onBusy(b handler.Busy) {

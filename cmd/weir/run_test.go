@@ -107,6 +107,14 @@ func TestRunServerPort(t *testing.T) {
 	newRun(t, "--server-port", port, "--", "sh", "-c", script).launchRun().get("/function/f").check(t, http.StatusOK, "right")
 }
 
+func TestRunWarnsOfAGuessedPort(t *testing.T) {
+	t.Parallel()
+	script := fmt.Sprintf("%s %s & %[1]s %[3]s", fixedServer(t), programtest.FreeAddr(t), programtest.FreeAddr(t))
+	p := newRun(t, "--", "sh", "-c", script).launchRun()
+	p.get("/function/f")
+	p.WaitLog("which is a guess; to name the port, set --server-port")
+}
+
 func TestRunExplainsFailedStarts(t *testing.T) {
 	programtest.SkipIfShort(t)
 	t.Parallel()

@@ -2,6 +2,7 @@ package fwatchdog_test
 
 import (
 	"fmt"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -16,13 +17,13 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 FIXED, OTHER = int(os.environ["FIXED"]), int(os.environ["OTHER"])
 def until(file):
     while not os.path.exists(file): time.sleep(.005)
-def listen(name, port):
+def listen(name, port, host="127.0.0.1"):
     class Handler(BaseHTTPRequestHandler):
         def log_message(self, *_): pass
         def do_GET(self):
             self.send_response(200); self.send_header("Content-Length", len(name)); self.end_headers(); self.wfile.write(name.encode())
             print(name, "has answered", self.path, flush=True)
-    return ThreadingHTTPServer(("127.0.0.1", port), Handler)
+    return ThreadingHTTPServer((host, port), Handler)
 def serve(s):
     threading.Thread(target=s.serve_forever, args=[.005]).start()
     return s
@@ -111,16 +112,108 @@ until("close"); close(s); until("open"); serve(listen("server", FIXED))`)
 	}
 }
 
-func TestClosedPortIsChosenAnew(t *testing.T) {
-	w, pass := startWithHelpers(t, `other = listen("other", OTHER); s = serve(listen("server", FIXED))
-until("other"); serve(other); until("close"); close(s); until("open"); serve(listen("server", FIXED))`)
-	w.waitStatus("/_/health", 200)
-	w.waitAnswerFrom(t, "server")
+func TestSidePortNeverStandsIn(t *testing.T) {
+	w, pass := startWithHelpers(t, `s = serve(listen("server", FIXED))
+until("other"); serve(listen("other", OTHER)); until("close"); close(s); until("open"); serve(listen("server", FIXED))`)
+	w.ready()
 	pass("other")
+	w.WaitLog("it also listens on")
 	pass("close")
-	w.waitAnswerFrom(t, "other")
+	w.waitStatus("/", 502)
+	for range 200 { // gives fwatchdog time for the wrong choice
+		w.status("/")
+	}
 	pass("open")
 	w.waitAnswerFrom(t, "server")
+	if strings.Contains(w.Log.String(), "other has answered /\n") {
+		t.Error("the side port has got a request")
+	}
+}
+
+func TestClosedPortIsChosenAnew(t *testing.T) {
+	for name, ports := range map[string]string{"fixed": "FIXED, OTHER", "random": "0, 0"} {
+		t.Run(name, func(t *testing.T) {
+			w, pass := startWithHelpers(t, "old, new = "+ports+`; s = serve(listen("server", old)); until("move"); close(s); serve(listen("successor", new))`)
+			w.ready()
+			pass("move")
+			w.waitAnswerFrom(t, "successor")
+		})
+	}
+}
+
+func TestSidePortDoesNotStandInAfterARestart(t *testing.T) {
+	w, pass := startWithHelpers(t, `
+if os.path.exists("again"): serve(listen("other", OTHER)); until("loaded"); serve(listen("server", FIXED))
+else: serve(listen("server", FIXED)); until("other"); serve(listen("other", OTHER))`, "handler_max_requests=1")
+	w.ready()
+	pass("other")
+	w.WaitLog("it also listens on")
+	pass("again")
+	wantBody(t, w.do("GET", "/", ""), "server")
+	p := w.begin("GET", "/", "")
+	eventually(t, "fwatchdog has waited long, or has chosen", func() bool {
+		return strings.Contains(w.Log.String(), "not ready after") || p.ended()
+	})
+	pass("loaded")
+	wantBody(t, p.response(), "server")
+}
+
+func TestTwoCandidatesAreNamed(t *testing.T) {
+	w, _ := startWithHelpers(t, `serve(listen("one", FIXED)); serve(listen("two", OTHER)); print("ports", FIXED, OTHER, flush=True)`)
+	w.WaitLog("which is a guess")
+	w.WaitLog("stdout: ports ")
+	_, rest, _ := strings.Cut(w.Log.String(), "stdout: ports ")
+	if ports := strings.Fields(rest); w.logLines("warning", ":"+ports[0], ":"+ports[1], "-wrap PORT") != 1 {
+		t.Error("want one warning with both ports and the remedy")
+	}
+}
+
+// Each program runs in a network of its own, where it may listen on port 80 and on all addresses.
+func TestGuessKeepsTheProtectionOfTheImage(t *testing.T) {
+	t.Parallel()
+	if out, err := exec.Command("unshare", "-rn", "ip", "link", "set", "lo", "up").CombinedOutput(); err != nil {
+		t.Skipf("network namespaces are not available: %v %s", err, out)
+	}
+	const prelude = `
+import urllib.error, urllib.request
+PORT, ALL, URL = int(os.environ.get("PORT", 0)), "0.0.0.0", "http://127.0.0.1:" + os.environ["port"]
+def get(path):
+    try: return urllib.request.urlopen(URL + path)
+    except urllib.error.HTTPError as e: return e
+def front(respond):
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            status, headers, body = respond(self.path)
+            self.send_response(status)
+            for h in headers: self.send_header(*h)
+            self.end_headers(); self.wfile.write(body)
+    s = ThreadingHTTPServer((ALL, 80), Handler)
+    if os.fork() == 0: s.serve_forever()
+    s.socket.close()
+def forward(path):
+    r = get(path)
+    return r.status, r.headers.items(), r.read()
+`
+	for name, c := range map[string]struct{ program, want string }{
+		"front with a password":  {`front(lambda _: (401, [], b"front")); serve(listen("app", PORT, ALL))`, "front"},
+		"front that redirects":   {`front(lambda p: (301, [("Location", "https://localhost" + p)], b"")); serve(listen("app", PORT, ALL))`, "app"},
+		"front before fwatchdog": {`front(forward); serve(listen("app", 9000, ALL))`, "app"},
+		"private admin port":     {`serve(listen("site", 9000, ALL)); serve(listen("admin", 3000))`, "site"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			dir := t.TempDir()
+			writeFile(t, filepath.Join(dir, "server.py"), helperPrelude+prelude+c.program+`
+print("fwatchdog gives", get("/").read().decode(), "to clients", flush=True); threading.Event().wait()`)
+			cmd := exec.Command("unshare", "-rn", "sh", "-c", `ip link set lo up && exec "$0" -- "$1" server.py`, fwatchdogPath(t), interpreter(t, "python3"))
+			cmd.Dir = dir
+			w := startCommand(t, cmd, "upstream_url=", "FIXED=0", "OTHER=0")
+			w.WaitLog("to clients")
+			if w.logLines("fwatchdog gives "+c.want+" to clients") != 1 {
+				t.Errorf("the answer does not come from the %s", c.want)
+			}
+		})
+	}
 }
 
 func TestRandomPortBesideASilentOneIsChosenAtOnce(t *testing.T) {

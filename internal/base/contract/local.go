@@ -51,7 +51,8 @@ const (
 	EventServing = "serving"
 	// EventFailure precedes a line of the log that a user of weir run must see, and has it in Text, without the
 	// time. In every mode, these are a request with the status 500 or 504, a handler that cannot sleep or
-	// hibernate, and a command that is not found or not executable. With Repeats, an EventStopping has told the cause.
+	// hibernate, a guess between two ports, and a command that is not found or not executable. With Repeats,
+	// an EventStopping has told the cause.
 	EventFailure = "failure"
 	// EventAddressTaken precedes fwatchdog's exit if another replica has the handler's address.
 	EventAddressTaken = "addressTaken"

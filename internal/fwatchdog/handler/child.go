@@ -40,7 +40,6 @@ type launch struct {
 	*process.Child
 	finder         *portFinder        // nil without Config.FindPort
 	scanner        *proctable.Scanner // nil without Config.NamedPort
-	watched        bool               // the finder has had its time after the start
 	output         sync.WaitGroup
 	stopForwarding func() // of signals
 }
@@ -92,22 +91,6 @@ func (s *Supervisor) findPort(ctx context.Context) bool {
 		s.findNamedPort()
 	}
 	return !s.cfg.FindPort || s.launch.finder.find(ctx)
-}
-
-// watchPort lets the finder watch after the start, and again whenever the handler refuses a connection.
-func (s *Supervisor) watchPort(ctx context.Context) {
-	if !s.launch.watched {
-		s.launch.watched = true
-		s.launch.finder.watch(ctx, s.refusals)
-	}
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-s.refusals:
-			s.launch.finder.watch(ctx, s.refusals)
-		}
-	}
 }
 
 func (s *Supervisor) reportDelay(d Delay, urls []string) {
@@ -220,7 +203,7 @@ func (s *Supervisor) serve(ctx context.Context) error {
 	defer helpers.Wait()
 	defer cancel()
 	if s.cfg.FindPort {
-		helpers.Go(func() { s.watchPort(ctx) })
+		helpers.Go(func() { s.launch.finder.watch(ctx, s.refusals) })
 	}
 	watch := s.newIdleWatch(work)
 	if s.cfg.BusyWithin > 0 {

@@ -32,7 +32,7 @@ const (
 	identifyWait = 100 * time.Millisecond
 	// watchTime is how long after the choice a better port is still looked for.
 	watchTime = 2 * time.Minute
-	// lateScanPause is the pause between scans after watchTime, while the chosen port may not be the server's.
+	// lateScanPause is the longest pause between scans after the choice.
 	lateScanPause = 5 * time.Second
 	// The pause after a scan is scanPauseFactor times as long as the scan, so that a slow start
 	// costs little CPU, but at most maxScanPause.
@@ -40,6 +40,8 @@ const (
 	maxScanPause    = 250 * time.Millisecond
 	// maxPorts limits how many ports of the handler are examined.
 	maxPorts = 64
+	// frontPort is where images have a proxy before their application, often with a password.
+	frontPort = 80
 )
 
 // portKind is what a port is used for. The lowest kind is the best choice.
@@ -47,6 +49,7 @@ type portKind int
 
 const (
 	portGiven    portKind = iota // the one in PORT
+	portRedirect                 // frontPort, if it only redirects to another address
 	portUsual                    // serves HTTP, and is one of usualPorts
 	portHTTP                     // serves HTTP
 	portHTTP2                    // serves only HTTP/2
@@ -58,10 +61,11 @@ const (
 	portMetrics
 	portDebugger
 	portNotHTTP
+	portLoop // frontPort, if it forwards to fwatchdog
 )
 
 func (k portKind) String() string {
-	return [...]string{"PORT", "HTTP", "HTTP", "HTTP/2", "perhaps metrics", "HTTP", "no response", "usually a debugger or metrics", "metrics", "debugger", "not HTTP"}[k]
+	return [...]string{"PORT", "HTTP", "HTTP", "HTTP", "HTTP/2", "perhaps metrics", "HTTP", "no response", "usually a debugger or metrics", "metrics", "debugger", "not HTTP", "forwards to fwatchdog"}[k]
 }
 
 var (
@@ -74,15 +78,32 @@ var (
 
 // handlerPort is a port on which the handler listens.
 type handlerPort struct {
-	address   netip.AddrPort // to connect to
-	kind      portKind
-	opened    time.Time
-	examined  time.Time     // when identify was last started
-	result    chan portKind // of identify; nil unless it runs
-	preceding bool          // it was open when the current choice was made
-	random    bool          // the kernel seems to have chosen its number
-	lineage   []int         // the port's process and its ancestors; nil if unknown
-	loading   time.Time     // opened, or when it was last seen to leave connections unaccepted
+	address  netip.AddrPort // to connect to
+	kind     portKind
+	opened   time.Time
+	examined time.Time     // when identify was last started
+	result   chan portKind // of identify; nil unless it runs
+	private  bool          // it listens only on loopback addresses
+	random   bool          // the kernel seems to have chosen its number
+	lineage  []int         // the port's process and its ancestors; nil if unknown
+	loading  time.Time     // opened, or when it was last seen to leave connections unaccepted
+}
+
+// rank is lowest for the best port. An application on loopback follows the others, but precedes metrics and tools.
+func (p *handlerPort) rank() portKind {
+	switch {
+	case p.kind == portGiven:
+		return portGiven
+	case p.private || p.kind > portHTTP2:
+		return max(p.kind, portUsual) + portHTTP2
+	}
+	return max(p.kind, portUsual)
+}
+
+// fronts reports whether p is taken for a proxy before o. It may be silent, because it waits for o.
+func (p *handlerPort) fronts(o *handlerPort) bool {
+	return p.address.Port() == frontPort && o.address.Port() != frontPort && p.kind <= portSilent && p.kind != portRedirect &&
+		(!p.private || o.private) && !slices.Equal(p.lineage, o.lineage)
 }
 
 // below reports whether the process of p descends from that of o.
@@ -104,30 +125,26 @@ func (p *handlerPort) helps(o *handlerPort) bool {
 
 // portFinder chooses one of the handler's ports. One goroutine at a time may use it.
 type portFinder struct {
-	given  uint16                  // the value of PORT
-	named  bool                    // the command has that value
-	only   bool                    // no other port may be chosen
-	scan   func() []netip.AddrPort // where the handler listens
-	owners func() map[uint16][]int // the lineage of each port
-	stated []string                // the numbers in the command and its environment
-	use    func(address string)
-	report func(Event)
-	dials  *proxy.Dials // also counts the connections of identify
-	began  time.Time    // the start
-	// The ports that the last start has not chosen are passed over until sideUntil: if one opens
-	// first, it must not get the waiting requests. If that start has chosen a fixed port, random
-	// ones are passed over for acceptDelay longer.
-	side      []uint16
-	wasFixed  bool
-	sideUntil time.Time
+	given      uint16                  // the value of PORT
+	named      bool                    // the command has that value
+	only       bool                    // no other port may be chosen
+	scan       func() []netip.AddrPort // where the handler listens
+	owners     func() map[uint16][]int // the lineage of each port
+	stated     []string                // the numbers in the command and its environment
+	use        func(address string)
+	report     func(Event)
+	dials      *proxy.Dials // also counts the connections of identify
+	began      time.Time    // the start
+	fixedUntil time.Time    // if the last start has chosen a fixed port, random ones are passed over until then
 
 	ports    map[uint16]*handlerPort
+	side     []uint16     // the ports that have been open beside the chosen one, also in the last start
 	chosen   *handlerPort // nil before the choice; may be closed
-	closedAt time.Time    // when chosen was first seen closed, or zero
-	lost     []uint16     // ports that were replaced because they had closed; each is chosen again if it returns
-	standIn  bool         // chosen has only been chosen because a better port has closed
+	lost     uint16       // the first fixed port that was replaced because it had closed; it is chosen again if it returns
+	watched  time.Time    // the beginning of watchTime
 	nextScan time.Time
-	logged   int // the number of ports in the last Choice; -1 after a new choice
+	logged   int  // the number of ports in the last Choice; -1 after a new choice
+	warned   bool // an Ambiguity has been reported for the choice
 }
 
 // prepareFinder sets l.finder, and returns the handler's PORT and its environment. Call it before the handler starts.
@@ -148,7 +165,10 @@ func (s *Supervisor) prepareFinder(l *launch) (port uint16, environ []string, er
 		report: s.cfg.OnEvent,
 		dials:  &s.cfg.Proxy.Dials,
 		began:  time.Now(),
-		side:   s.history.others, wasFixed: s.history.fixed, sideUntil: time.Now().Add(doubtDelay + s.history.longest),
+		side:   slices.Clone(s.history.others),
+	}
+	if s.history.fixed {
+		l.finder.fixedUntil = time.Now().Add(s.history.longest + doubtDelay + acceptDelay)
 	}
 	environ = slices.DeleteFunc(slices.Clone(s.cfg.Environ), func(v string) bool { return strings.HasPrefix(v, "PORT=") })
 	return port, append(environ, "PORT="+strconv.Itoa(int(port))), nil
@@ -172,71 +192,61 @@ func (f *portFinder) find(ctx context.Context) bool {
 		f.update()
 		f.nextScan = time.Now().Add(min(scanPauseFactor*time.Since(start), maxScanPause))
 	}
-	if f.ports[f.given] == nil && f.examine(ctx) {
+	if f.examine(ctx) {
 		f.update() // servers often open their ports one right after the other
-		if f.ports[f.given] == nil {
-			f.examine(ctx)
-		}
+		f.examine(ctx)
 	}
 	f.choose()
 	return f.chosen != nil
 }
 
-// watch calls find for watchTime, because a handler may open its main port after another one. It goes on while
-// the choice may be a helper's port or a stand-in. A refused connection ends a pause.
+// watch calls find for watchTime after the choice and after each refused connection, because a handler may open its
+// main port after another one. It goes on while the choice may be a helper's port. The pauses grow, because scans
+// take CPU that a new pod may lack.
 func (f *portFinder) watch(ctx context.Context, refusals <-chan struct{}) {
-	began := time.Now()
-	for pause := minProbeInterval; time.Since(began) < watchTime || f.chosen.random || f.standIn; {
+	for f.watched = cmp.Or(f.watched, time.Now()); ; {
+		age := time.Since(f.watched)
 		select {
 		case <-ctx.Done():
 			return
 		case <-refusals:
-			began, pause = time.Now(), minProbeInterval
-		case <-time.After(pause):
+			f.watched = time.Now()
+		case <-time.After(min(age+minProbeInterval, max(maxScanPause, age/scanPauseFactor), lateScanPause)):
 		}
-		f.find(ctx)
-		pause *= 2
-		switch {
-		case time.Since(began) >= watchTime:
-			pause = lateScanPause
-		case f.closed():
-			pause = min(pause, maxScanPause)
-		case f.chosen.kind == portGiven: // further ports only matter for the log
-		case f.chosen.kind == portUsual: // rarely wrong, and scans take CPU that a new pod may lack
-			pause = min(pause, max(maxScanPause, time.Since(began)/scanPauseFactor))
-		default:
-			pause = min(pause, maxScanPause)
+		if time.Since(f.watched) < watchTime || f.chosen.random {
+			f.find(ctx)
+		} else if f.chosen.kind != portGiven {
+			f.update()
+			f.noteSides() // one that is first seen after the chosen port has closed would pass for its successor
 		}
 	}
 }
 
 // update makes f.ports the ports that are open now.
 func (f *portFinder) update() {
-	listeners := f.scan()
-	if late := time.Since(f.sideUntil); f.chosen == nil {
-		listeners = slices.DeleteFunc(listeners, func(a netip.AddrPort) bool {
-			return a.Port() != f.given && (late < 0 && slices.Contains(f.side, a.Port()) || late < acceptDelay && f.wasFixed && f.isRandom(a.Port()))
-		})
-	}
+	listeners := slices.DeleteFunc(f.scan(), func(a netip.AddrPort) bool {
+		return f.chosen == nil && a.Port() != f.given && (slices.Contains(f.side, a.Port()) || time.Now().Before(f.fixedUntil) && f.isRandom(a.Port()))
+	})
 	// Of several addresses with one port, IPv4 comes first.
 	slices.SortFunc(listeners, netip.AddrPort.Compare)
 	open, added := map[uint16]*handlerPort{}, false
 	for _, l := range listeners {
 		port := l.Port()
-		if open[port] != nil || len(open) >= maxPorts && port != f.given {
+		if open[port] == nil && len(open) >= maxPorts && port != f.given {
 			continue
 		}
-		open[port] = f.ports[port]
-		if open[port] != nil {
-			continue
+		p := cmp.Or(open[port], f.ports[port])
+		if p == nil {
+			p, added = &handlerPort{address: connectAddress(l), kind: portSilent, opened: time.Now(), loading: time.Now(), random: f.isRandom(port), private: true}, true
+			if port == f.given {
+				p.kind = portGiven
+			} else if f.chosen != nil && f.chosen.address == p.address && f.chosen.kind <= portTool {
+				p = f.chosen
+			} else if slices.Contains(toolPorts, port) {
+				p.kind = portReserved
+			}
 		}
-		p := &handlerPort{address: connectAddress(l), kind: portSilent, opened: time.Now(), loading: time.Now(), random: f.isRandom(port)}
-		if port == f.given {
-			p.kind = portGiven
-		} else if slices.Contains(toolPorts, port) {
-			p.kind = portReserved
-		}
-		open[port], added = p, true
+		open[port], p.private = p, p.private && l.Addr().Unmap().IsLoopback()
 	}
 	f.ports = open
 	if added && (len(open) > 1 || open[f.given] == nil) { // the usual start, with PORT alone, does not pay for this
@@ -267,7 +277,7 @@ func hasLoopback6() bool {
 }
 
 // examine finds out the kinds of new ports, and reports whether it has waited for any. Ports
-// that respond later get their kind in a later call.
+// that respond later get their kind in a later call. Beside PORT, only usualPorts are examined.
 func (f *portFinder) examine(ctx context.Context) (waited bool) {
 	for _, p := range f.ports {
 		undecided := f.chosen == nil || f.chosen.random && f.closed()
@@ -275,7 +285,8 @@ func (f *portFinder) examine(ctx context.Context) (waited bool) {
 		// A server may close connections while it starts.
 		wanted := undecided || f.chosen.random && f.chosen.below(p) && time.Since(p.opened) < watchTime
 		again := p.kind == portNotHTTP && wanted && time.Since(p.examined) >= min(time.Since(p.opened)/2+maxProbeInterval, doubtDelay)
-		if p.result == nil && (due || again) {
+		matters := f.ports[f.given] == nil || !f.only && p.kind != portGiven && slices.Contains(usualPorts, p.address.Port())
+		if p.result == nil && matters && (due || again) {
 			p.examined, p.result, waited = time.Now(), make(chan portKind, 1), true
 			go func(result chan<- portKind) { result <- identify(ctx, p.address, f.dials) }(p.result)
 		}
@@ -296,9 +307,6 @@ func (f *portFinder) examine(ctx context.Context) (waited bool) {
 
 // choose uses the best port. It changes an earlier choice only as replaces says.
 func (f *portFinder) choose() {
-	if f.closed() && f.closedAt.IsZero() {
-		f.closedAt = time.Now()
-	}
 	all := f.sorted()
 	for _, p := range all {
 		if p.kind == portSilent && len(all) > 1 && time.Since(p.opened) < watchTime && hasBacklog(p.address.Port()) {
@@ -306,46 +314,67 @@ func (f *portFinder) choose() {
 		}
 	}
 	for _, p := range all {
-		// A server keeps its helpers while it has closed its port for a reload.
-		if slices.ContainsFunc(all, p.helps) || f.closed() && p.below(f.chosen) && p.helps(f.chosen) {
+		if slices.ContainsFunc(all, func(o *handlerPort) bool { return p.helps(o) || !f.only && o.fronts(p) }) {
 			continue
 		}
 		if p.kind > portSilent || p.kind >= portDoubtful && time.Since(p.opened) < doubtDelay {
 			continue
 		}
-		if p.kind != portGiven && (f.only || f.named && time.Since(p.opened) < namedDelay) {
+		if p.kind != portGiven && (f.only || f.named && f.ports[f.given] == nil && time.Since(p.opened) < namedDelay) {
 			continue
 		}
 		if p.kind == portSilent && f.chosen == nil && time.Since(f.began) < acceptDelay && hasBacklog(p.address.Port()) {
 			continue // a request would only wait behind that of identify, and miss a port that opens later
 		}
 		if f.chosen == nil || f.replaces(p) {
-			if f.closed() {
-				f.lost = append(f.lost[max(len(f.lost)-maxPorts, 0):], f.chosen.address.Port())
+			if f.closed() && !f.chosen.random {
+				f.lost = cmp.Or(f.lost, f.chosen.address.Port())
 			}
-			f.lost = slices.DeleteFunc(f.lost, func(port uint16) bool { return port == p.address.Port() })
-			f.standIn = f.closed() && p.preceding && !f.chosen.helps(p)
-			f.chosen, f.closedAt, f.logged = p, time.Time{}, -1
-			for _, other := range f.ports {
-				other.preceding = true
-			}
+			f.chosen, f.logged, f.warned = p, -1, false
 			f.use(p.address.String())
 			break
 		}
 	}
-	if f.chosen == nil || len(f.ports) <= f.logged {
+	if f.chosen == nil || f.closed() {
 		return
 	}
-	f.logged = len(f.ports)
-	f.report(Choice{f.chosen.address, f.describe(f.chosen.address.Port())})
+	f.noteSides()
+	if len(f.ports) > f.logged {
+		f.logged = len(f.ports)
+		f.report(Choice{f.chosen.address, f.describe(f.chosen.address.Port())})
+	}
+	for _, p := range all {
+		if !f.warned && p != f.chosen && p.kind <= portHTTP2 && p.kind != portRedirect && !p.helps(f.chosen) {
+			f.warned = true
+			f.report(Ambiguity{f.chosen.address, p.address})
+		}
+	}
 }
 
-// replaces reports whether p is better than the chosen port. If the chosen one has closed, a port that was opened in its place
-// follows at once, and any other after doubtDelay: a short reload must not send requests to a side port.
+// noteSides adds to f.side. A server on a random port may open the next one just before it closes the last.
+func (f *portFinder) noteSides() {
+	f.side = slices.DeleteFunc(f.side, func(port uint16) bool {
+		return port == f.chosen.address.Port() || f.ports[port] == nil && f.isRandom(port)
+	})
+	for port, p := range f.ports {
+		if !f.closed() && p != f.chosen && !slices.Contains(f.side, port) && (!p.random || !f.chosen.random || time.Since(p.opened) >= doubtDelay) {
+			f.side = append(f.side, port)
+		}
+	}
+}
+
+// replaces reports whether p is better than the chosen port, or has opened in its place. While a server is down, no
+// request goes to its side ports, to its helpers or to what it protects.
 func (f *portFinder) replaces(p *handlerPort) bool {
-	return p.kind < f.chosen.kind || f.chosen.helps(p) ||
-		p.kind == f.chosen.kind && slices.Contains(f.lost, p.address.Port()) ||
-		f.closed() && (!p.preceding || time.Since(f.closedAt) >= doubtDelay)
+	side := slices.Contains(f.side, p.address.Port())
+	switch {
+	case side && f.chosen.fronts(p), p.helps(f.chosen) && (side || p.below(f.chosen)):
+		return false
+	case f.closed() && !side && (f.chosen.kind != portGiven || p.kind == portGiven):
+		return true
+	}
+	return p.rank() < f.chosen.rank() || p.fronts(f.chosen) || f.chosen.helps(p) ||
+		p != f.chosen && p.address.Port() == f.lost && p.rank() == f.chosen.rank()
 }
 
 // hasBacklog reports whether connections to a port wait to be accepted. It is false where the kernel does not tell.
@@ -357,7 +386,7 @@ func hasBacklog(port uint16) (found bool) {
 // sorted returns the open ports, the best first.
 func (f *portFinder) sorted() []*handlerPort {
 	return slices.SortedFunc(maps.Values(f.ports), func(a, b *handlerPort) int {
-		return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.address.Port(), b.address.Port()))
+		return cmp.Or(cmp.Compare(a.rank(), b.rank()), cmp.Compare(a.address.Port(), b.address.Port()))
 	})
 }
 

@@ -2,6 +2,7 @@ package handler
 
 import (
 	"cmp"
+	"context"
 	"io"
 	"net"
 	"net/http"
@@ -35,13 +36,14 @@ func TestIdentify(t *testing.T) {
 		metrics, root http.HandlerFunc
 		want          portKind
 	}{
-		"application":              {http.NotFound, func(http.ResponseWriter, *http.Request) { t.Error("request for /") }, portHTTP},
-		"application with metrics": {metrics, respond("hello"), portHTTP},
-		"metrics or API":           {metrics, http.NotFound, portDoubtful},
-		"exporter":                 {metrics, metrics, portMetrics},
-		"gRPC":                     {raw("\x00\x00\x00\x04\x00\x00\x00\x00\x00"), http.NotFound, portHTTP2},
-		"Redis":                    {raw("-ERR unknown command\r\n"), http.NotFound, portNotHTTP},
-		"closes":                   {raw(""), http.NotFound, portNotHTTP},
+		"application":               {http.NotFound, func(http.ResponseWriter, *http.Request) { t.Error("request for /") }, portHTTP},
+		"application with metrics":  {metrics, respond("hello"), portHTTP},
+		"exporter with a home page": {metrics, respond(`<a href="/metrics">Metrics</a>`), portDoubtful},
+		"metrics or API":            {metrics, http.NotFound, portDoubtful},
+		"exporter":                  {metrics, metrics, portMetrics},
+		"gRPC":                      {raw("\x00\x00\x00\x04\x00\x00\x00\x00\x00"), http.NotFound, portHTTP2},
+		"Redis":                     {raw("-ERR unknown command\r\n"), http.NotFound, portNotHTTP},
+		"closes":                    {raw(""), http.NotFound, portNotHTTP},
 	} {
 		mux := http.NewServeMux()
 		mux.Handle("/metrics", c.metrics)
@@ -51,6 +53,24 @@ func TestIdentify(t *testing.T) {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
 		s.Close()
+	}
+}
+
+func TestIdentifyRelay(t *testing.T) {
+	for header, want := range map[string]portKind{
+		"x-watchdog-max-inflight: 0":                     portLoop,
+		"Location: https://localhost/_/ready":            portRedirect,
+		"Location: http://localhost:3000/_/ready":        portRedirect,
+		"location: https://example.com":                  portRedirect,
+		"Location: http://localhost/":                    0,
+		"Location: /login?next=/_/ready":                 0,
+		"Location: https://example.com/login":            0,
+		"Location: https://auth.example.com/?r=/_/ready": 0,
+		"WWW-Authenticate: Basic":                        0,
+	} {
+		if got, ok := identifyRelay([]byte("HTTP/1.1 302 Found\r\n" + header + "\r\n\r\n")); ok != (want != 0) || ok && got != want {
+			t.Errorf("%s: kind %d (%t), want %d", header, got, ok, want)
+		}
 	}
 }
 
@@ -85,7 +105,7 @@ func TestChoosePort(t *testing.T) {
 }
 
 func TestChooseBesideHelpers(t *testing.T) {
-	// A port with the number 100 or more is random. Its lineage has its process first.
+	// A port with the number 100 or more is random, and one with an even number is public. Its lineage has its process first.
 	type port struct {
 		number  uint16
 		kind    portKind
@@ -98,16 +118,39 @@ func TestChooseBesideHelpers(t *testing.T) {
 	}
 	top, child, sibling := []int{2, 1}, []int{3, 2, 1}, []int{4, 1}
 	server, helper, side := port{10, portHTTP, top}, port{100, portHTTP, child}, port{20, portHTTP, top}
+	given, front, private := port{30, portGiven, top}, port{frontPort, portUsual, sibling}, port{5, portUsual, top}
+	random, next := port{102, portHTTP, top}, port{104, portHTTP, sibling}
 	for name, steps := range map[string][]step{
 		"helper of a gRPC server":   {{[]port{{10, portHTTP2, top}}, 10, 10}, {[]port{{10, portHTTP2, top}, helper}, 10, 10}},
 		"helper beside the server":  {{[]port{{100, portHTTP, sibling}}, 100, 100}, {[]port{{100, portHTTP, sibling}, server}, 10, 10}},
 		"helper in a long reload":   {{[]port{server}, 10, 10}, {[]port{server, helper}, 10, 10}, {[]port{helper}, 10, 10}},
-		"side port in a reload":     {{[]port{server, side}, 10, 10}, {[]port{side}, 10, 20}, {[]port{server, side}, 10, 10}},
 		"move to a random port":     {{[]port{server}, 10, 10}, {[]port{{100, portHTTP, top}}, 100, 100}},
 		"child with a fixed port":   {{[]port{{100, portHTTP, top}}, 100, 100}, {[]port{{100, portHTTP, top}, {10, portHTTP, child}}, 100, 100}},
 		"silent port of a sibling":  {{[]port{{10, portSilent, sibling}, helper}, 100, 100}},
 		"silent port of a launcher": {{[]port{{10, portSilent, top}, helper}, 0, 100}},
 		"metrics of a launcher":     {{[]port{{10, portMetrics, top}, helper}, 100, 100}},
+
+		"side port in a reload":         {{[]port{server, side}, 10, 10}, {[]port{side}, 10, 10}, {[]port{server, side}, 10, 10}},
+		"side port after the choice":    {{[]port{server}, 10, 10}, {[]port{server, side}, 10, 10}, {[]port{side}, 10, 10}},
+		"side port that restarts first": {{[]port{server, side}, 10, 10}, {nil, 10, 10}, {[]port{side}, 10, 10}},
+		"new port while PORT is closed": {{[]port{given}, 30, 30}, {[]port{side}, 30, 30}},
+		"move to a fixed port and back": {{[]port{server}, 10, 10}, {[]port{side}, 20, 20}, {[]port{server, side}, 10, 10}},
+		"restart on a random port":      {{[]port{random}, 102, 102}, {[]port{next}, 104, 104}, {[]port{random}, 102, 102}},
+		"random side port":              {{[]port{random, next}, 102, 102}, {[]port{next}, 102, 102}},
+
+		"public after private":           {{[]port{private}, 5, 5}, {[]port{private, server}, 10, 10}, {[]port{private}, 10, 10}},
+		"private PORT":                   {{[]port{{31, portGiven, top}, server}, 31, 31}},
+		"private beside metrics":         {{[]port{{7, portHTTP, top}, {2, portDoubtful, top}, {4, portTool, top}, {6, portMetrics, top}}, 7, 7}},
+		"private beside a public helper": {{[]port{private, next}, 5, 5}, {[]port{next}, 5, 5}},
+
+		"front in a reload":              {{[]port{front, given}, 80, 80}, {[]port{given}, 80, 80}, {[]port{front, given}, 80, 80}},
+		"front after PORT":               {{[]port{given}, 30, 30}, {[]port{front, given}, 80, 80}},
+		"front that waits for PORT":      {{[]port{{frontPort, portSilent, sibling}, given}, 0, 80}},
+		"front with hidden descriptors":  {{[]port{{frontPort, portUsual, nil}, given}, 80, 80}},
+		"port 80 of the same process":    {{[]port{{frontPort, portUsual, top}, given}, 30, 30}},
+		"port 80 that redirects":         {{[]port{{frontPort, portRedirect, sibling}, given}, 30, 30}},
+		"port 80 that leads back":        {{[]port{{frontPort, portLoop, sibling}}, 0, 0}, {[]port{{frontPort, portLoop, sibling}, server}, 10, 10}},
+		"port 80 only before the server": {{[]port{front}, 80, 80}, {[]port{given}, 30, 30}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var used uint16
@@ -117,7 +160,7 @@ func TestChooseBesideHelpers(t *testing.T) {
 				for _, p := range s.open {
 					open[p.number] = cmp.Or(f.ports[p.number], &handlerPort{
 						address: netip.AddrPortFrom(proctable.Loopback4, p.number), kind: p.kind,
-						random: p.number >= 100, lineage: p.lineage, opened: time.Now(), loading: time.Now(),
+						random: p.number >= 100, private: p.number%2 == 1, lineage: p.lineage, opened: time.Now(), loading: time.Now(),
 					})
 				}
 				f.ports = open
@@ -132,24 +175,59 @@ func TestChooseBesideHelpers(t *testing.T) {
 	}
 }
 
-func TestRefusalLongAfterTheStartChoosesAnew(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var port, used atomic.Value
-		port.Store(netip.MustParseAddrPort("127.0.0.1:10"))
-		f := &portFinder{given: 10, use: func(a string) { used.Store(a) }, report: func(Event) {}}
-		f.scan = func() []netip.AddrPort {
-			f.given = port.Load().(netip.AddrPort).Port() // so that it is not examined
-			return []netip.AddrPort{port.Load().(netip.AddrPort)}
+// watchedFinder has chosen port 10, which serves HTTP, and watches. Its scans find the ports that open has last
+// named. Nothing examines them: they are silent, and so may be chosen after doubtDelay.
+func watchedFinder(t *testing.T) (open func(...uint16), refuse func(), used *atomic.Value) {
+	var listeners atomic.Value
+	open = func(ports ...uint16) { listeners.Store(ports) }
+	open(10)
+	p := &handlerPort{address: netip.AddrPortFrom(proctable.Loopback4, 10), kind: portHTTP, examined: time.Now()}
+	used = new(atomic.Value)
+	used.Store(p.address.String())
+	f := &portFinder{chosen: p, ports: map[uint16]*handlerPort{10: p}, use: func(a string) { used.Store(a) }, report: func(Event) {}}
+	f.scan = func() (found []netip.AddrPort) {
+		for _, port := range listeners.Load().([]uint16) {
+			found = append(found, netip.AddrPortFrom(proctable.Loopback4, port))
 		}
-		f.find(t.Context())
-		s := New(Config{})
-		s.launch = &launch{finder: f}
-		go s.watchPort(t.Context())
-		time.Sleep(time.Hour)
-		port.Store(netip.MustParseAddrPort("127.0.0.1:20"))
-		s.NoteRefusal()
-		if time.Sleep(maxScanPause); used.Load() != "127.0.0.1:20" {
-			t.Errorf("requests go to %s", used.Load())
+		return found
+	}
+	f.owners = func() map[uint16][]int {
+		for _, p := range f.ports {
+			p.examined = time.Now()
+		}
+		return nil
+	}
+	refusals := make(chan struct{})
+	go f.watch(t.Context(), refusals)
+	return open, func() { refusals <- struct{}{} }, used
+}
+
+func TestRefusalLongAfterTheStartChoosesAnew(t *testing.T) {
+	for want, before := range map[string][]uint16{"127.0.0.1:20": {10}, "127.0.0.1:10": {10, 20}} {
+		synctest.Test(t, func(t *testing.T) {
+			open, refuse, used := watchedFinder(t)
+			time.Sleep(time.Hour)
+			open(before...)
+			time.Sleep(time.Hour)
+			open(20)
+			refuse()
+			if time.Sleep(2 * doubtDelay); used.Load() != want {
+				t.Errorf("after the ports %d, requests go to %s, want %s", before, used.Load(), want)
+			}
+		})
+	}
+}
+
+func TestRestartOnARandomPortMayOverlap(t *testing.T) {
+	f := &portFinder{ports: map[uint16]*handlerPort{}, use: func(string) {}, report: func(Event) {}}
+	synctest.Test(t, func(t *testing.T) {
+		for _, port := range []uint16{100, 102} {
+			f.ports[port] = &handlerPort{address: netip.AddrPortFrom(proctable.Loopback4, port), kind: portHTTP, random: true, opened: time.Now()}
+			f.choose()
+		}
+		delete(f.ports, 100)
+		if f.choose(); f.closed() {
+			t.Error("the new port is not chosen")
 		}
 	})
 }
@@ -186,13 +264,15 @@ func TestPortThatAcceptsNothingIsPassedOver(t *testing.T) {
 	}
 }
 
-func TestScansSlowDownAfterAUsualPort(t *testing.T) {
-	for kind, want := range map[portKind][2]int{portGiven: {5, 20}, portUsual: {40, 70}, portHTTP: {470, 500}} {
+func TestScansSlowDown(t *testing.T) {
+	for kind, want := range map[portKind][2]int{portGiven: {40, 70}, portHTTP: {140, 170}} {
 		synctest.Test(t, func(t *testing.T) {
 			p, scans := &handlerPort{address: netip.AddrPortFrom(proctable.Loopback4, 3000), kind: kind, examined: time.Now()}, 0
 			f := &portFinder{chosen: p, ports: map[uint16]*handlerPort{3000: p}, logged: 1}
 			f.scan = func() []netip.AddrPort { scans++; return []netip.AddrPort{p.address} }
-			if f.watch(t.Context(), nil); scans < want[0] || scans > want[1] {
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+			defer cancel()
+			if f.watch(ctx, nil); scans < want[0] || scans > want[1] {
 				t.Errorf("%d scans after a port of kind %d, want %d to %d", scans, kind, want[0], want[1])
 			}
 		})

@@ -7,10 +7,12 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/host/proctable"
 	"github.com/weir-run/weir/internal/http/proxy"
 )
@@ -20,6 +22,16 @@ const (
 	maxIdentifyBytes = 2 << 10
 	// identifyRestTimeout limits the wait for the rest of a response that has begun.
 	identifyRestTimeout = 50 * time.Millisecond
+	// redisPort is the default of Redis, which logs an attack when it reads the word "Host:".
+	redisPort = 6379
+)
+
+var (
+	// redirection matches a redirect of the request for contract.ReadyPath that keeps or drops the path, as one to
+	// HTTPS does, and captures its origin. A redirect to a login page has another path, or a query.
+	redirection = regexp.MustCompile(`(?i)\nlocation: *(https?://[^/?\s]+)(/|` + contract.ReadyPath + `)?\r\n`)
+	// metricsLink matches the home page of an exporter.
+	metricsLink = regexp.MustCompile(`(?i)(href=["']?|\nlocation: *)[./]*metrics\b`)
 )
 
 // URLs returns the addresses of proctable.Listening in the form of upstream_url.
@@ -45,6 +57,11 @@ func ServesApplication(ctx context.Context, address netip.AddrPort) bool {
 // identify finds out what a port of the handler serves. It asks for /metrics, for which most
 // applications do no work, and for / only if it gets metrics.
 func identify(ctx context.Context, address netip.AddrPort, dials *proxy.Dials) portKind {
+	if address.Port() == frontPort {
+		if kind, ok := identifyRelay(responseStart(ctx, address, contract.ReadyPath, dials)); ok {
+			return kind
+		}
+	}
 	response := responseStart(ctx, address, "/metrics", dials)
 	switch {
 	case isHTTP2Settings(response):
@@ -58,7 +75,7 @@ func identify(ctx context.Context, address netip.AddrPort, dials *proxy.Dials) p
 		if isMetrics(root) {
 			return portMetrics
 		}
-		if _, status, _ := bytes.Cut(root, []byte(" ")); len(status) == 0 || status[0] > '3' {
+		if _, status, _ := bytes.Cut(root, []byte(" ")); len(status) == 0 || status[0] > '3' || metricsLink.Match(root) {
 			return portDoubtful
 		}
 	}
@@ -69,6 +86,16 @@ func identify(ctx context.Context, address netip.AddrPort, dials *proxy.Dials) p
 		return portTool
 	}
 	return portHTTP
+}
+
+// identifyRelay recognizes a port that only leads elsewhere by its response for contract.ReadyPath, which fwatchdog
+// answers even before it has chosen a port.
+func identifyRelay(response []byte) (kind portKind, ok bool) {
+	if bytes.Contains(bytes.ToLower(response), []byte(strings.ToLower(contract.HeaderMaxInflight))) {
+		return portLoop, true
+	}
+	to := redirection.FindSubmatch(response)
+	return portRedirect, to != nil && string(to[1]) != "http://localhost"
 }
 
 // responseStart returns the first bytes that a server sends for a GET request. It waits for them
@@ -82,7 +109,11 @@ func responseStart(ctx context.Context, address netip.AddrPort, path string, dia
 	}
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
-	fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: localhost\r\nUser-Agent: fwatchdog-port-check\r\nConnection: close\r\n\r\n", path)
+	host := "Host: localhost"
+	if address.Port() == redisPort {
+		host = "Host:localhost" // valid too, but handwritten servers may expect the space
+	}
+	fmt.Fprintf(c, "GET %s HTTP/1.1\r\n%s\r\nUser-Agent: fwatchdog-port-check\r\nConnection: close\r\n\r\n", path, host)
 	response := make([]byte, maxIdentifyBytes)
 	first, _ := c.Read(response)
 	_ = c.SetReadDeadline(time.Now().Add(identifyRestTimeout))

@@ -50,7 +50,7 @@ type startHistory struct {
 	givenUp time.Duration // after how long a start was last given up; 0 after a success
 	port    uint16        // the chosen port, if that was not the one in PORT
 	fixed   bool          // the chosen port was not a random one
-	others  []uint16      // the ports that were not chosen
+	others  []uint16      // the fixed ports that were open beside the chosen one
 
 	retryDelay  time.Duration // until a failed start is repeated without a request
 	failedTrial time.Duration // how long the handler ran in its last failed trial
@@ -204,7 +204,7 @@ func (s *Supervisor) awaitReadyPath(ctx context.Context) error {
 
 // notePorts remembers the choice of f, which may be nil, unless the server's port may be another one.
 func (h *startHistory) notePorts(f *portFinder) {
-	if f == nil || f.standIn || f.chosen.random && slices.ContainsFunc(f.sorted(), func(p *handlerPort) bool { return p.kind == portSilent || f.chosen.below(p) }) {
+	if f == nil || f.closed() || f.chosen.random && slices.ContainsFunc(f.sorted(), func(p *handlerPort) bool { return p.kind == portSilent || f.chosen.below(p) }) {
 		return
 	}
 	h.fixed = !f.chosen.random
@@ -214,10 +214,5 @@ func (h *startHistory) notePorts(f *portFinder) {
 	} else if chosen != h.port {
 		h.port = 0
 	}
-	h.others = nil
-	for port := range f.ports {
-		if port != chosen {
-			h.others = append(h.others, port)
-		}
-	}
+	h.others = slices.DeleteFunc(slices.Clone(f.side), f.isRandom)
 }

@@ -74,6 +74,7 @@ type Event interface{ event() }
 func (Change) event()          {}
 func (Launch) event()          {}
 func (Choice) event()          {}
+func (Ambiguity) event()       {}
 func (Delay) event()           {}
 func (NoPort) event()          {}
 func (Kill) event()            {}
@@ -112,6 +113,9 @@ type Choice struct {
 	Address netip.AddrPort
 	Others  string
 }
+
+// Ambiguity follows a Choice once if the Other port serves an application too.
+type Ambiguity struct{ Chosen, Other netip.AddrPort }
 
 // Delay reports that the handler does not accept connections After its start, and again each time that has doubled.
 type Delay struct {
