@@ -18,7 +18,7 @@ import (
 
 // recorderSource is an app or a database, as its argument says. It records each signal. At the first one, it needs some
 // time, saves, and exits with CODE. An app beside a database can only save while that runs.
-const recorderSource = `const fs = require('fs'), name = process.argv[2], dir = process.env.DIR;
+const recorderSource = `const fs = require('fs'), name = process.argv[2] == 'db' ? 'db' : 'app', dir = process.env.DIR;
 const record = event => fs.appendFileSync(dir + '/events', name + ' ' + event + ', ');
 let stopping = false;
 for (const signal of ['SIGTERM', 'SIGINT', 'SIGQUIT']) process.on(signal, () => {
@@ -78,7 +78,7 @@ var wrappers = map[string]wrapper{
 	"dumb-init that rewrites the signal": {command: strings.Fields("dumb-init --single-child --rewrite 15:3 " + recorderApp),
 		want: "app SIGQUIT, app saved, exit 0"},
 	"timeout": {command: strings.Fields("timeout --foreground 1h " + recorderApp), want: "app SIGTERM, app saved, exit 0"},
-	"pm2":     {command: strings.Fields("pm2-runtime start recorder.js -i 1 -- app"), want: "app SIGINT, app saved, exit 0"},
+	"pm2":     {command: strings.Fields("pm2-runtime start recorder.js -i 1"), want: "app SIGINT, app saved, exit 0"},
 	"runit": {command: []string{"sh", "-c", `runsvdir services & trap 'sv -w 30 stop ./services/app; sv -w 30 stop ./services/db; exit 0' TERM; wait`},
 		files: map[string]string{
 			"services/db/run":  "#!/bin/sh\nexec node $DIR/recorder.js db\n",
@@ -101,7 +101,7 @@ priority=2
 		want: "app SIGTERM, app saved, db SIGTERM, exit 0", tini: "app SIGTERM, app saved, exit 0"},
 	"sh with a database and no exec": {command: []string{"sh", "-c", recorderDatabase + recorderApp + "; true"},
 		want: "app SIGTERM, app saved, db SIGTERM, exit 143", tini: "exit 143"},
-	"sh before pm2": {command: []string{"sh", "-c", "pm2-runtime start recorder.js -i 1 -- app; true"},
+	"sh before pm2": {command: []string{"sh", "-c", "pm2-runtime start recorder.js -i 1; true"},
 		want: "app SIGINT, app saved, exit 143", tini: "exit 143"},
 	"bash without exec, with SIGQUIT": {command: []string{"bash", "-c", recorderApp + "; true"}, signal: syscall.SIGQUIT,
 		want: "app SIGQUIT, app saved, exit 143", tini: stuck},
