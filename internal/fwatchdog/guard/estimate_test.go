@@ -30,6 +30,7 @@ type containerModel struct {
 	// length is that of the next body, which arrives at bytesPerSecond, or at once if that is 0.
 	length, bytesPerSecond int64
 	chunked                bool
+	slowHandler            bool   // the handler sets that pace, and not the client
 	body                   int64  // the length for which size is called
 	current                string // the path of the request for which size and duration are called
 

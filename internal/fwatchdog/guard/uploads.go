@@ -15,7 +15,7 @@ const (
 	guessLength = 4 << 20
 	shortTime   = 20 * time.Millisecond
 	maxShort    = 32
-	// A client is slow if its pace after paceTime shows that the body will take longer than slowTime.
+	// A body is slow if its pace after paceTime shows that it will take longer than slowTime.
 	paceTime = 250 * time.Millisecond
 	slowTime = 2 * time.Second
 )
@@ -43,6 +43,16 @@ type swell struct {
 	grownPerByte           float64
 }
 
+// progress is what the samples have shown of a running body.
+type progress struct {
+	seemsShort bool
+	slow       bool
+	// exempt means that it is slow, and that its client is the reason, or that the handler does not keep it.
+	exempt bool
+	// Since mark bytes had arrived, the route has held at least low, and has grown by at most rise.
+	mark, low, rise float64
+}
+
 // arrived returns how much of a long body the handler has got. It is 0 for a short one.
 func arrived(t *Ticket) float64 {
 	if n := t.Body.read.Load(); n >= minBody {
@@ -56,7 +66,7 @@ func (u *uploads) reserved(t *Ticket) float64 {
 	switch {
 	case t.Body.complete.Load():
 		return arrived(t)
-	case t.slow: // it would keep the others waiting for its client
+	case t.exempt: // it would keep the others waiting for long
 		return 0
 	case t.Length >= 0:
 		return float64(t.Length)
@@ -66,45 +76,85 @@ func (u *uploads) reserved(t *Ticket) float64 {
 	return max(arrived(t), u.basis, guessLength)
 }
 
-// length returns the sum of what the running requests reserve for.
-func (u *uploads) length() (sum float64) {
-	for _, t := range u.running {
-		sum += u.reserved(t)
+// outlasts reports whether a body of that length would be done long before t needs what it has reserved.
+func (u *uploads) outlasts(t *Ticket, length float64) bool {
+	rest := u.reserved(t)
+	if t.Length >= 0 {
+		rest -= arrived(t)
 	}
-	return sum
+	return t.slow && !t.Body.complete.Load() && muchSmaller*length < rest
 }
 
-// lacks reports whether t must wait, because its body does not fit into room beside those of the running requests.
-func (u *uploads) lacks(t *Ticket, room float64) bool {
+// length returns the sum of what the running requests reserve for, except those that outlast a body of length own,
+// and the number of these.
+func (u *uploads) length(own float64) (sum, outlasting float64) {
+	for _, t := range u.running {
+		if u.outlasts(t, own) {
+			outlasting++
+		} else {
+			sum += u.reserved(t)
+		}
+	}
+	return sum, outlasting
+}
+
+// yields reports whether t must wait behind next. It need not if next waits for a body that outlasts t anyway.
+func (u *uploads) yields(t *Ticket) bool {
+	return u.next != nil && u.next != t && !slices.ContainsFunc(u.running, func(o *Ticket) bool {
+		return u.outlasts(o, u.reserved(t)) && !u.outlasts(o, u.reserved(u.next))
+	})
+}
+
+// lacks reports whether t must wait, because its body does not fit beside those of the running requests. The route
+// holds held, and may take free in addition.
+func (u *uploads) lacks(t *Ticket, free, held float64) bool {
 	own, perByte := u.reserved(t), u.perByte
-	if own == 0 || u.next != nil && u.next != t {
+	if own == 0 || u.yields(t) {
 		return own > 0
 	}
-	if u.ended == 0 { // so the growth is not their garbage
+	// The growth may be the garbage of ended requests. But those that pass a slow body must not lift its reservation.
+	if u.ended == 0 || slices.ContainsFunc(u.running, func(o *Ticket) bool { return u.outlasts(o, 0) }) {
 		perByte = max(perByte, u.grownPerByte)
 	}
 	if u.basis == 0 {
 		perByte = max(perByte, guessPerByte)
 	}
-	others := u.length()
-	if others == 0 || (others+own)*perByte <= room {
+	others, outlasting := u.length(own)
+	if outlasting == 0 { // so what is held is a part of what is reserved
+		free += held
+	}
+	// While t arrives, as much arrives of each body that outlasts it.
+	if others == 0 || (others+own+outlasting*own)*perByte <= free {
 		return false
 	}
-	u.next, u.longestEver = t, max(u.longestEver, float64(t.Length))
+	if u.next == nil {
+		u.next = t
+	}
+	u.longestEver = max(u.longestEver, float64(t.Length))
 	return true
 }
 
 // explains reports whether the lengths of bodies account for much of the need of a request.
 func (u *uploads) explains(need float64) bool { return u.perByte*u.longestEver >= need/2 }
 
-// observe takes a sample, by which the route holds that much memory.
-func (u *uploads) observe(held float64, now time.Time) {
+// observe takes a sample, by which the route holds that much memory. The handler cannot keep a body that is longer
+// than threshold.
+func (u *uploads) observe(held, threshold float64, now time.Time) {
 	sum := 0.0
 	for _, t := range u.running {
 		sum, u.longest = sum+arrived(t), max(u.longest, arrived(t))
-		if age := now.Sub(t.start); t.Body.awaitsClient.Load() {
-			t.seemsShort = t.seemsShort || age >= shortTime
-			t.slow = t.slow || age >= paceTime && age.Seconds()*u.reserved(t) > slowTime.Seconds()*float64(t.Body.read.Load())
+		age := now.Sub(t.start)
+		t.slow = age >= paceTime && age.Seconds()*u.reserved(t) > slowTime.Seconds()*float64(t.Body.read.Load())
+		if t.Body.awaitsClient.Load() {
+			t.seemsShort, t.exempt = t.seemsShort || age >= shortTime, t.exempt || t.slow
+		}
+		if age < paceTime || t.Body.complete.Load() || u.keeps(t) {
+			continue
+		}
+		t.exempt = t.exempt || t.slow && float64(t.Length) > threshold
+		if t.streams(arrived(t), held) {
+			t.exempt = t.exempt || t.slow
+			u.grownPerByte = 0 // the growth was fixed, such as a buffer
 		}
 	}
 	if sum > 0 {
@@ -113,6 +163,25 @@ func (u *uploads) observe(held float64, now time.Time) {
 	if u.widest > 0 {
 		u.grownPerByte = max(u.grownPerByte, (held-u.from)/max(u.widest, u.ended-2*u.widest))
 	}
+}
+
+// streams takes a sample, by which n bytes have arrived. It reports whether n has just doubled, while the route has grown
+// by much less. Fewer bytes would prove nothing: they may only have gone into the buffer of a socket or pipe.
+func (p *progress) streams(n, held float64) bool {
+	p.low = min(p.low, held)
+	p.rise = max(p.rise, held-p.low)
+	if n < 2*p.mark {
+		return false
+	}
+	streams := p.mark > 0 && muchSmaller*p.rise < n-p.mark
+	p.mark, p.low, p.rise = n, held, 0
+	return streams
+}
+
+// keeps reports whether the handler has needed memory for the whole of bodies about as long as t. It may take the beginning
+// of t without growing, into a free part of its heap or into a file.
+func (u *uploads) keeps(t *Ticket) bool {
+	return muchSmaller*u.perByte >= 1 && u.reserved(t) <= muchSmaller*u.basis
 }
 
 // measured records that a body has shown its need, while the route held that much. If a much longer body has needed no
