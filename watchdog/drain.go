@@ -41,7 +41,7 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 	w.log.printf("No new connections allowed, draining: %d requests", w.admission.Stats().Requests())
 	timeout, cancel := w.room.WithDeadline(context.Background(), time.Now().Add(w.cfg.ShutdownTimeout), context.DeadlineExceeded)
 	defer cancel()
-	if w.cfg.wraps() && w.cfg.unset.kill.is(w.cfg.KillGrace) {
+	if w.cfg.sharesStopTime() {
 		w.killAt = time.Now().Add(w.cfg.ShutdownTimeout + w.cfg.KillGrace)
 	}
 	closed := w.shutdownServer(timeout)
@@ -69,6 +69,9 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 	w.log.errorf("shutdown_timeout of %s exceeded: aborting %d requests", w.cfg.ShutdownTimeout, w.running())
 	w.rejectWaiting()
 	if w.running() == 0 || !w.reaper.Running() {
+		return nil
+	}
+	if w.cfg.wraps() && w.signaledAt.Load() != nil { // it waits for the end of its streams, as nginx does after SIGQUIT
 		return nil
 	}
 	// The handler may still end its responses properly.
@@ -106,6 +109,7 @@ func (w *Watchdog) onlyStreamsLeft(closed <-chan struct{}) bool {
 // terminateAndWait asks the handler to exit, and waits until the responses have ended, the
 // handler has exited, or ctx is done.
 func (w *Watchdog) terminateAndWait(ctx context.Context) error {
+	w.signaledAt.CompareAndSwap(nil, new(time.Now()))
 	w.reaper.Terminate()
 	return w.awaitResponses(ctx, func() bool {
 		w.reaper.Terminate()

@@ -78,8 +78,7 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		w.log.errorf("the handler has exited before it served a port; see its output for the cause. Only if that is a port: %s", w.ownPortsHint())
 	case handler.Kill:
 		parent.Tell(contract.Event{Kind: contract.EventKilled})
-		w.log.warnf("warning: the handler still runs %s after %v (kill_grace): killing it. If it needs longer to save its data, raise kill_grace",
-			e.Grace.Round(time.Millisecond), StopSignal(w.reaper.StopSignal()))
+		w.warnOfKill(e.Grace)
 	case handler.Awake:
 		if e.Error {
 			w.log.failure("error: the handler stays awake " + e.Reason)
@@ -117,6 +116,18 @@ func (w *Watchdog) warnOfAmbiguity(a handler.Ambiguity) {
 	text := fmt.Sprintf("warning: the handler serves HTTP at both %s and %s. All requests go to the first, which is a guess; to name the port, %s", a.Chosen, a.Other, remedy)
 	parent.Tell(contract.Event{Kind: contract.EventFailure, Text: text})
 	w.log.warnf("%s", text)
+}
+
+func (w *Watchdog) warnOfKill(grace time.Duration) {
+	setting := "kill_grace"
+	if w.health.State() >= health.Draining && w.cfg.sharesStopTime() {
+		setting = "shutdown_timeout"
+	}
+	if at := w.signaledAt.Load(); at != nil {
+		grace = time.Since(*at)
+	}
+	w.log.warnf("warning: the handler still runs %s after %v (%s): killing it. If it needs longer to save its data, raise %[3]s",
+		grace.Round(time.Millisecond), StopSignal(w.reaper.StopSignal()), setting)
 }
 
 func (w *Watchdog) onBusy(b handler.Busy) {

@@ -23,7 +23,7 @@ var wrapDefaults = map[string]string{"exec_timeout": "0", "prefix_logs": "false"
 func Wrap(port string, command, environ []string) (Config, error) {
 	number, err := strconv.ParseUint(strings.TrimSuffix(strings.TrimSpace(port), "/tcp"), 10, 16)
 	if err != nil || number == 0 {
-		return Config{}, settings.NewError("-wrap", port, "the one port on which the server serves HTTP, from 1 to 65535, as in: fwatchdog -wrap 80 -- COMMAND")
+		return Config{}, fmt.Errorf("-wrap %.40q: expected the one port on which the server serves HTTP, as a number from 1 to 65535: fwatchdog -wrap 80 -- COMMAND", port)
 	}
 	if len(command) == 0 {
 		return Config{}, errors.New("-wrap needs the server's command, as in: fwatchdog -wrap 80 -- COMMAND")
@@ -49,6 +49,9 @@ func Wrap(port string, command, environ []string) (Config, error) {
 }
 
 func (c *Config) wraps() bool { return c.wrapPort != 0 }
+
+// sharesStopTime reports whether a stopping server gets what requests have left of ShutdownTimeout.
+func (c *Config) sharesStopTime() bool { return c.wraps() && c.unset.kill.is(c.KillGrace) }
 
 func (c *Config) wrapURL() string { return fmt.Sprint("http://127.0.0.1:", c.wrapPort) }
 

@@ -50,6 +50,7 @@ type wrapper struct {
 	files   map[string]string
 	env     []string
 	signal  syscall.Signal // SIGTERM if 0
+	root    bool           // it changes the user, and like a container lacks CAP_SYS_PTRACE
 	// want is what happens behind fwatchdog, and behind tini too unless tini is set.
 	want, tini string
 }
@@ -72,7 +73,9 @@ var wrappers = map[string]wrapper{
 		want: "app SIGTERM, app saved, exit 3"},
 	"npm start": {command: []string{"npm", "start"}, files: map[string]string{"package.json": `{"scripts": {"start": "exec ` + recorderApp + `"}}`},
 		want: "app SIGTERM, app saved, exit 0"},
-	"su":        {command: []string{"su", "--preserve-environment", "root", "-s", "/bin/sh", "-c", `exec "$NODE" recorder.js app`}, want: "app SIGTERM, app saved, exit 143"},
+	"su": {command: []string{"su", "--preserve-environment", "root", "-s", "/bin/sh", "-c", `exec "$NODE" recorder.js app`}, root: true, want: "app SIGTERM, app saved, exit 143"},
+	"another user below a trap": {command: []string{"bash", "-c", `setpriv --reuid 65534 --regid 65534 --clear-groups "$NODE" recorder.js app & trap 'kill $!' TERM; wait $!; wait $!`},
+		env: []string{"SAVE_MS=1500"}, root: true, want: "app SIGTERM, app saved, exit 0"},
 	"tini":      {command: strings.Fields("tini -s -- " + recorderApp), want: "app SIGTERM, app saved, exit 0"},
 	"dumb-init": {command: strings.Fields("dumb-init " + recorderApp), want: "app SIGTERM, app saved, exit 0"},
 	"dumb-init that rewrites the signal": {command: strings.Fields("dumb-init --single-child --rewrite 15:3 " + recorderApp),
@@ -101,6 +104,8 @@ priority=2
 		want: "app SIGTERM, app saved, db SIGTERM, exit 0", tini: "app SIGTERM, app saved, exit 0"},
 	"sh with a database and no exec": {command: []string{"sh", "-c", recorderDatabase + recorderApp + "; true"},
 		want: "app SIGTERM, app saved, db SIGTERM, exit 143", tini: "exit 143"},
+	"su without exec": {command: []string{"su", "--preserve-environment", "root", "-s", "/bin/sh", "-c", `"$NODE" recorder.js app; true`}, root: true,
+		want: "app SIGTERM, app saved, exit 143", tini: "exit 143"},
 	"sh before pm2": {command: []string{"sh", "-c", "pm2-runtime start recorder.js -i 1; true"},
 		want: "app SIGINT, app saved, exit 143", tini: "exit 143"},
 	"bash without exec, with SIGQUIT": {command: []string{"bash", "-c", recorderApp + "; true"}, signal: syscall.SIGQUIT,
@@ -125,7 +130,7 @@ func TestStopIsThatOfTini(t *testing.T) {
 				interpreter(t, "runsvdir")
 			case strings.Contains(name, "pm2"):
 				interpreter(t, "pm2-runtime")
-			case name == "su" && os.Getuid() != 0:
+			case c.root && os.Getuid() != 0:
 				t.Skip("needs root")
 			}
 			port := strconv.Itoa(programtest.FreePort(t))
@@ -148,6 +153,12 @@ func (c wrapper) stop(t *testing.T, port string, init ...string) string {
 	for name, text := range c.files {
 		path := filepath.Join(dir, name)
 		if err := cmp.Or(os.MkdirAll(filepath.Dir(path), 0o755), programtest.WriteFile(path, []byte(text), 0o755)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if c.root {
+		init = append([]string{interpreter(t, "setpriv"), "--bounding-set", "-sys_ptrace"}, init...)
+		if err := cmp.Or(os.Chmod(filepath.Dir(dir), 0o755), os.Chmod(dir, 0o777)); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -73,6 +73,17 @@ func TestWrapGivesTheServerTheTimeOfRequests(t *testing.T) {
 	}
 }
 
+// The server exits only when its connections have closed.
+func TestWrapEndsStreamsBeforeItKills(t *testing.T) {
+	t.Parallel()
+	w := startWrapped(t, `const server = require('http').createServer((q, r) => r.writeHead(200, {'content-type': 'text/event-stream'}).write('data: 1\n\n'));
+		server.listen(named, '127.0.0.1'); process.on('SIGTERM', () => server.close())`, "shutdown_timeout=100ms").ready()
+	w.send("GET / HTTP/1.1\r\nHost: a\r\n\r\n").in.ReadString('1')
+	w.waitMetric("http_requests_in_flight", 1)
+	w.Signal(sigterm)
+	w.wantExit(0)
+}
+
 func TestWrappedServerSleepsAndWakes(t *testing.T) {
 	t.Parallel()
 	w := startWrapped(t, `serve('app', named, '127.0.0.1')`, "handler_idle_timeout=500ms", "awake_while_busy=false").ready()

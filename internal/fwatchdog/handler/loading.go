@@ -2,14 +2,17 @@ package handler
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/http/proxy"
 )
 
-// Many servers open their port at once, and respond with 503 while they load.
+// Many servers open their port at once, and respond with 503 while they load. A proxy on frontPort responds with
+// 502 until the application behind it listens.
 
 const (
 	// loadingTime is how long after a start a 503 may mean that. A handler that needs longer needs a ReadyPath.
@@ -23,6 +26,11 @@ func isRepeatable(r *http.Request) bool {
 	return (r.Method == http.MethodGet || r.Method == http.MethodHead) && r.ContentLength == 0
 }
 
+func (s *Supervisor) isFront() bool {
+	_, address := s.cfg.Proxy.Address()
+	return strings.HasSuffix(address, fmt.Sprint(":", frontPort))
+}
+
 // serveLoading is Proxy.Serve while the handler may be loading. It repeats a GET or HEAD that gets 503. That ends with
 // the first response that only a loaded application gives; redirects often work earlier.
 func (s *Supervisor) serveLoading(until *time.Time, rw Response, r *http.Request, exec, write time.Time) error {
@@ -31,10 +39,11 @@ func (s *Supervisor) serveLoading(until *time.Time, rw Response, r *http.Request
 	last := wait.Earlier(*until, wait.Earlier(exec, write)).Add(-2 * maxLoadingPause)
 	began, waited := time.Now(), time.Duration(0)
 	accept := func(status int, _ proxy.ResponseHeader) bool {
-		if status != http.StatusServiceUnavailable && status/100 != 3 || time.Now().After(*until) {
+		loads := status == http.StatusServiceUnavailable || status == http.StatusBadGateway && s.isFront()
+		if !loads && status/100 != 3 || time.Now().After(*until) {
 			s.loadingUntil.CompareAndSwap(until, nil)
 		}
-		final := status != http.StatusServiceUnavailable || !repeatable || time.Now().After(last) || s.cfg.Draining()
+		final := !loads || !repeatable || time.Now().After(last) || s.cfg.Draining()
 		if final {
 			rw.WaitedForStart(waited)
 		}

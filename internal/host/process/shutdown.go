@@ -82,10 +82,12 @@ func (r *Reaper) stopServers(grace, restGrace time.Duration, aborted func() bool
 // Interrupted reports whether Reaper.Terminate has stopped the child.
 func (c *Child) Interrupted() bool { return c.interrupted.Load() }
 
-// terminateDaemons sends SIGTERM to the daemons that no other process will stop. No process group gets it twice.
+// terminateDaemons sends SIGTERM to the daemons that no other process will stop.
 // Call it repeatedly during a stop, because a process can lose its parent at any time.
-func (r *Reaper) terminateDaemons() {
-	daemons := r.unsupervised()
+func (r *Reaper) terminateDaemons() { r.terminateGroups(r.unsupervised()) }
+
+// terminateGroups sends SIGTERM to the process groups of daemons. None gets it twice.
+func (r *Reaper) terminateGroups(daemons []proctable.Process) {
 	r.terminating.Lock()
 	defer r.terminating.Unlock()
 	own := syscall.Getpgrp()

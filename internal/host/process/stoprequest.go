@@ -17,15 +17,17 @@ const trapDelay = time.Second
 //
 // A shell does not pass the signal on to the command that it runs in the foreground: it dies, or its trap waits for the
 // end of that command. So a foreground command gets the signal too: when the server's command has exited, or after
-// trapDelay if its shell has a trap.
+// trapDelay if its shell has a trap. Likewise, a process group gets SIGTERM when it loses its supervisor, such as the
+// shell of su -c.
 type stopRequest struct {
 	mu         sync.Mutex
 	signal     syscall.Signal
 	began      time.Time
 	command    bool // it has received a signal that it does not ignore
 	foreground []foregroundCommand
-	delayed    bool      // a foreground command has waited for trapDelay
-	ended      time.Time // zero until the step is over
+	supervised []proctable.Process // at the beginning
+	delayed    bool                // a foreground command has waited for trapDelay
+	ended      time.Time           // zero until the step is over
 }
 
 type foregroundCommand struct {
@@ -44,7 +46,7 @@ func (s *stopRequest) advance(c *Child, sig syscall.Signal) (over bool) {
 	if s.began.IsZero() {
 		s.signal, s.began = sig, time.Now()
 		if !c.exited() {
-			s.foreground = s.findForeground(c)
+			s.foreground, s.supervised = s.findForeground(c), c.reaper.supervised()
 			s.command = s.send(c, c.pid)
 		}
 	}
@@ -60,6 +62,8 @@ func (s *stopRequest) advance(c *Child, sig syscall.Signal) (over bool) {
 	}
 	if over {
 		s.ended = time.Now()
+	} else if len(s.supervised) > 0 {
+		c.reaper.terminateGroups(slices.DeleteFunc(c.reaper.unsupervised(), func(p proctable.Process) bool { return !proctable.Contains(s.supervised, p.PID) }))
 	}
 	return over
 }
@@ -137,7 +141,7 @@ func (s *stopRequest) findForeground(c *Child) (found []foregroundCommand) {
 }
 
 // inBackground reports whether p has one of the marks that a shell gives to a command before &: its input is /dev/null,
-// and it ignores SIGINT. The program may have removed one, and the input of another user's process is hidden.
+// and it ignores SIGINT. The program may have removed one.
 func inBackground(p proctable.Process) bool {
 	return p.HasNullInput() || ignores(p.PID, syscall.SIGINT)
 }

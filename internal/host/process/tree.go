@@ -42,7 +42,7 @@ func (r *Reaper) daemons() []proctable.Process {
 
 // unsupervised returns the daemons whose process group has no supervisor. A supervisor is the parent of a member,
 // in another group: an init such as tini, or supervisord. It stops the group itself, in its own order.
-// A server's command is no supervisor: if it still runs after its stopRequest, it has not received the signal.
+// A child of r that ignores SIGTERM is no supervisor, because it never learns of the stop.
 func (r *Reaper) unsupervised() []proctable.Process {
 	daemons, self := r.daemons(), os.Getpid()
 	groupOf, supervised := map[int]int{}, map[int]bool{}
@@ -53,11 +53,17 @@ func (r *Reaper) unsupervised() []proctable.Process {
 		if group, isDaemon := groupOf[p.Parent]; p.Parent == self || isDaemon && group == p.Group {
 			continue
 		}
-		if c := r.child(p.Parent); c == nil || !c.server && !ignores(c.pid, syscall.SIGTERM) {
+		if r.child(p.Parent) == nil || !ignores(p.Parent, syscall.SIGTERM) {
 			supervised[p.Group] = true
 		}
 	}
 	return slices.DeleteFunc(daemons, func(p proctable.Process) bool { return supervised[p.Group] })
+}
+
+// supervised returns the other daemons.
+func (r *Reaper) supervised() []proctable.Process {
+	unsupervised := r.unsupervised()
+	return slices.DeleteFunc(r.daemons(), func(p proctable.Process) bool { return proctable.Contains(unsupervised, p.PID) })
 }
 
 // SpareExisting makes Processes, Running, Terminate and Stop ignore the daemons that run now, and their process

@@ -186,12 +186,6 @@ func (p Process) HasInput() bool {
 	return poll[0].Revents&unix.POLLIN != 0
 }
 
-// HasNullInput reports whether the standard input of p is known to be /dev/null.
-func (p Process) HasNullInput() bool {
-	path, _ := os.Readlink(File(p.PID, "fd/0"))
-	return path == os.DevNull
-}
-
 // BytesRead returns how much p has read from all files, or 0 if the kernel does not tell.
 func (p Process) BytesRead() uint64 {
 	text, _ := os.ReadFile(File(p.PID, "io"))
