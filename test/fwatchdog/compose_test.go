@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -39,7 +40,13 @@ func TestComposeExample(t *testing.T) {
 		t.Fatal("the example does not set handler_idle_timeout")
 	}
 	app.Command[0] = interpreter(t, app.Command[0])
-	cmd := exec.Command(fwatchdogPath(t), append(app.Entrypoint[1:], app.Command...)...)
+	args, port := append(app.Entrypoint[1:], app.Command...), strconv.Itoa(programtest.FreePort(t))
+	for i, arg := range args {
+		if arg == "8000" {
+			args[i] = port
+		}
+	}
+	cmd := exec.Command(fwatchdogPath(t), args...)
 	cmd.Dir = t.TempDir()
 	writeFile(t, filepath.Join(cmd.Dir, "index.html"), "Awake")
 	w := startCommand(t, cmd, append(env, "upstream_url=", shortIdle)...).ready()
@@ -52,6 +59,7 @@ func TestComposeExample(t *testing.T) {
 		}
 		wantBody(t, w.do("GET", "/", ""), "Awake")
 	}
+	w.waitAsleep() // otherwise the exit code is that of the server
 	if log := w.FinalLog(); strings.Contains(log, "warning") || strings.Contains(log, "not a setting") {
 		t.Error("fwatchdog objects to a setting")
 	}

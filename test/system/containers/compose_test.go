@@ -1,7 +1,6 @@
 package containers_test
 
 import (
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -13,11 +12,7 @@ import (
 // TestCompose runs the commands of examples/compose/README.md, for a user who has no image of this project.
 func TestCompose(t *testing.T) {
 	useEmptyStore(t)
-	socket := filepath.Join(t.TempDir(), "api")
-	programtest.Start(t, exec.Command("podman", "system", "service", "--time=0", "unix://"+socket))
-	programtest.WaitFor(t, "podman listens", func() error { _, err := os.Stat(socket); return err })
-	t.Setenv("DOCKER_HOST", "unix://"+socket)
-	t.Setenv("DOCKER_CONFIG", t.TempDir())
+	serveDockerAPI(t)
 	t.Setenv("DOCKER_BUILDKIT", "0") // podman has none, even if this machine has buildx
 
 	dir, pages, slept := programtest.File("."), 0, false

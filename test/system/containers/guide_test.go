@@ -47,7 +47,7 @@ func TestGuide(t *testing.T) {
 			slept = true
 		case words[1] == "stop":
 			output(t, cmd)
-			wantExit(t, words[2])
+			wantExit(t, words[2], terminated)
 		default:
 			output(t, cmd)
 		}

@@ -70,7 +70,7 @@ func TestHibernationInAContainer(t *testing.T) {
 
 	waitHibernated(t)
 	podman(t, "stop", id)
-	wantExit(t, id)
+	wantExit(t, id, 0)
 	waitFile(t, filepath.Join(data, "saved"), checksum)
 }
 

@@ -70,7 +70,7 @@ func hold(t *testing.T, url string) (release func()) {
 	}
 }
 
-const pid1 = "fwatchdog -- python /home/app/index.py"
+const pid1 = "fwatchdog -wrap 3000 -- python /home/app/index.py"
 
 // An image that has copied fwatchdog limits its requests, reports that, and stops without losing one.
 func testFunction(t *testing.T) {
@@ -96,7 +96,7 @@ func testFunction(t *testing.T) {
 	podman(t, "kill", "--signal=TERM", id)
 	waitStatus(t, function+"/_/ready", 0) // the listener is closed
 	second()
-	wantExit(t, id)
+	wantExit(t, id, terminated)
 }
 
 // weir's image forwards requests to another container, and stops without losing one.
@@ -123,5 +123,5 @@ func testWeir(t *testing.T) {
 	podman(t, "kill", "--signal=TERM", id)
 	waitStatus(t, weir+"/healthz", 0) // the listener is closed
 	release()
-	wantExit(t, id)
+	wantExit(t, id, 0)
 }

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -78,12 +79,25 @@ func startContainer(t *testing.T, args ...string) (id string) {
 	return id
 }
 
-// wantExit waits until a container has exited with 0.
-func wantExit(t *testing.T, id string) {
+// serveDockerAPI lets Docker's clients use podman until the end of the test.
+func serveDockerAPI(t *testing.T) {
+	t.Helper()
+	socket := filepath.Join(t.TempDir(), "api")
+	programtest.Start(t, exec.Command("podman", "system", "service", "--time=0", "unix://"+socket))
+	programtest.WaitFor(t, "podman listens", func() error { _, err := os.Stat(socket); return err })
+	t.Setenv("DOCKER_HOST", "unix://"+socket)
+	t.Setenv("DOCKER_CONFIG", t.TempDir())
+}
+
+// terminated is the exit code of a server that does not handle SIGTERM, and of fwatchdog -wrap before it.
+const terminated = 143
+
+// wantExit waits until a container has exited with a code.
+func wantExit(t *testing.T, id string, want int) {
 	t.Helper()
 	programtest.Eventually(t, "the container exits", func() bool { return podman(t, "inspect", "--format={{.State.Running}}", id) == "false" })
-	if code := podman(t, "wait", id); code != "0" {
-		t.Errorf("exit code %s, want 0", code)
+	if code := podman(t, "wait", id); code != strconv.Itoa(want) {
+		t.Errorf("exit code %s, want %d", code, want)
 	}
 }
 

@@ -1,6 +1,7 @@
 package containers_test
 
 import (
+	"encoding/base64"
 	"fmt"
 	"net/http"
 	"os"
@@ -19,14 +20,16 @@ func TestReadme(t *testing.T) {
 	useEmptyStore(t)
 	t.Setenv("BUILDAH_FORMAT", "docker") // podman's own format has no HEALTHCHECK
 	shell(t, programtest.File("."), readmeCommand(t, "make image"))
-	for _, name := range []string{"nginx", "gosu", "supervisord", "ollama", "uvicorn"} {
+	for _, name := range []string{"nginx", "gotenberg", "password", "site", "gosu", "supervisord", "ollama", "uvicorn"} {
 		podman(t, "build", "--pull-never", "--tag="+name, "--build-context=ollama="+programtest.File("bin/ollama"),
 			programtest.File("test/system/containers/testdata/images/"+name))
 	}
+	podman(t, "tag", "gotenberg", "docker.io/gotenberg/gotenberg:8")
 
 	const setup = `{"setup":"done"}`
 	for _, image := range []image{
 		{name: "nginx", port: 80, page: "from the template", logLine: setup},
+		{name: "gotenberg", port: 3000, page: "Gotenberg"},
 		{name: "gosu", port: 2368, page: "user 1000", logLine: setup, saves: true},
 		{name: "supervisord", port: 3000, page: "PONG", saves: true},
 		// With more CPU, ollama's helper can end before fwatchdog has seen its port.
@@ -35,7 +38,10 @@ func TestReadme(t *testing.T) {
 		t.Run(image.name, image.compare)
 	}
 	t.Run("as written", testAsWritten)
-	t.Run("burst", testReadmeBurst)
+	t.Run("exposed ports", testExposedPorts)
+	t.Run("limit", testReadmeLimit)
+	t.Run("browser", testBrowser)
+	t.Run("password", testPassword)
 	t.Run("input", testInput)
 	t.Run("server on 8080", testServerOn8080)
 	t.Run("assigned port", testAssignedPort)
@@ -80,7 +86,7 @@ func (i image) check(t *testing.T, data string) {
 	wantBody(t, get(function), i.page)
 
 	shell(t, "", readmeCommand(t, "docker stop"))
-	wantExit(t, "app")
+	wantExit(t, "app", 0)
 	if i.logLine != "" && !strings.Contains("\n"+appLog(), "\n"+i.logLine+"\n") {
 		t.Errorf("the log has no line %s", i.logLine)
 	}
@@ -89,29 +95,146 @@ func (i image) check(t *testing.T, data string) {
 	}
 }
 
-// The README's Dockerfile ends with what its command prints for nginx, and its commands work without a change.
+// The README's Dockerfile ends with what its command prints, and its commands work without a change.
 func testAsWritten(t *testing.T) {
 	dockerfile := codeBlock(t, "README.md", "dockerfile")
-	if got := readmeDockerfile(t, "nginx"); got != dockerfile {
-		t.Errorf("with the output of docker inspect, the Dockerfile is:\n%sthe README has:\n%s", got, dockerfile)
+	if printed := shell(t, "", readmeCommand(t, "docker inspect")); !strings.HasSuffix(dockerfile, "\n"+printed+"\n") {
+		t.Errorf("docker inspect prints:\n%s\nthe README has:\n%s", printed, dockerfile)
 	}
 	build(t, dockerfile)
 	startApp(t)
-	if got := shell(t, "", readmeCommand(t, "curl --retry")); got != "from the template" {
-		t.Errorf("the page is %q", got)
+	dir := t.TempDir()
+	shell(t, dir, readmeCommand(t, "curl --retry"))
+	if got, err := os.ReadFile(filepath.Join(dir, "page.pdf")); string(got) != "%PDF" {
+		t.Errorf("the PDF is %q, %v", got, err)
 	}
 	shell(t, "", readmeCommand(t, "docker stop"))
 	shell(t, "", readmeCommand(t, "docker rm"))
 }
 
-// The README's settings limit the guide's server.
-func testReadmeBurst(t *testing.T) {
-	server := filepath.Join(t.TempDir(), "index.py")
-	writeFile(t, server, codeBlock(t, guide, "python"))
-	build(t, readmeDockerfile(t, "python:3.13-slim")+`CMD ["python", "/index.py"]`)
-	startApp(t, "--volume="+server+":/index.py:ro", "--publish=127.0.0.1:8081:8081")
+// The README's command prints the same with podman and docker. Unless an image exposes one port, its user must name one.
+func testExposedPorts(t *testing.T) {
+	for _, c := range []struct {
+		name, lines, want string
+		refused           bool
+	}{
+		{"one", "EXPOSE 80", `ENTRYPOINT ["fwatchdog", "-wrap", "80/tcp", "--"]`, false},
+		{"several", "EXPOSE 80 443\nCMD [\"true\"]", `ENTRYPOINT ["fwatchdog", "-wrap", "443/tcp or 80/tcp", "--"]` + "\n" + `CMD ["true"]`, true},
+		{"none", `ENTRYPOINT ["echo", "a \"b\""]`, `ENTRYPOINT ["fwatchdog", "-wrap", "PORT", "--", "echo", "a \"b\""]`, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			const image = "localhost/exposed"
+			build(t, "FROM python:3.13-slim\n"+c.lines)
+			podman(t, "tag", "app", image)
+			for _, client := range []string{"podman", "docker"} {
+				t.Run(client, func(t *testing.T) {
+					if _, err := exec.LookPath(client); err != nil {
+						t.Skipf("%s is not installed", client)
+					}
+					serveDockerAPI(t)
+					command := strings.Replace(inspectCommand(t, image), "docker", client, 1)
+					if got := run(t, "sh", "-c", command); got != c.want {
+						t.Errorf("got:\n%s\nwant:\n%s", got, c.want)
+					}
+				})
+			}
+			if c.refused {
+				build(t, readmeDockerfile(t, image))
+				wantRefusal(t, "serves HTTP")
+			}
+		})
+	}
+}
+
+// wantRefusal expects that fwatchdog ends at the start of the image app, and names a remedy.
+func wantRefusal(t *testing.T, remedy string) {
+	t.Helper()
+	startApp(t)
+	wantExit(t, "app", 1)
+	if !strings.Contains(appLog(), remedy) {
+		t.Errorf("the log lacks %q", remedy)
+	}
+}
+
+// Behind the README's lines, two POSTs run, a hundred wait, and the next is rejected. Pages load meanwhile.
+func testReadmeLimit(t *testing.T) {
+	const queue = 100
+	build(t, pythonDockerfile(t, 3000)+`CMD ["python", "/index.py"]`)
+	startApp(t, "--volume="+programtest.File("test/system/containers/testdata/index.py")+":/index.py:ro", "--publish=127.0.0.1:8081:8081")
 	waitStatus(t, function+"/_/ready", 200)
-	checkBurst(t)
+	first, second := hold(t, function), hold(t, function)
+	waitMetric(t, functionMetrics, "http_requests_in_flight", 2, 2)
+
+	post := func() response { return read(client.Post(function, "", strings.NewReader("job"))) }
+	results := make(chan response, queue)
+	for range queue {
+		go func() { results <- post() }()
+	}
+	waitMetric(t, functionMetrics, "watchdog_queue_depth", queue, queue)
+	if r := post(); r.status != 503 {
+		t.Errorf("a POST while the queue is full: %+v; want 503", r)
+	}
+	if r := get(function); r.status != 200 {
+		t.Errorf("a GET while the queue is full: %+v; want 200", r)
+	}
+	podman(t, "healthcheck", "run", "app")
+	first()
+	second()
+	for range queue {
+		wantBody(t, <-results, "job")
+	}
+}
+
+// aloneAndWrapped runs a check on an image, and then on that image with the README's lines.
+func aloneAndWrapped(t *testing.T, image string, port int, check func(*testing.T), flags ...string) {
+	t.Run("alone", func(t *testing.T) {
+		startAlone(t, image, port, flags...)
+		waitStatus(t, function, 200)
+		check(t)
+	})
+	t.Run("with fwatchdog", func(t *testing.T) {
+		build(t, readmeDockerfile(t, image))
+		startApp(t, flags...)
+		waitStatus(t, function, 200)
+		check(t)
+	})
+}
+
+// A visitor gets the whole page in each tab, although more tabs keep a stream open than there are slots.
+func testBrowser(t *testing.T) {
+	const tabs = 4
+	aloneAndWrapped(t, "site", 1880, func(t *testing.T) {
+		got := run(t, "node", "test/browser/tabs.js", function, fmt.Sprint(tabs)) + "\n"
+		if want := strings.Repeat("40 scripts, 6 calls, stream open\n", tabs); got != want {
+			t.Errorf("the tabs show:\n%swant:\n%s", got, want)
+		}
+	})
+}
+
+// No request gets past the image's nginx to the app that reads PORT.
+func testPassword(t *testing.T) {
+	check := func(t *testing.T) {
+		for _, c := range []struct {
+			path, login string
+			status      int
+		}{
+			{"/logo.gif", "", 200},
+			{"/missing", "", 404},
+			{"/admin", "", 401},
+			{"/admin", "admin:wrong", 401},
+			{"/admin", "admin:test-password", 200},
+		} {
+			header := http.Header{}
+			if c.login != "" {
+				header.Set("Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(c.login)))
+			}
+			if r := getWith(function+c.path, header); r.status != c.status {
+				t.Errorf("%s with login %q: status %d, want %d", c.path, c.login, r.status, c.status)
+			}
+		}
+	}
+	t.Run("without PORT", func(t *testing.T) { aloneAndWrapped(t, "password", 80, check) })
+	t.Run("with PORT", func(t *testing.T) { aloneAndWrapped(t, "password", 80, check, "--env=PORT=3000") })
 }
 
 // A command gets the container's terminal or piped input. Without either, its input does not end.
@@ -133,35 +256,35 @@ func testInput(t *testing.T) {
 	}
 
 	// This server exits at the end of its input.
-	build(t, readmeDockerfile(t, "python:3.13-slim")+`CMD ["sh", "-c", "exec 3<&0; (cat <&3; kill $$) & exec python -m http.server 3000"]`)
+	build(t, pythonDockerfile(t, 3000)+`CMD ["sh", "-c", "exec 3<&0; (cat <&3; kill $$) & exec python -m http.server 3000"]`)
 	startApp(t)
 	waitStatus(t, function, 200)
 }
 
 func testServerOn8080(t *testing.T) {
-	build(t, readmeDockerfile(t, "python:3.13-slim")+`CMD ["python", "-m", "http.server", "8080"]`)
+	build(t, pythonDockerfile(t, 8080)+`CMD ["python", "-m", "http.server", "8080"]`)
+	t.Run("without the remedy", func(t *testing.T) { wantRefusal(t, "port=8000") })
 	startApp(t, "--env=port=8000", "--publish=127.0.0.1:8000:8000")
 	waitStatus(t, "http://127.0.0.1:8000/_/ready", 200)
 	waitStatus(t, "http://127.0.0.1:8000/", 200)
 	podman(t, "healthcheck", "run", "app")
 }
 
-// With each remedy of the guide, fwatchdog has the port that a platform assigns, and the server another one.
+// With the guide's ENTRYPOINT, fwatchdog has the port that a platform assigns, and the server another one.
 func testAssignedPort(t *testing.T) {
-	dockerfile := readmeDockerfile(t, "uvicorn")
-	withShell := regexp.MustCompile(`(?m)^ENTRYPOINT .*\n`).ReplaceAllLiteralString(dockerfile, guideText(t, `ENTRYPOINT \["sh".*\n`))
-	for name, dockerfile := range map[string]string{"fixed": dockerfile + "ENV " + guideText(t, `port=10000`), "changing": withShell} {
-		t.Run(name, func(t *testing.T) {
+	entrypoint := regexp.MustCompile(`(?m)^ENTRYPOINT .*\n`)
+	build(t, entrypoint.ReplaceAllLiteralString(readmeDockerfile(t, "uvicorn"), guideText(t, `ENTRYPOINT \["sh".*\n`)))
+	for _, port := range []string{"10000", "8080"} {
+		t.Run(port, func(t *testing.T) {
 			const url = "http://127.0.0.1:10000"
-			build(t, dockerfile)
-			startApp(t, "--env=PORT=10000", "--publish=127.0.0.1:10000:10000")
+			startApp(t, "--env=PORT="+port, "--publish=127.0.0.1:10000:"+port)
 			waitStatus(t, url, 200)
 			if r := get(url + "/_/ready"); r.header.Get("X-Watchdog-Max-Inflight") != "2" {
 				t.Errorf("fwatchdog does not have the port: %+v", r)
 			}
 			podman(t, "healthcheck", "run", "app")
 			shell(t, "", readmeCommand(t, "docker stop"))
-			wantExit(t, "app")
+			wantExit(t, "app", 0)
 		})
 	}
 }
@@ -248,9 +371,22 @@ func shell(t *testing.T, dir, command string) string {
 // readmeDockerfile returns the README's Dockerfile for another image, with the last lines from the README's command.
 func readmeDockerfile(t *testing.T, image string) string {
 	t.Helper()
-	start, _, _ := strings.Cut(codeBlock(t, "README.md", "dockerfile"), "ENTRYPOINT ")
-	inspect := strings.TrimSuffix(readmeCommand(t, "docker inspect"), "nginx") + image
-	return strings.Replace(start, "FROM nginx", "FROM "+image, 1) + shell(t, "", inspect) + "\n"
+	_, rest, _ := strings.Cut(codeBlock(t, "README.md", "dockerfile"), "\n")
+	middle, _, _ := strings.Cut(rest, "ENTRYPOINT ")
+	return "FROM " + image + "\n" + middle + shell(t, "", inspectCommand(t, image)) + "\n"
+}
+
+// pythonDockerfile is readmeDockerfile for an image without EXPOSE and CMD, whose user has named the port.
+func pythonDockerfile(t *testing.T, port int) string {
+	t.Helper()
+	return strings.Replace(readmeDockerfile(t, "python:3.13-slim"), `"PORT"`, fmt.Sprintf(`"%d"`, port), 1)
+}
+
+// inspectCommand returns the README's docker inspect command for another image.
+func inspectCommand(t *testing.T, image string) string {
+	t.Helper()
+	command := readmeCommand(t, "docker inspect")
+	return command[:strings.LastIndex(command, " ")+1] + image
 }
 
 // build makes the image app with the README's command.

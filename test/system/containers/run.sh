@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs podman, Docker Compose and ollama, and runs the tests of this directory with them. Arguments are flags of go test.
+# Installs podman, Docker Compose, ollama and Chromium, and runs the tests of this directory with them. Arguments are flags of go test.
 # The tests have their own network, processes, mounts and store of images, so nothing of them remains, and they
 # cannot reach a registry.
 set -euo pipefail
@@ -10,16 +10,17 @@ base=$PWD/bin/containers/base.tar
 
 prepare() {
   need podman:podman runc:runc iptables:iptables ip:iproute2 unshare:util-linux curl:curl
+  need node:nodejs npm:npm "${CHROMIUM:-chromium}:chromium"
   if [ "$(id -u)" != 0 ]; then
     echo "These tests need root, for namespaces and cgroups: sudo env \"PATH=\$PATH\" make test-containers" >&2
     exit 1
   fi
-  make -s bin/compose/bin/docker-compose bin/ollama/bin/ollama
+  make -s bin/compose/bin/docker-compose bin/ollama/bin/ollama test/browser/node_modules
   if [ ! "$base" -nt test/system/containers/run.sh ]; then
     echo 'Making a base image from Debian packages'
     private_apt "$work/apt" "$(go env GOHOSTARCH)"
     unpack "$work/root" coreutils dash python3 systemd \
-      gettext-base gosu nginx python3-uvicorn redis-server supervisor # for testdata/images
+      gettext-base gosu nginx python3-uvicorn redis-server supervisor tini # for testdata/images
     ln -s python3 "$work/root/usr/bin/python"
     tar -C "$work/root" -cf "$work/base.tar" .
     mkdir -p "$(dirname "$base")"
@@ -31,6 +32,8 @@ prepare() {
 # isolated runs as PID 1 of the new namespaces.
 isolated() {
   ip link set lo up
+  # A new interface gets its IPv6 address a second after its container has started, and Chromium then aborts all requests.
+  [ ! -d /proc/sys/net/ipv6 ] || echo 1 >/proc/sys/net/ipv6/conf/default/disable_ipv6
   # podman keeps locks, caches and addresses here, whatever its settings are.
   for directory in /run /dev/shm /var/lib/containers /var/lib/cni; do
     mount -t tmpfs -o X-mount.mkdir none $directory

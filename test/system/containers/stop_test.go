@@ -40,7 +40,7 @@ func TestStopCutsNoRequest(t *testing.T) {
 		podman(t, "exec", id, "fwatchdog", "-run-healthcheck")
 		podman(t, "stop", id)
 	})
-	wantExit(t, id)
+	wantExit(t, id, 0)
 }
 
 const unitFile = "examples/systemd/app.service"

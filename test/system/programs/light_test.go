@@ -4,6 +4,7 @@ import (
 	"context"
 	"os/exec"
 	"regexp"
+	"strconv"
 	"syscall"
 	"testing"
 	"time"
@@ -28,9 +29,10 @@ var browserURL = regexp.MustCompile(`Browser +(http://\S+)`)
 func useWithOneSlot(t *testing.T, client string, server ...string) {
 	server = append([]string{"--"}, server...)
 	t.Run("fwatchdog", func(t *testing.T) {
-		cmd := exec.Command(programtest.BuildFwatchdog(t), server...)
+		port := strconv.Itoa(programtest.FreePort(t))
+		cmd := exec.Command(programtest.BuildFwatchdog(t), append([]string{"-wrap", port}, server...)...)
 		w := programtest.StartWatchdogBy(t, cmd, "max_inflight=1", "max_queue=20", "ready_queue=20", "light_requests=GET",
-			"exec_timeout=0", "healthcheck_interval=0").Ready()
+			"PORT="+port, "healthcheck_interval=0").Ready()
 		runClient(t, client, w.URL, w.URL)
 	})
 	t.Run("weir", func(t *testing.T) {

@@ -3,5 +3,6 @@ FROM python:3.13-slim
 ENV PATH=/usr/sbin:/usr/bin
 COPY server.py /
 COPY docker-entrypoint.sh /usr/bin/
+EXPOSE 2368
 ENTRYPOINT ["docker-entrypoint.sh"]
 CMD ["python", "/server.py"]

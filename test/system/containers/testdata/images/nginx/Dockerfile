@@ -5,5 +5,6 @@ RUN mkdir -p /run && echo 'nobody:x:65534:65534::/:' >/etc/passwd && echo 'nogro
 COPY nginx.conf site.conf.template /etc/nginx/
 COPY docker-entrypoint.sh /
 STOPSIGNAL SIGQUIT
+EXPOSE 80
 ENTRYPOINT ["/docker-entrypoint.sh"]
 CMD ["nginx", "-g", "daemon off;"]
