@@ -106,7 +106,7 @@ func readConfig(wrap *string, defaultMode watchdog.Mode) (watchdog.Config, error
 // noCommand explains the usual cause of a -- without a command.
 const noCommand = `No command follows --. In a Dockerfile, ENTRYPOINT clears the CMD of the base image.
 Put the image's old entrypoint after --, and repeat its CMD. This command prints both lines for the base image:
-docker inspect -f 'ENTRYPOINT ["fwatchdog", "--"{{range .Config.Entrypoint}}, {{json .}}{{end}}]{{println}}{{with .Config.Cmd}}CMD {{json .}}{{end}}' IMAGE`
+docker inspect -f 'ENTRYPOINT ["fwatchdog", "-wrap", "{{$or := ""}}{{range $p, $_ := .Config.ExposedPorts}}{{$or}}{{$p}}{{$or = " or "}}{{else}}PORT{{end}}", "--"{{range .Config.Entrypoint}}, {{json .}}{{end}}]{{println}}{{with .Config.Cmd}}CMD {{json .}}{{end}}' IMAGE`
 
 // gcPercent is higher than Go's default because the heap is small: it would be collected 20 times a
 // second under load. The heap may then grow to 8 MB instead of 4 MB.

@@ -64,7 +64,7 @@ func TestStartShowsWhatIsInEffect(t *testing.T) {
 
 func TestMissingCommandExplainsEntrypoint(t *testing.T) {
 	t.Parallel()
-	const advice = `docker inspect -f 'ENTRYPOINT ["fwatchdog", "--"{{range .Config.Entrypoint}}`
+	const advice = `docker inspect -f 'ENTRYPOINT ["fwatchdog", "-wrap", `
 	bare := func(env ...string) *fwatchdog { return startCommand(t, exec.Command(fwatchdogPath(t), "--"), env...) }
 	for _, mode := range []string{"mode=", "mode=http"} {
 		w := bare(mode, "upstream_url=")
