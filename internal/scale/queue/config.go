@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -67,6 +68,7 @@ type Queue struct {
 	callbacks *callbacks
 	secret    atomic.Pointer[[32]byte] // of the store
 	callIDs   *callIDIndex
+	overview  overview
 
 	// fetchCtx ends when no more calls may be fetched.
 	fetchCtx    context.Context
@@ -82,6 +84,7 @@ type Queue struct {
 	running bool // Run was called
 	workers map[Lane]*worker
 	jobs    map[ID]*job
+	pacers  map[function.Ref]*pacer
 	// ended is signaled when a worker or a job has ended.
 	ended *sync.Cond
 	// ready is the last known number of calls that are ready in the store.
@@ -112,7 +115,8 @@ func New(cfg Config) (*Queue, error) {
 	q := &Queue{
 		cfg: cfg, random: rand.Float64, callIDs: newCallIDIndex(cfg.Store),
 		workers: map[Lane]*worker{}, jobs: map[ID]*job{}, ready: map[Lane]int{}, notifiedAt: map[Lane]time.Time{},
-		cancelled: map[ID]time.Time{}, sweepAt: map[Lane]time.Time{}, sweeping: map[Lane]bool{},
+		cancelled: map[ID]time.Time{}, sweepAt: map[Lane]time.Time{}, sweeping: map[Lane]bool{}, pacers: map[function.Ref]*pacer{},
+		overview: overview{instance: rand.Uint64(), others: map[uint64]report{}, retries: map[Lane]Retries{}},
 	}
 	q.ended = sync.NewCond(&q.mu)
 	q.fetchCtx, q.cancelFetch = context.WithCancel(context.Background())
@@ -132,6 +136,16 @@ func (q *Queue) share() (rank, instances int) {
 	rank, instances = q.cfg.Share()
 	instances = max(1, instances)
 	return min(max(0, rank), instances-1), instances
+}
+
+// pacerOf returns the pacer of a function. It outlives the worker, because it knows that the function has worked.
+func (q *Queue) pacerOf(ref function.Ref) *pacer {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.pacers[ref] == nil {
+		q.pacers[ref] = &pacer{log: q.cfg.Log.With("function", ref.String())}
+	}
+	return q.pacers[ref]
 }
 
 // openRecordTime is how long the record of a call without an outcome is stored: longer than a call can last.

@@ -30,6 +30,8 @@ const (
 	acknowledge action = iota
 	// handBack: nothing has changed; deliver it again after delay.
 	handBack
+	// hold: like handBack, but the pacer may recall it.
+	hold
 	// retryLater: store its record, and deliver it again after delay.
 	retryLater
 	// end: store its record and its callback, and acknowledge it.
@@ -42,6 +44,7 @@ const (
 type decision struct {
 	action action
 	delay  time.Duration
+	stage  stage // of hold
 	rec    *record
 	// answer is the last response, or nil.
 	answer *Answer

@@ -456,6 +456,13 @@ func (s *killableStore) Fetch(ctx context.Context, lane queue.Lane, n int, wait 
 	return got, err
 }
 
+func (s *killableStore) Recall(lane queue.Lane, receipts []queue.Receipt) error {
+	if err := s.checkAlive(); err != nil {
+		return err
+	}
+	return s.Store.Recall(lane, receipts)
+}
+
 func (s *killableStore) Save(ctx context.Context, id queue.ID, data []byte, keep time.Duration) error {
 	if err := s.checkAlive(); err != nil {
 		return err

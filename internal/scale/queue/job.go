@@ -41,6 +41,7 @@ type job struct {
 	// true for the first refusal. delay is the wait after it.
 	began, refused bool
 	readRecord     bool
+	paced          bool // the pacer has not admitted it
 	took, delay    time.Duration
 	// outcome is set before the worker gets the job back, if it is to be stored in a batch.
 	outcome *decision
@@ -201,8 +202,19 @@ func (j *job) recordID() ID {
 
 // deliver sends the call to a pod, unless it has ended or expired.
 func (j *job) deliver(e *fleet.Entry) decision {
-	if r, ok := j.prepare(); !ok {
+	r, ok := j.prepare()
+	pacer, rules, earlier := j.worker.pacer, &e.Function().Spec.Retry, j.record().Attempts
+	if since := j.record().OutageSince; !since.IsZero() {
+		pacer.learnOutage(since)
+	}
+	if !ok {
 		return r
+	}
+	if earlier > 0 {
+		if delay := pacer.admit(time.Now(), rules, earlier, j.expiry()); delay > 0 {
+			j.paced = true
+			return decision{action: hold, delay: delay, stage: stageOf(earlier, rules)}
+		}
 	}
 	ctx, cancel := context.WithCancelCause(j.q.runCtx)
 	defer cancel(nil)
@@ -212,7 +224,7 @@ func (j *job) deliver(e *fleet.Entry) decision {
 	defer j.timer.Stop()
 	rec := *j.rec
 	rec.State, rec.Started, rec.Next, rec.Reason = rec.waiting(), time.Time{}, time.Time{}, ""
-	rec.MaxAttempts = max(1, e.Function().Spec.Retry.Attempts)
+	rec.MaxAttempts, rec.OutageSince = max(1, rules.Attempts), time.Time{}
 	j.rec = &rec
 	cancelled := j.cancelled
 	j.mu.Unlock()
@@ -241,7 +253,15 @@ func (j *job) deliver(e *fleet.Entry) decision {
 	if a.Refused {
 		j.q.metrics.refused.WithLabelValues(name).Inc()
 	}
-	r := j.decide(e, a, context.Cause(ctx), cancelled)
+	r = j.decide(e, a, context.Cause(ctx), cancelled)
+	if r.answer != nil { // it was an attempt
+		if earlier > 0 {
+			j.q.metrics.retries.WithLabelValues(name).Inc()
+		}
+		if since := pacer.count(time.Now(), rules, earlier, r.answer, j.took); r.action == retryLater {
+			r.rec.OutageSince = since
+		}
+	}
 	j.refused = !a.Began && r.action == retryLater && j.q.runCtx.Err() == nil && r.rec.Refusals == 1
 	j.delay = r.delay
 	return r

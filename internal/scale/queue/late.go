@@ -115,6 +115,14 @@ func (l *Late) Backlog(ref function.Ref) int {
 	return 0
 }
 
+// Retries is Queue.Retries if the store is open.
+func (l *Late) Retries(ref function.Ref) Retries {
+	if q := l.queue.Load(); q != nil {
+		return q.Retries(ref)
+	}
+	return Retries{}
+}
+
 // Describe sends nothing: the queue's metrics are unknown until it is open.
 func (*Late) Describe(chan<- *prometheus.Desc) {}
 

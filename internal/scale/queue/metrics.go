@@ -15,10 +15,10 @@ import (
 type metrics struct {
 	q *Queue
 
-	processed, submitted, dead, deliveries, refused *prometheus.CounterVec
-	age                                             *prometheus.HistogramVec
+	processed, submitted, dead, deliveries, refused, retries *prometheus.CounterVec
+	age                                                      *prometheus.HistogramVec
 
-	pending, inflight *prometheus.Desc // calculated when the metrics are read
+	pending, inflight, retrying, slowed *prometheus.Desc // calculated when the metrics are read
 
 	// known are the functions with series.
 	known sync.Map
@@ -42,6 +42,11 @@ func newMetrics(q *Queue) *metrics {
 		dead:       counter("weir_async_dead_letters_total", "Asynchronous calls that failed and became dead letters, by reason: status, attempts, expired or undecodable.", nil, "reason"),
 		deliveries: counter("weir_async_deliveries_total", "Asynchronous calls sent to pods, including retries.", nil),
 		refused:    counter("weir_async_refused_total", "Asynchronous calls that a pod rejected, also if another one accepted them.", nil),
+		retries:    counter("weir_async_retries_total", "Attempts of asynchronous calls after their first.", nil),
+		retrying: prometheus.NewDesc("weir_async_retries_waiting",
+			"Asynchronous calls that wait for a retry. All instances with the same store report about the same number.", []string{"function_name"}, nil),
+		slowed: prometheus.NewDesc("weir_async_retries_slowed",
+			"1 while retries are slowed down, by cause: limit or outage.", []string{"function_name", "cause"}, nil),
 		age: prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "weir_async_seconds",
 			Help:    "Time from the acceptance of an asynchronous call to its end.",
 			Buckets: []float64{.01, .05, .1, .5, 1, 5, 10, 30, 60, 300, 1800, 7200, 43200, 86400}}, []string{"function_name"}),
@@ -53,7 +58,7 @@ func newMetrics(q *Queue) *metrics {
 func (m *metrics) of(ref function.Ref) string {
 	name := ref.String()
 	if _, known := m.known.LoadOrStore(ref, true); !known {
-		for _, c := range []*prometheus.CounterVec{m.submitted, m.deliveries, m.refused} {
+		for _, c := range []*prometheus.CounterVec{m.submitted, m.deliveries, m.refused, m.retries} {
 			c.WithLabelValues(name)
 		}
 		for _, state := range []State{Succeeded, Failed, Dead} {
@@ -83,13 +88,15 @@ func (q *Queue) Metrics() []prometheus.Collector {
 }
 
 func (m *metrics) collectors() []prometheus.Collector {
-	return []prometheus.Collector{m.processed, m.submitted, m.dead, m.deliveries, m.refused, m.age}
+	return []prometheus.Collector{m.processed, m.submitted, m.dead, m.deliveries, m.refused, m.retries, m.age}
 }
 
 // Describe implements prometheus.Collector.
 func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
 	ch <- m.pending
 	ch <- m.inflight
+	ch <- m.retrying
+	ch <- m.slowed
 	for _, c := range m.collectors() {
 		c.Describe(ch)
 	}
@@ -121,6 +128,15 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 		}
 		ch <- prometheus.MustNewConstMetric(m.pending, prometheus.GaugeValue, float64(pending), ref.String())
 		ch <- prometheus.MustNewConstMetric(m.inflight, prometheus.GaugeValue, float64(inflight), ref.String())
+		retries := m.q.Retries(ref)
+		ch <- prometheus.MustNewConstMetric(m.retrying, prometheus.GaugeValue, float64(retries.Waiting), ref.String())
+		for _, cause := range []Trouble{Limit, Outage} {
+			slowed := 0.0
+			if retries.Slowed == cause {
+				slowed = 1
+			}
+			ch <- prometheus.MustNewConstMetric(m.slowed, prometheus.GaugeValue, slowed, ref.String(), string(cause))
+		}
 	}
 	for _, c := range m.collectors() {
 		c.Collect(ch)

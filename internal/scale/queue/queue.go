@@ -55,6 +55,8 @@ type Store interface {
 	// AckAll is like Ack for each of one or more deliveries, but cheaper. It need not repeat a failed request. After
 	// an error, some of the items may be removed.
 	AckAll(ctx context.Context, deliveries []Delivery) error
+	// Recall ends the delays of items of a lane, which must not be over yet. It may be lost.
+	Recall(lane Lane, receipts []Receipt) error
 	// Backlogs returns the number of items of all lanes that are not empty.
 	Backlogs(ctx context.Context) (map[Lane]Backlog, error)
 
@@ -142,6 +144,14 @@ type Delivery interface {
 	Retry(ctx context.Context, delay time.Duration) error
 	// Extend renews the lease.
 	Extend() error
+	// Receipt is for Store.Recall, after Retry.
+	Receipt() Receipt
+}
+
+// Receipt identifies a delivery without keeping the item's data in memory. Only the Store knows what Token means.
+type Receipt struct {
+	Seq   uint64
+	Token string
 }
 
 // Record is the encoded record of a call.

@@ -3,6 +3,7 @@ package queue
 import (
 	"encoding/json"
 	"fmt"
+	"time"
 )
 
 // recordVersion is the version of records and dead letters.
@@ -14,6 +15,9 @@ type record struct {
 	Call
 	// Refusals counts consecutive deliveries that no handler has started.
 	Refusals int `json:"refusals,omitempty"`
+	// OutageSince is the beginning of the Outage in which the last attempt has failed. It only saves attempts after a
+	// restart, so versions that do not know it may drop it.
+	OutageSince time.Time `json:"outageSince,omitzero"`
 	// Undecodable is set for a dead letter whose message could not be read when it was stored.
 	Undecodable bool `json:"undecodable,omitempty"`
 	// Became is the ID of the call that a callback to one of weir's own functions has become.

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
 )
 
 // Run processes calls until ctx ends. Then it interrupts running calls, and hands them back for
@@ -97,10 +99,12 @@ func (q *Queue) poll(ctx context.Context) {
 func (q *Queue) readBacklogs(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
+	jobs := q.jobsByLane()
 	all, err := q.cfg.Store.Backlogs(ctx)
 	if err != nil {
 		return err
 	}
+	q.updateOverview(all, jobs)
 	q.mu.Lock()
 	clear(q.ready)
 	for lane, b := range all {
@@ -121,9 +125,12 @@ func (q *Queue) readBacklogs(ctx context.Context) error {
 	return nil
 }
 
-// removeOldState removes information about empty lanes, and about calls that were canceled long ago. The
+// removeOldState removes information about empty lanes, deleted functions, and calls that were canceled long ago. The
 // caller holds mu.
 func (q *Queue) removeOldState(all map[Lane]Backlog) {
+	maps.DeleteFunc(q.pacers, func(ref function.Ref, _ *pacer) bool {
+		return q.workers[LaneOf(ref)] == nil && q.cfg.Fleet.Get(ref) == nil
+	})
 	maps.DeleteFunc(q.notifiedAt, func(_ Lane, at time.Time) bool { return time.Since(at) > notifyInterval })
 	maps.DeleteFunc(q.sweepAt, func(lane Lane, _ time.Time) bool { return all[lane].Items == 0 })
 	maps.DeleteFunc(q.cancelled, func(_ ID, at time.Time) bool { return time.Since(at) > cancelledKeep })
@@ -154,10 +161,11 @@ func (q *Queue) extend(ctx context.Context) {
 	}
 }
 
-// The first byte of a notification. The rest is a lane or an ID.
+// The first byte of a notification. Instances ignore the kinds that they do not know.
 const (
-	notifyBacklog = 'b' // a lane
-	notifyCancel  = 'c' // an ID
+	notifyBacklog  = 'b' // a lane
+	notifyCancel   = 'c' // an ID
+	notifyActivity = 'a' // a report, as JSON
 )
 
 // notifyInterval is the minimum time between two notifications about a lane.
@@ -188,6 +196,8 @@ func (q *Queue) notified(message string) {
 		if id, err := ParseID(about); err == nil {
 			q.cancelHere(id)
 		}
+	case notifyActivity:
+		q.overview.receive(about)
 	}
 }
 

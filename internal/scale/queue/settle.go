@@ -30,6 +30,10 @@ func (j *job) settle(r decision) (later time.Time) {
 		j.ack()
 	case handBack:
 		return j.retry(r.delay)
+	case hold:
+		if due := j.retry(r.delay); !due.IsZero() {
+			j.worker.pacer.hold(time.Now(), j.currentDelivery().Receipt(), due, r.stage)
+		}
 	case retryLater:
 		j.setRecord(r.rec)
 		if saved := j.persist("record", j.saveProgress); j.isAbandoned() {

@@ -25,6 +25,8 @@ func (q *Queue) Call(ctx context.Context, id ID) (Call, error) {
 	}
 	if ref, _ := function.ParseRef(rec.Function, ""); rec.State == Queued && q.cannotFetch(LaneOf(ref)) {
 		rec.Reason = reasonCannotFetch
+	} else if rec.State == Retrying && rec.Next.Before(time.Now()) {
+		rec.Reason = q.Retries(ref).explainHold(rec.Reason)
 	}
 	if rec.Callback != nil {
 		state, err := q.callbacks.state(ctx, id, withoutSecrets(rec.Callback.URL))

@@ -36,6 +36,9 @@ type worker struct {
 	q    *Queue
 	lane Lane
 	ref  function.Ref
+	// pacer is nil for callbacks. recallAt is when it must be asked again, or zero.
+	pacer    *pacer
+	recallAt time.Time
 	// newItems is signaled when the store may have more items, and changed for any other reason. Both are
 	// buffered.
 	newItems, changed chan struct{}
@@ -91,6 +94,9 @@ func (w *worker) run() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	draining := w.q.fetchCtx.Done()
+	if w.lane != Callbacks {
+		w.pacer = w.q.pacerOf(w.ref)
+	}
 	for {
 		now := time.Now()
 		e := w.q.cfg.Fleet.Get(w.ref)
@@ -105,6 +111,9 @@ func (w *worker) run() {
 			w.fetch(0, now)
 		} else if open && e != nil {
 			w.checkDelayed(now)
+			var receipts []Receipt
+			receipts, w.recallAt = w.pacer.recall(now, &e.Function().Spec.Retry)
+			w.recall(receipts)
 			w.fetch(w.startCalls(e, now), now)
 		} else {
 			for j := range w.running {
@@ -112,6 +121,9 @@ func (w *worker) run() {
 			}
 			w.handBack(w.held)
 			w.held, w.heldBytes, w.delayed = nil, 0, nil
+			if w.pacer != nil {
+				w.recall(w.pacer.recallAll(now))
+			}
 		}
 		if len(w.batch.jobs) > 0 && !w.batch.due.After(now) {
 			w.storeBatch()
@@ -159,7 +171,7 @@ func (w *worker) idle(open bool) bool {
 	if w.fetching || w.settling > 0 || len(w.running) > 0 || len(w.held) > 0 {
 		return false
 	}
-	return !open || !w.mayHaveMore && len(w.delayed) == 0
+	return !open || !w.mayHaveMore && len(w.delayed) == 0 && w.recallAt.IsZero()
 }
 
 // tryEnd ends the worker, unless there are new items.
@@ -185,6 +197,7 @@ func (w *worker) nextWait(now time.Time) time.Duration {
 	sooner(w.pausedUntil)
 	sooner(w.fetchAfter)
 	sooner(w.batch.due)
+	sooner(w.recallAt)
 	if len(w.delayed) > 0 {
 		if !w.delayed[0].After(now) {
 			return 0
@@ -203,6 +216,18 @@ func (w *worker) checkDelayed(now time.Time) {
 		heap.Pop(&w.delayed)
 		w.mayHaveMore = true
 	}
+}
+
+// recall makes the store deliver calls that the pacer has held. If that fails, they return after their delay.
+func (w *worker) recall(receipts []Receipt) {
+	if len(receipts) == 0 {
+		return
+	}
+	if err := w.q.cfg.Store.Recall(w.lane, receipts); err != nil {
+		w.q.cfg.Log.Debug("held retries were not recalled, and start later", "function", w.ref.String(), "error", err)
+	}
+	w.q.addReady(w.lane, len(receipts))
+	w.mayHaveMore = true
 }
 
 // startCalls gives calls to the gateway, and returns how many more it may get.
@@ -291,6 +316,9 @@ func (w *worker) jobReturned(j *job) {
 		w.pace.addCall(now)
 		w.readsRecords = j.readRecord
 		w.lastStart, w.refusedInRow = now, 0
+	case j.paced: // so that many are fetched at once, and first attempts do not wait behind them
+		w.pace.addCall(now)
+		w.readsRecords = true
 	case !j.refused || w.lastStart.After(j.launched):
 		// The call was not delivered, or only this call is refused: it was refused before, or others have
 		// started meanwhile. Such calls must not delay the others.
@@ -307,6 +335,9 @@ func (w *worker) jobReturned(j *job) {
 // outcomeStored is called when the outcome of a job is stored. later is the time of its next delivery.
 func (w *worker) outcomeStored(later time.Time) {
 	w.settling--
+	if !later.IsZero() && w.pacer != nil {
+		w.pacer.delayed(later)
+	}
 	if !later.IsZero() && len(w.delayed) < maxDelayed {
 		heap.Push(&w.delayed, later)
 	}

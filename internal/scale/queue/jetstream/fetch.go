@@ -368,6 +368,20 @@ func (d *delivery) Retry(ctx context.Context, delay time.Duration) error {
 	return wrapError(fmt.Sprintf("delay item %d", d.item.Seq), err)
 }
 
+func (d *delivery) Receipt() queue.Receipt { return queue.Receipt{Seq: d.item.Seq, Token: d.msg.Reply} }
+
+// Recall implements queue.Store. The server accepts a second NAK for a delivery, and the last one counts.
+func (s *Store) Recall(lane queue.Lane, receipts []queue.Receipt) error {
+	leases, now := &s.lanes.get(lane).leases, time.Now()
+	for _, r := range receipts {
+		if err := s.conn.Publish(r.Token, []byte("-NAK")); err != nil {
+			return wrapError(fmt.Sprintf("recall item %d", r.Seq), err)
+		}
+		leases.extend(r.Seq, now)
+	}
+	return nil
+}
+
 // Extend implements queue.Delivery.
 func (d *delivery) Extend() error {
 	d.leases.extend(d.item.Seq, time.Now().Add(d.store.cfg.Lease))

@@ -34,6 +34,7 @@ func TestStore(t *testing.T, open func(t *testing.T, lease time.Duration) queue.
 		{"AckAll", ackAll, short},
 		{"Retry", retry, short},
 		{"RetryWithoutDelay", retryWithoutDelay, long},
+		{"Recall", recall, long},
 		{"Lease", lease, short},
 		{"Extend", extend, short},
 		{"RemovedIsNotDelivered", removedIsNotDelivered, short},

@@ -66,6 +66,20 @@ func ack(c *storeTest) {
 	c.wantNothing("after Ack", laneA, c.Lease()+500*time.Millisecond)
 }
 
+func recall(c *storeTest) {
+	c.put(laneA, "stays")
+	seq := c.put(laneA, "returns")
+	all := c.fetch(laneA, 2)
+	for _, d := range all {
+		c.noError("Retry", d.Retry(c.ctx, time.Hour))
+	}
+	c.noError("Recall", c.Recall(laneA, []queue.Receipt{all[1].Receipt()}))
+	if d := c.fetch(laneA, 1)[0]; d.Item().Seq != seq || d.Times() < 2 {
+		c.Errorf("got item %d in its delivery %d, want item %d again", d.Item().Seq, d.Times(), seq)
+	}
+	c.wantNothing("after Recall", laneA, 200*time.Millisecond)
+}
+
 func ackAll(c *storeTest) {
 	for range 4 {
 		c.put(laneA, "x")

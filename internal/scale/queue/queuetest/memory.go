@@ -252,6 +252,21 @@ func (d *delivery) Retry(ctx context.Context, delay time.Duration) error {
 	})
 }
 
+func (d *delivery) Receipt() queue.Receipt { return queue.Receipt{Seq: d.item.Seq} }
+
+// Recall implements queue.Store. Like NATS, it also ends the lease of a later delivery.
+func (s *Store) Recall(lane queue.Lane, receipts []queue.Receipt) error {
+	return s.m.call(context.Background(), "Recall", lane, func() error {
+		for _, r := range receipts {
+			if it := s.m.items[r.Seq]; it != nil {
+				it.until = s.m.now()
+			}
+		}
+		s.m.lane(lane).notify()
+		return nil
+	})
+}
+
 func (d *delivery) Extend() error {
 	return d.m.call(context.Background(), "Extend", d.item.Lane, func() error {
 		if it := d.current(); it != nil {

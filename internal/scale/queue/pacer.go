@@ -1,0 +1,290 @@
+package queue
+
+import (
+	"log/slog"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+const (
+	// probeInterval is the time between two retries in an Outage, unless few calls are held.
+	probeInterval = time.Second
+	// lateCost is how many starts a call beyond the early stage counts for under a Limit. It exceeds retriesPerSuccess, so
+	// that these calls stay below the limit.
+	lateCost = 1.5
+	// burstTime is for how long unused starts are saved up.
+	burstTime = 250 * time.Millisecond
+	// Held calls are recalled every minRecallInterval to maxRecallInterval, depending on the rate.
+	minRecallInterval = 20 * time.Millisecond
+	maxRecallInterval = 100 * time.Millisecond
+	// recallMargin keeps a call from being recalled when the store may already have delivered it again.
+	recallMargin = time.Second
+	// The log reports Trouble when calls have been held for logAfter, and at most once in logInterval.
+	logAfter    = time.Second
+	logInterval = time.Minute
+	// rateMemory is the time constant of the rate that users see.
+	rateMemory = 5 * time.Second
+)
+
+// stage says how many of its attempts a call has used. Calls of an earlier stage go first.
+type stage int
+
+const (
+	earlyStage stage = iota // up to half
+	lateStage
+	lastStage // all but one, which is not risked in an Outage
+	stages
+)
+
+func stageOf(attempts int, rules *function.Retry) stage {
+	switch {
+	case attempts <= rules.Attempts/2:
+		return earlyStage
+	case attempts < rules.Attempts-1:
+		return lateStage
+	}
+	return lastStage
+}
+
+// pacer slows down the retries of one function while it has Trouble. Under a Limit, they start a little faster than
+// calls succeed. In an Outage, single ones find out when it has ended. It never delays a first attempt.
+//
+// The other retries are held: they go back to the store with a long delay, which is no attempt, and are recalled when
+// it is their turn. So they cost nothing while they wait, and return by themselves if this instance dies.
+type pacer struct {
+	log *slog.Logger
+
+	mu       sync.Mutex
+	outcomes outcomes
+	// held has the held calls by stage. The newest is recalled first, so in an Outage one call makes several
+	// attempts: the function may only let its callers poll.
+	held      [stages][]heldCall
+	heldSince time.Time // zero while none is held
+	// starts limits the retries that start, and recalls those that are recalled. Not every retry was recalled, and
+	// another instance may get one that was.
+	starts, recalls allowance
+	// released is the size of the last batch that was recalled at releasedAt, without Trouble.
+	released   int
+	releasedAt time.Time
+
+	started   float64 // retries, as they had faded at startedAt
+	startedAt time.Time
+	lastDue   time.Time // of the calls that this instance has delayed
+	logged    Trouble
+	loggedAt  time.Time
+}
+
+// heldCall is a call that the store delivers again at due, unless it is recalled.
+type heldCall struct {
+	receipt Receipt
+	due     int64 // in Unix seconds, which saves memory
+}
+
+// allowance is a token bucket whose rate may change at any time.
+type allowance struct {
+	tokens  float64
+	updated time.Time
+}
+
+func (a *allowance) take(now time.Time, perSecond, cost float64) bool {
+	a.tokens = min(a.tokens+perSecond*now.Sub(a.updated).Seconds(), max(lateCost, perSecond*burstTime.Seconds()))
+	a.updated = now
+	if a.tokens < cost {
+		return false
+	}
+	a.tokens -= cost
+	return true
+}
+
+// count adds the result of an attempt of a call that has had earlier ones. It returns the beginning of an Outage, or zero.
+func (p *pacer) count(now time.Time, rules *function.Retry, earlier int, a *Answer, took time.Duration) (outageSince time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if isRetried(rules, a) {
+		p.outcomes.failed(now, rules, earlier, a.Status, took)
+	} else if a.Status/100 == 2 {
+		p.outcomes.succeeded(now, rules, earlier, took)
+	}
+	return p.outcomes.outageSince
+}
+
+func (p *pacer) learnOutage(since time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.outcomes.learnOutage(since)
+}
+
+// rate returns how many retries may start in a second. In a long Outage, few calls must make their attempts last.
+func (p *pacer) rate(now time.Time, trouble Trouble) float64 {
+	if trouble == Limit {
+		return p.outcomes.limitedRate()
+	}
+	age := now.Sub(p.outcomes.outageSince)
+	return 1 / max(probeInterval, age/time.Duration(1+len(p.held[p.nextStage()]))).Seconds()
+}
+
+// allows takes the start of one call from a, if it is that call's turn.
+func (p *pacer) allows(a *allowance, now time.Time, trouble Trouble, s stage) bool {
+	cost := 1.0
+	if trouble == Limit && s != earlyStage {
+		cost = lateCost
+	}
+	return s <= p.nextStage() && (trouble == Limit || s != lastStage) && a.take(now, p.rate(now, trouble), cost)
+}
+
+// nextStage returns the earliest stage that has held calls, or lastStage.
+func (p *pacer) nextStage() (s stage) {
+	for s < lastStage && len(p.held[s]) == 0 {
+		s++
+	}
+	return s
+}
+
+// admit returns 0 if the retry of a call that has had some attempts may start. Otherwise it returns the delay with
+// which the call is held. That grows with the Trouble's age, and ends in time for an attempt before the call's expiry.
+func (p *pacer) admit(now time.Time, rules *function.Retry, attempts int, expiry time.Time) (delay time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if trouble := p.outcomes.trouble(now, rules); trouble != noTrouble && !p.allows(&p.starts, now, trouble, stageOf(attempts, rules)) {
+		delay = rules.MaxWait
+		if !p.heldSince.IsZero() {
+			delay = max(delay, min(now.Sub(p.heldSince), patience(rules)/2))
+		}
+		delay = min(delay+2*recallMargin, expiry.Sub(now)-max(rules.MinWait, recallMargin))
+	}
+	if delay > 0 {
+		return delay
+	}
+	p.started, p.startedAt = p.started*fade(now.Sub(p.startedAt), rateMemory)+1, now
+	return 0
+}
+
+// delayed notes that the store delivers a call again at due.
+func (p *pacer) delayed(due time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if due.After(p.lastDue) {
+		p.lastDue = due
+	}
+}
+
+// hold adds a call that the store has taken back until due.
+func (p *pacer) hold(now time.Time, receipt Receipt, due time.Time, s stage) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.heldSince.IsZero() {
+		p.heldSince = now
+	}
+	p.held[s] = append(p.held[s], heldCall{receipt, due.Unix()})
+}
+
+// recall returns the held calls whose turn it is, and when to ask again, which is zero if there is nothing to wait for.
+func (p *pacer) recall(now time.Time, rules *function.Retry) (receipts []Receipt, again time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.heldSince.IsZero() && p.logged == noTrouble {
+		return nil, time.Time{}
+	}
+	for s := range stages {
+		p.held[s] = withoutDue(p.held[s], now)
+	}
+	trouble, interval := p.outcomes.trouble(now, rules), maxRecallInterval
+	if trouble != noTrouble {
+		p.released = 0
+		for p.heldCount() > 0 && p.allows(&p.recalls, now, trouble, p.nextStage()) {
+			receipts = p.appendNewest(receipts, now)
+		}
+		interval = min(max(time.Duration(float64(time.Second)/p.rate(now, trouble)), minRecallInterval), interval)
+	} else if now.Sub(p.releasedAt) >= interval {
+		// The batches double, so that few calls lose an attempt if the Trouble is not over.
+		p.released, p.releasedAt = min(max(1, 2*p.released), p.heldCount()), now
+		for range p.released {
+			receipts = p.appendNewest(receipts, now)
+		}
+	}
+	p.logChange(now, rules, trouble)
+	if p.heldCount() == 0 {
+		p.held, p.heldSince = [stages][]heldCall{}, time.Time{}
+	}
+	return receipts, now.Add(interval)
+}
+
+// recallAll returns all held calls, for another instance or the next start.
+func (p *pacer) recallAll(now time.Time) (receipts []Receipt) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for p.heldCount() > 0 {
+		receipts = p.appendNewest(receipts, now)
+	}
+	p.held, p.heldSince = [stages][]heldCall{}, time.Time{}
+	return receipts
+}
+
+func (p *pacer) heldCount() int {
+	return len(p.held[earlyStage]) + len(p.held[lateStage]) + len(p.held[lastStage])
+}
+
+// appendNewest takes the next held call. There must be one.
+func (p *pacer) appendNewest(receipts []Receipt, now time.Time) []Receipt {
+	from := &p.held[p.nextStage()]
+	last := len(*from) - 1
+	c := (*from)[last]
+	*from = slices.Delete(*from, last, last+1)
+	if c.isDue(now) {
+		return receipts
+	}
+	return append(receipts, c.receipt)
+}
+
+func (c heldCall) isDue(now time.Time) bool { return c.due <= now.Add(recallMargin).Unix() }
+
+// withoutDue drops the oldest calls if they return by themselves.
+func withoutDue(calls []heldCall, now time.Time) []heldCall {
+	for len(calls) > 0 && calls[0].isDue(now) {
+		calls[0], calls = heldCall{}, calls[1:]
+	}
+	return calls
+}
+
+// logChange reports the beginning and the end of Trouble that holds calls.
+func (p *pacer) logChange(now time.Time, rules *function.Retry, trouble Trouble) {
+	o := &p.outcomes
+	if trouble == noTrouble && p.logged != noTrouble && p.heldCount() == 0 {
+		p.logged = noTrouble
+		if o.outageSince.IsZero() {
+			p.log.Info("retries of asynchronous calls run at full speed again")
+		} else {
+			p.log.Warn("asynchronous calls still fail, so their retries run at full speed again, and they will become dead letters. Repair the function, and then use weir calls retry",
+				"last_status", o.lastStatus, "waited", now.Sub(o.outageSince).Round(time.Second))
+		}
+	}
+	if trouble == noTrouble || trouble == p.logged || p.heldCount() == 0 || now.Sub(p.heldSince) < logAfter || now.Sub(p.loggedAt) < logInterval {
+		return
+	}
+	p.logged, p.loggedAt = trouble, now
+	if trouble == Limit {
+		p.log.Warn("many asynchronous calls fail, so their retries are slowed down; waiting uses no attempt. If something behind the function has a limit, set weir/async-concurrency",
+			"last_status", o.lastStatus, "retries_per_second", math.Round(10*o.limitedRate())/10)
+	} else {
+		p.log.Warn("all asynchronous calls fail, so their retries are slowed down until one succeeds; waiting uses no attempt. To wait for longer, raise weir/retry-max-wait",
+			"last_status", o.lastStatus, "longest_wait", patience(rules))
+	}
+}
+
+// describe fills in what the pacer knows.
+func (p *pacer) describe(now time.Time, rules *function.Retry, a *activity) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	a.Held, a.Delays = p.heldCount(), p.heldCount() > 0 || p.lastDue.After(now)
+	a.PerSecond = p.started * fade(now.Sub(p.startedAt), rateMemory) / rateMemory.Seconds()
+	if trouble := p.outcomes.trouble(now, rules); a.Held > 0 && trouble != noTrouble {
+		a.Slowed, a.LastStatus = trouble, p.outcomes.lastStatus
+		if trouble == Outage {
+			a.Until = p.outcomes.outageSince.Add(patience(rules))
+		}
+	}
+}

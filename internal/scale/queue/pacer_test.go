@@ -1,0 +1,276 @@
+package queue_test
+
+import (
+	"cmp"
+	"hash/fnv"
+	"log/slog"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/test/support/programtest"
+)
+
+// These tests send datasets through the queue with the default waits, on a virtual clock.
+
+// attempt is what a backend knows about a request.
+type attempt struct {
+	record, earlier int
+	age             time.Duration // of the dataset
+}
+
+// chance returns a number in [0,1) that is the same in each run.
+func (a attempt) chance() float64 {
+	h := fnv.New64a()
+	h.Write([]byte(strconv.Itoa(a.record*7919+a.earlier*104729) + " is hashed"))
+	return float64(h.Sum64()%1000) / 1000
+}
+
+// A backend reports whether it accepts an attempt, which then takes up to callTime. Otherwise the attempt fails at once.
+type backend func(a attempt) (accepted bool)
+
+const callTime = 500 * time.Millisecond
+
+func downBetween(from, to time.Duration) backend {
+	return func(a attempt) bool { return a.age < from || a.age >= to }
+}
+
+// pool accepts size attempts at once, until the dataset has that age.
+func pool(size int, until time.Duration) backend {
+	free := make([]time.Duration, size)
+	return func(a attempt) bool {
+		for i := range free {
+			if free[i] <= a.age {
+				free[i] = a.age + callTime
+				return true
+			}
+		}
+		return a.age >= until
+	}
+}
+
+// quota accepts n attempts in each period.
+func quota(n int, period time.Duration) backend {
+	used := map[time.Duration]int{}
+	return func(a attempt) bool {
+		used[a.age/period]++
+		return used[a.age/period] <= n
+	}
+}
+
+func both(a, b backend) backend { return func(at attempt) bool { return a(at) && b(at) } }
+
+type dataset struct {
+	records, slots int
+	interval       time.Duration // between two records
+	attempts       int           // weir/retry-attempts, by default 10
+	instances      int
+	backend        backend
+	// These are the bounds: for the time of the last success, the time until all calls have ended, the dead letters, and
+	// the attempts for each record.
+	goodWithin, allWithin time.Duration
+	dead                  int
+	perRecord             float64
+}
+
+// datasetRun is a dataset on its way.
+type datasetRun struct {
+	dataset
+	env   *testEnv
+	weirs []*instance
+	log   programtest.Log
+	ids   []queue.ID
+	began time.Time
+	loads atomic.Int64
+
+	mu             sync.Mutex
+	good, attempts int
+	lastGood       time.Duration
+}
+
+func (d dataset) start(env *testEnv) *datasetRun {
+	r := &datasetRun{dataset: d, env: env, began: time.Now()}
+	env.instances = max(1, d.instances)
+	env.failBefore = func(method string, _ queue.Lane) error {
+		if method == "Load" {
+			r.loads.Add(1)
+		}
+		return nil
+	}
+	env.putFunction(fn, cmp.Or(d.slots, 8), func(s *function.Spec) {
+		s.Retry = function.Retry{Attempts: cmp.Or(d.attempts, 10), Codes: []int{503}, MinWait: 10 * time.Second, MaxWait: 2 * time.Minute, Jitter: function.FullJitter}
+	}).respond = r.respond
+	for rank := range env.instances {
+		r.weirs = append(r.weirs, r.startWeir(rank))
+	}
+	for i := range d.records {
+		r.ids = append(r.ids, r.weirs[0].submit(fn, func(m *queue.Message) { m.Path = "/" + strconv.Itoa(i) }))
+		time.Sleep(d.interval)
+	}
+	return r
+}
+
+func (r *datasetRun) startWeir(rank int) *instance {
+	return r.env.start(rank, func(c *queue.Config) { c.Log = slog.New(slog.NewTextHandler(&r.log, nil)) })
+}
+
+func (r *datasetRun) respond(req *http.Request) queue.Answer {
+	record, _ := strconv.Atoi(req.RequestURI[1:])
+	earlier, _ := strconv.Atoi(req.Header.Get("X-Retry"))
+	r.mu.Lock()
+	r.attempts++
+	accepted := r.backend(attempt{record, earlier, time.Since(r.began)})
+	r.mu.Unlock()
+	if !accepted {
+		time.Sleep(2 * time.Millisecond)
+		return queue.Answer{Status: 503}
+	}
+	time.Sleep(callTime - time.Duration(record%8)*30*time.Millisecond) // so that some end after many failures
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.good, r.lastGood = r.good+1, time.Since(r.began)
+	return queue.Answer{Status: 200}
+}
+
+func (r *datasetRun) sleepUntil(age time.Duration) { time.Sleep(age - time.Since(r.began)) }
+
+// finish waits for the end of all calls, and checks the bounds.
+func (r *datasetRun) finish() {
+	t := r.env.t
+	t.Helper()
+	for r.env.memory.Items() > 0 && time.Since(r.began) < 2*time.Hour {
+		time.Sleep(time.Second)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	all, dead, perRecord := time.Since(r.began), r.records-r.good, float64(r.attempts)/float64(r.records)
+	report := t.Logf
+	if r.lastGood > r.goodWithin || all > cmp.Or(r.allWithin, r.goodWithin+2*time.Second) || dead > r.dead || perRecord > cmp.Or(r.perRecord, 10) {
+		report = t.Errorf
+	}
+	report("last success after %v, end after %v, %d dead, %.2f attempts for each", r.lastGood.Round(time.Second), all.Round(time.Second), dead, perRecord)
+}
+
+func runDatasets(t *testing.T, all map[string]dataset) {
+	for name, d := range all {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			runTest(t, queuetest.Config{}, func(env *testEnv) { d.start(env).finish() })
+		})
+	}
+}
+
+const (
+	second  = time.Second
+	minute  = time.Minute
+	forever = 1000 * time.Hour
+)
+
+func TestLimitsAndOutagesCostNoRecords(t *testing.T) {
+	programtest.SkipIfShort(t)
+	runDatasets(t, map[string]dataset{
+		"pool":                   {records: 2000, slots: 40, backend: pool(5, forever), goodWithin: 7 * minute, perRecord: 3},
+		"pool, two instances":    {records: 2000, slots: 40, instances: 2, backend: pool(5, forever), goodWithin: 7 * minute, perRecord: 3.5},
+		"pool of one":            {records: 600, slots: 40, backend: pool(1, forever), goodWithin: 12 * minute, perRecord: 3.5},
+		"pool that is lifted":    {records: 2000, slots: 40, backend: pool(2, minute), goodWithin: 3 * minute, perRecord: 3},
+		"quota per second":       {records: 2000, slots: 40, backend: quota(10, second), goodWithin: 7 * minute, perRecord: 3},
+		"large quota per second": {records: 3000, slots: 200, backend: quota(100, second), goodWithin: 3 * minute, perRecord: 3},
+		"quota per minute":       {records: 600, slots: 40, backend: quota(60, minute), goodWithin: 14 * minute, perRecord: 4.5},
+		"outage":                 {records: 600, backend: downBetween(3*second, 10*minute), goodWithin: 12 * minute, perRecord: 3.5},
+		"outage, two instances":  {records: 600, instances: 2, backend: downBetween(3*second, 10*minute), goodWithin: 12 * minute, perRecord: 4},
+		"outage of 19 minutes":   {records: 300, backend: downBetween(3*second, 19*minute), goodWithin: 21 * minute},
+		"outage, few records":    {records: 50, backend: downBetween(second, 15*minute), goodWithin: 21 * minute},
+		"outage, three attempts": {records: 600, attempts: 3, backend: downBetween(3*second, 5*minute), goodWithin: 8 * minute, dead: 5}, // two random waits may end within a second
+		"outage in a stream":     {records: 600, interval: second, backend: downBetween(30*second, 15*minute), goodWithin: 17 * minute, perRecord: 4},
+		"outage of a pool":       {records: 1000, slots: 40, backend: both(downBetween(30*second, 10*minute), pool(5, forever)), goodWithin: 16 * minute, perRecord: 4},
+		"two outages":            {records: 1000, backend: both(downBetween(3*second, 5*minute), downBetween(320*second, 15*minute)), goodWithin: 17 * minute},
+	})
+}
+
+// The bounds are those of retries without a pacer, and of the longest backoff, which adds up to 750 s.
+func TestFailuresOfTheCallsThemselvesAreNotSlowed(t *testing.T) {
+	programtest.SkipIfShort(t)
+	const backoff = 13 * minute
+	polls := func(n int) backend { return func(a attempt) bool { return a.earlier >= n || a.record%10 == 9 } }
+	runDatasets(t, map[string]dataset{
+		"never worked":      {records: 300, backend: func(attempt) bool { return false }, dead: 300, allWithin: backoff},
+		"bad records":       {records: 600, backend: func(a attempt) bool { return a.record%5 != 3 }, dead: 120, goodWithin: 35 * second, allWithin: backoff},
+		"half are bad":      {records: 600, backend: func(a attempt) bool { return a.record%2 == 0 }, dead: 300, goodWithin: 25 * second, allWithin: backoff},
+		"a run of them":     {records: 600, backend: func(a attempt) bool { return a.record < 40 || a.record >= 440 }, dead: 400, goodWithin: 20 * second, allWithin: backoff},
+		"bad and flaky":     {records: 600, backend: func(a attempt) bool { return a.record%5 != 3 && a.chance() > .03 }, dead: 120, goodWithin: 90 * second, allWithin: backoff},
+		"flaky":             {records: 1000, backend: func(a attempt) bool { return a.chance() > .3 }, goodWithin: 6 * minute},
+		"half are flaky":    {records: 1000, backend: func(a attempt) bool { return a.chance() > .5 }, dead: 3, goodWithin: backoff},
+		"two polls":         {records: 600, backend: polls(2), goodWithin: 65 * second},
+		"five polls":        {records: 600, backend: polls(5), goodWithin: 5 * minute},
+		"polls until ready": {records: 600, backend: func(a attempt) bool { return a.age > time.Duration(a.record%60)*second }, goodWithin: 4 * minute},
+		"a short outage":    {records: 600, backend: downBetween(3*second, 6*second), goodWithin: 75 * second},
+		// Only this one waits for the patience.
+		"breaks for good": {records: 300, backend: downBetween(3*second, forever), dead: 300, goodWithin: 4 * second, allWithin: 20*minute + backoff},
+	})
+}
+
+func TestOutageOutlastsARestart(t *testing.T) {
+	for name, stop := range map[string]func(*instance){"stop": (*instance).stop, "kill": (*instance).kill} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			runTest(t, queuetest.Config{}, func(env *testEnv) {
+				r := dataset{records: 200, backend: downBetween(3*second, 18*minute), goodWithin: 20 * minute}.start(env)
+				r.sleepUntil(2 * minute)
+				stop(r.weirs[0])
+				r.startWeir(0)
+				r.finish()
+			})
+		})
+	}
+}
+
+func TestHeldRetriesCostLittleAndAreVisible(t *testing.T) {
+	runTest(t, queuetest.Config{}, func(env *testEnv) {
+		const end = 15 * minute
+		r := dataset{records: 1000, instances: 2, backend: downBetween(3*second, end), goodWithin: end + 3*minute}.start(env)
+		r.sleepUntil(end - minute)
+		for _, weir := range r.weirs {
+			got := weir.Retries(fn)
+			if got.Slowed != queue.Outage || got.LastStatus != 503 || got.Waiting < 920 || got.Waiting > 960 || got.PerSecond <= 0 || got.PerSecond > 2.5 || got.Until.IsZero() {
+				t.Errorf("got %+v", got)
+			}
+		}
+		if call := r.weirs[1].getCall(r.ids[500]); call.State != queue.Retrying || !strings.Contains(call.Reason, "answered 503; it waits until another call succeeds") {
+			t.Errorf("a held call is %s: %s", call.State, call.Reason)
+		}
+		if n := r.loads.Load(); n > 9*1000 {
+			t.Errorf("%d records were read, more than for all attempts", n)
+		}
+
+		first := r.weirs[0].submit(fn, func(m *queue.Message) { m.Path = "/0" })
+		time.Sleep(100 * time.Millisecond)
+		r.weirs[0].checkCall(first, queue.Retrying, 1, "the function answered 503")
+		if _, err := r.weirs[0].Cancel(env.t.Context(), first); err != nil {
+			t.Error(err)
+		}
+
+		r.sleepUntil(end + 6*second)
+		before := len(env.runs(fn))
+		time.Sleep(5 * second)
+		if n := len(env.runs(fn)) - before; n < 75 {
+			t.Errorf("%d calls started in 5 s after the recovery, and 80 fit", n)
+		}
+		r.finish()
+		for _, line := range []string{`all asynchronous calls fail`, `last_status=503 longest_wait=20m0s`, "run at full speed again"} {
+			if !strings.Contains(r.log.String(), line) {
+				t.Errorf("the log lacks %q:\n%s", line, r.log.String())
+			}
+		}
+		time.Sleep(2 * second)
+		if got := r.weirs[0].Retries(fn); got != (queue.Retries{}) {
+			t.Errorf("at the end: %+v", got)
+		}
+	})
+}

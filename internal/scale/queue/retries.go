@@ -1,0 +1,137 @@
+package queue
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"math"
+	"sync"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// Retries describes the calls of a function that wait for a retry, in all instances. It is up to two seconds old.
+type Retries struct {
+	// Waiting counts the calls that wait for the time of their next delivery, or are held.
+	Waiting int `json:"waiting"`
+	// PerSecond is how many retries have started in a second, on average over the last few.
+	PerSecond float64 `json:"perSecond"`
+	// Slowed says why retries are held, if any are. LastStatus is then that of the last failure.
+	Slowed     Trouble `json:"slowed,omitempty"`
+	LastStatus int     `json:"lastStatus,omitempty"`
+	// Until is when weir stops waiting for the end of an Outage.
+	Until time.Time `json:"until,omitzero"`
+}
+
+// activity is what one instance does with the calls of a lane. Retries.Waiting is not set.
+type activity struct {
+	Retries
+	// Jobs are the calls that it has fetched and not returned. Held are those of its pacer.
+	Jobs int `json:"jobs,omitempty"`
+	Held int `json:"held,omitempty"`
+	// Delays is true if a call that it has delayed is not due yet.
+	Delays bool `json:"delays,omitempty"`
+}
+
+// report is the notification in which an instance tells the others its activity.
+type report struct {
+	Instance uint64            `json:"instance"`
+	Lanes    map[Lane]activity `json:"lanes"`
+	received time.Time
+}
+
+// reportKeep is how long the report of an instance counts.
+const reportKeep = 3 * pollInterval
+
+// overview adds up the activity of all instances. The store knows only how many calls are running or delayed.
+type overview struct {
+	instance uint64 // random
+
+	mu      sync.Mutex
+	others  map[uint64]report
+	retries map[Lane]Retries
+}
+
+// receive takes the report of any instance.
+func (o *overview) receive(text string) {
+	r := report{received: time.Now()}
+	if json.Unmarshal([]byte(text), &r) != nil || r.Instance == o.instance {
+		return
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.others[r.Instance] = r
+}
+
+// update calculates the Retries of all lanes.
+func (o *overview) update(backlogs map[Lane]Backlog, own map[Lane]activity) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	maps.DeleteFunc(o.others, func(_ uint64, r report) bool { return time.Since(r.received) > reportKeep })
+	clear(o.retries)
+	for lane, b := range backlogs {
+		sum := own[lane]
+		for _, r := range o.others {
+			a := r.Lanes[lane]
+			sum.Jobs, sum.Held, sum.PerSecond, sum.Delays = sum.Jobs+a.Jobs, sum.Held+a.Held, sum.PerSecond+a.PerSecond, sum.Delays || a.Delays
+			if sum.Slowed == noTrouble {
+				sum.Slowed, sum.LastStatus, sum.Until = a.Slowed, a.LastStatus, a.Until
+			}
+		}
+		// The numbers are of different moments, so while calls run, a difference alone is no sign of a delayed one.
+		if sum.Delays || sum.Jobs == 0 {
+			sum.Waiting = max(min(sum.Held, b.Items), b.Delivered-sum.Jobs)
+		}
+		sum.PerSecond = math.Round(100*sum.PerSecond) / 100
+		o.retries[lane] = sum.Retries
+	}
+}
+
+// Retries describes the calls of a function that wait for a retry.
+func (q *Queue) Retries(ref function.Ref) Retries {
+	q.overview.mu.Lock()
+	defer q.overview.mu.Unlock()
+	return q.overview.retries[LaneOf(ref)]
+}
+
+// jobsByLane counts the jobs of this instance.
+func (q *Queue) jobsByLane() map[Lane]int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	counts := map[Lane]int{}
+	for _, j := range q.jobs {
+		counts[j.lane]++
+	}
+	return counts
+}
+
+// updateOverview takes the backlogs, and the result of jobsByLane from before they were read.
+func (q *Queue) updateOverview(backlogs map[Lane]Backlog, jobsBefore map[Lane]int) {
+	own, jobs := map[Lane]activity{}, q.jobsByLane()
+	for lane := range backlogs {
+		ref, _ := refOf(lane)
+		if e := q.cfg.Fleet.Get(ref); e != nil {
+			a := activity{Jobs: max(jobsBefore[lane], jobs[lane])}
+			q.pacerOf(ref).describe(time.Now(), &e.Function().Spec.Retry, &a)
+			own[lane] = a
+		}
+	}
+	q.overview.update(backlogs, own)
+	if _, instances := q.share(); instances > 1 && len(own) > 0 {
+		if text, err := json.Marshal(report{Instance: q.overview.instance, Lanes: own}); err == nil {
+			_ = q.cfg.Store.Notify(append([]byte{notifyActivity}, text...)) // the next one follows soon
+		}
+	}
+}
+
+// explainHold adds to the reason of a call whose retry is overdue. The result is only shown, and never stored.
+func (r Retries) explainHold(reason string) string {
+	switch r.Slowed {
+	case Limit:
+		return fmt.Sprintf("%s; it waits for its turn, because many calls fail and retries are slowed to %g a second", reason, r.PerSecond)
+	case Outage:
+		return fmt.Sprintf("%s; it waits until another call succeeds, but not beyond %s", reason, r.Until.UTC().Format(time.RFC3339))
+	}
+	return reason
+}

@@ -1,0 +1,202 @@
+package queue
+
+import (
+	"math"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// Trouble is a cause of failures that is not the fault of the calls, so that retries at full speed would only use up
+// their attempts.
+type Trouble string
+
+const (
+	noTrouble Trouble = ""
+	// Limit: calls succeed, but many fail, and a retry has the same chance as a first attempt.
+	Limit Trouble = "limit"
+	// Outage: no call succeeds any more, not even in the attempt in which calls usually do.
+	Outage Trouble = "outage"
+)
+
+const (
+	// retriesPerSuccess is how much faster than calls succeed their retries start under a Limit. The excess finds out
+	// whether the function can take more.
+	retriesPerSuccess = 1.25
+	// evidence is how many attempts in a row must fail for an Outage, and must succeed for the end of a Limit.
+	evidence = 8
+	// manyFail is the share of failures from which there may be a Limit. Shares that differ by less than alike are the same.
+	manyFail = 1.0 / 8
+	alike    = 1.0 / 4
+	// An attempt is expected to succeed if its number has had usualShare of about the last remembered successes.
+	usualShare = 1.0 / 4
+	remembered = 32
+	// maxPatience is the longest Outage, in multiples of weir/retry-max-wait.
+	maxPatience = 10
+	// memorySpans is the time constant of the shares of failures, in spans.
+	memorySpans = 8
+)
+
+// outcomes finds Trouble in the results of a function's attempts. It compares attempts with the same number, because
+// an outage or a limit hits all numbers alike. A bad record fails every retry while other first attempts succeed, and
+// a function that lets its callers poll fails every first attempt while later ones succeed: neither is Trouble.
+//
+// It has no clock of its own, and is not safe for concurrent use.
+type outcomes struct {
+	// attempts are the first attempts, the second ones, and so on. The last element has the rest.
+	attempts [16]attemptTally
+	// callTime is the average duration of a successful call.
+	callTime    time.Duration
+	lastSuccess time.Time
+	goodStart   time.Time // the latest start of an attempt that has succeeded
+	lastStatus  int       // of a failure
+	successes   float64   // the sum of those in attempts
+	throughput  peakRate
+	// goodRetries have succeeded in a row since lastBadRetry.
+	goodRetries  int
+	lastBadRetry time.Time
+	// badStarts are the starts of the last failures that were not expected, oldest first. outageSince is since when all
+	// are later than goodStart, or zero. Starts count, because a slow success often ends after many quick failures.
+	badStarts   [evidence]time.Time
+	outageSince time.Time
+}
+
+// attemptTally describes the recent attempts with one number.
+type attemptTally struct {
+	failed, all float64 // as they had faded at updated
+	updated     time.Time
+	lastSuccess time.Time
+	successes   float64 // among about the last remembered ones of the function
+}
+
+func (t *attemptTally) add(now time.Time, memory time.Duration, failed float64) {
+	kept := fade(now.Sub(t.updated), memory)
+	t.failed, t.all, t.updated = t.failed*kept+failed, t.all*kept+1, now
+}
+
+// failing returns the share of failures, or 1 if there was no attempt.
+func (t *attemptTally) failing() float64 {
+	if t.all == 0 {
+		return 1
+	}
+	return t.failed / t.all
+}
+
+// fade returns the weight of an event of this age.
+func fade(age, memory time.Duration) float64 { return math.Exp(-age.Seconds() / memory.Seconds()) }
+
+// span is a time in which a function that works has a success.
+func (o *outcomes) span() time.Duration { return max(time.Second, 2*o.callTime) }
+
+// window is how long a successful retry and the highest throughput are remembered.
+func (o *outcomes) window(rules *function.Retry) time.Duration {
+	return max(rules.MaxWait, memorySpans*o.span())
+}
+
+func (o *outcomes) tally(earlier int) *attemptTally {
+	return &o.attempts[min(earlier, len(o.attempts)-1)]
+}
+
+// succeeded counts the success of a call that has had earlier attempts.
+func (o *outcomes) succeeded(now time.Time, rules *function.Retry, earlier int, took time.Duration) {
+	if o.callTime == 0 {
+		o.callTime = took
+	}
+	o.callTime += (took - o.callTime) / 8
+	t := o.tally(earlier)
+	t.add(now, memorySpans*o.span(), 0)
+	t.lastSuccess, o.lastSuccess = now, now
+	if start := now.Add(-took); start.After(o.goodStart) {
+		o.goodStart = start
+	}
+	o.outageSince = time.Time{}
+	o.checkOutage(now)
+	o.throughput.add(now, o.span(), o.window(rules))
+	if earlier > 0 {
+		o.goodRetries++
+	}
+	o.successes += 1 - o.successes/remembered
+	for i := range o.attempts {
+		o.attempts[i].successes -= o.attempts[i].successes / remembered
+	}
+	t.successes++
+}
+
+// failed counts a failure that is retried if the call has attempts left.
+func (o *outcomes) failed(now time.Time, rules *function.Retry, earlier, status int, took time.Duration) {
+	o.lastStatus = status
+	t, trouble := o.tally(earlier), o.trouble(now, rules)
+	if earlier > 0 && trouble == Outage {
+		return // it says nothing about the time after the outage
+	}
+	t.add(now, memorySpans*o.span(), 1)
+	if earlier > 0 {
+		o.goodRetries, o.lastBadRetry = 0, now
+	}
+	if t.successes > usualShare*o.successes || earlier == 0 && o.successes == 0 || trouble == Limit {
+		copy(o.badStarts[:], o.badStarts[1:])
+		o.badStarts[evidence-1] = now.Add(-took)
+		o.checkOutage(now)
+	}
+}
+
+func (o *outcomes) checkOutage(now time.Time) {
+	if o.outageSince.IsZero() && !o.goodStart.IsZero() && o.badStarts[0].After(o.goodStart) {
+		o.outageSince = now
+	}
+}
+
+// learnOutage takes over an Outage that another instance, or this one before a restart, has seen.
+func (o *outcomes) learnOutage(since time.Time) {
+	if since.After(o.lastSuccess) && since.After(o.outageSince) {
+		o.outageSince = since
+	}
+}
+
+// patience returns how long an Outage may last. Then the function counts as broken, and its calls must end.
+func patience(rules *function.Retry) time.Duration {
+	return time.Duration(min(rules.Attempts, maxPatience)) * rules.MaxWait
+}
+
+func (o *outcomes) trouble(now time.Time, rules *function.Retry) Trouble {
+	if !o.outageSince.IsZero() && now.Sub(o.lastSuccess) > o.span() {
+		if now.Sub(o.outageSince) < patience(rules) {
+			return Outage
+		}
+		return noTrouble
+	}
+	first := o.attempts[0].failing()
+	if first <= manyFail || o.goodRetries >= evidence && now.Sub(o.lastBadRetry) > o.span() {
+		return noTrouble
+	}
+	for _, t := range o.attempts[1:] {
+		if now.Sub(t.lastSuccess) < o.window(rules) && t.failing() > manyFail && t.failing() < first+alike {
+			return Limit
+		}
+	}
+	return noTrouble
+}
+
+// limitedRate returns how many retries may start in a second under a Limit.
+func (o *outcomes) limitedRate() float64 { return retriesPerSuccess * o.throughput.perSecond() }
+
+// peakRate is the highest recent number of events per second. With an average, failures that no pace avoids would
+// lower the pace, and with it the average, again and again. Time passes for it only with events, so it outlasts an Outage.
+type peakRate struct {
+	count              int
+	spanEnd, windowEnd time.Time
+	current, previous  float64 // the peaks of two halves of the window
+}
+
+func (p *peakRate) add(now time.Time, span, window time.Duration) {
+	if !now.Before(p.spanEnd) {
+		p.count, p.spanEnd = 0, now.Add(span)
+	}
+	if !now.Before(p.windowEnd) {
+		p.previous, p.current, p.windowEnd = p.current, 0, now.Add(window/2)
+	}
+	p.count++
+	p.current = max(p.current, float64(p.count)/span.Seconds())
+}
+
+func (p *peakRate) perSecond() float64 { return max(p.current, p.previous) }
