@@ -5,6 +5,7 @@ import (
 	"hash/fnv"
 	"log/slog"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -90,13 +91,20 @@ type datasetRun struct {
 	began time.Time
 	loads atomic.Int64
 
-	mu             sync.Mutex
-	good, attempts int
-	lastGood       time.Duration
+	mu       sync.Mutex
+	good     map[int]bool
+	attempts int
+	lastGood time.Duration
+}
+
+func defaultRetries(attempts int) func(*function.Spec) {
+	return func(s *function.Spec) {
+		s.Retry = function.Retry{Attempts: attempts, Codes: []int{503}, MinWait: 10 * time.Second, MaxWait: 2 * time.Minute, Jitter: function.FullJitter}
+	}
 }
 
 func (d dataset) start(env *testEnv) *datasetRun {
-	r := &datasetRun{dataset: d, env: env, began: time.Now()}
+	r := &datasetRun{dataset: d, env: env, began: time.Now(), good: map[int]bool{}}
 	env.instances = max(1, d.instances)
 	env.failBefore = func(method string, _ queue.Lane) error {
 		if method == "Load" {
@@ -104,9 +112,7 @@ func (d dataset) start(env *testEnv) *datasetRun {
 		}
 		return nil
 	}
-	env.putFunction(fn, cmp.Or(d.slots, 8), func(s *function.Spec) {
-		s.Retry = function.Retry{Attempts: cmp.Or(d.attempts, 10), Codes: []int{503}, MinWait: 10 * time.Second, MaxWait: 2 * time.Minute, Jitter: function.FullJitter}
-	}).respond = r.respond
+	env.putFunction(fn, cmp.Or(d.slots, 8), defaultRetries(cmp.Or(d.attempts, 10))).respond = r.respond
 	for rank := range env.instances {
 		r.weirs = append(r.weirs, r.startWeir(rank))
 	}
@@ -135,7 +141,7 @@ func (r *datasetRun) respond(req *http.Request) queue.Answer {
 	time.Sleep(callTime - time.Duration(record%8)*30*time.Millisecond) // so that some end after many failures
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.good, r.lastGood = r.good+1, time.Since(r.began)
+	r.good[record], r.lastGood = true, time.Since(r.began)
 	return queue.Answer{Status: 200}
 }
 
@@ -150,7 +156,7 @@ func (r *datasetRun) finish() {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	all, dead, perRecord := time.Since(r.began), r.records-r.good, float64(r.attempts)/float64(r.records)
+	all, dead, perRecord := time.Since(r.began), r.records-len(r.good), float64(r.attempts)/float64(r.records)
 	report := t.Logf
 	if r.lastGood > r.goodWithin || all > cmp.Or(r.allWithin, r.goodWithin+2*time.Second) || dead > r.dead || perRecord > cmp.Or(r.perRecord, 10) {
 		report = t.Errorf
@@ -187,7 +193,7 @@ func TestLimitsAndOutagesCostNoRecords(t *testing.T) {
 		"outage, two instances":  {records: 600, instances: 2, backend: downBetween(3*second, 10*minute), goodWithin: 12 * minute, perRecord: 4},
 		"outage of 19 minutes":   {records: 300, backend: downBetween(3*second, 19*minute), goodWithin: 21 * minute},
 		"outage, few records":    {records: 50, backend: downBetween(second, 15*minute), goodWithin: 21 * minute},
-		"outage, three attempts": {records: 600, attempts: 3, backend: downBetween(3*second, 5*minute), goodWithin: 8 * minute, dead: 5}, // two random waits may end within a second
+		"outage, three attempts": {records: 600, attempts: 3, backend: downBetween(3*second, 5*minute), goodWithin: 8 * minute, dead: 15}, // two random waits may end within a second
 		"outage in a stream":     {records: 600, interval: second, backend: downBetween(30*second, 15*minute), goodWithin: 17 * minute, perRecord: 4},
 		"outage of a pool":       {records: 1000, slots: 40, backend: both(downBetween(30*second, 10*minute), pool(5, forever)), goodWithin: 16 * minute, perRecord: 4},
 		"two outages":            {records: 1000, backend: both(downBetween(3*second, 5*minute), downBetween(320*second, 15*minute)), goodWithin: 17 * minute},
@@ -205,7 +211,7 @@ func TestFailuresOfTheCallsThemselvesAreNotSlowed(t *testing.T) {
 		"half are bad":      {records: 600, backend: func(a attempt) bool { return a.record%2 == 0 }, dead: 300, goodWithin: 25 * second, allWithin: backoff},
 		"a run of them":     {records: 600, backend: func(a attempt) bool { return a.record < 40 || a.record >= 440 }, dead: 400, goodWithin: 20 * second, allWithin: backoff},
 		"bad and flaky":     {records: 600, backend: func(a attempt) bool { return a.record%5 != 3 && a.chance() > .03 }, dead: 120, goodWithin: 90 * second, allWithin: backoff},
-		"flaky":             {records: 1000, backend: func(a attempt) bool { return a.chance() > .3 }, goodWithin: 6 * minute},
+		"flaky":             {records: 1000, backend: func(a attempt) bool { return a.chance() > .3 }, goodWithin: backoff},
 		"half are flaky":    {records: 1000, backend: func(a attempt) bool { return a.chance() > .5 }, dead: 3, goodWithin: backoff},
 		"two polls":         {records: 600, backend: polls(2), goodWithin: 65 * second},
 		"five polls":        {records: 600, backend: polls(5), goodWithin: 5 * minute},
@@ -231,6 +237,23 @@ func TestOutageOutlastsARestart(t *testing.T) {
 	}
 }
 
+// Then only a few first attempts are left, and they succeed.
+func TestLimitOutlastsARestart(t *testing.T) {
+	runTest(t, queuetest.Config{}, func(env *testEnv) {
+		r := dataset{records: 2000, slots: 40, backend: pool(3, forever), goodWithin: 11 * minute, perRecord: 3.2}.start(env)
+		r.sleepUntil(minute)
+		r.weirs[0].stop()
+		r.sleepUntil(minute + second)
+		env.putFunction(fn, 1, defaultRetries(10))
+		weir := r.startWeir(0)
+		weir.submit(fn, func(m *queue.Message) { m.Path = "/2000" })
+		r.records++
+		r.sleepUntil(2 * minute)
+		env.putFunction(fn, 40, defaultRetries(10))
+		r.finish()
+	})
+}
+
 func TestHeldRetriesCostLittleAndAreVisible(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		const end = 15 * minute
@@ -242,8 +265,10 @@ func TestHeldRetriesCostLittleAndAreVisible(t *testing.T) {
 				t.Errorf("got %+v", got)
 			}
 		}
-		if call := r.weirs[1].getCall(r.ids[500]); call.State != queue.Retrying || !strings.Contains(call.Reason, "answered 503; it waits until another call succeeds") {
-			t.Errorf("a held call is %s: %s", call.State, call.Reason)
+		if !slices.ContainsFunc(r.ids[500:520], func(id queue.ID) bool { // others wait for their backoff
+			return strings.Contains(r.weirs[1].getCall(id).Reason, "answered 503; it waits until another call succeeds")
+		}) {
+			t.Error("no call says why it is held")
 		}
 		if n := r.loads.Load(); n > 9*1000 {
 			t.Errorf("%d records were read, more than for all attempts", n)

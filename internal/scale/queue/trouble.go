@@ -29,7 +29,7 @@ const (
 	manyFail = 1.0 / 8
 	alike    = 1.0 / 4
 	// An attempt is expected to succeed if its number has had usualShare of about the last remembered successes.
-	usualShare = 1.0 / 4
+	usualShare = 1.0 / 8
 	remembered = 32
 	// maxPatience is the longest Outage, in multiples of weir/retry-max-wait.
 	maxPatience = 10
@@ -74,13 +74,8 @@ func (t *attemptTally) add(now time.Time, memory time.Duration, failed float64) 
 	t.failed, t.all, t.updated = t.failed*kept+failed, t.all*kept+1, now
 }
 
-// failing returns the share of failures, or 1 if there was no attempt.
-func (t *attemptTally) failing() float64 {
-	if t.all == 0 {
-		return 1
-	}
-	return t.failed / t.all
-}
+// failing returns the share of failures. There must have been an attempt.
+func (t *attemptTally) failing() float64 { return t.failed / t.all }
 
 // fade returns the weight of an event of this age.
 func fade(age, memory time.Duration) float64 { return math.Exp(-age.Seconds() / memory.Seconds()) }
@@ -133,7 +128,7 @@ func (o *outcomes) failed(now time.Time, rules *function.Retry, earlier, status 
 	if earlier > 0 {
 		o.goodRetries, o.lastBadRetry = 0, now
 	}
-	if t.successes > usualShare*o.successes || earlier == 0 && o.successes == 0 || trouble == Limit {
+	if o.usuallySucceeds(t) || earlier == 0 && o.successes == 0 || trouble == Limit {
 		copy(o.badStarts[:], o.badStarts[1:])
 		o.badStarts[evidence-1] = now.Add(-took)
 		o.checkOutage(now)
@@ -165,17 +160,21 @@ func (o *outcomes) trouble(now time.Time, rules *function.Retry) Trouble {
 		}
 		return noTrouble
 	}
-	first := o.attempts[0].failing()
-	if first <= manyFail || o.goodRetries >= evidence && now.Sub(o.lastBadRetry) > o.span() {
+	if o.goodRetries >= evidence && now.Sub(o.lastBadRetry) > o.span() {
 		return noTrouble
 	}
-	for _, t := range o.attempts[1:] {
-		if now.Sub(t.lastSuccess) < o.window(rules) && t.failing() > manyFail && t.failing() < first+alike {
+	first := &o.attempts[0]
+	compare := first.all >= remembered && now.Sub(first.updated) < o.window(rules)
+	for i := 1; i < len(o.attempts); i++ {
+		t := &o.attempts[i]
+		if o.usuallySucceeds(t) && now.Sub(t.lastSuccess) < o.window(rules) && t.failing() > manyFail && (!compare || t.failing() < first.failing()+alike) {
 			return Limit
 		}
 	}
 	return noTrouble
 }
+
+func (o *outcomes) usuallySucceeds(t *attemptTally) bool { return t.successes > usualShare*o.successes }
 
 // limitedRate returns how many retries may start in a second under a Limit.
 func (o *outcomes) limitedRate() float64 { return retriesPerSuccess * o.throughput.perSecond() }
