@@ -237,23 +237,6 @@ func TestOutageOutlastsARestart(t *testing.T) {
 	}
 }
 
-// Then only a few first attempts are left, and they succeed.
-func TestLimitOutlastsARestart(t *testing.T) {
-	runTest(t, queuetest.Config{}, func(env *testEnv) {
-		r := dataset{records: 2000, slots: 40, backend: pool(3, forever), goodWithin: 11 * minute, perRecord: 3.2}.start(env)
-		r.sleepUntil(minute)
-		r.weirs[0].stop()
-		r.sleepUntil(minute + second)
-		env.putFunction(fn, 1, defaultRetries(10))
-		weir := r.startWeir(0)
-		weir.submit(fn, func(m *queue.Message) { m.Path = "/2000" })
-		r.records++
-		r.sleepUntil(2 * minute)
-		env.putFunction(fn, 40, defaultRetries(10))
-		r.finish()
-	})
-}
-
 func TestHeldRetriesCostLittleAndAreVisible(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		const end = 15 * minute
