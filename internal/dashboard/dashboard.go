@@ -109,6 +109,7 @@ type functionRow struct {
 	// Problem is why pods do not start, or else a recent OOM kill.
 	Problem string          `json:"problem,omitempty"`
 	Memory  function.Memory `json:"memory,omitzero"`
+	Async   api.AsyncStatus `json:"async,omitzero"`
 	// Activity is nil if it is unknown.
 	*autoscaler.Activity
 }
@@ -124,7 +125,7 @@ func (cfg Config) serveOverview(w http.ResponseWriter, r *http.Request) {
 	for e := range cfg.Fleet.All() {
 		fn := e.Function()
 		row := functionRow{Name: fn.Ref.String(), Replicas: fn.Replicas, Ready: e.StartedPods(), Max: fn.Spec.Max, Fixed: fn.Fixed,
-			Problem: e.StartReason(), Memory: fn.Memory}
+			Problem: e.StartReason(), Memory: fn.Memory, Async: cfg.API.AsyncStatus(fn.Ref)}
 		if row.Problem == "" && fn.OOMKill.IsRecent(time.Now()) {
 			row.Problem = fn.OOMKill.String()
 		}

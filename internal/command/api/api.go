@@ -14,6 +14,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/dispatch"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/gateway"
+	"github.com/weir-run/weir/internal/scale/queue"
 )
 
 // Scaler sets the number of replicas of functions. Its errors wrap those of package function.
@@ -43,6 +44,8 @@ type Config struct {
 	Logs LogReader
 	// Async returns the queue of asynchronous calls, or why it is not open. If nil, they are rejected.
 	Async func(context.Context) (Async, error)
+	// Retries describes the asynchronous calls of a function that wait for a retry. May be nil.
+	Retries func(function.Ref) queue.Retries
 	// AsyncMaxBody limits the body of an asynchronous call, in bytes. 0 selects DefaultAsyncMaxBody.
 	AsyncMaxBody int64
 	// AsyncCORS opens the asynchronous routes of all functions to the gateway's CORSOrigins, not only of those with Spec.CORS.

@@ -50,6 +50,7 @@ type functionDescription struct {
 	Pods            []podStatus               `json:"pods,omitempty"`
 	Hibernation     function.Hibernation      `json:"hibernation,omitzero"`
 	Memory          function.Memory           `json:"memory,omitzero"`
+	Async           AsyncStatus               `json:"async,omitzero"`
 	// Missing is why pods cannot be created, and MissingReason the CamelCase word for that.
 	Missing       string `json:"missing,omitempty"`
 	MissingReason string `json:"missingReason,omitempty"`
@@ -141,6 +142,7 @@ func (a *API) describeFunction(w http.ResponseWriter, r *request) {
 	if explain := a.cfg.Explain; explain != nil {
 		d.Autoscaling = explain(fn.Ref)
 	}
+	d.Async = a.AsyncStatus(fn.Ref)
 	d.InvalidSettings = slices.Concat(fn.InvalidSettings, a.gateway.Dispatch().IgnoredDependencies(fn.Ref))
 	writeJSON(w, d)
 }

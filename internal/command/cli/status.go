@@ -28,8 +28,8 @@ func newStatusCommand() *cobra.Command {
 they have had, the share that failed in the minute up to the last one, and the reason for the number of replicas.
 For functions that weir runs as processes, it also shows their memory.
 
-With a name, show that reason with its details, each replica, the settings that weir has rejected, and the
-last changes.`,
+With a name, show that reason with its details, the asynchronous calls that wait for a retry, each replica,
+the settings that weir has rejected, and the last changes.`,
 		Example: `  weir status
   weir status hello
   weir status -n team -o json
@@ -122,8 +122,8 @@ func statusTable(functions []client.Function, states []*client.Description, seve
 		if d == nil {
 			continue
 		}
-		status := decision(d)
-		if hasGivenUp(d) {
+		status := joinKnown("; ", decision(d), retriesHint(d.Async.Retries))
+		if hasGivenUp(d) || d.Async.Retries.Slowed != "" {
 			status += "; see weir status " + functions[i].Name
 		}
 		if len(d.Faults) > 0 {
@@ -206,6 +206,7 @@ func statusDetails(f client.Function, d *client.Description) *table {
 	if e.Backlog > 0 {
 		t.field("Waiting calls", strconv.Itoa(e.Backlog))
 	}
+	addRetries(t, d.Async.Retries)
 	t.field("URL", f.Client.URL+"/function/"+f.Name)
 	if e.Why != decision(d) {
 		t.field("Details", e.Why)

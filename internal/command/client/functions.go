@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/command/api"
 	"github.com/weir-run/weir/internal/scale/autoscaler"
 )
 
@@ -37,6 +38,7 @@ type Description struct {
 	MissingReason     string
 	Hibernation       function.Hibernation
 	Memory            function.Memory
+	Async             api.AsyncStatus
 	Pods              []struct {
 		Name, State, Reason, Message string
 		// Exit is LastExit without LastOutput. It may be empty if there is no output.

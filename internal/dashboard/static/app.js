@@ -1,6 +1,8 @@
 // The dashboard reads the state of weir once a second, and changes only the elements that differ, so that
 // focus and selected text stay. Texts from weir are never parsed as HTML.
 
+import { retriesFacts, retriesHint } from './retries.js';
+
 const refreshInterval = 1000; // ms
 const requestTimeout = 15000; // ms
 const functionsPerPage = 50;
@@ -154,7 +156,7 @@ function countHeldAsWaiting(load) {
 const ranks = {
   name: () => 0,
   load: f => f.running + f.waiting + f.backlog || 0,
-  problems: f => (f.problem || f.ready < f.replicas ? Number.MAX_SAFE_INTEGER : Math.max(f.rejected ?? 0, f.failures?.failed ?? 0)),
+  problems: f => (f.problem || f.ready < f.replicas || f.async?.retries?.slowed ? Number.MAX_SAFE_INTEGER : Math.max(f.rejected ?? 0, f.failures?.failed ?? 0)),
 };
 
 function showFunctions() {
@@ -176,7 +178,7 @@ function showFunctions() {
     row.classList.toggle('selected', f.name === selectedName());
     $('a', row).href = `#${f.name}`;
     setText($('a', row), f.name);
-    setText($('small', row), f.summary ?? f.problem ?? f.why ?? '', f.problem);
+    setText($('small', row), join('; ', f.summary ?? f.problem ?? f.why, retriesHint(f.async?.retries)), f.problem || f.async?.retries?.slowed);
     setText(row.cells[2], `${f.ready}/${f.replicas}`, f.problem);
     setText(row.cells[3], number(f.running));
     setText(row.cells[4], number(f.waiting));
@@ -220,6 +222,7 @@ function showSelected() {
     ...(f?.facts ?? []),
     { label: 'Replicas', text: f && `${f.ready} of ${f.replicas} ready` },
     { label: 'Failed', text: failed, isProblem: failures?.failed > 0 },
+    ...retriesFacts(f?.async?.retries, time),
     ...(f?.memory ? memoryFacts(f.memory) : []),
     { label: 'Waited for memory', text: f?.memoryWait && memoryWaitDetails(f.memoryWait) },
   ]);

@@ -1,0 +1,52 @@
+package api
+
+import (
+	"fmt"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+// AsyncStatus describes the asynchronous calls of a function, in all instances.
+type AsyncStatus struct {
+	// Retries is zero if no call waits for a retry.
+	Retries RetryStatus `json:"retries,omitzero"`
+}
+
+// RetryStatus describes the calls that wait for a retry.
+type RetryStatus struct {
+	queue.Retries
+	// Why and Advice are set while retries are slowed. Only the server knows how its user writes a label.
+	Why    string `json:"why,omitempty"`
+	Advice string `json:"advice,omitempty"`
+}
+
+// AsyncStatus describes the asynchronous calls of a function. It does not wait for the store.
+func (a *API) AsyncStatus(ref function.Ref) AsyncStatus {
+	if a.cfg.Retries == nil {
+		return AsyncStatus{}
+	}
+	return AsyncStatus{Retries: explainRetries(a.cfg.Retries(ref))}
+}
+
+func explainRetries(r queue.Retries) RetryStatus {
+	if r.Waiting == 0 {
+		return RetryStatus{}
+	}
+	s := RetryStatus{Retries: r}
+	switch r.Slowed {
+	case queue.Limit:
+		s.Why = "many calls fail"
+		s.Advice = "if a database or API behind the function has a limit, set " + contract.Name("weir/async-concurrency") +
+			" to what it can take; that also spares it the failing attempts"
+	case queue.Outage:
+		s.Why = "all calls fail"
+		s.Advice = "repair the function or what it needs, and the calls go on by themselves; to wait for longer, raise " +
+			contract.Name("weir/retry-max-wait")
+	}
+	if s.Why != "" && r.LastStatus != 0 { // an instance that has taken over an outage may have seen no failure yet
+		s.Why += fmt.Sprintf(", the last with status %d", r.LastStatus)
+	}
+	return s
+}
