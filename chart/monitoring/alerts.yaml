@@ -44,6 +44,16 @@ groups:
         annotations:
           summary: "{{ $value }} async calls of {{ $labels.function_name }} wait, and their number does not fall."
           description: Raise weir/max, or check that pods start. After WEIR_ASYNC_MAX_AGE, calls become dead letters.
+      - alert: AsyncRetriesSlowed
+        # The gauge has gaps, and its cause can change. By default, weir waits 20 minutes for the end of an outage.
+        expr: max by (function_name) (max_over_time(weir_async_retries_slowed[2m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Many async calls of {{ $labels.function_name }} fail, so their retries have been slowed for ten minutes."
+          description: >-
+            weir status NAME shows the cause. For a limit behind the function, set weir/async-concurrency.
+            End an outage before its calls become dead letters, or raise weir/retry-max-wait.
       - alert: AsyncCallsFailed
         # increase() misses the first event of a series, and those in a long gap between scrapes. So a series also counts
         # if it differs from its last known value, or if a successful scrape lacked it, as after a restart.

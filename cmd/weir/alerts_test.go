@@ -47,6 +47,9 @@ func TestAlertsFireOnlyForFaults(t *testing.T) {
 	)
 	type series = map[string]string
 	type object = map[string]any
+	slowed := func(cause string) string {
+		return fmt.Sprintf(`weir_async_retries_slowed{function_name="f",cause=%q}`, cause)
+	}
 	pod := func(code int) string { return fmt.Sprintf(`http_requests_total{code="%d"}`, code) }
 	gateway := func(code int) string {
 		return fmt.Sprintf(`gateway_function_invocation_total{function_name="f",code="%d"}`, code)
@@ -63,6 +66,11 @@ func TestAlertsFireOnlyForFaults(t *testing.T) {
 		"retried rejections":     {series: series{ready: always, pod(200): many, pod(429): few, full: few, retried: few}},
 		"some streams end":       {series: series{ready: always, pod(200): many, pod(499): few, gateway(200): many, gateway(499): few}, errors: 0.25},
 		"no fwatchdog":           {series: series{pod(500): many}},
+		"short outage":           {series: series{slowed("outage"): "0x12 1x5 0x1", slowed("limit"): never}},
+		"outage that has ended":  {series: series{slowed("outage"): "1x16 0x3", slowed("limit"): never}},
+		"long outage":            {series: series{slowed("outage"): "0x8 1x11", slowed("limit"): never}, alerts: "AsyncRetriesSlowed"},
+		"limit with gaps":        {series: series{slowed("outage"): never, slowed("limit"): strings.Repeat("1 0 1 ", 7)}, alerts: "AsyncRetriesSlowed"},
+		"limit, then outage":     {series: series{slowed("outage"): "0x14 1x5", slowed("limit"): "0x7 1x6 0x5"}, alerts: "AsyncRetriesSlowed"},
 		"unready and idle":       {series: series{ready: never, inFlight: never, held: never}, alerts: "FunctionNotReady"},
 		"only held requests":     {series: series{ready: never, inFlight: always, held: always}, alerts: "FunctionNotReady"},
 		"errors":                 {series: series{gateway(200): many, gateway(500): few}, alerts: "FunctionFails", errors: 0.25},

@@ -40,6 +40,7 @@ func TestGrafanaDashboardsAndAlerts(t *testing.T) {
 		loggingFunction(t, "busy", requests, oneSlot, append([]string{`weir/max: "2"`}, scaledToZero...))+
 		loggingFunction(t, "stuck", requests, oneSlot, append([]string{`weir/max: "1"`}, scaledToZero...))+
 		loggingFunction(t, "failing", requests, nil, scaledToZero)+
+		loggingFunction(t, "down", requests, nil, append([]string{"weir/retry-min-wait: 100ms"}, scaledToZero...))+
 		function(t, "napping", []string{"handler_sleep: hibernate"}, []string{`weir/zero: "true"`, "weir/zero-after: 1s"})+
 		loggingFunction(t, "chat", requests, nil, takingTurns)+
 		loggingFunction(t, "draw", requests, nil, takingTurns)+
@@ -73,12 +74,15 @@ scrape_configs:
 	p.submitAccepted("draw?ms=600000", "")
 	prometheus.waitFor(`gateway_service_ready_count{function_name="draw.default"}`)
 
+	p.waitEnded(p.submitAccepted("down", "")) // only a function that has worked can have an outage
+
 	fullDisk := programtest.StartWatchdog(t, "mode=streaming", "fprocess=true", "min_disk=1000Ti", fmt.Sprint("metrics_port=", fullDiskMetrics))
 	var load sync.WaitGroup
 	t.Cleanup(load.Wait)
 	for target, clients := range map[string]int{
 		p.URL + "/function/busy?ms=500": 4, p.URL + "/function/broken": 2, p.URL + "/function/remote": 1, queueing.URL: 3, fullDisk.URL: 1, crashing.URL: 1,
 		p.URL + "/async-function/failing?status=400": 1, p.URL + "/async-function/stuck?ms=600000": 6, p.URL + "/function/chat": 1,
+		p.URL + "/async-function/down?status=503": 1,
 	} {
 		for range clients {
 			load.Go(func() {
