@@ -19,6 +19,7 @@
 //	go run ./bench -only many                         run 100 apps in 1 GiB, after make bench-deps
 //	go run ./bench -only gateway                      measure only weir
 //	go run ./bench -only async                        measure only weir's async calls
+//	go run ./bench -only retries                      measure async calls with a limit or an outage behind the function
 //	go run ./bench -only sidecar                      measure only fwatchdog observe
 //	go run ./bench -sweep docs/backpressure           measure the data of docs/internals/performance.md
 //
@@ -122,6 +123,7 @@ var cases = []benchCase{
 	{"async enqueue, synced to disk", 5, "weir", asyncSynced},
 	{"async processing", 3, "weir", asyncProcessing},
 	{"async long queue", 0, "weir", asyncLongQueue},
+	{"async retries", 0, "weir", asyncRetries},
 	{"sidecar idle", 5, "ip nsenter", inPod(sidecarIdle)},
 	{"sidecar open connections", 5, "ip nsenter", inPod(sidecarConnections)},
 	{"sidecar throughput", 6, "ip nsenter", inPod(sidecarThroughput)},
