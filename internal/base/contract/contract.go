@@ -54,6 +54,9 @@ const (
 	HeaderAsyncTime = "X-Weir-Async-Max-Time"
 	// HeaderExceeded is set if a time limit has ended the request. It names the limit and its value.
 	HeaderExceeded = "X-Watchdog-Timeout"
+	// HeaderHeld is set with HeaderExceeded if the request keeps its slot, because the handler may still work on it.
+	// It says how long the request may keep the slot, as a Go duration.
+	HeaderHeld = "X-Watchdog-Held"
 	// HeaderDeadline is in the handler's response to an asynchronous call. It has the time after
 	// the call's arrival at which the watchdog aborts the response, as a Go duration, a space, and
 	// the value of HeaderExceeded for that case.
@@ -196,4 +199,8 @@ const (
 	MetricRestartSeconds  = "watchdog_handler_restart_seconds_total"
 	MetricWakes           = "watchdog_handler_wakes_total"
 	MetricWakeSeconds     = "watchdog_handler_wake_seconds"
+	// MetricAbandoned is the number of requests that have timed out or lost their client, and still hold a slot.
+	MetricAbandoned = "watchdog_abandoned_requests"
+	// MetricCrashes counts the exits of a serving handler that fwatchdog has restarted. It is present with handler_restart.
+	MetricCrashes = "watchdog_handler_crashes_total"
 )
