@@ -205,7 +205,7 @@ func (j *job) deliver(e *fleet.Entry) decision {
 	r, ok := j.prepare()
 	pacer, rules, earlier := j.worker.pacer, &e.Function().Spec.Retry, j.record().Attempts
 	if since := j.record().OutageSince; !since.IsZero() {
-		pacer.learnOutage(since)
+		pacer.learnOutage(since, j.record().Code)
 	}
 	if !ok {
 		return r

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 )
 
@@ -112,10 +113,10 @@ func (p *pacer) count(now time.Time, rules *function.Retry, earlier int, a *Answ
 	return p.outcomes.outageSince
 }
 
-func (p *pacer) learnOutage(since time.Time) {
+func (p *pacer) learnOutage(since time.Time, status int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.outcomes.learnOutage(since)
+	p.outcomes.learnOutage(since, status)
 }
 
 // rate returns how many retries may start in a second. In a long Outage, few calls must make their attempts last.
@@ -267,10 +268,10 @@ func (p *pacer) logChange(now time.Time, rules *function.Retry, trouble Trouble)
 	}
 	p.logged, p.loggedAt = trouble, now
 	if trouble == Limit {
-		p.log.Warn("many asynchronous calls fail, so their retries are slowed down; waiting uses no attempt. If something behind the function has a limit, set weir/async-concurrency",
+		p.log.Warn("many asynchronous calls fail, so their retries are slowed down; waiting uses no attempt. If something behind the function has a limit, set "+contract.Name("weir/async-concurrency"),
 			"last_status", o.lastStatus, "retries_per_second", math.Round(10*o.limitedRate())/10)
 	} else {
-		p.log.Warn("all asynchronous calls fail, so their retries are slowed down until one succeeds; waiting uses no attempt. To wait for longer, raise weir/retry-max-wait",
+		p.log.Warn("all asynchronous calls fail, so their retries are slowed down until one succeeds; waiting uses no attempt. To wait for longer, raise "+contract.Name("weir/retry-max-wait"),
 			"last_status", o.lastStatus, "longest_wait", patience(rules))
 	}
 }

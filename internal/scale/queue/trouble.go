@@ -142,9 +142,9 @@ func (o *outcomes) checkOutage(now time.Time) {
 }
 
 // learnOutage takes over an Outage that another instance, or this one before a restart, has seen.
-func (o *outcomes) learnOutage(since time.Time) {
+func (o *outcomes) learnOutage(since time.Time, status int) {
 	if since.After(o.lastSuccess) && since.After(o.outageSince) {
-		o.outageSince = since
+		o.outageSince, o.lastStatus = since, status
 	}
 }
 

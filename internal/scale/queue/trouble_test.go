@@ -55,7 +55,7 @@ func TestTrouble(t *testing.T) {
 func TestHeldCallReturnsBeforeItExpires(t *testing.T) {
 	var p pacer
 	now := time.Now()
-	p.learnOutage(now)
+	p.learnOutage(now, 503)
 	if delay := p.admit(now, tenAttempts, 9, now.Add(time.Minute)); delay <= 0 || delay >= time.Minute {
 		t.Errorf("it is held for %v, and expires in a minute", delay)
 	}
