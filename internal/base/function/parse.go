@@ -199,11 +199,12 @@ func (p *parser) reconcileReplicas(marked system) {
 // reconcileRetryWaits ensures MinWait ≤ MaxWait.
 func (p *parser) reconcileRetryWaits(marked system) {
 	r := &p.Retry
+	least, minGiven := p.given[weirPrefix+"retry-min-wait"]
+	most, maxGiven := p.given[weirPrefix+"retry-max-wait"]
+	r.MaxWaitSet = maxGiven
 	if r.MinWait <= r.MaxWait {
 		return
 	}
-	least, minGiven := p.given[weirPrefix+"retry-min-wait"]
-	most, maxGiven := p.given[weirPrefix+"retry-max-wait"]
 	switch {
 	case minGiven && maxGiven:
 		p.reject(least, fmt.Sprintf("at most %s, which is %s", most.key, r.MaxWait))

@@ -138,10 +138,12 @@ func TestParse(t *testing.T) {
 		{openfaas, "com.openfaas.retry.min_wait", "0s", openFaaSSpec(func(s *Spec) { s.Retry.MinWait = 0 })},
 		{openfaas, "com.openfaas.retry.min_wait", "5m", openFaaSSpec(func(s *Spec) { s.Retry.MinWait, s.Retry.MaxWait = 5*time.Minute, 5*time.Minute })},
 		{slimfaas, "weir/retry-min-wait", "10s", slimFaaSSpec(func(s *Spec) { s.Retry.MinWait, s.Retry.MaxWait = 10*time.Second, 10*time.Second })},
-		{weir, "weir/retry-max-wait", "24h", weirSpec(func(s *Spec) { s.Retry.MaxWait = 24 * time.Hour })},
-		{openfaas, "com.openfaas.retry.max_wait", "1m", openFaaSSpec(func(s *Spec) { s.Retry.MaxWait = time.Minute })},
-		{openfaas, "com.openfaas.retry.max_wait", "3s", openFaaSSpec(func(s *Spec) { s.Retry.MinWait, s.Retry.MaxWait = 3*time.Second, 3*time.Second })},
-		{slimfaas, "weir/retry-max-wait", "1s", slimFaaSSpec(func(s *Spec) { s.Retry.MinWait, s.Retry.MaxWait = time.Second, time.Second })},
+		{weir, "weir/retry-max-wait", "24h", weirSpec(func(s *Spec) { s.Retry.MaxWait, s.Retry.MaxWaitSet = 24*time.Hour, true })},
+		{openfaas, "com.openfaas.retry.max_wait", "1m", openFaaSSpec(func(s *Spec) { s.Retry.MaxWait, s.Retry.MaxWaitSet = time.Minute, true })},
+		{openfaas, "com.openfaas.retry.max_wait", "3s", openFaaSSpec(func(s *Spec) {
+			s.Retry.MinWait, s.Retry.MaxWait, s.Retry.MaxWaitSet = 3*time.Second, 3*time.Second, true
+		})},
+		{slimfaas, "weir/retry-max-wait", "1s", slimFaaSSpec(func(s *Spec) { s.Retry.MinWait, s.Retry.MaxWait, s.Retry.MaxWaitSet = time.Second, time.Second, true })},
 		{weir, "weir/upstream-reuse", "on", weirSpec(func(s *Spec) { s.ReuseAlways = true })},
 		{weir, "weir/upstream-reuse", "false", weirSpec(func(s *Spec) { s.ReuseNever = true })},
 		{weir, "weir/upstream-reuse", "Auto", weirSpec(func(*Spec) {})},

@@ -98,13 +98,27 @@ func (j *job) decide(e *fleet.Entry, a Answer, cut error, cancelled bool) decisi
 			return decision{action: retryLater, rec: &rec}
 		}
 	}
-	r := decide(&rec, a, e.Function().Spec.Retry, conditions{now, j.expiry(), j.q.random, int(j.worker.refusedCount.Load()), "the function"})
+	rules := &e.Function().Spec.Retry
+	r := decide(&rec, a, *rules, conditions{now, j.expiry(), j.q.random, int(j.worker.refusedCount.Load()), "the function"})
 	if cancelled && r.action == retryLater {
 		j.setRecord(r.rec)
 		return j.cancelledDecision()
 	}
+	if a.crashed() {
+		rec.Crashes++
+		rec.Reason += "; " + reasonCrash
+	}
+	if r.action == retryLater && a.Began {
+		// The last attempt comes before the expiry.
+		if wait := min(waitAfterHarm(&rec, &a, rules, j.q.random), j.expiry().Sub(now)-lastChance); wait > r.delay {
+			r.delay, rec.Next = wait, now.Add(wait)
+		}
+	}
 	return r
 }
+
+// lastChance is how long before its expiry a call is delivered that would have to wait for longer.
+const lastChance = time.Minute
 
 // waiting returns the state of a call that has not ended and is not running.
 func (r *record) waiting() State {

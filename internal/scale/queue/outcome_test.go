@@ -331,7 +331,7 @@ func TestInterruptedResponseIsAnAttempt(t *testing.T) {
 		weir := env.start(0, nil)
 		id := weir.submit(fn, nil)
 		time.Sleep(500 * time.Millisecond)
-		weir.checkCall(id, queue.Retrying, 1, "cut: connection reset")
+		weir.checkCall(id, queue.Retrying, 1, "cut: connection reset; the handler crashed or closed the connection")
 		time.Sleep(time.Second)
 		weir.checkCall(id, queue.Succeeded, 2, "")
 	})

@@ -148,11 +148,8 @@ type Delivery interface {
 	Receipt() Receipt
 }
 
-// Receipt identifies a delivery without keeping the item's data in memory. Only the Store knows what Token means.
-type Receipt struct {
-	Seq   uint64
-	Token string
-}
+// Receipt identifies a delivery without keeping the item's data in memory. Only the Store knows what Number means.
+type Receipt struct{ Seq, Number uint64 }
 
 // Record is the encoded record of a call.
 type Record struct {

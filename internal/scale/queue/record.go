@@ -15,6 +15,8 @@ type record struct {
 	Call
 	// Refusals counts consecutive deliveries that no handler has started.
 	Refusals int `json:"refusals,omitempty"`
+	// Crashes counts the attempts in which the handler has crashed. Versions that do not know it may drop it.
+	Crashes int `json:"crashes,omitempty"`
 	// OutageSince is the beginning of the Outage in which the last attempt has failed. It only saves attempts after a
 	// restart, so versions that do not know it may drop it.
 	OutageSince time.Time `json:"outageSince,omitzero"`

@@ -282,34 +282,41 @@ type delivery struct {
 	msg    *nats.Msg
 	item   queue.Item
 	times  int
-	losses int // of the queue, before this delivery
+	number uint64 // among the consumer's deliveries
+	losses int    // of the queue, before this delivery
 }
 
 var errAckSubject = errors.New("expected $JS.ACK and nine or twelve parts")
 
-// newDelivery parses the subject for the acknowledgement:
+// ackFields returns the parts of the subject for an acknowledgement from STREAM on, or nil:
 // $JS.ACK.[DOMAIN.ACCOUNT.]STREAM.CONSUMER.TIMES.SEQ.NUMBER.NANOSECONDS.LEFT[.RANDOM]
-func (s *Store) newDelivery(msg *nats.Msg) (*delivery, error) {
-	parts := strings.Split(msg.Reply, ".")
+func ackFields(parts []string) []string {
 	switch {
 	case len(parts) == 9:
-		parts = parts[2:]
+		return parts[2:]
 	case len(parts) >= 11:
-		parts = parts[4:]
-	default:
+		return parts[4:]
+	}
+	return nil
+}
+
+func (s *Store) newDelivery(msg *nats.Msg) (*delivery, error) {
+	parts := ackFields(strings.Split(msg.Reply, "."))
+	if parts == nil {
 		return nil, errAckSubject
 	}
 	times, err1 := strconv.Atoi(parts[2])
 	seq, err2 := strconv.ParseUint(parts[3], 10, 64)
 	stored, err3 := strconv.ParseInt(parts[5], 10, 64)
-	if err := errors.Join(err1, err2, err3); err != nil {
+	number, err4 := strconv.ParseUint(parts[4], 10, 64)
+	if err := errors.Join(err1, err2, err3, err4); err != nil {
 		return nil, err
 	}
 	// In a cluster, any instance may have replaced the consumer, which resets the count.
 	if s.maybeRedelivered(seq) || s.knownQueue.replicas.Load() > 1 && time.Since(time.Unix(0, stored)) > clockTolerance {
 		times = max(times, 2)
 	}
-	d := &delivery{store: s, msg: msg, times: times, losses: s.knownQueue.position().losses, item: queue.Item{
+	d := &delivery{store: s, msg: msg, times: times, number: number, losses: s.knownQueue.position().losses, item: queue.Item{
 		Lane: s.laneOf(msg.Subject), Seq: seq, Data: msg.Data, Stored: time.Unix(0, stored), Format: itemFormat(msg.Header),
 	}}
 	d.leases = &s.lanes.get(d.item.Lane).leases
@@ -368,16 +375,23 @@ func (d *delivery) Retry(ctx context.Context, delay time.Duration) error {
 	return wrapError(fmt.Sprintf("delay item %d", d.item.Seq), err)
 }
 
-func (d *delivery) Receipt() queue.Receipt { return queue.Receipt{Seq: d.item.Seq, Token: d.msg.Reply} }
+// Receipt implements queue.Delivery. A whole subject for each of many held calls would need four times the memory.
+func (d *delivery) Receipt() queue.Receipt {
+	d.store.lanes.get(d.item.Lane).ackSubject.Store(new(d.msg.Reply))
+	return queue.Receipt{Seq: d.item.Seq, Number: d.number}
+}
 
-// Recall implements queue.Store. The server accepts a second NAK for a delivery, and the last one counts.
+// Recall implements queue.Store. The server accepts a second NAK for a delivery, which it finds by SEQ and NUMBER.
 func (s *Store) Recall(lane queue.Lane, receipts []queue.Receipt) error {
-	leases, now := &s.lanes.get(lane).leases, time.Now()
+	state, now := s.lanes.get(lane), time.Now()
 	for _, r := range receipts {
-		if err := s.conn.Publish(r.Token, []byte("-NAK")); err != nil {
+		subject := strings.Split(*state.ackSubject.Load(), ".")
+		fields := ackFields(subject)
+		fields[3], fields[4] = strconv.FormatUint(r.Seq, 10), strconv.FormatUint(r.Number, 10)
+		if err := s.conn.Publish(strings.Join(subject, "."), []byte("-NAK")); err != nil {
 			return wrapError(fmt.Sprintf("recall item %d", r.Seq), err)
 		}
-		leases.extend(r.Seq, now)
+		state.leases.extend(r.Seq, now)
 	}
 	return nil
 }

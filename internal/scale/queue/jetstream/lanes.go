@@ -35,6 +35,8 @@ type laneState struct {
 	creating sync.Mutex
 	ready    atomic.Bool
 	leases   leases
+	// ackSubject is that of the last delivery with a Receipt.
+	ackSubject atomic.Pointer[string]
 	// maxBatch is the server's limit of items in one request, or 0.
 	maxBatch atomic.Int64
 	// forgotten is an item that the server does not seem to deliver, see redeliverForgotten.

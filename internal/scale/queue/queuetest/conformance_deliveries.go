@@ -73,7 +73,8 @@ func recall(c *storeTest) {
 	for _, d := range all {
 		c.noError("Retry", d.Retry(c.ctx, time.Hour))
 	}
-	c.noError("Recall", c.Recall(laneA, []queue.Receipt{all[1].Receipt()}))
+	receipts := []queue.Receipt{all[1].Receipt(), all[0].Receipt()}
+	c.noError("Recall", c.Recall(laneA, receipts[:1]))
 	if d := c.fetch(laneA, 1)[0]; d.Item().Seq != seq || d.Times() < 2 {
 		c.Errorf("got item %d in its delivery %d, want item %d again", d.Item().Seq, d.Times(), seq)
 	}
