@@ -10,8 +10,8 @@ import (
 // hidden replaces a secret.
 const hidden = "…"
 
-// Secrets returns text without the passwords of URLs, the IDs of results, and the values of flags, query
-// parameters and variables whose names suggest a secret. It needs linear time, and allocates only if it finds one.
+// Secrets returns text without the passwords of URLs, the IDs of results, and credentials after Bearer, and the values of
+// flags, query parameters, JSON fields and variables whose names suggest a secret. It needs linear time, and allocates only if it finds one.
 func Secrets(text string) string {
 	var masked []byte
 	done := 0 // masked has replaced text[:done]
@@ -22,12 +22,17 @@ func Secrets(text string) string {
 			from, to = valueAfter(text, i)
 		case ':':
 			from, to = passwordAfter(text, i)
+			if from == to {
+				from, to = fieldAfter(text, i)
+			}
+		case '@':
+			from, to = passwordBefore(text, i)
 		case '-':
 			from, to = resultAround(text, i)
 		}
 		if from < to && from >= done {
 			masked = append(append(masked, text[done:from]...), hidden...)
-			done, i = to, to-1
+			done, i = to, max(i, to-1)
 		}
 	}
 	if masked == nil {
@@ -55,8 +60,8 @@ func Command(args []string) []string {
 
 // Parts and endings of names, in lower case.
 var (
-	secretParts     = bytes.Fields([]byte("key token secret passw passphrase signature credential"))
-	secretEndings   = bytes.Fields([]byte("pass pwd sig"))
+	secretParts     = bytes.Fields([]byte("key token secret passw passphrase signature credential authorization"))
+	secretEndings   = bytes.Fields([]byte("pass pwd sig jwt"))
 	harmlessEndings = bytes.Fields([]byte("file path dir stdin tokens tokenizer keyword keywords"))
 )
 
@@ -109,7 +114,11 @@ func valueAfter(text string, i int) (from, to int) {
 		before = text[start-1]
 	}
 	isFlag := text[start] == '-' && (before == ' ' || before == '"' || before == '\'')
-	if text[i] == ' ' && !isFlag || !isSecret(text[start:i]) {
+	name := text[start:i]
+	if text[i] == ' ' && (name == "Bearer" || name == "Basic" && strings.HasSuffix(text[:start], "uthorization: ")) {
+		return i + 1, end(text, i+1, wordEnds+`'\`)
+	}
+	if text[i] == ' ' && !isFlag || !isSecret(name) {
 		return 0, 0
 	}
 	from = i + 1
@@ -147,6 +156,50 @@ func passwordAfter(text string, i int) (from, to int) {
 		return from + len(user) + 1, from + at
 	}
 	return from, from + at
+}
+
+// fieldAfter finds the string in "NAME": "VALUE" by the colon at text[i]. The quotes may be escaped, as in a quoted argument.
+func fieldAfter(text string, i int) (from, to int) {
+	name, ok := strings.CutSuffix(text[:i], `"`)
+	if !ok {
+		return 0, 0
+	}
+	name, escaped := strings.CutSuffix(name, `\`)
+	quote := text[len(name):i]
+	value, ok := strings.CutPrefix(strings.TrimLeft(text[i+1:], " "), quote)
+	if !ok || !isSecret(name[runBefore(name, len(name), inName):]) {
+		return 0, 0
+	}
+	from = len(text) - len(value)
+	if !escaped {
+		return from, end(text, from, `"`)
+	}
+	for to = from; to < len(text) && text[to] != '"' && !strings.HasPrefix(text[to:], quote); to++ {
+		if strings.HasPrefix(text[to:], `\\`) { // an escape within the value, and the next byte, which may be escaped too
+			to += 2
+			if to < len(text) && text[to] == '\\' {
+				to++
+			}
+		}
+	}
+	return from, min(to, len(text))
+}
+
+// passwordBefore finds the password in USER:PASSWORD@ without a scheme by the @ at text[i], as in the addresses of MySQL.
+func passwordBefore(text string, i int) (from, to int) {
+	const maxLength = 200 // keeps the time linear
+	word := text[max(0, i-maxLength):i]
+	word = word[strings.LastIndexAny(word, wordEnds+"'")+1:]
+	if j := strings.IndexByte(word, '='); j >= 0 && !strings.Contains(word[:j], ":") { // a flag or variable
+		word = word[j+1:]
+	}
+	user, password, _ := strings.Cut(word, ":")
+	isImage := strings.HasPrefix(text[i:], "@sha256:")
+	if user == "" || user == "mailto" || runBefore(user, len(user), inName) > 0 || strings.HasPrefix(password, "//") || isImage {
+		return 0, 0
+	}
+	rest := text[i:min(len(text), i+maxLength)] // the password may contain @
+	return i - len(password), i + strings.LastIndexByte(rest[:end(rest, 0, wordEnds+"'/")], '@')
 }
 
 // nonceLength is the length of the secret part of a queue.ID.

@@ -10,22 +10,28 @@ import (
 const id = "abcdefghijklmnopqrstuvw234-1z"
 
 var secrets = map[string]string{
-	"/?token=S&a=1&X-Amz-Signature=S&apiKey=S":     "/?token=…&a=1&X-Amz-Signature=…&apiKey=…",
-	"/?user%5Bpassword%5D=S&sig=S&key=&b":          "/?user%5Bpassword%5D=…&sig=…&key=&b",
-	`Get "http://h/ready?key=S": EOF`:              `Get "http://h/ready?key=…": EOF`,
-	"app --api-key  S --port 1 -secret=S&S x":      "app --api-key  … --port 1 -secret=… x",
-	`app --password 'S S' --token="S\" S" x`:       `app --password … --token=… x`,
-	`HF_TOKEN=S redis --requirepass S\ S`:          `HF_TOKEN=… redis --requirepass …`,
-	"postgres://u:S@S@h:1/db and redis://:S/S@h/0": "postgres://u:…@h:1/db and redis://:…@h/0",
-	"nats://S@a:1,nats://u:S@b":                    "nats://…@a:1,nats://u:…@b",
-	"/async-call/S/result?wait=1":                  "/async-call/…/result?wait=1",
-	"/status?id=" + id + "&a [" + id + "]":         "/status?id=…&a […]",
+	"/?token=S&a=1&X-Amz-Signature=S&apiKey=S":                           "/?token=…&a=1&X-Amz-Signature=…&apiKey=…",
+	"/?user%5Bpassword%5D=S&sig=S&key=&b":                                "/?user%5Bpassword%5D=…&sig=…&key=&b",
+	`Get "http://h/ready?key=S": EOF`:                                    `Get "http://h/ready?key=…": EOF`,
+	"app --api-key  S --port 1 -secret=S&S x":                            "app --api-key  … --port 1 -secret=… x",
+	`app --password 'S S' --token="S\" S" x`:                             `app --password … --token=… x`,
+	`HF_TOKEN=S redis --requirepass S\ S`:                                `HF_TOKEN=… redis --requirepass …`,
+	"postgres://u:S@S@h:1/db and redis://:S/S@h/0":                       "postgres://u:…@h:1/db and redis://:…@h/0",
+	"nats://S@a:1,nats://u:S@b":                                          "nats://…@a:1,nats://u:…@b",
+	`--config {"api_key":"S \" S","n":1, "token": "S"}`:                  `--config {"api_key":"…","n":1, "token": "…"}`,
+	`["{\"api_key\":\"S\\\"S\",\"n\":\"1\"}" "x"]`:                       `["{\"api_key\":\"…\",\"n\":\"1\"}" "x"]`,
+	`curl -H 'Authorization: Bearer S.S' -H "Authorization: Basic S=" x`: `curl -H 'Authorization: Bearer …' -H "Authorization: Basic …" x`,
+	"app u:S@tcp(h:3306)/db --dsn=u:S@S=@h/db":                           "app u:…@tcp(h:3306)/db --dsn=u:…@h/db",
+	"/?jwt=S&a=1":                          "/?jwt=…&a=1",
+	"/async-call/S/result?wait=1":          "/async-call/…/result?wait=1",
+	"/status?id=" + id + "&a [" + id + "]": "/status?id=…&a […]",
 }
 
 var harmless = []string{
 	"", "/", "/search?keywords=shoes&page=2", "/keys/token/a-b", "the key is missing", "app --no-token --port 1", "app --key ",
 	"llama --max-tokens 5 --tokenizer t --key-file /k", "use --password-stdin < file",
 	"http://h:80/@a http://[::1]:80/@a https://h/a:b@c unix:///a@b",
+	`{"max_tokens":"5","key":1}`, "Basic usage", "app:1.2@sha256:ab mailto:a@b a@b:c npm:", "GET /a:b@c",
 }
 
 func TestSecrets(t *testing.T) {
