@@ -25,6 +25,10 @@ func (w *Watchdog) logIneffectiveFairQueue(a *admission.Controller) {
 	a.OnNoClients = func(requests int) {
 		w.log.warnf("none of the first %d requests had the header %s, so all count as one client; check %s", requests, w.cfg.fairQueue(), name)
 	}
+	a.OnOneClient = func() {
+		w.log.warnf("%s sees only one client, although X-Forwarded-For names several, so they take no turns. It probably sees a proxy's address: "+
+			"let the proxy write only the client's address into a header, and set %[1]s to its name", name)
+	}
 	a.OnNoQueue = func() {
 		w.log.warnf("%s has no effect on requests that do not come through weir, because they cannot wait; set %s", name, contract.Name("max_queue"))
 	}

@@ -73,15 +73,25 @@ func notInName(c rune) bool {
 //
 // Of X-Forwarded-For, only the entry of the nearest proxy counts, because a client can write all earlier entries.
 func (k Key) Client(r *http.Request, viaGateway bool) Client {
-	var name string
-	switch k {
-	case Off:
+	switch {
+	case k == Off:
 		return Nobody
-	case Address, contract.HeaderForwardedFor:
-		name = k.address(r, viaGateway)
-	default:
-		name = r.Header.Get(string(k))
+	case k.IsAddress():
+		return clientNamed(k.address(r, viaGateway))
 	}
+	return clientNamed(r.Header.Get(string(k)))
+}
+
+// IsAddress reports whether k identifies clients by their address.
+func (k Key) IsAddress() bool { return k == Address || k == contract.HeaderForwardedFor }
+
+// Sender returns whom the first entry of X-Forwarded-For names. Anybody can write that, so it must decide no turn.
+func Sender(r *http.Request) Client {
+	first, _, _ := strings.Cut(r.Header.Get(contract.HeaderForwardedFor), ",")
+	return clientNamed(withoutPort(strings.TrimSpace(first)))
+}
+
+func clientNamed(name string) Client {
 	if name == "" {
 		return Anonymous
 	}
@@ -96,6 +106,10 @@ func (k Key) address(r *http.Request, viaGateway bool) string {
 	if _, last := cutLast(proxied); k != Address && last != "" {
 		caller = last
 	}
+	return withoutPort(caller)
+}
+
+func withoutPort(caller string) string {
 	if !strings.Contains(caller, ":") {
 		return caller
 	}

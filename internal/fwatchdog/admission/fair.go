@@ -10,10 +10,17 @@ import (
 // enoughAnonymous is after how many requests without the header of fair_queue, and none with it, its name is probably wrong.
 const enoughAnonymous = 20
 
+// enoughMerged is how often the sender must change, while the client stays the same, before that is probably a proxy.
+const enoughMerged = 10
+
 // fairness has the signs that fair_queue has no effect.
 type fairness struct {
 	anonymous                atomic.Int64
 	identified, reportedFull atomic.Bool
+	// These describe the last request, and count the changes of its sender since the client has changed.
+	client, sender atomic.Uint64
+	merged         atomic.Int64
+	reportedMerged atomic.Bool
 }
 
 func (t *Ticket) viaGateway() bool { return t.request.Header[contract.HeaderStartTime] != nil }
@@ -21,12 +28,28 @@ func (t *Ticket) viaGateway() bool { return t.request.Header[contract.HeaderStar
 // identify sets the client of a Limited request.
 func (c *Controller) identify(t *Ticket) {
 	t.client = c.cfg.FairQueue.Client(t.request, t.viaGateway())
+	c.noteSender(t)
 	switch f := &c.fairness; {
 	case f.identified.Load():
 	case t.client != waitlist.Anonymous:
 		f.identified.Store(true)
 	case f.anonymous.Add(1) == enoughAnonymous:
 		c.OnNoClients(enoughAnonymous)
+	}
+}
+
+// noteSender finds out whether the address that identifies the client is that of a proxy.
+func (c *Controller) noteSender(t *Ticket) {
+	f := &c.fairness
+	if !c.cfg.FairQueue.IsAddress() || f.reportedMerged.Load() {
+		return
+	}
+	sender := uint64(waitlist.Sender(t.request))
+	sameSender := f.sender.Swap(sender) == sender
+	if f.client.Swap(uint64(t.client)) != uint64(t.client) {
+		f.merged.Store(0)
+	} else if !sameSender && f.merged.Add(1) == enoughMerged && !f.reportedMerged.Swap(true) {
+		c.OnOneClient()
 	}
 }
 
