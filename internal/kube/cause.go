@@ -96,7 +96,7 @@ func (w *workload) updateStartNotice() {
 		}
 	}
 	for _, p := range w.pods {
-		if why := (obstacle{p.info.Reason, p.info.Message}); !p.info.Ready && !p.info.Stopping && !why.isNormal() {
+		if why := (obstacle{p.info.Reason, p.info.Message}); !p.info.Ready && !p.info.Stopping && !why.isNormal() && !p.restartsAfterCrash() {
 			stage := "container"
 			if !p.scheduled {
 				stage = "scheduling"

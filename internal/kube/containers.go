@@ -33,6 +33,7 @@ type podContainer struct {
 	failure  string // see podFailure
 	// oomKilled: see oomKillTime.
 	oomKilled time.Time
+	failedEnd failedEnd
 }
 
 // containers has the ordinary containers and then the native sidecars: the order in which Kubernetes
@@ -156,7 +157,7 @@ func (all containers) readStates(status *corev1.PodStatus) (failure obstacle) {
 			if s.Name != c.name.Value() {
 				continue
 			}
-			c.ready, c.restarts, c.oomKilled = s.Ready, int(s.RestartCount), oomKillTime(s)
+			c.ready, c.restarts, c.oomKilled, c.failedEnd = s.Ready, int(s.RestartCount), oomKillTime(s), failedEndOf(s)
 			if w := s.State.Waiting; w != nil && failure.reason == "" && !(obstacle{reason: w.Reason}).isNormal() {
 				failure = obstacle{w.Reason, "container " + s.Name + ": " + w.Message}
 			}

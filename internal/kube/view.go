@@ -303,6 +303,7 @@ func (v *view) putPod(namespace string, p *pod) {
 	defer v.mu.Unlock()
 	ns := v.namespace(namespace)
 	old := ns.pods[p.info.Name]
+	p.countCrashes(old)
 	ns.pods[p.info.Name] = p
 	var before *workload
 	if old != nil {

@@ -443,6 +443,7 @@ type pod struct {
 	// loadBalanced: see hasLoadBalancerGate.
 	loadBalanced bool
 	silence      silence
+	wasReady     bool // see countCrashes
 	// info contains the addresses for ports. withAddresses updates both.
 	info  function.Pod
 	ports [2]int

@@ -322,6 +322,13 @@ func (p *Provider) setExited(r *replica, failure, lastExit string, exit *functio
 	r.w.publish()
 }
 
+// countCrash must precede setExited, which publishes it.
+func (p *Provider) countCrash(r *replica, exit string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	r.crashes = r.crashes.Add(time.Now(), exit)
+}
+
 // setPorts records that a replica listens, or with nil that it does not.
 func (p *Provider) setPorts(r *replica, ports *ports) {
 	p.mu.Lock()

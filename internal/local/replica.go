@@ -67,6 +67,7 @@ type replica struct {
 	// backOff is true during the delay after an exit. lastExit and exit describe the last exit.
 	backOff  bool
 	lastExit string
+	crashes  function.Crashes
 	exit     *function.Exit
 	// problem says why the process does not serve yet.
 	problem string
@@ -153,6 +154,9 @@ func (r *replica) reportExit(err error, runTime, delay time.Duration) (failedCom
 	}
 	p.Event(r.def.ref, function.Event{Warning: true, Reason: "ReplicaEnded", Message: message})
 	last.Summary = time.Now().UTC().Format(time.RFC3339) + ": " + ended + advice
+	if exited && exit.served {
+		p.countCrash(r, exit.Error())
+	}
 	p.setExited(r, failure, last.Summary+output, last)
 	return failedCommand
 }
@@ -278,7 +282,7 @@ func (r *replica) reportKill(who string) {
 func (r *replica) pod() function.Pod {
 	pod := function.Pod{
 		Name: r.name, UID: r.uid, Created: r.created, GracePeriod: r.def.grace, Asleep: r.sleep.hibernates,
-		Stopping: r.stopping, Work: r.work, Ready: r.ports != nil && !r.stopping, LastExit: r.lastExit, Exit: r.exit, Message: r.sleep.message,
+		Stopping: r.stopping, Work: r.work, Ready: r.ports != nil && !r.stopping, LastExit: r.lastExit, Exit: r.exit, Crashes: r.crashes, Message: r.sleep.message,
 	}
 	if r.seat != nil && r.seat.waiting != "" {
 		pod.Reason, pod.Message = "WaitingForRoom", r.seat.waiting

@@ -33,5 +33,5 @@ func (k OOMKill) String() string {
 	if limit != "" {
 		text += ", or let fewer requests run at once: " + limit
 	}
-	return text + "."
+	return text + ". If it stayed below its limit, the pod or the node has run out."
 }

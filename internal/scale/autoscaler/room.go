@@ -13,7 +13,7 @@ func (a *Autoscaler) currentSummary(ref function.Ref, d Decision, s situation) s
 	usual := a.scalingSummary(ref, d, s)
 	if entry := a.cfg.Fleet.Get(ref); entry != nil {
 		fn := entry.Function()
-		return withOOMKill(withRoom(usual, fn, entry.StartedPods()), fn.OOMKill, time.Now())
+		return s.faults.addTo(withOOMKill(withRoom(usual, fn, entry.StartedPods()), fn.OOMKill, time.Now()))
 	}
 	return usual
 }

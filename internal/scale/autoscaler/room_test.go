@@ -36,14 +36,15 @@ func TestSummaryWithRoom(t *testing.T) {
 func TestSummaryNamesARecentOOMKill(t *testing.T) {
 	at := time.Date(2026, 5, 4, 3, 2, 1, 0, time.UTC)
 	const killed = "USUAL; OOM kill 5m ago | Out of memory: Pod p ran out of memory at 2026-05-04T03:02:01Z, and was killed (OOMKilled). Raise its memory limit"
+	const parent = ". If it stayed below its limit, the pod or the node has run out."
 	for _, c := range []struct {
 		maxInflight int
 		ago         time.Duration
 		want        string
 	}{
-		{0, 5 * time.Minute, killed + ", or let fewer requests run at once: set fwatchdog's max_inflight, with max_queue so that the others wait."},
-		{4, 5 * time.Minute, killed + ", or let fewer requests run at once: lower max_inflight from 4, with max_queue so that the others wait."},
-		{1, 5 * time.Minute, killed + "."},
+		{0, 5 * time.Minute, killed + ", or let fewer requests run at once: set fwatchdog's max_inflight, with max_queue so that the others wait" + parent},
+		{4, 5 * time.Minute, killed + ", or let fewer requests run at once: lower max_inflight from 4, with max_queue so that the others wait" + parent},
+		{1, 5 * time.Minute, killed + parent},
 		{0, time.Hour, "USUAL"},
 	} {
 		kill := function.OOMKill{At: at, Pod: "p", MaxInflight: c.maxInflight}

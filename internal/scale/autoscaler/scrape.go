@@ -50,6 +50,8 @@ type Counters struct {
 	Light, LightEnded float64
 	// RestartSeconds is the total time in which new requests had to wait for a restart of the handler.
 	RestartSeconds float64
+	// Abandoned is how many of InFlight have timed out or lost their client. Crashes counts restarts by handler_restart.
+	Abandoned, Crashes float64
 	// MaxInflight is the limit of InFlight; 0 means no limit.
 	MaxInflight int
 	// LastStart is when a request last started; zero if none ever did.
@@ -75,7 +77,7 @@ var families = []string{
 	contract.MetricRequests, contract.MetricRejected, contract.MetricCPUSeconds, contract.MetricMaxInflight,
 	contract.MetricLastStart, contract.MetricReady, contract.MetricHeld, contract.MetricHeldSeconds,
 	contract.MetricIdleMemory, contract.MetricRequestMemory, contract.MetricLight, contract.MetricLightInFlight,
-	contract.MetricDrainSeconds, contract.MetricDrainRisk, contract.MetricRestartSeconds,
+	contract.MetricDrainSeconds, contract.MetricDrainRisk, contract.MetricRestartSeconds, contract.MetricAbandoned, contract.MetricCrashes,
 }
 
 var scrapeQuery = url.Values{"name[]": families}.Encode()
@@ -156,6 +158,7 @@ func parseMetrics(r io.Reader) (Counters, error) {
 		IdleBytes: int64(sum(contract.MetricIdleMemory, nil)), RequestBytes: int64(sum(contract.MetricRequestMemory, nil)),
 		Light: sum(contract.MetricLightInFlight, nil), LightEnded: sum(contract.MetricLight, nil),
 		RestartSeconds: sum(contract.MetricRestartSeconds, nil),
+		Abandoned:      sum(contract.MetricAbandoned, nil), Crashes: sum(contract.MetricCrashes, nil),
 		// If the limit is automatic this is its present value, not its maximum:
 		// the load that the pod is known to handle.
 		MaxInflight: int(min(sum(contract.MetricMaxInflight, nil), 1e9)),

@@ -61,6 +61,9 @@ type situation struct {
 	// lostNodes are the nodes of lost pods. exclusive is that of the Function.
 	lostNodes []string
 	exclusive bool
+	faults    faults
+	// crashed: the pods that failure and startReason are about have served before.
+	crashed bool
 }
 
 func (a *Autoscaler) situationOf(j job, fn *function.Function, d *Demand) situation {
@@ -69,7 +72,7 @@ func (a *Autoscaler) situationOf(j job, fn *function.Function, d *Demand) situat
 		s.oldPod, s.oldProcess = "", fn.AwaitedPod
 	}
 	if d.Started < d.Replicas {
-		s.failure, s.startReason = fn.Failure(), j.entry.StartReason()
+		s.failure, s.startReason, s.crashed = fn.Failure(), j.entry.StartReason(), fn.HasCrashed()
 	}
 	last := latest(d.LastStart, d.LastEnd)
 	for _, g := range j.gateways {

@@ -60,6 +60,8 @@ func (d Decision) headlineWithoutLoad(s situation) string {
 	switch {
 	case d.From == 0:
 		return "starting " + replicas(d.Replicas) + " because scale to zero is off"
+	case s.failure != "" && d.Started == 0 && s.crashed:
+		return "no replica runs after a crash: " + s.failure
 	case s.failure != "" && d.Started == 0:
 		return "no replica can start: " + s.failure
 	}
@@ -287,6 +289,8 @@ func (d Decision) addDelays(m *summary, s situation) {
 	case missing <= 0:
 	case s.oldProcess != "":
 		m.lead("requests wait until the old replica " + s.oldProcess + " has stopped")
+	case s.startReason != "" && s.crashed:
+		m.lead(replicas(missing) + plural(missing, " waits", " wait") + " for a restart after a crash (" + s.startReason + ")")
 	case s.startReason != "":
 		m.lead(replicas(missing) + plural(missing, " has", " have") + " not started (" + s.startReason + ")")
 	default:

@@ -98,7 +98,9 @@ func (p *waitPolicy) checkFailing(e *fleet.Entry, lastHandled, now time.Time) er
 
 // startFailure returns an error if the function, or one that it depends on, cannot start.
 func (p *waitPolicy) startFailure(e *fleet.Entry) error {
-	if failure := failureOf(e); failure != "" {
+	if failure := failureOf(e); failure != "" && e.Function().HasCrashed() {
+		return functionError(p.ref, ReasonNotStarted, "it has crashed, and waits for its restart: %s; see /system/function/%s", failure, p.ref)
+	} else if failure != "" {
 		return functionError(p.ref, ReasonNotStarted, "it cannot start: %s; see /system/function/%s", failure, p.ref)
 	}
 	if ref, failure := p.dependencies.failing(e); failure != "" {

@@ -9,6 +9,7 @@
 //	?report=URL       sends a POST request to URL/begin before the wait, and to URL/end after
 //	                  it; if one of them does not get 200, responds with that status
 //	POST /alloc?mb=N  allocates N MiB, and never frees them
+//	POST /crash       exits with 2
 //	GET /sse?n=N&ms=M sends N events, with M ms between them
 //	GET /metrics      responds with one sample for Prometheus
 //	GET /ready        responds with 200, or with 503 after /prestop
@@ -65,6 +66,7 @@ func main() {
 	mux.HandleFunc("/", echo)
 	mux.HandleFunc("/sse", events)
 	mux.HandleFunc("POST /alloc", alloc)
+	mux.HandleFunc("POST /crash", func(http.ResponseWriter, *http.Request) { os.Exit(2) })
 	mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "echo_responses_total", served.Load()) })
 	mux.HandleFunc("GET /ready", ready)
 	mux.HandleFunc("GET /prestop", preStop)

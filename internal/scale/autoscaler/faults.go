@@ -1,0 +1,136 @@
+package autoscaler
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// Crashes and held slots change no decision. They are shown, so that the user can find the request that causes them.
+
+const (
+	// crashShown is how long a crash is shown. Kubernetes keeps its Event for as long.
+	crashShown = time.Hour
+	// maxCrashes limits how many are remembered.
+	maxCrashes = 1000
+	// heldSlotsDelay is how long abandoned requests must hold slots of a pod, because many end soon after their client has left.
+	heldSlotsDelay = 10 * time.Second
+)
+
+// faults are what a summary tells about crashes and held slots.
+type faults struct {
+	crashes   int
+	lastCrash crash
+	held      heldSlots
+}
+
+type crash struct {
+	at        time.Time
+	pod, exit string
+	inPlace   bool // fwatchdog has started the handler again
+}
+
+// heldSlots are those of one pod that abandoned requests hold.
+type heldSlots struct {
+	pod       string
+	held, all int
+}
+
+// faultLog finds the faults of one function.
+type faultLog struct {
+	times     []time.Time // of the recent crashes
+	lastCrash crash
+	counted   map[string]function.Crashes // by the name of the pod
+	heldSince map[string]time.Time        // by UID
+}
+
+// update takes the function, and the counters of its pods by UID: those of this evaluation, and the ones before.
+func (l *faultLog) update(now time.Time, fn *function.Function, read, before map[string]Counters) (f faults) {
+	counted, heldSince := l.counted, l.heldSince
+	l.counted, l.heldSince = nil, nil
+	for i := range fn.Pods {
+		p := &fn.Pods[i]
+		if c := p.Crashes; c.Count > 0 {
+			if c != counted[p.Name] {
+				l.add(max(1, c.Count-counted[p.Name].Count), crash{at: c.At, pod: p.Name, exit: c.Exit})
+			}
+			l.counted = with(l.counted, p.Name, c)
+		}
+		counters := read[p.UID]
+		if last, known := before[p.UID]; (known || now.Sub(p.Created) < StableWindow) && counters.Crashes > last.Crashes {
+			l.add(int(min(counters.Crashes-last.Crashes, maxCrashes)), crash{at: now, pod: p.Name, inPlace: true})
+		}
+		if held := int(min(counters.Abandoned, float64(counters.MaxInflight))); held > 0 {
+			since, known := heldSince[p.UID]
+			if !known {
+				since = now
+			}
+			l.heldSince = with(l.heldSince, p.UID, since)
+			if now.Sub(since) >= heldSlotsDelay && held > f.held.held {
+				f.held = heldSlots{p.Name, held, counters.MaxInflight}
+			}
+		}
+	}
+	l.times = slices.DeleteFunc(l.times, func(at time.Time) bool { return now.Sub(at) >= crashShown })
+	f.crashes, f.lastCrash = len(l.times), l.lastCrash
+	return f
+}
+
+// with returns m, which may be nil, with one more entry.
+func with[V any](m map[string]V, key string, value V) map[string]V {
+	if m == nil {
+		m = map[string]V{}
+	}
+	m[key] = value
+	return m
+}
+
+func (l *faultLog) add(n int, c crash) {
+	l.times = append(l.times, slices.Repeat([]time.Time{c.at}, min(n, maxCrashes))...)
+	l.times = l.times[max(0, len(l.times)-maxCrashes):]
+	if !c.at.Before(l.lastCrash.at) {
+		l.lastCrash = c
+	}
+}
+
+func (c crash) String() string {
+	const remedy = "The replica's log lists the requests that ran, if it has fwatchdog; one of them may be the cause"
+	at := c.at.UTC().Format(time.RFC3339)
+	if c.inPlace {
+		return fmt.Sprintf("The handler of %s crashed at %s, and was started again. %s.", c.pod, at, remedy)
+	}
+	return fmt.Sprintf("%s crashed at %s, after it had been ready (%s). %s. With %s, only the handler restarts, and waiting requests stay.",
+		c.pod, at, c.exit, remedy, contract.Name("handler_restart=true"))
+}
+
+func (h heldSlots) String() string {
+	return fmt.Sprintf("%d of the %d slots of %s are held by requests that have timed out or lost their client. If they are only slow, raise %s; if they hang, set %s.",
+		h.held, h.all, h.pod, contract.Name("exec_timeout"), contract.Name("stuck_timeout"))
+}
+
+// problems returns the Events for f.
+func (f faults) problems(now time.Time) (all []observerProblem) {
+	if f.crashes > 0 && now.Sub(f.lastCrash.at) < StableWindow { // an older one has been reported
+		all = append(all, observerProblem{"Crashed", f.lastCrash.String()})
+	}
+	if f.held.held > 0 {
+		all = append(all, observerProblem{"SlotsHeld", f.held.String()})
+	}
+	return all
+}
+
+// addTo adds f to a summary.
+func (f faults) addTo(m summary) summary {
+	if f.crashes > 0 {
+		m.headline += fmt.Sprintf("; %d %s in the last hour", f.crashes, plural(f.crashes, "crash", "crashes"))
+		m.add("Last crash", f.lastCrash.String())
+	}
+	if f.held.held > 0 {
+		m.headline += fmt.Sprintf("; abandoned requests hold %d %s", f.held.held, plural(f.held.held, "slot", "slots"))
+		m.add("Held slots", f.held.String())
+	}
+	return m
+}
