@@ -3,6 +3,7 @@ package queue
 import (
 	"log/slog"
 	"math"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -61,8 +62,7 @@ type pacer struct {
 
 	mu       sync.Mutex
 	outcomes outcomes
-	// held has the held calls by stage. The newest is recalled first, so in an Outage one call makes several
-	// attempts: the function may only let its callers poll.
+	// held has the held calls by stage. The newest is recalled first, so that in an Outage one call makes several attempts.
 	held      [stages][]heldCall
 	heldSince time.Time // zero while none is held
 	// starts limits the retries that start, and recalls those that are recalled. Not every retry was recalled, and
@@ -105,12 +105,34 @@ func (a *allowance) take(now time.Time, perSecond, cost float64) bool {
 func (p *pacer) count(now time.Time, rules *function.Retry, earlier int, a *Answer, took time.Duration) (outageSince time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if isRetried(rules, a) {
+	switch {
+	case a.Status == http.StatusServiceUnavailable && a.Header.Get("Retry-After") != "": // the function lets this call poll
+	case isRetried(rules, a):
 		p.outcomes.failed(now, rules, earlier, a.Status, took)
-	} else if a.Status/100 == 2 {
+	case a.Status/100 == 2:
 		p.outcomes.succeeded(now, rules, earlier, took)
 	}
+	if p.outcomes.polls() {
+		return time.Time{}
+	}
 	return p.outcomes.outageSince
+}
+
+// learnFirstWorks is called when another instance has seen a first attempt succeed.
+func (p *pacer) learnFirstWorks() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.outcomes.firstWorks = true
+}
+
+// forgetHeld is called while the function has no calls. The held ones have been canceled, or have run elsewhere.
+func (p *pacer) forgetHeld() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.logged != noTrouble {
+		p.log.Info("no asynchronous call waits for a retry any more")
+	}
+	p.held, p.heldSince, p.logged = [stages][]heldCall{}, time.Time{}, noTrouble
 }
 
 func (p *pacer) learnOutage(since time.Time, status int) {
@@ -134,7 +156,11 @@ func (p *pacer) allows(a *allowance, now time.Time, trouble Trouble, s stage) bo
 	if trouble == Limit && s != earlyStage {
 		cost = lateCost
 	}
-	return s <= p.nextStage() && (trouble == Limit || s != lastStage) && a.take(now, p.rate(now, trouble), cost)
+	isTurn := s <= p.nextStage()
+	if trouble == Outage { // a call goes on with its attempts, because the function may only let its callers poll
+		isTurn = s != lastStage
+	}
+	return isTurn && a.take(now, p.rate(now, trouble), cost)
 }
 
 // nextStage returns the earliest stage that has held calls, or lastStage.
@@ -281,6 +307,7 @@ func (p *pacer) describe(now time.Time, rules *function.Retry, a *activity) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	a.Held, a.Delays = p.heldCount(), p.heldCount() > 0 || p.lastDue.After(now)
+	a.FirstWorks = p.outcomes.firstWorks
 	a.PerSecond = p.started * fade(now.Sub(p.startedAt), rateMemory) / rateMemory.Seconds()
 	if trouble := p.outcomes.trouble(now, rules); a.Held > 0 && trouble != noTrouble {
 		a.Slowed, a.LastStatus = trouble, p.outcomes.lastStatus

@@ -184,7 +184,7 @@ func TestLimitsAndOutagesCostNoRecords(t *testing.T) {
 	runDatasets(t, map[string]dataset{
 		"pool":                   {records: 2000, slots: 40, backend: pool(5, forever), goodWithin: 7 * minute, perRecord: 3},
 		"pool, two instances":    {records: 2000, slots: 40, instances: 2, backend: pool(5, forever), goodWithin: 7 * minute, perRecord: 3.5},
-		"pool of one":            {records: 600, slots: 40, backend: pool(1, forever), goodWithin: 12 * minute, perRecord: 3.5},
+		"pool of one":            {records: 600, slots: 40, backend: pool(1, forever), goodWithin: 15 * minute, perRecord: 3.5},
 		"pool that is lifted":    {records: 2000, slots: 40, backend: pool(2, minute), goodWithin: 3 * minute, perRecord: 3},
 		"quota per second":       {records: 2000, slots: 40, backend: quota(10, second), goodWithin: 7 * minute, perRecord: 3},
 		"large quota per second": {records: 3000, slots: 200, backend: quota(100, second), goodWithin: 3 * minute, perRecord: 3},
@@ -215,6 +215,7 @@ func TestFailuresOfTheCallsThemselvesAreNotSlowed(t *testing.T) {
 		"half are flaky":    {records: 1000, backend: func(a attempt) bool { return a.chance() > .5 }, dead: 3, goodWithin: backoff},
 		"two polls":         {records: 600, backend: polls(2), goodWithin: 65 * second},
 		"five polls":        {records: 600, backend: polls(5), goodWithin: 5 * minute},
+		"one to five polls": {records: 600, backend: func(a attempt) bool { return a.earlier > a.record%5 }, goodWithin: 5 * minute},
 		"polls until ready": {records: 600, backend: func(a attempt) bool { return a.age > time.Duration(a.record%60)*second }, goodWithin: 4 * minute},
 		"a short outage":    {records: 600, backend: downBetween(3*second, 6*second), goodWithin: 75 * second},
 		// Only this one waits for the patience.

@@ -32,6 +32,8 @@ type activity struct {
 	Held int `json:"held,omitempty"`
 	// Delays is true if a call that it has delayed is not due yet.
 	Delays bool `json:"delays,omitempty"`
+	// FirstWorks is that of its outcomes. Under a limit, one instance may have had all successes.
+	FirstWorks bool `json:"firstWorks,omitempty"`
 }
 
 // report is the notification in which an instance tells the others its activity.
@@ -53,11 +55,16 @@ type overview struct {
 	retries map[Lane]Retries
 }
 
-// receive takes the report of any instance.
-func (o *overview) receive(text string) {
-	r := report{received: time.Now()}
+// receiveReport takes the report of any instance.
+func (q *Queue) receiveReport(text string) {
+	o, r := &q.overview, report{received: time.Now()}
 	if json.Unmarshal([]byte(text), &r) != nil || r.Instance == o.instance {
 		return
+	}
+	for lane, a := range r.Lanes {
+		if ref, _ := refOf(lane); a.FirstWorks && q.canDeliver(lane) {
+			q.pacerOf(ref).learnFirstWorks()
+		}
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()

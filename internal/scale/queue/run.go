@@ -128,6 +128,11 @@ func (q *Queue) readBacklogs(ctx context.Context) error {
 // removeOldState removes information about empty lanes, deleted functions, and calls that were canceled long ago. The
 // caller holds mu.
 func (q *Queue) removeOldState(all map[Lane]Backlog) {
+	for ref, p := range q.pacers {
+		if all[LaneOf(ref)].Items == 0 {
+			p.forgetHeld()
+		}
+	}
 	maps.DeleteFunc(q.pacers, func(ref function.Ref, _ *pacer) bool {
 		return q.workers[LaneOf(ref)] == nil && q.cfg.Fleet.Get(ref) == nil
 	})
@@ -197,7 +202,7 @@ func (q *Queue) notified(message string) {
 			q.cancelHere(id)
 		}
 	case notifyActivity:
-		q.overview.receive(about)
+		q.receiveReport(about)
 	}
 }
 

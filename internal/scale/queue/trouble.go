@@ -28,9 +28,11 @@ const (
 	// manyFail is the share of failures from which there may be a Limit. Shares that differ by less than alike are the same.
 	manyFail = 1.0 / 8
 	alike    = 1.0 / 4
-	// An attempt is expected to succeed if its number has had usualShare of about the last remembered successes.
+	// Attempts with one number usually succeed if they have had usualShare of about the last remembered successes.
 	usualShare = 1.0 / 8
 	remembered = 32
+	// A failed retry speaks for an Outage only if fewer than mostFail of its number had failed before.
+	mostFail = 1.0 / 2
 	// maxPatience is the longest Outage, in multiples of weir/retry-max-wait.
 	maxPatience = 10
 	// memorySpans is the time constant of the shares of failures, in spans.
@@ -51,7 +53,10 @@ type outcomes struct {
 	goodStart   time.Time // the latest start of an attempt that has succeeded
 	lastStatus  int       // of a failure
 	successes   float64   // the sum of those in attempts
-	throughput  peakRate
+	// firstWorks means that a first attempt has succeeded. Until then, firstFailures counts them.
+	firstWorks    bool
+	firstFailures int
+	throughput    peakRate
 	// goodRetries have succeeded in a row since lastBadRetry.
 	goodRetries  int
 	lastBadRetry time.Time
@@ -66,6 +71,7 @@ type attemptTally struct {
 	failed, all float64 // as they had faded at updated
 	updated     time.Time
 	lastSuccess time.Time
+	reliable    bool    // at lastSuccess, fewer than mostFail had failed
 	successes   float64 // among about the last remembered ones of the function
 }
 
@@ -100,7 +106,8 @@ func (o *outcomes) succeeded(now time.Time, rules *function.Retry, earlier int, 
 	o.callTime += (took - o.callTime) / 8
 	t := o.tally(earlier)
 	t.add(now, memorySpans*o.span(), 0)
-	t.lastSuccess, o.lastSuccess = now, now
+	t.lastSuccess, t.reliable, o.lastSuccess = now, t.failing() < mostFail, now
+	o.firstWorks = o.firstWorks || earlier == 0
 	if start := now.Add(-took); start.After(o.goodStart) {
 		o.goodStart = start
 	}
@@ -127,8 +134,10 @@ func (o *outcomes) failed(now time.Time, rules *function.Retry, earlier, status 
 	t.add(now, memorySpans*o.span(), 1)
 	if earlier > 0 {
 		o.goodRetries, o.lastBadRetry = 0, now
+	} else if !o.firstWorks {
+		o.firstFailures++
 	}
-	if o.usuallySucceeds(t) || earlier == 0 && o.successes == 0 || trouble == Limit {
+	if o.usuallySucceeds(t) && (earlier == 0 || t.reliable) || earlier == 0 && o.successes == 0 {
 		copy(o.badStarts[:], o.badStarts[1:])
 		o.badStarts[evidence-1] = now.Add(-took)
 		o.checkOutage(now)
@@ -144,7 +153,7 @@ func (o *outcomes) checkOutage(now time.Time) {
 // learnOutage takes over an Outage that another instance, or this one before a restart, has seen.
 func (o *outcomes) learnOutage(since time.Time, status int) {
 	if since.After(o.lastSuccess) && since.After(o.outageSince) {
-		o.outageSince, o.lastStatus = since, status
+		o.outageSince, o.lastStatus, o.firstWorks = since, status, true
 	}
 }
 
@@ -154,6 +163,9 @@ func patience(rules *function.Retry) time.Duration {
 }
 
 func (o *outcomes) trouble(now time.Time, rules *function.Retry) Trouble {
+	if o.polls() {
+		return noTrouble
+	}
 	if !o.outageSince.IsZero() && now.Sub(o.lastSuccess) > o.span() {
 		if now.Sub(o.outageSince) < patience(rules) {
 			return Outage
@@ -163,18 +175,29 @@ func (o *outcomes) trouble(now time.Time, rules *function.Retry) Trouble {
 	if o.goodRetries >= evidence && now.Sub(o.lastBadRetry) > o.span() {
 		return noTrouble
 	}
-	first := &o.attempts[0]
-	compare := first.all >= remembered && now.Sub(first.updated) < o.window(rules)
 	for i := 1; i < len(o.attempts); i++ {
 		t := &o.attempts[i]
-		if o.usuallySucceeds(t) && now.Sub(t.lastSuccess) < o.window(rules) && t.failing() > manyFail && (!compare || t.failing() < first.failing()+alike) {
+		if o.usuallySucceeds(t) && now.Sub(t.lastSuccess) < o.window(rules) && t.failing() > manyFail && o.failsLikeFirst(now, rules, t) {
 			return Limit
 		}
 	}
 	return noTrouble
 }
 
-func (o *outcomes) usuallySucceeds(t *attemptTally) bool { return t.successes > usualShare*o.successes }
+// polls reports whether the function seems to let every caller poll, or has never worked.
+func (o *outcomes) polls() bool { return !o.firstWorks && o.firstFailures >= evidence }
+
+func (o *outcomes) usuallySucceeds(t *attemptTally) bool {
+	return t.successes > usualShare*o.successes
+}
+
+// failsLikeFirst reports whether the retries of t fail as often as first attempts, or there are too few of those to tell.
+// The first attempts of a batch have met the limit at full speed, so once they are over, retries may fail less often.
+func (o *outcomes) failsLikeFirst(now time.Time, rules *function.Retry, t *attemptTally) bool {
+	first := &o.attempts[0]
+	age, more := now.Sub(first.updated), t.failing()-first.failing()
+	return first.all < remembered || age >= o.window(rules) || more < alike && (more > -alike || age > o.span())
+}
 
 // limitedRate returns how many retries may start in a second under a Limit.
 func (o *outcomes) limitedRate() float64 { return retriesPerSuccess * o.throughput.perSecond() }
