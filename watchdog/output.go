@@ -55,10 +55,16 @@ func (c *Config) sharedStreams(stdout, stderr io.Writer) (s handler.Streams) {
 	case changesLines || stdout != os.Stdout || stderr != os.Stderr:
 	case process.IsControllingTerminal(os.Stdout) && process.IsControllingTerminal(os.Stderr):
 		s.Stdout, s.Stderr = os.Stdout, os.Stderr
+	case isSocket(os.Stdout): // the handler could not open it as /dev/stdout
 	case !sameFile(stdout, stderr): // otherwise the log would be written into the handler's lines
 		s.Stdout = os.Stdout
 	}
 	return s
+}
+
+func isSocket(f *os.File) bool {
+	info, err := f.Stat()
+	return err == nil && info.Mode()&os.ModeSocket != 0
 }
 
 func sameFile(a, b io.Writer) bool {
