@@ -70,7 +70,8 @@ type Config struct {
 	ShutdownTimeout     time.Duration `envconfig:"shutdown_timeout" derived:"'write_timeout' if it is set, else the longest of 30s, 'exec_timeout' and 'read_timeout'" desc:"How long requests may take to finish after 'healthcheck_interval'."`
 	KillGrace           time.Duration `envconfig:"kill_grace" default:"5s" modes:"streaming, serializing, http, classic" desc:"Time between the stop signal and SIGKILL to the handler. If it is unset, an idle handler gets 30s, and with '-wrap' a stopping one also gets what is left of 'shutdown_timeout'."`
 	HandlerIdleTimeout  time.Duration `envconfig:"handler_idle_timeout" default:"off" modes:"http" desc:"Stop the handler after this time without requests, and start it again for the next one. 'off' or 0 keeps it running."`
-	HandlerMaxRequests  int           `envconfig:"handler_max_requests" default:"0" modes:"http" desc:"Restart the handler after this many requests, less up to 10% at random. Probes and light requests do not count. 0 means never."`
+	HandlerMaxRequests  int           `envconfig:"handler_max_requests" default:"0" modes:"http" desc:"Restart the handler after this many requests, less up to 10% at random, or later while other replicas restart. Probes and light requests do not count. 0 means never."`
+	HandlerRestart      bool          `envconfig:"handler_restart" default:"false" modes:"http" desc:"Start the handler again if it exits after it has answered a request, or hangs for 'stuck_timeout'. Waiting requests go to the new process. Otherwise fwatchdog exits with the handler."`
 	AwakeWhileBusy      bool          `envconfig:"awake_while_busy" default:"true" modes:"http" desc:"Do not stop a handler as idle while its processes compute, or clients use its own ports or Unix sockets, and do not hibernate it during a transaction. It also applies to the replicas of a local weir."`
 	HandlerSleep        string        `envconfig:"handler_sleep" default:"stop" modes:"http" desc:"How an idle handler sleeps: 'stop', or 'hibernate' to keep its memory in a file."`
 	HibernateDir        string        `envconfig:"hibernate_dir" derived:"the first of 'TMPDIR', '/var/tmp' and '/tmp' that is writable and on a disk" modes:"http" desc:"Directory for that file. It must not be in memory (tmpfs)."`
@@ -101,7 +102,7 @@ type Config struct {
 	MinDisk      Threshold     `envconfig:"min_disk" default:"1%" desc:"Hold back or reject requests while less disk space than this is free. A percentage also applies to inodes. A read-only file system is never full."`
 	DiskPath     string        `envconfig:"disk_path" derived:"'TMPDIR', or '/tmp'" desc:"A directory on the file system that 'min_disk' applies to."`
 	DiskSize     int64         `envconfig:"disk_size" default:"0" desc:"Size of 'disk_path' if its file system does not enforce one, such as the 'sizeLimit' of an 'emptyDir'. While less than 'min_disk' of it is free, one request runs at a time. 0 means none."`
-	StuckTimeout time.Duration `envconfig:"stuck_timeout" default:"off" desc:"Fail '/_/health' once a resource has been past its threshold for this long with at most one request running, or once requests have only timed out for this long. Kubernetes then restarts the container."`
+	StuckTimeout time.Duration `envconfig:"stuck_timeout" default:"off" desc:"Fail '/_/health' once a resource has been past its threshold for this long with at most one request running, or once requests have only timed out for this long. Kubernetes then restarts the container. With 'handler_restart' or under a local weir, timeouts make fwatchdog restart the server."`
 	// thresholdsFromEnv distinguishes a threshold that is set to 90% from the default.
 	thresholdsFromEnv thresholdsSet `ignored:"true"`
 

@@ -88,6 +88,10 @@ func (w *Watchdog) onEvent(event handler.Event) {
 	case handler.Renewal:
 		w.metrics.restarts.Inc()
 		w.log.printf("restarting the handler after %d requests (handler_max_requests); open streams: %d", e.Requests, e.Streams)
+	case handler.Crash:
+		w.onCrash(e)
+	case handler.Stuck:
+		w.onStuck()
 	case handler.Postponement:
 		w.log.warnf("the restart for handler_max_requests is postponed, because %v; the handler serves on until the next attempt", e.Reason)
 	case handler.LongHold:

@@ -27,7 +27,8 @@ type metrics struct {
 	rejected *prometheus.CounterVec
 	probes   *prometheus.CounterVec
 	light    *prometheus.CounterVec
-	// With handler_idle_timeout or handler_max_requests only.
+	crashes  prometheus.Counter // with handler_restart only
+	// Only for a handler that may start more than once.
 	restarts    prometheus.Counter
 	sleeps      prometheus.Counter
 	wakes       *prometheus.CounterVec
@@ -71,6 +72,7 @@ var families = []family{
 	{contract.MetricInFlight, "gauge", "", "Requests that have a slot."},
 	{contract.MetricInFlightSeconds, "counter", "", "Total time in flight, summed over all requests. Its rate is the exact mean number of requests in flight, for any scrape interval."},
 	{contract.MetricLastStart, "gauge", "", "Unix time at which a request last got a slot, or a light request began; 0 before the first."},
+	{contract.MetricAbandoned, "gauge", "", "Requests that have timed out or lost their client, and keep their slot because their process or server still works."},
 	{contract.MetricMaxInflight, "gauge", "", "Current limit of requests in flight; 0 means no limit."},
 	{contract.MetricHighestInflight, "gauge", "", "Maximum of watchdog_max_inflight with `max_inflight=auto`; otherwise absent."},
 	{contract.MetricQueueDepth, "gauge", "", "Requests that wait for a slot."},
@@ -96,12 +98,13 @@ var families = []family{
 	{contract.MetricDrainRisk, "gauge", "cause", "1 if SIGTERM could now end a request early: `exec_timeout` sets no total limit, `shutdown_timeout` is shorter, `streams` are open, or requests are `waiting`."},
 	{contract.MetricCPUSeconds, "counter", "", "CPU seconds of the container, from its cgroup; outside a container, CPU seconds of the watchdog and the handler."},
 	{contract.MetricLogLinesDropped, "counter", "", "Log lines, including those of the handler, that were dropped because nobody read them."},
-	{contract.MetricAsleep, "gauge", "", "1 while the handler sleeps, wakes or restarts. The `watchdog_handler_` metrics exist only with `handler_idle_timeout` or `handler_max_requests`."},
+	{contract.MetricAsleep, "gauge", "", "1 while the handler sleeps, wakes or restarts. The `watchdog_handler_` metrics exist only if the handler may sleep or restart."},
 	{contract.MetricBusy, "gauge", "cause", "1 while `cpu`, `port`, `lock` or an open `request` keeps the handler awake."},
 	{contract.MetricHibernated, "gauge", "", "Memory that the hibernating handler has given back; 0 while it does not hibernate."},
 	{contract.MetricHibernations, "counter", "result", "Hibernations: `ok`, `refused` for a stop instead, and `lost` if the handler had to be killed."},
 	{contract.MetricSleeps, "counter", "", "Times that the handler was stopped for being idle."},
 	{contract.MetricRestarts, "counter", "", "Restarts for `handler_max_requests`. Their starts also count as wakes."},
+	{contract.MetricCrashes, "counter", "", "Exits of a serving handler after which it was started again; only with `handler_restart`."},
 	{contract.MetricRestartSeconds, "counter", "", "Total time in which new requests had to wait for a restart, including postponed ones."},
 	{contract.MetricWakes, "counter", "result", "Starts of a sleeping handler: `ok` or `failed`."},
 	{contract.MetricWakeSeconds, "histogram", "", "Duration of successful starts of a sleeping handler."},
@@ -147,7 +150,7 @@ func newMetrics(g gauges) *metrics {
 // Values of the label result.
 const wakeOK, wakeFailed = "ok", "failed"
 
-// registerSleep adds the metrics of handler_idle_timeout and handler_max_requests.
+// registerSleep adds the metrics of a handler that may start more than once.
 func (m *metrics) registerSleep(sleeps func() bool, restartTime func() time.Duration) {
 	m.sleeps = prometheus.NewCounter(prometheus.CounterOpts{Name: contract.MetricSleeps, Help: help(contract.MetricSleeps)})
 	m.restarts = prometheus.NewCounter(prometheus.CounterOpts{Name: contract.MetricRestarts, Help: help(contract.MetricRestarts)})
@@ -167,6 +170,16 @@ func (m *metrics) registerSleep(sleeps func() bool, restartTime func() time.Dura
 	restartSeconds := prometheus.NewCounterFunc(prometheus.CounterOpts{Name: contract.MetricRestartSeconds, Help: help(contract.MetricRestartSeconds)},
 		func() float64 { return restartTime().Seconds() })
 	m.registry.MustRegister(asleep, m.busy, m.sleeps, m.restarts, restartSeconds, m.wakes, m.wakeSeconds)
+}
+
+func (m *metrics) registerCrashes() {
+	m.crashes = prometheus.NewCounter(prometheus.CounterOpts{Name: contract.MetricCrashes, Help: help(contract.MetricCrashes)})
+	m.registry.MustRegister(m.crashes)
+}
+
+func (m *metrics) registerAbandoned(count func() int64) {
+	m.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: contract.MetricAbandoned, Help: help(contract.MetricAbandoned)},
+		func() float64 { return float64(count()) }))
 }
 
 // registerGuards adds the metrics of the need for memory, and of pauses.

@@ -29,12 +29,12 @@ func (o oomLog) advice() string {
 	const raise = "raise the memory limit (such as --memory)"
 	switch n {
 	case 0:
-		return raise + ". No request was running"
+		return raise + ". " + wereRunning(n, requests)
 	case 1:
-		return fmt.Sprintf("%s, or limit the input with %s. 1 request was running: %s", raise, contract.Name("max_body"), requests)
+		return fmt.Sprintf("%s, or limit the input with %s. %s", raise, contract.Name("max_body"), wereRunning(n, requests))
 	}
-	return fmt.Sprintf("%s, or set a lower %s, and %s for the others. %d requests were running: %s",
-		raise, contract.Name("max_inflight"), contract.Name("max_queue"), n, requests)
+	return fmt.Sprintf("%s, or set a lower %s, and %s for the others. %s",
+		raise, contract.Name("max_inflight"), contract.Name("max_queue"), wereRunning(n, requests))
 }
 
 // claim reports whether an OOM kill explains the SIGKILL of a child, and logs it.

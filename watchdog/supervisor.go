@@ -29,7 +29,9 @@ func (c *Config) idleGrace() time.Duration {
 	return c.KillGrace
 }
 
-func (c *Config) restartsHandler() bool { return c.HandlerIdleTimeout > 0 || c.HandlerMaxRequests > 0 }
+func (c *Config) restartsHandler() bool {
+	return c.HandlerIdleTimeout > 0 || c.HandlerMaxRequests > 0 || c.restartsCrashed() || c.restartsStuck()
+}
 
 func (c *Config) checkMaxRequests(report reportFunc) {
 	switch n := c.HandlerMaxRequests; {
@@ -105,6 +107,11 @@ func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 		cfg.AwaitRoom = w.room.Await
 	}
 	cfg.HasNeighbors = c.replica
+	cfg.Restart, cfg.FaultGrace = c.restartsCrashed(), c.KillGrace
+	if c.restartsStuck() {
+		cfg.Stuck = func() bool { return w.probes.hangs(c.StuckTimeout) }
+	}
+	p.KeepUnsent = cfg.Restart || cfg.Stuck != nil
 	if w.ownsProcess() {
 		cfg.Streams = c.sharedStreams(w.Stdout, w.Stderr)
 	}
@@ -127,6 +134,10 @@ func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 	if c.restartsHandler() {
 		w.metrics.registerSleep(w.supervisor.Sleeps, w.supervisor.RestartTime)
 		w.admission.HandsBack, w.chain.Failure = w.handsBack, w.supervisor.Failure
+	}
+	if cfg.Restart {
+		w.metrics.registerCrashes()
+		w.chain.Responds = w.supervisor.NoteResponse
 	}
 	return call.Forward(w.supervisor, p), nil
 }

@@ -157,3 +157,15 @@ func sendSignal(t testing.TB, pid int, signal syscall.Signal) {
 		t.Fatalf("%v to process %d: %v", signal, pid, err)
 	}
 }
+
+func TestCrashAfterAHibernationIsRestarted(t *testing.T) {
+	t.Parallel()
+	w := startSubject(t, "counter", "handler_restart=true")
+	w.count(1)
+	w.waitHibernated()
+	sendSignal(t, w.count(2), syscall.SIGKILL)
+	eventually(t, "the handler has ended", func() bool { return strings.Count(w.Log.String(), "Forking") == 2 || w.Exited() })
+	w.count(1)
+	w.waitHibernated()
+	w.count(2)
+}

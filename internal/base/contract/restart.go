@@ -16,3 +16,7 @@ const (
 // HeaderHasOther is set to "true" by weir if it can send the request to another pod. A request that would wait for
 // a handler that restarts or has failed then gets RejectRestart.
 const HeaderHasOther = "X-Weir-Has-Other"
+
+// HeaderDeferRestart is set to "true" by weir while so many other pods restart that this one should serve on, although
+// it has reached handler_max_requests. It applies until a request arrives without it.
+const HeaderDeferRestart = "X-Weir-Defer-Restart"

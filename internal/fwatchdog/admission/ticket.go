@@ -19,7 +19,7 @@ type Ticket struct {
 	Arrival, Start time.Time
 	// Timeout is the client's X-Timeout, and AsyncTime the limit of an asynchronous call. Admit sets them; 0 means none.
 	Timeout, AsyncTime time.Duration
-	// The caller sets these before Release: a time limit has ended the request, or its status is 500 or more.
+	// The caller sets these before Release: a time limit has ended the request, or the handler has failed it with 500 or more.
 	TimedOut, Failed bool
 	Waits            Waits
 
@@ -45,7 +45,7 @@ func (t *Ticket) begin(r *http.Request) {
 func (t *Ticket) forGuard(queues bool) guard.Request {
 	r := t.request
 	return guard.Request{
-		Method: r.Method, Path: r.URL.Path, Length: r.ContentLength, Body: t.body,
+		Method: r.Method, Path: r.URL.Path, CallID: r.Header[contract.HeaderCallID], Length: r.ContentLength, Body: t.body,
 		Queues: queues, Light: t.Class == Light, Stream: t.asksForStream(),
 	}
 }

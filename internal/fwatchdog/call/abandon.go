@@ -40,6 +40,11 @@ type Follower struct {
 // Slotless returns how many requests are followed without a slot.
 func (f *Follower) Slotless() int { return int(f.slotless.Load()) }
 
+// limit returns how long a request is followed.
+func (f *Follower) limit() time.Duration {
+	return abandonedFactor * min(f.Timeout, math.MaxInt64/abandonedFactor)
+}
+
 // Follow implements proxy.Follower.
 func (f *Follower) Follow(rw http.ResponseWriter, r *http.Request, a *proxy.Abandoned) {
 	c, ok := rw.(*Call)
@@ -51,7 +56,7 @@ func (f *Follower) Follow(rw http.ResponseWriter, r *http.Request, a *proxy.Aban
 	ch, start := c.chain, c.Ticket.Start // c may be reused before the request ends
 	wait := func() { f.wait(ch, r, a, start) }
 	if f.KeepsSlot {
-		c.followInSlot(wait)
+		c.followInSlot(wait, f.limit())
 		return
 	}
 	if f.slotless.Add(1) > maxSlotless {
@@ -68,7 +73,7 @@ func (f *Follower) Follow(rw http.ResponseWriter, r *http.Request, a *proxy.Aban
 }
 
 // followInSlot keeps the slot of a request, which keeps the handler awake.
-func (c *Call) followInSlot(wait func()) {
+func (c *Call) followInSlot(wait func(), limit time.Duration) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -78,6 +83,7 @@ func (c *Call) followInSlot(wait func()) {
 	select {
 	case <-done:
 	case <-time.After(cancelTime):
+		c.holdLimit = limit
 		c.Linger(done) // c is not recycled, because the proxy has watched the context of its request
 	}
 }
@@ -92,7 +98,7 @@ func (f *Follower) wait(ch *Chain, r *http.Request, a *proxy.Abandoned, start ti
 	}
 	ch.Unanswered.open.Add(1)
 	defer ch.Unanswered.open.Add(-1)
-	abandoned, limit := time.Now(), abandonedFactor*min(f.Timeout, math.MaxInt64/abandonedFactor)
+	abandoned, limit := time.Now(), f.limit()
 	switch how := a.Wait(limit); {
 	case how == proxy.Answered && time.Since(abandoned) > reactionTime:
 		ch.Unanswered.Reset()

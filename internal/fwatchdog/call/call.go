@@ -38,10 +38,13 @@ type Call struct {
 	caller [1]string
 	// lingering, if set, is closed when the work of the request has ended.
 	lingering <-chan struct{}
+	// holdLimit is how long an abandoned request may linger in mode Proxy, and otherwise 0.
+	holdLimit time.Duration
 
 	eventStream   bool
 	endless       bool // the response is counted in Chain.Streams
 	writeTimedOut bool
+	rejected      bool // the handler has not received the request
 	aborted       bool // Status is that of the error, and not the one that the client has received
 }
 

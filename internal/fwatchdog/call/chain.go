@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"runtime/debug"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
@@ -48,10 +49,14 @@ type Chain struct {
 
 	// Failure returns why the handler cannot start again, or nil. The field may be nil.
 	Failure func() error
+	// Responds is called when the handler begins a response. The field may be nil.
+	Responds func()
 
 	// The Chain counts these for the drain and the liveness probe.
 	Streams    Streams
 	Unanswered Unanswered
+	// Abandoned counts the requests that have timed out or lost their client, and still have a slot of max_inflight.
+	Abandoned atomic.Int64
 
 	authenticated http.Handler // nil without Authenticate
 	closes        closeLimit   // of askToReconnect
@@ -139,13 +144,19 @@ func (c *Call) admit() {
 
 // release frees the slot as soon as the work of the request has ended.
 func (c *Call) release() {
-	c.Ticket.Failed = c.Status >= http.StatusInternalServerError
+	c.Ticket.Failed = c.Status >= http.StatusInternalServerError && !c.rejected
 	if c.lingering == nil {
 		c.End = c.chain.Admission.Release(&c.Ticket)
 		return
 	}
+	var abandoned int64
+	if c.isLoad() && (c.holdLimit > 0 || c.Ticket.TimedOut || c.Status == contract.StatusClientClosed) {
+		abandoned = 1
+	}
+	c.chain.Abandoned.Add(abandoned)
 	go func() {
 		<-c.lingering
+		c.chain.Abandoned.Add(-abandoned)
 		c.chain.Admission.Release(&c.Ticket)
 	}()
 }
@@ -162,6 +173,7 @@ func (c *Call) invoke() (repeat bool) {
 		err = context.DeadlineExceeded
 	}
 	if err == handler.ErrRepeat {
+		c.clock.request.Body = c.Request.Body // the proxy may have put the body back into the clock's copy of the request
 		return true
 	}
 	if err != nil {

@@ -52,11 +52,14 @@ func (c *Call) fail(err error) {
 		c.reject(status, contract.RejectHandler, body)
 		return
 	}
-	if errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) {
+	if errors.Is(err, handler.ErrInterrupted) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) {
 		c.Header().Set(contract.HeaderInterrupted, contract.RejectHandler)
 	}
 	if status == http.StatusRequestTimeout || status == http.StatusGatewayTimeout {
 		c.Header().Set(contract.HeaderExceeded, err.Error())
+		if c.holdLimit > 0 {
+			c.Header().Set(contract.HeaderHeld, c.holdLimit.String())
+		}
 	}
 	c.setDuration()
 	Respond(c, status, body)

@@ -66,6 +66,8 @@ type inprocWriter struct {
 	begun    bool // the header was sent
 	expired  bool
 	detached bool // the connection was hijacked, or the handler has returned
+	// abandoned is what expire has added to Chain.Abandoned.
+	abandoned int64
 }
 
 func (i *inprocWriter) Header() http.Header { return i.header }
@@ -135,6 +137,10 @@ func (i *inprocWriter) expire() {
 		return
 	}
 	i.expired = true
+	if i.call.isLoad() {
+		i.abandoned = 1
+		i.call.chain.Abandoned.Add(1)
+	}
 	if i.begun {
 		_ = http.NewResponseController(i.call).SetWriteDeadline(time.Unix(1, 0))
 		return
@@ -160,6 +166,7 @@ func (i *inprocWriter) detach() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.detached = true
+	i.call.chain.Abandoned.Add(-i.abandoned)
 }
 
 // finish completes the response and sets the trailers.

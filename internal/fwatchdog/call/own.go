@@ -35,6 +35,7 @@ func (c *Call) reject(status int, reason, body string) {
 	if c.isLoad() {
 		c.chain.Rejected(reason)
 	}
+	c.rejected = true
 	c.askToReconnect()
 	h := c.Header()
 	if reason == contract.RejectHandler {

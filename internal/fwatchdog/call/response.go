@@ -31,7 +31,9 @@ func (c *Call) WriteHeader(status int) {
 		delete(h, contract.HeaderInterrupted)
 		delete(h, contract.HeaderInternal)
 		delete(h, contract.HeaderExceeded)
+		delete(h, contract.HeaderHeld)
 		delete(h, contract.HeaderDeadline)
+		c.noteResponse()
 		if c.clock != nil && status >= 200 {
 			c.clock.beginResponse(h)
 		}
@@ -103,12 +105,19 @@ func (c *Call) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	if err == nil {
 		c.addServerTiming()
 		c.markLasting()
+		c.noteResponse()
 		c.beginWrite()
 		if c.Status == 0 {
 			c.Status = http.StatusSwitchingProtocols
 		}
 	}
 	return conn, rw, err
+}
+
+func (c *Call) noteResponse() {
+	if c.chain.Responds != nil {
+		c.chain.Responds()
+	}
 }
 
 // addServerTiming adds the waits to the header of the response, after the handler's own entries.

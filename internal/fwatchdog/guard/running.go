@@ -3,12 +3,16 @@ package guard
 import (
 	"cmp"
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/mask"
 )
 
-// After an OOM kill, the log names the requests that were running. Most have failed by the time that the kill is known.
+// After an OOM kill or a crash, the log names the requests that were running. Most have failed by the time that it is known.
 
 const (
 	// failureTime is how long a request that has failed still counts as running.
@@ -17,13 +21,16 @@ const (
 	maxFailures = 1000
 	// maxNamed is how many routes a message names.
 	maxNamed = 5
+	// maxCalls is how many single requests a message names.
+	maxCalls = 20
 )
 
 // brief is what the log says about a request.
 type brief struct {
-	route  *route
-	length float64
-	end    time.Time
+	route      *route
+	length     float64
+	call       string // its method, path and ID
+	start, end time.Time
 }
 
 func briefOf(t *Ticket, end time.Time) brief {
@@ -31,7 +38,17 @@ func briefOf(t *Ticket, end time.Time) brief {
 	if t.Body != nil {
 		length = max(length, t.Body.read.Load())
 	}
-	return brief{t.route, float64(length), end}
+	return brief{t.route, float64(length), callOf(t.Request), t.start, end}
+}
+
+// callOf returns a text that is safe to log, and does not refer to the memory of r.
+func callOf(r Request) string {
+	path := mask.Secrets((&url.URL{Path: r.Path}).EscapedPath())
+	id := "none"
+	if len(r.CallID) > 0 && contract.ValidCallID(r.CallID[0]) {
+		id = mask.Secrets(r.CallID[0])
+	}
+	return fmt.Sprintf("%.20s %.100s call_id=%s", r.Method, path, id)
 }
 
 // failures are the last requests that have failed, the oldest first.
@@ -48,13 +65,36 @@ func (f *failures) add(t *Ticket, now time.Time) {
 func (g *Gate) Running(now time.Time) (n int, text string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	all := g.briefs(now)
+	return len(all), describe(all)
+}
+
+// RunningCalls is Running with the method, path, call ID and age of single requests. Those that ended last come
+// first, and the oldest of those that still run.
+func (g *Gate) RunningCalls(now time.Time) (n int, text string) {
+	g.mu.Lock()
+	all := g.briefs(now)
+	g.mu.Unlock()
+	slices.SortStableFunc(all, func(a, b brief) int { return b.end.Compare(a.end) })
+	var parts []string
+	for _, b := range all[:min(len(all), maxCalls)] {
+		parts = append(parts, fmt.Sprintf("%s for %s", b.call, b.end.Sub(b.start).Round(time.Millisecond)))
+	}
+	if len(all) > maxCalls {
+		parts = append(parts, "and others")
+	}
+	return len(all), strings.Join(parts, ", ")
+}
+
+// briefs returns the requests that run or have just failed. The caller holds mu.
+func (g *Gate) briefs(now time.Time) []brief {
 	all := slices.DeleteFunc(slices.Clone(g.failures), func(b brief) bool { return now.Sub(b.end) > failureTime })
 	for _, l := range [...]*tickets{&g.running, &g.streams} {
 		for t := l.first; t != nil; t = t.next {
 			all = append(all, briefOf(t, now))
 		}
 	}
-	return len(all), describe(all)
+	return all
 }
 
 // describe groups requests by their routes, and begins with the longest bodies.

@@ -192,7 +192,7 @@ func (s *Supervisor) exitError() error {
 	return &ExitError{Code: status.ExitCode(), Text: status.String()}
 }
 
-// serve returns when the handler has exited, with ErrIdle in the state Stopping or Pausing, or with ErrMaxRequests.
+// serve returns when the handler has exited, with ErrIdle in the state Stopping or Pausing, with ErrMaxRequests or with ErrStuck.
 // If the child exits with code 0, but a process that it has started accepts connections, that process is the handler.
 func (s *Supervisor) serve(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
@@ -220,13 +220,20 @@ func (s *Supervisor) serve(ctx context.Context) error {
 	if s.cfg.MaxRequests > 0 {
 		helpers.Go(func() { s.watchCount(ctx, work, finished) })
 	}
-	var daemonCheck <-chan time.Time
+	var daemonCheck, stuckCheck <-chan time.Time
+	if s.cfg.Stuck != nil {
+		stuckCheck = time.Tick(recheckInterval)
+	}
 	for child := s.childDone(); ; {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-finished:
 			return ErrMaxRequests
+		case <-stuckCheck:
+			if s.isStuck() {
+				return ErrStuck
+			}
 		case unusedSince := <-watch.idle:
 			if s.leaveIfIdle(unusedSince) {
 				return ErrIdle

@@ -46,7 +46,7 @@ func (w *idleWatch) check(ctx context.Context) (pause time.Duration) {
 	if timeout > 0 {
 		left = s.idleLeft(timeout)
 	}
-	first := (timeout > 0 || s.cfg.MaxRequests > 0) && s.history.longest == 0 // the first start lasts until ready_path succeeds too
+	first := s.cfg.startsAgain() && s.history.longest == 0 // the first start lasts until ready_path succeeds too
 	if left > 0 && !first && !asked {
 		return left
 	}

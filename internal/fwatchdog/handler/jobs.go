@@ -39,6 +39,7 @@ type jobList struct {
 	ended            durations         // of the jobs since the restart is due
 	lastWrite        time.Time         // the end of the last job that may have written
 	lightPasses      bool              // in the state Finishing, although no limited job runs
+	othersRestart    bool              // the last request had contract.HeaderDeferRestart
 	// After a postponement, Finishing begins again at retry, or at retryIdle if no job runs.
 	retry, retryIdle time.Time
 }
@@ -142,7 +143,7 @@ func (s *Supervisor) finishIfDue() {
 	if len(l.running) == 0 {
 		retry = l.retryIdle
 	}
-	if l.count < l.allowed || s.State() != Serving || time.Now().Before(retry) || s.cfg.Draining() {
+	if l.count < l.allowed || s.State() != Serving || time.Now().Before(retry) || s.cfg.Draining() || s.defersRestart() {
 		return
 	}
 	if !l.retry.IsZero() && s.hasOverdueJob() { // the first attempt has reported that
@@ -154,6 +155,12 @@ func (s *Supervisor) finishIfDue() {
 	case s.finishing <- struct{}{}:
 	default:
 	}
+}
+
+// defersRestart reports whether the handler serves on for replicas that restart. A process gets fewer than twice its
+// requests for that, so that a leak stays bounded, and a limit of 1 exact. The caller holds mu.
+func (s *Supervisor) defersRestart() bool {
+	return s.jobs.othersRestart && s.jobs.count-s.jobs.allowed < s.cfg.MaxRequests-1
 }
 
 // hasOverdueJob reports whether a job has run too long to hold requests for it. It may even be waiting for one of them,

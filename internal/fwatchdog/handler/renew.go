@@ -28,6 +28,7 @@ const (
 var (
 	errOverdue  = errors.New("a request takes long, and would hold all others")
 	errDraining = errors.New("fwatchdog is shutting down")
+	errDeferred = errors.New("other replicas restart")
 )
 
 // watchCount closes finished when a handler in the state Finishing may be stopped. No request can reach it by then.
@@ -54,7 +55,7 @@ func (s *Supervisor) watchCount(ctx context.Context, work *workWatch, finished c
 			return
 		}
 		s.postpone(err)
-		if !reported && err != errDraining {
+		if !reported && err != errDraining && err != errDeferred {
 			reported = true
 			s.cfg.OnEvent(Postponement{err})
 		}
@@ -90,12 +91,14 @@ func (s *Supervisor) finish(ctx context.Context, work *workWatch) error {
 func (s *Supervisor) awaitJobs(ctx context.Context, quiet time.Duration) error {
 	for {
 		s.mu.Lock()
-		l, overdue := &s.jobs, s.hasOverdueJob()
+		l, overdue, deferred := &s.jobs, s.hasOverdueJob(), s.defersRestart()
 		done := len(l.running) == 0 && time.Since(l.lastWrite) >= quiet && (l.streams == 0 || time.Since(s.entered) >= streamTime)
 		s.mu.Unlock()
 		switch {
 		case s.cfg.Draining():
 			return errDraining
+		case deferred:
+			return errDeferred
 		case overdue:
 			return errOverdue
 		case done:
@@ -136,6 +139,7 @@ func (s *Supervisor) stopForRenewal(ctx context.Context) {
 	s.announceRenewal()
 	s.Want()
 	s.resumed.Store(nil)
+	s.history.restartCause = ErrMaxRequests
 	s.change(Change{To: Stopping, Cause: ErrMaxRequests})
 	s.retire(ctx)
 }

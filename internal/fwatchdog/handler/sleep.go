@@ -54,6 +54,9 @@ type startHistory struct {
 
 	retryDelay  time.Duration // until a failed start is repeated without a request
 	failedTrial time.Duration // how long the handler ran in its last failed trial
+
+	restartCause error // of the last start that has followed Stopping at once
+	crashed      bool  // the last stop was for a Crash, or for a handler that was Stuck
 }
 
 // askReadyPath accepts every 2xx, as do the probes that get this status from /_/ready.
@@ -83,14 +86,14 @@ func (s *Supervisor) sleep(ctx context.Context) {
 func (s *Supervisor) retire(ctx context.Context) {
 	s.awaitChecks(ctx)
 	s.history.notePorts(s.launch.finder)
-	s.history.pause = 0
-	s.removeHandler(ctx)
+	s.history.pause, s.history.crashed = 0, false
+	s.removeHandler(ctx, s.cfg.IdleGrace)
 }
 
 // removeHandler stops the handler's processes, and removes what would be in the way of the next ones.
-func (s *Supervisor) removeHandler(ctx context.Context) {
+func (s *Supervisor) removeHandler(ctx context.Context, grace time.Duration) {
 	s.cfg.Proxy.Reset() // many servers wait for idle connections before they exit
-	s.stopProcesses(s.cfg.IdleGrace)
+	s.stopProcesses(grace)
 	s.cfg.Proxy.Reset()
 	if s.hasTerminal() {
 		process.TakeTerminal(os.Stdin)
@@ -114,8 +117,8 @@ func (s *Supervisor) wakeForRequests(ctx context.Context) error {
 			return ctx.Err()
 		}
 		switch {
-		case s.State() == Stopping: // see stopForRenewal
-			s.change(Change{To: Waking, Cause: ErrMaxRequests})
+		case s.State() == Stopping: // see stopForRenewal and stopAfterFault
+			s.change(Change{To: Waking, Cause: s.history.restartCause})
 			s.stalls.run(true) // wake has a limit of its own
 		case s.awaitRoomToStart(ctx):
 			s.change(Change{To: Waking})
@@ -128,7 +131,7 @@ func (s *Supervisor) wakeForRequests(ctx context.Context) error {
 		}
 		if err == nil {
 			s.history.longest, s.history.givenUp = max(s.history.longest, time.Since(s.since)), 0
-			if s.cfg.ReadyPath == nil {
+			if s.cfg.ReadyPath == nil || s.history.crashed { // it was also ready before its crash
 				s.trial.Store(newAttempt())
 			} else {
 				s.failure.Store(nil)
@@ -150,7 +153,11 @@ func (s *Supervisor) failWake(ctx context.Context, a *attempt, cause error) {
 	s.noteFailure(cause)
 	s.change(Change{To: Stopping, Cause: cause, Pause: s.history.pause})
 	s.fail(a, cause)
-	s.removeHandler(ctx)
+	if s.history.crashed {
+		s.removeHandler(ctx, s.cfg.FaultGrace)
+	} else {
+		s.removeHandler(ctx, s.cfg.IdleGrace)
+	}
 	s.change(Change{To: Asleep, Cause: cause})
 	_ = wait.For(ctx, s.history.pause) // the caller checks ctx
 }

@@ -9,7 +9,7 @@ import (
 // or it waited for room. That time does not count towards the timeouts of waiting requests.
 func (s *Supervisor) Stalled() time.Duration { return s.stalls.total() }
 
-// Restarting reports whether requests wait because of Config.MaxRequests.
+// Restarting reports whether requests wait because of Config.MaxRequests, a Crash, or a handler that is Stuck.
 func (s *Supervisor) Restarting() bool { return s != nil && s.restarts.runs() }
 
 // RestartTime returns the total time of Restarting.

@@ -8,7 +8,7 @@ import (
 	"github.com/weir-run/weir/internal/fwatchdog/activity"
 )
 
-// State is the state of a handler. Without Config.IdleTimeout and Config.MaxRequests, it goes from Starting to Exited.
+// State is the state of a handler. Unless the Config lets it sleep or restart, it goes from Starting to Exited.
 //
 //	Starting ─▶ Serving ─▶ Stopping ─▶ Asleep ─▶ Waking ─▶ Serving
 //	              ▲ │        ▲ ▲                   │
@@ -18,6 +18,7 @@ import (
 //	           Hibernated ───┘
 //
 // After Config.MaxRequests, it goes from Serving through Finishing and Stopping to Waking, or from Finishing back to Serving.
+// After a Crash that it Restarts, and when it is Stuck, it goes from Serving through Stopping to Waking.
 // From every state, it reaches Exited: through Stopping after Supervisor.Stop, directly if the handler exits by itself.
 type State int32
 
@@ -91,6 +92,8 @@ func (Renewal) event()         {}
 func (Postponement) event()    {}
 func (LongHold) event()        {}
 func (OutOfMemory) event()     {}
+func (Crash) event()           {}
+func (Stuck) event()           {}
 func (Unasked) event()         {}
 func (Asked) event()           {}
 
@@ -179,6 +182,15 @@ type Postponement struct{ Reason error }
 
 // LongHold reports that a Renewal has held requests for that long, and still waits for the handler's work.
 type LongHold struct{ For time.Duration }
+
+// Crash reports that a handler in the state Serving has exited by itself. It precedes the Change.
+type Crash struct {
+	Exit     *ExitError
+	Restarts bool // otherwise Exited follows
+}
+
+// Stuck precedes the restart of a handler for Config.Stuck.
+type Stuck struct{}
 
 // OutOfMemory precedes the state Exited if the kernel has killed the handler for lack of memory.
 type OutOfMemory struct{}

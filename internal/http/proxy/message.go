@@ -403,7 +403,7 @@ func (h *responseHead) withheld(name string) bool {
 	switch name {
 	case "Content-Length":
 		return h.chunked // which overrides it (RFC 9112, 6.3)
-	case contract.HeaderReject, contract.HeaderInterrupted, contract.HeaderInternal, contract.HeaderExceeded, contract.HeaderDeadline:
+	case contract.HeaderReject, contract.HeaderInterrupted, contract.HeaderInternal, contract.HeaderExceeded, contract.HeaderHeld, contract.HeaderDeadline:
 		return !h.fromWatchdog
 	}
 	return http1.HopByHop(name) || h.namesFields && http1.HasToken(h.connection, name)

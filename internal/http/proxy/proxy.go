@@ -95,6 +95,8 @@ type Proxy struct {
 	Follower Follower
 	// HideDisconnect hides that disconnect from an upstream that has received all of the request. It needs a Follower.
 	HideDisconnect bool
+	// KeepUnsent makes Serve give a request its body back after ErrUnreachable, if it can. See IsUnsent.
+	KeepUnsent bool
 	// IdleTimeout is how long an unused connection is kept; 0 means half a second,
 	// which is shorter than the timeouts of common servers, or patientIdleTimeout.
 	// exchange.maxIdle says which requests use it for that long.
@@ -198,6 +200,9 @@ func (p *Proxy) ServeIf(w http.ResponseWriter, r *http.Request, exec, write time
 	x.begin(p, req)
 	x.execDeadline, x.writeDeadline = exec, write
 	_, err := x.attemptAny()
+	if p.KeepUnsent && errors.Is(err, ErrUnreachable) && req.putBack(p.BufferBody) {
+		return unsentError{err}
+	}
 	return err
 }
 

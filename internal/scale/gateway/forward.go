@@ -230,6 +230,7 @@ func (inv *invocation) prepareAttempt() {
 	inv.markMonitor()
 	inv.markHandBack()
 	inv.markHasOther()
+	inv.markDeferRestart()
 	if inv.attempts > 0 {
 		inv.request.Header.Set(contract.HeaderAttempt, strconv.Itoa(inv.attempts+1))
 	}

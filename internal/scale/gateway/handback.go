@@ -35,6 +35,16 @@ func (inv *invocation) markHasOther() {
 	}
 }
 
+// markDeferRestart tells a fwatchdog whether its restart should wait for those of other pods.
+func (inv *invocation) markDeferRestart() {
+	switch {
+	case inv.waiter.Pod().ShouldDeferRestart():
+		inv.request.Header.Set(contract.HeaderDeferRestart, "true")
+	case inv.attempts > 0 || inv.r.Header[contract.HeaderDeferRestart] != nil:
+		inv.request.Header.Set(contract.HeaderDeferRestart, "") // an earlier attempt or the client may have set the header
+	}
+}
+
 // keepsBody reports whether the whole body is in memory before it is sent, so that it can certainly be sent again.
 func (inv *invocation) keepsBody() bool {
 	r := inv.r

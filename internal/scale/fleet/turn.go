@@ -1,0 +1,23 @@
+package fleet
+
+// ShouldDeferRestart reports whether others restart, and more than half of the started pods would with p. Pods that
+// restart already have their turns in the order of the list, so that not all of them give way.
+func (p *Pod) ShouldDeferRestart() bool {
+	own := p.Status().Condition
+	if own == Unreported {
+		return false
+	}
+	started, ahead, passed := 0, 0, false
+	for _, other := range p.entry.Pods() {
+		if other.State() != Started {
+			continue
+		}
+		started++
+		if other == p {
+			passed = own == Restarting
+		} else if !passed && other.Status().Condition == Restarting {
+			ahead++
+		}
+	}
+	return ahead > 0 && 2*(ahead+1) > started
+}
