@@ -22,6 +22,7 @@ COPY --from=build /src/handler .
 USER 12000
 
 ENV mode=http
+ENV handler_restart=true
 ENV fprocess=./handler
 ENV http_port=8082
 ENV upstream_url=http://127.0.0.1:8082

@@ -21,6 +21,7 @@ USER 12000
 
 ENV NODE_ENV=production
 ENV mode=http
+ENV handler_restart=true
 ENV fprocess="node index.js"
 ENV http_port=3000
 ENV upstream_url=http://127.0.0.1:3000

@@ -22,6 +22,7 @@ USER 12000
 # Otherwise Python buffers what it prints to a pipe.
 ENV PYTHONUNBUFFERED=1
 ENV mode=http
+ENV handler_restart=true
 ENV fprocess="python3 index.py"
 ENV http_port=5000
 ENV upstream_url=http://127.0.0.1:5000

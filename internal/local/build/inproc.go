@@ -2,6 +2,7 @@ package build
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"io/fs"
 	"os"
@@ -32,6 +33,7 @@ func (b *builder) separateInproc(ctx context.Context) error {
 	}
 	// usePort replaces the port.
 	b.env["mode"], b.env["fprocess"], b.env["upstream_url"] = "http", "./handler", "http://127.0.0.1:8082"
+	b.env["handler_restart"] = cmp.Or(b.env["handler_restart"], "true")
 	return b.requireWeir(ctx)
 }
 
