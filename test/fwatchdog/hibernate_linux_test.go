@@ -160,11 +160,14 @@ func sendSignal(t testing.TB, pid int, signal syscall.Signal) {
 
 func TestCrashAfterAHibernationIsRestarted(t *testing.T) {
 	t.Parallel()
-	w := startSubject(t, "counter", "handler_restart=true")
+	w := startSubject(t, "counter", "handler_restart=true", "handler_idle_timeout=1s")
 	w.count(1)
 	w.waitHibernated()
 	sendSignal(t, w.count(2), syscall.SIGKILL)
-	eventually(t, "the handler has ended", func() bool { return strings.Count(w.Log.String(), "Forking") == 2 || w.Exited() })
+	eventually(t, "the handler has ended", func() bool { // on a busy machine, its idle time may be over first
+		log := w.Log.String()
+		return strings.Count(log, "Forking") == 2 || strings.Contains(log, "the handler sleeps") || w.Exited()
+	})
 	w.count(1)
 	w.waitHibernated()
 	w.count(2)
