@@ -386,6 +386,9 @@ func (p *Pod) connectOnly() bool {
 // that may be a database. pr.mu is locked.
 func (p *Pod) needsConnection() bool {
 	info, status := p.Info(), p.Status()
+	if isCutOff(info) {
+		return true
+	}
 	if o := info.Observer; o != nil {
 		unverified := o.AwaitPort != 0 && !(info.Ready && o.Awaits) // no probe shows that the application listens
 		return status.State != Started && (unverified || p.unreachable.Load())
@@ -553,7 +556,7 @@ func (pr *Prober) unschedule(p *Pod) {
 func (pr *Prober) nextProbe(p *Pod, now time.Time) (c class, pause time.Duration, needed bool) {
 	s, status, state := &p.probe, p.Status(), p.State()
 	info := p.Info()
-	noWatchdogNotReady := status.Kind == NoWatchdog && !info.Ready && !checksSuffice(info)
+	noWatchdogNotReady := status.Kind == NoWatchdog && !info.Ready && !isCutOff(info) && !checksSuffice(info)
 	fullPause := min(max(firstFullInterval<<min(s.attempts, 8), s.lag), fullInterval)
 	switch {
 	case state == Stopping, noWatchdogNotReady && state == Starting:
@@ -572,7 +575,7 @@ func (pr *Prober) nextProbe(p *Pod, now time.Time) (c class, pause time.Duration
 		return urgent, 0, true
 	case state == Started && status.HasFreeSlot && s.failures == 0 && info.Checks != nil:
 		return healthy, min(pr.RecheckInterval, checkInterval), true
-	case state == Started && status.Assumed && info.Checks == nil:
+	case state == Started && status.Assumed && info.Checks == nil && !isCutOff(info):
 		doublings := min(max(0, s.hangUps-assumeNoWatchdogAfter), maxDoublings)
 		return healthy, max(pr.RecheckInterval, assumedRecheckInterval<<doublings), true
 	case state == Started && s.failures > 0:
