@@ -35,12 +35,13 @@ func (d *Dispatcher) WillConnect(w *Waiter) {
 // Connect exchanges the slot of a request for a Connection, which Release ends. It returns nil, and the request
 // keeps its slot, unless it is a client's and the pod has an observer.
 func (d *Dispatcher) Connect(w *Waiter) *Connection {
-	if w.pod.Info().Observer == nil || !w.isClient() {
-		return nil
-	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
+	d.recordOutcome(w, w.endpoint, now) // the end of the connection may be hours away
+	if w.pod.Info().Observer == nil || !w.isClient() {
+		return nil
+	}
 	c := &Connection{endpoint: w.endpoint, active: now}
 	d.releaseLocked(w, ResultHandled, now)
 	w.connection, d.counts.connections[c] = c, struct{}{}

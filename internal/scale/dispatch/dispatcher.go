@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -161,11 +162,18 @@ func (d *Dispatcher) selectFor(w *Waiter, e *fleet.Entry, now time.Time) *endpoi
 
 // chooseFor returns an endpoint with a slot that w may take, or nil.
 func (d *Dispatcher) chooseFor(w *Waiter, e *fleet.Entry, now time.Time) *endpoint {
-	p := d.endpoints.choose(e, now, d.queues.classOf(w))
+	class := d.queues.classOf(w)
+	p := d.endpoints.choose(e, now, class)
 	if p != nil && w.avoids(p) {
-		return d.endpoints.chooseOther(w, e, now)
+		p = d.endpoints.chooseOther(w, e, now)
 	}
-	return p
+	if !d.endpoints.health.mayHaveFailing {
+		return p
+	}
+	if p == nil {
+		return d.endpoints.chooseTrial(w, e, now, class, wouldWait)
+	}
+	return cmp.Or(d.endpoints.chooseTrial(w, e, now, class, hasOtherSlot), p)
 }
 
 // Wait blocks until the request has a slot. A request that a pod rejected keeps
@@ -268,6 +276,7 @@ func (d *Dispatcher) releaseLocked(w *Waiter, result Result, now time.Time) {
 		p.handled++
 		d.counts.lastHandled = now
 	}
+	d.recordOutcome(w, p, now)
 	p.release(w, result, now)
 	d.counts.move(w, uncounted, now)
 	if !hadSlot {
@@ -312,6 +321,10 @@ func (d *Dispatcher) assign(w *Waiter, p *endpoint, now time.Time) {
 	}
 	d.counts.move(w, runsInSlot, now)
 	p.addRequest(w, now)
+	w.trial = triage(d.endpoints.all).avoids(p)
+	if w.trial {
+		p.health.streak.postponeTrial(&d.endpoints.health, now)
+	}
 	d.queues.slotTaken(w)
 	w.notifyPlaced(true)
 }

@@ -36,6 +36,8 @@ type endpoints struct {
 	all  []*endpoint
 	next int // where the round robin continues
 
+	health healthTotals
+
 	// Set by choose: whether a pod has started, and when a pod that rejected a
 	// request may have a higher limit.
 	anyStarted   bool
@@ -57,8 +59,9 @@ type endpoint struct {
 	calls             int    // how many of running are asynchronous calls
 	handled, rejected uint64 // attempts
 
-	light podLight
-	offer offer
+	light  podLight
+	offer  offer
+	health health
 
 	// After a rejection the pod is limited: to base requests while it is full, to one
 	// more from nextAttempt on, and to more and more after it has reported a free slot at

@@ -45,7 +45,7 @@ func (ps *endpoints) lightEndpoint(w *Waiter, e *fleet.Entry, now time.Time) (be
 	ps.update(e)
 	_, gateways := ps.position()
 	for _, p := range ps.all {
-		if !p.acceptsLight(gateways, now) {
+		if !p.acceptsLight(gateways, now) || triage(ps.all).avoids(p) {
 			continue
 		}
 		anyAccepts = true

@@ -59,7 +59,7 @@ func (d *Dispatcher) overflowOldest(e *fleet.Entry, now time.Time) bool {
 // resources, because its queue also waits for resources.
 func (ps *endpoints) shortestQueue(c *criteria) (best *endpoint) {
 	for _, p := range ps.all {
-		if p.pod.State() != fleet.Started || p.pod.Status().MaxQueue == 0 || p.monitors > 0 || p.pod.Avoided() {
+		if p.pod.State() != fleet.Started || p.pod.Status().MaxQueue == 0 || p.monitors > 0 || p.pod.Avoided() || triage(ps.all).avoids(p) {
 			continue
 		}
 		_, accepted := c.limits(p)

@@ -149,8 +149,12 @@ func (d *Dispatcher) demand(now time.Time) fleet.Demand {
 			demand.Pods = make(map[string]fleet.PodDemand, len(d.endpoints.all))
 		}
 		info := p.pod.Info()
-		demand.Pods[info.Name] = fleet.PodDemand{UID: info.UID, Running: p.running.n, RunningSeconds: p.running.seconds(now),
-			Attempts: p.handled, Rejected: p.rejected, Light: p.light.running, Limit: p.pod.LearnedLimit()}
+		sent := fleet.PodDemand{UID: info.UID, Running: p.running.n, RunningSeconds: p.running.seconds(now),
+			Attempts: p.handled, Rejected: p.rejected, Light: p.light.running, Limit: p.pod.LearnedLimit(), LastSuccess: p.health.lastSuccess}
+		if triage(d.endpoints.all).reportsSick(p) {
+			sent.LastSick = p.health.streak.lastFailure
+		}
+		demand.Pods[info.Name] = sent
 	}
 	d.counts.addConnections(&demand, d.entry.Load(), now)
 	d.counts.addLight(&demand)

@@ -18,6 +18,7 @@ type criteria struct {
 	rank, gateways int
 	now            time.Time
 	class          class
+	trial          bool // an avoided pod may be available
 
 	// These are for avoidsQueues.
 	entry              *fleet.Entry
@@ -79,7 +80,7 @@ func (ps *endpoints) availability(p *endpoint, c *criteria) availability {
 		return unavailable
 	}
 	status, n := p.pod.Status(), p.load()
-	if status.LacksResources || p.pod.Avoided() {
+	if status.LacksResources || p.pod.Avoided() || !c.trial && triage(ps.all).avoids(p) {
 		return unavailable
 	}
 	limit := ps.limitOf(p, status.HasFreeSlot, c.now)

@@ -54,7 +54,7 @@ func (ps *endpoints) hasShare(e *fleet.Entry, now time.Time) bool {
 		return fleet.Share(1, c.rank, c.gateways, e.Function().Ref.String()) == 1
 	}
 	return slices.ContainsFunc(ps.all, func(p *endpoint) bool {
-		return p.pod.State() == fleet.Started && !p.pod.Avoided() && c.ownShare(p) > 0
+		return p.pod.State() == fleet.Started && !p.pod.Avoided() && !triage(ps.all).pauses(p, now) && c.ownShare(p) > 0
 	})
 }
 

@@ -42,6 +42,8 @@ type Waiter struct {
 	// Abandoned is set before Release if the client has left before the end of a finite response, and Answered if that
 	// response had begun.
 	Abandoned, Answered bool
+	// Outcome may be set before Release or Connect, which reset it.
+	Outcome Outcome
 
 	// ticket is the request's position in the order of arrival.
 	ticket  uint64
@@ -59,10 +61,12 @@ type Waiter struct {
 	waits [waitCauses]time.Duration
 	// assigned is when the request got its present or last slot.
 	assigned time.Time
-	// overflowed: the request went to a pod's queue because the gateway could not hold it any longer.
+	// overflowed: the request went to a pod's queue or an avoided pod, because the gateway could not hold it any longer.
 	overflowed bool
 	// client does not change while the request has a slot; see fair.go.
 	client waitlist.Client
+	// trial: the request has got its present or last slot in an avoided pod.
+	trial bool
 	// retrying: the request is in WaitOther.
 	retrying bool
 	// listed: the request matches the light_requests of a pod; see light.go.

@@ -111,7 +111,7 @@ func (d *Dispatcher) serveFirst(w *Waiter, e *fleet.Entry, now time.Time) (done 
 		case w.Kind == KindCall && w.pod == nil && e.StartedPods() > 0:
 			return false // no pod has rejected the call, so the hold timeout does not apply
 		case d.policy.timeLeft(w, e, now) <= 0:
-			if !d.overflow(w, e, now) {
+			if !d.overflow(w, e, now) && !d.lastResort(w, e, now) {
 				d.failQueued(w, d.policy.timeoutError(e, d.endpoints.anyStarted), now)
 			}
 		case w.Kind == KindCall:

@@ -74,4 +74,8 @@ type PodDemand struct {
 	Light int `json:"light,omitempty"`
 	// Limit is Pod.LearnedLimit.
 	Limit int `json:"limit,omitempty"`
+	// LastSuccess is when the pod last served a request without a failure. LastSick is its last failure if it is sick:
+	// it only fails while others work, and the gateway avoids it. Otherwise LastSick is zero.
+	LastSuccess time.Time `json:"lastSuccess,omitzero"`
+	LastSick    time.Time `json:"lastSick,omitzero"`
 }

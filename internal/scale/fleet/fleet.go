@@ -359,6 +359,7 @@ type Pod struct {
 
 	learnedLimit   atomic.Int64
 	likeOfWatchdog atomic.Bool
+	served         atomic.Bool
 	// unreachable: a request could not connect, and no probe has connected since.
 	unreachable atomic.Bool
 }

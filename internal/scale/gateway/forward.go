@@ -264,7 +264,7 @@ func (inv *invocation) attempt() (err error) {
 		}
 	}
 	inv.waiter.Abandoned = err != nil && inv.r.Context().Err() != nil && !inv.lasting
-	inv.waiter.Answered = inv.status != 0
+	inv.waiter.Answered, inv.waiter.Outcome = inv.status != 0, inv.attemptOutcome(result, err)
 	return err
 }
 
@@ -338,7 +338,7 @@ func (inv *invocation) onLasting() proxy.Traffic {
 	if !proxy.IsUpgrade(inv.r) && !isEventSource(inv.r) {
 		return nil
 	}
-	inv.lasting = true
+	inv.lasting, inv.waiter.Outcome = true, outcomeOf(inv.status >= http.StatusInternalServerError)
 	return connect(inv.dispatcher, &inv.waiter)
 }
 

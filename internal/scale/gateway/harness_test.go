@@ -196,8 +196,13 @@ func (s *serverFixture) put(name string, replicas int, pods ...function.Pod) *fl
 func (s *serverFixture) start(name string, pods ...function.Pod) *fleet.Entry {
 	s.t.Helper()
 	e := s.put(name, len(pods), pods...)
-	programtest.Eventually(s.t, "all pods have started", func() bool { return e.StartedPods() == len(pods) })
+	s.awaitStarted(e)
 	return e
+}
+
+func (s *serverFixture) awaitStarted(e *fleet.Entry) {
+	s.t.Helper()
+	programtest.Eventually(s.t, "all pods have started", func() bool { return e.StartedPods() == len(e.Pods()) })
 }
 
 func (s *serverFixture) dispatcher(name string) *dispatch.Dispatcher {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/http/grpccall"
+	"github.com/weir-run/weir/internal/scale/dispatch"
 )
 
 // countOutcome counts a request that has ended, for the share of failed requests.
@@ -37,6 +38,28 @@ func (inv *invocation) hasFailed() bool {
 		return isGRPCFailure(inv.w.Header())
 	}
 	return inv.status >= http.StatusInternalServerError || inv.rejectionForwarded || inv.unanswered
+}
+
+// attemptOutcome returns what an attempt says about the health of its pod. A rejection says nothing, and neither does a
+// client that leaves before the response. A lasting connection has counted when it began.
+func (inv *invocation) attemptOutcome(result dispatch.Result, err error) dispatch.Outcome {
+	switch {
+	case inv.lasting:
+	case err != nil && inv.isAsync() && errors.Is(context.Cause(inv.r.Context()), context.DeadlineExceeded):
+		return dispatch.OutcomeFailure
+	case result == dispatch.ResultBroken && !inv.waiter.Abandoned:
+		return dispatch.OutcomeFailure
+	case result == dispatch.ResultHandled && inv.status != 0:
+		return outcomeOf(inv.hasFailed())
+	}
+	return dispatch.OutcomeUnknown
+}
+
+func outcomeOf(failed bool) dispatch.Outcome {
+	if failed {
+		return dispatch.OutcomeFailure
+	}
+	return dispatch.OutcomeSuccess
 }
 
 // isGRPCFailure reports whether a finished response has a gRPC status that corresponds to 5xx.

@@ -1,0 +1,137 @@
+package dispatch
+
+import (
+	"slices"
+	"time"
+
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// successesPerTrial is how many requests the other pods serve between two trials while they have free slots.
+// With pauses alone, each request to a rarely used function would be a trial.
+const successesPerTrial = 10
+
+// triage decides which failing pods are avoided, and when they get a request anyway: a trial. It is a view of the
+// endpoints, and has no state of its own.
+type triage []*endpoint
+
+// avoids reports whether p gets only trials. Each serving pod that works makes up for one failing pod, so neither the
+// last pod nor more than half are avoided. If the requests are the cause, the others get them, and cease to work.
+func (t triage) avoids(p *endpoint) bool { return p.health.failing() && t.makesUpFor(p, serves) }
+
+// reportsSick is avoids for a sick pod, except that it stays true while the working pods restart.
+func (t triage) reportsSick(p *endpoint) bool {
+	return p.health.sick() && t.makesUpFor(p, func(pod *fleet.Pod) bool { return pod.State() != fleet.Stopping })
+}
+
+func serves(p *fleet.Pod) bool {
+	return p.State() == fleet.Started && p.Status().Condition <= fleet.Normal
+}
+
+// makesUpFor reports whether the working pods outnumber those that have been failing for longer than p.
+func (t triage) makesUpFor(p *endpoint, counts func(*fleet.Pod) bool) bool {
+	surplus := 0
+	for _, other := range t {
+		switch h := &other.health; {
+		case !counts(other.pod):
+		case h.working():
+			surplus++
+		case h.failing() && h.streak.number < p.health.streak.number:
+			surplus--
+		}
+	}
+	return surplus > 0
+}
+
+// pauses reports whether p is avoided, and its next trial is still to come.
+func (t triage) pauses(p *endpoint, now time.Time) bool {
+	return t.avoids(p) && now.Before(p.health.streak.nextTrial)
+}
+
+// leavesNoPodFor reports whether w is a retry, and each pod that could take it is avoided.
+func (t triage) leavesNoPodFor(w *Waiter) bool {
+	return w.retrying && !slices.ContainsFunc(t, func(p *endpoint) bool { return serves(p.pod) && !w.avoids(p) && !t.avoids(p) })
+}
+
+// need is how much a request depends on an avoided pod.
+type need int
+
+const (
+	hasOtherSlot need = iota
+	wouldWait
+	wouldFail
+)
+
+// chooseTrial returns an avoided endpoint that is to get w, or nil.
+func (ps *endpoints) chooseTrial(w *Waiter, e *fleet.Entry, now time.Time, class class, need need) *endpoint {
+	if class == classMonitor || w.retrying && need == hasOtherSlot || ps.firstServing(e, class) == nil {
+		return nil
+	}
+	t, c := triage(ps.all), ps.criteria(e, now)
+	c.class, c.trial = class, true
+	ps.health.mayHaveFailing = slices.ContainsFunc(ps.all, func(p *endpoint) bool { return p.health.failing() })
+	for _, p := range ps.all {
+		if !t.avoids(p) || w.avoids(p) {
+			continue
+		}
+		s := &p.health.streak
+		due := !now.Before(s.nextTrial) && (need == wouldWait || ps.health.successes-s.successesAtTrial >= successesPerTrial)
+		if (due || need == wouldFail || t.leavesNoPodFor(w)) && ps.availability(p, &c) != unavailable {
+			return p
+		}
+		if pause := s.nextTrial.Sub(now); pause > 0 {
+			ps.recheckAfter = min(ps.recheckAfter, pause)
+		}
+	}
+	return nil
+}
+
+// lastResort gives a client's request whose wait has expired to an avoided pod, which may work again. It reports whether
+// the request has moved. As with overflow, it moves only once.
+func (d *Dispatcher) lastResort(w *Waiter, e *fleet.Entry, now time.Time) bool {
+	if !d.endpoints.health.mayHaveFailing || !w.isClient() || w.overflowed {
+		return false
+	}
+	p := d.endpoints.chooseTrial(w, e, now, classClient, wouldFail)
+	if p == nil {
+		return false
+	}
+	w.overflowed = true
+	d.assignQueued(w, p, now)
+	return true
+}
+
+// recordOutcome consumes w.Outcome. Monitors and light requests do not count: a pod that can do no work may still serve those.
+func (d *Dispatcher) recordOutcome(w *Waiter, p *endpoint, now time.Time) {
+	outcome, h := w.Outcome, &p.health
+	w.Outcome = OutcomeUnknown
+	switch {
+	case w.state != runsInSlot || w.Kind == KindMonitor:
+	case outcome == OutcomeFailure:
+		h.addFailure(&d.endpoints.health, w.trial, now)
+		if d.endpoints.health.mayHaveFailing {
+			d.recheckIfQueued() // another pod may no longer be avoided
+		}
+	case outcome == OutcomeSuccess:
+		if h.lastSuccess.IsZero() {
+			p.pod.MarkServed()
+		}
+		if h.sick() { // the log may block
+			go d.registry.cfg.Log.Info("an avoided replica works again, and gets its share of the requests", "function", d.name, "replica", p.pod.Info().Name)
+		}
+		h.addSuccess(&d.endpoints.health, now)
+	}
+}
+
+// sickPods counts the pods that this gateway reports as sick.
+func (d *Dispatcher) sickPods() (n int) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.endpoints.update(d.entry.Load())
+	for _, p := range d.endpoints.all {
+		if p.pod.State() == fleet.Started && triage(d.endpoints.all).reportsSick(p) {
+			n++
+		}
+	}
+	return n
+}
