@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -17,12 +18,16 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 // Delays before a replica that has exited is started again.
 const (
 	minDelay = time.Second
 	maxDelay = 30 * time.Second
+	// servedDelay follows a process that has served a request, because the next one probably will too. That it had
+	// requests is not enough: a server that exits at each one would use up the attempts of asynchronous calls.
+	servedDelay = 100 * time.Millisecond
 	// stableTime is how long a process must run to reset the delay.
 	stableTime = time.Minute
 	// failingDelay is the delay after the third exit in a row. From then on the replica is failing.
@@ -106,6 +111,9 @@ func (r *replica) run() {
 			delay = 0
 		}
 		delay = nextDelay(delay, runTime)
+		if exit, ok := errors.AsType[*exitError](err); ok && exit.succeeded {
+			delay = servedDelay
+		}
 		failedCommand := r.reportExit(err, runTime, delay)
 		select {
 		case <-time.After(delay):
@@ -210,12 +218,20 @@ func (r *replica) runProcess() error {
 	p.keeper.onExit(r, process.status.ExitCode())
 	// On Linux, fwatchdog adopts its handler's orphans, and ends them before a regular exit.
 	leftNothing = runtime.GOOS == "linux" && start.hasEvents && process.status.ExitCode() == 0
+	succeeded := p.hasServed(r.def.ref, uid) // the Fleet forgets that with the address
 	p.setPorts(r, nil)
 	exit := start.explainExit(process.status)
+	exit.succeeded = succeeded
 	if exit.inUse && !exit.early && !PortInUse(ports.handler) {
 		p.limitAfterCollision(r)
 	}
 	return exit
+}
+
+// hasServed reports whether the gateway has got a response from a process that was no failure.
+func (p *Provider) hasServed(ref function.Ref, uid string) bool {
+	e := p.fleet.Get(ref)
+	return e != nil && slices.ContainsFunc(e.Pods(), func(pod *fleet.Pod) bool { return pod.Info().UID == uid && pod.HasServed() })
 }
 
 // waitForExit waits until a process has exited. It publishes its address, and stops it when the replica stops.

@@ -175,6 +175,8 @@ type exitError struct {
 	// early is true if fwatchdog has failed before it opened its ports, served if the server had listened, and
 	// inUse if it has failed to listen because of an address.
 	early, served, inUse bool
+	// succeeded is true if it has served a request without a failure.
+	succeeded bool
 	// output has the last lines of stderr, and errors those of the handler, if clients may see them.
 	output, errors []string
 }
