@@ -3,6 +3,7 @@
 package dashboard
 
 import (
+	"cmp"
 	"compress/gzip"
 	"context"
 	"embed"
@@ -106,7 +107,7 @@ type functionRow struct {
 	Max      int    `json:"max"`
 	// Fixed: weir cannot scale the function.
 	Fixed bool `json:"fixed,omitempty"`
-	// Problem is why pods do not start, or else a recent OOM kill.
+	// Problem is why pods do not start, or else a recent OOM kill, or else the ReplicaProblem.
 	Problem string          `json:"problem,omitempty"`
 	Memory  function.Memory `json:"memory,omitzero"`
 	Async   api.AsyncStatus `json:"async,omitzero"`
@@ -130,7 +131,7 @@ func (cfg Config) serveOverview(w http.ResponseWriter, r *http.Request) {
 			row.Problem = fn.OOMKill.String()
 		}
 		if activity, known := activities[row.Name]; known {
-			row.Activity = &activity
+			row.Activity, row.Problem = &activity, cmp.Or(row.Problem, activity.ReplicaProblem)
 		}
 		o.Functions = append(o.Functions, row)
 	}

@@ -18,7 +18,7 @@ import (
 const maxCostPatches = 8
 
 // ProtectPods makes a Deployment delete its busy pods last when it scales down, by
-// adding the number of their requests to the deletion cost of the pod template. It
+// adding the number of their requests, or function.StopFirst, to the deletion cost of the pod template. It
 // writes only changes, and does nothing for StatefulSets, which delete the pod with
 // the highest ordinal first.
 func (p *Provider) ProtectPods(ctx context.Context, ref function.Ref, busy map[string]int) error {
@@ -77,11 +77,11 @@ func (v *view) costPatches(ref function.Ref, busy map[string]int) []costPatch {
 	if w == nil || w.kind != deployments {
 		return nil
 	}
-	// A cost is an int32. If the template's leaves no room for the requests, that of idle pods is lowered.
+	// A cost is an int32. If the template's leaves no room for the requests, that of idle pods is moved.
 	template, _ := strconv.ParseInt(w.details.deletionCost, 10, 32) // 0 if it has none
 	idle := template
 	for _, n := range busy {
-		idle = min(idle, math.MaxInt32-int64(n))
+		idle = min(max(idle, math.MinInt32-int64(n)), math.MaxInt32-int64(n))
 	}
 	var patches []costPatch
 	for _, p := range w.pods {

@@ -2,6 +2,8 @@ package kube
 
 import (
 	"maps"
+	"math"
+	"strconv"
 	"testing"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -41,6 +43,13 @@ func TestBusyPodsCostMoreThanTheTemplate(t *testing.T) {
 			}
 		}
 		check(map[string]int{"busy": 1, "busiest": 3}, want)
+		first, _ := strconv.Atoi(template)
+		first = max(first+function.StopFirst, math.MinInt32)
+		others := strconv.Itoa(first + 1)
+		if template == "" {
+			others = ""
+		}
+		check(map[string]int{"busy": function.StopFirst}, costs{"idle": others, "busy": strconv.Itoa(first), "busiest": others})
 		check(nil, costs{"idle": template, "busy": template, "busiest": template})
 	}
 }

@@ -86,12 +86,13 @@ func (w *workload) startReplica() {
 }
 
 // stopOneOf stops one replica: if possible one that does not listen, then one whose handler cannot start again, then
-// one without work, then one whose handler was stopped, then the one with the lowest load, then the newest.
+// one that the gateway avoids, then one without work, then one whose handler was stopped, then the one with the lowest load, then the newest.
 func (w *workload) stopOneOf(of []*replica) {
 	r := slices.MinFunc(of, func(a, b *replica) int {
 		return cmp.Or(
 			compareBool(a.ports != nil, b.ports != nil),
 			compareBool(!w.hasFailed(a), !w.hasFailed(b)),
+			compareBool(w.load[a.name] != function.StopFirst, w.load[b.name] != function.StopFirst),
 			compareBool(a.work != "", b.work != ""),
 			compareBool(a.sleep.kept, b.sleep.kept),
 			cmp.Compare(w.load[a.name], w.load[b.name]),

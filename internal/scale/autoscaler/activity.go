@@ -36,6 +36,8 @@ type Activity struct {
 	// Summary explains the last decision in a plain sentence, and Why has the details.
 	Summary string `json:"summary"`
 	Why     string `json:"why"`
+	// ReplicaProblem describes the most urgent fault of replicas that have started, with its remedy.
+	ReplicaProblem string `json:"replicaProblem,omitempty"`
 	// Facts are the figures behind Summary, only for the function that was asked for.
 	Facts []Fact `json:"facts,omitempty"`
 	// Samples has one element for each second, oldest first. Changes, newest first, includes those
@@ -167,6 +169,9 @@ func (a *Autoscaler) ownActivities(details string) map[string]Activity {
 			activity.Why, activity.Backlog = decision.Why(), decision.Backlog
 			m := a.currentSummary(t.ref, decision, situation)
 			activity.Summary = m.headline
+			if len(situation.problems) > 0 {
+				activity.ReplicaProblem = situation.problems[0].text
+			}
 			if name == details {
 				activity.Facts = m.facts
 			}

@@ -47,6 +47,10 @@ type Demand struct {
 	Replicas, Started int
 	// Lost is how many of Replicas are on lost nodes, and may be replaced.
 	Lost int
+	// Sick is how many of Started the gateways avoid, because they only fail.
+	Sick int
+	// FixedOrder: the provider decides alone which pods a reduction deletes.
+	FixedOrder bool
 	// LoadKnown is false if pods have started, but the metrics of none are available, and no
 	// request waits. The loads are ignored then.
 	LoadKnown bool
@@ -144,6 +148,7 @@ const (
 	ReasonWake     Reason = "wake"      // requests or a dependent need a function at zero, and no gateway woke it
 	ReasonSchedule Reason = "schedule"  // a wake-up time of the schedule
 	ReasonLostNode Reason = "lost-node" // an extra replica for one on a lost node is added, or removed again
+	ReasonAvoided  Reason = "avoided"   // the same for an avoided replica
 )
 
 // Reasons for no change.
@@ -165,9 +170,9 @@ const (
 	ReasonUnready    Reason = "unready"    // Demand.UnreadyBusy
 )
 
-// Reasons lists all reasons; the first seven change replicas.
+// Reasons lists all reasons; the first eight change replicas.
 var Reasons = []Reason{
-	ReasonLoad, ReasonPanic, ReasonBounds, ReasonIdle, ReasonWake, ReasonSchedule, ReasonLostNode,
+	ReasonLoad, ReasonPanic, ReasonBounds, ReasonIdle, ReasonWake, ReasonSchedule, ReasonLostNode, ReasonAvoided,
 	ReasonSteady, ReasonAtZero, ReasonNoData, ReasonExternallyScaled, ReasonFixed, ReasonStopped, ReasonDirectRequests,
 	ReasonIncomplete, ReasonUnknown, ReasonPeers, ReasonUnready,
 }
@@ -699,6 +704,11 @@ func (d Decision) Why() string {
 			return "the replica on a lost node is back or was deleted, so the extra one goes: " + d.numbers()
 		}
 		return "replicas on a lost node do not count: " + d.numbers()
+	case ReasonAvoided:
+		if d.Replicas < d.From {
+			return "no extra replica is needed for an avoided one: " + d.numbers()
+		}
+		return "avoided replicas do not count: " + d.numbers()
 	case ReasonAtZero:
 		return "scaled to zero; no requests"
 	case ReasonFixed:
@@ -749,7 +759,7 @@ func (d Decision) numbers() string {
 	}
 	return fmt.Sprintf("%.4g %s (%gs average %.4g, %gs average %.4g), target %.4g per replica%s: %d wanted (min %d, max %d), %d started%s%s%s%s",
 		d.Load, loadUnit(d.Type), StableWindow.Seconds(), d.Stable, PanicWindow.Seconds(), d.Panic, d.Target, extra,
-		d.Wanted, d.Min, d.Max, d.Started, d.lostText(), panicMode, d.backlogText(), reserve)
+		d.Wanted, d.Min, d.Max, d.Started, d.spareText(), panicMode, d.backlogText(), reserve)
 }
 
 func (d Decision) backlogText() string {

@@ -137,6 +137,9 @@ func checkRandomLoad(t *testing.T, r source, ticks int, seen map[Reason]int) {
 		if losesNodes && tick%50 > 30 {
 			d.Lost = min(tick/3%4, d.Replicas)
 		}
+		if spec.Max%3 == 0 && tick%70 > 40 {
+			d.Sick, d.FixedOrder = min(tick/5%3, (d.Replicas-d.Lost)/2), spec.Max%2 == 0
+		}
 		if d.active() {
 			idle = 0
 		}
@@ -154,13 +157,13 @@ func checkRandomLoad(t *testing.T, r source, ticks int, seen map[Reason]int) {
 	}
 }
 
-// violations returns the rules that a decision violates. spare: some replicas are lost or extra.
+// violations returns the rules that a decision violates. spare: some replicas are lost, sick or extra.
 func violations(spec *function.Spec, d *Demand, got Decision, idle time.Duration, spare bool) []string {
 	least := max(1, spec.Min)
 	complete := d.Complete && d.PeersRead && d.UnreadPods == 0 && !d.UnreadyBusy
 	known := d.LoadKnown && !d.ExternallyScaled && !d.Fixed
 	toZero := got.Replicas == 0 && d.Replicas > 0
-	changes := slices.Contains(Reasons[:7], got.Reason)
+	changes := slices.Contains(Reasons[:8], got.Reason)
 	var broken []string
 	rule := func(name string, holds bool) {
 		if !holds {

@@ -42,6 +42,7 @@ type collector struct {
 	read     map[string]Counters // read in this evaluation, by UID
 	inFlight map[string]int      // present requests in each pod, by pod name
 	hasLight map[string]bool     // the pods in which a gateway has light requests, by name
+	sick     []string            // see sickPods
 	rejected float64             // requests that gateways and pods rejected since their last readings
 }
 
@@ -93,6 +94,8 @@ func (c *collector) collect(ctx context.Context, all bool) {
 		}
 	}
 	c.countLost()
+	c.sick = sickPods(c.pods, c.gateways, d.Replicas-d.Lost)
+	d.Sick, d.FixedOrder = len(c.sick), c.fn.Kind == function.KindStatefulSet
 	if c.fn.Hibernation.Keeps && d.Started > 0 {
 		d.HibernateAfter = c.fn.Hibernation.After
 	}

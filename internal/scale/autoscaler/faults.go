@@ -111,26 +111,26 @@ func (h heldSlots) String() string {
 		h.held, h.all, h.pod, contract.Name("exec_timeout"), contract.Name("stuck_timeout"))
 }
 
-// problems returns the Events for f.
-func (f faults) problems(now time.Time) (all []observerProblem) {
-	if f.crashes > 0 && now.Sub(f.lastCrash.at) < StableWindow { // an older one has been reported
-		all = append(all, observerProblem{"Crashed", f.lastCrash.String()})
+func (f faults) heldProblem() []replicaProblem {
+	if f.held.held == 0 {
+		return nil
 	}
-	if f.held.held > 0 {
-		all = append(all, observerProblem{"SlotsHeld", f.held.String()})
-	}
-	return all
+	return []replicaProblem{{"SlotsHeld", "Held slots", "abandoned requests hold slots of " + f.held.pod, f.held.String()}}
 }
 
-// addTo adds f to a summary.
-func (f faults) addTo(m summary) summary {
+// crashProblem is only for the log and the Event. A crash is over, so it does not lead the summary.
+func (f faults) crashProblem(now time.Time) []replicaProblem {
+	if f.crashes == 0 || now.Sub(f.lastCrash.at) >= StableWindow { // an older one has been reported
+		return nil
+	}
+	return []replicaProblem{{reason: "Crashed", headline: f.lastCrash.pod + " has crashed", text: f.lastCrash.String()}}
+}
+
+// addCrashes adds the recent crashes to a summary.
+func (f faults) addCrashes(m summary) summary {
 	if f.crashes > 0 {
 		m.headline += fmt.Sprintf("; %d %s in the last hour", f.crashes, plural(f.crashes, "crash", "crashes"))
 		m.add("Last crash", f.lastCrash.String())
-	}
-	if f.held.held > 0 {
-		m.headline += fmt.Sprintf("; abandoned requests hold %d %s", f.held.held, plural(f.held.held, "slot", "slots"))
-		m.add("Held slots", f.held.String())
 	}
 	return m
 }

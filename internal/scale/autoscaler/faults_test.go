@@ -26,15 +26,16 @@ func TestFaultsAreShownWithTheirRemedy(t *testing.T) {
 		{100, twice, Counters{Crashes: 8}, "; 3 crashes in the last hour", "The handler of p crashed at 2026-05-04T03:01:40Z", 1},
 		{3610, twice, Counters{Crashes: 8}, "; 1 crash in the last hour", "was started again", 0},
 		{4000, twice, Counters{Abandoned: 3, MaxInflight: 4}, "", "", 0},
-		{4010, twice, Counters{Abandoned: 3, MaxInflight: 4}, "; abandoned requests hold 3 slots", "3 of the 4 slots of p", 1},
+		{4010, twice, Counters{Abandoned: 3, MaxInflight: 4}, "abandoned requests hold slots of p", "3 of the 4 slots of p", 1},
 		{4011, twice, Counters{MaxInflight: 4}, "", "", 0},
 		{4012, twice, Counters{Abandoned: 1, MaxInflight: 4}, "", "", 0},
 	} {
 		now, read := start.Add(time.Duration(step.seconds)*time.Second), map[string]Counters{"uid": step.counters}
 		f := log.update(now, &function.Function{Pods: []function.Pod{{Name: "p", UID: "uid", Crashes: step.crashes}}}, read, before)
 		before = read
-		if m := f.addTo(summary{}); m.headline != step.headline || !strings.Contains(m.String(), step.fact) || len(f.problems(now)) != step.events {
-			t.Errorf("after %d s: %s; Events: %v", step.seconds, m, f.problems(now))
+		m, events := f.addCrashes(withProblems(summary{}, f.heldProblem())), append(f.heldProblem(), f.crashProblem(now)...)
+		if m.headline != step.headline || !strings.Contains(m.String(), step.fact) || len(events) != step.events {
+			t.Errorf("after %d s: %s; Events: %v", step.seconds, m, events)
 		}
 	}
 }

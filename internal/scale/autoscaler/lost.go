@@ -47,16 +47,18 @@ func (c *collector) countLost() {
 	}
 }
 
-// spare is the part of the replicas that is not there for the load: lost pods, and after their return or deletion
+// spare is the part of the replicas that is not there for the load: lost and sick pods, and after their return or deletion
 // the extra ones, until they are removed. Otherwise panic mode would keep those, and each loss would add more.
 type spare struct {
 	replicas int
-	needed   int // by the load, at the last evaluation
+	needed   int    // by the load, at the last evaluation
+	reason   Reason // for adding and removing the extra ones
+	standIns standIns
 }
 
 // subtract returns the replicas that are there for the load. A function that has only lost pods is not at zero.
 func (s *spare) subtract(d *Demand) int {
-	s.replicas = max(d.Lost, min(s.replicas, d.Replicas-s.needed))
+	s.replicas = max(d.Lost+d.Sick, min(s.replicas, d.Replicas-s.needed))
 	if d.ExternallyScaled || d.Fixed || d.Replicas <= 0 {
 		s.replicas = 0
 	}
@@ -66,27 +68,37 @@ func (s *spare) subtract(d *Demand) int {
 	return max(1, d.Replicas-s.replicas)
 }
 
-// add raises out.Wanted by the lost pods, up to the maximum. forLoad is the result of subtract.
+// add raises out.Wanted by the lost and sick pods, up to the maximum. forLoad is the result of subtract.
 func (s *spare) add(d *Demand, forLoad int, out *Decision) {
 	s.needed = out.Wanted
+	extra := d.Lost + s.standIns.count(d, s.needed)
+	switch {
+	case d.Lost > 0:
+		s.reason = ReasonLostNode
+	case d.Sick > 0:
+		s.reason = ReasonAvoided
+	}
 	if s.replicas == 0 || s.needed == 0 {
 		return
 	}
-	out.Wanted = min(s.needed+d.Lost, max(out.Max, d.Replicas))
+	out.Wanted = min(s.needed+extra, max(out.Max, min(d.Replicas, s.needed+d.Lost)))
 	out.basis.extra = out.Wanted - s.needed
 	switch {
 	case out.Wanted > d.Replicas && s.needed <= d.Replicas, out.Wanted < d.Replicas && s.needed >= forLoad:
-		out.Reason = ReasonLostNode
+		out.Reason = s.reason
 	case out.Wanted == d.Replicas && s.needed != forLoad:
 		out.Reason = ReasonSteady
 	}
 }
 
-func (d Decision) lostText() string {
-	if d.basis.lost == 0 {
-		return ""
+func (d Decision) spareText() (text string) {
+	if d.basis.sick > 0 {
+		text = fmt.Sprintf(", %d avoided", d.basis.sick)
 	}
-	return fmt.Sprintf(", %d on a lost node", d.basis.lost)
+	if d.basis.lost > 0 {
+		text += fmt.Sprintf(", %d on a lost node", d.basis.lost)
+	}
+	return text
 }
 
 // lostSummary names the lost nodes, and says whether their pods are replaced.

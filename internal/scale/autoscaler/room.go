@@ -10,10 +10,10 @@ import (
 
 // currentSummary explains the replicas that a function has now.
 func (a *Autoscaler) currentSummary(ref function.Ref, d Decision, s situation) summary {
-	usual := a.scalingSummary(ref, d, s)
+	usual := withProblems(a.scalingSummary(ref, d, s), s.problems)
 	if entry := a.cfg.Fleet.Get(ref); entry != nil {
 		fn := entry.Function()
-		return s.faults.addTo(withOOMKill(withRoom(usual, fn, entry.StartedPods()), fn.OOMKill, time.Now()))
+		return s.faults.addCrashes(withOOMKill(withRoom(usual, fn, entry.StartedPods()), fn.OOMKill, time.Now()))
 	}
 	return usual
 }

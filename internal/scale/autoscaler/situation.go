@@ -27,13 +27,13 @@ type basis struct {
 	// hibernates: the Demand has HibernateAfter.
 	hibernates bool
 	need       Need
-	// lost is Demand.Lost, and extra how many of the wanted replicas replace them.
-	lost, extra int
+	// lost and sick are those of the Demand, and extra is how many of the wanted replicas replace them.
+	lost, sick, extra int
 }
 
 func basisOf(spec *function.Spec, d *Demand) basis {
 	b := basis{
-		loadKnown: d.LoadKnown, keptRunning: d.DirectRequests, hibernates: d.HibernateAfter > 0, need: d.Need, lost: d.Lost,
+		loadKnown: d.LoadKnown, keptRunning: d.DirectRequests, hibernates: d.HibernateAfter > 0, need: d.Need, lost: d.Lost, sick: d.Sick,
 		running:  validAmount(d.Running) + validAmount(d.ObservedRunning),
 		waiting:  validAmount(d.Queued) + validAmount(d.Waiting) + validAmount(d.Backlog),
 		rejected: spec.Type != function.Queue && min(validAmount(d.Rejected), validAmount(d.Running)) > 0,
@@ -63,7 +63,8 @@ type situation struct {
 	exclusive bool
 	faults    faults
 	// crashed: the pods that failure and startReason are about have served before.
-	crashed bool
+	crashed  bool
+	problems []replicaProblem
 }
 
 func (a *Autoscaler) situationOf(j job, fn *function.Function, d *Demand) situation {

@@ -83,6 +83,8 @@ func (d Decision) runningSummary(s situation) (m summary) {
 	case !d.basis.loadKnown:
 		m.headline = count + ", the minimum"
 		m.add("Load", "unknown because no replica reports metrics")
+	case d.basis.sick > 0 && d.basis.extra > 0:
+		m = d.standInSummary()
 	default:
 		return d.boundedSummary(s)
 	}

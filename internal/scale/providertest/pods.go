@@ -242,3 +242,22 @@ func recreate(e *env) {
 	w.scale(ref, 1)
 	w.waitPods(ref, 1)
 }
+
+func markedPodStopsFirst(e *env) {
+	if e.Unordered {
+		e.t.Skip("ProtectPods has no effect")
+	}
+	ref := e.make("a")
+	w := e.start()
+	w.scale(ref, 1)
+	oldest := w.waitPods(ref, 1)[0]
+	w.scale(ref, 2)
+	w.waitPods(ref, 2)
+	if err := w.ProtectPods(e.t.Context(), ref, map[string]int{oldest.Info().Name: function.StopFirst}); err != nil {
+		e.t.Fatalf("ProtectPods: %v", err)
+	}
+	w.scale(ref, 1)
+	if w.waitPods(ref, 1)[0] == oldest {
+		e.t.Error("the marked pod was kept")
+	}
+}

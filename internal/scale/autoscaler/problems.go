@@ -1,0 +1,51 @@
+package autoscaler
+
+import (
+	"maps"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// replicaProblem is a fault of replicas that have started. It leads the function's summary, and so shows in weir status
+// and the dashboard. It is also logged, and sent as an Event. A function has at most one of each kind.
+type replicaProblem struct {
+	// reason is that of the Event, and label that of the Fact. Both depend only on the kind.
+	reason, label string
+	// headline names the replicas. Each new one is logged, so it has no times or counts that keep changing.
+	headline string
+	// text says in sentences what has happened, what follows, and what to do.
+	text string
+}
+
+// withProblems adds the problems to a summary. The most urgent is the first.
+func withProblems(m summary, problems []replicaProblem) summary {
+	if len(problems) > 0 {
+		m.lead(problems[0].headline)
+	}
+	for _, p := range problems {
+		m.add(p.label, p.text)
+	}
+	return m
+}
+
+// problemLog has when each headline was last reported.
+type problemLog map[string]time.Time
+
+// report logs the problems and sends their Events, each at most once in a problemInterval.
+func (l *problemLog) report(cfg *Config, fn *function.Function, problems []replicaProblem, now time.Time) {
+	maps.DeleteFunc(*l, func(_ string, at time.Time) bool { return now.Sub(at) >= problemInterval })
+	for _, p := range problems {
+		if _, reported := (*l)[p.headline]; reported {
+			continue
+		}
+		if *l == nil {
+			*l = problemLog{}
+		}
+		(*l)[p.headline] = now
+		if fn.Kind != function.KindProcess { // the local provider logs its Events
+			cfg.Log.Warn(p.text, "function", fn.Ref.String(), "reason", p.reason)
+		}
+		cfg.Provider.Event(fn.Ref, function.Event{Warning: true, Reason: p.reason, Message: p.text})
+	}
+}

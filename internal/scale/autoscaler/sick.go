@@ -1,0 +1,104 @@
+package autoscaler
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// Each gateway finds out for itself which pods are sick, and avoids them. The leader learns it from their reports.
+
+// maxNamed keeps the remedy within the length of an Event.
+const maxNamed = 5
+
+// sickPods returns the sorted names of the pods that a gateway reports as sick, unless another has had a later success there.
+// The gateways may disagree, so the result is limited to half of the replicas again.
+func sickPods(pods []*fleet.Pod, gateways []gatewayDemand, replicas int) (names []string) {
+	for _, p := range pods {
+		var sick, success time.Time
+		for _, g := range gateways {
+			if reported := g.demand.Pods[p.Info().Name]; reported.UID == p.Info().UID {
+				sick, success = latest(sick, reported.LastSick), latest(success, reported.LastSuccess)
+			}
+		}
+		if sick.After(success) && p.State() == fleet.Started {
+			names = append(names, p.Info().Name)
+		}
+	}
+	slices.Sort(names)
+	return names[:min(len(names), max(0, replicas/2))]
+}
+
+// standIns decides whether sick pods get extra replicas. They do until the load falls: then the reduction removes the
+// sick pods. Removing them earlier would start pods without end if each new one is sick too.
+type standIns struct {
+	// needed is how many replicas the load needed when the others last were too few.
+	needed int
+}
+
+// count returns the extra replicas, if the load needs this many.
+func (s *standIns) count(d *Demand, needed int) int {
+	switch {
+	case d.Sick == 0:
+		s.needed = 0
+	case needed > d.Replicas-d.Lost-d.Sick:
+		s.needed = needed
+	}
+	if needed == s.needed || d.FixedOrder {
+		return d.Sick
+	}
+	return 0
+}
+
+// deletionOrder is the argument of Provider.ProtectPods.
+func (c change) deletionOrder() map[string]int {
+	order := make(map[string]int, len(c.decision.BusyPods))
+	for _, name := range c.decision.BusyPods {
+		order[name] = c.inFlight[name]
+	}
+	for _, name := range c.sick {
+		order[name] = function.StopFirst
+	}
+	return order
+}
+
+// markSick tells the provider which pods are sick, for reductions by a user or another autoscaler.
+func (a *Autoscaler) markSick(ctx context.Context, c change) {
+	ref := c.fn.Ref
+	if err := a.cfg.Provider.ProtectPods(ctx, ref, c.deletionOrder()); err != nil && ctx.Err() == nil {
+		a.warn(ref.String()+" sick", "cannot mark the avoided replicas, so scaling down may remove working ones first", fmt.Errorf("%s: %w", ref, err))
+	}
+}
+
+func (c *collector) sickProblem() []replicaProblem {
+	if len(c.sick) == 0 {
+		return nil
+	}
+	n, first := len(c.sick), c.sick[0]
+	names := strings.Join(c.sick[:min(n, maxNamed)], ", ")
+	if n > maxNamed {
+		names += fmt.Sprintf(" and %d more", n-maxNamed)
+	}
+	remedy := fmt.Sprintf("See kubectl logs -n %s %s, and delete the pod to replace it.", c.fn.Namespace, first)
+	if c.fn.Kind == function.KindProcess {
+		remedy = "See its output in weir's log, and end its process to restart it."
+	}
+	return []replicaProblem{{
+		reason: "ReplicaAvoided", label: "Avoided",
+		headline: "avoids " + names + plural(n, ", which only fails", ", which only fail"),
+		text: plural(n, "The replica ", "The replicas ") + names + plural(n, " fails", " fail") + " every request while others work, so " +
+			plural(n, "it gets", "each gets") + " only single requests until one succeeds. " + remedy,
+	}}
+}
+
+// standInSummary is for a function that has extra replicas for sick ones.
+func (d Decision) standInSummary() (m summary) {
+	m.headline = fmt.Sprintf("%s, %d of them extra because avoided ones do not count", replicas(d.Replicas), d.basis.extra)
+	m.add("Next", d.countdown())
+	return m
+}

@@ -1,0 +1,116 @@
+package autoscaler
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+func (c *cluster) setSick(names ...string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	pods := map[string]fleet.PodDemand{}
+	for _, name := range names {
+		pods[name] = fleet.PodDemand{UID: name, LastSick: time.Now()}
+	}
+	c.report.Functions = []fleet.Demand{{Function: c.fn.Ref.String(), Pods: pods}}
+}
+
+// testMinimum runs a function that has as many replicas as its minimum, and no load.
+func testMinimum(t *testing.T, least, most int, kind string, body func(*testing.T, *cluster, *Autoscaler)) {
+	synctest.Test(t, func(t *testing.T) {
+		spec := capacitySpec()
+		spec.Min, spec.Max = least, most
+		c := newCluster(t, spec, least)
+		c.fn.Kind = kind
+		c.setReplicas(least)
+		c.run(func(a *Autoscaler) { body(t, c, a) })
+	})
+}
+
+func TestSickPodIsNoCapacityAndIsNamed(t *testing.T) {
+	testMinimum(t, 3, 20, function.KindDeployment, func(t *testing.T, c *cluster, a *Autoscaler) {
+		c.setSick("f-1")
+		wait(5 * time.Minute)
+		e := explain(a, c)
+		remedy := func(f Fact) bool { return f.Label == "Avoided" && strings.Contains(f.Text, "kubectl logs -n ns f-1") }
+		if c.written() != "3>4" || e.Changes[0].Reason != ReasonAvoided || e.Summary != "avoids f-1, which only fails" || !slices.ContainsFunc(e.Facts, remedy) {
+			t.Fatalf("wrote %q: %+v", c.written(), e)
+		}
+		if got := a.ownActivities("")["f.ns"].ReplicaProblem; !strings.Contains(got, "f-1") {
+			t.Errorf("the dashboard gets %q", got)
+		}
+		c.setSick()
+		wait(3 * Tick)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		events := slices.DeleteFunc(c.events, func(e function.Event) bool { return e.Reason != "ReplicaAvoided" })
+		if len(events) != 1 || c.replicas() != 3 || c.busy[0]["f-1"] != function.StopFirst || len(c.busy[len(c.busy)-1]) > 0 {
+			t.Errorf("%d replicas, protected %v, Events %+v", c.replicas(), c.busy, events)
+		}
+	})
+}
+
+func TestSickPodsAddReplicasOnlyUpToALimit(t *testing.T) {
+	testMinimum(t, 2, 20, function.KindDeployment, func(t *testing.T, c *cluster, _ *Autoscaler) {
+		c.setSick("f-1", "f-2", "f-3", "f-4", "f-5", "f-6")
+		wait(time.Hour)
+		if c.written() != "2>3" {
+			t.Errorf("wrote %q", c.written())
+		}
+	})
+}
+
+// A StatefulSet would delete its last pod, which may be the one that works.
+func TestSickPodGoesWhenFewerAreNeeded(t *testing.T) {
+	for kind, want := range map[string]string{function.KindDeployment: "2>1", function.KindStatefulSet: ""} {
+		testMinimum(t, 2, 2, kind, func(t *testing.T, c *cluster, _ *Autoscaler) {
+			c.setSick("f-0")
+			wait(2 * time.Minute)
+			c.fn.Spec.Min = 1
+			c.setReplicas(2)
+			wait(2 * time.Minute)
+			if c.written() != want || c.busy[strings.Count(want, ">")]["f-0"] != function.StopFirst {
+				t.Errorf("%s: wrote %q, and protected %v", kind, c.written(), c.busy)
+			}
+		})
+	}
+}
+
+func TestLatestNewsOfAnyGatewaySaysWhetherAPodIsSick(t *testing.T) {
+	pods, now := newCluster(t, capacitySpec(), 2).entry().Pods(), time.Now()
+	from := func(p fleet.PodDemand) gatewayDemand {
+		return gatewayDemand{demand: &fleet.Demand{Pods: map[string]fleet.PodDemand{"f-0": p}}}
+	}
+	sick := from(fleet.PodDemand{UID: "f-0", LastSick: now})
+	for name, row := range map[string]struct {
+		gateways []gatewayDemand
+		want     int
+	}{
+		"earlier success": {[]gatewayDemand{from(fleet.PodDemand{UID: "f-0", LastSuccess: now.Add(-time.Second)}), sick}, 1},
+		"later success":   {[]gatewayDemand{from(fleet.PodDemand{UID: "f-0", LastSuccess: now.Add(time.Second)}), sick}, 0},
+		"earlier process": {[]gatewayDemand{from(fleet.PodDemand{UID: "old", LastSick: now})}, 0},
+	} {
+		if got := sickPods(pods, row.gateways, 2); len(got) != row.want {
+			t.Errorf("%s: %v are sick", name, got)
+		}
+	}
+}
+
+func TestExtraReplicaForASickPodObeysALowerMaximum(t *testing.T) {
+	testMinimum(t, 2, 3, function.KindDeployment, func(t *testing.T, c *cluster, _ *Autoscaler) {
+		c.setSick("f-0")
+		wait(3 * Tick)
+		c.fn.Spec.Max = 2
+		c.setReplicas(c.replicas())
+		wait(3 * Tick)
+		if c.written() != "2>3 3>2" {
+			t.Errorf("wrote %q", c.written())
+		}
+	})
+}
