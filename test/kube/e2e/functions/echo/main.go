@@ -10,6 +10,7 @@
 //	                  it; if one of them does not get 200, responds with that status
 //	POST /alloc?mb=N  allocates N MiB, and never frees them
 //	POST /crash       exits with 2
+//	POST /sicken      makes / respond with 500 from now on
 //	GET /sse?n=N&ms=M sends N events, with M ms between them
 //	GET /metrics      responds with one sample for Prometheus
 //	GET /ready        responds with 200, or with 503 after /prestop
@@ -54,7 +55,7 @@ var (
 	started          = time.Now().UTC().Format(time.RFC3339Nano)
 	served           atomic.Int64
 	running          atomic.Int64
-	stopping         atomic.Bool
+	stopping, sick   atomic.Bool
 )
 
 func main() {
@@ -68,6 +69,7 @@ func main() {
 	mux.HandleFunc("POST /alloc", alloc)
 	mux.HandleFunc("POST /crash", func(http.ResponseWriter, *http.Request) { os.Exit(2) })
 	mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "echo_responses_total", served.Load()) })
+	mux.HandleFunc("POST /sicken", func(http.ResponseWriter, *http.Request) { sick.Store(true) })
 	mux.HandleFunc("GET /ready", ready)
 	mux.HandleFunc("GET /prestop", preStop)
 	server := &http.Server{Addr: listen, Handler: mux}
@@ -125,6 +127,10 @@ func identify(h http.Header) {
 func echo(w http.ResponseWriter, r *http.Request) {
 	if r.Header.Get("Upgrade") != "" {
 		upgrade(w, r)
+		return
+	}
+	if sick.Load() {
+		http.Error(w, "sick", http.StatusInternalServerError)
 		return
 	}
 	if time.Now().Before(warmAt) {
