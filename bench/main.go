@@ -124,6 +124,7 @@ var cases = []benchCase{
 	{"async processing", 3, "weir", asyncProcessing},
 	{"async long queue", 0, "weir", asyncLongQueue},
 	{"async retries", 0, "weir", asyncRetries},
+	{"async dataset", 0, "weir", asyncDataset},
 	{"sidecar idle", 5, "ip nsenter", inPod(sidecarIdle)},
 	{"sidecar open connections", 5, "ip nsenter", inPod(sidecarConnections)},
 	{"sidecar throughput", 6, "ip nsenter", inPod(sidecarThroughput)},

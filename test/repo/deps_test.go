@@ -16,7 +16,7 @@ const module = "github.com/weir-run/weir"
 // of other modules. All may import the standard library and golang.org/x/sys. docs/internals/architecture.md has the picture.
 var groups = map[string]struct{ folders, modules string }{
 	"command": {"kube local scale fwatchdog http host base",
-		"github.com/spf13/ github.com/openfaas/faas-provider/ github.com/prometheus/client_golang/ go.opentelemetry.io/ github.com/go-logr/ golang.org/x/ sigs.k8s.io/yaml"},
+		"github.com/spf13/ github.com/schollz/progressbar/ github.com/openfaas/faas-provider/ github.com/prometheus/client_golang/ go.opentelemetry.io/ github.com/go-logr/ golang.org/x/ sigs.k8s.io/yaml"},
 	"kube": {"scale fwatchdog http host base", "k8s.io/ github.com/openfaas/faas-provider/ go.yaml.in/yaml golang.org/x/sync/"},
 	"local": {"scale fwatchdog http host base",
 		"github.com/openfaas/faas-provider/logs go.yaml.in/yaml sigs.k8s.io/yaml github.com/drone/envsubst github.com/moby/buildkit/frontend/dockerfile/"},

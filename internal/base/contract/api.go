@@ -10,5 +10,6 @@ const HeaderError = "X-Weir-Error"
 const (
 	ErrorStopped      = "stopped"        // the function's owner has stopped it
 	ErrorNoQueue      = "no_queue"       // weir has no store for asynchronous calls
+	ErrorQueueFull    = "queue_full"     // the store has no room for the call
 	ErrorNoDeadLetter = "no_dead_letter" // the call is not a dead letter
 )

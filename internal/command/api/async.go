@@ -23,6 +23,8 @@ type Async interface {
 	Cancel(ctx context.Context, id queue.ID) (queue.Call, error)
 	CancelByCallID(ctx context.Context, callID string) (queue.Call, error)
 	Calls(ctx context.Context, ref function.Ref, after uint64, n int) (queue.CallPage, error)
+	LastResult(ctx context.Context) (uint64, error)
+	Results(ctx context.Context, ref function.Ref, callIDPrefix string, after uint64) (queue.ResultPage, error)
 	DeadLetters(ctx context.Context, ref function.Ref, after uint64, n int) ([]queue.DeadLetter, error)
 	DeadLetter(ctx context.Context, id queue.ID) (queue.DeadLetter, error)
 	Resend(ctx context.Context, id queue.ID) (queue.ID, error)
@@ -115,6 +117,23 @@ func (a *API) listCalls(ctx context.Context, q Async, w http.ResponseWriter, r *
 		gateway.WriteText(w, http.StatusBadRequest, "expected the query parameter function=NAME")
 	default:
 		page, err := q.Calls(ctx, ref, after, n)
+		a.writeResult(w, page, err)
+	}
+}
+
+// listResults lists the calls of a function that have ended. Without after, it only says where the list ends now.
+func (a *API) listResults(ctx context.Context, q Async, w http.ResponseWriter, r *request) {
+	ref, after, _, err := a.parsePage(r)
+	switch query := r.URL.Query(); {
+	case err != nil:
+		gateway.WriteText(w, http.StatusBadRequest, err.Error())
+	case ref == function.Ref{}:
+		gateway.WriteText(w, http.StatusBadRequest, "expected the query parameter function=NAME")
+	case query.Get("after") == "":
+		last, err := q.LastResult(ctx)
+		a.writeResult(w, queue.ResultPage{Calls: []queue.Call{}, Next: last}, err)
+	default:
+		page, err := q.Results(ctx, ref, query.Get("callIdPrefix"), after)
 		a.writeResult(w, page, err)
 	}
 }

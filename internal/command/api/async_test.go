@@ -20,6 +20,8 @@ import (
 
 // fakeAsync is an Async that records its calls and returns err.
 type fakeAsync struct {
+	Async // for the methods that no test calls
+
 	mu        sync.Mutex
 	messages  []*queue.Message
 	keys      []string

@@ -60,6 +60,7 @@ var routes = []route{
 	{"/system/function/", get, false, false, withNamespacedFunction((*API).describeFunction)},
 	{"/system/scale-function/", []string{http.MethodPost}, false, false, (*API).scaleFunction},
 	{"/system/async-calls", get, false, false, withQueue((*API).listCalls)},
+	{"/system/async-results", get, false, false, withQueue((*API).listResults)},
 	{"/system/dead-letters", []string{http.MethodGet, http.MethodPost}, false, false, withQueue((*API).serveDeadLetters)},
 	{"/system/dead-letters/", []string{http.MethodGet, http.MethodPost, http.MethodDelete}, false, false, withCall((*API).serveDeadLetter)},
 	{"/system/info", get, false, false, (*API).info},

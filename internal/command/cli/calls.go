@@ -18,9 +18,10 @@ import (
 
 func newCallsCommand() *cobra.Command {
 	cmd := newListCallsCommand("calls [NAME | ID]")
-	cmd.Short = "List, show, retry and cancel asynchronous calls"
+	cmd.Short = "Submit, list, show, retry and cancel asynchronous calls"
 	cmd.SuggestFor = []string{"async", "queue", "jobs"}
-	cmd.Example = `  curl -i -d 'one two' localhost:8080/async-function/wc    # Location: /async-call/ID
+	cmd.Example = `  weir calls submit wc books.txt
+  curl -i -d 'one two' localhost:8080/async-function/wc    # Location: /async-call/ID
   weir calls ID
   weir calls
   weir calls wc --failed
@@ -28,7 +29,7 @@ func newCallsCommand() *cobra.Command {
   weir calls cancel ID`
 	list := newListCallsCommand("list [NAME]")
 	list.Aliases = []string{"ls"}
-	cmd.AddCommand(list, newShowCallCommand(), newRetryCommand(), newCancelCommand(), newDeleteCallCommand())
+	cmd.AddCommand(newSubmitCommand(), list, newShowCallCommand(), newRetryCommand(), newCancelCommand(), newDeleteCallCommand())
 	return cmd
 }
 

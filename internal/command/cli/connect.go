@@ -87,9 +87,14 @@ func usageError(format string, args ...any) error {
 	return &exitError{code: 2, err: fmt.Errorf(format, args...)}
 }
 
+// localInstances is client.Instances for all directories in which a weir may have recorded itself.
+func localInstances() (all []client.Instance, denied string) {
+	return client.Instances(append(server.InstanceDirs(os.Getenv("WEIR_DATA_DIR")), packageDataDir)...)
+}
+
 // connect sets clients: the weir at the URL, or else all that run on this machine.
 func (c *connection) connect(cmd *cobra.Command) error {
-	instances, denied := client.Instances(append(server.InstanceDirs(os.Getenv("WEIR_DATA_DIR")), packageDataDir)...)
+	instances, denied := localInstances()
 	address := cmp.Or(c.url, os.Getenv(urlVariable))
 	password, err := c.password(cmd, address != "")
 	if err != nil {

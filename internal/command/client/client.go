@@ -27,6 +27,8 @@ const (
 	connectTimeout = 10 * time.Second
 	// requestTimeout is longer than weir itself waits for its provider or its store.
 	requestTimeout = 15 * time.Second
+	// submitTimeout is longer than weir waits for the body of a call and for its store.
+	submitTimeout = 75 * time.Second
 	// maxResponse has room for a dead letter with the largest body and result, in base64.
 	maxResponse = 64 << 20
 	// maxErrorText limits the text of an error response.
@@ -74,7 +76,8 @@ func New(u *url.URL, roots *x509.CertPool) *Client {
 
 func newClient(url string) *Client {
 	return &Client{URL: url, transport: &http.Transport{
-		DialContext: (&net.Dialer{Timeout: connectTimeout}).DialContext, TLSHandshakeTimeout: connectTimeout, MaxIdleConnsPerHost: parallelRequests,
+		DialContext: (&net.Dialer{Timeout: connectTimeout}).DialContext, TLSHandshakeTimeout: connectTimeout,
+		MaxIdleConnsPerHost: 2 * ParallelCalls, ExpectContinueTimeout: time.Second,
 	}}
 }
 
@@ -181,16 +184,25 @@ func (c *Client) send(ctx context.Context, method, path string, body any) (*http
 		return response, err
 	}
 	defer response.Body.Close()
+	return nil, c.errorOf(response)
+}
+
+// errorOf returns the error for a response whose status is not 2xx.
+func (c *Client) errorOf(response *http.Response) error {
 	if response.StatusCode == http.StatusUnauthorized {
-		return nil, &Error{Status: response.StatusCode, Text: fmt.Sprintf("%s has rejected the password of the user %q: %s", c.URL, c.User, PasswordAdvice)}
+		return &Error{Status: response.StatusCode, Text: fmt.Sprintf("%s has rejected the password of the user %q: %s", c.URL, c.User, PasswordAdvice)}
 	}
-	text, _ = io.ReadAll(io.LimitReader(response.Body, maxErrorText))
+	text, _ := io.ReadAll(io.LimitReader(response.Body, maxErrorText))
 	if !strings.HasPrefix(response.Header.Get("Content-Type"), "text/plain") || len(text) == 0 {
-		return nil, fmt.Errorf("%s responds with status %d, which does not come from weir: check the proxy in front of it", c.URL, response.StatusCode)
+		text := fmt.Sprintf("%s responds with status %d, which does not come from weir: check the proxy in front of it", c.URL, response.StatusCode)
+		if response.StatusCode == http.StatusRequestEntityTooLarge { // it means the same from anybody
+			return &Error{Status: response.StatusCode, Text: text}
+		}
+		return errors.New(text)
 	}
 	e := &Error{Status: response.StatusCode, Text: strings.TrimSpace(string(text))}
 	e.Code = cmp.Or(response.Header.Get(contract.HeaderError), olderCode(e))
-	return nil, e
+	return e
 }
 
 // PasswordAdvice says where to find the password of a weir.

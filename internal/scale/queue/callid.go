@@ -132,14 +132,14 @@ func (x *callIDIndex) addItems(ctx context.Context, s *indexState) error {
 
 func (x *callIDIndex) addRecords(ctx context.Context, s *indexState) error {
 	for {
-		number, data, err := x.store.OldestRecord(ctx, s.lastRecord)
+		number, stored, err := x.store.OldestRecord(ctx, s.lastRecord)
 		if errors.Is(err, ErrNotFound) {
 			return nil
 		} else if err != nil {
 			return err
 		}
 		s.lastRecord = number
-		if rec, err := decodeRecord(data); err == nil && rec.State.Ended() {
+		if rec, err := decodeRecord(stored.Data); err == nil && rec.State.Ended() {
 			s.ended = append(s.ended, maphash.String(x.seed, rec.CallID))
 		}
 	}

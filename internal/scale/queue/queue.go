@@ -75,7 +75,9 @@ type Store interface {
 	Find(ctx context.Context, nonce Nonce) (ID, error)
 	// OldestRecord returns the oldest record with a number above after. Each Save gives its record a
 	// higher number than all before.
-	OldestRecord(ctx context.Context, after uint64) (number uint64, record []byte, err error)
+	OldestRecord(ctx context.Context, after uint64) (number uint64, record Record, err error)
+	// LastRecord returns the number of the last Save, or 0.
+	LastRecord(ctx context.Context) (uint64, error)
 
 	// AddDeadLetter stores a dead letter until it is deleted. A second one of the same call is
 	// ignored.

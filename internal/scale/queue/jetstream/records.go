@@ -82,12 +82,22 @@ func (s *Store) Find(ctx context.Context, nonce queue.Nonce) (queue.ID, error) {
 }
 
 // OldestRecord implements queue.Store.
-func (s *Store) OldestRecord(ctx context.Context, after uint64) (uint64, []byte, error) {
+func (s *Store) OldestRecord(ctx context.Context, after uint64) (uint64, queue.Record, error) {
 	msg, err := s.getMsg(ctx, s.records, after+1, jetstream.WithGetMsgSubject(s.cfg.Name+".r.>"))
 	if err != nil {
-		return 0, nil, wrapError("oldest record", err)
+		return 0, queue.Record{}, wrapError("oldest record", err)
 	}
-	return msg.Sequence, msg.Data, nil
+	id, _ := queue.ParseID(strings.Replace(strings.TrimPrefix(msg.Subject, s.cfg.Name+".r."), ".", "-", 1)) // zero if weir has not stored it
+	return msg.Sequence, queue.Record{ID: id, Data: msg.Data}, nil
+}
+
+// LastRecord implements queue.Store.
+func (s *Store) LastRecord(ctx context.Context) (uint64, error) {
+	stream, err := retry(ctx, s, func(ctx context.Context) (jetstream.Stream, error) { return s.js.Stream(ctx, s.cfg.Name+"-records") })
+	if err != nil {
+		return 0, wrapError("last record", err)
+	}
+	return stream.CachedInfo().State.LastSeq, nil
 }
 
 func (s *Store) lastMessage(ctx context.Context, stream jetstream.Stream, subject string) (*jetstream.RawStreamMsg, error) {

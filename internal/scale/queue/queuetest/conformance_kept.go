@@ -30,11 +30,14 @@ func saveAndLoad(c *storeTest) {
 	}
 	var after uint64
 	for _, want := range []string{"2", "1 again"} {
-		var data []byte
-		after, data, err = c.OldestRecord(c.ctx, after)
-		if err != nil || string(data) != want {
-			c.Errorf("OldestRecord: got %q, %v, want %q", data, err, want)
+		var found queue.Record
+		after, found, err = c.OldestRecord(c.ctx, after)
+		if err != nil || string(found.Data) != want || (found.ID == one) != (want == "1 again") {
+			c.Errorf("OldestRecord: got %q of %v, %v, want %q", found.Data, found.ID, err, want)
 		}
+	}
+	if last, err := c.LastRecord(c.ctx); err != nil || last != after {
+		c.Errorf("LastRecord: got %d, %v, want %d", last, err, after)
 	}
 	_, _, err = c.OldestRecord(c.ctx, after)
 	c.wantError("OldestRecord after the last record", err, queue.ErrNotFound)

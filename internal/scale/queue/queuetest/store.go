@@ -211,11 +211,11 @@ func (s *Store) Find(ctx context.Context, nonce queue.Nonce) (id queue.ID, err e
 }
 
 // OldestRecord implements queue.Store.
-func (s *Store) OldestRecord(ctx context.Context, after uint64) (number uint64, data []byte, err error) {
+func (s *Store) OldestRecord(ctx context.Context, after uint64) (number uint64, found queue.Record, err error) {
 	err = s.m.call(ctx, "OldestRecord", "", func() error {
 		for nonce := range s.m.records {
 			if r, err := s.m.record(nonce); err == nil && r.number > after && (number == 0 || r.number < number) {
-				number, data = r.number, r.data
+				number, found = r.number, queue.Record{ID: r.id, Data: r.data}
 			}
 		}
 		if number == 0 {
@@ -223,7 +223,16 @@ func (s *Store) OldestRecord(ctx context.Context, after uint64) (number uint64, 
 		}
 		return nil
 	})
-	return number, data, err
+	return number, found, err
+}
+
+// LastRecord implements queue.Store.
+func (s *Store) LastRecord(ctx context.Context) (number uint64, err error) {
+	err = s.m.call(ctx, "LastRecord", "", func() error {
+		number = s.m.lastRecord
+		return nil
+	})
+	return number, err
 }
 
 // letter returns the index of a dead letter. The caller holds mu.

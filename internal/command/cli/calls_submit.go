@@ -1,0 +1,177 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/net/http/httpguts"
+
+	"github.com/weir-run/weir/internal/command/client"
+	"github.com/weir-run/weir/internal/command/dataset"
+)
+
+// exitInterrupted is the exit code of a shell's command after Ctrl-C.
+const exitInterrupted = 130
+
+func newSubmitCommand() *cobra.Command {
+	var c connection
+	var cfg dataset.Config
+	var headers []string
+	cmd := &cobra.Command{
+		Use:        "submit NAME [FILE]",
+		SuggestFor: []string{"send", "batch", "map"},
+		Short:      "Queue a call for each line of a file, and collect the results",
+		Long: `Queue one asynchronous call for each line of FILE, or of stdin. The line is the body of a POST, with the type
+application/json if it is a JSON object or array, and text/plain otherwise. Blank lines are skipped.
+
+Write one JSON line for each record when its call ends, with the line's number, the call's ID, its state, and the
+status and body of the response. The exit code is 0 if all calls have succeeded.
+
+With --results, the same command goes on where it was interrupted. Without it, the calls go on, but nobody collects their results.`,
+		Example: `  weir calls submit wc books.txt
+  weir calls submit embed records.jsonl --results results.jsonl
+  cut -d, -f2 people.csv | weir calls submit greet --path '/hello?lang=de' -H 'X-Tenant: shop'`,
+		Args: cobra.ArbitraryArgs,
+		ValidArgsFunction: func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+			if len(args) == 1 {
+				return nil, cobra.ShellCompDirectiveDefault
+			}
+			return c.completeNames(1)(cmd, args, prefix)
+		},
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&cfg.ResultsFile, "results", "", "write the results to this `file`, and continue it if it exists; FILE.journal lies beside it")
+	flags.StringVar(&cfg.Path, "path", "", "the `path` and query of each request")
+	flags.StringArrayVarP(&headers, "header", "H", nil, "a `header` of each request, as 'Name: value'")
+	flags.BoolVar(&cfg.NoWait, "no-wait", false, "end when all calls are queued, and print their IDs; with --results, a later run collects the results")
+	return c.command(cmd, func(cmd *cobra.Command, args []string) (err error) {
+		if len(args) == 0 || len(args) > 2 {
+			return usageError("expected weir calls submit NAME [FILE]")
+		}
+		cfg.Header, err = parseHeaders(headers)
+		if err == nil {
+			cfg.Path, err = parsePath(cfg.Path)
+		}
+		if err != nil {
+			return err
+		}
+		cfg.Input = cmd.InOrStdin()
+		if len(args) == 2 && args[1] != "-" {
+			file, err := os.Open(args[1])
+			if err != nil {
+				return err
+			}
+			defer file.Close()
+			cfg.Input = file
+		} else if c.passwordStdin {
+			return usageError("stdin cannot have both the password and the records: name a FILE, or use --password-file")
+		}
+		functions, err := c.functions(cmd, args[0])
+		if err != nil {
+			return err
+		}
+		if len(functions) > 1 {
+			return usageError("several instances of weir have %s: choose one with --url", args[0])
+		}
+		return submit(cmd, functions[0], cfg)
+	})
+}
+
+func parseHeaders(lines []string) (http.Header, error) {
+	header := http.Header{}
+	for _, line := range lines {
+		name, value, ok := strings.Cut(line, ":")
+		name = http.CanonicalHeaderKey(name)
+		switch {
+		case !ok || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value):
+			return nil, usageError("--header: expected 'Name: value' without control characters") // it may contain a secret
+		case slices.Contains(dataset.OwnHeaders, name):
+			return nil, usageError("--header %s: weir calls submit sets this header for each record, so omit it", name)
+		}
+		header.Add(name, strings.TrimSpace(value))
+	}
+	return header, nil
+}
+
+// parsePath returns a path that stays below the function, with the characters escaped that need it.
+func parsePath(path string) (string, error) {
+	if path == "" {
+		return "", nil
+	}
+	u, err := url.ParseRequestURI("/" + strings.TrimPrefix(path, "/"))
+	if err != nil || strings.Contains(u.RawQuery, " ") || slices.Contains(strings.Split(u.Path, "/"), "..") {
+		return "", usageError("--path: expected a path such as /images?size=200, without .. and with %%20 for a space")
+	}
+	return u.RequestURI(), nil
+}
+
+func submit(cmd *cobra.Command, f client.Function, cfg dataset.Config) error {
+	ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+	defer stop()
+	context.AfterFunc(ctx, stop) // a second signal ends the program at once
+	screen := newProgressScreen(cmd.ErrOrStderr())
+	if isTerminal(cfg.Input) {
+		screen.notef("reading one record for each line from the terminal; end them with Ctrl-D")
+		screen.terminal = false
+	}
+	cfg.Function, cfg.Weir, cfg.Notef, cfg.Output = f.Ref.String(), sameInstance(f.Client), screen.notef, screen.beside(cmd.OutOrStdout())
+	cfg.Encode = func(to io.Writer, r dataset.Result) error { return printJSON(to, r, "") }
+	run := dataset.New(cfg)
+	stopShowing := screen.show(run.Progress)
+	err := run.Do(ctx)
+	stopShowing()
+	p := run.Progress()
+	switch {
+	case ctx.Err() != nil:
+		return &exitError{code: exitInterrupted, err: fmt.Errorf("interrupted after %s. %s", countOf(p.Done, "result"), whatNext(f, cfg))}
+	case err != nil && p.Read > 0:
+		return fmt.Errorf("%w\n%s", withStoreAdvice(err), whatNext(f, cfg))
+	case err != nil:
+		return withStoreAdvice(err)
+	case p.Total == 0:
+		note(cmd, "the input has no records")
+	case cfg.NoWait:
+		note(cmd, "%s queued", countOf(p.Total-p.Done, "call"))
+	default:
+		note(cmd, "%s: %d succeeded, %d did not", countOf(p.Total, "record"), p.Done-p.Failed, p.Failed)
+	}
+	if p.Failed > 0 {
+		return errors.New(`not all records have succeeded: their results have another "state", and the "reason"`)
+	}
+	return nil
+}
+
+// whatNext is for a run that has ended early.
+func whatNext(f client.Function, cfg dataset.Config) string {
+	next := "Next time, add --results FILE to be able to go on"
+	if cfg.ResultsFile != "" {
+		next = "Repeat the command to go on"
+	}
+	return fmt.Sprintf(`The queued calls still run. %s; "weir calls cancel --all %s" stops all calls of the function`, next, f.Name)
+}
+
+// sameInstance returns a function that finds a local weir again after its restart. It must not be called concurrently.
+func sameInstance(weir *client.Client) func() *client.Client {
+	return func() *client.Client {
+		if weir.Dir == "" {
+			return weir
+		}
+		instances, _ := localInstances()
+		for _, instance := range instances {
+			if now := instance.Client(); now.URL == weir.URL && now.Dir == weir.Dir && now.Password != weir.Password {
+				weir = now
+			}
+		}
+		return weir
+	}
+}

@@ -1,0 +1,74 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+const (
+	// ParallelCalls is how many calls of Submit reuse their connections at once.
+	ParallelCalls        = 32
+	HeaderIdempotencyKey = "Idempotency-Key"
+	// largeBody is from which size a body waits for weir's consent. If weir rejected it while it is sent, the response
+	// could be lost with the connection.
+	largeBody = 64 << 10
+)
+
+// ErrNoResults means that weir lacks the route of Results.
+var ErrNoResults = errors.New("this weir cannot list the results of calls: update it, or let its Ingress publish /system/async-results")
+
+// Submit queues a POST to a path of a function, and returns the ID of the call. It sends no password.
+func (c *Client) Submit(ctx context.Context, function, path string, header http.Header, body []byte) (id string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, submitTimeout)
+	defer cancel()
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, c.URL+"/async-function/"+function+path, bytes.NewReader(body))
+	if err != nil {
+		return "", &Error{Status: http.StatusBadRequest, Text: err.Error()}
+	}
+	r.Header = header.Clone()
+	r.Header.Set("Accept-Encoding", "identity") // otherwise Go asks for gzip, and weir would store that
+	if len(body) > largeBody {
+		r.Header.Set("Expect", "100-continue")
+	}
+	response, err := c.roundTrip(r)
+	if err != nil {
+		return "", err
+	}
+	defer response.Body.Close()
+	if response.StatusCode/100 != 2 {
+		return "", c.errorOf(response)
+	}
+	_, _ = io.Copy(io.Discard, io.LimitReader(response.Body, maxErrorText))
+	_, id, _ = strings.Cut(response.Header.Get("Location"), "/async-call/")
+	if _, err := queue.ParseID(id); err != nil { // such as the answer to a health check
+		return "", &Error{Status: response.StatusCode, Text: fmt.Sprintf("the response has status %d, but not the ID of a call: check the path and the headers", response.StatusCode)}
+	}
+	return id, nil
+}
+
+// Results returns calls of a function that have ended after a position, and whose X-Call-Id has a prefix.
+func (c *Client) Results(ctx context.Context, function, callIDPrefix string, after uint64) (queue.ResultPage, error) {
+	return c.results(ctx, fmt.Sprintf("function=%s&callIdPrefix=%s&after=%d", url.QueryEscape(function), url.QueryEscape(callIDPrefix), after))
+}
+
+// LastResult returns the position after all calls that have ended so far.
+func (c *Client) LastResult(ctx context.Context, function string) (uint64, error) {
+	page, err := c.results(ctx, "function="+url.QueryEscape(function))
+	return page.Next, err
+}
+
+func (c *Client) results(ctx context.Context, query string) (page queue.ResultPage, err error) {
+	err = c.get(ctx, "/system/async-results?"+query, &page)
+	if HasStatus(err, http.StatusNotFound) {
+		err = ErrNoResults
+	}
+	return page, err
+}

@@ -1,0 +1,134 @@
+package dataset
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/command/client"
+	"github.com/weir-run/weir/internal/scale/queue"
+)
+
+const (
+	// The pause at the end of the feed doubles from minPause to maxPause while no result arrives.
+	minPause = 50 * time.Millisecond
+	maxPause = time.Second
+	// searchInterval is after how long without a result calls are looked up by their IDs.
+	searchInterval = 30 * time.Second
+	// enoughOpen is after how many calls that have not ended such a search stops. The run must wait for these anyway.
+	enoughOpen = 20
+)
+
+// collector writes the results of a Run.
+type collector struct {
+	*Run
+	// searchAt is when the next search is due.
+	searchAt time.Time
+}
+
+// follow returns when the whole input has its results.
+func (c *collector) follow(ctx context.Context) error {
+	for pause := minPause; ; pause = min(2*pause, maxPause) {
+		before := c.Progress().Done
+		if err := c.catchUp(ctx); err != nil {
+			return err
+		}
+		if time.Now().After(c.searchAt) {
+			if err := c.search(ctx); err != nil {
+				return err
+			}
+			c.searchAt = time.Now().Add(searchInterval)
+		}
+		if c.isComplete() {
+			return nil
+		}
+		if c.Progress().Done > before {
+			pause, c.searchAt = minPause, time.Now().Add(searchInterval)
+		}
+		if err := wait.For(ctx, pause); err != nil {
+			return err
+		}
+	}
+}
+
+func (c *collector) isComplete() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.submitted && c.ledger.pending == 0
+}
+
+// catchUp reads the feed to its end. The first call of a new run only finds that end.
+func (c *collector) catchUp(ctx context.Context) error {
+	for {
+		var page queue.ResultPage
+		err := c.link.repeat(ctx, func(weir *client.Client) (err error) {
+			if c.journal.hasPosition {
+				page, err = weir.Results(ctx, c.Function, c.callIDPrefix(), c.journal.position)
+			} else {
+				page.Next, err = weir.LastResult(ctx, c.Function)
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		for i := range page.Calls {
+			if line, err := strconv.ParseUint(strings.TrimPrefix(page.Calls[i].CallID, c.callIDPrefix()), 10, 31); err == nil && line > 0 {
+				if err := c.finish(resultOf(int(line), &page.Calls[i])); err != nil {
+					return err
+				}
+			}
+		}
+		if err := c.advance(page); err != nil || !page.More {
+			return err
+		}
+	}
+}
+
+// advance moves the position to the end of page. The journal grows only if the run does, because a later run may as well
+// read other calls' results again.
+func (c *collector) advance(page queue.ResultPage) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.journal.hasPosition && len(page.Calls) == 0 {
+		c.journal.position = page.Next
+		return nil
+	}
+	return c.journal.addPosition(page.Next)
+}
+
+// search looks up the oldest calls without a result. The feed lacks those whose results have expired.
+func (c *collector) search(ctx context.Context) error {
+	var failure error
+	open := 0
+	err := c.journal.scan(func(a accepted) bool {
+		if c.hasResult(a.line) {
+			return true
+		}
+		var call queue.Call
+		failure = c.link.repeat(ctx, func(weir *client.Client) (err error) {
+			call, err = weir.Call(ctx, a.id)
+			return err
+		})
+		switch {
+		case client.HasStatus(failure, http.StatusNotFound):
+			failure = c.finish(Result{Line: a.line, ID: a.id, State: expired, Reason: "weir does not have the call any more; it has probably run"})
+		case failure == nil && call.State.Ended():
+			failure = c.finish(resultOf(a.line, &call))
+		default:
+			open++
+		}
+		return failure == nil && open < enoughOpen
+	}, func(uint64) {})
+	return cmp.Or(failure, err)
+}
+
+func (c *collector) hasResult(line int) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.ledger.at(line).done
+}

@@ -1,0 +1,84 @@
+package dataset
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/iotest"
+
+	"golang.org/x/text/encoding/unicode"
+)
+
+func readAll(t *testing.T, from io.Reader) (all []string) {
+	for in := newInput(from); ; {
+		r, err := in.next()
+		if err == io.EOF {
+			return all
+		} else if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, fmt.Sprint(r.line, ":", string(r.body)))
+	}
+}
+
+func TestInputAsPeopleSaveIt(t *testing.T) {
+	const clean = "a b \n\n \t\n\"ä😀\"\n"
+	files := map[string]string{
+		"clean": clean, "no final newline": strings.TrimSuffix(clean, "\n"), "BOM": "\ufeff" + clean, "DOS": clean + "\x1a",
+		"CRLF": strings.ReplaceAll(clean, "\n", "\r\n"), "CR": strings.ReplaceAll(clean, "\n", "\r"), "joined": strings.Replace(clean, `"`, "\ufeff\"", 1),
+	}
+	for _, order := range []unicode.Endianness{unicode.LittleEndian, unicode.BigEndian} {
+		for _, bom := range []unicode.BOMPolicy{unicode.UseBOM, unicode.IgnoreBOM} {
+			files[fmt.Sprint("UTF-16 ", order, bom)], _ = unicode.UTF16(order, bom).NewEncoder().String(files["CRLF"])
+		}
+	}
+	for name, text := range files {
+		for _, from := range []io.Reader{strings.NewReader(text), iotest.OneByteReader(strings.NewReader(text))} {
+			if got := strings.Join(readAll(t, from), "|"); got != `1:a b |4:"ä😀"` {
+				t.Errorf("%s: got %q", name, got)
+			}
+		}
+	}
+}
+
+func FuzzInput(f *testing.F) {
+	f.Add("a\r\n\rb\n\xff")
+	f.Add("\xff\xfea\x00\n\x00")
+	f.Fuzz(func(t *testing.T, text string) {
+		whole, bytewise := readAll(t, strings.NewReader(text)), readAll(t, iotest.OneByteReader(strings.NewReader(text)))
+		if got := strings.Join(whole, "|"); got != strings.Join(bytewise, "|") || strings.ContainsAny(got, "\r\n") {
+			t.Errorf("got %q, and byte by byte %q", whole, bytewise)
+		}
+	})
+}
+
+// A killed run has left half a line in both files.
+func TestFilesOfVersion1Open(t *testing.T) {
+	fixture, err := os.ReadFile("testdata/version1.journal")
+	if err != nil {
+		t.Fatal(err)
+	}
+	const result = `{"line":1,"id":"pnbiqibqacsx5ero72o6fzmimq-1","state":"dead"}` + "\n"
+	r := &Run{Config: Config{Function: "wc.default", Path: "/path", ResultsFile: filepath.Join(t.TempDir(), "out")}}
+	for name, text := range map[string]string{r.ResultsFile: result + `{"line":3,`, r.ResultsFile + journalSuffix: string(fixture) + "r 9"} {
+		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := r.open(); err != nil {
+		t.Fatal(err)
+	}
+	defer r.close()
+	if text, _ := os.ReadFile(r.ResultsFile); string(text) != result || r.journal.position != 12 || r.callIDPrefix() != "abcdefghijklmnop-" || r.ledger.failed != 1 {
+		t.Errorf("results %q, journal %+v, %d failed", text, r.journal, r.ledger.failed)
+	}
+	for i, body := range []string{"b", "new", "a"} {
+		rec := record{line: i + 1, body: []byte(body)}
+		if isNew, err := r.note(i, rec, false); err != nil || isNew != (body == "new") {
+			t.Errorf("line %d: new: %v, %v", rec.line, isNew, err)
+		}
+	}
+}

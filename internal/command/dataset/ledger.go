@@ -1,0 +1,92 @@
+package dataset
+
+import (
+	"fmt"
+	"slices"
+)
+
+// ledger has the state of each line, in eight bytes. It is not safe for concurrent use.
+type ledger struct {
+	// pages are allocated as they are needed, so that nothing is copied while the input grows.
+	pages []*[pageSize]entry
+	// records is how many have been read in this run, and pending how many of these have no result.
+	records, pending int
+	// done and failed count results, also those of earlier runs.
+	done, failed int
+}
+
+const pageSize = 1 << 12
+
+type entry struct {
+	checksum   uint32 // 0 until weir has accepted the line
+	read, done bool
+}
+
+func (l *ledger) at(line int) *entry {
+	page := line / pageSize
+	if page >= len(l.pages) {
+		l.pages = slices.Grow(l.pages, page+1-len(l.pages))[:page+1]
+	}
+	if l.pages[page] == nil {
+		l.pages[page] = new([pageSize]entry)
+	}
+	return &l.pages[page][line%pageSize]
+}
+
+// read notes a record of the input, and reports whether it must be submitted.
+func (l *ledger) read(r record) (isNew bool) {
+	e := l.at(r.line)
+	e.read = true
+	l.records++
+	if !e.done {
+		l.pending++
+	}
+	return !e.done && e.checksum == 0
+}
+
+// finish notes a result, and reports whether it is the first of its line.
+func (l *ledger) finish(line int, succeeded bool) bool {
+	e := l.at(line)
+	if e.done {
+		return false
+	}
+	e.done = true
+	l.done++
+	if !succeeded {
+		l.failed++
+	}
+	if e.read {
+		l.pending--
+	}
+	return true
+}
+
+// changedError says that the input is not that of an earlier run.
+type changedError struct{ line int }
+
+func (e changedError) Error() string {
+	return fmt.Sprintf("the input has changed at line %d since the results were begun: restore it, or use another file for --results", e.line)
+}
+
+// compare checks r, which follows the record in the line previous, against what weir has accepted.
+func (l *ledger) compare(previous int, r record) error {
+	if err := l.compareBlank(previous+1, r.line); err != nil {
+		return err
+	}
+	if sum := l.at(r.line).checksum; sum != 0 && sum != r.checksum() {
+		return changedError{r.line}
+	}
+	return nil
+}
+
+// compareEnd checks that weir has accepted no line after the last one.
+func (l *ledger) compareEnd(last int) error { return l.compareBlank(last+1, len(l.pages)*pageSize) }
+
+func (l *ledger) compareBlank(from, to int) error {
+	for line := from; line < to; line++ {
+		if l.at(line).checksum != 0 {
+			return changedError{line}
+		}
+	}
+	return nil
+}
