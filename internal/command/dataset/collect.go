@@ -16,7 +16,7 @@ import (
 const (
 	// The pause at the end of the feed doubles from minPause to maxPause while no result arrives.
 	minPause = 50 * time.Millisecond
-	maxPause = time.Second
+	maxPause = 400 * time.Millisecond
 	// searchInterval is after how long without a result calls are looked up by their IDs.
 	searchInterval = 30 * time.Second
 	// enoughOpen is after how many calls that have not ended such a search stops. The run must wait for these anyway.

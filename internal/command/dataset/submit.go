@@ -12,12 +12,17 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/command/client"
 	"github.com/weir-run/weir/internal/scale/queue"
 )
 
-// maxBytes limits the records that are on their way, except that one is always allowed.
-const maxBytes = 8 << 20
+const (
+	// maxBytes limits the records that are on their way, except that one is always allowed.
+	maxBytes = 8 << 20
+	// maxPending limits the records without a result. weir keeps a million results and keys, so it deletes none before it is collected.
+	maxPending = 200_000
+)
 
 // OwnHeaders are set for each call, so Config.Header must not have them.
 var OwnHeaders = []string{contract.HeaderCallID, client.HeaderIdempotencyKey}
@@ -79,6 +84,11 @@ func (r *Run) readAll(ctx context.Context, to chan<- record, memory *semaphore.W
 		if !isNew {
 			continue
 		}
+		for !r.NoWait && r.pending() > maxPending {
+			if err := wait.For(ctx, maxPause); err != nil {
+				return err
+			}
+		}
 		if err := memory.Acquire(ctx, rec.weight()); err != nil {
 			return err
 		}
@@ -88,6 +98,12 @@ func (r *Run) readAll(ctx context.Context, to chan<- record, memory *semaphore.W
 			return ctx.Err()
 		}
 	}
+}
+
+func (r *Run) pending() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.ledger.pending
 }
 
 // note enters the record after the line last, or the end of the input, into the ledger.

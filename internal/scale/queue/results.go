@@ -2,16 +2,21 @@ package queue
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// A page of results ends after this many bytes, or after this time.
 const (
+	// parallelReads runs of records are read at once. Their length grows up to maxRunLength while the records are small.
+	parallelReads = 32
+	maxRunLength  = 16
+	// A page of results ends after this many bytes, or after this time.
 	maxPageBytes = 2 << 20
 	maxPageTime  = 500 * time.Millisecond
 )
@@ -38,25 +43,66 @@ func (q *Queue) Results(ctx context.Context, ref function.Ref, callIDPrefix stri
 	if after > last { // the store has lost its records, and counts from the beginning
 		page.Next = 0
 	}
-	for size, end := 0, time.Now().Add(maxPageTime); page.Next < last; {
+	for size, length, end := 0, uint64(1), time.Now().Add(maxPageTime); page.Next < last; {
 		if page.More = size >= maxPageBytes || time.Now().After(end); page.More {
 			break
 		}
-		number, stored, err := q.cfg.Store.OldestRecord(ctx, page.Next)
-		if errors.Is(err, ErrNotFound) {
-			break
-		} else if err != nil {
+		records, next, err := q.readRecords(ctx, page.Next, last, length)
+		if err != nil {
 			return ResultPage{}, err
 		}
-		page.Next = number
-		if !bytes.Contains(stored.Data, []byte(name)) {
-			continue
+		read := 0
+		for _, stored := range records {
+			read += len(stored.Data)
+			if !bytes.Contains(stored.Data, []byte(name)) {
+				continue
+			}
+			// The record of a callback has the same function and X-Call-Id, but is stored under another ID than its own.
+			rec, err := decodeRecord(stored.Data)
+			if err == nil && rec.State.Ended() && rec.Function == name && strings.HasPrefix(rec.CallID, callIDPrefix) && rec.ID == stored.ID.String() {
+				page.Calls, size = append(page.Calls, rec.Call), size+len(stored.Data)
+			}
 		}
-		// The record of a callback has the same function and X-Call-Id, but is stored under another ID than its own.
-		rec, err := decodeRecord(stored.Data)
-		if err == nil && rec.State.Ended() && rec.Function == name && strings.HasPrefix(rec.CallID, callIDPrefix) && rec.ID == stored.ID.String() {
-			page.Calls, size = append(page.Calls, rec.Call), size+len(stored.Data)
+		page.Next = next
+		if read < maxPageBytes/2 {
+			length = min(2*length, maxRunLength)
 		}
 	}
 	return page, nil
+}
+
+// readRecords returns the records with the next parallelReads × length numbers after a position, but none beyond last, and
+// the position after them. One request to the store at a time would be slower than calls end.
+func (q *Queue) readRecords(ctx context.Context, after, last, length uint64) (records []Record, next uint64, err error) {
+	var runs [parallelReads]struct {
+		records []Record
+		next    uint64
+		err     error
+	}
+	var reading sync.WaitGroup
+	for i := range runs {
+		run := &runs[i]
+		from := min(after+uint64(i)*length, last)
+		reading.Go(func() {
+			for run.next = from; run.next < min(from+length, last); {
+				number, stored, err := q.cfg.Store.OldestRecord(ctx, run.next)
+				switch {
+				case errors.Is(err, ErrNotFound):
+					run.next = last
+				case err != nil:
+					run.err = err
+					return
+				case number > min(from+length, last): // those before it have expired, or were replaced
+					run.next = min(number-1, last)
+				default:
+					run.records, run.next = append(run.records, stored), number
+				}
+			}
+		})
+	}
+	reading.Wait()
+	for _, run := range runs {
+		records, next, err = append(records, run.records...), max(next, run.next), cmp.Or(err, run.err)
+	}
+	return records, next, err
 }
