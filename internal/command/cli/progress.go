@@ -75,7 +75,7 @@ func (s *progressScreen) show(read func() dataset.Progress) (stop func()) {
 				return
 			case now := <-tick:
 				p := read()
-				if text := progressText(p, rate.add(now, p)); s.terminal {
+				if text := progressText(p, rate.add(now, p.Done-p.Earlier)); s.terminal {
 					s.draw(p, text)
 				} else if now.Sub(logged) >= progressInterval {
 					logged = now
@@ -125,15 +125,12 @@ type rateSample struct {
 	done int
 }
 
-func (m *rateMeter) add(now time.Time, p dataset.Progress) (perSecond float64) {
-	if p.Read == 0 { // the results of earlier runs are still being counted
-		m.samples = nil
-	}
-	m.samples = append(m.samples, rateSample{now, p.Done})
+func (m *rateMeter) add(now time.Time, done int) (perSecond float64) {
+	m.samples = append(m.samples, rateSample{now, done})
 	// If results are rare, the last one stays in the window.
-	for len(m.samples) > 2 && now.Sub(m.samples[1].at) >= rateWindow && (m.samples[1].done < p.Done || m.samples[0].done == p.Done) {
+	for len(m.samples) > 2 && now.Sub(m.samples[1].at) >= rateWindow && (m.samples[1].done < done || m.samples[0].done == done) {
 		m.samples = m.samples[1:]
 	}
 	first := m.samples[0]
-	return float64(p.Done-first.done) / max(now.Sub(first.at), barInterval).Seconds()
+	return float64(done-first.done) / max(now.Sub(first.at), barInterval).Seconds()
 }

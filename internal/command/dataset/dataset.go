@@ -41,6 +41,8 @@ type Progress struct {
 	// Total is 0 while the number of records is unknown. Read of them have been read.
 	Total, Read  int
 	Done, Failed int
+	// Earlier is how many of Done are of earlier runs.
+	Earlier int
 }
 
 // Run processes one dataset.
@@ -53,6 +55,7 @@ type Run struct {
 	results   *os.File // nil without ResultsFile
 	ledger    ledger
 	total     int
+	earlier   int
 	submitted bool // the whole input
 	noted     map[string]bool
 }
@@ -68,7 +71,7 @@ func New(cfg Config) *Run {
 func (r *Run) Progress() Progress {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return Progress{Total: r.total, Read: r.ledger.records, Done: r.ledger.done, Failed: r.ledger.failed}
+	return Progress{Total: r.total, Read: r.ledger.records, Done: r.ledger.done, Failed: r.ledger.failed, Earlier: r.earlier}
 }
 
 // Do returns when each record has its result. If ctx ends before, it waits only for the records that are on their way.
@@ -96,6 +99,7 @@ func (r *Run) prepare() error {
 	if err := r.open(); err != nil {
 		return err
 	}
+	r.earlier = r.ledger.done
 	f, ok := r.Input.(*os.File)
 	if !ok {
 		return nil

@@ -83,7 +83,7 @@ func (s *Store) Find(ctx context.Context, nonce queue.Nonce) (queue.ID, error) {
 
 // OldestRecord implements queue.Store.
 func (s *Store) OldestRecord(ctx context.Context, after uint64) (uint64, queue.Record, error) {
-	msg, err := s.getMsg(ctx, s.records, after+1, jetstream.WithGetMsgSubject(s.cfg.Name+".r.>"))
+	msg, err := s.getMsg(ctx, s.records, after+1, jetstream.WithGetMsgSubject(">")) // with a narrower pattern, the server searches all subjects
 	if err != nil {
 		return 0, queue.Record{}, wrapError("oldest record", err)
 	}
