@@ -18,14 +18,17 @@ const (
 )
 
 const (
-	// A pod is failing if its last historyLength outcomes were all failures, and working if fewer than half were.
-	historyLength = 10
-	allFailed     = 1<<historyLength - 1
-	// The pause before a trial doubles with each one that fails.
+	// A pod is failing if its last historyLength outcomes were all failures, and working if at most toleratedFailures were.
+	historyLength, toleratedFailures = 10, 2
+	allFailed                        = 1<<historyLength - 1
+	// While slow requests fill the other pods, a healthy pod may get only requests that would fail anywhere. So trials follow
+	// each other closely until the others have served successesAsProof requests. Then the pause doubles with each that fails.
+	successesAsProof             = 5
+	unprovenPause                = 50 * time.Millisecond
 	minTrialPause, maxTrialPause = time.Second, 30 * time.Second
 	// A pod is sick after sickAfter failed trials. A burst of bad requests can make any pod fail for a moment,
 	// which is worth neither a warning nor a replica.
-	sickAfter = 2
+	sickAfter = 3
 )
 
 // health is what this gateway has got from one pod.
@@ -53,7 +56,7 @@ type healthTotals struct {
 
 func (h *health) failing() bool { return h.history == allFailed }
 
-func (h *health) working() bool { return bits.OnesCount16(h.history) < historyLength/2 }
+func (h *health) working() bool { return bits.OnesCount16(h.history) <= toleratedFailures }
 
 func (h *health) sick() bool { return h.failing() && h.streak.sick }
 
@@ -73,15 +76,22 @@ func (h *health) addFailure(all *healthTotals, isTrial bool, now time.Time) {
 		all.mayHaveFailing = true
 		*s = streak{number: all.streaks, successesAtStart: all.successes}
 		s.postponeTrial(all, now)
-	case isTrial:
+	case isTrial && s.isProven(all):
 		s.failedTrials++
-		s.sick = s.failedTrials >= sickAfter && all.successes > s.successesAtStart
+		s.sick = s.failedTrials >= sickAfter
 		s.postponeTrial(all, now)
 	}
 	s.lastFailure = now
 }
 
+func (s *streak) isProven(all *healthTotals) bool {
+	return all.successes-s.successesAtStart >= successesAsProof
+}
+
 func (s *streak) postponeTrial(all *healthTotals, now time.Time) {
-	s.successesAtTrial = all.successes
-	s.nextTrial = now.Add(min(minTrialPause<<min(s.failedTrials, 10), maxTrialPause))
+	pause := unprovenPause
+	if s.isProven(all) {
+		pause = min(minTrialPause<<min(max(s.failedTrials-1, 0), 10), maxTrialPause)
+	}
+	s.successesAtTrial, s.nextTrial = all.successes, now.Add(pause)
 }

@@ -59,8 +59,8 @@ func (w *ward) await(kind Kind) (*testRequest, time.Duration) {
 
 func TestFailingPodGetsOnlyTrials(t *testing.T) {
 	testWard(t, 2, []string{"f-0"}, func(t *testing.T, w *ward) {
-		// In 100 s, the trials are at 1, 3, 7, 15, 31, 61 and 91 s.
-		if failed := w.send(10_000, 10*time.Millisecond); failed != historyLength+7 {
+		// In 100 s, the trials are at 0.2, 1, 3, 7, 15, 31, 61 and 91 s.
+		if failed := w.send(10_000, 10*time.Millisecond); failed != historyLength+8 {
 			t.Errorf("%d requests have failed", failed)
 		}
 		if pods := w.d.demand(time.Now()).Pods; w.d.sickPods() != 1 || pods["f-0"].LastSick.IsZero() || !pods["f-1"].LastSick.IsZero() {
@@ -121,6 +121,19 @@ func TestRequestsThatFailEverywhereMakeNoPodSick(t *testing.T) {
 	}
 }
 
+func TestBadRequestsBesideAFullPodDelayNoOthers(t *testing.T) {
+	testWard(t, 2, []string{"f-1"}, func(t *testing.T, w *ward) {
+		w.send(historyLength, 0)
+		acquireNow(t, w.d) // a long job fills f-0, so f-1 gets all the bad requests
+		for range 100 {
+			r, took := w.await(KindClient)
+			if w.answer(r); took > unprovenPause || w.d.sickPods() > 0 {
+				t.Fatalf("a request has waited for %s, and %d pods are sick", took, w.d.sickPods())
+			}
+		}
+	})
+}
+
 func TestWaitingRequestsDoNotStarveBesideAnAvoidedPod(t *testing.T) {
 	status := func(s fleet.Status) func(*ward) { return func(w *ward) { w.e.Pods()[1].Update(s) } }
 	for name, row := range map[string]struct {
@@ -137,7 +150,7 @@ func TestWaitingRequestsDoNotStarveBesideAnAvoidedPod(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			testWard(t, 2, []string{"f-0"}, func(t *testing.T, w *ward) {
-				w.send(630, 100*time.Millisecond) // the next trial is at 92 s
+				w.send(640, 100*time.Millisecond) // the next trial is at 93 s
 				acquireNow(t, w.d)
 				time.AfterFunc(time.Second, func() { row.change(w) })
 				if r, took := w.await(row.kind); r.pod.Info().Name != "f-0" || took < time.Second || took > row.within {
