@@ -185,17 +185,20 @@ func fieldAfter(text string, i int) (from, to int) {
 	return from, min(to, len(text))
 }
 
+// schemesWithAt look like a user, as in npm:left-pad@1.3.0.
+var schemesWithAt = []string{"acct", "jsr", "mailto", "npm", "sip", "xmpp"}
+
 // passwordBefore finds the password in USER:PASSWORD@ without a scheme by the @ at text[i], as in the addresses of MySQL.
 func passwordBefore(text string, i int) (from, to int) {
 	const maxLength = 200 // keeps the time linear
 	word := text[max(0, i-maxLength):i]
 	word = word[strings.LastIndexAny(word, wordEnds+"'")+1:]
-	if j := strings.IndexByte(word, '='); j >= 0 && !strings.Contains(word[:j], ":") { // a flag or variable
+	if j := strings.IndexByte(word, '='); j >= 0 && !strings.ContainsAny(word[:j], ":?&") { // a flag or variable, not a query
 		word = word[j+1:]
 	}
 	user, password, _ := strings.Cut(word, ":")
 	isImage := strings.HasPrefix(text[i:], "@sha256:")
-	if user == "" || user == "mailto" || runBefore(user, len(user), inName) > 0 || strings.HasPrefix(password, "//") || isImage {
+	if user == "" || '0' <= user[0] && user[0] <= '9' || slices.Contains(schemesWithAt, user) || runBefore(user, len(user), inName) > 0 || strings.HasPrefix(password, "//") || isImage {
 		return 0, 0
 	}
 	rest := text[i:min(len(text), i+maxLength)] // the password may contain @

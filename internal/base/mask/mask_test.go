@@ -32,6 +32,7 @@ var harmless = []string{
 	"llama --max-tokens 5 --tokenizer t --key-file /k", "use --password-stdin < file",
 	"http://h:80/@a http://[::1]:80/@a https://h/a:b@c unix:///a@b",
 	`{"max_tokens":"5","key":1}`, "Basic usage", "app:1.2@sha256:ab mailto:a@b a@b:c npm:", "GET /a:b@c",
+	"/?at=12:30&to=ann@x.org /s?q=from:ann@x.org /f?resource=acct:ann@x.org from=2026-01-01T10:00:00Z&to=a@b npm:left-pad@1.3.0",
 }
 
 func TestSecrets(t *testing.T) {
