@@ -162,7 +162,7 @@ func (r *replica) reportExit(err error, runTime, delay time.Duration) (failedCom
 	}
 	p.Event(r.def.ref, function.Event{Warning: true, Reason: "ReplicaEnded", Message: message})
 	last.Summary = time.Now().UTC().Format(time.RFC3339) + ": " + ended + advice
-	if exited && exit.served {
+	if exited && exit.served && !exit.clean {
 		p.countCrash(r, exit.Error())
 	}
 	p.setExited(r, failure, last.Summary+output, last)

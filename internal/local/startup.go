@@ -175,8 +175,8 @@ type exitError struct {
 	// early is true if fwatchdog has failed before it opened its ports, served if the server had listened, and
 	// inUse if it has failed to listen because of an address.
 	early, served, inUse bool
-	// succeeded is true if it has served a request without a failure.
-	succeeded bool
+	// succeeded is true if it has served a request without a failure, and clean if its exit code is 0.
+	succeeded, clean bool
 	// output has the last lines of stderr, and errors those of the handler, if clients may see them.
 	output, errors []string
 }
@@ -187,7 +187,7 @@ func (e *exitError) Error() string { return e.status }
 func (s *startup) explainExit(status process.Status) *exitError {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e := &exitError{status: "ended with " + status.String(), output: s.lastOutput(), early: !s.open && status.Code == 1}
+	e := &exitError{status: "ended with " + status.String(), output: s.lastOutput(), early: !s.open && status.Code == 1, clean: status.ExitCode() == 0}
 	if command := s.r.w.p.cfg.Command; command != nil && command.ShowErrors {
 		e.errors = s.errors
 	}

@@ -107,7 +107,7 @@ func (c crash) String() string {
 }
 
 func (h heldSlots) String() string {
-	return fmt.Sprintf("%d of the %d slots of %s are held by requests that have timed out or lost their client. If they are only slow, raise %s; if they hang, set %s.",
+	return fmt.Sprintf("%d of the %d slots of %s are held by requests that have timed out or lost their client. If they are only slow, raise %s or the timeout of the client; if they hang, set %s.",
 		h.held, h.all, h.pod, contract.Name("exec_timeout"), contract.Name("stuck_timeout"))
 }
 
