@@ -34,7 +34,8 @@ A stack.yaml can be as short as this:
       shout:
         fprocess: tr a-z A-Z
 
-weir listens on 127.0.0.1:8080, with its metrics on port 8082 and its dashboard on 8083. Ctrl-C stops it.`,
+weir listens on 127.0.0.1:8080, with its metrics on port 8082 and its dashboard on 8083. Ctrl-C stops it.
+Asynchronous calls are stored in your home directory, and continue when you start the same stack file again.`,
 		Example: `  weir up
   WEIR_LISTEN=127.0.0.1:9000 weir up -f shop.yml`,
 		RunE: func(_ *cobra.Command, args []string) (err error) {
@@ -81,6 +82,7 @@ func (l *launch) up(file string) error {
 	if err := project.Build(context.Background()); err != nil {
 		return err
 	}
+	defer l.useProjectStore(file)()
 	l.Local = func(c *local.Config) { c.Load = project.Load }
 	l.started = func(ctx context.Context, w *server.Server) {
 		go w.LogFunctionURLs(ctx)
@@ -99,5 +101,10 @@ func buildDir(file string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return filepath.Join(cache, "weir", fmt.Sprintf("%s-%.6x", filepath.Base(filepath.Dir(path)), sha256.Sum256([]byte(path)))), nil
+	return filepath.Join(cache, "weir", projectName(path)), nil
+}
+
+// projectName returns a name for the directories of the stack file with an absolute path.
+func projectName(path string) string {
+	return fmt.Sprintf("%s-%.6x", filepath.Base(filepath.Dir(path)), sha256.Sum256([]byte(path)))
 }

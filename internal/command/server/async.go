@@ -36,7 +36,7 @@ const (
 func (w *Server) newQueue() *queue.Late {
 	c := queue.LateConfig{Setting: "WEIR_NATS_URL", Interval: reopenInterval, Log: w.log}
 	if w.config.embedded() {
-		c.Setting, c.Interval = "WEIR_DATA_DIR="+w.config.DataDir, repairInterval
+		c.Setting, c.Interval = cmp.Or(w.config.defaultStore, "WEIR_DATA_DIR="+w.config.DataDir), repairInterval
 	}
 	c.Open = func(ctx context.Context) (queue.Config, io.Closer, error) {
 		store, err := jetstream.Open(ctx, w.storeConfig())
@@ -84,7 +84,7 @@ func (w *Server) storeConfig() jetstream.Config {
 	s := w.config
 	return jetstream.Config{
 		Name: cmp.Or(s.NatsPrefix, s.Release), Log: w.log,
-		Dir: s.DataDir, Sync: s.NatsSync == "always", Listen: s.NatsListen,
+		Dir: cmp.Or(s.DataDir, s.defaultStore), Sync: s.NatsSync == "always", Listen: s.NatsListen,
 		URL: s.NatsURL, Domain: s.NatsDomain, Replicas: s.NatsReplicas, Credentials: s.NatsCredentials,
 		User: s.NatsUser, Password: s.NatsPassword, CA: s.NatsCa, Certificate: s.NatsCert, Key: s.NatsKey,
 		MaxData:  int(s.AsyncMaxBody+s.MaxHeader) + maxMessageDetails,

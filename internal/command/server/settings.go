@@ -40,7 +40,7 @@ type Config struct {
 	ClientTimeout time.Duration `envconfig:"CLIENT_TIMEOUT" default:"60s" desc:"How long a client may stall while it sends or reads before weir disconnects it. Upgraded connections and slow functions are not affected."`
 	IdleTimeout   time.Duration `envconfig:"IDLE_TIMEOUT" default:"620s" desc:"How long an idle client connection stays open. Keep it above the idle timeout of your load balancer."`
 
-	DataDir          string `envconfig:"DATA_DIR" desc:"The directory in which a single instance of weir stores asynchronous calls. weir creates and locks it."`
+	DataDir          string `envconfig:"DATA_DIR" desc:"The directory in which a single instance of weir stores asynchronous calls. weir creates and locks it. Without it, weir run and weir up use a directory in ~/.local/state/weir."`
 	NatsURL          string `envconfig:"NATS_URL" desc:"NATS servers of one cluster, separated by commas, that store the calls instead of WEIR_DATA_DIR. Example: nats://nats:4222 or tls://nats:4222."`
 	NatsCredentials  string `envconfig:"NATS_CREDENTIALS" desc:"A credentials file (.creds) for NATS."`
 	NatsUser         string `envconfig:"NATS_USER" desc:"The user name for NATS."`
@@ -67,7 +67,7 @@ type Config struct {
 	CallbackAllow       string        `envconfig:"CALLBACK_ALLOW" desc:"Hosts and networks (CIDR), separated by commas, that may receive callbacks although weir would refuse them, such as loopback."`
 	CallbackDenyPrivate bool          `envconfig:"CALLBACK_DENY_PRIVATE" default:"false" desc:"Also refuse callbacks to private networks (10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10, fc00::/7). Set it if you do not trust your clients. Callbacks to weir's own functions still work."`
 	CallbackTimeout     time.Duration `envconfig:"CALLBACK_TIMEOUT" min:"1ms" default:"30s" desc:"The timeout of one callback request."`
-	CallbackMaxBody     int64         `envconfig:"CALLBACK_MAX_BODY" min:"0" max:"8Mi" default:"1Mi" desc:"How much of the response a callback contains."`
+	CallbackMaxBody     int64         `envconfig:"CALLBACK_MAX_BODY" min:"0" max:"8Mi" default:"1Mi" desc:"How much of the response a callback contains. If that is not all, the log and the state of the call say so."`
 	CallbackAttempts    int           `envconfig:"CALLBACK_ATTEMPTS" min:"1" default:"10" desc:"How often weir tries to deliver a callback."`
 	CorsOrigins         string        `envconfig:"CORS_ORIGINS" default:"*" desc:"The origins (https://HOST, separated by commas) whose pages may use weir's public routes and functions with weir/cors. * allows all. If you set it, even to *, these pages may also call every other function asynchronously and read its results."`
 	Hosts               string        `envconfig:"HOSTS" desc:"Further names of weir (host or host:port, separated by commas), such as an Ingress host. weir never takes them for a function's name, and queues callbacks to them as calls. It already knows its host name, loopback and its addresses. The chart adds its Service."`
@@ -90,6 +90,8 @@ type Config struct {
 
 	// corsOriginsSet tells a * that the user has chosen from the default.
 	corsOriginsSet bool
+	// defaultStore is the directory of UseDefaultStore, if it is in use.
+	defaultStore string
 }
 
 // level is a slog.Level whose error describes the valid values.

@@ -95,8 +95,8 @@ func (s *Config) validateAddresses(report reportFunc) {
 func (s *Config) hasStore() bool { return s.embedded() || s.NatsURL != "" }
 
 // embedded reports whether weir runs an embedded NATS server, which stores the calls in
-// WEIR_DATA_DIR.
-func (s *Config) embedded() bool { return s.DataDir != "" }
+// WEIR_DATA_DIR or the default store.
+func (s *Config) embedded() bool { return s.DataDir != "" || s.defaultStore != "" }
 
 // maxStore returns the maximum size of all queued calls in bytes.
 func (s *Config) maxStore() int64 {
