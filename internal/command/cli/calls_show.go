@@ -101,7 +101,7 @@ func printResult(to io.Writer, call queue.Call) error {
 	if _, err := io.WriteString(to, body); err != nil || !isCut(call.Result) {
 		return err
 	}
-	return fmt.Errorf("the result is incomplete: weir has stored %d of %d bytes; raise WEIR_ASYNC_RESULT_SIZE, or use a callback", len(call.Result.Body), call.Result.Size)
+	return fmt.Errorf("the result is incomplete: weir has stored %d of %d bytes; raise WEIR_ASYNC_RESULT_SIZE, or use a callback, which gets up to WEIR_CALLBACK_MAX_BODY", len(call.Result.Body), call.Result.Size)
 }
 
 func callDetails(call queue.Call) *table {
@@ -125,6 +125,7 @@ func callDetails(call queue.Call) *table {
 	}
 	if callback := call.Callback; callback != nil {
 		t.field("Callback", joinKnown(", ", callback.URL, string(callback.State), callback.Reason))
+		t.field("Callback cut", callback.Cut)
 	}
 	if r := call.Result; r != nil {
 		cut := ""

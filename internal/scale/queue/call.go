@@ -95,4 +95,7 @@ type Callback struct {
 	Reason   string    `json:"reason,omitempty"`
 	// Call is the ID of the call that a callback to one of weir's own functions has become.
 	Call string `json:"call,omitempty"`
+	// Cut says which part of the response the receiver does not get, and what to do. The record of the call
+	// stores it as Reason, because the callback's own reason is in a separate record.
+	Cut string `json:"cut,omitempty"`
 }

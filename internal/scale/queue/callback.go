@@ -98,10 +98,10 @@ func (c *callbacks) limit(m *Message) int64 {
 }
 
 // put queues the callback of an ended call, if it has a callback URL. a is its last response or
-// nil. A second put for the same call within the store's window does nothing.
-func (c *callbacks) put(ctx context.Context, m *Message, id ID, state *Call, a *Answer) error {
+// nil. A second put for the same call within the store's window does nothing. cut is that of Callback.
+func (c *callbacks) put(ctx context.Context, m *Message, id ID, state *Call, a *Answer) (cut string, err error) {
 	if m.Callback == "" {
-		return nil
+		return "", nil
 	}
 	r := &result{
 		call: id, m: m, state: state, ended: state.Ended,
@@ -121,10 +121,14 @@ func (c *callbacks) put(ctx context.Context, m *Message, id ID, state *Call, a *
 	}
 	store := c.q.cfg.Store
 	if _, _, err := store.Put(ctx, Callbacks, r.encodeWithin(store.MaxData()), callbackKey(id)); err != nil {
-		return fmt.Errorf("callback of item %d: %w", id.Seq, err)
+		return "", fmt.Errorf("callback of item %d: %w", id.Seq, err)
 	}
 	c.q.wake(Callbacks, true)
-	return nil
+	cut = r.explainCut(c.limit(m))
+	if cut != "" {
+		c.q.cfg.Log.Warn("callback is incomplete", "call_id", loggedCallID(state.CallID), "function", state.Function, "reason", cut)
+	}
+	return cut, nil
 }
 
 func callbackKey(id ID) string { return "callback-" + id.String() }

@@ -52,7 +52,8 @@ func NewCallbackSender(cfg CallbackConfig, parts CallbackParts) (*CallbackSender
 func (s *CallbackSender) Check(url string) error { return s.callbacks.check(url) }
 
 func (s *CallbackSender) Put(ctx context.Context, m *Message, id ID, state *Call, a *Answer) error {
-	return s.callbacks.put(ctx, m, id, state, a)
+	_, err := s.callbacks.put(ctx, m, id, state, a)
+	return err
 }
 
 // Run sends callbacks until ctx ends. Then it waits for the running ones until abort ends.

@@ -61,8 +61,9 @@ func (j *job) end(r decision) {
 	if r.action == endDead && !j.addDeadLetter(r.rec) {
 		return
 	}
-	if r.rec.Callback != nil && !j.persist("callback", func(ctx context.Context) error {
-		return j.q.callbacks.put(ctx, j.m, j.id, &r.rec.Call, r.answer)
+	if r.rec.Callback != nil && !j.persist("callback", func(ctx context.Context) (err error) {
+		r.rec.Callback.Reason, err = j.q.callbacks.put(ctx, j.m, j.id, &r.rec.Call, r.answer)
+		return err
 	}) {
 		return
 	}

@@ -33,6 +33,7 @@ func (q *Queue) Call(ctx context.Context, id ID) (Call, error) {
 		if err != nil {
 			return Call{}, err
 		}
+		state.Cut = rec.Callback.Reason
 		if state.Attempts == 0 && state.State == Queued && time.Since(rec.Ended) > q.cfg.ResultKeep {
 			// A dead letter is stored for longer than the state of its callback.
 			state = nil
