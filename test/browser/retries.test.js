@@ -32,3 +32,21 @@ test('the dashboard shows the calls that wait for the end of an outage', async t
   await page.locator('[data-key=Retries]').waitFor({ state: 'detached' });
   assert.doesNotMatch(await page.locator('body').innerText(), /for a retry/);
 });
+
+test('the dashboard shows how far the async calls are', async t => {
+  const browser = await startBrowser();
+  t.after(() => browser.close());
+  const annotations = { 'weir/async-concurrency': '1', 'weir/retry-attempts': '1' };
+  const weir = await startWeir({ slow: { fprocess: "sh -c 'sleep 1; test -e up'", environment: { mode: 'serializing' }, annotations } });
+  t.after(weir.stop);
+  const page = await browser.newPage();
+  page.setDefaultTimeout(60000);
+  /** @type {(key: string, hasText: RegExp) => Promise<void>} */
+  const shows = (key, hasText) => page.locator(`[data-key="${key}"] dd`, { hasText }).waitFor();
+  await logIn(page, weir);
+  await page.getByRole('link', { name: 'slow' }).click();
+  for (let i = 0; i < 100; i++) await weir.call('/async-function/slow');
+  await shows('Async calls', /^\d\d queued, 1 running, 0 retrying, [1-9]\d* dead$/);
+  await shows('Rate', /^[\d.]+ calls end per second$/);
+  await shows('Time left', /^about \d+m\d+s$/);
+});

@@ -46,6 +46,8 @@ type Config struct {
 	Async func(context.Context) (Async, error)
 	// Retries describes the asynchronous calls of a function that wait for a retry. May be nil.
 	Retries func(function.Ref) queue.Retries
+	// Progress counts the asynchronous calls of a function. May be nil.
+	Progress func(function.Ref) queue.Progress
 	// AsyncMaxBody limits the body of an asynchronous call, in bytes. 0 selects DefaultAsyncMaxBody.
 	AsyncMaxBody int64
 	// AsyncCORS opens the asynchronous routes of all functions to the gateway's CORSOrigins, not only of those with Spec.CORS.

@@ -12,6 +12,8 @@ import (
 type AsyncStatus struct {
 	// Retries is zero if no call waits for a retry.
 	Retries RetryStatus `json:"retries,omitzero"`
+	// Calls is zero if the function has neither unfinished calls nor dead letters.
+	Calls queue.Progress `json:"calls,omitzero"`
 }
 
 // RetryStatus describes the calls that wait for a retry.
@@ -23,11 +25,14 @@ type RetryStatus struct {
 }
 
 // AsyncStatus describes the asynchronous calls of a function. It does not wait for the store.
-func (a *API) AsyncStatus(ref function.Ref) AsyncStatus {
-	if a.cfg.Retries == nil {
-		return AsyncStatus{}
+func (a *API) AsyncStatus(ref function.Ref) (s AsyncStatus) {
+	if a.cfg.Retries != nil {
+		s.Retries = explainRetries(a.cfg.Retries(ref))
 	}
-	return AsyncStatus{Retries: explainRetries(a.cfg.Retries(ref))}
+	if a.cfg.Progress != nil {
+		s.Calls = a.cfg.Progress(ref)
+	}
+	return s
 }
 
 func explainRetries(r queue.Retries) RetryStatus {

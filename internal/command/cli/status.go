@@ -28,8 +28,8 @@ func newStatusCommand() *cobra.Command {
 they have had, the share that failed in the minute up to the last one, and the reason for the number of replicas.
 For functions that weir runs as processes, it also shows their memory.
 
-With a name, show that reason with its details, the asynchronous calls that wait for a retry, each replica,
-the settings that weir has rejected, and the last changes.`,
+With a name, show that reason with its details, the asynchronous calls with their rate and the time left,
+each replica, the settings that weir has rejected, and the last changes.`,
 		Example: `  weir status
   weir status hello
   weir status -n team -o json
@@ -203,7 +203,8 @@ func statusDetails(f client.Function, d *client.Description) *table {
 	if h := d.Hibernation; h.Wakes > 0 {
 		t.field("Wake-ups", fmt.Sprintf("%d from hibernation; the last took %.0fms", h.Wakes, 1000*h.LastWakeSeconds))
 	}
-	if e.Backlog > 0 {
+	addProgress(t, f.Name, d.Async.Calls)
+	if e.Backlog > 0 && d.Async.Calls.Queued == 0 { // an older weir has only this number
 		t.field("Waiting calls", strconv.Itoa(e.Backlog))
 	}
 	addRetries(t, d.Async.Retries)

@@ -143,7 +143,7 @@ func New(s *Config, o Options) (_ *Server, err error) {
 	if s.hasStore() {
 		w.async = w.newQueue()
 		apiConfig.Async = func(ctx context.Context) (api.Async, error) { return w.async.Queue(ctx) }
-		apiConfig.Retries = w.async.Retries
+		apiConfig.Retries, apiConfig.Progress = w.async.Retries, w.async.Progress
 		autoscalerConfig.Backlog = w.async.Backlog
 	}
 	autoscalerConfig.LocalDemand, autoscalerConfig.Wake = w.gateway.Dispatch().Report, w.gateway.Dispatch().Wake

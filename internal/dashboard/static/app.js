@@ -1,7 +1,7 @@
 // The dashboard reads the state of weir once a second, and changes only the elements that differ, so that
 // focus and selected text stay. Texts from weir are never parsed as HTML.
 
-import { retriesFacts, retriesHint } from './retries.js';
+import { progressFacts, retriesFacts, retriesHint } from './calls.js';
 
 const refreshInterval = 1000; // ms
 const requestTimeout = 15000; // ms
@@ -222,6 +222,7 @@ function showSelected() {
     ...(f?.facts ?? []),
     { label: 'Replicas', text: f && `${f.ready} of ${f.replicas} ready` },
     { label: 'Failed', text: failed, isProblem: failures?.failed > 0 },
+    ...progressFacts(f?.async?.calls),
     ...retriesFacts(f?.async?.retries, time),
     ...(f?.memory ? memoryFacts(f.memory) : []),
     { label: 'Waited for memory', text: f?.memoryWait && memoryWaitDetails(f.memoryWait) },

@@ -116,7 +116,7 @@ func New(cfg Config) (*Queue, error) {
 		cfg: cfg, random: rand.Float64, callIDs: newCallIDIndex(cfg.Store),
 		workers: map[Lane]*worker{}, jobs: map[ID]*job{}, ready: map[Lane]int{}, notifiedAt: map[Lane]time.Time{},
 		cancelled: map[ID]time.Time{}, sweepAt: map[Lane]time.Time{}, sweeping: map[Lane]bool{}, pacers: map[function.Ref]*pacer{},
-		overview: overview{instance: rand.Uint64(), others: map[uint64]report{}, retries: map[Lane]Retries{}},
+		overview: overview{instance: rand.Uint64(), others: map[uint64]report{}, retries: map[Lane]Retries{}, progress: map[Lane]Progress{}, rates: map[Lane]*endRate{}},
 	}
 	q.ended = sync.NewCond(&q.mu)
 	q.fetchCtx, q.cancelFetch = context.WithCancel(context.Background())

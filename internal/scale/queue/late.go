@@ -123,6 +123,14 @@ func (l *Late) Retries(ref function.Ref) Retries {
 	return Retries{}
 }
 
+// Progress is Queue.Progress if the store is open.
+func (l *Late) Progress(ref function.Ref) Progress {
+	if q := l.queue.Load(); q != nil {
+		return q.Progress(ref)
+	}
+	return Progress{}
+}
+
 // Describe sends nothing: the queue's metrics are unknown until it is open.
 func (*Late) Describe(chan<- *prometheus.Desc) {}
 

@@ -75,6 +75,9 @@ func (m *metrics) of(ref function.Ref) string {
 func (m *metrics) ended(ref function.Ref, call *Call) {
 	name := m.of(ref)
 	m.processed.WithLabelValues(name, string(call.State)).Inc()
+	if call.Reason != reasonCancelled {
+		m.q.overview.countEnded(LaneOf(ref))
+	}
 	if call.State != Succeeded && call.Reason != reasonCancelled {
 		reason, _, _ := strings.Cut(call.Reason, ":")
 		m.dead.WithLabelValues(name, reason).Inc()

@@ -89,6 +89,9 @@ type Store interface {
 	LoadDeadLetter(ctx context.Context, id ID) (StoredLetter, error)
 	// DeleteDeadLetter deletes a dead letter.
 	DeleteDeadLetter(ctx context.Context, id ID) error
+	// CountDeadLetters returns the number of dead letters of all lanes that have any. It is cheap unless some were
+	// deleted since the last call.
+	CountDeadLetters(ctx context.Context) (map[Lane]int, error)
 
 	// Notify sends a notification to all instances with this store, including this one. It may be
 	// lost.

@@ -21,7 +21,7 @@ func (q *Queue) Run(ctx context.Context, pods Pods) error {
 	q.running, q.pods = true, pods
 	q.mu.Unlock()
 
-	for _, part := range []func(context.Context){q.poll, q.readNotifications, q.extend} {
+	for _, part := range []func(context.Context){q.poll, q.readNotifications, q.extend, q.countDeadLetters} {
 		q.goroutines.Go(func() { part(ctx) })
 	}
 	<-ctx.Done()

@@ -188,6 +188,7 @@ type Store struct {
 
 	lanes           lanes
 	redelivery      redelivery
+	letterCount     letterCount
 	loaded          loadedBlocks
 	notifications   chan []byte
 	permissionError atomic.Pointer[string] // the last permission that the server denied

@@ -180,12 +180,12 @@ func (s *Store) DeleteDeadLetter(ctx context.Context, id queue.ID) error {
 }
 
 func (s *Store) parseLetter(msg *jetstream.RawStreamMsg) (queue.StoredLetter, error) {
-	lane, text, _ := strings.Cut(strings.TrimPrefix(msg.Subject, s.cfg.Name+".d."), ".")
+	_, text, _ := strings.Cut(strings.TrimPrefix(msg.Subject, s.cfg.Name+".d."), ".")
 	id, err := queue.ParseID(text)
 	if err != nil {
 		return queue.StoredLetter{}, fmt.Errorf("message %d of the dead letters was not created by weir: delete it", msg.Sequence)
 	}
-	return queue.StoredLetter{Lane: queue.Lane(strings.ReplaceAll(lane, "/", ".")), ID: id, Seq: msg.Sequence, Data: msg.Data}, nil
+	return queue.StoredLetter{Lane: s.letterLane(msg.Subject), ID: id, Seq: msg.Sequence, Data: msg.Data}, nil
 }
 
 // Secret implements queue.Store. The first instance creates it.

@@ -17,6 +17,8 @@ func (c *Config) queueName() string { return c.Name + "-queue" }
 
 func (s *Store) queueName() string { return s.cfg.queueName() }
 
+func (s *Store) lettersName() string { return s.cfg.Name + "-dead-letters" }
+
 // baseConfig returns the settings that all streams have. AllowDirect is off, so that reads go to the leader:
 // followers may be behind. A leader that has just lost its connection may still return old data for some
 // seconds. Then a call may run twice, but is not lost.
@@ -50,7 +52,7 @@ func (s *Store) streamConfigs() [4]jetstream.StreamConfig {
 	records.MaxMsgsPerSubject, records.AllowMsgTTL = 1, true
 	records.MaxBytes, records.MaxMsgs = s.cfg.RecordBytes, s.cfg.MaxRecords
 
-	letters.Name, letters.Subjects = s.cfg.Name+"-dead-letters", []string{s.cfg.Name + ".d.>"}
+	letters.Name, letters.Subjects = s.lettersName(), []string{s.cfg.Name + ".d.>"}
 	letters.Description = "weir: calls that were given up"
 	letters.Discard, letters.MaxBytes = jetstream.DiscardNew, s.cfg.LetterBytes
 

@@ -298,6 +298,17 @@ func (s *Store) DeleteDeadLetter(ctx context.Context, id queue.ID) error {
 	})
 }
 
+// CountDeadLetters implements queue.Store.
+func (s *Store) CountDeadLetters(ctx context.Context) (map[queue.Lane]int, error) {
+	counts := map[queue.Lane]int{}
+	return counts, s.m.call(ctx, "CountDeadLetters", "", func() error {
+		for _, l := range s.m.letters {
+			counts[l.Lane]++
+		}
+		return nil
+	})
+}
+
 // Notify implements queue.Store.
 func (s *Store) Notify(message []byte) error {
 	return s.m.call(context.Background(), "Notify", "", func() error {

@@ -2,9 +2,37 @@ package cli
 
 import (
 	"fmt"
+	"strconv"
+	"time"
 
 	"github.com/weir-run/weir/internal/command/api"
+	"github.com/weir-run/weir/internal/scale/queue"
 )
+
+func addProgress(t *table, name string, p queue.Progress) {
+	if p == (queue.Progress{}) {
+		return
+	}
+	calls := fmt.Sprintf("%d queued, %d running, %d retrying, %d dead", p.Queued, p.Running, p.Retrying, p.Dead)
+	if p.Dead > 0 {
+		calls += "; see weir calls " + name + " --failed"
+	}
+	t.field("Async calls", calls)
+	if p.PerSecond > 0 {
+		t.field("Rate", strconv.FormatFloat(p.PerSecond, 'f', -1, 64)+" calls end per second")
+	}
+	if p.SecondsLeft > 0 {
+		t.field("Time left", "about "+roughDuration(p.SecondsLeft))
+	}
+}
+
+// roughDuration returns a text such as "5m3s", and from an hour on one without seconds.
+func roughDuration(seconds float64) string {
+	if seconds < time.Hour.Seconds() {
+		return (time.Duration(seconds) * time.Second).String()
+	}
+	return fmt.Sprintf("%dh%dm", int64(seconds)/3600, int64(seconds)/60%60)
+}
 
 func waitingForRetry(calls int) string {
 	if calls == 1 {

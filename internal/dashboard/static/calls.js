@@ -1,6 +1,29 @@
-// Texts about the async calls that wait for a retry. weir omits retries if none does.
+// Texts about the async calls of a function. weir omits progress if there are none, and retries if none waits for a retry.
 
+/** @typedef {{queued: number, running: number, retrying: number, dead: number, perSecond: number, secondsLeft?: number}} Progress */
 /** @typedef {{waiting: number, perSecond: number, slowed?: string, until?: string, why?: string, advice?: string}} Retries */
+
+/** @type {(seconds: number) => string} */
+function roughDuration(seconds) {
+  const minutes = Math.floor(seconds / 60);
+  if (minutes >= 60) return `${Math.floor(minutes / 60)}h${minutes % 60}m`;
+  return `${minutes ? `${minutes}m` : ''}${seconds % 60}s`;
+}
+
+/**
+ * @param {Progress} [progress]
+ * @returns {{label: string, text?: string}[]}
+ */
+export function progressFacts(progress) {
+  if (!progress) return [];
+  const { queued, running, retrying, dead, perSecond, secondsLeft } = progress;
+  const counts = Object.entries({ queued, running, retrying, dead }).map(([state, n]) => `${n.toLocaleString('en')} ${state}`);
+  return [
+    { label: 'Async calls', text: counts.join(', ') },
+    { label: 'Rate', text: perSecond ? `${perSecond} calls end per second` : undefined },
+    { label: 'Time left', text: secondsLeft ? `about ${roughDuration(secondsLeft)}` : undefined },
+  ];
+}
 
 /** @type {(calls: number) => string} */
 const waitingForRetry = calls => `${calls.toLocaleString('en')} ${calls === 1 ? 'call waits' : 'calls wait'} for a retry`;

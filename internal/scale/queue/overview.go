@@ -30,6 +30,9 @@ type activity struct {
 	// Jobs are the calls that it has fetched and not returned. Held are those of its pacer.
 	Jobs int `json:"jobs,omitempty"`
 	Held int `json:"held,omitempty"`
+	// Running are the jobs that have a slot in a pod. EndedPerSecond is the result of its endRate.
+	Running        int     `json:"running,omitempty"`
+	EndedPerSecond float64 `json:"endedPerSecond,omitempty"`
 	// Delays is true if a call that it has delayed is not due yet.
 	Delays bool `json:"delays,omitempty"`
 	// FirstWorks is that of its outcomes. Under a limit, one instance may have had all successes.
@@ -53,6 +56,10 @@ type overview struct {
 	mu      sync.Mutex
 	others  map[uint64]report
 	retries map[Lane]Retries
+	// progress has no dead letters, because lanes without items have them too.
+	progress map[Lane]Progress
+	dead     map[Lane]int
+	rates    map[Lane]*endRate
 }
 
 // receiveReport takes the report of any instance.
@@ -71,17 +78,20 @@ func (q *Queue) receiveReport(text string) {
 	o.others[r.Instance] = r
 }
 
-// update calculates the Retries of all lanes.
+// update calculates the Retries and the Progress of all lanes.
 func (o *overview) update(backlogs map[Lane]Backlog, own map[Lane]activity) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	maps.DeleteFunc(o.others, func(_ uint64, r report) bool { return time.Since(r.received) > reportKeep })
+	maps.DeleteFunc(o.rates, func(lane Lane, _ *endRate) bool { return backlogs[lane].Items == 0 })
 	clear(o.retries)
+	clear(o.progress)
 	for lane, b := range backlogs {
 		sum := own[lane]
 		for _, r := range o.others {
 			a := r.Lanes[lane]
 			sum.Jobs, sum.Held, sum.PerSecond, sum.Delays = sum.Jobs+a.Jobs, sum.Held+a.Held, sum.PerSecond+a.PerSecond, sum.Delays || a.Delays
+			sum.Running, sum.EndedPerSecond = sum.Running+a.Running, sum.EndedPerSecond+a.EndedPerSecond
 			if sum.Slowed == noTrouble {
 				sum.Slowed, sum.LastStatus, sum.Until = a.Slowed, a.LastStatus, a.Until
 			}
@@ -91,7 +101,7 @@ func (o *overview) update(backlogs map[Lane]Backlog, own map[Lane]activity) {
 			sum.Waiting = max(min(sum.Held, b.Items), b.Delivered-sum.Jobs)
 		}
 		sum.PerSecond = math.Round(100*sum.PerSecond) / 100
-		o.retries[lane] = sum.Retries
+		o.retries[lane], o.progress[lane] = sum.Retries, progressOf(b.Items, sum)
 	}
 }
 
@@ -113,13 +123,23 @@ func (q *Queue) jobsByLane() map[Lane]int {
 	return counts
 }
 
+// runningIn counts the jobs of this instance that have a slot in a pod.
+func (q *Queue) runningIn(lane Lane) int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if w := q.workers[lane]; w != nil {
+		return max(0, int(w.inflight.Load()))
+	}
+	return 0
+}
+
 // updateOverview takes the backlogs, and the result of jobsByLane from before they were read.
 func (q *Queue) updateOverview(backlogs map[Lane]Backlog, jobsBefore map[Lane]int) {
 	own, jobs := map[Lane]activity{}, q.jobsByLane()
 	for lane := range backlogs {
 		ref, _ := refOf(lane)
 		if e := q.cfg.Fleet.Get(ref); e != nil {
-			a := activity{Jobs: max(jobsBefore[lane], jobs[lane])}
+			a := activity{Jobs: max(jobsBefore[lane], jobs[lane]), Running: q.runningIn(lane), EndedPerSecond: q.overview.measureRate(lane)}
 			q.pacerOf(ref).describe(time.Now(), &e.Function().Spec.Retry, &a)
 			own[lane] = a
 		}

@@ -1,0 +1,127 @@
+package queue
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/wait"
+)
+
+// Progress counts the calls of a function, in all instances. It is up to two seconds old. With very many dead letters,
+// their number can be older.
+type Progress struct {
+	// Queued calls wait for a replica or a slot, Running ones have one, and Retrying is Retries.Waiting.
+	Queued   int `json:"queued"`
+	Running  int `json:"running"`
+	Retrying int `json:"retrying"`
+	// Dead counts the dead letters.
+	Dead int `json:"dead"`
+	// PerSecond is how many calls have recently ended in a second, without canceled ones. It is 0 if none is left.
+	PerSecond float64 `json:"perSecond"`
+	// SecondsLeft is how long the other calls need at that rate, or 0 if it is unknown.
+	SecondsLeft float64 `json:"secondsLeft,omitempty"`
+}
+
+// Progress counts the calls of a function. It does not wait for the store.
+func (q *Queue) Progress(ref function.Ref) Progress {
+	o := &q.overview
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	p := o.progress[LaneOf(ref)]
+	p.Dead = o.dead[LaneOf(ref)]
+	return p
+}
+
+// progressOf divides the items of a lane by the activity of all instances.
+func progressOf(items int, sum activity) Progress {
+	p := Progress{Running: min(sum.Running, items)}
+	p.Retrying = min(sum.Waiting, items-p.Running)
+	p.Queued = items - p.Running - p.Retrying
+	if sum.EndedPerSecond <= 0 {
+		return p
+	}
+	// Three digits, because a call may take an hour.
+	scale := math.Pow(10, max(0, 2-math.Floor(math.Log10(sum.EndedPerSecond))))
+	p.PerSecond = math.Round(sum.EndedPerSecond*scale) / scale
+	// The rate says nothing about when a delay or an outage ends.
+	if p.Retrying < items && sum.Slowed != Outage {
+		p.SecondsLeft = math.Ceil(float64(items) / sum.EndedPerSecond)
+	}
+	return p
+}
+
+// A rate is the average of the last rateWindow, or of as long as the last rateCalls calls have taken.
+const (
+	rateWindow = 30 * time.Second
+	rateCalls  = 10
+)
+
+// endRate measures how fast this instance ends the calls of a lane, while that has any.
+type endRate struct {
+	ended int
+	// samples has earlier values of ended, each with the time when it was first seen.
+	samples []endSample
+}
+
+type endSample struct {
+	at    time.Time
+	ended int
+}
+
+// measure returns the calls per second.
+func (r *endRate) measure(now time.Time) float64 {
+	if len(r.samples) == 0 || r.samples[len(r.samples)-1].ended != r.ended {
+		r.samples = append(r.samples, endSample{now, r.ended})
+	}
+	for len(r.samples) > 1 && now.Sub(r.samples[1].at) >= rateWindow && r.ended-r.samples[1].ended >= rateCalls {
+		r.samples = r.samples[1:]
+	}
+	first := r.samples[0]
+	return float64(r.ended-first.ended) / max(now.Sub(first.at), pollInterval).Seconds()
+}
+
+// countEnded adds a call to the rate of its lane.
+func (o *overview) countEnded(lane Lane) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if r := o.rates[lane]; r != nil {
+		r.ended++
+	}
+}
+
+// measureRate returns how many calls of a lane this instance ends in a second.
+func (o *overview) measureRate(lane Lane) float64 {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.rates[lane] == nil {
+		o.rates[lane] = &endRate{}
+	}
+	return o.rates[lane].measure(time.Now())
+}
+
+// After it has counted the dead letters, an instance waits countPause times as long as that has taken, but at most
+// maxCountPause. That limits the load while very many of them are being changed.
+const (
+	countPause    = 20
+	maxCountPause = 30 * time.Second
+)
+
+// countDeadLetters keeps the numbers of dead letters up to date.
+func (q *Queue) countDeadLetters(ctx context.Context) {
+	for {
+		start := time.Now()
+		dead, err := q.cfg.Store.CountDeadLetters(ctx)
+		pause := pollInterval
+		if err == nil { // poll logs that the store does not respond
+			q.overview.mu.Lock()
+			q.overview.dead = dead
+			q.overview.mu.Unlock()
+			pause = min(max(pause, countPause*time.Since(start)), maxCountPause)
+		}
+		if wait.For(ctx, pause) != nil {
+			return
+		}
+	}
+}
