@@ -20,6 +20,7 @@ type Async interface {
 	CallbackFunction(url string) (ref function.Ref, own bool)
 	Submit(ctx context.Context, m *queue.Message, key string) (id queue.ID, duplicate bool, err error)
 	Call(ctx context.Context, id queue.ID) (queue.Call, error)
+	Request(ctx context.Context, id queue.ID) (queue.Request, error)
 	Cancel(ctx context.Context, id queue.ID) (queue.Call, error)
 	CancelByCallID(ctx context.Context, callID string) (queue.Call, error)
 	Calls(ctx context.Context, ref function.Ref, after uint64, n int) (queue.CallPage, error)
@@ -90,6 +91,15 @@ func (a *API) showCall(ctx context.Context, q Async, w http.ResponseWriter, r *r
 		gateway.RemoveCORSHeaders(w.Header())
 	}
 	a.writeResult(w, call, err)
+}
+
+func (a *API) showRequest(ctx context.Context, q Async, w http.ResponseWriter, _ *request, id queue.ID) {
+	request, err := q.Request(ctx, id)
+	if errors.Is(err, queue.ErrNotFound) {
+		gateway.WriteText(w, http.StatusNotFound, "no such request: weir keeps it only until the call ends, or with its dead letter")
+		return
+	}
+	a.writeResult(w, request, err)
 }
 
 func (a *API) writeResult(w http.ResponseWriter, v any, err error) {

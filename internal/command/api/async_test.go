@@ -59,6 +59,10 @@ func (a *fakeAsync) fail(err error) {
 	a.err = err
 }
 
+func (a *fakeAsync) Request(_ context.Context, id queue.ID) (queue.Request, error) {
+	return queue.Request{}, a.record("Request %s", id)
+}
+
 func (a *fakeAsync) Submit(_ context.Context, m *queue.Message, key string) (queue.ID, bool, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -61,6 +61,7 @@ var routes = []route{
 	{"/system/scale-function/", []string{http.MethodPost}, false, false, (*API).scaleFunction},
 	{"/system/async-calls", get, false, false, withQueue((*API).listCalls)},
 	{"/system/async-results", get, false, false, withQueue((*API).listResults)},
+	{"/system/async-calls/", get, false, false, withCall((*API).showRequest)},
 	{"/system/dead-letters", []string{http.MethodGet, http.MethodPost}, false, false, withQueue((*API).serveDeadLetters)},
 	{"/system/dead-letters/", []string{http.MethodGet, http.MethodPost, http.MethodDelete}, false, false, withCall((*API).serveDeadLetter)},
 	{"/system/info", get, false, false, (*API).info},

@@ -24,7 +24,9 @@ func newShowCallCommand() *cobra.Command {
 		SuggestFor: []string{"get", "describe", "status", "result"},
 		Short:      "Show the state and the result of a call",
 		Long: `Show the state of an asynchronous call, its attempts, and the response of the function. The ID is in the
-header Location of the response to /async-function/NAME, and in the list of "weir calls".`,
+header Location of the response to /async-function/NAME, and in the list of "weir calls".
+
+Until the call ends, and while it is kept as a failed call, the path and the start of its request are shown too.`,
 		Example: "  weir calls show ID\n  weir calls show ID --result > thumbnail.png",
 		Args:    cobra.ArbitraryArgs,
 	}
@@ -43,25 +45,39 @@ header Location of the response to /async-function/NAME, and in the list of "wei
 	})
 }
 
+// shownCall is the JSON of weir calls show.
+type shownCall struct {
+	queue.Call
+	Request *queue.Request `json:"request,omitempty"`
+}
+
 func (c *connection) showCall(cmd *cobra.Command, arg string, format outputFormat, onlyResult bool) error {
 	if err := c.connect(cmd); err != nil {
 		return err
 	}
 	var call queue.Call
+	var request *queue.Request
 	err := c.withCall(func(weir *client.Client) (err error) {
 		call, err = weir.Call(cmd.Context(), callID(arg))
-		return err
+		if err != nil || onlyResult || call.State == queue.Succeeded {
+			return err
+		}
+		request, err = weir.Request(cmd.Context(), callID(arg))
+		if err != nil {
+			note(cmd, "the request is not shown: %v", err)
+		}
+		return nil
 	})
 	out := cmd.OutOrStdout()
 	switch {
 	case err != nil:
 		return err
 	case format.json:
-		return printJSON(out, call, "  ")
+		return printJSON(out, shownCall{call, request}, "  ")
 	case onlyResult:
 		return printResult(out, call)
 	}
-	if err := callDetails(call).print(out); err != nil || call.Result == nil || len(call.Result.Body) == 0 {
+	if err := callDetails(call, request).print(out); err != nil || call.Result == nil || len(call.Result.Body) == 0 {
 		return err
 	}
 	body := strings.TrimSuffix(string(call.Result.Body), "\n")
@@ -104,11 +120,28 @@ func printResult(to io.Writer, call queue.Call) error {
 	return fmt.Errorf("the result is incomplete: weir has stored %d of %d bytes; raise WEIR_ASYNC_RESULT_SIZE, or use a callback, which gets up to WEIR_CALLBACK_MAX_BODY", len(call.Result.Body), call.Result.Size)
 }
 
-func callDetails(call queue.Call) *table {
+// requestBody returns the start of a body for one line of a table, which escapes its control characters.
+func requestBody(r *queue.Request) string {
+	text := strings.TrimSuffix(string(r.Body), "\n")
+	switch {
+	case !isText(&queue.Result{Body: r.Body, Size: int64(r.Size)}):
+		return countOf(r.Size, "byte") + ", not text; -o json has the start in base64"
+	case len(r.Body) < r.Size:
+		return fmt.Sprintf("%s... (%d bytes)", strings.ToValidUTF8(text, ""), r.Size)
+	}
+	return text
+}
+
+// callDetails describes a call. request may be nil.
+func callDetails(call queue.Call, request *queue.Request) *table {
 	t := new(table)
 	t.field("ID", call.ID)
 	t.field("X-Call-Id", call.CallID)
 	t.field("Function", call.Function)
+	if request != nil {
+		t.field("Request", request.Method+" "+request.Path)
+		t.field("Request body", requestBody(request))
+	}
 	t.field("State", string(call.State))
 	t.field("Reason", call.Reason)
 	attempts := strconv.Itoa(startedAttempts(call))

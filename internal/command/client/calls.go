@@ -57,6 +57,15 @@ func (c *Client) Call(ctx context.Context, id string) (call queue.Call, err erro
 	return call, err
 }
 
+// Request returns the beginning of a call's request, or nil if weir does not have it any more, or is too old to show it.
+func (c *Client) Request(ctx context.Context, id string) (request *queue.Request, err error) {
+	err = c.get(ctx, "/system/async-calls/"+url.PathEscape(id), &request)
+	if HasStatus(err, http.StatusNotFound) {
+		return nil, nil
+	}
+	return request, err
+}
+
 // Cancel cancels the call with this ID, or else the calls with this X-Call-Id.
 func (c *Client) Cancel(ctx context.Context, id string) error {
 	_, err := c.doWithin(ctx, searchTimeout, http.MethodDelete, "/async-call/"+url.PathEscape(id), nil, nil)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -125,10 +124,7 @@ func deadLetter(letter *StoredLetter) (d DeadLetter, m *Message) {
 		d.Body, d.BodySize = data, len(data)
 		return d, nil
 	}
-	d.Method, d.Path, d.Host, d.CallbackURL, d.Header = m.Method, m.Path, m.Host, withoutSecrets(m.Callback), m.Header
-	if depthOf(m.Header) > 0 { // the path is that of a callback URL
-		d.Path, _, _ = strings.Cut(m.Path, "?")
-	}
+	d.Method, d.Path, d.Host, d.CallbackURL, d.Header = m.Method, m.shownPath(), m.Host, withoutSecrets(m.Callback), m.Header
 	d.Body, d.BodySize = m.Body, len(m.Body)
 	return d, m
 }
