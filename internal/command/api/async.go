@@ -30,6 +30,7 @@ type Async interface {
 	DeadLetter(ctx context.Context, id queue.ID) (queue.DeadLetter, error)
 	Resend(ctx context.Context, id queue.ID) (queue.ID, error)
 	Drop(ctx context.Context, id queue.ID) error
+	Backlog
 }
 
 const (
@@ -124,7 +125,7 @@ func (a *API) listCalls(ctx context.Context, q Async, w http.ResponseWriter, r *
 	case err != nil:
 		gateway.WriteText(w, http.StatusBadRequest, err.Error())
 	case ref == function.Ref{}:
-		gateway.WriteText(w, http.StatusBadRequest, "expected the query parameter function=NAME")
+		gateway.WriteText(w, http.StatusBadRequest, errNoFunctionParameter.Error())
 	default:
 		page, err := q.Calls(ctx, ref, after, n)
 		a.writeResult(w, page, err)

@@ -76,14 +76,22 @@ func (c *connection) retryAll(cmd *cobra.Command, names []string) error {
 
 func newCancelCommand() *cobra.Command {
 	var c connection
-	return c.command(&cobra.Command{
+	var flags allFlags
+	cmd := &cobra.Command{
 		Use:   "cancel ID...",
 		Short: "Cancel calls that wait or run",
 		Long: `Cancel asynchronous calls. One that waits never runs, and the request of one that runs is aborted. In
-place of an ID, an X-Call-Id cancels all calls that have it.`,
-		Example: "  weir calls cancel ID\n  weir calls cancel order-1234",
+place of an ID, an X-Call-Id cancels all calls that have it.
+
+With --all, cancel all calls of a function, except those that arrive after the command has begun.`,
+		Example: "  weir calls cancel ID\n  weir calls cancel order-1234\n  weir calls cancel --all wc",
 		Args:    cobra.ArbitraryArgs,
-	}, func(cmd *cobra.Command, args []string) error {
+	}
+	flags.addTo(cmd, &c, "cancel all calls of the function that the argument names")
+	return c.command(cmd, func(cmd *cobra.Command, args []string) error {
+		if flags.all {
+			return c.cancelAll(cmd, args, &flags)
+		}
 		if len(args) == 0 {
 			return checkIDs(cmd, args)
 		}
@@ -99,14 +107,20 @@ place of an ID, an X-Call-Id cancels all calls that have it.`,
 
 func newDeleteCallCommand() *cobra.Command {
 	var c connection
-	return c.command(&cobra.Command{
+	var flags allFlags
+	cmd := &cobra.Command{
 		Use:        "delete ID...",
 		SuggestFor: []string{"rm", "remove", "drop"},
 		Short:      "Delete failed calls",
 		Long:       `Delete calls that have failed (dead letters), so that they cannot be retried. "weir calls --failed" lists them.`,
-		Example:    "  weir calls delete ID",
+		Example:    "  weir calls delete ID\n  weir calls delete --all wc",
 		Args:       cobra.ArbitraryArgs,
-	}, func(cmd *cobra.Command, args []string) error {
+	}
+	flags.addTo(cmd, &c, "delete all failed calls of the function that the argument names")
+	return c.command(cmd, func(cmd *cobra.Command, args []string) error {
+		if flags.all {
+			return c.deleteAll(cmd, args, &flags)
+		}
 		if err := checkIDs(cmd, args); err != nil {
 			return err
 		}

@@ -92,6 +92,8 @@ type Queue struct {
 	notifiedAt map[Lane]time.Time
 	// cancelled has the IDs of canceled calls that the store may be delivering.
 	cancelled map[ID]time.Time
+	// marks has the same for CancelAll.
+	marks map[Lane]cancelMark
 	// sweepAt is when the oldest call of a lane may have expired.
 	sweepAt  map[Lane]time.Time
 	sweeping map[Lane]bool
@@ -115,7 +117,7 @@ func New(cfg Config) (*Queue, error) {
 	q := &Queue{
 		cfg: cfg, random: rand.Float64, callIDs: newCallIDIndex(cfg.Store),
 		workers: map[Lane]*worker{}, jobs: map[ID]*job{}, ready: map[Lane]int{}, notifiedAt: map[Lane]time.Time{},
-		cancelled: map[ID]time.Time{}, sweepAt: map[Lane]time.Time{}, sweeping: map[Lane]bool{}, pacers: map[function.Ref]*pacer{},
+		cancelled: map[ID]time.Time{}, marks: map[Lane]cancelMark{}, sweepAt: map[Lane]time.Time{}, sweeping: map[Lane]bool{}, pacers: map[function.Ref]*pacer{},
 		overview: overview{instance: rand.Uint64(), others: map[uint64]report{}, retries: map[Lane]Retries{}, progress: map[Lane]Progress{}, rates: map[Lane]*endRate{}},
 	}
 	q.ended = sync.NewCond(&q.mu)

@@ -51,9 +51,7 @@ type decision struct {
 }
 
 func (j *job) cancelledDecision() decision {
-	rec := *j.record()
-	rec.State, rec.Reason, rec.Next, rec.Ended = Failed, reasonCancelled, time.Time{}, time.Now()
-	return decision{action: end, rec: &rec}
+	return decision{action: end, rec: j.record().asCancelled()}
 }
 
 func (j *job) expired() decision {

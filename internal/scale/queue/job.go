@@ -410,7 +410,7 @@ func (q *Queue) newJob(d Delivery) (j *job, unreadable error) {
 		here.mu.Unlock()
 		return nil, nil
 	}
-	if _, cancelled := q.cancelled[j.id]; cancelled {
+	if _, cancelled := q.cancelled[j.id]; cancelled || q.marks[j.lane].covers(j.id.Seq) {
 		j.cancelled = true
 	}
 	q.jobs[j.id] = j

@@ -89,6 +89,10 @@ type Store interface {
 	LoadDeadLetter(ctx context.Context, id ID) (StoredLetter, error)
 	// DeleteDeadLetter deletes a dead letter.
 	DeleteDeadLetter(ctx context.Context, id ID) error
+	// DeleteDeadLetters deletes the dead letters of a lane with numbers up to through, and returns how many.
+	DeleteDeadLetters(ctx context.Context, lane Lane, through uint64) (int, error)
+	// LastNumbers returns the highest numbers that an item and a dead letter have got so far, in any lane.
+	LastNumbers(ctx context.Context) (item, letter uint64, err error)
 	// CountDeadLetters returns the number of dead letters of all lanes that have any. It is cheap unless some were
 	// deleted since the last call.
 	CountDeadLetters(ctx context.Context) (map[Lane]int, error)

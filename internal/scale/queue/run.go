@@ -139,6 +139,7 @@ func (q *Queue) removeOldState(all map[Lane]Backlog) {
 	maps.DeleteFunc(q.notifiedAt, func(_ Lane, at time.Time) bool { return time.Since(at) > notifyInterval })
 	maps.DeleteFunc(q.sweepAt, func(lane Lane, _ time.Time) bool { return all[lane].Items == 0 })
 	maps.DeleteFunc(q.cancelled, func(_ ID, at time.Time) bool { return time.Since(at) > cancelledKeep })
+	maps.DeleteFunc(q.marks, func(_ Lane, m cancelMark) bool { return time.Since(m.at) > cancelledKeep })
 }
 
 // extend renews the leases of all jobs.
@@ -168,9 +169,10 @@ func (q *Queue) extend(ctx context.Context) {
 
 // The first byte of a notification. Instances ignore the kinds that they do not know.
 const (
-	notifyBacklog  = 'b' // a lane
-	notifyCancel   = 'c' // an ID
-	notifyActivity = 'a' // a report, as JSON
+	notifyBacklog   = 'b' // a lane
+	notifyCancel    = 'c' // an ID
+	notifyActivity  = 'a' // a report, as JSON
+	notifyCancelAll = 'm' // a cancelMark, as JSON
 )
 
 // notifyInterval is the minimum time between two notifications about a lane.
@@ -201,6 +203,8 @@ func (q *Queue) notified(message string) {
 		if id, err := ParseID(about); err == nil {
 			q.cancelHere(id)
 		}
+	case notifyCancelAll:
+		q.receiveMark(about)
 	case notifyActivity:
 		q.receiveReport(about)
 	}

@@ -240,8 +240,7 @@ func (q *Queue) cancelQueued(ctx context.Context, id ID, last bool) (call Call, 
 	} else if now != nil {
 		rec = now
 	}
-	done := *rec
-	done.State, done.Reason, done.Next, done.Ended = Failed, reasonCancelled, time.Time{}, time.Now()
+	done := rec.asCancelled()
 	for {
 		err := q.cfg.Store.Save(ctx, id, done.encode(), q.cfg.ResultKeep)
 		if err == nil {

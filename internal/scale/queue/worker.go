@@ -354,7 +354,7 @@ func (w *worker) fetch(room int, now time.Time) {
 	} else {
 		n = w.fetchCount(room, len(w.held), w.heldBytes)
 	}
-	if n <= 0 {
+	if n <= 0 || w.q.isBeingCancelled(w.lane) {
 		return
 	}
 	w.fetching = true

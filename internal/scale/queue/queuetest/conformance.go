@@ -45,6 +45,7 @@ func TestStore(t *testing.T, open func(t *testing.T, lease time.Duration) queue.
 		{"SaveUnless", saveUnless, long},
 		{"RecordExpiry", recordExpiry, long},
 		{"DeadLetters", deadLetters, long},
+		{"ManyDeadLetters", manyDeadLetters, long},
 		{"Notifications", notifications, long},
 		{"Sizes", sizes, long},
 		{"CanceledContext", canceledContext, long},

@@ -298,6 +298,26 @@ func (s *Store) DeleteDeadLetter(ctx context.Context, id queue.ID) error {
 	})
 }
 
+// DeleteDeadLetters implements queue.Store.
+func (s *Store) DeleteDeadLetters(ctx context.Context, name queue.Lane, through uint64) (deleted int, err error) {
+	err = s.m.call(ctx, "DeleteDeadLetters", name, func() error {
+		before := len(s.m.letters)
+		s.m.letters = slices.DeleteFunc(s.m.letters, func(l queue.StoredLetter) bool { return l.Lane == name && l.Seq <= through })
+		deleted = before - len(s.m.letters)
+		return nil
+	})
+	return deleted, err
+}
+
+// LastNumbers implements queue.Store.
+func (s *Store) LastNumbers(ctx context.Context) (item, letter uint64, err error) {
+	err = s.m.call(ctx, "LastNumbers", "", func() error {
+		item, letter = s.m.seq, s.m.lastLetter
+		return nil
+	})
+	return item, letter, err
+}
+
 // CountDeadLetters implements queue.Store.
 func (s *Store) CountDeadLetters(ctx context.Context) (map[queue.Lane]int, error) {
 	counts := map[queue.Lane]int{}

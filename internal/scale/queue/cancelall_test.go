@@ -1,0 +1,82 @@
+package queue_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+)
+
+// cancelAll cancels all pages, and returns the number of calls.
+func (weir *instance) cancelAll(through uint64) (total int) {
+	weir.env.t.Helper()
+	for after := uint64(0); ; {
+		page, err := weir.CancelAll(ctx, fn, after, through)
+		if err != nil {
+			weir.env.t.Fatal(err)
+		}
+		total, after = total+page.Canceled, page.Next
+		if after == 0 {
+			return total
+		}
+	}
+}
+
+// Slots become free long before the last call is reached, but no canceled call gets one.
+func TestCancelAllStopsAllInstances(t *testing.T) {
+	runTest(t, queuetest.Config{}, func(env *testEnv) {
+		env.instances = 2
+		env.putFunction(fn, 4, nil).respond = respondAfter(time.Hour)
+		other := function.Ref{Name: "other", Namespace: "ns"}
+		env.putFunction(other, 0, nil)
+		a, b := env.start(0, nil), env.start(1, nil)
+		spared := a.submit(other, nil)
+		var ids []queue.ID
+		for range 1000 {
+			ids = append(ids, a.submit(fn, nil))
+		}
+		time.Sleep(5 * time.Second)
+		extent, err := b.Extent(ctx, fn)
+		if err != nil || extent.Calls != len(ids) {
+			t.Fatal(extent, err)
+		}
+		later := a.submit(fn, nil)
+		env.setLatency(5 * time.Millisecond)
+		if n := b.cancelAll(extent.LastCall); n != len(ids) {
+			t.Errorf("%d calls canceled", n)
+		}
+		env.setLatency(0)
+		time.Sleep(time.Minute)
+		for _, id := range ids {
+			if call := a.getCall(id); call.State != queue.Failed || call.Reason != "cancelled" {
+				t.Fatalf("%+v", call)
+			}
+		}
+		a.checkCall(later, queue.Running, 0, "")
+		a.checkCall(spared, queue.Queued, 0, "")
+		if runs, items := len(env.runs(fn)), env.memory.Items(); runs != 5 || items != 2 {
+			t.Errorf("%d calls have started, and %d are left", runs, items)
+		}
+	})
+}
+
+func TestCancelAllKeepsAttemptsAndSurvivesAnError(t *testing.T) {
+	for _, method := range []string{"Oldest", "Save", "Remove"} {
+		runTest(t, queuetest.Config{}, func(env *testEnv) {
+			env.putFunction(fn, 1, func(s *function.Spec) { s.Retry.MinWait, s.Retry.MaxWait = time.Hour, time.Hour }).respond = respondWith(500)
+			weir := env.start(0, nil)
+			id := weir.submit(fn, nil)
+			time.Sleep(5 * time.Second)
+			env.failStore(method, "", 1)
+			if _, err := weir.CancelAll(ctx, fn, 0, id.Seq); err == nil {
+				t.Errorf("%s has failed without an error", method)
+			}
+			if n := weir.cancelAll(id.Seq); n != 1 || env.memory.Items() != 0 {
+				t.Errorf("after %s has failed: %d canceled, %d left", method, n, env.memory.Items())
+			}
+			weir.checkCall(id, queue.Failed, 1, "cancelled")
+		})
+	}
+}
