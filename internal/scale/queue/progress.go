@@ -78,7 +78,10 @@ func (r *endRate) measure(now time.Time) float64 {
 	for len(r.samples) > 1 && now.Sub(r.samples[1].at) >= rateWindow && r.ended-r.samples[1].ended >= rateCalls {
 		r.samples = r.samples[1:]
 	}
-	first := r.samples[0]
+	first, last := r.samples[0], r.samples[len(r.samples)-1]
+	if now.Sub(last.at) > max(rateWindow, 2*last.at.Sub(first.at)) {
+		return 0 // the calls that are left are not like those that have ended
+	}
 	return float64(r.ended-first.ended) / max(now.Sub(first.at), pollInterval).Seconds()
 }
 

@@ -10,7 +10,7 @@ import (
 )
 
 func TestProgressAddsUpAllInstances(t *testing.T) {
-	for _, took := range []time.Duration{700 * time.Millisecond, 5 * time.Minute} {
+	for _, took := range []time.Duration{730 * time.Millisecond, 40 * time.Second} {
 		runTest(t, queuetest.Config{}, func(env *testEnv) {
 			env.instances = 2
 			env.putFunction(fn, 4, nil).respond = respondAfter(took)
@@ -32,4 +32,20 @@ func TestProgressAddsUpAllInstances(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestProgressPromisesNothingWhileCallsHang(t *testing.T) {
+	runTest(t, queuetest.Config{}, func(env *testEnv) {
+		env.putFunction(fn, 1, nil).respond = respondAfter(time.Second)
+		weir := env.start(0, nil)
+		for range 20 {
+			weir.submit(fn, nil)
+		}
+		time.Sleep(10 * time.Second)
+		env.pods.update(fn, func(f *fakeFunction) { f.respond = respondAfter(time.Hour) })
+		time.Sleep(time.Minute)
+		if p := weir.Progress(fn); p.Running != 1 || p.PerSecond != 0 || p.SecondsLeft != 0 {
+			t.Errorf("%+v", p)
+		}
+	})
 }
