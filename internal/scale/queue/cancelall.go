@@ -53,9 +53,11 @@ type CanceledPage struct {
 const (
 	// cancelPageTime is how long one CancelAll goes on, well within the timeouts of clients and proxies.
 	cancelPageTime = 2 * time.Second
-	// cancelGroupSize is how many calls are read and then canceled together, by cancelWriters goroutines.
-	cancelGroupSize = 256
-	cancelWriters   = 32
+	// A group of calls is read, and then canceled, by cancelWorkers goroutines. Each reads cancelStride numbers.
+	cancelWorkers = 32
+	cancelStride  = 32
+	// Calls above largeCall bytes are read by one goroutine, because each keeps a block of the store in memory.
+	largeCall = 16 << 10
 	// cancelHold is how long no calls of a lane are fetched after a group. It bridges the time until the next page,
 	// and ends by itself if the client has left.
 	cancelHold = 3 * time.Second
@@ -67,62 +69,131 @@ const (
 func (q *Queue) CancelAll(ctx context.Context, ref function.Ref, after, through uint64) (page CanceledPage, err error) {
 	lane := LaneOf(ref)
 	for start := time.Now(); time.Since(start) < cancelPageTime; {
-		var group []*record
-		mark := cancelMark{Lane: lane, After: after, Hold: true}
-		for read := 0; mark.Hold && read < cancelGroupSize && (read == 0 || time.Since(start) < cancelPageTime); read++ {
-			it, err := q.cfg.Store.Oldest(ctx, lane, after)
-			if errors.Is(err, ErrNotFound) || err == nil && it.Seq > through {
-				mark.Hold = false
-				break
-			} else if err != nil {
-				return page, err
-			}
-			after = it.Seq
-			if m, err := decodeItem(it); err == nil {
-				group = append(group, newRecord(ID{m.Nonce, it.Seq}, m))
-			} else {
-				page.Unreadable++
-			}
+		group, err := q.readGroup(ctx, lane, after, through)
+		if err != nil {
+			return page, err
 		}
-		mark.Through = after
+		mark := cancelMark{Lane: lane, After: after, Through: group.last, Hold: !group.isLast}
 		q.announce(mark)
 		n, err := q.cancelGroup(ctx, ref, group)
-		page.Canceled += n
+		page.Canceled, page.Unreadable = page.Canceled+n, page.Unreadable+group.unreadable
 		if err != nil || !mark.Hold {
 			return page, err
 		}
+		after = group.last
 	}
 	page.Next = after
 	return page, nil
 }
 
-// cancelGroup cancels calls that were announced, and counts those that had not ended otherwise. It goes on if the client
-// leaves, so that no call stays half canceled.
-func (q *Queue) cancelGroup(ctx context.Context, ref function.Ref, group []*record) (int, error) {
+// callGroup has all calls of a lane in a range of numbers. last is the highest number that was read.
+type callGroup struct {
+	calls      []groupedCall // oldest first
+	unreadable int
+	last       uint64
+	// isLast is true if no further group follows.
+	isLast bool
+}
+
+// groupedCall is a call with its record as a queued one.
+type groupedCall struct {
+	id  ID
+	rec *record
+}
+
+// readGroup reads the next calls with numbers above after and up to through.
+func (q *Queue) readGroup(ctx context.Context, lane Lane, after, through uint64) (callGroup, error) {
+	first, err := q.cfg.Store.Oldest(ctx, lane, after)
+	if errors.Is(err, ErrNotFound) || err == nil && first.Seq > through {
+		return callGroup{last: after, isLast: true}, nil
+	} else if err != nil {
+		return callGroup{}, err
+	}
+	parts, errs := make([]callGroup, cancelWorkers), make([]error, cancelWorkers)
+	if len(first.Data) > largeCall {
+		parts = parts[:1]
+	}
+	end := first.Seq - 1
+	var readers sync.WaitGroup
+	for i := range parts {
+		from, to := end, min(end+cancelStride, through)
+		readers.Go(func() { parts[i], errs[i] = q.readRange(ctx, lane, from, to) })
+		end = to
+	}
+	readers.Wait()
+	all := callGroup{last: first.Seq, isLast: end == through}
+	for _, part := range parts {
+		all.calls, all.unreadable = append(all.calls, part.calls...), all.unreadable+part.unreadable
+		all.last = max(all.last, part.last)
+	}
+	return all, cmp.Or(errs...)
+}
+
+func (q *Queue) readRange(ctx context.Context, lane Lane, after, through uint64) (g callGroup, err error) {
+	for after < through {
+		it, err := q.cfg.Store.Oldest(ctx, lane, after)
+		if errors.Is(err, ErrNotFound) || err == nil && it.Seq > through {
+			break
+		} else if err != nil {
+			return g, err
+		}
+		after, g.last = it.Seq, it.Seq
+		if m, err := decodeItem(it); err == nil {
+			id := ID{m.Nonce, it.Seq}
+			g.calls = append(g.calls, groupedCall{id, newRecord(id, m)})
+		} else {
+			g.unreadable++
+		}
+	}
+	return g, nil
+}
+
+// cancelGroup cancels calls that were announced, and counts those that had not ended otherwise. The records are written
+// before the calls are removed, so that a crash leaves no call without one. It goes on if the client leaves.
+func (q *Queue) cancelGroup(ctx context.Context, ref function.Ref, g callGroup) (int, error) {
+	if len(g.calls) == 0 {
+		return 0, nil
+	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
 	defer cancel()
 	var count atomic.Int64
-	var writers sync.WaitGroup
-	errs := make([]error, cancelWriters)
+	err := eachCall(g.calls, func(c groupedCall) error {
+		call, err := q.cancelAnnounced(ctx, ref, c.id, c.rec)
+		if err == nil && call.Reason == reasonCancelled {
+			count.Add(1)
+		}
+		return err
+	})
+	if err != nil {
+		return 0, err
+	}
+	removed := false
+	if g.unreadable == 0 {
+		removed, err = q.cfg.Store.RemoveOldest(ctx, LaneOf(ref), g.calls[0].id.Seq, g.calls[len(g.calls)-1].id.Seq)
+	}
+	if err == nil && !removed {
+		err = eachCall(g.calls, func(c groupedCall) error { return q.removeEnded(ctx, c.id) })
+	}
+	return int(count.Load()), err
+}
+
+// eachCall calls do in cancelWorkers goroutines, and returns one of its errors.
+func eachCall(calls []groupedCall, do func(groupedCall) error) error {
+	var workers sync.WaitGroup
+	errs := make([]error, cancelWorkers)
 	for w := range errs {
-		writers.Go(func() {
-			for i := w; i < len(group); i += cancelWriters {
-				call, err := q.cancelAnnounced(ctx, ref, group[i])
-				if err == nil && call.Reason == reasonCancelled {
-					count.Add(1)
-				}
-				errs[w] = cmp.Or(errs[w], err)
+		workers.Go(func() {
+			for i := w; i < len(calls) && errs[w] == nil; i += cancelWorkers {
+				errs[w] = do(calls[i])
 			}
 		})
 	}
-	writers.Wait()
-	return int(count.Load()), cmp.Or(errs...)
+	workers.Wait()
+	return cmp.Or(errs...)
 }
 
-// cancelAnnounced ends a call that cannot start any more, and returns how it has ended. rec is its record as a queued
-// call. The record is written before the call is removed, so that a crash leaves no call without one.
-func (q *Queue) cancelAnnounced(ctx context.Context, ref function.Ref, rec *record) (Call, error) {
-	id, _ := ParseID(rec.ID) // newRecord has formatted it
+// cancelAnnounced stores the last record of a call that cannot start any more, and returns how it has ended.
+func (q *Queue) cancelAnnounced(ctx context.Context, ref function.Ref, id ID, rec *record) (Call, error) {
 	if j := q.job(id); j != nil {
 		select {
 		case <-j.done:
@@ -146,7 +217,7 @@ func (q *Queue) cancelAnnounced(ctx context.Context, ref function.Ref, rec *reco
 		case unreadable != nil:
 			return Call{}, unreadable
 		case stored.State.Ended():
-			return stored.Call, q.removeEnded(ctx, id)
+			return stored.Call, nil
 		}
 		done = stored.asCancelled()
 		err = q.cfg.Store.Save(ctx, id, done.encode(), q.cfg.ResultKeep)
@@ -155,7 +226,7 @@ func (q *Queue) cancelAnnounced(ctx context.Context, ref function.Ref, rec *reco
 		return Call{}, err
 	}
 	q.metrics.ended(ref, &done.Call)
-	return done.Call, q.removeEnded(ctx, id)
+	return done.Call, nil
 }
 
 // removeEnded removes a call whose outcome is stored, unless another instance was faster.

@@ -34,7 +34,7 @@ func TestCancelAllStopsAllInstances(t *testing.T) {
 		a, b := env.start(0, nil), env.start(1, nil)
 		spared := a.submit(other, nil)
 		var ids []queue.ID
-		for range 1000 {
+		for range 3000 {
 			ids = append(ids, a.submit(fn, nil))
 		}
 		time.Sleep(5 * time.Second)
@@ -43,7 +43,7 @@ func TestCancelAllStopsAllInstances(t *testing.T) {
 			t.Fatal(extent, err)
 		}
 		later := a.submit(fn, nil)
-		env.setLatency(5 * time.Millisecond)
+		env.setLatency(20 * time.Millisecond)
 		if n := b.cancelAll(extent.LastCall); n != len(ids) {
 			t.Errorf("%d calls canceled", n)
 		}
@@ -79,4 +79,21 @@ func TestCancelAllKeepsAttemptsAndSurvivesAnError(t *testing.T) {
 			weir.checkCall(id, queue.Failed, 1, "cancelled")
 		})
 	}
+}
+
+func TestCancelAllLeavesCallsOfANewerVersion(t *testing.T) {
+	runTest(t, queuetest.Config{}, func(env *testEnv) {
+		weir := env.start(0, nil)
+		weir.submit(fn, nil)
+		if _, _, err := weir.store.Put(ctx, queue.LaneOf(fn), []byte{queue.Format + 1}, ""); err != nil {
+			t.Fatal(err)
+		}
+		for range 2000 {
+			weir.submit(fn, nil)
+		}
+		page, err := weir.CancelAll(ctx, fn, 0, 1<<40)
+		if err != nil || page != (queue.CanceledPage{Canceled: 2001, Unreadable: 1}) || env.memory.Items() != 1 {
+			t.Errorf("%+v, %v, and %d items are left", page, err, env.memory.Items())
+		}
+	})
 }

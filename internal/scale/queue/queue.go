@@ -45,6 +45,9 @@ type Store interface {
 	Get(ctx context.Context, seq uint64) (Item, error)
 	// Remove removes an item. If it was delivered already, it is not delivered again.
 	Remove(ctx context.Context, seq uint64) error
+	// RemoveOldest removes the items of a lane with numbers from first to last at once. It does nothing, and returns
+	// false, if the lane has older items, or if the store can only Remove each of them.
+	RemoveOldest(ctx context.Context, lane Lane, first, last uint64) (removed bool, err error)
 	// Oldest returns the oldest item of a lane, or of all lanes if lane is empty, with a sequence number
 	// above after. It may have been delivered.
 	Oldest(ctx context.Context, lane Lane, after uint64) (Item, error)

@@ -3,6 +3,7 @@ package jetstream
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"math"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -26,22 +27,43 @@ func (s *Store) LastNumbers(ctx context.Context) (item, letter uint64, err error
 	return item, letter, err
 }
 
-// DeleteDeadLetters implements queue.Store. It sends the request itself, because the client library drops the count,
-// and only once, because a repetition would count nothing.
+// RemoveOldest implements queue.Store. It does nothing on external servers: a purge also moves the lane's consumer, and
+// a cluster can lose items when that goes wrong; see delivery.Ack.
+func (s *Store) RemoveOldest(ctx context.Context, lane queue.Lane, first, last uint64) (bool, error) {
+	if s.server == nil {
+		return false, nil
+	}
+	switch oldest, err := s.Oldest(ctx, lane, 0); {
+	case errors.Is(err, queue.ErrNotFound):
+		return true, nil
+	case err != nil || oldest.Seq < first:
+		return false, err
+	}
+	_, err := s.purge(ctx, s.queueName(), s.subject(lane), last)
+	return err == nil, wrapError("remove items of "+string(lane), err)
+}
+
+// DeleteDeadLetters implements queue.Store.
 func (s *Store) DeleteDeadLetters(ctx context.Context, lane queue.Lane, through uint64) (int, error) {
-	// For some versions of NATS, a sequence below 2 means all.
-	if err := checkLane(lane); err != nil || through == 0 {
+	if err := checkLane(lane); err != nil {
 		return 0, err
 	}
-	action := "delete dead letters of " + string(lane)
-	request, _ := json.Marshal(jetstream.StreamPurgeRequest{ // it has only numbers and texts
-		Subject: s.letterSubject(laneToken(lane), "*"), Sequence: min(through, math.MaxInt64) + 1,
-	})
+	n, err := s.purge(ctx, s.lettersName(), s.letterSubject(laneToken(lane), "*"), through)
+	return n, wrapError("delete dead letters of "+string(lane), err)
+}
+
+// purge deletes the messages of a subject with numbers up to through. It sends the request itself, because the client
+// library drops the count, and only once, because a repetition would count nothing.
+func (s *Store) purge(ctx context.Context, stream, subject string, through uint64) (int, error) {
+	if through == 0 { // for some versions of NATS, a sequence below 2 means all
+		return 0, nil
+	}
+	request, _ := json.Marshal(jetstream.StreamPurgeRequest{Subject: subject, Sequence: min(through, math.MaxInt64) + 1}) // a text and a number
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
-	msg, err := s.conn.RequestWithContext(ctx, s.apiPrefix()+"STREAM.PURGE."+s.lettersName(), request)
+	msg, err := s.conn.RequestWithContext(ctx, s.apiPrefix()+"STREAM.PURGE."+stream, request)
 	if err != nil {
-		return 0, wrapError(action, err)
+		return 0, err
 	}
 	var response struct {
 		Purged int                 `json:"purged"`
@@ -51,5 +73,5 @@ func (s *Store) DeleteDeadLetters(ctx context.Context, lane queue.Lane, through 
 	if response.Error != nil {
 		err = response.Error
 	}
-	return response.Purged, wrapError(action, err)
+	return response.Purged, err
 }

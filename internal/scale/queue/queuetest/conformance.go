@@ -28,6 +28,7 @@ func TestStore(t *testing.T, open func(t *testing.T, lease time.Duration) queue.
 		{"DuplicateKeys", duplicateKeys, long},
 		{"ConcurrentKeys", concurrentKeys, long},
 		{"Remove", remove, long},
+		{"RemoveOldest", removeOldest, long},
 		{"FetchWaits", fetchWaits, long},
 		{"ConcurrentFetch", concurrentFetch, long},
 		{"Ack", ack, short},

@@ -48,3 +48,26 @@ func manyDeadLetters(c *storeTest) {
 	wantDeleted(lastLetter, 0)
 	wantCounts(map[queue.Lane]int{laneA: 1, laneB: 2})
 }
+
+func removeOldest(c *storeTest) {
+	first, other, second := c.put(laneA, "delivered"), c.put(laneB, "other"), c.put(laneA, "queued")
+	later := c.put(laneA, "later")
+	c.fetch(laneA, 1)
+	if removed, err := c.RemoveOldest(c.ctx, laneA, second, second); removed || err != nil {
+		c.Errorf("RemoveOldest behind an older item: got %v, %v", removed, err)
+	}
+	removed, err := c.RemoveOldest(c.ctx, laneA, first, second)
+	c.noError("RemoveOldest", err)
+	for _, seq := range []uint64{first, second} {
+		if !removed {
+			c.noError("Remove", c.Remove(c.ctx, seq))
+		}
+		_, err := c.Get(c.ctx, seq)
+		c.wantError("Get", err, queue.ErrNotFound)
+	}
+	for lane, want := range map[queue.Lane]uint64{laneA: later, laneB: other} {
+		if got := c.fetch(lane, 1)[0].Item().Seq; got != want {
+			c.Errorf("Fetch from %s: got item %d, want %d", lane, got, want)
+		}
+	}
+}

@@ -55,6 +55,23 @@ func (s *Store) Remove(ctx context.Context, seq uint64) error {
 	})
 }
 
+// RemoveOldest implements queue.Store. Injected failures see it as Remove.
+func (s *Store) RemoveOldest(ctx context.Context, name queue.Lane, first, last uint64) (removed bool, err error) {
+	err = s.m.call(ctx, "Remove", name, func() error {
+		for seq := uint64(1); seq <= last; seq++ {
+			if it := s.m.items[seq]; it != nil && it.Lane == name {
+				if seq < first {
+					return nil
+				}
+				s.m.remove(seq)
+			}
+		}
+		removed = true
+		return nil
+	})
+	return removed, err
+}
+
 // Oldest implements queue.Store.
 func (s *Store) Oldest(ctx context.Context, name queue.Lane, after uint64) (found queue.Item, err error) {
 	err = s.m.call(ctx, "Oldest", name, func() error {
