@@ -52,11 +52,11 @@ func TestShowHasTheRequestBehindThePassword(t *testing.T) {
 	p, c := startBacklog(t)
 	const body, shown = "secret\x1b[2J\u009b\nrecord\n", `^Request body: +secret\\x1b\[2J\\u009b\\nrecord$`
 	for _, id := range []string{
-		p.submitAndWait("f/secret?status=400", body, queue.Failed),
+		p.submitAndWait("f/secret?status=400&size=1", body, queue.Failed), // or the response repeats the path
 		p.submitAndWait("f/secret?ms=600000", body, queue.Running),
 		p.submitAndWait("f/secret?ms=1", body, queue.Queued),
 	} {
-		c.run("calls show "+id, 0, `^Request: +POST /secret\?\w+=\d+$`, shown)
+		c.run("calls show "+id, 0, `^Request: +POST /secret\?\S+$`, shown)
 		c.run("calls show -o json "+id, 0, `"state": `, `"path": "/secret\?`)
 		if text := p.get("/async-call/" + id).text; strings.Contains(text, "/secret") || strings.Contains(text, "c2VjcmV0") {
 			t.Errorf("without the password: %s", text)

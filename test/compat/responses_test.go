@@ -116,6 +116,10 @@ func (s *session) callAsynchronously(handler string) {
 	s.await(second, `"retrying"`)
 	s.see("GET", first, "retrying")
 	s.see("GET", "/system/async-calls?function=patient&limit=1", "", withPassword)
+	s.see("GET", "/system/async-calls/"+path.Base(first), "", withPassword)
+	s.see("GET", "/system/async-backlog?function=patient", "", withPassword)
+	s.see("DELETE", "/system/async-calls?function=patient&through=0", "", withPassword)
+	s.see("DELETE", "/system/dead-letters?function=patient&through=0", "", withPassword)
 	s.see("DELETE", first, "retrying", withPassword)
 	s.see("DELETE", "/async-function/"+path.Base(second), "retrying", withPassword)
 }
