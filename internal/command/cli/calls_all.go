@@ -4,11 +4,9 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 
 	"github.com/weir-run/weir/internal/command/client"
 	"github.com/weir-run/weir/internal/scale/queue"
@@ -33,8 +31,8 @@ func (f *allFlags) addTo(cmd *cobra.Command, c *connection, usage string) {
 
 // confirm asks a question if stdin is a terminal, and returns an error unless the answer is yes.
 func (f *allFlags) confirm(cmd *cobra.Command, format string, args ...any) error {
-	in, ok := cmd.InOrStdin().(*os.File)
-	if f.yes || !ok || !term.IsTerminal(int(in.Fd())) {
+	in := cmd.InOrStdin()
+	if f.yes || !isTerminal(in) {
 		return nil
 	}
 	fmt.Fprint(cmd.ErrOrStderr(), printable(fmt.Sprintf(format, args...)), " [y/N] ")
