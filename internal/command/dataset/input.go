@@ -80,7 +80,8 @@ func (in *input) readLine() (r record, err error) {
 		if end >= 0 {
 			data, in.afterCR = data[:end], data[end] == '\r'
 		}
-		if r.tooLong = r.tooLong || len(r.body)+len(data) > maxLine; r.tooLong {
+		r.tooLong = r.tooLong || len(r.body)+len(data) > maxLine
+		if r.tooLong {
 			r.body = nil
 		} else {
 			r.body = append(r.body, data...)

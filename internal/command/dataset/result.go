@@ -37,7 +37,8 @@ func resultOf(line int, call *queue.Call) Result {
 		return r
 	}
 	text := call.Result.Body
-	if r.Cut = int64(len(text)) < call.Result.Size; r.Cut {
+	r.Cut = int64(len(text)) < call.Result.Size
+	if r.Cut {
 		r.Size = call.Result.Size
 		for i := 1; i < utf8.UTFMax && len(text) > 0 && !utf8.Valid(text); i++ { // it may end within a character
 			text = text[:len(text)-1]

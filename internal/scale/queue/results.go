@@ -44,7 +44,8 @@ func (q *Queue) Results(ctx context.Context, ref function.Ref, callIDPrefix stri
 		page.Next = 0
 	}
 	for size, length, end := 0, uint64(1), time.Now().Add(maxPageTime); page.Next < last; {
-		if page.More = size >= maxPageBytes || time.Now().After(end); page.More {
+		page.More = size >= maxPageBytes || time.Now().After(end)
+		if page.More {
 			break
 		}
 		records, next, err := q.readRecords(ctx, page.Next, last, length)
