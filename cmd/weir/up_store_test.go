@@ -61,6 +61,18 @@ func TestUpHasAQueueForEachProject(t *testing.T) {
 	}
 }
 
+func TestUpNamesTheCallsOfAnEarlierRun(t *testing.T) {
+	t.Parallel()
+	p := newProject(t)
+	p.Write("project/stack.yaml", "functions: {f: {fprocess: 'false'}}\n")
+	p.Launch().Ready()
+	p.waitStore()
+	p.submitAccepted("f", "one")
+	p.stopGracefully()
+	p.Launch().Ready()
+	p.WaitLog(`weir calls cancel --all NAME" function=f`)
+}
+
 func TestUpServesWithoutItsStore(t *testing.T) {
 	t.Parallel()
 	p := newProject(t)

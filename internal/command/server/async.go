@@ -43,6 +43,9 @@ func (w *Server) newQueue() *queue.Late {
 		if err != nil {
 			return queue.Config{}, nil, err
 		}
+		if w.config.defaultStore != "" {
+			w.logEarlierCalls(ctx, store)
+		}
 		return w.queueConfig(store), store, nil
 	}
 	return queue.NewLate(c)

@@ -111,7 +111,7 @@ func deadLetter(letter *StoredLetter) (d DeadLetter, m *Message) {
 	d.Number, d.Place = letter.Seq, letter.Seq
 	rec, data, err := decodeLetter(letter.Data)
 	if err != nil {
-		ref, _ := refOf(letter.Lane)
+		ref, _ := RefOf(letter.Lane)
 		d.Call = Call{ID: letter.ID.String(), Function: ref.String(), State: Dead, Reason: withCause(reasonUndecodable, err.Error())}
 		d.Body, d.BodySize = letter.Data, len(letter.Data)
 		return d, nil

@@ -386,7 +386,7 @@ func (q *Queue) newJob(d Delivery) (j *job, unreadable error) {
 	m, unreadable := decodeItem(it)
 	if unreadable != nil {
 		j.m = &Message{Accepted: it.Stored}
-		j.m.Function, _ = refOf(it.Lane)
+		j.m.Function, _ = RefOf(it.Lane)
 		j.id = ID{hashed(it.Data), it.Seq}
 		j.rec = newRecord(j.id, j.m)
 		if it.Lane == Callbacks {

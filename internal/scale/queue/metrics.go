@@ -110,7 +110,7 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 	m.q.mu.Lock()
 	workers := maps.Clone(m.q.workers)
 	for lane := range m.q.ready {
-		if ref, ok := refOf(lane); ok {
+		if ref, ok := RefOf(lane); ok {
 			m.of(ref)
 		}
 	}

@@ -69,7 +69,7 @@ func (q *Queue) receiveReport(text string) {
 		return
 	}
 	for lane, a := range r.Lanes {
-		if ref, _ := refOf(lane); a.FirstWorks && q.canDeliver(lane) {
+		if ref, _ := RefOf(lane); a.FirstWorks && q.canDeliver(lane) {
 			q.pacerOf(ref).learnFirstWorks()
 		}
 	}
@@ -137,7 +137,7 @@ func (q *Queue) runningIn(lane Lane) int {
 func (q *Queue) updateOverview(backlogs map[Lane]Backlog, jobsBefore map[Lane]int) {
 	own, jobs := map[Lane]activity{}, q.jobsByLane()
 	for lane := range backlogs {
-		ref, _ := refOf(lane)
+		ref, _ := RefOf(lane)
 		if e := q.cfg.Fleet.Get(ref); e != nil {
 			a := activity{Jobs: max(jobsBefore[lane], jobs[lane]), Running: q.runningIn(lane), EndedPerSecond: q.overview.measureRate(lane)}
 			q.pacerOf(ref).describe(time.Now(), &e.Function().Spec.Retry, &a)

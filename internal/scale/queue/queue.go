@@ -127,8 +127,8 @@ const calls = "call."
 // LaneOf returns the lane of a function: "call.NAMESPACE.NAME".
 func LaneOf(ref function.Ref) Lane { return Lane(calls + ref.Namespace + "." + ref.Name) }
 
-// refOf returns the function of a lane.
-func refOf(lane Lane) (ref function.Ref, ok bool) {
+// RefOf returns the function of a lane.
+func RefOf(lane Lane) (ref function.Ref, ok bool) {
 	if rest, isCall := strings.CutPrefix(string(lane), calls); isCall {
 		ref.Namespace, ref.Name, _ = strings.Cut(rest, ".")
 	}

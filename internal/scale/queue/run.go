@@ -118,7 +118,7 @@ func (q *Queue) readBacklogs(ctx context.Context) error {
 		if b.Items > b.Delivered && q.canDeliver(lane) {
 			q.wake(lane, true)
 		}
-		if ref, ok := refOf(lane); ok {
+		if ref, ok := RefOf(lane); ok {
 			q.sweepIfDue(lane, ref)
 		}
 	}
@@ -215,7 +215,7 @@ func (q *Queue) canDeliver(lane Lane) bool {
 	if lane == Callbacks {
 		return true
 	}
-	ref, ok := refOf(lane)
+	ref, ok := RefOf(lane)
 	return ok && q.cfg.Fleet.Get(ref) != nil
 }
 
@@ -228,7 +228,7 @@ func (q *Queue) wake(lane Lane, newItems bool) {
 		if !newItems || q.isDraining() || !q.running {
 			return
 		}
-		ref, _ := refOf(lane)
+		ref, _ := RefOf(lane)
 		w = newWorker(q, lane, ref)
 		q.workers[lane] = w
 		q.goroutines.Go(w.run)

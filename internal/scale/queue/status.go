@@ -148,7 +148,7 @@ func (q *Queue) queued(ctx context.Context, id ID) (*Message, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, ok := refOf(it.Lane); !ok {
+	if _, ok := RefOf(it.Lane); !ok {
 		return nil, nil
 	}
 	m, err := decodeItem(it)
