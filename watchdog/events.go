@@ -94,6 +94,8 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		w.onStuck()
 	case handler.Postponement:
 		w.log.warnf("the restart for handler_max_requests is postponed, because %v; the handler serves on until the next attempt", e.Reason)
+	case handler.Deferral:
+		w.log.printf("the restart for handler_max_requests is postponed while other replicas restart; the handler serves on")
 	case handler.LongHold:
 		w.log.warnf("the restart for handler_max_requests has held new requests for %s, and still waits for the handler's work to end; add a replica to serve them meanwhile", e.For)
 	case handler.InUse:

@@ -238,6 +238,7 @@ func TestRestartIsDeferredForOtherReplicas(t *testing.T) {
 	for range 4 {
 		wantBody(t, w.do("GET", "/", "", deferring), first)
 	}
+	w.WaitLog("is postponed while other replicas restart")
 	if w.servedBy("/", deferring) == first {
 		t.Error("a process has got twice its requests")
 	}

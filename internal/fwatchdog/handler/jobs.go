@@ -40,6 +40,7 @@ type jobList struct {
 	lastWrite        time.Time         // the end of the last job that may have written
 	lightPasses      bool              // in the state Finishing, although no limited job runs
 	othersRestart    bool              // the last request had contract.HeaderDeferRestart
+	deferred         bool              // a Deferral has been reported for the present process
 	// After a postponement, Finishing begins again at retry, or at retryIdle if no job runs.
 	retry, retryIdle time.Time
 }
@@ -74,7 +75,7 @@ func (s *Supervisor) resetCount() {
 	defer s.mu.Unlock()
 	s.jobs.count, s.jobs.allowed = 0, s.cfg.MaxRequests-rand.N(s.cfg.MaxRequests/jitterShare+1)
 	s.jobs.allowed += s.jobs.cutStreams // their clients connect again, and must not cause the next restart
-	s.jobs.cutStreams, s.jobs.ended = 0, durations{}
+	s.jobs.cutStreams, s.jobs.ended, s.jobs.deferred = 0, durations{}, false
 	s.jobs.retry, s.jobs.retryIdle = time.Time{}, time.Time{}
 }
 
@@ -160,7 +161,13 @@ func (s *Supervisor) finishIfDue() {
 // defersRestart reports whether the handler serves on for replicas that restart. A process gets fewer than twice its
 // requests for that, so that a leak stays bounded, and a limit of 1 exact. The caller holds mu.
 func (s *Supervisor) defersRestart() bool {
-	return s.jobs.othersRestart && s.jobs.count-s.jobs.allowed < s.cfg.MaxRequests-1
+	l := &s.jobs
+	defers := l.othersRestart && l.count-l.allowed < s.cfg.MaxRequests-1
+	if defers && !l.deferred {
+		l.deferred = true
+		go s.cfg.OnEvent(Deferral{}) // the log may block
+	}
+	return defers
 }
 
 // hasOverdueJob reports whether a job has run too long to hold requests for it. It may even be waiting for one of them,

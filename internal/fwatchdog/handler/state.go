@@ -90,6 +90,7 @@ func (Unused) event()          {}
 func (StillHibernates) event() {}
 func (Renewal) event()         {}
 func (Postponement) event()    {}
+func (Deferral) event()        {}
 func (LongHold) event()        {}
 func (OutOfMemory) event()     {}
 func (Crash) event()           {}
@@ -179,6 +180,9 @@ type Renewal struct{ Requests, Streams int }
 
 // Postponement reports the first time that a Renewal has to wait. Reason can follow "because".
 type Postponement struct{ Reason error }
+
+// Deferral reports that a Renewal is due, and waits for the restarts of other replicas.
+type Deferral struct{}
 
 // LongHold reports that a Renewal has held requests for that long, and still waits for the handler's work.
 type LongHold struct{ For time.Duration }
