@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -283,6 +284,8 @@ func (q *Queue) applyMark(m cancelMark) {
 		}
 	}
 	q.mu.Unlock()
+	// The newest go first. They wait, and would take the slots of those that run.
+	slices.SortFunc(stopped, func(a, b *job) int { return cmp.Compare(b.id.Seq, a.id.Seq) })
 	for _, j := range stopped {
 		j.stop()
 	}

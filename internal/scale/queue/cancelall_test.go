@@ -56,7 +56,8 @@ func TestCancelAllStopsAllInstances(t *testing.T) {
 		}
 		a.checkCall(later, queue.Running, 0, "")
 		a.checkCall(spared, queue.Queued, 0, "")
-		if runs, items := len(env.runs(fn)), env.memory.Items(); runs != 5 || items != 2 {
+		// Each of the four slots that one instance frees may go to a call of the other, before that gets the notification.
+		if runs, items := len(env.runs(fn)), env.memory.Items(); runs < 5 || runs > 5+4 || items != 2 {
 			t.Errorf("%d calls have started, and %d are left", runs, items)
 		}
 	})
