@@ -157,8 +157,10 @@ func (p *pacer) allows(a *allowance, now time.Time, trouble Trouble, s stage) bo
 		cost = lateCost
 	}
 	isTurn := s <= p.nextStage()
-	if trouble == Outage { // a call goes on with its attempts, because the function may only let its callers poll
-		isTurn = s != lastStage
+	// Until a retry has succeeded, one call goes on with its attempts, because the function may only let its callers poll.
+	// Otherwise it keeps them, because it may meet a Limit after the Outage.
+	if trouble == Outage {
+		isTurn = s != lastStage && (isTurn || !p.outcomes.retryWorks)
 	}
 	return isTurn && a.take(now, p.rate(now, trouble), cost)
 }

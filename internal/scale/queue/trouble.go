@@ -56,6 +56,7 @@ type outcomes struct {
 	// firstWorks means that a first attempt has succeeded. Until then, firstFailures counts them.
 	firstWorks    bool
 	firstFailures int
+	retryWorks    bool // a retry has succeeded
 	throughput    peakRate
 	// goodRetries have succeeded in a row since lastBadRetry.
 	goodRetries  int
@@ -116,6 +117,7 @@ func (o *outcomes) succeeded(now time.Time, rules *function.Retry, earlier int, 
 	o.throughput.add(now, o.span(), o.window(rules))
 	if earlier > 0 {
 		o.goodRetries++
+		o.retryWorks = true
 	}
 	o.successes += 1 - o.successes/remembered
 	for i := range o.attempts {
