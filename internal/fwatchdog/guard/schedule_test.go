@@ -116,7 +116,7 @@ func TestRareRequestsAreObserved(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			const need = 30 * mib
 			p := newPod(t, need)
-			p.serve(t, 400, 50*time.Millisecond, period) // samples are random and can be a second apart, so 100 requests may be too few
+			p.serve(t, 400, 50*time.Millisecond, period)                      // samples are random and can be a second apart, so 100 requests may be too few
 			p.Gate.change(func() { p.Gate.estimate.named()[0].proven = 100 }) // so that only the measured need limits the burst
 			for p.start() {
 			}
