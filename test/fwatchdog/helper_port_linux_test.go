@@ -195,10 +195,11 @@ def forward(path):
     return r.status, r.headers.items(), r.read()
 `
 	for name, c := range map[string]struct{ program, want string }{
-		"front with a password":  {`front(lambda _: (401, [], b"front")); serve(listen("app", PORT, ALL))`, "front"},
-		"front that redirects":   {`front(lambda p: (301, [("Location", "https://localhost" + p)], b"")); serve(listen("app", PORT, ALL))`, "app"},
-		"front before fwatchdog": {`front(forward); serve(listen("app", 9000, ALL))`, "app"},
-		"private admin port":     {`serve(listen("site", 9000, ALL)); serve(listen("admin", 3000))`, "site"},
+		"front with a password":                       {`front(lambda _: (401, [], b"front")); serve(listen("app", PORT, ALL))`, "front"},
+		"front that redirects":                        {`front(lambda p: (301, [("Location", "https://localhost" + p)], b"")); serve(listen("app", PORT, ALL))`, "app"},
+		"front before fwatchdog":                      {`front(forward); serve(listen("app", 9000, ALL))`, "app"},
+		"front that forwards some paths to fwatchdog": {`front(lambda p: forward("/api") if p == "/" else (404, [], b"front")); serve(listen("app", PORT, ALL))`, "app"},
+		"private admin port":                          {`serve(listen("site", 9000, ALL)); serve(listen("admin", 3000))`, "site"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

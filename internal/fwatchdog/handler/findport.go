@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/weir-run/weir/internal/fwatchdog/activity"
@@ -145,6 +146,8 @@ type portFinder struct {
 	nextScan time.Time
 	logged   int  // the number of ports in the last Choice; -1 after a new choice
 	warned   bool // an Ambiguity has been reported for the choice
+
+	front atomic.Pointer[front] // nil unless the chosen port is one; any goroutine may read it
 }
 
 // prepareFinder sets l.finder, and returns the handler's PORT and its environment. Call it before the handler starts.
@@ -167,6 +170,7 @@ func (s *Supervisor) prepareFinder(l *launch) (port uint16, environ []string, er
 		began:  time.Now(),
 		side:   slices.Clone(s.history.others),
 	}
+	s.finder.Store(l.finder)
 	if s.history.fixed {
 		l.finder.fixedUntil = time.Now().Add(s.history.longest + doubtDelay + acceptDelay)
 	}
@@ -338,13 +342,14 @@ func (f *portFinder) choose() {
 	if f.chosen == nil || f.closed() {
 		return
 	}
+	f.front.Store(newFront(f.chosen, f.ports[f.given]))
 	f.noteSides()
 	if len(f.ports) > f.logged {
 		f.logged = len(f.ports)
 		f.report(Choice{f.chosen.address, f.describe(f.chosen.address.Port())})
 	}
 	for _, p := range all {
-		if !f.warned && p != f.chosen && p.kind <= portHTTP2 && p.kind != portRedirect && !p.helps(f.chosen) {
+		if !f.warned && p != f.chosen && (p.kind <= portHTTP2 || p.kind == portLoop) && p.kind != portRedirect && !p.helps(f.chosen) {
 			f.warned = true
 			f.report(Ambiguity{f.chosen.address, p.address})
 		}

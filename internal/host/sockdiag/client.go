@@ -64,20 +64,28 @@ func TCPListeners(port uint16) ([]Listener, error) {
 // ListenerAt returns the inode of a listener that a connection to the address would reach. It is much faster than
 // TCPListeners, but of several with SO_REUSEPORT it finds only one.
 func ListenerAt(address netip.AddrPort) (inode uint32, err error) {
+	inode, _, err = SocketAt(address, netip.AddrPort{})
+	return inode, err
+}
+
+// SocketAt returns the inode and the user of the connection from local to peer, or else of a listener at local.
+func SocketAt(local, peer netip.AddrPort) (inode, user uint32, err error) {
 	body := [56]byte{familyIPv6, syscall.IPPROTO_TCP} // inet_diag_req_v2
-	if address.Addr().Is4() {
+	if local.Addr().Is4() {
 		body[0] = familyIPv4
 	}
-	binary.BigEndian.PutUint16(body[8:], address.Port())
-	copy(body[12:], address.Addr().AsSlice())
+	binary.BigEndian.PutUint16(body[8:], local.Port())
+	binary.BigEndian.PutUint16(body[10:], peer.Port())
+	copy(body[12:], local.Addr().AsSlice())
+	copy(body[28:], peer.Addr().AsSlice())
 	native.PutUint64(body[48:], math.MaxUint64) // any cookie
 	var buffer [1 << 10]byte
 	err = query{kind: messageByFamily, body: body[:], single: true}.run(buffer[:], func(report []byte) error {
 		if !inetReport(report).valid() {
 			return errMalformed
 		}
-		inode = inetReport(report).inode()
+		inode, user = inetReport(report).inode(), inetReport(report).user()
 		return nil
 	})
-	return inode, err
+	return inode, user, err
 }

@@ -56,6 +56,8 @@ var (
 // exchange is one request to one upstream and its response. Only one goroutine uses
 // it at a time. Exchanges are reused.
 type exchange struct {
+	diverted string // the result of Proxy.Divert
+
 	proxy   *Proxy
 	w       http.ResponseWriter
 	r       *http.Request
@@ -413,7 +415,7 @@ func (x *exchange) connect() error {
 		x.reused = x.conn != nil
 	}
 	if x.conn == nil {
-		c, err := x.proxy.dial(x.ctx, deadline)
+		c, err := x.proxy.dialAt(x.ctx, x.diverted, deadline)
 		if err != nil {
 			return err
 		}

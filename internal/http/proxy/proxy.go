@@ -19,6 +19,7 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -90,6 +91,9 @@ type Proxy struct {
 	// Vet, if set, must allow each new connection before it is opened. If it returns holds, that is asked afterwards,
 	// and the connection is replaced if it returns false.
 	Vet func(context.Context) (holds func() bool, err error)
+	// Divert, if set, may name another address than the upstream's for a request of Serve, which then gets a connection
+	// of its own. It returns "" for all others.
+	Divert func(http.ResponseWriter, *http.Request) string
 	// Follower, if set, gets the requests that Serve gives up while the upstream may be working on them. The
 	// upstream sees the disconnect, but can still answer.
 	Follower Follower
@@ -188,6 +192,11 @@ func (p *Proxy) ServeIf(w http.ResponseWriter, r *http.Request, exec, write time
 	req := &x.own
 	req.w, req.r, req.MaxBody, req.HTTP2 = w, r, p.MaxBody, p.HTTP2
 	req.Reuse, req.AcceptResponse = p.Reuse, accept
+	if p.Divert != nil {
+		if x.diverted = p.Divert(w, r); x.diverted != "" {
+			req.Reuse, req.HTTP2 = ReuseNever, false
+		}
+	}
 	if p.BufferBody && hasBody(r) && !grpccall.Is(r) {
 		body := p.Memory.NewBuffer(nil)
 		defer body.Close()
@@ -260,6 +269,11 @@ func (p *Proxy) Close() {
 
 // dial opens a connection. deadline may be zero.
 func (p *Proxy) dial(ctx context.Context, deadline time.Time) (*conn, error) {
+	return p.dialAt(ctx, "", deadline)
+}
+
+// dialAt is dial with another address than the upstream's, unless that is "".
+func (p *Proxy) dialAt(ctx context.Context, address string, deadline time.Time) (*conn, error) {
 	d := net.Dialer{Deadline: deadline, Timeout: p.DialTimeout}
 	if p.UnacknowledgedTimeout > 0 && p.network == "tcp" {
 		d.KeepAliveConfig = net.KeepAliveConfig{Enable: true, Idle: p.UnacknowledgedTimeout / 3, Interval: p.UnacknowledgedTimeout / 3, Count: 3}
@@ -274,7 +288,7 @@ func (p *Proxy) dial(ctx context.Context, deadline time.Time) (*conn, error) {
 		d.Timeout = defaultDialTimeout
 	}
 	moved := p.moved.Load()
-	nc, err := p.dialVetted(ctx, &d)
+	nc, err := p.dialVetted(ctx, &d, address)
 	if err == nil {
 		p.server.connected()
 		if p.OnConnect != nil {
@@ -300,7 +314,7 @@ func (p *Proxy) dial(ctx context.Context, deadline time.Time) (*conn, error) {
 }
 
 // dialVetted returns the first connection that Vet accepts.
-func (p *Proxy) dialVetted(ctx context.Context, d *net.Dialer) (c net.Conn, err error) {
+func (p *Proxy) dialVetted(ctx context.Context, d *net.Dialer, other string) (c net.Conn, err error) {
 	network, address := p.Address()
 	for {
 		var holds func() bool
@@ -311,7 +325,7 @@ func (p *Proxy) dialVetted(ctx context.Context, d *net.Dialer) (c net.Conn, err 
 			}
 		}
 		p.Dials.Begun.Add(1)
-		c, err = d.DialContext(ctx, network, address)
+		c, err = d.DialContext(ctx, network, cmp.Or(other, address))
 		p.Dials.Ended.Add(1)
 		if err != nil || holds == nil || holds() {
 			return c, err

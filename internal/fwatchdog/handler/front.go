@@ -1,0 +1,56 @@
+package handler
+
+import (
+	"net/http"
+	"net/netip"
+	"strconv"
+	"sync/atomic"
+
+	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/internal/host/sockdiag"
+	"github.com/weir-run/weir/internal/http/httpserver"
+)
+
+// front is a proxy on frontPort that was chosen although the application listens on PORT. The proxy may forward
+// requests to fwatchdog's own port. These go to the application, or they would run in a circle.
+type front struct {
+	pid         int
+	application string
+	// others has the inodes of recent clients that are not the proxy, which spares their next requests the look at /proc.
+	others [64]atomic.Uint32
+}
+
+// newFront returns nil if chosen is not a proxy before given, which may be nil.
+func newFront(chosen, given *handlerPort) *front {
+	if given == nil || len(chosen.lineage) == 0 || !chosen.fronts(given) {
+		return nil
+	}
+	return &front{pid: chosen.lineage[0], application: given.address.String()}
+}
+
+// divert is Proxy.Divert.
+func (s *Supervisor) divert(w http.ResponseWriter, r *http.Request) string {
+	var f *front
+	if finder := s.finder.Load(); finder != nil {
+		f = finder.front.Load()
+	}
+	if f == nil {
+		return ""
+	}
+	client, err := netip.ParseAddrPort(r.RemoteAddr)
+	if err != nil || !client.Addr().IsLoopback() {
+		return ""
+	}
+	inode, user, err := sockdiag.SocketAt(client, netip.AddrPortFrom(client.Addr(), uint16(s.ownPorts[0])))
+	other := &f.others[int(inode)%len(f.others)]
+	if err != nil || other.Load() == inode {
+		return ""
+	}
+	httpserver.WillBlock(w)
+	// Workers that have changed their user hide their descriptors, so that only the user tells.
+	if open := proctable.OpenSockets(proctable.Tree(f.pid)...); open.Has(strconv.Itoa(int(inode))) || open.Hides(strconv.Itoa(int(user))) {
+		return f.application
+	}
+	other.Store(inode)
+	return ""
+}
