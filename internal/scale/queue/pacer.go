@@ -151,10 +151,13 @@ func (p *pacer) rate(now time.Time, trouble Trouble) float64 {
 }
 
 // allows takes the start of one call from a, if it is that call's turn.
-func (p *pacer) allows(a *allowance, now time.Time, trouble Trouble, s stage) bool {
+func (p *pacer) allows(a *allowance, now time.Time, rules *function.Retry, trouble Trouble, s stage) bool {
 	cost := 1.0
-	if trouble == Limit && s != earlyStage {
-		cost = lateCost
+	if trouble == Limit {
+		cost = p.outcomes.goodShare(now, rules, s) // or bad records would use up the starts of the good ones
+		if s != earlyStage {
+			cost *= lateCost
+		}
 	}
 	isTurn := s <= p.nextStage()
 	// Until a retry has succeeded, one call goes on with its attempts, because the function may only let its callers poll.
@@ -178,7 +181,7 @@ func (p *pacer) nextStage() (s stage) {
 func (p *pacer) admit(now time.Time, rules *function.Retry, attempts int, expiry time.Time) (delay time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if trouble := p.outcomes.trouble(now, rules); trouble != noTrouble && !p.allows(&p.starts, now, trouble, stageOf(attempts, rules)) {
+	if trouble := p.outcomes.trouble(now, rules); trouble != noTrouble && !p.allows(&p.starts, now, rules, trouble, stageOf(attempts, rules)) {
 		delay = rules.MaxWait
 		if !p.heldSince.IsZero() {
 			delay = max(delay, min(now.Sub(p.heldSince), patience(rules)/2))
@@ -224,7 +227,7 @@ func (p *pacer) recall(now time.Time, rules *function.Retry) (receipts []Receipt
 	trouble, interval := p.outcomes.trouble(now, rules), maxRecallInterval
 	if trouble != noTrouble {
 		p.released = 0
-		for p.heldCount() > 0 && p.allows(&p.recalls, now, trouble, p.nextStage()) {
+		for p.heldCount() > 0 && p.allows(&p.recalls, now, rules, trouble, p.nextStage()) {
 			receipts = p.appendNewest(receipts, now)
 		}
 		interval = min(max(time.Duration(float64(time.Second)/p.rate(now, trouble)), minRecallInterval), interval)

@@ -218,6 +218,8 @@ func TestFailuresOfTheCallsThemselvesAreNotSlowed(t *testing.T) {
 		"one to five polls": {records: 600, backend: func(a attempt) bool { return a.earlier > a.record%5 }, goodWithin: 5 * minute},
 		"polls until ready": {records: 600, backend: func(a attempt) bool { return a.age > time.Duration(a.record%60)*second }, goodWithin: 4 * minute},
 		"a short outage":    {records: 600, backend: downBetween(3*second, 6*second), goodWithin: 75 * second},
+		"a stream of bad and flaky ones": {records: 2000, interval: 300 * time.Millisecond, backend: func(a attempt) bool { return a.record%2 == 0 && a.chance() > .3 },
+			dead: 1000, goodWithin: 14 * minute, allWithin: 10*minute + backoff},
 		// Only this one waits for the patience.
 		"breaks for good": {records: 300, backend: downBetween(3*second, forever), dead: 300, goodWithin: 4 * second, allWithin: 20*minute + backoff},
 	})

@@ -33,6 +33,8 @@ const (
 	remembered = 32
 	// A failed retry speaks for an Outage only if fewer than mostFail of its number had failed before.
 	mostFail = 1.0 / 2
+	// priorSuccesses keeps a few retries from deciding goodShare.
+	priorSuccesses = 2.0
 	// maxPatience is the longest Outage, in multiples of weir/retry-max-wait.
 	maxPatience = 10
 	// memorySpans is the time constant of the shares of failures, in spans.
@@ -199,6 +201,23 @@ func (o *outcomes) failsLikeFirst(now time.Time, rules *function.Retry, t *attem
 	first := &o.attempts[0]
 	age, more := now.Sub(first.updated), t.failing()-first.failing()
 	return first.all < remembered || age >= o.window(rules) || more < alike && (more > -alike || age > o.span())
+}
+
+// goodShare estimates which share of the retries in a stage belongs to calls that can succeed: bad records gather in the
+// later attempts, and then these succeed less often than first attempts do at the same time. Without those, it is 1.
+func (o *outcomes) goodShare(now time.Time, rules *function.Retry, s stage) float64 {
+	first, memory := &o.attempts[0], memorySpans*o.span()
+	if now.Sub(first.lastSuccess) > memory {
+		return 1
+	}
+	got, expected := priorSuccesses, priorSuccesses
+	for i := 1; i < len(o.attempts); i++ {
+		if t := &o.attempts[i]; stageOf(i, rules) == s {
+			kept := fade(now.Sub(t.updated), memory)
+			got, expected = got+kept*(t.all-t.failed), expected+kept*t.all*(1-first.failing())
+		}
+	}
+	return min(1, got/expected)
 }
 
 // limitedRate returns how many retries may start in a second under a Limit.
