@@ -59,9 +59,11 @@ func (x *exchange) writeResponse() error {
 	if err == nil {
 		return nil
 	}
-	// The last data of a stream may say why it has ended. Other responses are better not begun at all:
-	// a gateway can then still send the request to another pod.
-	if err = x.classifyError(err); x.head.streamed && errors.Is(err, ErrBadResponse) {
+	// The last data of a stream may say why it has ended. fwatchdog had better not begin other responses at all:
+	// a gateway can then still send the request to another pod. The gateway's own client must get a status, unless
+	// it uses HTTP/1.0, in which the abort would look like the end.
+	begins := x.head.streamed || x.request != &x.own && x.r.ProtoAtLeast(1, 1)
+	if err = x.classifyError(err); begins && errors.Is(err, ErrBadResponse) {
 		_ = http.NewResponseController(x.w).Flush() // the caller aborts the response anyway
 	}
 	return err

@@ -267,8 +267,15 @@ func TestHalfResponse(t *testing.T) {
 		_ = http.NewResponseController(w).Flush()
 		panic(http.ErrAbortHandler)
 	})))
-	if res, err := s.send("GET", "/f/", nil); err == nil {
-		t.Errorf("the response looks complete: %+v", res)
+	for range 200 { // the data and the break often arrive together
+		res, err := s.client.Get("http://" + s.addr + "/function/f/")
+		if err != nil {
+			t.Fatalf("the client got no status: %v", err)
+		}
+		if _, err := io.ReadAll(res.Body); err == nil {
+			t.Fatalf("the response looks complete: %+v", res)
+		}
+		res.Body.Close()
 	}
 	s.awaitIdle("f")
 }
