@@ -112,6 +112,7 @@ type Config struct {
 	Reuse       Reuse  `envconfig:"upstream_reuse" default:"auto" modes:"http" desc:"When to reuse connections to the handler: 'auto', 'on' or 'off'. With 'on', a server that leaves a body unread can give one client another's response."`
 	ContentType string `envconfig:"content_type" default:"application/octet-stream" classic:"" modes:"streaming, serializing, classic" desc:"Content-Type of responses. If it is unset in mode classic, that of the request is used."`
 	CGIHeaders  bool   `envconfig:"cgi_headers" default:"true" modes:"streaming, serializing, classic" desc:"Pass the request's headers, method, path and query to the process in 'Http_…' variables."`
+	CGIResponse bool   `envconfig:"cgi_response" default:"false" modes:"streaming, serializing, classic" desc:"The output begins with CGI's header block, which sets the status and the headers of the response. The process also gets CGI's variables."`
 
 	HideDisconnect bool `envconfig:"hide_disconnect" default:"false" modes:"http" desc:"Do not tell the handler that a client has left or timed out before the response. Set it for servers that close the connection and work on, such as Node.js, so that 'max_inflight' and the guards count that work."`
 

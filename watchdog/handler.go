@@ -53,6 +53,7 @@ func (w *Watchdog) newForkHandler() *fork.Handler {
 		Environ:        w.cfg.Environ,
 		ContentType:    w.cfg.ContentType,
 		CGIHeaders:     w.cfg.CGIHeaders,
+		CGI:            w.cfg.CGIResponse,
 		MaxBuffered:    w.cfg.maxBuffered(),
 		MaxBody:        w.cfg.MaxBody,
 		Stderr:         w.output.lines("stderr", w.stderr),

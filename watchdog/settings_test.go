@@ -162,6 +162,7 @@ func TestEverySetting(t *testing.T) {
 		{"buffer_http", "BufferHTTP", "1", "0", true, false, nil},
 		{"content_type", "ContentType", "text/plain; charset=utf-8", "x", "text/plain; charset=utf-8", "x", nil},
 		{"cgi_headers", "CGIHeaders", "false", "true", false, true, nil},
+		{"cgi_response", "CGIResponse", "true", "false", true, false, nil},
 		{"suppress_lock", "SuppressLock", "T", "F", true, false, nil},
 		{"ready_path", "ReadyPath", "/healthz?deep=1", "/", "/healthz?deep=1", "/", nil},
 		{"prefix_logs", "PrefixLogs", "0", "1", false, true, nil},

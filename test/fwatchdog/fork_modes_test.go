@@ -68,7 +68,7 @@ func forkFailures(t *testing.T, w *fwatchdog, mode string) {
 	t.Helper()
 	for _, args := range []string{"exit 3", "exit 3 partial", "raise"} {
 		r, err := w.begin("POST", "/", args+"\n").result()
-		if mode == "streaming" && args == "exit 3 partial" { // a part of the response was sent
+		if mode == "streaming" && args == "exit 3 partial" && r.StatusCode == 200 { // the exit came too late for the status
 			wantCut(t, r, err)
 			continue
 		}
@@ -76,7 +76,7 @@ func forkFailures(t *testing.T, w *fwatchdog, mode string) {
 		switch {
 		case args == "raise":
 			want = "signal: killed"
-		case args == "exit 3 partial" && mode == "classic":
+		case args == "exit 3 partial" && mode != "serializing":
 			want += "\npartial"
 		}
 		if err != nil || r.StatusCode != 500 || strings.TrimSpace(r.body) != want {

@@ -89,13 +89,13 @@ func errorResponse(err error, classic bool) (status int, body string) {
 	case errors.As(err, &request):
 		return request.Status, request.Error() + "\n"
 	case errors.As(err, &exit):
-		if classic {
+		if classic || len(exit.Output) > 0 {
 			return http.StatusInternalServerError, exit.Text + "\n" + string(exit.Output)
 		}
 		return http.StatusInternalServerError, exit.Text
 	case errors.Is(err, syscall.E2BIG): // headers become environment variables of the process
 		return http.StatusRequestHeaderFieldsTooLarge, err.Error() + "\n"
-	case errors.Is(err, proxy.ErrUnreachable), errors.Is(err, proxy.ErrBadResponse), errors.Is(err, fork.ErrResponseTooLarge):
+	case errors.Is(err, proxy.ErrUnreachable), errors.Is(err, proxy.ErrBadResponse), errors.Is(err, fork.ErrResponseTooLarge), errors.Is(err, fork.ErrBadHead):
 		return http.StatusBadGateway, err.Error() + "\n"
 	case isNoRoom(err):
 		return http.StatusServiceUnavailable, err.Error() + "\n"

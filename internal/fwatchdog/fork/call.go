@@ -44,6 +44,7 @@ type call struct {
 	body      io.Reader
 	input     []byte
 	longInput *requestbody.Buffer
+	length    int64 // of the input; -1 if it is unknown
 	child     *process.Child
 	job       *turns.Job // nil without Handler.Turns
 	// stdin is the end that is written to; nil if everything is written.
@@ -67,7 +68,25 @@ type call struct {
 }
 
 func newCall(h *Handler, w Response, r *http.Request) *call {
-	return &call{h: h, w: w, r: r, control: http.NewResponseController(w), over: make(chan struct{})}
+	return &call{h: h, w: w, r: r, length: r.ContentLength, control: http.NewResponseController(w), over: make(chan struct{})}
+}
+
+// setInput makes a body that has arrived the input. The caller closes it after the call.
+func (c *call) setInput(body *requestbody.Buffer) {
+	c.length = body.Size()
+	switch content, short := body.Short(); {
+	case !short:
+		c.longInput = body
+	case c.h.marshals():
+		var b bytes.Buffer
+		_ = marshalRequest(&b, c.r.Header, body)
+		c.input = b.Bytes()
+	default:
+		c.input = content
+	}
+	if c.h.marshals() {
+		c.length = -1
+	}
 }
 
 // stderrTarget is where the standard error of a process goes.
@@ -97,6 +116,9 @@ func (c *call) start(deadline time.Time, stderr stderrTarget) error {
 	}
 	c.deadline = deadline
 	spec := process.Spec{Path: c.h.Command[0], Args: c.h.Command[1:], Env: c.h.environ(c.r)}
+	if c.h.CGI {
+		spec.Env = c.h.appendCGI(spec.Env, c.r, c.length)
+	}
 	err := c.openPipes(&spec, stderr)
 	if err == nil {
 		c.child, err = c.h.Reaper.Start(spec)
@@ -354,34 +376,6 @@ func (c *call) beginResponse() bool {
 	defer c.mu.Unlock()
 	c.responding = c.err == nil
 	return c.responding
-}
-
-// copyOutput sends the output to the client until it ends or the client disconnects.
-func (c *call) copyOutput(w http.ResponseWriter) {
-	buf := buffers.Get().(*buffer)
-	defer buffers.Put(buf)
-	for {
-		n, err := c.read(buf[:])
-		if n > 0 {
-			if !c.responding {
-				if !c.beginResponse() {
-					return
-				}
-				c.h.setContentType(w)
-			}
-			_, werr := w.Write(buf[:n])
-			if werr == nil {
-				werr = c.control.Flush()
-			}
-			if werr != nil {
-				c.kill(writeError(werr))
-				return
-			}
-		}
-		if err != nil {
-			return
-		}
-	}
 }
 
 // readOutput appends the whole output to out. The call fails if that exceeds limit bytes or the free memory.

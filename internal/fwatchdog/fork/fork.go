@@ -11,6 +11,7 @@ package fork
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -50,8 +51,7 @@ type ExitError struct {
 	Text string
 	// Code is the exit code, or 128+n for signal n.
 	Code int
-	// Output is what the process wrote, in the modes whose error response
-	// contains it; otherwise nil.
+	// Output is what the process wrote, if the error response contains it; otherwise nil.
 	Output []byte
 	// LongOutput replaces Output if that is too long to copy. The caller of Serve must close it.
 	LongOutput *requestbody.Buffer
@@ -96,6 +96,8 @@ type Handler struct {
 	Environ []string
 	// CGIHeaders adds the request headers to the environment; see environ.go.
 	CGIHeaders bool
+	// CGI means that the output begins with a header block (head.go), and that the process gets CGI's variables.
+	CGI bool
 	// ContentType of responses. If empty, Classic uses that of the request, and the
 	// other modes let the server detect it.
 	ContentType string
@@ -146,6 +148,7 @@ type Handler struct {
 	MarshalRequest bool
 
 	quietTime time.Duration // 0 means defaultQuietTime
+	holdTime  time.Duration // 0 means defaultHoldTime
 	once      sync.Once
 	baseEnv   []string // variables in Environ that a request cannot replace
 	headerEnv []string // Http_… in Environ: a request header replaces them
@@ -174,7 +177,7 @@ func (h *Handler) init() {
 // group has exited, or w.Linger was called.
 //
 // The error is context.DeadlineExceeded, context.Canceled, ErrInterrupted, ErrOutOfMemory, an *ExitError, a
-// *requestbody.Error, or wraps ErrNotStarted or ErrResponseTooLarge. If Serve has
+// *requestbody.Error, or wraps ErrNotStarted, ErrResponseTooLarge or ErrBadHead. If Serve has
 // already written to w, the response is incomplete, and the caller must abort it.
 func (h *Handler) Serve(w Response, r *http.Request, deadline time.Time) error {
 	h.once.Do(h.init)
@@ -188,25 +191,23 @@ func (h *Handler) Serve(w Response, r *http.Request, deadline time.Time) error {
 	}
 }
 
-// stream sends the response header with the first output, or when the process has
-// succeeded without any.
+// stream forwards the body and the output while they arrive.
 func (h *Handler) stream(w Response, r *http.Request, deadline time.Time) error {
 	c := newCall(h, w, r)
-	if hasBody(r) {
+	if h.CGI && r.ContentLength < 0 { // programs such as php-cgi read nothing without CONTENT_LENGTH
+		body, err := h.readBody(w, r, deadline)
+		if err != nil {
+			return err
+		}
+		defer body.Close()
+		c.setInput(body)
+	} else if hasBody(r) {
 		c.body = r.Body
 	}
 	if err := c.start(deadline, h.stderrTarget()); err != nil {
 		return err
 	}
-	c.copyOutput(w)
-	if err := c.finish(); err != nil {
-		return err
-	}
-	if !c.responding {
-		h.setContentType(w)
-		w.WriteHeader(http.StatusOK)
-	}
-	return nil
+	return c.stream()
 }
 
 // serialize sends the output of a process that has succeeded.
@@ -220,11 +221,11 @@ func (h *Handler) serialize(w Response, r *http.Request, deadline time.Time) err
 	defer buffers.Put(buf)
 	out := h.Memory.NewBuffer(buf[:])
 	defer out.Close()
-	if err := h.run(w, r, deadline, body, out, h.stderrTarget()); err != nil {
+	head, err := h.run(w, r, deadline, body, out, h.stderrTarget())
+	if err != nil {
 		return err
 	}
-	h.setContentType(w)
-	return respond(w, out, started)
+	return respond(w, r, head, out, started)
 }
 
 // classic is serialize with the methods, the log and the headers of classic-watchdog.
@@ -253,25 +254,24 @@ func (h *Handler) classic(w Response, r *http.Request, deadline time.Time) error
 		return err
 	}
 	stderr := h.stderrTarget()
-	if h.CombineOutput {
+	if h.CombineOutput && !h.CGI {
 		stderr = toResponse
 	}
 	buf := buffers.Get().(*buffer)
 	defer buffers.Put(buf)
 	out := h.Memory.NewBuffer(buf[:])
-	if err := h.run(w, r, deadline, input, out, stderr); err != nil {
+	head, err := h.run(w, r, deadline, input, out, stderr)
+	if err != nil {
 		return h.classicError(err, out)
 	}
 	defer out.Close()
 	if h.WriteDebug {
 		h.printOutput(out, func(piece []byte) { _, _ = h.Debug.Write(piece) })
 	}
-	if h.ContentType != "" {
-		h.setContentType(w)
-	} else if requested := r.Header.Get("Content-Type"); requested != "" {
-		w.Header()["Content-Type"] = []string{requested}
+	if requested := r.Header.Get("Content-Type"); requested != "" && head.header["Content-Type"] == nil {
+		head.header["Content-Type"] = []string{requested}
 	}
-	err = respond(w, out, started)
+	err = respond(w, r, head, out, started)
 	if h.DebugHeaders {
 		h.printHeaders("out", w.Header())
 	}
@@ -322,6 +322,9 @@ func (h *Handler) classicError(err error, out *requestbody.Buffer) error {
 	if errors.Is(err, context.DeadlineExceeded) {
 		h.failures.Printf("Killing process: %s", strings.Join(mask.Command(h.Command), " "))
 	}
+	if errors.Is(err, ErrBadHead) {
+		h.failures.Print(err)
+	}
 	if h.WriteDebug {
 		h.failures.Printf("Success=false, Error=%s", err)
 		h.printOutput(out, func(piece []byte) { h.logger.Printf("Out=%s", piece) })
@@ -357,31 +360,25 @@ func (h *Handler) sendsEvents() bool {
 	return h.Mode == Streaming && strings.HasPrefix(strings.ToLower(h.ContentType), "text/event-stream")
 }
 
-func (h *Handler) setContentType(w http.ResponseWriter) {
-	if h.ContentType != "" {
-		w.Header()["Content-Type"] = []string{h.ContentType}
-	}
-}
-
 // run runs a process and closes input. out has its output even if an error is returned.
-func (h *Handler) run(w Response, r *http.Request, deadline time.Time, input, out *requestbody.Buffer, stderr stderrTarget) error {
+func (h *Handler) run(w Response, r *http.Request, deadline time.Time, input, out *requestbody.Buffer, stderr stderrTarget) (head, error) {
 	defer input.Close()
 	c := newCall(h, w, r)
-	switch content, short := input.Short(); {
-	case !short:
-		c.longInput = input
-	case h.marshals():
-		var b bytes.Buffer
-		_ = marshalRequest(&b, r.Header, input)
-		c.input = b.Bytes()
-	default:
-		c.input = content
-	}
+	c.setInput(input)
 	if err := c.start(deadline, stderr); err != nil {
-		return err
+		return head{}, err
 	}
 	c.readOutput(out, h.MaxBuffered)
-	return c.finish()
+	err := c.finish()
+	var start []byte
+	if h.CGI {
+		start, _ = io.ReadAll(io.LimitReader(out.Peek(), maxHead))
+	}
+	head, headErr := h.parseHead(start)
+	if _, exited := errors.AsType[*ExitError](err); exited && headErr != nil && !errors.Is(headErr, errNoHead) {
+		return head, headErr
+	}
+	return head, cmp.Or(head.result(err), headErr)
 }
 
 // readBody reads the whole body. The deadline also applies to a slow client.
@@ -409,12 +406,17 @@ func (h *Handler) readBody(w http.ResponseWriter, r *http.Request, deadline time
 func hasBody(r *http.Request) bool { return r.Body != nil && r.Body != http.NoBody }
 
 // respond sends a buffered response.
-func respond(w http.ResponseWriter, out *requestbody.Buffer, started time.Time) error {
-	header := w.Header()
-	header["Content-Length"] = []string{strconv.FormatInt(out.Size(), 10)}
-	header[contract.HeaderDuration] = []string{strconv.FormatFloat(time.Since(started).Seconds(), 'f', 6, 64)}
-	w.WriteHeader(http.StatusOK)
-	if _, err := out.WriteTo(w); err != nil {
+func respond(w http.ResponseWriter, r *http.Request, h head, out *requestbody.Buffer, started time.Time) error {
+	length := out.Size() - int64(h.size)
+	if h.size > 0 {
+		_, _ = io.CopyN(io.Discard, out, int64(h.size))
+	}
+	if h.hasBody() && (h.size == 0 || r.Method != http.MethodHead) { // a CGI program omits the body for HEAD
+		h.header["Content-Length"] = []string{strconv.FormatInt(length, 10)}
+	}
+	h.header[contract.HeaderDuration] = []string{strconv.FormatFloat(time.Since(started).Seconds(), 'f', 6, 64)}
+	h.send(w)
+	if _, err := out.WriteTo(h.body(w)); err != nil {
 		return writeError(err)
 	}
 	return nil

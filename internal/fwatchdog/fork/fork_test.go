@@ -84,14 +84,23 @@ func TestStreamingFailureWithoutOutputHasStatus(t *testing.T) {
 
 func TestStreamingFailureAfterOutputAbortsResponse(t *testing.T) {
 	t.Parallel()
-	for script, code := range map[string]int{"echo text; exit 1": 1, "echo text; kill -TERM $$": 128 + 15} {
-		s := serveShell(t, script)
-		s.wantAborted("text\n")
+	text := strings.Repeat("x", maxHeld)
+	for script, code := range map[string]int{"exit 1": 1, "kill -TERM $$": 128 + 15} {
+		s := serveShell(t, "printf "+text+"; "+script, holdLong)
+		s.wantAborted(text)
 		var exit *ExitError
 		if err := s.result(); !errors.As(err, &exit) || exit.Code != code {
 			t.Errorf("%s: Serve: %v", script, err)
 		}
 	}
+}
+
+var holdLong = with(func(h *Handler) { h.holdTime = time.Hour })
+
+func TestStreamingFailureRightAfterALineGivesItsStatus(t *testing.T) {
+	t.Parallel()
+	serveShell(t, "echo a name; echo is required; exit 2", holdLong).want(nil, 500, "exit status 2\na name\nis required\n")
+	serveShell(t, "echo fine", holdLong).want(nil, 200, "fine\n")
 }
 
 func TestSerializing(t *testing.T) {
