@@ -324,6 +324,8 @@ func (d *Dispatcher) assign(w *Waiter, p *endpoint, now time.Time) {
 	w.trial = triage(d.endpoints.all).avoids(p)
 	if w.trial {
 		p.health.streak.postponeTrial(&d.endpoints.health, now)
+	} else {
+		d.endpoints.health.lastStart = now
 	}
 	d.queues.slotTaken(w)
 	w.notifyPlaced(true)

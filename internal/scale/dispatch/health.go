@@ -3,6 +3,8 @@ package dispatch
 import (
 	"math/bits"
 	"time"
+
+	"github.com/weir-run/weir/internal/base/wait"
 )
 
 // A pod that fails at once always has a free slot, so it would get most requests. This file has the rule by which
@@ -26,8 +28,11 @@ const (
 	successesAsProof             = 5
 	unprovenPause                = 50 * time.Millisecond
 	minTrialPause, maxTrialPause = time.Second, 30 * time.Second
-	// A pod is sick after sickAfter failed trials. A burst of bad requests can make any pod fail for a moment,
-	// which is worth neither a warning nor a replica.
+	// They also follow closely while the others are stalled: all are full, and have taken no request for stallFactor times
+	// as long as one usually takes, but at least for minTrialPause.
+	stallFactor = 2
+	// A pod is sick after sickAfter failed trials, between which the others have served. A burst of bad requests can make
+	// any pod fail for a moment, which is worth neither a warning nor a replica.
 	sickAfter = 3
 )
 
@@ -43,13 +48,17 @@ type streak struct {
 	number                             uint64
 	successesAtStart, successesAtTrial uint64
 	failedTrials                       int
-	lastFailure, nextTrial             time.Time
-	sick                               bool
+	lastFailure, lastTrial, nextTrial  time.Time
+	// confirmations counts the failed trials that have followed a success elsewhere, the last at successesAtConfirmation.
+	confirmations           int
+	successesAtConfirmation uint64
 }
 
 // healthTotals count over all pods of a function.
 type healthTotals struct {
 	successes, streaks uint64
+	usualTime          time.Duration // of the last successes
+	lastStart          time.Time     // of a request that was no trial
 	// mayHaveFailing is false only if no pod is failing.
 	mayHaveFailing bool
 }
@@ -58,11 +67,12 @@ func (h *health) failing() bool { return h.history == allFailed }
 
 func (h *health) working() bool { return bits.OnesCount16(h.history) <= toleratedFailures }
 
-func (h *health) sick() bool { return h.failing() && h.streak.sick }
+func (h *health) sick() bool { return h.failing() && h.streak.confirmations >= sickAfter }
 
-func (h *health) addSuccess(all *healthTotals, now time.Time) {
+func (h *health) addSuccess(all *healthTotals, took time.Duration, now time.Time) {
 	h.history, h.lastSuccess = h.history<<1&allFailed, now
 	all.successes++
+	all.usualTime = (all.usualTime + took) / 2
 }
 
 func (h *health) addFailure(all *healthTotals, isTrial bool, now time.Time) {
@@ -78,7 +88,9 @@ func (h *health) addFailure(all *healthTotals, isTrial bool, now time.Time) {
 		s.postponeTrial(all, now)
 	case isTrial && s.isProven(all):
 		s.failedTrials++
-		s.sick = s.failedTrials >= sickAfter
+		if all.successes > s.successesAtConfirmation {
+			s.confirmations, s.successesAtConfirmation = s.confirmations+1, all.successes
+		}
 		s.postponeTrial(all, now)
 	}
 	s.lastFailure = now
@@ -93,5 +105,11 @@ func (s *streak) postponeTrial(all *healthTotals, now time.Time) {
 	if s.isProven(all) {
 		pause = min(minTrialPause<<min(max(s.failedTrials-1, 0), 10), maxTrialPause)
 	}
-	s.successesAtTrial, s.nextTrial = all.successes, now.Add(pause)
+	s.successesAtTrial, s.lastTrial, s.nextTrial = all.successes, now, now.Add(pause)
+}
+
+// nextTrialFor returns when a request that has arrived at that time, and finds the other pods full, may be a trial.
+func (s *streak) nextTrialFor(all *healthTotals, arrived time.Time) time.Time {
+	stalled := latest(all.lastStart, arrived).Add(max(minTrialPause, stallFactor*all.usualTime))
+	return wait.Earlier(s.nextTrial, latest(stalled, s.lastTrial.Add(unprovenPause)))
 }

@@ -75,11 +75,15 @@ func (ps *endpoints) chooseTrial(w *Waiter, e *fleet.Entry, now time.Time, class
 			continue
 		}
 		s := &p.health.streak
-		due := !now.Before(s.nextTrial) && (need == wouldWait || ps.health.successes-s.successesAtTrial >= successesPerTrial)
+		next := s.nextTrial
+		if need == wouldWait {
+			next = s.nextTrialFor(&ps.health, w.arrived)
+		}
+		due := !now.Before(next) && (need == wouldWait || ps.health.successes-s.successesAtTrial >= successesPerTrial)
 		if (due || need == wouldFail || t.leavesNoPodFor(w)) && ps.availability(p, &c) != unavailable {
 			return p
 		}
-		if pause := s.nextTrial.Sub(now); pause > 0 {
+		if pause := next.Sub(now); pause > 0 {
 			ps.recheckAfter = min(ps.recheckAfter, pause)
 		}
 	}
@@ -119,7 +123,7 @@ func (d *Dispatcher) recordOutcome(w *Waiter, p *endpoint, now time.Time) {
 		if h.sick() { // the log may block
 			go d.registry.cfg.Log.Info("an avoided replica works again, and gets its share of the requests", "function", d.name, "replica", p.pod.Info().Name)
 		}
-		h.addSuccess(&d.endpoints.health, now)
+		h.addSuccess(&d.endpoints.health, now.Sub(w.assigned), now)
 	}
 }
 

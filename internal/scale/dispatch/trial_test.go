@@ -134,6 +134,19 @@ func TestBadRequestsBesideAFullPodDelayNoOthers(t *testing.T) {
 	})
 }
 
+func TestLongJobElsewhereDoesNotKeepRequestsFromAnAvoidedPod(t *testing.T) {
+	testWard(t, 2, []string{"f-0"}, func(t *testing.T, w *ward) {
+		w.send(historyLength+successesAsProof+1, 0)
+		acquireNow(t, w.d) // a long job fills f-1, so f-0 gets all the bad requests
+		for range 20 {
+			r, took := w.await(KindClient)
+			if w.answer(r); took > minTrialPause || w.d.sickPods() > 0 {
+				t.Fatalf("a request has waited for %s, and %d pods are sick", took, w.d.sickPods())
+			}
+		}
+	})
+}
+
 func TestWaitingRequestsDoNotStarveBesideAnAvoidedPod(t *testing.T) {
 	status := func(s fleet.Status) func(*ward) { return func(w *ward) { w.e.Pods()[1].Update(s) } }
 	for name, row := range map[string]struct {
@@ -151,6 +164,7 @@ func TestWaitingRequestsDoNotStarveBesideAnAvoidedPod(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			testWard(t, 2, []string{"f-0"}, func(t *testing.T, w *ward) {
 				w.send(640, 100*time.Millisecond) // the next trial is at 93 s
+				w.d.endpoints.health.usualTime = time.Minute
 				acquireNow(t, w.d)
 				time.AfterFunc(time.Second, func() { row.change(w) })
 				if r, took := w.await(row.kind); r.pod.Info().Name != "f-0" || took < time.Second || took > row.within {
