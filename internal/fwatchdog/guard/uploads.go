@@ -18,9 +18,6 @@ const (
 	// A body is slow if its pace after paceTime shows that it will take longer than slowTime.
 	paceTime = 250 * time.Millisecond
 	slowTime = 2 * time.Second
-	// A handler that does not grow may write a body to a file, and load it at the end. So the body keeps its
-	// reservation, unless it takes longer than importTime, or has no length that would tell.
-	importTime = 10 * time.Second
 )
 
 // uploads reserves memory for the long bodies of a route, by their length.
@@ -147,7 +144,7 @@ func (u *uploads) observe(held, threshold float64, now time.Time) {
 	for _, t := range u.running {
 		sum, u.longest = sum+arrived(t), max(u.longest, arrived(t))
 		age := now.Sub(t.start)
-		t.slow = u.takesLonger(t, age, slowTime)
+		t.slow = age >= paceTime && age.Seconds()*u.reserved(t) > slowTime.Seconds()*float64(t.Body.read.Load())
 		if t.Body.awaitsClient.Load() {
 			t.seemsShort, t.exempt = t.seemsShort || age >= shortTime, t.exempt || t.slow
 		}
@@ -155,8 +152,9 @@ func (u *uploads) observe(held, threshold float64, now time.Time) {
 			continue
 		}
 		t.exempt = t.exempt || t.slow && float64(t.Length) > threshold
-		if t.streams(arrived(t), held) && (t.exempt || t.slow && t.Length < 0 || u.takesLonger(t, age, importTime)) {
-			t.exempt, u.grownPerByte = true, 0 // the growth was fixed, such as a buffer
+		if t.streams(arrived(t), held) {
+			t.exempt = t.exempt || t.slow
+			u.grownPerByte = 0 // the growth was fixed, such as a buffer
 		}
 	}
 	if sum > 0 {
@@ -165,11 +163,6 @@ func (u *uploads) observe(held, threshold float64, now time.Time) {
 	if u.widest > 0 {
 		u.grownPerByte = max(u.grownPerByte, (held-u.from)/max(u.widest, u.ended-2*u.widest))
 	}
-}
-
-// takesLonger reports whether the pace of a body of that age shows that all of it takes longer than limit.
-func (u *uploads) takesLonger(t *Ticket, age, limit time.Duration) bool {
-	return age >= paceTime && age.Seconds()*u.reserved(t) > limit.Seconds()*float64(t.Body.read.Load())
 }
 
 // streams takes a sample, by which n bytes have arrived. It reports whether n has just doubled, while the route has grown

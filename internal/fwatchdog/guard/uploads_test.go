@@ -203,24 +203,6 @@ func TestSlowlyReadUploadsThatAreKeptStillReserve(t *testing.T) {
 	}
 }
 
-func TestUploadThatIsSpooledForSecondsStillReserves(t *testing.T) {
-	m := newImporter(false, nil)
-	m.bytesPerSecond = 25 * mib
-	m.duration = func() time.Duration { return time.Duration(m.body)*time.Second/(25*mib) + 2*time.Second }
-	m.need = func(r *modelRequest, age time.Duration) float64 {
-		if b := r.ticket.Body; m.taken(b, age) == b.length { // it loads the file
-			return float64(b.length)
-		}
-		return 2 * mib
-	}
-	m.upload(1, 4*mib)
-	m.finish()
-	m.upload(4, 80*mib)
-	if m.finish(); m.peak > 256*mib || m.rejected > 0 {
-		t.Errorf("peak %.0f MiB, %d rejected", m.peak/mib, m.rejected)
-	}
-}
-
 func TestOnlyShortUploadsPassOneThatIsKept(t *testing.T) {
 	m := newImporter(false, func(n float64) float64 { return 2*mib + n })
 	m.upload(1, 180*mib)
