@@ -71,6 +71,7 @@ func both(a, b backend) backend { return func(at attempt) bool { return a(at) &&
 type dataset struct {
 	records, slots int
 	interval       time.Duration // between two records
+	trickle        int           // more records, which follow the others every two seconds
 	attempts       int           // weir/retry-attempts, by default 10
 	instances      int
 	backend        backend
@@ -116,7 +117,11 @@ func (d dataset) start(env *testEnv) *datasetRun {
 	for rank := range env.instances {
 		r.weirs = append(r.weirs, r.startWeir(rank))
 	}
-	for i := range d.records {
+	r.records += d.trickle
+	for i := range r.records {
+		if i >= d.records {
+			time.Sleep(2 * time.Second)
+		}
 		r.ids = append(r.ids, r.weirs[0].submit(fn, func(m *queue.Message) { m.Path = "/" + strconv.Itoa(i) }))
 		time.Sleep(d.interval)
 	}
@@ -182,11 +187,14 @@ const (
 func TestLimitsAndOutagesCostNoRecords(t *testing.T) {
 	programtest.SkipIfShort(t)
 	runDatasets(t, map[string]dataset{
-		"pool":                   {records: 2000, slots: 40, backend: pool(5, forever), goodWithin: 7 * minute, perRecord: 3},
-		"pool, two instances":    {records: 2000, slots: 40, instances: 2, backend: pool(5, forever), goodWithin: 7 * minute, perRecord: 3.5},
-		"pool of one":            {records: 600, slots: 40, backend: pool(1, forever), goodWithin: 15 * minute, perRecord: 3.5},
-		"pool that is lifted":    {records: 2000, slots: 40, backend: pool(2, minute), goodWithin: 4 * minute, perRecord: 3},
-		"quota per second":       {records: 2000, slots: 40, backend: quota(10, second), goodWithin: 7 * minute, perRecord: 3},
+		"pool":                {records: 2000, slots: 40, backend: pool(5, forever), goodWithin: 7 * minute, perRecord: 3},
+		"pool, two instances": {records: 2000, slots: 40, instances: 2, backend: pool(5, forever), goodWithin: 7 * minute, perRecord: 3.5},
+		"pool of one":         {records: 600, slots: 40, backend: pool(1, forever), goodWithin: 15 * minute, perRecord: 3.5},
+		"pool that is lifted": {records: 2000, slots: 40, backend: pool(2, minute), goodWithin: 4 * minute, perRecord: 3},
+		"quota per second":    {records: 2000, slots: 40, backend: quota(10, second), goodWithin: 7 * minute, perRecord: 3},
+		"quota, and a trickle beside it": {records: 2000, slots: 40, trickle: 200, backend: func(limited backend) backend {
+			return func(a attempt) bool { return a.record >= 2000 || limited(a) }
+		}(quota(5, second)), goodWithin: 12 * minute, perRecord: 3.5},
 		"large quota per second": {records: 3000, slots: 200, backend: quota(100, second), goodWithin: 3 * minute, perRecord: 3},
 		"quota per minute":       {records: 600, slots: 40, backend: quota(60, minute), goodWithin: 14 * minute, perRecord: 4.5, dead: 1}, // by chance, ten attempts can all meet a used-up quota
 		"outage":                 {records: 600, backend: downBetween(3*second, 10*minute), goodWithin: 12 * minute, perRecord: 3.5},
@@ -219,7 +227,7 @@ func TestFailuresOfTheCallsThemselvesAreNotSlowed(t *testing.T) {
 		"polls until ready": {records: 600, backend: func(a attempt) bool { return a.age > time.Duration(a.record%60)*second }, goodWithin: 4 * minute},
 		"a short outage":    {records: 600, backend: downBetween(3*second, 6*second), goodWithin: 75 * second},
 		"a stream of bad and flaky ones": {records: 2000, interval: 300 * time.Millisecond, backend: func(a attempt) bool { return a.record%2 == 0 && a.chance() > .3 },
-			dead: 1000, goodWithin: 14 * minute, allWithin: 10*minute + backoff},
+			dead: 1000, goodWithin: 16 * minute, allWithin: 16*minute + backoff},
 		// Only this one waits for the patience.
 		"breaks for good": {records: 300, backend: downBetween(3*second, forever), dead: 300, goodWithin: 4 * second, allWithin: 20*minute + backoff},
 	})

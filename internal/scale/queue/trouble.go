@@ -33,7 +33,8 @@ const (
 	remembered = 32
 	// A failed retry speaks for an Outage only if fewer than mostFail of its number had failed before.
 	mostFail = 1.0 / 2
-	// priorSuccesses keeps a few retries from deciding goodShare.
+	// goodShare needs first attempts that have firstShare of the throughput. priorSuccesses keeps a few retries from deciding it.
+	firstShare     = 1.0 / 6
 	priorSuccesses = 2.0
 	// maxPatience is the longest Outage, in multiples of weir/retry-max-wait.
 	maxPatience = 10
@@ -207,7 +208,8 @@ func (o *outcomes) failsLikeFirst(now time.Time, rules *function.Retry, t *attem
 // later attempts, and then these succeed less often than first attempts do at the same time. Without those, it is 1.
 func (o *outcomes) goodShare(now time.Time, rules *function.Retry, s stage) float64 {
 	first, memory := &o.attempts[0], memorySpans*o.span()
-	if now.Sub(first.lastSuccess) > memory {
+	// A trickle of first attempts, such as another tenant's, says nothing about the many calls that wait.
+	if now.Sub(first.lastSuccess) > memory || first.all-first.failed < firstShare*o.throughput.perSecond()*memory.Seconds() {
 		return 1
 	}
 	got, expected := priorSuccesses, priorSuccesses
