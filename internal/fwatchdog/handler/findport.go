@@ -126,7 +126,8 @@ func (p *handlerPort) helps(o *handlerPort) bool {
 
 // portFinder chooses one of the handler's ports. One goroutine at a time may use it.
 type portFinder struct {
-	given      uint16                  // the value of PORT
+	offered    uint16                  // the value of PORT
+	given      uint16                  // the same, or the choice of the last start
 	named      bool                    // the command has that value
 	only       bool                    // no other port may be chosen
 	scan       func() []netip.AddrPort // where the handler listens
@@ -158,17 +159,18 @@ func (s *Supervisor) prepareFinder(l *launch) (port uint16, environ []string, er
 	}
 	scanner := proctable.NewScanner(port)
 	l.finder = &portFinder{
-		given:  cmp.Or(s.history.port, port), // to examine the port of the last start again could take seconds
-		only:   s.cfg.OnlyPort != 0,
-		named:  slices.Contains(strings.FieldsFunc(strings.Join(s.cfg.Command[1:], " "), notDigit), strconv.Itoa(int(port))),
-		scan:   func() []netip.AddrPort { return scanner.Scan(l.Pid(), s.cfg.OwnsProcess) },
-		owners: func() map[uint16][]int { return proctable.Lineages(l.Pid(), s.cfg.OwnsProcess) },
-		stated: append(strings.FieldsFunc(strings.Join(slices.Concat(s.cfg.Command, s.cfg.Environ), " "), notDigit), strconv.Itoa(int(port))),
-		use:    s.cfg.Proxy.SetAddress,
-		report: s.cfg.OnEvent,
-		dials:  &s.cfg.Proxy.Dials,
-		began:  time.Now(),
-		side:   slices.Clone(s.history.others),
+		offered: port,
+		given:   cmp.Or(s.history.port, port), // to examine the port of the last start again could take seconds
+		only:    s.cfg.OnlyPort != 0,
+		named:   slices.Contains(strings.FieldsFunc(strings.Join(s.cfg.Command[1:], " "), notDigit), strconv.Itoa(int(port))),
+		scan:    func() []netip.AddrPort { return scanner.Scan(l.Pid(), s.cfg.OwnsProcess) },
+		owners:  func() map[uint16][]int { return proctable.Lineages(l.Pid(), s.cfg.OwnsProcess) },
+		stated:  append(strings.FieldsFunc(strings.Join(slices.Concat(s.cfg.Command, s.cfg.Environ), " "), notDigit), strconv.Itoa(int(port))),
+		use:     s.cfg.Proxy.SetAddress,
+		report:  s.cfg.OnEvent,
+		dials:   &s.cfg.Proxy.Dials,
+		began:   time.Now(),
+		side:    slices.Clone(s.history.others),
 	}
 	s.finder.Store(l.finder)
 	if s.history.fixed {
@@ -342,7 +344,7 @@ func (f *portFinder) choose() {
 	if f.chosen == nil || f.closed() {
 		return
 	}
-	f.front.Store(newFront(f.chosen, f.ports[f.given]))
+	f.front.Store(newFront(f.chosen, f.ports[f.offered]))
 	f.noteSides()
 	if len(f.ports) > f.logged {
 		f.logged = len(f.ports)

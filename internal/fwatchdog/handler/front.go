@@ -3,6 +3,7 @@ package handler
 import (
 	"net/http"
 	"net/netip"
+	"slices"
 	"strconv"
 	"sync/atomic"
 
@@ -20,12 +21,12 @@ type front struct {
 	others [64]atomic.Uint32
 }
 
-// newFront returns nil if chosen is not a proxy before given, which may be nil.
-func newFront(chosen, given *handlerPort) *front {
-	if given == nil || len(chosen.lineage) == 0 || !chosen.fronts(given) {
+// newFront returns nil if chosen is not a proxy before application, which may be nil.
+func newFront(chosen, application *handlerPort) *front {
+	if application == nil || len(chosen.lineage) == 0 || !chosen.fronts(application) {
 		return nil
 	}
-	return &front{pid: chosen.lineage[0], application: given.address.String()}
+	return &front{pid: chosen.lineage[0], application: application.address.String()}
 }
 
 // divert is Proxy.Divert.
@@ -38,17 +39,21 @@ func (s *Supervisor) divert(w http.ResponseWriter, r *http.Request) string {
 		return ""
 	}
 	client, err := netip.ParseAddrPort(r.RemoteAddr)
-	if err != nil || !client.Addr().IsLoopback() {
+	if err != nil {
 		return ""
 	}
+	// A local connection usually has the same address at both ends.
 	inode, user, err := sockdiag.SocketAt(client, netip.AddrPortFrom(client.Addr(), uint16(s.ownPorts[0])))
 	other := &f.others[int(inode)%len(f.others)]
 	if err != nil || other.Load() == inode {
 		return ""
 	}
 	httpserver.WillBlock(w)
+	// The proxy's workers share its listener, unlike other programs that a script has started before its exec.
+	listeners := proctable.TCPListeners(frontPort)
+	workers := slices.DeleteFunc(proctable.Tree(f.pid), func(p proctable.Process) bool { return !p.Listens(listeners) })
 	// Workers that have changed their user hide their descriptors, so that only the user tells.
-	if open := proctable.OpenSockets(proctable.Tree(f.pid)...); open.Has(strconv.Itoa(int(inode))) || open.Hides(strconv.Itoa(int(user))) {
+	if open := proctable.OpenSockets(workers...); open.Has(strconv.Itoa(int(inode))) || open.Hides(strconv.Itoa(int(user))) {
 		return f.application
 	}
 	other.Store(inode)

@@ -68,7 +68,7 @@ func ListenerAt(address netip.AddrPort) (inode uint32, err error) {
 	return inode, err
 }
 
-// SocketAt returns the inode and the user of the connection from local to peer, or else of a listener at local.
+// SocketAt returns the inode and the user of the connection from local to peer; for the zero peer, of a listener.
 func SocketAt(local, peer netip.AddrPort) (inode, user uint32, err error) {
 	body := [56]byte{familyIPv6, syscall.IPPROTO_TCP} // inet_diag_req_v2
 	if local.Addr().Is4() {
@@ -83,6 +83,9 @@ func SocketAt(local, peer netip.AddrPort) (inode, user uint32, err error) {
 	err = query{kind: messageByFamily, body: body[:], single: true}.run(buffer[:], func(report []byte) error {
 		if !inetReport(report).valid() {
 			return errMalformed
+		}
+		if inetReport(report).peer().Port() != peer.Port() { // the kernel falls back to a listener
+			return syscall.ENOENT
 		}
 		inode, user = inetReport(report).inode(), inetReport(report).user()
 		return nil
