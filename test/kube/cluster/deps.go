@@ -36,8 +36,9 @@ var requirements = []requirement{
 	{"curl", "curl"}, // runs in a pod
 }
 
-// servers lists the programs from which tests make images. The node does not need them.
+// servers lists the programs from which, or with which, tests make images. The node does not need them.
 var servers = []requirement{
+	{"buildah", "buildah"},
 	{"nginx", "nginx"},
 	{"redis-server", "redis-server"},
 	{"pg_ctlcluster", "postgresql"}, // the path of postgres has its version

@@ -99,6 +99,9 @@ func TestUninstall(t *testing.T) {
 func TestReadme(t *testing.T) {
 	const guide = "docs/start/cluster.md"
 	c := requireNode(t)
+	if _, err := exec.LookPath("buildah"); err != nil {
+		t.Fatal("buildah is missing: run make e2e-deps")
+	}
 	namespace := c.namespace(t, "e2e-readme")
 	// As typed by a user: every command runs, even if one fails. At the end the port is closed.
 	tool, err := program("cluster")
