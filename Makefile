@@ -20,8 +20,8 @@ NATS       = ./internal/scale/queue/jetstream
 # The commands that draw diagrams are a module of their own. So is test/kube/cluster.
 DRAW       = bench/draw
 # The tests that wait longest start first.
-SLOWEST    = ./test/fwatchdog ./cmd/weir $(NATS)
-IN_PROCESS = ./internal/kube $(filter-out $(shell $(GO) list -e $(BLACK_BOX) $(NATS)),$(shell $(GO) list -e $(PACKAGES)))
+SLOWEST    = ./internal/kube ./test/fwatchdog ./cmd/weir $(NATS)
+IN_PROCESS = $(filter-out $(shell $(GO) list -e $(BLACK_BOX) $(NATS)),$(shell $(GO) list -e $(PACKAGES)))
 # The tests of installation. They build for other platforms, and from other directories.
 INSTALL    = ./test/system/install
 IMAGE_TESTS = ^TestImage(OfWeir)?$$
@@ -34,10 +34,14 @@ LOAD_NAMES += LedgerSurvivesWipeAndPartition KilledClusterMembers KilledClusterM
 LOAD_NAMES += OpenLoad RenewalServesAQueue RenewalWaitsForWork RenewalYieldsToADrain
 LOAD_TESTS  = ^Test($(shell echo $(LOAD_NAMES) | tr ' ' '|'))$$
 LOAD_PACKAGES = $(sort $(dir $(shell grep -rlF --include '*_test.go' $(foreach name,$(LOAD_NAMES),-e 'func Test$(name)') $(filter-out ./bin/ ./dist/,$(wildcard ./*/)))))
-# The black-box tests of sleep, hibernation and the limits: all in the files that mention one of these.
-RACE_FILES = $(shell grep -liE 'idle_timeout|shortIdle|asleep|hibernat|max_[a-z]+=|min_disk' test/fwatchdog/*_test.go) \
-             $(shell grep -li hibernat cmd/weir/*_test.go)
-RACE_TESTS = ^($(shell sed -n 's/^func \(Test[A-Za-z0-9_]*\).t .*/\1/p' $(RACE_FILES) | paste -s -d '|' -))$$
+# The black-box tests that also run against a fwatchdog with the race detector: those in which requests meet a change of
+# the handler's state, a limit or a stop. make soak runs all of them that way.
+RACE_NAMES  = SleepAndWake RequestsRaceTheStop FailedWake StreamsKeepTheHandlerAwake SignalsAroundSleep DirectUseKeepsTheHandlerAwake
+RACE_NAMES += HibernationRacesTheShutdown HibernationRacesExec HibernationDeliversSignalsAfterwards RunHibernates SleeperWakesOnlyWithRoom
+RACE_NAMES += CrashCostsOnlyItsRequest StuckHandlerIsRestarted RenewalServesAQueue RenewalWithSleep ReloadDoesNotLoseRequestsToAHelper
+RACE_NAMES += Queue QueueUnderLoad RequestsOverTheLimitAreRejected AbandonedRequestKeepsHandlerAwake MemoryRunsOut RequestsTakeTurns
+RACE_NAMES += DrainUnderLoad DrainOfWebSockets SecondSignalEndsTheDrain GRPCDrainLosesNoCall ForkModes FailedRequestsReleaseEverything
+RACE_TESTS  = ^Test($(shell echo $(RACE_NAMES) | tr ' ' '|'))$$
 # In GOFLAGS, -trimpath also reaches the go commands that tests start.
 TRIMPATH   = GOFLAGS='$(shell $(GO) env GOFLAGS) -trimpath'
 # make check and make lint run vet. bin/kube may have helm and faas-cli.
@@ -45,8 +49,9 @@ TRIMPATH   = GOFLAGS='$(shell $(GO) env GOFLAGS) -trimpath'
 TEST       = PATH="$(CURDIR)/bin/kube:$$PATH" $(TRIMPATH) \
              $(GO) test -toolexec 'env GOGC=400' -vet=off -ldflags=-w -timeout 30m -p $(TEST_JOBS) -parallel $(TEST_PARALLEL)
 TEST_PLAIN = CGO_ENABLED=0 $(TEST)
-# The tests that need an API server run only here, and only if `make e2e-smoke-deps` has installed one.
-TEST_RACE  = WEIR_KUBE_BIN=$(if $(wildcard bin/kube/kube-apiserver),$(CURDIR)/bin/kube) $(TEST) -race
+TEST_RACE  = $(TEST) -race
+# The tests that need an API server run only with this, and only if `make e2e-smoke-deps` has installed one.
+API_SERVER = WEIR_KUBE_BIN=$(if $(wildcard bin/kube/kube-apiserver),$(CURDIR)/bin/kube)
 # $(call summarize,COMMANDS) shows the progress, the failures and the skipped tests of go test -json.
 summarize  = { $(1) || echo FAIL; } | CGO_ENABLED=0 $(GO) run -trimpath ./test/support/summary
 TEST_E2E   = CGO_ENABLED=0 $(GO) test -trimpath -vet=off -count=1 -v
@@ -108,7 +113,7 @@ check: ## Vet the code and run the quick tests: under a minute, for every change
 
 test: ## Run the tests, and say which were skipped; needs only Go and git
 	@echo 'Testing takes a few minutes. make help lists the tests that have their own targets.'
-	@$(call summarize,$(TEST_PLAIN) -json -skip '$(IMAGE_TESTS)|$(LOAD_TESTS)' $(filter-out $(shell $(GO) list -e $(INSTALL)),$(shell $(GO) list -e $(SLOWEST) $(PACKAGES))) \
+	@$(call summarize,$(API_SERVER) $(TEST_PLAIN) -json -skip '$(IMAGE_TESTS)|$(LOAD_TESTS)' $(filter-out $(shell $(GO) list -e $(INSTALL)),$(shell $(GO) list -e $(SLOWEST) $(PACKAGES))) \
 	  && cd test/kube/cluster && $(TEST_PLAIN) -json .)
 
 lint: ## Check Go, JavaScript, Python, shell and the workflows; after make lint-deps
@@ -118,8 +123,8 @@ lint: ## Check Go, JavaScript, Python, shell and the workflows; after make lint-
 	$(VET) $(PACKAGES)
 	cd $(DRAW) && $(VET) ./...
 	cd test/kube/cluster && $(VET) .
-	@# These programs are not kept. Without optimization, compiling takes a third less time.
-	GOOS=darwin GOARCH=arm64 GOGC=400 CGO_ENABLED=0 $(GO) build -trimpath -gcflags 'all=-N -l -dwarf=false' -ldflags=-w . ./cmd/...
+	@# These programs are not kept. Without optimization, compiling takes a third less time. Kubernetes' packages are the same on macOS.
+	GOOS=darwin GOARCH=arm64 GOGC=400 CGO_ENABLED=0 $(GO) build -trimpath -tags nokubernetes -gcflags 'all=-N -l -dwarf=false' -ldflags=-w . ./cmd/...
 	$(STATICCHECK) $(PACKAGES)
 	cd $(DRAW) && $(STATICCHECK) ./...
 
@@ -147,8 +152,8 @@ test-load: ## Run the tests that need an idle machine, such as floods and networ
 	@$(call summarize,$(TEST_PLAIN) -json -p 1 -run '$(LOAD_TESTS)' $(LOAD_PACKAGES))
 
 test-race: ## Test the concurrent packages, and fwatchdog's sleep, hibernation and limits, with the race detector; needs a C compiler
-	@$(call summarize,$(TEST_RACE) -json $(IN_PROCESS) \
-	  && RACE_FWATCHDOG=1 $(TEST_PLAIN) -json -parallel 8 -run '$(RACE_TESTS)' -skip '$(IMAGE_TESTS)' ./test/fwatchdog ./cmd/weir)
+	@$(call summarize,$(TEST_RACE) -json $(filter-out $(shell $(GO) list -e ./internal/kube/...),$(IN_PROCESS)) \
+	  && RACE_FWATCHDOG=1 $(TEST_PLAIN) -json -parallel 8 -run '$(RACE_TESTS)' ./test/fwatchdog ./cmd/weir)
 
 test-install: ## Test the Go module and the installed programs; as root with buildah, also the images
 	@$(call summarize,$(TEST_PLAIN) -json $(INSTALL) && $(TEST_PLAIN) -json -run '$(IMAGE_TESTS)' ./test/fwatchdog)
@@ -197,10 +202,12 @@ bin/streamlit/bin/streamlit: test/system/programs/testdata/streamlit.yml
 	$(call conda,bin/streamlit,-f $<)
 
 soak: ## Run the load, crash and random tests with many rounds; half an hour, before a release and after changes of concurrent code
-	SOAK=1 $(TEST_RACE) -count=1 -timeout 3h $(IN_PROCESS)
+	SOAK=1 $(API_SERVER) $(TEST_RACE) -count=1 -timeout 3h $(IN_PROCESS)
 	@# With the race detector, NATS can exceed the timeout for a message of 8 MiB. make test runs that test.
 	SOAK=1 $(TEST_RACE) -count=1 -timeout 3h -skip TestStoreEmbedded/Sizes $(NATS)
 	SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h $(BLACK_BOX)
+	RACE_FWATCHDOG=1 $(TEST_PLAIN) -count=1 -skip '$(IMAGE_TESTS)' ./test/fwatchdog
+	RACE_FWATCHDOG=1 $(TEST_PLAIN) -count=1 -run 'Hibernat|Sleeper|Turns|Dependenc' ./cmd/weir
 	cd $(DRAW) && SOAK=1 $(TEST_PLAIN) -count=1 -timeout 3h ./...
 
 faults: ## Inject the faults of test/faults one at a time, and check that tests find each; after make e2e-deps
