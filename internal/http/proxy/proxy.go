@@ -193,7 +193,8 @@ func (p *Proxy) ServeIf(w http.ResponseWriter, r *http.Request, exec, write time
 	req.w, req.r, req.MaxBody, req.HTTP2 = w, r, p.MaxBody, p.HTTP2
 	req.Reuse, req.AcceptResponse = p.Reuse, accept
 	if p.Divert != nil {
-		if x.diverted = p.Divert(w, r); x.diverted != "" {
+		x.diverted = p.Divert(w, r)
+		if x.diverted != "" {
 			req.Reuse, req.HTTP2 = ReuseNever, false
 		}
 	}
