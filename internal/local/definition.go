@@ -31,6 +31,8 @@ type definition struct {
 	environment map[string]string
 	// directory is the working directory of replicas.
 	directory string
+	// secrets are the files of the secrets that replicas get.
+	secrets []string
 	// needs are the functions that it depends on, also through others.
 	needs []function.Ref
 	// grace is the maximum time that a replica may take to stop. It includes killGrace, the setting kill_grace.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/settings"
+	"github.com/weir-run/weir/internal/local/stack"
 )
 
 // inheritedVariables are the environment variables of weir that replicas get.
@@ -35,6 +36,9 @@ func (c *Config) replicaEnviron(d *definition, ports ports, dir string) []string
 		}
 	}
 	handler["PORT"], handler[replicaVariable] = env["PORT"], dir
+	if len(d.secrets) > 0 {
+		handler[stack.SecretsVariable] = cmp.Or(handler[stack.SecretsVariable], secretsDir(dir))
+	}
 	if temp := env["TMPDIR"]; temp != "" {
 		handler["TMPDIR"] = temp
 		if lookupSetting(env, "disk_path") == "" {

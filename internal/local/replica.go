@@ -205,6 +205,9 @@ func (r *replica) runProcess() error {
 		}
 	}()
 
+	if err := linkSecrets(r.def.secrets, tempDir); err != nil {
+		return fmt.Errorf("secrets: %w", err)
+	}
 	env := p.cfg.replicaEnviron(r.def, ports, tempDir)
 	r.complained.Store(false)
 	start := &startup{r: r, trusted: time.Now().Add(delay), publish: time.NewTimer(listenTimeout + delay)}

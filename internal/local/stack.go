@@ -71,7 +71,7 @@ func (r *definitions) addError(at stack.Position, format string, args ...any) {
 
 func (r *definitions) function(e *stack.Function, namespace string) {
 	name := e.Name
-	d := &definition{source: e, port: new(serverPort), environment: maps.Clone(e.Environment), directory: e.Directory}
+	d := &definition{source: e, port: new(serverPort), environment: maps.Clone(e.Environment), directory: e.Directory, secrets: e.SecretFiles}
 	var err error
 	d.ref, err = function.ParseRef(name, cmp.Or(e.Namespace, namespace))
 	if err != nil || d.ref.Name != name {

@@ -219,7 +219,8 @@ func (w *workload) urlPod() function.Pod {
 
 // sameProcess reports whether two definitions start the same process.
 func (d *definition) sameProcess(other *definition) bool {
-	return d == other || d.grace == other.grace && d.spec.Group == other.spec.Group && d.directory == other.directory && maps.Equal(d.environment, other.environment)
+	return d == other || d.grace == other.grace && d.spec.Group == other.spec.Group && d.directory == other.directory &&
+		maps.Equal(d.environment, other.environment) && slices.Equal(d.secrets, other.secrets)
 }
 
 func (w *workload) versionText() string { return fmt.Sprintf("%s-%d", w.p.id, w.version) }

@@ -116,6 +116,10 @@ func copyTree(root *os.Root, from, to string, skipped ...string) error {
 		return err
 	}
 	for _, name := range names {
+		// A handler in the directory of the stack file must not get the secrets of all functions.
+		if filepath.Join(from, name) == stack.SecretsDir {
+			continue
+		}
 		if slices.Contains(skipped, name) || isGenerated(root, filepath.Join(from, name)) {
 			continue
 		}

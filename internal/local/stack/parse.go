@@ -30,10 +30,10 @@ var (
 	topKeys = []string{"functions", "provider", "version", "configuration"}
 	// localKeys only have an effect on this machine, and clusterKeys only on a cluster.
 	localKeys    = []string{"url", "directory"}
-	clusterKeys  = []string{"secrets", "limits", "requests", "constraints", "readonly_root_filesystem"}
+	clusterKeys  = []string{"limits", "requests", "constraints", "readonly_root_filesystem"}
 	functionKeys = slices.Concat(
 		[]string{"fprocess", "environment", "environment_file", "labels", "annotations", "namespace"}, localKeys,
-		[]string{"lang", "handler", "image", "build_args"}, clusterKeys,
+		[]string{"lang", "handler", "image", "build_args", "secrets"}, clusterKeys,
 		[]string{"registry_auth", "skip_build", "build_options", "build_secrets", "build_platforms", "platforms", "copy", "publish"},
 	)
 )
@@ -264,6 +264,7 @@ func (p *parser) function(e entry) {
 		}
 	}
 	p.setDirectory(f)
+	p.setSecretFiles(f)
 	p.file.Functions = append(p.file.Functions, f)
 }
 
@@ -273,7 +274,7 @@ func (p *parser) isUnused(e entry) bool {
 	switch {
 	case p.Cluster && slices.Contains(localKeys, e.key):
 		p.add(&p.file.Notes, e.line, "%s has no effect on a cluster", show(e.path))
-	case !p.Cluster && e.key == "requests": // its memory is only a hint here, so a mistake is only a warning
+	case !p.Cluster && (e.key == "requests" || e.key == "secrets"): // a function can run without them, so a mistake is only a warning
 	case !p.Cluster && slices.Contains(clusterKeys, e.key):
 		p.add(&p.file.Notes, e.line, "%s has no effect on local functions", show(e.path))
 	case p.Cluster:

@@ -47,6 +47,8 @@ type Function struct {
 	Environment map[string]string
 	Labels      map[string]string
 	Annotations map[string]string
+	// Secrets are names. SecretFiles are their absolute paths on this machine, sorted; a file may be missing.
+	Secrets, SecretFiles []string
 
 	// Lang, Handler and BuildArgs are for builds.
 	Lang      string
@@ -59,7 +61,6 @@ type Function struct {
 
 	// The other settings are for clusters.
 	Image                  string
-	Secrets                []string
 	Constraints            []string
 	Limits, Requests       *Resources
 	ReadOnlyRootFilesystem bool
