@@ -2,4 +2,4 @@ language: golang-http
 fprocess: ./handler
 welcome_message: |
   Write your function in handler.go: Handle(w http.ResponseWriter, r
-  *http.Request). Add modules to go.mod, "module handler/function".
+  *http.Request). Add modules with go get.

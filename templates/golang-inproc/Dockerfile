@@ -8,7 +8,7 @@ ARG TARGETARCH
 ARG GOPROXY=
 WORKDIR /src
 COPY . .
-RUN CGO_ENABLED=0 GOOS=$TARGETOS GOARCH=$TARGETARCH go build -mod=mod -trimpath -ldflags "-s -w" -o handler .
+RUN CGO_ENABLED=0 go run -trimpath -exec "env GOOS=$TARGETOS GOARCH=$TARGETARCH" buildhandler.go handler -trimpath -ldflags "-s -w"
 
 FROM ${BASE_IMAGE}
 WORKDIR /home/app

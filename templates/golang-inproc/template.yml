@@ -1,4 +1,4 @@
 language: golang-inproc
 welcome_message: |
   Write your function in handler.go: Handle(w http.ResponseWriter, r
-  *http.Request). Add modules to go.mod, "module handler/function".
+  *http.Request). Add modules with go get.

@@ -5,7 +5,7 @@
 const http = require("node:http");
 const { parse } = require("node:querystring");
 
-const handler = require("./function/handler");
+const { loadHandler } = require("./load");
 
 // fwatchdog has these timeouts. If this server closed an idle connection, fwatchdog
 // could be sending the next request on it.
@@ -130,7 +130,7 @@ async function read(request) {
   return Buffer.concat(parts);
 }
 
-async function invoke(request, response) {
+async function invoke(handler, request, response) {
   const body = parseBody(request.headers["content-type"], await read(request));
   const context = new FunctionContext((...result) => trySend(response, ...result));
   const callback = (err, value) => (err ? context.fail(err) : context.succeed(value));
@@ -141,9 +141,9 @@ async function invoke(request, response) {
   }
 }
 
-async function serve(request, response) {
+async function serve(handler, request, response) {
   try {
-    await invoke(request, response);
+    await invoke(handler, request, response);
   } catch (e) {
     if (request.destroyed && !request.complete) return; // the client has disconnected
     if (e instanceof BadRequest) {
@@ -155,5 +155,13 @@ async function serve(request, response) {
   }
 }
 
-const server = http.createServer(noTimeouts, serve);
-server.listen({ host: "127.0.0.1", port: Number(process.env.http_port || 3000), backlog });
+loadHandler().then(
+  (handler) => {
+    const server = http.createServer(noTimeouts, (request, response) => serve(handler, request, response));
+    server.listen({ host: "127.0.0.1", port: Number(process.env.http_port || 3000), backlog });
+  },
+  (e) => {
+    console.error(e);
+    process.exit(1); // the handler's timers and connections would keep the process running
+  },
+);

@@ -1,6 +1,5 @@
 """Serves function/handler.py on loopback, for fwatchdog in http mode."""
 
-import json
 import os
 import sys
 import traceback
@@ -9,6 +8,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from function import handler
+from handler_flask import request_context, wsgi_environ
+from handler_result import Stream, parse_result
 
 
 class Event:
@@ -79,33 +80,6 @@ def read_body(stream, headers):
     return read_exactly(stream, int(length))
 
 
-def parse_result(result):
-    """Return status, headers and body. A handler can return None, a dict with
-    statusCode, body and headers, or only a body."""
-    if not (isinstance(result, dict) and result.keys() & {"statusCode", "body", "headers"}):
-        result = {"body": result}
-    status = int(result.get("statusCode", HTTPStatus.OK))
-    if not 200 <= status <= 599:
-        raise ValueError(f"statusCode {status} is not between 200 and 599")
-    headers = result.get("headers") or {}
-    headers = list(headers.items() if isinstance(headers, dict) else headers)
-    for name, value in headers:
-        if set(f"{name}{value}") & set("\r\n"):
-            raise ValueError(f"header {name!r} contains a line break")
-        f"{name}: {value}".encode("latin-1")  # raises an error for characters that headers cannot contain
-    body = result.get("body")
-    content_type = None
-    if body is None:
-        body = b""
-    elif isinstance(body, (dict, list)):
-        body, content_type = json.dumps(body).encode(), "application/json"
-    elif not isinstance(body, (bytes, bytearray)):
-        body, content_type = str(body).encode(), "text/plain; charset=utf-8"
-    if content_type and not any(name.lower() == "content-type" for name, _ in headers):
-        headers.append(("Content-Type", content_type))
-    return status, headers, body
-
-
 class Server(ThreadingHTTPServer):
     daemon_threads = True
     # Connections that can wait to be accepted. fwatchdog opens one for each
@@ -127,12 +101,18 @@ class Connection(BaseHTTPRequestHandler):
             self.send(HTTPStatus.BAD_REQUEST, [], f"request body: {e}\n".encode())
             return
         event = Event(self.command, self.path, self.headers, body)
-        try:
-            status, headers, body = parse_result(handler.handle(event, Context()))
-        except Exception:
-            traceback.print_exc(file=sys.stderr)
-            status, headers, body = HTTPStatus.INTERNAL_SERVER_ERROR, [], b"the function failed\n"
-        self.send(status, headers, body)
+        environ = wsgi_environ(self.command, self.path, self.headers, body)
+        with request_context(environ) as call:
+            try:
+                status, headers, body = parse_result(call(handler.handle, event, Context()), environ)
+            except Exception:
+                traceback.print_exc(file=sys.stderr)
+                status, headers, body = HTTPStatus.INTERNAL_SERVER_ERROR, [], b"the function failed\n"
+            try:
+                self.send(status, headers, body)
+            finally:
+                if isinstance(body, Stream):
+                    body.close()
 
     def send(self, status, headers, body):
         self.send_response(status)
@@ -140,13 +120,27 @@ class Connection(BaseHTTPRequestHandler):
             if name.lower() not in ("content-length", "transfer-encoding", "connection"):
                 self.send_header(name, value)
         bodyless = status in (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
+        streamed = isinstance(body, Stream)
         if not bodyless:
-            self.send_header("Content-Length", str(len(body)))
+            self.send_header(*(("Transfer-Encoding", "chunked") if streamed else ("Content-Length", str(len(body)))))
         if self.close_connection:
             self.send_header("Connection", "close")
         self.end_headers()
-        if self.command != "HEAD" and not bodyless:
+        if self.command == "HEAD" or bodyless:
+            return
+        if streamed:
+            self.send_chunks(body)
+        else:
             self.wfile.write(body)
+
+    def send_chunks(self, body: Stream) -> None:
+        """Send each chunk at once. After an exception, the server logs it and closes the
+        connection without the last chunk, so that the response does not look complete."""
+        for chunk in body:
+            if chunk:  # an empty one would end the body
+                self.wfile.write(b"%x\r\n%b\r\n" % (len(chunk), chunk))
+                self.wfile.flush()
+        self.wfile.write(b"0\r\n\r\n")
 
     do_GET = do_HEAD = do_POST = do_PUT = do_PATCH = do_DELETE = do_OPTIONS = respond
 

@@ -69,13 +69,18 @@ func (tpl template) buildContext(t testing.TB) string {
 // build builds the example function of the template.
 func (tpl template) build(t testing.TB) *image {
 	t.Helper()
+	return tpl.buildFrom(t, tpl.buildContext(t))
+}
+
+func (tpl template) buildFrom(t testing.TB, context string) *image {
+	t.Helper()
 	for _, program := range tpl.needs {
 		interpreter(t, program)
 	}
 	watchdog := &image{root: t.TempDir(), workdir: "/"}
 	copyTree(t, fwatchdogPath(t), watchdog.path("fwatchdog"))
 	copyTree(t, classicPath(t), watchdog.path("fwatchdog-classic"))
-	return build(t, tpl.buildContext(t), watchdog)
+	return build(t, context, watchdog)
 }
 
 // The example function of each template works and drains.
@@ -561,6 +566,13 @@ var upstream = regexp.MustCompile(`^upstream_url=http://127\.0\.0\.1:(\d+)$`)
 // not exit on SIGTERM fails the test, because it is not killed in time.
 func (i *image) start(t testing.TB) (*fwatchdog, int) {
 	t.Helper()
+	w, port := i.launch(t)
+	return w.ready(), port
+}
+
+// launch is like start, but does not wait.
+func (i *image) launch(t testing.TB) (*fwatchdog, int) {
+	t.Helper()
 	was, port := "", 0
 	for _, e := range i.env {
 		if m := upstream.FindStringSubmatch(e); m != nil {
@@ -582,5 +594,5 @@ func (i *image) start(t testing.TB) (*fwatchdog, int) {
 	}
 	cmd := exec.Command(i.path(filepath.Join("/usr/bin", i.cmd[0])), i.cmd[1:]...)
 	cmd.Dir = i.path(".")
-	return startCommand(t, cmd, append(all, "kill_grace=10m")...).ready(), port
+	return startCommand(t, cmd, append(all, "kill_grace=10m")...), port
 }

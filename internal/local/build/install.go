@@ -12,7 +12,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"time"
 )
@@ -64,18 +63,25 @@ func notInstalled(program string) error {
 
 // run runs a program in dir. The error contains its output.
 func (b *builder) run(ctx context.Context, dir, program string, args ...string) error {
+	_, err := b.output(ctx, dir, program, args...)
+	return err
+}
+
+// output is like run, but also returns the output of a program that succeeds.
+func (b *builder) output(ctx context.Context, dir, program string, args ...string) (string, error) {
 	path, err := exec.LookPath(program)
 	if err != nil {
-		return notInstalled(program)
+		return "", notInstalled(program)
 	}
 	cmd := exec.CommandContext(ctx, path, args...)
 	cmd.Dir, cmd.WaitDelay = dir, time.Second
 	// pip would skip the packages that it finds in PYTHONPATH, but handlers do not get this variable.
 	cmd.Env = append(cmd.Environ(), "PYTHONPATH=")
-	if output, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("%s %s: %w\n%s", filepath.Base(program), args[0], err, bytes.TrimSpace(output))
+	output, err := cmd.CombinedOutput()
+	if err != nil {
+		return "", fmt.Errorf("%s %s: %w\n%s", filepath.Base(program), args[0], err, bytes.TrimSpace(output))
 	}
-	return nil
+	return string(output), nil
 }
 
 // completeName is a file that exists in a directory of dependencies after all were installed.
@@ -192,41 +198,4 @@ func (b *builder) installPackages(ctx context.Context, dir string) error {
 		return err
 	}
 	return os.Symlink(filepath.Join(packages, "node_modules"), modules)
-}
-
-var goModule = regexp.MustCompile(`(?m)^module\s+"?([^\s"]+)`)
-
-// addHandlerModule creates a workspace if the handler is a module that the template's go.mod does not
-// mention. The Dockerfiles of such templates change go.mod in RUN instructions. As there, the handler
-// gets the module path that the template imports.
-func (b *builder) addHandlerModule(ctx context.Context) error {
-	if filepath.Clean(b.handler) == "." || b.has("go.work") || !b.has(filepath.Join(b.handler, "go.mod")) {
-		return nil
-	}
-	text, err := os.ReadFile(filepath.Join(b.dir, "go.mod"))
-	if err != nil {
-		return err
-	}
-	folder := "./" + filepath.ToSlash(filepath.Clean(b.handler))
-	module := goModule.FindSubmatch(text)
-	if module == nil || bytes.Contains(text, []byte("=> "+folder)) {
-		return nil
-	}
-	path := string(module[1]) + folder[1:]
-	// Handlers with several packages may refer to themselves.
-	if err := b.run(ctx, b.dir, "go", "mod", "edit", "-module="+path, "-droprequire="+path, "-dropreplace="+path, folder+"/go.mod"); err != nil {
-		return err
-	}
-	return b.run(ctx, b.dir, "go", "work", "init", ".", folder)
-}
-
-func (b *builder) buildGo(ctx context.Context, program string) error {
-	if err := b.addHandlerModule(ctx); err != nil {
-		return err
-	}
-	args := []string{"build", "-o", program}
-	if !b.has("go.work") { // go build rejects -mod=mod in a workspace
-		args = append(args, "-mod=mod")
-	}
-	return b.run(ctx, b.dir, "go", append(args, ".")...)
 }

@@ -52,7 +52,7 @@ func (b *builder) findTemplate(root *os.Root, dir string) (settings []byte, copy
 var handlerFiles = map[string][]string{
 	"bash-streaming": {"handler.sh"},
 	"dockerfile":     {"Dockerfile"},
-	"node":           {"handler.js", "handler"},
+	"node":           {"handler.js", "handler.mjs", "handler"},
 	"python3-http":   {"handler.py", "handler"},
 }
 

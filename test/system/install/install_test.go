@@ -126,7 +126,7 @@ func TestGoInstall(t *testing.T) {
 		t.Fatal(err)
 	}
 	command(t, context, env, "go", "mod", "edit", "-require", module+"@"+tag)
-	command(t, context, env, "go", "build", "-mod=mod", "-o", "handler", ".")
+	command(t, context, env, "go", "run", "buildhandler.go", "handler")
 
 	if err := os.Remove(bin + "/fwatchdog"); err != nil {
 		t.Fatal(err)
