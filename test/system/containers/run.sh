@@ -7,6 +7,20 @@ cd "$(dirname "$0")/../../.."
 . test/support/packages.sh
 
 base=$PWD/bin/containers/base.tar
+node_base=$PWD/bin/containers/node.tar
+
+# make_base FILE PACKAGE... makes the file system of an image, unless the file is newer than this script.
+make_base() {
+  local dir=$work/${1##*/}
+  [ ! "$1" -nt test/system/containers/run.sh ] || return 0
+  echo "Making ${1##*/} from Debian packages"
+  private_apt "$dir/apt" "$(go env GOHOSTARCH)"
+  unpack "$dir/root" coreutils dash "${@:2}"
+  [ ! -e "$dir/root/usr/bin/python3" ] || ln -s python3 "$dir/root/usr/bin/python"
+  tar -C "$dir/root" -cf "$dir/base.tar" .
+  mkdir -p "$(dirname "$1")"
+  mv "$dir/base.tar" "$1"
+}
 
 prepare() {
   need podman:podman runc:runc iptables:iptables ip:iproute2 unshare:util-linux curl:curl
@@ -16,16 +30,9 @@ prepare() {
     exit 1
   fi
   make -s bin/compose/bin/docker-compose bin/ollama/bin/ollama test/browser/node_modules
-  if [ ! "$base" -nt test/system/containers/run.sh ]; then
-    echo 'Making a base image from Debian packages'
-    private_apt "$work/apt" "$(go env GOHOSTARCH)"
-    unpack "$work/root" coreutils dash python3 systemd \
-      gettext-base gosu nginx python3-uvicorn redis-server supervisor tini # for testdata/images
-    ln -s python3 "$work/root/usr/bin/python"
-    tar -C "$work/root" -cf "$work/base.tar" .
-    mkdir -p "$(dirname "$base")"
-    mv "$work/base.tar" "$base"
-  fi
+  make_base "$base" python3 systemd \
+    gettext-base gosu nginx python3-uvicorn redis-server supervisor tini # for testdata/images
+  make_base "$node_base" nodejs npm
   go list -deps -test . ./cmd/weir ./test/system/containers >/dev/null # downloads the modules
 }
 
@@ -58,7 +65,8 @@ graphroot = "$work/store"
 runroot = "/run/containers/storage"
 END
   trap 'podman rm --all --force --time 0 >/dev/null' EXIT # for their cgroups
-  PATH=$PWD/bin/compose/bin:$PATH no_proxy='*' CONTAINERS_BASE=$base CGO_ENABLED=0 go test -trimpath -count=1 -v -timeout 40m "$@" ./test/system/containers
+  PATH=$PWD/bin/compose/bin:$PATH no_proxy='*' CONTAINERS_BASE=$base CONTAINERS_NODE_BASE=$node_base \
+    CGO_ENABLED=0 go test -trimpath -count=1 -v -timeout 40m "$@" ./test/system/containers
 }
 
 if [ $$ = 1 ] && [ -n "${CONTAINERS_WORK:-}" ]; then
