@@ -110,7 +110,7 @@ def split_result(result: object) -> tuple[Any, int | None, Any]:
 def parse_result(result: object, environ: dict[str, Any]) -> tuple[int, list[tuple[str, Any]], bytes | bytearray | Stream]:
     """Return status, headers and body. environ is the request, for a response of Flask."""
     body, status, given = split_result(result)
-    if isinstance(body, Exception) and hasattr(type(body), "get_response"):  # Flask's HTTPException
+    if isinstance(body, Exception) and hasattr(body, "get_response"):  # Flask's HTTPException
         body = body.get_response(environ)
     if hasattr(type(body), "get_wsgi_response"):  # some objects, such as parsed HTML, claim every attribute
         chunks, line, defaults = body.get_wsgi_response(environ)

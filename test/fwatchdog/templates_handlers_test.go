@@ -159,19 +159,15 @@ func TestPythonTemplateResults(t *testing.T) {
 	})
 	w.WaitLog("handle returned <object object at 0x")
 
-	if r := w.do("POST", "/", `chunks("a", lambda: 1 / 0)`); r.err == nil {
-		t.Errorf("a generator that has failed looks complete: %d %q", r.StatusCode, r.body)
-	}
-
-	// The response begins while the generator waits.
-	r, err := http.Post("http://"+w.Addr, "", strings.NewReader(`chunks("a", lambda: str(go_on.wait(60)))`))
+	// The response begins while the generator waits, and is aborted when it fails.
+	r, err := http.Post("http://"+w.Addr, "", strings.NewReader(`chunks("a", lambda: "late" if not go_on.wait(60) else 1 / 0)`))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer r.Body.Close()
 	w.do("POST", "/", "go_on.set()")
-	if body, err := io.ReadAll(r.Body); string(body) != "aTrue" || err != nil {
-		t.Errorf("a generator that waits: %q, %v", body, err)
+	if body, err := io.ReadAll(r.Body); string(body) != "a" || err == nil {
+		t.Errorf("a generator that fails: %q, %v; want the first chunk and an error", body, err)
 	}
 }
 
