@@ -1,25 +1,26 @@
-"""Gives the handler Flask's request context, if Flask is installed. jsonify and send_file need it."""
+"""Gives the handler Flask's request context, if it has imported Flask. jsonify and send_file need it."""
 
 from __future__ import annotations
 
-import importlib
 import io
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from email.message import Message
+from functools import lru_cache
 from typing import Any
 from urllib.parse import unquote
 
 
+@lru_cache(maxsize=1)
+def new_app(app_class: type) -> Any:
+    return app_class(__name__)
+
+
 def flask_app() -> Any:
-    try:
-        return importlib.import_module("flask").Flask(__name__)
-    except (ImportError, AttributeError):  # missing or broken: only a handler that imports it needs it
-        return None
-
-
-APP = flask_app()
+    """Return None unless the handler has imported Flask, which would slow the start of all others."""
+    app_class = getattr(sys.modules.get("flask"), "Flask", None)
+    return new_app(app_class) if app_class else None
 
 
 def wsgi_environ(method: str, target: str, headers: Message, body: bytes) -> dict[str, Any]:
@@ -62,10 +63,11 @@ def call_with_flask(handle: Callable[..., object], *args: object) -> object:
 @contextmanager
 def request_context(environ: dict[str, Any]) -> Iterator[Callable[..., object]]:
     """Yield a function that calls the handler, and returns its result."""
-    if APP is None:
+    app = flask_app()
+    if app is None:
         yield call_plain
         return
-    context = APP.request_context(environ)
+    context = app.request_context(environ)
     context.push()
     try:
         yield call_with_flask
