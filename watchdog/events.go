@@ -28,7 +28,7 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		parent.Tell(w.hibernation.told)
 	case handler.Resumption:
 		w.hibernation.resumed(e)
-	case handler.Loss:
+	case handler.ProcessesLost:
 		w.hibernation.lost(e)
 	case handler.NoHibernation:
 		w.hibernation.refused(e)
@@ -42,7 +42,7 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		for _, line := range lines {
 			w.log.printf("%s", line)
 		}
-	case handler.Choice:
+	case handler.PortChosen:
 		parent.Tell(contract.Event{Kind: contract.EventServing, Port: int(e.Address.Port())})
 		if e.Others != "" {
 			e.Others = "; it also listens on " + e.Others + ". To choose another port, set upstream_url=http://HOST:PORT"
@@ -50,7 +50,7 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		w.log.printf("forwarding requests to the handler at %s%s", e.Address, e.Others)
 	case handler.Ambiguity:
 		w.warnOfAmbiguity(e)
-	case handler.Delay:
+	case handler.StartSlow:
 		elsewhere := strings.Join(e.Elsewhere, " or ")
 		parent.Tell(contract.Event{Kind: contract.EventWaiting, Seconds: int(e.After.Seconds()), Unusable: e.Unusable, Elsewhere: elsewhere})
 		where := ""
@@ -79,20 +79,20 @@ func (w *Watchdog) onEvent(event handler.Event) {
 	case handler.Kill:
 		parent.Tell(contract.Event{Kind: contract.EventKilled})
 		w.warnOfKill(e.Grace)
-	case handler.Awake:
+	case handler.SleepBlocked:
 		if e.Error {
 			w.log.failure("error: the handler stays awake " + e.Reason)
 		} else {
 			w.log.printf("the handler stays awake %s", e.Reason)
 		}
-	case handler.Renewal:
+	case handler.Restart:
 		w.metrics.restarts.Inc()
 		w.log.printf("restarting the handler after %d requests (handler_max_requests); open streams: %d", e.Requests, e.Streams)
 	case handler.Crash:
 		w.onCrash(e)
 	case handler.Stuck:
 		w.onStuck()
-	case handler.Postponement:
+	case handler.RestartPostponed:
 		w.log.warnf("the restart for handler_max_requests is postponed, because %v; the handler serves on until the next attempt", e.Reason)
 	case handler.Deferral:
 		w.log.printf("the restart for handler_max_requests is postponed while other replicas restart; the handler serves on")
@@ -102,9 +102,9 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		parent.Tell(contract.Event{Kind: contract.EventInUse, Text: e.Reason})
 	case handler.Unused:
 		parent.Tell(contract.Event{Kind: contract.EventUnused})
-	case handler.Unasked:
+	case handler.BackgroundStart:
 		parent.Tell(contract.Event{Kind: contract.EventUnasked})
-	case handler.Asked:
+	case handler.BackgroundStartEnded:
 		parent.Tell(contract.Event{Kind: contract.EventAsked})
 	case handler.OutOfMemory:
 		parent.Tell(contract.Event{Kind: contract.EventOutOfMemory})

@@ -93,7 +93,7 @@ func (h *hibernation) resumed(e handler.Resumption) {
 	h.log.printf("the handler is awake for %s; it took %s to leave hibernation", e.Reason, e.Took.Round(time.Millisecond))
 }
 
-func (h *hibernation) lost(e handler.Loss) {
+func (h *hibernation) lost(e handler.ProcessesLost) {
 	text := fmt.Sprintf("these processes ended right after the wake-up, and their memory is lost: %.120s. "+
 		"If the server took the pause for a hang, raise the timeout of its workers", strings.Join(e.Processes, ", "))
 	parent.Tell(contract.Event{Kind: contract.EventLoss, Text: text})

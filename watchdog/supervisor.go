@@ -104,7 +104,7 @@ func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 		Draining: func() bool { return w.health.State() >= health.Draining },
 	}
 	if w.room != nil {
-		cfg.AwaitRoom = w.room.Await
+		cfg.AwaitAdmission = w.room.Await
 	}
 	cfg.HasNeighbors = c.replica
 	cfg.Restart, cfg.FaultGrace = c.restartsCrashed(), c.KillGrace

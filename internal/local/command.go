@@ -67,8 +67,8 @@ func commandLine(words []string) string {
 }
 
 const (
-	// againTime is how soon after a failed start of a Command another one means that calls keep it starting.
-	againTime = 2 * time.Second
+	// crashLoopWindow is how soon after a failed start of a Command another one means that calls keep it starting.
+	crashLoopWindow = 2 * time.Second
 	// maxCommandDelay limits how long callers then get the last error, although the user may have corrected it.
 	maxCommandDelay = 8 * time.Second
 )
@@ -77,23 +77,23 @@ const (
 func (p *Provider) firstDelay(r *replica) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if r.created.Sub(r.w.rested) > againTime {
+	if r.created.Sub(r.workload.rested) > crashLoopWindow {
 		return 0
 	}
-	return min(r.w.restDelay, maxCommandDelay/2)
+	return min(r.workload.restDelay, maxCommandDelay/2)
 }
 
 // ReasonStartFailed is the function.Function.Reason of a Command that is at zero after a failed start.
 const ReasonStartFailed = "StartFailed"
 
-// rest scales a Command's function to zero after a failed start, so that the next request tries the
+// scaleToZeroAfterFailure scales a Command's function to zero after a failed start, so that the next request tries the
 // user's correction at once, and the terminal does not fill with the same error.
-func (p *Provider) rest(r *replica, delay time.Duration) {
+func (p *Provider) scaleToZeroAfterFailure(r *replica, delay time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !r.stopping && !slices.ContainsFunc(r.w.active, r.w.isStarted) {
-		r.w.rested, r.w.restDelay = time.Now(), delay
-		r.w.failedStart = r.w.rested.UTC().Format(time.RFC3339) + ": " + r.failure
-		r.w.resize(0)
+	if !r.stopping && !slices.ContainsFunc(r.workload.active, r.workload.isStarted) {
+		r.workload.rested, r.workload.restDelay = time.Now(), delay
+		r.workload.failedStart = r.workload.rested.UTC().Format(time.RFC3339) + ": " + r.failure
+		r.workload.resize(0)
 	}
 }

@@ -15,15 +15,15 @@ import (
 
 // resume lets a sleeper run. After its hold timeout, it runs without its dependencies, as it would without weir.
 // During the shutdown, none is started.
-func (s *seat) resume(now time.Time) {
-	w := s.r.w
+func (s *reservation) resume(now time.Time) {
+	w := s.replica.workload
 	missing, lacks := w.missingDependency()
-	s.awaitsDependency = lacks && !s.r.isRetired() && w.p.running && now.Sub(s.admitted) < s.holdTimeout()
+	s.awaitsDependency = lacks && !s.replica.isRetired() && w.provider.running && now.Sub(s.admitted) < s.holdTimeout()
 	switch {
 	case !s.awaitsDependency:
-		s.process.order(contract.Order{Kind: contract.OrderRoom})
-	case s.r.sleep.hibernates: // the autoscaler starts the dependencies of a function that is awake
-		s.r.sleep = sleepState{kept: true, message: "wakes when its dependency " + missing.String() + " has started"}
+		s.session.send(contract.ControlMessage{Kind: contract.OrderRoom})
+	case s.replica.sleep.hibernates: // the autoscaler starts the dependencies of a function that is awake
+		s.replica.sleep = sleepState{kept: true, message: "wakes when its dependency " + missing.String() + " has started"}
 		w.publish()
 	}
 }
@@ -32,8 +32,8 @@ func (s *seat) resume(now time.Time) {
 func (w *workload) missingDependency() (function.Ref, bool) {
 	isThis := func(e *fleet.Entry) bool { return e.Function().Ref == w.def.ref }
 	for _, ref := range w.def.spec.DependsOn {
-		e := w.p.fleet.Get(ref)
-		ignored := !slices.ContainsFunc(w.p.fleet.Dependencies().Dependents[ref], isThis)
+		e := w.provider.fleet.Get(ref)
+		ignored := !slices.ContainsFunc(w.provider.fleet.Dependencies().Dependents[ref], isThis)
 		if e != nil && !ignored && !e.Function().Spec.Stopped && e.StartedPods() == 0 {
 			return ref, true
 		}
@@ -43,14 +43,14 @@ func (w *workload) missingDependency() (function.Ref, bool) {
 
 // isAwaited reports whether a sleeper waits for w in order to wake.
 func (w *workload) isAwaited() bool {
-	return slices.ContainsFunc(w.p.keeper.seats, func(s *seat) bool {
-		return s.awaitsDependency && slices.Contains(s.r.w.withDependencies(), w)
+	return slices.ContainsFunc(w.provider.scheduler.reservations, func(s *reservation) bool {
+		return s.awaitsDependency && slices.Contains(s.replica.workload.withDependencies(), w)
 	})
 }
 
 // withDependencies returns w and all functions that run while it does.
 func (w *workload) withDependencies() []*workload {
-	return reachable(w, w.p.functions, func(w *workload) []function.Ref { return w.def.spec.DependsOn })
+	return reachable(w, w.provider.functions, func(w *workload) []function.Ref { return w.def.spec.DependsOn })
 }
 
 // resolveNeeds sets the needs of each definition. In a cycle, it ignores the same dependency as the Fleet.
@@ -87,22 +87,22 @@ func reachable[T comparable](first T, byRef map[function.Ref]T, edges func(T) []
 }
 
 // needOfDependencies returns room.Replica.Dependencies. A sleeper that stops wakes those that hibernate, but starts none.
-func (s *seat) needOfDependencies() (bytes int64) {
+func (s *reservation) needOfDependencies() (bytes int64) {
 	if s.phase != room.Asleep {
 		return 0
 	}
 	var lingering []*workload
-	all := s.r.w.withDependencies()
-	for _, r := range s.k.p.retired {
-		if slices.Contains(r.outlasts, s.r) {
-			lingering = append(lingering, r.w)
-			if !slices.Contains(all, r.w) {
-				all = append(all, r.w)
+	all := s.replica.workload.withDependencies()
+	for _, r := range s.scheduler.provider.retired {
+		if slices.Contains(r.stopsAfter, s.replica) {
+			lingering = append(lingering, r.workload)
+			if !slices.Contains(all, r.workload) {
+				all = append(all, r.workload)
 			}
 		}
 	}
 	for _, other := range all[1:] {
-		if !other.isAwake() && (other.hasProcess() || slices.Contains(lingering, other) || !s.r.isRetired()) {
+		if !other.isAwake() && (other.hasProcess() || slices.Contains(lingering, other) || !s.replica.isRetired()) {
 			bytes += max(0, other.memory.peak-other.usedMemory())
 		}
 	}

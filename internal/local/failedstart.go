@@ -28,40 +28,42 @@ func (f *failedStarts) add(took int64, now time.Time) {
 }
 
 // noteSuccess is called when the program is ready.
-func (s *seat) noteSuccess() {
-	s.unproven = false
-	if w := s.r.w; s.r.def.sameProcess(w.def) {
+func (s *reservation) noteSuccess() {
+	s.neverReady = false
+	if w := s.replica.workload; s.replica.def.sameProcess(w.def) {
 		w.memory.failed = failedStarts{}
 	}
 }
 
 // noteFailure is called when the program has ended. Its start has failed if it was never ready.
-func (s *seat) noteFailure() {
-	w, unproven := s.r.w, s.unproven
-	s.unproven = false
-	cancelled := s.r.stopping && s.since.Sub(s.admitted) < visitTime
-	proves := func(r *replica) bool { return r != s.r && r.def.sameProcess(w.def) && w.isStarted(r) }
-	if unproven && !cancelled && s.r.def.sameProcess(w.def) && !slices.ContainsFunc(w.active, proves) {
+func (s *reservation) noteFailure() {
+	w, unproven := s.replica.workload, s.neverReady
+	s.neverReady = false
+	cancelled := s.replica.stopping && s.since.Sub(s.admitted) < firstRequestGrace
+	proves := func(r *replica) bool { return r != s.replica && r.def.sameProcess(w.def) && w.isStarted(r) }
+	if unproven && !cancelled && s.replica.def.sameProcess(w.def) && !slices.ContainsFunc(w.active, proves) {
 		w.memory.failed.add(s.peak, time.Now())
 	}
 }
 
-// excuseKill ends the pause after an OOM kill at the start, if other functions could have made more room. It reports
+// clearBackoffAfterOOM ends the pause after an OOM kill at the start, if other functions could have made more room. It reports
 // whether the pause was the cause. Such a kill says little about the program's size.
-func (s *seat) excuseKill() (byPause bool) {
-	failed := &s.r.w.memory.failed
-	byPause = s.risked > 0 && failed.pauses(time.Now())
-	couldSleep := func(other *seat) bool { return other.r.w != s.r.w && other.phase.Awake() && other.r.w.yields() }
-	if byPause || s.unproven && slices.ContainsFunc(s.k.seats, couldSleep) {
-		s.unproven = false
-		failed.until, failed.took = time.Time{}, max(failed.took, s.risked)
+func (s *reservation) clearBackoffAfterOOM() (byPause bool) {
+	failed := &s.replica.workload.memory.failed
+	byPause = s.overcommittedFree > 0 && failed.pauses(time.Now())
+	couldSleep := func(other *reservation) bool {
+		return other.replica.workload != s.replica.workload && other.phase.Awake() && other.replica.workload.isPreemptible()
+	}
+	if byPause || s.neverReady && slices.ContainsFunc(s.scheduler.reservations, couldSleep) {
+		s.neverReady = false
+		failed.until, failed.took = time.Time{}, max(failed.took, s.overcommittedFree)
 	}
 	return byPause
 }
 
-// wasCramped reports whether the last process of r was killed because of the pause. It takes the lock itself.
-func (k *keeper) wasCramped(r *replica) bool {
-	k.p.mu.Lock()
-	defer k.p.mu.Unlock()
+// killedDuringBackoff reports whether the last process of r was killed because of the pause. It takes the lock itself.
+func (k *scheduler) killedDuringBackoff(r *replica) bool {
+	k.provider.mu.Lock()
+	defer k.provider.mu.Unlock()
 	return r.cramped
 }

@@ -75,14 +75,14 @@ func (r *replica) mayNeedPortOf(other *replica) bool {
 	if other.isRetired() && r.def.port.sameAddress(other.def.port) {
 		return true
 	}
-	related := r.def.ref == other.def.ref || other.w.deleted
+	related := r.def.ref == other.def.ref || other.workload.deleted
 	return related && other.def.port.excludes(r.def.port)
 }
 
-// stopExcluding stops the old replicas that would keep a new one from starting, and starts the new ones.
+// stopPortConflicts stops the old replicas that would keep a new one from starting, and starts the new ones.
 // Requests wait in the gateway meanwhile.
-func (w *workload) stopExcluding() {
-	if w.deleted || !w.p.running {
+func (w *workload) stopPortConflicts() {
+	if w.deleted || !w.provider.running {
 		return
 	}
 	for _, r := range slices.Clone(w.active) {
@@ -102,10 +102,10 @@ func (p *Provider) setServerPort(r *replica, fixed int) {
 	known.unknown, known.fixed = false, fixed
 	r.problem, r.failure = "", ""
 	if changed && fixed != 0 {
-		r.w.keepOnly(r, fmt.Sprintf("the server listens on the fixed port %d", fixed))
+		r.workload.keepOnly(r, fmt.Sprintf("the server listens on the fixed port %d", fixed))
 	}
-	r.w.publish()
-	p.turns.Broadcast()
+	r.workload.publish()
+	p.changed.Broadcast()
 }
 
 // limitAfterCollision is for a replica that has exited because an address is in use. If another one
@@ -113,15 +113,15 @@ func (p *Provider) setServerPort(r *replica, fixed int) {
 func (p *Provider) limitAfterCollision(r *replica) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	w := r.w
+	w := r.workload
 	i := slices.IndexFunc(w.active, func(other *replica) bool { return other != r && w.isStarted(other) })
-	if i < 0 || r.isRetired() || w.active[i].complained.Load() {
+	if i < 0 || r.isRetired() || w.active[i].sawAddrInUse.Load() {
 		return
 	}
 	first := w.active[i]
 	first.def.port.collides, r.def.port.collides = true, true
 	w.keepOnly(first, "the server needs a port that its first replica has")
-	w.stopExcluding()
+	w.stopPortConflicts()
 }
 
 // keepOnly stops all replicas of the function's current definition but r.
@@ -131,10 +131,10 @@ func (w *workload) keepOnly(r *replica, why string) {
 	}
 	if w.def.spec.Max > 1 {
 		advice := "let it listen only on $PORT"
-		if w.p.cfg.Command.oneCopy() {
+		if w.provider.cfg.Command.oneCopy() {
 			advice += ", and add --max-replicas"
 		}
-		w.p.Event(w.def.ref, function.Event{Warning: true, Reason: "FixedPort",
+		w.provider.Event(w.def.ref, function.Event{Warning: true, Reason: "FixedPort",
 			Message: why + ", so it runs as one replica; for more, " + advice})
 	}
 	for _, other := range slices.Clone(w.active) {
@@ -142,7 +142,7 @@ func (w *workload) keepOnly(r *replica, why string) {
 			w.stop(other)
 		}
 	}
-	if w.p.running {
+	if w.provider.running {
 		w.resize(min(w.want, 1))
 	}
 }
@@ -157,14 +157,14 @@ func (r *replica) checkUpstream() (delay time.Duration, err error) {
 	if err := r.checkNeighbors(); err != nil {
 		return 0, err
 	}
-	port := cmp.Or(r.w.p.cfg.Command.serverPort(), localPort(lookupSetting(r.def.environment, "http_upstream_url", "upstream_url")))
+	port := cmp.Or(r.workload.provider.cfg.Command.serverPort(), localPort(lookupSetting(r.def.environment, "http_upstream_url", "upstream_url")))
 	switch {
 	case !r.def.server || port == 0 || !PortInUse(port):
 		return 0, nil
-	case r.w.p.cfg.Command != nil:
+	case r.workload.provider.cfg.Command != nil:
 		return 0, &exitError{status: "was not started", advice: r.portAdvice(0)}
 	}
-	r.w.p.Event(r.def.ref, function.Event{Warning: true, Reason: "PortInUse",
+	r.workload.provider.Event(r.def.ref, function.Event{Warning: true, Reason: "PortInUse",
 		Message: fmt.Sprintf("%s: another program listens on port %d of upstream_url; it gets the requests if the handler still runs in %s", r.name, port, takenPortDelay)})
 	return takenPortDelay, nil
 }

@@ -58,15 +58,15 @@ func (r *definitions) hibernation(d *definition, e *stack.Function, cfg *watchdo
 func (p *Provider) setSleep(r *replica, e contract.Event) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	h, news := &r.w.hibernation, true
+	h, news := &r.workload.hibernation, true
 	e.Text = fmt.Sprintf("%.300s", e.Text)
 	switch e.Kind {
 	case contract.EventServing:
 		r.warnOfIgnoredSchedule()
 		r.sleep.kept, r.sleep.message, h.StopReason, news = true, "", "", false
-		r.w.newVersion() // the autoscaler may have just decided to stop it
+		r.workload.newVersion() // the autoscaler may have just decided to stop it
 	case contract.EventHibernated:
-		r.sleep, r.w.toldStop = sleepState{true, true, e.Bytes, e.Total, function.Hibernating(e.Bytes, e.Total)}, ""
+		r.sleep, r.workload.toldStop = sleepState{true, true, e.Bytes, e.Total, function.Hibernating(e.Bytes, e.Total)}, ""
 	case contract.EventResumed:
 		took := time.Duration(e.Millis) * time.Millisecond
 		r.sleep = sleepState{kept: true, message: fmt.Sprintf("woke from hibernation in %s, for %s", took, e.Text)}
@@ -75,9 +75,9 @@ func (p *Provider) setSleep(r *replica, e contract.Event) {
 		r.sleep.message = e.Text
 	case contract.EventStopping:
 		r.sleep = sleepState{message: "stopped instead of hibernating, because " + e.Text}
-		news, r.w.toldStop, h.StopReason = r.w.toldStop != e.Text, e.Text, e.Text
+		news, r.workload.toldStop, h.StopReason = r.workload.toldStop != e.Text, e.Text, e.Text
 	}
-	r.w.publish()
+	r.workload.publish()
 	if news {
 		p.Event(r.def.ref, function.Event{Reason: function.Hibernates, Message: r.sleep.message})
 	}

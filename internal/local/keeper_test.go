@@ -43,14 +43,14 @@ func TestWhichStartsTakeNobodysRoom(t *testing.T) {
 		"which gets a request":           {member, autoscaler.Use{NeededBy: dependent, Last: ended.Add(time.Second)}, false, false},
 	} {
 		p := &Provider{running: true}
-		w := &workload{p: p, def: &definition{spec: c.spec}, memory: memoryState{ended: ended}}
-		s := &seat{k: &keeper{p: p, uses: map[function.Ref]autoscaler.Use{{}: c.use}}, r: &replica{w: w, def: w.def}, waits: true}
+		w := &workload{provider: p, def: &definition{spec: c.spec}, memory: memoryState{ended: ended}}
+		s := &reservation{scheduler: &scheduler{provider: p, uses: map[function.Ref]autoscaler.Use{{}: c.use}}, replica: &replica{workload: w, def: w.def}, waits: true}
 		if c.crashed {
-			s.r.exit = &function.Exit{}
+			s.replica.exit = &function.Exit{}
 		}
-		p.keeper, s.k.seats = s.k, []*seat{s}
-		s.k.follow(ended)
-		if got := s.k.describe(s, ended); got.Extra != c.want || (got.Stalled == 0) != c.want {
+		p.scheduler, s.scheduler.reservations = s.scheduler, []*reservation{s}
+		s.scheduler.follow(ended)
+		if got := s.scheduler.describe(s, ended); got.Extra != c.want || (got.Stalled == 0) != c.want {
 			t.Errorf("%s: Extra is %t after a wait of %s", name, got.Extra, got.Stalled)
 		}
 	}
@@ -58,13 +58,13 @@ func TestWhichStartsTakeNobodysRoom(t *testing.T) {
 
 func TestRetryOfAFailedStartTakesNobodysRoom(t *testing.T) {
 	p := &Provider{running: true}
-	w := &workload{p: p, def: &definition{}}
+	w := &workload{provider: p, def: &definition{}}
 	busy := map[function.Ref]autoscaler.Use{{}: {Running: 1}} // in another replica
-	s := &seat{k: &keeper{p: p, uses: busy}, r: &replica{w: w, def: w.def}, phase: room.Asleep, waits: true}
-	p.keeper, s.k.seats, s.r.seat = s.k, []*seat{s}, s
+	s := &reservation{scheduler: &scheduler{provider: p, uses: busy}, replica: &replica{workload: w, def: w.def}, phase: room.Asleep, waits: true}
+	p.scheduler, s.scheduler.reservations, s.replica.reservation = s.scheduler, []*reservation{s}, s
 	for _, kind := range []string{contract.EventUnasked, contract.EventAsked} {
-		s.k.onEvent(&startup{r: s.r}, contract.Event{Kind: kind})
-		if extra := s.k.describe(s, time.Now()).Extra; extra != (kind == contract.EventUnasked) {
+		s.scheduler.onEvent(&watchdogSession{r: s.replica}, contract.Event{Kind: kind})
+		if extra := s.scheduler.describe(s, time.Now()).Extra; extra != (kind == contract.EventUnasked) {
 			t.Errorf("after the event %s, Extra is %t", kind, extra)
 		}
 	}
@@ -72,18 +72,18 @@ func TestRetryOfAFailedStartTakesNobodysRoom(t *testing.T) {
 
 func TestSleeperThatAwaitsItsDependency(t *testing.T) {
 	p := &Provider{running: true}
-	p.keeper = &keeper{p: p}
+	p.scheduler = &scheduler{provider: p}
 	add := func(name string, peak int64, dependencies ...function.Ref) *workload {
-		return &workload{p: p, def: &definition{ref: ref(name), spec: function.Spec{Group: name, DependsOn: dependencies}, requestedMemory: 1 << 40}, memory: memoryState{peak: peak}}
+		return &workload{provider: p, def: &definition{ref: ref(name), spec: function.Spec{Group: name, DependsOn: dependencies}, requestedMemory: 1 << 40}, memory: memoryState{peak: peak}}
 	}
 	app, db := add("app", 1, ref("mid")), add("db", 100)
 	p.functions = map[function.Ref]*workload{ref("app"): app, ref("mid"): add("mid", 10, ref("db")), ref("db"): db}
-	sleeper := &seat{k: p.keeper, r: &replica{w: app}, phase: room.Asleep, awaitsDependency: true}
-	p.keeper.seats = []*seat{sleeper}
+	sleeper := &reservation{scheduler: p.scheduler, replica: &replica{workload: app}, phase: room.Asleep, awaitsDependency: true}
+	p.scheduler.reservations = []*reservation{sleeper}
 	if got := sleeper.needOfDependencies(); got != 110 {
 		t.Errorf("its dependencies need %d, want the measured sizes of the whole chain", got)
 	}
-	if (&seat{k: p.keeper, r: &replica{w: db}}).isUnasked(autoscaler.Use{NeededBy: []function.Ref{ref("mid")}}) {
+	if (&reservation{scheduler: p.scheduler, replica: &replica{workload: db}}).isSpeculative(autoscaler.Use{NeededBy: []function.Ref{ref("mid")}}) {
 		t.Error("the member of a group for which it waits takes no turn")
 	}
 }

@@ -32,9 +32,9 @@ var linePrefix = regexp.MustCompile(`^\d{4}/\d\d/\d\d \d\d:\d\d:\d\d (?:(stdout|
 
 // copyLine records a line of the process, and copies it to weir's output. For a Command, it returns the text of
 // a line that the command has written. The caller holds mu.
-func (s *startup) copyLine(line string) (text string) {
-	cfg := &s.r.w.p.cfg
-	s.r.w.history.add(s.r.name, line)
+func (s *watchdogSession) copyLine(line string) (text string) {
+	cfg := &s.r.workload.provider.cfg
+	s.r.workload.history.add(s.r.name, line)
 	if cfg.Command != nil {
 		prefix := linePrefix.FindStringSubmatch(line)
 		if prefix != nil && prefix[1] != "" {
@@ -57,7 +57,7 @@ func (s *startup) copyLine(line string) (text string) {
 
 // takeFailure reports whether an event has announced a message. Printing the event itself would put it before
 // the output that explains it.
-func (s *startup) takeFailure(message string) bool {
+func (s *watchdogSession) takeFailure(message string) bool {
 	s.catchUp()
 	i := slices.Index(s.failures, message)
 	if i >= 0 {
@@ -66,7 +66,7 @@ func (s *startup) takeFailure(message string) bool {
 	return i >= 0
 }
 
-func (s *startup) readStdout(line string) {
+func (s *watchdogSession) readStdout(line string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.copyLine(line)
@@ -76,7 +76,7 @@ func (s *startup) readStdout(line string) {
 var namedPort = regexp.MustCompile(`(?::|port |', )(\d{4,5})\b`)
 
 // readStderr copies a line of stderr, and keeps what may explain a failure.
-func (s *startup) readStderr(line string) {
+func (s *watchdogSession) readStderr(line string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.readOlder(line)
@@ -86,7 +86,7 @@ func (s *startup) readStderr(line string) {
 		s.errors = appendLast(s.errors, text, maxErrorLines)
 	}
 	if strings.Contains(line, "ddress already in use") || strings.Contains(line, "EADDRINUSE") {
-		s.r.complained.Store(true)
+		s.r.sawAddrInUse.Store(true)
 		if found := namedPort.FindStringSubmatch(line); found != nil {
 			s.wanted, _ = strconv.Atoi(found[1])
 		}
@@ -98,7 +98,7 @@ func appendLast(lines []string, line string, limit int) []string {
 }
 
 // lastOutput returns the last lines of stderr, without those before the handler's start. The caller holds mu.
-func (s *startup) lastOutput() []string {
+func (s *watchdogSession) lastOutput() []string {
 	text := s.beforeHandler[:min(len(s.beforeHandler), maxLastLine/2)] // the lines are cut
 	i := slices.IndexFunc(s.last, func(line string) bool { return text != "" && strings.Contains(line, text) })
 	return s.last[min(i+1, max(0, len(s.last)-1)):]

@@ -83,11 +83,11 @@ type Provider struct {
 	functions map[function.Ref]*workload
 	first     *definitions // those of New, whose messages Run logs
 	fleet     *fleet.Fleet // nil before Run
-	keeper    *keeper
+	scheduler *scheduler
 	sizes     *sizeCache
 	// started are the replicas that have a process. turns wakes those that wait to start one.
 	started []*replica
-	turns   sync.Cond
+	changed sync.Cond
 	running bool // true from the start of Run until its context ends
 	// retired are the replicas that linger or are stopping, including those of removed functions.
 	retired       []*replica
@@ -127,8 +127,8 @@ func New(cfg Config) (*Provider, error) {
 		done: make(chan struct{}), hurry: make(chan struct{}),
 	}
 	p.cfg.Uses = func() map[function.Ref]autoscaler.Use { return p.withLingering(cfg.Uses()) }
-	p.turns.L = &p.mu
-	p.keeper, p.sizes = newKeeper(p), openSizeCache(cfg.CacheDir, cfg.Stack)
+	p.changed.L = &p.mu
+	p.scheduler, p.sizes = newScheduler(p), openSizeCache(cfg.CacheDir, cfg.Stack)
 	for _, d := range s.functions {
 		p.add(d)
 	}
@@ -139,7 +139,7 @@ func (p *Provider) add(d *definition) *workload {
 	if port := p.cfg.Command.serverPort(); port != 0 {
 		*d.port = serverPort{fixed: port}
 	}
-	w := &workload{p: p, def: d, created: time.Now()}
+	w := &workload{provider: p, def: d, created: time.Now()}
 	w.memory.sizeKey = d.sizeKey()
 	w.memory.peak = p.sizes.peaks[w.memory.sizeKey]
 	w.newVersion()
@@ -173,7 +173,7 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	f.MarkSynced()
 	var keeping sync.WaitGroup
 	ended := make(chan struct{})
-	keeping.Go(func() { p.keeper.run(ended) })
+	keeping.Go(func() { p.scheduler.run(ended) })
 	keeping.Go(func() { p.sizes.run(p.cfg.Log, ended) })
 
 	<-ctx.Done()
@@ -194,8 +194,8 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	return nil
 }
 
-// Hurry makes replicas that are stopping, now or later, kill their programs after a moment. Call it at most once.
-func (p *Provider) Hurry() { close(p.hurry) }
+// ForceStop makes replicas that are stopping, now or later, kill their programs after a moment. Call it at most once.
+func (p *Provider) ForceStop() { close(p.hurry) }
 
 // IsLeader implements autoscaler.Provider. There are no other instances.
 func (p *Provider) IsLeader() bool {
@@ -274,7 +274,7 @@ func (p *Provider) scale(w *workload, n int) error {
 		p.Event(ref, function.Event{Warning: true, Reason: "MaxReached", Message: fmt.Sprintf("%d replicas requested, the maximum is %d", n, limit)})
 		n = limit
 	}
-	if limit, awake := p.keeper.placesFor(w); n > limit && n > w.want {
+	if limit, awake := p.scheduler.replicaQuota(w); n > limit && n > w.want {
 		message := fmt.Sprintf("%d replicas requested, but all functions together may have %d, and have %d already", n, p.cfg.MaxReplicas, awake)
 		if limit <= w.want {
 			return fmt.Errorf("%s: %w: %s", ref, function.ErrNoCapacity, message)
@@ -306,12 +306,12 @@ func (p *Provider) ProtectPods(_ context.Context, ref function.Ref, busy map[str
 func (p *Provider) uid() string { return p.id + "-" + strconv.FormatUint(p.serial.Add(1), 10) }
 
 // setProcess records the new process of a replica.
-func (p *Provider) setProcess(r *replica, uid string, process *startup) {
+func (p *Provider) setProcess(r *replica, uid string, process *watchdogSession) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	r.uid, r.ports, r.backOff, r.failure = uid, nil, false, ""
-	r.seat.onProcess(process)
-	r.w.publish()
+	r.reservation.onProcess(process)
+	r.workload.publish()
 }
 
 // setExited records that a process has exited by itself. The next one starts after a delay.
@@ -319,7 +319,7 @@ func (p *Provider) setExited(r *replica, failure, lastExit string, exit *functio
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	r.backOff, r.failure, r.lastExit, r.exit = true, failure, lastExit, exit
-	r.w.publish()
+	r.workload.publish()
 }
 
 // countCrash must precede setExited, which publishes it.
@@ -340,7 +340,7 @@ func (p *Provider) setPorts(r *replica, ports *ports) {
 		return // a stopping replica keeps its address
 	}
 	r.ports = ports
-	r.w.publish()
+	r.workload.publish()
 }
 
 // setWork records why a replica is in use without requests, or with "" that it is not.
@@ -348,8 +348,8 @@ func (p *Provider) setWork(r *replica, work string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if r.work == "" && work != "" {
-		r.w.newVersion() // the autoscaler may have just decided to stop it
+		r.workload.newVersion() // the autoscaler may have just decided to stop it
 	}
 	r.work = work
-	r.w.publish()
+	r.workload.publish()
 }

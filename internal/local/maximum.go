@@ -21,7 +21,7 @@ func (w *workload) maximum() int {
 func (w *workload) spec() function.Spec {
 	spec := w.def.spec
 	spec.Max = w.maximum()
-	if w.p.cfg.Command.oneCopy() {
+	if w.provider.cfg.Command.oneCopy() {
 		spec.Max = min(spec.Max, max(spec.WakeReplicas(), w.want))
 	}
 	spec.Min, spec.AtStart = min(spec.Min, spec.Max), min(spec.AtStart, spec.Max)
@@ -38,15 +38,15 @@ func (w *workload) maxProcesses() int {
 
 // awaited returns a replica whose process keeps r from starting one, or nil. It prefers one that is stopping.
 func (r *replica) awaited() (found *replica) {
-	started := r.w.p.started
+	started := r.workload.provider.started
 	if r.stopping || slices.Contains(started, r) {
 		return nil
 	}
 	// A function that a reload has removed may be the same one with another name.
 	same := func(other *replica) bool {
-		return other.def.ref == r.def.ref || other.w.deleted && other.def.sameProcess(r.def)
+		return other.def.ref == r.def.ref || other.workload.deleted && other.def.sameProcess(r.def)
 	}
-	free := r.w.maxProcesses()
+	free := r.workload.maxProcesses()
 	for _, other := range started {
 		if same(other) {
 			free--
@@ -74,14 +74,14 @@ func (w *workload) awaited() (found *replica) {
 	return found
 }
 
-// awaitTurn waits until the replica may start a process, and returns false if it is stopped before.
+// awaitProcessSlot waits until the replica may start a process, and returns false if it is stopped before.
 // Call endTurn when all processes have ended.
-func (r *replica) awaitTurn() bool {
-	p := r.w.p
+func (r *replica) awaitProcessSlot() bool {
+	p := r.workload.provider
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for r.awaited() != nil {
-		p.turns.Wait()
+		p.changed.Wait()
 	}
 	if !r.stopping {
 		p.started = append(p.started, r)
@@ -90,13 +90,13 @@ func (r *replica) awaitTurn() bool {
 }
 
 func (r *replica) endTurn() (stopping bool) {
-	p := r.w.p
+	p := r.workload.provider
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.started = slices.DeleteFunc(p.started, func(other *replica) bool { return other == r })
 	r.problem, r.work = "", ""
-	r.seat.leave()
+	r.reservation.release()
 	p.signalUnneeded()
-	p.turns.Broadcast()
+	p.changed.Broadcast()
 	return r.stopping
 }

@@ -10,10 +10,10 @@ import (
 
 // measurement is the size of a seat's processes in the phase that has begun at since.
 type measurement struct {
-	seat  *seat
-	pid   int
-	since time.Time
-	bytes int64
+	reservation *reservation
+	pid         int
+	since       time.Time
+	bytes       int64
 	// cpu and busy leave out fwatchdog, which looks for the program's port.
 	cpu  time.Duration
 	busy bool
@@ -34,7 +34,7 @@ func (m *measurement) take() {
 // idleMeasuring is how often a program is measured that is awake, but gets no requests.
 const idleMeasuring = 30 * time.Second
 
-func (s *seat) needsMeasuring(use autoscaler.Use, now time.Time) bool {
+func (s *reservation) needsMeasuring(use autoscaler.Use, now time.Time) bool {
 	switch age := now.Sub(s.measured); {
 	case s.pid == 0:
 		return false
@@ -42,14 +42,14 @@ func (s *seat) needsMeasuring(use autoscaler.Use, now time.Time) bool {
 		return s.measured.IsZero()
 	case s.grows:
 		return age >= 2*busyRound
-	case use.Open() || use.Last.After(s.measured) || s.r.work != "":
+	case use.Open() || use.Last.After(s.measured) || s.replica.work != "":
 		return age >= quietRound/2
 	default:
 		return age >= idleMeasuring
 	}
 }
 
-func (s *seat) record(m *measurement, now time.Time) {
+func (s *reservation) record(m *measurement, now time.Time) {
 	if !m.since.Equal(s.since) {
 		return
 	}
@@ -64,9 +64,9 @@ func (s *seat) record(m *measurement, now time.Time) {
 		return
 	}
 	s.used, s.peak = m.bytes, max(s.peak, m.bytes)
-	if s.phase == room.Running && !s.fresh && s.startTime > 0 {
-		s.r.w.learnSize(s)
+	if s.phase == room.Running && !s.awaitsFirstRequest && s.startTime > 0 {
+		s.replica.workload.learnSize(s)
 	} else if !s.grows {
-		s.r.w.raiseSize(s)
+		s.replica.workload.raiseSize(s)
 	}
 }

@@ -20,14 +20,14 @@ const (
 	messageKilled = "the kernel has killed it for lack of memory, so it starts again only for a request"
 )
 
-// killMemory is how long a kill proves that a program does not fit. A neighbor may have been the cause.
-const killMemory = 5 * time.Minute
+// oomKillTTL is how long a kill proves that a program does not fit. A neighbor may have been the cause.
+const oomKillTTL = 5 * time.Minute
 
 // memoryState is what the keeper knows about a function.
 type memoryState struct {
 	// peak and least are those of room.Replica, from the last run. sizedBy is the seat of that run.
 	peak, least int64
-	sizedBy     *seat
+	sizedBy     *reservation
 	sizeKey     string // of the program that peak was measured for
 	// tooLittle is a size that a start at killedAt has not survived with.
 	tooLittle int64
@@ -36,7 +36,7 @@ type memoryState struct {
 	ended     time.Time // its last process
 	needed    time.Time // by a dependent, whose calls may bypass the gateway
 	// asked is set while it is asked to give way, and declined is when it last did not.
-	asked    *demand
+	asked    *preemption
 	declined time.Time
 	// paused: new requests are held back. drained is since when none has been running in that pause, or zero.
 	paused  bool
@@ -72,11 +72,11 @@ func (m *memoryState) followUse(use autoscaler.Use, now time.Time) {
 	}
 }
 
-// seats yields the seats of the function's replicas.
-func (w *workload) seats(yield func(*seat) bool) {
+// reservations yields the seats of the function's replicas.
+func (w *workload) reservations(yield func(*reservation) bool) {
 	for _, list := range [...][]*replica{w.active, w.stopping} {
 		for _, r := range list {
-			if r.seat != nil && !yield(r.seat) {
+			if r.reservation != nil && !yield(r.reservation) {
 				return
 			}
 		}
@@ -84,7 +84,7 @@ func (w *workload) seats(yield func(*seat) bool) {
 }
 
 func (w *workload) isAwake() bool {
-	return slices.ContainsFunc(slices.Collect(w.seats), func(s *seat) bool { return s.phase.Awake() })
+	return slices.ContainsFunc(slices.Collect(w.reservations), func(s *reservation) bool { return s.phase.Awake() })
 }
 
 // hasProcess reports whether a replica that is not stopping has a fwatchdog.
@@ -92,40 +92,42 @@ func (w *workload) hasProcess() bool {
 	return slices.ContainsFunc(w.active, (*replica).hasProcess)
 }
 
-func (r *replica) hasProcess() bool { return r.seat != nil && r.seat.phase != room.Absent }
+func (r *replica) hasProcess() bool {
+	return r.reservation != nil && r.reservation.phase != room.Absent
+}
 
-func (r *replica) isAwake() bool { return r.seat != nil && r.seat.phase.Awake() }
+func (r *replica) isAwake() bool { return r.reservation != nil && r.reservation.phase.Awake() }
 
 // sleepers counts the replicas whose program sleeps, and is not about to wake.
 func (w *workload) sleepers() (n int) {
-	for s := range w.seats {
-		if s.phase == room.Asleep && !s.waits && !s.r.isRetired() {
+	for s := range w.reservations {
+		if s.phase == room.Asleep && !s.waits && !s.replica.isRetired() {
 			n++
 		}
 	}
 	return n
 }
 
-// yields reports whether the function may sleep early. That would not free the memory of a lingering replica.
-func (w *workload) yields() bool {
-	return w.def.spec.ScaleToZero && w.p.running && !slices.ContainsFunc(w.stopping, (*replica).lingers)
+// isPreemptible reports whether the function may sleep early. That would not free the memory of a lingering replica.
+func (w *workload) isPreemptible() bool {
+	return w.def.spec.ScaleToZero && w.provider.running && !slices.ContainsFunc(w.stopping, (*replica).isStopPending)
 }
 
 // lastUse includes the start, and the work that fwatchdog has found.
 func (w *workload) lastUse(use autoscaler.Use) time.Time {
 	times := []time.Time{w.created, use.Last, w.memory.declined}
-	for s := range w.seats {
+	for s := range w.reservations {
 		times = append(times, s.admitted.Add(s.startTime))
 	}
 	return slices.MaxFunc(times, time.Time.Compare)
 }
 
 // learnSize takes the size of a replica that serves. A new run replaces the sizes of one that has ended.
-func (w *workload) learnSize(s *seat) {
+func (w *workload) learnSize(s *reservation) {
 	m := &w.memory
-	if m.sizedBy == nil || m.sizedBy.r.seat != m.sizedBy {
+	if m.sizedBy == nil || m.sizedBy.replica.reservation != m.sizedBy {
 		m.sizedBy, m.peak, m.least, m.tooLittle = s, 0, s.used, 0
-		m.sizeKey = s.r.def.sizeKey()
+		m.sizeKey = s.replica.def.sizeKey()
 	}
 	m.peak = max(m.peak, s.peak)
 	m.least = min(m.least, s.used)
@@ -133,8 +135,8 @@ func (w *workload) learnSize(s *seat) {
 
 // raiseSize learns from a replica that has not served yet, or no longer does. It may not have reached its full size,
 // and one that was never ready may have been only a launcher.
-func (w *workload) raiseSize(s *seat) {
-	if m := &w.memory; s.startTime > 0 && s.peak > m.peak && s.r.def.sameProcess(w.def) {
+func (w *workload) raiseSize(s *reservation) {
+	if m := &w.memory; s.startTime > 0 && s.peak > m.peak && s.replica.def.sameProcess(w.def) {
 		m.peak, m.sizeKey = s.peak, w.def.sizeKey()
 	}
 }
@@ -151,7 +153,7 @@ func (w *workload) withoutHeld(use autoscaler.Use) autoscaler.Use {
 }
 
 func (w *workload) usedMemory() (bytes int64) {
-	for s := range w.seats {
+	for s := range w.reservations {
 		bytes += s.used
 	}
 	return bytes
@@ -162,36 +164,36 @@ func (w *workload) neededMemory() int64 {
 }
 
 // stopEarly scales the function to zero for another one.
-func (w *workload) stopEarly(why demand) {
+func (w *workload) stopEarly(why preemption) {
 	w.memory.asked = nil
-	if w.want > 0 && w.p.running {
-		w.sleptEarly(why)
+	if w.want > 0 && w.provider.running {
+		w.recordPreemption(why)
 		w.resize(0)
 	}
 }
 
-var lackNames = map[room.Lack]string{room.Memory: "memory", room.Place: "a replica", room.Turn: "its turn", room.Disk: "disk space"}
+var shortageNames = map[room.Shortage]string{room.Memory: "memory", room.ReplicaQuota: "a replica", room.GroupLock: "its turn", room.Disk: "disk space"}
 
-func (w *workload) sleptEarly(why demand) {
+func (w *workload) recordPreemption(why preemption) {
 	message := "function sleeps early to make room"
 	if w.memory.asked == nil && !w.isAwake() {
 		message = "sleeping function is stopped to make room"
 	}
-	w.p.cfg.Log.Info(message, "function", w.def.ref.String(), "for", why.by.String(), "needs", lackNames[why.lack])
+	w.provider.cfg.Log.Info(message, "function", w.def.ref.String(), "for", why.by.String(), "needs", shortageNames[why.shortage])
 	w.memory.asked, w.memory.sleptFor = nil, why.by.String()
 	w.memory.earlySleeps++
 }
 
-var waitingReasons = map[room.Lack]string{room.Memory: "memory", room.Place: "replicas", room.Turn: "turn", room.Retry: "retry"}
+var waitingReasons = map[room.Shortage]string{room.Memory: "memory", room.ReplicaQuota: "replicas", room.GroupLock: "turn", room.Retry: "retry"}
 
 func (w *workload) memoryStatus() memoryStatus {
 	m := &w.memory
 	status := memoryStatus{paused: m.paused, Memory: function.Memory{
 		UsedBytes: w.usedMemory(), NeedBytes: w.neededMemory(), SleptFor: m.sleptFor, EarlySleeps: m.earlySleeps,
 	}}
-	for s := range w.seats {
+	for s := range w.reservations {
 		if status.Waiting == "" && s.waiting != "" {
-			status.Waiting, status.WaitingReason = s.waiting, waitingReasons[s.lack]
+			status.Waiting, status.WaitingReason = s.waiting, waitingReasons[s.shortage]
 		}
 		if !w.hasProcess() {
 			status.noRoom = cmp.Or(status.noRoom, s.refusal)

@@ -12,7 +12,7 @@ import (
 // checkNeighbors returns an error if another replica has the address that is configured for r's server.
 func (r *replica) checkNeighbors() error {
 	upstream := lookupSetting(r.def.environment, "http_upstream_url", "upstream_url")
-	if port := r.w.p.cfg.Command.serverPort(); port != 0 {
+	if port := r.workload.provider.cfg.Command.serverPort(); port != 0 {
 		upstream = fmt.Sprint("http://localhost:", port)
 	}
 	if !r.def.server || upstream == "" || portVariable.MatchString(upstream) {
@@ -21,13 +21,13 @@ func (r *replica) checkNeighbors() error {
 	if claim.Check(claim.ResolveURL(context.Background(), upstream)) == nil {
 		return nil
 	}
-	r.w.p.limitAfterCollision(r)
+	r.workload.provider.limitAfterCollision(r)
 	return &exitError{status: "was not started", advice: r.neighborAdvice()}
 }
 
 // neighborAdvice is for a server whose address another replica has. Clients may see it, so it names no path.
 func (r *replica) neighborAdvice() string {
-	p := r.w.p
+	p := r.workload.provider
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	address := "address"

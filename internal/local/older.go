@@ -21,8 +21,8 @@ var (
 	olderFailure   = regexp.MustCompile(`^[A-Z]+ \S+ - 50[04]\b|killing it|command not (found|executable)`)
 )
 
-// olderEvent returns the event for a line of an older fwatchdog's stderr. For most lines, it has no kind.
-func olderEvent(line string) (e contract.Event) {
+// legacyEvent returns the event for a line of an older fwatchdog's stderr. For most lines, it has no kind.
+func legacyEvent(line string) (e contract.Event) {
 	found := olderMessage.FindStringSubmatch(line)
 	if found == nil || strings.HasPrefix(found[1], "stderr: ") {
 		return e
@@ -48,25 +48,25 @@ func olderEvent(line string) (e contract.Event) {
 }
 
 // readOlder takes an event from a line of stderr, unless fwatchdog has written one itself. The caller holds mu.
-func (s *startup) readOlder(line string) {
+func (s *watchdogSession) readOlder(line string) {
 	if s.hasEvents {
 		return
 	}
-	if e := olderEvent(line); e.Kind != "" {
+	if e := legacyEvent(line); e.Kind != "" {
 		// A fwatchdog with events has written the first one by now, but its goroutine may be late.
 		s.catchUp()
 		if !s.hasEvents {
 			s.handle(e)
 		}
-	} else if p := s.r.w.p; s.open && s.given == 0 && !s.listens { // with upstream_url, no line says that the server listens
+	} else if p := s.r.workload.provider; s.open && s.given == 0 && !s.listens { // with upstream_url, no line says that the server listens
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		s.listens = s.r.w.isStarted(s.r)
+		s.listens = s.r.workload.isStarted(s.r)
 	}
 }
 
 // completeOlder sets Repeats for a fwatchdog whose events lack that field. The caller holds mu.
-func (s *startup) completeOlder(e contract.Event) contract.Event {
+func (s *watchdogSession) completeOlder(e contract.Event) contract.Event {
 	switch {
 	case e.Kind == contract.EventStopping:
 		s.stopReason = e.Text

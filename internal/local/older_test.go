@@ -11,7 +11,7 @@ func FuzzOlderEvent(f *testing.F) {
 		f.Add("2026/01/02 03:04:05 " + text)
 	}
 	f.Fuzz(func(t *testing.T, line string) {
-		if e := olderEvent(line); e.Port < 0 || e.Port != 0 && e.Seconds != 0 {
+		if e := legacyEvent(line); e.Port < 0 || e.Port != 0 && e.Seconds != 0 {
 			t.Errorf("%+v", e)
 		}
 	})
@@ -42,7 +42,7 @@ func TestOlderEvents(t *testing.T) {
 		at + "POST / - 200 - ContentLength: 14B (0.0021s)": {},
 		at + "stderr: sh: x: command not found":            {},
 	} {
-		got := olderEvent(line)
+		got := legacyEvent(line)
 		if got.Text = ""; got != want {
 			t.Errorf("%s: got %+v, want %+v", line, got, want)
 		}

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// longestTurn is how long weir waits for the next sleeper of a killed weir to end.
-const longestTurn = 2 * time.Minute
+// orphanStopTimeout is how long weir waits for the next sleeper of a killed weir to end.
+const orphanStopTimeout = 2 * time.Minute
 
 // awaitSleepers waits while the sleepers of the killed weir with the directory dir take turns to save their data; see
 // contract.Replica. It returns false if abort is closed first.
@@ -20,7 +20,7 @@ func awaitSleepers(dir string, log *slog.Logger, abort <-chan struct{}) bool {
 	if left > 0 {
 		log.Info("waiting for the programs of a killed weir, which wake from hibernation one by one to save their data", "programs", left)
 	}
-	for moved := time.Now(); left > 0 && time.Since(moved) < longestTurn; {
+	for moved := time.Now(); left > 0 && time.Since(moved) < orphanStopTimeout; {
 		select {
 		case <-time.After(leftoverInterval):
 		case <-abort:

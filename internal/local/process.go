@@ -34,7 +34,7 @@ type watchdogProcess struct {
 const outputTimeout = 2 * time.Second
 
 // startProcess runs the program at path in the directory dir, and passes its output and its events to s.
-func (s *startup) startProcess(path, dir string, env []string) (*watchdogProcess, error) {
+func (s *watchdogSession) startProcess(path, dir string, env []string) (*watchdogProcess, error) {
 	childEnd, parentEnd, err := socketPair()
 	if err != nil {
 		return nil, err

@@ -14,8 +14,8 @@ const (
 
 // followReadyPath explains why a Command that listens gets no requests, and makes them fail after its StartTimeout.
 // The server keeps loading. followReadyPath returns when it is ready, or when done is closed.
-func (s *startup) followReadyPath(timeout time.Duration, done <-chan struct{}) {
-	r, p, path := s.r, s.r.w.p, lookupSetting(s.r.def.environment, "ready_path")
+func (s *watchdogSession) followReadyPath(timeout time.Duration, done <-chan struct{}) {
+	r, p, path := s.r, s.r.workload.provider, lookupSetting(s.r.def.environment, "ready_path")
 	for start, ready := time.Now(), path == ""; !ready; {
 		select {
 		case <-done:
@@ -32,10 +32,10 @@ func (s *startup) followReadyPath(timeout time.Duration, done <-chan struct{}) {
 		}
 		s.mu.Unlock()
 		p.mu.Lock()
-		ready = r.w.isStarted(r)
+		ready = r.workload.isStarted(r)
 		if ready && r.problem != "" {
 			r.problem, r.failure = "", ""
-			r.w.publish()
+			r.workload.publish()
 		}
 		p.mu.Unlock()
 	}

@@ -61,9 +61,9 @@ func (p *Provider) apply(s *definitions) {
 func (w *workload) stopBeforeDependencies() {
 	for _, r := range slices.Clone(w.active) {
 		isLost := func(other *replica) bool {
-			return r.dependsOn(other) && other.lingers() && other.hasProcess() && !other.w.hasProcess()
+			return r.dependsOn(other) && other.isStopPending() && other.hasProcess() && !other.workload.hasProcess()
 		}
-		if !r.def.sameProcess(w.def) && slices.ContainsFunc(w.p.retired, isLost) {
+		if !r.def.sameProcess(w.def) && slices.ContainsFunc(w.provider.retired, isLost) {
 			w.stop(r)
 			w.startMissing()
 		}

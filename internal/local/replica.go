@@ -47,24 +47,24 @@ const hurryTime = time.Second
 
 // replica runs a process of a function. If the process exits by itself, replica starts another one.
 type replica struct {
-	w       *workload
-	def     *definition
-	name    string
-	created time.Time
+	workload *workload
+	def      *definition
+	name     string
+	created  time.Time
 	// stop is closed to stop the replica.
 	stop chan struct{}
 	// wake has a value if its handler is to be woken.
 	wake chan struct{}
-	// complained is true if the current or the last process has said that an address is in use.
-	complained atomic.Bool
+	// sawAddrInUse is true if the current or the last process has said that an address is in use.
+	sawAddrInUse atomic.Bool
 
 	// The Provider's mu protects these fields:
 	retired  time.Time // when weir decided to stop it
 	stopping bool      // stop is closed
 	// needs are those of the last definition that has described its process.
 	needs []function.Ref
-	// outlasts are the dependents for which it lingers. hadDependents stays true when they have ended.
-	outlasts      []*replica
+	// stopsAfter are the dependents for which it lingers. hadDependents stays true when they have ended.
+	stopsAfter    []*replica
 	hadDependents bool
 
 	uid   string // of the current or the last process
@@ -81,18 +81,18 @@ type replica struct {
 	// work is function.Pod.Work.
 	work  string
 	sleep sleepState
-	// seat is nil unless it has a process, or waits for room.
-	seat *seat
+	// reservation is nil unless it has a process, or waits for room.
+	reservation *reservation
 	// killed is true from an OOM kill until the next start. cramped: the cause was the pause after a failed start.
 	killed, cramped bool
 }
 
 // run runs one process after another until stop is closed.
 func (r *replica) run() {
-	defer r.w.p.removeReplica(r)
-	delay := r.w.p.firstDelay(r)
-	for attempts := 1; r.awaitTurn(); {
-		if !r.w.p.keeper.awaitRoom(r) {
+	defer r.workload.provider.removeReplica(r)
+	delay := r.workload.provider.firstDelay(r)
+	for attempts := 1; r.awaitProcessSlot(); {
+		if !r.workload.provider.scheduler.awaitAdmission(r) {
 			r.endTurn()
 			return
 		}
@@ -107,7 +107,7 @@ func (r *replica) run() {
 		}
 		attempts = 1
 		runTime := time.Since(start)
-		if r.w.p.keeper.wasCramped(r) { // it may be repaired, so its requests wait for a start with room
+		if r.workload.provider.scheduler.killedDuringBackoff(r) { // it may be repaired, so its requests wait for a start with room
 			delay = 0
 		}
 		delay = nextDelay(delay, runTime)
@@ -121,14 +121,14 @@ func (r *replica) run() {
 			return
 		}
 		if failedCommand {
-			r.w.p.rest(r, delay)
+			r.workload.provider.scaleToZeroAfterFailure(r, delay)
 		}
 	}
 }
 
 // reportExit logs and publishes an error of runProcess. It returns true if a Command has failed to start.
 func (r *replica) reportExit(err error, runTime, delay time.Duration) (failedCommand bool) {
-	p := r.w.p
+	p := r.workload.provider
 	// Clients must not see paths, which other errors have.
 	public, advice, output, last := "no process was started", "", "", &function.Exit{}
 	exit, exited := errors.AsType[*exitError](err)
@@ -180,7 +180,7 @@ func nextDelay(delay, runTime time.Duration) time.Duration {
 
 // runProcess runs one process. It returns its exit status as an error.
 func (r *replica) runProcess() error {
-	p := r.w.p
+	p := r.workload.provider
 	delay, err := r.checkUpstream()
 	if err != nil {
 		return err
@@ -206,8 +206,8 @@ func (r *replica) runProcess() error {
 	}()
 
 	env := p.cfg.replicaEnviron(r.def, ports, tempDir)
-	r.complained.Store(false)
-	start := &startup{r: r, trusted: time.Now().Add(delay), publish: time.NewTimer(listenTimeout + delay)}
+	r.sawAddrInUse.Store(false)
+	start := &watchdogSession{r: r, trusted: time.Now().Add(delay), publish: time.NewTimer(listenTimeout + delay)}
 	process, err := start.startProcess(p.fwatchdog, r.def.directory, env)
 	if err != nil {
 		return fmt.Errorf("start %s in %s: %w", p.fwatchdog, r.def.directory, err)
@@ -215,7 +215,7 @@ func (r *replica) runProcess() error {
 	p.setProcess(r, uid, start)
 	r.waitForExit(process, start, ports)
 	process.finish()
-	p.keeper.onExit(r, process.status.ExitCode())
+	p.scheduler.onExit(r, process.status.ExitCode())
 	// On Linux, fwatchdog adopts its handler's orphans, and ends them before a regular exit.
 	leftNothing = runtime.GOOS == "linux" && start.hasEvents && process.status.ExitCode() == 0
 	succeeded := p.hasServed(r.def.ref, uid) // the Fleet forgets that with the address
@@ -235,10 +235,10 @@ func (p *Provider) hasServed(ref function.Ref, uid string) bool {
 }
 
 // waitForExit waits until a process has exited. It publishes its address, and stops it when the replica stops.
-func (r *replica) waitForExit(process *watchdogProcess, start *startup, ports ports) {
+func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, ports ports) {
 	var startTimer, hurryTimer, killTimer <-chan time.Time
 	var hurry <-chan struct{}
-	command := r.w.p.cfg.Command
+	command := r.workload.provider.cfg.Command
 	if command != nil && r.def.server {
 		startTimer = time.After(command.StartTimeout)
 		go start.followReadyPath(command.StartTimeout, process.done)
@@ -249,27 +249,27 @@ func (r *replica) waitForExit(process *watchdogProcess, start *startup, ports po
 		case <-process.done:
 			return
 		case <-start.publish.C:
-			r.w.p.setPorts(r, &ports)
+			r.workload.provider.setPorts(r, &ports)
 		case <-r.wake:
 			_ = start.events.Control(func(fd uintptr) { _, _ = unix.Write(int(fd), []byte{0}) }) // never blocks
 		case <-startTimer:
 			start.timeOut(command.StartTimeout)
 		case <-stop:
-			stop, hurry = nil, r.w.p.hurry
+			stop, hurry = nil, r.workload.provider.hurry
 			r.terminate(process, contract.OrderStop)
 			killTimer = time.After(r.def.grace)
 		case <-hurry:
 			hurry, hurryTimer = nil, time.After(hurryTime)
 		case <-hurryTimer:
-			r.w.p.cfg.Log.Warn("replica killed at the second signal, so unsaved data is lost. After one signal, it has the time of "+contract.Name("kill_grace"), "function", r.def.ref.String(), "replica", r.name)
+			r.workload.provider.cfg.Log.Warn("replica killed at the second signal, so unsaved data is lost. After one signal, it has the time of "+contract.Name("kill_grace"), "function", r.def.ref.String(), "replica", r.name)
 			r.terminate(process, contract.OrderKill)
 			killTimer = time.After(graceMargin)
 		case <-killTimer:
-			if left := r.w.p.keeper.graceLeft(r); left > 0 && hurryTimer == nil {
+			if left := r.workload.provider.scheduler.graceLeft(r); left > 0 && hurryTimer == nil {
 				killTimer = time.After(left)
 				continue
 			}
-			r.w.p.cfg.Log.Warn("replica killed: its fwatchdog did not stop within "+contract.Name("shutdown_timeout")+" and "+contract.Name("kill_grace"), "function", r.def.ref.String(), "replica", r.name, "grace", r.def.grace)
+			r.workload.provider.cfg.Log.Warn("replica killed: its fwatchdog did not stop within "+contract.Name("shutdown_timeout")+" and "+contract.Name("kill_grace"), "function", r.def.ref.String(), "replica", r.name, "grace", r.def.grace)
 			_ = process.Signal(unix.SIGKILL)
 		}
 	}
@@ -277,10 +277,10 @@ func (r *replica) waitForExit(process *watchdogProcess, start *startup, ports po
 
 // terminate sends contract.OrderStop or OrderKill. A fwatchdog that takes no orders gets SIGTERM for each.
 func (r *replica) terminate(process *watchdogProcess, order string) {
-	r.w.p.mu.Lock()
-	defer r.w.p.mu.Unlock()
-	if r.seat.takesOrders {
-		r.seat.process.order(contract.Order{Kind: order})
+	r.workload.provider.mu.Lock()
+	defer r.workload.provider.mu.Unlock()
+	if r.reservation.acceptsControl {
+		r.reservation.session.send(contract.ControlMessage{Kind: order})
 	} else {
 		_ = process.Signal(unix.SIGTERM)
 	}
@@ -289,9 +289,9 @@ func (r *replica) terminate(process *watchdogProcess, order string) {
 // reportKill warns that a program has got SIGKILL.
 func (r *replica) reportKill(who string) {
 	longer := fmt.Sprintf("%.0fs", max(2*r.def.killGrace, time.Minute).Seconds())
-	r.w.p.Event(r.def.ref, function.Event{Warning: true, Reason: "Killed", Message: fmt.Sprintf(
+	r.workload.provider.Event(r.def.ref, function.Event{Warning: true, Reason: "Killed", Message: fmt.Sprintf(
 		"%s: %s was killed, because it still ran %s after SIGTERM, so unsaved data is lost. To give it more time, %s",
-		r.name, who, r.def.killGrace, r.w.p.cfg.Command.howToSet("kill_grace", longer))})
+		r.name, who, r.def.killGrace, r.workload.provider.cfg.Command.howToSet("kill_grace", longer))})
 }
 
 // pod returns the replica as a pod. The caller holds the Provider's mu.
@@ -300,8 +300,8 @@ func (r *replica) pod() function.Pod {
 		Name: r.name, UID: r.uid, Created: r.created, GracePeriod: r.def.grace, Asleep: r.sleep.hibernates,
 		Stopping: r.stopping, Work: r.work, Ready: r.ports != nil && !r.stopping, LastExit: r.lastExit, Exit: r.exit, Crashes: r.crashes, Message: r.sleep.message,
 	}
-	if r.seat != nil && r.seat.waiting != "" {
-		pod.Reason, pod.Message = "WaitingForRoom", r.seat.waiting
+	if r.reservation != nil && r.reservation.waiting != "" {
+		pod.Reason, pod.Message = "WaitingForRoom", r.reservation.waiting
 	} else if r.backOff {
 		pod.Reason, pod.Failure = "BackOff", r.failure
 	} else if other := r.awaited(); other != nil {
@@ -315,10 +315,10 @@ func (r *replica) pod() function.Pod {
 		if !other.isRetired() {
 			pod.Failure = other.failure
 		}
-	} else if r.problem != "" && !r.w.isStarted(r) {
+	} else if r.problem != "" && !r.workload.isStarted(r) {
 		pod.Reason, pod.Message, pod.Failure = "NotListening", r.problem, r.failure
 	}
-	if len(r.outlasts) > 0 && pod.Reason == "" {
+	if len(r.stopsAfter) > 0 && pod.Reason == "" {
 		pod.Message = "stops when its stopping dependents have ended"
 	}
 	if r.ports != nil {

@@ -18,10 +18,10 @@ func (d *definition) schedulesIdleTime() bool {
 func (w *workload) applySchedule() {
 	now := time.Now()
 	idleTime := w.def.spec.Schedule.IdleTimeout(now, w.def.spec.ZeroAfter)
-	for s := range w.seats {
-		if s.takesOrders && !s.r.def.ownIdleTime && idleTime != cmp.Or(s.idleTime, s.r.def.spec.ZeroAfter) {
+	for s := range w.reservations {
+		if s.acceptsControl && !s.replica.def.ownIdleTime && idleTime != cmp.Or(s.idleTime, s.replica.def.spec.ZeroAfter) {
 			s.idleTime = idleTime
-			s.process.order(contract.Order{Kind: contract.OrderIdleTime, Millis: idleTime.Milliseconds()})
+			s.session.send(contract.ControlMessage{Kind: contract.OrderIdleTime, Millis: idleTime.Milliseconds()})
 			w.publish()
 		}
 	}
@@ -31,8 +31,8 @@ func (w *workload) applySchedule() {
 	w.followsSchedule = true
 	nextMinute := now.Truncate(time.Minute).Add(time.Minute) // a schedule has no seconds
 	time.AfterFunc(nextMinute.Sub(now), func() {
-		w.p.mu.Lock()
-		defer w.p.mu.Unlock()
+		w.provider.mu.Lock()
+		defer w.provider.mu.Unlock()
 		w.followsSchedule = false
 		w.applySchedule()
 	})
@@ -40,16 +40,16 @@ func (w *workload) applySchedule() {
 
 // hibernateAfter returns the present idle time of the handler, or 0 if it does not hibernate.
 func (r *replica) hibernateAfter() time.Duration {
-	if r.def.hibernateAfter == 0 || r.seat == nil {
+	if r.def.hibernateAfter == 0 || r.reservation == nil {
 		return r.def.hibernateAfter
 	}
-	return cmp.Or(r.seat.idleTime, r.def.hibernateAfter)
+	return cmp.Or(r.reservation.idleTime, r.def.hibernateAfter)
 }
 
 // warnOfIgnoredSchedule is called when a handler that may hibernate has started.
 func (r *replica) warnOfIgnoredSchedule() {
-	if r.w.def.schedulesIdleTime() && !r.seat.takesOrders {
-		r.w.p.Event(r.def.ref, function.Event{Warning: true, Reason: "BadSetting",
+	if r.workload.def.schedulesIdleTime() && !r.reservation.acceptsControl {
+		r.workload.provider.Event(r.def.ref, function.Event{Warning: true, Reason: "BadSetting",
 			Message: "the idle times of weir/schedule do not apply to hibernation, because fwatchdog is too old: update it"})
 	}
 }

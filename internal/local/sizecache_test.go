@@ -74,9 +74,9 @@ func TestRunWithoutAResponseShowsTheSize(t *testing.T) {
 		"larger when it has served": {time.Second, 80, 80},
 	} {
 		w := &workload{def: &definition{}, memory: memoryState{peak: c.before}}
-		s := &seat{k: &keeper{}, r: &replica{w: w, def: w.def}, phase: room.Running, fresh: true, grows: true, startTime: c.startTime}
+		s := &reservation{scheduler: &scheduler{}, replica: &replica{workload: w, def: w.def}, phase: room.Running, awaitsFirstRequest: true, grows: true, startTime: c.startTime}
 		s.record(&measurement{bytes: 50}, time.Now())
-		s.leave()
+		s.release()
 		if w.memory.peak != c.want {
 			t.Errorf("%s: got %d, want %d", name, w.memory.peak, c.want)
 		}

@@ -19,8 +19,8 @@ import (
 	"github.com/weir-run/weir/internal/host/process"
 )
 
-// startup follows the start of one process, and explains why it does not serve.
-type startup struct {
+// watchdogSession follows the start of one process, and explains why it does not serve.
+type watchdogSession struct {
 	r       *replica
 	process *os.Process
 	events  syscall.RawConn
@@ -46,7 +46,7 @@ type startup struct {
 }
 
 // readEvents handles the events that have arrived, and reports whether there can be no more. The caller holds mu.
-func (s *startup) readEvents(fd uintptr) (ended bool) {
+func (s *watchdogSession) readEvents(fd uintptr) (ended bool) {
 	for buffer := make([]byte, 4096); ; {
 		n, err := unix.Read(int(fd), buffer)
 		if n <= 0 {
@@ -63,21 +63,21 @@ func (s *startup) readEvents(fd uintptr) (ended bool) {
 }
 
 // catchUp handles the events that were written before the current line of output. The caller holds mu.
-func (s *startup) catchUp() { _ = s.events.Control(func(fd uintptr) { s.readEvents(fd) }) }
+func (s *watchdogSession) catchUp() { _ = s.events.Control(func(fd uintptr) { s.readEvents(fd) }) }
 
-// order sends an order, and never blocks. The socket has room, because weir waits for answers. It needs no lock.
-func (s *startup) order(o contract.Order) {
+// send sends an order, and never blocks. The socket has room, because weir waits for answers. It needs no lock.
+func (s *watchdogSession) send(o contract.ControlMessage) {
 	line, _ := json.Marshal(o) // never fails
 	_ = s.events.Control(func(fd uintptr) { _, _ = unix.Write(int(fd), append(line, '\n')) })
 }
 
 // handle acts on an event. The caller holds mu.
-func (s *startup) handle(e contract.Event) {
-	p, command := s.r.w.p, s.r.w.p.cfg.Command
+func (s *watchdogSession) handle(e contract.Event) {
+	p, command := s.r.workload.provider, s.r.workload.provider.cfg.Command
 	if s.r.def.hibernateAfter > 0 && slices.Contains(sleepEvents, e.Kind) {
 		p.setSleep(s.r, e)
 	}
-	p.keeper.onEvent(s, e)
+	p.scheduler.onEvent(s, e)
 	switch waited := time.Duration(e.Seconds) * time.Second; {
 	case e.Kind == contract.EventListening:
 		s.open = true
@@ -90,7 +90,7 @@ func (s *startup) handle(e contract.Event) {
 	case e.Kind == contract.EventServing && command != nil && slices.Contains(command.OwnPorts, e.Port):
 		// Some systems allow that for another address. fwatchdog would forward requests to weir.
 		s.listens = false
-		s.r.complained.Store(true)
+		s.r.sawAddrInUse.Store(true)
 		_ = s.process.Kill()
 	case e.Kind == contract.EventServing:
 		s.listens = true
@@ -115,39 +115,39 @@ func (s *startup) handle(e contract.Event) {
 }
 
 // notListening describes a handler that runs, but does not serve. The caller holds mu.
-func (s *startup) notListening(waited time.Duration) string {
+func (s *watchdogSession) notListening(waited time.Duration) string {
 	if s.elsewhere != "" && s.given == 0 { // an older fwatchdog also sends it without upstream_url
 		return fmt.Sprintf("the server listens only at %.200s after %s, not at its %s. Unless it is still starting, remove that setting, so that weir finds the port",
 			s.elsewhere, waited, contract.Name("upstream_url"))
 	}
-	if port := s.r.w.p.cfg.Command.serverPort(); port != 0 && s.unusable != "" {
+	if port := s.r.workload.provider.cfg.Command.serverPort(); port != 0 && s.unusable != "" {
 		return fmt.Sprintf("the server listens on %.200s, but not on port %d: correct --server-port, or leave it out", s.unusable, port)
 	}
 	problem, advice := fmt.Sprintf("the program has opened no port after %s", waited), ". "+s.modeAdvice()
 	if s.unusable != "" {
 		problem, advice = fmt.Sprintf("the program serves no HTTP after %s; it listens only on %.200s", waited, s.unusable), ""
 	}
-	if s.r.complained.Load() && !s.listens {
+	if s.r.sawAddrInUse.Load() && !s.listens {
 		advice = ". " + s.r.portAdvice(s.wanted)
-	} else if command := s.r.w.p.cfg.Command; command != nil {
+	} else if command := s.r.workload.provider.cfg.Command; command != nil {
 		advice = ". " + command.ownPortAdvice() + advice
 	}
 	return problem + advice
 }
 
-func (s *startup) modeAdvice() string {
-	if s.r.w.p.cfg.Command != nil {
+func (s *watchdogSession) modeAdvice() string {
+	if s.r.workload.provider.cfg.Command != nil {
 		return "If it reads stdin and writes stdout, add --mode streaming"
 	}
 	return "If it reads stdin and writes stdout, remove mode: http"
 }
 
 // timeOut makes requests fail if the server has not started. It may still do so.
-func (s *startup) timeOut(after time.Duration) {
+func (s *watchdogSession) timeOut(after time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.listens {
-		s.r.w.p.setProblem(s.r, s.notListening(after)+". If it needs more time, raise --start-timeout", true)
+		s.r.workload.provider.setProblem(s.r, s.notListening(after)+". If it needs more time, raise --start-timeout", true)
 	}
 }
 
@@ -155,7 +155,7 @@ func (s *startup) timeOut(after time.Duration) {
 func (p *Provider) setProblem(r *replica, problem string, fail bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if r.stopping || r.failure != "" || r.w.isStarted(r) {
+	if r.stopping || r.failure != "" || r.workload.isStarted(r) {
 		return
 	}
 	if r.problem == "" || fail && r.problem != problem {
@@ -165,7 +165,7 @@ func (p *Provider) setProblem(r *replica, problem string, fail bool) {
 	if fail {
 		r.failure = problem
 	}
-	r.w.publish()
+	r.workload.publish()
 }
 
 // exitError is the end of a process, with what the user can do about it. Clients may see it.
@@ -184,11 +184,11 @@ type exitError struct {
 func (e *exitError) Error() string { return e.status }
 
 // explainExit describes the end of the process.
-func (s *startup) explainExit(status process.Status) *exitError {
+func (s *watchdogSession) explainExit(status process.Status) *exitError {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := &exitError{status: "ended with " + status.String(), output: s.lastOutput(), early: !s.open && status.Code == 1, clean: status.ExitCode() == 0}
-	if command := s.r.w.p.cfg.Command; command != nil && command.ShowErrors {
+	if command := s.r.workload.provider.cfg.Command; command != nil && command.ShowErrors {
 		e.errors = s.errors
 	}
 	e.served = s.listens && time.Now().After(s.trusted) || !s.r.def.server
@@ -197,10 +197,10 @@ func (s *startup) explainExit(status process.Status) *exitError {
 		e.served = false
 		e.inUse, e.advice = true, s.r.neighborAdvice()
 	case e.served: // whatever it has printed, it has got its port
-	case s.r.complained.Load():
+	case s.r.sawAddrInUse.Load():
 		e.inUse, e.advice = true, s.r.portAdvice(s.wanted)
 	case s.namesOwnPort:
-		e.advice = s.r.w.p.cfg.Command.ownPortAdvice()
+		e.advice = s.r.workload.provider.cfg.Command.ownPortAdvice()
 	case status.ExitCode() == 0:
 		// Express calls the callback of listen also after an error, and then exits like this.
 		e.advice = "It has opened no port. " + s.r.portAdvice(0) + ". " + s.modeAdvice()
@@ -219,7 +219,7 @@ func (c *Command) ownPortAdvice() string {
 
 // portAdvice is for a server that cannot get its port. wanted is the port that its error names, or 0.
 func (r *replica) portAdvice(wanted int) string {
-	p := r.w.p
+	p := r.workload.provider
 	p.mu.Lock()
 	fixed := r.def.port.fixed
 	p.mu.Unlock()

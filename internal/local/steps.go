@@ -17,64 +17,64 @@ import (
 // How the keeper takes the steps of room.Decide.
 
 const (
-	// askPause is how long a function counts as in use after it has declined to give way. workAskPause applies
+	// preemptPause is how long a function counts as in use after it has declined to give way. workPreemptPause applies
 	// while it also reports work.
-	askPause, workAskPause = time.Second, 5 * time.Second
-	// askTimeout is how long the answer may take, which includes a hibernation.
-	askTimeout = time.Minute
+	preemptPause, workPreemptPause = time.Second, 5 * time.Second
+	// preemptTimeout is how long the answer may take, which includes a hibernation.
+	preemptTimeout = time.Minute
 	// refusalTime is how long requests fail after a refusal. Later ones wait again.
 	refusalTime = time.Second
 	// maxHolders limits the functions that a refusal names.
 	maxHolders = 5
 )
 
-// demand says for whom a function is to sleep.
-type demand struct {
-	by   function.Ref
-	lack room.Lack
-	at   time.Time
+// preemption says for whom a function is to sleep.
+type preemption struct {
+	by       function.Ref
+	shortage room.Shortage
+	at       time.Time
 	// agreed: all replicas have answered that they are unused.
 	agreed bool
 }
 
-// take takes the steps. Their indexes refer to seats.
-func (k *keeper) take(steps []room.Step, seats []*seat, free int64, now time.Time) {
-	k.p.stopTogether(func() { k.takeEach(steps, seats, free, now) })
+// apply takes the steps. Their indexes refer to seats.
+func (k *scheduler) apply(steps []room.Step, seats []*reservation, free int64, now time.Time) {
+	k.provider.stopTogether(func() { k.applyEach(steps, seats, free, now) })
 }
 
-func (k *keeper) takeEach(steps []room.Step, seats []*seat, free int64, now time.Time) {
+func (k *scheduler) applyEach(steps []room.Step, seats []*reservation, free int64, now time.Time) {
 	held := map[*workload]bool{}
 	for _, step := range steps {
-		s, other := seats[step.Replica], seats[step.For].r.def.ref
-		w, why := s.r.w, demand{by: other, lack: step.Lack, at: now}
-		if (step.Verb == room.Risk || step.Verb == room.Refuse) && s.awaitsLingering() {
-			step.Verb = room.Wait
+		s, other := seats[step.Replica], seats[step.For].replica.def.ref
+		w, why := s.replica.workload, preemption{by: other, shortage: step.Shortage, at: now}
+		if (step.Action == room.Overcommit || step.Action == room.Refuse) && s.awaitsLingering() {
+			step.Action = room.Wait
 		}
-		admits := step.Verb == room.Risk || step.Verb == room.Admit
-		if admits && s.letsOthersSave(free) || step.Verb == room.Risk && k.p.signalEarlyFor(s) {
+		admits := step.Action == room.Overcommit || step.Action == room.Admit
+		if admits && s.deferForShutdown(free) || step.Action == room.Overcommit && k.provider.signalEarlyFor(s) {
 			return // the other steps assume that s wakes now
 		}
-		switch step.Verb {
-		case room.Risk:
-			if s.phase == room.Absent && s.r.def.server {
-				s.risked = free
-			} else if s.r.stopping && s.pid != 0 {
-				s.setOOMScore([]byte(firstVictim))
+		switch step.Action {
+		case room.Overcommit:
+			if s.phase == room.Absent && s.replica.def.server {
+				s.overcommittedFree = free
+			} else if s.replica.stopping && s.pid != 0 {
+				s.setOOMScore([]byte(maxOOMScoreAdj))
 			}
 			k.admit(s, now)
 		case room.Admit:
 			k.admit(s, now)
 		case room.Wait:
-			s.waiting, s.lack = k.explain(s, step.Lack, other), step.Lack
+			s.waiting, s.shortage = k.explain(s, step.Shortage, other), step.Shortage
 		case room.Refuse:
-			s.waiting, s.lack = k.explain(s, step.Lack, other), step.Lack
-			k.refuse(s, step.Lack, free, now)
+			s.waiting, s.shortage = k.explain(s, step.Shortage, other), step.Shortage
+			k.refuse(s, step.Shortage, free, now)
 		case room.Replace:
 			if old := s.replaced(); old != nil && !old.hasStoppingDependent() { // it would linger, and free nothing
 				w.stop(old)
 			}
-		case room.GiveWay:
-			k.ask(w, why)
+		case room.Preempt:
+			k.requestPreemption(w, why)
 		case room.Hold:
 			held[w] = true
 		case room.Drain:
@@ -86,55 +86,55 @@ func (k *keeper) takeEach(steps []room.Step, seats []*seat, free int64, now time
 			w.stopEarly(why)
 		}
 	}
-	for _, w := range k.p.functions {
+	for _, w := range k.provider.functions {
 		m := &w.memory
 		m.paused = held[w] || m.asked != nil && (m.paused || m.asked.agreed)
 	}
 }
 
-func (k *keeper) admit(s *seat, now time.Time) {
+func (k *scheduler) admit(s *reservation, now time.Time) {
 	if !s.waits {
 		return
 	}
 	s.waits, s.waiting, s.refusal = false, "", ""
 	s.admitted, s.grew, s.startTime = now, now, 0
-	s.fresh, s.grows, s.unused = !s.r.stopping, true, false
-	s.handled = k.uses[s.r.def.ref].Pods[s.r.name].Attempts
-	s.unproven, s.r.killed, s.r.cramped = !s.r.stopping, false, false
-	if !s.r.stopping {
-		s.r.w.memory.sleptFor = ""
+	s.awaitsFirstRequest, s.grows, s.unused = !s.replica.stopping, true, false
+	s.handled = k.uses[s.replica.def.ref].Pods[s.replica.name].Attempts
+	s.neverReady, s.replica.killed, s.replica.cramped = !s.replica.stopping, false, false
+	if !s.replica.stopping {
+		s.replica.workload.memory.sleptFor = ""
 	}
 	s.enter(room.Starting)
 	if s.retries { // the start may hang again, so it gives way like an idle program
-		s.fresh = false
+		s.awaitsFirstRequest = false
 		s.enter(room.Running)
 	}
 	s.advance(now)
-	if s.takesOrders {
+	if s.acceptsControl {
 		s.resume(now)
 	}
-	k.p.turns.Broadcast()
+	k.provider.changed.Broadcast()
 }
 
 // explain returns function.Memory.Waiting.
-func (k *keeper) explain(s *seat, lack room.Lack, other function.Ref) string {
+func (k *scheduler) explain(s *reservation, lack room.Shortage, other function.Ref) string {
 	switch lack {
-	case room.Turn:
-		return fmt.Sprintf("it is the turn of %s in the group %s", other, s.r.def.spec.Group)
+	case room.GroupLock:
+		return fmt.Sprintf("it is the turn of %s in the group %s", other, s.replica.def.spec.Group)
 	case room.Retry:
-		return "its last start has failed, and no other function sleeps for it before " + s.r.w.memory.failed.until.UTC().Format(time.RFC3339)
-	case room.Place:
-		return fmt.Sprintf("all functions together may have %d replicas that are awake", k.p.cfg.MaxReplicas)
+		return "its last start has failed, and no other function sleeps for it before " + s.replica.workload.memory.failed.until.UTC().Format(time.RFC3339)
+	case room.ReplicaQuota:
+		return fmt.Sprintf("all functions together may have %d replicas that are awake", k.provider.cfg.MaxReplicas)
 	}
 	return "too little memory is free"
 }
 
 // refuse makes the requests fail that wait for s.
-func (k *keeper) refuse(s *seat, lack room.Lack, free int64, now time.Time) {
+func (k *scheduler) refuse(s *reservation, lack room.Shortage, free int64, now time.Time) {
 	if !s.waits || s.refusal != "" {
 		return
 	}
-	w := s.r.w
+	w := s.replica.workload
 	text := "it cannot run now, because " + s.waiting
 	switch lack {
 	case room.Memory:
@@ -146,25 +146,25 @@ func (k *keeper) refuse(s *seat, lack room.Lack, free int64, now time.Time) {
 	}
 	if now.Sub(w.memory.toldRefusal) >= time.Minute {
 		w.memory.toldRefusal = now
-		k.p.Event(w.def.ref, function.Event{Warning: true, Reason: "NoRoom", Message: text})
+		k.provider.Event(w.def.ref, function.Event{Warning: true, Reason: "NoRoom", Message: text})
 	}
 	if s.phase == room.Absent {
 		s.refusal, s.refused, s.advanced = text, now, now
 		return
 	}
 	s.waits, s.waiting = false, ""
-	s.process.order(contract.Order{Kind: contract.OrderNoRoom, Text: "function " + w.def.ref.String() + ": " + text})
+	s.session.send(contract.ControlMessage{Kind: contract.OrderNoRoom, Text: "function " + w.def.ref.String() + ": " + text})
 }
 
 // holders names the largest functions other than w.
-func (k *keeper) holders(w *workload, now time.Time) string {
-	all := slices.Collect(maps.Values(k.p.functions))
+func (k *scheduler) holders(w *workload, now time.Time) string {
+	all := slices.Collect(maps.Values(k.provider.functions))
 	all = slices.DeleteFunc(all, func(other *workload) bool { return other == w || other.usedMemory() == 0 })
 	slices.SortFunc(all, func(a, b *workload) int { return cmp.Compare(b.usedMemory(), a.usedMemory()) })
 	var names []string
 	for _, other := range all[:min(len(all), maxHolders)] {
 		state := "idle"
-		if !other.yields() {
+		if !other.isPreemptible() {
 			state = "without weir/zero"
 		} else if k.inUse(other, now) {
 			state = "in use"
@@ -177,52 +177,52 @@ func (k *keeper) holders(w *workload, now time.Time) string {
 	return "These functions hold the memory: " + strings.Join(names, ", ")
 }
 
-// dismiss scales a function to zero whose start nobody waits for, after a refusal or an OOM kill.
-func (k *keeper) dismiss(s *seat, now time.Time) {
+// cancelUnwantedStart scales a function to zero whose start nobody waits for, after a refusal or an OOM kill.
+func (k *scheduler) cancelUnwantedStart(s *reservation, now time.Time) {
 	expired := s.refusal != "" && now.Sub(s.refused) >= refusalTime
 	if expired {
 		s.refusal = ""
 	}
-	w := s.r.w
+	w := s.replica.workload
 	use := k.uses[w.def.ref]
-	wanted := use.Open() || len(use.NeededBy) > 0 || !w.yields() && w.def.spec.Group == ""
-	if !expired && !s.r.killed || !s.waits || s.r.isRetired() || wanted || w.hasProcess() {
+	wanted := use.Open() || len(use.NeededBy) > 0 || !w.isPreemptible() && w.def.spec.Group == ""
+	if !expired && !s.replica.killed || !s.waits || s.replica.isRetired() || wanted || w.hasProcess() {
 		return
 	}
-	w.memory.killed = s.r.killed
-	if s.r.killed {
-		k.p.Event(w.def.ref, function.Event{Warning: true, Reason: reasonKilled, Message: messageKilled})
+	w.memory.killed = s.replica.killed
+	if s.replica.killed {
+		k.provider.Event(w.def.ref, function.Event{Warning: true, Reason: reasonKilled, Message: messageKilled})
 	}
 	w.resize(0)
 }
 
-// ask lets the fwatchdogs of w check whether it is in use. Those that hibernate do so if it is not.
-func (k *keeper) ask(w *workload, why demand) {
+// requestPreemption lets the fwatchdogs of w check whether it is in use. Those that hibernate do so if it is not.
+func (k *scheduler) requestPreemption(w *workload, why preemption) {
 	w.memory.asked = &why
-	for s := range w.seats {
-		s.unused = !s.takesOrders
-		if s.takesOrders && s.phase == room.Running {
-			s.process.order(contract.Order{Kind: contract.OrderGiveWay})
+	for s := range w.reservations {
+		s.unused = !s.acceptsControl
+		if s.acceptsControl && s.phase == room.Running {
+			s.session.send(contract.ControlMessage{Kind: contract.OrderGiveWay})
 		}
 	}
 	k.notify()
 }
 
-// followGiveWay stops w when all its replicas have answered that they are unused. It first holds new requests back
+// advancePreemption stops w when all its replicas have answered that they are unused. It first holds new requests back
 // for one round, so that none is served just before the stop.
-func (k *keeper) followGiveWay(w *workload, use autoscaler.Use, now time.Time) {
+func (k *scheduler) advancePreemption(w *workload, use autoscaler.Use, now time.Time) {
 	asked := w.memory.asked
 	if asked == nil {
 		return
 	}
 	use = w.withoutHeld(use)
 	answered, hibernates := true, false
-	for s := range w.seats {
-		answered = answered && (s.unused || s.r.stopping || s.phase != room.Running)
-		hibernates = hibernates || s.stored > 0 && !s.r.stopping
+	for s := range w.reservations {
+		answered = answered && (s.unused || s.replica.stopping || s.phase != room.Running)
+		hibernates = hibernates || s.stored > 0 && !s.replica.stopping
 	}
 	switch {
-	case !answered && now.Sub(asked.at) < askTimeout:
+	case !answered && now.Sub(asked.at) < preemptTimeout:
 	case !answered, hibernates, use.Open(), use.Last.After(asked.at), len(use.NeededBy) > 0:
 		w.memory.decline()
 	case !w.memory.paused:

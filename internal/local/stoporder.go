@@ -15,7 +15,7 @@ import (
 
 // stop retires a replica, which then stops as soon as the rule allows.
 func (w *workload) stop(r *replica) {
-	p := w.p
+	p := w.provider
 	r.retired = time.Now()
 	w.active = slices.DeleteFunc(w.active, func(other *replica) bool { return other == r })
 	w.stopping = append(w.stopping, r)
@@ -37,15 +37,15 @@ func (p *Provider) stopTogether(f func()) {
 
 func (r *replica) isRetired() bool { return !r.retired.IsZero() }
 
-func (r *replica) lingers() bool { return r.isRetired() && !r.stopping }
+func (r *replica) isStopPending() bool { return r.isRetired() && !r.stopping }
 
 func (r *replica) dependsOn(other *replica) bool { return slices.Contains(r.needs, other.def.ref) }
 
 // outlast lets r wait for other if that is a dependent. The wait is limited: each dependent is killed after its grace,
 // later ones do not count, and neither does one that closes a cycle, as it can after a reload has reversed a dependency.
 func (r *replica) outlast(other *replica) {
-	if r.lingers() && other.dependsOn(r) && !other.created.After(r.retired) && !slices.Contains(other.withOutlasted(), r) {
-		r.outlasts, r.hadDependents = append(r.outlasts, other), true
+	if r.isStopPending() && other.dependsOn(r) && !other.created.After(r.retired) && !slices.Contains(other.withOutlasted(), r) {
+		r.stopsAfter, r.hadDependents = append(r.stopsAfter, other), true
 	}
 }
 
@@ -53,7 +53,7 @@ func (r *replica) outlast(other *replica) {
 func (r *replica) withOutlasted() []*replica {
 	all := []*replica{r}
 	for i := 0; i < len(all); i++ {
-		for _, other := range all[i].outlasts {
+		for _, other := range all[i].stopsAfter {
 			if !slices.Contains(all, other) {
 				all = append(all, other)
 			}
@@ -77,7 +77,7 @@ func (p *Provider) signalUnneeded() {
 		return
 	}
 	for _, r := range p.retired {
-		if r.lingers() && (len(r.outlasts) == 0 || p.running && !r.hasProcess()) {
+		if r.isStopPending() && (len(r.stopsAfter) == 0 || p.running && !r.hasProcess()) {
 			r.signal()
 		}
 	}
@@ -85,11 +85,11 @@ func (p *Provider) signalUnneeded() {
 
 // signal marks r as stopping in the Fleet, then stops it.
 func (r *replica) signal() {
-	r.stopping, r.outlasts = true, nil
-	r.seat.onStop()
-	r.w.publish()
+	r.stopping, r.stopsAfter = true, nil
+	r.reservation.onStop()
+	r.workload.publish()
 	close(r.stop)
-	r.w.p.turns.Broadcast()
+	r.workload.provider.changed.Broadcast()
 }
 
 // removeReplica removes a replica that has stopped. It takes the lock itself.
@@ -97,25 +97,25 @@ func (p *Provider) removeReplica(r *replica) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	isThis := func(other *replica) bool { return other == r }
-	r.w.stopping, p.retired = slices.DeleteFunc(r.w.stopping, isThis), slices.DeleteFunc(p.retired, isThis)
+	r.workload.stopping, p.retired = slices.DeleteFunc(r.workload.stopping, isThis), slices.DeleteFunc(p.retired, isThis)
 	for _, other := range p.retired {
-		other.outlasts = slices.DeleteFunc(other.outlasts, isThis)
+		other.stopsAfter = slices.DeleteFunc(other.stopsAfter, isThis)
 	}
-	r.w.publish()
+	r.workload.publish()
 	p.signalUnneeded()
-	p.turns.Broadcast()
+	p.changed.Broadcast()
 }
 
 // hasStoppingDependent reports whether a retired replica depends on the function of r.
 func (r *replica) hasStoppingDependent() bool {
-	return slices.ContainsFunc(r.w.p.retired, func(other *replica) bool { return other.dependsOn(r) })
+	return slices.ContainsFunc(r.workload.provider.retired, func(other *replica) bool { return other.dependsOn(r) })
 }
 
 // startsAfter reports whether r must not start beside old, the last replica of a function, which has had to linger. A
 // successor may need its GPU, and a new dependent would connect to a database that is about to stop. That is the lesser
 // harm if old's dependents need r in order to end.
 func (r *replica) startsAfter(old *replica) bool {
-	return old.hadDependents && !old.w.hasProcess() && (r.def.ref == old.def.ref || r.dependsOn(old) && !r.hasStoppingDependent())
+	return old.hadDependents && !old.workload.hasProcess() && (r.def.ref == old.def.ref || r.dependsOn(old) && !r.hasStoppingDependent())
 }
 
 // withLingering adds the dependents of lingering replicas to uses, because the gateway forgets what a reload has
@@ -123,13 +123,13 @@ func (r *replica) startsAfter(old *replica) bool {
 func (p *Provider) withLingering(uses map[function.Ref]autoscaler.Use) map[function.Ref]autoscaler.Use {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !slices.ContainsFunc(p.retired, (*replica).lingers) {
+	if !slices.ContainsFunc(p.retired, (*replica).isStopPending) {
 		return uses
 	}
 	all := maps.Collect(maps.All(uses))
 	for _, r := range p.retired {
 		use := all[r.def.ref]
-		for _, other := range r.outlasts {
+		for _, other := range r.stopsAfter {
 			// Between two functions that exist, an old dependency could make keeper.inUse follow a cycle.
 			if p.functions[r.def.ref] == nil || p.functions[other.def.ref] == nil {
 				use.NeededBy = append(slices.Clip(use.NeededBy), other.def.ref)
@@ -142,42 +142,44 @@ func (p *Provider) withLingering(uses map[function.Ref]autoscaler.Use) map[funct
 
 // awaitsLingering reports whether s, for which memory is short, waits for that of a lingering replica. One that others
 // need cannot, because the lingering one may be waiting for them.
-func (s *seat) awaitsLingering() bool {
-	needed := s.r.isRetired() || s.r.hasStoppingDependent() || len(s.k.uses[s.r.def.ref].NeededBy) > 0
-	return !needed && slices.ContainsFunc(s.k.p.retired, func(r *replica) bool { return r.lingers() && r.isAwake() })
+func (s *reservation) awaitsLingering() bool {
+	needed := s.replica.isRetired() || s.replica.hasStoppingDependent() || len(s.scheduler.uses[s.replica.def.ref].NeededBy) > 0
+	return !needed && slices.ContainsFunc(s.scheduler.provider.retired, func(r *replica) bool { return r.isStopPending() && r.isAwake() })
 }
 
 // signalEarlyFor is the exception to the rule. A stopping sleeper that cannot fit would be killed before it saves
 // anything, so a replica that lingers only for sleepers stops first, if possible a dependency of this one. It returns
 // true if one does.
-func (p *Provider) signalEarlyFor(s *seat) bool {
-	if free, swap, _ := s.k.headroom.Read(); !s.r.stopping || s.stored <= free+swap {
+func (p *Provider) signalEarlyFor(s *reservation) bool {
+	if free, swap, _ := s.scheduler.headroom.Read(); !s.replica.stopping || s.stored <= free+swap {
 		return false
 	}
 	var found *replica
 	for _, r := range p.retired {
-		if r.lingers() && r.isAwake() && !slices.ContainsFunc(r.outlasts, (*replica).isAwake) && (found == nil || s.r.dependsOn(r)) {
+		if r.isStopPending() && r.isAwake() && !slices.ContainsFunc(r.stopsAfter, (*replica).isAwake) && (found == nil || s.replica.dependsOn(r)) {
 			found = r
 		}
 	}
 	if found != nil {
 		p.Event(found.def.ref, function.Event{Warning: true, Reason: "NoRoom", Message: found.name + " stops before its dependents, because " +
-			s.r.name + " needs its memory to wake and stop. They cannot save data to it. To avoid this, add memory"})
+			s.replica.name + " needs its memory to wake and stop. They cannot save data to it. To avoid this, add memory"})
 		found.signal()
 	}
 	return found != nil
 }
 
-// letsOthersSave moves a stopping sleeper to the end of the queue if it hardly fits with its dependencies, while those
+// deferForShutdown moves a stopping sleeper to the end of the queue if it hardly fits with its dependencies, while those
 // of another one are awake. That one frees their memory when it ends. It returns true if s has to wait.
-func (s *seat) letsOthersSave(free int64) bool {
-	if need := s.needOfDependencies(); !s.r.stopping || need == 0 || s.stored+need <= free/2 {
+func (s *reservation) deferForShutdown(free int64) bool {
+	if need := s.needOfDependencies(); !s.replica.stopping || need == 0 || s.stored+need <= free/2 {
 		return false
 	}
-	canSave := func(r *replica) bool { return r.stopping && r.seat != nil && r.seat.needOfDependencies() == 0 }
-	if !slices.ContainsFunc(s.k.p.retired, func(r *replica) bool { return r.isAwake() && slices.ContainsFunc(r.outlasts, canSave) }) {
+	canSave := func(r *replica) bool {
+		return r.stopping && r.reservation != nil && r.reservation.needOfDependencies() == 0
+	}
+	if !slices.ContainsFunc(s.scheduler.provider.retired, func(r *replica) bool { return r.isAwake() && slices.ContainsFunc(r.stopsAfter, canSave) }) {
 		return false
 	}
-	s.k.seats = append(slices.DeleteFunc(s.k.seats, s.is), s)
+	s.scheduler.reservations = append(slices.DeleteFunc(s.scheduler.reservations, s.is), s)
 	return true
 }

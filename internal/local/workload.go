@@ -15,10 +15,10 @@ import (
 
 // workload is a function with its replicas. The caller of its methods holds the Provider's mu.
 type workload struct {
-	p       *Provider
-	def     *definition
-	created time.Time
-	history logHistory // has its own lock
+	provider *Provider
+	def      *definition
+	created  time.Time
+	history  logHistory // has its own lock
 
 	// want is the requested number of replicas. version changes with want and the definition.
 	want int
@@ -47,7 +47,7 @@ type workload struct {
 
 // resize sets the number of replicas.
 func (w *workload) resize(n int) {
-	w.p.cfg.Log.Debug("replicas", "function", w.def.ref.String(), "from", w.want, "to", n)
+	w.provider.cfg.Log.Debug("replicas", "function", w.def.ref.String(), "from", w.want, "to", n)
 	w.want = n
 	w.newVersion()
 	for len(w.active) < n {
@@ -61,8 +61,8 @@ func (w *workload) resize(n int) {
 
 // newVersion changes the version, so that a Scale with an old version fails.
 func (w *workload) newVersion() {
-	w.version = w.p.serial.Add(1)
-	w.p.turns.Broadcast() // the maximum may have risen
+	w.version = w.provider.serial.Add(1)
+	w.provider.changed.Broadcast() // the maximum may have risen
 }
 
 // startMissing replaces replicas that were stopped.
@@ -77,12 +77,12 @@ func (w *workload) startReplica() {
 	w.started++
 	w.failedStart, w.memory.killed = "", false
 	r := &replica{
-		w: w, def: w.def, needs: w.def.needs, created: time.Now(), stop: make(chan struct{}), wake: make(chan struct{}, 1),
+		workload: w, def: w.def, needs: w.def.needs, created: time.Now(), stop: make(chan struct{}), wake: make(chan struct{}, 1),
 		name: w.def.ref.Name + "-" + strconv.Itoa(w.started),
 	}
-	r.uid = w.p.uid()
+	r.uid = w.provider.uid()
 	w.active = append(w.active, r)
-	w.p.replicas.Go(r.run)
+	w.provider.replicas.Go(r.run)
 }
 
 // stopOneOf stops one replica: if possible one that does not listen, then one whose handler cannot start again, then
@@ -115,7 +115,7 @@ func compareBool(a, b bool) int {
 // allows that, and stops an old one when all new ones are ready. If they never are, the old ones keep
 // running. It returns true if there is nothing to replace.
 func (w *workload) replaceOld() (done bool) {
-	w.stopExcluding()
+	w.stopPortConflicts()
 	for {
 		var old []*replica
 		ready := true
@@ -127,7 +127,7 @@ func (w *workload) replaceOld() (done bool) {
 			}
 		}
 		switch {
-		case len(old) == 0 || w.deleted || !w.p.running:
+		case len(old) == 0 || w.deleted || !w.provider.running:
 			return true
 		case len(w.active) <= w.want && len(w.active) < w.maxProcesses():
 			w.startReplica()
@@ -143,7 +143,7 @@ func (w *workload) replaceOld() (done bool) {
 
 // isStarted reports whether the Fleet has found the replica ready.
 func (w *workload) isStarted(r *replica) bool {
-	e := w.p.fleet.Get(w.def.ref)
+	e := w.provider.fleet.Get(w.def.ref)
 	return e != nil && slices.ContainsFunc(e.Pods(), func(p *fleet.Pod) bool {
 		return p.Info().UID == r.uid && p.State() == fleet.Started && !p.Status().LacksResources && p.Status().Condition != fleet.Failed
 	})
@@ -151,7 +151,7 @@ func (w *workload) isStarted(r *replica) bool {
 
 // hasFailed reports whether the Fleet has found that the replica's handler cannot start again.
 func (w *workload) hasFailed(r *replica) bool {
-	e := w.p.fleet.Get(w.def.ref)
+	e := w.provider.fleet.Get(w.def.ref)
 	return e != nil && slices.ContainsFunc(e.Pods(), func(p *fleet.Pod) bool {
 		return p.Info().UID == r.uid && p.Status().Condition == fleet.Failed
 	})
@@ -169,7 +169,7 @@ func (w *workload) stopAll() {
 
 // publish updates the function in the Fleet.
 func (w *workload) publish() {
-	if w.p.fleet == nil || w.deleted {
+	if w.provider.fleet == nil || w.deleted {
 		return
 	}
 	verb := "stop"
@@ -180,9 +180,9 @@ func (w *workload) publish() {
 		Ref: w.def.ref, Kind: function.KindProcess, Spec: w.spec(), InvalidSettings: w.def.invalidSettings,
 		Replicas: w.want, Version: w.versionText(), NeverScaled: !w.scaled, ManualMax: w.maximum(),
 		Created: w.created, Info: w.def.info, Hibernation: w.describeHibernation(),
-		WorkAdvice: "To " + verb + " it anyway, " + w.p.cfg.Command.howToSet("awake_while_busy", "false"),
+		WorkAdvice: "To " + verb + " it anyway, " + w.provider.cfg.Command.howToSet("awake_while_busy", "false"),
 	}
-	if w.p.cfg.Command.oneCopy() {
+	if w.provider.cfg.Command.oneCopy() {
 		fn.MaxAdvice = oneCopyAdvice
 	}
 	if old, now := w.awaited(), time.Now(); old != nil {
@@ -204,7 +204,7 @@ func (w *workload) publish() {
 		fn.Kind, fn.Fixed, fn.Replicas = function.KindURL, true, 1
 		fn.Pods = []function.Pod{w.urlPod()}
 	}
-	w.p.fleet.Put(fn)
+	w.provider.fleet.Put(fn)
 }
 
 // urlPod returns the pod of a function with url. The Fleet checks whether it is ready.
@@ -222,4 +222,4 @@ func (d *definition) sameProcess(other *definition) bool {
 	return d == other || d.grace == other.grace && d.spec.Group == other.spec.Group && d.directory == other.directory && maps.Equal(d.environment, other.environment)
 }
 
-func (w *workload) versionText() string { return fmt.Sprintf("%s-%d", w.p.id, w.version) }
+func (w *workload) versionText() string { return fmt.Sprintf("%s-%d", w.provider.id, w.version) }

@@ -44,8 +44,8 @@ func connectParent(t *testing.T, cmd *exec.Cmd) *parentEnd {
 	return &parentEnd{t, own, bufio.NewScanner(own)}
 }
 
-func (p *parentEnd) send(o contract.Order) { _ = json.NewEncoder(p).Encode(o) }
-func (p *parentEnd) order(kind string)     { p.send(contract.Order{Kind: kind}) }
+func (p *parentEnd) send(o contract.ControlMessage) { _ = json.NewEncoder(p).Encode(o) }
+func (p *parentEnd) order(kind string)              { p.send(contract.ControlMessage{Kind: kind}) }
 
 // next returns the next event of one of the kinds.
 func (p *parentEnd) next(kinds ...string) contract.Event {
@@ -97,7 +97,7 @@ func TestSleeperWakesOnlyWithRoom(t *testing.T) {
 	p.giveWayUntil(contract.EventHibernated)
 	refused := w.begin("GET", "/count", "")
 	p.next(contract.EventWantsRoom)
-	p.send(contract.Order{Kind: contract.OrderNoRoom, Text: "wiki has the memory"})
+	p.send(contract.ControlMessage{Kind: contract.OrderNoRoom, Text: "wiki has the memory"})
 	r := refused.response()
 	wantRejected(t, r, 503, contract.RejectRoom)
 	if r.body != "wiki has the memory\n" || w.metric(hibernatedBytes) == 0 {
@@ -109,7 +109,7 @@ func TestSleeperWakesOnlyWithRoom(t *testing.T) {
 	p.giveWayUntil(contract.EventInUse)
 	p.order(contract.OrderRoom)
 	w.count(2)
-	p.send(contract.Order{Kind: contract.OrderIdleTime, Millis: 1})
+	p.send(contract.ControlMessage{Kind: contract.OrderIdleTime, Millis: 1})
 	p.next(contract.EventHibernated)
 
 	w.Signal(syscall.SIGTERM)

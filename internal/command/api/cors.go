@@ -56,8 +56,8 @@ func (a *API) setCORSHeaders(w http.ResponseWriter, r *request, t *route) {
 	}
 }
 
-// checkCallbackOfPage keeps a page from reaching a function that is not open through the callback of one that is.
-func (a *API) checkCallbackOfPage(q Async, r *request, url string) error {
+// checkCrossOriginCallback keeps a page from reaching a function that is not open through the callback of one that is.
+func (a *API) checkCrossOriginCallback(q Async, r *request, url string) error {
 	asWrite := &http.Request{Method: http.MethodPost, Host: r.Host, Header: r.Header} // Check allows every GET
 	if !r.entry.Function().Spec.CORS || a.auth.crossOrigin.Check(asWrite) == nil {
 		return nil

@@ -80,7 +80,7 @@ func (a *API) checkSubmitHeaders(q Async, r *request) (key string, err error) {
 		if err := q.CheckCallback(callback); err != nil {
 			return bad("callback", "%s: %v", contract.HeaderCallbackURL, err)
 		}
-		if err := a.checkCallbackOfPage(q, r, callback); err != nil {
+		if err := a.checkCrossOriginCallback(q, r, callback); err != nil {
 			return "", err
 		}
 	}

@@ -78,7 +78,7 @@ func (w *Server) newBackend() (backend, error) {
 	if err != nil {
 		return backend{}, err
 	}
-	return backend{provider: p, logs: p, reload: p.Reload, hurry: p.Hurry, namespace: namespace}, nil
+	return backend{provider: p, logs: p, reload: p.Reload, hurry: p.ForceStop, namespace: namespace}, nil
 }
 
 // Hibernates reports whether the idle handlers of a function hibernate.

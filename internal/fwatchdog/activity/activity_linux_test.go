@@ -38,7 +38,7 @@ func startPuppet(t *testing.T, dir string) *puppet {
 		Dials:     func() (int64, int64) { return 0, 0 },
 		CheckTime: func() time.Duration { return 0 },
 		Checking:  func() bool { return false },
-		Doors:     new(Doors),
+		Doors:     new(KnownListeners),
 	}}
 }
 
@@ -50,8 +50,8 @@ func (p *puppet) do(line string) (result string) {
 	return p.out.Text()
 }
 
-func (p *puppet) pause() *Knocks {
-	k := &Knocks{Handler: p.Handler}
+func (p *puppet) pause() *WakeWatcher {
+	k := &WakeWatcher{Handler: p.Handler}
 	k.Awaited()
 	k.Watch()
 	p.t.Cleanup(k.Close)
@@ -70,7 +70,7 @@ func (p *puppet) wantClient(what string, want bool) {
 	}
 }
 
-func wantKnock(t *testing.T, k *Knocks) {
+func wantKnock(t *testing.T, k *WakeWatcher) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), programtest.WaitTimeout)
 	defer cancel()
@@ -127,7 +127,7 @@ func TestWhoIsAClient(t *testing.T) {
 			wantKnock(t, k)
 			server.wantClient("an abandoned connection in the queue", false)
 
-			k = &Knocks{Handler: server.Handler}
+			k = &WakeWatcher{Handler: server.Handler}
 			k.Awaited()
 			client.do(connect + "; c.close()") // while the memory is being saved
 			k.Watch()

@@ -40,15 +40,15 @@ func (s *sockets) readUDP(kernel *sockdiag.Client) {
 	_ = kernel.EachUDP(func(u sockdiag.UDP) {
 		twin := slices.ContainsFunc(s.listeners, func(l socket) bool { return l.port == u.Local.Port() })
 		if twin || isServerPort(u.Local, ephemeralPorts()) {
-			s.addMailbox(door{port: u.Local.Port(), datagram: true}, u.Inode, u.Unread)
+			s.addMailbox(listenAddress{port: u.Local.Port(), datagram: true}, u.Inode, u.Unread)
 		}
 	})
 }
 
 // addMailbox skips a hidden socket, which could not be watched.
-func (s *sockets) addMailbox(at door, inode, unread uint32) {
+func (s *sockets) addMailbox(at listenAddress, inode, unread uint32) {
 	if s.handler.Has(decimal(inode)) && !s.own.Has(decimal(inode)) {
-		s.mailboxes = append(s.mailboxes, socket{door: at, inode: inode, arrivals: int(unread)})
+		s.mailboxes = append(s.mailboxes, socket{listenAddress: at, inode: inode, arrivals: int(unread)})
 	}
 }
 

@@ -6,29 +6,29 @@ import (
 	"github.com/weir-run/weir/internal/host/proctable"
 )
 
-// doorbell keeps a tripwire at the doors of which the kernel has no record, except while a health check is in the
+// arrivalWatcher keeps a tripwire at the doors of which the kernel has no record, except while a health check is in the
 // handler: nginx may pass that on to PHP. Its methods are safe for concurrent use.
-type doorbell struct {
+type arrivalWatcher struct {
 	mu     sync.Mutex
 	owners *proctable.Sockets
 	doors  []socket
-	wire   *tripwire
+	wire   *arrivalCounter
 	dials  int64 // the beginnings and ends of this process's connections, before the wire was laid
 	rings  int
 }
 
-type rings struct {
+type arrivals struct {
 	count int
-	at    door
+	at    listenAddress
 }
 
 // watch returns how many visitors the present doors have had, and the first of those doors. It goes on with new ones.
-func (b *doorbell) watch(h Handler, owners *proctable.Sockets, doors []socket) (r rings) {
+func (b *arrivalWatcher) watch(h Handler, owners *proctable.Sockets, doors []socket) (r arrivals) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.removeWire(h)
 	if b.rings > 0 {
-		r = rings{b.rings, b.doors[0].door}
+		r = arrivals{b.rings, b.doors[0].listenAddress}
 	}
 	b.owners, b.doors, b.rings = owners, doors, 0
 	b.layWire(h)
@@ -46,14 +46,14 @@ func (m *Meter) NoteCheck() {
 	m.bell.layWire(m.Handler)
 }
 
-func (b *doorbell) layWire(h Handler) {
+func (b *arrivalWatcher) layWire(h Handler) {
 	if len(b.doors) > 0 && !h.Checking() {
 		b.dials = h.visits().dials
 		b.wire = layTripwire(b.owners, b.doors)
 	}
 }
 
-func (b *doorbell) removeWire(h Handler) {
+func (b *arrivalWatcher) removeWire(h Handler) {
 	if arrivals := b.wire.remove(); arrivals > 0 && b.dials == h.visits().dials {
 		b.rings += arrivals
 	}

@@ -2,21 +2,21 @@ package activity
 
 import "github.com/weir-run/weir/internal/host/sockdiag"
 
-// Doors remembers where a handler has listened, for as long as a connection is left there. A server for one client,
+// KnownListeners remembers where a handler has listened, for as long as a connection is left there. A server for one client,
 // such as a debugger, closes its listener, and its connection then looks like an outgoing one. The zero value has none.
-type Doors struct{ known map[door]bool }
+type KnownListeners struct{ known map[listenAddress]bool }
 
 // NoteDoors looks at the listeners now, in case they close before the first measurement.
 func (h Handler) NoteDoors() {
 	_ = socketsOf(h.Processes(), h.Doors).read(new(sockdiag.Client), false)
 }
 
-func (d *Doors) update(s *sockets) {
-	d.known = map[door]bool{}
+func (d *KnownListeners) update(s *sockets) {
+	d.known = map[listenAddress]bool{}
 	for _, l := range s.listeners {
-		d.known[l.door] = true
+		d.known[l.listenAddress] = true
 	}
 	for _, c := range s.connections {
-		d.known[c.door] = true
+		d.known[c.listenAddress] = true
 	}
 }

@@ -26,9 +26,9 @@ func dropPtrace(t *testing.T) {
 }
 
 // usedAt reports whether m finds a lasting client at one door. With hidden descriptors, it may find others too.
-func usedAt(m *Meter, at door) bool {
+func usedAt(m *Meter, at listenAddress) bool {
 	s := m.clients.look(m.Processes())
-	s.connections = slices.DeleteFunc(s.connections, func(c connection) bool { return c.door != at })
+	s.connections = slices.DeleteFunc(s.connections, func(c connection) bool { return c.listenAddress != at })
 	return m.clients.lastingClient(s) == at
 }
 
@@ -38,10 +38,10 @@ func TestHiddenProcessGetsNoSocketsOfOthers(t *testing.T) {
 	server.do("l.listen(); import ctypes; ctypes.CDLL(None).prctl(4, 0)") // PR_SET_DUMPABLE
 	other.do("l = socket(AF_UNIX); l.bind('unrelated'); l.listen()")
 	other.do("c = socket(AF_UNIX); c.connect('its'); d = socket(AF_UNIX); d.connect('unrelated')")
-	if !usedAt(server.meter(), door{name: "its"}) {
+	if !usedAt(server.meter(), listenAddress{name: "its"}) {
 		t.Error("its client does not count")
 	}
-	if usedAt(server.meter(), door{name: "unrelated"}) {
+	if usedAt(server.meter(), listenAddress{name: "unrelated"}) {
 		t.Error("the client of another program counts")
 	}
 }
@@ -61,7 +61,7 @@ func TestClientOfAHandlerThatHasChangedItsUser(t *testing.T) {
 			dropPtrace(t)
 			server, client := startPair(t, "AF_INET", anyPort)
 			address := server.do(c.beforeBind + "l = socket(" + c.family + "); l.bind(" + c.address + "); l.listen(); result = l.getsockname()")
-			var at door
+			var at listenAddress
 			if _, err := fmt.Sscanf(address, "('127.0.0.1', %d)", &at.port); err != nil {
 				at.name = "@" + name
 			}

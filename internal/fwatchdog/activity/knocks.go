@@ -17,16 +17,16 @@ const (
 	portCheckTime = 20 * time.Millisecond
 )
 
-// Knocks finds those who wait for a handler whose processes do not run: whoever used it when the pause began, and
+// WakeWatcher finds those who wait for a handler whose processes do not run: whoever used it when the pause began, and
 // whoever arrives afterwards. Call Awaited before the pause, and Watch once it has begun. One goroutine at a time may
 // use it.
-type Knocks struct {
+type WakeWatcher struct {
 	Handler
 	// OnlyUnanswered means that a client which is merely connected does not end the pause.
 	OnlyUnanswered bool
 
-	abandoned map[door]int // the messages that were in the queues of the listeners before the pause
-	mailboxes []socket     // those that were empty before the pause
+	abandoned map[listenAddress]int // the messages that were in the queues of the listeners before the pause
+	mailboxes []socket              // those that were empty before the pause
 	processes []proctable.Process
 	kernel    sockdiag.Client
 	sockets   *sockets
@@ -44,7 +44,7 @@ type Knocks struct {
 }
 
 // Awaited reports whether a client would wake the handler at once.
-func (k *Knocks) Awaited() bool {
+func (k *WakeWatcher) Awaited() bool {
 	k.look()
 	k.abandoned = k.sockets.queued()
 	k.mailboxes = k.sockets.emptyMailboxes()
@@ -52,38 +52,38 @@ func (k *Knocks) Awaited() bool {
 	return k.client() != ""
 }
 
-func (k *Knocks) look() {
+func (k *WakeWatcher) look() {
 	k.processes = k.Processes()
 	k.sockets = socketsOf(k.processes, k.Doors)
 	k.err = k.sockets.read(&k.kernel, false)
 }
 
 // queued counts the connections with a message that the handler has not accepted.
-func (s *sockets) queued() map[door]int {
-	count := map[door]int{}
+func (s *sockets) queued() map[listenAddress]int {
+	count := map[listenAddress]int{}
 	for _, c := range s.connections {
 		if c.inode == 0 && c.asked && c.from != itself {
-			count[c.door]++
+			count[c.listenAddress]++
 		}
 	}
 	return count
 }
 
 // client returns the reason to end a pause at its beginning, or "".
-func (k *Knocks) client() (reason string) {
+func (k *WakeWatcher) client() (reason string) {
 	queued := k.sockets.queued()
 	for _, c := range k.sockets.connections {
 		switch {
 		case c.isClient() && (c.unanswered || !k.OnlyUnanswered),
 			c.from == stranger && c.recent && !c.spoken, // it may wait for a greeting
-			queued[c.door] > k.abandoned[c.door]:
+			queued[c.listenAddress] > k.abandoned[c.listenAddress]:
 			return c.knock()
 		}
 	}
 	return ""
 }
 
-func (d door) knock() string {
+func (d listenAddress) knock() string {
 	if d.datagram {
 		return "a datagram to its " + d.String()
 	}
@@ -91,7 +91,7 @@ func (d door) knock() string {
 }
 
 // Watch looks at the handler, which must not run until Close.
-func (k *Knocks) Watch() {
+func (k *WakeWatcher) Watch() {
 	k.arrivals = map[uint32]int{}
 	k.look()
 	k.reason = k.client()
@@ -117,7 +117,7 @@ func (s *sockets) reachable() (all []socket) {
 	return append(all, s.listeners...)
 }
 
-func (k *Knocks) ring() {
+func (k *WakeWatcher) ring() {
 	select {
 	case k.rings <- struct{}{}:
 	default:
@@ -126,7 +126,7 @@ func (k *Knocks) ring() {
 
 // TickInterval is the interval of the ticks for Wait. Ticks are most of what a sleeper costs, so they are rarer if
 // no client waits for them.
-func (k *Knocks) TickInterval() time.Duration {
+func (k *WakeWatcher) TickInterval() time.Duration {
 	if k.stop == nil {
 		return time.Second
 	}
@@ -134,7 +134,7 @@ func (k *Knocks) TickInterval() time.Duration {
 }
 
 // Close releases what Watch has needed.
-func (k *Knocks) Close() {
+func (k *WakeWatcher) Close() {
 	if k.stop != nil {
 		k.stop()
 	}
@@ -143,7 +143,7 @@ func (k *Knocks) Close() {
 // Wait returns why the handler must run, in words that can follow "for". It returns "" after a value from tick, or
 // when done is closed. After an error, nobody can wake the handler. If the handler could not wake for a reason, the next
 // call returns only one that still holds.
-func (k *Knocks) Wait(done <-chan struct{}, tick <-chan time.Time) (reason string, err error) {
+func (k *WakeWatcher) Wait(done <-chan struct{}, tick <-chan time.Time) (reason string, err error) {
 	if k.told {
 		k.watchAnew()
 	}
@@ -167,7 +167,7 @@ func (k *Knocks) Wait(done <-chan struct{}, tick <-chan time.Time) (reason strin
 
 // watchAnew forgets the clients that have left. If they have filled a queue, new ones could not be noticed, so the
 // reason stays.
-func (k *Knocks) watchAnew() {
+func (k *WakeWatcher) watchAnew() {
 	k.look()
 	if slices.ContainsFunc(k.sockets.listeners, func(l socket) bool { return l.full }) {
 		return
@@ -177,7 +177,7 @@ func (k *Knocks) watchAnew() {
 	k.Watch()
 }
 
-func (k *Knocks) arrival() (reason string, err error) {
+func (k *WakeWatcher) arrival() (reason string, err error) {
 	err = k.sockets.read(&k.kernel, !k.connected)
 	if k.grown() == "" {
 		return "", err
@@ -188,7 +188,7 @@ func (k *Knocks) arrival() (reason string, err error) {
 }
 
 // grown returns the reason to wake if a socket has more arrivals than at the beginning.
-func (k *Knocks) grown() (reason string) {
+func (k *WakeWatcher) grown() (reason string) {
 	all := slices.Concat(k.sockets.listeners, k.sockets.mailboxes)
 	for _, c := range k.sockets.connections {
 		all = append(all, c.socket)
@@ -201,7 +201,7 @@ func (k *Knocks) grown() (reason string) {
 	return ""
 }
 
-func (k *Knocks) lockWaiter() (reason string) {
+func (k *WakeWatcher) lockWaiter() (reason string) {
 	if time.Since(k.locksRead) < lockInterval {
 		return ""
 	}

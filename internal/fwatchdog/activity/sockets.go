@@ -13,14 +13,14 @@ import (
 	"github.com/weir-run/weir/internal/host/sockdiag"
 )
 
-// door is where a handler listens: a port, or the name of a Unix socket.
-type door struct {
+// listenAddress is where a handler listens: a port, or the name of a Unix socket.
+type listenAddress struct {
 	port     uint16
 	name     string
 	datagram bool
 }
 
-func (d door) String() string {
+func (d listenAddress) String() string {
 	switch {
 	case d.port == 0:
 		return fmt.Sprintf("socket %q", d.name)
@@ -43,7 +43,7 @@ const (
 
 // socket is a listener or a mailbox of the handler, or its end of a connection to a listener.
 type socket struct {
-	door
+	listenAddress
 	inode    uint32 // 0 until it is accepted
 	arrivals int    // while the handler does not run, this grows with each connection or message
 	full     bool   // the listener's queue has reached its backlog
@@ -72,13 +72,13 @@ const replyTime = time.Second
 type sockets struct {
 	handler, own *proctable.Sockets
 	others       func() *proctable.Sockets // of all processes but the handler's; needed only if its descriptors are hidden
-	doors        *Doors
+	doors        *KnownListeners
 	listeners    []socket
 	connections  []connection
 	mailboxes    []socket // where clients send datagrams
 }
 
-func socketsOf(processes []proctable.Process, doors *Doors) *sockets {
+func socketsOf(processes []proctable.Process, doors *KnownListeners) *sockets {
 	return &sockets{
 		doors:   doors,
 		handler: proctable.OpenSockets(processes...),
@@ -147,11 +147,11 @@ func (s *sockets) readTCP(kernel *sockdiag.Client, onlyListeners bool) error {
 		switch {
 		case t.State == sockdiag.Listen && s.isHandlers(t.Inode, t.User):
 			addresses = append(addresses, t.Local)
-			s.listeners = append(s.listeners, listener(door{port: t.Local.Port()}, t.Inode, t.Unread, t.Unacked))
+			s.listeners = append(s.listeners, listener(listenAddress{port: t.Local.Port()}, t.Inode, t.Unread, t.Unacked))
 		case t.Peer.Port() == 0:
-		case listenerAt(t.Local) >= 0, s.doors.known[door{port: t.Local.Port()}] && s.partyOf(t.Inode, t.User) == itself:
+		case listenerAt(t.Local) >= 0, s.doors.known[listenAddress{port: t.Local.Port()}] && s.partyOf(t.Inode, t.User) == itself:
 			incoming = append(incoming, *t)
-		case listenerAt(t.Peer) >= 0, s.doors.known[door{port: t.Peer.Port()}]:
+		case listenerAt(t.Peer) >= 0, s.doors.known[listenAddress{port: t.Peer.Port()}]:
 			callers[[2]netip.AddrPort{t.Local, t.Peer}] = s.partyOf(t.Inode, t.User)
 		}
 	})
@@ -173,8 +173,8 @@ func (s *sockets) readTCP(kernel *sockdiag.Client, onlyListeners bool) error {
 	return err
 }
 
-func listener(at door, inode, queued, backlog uint32) socket {
-	return socket{door: at, inode: inode, arrivals: int(queued), full: queued >= backlog}
+func listener(at listenAddress, inode, queued, backlog uint32) socket {
+	return socket{listenAddress: at, inode: inode, arrivals: int(queued), full: queued >= backlog}
 }
 
 // discountCheck takes a check of the port out of the arrivals of a listener, unless checks are about to lock clients out.
@@ -186,7 +186,7 @@ func (s *sockets) discountCheck(listener int) {
 
 func tcpConnection(t *sockdiag.TCP) connection {
 	return connection{
-		socket:     socket{door: door{port: t.Local.Port()}, inode: t.Inode, arrivals: int(t.DataIn)},
+		socket:     socket{listenAddress: listenAddress{port: t.Local.Port()}, inode: t.Inode, arrivals: int(t.DataIn)},
 		id:         t.Cookie,
 		segments:   t.DataIn + t.DataOut,
 		asked:      t.DataIn > 0,
@@ -206,7 +206,7 @@ func (s *sockets) readUnix(kernel *sockdiag.Client, onlyListeners bool) {
 		switch {
 		case u.Name == "":
 		case u.Datagram && u.Peer == 0:
-			s.addMailbox(door{name: u.Name, datagram: true}, u.Inode, u.Unread)
+			s.addMailbox(listenAddress{name: u.Name, datagram: true}, u.Inode, u.Unread)
 		case u.State != sockdiag.Close && s.isHandlers(u.Inode, u.User):
 			named = append(named, u)
 			listening[u.Name] = listening[u.Name] || u.State == sockdiag.Listen
@@ -223,14 +223,14 @@ func (s *sockets) readUnix(kernel *sockdiag.Client, onlyListeners bool) {
 		})
 	}
 	for _, u := range named {
-		at := door{name: u.Name}
+		at := listenAddress{name: u.Name}
 		if u.State == sockdiag.Listen {
 			s.listeners = append(s.listeners, listener(at, u.Inode, uint32(len(u.Queue)), u.Backlog))
 		} else if listening[u.Name] || s.doors.known[at] {
-			add(socket{door: at, inode: u.Inode, arrivals: int(u.Unread)}, u.Peer)
+			add(socket{listenAddress: at, inode: u.Inode, arrivals: int(u.Unread)}, u.Peer)
 		}
 		for _, peer := range u.Queue {
-			add(socket{door: at}, peer)
+			add(socket{listenAddress: at}, peer)
 		}
 	}
 }

@@ -13,10 +13,10 @@ import (
 	"github.com/weir-run/weir/internal/host/proctable"
 )
 
-// tripwire counts Unix connections and datagrams for a handler that runs. The kernel keeps no record of them, and epoll
+// arrivalCounter counts Unix connections and datagrams for a handler that runs. The kernel keeps no record of them, and epoll
 // drops its event if the handler takes them first. So the wire asks for EPOLLRDBAND, which each arrival announces, and
 // which is never true. The thread in epoll_wait is woken and goes back to sleep, and the kernel counts that.
-type tripwire struct {
+type arrivalCounter struct {
 	epoll, cut int // cut is an eventfd that ends the wait
 	thread     int
 	sleeps     uint64 // of the thread, if nothing wakes it
@@ -24,13 +24,13 @@ type tripwire struct {
 }
 
 // layTripwire returns nil if the system does not allow one.
-func layTripwire(owners *proctable.Sockets, listeners []socket) *tripwire {
+func layTripwire(owners *proctable.Sockets, listeners []socket) *arrivalCounter {
 	epoll, err := openEpoll(owners, listeners, unix.EPOLLRDBAND)
 	if err != nil {
 		return nil
 	}
 	takeEvents(epoll) // of sockets that have failed or were shut down
-	w := &tripwire{epoll: epoll, tripped: make(chan bool, 1)}
+	w := &arrivalCounter{epoll: epoll, tripped: make(chan bool, 1)}
 	w.cut, err = unix.Eventfd(0, unix.EFD_CLOEXEC)
 	if err == nil {
 		err = unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, w.cut, &unix.EpollEvent{Events: unix.EPOLLIN, Fd: cutEvent})
@@ -54,7 +54,7 @@ func layTripwire(owners *proctable.Sockets, listeners []socket) *tripwire {
 const cutEvent = 1
 
 // wait blocks the standard signals, because they would wake the thread too.
-func (w *tripwire) wait() (tripped bool) {
+func (w *arrivalCounter) wait() (tripped bool) {
 	var event unix.EpollEvent
 	blocked := uint64(1<<31 - 1)
 	for {
@@ -68,7 +68,7 @@ func (w *tripwire) wait() (tripped bool) {
 
 // awaitSleep returns the thread's sleeps once it is in epoll_wait. On its way there, Go may put it to sleep too. Where
 // the kernel does not show the system call, any sleep must do.
-func (w *tripwire) awaitSleep() uint64 {
+func (w *arrivalCounter) awaitSleep() uint64 {
 	const interval, limit = 20 * time.Microsecond, 5 * time.Second
 	for began := time.Now(); ; time.Sleep(interval) {
 		call, err := os.ReadFile(proctable.File(w.thread, "syscall"))
@@ -81,7 +81,7 @@ func (w *tripwire) awaitSleep() uint64 {
 }
 
 // remove returns the number of arrivals, or less if some came at the same moment. w may be nil.
-func (w *tripwire) remove() (arrivals int) {
+func (w *arrivalCounter) remove() (arrivals int) {
 	if w == nil {
 		return 0
 	}
@@ -95,7 +95,7 @@ func (w *tripwire) remove() (arrivals int) {
 	return arrivals
 }
 
-func (w *tripwire) close() {
+func (w *arrivalCounter) close() {
 	_ = unix.Close(w.epoll)
 	_ = unix.Close(w.cut)
 }

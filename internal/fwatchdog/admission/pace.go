@@ -13,8 +13,8 @@ import (
 // maxRetryAfter is the maximum of Retry-After in seconds. Longer estimates are not reliable.
 const maxRetryAfter = 5 * 60
 
-// pace learns from the durations of Limited requests: for Retry-After, and for an automatic limit.
-type pace struct {
+// latencyTracker learns from the durations of Limited requests: for Retry-After, and for an automatic limit.
+type latencyTracker struct {
 	// mean is an exponential moving average of the seconds of about 16 requests.
 	mean atomic.Uint64
 	auto *limiter.AutoLimit // nil for a fixed limit
@@ -22,7 +22,7 @@ type pace struct {
 	lasting atomic.Int64
 }
 
-func (p *pace) observe(t *Ticket, now time.Time) {
+func (p *latencyTracker) observe(t *Ticket, now time.Time) {
 	if t.lasting {
 		p.lasting.Add(-1)
 		return
@@ -38,7 +38,7 @@ func (p *pace) observe(t *Ticket, now time.Time) {
 	}
 }
 
-func (p *pace) observeWait(d time.Duration) {
+func (p *latencyTracker) observeWait(d time.Duration) {
 	if p.auto != nil {
 		p.auto.ObserveWait(d)
 	}

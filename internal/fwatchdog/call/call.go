@@ -28,7 +28,7 @@ type Call struct {
 
 	chain *Chain
 	clock *clock // nil unless the request is in the step invoke
-	flow
+	progress
 
 	// fromHandler is true while the handler writes the response.
 	fromHandler bool

@@ -65,8 +65,8 @@ func (c *clock) start(call *Call) {
 		c.setWriteDeadline()
 	}
 	c.watching = t.Silence.Value > 0 && c.asyncTime == 0
-	if (c.watching || call.chain.WatchUploads) && r.Body != nil && r.Body != http.NoBody && call.flow.body == nil {
-		call.flow.body, r.Body = r.Body, (*flowBody)(&call.flow)
+	if (c.watching || call.chain.WatchUploads) && r.Body != nil && r.Body != http.NoBody && call.progress.body == nil {
+		call.progress.body, r.Body = r.Body, (*flowBody)(&call.progress)
 	}
 	if !c.watching {
 		return
@@ -171,7 +171,7 @@ func (c *clock) checkSilence() {
 	if !c.watching || c.silence != nil {
 		return
 	}
-	t, f := &c.call.chain.Timeouts, &c.call.flow
+	t, f := &c.call.chain.Timeouts, &c.call.progress
 	l, reading := t.Silence, f.reading.Load() && !c.grpc
 	if reading {
 		l = t.UploadSilence

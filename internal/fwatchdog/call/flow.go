@@ -9,9 +9,9 @@ import (
 // flowEpoch lets a flow store monotonic times as integers.
 var flowEpoch = time.Now()
 
-// flow records when data of a request or of its response has last moved. It replaces the body of
+// progress records when data of a request or of its response has last moved. It replaces the body of
 // the request. All methods are safe for concurrent use.
-type flow struct {
+type progress struct {
 	body io.ReadCloser // of the request; nil if it has none
 	last atomic.Int64  // time since flowEpoch
 	// writes is the number of writes to the client that are in progress. An upgraded connection
@@ -23,32 +23,34 @@ type flow struct {
 }
 
 // Progress records that data has moved. Runners call it for output that they buffer or discard.
-func (f *flow) Progress() { f.progressAt(time.Since(flowEpoch)) }
+func (f *progress) Progress() { f.progressAt(time.Since(flowEpoch)) }
 
-func (f *flow) progressAt(sinceEpoch time.Duration) { f.last.Store(int64(sinceEpoch)) }
+func (f *progress) progressAt(sinceEpoch time.Duration) { f.last.Store(int64(sinceEpoch)) }
 
-func (f *flow) silentFor() time.Duration { return time.Since(flowEpoch) - time.Duration(f.last.Load()) }
+func (f *progress) silentFor() time.Duration {
+	return time.Since(flowEpoch) - time.Duration(f.last.Load())
+}
 
-func (f *flow) beginWrite() { f.writes.Add(1) }
+func (f *progress) beginWrite() { f.writes.Add(1) }
 
-func (f *flow) endWrite() {
+func (f *progress) endWrite() {
 	f.Progress()
 	f.writes.Add(-1)
 }
 
 // uploading reports whether a part of the request's body has not been read yet.
-func (f *flow) uploading() bool { return f.body != nil && !f.received.Load() }
+func (f *progress) uploading() bool { return f.body != nil && !f.received.Load() }
 
 // awaitsClient reports whether the request needs a part of its body that the client has not sent.
-func (f *flow) awaitsClient() bool { return f.reading.Load() || f.failed.Load() }
+func (f *progress) awaitsClient() bool { return f.reading.Load() || f.failed.Load() }
 
 // flowBody is the body of a request whose flow is recorded.
-type flowBody flow
+type flowBody progress
 
 func (b *flowBody) Read(p []byte) (int, error) {
 	b.reading.Store(true)
 	n, err := b.body.Read(p)
-	(*flow)(b).Progress()
+	(*progress)(b).Progress()
 	if err == io.EOF {
 		b.received.Store(true)
 	} else if err != nil {

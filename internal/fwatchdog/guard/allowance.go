@@ -9,8 +9,8 @@ import (
 // unlimited is more requests than can ever run.
 const unlimited = 1<<31 - 1
 
-// allowance is the result of a sample: what one resource, or all of them, allow.
-type allowance struct {
+// capacity is the result of a sample: what one resource, or all of them, allow.
+type capacity struct {
 	// running is how many requests may run, not counting streams. resource does not allow more.
 	running  int
 	resource Kind
@@ -27,10 +27,10 @@ type allowance struct {
 	nearlyOut bool
 }
 
-var allowAll = allowance{running: unlimited, resource: Memory, waiting: unlimited}
+var allowAll = capacity{running: unlimited, resource: Memory, waiting: unlimited}
 
 // and returns what both allow.
-func (a allowance) and(b allowance) allowance {
+func (a capacity) and(b capacity) capacity {
 	if b.running < a.running || b.running == a.running && b.rejects && !a.rejects {
 		a.running, a.resource = b.running, b.resource
 	}

@@ -232,7 +232,7 @@ type sampler struct {
 	last     time.Time // of the last sample
 
 	// The results of the last sample, guarded by Guard.mu.
-	allowed  allowance
+	allowed  capacity
 	statuses []status
 	urgent   bool // see urgentInterval
 }

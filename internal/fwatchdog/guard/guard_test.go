@@ -141,7 +141,7 @@ func try(g *Guard, r Request, now time.Time) *Ticket {
 	return t
 }
 
-func allowed(g *Guard) allowance {
+func allowed(g *Guard) capacity {
 	g.Gate.mu.Lock()
 	defer g.Gate.mu.Unlock()
 	return g.Gate.allowed

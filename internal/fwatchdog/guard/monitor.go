@@ -180,7 +180,7 @@ func (m *monitor) updateTrip(now time.Time, g *Guard) {
 const usedUpShare = 0.98
 
 // allow returns what the last sample allows. o is the load right before it.
-func (m *monitor) allow(o load, now time.Time) allowance {
+func (m *monitor) allow(o load, now time.Time) capacity {
 	a := allowAll
 	a.resource = m.kind
 	if m.perRequest > 0 {

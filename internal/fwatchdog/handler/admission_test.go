@@ -138,7 +138,7 @@ func TestFailedWakeUpFailsOnlyTheRequestsThatWaitForIt(t *testing.T) {
 }
 
 func TestStartTimeoutBeginsAfterTheWaitForRoom(t *testing.T) {
-	cfg := Config{IdleTimeout: time.Minute, AwaitRoom: func(context.Context) error {
+	cfg := Config{IdleTimeout: time.Minute, AwaitAdmission: func(context.Context) error {
 		time.Sleep(time.Hour)
 		return nil
 	}}

@@ -68,7 +68,7 @@ func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error
 			}
 		}
 		if late && ctx.Err() == nil {
-			s.reportDelay(Delay{After: nextDelay, Err: err}, urls)
+			s.reportDelay(StartSlow{After: nextDelay, Err: err}, urls)
 			nextDelay *= 2
 		}
 		if err := wait.For(ctx, interval); err != nil {
@@ -93,7 +93,7 @@ func (s *Supervisor) findPort(ctx context.Context) bool {
 	return !s.cfg.FindPort || s.launch.finder.find(ctx)
 }
 
-func (s *Supervisor) reportDelay(d Delay, urls []string) {
+func (s *Supervisor) reportDelay(d StartSlow, urls []string) {
 	if s.cfg.FindPort {
 		d.Unusable = s.launch.finder.describe(0)
 	}

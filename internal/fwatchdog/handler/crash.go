@@ -108,7 +108,7 @@ func (s *Supervisor) mayRestart(exit *ExitError) bool {
 		return false
 	case s.hasTerminal() && (exit.Code == 0 || exit.Code == 128+int(syscall.SIGINT)): // Ctrl-C reaches only the handler
 		return false
-	case s.cfg.AwaitRoom != nil && s.launch.Status().OOM: // the parent decides what fits into the machine
+	case s.cfg.AwaitAdmission != nil && s.launch.Status().OOM: // the parent decides what fits into the machine
 		return false
 	}
 	return s.maySignal() == nil // otherwise its remaining processes would be in the way
@@ -119,7 +119,7 @@ func (s *Supervisor) stopAfterFault(ctx context.Context, cause error) bool {
 	if ctx.Err() != nil {
 		return false
 	}
-	trial, draining := s.trial.Swap(nil), s.cfg.Draining()
+	trial, draining := s.unconfirmedStart.Swap(nil), s.cfg.Draining()
 	exit, exited := errors.AsType[*ExitError](cause)
 	restarts := !exited || !draining && s.mayRestart(exit)
 	ran := time.Since(s.since)

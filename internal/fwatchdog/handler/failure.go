@@ -71,10 +71,10 @@ func (s *Supervisor) awaitReasonToStart(ctx context.Context) {
 
 // awaitRoomToStart is awaitRoom, and reports for how long no request waits for the room.
 func (s *Supervisor) awaitRoomToStart(ctx context.Context) bool {
-	if wanted := s.current().wanted; wanted.Err() == nil && s.cfg.AwaitRoom != nil {
-		s.cfg.OnEvent(Unasked{})
-		defer s.cfg.OnEvent(Asked{})
-		defer context.AfterFunc(wanted, func() { s.cfg.OnEvent(Asked{}) })()
+	if wanted := s.current().wanted; wanted.Err() == nil && s.cfg.AwaitAdmission != nil {
+		s.cfg.OnEvent(BackgroundStart{})
+		defer s.cfg.OnEvent(BackgroundStartEnded{})
+		defer context.AfterFunc(wanted, func() { s.cfg.OnEvent(BackgroundStartEnded{}) })()
 	}
 	return s.awaitRoom(ctx)
 }

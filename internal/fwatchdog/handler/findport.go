@@ -348,7 +348,7 @@ func (f *portFinder) choose() {
 	f.noteSides()
 	if len(f.ports) > f.logged {
 		f.logged = len(f.ports)
-		f.report(Choice{f.chosen.address, f.describe(f.chosen.address.Port())})
+		f.report(PortChosen{f.chosen.address, f.describe(f.chosen.address.Port())})
 	}
 	for _, p := range all {
 		if !f.warned && p != f.chosen && (p.kind <= portHTTP2 || p.kind == portLoop) && p.kind != portRedirect && !p.helps(f.chosen) {

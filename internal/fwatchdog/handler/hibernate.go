@@ -17,7 +17,7 @@ func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
 	s.cfg.Proxy.Reset() // the handler would close these connections as soon as it wakes
 	wanted, cancel := s.untilWanted(ctx)
 	defer cancel()
-	s.knocks = &activity.Knocks{Handler: s.watched(), OnlyUnanswered: !s.measuresWork()}
+	s.knocks = &activity.WakeWatcher{Handler: s.activityTarget(), OnlyUnanswered: !s.measuresWork()}
 	for s.isAwaited() && time.Since(s.since) < probeGrace {
 		if wait.For(wanted, minProbeInterval) != nil {
 			break
@@ -30,7 +30,7 @@ func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
 	case err == nil && s.current().wanted.Err() != nil:
 		err = s.cfg.Proxy.Check(ctx)
 		if err == nil || ctx.Err() != nil {
-			s.trial.Store(newAttempt())
+			s.unconfirmedStart.Store(newAttempt())
 			return true
 		}
 		err = ErrEndedAtWake // the request goes to a new process

@@ -12,7 +12,7 @@ import (
 )
 
 // idleWatch finds the moment at which a handler in the state Serving may sleep: the end of its idle time, or a call of
-// GiveWay. Both lead to the same check.
+// Preempt. Both lead to the same check.
 type idleWatch struct {
 	s    *Supervisor
 	work *workWatch
@@ -54,7 +54,7 @@ func (w *idleWatch) check(ctx context.Context) (pause time.Duration) {
 		reason := fmt.Sprintf("its %s fails: status %d", contract.Name("ready_path"), status)
 		s.answer(InUse{reason})
 		if left <= 0 {
-			w.stayAwake(ctx, Awake{Reason: "while " + reason})
+			w.stayAwake(ctx, SleepBlocked{Reason: "while " + reason})
 		}
 		return recheckInterval
 	}
@@ -69,7 +69,7 @@ func (w *idleWatch) check(ctx context.Context) (pause time.Duration) {
 	}
 	if err := s.maySignal(); err != nil {
 		s.answer(InUse{err.Error()})
-		w.stayAwake(ctx, Awake{Reason: "because " + err.Error(), Error: true})
+		w.stayAwake(ctx, SleepBlocked{Reason: "because " + err.Error(), Error: true})
 		return maxWorkInterval
 	}
 	began := time.Now()
@@ -112,7 +112,7 @@ func (w *idleWatch) offerSleep(ctx context.Context, unusedSince time.Time) {
 	}
 }
 
-func (w *idleWatch) stayAwake(ctx context.Context, e Awake) {
+func (w *idleWatch) stayAwake(ctx context.Context, e SleepBlocked) {
 	if !w.reported[e.Error] && ctx.Err() == nil {
 		w.reported[e.Error] = true
 		w.s.cfg.OnEvent(e)

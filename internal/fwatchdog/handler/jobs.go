@@ -30,8 +30,8 @@ type job struct {
 	stalled         time.Duration // Supervisor.Stalled when the job began
 }
 
-// jobList is guarded by gate.mu.
-type jobList struct {
+// countedRequests is guarded by gate.mu.
+type countedRequests struct {
 	running          map[*job]struct{} // without streams
 	limited, streams int               // limited counts the running jobs that are not light
 	count, allowed   int               // for the present process
@@ -79,8 +79,8 @@ func (s *Supervisor) resetCount() {
 	s.jobs.retry, s.jobs.retryIdle = time.Time{}, time.Time{}
 }
 
-// BeginJob is the last step of an admission. Unless ok, r must wait for a start.
-func (s *Supervisor) BeginJob(r *http.Request, light bool) (_ Job, ok bool) {
+// CountRequest is the last step of an admission. Unless ok, r must wait for a start.
+func (s *Supervisor) CountRequest(r *http.Request, light bool) (_ Job, ok bool) {
 	if s.cfg.MaxRequests == 0 {
 		return nil, true
 	}
@@ -110,7 +110,7 @@ func (j *job) MarkStream() {
 	}
 }
 
-// End undoes BeginJob. A job that is light, or that its client has abandoned, says nothing about how long work takes.
+// End undoes CountRequest. A job that is light, or that its client has abandoned, says nothing about how long work takes.
 func (j *job) End(abandoned bool) {
 	s := j.s
 	s.mu.Lock()
@@ -125,7 +125,7 @@ func (j *job) End(abandoned bool) {
 }
 
 // remove reports whether j was among the running jobs.
-func (l *jobList) remove(j *job) bool {
+func (l *countedRequests) remove(j *job) bool {
 	_, found := l.running[j]
 	delete(l.running, j)
 	if found && !j.light {

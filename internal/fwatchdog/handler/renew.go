@@ -57,7 +57,7 @@ func (s *Supervisor) watchCount(ctx context.Context, work *workWatch, finished c
 		s.postpone(err)
 		if !reported && err != errDraining && err != errDeferred {
 			reported = true
-			s.cfg.OnEvent(Postponement{err})
+			s.cfg.OnEvent(RestartPostponed{err})
 		}
 	}
 }
@@ -147,7 +147,7 @@ func (s *Supervisor) stopForRenewal(ctx context.Context) {
 func (s *Supervisor) announceRenewal() {
 	s.mu.Lock()
 	s.jobs.cutStreams = s.jobs.streams
-	e := Renewal{Requests: s.jobs.count, Streams: s.jobs.streams}
+	e := Restart{Requests: s.jobs.count, Streams: s.jobs.streams}
 	s.mu.Unlock()
 	s.cfg.OnEvent(e)
 }

@@ -46,7 +46,7 @@ func (s *Supervisor) watchResumed(ctx context.Context, processes []proctable.Pro
 			return gone
 		})
 		if ended != nil {
-			s.cfg.OnEvent(Loss{ended})
+			s.cfg.OnEvent(ProcessesLost{ended})
 		}
 		if ctx.Err() != nil {
 			return

@@ -20,11 +20,11 @@ var errAborted = errors.New("killed while it waited for room")
 
 // awaitRoom reports whether the handler may run. If not, the requests that wait for it have failed.
 func (s *Supervisor) awaitRoom(ctx context.Context) bool {
-	if s.cfg.AwaitRoom == nil {
+	if s.cfg.AwaitAdmission == nil {
 		return true
 	}
 	s.stalls.run(true)
-	err := s.cfg.AwaitRoom(ctx)
+	err := s.cfg.AwaitAdmission(ctx)
 	s.stalls.run(false)
 	if err != nil && ctx.Err() == nil {
 		s.fail(s.current(), err)

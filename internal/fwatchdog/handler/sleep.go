@@ -132,7 +132,7 @@ func (s *Supervisor) wakeForRequests(ctx context.Context) error {
 		if err == nil {
 			s.history.longest, s.history.givenUp = max(s.history.longest, time.Since(s.since)), 0
 			if s.cfg.ReadyPath == nil || s.history.crashed { // it was also ready before its crash
-				s.trial.Store(newAttempt())
+				s.unconfirmedStart.Store(newAttempt())
 			} else {
 				s.failure.Store(nil)
 			}

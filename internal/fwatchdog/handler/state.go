@@ -72,31 +72,31 @@ func (e *ExitError) Error() string { return "handler exited: " + e.Text }
 // Event is what a Supervisor reports.
 type Event interface{ event() }
 
-func (Change) event()          {}
-func (Launch) event()          {}
-func (Choice) event()          {}
-func (Ambiguity) event()       {}
-func (Delay) event()           {}
-func (NoPort) event()          {}
-func (Kill) event()            {}
-func (Busy) event()            {}
-func (Awake) event()           {}
-func (Hibernation) event()     {}
-func (Resumption) event()      {}
-func (NoHibernation) event()   {}
-func (Loss) event()            {}
-func (InUse) event()           {}
-func (Unused) event()          {}
-func (StillHibernates) event() {}
-func (Renewal) event()         {}
-func (Postponement) event()    {}
-func (Deferral) event()        {}
-func (LongHold) event()        {}
-func (OutOfMemory) event()     {}
-func (Crash) event()           {}
-func (Stuck) event()           {}
-func (Unasked) event()         {}
-func (Asked) event()           {}
+func (Change) event()               {}
+func (Launch) event()               {}
+func (PortChosen) event()           {}
+func (Ambiguity) event()            {}
+func (StartSlow) event()            {}
+func (NoPort) event()               {}
+func (Kill) event()                 {}
+func (Busy) event()                 {}
+func (SleepBlocked) event()         {}
+func (Hibernation) event()          {}
+func (Resumption) event()           {}
+func (NoHibernation) event()        {}
+func (ProcessesLost) event()        {}
+func (InUse) event()                {}
+func (Unused) event()               {}
+func (StillHibernates) event()      {}
+func (Restart) event()              {}
+func (RestartPostponed) event()     {}
+func (Deferral) event()             {}
+func (LongHold) event()             {}
+func (OutOfMemory) event()          {}
+func (Crash) event()                {}
+func (Stuck) event()                {}
+func (BackgroundStart) event()      {}
+func (BackgroundStartEnded) event() {}
 
 // Change is a change of the state. Requests that wait for it continue only after it has been reported.
 type Change struct {
@@ -112,8 +112,8 @@ type Change struct {
 // Launch precedes each start of the command. Port is its PORT, or 0 if its address is configured.
 type Launch struct{ Port uint16 }
 
-// Choice reports the port that gets the requests. It is repeated when the handler opens Others.
-type Choice struct {
+// PortChosen reports the port that gets the requests. It is repeated when the handler opens Others.
+type PortChosen struct {
 	Address netip.AddrPort
 	Others  string
 }
@@ -121,8 +121,8 @@ type Choice struct {
 // Ambiguity follows a Choice once if the Other port serves an application too.
 type Ambiguity struct{ Chosen, Other netip.AddrPort }
 
-// Delay reports that the handler does not accept connections After its start, and again each time that has doubled.
-type Delay struct {
+// StartSlow reports that the handler does not accept connections After its start, and again each time that has doubled.
+type StartSlow struct {
 	After     time.Duration
 	Err       error    // of the last attempt to connect
 	Unusable  string   // describes the handler's ports, if none of them was chosen
@@ -143,8 +143,8 @@ type Busy struct {
 	Overdue bool      // Since was at least Config.BusyWithin ago
 }
 
-// Awake reports, once for each Reason, that an idle handler must not be stopped.
-type Awake struct {
+// SleepBlocked reports, once for each Reason, that an idle handler must not be stopped.
+type SleepBlocked struct {
 	Reason string
 	Error  bool // nothing but the user will change that
 }
@@ -163,23 +163,23 @@ type Resumption struct {
 	Took   time.Duration
 }
 
-// Loss names processes that have ended right after a Resumption.
-type Loss struct{ Processes []string }
+// ProcessesLost names processes that have ended right after a Resumption.
+type ProcessesLost struct{ Processes []string }
 
-// InUse answers GiveWay: the handler stays. Reason can follow "because".
+// InUse answers Preempt: the handler stays. Reason can follow "because".
 type InUse struct{ Reason string }
 
-// Unused answers GiveWay: the handler may be stopped.
+// Unused answers Preempt: the handler may be stopped.
 type Unused struct{}
 
-// StillHibernates answers GiveWay after a Hibernation.
+// StillHibernates answers Preempt after a Hibernation.
 type StillHibernates struct{}
 
-// Renewal precedes the restart of a handler that has received Requests. It ends the Streams.
-type Renewal struct{ Requests, Streams int }
+// Restart precedes the restart of a handler that has received Requests. It ends the Streams.
+type Restart struct{ Requests, Streams int }
 
-// Postponement reports the first time that a Renewal has to wait. Reason can follow "because".
-type Postponement struct{ Reason error }
+// RestartPostponed reports the first time that a Renewal has to wait. Reason can follow "because".
+type RestartPostponed struct{ Reason error }
 
 // Deferral reports that a Renewal is due, and waits for the restarts of other replicas.
 type Deferral struct{}
@@ -199,11 +199,11 @@ type Stuck struct{}
 // OutOfMemory precedes the state Exited if the kernel has killed the handler for lack of memory.
 type OutOfMemory struct{}
 
-// Unasked precedes a call of Config.AwaitRoom for which no request waits.
-type Unasked struct{}
+// BackgroundStart precedes a call of Config.AwaitAdmission for which no request waits.
+type BackgroundStart struct{}
 
-// Asked ends Unasked: a request waits now, or the call has returned. It may be repeated.
-type Asked struct{}
+// BackgroundStartEnded ends Unasked: a request waits now, or the call has returned. It may be repeated.
+type BackgroundStartEnded struct{}
 
 // NoHibernation reports why an idle handler is stopped instead.
 type NoHibernation struct{ Err error }

@@ -45,11 +45,11 @@ func Flush() {
 }
 
 // Follow calls obey for each order, and wake for each zero byte. It returns when weir has ended.
-func Follow(obey func(contract.Order), wake func()) {
+func Follow(obey func(contract.ControlMessage), wake func()) {
 	readOrders(bufio.NewReader(weir.file), obey, wake)
 }
 
-func readOrders(from *bufio.Reader, obey func(contract.Order), wake func()) {
+func readOrders(from *bufio.Reader, obey func(contract.ControlMessage), wake func()) {
 	var line []byte
 	for {
 		switch b, err := from.ReadByte(); {
@@ -60,7 +60,7 @@ func readOrders(from *bufio.Reader, obey func(contract.Order), wake func()) {
 		case b != '\n':
 			line = append(line, b)
 		default:
-			var order contract.Order
+			var order contract.ControlMessage
 			if json.Unmarshal(line, &order) == nil {
 				obey(order)
 			}

@@ -12,11 +12,11 @@ import (
 func FuzzReadOrders(f *testing.F) {
 	f.Add("\x00{\"kind\":\"new\",\"more\":[]}\n\x00no JSON")
 	f.Fuzz(func(t *testing.T, before string) {
-		var last contract.Order
+		var last contract.ControlMessage
 		wakes := 0
 		from := bufio.NewReader(strings.NewReader(before + "\n{\"kind\":\"room\"}\n"))
-		readOrders(from, func(o contract.Order) { last = o }, func() { wakes++ })
-		if last != (contract.Order{Kind: contract.OrderRoom}) || wakes != strings.Count(before, "\x00") {
+		readOrders(from, func(o contract.ControlMessage) { last = o }, func() { wakes++ })
+		if last != (contract.ControlMessage{Kind: contract.OrderRoom}) || wakes != strings.Count(before, "\x00") {
 			t.Errorf("the last order is %+v, after %d wake-ups", last, wakes)
 		}
 	})

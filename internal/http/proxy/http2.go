@@ -288,7 +288,7 @@ func (x *exchange) copyHTTP2(response *http.Response) error {
 		}
 		return nil
 	}
-	for buf := x.in.Lend(); ; {
+	for buf := x.in.LendBuffer(); ; {
 		if streamed {
 			if err := flush(); err != nil {
 				return err

@@ -29,8 +29,8 @@ type reader struct {
 func (b *reader) buffered() []byte { return b.buf[b.r:b.w] }
 func (b *reader) skip(n int)       { b.r += n }
 
-// Lend implements socket.Lender.
-func (b *reader) Lend() []byte {
+// LendBuffer implements socket.Lender.
+func (b *reader) LendBuffer() []byte {
 	b.small = readBuffers.Get().(*[readBufferSize]byte)
 	b.buf = b.small[:]
 	return b.buf

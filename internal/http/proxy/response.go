@@ -28,7 +28,7 @@ func (x *exchange) writeInterim() {
 // writeResponse sends the final head and the body to the client.
 func (x *exchange) writeResponse() error {
 	h := x.w.Header()
-	if !x.passLines(h) {
+	if !x.passRawHeader(h) {
 		x.head.copyTo(h)
 		if !x.head.hasContentType {
 			h["Content-Type"] = nil // so that the server does not guess one
@@ -69,9 +69,9 @@ func (x *exchange) writeResponse() error {
 	return err
 }
 
-// passLines gives the header to the server as lines, except for the fields that the caller inspects, and
+// passRawHeader gives the header to the server as lines, except for the fields that the caller inspects, and
 // reports whether that was possible. The caller of Serve inspects those of event streams.
-func (x *exchange) passLines(h http.Header) bool {
+func (x *exchange) passRawHeader(h http.Header) bool {
 	req, head, own := x.request, &x.head, x.request == &x.own
 	if head.eventStream || !own && req.Inspects == nil {
 		return false

@@ -110,7 +110,7 @@ func (s *Conn) tryRead(fd uintptr) bool {
 	}
 	p := s.in
 	if p == nil {
-		p = s.lender.Lend()
+		p = s.lender.LendBuffer()
 	}
 	s.read, s.readErr = read(fd, p)
 	if s.readErr != syscall.EAGAIN {
@@ -166,7 +166,7 @@ func (s *Conn) readInto(p []byte, wait bool) (int, error) {
 
 // Lender has memory for a read. TakeBack is called if there was nothing to read.
 type Lender interface {
-	Lend() []byte
+	LendBuffer() []byte
 	TakeBack()
 }
 
@@ -182,7 +182,7 @@ func (s *Conn) ReadLate(from Lender) (int, error) {
 // borrowed lends a Buffer.
 type borrowed struct{ buffer *Buffer }
 
-func (b *borrowed) Lend() []byte {
+func (b *borrowed) LendBuffer() []byte {
 	b.buffer = NewBuffer()
 	return b.buffer[:]
 }

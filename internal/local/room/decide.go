@@ -74,13 +74,13 @@ func (p *plan) serve(w *entry) {
 		return
 	}
 	verb := p.findMemory(w)
-	if (verb == Admit || verb == Risk) && p.tooManyFirstStarts(w) {
+	if (verb == Admit || verb == Overcommit) && p.tooManyFirstStarts(w) {
 		verb = Wait
 	}
 	p.add(verb, w, w, Memory)
-	if verb == Admit || verb == Risk {
+	if verb == Admit || verb == Overcommit {
 		w.Phase, w.Age, w.Steady, w.Waits = Starting, 0, 0, false
-		w.Fresh, w.Grows, w.InUse = true, true, true
+		w.AwaitsFirstRequest, w.Grows, w.InUse = true, true, true
 	} else if slices.Contains(p.claims, w) && !w.Stopping {
 		p.placesClaimed++
 	}
@@ -92,11 +92,11 @@ func (p *plan) hasTurn(w *entry) bool {
 		return true
 	}
 	if w.Replaces {
-		p.add(Replace, w, w, Turn)
+		p.add(Replace, w, w, GroupLock)
 		return false
 	}
 	if first := p.next[w.Group]; first != nil && first.Function != w.Function {
-		p.add(Wait, w, first, Turn)
+		p.add(Wait, w, first, GroupLock)
 		return false
 	}
 	p.next[w.Group] = w
@@ -109,17 +109,17 @@ func (p *plan) hasTurn(w *entry) bool {
 		switch turn := max(minTurn, r.StartTime); {
 		case w.Extra, r.Stopping:
 		case w.Stalled >= turn && r.failsToStart():
-			p.add(Drain, r, w, Turn)
+			p.add(Drain, r, w, GroupLock)
 		case r.Phase == Starting:
-		case w.Stalled >= turn+contract.QuietTime+w.Patience:
+		case w.Stalled >= turn+contract.QuietTime+w.WaitTimeout:
 			verb = Refuse
-		case w.Stalled >= turn && !r.Fresh:
-			p.add(Drain, r, w, Turn)
+		case w.Stalled >= turn && !r.AwaitsFirstRequest:
+			p.add(Drain, r, w, GroupLock)
 		case r.unused():
-			p.giveWay(r, w, Turn)
+			p.giveWay(r, w, GroupLock)
 		}
 	}
-	p.add(verb, w, holders[0], Turn)
+	p.add(verb, w, holders[0], GroupLock)
 	return false
 }
 
@@ -136,37 +136,37 @@ func (p *plan) placeHolders() []*entry {
 // hasPlace reports whether one more replica may be awake. Otherwise it adds the steps for w.
 func (p *plan) hasPlace(w *entry) bool {
 	holders := p.placeHolders()
-	missing := len(holders) + p.placesClaimed + 1 - p.Places
+	missing := len(holders) + p.placesClaimed + 1 - p.MaxAwake
 	if missing <= 0 || w.Stopping || w.Replaces {
 		return true
 	}
 	leaving := func() int { return len(p.where(func(r *entry) bool { return r.Phase == Leaving && !r.Stopping })) }
 	for _, r := range holders {
 		if !w.Extra && r.mayGiveWay() && leaving() < missing {
-			p.giveWay(r, w, Place)
+			p.giveWay(r, w, ReplicaQuota)
 		}
 	}
 	verb := Wait
-	if !w.Extra && (p.overdue(w) || w.Stalled >= w.Patience && len(p.claims) == 0 && !slices.ContainsFunc(holders, (*entry).changes)) {
+	if !w.Extra && (p.overdue(w) || w.Stalled >= w.WaitTimeout && len(p.claims) == 0 && !slices.ContainsFunc(holders, (*entry).changes)) {
 		verb = Refuse
 	}
 	p.placesClaimed++
-	p.add(verb, w, w, Place)
+	p.add(verb, w, w, ReplicaQuota)
 	return false
 }
 
 // overdue reports whether w waits in vain for functions that seem idle, but decline again and again.
 func (p *plan) overdue(w *entry) bool {
 	startsOrStops := func(r *entry) bool { return r.Phase == Starting || r.Stopping && r.Phase.Awake() }
-	return w.Stalled >= w.Patience+maxDoubt && !slices.ContainsFunc(p.all, startsOrStops)
+	return w.Stalled >= w.WaitTimeout+overcommitAfter && !slices.ContainsFunc(p.all, startsOrStops)
 }
 
 // giveWay asks the function of r to sleep for w. If that is too early, the plan still counts on it.
-func (p *plan) giveWay(r, w *entry, lack Lack) {
+func (p *plan) giveWay(r, w *entry, lack Shortage) {
 	switch {
 	case !r.JustUsed:
-		p.add(GiveWay, r, w, lack)
-	case lack != Turn && w.Waits && w.Stalled >= minTurn:
+		p.add(Preempt, r, w, lack)
+	case lack != GroupLock && w.Waits && w.Stalled >= minTurn:
 		p.add(Hold, r, w, lack)
 	}
 	for _, other := range p.all {
@@ -176,17 +176,21 @@ func (p *plan) giveWay(r, w *entry, lack Lack) {
 	}
 }
 
-func (r *entry) unused() bool { return r.Phase == Running && !r.InUse && !r.Needed && !r.Fresh }
+func (r *entry) unused() bool {
+	return r.Phase == Running && !r.InUse && !r.Needed && !r.AwaitsFirstRequest
+}
 
 // failsToStart reports whether the requests for which r was started have given up.
-func (r *entry) failsToStart() bool { return r.Fresh && r.StartTime == 0 && r.Age >= r.Patience }
+func (r *entry) failsToStart() bool {
+	return r.AwaitsFirstRequest && r.StartTime == 0 && r.Age >= r.WaitTimeout
+}
 
-func (r *entry) mayGiveWay() bool { return r.Yields && r.unused() }
+func (r *entry) mayGiveWay() bool { return r.Preemptible && r.unused() }
 
 // changes reports whether r is in a phase that ends by itself.
 func (r *entry) changes() bool { return r.Phase == Starting || r.Phase == Leaving }
 
-func (p *plan) add(verb Verb, r, other *entry, lack Lack) {
+func (p *plan) add(verb Action, r, other *entry, lack Shortage) {
 	p.steps = append(p.steps, Step{verb, r.index, other.index, lack})
 }
 

@@ -6,7 +6,7 @@ import "slices"
 
 // wouldDisplace reports whether w can run only if another function gives way.
 func (p *plan) wouldDisplace(w *entry) bool {
-	if len(p.turnHolders(w)) > 0 || len(p.placeHolders())+p.placesClaimed >= p.Places {
+	if len(p.turnHolders(w)) > 0 || len(p.placeHolders())+p.placesClaimed >= p.MaxAwake {
 		return true
 	}
 	least := max(w.Took, w.Peak, p.requested(w)) - w.Used
@@ -15,7 +15,7 @@ func (p *plan) wouldDisplace(w *entry) bool {
 
 // othersCouldFree reports whether other functions hold memory that they would give up.
 func (p *plan) othersCouldFree(w *entry) bool {
-	return slices.ContainsFunc(p.all, func(r *entry) bool { return r.Function != w.Function && r.Yields && r.Used > 0 })
+	return slices.ContainsFunc(p.all, func(r *entry) bool { return r.Function != w.Function && r.Preemptible && r.Used > 0 })
 }
 
 // holdsBack reports whether w has to wait because of its failure, and then adds its step.
@@ -24,7 +24,7 @@ func (p *plan) holdsBack(w *entry) bool {
 		return false
 	}
 	verb := Wait
-	if w.Stalled >= w.Patience {
+	if w.Stalled >= w.WaitTimeout {
 		verb = Refuse
 	}
 	p.add(verb, w, w, Retry)

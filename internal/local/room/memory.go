@@ -35,7 +35,7 @@ func (p *plan) budget() budget {
 			coming += held
 		case leaves:
 			ever += held
-		case !r.Yields:
+		case !r.Preemptible:
 		case brief || !r.InUse:
 			soon += held
 		default:
@@ -88,7 +88,7 @@ func (p *plan) tooManyFirstStarts(w *entry) bool {
 		return false
 	}
 	growing := p.where(func(r *entry) bool {
-		return p.sizeIsUnknown(r) && r.Grows && !r.isSteady() && r.Age < maxDoubt
+		return p.sizeIsUnknown(r) && r.Grows && !r.isSteady() && r.Age < overcommitAfter
 	})
 	return len(growing) > 0 && int64(len(growing)+1)*firstStartSize > p.Free+p.Swap
 }
@@ -98,7 +98,7 @@ func (p *plan) need(w *entry) int64 {
 	need := p.promise(w)
 	if p.sizeIsUnknown(w) {
 		for _, r := range p.all {
-			if r.Yields && r.Phase.Awake() {
+			if r.Preemptible && r.Phase.Awake() {
 				need = max(need, r.Used, r.Peak)
 			}
 		}
@@ -113,7 +113,7 @@ func (p *plan) wanted(w *entry) int64 { return p.need(w) + w.Dependencies }
 func (p *plan) cannotFit(w *entry, more int64) bool {
 	available := p.Free + w.Used + more
 	for _, r := range p.all {
-		if r.Phase == Leaving || r.Phase.Awake() && r.Yields && (!r.InUse || r.Age < briefTime) {
+		if r.Phase == Leaving || r.Phase.Awake() && r.Preemptible && (!r.InUse || r.Age < briefTime) {
 			available += r.Used
 		}
 	}
@@ -125,7 +125,7 @@ func (p *plan) cannotFit(w *entry, more int64) bool {
 }
 
 // findMemory returns the verb for w, and adds the steps that free memory for it.
-func (p *plan) findMemory(w *entry) Verb {
+func (p *plan) findMemory(w *entry) Action {
 	if !p.Measured {
 		return Admit
 	}
@@ -142,10 +142,10 @@ func (p *plan) findMemory(w *entry) Verb {
 		return Wait
 	case w.Failed && p.othersCouldFree(w): // holdsBack has found that it may fit
 		return p.admission(w, b)
-	case p.overdue(w) && w.Yields && !w.Stopping && w.Least > p.Free+p.Swap+w.Used:
+	case p.overdue(w) && w.Preemptible && !w.Stopping && w.Least > p.Free+p.Swap+w.Used:
 		return Refuse
 	case p.overdue(w):
-		return Risk
+		return Overcommit
 	case need+p.reserve <= b.soon:
 		return p.claim(w)
 	case len(p.claims) > 0:
@@ -155,7 +155,7 @@ func (p *plan) findMemory(w *entry) Verb {
 }
 
 // withoutReserve is findMemory for a replica for which the idle functions cannot free enough.
-func (p *plan) withoutReserve(w *entry, b budget) Verb {
+func (p *plan) withoutReserve(w *entry, b budget) Action {
 	need, mayImprove := p.wanted(w), b.ever > b.soon
 	switch {
 	case !w.Stopping && !w.Urgent && p.stopSurplusSleepers(w):
@@ -164,16 +164,16 @@ func (p *plan) withoutReserve(w *entry, b budget) Verb {
 	case w.Urgent && p.likely(w) <= b.soon:
 	case p.stopSleepersFor(w, b):
 		return Wait
-	case mayImprove && w.Stalled < min(w.Patience/2, maxDoubt):
+	case mayImprove && w.Stalled < min(w.WaitTimeout/2, overcommitAfter):
 		return Wait
 	case slices.ContainsFunc(p.all, func(r *entry) bool { return r.changes() && r.Age >= briefTime }):
 		return Wait
 	case !p.cannotFit(w, 0):
 	case !p.cannotFit(w, p.unseen):
 		return Wait
-	case mayImprove && w.Stalled < w.Patience:
+	case mayImprove && w.Stalled < w.WaitTimeout:
 		return Wait
-	case w.Yields && !w.Stopping:
+	case w.Preemptible && !w.Stopping:
 		return Refuse
 	}
 	// It runs with as much as can be freed.
@@ -184,16 +184,16 @@ func (p *plan) withoutReserve(w *entry, b budget) Verb {
 }
 
 // admission returns Risk if w may not fit, and the kernel might then kill another program.
-func (p *plan) admission(w *entry, b budget) Verb {
+func (p *plan) admission(w *entry, b budget) Action {
 	others, available := p.total-p.Free-w.Used, b.now+p.Swap
 	if others > 0 && p.need(w) > available || w.Peak == 0 && others > available {
-		return Risk
+		return Overcommit
 	}
 	return Admit
 }
 
 // claim lets idle functions sleep for w, and keeps their memory for it.
-func (p *plan) claim(w *entry) Verb {
+func (p *plan) claim(w *entry) Action {
 	wanted := p.wanted(w) + p.reserve
 	for _, r := range p.all {
 		if r.mayGiveWay() && p.budget().coming < wanted {

@@ -17,8 +17,8 @@ type Snapshot struct {
 	Free, Swap int64
 	// Typical is the median size of the functions that have run, or 0.
 	Typical int64
-	// Places is how many replicas may be awake.
-	Places int
+	// MaxAwake is how many replicas may be awake.
+	MaxAwake int
 	// Disks has the free space for hibernation, by Replica.Disk.
 	Disks map[uint64]int64
 	// Replicas are in the order in which they have joined the queue.
@@ -47,8 +47,8 @@ type Replica struct {
 	Age, StartTime time.Duration
 	// Stopping: it ends. If it hibernates, it wakes first in order to save.
 	Stopping bool
-	// Fresh: it has yet to serve the request for which it was started. Grows: it has yet to reach its size.
-	Fresh, Grows bool
+	// AwaitsFirstRequest: it has yet to serve the request for which it was started. Grows: it has yet to reach its size.
+	AwaitsFirstRequest, Grows bool
 	// Steady is for how long it has been seen in this phase without growing. While it starts, it must not compute either.
 	Steady time.Duration
 
@@ -61,8 +61,8 @@ type Replica struct {
 	Stored int64
 	Disk   uint64
 
-	// Yields: its function may sleep early, and may be refused. InUse: that function or one of its dependents is in use.
-	Yields, InUse bool
+	// Preemptible: its function may sleep early, and may be refused. InUse: that function or one of its dependents is in use.
+	Preemptible, InUse bool
 	// Needed: a dependent has to sleep first. Urgent: a dependent is awake, and may wait for it.
 	Needed, Urgent bool
 	// JustUsed: its function has not had contract.QuietTime since its last response, so it cannot give way yet.
@@ -79,55 +79,55 @@ type Replica struct {
 	Failed bool
 	Took   int64
 	// Stalled is the time since the queue before it has advanced, and Patience the limit for that.
-	Stalled, Patience time.Duration
+	Stalled, WaitTimeout time.Duration
 }
 
-// Lack is what a replica waits for.
-type Lack int
+// Shortage is what a replica waits for.
+type Shortage int
 
 const (
-	Memory Lack = iota
-	Place
-	Turn
+	Memory Shortage = iota
+	ReplicaQuota
+	GroupLock
 	Disk
 	Retry // the end of Replica.Failed
 )
 
-// Verb is the kind of a Step.
-type Verb int
+// Action is the kind of a Step.
+type Action int
 
 // Each replica in the queue gets exactly one of these.
 const (
-	Admit   Verb = iota
-	Risk         // admit it although it may not fit
-	Wait         // it stays in the queue
-	Refuse       // its requests fail
-	Replace      // it waits, and the replica that it replaces stops first
+	Admit      Action = iota
+	Overcommit        // admit it although it may not fit
+	Wait              // it stays in the queue
+	Refuse            // its requests fail
+	Replace           // it waits, and the replica that it replaces stops first
 )
 
 // These apply to all replicas of a function.
 const (
-	GiveWay Verb = iota + Replace + 1 // sleep, unless fwatchdog finds it in use
-	Drain                             // hold new requests back, and stop after the running ones and the quiet time
-	Stop                              // stop a sleeper
-	Hold                              // hold new requests back, so that it gets its quiet time
+	Preempt Action = iota + Replace + 1 // sleep, unless fwatchdog finds it in use
+	Drain                               // hold new requests back, and stop after the running ones and the quiet time
+	Stop                                // stop a sleeper
+	Hold                                // hold new requests back, so that it gets its quiet time
 )
 
 // Step is one thing to do. Replica and For are indexes of Snapshot.Replicas.
 type Step struct {
-	Verb    Verb
+	Action  Action
 	Replica int
 	// For is the replica that gains from the step. For one that waits for its Turn, it is the one that has the turn.
-	For  int
-	Lack Lack
+	For      int
+	Shortage Shortage
 }
 
 const (
 	// briefTime is how long the queue stands still for a start, a first request or a stop. After that, replicas
 	// that fit may pass one that does not.
 	briefTime = 5 * time.Second
-	// maxDoubt limits the wait of a replica that may fit although busy functions leave it too little.
-	maxDoubt = 30 * time.Second
+	// overcommitAfter limits the wait of a replica that may fit although busy functions leave it too little.
+	overcommitAfter = 30 * time.Second
 	// minTurn is how long a busy member of a group keeps its turn while another one waits. Frequent short requests
 	// keep a function's memory or place for as long.
 	minTurn = 10 * time.Second

@@ -15,15 +15,15 @@ const mib = 1 << 20
 // a replica runs, is idle and has weir/zero. The first one is idle for longest.
 func replicas(text string) (all []Replica) {
 	for i, item := range strings.Split(text, ", ") {
-		r := Replica{Phase: Running, Age: time.Hour, Yields: true, Idle: time.Hour - time.Duration(i), Patience: 2 * time.Minute}
+		r := Replica{Phase: Running, Age: time.Hour, Preemptible: true, Idle: time.Hour - time.Duration(i), WaitTimeout: 2 * time.Minute}
 		_, _ = fmt.Sscan(item, &r.Function, &r.Peak)
 		r.Peak *= mib
 		r.Used, r.Least = r.Peak, r.Peak
 		options := map[string]func(){
 			"waits":     func() { r.Phase, r.Used, r.Waits, r.InUse = Absent, 0, true, true },
 			"sleeps":    func() { r.Phase, r.Used, r.Stored, r.Disk = Asleep, r.Peak/2, r.Peak/2, 1 },
-			"starts":    func() { r.Phase, r.Used, r.Fresh, r.Grows, r.InUse = Starting, 0, true, true, true },
-			"ready":     func() { r.Fresh, r.Grows, r.InUse = true, true, true },
+			"starts":    func() { r.Phase, r.Used, r.AwaitsFirstRequest, r.Grows, r.InUse = Starting, 0, true, true, true },
+			"ready":     func() { r.AwaitsFirstRequest, r.Grows, r.InUse = true, true, true },
 			"young":     func() { r.Age = time.Second },
 			"steady":    func() { r.Steady = time.Second },
 			"stuck":     func() { r.Age, r.Steady = 6*time.Second, 6*time.Second },
@@ -31,8 +31,8 @@ func replicas(text string) (all []Replica) {
 			"stops":     func() { r.Stopping = true },
 			"busy":      func() { r.InUse = true },
 			"just-used": func() { r.JustUsed = true },
-			"fresh":     func() { r.Fresh, r.InUse, r.StartTime = true, true, time.Second },
-			"always":    func() { r.Yields = false },
+			"fresh":     func() { r.AwaitsFirstRequest, r.InUse, r.StartTime = true, true, time.Second },
+			"always":    func() { r.Preemptible = false },
 			"needed":    func() { r.Needed = true },
 			"urgent":    func() { r.Urgent = true },
 			"extra":     func() { r.Extra = true },
@@ -57,7 +57,7 @@ func replicas(text string) (all []Replica) {
 }
 
 func machine(limit int64, all []Replica) Snapshot {
-	s := Snapshot{Measured: true, Free: limit * mib, Places: 64, Replicas: all}
+	s := Snapshot{Measured: true, Free: limit * mib, MaxAwake: 64, Replicas: all}
 	for _, r := range all {
 		s.Free -= r.Used
 	}
@@ -68,13 +68,13 @@ func describe(s Snapshot) string {
 	verbs := []string{"admit", "risk", "wait", "refuse", "replace", "ask", "drain", "stop", "hold"}
 	var all []string
 	for _, step := range Decide(s) {
-		all = append(all, verbs[step.Verb]+" "+s.Replicas[step.Replica].Function)
+		all = append(all, verbs[step.Action]+" "+s.Replicas[step.Replica].Function)
 	}
 	return strings.Join(all, ", ")
 }
 
 func TestDecide(t *testing.T) {
-	twoPlaces := func(s *Snapshot) { s.Places = 2 }
+	twoPlaces := func(s *Snapshot) { s.MaxAwake = 2 }
 	for _, c := range []struct {
 		name, replicas, want string
 		change               func(*Snapshot)
@@ -179,9 +179,9 @@ func TestRulesHoldForAnySnapshot(t *testing.T) {
 			items = append(items, fmt.Sprint("f", i, " ", random.IntN(400), " ", phase, pick(" ", " ", " busy", " always", " needed", " just-used"), pick(" ", " ", " gpu"), pick(" 0s", " 40s", " 1h")))
 		}
 		text := strings.Join(items, ", ")
-		s := Snapshot{Measured: true, Free: random.Int64N(1000 * mib), Places: 1 + random.IntN(8), Replicas: replicas(text)}
+		s := Snapshot{Measured: true, Free: random.Int64N(1000 * mib), MaxAwake: 1 + random.IntN(8), Replicas: replicas(text)}
 		if broken := brokenRule(s); broken != "" || !slices.Equal(s.Replicas, replicas(text)) {
-			t.Fatalf("%s\n%s, with %d MiB and %d places\n%s", broken, text, s.Free/mib, s.Places, describe(s))
+			t.Fatalf("%s\n%s, with %d MiB and %d places\n%s", broken, text, s.Free/mib, s.MaxAwake, describe(s))
 		}
 	}
 }
@@ -203,21 +203,21 @@ func brokenRule(s Snapshot) string {
 	}
 	for _, step := range Decide(s) {
 		r := s.Replicas[step.Replica]
-		if step.Verb < GiveWay {
+		if step.Action < Preempt {
 			answers[step.Replica]++
 		}
-		switch step.Verb {
-		case Admit, Risk:
+		switch step.Action {
+		case Admit, Overcommit:
 			count(r)
-			if !r.Stopping && (awake > s.Places || r.Group != "" && members > 1) {
+			if !r.Stopping && (awake > s.MaxAwake || r.Group != "" && members > 1) {
 				return "too many run"
 			}
 		case Refuse:
-			if r.Stopping || r.Extra || !r.Yields && step.Lack == Memory {
+			if r.Stopping || r.Extra || !r.Preemptible && step.Shortage == Memory {
 				return "a replica is refused that must wait or run"
 			}
-		case GiveWay, Stop, Hold:
-			if r.JustUsed && step.Verb == GiveWay || r.InUse || r.Needed || r.Fresh || !r.Yields && step.Lack != Turn {
+		case Preempt, Stop, Hold:
+			if r.JustUsed && step.Action == Preempt || r.InUse || r.Needed || r.AwaitsFirstRequest || !r.Preemptible && step.Shortage != GroupLock {
 				return "a function gives way that must stay"
 			}
 			if s.Replicas[step.For].Extra {
@@ -247,12 +247,12 @@ func TestBurstIsServedWithinTheLimit(t *testing.T) {
 				t.Fatalf("round %d, %d MiB free: %s", round, s.Free/mib, describe(s))
 			}
 			for _, step := range Decide(s) {
-				switch r := &all[step.Replica]; step.Verb {
+				switch r := &all[step.Replica]; step.Action {
 				case Admit:
 					r.Phase, r.Age, r.Waits, r.Grows = Starting, 0, false, true
-				case GiveWay:
+				case Preempt:
 					r.Phase, r.Age = Leaving, 0
-				case Refuse, Risk:
+				case Refuse, Overcommit:
 					t.Fatalf("%+v", step)
 				}
 			}

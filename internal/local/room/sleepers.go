@@ -29,12 +29,12 @@ func (p *plan) stoppable(b budget) []*entry {
 			return false
 		}
 		awake := func(other *entry) bool { return other.Function == r.Function && other.Phase != Asleep }
-		return r.Stopping || r.Yields && !r.InUse && !r.Needed && !r.Waits && !slices.ContainsFunc(p.all, awake)
+		return r.Stopping || r.Preemptible && !r.InUse && !r.Needed && !r.Waits && !slices.ContainsFunc(p.all, awake)
 	})
 }
 
 // stopOldest stops sleepers for w, until those that stop have the missing size together.
-func (p *plan) stopOldest(sleepers []*entry, missing int64, size func(*entry) int64, w *entry, lack Lack) {
+func (p *plan) stopOldest(sleepers []*entry, missing int64, size func(*entry) int64, w *entry, lack Shortage) {
 	for _, r := range sleepers {
 		if r.Stopping {
 			missing -= size(r)
