@@ -7,7 +7,7 @@
 //   - Only its tracer can continue a held thread, and the kernel kills it if the tracer dies.
 //   - A thread that runs meanwhile executes a single instruction, with all signals blocked.
 //   - A process is refused if the kernel or a device could use its pages while it is held (inspect.go,
-//     descriptors.go, ring.go).
+//     descriptors.go, iouring.go).
 //   - Each part of the file is authenticated, and all are back before the first thread continues.
 //   - After any failure from which the exact state cannot be restored, all processes are killed.
 //

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// What requests see of Config.MaxRequests. renew.go has the restart.
+// What requests see of Config.MaxRequests. restart.go has the restart.
 
 const (
 	// A process gets up to 1/jitterShare fewer requests, so that replicas do not restart together.
