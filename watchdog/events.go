@@ -12,7 +12,7 @@ import (
 	"github.com/weir-run/weir/internal/fwatchdog/activity"
 	"github.com/weir-run/weir/internal/fwatchdog/handler"
 	"github.com/weir-run/weir/internal/fwatchdog/parent"
-	"github.com/weir-run/weir/internal/host/claim"
+	"github.com/weir-run/weir/internal/host/portlock"
 )
 
 // onEvent passes an event of the handler on to the log, to the metrics, and to the weir that has started this process.
@@ -220,7 +220,7 @@ func (w *Watchdog) onChange(c handler.Change) {
 	case c.To == handler.Waking && c.Cause == nil:
 		w.log.printf("a request is waiting: waking the handler")
 	case c.To == handler.Exited && c.Cause != nil:
-		if errors.Is(c.Cause, claim.ErrTaken) {
+		if errors.Is(c.Cause, portlock.ErrTaken) {
 			parent.Tell(contract.Event{Kind: contract.EventAddressTaken})
 		}
 		w.declareDead()

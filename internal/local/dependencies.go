@@ -6,7 +6,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
-	"github.com/weir-run/weir/internal/local/room"
+	"github.com/weir-run/weir/internal/local/capacity"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -21,7 +21,7 @@ func (s *reservation) resume(now time.Time) {
 	s.awaitsDependency = lacks && !s.replica.isRetired() && w.provider.running && now.Sub(s.admitted) < s.holdTimeout()
 	switch {
 	case !s.awaitsDependency:
-		s.session.send(contract.ControlMessage{Kind: contract.OrderRoom})
+		s.session.send(contract.ControlMessage{Kind: contract.ControlRoom})
 	case s.replica.sleep.hibernates: // the autoscaler starts the dependencies of a function that is awake
 		s.replica.sleep = sleepState{kept: true, message: "wakes when its dependency " + missing.String() + " has started"}
 		w.publish()
@@ -86,9 +86,9 @@ func reachable[T comparable](first T, byRef map[function.Ref]T, edges func(T) []
 	return all
 }
 
-// needOfDependencies returns room.Replica.Dependencies. A sleeper that stops wakes those that hibernate, but starts none.
+// needOfDependencies returns capacity.Replica.Dependencies. A sleeper that stops wakes those that hibernate, but starts none.
 func (s *reservation) needOfDependencies() (bytes int64) {
-	if s.phase != room.Asleep {
+	if s.phase != capacity.Asleep {
 		return 0
 	}
 	var lingering []*workload

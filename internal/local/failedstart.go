@@ -13,7 +13,7 @@ const minFailurePause, maxFailurePause = time.Minute, 8 * time.Minute
 type failedStarts struct {
 	pause time.Duration // the last one
 	until time.Time     // its end
-	took  int64         // see room.Replica.Took
+	took  int64         // see capacity.Replica.Took
 }
 
 func (f *failedStarts) pauses(now time.Time) bool { return now.Before(f.until) }

@@ -13,35 +13,35 @@ import (
 // weir works with it. The texts are those of such versions, so they never change.
 
 var (
-	olderMessage   = regexp.MustCompile(`^(?:\d{4}/\d\d/\d\d \d\d:\d\d:\d\d |\{"time":"[^"]*","level":"INFO","msg":")(.*?)(?:"\})?$`)
-	olderListening = regexp.MustCompile(`^Listening on port: \d+$`)
-	olderStarting  = regexp.MustCompile(`^(?:Forking: |upstream_url is not set: starting the handler with PORT=(\d+))`)
-	olderServing   = regexp.MustCompile(`^forwarding requests to the handler at \S+:(\d+)`)
-	olderWaiting   = regexp.MustCompile(`^not ready after (\w+): (?:the handler listens only on ([^;]*)|.*so set upstream_url=(.*))?`)
-	olderFailure   = regexp.MustCompile(`^[A-Z]+ \S+ - 50[04]\b|killing it|command not (found|executable)`)
+	legacyMessage   = regexp.MustCompile(`^(?:\d{4}/\d\d/\d\d \d\d:\d\d:\d\d |\{"time":"[^"]*","level":"INFO","msg":")(.*?)(?:"\})?$`)
+	legacyListening = regexp.MustCompile(`^Listening on port: \d+$`)
+	legacyStarting  = regexp.MustCompile(`^(?:Forking: |upstream_url is not set: starting the handler with PORT=(\d+))`)
+	legacyServing   = regexp.MustCompile(`^forwarding requests to the handler at \S+:(\d+)`)
+	legacyWaiting   = regexp.MustCompile(`^not ready after (\w+): (?:the handler listens only on ([^;]*)|.*so set upstream_url=(.*))?`)
+	legacyFailure   = regexp.MustCompile(`^[A-Z]+ \S+ - 50[04]\b|killing it|command not (found|executable)`)
 )
 
 // legacyEvent returns the event for a line of an older fwatchdog's stderr. For most lines, it has no kind.
 func legacyEvent(line string) (e contract.Event) {
-	found := olderMessage.FindStringSubmatch(line)
+	found := legacyMessage.FindStringSubmatch(line)
 	if found == nil || strings.HasPrefix(found[1], "stderr: ") {
 		return e
 	}
 	e.Text = found[1]
 	is := func(r *regexp.Regexp) bool { found = r.FindStringSubmatch(e.Text); return found != nil }
 	switch {
-	case is(olderListening):
+	case is(legacyListening):
 		e.Kind = contract.EventListening
-	case is(olderStarting):
+	case is(legacyStarting):
 		e.Kind = contract.EventStarting
 		e.Port, _ = strconv.Atoi(found[1])
-	case is(olderServing):
+	case is(legacyServing):
 		e.Kind = contract.EventServing
 		e.Port, _ = strconv.Atoi(found[1])
-	case is(olderWaiting):
+	case is(legacyWaiting):
 		waited, _ := time.ParseDuration(found[1])
 		e.Kind, e.Seconds, e.Unusable, e.Elsewhere = contract.EventWaiting, int(waited.Seconds()), found[2], found[3]
-	case is(olderFailure):
+	case is(legacyFailure):
 		e.Kind = contract.EventFailure
 	}
 	return e

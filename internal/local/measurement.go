@@ -4,11 +4,11 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/host/proctable"
-	"github.com/weir-run/weir/internal/local/room"
+	"github.com/weir-run/weir/internal/local/capacity"
 	"github.com/weir-run/weir/internal/scale/autoscaler"
 )
 
-// measurement is the size of a seat's processes in the phase that has begun at since.
+// measurement is the size of a reservation's processes in the phase that has begun at since.
 type measurement struct {
 	reservation *reservation
 	pid         int
@@ -38,7 +38,7 @@ func (s *reservation) needsMeasuring(use autoscaler.Use, now time.Time) bool {
 	switch age := now.Sub(s.measured); {
 	case s.pid == 0:
 		return false
-	case s.phase == room.Asleep:
+	case s.phase == capacity.Asleep:
 		return s.measured.IsZero()
 	case s.grows:
 		return age >= 2*busyRound
@@ -56,7 +56,7 @@ func (s *reservation) record(m *measurement, now time.Time) {
 	if m.bytes > s.used+mebibyte {
 		s.grew, s.changed = now, now
 	}
-	if s.phase == room.Starting && (m.busy || m.cpu != s.cpu) {
+	if s.phase == capacity.Starting && (m.busy || m.cpu != s.cpu) {
 		s.changed = now
 	}
 	s.measured, s.cpu = now, m.cpu
@@ -64,7 +64,7 @@ func (s *reservation) record(m *measurement, now time.Time) {
 		return
 	}
 	s.used, s.peak = m.bytes, max(s.peak, m.bytes)
-	if s.phase == room.Running && !s.awaitsFirstRequest && s.startTime > 0 {
+	if s.phase == capacity.Running && !s.awaitsFirstRequest && s.startTime > 0 {
 		s.replica.workload.learnSize(s)
 	} else if !s.grows {
 		s.replica.workload.raiseSize(s)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/host/diskfile"
-	"github.com/weir-run/weir/internal/local/room"
+	"github.com/weir-run/weir/internal/local/capacity"
 	"github.com/weir-run/weir/internal/scale/autoscaler"
 )
 
@@ -23,9 +23,9 @@ const (
 // oomKillTTL is how long a kill proves that a program does not fit. A neighbor may have been the cause.
 const oomKillTTL = 5 * time.Minute
 
-// memoryState is what the keeper knows about a function.
+// memoryState is what the scheduler knows about a function.
 type memoryState struct {
-	// peak and least are those of room.Replica, from the last run. sizedBy is the seat of that run.
+	// peak and least are those of capacity.Replica, from the last run. sizedBy is the reservation of that run.
 	peak, least int64
 	sizedBy     *reservation
 	sizeKey     string // of the program that peak was measured for
@@ -49,12 +49,12 @@ type memoryState struct {
 	published   memoryStatus
 }
 
-// memoryStatus is the keeper's part of a function.Function.
+// memoryStatus is the scheduler's part of a function.Function.
 type memoryStatus struct {
 	function.Memory
 	noRoom string
 	paused bool
-	// queued: its requests wait for the keeper, which limits that time itself.
+	// queued: its requests wait for the scheduler, which limits that time itself.
 	queued bool
 }
 
@@ -72,7 +72,7 @@ func (m *memoryState) followUse(use autoscaler.Use, now time.Time) {
 	}
 }
 
-// reservations yields the seats of the function's replicas.
+// reservations yields the reservations of the function's replicas.
 func (w *workload) reservations(yield func(*reservation) bool) {
 	for _, list := range [...][]*replica{w.active, w.stopping} {
 		for _, r := range list {
@@ -93,7 +93,7 @@ func (w *workload) hasProcess() bool {
 }
 
 func (r *replica) hasProcess() bool {
-	return r.reservation != nil && r.reservation.phase != room.Absent
+	return r.reservation != nil && r.reservation.phase != capacity.Absent
 }
 
 func (r *replica) isAwake() bool { return r.reservation != nil && r.reservation.phase.Awake() }
@@ -101,7 +101,7 @@ func (r *replica) isAwake() bool { return r.reservation != nil && r.reservation.
 // sleepers counts the replicas whose program sleeps, and is not about to wake.
 func (w *workload) sleepers() (n int) {
 	for s := range w.reservations {
-		if s.phase == room.Asleep && !s.waits && !s.replica.isRetired() {
+		if s.phase == capacity.Asleep && !s.waits && !s.replica.isRetired() {
 			n++
 		}
 	}
@@ -141,7 +141,7 @@ func (w *workload) raiseSize(s *reservation) {
 	}
 }
 
-// withoutHeld leaves out the requests that the keeper itself holds back. They wait for the next start.
+// withoutHeld leaves out the requests that the scheduler itself holds back. They wait for the next start.
 func (w *workload) withoutHeld(use autoscaler.Use) autoscaler.Use {
 	if drained := w.memory.drained; !drained.IsZero() {
 		use.Waiting = 0
@@ -172,7 +172,7 @@ func (w *workload) stopEarly(why preemption) {
 	}
 }
 
-var shortageNames = map[room.Shortage]string{room.Memory: "memory", room.ReplicaQuota: "a replica", room.GroupLock: "its turn", room.Disk: "disk space"}
+var shortageNames = map[capacity.Shortage]string{capacity.Memory: "memory", capacity.ReplicaQuota: "a replica", capacity.GroupLock: "its turn", capacity.Disk: "disk space"}
 
 func (w *workload) recordPreemption(why preemption) {
 	message := "function sleeps early to make room"
@@ -184,7 +184,7 @@ func (w *workload) recordPreemption(why preemption) {
 	w.memory.earlySleeps++
 }
 
-var waitingReasons = map[room.Shortage]string{room.Memory: "memory", room.ReplicaQuota: "replicas", room.GroupLock: "turn", room.Retry: "retry"}
+var waitingReasons = map[capacity.Shortage]string{capacity.Memory: "memory", capacity.ReplicaQuota: "replicas", capacity.GroupLock: "turn", capacity.Retry: "retry"}
 
 func (w *workload) memoryStatus() memoryStatus {
 	m := &w.memory
@@ -203,14 +203,14 @@ func (w *workload) memoryStatus() memoryStatus {
 	return status
 }
 
-// publishMemory publishes the function if the keeper has changed its status.
+// publishMemory publishes the function if the scheduler has changed its status.
 func (w *workload) publishMemory() {
 	if w.memoryStatus() != w.memory.published {
 		w.publish()
 	}
 }
 
-// describeMemory adds the keeper's part to fn.
+// describeMemory adds the scheduler's part to fn.
 func (w *workload) describeMemory(fn *function.Function) {
 	status := w.memoryStatus()
 	w.memory.published = status

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/weir-run/weir/internal/host/claim"
+	"github.com/weir-run/weir/internal/host/portlock"
 )
 
 // fwatchdog keeps requests from a neighbor's server; see package claim. weir only saves it the attempt, and explains.
@@ -18,7 +18,7 @@ func (r *replica) checkNeighbors() error {
 	if !r.def.server || upstream == "" || portVariable.MatchString(upstream) {
 		return nil
 	}
-	if claim.Check(claim.ResolveURL(context.Background(), upstream)) == nil {
+	if portlock.Check(portlock.ResolveURL(context.Background(), upstream)) == nil {
 		return nil
 	}
 	r.workload.provider.limitAfterCollision(r)

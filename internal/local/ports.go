@@ -1,14 +1,14 @@
 package local
 
 import (
-	"github.com/weir-run/weir/internal/host/claim"
+	"github.com/weir-run/weir/internal/host/portlock"
 )
 
 // ports are the ports of a replica: those of fwatchdog and its metrics, and that of the handler.
 type ports struct{ function, metrics, handler int }
 
 // replicaPorts are below the ephemeral range of Linux (32768 to 60999).
-var replicaPorts = claim.NewPorts(10000, 29999, 3)
+var replicaPorts = portlock.NewPorts(10000, 29999, 3)
 
 // reservePorts returns ports that no other replica on this machine gets before the call of release.
 func reservePorts() (reserved ports, release func(), err error) {

@@ -10,11 +10,11 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
-	"github.com/weir-run/weir/internal/local/room"
+	"github.com/weir-run/weir/internal/local/capacity"
 	"github.com/weir-run/weir/internal/scale/autoscaler"
 )
 
-// How the keeper takes the steps of room.Decide.
+// How the scheduler takes the steps of capacity.Decide.
 
 const (
 	// preemptPause is how long a function counts as in use after it has declined to give way. workPreemptPause applies
@@ -31,58 +31,58 @@ const (
 // preemption says for whom a function is to sleep.
 type preemption struct {
 	by       function.Ref
-	shortage room.Shortage
+	shortage capacity.Shortage
 	at       time.Time
 	// agreed: all replicas have answered that they are unused.
 	agreed bool
 }
 
-// apply takes the steps. Their indexes refer to seats.
-func (k *scheduler) apply(steps []room.Step, seats []*reservation, free int64, now time.Time) {
-	k.provider.stopTogether(func() { k.applyEach(steps, seats, free, now) })
+// apply takes the steps. Their indexes refer to reservations.
+func (k *scheduler) apply(steps []capacity.Step, reservations []*reservation, free int64, now time.Time) {
+	k.provider.stopTogether(func() { k.applyEach(steps, reservations, free, now) })
 }
 
-func (k *scheduler) applyEach(steps []room.Step, seats []*reservation, free int64, now time.Time) {
+func (k *scheduler) applyEach(steps []capacity.Step, reservations []*reservation, free int64, now time.Time) {
 	held := map[*workload]bool{}
 	for _, step := range steps {
-		s, other := seats[step.Replica], seats[step.For].replica.def.ref
+		s, other := reservations[step.Replica], reservations[step.For].replica.def.ref
 		w, why := s.replica.workload, preemption{by: other, shortage: step.Shortage, at: now}
-		if (step.Action == room.Overcommit || step.Action == room.Refuse) && s.awaitsLingering() {
-			step.Action = room.Wait
+		if (step.Action == capacity.Overcommit || step.Action == capacity.Refuse) && s.awaitsLingering() {
+			step.Action = capacity.Wait
 		}
-		admits := step.Action == room.Overcommit || step.Action == room.Admit
-		if admits && s.deferForShutdown(free) || step.Action == room.Overcommit && k.provider.signalEarlyFor(s) {
+		admits := step.Action == capacity.Overcommit || step.Action == capacity.Admit
+		if admits && s.deferForShutdown(free) || step.Action == capacity.Overcommit && k.provider.signalEarlyFor(s) {
 			return // the other steps assume that s wakes now
 		}
 		switch step.Action {
-		case room.Overcommit:
-			if s.phase == room.Absent && s.replica.def.server {
+		case capacity.Overcommit:
+			if s.phase == capacity.Absent && s.replica.def.server {
 				s.overcommittedFree = free
 			} else if s.replica.stopping && s.pid != 0 {
 				s.setOOMScore([]byte(maxOOMScoreAdj))
 			}
 			k.admit(s, now)
-		case room.Admit:
+		case capacity.Admit:
 			k.admit(s, now)
-		case room.Wait:
+		case capacity.Wait:
 			s.waiting, s.shortage = k.explain(s, step.Shortage, other), step.Shortage
-		case room.Refuse:
+		case capacity.Refuse:
 			s.waiting, s.shortage = k.explain(s, step.Shortage, other), step.Shortage
 			k.refuse(s, step.Shortage, free, now)
-		case room.Replace:
+		case capacity.Replace:
 			if old := s.replaced(); old != nil && !old.hasStoppingDependent() { // it would linger, and free nothing
 				w.stop(old)
 			}
-		case room.Preempt:
+		case capacity.Preempt:
 			k.requestPreemption(w, why)
-		case room.Hold:
+		case capacity.Hold:
 			held[w] = true
-		case room.Drain:
+		case capacity.Drain:
 			if drained := w.memory.drained; !drained.IsZero() && isQuiet(drained, now) {
 				w.stopEarly(why)
 			}
 			held[w] = w.want > 0
-		case room.Stop:
+		case capacity.Stop:
 			w.stopEarly(why)
 		}
 	}
@@ -104,10 +104,10 @@ func (k *scheduler) admit(s *reservation, now time.Time) {
 	if !s.replica.stopping {
 		s.replica.workload.memory.sleptFor = ""
 	}
-	s.enter(room.Starting)
+	s.enter(capacity.Starting)
 	if s.retries { // the start may hang again, so it gives way like an idle program
 		s.awaitsFirstRequest = false
-		s.enter(room.Running)
+		s.enter(capacity.Running)
 	}
 	s.advance(now)
 	if s.acceptsControl {
@@ -117,29 +117,29 @@ func (k *scheduler) admit(s *reservation, now time.Time) {
 }
 
 // explain returns function.Memory.Waiting.
-func (k *scheduler) explain(s *reservation, lack room.Shortage, other function.Ref) string {
+func (k *scheduler) explain(s *reservation, lack capacity.Shortage, other function.Ref) string {
 	switch lack {
-	case room.GroupLock:
+	case capacity.GroupLock:
 		return fmt.Sprintf("it is the turn of %s in the group %s", other, s.replica.def.spec.Group)
-	case room.Retry:
+	case capacity.Retry:
 		return "its last start has failed, and no other function sleeps for it before " + s.replica.workload.memory.failed.until.UTC().Format(time.RFC3339)
-	case room.ReplicaQuota:
+	case capacity.ReplicaQuota:
 		return fmt.Sprintf("all functions together may have %d replicas that are awake", k.provider.cfg.MaxReplicas)
 	}
 	return "too little memory is free"
 }
 
 // refuse makes the requests fail that wait for s.
-func (k *scheduler) refuse(s *reservation, lack room.Shortage, free int64, now time.Time) {
+func (k *scheduler) refuse(s *reservation, lack capacity.Shortage, free int64, now time.Time) {
 	if !s.waits || s.refusal != "" {
 		return
 	}
 	w := s.replica.workload
 	text := "it cannot run now, because " + s.waiting
 	switch lack {
-	case room.Memory:
+	case capacity.Memory:
 		text += fmt.Sprintf(": it needs %d MiB, and %d MiB are free. %s. Add memory, or let them sleep", w.neededMemory()/mebibyte, free/mebibyte, k.holders(w, now))
-	case room.Retry:
+	case capacity.Retry:
 		text += ". If it is repaired, reload the stack file"
 	default:
 		text += ", and that has not changed in time. To wait longer, raise weir/hold-timeout"
@@ -148,12 +148,12 @@ func (k *scheduler) refuse(s *reservation, lack room.Shortage, free int64, now t
 		w.memory.toldRefusal = now
 		k.provider.Event(w.def.ref, function.Event{Warning: true, Reason: "NoRoom", Message: text})
 	}
-	if s.phase == room.Absent {
+	if s.phase == capacity.Absent {
 		s.refusal, s.refused, s.advanced = text, now, now
 		return
 	}
 	s.waits, s.waiting = false, ""
-	s.session.send(contract.ControlMessage{Kind: contract.OrderNoRoom, Text: "function " + w.def.ref.String() + ": " + text})
+	s.session.send(contract.ControlMessage{Kind: contract.ControlNoRoom, Text: "function " + w.def.ref.String() + ": " + text})
 }
 
 // holders names the largest functions other than w.
@@ -201,8 +201,8 @@ func (k *scheduler) requestPreemption(w *workload, why preemption) {
 	w.memory.asked = &why
 	for s := range w.reservations {
 		s.unused = !s.acceptsControl
-		if s.acceptsControl && s.phase == room.Running {
-			s.session.send(contract.ControlMessage{Kind: contract.OrderGiveWay})
+		if s.acceptsControl && s.phase == capacity.Running {
+			s.session.send(contract.ControlMessage{Kind: contract.ControlPreempt})
 		}
 	}
 	k.notify()
@@ -218,7 +218,7 @@ func (k *scheduler) advancePreemption(w *workload, use autoscaler.Use, now time.
 	use = w.withoutHeld(use)
 	answered, hibernates := true, false
 	for s := range w.reservations {
-		answered = answered && (s.unused || s.replica.stopping || s.phase != room.Running)
+		answered = answered && (s.unused || s.replica.stopping || s.phase != capacity.Running)
 		hibernates = hibernates || s.stored > 0 && !s.replica.stopping
 	}
 	switch {

@@ -256,13 +256,13 @@ func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, 
 			start.timeOut(command.StartTimeout)
 		case <-stop:
 			stop, hurry = nil, r.workload.provider.hurry
-			r.terminate(process, contract.OrderStop)
+			r.terminate(process, contract.ControlStop)
 			killTimer = time.After(r.def.grace)
 		case <-hurry:
 			hurry, hurryTimer = nil, time.After(hurryTime)
 		case <-hurryTimer:
 			r.workload.provider.cfg.Log.Warn("replica killed at the second signal, so unsaved data is lost. After one signal, it has the time of "+contract.Name("kill_grace"), "function", r.def.ref.String(), "replica", r.name)
-			r.terminate(process, contract.OrderKill)
+			r.terminate(process, contract.ControlKill)
 			killTimer = time.After(graceMargin)
 		case <-killTimer:
 			if left := r.workload.provider.scheduler.graceLeft(r); left > 0 && hurryTimer == nil {
@@ -275,7 +275,7 @@ func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, 
 	}
 }
 
-// terminate sends contract.OrderStop or OrderKill. A fwatchdog that takes no orders gets SIGTERM for each.
+// terminate sends contract.ControlStop or ControlKill. A fwatchdog that takes no orders gets SIGTERM for each.
 func (r *replica) terminate(process *watchdogProcess, order string) {
 	r.workload.provider.mu.Lock()
 	defer r.workload.provider.mu.Unlock()

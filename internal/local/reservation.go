@@ -10,7 +10,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/host/process"
 	"github.com/weir-run/weir/internal/host/proctable"
-	"github.com/weir-run/weir/internal/local/room"
+	"github.com/weir-run/weir/internal/local/capacity"
 	"github.com/weir-run/weir/internal/scale/autoscaler"
 )
 
@@ -24,24 +24,24 @@ const (
 	mebibyte       = 1 << 20
 )
 
-// reservation is what the keeper knows about one fwatchdog, from its wait for room until all its processes have ended. The
-// Provider's mu protects it. Fields without a comment are those of room.Replica.
+// reservation is what the scheduler knows about one fwatchdog, from its wait for room until all its processes have ended. The
+// Provider's mu protects it. Fields without a comment are those of capacity.Replica.
 type reservation struct {
 	scheduler      *scheduler
 	replica        *replica
 	pid            int              // 0 before the start
 	session        *watchdogSession // for orders
 	acceptsControl bool
-	idleTime       time.Duration // of the last OrderIdleTime, or 0
+	idleTime       time.Duration // of the last ControlIdleTime, or 0
 	disk           disk
 
-	phase                     room.Phase
+	phase                     capacity.Phase
 	since                     time.Time // in this phase
 	startTime                 time.Duration
 	awaitsFirstRequest, grows bool
 	serves                    bool   // false from a sleep until fwatchdog has the handler back
 	handled                   uint64 // requests before it was admitted
-	unused                    bool   // its answer to OrderGiveWay
+	unused                    bool   // its answer to ControlPreempt
 
 	neverReady bool // it was admitted in order to serve, and has not been ready since
 
@@ -50,17 +50,17 @@ type reservation struct {
 	awaitsDependency bool // it has got room, but has not been told yet
 
 	waits              bool
-	advanced, admitted time.Time     // the queue before it has moved; it has left the queue
-	waiting            string        // function.Memory.Waiting
-	shortage           room.Shortage // the cause of that
-	refusal            string        // function.Function.NoRoom
+	advanced, admitted time.Time         // the queue before it has moved; it has left the queue
+	waiting            string            // function.Memory.Waiting
+	shortage           capacity.Shortage // the cause of that
+	refusal            string            // function.Function.NoRoom
 	refused            time.Time
-	// overcommittedFree is the memory that was free when it was admitted with room.Risk, or 0.
+	// overcommittedFree is the memory that was free when it was admitted with capacity.Risk, or 0.
 	overcommittedFree int64
 
 	used, peak, stored int64
 	measured, grew     time.Time // measured is zero after a change of the phase
-	changed            time.Time // the beginning of room.Replica.Steady
+	changed            time.Time // the beginning of capacity.Replica.Steady
 	cpu                time.Duration
 }
 
@@ -112,9 +112,9 @@ func (s *reservation) advance(now time.Time) {
 	}
 }
 
-func (s *reservation) enter(phase room.Phase) {
+func (s *reservation) enter(phase capacity.Phase) {
 	if phase.Awake() && s.replica.stopping {
-		phase = room.Leaving
+		phase = capacity.Leaving
 	}
 	s.phase, s.since, s.measured = phase, time.Now(), time.Time{}
 	s.changed = s.since
@@ -125,7 +125,7 @@ func (s *reservation) enter(phase room.Phase) {
 func (s *reservation) onStop() {
 	if s != nil {
 		s.awaitsFirstRequest, s.refusal = false, ""
-		s.waits = s.waits && s.phase != room.Absent
+		s.waits = s.waits && s.phase != capacity.Absent
 		s.enter(s.phase)
 	}
 }
@@ -152,9 +152,9 @@ func (k *scheduler) onEvent(process *watchdogSession, e contract.Event) {
 	defer k.provider.mu.Unlock()
 	s := process.r.reservation
 	switch e.Kind {
-	case contract.EventTakesOrders:
+	case contract.EventAcceptsControl:
 		s.session, s.acceptsControl = process, true
-		process.send(contract.ControlMessage{Kind: contract.OrderAskFirst})
+		process.send(contract.ControlMessage{Kind: contract.ControlAskFirst})
 		s.replica.workload.applySchedule()
 	case contract.EventWantsRoom:
 		s.sleep()
@@ -170,8 +170,8 @@ func (k *scheduler) onEvent(process *watchdogSession, e contract.Event) {
 		s.stored = 0
 	case contract.EventResumed, contract.EventServing:
 		s.serves, s.stored = true, 0
-		if s.phase == room.Asleep { // it has not asked
-			s.enter(room.Running)
+		if s.phase == capacity.Asleep { // it has not asked
+			s.enter(capacity.Running)
 		}
 	case contract.EventUnused, contract.EventStopping:
 		s.unused = true
@@ -185,13 +185,13 @@ func (k *scheduler) onEvent(process *watchdogSession, e contract.Event) {
 }
 
 func (s *reservation) sleep() {
-	if s.phase == room.Asleep {
+	if s.phase == capacity.Asleep {
 		return
 	}
 	s.noteFailure()
 	s.settle()
 	s.used, s.serves = 0, false
-	s.enter(room.Asleep)
+	s.enter(capacity.Asleep)
 	if w := s.replica.workload; w.memory.asked != nil && !w.isAwake() && !s.unused {
 		w.recordPreemption(*w.memory.asked)
 	}
@@ -223,7 +223,7 @@ func (s *reservation) onKill() {
 		m.tooLittle, m.killedAt = s.overcommittedFree+s.overcommittedFree/8, time.Now()
 	}
 	s.awaitsFirstRequest, s.grows, s.overcommittedFree = false, false, 0
-	s.enter(room.Leaving)
+	s.enter(capacity.Leaving)
 }
 
 // followStart notices that the program is ready, and that it has served its first request.
@@ -238,21 +238,21 @@ func (s *reservation) followStart(use autoscaler.Use, now time.Time) {
 	served := use.Pods[s.replica.name].Attempts > s.handled
 	ready := s.serves && (served || s.replica.workload.isStarted(s.replica))
 	switch {
-	case s.phase == room.Leaving:
+	case s.phase == capacity.Leaving:
 	case ready && s.startTime == 0:
 		s.startTime = now.Sub(s.admitted)
 		s.noteSuccess()
-		s.enter(room.Running)
+		s.enter(capacity.Running)
 		s.advance(now)
-	case s.phase == room.Starting && !s.grows:
-		s.phase = room.Running // it may never be ready, so it keeps the queue waiting no longer
+	case s.phase == capacity.Starting && !s.grows:
+		s.phase = capacity.Running // it may never be ready, so it keeps the queue waiting no longer
 	}
 	visited := s.replica.workload.lastUse(use)
 	if ready {
 		visited = s.since
 	}
 	unwanted := !use.Open() && (!s.replica.workload.isPreemptible() || now.Sub(visited) >= firstRequestGrace)
-	if s.phase == room.Running && (served || unwanted || ready && s.isExtra()) {
+	if s.phase == capacity.Running && (served || unwanted || ready && s.isExtra()) {
 		s.settle()
 	}
 }
@@ -273,7 +273,7 @@ func (s *reservation) isExtra() bool {
 	before := 0
 	for _, other := range s.replica.workload.active {
 		if other == s.replica {
-			return s.phase != room.Asleep && before >= s.replica.workload.def.spec.Min
+			return s.phase != capacity.Asleep && before >= s.replica.workload.def.spec.Min
 		}
 		if other.def.sameProcess(s.replica.def) {
 			before++
@@ -291,7 +291,7 @@ func (s *reservation) isOptional(use autoscaler.Use) bool {
 func (s *reservation) isSpeculative(use autoscaler.Use) bool {
 	w, crashed, needed := s.replica.workload, s.replica.exit != nil, len(use.NeededBy) > 0
 	switch {
-	case s.phase != room.Absent, use.Open(), use.Last.After(w.memory.ended), w.isAwaited():
+	case s.phase != capacity.Absent, use.Open(), use.Last.After(w.memory.ended), w.isAwaited():
 		return false
 	case w.def.spec.Group != "":
 		return crashed || needed
@@ -308,7 +308,7 @@ func (s *reservation) holdTimeout() time.Duration {
 func (s *reservation) replaced() *replica {
 	w := s.replica.workload
 	i := slices.IndexFunc(w.active, func(r *replica) bool { return !r.def.sameProcess(w.def) })
-	if i < 0 || len(w.active) <= w.want || s.phase != room.Absent || !s.replica.def.sameProcess(w.def) {
+	if i < 0 || len(w.active) <= w.want || s.phase != capacity.Absent || !s.replica.def.sameProcess(w.def) {
 		return nil
 	}
 	return w.active[i]

@@ -21,7 +21,7 @@ func (w *workload) applySchedule() {
 	for s := range w.reservations {
 		if s.acceptsControl && !s.replica.def.ownIdleTime && idleTime != cmp.Or(s.idleTime, s.replica.def.spec.ZeroAfter) {
 			s.idleTime = idleTime
-			s.session.send(contract.ControlMessage{Kind: contract.OrderIdleTime, Millis: idleTime.Milliseconds()})
+			s.session.send(contract.ControlMessage{Kind: contract.ControlIdleTime, Millis: idleTime.Milliseconds()})
 			w.publish()
 		}
 	}

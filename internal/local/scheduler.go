@@ -8,11 +8,11 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/host/resource"
-	"github.com/weir-run/weir/internal/local/room"
+	"github.com/weir-run/weir/internal/local/capacity"
 	"github.com/weir-run/weir/internal/scale/autoscaler"
 )
 
-// Times between two rounds of the keeper. Events cause further rounds, and while all replicas sleep there are no others.
+// Times between two rounds of the scheduler. Events cause further rounds, and while all replicas sleep there are no others.
 const (
 	busyRound   = 100 * time.Millisecond // replicas wait, start or give way
 	sharedRound = time.Second            // one function may grow, and need the memory of another
@@ -21,8 +21,8 @@ const (
 	roundPause = 5 * time.Millisecond
 )
 
-// scheduler lets replicas start and wake when there is room. In each round it gathers a room.Snapshot, and takes the steps
-// of room.Decide. The Provider's mu protects it, and the caller of its methods holds that, unless they say otherwise.
+// scheduler lets replicas start and wake when there is room. In each round it gathers a capacity.Snapshot, and takes the steps
+// of capacity.Decide. The Provider's mu protects it, and the caller of its methods holds that, unless they say otherwise.
 type scheduler struct {
 	provider *Provider
 	headroom resource.Headroom
@@ -88,8 +88,8 @@ func (k *scheduler) round() time.Duration {
 	for _, s := range k.reservations {
 		k.cancelUnwantedStart(s, now)
 	}
-	seats, snapshot := slices.Clone(k.reservations), k.snapshot(now)
-	k.apply(room.Decide(snapshot), seats, snapshot.Free, now)
+	reservations, snapshot := slices.Clone(k.reservations), k.snapshot(now)
+	k.apply(capacity.Decide(snapshot), reservations, snapshot.Free, now)
 	for _, w := range k.provider.functions {
 		w.publishMemory()
 	}
@@ -137,8 +137,8 @@ func (k *scheduler) pause() time.Duration {
 	return 0
 }
 
-func (k *scheduler) snapshot(now time.Time) room.Snapshot {
-	snapshot := room.Snapshot{MaxAwake: k.provider.cfg.MaxReplicas, Typical: k.typicalSize(), Disks: map[uint64]int64{}}
+func (k *scheduler) snapshot(now time.Time) capacity.Snapshot {
+	snapshot := capacity.Snapshot{MaxAwake: k.provider.cfg.MaxReplicas, Typical: k.typicalSize(), Disks: map[uint64]int64{}}
 	snapshot.Free, snapshot.Swap, snapshot.Measured = k.headroom.Read()
 	for _, s := range k.reservations {
 		r := k.describe(s, now)
@@ -164,10 +164,10 @@ func (k *scheduler) typicalSize() int64 {
 	return sizes[(len(sizes)-1)/2]
 }
 
-func (k *scheduler) describe(s *reservation, now time.Time) room.Replica {
+func (k *scheduler) describe(s *reservation, now time.Time) capacity.Replica {
 	w := s.replica.workload
 	use := k.uses[w.def.ref]
-	r := room.Replica{
+	r := capacity.Replica{
 		Function: w.def.ref.String(), Group: cmp.Or(s.replica.def.spec.Group, w.def.spec.Group),
 		Phase: s.phase, Age: now.Sub(s.since), StartTime: s.startTime, Stopping: s.replica.stopping, AwaitsFirstRequest: s.awaitsFirstRequest, Grows: s.grows,
 		Steady: max(0, s.measured.Sub(s.changed)),
@@ -180,15 +180,15 @@ func (k *scheduler) describe(s *reservation, now time.Time) room.Replica {
 	if now.Sub(w.memory.killedAt) < oomKillTTL {
 		r.Least = max(r.Least, w.memory.tooLittle)
 	}
-	if s.phase == room.Running && !r.InUse && r.Idle >= s.replica.def.hibernateAfter {
+	if s.phase == capacity.Running && !r.InUse && r.Idle >= s.replica.def.hibernateAfter {
 		r.Disk = 0 // it may be writing its file, which would then count twice
 	}
 	if s.stored > 0 {
 		r.Least = s.stored + s.used
 		r.Peak = max(r.Peak, r.Least)
 	}
-	if asked := w.memory.asked; asked != nil && s.phase == room.Running {
-		r.Phase, r.Age = room.Leaving, now.Sub(asked.at)
+	if asked := w.memory.asked; asked != nil && s.phase == capacity.Running {
+		r.Phase, r.Age = capacity.Leaving, now.Sub(asked.at)
 	}
 	if s.waits {
 		r.Replaces = s.replaced() != nil

@@ -130,7 +130,7 @@ func (p *Provider) withLingering(uses map[function.Ref]autoscaler.Use) map[funct
 	for _, r := range p.retired {
 		use := all[r.def.ref]
 		for _, other := range r.stopsAfter {
-			// Between two functions that exist, an old dependency could make keeper.inUse follow a cycle.
+			// Between two functions that exist, an old dependency could make scheduler.inUse follow a cycle.
 			if p.functions[r.def.ref] == nil || p.functions[other.def.ref] == nil {
 				use.NeededBy = append(slices.Clip(use.NeededBy), other.def.ref)
 			}

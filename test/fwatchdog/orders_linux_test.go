@@ -66,7 +66,7 @@ func (p *parentEnd) next(kinds ...string) contract.Event {
 
 func (p *parentEnd) giveWay() contract.Event {
 	p.t.Helper()
-	p.order(contract.OrderGiveWay)
+	p.order(contract.ControlPreempt)
 	return p.next(contract.EventInUse, contract.EventUnused, contract.EventHibernated, contract.EventStopping)
 }
 
@@ -80,8 +80,8 @@ func startSleeper(t *testing.T, env ...string) (subject, *parentEnd) {
 	cmd := subjectCommand(t)
 	p := connectParent(t, cmd)
 	w := startSubjectBy(t, cmd, "counter", replicaSettings(append(env, "handler_idle_timeout=1h")...)...)
-	p.next(contract.EventTakesOrders)
-	p.order(contract.OrderAskFirst)
+	p.next(contract.EventAcceptsControl)
+	p.order(contract.ControlAskFirst)
 	used := time.Now()
 	w.count(1)
 	p.giveWayUntil(contract.EventHibernated)
@@ -97,7 +97,7 @@ func TestSleeperWakesOnlyWithRoom(t *testing.T) {
 	p.giveWayUntil(contract.EventHibernated)
 	refused := w.begin("GET", "/count", "")
 	p.next(contract.EventWantsRoom)
-	p.send(contract.ControlMessage{Kind: contract.OrderNoRoom, Text: "wiki has the memory"})
+	p.send(contract.ControlMessage{Kind: contract.ControlNoRoom, Text: "wiki has the memory"})
 	r := refused.response()
 	wantRejected(t, r, 503, contract.RejectRoom)
 	if r.body != "wiki has the memory\n" || w.metric(hibernatedBytes) == 0 {
@@ -107,14 +107,14 @@ func TestSleeperWakesOnlyWithRoom(t *testing.T) {
 	_, _ = p.Write([]byte{0})
 	p.next(contract.EventWantsRoom)
 	p.giveWayUntil(contract.EventInUse)
-	p.order(contract.OrderRoom)
+	p.order(contract.ControlRoom)
 	w.count(2)
-	p.send(contract.ControlMessage{Kind: contract.OrderIdleTime, Millis: 1})
+	p.send(contract.ControlMessage{Kind: contract.ControlIdleTime, Millis: 1})
 	p.next(contract.EventHibernated)
 
 	w.Signal(syscall.SIGTERM)
 	p.next(contract.EventWantsRoom)
-	p.order(contract.OrderRoom)
+	p.order(contract.ControlRoom)
 	w.wantExit(0)
 	w.wantSaved("2")
 }
@@ -139,7 +139,7 @@ func TestWaitForRoomUsesUpNoTimeout(t *testing.T) {
 		}
 		cmd := exec.Command(fwatchdogPath(t))
 		p := connectParent(t, cmd)
-		p.order(contract.OrderAskFirst)
+		p.order(contract.ControlAskFirst)
 		w := startCommand(t, cmd, env...)
 		p.next(contract.EventAsleep)
 		p.giveWayUntil(contract.EventUnused)
@@ -154,7 +154,7 @@ func TestWaitForRoomUsesUpNoTimeout(t *testing.T) {
 		}
 		w.Signal(syscall.SIGTERM)
 		time.Sleep(2 * timeout)
-		p.order(contract.OrderRoom)
+		p.order(contract.ControlRoom)
 		first, firstErr := held.result()
 		second, secondErr := queued.result()
 		return firstErr == nil && secondErr == nil && first.StatusCode == 200 && second.StatusCode == 200

@@ -141,7 +141,7 @@ const (
 	RejectHandler = "handler"
 	// RejectRestart is only for requests with HeaderHasOther.
 	RejectRestart = "restart"
-	// RejectRoom follows OrderNoRoom. weir passes the response on, with this value in HeaderError.
+	// RejectRoom follows ControlNoRoom. weir passes the response on, with this value in HeaderError.
 	RejectRoom = "room"
 	// The resource that is nearly used up.
 	RejectMemory = "memory"

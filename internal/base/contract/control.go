@@ -7,8 +7,8 @@ import "time"
 const QuietTime = 3 * time.Second
 
 // ControlMessage is what weir tells the fwatchdog of a local replica, as one line of JSON on the socket of ParentPipe. weir
-// sends orders only after EventTakesOrders, because an older fwatchdog takes every byte for a wake-up. A zero byte
-// between orders still wakes the handler. fwatchdog ignores unknown kinds and fields.
+// sends them only after EventAcceptsControl, because an older fwatchdog takes every byte for a wake-up. A zero byte
+// between them still wakes the handler. fwatchdog ignores unknown kinds and fields.
 type ControlMessage struct {
 	Kind string `json:"kind"`
 	// The kinds say which of these they have.
@@ -16,31 +16,31 @@ type ControlMessage struct {
 	Text   string `json:"text,omitempty"`
 }
 
-// Kinds of an Order.
+// Kinds of a ControlMessage.
 const (
-	// OrderAskFirst makes fwatchdog send EventWantsRoom from now on.
-	OrderAskFirst = "askFirst"
-	// OrderRoom answers EventWantsRoom: the handler may take its memory.
-	OrderRoom = "room"
-	// OrderNoRoom answers EventWantsRoom: the handler stays asleep, and the requests that wait for it get 503 with Text.
+	// ControlAskFirst makes fwatchdog send EventWantsRoom from now on.
+	ControlAskFirst = "askFirst"
+	// ControlRoom answers EventWantsRoom: the handler may take its memory.
+	ControlRoom = "room"
+	// ControlNoRoom answers EventWantsRoom: the handler stays asleep, and the requests that wait for it get 503 with Text.
 	// fwatchdog asks again while there is still a reason to wake. weir never sends this to a replica that it stops.
-	OrderNoRoom = "noRoom"
-	// OrderGiveWay makes fwatchdog check now whether the handler is in use, as it does at the end of the idle time. The
-	// answer is EventInUse, EventUnused, or, with handler_sleep=hibernate, EventHibernated or EventStopping. Orders that
+	ControlNoRoom = "noRoom"
+	// ControlPreempt makes fwatchdog check now whether the handler is in use, as it does at the end of the idle time. The
+	// answer is EventInUse, EventUnused, or, with handler_sleep=hibernate, EventHibernated or EventStopping. Messages that
 	// precede the answer may share it. A handler that already hibernates repeats its EventHibernated.
-	OrderGiveWay = "giveWay"
-	// OrderIdleTime replaces IdleTime, and the idle time of a handler that hibernates, with Millis.
-	OrderIdleTime = "idleTime"
-	// OrderStop and OrderKill act like the first and the second SIGTERM, but do not count as signals. A supervisor that
+	ControlPreempt = "giveWay"
+	// ControlIdleTime replaces IdleTime, and the idle time of a handler that hibernates, with Millis.
+	ControlIdleTime = "idleTime"
+	// ControlStop and ControlKill act like the first and the second SIGTERM, but do not count as signals. A supervisor that
 	// signals all processes would otherwise cause the second one.
-	OrderStop = "stop"
-	OrderKill = "kill"
+	ControlStop = "stop"
+	ControlKill = "kill"
 )
 
-// The kinds of an Event that belong to orders.
+// The kinds of an Event that belong to control messages.
 const (
-	// EventTakesOrders follows EventListening.
-	EventTakesOrders = "takesOrders"
+	// EventAcceptsControl follows EventListening.
+	EventAcceptsControl = "takesOrders"
 	// EventWantsRoom means that a handler that hibernates or was stopped is to run again, for a request, a connection,
 	// a signal or its shutdown. fwatchdog waits for the answer, or for weir's end. That wait counts towards no timeout.
 	EventWantsRoom = "wantsRoom"

@@ -201,7 +201,7 @@ func (c *Client) errorOf(response *http.Response) error {
 		return errors.New(text)
 	}
 	e := &Error{Status: response.StatusCode, Text: strings.TrimSpace(string(text))}
-	e.Code = cmp.Or(response.Header.Get(contract.HeaderError), olderCode(e))
+	e.Code = cmp.Or(response.Header.Get(contract.HeaderError), legacyCode(e))
 	return e
 }
 

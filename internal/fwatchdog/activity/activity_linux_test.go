@@ -38,7 +38,7 @@ func startPuppet(t *testing.T, dir string) *puppet {
 		Dials:     func() (int64, int64) { return 0, 0 },
 		CheckTime: func() time.Duration { return 0 },
 		Checking:  func() bool { return false },
-		Doors:     new(KnownListeners),
+		Listeners: new(KnownListeners),
 	}}
 }
 

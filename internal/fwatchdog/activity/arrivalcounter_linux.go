@@ -14,7 +14,7 @@ import (
 )
 
 // arrivalCounter counts Unix connections and datagrams for a handler that runs. The kernel keeps no record of them, and epoll
-// drops its event if the handler takes them first. So the wire asks for EPOLLRDBAND, which each arrival announces, and
+// drops its event if the handler takes them first. So the counter asks for EPOLLRDBAND, which each arrival announces, and
 // which is never true. The thread in epoll_wait is woken and goes back to sleep, and the kernel counts that.
 type arrivalCounter struct {
 	epoll, cut int // cut is an eventfd that ends the wait
@@ -23,8 +23,8 @@ type arrivalCounter struct {
 	tripped    chan bool
 }
 
-// layTripwire returns nil if the system does not allow one.
-func layTripwire(owners *proctable.Sockets, listeners []socket) *arrivalCounter {
+// startArrivalCounter returns nil if the system does not allow one.
+func startArrivalCounter(owners *proctable.Sockets, listeners []socket) *arrivalCounter {
 	epoll, err := openEpoll(owners, listeners, unix.EPOLLRDBAND)
 	if err != nil {
 		return nil

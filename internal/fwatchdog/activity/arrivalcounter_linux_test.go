@@ -17,12 +17,12 @@ func TestEveryVisitorAndNothingElseTripsTheWire(t *testing.T) {
 	}
 	server, _ := startPair(t, "AF_UNIX", "''")
 	server.do("l.listen()")
-	s := socketsOf(server.Processes(), server.Doors)
+	s := socketsOf(server.Processes(), server.Listeners)
 	if err := s.read(new(sockdiag.Client), true); err != nil || len(s.listeners) != 1 {
 		t.Fatalf("%d listeners: %v", len(s.listeners), err)
 	}
 	for round := range 100 {
-		visited, w := round%2 == 0, layTripwire(s.handler, s.listeners)
+		visited, w := round%2 == 0, startArrivalCounter(s.handler, s.listeners)
 		if w == nil {
 			t.Skip("needs the permission to borrow a child's descriptors")
 		}

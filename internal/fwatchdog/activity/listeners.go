@@ -6,9 +6,9 @@ import "github.com/weir-run/weir/internal/host/sockdiag"
 // such as a debugger, closes its listener, and its connection then looks like an outgoing one. The zero value has none.
 type KnownListeners struct{ known map[listenAddress]bool }
 
-// NoteDoors looks at the listeners now, in case they close before the first measurement.
-func (h Handler) NoteDoors() {
-	_ = socketsOf(h.Processes(), h.Doors).read(new(sockdiag.Client), false)
+// NoteListeners looks at the listeners now, in case they close before the first measurement.
+func (h Handler) NoteListeners() {
+	_ = socketsOf(h.Processes(), h.Listeners).read(new(sockdiag.Client), false)
 }
 
 func (d *KnownListeners) update(s *sockets) {

@@ -51,7 +51,7 @@ type socket struct {
 
 type connection struct {
 	socket
-	id       uint64 // unique among those of its door
+	id       uint64 // unique among those of its listener
 	from     party
 	segments uint32 // with data, in both directions; 0 for a Unix socket
 	// asked means that the other end has sent data, and spoken that either has. Both are true for Unix sockets, which do not tell.
@@ -72,17 +72,17 @@ const replyTime = time.Second
 type sockets struct {
 	handler, own *proctable.Sockets
 	others       func() *proctable.Sockets // of all processes but the handler's; needed only if its descriptors are hidden
-	doors        *KnownListeners
+	addresses    *KnownListeners
 	listeners    []socket
 	connections  []connection
 	mailboxes    []socket // where clients send datagrams
 }
 
-func socketsOf(processes []proctable.Process, doors *KnownListeners) *sockets {
+func socketsOf(processes []proctable.Process, addresses *KnownListeners) *sockets {
 	return &sockets{
-		doors:   doors,
-		handler: proctable.OpenSockets(processes...),
-		own:     proctable.OpenSockets(proctable.Process{PID: os.Getpid()}),
+		addresses: addresses,
+		handler:   proctable.OpenSockets(processes...),
+		own:       proctable.OpenSockets(proctable.Process{PID: os.Getpid()}),
 		others: sync.OnceValue(func() *proctable.Sockets {
 			others := proctable.Select(func(pid int) bool { return !proctable.Contains(processes, pid) })
 			return proctable.OpenSockets(others...)
@@ -97,7 +97,7 @@ func (s *sockets) read(kernel *sockdiag.Client, onlyListeners bool) error {
 	s.readUnix(kernel, onlyListeners)
 	if !onlyListeners {
 		s.readUDP(kernel)
-		s.doors.update(s)
+		s.addresses.update(s)
 	}
 	return err
 }
@@ -149,9 +149,9 @@ func (s *sockets) readTCP(kernel *sockdiag.Client, onlyListeners bool) error {
 			addresses = append(addresses, t.Local)
 			s.listeners = append(s.listeners, listener(listenAddress{port: t.Local.Port()}, t.Inode, t.Unread, t.Unacked))
 		case t.Peer.Port() == 0:
-		case listenerAt(t.Local) >= 0, s.doors.known[listenAddress{port: t.Local.Port()}] && s.partyOf(t.Inode, t.User) == itself:
+		case listenerAt(t.Local) >= 0, s.addresses.known[listenAddress{port: t.Local.Port()}] && s.partyOf(t.Inode, t.User) == itself:
 			incoming = append(incoming, *t)
-		case listenerAt(t.Peer) >= 0, s.doors.known[listenAddress{port: t.Peer.Port()}]:
+		case listenerAt(t.Peer) >= 0, s.addresses.known[listenAddress{port: t.Peer.Port()}]:
 			callers[[2]netip.AddrPort{t.Local, t.Peer}] = s.partyOf(t.Inode, t.User)
 		}
 	})
@@ -226,7 +226,7 @@ func (s *sockets) readUnix(kernel *sockdiag.Client, onlyListeners bool) {
 		at := listenAddress{name: u.Name}
 		if u.State == sockdiag.Listen {
 			s.listeners = append(s.listeners, listener(at, u.Inode, uint32(len(u.Queue)), u.Backlog))
-		} else if listening[u.Name] || s.doors.known[at] {
+		} else if listening[u.Name] || s.addresses.known[at] {
 			add(socket{listenAddress: at, inode: u.Inode, arrivals: int(u.Unread)}, u.Peer)
 		}
 		for _, peer := range u.Queue {

@@ -6,8 +6,8 @@ import "github.com/weir-run/weir/internal/host/proctable"
 
 func ringOnArrival(*proctable.Sockets, []socket, func()) (stop func()) { return nil }
 
-type tripwire struct{}
+type arrivalCounter struct{}
 
-func layTripwire(*proctable.Sockets, []socket) *tripwire { return nil }
+func startArrivalCounter(*proctable.Sockets, []socket) *arrivalCounter { return nil }
 
-func (*tripwire) remove() (arrivals int) { return 0 }
+func (*arrivalCounter) remove() (arrivals int) { return 0 }

@@ -54,7 +54,7 @@ func (k *WakeWatcher) Awaited() bool {
 
 func (k *WakeWatcher) look() {
 	k.processes = k.Processes()
-	k.sockets = socketsOf(k.processes, k.Doors)
+	k.sockets = socketsOf(k.processes, k.Listeners)
 	k.err = k.sockets.read(&k.kernel, false)
 }
 
@@ -77,13 +77,13 @@ func (k *WakeWatcher) client() (reason string) {
 		case c.isClient() && (c.unanswered || !k.OnlyUnanswered),
 			c.from == stranger && c.recent && !c.spoken, // it may wait for a greeting
 			queued[c.listenAddress] > k.abandoned[c.listenAddress]:
-			return c.knock()
+			return c.arrivalReason()
 		}
 	}
 	return ""
 }
 
-func (d listenAddress) knock() string {
+func (d listenAddress) arrivalReason() string {
 	if d.datagram {
 		return "a datagram to its " + d.String()
 	}
@@ -195,7 +195,7 @@ func (k *WakeWatcher) grown() (reason string) {
 	}
 	for _, s := range all {
 		if before, watched := k.arrivals[s.inode]; watched && s.arrivals > before {
-			return s.knock()
+			return s.arrivalReason()
 		}
 	}
 	return ""

@@ -15,8 +15,8 @@ type Handler interface {
 	EndCheck()
 	// Accepts reports which classes need not wait for a start.
 	Accepts() (limited, light, probes bool)
-	// BeginJob is the last step of an admission. Unless ok, the request waits for a start. The Job may be nil.
-	BeginJob(r *http.Request, light bool) (j Job, ok bool)
+	// CountRequest is the last step of an admission. Unless ok, the request waits for a start. The Job may be nil.
+	CountRequest(r *http.Request, light bool) (j Job, ok bool)
 	// Want asks for a start. Once done is closed, result returns why the start has failed, or nil to ask again.
 	Want() (done <-chan struct{}, result func() error)
 	// Stalled returns the total time in which the handler could not start.
@@ -33,11 +33,11 @@ type Job = interface {
 // alwaysThere is the Handler of the modes that have no process to wait for.
 type alwaysThere struct{}
 
-func (alwaysThere) BeginRequest(*http.Request)               {}
-func (alwaysThere) EndRequest(*http.Request)                 {}
-func (alwaysThere) BeginCheck() bool                         { return true }
-func (alwaysThere) EndCheck()                                {}
-func (alwaysThere) Accepts() (limited, light, probes bool)   { return true, true, true }
-func (alwaysThere) BeginJob(*http.Request, bool) (Job, bool) { return nil, true }
-func (alwaysThere) Want() (<-chan struct{}, func() error)    { return nil, nil }
-func (alwaysThere) Stalled() time.Duration                   { return 0 }
+func (alwaysThere) BeginRequest(*http.Request)                   {}
+func (alwaysThere) EndRequest(*http.Request)                     {}
+func (alwaysThere) BeginCheck() bool                             { return true }
+func (alwaysThere) EndCheck()                                    {}
+func (alwaysThere) Accepts() (limited, light, probes bool)       { return true, true, true }
+func (alwaysThere) CountRequest(*http.Request, bool) (Job, bool) { return nil, true }
+func (alwaysThere) Want() (<-chan struct{}, func() error)        { return nil, nil }
+func (alwaysThere) Stalled() time.Duration                       { return 0 }

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/weir-run/weir/internal/fwatchdog/turns"
+	"github.com/weir-run/weir/internal/fwatchdog/pause"
 	"github.com/weir-run/weir/internal/host/process"
 	"github.com/weir-run/weir/internal/http/httpserver"
 	"github.com/weir-run/weir/internal/http/requestbody"
@@ -46,7 +46,7 @@ type call struct {
 	longInput *requestbody.Buffer
 	length    int64 // of the input; -1 if it is unknown
 	child     *process.Child
-	job       *turns.Job // nil without Handler.Turns
+	job       *pause.Job // nil without Handler.Turns
 	// stdin is the end that is written to; nil if everything is written.
 	stdin          *os.File
 	stdout, stderr *output

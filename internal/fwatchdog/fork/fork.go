@@ -29,7 +29,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/mask"
-	"github.com/weir-run/weir/internal/fwatchdog/turns"
+	"github.com/weir-run/weir/internal/fwatchdog/pause"
 	"github.com/weir-run/weir/internal/host/process"
 	"github.com/weir-run/weir/internal/http/requestbody"
 )
@@ -111,7 +111,7 @@ type Handler struct {
 	// KillGrace is the time between SIGTERM and SIGKILL.
 	KillGrace time.Duration
 	// Turns, if set, may pause the processes.
-	Turns *turns.Scheduler
+	Turns *pause.Scheduler
 	// ErrorLog, if set, gets the lines about failures instead of Log.
 	ErrorLog io.Writer
 	// Logf, if set, logs warnings.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/wait"
-	"github.com/weir-run/weir/internal/host/claim"
+	"github.com/weir-run/weir/internal/host/portlock"
 	"github.com/weir-run/weir/internal/host/process"
 	"github.com/weir-run/weir/internal/host/proctable"
 )
@@ -63,7 +63,7 @@ func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error
 		}
 		err := errNoChoice
 		if s.findPort(ctx) {
-			if err = s.probe(ctx); err == nil || errors.Is(err, claim.ErrTaken) {
+			if err = s.probe(ctx); err == nil || errors.Is(err, portlock.ErrTaken) {
 				return err
 			}
 		}

@@ -17,7 +17,7 @@ func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
 	s.cfg.Proxy.Reset() // the handler would close these connections as soon as it wakes
 	wanted, cancel := s.untilWanted(ctx)
 	defer cancel()
-	s.knocks = &activity.WakeWatcher{Handler: s.activityTarget(), OnlyUnanswered: !s.measuresWork()}
+	s.wakeWatcher = &activity.WakeWatcher{Handler: s.activityTarget(), OnlyUnanswered: !s.measuresWork()}
 	for s.isAwaited() && time.Since(s.since) < probeGrace {
 		if wait.For(wanted, minProbeInterval) != nil {
 			break
@@ -62,8 +62,8 @@ func (s *Supervisor) hibernateUntil(ctx, wanted context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.knocks.Watch()
-	defer s.knocks.Close()
+	s.wakeWatcher.Watch()
+	defer s.wakeWatcher.Close()
 	took := time.Since(s.since)
 	s.change(Change{To: Hibernated})
 	s.announce(Hibernation{Idle: s.idleFor, Freed: image.Bytes, Total: image.Total, Took: took})

@@ -10,7 +10,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/settings"
 	"github.com/weir-run/weir/internal/base/wait"
-	"github.com/weir-run/weir/internal/host/claim"
+	"github.com/weir-run/weir/internal/host/portlock"
 	"github.com/weir-run/weir/internal/http/proxy"
 )
 
@@ -27,12 +27,12 @@ var errUnconfirmed = errors.New("the server at the handler's address may be anot
 // neighbors keeps requests from the servers of other replicas on this machine. It is nil without Config.HasNeighbors.
 type neighbors struct {
 	cfg   *Config
-	claim claim.Claim
+	claim portlock.Claim
 	// confirmed is true once the server at the handler's address is known to be no neighbor's.
 	confirmed atomic.Bool
 	// fixed is the handler's address if a neighbor may want it too. A neighbor can replace a Unix socket, share a port
 	// through SO_REUSEPORT, or take it while the server restarts.
-	fixed atomic.Pointer[claim.Watch]
+	fixed atomic.Pointer[portlock.Watch]
 }
 
 // newNeighbors also returns nil without a command: such a function is meant to use another's server.
@@ -45,7 +45,7 @@ func newNeighbors(cfg *Config) *neighbors {
 	return n
 }
 
-// reserve claims the handler's address before its start, if that is known. The error wraps claim.ErrTaken.
+// reserve claims the handler's address before its start, if that is known. The error wraps portlock.ErrTaken.
 func (n *neighbors) reserve(ctx context.Context) error {
 	if n == nil || n.cfg.FindPort && n.cfg.OnlyPort == 0 {
 		return nil
@@ -54,18 +54,18 @@ func (n *neighbors) reserve(ctx context.Context) error {
 	if n.cfg.FindPort {
 		address = fmt.Sprint("localhost:", n.cfg.OnlyPort)
 	}
-	if err := n.claim.Reserve(ctx, claim.Resolve(ctx, network, address)); err != nil {
+	if err := n.claim.Reserve(ctx, portlock.Resolve(ctx, network, address)); err != nil {
 		return taken(address)
 	}
 	return nil
 }
 
 func taken(address string) error {
-	return fmt.Errorf("the handler's address %s is %w", address, claim.ErrTaken)
+	return fmt.Errorf("the handler's address %s is %w", address, portlock.ErrTaken)
 }
 
 // confirm returns nil if a server listens at the handler's address, and is no neighbor's. An error that wraps
-// claim.ErrTaken is final.
+// portlock.ErrTaken is final.
 func (n *neighbors) confirm(ctx context.Context) error {
 	if n == nil {
 		return nil
@@ -75,11 +75,11 @@ func (n *neighbors) confirm(ctx context.Context) error {
 		return fmt.Errorf("%w: %v", proxy.ErrUnreachable, err)
 	}
 	network, address := n.cfg.Proxy.Address()
-	resolved := claim.Resolve(ctx, network, address)
+	resolved := portlock.Resolve(ctx, network, address)
 	if err := n.claim.Take(resolved); err != nil {
 		return taken(address)
 	}
-	watch := &claim.Watch{Address: resolved}
+	watch := &portlock.Watch{Address: resolved}
 	_, waited, err := n.awaitIntruder(ctx, watch)
 	if err != nil {
 		return err
@@ -111,7 +111,7 @@ func (n *neighbors) vet(ctx context.Context) (holds func() bool, err error) {
 }
 
 // awaitIntruder is watch.Check that waits until no neighbor listens.
-func (n *neighbors) awaitIntruder(ctx context.Context, watch *claim.Watch) (holds func() bool, waited bool, err error) {
+func (n *neighbors) awaitIntruder(ctx context.Context, watch *portlock.Watch) (holds func() bool, waited bool, err error) {
 	for deadline := time.Now().Add(intruderTime); ; waited = true {
 		holds, err = watch.Check()
 		if err == nil {

@@ -8,18 +8,18 @@ import (
 	"strconv"
 
 	"github.com/weir-run/weir/internal/base/settings"
-	"github.com/weir-run/weir/internal/host/claim"
+	"github.com/weir-run/weir/internal/host/portlock"
 	"github.com/weir-run/weir/internal/host/proctable"
 )
 
 // handlerPorts are above the ephemeral range of Linux (32768 to 60999). Below it are the ports that programs have by
 // default, and the handler may start such a program.
-var handlerPorts = claim.NewPorts(62000, 65535, 1)
+var handlerPorts = portlock.NewPorts(62000, 65535, 1)
 
 // portForHandler returns the value of PORT for the next start.
 func (s *Supervisor) portForHandler() (uint16, error) {
 	s.port.Release()
-	s.port = claim.Port{}
+	s.port = portlock.Port{}
 	if s.cfg.OnlyPort != 0 {
 		return s.cfg.OnlyPort, nil
 	}

@@ -15,7 +15,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/wait"
-	"github.com/weir-run/weir/internal/host/claim"
+	"github.com/weir-run/weir/internal/host/portlock"
 	"github.com/weir-run/weir/internal/host/process"
 )
 
@@ -139,7 +139,7 @@ func (s *Supervisor) wakeForRequests(ctx context.Context) error {
 			s.refused.Store(false)
 			return nil
 		}
-		if !errors.Is(err, claim.ErrTaken) {
+		if !errors.Is(err, portlock.ErrTaken) {
 			err = fmt.Errorf("%v%s", err, s.blockedPortHint())
 		}
 		s.failWake(ctx, s.current(), err)

@@ -12,15 +12,15 @@ import (
 
 // isAwaited reports whether a connection would wake the handler at once.
 func (s *Supervisor) isAwaited() bool {
-	return s.knocks.Awaited() || s.cfg.Proxy.Identifying()
+	return s.wakeWatcher.Awaited() || s.cfg.Proxy.Identifying()
 }
 
 // awaitWakeReason returns when a hibernated handler must run. After an error, it runs only to be stopped.
 func (s *Supervisor) awaitWakeReason(wanted context.Context, image *hibernate.Image) (reason string, err error) {
-	tick := time.NewTicker(s.knocks.TickInterval()) // the kernel tells nobody about a signal to a process that is held
+	tick := time.NewTicker(s.wakeWatcher.TickInterval()) // the kernel tells nobody about a signal to a process that is held
 	defer tick.Stop()
 	for {
-		knock, err := s.knocks.Wait(wanted.Done(), tick.C)
+		knock, err := s.wakeWatcher.Wait(wanted.Done(), tick.C)
 		switch {
 		case s.current().wanted.Err() != nil:
 			return "a request", nil

@@ -9,7 +9,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 )
 
-// NoRoom is the text of contract.OrderNoRoom.
+// NoRoom is the text of contract.ControlNoRoom.
 type NoRoom string
 
 func (e NoRoom) Error() string { return string(e) }
@@ -34,7 +34,7 @@ func NewRoom(dir string) *Room {
 // MayHibernate makes the successor of a killed weir wait for this process, which may need a turn.
 func (r *Room) MayHibernate() { r.turns.announce() }
 
-// AskFirst obeys contract.OrderAskFirst.
+// AskFirst obeys contract.ControlAskFirst.
 func (r *Room) AskFirst() { r.asks.Store(true) }
 
 // Answer makes Await return err.

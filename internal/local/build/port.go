@@ -10,13 +10,13 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/weir-run/weir/internal/host/claim"
+	"github.com/weir-run/weir/internal/host/portlock"
 )
 
 // fixedPorts are for servers that listen on a fixed port. They are above those of the local provider, and below
 // those that Linux uses for outgoing connections. Each build gets another, so that the old and the new one can run at
 // the same time.
-var fixedPorts = claim.NewPorts(30000, 32699, 1)
+var fixedPorts = portlock.NewPorts(30000, 32699, 1)
 
 // maxSource is the maximum size of a template's file that may contain the port of the server.
 const maxSource = 1 << 20

@@ -5,11 +5,11 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/weir-run/weir/internal/host/claim"
+	"github.com/weir-run/weir/internal/host/portlock"
 )
 
 // Neither outgoing connections nor weir's replicas, builds and Services use these ports.
-var ports = claim.NewPorts(6100, 7999, 1)
+var ports = portlock.NewPorts(6100, 7999, 1)
 
 // FreePort returns a TCP port that no program uses. No other call returns it until the test ends,
 // even in other processes.

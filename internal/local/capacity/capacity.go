@@ -1,11 +1,11 @@
-// Package room decides which replicas on one machine may start or wake, and which functions sleep early for them.
+// Package capacity decides which replicas on one machine may start or wake, and which functions sleep early for them.
 // Replicas wait in one queue for three things: the turn in their group, a place, and memory. Decide is a pure
 // function. docs/guides/many-apps.md describes its rules for users.
 //
 // Programs of unknown size start one after another unless memory is plentiful, because each may need more than the
 // guess. One that has not finished its start does not give way for memory: it may be migrating its data. Nothing sleeps
 // for replicas beyond a function's minimum, or for a restart after a crash or a failed start that no request needs.
-package room
+package capacity
 
 import "time"
 

@@ -1,6 +1,6 @@
-// Package turns lets requests take turns when their processes together would exceed the memory limit. It pauses the smaller
+// Package pause lets requests take turns when their processes together would exceed the memory limit. It pauses the smaller
 // ones, and continues them as memory returns. If that is not enough, it ends one, because an OOM kill may end all.
-package turns
+package pause
 
 import (
 	"context"

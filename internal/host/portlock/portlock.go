@@ -1,4 +1,4 @@
-// Package claim keeps the replicas on one machine from mistaking each other's servers for their own, whichever weir
+// Package portlock keeps the replicas on one machine from mistaking each other's servers for their own, whichever weir
 // has started them. It has two means, and needs both:
 //
 //   - A replica locks its server's address. That works before the server listens, and if the listener belongs to none
@@ -10,7 +10,7 @@
 //
 // For a fixed address, the look is repeated for each new connection: a neighbor can replace a Unix socket, or take a
 // port while the server restarts.
-package claim
+package portlock
 
 import (
 	"context"
