@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/wait"
-	"github.com/weir-run/weir/internal/host/claim"
+	"github.com/weir-run/weir/internal/host/portlock"
 	"github.com/weir-run/weir/internal/host/process"
 	"github.com/weir-run/weir/internal/host/proctable"
 )
@@ -63,12 +63,12 @@ func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error
 		}
 		err := errNoChoice
 		if s.findPort(ctx) {
-			if err = s.probe(ctx); err == nil || errors.Is(err, claim.ErrTaken) {
+			if err = s.probe(ctx); err == nil || errors.Is(err, portlock.ErrTaken) {
 				return err
 			}
 		}
 		if late && ctx.Err() == nil {
-			s.reportDelay(Delay{After: nextDelay, Err: err}, urls)
+			s.reportDelay(StartSlow{After: nextDelay, Err: err}, urls)
 			nextDelay *= 2
 		}
 		if err := wait.For(ctx, interval); err != nil {
@@ -93,7 +93,7 @@ func (s *Supervisor) findPort(ctx context.Context) bool {
 	return !s.cfg.FindPort || s.launch.finder.find(ctx)
 }
 
-func (s *Supervisor) reportDelay(d Delay, urls []string) {
+func (s *Supervisor) reportDelay(d StartSlow, urls []string) {
 	if s.cfg.FindPort {
 		d.Unusable = s.launch.finder.describe(0)
 	}

@@ -17,7 +17,7 @@ func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
 	s.cfg.Proxy.Reset() // the handler would close these connections as soon as it wakes
 	wanted, cancel := s.untilWanted(ctx)
 	defer cancel()
-	s.knocks = &activity.Knocks{Handler: s.watched(), OnlyUnanswered: !s.measuresWork()}
+	s.wakeWatcher = &activity.WakeWatcher{Handler: s.activityTarget(), OnlyUnanswered: !s.measuresWork()}
 	for s.isAwaited() && time.Since(s.since) < probeGrace {
 		if wait.For(wanted, minProbeInterval) != nil {
 			break
@@ -30,7 +30,7 @@ func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
 	case err == nil && s.current().wanted.Err() != nil:
 		err = s.cfg.Proxy.Check(ctx)
 		if err == nil || ctx.Err() != nil {
-			s.trial.Store(newAttempt())
+			s.unconfirmedStart.Store(newAttempt())
 			return true
 		}
 		err = ErrEndedAtWake // the request goes to a new process
@@ -62,8 +62,8 @@ func (s *Supervisor) hibernateUntil(ctx, wanted context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.knocks.Watch()
-	defer s.knocks.Close()
+	s.wakeWatcher.Watch()
+	defer s.wakeWatcher.Close()
 	took := time.Since(s.since)
 	s.change(Change{To: Hibernated})
 	s.announce(Hibernation{Idle: s.idleFor, Freed: image.Bytes, Total: image.Total, Took: took})

@@ -15,7 +15,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/wait"
-	"github.com/weir-run/weir/internal/host/claim"
+	"github.com/weir-run/weir/internal/host/portlock"
 	"github.com/weir-run/weir/internal/host/process"
 )
 
@@ -132,14 +132,14 @@ func (s *Supervisor) wakeForRequests(ctx context.Context) error {
 		if err == nil {
 			s.history.longest, s.history.givenUp = max(s.history.longest, time.Since(s.since)), 0
 			if s.cfg.ReadyPath == nil || s.history.crashed { // it was also ready before its crash
-				s.trial.Store(newAttempt())
+				s.unconfirmedStart.Store(newAttempt())
 			} else {
 				s.failure.Store(nil)
 			}
 			s.refused.Store(false)
 			return nil
 		}
-		if !errors.Is(err, claim.ErrTaken) {
+		if !errors.Is(err, portlock.ErrTaken) {
 			err = fmt.Errorf("%v%s", err, s.blockedPortHint())
 		}
 		s.failWake(ctx, s.current(), err)

@@ -1,0 +1,45 @@
+package guard
+
+import (
+	"time"
+
+	"github.com/weir-run/weir/internal/base/wait"
+)
+
+// unlimited is more requests than can ever run.
+const unlimited = 1<<31 - 1
+
+// capacity is the result of a sample: what one resource, or all of them, allow.
+type capacity struct {
+	// running is how many requests may run, not counting streams. resource does not allow more.
+	running  int
+	resource Kind
+	// waiting is the number of waiting requests that fwatchdog itself can hold.
+	waiting int
+
+	// tripped is since when a threshold has been exceeded, or zero.
+	tripped time.Time
+	// rejects means that requests wait only if the user has asked for a queue.
+	rejects bool
+	// usedUp means that even an idle handler gets only one request per trialInterval. diskFull is the same for those that write.
+	usedUp, diskFull bool
+	// nearlyOut means that any request can lead to usedUp, so that each needs a new sample.
+	nearlyOut bool
+}
+
+var allowAll = capacity{running: unlimited, resource: Memory, waiting: unlimited}
+
+// and returns what both allow.
+func (a capacity) and(b capacity) capacity {
+	if b.running < a.running || b.running == a.running && b.rejects && !a.rejects {
+		a.running, a.resource = b.running, b.resource
+	}
+	a.waiting = min(a.waiting, b.waiting)
+	a.rejects, a.nearlyOut = a.rejects || b.rejects, a.nearlyOut || b.nearlyOut
+	a.tripped = wait.Earlier(a.tripped, b.tripped)
+	a.usedUp, a.diskFull = a.usedUp || b.usedUp, a.diskFull || b.diskFull
+	return a
+}
+
+// count rounds a number of requests down.
+func count(n float64) int { return int(max(0, min(n, unlimited))) }

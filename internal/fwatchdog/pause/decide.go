@@ -1,0 +1,112 @@
+package pause
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// situation is all that a decision depends on. Amounts are in bytes.
+type situation struct {
+	free, limit int64
+	// step is how much the usage has grown since the last look.
+	step int64
+	// known is the size of the largest recent request that has stopped growing.
+	known int64
+	// stalled is how long paused requests have waited for one that does nothing.
+	stalled time.Duration
+}
+
+// state is what is known about a request.
+type state struct {
+	size int64
+	// growing means that it has grown lately, or was paused while it grew.
+	growing bool
+	paused  bool
+	// stopping means that it has received SIGTERM, which it can handle only while it runs.
+	stopping bool
+}
+
+const (
+	// The largest request may wait for its client, or for a lock of a paused one. After patience, the others may
+	// use the memory that was kept free for it. After deadlockTime, they may also use half of the reserve. That is before
+	// the default timeout would end the largest. After maxStall, nothing is paused.
+	patience     = 3 * time.Second
+	deadlockTime = 20 * time.Second
+	maxStall     = time.Minute
+)
+
+// plenty reports whether so much memory is free that no request is paused, whatever it claims: a pause can break a
+// program. A later start leaves too little for the largest request, because paused ones keep their memory. From 60 %,
+// the ImageMagick load of bench comes close to the limit; from 70 %, some of six Ghostscript jobs fail.
+func (s situation) plenty() bool { return s.free > s.limit/2 }
+
+// reserve is the memory that only the largest request may use. It must last until the next look.
+func (s situation) reserve() int64 { return min(s.limit/10, 512<<20) }
+
+// unknown reports whether a request grows beyond all recent ones.
+func (s situation) unknown(r state) bool { return r.growing && r.size > s.known+s.known/8 }
+
+// claim returns how much a request is expected to grow.
+func (s situation) claim(r state, largest bool) int64 {
+	switch {
+	case s.unknown(r):
+		return 2 * r.size
+	case r.size > s.known/4 || r.paused || largest && r.growing:
+		return max(0, s.known-r.size)
+	}
+	return r.size // it may be a small one
+}
+
+// decide returns which requests should be paused. The largest always runs, so that its memory becomes free. The others
+// may grow if their claim fits after those of all larger ones.
+func (s situation) decide(all []state) (pause []bool) {
+	pause = make([]bool, len(all))
+	if len(all) < 2 || s.plenty() || s.stalled >= maxStall {
+		return pause
+	}
+	order := make([]int, len(all))
+	for i := range order {
+		order[i] = i
+	}
+	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(all[b].size, all[a].size) })
+	largest, others, reserve := all[order[0]], order[1:], s.reserve()
+	if s.stalled >= deadlockTime {
+		reserve /= 2
+	}
+	if s.free-s.step < reserve {
+		for _, i := range others {
+			pause[i] = all[i].paused || s.step > 0
+		}
+		return pause
+	}
+	others = slices.DeleteFunc(others, func(i int) bool { return !all[i].growing || all[i].stopping })
+	left := s.free - reserve - s.claim(largest, true)
+	for _, i := range others {
+		left -= s.claim(all[i], false)
+		pause[i] = left < 0
+	}
+	for rank, i := range others {
+		switch {
+		case s.stalled >= patience && rank == len(others)-1: // one at a time, so that the reserve lasts
+			pause[i] = false
+		case left < 0 && s.unknown(largest): // it may need all that is left
+			pause[i] = true
+		}
+	}
+	return pause
+}
+
+// victim returns the request that must end because pausing is not enough, or -1. It is the largest one that runs and grows.
+func (s situation) victim(all []state) int {
+	victim := -1
+	if len(all) < 2 || s.step <= 0 || s.free-min(s.step, s.reserve()/2) > s.reserve()/3 {
+		return victim
+	}
+	for i, r := range all {
+		if r.growing && !r.paused && r.size > s.reserve() && (victim < 0 || r.size > all[victim].size) {
+			victim = i
+		}
+	}
+	return victim
+}

@@ -1,0 +1,145 @@
+// Package capacity decides which replicas on one machine may start or wake, and which functions sleep early for them.
+// Replicas wait in one queue for three things: the turn in their group, a place, and memory. Decide is a pure
+// function. docs/guides/many-apps.md describes its rules for users.
+//
+// Programs of unknown size start one after another unless memory is plentiful, because each may need more than the
+// guess. One that has not finished its start does not give way for memory: it may be migrating its data. Nothing sleeps
+// for replicas beyond a function's minimum, or for a restart after a crash or a failed start that no request needs.
+package capacity
+
+import "time"
+
+// Snapshot is the machine at one moment. All sizes are bytes.
+type Snapshot struct {
+	// Measured is false if the memory is unknown. Nothing waits for memory then.
+	Measured bool
+	// Free is the memory below the nearest limit, and Swap what the kernel can move away before it kills.
+	Free, Swap int64
+	// Typical is the median size of the functions that have run, or 0.
+	Typical int64
+	// MaxAwake is how many replicas may be awake.
+	MaxAwake int
+	// Disks has the free space for hibernation, by Replica.Disk.
+	Disks map[uint64]int64
+	// Replicas are in the order in which they have joined the queue.
+	Replicas []Replica
+}
+
+// Phase is what the program of a replica does.
+type Phase int
+
+const (
+	Absent   Phase = iota // the replica has no process
+	Asleep                // the program hibernates, or fwatchdog has stopped it
+	Starting              // it starts or wakes
+	Running
+	Leaving // it stops, or was asked to give way
+)
+
+// Awake reports whether the program has its memory.
+func (p Phase) Awake() bool { return p >= Starting }
+
+// Replica is a replica that has a process, or waits for one.
+type Replica struct {
+	Function, Group string
+	Phase           Phase
+	// Age is the time in this phase, and StartTime how long its start has taken, or 0 until it is ready.
+	Age, StartTime time.Duration
+	// Stopping: it ends. If it hibernates, it wakes first in order to save.
+	Stopping bool
+	// AwaitsFirstRequest: it has yet to serve the request for which it was started. Grows: it has yet to reach its size.
+	AwaitsFirstRequest, Grows bool
+	// Steady is for how long it has been seen in this phase without growing. While it starts, it must not compute either.
+	Steady time.Duration
+
+	// Used is what it holds now. Peak and Least are its largest and smallest measured size when it is awake, and
+	// Requested is what its owner has declared. These three are 0 if they are unknown.
+	Used, Peak, Least, Requested int64
+	// Dependencies is what the dependencies of a sleeper need in order to run beside it.
+	Dependencies int64
+	// Stored is the size of its file on Disk while it hibernates. Disk is 0 if it never does.
+	Stored int64
+	Disk   uint64
+
+	// Preemptible: its function may sleep early, and may be refused. InUse: that function or one of its dependents is in use.
+	Preemptible, InUse bool
+	// Needed: a dependent has to sleep first. Urgent: a dependent is awake, and may wait for it.
+	Needed, Urgent bool
+	// JustUsed: its function has not had contract.QuietTime since its last response, so it cannot give way yet.
+	JustUsed bool
+	// Idle is the time since the last use of its function.
+	Idle time.Duration
+
+	// Waits: it is in the queue. It is Absent or Asleep then.
+	Waits bool
+	// Extra: nobody needs it now, as when its function has its minimum without it. Replaces: an older replica serves until it has started.
+	Extra, Replaces bool
+	// Failed: the last start of its function has failed, and nothing may sleep for it yet. Took is the most memory
+	// that the failed starts have taken.
+	Failed bool
+	Took   int64
+	// Stalled is the time since the queue before it has advanced, and Patience the limit for that.
+	Stalled, WaitTimeout time.Duration
+}
+
+// Shortage is what a replica waits for.
+type Shortage int
+
+const (
+	Memory Shortage = iota
+	ReplicaQuota
+	GroupLock
+	Disk
+	Retry // the end of Replica.Failed
+)
+
+// Action is the kind of a Step.
+type Action int
+
+// Each replica in the queue gets exactly one of these.
+const (
+	Admit      Action = iota
+	Overcommit        // admit it although it may not fit
+	Wait              // it stays in the queue
+	Refuse            // its requests fail
+	Replace           // it waits, and the replica that it replaces stops first
+)
+
+// These apply to all replicas of a function.
+const (
+	Preempt Action = iota + Replace + 1 // sleep, unless fwatchdog finds it in use
+	Drain                               // hold new requests back, and stop after the running ones and the quiet time
+	Stop                                // stop a sleeper
+	Hold                                // hold new requests back, so that it gets its quiet time
+)
+
+// Step is one thing to do. Replica and For are indexes of Snapshot.Replicas.
+type Step struct {
+	Action  Action
+	Replica int
+	// For is the replica that gains from the step. For one that waits for its Turn, it is the one that has the turn.
+	For      int
+	Shortage Shortage
+}
+
+const (
+	// briefTime is how long the queue stands still for a start, a first request or a stop. After that, replicas
+	// that fit may pass one that does not.
+	briefTime = 5 * time.Second
+	// overcommitAfter limits the wait of a replica that may fit although busy functions leave it too little.
+	overcommitAfter = 30 * time.Second
+	// minTurn is how long a busy member of a group keeps its turn while another one waits. Frequent short requests
+	// keep a function's memory or place for as long.
+	minTurn = 10 * time.Second
+	// A fifth of the memory stays free for requests and for the programs' code. Without half of that,
+	// fwatchdog's guard holds requests back.
+	reserveShare = 5
+	// A program that has never run gets an eighth of the memory, but at most maxGuess.
+	guessShare, maxGuess = 8, 128 << 20
+	// Such programs may all be far larger, so as many grow at a time as can get firstStartSize each, but at least one.
+	// One that is ready, and steady for steadyTime, lets the next one start. Before it is ready, that takes briefTime:
+	// a launcher script stays small for a while.
+	firstStartSize, steadyTime = 512 << 20, 500 * time.Millisecond
+	// Sleepers may keep a third of the memory when it is short.
+	sleeperShare = 3
+)

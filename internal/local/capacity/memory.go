@@ -1,0 +1,221 @@
+package capacity
+
+import (
+	"cmp"
+	"slices"
+)
+
+// budget says when memory becomes available. Each amount includes the one before.
+type budget struct {
+	now    int64 // neither used nor promised
+	coming int64 // without another step
+	soon   int64 // if all idle functions sleep, and those that have just started
+	ever   int64 // if all sleep that may
+}
+
+func (p *plan) budget() budget {
+	now := p.Free
+	var coming, soon, ever int64
+	for _, r := range p.all {
+		var promised, likely int64
+		if r.Grows {
+			promised, likely = p.promise(r), p.likely(r)
+		}
+		now -= promised
+		brief := r.Age < briefTime
+		// Nobody sleeps for the part of a promise that is only caution.
+		if brief {
+			coming += promised - likely
+		} else {
+			ever += promised - likely
+		}
+		switch held, leaves := r.Used+likely, r.Phase == Leaving || r.Stopping; {
+		case !r.Phase.Awake():
+		case leaves && brief:
+			coming += held
+		case leaves:
+			ever += held
+		case !r.Preemptible:
+		case brief || !r.InUse:
+			soon += held
+		default:
+			ever += held
+		}
+	}
+	for _, r := range p.claims {
+		now -= p.promise(r)
+		coming += p.promise(r) - p.likely(r)
+	}
+	return budget{now, now + coming, now + coming + soon, now + coming + soon + ever}
+}
+
+// requested ignores an amount that must be meant for another machine.
+func (p *plan) requested(r *entry) int64 {
+	if r.Requested > p.total {
+		return 0
+	}
+	return r.Requested
+}
+
+// promise returns how much memory is kept for r while it starts. A guess ends when r is ready and has stopped growing,
+// because its first request may be long, or wait for a dependency that needs this memory.
+func (p *plan) promise(r *entry) int64 {
+	if p.sizeIsUnknown(r) && r.Phase == Running && r.isSteady() {
+		return 0
+	}
+	guess := max(p.Typical, min(p.total/guessShare, maxGuess))
+	size := cmp.Or(max(r.Peak, p.requested(r)), guess)
+	return max(0, size-r.Used)
+}
+
+// likely returns how much of its promise r will probably take.
+func (p *plan) likely(r *entry) int64 {
+	return min(p.promise(r), max(0, cmp.Or(r.Peak, p.Typical)-r.Used))
+}
+
+func (p *plan) sizeIsUnknown(r *entry) bool { return r.Peak == 0 && p.requested(r) == 0 }
+
+func (r *entry) isSteady() bool {
+	if r.Phase == Starting {
+		return r.Steady >= briefTime
+	}
+	return r.Steady >= steadyTime
+}
+
+// tooManyFirstStarts reports whether w has to wait until other programs of unknown size have shown theirs.
+func (p *plan) tooManyFirstStarts(w *entry) bool {
+	if !p.Measured || !p.sizeIsUnknown(w) {
+		return false
+	}
+	growing := p.where(func(r *entry) bool {
+		return p.sizeIsUnknown(r) && r.Grows && !r.isSteady() && r.Age < overcommitAfter
+	})
+	return len(growing) > 0 && int64(len(growing)+1)*firstStartSize > p.Free+p.Swap
+}
+
+// need returns how much must be free for w. A program of unknown size may be like the largest one that could give way.
+func (p *plan) need(w *entry) int64 {
+	need := p.promise(w)
+	if p.sizeIsUnknown(w) {
+		for _, r := range p.all {
+			if r.Preemptible && r.Phase.Awake() {
+				need = max(need, r.Used, r.Peak)
+			}
+		}
+	}
+	return need
+}
+
+// wanted is need, and what the dependencies of w will need. Without them, a sleeper might be unable to save.
+func (p *plan) wanted(w *entry) int64 { return p.need(w) + w.Dependencies }
+
+// cannotFit reports whether w does not fit even with more memory, and other functions are the cause.
+func (p *plan) cannotFit(w *entry, more int64) bool {
+	available := p.Free + w.Used + more
+	for _, r := range p.all {
+		if r.Phase == Leaving || r.Phase.Awake() && r.Preemptible && (!r.InUse || r.Age < briefTime) {
+			available += r.Used
+		}
+	}
+	least := w.Least
+	if least == 0 && available < p.total/2 { // otherwise the amount may just be generous
+		least = w.Requested
+	}
+	return available+p.Swap < least && least <= p.total
+}
+
+// findMemory returns the verb for w, and adds the steps that free memory for it.
+func (p *plan) findMemory(w *entry) Action {
+	if !p.Measured {
+		return Admit
+	}
+	b, need := p.budget(), p.wanted(w)
+	fitsBeside := p.likely(w)+p.reserve/2 <= b.now+p.Swap
+	switch {
+	case need+p.reserve <= b.now && len(p.claims) == 0:
+		return p.admission(w, b)
+	case w.Replaces && !fitsBeside:
+		return Replace
+	case w.Replaces, w.Extra && w.Peak > 0 && fitsBeside && len(p.claims) == 0:
+		return Admit
+	case w.Extra:
+		return Wait
+	case w.Failed && p.othersCouldFree(w): // holdsBack has found that it may fit
+		return p.admission(w, b)
+	case p.overdue(w) && w.Preemptible && !w.Stopping && w.Least > p.Free+p.Swap+w.Used:
+		return Refuse
+	case p.overdue(w):
+		return Overcommit
+	case need+p.reserve <= b.soon:
+		return p.claim(w)
+	case len(p.claims) > 0:
+		return Wait
+	}
+	return p.withoutReserve(w, b)
+}
+
+// withoutReserve is findMemory for a replica for which the idle functions cannot free enough.
+func (p *plan) withoutReserve(w *entry, b budget) Action {
+	need, mayImprove := p.wanted(w), b.ever > b.soon
+	switch {
+	case !w.Stopping && !w.Urgent && p.stopSurplusSleepers(w):
+		return Wait
+	case need+p.reserve/2 <= b.soon+p.Swap:
+	case w.Urgent && p.likely(w) <= b.soon:
+	case p.stopSleepersFor(w, b):
+		return Wait
+	case mayImprove && w.Stalled < min(w.WaitTimeout/2, overcommitAfter):
+		return Wait
+	case slices.ContainsFunc(p.all, func(r *entry) bool { return r.changes() && r.Age >= briefTime }):
+		return Wait
+	case !p.cannotFit(w, 0):
+	case !p.cannotFit(w, p.unseen):
+		return Wait
+	case mayImprove && w.Stalled < w.WaitTimeout:
+		return Wait
+	case w.Preemptible && !w.Stopping:
+		return Refuse
+	}
+	// It runs with as much as can be freed.
+	if b.soon > b.now {
+		return p.claim(w)
+	}
+	return p.admission(w, b)
+}
+
+// admission returns Risk if w may not fit, and the kernel might then kill another program.
+func (p *plan) admission(w *entry, b budget) Action {
+	others, available := p.total-p.Free-w.Used, b.now+p.Swap
+	if others > 0 && p.need(w) > available || w.Peak == 0 && others > available {
+		return Overcommit
+	}
+	return Admit
+}
+
+// claim lets idle functions sleep for w, and keeps their memory for it.
+func (p *plan) claim(w *entry) Action {
+	wanted := p.wanted(w) + p.reserve
+	for _, r := range p.all {
+		if r.mayGiveWay() && p.budget().coming < wanted {
+			p.giveWay(r, w, Memory)
+		}
+	}
+	p.claims = append(p.claims, w)
+	return Wait
+}
+
+// followGrowth lets idle functions sleep when those in use have taken half of the reserve.
+func (p *plan) followGrowth() {
+	inUse := p.where(func(r *entry) bool { return r.InUse && !r.Waits && !r.Extra })
+	if len(inUse) == 0 || p.Free+p.Swap >= p.reserve/2 {
+		return
+	}
+	largest := slices.MaxFunc(inUse, bySize)
+	for _, r := range p.all {
+		if r.mayGiveWay() && p.budget().coming < p.reserve {
+			p.giveWay(r, largest, Memory)
+		}
+	}
+}
+
+func bySize(a, b *entry) int { return cmp.Compare(a.Used, b.Used) }

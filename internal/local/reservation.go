@@ -1,0 +1,325 @@
+package local
+
+import (
+	"cmp"
+	"os"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/host/process"
+	"github.com/weir-run/weir/internal/host/proctable"
+	"github.com/weir-run/weir/internal/local/capacity"
+	"github.com/weir-run/weir/internal/scale/autoscaler"
+)
+
+const (
+	// growthTime is how long memory stays promised to a start that takes no more of it.
+	growthTime = 30 * time.Second
+	// firstRequestGrace is how long a replica that has started waits for its first request. A starting page needs that.
+	firstRequestGrace = 3 * time.Second
+	// maxOOMScoreAdj is the oom_score_adj of a program that the kernel is to kill before all others.
+	maxOOMScoreAdj = "1000"
+	mebibyte       = 1 << 20
+)
+
+// reservation is what the scheduler knows about one fwatchdog, from its wait for room until all its processes have ended. The
+// Provider's mu protects it. Fields without a comment are those of capacity.Replica.
+type reservation struct {
+	scheduler      *scheduler
+	replica        *replica
+	pid            int              // 0 before the start
+	session        *watchdogSession // for orders
+	acceptsControl bool
+	idleTime       time.Duration // of the last ControlIdleTime, or 0
+	disk           disk
+
+	phase                     capacity.Phase
+	since                     time.Time // in this phase
+	startTime                 time.Duration
+	awaitsFirstRequest, grows bool
+	serves                    bool   // false from a sleep until fwatchdog has the handler back
+	handled                   uint64 // requests before it was admitted
+	unused                    bool   // its answer to ControlPreempt
+
+	neverReady bool // it was admitted in order to serve, and has not been ready since
+
+	retries bool // it waits for room to repeat a failed start, and no request waits for that
+
+	awaitsDependency bool // it has got room, but has not been told yet
+
+	waits              bool
+	advanced, admitted time.Time         // the queue before it has moved; it has left the queue
+	waiting            string            // function.Memory.Waiting
+	shortage           capacity.Shortage // the cause of that
+	refusal            string            // function.Function.NoRoom
+	refused            time.Time
+	// overcommittedFree is the memory that was free when it was admitted with capacity.Risk, or 0.
+	overcommittedFree int64
+
+	used, peak, stored int64
+	measured, grew     time.Time // measured is zero after a change of the phase
+	changed            time.Time // the beginning of capacity.Replica.Steady
+	cpu                time.Duration
+}
+
+// awaitAdmission waits until r may start a process, and returns false if it is stopped before. In both cases, call leave
+// afterwards. It takes the lock itself.
+func (k *scheduler) awaitAdmission(r *replica) bool {
+	s := &reservation{scheduler: k, replica: r, serves: true, disk: r.def.hibernationDisk(k.provider.tempDir)}
+	k.provider.mu.Lock()
+	defer k.provider.mu.Unlock()
+	r.reservation = s
+	s.enqueue()
+	for s.waits && !r.stopping {
+		k.provider.changed.Wait()
+	}
+	return !r.stopping
+}
+
+func (s *reservation) enqueue() {
+	s.waits, s.advanced = true, time.Now()
+	s.scheduler.reservations = append(slices.DeleteFunc(s.scheduler.reservations, s.is), s)
+	s.scheduler.notify()
+}
+
+func (s *reservation) is(other *reservation) bool { return other == s }
+
+// release is called when all processes have ended.
+func (s *reservation) release() {
+	s.scheduler.reservations = slices.DeleteFunc(s.scheduler.reservations, s.is)
+	s.replica.reservation = nil
+	s.replica.workload.raiseSize(s)
+	s.noteFailure()
+	if s.pid != 0 {
+		s.replica.workload.memory.ended = time.Now()
+	}
+	if !s.replica.workload.isAwake() {
+		s.replica.workload.memory.asked = nil
+	}
+	s.scheduler.notify()
+}
+
+// advance tells those behind s that the queue has moved. A replica that stops comes before all others.
+func (s *reservation) advance(now time.Time) {
+	behind := s.scheduler.reservations
+	if !s.replica.stopping {
+		behind = behind[slices.Index(behind, s)+1:]
+	}
+	for _, other := range behind {
+		other.advanced = now
+	}
+}
+
+func (s *reservation) enter(phase capacity.Phase) {
+	if phase.Awake() && s.replica.stopping {
+		phase = capacity.Leaving
+	}
+	s.phase, s.since, s.measured = phase, time.Now(), time.Time{}
+	s.changed = s.since
+	s.scheduler.notify()
+}
+
+// onStop is called when the replica begins to stop. s may be nil.
+func (s *reservation) onStop() {
+	if s != nil {
+		s.awaitsFirstRequest, s.refusal = false, ""
+		s.waits = s.waits && s.phase != capacity.Absent
+		s.enter(s.phase)
+	}
+}
+
+// onProcess is called when fwatchdog has been started.
+func (s *reservation) onProcess(process *watchdogSession) {
+	s.pid = process.process.Pid
+	if s.overcommittedFree > 0 {
+		s.setOOMScore([]byte(maxOOMScoreAdj)) // it has no data to lose yet
+	}
+}
+
+func (s *reservation) setOOMScore(score []byte) {
+	set := func(pid int) { _ = os.WriteFile(proctable.File(pid, "oom_score_adj"), score, 0) }
+	set(s.pid) // before the search, so that a handler that it misses inherits the score
+	for _, p := range proctable.Tree(s.pid) {
+		set(p.PID)
+	}
+}
+
+// onEvent follows the events of a fwatchdog. It takes the lock itself.
+func (k *scheduler) onEvent(process *watchdogSession, e contract.Event) {
+	k.provider.mu.Lock()
+	defer k.provider.mu.Unlock()
+	s := process.r.reservation
+	switch e.Kind {
+	case contract.EventAcceptsControl:
+		s.session, s.acceptsControl = process, true
+		process.send(contract.ControlMessage{Kind: contract.ControlAskFirst})
+		s.replica.workload.applySchedule()
+	case contract.EventWantsRoom:
+		s.sleep()
+		s.enqueue()
+	case contract.EventUnasked, contract.EventAsked:
+		s.retries = e.Kind == contract.EventUnasked
+		k.notify()
+	case contract.EventHibernated:
+		s.sleep()
+		s.stored = max(s.stored, e.Bytes)
+	case contract.EventAsleep:
+		s.sleep()
+		s.stored = 0
+	case contract.EventResumed, contract.EventServing:
+		s.serves, s.stored = true, 0
+		if s.phase == capacity.Asleep { // it has not asked
+			s.enter(capacity.Running)
+		}
+	case contract.EventUnused, contract.EventStopping:
+		s.unused = true
+		k.notify()
+	case contract.EventInUse:
+		s.replica.workload.memory.decline()
+		k.notify()
+	case contract.EventOutOfMemory:
+		s.onKill()
+	}
+}
+
+func (s *reservation) sleep() {
+	if s.phase == capacity.Asleep {
+		return
+	}
+	s.noteFailure()
+	s.settle()
+	s.used, s.serves = 0, false
+	s.enter(capacity.Asleep)
+	if w := s.replica.workload; w.memory.asked != nil && !w.isAwake() && !s.unused {
+		w.recordPreemption(*w.memory.asked)
+	}
+}
+
+// onExit notices an OOM kill that fwatchdog has not reported, because it is older, or was the victim. It takes the lock
+// itself.
+func (k *scheduler) onExit(r *replica, code int) {
+	if code != 128+int(syscall.SIGKILL) {
+		return
+	}
+	kills, _ := k.kills.Claim(1)
+	k.provider.mu.Lock()
+	defer k.provider.mu.Unlock()
+	if kills > 0 {
+		r.reservation.onKill()
+	}
+}
+
+// onKill learns from an OOM kill. A program that was killed at its start needs more than it has got.
+func (s *reservation) onKill() {
+	cramped := s.clearBackoffAfterOOM()
+	s.replica.killed, s.replica.cramped = true, s.replica.cramped || cramped
+	m := &s.replica.workload.memory
+	if s.awaitsFirstRequest && !cramped {
+		m.peak = max(m.peak, 2*s.peak, s.overcommittedFree)
+	}
+	if s.overcommittedFree > 0 {
+		m.tooLittle, m.killedAt = s.overcommittedFree+s.overcommittedFree/8, time.Now()
+	}
+	s.awaitsFirstRequest, s.grows, s.overcommittedFree = false, false, 0
+	s.enter(capacity.Leaving)
+}
+
+// followStart notices that the program is ready, and that it has served its first request.
+func (s *reservation) followStart(use autoscaler.Use, now time.Time) {
+	if s.neverReady && s.serves && s.replica.workload.isStarted(s.replica) { // also if no request has waited for that long
+		s.noteSuccess()
+	}
+	if !s.awaitsFirstRequest && !s.grows {
+		return
+	}
+	s.grows = s.grows && now.Sub(s.grew) < growthTime
+	served := use.Pods[s.replica.name].Attempts > s.handled
+	ready := s.serves && (served || s.replica.workload.isStarted(s.replica))
+	switch {
+	case s.phase == capacity.Leaving:
+	case ready && s.startTime == 0:
+		s.startTime = now.Sub(s.admitted)
+		s.noteSuccess()
+		s.enter(capacity.Running)
+		s.advance(now)
+	case s.phase == capacity.Starting && !s.grows:
+		s.phase = capacity.Running // it may never be ready, so it keeps the queue waiting no longer
+	}
+	visited := s.replica.workload.lastUse(use)
+	if ready {
+		visited = s.since
+	}
+	unwanted := !use.Open() && (!s.replica.workload.isPreemptible() || now.Sub(visited) >= firstRequestGrace)
+	if s.phase == capacity.Running && (served || unwanted || ready && s.isExtra()) {
+		s.settle()
+	}
+}
+
+// settle ends the start.
+func (s *reservation) settle() {
+	s.awaitsFirstRequest, s.grows, s.measured = false, false, time.Time{}
+	if s.overcommittedFree > 0 {
+		own, _ := os.ReadFile("/proc/self/oom_score_adj")
+		s.setOOMScore([]byte(process.ChildOOMScore(string(own))))
+		_ = os.WriteFile(proctable.File(s.pid, "oom_score_adj"), own, 0)
+		s.overcommittedFree = 0
+	}
+}
+
+// isExtra reports whether s is a start beyond the function's minimum.
+func (s *reservation) isExtra() bool {
+	before := 0
+	for _, other := range s.replica.workload.active {
+		if other == s.replica {
+			return s.phase != capacity.Asleep && before >= s.replica.workload.def.spec.Min
+		}
+		if other.def.sameProcess(s.replica.def) {
+			before++
+		}
+	}
+	return false
+}
+
+func (s *reservation) isOptional(use autoscaler.Use) bool {
+	return s.retries || s.isExtra() || s.isSpeculative(use)
+}
+
+// isSpeculative reports whether s is a start that nobody has asked for since the function last ran: after a crash, or of a
+// group's member that has a dependent. Such starts would push other functions out again and again.
+func (s *reservation) isSpeculative(use autoscaler.Use) bool {
+	w, crashed, needed := s.replica.workload, s.replica.exit != nil, len(use.NeededBy) > 0
+	switch {
+	case s.phase != capacity.Absent, use.Open(), use.Last.After(w.memory.ended), w.isAwaited():
+		return false
+	case w.def.spec.Group != "":
+		return crashed || needed
+	}
+	return crashed && !needed && w.isPreemptible()
+}
+
+// holdTimeout is how long the requests of its function wait for a start.
+func (s *reservation) holdTimeout() time.Duration {
+	return cmp.Or(s.replica.workload.def.spec.HoldTimeout, s.scheduler.provider.cfg.HoldTime)
+}
+
+// replaced returns an old replica that is to stop when s has started, or nil.
+func (s *reservation) replaced() *replica {
+	w := s.replica.workload
+	i := slices.IndexFunc(w.active, func(r *replica) bool { return !r.def.sameProcess(w.def) })
+	if i < 0 || len(w.active) <= w.want || s.phase != capacity.Absent || !s.replica.def.sameProcess(w.def) {
+		return nil
+	}
+	return w.active[i]
+}
+
+// graceLeft returns how much longer r may take to stop, because it has waited for room. It takes the lock itself.
+func (k *scheduler) graceLeft(r *replica) time.Duration {
+	k.provider.mu.Lock()
+	defer k.provider.mu.Unlock()
+	if r.reservation.waits {
+		return r.def.grace
+	}
+	return r.def.grace - time.Since(r.reservation.admitted)
+}

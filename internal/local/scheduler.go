@@ -1,0 +1,241 @@
+package local
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/host/resource"
+	"github.com/weir-run/weir/internal/local/capacity"
+	"github.com/weir-run/weir/internal/scale/autoscaler"
+)
+
+// Times between two rounds of the scheduler. Events cause further rounds, and while all replicas sleep there are no others.
+const (
+	busyRound   = 100 * time.Millisecond // replicas wait, start or give way
+	sharedRound = time.Second            // one function may grow, and need the memory of another
+	quietRound  = 5 * time.Second        // only the displayed sizes can change
+	// roundPause lets one round handle a burst of events.
+	roundPause = 5 * time.Millisecond
+)
+
+// scheduler lets replicas start and wake when there is room. In each round it gathers a capacity.Snapshot, and takes the steps
+// of capacity.Decide. The Provider's mu protects it, and the caller of its methods holds that, unless they say otherwise.
+type scheduler struct {
+	provider *Provider
+	headroom resource.Headroom
+	kills    *resource.OOMKills
+	// reservations are in the order in which they have last joined the queue.
+	reservations []*reservation
+	// uses is the gateway's knowledge at the beginning of the round.
+	uses map[function.Ref]autoscaler.Use
+	wake chan struct{}
+}
+
+func newScheduler(p *Provider) *scheduler {
+	return &scheduler{provider: p, headroom: resource.NewHeadroom(), kills: resource.NewOOMKills(), wake: make(chan struct{}, 1)}
+}
+
+// notify causes a round. It needs no lock.
+func (k *scheduler) notify() {
+	select {
+	case k.wake <- struct{}{}:
+	default:
+	}
+}
+
+// run makes rounds until done is closed. It takes the lock itself.
+func (k *scheduler) run(done <-chan struct{}) {
+	for {
+		var next <-chan time.Time
+		if pause := k.round(); pause > 0 {
+			next = time.After(pause)
+		}
+		time.Sleep(roundPause)
+		select {
+		case <-next:
+		case <-k.wake:
+		case <-done:
+			k.provider.mu.Lock()
+			defer k.provider.mu.Unlock()
+			k.provider.rememberSizes()
+			close(k.provider.sizes.unsaved)
+			return
+		}
+	}
+}
+
+// round returns the time until the next one, or 0. It takes the lock itself, but not while it measures processes.
+func (k *scheduler) round() time.Duration {
+	uses := k.provider.cfg.Uses()
+	k.provider.mu.Lock()
+	k.uses = uses
+	due := k.follow(time.Now())
+	k.provider.mu.Unlock()
+
+	for _, m := range due {
+		m.take()
+	}
+
+	k.provider.mu.Lock()
+	defer k.provider.mu.Unlock()
+	now := time.Now()
+	for _, m := range due {
+		m.reservation.record(m, now)
+	}
+	for _, s := range k.reservations {
+		k.cancelUnwantedStart(s, now)
+	}
+	reservations, snapshot := slices.Clone(k.reservations), k.snapshot(now)
+	k.apply(capacity.Decide(snapshot), reservations, snapshot.Free, now)
+	for _, w := range k.provider.functions {
+		w.publishMemory()
+	}
+	k.provider.rememberSizes()
+	return k.pause()
+}
+
+// follow applies what has happened since the last round, and returns the measurements that are due.
+func (k *scheduler) follow(now time.Time) (due []*measurement) {
+	for _, s := range k.reservations {
+		use := k.uses[s.replica.def.ref]
+		if s.awaitsDependency {
+			s.resume(now)
+		}
+		if s.waits && s.isOptional(use) { // its patience begins when somebody needs it
+			s.advanced = now
+		}
+		s.replica.workload.memory.followUse(use, now)
+		s.followStart(use, now)
+		k.advancePreemption(s.replica.workload, use, now)
+		if s.needsMeasuring(use, now) {
+			due = append(due, &measurement{reservation: s, pid: s.pid, since: s.since})
+		}
+	}
+	return due
+}
+
+func (k *scheduler) pause() time.Duration {
+	awake, yields := 0, false
+	for _, s := range k.reservations {
+		if s.waits && !s.isExtra() && !s.retries || s.grows || s.awaitsDependency || s.replica.workload.memory.asked != nil {
+			return busyRound
+		}
+		if s.phase.Awake() || s.waits || s.measured.IsZero() {
+			awake++
+			yields = yields || s.replica.workload.isPreemptible()
+		}
+	}
+	switch {
+	case awake > 1 && yields:
+		return sharedRound
+	case awake > 0:
+		return quietRound
+	}
+	return 0
+}
+
+func (k *scheduler) snapshot(now time.Time) capacity.Snapshot {
+	snapshot := capacity.Snapshot{MaxAwake: k.provider.cfg.MaxReplicas, Typical: k.typicalSize(), Disks: map[uint64]int64{}}
+	snapshot.Free, snapshot.Swap, snapshot.Measured = k.headroom.Read()
+	for _, s := range k.reservations {
+		r := k.describe(s, now)
+		snapshot.Replicas = append(snapshot.Replicas, r)
+		if _, known := snapshot.Disks[r.Disk]; !known && r.Disk != 0 && r.Stored > 0 {
+			snapshot.Disks[r.Disk] = s.disk.free()
+		}
+	}
+	return snapshot
+}
+
+func (k *scheduler) typicalSize() int64 {
+	var sizes []int64
+	for _, w := range k.provider.functions {
+		if w.memory.peak > 0 {
+			sizes = append(sizes, w.memory.peak)
+		}
+	}
+	if len(sizes) == 0 {
+		return 0
+	}
+	slices.Sort(sizes)
+	return sizes[(len(sizes)-1)/2]
+}
+
+func (k *scheduler) describe(s *reservation, now time.Time) capacity.Replica {
+	w := s.replica.workload
+	use := k.uses[w.def.ref]
+	r := capacity.Replica{
+		Function: w.def.ref.String(), Group: cmp.Or(s.replica.def.spec.Group, w.def.spec.Group),
+		Phase: s.phase, Age: now.Sub(s.since), StartTime: s.startTime, Stopping: s.replica.stopping, AwaitsFirstRequest: s.awaitsFirstRequest, Grows: s.grows,
+		Steady: max(0, s.measured.Sub(s.changed)),
+		Used:   s.used, Peak: w.memory.peak, Least: w.memory.least, Requested: s.replica.def.requestedMemory,
+		Stored: s.stored, Disk: s.disk.device,
+		Preemptible: w.isPreemptible(), InUse: k.inUse(w, now), Needed: len(use.NeededBy) > 0, Idle: now.Sub(w.lastUse(w.withoutHeld(use))),
+		JustUsed: !isQuiet(w.withoutHeld(use).Last, now) || !isQuiet(w.memory.needed, now),
+		Waits:    s.waits, Stalled: now.Sub(s.advanced), WaitTimeout: s.holdTimeout(),
+	}
+	if now.Sub(w.memory.killedAt) < oomKillTTL {
+		r.Least = max(r.Least, w.memory.tooLittle)
+	}
+	if s.phase == capacity.Running && !r.InUse && r.Idle >= s.replica.def.hibernateAfter {
+		r.Disk = 0 // it may be writing its file, which would then count twice
+	}
+	if s.stored > 0 {
+		r.Least = s.stored + s.used
+		r.Peak = max(r.Peak, r.Least)
+	}
+	if asked := w.memory.asked; asked != nil && s.phase == capacity.Running {
+		r.Phase, r.Age = capacity.Leaving, now.Sub(asked.at)
+	}
+	if s.waits {
+		r.Replaces = s.replaced() != nil
+		r.Extra = !r.Replaces && s.isOptional(use)
+		r.Failed, r.Took = !s.replica.stopping && w.memory.failed.pauses(now), w.memory.failed.took
+		r.Dependencies = s.needOfDependencies()
+		r.Urgent = slices.ContainsFunc(k.reservations, func(other *reservation) bool {
+			return other.phase.Awake() && slices.Contains(use.NeededBy, other.replica.def.ref)
+		})
+	}
+	return r
+}
+
+func isQuiet(lastUse, now time.Time) bool { return now.Sub(lastUse) >= contract.QuietTime }
+
+// legacyIdleTime is how long a fwatchdog that takes no orders needs to report background work.
+const legacyIdleTime = 11 * time.Second
+
+// inUse reports whether it is pointless to ask w, or the functions that need it, to give way.
+func (k *scheduler) inUse(w *workload, now time.Time) bool {
+	use := w.withoutHeld(k.uses[w.def.ref])
+	if use.Open() || now.Sub(w.memory.declined) < preemptPause {
+		return true
+	}
+	for s := range w.reservations {
+		// The report of work may be from the start, so fwatchdog is asked to confirm it.
+		if s.awaitsFirstRequest || s.replica.work != "" && (!s.acceptsControl || now.Sub(w.memory.declined) < workPreemptPause) {
+			return true
+		}
+		if s.phase.Awake() && !s.acceptsControl && (s.replica.def.hibernateAfter > 0 || now.Sub(w.lastUse(use)) < legacyIdleTime) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(use.NeededBy, func(ref function.Ref) bool {
+		dependent := k.provider.functions[ref]
+		return dependent == nil || !dependent.isPreemptible() || !dependent.isAwake() || len(dependent.stopping) > 0 || k.inUse(dependent, now)
+	})
+}
+
+// replicaQuota returns how many replicas w may request, and how many of all functions are awake or about to be.
+func (k *scheduler) replicaQuota(w *workload) (limit, awake int) {
+	for _, other := range k.provider.functions {
+		n := other.want - other.sleepers()
+		awake += n
+		if n > 0 && other.isPreemptible() {
+			limit = 1 // the first replica waits for that place
+		}
+	}
+	return max(limit, w.want+k.provider.cfg.MaxReplicas-awake), awake
+}

@@ -1,0 +1,101 @@
+package local
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/local/capacity"
+	"github.com/weir-run/weir/internal/scale/autoscaler"
+)
+
+func TestIdleFunctionYieldsItsPlace(t *testing.T) {
+	t.Parallel()
+	s := newFixture(t, "functions:\n  a: {fprocess: cat, labels: {weir/zero: true}}\n  b: {fprocess: cat}\n")
+	s.open(func(c *Config) { c.MaxReplicas = 1 })
+	s.scale("a", 1)
+	s.waitReplicas("a", 1)
+	s.scale("b", 1)
+	s.waitReplicas("b", 1)
+	if a := s.fleet.Get(ref("a")).Function(); a.Replicas != 0 || a.Memory.SleptFor != "b.default" {
+		t.Errorf("a has %d replicas and %+v", a.Replicas, a.Memory)
+	}
+}
+
+func TestWhichStartsTakeNobodysRoom(t *testing.T) {
+	ended, dependent := time.Now(), []function.Ref{ref("app")}
+	zero, member := function.Spec{ScaleToZero: true}, function.Spec{Group: "gpu"}
+	for name, c := range map[string]struct {
+		spec          function.Spec
+		use           autoscaler.Use
+		crashed, want bool
+	}{
+		"a start by hand":                {spec: zero},
+		"after a crash":                  {zero, autoscaler.Use{Last: ended.Add(-time.Second)}, true, true},
+		"with a request that waits":      {zero, autoscaler.Use{Waiting: 1}, true, false},
+		"with a wake-up since the crash": {zero, autoscaler.Use{Last: ended.Add(time.Second)}, true, false},
+		"of a database":                  {zero, autoscaler.Use{NeededBy: dependent}, true, false},
+		"without weir/zero":              {crashed: true},
+		"a member after a crash":         {spec: member, crashed: true, want: true},
+		"a member with a dependent":      {member, autoscaler.Use{NeededBy: dependent}, false, true},
+		"which gets a request":           {member, autoscaler.Use{NeededBy: dependent, Last: ended.Add(time.Second)}, false, false},
+	} {
+		p := &Provider{running: true}
+		w := &workload{provider: p, def: &definition{spec: c.spec}, memory: memoryState{ended: ended}}
+		s := &reservation{scheduler: &scheduler{provider: p, uses: map[function.Ref]autoscaler.Use{{}: c.use}}, replica: &replica{workload: w, def: w.def}, waits: true}
+		if c.crashed {
+			s.replica.exit = &function.Exit{}
+		}
+		p.scheduler, s.scheduler.reservations = s.scheduler, []*reservation{s}
+		s.scheduler.follow(ended)
+		if got := s.scheduler.describe(s, ended); got.Extra != c.want || (got.Stalled == 0) != c.want {
+			t.Errorf("%s: Extra is %t after a wait of %s", name, got.Extra, got.Stalled)
+		}
+	}
+}
+
+func TestRetryOfAFailedStartTakesNobodysRoom(t *testing.T) {
+	p := &Provider{running: true}
+	w := &workload{provider: p, def: &definition{}}
+	busy := map[function.Ref]autoscaler.Use{{}: {Running: 1}} // in another replica
+	s := &reservation{scheduler: &scheduler{provider: p, uses: busy}, replica: &replica{workload: w, def: w.def}, phase: capacity.Asleep, waits: true}
+	p.scheduler, s.scheduler.reservations, s.replica.reservation = s.scheduler, []*reservation{s}, s
+	for _, kind := range []string{contract.EventUnasked, contract.EventAsked} {
+		s.scheduler.onEvent(&watchdogSession{r: s.replica}, contract.Event{Kind: kind})
+		if extra := s.scheduler.describe(s, time.Now()).Extra; extra != (kind == contract.EventUnasked) {
+			t.Errorf("after the event %s, Extra is %t", kind, extra)
+		}
+	}
+}
+
+func TestSleeperThatAwaitsItsDependency(t *testing.T) {
+	p := &Provider{running: true}
+	p.scheduler = &scheduler{provider: p}
+	add := func(name string, peak int64, dependencies ...function.Ref) *workload {
+		return &workload{provider: p, def: &definition{ref: ref(name), spec: function.Spec{Group: name, DependsOn: dependencies}, requestedMemory: 1 << 40}, memory: memoryState{peak: peak}}
+	}
+	app, db := add("app", 1, ref("mid")), add("db", 100)
+	p.functions = map[function.Ref]*workload{ref("app"): app, ref("mid"): add("mid", 10, ref("db")), ref("db"): db}
+	sleeper := &reservation{scheduler: p.scheduler, replica: &replica{workload: app}, phase: capacity.Asleep, awaitsDependency: true}
+	p.scheduler.reservations = []*reservation{sleeper}
+	if got := sleeper.needOfDependencies(); got != 110 {
+		t.Errorf("its dependencies need %d, want the measured sizes of the whole chain", got)
+	}
+	if (&reservation{scheduler: p.scheduler, replica: &replica{workload: db}}).isSpeculative(autoscaler.Use{NeededBy: []function.Ref{ref("mid")}}) {
+		t.Error("the member of a group for which it waits takes no turn")
+	}
+}
+
+func TestMembersOfAGroupCannotNeedEachOther(t *testing.T) {
+	t.Parallel()
+	s := newFixture(t, `functions:
+  a: {fprocess: cat, annotations: {weir/group: gpu, weir/depends-on: middle}}
+  middle: {fprocess: cat, annotations: {weir/depends-on: b}}
+  b: {fprocess: cat, annotations: {weir/group: gpu}}
+`)
+	if _, err := New(s.config()); err == nil || !strings.Contains(err.Error(), "needs a and b at the same time") {
+		t.Errorf("got %v", err)
+	}
+}
