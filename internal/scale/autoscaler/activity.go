@@ -72,7 +72,7 @@ type timedSample struct {
 
 // observe records an evaluation. rejected counts requests since the previous one.
 func (l *activityLog) observe(now time.Time, d *Demand, rejected float64) {
-	s := timedSample{now.Unix(), Sample{float32(d.Running + d.ObservedRunning), float32(d.Waiting + d.Queued), int32(rejected), int32(d.Replicas), float32(d.held())}}
+	s := timedSample{now.Unix(), Sample{float32(d.Running + d.ObservedRunning), float32(d.Waiting + d.Queued), int32(rejected), int32(d.Replicas), float32(d.heldInPods())}}
 	if len(l.samples) == 0 {
 		s.Rejected = 0 // those before the first evaluation may be old
 		l.samples, l.expected = []timedSample{s}, d.Replicas
@@ -162,15 +162,15 @@ func (a *Autoscaler) ownActivities(details string) map[string]Activity {
 	for _, t := range functions {
 		name := t.ref.String()
 		t.mu.Lock()
-		activity, decision, situation := t.activity.read(now, name == details), t.last, t.situation
+		activity, decision, sc := t.activity.read(now, name == details), t.last, t.summaryContext
 		activity.Failures, activity.MemoryWait = t.failures, t.memoryWait
 		t.mu.Unlock()
 		if decision.Reason != "" {
 			activity.Why, activity.Backlog = decision.Why(), decision.Backlog
-			m := a.currentSummary(t.ref, decision, situation)
+			m := a.currentSummary(t.ref, decision, sc)
 			activity.Summary = m.headline
-			if len(situation.problems) > 0 {
-				activity.ReplicaProblem = situation.problems[0].text
+			if len(sc.problems) > 0 {
+				activity.ReplicaProblem = sc.problems[0].text
 			}
 			if name == details {
 				activity.Facts = m.facts

@@ -12,8 +12,8 @@ func (c *collector) advise(d Decision) {
 	warn := func(reason, message string) {
 		c.a.cfg.Provider.Event(c.fn.Ref, function.Event{Warning: true, Reason: reason, Message: message})
 	}
-	if c.fn.MaxAdvice != "" && !c.t.toldMax && d.Started > 0 && d.Max == 1 && replicasFor(d.Load+d.Extra*d.Target, d.Target) > 1 {
-		c.t.toldMax = true
+	if c.fn.MaxAdvice != "" && !c.t.maxReported && d.Started > 0 && d.Max == 1 && replicasFor(d.Load+d.Extra*d.Target, d.Target) > 1 {
+		c.t.maxReported = true
 		warn("MaxReached", c.fn.MaxAdvice)
 	}
 	if d.Work == "" || d.IdleAfter == 0 {
@@ -23,8 +23,8 @@ func (c *collector) advise(d Decision) {
 	for _, p := range c.pods {
 		last = latest(last, p.Info().Created)
 	}
-	if last.After(c.t.toldWork) && c.now.Sub(last) >= d.IdleAfter {
-		c.t.toldWork = c.now
-		warn("KeptAwake", fmt.Sprintf("no new request for %s, but the program is busy. %s", d.IdleAfter, c.awake().workSentence(d)))
+	if last.After(c.t.workReportedAt) && c.now.Sub(last) >= d.IdleAfter {
+		c.t.workReportedAt = c.now
+		warn("KeptAwake", fmt.Sprintf("no new request for %s, but the program is busy. %s", d.IdleAfter, c.awakeReasons().workSentence(d)))
 	}
 }

@@ -457,14 +457,14 @@ func callEach(b *testing.B, addrs [][2]string) {
 
 // startWorkers starts the workers that Run also starts. The returned function stops them.
 func (a *Autoscaler) startWorkers(ctx context.Context) (stop func()) {
-	for range functionsAtOnce {
+	for range maxConcurrentEvaluations {
 		a.busy.Go(func() {
-			for j := range a.jobs {
+			for j := range a.evaluations {
 				a.evaluate(ctx, j)
 			}
 		})
 	}
-	return func() { close(a.jobs); a.busy.Wait() }
+	return func() { close(a.evaluations); a.busy.Wait() }
 }
 
 // tickAndWait returns when every function has been evaluated.

@@ -70,10 +70,10 @@ type Demand struct {
 	// ExternallyScaled: another autoscaler changes the replicas, except from and to
 	// zero.
 	ExternallyScaled bool
-	// DirectRequests: the function may have work that neither its pods nor weir count, or that
-	// could not wake it. KeepReason explains it.
-	DirectRequests bool
-	KeepReason     string
+	// ZeroBlocked: the function may have work that neither its pods nor weir count, or that
+	// could not wake it. ZeroBlocker explains it.
+	ZeroBlocked bool
+	ZeroBlocker string
 	// Fixed: the replicas cannot be changed.
 	Fixed bool
 	// NeverScaled: nobody has requested replicas yet, so a function at zero was not
@@ -83,9 +83,9 @@ type Demand struct {
 	Failing bool
 	// MaxInflight is the limit of one pod, 0 if unknown.
 	MaxInflight int
-	// FullAt is how many requests run in a pod on average if all pods lack resources for
+	// SaturatedAt is how many requests run in a pod on average if all pods lack resources for
 	// another one, otherwise 0.
-	FullAt int
+	SaturatedAt int
 	// StartTime is how long a new pod takes until it serves, 0 if unknown.
 	StartTime time.Duration
 
@@ -132,8 +132,8 @@ type Demand struct {
 	Work    string
 	// HibernateAfter is the idle time of handlers that hibernate, in place of being scaled to zero, or 0.
 	HibernateAfter time.Duration
-	// Need keeps the function from being scaled to zero.
-	Need Need
+	// Dependents keep the function from being scaled to zero.
+	Dependents Dependents
 }
 
 // Reason is the reason of a Decision.
@@ -160,8 +160,8 @@ const (
 	ReasonFixed            Reason = "fixed"      // Demand.Fixed
 	ReasonStopped          Reason = "stopped"    // Spec.Stopped; the replicas change if there are any
 
-	// The function is idle as far as weir knows; Demand.DirectRequests.
-	ReasonDirectRequests Reason = "direct-requests"
+	// The function is idle as far as weir knows; Demand.ZeroBlocked.
+	ReasonZeroBlocked Reason = "direct-requests"
 
 	// Fewer replicas are wanted, but
 	ReasonIncomplete Reason = "incomplete" // not every pod was read
@@ -173,7 +173,7 @@ const (
 // Reasons lists all reasons; the first eight change replicas.
 var Reasons = []Reason{
 	ReasonLoad, ReasonPanic, ReasonBounds, ReasonIdle, ReasonWake, ReasonSchedule, ReasonLostNode, ReasonAvoided,
-	ReasonSteady, ReasonAtZero, ReasonNoData, ReasonExternallyScaled, ReasonFixed, ReasonStopped, ReasonDirectRequests,
+	ReasonSteady, ReasonAtZero, ReasonNoData, ReasonExternallyScaled, ReasonFixed, ReasonStopped, ReasonZeroBlocked,
 	ReasonIncomplete, ReasonUnknown, ReasonPeers, ReasonUnready,
 }
 
@@ -214,12 +214,12 @@ type Decision struct {
 	// UnreadPods, Backlog and StartTime are copied from the Demand.
 	UnreadPods, Backlog int
 	StartTime           time.Duration
-	// KeepReason is that of the Demand, with ReasonDirectRequests.
-	KeepReason string
+	// ZeroBlocker is that of the Demand, with ReasonZeroBlocked.
+	ZeroBlocker string
 	// Work is that of the Demand, if it prevents scaling down or to zero.
 	Work string
 
-	basis basis
+	trace decisionTrace
 }
 
 // ChangesReplicas reports whether the replicas have to be changed.
@@ -234,14 +234,14 @@ type State struct {
 	tick time.Time     // the last evaluation on the caller's clock
 	at   time.Duration // the same moment on the State's clock
 
-	replicas int // at the last evaluation
-	load     window
-	extra    window // Decision.Extra
-	down     maxWindow
-	inUse    maxWindow // see keepReserve
-	idle     idleness
-	firstPod firstPod
-	spare    spare
+	replicas     int // at the last evaluation
+	load         window
+	extra        window // Decision.Extra
+	down         maxWindow
+	inUse        maxWindow // see keepReserve
+	idle         idleness
+	firstPod     firstPod
+	replacements replacements
 
 	// inPanicMode since the threshold was last exceeded at panicAt, with at least
 	// panicMax replicas.
@@ -269,9 +269,9 @@ type State struct {
 // the system's clock is set.
 func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision, State) {
 	d := new(*all)
-	d.Replicas = s.spare.subtract(all)
+	d.Replicas = s.replacements.subtract(all)
 	elapsed := s.advance(now, d)
-	load, target := d.load(spec), max(minTarget, validAmount(spec.TargetFor(d.MaxInflight)*spec.Proportion))
+	load, target := d.load(spec), max(minTarget, sanitize(spec.TargetFor(d.MaxInflight)*spec.Proportion))
 	extra := max(0, d.occupiedPods(spec)-load/target)
 	if d.LoadKnown {
 		s.load, s.extra = s.load.record(s.at, load), s.extra.record(s.at, extra)
@@ -280,11 +280,11 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 	s.observeFirstPod(d)
 
 	out := Decision{
-		From: all.Replicas, Started: max(0, d.Started), UnreadPods: d.UnreadPods, Backlog: int(validAmount(d.Backlog)),
+		From: all.Replicas, Started: max(0, d.Started), UnreadPods: d.UnreadPods, Backlog: int(sanitize(d.Backlog)),
 		Type: spec.Type, Load: load, Target: target, StartTime: d.StartTime,
 		Stable: s.load.mean(s.at, StableWindow), Panic: s.load.mean(s.at, PanicWindow),
 		Extra: extra, ExtraStable: s.extra.mean(s.at, StableWindow), ExtraPanic: s.extra.mean(s.at, PanicWindow),
-		Min: max(1, spec.Min), Max: max(1, spec.Min, spec.Max), basis: basisOf(spec, d),
+		Min: max(1, spec.Min), Max: max(1, spec.Min, spec.Max), trace: newTrace(spec, d),
 	}
 	if spec.ScaleToZero {
 		out.IdleAfter = cmp.Or(d.HibernateAfter, spec.Schedule.IdleTimeout(now, spec.ZeroAfter))
@@ -293,7 +293,7 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 		}
 		out.Idle, out.Work = s.idleFor(now, spec), d.Work
 		if at, ok := spec.Schedule.LastWake(now); ok {
-			out.basis.idleSinceSchedule = now.Sub(at)-out.Idle <= 2*Tick // the wake-up itself is activity, too
+			out.trace.idleSinceSchedule = now.Sub(at)-out.Idle <= 2*Tick // the wake-up itself is activity, too
 		}
 	}
 	switch {
@@ -307,13 +307,13 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 	default:
 		out.Wanted, out.Reason = s.fromRunning(now, spec, d, &out)
 	}
-	s.spare.add(all, d.Replicas, &out)
+	s.replacements.add(all, d.Replicas, &out)
 	s.finish(spec, all, &out)
 	return out, s
 }
 
-// validAmount returns v, or 0 if v is not a valid amount.
-func validAmount(v float64) float64 {
+// sanitize returns v, or 0 if v is not a valid amount.
+func sanitize(v float64) float64 {
 	if v > 0 && !math.IsInf(v, 1) {
 		return min(v, maxLoad)
 	}
@@ -327,12 +327,12 @@ func (d *Demand) load(spec *function.Spec) float64 {
 	}
 	switch spec.Type {
 	case function.RPS:
-		return validAmount(d.Rate) + validAmount(d.ObservedRate)
+		return sanitize(d.Rate) + sanitize(d.ObservedRate)
 	case function.CPU:
-		return validAmount(d.CPU)
+		return sanitize(d.CPU)
 	case function.Queue:
 		// Running calls have left the backlog but still need capacity.
-		return validAmount(d.Running) + validAmount(d.ObservedRunning) + d.waiting(spec, 0)
+		return sanitize(d.Running) + sanitize(d.ObservedRunning) + d.waiting(spec, 0)
 	}
 	return d.runningAndRejected() + d.waiting(spec, d.Service)
 }
@@ -340,13 +340,13 @@ func (d *Demand) load(spec *function.Spec) float64 {
 // runningAndRejected is limited to twice the running requests, even if a client repeats
 // rejected ones endlessly.
 func (d *Demand) runningAndRejected() float64 {
-	return validAmount(d.Running) + validAmount(d.ObservedRunning) + min(validAmount(d.Rejected), validAmount(d.Running))
+	return sanitize(d.Running) + sanitize(d.ObservedRunning) + min(sanitize(d.Rejected), sanitize(d.Running))
 }
 
 // waiting is the load of all requests and async calls that wait. service is that of an async
 // call, or 0 to count every call.
 func (d *Demand) waiting(spec *function.Spec, service time.Duration) float64 {
-	return validAmount(d.Queued) + d.waitingLoad() + d.backlogLoad(spec, service)
+	return sanitize(d.Queued) + d.waitingLoad() + d.backlogLoad(spec, service)
 }
 
 // occupiedPods is how many pods the running and waiting requests fill. It is the least that a
@@ -357,8 +357,8 @@ func (d *Demand) occupiedPods(spec *function.Spec) float64 {
 		return 0
 	}
 	waiting, slots := d.waiting(spec, d.Service), cmp.Or(d.MaxInflight, spec.Concurrency)
-	if d.FullAt > 0 && (slots <= 0 || d.FullAt < slots) {
-		slots = d.FullAt
+	if d.SaturatedAt > 0 && (slots <= 0 || d.SaturatedAt < slots) {
+		slots = d.SaturatedAt
 	}
 	if slots <= 0 {
 		return waiting / function.DefaultTarget
@@ -372,14 +372,14 @@ func (d *Demand) occupiedPods(spec *function.Spec) float64 {
 // that finishes all waiting requests within a panic window. While no pod has started,
 // every open request counts, except light ones.
 func (d *Demand) waitingLoad() float64 {
-	waiting, service := validAmount(d.Waiting), d.Service.Seconds()
+	waiting, service := sanitize(d.Waiting), d.Service.Seconds()
 	if d.Started <= 0 {
 		return max(waiting, float64(d.Open-d.OpenLight))
 	}
 	if service <= 0 {
 		return waiting
 	}
-	return min(waiting, max(validAmount(d.Arrivals)*service, waiting*service/PanicWindow.Seconds()))
+	return min(waiting, max(sanitize(d.Arrivals)*service, waiting*service/PanicWindow.Seconds()))
 }
 
 // backlogLoad is the load of the async calls that are ready to run: the concurrency that
@@ -387,7 +387,7 @@ func (d *Demand) waitingLoad() float64 {
 // the work is done. If the duration of a call is 0, each of them counts. Calls beyond
 // AsyncConcurrency cannot run and do not count.
 func (d *Demand) backlogLoad(spec *function.Spec, service time.Duration) float64 {
-	n := validAmount(d.Backlog)
+	n := sanitize(d.Backlog)
 	if service > 0 {
 		n = min(n, n*service.Seconds()/PanicWindow.Seconds())
 	}
@@ -410,12 +410,12 @@ func replicasFor(load, target float64) int {
 	return int(min(maxWanted, math.Ceil(load/target*(1-tolerance))))
 }
 
-// forStable and forPanic are the replicas that the load of a window needs.
-func (d *Decision) forStable() int {
+// stableReplicas and panicReplicas are the replicas that the load of a window needs.
+func (d *Decision) stableReplicas() int {
 	return replicasFor(d.Stable+d.ExtraStable*d.Target, d.Target)
 }
 
-func (d *Decision) forPanic() int { return replicasFor(d.Panic+d.ExtraPanic*d.Target, d.Target) }
+func (d *Decision) panicReplicas() int { return replicasFor(d.Panic+d.ExtraPanic*d.Target, d.Target) }
 
 // advance moves the State's clock by the time since the last evaluation, and
 // returns that time; it is 0 if the caller's clock went back. After a change of
@@ -455,13 +455,13 @@ func (s *State) fromRunning(now time.Time, spec *function.Spec, d *Demand, out *
 		}
 		return s.followDemand(spec, d, out)
 	}
-	idle = idle && !d.Need.keeps()
-	if idle && !d.DirectRequests {
+	idle = idle && !d.Dependents.anyAwake()
+	if idle && !d.ZeroBlocked {
 		return 0, ReasonIdle
 	}
 	wanted, reason := s.followDemand(spec, d, out)
 	if idle && wanted == d.Replicas {
-		reason, out.KeepReason = ReasonDirectRequests, d.KeepReason
+		reason, out.ZeroBlocker = ReasonZeroBlocked, d.ZeroBlocker
 	}
 	return wanted, reason
 }
@@ -488,7 +488,7 @@ func (s *State) followDemand(spec *function.Spec, d *Demand, out *Decision) (int
 	if spec.DownWindow > 0 {
 		s.down = s.down.record(s.at, min(max(wanted, out.Min), out.Max), spec.DownWindow)
 		if s.down.max() > wanted {
-			wanted, out.basis.downWindow = s.down.max(), spec.DownWindow
+			wanted, out.trace.downWindow = s.down.max(), spec.DownWindow
 		}
 	} else {
 		s.down = maxWindow{}
@@ -497,11 +497,11 @@ func (s *State) followDemand(spec *function.Spec, d *Demand, out *Decision) (int
 	// last a down-window. Pods that are stopping may still count as started; they
 	// must not raise the replicas.
 	if half := min(out.Started/maxDown, d.Replicas); half > wanted {
-		wanted, out.basis.halved = half, true
-		out.basis.downWindow, out.basis.reserve = 0, 0
+		wanted, out.trace.halved = half, true
+		out.trace.downWindow, out.trace.reserve = 0, 0
 	}
 	if working := min(d.Working, d.Replicas); working > max(wanted, out.Min) {
-		wanted, out.basis.working, out.Work = working, true, d.Work
+		wanted, out.trace.working, out.Work = working, true, d.Work
 	}
 	bounded := min(max(wanted, out.Min), out.Max)
 	switch {
@@ -519,7 +519,7 @@ func (s *State) followDemand(spec *function.Spec, d *Demand, out *Decision) (int
 // ends panic mode.
 func (s *State) followLoad(replicas int, out *Decision) int {
 	started := max(1, out.Started)
-	forStable, forPanic := out.forStable(), out.forPanic()
+	forStable, forPanic := out.stableReplicas(), out.panicReplicas()
 	switch {
 	case forPanic >= panicThreshold*started:
 		if !s.inPanicMode {
@@ -531,7 +531,7 @@ func (s *State) followLoad(replicas int, out *Decision) int {
 	}
 	out.InPanicMode = s.inPanicMode
 	if s.inPanicMode {
-		out.basis.panicLeft = StableWindow - (s.at - s.panicAt)
+		out.trace.panicLeft = StableWindow - (s.at - s.panicAt)
 		s.panicMax = max(s.panicMax, replicas, min(max(forStable, forPanic), maxUp*started))
 		return s.panicMax
 	}
@@ -552,7 +552,7 @@ func (s *State) fromZero(now time.Time, spec *function.Spec, d *Demand, out *Dec
 	switch {
 	case s.requested && s.at-s.requestedAt >= LostWakeTimeout:
 		if !d.ExternallyScaled {
-			replicas = min(max(replicas, min(out.forPanic(), maxUp)), out.Max)
+			replicas = min(max(replicas, min(out.panicReplicas(), maxUp)), out.Max)
 		}
 		return replicas, ReasonWake
 	case s.scheduleDue || s.wakeScheduled(now, spec):
@@ -560,7 +560,7 @@ func (s *State) fromZero(now time.Time, spec *function.Spec, d *Demand, out *Dec
 		return replicas, ReasonSchedule
 	case (d.NeverScaled || s.stopped) && !spec.ScaleToZero:
 		return out.Min, ReasonBounds
-	case d.Need.Wakes && now.Sub(d.LastWake).Abs() >= LostWakeTimeout:
+	case d.Dependents.Wakes && now.Sub(d.LastWake).Abs() >= LostWakeTimeout:
 		return replicas, ReasonWake
 	}
 	return 0, ReasonAtZero
@@ -693,8 +693,8 @@ func (d Decision) Why() string {
 		}
 		return fmt.Sprintf("no requests for %s; the limit is %s", seconds(d.Idle), d.IdleAfter)
 	case ReasonWake:
-		if d.basis.need.Wakes {
-			return d.basis.need.text()
+		if d.trace.dependents.Wakes {
+			return d.trace.dependents.describe()
 		}
 		return fmt.Sprintf("requests have waited for %s without any replica: %s", LostWakeTimeout, d.numbers())
 	case ReasonSchedule:
@@ -713,8 +713,8 @@ func (d Decision) Why() string {
 		return "scaled to zero; no requests"
 	case ReasonFixed:
 		return "the function runs outside of weir; its replicas cannot be changed"
-	case ReasonDirectRequests:
-		return "not scaled to zero: " + cmp.Or(d.KeepReason, noWatchdogText)
+	case ReasonZeroBlocked:
+		return "not scaled to zero: " + cmp.Or(d.ZeroBlocker, noWatchdogText)
 	case ReasonStopped:
 		return "stopped by " + contract.Name("weir/stopped")
 	case ReasonExternallyScaled:
@@ -747,7 +747,7 @@ func (d Decision) notReduced(cause string) string {
 
 func (d Decision) numbers() string {
 	panicMode, extra, reserve := "", "", ""
-	if d.basis.reserve > 0 {
+	if d.trace.reserve > 0 {
 		reserve = "; replicas stay " + d.reserveText()
 	}
 	if d.InPanicMode {
@@ -759,7 +759,7 @@ func (d Decision) numbers() string {
 	}
 	return fmt.Sprintf("%.4g %s (%gs average %.4g, %gs average %.4g), target %.4g per replica%s: %d wanted (min %d, max %d), %d started%s%s%s%s",
 		d.Load, loadUnit(d.Type), StableWindow.Seconds(), d.Stable, PanicWindow.Seconds(), d.Panic, d.Target, extra,
-		d.Wanted, d.Min, d.Max, d.Started, d.spareText(), panicMode, d.backlogText(), reserve)
+		d.Wanted, d.Min, d.Max, d.Started, d.replacementText(), panicMode, d.backlogText(), reserve)
 }
 
 func (d Decision) backlogText() string {

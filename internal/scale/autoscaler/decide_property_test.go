@@ -64,7 +64,7 @@ func randomDemand(r source, now time.Time, replicas int) Demand {
 	d := Demand{
 		Replicas: replicas, Started: max(0, replicas-r.IntN(3)),
 		LoadKnown: r.IntN(8) > 0, Complete: r.IntN(4) > 0, PeersRead: r.IntN(8) > 0,
-		UnreadyBusy: r.IntN(10) == 0, MaxInflight: r.IntN(3) * 5, FullAt: r.IntN(8) / 6 * r.IntN(5), NeverScaled: r.IntN(4) == 0, DirectRequests: r.IntN(4) == 0, Created: noon,
+		UnreadyBusy: r.IntN(10) == 0, MaxInflight: r.IntN(3) * 5, SaturatedAt: r.IntN(8) / 6 * r.IntN(5), NeverScaled: r.IntN(4) == 0, ZeroBlocked: r.IntN(4) == 0, Created: noon,
 	}
 	if r.IntN(10) == 0 {
 		d.UnreadPods = 1 + r.IntN(3)
@@ -144,7 +144,7 @@ func checkRandomLoad(t *testing.T, r source, ticks int, seen map[Reason]int) {
 			idle = 0
 		}
 		got, next := Decide(now, spec, &d, s)
-		for _, violation := range append(violations(spec, &d, got, idle, next.spare.replicas > 0), summaryViolations(got)...) {
+		for _, violation := range append(violations(spec, &d, got, idle, next.replacements.replicas > 0), summaryViolations(got)...) {
 			t.Fatalf("tick %d: %s\nspec %+v\ndemand %+v\ndecision %+v\n%s", tick, violation, *spec, d, got, got.Why())
 		}
 		checkDeterministic(t, arguments{now, spec, &d, s}, got, next)

@@ -129,7 +129,7 @@ func TestReplicasForLoad(t *testing.T) {
 		{"rps, queued in pods", 4, 50, 0.9, func(s *function.Spec, d *Demand) { s.Type = function.RPS; d.MaxInflight, d.Queued = 4, 6 }, 3},
 		{"rps, rejected by full pods", 4, 50, 0.9, func(s *function.Spec, d *Demand) { s.Type = function.RPS; d.MaxInflight, d.Rejected = 4, 9 }, 2},
 		{"rps, long requests without a limit", 900, 50, 0.9, func(s *function.Spec, d *Demand) { s.Type = function.RPS; d.Rate, d.Waiting = 20, 0.1 }, 1},
-		{"rps, pods that lack memory", 3, 50, 0.9, func(s *function.Spec, d *Demand) { s.Type = function.RPS; d.FullAt, d.Waiting = 3, 9 }, 4},
+		{"rps, pods that lack memory", 3, 50, 0.9, func(s *function.Spec, d *Demand) { s.Type = function.RPS; d.SaturatedAt, d.Waiting = 3, 9 }, 4},
 		{"target above the limit of the pods", 2, 50, 1, func(_ *function.Spec, d *Demand) { d.MaxInflight, d.Waiting = 2, 8 }, 5},
 		{"cpu, waiting for full pods", 2, 500, 0.9, func(s *function.Spec, d *Demand) { s.Type = function.CPU; d.CPU, d.MaxInflight, d.Waiting = 5, 2, 8 }, 5},
 		{"cpu and backlog", 2, 500, 0.9, func(s *function.Spec, d *Demand) {
@@ -823,15 +823,15 @@ func TestStoppedByHand(t *testing.T) {
 func TestDirectRequests(t *testing.T) {
 	s := idleSimulation(t)
 	s.spec.Min = 2
-	s.d.Replicas, s.d.Started, s.d.DirectRequests = 5, 5, true
+	s.d.Replicas, s.d.Started, s.d.ZeroBlocked = 5, 5, true
 	s.run(10*time.Minute - time.Second)
 	s.want(2, ReasonSteady)
 	s.run(time.Hour)
-	s.want(2, ReasonDirectRequests)
+	s.want(2, ReasonZeroBlocked)
 	s.d.ExternallyScaled = true
 	s.run(time.Minute)
-	s.want(2, ReasonDirectRequests)
-	s.d.DirectRequests = false
+	s.want(2, ReasonZeroBlocked)
+	s.d.ZeroBlocked = false
 	s.decide(time.Second)
 	s.want(0, ReasonIdle)
 }

@@ -24,19 +24,19 @@ const (
 // sample of pods is read; for all other pods the gateways know what they sent,
 // and an observer adds what its pod got directly.
 type collector struct {
-	a         *Autoscaler
-	t         *trackedFunction
-	fn        *function.Function
-	pods      []*fleet.Pod
-	gateways  []gatewayDemand
-	need      Need
-	now       time.Time
-	peersRead bool // all other instances of weir were read
-	triggered bool // the evaluation is between ticks
+	a          *Autoscaler
+	t          *trackedFunction
+	fn         *function.Function
+	pods       []*fleet.Pod
+	gateways   []gatewayDemand
+	dependents Dependents
+	now        time.Time
+	peersRead  bool // all other instances of weir were read
+	triggered  bool // the evaluation is between ticks
 
-	observers observerLoad
-	unread    *reading // of a started pod whose metrics could not be read, or nil
-	progress  progress // since the last evaluation
+	observers    observerLoad
+	failedScrape *reading // of a started pod whose metrics could not be read, or nil
+	progress     progress // since the last evaluation
 
 	demand   Demand
 	read     map[string]Counters // read in this evaluation, by UID
@@ -51,19 +51,19 @@ type collector struct {
 func (c *collector) collect(ctx context.Context, all bool) {
 	c.demand = Demand{
 		Replicas: c.fn.Replicas, PeersRead: c.peersRead, ExternallyScaled: c.fn.ExternallyScaled, Fixed: c.fn.Fixed, NeverScaled: c.fn.NeverScaled,
-		Created: c.fn.Created, LastEnd: c.t.lastEnd, Backlog: float64(c.a.backlog(c.fn.Ref)), Failing: c.fn.Failure() != "", Need: c.need,
+		Created: c.fn.Created, LastEnd: c.t.lastEnd, Backlog: float64(c.a.backlog(c.fn.Ref)), Failing: c.fn.Failure() != "", Dependents: c.dependents,
 		StartTime: c.t.starts.typical,
 	}
 	c.inFlight, c.rejected = make(map[string]int, len(c.pods)), 0
-	c.progress, c.hasLight, c.unread = progress{}, map[string]bool{}, nil
+	c.progress, c.hasLight, c.failedScrape = progress{}, map[string]bool{}, nil
 	watchdogs, others := c.classify()
 	c.addGateways()
-	c.addSent(others)
+	c.addForwarded(others)
 	c.addCounters(ctx, watchdogs, all)
 	c.addObservers()
 	d := &c.demand
-	d.KeepReason = keepReason(c.fn, c.pods)
-	d.DirectRequests = d.KeepReason != ""
+	d.ZeroBlocker = zeroBlocker(c.fn, c.pods)
+	d.ZeroBlocked = d.ZeroBlocker != ""
 	limits, limited := 0, 0
 	lacking, running := 0, 0 // pods that lack resources, and the requests that run in them
 	for _, p := range c.pods {
@@ -104,9 +104,9 @@ func (c *collector) collect(ctx context.Context, all bool) {
 	}
 	switch perPod := max(1, running/max(1, lacking)); {
 	case d.Started == 0:
-		c.t.fullness = fullness{}
-	case lacking == d.Started && c.t.fullness.observe(c.now, perPod):
-		d.FullAt = perPod
+		c.t.saturation = saturation{}
+	case lacking == d.Started && c.t.saturation.observe(c.now, perPod):
+		d.SaturatedAt = perPod
 	}
 }
 
@@ -182,8 +182,8 @@ func (c *collector) addGateways() {
 	}
 }
 
-// addSent adds the requests that the gateways sent to the pods with these UIDs.
-func (c *collector) addSent(uids map[string]bool) {
+// addForwarded adds the requests that the gateways sent to the pods with these UIDs.
+func (c *collector) addForwarded(uids map[string]bool) {
 	if len(uids) == 0 {
 		return
 	}
@@ -215,9 +215,9 @@ type UnreadPodError struct{ error }
 func (c *collector) addCounters(ctx context.Context, watchdogs []*fleet.Pod, all bool) {
 	d := &c.demand
 	d.Complete, d.LoadKnown = true, len(watchdogs) == 0
-	var grouped [groups][]*fleet.Pod
+	var grouped [strata][]*fleet.Pod
 	for _, p := range watchdogs {
-		g := groupOf(p, c.now)
+		g := stratumOf(p, c.now)
 		grouped[g] = append(grouped[g], p)
 	}
 	all = all || len(watchdogs) <= maxUnsettled && len(grouped[settled]) < len(watchdogs)
@@ -234,7 +234,7 @@ func (c *collector) addCounters(ctx context.Context, watchdogs []*fleet.Pod, all
 		}
 	}
 	if !d.LoadKnown {
-		c.replaceCounters(watchdogs)
+		c.useGatewayLoad(watchdogs)
 	}
 	d.LastEnd = latest(d.LastEnd, c.t.lastEnd)
 	d.Service = c.t.service.after(c.progress).duration()
@@ -253,7 +253,7 @@ func (c *collector) readRates(ctx context.Context, picked []*fleet.Pod) (sum rat
 		if r.err != nil {
 			d.UnreadPods++
 			if r.pod.State() == fleet.Started {
-				c.unread = new(r)
+				c.failedScrape = new(r)
 			}
 			c.a.warn("pod "+c.fn.String(), "cannot read the metrics of a pod; its function is not scaled down until they can be read", UnreadPodError{r.err})
 			continue
@@ -437,8 +437,8 @@ func (c *collector) readings(ctx context.Context, pods []*fleet.Pod) []reading {
 	return append(done, c.a.readPods(ctx, missing)...)
 }
 
-// podsAtOnce limits how many pods of one function are read concurrently.
-const podsAtOnce = 16
+// maxConcurrentScrapes limits how many pods of one function are read concurrently.
+const maxConcurrentScrapes = 16
 
 func (a *Autoscaler) readPods(ctx context.Context, pods []*fleet.Pod) []reading {
 	readings := make([]reading, len(pods))
@@ -448,7 +448,7 @@ func (a *Autoscaler) readPods(ctx context.Context, pods []*fleet.Pod) []reading 
 		return readings
 	}
 	var all sync.WaitGroup
-	slots := make(chan struct{}, podsAtOnce)
+	slots := make(chan struct{}, maxConcurrentScrapes)
 	for i, p := range pods {
 		slots <- struct{}{}
 		all.Go(func() {

@@ -11,13 +11,13 @@ import (
 // A Deployment deletes its unready pods first, whatever their deletion cost, and a full pod is unready.
 // So it is scaled down only if these pods would finish their requests.
 
-// stayReady helps in every case, because ready pods with requests are deleted last.
-const stayReady = "keep full pods ready with max_queue and ready_queue"
+// stayReadyAdvice helps in every case, because ready pods with requests are deleted last.
+const stayReadyAdvice = "keep full pods ready with max_queue and ready_queue"
 
 // drainRisks are the causes of contract.MetricDrainRisk. Of those that apply, the first is shown.
 var drainRisks = []struct{ cause, advice string }{
-	{contract.DrainStreams, "it has open streams or WebSockets, so " + stayReady},
-	{contract.DrainUnlimited, "set exec_timeout above 0 and a longer terminationGracePeriodSeconds, or " + stayReady},
+	{contract.DrainStreams, "it has open streams or WebSockets, so " + stayReadyAdvice},
+	{contract.DrainUnlimited, "set exec_timeout above 0 and a longer terminationGracePeriodSeconds, or " + stayReadyAdvice},
 	{contract.DrainTooShort, "raise shutdown_timeout to exec_timeout"},
 	{contract.DrainWaiting, "it can go when no request waits in it"},
 }
@@ -33,7 +33,7 @@ func drainAdvice(pod *function.Pod, c Counters) string {
 	case c.DrainSeconds == 0:
 		return "use the fwatchdog of this release with exec_timeout, or a readiness probe that passes while the pod is busy"
 	case pod.MayStopEarly:
-		return "make other containers native sidecars and let preStop only sleep, or " + stayReady
+		return "make other containers native sidecars and let preStop only sleep, or " + stayReadyAdvice
 	case pod.GracePeriod.Seconds() < needed:
 		return fmt.Sprintf("raise terminationGracePeriodSeconds to at least %.0f", needed)
 	}

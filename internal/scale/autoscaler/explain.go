@@ -75,7 +75,7 @@ func (a *Autoscaler) Explain(ref function.Ref) any {
 		return a.ownExplanation(ref)
 	}
 	if e, ok := a.leadersExplanation(ref); ok {
-		e.Leading, e.Summary = false, cmp.Or(e.Summary, e.Why, Decision{}.summary(situation{}).headline) // an older leader sends none
+		e.Leading, e.Summary = false, cmp.Or(e.Summary, e.Why, Decision{}.summary(summaryContext{}).headline) // an older leader sends none
 		return e
 	}
 	e := Explanation{Why: "the load and the last decision are unknown because no leader responds; try again in a few seconds", Changes: []Change{}}
@@ -114,7 +114,7 @@ func (a *Autoscaler) ownExplanation(ref function.Ref) Explanation {
 	a.mu.Lock()
 	t := a.functions[ref]
 	a.mu.Unlock()
-	e := Explanation{Leading: a.cfg.Provider.IsLeader(), Summary: Decision{}.summary(situation{}).headline, Changes: []Change{}}
+	e := Explanation{Leading: a.cfg.Provider.IsLeader(), Summary: Decision{}.summary(summaryContext{}).headline, Changes: []Change{}}
 	if t == nil {
 		return e
 	}
@@ -123,7 +123,7 @@ func (a *Autoscaler) ownExplanation(ref function.Ref) Explanation {
 		e.Changes = append(e.Changes, t.history[i])
 	}
 	e.Failures, e.MemoryWait = t.failures, t.memoryWait
-	d, awake, situation := t.last, t.awake, t.situation
+	d, awake, sc := t.last, t.awakeReasons, t.summaryContext
 	t.mu.Unlock()
 	if d.Reason == "" {
 		return e
@@ -131,12 +131,12 @@ func (a *Autoscaler) ownExplanation(ref function.Ref) Explanation {
 	e.Reason, e.Why, e.Type = d.Reason, d.Why(), d.Type
 	e.Load, e.Stable, e.Panic, e.Target, e.InPanicMode = d.Load, d.Stable, d.Panic, d.Target, d.InPanicMode
 	e.Wanted, e.Replicas, e.Started, e.Min, e.Max = d.Wanted, d.Replicas, d.Started, d.Min, d.Max
-	m := a.currentSummary(ref, d, situation)
+	m := a.currentSummary(ref, d, sc)
 	e.Summary, e.Facts, e.Backlog = m.headline, m.facts, d.Backlog
 	e.StartSeconds = seconds(d.StartTime).Seconds()
 	e.KeptAwake, e.ActivePeers = a.explainAwake(awake, d, time.Now())
 	e.IdleSeconds = d.Idle.Seconds()
-	if !d.basis.hibernates {
+	if !d.trace.hibernates {
 		e.ZeroAfterSeconds = d.IdleAfter.Seconds()
 	}
 	return e

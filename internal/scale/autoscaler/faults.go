@@ -12,8 +12,8 @@ import (
 // Crashes and held slots change no decision. They are shown, so that the user can find the request that causes them.
 
 const (
-	// crashShown is how long a crash is shown. Kubernetes keeps its Event for as long.
-	crashShown = time.Hour
+	// crashRetention is how long a crash is shown. Kubernetes keeps its Event for as long.
+	crashRetention = time.Hour
 	// maxCrashes limits how many are remembered.
 	maxCrashes = 1000
 	// heldSlotsDelay is how long abandoned requests must hold slots of a pod, because many end soon after their client has left.
@@ -57,7 +57,7 @@ func (l *faultLog) update(now time.Time, fn *function.Function, read, before map
 			if c != counted[p.Name] {
 				l.add(max(1, c.Count-counted[p.Name].Count), crash{at: c.At, pod: p.Name, exit: c.Exit})
 			}
-			l.counted = with(l.counted, p.Name, c)
+			l.counted = withEntry(l.counted, p.Name, c)
 		}
 		counters := read[p.UID]
 		if last, known := before[p.UID]; (known || now.Sub(p.Created) < StableWindow) && counters.Crashes > last.Crashes {
@@ -68,19 +68,19 @@ func (l *faultLog) update(now time.Time, fn *function.Function, read, before map
 			if !known {
 				since = now
 			}
-			l.heldSince = with(l.heldSince, p.UID, since)
+			l.heldSince = withEntry(l.heldSince, p.UID, since)
 			if now.Sub(since) >= heldSlotsDelay && held > f.held.held {
 				f.held = heldSlots{p.Name, held, counters.MaxInflight}
 			}
 		}
 	}
-	l.times = slices.DeleteFunc(l.times, func(at time.Time) bool { return now.Sub(at) >= crashShown })
+	l.times = slices.DeleteFunc(l.times, func(at time.Time) bool { return now.Sub(at) >= crashRetention })
 	f.crashes, f.lastCrash = len(l.times), l.lastCrash
 	return f
 }
 
-// with returns m, which may be nil, with one more entry.
-func with[V any](m map[string]V, key string, value V) map[string]V {
+// withEntry returns m, which may be nil, with one more entry.
+func withEntry[V any](m map[string]V, key string, value V) map[string]V {
 	if m == nil {
 		m = map[string]V{}
 	}

@@ -26,8 +26,8 @@ func meanHeld(last, now Counters) float64 {
 	return max(0, now.HeldSeconds-last.HeldSeconds) / now.At.Sub(last.At).Seconds()
 }
 
-// held is the part of Running that waits.
-func (d *Demand) held() float64 { return min(validAmount(d.Held), validAmount(d.Running)) }
+// heldInPods is the part of Running that waits.
+func (d *Demand) heldInPods() float64 { return min(sanitize(d.Held), sanitize(d.Running)) }
 
 // memoryWait returns the wait in the pod with the largest need, or else previous, until that is a minute old.
 // It must be called before saveReadings.

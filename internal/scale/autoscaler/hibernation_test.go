@@ -19,11 +19,11 @@ func TestHibernatingFunctionKeepsOnlyItsMinimum(t *testing.T) {
 			want = 3
 		}
 		if d := s.step(Tick); d.Replicas != want {
-			t.Fatalf("after %d idle seconds: %s, want %d replicas", second, d.summary(situation{}), want)
+			t.Fatalf("after %d idle seconds: %s, want %d replicas", second, d.summary(summaryContext{}), want)
 		}
 	}
 	s.d.HibernateAfter = 0 // the handler was stopped instead
 	if d := s.step(Tick); d.Replicas != 0 {
-		t.Error(d.summary(situation{}))
+		t.Error(d.summary(summaryContext{}))
 	}
 }

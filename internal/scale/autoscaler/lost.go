@@ -42,22 +42,22 @@ func (c *collector) countLost() {
 		d.LoadKnown = d.LoadKnown && d.Started > 0
 	default:
 		d.Lost = min(lost, d.Replicas)
-		// Only a pod that has responded shows keepReason whether zero is safe.
+		// Only a pod that has responded shows zeroBlocker whether zero is safe.
 		d.Failing = d.Failing || d.Lost == d.Replicas && responded
 	}
 }
 
-// spare is the part of the replicas that is not there for the load: lost and sick pods, and after their return or deletion
+// replacements are the part of the replicas that is not there for the load: lost and sick pods, and after their return or deletion
 // the extra ones, until they are removed. Otherwise panic mode would keep those, and each loss would add more.
-type spare struct {
+type replacements struct {
 	replicas int
 	needed   int    // by the load, at the last evaluation
 	reason   Reason // for adding and removing the extra ones
-	standIns standIns
+	forSick  sickReplacements
 }
 
 // subtract returns the replicas that are there for the load. A function that has only lost pods is not at zero.
-func (s *spare) subtract(d *Demand) int {
+func (s *replacements) subtract(d *Demand) int {
 	s.replicas = max(d.Lost+d.Sick, min(s.replicas, d.Replicas-s.needed))
 	if d.ExternallyScaled || d.Fixed || d.Replicas <= 0 {
 		s.replicas = 0
@@ -69,9 +69,9 @@ func (s *spare) subtract(d *Demand) int {
 }
 
 // add raises out.Wanted by the lost and sick pods, up to the maximum. forLoad is the result of subtract.
-func (s *spare) add(d *Demand, forLoad int, out *Decision) {
+func (s *replacements) add(d *Demand, forLoad int, out *Decision) {
 	s.needed = out.Wanted
-	extra := d.Lost + s.standIns.count(d, s.needed)
+	extra := d.Lost + s.forSick.count(d, s.needed)
 	switch {
 	case d.Lost > 0:
 		s.reason = ReasonLostNode
@@ -82,7 +82,7 @@ func (s *spare) add(d *Demand, forLoad int, out *Decision) {
 		return
 	}
 	out.Wanted = min(s.needed+extra, max(out.Max, min(d.Replicas, s.needed+d.Lost)))
-	out.basis.extra = out.Wanted - s.needed
+	out.trace.extra = out.Wanted - s.needed
 	switch {
 	case out.Wanted > d.Replicas && s.needed <= d.Replicas, out.Wanted < d.Replicas && s.needed >= forLoad:
 		out.Reason = s.reason
@@ -91,36 +91,36 @@ func (s *spare) add(d *Demand, forLoad int, out *Decision) {
 	}
 }
 
-func (d Decision) spareText() (text string) {
-	if d.basis.sick > 0 {
-		text = fmt.Sprintf(", %d avoided", d.basis.sick)
+func (d Decision) replacementText() (text string) {
+	if d.trace.sick > 0 {
+		text = fmt.Sprintf(", %d avoided", d.trace.sick)
 	}
-	if d.basis.lost > 0 {
-		text += fmt.Sprintf(", %d on a lost node", d.basis.lost)
+	if d.trace.lost > 0 {
+		text += fmt.Sprintf(", %d on a lost node", d.trace.lost)
 	}
 	return text
 }
 
 // lostSummary names the lost nodes, and says whether their pods are replaced.
-func (d Decision) lostSummary(s situation) (m summary) {
-	if d.basis.loadKnown {
+func (d Decision) lostSummary(s summaryContext) (m summary) {
+	if d.trace.loadKnown {
 		m, _ = d.loadSummary(s)
 	}
 	cause := "the node " + s.lostNodes[0] + " is silent"
 	if len(s.lostNodes) > 1 {
 		cause = "the nodes " + strings.Join(s.lostNodes, ", ") + " are silent"
 	}
-	switch extra := d.basis.extra; {
+	switch extra := d.trace.extra; {
 	case s.exclusive:
 		m.headline = cause + "; no extra replica, because the old one may still use its data"
 	case d.Reason == ReasonExternallyScaled:
 		m.headline = cause + "; no extra replica, because another autoscaler sets the replicas"
-	case extra == 0 || d.Replicas <= d.basis.lost:
+	case extra == 0 || d.Replicas <= d.trace.lost:
 		m.headline = fmt.Sprintf("%s; no extra replica, because the maximum is %d (%s)", cause, d.Max, contract.Name("weir/max"))
 	default:
 		m.headline = fmt.Sprintf("%s, %d of them extra because %s", replicas(d.Replicas), extra, cause)
 	}
-	if starting := d.Replicas - d.basis.lost - d.Started; starting > 0 && !s.exclusive {
+	if starting := d.Replicas - d.trace.lost - d.Started; starting > 0 && !s.exclusive {
 		m.add("Starting", replicas(starting))
 	}
 	m.add("Next", d.countdown())

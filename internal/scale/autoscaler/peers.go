@@ -21,8 +21,8 @@ import (
 const (
 	peerTimeout = 2 * time.Second
 	// maxPeerBody is enough for 20,000 functions with a few pods each.
-	maxPeerBody = 64 << 20
-	peersAtOnce = 16
+	maxPeerBody        = 64 << 20
+	maxConcurrentPeers = 16
 	// fullReportInterval is how often a full report is requested instead of the
 	// changes. Only a full report shows which functions a peer has removed.
 	fullReportInterval = time.Minute
@@ -69,7 +69,7 @@ func (p *peers) read(ctx context.Context, addresses []string) (reports []fleet.R
 	}
 	addresses = slices.Compact(slices.Sorted(slices.Values(addresses)))
 	results := make([]result, len(addresses))
-	slots := make(chan struct{}, peersAtOnce)
+	slots := make(chan struct{}, maxConcurrentPeers)
 	var all sync.WaitGroup
 	for i, address := range addresses {
 		all.Go(func() {

@@ -7,9 +7,9 @@ import (
 )
 
 const (
-	// reserveStarts: a replica that was in use stays for this many times as long as it would take to come back. On
+	// reserveTimeFactor: a replica that was in use stays for this many times as long as it would take to come back. On
 	// recorded traffic, less lets more requests wait at the same cost, and more gains nothing.
-	reserveStarts = 4
+	reserveTimeFactor = 4
 	// maxReserveTime limits what starts cost that were slow by accident, such as in a full cluster.
 	maxReserveTime = 15 * time.Minute
 )
@@ -19,7 +19,7 @@ func reserveTime(spec *function.Spec, d *Demand) time.Duration {
 	if spec.DownWindow > 0 || spec.DownWindowOff || d.StartTime <= 0 {
 		return 0
 	}
-	return reserveStarts * min(seconds(d.StartTime), maxReserveTime/reserveStarts)
+	return reserveTimeFactor * min(seconds(d.StartTime), maxReserveTime/reserveTimeFactor)
 }
 
 // replicasInUse is how many of the replicas the present load needs. Waiting requests are left out: the replicas that
@@ -43,11 +43,11 @@ func (s *State) keepReserve(spec *function.Spec, d *Demand, out *Decision, wante
 	if kept <= max(wanted, out.Min) {
 		return wanted
 	}
-	out.basis.reserve = span
+	out.trace.reserve = span
 	return kept
 }
 
 // reserveText explains the replicas that keepReserve has kept.
 func (d Decision) reserveText() string {
-	return "because they were in use in the last " + duration(d.basis.reserve) + ", and a new one takes " + duration(d.StartTime) + " to start"
+	return "because they were in use in the last " + duration(d.trace.reserve) + ", and a new one takes " + duration(d.StartTime) + " to start"
 }

@@ -8,32 +8,32 @@ import (
 )
 
 const (
-	sampleAll = 3 // up to this many pods all are read
-	sampleMax = 16
+	maxUnsampled = 3 // up to this many pods all are read
+	sampleMax    = 16
 	// maxUnsettled is up to how many pods all are read while some are not settled, because their load is uneven then.
 	maxUnsettled = 64
-	// sampleLife is how long the same pods are sampled: their counters give a mean
+	// sampleRotation is how long the same pods are sampled: their counters give a mean
 	// only from one reading to the next.
-	sampleLife = StableWindow
+	sampleRotation = StableWindow
 )
 
-// A group has pods whose load is alike. A pod that was read stands only for others of its group.
-type group int
+// A stratum has pods whose load is alike. A pod that was read stands only for others of its stratum.
+type stratum int
 
 const (
-	settled  group = iota
-	young          // clients with open connections have not found it yet
-	lacking        // it lacks a resource, and admits few requests
-	starting       // it serves nothing
-	groups
+	settled  stratum = iota
+	young            // clients with open connections have not found it yet
+	starved          // it lacks a resource, and admits few requests
+	starting         // it serves nothing
+	strata
 )
 
-func groupOf(p *fleet.Pod, now time.Time) group {
+func stratumOf(p *fleet.Pod, now time.Time) stratum {
 	switch status := p.Status(); {
 	case status.State != fleet.Started:
 		return starting
 	case status.LacksResources:
-		return lacking
+		return starved
 	case now.Sub(p.Info().Created) < StableWindow:
 		return young
 	}
@@ -42,7 +42,7 @@ func groupOf(p *fleet.Pod, now time.Time) group {
 
 // sampleSize is large enough for an error of 5 % at 95 % confidence.
 func sampleSize(pods int) int {
-	if pods <= sampleAll {
+	if pods <= maxUnsampled {
 		return pods
 	}
 	n := float64(pods)
@@ -56,7 +56,7 @@ func samplePods(pods []*fleet.Pod, now time.Time) []*fleet.Pod {
 	if size == len(pods) {
 		return pods
 	}
-	turn := uint64(now.Unix()) / uint64(sampleLife.Seconds())
+	turn := uint64(now.Unix()) / uint64(sampleRotation.Seconds())
 	first := int(turn % uint64(len(pods)))
 	picked := make([]*fleet.Pod, size)
 	for i := range picked {

@@ -2,8 +2,8 @@ package autoscaler
 
 import "time"
 
-// serviceMemory is the weight, in requests, of the durations that were measured in earlier evaluations.
-const serviceMemory = 20
+// serviceTimeWeight is the weight, in requests, of the durations that were measured in earlier evaluations.
+const serviceTimeWeight = 20
 
 // progress is what pods did between two readings.
 type progress struct {
@@ -37,7 +37,7 @@ func (s serviceTime) after(p progress) serviceTime {
 		taken := s.collected * p.finished / (p.finished + p.running)
 		s.collected -= taken
 		s.mean = (s.mean*s.weight + taken) / (s.weight + p.finished)
-		s.weight = min(s.weight+p.finished, serviceMemory)
+		s.weight = min(s.weight+p.finished, serviceTimeWeight)
 	}
 	if p.running == 0 {
 		s.collected = 0 // what is left is that of pods that are gone

@@ -13,8 +13,8 @@ import (
 
 // Each gateway finds out for itself which pods are sick, and avoids them. The leader learns it from their reports.
 
-// maxNamed keeps the remedy within the length of an Event.
-const maxNamed = 5
+// maxNamedPods keeps the remedy within the length of an Event.
+const maxNamedPods = 5
 
 // sickPods returns the sorted names of the pods that a gateway reports as sick, unless another has had a later success there.
 // The gateways may disagree, so the result is limited to half of the replicas again.
@@ -34,15 +34,15 @@ func sickPods(pods []*fleet.Pod, gateways []gatewayDemand, replicas int) (names 
 	return names[:min(len(names), max(0, replicas/2))]
 }
 
-// standIns decides whether sick pods get extra replicas. They do until the load falls: then the reduction removes the
+// sickReplacements decides whether sick pods get extra replicas. They do until the load falls: then the reduction removes the
 // sick pods. Removing them earlier would start pods without end if each new one is sick too.
-type standIns struct {
+type sickReplacements struct {
 	// needed is how many replicas the load needed when the others last were too few.
 	needed int
 }
 
 // count returns the extra replicas, if the load needs this many.
-func (s *standIns) count(d *Demand, needed int) int {
+func (s *sickReplacements) count(d *Demand, needed int) int {
 	switch {
 	case d.Sick == 0:
 		s.needed = 0
@@ -80,9 +80,9 @@ func (c *collector) sickProblem() []replicaProblem {
 		return nil
 	}
 	n, first := len(c.sick), c.sick[0]
-	names := strings.Join(c.sick[:min(n, maxNamed)], ", ")
-	if n > maxNamed {
-		names += fmt.Sprintf(" and %d more", n-maxNamed)
+	names := strings.Join(c.sick[:min(n, maxNamedPods)], ", ")
+	if n > maxNamedPods {
+		names += fmt.Sprintf(" and %d more", n-maxNamedPods)
 	}
 	remedy := fmt.Sprintf("See kubectl logs -n %s %s, and delete the pod to replace it.", c.fn.Namespace, first)
 	if c.fn.Kind == function.KindProcess {
@@ -96,9 +96,9 @@ func (c *collector) sickProblem() []replicaProblem {
 	}}
 }
 
-// standInSummary is for a function that has extra replicas for sick ones.
-func (d Decision) standInSummary() (m summary) {
-	m.headline = fmt.Sprintf("%s, %d of them extra because avoided ones do not count", replicas(d.Replicas), d.basis.extra)
+// sickSummary is for a function that has extra replicas for sick ones.
+func (d Decision) sickSummary() (m summary) {
+	m.headline = fmt.Sprintf("%s, %d of them extra because avoided ones do not count", replicas(d.Replicas), d.trace.extra)
 	m.add("Next", d.countdown())
 	return m
 }

@@ -6,10 +6,10 @@ import "time"
 // to zero, unless zero-after is longer. It is enough for a new node, a large image and a model.
 const StartTimeout = time.Hour
 
-// starting reports whether the function waits for its first pod. With DirectRequests it keeps its
+// starting reports whether the function waits for its first pod. With ZeroBlocked it keeps its
 // pods anyway, and its owner is told so after zero-after.
 func (d *Demand) starting() bool {
-	return d.Replicas > 0 && d.Started <= 0 && !d.Failing && !d.DirectRequests
+	return d.Replicas > 0 && d.Started <= 0 && !d.Failing && !d.ZeroBlocked
 }
 
 // firstPod makes the idle time begin when the first pod has started.

@@ -7,8 +7,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// startsKept is how many starts are remembered. Their median ignores the pod that had to wait for a node or an image.
-const startsKept = 5
+// maxStartSamples is how many starts are remembered. Their median ignores the pod that had to wait for a node or an image.
+const maxStartSamples = 5
 
 // startTimes measures how long new pods take until they serve. A pod that restarts or is unready for a while is not new.
 type startTimes struct {
@@ -53,7 +53,7 @@ func (s *startTimes) observe(now time.Time, pods []*fleet.Pod, roomAwaited bool)
 }
 
 func (s *startTimes) add(took time.Duration) {
-	s.recent = append(s.recent[max(0, len(s.recent)-startsKept+1):], took)
+	s.recent = append(s.recent[max(0, len(s.recent)-maxStartSamples+1):], took)
 	sorted := slices.Sorted(slices.Values(s.recent))
 	s.typical = sorted[(len(sorted)-1)/2]
 }

@@ -14,7 +14,7 @@ import (
 const memoryHeadline = "requests wait for memory"
 
 // summary explains the Decision. Why has the whole calculation.
-func (d Decision) summary(s situation) summary {
+func (d Decision) summary(s summaryContext) summary {
 	if headline := d.headlineWithoutLoad(s); headline != "" {
 		return summary{headline: headline}
 	}
@@ -28,7 +28,7 @@ func (d Decision) summary(s situation) summary {
 }
 
 // headlineWithoutLoad is for the states in which the amount of load does not matter. Otherwise it is empty.
-func (d Decision) headlineWithoutLoad(s situation) string {
+func (d Decision) headlineWithoutLoad(s summaryContext) string {
 	if s.oldPod != "" && d.Reason != ReasonStopped {
 		return "no pod starts until the old pod " + s.oldPod + " has ended"
 	}
@@ -50,8 +50,8 @@ func (d Decision) headlineWithoutLoad(s situation) string {
 		}
 		return "scaled to zero until the next request"
 	case ReasonWake:
-		if d.basis.need.Wakes {
-			return "starting " + replicas(d.Replicas) + ", " + d.basis.need.text()
+		if d.trace.dependents.Wakes {
+			return "starting " + replicas(d.Replicas) + ", " + d.trace.dependents.describe()
 		}
 		return "starting " + replicas(d.Replicas) + " for waiting requests"
 	case ReasonSchedule:
@@ -69,22 +69,22 @@ func (d Decision) headlineWithoutLoad(s situation) string {
 }
 
 // runningSummary is for a function that has replicas and keeps some.
-func (d Decision) runningSummary(s situation) (m summary) {
+func (d Decision) runningSummary(s summaryContext) (m summary) {
 	count := replicas(d.Replicas)
 	switch {
-	case d.Reason == ReasonDirectRequests || d.Wanted == 0:
-		m.headline = d.keeps() + " because " + d.obstacle()
+	case d.Reason == ReasonZeroBlocked || d.Wanted == 0:
+		m.headline = d.keepsText() + " because " + d.scaleDownBlocker()
 		m.add("Load", "no requests for "+duration(d.Idle))
 	case d.Reason == ReasonExternallyScaled:
 		m.headline = count + ", set by another autoscaler"
 		m.add("Next", d.countdown())
-	case d.Reason == ReasonNoData, d.Reason == ReasonUnknown && !d.basis.loadKnown:
-		m.headline = d.keeps() + " because no replica reports its load"
-	case !d.basis.loadKnown:
+	case d.Reason == ReasonNoData, d.Reason == ReasonUnknown && !d.trace.loadKnown:
+		m.headline = d.keepsText() + " because no replica reports its load"
+	case !d.trace.loadKnown:
 		m.headline = count + ", the minimum"
 		m.add("Load", "unknown because no replica reports metrics")
-	case d.basis.sick > 0 && d.basis.extra > 0:
-		m = d.standInSummary()
+	case d.trace.sick > 0 && d.trace.extra > 0:
+		m = d.sickSummary()
 	default:
 		return d.boundedSummary(s)
 	}
@@ -95,7 +95,7 @@ func (d Decision) runningSummary(s situation) (m summary) {
 }
 
 // boundedSummary leads with whatever makes the replicas differ from those that the load needs.
-func (d Decision) boundedSummary(s situation) summary {
+func (d Decision) boundedSummary(s summaryContext) summary {
 	m, needed := d.loadSummary(s)
 	count, needs, next := replicas(d.Replicas), "needs "+replicas(needed), d.countdown()
 	if s.waitsForMemory {
@@ -108,12 +108,12 @@ func (d Decision) boundedSummary(s situation) summary {
 		m.headline = fmt.Sprintf("%s, and gets %d in this step", needs, d.Replicas)
 	case needed == d.Replicas:
 	case d.Replicas > d.Min:
-		m.headline = d.keeps() + " " + d.hold()
+		m.headline = d.keepsText() + " " + d.surplusReason()
 		m.add("Needed", replicas(max(1, needed)))
 	case d.Min == 1 && d.Work != "":
 		m.headline = "kept awake because " + d.Work
-	case d.Min == 1 && d.IdleAfter > 0 && d.basis.need.keeps():
-		m.headline = count + ", " + d.basis.need.text()
+	case d.Min == 1 && d.IdleAfter > 0 && d.trace.dependents.anyAwake():
+		m.headline = count + ", " + d.trace.dependents.describe()
 	case next != "":
 		m.headline, next = next+" unless it is used", ""
 	default:
@@ -128,11 +128,11 @@ func (d Decision) boundedSummary(s situation) summary {
 
 // loadSummary describes the load, and returns the replicas that it needs. It prefers the present load, which the
 // reader can see elsewhere, to an average that leads to the same replicas. Without load, there is no headline.
-func (d Decision) loadSummary(s situation) (m summary, needed int) {
+func (d Decision) loadSummary(s summaryContext) (m summary, needed int) {
 	load, extra, window := d.Stable, d.ExtraStable, "minute"
-	needed = d.forStable()
-	if d.InPanicMode && d.forPanic() > needed {
-		load, extra, needed = d.Panic, d.ExtraPanic, d.forPanic()
+	needed = d.stableReplicas()
+	if d.InPanicMode && d.panicReplicas() > needed {
+		load, extra, needed = d.Panic, d.ExtraPanic, d.panicReplicas()
 		window = fmt.Sprintf("%g seconds", PanicWindow.Seconds())
 	}
 	now := replicasFor(d.Load+d.Extra*d.Target, d.Target)
@@ -168,7 +168,7 @@ func (d Decision) loadSummary(s situation) (m summary, needed int) {
 
 // presentLoad describes the present load, rounded to shown, with its parts.
 func (d Decision) presentLoad(shown float64) string {
-	b := d.basis
+	b := d.trace
 	switch onlyRunning := b.waiting < negligible && !b.rejected; {
 	case d.Type == function.RPS, d.Type == function.CPU, onlyRunning && shown == math.Trunc(shown):
 		return amount(shown, d.Type, "running")
@@ -197,11 +197,11 @@ func (d Decision) presentLoad(shown float64) string {
 }
 
 // idleCause describes a function without load.
-func (d Decision) idleCause(s situation) string {
+func (d Decision) idleCause(s summaryContext) string {
 	switch {
 	case s.open > 0:
 		return strconv.Itoa(s.open) + plural(s.open, " request or connection open", " requests or connections open")
-	case d.IdleAfter > 0 && d.basis.idleSinceSchedule:
+	case d.IdleAfter > 0 && d.trace.idleSinceSchedule:
 		return "no requests since the scheduled wake-up " + duration(d.Idle) + " ago"
 	case d.IdleAfter > 0 && s.neededBy != "" && d.countdown() == "":
 		return "needed by " + s.neededBy
@@ -220,28 +220,28 @@ func (d Decision) idleCause(s situation) string {
 // countdown says when an idle function is scaled to zero. It is empty between two requests of a busy one.
 func (d Decision) countdown() string {
 	idle := seconds(d.Idle)
-	if idle < 2*Tick || idle >= d.IdleAfter || d.Started == 0 || d.basis.keptRunning || d.basis.need.keeps() {
+	if idle < 2*Tick || idle >= d.IdleAfter || d.Started == 0 || d.trace.zeroBlocked || d.trace.dependents.anyAwake() {
 		return ""
 	}
-	if d.basis.hibernates {
+	if d.trace.hibernates {
 		return "hibernates in " + duration(d.IdleAfter-idle)
 	}
 	return "scales to zero in " + duration(d.IdleAfter-idle)
 }
 
-// keeps begins the headline for replicas that the present load does not explain.
-func (d Decision) keeps() string {
+// keepsText begins the headline for replicas that the present load does not explain.
+func (d Decision) keepsText() string {
 	if d.Replicas > d.From {
 		return "scales up to " + replicas(d.Replicas)
 	}
 	return "keeps " + replicas(d.Replicas)
 }
 
-// hold says why there are more replicas than the load and the minimum need.
-func (d Decision) hold() string {
-	switch b := d.basis; {
+// surplusReason says why there are more replicas than the load and the minimum need.
+func (d Decision) surplusReason() string {
+	switch b := d.trace; {
 	case d.Replicas > d.Wanted:
-		return "because " + d.obstacle()
+		return "because " + d.scaleDownBlocker()
 	case b.working:
 		return "because " + cmp.Or(d.Work, "they work")
 	case b.downWindow > 0:
@@ -257,8 +257,7 @@ func (d Decision) hold() string {
 	}
 }
 
-// obstacle says what prevents the reduction that is wanted.
-func (d Decision) obstacle() string {
+func (d Decision) scaleDownBlocker() string {
 	switch d.Reason {
 	case ReasonUnknown:
 		return "the load of " + replicas(d.UnreadPods) + " is unknown"
@@ -269,24 +268,24 @@ func (d Decision) obstacle() string {
 	case ReasonUnready:
 		return "scaling down could cut off a request"
 	}
-	cause, _, _ := strings.Cut(cmp.Or(d.KeepReason, noWatchdogText), "; ")
+	cause, _, _ := strings.Cut(cmp.Or(d.ZeroBlocker, noWatchdogText), "; ")
 	return cause
 }
 
-// remedy says how to remove the obstacle, or is empty.
+// remedy says how to remove the scaleDownBlocker, or is empty.
 func (d Decision) remedy() string {
 	switch d.Reason {
 	case ReasonUnready:
 		return d.DrainAdvice
-	case ReasonDirectRequests:
-		_, advice, _ := strings.Cut(cmp.Or(d.KeepReason, noWatchdogText), "; ")
+	case ReasonZeroBlocked:
+		_, advice, _ := strings.Cut(cmp.Or(d.ZeroBlocker, noWatchdogText), "; ")
 		return advice
 	}
 	return ""
 }
 
 // addDelays names the replicas and the dependency that have not started. Only a normal start is no headline.
-func (d Decision) addDelays(m *summary, s situation) {
+func (d Decision) addDelays(m *summary, s summaryContext) {
 	switch missing := min(d.From, d.Replicas) - d.Started; {
 	case missing <= 0:
 	case s.oldProcess != "":

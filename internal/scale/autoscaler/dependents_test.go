@@ -65,7 +65,7 @@ func TestDependentThatStopsWakesNoSleeper(t *testing.T) {
 			c.fn.Hibernation.Replicas = 1
 		}
 		a := &Autoscaler{cfg: Config{Provider: c}}
-		if a.postponeHibernation(t.Context(), &c.fn, Need{Dependents: 1, Wakes: tc.wakes}); (c.wakes.Load() > 0) != tc.want {
+		if a.postponeHibernation(t.Context(), &c.fn, Dependents{Count: 1, Wakes: tc.wakes}); (c.wakes.Load() > 0) != tc.want {
 			t.Errorf("%+v: %d wake-ups", tc, c.wakes.Load())
 		}
 	}

@@ -37,8 +37,8 @@ var unsureTexts = map[string]string{
 // observedPod is what the autoscaler remembers of a pod with an observer.
 type observedPod struct {
 	last Observed // zero until it was read
-	// troubledSince is since when the pod's activity is unknown, or zero.
-	troubledSince time.Time
+	// unknownSince is since when the pod's activity is unknown, or zero.
+	unknownSince time.Time
 }
 
 // observerProblem is why the activity of a pod is unknown.
@@ -77,7 +77,7 @@ func (c *collector) readObservers(ctx context.Context) {
 	}
 	readings, errs := make([]Observed, len(pods)), make([]error, len(pods))
 	var all sync.WaitGroup
-	slots := make(chan struct{}, podsAtOnce)
+	slots := make(chan struct{}, maxConcurrentScrapes)
 	for i, p := range pods {
 		if info := p.Info(); info.Addr == "" || info.Observer.HostNetwork {
 			errs[i] = errors.New("the pod has no address of its own")
@@ -99,7 +99,7 @@ func (c *collector) readObservers(ctx context.Context) {
 			c.addObserved(name, pod.last, readings[i])
 			pod.last = readings[i]
 		}
-		pod.troubledSince = c.checkObserver(p, pod, errs[i])
+		pod.unknownSince = c.checkObserver(p, pod, errs[i])
 		c.t.observed[name] = pod
 	}
 }
@@ -130,7 +130,7 @@ func (c *collector) addObserved(name string, last, now Observed) {
 	}
 }
 
-// checkObserver counts a pod whose activity is unknown, and returns its new troubledSince.
+// checkObserver counts a pod whose activity is unknown, and returns its new unknownSince.
 func (c *collector) checkObserver(p *fleet.Pod, pod observedPod, err error) time.Time {
 	info := p.Info()
 	if err == nil && pod.last.Unsure == "" || err != nil && isLost(p) {
@@ -144,17 +144,17 @@ func (c *collector) checkObserver(p *fleet.Pod, pod observedPod, err error) time
 		return time.Time{}
 	}
 	c.observers.unknown++
-	if pod.troubledSince.IsZero() {
+	if pod.unknownSince.IsZero() {
 		return c.now
 	}
 	delay := problemDelay
 	if info.Observer.Starting {
 		delay = creationDelay
 	}
-	if c.observers.problem.reason == "" && c.now.Sub(pod.troubledSince) >= delay {
+	if c.observers.problem.reason == "" && c.now.Sub(pod.unknownSince) >= delay {
 		c.observers.problem = problemOf(info, pod.last.Unsure, err)
 	}
-	return pod.troubledSince
+	return pod.unknownSince
 }
 
 func problemOf(info *function.Pod, unsure string, err error) observerProblem {

@@ -27,8 +27,8 @@ type ActivePeer struct {
 	State string    `json:"state"`
 }
 
-// awake is what keeps a function from being scaled to zero, as of one evaluation.
-type awake struct {
+// awakeReasons is what keeps a function from being scaled to zero, as of one evaluation.
+type awakeReasons struct {
 	// open is the number of requests and connections at the gateways, last when one began or ended.
 	open int
 	last time.Time
@@ -44,8 +44,8 @@ type awake struct {
 	peers []ActivePeer
 }
 
-func (c *collector) awake() awake {
-	w := awake{problem: c.observers.problem.message}
+func (c *collector) awakeReasons() awakeReasons {
+	w := awakeReasons{problem: c.observers.problem.message}
 	for _, g := range c.gateways {
 		w.open += g.demand.Running + g.demand.Waiting
 		w.last = latest(w.last, latest(g.demand.LastStart, g.demand.LastEnd))
@@ -67,7 +67,7 @@ func (c *collector) awake() awake {
 
 // explainAwake returns a sentence on what keeps a function awake, and its peers. The sentence is empty if
 // the function is at zero or is never scaled to zero. It must be called without a lock, which PodAt may take.
-func (a *Autoscaler) explainAwake(w awake, d Decision, now time.Time) (string, []ActivePeer) {
+func (a *Autoscaler) explainAwake(w awakeReasons, d Decision, now time.Time) (string, []ActivePeer) {
 	peers := slices.Clone(w.peers)
 	for i := range peers {
 		if a.cfg.PodAt != nil {
@@ -86,11 +86,11 @@ func (a *Autoscaler) explainAwake(w awake, d Decision, now time.Time) (string, [
 	switch {
 	case w.problem != "":
 		return w.problem, peers
-	case d.basis.need.keeps():
-		return "It is " + d.basis.need.text() + " (" + contract.Name("weir/depends-on") + ").", peers
+	case d.trace.dependents.anyAwake():
+		return "It is " + d.trace.dependents.describe() + " (" + contract.Name("weir/depends-on") + ").", peers
 	case d.Work != "":
 		return w.workSentence(d) + ".", peers
-	case d.Reason == ReasonDirectRequests:
+	case d.Reason == ReasonZeroBlocked:
 		return "It is idle, but " + d.Why() + ".", peers
 	case peer.State != "" && peer.State != contract.PeerActive:
 		return peer.sentence(now), peers
@@ -111,7 +111,7 @@ func (a *Autoscaler) explainAwake(w awake, d Decision, now time.Time) (string, [
 	return "", peers
 }
 
-func (w awake) workSentence(d Decision) string {
+func (w awakeReasons) workSentence(d Decision) string {
 	return strings.TrimSuffix("It keeps running because "+d.Work+". "+w.workAdvice, ". ")
 }
 

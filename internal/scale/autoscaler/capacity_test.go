@@ -24,11 +24,11 @@ func TestSummaryWithRoom(t *testing.T) {
 		{waits, 2, 1, 0, "a replica waits, because WHY | Scaling: USUAL"},
 	} {
 		fn := &function.Function{Memory: c.memory, Replicas: c.replicas, Hibernation: function.Hibernation{Replicas: c.hibernated}}
-		if got := withRoom(summary{headline: "USUAL"}, fn, c.started).String(); got != c.want {
+		if got := withCapacity(summary{headline: "USUAL"}, fn, c.started).String(); got != c.want {
 			t.Errorf("%+v: got %q", c, got)
 		}
 	}
-	if got := withRoom(summary{headline: "USUAL"}, &function.Function{Reason: function.OutOfMemory, Message: "KILLED"}, 0).String(); got != "KILLED" {
+	if got := withCapacity(summary{headline: "USUAL"}, &function.Function{Reason: function.OutOfMemory, Message: "KILLED"}, 0).String(); got != "KILLED" {
 		t.Errorf("after an OOM kill: got %q", got)
 	}
 }
@@ -58,7 +58,7 @@ func TestEarlyStopIsNoChangeByAUser(t *testing.T) {
 	var l activityLog
 	l.observe(time.Unix(0, 0), &Demand{Replicas: 1}, 0)
 	for _, now := range []time.Time{time.Unix(1, 0), time.Unix(2, 0)} {
-		l.observeEarlyStop(now, &function.Function{Memory: function.Memory{SleptFor: "b"}})
+		l.observePreemption(now, &function.Function{Memory: function.Memory{SleptFor: "b"}})
 		l.observe(now, &Demand{}, 0)
 	}
 	if len(l.changes) != 1 || l.changes[0].Summary != "slept early to make room for b" {

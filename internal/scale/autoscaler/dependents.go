@@ -9,18 +9,17 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// Need is what the dependents of a function ask of it. A function runs as long as one of them is awake,
+// Dependents are the awake functions that depend on a function. It runs as long as there is one,
 // whatever keeps that one awake. This is no activity, so the idle times of a chain do not add up.
-type Need struct {
-	// Dependents is how many are awake, and By is the first of them.
-	Dependents int
-	By         function.Ref
+type Dependents struct {
+	Count int
+	First function.Ref
 	// Wakes is false if all of them are stopping. They keep a function that runs, but start none.
 	Wakes bool
 }
 
-// needOf returns the Need of the function with these dependents. demand is that of demandByFunction.
-func needOf(dependents []*fleet.Entry, demand map[string][]gatewayDemand) (n Need) {
+// awakeDependents returns those of the dependents that are awake. demand is that of demandByFunction.
+func awakeDependents(dependents []*fleet.Entry, demand map[string][]gatewayDemand) (d Dependents) {
 	for _, e := range dependents {
 		fn := e.Function()
 		runs, hasProcess := fn.Replicas > fn.Hibernation.Replicas, len(fn.Pods) > fn.Hibernation.Replicas
@@ -33,25 +32,25 @@ func needOf(dependents []*fleet.Entry, demand map[string][]gatewayDemand) (n Nee
 		if !runs && !hasProcess {
 			continue
 		}
-		n.Dependents++
-		if n.Dependents == 1 {
-			n.By = fn.Ref
+		d.Count++
+		if d.Count == 1 {
+			d.First = fn.Ref
 		}
-		n.Wakes = n.Wakes || runs && !fn.Spec.Stopped
+		d.Wakes = d.Wakes || runs && !fn.Spec.Stopped
 	}
-	return n
+	return d
 }
 
-func (n Need) keeps() bool { return n.Dependents > 0 }
+func (d Dependents) anyAwake() bool { return d.Count > 0 }
 
-// text describes a Need that keeps a function.
-func (n Need) text() string {
-	text := "needed by " + n.By.String()
-	if n.Dependents > 1 {
-		text += fmt.Sprintf(" and %d more", n.Dependents-1)
+// describe names the first of them, and counts the others.
+func (d Dependents) describe() string {
+	text := "needed by " + d.First.String()
+	if d.Count > 1 {
+		text += fmt.Sprintf(" and %d more", d.Count-1)
 	}
-	if !n.Wakes {
-		text += ", which " + plural(n.Dependents, "is", "are") + " stopping"
+	if !d.Wakes {
+		text += ", which " + plural(d.Count, "is", "are") + " stopping"
 	}
 	return text
 }
@@ -59,8 +58,8 @@ func (n Need) text() string {
 // postponeHibernation begins the idle time of a needed function's handlers anew, because fwatchdog
 // hibernates them by itself. Dependents that stop wake none: a reload stops many sleepers at once, and all their
 // dependencies may not fit into memory. A connection wakes the one that is needed.
-func (a *Autoscaler) postponeHibernation(ctx context.Context, fn *function.Function, n Need) {
-	needed := n.Wakes || n.keeps() && fn.Hibernation.Replicas == 0
+func (a *Autoscaler) postponeHibernation(ctx context.Context, fn *function.Function, d Dependents) {
+	needed := d.Wakes || d.anyAwake() && fn.Hibernation.Replicas == 0
 	if needed && fn.Hibernation.After > 0 && fn.Replicas > 0 && !fn.Spec.Stopped {
 		_ = a.cfg.Provider.Wake(ctx, fn.Ref, fn.Replicas) // it is local, and the next tick repeats it
 	}

@@ -7,10 +7,10 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// basis has the steps of a Decision that only its summary needs.
-type basis struct {
-	// loadKnown and keptRunning are LoadKnown and DirectRequests of the Demand.
-	loadKnown, keptRunning bool
+// decisionTrace has the steps of a Decision that only its summary needs.
+type decisionTrace struct {
+	// loadKnown and zeroBlocked are LoadKnown and ZeroBlocked of the Demand.
+	loadKnown, zeroBlocked bool
 	// running and waiting are the requests and async calls as counted, of which the load may be an estimate.
 	// rejected: the load includes rejected requests.
 	running, waiting float64
@@ -26,27 +26,27 @@ type basis struct {
 	idleSinceSchedule bool
 	// hibernates: the Demand has HibernateAfter.
 	hibernates bool
-	need       Need
+	dependents Dependents
 	// lost and sick are those of the Demand, and extra is how many of the wanted replicas replace them.
 	lost, sick, extra int
 }
 
-func basisOf(spec *function.Spec, d *Demand) basis {
-	b := basis{
-		loadKnown: d.LoadKnown, keptRunning: d.DirectRequests, hibernates: d.HibernateAfter > 0, need: d.Need, lost: d.Lost, sick: d.Sick,
-		running:  validAmount(d.Running) + validAmount(d.ObservedRunning),
-		waiting:  validAmount(d.Queued) + validAmount(d.Waiting) + validAmount(d.Backlog),
-		rejected: spec.Type != function.Queue && min(validAmount(d.Rejected), validAmount(d.Running)) > 0,
+func newTrace(spec *function.Spec, d *Demand) decisionTrace {
+	b := decisionTrace{
+		loadKnown: d.LoadKnown, zeroBlocked: d.ZeroBlocked, hibernates: d.HibernateAfter > 0, dependents: d.Dependents, lost: d.Lost, sick: d.Sick,
+		running:  sanitize(d.Running) + sanitize(d.ObservedRunning),
+		waiting:  sanitize(d.Queued) + sanitize(d.Waiting) + sanitize(d.Backlog),
+		rejected: spec.Type != function.Queue && min(sanitize(d.Rejected), sanitize(d.Running)) > 0,
 	}
 	if d.Started <= 0 {
-		b.waiting = validAmount(d.Queued) + d.waitingLoad() + validAmount(d.Backlog)
+		b.waiting = sanitize(d.Queued) + d.waitingLoad() + sanitize(d.Backlog)
 	}
-	b.running, b.waiting = b.running-d.held(), b.waiting+d.held()
+	b.running, b.waiting = b.running-d.heldInPods(), b.waiting+d.heldInPods()
 	return b
 }
 
-// situation is what a summary tells besides the Decision, as of the same evaluation.
-type situation struct {
+// summaryContext is what a summary tells besides the Decision, as of the same evaluation.
+type summaryContext struct {
 	// open is the number of requests and connections.
 	open int
 	// failure is why no pod can start, startReason why some have not.
@@ -67,16 +67,16 @@ type situation struct {
 	problems []replicaProblem
 }
 
-func (a *Autoscaler) situationOf(j job, fn *function.Function, d *Demand) situation {
-	s := situation{open: d.Open, oldPod: fn.AwaitedPod, lostNodes: lostNodes(j.entry.Pods()), exclusive: fn.Exclusive}
+func (a *Autoscaler) summaryContextOf(ev evaluation, fn *function.Function, d *Demand) summaryContext {
+	s := summaryContext{open: d.Open, oldPod: fn.AwaitedPod, lostNodes: lostNodes(ev.entry.Pods()), exclusive: fn.Exclusive}
 	if fn.Kind == function.KindProcess {
 		s.oldPod, s.oldProcess = "", fn.AwaitedPod
 	}
 	if d.Started < d.Replicas {
-		s.failure, s.startReason, s.crashed = fn.Failure(), j.entry.StartReason(), fn.HasCrashed()
+		s.failure, s.startReason, s.crashed = fn.Failure(), ev.entry.StartReason(), fn.HasCrashed()
 	}
 	last := latest(d.LastStart, d.LastEnd)
-	for _, g := range j.gateways {
+	for _, g := range ev.gateways {
 		if g.demand.LastWake.After(last) {
 			last, s.neededBy = g.demand.LastWake, g.demand.NeededBy
 		}
@@ -88,7 +88,7 @@ func (a *Autoscaler) situationOf(j job, fn *function.Function, d *Demand) situat
 }
 
 // scalingSummary is the summary of the last Decision, unless the replicas were changed since, or hibernate.
-func (a *Autoscaler) scalingSummary(ref function.Ref, d Decision, s situation) summary {
+func (a *Autoscaler) scalingSummary(ref function.Ref, d Decision, s summaryContext) summary {
 	if entry := a.cfg.Fleet.Get(ref); entry != nil && d.Reason != "" {
 		fn := entry.Function()
 		d.Started = max(d.Started, entry.StartedPods()) // the reader sees the present number beside it

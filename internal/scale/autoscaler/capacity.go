@@ -9,17 +9,17 @@ import (
 // The local provider makes room without the autoscaler. This file adds that, and OOM kills, to the explanations.
 
 // currentSummary explains the replicas that a function has now.
-func (a *Autoscaler) currentSummary(ref function.Ref, d Decision, s situation) summary {
+func (a *Autoscaler) currentSummary(ref function.Ref, d Decision, s summaryContext) summary {
 	usual := withProblems(a.scalingSummary(ref, d, s), s.problems)
 	if entry := a.cfg.Fleet.Get(ref); entry != nil {
 		fn := entry.Function()
-		return s.faults.addCrashes(withOOMKill(withRoom(usual, fn, entry.StartedPods()), fn.OOMKill, time.Now()))
+		return s.faults.addCrashes(withOOMKill(withCapacity(usual, fn, entry.StartedPods()), fn.OOMKill, time.Now()))
 	}
 	return usual
 }
 
-// withRoom returns usual, unless the function waits for room, has made room, or was killed for lack of it.
-func withRoom(usual summary, fn *function.Function, started int) summary {
+// withCapacity returns usual, unless the function waits for room, has made room, or was killed for lack of it.
+func withCapacity(usual summary, fn *function.Function, started int) summary {
 	m := fn.Memory
 	hibernates := fn.Replicas > 0 && fn.Replicas == fn.Hibernation.Replicas
 	switch {
@@ -33,9 +33,9 @@ func withRoom(usual summary, fn *function.Function, started int) summary {
 	case fn.Reason == function.OutOfMemory && fn.Replicas == 0:
 		return summary{headline: fn.Message}
 	case m.SleptFor != "" && hibernates:
-		usual.lead(sleptEarly(m))
+		usual.lead(preemptionText(m))
 	case m.SleptFor != "" && fn.Replicas == 0:
-		return summary{headline: sleptEarly(m)}
+		return summary{headline: preemptionText(m)}
 	}
 	return usual
 }
@@ -49,12 +49,12 @@ func withOOMKill(m summary, kill function.OOMKill, now time.Time) summary {
 	return m
 }
 
-func sleptEarly(m function.Memory) string { return "slept early to make room for " + m.SleptFor }
+func preemptionText(m function.Memory) string { return "slept early to make room for " + m.SleptFor }
 
-// observeEarlyStop records a change that observe would take for a user's.
-func (l *activityLog) observeEarlyStop(now time.Time, fn *function.Function) {
+// observePreemption records a change that observe would take for a user's.
+func (l *activityLog) observePreemption(now time.Time, fn *function.Function) {
 	if fn.Memory.SleptFor != "" && fn.Replicas == 0 && l.expected > 0 {
-		why := sleptEarly(fn.Memory)
+		why := preemptionText(fn.Memory)
 		l.addChange(Change{At: now, From: l.expected, Summary: why, Why: why})
 	}
 }

@@ -2,21 +2,21 @@ package autoscaler
 
 import "time"
 
-// fullAfter is longer than a step of a new pod's guards, which start more requests every three seconds until they know
+// saturationDelay is longer than a step of a new pod's guards, which start more requests every three seconds until they know
 // how much one needs.
-const fullAfter = 4 * time.Second
+const saturationDelay = 4 * time.Second
 
-// fullness tells pods that are full from those that are still learning how many requests fit.
-type fullness struct {
+// saturation tells pods that are full from those that are still learning how many requests fit.
+type saturation struct {
 	highest    int       // requests per pod, while all pods lacked resources
 	rose, seen time.Time // when highest was set, and when all pods last lacked resources
 }
 
 // observe takes the requests per pod while all pods lack resources, and reports whether no more will fit.
-func (f *fullness) observe(now time.Time, running int) bool {
+func (f *saturation) observe(now time.Time, running int) bool {
 	if running > f.highest || now.Sub(f.seen) > StableWindow {
 		f.highest, f.rose = running, now
 	}
 	f.seen = now
-	return now.Sub(f.rose) >= fullAfter
+	return now.Sub(f.rose) >= saturationDelay
 }

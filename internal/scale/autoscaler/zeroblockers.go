@@ -18,8 +18,8 @@ const (
 		"if that port is not needed at zero, move it to another Service, and set weir/service to the name of the first"
 )
 
-// keepReason returns why a function that looks idle must not be scaled to zero, or "".
-func keepReason(fn *function.Function, pods []*fleet.Pod) string {
+// zeroBlocker returns why a function that looks idle must not be scaled to zero, or "".
+func zeroBlocker(fn *function.Function, pods []*fleet.Pod) string {
 	if fn.KeepReason != "" || fn.Kind != function.KindDeployment && fn.Kind != function.KindStatefulSet {
 		return fn.KeepReason
 	}

@@ -10,12 +10,12 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// blockedAfter is well above the time in which the probes find that a pod is dead.
-const blockedAfter = 20 * time.Second
+// scrapeFailureDelay is well above the time in which the probes find that a pod is dead.
+const scrapeFailureDelay = 20 * time.Second
 
-// replaceCounters takes the load from the gateways while requests wait, if no watchdog could be read. That is enough
+// useGatewayLoad takes the load from the gateways while requests wait, if no watchdog could be read. That is enough
 // to scale up. An exclusive function first waits until it is clear that its pods serve, and are not cut off.
-func (c *collector) replaceCounters(watchdogs []*fleet.Pod) {
+func (c *collector) useGatewayLoad(watchdogs []*fleet.Pod) {
 	d := &c.demand
 	if d.Waiting+d.Backlog <= 0 || c.fn.Exclusive && !c.metricsBlocked() {
 		return
@@ -24,24 +24,24 @@ func (c *collector) replaceCounters(watchdogs []*fleet.Pod) {
 	for _, p := range watchdogs {
 		uids[p.Info().UID] = true
 	}
-	c.addSent(uids)
+	c.addForwarded(uids)
 	d.LoadKnown = true
 }
 
-// metricsBlocked reports whether a pod that serves has been unread for blockedAfter.
+// metricsBlocked reports whether a pod that serves has been unread for scrapeFailureDelay.
 func (c *collector) metricsBlocked() bool {
-	return c.unread != nil && !c.t.unreadSince.IsZero() && c.now.Sub(c.t.unreadSince) >= blockedAfter
+	return c.failedScrape != nil && !c.t.scrapeFailingSince.IsZero() && c.now.Sub(c.t.scrapeFailingSince) >= scrapeFailureDelay
 }
 
-// reportUnread names the port in an Event if metricsBlocked.
-func (c *collector) reportUnread() {
+// reportScrapeFailure names the port in an Event if metricsBlocked.
+func (c *collector) reportScrapeFailure() {
 	switch {
-	case c.unread == nil:
-		c.t.unreadSince = time.Time{}
-	case c.t.unreadSince.IsZero():
-		c.t.unreadSince = c.now
+	case c.failedScrape == nil:
+		c.t.scrapeFailingSince = time.Time{}
+	case c.t.scrapeFailingSince.IsZero():
+		c.t.scrapeFailingSince = c.now
 	case c.metricsBlocked():
-		info, err := c.unread.pod.Info(), c.unread.err
+		info, err := c.failedScrape.pod.Info(), c.failedScrape.err
 		if request, ok := errors.AsType[*url.Error](err); ok { // its long URL would hide the cause
 			err = request.Err
 		}
