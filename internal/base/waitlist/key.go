@@ -34,11 +34,11 @@ const (
 const maxKeyLength = 100
 
 var (
-	errNoKey   = errors.New("address, or the name of a header such as Authorization; without a value, clients take no turns")
-	errUseless = errors.New("address, or a header that identifies a client; this header describes a request or its connection")
+	errNoKey          = errors.New("address, or the name of a header such as Authorization; without a value, clients take no turns")
+	errUnstableHeader = errors.New("address, or a header that identifies a client; this header describes a request or its connection")
 
-	// uselessHeaders change with each request, or on the way from the gateway to the pod.
-	uselessHeaders = []string{
+	// unstableHeaders change with each request, or on the way from the gateway to the pod.
+	unstableHeaders = []string{
 		"Host", "Connection", "Keep-Alive", "Upgrade", "Te", "Trailer", "Transfer-Encoding", "Content-Length", "Expect", "Date",
 		"Proxy-Authorization", "Traceparent", contract.HeaderCallID, contract.HeaderStartTime, contract.HeaderPeer,
 	}
@@ -56,15 +56,15 @@ func ParseKey(text string) (Key, error) {
 		return Off, nil
 	case strings.EqualFold(text, string(Address)):
 		return Address, nil
-	case isBool, name == "None", len(text) > maxKeyLength, strings.ContainsFunc(text, notInName):
+	case isBool, name == "None", len(text) > maxKeyLength, strings.ContainsFunc(text, isInvalidInName):
 		return Off, errNoKey
-	case slices.Contains(uselessHeaders, name):
-		return Off, errUseless
+	case slices.Contains(unstableHeaders, name):
+		return Off, errUnstableHeader
 	}
 	return Key(name), nil
 }
 
-func notInName(c rune) bool {
+func isInvalidInName(c rune) bool {
 	return !('a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '-' || c == '_' || c == '.')
 }
 

@@ -19,20 +19,20 @@ type Entry[T any] struct {
 	ticket  uint64
 	arrival time.Time
 	inAll   *list.Element
-	// account is nil for a request of Nobody.
-	account   *account
-	inAccount *list.Element
+	// state is nil for a request of Nobody.
+	state    *clientState
+	inClient *list.Element
 }
 
-// List has waiting requests. Set Order before use. The lock of the owner guards both.
+// List has waiting requests. Set Discipline before use. The lock of the owner guards both.
 type List[T any] struct {
-	Order *overload.Order
+	Discipline *overload.Discipline
 
 	all list.List // of *Entry[T], by ticket
 
-	accounts map[Client]*account
-	turns    list.List // of the accounts with waiting requests
-	longest  byWaiting
+	clients map[Client]*clientState
+	turns   list.List // of the clients with waiting requests
+	longest byWaiting
 	// lead is limited by maxLead. It changes by leadStep when chosen, the last result of Next, leaves the list.
 	lead, leadStep int
 	chosen         *Entry[T]
@@ -139,7 +139,7 @@ func (l *List[T]) each(d direction, yield func(T) bool) {
 }
 
 func (l *List[T]) directionAt(now time.Time, oldest *Entry[T]) direction {
-	return direction(l.Order.NewestFirst(now, oldest.arrival))
+	return direction(l.Discipline.NewestFirst(now, oldest.arrival))
 }
 
 // Next returns the request that gets a free slot, or the zero T. The request stays in the list. may says whether a request
@@ -150,7 +150,7 @@ func (l *List[T]) Next(now time.Time, may func(T) bool) (request T) {
 		return request
 	}
 	l.direction = l.directionAt(now, oldest)
-	if oldest.account == nil {
+	if oldest.state == nil {
 		return find(&l.all, l.direction, may).value
 	}
 	l.chosen, l.leadStep = oldest, -1

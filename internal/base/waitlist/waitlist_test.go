@@ -23,7 +23,7 @@ type queue struct {
 }
 
 func newQueue(clients string) *queue {
-	q := &queue{List: List[*request]{Order: new(overload.Order)}}
+	q := &queue{List: List[*request]{Discipline: new(overload.Discipline)}}
 	for _, c := range clients {
 		q.add(Client(c))
 	}
@@ -80,8 +80,8 @@ func TestChangingIdentityGainsLittle(t *testing.T) {
 	}
 	q = newQueue(strings.Repeat("a", honest))
 	c := Client(1000)
-	for ; q.Surplus(c) != nil; c++ {
-		q.Remove(q.Surplus(c).entry)
+	for ; q.ToEvict(c) != nil; c++ {
+		q.Remove(q.ToEvict(c).entry)
 		q.add(c)
 	}
 	if c-1000 != honest/2 {
@@ -92,10 +92,10 @@ func TestChangingIdentityGainsLittle(t *testing.T) {
 func TestSurplus(t *testing.T) {
 	q := newQueue("aabba")
 	newest := q.add('a')
-	if q.Surplus('c') != newest || q.Surplus('b') != newest || q.Surplus('a') != nil || q.Surplus(Nobody) != nil {
+	if q.ToEvict('c') != newest || q.ToEvict('b') != newest || q.ToEvict('a') != nil || q.ToEvict(Nobody) != nil {
 		t.Error("not the newest request of the client that has most, for the others only")
 	}
-	if newQueue("aaabb").Surplus('b') != nil {
+	if newQueue("aaabb").ToEvict('b') != nil {
 		t.Error("two clients would displace each other")
 	}
 }
@@ -121,14 +121,14 @@ func TestRandom(t *testing.T) {
 			q.Ended(running[0].client)
 			running = running[1:]
 		}
-		for _, a := range q.accounts {
+		for _, a := range q.clients {
 			if n := a.waiting.Len(); n > 0 && n > q.longest[0].waiting.Len() {
 				t.Fatal("the heap is out of order")
 			}
 		}
 	}
-	if len(q.accounts)+q.turns.Len()+len(q.longest) > 0 {
-		t.Errorf("%d accounts remain", len(q.accounts))
+	if len(q.clients)+q.turns.Len()+len(q.longest) > 0 {
+		t.Errorf("%d accounts remain", len(q.clients))
 	}
 }
 
@@ -172,7 +172,7 @@ func FuzzParseKey(f *testing.F) {
 
 func TestTurnsBeginWithTheNewestUnderOverload(t *testing.T) {
 	q := newQueue("abccc")
-	for !q.Order.Abandoned(time.Now(), time.Hour, time.Second, false) {
+	for !q.Discipline.Abandoned(time.Now(), time.Hour, time.Second, false) {
 	}
 	if got := q.drain(); got != "cbacc" {
 		t.Error(got)

@@ -33,8 +33,8 @@ const (
 )
 
 // newQueue returns the queue of asynchronous calls, whose store is not open yet.
-func (w *Server) newQueue() *queue.Late {
-	c := queue.LateConfig{Setting: "WEIR_NATS_URL", Interval: reopenInterval, Log: w.log}
+func (w *Server) newQueue() *queue.Lazy {
+	c := queue.LazyConfig{Setting: "WEIR_NATS_URL", Interval: reopenInterval, Log: w.log}
 	if w.config.embedded() {
 		c.Setting, c.Interval = cmp.Or(w.config.defaultStore, "WEIR_DATA_DIR="+w.config.DataDir), repairInterval
 	}
@@ -48,7 +48,7 @@ func (w *Server) newQueue() *queue.Late {
 		}
 		return w.queueConfig(store), store, nil
 	}
-	return queue.NewLate(c)
+	return queue.NewLazy(c)
 }
 
 // runQueue processes calls until ctx is done.
@@ -105,7 +105,7 @@ func (w *Server) queueConfig(store queue.Store) queue.Config {
 	config := queue.Config{
 		Store: store, Fleet: w.fleet, Log: w.log, Share: w.share,
 		MaxAge: s.AsyncMaxAge, MaxRun: s.AsyncMaxTime, Window: s.AsyncWindow,
-		ResultKeep: s.AsyncResultTime, ResultSize: s.AsyncResultSize,
+		ResultTTL: s.AsyncResultTime, ResultSize: s.AsyncResultSize,
 		Callbacks: queue.CallbackConfig{
 			Allow: splitList(s.CallbackAllow), DenyPrivate: s.CallbackDenyPrivate, Own: w.ownHosts(), Namespace: w.namespace,
 			Timeout: s.CallbackTimeout, MaxBody: s.CallbackMaxBody,

@@ -65,7 +65,7 @@ type Server struct {
 	routes     *api.API
 	autoscaler *autoscaler.Autoscaler
 	scraper    *autoscaler.Scraper
-	async      *queue.Late // nil if no store is configured
+	async      *queue.Lazy // nil if no store is configured
 	// passwordFile has the password if it was generated.
 	passwordFile string
 	// token logs in the commands on this machine. It is recorded in place of the user's password, and is

@@ -31,7 +31,7 @@ type progress struct {
 type waitList struct {
 	// The requests in forSlot wait for a slot, and those in withSlot for the handler or the guard.
 	forSlot, withSlot waitlist.List[*waiter]
-	order             overload.Order
+	order             overload.Discipline
 	lastTicket        uint64
 	// count has the number of waiting requests for each cause, and load the number of Limited ones.
 	count, load [Causes]int
@@ -40,7 +40,7 @@ type waitList struct {
 	now     time.Time
 }
 
-func (l *waitList) init() { l.forSlot.Order, l.withSlot.Order = &l.order, &l.order }
+func (l *waitList) init() { l.forSlot.Discipline, l.withSlot.Discipline = &l.order, &l.order }
 
 func (l *waitList) partFor(lacks Cause) *waitlist.List[*waiter] {
 	if lacks == Slot {

@@ -6,11 +6,11 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// state is how a request is counted at present.
-type state int
+// requestState is how a request is counted at present.
+type requestState int
 
 const (
-	uncounted state = iota
+	uncounted requestState = iota
 	waitsForSlot
 	waitsAsLight   // expected to need no slot
 	waitsToConnect // expected to become a Connection
@@ -18,13 +18,15 @@ const (
 	runsAsLight
 )
 
-func (s state) waits() bool { return s == waitsForSlot || s == waitsAsLight || s == waitsToConnect }
+func (s requestState) waits() bool {
+	return s == waitsForSlot || s == waitsAsLight || s == waitsToConnect
+}
 
 // counts has the numbers of one function's requests. The dispatcher's lock guards it.
 type counts struct {
 	// running requests are at a pod, waiting ones are not: they are queued, or their body is being read.
 	// Monitors, light requests and Connections are no load, and are counted apart.
-	running, waiting meter
+	running, waiting inFlightMeter
 	monitors         struct{ running, waiting int }
 	light            struct {
 		total            uint64 // of listed requests
@@ -39,7 +41,7 @@ type counts struct {
 }
 
 // move changes the state of a request, and the numbers with it.
-func (c *counts) move(w *Waiter, to state, now time.Time) {
+func (c *counts) move(w *Waiter, to requestState, now time.Time) {
 	c.add(w, -1, now)
 	w.state = to
 	c.add(w, 1, now)
@@ -89,20 +91,20 @@ func (c *counts) addLight(demand *fleet.Demand) {
 	}
 }
 
-// meter counts requests in progress, and integrates the count over time.
-type meter struct {
+// inFlightMeter counts requests in progress, and integrates the count over time.
+type inFlightMeter struct {
 	n        int
 	integral float64   // in seconds, until updated
 	updated  time.Time // when n changed last
 }
 
-func (m *meter) add(n int, now time.Time) {
+func (m *inFlightMeter) add(n int, now time.Time) {
 	m.integral, m.updated = m.seconds(now), now
 	m.n += n
 }
 
 // seconds returns the integral until now.
-func (m *meter) seconds(now time.Time) float64 {
+func (m *inFlightMeter) seconds(now time.Time) float64 {
 	if m.n == 0 {
 		return m.integral
 	}

@@ -109,11 +109,11 @@ func (d *Dispatcher) startRequest(w *Waiter, ready bool) (time.Time, error) {
 	d.counts.lastStart = now
 	d.retryBudget.addRequest(now)
 	d.waker.startWake(e, now)
-	return now, d.place(w, e, ready, now)
+	return now, d.assignOrCount(w, e, ready, now)
 }
 
-// place gives a new request a slot, or counts it as waiting. The caller holds the lock.
-func (d *Dispatcher) place(w *Waiter, e *fleet.Entry, ready bool, now time.Time) error {
+// assignOrCount gives a new request a slot, or counts it as waiting. The caller holds the lock.
+func (d *Dispatcher) assignOrCount(w *Waiter, e *fleet.Entry, ready bool, now time.Time) error {
 	w.ticket, w.arrived, w.hold = d.queues.nextTicket(), now, d.policy.holdTime(e)
 	w.listed, w.client = w.isIn(e.Light()), w.clientBy(e.FairQueue())
 	if w.listed && w.Kind != KindMonitor {
@@ -127,7 +127,7 @@ func (d *Dispatcher) place(w *Waiter, e *fleet.Entry, ready bool, now time.Time)
 	// A queue full of jobs does not keep out a light request whose body is still to be read.
 	exempt := w.listed && w.Kind != KindMonitor && p != nil && d.counts.light.waiting < light.MaxRunning
 	// A request without its body displaces none, because it does not yet count for its client.
-	if !exempt && d.counts.held() >= d.registry.cfg.HoldRequests && !d.overflowOldest(e, now) && !(ready && d.displace(w, now)) {
+	if !exempt && d.counts.held() >= d.registry.cfg.HoldRequests && !d.overflowOldest(e, now) && !(ready && d.evictForFairness(w, now)) {
 		return functionError(d.ref, ReasonHoldRequests, "too many requests are waiting already (%d)", d.counts.held())
 	}
 	w.coldStart = !d.endpoints.anyStarted
@@ -187,7 +187,7 @@ func (d *Dispatcher) Wait(ctx context.Context, w *Waiter) error {
 	}
 	var impatient <-chan time.Time
 	if w.Kind == KindPage && !w.retrying {
-		impatient = time.Tick(patience)
+		impatient = time.Tick(startingPageDelay)
 	}
 	for {
 		select {
@@ -321,7 +321,7 @@ func (d *Dispatcher) assign(w *Waiter, p *endpoint, now time.Time) {
 	}
 	d.counts.move(w, runsInSlot, now)
 	p.addRequest(w, now)
-	w.trial = triage(d.endpoints.all).avoids(p)
+	w.trial = outlierDetector(d.endpoints.all).avoids(p)
 	if w.trial {
 		p.health.streak.postponeTrial(&d.endpoints.health, now)
 	} else {
@@ -350,7 +350,7 @@ func (d *Dispatcher) assignFreed(p *endpoint, now time.Time) {
 	}
 	p.followLimit(now)
 	c := d.endpoints.criteria(e, now)
-	freeFor := func(class class) bool {
+	freeFor := func(class slotClass) bool {
 		c.class = class
 		return d.endpoints.availability(p, &c) != unavailable
 	}

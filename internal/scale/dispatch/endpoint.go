@@ -19,11 +19,11 @@ const (
 	rampStep  = 20 * time.Millisecond
 	rampSteps = 12
 
-	// A pod that reports that it is full still gets one request after fullRetry, and
-	// then after twice as long each time, up to fullRetryMax. The report is a sample,
+	// A pod that reports that it is full still gets one request after fullPodRetry, and
+	// then after twice as long each time, up to fullPodRetryMax. The report is a sample,
 	// which may miss a slot that is free only briefly.
-	fullRetry    = 50 * time.Millisecond
-	fullRetryMax = 800 * time.Millisecond
+	fullPodRetry    = 50 * time.Millisecond
+	fullPodRetryMax = 800 * time.Millisecond
 )
 
 // endpoints are the pods of a function, as destinations of this gateway. The type chooses the pod for a request.
@@ -54,13 +54,13 @@ type endpoint struct {
 	// removed: the pod is no longer one of the function's.
 	removed bool
 
-	running           meter  // without monitors
-	monitors          int    // running ones
-	calls             int    // how many of running are asynchronous calls
-	handled, rejected uint64 // attempts
+	running           inFlightMeter // without monitors
+	monitors          int           // running ones
+	calls             int           // how many of running are asynchronous calls
+	handled, rejected uint64        // attempts
 
-	light  podLight
-	offer  offer
+	light  lightRequests
+	offer  slotOffer
 	health health
 
 	// After a rejection the pod is limited: to base requests while it is full, to one
@@ -227,7 +227,7 @@ func (p *endpoint) recordResult(result Result, now time.Time) {
 
 // postponeAttempt sets when a full pod gets its next request.
 func (p *endpoint) postponeAttempt(now time.Time) {
-	p.nextAttempt = now.Add(min(fullRetry<<min(p.rejections, 10), fullRetryMax))
+	p.nextAttempt = now.Add(min(fullPodRetry<<min(p.rejections, 10), fullPodRetryMax))
 }
 
 // addRequest counts a request that is sent to the pod.

@@ -261,7 +261,7 @@ func TestOlderTime(t *testing.T) {
 	if got := p.limitAfterRejection(true, now.Add(-time.Second)); got != 4 {
 		t.Errorf("a second earlier: limit %d, want 4", got)
 	}
-	m := meter{n: 1, integral: 5, updated: now}
+	m := inFlightMeter{n: 1, integral: 5, updated: now}
 	if got := m.seconds(now.Add(-time.Second)); got != 5 {
 		t.Errorf("the integral decreased to %v", got)
 	}

@@ -24,7 +24,7 @@ const (
 	ReasonNotStarted   Reason = "not_started"   // no pod started in time, or none can
 	ReasonDependency   Reason = "dependency"    // a dependency did not start in time, or cannot
 	ReasonFull         Reason = "full"          // no slot became free in time
-	ReasonRoom         Reason = "room"          // other functions have the memory, the replicas or the turn
+	ReasonCapacity     Reason = "room"          // other functions have the memory, the replicas or the turn
 	ReasonShare        Reason = "share"         // another gateway should send the asynchronous call
 )
 

@@ -26,9 +26,9 @@ func (q *queues) setFairQueue(key waitlist.Key) {
 	})
 }
 
-// displace rejects a request of another client, so that w can wait. It reports whether a request was rejected.
-func (d *Dispatcher) displace(w *Waiter, now time.Time) bool {
-	surplus := d.queues.clients.Surplus(w.client)
+// evictForFairness rejects a request of another client, so that w can wait. It reports whether a request was rejected.
+func (d *Dispatcher) evictForFairness(w *Waiter, now time.Time) bool {
+	surplus := d.queues.clients.ToEvict(w.client)
 	if surplus != nil {
 		d.failQueued(surplus, functionError(d.ref, ReasonHoldRequests, "too many requests are waiting already (%d), and this client has most", d.counts.held()), now)
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 // A pod that fails at once always has a free slot, so it would get most requests. This file has the rule by which
-// a gateway avoids it, and trial.go says which requests it still gets.
+// a gateway avoids it, and outlier.go says which requests it still gets.
 
 // Outcome is what an attempt says about the health of its pod.
 type Outcome uint8
@@ -24,27 +24,27 @@ const (
 	historyLength, toleratedFailures = 10, 2
 	allFailed                        = 1<<historyLength - 1
 	// While slow requests fill the other pods, a healthy pod may get only requests that would fail anywhere. So trials follow
-	// each other closely until the others have served successesAsProof requests. Then the pause doubles with each that fails.
-	successesAsProof             = 5
+	// each other closely until the others have served successesUntilBackoff requests. Then the pause doubles with each that fails.
+	successesUntilBackoff        = 5
 	unprovenPause                = 50 * time.Millisecond
 	minTrialPause, maxTrialPause = time.Second, 30 * time.Second
 	// They also follow closely while the others are stalled: all are full, and have taken no request for stallFactor times
 	// as long as one usually takes, but at least for minTrialPause.
 	stallFactor = 2
-	// A pod is sick after sickAfter failed trials, between which the others have served. A burst of bad requests can make
+	// A pod is sick after failedTrialsUntilSick failed trials, between which the others have served. A burst of bad requests can make
 	// any pod fail for a moment, which is worth neither a warning nor a replica.
-	sickAfter = 3
+	failedTrialsUntilSick = 3
 )
 
 // health is what this gateway has got from one pod.
 type health struct {
 	history     uint16 // a bit for each failure, the last outcome lowest
 	lastSuccess time.Time
-	streak      streak // valid while the pod is failing
+	streak      failureStreak // valid while the pod is failing
 }
 
-// streak is a series of at least historyLength failures. Its positions are values of the counters in healthTotals.
-type streak struct {
+// failureStreak is a series of at least historyLength failures. Its positions are values of the counters in healthTotals.
+type failureStreak struct {
 	number                             uint64
 	successesAtStart, successesAtTrial uint64
 	failedTrials                       int
@@ -67,7 +67,7 @@ func (h *health) failing() bool { return h.history == allFailed }
 
 func (h *health) working() bool { return bits.OnesCount16(h.history) <= toleratedFailures }
 
-func (h *health) sick() bool { return h.failing() && h.streak.confirmations >= sickAfter }
+func (h *health) sick() bool { return h.failing() && h.streak.confirmations >= failedTrialsUntilSick }
 
 func (h *health) addSuccess(all *healthTotals, took time.Duration, now time.Time) {
 	h.history, h.lastSuccess = h.history<<1&allFailed, now
@@ -84,7 +84,7 @@ func (h *health) addFailure(all *healthTotals, isTrial bool, now time.Time) {
 	case !failedBefore:
 		all.streaks++
 		all.mayHaveFailing = true
-		*s = streak{number: all.streaks, successesAtStart: all.successes}
+		*s = failureStreak{number: all.streaks, successesAtStart: all.successes}
 		s.postponeTrial(all, now)
 	case isTrial && s.isProven(all):
 		s.failedTrials++
@@ -96,11 +96,11 @@ func (h *health) addFailure(all *healthTotals, isTrial bool, now time.Time) {
 	s.lastFailure = now
 }
 
-func (s *streak) isProven(all *healthTotals) bool {
-	return all.successes-s.successesAtStart >= successesAsProof
+func (s *failureStreak) isProven(all *healthTotals) bool {
+	return all.successes-s.successesAtStart >= successesUntilBackoff
 }
 
-func (s *streak) postponeTrial(all *healthTotals, now time.Time) {
+func (s *failureStreak) postponeTrial(all *healthTotals, now time.Time) {
 	pause := unprovenPause
 	if s.isProven(all) {
 		pause = min(minTrialPause<<min(max(s.failedTrials-1, 0), 10), maxTrialPause)
@@ -109,7 +109,7 @@ func (s *streak) postponeTrial(all *healthTotals, now time.Time) {
 }
 
 // nextTrialFor returns when a request that has arrived at that time, and finds the other pods full, may be a trial.
-func (s *streak) nextTrialFor(all *healthTotals, arrived time.Time) time.Time {
+func (s *failureStreak) nextTrialFor(all *healthTotals, arrived time.Time) time.Time {
 	stalled := latest(all.lastStart, arrived).Add(max(minTrialPause, stallFactor*all.usualTime))
 	return wait.Earlier(s.nextTrial, latest(stalled, s.lastTrial.Add(unprovenPause)))
 }

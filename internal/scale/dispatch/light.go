@@ -14,15 +14,14 @@ import (
 // lightPause is how long a pod gets no light requests after it has rejected one.
 const lightPause = 200 * time.Millisecond
 
-// podLight is the part of an endpoint for light requests.
-type podLight struct {
+type lightRequests struct {
 	text              string // of list
 	list              light.List
 	running, monitors int
 	pausedUntil       time.Time
 }
 
-func (r *podLight) taken() int { return r.running + r.monitors }
+func (r *lightRequests) taken() int { return r.running + r.monitors }
 
 func (w *Waiter) isIn(list *light.List) bool {
 	return list != nil && w.Request != nil && w.Kind != KindCall && w.Port == 0 && w.Request.IsIn(*list)
@@ -45,7 +44,7 @@ func (ps *endpoints) lightEndpoint(w *Waiter, e *fleet.Entry, now time.Time) (be
 	ps.update(e)
 	_, gateways := ps.position()
 	for _, p := range ps.all {
-		if !p.acceptsLight(gateways, now) || triage(ps.all).avoids(p) {
+		if !p.acceptsLight(gateways, now) || outlierDetector(ps.all).avoids(p) {
 			continue
 		}
 		anyAccepts = true
@@ -106,7 +105,7 @@ func (d *Dispatcher) assignLight(e *fleet.Entry, now time.Time) {
 			return
 		}
 		if p != nil {
-			d.noteStart(w, e, now)
+			d.recordColdStart(w, e, now)
 			d.assignQueued(w, p, now)
 		}
 	}

@@ -11,8 +11,8 @@ import (
 // ErrAtZero is why a monitor gets no slot if the function has no replicas, and a request would start it.
 var ErrAtZero = errors.New("the function is scaled to zero")
 
-// zeroNoticeTime is how much later than its pods a gateway may learn that a function is scaled to zero.
-const zeroNoticeTime = 500 * time.Millisecond
+// scaleToZeroLag is how much later than its pods a gateway may learn that a function is scaled to zero.
+const scaleToZeroLag = 500 * time.Millisecond
 
 func atZero(e *fleet.Entry) bool {
 	fn := e.Function()
@@ -28,17 +28,17 @@ func (d *Dispatcher) admitMonitor(w *Waiter, ready bool) error {
 	defer d.mu.Unlock()
 	now, e := time.Now(), d.entry.Load()
 	if !isRunning(e) || e.Function().Spec.Stopped {
-		return d.policy.withoutPod(e, now)
+		return d.policy.errorWithoutPod(e, now)
 	}
-	return d.place(w, e, ready, now)
+	return d.assignOrCount(w, e, ready, now)
 }
 
-// dismissMonitors ends the wait of all monitors if no pod runs. The caller holds the lock.
-func (d *Dispatcher) dismissMonitors(e *fleet.Entry, now time.Time) {
+// releaseMonitorsAtZero ends the wait of all monitors if no pod runs. The caller holds the lock.
+func (d *Dispatcher) releaseMonitorsAtZero(e *fleet.Entry, now time.Time) {
 	if d.counts.monitors.waiting == 0 || isRunning(e) {
 		return
 	}
-	err := d.policy.withoutPod(e, now)
+	err := d.policy.errorWithoutPod(e, now)
 	for w := range d.queues.clients.All {
 		if w.Kind == KindMonitor {
 			d.failQueued(w, err, now)
@@ -51,13 +51,13 @@ func (d *Dispatcher) AtZero() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	e := d.entry.Load()
-	return atZero(e) && d.policy.withoutPod(e, time.Now()) == ErrAtZero
+	return atZero(e) && d.policy.errorWithoutPod(e, time.Now()) == ErrAtZero
 }
 
 // AwaitZero is AtZero for a monitor that has found no working pod. It waits briefly, because the provider may
 // not have reported the scaling to zero yet.
 func (d *Dispatcher) AwaitZero(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, zeroNoticeTime)
+	ctx, cancel := context.WithTimeout(ctx, scaleToZeroLag)
 	defer cancel()
 	for {
 		e := d.entry.Load()

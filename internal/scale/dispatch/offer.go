@@ -16,8 +16,8 @@ const (
 	offerInterval = 20 * offerTime
 )
 
-// offer is the state of the offers in one pod.
-type offer struct {
+// slotOffer is the state of the offers in one pod.
+type slotOffer struct {
 	keep      int // the most requests that the pod may have before end
 	end, next time.Time
 }
@@ -35,7 +35,7 @@ func (ps *endpoints) offerSlot(p *endpoint, result Result, queuedFor time.Durati
 		return false
 	}
 	if result == ResultRejected && p.load() >= max(1, places/gateways) {
-		p.nextAttempt = now.Add(fullRetryMax) // it has its share, and probes find a slot that stays free
+		p.nextAttempt = now.Add(fullPodRetryMax) // it has its share, and probes find a slot that stays free
 	}
 	share := roundedShare(places, gateways)
 	// A slot that cannot be divided may be the pod's only one, so it is offered only under lasting overload.
@@ -46,7 +46,7 @@ func (ps *endpoints) offerSlot(p *endpoint, result Result, queuedFor time.Durati
 	case result == ResultRejected && p.load()*gateways <= places:
 		o.next = now.Add(offerInterval) // a slot that it wins is not offered again at once
 	case result == ResultHandled && !now.Before(o.next) && (had > share || takesTurns):
-		*o = offer{keep: p.load(), end: now.Add(offerTime), next: now.Add(offerInterval)}
+		*o = slotOffer{keep: p.load(), end: now.Add(offerTime), next: now.Add(offerInterval)}
 		return true
 	}
 	return false

@@ -21,7 +21,7 @@ func canGrow(e *fleet.Entry) bool {
 }
 
 // avoidsQueues is canGrow, but counts the pods at most once for each choice.
-func (c *criteria) avoidsQueues() bool {
+func (c *selectionCriteria) avoidsQueues() bool {
 	if !c.growthKnown {
 		c.grows, c.growthKnown = canGrow(c.entry), true
 	}
@@ -57,9 +57,9 @@ func (d *Dispatcher) overflowOldest(e *fleet.Entry, now time.Time) bool {
 
 // shortestQueue returns the least loaded endpoint whose queue is not full, or nil. The pod may lack
 // resources, because its queue also waits for resources.
-func (ps *endpoints) shortestQueue(c *criteria) (best *endpoint) {
+func (ps *endpoints) shortestQueue(c *selectionCriteria) (best *endpoint) {
 	for _, p := range ps.all {
-		if p.pod.State() != fleet.Started || p.pod.Status().MaxQueue == 0 || p.monitors > 0 || p.pod.Avoided() || triage(ps.all).avoids(p) {
+		if p.pod.State() != fleet.Started || p.pod.Status().MaxQueue == 0 || p.monitors > 0 || p.pod.Avoided() || outlierDetector(ps.all).avoids(p) {
 			continue
 		}
 		_, accepted := c.limits(p)
@@ -70,13 +70,13 @@ func (ps *endpoints) shortestQueue(c *criteria) (best *endpoint) {
 	return best
 }
 
-// WantsBack reports whether the pod of w should hand the request back if the guards hold it for long, although the pod has a queue.
-func (d *Dispatcher) WantsBack(w *Waiter) bool {
+// WantsHandBack reports whether the pod of w should hand the request back if the guards hold it for long, although the pod has a queue.
+func (d *Dispatcher) WantsHandBack(w *Waiter) bool {
 	return w.pod.Status().MaxQueue > 0 && !w.overflowed && canGrow(d.entry.Load())
 }
 
-// HasOther reports whether the pod of w should hand the request back if it would wait for a restart of the handler.
-func (w *Waiter) HasOther() bool { return w.Port == 0 && !w.overflowed && w.pod.MayHandBack() }
+// HasOtherPod reports whether the pod of w should hand the request back if it would wait for a restart of the handler.
+func (w *Waiter) HasOtherPod() bool { return w.Port == 0 && !w.overflowed && w.pod.MayHandBack() }
 
 // Direct clients or other gateways may have taken a slot that seems free. Then the pod hands the request back.
 const (

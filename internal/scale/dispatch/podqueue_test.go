@@ -82,7 +82,7 @@ func TestPodQueueTakesRequestsAtTheHoldTimeout(t *testing.T) {
 		wantPlaces(t, d, 1, 4)
 		time.Sleep(time.Second)
 		wantPlaces(t, d, 4, 0)
-		if !d.WantsBack(&all[0].Waiter) || d.WantsBack(&all[1].Waiter) {
+		if !d.WantsHandBack(&all[0].Waiter) || d.WantsHandBack(&all[1].Waiter) {
 			t.Error("only a request that can still wait in the gateway should be handed back")
 		}
 		all[1].release(ResultRejected)

@@ -13,12 +13,12 @@ import (
 // than that part of the busy slots. Without the second condition, long calls would collect all slots.
 const callShare = 10
 
-// class says which slots a request may take.
-type class int
+// slotClass says which slots a request may take.
+type slotClass int
 
 const (
 	// classClient takes any slot, and may wait in a pod.
-	classClient class = iota
+	classClient slotClass = iota
 	// classCall takes a slot only while the pod has fewer requests than this gateway's own share.
 	classCall
 	// classDueCall is a call whose turn has come. It takes what a client would, since clients may keep a
@@ -32,10 +32,10 @@ const (
 // Both lists stay in order of arrival even under overload, so that requests time out at their heads. The dispatcher's
 // lock guards it.
 type queues struct {
-	running *meter // the function's busy slots; only read
+	running *inFlightMeter // the function's busy slots; only read
 
 	clients, calls waitlist.List[*Waiter] // clients includes monitors
-	order          overload.Order         // of clients
+	order          overload.Discipline    // of clients
 	fairQueue      waitlist.Key           // by which the queued clients were identified
 	lastTicket     uint64
 	clientsSince   time.Time // when clients was last empty
@@ -48,8 +48,8 @@ type queues struct {
 	listed    int
 }
 
-func (q *queues) init(running *meter) {
-	q.running, q.clients.Order, q.calls.Order = running, &q.order, new(overload.Order)
+func (q *queues) init(running *inFlightMeter) {
+	q.running, q.clients.Discipline, q.calls.Discipline = running, &q.order, new(overload.Discipline)
 }
 
 func (q *queues) len() int { return q.clients.Len() + q.calls.Len() }
@@ -120,7 +120,7 @@ func (q *queues) clientsQueuedFor(now time.Time) time.Duration {
 	return now.Sub(q.clientsSince)
 }
 
-func (q *queues) classOf(w *Waiter) class {
+func (q *queues) classOf(w *Waiter) slotClass {
 	switch {
 	case w.Kind == KindMonitor:
 		return classMonitor
@@ -168,8 +168,8 @@ func (q *queues) heads(yield func(*Waiter) bool) {
 	}
 }
 
-// whoseTurn returns who gets the slot in p that was found for one of heads.
-func (q *queues) whoseTurn(head *Waiter, p *endpoint, now time.Time) *Waiter {
+// nextWaiter returns who gets the slot in p that was found for one of heads.
+func (q *queues) nextWaiter(head *Waiter, p *endpoint, now time.Time) *Waiter {
 	if !head.isClient() {
 		return head
 	}
@@ -177,10 +177,10 @@ func (q *queues) whoseTurn(head *Waiter, p *endpoint, now time.Time) *Waiter {
 }
 
 // next returns who gets a slot in p that is free for some classes, or nil if no queued request may take it.
-func (q *queues) next(p *endpoint, freeFor func(class) bool, now time.Time) *Waiter {
+func (q *queues) next(p *endpoint, freeFor func(slotClass) bool, now time.Time) *Waiter {
 	for w := range q.heads {
 		if !w.avoids(p) && freeFor(q.classOf(w)) {
-			return q.whoseTurn(w, p, now)
+			return q.nextWaiter(w, p, now)
 		}
 	}
 	return nil

@@ -12,12 +12,11 @@ import (
 // other, so that the others stay idle and can be removed.
 const packLimit = 3
 
-// criteria are the facts by which an endpoint is chosen.
-type criteria struct {
+type selectionCriteria struct {
 	spec           *function.Spec
 	rank, gateways int
 	now            time.Time
-	class          class
+	class          slotClass
 	trial          bool // an avoided pod may be available
 
 	// These are for avoidsQueues.
@@ -32,14 +31,14 @@ func (ps *endpoints) position() (rank, gateways int) {
 	return min(max(0, rank), gateways-1), gateways
 }
 
-func (ps *endpoints) criteria(e *fleet.Entry, now time.Time) criteria {
+func (ps *endpoints) criteria(e *fleet.Entry, now time.Time) selectionCriteria {
 	rank, gateways := ps.position()
-	return criteria{spec: &e.Function().Spec, rank: rank, gateways: gateways, now: now, entry: e}
+	return selectionCriteria{spec: &e.Function().Spec, rank: rank, gateways: gateways, now: now, entry: e}
 }
 
 // limits returns this gateway's share of the requests that a pod runs at once, and how
 // many it may send, including those that the pod queues. 0 is no limit.
-func (c *criteria) limits(p *endpoint) (running, accepted int) {
+func (c *selectionCriteria) limits(p *endpoint) (running, accepted int) {
 	status := p.pod.Status()
 	if status.Kind != fleet.Watchdog {
 		limit := p.pod.Limit()
@@ -75,12 +74,12 @@ const (
 	available                // the request would run at once
 )
 
-func (ps *endpoints) availability(p *endpoint, c *criteria) availability {
+func (ps *endpoints) availability(p *endpoint, c *selectionCriteria) availability {
 	if p.pod.State() != fleet.Started {
 		return unavailable
 	}
 	status, n := p.pod.Status(), p.load()
-	if status.LacksResources || p.pod.Avoided() || !c.trial && triage(ps.all).avoids(p) {
+	if status.LacksResources || p.pod.Avoided() || !c.trial && outlierDetector(ps.all).avoids(p) {
 		return unavailable
 	}
 	limit := ps.limitOf(p, status.HasFreeSlot, c.now)
@@ -136,7 +135,7 @@ func (ps *endpoints) limitOf(p *endpoint, hasFreeSlot bool, now time.Time) int {
 // Slots of this gateway's share come first.
 // If no slot is free, a client's request may wait in a pod once no more pods can come; an asynchronous call
 // may not, unless it is due.
-func (ps *endpoints) choose(e *fleet.Entry, now time.Time, class class) *endpoint {
+func (ps *endpoints) choose(e *fleet.Entry, now time.Time, class slotClass) *endpoint {
 	ps.recheckAfter = recheckInterval
 	first := ps.firstServing(e, class)
 	if first == nil {
@@ -169,7 +168,7 @@ func (ps *endpoints) chooseOther(w *Waiter, e *fleet.Entry, now time.Time) (best
 }
 
 // firstServing returns the first started endpoint, or nil if no pod may get a request of the class now.
-func (ps *endpoints) firstServing(e *fleet.Entry, class class) *endpoint {
+func (ps *endpoints) firstServing(e *fleet.Entry, class slotClass) *endpoint {
 	ps.update(e)
 	first := ps.firstStarted()
 	ps.anyStarted = first != nil
@@ -198,7 +197,7 @@ func (ps *endpoints) firstStarted() *endpoint {
 
 // lessLoadedOfTwo compares two random endpoints. It returns nil if neither has a
 // free slot, or if there is only one.
-func (ps *endpoints) lessLoadedOfTwo(c *criteria) *endpoint {
+func (ps *endpoints) lessLoadedOfTwo(c *selectionCriteria) *endpoint {
 	n := len(ps.all)
 	if n == 1 {
 		return nil
@@ -220,7 +219,7 @@ func (ps *endpoints) lessLoadedOfTwo(c *criteria) *endpoint {
 
 // firstFree returns the first endpoint that is available, starting at the given index. If
 // there is none, it returns the least loaded of those with the best availability, or nil.
-func (ps *endpoints) firstFree(c *criteria, start int) *endpoint {
+func (ps *endpoints) firstFree(c *selectionCriteria, start int) *endpoint {
 	var fallback *endpoint
 	best := unavailable
 	for i := range ps.all {

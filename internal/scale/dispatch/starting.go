@@ -10,8 +10,8 @@ import (
 // ErrStarting is why a monitor, or a request of KindPage, gets no slot while the function starts.
 var ErrStarting = errors.New("the function is starting")
 
-// patience is how long a request of KindPage waits for a start. Browsers see no page during quick starts.
-const patience = 1500 * time.Millisecond
+// startingPageDelay is how long a request of KindPage waits for a start. Browsers see no page during quick starts.
+const startingPageDelay = 1500 * time.Millisecond
 
 // leaveIfStarting ends the wait of a request for the first pod or a dependency, but not a wait for a slot.
 // The start goes on without the request.
@@ -20,13 +20,13 @@ func (d *Dispatcher) leaveIfStarting(w *Waiter) {
 	defer d.mu.Unlock()
 	if w.isQueued() && (!isRunning(d.entry.Load()) || d.dependencies.awaiting()) {
 		now := time.Now()
-		d.waker.wantedUntil = now.Add(wakeWantedTime)
+		d.waker.wantedUntil = now.Add(wakeRetryWindow)
 		d.failQueued(w, ErrStarting, now)
 	}
 }
 
-// Start is what a function's start waits for. Clients may see all of it.
-type Start struct {
+// StartStatus is what a function's start waits for. Clients may see all of it.
+type StartStatus struct {
 	// Dependency is the function that is waited for, if it is not this one.
 	Dependency function.Ref
 	// Failure is why that function cannot start, or "".
@@ -39,20 +39,20 @@ type Start struct {
 	HasPod bool
 }
 
-// Start returns what the function's start waits for.
-func (d *Dispatcher) Start() Start {
+// StartStatus returns what the function's start waits for.
+func (d *Dispatcher) StartStatus() StartStatus {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	e := d.entry.Load()
-	s := Start{Failure: failureOf(e), Reason: e.StartReason()}
+	s := StartStatus{Failure: failureOf(e), Reason: e.StartReason()}
 	if s.Failure != "" {
 		return s
 	}
 	if ref, failure := d.dependencies.failing(e); failure != "" {
-		return Start{Dependency: ref, Failure: failure}
+		return StartStatus{Dependency: ref, Failure: failure}
 	}
 	if d.dependencies.awaiting() {
-		return Start{Dependency: d.dependencies.pending}
+		return StartStatus{Dependency: d.dependencies.pending}
 	}
 	if atZero(e) && d.waker.err != nil && !errors.Is(d.waker.err, function.ErrOldPods) {
 		s.NotWoken = publicReason(d.waker.err)

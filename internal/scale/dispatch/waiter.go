@@ -14,7 +14,7 @@ type Kind int
 const (
 	// KindClient is the ordinary request of a client.
 	KindClient Kind = iota
-	// KindPage is KindClient, except that Wait returns ErrStarting if the function still starts after patience.
+	// KindPage is KindClient, except that Wait returns ErrStarting if the function still starts after startingPageDelay.
 	KindPage
 	// KindMonitor is a health check or scrape. It takes a slot, but is no demand, wakes nothing, and waits for no start.
 	KindMonitor
@@ -75,7 +75,7 @@ type Waiter struct {
 	willConnect bool
 	connection  *Connection
 
-	state state                    // set by counts.move
+	state requestState             // set by counts.move
 	entry *waitlist.Entry[*Waiter] // nil unless the request is queued
 	// ready receives a value when endpoint or err was set.
 	ready chan struct{}

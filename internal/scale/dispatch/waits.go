@@ -11,7 +11,7 @@ import (
 type waitCause int
 
 const (
-	forRoom waitCause = iota
+	forCapacity waitCause = iota
 	forStart
 	forDependency
 	forResources
@@ -20,7 +20,7 @@ const (
 )
 
 var waitCauseNames = [waitCauses]string{
-	forRoom: contract.RejectRoom, forStart: contract.WaitStart, forDependency: "dependency", forResources: "resources", forSlot: contract.WaitSlot,
+	forCapacity: contract.RejectRoom, forStart: contract.WaitStart, forDependency: "dependency", forResources: "resources", forSlot: contract.WaitSlot,
 }
 
 // waitClock sums up how long each cause has applied. All queued requests have the same cause at one time, so
@@ -51,7 +51,7 @@ func causeOfWait(e *fleet.Entry, awaitsDependency bool) waitCause {
 	}
 	cause := forStart
 	if e.Function().Memory.WaitingReason != "" {
-		cause = forRoom
+		cause = forCapacity
 	}
 	for _, p := range e.Pods() {
 		if p.State() == fleet.Started {

@@ -26,9 +26,9 @@ const (
 	// fleet before they are requested again, which changes nothing if the
 	// provider has them already.
 	replicasTimeout = time.Second
-	// wakeWantedTime is how long a failed wake is repeated if no request waits
+	// wakeRetryWindow is how long a failed wake is repeated if no request waits
 	// for it.
-	wakeWantedTime = 10 * time.Second
+	wakeRetryWindow = 10 * time.Second
 	// oldPodsInterval is how often the provider is asked whether old pods have ended. It
 	// sends no request while it knows of one.
 	oldPodsInterval = 50 * time.Millisecond
@@ -83,7 +83,7 @@ func (r *Registry) ScaleLater(e *fleet.Entry, replicas int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if replicas > 0 {
-		d.waker.wantedUntil = time.Now().Add(wakeWantedTime)
+		d.waker.wantedUntil = time.Now().Add(wakeRetryWindow)
 		d.waker.launchWake(e, time.Now())
 	}
 	d.waker.replicas, d.waker.canceled = replicas, replicas == 0
@@ -96,7 +96,7 @@ func (s *waker) keepAwake(e *fleet.Entry, neededBy function.Ref, now time.Time) 
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.lastRequested, s.wantedUntil = now, now.Add(wakeWantedTime)
+	s.lastRequested, s.wantedUntil = now, now.Add(wakeRetryWindow)
 	s.startWake(e, now)
 	s.neededBy = neededBy
 }
@@ -159,7 +159,7 @@ func (s *waker) recordWake(err error, replicas int) {
 		s.loggedErr = err
 	}
 	if errors.Is(err, function.ErrOldPods) { // the start is still wanted, however long the old pods take
-		s.wantedUntil = now.Add(wakeWantedTime)
+		s.wantedUntil = now.Add(wakeRetryWindow)
 	}
 	duration := now.Sub(s.start)
 	s.mu.Unlock()

@@ -50,7 +50,7 @@ func (d *Dispatcher) serveQueue(e *fleet.Entry) (next time.Duration, dependencyC
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
-	d.dismissMonitors(e, now)
+	d.releaseMonitorsAtZero(e, now)
 	d.assignLight(e, now)
 	for d.serveNext(e, now) {
 	}
@@ -98,20 +98,20 @@ func (d *Dispatcher) serveFirst(w *Waiter, e *fleet.Entry, now time.Time) (done 
 			return true
 		}
 		p := d.chooseFor(w, e, now)
-		d.noteStart(w, e, now)
+		d.recordColdStart(w, e, now)
 		switch {
 		case p != nil:
-			d.assignQueued(d.queues.whoseTurn(w, p, now), p, now)
+			d.assignQueued(d.queues.nextWaiter(w, p, now), p, now)
 		case w.lacksOtherPod(e):
 			d.failQueued(w, errNoOtherPod, now)
 		case w.Kind == KindMonitor && !isRunning(e):
-			d.failQueued(w, d.policy.withoutPod(e, now), now)
-		case d.endpoints.mustHandBack(w, e, now):
+			d.failQueued(w, d.policy.errorWithoutPod(e, now), now)
+		case d.endpoints.mustRequeue(w, e, now):
 			d.failQueued(w, functionError(d.ref, ReasonShare, "other instances of weir may have free slots in its replicas"), now)
 		case w.Kind == KindCall && w.pod == nil && e.StartedPods() > 0:
 			return false // no pod has rejected the call, so the hold timeout does not apply
 		case d.policy.timeLeft(w, e, now) <= 0:
-			if !d.overflow(w, e, now) && !d.lastResort(w, e, now) {
+			if !d.overflow(w, e, now) && !d.tryAvoidedPod(w, e, now) {
 				d.failQueued(w, d.policy.timeoutError(e, d.endpoints.anyStarted), now)
 			}
 		case w.Kind == KindCall:
@@ -127,8 +127,8 @@ func (d *Dispatcher) serveFirst(w *Waiter, e *fleet.Entry, now time.Time) (done 
 	return true
 }
 
-// noteStart records the end of a cold start that w has waited for.
-func (d *Dispatcher) noteStart(w *Waiter, e *fleet.Entry, now time.Time) {
+// recordColdStart records the end of a cold start that w has waited for.
+func (d *Dispatcher) recordColdStart(w *Waiter, e *fleet.Entry, now time.Time) {
 	// With 0 replicas the started pod is one that has not stopped yet.
 	if w.coldStart && d.endpoints.anyStarted && e.Function().Replicas > 0 {
 		d.waker.observePodStarted(now)

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// checkAgent begins like the kubelet's, so that fwatchdog does not count a check as a request.
-	checkAgent = "kube-probe/weir"
+	// checkUserAgent begins like the kubelet's, so that fwatchdog does not count a check as a request.
+	checkUserAgent = "kube-probe/weir"
 	// The kubelet has the same two limits.
 	maxCheckBody      = 10 << 10
 	maxCheckRedirects = 10
@@ -77,7 +77,7 @@ func checkRequest(addr string, c function.Check) *http.Request {
 		header.Add(name, strings.TrimSpace(value))
 	}
 	if header["User-Agent"] == nil {
-		header.Set("User-Agent", checkAgent)
+		header.Set("User-Agent", checkUserAgent)
 	}
 	if header["Accept"] == nil {
 		header.Set("Accept", "*/*")

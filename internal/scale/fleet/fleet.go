@@ -445,7 +445,7 @@ func (p *Pod) Recheck() { p.probeSoon() }
 // RecheckIfFull schedules the probe of a full pod as early as for waiting requests.
 func (p *Pod) RecheckIfFull() {
 	if pr := p.entry.fleet.cfg.Probe; pr != nil && (!p.Status().HasFreeSlot || p.Status().Condition == Restarting) {
-		pr.advanceFull(p)
+		pr.recheckIfFull(p)
 	}
 }
 
@@ -460,12 +460,12 @@ func (p *Pod) MarkUnreachable() {
 func (p *Pod) MarkStopping() {
 	p.changeAndProbe(func(s *Status) {
 		setStopping(s)
-		p.expectSuccessor(s)
+		p.expectRestart(s)
 	})
 }
 
-// expectSuccessor turns a permanent pod that drains into a starting one, so that probes find its next process.
-func (p *Pod) expectSuccessor(s *Status) {
+// expectRestart turns a permanent pod that drains into a starting one, so that probes find its next process.
+func (p *Pod) expectRestart(s *Status) {
 	if s.State == Stopping && p.Info().Permanent {
 		s.State = Starting
 	}

@@ -34,8 +34,8 @@ const (
 	// firstInterval is the first pause, because a pod often serves a few milliseconds after
 	// it got its address. After about 15 probes the pause has grown to Interval.
 	firstInterval = 5 * time.Millisecond
-	// urgentFor is how long a pod that does not start is in the class urgent.
-	urgentFor = 10 * time.Second
+	// urgentPeriod is how long a pod that does not start is in the class urgent.
+	urgentPeriod = 10 * time.Second
 	// urgentTimeout is short because the first SYN to a new address may be lost, and the
 	// kernel repeats it only after a second. It no longer applies once a fwatchdog has responded.
 	urgentTimeout = 500 * time.Millisecond
@@ -52,9 +52,9 @@ const (
 	// watchdog. The pause doubles while it hangs up, as PostgreSQL does, which logs each probe.
 	assumedRecheckInterval = time.Minute
 	maxDoublings           = 10
-	// maxDiscarded is how many consecutive results are discarded because a request found
+	// maxDiscardedResults is how many consecutive results are discarded because a request found
 	// something else during the probe.
-	maxDiscarded = 2
+	maxDiscardedResults = 2
 )
 
 // Prober determines the status of pods. At first it probes a new pod often, then less and
@@ -88,7 +88,7 @@ type Prober struct {
 // probeState is the Prober's state of one pod. Prober.mu guards it.
 type probeState struct {
 	phase phase
-	class class
+	class probeClass
 	index int // in the heap of its phase
 	// repeat: something changed while the pod was being probed.
 	repeat bool
@@ -122,15 +122,15 @@ const (
 	removed
 )
 
-// class is the reason why a pod is probed. Each class has its own slots and its own rate, so
+// probeClass is the reason why a pod is probed. Each class has its own slots and its own rate, so
 // that no class delays another.
-type class uint8
+type probeClass uint8
 
 const (
 	// urgent pods are new or became unreachable, and respond quickly. Those with the fewest
 	// attempts are probed first, so that new pods do not wait for pods that crash repeatedly.
-	urgent class = iota
-	// slow pods have not started within urgentFor, or their probes time out.
+	urgent probeClass = iota
+	// slow pods have not started within urgentPeriod, or their probes time out.
 	slow
 	full
 	healthy // started, with a free slot
@@ -144,8 +144,8 @@ const (
 	slowRate    = 1000
 	fullRate    = 2000
 	healthyRate = 200
-	// 1/burstShare of a second's probes may start at once.
-	burstShare = 20
+	// 1/burstDivisor of a second's probes may start at once.
+	burstDivisor = 20
 )
 
 // probeQueue has the pods of one class.
@@ -159,7 +159,7 @@ type probeQueue struct {
 	filledAt time.Time
 }
 
-func newProbeQueue(c class, maxConcurrent int) probeQueue {
+func newProbeQueue(c probeClass, maxConcurrent int) probeQueue {
 	// Half of all slots are for urgent pods: requests wait for them.
 	q := probeQueue{slots: max(1, maxConcurrent/8)}
 	switch c {
@@ -222,7 +222,7 @@ func (pr *Prober) init() {
 		pr.probe = probePod
 	}
 	for c := range pr.queues {
-		pr.queues[c] = newProbeQueue(class(c), pr.MaxConcurrent)
+		pr.queues[c] = newProbeQueue(probeClass(c), pr.MaxConcurrent)
 	}
 }
 
@@ -267,28 +267,27 @@ func (pr *Prober) probeSoon(p *Pod) {
 	pr.schedule(p, now)
 	switch {
 	case s.class != full:
-		pr.advance(p, now)
+		pr.rescheduleEarlier(p, now)
 	case before.class == full && before.phase != unscheduled:
 		// The pod has just reported that it is full. Further rejections must not postpone the
 		// next probe.
-		pr.advance(p, before.nextAt)
+		pr.rescheduleEarlier(p, before.nextAt)
 	}
-	pr.wakeRun()
+	pr.wakeScheduler()
 }
 
-// advanceFull is Pod.RecheckIfFull.
-func (pr *Prober) advanceFull(p *Pod) {
+func (pr *Prober) recheckIfFull(p *Pod) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
 	s := &p.probe
 	if t := s.lastAt.Add(s.awaitedPause()); s.class == full && t.Before(s.nextAt) {
-		pr.advance(p, t)
-		pr.wakeRun()
+		pr.rescheduleEarlier(p, t)
+		pr.wakeScheduler()
 	}
 }
 
-// advance moves a pod's next probe forward to t, but keeps minPause. pr.mu is locked.
-func (pr *Prober) advance(p *Pod, t time.Time) {
+// rescheduleEarlier moves a pod's next probe forward to t, but keeps minPause. pr.mu is locked.
+func (pr *Prober) rescheduleEarlier(p *Pod, t time.Time) {
 	s := &p.probe
 	if s.phase != waiting {
 		return
@@ -315,8 +314,7 @@ func (pr *Prober) remove(p *Pod) {
 	}
 }
 
-// wakeRun wakes up run.
-func (pr *Prober) wakeRun() {
+func (pr *Prober) wakeScheduler() {
 	select {
 	case pr.wake <- struct{}{}:
 	default:
@@ -334,7 +332,7 @@ func (pr *Prober) startDue(ctx context.Context, now time.Time) time.Duration {
 			p.probe.phase = due
 			q.due.push(p)
 		}
-		burst := q.rate / burstShare
+		burst := q.rate / burstDivisor
 		q.tokens = min(burst, q.tokens+q.rate*now.Sub(q.filledAt).Seconds())
 		q.filledAt = now
 		for q.due.Len() > 0 && q.active < q.slots && q.tokens >= 1 {
@@ -369,7 +367,7 @@ func (pr *Prober) start(ctx context.Context, p *Pod, now time.Time) {
 		timeout:     pr.Timeout,
 	}
 	s.conn = nil
-	if p.Status().Kind != Watchdog && !s.notStartedSince.IsZero() && now.Sub(s.notStartedSince) < urgentFor {
+	if p.Status().Kind != Watchdog && !s.notStartedSince.IsZero() && now.Sub(s.notStartedSince) < urgentPeriod {
 		r.timeout = min(r.timeout, urgentTimeout)
 	}
 	pr.probes.Go(func() { pr.runProbe(ctx, p, r) })
@@ -386,7 +384,7 @@ func (p *Pod) connectOnly() bool {
 // that may be a database. pr.mu is locked.
 func (p *Pod) needsConnection() bool {
 	info, status := p.Info(), p.Status()
-	if isCutOff(info) {
+	if wasReadyOnSilentNode(info) {
 		return true
 	}
 	if o := info.Observer; o != nil {
@@ -430,7 +428,7 @@ func (pr *Prober) runProbe(ctx context.Context, p *Pod, r *probeRequest) {
 	if s.conn != nil {
 		pr.idleConns++
 	}
-	defer pr.wakeRun()
+	defer pr.wakeScheduler()
 	if s.phase == removed || ctx.Err() != nil {
 		pr.closeConn(p)
 		return
@@ -438,7 +436,7 @@ func (pr *Prober) runProbe(ctx context.Context, p *Pod, r *probeRequest) {
 	s.phase = unscheduled
 	pr.schedule(p, time.Now())
 	if s.repeat {
-		pr.advance(p, s.lastAt)
+		pr.rescheduleEarlier(p, s.lastAt)
 	}
 }
 
@@ -462,7 +460,7 @@ func (pr *Prober) acceptResult(p *Pod, out *probeResult) bool {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
 	s := &p.probe
-	if s.repeat && s.discarded < maxDiscarded {
+	if s.repeat && s.discarded < maxDiscardedResults {
 		s.discarded++
 		return false
 	}
@@ -498,7 +496,7 @@ func (pr *Prober) updateStatus(p *Pod, out probeResult) {
 	}
 	p.change(func(s *Status) {
 		*s = statusAfter(old, p.ready(NoWatchdog), out)
-		p.expectSuccessor(s)
+		p.expectRestart(s)
 		if o := p.Info().Observer; o != nil {
 			s.Assumed = o.BesideWatchdog && s.Kind == NoWatchdog
 		}
@@ -553,10 +551,10 @@ func (pr *Prober) unschedule(p *Pod) {
 
 // nextProbe returns the class of a pod and the pause before its next probe. needed is false if
 // the pod needs no probe until something changes. pr.mu is locked.
-func (pr *Prober) nextProbe(p *Pod, now time.Time) (c class, pause time.Duration, needed bool) {
+func (pr *Prober) nextProbe(p *Pod, now time.Time) (c probeClass, pause time.Duration, needed bool) {
 	s, status, state := &p.probe, p.Status(), p.State()
 	info := p.Info()
-	noWatchdogNotReady := status.Kind == NoWatchdog && !info.Ready && !isCutOff(info) && !checksSuffice(info)
+	noWatchdogNotReady := status.Kind == NoWatchdog && !info.Ready && !wasReadyOnSilentNode(info) && !checksSuffice(info)
 	fullPause := min(max(firstFullInterval<<min(s.attempts, 8), s.lag), fullInterval)
 	switch {
 	case state == Stopping, noWatchdogNotReady && state == Starting:
@@ -575,7 +573,7 @@ func (pr *Prober) nextProbe(p *Pod, now time.Time) (c class, pause time.Duration
 		return urgent, 0, true
 	case state == Started && status.HasFreeSlot && s.failures == 0 && info.Checks != nil:
 		return healthy, min(pr.RecheckInterval, checkInterval), true
-	case state == Started && status.Assumed && info.Checks == nil && !isCutOff(info):
+	case state == Started && status.Assumed && info.Checks == nil && !wasReadyOnSilentNode(info):
 		doublings := min(max(0, s.hangUps-assumeNoWatchdogAfter), maxDoublings)
 		return healthy, max(pr.RecheckInterval, assumedRecheckInterval<<doublings), true
 	case state == Started && s.failures > 0:
@@ -591,7 +589,7 @@ func (pr *Prober) nextProbe(p *Pod, now time.Time) (c class, pause time.Duration
 	}
 	age := now.Sub(s.notStartedSince)
 	// A probe that times out occupies a slot until then, which must not delay urgent pods.
-	if age >= urgentFor || s.failures > 0 || p.checksTimeOut() {
+	if age >= urgentPeriod || s.failures > 0 || p.checksTimeOut() {
 		return slow, pr.probeInterval(age), true
 	}
 	return urgent, pr.probeInterval(age), true
@@ -601,7 +599,7 @@ func (pr *Prober) nextProbe(p *Pod, now time.Time) (c class, pause time.Duration
 // age. It is a fraction of age, within limits: with the default Interval, it grows from 5
 // to 25 ms in the first 200 ms, to 250 ms within 10 s, and to 1 s within a minute.
 func (pr *Prober) probeInterval(age time.Duration) time.Duration {
-	if age < urgentFor {
+	if age < urgentPeriod {
 		short := min(max(firstInterval, age/8), pr.Interval)
 		return min(max(short, age/40), 10*pr.Interval)
 	}

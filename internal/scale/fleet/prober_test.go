@@ -508,7 +508,7 @@ func TestNewPodAmongMany(t *testing.T) {
 		}
 		return response(200, "ready"), time.Millisecond
 	}, func(f *Fleet, pods *fakePods) {
-		// A pod leaves the class urgent after its first timeout. Within urgentFor, the slots of
+		// A pod leaves the class urgent after its first timeout. Within urgentPeriod, the slots of
 		// that class are enough for 5,120 timeouts; with more, a new pod waits for them.
 		for i := range programtest.Rounds(1500, 5000, 14_000) {
 			info := podOf(i)

@@ -31,11 +31,11 @@ func (p *Pod) ready(kind Kind) bool {
 	if kind == Watchdog {
 		return info.Checks == nil || passed && info.Checks.Awaited == ""
 	}
-	return info.Ready || isCutOff(info) || checksSuffice(info) && (passed || len(info.Checks.Pending) == 0)
+	return info.Ready || wasReadyOnSilentNode(info) || checksSuffice(info) && (passed || len(info.Checks.Pending) == 0)
 }
 
-// isCutOff reports whether a pod was ready when its node fell silent. Only probes can tell whether it still serves.
-func isCutOff(info *function.Pod) bool {
+// wasReadyOnSilentNode reports whether a pod was ready when its node fell silent. Only probes can tell whether it still serves.
+func wasReadyOnSilentNode(info *function.Pod) bool {
 	return info.SilentNode != "" && !info.Pending && info.Checks == nil
 }
 

@@ -16,7 +16,7 @@ import (
 
 var _ queue.Pods = (*Gateway)(nil)
 
-// reasonCanceled is the Reason of a queue.Answer if the request's context was canceled.
+// reasonCanceled is the Reason of a queue.Response if the request's context was canceled.
 const reasonCanceled = "cancelled"
 
 // HasShare implements queue.Pods.
@@ -32,22 +32,22 @@ func (g *Gateway) HasShare(e *fleet.Entry) bool { return g.dispatch.HasShare(e) 
 // handler may nevertheless have received the request, Began is true and Status is
 // 502, or 504 after a timeout.
 //
-// placed is called with true when the call has got a slot, before it is sent, and with
+// setHasSlot is called with true when the call has got a slot, before it is sent, and with
 // false when it waits for one again, because the pod has rejected it.
-func (g *Gateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, placed func(bool)) queue.Answer {
+func (g *Gateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, setHasSlot func(bool)) queue.Response {
 	rec := &responseRecorder{limit: limit, header: http.Header{}}
 	inv := g.newInvocation(rec, r, e, r.RequestURI)
-	inv.waiter.Kind, inv.waiter.OnPlaced = dispatch.KindCall, placed
+	inv.waiter.Kind, inv.waiter.OnPlaced = dispatch.KindCall, setHasSlot
 	inv.request.MaxBody = 0 // checked when the call was submitted
 	if at := r.Header.Get(contract.HeaderStartTime); at != "" {
 		inv.startTime = at
 	}
 	complete := g.serveRecovering(inv)
 	exceeded := takeDeadline(rec.sent, inv.attemptTime)
-	a := queue.Answer{
+	a := queue.Response{
 		Began: true, Status: rec.status, Header: rec.sent, Body: rec.body, Size: rec.size,
 		Refused: inv.podWasFull, Took: inv.attemptTime,
-		HandBack: inv.errorResponse != nil && inv.errorResponse.Reason == string(dispatch.ReasonShare),
+		Requeue: inv.errorResponse != nil && inv.errorResponse.Reason == string(dispatch.ReasonShare),
 	}
 	if complete && inv.errorResponse == nil && !inv.rejectionForwarded {
 		return a

@@ -33,7 +33,7 @@ func asyncRequest(ctx context.Context, method, target, body string, header ...st
 	return r
 }
 
-func describe(a queue.Answer) string {
+func describe(a queue.Response) string {
 	return fmt.Sprintf("began %v, status %d, reason %q, refused %v, %d bytes %.60q", a.Began, a.Status, a.Reason, a.Refused, a.Size, a.Body)
 }
 
@@ -152,7 +152,7 @@ func TestDeliverAfterRejection(t *testing.T) {
 			if assumed {
 				e.Pods()[0].Update(fleet.Status{State: fleet.Started, Kind: fleet.NoWatchdog, Assumed: true, HasFreeSlot: true})
 			}
-			answers := make(chan queue.Answer, 1)
+			answers := make(chan queue.Response, 1)
 			go func() { answers <- s.g.Deliver(e, asyncRequest(t.Context(), "POST", "/request", "x"), 99, nil) }()
 			programtest.Eventually(t, "the pod rejects the call", func() bool {
 				return s.demand("f").Pods["one"].Rejected > 0
@@ -218,7 +218,7 @@ func TestDeliverBrokenConnection(t *testing.T) {
 
 	ctx, cancel := context.WithCancel(t.Context())
 	attempts.Store(0)
-	answers := make(chan queue.Answer, 1)
+	answers := make(chan queue.Response, 1)
 	go func() { answers <- s.g.Deliver(e, asyncRequest(ctx, "POST", "/wait", "x"), 99, nil) }()
 	programtest.Eventually(t, "the handler has the call", func() bool { return attempts.Load() == 1 })
 	cancel()
@@ -247,7 +247,7 @@ func TestDeliverWakes(t *testing.T) {
 	t.Parallel()
 	s := newServerFixture(t, nil)
 	e := s.put("f", 0)
-	answers := make(chan queue.Answer, 1)
+	answers := make(chan queue.Response, 1)
 	go func() { answers <- s.g.Deliver(e, asyncRequest(t.Context(), "POST", "/echo", "here"), 99, nil) }()
 	programtest.Eventually(t, "the function is woken", func() bool { return s.WakeCount() == 1 })
 	s.put("f", 1, startWatchdog(t, "one", "max_inflight=3").pod)
@@ -303,7 +303,7 @@ func TestTwoGatewaysDeliver(t *testing.T) {
 					if a.Refused {
 						rejected.Add(1)
 					}
-					if !a.HandBack && (!a.Began || a.Status != 200) {
+					if !a.Requeue && (!a.Began || a.Status != 200) {
 						failed.Add(1)
 					}
 				}

@@ -58,7 +58,7 @@ var responses = map[dispatch.Reason]struct{ status, retryAfter int }{
 	dispatch.ReasonNotWoken:     {http.StatusServiceUnavailable, retryAfterStart},
 	dispatch.ReasonNotStarted:   {http.StatusServiceUnavailable, retryAfterStart},
 	dispatch.ReasonDependency:   {http.StatusServiceUnavailable, retryAfterStart},
-	dispatch.ReasonRoom:         {http.StatusServiceUnavailable, retryAfterStart},
+	dispatch.ReasonCapacity:     {http.StatusServiceUnavailable, retryAfterStart},
 	dispatch.ReasonFull:         {http.StatusServiceUnavailable, retryAfterFull},
 	dispatch.ReasonShare:        {http.StatusServiceUnavailable, retryAfterFull},
 	reasonBody:                  {http.StatusRequestEntityTooLarge, 0},
@@ -98,9 +98,9 @@ func ResponseFor(w http.ResponseWriter, err error) *ErrorResponse {
 // fail ends the request with the response for an error.
 func (inv *invocation) fail(err error) {
 	switch e := ResponseFor(inv.w, err); {
-	case inv.isStandIn(err) && inv.isMonitor():
-		inv.answerMonitor(err)
-	case inv.isStandIn(err):
+	case inv.hasSubstituteResponse(err) && inv.isMonitor():
+		inv.respondToMonitor(err)
+	case inv.hasSubstituteResponse(err):
 		inv.writeStartingPage()
 	case errors.Is(err, requestbody.ErrTooLarge):
 		inv.writeError(newError(reasonBody, "the request body exceeds %d bytes (WEIR_MAX_BODY)", inv.g.cfg.MaxBody))
@@ -114,8 +114,8 @@ func (inv *invocation) fail(err error) {
 	}
 }
 
-// isStandIn reports whether an error leads to the answer for a monitor or to the starting page.
-func (inv *invocation) isStandIn(err error) bool {
+// hasSubstituteResponse reports whether an error leads to the response for a monitor or to the starting page.
+func (inv *invocation) hasSubstituteResponse(err error) bool {
 	if e, ok := errors.AsType[*dispatch.Error](err); ok && inv.waiter.Kind == dispatch.KindPage {
 		return e.Reason == dispatch.ReasonNotWoken || e.Reason == dispatch.ReasonNotStarted || e.Reason == dispatch.ReasonDependency
 	}
@@ -133,8 +133,8 @@ func (inv *invocation) abort() {
 func (inv *invocation) writeError(e *ErrorResponse) {
 	if !inv.isMonitor() {
 		inv.g.RecordError(inv.dispatcher.Ref(), e)
-	} else if inv.metStoppingPod(e) {
-		inv.answerMonitor(dispatch.ErrAtZero)
+	} else if inv.hitStoppingPod(e) {
+		inv.respondToMonitor(dispatch.ErrAtZero)
 		return
 	}
 	inv.status, inv.errorResponse = e.Status, e

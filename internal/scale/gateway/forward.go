@@ -63,7 +63,7 @@ type invocation struct {
 	// retried: the request was sent again although a handler may have received it.
 	retried bool
 	waited  time.Duration
-	// reserved is the request's part of Gateway.transfers.
+	// reserved is the request's part of Gateway.bodyMemory.
 	reserved atomic.Int64
 
 	// The fields below are for Deliver.
@@ -152,7 +152,7 @@ func (inv *invocation) Client(key waitlist.Key) waitlist.Client { return key.Cli
 // and a body that fits into memory is read before it gets a slot. So a slow client neither
 // occupies a slot nor scales the function up.
 func (inv *invocation) awaitEndpoint() error {
-	if inv.g.transfers.full() && !inv.isAsync() {
+	if inv.g.bodyMemory.full() && !inv.isAsync() {
 		return errNoMemory()
 	}
 	if err := httpserver.AwaitBody(inv.w); err != nil {
@@ -229,7 +229,7 @@ func (inv *invocation) prepareAttempt() {
 	inv.setAsyncTime()
 	inv.markMonitor()
 	inv.markHandBack()
-	inv.markHasOther()
+	inv.markHasOtherPod()
 	inv.markDeferRestart()
 	if inv.attempts > 0 {
 		inv.request.Header.Set(contract.HeaderAttempt, strconv.Itoa(inv.attempts+1))

@@ -43,12 +43,12 @@ type Config struct {
 
 // Gateway is safe for concurrent use.
 type Gateway struct {
-	cfg       Config
-	dispatch  *dispatch.Registry
-	metrics   *metrics
-	errorLog  errorLog
-	draining  atomic.Bool
-	transfers transfers
+	cfg        Config
+	dispatch   *dispatch.Registry
+	metrics    *metrics
+	errorLog   errorLog
+	draining   atomic.Bool
+	bodyMemory bodyMemory
 	// servicePorts is nil before NewServicePorts.
 	servicePorts *ServicePorts
 }
@@ -58,7 +58,7 @@ func New(cfg Config) (*Gateway, error) {
 	if cfg.Propagator == nil {
 		cfg.Propagator = propagation.TraceContext{}
 	}
-	g := &Gateway{cfg: cfg, transfers: transfers{limit: transferLimit(cfg.MemoryLimit)}}
+	g := &Gateway{cfg: cfg, bodyMemory: bodyMemory{limit: bodyMemoryLimit(cfg.MemoryLimit)}}
 	var err error
 	g.dispatch, err = dispatch.New(cfg.Config, g.forget)
 	if err != nil {

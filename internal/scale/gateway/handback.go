@@ -9,7 +9,7 @@ import (
 
 // markHandBack tells a fwatchdog with a queue whether weir would rather keep the request for another pod.
 func (inv *invocation) markHandBack() {
-	wanted := inv.dispatcher.WantsBack(&inv.waiter)
+	wanted := inv.dispatcher.WantsHandBack(&inv.waiter)
 	var limit time.Duration
 	if wanted && inv.keepsBody() {
 		limit = inv.waiter.QueueTime()
@@ -25,10 +25,10 @@ func (inv *invocation) markHandBack() {
 	}
 }
 
-// markHasOther tells a fwatchdog whether another pod can take the request while the handler restarts.
-func (inv *invocation) markHasOther() {
+// markHasOtherPod tells a fwatchdog whether another pod can take the request while the handler restarts.
+func (inv *invocation) markHasOtherPod() {
 	switch {
-	case inv.waiter.HasOther() && inv.keepsBody():
+	case inv.waiter.HasOtherPod() && inv.keepsBody():
 		inv.request.Header.Set(contract.HeaderHasOther, "true")
 	case inv.attempts > 0 || inv.waiter.Pod().Status().Condition != fleet.Unreported || inv.r.Header[contract.HeaderHasOther] != nil:
 		inv.request.Header.Set(contract.HeaderHasOther, "") // an earlier attempt or the client may have set the header

@@ -6,21 +6,21 @@ import (
 	"github.com/weir-run/weir/internal/http/proxy"
 )
 
-// ownMemory is the part of the memory limit that long bodies never get.
-const ownMemory = 32 << 20
+// reservedMemory is the part of the memory limit that long bodies never get.
+const reservedMemory = 32 << 20
 
-// transfers counts the memory that long bodies may take in buffers. Measuring the memory would be too late for a burst.
+// bodyMemory counts the memory that long bodies may take in buffers. Measuring the memory would be too late for a burst.
 // The count is an upper bound, and the rest of weir uses the memory that the bodies do not need.
-type transfers struct {
+type bodyMemory struct {
 	limit int64 // 0 means no limit
 	used  atomic.Int64
 }
 
-// transferLimit returns transfers.limit for the memory limit of the process.
-func transferLimit(limit int64) int64 { return max(limit-ownMemory, limit/2) }
+// bodyMemoryLimit returns bodyMemory.limit for the memory limit of the process.
+func bodyMemoryLimit(limit int64) int64 { return max(limit-reservedMemory, limit/2) }
 
 // full reports whether new requests are rejected. The last quarter is for running requests.
-func (t *transfers) full() bool { return t.limit > 0 && t.used.Load() >= t.limit/4*3 }
+func (t *bodyMemory) full() bool { return t.limit > 0 && t.used.Load() >= t.limit/4*3 }
 
 func errNoMemory() *ErrorResponse {
 	return newError(reasonResources, "weir has no memory left for further requests, because of long uploads and downloads; try again later, or raise its memory limit")
@@ -28,7 +28,7 @@ func errNoMemory() *ErrorResponse {
 
 // reserve is Request.OnTransfer. A request counts with the largest size that it has reported.
 func (inv *invocation) reserve(size int64) error {
-	t := &inv.g.transfers
+	t := &inv.g.bodyMemory
 	if inv.isAsync() { // the bodies of a call are in memory, and have limits of their own
 		return nil
 	}
@@ -45,6 +45,6 @@ func (inv *invocation) reserve(size int64) error {
 
 func (inv *invocation) releaseMemory() {
 	if held := inv.reserved.Load(); held > 0 {
-		inv.g.transfers.used.Add(-held)
+		inv.g.bodyMemory.used.Add(-held)
 	}
 }

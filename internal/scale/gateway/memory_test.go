@@ -83,7 +83,7 @@ func TestLongBodiesAreLimited(t *testing.T) {
 			running.Wait()
 			programtest.Eventually(t, "all memory is free again", func() bool {
 				code, _ := status()
-				return code == http.StatusNotFound && s.g.transfers.used.Load() == 0
+				return code == http.StatusNotFound && s.g.bodyMemory.used.Load() == 0
 			})
 		})
 	}

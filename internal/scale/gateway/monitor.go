@@ -64,14 +64,14 @@ func (inv *invocation) markMonitor() {
 	}
 }
 
-// metStoppingPod reports whether a monitor has failed only because the function was just being scaled to zero.
-func (inv *invocation) metStoppingPod(e *ErrorResponse) bool {
+// hitStoppingPod reports whether a monitor has failed only because the function was just being scaled to zero.
+func (inv *invocation) hitStoppingPod(e *ErrorResponse) bool {
 	lost := e.Reason == reasonConnectionLost || e.Reason == string(dispatch.ReasonNotStarted) && inv.entry.Function().Failure() == ""
 	return lost && inv.dispatcher.AwaitZero(inv.r.Context())
 }
 
-// answerMonitor responds in place of a function. state is dispatch.ErrAtZero or dispatch.ErrStarting.
-func (inv *invocation) answerMonitor(state error) {
+// respondToMonitor responds in place of a function. state is dispatch.ErrAtZero or dispatch.ErrStarting.
+func (inv *invocation) respondToMonitor(state error) {
 	inv.status, inv.standIn = http.StatusOK, true
 	h := inv.w.Header()
 	inv.setResponseHeaders(h)

@@ -16,7 +16,7 @@ import (
 func (inv *invocation) countOutcome(now time.Time) {
 	switch {
 	case inv.isMonitor():
-	case inv.standIn && inv.dispatcher.Start().Failure == "": // the browser is still waiting
+	case inv.standIn && inv.dispatcher.StartStatus().Failure == "": // the browser is still waiting
 	case inv.isAsync() && !inv.reachedHandler(): // the queue counts no attempt either
 	default:
 		inv.dispatcher.CountOutcome(now, inv.hasFailed())

@@ -16,9 +16,9 @@ type Prefix struct {
 	HasRoute func(target string) bool
 }
 
-// isBrowsed reports whether a browser navigates to a path below the prefix, without a proxy. Unlike
+// isBrowserNavigation reports whether a browser navigates to a path below the prefix, without a proxy. Unlike
 // isNavigation it includes forms, and an Accept alone is not enough: API clients may send any.
-func (p Prefix) isBrowsed(r *http.Request) bool {
+func (p Prefix) isBrowserNavigation(r *http.Request) bool {
 	if p.Path == "" {
 		return false
 	}
@@ -31,12 +31,12 @@ func (p Prefix) isBrowsed(r *http.Request) bool {
 // lacksSlash reports whether a browser asks for the page /function/NAME, whose relative links would
 // lead to /function/. path is as for Serve.
 func (p Prefix) lacksSlash(r *http.Request, path string) bool {
-	return !strings.HasPrefix(path, "/") && r.Method == http.MethodGet && p.isBrowsed(r)
+	return !strings.HasPrefix(path, "/") && r.Method == http.MethodGet && p.isBrowserNavigation(r)
 }
 
 // fixRedirect adds the prefix to a function's redirect that would lead a browser to weir's 404.
 func (p Prefix) fixRedirect(r *http.Request, status int, h http.Header) {
-	if status/100 != 3 || !p.isBrowsed(r) {
+	if status/100 != 3 || !p.isBrowserNavigation(r) {
 		return
 	}
 	location := withoutOrigin(h.Get("Location"), r.Host)

@@ -19,7 +19,7 @@ var errNoOtherSlot = errors.New("no other replica is free")
 // waits for the next endpoint if so. Otherwise it ends the request.
 func (inv *invocation) tryAgain(failed *proxy.AttemptError) bool {
 	if inv.isMonitor() && (failed.Stage == proxy.NotSent || failed.Stage == proxy.Rejected || failed.Stage == proxy.Sent) && inv.dispatcher.AtZero() {
-		inv.answerMonitor(dispatch.ErrAtZero)
+		inv.respondToMonitor(dispatch.ErrAtZero)
 		return false
 	}
 	switch failed.Stage {
@@ -65,7 +65,7 @@ func (inv *invocation) tryAgain(failed *proxy.AttemptError) bool {
 		case err == nil:
 			inv.waiter.AddRejectedAttempt(inv.rejectReason, inPod) // a forwarded rejection reports this wait itself
 			return true
-		case inv.rejectReason == contract.RejectHandler, inv.isStandIn(err):
+		case inv.rejectReason == contract.RejectHandler, inv.hasSubstituteResponse(err):
 			// That pod no longer exists, so its response does not help the client.
 			// The error says why no other pod accepted the request.
 			inv.waiter.AddRejectedAttempt(inv.rejectReason, inPod)

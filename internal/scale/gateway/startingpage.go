@@ -14,8 +14,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/dispatch"
 )
 
-// reloadStarting is the number of seconds until the page reloads. The page stays visible while the next request waits.
-const reloadStarting = 1
+// startingReloadSeconds is the number of seconds until the page reloads. The page stays visible while the next request waits.
+const startingReloadSeconds = 1
 
 const startingStyle = `:root{color-scheme:light dark}` +
 	`body{margin:0;min-height:90vh;display:grid;place-items:center;font:1.1rem/1.5 system-ui,sans-serif}` +
@@ -45,7 +45,7 @@ var startingPage = template.Must(template.New("").Parse(`<!DOCTYPE html>
 </html>
 `))
 
-var startingPolicy = "default-src 'none'; style-src " + hashSource(startingStyle) + "; script-src " + hashSource(startingScript) +
+var startingPageCSP = "default-src 'none'; style-src " + hashSource(startingStyle) + "; script-src " + hashSource(startingScript) +
 	"; img-src data:; base-uri 'none'; form-action 'none'"
 
 // hashSource returns what allows an inline style or script in a Content-Security-Policy.
@@ -93,11 +93,11 @@ func acceptsHTML(values []string) bool {
 
 // writeStartingPage responds with a page that says what the start waits for, and reloads itself.
 func (inv *invocation) writeStartingPage() {
-	start, name := inv.dispatcher.Start(), inv.dispatcher.Ref().Name
+	start, name := inv.dispatcher.StartStatus(), inv.dispatcher.Ref().Name
 	page := struct {
 		Title, Why, Reason string
 		Reload             int
-	}{name + " is starting", explainStart(start), start.Reason, reloadStarting}
+	}{name + " is starting", explainStart(start), start.Reason, startingReloadSeconds}
 	code := codeStarting
 	if start.Failure != "" {
 		code = string(dispatch.ReasonNotStarted)
@@ -107,7 +107,7 @@ func (inv *invocation) writeStartingPage() {
 	h := inv.w.Header()
 	inv.setResponseHeaders(h)
 	h.Set("Content-Type", "text/html; charset=utf-8")
-	h.Set("Content-Security-Policy", startingPolicy)
+	h.Set("Content-Security-Policy", startingPageCSP)
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Cache-Control", "no-store")
 	h.Set("Retry-After", strconv.Itoa(page.Reload))
@@ -133,7 +133,7 @@ var startExplanations = []struct{ part, text string }{
 }
 
 // explainStart says in a sentence why a start takes long.
-func explainStart(s dispatch.Start) string {
+func explainStart(s dispatch.StartStatus) string {
 	switch {
 	case s.Dependency != function.Ref{} && s.Failure != "":
 		return "It needs " + s.Dependency.String() + ", which cannot start."

@@ -90,7 +90,7 @@ func (inv *invocation) traceWait(start time.Time, err error) {
 		return
 	}
 	ctx, span := inv.g.cfg.Tracer.Start(inv.trace, "wait", trace.WithTimestamp(start))
-	if inv.isStandIn(err) {
+	if inv.hasSubstituteResponse(err) {
 		err = nil
 	}
 	if podStarted, waited := inv.dispatcher.WaitedForWake(&inv.waiter, start); waited {

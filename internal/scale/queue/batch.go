@@ -40,7 +40,7 @@ func (w *worker) storeBatch() {
 func (w *worker) settleAll(jobs []*job) {
 	var plain []*job
 	for _, j := range jobs {
-		if j.outcome.action == end && j.m.Callback == "" && !j.isAbandoned() && !j.isCancelled() {
+		if j.outcome.action == complete && j.m.Callback == "" && !j.isAbandoned() && !j.isCancelled() {
 			plain = append(plain, j)
 		} else {
 			w.settleSeparately(j)
@@ -84,11 +84,11 @@ func (q *Queue) saveAll(jobs []*job) bool {
 	records := make([]Record, len(jobs))
 	for i, j := range jobs {
 		rec := *j.outcome.rec // a copy, because others read it after setRecord, and settle may change the original
-		rec.Result = q.result(j.outcome.answer)
+		rec.Result = q.result(j.outcome.response)
 		j.setRecord(&rec)
 		records[i] = Record{j.id, rec.encode()}
 	}
-	return q.tryOnce(func(ctx context.Context) error { return q.cfg.Store.SaveAll(ctx, records, q.cfg.ResultKeep) })
+	return q.tryOnce(func(ctx context.Context) error { return q.cfg.Store.SaveAll(ctx, records, q.cfg.ResultTTL) })
 }
 
 // ackAll reports whether it has acknowledged all jobs.

@@ -22,12 +22,12 @@ const backlogCalls = 200
 // startBacklog queues calls, and then starts the pods. A call for /fail gets a 400, and the others get their
 // call ID as the response.
 func (env *testEnv) startBacklog(weir *instance, change func(i int, m *queue.Message)) (ids []queue.ID) {
-	env.putFunction(fn, 0, nil).respond = func(r *http.Request) queue.Answer {
+	env.putFunction(fn, 0, nil).respond = func(r *http.Request) queue.Response {
 		time.Sleep(10 * time.Millisecond)
 		if r.RequestURI == "/fail" {
-			return queue.Answer{Status: 400}
+			return queue.Response{Status: 400}
 		}
-		return queue.Answer{Status: 200, Body: []byte(r.Header.Get("X-Call-Id"))}
+		return queue.Response{Status: 200, Body: []byte(r.Header.Get("X-Call-Id"))}
 	}
 	for i := range backlogCalls {
 		ids = append(ids, weir.submit(fn, func(m *queue.Message) {
@@ -164,7 +164,7 @@ func TestDrainStoresTheBatch(t *testing.T) {
 // that its outcome is alone in a batch.
 func (env *testEnv) respondToFirst(weir *instance) (first queue.ID) {
 	responded := make(chan struct{})
-	env.putFunction(fn, 4, nil).respond = func(r *http.Request) queue.Answer {
+	env.putFunction(fn, 4, nil).respond = func(r *http.Request) queue.Response {
 		if r.RequestURI != "/first" {
 			return respondAfter(time.Minute)(r)
 		}

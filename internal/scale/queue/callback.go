@@ -89,8 +89,8 @@ func newCallbacks(cfg CallbackConfig, q *Queue) (*callbacks, error) {
 	return c, nil
 }
 
-// limit returns how much of the body of the response to m its callback has.
-func (c *callbacks) limit(m *Message) int64 {
+// bodyLimit returns how much of the body of the response to m its callback has.
+func (c *callbacks) bodyLimit(m *Message) int64 {
 	if m.Callback == "" {
 		return 0
 	}
@@ -99,7 +99,7 @@ func (c *callbacks) limit(m *Message) int64 {
 
 // put queues the callback of an ended call, if it has a callback URL. a is its last response or
 // nil. A second put for the same call within the store's window does nothing. cut is that of Callback.
-func (c *callbacks) put(ctx context.Context, m *Message, id ID, state *Call, a *Answer) (cut string, err error) {
+func (c *callbacks) put(ctx context.Context, m *Message, id ID, state *Call, a *Response) (cut string, err error) {
 	if m.Callback == "" {
 		return "", nil
 	}
@@ -110,7 +110,7 @@ func (c *callbacks) put(ctx context.Context, m *Message, id ID, state *Call, a *
 	if a != nil {
 		r.header, r.headerCut = resultHeader(a.Header)
 		r.body, r.size = a.Body, max(a.Size, int64(len(a.Body)))
-		r.body = r.body[:min(int64(len(r.body)), c.limit(m))]
+		r.body = r.body[:min(int64(len(r.body)), c.bodyLimit(m))]
 		r.status, r.took = a.Status, a.Took
 	}
 	if r.status == 0 {
@@ -124,7 +124,7 @@ func (c *callbacks) put(ctx context.Context, m *Message, id ID, state *Call, a *
 		return "", fmt.Errorf("callback of item %d: %w", id.Seq, err)
 	}
 	c.q.wake(Callbacks, true)
-	cut = r.explainCut(c.limit(m))
+	cut = r.explainTruncation(c.bodyLimit(m))
 	if cut != "" {
 		c.q.cfg.Log.Warn("callback is incomplete", "call_id", loggedCallID(state.CallID), "function", state.Function, "reason", cut)
 	}
@@ -135,7 +135,7 @@ func callbackKey(id ID) string { return "callback-" + id.String() }
 
 // callbackRecord is the ID of the record of a call's callback.
 func callbackRecord(id ID) ID {
-	return ID{hashed(append([]byte("callback\x00"), id.Nonce[:]...)), id.Seq}
+	return ID{hashToNonce(append([]byte("callback\x00"), id.Nonce[:]...)), id.Seq}
 }
 
 // state returns the state of the callback of an ended call. url is shown as its receiver.

@@ -36,7 +36,7 @@ func BenchmarkCallback(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			answer := &queue.Answer{Status: 200, Header: http.Header{"Content-Type": {"text/plain"}}, Body: make([]byte, 1024), Size: 1024}
+			answer := &queue.Response{Status: 200, Header: http.Header{"Content-Type": {"text/plain"}}, Body: make([]byte, 1024), Size: 1024}
 			for i := range b.N {
 				m := &queue.Message{Function: function.Ref{Name: "f", Namespace: "fn"}, Callback: urls[i%hosts]}
 				id := queue.ID{Nonce: queue.Nonce{byte(i), byte(i >> 8), byte(i >> 16), byte(i >> 24)}, Seq: uint64(i) + 1}

@@ -30,7 +30,7 @@ type CallbackParts struct {
 
 func NewCallbackSender(cfg CallbackConfig, parts CallbackParts) (*CallbackSender, error) {
 	q, err := New(Config{
-		Store: parts.Store, Log: parts.Log, Fleet: fleet.New(fleet.Config{Log: parts.Log}), Callbacks: cfg, ResultKeep: 6 * time.Hour,
+		Store: parts.Store, Log: parts.Log, Fleet: fleet.New(fleet.Config{Log: parts.Log}), Callbacks: cfg, ResultTTL: 6 * time.Hour,
 	})
 	if err != nil {
 		return nil, err
@@ -51,7 +51,7 @@ func NewCallbackSender(cfg CallbackConfig, parts CallbackParts) (*CallbackSender
 
 func (s *CallbackSender) Check(url string) error { return s.callbacks.check(url) }
 
-func (s *CallbackSender) Put(ctx context.Context, m *Message, id ID, state *Call, a *Answer) error {
+func (s *CallbackSender) Put(ctx context.Context, m *Message, id ID, state *Call, a *Response) error {
 	_, err := s.callbacks.put(ctx, m, id, state, a)
 	return err
 }

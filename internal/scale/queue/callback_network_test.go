@@ -372,7 +372,7 @@ func TestCallbackRequestHasNoInvalidHeaders(t *testing.T) {
 	}()
 	s := newNetworkTest(t, queue.CallbackConfig{})
 	m := &queue.Message{Function: function.Ref{Name: "f", Namespace: "fn"}, Callback: "http://" + listener.Addr().String() + "/"}
-	answer := &queue.Answer{Status: 200, Header: http.Header{"X-Bad": {"a\r\nInjected: yes", "fine"}, "Bad Name": {"x"}, "Transfer-Encoding": {"chunked"}, "Host": {"other"}, "User-Agent": {"mine"}}}
+	answer := &queue.Response{Status: 200, Header: http.Header{"X-Bad": {"a\r\nInjected: yes", "fine"}, "Bad Name": {"x"}, "Transfer-Encoding": {"chunked"}, "Host": {"other"}, "User-Agent": {"mine"}}}
 	if err := s.Put(context.Background(), m, callID(1), &queue.Call{State: queue.Succeeded, Code: 200, Ended: time.Now()}, answer); err != nil {
 		t.Fatal(err)
 	}

@@ -50,7 +50,7 @@ func (r *result) request() *Message {
 func (r *result) requestHeader() http.Header {
 	h := make(http.Header, len(r.header)+12)
 	for name, values := range r.header {
-		if !http1.ValidName(name) || ofConnection(name) || strings.HasPrefix(http.CanonicalHeaderKey(name), "X-Weir-") {
+		if !http1.ValidName(name) || isReservedHeader(name) || strings.HasPrefix(http.CanonicalHeaderKey(name), "X-Weir-") {
 			continue
 		}
 		for _, value := range values {
@@ -102,7 +102,7 @@ func resultHeader(h http.Header) (kept http.Header, cut bool) {
 	kept = make(http.Header, len(h))
 	size, lines := 0, 0
 	for name, values := range h {
-		if ofConnection(name) || http1.HasToken(h["Connection"], name) {
+		if isReservedHeader(name) || http1.HasToken(h["Connection"], name) {
 			continue
 		}
 		kept[name] = values
@@ -117,9 +117,9 @@ func resultHeader(h http.Header) (kept http.Header, cut bool) {
 	return http.Header{"Content-Type": {shorten(h.Get("Content-Type"))}}, true
 }
 
-// ofConnection reports whether a header of the response must not be passed on: it describes the
+// isReservedHeader reports whether a header of the response must not be passed on: it describes the
 // connection or the body's length, or only weir and fwatchdog may set it.
-func ofConnection(name string) bool {
+func isReservedHeader(name string) bool {
 	name = http.CanonicalHeaderKey(name)
 	switch name {
 	case "Expect", "Host", "Content-Length", contract.HeaderReject, contract.HeaderInterrupted, contract.HeaderInternal:

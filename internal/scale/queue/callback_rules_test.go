@@ -24,7 +24,7 @@ func TestCallbackHasTheResponse(t *testing.T) {
 		s := newSenderTest(t, queue.CallbackConfig{MaxBody: 10}, queuetest.Config{}, func(*http.Request, int) (*http.Response, error) { return response(202) })
 		m := &queue.Message{Function: function.Ref{Name: "figlet", Namespace: "fn"}, CallID: "trace-1", Callback: hook, Header: http.Header{queue.HeaderDepth: {"3"}}}
 		state := &queue.Call{State: queue.Dead, Reason: "attempts\r\n", Code: 503, Attempts: 4, MaxAttempts: 4, Ended: time.Now()}
-		answer := &queue.Answer{Began: true, Status: 503, Body: []byte("a long result"), Size: 5000, Took: 1500 * time.Millisecond, Header: http.Header{
+		answer := &queue.Response{Began: true, Status: 503, Body: []byte("a long result"), Size: 5000, Took: 1500 * time.Millisecond, Header: http.Header{
 			"Content-Type": {"a/b"}, "X-Own": {"1", "2"}, "Connection": {"X-Hop"}, "X-Hop": {"1"}, "Content-Length": {"5000"},
 			"X-Function-Name": {"forged"}, "X-Weir-State": {"forged"}, "X-Call-Id": {"forged"}, "X-Watchdog-Reject": {"inflight"}}}
 		id := callID(1)

@@ -33,29 +33,29 @@ func (c *callbacks) deliver(j *job, rec *record) decision {
 	m := j.m
 	rec.MaxAttempts = c.cfg.Retry.Attempts
 	switch {
-	case j.toErr != nil: // it was accepted with other settings, or by another instance
-		return rec.refuse(j.toErr.Error())
+	case j.receiverErr != nil: // it was accepted with other settings, or by another instance
+		return rec.refuse(j.receiverErr.Error())
 	case depthOf(m.Header) > maxCallbackDepth:
 		return rec.refuse(fmt.Sprintf("%d callbacks have led to one another: this chain seems to have no end", depthOf(m.Header)-1))
-	case j.to.own:
+	case j.receiver.own:
 		return c.submitCall(j, rec)
 	}
-	status, header, err := c.post(j.q.runCtx, j.to, m)
+	status, header, err := c.post(j.q.runCtx, j.receiver, m)
 	switch {
 	case err != nil && j.q.runCtx.Err() != nil: // weir stops, so that this was no attempt
-		return decision{action: handBack}
+		return decision{action: requeue}
 	case errors.Is(err, errRefused): // nothing was sent
-		return rec.refuse(explain(err))
+		return rec.refuse(errorWithoutURL(err))
 	}
-	a := Answer{Began: true, Status: status, Header: header}
+	a := Response{Began: true, Status: status, Header: header}
 	if err != nil {
-		a.Reason = explain(err)
+		a.Reason = errorWithoutURL(err)
 	}
 	c.metrics.tries.WithLabelValues(statusClass(status)).Inc()
 	r := decide(rec, a, c.cfg.Retry, conditions{time.Now(), j.expiry(), j.q.random, 0, "the receiver"})
 	if r.action == retryLater {
 		c.q.cfg.Log.Info("callback will be sent again", "call_id", loggedCallID(rec.CallID), "function", rec.Function,
-			"receiver", j.to.key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts, "wait", r.delay)
+			"receiver", j.receiver.key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts, "wait", r.delay)
 	}
 	return r
 }
@@ -63,12 +63,12 @@ func (c *callbacks) deliver(j *job, rec *record) decision {
 // refuse ends a callback that cannot be sent.
 func (r *record) refuse(why string) decision {
 	r.State, r.Reason, r.Next, r.Ended = Failed, withCause(reasonRefused, shorten(why)), time.Time{}, time.Now()
-	return decision{action: end, rec: r}
+	return decision{action: complete, rec: r}
 }
 
 // submitCall submits a callback to one of weir's own functions as a call.
 func (c *callbacks) submitCall(j *job, rec *record) decision {
-	m := ownCall(j.m, j.to, time.Now())
+	m := ownCall(j.m, j.receiver, time.Now())
 	if m.Callback != "" {
 		if err := c.check(m.Callback); err != nil {
 			rec.Attempts++
@@ -86,12 +86,12 @@ func (c *callbacks) submitCall(j *job, rec *record) decision {
 		return rec.refuse(err.Error())
 	case err != nil:
 		c.q.cfg.Log.Warn("callback not queued as a call yet", "call_id", loggedCallID(rec.CallID), "function", m.Function.String(), "error", err)
-		return decision{action: handBack, delay: maxStoreWait}
+		return decision{action: requeue, delay: maxStoreWait}
 	}
 	rec.Attempts++
 	rec.State, rec.Code, rec.Reason, rec.Next, rec.Ended = Succeeded, http.StatusAccepted, "", time.Time{}, time.Now()
 	rec.Became = id.String()
-	return decision{action: end, rec: rec}
+	return decision{action: complete, rec: rec}
 }
 
 // end stores the outcome, and removes the callback from the queue. There is no dead letter: the result is
@@ -114,7 +114,7 @@ func (c *callbacks) end(j *job, rec *record) {
 	c.metrics.seconds.Observe(time.Since(j.m.Accepted).Seconds())
 	if rec.State != Succeeded {
 		c.q.cfg.Log.Warn("callback given up", "call_id", loggedCallID(rec.CallID), "function", rec.Function,
-			"receiver", j.to.key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts)
+			"receiver", j.receiver.key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts)
 	}
 }
 

@@ -42,8 +42,8 @@ const (
 // Limits for the response of a receiver. Only its status and Retry-After are used; the body is read
 // so that the connection can be reused.
 const (
-	maxAnswerHeader = 64 << 10
-	maxAnswerBody   = 64 << 10
+	maxResponseHeader = 64 << 10
+	maxResponseBody   = 64 << 10
 )
 
 // idleConnections is the maximum number of idle connections to all receivers. idleTime is shorter
@@ -60,7 +60,7 @@ func (c *callbacks) transport() *http.Transport {
 		TLSClientConfig:        &tls.Config{RootCAs: c.cfg.RootCAs, MinVersion: tls.VersionTLS12},
 		TLSNextProto:           map[string]func(string, *tls.Conn) http.RoundTripper{},
 		TLSHandshakeTimeout:    c.cfg.Timeout,
-		MaxResponseHeaderBytes: maxAnswerHeader,
+		MaxResponseHeaderBytes: maxResponseHeader,
 		MaxIdleConns:           idleConnections,
 		MaxIdleConnsPerHost:    maxPerReceiver,
 		IdleConnTimeout:        idleTime,
@@ -120,7 +120,7 @@ func (c *callbacks) post(ctx context.Context, to *receiver, m *Message) (int, ht
 		return 0, nil, err
 	}
 	defer resp.Body.Close()
-	_, _ = io.CopyN(io.Discard, resp.Body, maxAnswerBody) // to reuse the connection
+	_, _ = io.CopyN(io.Discard, resp.Body, maxResponseBody) // to reuse the connection
 	return resp.StatusCode, resp.Header, nil
 }
 
@@ -146,8 +146,8 @@ func ownCall(callback *Message, to *receiver, now time.Time) *Message {
 	return m
 }
 
-// explain returns the text of an error without the URL, whose query may be secret.
-func explain(err error) string {
+// errorWithoutURL returns the text of an error without the URL, whose query may be secret.
+func errorWithoutURL(err error) string {
 	var about *url.Error
 	if errors.As(err, &about) {
 		err = about.Err
@@ -162,14 +162,14 @@ func explain(err error) string {
 const maxReason = 256
 
 func shorten(text string) string {
-	text = strings.ToValidUTF8(strings.Map(spaceControl, text), "�")
+	text = strings.ToValidUTF8(strings.Map(controlToSpace, text), "�")
 	if len(text) > maxReason {
 		text = strings.ToValidUTF8(text[:maxReason], "") + "…"
 	}
 	return text
 }
 
-func spaceControl(c rune) rune {
+func controlToSpace(c rune) rune {
 	if c < ' ' || c == 0x7f {
 		return ' '
 	}

@@ -42,17 +42,17 @@ func (r *receiverLoad) delay(now time.Time, longest time.Duration, random float6
 func (w *worker) startCallbacks(now time.Time) {
 	running, longest, waiting := map[string]int{}, map[string]time.Duration{}, map[string]int{}
 	for j := range w.running {
-		running[j.to.key]++
-		longest[j.to.key] = max(longest[j.to.key], now.Sub(j.started))
+		running[j.receiver.key]++
+		longest[j.receiver.key] = max(longest[j.receiver.key], now.Sub(j.started))
 	}
 	for key, r := range w.loads {
 		if running[key] == 0 && r.nextSlot.Before(now.Add(-maxReceiverDelay)) {
 			delete(w.loads, key)
 		}
 	}
-	kept := w.held[:0]
-	for _, j := range w.held {
-		key := j.to.key
+	kept := w.prefetched[:0]
+	for _, j := range w.prefetched {
+		key := j.receiver.key
 		switch {
 		case running[key] < maxPerReceiver && len(w.running) < maxCallbacks && w.settling < maxSettling:
 			running[key]++
@@ -64,12 +64,12 @@ func (w *worker) startCallbacks(now time.Time) {
 			continue
 		default:
 			delay := w.loadOf(key).delay(now, longest[key], w.q.random())
-			w.finish(j, func() decision { return decision{action: handBack, delay: delay} })
+			w.finish(j, func() decision { return decision{action: requeue, delay: delay} })
 		}
-		w.heldBytes -= len(j.m.Body)
+		w.prefetchedBytes -= len(j.m.Body)
 	}
-	clear(w.held[len(kept):])
-	w.held = kept
+	clear(w.prefetched[len(kept):])
+	w.prefetched = kept
 }
 
 func (w *worker) loadOf(key string) *receiverLoad {
@@ -81,7 +81,7 @@ func (w *worker) loadOf(key string) *receiverLoad {
 
 // wantedCallbacks returns how many callbacks may be fetched.
 func (w *worker) wantedCallbacks() int {
-	bytes := w.heldBytes
+	bytes := w.prefetchedBytes
 	for j := range w.running {
 		bytes += len(j.m.Body)
 	}

@@ -36,8 +36,8 @@ func (q *Queue) CancelByCallID(ctx context.Context, callID string) (Call, error)
 }
 
 const (
-	// indexKeep is how long an index stays in memory after its last use.
-	indexKeep = 10 * time.Minute
+	// indexTTL is how long an index stays in memory after its last use.
+	indexTTL = 10 * time.Minute
 	// maxIndexed is the number of entries, of at most 16 bytes, at which an index is built again without the
 	// calls that have left the store.
 	maxIndexed = 1 << 22
@@ -108,7 +108,7 @@ func (x *callIDIndex) release(s *indexState) {
 	if x.drop != nil {
 		x.drop.Stop()
 	}
-	x.drop = time.AfterFunc(indexKeep, func() {
+	x.drop = time.AfterFunc(indexTTL, func() {
 		<-x.state
 		x.state <- &indexState{}
 	})

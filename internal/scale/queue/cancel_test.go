@@ -172,9 +172,9 @@ func TestCallCanceledDuringFetchNeverRuns(t *testing.T) {
 func TestCanceledCallIsNotRetriedWithoutNotification(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		env.instances = 2
-		env.putFunction(fn, 2, func(s *function.Spec) { s.AsyncConcurrency = 1 }).respond = func(r *http.Request) queue.Answer {
+		env.putFunction(fn, 2, func(s *function.Spec) { s.AsyncConcurrency = 1 }).respond = func(r *http.Request) queue.Response {
 			respondAfter(500 * time.Millisecond)(r)
-			return queue.Answer{Status: 500}
+			return queue.Response{Status: 500}
 		}
 		weirs := []*instance{env.start(0, nil), env.start(1, nil)}
 		id := weirs[0].submit(fn, nil)
@@ -192,7 +192,7 @@ func TestCanceledCallIsNotRetriedWithoutNotification(t *testing.T) {
 func TestCanceledCallNeverRunsWithoutNotification(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		env.instances = 2
-		env.putFunction(fn, 2, func(s *function.Spec) { s.AsyncConcurrency = 1 }).respond = func(r *http.Request) queue.Answer {
+		env.putFunction(fn, 2, func(s *function.Spec) { s.AsyncConcurrency = 1 }).respond = func(r *http.Request) queue.Response {
 			if r.RequestURI == "/long" {
 				return respondAfter(700 * time.Millisecond)(r)
 			}
@@ -249,7 +249,7 @@ func TestCancelAfterFailedCancel(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		env.putFunction(fn, 1, func(s *function.Spec) {
 			s.Retry = function.Retry{Attempts: 3, Codes: []int{500}, MinWait: time.Hour, MaxWait: time.Hour}
-		}).respond = func(*http.Request) queue.Answer { return queue.Answer{Began: true, Status: 500} }
+		}).respond = func(*http.Request) queue.Response { return queue.Response{Began: true, Status: 500} }
 		weir := env.start(0, nil)
 		id := weir.submit(fn, nil)
 		time.Sleep(time.Minute)

@@ -59,9 +59,9 @@ const (
 	cancelStride  = 32
 	// Calls above largeCall bytes are read by one goroutine, because each keeps a block of the store in memory.
 	largeCall = 16 << 10
-	// cancelHold is how long no calls of a lane are fetched after a group. It bridges the time until the next page,
+	// cancelFetchPause is how long no calls of a lane are fetched after a group. It bridges the time until the next page,
 	// and ends by itself if the client has left.
-	cancelHold = 3 * time.Second
+	cancelFetchPause = 3 * time.Second
 )
 
 // CancelAll cancels one page of the calls of a function with numbers above after and up to through, oldest first. Each
@@ -75,7 +75,7 @@ func (q *Queue) CancelAll(ctx context.Context, ref function.Ref, after, through 
 			return page, err
 		}
 		mark := cancelMark{Lane: lane, After: after, Through: group.last, Hold: !group.isLast}
-		q.announce(mark)
+		q.broadcastMark(mark)
 		n, err := q.cancelGroup(ctx, ref, group)
 		page.Canceled, page.Unreadable = page.Canceled+n, page.Unreadable+group.unreadable
 		if err != nil || !mark.Hold {
@@ -209,7 +209,7 @@ func (q *Queue) cancelAnnounced(ctx context.Context, ref function.Ref, id ID, re
 	var stored *record
 	var unreadable error
 	done := rec.asCancelled()
-	err := q.cfg.Store.SaveUnless(ctx, id, done.encode(), q.cfg.ResultKeep, func(data []byte) bool {
+	err := q.cfg.Store.SaveUnless(ctx, id, done.encode(), q.cfg.ResultTTL, func(data []byte) bool {
 		stored, unreadable = decodeRecord(data)
 		return unreadable == nil || errors.Is(unreadable, ErrNewer)
 	})
@@ -221,7 +221,7 @@ func (q *Queue) cancelAnnounced(ctx context.Context, ref function.Ref, id ID, re
 			return stored.Call, nil
 		}
 		done = stored.asCancelled()
-		err = q.cfg.Store.Save(ctx, id, done.encode(), q.cfg.ResultKeep)
+		err = q.cfg.Store.Save(ctx, id, done.encode(), q.cfg.ResultTTL)
 	}
 	if err != nil {
 		return Call{}, err
@@ -251,8 +251,8 @@ type cancelMark struct {
 
 func (m cancelMark) covers(seq uint64) bool { return seq > m.After && seq <= m.Through }
 
-// announce applies a mark in all instances.
-func (q *Queue) announce(m cancelMark) {
+// broadcastMark applies a mark in all instances.
+func (q *Queue) broadcastMark(m cancelMark) {
 	q.applyMark(m)
 	if _, instances := q.share(); instances > 1 {
 		text, _ := json.Marshal(m) // it has only numbers and texts
@@ -297,5 +297,5 @@ func (q *Queue) isBeingCancelled(lane Lane) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	m := q.marks[lane]
-	return m.Hold && time.Since(m.at) < cancelHold
+	return m.Hold && time.Since(m.at) < cancelFetchPause
 }

@@ -28,9 +28,9 @@ type Config struct {
 	MaxAge time.Duration
 	// MaxRun limits one request to a pod, without the wait for a slot.
 	MaxRun time.Duration
-	// ResultKeep is how long the result of a call is stored, and ResultSize how much of the body of
+	// ResultTTL is how long the result of a call is stored, and ResultSize how much of the body of
 	// the response. A negative size stores none.
-	ResultKeep time.Duration
+	ResultTTL  time.Duration
 	ResultSize int64
 	// Window is how long an Idempotency-Key is remembered.
 	Window time.Duration
@@ -43,7 +43,7 @@ type Config struct {
 const (
 	DefaultMaxAge     = 24 * time.Hour
 	DefaultMaxRun     = 12 * time.Hour
-	DefaultResultKeep = time.Hour
+	DefaultResultTTL  = time.Hour
 	DefaultResultSize = 64 << 10
 	DefaultWindow     = time.Hour
 )
@@ -111,14 +111,14 @@ func New(cfg Config) (*Queue, error) {
 	}
 	cfg.MaxAge = cmp.Or(max(0, cfg.MaxAge), DefaultMaxAge)
 	cfg.MaxRun = cmp.Or(max(0, cfg.MaxRun), DefaultMaxRun)
-	cfg.ResultKeep = cmp.Or(max(0, cfg.ResultKeep), DefaultResultKeep)
+	cfg.ResultTTL = cmp.Or(max(0, cfg.ResultTTL), DefaultResultTTL)
 	cfg.ResultSize = max(0, cmp.Or(cfg.ResultSize, DefaultResultSize))
 	cfg.Window = cmp.Or(max(0, cfg.Window), DefaultWindow)
 	q := &Queue{
 		cfg: cfg, random: rand.Float64, callIDs: newCallIDIndex(cfg.Store),
 		workers: map[Lane]*worker{}, jobs: map[ID]*job{}, ready: map[Lane]int{}, notifiedAt: map[Lane]time.Time{},
 		cancelled: map[ID]time.Time{}, marks: map[Lane]cancelMark{}, sweepAt: map[Lane]time.Time{}, sweeping: map[Lane]bool{}, pacers: map[function.Ref]*pacer{},
-		overview: overview{instance: rand.Uint64(), others: map[uint64]report{}, retries: map[Lane]Retries{}, progress: map[Lane]Progress{}, rates: map[Lane]*endRate{}},
+		overview: overview{instance: rand.Uint64(), others: map[uint64]report{}, retries: map[Lane]Retries{}, progress: map[Lane]Progress{}, rates: map[Lane]*completionRate{}},
 	}
 	q.ended = sync.NewCond(&q.mu)
 	q.fetchCtx, q.cancelFetch = context.WithCancel(context.Background())

@@ -86,7 +86,7 @@ func (q *Queue) DeadLetters(ctx context.Context, ref function.Ref, after uint64,
 	}
 	all := make([]DeadLetter, 0, len(letters))
 	for i := range letters {
-		d, _ := deadLetter(&letters[i])
+		d, _ := decodeDeadLetter(&letters[i])
 		d.Header, d.Body = nil, nil
 		if d.Result != nil {
 			d.Result.Body = nil
@@ -102,12 +102,12 @@ func (q *Queue) DeadLetter(ctx context.Context, id ID) (DeadLetter, error) {
 	if err != nil {
 		return DeadLetter{}, err
 	}
-	d, _ := deadLetter(&letter)
+	d, _ := decodeDeadLetter(&letter)
 	return d, nil
 }
 
-// deadLetter decodes a stored dead letter. m is nil if its message cannot be read.
-func deadLetter(letter *StoredLetter) (d DeadLetter, m *Message) {
+// decodeDeadLetter decodes a stored dead letter. m is nil if its message cannot be read.
+func decodeDeadLetter(letter *StoredLetter) (d DeadLetter, m *Message) {
 	d.Number, d.Place = letter.Seq, letter.Seq
 	rec, data, err := decodeLetter(letter.Data)
 	if err != nil {
@@ -137,7 +137,7 @@ func (q *Queue) Resend(ctx context.Context, id ID) (ID, error) {
 	if err != nil {
 		return ID{}, err
 	}
-	d, m := deadLetter(&letter)
+	d, m := decodeDeadLetter(&letter)
 	if m == nil {
 		return ID{}, fmt.Errorf("%w: %s", ErrUndecodable, d.Reason)
 	}

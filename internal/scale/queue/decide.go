@@ -28,16 +28,16 @@ type action int
 const (
 	// acknowledge: everything is stored already.
 	acknowledge action = iota
-	// handBack: nothing has changed; deliver it again after delay.
-	handBack
-	// hold: like handBack, but the pacer may recall it.
+	// requeue: nothing has changed; deliver it again after delay.
+	requeue
+	// hold: like requeue, but the pacer may recall it.
 	hold
 	// retryLater: store its record, and deliver it again after delay.
 	retryLater
-	// end: store its record and its callback, and acknowledge it.
-	end
-	// endDead: like end, and add it to the dead letters.
-	endDead
+	// complete: store its record and its callback, and acknowledge it.
+	complete
+	// deadLetter: like complete, and add it to the dead letters.
+	deadLetter
 )
 
 // decision has what happens to a job, and its new record.
@@ -46,19 +46,19 @@ type decision struct {
 	delay  time.Duration
 	stage  stage // of hold
 	rec    *record
-	// answer is the last response, or nil.
-	answer *Answer
+	// response is the last one, or nil.
+	response *Response
 }
 
 func (j *job) cancelledDecision() decision {
-	return decision{action: end, rec: j.record().asCancelled()}
+	return decision{action: complete, rec: j.record().asCancelled()}
 }
 
 func (j *job) expired() decision {
 	rec := *j.record()
 	rec.State, rec.Next, rec.Ended = Dead, time.Time{}, time.Now()
 	rec.Reason = withCause(reasonExpired, rec.Reason)
-	return decision{action: endDead, rec: &rec}
+	return decision{action: deadLetter, rec: &rec}
 }
 
 // withCause returns a reason with its cause.
@@ -71,17 +71,17 @@ func withCause(reason, why string) string {
 
 func (j *job) undecodable(err error) decision {
 	if errors.Is(err, ErrNewer) {
-		return j.leaveToNewer(err)
+		return j.leaveToNewerInstance(err)
 	}
 	rec := *j.record()
 	rec.State, rec.Reason, rec.Next, rec.Ended = Dead, withCause(reasonUndecodable, err.Error()), time.Time{}, time.Now()
 	rec.Undecodable = true
-	return decision{action: endDead, rec: &rec}
+	return decision{action: deadLetter, rec: &rec}
 }
 
 // decide returns what happens to a call after its request to a pod. cut is the error of the
 // request's context.
-func (j *job) decide(e *fleet.Entry, a Answer, cut error, cancelled bool) decision {
+func (j *job) decide(e *fleet.Entry, a Response, cut error, cancelled bool) decision {
 	rec := *j.record()
 	now := time.Now()
 	if cut != nil && a.Reason != "" {
@@ -108,15 +108,15 @@ func (j *job) decide(e *fleet.Entry, a Answer, cut error, cancelled bool) decisi
 	}
 	if r.action == retryLater && a.Began {
 		// The last attempt comes before the expiry.
-		if wait := min(waitAfterHarm(&rec, &a, rules, j.q.random), j.expiry().Sub(now)-lastChance); wait > r.delay {
+		if wait := min(waitAfterCrashOrHang(&rec, &a, rules, j.q.random), j.expiry().Sub(now)-lastAttemptMargin); wait > r.delay {
 			r.delay, rec.Next = wait, now.Add(wait)
 		}
 	}
 	return r
 }
 
-// lastChance is how long before its expiry a call is delivered that would have to wait for longer.
-const lastChance = time.Minute
+// lastAttemptMargin is how long before its expiry a call is delivered that would have to wait for longer.
+const lastAttemptMargin = time.Minute
 
 // waiting returns the state of a call that has not ended and is not running.
 func (r *record) waiting() State {
@@ -136,7 +136,7 @@ type conditions struct {
 }
 
 // decide returns what happens to a call after a response. It changes rec.
-func decide(rec *record, a Answer, rules function.Retry, at conditions) decision {
+func decide(rec *record, a Response, rules function.Retry, at conditions) decision {
 	if !a.Began {
 		rec.State = rec.waiting()
 		rec.Refusals++
@@ -153,17 +153,17 @@ func decide(rec *record, a Answer, rules function.Retry, at conditions) decision
 	rec.Reason, rec.Next = "", time.Time{}
 	why := fmt.Sprintf("%s answered %d", at.responder, a.Status)
 	if a.Reason != "" {
-		why = reasonOfWeir(a)
+		why = gatewayErrorReason(a)
 	} else if limit := a.Header.Get(contract.HeaderExceeded); limit != "" {
 		why = shorten(withCause(why, limit))
 	}
-	r := decision{action: end, rec: rec, answer: &a}
+	r := decision{action: complete, rec: rec, response: &a}
 	switch {
 	case !isRetried(&rules, &a) && a.Status/100 == 2:
 		rec.State = Succeeded
 		return r
 	case !isRetried(&rules, &a):
-		r.action, rec.State, rec.Reason = endDead, Failed, withCause(reasonStatus, why)
+		r.action, rec.State, rec.Reason = deadLetter, Failed, withCause(reasonStatus, why)
 		return r
 	case rec.Attempts >= rec.MaxAttempts:
 		return r.dead(withCause(reasonAttempts, why))
@@ -177,25 +177,25 @@ func decide(rec *record, a Answer, rules function.Retry, at conditions) decision
 		return r.dead(withCause(reasonExpired, why))
 	}
 	rec.State, rec.Reason = Retrying, why
-	return decision{action: retryLater, delay: delay, rec: rec, answer: &a}
+	return decision{action: retryLater, delay: delay, rec: rec, response: &a}
 }
 
 func (r decision) dead(reason string) decision {
-	r.action = endDead
+	r.action = deadLetter
 	r.rec.State, r.rec.Reason, r.rec.Next = Dead, reason, time.Time{}
 	return r
 }
 
 // refusalOf returns the reason why no handler has started a call.
-func refusalOf(a Answer) string {
+func refusalOf(a Response) string {
 	if a.Reason != "" {
-		return reasonOfWeir(a)
+		return gatewayErrorReason(a)
 	}
 	return fmt.Sprintf("refused with %d", a.Status)
 }
 
-// reasonOfWeir returns the reason and the text of weir's own response.
-func reasonOfWeir(a Answer) string {
+// gatewayErrorReason returns the reason and the text of weir's own response.
+func gatewayErrorReason(a Response) string {
 	said := string(a.Body[:min(len(a.Body), maxReason)])
 	return shorten(withCause(a.Reason, strings.TrimSpace(said)))
 }

@@ -79,7 +79,7 @@ func (q *Queue) sweepOnce(lane Lane) (expired bool) {
 		default:
 			r = j.decideWithoutRun()
 		}
-		expired = expired || r.action == endDead
+		expired = expired || r.action == deadLetter
 		j.settle(r)
 	}
 	return expired

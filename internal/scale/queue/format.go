@@ -17,8 +17,8 @@ const Format = 2
 var ErrNewer = errors.New("a newer version of weir has stored it")
 
 const (
-	// newerWait is the delay of an item that only a newer instance can process.
-	newerWait = 5 * time.Second
+	// newerFormatDelay is the delay of an item that only a newer instance can process.
+	newerFormatDelay = 5 * time.Second
 	// newerLogInterval is the minimum time between two log lines about such items.
 	newerLogInterval = time.Minute
 )
@@ -66,8 +66,8 @@ func (q *Queue) encodeCall(m *Message) []byte {
 	return m.Encode()
 }
 
-// leaveToNewer returns the decision for a call whose message or record has a newer format.
-func (j *job) leaveToNewer(err error) decision {
+// leaveToNewerInstance returns the decision for a call whose message or record has a newer format.
+func (j *job) leaveToNewerInstance(err error) decision {
 	q := j.q
 	q.mu.Lock()
 	log := time.Since(q.newerLoggedAt) >= newerLogInterval
@@ -79,5 +79,5 @@ func (j *job) leaveToNewer(err error) decision {
 		q.cfg.Log.Warn("asynchronous calls of a newer version of weir stay in the queue; update this instance to run them",
 			"lane", string(j.lane), "item", j.id.Seq, "error", err)
 	}
-	return decision{action: handBack, delay: newerWait}
+	return decision{action: requeue, delay: newerFormatDelay}
 }

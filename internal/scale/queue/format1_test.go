@@ -60,7 +60,7 @@ func FuzzDecodeStored(f *testing.F) {
 			if m, err := decodeItem(Item{Lane: lane, Seq: 1, Data: data}); (m == nil) == (err == nil) {
 				t.Errorf("got %+v and %v", m, err)
 			}
-			deadLetter(&StoredLetter{Lane: lane, Data: data})
+			decodeDeadLetter(&StoredLetter{Lane: lane, Data: data})
 		}
 		if rec, err := decodeRecord(data); rec != nil && errors.Is(err, ErrNewer) {
 			t.Errorf("got %+v and %v", rec, err)

@@ -106,8 +106,8 @@ func (env *testEnv) putFunction(ref function.Ref, limit int, change func(*functi
 	defer env.pods.mu.Unlock()
 	f := env.pods.functions[ref]
 	if f == nil {
-		f = &fakeFunction{changed: make(chan struct{}), running: map[int]int{}, runningByID: map[string]int{}, respond: func(*http.Request) queue.Answer {
-			return queue.Answer{Status: 200}
+		f = &fakeFunction{changed: make(chan struct{}), running: map[int]int{}, runningByID: map[string]int{}, respond: func(*http.Request) queue.Response {
+			return queue.Response{Status: 200}
 		}}
 		env.pods.functions[ref] = f
 	}
@@ -209,7 +209,7 @@ type fakeFunction struct {
 	maxRunning         int
 	runs               []run
 	changed            chan struct{}
-	respond            func(*http.Request) queue.Answer
+	respond            func(*http.Request) queue.Response
 	// refuseReason makes the gateway refuse each call with this reason.
 	refuseReason string
 	busyTime     time.Duration
@@ -276,7 +276,7 @@ func (p *fakePods) hasStarted(ref function.Ref) (is bool) {
 // holdTime is how long the gateway waits for a pod to start.
 const holdTime = 2 * time.Minute
 
-func (g *fakeGateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, placed func(bool)) queue.Answer {
+func (g *fakeGateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, placed func(bool)) queue.Response {
 	ref := e.Function().Ref
 	start := time.Now()
 	id := r.Header.Get("X-Call-Id")
@@ -289,7 +289,7 @@ func (g *fakeGateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, plac
 			f.waiting--
 			reason := f.refuseReason
 			g.mu.Unlock()
-			return queue.Answer{Status: 503, Reason: reason, Took: time.Since(start)}
+			return queue.Response{Status: 503, Reason: reason, Took: time.Since(start)}
 		}
 		if f.startedPods > 0 && f.running[g.rank] < g.share(f) {
 			break
@@ -297,7 +297,7 @@ func (g *fakeGateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, plac
 		if f.startedPods > 0 && g.env.instanceCount() > 1 && time.Since(start) >= time.Second {
 			f.waiting--
 			g.mu.Unlock()
-			return queue.Answer{Status: 503, Reason: "share", HandBack: true}
+			return queue.Response{Status: 503, Reason: "share", Requeue: true}
 		}
 		changed := f.changed
 		g.mu.Unlock()
@@ -317,7 +317,7 @@ func (g *fakeGateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, plac
 		if reason != "" {
 			f.waiting--
 			g.mu.Unlock()
-			return queue.Answer{Status: 503, Reason: reason, Took: time.Since(start)}
+			return queue.Response{Status: 503, Reason: reason, Took: time.Since(start)}
 		}
 	}
 	f.waiting--
@@ -344,7 +344,7 @@ func (g *fakeGateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, plac
 	}
 	a.Body = a.Body[:min(int64(len(a.Body)), limit)]
 	if r.Context().Err() != nil {
-		a = queue.Answer{Began: true, Status: 502, Reason: "cut", Took: a.Took}
+		a = queue.Response{Began: true, Status: 502, Reason: "cut", Took: a.Took}
 	} else if a.Reason == "" {
 		a.Began = true
 	}
@@ -357,29 +357,29 @@ func (g *fakeGateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, plac
 }
 
 // respondAfter responds with 200 after d, or earlier if the request is canceled.
-func respondAfter(d time.Duration) func(*http.Request) queue.Answer {
-	return func(r *http.Request) queue.Answer {
+func respondAfter(d time.Duration) func(*http.Request) queue.Response {
+	return func(r *http.Request) queue.Response {
 		timer := time.NewTimer(d)
 		defer timer.Stop()
 		select {
 		case <-timer.C:
 		case <-r.Context().Done():
 		}
-		return queue.Answer{Status: 200, Body: []byte("done")}
+		return queue.Response{Status: 200, Body: []byte("done")}
 	}
 }
 
 // respondWith responds with these codes in order, and then repeats the last one.
-func respondWith(codes ...int) func(*http.Request) queue.Answer {
+func respondWith(codes ...int) func(*http.Request) queue.Response {
 	var mu sync.Mutex
-	return func(*http.Request) queue.Answer {
+	return func(*http.Request) queue.Response {
 		mu.Lock()
 		defer mu.Unlock()
 		code := codes[0]
 		if len(codes) > 1 {
 			codes = codes[1:]
 		}
-		return queue.Answer{Status: code}
+		return queue.Response{Status: code}
 	}
 }
 

@@ -4,8 +4,8 @@ import "github.com/prometheus/client_golang/prometheus"
 
 // Health is the condition of a store.
 type Health struct {
-	// Away is true if the store has not been usable for some seconds.
-	Away bool
+	// Unavailable is true if the store has not been usable for some seconds.
+	Unavailable bool
 	// Losses counts how often each stream has lost its data since the store was opened.
 	Losses map[string]int
 }
@@ -20,7 +20,7 @@ var (
 
 func (h Health) collect(to chan<- prometheus.Metric) {
 	up := 1.0
-	if h.Away {
+	if h.Unavailable {
 		up = 0
 	}
 	to <- prometheus.MustNewConstMetric(storeUp, prometheus.GaugeValue, up)

@@ -27,7 +27,7 @@ func (id ID) String() string { return id.Nonce.String() + "-" + strconv.FormatUi
 
 // CallID returns the X-Call-Id of a call whose client has sent none. The ID cannot be calculated from it.
 func (id ID) CallID() string {
-	return contract.FormatCallID(hashed(append([]byte("call ID\x00"), id.Nonce[:]...)))
+	return contract.FormatCallID(hashToNonce(append([]byte("call ID\x00"), id.Nonce[:]...)))
 }
 
 // loggedCallID returns an X-Call-Id for a log. That of a call in format 1 is its ID.

@@ -14,23 +14,22 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// runningAfter is how long a call runs before its record says so. Other instances show a shorter call as
+// saveRunningDelay is how long a call runs before its record says so. Other instances show a shorter call as
 // queued.
-const runningAfter = time.Second
+const saveRunningDelay = time.Second
 
 // job is a call or callback that the store has delivered to this instance, until it is acknowledged
-// or handed back.
+// or requeued.
 type job struct {
-	q    *Queue
-	lane Lane
-	id   ID
-	m    *Message
-	// taken is the time of the delivery.
-	taken time.Time
-	// to is the receiver of a callback. If toErr is set, it has none. started is when it was sent.
-	to      *receiver
-	toErr   error
-	started time.Time
+	q           *Queue
+	lane        Lane
+	id          ID
+	m           *Message
+	deliveredAt time.Time
+	// A callback has a receiver, or else receiverErr. started is when it was sent.
+	receiver    *receiver
+	receiverErr error
+	started     time.Time
 	// worker is nil if the call must not run. waited is true if the call could not start immediately. Both are
 	// set before it starts.
 	worker *worker
@@ -56,10 +55,10 @@ type job struct {
 	mu        sync.Mutex
 	delivery  Delivery
 	cancelled bool
-	// placed is true while the call has a slot in a pod. withdrawn is set if it was taken back from
+	// hasSlot is true while the call has a slot in a pod. withdrawn is set if it was taken back from
 	// the gateway before it had one.
-	placed, withdrawn bool
-	saveTimer         *time.Timer // calls saveRunning
+	hasSlot, withdrawn bool
+	saveTimer          *time.Timer // calls saveRunning
 	// hasEnded is true if the record says that the call has ended. Then the record must not change.
 	hasEnded bool
 	cancel   context.CancelCauseFunc // cancels the delivery to a pod
@@ -101,18 +100,18 @@ func (j *job) stop() {
 	}
 }
 
-// setPlaced is called when the call has got a slot in a pod, or waits for one again.
-func (j *job) setPlaced(placed bool) {
+// setHasSlot is called when the call has got a slot in a pod, or waits for one again.
+func (j *job) setHasSlot(hasSlot bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if placed == j.placed {
+	if hasSlot == j.hasSlot {
 		return
 	}
-	j.countPlaced(placed)
+	j.updateWaitingCount(hasSlot)
 	rec := *j.rec
-	if placed {
+	if hasSlot {
 		rec.State, rec.Started = Running, time.Now()
-		j.saveTimer = time.AfterFunc(runningAfter, j.saveRunning)
+		j.saveTimer = time.AfterFunc(saveRunningDelay, j.saveRunning)
 		j.timer.Reset(j.q.cfg.MaxRun)
 	} else {
 		rec.State, rec.Started = rec.waiting(), time.Time{}
@@ -127,15 +126,15 @@ func (j *job) timeOut() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.cancel != nil {
-		j.withdrawn = !j.placed
+		j.withdrawn = !j.hasSlot
 		j.cancel(context.DeadlineExceeded)
 	}
 }
 
-// countPlaced updates the number of calls that wait in the gateway. The caller holds mu.
-func (j *job) countPlaced(placed bool) {
-	j.placed = placed
-	if !placed {
+// updateWaitingCount updates the number of calls that wait in the gateway. The caller holds mu.
+func (j *job) updateWaitingCount(hasSlot bool) {
+	j.hasSlot = hasSlot
+	if !hasSlot {
 		j.worker.waiting.Add(1)
 		return
 	}
@@ -150,8 +149,8 @@ func (j *job) countPlaced(placed bool) {
 func (j *job) leaveGateway() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if !j.placed {
-		j.countPlaced(true)
+	if !j.hasSlot {
+		j.updateWaitingCount(true)
 	}
 }
 
@@ -159,9 +158,9 @@ func (j *job) leaveGateway() {
 func (j *job) withdraw() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if !j.placed && j.cancel != nil {
+	if !j.hasSlot && j.cancel != nil {
 		j.withdrawn = true
-		j.cancel(nil) // before setPlaced returns, so that the gateway sends nothing
+		j.cancel(nil) // before setHasSlot returns, so that the gateway sends nothing
 	}
 }
 
@@ -235,7 +234,7 @@ func (j *job) deliver(e *fleet.Entry) decision {
 	if err != nil {
 		return j.undecodable(err)
 	}
-	a := j.q.pods.Deliver(e, req, j.limit(), j.setPlaced)
+	a := j.q.pods.Deliver(e, req, j.bodyLimit(), j.setHasSlot)
 	j.mu.Lock()
 	j.cancel = nil
 	j.took, j.began = time.Since(j.rec.Started), a.Began
@@ -245,8 +244,8 @@ func (j *job) deliver(e *fleet.Entry) decision {
 	cancelled = j.cancelled
 	withdrawn := j.withdrawn
 	j.mu.Unlock()
-	if (withdrawn || a.HandBack) && !cancelled && !a.Began {
-		return decision{action: handBack}
+	if (withdrawn || a.Requeue) && !cancelled && !a.Began {
+		return decision{action: requeue}
 	}
 	name := j.q.metrics.of(j.m.Function)
 	j.q.metrics.deliveries.WithLabelValues(name).Inc()
@@ -254,11 +253,11 @@ func (j *job) deliver(e *fleet.Entry) decision {
 		j.q.metrics.refused.WithLabelValues(name).Inc()
 	}
 	r = j.decide(e, a, context.Cause(ctx), cancelled)
-	if r.answer != nil { // it was an attempt
+	if r.response != nil { // it was an attempt
 		if earlier > 0 {
 			j.q.metrics.retries.WithLabelValues(name).Inc()
 		}
-		if since := pacer.count(time.Now(), rules, earlier, r.answer, j.took); r.action == retryLater {
+		if since := pacer.count(time.Now(), rules, earlier, r.response, j.took); r.action == retryLater {
 			r.rec.OutageSince = since
 		}
 	}
@@ -272,7 +271,7 @@ func (j *job) decideWithoutRun() decision {
 	if r, ok := j.prepare(); !ok {
 		return r
 	}
-	return decision{action: handBack}
+	return decision{action: requeue}
 }
 
 // prepare reads the record of the call if there may be one. ok is false if the call must not run now.
@@ -285,10 +284,10 @@ func (j *job) prepare() (r decision, ok bool) {
 		rec, err := j.q.load(j.q.runCtx, j.recordID())
 		switch {
 		case errors.Is(err, ErrNewer):
-			return j.leaveToNewer(err), false
+			return j.leaveToNewerInstance(err), false
 		case err != nil:
 			// Without the record it is not known whether the call has ended.
-			return decision{action: handBack, delay: loadRetryWait}, false
+			return decision{action: requeue, delay: loadRetryWait}, false
 		case rec != nil:
 			if rec.ID == "" { // the record of a callback in format 1
 				known := j.record()
@@ -307,7 +306,7 @@ func (j *job) prepare() (r decision, ok bool) {
 		return j.expired(), false
 	case rec.Next.After(now):
 		// The instance that delayed the call was killed before the store knew the delay.
-		return decision{action: handBack, delay: rec.Next.Sub(now)}, false
+		return decision{action: requeue, delay: rec.Next.Sub(now)}, false
 	}
 	return r, true
 }
@@ -315,10 +314,10 @@ func (j *job) prepare() (r decision, ok bool) {
 // loadRetryWait is the delay of a call whose record cannot be read.
 const loadRetryWait = time.Second
 
-// limit returns how much of the body of the response is needed. Bodies of weir's own responses
+// bodyLimit returns how much of the body of the response is needed. Bodies of weir's own responses
 // become reasons.
-func (j *job) limit() int64 {
-	return max(j.q.cfg.ResultSize, j.q.callbacks.limit(j.m), maxReason)
+func (j *job) bodyLimit() int64 {
+	return max(j.q.cfg.ResultSize, j.q.callbacks.bodyLimit(j.m), maxReason)
 }
 
 // request returns the request for a pod.
@@ -381,13 +380,13 @@ func (j *job) tryStopSaving() bool {
 // new delivery. If the item cannot be read, unreadable is the reason.
 func (q *Queue) newJob(d Delivery) (j *job, unreadable error) {
 	it := d.Item()
-	j = &job{q: q, lane: it.Lane, taken: time.Now(), delivery: d, done: make(chan struct{}), saveToken: make(chan struct{}, 1)}
+	j = &job{q: q, lane: it.Lane, deliveredAt: time.Now(), delivery: d, done: make(chan struct{}), saveToken: make(chan struct{}, 1)}
 	j.saveToken <- struct{}{}
 	m, unreadable := decodeItem(it)
 	if unreadable != nil {
 		j.m = &Message{Accepted: it.Stored}
 		j.m.Function, _ = RefOf(it.Lane)
-		j.id = ID{hashed(it.Data), it.Seq}
+		j.id = ID{hashToNonce(it.Data), it.Seq}
 		j.rec = newRecord(j.id, j.m)
 		if it.Lane == Callbacks {
 			j.rec.Function = ""
@@ -396,9 +395,9 @@ func (q *Queue) newJob(d Delivery) (j *job, unreadable error) {
 		j.m, j.id = m, ID{m.Nonce, it.Seq}
 		j.rec = newRecord(j.id, m)
 		if j.isCallback() {
-			j.to, j.toErr = q.callbacks.parse(m.Path)
-			if j.toErr != nil {
-				j.to = &receiver{}
+			j.receiver, j.receiverErr = q.callbacks.parse(m.Path)
+			if j.receiverErr != nil {
+				j.receiver = &receiver{}
 			}
 		}
 	}

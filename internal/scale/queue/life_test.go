@@ -41,7 +41,7 @@ func killRandomly(t *testing.T, env *testEnv, random *rand.Rand) {
 	refs := []function.Ref{fn, {Name: "two", Namespace: "ns"}, {Name: "three", Namespace: "ns"}}
 	for i, ref := range refs {
 		f := env.putFunction(ref, 1+3*i, nil)
-		f.respond = func(r *http.Request) queue.Answer {
+		f.respond = func(r *http.Request) queue.Response {
 			a := respondAfter(time.Duration(chance(1500)) * time.Millisecond)(r)
 			a.Status = codes[chance(len(codes))]
 			return a
@@ -112,13 +112,13 @@ func killRandomly(t *testing.T, env *testEnv, random *rand.Rand) {
 func TestCallbackIsSentAfterTheCallHasEnded(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		receiver := function.Ref{Name: "receiver", Namespace: "ns"}
-		env.putFunction(fn, 1, func(s *function.Spec) { s.Retry.Attempts = 2 }).respond = func(*http.Request) queue.Answer {
-			return queue.Answer{Status: 500, Header: http.Header{"X-Mine": {"1"}}, Body: []byte("the answer")}
+		env.putFunction(fn, 1, func(s *function.Spec) { s.Retry.Attempts = 2 }).respond = func(*http.Request) queue.Response {
+			return queue.Response{Status: 500, Header: http.Header{"X-Mine": {"1"}}, Body: []byte("the answer")}
 		}
 		got := make(chan *http.Request, 1)
-		env.putFunction(receiver, 1, nil).respond = func(r *http.Request) queue.Answer {
+		env.putFunction(receiver, 1, nil).respond = func(r *http.Request) queue.Response {
 			got <- r
-			return queue.Answer{Status: 200}
+			return queue.Response{Status: 200}
 		}
 		weir := env.start(0, func(c *queue.Config) {
 			c.Callbacks = queue.CallbackConfig{Own: []string{"weir.example:8080"}, Namespace: "ns", MaxBody: 1 << 10}
@@ -146,7 +146,7 @@ func TestCallbackIsSentAfterTheCallHasEnded(t *testing.T) {
 			t.Errorf("got dead letter with callback %+v, URL %q, %v, want only the URL", letter.Callback, letter.CallbackURL, err)
 		}
 		// The state of the callback is deleted before the dead letter.
-		time.Sleep(2 * queue.DefaultResultKeep)
+		time.Sleep(2 * queue.DefaultResultTTL)
 		if call := weir.getCall(id); call.State != queue.Dead || call.Callback != nil {
 			t.Errorf("after ResultKeep: got %s with callback %+v, want dead without callback", call.State, call.Callback)
 		}
@@ -155,8 +155,8 @@ func TestCallbackIsSentAfterTheCallHasEnded(t *testing.T) {
 
 func TestNegativeResultSizeStoresNoBody(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
-		env.putFunction(fn, 1, nil).respond = func(*http.Request) queue.Answer {
-			return queue.Answer{Status: 200, Body: []byte("the answer"), Size: 10}
+		env.putFunction(fn, 1, nil).respond = func(*http.Request) queue.Response {
+			return queue.Response{Status: 200, Body: []byte("the answer"), Size: 10}
 		}
 		weir := env.start(0, func(c *queue.Config) { c.ResultSize = -1 })
 		id := weir.submit(fn, nil)
@@ -281,7 +281,7 @@ func TestLateRecord(t *testing.T) {
 		var once sync.Once
 		env.pods.update(fn, func(f *fakeFunction) {
 			respond := respondWith(500, 200)
-			f.respond = func(r *http.Request) queue.Answer {
+			f.respond = func(r *http.Request) queue.Response {
 				once.Do(func() { first.store.setKilled(true) })
 				return respond(r)
 			}

@@ -121,8 +121,8 @@ func TestRetryAfter(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		var after atomic.Value
 		after.Store("7")
-		env.putFunction(fn, 1, nil).respond = func(*http.Request) queue.Answer {
-			return queue.Answer{Status: 429, Header: http.Header{"Retry-After": {after.Load().(string)}}}
+		env.putFunction(fn, 1, nil).respond = func(*http.Request) queue.Response {
+			return queue.Response{Status: 429, Header: http.Header{"Retry-After": {after.Load().(string)}}}
 		}
 		weir := env.start(0, func(c *queue.Config) { c.MaxAge = time.Hour })
 		start := time.Now()
@@ -207,10 +207,10 @@ func TestFewCallsAreSentToARefusingFunction(t *testing.T) {
 
 func TestRefusedCallDoesNotDelayOthers(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
-		env.putFunction(fn, 2, nil).respond = func(r *http.Request) queue.Answer {
+		env.putFunction(fn, 2, nil).respond = func(r *http.Request) queue.Response {
 			a := respondAfter(10 * time.Millisecond)(r)
 			if r.RequestURI == "/bad" {
-				a = queue.Answer{Status: 431, Reason: "header"}
+				a = queue.Response{Status: 431, Reason: "header"}
 			}
 			return a
 		}
@@ -301,7 +301,7 @@ func TestMaxRunInterruptsCall(t *testing.T) {
 func TestWaitingIsNotRunning(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		env.putFunction(fn, 1, nil).respond = respondAfter(50 * time.Minute)
-		weir := env.start(0, func(c *queue.Config) { c.MaxRun, c.MaxAge, c.ResultKeep = time.Hour, 140*time.Minute, 24*time.Hour })
+		weir := env.start(0, func(c *queue.Config) { c.MaxRun, c.MaxAge, c.ResultTTL = time.Hour, 140*time.Minute, 24*time.Hour })
 		ids := []queue.ID{weir.submit(fn, nil), weir.submit(fn, nil), weir.submit(fn, nil), weir.submit(fn, nil)}
 		time.Sleep(3 * time.Hour)
 		expired := 0
@@ -322,11 +322,11 @@ func TestWaitingIsNotRunning(t *testing.T) {
 func TestInterruptedResponseIsAnAttempt(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		n := 0
-		env.putFunction(fn, 1, nil).respond = func(*http.Request) queue.Answer {
+		env.putFunction(fn, 1, nil).respond = func(*http.Request) queue.Response {
 			if n++; n == 1 {
-				return queue.Answer{Began: true, Status: 502, Reason: "cut", Body: []byte("connection reset\n")}
+				return queue.Response{Began: true, Status: 502, Reason: "cut", Body: []byte("connection reset\n")}
 			}
-			return queue.Answer{Status: 200}
+			return queue.Response{Status: 200}
 		}
 		weir := env.start(0, nil)
 		id := weir.submit(fn, nil)
@@ -339,8 +339,8 @@ func TestInterruptedResponseIsAnAttempt(t *testing.T) {
 
 func TestWaitingCallShowsReasonOfRefusal(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
-		env.putFunction(fn, 1, nil).respond = func(*http.Request) queue.Answer {
-			return queue.Answer{Status: 503, Reason: "not_started", Body: []byte("no replica has started:\n" + strings.Repeat("x", 1<<20))}
+		env.putFunction(fn, 1, nil).respond = func(*http.Request) queue.Response {
+			return queue.Response{Status: 503, Reason: "not_started", Body: []byte("no replica has started:\n" + strings.Repeat("x", 1<<20))}
 		}
 		weir := env.start(0, func(c *queue.Config) { c.MaxAge = time.Minute })
 		id := weir.submit(fn, nil)
@@ -394,8 +394,8 @@ func TestDeadLetters(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		other := function.Ref{Name: "other", Namespace: "ns"}
 		for _, ref := range []function.Ref{fn, other} {
-			env.putFunction(ref, 1, func(s *function.Spec) { s.Retry.Attempts = 1 }).respond = func(*http.Request) queue.Answer {
-				return queue.Answer{Status: 500, Body: []byte("why not")}
+			env.putFunction(ref, 1, func(s *function.Spec) { s.Retry.Attempts = 1 }).respond = func(*http.Request) queue.Response {
+				return queue.Response{Status: 500, Body: []byte("why not")}
 			}
 		}
 		weir := env.start(0, nil)
@@ -447,7 +447,7 @@ func TestDeadLetters(t *testing.T) {
 				t.Errorf("Resend: got %v, want ErrNotFound", err)
 			}
 		}
-		time.Sleep(2 * queue.DefaultResultKeep)
+		time.Sleep(2 * queue.DefaultResultTTL)
 		weir.checkCall(ids[0], queue.Dead, 1, "attempts: the function answered 500")
 		if _, err := weir.Cancel(ctx, ids[0]); !errors.Is(err, queue.ErrEnded) {
 			t.Errorf("Cancel: got %v, want ErrEnded", err)

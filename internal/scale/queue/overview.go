@@ -30,7 +30,7 @@ type activity struct {
 	// Jobs are the calls that it has fetched and not returned. Held are those of its pacer.
 	Jobs int `json:"jobs,omitempty"`
 	Held int `json:"held,omitempty"`
-	// Running are the jobs that have a slot in a pod. EndedPerSecond is the result of its endRate.
+	// Running are the jobs that have a slot in a pod. EndedPerSecond is the result of its completionRate.
 	Running        int     `json:"running,omitempty"`
 	EndedPerSecond float64 `json:"endedPerSecond,omitempty"`
 	// Delays is true if a call that it has delayed is not due yet.
@@ -46,8 +46,8 @@ type report struct {
 	received time.Time
 }
 
-// reportKeep is how long the report of an instance counts.
-const reportKeep = 3 * pollInterval
+// reportTTL is how long the report of an instance counts.
+const reportTTL = 3 * pollInterval
 
 // overview adds up the activity of all instances. The store knows only how many calls are running or delayed.
 type overview struct {
@@ -59,7 +59,7 @@ type overview struct {
 	// progress has no dead letters, because lanes without items have them too.
 	progress map[Lane]Progress
 	dead     map[Lane]int
-	rates    map[Lane]*endRate
+	rates    map[Lane]*completionRate
 }
 
 // receiveReport takes the report of any instance.
@@ -82,8 +82,8 @@ func (q *Queue) receiveReport(text string) {
 func (o *overview) update(backlogs map[Lane]Backlog, own map[Lane]activity) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	maps.DeleteFunc(o.others, func(_ uint64, r report) bool { return time.Since(r.received) > reportKeep })
-	maps.DeleteFunc(o.rates, func(lane Lane, _ *endRate) bool { return backlogs[lane].Items == 0 })
+	maps.DeleteFunc(o.others, func(_ uint64, r report) bool { return time.Since(r.received) > reportTTL })
+	maps.DeleteFunc(o.rates, func(lane Lane, _ *completionRate) bool { return backlogs[lane].Items == 0 })
 	clear(o.retries)
 	clear(o.progress)
 	for lane, b := range backlogs {

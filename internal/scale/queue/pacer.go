@@ -102,7 +102,7 @@ func (a *allowance) take(now time.Time, perSecond, cost float64) bool {
 }
 
 // count adds the result of an attempt of a call that has had earlier ones. It returns the beginning of an Outage, or zero.
-func (p *pacer) count(now time.Time, rules *function.Retry, earlier int, a *Answer, took time.Duration) (outageSince time.Time) {
+func (p *pacer) count(now time.Time, rules *function.Retry, earlier int, a *Response, took time.Duration) (outageSince time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {

@@ -127,7 +127,7 @@ func (r *datasetRun) startWeir(rank int) *instance {
 	return r.env.start(rank, func(c *queue.Config) { c.Log = slog.New(slog.NewTextHandler(&r.log, nil)) })
 }
 
-func (r *datasetRun) respond(req *http.Request) queue.Answer {
+func (r *datasetRun) respond(req *http.Request) queue.Response {
 	record, _ := strconv.Atoi(req.RequestURI[1:])
 	earlier, _ := strconv.Atoi(req.Header.Get("X-Retry"))
 	r.mu.Lock()
@@ -136,13 +136,13 @@ func (r *datasetRun) respond(req *http.Request) queue.Answer {
 	r.mu.Unlock()
 	if !accepted {
 		time.Sleep(2 * time.Millisecond)
-		return queue.Answer{Status: 503}
+		return queue.Response{Status: 503}
 	}
 	time.Sleep(callTime - time.Duration(record%8)*30*time.Millisecond) // so that some end after many failures
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.good[record], r.lastGood = true, time.Since(r.began)
-	return queue.Answer{Status: 200}
+	return queue.Response{Status: 200}
 }
 
 func (r *datasetRun) sleepUntil(age time.Duration) { time.Sleep(age - time.Since(r.began)) }

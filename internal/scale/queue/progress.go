@@ -58,22 +58,22 @@ const (
 	rateCalls  = 10
 )
 
-// endRate measures how fast this instance ends the calls of a lane, while that has any.
-type endRate struct {
+// completionRate measures how fast this instance ends the calls of a lane, while that has any.
+type completionRate struct {
 	ended int
 	// samples has earlier values of ended, each with the time when it was first seen.
-	samples []endSample
+	samples []completionSample
 }
 
-type endSample struct {
+type completionSample struct {
 	at    time.Time
 	ended int
 }
 
 // measure returns the calls per second.
-func (r *endRate) measure(now time.Time) float64 {
+func (r *completionRate) measure(now time.Time) float64 {
 	if len(r.samples) == 0 || r.samples[len(r.samples)-1].ended != r.ended {
-		r.samples = append(r.samples, endSample{now, r.ended})
+		r.samples = append(r.samples, completionSample{now, r.ended})
 	}
 	for len(r.samples) > 1 && now.Sub(r.samples[1].at) >= rateWindow && r.ended-r.samples[1].ended >= rateCalls {
 		r.samples = r.samples[1:]
@@ -99,7 +99,7 @@ func (o *overview) measureRate(lane Lane) float64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.rates[lane] == nil {
-		o.rates[lane] = &endRate{}
+		o.rates[lane] = &completionRate{}
 	}
 	return o.rates[lane].measure(time.Now())
 }

@@ -122,14 +122,14 @@ type Lane string
 // Callbacks is the lane of requests to callback URLs.
 const Callbacks Lane = "callback"
 
-const calls = "call."
+const callLanePrefix = "call."
 
 // LaneOf returns the lane of a function: "call.NAMESPACE.NAME".
-func LaneOf(ref function.Ref) Lane { return Lane(calls + ref.Namespace + "." + ref.Name) }
+func LaneOf(ref function.Ref) Lane { return Lane(callLanePrefix + ref.Namespace + "." + ref.Name) }
 
 // RefOf returns the function of a lane.
 func RefOf(lane Lane) (ref function.Ref, ok bool) {
-	if rest, isCall := strings.CutPrefix(string(lane), calls); isCall {
+	if rest, isCall := strings.CutPrefix(string(lane), callLanePrefix); isCall {
 		ref.Namespace, ref.Name, _ = strings.Cut(rest, ".")
 	}
 	return ref, ref.Namespace != "" && ref.Name != "" && !strings.Contains(ref.Name, ".")
@@ -188,13 +188,13 @@ type Pods interface {
 	HasShare(e *fleet.Entry) bool
 	// Deliver sends a request like that of a client: it wakes the function, and waits for a free
 	// slot. RequestURI has the raw path and query. At most limit bytes of the response's body are
-	// returned. Deliver calls placed with true before it sends the request, and with false if a pod
-	// has rejected it and it waits for another slot. placed must not call Deliver.
-	Deliver(e *fleet.Entry, r *http.Request, limit int64, placed func(bool)) Answer
+	// returned. Deliver calls setHasSlot with true before it sends the request, and with false if a pod
+	// has rejected it and it waits for another slot. setHasSlot must not call Deliver.
+	Deliver(e *fleet.Entry, r *http.Request, limit int64, setHasSlot func(bool)) Response
 }
 
-// Answer is the result of one delivery.
-type Answer struct {
+// Response is the result of one delivery.
+type Response struct {
 	// Began is true if a handler may have started the call. Otherwise the delivery was no attempt.
 	Began bool
 	// These are the function's response. If Reason is set, the function has not responded, and they
@@ -205,8 +205,8 @@ type Answer struct {
 	// Size is the length of the complete body; Body may have only its beginning.
 	Size   int64
 	Reason string
-	// HandBack is true if the call was not sent, and another instance may have a free slot for it.
-	HandBack bool
+	// Requeue is true if the call was not sent, and another instance may have a free slot for it.
+	Requeue bool
 	// Refused is true if a pod has rejected the call (429 or 503 of fwatchdog), also if another one
 	// has accepted it.
 	Refused bool

@@ -30,7 +30,7 @@ func (q *Queue) Request(ctx context.Context, id ID) (Request, error) {
 		if err != nil {
 			return Request{}, err
 		}
-		_, m = deadLetter(&letter)
+		_, m = decodeDeadLetter(&letter)
 		if m == nil {
 			return Request{}, ErrNotFound
 		}

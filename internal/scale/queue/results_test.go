@@ -14,11 +14,11 @@ func TestResultsHaveOnlyTheEndedCallsThatWereAskedFor(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		other := function.Ref{Name: "other-fn", Namespace: "ns"}
 		env.putFunction(other, 1, nil)
-		env.putFunction(fn, 2, nil).respond = func(r *http.Request) queue.Answer {
+		env.putFunction(fn, 2, nil).respond = func(r *http.Request) queue.Response {
 			if r.Header.Get("X-Call-Id") == "run-slow" {
 				return respondAfter(time.Hour)(r)
 			}
-			return queue.Answer{Status: 200}
+			return queue.Response{Status: 200}
 		}
 		weir := env.start(0, nil)
 		submit := func(ref function.Ref, callID, callback string) queue.ID {

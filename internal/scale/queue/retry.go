@@ -12,7 +12,7 @@ import (
 
 // isRetried reports whether a call is tried again after this response, if there are attempts left.
 // It is if the function has not responded, because the result is unknown.
-func isRetried(rules *function.Retry, a *Answer) bool {
+func isRetried(rules *function.Retry, a *Response) bool {
 	return a.Reason != "" || slices.Contains(rules.Codes, a.Status)
 }
 

@@ -13,27 +13,27 @@ import (
 func TestIsRetried(t *testing.T) {
 	rules := function.Retry{Codes: []int{408, 429, 503}}
 	for _, row := range []struct {
-		answer Answer
+		answer Response
 		want   bool
 	}{
-		{Answer{Status: 408}, true},
-		{Answer{Status: 429}, true},
-		{Answer{Status: 503}, true},
-		{Answer{Status: 500}, false},
-		{Answer{Status: 200}, false},
-		{Answer{Status: 404}, false},
-		{Answer{Status: 0}, false},
+		{Response{Status: 408}, true},
+		{Response{Status: 429}, true},
+		{Response{Status: 503}, true},
+		{Response{Status: 500}, false},
+		{Response{Status: 200}, false},
+		{Response{Status: 404}, false},
+		{Response{Status: 0}, false},
 		// The function has not responded, so the retried codes do not matter.
-		{Answer{Status: 502, Reason: "cut"}, true},
-		{Answer{Status: 200, Reason: "cut"}, true},
-		{Answer{Reason: "the pod is gone"}, true},
+		{Response{Status: 502, Reason: "cut"}, true},
+		{Response{Status: 200, Reason: "cut"}, true},
+		{Response{Reason: "the pod is gone"}, true},
 	} {
 		row.answer.Began = true
 		if got := isRetried(&rules, &row.answer); got != row.want {
 			t.Errorf("%+v: got %t, want %t", row.answer, got, row.want)
 		}
 	}
-	if isRetried(&function.Retry{}, &Answer{Began: true, Status: 500}) {
+	if isRetried(&function.Retry{}, &Response{Began: true, Status: 500}) {
 		t.Error("no retried codes: got true, want false")
 	}
 }

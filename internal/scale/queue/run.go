@@ -32,8 +32,8 @@ func (q *Queue) Run(ctx context.Context, pods Pods) error {
 	return nil
 }
 
-// Drain stops fetching calls, hands back the waiting ones, and returns when the running ones have
-// ended. If ctx ends first, they are interrupted and handed back too. Submit, Call and Cancel still
+// Drain stops fetching calls, requeues the waiting ones, and returns when the running ones have
+// ended. If ctx ends first, they are interrupted and requeued too. Submit, Call and Cancel still
 // work afterwards.
 func (q *Queue) Drain(ctx context.Context) error {
 	q.stopFetching()
@@ -138,8 +138,8 @@ func (q *Queue) removeOldState(all map[Lane]Backlog) {
 	})
 	maps.DeleteFunc(q.notifiedAt, func(_ Lane, at time.Time) bool { return time.Since(at) > notifyInterval })
 	maps.DeleteFunc(q.sweepAt, func(lane Lane, _ time.Time) bool { return all[lane].Items == 0 })
-	maps.DeleteFunc(q.cancelled, func(_ ID, at time.Time) bool { return time.Since(at) > cancelledKeep })
-	maps.DeleteFunc(q.marks, func(_ Lane, m cancelMark) bool { return time.Since(m.at) > cancelledKeep })
+	maps.DeleteFunc(q.cancelled, func(_ ID, at time.Time) bool { return time.Since(at) > cancelledTTL })
+	maps.DeleteFunc(q.marks, func(_ Lane, m cancelMark) bool { return time.Since(m.at) > cancelledTTL })
 }
 
 // extend renews the leases of all jobs.
@@ -201,7 +201,7 @@ func (q *Queue) notified(message string) {
 		}
 	case notifyCancel:
 		if id, err := ParseID(about); err == nil {
-			q.cancelHere(id)
+			q.cancelLocally(id)
 		}
 	case notifyCancelAll:
 		q.receiveMark(about)

@@ -28,7 +28,7 @@ func (j *job) settle(r decision) (later time.Time) {
 	switch r.action {
 	case acknowledge:
 		j.ack()
-	case handBack:
+	case requeue:
 		return j.retry(r.delay)
 	case hold:
 		if due := j.retry(r.delay); !due.IsZero() {
@@ -41,42 +41,42 @@ func (j *job) settle(r decision) (later time.Time) {
 		} else if saved {
 			return j.retry(r.delay)
 		}
-	case end, endDead:
-		j.end(r)
+	case complete, deadLetter:
+		j.complete(r)
 	}
 	return time.Time{}
 }
 
-// end stores the outcome of a call. The record is written last, because it says that the rest is
+// complete stores the outcome of a call. The record is written last, because it says that the rest is
 // complete.
-func (j *job) end(r decision) {
+func (j *job) complete(r decision) {
 	if j.isCallback() {
 		j.q.callbacks.end(j, r.rec)
 		return
 	}
-	r.rec.Result = j.q.result(r.answer)
+	r.rec.Result = j.q.result(r.response)
 	if r.rec.Reason != reasonCancelled && j.m.Callback != "" && !r.rec.Undecodable {
 		r.rec.Callback = &Callback{URL: withoutSecrets(j.m.Callback), State: Queued}
 	}
-	if r.action == endDead && !j.addDeadLetter(r.rec) {
+	if r.action == deadLetter && !j.addDeadLetter(r.rec) {
 		return
 	}
 	if r.rec.Callback != nil && !j.persist("callback", func(ctx context.Context) (err error) {
-		r.rec.Callback.Reason, err = j.q.callbacks.put(ctx, j.m, j.id, &r.rec.Call, r.answer)
+		r.rec.Callback.Reason, err = j.q.callbacks.put(ctx, j.m, j.id, &r.rec.Call, r.response)
 		return err
 	}) {
 		return
 	}
 	if j.saveResult(r.rec) && j.ack() {
 		j.q.metrics.ended(j.m.Function, &r.rec.Call)
-		if r.action == endDead {
+		if r.action == deadLetter {
 			j.q.cfg.Log.Warn("asynchronous call given up", "function", r.rec.Function, "call_id", loggedCallID(r.rec.CallID), "item", j.id.Seq, "reason", r.rec.Reason, "attempts", r.rec.Attempts, "code", r.rec.Code)
 		}
 	}
 }
 
 // result returns the part of the response that is stored.
-func (q *Queue) result(a *Answer) *Result {
+func (q *Queue) result(a *Response) *Result {
 	if a == nil || a.Status == 0 {
 		return nil
 	}
@@ -88,11 +88,11 @@ func (q *Queue) result(a *Answer) *Result {
 func (j *job) saveResult(rec *record) bool {
 	j.setRecord(rec)
 	return j.persist("record", func(ctx context.Context) error {
-		err := j.q.cfg.Store.Save(ctx, j.recordID(), rec.encode(), j.q.cfg.ResultKeep)
+		err := j.q.cfg.Store.Save(ctx, j.recordID(), rec.encode(), j.q.cfg.ResultTTL)
 		if errors.Is(err, ErrTooLarge) && rec.Result != nil && rec.Result.Body != nil {
 			smaller := *rec
 			smaller.Result = &Result{ContentType: rec.Result.ContentType, Size: rec.Result.Size}
-			err = j.q.cfg.Store.Save(ctx, j.recordID(), smaller.encode(), j.q.cfg.ResultKeep)
+			err = j.q.cfg.Store.Save(ctx, j.recordID(), smaller.encode(), j.q.cfg.ResultTTL)
 		}
 		return err
 	})

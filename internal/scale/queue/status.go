@@ -34,7 +34,7 @@ func (q *Queue) Call(ctx context.Context, id ID) (Call, error) {
 			return Call{}, err
 		}
 		state.Cut = rec.Callback.Reason
-		if state.Attempts == 0 && state.State == Queued && time.Since(rec.Ended) > q.cfg.ResultKeep {
+		if state.Attempts == 0 && state.State == Queued && time.Since(rec.Ended) > q.cfg.ResultTTL {
 			// A dead letter is stored for longer than the state of its callback.
 			state = nil
 		}
@@ -162,8 +162,8 @@ func (q *Queue) queued(ctx context.Context, id ID) (*Message, error) {
 	return m, nil
 }
 
-// cancelledKeep is how long a canceled call is remembered, because the store may be delivering it.
-const cancelledKeep = time.Minute
+// cancelledTTL is how long a canceled call is remembered, because the store may be delivering it.
+const cancelledTTL = time.Minute
 
 // maxCancelled limits the number of remembered calls.
 const maxCancelled = 100_000
@@ -242,7 +242,7 @@ func (q *Queue) cancelQueued(ctx context.Context, id ID, last bool) (call Call, 
 	}
 	done := rec.asCancelled()
 	for {
-		err := q.cfg.Store.Save(ctx, id, done.encode(), q.cfg.ResultKeep)
+		err := q.cfg.Store.Save(ctx, id, done.encode(), q.cfg.ResultTTL)
 		if err == nil {
 			break
 		}
@@ -268,8 +268,8 @@ func (q *Queue) rememberCancelled(id ID) {
 	}
 }
 
-// cancelHere is called when another instance has canceled a call.
-func (q *Queue) cancelHere(id ID) {
+// cancelLocally is called when another instance has canceled a call.
+func (q *Queue) cancelLocally(id ID) {
 	q.rememberCancelled(id)
 	if j := q.job(id); j != nil {
 		j.stop()

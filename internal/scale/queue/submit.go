@@ -12,8 +12,8 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// letterRoom is the size of a dead letter without its message and without the response.
-const letterRoom = 8 << 10
+// deadLetterOverhead is the size of a dead letter without its message and without the response.
+const deadLetterOverhead = 8 << 10
 
 // Submit stores a call, and returns when the store has it. It sets m.Nonce, and m.Accepted if it is
 // zero. Calls of the same function with the same key within Config.Window are stored once;
@@ -54,7 +54,7 @@ func (q *Queue) Submit(ctx context.Context, m *Message, key string) (id ID, dupl
 // put stores a message, and wakes the instances.
 func (q *Queue) put(ctx context.Context, m *Message, key string) (ID, bool, error) {
 	data := q.encodeCall(m)
-	if most := q.cfg.Store.MaxData() - letterRoom; len(data) > most {
+	if most := q.cfg.Store.MaxData() - deadLetterOverhead; len(data) > most {
 		return ID{}, false, fmt.Errorf("%w: it has %d bytes with its headers, the maximum is %d", ErrTooLarge, len(data), most)
 	}
 	lane := m.lane()
@@ -124,9 +124,9 @@ func (q *Queue) nonce(ctx context.Context, lane, text string) (n Nonce, err erro
 }
 
 // keyRecord returns the nonce of the record of an Idempotency-Key.
-func keyRecord(n Nonce) Nonce { return hashed(append([]byte("key\x00"), n[:]...)) }
+func keyRecord(n Nonce) Nonce { return hashToNonce(append([]byte("key\x00"), n[:]...)) }
 
-func hashed(data []byte) (n Nonce) {
+func hashToNonce(data []byte) (n Nonce) {
 	sum := sha256.Sum256(data)
 	copy(n[:], sum[:])
 	return n
@@ -141,7 +141,7 @@ func (q *Queue) Backlog(ref function.Ref) int {
 	defer q.mu.Unlock()
 	n := q.ready[lane]
 	if w := q.workers[lane]; w != nil {
-		n += int(w.heldCount.Load())
+		n += int(w.prefetchedCount.Load())
 	}
 	return n
 }

@@ -60,9 +60,9 @@ func TestRetryAfterWith503IsNoTrouble(t *testing.T) {
 	for status, isOutage := range map[int]bool{503: false, 429: true} {
 		var p pacer
 		rules, now := &function.Retry{Attempts: 10, Codes: []int{status}, MaxWait: time.Minute}, time.Now()
-		p.count(now, rules, 0, &Answer{Status: 200}, 0)
+		p.count(now, rules, 0, &Response{Status: 200}, 0)
 		for range evidence {
-			p.count(now.Add(time.Second), rules, 0, &Answer{Status: status, Header: http.Header{"Retry-After": {"1"}}}, 0)
+			p.count(now.Add(time.Second), rules, 0, &Response{Status: status, Header: http.Header{"Retry-After": {"1"}}}, 0)
 		}
 		if got := p.outcomes.trouble(now.Add(2*time.Second), rules); (got == Outage) != isOutage {
 			t.Errorf("status %d: %q", status, got)

@@ -28,8 +28,8 @@ func TestCallThatCannotBeFetchedSaysSo(t *testing.T) {
 
 func TestLostCallSaysSo(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
-		env.putFunction(fn, 1, nil).respond = func(*http.Request) queue.Answer {
-			return queue.Answer{Status: http.StatusServiceUnavailable, Header: http.Header{"Retry-After": {"600"}}}
+		env.putFunction(fn, 1, nil).respond = func(*http.Request) queue.Response {
+			return queue.Response{Status: http.StatusServiceUnavailable, Header: http.Header{"Retry-After": {"600"}}}
 		}
 		var store queue.Store
 		weir := env.start(0, func(c *queue.Config) { store = c.Store })

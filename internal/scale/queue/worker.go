@@ -19,9 +19,9 @@ const (
 	fetchRetryWait = time.Second
 	// maxQuietFailures is how many fetches in a row may fail without an error in the log.
 	maxQuietFailures = 2
-	// maxHeldTime is how long a call waits here. Then it is handed back, because another instance may have a
+	// maxPrefetchWait is how long a call waits here. Then it is requeued, because another instance may have a
 	// free slot.
-	maxHeldTime = time.Second
+	maxPrefetchWait = time.Second
 	// maxSettling limits the number of calls whose outcomes are being written, in case the store is
 	// slow.
 	maxSettling = 256
@@ -42,10 +42,10 @@ type worker struct {
 	// newItems is signaled when the store may have more items, and changed for any other reason. Both are
 	// buffered.
 	newItems, changed chan struct{}
-	// These are for other goroutines: len(held), the number of running calls, and refusedInRow.
-	heldCount    atomic.Int64
-	inflight     atomic.Int64
-	refusedCount atomic.Int64
+	// These are for other goroutines: len(prefetched), the number of running calls, and refusedInRow.
+	prefetchedCount atomic.Int64
+	inflight        atomic.Int64
+	refusedCount    atomic.Int64
 	// cannotFetch is true after more than maxQuietFailures.
 	cannotFetch atomic.Bool
 
@@ -53,18 +53,18 @@ type worker struct {
 	returned chan *job
 	settled  chan time.Time
 
-	// Only the goroutine of the worker uses the fields below, except flow.waiting.
-	flow
-	// mayHaveMore is true if the store may have more items. held are the fetched items that have not started.
-	mayHaveMore   bool
-	fetching      bool
-	fetchAfter    time.Time
-	failedFetches int // in a row
-	held          []*job
-	heldBytes     int
-	settling      int // includes batch
-	batch         batch
-	delayed       dueTimes
+	// Only the goroutine of the worker uses the fields below, except prefetcher.waiting.
+	prefetcher
+	// mayHaveMore is true if the store may have more items. The prefetched items have not started.
+	mayHaveMore     bool
+	fetching        bool
+	fetchAfter      time.Time
+	failedFetches   int // in a row
+	prefetched      []*job
+	prefetchedBytes int
+	settling        int // includes batch
+	batch           batch
+	delayed         dueTimes
 	// refusedInRow counts consecutive refused calls. After two, no call starts before pausedUntil. lastStart is
 	// when a handler last started one.
 	pausedUntil  time.Time
@@ -86,7 +86,7 @@ func newWorker(q *Queue, lane Lane, ref function.Ref) *worker {
 		newItems: make(chan struct{}, 1), changed: make(chan struct{}, 1),
 		// The buffers are so large that jobs rarely wait for this goroutine.
 		fetched: make(chan fetched, 1), returned: make(chan *job, 64), settled: make(chan time.Time, 64),
-		flow: flow{running: map[*job]struct{}{}}, loads: map[string]*receiverLoad{},
+		prefetcher: prefetcher{running: map[*job]struct{}{}}, loads: map[string]*receiverLoad{},
 	}
 }
 
@@ -119,8 +119,8 @@ func (w *worker) run() {
 			for j := range w.running {
 				j.withdraw()
 			}
-			w.handBack(w.held)
-			w.held, w.heldBytes, w.delayed = nil, 0, nil
+			w.requeue(w.prefetched)
+			w.prefetched, w.prefetchedBytes, w.delayed = nil, 0, nil
 			if w.pacer != nil {
 				w.recall(w.pacer.recallAll(now))
 			}
@@ -168,7 +168,7 @@ func (w *worker) receiveReturned() {
 
 // idle reports whether the worker has nothing to do.
 func (w *worker) idle(open bool) bool {
-	if w.fetching || w.settling > 0 || len(w.running) > 0 || len(w.held) > 0 {
+	if w.fetching || w.settling > 0 || len(w.running) > 0 || len(w.prefetched) > 0 {
 		return false
 	}
 	return !open || !w.mayHaveMore && len(w.delayed) == 0 && w.recallAt.IsZero()
@@ -204,8 +204,8 @@ func (w *worker) nextWait(now time.Time) time.Duration {
 		}
 		sooner(w.delayed[0])
 	}
-	if len(w.held) > 0 {
-		sooner(w.held[0].taken.Add(maxHeldTime))
+	if len(w.prefetched) > 0 {
+		sooner(w.prefetched[0].deliveredAt.Add(maxPrefetchWait))
 	}
 	return wait
 }
@@ -231,35 +231,35 @@ func (w *worker) recall(receipts []Receipt) {
 }
 
 // startCalls gives calls to the gateway, and returns how many more it may get.
-func (w *worker) startCalls(e *fleet.Entry, now time.Time) (room int) {
-	w.pace.advance(now)
-	room = w.room(w.q, e)
-	kept := w.held[:0]
+func (w *worker) startCalls(e *fleet.Entry, now time.Time) (credit int) {
+	w.throughput.advance(now)
+	credit = w.credit(w.q, e)
+	kept := w.prefetched[:0]
 	var old []*job
-	for _, j := range w.held {
+	for _, j := range w.prefetched {
 		switch {
 		case j.isCancelled() || !now.Before(j.expiry()):
 			w.finish(j, j.decideWithoutRun)
-		case room > 0 && w.settling < maxSettling && !w.pausedUntil.After(now):
+		case credit > 0 && w.settling < maxSettling && !w.pausedUntil.After(now):
 			w.launch(e, j)
-			room--
-		case now.Sub(j.taken) >= maxHeldTime:
+			credit--
+		case now.Sub(j.deliveredAt) >= maxPrefetchWait:
 			old = append(old, j)
 		default:
 			j.waited = true
 			kept = append(kept, j)
 			continue
 		}
-		w.heldBytes -= len(j.m.Body)
+		w.prefetchedBytes -= len(j.m.Body)
 	}
-	clear(w.held[len(kept):])
-	w.held = kept
+	clear(w.prefetched[len(kept):])
+	w.prefetched = kept
 	if len(old) > 0 {
 		// The pods were busier than expected.
-		w.meanTime = max(w.meanTime, prefetchNever)
-		w.handBack(old)
+		w.meanTime = max(w.meanTime, longCallTime)
+		w.requeue(old)
 	}
-	return room
+	return credit
 }
 
 // launch processes a call in its own goroutine.
@@ -291,9 +291,9 @@ func (w *worker) finish(j *job, rule func() decision) {
 	w.q.goroutines.Go(func() { w.settled <- j.settle(rule()) })
 }
 
-func (w *worker) handBack(all []*job) {
+func (w *worker) requeue(all []*job) {
 	for _, j := range all {
-		w.finish(j, func() decision { return decision{action: handBack} })
+		w.finish(j, func() decision { return decision{action: requeue} })
 	}
 }
 
@@ -306,18 +306,18 @@ func (w *worker) jobReturned(j *job) {
 		w.addToBatch(j, now)
 	}
 	if j.isCallback() {
-		r := w.loadOf(j.to.key)
+		r := w.loadOf(j.receiver.key)
 		r.meanTime += (j.took - r.meanTime) / 4
 		return
 	}
 	switch {
 	case j.began:
 		w.addTime(j.took)
-		w.pace.addCall(now)
+		w.throughput.addCall(now)
 		w.readsRecords = j.readRecord
 		w.lastStart, w.refusedInRow = now, 0
 	case j.paced: // so that many are fetched at once, and first attempts do not wait behind them
-		w.pace.addCall(now)
+		w.throughput.addCall(now)
 		w.readsRecords = true
 	case !j.refused || w.lastStart.After(j.launched):
 		// The call was not delivered, or only this call is refused: it was refused before, or others have
@@ -343,8 +343,8 @@ func (w *worker) outcomeStored(later time.Time) {
 	}
 }
 
-// fetch gets more items from the store. room is how many more calls the gateway may get.
-func (w *worker) fetch(room int, now time.Time) {
+// fetch gets more items from the store. credit is how many more calls the gateway may get.
+func (w *worker) fetch(credit int, now time.Time) {
 	if !w.mayHaveMore || w.fetching || w.fetchAfter.After(now) || w.pausedUntil.After(now) || w.settling >= maxSettling {
 		return
 	}
@@ -352,7 +352,7 @@ func (w *worker) fetch(room int, now time.Time) {
 	if w.lane == Callbacks {
 		n = w.wantedCallbacks()
 	} else {
-		n = w.fetchCount(room, len(w.held), w.heldBytes)
+		n = w.fetchCount(credit, len(w.prefetched), w.prefetchedBytes)
 	}
 	if n <= 0 || w.q.isBeingCancelled(w.lane) {
 		return
@@ -384,7 +384,7 @@ func (w *worker) itemsFetched(f fetched) {
 		if len(f.got) == 0 {
 			w.mayHaveMore = false
 		} else { // without the wait for a new item
-			w.pace.addTrip(min(f.took, time.Since(f.got[0].Item().Stored)))
+			w.throughput.addRoundTrip(min(f.took, time.Since(f.got[0].Item().Stored)))
 		}
 	}
 	w.cannotFetch.Store(w.failedFetches > maxQuietFailures)
@@ -402,13 +402,13 @@ func (w *worker) addItem(d Delivery) {
 		w.finish(j, func() decision { return j.undecodable(unreadable) })
 	default:
 		w.addSize(len(d.Item().Data))
-		w.held = append(w.held, j)
-		w.heldBytes += len(j.m.Body)
+		w.prefetched = append(w.prefetched, j)
+		w.prefetchedBytes += len(j.m.Body)
 	}
 }
 
 func (w *worker) updateCounts() {
-	w.heldCount.Store(int64(len(w.held)))
+	w.prefetchedCount.Store(int64(len(w.prefetched)))
 	w.inflight.Store(int64(len(w.running)) - w.waiting.Load())
 }
 

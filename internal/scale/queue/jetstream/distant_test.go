@@ -68,13 +68,13 @@ type sleepingPods struct {
 
 func (sleepingPods) HasShare(*fleet.Entry) bool { return true }
 
-func (p sleepingPods) Deliver(_ *fleet.Entry, _ *http.Request, _ int64, placed func(bool)) queue.Answer {
+func (p sleepingPods) Deliver(_ *fleet.Entry, _ *http.Request, _ int64, placed func(bool)) queue.Response {
 	p.slots <- struct{}{}
 	placed(true)
 	time.Sleep(2 * time.Millisecond)
 	p.used <- len(p.slots)
 	<-p.slots
-	return queue.Answer{Began: true, Status: http.StatusOK}
+	return queue.Response{Began: true, Status: http.StatusOK}
 }
 
 // distantProxy returns the URL of a proxy for one connection, which delays all that the server sends.

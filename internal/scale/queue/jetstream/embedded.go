@@ -57,7 +57,7 @@ func startEmbedded(ctx context.Context, cfg Config) (*embeddedServer, error) {
 	if err := updateDirectory(cfg.Dir, e.streamDir(cfg.queueName())); err != nil {
 		return nil, err
 	}
-	markerPath := filepath.Join(cfg.Dir, marker)
+	markerPath := filepath.Join(cfg.Dir, inUseFile)
 	if _, err := os.Stat(markerPath); err == nil {
 		e.killed = true
 	}
@@ -144,14 +144,14 @@ func (e *embeddedServer) start(ctx context.Context) error {
 	return nil
 }
 
-// marker exists while a server uses the directory. If it exists before a start, the previous server
+// inUseFile exists while a server uses the directory. If it exists before a start, the previous server
 // was killed.
-const marker = "weir-store-in-use"
+const inUseFile = "weir-store-in-use"
 
-// close stops the server and removes the marker.
+// close stops the server and removes the inUseFile.
 func (e *embeddedServer) close() {
 	e.stop()
-	os.Remove(filepath.Join(e.cfg.Dir, marker))
+	os.Remove(filepath.Join(e.cfg.Dir, inUseFile))
 }
 
 func (e *embeddedServer) stop() {

@@ -28,8 +28,8 @@ const (
 	// large response would make the next one late too.
 	slowPullBytes = 1 << 20
 	slowTime      = time.Minute
-	// anySize is more than the size of any item.
-	anySize = 1 << 30
+	// unlimitedBytes is more than the size of any item.
+	unlimitedBytes = 1 << 30
 	// clockTolerance is the tolerance for the server's clock and timers.
 	clockTolerance = time.Second
 )
@@ -59,8 +59,8 @@ func (s *Store) Fetch(ctx context.Context, lane queue.Lane, n int, timeout time.
 			s.lanes.get(lane).ready.Store(false)
 			recreated = true
 			continue
-		case status == itemTooLarge && bytes < anySize:
-			n, bytes = 1, anySize
+		case status == itemTooLarge && bytes < unlimitedBytes:
+			n, bytes = 1, unlimitedBytes
 			continue
 		case err != nil:
 			return nil, wrapError("fetch from "+string(lane), err)

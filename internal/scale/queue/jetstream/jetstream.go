@@ -11,7 +11,7 @@
 //
 // A lane has a durable pull consumer, which the first Fetch creates, and which is deleted after idleTimeout.
 //
-// blocks.go and loaded.go work around defects of nats-server 2.14, and read its private file format. Check
+// blocks.go and blockcache.go work around defects of nats-server 2.14, and read its private file format. Check
 // them with each update of the server; a test fails if the format differs.
 //
 // With NATS 2.14, a stream that has grown from two copies to three can leave out the third for about five minutes after

@@ -55,8 +55,8 @@ func (s *Store) checkPayload() {
 }
 
 const (
-	// maxFreed is how many consumers are deleted at once to make room for others.
-	maxFreed = 16
+	// maxFreedConsumers is how many consumers are deleted at once to make room for others.
+	maxFreedConsumers = 16
 	// freeInterval is the time until the next search for consumers to delete, if there were none.
 	freeInterval = time.Second
 )
@@ -102,7 +102,7 @@ func (s *Store) freeConsumers(ctx context.Context) error {
 	defer cancel()
 	var idle []queue.Lane
 	err := s.eachConsumer(ctx, func(c *jetstream.ConsumerInfo) {
-		if isIdle(c) && strings.HasPrefix(c.Name, consumerPrefix) && len(idle) < maxFreed {
+		if isIdle(c) && strings.HasPrefix(c.Name, consumerPrefix) && len(idle) < maxFreedConsumers {
 			idle = append(idle, s.laneOf(c.Config.FilterSubject))
 		}
 	})

@@ -78,7 +78,7 @@ func (s *Store) restoreStream(ctx context.Context, want jetstream.StreamConfig) 
 		}
 	}
 	// Each of these may change the settings, which the next one would undo.
-	if err == nil && hasQuorum(stream.CachedInfo()) && !s.grow(check, stream.CachedInfo()) && !s.markUsed(check, stream.CachedInfo()) {
+	if err == nil && hasQuorum(stream.CachedInfo()) && !s.addReplicas(check, stream.CachedInfo()) && !s.markUsed(check, stream.CachedInfo()) {
 		_, _ = s.clearFirstSeq(check, stream) // in case that failed when the stream was created
 	}
 	return nil
@@ -90,7 +90,7 @@ func (s *Store) markUsed(ctx context.Context, info *jetstream.StreamInfo) bool {
 	if !inCluster(info) || info.Config.Replicas > 1 || used == (info.Config.Metadata[usedKey] != "") {
 		return false
 	}
-	_, _ = s.js.UpdateStream(ctx, withMark(info.Config, usedKey, used)) // the next check repeats it
+	_, _ = s.js.UpdateStream(ctx, withMetadataKey(info.Config, usedKey, used)) // the next check repeats it
 	return true
 }
 

@@ -16,10 +16,10 @@ import (
 const (
 	// quorumCheck is the time between two checks. They send no request while Backlogs sees a quorum.
 	quorumCheck = 2 * time.Second
-	// maxSilence is three heartbeats of a stream's leader.
-	maxSilence = 3 * time.Second
-	// leaveAfter is how long the queue may have no quorum before weir tries another server. Most elections take less.
-	leaveAfter = 8 * time.Second
+	// heartbeatTimeout is three heartbeats of a stream's leader.
+	heartbeatTimeout = 3 * time.Second
+	// switchServerAfter is how long the queue may have no quorum before weir tries another server. Most elections take less.
+	switchServerAfter = 8 * time.Second
 )
 
 // hasQuorum reports whether a stream has a leader that is in contact with a majority of its servers.
@@ -29,7 +29,7 @@ func hasQuorum(info *jetstream.StreamInfo) bool {
 	}
 	servers := 1
 	for _, peer := range info.Cluster.Replicas {
-		if seen := peer.Current || peer.Active > 0; seen && peer.Active < maxSilence {
+		if seen := peer.Current || peer.Active > 0; seen && peer.Active < heartbeatTimeout {
 			servers++
 		}
 	}
@@ -49,7 +49,7 @@ func (s *Store) watchQuorum(ctx context.Context) {
 		}
 		connection := s.connection()
 		_, err := attempt(ctx, s, func(ctx context.Context) (jetstream.Stream, error) { return s.inspect(ctx, s.queueName()) })
-		if s.sinceQuorum() < leaveAfter || errors.Is(err, jetstream.ErrStreamNotFound) || ctx.Err() != nil {
+		if s.sinceQuorum() < switchServerAfter || errors.Is(err, jetstream.ErrStreamNotFound) || ctx.Err() != nil {
 			continue
 		}
 		hasOthers := s.conn.ConnectedClusterName() != "" || len(s.conn.Servers()) > 1

@@ -27,11 +27,10 @@ const (
 // withReplicas returns config with n replicas, which weir has chosen.
 func withReplicas(config jetstream.StreamConfig, n int) jetstream.StreamConfig {
 	config.Replicas = n
-	return withMark(config, growKey, n < defaultReplicas)
+	return withMetadataKey(config, growKey, n < defaultReplicas)
 }
 
-// withMark returns config with or without a key in its metadata.
-func withMark(config jetstream.StreamConfig, key string, set bool) jetstream.StreamConfig {
+func withMetadataKey(config jetstream.StreamConfig, key string, set bool) jetstream.StreamConfig {
 	metadata := map[string]string{key: "true"}
 	maps.Copy(metadata, config.Metadata)
 	if !set {
@@ -66,7 +65,7 @@ func (s *Store) createStream(ctx context.Context, want jetstream.StreamConfig) (
 			n--
 		}
 	}
-	if s.makeRoom(ctx) {
+	if s.reduceReplicas(ctx) {
 		return s.js.CreateStream(ctx, withReplicas(want, 1))
 	}
 	return nil, err
@@ -83,9 +82,9 @@ func (s *Store) waitForPeers(ctx context.Context, err error) bool {
 	return time.Now().Before(s.peersDue) && wait.For(ctx, peersInterval) == nil
 }
 
-// makeRoom reduces the streams of a store that is being created to one replica, because they may have reserved the
-// space that the next stream needs. It reports whether it has changed one. grow uses the space that is left.
-func (s *Store) makeRoom(ctx context.Context) (changed bool) {
+// reduceReplicas reduces the streams of a store that is being created to one replica, because they may have reserved the
+// space that the next stream needs. It reports whether it has changed one. addReplicas uses the space that is left.
+func (s *Store) reduceReplicas(ctx context.Context) (changed bool) {
 	if !s.creating {
 		return false
 	}
@@ -98,8 +97,8 @@ func (s *Store) makeRoom(ctx context.Context) (changed bool) {
 	return changed
 }
 
-// grow adds the replicas that a stream could not get at first, and reports whether it has.
-func (s *Store) grow(ctx context.Context, info *jetstream.StreamInfo) bool {
+// addReplicas adds the replicas that a stream could not get at first, and reports whether it has.
+func (s *Store) addReplicas(ctx context.Context, info *jetstream.StreamInfo) bool {
 	if s.cfg.Replicas > 0 || info.Config.Metadata[growKey] == "" || !inCluster(info) {
 		return false
 	}

@@ -15,64 +15,64 @@ import "time"
 const Message = "clients leave soon after their wait ends, so the newest requests now start first until that stops; add capacity to serve them all"
 
 const (
-	// The order changes when the wasted slots add up to enoughWaste. Each slot that was of use multiplies that sum by fading.
-	enoughWaste = 2.5
-	fading      = 0.9
+	// The order changes when the wasted slots add up to wasteThreshold. Each slot that was of use multiplies that sum by wasteDecay.
+	wasteThreshold = 2.5
+	wasteDecay     = 0.9
 	// The change lasts for holdFactor times the patience of the clients after the last client has left. Trials that find no
 	// greater patience are as far apart.
 	holdFactor = 10
-	// A request keeps its turn once it has waited 1/marginShare longer than that patience.
-	marginShare = 8
+	// A request keeps its turn once it has waited 1/marginDivisor longer than that patience.
+	marginDivisor = 8
 )
 
-// Order belongs to one queue, whose lock guards it. The zero Order is that of arrival.
-type Order struct {
+// Discipline belongs to one queue, whose lock guards it. The zero Discipline is first in, first out.
+type Discipline struct {
 	// unanswered counts the clients that have left before their response, and answered those that have left during it.
-	unanswered, answered waste
-	change, trial        period
+	unanswered, answered wastedSlots
+	change, trial        lifoPeriod
 	nextTrial            time.Time
 	timedOut             time.Time // when a request last timed out in order of arrival
 }
 
-// waste counts the slots whose clients have left.
-type waste struct {
+// wastedSlots counts the slots whose clients have left.
+type wastedSlots struct {
 	slots   float64
 	longest time.Duration // the longest time after which one of these clients has left
 }
 
-func (w *waste) add(stayed time.Duration) (enough bool) {
+func (w *wastedSlots) add(stayed time.Duration) (enough bool) {
 	w.slots, w.longest = w.slots+1, max(w.longest, stayed)
-	return w.slots >= enoughWaste
+	return w.slots >= wasteThreshold
 }
 
-func (w *waste) fade() {
-	w.slots *= fading
-	if w.slots < 1-fading {
-		*w = waste{}
+func (w *wastedSlots) decay() {
+	w.slots *= wasteDecay
+	if w.slots < 1-wasteDecay {
+		*w = wastedSlots{}
 	}
 }
 
-// period is a time in which the newest request starts first.
-type period struct {
+// lifoPeriod is a time in which the newest request starts first.
+type lifoPeriod struct {
 	patience time.Duration
 	until    time.Time
 }
 
-func (p period) active(now time.Time) bool { return now.Before(p.until) }
+func (p lifoPeriod) active(now time.Time) bool { return now.Before(p.until) }
 
-func (p period) passesOver(now, arrived time.Time) bool {
-	return p.active(now) && now.Sub(arrived) < p.patience+p.patience/marginShare
+func (p lifoPeriod) passesOver(now, arrived time.Time) bool {
+	return p.active(now) && now.Sub(arrived) < p.patience+p.patience/marginDivisor
 }
 
 // Served records that a client has stayed for its response.
-func (o *Order) Served() {
-	o.unanswered.fade()
-	o.answered.fade()
+func (o *Discipline) Served() {
+	o.unanswered.decay()
+	o.answered.decay()
 }
 
 // Abandoned records that a client has left while its request ran, and reports whether the order has changed. answered means that
 // the response had begun. Do not call Abandoned for a stream that only its client ends.
-func (o *Order) Abandoned(now time.Time, waited, ran time.Duration, answered bool) (changed bool) {
+func (o *Discipline) Abandoned(now time.Time, waited, ran time.Duration, answered bool) (changed bool) {
 	if waited <= ran { // it was not mainly the wait that took too long
 		return false
 	}
@@ -83,11 +83,11 @@ func (o *Order) Abandoned(now time.Time, waited, ran time.Duration, answered boo
 		return false
 	}
 	patience := o.unanswered.longest
-	o.unanswered = waste{}
+	o.unanswered = wastedSlots{}
 	return o.hold(now, patience)
 }
 
-func (o *Order) leftResponse(now time.Time, stayed time.Duration) (changed bool) {
+func (o *Discipline) leftResponse(now time.Time, stayed time.Duration) (changed bool) {
 	if o.trial.active(now.Add(-stayed)) { // the trial may have made the wait longer
 		return false
 	}
@@ -95,18 +95,18 @@ func (o *Order) leftResponse(now time.Time, stayed time.Duration) (changed bool)
 		return false
 	}
 	patience := o.answered.longest
-	o.answered = waste{}
+	o.answered = wastedSlots{}
 	switch {
 	case now.Sub(o.timedOut) < patience: // the queue's timeout shows the overload, and would end each wait before its client does
 		return o.hold(now, patience)
 	case !now.Before(o.nextTrial):
-		o.trial, o.nextTrial = period{patience, now.Add(patience)}, now.Add(holdFactor*patience)
+		o.trial, o.nextTrial = lifoPeriod{patience, now.Add(patience)}, now.Add(holdFactor*patience)
 	}
 	return false
 }
 
 // LeftQueue records that a client has left while its request waited, and reports whether the order has changed.
-func (o *Order) LeftQueue(now, arrived time.Time) (changed bool) {
+func (o *Discipline) LeftQueue(now, arrived time.Time) (changed bool) {
 	stayed := now.Sub(arrived)
 	switch active := o.change.active(now); {
 	case o.trial.active(now) && stayed >= o.trial.patience/2: // an earlier end has another reason
@@ -121,23 +121,23 @@ func (o *Order) LeftQueue(now, arrived time.Time) (changed bool) {
 }
 
 // TimedOut records that the timeout of the queue has ended a wait for a slot.
-func (o *Order) TimedOut(now, arrived time.Time) {
+func (o *Discipline) TimedOut(now, arrived time.Time) {
 	if !o.change.active(arrived) && !o.trial.active(arrived) { // else the request may have been passed over
 		o.timedOut = now
 	}
 }
 
 // hold begins or prolongs the change, and reports whether it has begun.
-func (o *Order) hold(now time.Time, patience time.Duration) (begun bool) {
+func (o *Discipline) hold(now time.Time, patience time.Duration) (begun bool) {
 	active := o.change.active(now)
 	if active {
 		patience = max(patience, o.change.patience)
 	}
-	o.change = period{patience, now.Add(holdFactor * patience)}
+	o.change = lifoPeriod{patience, now.Add(holdFactor * patience)}
 	return !active
 }
 
 // NewestFirst reports whether the next slot goes to the newest request, and not to the oldest, which arrived at the time oldest.
-func (o *Order) NewestFirst(now, oldest time.Time) bool {
+func (o *Discipline) NewestFirst(now, oldest time.Time) bool {
 	return o.change.passesOver(now, oldest) || o.trial.passesOver(now, oldest)
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// restartTime is how long requests still wait for a failing function after it has handled one. If
+// restartGrace is how long requests still wait for a failing function after it has handled one. If
 // only some requests crash it, it serves the others after a restart, which Kubernetes delays by 10 s.
-const restartTime = 15 * time.Second
+const restartGrace = 15 * time.Second
 
 // waitPolicy decides how long the requests of one function may wait, and returns the error if waiting is pointless.
 // It changes nothing. Its callers hold the dispatcher's lock.
@@ -83,14 +83,14 @@ func (p *waitPolicy) stoppedAmong(dependencies []*fleet.Entry) error {
 // that it needs to start, gets no room from the local provider, keeps crashing or has no image.
 func (p *waitPolicy) checkFailing(e *fleet.Entry, lastHandled, now time.Time) error {
 	if text := e.Function().NoRoom; text != "" {
-		return functionError(p.ref, ReasonRoom, "%s", text)
+		return functionError(p.ref, ReasonCapacity, "%s", text)
 	}
 	for _, other := range p.dependencies.awaited(e) {
 		if fn := other.Function(); fn.NoRoom != "" {
-			return functionError(p.ref, ReasonRoom, "its dependency %s: %s", fn.Ref, fn.NoRoom)
+			return functionError(p.ref, ReasonCapacity, "its dependency %s: %s", fn.Ref, fn.NoRoom)
 		}
 	}
-	if p.dependencies.allStarted || now.Sub(lastHandled) < restartTime {
+	if p.dependencies.allStarted || now.Sub(lastHandled) < restartGrace {
 		return nil
 	}
 	return p.startFailure(e)
@@ -117,9 +117,9 @@ func failureOf(e *fleet.Entry) string {
 	return ""
 }
 
-// withoutPod returns the state of a function without a running pod: ErrAtZero or ErrStarting if a request can
+// errorWithoutPod returns the state of a function without a running pod: ErrAtZero or ErrStarting if a request can
 // expect a response, otherwise an *Error.
-func (p *waitPolicy) withoutPod(e *fleet.Entry, now time.Time) error {
+func (p *waitPolicy) errorWithoutPod(e *fleet.Entry, now time.Time) error {
 	fn := e.Function()
 	switch {
 	case e.Deleted():

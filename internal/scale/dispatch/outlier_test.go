@@ -136,7 +136,7 @@ func TestBadRequestsBesideAFullPodDelayNoOthers(t *testing.T) {
 
 func TestLongJobElsewhereDoesNotKeepRequestsFromAnAvoidedPod(t *testing.T) {
 	testWard(t, 2, []string{"f-0"}, func(t *testing.T, w *ward) {
-		w.send(historyLength+successesAsProof+1, 0)
+		w.send(historyLength+successesUntilBackoff+1, 0)
 		acquireNow(t, w.d) // a long job fills f-1, so f-0 gets all the bad requests
 		for range 20 {
 			r, took := w.await(KindClient)

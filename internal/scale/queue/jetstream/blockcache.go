@@ -30,8 +30,8 @@ const (
 	scanInterval = time.Second
 	// scanSize is how much of a file is read to find its first sequence number.
 	scanSize = 64 << 10
-	// noSeq has the bits that mark a deleted item or one without content.
-	noSeq = 3 << 62
+	// seqFlagBits has the bits that mark a deleted item or one without content.
+	seqFlagBits = 3 << 62
 )
 
 // loadedBlocks limits the memory for blocks that the server has loaded because of Get. Without a
@@ -139,7 +139,7 @@ func firstSeqOf(path string) (uint64, bool) {
 	defer file.Close()
 	data, err := io.ReadAll(io.LimitReader(file, scanSize))
 	for err == nil && len(data) >= recordHeader {
-		if seq := binary.LittleEndian.Uint64(data[4:]); seq&noSeq == 0 {
+		if seq := binary.LittleEndian.Uint64(data[4:]); seq&seqFlagBits == 0 {
 			return seq, seq > 0
 		}
 		n, _, _ := parseRecord(data)

@@ -341,9 +341,9 @@ func TestPodGetsTheRequestOfTheClient(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		f := env.putFunction(fn, 1, nil)
 		got := make(chan *http.Request, 1)
-		f.respond = func(r *http.Request) queue.Answer {
+		f.respond = func(r *http.Request) queue.Response {
 			got <- r
-			return queue.Answer{Status: 201, Header: http.Header{"Content-Type": {"text/x"}}, Body: []byte("hello")}
+			return queue.Response{Status: 201, Header: http.Header{"Content-Type": {"text/x"}}, Body: []byte("hello")}
 		}
 		weir := env.start(0, nil)
 		accepted := time.Now()
@@ -375,7 +375,7 @@ func TestPodGetsTheRequestOfTheClient(t *testing.T) {
 			call.Result == nil || string(call.Result.Body) != "hello" || call.Result.ContentType != "text/x" || call.Result.Size != 5 {
 			t.Errorf("got call %+v with result %+v", call, call.Result)
 		}
-		time.Sleep(queue.DefaultResultKeep)
+		time.Sleep(queue.DefaultResultTTL)
 		if _, err := weir.Call(context.Background(), id); !errors.Is(err, queue.ErrNotFound) {
 			t.Errorf("after ResultKeep: got %v, want ErrNotFound", err)
 		}
@@ -384,8 +384,8 @@ func TestPodGetsTheRequestOfTheClient(t *testing.T) {
 
 func TestResultBodyIsTruncated(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
-		env.putFunction(fn, 1, nil).respond = func(*http.Request) queue.Answer {
-			return queue.Answer{Status: 200, Body: []byte("0123456789")}
+		env.putFunction(fn, 1, nil).respond = func(*http.Request) queue.Response {
+			return queue.Response{Status: 200, Body: []byte("0123456789")}
 		}
 		weir := env.start(0, func(c *queue.Config) { c.ResultSize = 4 })
 		id := weir.submit(fn, nil)

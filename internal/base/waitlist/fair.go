@@ -10,18 +10,18 @@ import (
 // be one that changes its identity, and one client may be a proxy with many users.
 const maxLead = 16
 
-// account is the state of one client. It exists only while the client has a request that waits or runs.
-type account struct {
+// clientState exists only while the client has a request that waits or runs.
+type clientState struct {
 	client  Client
 	running int
 	waiting list.List // of entries, by ticket
 	// These are valid while a request waits.
-	inTurns *list.Element
-	inHeap  int
+	inRotation *list.Element
+	heapIndex  int
 }
 
-// byWaiting is a heap whose first account has the most waiting requests.
-type byWaiting []*account
+// byWaiting is a heap whose first client has the most waiting requests.
+type byWaiting []*clientState
 
 func (h *byWaiting) Len() int           { return len(*h) }
 func (h *byWaiting) Less(i, j int) bool { return (*h)[i].waiting.Len() > (*h)[j].waiting.Len() }
@@ -29,12 +29,12 @@ func (h *byWaiting) Less(i, j int) bool { return (*h)[i].waiting.Len() > (*h)[j]
 func (h *byWaiting) Swap(i, j int) {
 	s := *h
 	s[i], s[j] = s[j], s[i]
-	s[i].inHeap, s[j].inHeap = i, j
+	s[i].heapIndex, s[j].heapIndex = i, j
 }
 
 func (h *byWaiting) Push(v any) {
-	a := v.(*account)
-	a.inHeap, *h = len(*h), append(*h, a)
+	a := v.(*clientState)
+	a.heapIndex, *h = len(*h), append(*h, a)
 }
 
 func (h *byWaiting) Pop() any {
@@ -44,54 +44,54 @@ func (h *byWaiting) Pop() any {
 	return a
 }
 
-func (l *List[T]) accountOf(c Client) *account {
-	if l.accounts == nil {
-		l.accounts = map[Client]*account{}
+func (l *List[T]) stateOf(c Client) *clientState {
+	if l.clients == nil {
+		l.clients = map[Client]*clientState{}
 	}
-	if l.accounts[c] == nil {
-		l.accounts[c] = &account{client: c}
+	if l.clients[c] == nil {
+		l.clients[c] = &clientState{client: c}
 	}
-	return l.accounts[c]
+	return l.clients[c]
 }
 
-func (l *List[T]) closeIfUnused(a *account) {
+func (l *List[T]) closeIfUnused(a *clientState) {
 	if a.running == 0 && a.waiting.Len() == 0 {
-		delete(l.accounts, a.client)
+		delete(l.clients, a.client)
 	}
 }
 
-// join adds a waiting request to the account of its client.
+// join adds a waiting request to the state of its client.
 func (l *List[T]) join(e *Entry[T], c Client) {
 	if c == Nobody {
 		return
 	}
-	a := l.accountOf(c)
-	e.account, e.inAccount = a, insert(&a.waiting, e)
+	a := l.stateOf(c)
+	e.state, e.inClient = a, insert(&a.waiting, e)
 	if a.waiting.Len() == 1 {
-		a.inTurns = l.turns.PushBack(a)
+		a.inRotation = l.turns.PushBack(a)
 		heap.Push(&l.longest, a)
 	} else {
-		heap.Fix(&l.longest, a.inHeap)
+		heap.Fix(&l.longest, a.heapIndex)
 	}
 	if e.inAll == l.all.Front() { // a request that returns has not used its turn
-		l.turns.MoveToFront(a.inTurns)
+		l.turns.MoveToFront(a.inRotation)
 	}
 }
 
 // leave undoes join.
 func (l *List[T]) leave(e *Entry[T]) {
-	a := e.account
+	a := e.state
 	if a == nil {
 		return
 	}
-	a.waiting.Remove(e.inAccount)
-	e.account = nil
+	a.waiting.Remove(e.inClient)
+	e.state = nil
 	if a.waiting.Len() > 0 {
-		heap.Fix(&l.longest, a.inHeap)
+		heap.Fix(&l.longest, a.heapIndex)
 		return
 	}
-	l.turns.Remove(a.inTurns)
-	heap.Remove(&l.longest, a.inHeap)
+	l.turns.Remove(a.inRotation)
+	heap.Remove(&l.longest, a.heapIndex)
 	l.closeIfUnused(a)
 }
 
@@ -108,7 +108,7 @@ func (l *List[T]) Regroup(clientOf func(T) Client) {
 // Started records that a request has got a slot, whether or not the request has waited. Ended must follow.
 func (l *List[T]) Started(c Client) {
 	if c != Nobody {
-		l.accountOf(c).running++
+		l.stateOf(c).running++
 	}
 }
 
@@ -117,23 +117,23 @@ func (l *List[T]) Ended(c Client) {
 	if c == Nobody {
 		return
 	}
-	a := l.accounts[c]
+	a := l.clients[c]
 	a.running--
 	switch {
 	case a.waiting.Len() == 0:
 		l.closeIfUnused(a)
 	case l.direction == fromBack:
-		l.turns.MoveToFront(a.inTurns)
+		l.turns.MoveToFront(a.inRotation)
 	default:
-		l.turns.MoveToBack(a.inTurns)
+		l.turns.MoveToBack(a.inRotation)
 	}
 }
 
 // leastServed returns the next request of the client with the fewest running requests, or nil. The search ends at the
 // first client without a slot, so it takes about as many steps as there are slots.
 func (l *List[T]) leastServed(may func(T) bool) (best *Entry[T]) {
-	for a := range walk[*account](&l.turns, l.direction) {
-		if best != nil && a.running >= best.account.running {
+	for a := range walk[*clientState](&l.turns, l.direction) {
+		if best != nil && a.running >= best.state.running {
 			continue
 		}
 		if e := find(&a.waiting, l.direction, may); e != nil {
@@ -146,15 +146,15 @@ func (l *List[T]) leastServed(may func(T) bool) (best *Entry[T]) {
 	return best
 }
 
-// Surplus returns the request that must leave a full list to admit one of the newcomer, or the zero T. That is the newest
+// ToEvict returns the request that must leave a full list to admit one of the newcomer, or the zero T. That is the newest
 // request of the client that has most, unless the newcomer would then have more. No request must leave once there are over half
 // as many clients as requests, so that a client cannot empty the list by changing its identity.
-func (l *List[T]) Surplus(newcomer Client) (request T) {
+func (l *List[T]) ToEvict(newcomer Client) (request T) {
 	if newcomer == Nobody || len(l.longest) == 0 {
 		return request
 	}
 	own, most := 0, &l.longest[0].waiting
-	if a := l.accounts[newcomer]; a != nil {
+	if a := l.clients[newcomer]; a != nil {
 		own = a.waiting.Len()
 	}
 	if most.Len() <= own+1 || 2*l.turns.Len() > l.Len() {

@@ -87,7 +87,7 @@ func (s *Store) observe(before position, info *jetstream.StreamInfo) {
 
 // Health implements queue.HealthReporter.
 func (s *Store) Health() queue.Health {
-	h := queue.Health{Away: s.server == nil && s.sinceQuorum() > leaveAfter, Losses: map[string]int{}}
+	h := queue.Health{Unavailable: s.server == nil && s.sinceQuorum() > switchServerAfter, Losses: map[string]int{}}
 	for name, known := range s.known {
 		h.Losses[strings.TrimPrefix(name, s.cfg.Name+"-")] = known.position().losses
 	}

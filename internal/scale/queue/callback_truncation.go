@@ -2,9 +2,9 @@ package queue
 
 import "fmt"
 
-// explainCut says which part of the response an encoded result lacks, and what to do. It is empty if nothing is
+// explainTruncation says which part of the response an encoded result lacks, and what to do. It is empty if nothing is
 // missing. limit is CallbackConfig.MaxBody.
-func (r *result) explainCut(limit int64) string {
+func (r *result) explainTruncation(limit int64) string {
 	text, kept := "", int64(len(r.body))
 	if kept < r.size {
 		advice := "raise WEIR_CALLBACK_MAX_BODY (at most 8Mi)"

@@ -11,25 +11,27 @@ import (
 // With pauses alone, each request to a rarely used function would be a trial.
 const successesPerTrial = 10
 
-// triage decides which failing pods are avoided, and when they get a request anyway: a trial. It is a view of the
+// outlierDetector decides which failing pods are avoided, and when they get a request anyway: a trial. It is a view of the
 // endpoints, and has no state of its own.
-type triage []*endpoint
+type outlierDetector []*endpoint
 
 // avoids reports whether p gets only trials. Each serving pod that works makes up for one failing pod, so neither the
 // last pod nor more than half are avoided. If the requests are the cause, the others get them, and cease to work.
-func (t triage) avoids(p *endpoint) bool { return p.health.failing() && t.makesUpFor(p, serves) }
-
-// reportsSick is avoids for a sick pod, except that it stays true while the working pods restart.
-func (t triage) reportsSick(p *endpoint) bool {
-	return p.health.sick() && t.makesUpFor(p, func(pod *fleet.Pod) bool { return pod.State() != fleet.Stopping })
+func (t outlierDetector) avoids(p *endpoint) bool {
+	return p.health.failing() && t.hasMajorityWithout(p, isServing)
 }
 
-func serves(p *fleet.Pod) bool {
+// reportsSick is avoids for a sick pod, except that it stays true while the working pods restart.
+func (t outlierDetector) reportsSick(p *endpoint) bool {
+	return p.health.sick() && t.hasMajorityWithout(p, func(pod *fleet.Pod) bool { return pod.State() != fleet.Stopping })
+}
+
+func isServing(p *fleet.Pod) bool {
 	return p.State() == fleet.Started && p.Status().Condition <= fleet.Normal
 }
 
-// makesUpFor reports whether the working pods outnumber those that have been failing for longer than p.
-func (t triage) makesUpFor(p *endpoint, counts func(*fleet.Pod) bool) bool {
+// hasMajorityWithout reports whether the working pods outnumber those that have been failing for longer than p.
+func (t outlierDetector) hasMajorityWithout(p *endpoint, counts func(*fleet.Pod) bool) bool {
 	surplus := 0
 	for _, other := range t {
 		switch h := &other.health; {
@@ -44,30 +46,30 @@ func (t triage) makesUpFor(p *endpoint, counts func(*fleet.Pod) bool) bool {
 }
 
 // pauses reports whether p is avoided, and its next trial is still to come.
-func (t triage) pauses(p *endpoint, now time.Time) bool {
+func (t outlierDetector) pauses(p *endpoint, now time.Time) bool {
 	return t.avoids(p) && now.Before(p.health.streak.nextTrial)
 }
 
 // leavesNoPodFor reports whether w is a retry, and each pod that could take it is avoided.
-func (t triage) leavesNoPodFor(w *Waiter) bool {
-	return w.retrying && !slices.ContainsFunc(t, func(p *endpoint) bool { return serves(p.pod) && !w.avoids(p) && !t.avoids(p) })
+func (t outlierDetector) leavesNoPodFor(w *Waiter) bool {
+	return w.retrying && !slices.ContainsFunc(t, func(p *endpoint) bool { return isServing(p.pod) && !w.avoids(p) && !t.avoids(p) })
 }
 
-// need is how much a request depends on an avoided pod.
-type need int
+// trialUrgency is how much a request depends on an avoided pod.
+type trialUrgency int
 
 const (
-	hasOtherSlot need = iota
+	hasOtherSlot trialUrgency = iota
 	wouldWait
 	wouldFail
 )
 
 // chooseTrial returns an avoided endpoint that is to get w, or nil.
-func (ps *endpoints) chooseTrial(w *Waiter, e *fleet.Entry, now time.Time, class class, need need) *endpoint {
+func (ps *endpoints) chooseTrial(w *Waiter, e *fleet.Entry, now time.Time, class slotClass, need trialUrgency) *endpoint {
 	if class == classMonitor || w.retrying && need == hasOtherSlot || ps.firstServing(e, class) == nil {
 		return nil
 	}
-	t, c := triage(ps.all), ps.criteria(e, now)
+	t, c := outlierDetector(ps.all), ps.criteria(e, now)
 	c.class, c.trial = class, true
 	ps.health.mayHaveFailing = slices.ContainsFunc(ps.all, func(p *endpoint) bool { return p.health.failing() })
 	for _, p := range ps.all {
@@ -90,9 +92,9 @@ func (ps *endpoints) chooseTrial(w *Waiter, e *fleet.Entry, now time.Time, class
 	return nil
 }
 
-// lastResort gives a client's request whose wait has expired to an avoided pod, which may work again. It reports whether
+// tryAvoidedPod gives a client's request whose wait has expired to an avoided pod, which may work again. It reports whether
 // the request has moved. As with overflow, it moves only once.
-func (d *Dispatcher) lastResort(w *Waiter, e *fleet.Entry, now time.Time) bool {
+func (d *Dispatcher) tryAvoidedPod(w *Waiter, e *fleet.Entry, now time.Time) bool {
 	if !d.endpoints.health.mayHaveFailing || !w.isClient() || w.overflowed {
 		return false
 	}
@@ -133,7 +135,7 @@ func (d *Dispatcher) sickPods() (n int) {
 	defer d.mu.Unlock()
 	d.endpoints.update(d.entry.Load())
 	for _, p := range d.endpoints.all {
-		if p.pod.State() == fleet.Started && triage(d.endpoints.all).reportsSick(p) {
+		if p.pod.State() == fleet.Started && outlierDetector(d.endpoints.all).reportsSick(p) {
 			n++
 		}
 	}

@@ -11,7 +11,7 @@ import (
 
 // ownShare returns how many asynchronous calls this gateway may have in a pod at
 // once. The shares of all gateways add up to the pod's limit.
-func (c *criteria) ownShare(p *endpoint) int {
+func (c *selectionCriteria) ownShare(p *endpoint) int {
 	limit := p.pod.Limit()
 	switch most := c.spec.AsyncPerReplica; {
 	case most > 0 && (limit <= 0 || most < limit):
@@ -23,13 +23,13 @@ func (c *criteria) ownShare(p *endpoint) int {
 }
 
 // exactShare returns this gateway's share of a pod's limit.
-func (c *criteria) exactShare(p *endpoint, limit int) int {
+func (c *selectionCriteria) exactShare(p *endpoint, limit int) int {
 	return fleet.Share(limit, c.rank, c.gateways, p.pod.Info().UID)
 }
 
 // defaultLimit returns how many asynchronous calls a pod without a limit gets at
 // once: the function's target, if that is a number of requests at once.
-func (c *criteria) defaultLimit() int {
+func (c *selectionCriteria) defaultLimit() int {
 	if c.spec.Type == function.RPS || c.spec.Type == function.CPU {
 		return function.DefaultTarget
 	}
@@ -54,7 +54,7 @@ func (ps *endpoints) hasShare(e *fleet.Entry, now time.Time) bool {
 		return fleet.Share(1, c.rank, c.gateways, e.Function().Ref.String()) == 1
 	}
 	return slices.ContainsFunc(ps.all, func(p *endpoint) bool {
-		return p.pod.State() == fleet.Started && !p.pod.Avoided() && !triage(ps.all).pauses(p, now) && c.ownShare(p) > 0
+		return p.pod.State() == fleet.Started && !p.pod.Avoided() && !outlierDetector(ps.all).pauses(p, now) && c.ownShare(p) > 0
 	})
 }
 
@@ -62,8 +62,8 @@ func (ps *endpoints) hasShare(e *fleet.Entry, now time.Time) bool {
 // others may have free ones.
 const maxShareWait = time.Second
 
-// mustHandBack reports whether another gateway may be able to send the call w earlier.
-func (ps *endpoints) mustHandBack(w *Waiter, e *fleet.Entry, now time.Time) bool {
+// mustRequeue reports whether another gateway may be able to send the call w earlier.
+func (ps *endpoints) mustRequeue(w *Waiter, e *fleet.Entry, now time.Time) bool {
 	_, gateways := ps.position()
 	return w.Kind == KindCall && gateways > 1 && e.StartedPods() > 0 &&
 		(w.arrived.Add(maxShareWait).Before(now) || !ps.hasShare(e, now))

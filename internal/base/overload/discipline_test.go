@@ -38,7 +38,7 @@ type simulation struct {
 
 func (s *simulation) run(length time.Duration) {
 	var (
-		o                Order
+		o                Discipline
 		waiting, running []*request
 	)
 	count := func(changed bool) {
@@ -110,7 +110,7 @@ func TestClientsThatHaveReadEnoughStarveNobody(t *testing.T) {
 			}
 			s, control := simulate(false), simulate(true)
 			// A trial holds a request for as long as a client has stayed, plus the margin. Then a slot must become free.
-			if stayed := control.longestWait + job; s.changes > 0 || s.longestWait > stayed+stayed/marginShare+job {
+			if stayed := control.longestWait + job; s.changes > 0 || s.longestWait > stayed+stayed/marginDivisor+job {
 				t.Errorf("%d workers stop %v of their streams: %d changes of the order, and a wait of %s instead of %s",
 					workers, stopping, s.changes, s.longestWait, control.longestWait)
 			}

@@ -13,15 +13,15 @@ import (
 )
 
 func TestCallThatHarmsItsReplicaIsRetriedLater(t *testing.T) {
-	lost := queue.Answer{Began: true, Status: 502, Reason: "connection_lost"}
-	interrupted := queue.Answer{Status: 502, Header: http.Header{contract.HeaderInterrupted: {contract.RejectHandler}}}
-	held := func(d string) queue.Answer {
-		return queue.Answer{Status: 504, Header: http.Header{contract.HeaderHeld: {d}}}
+	lost := queue.Response{Began: true, Status: 502, Reason: "connection_lost"}
+	interrupted := queue.Response{Status: 502, Header: http.Header{contract.HeaderInterrupted: {contract.RejectHandler}}}
+	held := func(d string) queue.Response {
+		return queue.Response{Status: 504, Header: http.Header{contract.HeaderHeld: {d}}}
 	}
 	crashWaits := [][2]time.Duration{{0, 10 * second}, {30 * second, minute}, {3 * minute, 6 * minute}, {15 * minute, 30 * minute}, {15 * minute, 30 * minute}}
 	usualWaits := [][2]time.Duration{{0, 10 * second}, {0, 20 * second}, {0, 40 * second}, {0, 80 * second}}
 	for name, c := range map[string]struct {
-		answer     queue.Answer
+		answer     queue.Response
 		maxWaitSet bool
 		waits      [][2]time.Duration // the least and the most
 		attempts   int
@@ -30,7 +30,7 @@ func TestCallThatHarmsItsReplicaIsRetriedLater(t *testing.T) {
 		"the replica crashes":        {answer: lost, waits: crashWaits, attempts: 10, crash: true},
 		"the handler crashes":        {answer: interrupted, waits: crashWaits, attempts: 10, crash: true},
 		"the user has set the wait":  {answer: lost, maxWaitSet: true, waits: usualWaits, attempts: 10, crash: true},
-		"the handler answers 502":    {answer: queue.Answer{Status: 502}, waits: usualWaits, attempts: 10},
+		"the handler answers 502":    {answer: queue.Response{Status: 502}, waits: usualWaits, attempts: 10},
 		"it keeps its slot":          {answer: held("5m"), maxWaitSet: true, waits: [][2]time.Duration{{5 * minute, 5 * minute}, {10 * minute, 10 * minute}}, attempts: 10},
 		"it keeps it for many hours": {answer: held("15h"), waits: [][2]time.Duration{{15 * time.Hour, 15 * time.Hour}, {8 * time.Hour, 9 * time.Hour}}, attempts: 3},
 	} {
@@ -39,7 +39,7 @@ func TestCallThatHarmsItsReplicaIsRetriedLater(t *testing.T) {
 				env.putFunction(fn, 1, func(s *function.Spec) {
 					defaultRetries(10)(s)
 					s.Retry.Codes, s.Retry.MaxWaitSet = []int{502, 504}, c.maxWaitSet
-				}).respond = func(*http.Request) queue.Answer { return c.answer }
+				}).respond = func(*http.Request) queue.Response { return c.answer }
 				weir := env.start(0, nil)
 				id := weir.submit(fn, nil)
 				for env.memory.Items() > 0 {

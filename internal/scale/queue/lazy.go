@@ -18,8 +18,8 @@ import (
 // firstOpenTimeout is how long operations wait for the first attempt to open the store.
 const firstOpenTimeout = 5 * time.Second
 
-// LateConfig configures a Late.
-type LateConfig struct {
+// LazyConfig configures a Lazy.
+type LazyConfig struct {
 	// Open opens the store. It returns the configuration of the queue, and what closes the store.
 	Open func(context.Context) (Config, io.Closer, error)
 	// Interval is the time between two attempts.
@@ -29,10 +29,10 @@ type LateConfig struct {
 	Log     *slog.Logger
 }
 
-// Late is a Queue whose store opens in the background, because NATS servers may start later than
+// Lazy is a Queue whose store opens in the background, because NATS servers may start later than
 // weir, and a damaged store must not stop synchronous requests.
-type Late struct {
-	cfg   LateConfig
+type Lazy struct {
+	cfg   LazyConfig
 	queue atomic.Pointer[Queue] // nil until the store is open
 	// openErr is the last error of opening the store.
 	openErr atomic.Pointer[error]
@@ -40,11 +40,11 @@ type Late struct {
 	tried chan struct{}
 }
 
-// NewLate returns a queue that Run opens.
-func NewLate(cfg LateConfig) *Late { return &Late{cfg: cfg, tried: make(chan struct{})} }
+// NewLazy returns a queue that Run opens.
+func NewLazy(cfg LazyConfig) *Lazy { return &Lazy{cfg: cfg, tried: make(chan struct{})} }
 
 // Run opens the store and processes calls until ctx is done.
-func (l *Late) Run(ctx context.Context, pods Pods) error {
+func (l *Lazy) Run(ctx context.Context, pods Pods) error {
 	endFirstTry := sync.OnceFunc(func() { close(l.tried) })
 	log, logged := l.cfg.Log, ""
 	config, store, err := l.cfg.Open(ctx)
@@ -81,7 +81,7 @@ func (l *Late) Run(ctx context.Context, pods Pods) error {
 
 // Queue returns the queue, or an error that wraps ErrNotOpen and says why. After the start it waits for the
 // first attempt to open the store.
-func (l *Late) Queue(ctx context.Context) (*Queue, error) {
+func (l *Lazy) Queue(ctx context.Context) (*Queue, error) {
 	if q := l.queue.Load(); q != nil {
 		return q, nil
 	}
@@ -100,7 +100,7 @@ func (l *Late) Queue(ctx context.Context) (*Queue, error) {
 }
 
 // Drain is Queue.Drain if the store is open.
-func (l *Late) Drain(ctx context.Context) error {
+func (l *Lazy) Drain(ctx context.Context) error {
 	if q := l.queue.Load(); q != nil {
 		return q.Drain(ctx)
 	}
@@ -108,7 +108,7 @@ func (l *Late) Drain(ctx context.Context) error {
 }
 
 // Backlog is Queue.Backlog if the store is open.
-func (l *Late) Backlog(ref function.Ref) int {
+func (l *Lazy) Backlog(ref function.Ref) int {
 	if q := l.queue.Load(); q != nil {
 		return q.Backlog(ref)
 	}
@@ -116,7 +116,7 @@ func (l *Late) Backlog(ref function.Ref) int {
 }
 
 // Retries is Queue.Retries if the store is open.
-func (l *Late) Retries(ref function.Ref) Retries {
+func (l *Lazy) Retries(ref function.Ref) Retries {
 	if q := l.queue.Load(); q != nil {
 		return q.Retries(ref)
 	}
@@ -124,7 +124,7 @@ func (l *Late) Retries(ref function.Ref) Retries {
 }
 
 // Progress is Queue.Progress if the store is open.
-func (l *Late) Progress(ref function.Ref) Progress {
+func (l *Lazy) Progress(ref function.Ref) Progress {
 	if q := l.queue.Load(); q != nil {
 		return q.Progress(ref)
 	}
@@ -132,13 +132,13 @@ func (l *Late) Progress(ref function.Ref) Progress {
 }
 
 // Describe sends nothing: the queue's metrics are unknown until it is open.
-func (*Late) Describe(chan<- *prometheus.Desc) {}
+func (*Lazy) Describe(chan<- *prometheus.Desc) {}
 
 // Collect collects the queue's metrics.
-func (l *Late) Collect(to chan<- prometheus.Metric) {
+func (l *Lazy) Collect(to chan<- prometheus.Metric) {
 	q := l.queue.Load()
 	if q == nil {
-		Health{Away: true}.collect(to)
+		Health{Unavailable: true}.collect(to)
 		return
 	}
 	if store, ok := q.cfg.Store.(HealthReporter); ok {

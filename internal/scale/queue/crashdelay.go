@@ -23,12 +23,12 @@ const (
 const reasonCrash = "the handler crashed or closed the connection"
 
 // crashed reports whether the handler has ended the connection without a complete response.
-func (a *Answer) crashed() bool {
+func (a *Response) crashed() bool {
 	return a.Began && a.Status == http.StatusBadGateway && (a.Reason != "" || a.Header.Get(contract.HeaderInterrupted) != "")
 }
 
-// waitAfterHarm returns the least wait after the last attempt of rec, which has had the answer a.
-func waitAfterHarm(rec *record, a *Answer, rules *function.Retry, random func() float64) time.Duration {
+// waitAfterCrashOrHang returns the least wait after the last attempt of rec, which has had the response a.
+func waitAfterCrashOrHang(rec *record, a *Response, rules *function.Retry, random func() float64) time.Duration {
 	// The attempt keeps its slot for that long. If the call hangs each time, it uses a falling share of one slot.
 	if held, _ := time.ParseDuration(a.Header.Get(contract.HeaderHeld)); held > 0 {
 		return max(held, min(min(held, maxRetryAfter)*time.Duration(rec.Attempts), maxRetryAfter))

@@ -1,0 +1,39 @@
+package queue
+
+import (
+	"math"
+	"time"
+)
+
+// throughput measures how many calls end while the store responds. Calls that are shorter than that are rarely running,
+// so their number says nothing about how many the pods can take.
+type throughput struct {
+	// roundTrip is the average duration of a fetch.
+	roundTrip time.Duration
+	// recent is about the number of calls that have ended in the two round trips before at.
+	recent float64
+	at     time.Time
+}
+
+func (p *throughput) addRoundTrip(took time.Duration) {
+	took = max(took, 1)
+	if p.roundTrip == 0 {
+		p.roundTrip = took
+	}
+	p.roundTrip += (took - p.roundTrip) / 4
+}
+
+// advance lets earlier calls fade.
+func (p *throughput) advance(now time.Time) {
+	p.recent *= math.Exp(-float64(now.Sub(p.at)) / float64(max(2*p.roundTrip, 1)))
+	p.at = now
+}
+
+// addCall counts a call that has ended.
+func (p *throughput) addCall(now time.Time) {
+	p.advance(now)
+	p.recent++
+}
+
+// callsInTransit returns how many calls must be on their way from the store so that the throughput can rise.
+func (p *throughput) callsInTransit() int { return min(int(2*p.recent), maxInTransit) }
