@@ -17,8 +17,8 @@ const (
 	initialUse = 0.7
 )
 
-// policy is an autoscaler with its target-proportion. Without one, that is weir's default.
-type policy struct {
+// candidate is an autoscaler with its target-proportion. Without one, that is weir's default.
+type candidate struct {
 	name       string
 	newScaler  func(*simulation) scaler
 	proportion float64
@@ -26,10 +26,10 @@ type policy struct {
 }
 
 var (
-	weirPolicy    = policy{"weir", newWeir, 0, 2}
-	knativePolicy = policy{"Knative model", newKnative, 0.7, 0}
-	hpaPolicy     = policy{"HPA model", newHPA, 1, 1}
-	policies      = []policy{weirPolicy, knativePolicy, hpaPolicy}
+	weirCandidate    = candidate{"weir", newWeir, 0, 2}
+	knativeCandidate = candidate{"Knative model", newKnative, 0.7, 0}
+	hpaCandidate     = candidate{"HPA model", newHPA, 1, 1}
+	candidates       = []candidate{weirCandidate, knativeCandidate, hpaCandidate}
 
 	startups = []time.Duration{2 * time.Second, 10 * time.Second, time.Minute}
 	// proportions are tried in this order to reach a given cost.
@@ -37,12 +37,12 @@ var (
 	drawnProportions = proportions[:5]
 )
 
-func (p policy) at(proportion float64) policy {
+func (p candidate) at(proportion float64) candidate {
 	p.proportion = proportion
 	return p
 }
 
-func (p policy) apply(s scenario) scenario {
+func (p candidate) apply(s scenario) scenario {
 	s.newScaler = p.newScaler
 	if p.proportion > 0 {
 		s.labels = labels{"weir/target-proportion": fmt.Sprint(p.proportion)}
@@ -79,7 +79,7 @@ type runKey struct {
 	proportion float64
 }
 
-func (c *comparison) run(t *trace, p policy) score {
+func (c *comparison) run(t *trace, p candidate) score {
 	key := runKey{t, p.name, p.proportion}
 	if known, ok := c.scores[key]; ok {
 		return known
@@ -89,8 +89,8 @@ func (c *comparison) run(t *trace, p policy) score {
 	return c.scores[key]
 }
 
-func (c *comparison) runAtKnativesCost(t *trace, p policy) score {
-	return atCost(c.run(t, knativePolicy).cost, func(proportion float64) score { return c.run(t, p.at(proportion)) })
+func (c *comparison) runAtKnativesCost(t *trace, p candidate) score {
+	return atCost(c.run(t, knativeCandidate).cost, func(proportion float64) score { return c.run(t, p.at(proportion)) })
 }
 
 // atCost interpolates between the two proportions whose costs enclose the given one.
@@ -114,7 +114,7 @@ func atCost(cost float64, run func(proportion float64) score) score {
 }
 
 // total sums the costs of all traces, and averages their waits.
-func (c *comparison) total(p policy, run func(*trace, policy) score) score {
+func (c *comparison) total(p candidate, run func(*trace, candidate) score) score {
 	var sum score
 	for _, t := range c.traces {
 		sum.add(run(t, p), 1, 1/float64(len(c.traces)))
@@ -124,19 +124,19 @@ func (c *comparison) total(p policy, run func(*trace, policy) score) score {
 
 func (c *comparison) rows() string {
 	var b strings.Builder
-	for _, p := range policies {
+	for _, p := range candidates {
 		b.WriteString(c.total(p, c.run).row(c.startup, p.name))
 	}
-	for _, p := range []policy{weirPolicy, hpaPolicy} {
+	for _, p := range []candidate{weirCandidate, hpaCandidate} {
 		b.WriteString(c.total(p, c.runAtKnativesCost).row(c.startup, p.name+", tuned to Knative's cost"))
 	}
 	return b.String()
 }
 
-// curves returns a line for each policy, with a point for each proportion.
+// curves returns a line for each candidate, with a point for each proportion.
 func (c *comparison) curves(dashed bool) []chart.Line {
 	var lines []chart.Line
-	for _, p := range policies {
+	for _, p := range candidates {
 		line := chart.Line{Name: fmt.Sprintf("%s, start of %g s", p.name, c.startup.Seconds()), Color: p.color, Dashed: dashed, Mark: true}
 		for _, proportion := range drawnProportions {
 			s := c.total(p.at(proportion), c.run)

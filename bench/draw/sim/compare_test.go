@@ -21,11 +21,11 @@ func evenTrace(slots int, gap, duration, length time.Duration) *trace {
 // 16 requests run for five minutes, in pods with 2 slots. Then there are none.
 func TestModelsFollowTheirRules(t *testing.T) {
 	for _, c := range []struct {
-		policy
+		candidate
 		want map[int]int // replicas by second
 	}{
-		{knativePolicy, map[int]int{290: 12, 331: 6, 370: 1}},
-		{hpaPolicy, map[int]int{280: 12, 320: 8, 570: 8, 620: 1}},
+		{knativeCandidate, map[int]int{290: 12, 331: 6, 370: 1}},
+		{hpaCandidate, map[int]int{280: 12, 320: 8, 570: 8, 620: 1}},
 	} {
 		s := evenTrace(2, time.Second/16, time.Second, 5*time.Minute).scenario(time.Second, 1)
 		s.length, s.load = 11*time.Minute, noLoad

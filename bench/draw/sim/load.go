@@ -4,7 +4,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/weir-run/weir/internal/scale/autoscaler"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
 
 // request arrives at a time, and occupies a slot for a duration.
@@ -76,7 +76,7 @@ func (s *simulation) currentLoad() float64 {
 	}
 	queued := float64(len(s.queue))
 	if !s.lastEnd.IsZero() {
-		queued = min(queued, queued*s.service.Seconds()/autoscaler.PanicWindow.Seconds())
+		queued = min(queued, queued*s.service.Seconds()/policy.PanicWindow.Seconds())
 	}
 	return float64(s.running.value+len(s.waiting)) + queued
 }

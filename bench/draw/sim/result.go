@@ -7,7 +7,7 @@ import (
 
 	"github.com/weir-run/weir/bench/draw/chart"
 	"github.com/weir-run/weir/internal/base/function"
-	"github.com/weir-run/weir/internal/scale/autoscaler"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
 
 // result contains the results of a scenario.
@@ -16,7 +16,7 @@ type result struct {
 	tally
 	spec      function.Spec
 	snapshots []snapshot // one per decisionInterval
-	decisions []autoscaler.Decision
+	decisions []policy.Decision
 
 	requests, wakes int
 }

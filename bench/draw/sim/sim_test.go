@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/scale/autoscaler"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -145,7 +145,7 @@ func TestScaleToZeroAndWake(t *testing.T) {
 	r := resultOf(t, "trickle")
 	idle := 0
 	for _, d := range r.decisions {
-		if d.Reason == autoscaler.ReasonIdle && d.Replicas == 0 {
+		if d.Reason == policy.ReasonIdle && d.Replicas == 0 {
 			idle++
 		} else {
 			t.Errorf("%d → %d replicas because of %q, although the gateway wakes the function", d.From, d.Replicas, d.Reason)
@@ -163,7 +163,7 @@ func TestScaleToZeroAndWake(t *testing.T) {
 // that it needs.
 func TestBurstAtZeroReplicas(t *testing.T) {
 	r := resultOf(t, "burst")
-	if r.wakes != 1 || len(r.decisions) == 0 || r.decisions[0].From != 1 || r.decisions[0].Replicas != 34 || r.decisions[0].Reason != autoscaler.ReasonPanic {
+	if r.wakes != 1 || len(r.decisions) == 0 || r.decisions[0].From != 1 || r.decisions[0].Replicas != 34 || r.decisions[0].Reason != policy.ReasonPanic {
 		t.Errorf("%d wake-ups, then %+v", r.wakes, r.decisions[:min(1, len(r.decisions))])
 	}
 	if len(r.waits) != 300 {
@@ -191,7 +191,7 @@ func TestConstantLoad(t *testing.T) {
 			}
 		}
 		// A new leader begins in panic mode, which does follow the short average.
-		r.snapshots = r.snapshots[2*autoscaler.StableWindow/decisionInterval:]
+		r.snapshots = r.snapshots[2*policy.StableWindow/decisionInterval:]
 		if r.directionChanges() > c.turns {
 			t.Errorf("%d changes of direction at a load of %g", r.directionChanges(), c.load)
 		}

@@ -5,11 +5,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/weir-run/weir/internal/scale/autoscaler"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
 
 const (
-	decisionInterval = autoscaler.Tick
+	decisionInterval = policy.Tick
 	// waitTimeout is how long a request waits for a pod before it is rejected.
 	waitTimeout = 2 * time.Minute
 )

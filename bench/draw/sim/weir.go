@@ -6,6 +6,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/autoscaler"
+	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -93,9 +94,9 @@ func (w *weir) report() fleet.Report {
 }
 
 // Read returns the counters of a pod's fwatchdog. It is called concurrently for different pods.
-func (w *weir) Read(_ context.Context, known *fleet.Pod) (autoscaler.Counters, error) {
+func (w *weir) Read(_ context.Context, known *fleet.Pod) (scrape.Counters, error) {
 	s, p := w.sim, w.pods[known.Info().Name]
-	return autoscaler.Counters{
+	return scrape.Counters{
 		At: s.clock(), MaxInflight: s.maxInflight, LastStart: p.lastStart,
 		InFlight: float64(p.running.value), InFlightSeconds: p.running.seconds(s.now),
 		Requests: float64(p.finished + p.rejected), Rejected: float64(p.rejected),

@@ -27,6 +27,7 @@ import (
 	"github.com/weir-run/weir/internal/http/socket"
 	"github.com/weir-run/weir/internal/local"
 	"github.com/weir-run/weir/internal/scale/autoscaler"
+	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 	"github.com/weir-run/weir/internal/scale/dispatch"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/gateway"
@@ -64,7 +65,7 @@ type Server struct {
 	gateway    *gateway.Gateway
 	routes     *api.API
 	autoscaler *autoscaler.Autoscaler
-	scraper    *autoscaler.Scraper
+	scraper    *scrape.Scraper
 	async      *queue.Lazy // nil if no store is configured
 	// passwordFile has the password if it was generated.
 	passwordFile string
@@ -111,7 +112,7 @@ func New(s *Config, o Options) (_ *Server, err error) {
 	if err != nil {
 		return nil, err
 	}
-	w.scraper = autoscaler.NewScraper()
+	w.scraper = scrape.New()
 	w.gateway, err = gateway.New(gateway.Config{
 		Config: dispatch.Config{
 			Fleet: w.fleet, Provider: w.provider, Log: log, Share: w.share,

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
 
 // activitySeconds is how long samples are kept.
@@ -39,7 +40,7 @@ type Activity struct {
 	// ReplicaProblem describes the most urgent fault of replicas that have started, with its remedy.
 	ReplicaProblem string `json:"replicaProblem,omitempty"`
 	// Facts are the figures behind Summary, only for the function that was asked for.
-	Facts []Fact `json:"facts,omitempty"`
+	Facts []policy.Fact `json:"facts,omitempty"`
 	// Samples has one element for each second, oldest first. Changes, newest first, includes those
 	// that the autoscaler has not made. Both are set only for the function that was asked for.
 	Samples []Sample `json:"samples,omitempty"`
@@ -71,8 +72,8 @@ type timedSample struct {
 }
 
 // observe records an evaluation. rejected counts requests since the previous one.
-func (l *activityLog) observe(now time.Time, d *Demand, rejected float64) {
-	s := timedSample{now.Unix(), Sample{float32(d.Running + d.ObservedRunning), float32(d.Waiting + d.Queued), int32(rejected), int32(d.Replicas), float32(d.heldInPods())}}
+func (l *activityLog) observe(now time.Time, d *policy.Demand, rejected float64) {
+	s := timedSample{now.Unix(), Sample{float32(d.Running + d.ObservedRunning), float32(d.Waiting + d.Queued), int32(rejected), int32(d.Replicas), float32(d.HeldInPods())}}
 	if len(l.samples) == 0 {
 		s.Rejected = 0 // those before the first evaluation may be old
 		l.samples, l.expected = []timedSample{s}, d.Replicas
@@ -168,12 +169,12 @@ func (a *Autoscaler) ownActivities(details string) map[string]Activity {
 		if decision.Reason != "" {
 			activity.Why, activity.Backlog = decision.Why(), decision.Backlog
 			m := a.currentSummary(t.ref, decision, sc)
-			activity.Summary = m.headline
+			activity.Summary = m.Headline
 			if len(sc.problems) > 0 {
 				activity.ReplicaProblem = sc.problems[0].text
 			}
 			if name == details {
-				activity.Facts = m.facts
+				activity.Facts = m.Facts
 			}
 			all[name] = activity
 		}

@@ -4,15 +4,16 @@ import (
 	"fmt"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
 
 // advise tells the owner of a local function once that its load needs more replicas than it may have, and once
 // for each time without requests that only work keeps it awake.
-func (c *collector) advise(d Decision) {
+func (c *collector) advise(d policy.Decision) {
 	warn := func(reason, message string) {
 		c.a.cfg.Provider.Event(c.fn.Ref, function.Event{Warning: true, Reason: reason, Message: message})
 	}
-	if c.fn.MaxAdvice != "" && !c.t.maxReported && d.Started > 0 && d.Max == 1 && replicasFor(d.Load+d.Extra*d.Target, d.Target) > 1 {
+	if c.fn.MaxAdvice != "" && !c.t.maxReported && d.Started > 0 && d.Max == 1 && d.PresentReplicas() > 1 {
 		c.t.maxReported = true
 		warn("MaxReached", c.fn.MaxAdvice)
 	}

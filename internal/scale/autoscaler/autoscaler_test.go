@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
+	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -28,7 +30,7 @@ type cluster struct {
 	wakes atomic.Int32
 
 	mu      sync.Mutex
-	pods    map[string]*Counters // by name; nil if the pod cannot be read
+	pods    map[string]*scrape.Counters // by name; nil if the pod cannot be read
 	reads   map[string]int
 	report  fleet.Report
 	writes  []string // "1>2"
@@ -45,7 +47,7 @@ type cluster struct {
 }
 
 func newCluster(t *testing.T, spec function.Spec, pods int) *cluster {
-	c := &cluster{t: t, fleet: fleet.New(fleet.Config{}), pods: map[string]*Counters{}, reads: map[string]int{}}
+	c := &cluster{t: t, fleet: fleet.New(fleet.Config{}), pods: map[string]*scrape.Counters{}, reads: map[string]int{}}
 	c.leading.Store(true)
 	c.report.Gateway = "own"
 	c.fn = function.Function{Ref: function.Ref{Name: "f", Namespace: "ns"}, Kind: function.KindDeployment, Spec: spec, Created: time.Now()}
@@ -63,7 +65,7 @@ func (c *cluster) setReplicas(replicas int) {
 	for i := range replicas {
 		name := fmt.Sprintf("f-%d", i)
 		if _, ok := c.pods[name]; !ok {
-			c.pods[name] = &Counters{MaxInflight: 10}
+			c.pods[name] = &scrape.Counters{MaxInflight: 10}
 		}
 		fn.Pods = append(fn.Pods, function.Pod{Name: name, UID: name, MetricsAddr: name, Ready: true, Created: time.Now()})
 		if c.change != nil {
@@ -106,14 +108,14 @@ func (c *cluster) localDemand() fleet.Report {
 	return r
 }
 
-func (c *cluster) Read(_ context.Context, pod *fleet.Pod) (Counters, error) {
+func (c *cluster) Read(_ context.Context, pod *fleet.Pod) (scrape.Counters, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	name := pod.Info().Name
 	c.reads[name]++
 	counters := c.pods[name]
 	if counters == nil {
-		return Counters{}, errors.New("connection refused")
+		return scrape.Counters{}, errors.New("connection refused")
 	}
 	now := *counters
 	now.At = time.Now()
@@ -327,7 +329,7 @@ func TestAutoscalerKeepsReplicasIfAPodCannotBeRead(t *testing.T) {
 			if c.written() != "" {
 				t.Errorf("wrote %s", c.written())
 			}
-			if e := explain(a, c); e.Reason != ReasonUnknown && e.Reason != ReasonIncomplete {
+			if e := explain(a, c); e.Reason != policy.ReasonUnknown && e.Reason != policy.ReasonIncomplete {
 				t.Errorf("%+v", e)
 			}
 		})
@@ -646,13 +648,13 @@ func TestBacklogWakes(t *testing.T) {
 						t.Fatalf("not the leader, but wrote %s", c.written())
 					}
 					c.leading.Store(true)
-					wait(time.Second + LostWakeTimeout)
+					wait(time.Second + policy.LostWakeTimeout)
 					first, _, _ := strings.Cut(c.written(), " ")
 					if first != row.want {
 						t.Errorf("wrote %q, want %s first", c.written(), row.want)
 					}
 					e := explain(a, c)
-					if len(e.Changes) == 0 || e.Changes[len(e.Changes)-1].Reason != ReasonWake {
+					if len(e.Changes) == 0 || e.Changes[len(e.Changes)-1].Reason != policy.ReasonWake {
 						t.Errorf("%+v", e)
 					}
 				})

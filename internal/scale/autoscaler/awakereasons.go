@@ -1,31 +1,16 @@
 package autoscaler
 
 import (
-	"cmp"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/scale/autoscaler/format"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
+	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 )
-
-// peerStates are the states of an ActivePeer. Those that keep a pod busy are last.
-var peerStates = []string{contract.PeerActive, contract.PeerConnected, contract.PeerWaiting}
-
-// ActivePeer is a client whose traffic an observer has counted.
-type ActivePeer struct {
-	Peer netip.Addr `json:"peer"`
-	// PeerPod is NAME.NAMESPACE of the pod with that address, if weir knows it.
-	PeerPod string `json:"peerPod,omitempty"`
-	// Port and Pod are where it has connected to.
-	Port uint16 `json:"port"`
-	Pod  string `json:"pod"`
-	// At is when it was last active. State is active, waiting or connected.
-	At    time.Time `json:"at"`
-	State string    `json:"state"`
-}
 
 // awakeReasons is what keeps a function from being scaled to zero, as of one evaluation.
 type awakeReasons struct {
@@ -41,7 +26,7 @@ type awakeReasons struct {
 	// problem is why the activity of a pod is unknown, or "".
 	problem string
 	// peers has the busy ones first, then the most recent ones.
-	peers []ActivePeer
+	peers []scrape.ActivePeer
 }
 
 func (c *collector) awakeReasons() awakeReasons {
@@ -58,16 +43,14 @@ func (c *collector) awakeReasons() awakeReasons {
 		w.workAdvice = c.fn.WorkAdvice
 	}
 	peers := c.observers.peers
-	slices.SortStableFunc(peers, func(a, b ActivePeer) int {
-		return cmp.Or(slices.Index(peerStates, b.State)-slices.Index(peerStates, a.State), b.At.Compare(a.At))
-	})
-	w.peers = slices.Clone(firstOf(peers, contract.MaxReportedPeers))
+	slices.SortStableFunc(peers, scrape.ComparePeers)
+	w.peers = slices.Clone(peers[:min(len(peers), contract.MaxReportedPeers)])
 	return w
 }
 
 // explainAwake returns a sentence on what keeps a function awake, and its peers. The sentence is empty if
 // the function is at zero or is never scaled to zero. It must be called without a lock, which PodAt may take.
-func (a *Autoscaler) explainAwake(w awakeReasons, d Decision, now time.Time) (string, []ActivePeer) {
+func (a *Autoscaler) explainAwake(w awakeReasons, d policy.Decision, now time.Time) (string, []scrape.ActivePeer) {
 	peers := slices.Clone(w.peers)
 	for i := range peers {
 		if a.cfg.PodAt != nil {
@@ -79,21 +62,21 @@ func (a *Autoscaler) explainAwake(w awakeReasons, d Decision, now time.Time) (st
 	}
 	// Older traffic has no effect any more.
 	since := now.Add(-d.IdleAfter)
-	var peer ActivePeer
+	var peer scrape.ActivePeer
 	if len(peers) > 0 {
 		peer = peers[0]
 	}
 	switch {
 	case w.problem != "":
 		return w.problem, peers
-	case d.trace.dependents.anyAwake():
-		return "It is " + d.trace.dependents.describe() + " (" + contract.Name("weir/depends-on") + ").", peers
+	case d.Dependents.AnyAwake():
+		return "It is " + d.Dependents.Describe() + " (" + contract.Name("weir/depends-on") + ").", peers
 	case d.Work != "":
 		return w.workSentence(d) + ".", peers
-	case d.Reason == ReasonZeroBlocked:
+	case d.Reason == policy.ReasonZeroBlocked:
 		return "It is idle, but " + d.Why() + ".", peers
 	case peer.State != "" && peer.State != contract.PeerActive:
-		return peer.sentence(now), peers
+		return peerSentence(peer, now), peers
 	case w.connections > 0:
 		return fmt.Sprintf("Connections through weir wait for a response, or are open with "+contract.Name("weir/busy-while-connected")+": %d.", w.connections), peers
 	case w.open > 0:
@@ -101,21 +84,21 @@ func (a *Autoscaler) explainAwake(w awakeReasons, d Decision, now time.Time) (st
 	case d.Backlog > 0:
 		return fmt.Sprintf("Async calls are ready to run: %d.", d.Backlog), peers
 	case peer.At.After(latest(since, w.last)):
-		return peer.sentence(now), peers
+		return peerSentence(peer, now), peers
 	case w.busy:
 		return "Requests are running in its replicas.", peers
 	case w.last.After(since):
 		return fmt.Sprintf("The last request or TCP connection through weir was %s ago. If it is from a monitor, add its path to "+contract.Name("weir/ignore-paths")+".",
-			seconds(max(0, now.Sub(w.last)))), peers
+			format.Seconds(max(0, now.Sub(w.last)))), peers
 	}
 	return "", peers
 }
 
-func (w awakeReasons) workSentence(d Decision) string {
+func (w awakeReasons) workSentence(d policy.Decision) string {
 	return strings.TrimSuffix("It keeps running because "+d.Work+". "+w.workAdvice, ". ")
 }
 
-func (p ActivePeer) sentence(now time.Time) string {
+func peerSentence(p scrape.ActivePeer, now time.Time) string {
 	who, where := p.Peer.String(), fmt.Sprintf("port %d of pod %s", p.Port, p.Pod)
 	if p.PeerPod != "" {
 		who += " (pod " + p.PeerPod + ")"
@@ -130,5 +113,5 @@ func (p ActivePeer) sentence(now time.Time) string {
 	case contract.PeerConnected:
 		return fmt.Sprintf("%s has an open connection to %s. %s, or remove "+contract.Name("weir/busy-while-connected")+".", who, where, advice)
 	}
-	return fmt.Sprintf("%s used %s %s ago. %s.", who, where, seconds(max(0, now.Sub(p.At))), advice)
+	return fmt.Sprintf("%s used %s %s ago. %s.", who, where, format.Seconds(max(0, now.Sub(p.At))), advice)
 }

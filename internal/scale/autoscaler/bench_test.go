@@ -27,6 +27,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/command/api"
+	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 	"github.com/weir-run/weir/internal/scale/dispatch"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/gateway"
@@ -139,10 +140,10 @@ func (w *testWeir) newScaler() *Autoscaler {
 // constantLoad reports 2 requests in flight in every pod, at any time.
 type constantLoad struct{}
 
-func (constantLoad) Read(context.Context, *fleet.Pod) (Counters, error) {
+func (constantLoad) Read(context.Context, *fleet.Pod) (scrape.Counters, error) {
 	now := time.Now()
 	seconds := float64(now.UnixNano()) / 1e9
-	return Counters{At: now, InFlight: 2, InFlightSeconds: 2 * seconds, Requests: 100 * seconds, MaxInflight: 5, LastStart: now}, nil
+	return scrape.Counters{At: now, InFlight: 2, InFlightSeconds: 2 * seconds, Requests: 100 * seconds, MaxInflight: 5, LastStart: now}, nil
 }
 
 // listeners starts n servers that respond 200 and close the connection.
@@ -331,7 +332,7 @@ func BenchmarkScrape(b *testing.B) {
 		}
 	}
 	f.MarkSynced()
-	scraper := NewScraper()
+	scraper := scrape.New()
 	defer scraper.Close()
 	a := New(Config{Fleet: f, Provider: &fakeProvider{fleet: f}, Counters: scraper, Log: slog.New(slog.DiscardHandler),
 		LocalDemand: func() fleet.Report { return fleet.Report{Gateway: "own", Now: time.Now()} }})

@@ -4,13 +4,15 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/format"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
 
 // The local provider makes room without the autoscaler. This file adds that, and OOM kills, to the explanations.
 
 // currentSummary explains the replicas that a function has now.
-func (a *Autoscaler) currentSummary(ref function.Ref, d Decision, s summaryContext) summary {
-	usual := withProblems(a.scalingSummary(ref, d, s), s.problems)
+func (a *Autoscaler) currentSummary(ref function.Ref, d policy.Decision, s summaryContext) policy.Summary {
+	usual := withProblems(a.scalingSummary(ref, d, s.SummaryContext), s.problems)
 	if entry := a.cfg.Fleet.Get(ref); entry != nil {
 		fn := entry.Function()
 		return s.faults.addCrashes(withOOMKill(withCapacity(usual, fn, entry.StartedPods()), fn.OOMKill, time.Now()))
@@ -19,32 +21,32 @@ func (a *Autoscaler) currentSummary(ref function.Ref, d Decision, s summaryConte
 }
 
 // withCapacity returns usual, unless the function waits for room, has made room, or was killed for lack of it.
-func withCapacity(usual summary, fn *function.Function, started int) summary {
+func withCapacity(usual policy.Summary, fn *function.Function, started int) policy.Summary {
 	m := fn.Memory
 	hibernates := fn.Replicas > 0 && fn.Replicas == fn.Hibernation.Replicas
 	switch {
 	case m.Waiting != "" && hibernates:
-		return summary{headline: "waiting to wake, because " + m.Waiting}
+		return policy.Summary{Headline: "waiting to wake, because " + m.Waiting}
 	case m.Waiting != "" && fn.Replicas > 0 && started == 0:
-		return summary{headline: "waiting to start, because " + m.Waiting}
+		return policy.Summary{Headline: "waiting to start, because " + m.Waiting}
 	case m.Waiting != "":
-		usual.lead("a replica waits, because " + m.Waiting)
+		usual.Lead("a replica waits, because " + m.Waiting)
 	case fn.Spec.Stopped:
 	case fn.Reason == function.OutOfMemory && fn.Replicas == 0:
-		return summary{headline: fn.Message}
+		return policy.Summary{Headline: fn.Message}
 	case m.SleptFor != "" && hibernates:
-		usual.lead(preemptionText(m))
+		usual.Lead(preemptionText(m))
 	case m.SleptFor != "" && fn.Replicas == 0:
-		return summary{headline: preemptionText(m)}
+		return policy.Summary{Headline: preemptionText(m)}
 	}
 	return usual
 }
 
 // withOOMKill adds a recent kill to m, although its pod may be ready again.
-func withOOMKill(m summary, kill function.OOMKill, now time.Time) summary {
+func withOOMKill(m policy.Summary, kill function.OOMKill, now time.Time) policy.Summary {
 	if kill.IsRecent(now) {
-		m.headline += "; OOM kill " + duration(max(time.Second, now.Sub(kill.At))) + " ago"
-		m.add("Out of memory", kill.String())
+		m.Headline += "; OOM kill " + format.Duration(max(time.Second, now.Sub(kill.At))) + " ago"
+		m.Add("Out of memory", kill.String())
 	}
 	return m
 }

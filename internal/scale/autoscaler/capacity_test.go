@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
 
 func TestSummaryWithRoom(t *testing.T) {
@@ -24,11 +25,11 @@ func TestSummaryWithRoom(t *testing.T) {
 		{waits, 2, 1, 0, "a replica waits, because WHY | Scaling: USUAL"},
 	} {
 		fn := &function.Function{Memory: c.memory, Replicas: c.replicas, Hibernation: function.Hibernation{Replicas: c.hibernated}}
-		if got := withCapacity(summary{headline: "USUAL"}, fn, c.started).String(); got != c.want {
+		if got := oneLine(withCapacity(policy.Summary{Headline: "USUAL"}, fn, c.started)); got != c.want {
 			t.Errorf("%+v: got %q", c, got)
 		}
 	}
-	if got := withCapacity(summary{headline: "USUAL"}, &function.Function{Reason: function.OutOfMemory, Message: "KILLED"}, 0).String(); got != "KILLED" {
+	if got := oneLine(withCapacity(policy.Summary{Headline: "USUAL"}, &function.Function{Reason: function.OutOfMemory, Message: "KILLED"}, 0)); got != "KILLED" {
 		t.Errorf("after an OOM kill: got %q", got)
 	}
 }
@@ -48,7 +49,7 @@ func TestSummaryNamesARecentOOMKill(t *testing.T) {
 		{0, time.Hour, "USUAL"},
 	} {
 		kill := function.OOMKill{At: at, Pod: "p", MaxInflight: c.maxInflight}
-		if got := withOOMKill(summary{headline: "USUAL"}, kill, at.Add(c.ago)).String(); got != c.want {
+		if got := oneLine(withOOMKill(policy.Summary{Headline: "USUAL"}, kill, at.Add(c.ago))); got != c.want {
 			t.Errorf("got %q, want %q", got, c.want)
 		}
 	}
@@ -56,10 +57,10 @@ func TestSummaryNamesARecentOOMKill(t *testing.T) {
 
 func TestEarlyStopIsNoChangeByAUser(t *testing.T) {
 	var l activityLog
-	l.observe(time.Unix(0, 0), &Demand{Replicas: 1}, 0)
+	l.observe(time.Unix(0, 0), &policy.Demand{Replicas: 1}, 0)
 	for _, now := range []time.Time{time.Unix(1, 0), time.Unix(2, 0)} {
 		l.observePreemption(now, &function.Function{Memory: function.Memory{SleptFor: "b"}})
-		l.observe(now, &Demand{}, 0)
+		l.observe(now, &policy.Demand{}, 0)
 	}
 	if len(l.changes) != 1 || l.changes[0].Summary != "slept early to make room for b" {
 		t.Errorf("changes: %+v", l.changes)

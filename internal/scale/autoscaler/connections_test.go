@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -31,7 +32,8 @@ func TestLightRequestsKeepPodWithoutLoad(t *testing.T) {
 		c := newCluster(t, zeroSpec(), 1)
 		measure := c.measurer()
 		cold := measure(fleet.Demand{Waiting: 1, OnlyLight: true})
-		if cold.Started = 0; cold.Open != 1 || cold.waitingLoad() != 0 {
+		cold.Started = 0
+		if decision, _ := policy.Decide(time.Now(), &c.fn.Spec, &cold, policy.State{}); cold.Open != 1 || !cold.LoadKnown || decision.Load != 0 {
 			t.Errorf("during a start: %+v", cold)
 		}
 		d := measure(fleet.Demand{Requests: 50, Light: 50, Running: 1, Pods: map[string]fleet.PodDemand{"f-0": {UID: "f-0", Light: 50}}})

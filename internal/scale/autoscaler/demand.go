@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
+	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -29,7 +31,7 @@ type collector struct {
 	fn         *function.Function
 	pods       []*fleet.Pod
 	gateways   []gatewayDemand
-	dependents Dependents
+	dependents policy.Dependents
 	now        time.Time
 	peersRead  bool // all other instances of weir were read
 	triggered  bool // the evaluation is between ticks
@@ -38,18 +40,18 @@ type collector struct {
 	failedScrape *reading // of a started pod whose metrics could not be read, or nil
 	progress     progress // since the last evaluation
 
-	demand   Demand
-	read     map[string]Counters // read in this evaluation, by UID
-	inFlight map[string]int      // present requests in each pod, by pod name
-	hasLight map[string]bool     // the pods in which a gateway has light requests, by name
-	sick     []string            // see sickPods
-	rejected float64             // requests that gateways and pods rejected since their last readings
+	demand   policy.Demand
+	read     map[string]podCounters // read in this evaluation, by UID
+	inFlight map[string]int         // present requests in each pod, by pod name
+	hasLight map[string]bool        // the pods in which a gateway has light requests, by name
+	sick     []string               // see sickPods
+	rejected float64                // requests that gateways and pods rejected since their last readings
 }
 
 // collect sets c.demand. If all is true it reads every pod instead of a sample, but
 // no pod twice.
 func (c *collector) collect(ctx context.Context, all bool) {
-	c.demand = Demand{
+	c.demand = policy.Demand{
 		Replicas: c.fn.Replicas, PeersRead: c.peersRead, ExternallyScaled: c.fn.ExternallyScaled, Fixed: c.fn.Fixed, NeverScaled: c.fn.NeverScaled,
 		Created: c.fn.Created, LastEnd: c.t.lastEnd, Backlog: float64(c.a.backlog(c.fn.Ref)), Failing: c.fn.Failure() != "", Dependents: c.dependents,
 		StartTime: c.t.starts.typical,
@@ -88,7 +90,7 @@ func (c *collector) collect(ctx context.Context, all bool) {
 		if busy && p.State() != fleet.Stopping {
 			d.Busy = append(d.Busy, p.Info().Name)
 			if !d.UnreadyBusy && c.fn.Kind == function.KindDeployment && !p.Info().Ready {
-				d.DrainAdvice = drainAdvice(p.Info(), c.read[p.Info().UID])
+				d.DrainAdvice = drainAdvice(p.Info(), c.read[p.Info().UID].Counters)
 				d.UnreadyBusy = d.DrainAdvice != ""
 			}
 		}
@@ -280,7 +282,7 @@ func (c *collector) readRates(ctx context.Context, picked []*fleet.Pod) (sum rat
 // saveReadings stores the readings, so that the next evaluation can compare with them.
 // Pods that were not read keep their previous reading.
 func (c *collector) saveReadings() {
-	pods := make(map[string]Counters, len(c.pods))
+	pods := make(map[string]podCounters, len(c.pods))
 	for _, p := range c.pods {
 		uid := p.Info().UID
 		if counters, ok := c.read[uid]; ok {
@@ -328,7 +330,7 @@ func (r *rates) add(s rates, scale float64) {
 func (c *collector) rates(r *reading) rates {
 	uid, name := r.pod.Info().UID, r.pod.Info().Name
 	last, known := c.t.pods[uid]
-	now := r.counters
+	now := r.counters.Counters
 	span := now.At.Sub(last.At).Seconds()
 	if !known || now.InFlightSeconds < last.InFlightSeconds || now.Requests < last.Requests || now.Rejected < last.Rejected {
 		return c.firstRates(now)
@@ -338,7 +340,7 @@ func (c *collector) rates(r *reading) rates {
 	if finished > 0 || now.LightEnded > last.LightEnded {
 		c.t.lastEnd = latest(c.t.lastEnd, now.At)
 	}
-	restart, restarted := last.restart.after(last, now, finished)
+	restart, restarted := last.restart.after(last.Counters, now, finished)
 	r.counters.restart = restart
 	if !restarted {
 		c.progress.add(progress{seconds: now.InFlightSeconds - last.InFlightSeconds, finished: finished, running: now.InFlight})
@@ -356,7 +358,7 @@ func (c *collector) rates(r *reading) rates {
 		return present
 	}
 	var notRetried float64
-	if skipped := last.At.Before(c.t.state.tick); skipped || len(c.gateways) == 0 {
+	if skipped := last.At.Before(c.t.state.EvaluatedAt()); skipped || len(c.gateways) == 0 {
 		notRetried = unclaimed
 	} else if !c.triggered {
 		notRetried = max(0, unclaimed-rejected)
@@ -365,7 +367,7 @@ func (c *collector) rates(r *reading) rates {
 	c.rejected += notRetried
 	measured := rates{
 		running:  (now.InFlightSeconds - last.InFlightSeconds) / span,
-		held:     meanHeld(last, now),
+		held:     meanHeld(last.Counters, now),
 		queued:   max(0, now.QueuedSeconds-last.QueuedSeconds) / span,
 		rejected: notRetried / span,
 		started:  max(0, finished+now.InFlight-last.InFlight) / span,
@@ -380,9 +382,9 @@ func (c *collector) rates(r *reading) rates {
 
 // firstRates returns the present numbers of requests, but no more than the pod's totals allow as means since
 // the last evaluation. Until a new pod got its requests, they were counted at a gateway or in other pods.
-func (c *collector) firstRates(now Counters) rates {
-	span := c.now.Sub(c.t.state.tick).Seconds()
-	if c.t.state.tick.IsZero() || span < minSpan {
+func (c *collector) firstRates(now scrape.Counters) rates {
+	span := c.now.Sub(c.t.state.EvaluatedAt()).Seconds()
+	if c.t.state.EvaluatedAt().IsZero() || span < minSpan {
 		return rates{running: now.InFlight, held: now.Held, queued: now.Queued}
 	}
 	running := min(now.InFlight, now.InFlightSeconds/span)
@@ -407,10 +409,19 @@ func (c *collector) rejectedFromGateways(name, uid string) (n float64) {
 	return n
 }
 
+// podCounters are a pod's Counters, with what the collector passes on to the next reading.
+type podCounters struct {
+	scrape.Counters
+	restart restartState
+	asleep  bool // the pod slept, and had no requests
+	// unclaimed is how many of Rejected do not count yet, because a gateway may still report them.
+	unclaimed float64
+}
+
 // reading is one pod's counters, or the error of reading them.
 type reading struct {
 	pod      *fleet.Pod
-	counters Counters
+	counters podCounters
 	err      error
 }
 
@@ -418,7 +429,7 @@ type reading struct {
 // this evaluation yet, and a pod that sleeps only once, until it gets a request.
 func (c *collector) readings(ctx context.Context, pods []*fleet.Pod) []reading {
 	if c.read == nil {
-		c.read = make(map[string]Counters, min(len(c.pods), sampleMax))
+		c.read = make(map[string]podCounters, min(len(c.pods), sampleMax))
 	}
 	var done []reading
 	var missing []*fleet.Pod
@@ -444,7 +455,7 @@ func (a *Autoscaler) readPods(ctx context.Context, pods []*fleet.Pod) []reading 
 	readings := make([]reading, len(pods))
 	if len(pods) == 1 {
 		readings[0].pod = pods[0]
-		readings[0].counters, readings[0].err = a.cfg.Counters.Read(ctx, pods[0])
+		readings[0].counters.Counters, readings[0].err = a.cfg.Counters.Read(ctx, pods[0])
 		return readings
 	}
 	var all sync.WaitGroup
@@ -454,7 +465,7 @@ func (a *Autoscaler) readPods(ctx context.Context, pods []*fleet.Pod) []reading 
 		all.Go(func() {
 			defer func() { <-slots }()
 			readings[i].pod = p
-			readings[i].counters, readings[i].err = a.cfg.Counters.Read(ctx, p)
+			readings[i].counters.Counters, readings[i].err = a.cfg.Counters.Read(ctx, p)
 		})
 	}
 	all.Wait()

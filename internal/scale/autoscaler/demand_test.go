@@ -9,13 +9,14 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 // measurer returns a function that lets a Tick pass, and collects the cluster's Demand.
-func (c *cluster) measurer() func(gateway fleet.Demand) Demand {
+func (c *cluster) measurer() func(gateway fleet.Demand) policy.Demand {
 	a := New(Config{Fleet: c.fleet, Counters: c, Log: slog.New(slog.DiscardHandler)})
-	return func(gateway fleet.Demand) Demand {
+	return func(gateway fleet.Demand) policy.Demand {
 		time.Sleep(Tick)
 		m := collector{a: a, t: a.track(c.fn.Ref), fn: c.entry().Function(), pods: c.entry().Pods(), now: time.Now(),
 			gateways: []gatewayDemand{{"own", time.Now(), &gateway}}}

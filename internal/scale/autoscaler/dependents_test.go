@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -65,7 +66,7 @@ func TestDependentThatStopsWakesNoSleeper(t *testing.T) {
 			c.fn.Hibernation.Replicas = 1
 		}
 		a := &Autoscaler{cfg: Config{Provider: c}}
-		if a.postponeHibernation(t.Context(), &c.fn, Dependents{Count: 1, Wakes: tc.wakes}); (c.wakes.Load() > 0) != tc.want {
+		if a.postponeHibernation(t.Context(), &c.fn, policy.Dependents{Count: 1, Wakes: tc.wakes}); (c.wakes.Load() > 0) != tc.want {
 			t.Errorf("%+v: %d wake-ups", tc, c.wakes.Load())
 		}
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 )
 
 // A Deployment deletes its unready pods first, whatever their deletion cost, and a full pod is unready.
@@ -14,20 +15,18 @@ import (
 // stayReadyAdvice helps in every case, because ready pods with requests are deleted last.
 const stayReadyAdvice = "keep full pods ready with max_queue and ready_queue"
 
-// drainRisks are the causes of contract.MetricDrainRisk. Of those that apply, the first is shown.
-var drainRisks = []struct{ cause, advice string }{
-	{contract.DrainStreams, "it has open streams or WebSockets, so " + stayReadyAdvice},
-	{contract.DrainUnlimited, "set exec_timeout above 0 and a longer terminationGracePeriodSeconds, or " + stayReadyAdvice},
-	{contract.DrainTooShort, "raise shutdown_timeout to exec_timeout"},
-	{contract.DrainWaiting, "it can go when no request waits in it"},
+// drainRemedies has the remedy for each Counters.DrainRisk.
+var drainRemedies = map[string]string{
+	contract.DrainStreams:   "it has open streams or WebSockets, so " + stayReadyAdvice,
+	contract.DrainUnlimited: "set exec_timeout above 0 and a longer terminationGracePeriodSeconds, or " + stayReadyAdvice,
+	contract.DrainTooShort:  "raise shutdown_timeout to exec_timeout",
+	contract.DrainWaiting:   "it can go when no request waits in it",
 }
 
 // drainAdvice returns "" if the pod would finish its requests after its deletion, and otherwise the remedy.
-func drainAdvice(pod *function.Pod, c Counters) string {
-	for _, risk := range drainRisks {
-		if risk.cause == c.DrainRisk {
-			return risk.advice
-		}
+func drainAdvice(pod *function.Pod, c scrape.Counters) string {
+	if remedy, known := drainRemedies[c.DrainRisk]; known {
+		return remedy
 	}
 	switch needed := math.Ceil(pod.PreStop.Seconds() + c.DrainSeconds); {
 	case c.DrainSeconds == 0:

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -32,7 +33,7 @@ func TestFullPodMayGoIfItsRequestsFinish(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, capacitySpec(), 1)
-			counters, err := parseMetrics(strings.NewReader("watchdog_ready 0\nhttp_requests_in_flight 1\n" + test.metrics))
+			counters, err := scrape.ParseCounters(strings.NewReader("watchdog_ready 0\nhttp_requests_in_flight 1\n" + test.metrics))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -10,14 +10,17 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/format"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
+	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 )
 
 // Change is a change of replicas that was made.
 type Change struct {
-	At     time.Time `json:"at"`
-	From   int       `json:"from"`
-	To     int       `json:"to"`
-	Reason Reason    `json:"reason"`
+	At     time.Time     `json:"at"`
+	From   int           `json:"from"`
+	To     int           `json:"to"`
+	Reason policy.Reason `json:"reason"`
 	// Summary is a plain sentence, and Why has the details.
 	Summary string `json:"summary"`
 	Why     string `json:"why"`
@@ -32,9 +35,9 @@ type Explanation struct {
 	// Summary is the result and its one cause, such as "needs 2 replicas, but the maximum is 1". It is never empty.
 	Summary string `json:"summary"`
 	// Facts are the figures behind Summary.
-	Facts []Fact `json:"facts,omitempty"`
+	Facts []policy.Fact `json:"facts,omitempty"`
 	// Reason and Why are those of the last Decision, even if it changed nothing.
-	Reason      Reason             `json:"reason,omitempty"`
+	Reason      policy.Reason      `json:"reason,omitempty"`
 	Why         string             `json:"why,omitempty"`
 	Type        function.ScaleType `json:"type,omitempty"`
 	Load        float64            `json:"load"`
@@ -62,8 +65,8 @@ type Explanation struct {
 	Changes          []Change `json:"changes"`
 	// KeptAwake says what keeps the function from being scaled to zero, and how to ignore it. ActivePeers
 	// are the busy or most recent clients that its observers have seen.
-	KeptAwake   string       `json:"keptAwake,omitempty"`
-	ActivePeers []ActivePeer `json:"activePeers,omitempty"`
+	KeptAwake   string              `json:"keptAwake,omitempty"`
+	ActivePeers []scrape.ActivePeer `json:"activePeers,omitempty"`
 }
 
 // explainTimeout is short because clients poll a function's description while they deploy it.
@@ -75,7 +78,7 @@ func (a *Autoscaler) Explain(ref function.Ref) any {
 		return a.ownExplanation(ref)
 	}
 	if e, ok := a.leadersExplanation(ref); ok {
-		e.Leading, e.Summary = false, cmp.Or(e.Summary, e.Why, Decision{}.summary(summaryContext{}).headline) // an older leader sends none
+		e.Leading, e.Summary = false, cmp.Or(e.Summary, e.Why, policy.Decision{}.Summary(policy.SummaryContext{}).Headline) // an older leader sends none
 		return e
 	}
 	e := Explanation{Why: "the load and the last decision are unknown because no leader responds; try again in a few seconds", Changes: []Change{}}
@@ -114,7 +117,7 @@ func (a *Autoscaler) ownExplanation(ref function.Ref) Explanation {
 	a.mu.Lock()
 	t := a.functions[ref]
 	a.mu.Unlock()
-	e := Explanation{Leading: a.cfg.Provider.IsLeader(), Summary: Decision{}.summary(summaryContext{}).headline, Changes: []Change{}}
+	e := Explanation{Leading: a.cfg.Provider.IsLeader(), Summary: policy.Decision{}.Summary(policy.SummaryContext{}).Headline, Changes: []Change{}}
 	if t == nil {
 		return e
 	}
@@ -132,11 +135,11 @@ func (a *Autoscaler) ownExplanation(ref function.Ref) Explanation {
 	e.Load, e.Stable, e.Panic, e.Target, e.InPanicMode = d.Load, d.Stable, d.Panic, d.Target, d.InPanicMode
 	e.Wanted, e.Replicas, e.Started, e.Min, e.Max = d.Wanted, d.Replicas, d.Started, d.Min, d.Max
 	m := a.currentSummary(ref, d, sc)
-	e.Summary, e.Facts, e.Backlog = m.headline, m.facts, d.Backlog
-	e.StartSeconds = seconds(d.StartTime).Seconds()
+	e.Summary, e.Facts, e.Backlog = m.Headline, m.Facts, d.Backlog
+	e.StartSeconds = format.Seconds(d.StartTime).Seconds()
 	e.KeptAwake, e.ActivePeers = a.explainAwake(awake, d, time.Now())
 	e.IdleSeconds = d.Idle.Seconds()
-	if !d.trace.hibernates {
+	if !d.Hibernates {
 		e.ZeroAfterSeconds = d.IdleAfter.Seconds()
 	}
 	return e

@@ -6,6 +6,8 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
 
 // withPeers is an instance of weir that does not lead.
@@ -28,12 +30,12 @@ func TestExplainAsksTheLeader(t *testing.T) {
 	}
 	leader, leaderAddr := instance(c)
 	leader.functions[c.fn.Ref] = &trackedFunction{
-		last: Decision{Reason: ReasonNoData, Load: 7, Replicas: 3}, history: []Change{{From: 1, To: 3}},
+		last: policy.Decision{Reason: policy.ReasonNoData, Load: 7, Replicas: 3}, history: []Change{{From: 1, To: 3}},
 	}
 	_, otherAddr := instance(withPeers{})
 
 	follower, _ := instance(withPeers{peers: []string{otherAddr, leaderAddr}})
-	if e := explain(follower, c); e.Leading || e.Reason != ReasonNoData || e.Load != 7 || len(e.Changes) != 1 || e.Summary != explain(leader, c).Summary {
+	if e := explain(follower, c); e.Leading || e.Reason != policy.ReasonNoData || e.Load != 7 || len(e.Changes) != 1 || e.Summary != explain(leader, c).Summary {
 		t.Errorf("with a leader: %+v", e)
 	}
 	follower, _ = instance(withPeers{peers: []string{otherAddr}})

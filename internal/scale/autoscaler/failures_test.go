@@ -2,13 +2,14 @@ package autoscaler
 
 import (
 	"net/http"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/test/support/programtest"
+	"github.com/weir-run/weir/test/support/scrapetest"
 )
 
 func TestMergeFailures(t *testing.T) {
@@ -37,15 +38,15 @@ func TestMergeFailures(t *testing.T) {
 }
 
 func TestDirectRequestsFail(t *testing.T) {
-	address, metrics := serve(t, 0, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusInternalServerError) })
-	s, pod, tracked := NewScraper(), podAt(metrics), new(trackedFunction)
+	address, metrics := scrapetest.Serve(t, 0, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusInternalServerError) })
+	s, pod, tracked := scrape.New(), scrapetest.PodAt(metrics), new(trackedFunction)
 	defer s.Close()
 	evaluate := func() Failures {
 		counters, err := s.Read(t.Context(), pod)
 		if err != nil {
 			t.Fatal(err)
 		}
-		c := collector{t: tracked, fn: new(function.Function), pods: []*fleet.Pod{pod}, now: time.Now(), read: map[string]Counters{pod.Info().UID: counters}}
+		c := collector{t: tracked, fn: new(function.Function), pods: []*fleet.Pod{pod}, now: time.Now(), read: map[string]podCounters{pod.Info().UID: {Counters: counters}}}
 		defer c.saveReadings()
 		return c.countFailures()
 	}
@@ -65,27 +66,12 @@ func TestFailuresAfterALongPause(t *testing.T) {
 	t.Parallel()
 	// If the pod was awake, the requests may be as old as the last reading.
 	for asleep, want := range map[bool]int{true: 2, false: 0} {
-		pod, now := podAt("a:1"), time.Now()
-		last := map[string]Counters{pod.Info().UID: {At: now.Add(-time.Hour), asleep: asleep}}
-		read := map[string]Counters{pod.Info().UID: {At: now, Requests: 2, Served: 2, Failed: 2}}
+		pod, now := scrapetest.PodAt("a:1"), time.Now()
+		last := map[string]podCounters{pod.Info().UID: {Counters: scrape.Counters{At: now.Add(-time.Hour)}, asleep: asleep}}
+		read := map[string]podCounters{pod.Info().UID: {Counters: scrape.Counters{At: now, Requests: 2, Served: 2, Failed: 2}}}
 		c := collector{t: &trackedFunction{pods: last}, pods: []*fleet.Pod{pod}, now: now, read: read}
 		if got := c.countFailures().Failed; got != want {
 			t.Errorf("asleep %t: %d have failed, want %d", asleep, got, want)
 		}
-	}
-}
-
-// A gateway sends a rejected request to another pod.
-func TestRejectionsOfPodsAreNoFailures(t *testing.T) {
-	t.Parallel()
-	c, err := parseMetrics(strings.NewReader(`watchdog_ready 1
-http_requests_total{code="200",method="get"} 1
-http_requests_total{code="429",method="get"} 10
-http_requests_total{code="503",method="get"} 102
-watchdog_rejected_total{reason="inflight"} 10
-watchdog_rejected_total{reason="queue"} 100
-`))
-	if err != nil || c.Served != 3 || c.Failed != 2 {
-		t.Errorf("%+v, %v; want 2 of 3", c, err)
 	}
 }

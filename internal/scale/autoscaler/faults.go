@@ -7,6 +7,8 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/format"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
 
 // Crashes and held slots change no decision. They are shown, so that the user can find the request that causes them.
@@ -48,7 +50,7 @@ type faultLog struct {
 }
 
 // update takes the function, and the counters of its pods by UID: those of this evaluation, and the ones before.
-func (l *faultLog) update(now time.Time, fn *function.Function, read, before map[string]Counters) (f faults) {
+func (l *faultLog) update(now time.Time, fn *function.Function, read, before map[string]podCounters) (f faults) {
 	counted, heldSince := l.counted, l.heldSince
 	l.counted, l.heldSince = nil, nil
 	for i := range fn.Pods {
@@ -60,7 +62,7 @@ func (l *faultLog) update(now time.Time, fn *function.Function, read, before map
 			l.counted = withEntry(l.counted, p.Name, c)
 		}
 		counters := read[p.UID]
-		if last, known := before[p.UID]; (known || now.Sub(p.Created) < StableWindow) && counters.Crashes > last.Crashes {
+		if last, known := before[p.UID]; (known || now.Sub(p.Created) < policy.StableWindow) && counters.Crashes > last.Crashes {
 			l.add(int(min(counters.Crashes-last.Crashes, maxCrashes)), crash{at: now, pod: p.Name, inPlace: true})
 		}
 		if held := int(min(counters.Abandoned, float64(counters.MaxInflight))); held > 0 {
@@ -120,17 +122,17 @@ func (f faults) heldProblem() []replicaProblem {
 
 // crashProblem is only for the log and the Event. A crash is over, so it does not lead the summary.
 func (f faults) crashProblem(now time.Time) []replicaProblem {
-	if f.crashes == 0 || now.Sub(f.lastCrash.at) >= StableWindow { // an older one has been reported
+	if f.crashes == 0 || now.Sub(f.lastCrash.at) >= policy.StableWindow { // an older one has been reported
 		return nil
 	}
 	return []replicaProblem{{reason: "Crashed", headline: f.lastCrash.pod + " has crashed", text: f.lastCrash.String()}}
 }
 
 // addCrashes adds the recent crashes to a summary.
-func (f faults) addCrashes(m summary) summary {
+func (f faults) addCrashes(m policy.Summary) policy.Summary {
 	if f.crashes > 0 {
-		m.headline += fmt.Sprintf("; %d %s in the last hour", f.crashes, plural(f.crashes, "crash", "crashes"))
-		m.add("Last crash", f.lastCrash.String())
+		m.Headline += fmt.Sprintf("; %d %s in the last hour", f.crashes, format.Plural(f.crashes, "crash", "crashes"))
+		m.Add("Last crash", f.lastCrash.String())
 	}
 	return m
 }

@@ -1,6 +1,10 @@
 package autoscaler
 
-import "time"
+import (
+	"time"
+
+	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
+)
 
 // A pod holds a request that has a slot until there are resources for it, and the handler is awake. For scaling,
 // the request runs. For a reader, it waits.
@@ -19,15 +23,12 @@ type MemoryWait struct {
 }
 
 // meanHeld is the mean number of held requests between two readings. An older fwatchdog has only the present one.
-func meanHeld(last, now Counters) float64 {
+func meanHeld(last, now scrape.Counters) float64 {
 	if now.HeldSeconds == 0 {
 		return now.Held
 	}
 	return max(0, now.HeldSeconds-last.HeldSeconds) / now.At.Sub(last.At).Seconds()
 }
-
-// heldInPods is the part of Running that waits.
-func (d *Demand) heldInPods() float64 { return min(sanitize(d.Held), sanitize(d.Running)) }
 
 // memoryWait returns the wait in the pod with the largest need, or else previous, until that is a minute old.
 // It must be called before saveReadings.

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -63,7 +64,7 @@ func TestHeldRequestsShowAsWaiting(t *testing.T) {
 		c.run(func(a *Autoscaler) {
 			const usual = "1 replica for 4 requests at once | Load: 1 request running and 3 waiting | Target: 5 per replica"
 			wait(3 * time.Second)
-			if e := explain(a, c); (summary{e.Summary, e.Facts}).String() != usual || e.Load != 4 || e.MemoryWait != (MemoryWait{}) {
+			if e := explain(a, c); oneLine(policy.Summary{Headline: e.Summary, Facts: e.Facts}) != usual || e.Load != 4 || e.MemoryWait != (MemoryWait{}) {
 				t.Errorf("an older fwatchdog: %+v", e)
 			}
 			for range 3 {
@@ -75,7 +76,7 @@ func TestHeldRequestsShowAsWaiting(t *testing.T) {
 				wait(time.Second)
 			}
 			got := a.ownActivities(c.fn.Ref.String())[c.fn.Ref.String()]
-			if (summary{got.Summary, got.Facts}).String() != "requests wait for memory | Scaling: "+usual || got.Running != 4 || got.Held != 3 || got.MemoryWait.IdleBytes != 40 {
+			if oneLine(policy.Summary{Headline: got.Summary, Facts: got.Facts}) != "requests wait for memory | Scaling: "+usual || got.Running != 4 || got.Held != 3 || got.MemoryWait.IdleBytes != 40 {
 				t.Errorf("during the wait: %+v", got)
 			}
 			wait(10 * time.Second)

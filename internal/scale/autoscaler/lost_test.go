@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -28,7 +29,7 @@ func (c *cluster) loseNode(status fleet.Status, mark func(*function.Pod)) {
 
 func (c *cluster) healNode() {
 	c.mu.Lock()
-	c.pods["f-0"], c.change = &Counters{MaxInflight: 10}, nil
+	c.pods["f-0"], c.change = &scrape.Counters{MaxInflight: 10}, nil
 	c.mu.Unlock()
 	c.setReplicas(c.replicas())
 }
@@ -135,7 +136,9 @@ func TestScalingDownBesideALostPod(t *testing.T) {
 func TestLostObserverDoesNotPreventZero(t *testing.T) {
 	testObserved(t, zeroSpec(), 0, func(t *testing.T, c *observedCluster) {
 		c.cluster.mu.Lock()
-		c.observe = func(pod string, _ *Observed) error { return map[string]error{"f-0": context.DeadlineExceeded}[pod] }
+		c.observe = func(pod string, _ *scrape.Observed) error {
+			return map[string]error{"f-0": context.DeadlineExceeded}[pod]
+		}
 		c.cluster.mu.Unlock()
 		c.pod = func(p *function.Pod) {
 			if p.Name == "f-0" {

@@ -4,6 +4,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
 
 // metrics has series only for functions that exist.
@@ -37,13 +38,13 @@ func (a *Autoscaler) Metrics() []prometheus.Collector {
 	return []prometheus.Collector{a.metrics.target, a.metrics.decisions, a.metrics.leading}
 }
 
-func (m *metrics) setTarget(ref function.Ref, d Decision) {
+func (m *metrics) setTarget(ref function.Ref, d policy.Decision) {
 	if d.Type != "" && d.Target > 0 {
 		m.target.WithLabelValues(ref.String(), string(d.Type)).Set(d.Target)
 	}
 }
 
-func (m *metrics) countChange(ref function.Ref, d Decision) {
+func (m *metrics) countChange(ref function.Ref, d policy.Decision) {
 	direction := "up"
 	if d.Replicas < d.From {
 		direction = "down"

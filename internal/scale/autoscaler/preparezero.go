@@ -12,7 +12,7 @@ func (a *Autoscaler) preparedForZero(ctx context.Context, c change) bool {
 	from, err := a.cfg.PrepareZero(ctx, c.fn.Ref)
 	switch {
 	case err == nil:
-		return c.t.state.tick.After(from)
+		return c.t.state.EvaluatedAt().After(from)
 	case c.fn.Spec.Stopped: // its requests fail either way
 		return true
 	}

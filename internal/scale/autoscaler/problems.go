@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
 
 // replicaProblem is a fault of replicas that have started. It leads the function's summary, and so shows in weir status
@@ -19,12 +20,12 @@ type replicaProblem struct {
 }
 
 // withProblems adds the problems to a summary. The most urgent is the first.
-func withProblems(m summary, problems []replicaProblem) summary {
+func withProblems(m policy.Summary, problems []replicaProblem) policy.Summary {
 	if len(problems) > 0 {
-		m.lead(problems[0].headline)
+		m.Lead(problems[0].headline)
 	}
 	for _, p := range problems {
-		m.add(p.label, p.text)
+		m.Add(p.label, p.text)
 	}
 	return m
 }

@@ -1,6 +1,10 @@
 package autoscaler
 
-import "time"
+import (
+	"time"
+
+	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
+)
 
 // Requests pile up in a pod whose handler restarts. Their number shows the length of the pause, and not how many pods
 // are needed. So until the pod has caught up, its load is limited to what it would be without the pause.
@@ -17,7 +21,7 @@ type restartState struct {
 }
 
 // after returns the state at the reading now, and whether a restart has affected the time since the reading last.
-func (s restartState) after(last, now Counters, finished float64) (_ restartState, affected bool) {
+func (s restartState) after(last, now scrape.Counters, finished float64) (_ restartState, affected bool) {
 	if now.RestartSeconds > last.RestartSeconds {
 		s.backlog, s.seen = now.InFlight+now.Queued, now.At
 		return s, true

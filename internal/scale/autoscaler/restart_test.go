@@ -5,25 +5,26 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 func TestRestartIsNoLoad(t *testing.T) {
 	f, fn := fleet.New(fleet.Config{}), &function.Function{Pods: []function.Pod{{UID: "a"}}}
 	f.Put(fn)
-	c := collector{t: &trackedFunction{pods: map[string]Counters{"a": {At: time.Unix(0, 0)}}}}
+	c := collector{t: &trackedFunction{pods: map[string]podCounters{"a": {Counters: scrape.Counters{At: time.Unix(0, 0)}}}}}
 	for i, step := range []struct {
-		Counters
+		scrape.Counters
 		want float64
 	}{
-		{Counters{Requests: 20, InFlightSeconds: 1}, 1},
-		{Counters{Requests: 20, InFlightSeconds: 11, InFlight: 20, RestartSeconds: 1}, 1},
-		{Counters{Requests: 20, InFlightSeconds: 41, InFlight: 40, RestartSeconds: 1}, 1}, // the server loads behind its port
-		{Counters{Requests: 80, InFlightSeconds: 61, RestartSeconds: 1}, 1},
-		{Counters{Requests: 100, InFlightSeconds: 91, RestartSeconds: 1}, 30}, // real load
+		{scrape.Counters{Requests: 20, InFlightSeconds: 1}, 1},
+		{scrape.Counters{Requests: 20, InFlightSeconds: 11, InFlight: 20, RestartSeconds: 1}, 1},
+		{scrape.Counters{Requests: 20, InFlightSeconds: 41, InFlight: 40, RestartSeconds: 1}, 1}, // the server loads behind its port
+		{scrape.Counters{Requests: 80, InFlightSeconds: 61, RestartSeconds: 1}, 1},
+		{scrape.Counters{Requests: 100, InFlightSeconds: 91, RestartSeconds: 1}, 30}, // real load
 	} {
 		step.At = time.Unix(int64(i+1), 0)
-		r := reading{pod: f.Get(fn.Ref).Pods()[0], counters: step.Counters}
+		r := reading{pod: f.Get(fn.Ref).Pods()[0], counters: podCounters{Counters: step.Counters}}
 		if got := c.rates(&r).running; got != step.want {
 			t.Errorf("reading %d: %v requests run, want %v", i, got, step.want)
 		}

@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -14,7 +15,7 @@ const (
 	maxUnsettled = 64
 	// sampleRotation is how long the same pods are sampled: their counters give a mean
 	// only from one reading to the next.
-	sampleRotation = StableWindow
+	sampleRotation = policy.StableWindow
 )
 
 // A stratum has pods whose load is alike. A pod that was read stands only for others of its stratum.
@@ -34,7 +35,7 @@ func stratumOf(p *fleet.Pod, now time.Time) stratum {
 		return starting
 	case status.LacksResources:
 		return starved
-	case now.Sub(p.Info().Created) < StableWindow:
+	case now.Sub(p.Info().Created) < policy.StableWindow:
 		return young
 	}
 	return settled

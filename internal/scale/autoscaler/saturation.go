@@ -1,6 +1,10 @@
 package autoscaler
 
-import "time"
+import (
+	"time"
+
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
+)
 
 // saturationDelay is longer than a step of a new pod's guards, which start more requests every three seconds until they know
 // how much one needs.
@@ -14,7 +18,7 @@ type saturation struct {
 
 // observe takes the requests per pod while all pods lack resources, and reports whether no more will fit.
 func (f *saturation) observe(now time.Time, running int) bool {
-	if running > f.highest || now.Sub(f.seen) > StableWindow {
+	if running > f.highest || now.Sub(f.seen) > policy.StableWindow {
 		f.highest, f.rose = running, now
 	}
 	f.seen = now

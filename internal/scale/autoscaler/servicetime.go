@@ -1,9 +1,15 @@
 package autoscaler
 
-import "time"
+import (
+	"math"
+	"time"
+)
 
 // serviceTimeWeight is the weight, in requests, of the durations that were measured in earlier evaluations.
 const serviceTimeWeight = 20
+
+// maxServiceTime prevents an overflow.
+const maxServiceTime = time.Duration(math.MaxInt64 / 4)
 
 // progress is what pods did between two readings.
 type progress struct {
@@ -52,5 +58,5 @@ func (s serviceTime) duration() time.Duration {
 		return 0
 	}
 	seconds := max(s.mean, s.collected/max(1, s.running))
-	return time.Duration(min(seconds, veryLong.Seconds()) * float64(time.Second))
+	return time.Duration(min(seconds, maxServiceTime.Seconds()) * float64(time.Second))
 }

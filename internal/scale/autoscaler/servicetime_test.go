@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -16,14 +17,14 @@ func TestReplicasFollowTheDurationOfRequests(t *testing.T) {
 				c := newCluster(t, capacitySpec(), 1)
 				backlog := c.setBacklog(0)
 				c.run(func(*Autoscaler) {
-					wait(2 * StableWindow)
+					wait(2 * policy.StableWindow)
 					c.setLoad(1)
 					wait(takes)
 					c.setLoad(0)
 					c.mu.Lock()
 					c.pods["f-0"].Requests++
 					c.mu.Unlock()
-					wait(PanicWindow)
+					wait(policy.PanicWindow)
 					for i := range 10 {
 						if async {
 							backlog.Store(60)

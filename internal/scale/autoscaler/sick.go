@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -32,27 +33,6 @@ func sickPods(pods []*fleet.Pod, gateways []gatewayDemand, replicas int) (names 
 	}
 	slices.Sort(names)
 	return names[:min(len(names), max(0, replicas/2))]
-}
-
-// sickReplacements decides whether sick pods get extra replicas. They do until the load falls: then the reduction removes the
-// sick pods. Removing them earlier would start pods without end if each new one is sick too.
-type sickReplacements struct {
-	// needed is how many replicas the load needed when the others last were too few.
-	needed int
-}
-
-// count returns the extra replicas, if the load needs this many.
-func (s *sickReplacements) count(d *Demand, needed int) int {
-	switch {
-	case d.Sick == 0:
-		s.needed = 0
-	case needed > d.Replicas-d.Lost-d.Sick:
-		s.needed = needed
-	}
-	if needed == s.needed || d.FixedOrder {
-		return d.Sick
-	}
-	return 0
 }
 
 // deletionOrder is the argument of Provider.ProtectPods.
@@ -90,15 +70,8 @@ func (c *collector) sickProblem() []replicaProblem {
 	}
 	return []replicaProblem{{
 		reason: "ReplicaAvoided", label: "Avoided",
-		headline: "avoids " + names + plural(n, ", which only fails", ", which only fail"),
-		text: plural(n, "The replica ", "The replicas ") + names + plural(n, " fails", " fail") + " every request while others work, so " +
-			plural(n, "it gets", "each gets") + " only single requests until one succeeds. " + remedy,
+		headline: "avoids " + names + format.Plural(n, ", which only fails", ", which only fail"),
+		text: format.Plural(n, "The replica ", "The replicas ") + names + format.Plural(n, " fails", " fail") + " every request while others work, so " +
+			format.Plural(n, "it gets", "each gets") + " only single requests until one succeeds. " + remedy,
 	}}
-}
-
-// sickSummary is for a function that has extra replicas for sick ones.
-func (d Decision) sickSummary() (m summary) {
-	m.headline = fmt.Sprintf("%s, %d of them extra because avoided ones do not count", replicas(d.Replicas), d.trace.extra)
-	m.add("Next", d.countdown())
-	return m
 }

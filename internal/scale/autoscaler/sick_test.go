@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -38,8 +39,10 @@ func TestSickPodIsNoCapacityAndIsNamed(t *testing.T) {
 		c.setSick("f-1")
 		wait(5 * time.Minute)
 		e := explain(a, c)
-		remedy := func(f Fact) bool { return f.Label == "Avoided" && strings.Contains(f.Text, "kubectl logs -n ns f-1") }
-		if c.written() != "3>4" || e.Changes[0].Reason != ReasonAvoided || e.Summary != "avoids f-1, which only fails" || !slices.ContainsFunc(e.Facts, remedy) {
+		remedy := func(f policy.Fact) bool {
+			return f.Label == "Avoided" && strings.Contains(f.Text, "kubectl logs -n ns f-1")
+		}
+		if c.written() != "3>4" || e.Changes[0].Reason != policy.ReasonAvoided || e.Summary != "avoids f-1, which only fails" || !slices.ContainsFunc(e.Facts, remedy) {
 			t.Fatalf("wrote %q: %+v", c.written(), e)
 		}
 		if got := a.ownActivities("")["f.ns"].ReplicaProblem; !strings.Contains(got, "f-1") {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -21,9 +22,6 @@ const (
 	problemDelay    = 10 * time.Second
 	creationDelay   = 2 * time.Minute
 	problemInterval = 30 * time.Minute
-
-	// unsureOther stands for the reasons that this version does not know.
-	unsureOther = "other"
 )
 
 // unsureTexts say why an observer is unsure, and what to do.
@@ -36,7 +34,7 @@ var unsureTexts = map[string]string{
 
 // observedPod is what the autoscaler remembers of a pod with an observer.
 type observedPod struct {
-	last Observed // zero until it was read
+	last scrape.Observed // zero until it was read
 	// unknownSince is since when the pod's activity is unknown, or zero.
 	unknownSince time.Time
 }
@@ -54,7 +52,7 @@ type observerLoad struct {
 	unknown       int // pods
 	// problem is the first one that has lasted long enough to be reported.
 	problem observerProblem
-	peers   []ActivePeer
+	peers   []scrape.ActivePeer
 }
 
 // readObservers reads the observers of all pods. A sample would not do: an observer that has no rules
@@ -75,7 +73,7 @@ func (c *collector) readObservers(ctx context.Context) {
 	if c.a.cfg.IgnoredPeers != nil {
 		ignored = c.a.cfg.IgnoredPeers()
 	}
-	readings, errs := make([]Observed, len(pods)), make([]error, len(pods))
+	readings, errs := make([]scrape.Observed, len(pods)), make([]error, len(pods))
 	var all sync.WaitGroup
 	slots := make(chan struct{}, maxConcurrentScrapes)
 	for i, p := range pods {
@@ -86,7 +84,7 @@ func (c *collector) readObservers(ctx context.Context) {
 		slots <- struct{}{}
 		all.Go(func() {
 			defer func() { <-slots }()
-			readings[i], errs[i] = c.a.cfg.Observers.ReadObserver(ctx, p, observerRules(p.Info().Observer, &c.fn.Spec, ignored))
+			readings[i], errs[i] = c.a.cfg.Observers.ReadObserver(ctx, p, scrape.ObserverRules(p.Info().Observer, &c.fn.Spec, ignored))
 		})
 	}
 	all.Wait()
@@ -105,7 +103,7 @@ func (c *collector) readObservers(ctx context.Context) {
 }
 
 // addObserved compares a reading with the last one, which may be zero.
-func (c *collector) addObserved(name string, last, now Observed) {
+func (c *collector) addObserved(name string, last, now scrape.Observed) {
 	// Any change of the time is activity, so the node's clock does not matter. A new observer reports its own
 	// start, and one that was unsure may have missed something.
 	if now.LastActive.Sub(last.LastActive).Abs() >= startTolerance || last.Unsure != "" && now.Unsure == "" {
@@ -165,7 +163,7 @@ func problemOf(info *function.Pod, unsure string, err error) observerProblem {
 	switch o := info.Observer; {
 	case o.HostNetwork:
 		return problem("ObserverUnsure", "cannot tell the pod's traffic from the node's. Remove hostNetwork")
-	case err == nil && unsure == unsureOther:
+	case err == nil && unsure == scrape.UnsureOther:
 		return problem("ObserverUnsure", "may miss traffic. See its log")
 	case err == nil:
 		return problem("ObserverUnsure", "may miss traffic: %s", unsureTexts[unsure])
@@ -173,7 +171,7 @@ func problemOf(info *function.Pod, unsure string, err error) observerProblem {
 		return problem("ObserverUnavailable", "has not started. See kubectl describe pod")
 	case o.Failure != "":
 		return problem("ObserverUnavailable", "does not run: %.300s. Check its image and its log", o.Failure)
-	case errors.Is(err, errNotObserver):
+	case errors.Is(err, scrape.ErrNotObserver):
 		return problem("ObserverUnavailable", "cannot be read on port %d: %v. "+
 			"Check that the application does not use this port, and run weir inject again", o.Port, err)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -21,7 +22,7 @@ type observedCluster struct {
 	*cluster
 	*Autoscaler
 	// observe changes the report of an idle observer, or fails. Guarded by cluster.mu.
-	observe func(pod string, o *Observed) error
+	observe func(pod string, o *scrape.Observed) error
 	// pod changes what the provider knows of a pod.
 	pod func(*function.Pod)
 }
@@ -63,17 +64,17 @@ func (c *observedCluster) Scale(_ context.Context, _ function.Ref, replicas int,
 	return nil
 }
 
-func (c *observedCluster) ReadObserver(_ context.Context, p *fleet.Pod, _ string) (o Observed, err error) {
+func (c *observedCluster) ReadObserver(_ context.Context, p *fleet.Pod, _ string) (o scrape.Observed, err error) {
 	c.cluster.mu.Lock()
 	defer c.cluster.mu.Unlock()
-	o = Observed{At: time.Now(), LastActive: c.fn.Created}
+	o = scrape.Observed{At: time.Now(), LastActive: c.fn.Created}
 	if c.observe != nil {
 		err = c.observe(p.Info().Name, &o)
 	}
 	return o, err
 }
 
-func (c *observedCluster) set(observe func(pod string, o *Observed) error) {
+func (c *observedCluster) set(observe func(pod string, o *scrape.Observed) error) {
 	c.cluster.mu.Lock()
 	defer c.cluster.mu.Unlock()
 	c.observe = observe
@@ -106,20 +107,20 @@ func (c *observedCluster) warnings() (all []string) {
 
 func TestObservedIdleTime(t *testing.T) {
 	// Each of these keeps the function awake while it lasts, even in one of many pods.
-	for name, change := range map[string]func(*Observed) error{
-		"requests":              func(o *Observed) error { o.LastActive = o.At.Truncate(30 * time.Second); return nil },
-		"a clock that is late":  func(o *Observed) error { o.LastActive = o.At.Add(-time.Hour); return nil },
-		"a clock that is early": func(o *Observed) error { o.LastActive = o.At.Add(time.Hour); return nil },
-		"a silent request":      func(o *Observed) error { o.InFlight = 1; return nil },
-		"lost reports":          func(o *Observed) error { o.Unsure = contract.UnsureLost; return nil },
-		"a restart":             func(o *Observed) error { return errors.New("connection refused") },
+	for name, change := range map[string]func(*scrape.Observed) error{
+		"requests":              func(o *scrape.Observed) error { o.LastActive = o.At.Truncate(30 * time.Second); return nil },
+		"a clock that is late":  func(o *scrape.Observed) error { o.LastActive = o.At.Add(-time.Hour); return nil },
+		"a clock that is early": func(o *scrape.Observed) error { o.LastActive = o.At.Add(time.Hour); return nil },
+		"a silent request":      func(o *scrape.Observed) error { o.InFlight = 1; return nil },
+		"lost reports":          func(o *scrape.Observed) error { o.Unsure = contract.UnsureLost; return nil },
+		"a restart":             func(o *scrape.Observed) error { return errors.New("connection refused") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			spec := zeroSpec()
 			spec.Min = 20
 			testObserved(t, spec, 20, func(t *testing.T, c *observedCluster) {
 				c.expect(50*time.Second, 20)
-				c.set(func(pod string, o *Observed) error {
+				c.set(func(pod string, o *scrape.Observed) error {
 					if pod == "f-7" {
 						return change(o)
 					}
@@ -127,7 +128,7 @@ func TestObservedIdleTime(t *testing.T) {
 				})
 				c.expect(130*time.Second, 20)
 				now := time.Now()
-				c.set(func(pod string, o *Observed) error {
+				c.set(func(pod string, o *scrape.Observed) error {
 					if pod == "f-7" && name == "a restart" {
 						o.LastActive = now
 					}
@@ -142,7 +143,7 @@ func TestObservedIdleTime(t *testing.T) {
 
 func TestEstimatesDoNotKeepAwake(t *testing.T) {
 	testObserved(t, zeroSpec(), 1, func(t *testing.T, c *observedCluster) {
-		c.set(func(_ string, o *Observed) error {
+		c.set(func(_ string, o *scrape.Observed) error {
 			o.Requests = time.Since(c.fn.Created).Seconds()
 			o.InFlightSeconds = o.Requests / 100
 			return nil
@@ -160,7 +161,7 @@ func TestObservedLoad(t *testing.T) {
 		spec.Type = by
 		testObserved(t, spec, 1, func(t *testing.T, c *observedCluster) {
 			// One pod gets 12 requests at once and per second directly, and 7 from the gateway. The target is 5.
-			c.set(func(pod string, o *Observed) error {
+			c.set(func(pod string, o *scrape.Observed) error {
 				if pod == "f-0" {
 					o.InFlight, o.Requests = 12, 12*time.Since(c.fn.Created).Seconds()
 					o.InFlightSeconds = o.Requests
@@ -192,7 +193,7 @@ func TestIdleConnectionsAddNoReplicas(t *testing.T) {
 			testObserved(t, spec, 1, func(t *testing.T, c *observedCluster) {
 				c.pod = func(p *function.Pod) { p.Ready, p.UID = ready, "new" }
 				c.resize(1)
-				c.set(func(_ string, o *Observed) error {
+				c.set(func(_ string, o *scrape.Observed) error {
 					if o.InFlight, o.Idle = 120, 120; old {
 						o.Idle, o.CountsIdle, o.InFlightSeconds = 0, true, 120*time.Since(c.fn.Created).Seconds()
 					}
@@ -213,7 +214,7 @@ func TestObservedLoadWithHPA(t *testing.T) {
 	testObserved(t, zeroSpec(), 2, func(t *testing.T, c *observedCluster) {
 		c.fn.ExternallyScaled = true
 		c.resize(2)
-		c.set(func(_ string, o *Observed) error {
+		c.set(func(_ string, o *scrape.Observed) error {
 			o.InFlight, o.InFlightSeconds = 100, 100*time.Since(c.fn.Created).Seconds()
 			return nil
 		})
@@ -232,10 +233,10 @@ func TestObserverProblems(t *testing.T) {
 		want     string
 	}{
 		"unsupported":     {unsure: contract.UnsureUnsupported, want: "ObserverUnsure: *sock_diag"},
-		"a new reason":    {unsure: unsureOther, want: "ObserverUnsure: *its log"},
+		"a new reason":    {unsure: scrape.UnsureOther, want: "ObserverUnsure: *its log"},
 		"hostNetwork":     {observer: function.Observer{HostNetwork: true}, want: "ObserverUnsure: *hostNetwork"},
 		"blocked":         {err: refused, want: "ObserverUnavailable: *NetworkPolicy"},
-		"another program": {err: errNotObserver, want: "ObserverUnavailable: *does not use this port"},
+		"another program": {err: scrape.ErrNotObserver, want: "ObserverUnavailable: *does not use this port"},
 		"no image":        {observer: function.Observer{Failure: "ErrImagePull"}, err: refused, want: "ObserverUnavailable: *ErrImagePull"},
 		"being created":   {observer: function.Observer{Starting: true}, err: refused, want: "ObserverUnavailable: *not started"},
 	} {
@@ -243,7 +244,7 @@ func TestObserverProblems(t *testing.T) {
 			testObserved(t, zeroSpec(), 3, func(t *testing.T, c *observedCluster) {
 				c.pod = func(p *function.Pod) { p.Observer = &row.observer }
 				c.resize(3)
-				c.set(func(_ string, o *Observed) error { o.Unsure = row.unsure; return row.err })
+				c.set(func(_ string, o *scrape.Observed) error { o.Unsure = row.unsure; return row.err })
 				if c.expect(5*time.Second, 3); c.warnings() != nil {
 					t.Fatalf("during the start: %q", c.warnings())
 				}
@@ -274,7 +275,7 @@ func TestObservedPodsWithoutWork(t *testing.T) {
 					}
 				}
 				c.resize(2)
-				c.set(func(pod string, _ *Observed) error { return map[string]error{"f-1": errNotObserver}[pod] })
+				c.set(func(pod string, _ *scrape.Observed) error { return map[string]error{"f-1": scrape.ErrNotObserver}[pod] })
 				if c.expect(125*time.Second, 0); c.warnings() != nil {
 					t.Error(c.warnings())
 				}
@@ -322,12 +323,12 @@ func TestKeptAwake(t *testing.T) {
 		}
 		peers := func(state string) {
 			start := time.Now()
-			c.set(func(pod string, o *Observed) error {
+			c.set(func(pod string, o *scrape.Observed) error {
 				for i := range contract.MaxReportedPeers {
-					o.Peers = append(o.Peers, ActivePeer{Peer: netip.MustParseAddr("192.0.2.2"), Port: 80, State: contract.PeerActive, At: start.Add(-time.Duration(i+1) * time.Second)})
+					o.Peers = append(o.Peers, scrape.ActivePeer{Peer: netip.MustParseAddr("192.0.2.2"), Port: 80, State: contract.PeerActive, At: start.Add(-time.Duration(i+1) * time.Second)})
 				}
 				if pod == "f-1" {
-					o.Peers[4] = ActivePeer{Peer: netip.MustParseAddr("192.0.2.1"), Port: 6379, State: state, At: start}
+					o.Peers[4] = scrape.ActivePeer{Peer: netip.MustParseAddr("192.0.2.1"), Port: 6379, State: state, At: start}
 				}
 				return nil
 			})

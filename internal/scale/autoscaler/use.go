@@ -13,7 +13,7 @@ type Use struct {
 	Running, Waiting int
 	// Last is the last request or wake-up.
 	Last time.Time
-	// NeededBy are the dependents that keep it; see Dependents.
+	// NeededBy are the dependents that keep it; see policy.Dependents.
 	NeededBy []function.Ref
 	// Pods has the requests by the name of the pod.
 	Pods map[string]fleet.PodDemand
@@ -41,7 +41,7 @@ func (a *Autoscaler) Uses() map[function.Ref]Use {
 			u.Last = latest(d.LastWake, latest(d.LastStart, d.LastEnd))
 		}
 		for _, e := range dependents[ref] {
-			if awakeDependents([]*fleet.Entry{e}, demand).anyAwake() {
+			if awakeDependents([]*fleet.Entry{e}, demand).AnyAwake() {
 				u.NeededBy = append(u.NeededBy, e.Function().Ref)
 			}
 		}

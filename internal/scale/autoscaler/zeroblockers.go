@@ -5,12 +5,11 @@ import (
 	"slices"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 const (
-	noWatchdogText = "its pods have no fwatchdog, and may get requests directly from their Service, which weir cannot count; " +
-		"add the sidecar that counts them with weir inject, or, if all requests come through weir, set the annotation weir/gateway-only to true"
 	ownServiceText = "its pods have no fwatchdog, so weir cannot count the requests that they get from their Service (weir/service); " +
 		"add the sidecar that counts them with weir inject, or add fwatchdog to the image"
 	oldPodsText   = "older pods without the sidecar still run, whose requests weir cannot count; this ends with the rollout"
@@ -43,7 +42,7 @@ func zeroBlocker(fn *function.Function, pods []*fleet.Pod) string {
 	case withoutWatchdog && ownService:
 		return ownServiceText
 	case withoutWatchdog && !fn.Spec.GatewayOnly:
-		return noWatchdogText
+		return policy.NoWatchdogText
 	}
 	for _, p := range fn.ServicePorts {
 		if p.Target != 0 { // fwatchdog counts the requests to one port

@@ -11,7 +11,7 @@ import (
 )
 
 // keepAwakeInterval is how often the requests to a function wake its dependencies, and begin their idle
-// time anew. autoscaler.Dependents keeps them running for as long as the function is awake.
+// time anew. The autoscaler keeps them running for as long as the function is awake.
 const keepAwakeInterval = time.Second
 
 // dependencies knows whether the functions that one function depends on have started. The dispatcher's

@@ -1,4 +1,4 @@
-package autoscaler
+package scrape
 
 import (
 	"encoding/json"
@@ -30,7 +30,7 @@ func peerLine(peer, port, state string) string {
 func readObserverAt(t *testing.T, port int, rules string) (Observed, error) {
 	f, ref := fleet.New(fleet.Config{}), function.Ref{Name: "f", Namespace: "ns"}
 	f.Put(&function.Function{Ref: ref, Pods: []function.Pod{{Addr: "127.0.0.1:1", Observer: &function.Observer{Port: port}}}})
-	s := NewScraper()
+	s := New()
 	defer s.Close()
 	return s.ReadObserver(t.Context(), f.Get(ref).Pods()[0], rules)
 }
@@ -44,7 +44,7 @@ func largestRules() string {
 		o.MeshPorts, o.HTTPPorts, o.AwaitPort = append(o.MeshPorts, uint16(60000+i)), append(o.HTTPPorts, uint16(50000+i)), 65535
 		ignored = append(ignored, netip.MustParsePrefix(fmt.Sprintf("fd00:ffff:ffff:ffff:ffff:ffff:ffff:%x/128", 0xf000+i)))
 	}
-	return observerRules(o, spec, ignored)
+	return ObserverRules(o, spec, ignored)
 }
 
 func TestObserverRules(t *testing.T) {
@@ -53,7 +53,7 @@ func TestObserverRules(t *testing.T) {
 	spec := &function.Spec{IgnorePeers: []netip.Prefix{b}, IgnorePorts: []uint16{4143, 90}, BusyWhileConnected: true}
 	const want = `{"probes":[{"kind":"exec","periodSeconds":5,"timeoutSeconds":1}],"ignorePeers":["192.0.2.1/32","fd00::/64"],"ignorePorts":[90,4143],"busyWhileConnected":true}`
 	for _, ignored := range [][]netip.Prefix{{a}, {a, b}, {b, a, a}} {
-		if got := observerRules(o, spec, ignored); got != want || spec.IgnorePorts[0] != 4143 {
+		if got := ObserverRules(o, spec, ignored); got != want || spec.IgnorePorts[0] != 4143 {
 			t.Errorf("%v: %s", ignored, got)
 		}
 	}
@@ -88,11 +88,11 @@ func TestReadObserver(t *testing.T) {
 		"infinite":        idleObserver + contract.MetricRequests + " +Inf\n",
 		"beyond the size": idleObserver + strings.Repeat("\n", maxObserverBody),
 	} {
-		if o, err := read(http.StatusOK, body); err != errNotObserver {
+		if o, err := read(http.StatusOK, body); err != ErrNotObserver {
 			t.Errorf("%s: %+v, %v", name, o, err)
 		}
 	}
-	if _, err := read(http.StatusNotFound, idleObserver); !errors.Is(err, errNotObserver) {
+	if _, err := read(http.StatusNotFound, idleObserver); !errors.Is(err, ErrNotObserver) {
 		t.Errorf("404: %v", err)
 	}
 	body := idleObserver + contract.MetricObserverUnsure + `{reason="<b>"} 1` + "\n" +
@@ -102,7 +102,7 @@ func TestReadObserver(t *testing.T) {
 		body += peerLine("::ffff:192.0.2.1", fmt.Sprint(port), "active")
 	}
 	o, err := read(http.StatusOK, body)
-	if err != nil || o.Unsure != unsureOther || len(o.Peers) != contract.MaxReportedPeers ||
+	if err != nil || o.Unsure != UnsureOther || len(o.Peers) != contract.MaxReportedPeers ||
 		fmt.Sprint(o.Peers[0].Peer, o.Peers[1].Peer, o.Peers[1].Port) != "fe80::1 192.0.2.1 1" {
 		t.Errorf("%+v, %v", o, err)
 	}

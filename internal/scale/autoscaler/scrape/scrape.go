@@ -1,4 +1,6 @@
-package autoscaler
+// Package scrape reads the metrics that the autoscaler needs from fwatchdog and from the sidecar, which is called observer.
+// The port of a pod may belong to an untrusted program, so sizes and values are limited.
+package scrape
 
 import (
 	"context"
@@ -21,8 +23,7 @@ const (
 	// scrapeTimeout is how long a pod that hangs can delay the evaluation of its
 	// function.
 	scrapeTimeout = 3 * time.Second
-	// maxScrapeBody is much more than the requested metrics need. The port may
-	// belong to an untrusted program.
+	// maxScrapeBody is much more than the requested metrics need.
 	maxScrapeBody = 1 << 20
 )
 
@@ -37,7 +38,8 @@ type Counters struct {
 	// Held is how many of InFlight a resource guard has not let start.
 	Held float64
 	// HeldSeconds is the total time in which requests of InFlight have waited, and MemorySeconds the part of it for
-	// memory. IdleBytes and RequestBytes are those of a MemoryWait. An older fwatchdog has none of the four.
+	// memory. IdleBytes and RequestBytes are the memory of no request, and the most that one has needed.
+	// An older fwatchdog has none of the four.
 	HeldSeconds, MemorySeconds float64
 	IdleBytes, RequestBytes    int64
 	// Requests counts responses. Rejected counts those that the watchdog sent
@@ -56,15 +58,13 @@ type Counters struct {
 	MaxInflight int
 	// LastStart is when a request last started; zero if none ever did.
 	LastStart time.Time
-	// DrainSeconds is how long requests may run after SIGTERM, 0 if that is unknown. DrainRisk is a cause of drainRisks, or "".
+	// DrainSeconds is how long requests may run after SIGTERM, 0 if that is unknown. DrainRisk is one of drainRisks, or "".
 	DrainSeconds float64
 	DrainRisk    string
-
-	restart restartState
-	asleep  bool // the pod slept, and had no requests
-	// unclaimed is how many of Rejected do not count yet, because a gateway may still report them.
-	unclaimed float64
 }
+
+// drainRisks are the causes of contract.MetricDrainRisk. Of those that apply, the first is reported.
+var drainRisks = []string{contract.DrainStreams, contract.DrainUnlimited, contract.DrainTooShort, contract.DrainWaiting}
 
 // Scraper reads the counters of pods that run fwatchdog.
 type Scraper struct {
@@ -82,8 +82,8 @@ var families = []string{
 
 var scrapeQuery = url.Values{"name[]": families}.Encode()
 
-// NewScraper returns a Scraper that reuses one connection to each pod.
-func NewScraper() *Scraper {
+// New returns a Scraper that reuses one connection to each pod.
+func New() *Scraper {
 	return &Scraper{client: http.Client{
 		Timeout: scrapeTimeout,
 		Transport: &http.Transport{
@@ -118,7 +118,7 @@ func (s *Scraper) Read(ctx context.Context, pod *fleet.Pod) (Counters, error) {
 	if resp.StatusCode != http.StatusOK {
 		return Counters{}, fmt.Errorf("metrics of pod %s: %s responded %s", pod.Info().Name, u.Host, resp.Status)
 	}
-	c, err := parseMetrics(io.LimitReader(resp.Body, maxScrapeBody))
+	c, err := ParseCounters(io.LimitReader(resp.Body, maxScrapeBody))
 	if err != nil {
 		return Counters{}, fmt.Errorf("metrics of pod %s at %s: %w", pod.Info().Name, u.Host, err)
 	}
@@ -126,10 +126,10 @@ func (s *Scraper) Read(ctx context.Context, pod *fleet.Pod) (Counters, error) {
 	return c, nil
 }
 
-// parseMetrics reads Prometheus' text format. It ignores unknown metrics, and takes
+// ParseCounters reads Prometheus' text format. It ignores unknown metrics, and takes
 // missing ones as 0. Only watchdog_ready is required: without it the program is
 // not fwatchdog.
-func parseMetrics(r io.Reader) (Counters, error) {
+func ParseCounters(r io.Reader) (Counters, error) {
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	found, err := parser.TextToMetricFamilies(r)
 	if err != nil {
@@ -167,8 +167,8 @@ func parseMetrics(r io.Reader) (Counters, error) {
 		c.DrainSeconds = sum(contract.MetricDrainSeconds, nil)
 	}
 	for _, risk := range drainRisks {
-		if sum(contract.MetricDrainRisk, func(cause string) bool { return cause == risk.cause }) > 0 {
-			c.DrainRisk = risk.cause
+		if sum(contract.MetricDrainRisk, func(cause string) bool { return cause == risk }) > 0 {
+			c.DrainRisk = risk
 			break
 		}
 	}

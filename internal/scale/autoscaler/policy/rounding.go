@@ -1,12 +1,11 @@
-package autoscaler
+package policy
 
 import (
 	"math"
 	"strconv"
-	"strings"
-	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 )
 
 const (
@@ -53,33 +52,5 @@ func amount(v float64, t function.ScaleType, state string) string {
 	case function.RPS:
 		state = "per second"
 	}
-	return number(v) + plural(v, " request ", " requests ") + state
-}
-
-func plural[N int | float64](n N, one, many string) string {
-	if n == 1 {
-		return one
-	}
-	return many
-}
-
-func replicas(n int) string { return strconv.Itoa(n) + plural(n, " replica", " replicas") }
-
-// duration writes whole seconds as a label accepts them, such as "1h 30m".
-func duration(d time.Duration) string {
-	d = seconds(d)
-	var parts []string
-	for _, unit := range []struct {
-		name   string
-		length time.Duration
-	}{{"d", 24 * time.Hour}, {"h", time.Hour}, {"m", time.Minute}, {"s", time.Second}} {
-		if d >= unit.length {
-			parts = append(parts, strconv.Itoa(int(d/unit.length))+unit.name)
-			d %= unit.length
-		}
-	}
-	if len(parts) == 0 {
-		return "0s"
-	}
-	return strings.Join(parts, " ")
+	return number(v) + format.Plural(v, " request ", " requests ") + state
 }

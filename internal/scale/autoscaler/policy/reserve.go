@@ -1,9 +1,10 @@
-package autoscaler
+package policy
 
 import (
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 )
 
 const (
@@ -19,7 +20,7 @@ func reserveTime(spec *function.Spec, d *Demand) time.Duration {
 	if spec.DownWindow > 0 || spec.DownWindowOff || d.StartTime <= 0 {
 		return 0
 	}
-	return reserveTimeFactor * min(seconds(d.StartTime), maxReserveTime/reserveTimeFactor)
+	return reserveTimeFactor * min(d.StartTime.Round(time.Second), maxReserveTime/reserveTimeFactor)
 }
 
 // replicasInUse is how many of the replicas the present load needs. Waiting requests are left out: the replicas that
@@ -49,5 +50,5 @@ func (s *State) keepReserve(spec *function.Spec, d *Demand, out *Decision, wante
 
 // reserveText explains the replicas that keepReserve has kept.
 func (d Decision) reserveText() string {
-	return "because they were in use in the last " + duration(d.trace.reserve) + ", and a new one takes " + duration(d.StartTime) + " to start"
+	return "because they were in use in the last " + format.Duration(d.trace.reserve) + ", and a new one takes " + format.Duration(d.StartTime) + " to start"
 }

@@ -1,4 +1,4 @@
-package autoscaler
+package policy
 
 import (
 	"math"
@@ -517,7 +517,7 @@ func TestSystemClockChanges(t *testing.T) {
 
 func TestWhy(t *testing.T) {
 	seen := map[Reason]bool{}
-	for _, r := range Reasons {
+	for _, r := range allReasons {
 		d := Decision{Reason: r, Type: function.Capacity, From: 3, Wanted: 2, Load: 12.5, Stable: 11, Panic: 12, Target: 5, Started: 3, Min: 1, Max: 20, UnreadPods: 1, IdleAfter: time.Minute}
 		why := d.Why()
 		if seen[r] || r == "" || why == "" || strings.Contains(why, "%!") || strings.ContainsAny(string(r), " _\n") {

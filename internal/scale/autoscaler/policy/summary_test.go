@@ -1,4 +1,4 @@
-package autoscaler
+package policy
 
 import (
 	"math"
@@ -6,17 +6,15 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/weir-run/weir/internal/base/function"
-	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
 // String puts the headline and the facts on one line.
-func (m summary) String() string {
-	text := m.headline
-	for _, f := range m.facts {
+func (m Summary) String() string {
+	text := m.Headline
+	for _, f := range m.Facts {
 		text += " | " + f.Label + ": " + f.Text
 	}
 	return text
@@ -36,7 +34,7 @@ func TestSummary(t *testing.T) {
 	for _, c := range []struct {
 		want string
 		play func(*simulation)
-		summaryContext
+		SummaryContext
 	}{
 		{want: "3 replicas for 23 requests at once | Load: 23 requests running | Target: 9 per replica", play: running(22.7)},
 		{want: "1 replica for 1 request at once | Load: 1 request running | Target: 9 per replica", play: running(1)},
@@ -106,10 +104,10 @@ func TestSummary(t *testing.T) {
 			s.d.ZeroBlocked, s.d.ZeroBlocker = true, "its Service bypasses weir; route it through weir"
 			s.run(6 * time.Minute)
 		}},
-		{want: "scales to zero in 3m 40s unless it is used | Load: needed by shop.ns 1m 20s ago", summaryContext: summaryContext{neededBy: "shop.ns"},
+		{want: "scales to zero in 3m 40s unless it is used | Load: needed by shop.ns 1m 20s ago", SummaryContext: SummaryContext{NeededBy: "shop.ns"},
 			play: func(s *simulation) { sleepy(s); s.run(80 * time.Second) }},
-		{want: "1 replica, the minimum | Load: 2 requests or connections open", summaryContext: summaryContext{open: 2}, play: func(s *simulation) { sleepy(s); s.d.Open = 2; s.run(settle) }},
-		{want: "requests wait for the dependency db.ns to start | Scaling: 1 replica for 3 requests at once | Load: 3 requests waiting | Target: 9 per replica", summaryContext: summaryContext{awaited: "db.ns"},
+		{want: "1 replica, the minimum | Load: 2 requests or connections open", SummaryContext: SummaryContext{Open: 2}, play: func(s *simulation) { sleepy(s); s.d.Open = 2; s.run(settle) }},
+		{want: "requests wait for the dependency db.ns to start | Scaling: 1 replica for 3 requests at once | Load: 3 requests waiting | Target: 9 per replica", SummaryContext: SummaryContext{AwaitedDependency: "db.ns"},
 			play: func(s *simulation) { s.d.Waiting = 3; s.run(settle) }},
 		{want: "starting 2 replicas on schedule", play: func(s *simulation) {
 			sleepy(s)
@@ -121,19 +119,19 @@ func TestSummary(t *testing.T) {
 			s.spec.Schedule = &function.Schedule{Location: time.UTC, WakeUp: []function.TimeOfDay{function.TimeOfDay(13 * time.Hour)}}
 			s.run(62 * time.Minute)
 		}},
-		{want: "starting from zero for waiting requests", summaryContext: summaryContext{open: 1}, play: func(s *simulation) { s.d.Replicas, s.d.Started, s.d.Waiting = 0, 0, 1; s.step(time.Second) }},
+		{want: "starting from zero for waiting requests", SummaryContext: SummaryContext{Open: 1}, play: func(s *simulation) { s.d.Replicas, s.d.Started, s.d.Waiting = 0, 0, 1; s.step(time.Second) }},
 		{want: "starting 1 replica for waiting requests", play: func(s *simulation) { s.d.Replicas, s.d.Started, s.d.Waiting = 0, 0, 1; s.run(3 * time.Second) }},
 		{want: "starting 1 replica because scale to zero is off", play: func(s *simulation) { s.d.Replicas, s.d.Started, s.d.NeverScaled = 0, 0, true; s.step(time.Second) }},
 		{want: "4 replicas, set by another autoscaler", play: func(s *simulation) { s.d.Replicas, s.d.ExternallyScaled = 4, true; s.run(settle) }},
 		{want: "stopped by its owner (weir/stopped)", play: func(s *simulation) { s.spec.Stopped = true; s.run(settle) }},
 		{want: "runs outside of weir, which does not scale it", play: func(s *simulation) { s.d.Fixed = true; s.run(settle) }},
 		{want: "keeps 1 replica because no replica reports its load", play: func(s *simulation) { s.d.LoadKnown = false; s.run(settle) }},
-		{want: "no replica can start: exit status 1", summaryContext: summaryContext{failure: "exit status 1"},
+		{want: "no replica can start: exit status 1", SummaryContext: SummaryContext{Failure: "exit status 1"},
 			play: func(s *simulation) { s.d.Started = 0; s.decide(time.Second) }},
-		{want: "2 replicas have not started (Unschedulable) | Scaling: 3 replicas for 23 requests at once | Load: 23 requests running | Target: 9 per replica", summaryContext: summaryContext{startReason: "Unschedulable"},
+		{want: "2 replicas have not started (Unschedulable) | Scaling: 3 replicas for 23 requests at once | Load: 23 requests running | Target: 9 per replica", SummaryContext: SummaryContext{StartReason: "Unschedulable"},
 			play: func(s *simulation) { running(23)(s); s.d.Started = 1; s.decide(time.Second) }},
 		{want: "1 replica, the minimum | Load: no requests running | Starting: 1 replica", play: func(s *simulation) { s.d.Started = 0; s.decide(time.Second) }},
-		{want: "needs 2 replicas for lack of memory, but the maximum is 1 | Load: 2 requests running and 2 waiting | Target: 9 per replica | Capacity: running and waiting requests fill 2 replicas", summaryContext: summaryContext{waitsForMemory: true}, play: func(s *simulation) { s.spec.Max, s.d.SaturatedAt, s.d.Held = 1, 2, 2; running(4)(s) }},
+		{want: "needs 2 replicas for lack of memory, but the maximum is 1 | Load: 2 requests running and 2 waiting | Target: 9 per replica | Capacity: running and waiting requests fill 2 replicas", SummaryContext: SummaryContext{WaitsForMemory: true}, play: func(s *simulation) { s.spec.Max, s.d.SaturatedAt, s.d.Held = 1, 2, 2; running(4)(s) }},
 		{want: "needs 2 replicas, but the maximum is 1 | Load: 10 requests running | Target: 9 per replica", play: func(s *simulation) { sleepy(s); s.spec.Max, s.d.Work = 1, "GET / is still open"; running(10)(s) }},
 		{want: "keeps 5 replicas because scaling down could cut off a request | Load: 2 requests running | Target: 9 per replica | Needed: 1 replica | Remedy: ADVICE", play: func(s *simulation) {
 			s.d.UnreadyBusy, s.d.DrainAdvice = true, "ADVICE"
@@ -145,48 +143,10 @@ func TestSummary(t *testing.T) {
 		spec.Proportion = 0.9
 		s := newSimulation(t, spec, 1)
 		c.play(s)
-		if got := s.last.summary(c.summaryContext).String(); got != c.want {
+		if got := s.last.Summary(c.SummaryContext).String(); got != c.want {
 			t.Errorf("got  %s\nwant %s\n%s", got, c.want, s.last.Why())
 		}
 	}
-}
-
-func TestSummaryOfARunningAutoscaler(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, zeroSpec(), 0)
-		c.run(func(a *Autoscaler) {
-			expect := func(want string) {
-				t.Helper()
-				if got := explain(a, c).Summary; got != want {
-					t.Errorf("got %q, want %q", got, want)
-				}
-			}
-			report := func(d fleet.Demand) {
-				c.mu.Lock()
-				defer c.mu.Unlock()
-				d.Function = "f.ns"
-				c.report.Functions = []fleet.Demand{d}
-			}
-			expect("no decision yet; the first one follows in a second")
-			wait(Tick)
-			c.setReplicas(1)
-			expect("1 replica, just woken")
-			wait(10 * time.Second)
-			before := Decision{Reason: ReasonNoData, From: 1, Replicas: 1, Wanted: 1}
-			if got := a.scalingSummary(function.Ref{Name: "f", Namespace: "ns"}, before, summaryContext{startReason: "Pending"}).String(); strings.Contains(got, "start") {
-				t.Errorf("%q, although the replica has started since that decision", got)
-			}
-			report(fleet.Demand{LastWake: time.Now(), NeededBy: "shop.ns"})
-			wait(20 * time.Second)
-			expect("scales to zero in 40s unless it is used")
-			report(fleet.Demand{Waiting: 1, WaitingSeconds: 1, LastStart: time.Now(), Awaits: "db.ns"})
-			wait(Tick)
-			expect("requests wait for the dependency db.ns to start")
-			if got := a.ownActivities("")["f.ns"].Summary; got != explain(a, c).Summary {
-				t.Errorf("the dashboard gets %q", got)
-			}
-		})
-	})
 }
 
 var (
@@ -198,7 +158,7 @@ var (
 
 // summaryViolations checks a summary as a reader would, for the random decisions of the property test.
 func summaryViolations(d Decision) (all []string) {
-	text, headline := d.summary(summaryContext{}).String(), d.summary(summaryContext{}).headline
+	text, headline := d.Summary(SummaryContext{}).String(), d.Summary(SummaryContext{}).Headline
 	if badWords.MatchString(text) || d.Replicas > d.From && strings.HasPrefix(headline, "keeps") {
 		all = append(all, "wrong words: "+text)
 	}

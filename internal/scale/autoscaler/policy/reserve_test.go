@@ -1,4 +1,4 @@
-package autoscaler
+package policy
 
 import (
 	"testing"
@@ -52,7 +52,7 @@ func TestReserveHasOnlyReplicasThatWereInUse(t *testing.T) {
 	s.run(10 * time.Second)
 	s.d.Running, s.d.Waiting = 2, 0
 	const want = "keeps 3 replicas because they were in use in the last 4m, and a new one takes 1m to start | Load: 2 requests running | Target: 10 per replica | Needed: 1 replica"
-	if got := s.run(2 * time.Minute).summary(summaryContext{}).String(); got != want {
+	if got := s.run(2 * time.Minute).Summary(SummaryContext{}).String(); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
 }

@@ -1,4 +1,4 @@
-package autoscaler
+package policy
 
 import (
 	"cmp"
@@ -9,28 +9,29 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 )
 
 const memoryHeadline = "requests wait for memory"
 
-// summary explains the Decision. Why has the whole calculation.
-func (d Decision) summary(s summaryContext) summary {
+// Summary explains the Decision. Why has the whole calculation.
+func (d Decision) Summary(s SummaryContext) Summary {
 	if headline := d.headlineWithoutLoad(s); headline != "" {
-		return summary{headline: headline}
+		return Summary{Headline: headline}
 	}
-	if len(s.lostNodes) > 0 && d.Wanted > 0 {
+	if len(s.LostNodes) > 0 && d.Wanted > 0 {
 		return d.lostSummary(s)
 	}
 	m := d.runningSummary(s)
-	m.add("Remedy", d.remedy())
+	m.Add("Remedy", d.remedy())
 	d.addDelays(&m, s)
 	return m
 }
 
 // headlineWithoutLoad is for the states in which the amount of load does not matter. Otherwise it is empty.
-func (d Decision) headlineWithoutLoad(s summaryContext) string {
-	if s.oldPod != "" && d.Reason != ReasonStopped {
-		return "no pod starts until the old pod " + s.oldPod + " has ended"
+func (d Decision) headlineWithoutLoad(s SummaryContext) string {
+	if s.OldPod != "" && d.Reason != ReasonStopped {
+		return "no pod starts until the old pod " + s.OldPod + " has ended"
 	}
 	switch d.Reason {
 	case "":
@@ -41,107 +42,107 @@ func (d Decision) headlineWithoutLoad(s summaryContext) string {
 		return "stopped by its owner (" + contract.Name("weir/stopped") + ")"
 	case ReasonIdle:
 		if d.Replicas > 0 {
-			return "keeps " + replicas(d.Replicas) + " to hibernate after " + duration(d.Idle) + " without requests"
+			return "keeps " + format.Replicas(d.Replicas) + " to hibernate after " + format.Duration(d.Idle) + " without requests"
 		}
-		return "scaling to zero after " + duration(d.Idle) + " without requests"
+		return "scaling to zero after " + format.Duration(d.Idle) + " without requests"
 	case ReasonAtZero:
-		if s.open > 0 || d.Backlog > 0 {
+		if s.Open > 0 || d.Backlog > 0 {
 			return "starting from zero for waiting requests"
 		}
 		return "scaled to zero until the next request"
 	case ReasonWake:
-		if d.trace.dependents.Wakes {
-			return "starting " + replicas(d.Replicas) + ", " + d.trace.dependents.describe()
+		if d.Dependents.Wakes {
+			return "starting " + format.Replicas(d.Replicas) + ", " + d.Dependents.Describe()
 		}
-		return "starting " + replicas(d.Replicas) + " for waiting requests"
+		return "starting " + format.Replicas(d.Replicas) + " for waiting requests"
 	case ReasonSchedule:
-		return "starting " + replicas(d.Replicas) + " on schedule"
+		return "starting " + format.Replicas(d.Replicas) + " on schedule"
 	}
 	switch {
 	case d.From == 0:
-		return "starting " + replicas(d.Replicas) + " because scale to zero is off"
-	case s.failure != "" && d.Started == 0 && s.crashed:
-		return "no replica runs after a crash: " + s.failure
-	case s.failure != "" && d.Started == 0:
-		return "no replica can start: " + s.failure
+		return "starting " + format.Replicas(d.Replicas) + " because scale to zero is off"
+	case s.Failure != "" && d.Started == 0 && s.Crashed:
+		return "no replica runs after a crash: " + s.Failure
+	case s.Failure != "" && d.Started == 0:
+		return "no replica can start: " + s.Failure
 	}
 	return ""
 }
 
 // runningSummary is for a function that has replicas and keeps some.
-func (d Decision) runningSummary(s summaryContext) (m summary) {
-	count := replicas(d.Replicas)
+func (d Decision) runningSummary(s SummaryContext) (m Summary) {
+	count := format.Replicas(d.Replicas)
 	switch {
 	case d.Reason == ReasonZeroBlocked || d.Wanted == 0:
-		m.headline = d.keepsText() + " because " + d.scaleDownBlocker()
-		m.add("Load", "no requests for "+duration(d.Idle))
+		m.Headline = d.keepsText() + " because " + d.scaleDownBlocker()
+		m.Add("Load", "no requests for "+format.Duration(d.Idle))
 	case d.Reason == ReasonExternallyScaled:
-		m.headline = count + ", set by another autoscaler"
-		m.add("Next", d.countdown())
+		m.Headline = count + ", set by another autoscaler"
+		m.Add("Next", d.countdown())
 	case d.Reason == ReasonNoData, d.Reason == ReasonUnknown && !d.trace.loadKnown:
-		m.headline = d.keepsText() + " because no replica reports its load"
+		m.Headline = d.keepsText() + " because no replica reports its load"
 	case !d.trace.loadKnown:
-		m.headline = count + ", the minimum"
-		m.add("Load", "unknown because no replica reports metrics")
+		m.Headline = count + ", the minimum"
+		m.Add("Load", "unknown because no replica reports metrics")
 	case d.trace.sick > 0 && d.trace.extra > 0:
 		m = d.sickSummary()
 	default:
 		return d.boundedSummary(s)
 	}
-	if s.waitsForMemory {
-		m.lead(memoryHeadline)
+	if s.WaitsForMemory {
+		m.Lead(memoryHeadline)
 	}
 	return m
 }
 
 // boundedSummary leads with whatever makes the replicas differ from those that the load needs.
-func (d Decision) boundedSummary(s summaryContext) summary {
+func (d Decision) boundedSummary(s SummaryContext) Summary {
 	m, needed := d.loadSummary(s)
-	count, needs, next := replicas(d.Replicas), "needs "+replicas(needed), d.countdown()
-	if s.waitsForMemory {
+	count, needs, next := format.Replicas(d.Replicas), "needs "+format.Replicas(needed), d.countdown()
+	if s.WaitsForMemory {
 		needs += " for lack of memory"
 	}
 	switch {
 	case needed > d.Replicas && d.Replicas == d.Max:
-		m.headline = fmt.Sprintf("%s, but the maximum is %d", needs, d.Max)
+		m.Headline = fmt.Sprintf("%s, but the maximum is %d", needs, d.Max)
 	case needed > d.Replicas:
-		m.headline = fmt.Sprintf("%s, and gets %d in this step", needs, d.Replicas)
+		m.Headline = fmt.Sprintf("%s, and gets %d in this step", needs, d.Replicas)
 	case needed == d.Replicas:
 	case d.Replicas > d.Min:
-		m.headline = d.keepsText() + " " + d.surplusReason()
-		m.add("Needed", replicas(max(1, needed)))
+		m.Headline = d.keepsText() + " " + d.surplusReason()
+		m.Add("Needed", format.Replicas(max(1, needed)))
 	case d.Min == 1 && d.Work != "":
-		m.headline = "kept awake because " + d.Work
-	case d.Min == 1 && d.IdleAfter > 0 && d.trace.dependents.anyAwake():
-		m.headline = count + ", " + d.trace.dependents.describe()
+		m.Headline = "kept awake because " + d.Work
+	case d.Min == 1 && d.IdleAfter > 0 && d.Dependents.AnyAwake():
+		m.Headline = count + ", " + d.Dependents.Describe()
 	case next != "":
-		m.headline, next = next+" unless it is used", ""
+		m.Headline, next = next+" unless it is used", ""
 	default:
-		m.headline = count + ", the minimum"
+		m.Headline = count + ", the minimum"
 	}
-	m.add("Next", next)
-	if s.waitsForMemory && needed <= d.Replicas {
-		m.lead(memoryHeadline)
+	m.Add("Next", next)
+	if s.WaitsForMemory && needed <= d.Replicas {
+		m.Lead(memoryHeadline)
 	}
 	return m
 }
 
 // loadSummary describes the load, and returns the replicas that it needs. It prefers the present load, which the
 // reader can see elsewhere, to an average that leads to the same replicas. Without load, there is no headline.
-func (d Decision) loadSummary(s summaryContext) (m summary, needed int) {
+func (d Decision) loadSummary(s SummaryContext) (m Summary, needed int) {
 	load, extra, window := d.Stable, d.ExtraStable, "minute"
 	needed = d.stableReplicas()
 	if d.InPanicMode && d.panicReplicas() > needed {
 		load, extra, needed = d.Panic, d.ExtraPanic, d.panicReplicas()
 		window = fmt.Sprintf("%g seconds", PanicWindow.Seconds())
 	}
-	now := replicasFor(d.Load+d.Extra*d.Target, d.Target)
+	now := d.PresentReplicas()
 	present := now == needed || max(now, needed) <= d.Min
 	if present {
 		load, extra, needed = d.Load, d.Extra, now
 	}
 	if needed <= 1 && load+extra < negligible {
-		m.add("Load", d.idleCause(s))
+		m.Add("Load", d.idleCause(s))
 		return m, 0
 	}
 	if load < negligible {
@@ -151,17 +152,17 @@ func (d Decision) loadSummary(s summaryContext) (m summary, needed int) {
 	shown, target := roundForReader(load, d.Target, 0)
 	total := amount(shown, d.Type, "at once")
 	if present {
-		m.headline = replicas(needed) + " for " + total
-		m.add("Load", d.presentLoad(shown))
+		m.Headline = format.Replicas(needed) + " for " + total
+		m.Add("Load", d.presentLoad(shown))
 	} else {
-		m.headline = replicas(needed) + " for the load of the last " + window
-		m.add("Load", "on average "+total+" in the last "+window)
+		m.Headline = format.Replicas(needed) + " for the load of the last " + window
+		m.Add("Load", "on average "+total+" in the last "+window)
 	}
-	m.add("Target", number(target)+" per replica")
+	m.Add("Target", number(target)+" per replica")
 	if forLoad < needed {
 		filled, _ := roundForReader(load/d.Target+extra, 1, 1)
-		m.headline = replicas(needed) + " to fit all running and waiting requests"
-		m.add("Capacity", "running and waiting requests fill "+number(filled)+plural(filled, " replica", " replicas"))
+		m.Headline = format.Replicas(needed) + " to fit all running and waiting requests"
+		m.Add("Capacity", "running and waiting requests fill "+number(filled)+format.Plural(filled, " replica", " replicas"))
 	}
 	return m, needed
 }
@@ -193,22 +194,22 @@ func (d Decision) presentLoad(shown float64) string {
 	case !b.rejected && math.Abs(b.running+b.waiting-d.Load) < 1e-6:
 		return amount(shown, d.Type, "running or waiting") // the rounded parts would not add up
 	}
-	return text + plural(running+waiting, " counts as ", " count as ") + number(shown)
+	return text + format.Plural(running+waiting, " counts as ", " count as ") + number(shown)
 }
 
 // idleCause describes a function without load.
-func (d Decision) idleCause(s summaryContext) string {
+func (d Decision) idleCause(s SummaryContext) string {
 	switch {
-	case s.open > 0:
-		return strconv.Itoa(s.open) + plural(s.open, " request or connection open", " requests or connections open")
+	case s.Open > 0:
+		return strconv.Itoa(s.Open) + format.Plural(s.Open, " request or connection open", " requests or connections open")
 	case d.IdleAfter > 0 && d.trace.idleSinceSchedule:
-		return "no requests since the scheduled wake-up " + duration(d.Idle) + " ago"
-	case d.IdleAfter > 0 && s.neededBy != "" && d.countdown() == "":
-		return "needed by " + s.neededBy
-	case d.IdleAfter > 0 && s.neededBy != "":
-		return "needed by " + s.neededBy + " " + duration(d.Idle) + " ago"
+		return "no requests since the scheduled wake-up " + format.Duration(d.Idle) + " ago"
+	case d.IdleAfter > 0 && s.NeededBy != "" && d.countdown() == "":
+		return "needed by " + s.NeededBy
+	case d.IdleAfter > 0 && s.NeededBy != "":
+		return "needed by " + s.NeededBy + " " + format.Duration(d.Idle) + " ago"
 	case d.countdown() != "":
-		return "no requests for " + duration(d.Idle)
+		return "no requests for " + format.Duration(d.Idle)
 	case d.Type == function.CPU:
 		return "no CPU in use"
 	case d.Type == function.RPS:
@@ -219,22 +220,22 @@ func (d Decision) idleCause(s summaryContext) string {
 
 // countdown says when an idle function is scaled to zero. It is empty between two requests of a busy one.
 func (d Decision) countdown() string {
-	idle := seconds(d.Idle)
-	if idle < 2*Tick || idle >= d.IdleAfter || d.Started == 0 || d.trace.zeroBlocked || d.trace.dependents.anyAwake() {
+	idle := format.Seconds(d.Idle)
+	if idle < 2*Tick || idle >= d.IdleAfter || d.Started == 0 || d.trace.zeroBlocked || d.Dependents.AnyAwake() {
 		return ""
 	}
-	if d.trace.hibernates {
-		return "hibernates in " + duration(d.IdleAfter-idle)
+	if d.Hibernates {
+		return "hibernates in " + format.Duration(d.IdleAfter-idle)
 	}
-	return "scales to zero in " + duration(d.IdleAfter-idle)
+	return "scales to zero in " + format.Duration(d.IdleAfter-idle)
 }
 
 // keepsText begins the headline for replicas that the present load does not explain.
 func (d Decision) keepsText() string {
 	if d.Replicas > d.From {
-		return "scales up to " + replicas(d.Replicas)
+		return "scales up to " + format.Replicas(d.Replicas)
 	}
-	return "keeps " + replicas(d.Replicas)
+	return "keeps " + format.Replicas(d.Replicas)
 }
 
 // surplusReason says why there are more replicas than the load and the minimum need.
@@ -245,7 +246,7 @@ func (d Decision) surplusReason() string {
 	case b.working:
 		return "because " + cmp.Or(d.Work, "they work")
 	case b.downWindow > 0:
-		return "because they were needed in the last " + duration(b.downWindow) + " (" + contract.Name("weir/down-window") + ")"
+		return "because they were needed in the last " + format.Duration(b.downWindow) + " (" + contract.Name("weir/down-window") + ")"
 	case b.reserve > 0:
 		return d.reserveText()
 	case b.halved:
@@ -253,14 +254,14 @@ func (d Decision) surplusReason() string {
 	case d.countdown() != "" && d.IdleAfter-d.Idle < b.panicLeft:
 		return "in case the load rises"
 	default:
-		return "for another " + duration(max(Tick, b.panicLeft)) + " in case the load rises"
+		return "for another " + format.Duration(max(Tick, b.panicLeft)) + " in case the load rises"
 	}
 }
 
 func (d Decision) scaleDownBlocker() string {
 	switch d.Reason {
 	case ReasonUnknown:
-		return "the load of " + replicas(d.UnreadPods) + " is unknown"
+		return "the load of " + format.Replicas(d.UnreadPods) + " is unknown"
 	case ReasonIncomplete:
 		return "weir has not read the load of every replica yet"
 	case ReasonPeers:
@@ -268,7 +269,7 @@ func (d Decision) scaleDownBlocker() string {
 	case ReasonUnready:
 		return "scaling down could cut off a request"
 	}
-	cause, _, _ := strings.Cut(cmp.Or(d.ZeroBlocker, noWatchdogText), "; ")
+	cause, _, _ := strings.Cut(cmp.Or(d.ZeroBlocker, NoWatchdogText), "; ")
 	return cause
 }
 
@@ -278,26 +279,26 @@ func (d Decision) remedy() string {
 	case ReasonUnready:
 		return d.DrainAdvice
 	case ReasonZeroBlocked:
-		_, advice, _ := strings.Cut(cmp.Or(d.ZeroBlocker, noWatchdogText), "; ")
+		_, advice, _ := strings.Cut(cmp.Or(d.ZeroBlocker, NoWatchdogText), "; ")
 		return advice
 	}
 	return ""
 }
 
 // addDelays names the replicas and the dependency that have not started. Only a normal start is no headline.
-func (d Decision) addDelays(m *summary, s summaryContext) {
+func (d Decision) addDelays(m *Summary, s SummaryContext) {
 	switch missing := min(d.From, d.Replicas) - d.Started; {
 	case missing <= 0:
-	case s.oldProcess != "":
-		m.lead("requests wait until the old replica " + s.oldProcess + " has stopped")
-	case s.startReason != "" && s.crashed:
-		m.lead(replicas(missing) + plural(missing, " waits", " wait") + " for a restart after a crash (" + s.startReason + ")")
-	case s.startReason != "":
-		m.lead(replicas(missing) + plural(missing, " has", " have") + " not started (" + s.startReason + ")")
+	case s.OldProcess != "":
+		m.Lead("requests wait until the old replica " + s.OldProcess + " has stopped")
+	case s.StartReason != "" && s.Crashed:
+		m.Lead(format.Replicas(missing) + format.Plural(missing, " waits", " wait") + " for a restart after a crash (" + s.StartReason + ")")
+	case s.StartReason != "":
+		m.Lead(format.Replicas(missing) + format.Plural(missing, " has", " have") + " not started (" + s.StartReason + ")")
 	default:
-		m.add("Starting", replicas(missing))
+		m.Add("Starting", format.Replicas(missing))
 	}
-	if s.awaited != "" {
-		m.lead("requests wait for the dependency " + s.awaited + " to start")
+	if s.AwaitedDependency != "" {
+		m.Lead("requests wait for the dependency " + s.AwaitedDependency + " to start")
 	}
 }

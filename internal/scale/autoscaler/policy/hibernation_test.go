@@ -1,4 +1,4 @@
-package autoscaler
+package policy
 
 import (
 	"testing"
@@ -19,11 +19,11 @@ func TestHibernatingFunctionKeepsOnlyItsMinimum(t *testing.T) {
 			want = 3
 		}
 		if d := s.step(Tick); d.Replicas != want {
-			t.Fatalf("after %d idle seconds: %s, want %d replicas", second, d.summary(summaryContext{}), want)
+			t.Fatalf("after %d idle seconds: %s, want %d replicas", second, d.Summary(SummaryContext{}), want)
 		}
 	}
 	s.d.HibernateAfter = 0 // the handler was stopped instead
 	if d := s.step(Tick); d.Replicas != 0 {
-		t.Error(d.summary(summaryContext{}))
+		t.Error(d.Summary(SummaryContext{}))
 	}
 }

@@ -1,10 +1,10 @@
-package autoscaler
+package policy
 
 import "time"
 
-// StartTimeout is how long a function without requests waits for its first pod before it is scaled
+// startTimeout is how long a function without requests waits for its first pod before it is scaled
 // to zero, unless zero-after is longer. It is enough for a new node, a large image and a model.
-const StartTimeout = time.Hour
+const startTimeout = time.Hour
 
 // starting reports whether the function waits for its first pod. With ZeroBlocked it keeps its
 // pods anyway, and its owner is told so after zero-after.

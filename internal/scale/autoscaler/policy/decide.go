@@ -1,14 +1,23 @@
-package autoscaler
+// Package policy decides how many replicas a function should have, and explains it. It does no I/O, and reads no
+// clock: Decide gets a Demand and the State of the last evaluation, and returns a Decision and the next State.
+//
+// Load is more than the running requests. Rejected requests of clients that bypass the gateway count as if they had
+// run, but at most double the load. Waiting requests all count until a replica has started. After that, they and the
+// queued calls count only as the capacity that would finish them in 6 seconds, because further pods would start after
+// the work is done.
+package policy
 
 import (
 	"cmp"
-	"fmt"
 	"math"
 	"time"
 
-	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 )
+
+// Tick is the time between two evaluations of a function. It gives the panic
+// window six points.
+const Tick = time.Second
 
 // These constants are the defaults of Knative's autoscaler (pkg/autoscaler/config
 // and pkg/autoscaler/scaling in knative/serving).
@@ -38,103 +47,6 @@ const (
 	// immediately, and a second write would only conflict with its write.
 	LostWakeTimeout = 2 * time.Second
 )
-
-// Demand is what was read for one evaluation of a function. Loads are means since
-// the previous evaluation, over all pods and gateways; in the first one they are
-// present values. NaN, infinite and negative loads count as 0.
-type Demand struct {
-	// Replicas is the requested number, Started the number of pods that serve.
-	Replicas, Started int
-	// Lost is how many of Replicas are on lost nodes, and may be replaced.
-	Lost int
-	// Sick is how many of Started the gateways avoid, because they only fail.
-	Sick int
-	// FixedOrder: the provider decides alone which pods a reduction deletes.
-	FixedOrder bool
-	// LoadKnown is false if pods have started, but the metrics of none are available, and no
-	// request waits. The loads are ignored then.
-	LoadKnown bool
-	// Complete is false if only a sample of the pods was read. Before scaling down, all
-	// must be read.
-	Complete bool
-	// PeersRead: all other instances of weir were read.
-	PeersRead bool
-	// UnreadPods counts pods whose metrics could not be fetched. They count as average pods, and
-	// prevent scaling down. New pods are included until they respond, but no longer
-	// than zero-after.
-	UnreadPods int
-	// UnreadyBusy: a pod that is not ready has requests. Scaling down would delete
-	// this pod first, and they might not finish. DrainAdvice is the remedy.
-	UnreadyBusy bool
-	DrainAdvice string
-	// ExternallyScaled: another autoscaler changes the replicas, except from and to
-	// zero.
-	ExternallyScaled bool
-	// ZeroBlocked: the function may have work that neither its pods nor weir count, or that
-	// could not wake it. ZeroBlocker explains it.
-	ZeroBlocked bool
-	ZeroBlocker string
-	// Fixed: the replicas cannot be changed.
-	Fixed bool
-	// NeverScaled: nobody has requested replicas yet, so a function at zero was not
-	// stopped by its owner.
-	NeverScaled bool
-	// Failing: no pod is expected to start; see function.Function.Failure and collector.countLost.
-	Failing bool
-	// MaxInflight is the limit of one pod, 0 if unknown.
-	MaxInflight int
-	// SaturatedAt is how many requests run in a pod on average if all pods lack resources for
-	// another one, otherwise 0.
-	SaturatedAt int
-	// StartTime is how long a new pod takes until it serves, 0 if unknown.
-	StartTime time.Duration
-
-	// Running is the mean number of requests in the pods. If only a sample was
-	// read, it is scaled to all pods.
-	Running float64
-	// Held is how many of Running wait in their pods. It is only for explanations.
-	Held float64
-	// Rejected is the concurrency that rejected requests would have had (rate of
-	// rejections × mean service time), without those of weir's own gateways. At
-	// most Running is counted.
-	Rejected float64
-	// Queued requests wait in the pods' own queues, Waiting ones at the gateways.
-	Queued, Waiting float64
-	// Arrivals is requests per second at the gateways, Service the mean time that
-	// one takes in a pod, 0 if unknown. They limit how much Waiting counts.
-	Arrivals float64
-	Service  time.Duration
-	// Backlog is how many async calls are ready to run; running ones are in
-	// Running. It does not come from the pods, so it is valid even if LoadKnown is
-	// false.
-	Backlog float64
-	// Rate is started requests per second, without rejected ones.
-	Rate float64
-	// ObservedRunning and ObservedRate are what observers add to Running and Rate. They are estimates
-	// that may include probes, so they do not keep a function from being idle.
-	ObservedRunning, ObservedRate float64
-	// CPU is milli-CPU of all pods.
-	CPU float64
-
-	// Open is the present number of requests and connections that run, are queued
-	// or wait. A function with any is not scaled to zero. While no pod has started
-	// it is the load.
-	Open int
-	// OpenLight is the part of Open that stands for light requests.
-	OpenLight int
-	// Created is the creation of the workload. LastStart and LastEnd are the
-	// latest times of a request, LastWake that of a wake-up. Zero means never.
-	Created, LastStart, LastEnd, LastWake time.Time
-	// Busy has the names of the pods with requests.
-	Busy []string
-	// Working pods are in use although no request begins or ends. Work is the function.Pod.Work of one.
-	Working int
-	Work    string
-	// HibernateAfter is the idle time of handlers that hibernate, in place of being scaled to zero, or 0.
-	HibernateAfter time.Duration
-	// Dependents keep the function from being scaled to zero.
-	Dependents Dependents
-}
 
 // Reason is the reason of a Decision.
 type Reason string
@@ -170,8 +82,8 @@ const (
 	ReasonUnready    Reason = "unready"    // Demand.UnreadyBusy
 )
 
-// Reasons lists all reasons; the first eight change replicas.
-var Reasons = []Reason{
+// The first eight of allReasons change replicas.
+var allReasons = []Reason{
 	ReasonLoad, ReasonPanic, ReasonBounds, ReasonIdle, ReasonWake, ReasonSchedule, ReasonLostNode, ReasonAvoided,
 	ReasonSteady, ReasonAtZero, ReasonNoData, ReasonExternallyScaled, ReasonFixed, ReasonStopped, ReasonZeroBlocked,
 	ReasonIncomplete, ReasonUnknown, ReasonPeers, ReasonUnready,
@@ -214,6 +126,9 @@ type Decision struct {
 	// UnreadPods, Backlog and StartTime are copied from the Demand.
 	UnreadPods, Backlog int
 	StartTime           time.Duration
+	// Dependents are those of the Demand, and Hibernates is set if it has HibernateAfter.
+	Dependents Dependents
+	Hibernates bool
 	// ZeroBlocker is that of the Demand, with ReasonZeroBlocked.
 	ZeroBlocker string
 	// Work is that of the Demand, if it prevents scaling down or to zero.
@@ -261,6 +176,9 @@ type State struct {
 	scheduleDue bool
 }
 
+// EvaluatedAt returns the time that Decide was last called with, or zero.
+func (s *State) EvaluatedAt() time.Time { return s.tick }
+
 // Decide decides how many replicas a function should have. It is pure: the result
 // depends on the arguments only, and spec and d are not modified. The returned
 // State is for the next call for the same function, unless Decision.ReadAll is set.
@@ -284,12 +202,13 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 		Type: spec.Type, Load: load, Target: target, StartTime: d.StartTime,
 		Stable: s.load.mean(s.at, StableWindow), Panic: s.load.mean(s.at, PanicWindow),
 		Extra: extra, ExtraStable: s.extra.mean(s.at, StableWindow), ExtraPanic: s.extra.mean(s.at, PanicWindow),
-		Min: max(1, spec.Min), Max: max(1, spec.Min, spec.Max), trace: newTrace(spec, d),
+		Min: max(1, spec.Min), Max: max(1, spec.Min, spec.Max),
+		Dependents: d.Dependents, Hibernates: d.HibernateAfter > 0, trace: newTrace(spec, d),
 	}
 	if spec.ScaleToZero {
 		out.IdleAfter = cmp.Or(d.HibernateAfter, spec.Schedule.IdleTimeout(now, spec.ZeroAfter))
 		if d.starting() {
-			out.IdleAfter = max(out.IdleAfter, StartTimeout)
+			out.IdleAfter = max(out.IdleAfter, startTimeout)
 		}
 		out.Idle, out.Work = s.idleFor(now, spec), d.Work
 		if at, ok := spec.Schedule.LastWake(now); ok {
@@ -312,97 +231,6 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 	return out, s
 }
 
-// sanitize returns v, or 0 if v is not a valid amount.
-func sanitize(v float64) float64 {
-	if v > 0 && !math.IsInf(v, 1) {
-		return min(v, maxLoad)
-	}
-	return 0
-}
-
-// load is the demand in the unit of the function's type.
-func (d *Demand) load(spec *function.Spec) float64 {
-	if !d.LoadKnown {
-		return 0
-	}
-	switch spec.Type {
-	case function.RPS:
-		return sanitize(d.Rate) + sanitize(d.ObservedRate)
-	case function.CPU:
-		return sanitize(d.CPU)
-	case function.Queue:
-		// Running calls have left the backlog but still need capacity.
-		return sanitize(d.Running) + sanitize(d.ObservedRunning) + d.waiting(spec, 0)
-	}
-	return d.runningAndRejected() + d.waiting(spec, d.Service)
-}
-
-// runningAndRejected is limited to twice the running requests, even if a client repeats
-// rejected ones endlessly.
-func (d *Demand) runningAndRejected() float64 {
-	return sanitize(d.Running) + sanitize(d.ObservedRunning) + min(sanitize(d.Rejected), sanitize(d.Running))
-}
-
-// waiting is the load of all requests and async calls that wait. service is that of an async
-// call, or 0 to count every call.
-func (d *Demand) waiting(spec *function.Spec, service time.Duration) float64 {
-	return sanitize(d.Queued) + d.waitingLoad() + d.backlogLoad(spec, service)
-}
-
-// occupiedPods is how many pods the running and waiting requests fill. It is the least that a
-// function needs, whatever it is scaled by: if requests wait, its pods are full. Requests
-// that run in pods without a limit do not count, because they fill none.
-func (d *Demand) occupiedPods(spec *function.Spec) float64 {
-	if !d.LoadKnown {
-		return 0
-	}
-	waiting, slots := d.waiting(spec, d.Service), cmp.Or(d.MaxInflight, spec.Concurrency)
-	if d.SaturatedAt > 0 && (slots <= 0 || d.SaturatedAt < slots) {
-		slots = d.SaturatedAt
-	}
-	if slots <= 0 {
-		return waiting / function.DefaultTarget
-	}
-	return (d.runningAndRejected() + waiting) / float64(slots)
-}
-
-// waitingLoad is the load of the requests that wait at the gateways. Their number shows
-// for how long there were too few pods, not how many more are needed. So it is at most
-// the higher one of two numbers: the concurrency of new requests, and the concurrency
-// that finishes all waiting requests within a panic window. While no pod has started,
-// every open request counts, except light ones.
-func (d *Demand) waitingLoad() float64 {
-	waiting, service := sanitize(d.Waiting), d.Service.Seconds()
-	if d.Started <= 0 {
-		return max(waiting, float64(d.Open-d.OpenLight))
-	}
-	if service <= 0 {
-		return waiting
-	}
-	return min(waiting, max(sanitize(d.Arrivals)*service, waiting*service/PanicWindow.Seconds()))
-}
-
-// backlogLoad is the load of the async calls that are ready to run: the concurrency that
-// finishes all of them within a panic window, because more pods would hardly start before
-// the work is done. If the duration of a call is 0, each of them counts. Calls beyond
-// AsyncConcurrency cannot run and do not count.
-func (d *Demand) backlogLoad(spec *function.Spec, service time.Duration) float64 {
-	n := sanitize(d.Backlog)
-	if service > 0 {
-		n = min(n, n*service.Seconds()/PanicWindow.Seconds())
-	}
-	if spec.AsyncConcurrency > 0 {
-		n = min(n, float64(spec.AsyncConcurrency))
-	}
-	return n
-}
-
-// active reports whether there is work, or whether there are requests, or were since the last evaluation.
-func (d *Demand) active() bool {
-	return d.Open > 0 || d.Working > 0 || d.Backlog > 0 || d.LoadKnown &&
-		(d.Running > 0 || d.Rejected > 0 || d.Queued > 0 || d.Waiting > 0 || d.Rate > 0)
-}
-
 // replicasFor is ceil(load / target). The tolerance prevents a rounding error of
 // the mean from adding a replica.
 func replicasFor(load, target float64) int {
@@ -416,6 +244,9 @@ func (d *Decision) stableReplicas() int {
 }
 
 func (d *Decision) panicReplicas() int { return replicasFor(d.Panic+d.ExtraPanic*d.Target, d.Target) }
+
+// PresentReplicas is how many replicas the present load needs, regardless of the windows and the limits.
+func (d *Decision) PresentReplicas() int { return replicasFor(d.Load+d.Extra*d.Target, d.Target) }
 
 // advance moves the State's clock by the time since the last evaluation, and
 // returns that time; it is 0 if the caller's clock went back. After a change of
@@ -455,7 +286,7 @@ func (s *State) fromRunning(now time.Time, spec *function.Spec, d *Demand, out *
 		}
 		return s.followDemand(spec, d, out)
 	}
-	idle = idle && !d.Dependents.anyAwake()
+	idle = idle && !d.Dependents.AnyAwake()
 	if idle && !d.ZeroBlocked {
 		return 0, ReasonIdle
 	}
@@ -555,7 +386,7 @@ func (s *State) fromZero(now time.Time, spec *function.Spec, d *Demand, out *Dec
 			replicas = min(max(replicas, min(out.panicReplicas(), maxUp)), out.Max)
 		}
 		return replicas, ReasonWake
-	case s.scheduleDue || s.wakeScheduled(now, spec):
+	case s.scheduleDue || s.WakeScheduled(now, spec):
 		s.scheduleDue = true
 		return replicas, ReasonSchedule
 	case (d.NeverScaled || s.stopped) && !spec.ScaleToZero:
@@ -566,10 +397,10 @@ func (s *State) fromZero(now time.Time, spec *function.Spec, d *Demand, out *Dec
 	return 0, ReasonAtZero
 }
 
-// wakeScheduled reports whether a wake-up time has passed since the function last
+// WakeScheduled reports whether a wake-up time has passed since the function last
 // had replicas. It ignores one that is so long ago that an idle function would be scaled to
 // zero again.
-func (s *State) wakeScheduled(now time.Time, spec *function.Spec) bool {
+func (s *State) WakeScheduled(now time.Time, spec *function.Spec) bool {
 	at, ok := spec.Schedule.LastWake(now)
 	return ok && at.After(s.scheduled) && now.Sub(at) < spec.Schedule.IdleTimeout(now, spec.ZeroAfter)
 }
@@ -599,187 +430,3 @@ func (s *State) finish(spec *function.Spec, d *Demand, out *Decision) {
 	}
 	out.Replicas = d.Replicas
 }
-
-// idleness is since when a function has had no requests. The clocks of other
-// machines are used only in the first evaluation. Later it is enough that one of
-// their timestamps has changed: then there was a request since the last
-// evaluation.
-type idleness struct {
-	since time.Duration // the last activity
-	// known: since is valid, because all pods and all instances of weir were read at least once.
-	known bool
-	// initialized: the timestamps below are those of an earlier evaluation.
-	initialized bool
-	// start is the latest one of all pods. It stays the same if the next sample does not
-	// contain that pod. Otherwise the next reading of the pod would look like a new
-	// request.
-	start, end, wake time.Time
-	allReadAt        time.Duration // when all pods were last read
-}
-
-// veryLong is longer than any function is idle, and sums of it do not overflow.
-const veryLong = time.Duration(math.MaxInt64 / 4)
-
-// observation is a Demand with its time on both clocks.
-type observation struct {
-	now     time.Time
-	at      time.Duration
-	elapsed time.Duration // since the last evaluation
-	demand  *Demand
-}
-
-func (i idleness) observe(o observation) idleness {
-	d := o.demand
-	maxAge := o.elapsed
-	if !i.initialized {
-		maxAge = veryLong
-		i.since = o.at - timeSince(o.now, d.Created, maxAge)
-	}
-	i.since = max(i.since,
-		o.activity(i.start, d.LastStart, maxAge),
-		o.activity(i.end, d.LastEnd, maxAge),
-		o.activity(i.wake, d.LastWake, maxAge))
-	if d.Complete && d.UnreadPods == 0 {
-		i.start, i.allReadAt = d.LastStart, o.at
-	} else {
-		i.start = latest(i.start, d.LastStart)
-	}
-	i.end, i.wake = d.LastEnd, d.LastWake
-	i.initialized = true
-	if !i.known && d.LoadKnown && d.Complete && d.PeersRead && d.UnreadPods == 0 {
-		i.known, i.since = true, o.at
-	}
-	if d.active() {
-		i.since = o.at
-	}
-	return i
-}
-
-// needsAllPods reports whether all pods must be read because a sample shows no
-// requests, and the others were not read since the last activity. Their older
-// requests would otherwise look new when they are read before scaling to zero.
-func (i idleness) needsAllPods(d *Demand) bool { return !d.active() && i.allReadAt < i.since }
-
-// activity returns the time of the request that has changed a timestamp, on the State's
-// clock. If the timestamp has not changed, it returns a time very long ago.
-func (o observation) activity(before, after time.Time, maxAge time.Duration) time.Duration {
-	if !after.After(before) {
-		return -veryLong
-	}
-	return o.at - timeSince(o.now, after, maxAge)
-}
-
-// timeSince is how long ago t was, from 0 to maxAge.
-func timeSince(now, t time.Time, maxAge time.Duration) time.Duration {
-	return min(max(0, now.Sub(t)), maxAge)
-}
-
-// idleFor is the time without activity. A wake-up time of the schedule counts as
-// activity.
-func (s *State) idleFor(now time.Time, spec *function.Spec) time.Duration {
-	idle := s.at - s.idle.since
-	if at, ok := spec.Schedule.LastWake(now); ok {
-		idle = min(idle, now.Sub(at))
-	}
-	return max(0, idle)
-}
-
-// Why describes the Decision in a sentence, with the numbers that led to it.
-func (d Decision) Why() string {
-	switch d.Reason {
-	case ReasonIdle:
-		if d.Started == 0 {
-			return fmt.Sprintf("no replica has started, and no requests for %s; the limit is %s", seconds(d.Idle), d.IdleAfter)
-		}
-		return fmt.Sprintf("no requests for %s; the limit is %s", seconds(d.Idle), d.IdleAfter)
-	case ReasonWake:
-		if d.trace.dependents.Wakes {
-			return d.trace.dependents.describe()
-		}
-		return fmt.Sprintf("requests have waited for %s without any replica: %s", LostWakeTimeout, d.numbers())
-	case ReasonSchedule:
-		return "wake-up time of the schedule"
-	case ReasonLostNode:
-		if d.Replicas < d.From {
-			return "the replica on a lost node is back or was deleted, so the extra one goes: " + d.numbers()
-		}
-		return "replicas on a lost node do not count: " + d.numbers()
-	case ReasonAvoided:
-		if d.Replicas < d.From {
-			return "no extra replica is needed for an avoided one: " + d.numbers()
-		}
-		return "avoided replicas do not count: " + d.numbers()
-	case ReasonAtZero:
-		return "scaled to zero; no requests"
-	case ReasonFixed:
-		return "the function runs outside of weir; its replicas cannot be changed"
-	case ReasonZeroBlocked:
-		return "not scaled to zero: " + cmp.Or(d.ZeroBlocker, noWatchdogText)
-	case ReasonStopped:
-		return "stopped by " + contract.Name("weir/stopped")
-	case ReasonExternallyScaled:
-		return "another autoscaler sets the replicas; weir only scales to and from zero"
-	case ReasonNoData:
-		return fmt.Sprintf("%d replicas have started, but the metrics of none are available%s", d.Started, d.backlogText())
-	case ReasonBounds:
-		if d.From == 0 {
-			return fmt.Sprintf("started because scale-to-zero is off ("+contract.Name("weir/zero")+" is not set): min %d, max %d", d.Min, d.Max)
-		}
-		return fmt.Sprintf("%d replicas, outside of min %d and max %d", d.From, d.Min, d.Max)
-	case ReasonIncomplete:
-		return d.notReduced("the metrics of some replicas have not been fetched")
-	case ReasonUnknown:
-		return d.notReduced(fmt.Sprintf("replicas without available metrics: %d", d.UnreadPods))
-	case ReasonPeers:
-		return d.notReduced("another instance of weir did not respond")
-	case ReasonUnready:
-		return d.notReduced("a replica that is not ready would be deleted first, and might not finish its requests; " + d.DrainAdvice)
-	}
-	return d.numbers()
-}
-
-func (d Decision) notReduced(cause string) string {
-	if d.Wanted == 0 {
-		return fmt.Sprintf("no requests for %s, but not scaled to zero: %s", seconds(d.Idle), cause)
-	}
-	return fmt.Sprintf("not scaled down to %d: %s; %s", d.Wanted, cause, d.numbers())
-}
-
-func (d Decision) numbers() string {
-	panicMode, extra, reserve := "", "", ""
-	if d.trace.reserve > 0 {
-		reserve = "; replicas stay " + d.reserveText()
-	}
-	if d.InPanicMode {
-		panicMode = ", panic mode"
-	}
-	if max(d.Extra, d.ExtraStable, d.ExtraPanic) > 0 {
-		extra = fmt.Sprintf(", plus %.4g replicas for running and waiting requests (%gs average %.4g, %gs average %.4g)",
-			d.Extra, StableWindow.Seconds(), d.ExtraStable, PanicWindow.Seconds(), d.ExtraPanic)
-	}
-	return fmt.Sprintf("%.4g %s (%gs average %.4g, %gs average %.4g), target %.4g per replica%s: %d wanted (min %d, max %d), %d started%s%s%s%s",
-		d.Load, loadUnit(d.Type), StableWindow.Seconds(), d.Stable, PanicWindow.Seconds(), d.Panic, d.Target, extra,
-		d.Wanted, d.Min, d.Max, d.Started, d.replacementText(), panicMode, d.backlogText(), reserve)
-}
-
-func (d Decision) backlogText() string {
-	if d.Backlog == 0 {
-		return ""
-	}
-	return fmt.Sprintf(", %d async calls ready to run", d.Backlog)
-}
-
-// loadUnit is the unit of a load.
-func loadUnit(t function.ScaleType) string {
-	switch t {
-	case function.RPS:
-		return "requests per second"
-	case function.CPU:
-		return "milli-CPU"
-	case function.Queue:
-		return "requests and async calls"
-	}
-	return "concurrent requests"
-}
-
-func seconds(d time.Duration) time.Duration { return d.Round(time.Second) }

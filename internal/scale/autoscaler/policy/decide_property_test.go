@@ -1,4 +1,4 @@
-package autoscaler
+package policy
 
 import (
 	"encoding/binary"
@@ -163,14 +163,14 @@ func violations(spec *function.Spec, d *Demand, got Decision, idle time.Duration
 	complete := d.Complete && d.PeersRead && d.UnreadPods == 0 && !d.UnreadyBusy
 	known := d.LoadKnown && !d.ExternallyScaled && !d.Fixed
 	toZero := got.Replicas == 0 && d.Replicas > 0
-	changes := slices.Contains(Reasons[:8], got.Reason)
+	changes := slices.Contains(allReasons[:8], got.Reason)
 	var broken []string
 	rule := func(name string, holds bool) {
 		if !holds {
 			broken = append(broken, name)
 		}
 	}
-	rule("the reason is one of Reasons", slices.Contains(Reasons, got.Reason))
+	rule("the reason is one of Reasons", slices.Contains(allReasons, got.Reason))
 	rule("the reason shows whether replicas change", changes == got.ChangesReplicas() || spec.Stopped)
 	rule("not below min", spec.Stopped || got.Replicas >= least || got.Wanted == 0 && (spec.ScaleToZero || d.Replicas == 0) || d.ExternallyScaled || d.Fixed)
 	rule("not above max", got.Replicas <= max(least, spec.Max) || got.Replicas == d.Replicas && (!known || !complete) || spare && got.Replicas <= d.Replicas)
@@ -239,7 +239,7 @@ func TestDecideWithRandomLoad(t *testing.T) {
 	for seed := range uint64(programtest.Rounds(100, 100, 2000)) {
 		checkRandomLoad(t, rand.New(rand.NewPCG(seed, 3)), 300, seen)
 	}
-	for _, r := range Reasons {
+	for _, r := range allReasons {
 		if seen[r] < 3 {
 			t.Errorf("reason %q occurred %d times: it is not tested", r, seen[r])
 		}

@@ -1,68 +1,27 @@
-package autoscaler
+package scrape
 
 import (
-	"context"
 	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/weir-run/weir/internal/base/function"
-	"github.com/weir-run/weir/internal/scale/fleet"
-	"github.com/weir-run/weir/watchdog"
+	"github.com/weir-run/weir/test/support/scrapetest"
 )
-
-// podAt returns a pod with the given metrics address.
-func podAt(metrics string) *fleet.Pod {
-	f := fleet.New(fleet.Config{})
-	ref := function.Ref{Name: "f", Namespace: "ns"}
-	f.Put(&function.Function{Ref: ref, Pods: []function.Pod{{Name: "f-1", UID: "1", MetricsAddr: metrics}}})
-	return f.Get(ref).Pods()[0]
-}
-
-// serve runs a real watchdog with a handler, and returns the addresses of the function
-// and of its metrics.
-func serve(t *testing.T, maxInflight int, h http.HandlerFunc) (address, metrics string) {
-	t.Helper()
-	cfg := watchdog.DefaultConfig(watchdog.ModeInproc)
-	cfg.Port, cfg.MetricsPort, cfg.Handler, cfg.MaxInflight = 0, 0, h, maxInflight
-	cfg.SuppressLock, cfg.HealthcheckInterval = true, 0
-	w, err := watchdog.New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := w.Listen(); err != nil {
-		t.Fatal(err)
-	}
-	ctx, stop := context.WithCancel(t.Context())
-	stopped := make(chan error, 1)
-	go func() { stopped <- w.Run(ctx) }()
-	t.Cleanup(func() {
-		stop()
-		if err := <-stopped; err != nil {
-			t.Error(err)
-		}
-		_ = w.Close()
-	})
-	at := func(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
-	return at(w.Port()), at(w.MetricsPort())
-}
 
 func TestScrapeWatchdog(t *testing.T) {
 	entered, leave := make(chan struct{}), make(chan struct{})
-	address, metrics := serve(t, 1, func(w http.ResponseWriter, r *http.Request) {
+	address, metrics := scrapetest.Serve(t, 1, func(w http.ResponseWriter, r *http.Request) {
 		entered <- struct{}{}
 		<-leave
 	})
-	s := NewScraper()
+	s := New()
 	defer s.Close()
 	read := func() Counters {
 		t.Helper()
-		c, err := s.Read(t.Context(), podAt(metrics))
+		c, err := s.Read(t.Context(), scrapetest.PodAt(metrics))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -123,9 +82,9 @@ func TestScrapeOtherPrograms(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			server := httptest.NewServer(test.handler)
 			defer server.Close()
-			s := NewScraper()
+			s := New()
 			defer s.Close()
-			_, err := s.Read(t.Context(), podAt(strings.TrimPrefix(server.URL, "http://")))
+			_, err := s.Read(t.Context(), scrapetest.PodAt(strings.TrimPrefix(server.URL, "http://")))
 			if err == nil || !strings.Contains(err.Error(), test.want) {
 				t.Errorf("%v, expected %q", err, test.want)
 			}
@@ -137,7 +96,7 @@ func FuzzParse(f *testing.F) {
 	f.Add("watchdog_ready 1\nhttp_requests_total{code=\"200\",method=\"get\"} 3\nwatchdog_rejected_total{reason=\"draining\"} 9\n")
 	f.Add("watchdog_ready NaN\nhttp_requests_in_flight +Inf\nhttp_last_request_start_timestamp_seconds 1e300\nwatchdog_max_inflight -4\n")
 	f.Fuzz(func(t *testing.T, text string) {
-		c, err := parseMetrics(strings.NewReader(text))
+		c, err := ParseCounters(strings.NewReader(text))
 		if err != nil {
 			return
 		}
@@ -151,7 +110,7 @@ func FuzzParse(f *testing.F) {
 
 // Requests that a pod rejects because it or its handler stops are not demand.
 func TestRejectedByReason(t *testing.T) {
-	c, err := parseMetrics(strings.NewReader("watchdog_ready 1\nwatchdog_rejected_total{reason=\"draining\"} 9\nwatchdog_rejected_total{reason=\"handler\"} 7\nwatchdog_rejected_total{reason=\"inflight\"} 2\nwatchdog_rejected_total{reason=\"memory\"} 3\n"))
+	c, err := ParseCounters(strings.NewReader("watchdog_ready 1\nwatchdog_rejected_total{reason=\"draining\"} 9\nwatchdog_rejected_total{reason=\"handler\"} 7\nwatchdog_rejected_total{reason=\"inflight\"} 2\nwatchdog_rejected_total{reason=\"memory\"} 3\n"))
 	if err != nil || c.Rejected != 5 {
 		t.Errorf("%v %v", c.Rejected, err)
 	}
@@ -180,8 +139,23 @@ watchdog_ready 1
 `
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := parseMetrics(strings.NewReader(text)); err != nil {
+		if _, err := ParseCounters(strings.NewReader(text)); err != nil {
 			b.Fatal(err)
 		}
+	}
+}
+
+// A gateway sends a rejected request to another pod.
+func TestRejectionsOfPodsAreNoFailures(t *testing.T) {
+	t.Parallel()
+	c, err := ParseCounters(strings.NewReader(`watchdog_ready 1
+http_requests_total{code="200",method="get"} 1
+http_requests_total{code="429",method="get"} 10
+http_requests_total{code="503",method="get"} 102
+watchdog_rejected_total{reason="inflight"} 10
+watchdog_rejected_total{reason="queue"} 100
+`))
+	if err != nil || c.Served != 3 || c.Failed != 2 {
+		t.Errorf("%+v, %v; want 2 of 3", c, err)
 	}
 }

@@ -1,4 +1,4 @@
-package autoscaler
+package scrape
 
 import (
 	"fmt"
@@ -65,13 +65,13 @@ func TestRealObserver(t *testing.T) {
 	must(err)
 	defer served.Close()
 	spec := &function.Spec{BusyWhileConnected: true}
-	await("a busy peer", observerRules(&function.Observer{}, spec, nil), func(o Observed) bool {
+	await("a busy peer", ObserverRules(&function.Observer{}, spec, nil), func(o Observed) bool {
 		return o.InFlight == 1 && !o.CountsIdle && slices.ContainsFunc(o.Peers, func(p ActivePeer) bool {
 			return p.Peer == client && p.Port == 6379 && p.State != contract.PeerActive
 		})
 	})
 	var last Observed
-	await("no activity if the peer is ignored", observerRules(&function.Observer{}, spec, []netip.Prefix{netip.PrefixFrom(client, 32)}), func(o Observed) bool {
+	await("no activity if the peer is ignored", ObserverRules(&function.Observer{}, spec, []netip.Prefix{netip.PrefixFrom(client, 32)}), func(o Observed) bool {
 		defer func() { last = o }()
 		return o.InFlight == 0 && o.Unsure == "" && o.LastActive.Equal(last.LastActive)
 	})

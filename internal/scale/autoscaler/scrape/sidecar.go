@@ -1,6 +1,7 @@
-package autoscaler
+package scrape
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -29,8 +30,13 @@ const (
 	maxObserved = 1e15
 )
 
-// errNotObserver has no details, because they would be text from an untrusted program.
-var errNotObserver = errors.New("the response is not that of fwatchdog observe")
+// UnsureOther stands for the reasons that this version does not know.
+const UnsureOther = "other"
+
+var unsureReasons = []string{contract.UnsureUnsupported, contract.UnsureLost, contract.UnsureStale}
+
+// ErrNotObserver means that another program has responded. It has no details, because they would be text from an untrusted program.
+var ErrNotObserver = errors.New("the response is not that of fwatchdog observe")
 
 // Observed is what the observer of a pod reports. Only InFlight and LastActive are exact.
 type Observed struct {
@@ -47,14 +53,30 @@ type Observed struct {
 	Peers  []ActivePeer
 }
 
-// ObserverReader reads the observer of a pod. rules is the value of contract.HeaderObserverRules.
-type ObserverReader interface {
-	ReadObserver(ctx context.Context, pod *fleet.Pod, rules string) (Observed, error)
+// peerStates are the states of an ActivePeer. Those that keep a pod busy are last.
+var peerStates = []string{contract.PeerActive, contract.PeerConnected, contract.PeerWaiting}
+
+// ActivePeer is a client whose traffic an observer has counted.
+type ActivePeer struct {
+	Peer netip.Addr `json:"peer"`
+	// PeerPod is NAME.NAMESPACE of the pod with that address, if weir knows it.
+	PeerPod string `json:"peerPod,omitempty"`
+	// Port and Pod are where it has connected to.
+	Port uint16 `json:"port"`
+	Pod  string `json:"pod"`
+	// At is when it was last active. State is active, waiting or connected.
+	At    time.Time `json:"at"`
+	State string    `json:"state"`
 }
 
-// observerRules returns the rules for a pod. The text is the same for the same lists in any order, because
+// ComparePeers sorts the busy peers first, and then the most recent ones.
+func ComparePeers(a, b ActivePeer) int {
+	return cmp.Or(slices.Index(peerStates, b.State)-slices.Index(peerStates, a.State), b.At.Compare(a.At))
+}
+
+// ObserverRules returns the rules for a pod. The text is the same for the same lists in any order, because
 // every change counts as activity. What exceeds a limit is left out, and so counts as activity.
-func observerRules(o *function.Observer, spec *function.Spec, ignoredPeers []netip.Prefix) string {
+func ObserverRules(o *function.Observer, spec *function.Spec, ignoredPeers []netip.Prefix) string {
 	rules := contract.ObserverRules{
 		Probes:             firstOf(o.Probes, contract.MaxObserverProbes),
 		IgnorePeers:        firstOf(slices.Concat(spec.IgnorePeers, ignoredPeers), contract.MaxObserverPeers),
@@ -77,7 +99,7 @@ var observerQuery = url.Values{"name[]": {
 	contract.MetricObserverUnsure, contract.MetricObserverPeer, contract.MetricObserverIdle,
 }}.Encode()
 
-// ReadObserver implements ObserverReader. Its errors contain no text from the pod.
+// ReadObserver reads the observer of a pod. rules is the result of ObserverRules. Its errors contain no text from the pod.
 func (s *Scraper) ReadObserver(ctx context.Context, pod *fleet.Pod, rules string) (Observed, error) {
 	info := pod.Info()
 	ip, _, _ := net.SplitHostPort(info.Addr)
@@ -94,7 +116,7 @@ func (s *Scraper) ReadObserver(ctx context.Context, pod *fleet.Pod, rules string
 	defer func() { _ = resp.Body.Close() }()
 	at := time.Now()
 	if resp.StatusCode != http.StatusOK {
-		return Observed{}, fmt.Errorf("%w: status %d", errNotObserver, resp.StatusCode)
+		return Observed{}, fmt.Errorf("%w: status %d", ErrNotObserver, resp.StatusCode)
 	}
 	// A response that is cut off is an error: it may lack the line that says that the pod is busy.
 	o, err := parseObserved(http.MaxBytesReader(nil, resp.Body, maxObserverBody), at)
@@ -116,7 +138,7 @@ func observerError(err error) error {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		return errors.New("the connection was closed")
 	}
-	return errNotObserver
+	return ErrNotObserver
 }
 
 // parseObserved reads Prometheus' text format. A missing or impossible value is an error, because 0 means idle.
@@ -148,10 +170,10 @@ func parseObserved(r io.Reader, at time.Time) (Observed, error) {
 	}
 	o.Idle, o.CountsIdle = min(sum(contract.MetricObserverIdle), o.InFlight), found[contract.MetricObserverIdle] == nil
 	each(contract.MetricObserverUnsure, func(value float64, labels map[string]string) {
-		if value > 0 && unsureTexts[o.Unsure] == "" {
+		if value > 0 && !slices.Contains(unsureReasons, o.Unsure) {
 			o.Unsure = labels["reason"]
-			if unsureTexts[o.Unsure] == "" {
-				o.Unsure = unsureOther
+			if !slices.Contains(unsureReasons, o.Unsure) {
+				o.Unsure = UnsureOther
 			}
 		}
 	})
@@ -163,7 +185,7 @@ func parseObserved(r io.Reader, at time.Time) (Observed, error) {
 		}
 	})
 	if !valid || o.LastActive.IsZero() {
-		return Observed{}, errNotObserver
+		return Observed{}, ErrNotObserver
 	}
 	return o, nil
 }

@@ -1,0 +1,200 @@
+package policy
+
+import (
+	"cmp"
+	"math"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// Demand is what was read for one evaluation of a function. Loads are means since
+// the previous evaluation, over all pods and gateways; in the first one they are
+// present values. NaN, infinite and negative loads count as 0.
+type Demand struct {
+	// Replicas is the requested number, Started the number of pods that serve.
+	Replicas, Started int
+	// Lost is how many of Replicas are on lost nodes, and may be replaced.
+	Lost int
+	// Sick is how many of Started the gateways avoid, because they only fail.
+	Sick int
+	// FixedOrder: the provider decides alone which pods a reduction deletes.
+	FixedOrder bool
+	// LoadKnown is false if pods have started, but the metrics of none are available, and no
+	// request waits. The loads are ignored then.
+	LoadKnown bool
+	// Complete is false if only a sample of the pods was read. Before scaling down, all
+	// must be read.
+	Complete bool
+	// PeersRead: all other instances of weir were read.
+	PeersRead bool
+	// UnreadPods counts pods whose metrics could not be fetched. They count as average pods, and
+	// prevent scaling down. New pods are included until they respond, but no longer
+	// than zero-after.
+	UnreadPods int
+	// UnreadyBusy: a pod that is not ready has requests. Scaling down would delete
+	// this pod first, and they might not finish. DrainAdvice is the remedy.
+	UnreadyBusy bool
+	DrainAdvice string
+	// ExternallyScaled: another autoscaler changes the replicas, except from and to
+	// zero.
+	ExternallyScaled bool
+	// ZeroBlocked: the function may have work that neither its pods nor weir count, or that
+	// could not wake it. ZeroBlocker explains it.
+	ZeroBlocked bool
+	ZeroBlocker string
+	// Fixed: the replicas cannot be changed.
+	Fixed bool
+	// NeverScaled: nobody has requested replicas yet, so a function at zero was not
+	// stopped by its owner.
+	NeverScaled bool
+	// Failing: no pod is expected to start; see function.Function.Failure. It is also set if all replicas are lost.
+	Failing bool
+	// MaxInflight is the limit of one pod, 0 if unknown.
+	MaxInflight int
+	// SaturatedAt is how many requests run in a pod on average if all pods lack resources for
+	// another one, otherwise 0.
+	SaturatedAt int
+	// StartTime is how long a new pod takes until it serves, 0 if unknown.
+	StartTime time.Duration
+
+	// Running is the mean number of requests in the pods. If only a sample was
+	// read, it is scaled to all pods.
+	Running float64
+	// Held is how many of Running wait in their pods. It is only for explanations.
+	Held float64
+	// Rejected is the concurrency that rejected requests would have had (rate of
+	// rejections × mean service time), without those of weir's own gateways. At
+	// most Running is counted.
+	Rejected float64
+	// Queued requests wait in the pods' own queues, Waiting ones at the gateways.
+	Queued, Waiting float64
+	// Arrivals is requests per second at the gateways, Service the mean time that
+	// one takes in a pod, 0 if unknown. They limit how much Waiting counts.
+	Arrivals float64
+	Service  time.Duration
+	// Backlog is how many async calls are ready to run; running ones are in
+	// Running. It does not come from the pods, so it is valid even if LoadKnown is
+	// false.
+	Backlog float64
+	// Rate is started requests per second, without rejected ones.
+	Rate float64
+	// ObservedRunning and ObservedRate are what observers add to Running and Rate. They are estimates
+	// that may include probes, so they do not keep a function from being idle.
+	ObservedRunning, ObservedRate float64
+	// CPU is milli-CPU of all pods.
+	CPU float64
+
+	// Open is the present number of requests and connections that run, are queued
+	// or wait. A function with any is not scaled to zero. While no pod has started
+	// it is the load.
+	Open int
+	// OpenLight is the part of Open that stands for light requests.
+	OpenLight int
+	// Created is the creation of the workload. LastStart and LastEnd are the
+	// latest times of a request, LastWake that of a wake-up. Zero means never.
+	Created, LastStart, LastEnd, LastWake time.Time
+	// Busy has the names of the pods with requests.
+	Busy []string
+	// Working pods are in use although no request begins or ends. Work is the function.Pod.Work of one.
+	Working int
+	Work    string
+	// HibernateAfter is the idle time of handlers that hibernate, in place of being scaled to zero, or 0.
+	HibernateAfter time.Duration
+	// Dependents keep the function from being scaled to zero.
+	Dependents Dependents
+}
+
+// sanitize returns v, or 0 if v is not a valid amount.
+func sanitize(v float64) float64 {
+	if v > 0 && !math.IsInf(v, 1) {
+		return min(v, maxLoad)
+	}
+	return 0
+}
+
+// load is the demand in the unit of the function's type.
+func (d *Demand) load(spec *function.Spec) float64 {
+	if !d.LoadKnown {
+		return 0
+	}
+	switch spec.Type {
+	case function.RPS:
+		return sanitize(d.Rate) + sanitize(d.ObservedRate)
+	case function.CPU:
+		return sanitize(d.CPU)
+	case function.Queue:
+		// Running calls have left the backlog but still need capacity.
+		return sanitize(d.Running) + sanitize(d.ObservedRunning) + d.waiting(spec, 0)
+	}
+	return d.runningAndRejected() + d.waiting(spec, d.Service)
+}
+
+// runningAndRejected is limited to twice the running requests, even if a client repeats
+// rejected ones endlessly.
+func (d *Demand) runningAndRejected() float64 {
+	return sanitize(d.Running) + sanitize(d.ObservedRunning) + min(sanitize(d.Rejected), sanitize(d.Running))
+}
+
+// waiting is the load of all requests and async calls that wait. service is that of an async
+// call, or 0 to count every call.
+func (d *Demand) waiting(spec *function.Spec, service time.Duration) float64 {
+	return sanitize(d.Queued) + d.waitingLoad() + d.backlogLoad(spec, service)
+}
+
+// occupiedPods is how many pods the running and waiting requests fill. It is the least that a
+// function needs, whatever it is scaled by: if requests wait, its pods are full. Requests
+// that run in pods without a limit do not count, because they fill none.
+func (d *Demand) occupiedPods(spec *function.Spec) float64 {
+	if !d.LoadKnown {
+		return 0
+	}
+	waiting, slots := d.waiting(spec, d.Service), cmp.Or(d.MaxInflight, spec.Concurrency)
+	if d.SaturatedAt > 0 && (slots <= 0 || d.SaturatedAt < slots) {
+		slots = d.SaturatedAt
+	}
+	if slots <= 0 {
+		return waiting / function.DefaultTarget
+	}
+	return (d.runningAndRejected() + waiting) / float64(slots)
+}
+
+// waitingLoad is the load of the requests that wait at the gateways. Their number shows
+// for how long there were too few pods, not how many more are needed. So it is at most
+// the higher one of two numbers: the concurrency of new requests, and the concurrency
+// that finishes all waiting requests within a panic window. While no pod has started,
+// every open request counts, except light ones.
+func (d *Demand) waitingLoad() float64 {
+	waiting, service := sanitize(d.Waiting), d.Service.Seconds()
+	if d.Started <= 0 {
+		return max(waiting, float64(d.Open-d.OpenLight))
+	}
+	if service <= 0 {
+		return waiting
+	}
+	return min(waiting, max(sanitize(d.Arrivals)*service, waiting*service/PanicWindow.Seconds()))
+}
+
+// backlogLoad is the load of the async calls that are ready to run: the concurrency that
+// finishes all of them within a panic window, because more pods would hardly start before
+// the work is done. If the duration of a call is 0, each of them counts. Calls beyond
+// AsyncConcurrency cannot run and do not count.
+func (d *Demand) backlogLoad(spec *function.Spec, service time.Duration) float64 {
+	n := sanitize(d.Backlog)
+	if service > 0 {
+		n = min(n, n*service.Seconds()/PanicWindow.Seconds())
+	}
+	if spec.AsyncConcurrency > 0 {
+		n = min(n, float64(spec.AsyncConcurrency))
+	}
+	return n
+}
+
+// active reports whether there is work, or whether there are requests, or were since the last evaluation.
+func (d *Demand) active() bool {
+	return d.Open > 0 || d.Working > 0 || d.Backlog > 0 || d.LoadKnown &&
+		(d.Running > 0 || d.Rejected > 0 || d.Queued > 0 || d.Waiting > 0 || d.Rate > 0)
+}
+
+// HeldInPods is the part of Running that waits.
+func (d *Demand) HeldInPods() float64 { return min(sanitize(d.Held), sanitize(d.Running)) }

@@ -1,0 +1,52 @@
+package policy
+
+import "slices"
+
+// Fact is a labelled row below a summary. Both parts are for people, and their words may change.
+type Fact struct {
+	Label string `json:"label"`
+	Text  string `json:"text"`
+}
+
+// Summary is the state of a function. The headline has the result and its one cause; all else is a fact.
+type Summary struct {
+	Headline string
+	Facts    []Fact
+}
+
+// Add appends a fact, unless text is empty.
+func (m *Summary) Add(label, text string) {
+	if text != "" {
+		m.Facts = append(m.Facts, Fact{label, text})
+	}
+}
+
+// Lead sets a more urgent headline. The previous one moves to the first fact.
+func (m *Summary) Lead(headline string) {
+	if len(m.Facts) > 0 && m.Facts[0].Label == "Scaling" {
+		m.Facts[0].Text += "; " + m.Headline // labels are unique
+	} else {
+		m.Facts = slices.Insert(m.Facts, 0, Fact{"Scaling", m.Headline})
+	}
+	m.Headline = headline
+}
+
+// SummaryContext is what a summary tells besides the Decision, as of the same evaluation.
+type SummaryContext struct {
+	// Open is the number of requests and connections.
+	Open int
+	// Failure is why no pod can start, StartReason why some have not.
+	Failure, StartReason string
+	// Requests wait for AwaitedDependency. NeededBy is the function whose request was the last
+	// activity of this one. Both are NAME.NAMESPACE or empty.
+	AwaitedDependency, NeededBy string
+	// OldPod is Function.AwaitedPod, and OldProcess the same for a local function.
+	OldPod, OldProcess string
+	// WaitsForMemory: a pod holds requests for lack of memory.
+	WaitsForMemory bool
+	// LostNodes are the nodes of lost pods. Exclusive is that of the Function.
+	LostNodes []string
+	Exclusive bool
+	// Crashed: the pods that Failure and StartReason are about have served before.
+	Crashed bool
+}

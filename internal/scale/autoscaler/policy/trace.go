@@ -1,0 +1,42 @@
+package policy
+
+import (
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// decisionTrace has the steps of a Decision that only its summary needs.
+type decisionTrace struct {
+	// loadKnown and zeroBlocked are LoadKnown and ZeroBlocked of the Demand.
+	loadKnown, zeroBlocked bool
+	// running and waiting are the requests and async calls as counted, of which the load may be an estimate.
+	// rejected: the load includes rejected requests.
+	running, waiting float64
+	rejected         bool
+	// panicLeft is how long panic mode lasts if the load stays low.
+	panicLeft time.Duration
+	// downWindow is set if it keeps replicas, halved if maxDown does, working if their work does.
+	downWindow      time.Duration
+	halved, working bool
+	// reserve is the reserveTime if it keeps replicas.
+	reserve time.Duration
+	// idleSinceSchedule: the last activity was a wake-up time of the schedule.
+	idleSinceSchedule bool
+	// lost and sick are those of the Demand, and extra is how many of the wanted replicas replace them.
+	lost, sick, extra int
+}
+
+func newTrace(spec *function.Spec, d *Demand) decisionTrace {
+	b := decisionTrace{
+		loadKnown: d.LoadKnown, zeroBlocked: d.ZeroBlocked, lost: d.Lost, sick: d.Sick,
+		running:  sanitize(d.Running) + sanitize(d.ObservedRunning),
+		waiting:  sanitize(d.Queued) + sanitize(d.Waiting) + sanitize(d.Backlog),
+		rejected: spec.Type != function.Queue && min(sanitize(d.Rejected), sanitize(d.Running)) > 0,
+	}
+	if d.Started <= 0 {
+		b.waiting = sanitize(d.Queued) + d.waitingLoad() + sanitize(d.Backlog)
+	}
+	b.running, b.waiting = b.running-d.HeldInPods(), b.waiting+d.HeldInPods()
+	return b
+}

@@ -1,0 +1,59 @@
+package autoscaler
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+// oneLine puts the headline and the facts on one line.
+func oneLine(m policy.Summary) string {
+	text := m.Headline
+	for _, f := range m.Facts {
+		text += " | " + f.Label + ": " + f.Text
+	}
+	return text
+}
+
+func TestSummaryOfARunningAutoscaler(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, zeroSpec(), 0)
+		c.run(func(a *Autoscaler) {
+			expect := func(want string) {
+				t.Helper()
+				if got := explain(a, c).Summary; got != want {
+					t.Errorf("got %q, want %q", got, want)
+				}
+			}
+			report := func(d fleet.Demand) {
+				c.mu.Lock()
+				defer c.mu.Unlock()
+				d.Function = "f.ns"
+				c.report.Functions = []fleet.Demand{d}
+			}
+			expect("no decision yet; the first one follows in a second")
+			wait(Tick)
+			c.setReplicas(1)
+			expect("1 replica, just woken")
+			wait(10 * time.Second)
+			before := policy.Decision{Reason: policy.ReasonNoData, From: 1, Replicas: 1, Wanted: 1}
+			if got := oneLine(a.scalingSummary(function.Ref{Name: "f", Namespace: "ns"}, before, policy.SummaryContext{StartReason: "Pending"})); strings.Contains(got, "start") {
+				t.Errorf("%q, although the replica has started since that decision", got)
+			}
+			report(fleet.Demand{LastWake: time.Now(), NeededBy: "shop.ns"})
+			wait(20 * time.Second)
+			expect("scales to zero in 40s unless it is used")
+			report(fleet.Demand{Waiting: 1, WaitingSeconds: 1, LastStart: time.Now(), Awaits: "db.ns"})
+			wait(Tick)
+			expect("requests wait for the dependency db.ns to start")
+			if got := a.ownActivities("")["f.ns"].Summary; got != explain(a, c).Summary {
+				t.Errorf("the dashboard gets %q", got)
+			}
+		})
+	})
+}
