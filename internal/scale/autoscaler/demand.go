@@ -3,8 +3,9 @@ package autoscaler
 import (
 	"context"
 	"math"
-	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
@@ -458,16 +459,15 @@ func (a *Autoscaler) readPods(ctx context.Context, pods []*fleet.Pod) []reading 
 		readings[0].counters.Counters, readings[0].err = a.cfg.Counters.Read(ctx, pods[0])
 		return readings
 	}
-	var all sync.WaitGroup
-	slots := make(chan struct{}, maxConcurrentScrapes)
+	var all errgroup.Group
+	all.SetLimit(maxConcurrentScrapes)
 	for i, p := range pods {
-		slots <- struct{}{}
-		all.Go(func() {
-			defer func() { <-slots }()
+		all.Go(func() error {
 			readings[i].pod = p
 			readings[i].counters.Counters, readings[i].err = a.cfg.Counters.Read(ctx, p)
+			return nil
 		})
 	}
-	all.Wait()
+	_ = all.Wait() // each error is kept with its result
 	return readings
 }

@@ -11,8 +11,9 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
-	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/scale/fleet"
@@ -69,16 +70,15 @@ func (p *peers) read(ctx context.Context, addresses []string) (reports []fleet.R
 	}
 	addresses = slices.Compact(slices.Sorted(slices.Values(addresses)))
 	results := make([]result, len(addresses))
-	slots := make(chan struct{}, maxConcurrentPeers)
-	var all sync.WaitGroup
+	var all errgroup.Group
+	all.SetLimit(maxConcurrentPeers)
 	for i, address := range addresses {
-		all.Go(func() {
-			slots <- struct{}{}
-			defer func() { <-slots }()
+		all.Go(func() error {
 			results[i].peerReport, results[i].err = p.update(ctx, address, p.last[address])
+			return nil
 		})
 	}
-	all.Wait()
+	_ = all.Wait() // each error is kept with its result
 	complete = true
 	last := make(map[string]peerReport, len(addresses))
 	for i, address := range addresses {

@@ -6,8 +6,9 @@ import (
 	"fmt"
 	"math"
 	"net/netip"
-	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
@@ -74,20 +75,19 @@ func (c *collector) readObservers(ctx context.Context) {
 		ignored = c.a.cfg.IgnoredPeers()
 	}
 	readings, errs := make([]scrape.Observed, len(pods)), make([]error, len(pods))
-	var all sync.WaitGroup
-	slots := make(chan struct{}, maxConcurrentScrapes)
+	var all errgroup.Group
+	all.SetLimit(maxConcurrentScrapes)
 	for i, p := range pods {
 		if info := p.Info(); info.Addr == "" || info.Observer.HostNetwork {
 			errs[i] = errors.New("the pod has no address of its own")
 			continue
 		}
-		slots <- struct{}{}
-		all.Go(func() {
-			defer func() { <-slots }()
+		all.Go(func() error {
 			readings[i], errs[i] = c.a.cfg.Observers.ReadObserver(ctx, p, scrape.ObserverRules(p.Info().Observer, &c.fn.Spec, ignored))
+			return nil
 		})
 	}
-	all.Wait()
+	_ = all.Wait() // each error is kept with its result
 	c.t.observed, c.observers.inFlight = make(map[string]observedPod, len(pods)), make(map[string]int, len(pods))
 	for i, p := range pods {
 		// The name stays when the application restarts, as does the observer.

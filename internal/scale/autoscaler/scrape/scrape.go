@@ -38,7 +38,7 @@ type Counters struct {
 	// Held is how many of InFlight a resource guard has not let start.
 	Held float64
 	// HeldSeconds is the total time in which requests of InFlight have waited, and MemorySeconds the part of it for
-	// memory. IdleBytes and RequestBytes are the memory of no request, and the most that one has needed.
+	// memory. IdleBytes and RequestBytes are the memory that belongs to no request, and the most that one has needed.
 	// An older fwatchdog has none of the four.
 	HeldSeconds, MemorySeconds float64
 	IdleBytes, RequestBytes    int64
