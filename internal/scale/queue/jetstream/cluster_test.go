@@ -17,7 +17,7 @@ func TestItemsAfterEndOfRequest(t *testing.T) {
 	t.Parallel()
 	s := openEmbedded(t)
 	item := func(seq int) *nats.Msg {
-		return &nats.Msg{Subject: s.subject(lane), Reply: fmt.Sprintf("$JS.ACK.%s.%s.1.%d.%d.1.0", s.queueName(), consumerName(lane), seq, seq)}
+		return &nats.Msg{Sub: new(nats.Subscription), Subject: s.subject(lane), Reply: fmt.Sprintf("$JS.ACK.%s.%s.1.%d.%d.1.0", s.queueName(), consumerName(lane), seq, seq)}
 	}
 	end := func(status, description, rest string) *nats.Msg {
 		msg := &nats.Msg{Header: nats.Header{"Status": {status}, "Description": {description}}}

@@ -159,21 +159,15 @@ func (s *Store) returnLateItems(subscription *nats.Subscription, messages <-chan
 	for {
 		select {
 		case msg := <-messages:
-			respondNak(msg)
+			msg.Nak() // does nothing for a status, which has no reply subject
 		case <-closed:
 			for len(messages) > 0 {
-				respondNak(<-messages)
+				(<-messages).Nak()
 			}
 			return
 		case <-timer.C:
 			return
 		}
-	}
-}
-
-func respondNak(msg *nats.Msg) {
-	if msg.Reply != "" {
-		msg.Respond([]byte("-NAK"))
 	}
 }
 
@@ -286,38 +280,18 @@ type delivery struct {
 	losses int    // of the queue, before this delivery
 }
 
-var errAckSubject = errors.New("expected $JS.ACK and nine or twelve parts")
-
-// ackFields returns the parts of the subject for an acknowledgement from STREAM on, or nil:
-// $JS.ACK.[DOMAIN.ACCOUNT.]STREAM.CONSUMER.TIMES.SEQ.NUMBER.NANOSECONDS.LEFT[.RANDOM]
-func ackFields(parts []string) []string {
-	switch {
-	case len(parts) == 9:
-		return parts[2:]
-	case len(parts) >= 11:
-		return parts[4:]
-	}
-	return nil
-}
-
 func (s *Store) newDelivery(msg *nats.Msg) (*delivery, error) {
-	parts := ackFields(strings.Split(msg.Reply, "."))
-	if parts == nil {
-		return nil, errAckSubject
-	}
-	times, err1 := strconv.Atoi(parts[2])
-	seq, err2 := strconv.ParseUint(parts[3], 10, 64)
-	stored, err3 := strconv.ParseInt(parts[5], 10, 64)
-	number, err4 := strconv.ParseUint(parts[4], 10, 64)
-	if err := errors.Join(err1, err2, err3, err4); err != nil {
+	meta, err := msg.Metadata()
+	if err != nil {
 		return nil, err
 	}
+	seq, times := meta.Sequence.Stream, int(meta.NumDelivered)
 	// In a cluster, any instance may have replaced the consumer, which resets the count.
-	if s.maybeRedelivered(seq) || s.knownQueue.replicas.Load() > 1 && time.Since(time.Unix(0, stored)) > clockTolerance {
+	if s.maybeRedelivered(seq) || s.knownQueue.replicas.Load() > 1 && time.Since(meta.Timestamp) > clockTolerance {
 		times = max(times, 2)
 	}
-	d := &delivery{store: s, msg: msg, times: times, number: number, losses: s.knownQueue.position().losses, item: queue.Item{
-		Lane: s.laneOf(msg.Subject), Seq: seq, Data: msg.Data, Stored: time.Unix(0, stored), Format: itemFormat(msg.Header),
+	d := &delivery{store: s, msg: msg, times: times, number: meta.Sequence.Consumer, losses: s.knownQueue.position().losses, item: queue.Item{
+		Lane: s.laneOf(msg.Subject), Seq: seq, Data: msg.Data, Stored: meta.Timestamp, Format: itemFormat(msg.Header),
 	}}
 	d.leases = &s.lanes.get(d.item.Lane).leases
 	d.leases.add(seq, time.Now().Add(s.cfg.Lease))
@@ -362,7 +336,8 @@ func (d *delivery) Ack(ctx context.Context) error {
 	return nil
 }
 
-// Retry implements queue.Delivery.
+// Retry implements queue.Delivery. It does not use Msg.NakWithDelay, after which the client would refuse
+// an Extend or another Retry of the same delivery.
 func (d *delivery) Retry(ctx context.Context, delay time.Duration) error {
 	body := "-NAK"
 	if delay > 0 {
@@ -396,14 +371,26 @@ func (s *Store) Recall(lane queue.Lane, receipts []queue.Receipt) error {
 	return nil
 }
 
+// ackFields returns the parts of the subject for an acknowledgement from STREAM on, or nil:
+// $JS.ACK.[DOMAIN.ACCOUNT.]STREAM.CONSUMER.TIMES.SEQ.NUMBER.NANOSECONDS.LEFT[.RANDOM]
+func ackFields(parts []string) []string {
+	switch {
+	case len(parts) == 9:
+		return parts[2:]
+	case len(parts) >= 11:
+		return parts[4:]
+	}
+	return nil
+}
+
 // Extend implements queue.Delivery.
 func (d *delivery) Extend() error {
 	d.leases.extend(d.item.Seq, time.Now().Add(d.store.cfg.Lease))
-	return wrapError(fmt.Sprintf("extend item %d", d.item.Seq), d.msg.Respond([]byte("+WPI")))
+	return wrapError(fmt.Sprintf("extend item %d", d.item.Seq), d.msg.InProgress())
 }
 
 // release returns an item that the caller of Fetch did not get.
 func (d *delivery) release() {
 	d.leases.remove(d.item.Seq)
-	d.msg.Respond([]byte("-NAK"))
+	d.msg.Nak()
 }
