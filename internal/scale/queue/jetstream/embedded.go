@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
-	"golang.org/x/sys/unix"
+	"github.com/shirou/gopsutil/v3/disk"
 
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/scale/queue"
@@ -218,15 +218,15 @@ func (e *embeddedServer) messageDir(stream string) string {
 
 // checkSpace returns queue.ErrFull if n more bytes would use the reserved disk space.
 func (e *embeddedServer) checkSpace(n int64) error {
-	var st unix.Statfs_t
-	if err := unix.Statfs(e.cfg.Dir, &st); err != nil {
+	usage, err := disk.Usage(e.cfg.Dir)
+	if err != nil {
 		return fmt.Errorf("%w: free space of %s: %w", queue.ErrUnavailable, e.cfg.Dir, err)
 	}
 	reserve := e.cfg.Reserve
 	if reserve == 0 {
-		reserve = min(max(minReserve, int64(st.Blocks)*int64(st.Bsize)/50), maxReserve)
+		reserve = min(max(minReserve, int64(usage.Total)/50), maxReserve)
 	}
-	free := int64(st.Bavail) * int64(st.Bsize)
+	free := int64(usage.Free)
 	if free-n >= reserve {
 		if e.diskFull.CompareAndSwap(true, false) {
 			e.cfg.Log.Info("there is enough disk space for calls again", "dir", e.cfg.Dir, "free", free)
