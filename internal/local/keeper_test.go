@@ -29,22 +29,22 @@ func TestWhichStartsTakeNobodysRoom(t *testing.T) {
 	zero, member := function.Spec{ScaleToZero: true}, function.Spec{Group: "gpu"}
 	for name, c := range map[string]struct {
 		spec          function.Spec
-		use           autoscaler.Use
+		use           autoscaler.Usage
 		crashed, want bool
 	}{
 		"a start by hand":                {spec: zero},
-		"after a crash":                  {zero, autoscaler.Use{Last: ended.Add(-time.Second)}, true, true},
-		"with a request that waits":      {zero, autoscaler.Use{Waiting: 1}, true, false},
-		"with a wake-up since the crash": {zero, autoscaler.Use{Last: ended.Add(time.Second)}, true, false},
-		"of a database":                  {zero, autoscaler.Use{NeededBy: dependent}, true, false},
+		"after a crash":                  {zero, autoscaler.Usage{Last: ended.Add(-time.Second)}, true, true},
+		"with a request that waits":      {zero, autoscaler.Usage{Waiting: 1}, true, false},
+		"with a wake-up since the crash": {zero, autoscaler.Usage{Last: ended.Add(time.Second)}, true, false},
+		"of a database":                  {zero, autoscaler.Usage{NeededBy: dependent}, true, false},
 		"without weir/zero":              {crashed: true},
 		"a member after a crash":         {spec: member, crashed: true, want: true},
-		"a member with a dependent":      {member, autoscaler.Use{NeededBy: dependent}, false, true},
-		"which gets a request":           {member, autoscaler.Use{NeededBy: dependent, Last: ended.Add(time.Second)}, false, false},
+		"a member with a dependent":      {member, autoscaler.Usage{NeededBy: dependent}, false, true},
+		"which gets a request":           {member, autoscaler.Usage{NeededBy: dependent, Last: ended.Add(time.Second)}, false, false},
 	} {
 		p := &Provider{running: true}
 		w := &workload{p: p, def: &definition{spec: c.spec}, memory: memoryState{ended: ended}}
-		s := &seat{k: &keeper{p: p, uses: map[function.Ref]autoscaler.Use{{}: c.use}}, r: &replica{w: w, def: w.def}, waits: true}
+		s := &seat{k: &keeper{p: p, uses: map[function.Ref]autoscaler.Usage{{}: c.use}}, r: &replica{w: w, def: w.def}, waits: true}
 		if c.crashed {
 			s.r.exit = &function.Exit{}
 		}
@@ -59,7 +59,7 @@ func TestWhichStartsTakeNobodysRoom(t *testing.T) {
 func TestRetryOfAFailedStartTakesNobodysRoom(t *testing.T) {
 	p := &Provider{running: true}
 	w := &workload{p: p, def: &definition{}}
-	busy := map[function.Ref]autoscaler.Use{{}: {Running: 1}} // in another replica
+	busy := map[function.Ref]autoscaler.Usage{{}: {Running: 1}} // in another replica
 	s := &seat{k: &keeper{p: p, uses: busy}, r: &replica{w: w, def: w.def}, phase: room.Asleep, waits: true}
 	p.keeper, s.k.seats, s.r.seat = s.k, []*seat{s}, s
 	for _, kind := range []string{contract.EventUnasked, contract.EventAsked} {
@@ -83,7 +83,7 @@ func TestSleeperThatAwaitsItsDependency(t *testing.T) {
 	if got := sleeper.needOfDependencies(); got != 110 {
 		t.Errorf("its dependencies need %d, want the measured sizes of the whole chain", got)
 	}
-	if (&seat{k: p.keeper, r: &replica{w: db}}).isUnasked(autoscaler.Use{NeededBy: []function.Ref{ref("mid")}}) {
+	if (&seat{k: p.keeper, r: &replica{w: db}}).isUnasked(autoscaler.Usage{NeededBy: []function.Ref{ref("mid")}}) {
 		t.Error("the member of a group for which it waits takes no turn")
 	}
 }

@@ -54,8 +54,8 @@ type Config struct {
 	// MaxReplicas limits the replicas of all functions that are awake. The default is DefaultMaxReplicas.
 	// During an update there may be one more for each function.
 	MaxReplicas int
-	// Uses is autoscaler.Autoscaler.Uses. If it is nil, there are no requests.
-	Uses func() map[function.Ref]autoscaler.Use
+	// Uses is autoscaler.Autoscaler.Usages. If it is nil, there are no requests.
+	Uses func() map[function.Ref]autoscaler.Usage
 	// HoldTime is the default of weir/hold-timeout.
 	HoldTime time.Duration
 
@@ -106,7 +106,7 @@ func New(cfg Config) (*Provider, error) {
 		cfg.Output = io.Discard
 	}
 	if cfg.Uses == nil {
-		cfg.Uses = func() map[function.Ref]autoscaler.Use { return nil }
+		cfg.Uses = func() map[function.Ref]autoscaler.Usage { return nil }
 	}
 	if cfg.Load == nil {
 		cfg.Load = (&stack.Reader{Path: cfg.Stack, Options: stack.Options{LookupEnv: cfg.lookupEnv}}).Read
@@ -126,7 +126,7 @@ func New(cfg Config) (*Provider, error) {
 		functions: map[function.Ref]*workload{}, first: s,
 		done: make(chan struct{}), hurry: make(chan struct{}),
 	}
-	p.cfg.Uses = func() map[function.Ref]autoscaler.Use { return p.withLingering(cfg.Uses()) }
+	p.cfg.Uses = func() map[function.Ref]autoscaler.Usage { return p.withLingering(cfg.Uses()) }
 	p.turns.L = &p.mu
 	p.keeper, p.sizes = newKeeper(p), openSizeCache(cfg.CacheDir, cfg.Stack)
 	for _, d := range s.functions {

@@ -34,7 +34,7 @@ func (m *measurement) take() {
 // idleMeasuring is how often a program is measured that is awake, but gets no requests.
 const idleMeasuring = 30 * time.Second
 
-func (s *seat) needsMeasuring(use autoscaler.Use, now time.Time) bool {
+func (s *seat) needsMeasuring(use autoscaler.Usage, now time.Time) bool {
 	switch age := now.Sub(s.measured); {
 	case s.pid == 0:
 		return false

@@ -61,7 +61,7 @@ type memoryStatus struct {
 func (m *memoryState) decline() { m.asked, m.declined = nil, time.Now() }
 
 // followUse needs a use that is newer than paused. Only such a count of requests is final.
-func (m *memoryState) followUse(use autoscaler.Use, now time.Time) {
+func (m *memoryState) followUse(use autoscaler.Usage, now time.Time) {
 	if len(use.NeededBy) > 0 {
 		m.needed = now
 	}
@@ -112,7 +112,7 @@ func (w *workload) yields() bool {
 }
 
 // lastUse includes the start, and the work that fwatchdog has found.
-func (w *workload) lastUse(use autoscaler.Use) time.Time {
+func (w *workload) lastUse(use autoscaler.Usage) time.Time {
 	times := []time.Time{w.created, use.Last, w.memory.declined}
 	for s := range w.seats {
 		times = append(times, s.admitted.Add(s.startTime))
@@ -140,7 +140,7 @@ func (w *workload) raiseSize(s *seat) {
 }
 
 // withoutHeld leaves out the requests that the keeper itself holds back. They wait for the next start.
-func (w *workload) withoutHeld(use autoscaler.Use) autoscaler.Use {
+func (w *workload) withoutHeld(use autoscaler.Usage) autoscaler.Usage {
 	if drained := w.memory.drained; !drained.IsZero() {
 		use.Waiting = 0
 		if use.Last.After(drained) {

@@ -210,7 +210,7 @@ func (k *keeper) ask(w *workload, why demand) {
 
 // followGiveWay stops w when all its replicas have answered that they are unused. It first holds new requests back
 // for one round, so that none is served just before the stop.
-func (k *keeper) followGiveWay(w *workload, use autoscaler.Use, now time.Time) {
+func (k *keeper) followGiveWay(w *workload, use autoscaler.Usage, now time.Time) {
 	asked := w.memory.asked
 	if asked == nil {
 		return

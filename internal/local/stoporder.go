@@ -120,7 +120,7 @@ func (r *replica) startsAfter(old *replica) bool {
 
 // withLingering adds the dependents of lingering replicas to uses, because the gateway forgets what a reload has
 // removed. It takes the lock itself.
-func (p *Provider) withLingering(uses map[function.Ref]autoscaler.Use) map[function.Ref]autoscaler.Use {
+func (p *Provider) withLingering(uses map[function.Ref]autoscaler.Usage) map[function.Ref]autoscaler.Usage {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !slices.ContainsFunc(p.retired, (*replica).lingers) {

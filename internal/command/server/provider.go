@@ -69,7 +69,7 @@ func (w *Server) newBackend() (backend, error) {
 	cfg := local.Config{
 		Stack: s.Stack, Namespace: namespace, Fwatchdog: s.Fwatchdog, CacheDir: cmp.Or(s.DataDir, state),
 		Environ: os.Environ(), TempDir: os.TempDir(), Log: o.Log, Output: o.Output, HoldTime: s.HoldTimeout,
-		Uses: func() map[function.Ref]autoscaler.Use { return w.autoscaler.Uses() }, // which is created later
+		Uses: func() map[function.Ref]autoscaler.Usage { return w.autoscaler.Usages() }, // which is created later
 	}
 	if o.Local != nil {
 		o.Local(&cfg)

@@ -7,8 +7,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// Use is what keeps a function from being stopped right now, as far as this instance of weir knows.
-type Use struct {
+// Usage is what keeps a function from being stopped right now, as far as this instance of weir knows.
+type Usage struct {
 	// Running counts requests and connections. Waiting includes the async calls that are ready to run.
 	Running, Waiting int
 	// Last is the last request or wake-up.
@@ -20,20 +20,20 @@ type Use struct {
 }
 
 // Open reports whether requests or async calls run or wait.
-func (u Use) Open() bool { return u.Running > 0 || u.Waiting > 0 }
+func (u Usage) Open() bool { return u.Running > 0 || u.Waiting > 0 }
 
-// Uses returns the present Use of all functions. It may be called at any time.
-func (a *Autoscaler) Uses() map[function.Ref]Use {
+// Usages returns the present Usage of all functions. It may be called at any time.
+func (a *Autoscaler) Usages() map[function.Ref]Usage {
 	demand := map[string][]gatewayDemand{}
 	own := a.cfg.LocalDemand()
 	for i := range own.Functions {
 		demand[own.Functions[i].Function] = []gatewayDemand{{demand: &own.Functions[i]}}
 	}
 	dependents := a.cfg.Fleet.Dependencies().Dependents
-	uses := map[function.Ref]Use{}
+	uses := map[function.Ref]Usage{}
 	for entry := range a.cfg.Fleet.All() {
 		ref := entry.Function().Ref
-		u := Use{Waiting: a.backlog(ref)}
+		u := Usage{Waiting: a.backlog(ref)}
 		for _, g := range demand[ref.String()] {
 			d := g.demand
 			u.Running, u.Pods = d.Running, d.Pods
