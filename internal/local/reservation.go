@@ -227,7 +227,7 @@ func (s *reservation) onKill() {
 }
 
 // followStart notices that the program is ready, and that it has served its first request.
-func (s *reservation) followStart(use autoscaler.Use, now time.Time) {
+func (s *reservation) followStart(use autoscaler.Usage, now time.Time) {
 	if s.neverReady && s.serves && s.replica.workload.isStarted(s.replica) { // also if no request has waited for that long
 		s.noteSuccess()
 	}
@@ -282,13 +282,13 @@ func (s *reservation) isExtra() bool {
 	return false
 }
 
-func (s *reservation) isOptional(use autoscaler.Use) bool {
+func (s *reservation) isOptional(use autoscaler.Usage) bool {
 	return s.retries || s.isExtra() || s.isSpeculative(use)
 }
 
 // isSpeculative reports whether s is a start that nobody has asked for since the function last ran: after a crash, or of a
 // group's member that has a dependent. Such starts would push other functions out again and again.
-func (s *reservation) isSpeculative(use autoscaler.Use) bool {
+func (s *reservation) isSpeculative(use autoscaler.Usage) bool {
 	w, crashed, needed := s.replica.workload, s.replica.exit != nil, len(use.NeededBy) > 0
 	switch {
 	case s.phase != capacity.Absent, use.Open(), use.Last.After(w.memory.ended), w.isAwaited():

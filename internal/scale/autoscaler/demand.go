@@ -3,10 +3,13 @@ package autoscaler
 import (
 	"context"
 	"math"
-	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
+	"github.com/weir-run/weir/internal/scale/autoscaler/scrape"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -24,46 +27,46 @@ const (
 // sample of pods is read; for all other pods the gateways know what they sent,
 // and an observer adds what its pod got directly.
 type collector struct {
-	a         *Autoscaler
-	t         *trackedFunction
-	fn        *function.Function
-	pods      []*fleet.Pod
-	gateways  []gatewayDemand
-	need      Need
-	now       time.Time
-	peersRead bool // all other instances of weir were read
-	triggered bool // the evaluation is between ticks
+	a          *Autoscaler
+	t          *trackedFunction
+	fn         *function.Function
+	pods       []*fleet.Pod
+	gateways   []gatewayDemand
+	dependents policy.Dependents
+	now        time.Time
+	peersRead  bool // all other instances of weir were read
+	triggered  bool // the evaluation is between ticks
 
-	observers observerLoad
-	unread    *reading // of a started pod whose metrics could not be read, or nil
-	progress  progress // since the last evaluation
+	observers    observerLoad
+	failedScrape *reading // of a started pod whose metrics could not be read, or nil
+	progress     progress // since the last evaluation
 
-	demand   Demand
-	read     map[string]Counters // read in this evaluation, by UID
-	inFlight map[string]int      // present requests in each pod, by pod name
-	hasLight map[string]bool     // the pods in which a gateway has light requests, by name
-	sick     []string            // see sickPods
-	rejected float64             // requests that gateways and pods rejected since their last readings
+	demand   policy.Demand
+	read     map[string]podCounters // read in this evaluation, by UID
+	inFlight map[string]int         // present requests in each pod, by pod name
+	hasLight map[string]bool        // the pods in which a gateway has light requests, by name
+	sick     []string               // see sickPods
+	rejected float64                // requests that gateways and pods rejected since their last readings
 }
 
 // collect sets c.demand. If all is true it reads every pod instead of a sample, but
 // no pod twice.
 func (c *collector) collect(ctx context.Context, all bool) {
-	c.demand = Demand{
+	c.demand = policy.Demand{
 		Replicas: c.fn.Replicas, PeersRead: c.peersRead, ExternallyScaled: c.fn.ExternallyScaled, Fixed: c.fn.Fixed, NeverScaled: c.fn.NeverScaled,
-		Created: c.fn.Created, LastEnd: c.t.lastEnd, Backlog: float64(c.a.backlog(c.fn.Ref)), Failing: c.fn.Failure() != "", Need: c.need,
+		Created: c.fn.Created, LastEnd: c.t.lastEnd, Backlog: float64(c.a.backlog(c.fn.Ref)), Failing: c.fn.Failure() != "", Dependents: c.dependents,
 		StartTime: c.t.starts.typical,
 	}
 	c.inFlight, c.rejected = make(map[string]int, len(c.pods)), 0
-	c.progress, c.hasLight, c.unread = progress{}, map[string]bool{}, nil
+	c.progress, c.hasLight, c.failedScrape = progress{}, map[string]bool{}, nil
 	watchdogs, others := c.classify()
 	c.addGateways()
-	c.addSent(others)
+	c.addForwarded(others)
 	c.addCounters(ctx, watchdogs, all)
 	c.addObservers()
 	d := &c.demand
-	d.KeepReason = keepReason(c.fn, c.pods)
-	d.DirectRequests = d.KeepReason != ""
+	d.ZeroBlocker = zeroBlocker(c.fn, c.pods)
+	d.ZeroBlocked = d.ZeroBlocker != ""
 	limits, limited := 0, 0
 	lacking, running := 0, 0 // pods that lack resources, and the requests that run in them
 	for _, p := range c.pods {
@@ -88,7 +91,7 @@ func (c *collector) collect(ctx context.Context, all bool) {
 		if busy && p.State() != fleet.Stopping {
 			d.Busy = append(d.Busy, p.Info().Name)
 			if !d.UnreadyBusy && c.fn.Kind == function.KindDeployment && !p.Info().Ready {
-				d.DrainAdvice = drainAdvice(p.Info(), c.read[p.Info().UID])
+				d.DrainAdvice = drainAdvice(p.Info(), c.read[p.Info().UID].Counters)
 				d.UnreadyBusy = d.DrainAdvice != ""
 			}
 		}
@@ -104,9 +107,9 @@ func (c *collector) collect(ctx context.Context, all bool) {
 	}
 	switch perPod := max(1, running/max(1, lacking)); {
 	case d.Started == 0:
-		c.t.fullness = fullness{}
-	case lacking == d.Started && c.t.fullness.observe(c.now, perPod):
-		d.FullAt = perPod
+		c.t.saturation = saturation{}
+	case lacking == d.Started && c.t.saturation.observe(c.now, perPod):
+		d.SaturatedAt = perPod
 	}
 }
 
@@ -182,8 +185,8 @@ func (c *collector) addGateways() {
 	}
 }
 
-// addSent adds the requests that the gateways sent to the pods with these UIDs.
-func (c *collector) addSent(uids map[string]bool) {
+// addForwarded adds the requests that the gateways sent to the pods with these UIDs.
+func (c *collector) addForwarded(uids map[string]bool) {
 	if len(uids) == 0 {
 		return
 	}
@@ -215,9 +218,9 @@ type UnreadPodError struct{ error }
 func (c *collector) addCounters(ctx context.Context, watchdogs []*fleet.Pod, all bool) {
 	d := &c.demand
 	d.Complete, d.LoadKnown = true, len(watchdogs) == 0
-	var grouped [groups][]*fleet.Pod
+	var grouped [strata][]*fleet.Pod
 	for _, p := range watchdogs {
-		g := groupOf(p, c.now)
+		g := stratumOf(p, c.now)
 		grouped[g] = append(grouped[g], p)
 	}
 	all = all || len(watchdogs) <= maxUnsettled && len(grouped[settled]) < len(watchdogs)
@@ -234,7 +237,7 @@ func (c *collector) addCounters(ctx context.Context, watchdogs []*fleet.Pod, all
 		}
 	}
 	if !d.LoadKnown {
-		c.replaceCounters(watchdogs)
+		c.useGatewayLoad(watchdogs)
 	}
 	d.LastEnd = latest(d.LastEnd, c.t.lastEnd)
 	d.Service = c.t.service.after(c.progress).duration()
@@ -253,7 +256,7 @@ func (c *collector) readRates(ctx context.Context, picked []*fleet.Pod) (sum rat
 		if r.err != nil {
 			d.UnreadPods++
 			if r.pod.State() == fleet.Started {
-				c.unread = new(r)
+				c.failedScrape = new(r)
 			}
 			c.a.warn("pod "+c.fn.String(), "cannot read the metrics of a pod; its function is not scaled down until they can be read", UnreadPodError{r.err})
 			continue
@@ -280,7 +283,7 @@ func (c *collector) readRates(ctx context.Context, picked []*fleet.Pod) (sum rat
 // saveReadings stores the readings, so that the next evaluation can compare with them.
 // Pods that were not read keep their previous reading.
 func (c *collector) saveReadings() {
-	pods := make(map[string]Counters, len(c.pods))
+	pods := make(map[string]podCounters, len(c.pods))
 	for _, p := range c.pods {
 		uid := p.Info().UID
 		if counters, ok := c.read[uid]; ok {
@@ -328,7 +331,7 @@ func (r *rates) add(s rates, scale float64) {
 func (c *collector) rates(r *reading) rates {
 	uid, name := r.pod.Info().UID, r.pod.Info().Name
 	last, known := c.t.pods[uid]
-	now := r.counters
+	now := r.counters.Counters
 	span := now.At.Sub(last.At).Seconds()
 	if !known || now.InFlightSeconds < last.InFlightSeconds || now.Requests < last.Requests || now.Rejected < last.Rejected {
 		return c.firstRates(now)
@@ -338,7 +341,7 @@ func (c *collector) rates(r *reading) rates {
 	if finished > 0 || now.LightEnded > last.LightEnded {
 		c.t.lastEnd = latest(c.t.lastEnd, now.At)
 	}
-	restart, restarted := last.restart.after(last, now, finished)
+	restart, restarted := last.restart.after(last.Counters, now, finished)
 	r.counters.restart = restart
 	if !restarted {
 		c.progress.add(progress{seconds: now.InFlightSeconds - last.InFlightSeconds, finished: finished, running: now.InFlight})
@@ -356,7 +359,7 @@ func (c *collector) rates(r *reading) rates {
 		return present
 	}
 	var notRetried float64
-	if skipped := last.At.Before(c.t.state.tick); skipped || len(c.gateways) == 0 {
+	if skipped := last.At.Before(c.t.state.EvaluatedAt()); skipped || len(c.gateways) == 0 {
 		notRetried = unclaimed
 	} else if !c.triggered {
 		notRetried = max(0, unclaimed-rejected)
@@ -365,7 +368,7 @@ func (c *collector) rates(r *reading) rates {
 	c.rejected += notRetried
 	measured := rates{
 		running:  (now.InFlightSeconds - last.InFlightSeconds) / span,
-		held:     meanHeld(last, now),
+		held:     meanHeld(last.Counters, now),
 		queued:   max(0, now.QueuedSeconds-last.QueuedSeconds) / span,
 		rejected: notRetried / span,
 		started:  max(0, finished+now.InFlight-last.InFlight) / span,
@@ -380,9 +383,9 @@ func (c *collector) rates(r *reading) rates {
 
 // firstRates returns the present numbers of requests, but no more than the pod's totals allow as means since
 // the last evaluation. Until a new pod got its requests, they were counted at a gateway or in other pods.
-func (c *collector) firstRates(now Counters) rates {
-	span := c.now.Sub(c.t.state.tick).Seconds()
-	if c.t.state.tick.IsZero() || span < minSpan {
+func (c *collector) firstRates(now scrape.Counters) rates {
+	span := c.now.Sub(c.t.state.EvaluatedAt()).Seconds()
+	if c.t.state.EvaluatedAt().IsZero() || span < minSpan {
 		return rates{running: now.InFlight, held: now.Held, queued: now.Queued}
 	}
 	running := min(now.InFlight, now.InFlightSeconds/span)
@@ -407,10 +410,19 @@ func (c *collector) rejectedFromGateways(name, uid string) (n float64) {
 	return n
 }
 
+// podCounters are a pod's Counters, with what the collector passes on to the next reading.
+type podCounters struct {
+	scrape.Counters
+	restart restartState
+	asleep  bool // the pod slept, and had no requests
+	// unclaimed is how many of Rejected do not count yet, because a gateway may still report them.
+	unclaimed float64
+}
+
 // reading is one pod's counters, or the error of reading them.
 type reading struct {
 	pod      *fleet.Pod
-	counters Counters
+	counters podCounters
 	err      error
 }
 
@@ -418,7 +430,7 @@ type reading struct {
 // this evaluation yet, and a pod that sleeps only once, until it gets a request.
 func (c *collector) readings(ctx context.Context, pods []*fleet.Pod) []reading {
 	if c.read == nil {
-		c.read = make(map[string]Counters, min(len(c.pods), sampleMax))
+		c.read = make(map[string]podCounters, min(len(c.pods), sampleMax))
 	}
 	var done []reading
 	var missing []*fleet.Pod
@@ -437,26 +449,25 @@ func (c *collector) readings(ctx context.Context, pods []*fleet.Pod) []reading {
 	return append(done, c.a.readPods(ctx, missing)...)
 }
 
-// podsAtOnce limits how many pods of one function are read concurrently.
-const podsAtOnce = 16
+// maxConcurrentScrapes limits how many pods of one function are read concurrently.
+const maxConcurrentScrapes = 16
 
 func (a *Autoscaler) readPods(ctx context.Context, pods []*fleet.Pod) []reading {
 	readings := make([]reading, len(pods))
 	if len(pods) == 1 {
 		readings[0].pod = pods[0]
-		readings[0].counters, readings[0].err = a.cfg.Counters.Read(ctx, pods[0])
+		readings[0].counters.Counters, readings[0].err = a.cfg.Counters.Read(ctx, pods[0])
 		return readings
 	}
-	var all sync.WaitGroup
-	slots := make(chan struct{}, podsAtOnce)
+	var all errgroup.Group
+	all.SetLimit(maxConcurrentScrapes)
 	for i, p := range pods {
-		slots <- struct{}{}
-		all.Go(func() {
-			defer func() { <-slots }()
+		all.Go(func() error {
 			readings[i].pod = p
-			readings[i].counters, readings[i].err = a.cfg.Counters.Read(ctx, p)
+			readings[i].counters.Counters, readings[i].err = a.cfg.Counters.Read(ctx, p)
+			return nil
 		})
 	}
-	all.Wait()
+	_ = all.Wait() // each error is kept with its result
 	return readings
 }

@@ -1,0 +1,145 @@
+package policy
+
+import (
+	"slices"
+	"time"
+)
+
+// A window has one bucket per second. The number of buckets is enough for the longest
+// window and a part of one more second, rounded up to a power of two.
+const (
+	resolution = time.Second
+	buckets    = 64
+	mask       = buckets - 1
+)
+
+// firstSpan is the time that the first reading is recorded for. It is a present value,
+// not a mean, so it should have almost no weight after the second reading.
+const firstSpan = time.Millisecond
+
+// window remembers a load for StableWindow. It can be copied: sums is never modified
+// after it was stored. A window without load allocates nothing.
+type window struct {
+	// sums holds load × seconds per bucket; nil if all are 0.
+	sums *[buckets]float64
+	// from and at are the begin and end of the recorded time.
+	from, at time.Duration
+	filled   bool
+}
+
+// record adds the mean load between the last record and at.
+func (w window) record(at time.Duration, load float64) window {
+	if !w.filled {
+		w = window{from: at - firstSpan, at: at - firstSpan, filled: true}
+	}
+	if at <= w.at {
+		return w
+	}
+	if w.sums == nil && load == 0 {
+		w.at = at
+		return w
+	}
+	var sums [buckets]float64
+	if w.sums != nil {
+		sums = *w.sums
+	}
+	first, last := bucketAt(w.at), bucketAt(at)
+	if last-first >= buckets {
+		sums = [buckets]float64{}
+		first = last - buckets + 1
+	}
+	for b := first; b <= last; b++ {
+		begin, end := time.Duration(b)*resolution, time.Duration(b+1)*resolution
+		if begin >= w.at {
+			sums[b&mask] = 0
+		}
+		sums[b&mask] += load * (min(end, at) - max(begin, w.at)).Seconds()
+	}
+	w.at = at
+	w.sums = nil
+	if sums != ([buckets]float64{}) {
+		w.sums = &sums
+	}
+	return w
+}
+
+// bucketAt is floor(at / resolution).
+func bucketAt(at time.Duration) int64 {
+	b := int64(at / resolution)
+	if at%resolution < 0 {
+		b--
+	}
+	return b
+}
+
+// mean returns the mean load over the last span, or over the recorded part of it. at must
+// not be before the last record.
+func (w window) mean(at, span time.Duration) float64 {
+	begin := max(at-span, w.from, at-StableWindow)
+	if w.sums == nil || begin >= w.at {
+		return 0
+	}
+	var sum float64
+	for b := bucketAt(begin); b <= bucketAt(w.at); b++ {
+		sum += w.sums[b&mask] * w.shareSince(b, begin)
+	}
+	return sum / (w.at - begin).Seconds()
+}
+
+// shareSince is the share of a bucket's recorded time that is at begin or later.
+func (w window) shareSince(b int64, begin time.Duration) float64 {
+	start := max(time.Duration(b)*resolution, w.from)
+	end := min(time.Duration(b+1)*resolution, w.at)
+	if begin <= start {
+		return 1
+	}
+	if begin >= end {
+		return 0
+	}
+	return float64(end-begin) / float64(end-start)
+}
+
+// maxWindow remembers the highest number of replicas that was wanted within a
+// down-window. It is a monotonic queue: each entry is lower and later than the one
+// before. It can be copied.
+type maxWindow struct {
+	past   []wanted
+	last   wanted
+	filled bool
+}
+
+// wanted is a number of replicas, and the last time that it was wanted.
+type wanted struct {
+	replicas int
+	at       time.Duration
+}
+
+// record adds the number wanted now, and drops those older than span.
+func (m maxWindow) record(at time.Duration, replicas int, span time.Duration) maxWindow {
+	switch {
+	case !m.filled || replicas >= m.last.replicas:
+		n := len(m.past)
+		for n > 0 && m.past[n-1].replicas <= replicas {
+			n--
+		}
+		m.past = m.past[:n]
+	default:
+		m.past = append(slices.Clip(m.past), m.last)
+	}
+	m.last, m.filled = wanted{replicas, at}, true
+	for len(m.past) > 0 && at-m.past[0].at >= span {
+		m.past = m.past[1:]
+	}
+	if len(m.past) == 0 {
+		m.past = nil
+	}
+	return m
+}
+
+// max is the highest number within the window.
+func (m maxWindow) max() int {
+	if len(m.past) > 0 {
+		return m.past[0].replicas
+	}
+	return m.last.replicas
+}
