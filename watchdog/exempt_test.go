@@ -131,7 +131,7 @@ func TestProbesPassTheResourceGuard(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.Stderr = new(lockedBuffer)
+	w.Stderr = new(programtest.Log)
 	defer w.Close()
 	if err := w.Listen(); err != nil {
 		t.Fatal(err)

@@ -2,7 +2,6 @@ package watchdog
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -25,26 +24,9 @@ type instance struct {
 	*Watchdog
 	url      string
 	metrics  string
-	output   *lockedBuffer
+	output   *programtest.Log
 	shutDown context.CancelFunc
 	result   chan error // of Run
-}
-
-type lockedBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (l *lockedBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(p)
-}
-
-func (l *lockedBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
 }
 
 // startInproc serves h with the given settings (NAME=value).
@@ -65,7 +47,7 @@ func start(t testing.TB, cfg Config) *instance {
 	if err != nil {
 		t.Fatal(err)
 	}
-	i := &instance{Watchdog: w, output: new(lockedBuffer), result: make(chan error, 1)}
+	i := &instance{Watchdog: w, output: new(programtest.Log), result: make(chan error, 1)}
 	w.Stdout, w.Stderr = i.output, i.output
 	if err := w.Listen(); err != nil {
 		t.Fatal(err)

@@ -365,7 +365,7 @@ func TestKilledNats(t *testing.T) {
 	rounds := crashRounds(t)
 	nats := newNats(t, "single", "")
 	c := newCrashTest(t)
-	p, crash := c.start(c.stack(1), "WEIR_NATS_URL="+nats.url)
+	p, crash := c.start(c.stack(1), "WEIR_NATS_URL="+nats.URL)
 	defer func() { // before the cleanups stop the server
 		if t.Failed() {
 			nats.logState()
@@ -389,7 +389,7 @@ func TestKilledNats(t *testing.T) {
 			crash.at(crashPoint{Step: step, Victim: victimNats, Pid: nats.Pid()})
 		}
 		nats.Wait()
-		nats.start()
+		nats.Start()
 	}
 	c.waitAccepted(20)
 	c.finish()

@@ -6,23 +6,19 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
 
+	"github.com/weir-run/weir/test/support/natstest"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // natsServer is a nats-server with JetStream.
 type natsServer struct {
-	*programtest.Program // replaced by start
-	t                    testing.TB
-	name, config, url    string
-	monitor              string // URL of its monitoring port
+	*natstest.Server
+	t testing.TB
 }
 
 // newNats starts a server. config contains additional lines for its configuration.
@@ -34,22 +30,7 @@ func newNats(t testing.TB, name, config string) *natsServer {
 // newNatsIn is newNats with a directory for the streams.
 func newNatsIn(t testing.TB, dir, name, config string) *natsServer {
 	t.Helper()
-	client, monitor := programtest.FreePort(t), programtest.FreePort(t)
-	s := &natsServer{t: t, name: name, config: filepath.Join(t.TempDir(), "nats.conf"),
-		url: fmt.Sprintf("nats://127.0.0.1:%d", client), monitor: fmt.Sprintf("http://127.0.0.1:%d", monitor)}
-	text := fmt.Sprintf("listen: 127.0.0.1:%d\nhttp: 127.0.0.1:%d\nserver_name: %s\njetstream { store_dir: %q, max_file_store: 100GB }\n%s\n", client, monitor, name, dir, config)
-	if err := os.WriteFile(s.config, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	s.start()
-	return s
-}
-
-// start starts the server for the first time, or again.
-func (s *natsServer) start() {
-	s.t.Helper()
-	s.Program = programtest.Start(s.t, exec.Command(programtest.Build(s.t, "github.com/nats-io/nats-server/v2"), "-c", s.config))
-	s.WaitLog("Server is ready")
+	return &natsServer{natstest.New(t, natstest.Options{Name: name, Dir: dir, Config: config}), t}
 }
 
 // TestNatsUnavailable: calls get 503 while the server of WEIR_NATS_URL is down, and are
@@ -60,7 +41,7 @@ func TestNatsUnavailable(t *testing.T) {
 	nats := newNats(t, "single", "")
 	nats.Kill()
 	requests := newRequestLog(t)
-	p := startLocal(t, "functions:\n"+loggingFunction(t, "echo", requests, nil, fastRetries), "WEIR_NATS_URL="+nats.url)
+	p := startLocal(t, "functions:\n"+loggingFunction(t, "echo", requests, nil, fastRetries), "WEIR_NATS_URL="+nats.URL)
 	expectRejected := func() {
 		t.Helper()
 		id, r, err := p.submit(http.MethodPost, "echo", "x")
@@ -73,11 +54,11 @@ func TestNatsUnavailable(t *testing.T) {
 		}
 	}
 	expectRejected()
-	nats.start()
+	nats.Start()
 	ids := []string{p.waitAccepted("echo?n=1", "x")}
 	nats.Kill()
 	expectRejected()
-	nats.start()
+	nats.Start()
 	ids = append(ids, p.waitAccepted("echo?n=2", "x"))
 	p.checkProcessed(requests, ids)
 }
@@ -106,7 +87,7 @@ func newNatsCluster(t testing.TB) *natsCluster {
 func (c *natsCluster) urls() string {
 	var all []string
 	for _, s := range c.servers {
-		all = append(all, s.url)
+		all = append(all, s.URL)
 	}
 	return strings.Join(all, ",")
 }
@@ -136,7 +117,7 @@ func (c *natsCluster) streams() map[string]raftGroup {
 		if s.Exited() {
 			continue
 		}
-		response, err := client.Get(s.monitor + "/jsz?streams=true")
+		response, err := client.Get(s.Monitor + "/jsz?streams=true")
 		if err != nil {
 			continue
 		}
@@ -156,7 +137,7 @@ func (c *natsCluster) streams() map[string]raftGroup {
 		for _, account := range state.Accounts {
 			for _, stream := range account.Streams {
 				// Only the leader knows the state of the replicas.
-				if g := stream.Cluster; g != nil && (g.Leader == s.name || all[stream.Name].Leader == "") {
+				if g := stream.Cluster; g != nil && (g.Leader == s.Name || all[stream.Name].Leader == "") {
 					all[stream.Name] = *g
 				}
 			}
@@ -189,13 +170,13 @@ func (s *natsServer) logState() {
 	if s.Exited() {
 		return
 	}
-	response, err := client.Get(s.monitor + "/jsz?streams=true&consumers=true")
+	response, err := client.Get(s.Monitor + "/jsz?streams=true&consumers=true")
 	if err != nil {
 		return
 	}
 	text, _ := io.ReadAll(response.Body)
 	_ = response.Body.Close()
-	s.t.Logf("%s: %s", s.name, text)
+	s.t.Logf("%s: %s", s.Name, text)
 }
 
 // remoteStack returns functions with a URL. They run in a fwatchdog that the test starts, so
@@ -250,12 +231,12 @@ func TestKilledClusterMembers(t *testing.T) {
 			c.killWeir(second, crash, crashSteps()[i/3%len(crashSteps())])
 			continue
 		}
-		victim := nats.servers[slices.IndexFunc(nats.servers, func(s *natsServer) bool { return (s.name == leader) == (i%3 == 0) })]
-		t.Logf("killing %s; the leader is %s", victim.name, leader)
+		victim := nats.servers[slices.IndexFunc(nats.servers, func(s *natsServer) bool { return (s.Name == leader) == (i%3 == 0) })]
+		t.Logf("killing %s; the leader is %s", victim.Name, leader)
 		victim.Signal(syscall.SIGKILL)
 		victim.Wait()
 		c.waitAccepted(20)
-		victim.start()
+		victim.Start()
 	}
 	c.waitAccepted(20)
 	for i, p := range c.instances {

@@ -29,14 +29,14 @@ func TestLedgerSurvivesWipeAndPartition(t *testing.T) {
 	for range programtest.Rounds(0, 1, 10) {
 		c.waitAccepted(40)
 		leader := nats.waitReplicated()["weir-queue"].Leader
-		nats.wipe(slices.IndexFunc(nats.servers, func(s *natsServer) bool { return s.name == leader }))
+		nats.wipe(slices.IndexFunc(nats.servers, func(s *natsServer) bool { return s.Name == leader }))
 		c.waitAccepted(20)
 		leader = nats.waitReplicated()["weir-queue"].Leader
 
 		used := nats.waitForWeir(-1)
 		heal, start := nats.cutOff(used), time.Now()
 		nats.waitForWeir(used)
-		t.Logf("weir has left %s after %v; the leader was %s", nats.servers[used].name, time.Since(start), leader)
+		t.Logf("weir has left %s after %v; the leader was %s", nats.servers[used].Name, time.Since(start), leader)
 		c.waitAccepted(20)
 		heal()
 		nats.waitReplicated() // until then, an old leader may respond to reads
@@ -82,14 +82,14 @@ func (c *divisibleCluster) waitForEachOther() {
 				Meta raftGroup `json:"meta_cluster"`
 			}
 			_ = json.Unmarshal(s.report("/jsz"), &state)
-			return state.Meta.Leader == s.name && state.Meta.complete()
+			return state.Meta.Leader == s.Name && state.Meta.complete()
 		})
 	})
 }
 
 // report returns a page of the server's monitoring, or nil.
 func (s *natsServer) report(path string) []byte {
-	response, err := client.Get(s.monitor + path)
+	response, err := client.Get(s.Monitor + path)
 	if err != nil {
 		return nil
 	}
@@ -152,7 +152,7 @@ func (c *divisibleCluster) wipe(i int) {
 	if err := os.RemoveAll(c.dirs[i]); err != nil {
 		c.t.Fatal(err)
 	}
-	c.servers[i].start()
+	c.servers[i].Start()
 }
 
 // waitForWeir returns the server that weir uses, as soon as that is another one than not.

@@ -21,7 +21,7 @@ func TestStoreAlerts(t *testing.T) {
 	}
 	dir := t.TempDir()
 	nats := newNatsIn(t, dir, "single", "")
-	p := startLocal(t, "functions:\n"+stackEntry("stopped", "cat", nil, []string{`weir/stopped: "true"`}), "WEIR_NATS_URL="+nats.url, "WEIR_ASYNC_MAX_CALLS=1")
+	p := startLocal(t, "functions:\n"+stackEntry("stopped", "cat", nil, []string{`weir/stopped: "true"`}), "WEIR_NATS_URL="+nats.URL, "WEIR_ASYNC_MAX_CALLS=1")
 	rules, err := filepath.Abs(monitoringDir + "/alerts.yaml")
 	if err != nil {
 		t.Fatal(err)
@@ -43,6 +43,6 @@ scrape_configs: [{job_name: weir, static_configs: [{targets: [%q]}]}]
 	if err := os.RemoveAll(dir); err != nil {
 		t.Fatal(err)
 	}
-	nats.start()
+	nats.Start()
 	prometheus.waitFor(`ALERTS{alertname="AsyncStoreLostData",stream="queue"} and on () absent(ALERTS{alertname="AsyncStoreAway"})`)
 }

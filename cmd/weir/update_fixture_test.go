@@ -141,7 +141,7 @@ func newFixtureWeir(t *testing.T, f *storeFixture, dir string) (p *program, nats
 	store := "WEIR_DATA_DIR=" + dir
 	if f.External {
 		nats = newNatsIn(t, dir, "single", "")
-		store = "WEIR_NATS_URL=" + nats.url
+		store = "WEIR_NATS_URL=" + nats.URL
 	}
 	return newLocal(t, stack, store, "WEIR_CALLBACK_ALLOW=127.0.0.1", "WEIR_SHUTDOWN_TIMEOUT=1s",
 		"WEIR_ASYNC_MAX_AGE="+fixtureAge, "WEIR_ASYNC_RESULT_TIME="+fixtureAge, "WEIR_ASYNC_WINDOW="+fixtureAge), nats

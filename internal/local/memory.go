@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	diskusage "github.com/shirou/gopsutil/v3/disk"
 	"golang.org/x/sys/unix"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -242,9 +243,9 @@ func (d *definition) hibernationDisk(tempDir string) disk {
 
 // free returns the bytes that hibernation may take. It leaves the last 1 % alone, as fwatchdog does.
 func (d disk) free() int64 {
-	var fs unix.Statfs_t
-	if unix.Statfs(d.dir, &fs) != nil {
+	usage, err := diskusage.Usage(d.dir)
+	if err != nil {
 		return math.MaxInt64
 	}
-	return (int64(fs.Bavail) - int64(fs.Blocks)/100) * int64(fs.Bsize)
+	return int64(usage.Free) - int64(usage.Total/100)
 }

@@ -161,8 +161,8 @@ func TestSizeLimits(t *testing.T) {
 }
 
 // serveClassic also returns the log and the debug output.
-func serveClassic(t *testing.T, script string, options ...option) (s *server, log, debug *lockedBuffer) {
-	log, debug = new(lockedBuffer), new(lockedBuffer)
+func serveClassic(t *testing.T, script string, options ...option) (s *server, log, debug *writeRecorder) {
+	log, debug = new(writeRecorder), new(writeRecorder)
 	options = append([]option{mode(Classic), with(func(h *Handler) {
 		h.ContentType, h.CombineOutput, h.Log, h.Debug = "", true, log, debug
 	})}, options...)
@@ -170,12 +170,12 @@ func serveClassic(t *testing.T, script string, options ...option) (s *server, lo
 }
 
 // withoutTimes replaces the date of log lines by "@" and durations by "T".
-func withoutTimes(b *lockedBuffer) string {
+func withoutTimes(b *writeRecorder) string {
 	text := regexp.MustCompile(`(?m)^\d{4}/\d\d/\d\d \d\d:\d\d:\d\d `).ReplaceAllString(b.String(), "@ ")
 	return regexp.MustCompile(`\d+\.\d{6}`).ReplaceAllString(text, "T")
 }
 
-func wantLog(t *testing.T, log *lockedBuffer, want string) {
+func wantLog(t *testing.T, log *writeRecorder, want string) {
 	t.Helper()
 	if got := withoutTimes(log); got != want {
 		t.Errorf("log:\n%swant:\n%s", got, want)

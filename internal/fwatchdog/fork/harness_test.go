@@ -35,7 +35,7 @@ type server struct {
 	h       *Handler
 	timeout time.Duration // of a request; 0 means none
 	results chan error    // what Serve returned, in order
-	stderr  *lockedBuffer
+	stderr  *writeRecorder
 	client  *http.Client
 	// lingering, if set, gets the argument of Response.Linger.
 	lingering chan<- (<-chan struct{})
@@ -60,7 +60,7 @@ func serve(t *testing.T, command []string, options ...option) *server {
 	t.Helper()
 	reaper := process.NewReaper(false)
 	t.Cleanup(reaper.Close)
-	s := &server{t: t, results: make(chan error, 10000), stderr: new(lockedBuffer)}
+	s := &server{t: t, results: make(chan error, 10000), stderr: new(writeRecorder)}
 	s.h = &Handler{
 		Reaper: reaper, Command: command, Environ: []string{"PATH=" + os.Getenv("PATH")},
 		ContentType: "application/octet-stream", CGIHeaders: true, Stderr: s.stderr, LogBufferSize: 64 << 10,
@@ -257,23 +257,23 @@ func killPids(text string) {
 	}
 }
 
-// lockedBuffer records each Write.
-type lockedBuffer struct {
+// writeRecorder records each Write.
+type writeRecorder struct {
 	mu     sync.Mutex
 	writes []string
 }
 
-func (b *lockedBuffer) Write(p []byte) (int, error) {
+func (b *writeRecorder) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.writes = append(b.writes, string(p))
 	return len(p), nil
 }
 
-func (b *lockedBuffer) lines() []string {
+func (b *writeRecorder) lines() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return append([]string(nil), b.writes...)
 }
 
-func (b *lockedBuffer) String() string { return strings.Join(b.lines(), "") }
+func (b *writeRecorder) String() string { return strings.Join(b.lines(), "") }

@@ -1,7 +1,6 @@
 package queue_test
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -16,6 +15,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // fakeReceivers responds to callbacks instead of the network.
@@ -123,7 +123,7 @@ type senderTest struct {
 	network *fakeReceivers
 	cfg     queue.CallbackConfig
 	submit  func(ctx context.Context, m *queue.Message, key string) (queue.ID, bool, error)
-	log     logBuffer
+	log     programtest.Log
 	*queue.CallbackSender
 }
 
@@ -167,24 +167,6 @@ func runSender(c *queue.CallbackSender) (drain, kill func()) {
 		c.Run(ctx, abort)
 	}()
 	return func() { drained(); <-done; killed() }, func() { killed(); drained(); <-done }
-}
-
-// logBuffer contains what was logged.
-type logBuffer struct {
-	mu  sync.Mutex
-	buf bytes.Buffer
-}
-
-func (b *logBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.buf.Write(p)
-}
-
-func (b *logBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.buf.String()
 }
 
 func callID(n int) queue.ID {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/weir-run/weir/test/support/natstest"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
@@ -61,7 +62,7 @@ func TestClusterDeliversOnce(t *testing.T) {
 		routes = append(routes, fmt.Sprintf("nats://127.0.0.1:%d", ports[len(ports)-1]))
 	}
 	for _, port := range ports {
-		urls = append(urls, startNATS(t, fmt.Sprintf("cluster { name: c, listen: 127.0.0.1:%d, routes: [%s] }", port, strings.Join(routes, ", "))).url)
+		urls = append(urls, startNATS(t, fmt.Sprintf("cluster { name: c, listen: 127.0.0.1:%d, routes: [%s] }", port, strings.Join(routes, ", "))).URL)
 	}
 	s := openAt(t, Config{URL: strings.Join(urls, ","), Replicas: 3})
 	const items = 60
@@ -98,11 +99,11 @@ func TestDeadLetterNeedsQuorum(t *testing.T) {
 	t.Parallel()
 	url, servers := startCluster(t)
 	leader := openAt(t, Config{URL: url, Replicas: 3}).letters.CachedInfo().Cluster.Leader
-	i := slices.IndexFunc(servers, func(s *natsServer) bool { return strings.HasSuffix(s.url, ":"+strings.TrimPrefix(leader, "n")) })
+	i := slices.IndexFunc(servers, func(s *natstest.Server) bool { return strings.HasSuffix(s.URL, ":"+strings.TrimPrefix(leader, "n")) })
 	i = max(i, 0) // during an election
-	s := openAt(t, Config{URL: servers[i].url})
-	servers[(i+1)%3].kill()
-	servers[(i+2)%3].kill()
+	s := openAt(t, Config{URL: servers[i].URL})
+	servers[(i+1)%3].Kill()
+	servers[(i+2)%3].Kill()
 	if err := s.AddDeadLetter(t.Context(), lane, newID(1), []byte("x")); err == nil {
 		t.Error("the dead letter counts as stored")
 	}

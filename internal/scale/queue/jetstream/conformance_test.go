@@ -22,6 +22,6 @@ func TestStoreExternal(t *testing.T) {
 	o := startNATS(t, "")
 	var stores atomic.Int32
 	queuetest.TestStore(t, func(t *testing.T, lease time.Duration) queue.Store {
-		return openAt(t, Config{URL: o.url, Name: fmt.Sprintf("weir-%d", stores.Add(1)), Lease: lease, Window: time.Hour, MaxBytes: 1 << 30, RecordBytes: 1 << 26, LetterBytes: 1 << 26})
+		return openAt(t, Config{URL: o.URL, Name: fmt.Sprintf("weir-%d", stores.Add(1)), Lease: lease, Window: time.Hour, MaxBytes: 1 << 30, RecordBytes: 1 << 26, LetterBytes: 1 << 26})
 	})
 }

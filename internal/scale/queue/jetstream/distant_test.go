@@ -15,6 +15,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/test/support/fleettest"
+	"github.com/weir-run/weir/test/support/natstest"
 )
 
 // BenchmarkDistantBacklog runs a backlog of calls of 2 ms in 50 slots, with a round trip of 30 ms to NATS. An old
@@ -32,7 +33,7 @@ func BenchmarkDistantBacklog(b *testing.B) {
 				}
 				return q
 			}
-			near, url := newQueue(server.url), distantProxy(b, server, 30*time.Millisecond)
+			near, url := newQueue(server.URL), distantProxy(b, server, 30*time.Millisecond)
 			distant := sync.OnceValue(func() *queue.Queue { return newQueue(url) })
 			if age == "new" {
 				distant()
@@ -78,7 +79,7 @@ func (p sleepingPods) Deliver(_ *fleet.Entry, _ *http.Request, _ int64, placed f
 }
 
 // distantProxy returns the URL of a proxy for one connection, which delays all that the server sends.
-func distantProxy(t testing.TB, server *natsServer, delay time.Duration) string {
+func distantProxy(t testing.TB, server *natstest.Server, delay time.Duration) string {
 	proxy, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -90,7 +91,7 @@ func distantProxy(t testing.TB, server *natsServer, delay time.Duration) string 
 			return
 		}
 		defer client.Close()
-		upstream, err := net.Dial("tcp", strings.TrimPrefix(server.url, "nats://"))
+		upstream, err := net.Dial("tcp", strings.TrimPrefix(server.URL, "nats://"))
 		if err != nil {
 			return
 		}

@@ -1,7 +1,6 @@
 package jetstream
 
 import (
-	"bufio"
 	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -14,7 +13,6 @@ import (
 	"math/big"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -26,82 +24,14 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/test/support/natstest"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
-type natsServer struct {
-	t      testing.TB
-	config string
-	url    string
-	cmd    *exec.Cmd
-}
-
 // startNATS starts a nats-server with additional configuration.
-func startNATS(t testing.TB, config string) *natsServer {
+func startNATS(t testing.TB, config string) *natstest.Server {
 	t.Helper()
-	return startNATSWith(t, "", config)
-}
-
-// startNATSWith also adds settings to the block jetstream.
-func startNATSWith(t testing.TB, settings, config string) *natsServer {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("needs nats-server")
-	}
-	dir, port := t.TempDir(), programtest.FreePort(t)
-	s := &natsServer{t: t, config: filepath.Join(dir, "nats.conf"), url: fmt.Sprintf("nats://127.0.0.1:%d", port)}
-	text := fmt.Sprintf("listen: 127.0.0.1:%d\nserver_name: n%d\njetstream { store_dir: %q, max_file_store: 1TB\n%s\n}\n%s\n", port, port, dir, settings, config)
-	if strings.Contains(config, "no jetstream") {
-		text = fmt.Sprintf("listen: 127.0.0.1:%d\n%s\n", port, strings.Replace(config, "no jetstream", "", 1))
-	}
-	if err := os.WriteFile(s.config, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	s.start()
-	t.Cleanup(s.kill)
-	return s
-}
-
-// start runs the version in go.mod, or the program in NATS_SERVER (make test-oldest-nats).
-func (s *natsServer) start() {
-	s.t.Helper()
-	program := os.Getenv("NATS_SERVER")
-	if program == "" {
-		program = programtest.Build(s.t, "github.com/nats-io/nats-server/v2")
-	}
-	s.cmd = exec.Command(program, "-c", s.config)
-	log, err := s.cmd.StderrPipe()
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	if err := s.cmd.Start(); err != nil {
-		s.t.Fatal(err)
-	}
-	ready := make(chan bool, 1)
-	go func() {
-		for in := bufio.NewScanner(log); in.Scan(); {
-			if strings.Contains(in.Text(), "Server is ready") {
-				ready <- true
-			}
-		}
-		close(ready)
-	}()
-	select {
-	case ok := <-ready:
-		if !ok {
-			s.t.Fatalf("nats-server ended: %s", s.config)
-		}
-	case <-time.After(60 * time.Second):
-		s.t.Fatal("nats-server is not ready")
-	}
-}
-
-func (s *natsServer) kill() {
-	if s.cmd != nil {
-		s.cmd.Process.Kill()
-		s.cmd.Wait()
-		s.cmd = nil
-	}
+	return natstest.New(t, natstest.Options{Config: config})
 }
 
 func openAt(t testing.TB, cfg Config) *Store {
@@ -186,14 +116,14 @@ func checkNothingLost(t testing.TB, s *Store, stored, processed *itemSet) {
 func TestKilledServerLosesNothing(t *testing.T) {
 	t.Parallel()
 	server := startNATS(t, "")
-	s := openAt(t, Config{URL: server.url, Lease: 3 * time.Second})
+	s := openAt(t, Config{URL: server.URL, Lease: 3 * time.Second})
 	stop := make(chan struct{})
 	stored, processed, wait := startLoad(t, stop, s)
 	for round := range 3 {
 		want := stored.size() + 500
 		waitFor(t, fmt.Sprintf("500 more items in round %d", round), func() bool { return stored.size() >= want })
-		server.kill()
-		server.start()
+		server.Kill()
+		server.Start()
 	}
 	want := stored.size() + 500
 	waitFor(t, "500 more items at the end", func() bool { return stored.size() >= want })
@@ -207,7 +137,7 @@ func TestKilledServerLosesNothing(t *testing.T) {
 func TestKilledServerForgetsDeliveries(t *testing.T) {
 	t.Parallel()
 	server := startNATS(t, "")
-	s := openAt(t, Config{URL: server.url, Lease: 2 * time.Second})
+	s := openAt(t, Config{URL: server.URL, Lease: 2 * time.Second})
 	const n = 20
 	fetchAll := func(when string, isExpected func(times int) bool) {
 		t.Helper()
@@ -229,14 +159,14 @@ func TestKilledServerForgetsDeliveries(t *testing.T) {
 	}
 	fetchAll("at the start", func(times int) bool { return times == 1 })
 	for _, when := range []string{"after the first kill", "after the second kill"} {
-		server.kill()
-		server.start()
+		server.Kill()
+		server.Start()
 		fetchAll(when, func(times int) bool { return times > 1 })
 	}
 	s.Close()
-	server.kill()
-	server.start()
-	s = openAt(t, Config{URL: server.url, Lease: 2 * time.Second})
+	server.Kill()
+	server.Start()
+	s = openAt(t, Config{URL: server.URL, Lease: 2 * time.Second})
 	fetchAll("after the store was opened again", func(times int) bool { return times > 1 })
 	var newSeq uint64
 	waitFor(t, "another item is stored", func() (ok bool) {
@@ -256,7 +186,7 @@ func TestKilledServerForgetsDeliveries(t *testing.T) {
 }
 
 // startCluster starts three servers, and returns their URLs for Config.
-func startCluster(t testing.TB) (url string, servers []*natsServer) {
+func startCluster(t testing.TB) (url string, servers []*natstest.Server) {
 	t.Helper()
 	var routes []string
 	var ports []int
@@ -267,7 +197,7 @@ func startCluster(t testing.TB) (url string, servers []*natsServer) {
 	var urls []string
 	for i := range 3 {
 		servers = append(servers, startNATS(t, fmt.Sprintf("cluster { name: c, listen: 127.0.0.1:%d, routes: [%s] }", ports[i], strings.Join(routes, ", "))))
-		urls = append(urls, servers[i].url)
+		urls = append(urls, servers[i].URL)
 	}
 	return strings.Join(urls, ","), servers
 }
@@ -289,10 +219,10 @@ func TestKilledClusterMemberLosesNothing(t *testing.T) {
 		want := stored.size() + 300
 		waitFor(t, fmt.Sprintf("300 more items in round %d", round), func() bool { return stored.size() >= want })
 		server := servers[leader(t, stores[0], servers)]
-		server.kill()
+		server.Kill()
 		want = stored.size() + 300
 		waitFor(t, "300 more items on two servers", func() bool { return stored.size() >= want })
-		server.start()
+		server.Start()
 		waitFor(t, "all replicas are up to date", func() bool { return replicasAreCurrent(t, stores[0]) })
 	}
 	close(stop)
@@ -301,7 +231,7 @@ func TestKilledClusterMemberLosesNothing(t *testing.T) {
 }
 
 // leader returns the index of the server that leads the queue's stream.
-func leader(t testing.TB, s *Store, servers []*natsServer) (n int) {
+func leader(t testing.TB, s *Store, servers []*natstest.Server) (n int) {
 	waitFor(t, "a leader", func() bool {
 		ctx, cancel := withTimeout(t.Context())
 		defer cancel()
@@ -309,8 +239,8 @@ func leader(t testing.TB, s *Store, servers []*natsServer) (n int) {
 		if err != nil || info.Cluster == nil {
 			return false
 		}
-		n = slices.IndexFunc(servers, func(server *natsServer) bool {
-			return strings.HasSuffix(server.url, ":"+strings.TrimPrefix(info.Cluster.Leader, "n"))
+		n = slices.IndexFunc(servers, func(server *natstest.Server) bool {
+			return strings.HasSuffix(server.URL, ":"+strings.TrimPrefix(info.Cluster.Leader, "n"))
 		})
 		return n >= 0
 	})
@@ -336,7 +266,7 @@ func replicasAreCurrent(t testing.TB, s *Store) bool {
 func TestPutWithLostResponseIsStoredOnce(t *testing.T) {
 	t.Parallel()
 	server := startNATS(t, "")
-	s := openAt(t, Config{URL: server.url})
+	s := openAt(t, Config{URL: server.URL})
 	// A proxy that loses the server's responses for a second.
 	proxy, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -350,7 +280,7 @@ func TestPutWithLostResponseIsStoredOnce(t *testing.T) {
 			if err != nil {
 				return
 			}
-			upstream, err := net.Dial("tcp", strings.TrimPrefix(server.url, "nats://"))
+			upstream, err := net.Dial("tcp", strings.TrimPrefix(server.URL, "nats://"))
 			if err != nil {
 				client.Close()
 				continue
@@ -398,13 +328,13 @@ func copyData(to, from net.Conn, drop *atomic.Bool) {
 func TestOpenErrors(t *testing.T) {
 	t.Parallel()
 	plain := startNATS(t, "")
-	withoutJetStream := startNATS(t, "no jetstream")
+	withoutJetStream := natstest.New(t, natstest.Options{NoJetStream: true})
 	withUsers := startNATS(t, `authorization { users = [
 		{ user: weir, password: secret }
 		{ user: guest, password: guest, permissions: { publish: ["$JS.API.INFO"], subscribe: ["_INBOX.>"] } } ] }`)
 	ca := newCA(t)
 	withTLS := startNATS(t, fmt.Sprintf("tls { cert_file: %q, key_file: %q, ca_file: %q, verify: true }", ca.cert("server"), ca.key("server"), ca.file))
-	tlsURL := strings.Replace(withTLS.url, "nats://", "tls://", 1)
+	tlsURL := strings.Replace(withTLS.URL, "nats://", "tls://", 1)
 	otherCA := newCA(t)
 	invalidFile := filepath.Join(t.TempDir(), "junk")
 	if err := os.WriteFile(invalidFile, []byte("functions: {}\n"), 0o600); err != nil {
@@ -417,28 +347,28 @@ func TestOpenErrors(t *testing.T) {
 		want        []string // parts of the error, or !TEXT for a text that must be missing
 		unavailable bool
 	}{
-		{"plain", Config{URL: plain.url}, nil, false},
+		{"plain", Config{URL: plain.URL}, nil, false},
 		{"no server", Config{URL: fmt.Sprintf("nats://127.0.0.1:%d", programtest.FreePort(t))}, []string{"no servers"}, true},
-		{"no JetStream", Config{URL: withoutJetStream.url}, []string{"-js"}, false},
-		{"replicas without a cluster", Config{URL: plain.url, Replicas: 3, Name: "three"}, []string{"3 replicas", "cluster"}, false},
-		{"no user", Config{URL: withUsers.url}, []string{"credentials"}, false},
-		{"wrong password", Config{URL: withUsers.url, User: "weir", Password: "x"}, []string{"credentials"}, false},
-		{"user", Config{URL: withUsers.url, User: "weir", Password: "secret"}, nil, false},
-		{"user in the URL", Config{URL: strings.Replace(withUsers.url, "://", "://weir:secret@", 1)}, nil, false},
-		{"no permissions", Config{URL: withUsers.url, User: "guest", Password: "guest"}, []string{"allow", "$JS.API.>"}, false},
+		{"no JetStream", Config{URL: withoutJetStream.URL}, []string{"-js"}, false},
+		{"replicas without a cluster", Config{URL: plain.URL, Replicas: 3, Name: "three"}, []string{"3 replicas", "cluster"}, false},
+		{"no user", Config{URL: withUsers.URL}, []string{"credentials"}, false},
+		{"wrong password", Config{URL: withUsers.URL, User: "weir", Password: "x"}, []string{"credentials"}, false},
+		{"user", Config{URL: withUsers.URL, User: "weir", Password: "secret"}, nil, false},
+		{"user in the URL", Config{URL: strings.Replace(withUsers.URL, "://", "://weir:secret@", 1)}, nil, false},
+		{"no permissions", Config{URL: withUsers.URL, User: "guest", Password: "guest"}, []string{"allow", "$JS.API.>"}, false},
 		{"unknown CA", Config{URL: tlsURL}, []string{"CA"}, false},
 		{"another CA", Config{URL: tlsURL, CA: otherCA.file, Certificate: ca.cert("client"), Key: ca.key("client")}, []string{"CA"}, false},
 		{"no client certificate", Config{URL: tlsURL, CA: ca.file}, []string{"client certificate"}, false},
 		{"certificate without key", Config{URL: tlsURL, CA: ca.file, Certificate: ca.cert("client")}, []string{"key"}, false},
 		{"TLS", Config{URL: tlsURL, CA: ca.file, Certificate: ca.cert("client"), Key: ca.key("client")}, nil, false},
-		{"server without TLS", Config{URL: strings.Replace(plain.url, "nats://", "tls://", 1)}, []string{"does not support TLS"}, false},
+		{"server without TLS", Config{URL: strings.Replace(plain.URL, "nats://", "tls://", 1)}, []string{"does not support TLS"}, false},
 		{"missing CA file", Config{URL: tlsURL, CA: "/does/not/exist"}, []string{"CA", "/does/not/exist"}, false},
 		{"invalid CA file", Config{URL: tlsURL, CA: invalidFile}, []string{"the CA's file", "!nats://HOST"}, false},
 		{"invalid certificate file", Config{URL: tlsURL, CA: ca.file, Certificate: invalidFile, Key: ca.key("client")}, []string{"client certificate", "PEM"}, false},
-		{"invalid credentials file", Config{URL: withNkey.url, Credentials: invalidFile}, []string{"credentials file"}, false},
+		{"invalid credentials file", Config{URL: withNkey.URL, Credentials: invalidFile}, []string{"credentials file"}, false},
 		{"bad URL", Config{URL: "nats://127.0.0.1:port"}, []string{"nats://HOST:PORT"}, false},
 		{"password is not in the error", Config{URL: fmt.Sprintf("nats://user:hidden@127.0.0.1:%d", programtest.FreePort(t))}, []string{"!hidden"}, true},
-		{"directory and URL", Config{URL: plain.url, Dir: t.TempDir()}, []string{"either a directory"}, false},
+		{"directory and URL", Config{URL: plain.URL, Dir: t.TempDir()}, []string{"either a directory"}, false},
 		{"no directory and no URL", Config{}, []string{"either a directory"}, false},
 		{"embedded server with replicas", Config{Dir: t.TempDir(), Replicas: 3}, []string{"replicas"}, false},
 		{"invalid name", Config{Dir: t.TempDir(), Name: "a.b"}, []string{"a.b"}, false},
@@ -476,17 +406,17 @@ func TestOpenErrors(t *testing.T) {
 func TestStreamSettingsAreUpdated(t *testing.T) {
 	t.Parallel()
 	server := startNATS(t, "")
-	s := openAt(t, Config{URL: server.url, MaxLane: 10})
+	s := openAt(t, Config{URL: server.URL, MaxLane: 10})
 	put(t, s, lane, "kept")
 	s.Close()
-	s = openAt(t, Config{URL: server.url, MaxLane: 1, Window: time.Hour})
+	s = openAt(t, Config{URL: server.URL, MaxLane: 1, Window: time.Hour})
 	if _, _, err := s.Put(t.Context(), lane, nil, ""); !errors.Is(err, queue.ErrFull) {
 		t.Fatalf("put above the new limit: got %v, want ErrFull", err)
 	}
 	if got := s.queue.CachedInfo().Config; got.Duplicates != time.Hour || got.MaxMsgsPerSubject != 1 {
 		t.Fatalf("%+v", got)
 	}
-	conn, err := nats.Connect(server.url)
+	conn, err := nats.Connect(server.URL)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -495,7 +425,7 @@ func TestStreamSettingsAreUpdated(t *testing.T) {
 	if _, err := js.AddStream(&nats.StreamConfig{Name: "other-queue", Subjects: []string{"other.>"}}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Open(t.Context(), Config{URL: server.url, Name: "other"}); err == nil || !strings.Contains(err.Error(), "another prefix") {
+	if _, err := Open(t.Context(), Config{URL: server.URL, Name: "other"}); err == nil || !strings.Contains(err.Error(), "another prefix") {
 		t.Fatalf("stream of another program: got %v, want an error", err)
 	}
 }
@@ -569,7 +499,7 @@ func (ca *certAuthority) pem(path, kind string, der []byte) {
 // not done with. They must be delivered again, even if the lane is never idle.
 func TestWronglyAcknowledged(t *testing.T) {
 	t.Parallel()
-	s, ctx := openAt(t, Config{URL: startNATS(t, "").url, Lease: time.Hour}), t.Context()
+	s, ctx := openAt(t, Config{URL: startNATS(t, "").URL, Lease: time.Hour}), t.Context()
 	var all []queue.Delivery
 	fetchNext := func() bool {
 		got, _ := s.Fetch(ctx, "lane", 1, 0)

@@ -79,7 +79,7 @@ func TestOldQueueIsUsedUntilItIsEmpty(t *testing.T) {
 			t.Parallel()
 			cfg := Config{Name: "weir", Replicas: replicas}
 			if replicas == 1 {
-				cfg.URL = startNATS(t, "").url
+				cfg.URL = startNATS(t, "").URL
 			} else {
 				cfg.URL, _ = startCluster(t)
 			}
@@ -111,7 +111,7 @@ func TestOldQueueIsUsedUntilItIsEmpty(t *testing.T) {
 
 func TestOldQueueStaysWhileAnOldInstanceRuns(t *testing.T) {
 	t.Parallel()
-	s := openManual(t, Config{Name: "weir", URL: startNATS(t, "").url})
+	s := openManual(t, Config{Name: "weir", URL: startNATS(t, "").URL})
 	c, err := s.js.CreateConsumer(t.Context(), s.queueName(), s.consumerConfig(queue.Callbacks))
 	if err == nil {
 		_, err = c.Fetch(1, jetstream.FetchMaxWait(time.Hour))
@@ -134,7 +134,7 @@ const replaceSteps = 24
 // atEachStep replaces an old queue for each step of a replacement, and calls interfere at that step, and check at
 // the end.
 func atEachStep(t *testing.T, test func(t *testing.T, s *Store) (interfere, check func())) {
-	url := startNATS(t, "").url
+	url := startNATS(t, "").URL
 	var all sync.WaitGroup // not t.Parallel, because most of them wait for a lock
 	for step := range replaceSteps {
 		all.Go(func() {
@@ -221,7 +221,7 @@ func TestOldQueueThatMayNotBeDeletedIsUsed(t *testing.T) {
 	t.Parallel()
 	server := startNATS(t, `authorization { users = [{user: weir, password: p, permissions: {publish: {deny: ["$JS.API.STREAM.DELETE.>"]}}}] }`)
 	log := &programtest.Log{}
-	cfg := Config{Name: "weir", URL: strings.Replace(server.url, "//", "//weir:p@", 1), Log: slog.New(slog.NewTextHandler(log, nil))}
+	cfg := Config{Name: "weir", URL: strings.Replace(server.URL, "//", "//weir:p@", 1), Log: slog.New(slog.NewTextHandler(log, nil))}
 	createOldQueue(t, cfg)
 	s := open(t, cfg)
 	ack(t, fetch(t, s, lane, 1)...)

@@ -52,7 +52,7 @@ func TestNewerDirectoryIsLeftUnchanged(t *testing.T) {
 
 func TestNewerStreamsAreLeftUnchanged(t *testing.T) {
 	t.Parallel()
-	cfg := Config{URL: startNATS(t, "").url}
+	cfg := Config{URL: startNATS(t, "").URL}
 	s := openAt(t, cfg)
 	cfg.LetterBytes, cfg.MaxBytes = 1<<20, 1<<20
 	for _, stream := range []jetstream.Stream{s.queue, s.records, s.letters, s.meta} {
@@ -99,7 +99,7 @@ func TestItemHasItsFormat(t *testing.T) {
 
 func TestStreamOfAnotherProgramIsLeftUnchanged(t *testing.T) {
 	t.Parallel()
-	s := openAt(t, Config{URL: startNATS(t, "").url})
+	s := openAt(t, Config{URL: startNATS(t, "").URL})
 	if _, err := s.js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "shop-queue", Subjects: []string{"orders"}, Retention: jetstream.WorkQueuePolicy}); err != nil {
 		t.Fatal(err)
 	}

@@ -10,30 +10,13 @@ import (
 	"time"
 
 	"github.com/weir-run/weir/internal/scale/queue"
+	"github.com/weir-run/weir/test/support/natstest"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
-// logText collects the warnings and errors of a store.
-type logText struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (l *logText) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(p)
-}
-
-func (l *logText) has(text string) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return strings.Contains(l.text.String(), text)
-}
-
-func openLogged(t *testing.T, cfg Config) (*Store, *logText) {
+func openLogged(t *testing.T, cfg Config) (*Store, *programtest.Log) {
 	t.Helper()
-	log := &logText{}
+	log := &programtest.Log{}
 	cfg.Log = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	return open(t, cfg), log
 }
@@ -41,7 +24,7 @@ func openLogged(t *testing.T, cfg Config) (*Store, *logText) {
 func TestLimitOfConsumers(t *testing.T) {
 	t.Parallel()
 	server := startNATS(t, "accounts { A { jetstream { max_consumers: 2 }, users: [{user: a, password: a}] } }")
-	s := openAt(t, Config{URL: server.url, User: "a", Password: "a"})
+	s := openAt(t, Config{URL: server.URL, User: "a", Password: "a"})
 	for _, lane := range []queue.Lane{"a", "b", "c"} {
 		put(t, s, lane, "x")
 	}
@@ -62,7 +45,7 @@ func TestLimitOfConsumers(t *testing.T) {
 
 func TestLimitOfBatch(t *testing.T) {
 	t.Parallel()
-	s := openAt(t, Config{URL: startNATSWith(t, "limits { max_request_batch: 2, max_ack_pending: 100 }", "").url})
+	s := openAt(t, Config{URL: natstest.New(t, natstest.Options{JetStream: "limits { max_request_batch: 2, max_ack_pending: 100 }"}).URL})
 	for range 3 {
 		put(t, s, lane, "x")
 	}
@@ -82,13 +65,13 @@ func TestLimitOfBatch(t *testing.T) {
 
 func TestLimitOfDuplicateWindow(t *testing.T) {
 	t.Parallel()
-	server := startNATSWith(t, `limits { duplicate_window: "1m" }`, "")
+	server := natstest.New(t, natstest.Options{JetStream: `limits { duplicate_window: "1m" }`})
 	for range 2 { // creates the streams, and finds them
-		s, log := openLogged(t, Config{URL: server.url, Window: 10 * time.Minute})
+		s, log := openLogged(t, Config{URL: server.URL, Window: 10 * time.Minute})
 		if got := s.queue.CachedInfo().Config.Duplicates; got != time.Minute {
 			t.Errorf("got a window of %v, want 1m", got)
 		}
-		if !log.has("WEIR_ASYNC_WINDOW") || !log.has("duplicate_window") {
+		if !strings.Contains(log.String(), "WEIR_ASYNC_WINDOW") || !strings.Contains(log.String(), "duplicate_window") {
 			t.Error("the log does not name the settings")
 		}
 	}
@@ -96,7 +79,7 @@ func TestLimitOfDuplicateWindow(t *testing.T) {
 
 func TestLimitOfPayload(t *testing.T) {
 	t.Parallel()
-	if _, log := openLogged(t, Config{URL: startNATS(t, "").url, MaxData: 1 << 20}); !log.has("max_payload") {
+	if _, log := openLogged(t, Config{URL: startNATS(t, "").URL, MaxData: 1 << 20}); !strings.Contains(log.String(), "max_payload") {
 		t.Error("the log does not name max_payload")
 	}
 }
@@ -104,7 +87,7 @@ func TestLimitOfPayload(t *testing.T) {
 func TestLimitOfStreams(t *testing.T) {
 	t.Parallel()
 	server := startNATS(t, "accounts { A { jetstream { max_streams: 2 }, users: [{user: a, password: a}] } }")
-	if _, err := Open(t.Context(), Config{URL: server.url, User: "a", Password: "a"}); !strings.Contains(fmt.Sprint(err), "max_streams") {
+	if _, err := Open(t.Context(), Config{URL: server.URL, User: "a", Password: "a"}); !strings.Contains(fmt.Sprint(err), "max_streams") {
 		t.Errorf("got %v, want the name of the limit", err)
 	}
 }
@@ -145,18 +128,18 @@ func TestKeyOfRejectedItemCanBeUsedAgain(t *testing.T) {
 func TestDomain(t *testing.T) {
 	t.Parallel()
 	port := programtest.FreePort(t)
-	startNATSWith(t, "domain: hub", fmt.Sprintf("leafnodes { listen: 127.0.0.1:%d }", port))
-	leaf := startNATS(t, fmt.Sprintf("no jetstream leafnodes { remotes: [{url: \"nats://127.0.0.1:%d\"}] }", port))
+	natstest.New(t, natstest.Options{JetStream: "domain: hub", Config: fmt.Sprintf("leafnodes { listen: 127.0.0.1:%d }", port)})
+	leaf := natstest.New(t, natstest.Options{NoJetStream: true, Config: fmt.Sprintf("leafnodes { remotes: [{url: \"nats://127.0.0.1:%d\"}] }", port)})
 	var s *Store
 	programtest.WaitFor(t, "the store opens through the leaf node", func() (err error) {
-		s, err = Open(t.Context(), Config{URL: leaf.url, Domain: "hub"})
+		s, err = Open(t.Context(), Config{URL: leaf.URL, Domain: "hub"})
 		return err
 	})
 	defer s.Close()
 	put(t, s, lane, "x")
 	ack(t, fetch(t, s, lane, 1)...)
 	checkBacklog(t, s, queue.Backlog{})
-	if _, err := Open(t.Context(), Config{URL: leaf.url}); !strings.Contains(fmt.Sprint(err), "WEIR_NATS_DOMAIN") {
+	if _, err := Open(t.Context(), Config{URL: leaf.URL}); !strings.Contains(fmt.Sprint(err), "WEIR_NATS_DOMAIN") {
 		t.Errorf("without the domain: got %v, want the name of the setting", err)
 	}
 }

@@ -3,6 +3,7 @@ package jetstream
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -12,24 +13,24 @@ import (
 func TestLostStreamsAreCreatedAgain(t *testing.T) {
 	t.Parallel()
 	server := startNATS(t, "")
-	s, log := openLogged(t, Config{URL: server.url})
+	s, log := openLogged(t, Config{URL: server.URL})
 	secret, err := s.Secret(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	put(t, s, lane, "old")
 	running := fetch(t, s, lane, 1)
-	server.kill()
-	if err := os.RemoveAll(filepath.Join(filepath.Dir(server.config), "jetstream")); err != nil {
+	server.Kill()
+	if err := os.RemoveAll(filepath.Join(server.Dir, "jetstream")); err != nil {
 		t.Fatal(err)
 	}
-	server.start()
+	server.Start()
 	waitFor(t, "a new item is stored", func() bool {
 		_, _, err := s.Put(t.Context(), lane, []byte("new"), "key")
 		return err == nil
 	})
 	for _, name := range []string{"queue", "records", "dead-letters", "meta"} {
-		waitFor(t, "the report about "+name, func() bool { return log.has("stream=weir-" + name + " lost=") })
+		waitFor(t, "the report about "+name, func() bool { return strings.Contains(log.String(), "stream=weir-"+name+" lost=") })
 	}
 	if err := s.Save(t.Context(), newID(1), []byte("x"), time.Hour); err != nil {
 		t.Error(err)
@@ -42,9 +43,9 @@ func TestLostStreamsAreCreatedAgain(t *testing.T) {
 		_, err := s.meta.GetLastMsgForSubject(t.Context(), "weir.m.secret")
 		return err == nil
 	})
-	server.kill()
-	server.start()
-	s = openAt(t, Config{URL: server.url})
+	server.Kill()
+	server.Start()
+	s = openAt(t, Config{URL: server.URL})
 	if got := backlog(t, s, lane).Items; got != 1 {
 		t.Errorf("after a restart: got %d items, want 1", got)
 	}
@@ -55,9 +56,9 @@ func TestLostStreamsAreCreatedAgain(t *testing.T) {
 
 func TestStreamLostBeforeStartIsReported(t *testing.T) {
 	t.Parallel()
-	cfg := Config{URL: startNATS(t, "").url}
+	cfg := Config{URL: startNATS(t, "").URL}
 	s, log := openLogged(t, cfg)
-	if log.has("lost=") {
+	if strings.Contains(log.String(), "lost=") {
 		t.Error("new streams are reported as lost")
 	}
 	old := put(t, s, lane, "old")
@@ -67,7 +68,7 @@ func TestStreamLostBeforeStartIsReported(t *testing.T) {
 		t.Fatal(err)
 	}
 	s, log = openLogged(t, cfg)
-	if !log.has("stream=weir-queue lost=") {
+	if !strings.Contains(log.String(), "stream=weir-queue lost=") {
 		t.Error("the loss is not reported")
 	}
 	if seq := put(t, s, lane, "new"); seq <= old {

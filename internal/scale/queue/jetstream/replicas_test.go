@@ -8,16 +8,17 @@ import (
 	"testing"
 	"time"
 
+	"github.com/weir-run/weir/test/support/natstest"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // smallCluster returns a function that starts a server. Servers 0 and 1 form a cluster, which server 2 can join.
-func smallCluster(t *testing.T, config string) func(i int) *natsServer {
+func smallCluster(t *testing.T, config string) func(i int) *natstest.Server {
 	var addrs []string
 	for range 3 {
 		addrs = append(addrs, programtest.FreeAddr(t))
 	}
-	return func(i int) *natsServer {
+	return func(i int) *natstest.Server {
 		return startNATS(t, fmt.Sprintf("cluster { name: c, listen: %s, routes: [nats://%s] }\n%s", addrs[i], strings.Join(addrs[:2], ", nats://"), config))
 	}
 }
@@ -38,17 +39,17 @@ func TestReplicasWithoutSetting(t *testing.T) {
 		t.Parallel()
 		url, servers := startCluster(t)
 		openAt(t, Config{URL: url, Name: "other"}).Close() // a new cluster needs all of its servers
-		servers[0].kill()
+		servers[0].Kill()
 		s := openAt(t, Config{URL: url})
 		put(t, s, lane, "x")
-		servers[0].start()
+		servers[0].Start()
 		waitReplicas(t, s, 3)
 	})
 	t.Run("two servers, and later a third", func(t *testing.T) {
 		t.Parallel()
 		start := smallCluster(t, "")
 		start(1)
-		s := openAt(t, Config{URL: start(0).url})
+		s := openAt(t, Config{URL: start(0).URL})
 		waitReplicas(t, s, 2)
 		seq := put(t, s, lane, "early")
 		start(2)
@@ -62,7 +63,7 @@ func TestReplicasWithoutSetting(t *testing.T) {
 		t.Parallel()
 		start := smallCluster(t, "")
 		start(1)
-		url := start(0).url
+		url := start(0).URL
 		openAt(t, Config{URL: url, Name: "other", Replicas: 1}).Close() // the cluster has a leader
 		began, opened := time.Now(), make(chan *Store)
 		go func() { defer close(opened); opened <- openAt(t, Config{URL: url}) }()
@@ -76,7 +77,7 @@ func TestReplicasWithoutSetting(t *testing.T) {
 		t.Parallel()
 		start := smallCluster(t, "accounts { A { jetstream { max_file: 8500MB }, users: [{user: a, password: a}] } }")
 		start(1)
-		put(t, openAt(t, Config{URL: start(0).url, User: "a", Password: "a"}), lane, "x")
+		put(t, openAt(t, Config{URL: start(0).URL, User: "a", Password: "a"}), lane, "x")
 	})
 }
 
@@ -86,7 +87,7 @@ func TestLossOfOnlyCopyIsNoticed(t *testing.T) {
 	url, servers := startCluster(t)
 	openAt(t, Config{URL: url, Replicas: 1}).Close()
 	s, log := openLogged(t, Config{URL: url})
-	if !log.has("WEIR_NATS_REPLICAS") {
+	if !strings.Contains(log.String(), "WEIR_NATS_REPLICAS") {
 		t.Error("no warning about the single copy")
 	}
 	put(t, s, lane, "old")
@@ -103,19 +104,19 @@ func TestLossOfOnlyCopyIsNoticed(t *testing.T) {
 	s.stop() // only Put can notice the loss
 	s.running.Wait()
 	for _, server := range servers {
-		if strings.HasSuffix(server.url, ":"+leader[1:]) {
-			server.kill()
-			if err := os.RemoveAll(filepath.Join(filepath.Dir(server.config), "jetstream")); err != nil {
+		if strings.HasSuffix(server.URL, ":"+leader[1:]) {
+			server.Kill()
+			if err := os.RemoveAll(filepath.Join(server.Dir, "jetstream")); err != nil {
 				t.Fatal(err)
 			}
-			server.start()
+			server.Start()
 		}
 	}
 	if got := openAt(t, Config{URL: url}).Health().Losses["queue"]; got != 1 {
 		t.Errorf("a new instance counts %d losses, want 1", got)
 	}
 	seq := put(t, s, lane, "new")
-	if got := s.Health().Losses["queue"]; got != 1 || !log.has("stream=weir-queue lost=") {
+	if got := s.Health().Losses["queue"]; got != 1 || !strings.Contains(log.String(), "stream=weir-queue lost=") {
 		t.Errorf("got %d losses, want 1, also in the log", got)
 	}
 	ack(t, running...)

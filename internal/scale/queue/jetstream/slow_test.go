@@ -7,11 +7,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/weir-run/weir/test/support/natstest"
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // slowProxy returns the URL of a proxy at which each large response of the server takes longer than attemptTimeout.
-func slowProxy(t *testing.T, server *natsServer, size int) string {
+func slowProxy(t *testing.T, server *natstest.Server, size int) string {
 	proxy, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -23,7 +24,7 @@ func slowProxy(t *testing.T, server *natsServer, size int) string {
 			return
 		}
 		defer client.Close()
-		upstream, err := net.Dial("tcp", strings.TrimPrefix(server.url, "nats://"))
+		upstream, err := net.Dial("tcp", strings.TrimPrefix(server.URL, "nats://"))
 		if err != nil {
 			return
 		}
@@ -71,12 +72,12 @@ func TestSlowLargeItemIsRead(t *testing.T) {
 func TestItemAboveLoweredLimitIsFetched(t *testing.T) {
 	t.Parallel()
 	server := startNATS(t, "max_payload: 20MB")
-	s := openAt(t, Config{URL: server.url, MaxData: 2 * pullBytes})
+	s := openAt(t, Config{URL: server.URL, MaxData: 2 * pullBytes})
 	programtest.WaitFor(t, "the item is stored", func() error { // a busy machine may need more than callTimeout
 		_, _, err := s.Put(t.Context(), lane, make([]byte, pullBytes+1), "once")
 		return err
 	})
-	if got := fetch(t, openAt(t, Config{URL: server.url}), lane, 4); len(got) != 1 {
+	if got := fetch(t, openAt(t, Config{URL: server.URL}), lane, 4); len(got) != 1 {
 		t.Errorf("got %d items, want 1", len(got))
 	}
 }
