@@ -20,6 +20,7 @@ installed() {
 # The names have a prefix, because an assignment would change a variable of the function's environment.
 weir_script=${0%"${0##*/}"}function/handler.sh
 read -r weir_line <"$weir_script"
+weir_line=${weir_line%% \#*} # without a comment
 set -f # the line is split into words, which are no patterns
 case $weir_line in
 *[[:cntrl:]]) ;; # the CR of Windows would be a part of the last word

@@ -49,10 +49,17 @@ func build(output string, flags []string) error {
 		return err
 	}
 	err = buildAsMainModule(handler, command)
-	if err == nil || len(handler.Replace) > 0 { // without its replacements, it would be another program
-		return err
+	if err == nil {
+		return nil
 	}
 	// Some handlers build only as a dependency, such as one that imports itself as handler/function.
+	if len(handler.Replace) > 0 { // without its replacements, it would be another program
+		_, again := runGo(handlerDir, "mod", "edit", "-require="+templateImport+"@v0.0.0", "-replace="+templateImport+"=./")
+		if again != nil || buildAsMainModule(handler, command) != nil {
+			return err
+		}
+		return nil
+	}
 	if _, again := runGo(".", append(command, "-mod=mod", ".")...); again != nil {
 		return err
 	}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import io
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
@@ -17,6 +18,11 @@ TEXT = "text/plain; charset=utf-8"
 # A status, as a number or as text such as "404 NOT FOUND".
 STATUS = re.compile(r"([2-5]\d\d)( .*)?")
 
+HEADER_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
+
+# The size of the chunks of a file.
+BLOCK = 64 * 1024
+
 # What str makes of an object that has no text of its own.
 ADDRESS = re.compile(r"<.* at 0x[0-9a-fA-F]+>+")
 
@@ -28,6 +34,8 @@ class Stream:
     def __init__(self, source: Iterable[object]) -> None:
         self.source = source
         self.rest = iter(source)
+        if isinstance(source, io.IOBase) and source.seekable():  # its lines would each cost a write; those of a pipe must not wait
+            self.rest = iter(lambda: source.read(BLOCK) or None, None)
         first = next(self.rest, b"")
         self.is_text = isinstance(first, str)
         self.first = encode_chunk(first)
@@ -86,9 +94,11 @@ def parse_status(value: object) -> int | None:
 
 
 def is_headers(value: object) -> bool:
+    if isinstance(value, Mapping):
+        value = list(value.items())
     if isinstance(value, (list, tuple)):
-        return all(isinstance(pair, (list, tuple)) and len(pair) == 2 and isinstance(pair[0], str) for pair in value)
-    return isinstance(value, Mapping) or hasattr(type(value), "to_wsgi_list")  # Flask's Headers
+        return all(isinstance(p, (list, tuple)) and len(p) == 2 and isinstance(p[0], str) and HEADER_NAME.fullmatch(p[0]) for p in value)
+    return hasattr(type(value), "to_wsgi_list")  # Flask's Headers
 
 
 def split_result(result: object) -> tuple[Any, int | None, Any]:
@@ -96,8 +106,8 @@ def split_result(result: object) -> tuple[Any, int | None, Any]:
     if isinstance(result, dict) and result.keys() & {"statusCode", "body", "headers"}:
         status = (parse_status(result["statusCode"]) or int(result["statusCode"])) if "statusCode" in result else None
         return result.get("body"), status, result.get("headers")
-    # Other tuples, such as (640, 480), are data.
-    if isinstance(result, tuple) and len(result) in (2, 3) and type(result[0]) not in (int, float):
+    # Other tuples, such as (640, 480) and named ones, are data.
+    if type(result) is tuple and len(result) in (2, 3) and type(result[0]) not in (bool, int, float):
         status = parse_status(result[1])
         headers = result[2] if len(result) == 3 else None
         if status and (headers is None or is_headers(headers)):
@@ -128,7 +138,8 @@ def parse_result(result: object, environ: dict[str, Any]) -> tuple[int, list[tup
     status = default_status if status is None else status
     if not 200 <= status <= 599:
         raise ValueError(f"statusCode {status} is not between 200 and 599")
-    headers = list(given.items() if isinstance(given, Mapping) else given or [])
+    pairs = given.items() if isinstance(given, Mapping) else given or []
+    headers = [(name, one) for name, value in pairs for one in (value if isinstance(value, (list, tuple)) else [value])]
     names = {name.lower() for name, _ in headers}
     headers += [(name, value) for name, value in defaults if name.lower() not in names]
     for name, value in headers:

@@ -35,6 +35,7 @@ func TestShellTemplateRespectsInterpreter(t *testing.T) {
 	for line, want := range map[string]string{
 		"#!" + bash:                      "bash",
 		"#! " + bash + " -e ":            "bash -e",
+		"#!" + bash + " # a comment":     "bash",
 		"#!/usr/bin/env bash":            "bash",
 		"#!/usr/bin/env -S A=1 bash -eu": "bash -e",
 		"# " + bash:                      "sh",
@@ -134,6 +135,7 @@ func TestPythonTemplateResults(t *testing.T) {
 		{`{"body": 1}, HTTPStatus.CREATED, {"X-One": "1"}`, 201, `{"body": 1}`, "X-One: 1"},
 		{`"<p>", [("content-type", "text/html")]`, 200, "<p>", "Content-Type: text/html"},
 		{`b"gone", "410 GONE"`, 410, "gone", ""},
+		{`"a", {"Set-Cookie": ["a=1", "b=2"]}`, 200, "a", "Set-Cookie: a=1"},
 		{`None, 204`, 204, "", ""},
 		{`"x", 200, {"X-Bad": "a\nb"}`, 500, failed, ""},
 		{`chunks("é", "", b"b")`, 200, "éb", text},
@@ -150,6 +152,8 @@ func TestPythonTemplateResults(t *testing.T) {
 		// Values with a text of their own.
 		{`640, 480`, 200, "(640, 480)", text},
 		{`"Ann", 30`, 200, "('Ann', 30)", text},
+		{`True, {"id": 1}`, 200, "(True, {'id': 1})", text},
+		{`"a", {"first name": "b"}`, 200, "('a', {'first name': 'b'})", text},
 		{`"a", ["b"]`, 200, "('a', ['b'])", text},
 		{`{"body": ("a", 404)}`, 200, "('a', 404)", text},
 		{`type("Soup", (), {"__getattr__": lambda *_: None, "__str__": lambda _: "<p>"})()`, 200, "<p>", text},

@@ -47,6 +47,7 @@ func TestGoHandlerModules(t *testing.T) {
 			_, pattern := mux.Handler(httptest.NewRequest("GET", "/", nil))
 			return map[string]string{"GET /": "ok"}[pattern] }()`)}},
 		"other path than its imports": {[]string{"go.mod", own, "rates/rates.go", full, "handler.go", goHandler(`"handler/function/rates"`, "rates.Full")}, fallback},
+		"the same, with a replace":    {files: []string{"go.mod", own + "replace example.com/unused => ./unused\n", "rates/rates.go", full, "handler.go", goHandler(`"handler/function/rates"`, "rates.Full")}},
 		"workspace of the project":    {[]string{"go.mod", own, "go.work", "go 1.22\n\nuse (\n.\n../other\n)\n", "handler.go", plain}, fallback},
 		"missing replacement":         {[]string{"go.mod", own + require + "replace example.com/rates => ../rates\n", "handler.go", usesRates}, "replacement directory ../rates does not exist"},
 	} {
