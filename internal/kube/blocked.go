@@ -7,7 +7,7 @@ func (w *workload) startBlocker() string {
 	if w.replicas == 0 {
 		return ""
 	}
-	if w.creation.reason != "" && w.hasReadyPod() {
+	if w.creation.Reason != "" && w.hasReadyPod() {
 		return "Kubernetes refuses to create its pods, so it might not start again; correct the cause that the Event NotStarted names"
 	}
 	// weir waits for the old pods of one writer. A StatefulSet waits itself, because it reuses their names.
@@ -18,10 +18,10 @@ func (w *workload) startBlocker() string {
 		"if that lasts, check the pod's node and finalizers, and delete it with --force only if its processes have ended"
 	for _, p := range w.pods {
 		switch {
-		case p.info.Stopping:
-			return fmt.Sprintf(text, p.info.Name, "which is still terminating")
-		case p.silence.node != "":
-			return fmt.Sprintf(text, p.info.Name, "whose node does not report on it")
+		case p.Info.Stopping:
+			return fmt.Sprintf(text, p.Info.Name, "which is still terminating")
+		case p.UnreachableNode.Name != "":
+			return fmt.Sprintf(text, p.Info.Name, "whose node does not report on it")
 		}
 	}
 	return ""

@@ -10,40 +10,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/pods/podtest"
 	"github.com/weir-run/weir/internal/scale/providertest"
 )
-
-func waiting(name, reason, message string) corev1.ContainerStatus {
-	return corev1.ContainerStatus{Name: name, State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: reason, Message: message}}}
-}
-
-func TestPodCause(t *testing.T) {
-	end := &corev1.ContainerStateTerminated{Reason: "OOMKilled", ExitCode: 137}
-	for _, c := range []struct {
-		name     string
-		status   corev1.PodStatus
-		want     obstacle
-		lastExit string
-	}{
-		{"not scheduled yet", corev1.PodStatus{}, obstacle{}, ""},
-		{"unschedulable", corev1.PodStatus{Conditions: []corev1.PodCondition{
-			{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Reason: "Unschedulable", Message: "0/1 nodes"}}}, obstacle{"Unschedulable", "0/1 nodes"}, ""},
-		{"starting", corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{waiting("f", "ContainerCreating", "")}}, obstacle{"ContainerCreating", ""}, ""},
-		{"no image", corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{waiting("f", "ErrImagePull", "not found")}}, obstacle{"ErrImagePull", "not found"}, ""},
-		{"another container has no image", corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{waiting("sidecar", "ErrImagePull", ""), {Name: "f"}}}, obstacle{}, ""},
-		{"an init container has no image", corev1.PodStatus{
-			InitContainerStatuses: []corev1.ContainerStatus{{Name: "done"}, waiting("init", "ErrImagePull", "not found"), waiting("later", "PodInitializing", "")},
-			ContainerStatuses:     []corev1.ContainerStatus{waiting("f", "PodInitializing", "")},
-		}, obstacle{"ErrImagePull", "init container init: not found"}, ""},
-		{"has just ended", corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{{Name: "f", State: corev1.ContainerState{Terminated: end}}}}, obstacle{"OOMKilled", ""}, "OOMKilled, exit code 137"},
-		{"restarted", corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{{Name: "f", State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}},
-			LastTerminationState: corev1.ContainerState{Terminated: end}}}}, obstacle{}, "OOMKilled, exit code 137"},
-	} {
-		if got, lastExit := podObstacle(&c.status, "f"); got != c.want || lastExit != c.lastExit {
-			t.Errorf("%s: %+v, last exit %q; expected %+v, %q", c.name, got, lastExit, c.want, c.lastExit)
-		}
-	}
-}
 
 // Kubernetes alternates between several reasons while a pod does not start. The owner gets one
 // Event for each thing that fails, until all pods are ready.
@@ -58,10 +27,10 @@ func TestStartNotice(t *testing.T) {
 		p.Spec.Containers = []corev1.Container{{Name: "f"}}
 		switch {
 		case reason == "":
-			setRunning(p, "198.51.100.1")
+			podtest.SetRunning(p, "198.51.100.1")
 		case scheduled:
 			p.Spec.NodeName = "node"
-			p.Status.ContainerStatuses = []corev1.ContainerStatus{waiting("f", reason, "why")}
+			p.Status.ContainerStatuses = []corev1.ContainerStatus{podtest.Waiting("f", reason, "why")}
 		default:
 			p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Reason: reason, Message: "why"}}
 		}
@@ -130,5 +99,29 @@ func TestPodsForbidden(t *testing.T) {
 			})
 			eventually(t, "an Event", func() bool { return len(p.events(t, "NotStarted")) == 1 })
 		})
+	}
+}
+
+// Kubernetes has no message for a container that has exited.
+func TestStartNoticeOfCrash(t *testing.T) {
+	for _, c := range []struct {
+		info function.Pod
+		want string
+	}{
+		{function.Pod{Reason: "Error", LastExit: "Error, exit code 3"}, "does not start: Error, exit code 3; see kubectl logs"},
+		{function.Pod{Reason: "CrashLoopBackOff", Message: "back-off 10s", LastExit: "OOMKilled, exit code 137"},
+			"does not start: CrashLoopBackOff: back-off 10s; last exit: OOMKilled, exit code 137; see kubectl logs"},
+		{function.Pod{Reason: "ContainerStatusUnknown"}, "does not start: ContainerStatusUnknown"},
+	} {
+		v, _, _ := newTestView("ns")
+		listAll(v, "ns")
+		app := map[string]string{"app": "f"}
+		v.putWorkload(readDeployment(deployment("ns", "f", "u", app, marked)))
+		namespace, p := readPod(livePod("ns", "p", "p", app, workloadKey{}))
+		p.Info.Ready, p.Info.Reason, p.Info.Message, p.Info.LastExit = false, c.info.Reason, c.info.Message, c.info.LastExit
+		v.putPod(namespace, p)
+		if got := p.workload.startNotice.message; !strings.HasSuffix(got, c.want) {
+			t.Errorf("%q, expected %q", got, c.want)
+		}
 	}
 }

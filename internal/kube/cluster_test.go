@@ -28,11 +28,10 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	authenticationv1 "k8s.io/api/authentication/v1"
+	autoscalingv1 "k8s.io/api/autoscaling/v1"
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	autoscalingv1 "k8s.io/api/autoscaling/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/informers"
@@ -41,6 +40,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/pods/podtest"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/providertest"
 	"github.com/weir-run/weir/test/support/programtest"
@@ -620,22 +620,8 @@ func (n *nodeAgent) handlePod(ctx context.Context, pod *corev1.Pod) {
 	case pod.Status.PodIP == "" && pod.Labels[manualStatus] == "":
 		pod = pod.DeepCopy()
 		i := n.last.Add(1)
-		setRunning(pod, fmt.Sprintf("198.51.%d.%d", 102+i/250%100, 1+i%250))
+		podtest.SetRunning(pod, fmt.Sprintf("198.51.%d.%d", 102+i/250%100, 1+i%250))
 		pods.UpdateStatus(ctx, pod, metav1.UpdateOptions{})
-	}
-}
-
-// setRunning sets the status of a pod to running and ready.
-func setRunning(pod *corev1.Pod, ip string) {
-	pod.Status = corev1.PodStatus{
-		Phase: corev1.PodRunning, PodIP: ip, PodIPs: []corev1.PodIP{{IP: ip}},
-		Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now()}},
-	}
-	for _, c := range pod.Spec.Containers {
-		pod.Status.ContainerStatuses = append(pod.Status.ContainerStatuses, corev1.ContainerStatus{
-			Name: c.Name, Ready: true, Image: c.Image, ContainerID: "test://" + string(pod.UID),
-			State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: metav1.Now()}},
-		})
 	}
 }
 

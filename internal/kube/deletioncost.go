@@ -86,11 +86,11 @@ func (v *view) costPatches(ref function.Ref, busy map[string]int) []costPatch {
 	var patches []costPatch
 	for _, p := range w.pods {
 		cost := w.details.deletionCost
-		if sum := idle + int64(busy[p.info.Name]); sum != template {
+		if sum := idle + int64(busy[p.Info.Name]); sum != template {
 			cost = strconv.FormatInt(sum, 10)
 		}
-		if cost != p.cost && !p.info.Stopping {
-			patches = append(patches, costPatch{p.info.Name, p.uid, cost})
+		if cost != p.cost && !p.Info.Stopping {
+			patches = append(patches, costPatch{p.Info.Name, p.UID, cost})
 		}
 	}
 	return patches
@@ -100,7 +100,7 @@ func (v *view) costPatches(ref function.Ref, busy map[string]int) []costPatch {
 func (v *view) recordCost(ref function.Ref, patch costPatch) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if p := v.namespace(ref.Namespace).pods[patch.pod]; p != nil && p.uid == patch.uid {
+	if p := v.namespace(ref.Namespace).pods[patch.pod]; p != nil && p.UID == patch.uid {
 		p.cost = patch.cost
 	}
 }

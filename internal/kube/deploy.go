@@ -20,6 +20,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/kube/manifest"
+	"github.com/weir-run/weir/internal/kube/pods"
 )
 
 const (
@@ -168,7 +169,7 @@ func (p *Provider) changeDeployment(ctx context.Context, a *api, d *openfaas.Fun
 			return fmt.Errorf("read which fields of %s weir has set: %w", ref, err)
 		}
 		container := d.Service
-		if i := functionContainer(live.Spec.Template.Annotations, live.Spec.Template.Spec.Containers); i >= 0 {
+		if i := pods.FunctionContainer(live.Spec.Template.Annotations, live.Spec.Template.Spec.Containers); i >= 0 {
 			container = live.Spec.Template.Spec.Containers[i].Name
 		}
 		manifest.Change(config, container, d, pullSecrets)

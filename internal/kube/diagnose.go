@@ -4,8 +4,12 @@ import (
 	"context"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
+
+	"github.com/weir-run/weir/internal/kube/pods"
 )
 
 const (
@@ -31,7 +35,7 @@ func (p *Provider) diagnose(ctx context.Context, client coreclient.EventsGetter)
 		}
 		p.view.publishUnreported()
 		for _, o := range p.view.unexplained() {
-			if why := p.lastWarning(ctx, client, o); why.reason != "" {
+			if why := p.lastWarning(ctx, client, o); why.Reason != "" {
 				p.view.explain(o, why)
 			}
 		}
@@ -39,18 +43,18 @@ func (p *Provider) diagnose(ctx context.Context, client coreclient.EventsGetter)
 }
 
 // lastWarning returns the latest warning about an object.
-func (p *Provider) lastWarning(ctx context.Context, client coreclient.EventsGetter, o objectRef) (why obstacle) {
+func (p *Provider) lastWarning(ctx context.Context, client coreclient.EventsGetter, o objectRef) (why pods.WaitingReason) {
 	ctx, cancel := context.WithTimeout(ctx, diagnoseTimeout)
 	defer cancel()
 	list, err := client.Events(o.namespace).List(ctx, metav1.ListOptions{FieldSelector: "type=Warning,involvedObject.uid=" + string(o.uid)})
 	p.errors.observe(apiCall{"list", "events", o.namespace}, err)
 	if err != nil {
-		return obstacle{}
+		return pods.WaitingReason{}
 	}
 	latest := time.Now().Add(-oldEvent)
 	for _, e := range list.Items {
 		if e.Source.Component != "weir" && e.LastTimestamp.After(latest) {
-			latest, why = e.LastTimestamp.Time, obstacle{e.Reason, e.Message}
+			latest, why = e.LastTimestamp.Time, pods.WaitingReason{Reason: e.Reason, Message: e.Message}
 		}
 	}
 	return why
@@ -71,15 +75,15 @@ func (v *view) unexplained() (all []objectRef) {
 			}
 			ready := 0
 			for _, p := range w.pods {
-				if p.info.Ready {
+				if p.Info.Ready {
 					ready++
 				}
-				if p.info.Reason == "ContainerCreating" && time.Since(p.info.Created) > diagnoseInterval {
-					all = append(all, objectRef{workloadKey{allPods, p.info.Name}, ns.name, p.uid})
+				if p.Info.Reason == "ContainerCreating" && time.Since(p.Info.Created) > diagnoseInterval {
+					all = append(all, objectRef{workloadKey{allPods, p.Info.Name}, ns.name, p.UID})
 				}
 			}
 			// It creates the next pod when the others are ready.
-			if w.kind == statefulSets && ready == len(w.pods) && ready < w.replicas && w.creation.reason == "" {
+			if w.kind == statefulSets && ready == len(w.pods) && ready < w.replicas && w.creation.Reason == "" {
 				all = append(all, w.objectRef())
 			}
 		}
@@ -88,7 +92,7 @@ func (v *view) unexplained() (all []objectRef) {
 }
 
 // explain stores the reason until the object changes.
-func (v *view) explain(o objectRef, why obstacle) {
+func (v *view) explain(o objectRef, why pods.WaitingReason) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	ns := v.namespaces[o.namespace]
@@ -100,8 +104,18 @@ func (v *view) explain(o objectRef, why obstacle) {
 		v.publish(ns, o.name)
 		return
 	}
-	if p := ns.pods[o.name]; o.kind == allPods && p != nil && p.uid == o.uid && p.workload != nil && p.info.Reason == "ContainerCreating" {
-		p.info.Reason, p.info.Message = why.reason, why.message
+	if p := ns.pods[o.name]; o.kind == allPods && p != nil && p.UID == o.uid && p.workload != nil && p.Info.Reason == "ContainerCreating" {
+		p.Info.Reason, p.Info.Message = why.Reason, why.Message
 		v.publish(ns, p.workload.ref.Name)
 	}
+}
+
+// creationObstacle returns why a Deployment's pods cannot be created, for example because of a quota.
+func creationObstacle(d *appsv1.Deployment) pods.WaitingReason {
+	for _, c := range d.Status.Conditions {
+		if c.Type == appsv1.DeploymentReplicaFailure && c.Status == corev1.ConditionTrue {
+			return pods.WaitingReason{Reason: c.Reason, Message: c.Message}
+		}
+	}
+	return pods.WaitingReason{}
 }

@@ -290,7 +290,7 @@ func (u *serviceUpdate) add(fn *serviceFunction, svc *service) (ports []function
 		if !fn.accepts(target) {
 			continue
 		}
-		key := portKey{svc.name.namespace, svc.name.name, p.name}
+		key := portKey{svc.name.namespace, svc.name.name, p.Name}
 		if u.ports[key] == 0 && u.leader {
 			u.ports[key] = u.assign(key, u.used)
 		}
@@ -301,8 +301,8 @@ func (u *serviceUpdate) add(fn *serviceFunction, svc *service) (ports []function
 		if target == fn.port {
 			target = 0
 		}
-		ports = append(ports, function.ServicePort{Listen: port, Target: target, TCP: p.tcp, Detect: p.undeclared && fn.observed})
-		endpointPorts = append(endpointPorts, endpointPort{p.name, port})
+		ports = append(ports, function.ServicePort{Listen: port, Target: target, TCP: p.TCP, Detect: p.Undeclared && fn.observed})
+		endpointPorts = append(endpointPorts, endpointPort{p.Name, port})
 	}
 	if len(ports) == 0 {
 		return nil

@@ -9,24 +9,13 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/pods"
 )
 
 // IgnoredPeers returns the addresses whose traffic no observer counts, always in the same order: those of
 // weir, which counts its requests itself, those of Config.IgnorePeers, and those of Prometheus.
 func (p *Provider) IgnoredPeers() []netip.Prefix {
 	return slices.Concat(p.peers.podAddresses(), p.cfg.IgnorePeers, p.scrapers.addresses())
-}
-
-// podAddresses returns the addresses that only this pod has. A pod in the network of its node shares them with
-// the kubelet and with callers of NodePorts.
-func podAddresses(pod *corev1.Pod) (all []netip.Prefix) {
-	for _, ip := range pod.Status.PodIPs {
-		if address, ok := function.ParsePeer(ip.IP); ok && !pod.Spec.HostNetwork {
-			all = append(all, address)
-		}
-	}
-	return all
 }
 
 func (p *peers) podAddresses() (all []netip.Prefix) {
@@ -51,7 +40,7 @@ func scraperAddresses(pod *corev1.Pod) []netip.Prefix {
 	if cmp.Or(pod.Labels["app.kubernetes.io/component"], pod.Labels["component"]) == "alertmanager" {
 		return nil
 	}
-	return podAddresses(pod)
+	return pods.OwnAddresses(pod)
 }
 
 // scrapers are the pods of Prometheus.

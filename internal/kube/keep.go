@@ -39,7 +39,7 @@ func (v *view) keepReason(w *workload) string {
 // metrics or health checks counts only if the function names it.
 func (w *workload) hasService() bool {
 	setting := w.details.spec.Service
-	return len(w.services.ports) > 0 && (len(w.rule.targets) > 0 || setting != "" && setting != function.AutoService)
+	return len(w.services.ports) > 0 && (len(w.rule.Targets) > 0 || setting != "" && setting != function.AutoService)
 }
 
 // lacksService reports whether a function with the sidecar was meant to be started by a Service, but has none.

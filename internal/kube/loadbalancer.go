@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"strings"
 
-	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/weir-run/weir/internal/kube/kubespec"
@@ -14,17 +12,9 @@ import (
 
 // Load balancers that cannot start a function, and that only its pods or an Ingress show. kubeservice has the others.
 
-// hasLoadBalancerGate reports whether such a load balancer has added its readiness gate to a pod. That also finds
-// those which a Gateway or a TargetGroupBinding configures.
-func hasLoadBalancerGate(p *corev1.Pod) bool {
-	return slices.ContainsFunc(p.Spec.ReadinessGates, func(g corev1.PodReadinessGate) bool {
-		return strings.HasPrefix(string(g.ConditionType), "target-health.elbv2.k8s.aws") || g.ConditionType == "cloud.google.com/load-balancer-neg-ready"
-	})
-}
-
 // gateGap returns the gap of a function whose pods have that gate, or "".
 func (w *workload) gateGap() string {
-	if w.services.wanted && slices.ContainsFunc(w.pods, func(p *pod) bool { return p.loadBalanced }) {
+	if w.services.wanted && slices.ContainsFunc(w.pods, func(p *pod) bool { return p.LoadBalanced }) {
 		return kubespec.DirectGap("its pods have the readiness gate of AWS's target type ip or of GKE's network endpoint groups", "use nodes as its targets")
 	}
 	return ""

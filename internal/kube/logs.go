@@ -79,8 +79,8 @@ func (v *view) logPods(r logs.Request) ([]logPod, error) {
 	}
 	var all []logPod
 	for _, pod := range w.pods {
-		if r.Instance == "" || r.Instance == pod.info.Name {
-			all = append(all, logPod{pod.info.Name, pod.container.Value(), pod.info.Created})
+		if r.Instance == "" || r.Instance == pod.Info.Name {
+			all = append(all, logPod{pod.Info.Name, pod.Container(), pod.Info.Created})
 		}
 	}
 	slices.SortFunc(all, func(a, b logPod) int { return a.created.Compare(b.created) })

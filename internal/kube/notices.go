@@ -3,8 +3,11 @@ package kube
 import (
 	"fmt"
 	"slices"
+	"time"
 
+	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/pods"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -26,7 +29,7 @@ func (v *view) notices(w *workload) (all []notice) {
 	for _, warning := range function.ConnectorWarnings(w.details.info.Annotations) {
 		all = append(all, notice{"NeedsConnector", warning.Text})
 	}
-	if warning := w.portWarning(); warning != "" {
+	if warning := w.details.containers.PortWarning(w.rule, w.details.metricsPort); warning != "" {
 		all = append(all, notice{"PortGuessed", warning})
 	}
 	if w.details.graceWarning != "" && v.isWatchdog(w) {
@@ -140,5 +143,59 @@ func (v *view) reportMisconfigured(o *misconfiguredObject) {
 	o.reported = true
 	for _, setting := range o.invalid {
 		o.reported = v.sendEvent(o.ref, notice{"BadSetting", "Not a function: " + setting.String() + "."}.event()) && o.reported
+	}
+}
+
+// observerNotices are the notices for a function whose template has an observer.
+func (w *workload) observerNotices() (all []notice) {
+	if w.details.sleepWarning != "" {
+		all = append(all, notice{"WriterStopsLate", w.details.sleepWarning})
+	}
+	if w.details.preStopWarning != "" {
+		all = append(all, notice{"NoPreStopHook", w.details.preStopWarning})
+	}
+	if spec := &w.details.spec; w.details.observed && spec.Type == function.CPU && spec.Max > spec.Min && w.published != nil && !w.published.ExternallyScaled {
+		all = append(all, notice{"HPANeeded", "The function is scaled by cpu, which the sidecar " + contract.ObserverName + " does not measure, " +
+			"so weir adds no replicas for it. Create a HorizontalPodAutoscaler, or scale by capacity or rps."})
+	}
+	return all
+}
+
+// oomNotices returns one notice for each recent kill. Its text has the pod and the time, so no two are equal.
+func (w *workload) oomNotices() (all []notice) {
+	now := time.Now()
+	for _, p := range w.pods {
+		if kill := p.LastOOMKill(); kill.IsRecent(now) {
+			all = append(all, notice{function.OutOfMemory, kill.String()})
+		}
+	}
+	return all
+}
+
+// updateStartNotice updates w.startNotice. It stays the same until all pods are ready, although
+// Kubernetes reports several reasons in turn, such as ErrImagePull and ImagePullBackOff.
+func (w *workload) updateStartNotice() {
+	ready := !slices.ContainsFunc(w.pods, func(p *pod) bool { return !p.Info.Ready && !p.Info.Stopping })
+	if w.replicas == 0 || ready && w.creation.Reason == "" {
+		w.startStage, w.startNotice = "", notice{}
+		return
+	}
+	report := func(stage, message string) {
+		if w.startStage != stage {
+			w.startStage, w.startNotice = stage, notice{"NotStarted", message}
+		}
+	}
+	for _, p := range w.pods {
+		if why := (pods.WaitingReason{Reason: p.Info.Reason, Message: p.Info.Message}); !p.Info.Ready && !p.Info.Stopping && !why.IsNormal() && !p.RestartsAfterCrash() {
+			stage := "container"
+			if !p.Scheduled {
+				stage = "scheduling"
+			}
+			report(stage, "Pod "+p.Info.Name+" does not start: "+why.Text(p.Info.LastExit))
+			return
+		}
+	}
+	if w.creation.Reason != "" {
+		report("creation", "Pods cannot be created: "+w.creation.Text(""))
 	}
 }

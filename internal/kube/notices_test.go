@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/pods/podtest"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/providertest"
 )
@@ -109,7 +110,7 @@ func TestShortGraceNotice(t *testing.T) {
 	put := func(ready bool) {
 		p := livePod("ns", "p", "p", app, workloadKey{})
 		if ready {
-			setRunning(p, "198.51.100.1")
+			podtest.SetRunning(p, "198.51.100.1")
 		}
 		v.putPod(readPod(p))
 	}

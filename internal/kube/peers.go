@@ -11,10 +11,12 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+
+	"github.com/weir-run/weir/internal/kube/pods"
 )
 
 // stopGrace is how long after its grace period a deleted pod is still treated as running. If its node
-// is lost, the pod is never removed, and hasSilentNode misses it if it was not ready at that time.
+// is lost, the pod is never removed, and IsNodeUnreachable misses it if it was not ready at that time.
 const stopGrace = 30 * time.Second
 
 // peers are the other instances of weir.
@@ -36,8 +38,8 @@ type peer struct {
 	address string
 	ips     []string
 	ready   bool
-	silent  bool // see hasSilentNode
-	// podAddresses are the ips that it does not share with its node.
+	silent  bool // see IsNodeUnreachable
+	// OwnAddresses are the ips that it does not share with its node.
 	podAddresses []netip.Prefix
 	// stopBy is the end of the grace period of a deleted pod, else zero.
 	stopBy time.Time
@@ -105,7 +107,7 @@ func (p *peers) parse(pod *corev1.Pod) (parsed peer, ok bool) {
 	for _, ip := range pod.Status.PodIPs {
 		parsed.ips = append(parsed.ips, ip.IP)
 	}
-	parsed.ready, parsed.silent, parsed.podAddresses = isReady(pod), hasSilentNode(pod), podAddresses(pod)
+	parsed.ready, parsed.silent, parsed.podAddresses = pods.IsReady(pod), pods.IsNodeUnreachable(pod), pods.OwnAddresses(pod)
 	return parsed, true
 }
 

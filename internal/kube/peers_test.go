@@ -8,12 +8,14 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/weir-run/weir/internal/kube/pods/podtest"
 )
 
 func TestPeers(t *testing.T) {
 	pod := func(name string, change func(*corev1.Pod)) *corev1.Pod {
-		p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.PodSpec{Containers: []corev1.Container{container("weir")}}}
-		setRunning(p, "198.51.100.7")
+		p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.PodSpec{Containers: []corev1.Container{podtest.Container("weir")}}}
+		podtest.SetRunning(p, "198.51.100.7")
 		change(p)
 		return p
 	}
@@ -26,7 +28,7 @@ func TestPeers(t *testing.T) {
 		{"runs", pod("b", func(*corev1.Pod) {}), true},
 		{"this instance", pod("a", func(*corev1.Pod) {}), false},
 		{"not ready", pod("b", func(p *corev1.Pod) { p.Status.Conditions[0].Status = corev1.ConditionFalse }), true},
-		{"on a silent node", pod("b", silenceNode), false},
+		{"on a silent node", pod("b", podtest.LoseNode), false},
 		{"no address", pod("b", func(p *corev1.Pod) { p.Status.PodIP = "" }), false},
 		{"pending", pod("b", func(p *corev1.Pod) { p.Status.Phase = corev1.PodPending }), false},
 		{"crashed", pod("b", func(p *corev1.Pod) { p.Status.ContainerStatuses[0].State = corev1.ContainerState{} }), false},
@@ -80,7 +82,7 @@ func TestSilentInstanceKeepsItsPeers(t *testing.T) {
 	all := newPeers(Config{Identity: "a"})
 	for _, name := range []string{"a", "b"} {
 		pod := runningPod(name)
-		silenceNode(pod)
+		podtest.LoseNode(pod)
 		parsed, ok := all.parse(pod)
 		all.put(name, parsed, ok)
 	}

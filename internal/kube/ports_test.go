@@ -12,6 +12,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/pods"
+	"github.com/weir-run/weir/internal/kube/pods/podtest"
 )
 
 // TestPortFromService: the port follows the Service, also in a weir that writes no EndpointSlices.
@@ -129,8 +131,8 @@ func TestPortAndContainer(t *testing.T) {
 			annotations = map[string]string{"SlimFaas/Function": "true"}
 		}
 		got, kept := publishedPod(t, annotations, template, running, corev1.PodStatus{}, c.service)
-		if got.Addr != "198.51.100.1:"+c.port || kept.container.Value() != "app" {
-			t.Errorf("%s: %s in %s, expected port %s in app", c.name, got.Addr, kept.container.Value(), c.port)
+		if got.Addr != "198.51.100.1:"+c.port || kept.Container() != "app" {
+			t.Errorf("%s: %s in %s, expected port %s in app", c.name, got.Addr, kept.Container(), c.port)
 		}
 	}
 }
@@ -139,7 +141,7 @@ func TestStateOfTheRightContainer(t *testing.T) {
 	template := podSpec(t, `{containers: [{name: app, env: [{name: max_inflight, value: "4"}]}]}`)
 	running := podSpec(t, `{containers: [{name: mesh}, {name: app, env: [{name: max_inflight, value: "4"}]}], initContainers: [{name: login, restartPolicy: Always}]}`)
 	crash := func(name string) []corev1.ContainerStatus {
-		return []corev1.ContainerStatus{waiting(name, "CrashLoopBackOff", "back-off")}
+		return []corev1.ContainerStatus{podtest.Waiting(name, "CrashLoopBackOff", "back-off")}
 	}
 	for want, status := range map[string]corev1.PodStatus{
 		"back-off":                  {ContainerStatuses: append(crash("mesh"), crash("app")...)},
@@ -174,11 +176,11 @@ func TestGuessedPortIsReported(t *testing.T) {
 
 // TestNamedTargetPort: the first port of a name counts, and none of an init container that ends.
 func TestNamedTargetPort(t *testing.T) {
-	pods := templateOf(&corev1.PodTemplateSpec{Spec: podSpec(t, `{
+	template := templateOf(&corev1.PodTemplateSpec{Spec: podSpec(t, `{
 		containers: [{name: a, ports: [{name: web, containerPort: 1}]}, {name: b, ports: [{name: web, containerPort: 2}]}],
 		initContainers: [{name: c, ports: [{name: setup, containerPort: 3}]}, {name: d, restartPolicy: Always, ports: [{name: front, containerPort: 4}]}]}`)}, &function.Spec{})
 	for name, want := range map[string]int{"web": 1, "setup": 0, "front": 4} {
-		if got := pods.targetPort(servicePort{target: intstr.FromString(name)}); got != want {
+		if got := template.targetPort(pods.ServicePort{Target: intstr.FromString(name)}); got != want {
 			t.Errorf("%s: port %d, expected %d", name, got, want)
 		}
 	}

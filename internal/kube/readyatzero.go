@@ -14,6 +14,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/kube/pods"
 )
 
 // Some proxies ignore terminating endpoints. With weir/ready-at-zero, the EndpointSlices of a function list
@@ -106,7 +107,7 @@ func (w *workload) readyAtZero() readyAtZero {
 }
 
 func (w *workload) hasReadyPod() bool {
-	return slices.ContainsFunc(w.pods, func(p *pod) bool { return p.info.Ready && !p.info.Stopping })
+	return slices.ContainsFunc(w.pods, func(p *pod) bool { return p.Info.Ready && !p.Info.Stopping })
 }
 
 func (v *view) isReadyAtZero(ref function.Ref) bool {
@@ -156,7 +157,7 @@ type readySlices struct {
 
 func (u *serviceUpdate) readySlicesOf(fn *serviceFunction, services []*service) (r readySlices) {
 	for _, svc := range services {
-		if !slices.ContainsFunc(svc.ports, func(p servicePort) bool { return fn.accepts(fn.targetPort(p)) }) {
+		if !slices.ContainsFunc(svc.ports, func(p pods.ServicePort) bool { return fn.accepts(fn.targetPort(p)) }) {
 			continue
 		}
 		r.used = true

@@ -22,6 +22,7 @@ import (
 	discoveryclient "k8s.io/client-go/kubernetes/typed/discovery/v1"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/pods/podtest"
 	"github.com/weir-run/weir/internal/scale/providertest"
 )
 
@@ -87,7 +88,7 @@ func (w *sliceWorld) setFunction(name string, replicas int32, pairs ...string) {
 func (w *sliceWorld) setPod(ready bool) {
 	p := livePod("a", "f-1", "p", map[string]string{"app": "f"}, workloadKey{})
 	if ready {
-		setRunning(p, p.Status.PodIP)
+		podtest.SetRunning(p, p.Status.PodIP)
 	}
 	for _, s := range w.instances {
 		s.view.putPod(readPod(p))

@@ -14,9 +14,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/kube/kubespec"
+	"github.com/weir-run/weir/internal/kube/pods"
 )
 
 // Callers of a function's own Service reach weir while the function has no ready pod. For this, weir
@@ -43,18 +43,10 @@ type service struct {
 	uid      types.UID
 	selector map[string]string
 	families []discoveryv1.AddressType
-	ports    []servicePort
+	ports    []pods.ServicePort
 	verdict  kubespec.Verdict
 	// external: it has node ports. instanceTargets: it tells AWS's Ingresses to use them.
 	external, instanceTargets bool
-}
-
-type servicePort struct {
-	name   string
-	target intstr.IntOrString
-	tcp    bool // the connections do not have to be HTTP
-	// undeclared: nothing says which protocol the port has.
-	undeclared bool
 }
 
 func readService(s *corev1.Service) *service {
@@ -81,7 +73,7 @@ func readService(s *corev1.Service) *service {
 		if target == (intstr.IntOrString{}) {
 			target = intstr.FromInt32(p.Port)
 		}
-		read.ports = append(read.ports, servicePort{p.Name, target, !isHTTP(&p), isUndeclared(&p)})
+		read.ports = append(read.ports, pods.ServicePort{Name: p.Name, Target: target, TCP: !isHTTP(&p), Undeclared: isUndeclared(&p)})
 	}
 	read.external, read.verdict = facts.HasNodePorts(), facts.Check()
 	return read
@@ -311,11 +303,11 @@ func workloadNames(workloads []*serviceFunction) (names []string) {
 
 // targetPort returns the port of the pods that a port of a Service leads to, or 0 if the template has
 // no container port of that name.
-func (t *podTemplate) targetPort(p servicePort) int {
-	if p.target.Type == intstr.String {
-		return t.named[p.target.StrVal]
+func (t *podTemplate) targetPort(p pods.ServicePort) int {
+	if p.Target.Type == intstr.String {
+		return t.named[p.Target.StrVal]
 	}
-	return p.target.IntValue()
+	return p.Target.IntValue()
 }
 
 // accepts reports whether weir accepts connections to a port. It does not for fwatchdog's metrics: a
@@ -326,18 +318,8 @@ func (t *podTemplate) accepts(target int) bool {
 
 // templateOf returns the podTemplate of a workload's pods. Without the setting, the view adds the port.
 func templateOf(template *corev1.PodTemplateSpec, spec *function.Spec) podTemplate {
-	t := podTemplate{labels: template.Labels, port: spec.Port, metricsPort: metricsPortOf(template, spec)}
-	t.observed = slices.ContainsFunc(template.Spec.Containers, func(c corev1.Container) bool { return c.Name == contract.ObserverName })
-	for _, c := range containersOf(nil, template.Spec.Containers, template.Spec.InitContainers) {
-		for _, p := range c.ports {
-			if p.name == "" || t.named[p.name] != 0 {
-				continue
-			}
-			if t.named == nil {
-				t.named = map[string]int{}
-			}
-			t.named[p.name] = int(p.number)
-		}
+	return podTemplate{
+		labels: template.Labels, port: spec.Port, metricsPort: pods.MetricsPort(template, spec), observed: pods.HasObserver(&template.Spec),
+		named: pods.ContainersOf(nil, template.Spec.Containers, template.Spec.InitContainers).NamedPorts(),
 	}
-	return t
 }

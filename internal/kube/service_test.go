@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/pods"
 	"github.com/weir-run/weir/internal/scale/providertest"
 )
 
@@ -148,27 +149,6 @@ func TestServiceProtocol(t *testing.T) {
 	}
 }
 
-func TestProbeWarning(t *testing.T) {
-	for _, c := range []struct {
-		probe    *corev1.Probe
-		interval string // healthcheck_interval
-		want     string
-	}{
-		{nil, "", "no readinessProbe"},
-		{&corev1.Probe{}, "", "up to 30s"}, // Kubernetes' defaults
-		{&corev1.Probe{PeriodSeconds: 2, FailureThreshold: 2}, "", "up to 4s"},
-		{&corev1.Probe{PeriodSeconds: 2, FailureThreshold: 2}, "6s", ""},
-		{&corev1.Probe{PeriodSeconds: 2, FailureThreshold: 1}, "", ""},
-	} {
-		_, pods := template("f")
-		pods.Spec.Containers[0].ReadinessProbe = c.probe
-		pods.Spec.Containers[0].Env = []corev1.EnvVar{{Name: "healthcheck_interval", Value: c.interval}}
-		if got := probeWarning(&pods); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
-			t.Errorf("%+v with %q: %q, want %q", c.probe, c.interval, got, c.want)
-		}
-	}
-}
-
 func TestUndeclaredProtocol(t *testing.T) {
 	http := "http"
 	for want, ports := range map[bool][]corev1.ServicePort{
@@ -227,10 +207,10 @@ func (p *testNamespace) slices(t *testing.T) []discoveryv1.EndpointSlice {
 // weirAddresses are those of the ready pods of weir.
 func (p *testNamespace) weirAddresses(t *testing.T) (all []string) {
 	t.Helper()
-	pods, err := p.admin.CoreV1().Pods(p.namespace).List(t.Context(), metav1.ListOptions{LabelSelector: "app.kubernetes.io/instance=weir"})
+	list, err := p.admin.CoreV1().Pods(p.namespace).List(t.Context(), metav1.ListOptions{LabelSelector: "app.kubernetes.io/instance=weir"})
 	must(t, err)
-	for _, pod := range pods.Items {
-		if isReady(&pod) && pod.DeletionTimestamp == nil {
+	for _, pod := range list.Items {
+		if pods.IsReady(&pod) && pod.DeletionTimestamp == nil {
 			all = append(all, pod.Status.PodIP)
 		}
 	}

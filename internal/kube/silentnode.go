@@ -4,12 +4,8 @@ import (
 	"slices"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-
 	"github.com/weir-run/weir/internal/base/function"
 )
-
-// weir may not read Nodes, so it recognizes a silent one by the status of its pods.
 
 const (
 	// firstReportTime is how long a node may take to report on a new pod. A healthy one does so within
@@ -22,49 +18,10 @@ const (
 	silentNodeReason = "NodeSilent"
 )
 
-// hasSilentNode reports whether the status of a scheduled pod is not from its kubelet, without which the pod
-// cannot end. On a lost node, Kubernetes withdraws the condition Ready and leaves those that it follows from.
-// A kubelet would give a reason. The status of a pod that was not ready before does not change.
-func hasSilentNode(p *corev1.Pod) bool {
-	if p.Spec.NodeName == "" || isReady(p) {
-		return false
-	}
-	return len(p.Status.ContainerStatuses) == 0 || hasCondition(p, corev1.ContainersReady) && conditionOf(p, corev1.PodReady).Reason == ""
-}
-
-// conditionOf returns a condition of a pod, or an empty one.
-func conditionOf(p *corev1.Pod, condition corev1.PodConditionType) corev1.PodCondition {
-	if i := slices.IndexFunc(p.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == condition }); i >= 0 {
-		return p.Status.Conditions[i]
-	}
-	return corev1.PodCondition{}
-}
-
-// silence is zero unless a pod hasSilentNode.
-type silence struct {
-	node string
-	// unreportedSince is when the pod got its node, if that has never reported on it.
-	unreportedSince time.Time
-}
-
-func silenceOf(p *corev1.Pod) (s silence) {
-	if !hasSilentNode(p) {
-		return s
-	}
-	s.node = p.Spec.NodeName
-	if len(p.Status.ContainerStatuses) == 0 {
-		s.unreportedSince = p.CreationTimestamp.Time
-		if scheduled := conditionOf(p, corev1.PodScheduled).LastTransitionTime; scheduled.After(s.unreportedSince) {
-			s.unreportedSince = scheduled.Time
-		}
-	}
-	return s
-}
-
-// firstUnreported returns the earliest unreportedSince of the pods that are not stopping, or zero.
+// firstUnreported returns the earliest UnreportedSince of the pods that are not stopping, or zero.
 func (w *workload) firstUnreported() (first time.Time) {
 	for _, p := range w.pods {
-		if since := p.silence.unreportedSince; !since.IsZero() && !p.info.Stopping && (first.IsZero() || since.Before(first)) {
+		if since := p.UnreachableNode.UnreportedSince; !since.IsZero() && !p.Info.Stopping && (first.IsZero() || since.Before(first)) {
 			first = since
 		}
 	}
@@ -75,7 +32,7 @@ func (w *workload) firstUnreported() (first time.Time) {
 func (w *workload) markSilentNodes(pods []function.Pod, now time.Time) {
 	first := w.firstUnreported()
 	for i, p := range w.pods {
-		node, since := p.silence.node, p.silence.unreportedSince
+		node, since := p.UnreachableNode.Name, p.UnreachableNode.UnreportedSince
 		if node != "" && (since.IsZero() || now.Sub(since) >= firstReportTime && since.Sub(first) < unreportedSpan) {
 			pods[i].SilentNode, pods[i].Reason, pods[i].Message = node, silentNodeReason, "its node "+node+" does not report on it"
 		}

@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/pods/podtest"
 )
 
 var labelsOfF = map[string]string{"app": "f"}
@@ -20,7 +21,7 @@ var labelsOfF = map[string]string{"app": "f"}
 func scheduledPod(name string) *corev1.Pod {
 	p := livePod("ns", name, name, labelsOfF, workloadKey{})
 	p.CreationTimestamp = metav1.NewTime(time.Now().Add(-time.Hour))
-	p.Spec = corev1.PodSpec{NodeName: "node3", Containers: []corev1.Container{container("app")}}
+	p.Spec = corev1.PodSpec{NodeName: "node3", Containers: []corev1.Container{podtest.Container("app")}}
 	p.Status = corev1.PodStatus{Phase: corev1.PodPending, Conditions: []corev1.PodCondition{
 		{Type: corev1.PodScheduled, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now()},
 	}}
@@ -29,14 +30,8 @@ func scheduledPod(name string) *corev1.Pod {
 
 func runningPod(name string) *corev1.Pod {
 	p := scheduledPod(name)
-	setRunning(p, "198.51.100.7")
+	podtest.SetRunning(p, "198.51.100.7")
 	return p
-}
-
-// silenceNode changes a ready pod as the node controller does.
-func silenceNode(p *corev1.Pod) {
-	p.Spec.NodeName = "node3"
-	p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionFalse}, {Type: corev1.ContainersReady, Status: corev1.ConditionTrue}}
 }
 
 // viewOfF returns a view with the Deployment f, and a function that returns f.
@@ -60,7 +55,7 @@ func TestSilentNodeIsNamed(t *testing.T) {
 	} {
 		v, f, events := viewOfF()
 		pod := runningPod("p")
-		silenceNode(pod)
+		podtest.LoseNode(pod)
 		row.change(pod)
 		v.putPod(readPod(pod))
 		got, silent := f().Pods[0], row.want != ""

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/weir-run/weir/internal/kube/kubespec"
+	"github.com/weir-run/weir/internal/kube/pods"
 )
 
 // serviceTargets stores the Services of a namespace, to find the ports that they lead to.
@@ -23,7 +24,7 @@ type serviceTargets struct {
 type indexedService struct {
 	name     string
 	selector map[string]string
-	ports    []servicePort
+	ports    []pods.ServicePort
 	label    [2]string
 }
 
@@ -61,7 +62,7 @@ func (t *serviceTargets) remove(s *indexedService) {
 }
 
 // of returns the ports of a function's Services that may be for its requests, the most likely one first.
-func (t *serviceTargets) of(w *workload) (ports []servicePort) {
+func (t *serviceTargets) of(w *workload) (ports []pods.ServicePort) {
 	var services []*indexedService
 	if named := t.byName[w.details.spec.Service]; named.selects(w.details.podLabels) {
 		services = append(services, named)
@@ -80,14 +81,14 @@ func (t *serviceTargets) of(w *workload) (ports []servicePort) {
 	metrics := intstr.FromInt(w.details.metricsPort)
 	for _, s := range services {
 		for _, p := range s.ports {
-			if !isAuxiliary(p.name) && (p.target != metrics || len(s.ports) == 1) {
+			if !pods.IsAuxiliaryPort(p.Name) && (p.Target != metrics || len(s.ports) == 1) {
 				ports = append(ports, p)
 			}
 		}
 	}
-	slices.SortStableFunc(ports, func(a, b servicePort) int {
-		return cmp.Or(trueFirst(!a.tcp, !b.tcp), trueFirst(isMainName(a.name), isMainName(b.name)),
-			trueFirst(!slices.Contains(kubespec.DoubtfulPorts, a.name), !slices.Contains(kubespec.DoubtfulPorts, b.name)))
+	slices.SortStableFunc(ports, func(a, b pods.ServicePort) int {
+		return cmp.Or(trueFirst(!a.TCP, !b.TCP), trueFirst(pods.IsMainPort(a.Name), pods.IsMainPort(b.Name)),
+			trueFirst(!slices.Contains(kubespec.DoubtfulPorts, a.Name), !slices.Contains(kubespec.DoubtfulPorts, b.Name)))
 	})
 	return ports
 }
@@ -95,7 +96,7 @@ func (t *serviceTargets) of(w *workload) (ports []servicePort) {
 // isAuxiliaryService reports whether a Service has a name such as FUNCTION-metrics.
 func isAuxiliaryService(service, function string) bool {
 	suffix, found := strings.CutPrefix(service, function+"-")
-	return found && isAuxiliary(suffix)
+	return found && pods.IsAuxiliaryPort(suffix)
 }
 
 func trueFirst(a, b bool) int {
@@ -111,7 +112,7 @@ func trueFirst(a, b bool) int {
 // updateRule brings w.rule up to date. The pointer changes only with the content.
 func (ns *namespaceView) updateRule(w *workload) {
 	rule := w.details.rule
-	rule.targets = ns.targets.of(w)
+	rule.Targets = ns.targets.of(w)
 	if !reflect.DeepEqual(w.rule, &rule) {
 		w.rule = &rule
 	}

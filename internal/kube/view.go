@@ -302,9 +302,11 @@ func (v *view) putPod(namespace string, p *pod) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	ns := v.namespace(namespace)
-	old := ns.pods[p.info.Name]
-	p.countCrashes(old)
-	ns.pods[p.info.Name] = p
+	old := ns.pods[p.Info.Name]
+	if old != nil {
+		p.CountCrashes(&old.Pod)
+	}
+	ns.pods[p.Info.Name] = p
 	var before *workload
 	if old != nil {
 		before = old.workload
@@ -478,7 +480,7 @@ func (ns *namespaceView) assign(p *pod) {
 	ns.unassign(p)
 	p.workload = w
 	if w != nil {
-		i, _ := slices.BinarySearchFunc(w.pods, p.info.Name, func(q *pod, name string) int { return cmp.Compare(q.info.Name, name) })
+		i, _ := slices.BinarySearchFunc(w.pods, p.Info.Name, func(q *pod, name string) int { return cmp.Compare(q.Info.Name, name) })
 		w.pods = slices.Insert(w.pods, i, p)
 	}
 }
@@ -506,7 +508,7 @@ func (v *view) putTemplate(ns *namespaceView, parsed parsedObject) {
 	ns.templates[key] = parsed.template
 	sameSetting := w == nil && parsed.workload == nil ||
 		w != nil && parsed.workload != nil && w.details.spec.Service == parsed.workload.details.spec.Service &&
-			w.details.rule.slimFaas == parsed.workload.details.rule.slimFaas && reflect.DeepEqual(w.details.containers, parsed.workload.details.containers)
+			w.details.rule.SlimFaas == parsed.workload.details.rule.SlimFaas && reflect.DeepEqual(w.details.containers, parsed.workload.details.containers)
 	if !sameSetting || !reflect.DeepEqual(old, parsed.template) {
 		v.servicesChanged()
 	}
@@ -547,7 +549,7 @@ func (v *view) serviceNamespaces(byDefault string) (scopes []string, all []servi
 			if w := ns.workloads[key]; w != nil && !hidden {
 				fn.setting, fn.explicit = cmp.Or(w.details.spec.Service, byDefault), w.details.spec.Service != ""
 				ns.updateRule(w)
-				fn.port = w.details.containers.port(w.rule)
+				fn.port = w.details.containers.Port(w.rule)
 				fn.recent = time.Since(w.created) < recentTime
 				fn.ready, fn.atZero = w.hasReadyPod(), w.readyAtZero()
 			}

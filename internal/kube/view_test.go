@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/pods/podtest"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/providertest"
 	"github.com/weir-run/weir/test/support/programtest"
@@ -412,7 +413,7 @@ func TestEndedPodsIgnored(t *testing.T) {
 		eventually(t, name+" bound", func() bool {
 			pod, err := pods.Get(t.Context(), name, metav1.GetOptions{})
 			must(t, err)
-			setRunning(pod, "198.51.100.9")
+			podtest.SetRunning(pod, "198.51.100.9")
 			pod.Status.Phase, pod.Status.Reason = phase, reason
 			_, err = pods.UpdateStatus(t.Context(), pod, metav1.UpdateOptions{})
 			return err == nil && pod.Spec.NodeName != ""

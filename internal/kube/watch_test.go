@@ -1,10 +1,6 @@
 package kube
 
 import (
-	appsclient "k8s.io/client-go/kubernetes/typed/apps/v1"
-	autoscalingclient "k8s.io/client-go/kubernetes/typed/autoscaling/v2"
-	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
-
 	"context"
 	"fmt"
 	"log/slog"
@@ -16,13 +12,16 @@ import (
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
+	appsclient "k8s.io/client-go/kubernetes/typed/apps/v1"
+	autoscalingclient "k8s.io/client-go/kubernetes/typed/autoscaling/v2"
+	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/weir-run/weir/internal/kube/pods/podtest"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/test/support/programtest"
 )
@@ -91,7 +90,7 @@ func (b *largeCluster) pod(i int) *corev1.Pod {
 	p.Labels = labelsOf(name)
 	p.Labels["pod-template-hash"] = "5c8b4f9d77"
 	p.OwnerReferences = []metav1.OwnerReference{{Kind: "ReplicaSet", Name: name + "-5c8b4f9d77", Controller: &yes}}
-	setRunning(p, fmt.Sprintf("198.51.%d.%d", 100+i/250, i%250))
+	podtest.SetRunning(p, fmt.Sprintf("198.51.%d.%d", 100+i/250, i%250))
 	return p
 }
 

@@ -2,16 +2,11 @@ package kube
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
-	"math"
-	"net"
 	"reflect"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
-	"unique"
 
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
@@ -21,19 +16,12 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/kube/manifest"
+	"github.com/weir-run/weir/internal/kube/pods"
 )
 
-const (
-	// deletionCostKey is the annotation that orders the pods of a ReplicaSet when
-	// it scales down: pods with a lower cost are deleted first.
-	deletionCostKey = corev1.PodDeletionCost
-	// defaultContainerKey is the annotation that names the main container of a
-	// pod, as for kubectl.
-	defaultContainerKey = "kubectl.kubernetes.io/default-container"
-
-	defaultPort        = 8080
-	defaultMetricsPort = 8081
-)
+// deletionCostKey is the annotation that orders the pods of a ReplicaSet when
+// it scales down: pods with a lower cost are deleted first.
+const deletionCostKey = corev1.PodDeletionCost
 
 // workloadKey identifies a workload within its namespace.
 type workloadKey struct{ kind, name string }
@@ -59,7 +47,7 @@ type workload struct {
 	target
 	created time.Time
 	// rule is that of details, with the ports of the Services.
-	rule *portRule
+	rule *pods.PortRule
 	// details is never modified, only replaced, because published functions share it.
 	details *details
 
@@ -68,7 +56,7 @@ type workload struct {
 	setBacks       setBacks
 
 	// creation is why pods cannot be created.
-	creation obstacle
+	creation pods.WaitingReason
 	// rollsOut: its last rollout is incomplete. called is record.Called.
 	rollsOut, called bool
 	pods             []*pod // by name
@@ -101,22 +89,22 @@ type details struct {
 	info    function.Info
 	// podLabels and containers are those of the pod template. rule has no targets.
 	podLabels  labelSet
-	containers containers
-	rule       portRule
+	containers pods.Containers
+	rule       pods.PortRule
 	// deletionCost is the one in the pod template.
 	deletionCost string
-	// graceWarning is the text of the notice GraceTooShort, if it applies to a
+	// GraceWarning is the text of the notice GraceTooShort, if it applies to a
 	// fwatchdog with these settings.
 	graceWarning string
-	// probeWarning is the text of the notice ProbeTooSlow, if it applies to a fwatchdog behind its own
+	// ProbeWarning is the text of the notice ProbeTooSlow, if it applies to a fwatchdog behind its own
 	// Service.
 	probeWarning string
-	// observed: the template has an observer. preStopWarning is the text of the notice NoPreStopHook.
+	// observed: the template has an observer. PreStopWarning is the text of the notice NoPreStopHook.
 	observed       bool
 	preStopWarning string
-	metricsPort    int // see metricsPortOf
+	metricsPort    int // see MetricsPort
 	deletesClaims  bool
-	// sleepWarning and drainWarning are texts of the notice WriterStopsLate. The second applies to a fwatchdog.
+	// SleepWarning and DrainWarning are texts of the notice WriterStopsLate. The second applies to a fwatchdog.
 	sleepWarning, drainWarning string
 }
 
@@ -148,7 +136,7 @@ func readWorkload(meta *metav1.ObjectMeta, replicas *int32, labelSelector *metav
 		return parsed
 	}
 	t.ref, t.uid, t.version, t.generation = function.Ref{Name: meta.Name, Namespace: meta.Namespace}, meta.UID, meta.ResourceVersion, meta.Generation
-	t.selector, t.oneWriter, t.replicas = selector, t.oneWriter || writesSharedVolume(&template.Spec), 1
+	t.selector, t.oneWriter, t.replicas = selector, t.oneWriter || pods.WritesSharedVolume(&template.Spec), 1
 	if replicas != nil {
 		t.replicas = int(*replicas)
 	}
@@ -166,19 +154,19 @@ func readWorkload(meta *metav1.ObjectMeta, replicas *int32, labelSelector *metav
 		target: t, created: meta.CreationTimestamp.Time,
 		details: &details{
 			spec: spec, invalid: invalid, info: infoOf(meta, template),
-			deletionCost: template.Annotations[deletionCostKey], graceWarning: graceWarning(template),
-			observed: observerPort(&template.Spec) != 0, metricsPort: metricsPortOf(template, &spec),
+			deletionCost: template.Annotations[deletionCostKey], graceWarning: pods.GraceWarning(template),
+			observed: pods.HasObserver(&template.Spec), metricsPort: pods.MetricsPort(template, &spec),
 		},
 	}
 	if t.oneWriter { // it must stop at once, even if that refuses connections
-		w.details.sleepWarning, w.details.drainWarning = sleepWarning(&template.Spec), drainWarning(template)
+		w.details.sleepWarning, w.details.drainWarning = pods.SleepWarning(&template.Spec), pods.DrainWarning(template)
 	} else {
-		w.details.preStopWarning, w.details.probeWarning = preStopWarning(template), probeWarning(template)
+		w.details.preStopWarning, w.details.probeWarning = pods.PreStopWarning(template), pods.ProbeWarning(template)
 	}
 	w.details.podLabels = labelSetOf(template.Labels)
 	slices.SortFunc(w.details.podLabels, func(a, b label) int { return cmp.Compare(a.key.Value(), b.key.Value()) })
-	w.details.containers = containersOf(template.Annotations, template.Spec.Containers, template.Spec.InitContainers)
-	w.details.rule = portRuleOf(meta.Name, template, w.details)
+	w.details.containers = pods.ContainersOf(template.Annotations, template.Spec.Containers, template.Spec.InitContainers)
+	w.details.rule = pods.NewPortRule(meta.Name, spec.Port, &w.details.info, w.details.containers)
 	w.rule = &w.details.rule
 	w.replicasWriter = replicasWriterOf(meta)
 	parsed.workload = w
@@ -203,17 +191,15 @@ func (w *workload) function(hasHPA bool) *function.Function {
 	fn := &function.Function{
 		Ref: w.ref, Kind: w.kind, Spec: w.details.spec, InvalidSettings: w.details.invalid,
 		Replicas: w.replicas, Version: versionOf(w.uid, w.generation), ExternallyScaled: hasHPA,
-		Created: w.created, Info: w.details.info, Reason: w.creation.reason, Message: w.creation.message,
+		Created: w.created, Info: w.details.info, Reason: w.creation.Reason, Message: w.creation.Message,
 		ServicePorts: w.services.ports, Observed: w.details.observed, AwaitedPod: w.awaitedPod(),
 		Exclusive: w.oneWriter || w.kind == statefulSets,
 	}
 	if len(w.pods) > 0 {
 		fn.Pods = make([]function.Pod, len(w.pods))
 		for i, p := range w.pods {
-			if p.rule != w.rule {
-				p.choose(w.rule)
-			}
-			fn.Pods[i] = p.withAddresses(&w.details.spec)
+			p.ApplyRule(w.rule)
+			fn.Pods[i] = p.WithAddresses(&w.details.spec)
 		}
 		w.markSilentNodes(fn.Pods, time.Now())
 	}
@@ -256,7 +242,7 @@ func infoOf(meta *metav1.ObjectMeta, template *corev1.PodTemplateSpec) function.
 	for _, key := range slices.Sorted(maps.Keys(template.Spec.NodeSelector)) {
 		info.Constraints = append(info.Constraints, key+"="+template.Spec.NodeSelector[key])
 	}
-	i := functionContainer(template.Annotations, template.Spec.Containers)
+	i := pods.FunctionContainer(template.Annotations, template.Spec.Containers)
 	if i < 0 {
 		return info
 	}
@@ -331,202 +317,15 @@ func resources(list corev1.ResourceList) *function.Resources {
 	return &r
 }
 
-// endpointDelay is how long the nodes need to notice that a pod is no longer ready.
-const endpointDelay = 2 * time.Second
-
-// variables returns the environment of a container. A value that comes from elsewhere, such as a
-// ConfigMap, is the reference $(NAME), which is no valid number or duration.
-func variables(c *corev1.Container) map[string]string {
-	env := make(map[string]string, len(c.Env))
-	for _, e := range c.Env {
-		env[e.Name] = e.Value
-		if e.ValueFrom != nil {
-			env[e.Name] = "$(" + e.Name + ")"
+// lastOOMKill returns the latest kill among the pods, also those that have gone since it was published.
+func (w *workload) lastOOMKill() (last function.OOMKill) {
+	if w.published != nil {
+		last = w.published.OOMKill
+	}
+	for _, p := range w.pods {
+		if kill := p.LastOOMKill(); kill.At.After(last.At) {
+			last = kill
 		}
 	}
-	return env
-}
-
-// drainOf returns the function's container, and how long a fwatchdog in it takes to stop, or nil if that is not known.
-func drainOf(template *corev1.PodTemplateSpec) (*corev1.Container, *manifest.Drain) {
-	i := functionContainer(template.Annotations, template.Spec.Containers)
-	if i < 0 {
-		return nil, nil
-	}
-	c := &template.Spec.Containers[i]
-	return c, manifest.DrainOf(variables(c))
-}
-
-// graceWarning returns a text if a fwatchdog with these settings may drain for
-// longer than the pod's terminationGracePeriodSeconds.
-func graceWarning(template *corev1.PodTemplateSpec) string {
-	_, drain := drainOf(template)
-	grace := corev1.DefaultTerminationGracePeriodSeconds * time.Second
-	if seconds := template.Spec.TerminationGracePeriodSeconds; seconds != nil {
-		grace = time.Duration(*seconds) * time.Second
-	}
-	if drain == nil || drain.Total() <= grace {
-		return ""
-	}
-	return fmt.Sprintf("terminationGracePeriodSeconds is %v, but fwatchdog may drain for %v: healthcheck_interval %v + shutdown_timeout %v + kill_grace %v. "+
-		"Requests that take longer than the grace period are aborted. Increase the grace period or decrease these settings.",
-		grace, drain.Total(), drain.Interval, drain.Shutdown, drain.KillGrace)
-}
-
-// probeWarning returns a text if a stopping fwatchdog may close its port before its readiness probe has
-// failed. Connections to the Service that arrive in between are refused. It returns "" if a setting is
-// not known.
-func probeWarning(template *corev1.PodTemplateSpec) string {
-	c, drain := drainOf(template)
-	if drain == nil {
-		return ""
-	}
-	const advice = "Requests to the Service may fail when the function is scaled to zero. Use a probe of /_/ready with periodSeconds: 2 and failureThreshold: 1."
-	probe := c.ReadinessProbe
-	if probe == nil {
-		return "The container has no readinessProbe. " + advice
-	}
-	delay := time.Duration(cmp.Or(probe.PeriodSeconds, 10)*cmp.Or(probe.FailureThreshold, 3)) * time.Second
-	if delay+endpointDelay > drain.Interval {
-		return fmt.Sprintf("The readinessProbe needs up to %v to fail (periodSeconds × failureThreshold), and Kubernetes %v to apply this, but fwatchdog accepts connections for only %v while it stops (healthcheck_interval). %s", delay, endpointDelay, drain.Interval, advice)
-	}
-	return ""
-}
-
-// label is one label. Labels repeat in every pod of a function, so each string is
-// stored once.
-type label struct{ key, value unique.Handle[string] }
-
-// labelSet implements labels.Labels.
-type labelSet []label
-
-func labelSetOf(set map[string]string) labelSet {
-	all := make(labelSet, 0, len(set))
-	for key, value := range set {
-		all = append(all, label{unique.Make(key), unique.Make(value)})
-	}
-	return all
-}
-
-func (s labelSet) Lookup(key string) (string, bool) {
-	for _, l := range s {
-		if l.key.Value() == key {
-			return l.value.Value(), true
-		}
-	}
-	return "", false
-}
-
-func (s labelSet) Has(key string) bool { _, has := s.Lookup(key); return has }
-
-func (s labelSet) Get(key string) string { value, _ := s.Lookup(key); return value }
-
-// pod contains the parts of a live pod that the view needs.
-type pod struct {
-	uid      types.UID
-	labels   labelSet
-	owner    workloadKey // kind and name of the controller, or empty
-	workload *workload   // nil if it belongs to none
-
-	ip   string
-	port int    // unless the function's settings have another
-	cost string // the deletion cost
-	// failure is why one of the containers does not run. rule is the one that port and container follow from.
-	containers containers
-	failure    obstacle
-	rule       *portRule
-	// container is the name of the function's container.
-	container unique.Handle[string]
-	// scheduled: it has a node.
-	scheduled   bool
-	hostNetwork bool
-	// loadBalanced: see hasLoadBalancerGate.
-	loadBalanced bool
-	silence      silence
-	wasReady     bool // see countCrashes
-	// info contains the addresses for ports. withAddresses updates both.
-	info  function.Pod
-	ports [2]int
-}
-
-func readPod(p *corev1.Pod) (namespace string, parsed *pod) {
-	parsed = &pod{
-		uid: p.UID, labels: labelSetOf(p.Labels), ip: strings.Clone(p.Status.PodIP),
-		port: defaultPort, cost: p.Annotations[deletionCostKey], container: unique.Make(""), scheduled: p.Spec.NodeName != "",
-		info: function.Pod{
-			Name: p.Name, UID: string(p.UID), Created: p.CreationTimestamp.Time, Stopping: p.DeletionTimestamp != nil,
-		},
-	}
-	parsed.owner, parsed.hostNetwork, parsed.loadBalanced = controllerOf(p), p.Spec.HostNetwork, hasLoadBalancerGate(p)
-	parsed.silence = silenceOf(p)
-	if grace := p.Spec.TerminationGracePeriodSeconds; grace != nil {
-		parsed.info.GracePeriod = time.Duration(min(*grace, math.MaxInt32)) * time.Second
-	}
-	parsed.info.PreStop, parsed.info.MayStopEarly = terminationOf(&p.Spec)
-	parsed.info.Pending = p.Status.Phase == corev1.PodPending
-	parsed.info.Ready, parsed.info.Checks, parsed.info.Observer = isReady(p), pendingChecks(p), observerOf(p)
-	parsed.containers = containersOf(p.Annotations, p.Spec.Containers, p.Spec.InitContainers)
-	parsed.failure = parsed.containers.readStates(&p.Status)
-	parsed.choose(noRule)
-	return p.Namespace, parsed
-}
-
-func isReady(p *corev1.Pod) bool { return hasCondition(p, corev1.PodReady) }
-
-func hasCondition(p *corev1.Pod, condition corev1.PodConditionType) bool {
-	return slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == condition && c.Status == corev1.ConditionTrue
-	})
-}
-
-// maxInflight reads max_inflight as of-watchdog does. It returns 0 if there is no limit, or if
-// the value comes from a ConfigMap or Secret.
-func maxInflight(env []corev1.EnvVar) (limit int) {
-	for _, e := range env {
-		if e.Name == "max_inflight" {
-			limit, _ = strconv.Atoi(e.Value)
-		}
-	}
-	return max(0, limit)
-}
-
-// choose sets the port and container, and all that follows from them.
-func (p *pod) choose(r *portRule) {
-	p.rule, p.port = r, p.containers.port(r)
-	i := p.containers.application(r, p.port)
-	if i < 0 {
-		return
-	}
-	c := &p.containers[i]
-	p.container, p.info.MaxInflight = c.name, c.maxInflight
-	p.setObserverPorts()
-	restarts := c.restarts
-	p.info.Failure = c.failure
-	// A sidecar may receive the requests first.
-	if j := slices.IndexFunc(p.containers, func(c podContainer) bool { return c.listensOn(p.port) }); j >= 0 && j != i {
-		p.info.MaxInflight = cmp.Or(p.containers[j].maxInflight, c.maxInflight)
-		restarts += p.containers[j].restarts
-		p.info.Failure = cmp.Or(c.failure, p.containers[j].failure)
-	}
-	p.info.Failure = cmp.Or(p.info.Failure, p.containers.sidecarFailure(c))
-	p.info.UID = string(p.uid)
-	if restarts > 0 {
-		p.info.UID += "/" + strconv.Itoa(restarts)
-	}
-	why := c.why
-	if why.isNormal() && p.failure.reason != "" && !p.info.Ready {
-		why = p.failure
-	}
-	p.info.Reason, p.info.Message, p.info.LastExit = why.reason, why.message, c.lastExit
-}
-
-// withAddresses returns the pod with the addresses that follow from the settings
-// of its function.
-func (p *pod) withAddresses(spec *function.Spec) function.Pod {
-	if ports := [2]int{cmp.Or(spec.Port, p.port), cmp.Or(spec.MetricsPort, defaultMetricsPort)}; p.ip != "" && p.ports != ports {
-		p.ports = ports
-		p.info.Addr = net.JoinHostPort(p.ip, strconv.Itoa(ports[0]))
-		p.info.MetricsAddr = net.JoinHostPort(p.ip, strconv.Itoa(ports[1]))
-	}
-	return p.info
+	return last
 }

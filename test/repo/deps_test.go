@@ -155,11 +155,13 @@ func checkWatchdogModules(t *testing.T, program string) {
 	}
 }
 
-// TestSingleImporters: only two packages import the libraries of Kubernetes, and one those of
+// TestSingleImporters: only the listed packages import the libraries of Kubernetes, and one those of
 // NATS.
 func TestSingleImporters(t *testing.T) {
 	importers := map[string][]string{
-		"k8s.io/":             {"internal/kube", "internal/kube/manifest"},
+		"k8s.io/": {
+			"internal/kube", "internal/kube/manifest", "internal/kube/pods", "internal/kube/pods/podtest",
+		},
 		"github.com/nats-io/": {"internal/scale/queue/jetstream"},
 	}
 	for _, p := range listPackages(t, root+"/...") {

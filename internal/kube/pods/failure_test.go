@@ -1,14 +1,13 @@
-package kube
+package pods
 
 import (
-	"strings"
 	"testing"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/pods/podtest"
 )
 
 func exited(code int32, ago time.Duration) corev1.ContainerState {
@@ -20,20 +19,20 @@ func TestPodFailure(t *testing.T) {
 	restarted := func(now, last state) corev1.ContainerStatus {
 		return corev1.ContainerStatus{Name: "f", RestartCount: 1, State: now, LastTerminationState: last}
 	}
-	backOff := waiting("f", "CrashLoopBackOff", "").State
+	backOff := podtest.Waiting("f", "CrashLoopBackOff", "").State
 	for _, c := range []struct {
 		name   string
 		status corev1.ContainerStatus
 		want   string
 	}{
-		{"pulling", waiting("f", "ContainerCreating", ""), ""},
-		{"no image", waiting("f", "ErrImagePull", "registry.example: not found"), "ErrImagePull"},
-		{"still no image", waiting("f", "ImagePullBackOff", ""), "ImagePullBackOff"},
-		{"invalid image", waiting("f", "InvalidImageName", ""), "InvalidImageName"},
-		{"too many pulls on the node", waiting("f", "ErrImagePull", "pull QPS exceeded"), ""},
-		{"no Secret", waiting("f", "CreateContainerConfigError", `secret "db" not found`), "CreateContainerConfigError"},
-		{"runs as root", waiting("f", "CreateContainerConfigError", "container has runAsNonRoot and image will run as root"), "CreateContainerConfigError"},
-		{"the kubelet's cache is slow", waiting("f", "CreateContainerConfigError", "failed to sync secret cache: timed out waiting for the condition"), ""},
+		{"pulling", podtest.Waiting("f", "ContainerCreating", ""), ""},
+		{"no image", podtest.Waiting("f", "ErrImagePull", "registry.example: not found"), "ErrImagePull"},
+		{"still no image", podtest.Waiting("f", "ImagePullBackOff", ""), "ImagePullBackOff"},
+		{"invalid image", podtest.Waiting("f", "InvalidImageName", ""), "InvalidImageName"},
+		{"too many pulls on the node", podtest.Waiting("f", "ErrImagePull", "pull QPS exceeded"), ""},
+		{"no Secret", podtest.Waiting("f", "CreateContainerConfigError", `secret "db" not found`), "CreateContainerConfigError"},
+		{"runs as root", podtest.Waiting("f", "CreateContainerConfigError", "container has runAsNonRoot and image will run as root"), "CreateContainerConfigError"},
+		{"the kubelet's cache is slow", podtest.Waiting("f", "CreateContainerConfigError", "failed to sync secret cache: timed out waiting for the condition"), ""},
 		{"one crash", corev1.ContainerStatus{Name: "f", State: exited(1, 0)}, ""},
 		{"one crash, with a delay", corev1.ContainerStatus{Name: "f", State: backOff, LastTerminationState: exited(1, 0)}, ""},
 		{"one crash, and one long ago", restarted(exited(1, 0), exited(1, time.Hour)), ""},
@@ -45,37 +44,13 @@ func TestPodFailure(t *testing.T) {
 			"container": {ContainerStatuses: []corev1.ContainerStatus{c.status}},
 			"init container": {
 				InitContainerStatuses: []corev1.ContainerStatus{restarted(exited(0, 0), exited(1, time.Second)), c.status},
-				ContainerStatuses:     []corev1.ContainerStatus{waiting("f", "PodInitializing", "")},
+				ContainerStatuses:     []corev1.ContainerStatus{podtest.Waiting("f", "PodInitializing", "")},
 			},
 		} {
-			_, p := readPod(&corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "f"}}}, Status: status})
-			if p.info.Failure != c.want {
-				t.Errorf("%s: %s: %q, expected %q", where, c.name, p.info.Failure, c.want)
+			p := Read(&corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "f"}}}, Status: status})
+			if p.Info.Failure != c.want {
+				t.Errorf("%s: %s: %q, expected %q", where, c.name, p.Info.Failure, c.want)
 			}
-		}
-	}
-}
-
-// Kubernetes has no message for a container that has exited.
-func TestStartNoticeOfCrash(t *testing.T) {
-	for _, c := range []struct {
-		info function.Pod
-		want string
-	}{
-		{function.Pod{Reason: "Error", LastExit: "Error, exit code 3"}, "does not start: Error, exit code 3; see kubectl logs"},
-		{function.Pod{Reason: "CrashLoopBackOff", Message: "back-off 10s", LastExit: "OOMKilled, exit code 137"},
-			"does not start: CrashLoopBackOff: back-off 10s; last exit: OOMKilled, exit code 137; see kubectl logs"},
-		{function.Pod{Reason: "ContainerStatusUnknown"}, "does not start: ContainerStatusUnknown"},
-	} {
-		v, _, _ := newTestView("ns")
-		listAll(v, "ns")
-		app := map[string]string{"app": "f"}
-		v.putWorkload(readDeployment(deployment("ns", "f", "u", app, marked)))
-		namespace, p := readPod(livePod("ns", "p", "p", app, workloadKey{}))
-		p.info.Ready, p.info.Reason, p.info.Message, p.info.LastExit = false, c.info.Reason, c.info.Message, c.info.LastExit
-		v.putPod(namespace, p)
-		if got := p.workload.startNotice.message; !strings.HasSuffix(got, c.want) {
-			t.Errorf("%q, expected %q", got, c.want)
 		}
 	}
 }
@@ -96,15 +71,15 @@ func TestSidecarThatKeepsCrashing(t *testing.T) {
 		{name: "a handler may still start behind fwatchdog", app: corev1.Container{Env: settings}, appReady: true},
 	} {
 		c.app.Name, c.sidecar.Name = "f", "logs"
-		_, p := readPod(&corev1.Pod{
+		p := Read(&corev1.Pod{
 			Spec: corev1.PodSpec{Containers: []corev1.Container{c.app, c.sidecar}},
 			Status: corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{
 				{Name: "f", Ready: c.appReady, State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}},
 				{Name: "logs", RestartCount: 1, State: exited(3, 0), LastTerminationState: exited(3, time.Second)},
 			}},
 		})
-		if p.info.Failure != c.want {
-			t.Errorf("%s: %q, expected %q", c.name, p.info.Failure, c.want)
+		if p.Info.Failure != c.want {
+			t.Errorf("%s: %q, expected %q", c.name, p.Info.Failure, c.want)
 		}
 	}
 }

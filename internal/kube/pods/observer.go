@@ -1,10 +1,8 @@
-package kube
+package pods
 
 import (
 	"cmp"
-	"fmt"
 	"math"
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -26,8 +24,11 @@ var meshPorts = map[string][]uint16{
 
 func isObserver(c corev1.Container) bool { return c.Name == contract.ObserverName }
 
-// lastingContainers returns the native sidecars and then the ordinary containers.
-func lastingContainers(spec *corev1.PodSpec) []corev1.Container {
+// HasObserver reports whether a pod has the sidecar that counts its traffic.
+func HasObserver(spec *corev1.PodSpec) bool { return slices.ContainsFunc(spec.Containers, isObserver) }
+
+// longRunningContainers returns the native sidecars and then the ordinary containers.
+func longRunningContainers(spec *corev1.PodSpec) []corev1.Container {
 	all := slices.DeleteFunc(slices.Clone(spec.InitContainers), func(c corev1.Container) bool {
 		return c.RestartPolicy == nil || *c.RestartPolicy != corev1.ContainerRestartPolicyAlways
 	})
@@ -59,7 +60,7 @@ func observerOf(p *corev1.Pod) *function.Observer {
 		return nil
 	}
 	o := &function.Observer{Port: port, HostNetwork: p.Spec.HostNetwork, BesideWatchdog: slices.ContainsFunc(p.Spec.Containers, mayBeWatchdog)}
-	containers := slices.DeleteFunc(lastingContainers(&p.Spec), isObserver)
+	containers := slices.DeleteFunc(longRunningContainers(&p.Spec), isObserver)
 	originals := probesBeforeIstio(containers)
 	if probe := p.Spec.Containers[slices.IndexFunc(p.Spec.Containers, isObserver)].ReadinessProbe; probe != nil && probe.HTTPGet != nil {
 		get := cmp.Or(originals[probe.HTTPGet.Path].HTTPGet, probe.HTTPGet)
@@ -81,10 +82,10 @@ func observerOf(p *corev1.Pod) *function.Observer {
 		if s.Name != contract.ObserverName {
 			o.ApplicationRuns = o.ApplicationRuns || s.State.Running != nil
 		} else if s.State.Running == nil {
-			why, lastExit := podObstacle(&p.Status, s.Name)
-			o.Starting = why.isNormal()
+			why, lastExit := waitingReasonOf(&p.Status, s.Name)
+			o.Starting = why.IsNormal()
 			if !o.Starting {
-				o.Failure = why.text(lastExit)
+				o.Failure = why.Text(lastExit)
 			}
 		}
 	}
@@ -92,11 +93,11 @@ func observerOf(p *corev1.Pod) *function.Observer {
 }
 
 // setObserverPorts adds what follows from the Services and settings. Call it after the port and the container are chosen.
-func (p *pod) setObserverPorts() {
-	if p.info.Observer == nil {
+func (p *Pod) setObserverPorts() {
+	if p.Info.Observer == nil {
 		return
 	}
-	o, port := *p.info.Observer, intstr.FromInt(p.port)
+	o, port := *p.Info.Observer, intstr.FromInt(p.port)
 	o.HTTPPorts, o.AwaitPort = nil, 0
 	for _, c := range p.containers {
 		for _, declared := range c.ports {
@@ -107,9 +108,9 @@ func (p *pod) setObserverPorts() {
 	}
 	_, owner := p.containers.lookUp(port)
 	known := p.rule.fixed != 0 || owner >= 0 // otherwise it may be only the default
-	for _, t := range p.rule.targets {
-		known = known || t.target == port
-		if target, _ := p.containers.lookUp(t.target); target.number != 0 && (hasWord(t.name, kubespec.HTTPPorts) || !t.tcp && !t.undeclared) {
+	for _, t := range p.rule.Targets {
+		known = known || t.Target == port
+		if target, _ := p.containers.lookUp(t.Target); target.number != 0 && (hasWord(t.Name, kubespec.HTTPPorts) || !t.TCP && !t.Undeclared) {
 			o.HTTPPorts = append(o.HTTPPorts, uint16(target.number))
 		}
 	}
@@ -118,7 +119,7 @@ func (p *pod) setObserverPorts() {
 	if known && slices.Contains(o.Unprobed, p.container.Value()) && (owner < 0 || slices.Contains(o.Unprobed, p.containers[owner].name.Value())) {
 		o.AwaitPort = uint16(p.port)
 	}
-	p.info.Observer = &o
+	p.Info.Observer = &o
 }
 
 // observerProbe returns false if probe is nil, or does not connect to the pod.
@@ -165,9 +166,9 @@ func waitsForObserver(p *corev1.Pod) bool {
 		!slices.ContainsFunc(p.Status.ContainerStatuses, func(s corev1.ContainerStatus) bool { return s.Name == contract.ObserverName && s.Ready })
 }
 
-// metricsPortOf returns the port of the pods that only serves weir's own metrics. With an observer, the
+// MetricsPort returns the port of the pods that only serves weir's own metrics. With an observer, the
 // default port of fwatchdog's metrics is the application's, unless there is a sign of fwatchdog.
-func metricsPortOf(template *corev1.PodTemplateSpec, spec *function.Spec) int {
+func MetricsPort(template *corev1.PodTemplateSpec, spec *function.Spec) int {
 	if port := observerPort(&template.Spec); port != 0 && !slices.ContainsFunc(template.Spec.Containers, mayBeWatchdog) {
 		return cmp.Or(spec.MetricsPort, port)
 	}
@@ -178,49 +179,4 @@ func metricsPortOf(template *corev1.PodTemplateSpec, spec *function.Spec) int {
 func mayBeWatchdog(c corev1.Container) bool {
 	return !isObserver(c) && (hasSettings(&c) || slices.ContainsFunc([]*corev1.Probe{c.ReadinessProbe, c.LivenessProbe},
 		func(probe *corev1.Probe) bool { return probe != nil && isWatchdogProbe(probe.HTTPGet) }))
-}
-
-// preStopWarning returns a text if the application of an observed pod may stop while it is still an endpoint.
-func preStopWarning(template *corev1.PodTemplateSpec) string {
-	i := functionContainer(template.Annotations, template.Spec.Containers)
-	if i < 0 || observerPort(&template.Spec) == 0 {
-		return ""
-	}
-	c := &template.Spec.Containers[i]
-	if c.Lifecycle != nil && c.Lifecycle.PreStop != nil || mayBeWatchdog(*c) { // fwatchdog drains by itself
-		return ""
-	}
-	return fmt.Sprintf("The container %s has no preStop hook, so it stops while its Service still sends connections to it. "+
-		"These fail when the function is scaled down. Add lifecycle.preStop.sleep.seconds: 5, as weir inject does.", c.Name)
-}
-
-// observerNotices are the notices for a function whose template has an observer.
-func (w *workload) observerNotices() (all []notice) {
-	if w.details.sleepWarning != "" {
-		all = append(all, notice{"WriterStopsLate", w.details.sleepWarning})
-	}
-	if w.details.preStopWarning != "" {
-		all = append(all, notice{"NoPreStopHook", w.details.preStopWarning})
-	}
-	if spec := &w.details.spec; w.details.observed && spec.Type == function.CPU && spec.Max > spec.Min && w.published != nil && !w.published.ExternallyScaled {
-		all = append(all, notice{"HPANeeded", "The function is scaled by cpu, which the sidecar " + contract.ObserverName + " does not measure, " +
-			"so weir adds no replicas for it. Create a HorizontalPodAutoscaler, or scale by capacity or rps."})
-	}
-	return all
-}
-
-// PodAt returns NAME.NAMESPACE of the watched pod with an address. It returns "" if there is none, or if the
-// pod has the address of its node. It searches all pods, so it is for requests of users only.
-func (p *Provider) PodAt(address netip.Addr) string {
-	ip := address.String()
-	p.view.mu.Lock()
-	defer p.view.mu.Unlock()
-	for _, ns := range p.view.namespaces {
-		for name, pod := range ns.pods {
-			if pod.ip == ip && !pod.hostNetwork {
-				return name + "." + ns.name
-			}
-		}
-	}
-	return ""
 }

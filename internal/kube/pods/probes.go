@@ -1,4 +1,4 @@
-package kube
+package pods
 
 import (
 	"cmp"
@@ -19,12 +19,12 @@ import (
 // the kubelet has not seen pass. It returns nil if there are none. The observer does not count, so a pod that
 // waits only for it has sufficient checks without any pending one.
 func pendingChecks(p *corev1.Pod) *function.Checks {
-	if isReady(p) {
+	if IsReady(p) {
 		return nil
 	}
 	observerUnready := waitsForObserver(p)
 	checks := function.Checks{Sufficient: len(p.Spec.ReadinessGates) == 0 || observerUnready}
-	containers := slices.DeleteFunc(lastingContainers(&p.Spec), isObserver)
+	containers := slices.DeleteFunc(longRunningContainers(&p.Spec), isObserver)
 	statuses := slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses)
 	originals, observed := probesBeforeIstio(containers), observerPort(&p.Spec) != 0
 	for i := range containers {

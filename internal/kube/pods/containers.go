@@ -1,7 +1,8 @@
-package kube
+package pods
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 	"unique"
@@ -11,8 +12,8 @@ import (
 	"github.com/weir-run/weir/internal/kube/manifest"
 )
 
-// podContainer is a container that runs as long as its pod.
-type podContainer struct {
+// container is a container that runs as long as its pod.
+type container struct {
 	name  unique.Handle[string]
 	ports []containerPort
 	// native: it is an init container that keeps running.
@@ -28,22 +29,23 @@ type podContainer struct {
 	// The state of the container is empty in a template.
 	ready    bool
 	restarts int
-	why      obstacle
+	waiting  WaitingReason
 	lastExit string
 	failure  string // see podFailure
 	// oomKilled: see oomKillTime.
 	oomKilled time.Time
-	failedEnd failedEnd
+	lastCrash crash
 }
 
-// containers has the ordinary containers and then the native sidecars: the order in which Kubernetes
+// Containers has the ordinary containers and then the native sidecars: the order in which Kubernetes
 // looks for a named port. The observer is not among them.
-type containers []podContainer
+type Containers []container
 
-func containersOf(annotations map[string]string, ordinary, init []corev1.Container) containers {
-	all := make(containers, 0, len(ordinary))
+// ContainersOf reads the containers of a pod or template with these annotations.
+func ContainersOf(annotations map[string]string, ordinary, init []corev1.Container) Containers {
+	all := make(Containers, 0, len(ordinary))
 	add := func(c *corev1.Container, native bool) {
-		all = append(all, podContainer{
+		all = append(all, container{
 			name: unique.Make(c.Name), ports: portsOf(c), native: native, maxInflight: maxInflight(c.Env),
 			isDefault:   c.Name != "" && c.Name == annotations[defaultContainerKey],
 			hasProbe:    c.ReadinessProbe != nil || c.StartupProbe != nil,
@@ -89,12 +91,12 @@ func hasWord(name string, words []string) bool {
 	return false
 }
 
-func (c *podContainer) isHelper() bool  { return hasWord(c.name.Value(), helperWords) }
-func (c *podContainer) isSidecar() bool { return c.isHelper() || hasWord(c.name.Value(), proxyWords) }
+func (c *container) isHelper() bool  { return hasWord(c.name.Value(), helperWords) }
+func (c *container) isSidecar() bool { return c.isHelper() || hasWord(c.name.Value(), proxyWords) }
 
 // find returns the index of the first ordinary container that passes the earliest test, or else 0. It
 // returns -1 if there is no container.
-func (all containers) find(tests ...func(*podContainer) bool) int {
+func (all Containers) find(tests ...func(*container) bool) int {
 	for _, test := range tests {
 		for i := range all {
 			if !all[i].native && test(&all[i]) {
@@ -107,34 +109,34 @@ func (all containers) find(tests ...func(*podContainer) bool) int {
 
 // first returns the index of the default container, or else of the one that is first in the template.
 // Others may have been injected before it.
-func (all containers) first(r *portRule) int {
+func (all Containers) first(r *PortRule) int {
 	return all.find(
-		func(c *podContainer) bool { return c.isDefault },
-		func(c *podContainer) bool { return c.name.Value() == r.firstContainer },
+		func(c *container) bool { return c.isDefault },
+		func(c *container) bool { return c.name.Value() == r.firstContainer },
 	)
 }
 
 // application returns the index of the function's own container. port is the function's port, or 0
 // while it is not known.
-func (all containers) application(r *portRule, port int) int {
+func (all Containers) application(r *PortRule, port int) int {
 	first := all.first(r)
 	return all.find(
-		func(c *podContainer) bool { return c.isDefault },
-		func(c *podContainer) bool { return c.hasSettings },
-		func(c *podContainer) bool { return c.listensOn(port) && !c.isSidecar() },
-		func(c *podContainer) bool { return c.name.Value() == r.workload },
-		func(c *podContainer) bool { return c == &all[first] && !c.isSidecar() },
-		func(c *podContainer) bool { return !c.isSidecar() },
-		func(c *podContainer) bool { return c.listensOn(port) },
-		func(c *podContainer) bool { return c == &all[first] },
+		func(c *container) bool { return c.isDefault },
+		func(c *container) bool { return c.hasSettings },
+		func(c *container) bool { return c.listensOn(port) && !c.isSidecar() },
+		func(c *container) bool { return c.name.Value() == r.workload },
+		func(c *container) bool { return c == &all[first] && !c.isSidecar() },
+		func(c *container) bool { return !c.isSidecar() },
+		func(c *container) bool { return c.listensOn(port) },
+		func(c *container) bool { return c == &all[first] },
 	)
 }
 
-// functionContainer returns the index of the function's container in a template, as far as that
+// FunctionContainer returns the index of the function's container in a template, as far as that
 // follows without its settings and Services. It returns -1 if there is none.
-func functionContainer(annotations map[string]string, ordinary []corev1.Container) int {
-	all := containersOf(annotations, ordinary, nil)
-	i := all.application(noRule, all.port(noRule))
+func FunctionContainer(annotations map[string]string, ordinary []corev1.Container) int {
+	all := ContainersOf(annotations, ordinary, nil)
+	i := all.application(noRule, all.Port(noRule))
 	if observer := slices.IndexFunc(ordinary, isObserver); observer >= 0 && observer <= i {
 		i++
 	}
@@ -142,7 +144,7 @@ func functionContainer(annotations map[string]string, ordinary []corev1.Containe
 }
 
 // readStates adds the state of each container. It returns why the first one that fails does not run.
-func (all containers) readStates(status *corev1.PodStatus) (failure obstacle) {
+func (all Containers) readStates(status *corev1.PodStatus) (failure WaitingReason) {
 	for i := range all {
 		c := &all[i]
 		c.failure = podFailure(status, c.name.Value())
@@ -150,18 +152,42 @@ func (all containers) readStates(status *corev1.PodStatus) (failure obstacle) {
 		if c.native {
 			statuses = status.InitContainerStatuses
 		} else {
-			c.why, c.lastExit = podObstacle(status, c.name.Value())
+			c.waiting, c.lastExit = waitingReasonOf(status, c.name.Value())
 		}
 		for j := range statuses {
 			s := &statuses[j]
 			if s.Name != c.name.Value() {
 				continue
 			}
-			c.ready, c.restarts, c.oomKilled, c.failedEnd = s.Ready, int(s.RestartCount), oomKillTime(s), failedEndOf(s)
-			if w := s.State.Waiting; w != nil && failure.reason == "" && !(obstacle{reason: w.Reason}).isNormal() {
-				failure = obstacle{w.Reason, "container " + s.Name + ": " + w.Message}
+			c.ready, c.restarts, c.oomKilled, c.lastCrash = s.Ready, int(s.RestartCount), oomKillTime(s), lastCrashOf(s)
+			if w := s.State.Waiting; w != nil && failure.Reason == "" && !(WaitingReason{Reason: w.Reason}).IsNormal() {
+				failure = WaitingReason{w.Reason, "container " + s.Name + ": " + w.Message}
 			}
 		}
 	}
 	return failure
+}
+
+// maxInflight reads max_inflight as of-watchdog does. It returns 0 if there is no limit, or if
+// the value comes from a ConfigMap or Secret.
+func maxInflight(env []corev1.EnvVar) (limit int) {
+	for _, e := range env {
+		if e.Name == "max_inflight" {
+			limit, _ = strconv.Atoi(e.Value)
+		}
+	}
+	return max(0, limit)
+}
+
+// variables returns the environment of a container. A value that comes from elsewhere, such as a
+// ConfigMap, is the reference $(NAME), which is no valid number or duration.
+func variables(c *corev1.Container) map[string]string {
+	env := make(map[string]string, len(c.Env))
+	for _, e := range c.Env {
+		env[e.Name] = e.Value
+		if e.ValueFrom != nil {
+			env[e.Name] = "$(" + e.Name + ")"
+		}
+	}
+	return env
 }

@@ -1,12 +1,11 @@
-package kube
+package pods
 
 import (
 	"fmt"
 	"strings"
 	"testing"
 
-	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/util/yaml"
+	"github.com/weir-run/weir/internal/kube/pods/podtest"
 )
 
 func TestPendingChecks(t *testing.T) {
@@ -41,17 +40,16 @@ func TestPendingChecks(t *testing.T) {
 		{"sidecars", "initContainers: [{name: once}, {name: b, restartPolicy: Always, readinessProbe: {tcpSocket: {port: 81}}}], " +
 			"containers: [{name: a, readinessProbe: " + own + "}, {name: c, readinessProbe: " + get + "}]", running, ":81 1s, http:80/ok 1s"},
 	} {
-		var pod corev1.Pod
-		must(t, yaml.UnmarshalStrict([]byte("{spec: {"+tc.spec+"}, status: {containerStatuses: ["+tc.status+"]}}"), &pod))
+		pod := podtest.FromYAML(t, tc.spec, "containerStatuses: ["+tc.status+"]")
 		var got []string
-		if _, p := readPod(&pod); p.info.Checks != nil {
-			for _, c := range p.info.Checks.Pending {
+		if p := Read(pod); p.Info.Checks != nil {
+			for _, c := range p.Info.Checks.Pending {
 				got = append(got, fmt.Sprintf("%s:%d%s %s%v", c.Scheme, c.Port, c.Path, c.Header, c.Timeout))
 			}
-			if name := p.info.Checks.Awaited; name != "" {
+			if name := p.Info.Checks.Awaited; name != "" {
 				got = append(got, "awaits "+name)
 			}
-			if p.info.Checks.Sufficient {
+			if p.Info.Checks.Sufficient {
 				got = append(got, "sufficient")
 			}
 		}

@@ -1,4 +1,4 @@
-package kube
+package pods
 
 import (
 	"slices"
@@ -8,8 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// crashMemory is how long the kubelet remembers a crash when it delays restarts.
-const crashMemory = 10 * time.Minute
+// crashLoopResetTime is how long the kubelet remembers a crash when it delays restarts.
+const crashLoopResetTime = 10 * time.Minute
 
 // podFailure returns function.Pod.Failure for a container, and for the init containers that
 // it waits for. Kubernetes' messages are left out, because they may have names that clients must not see.
@@ -42,7 +42,7 @@ func containerFailure(c *corev1.ContainerStatus) string {
 	crashLoop := func(end *corev1.ContainerStateTerminated) string { return "CrashLoopBackOff (" + exitText(end) + ")" }
 	last := c.LastTerminationState.Terminated
 	restarted := c.RestartCount > 0 && last != nil
-	if end := c.State.Terminated; end != nil && restarted && end.FinishedAt.Sub(last.FinishedAt.Time) < crashMemory {
+	if end := c.State.Terminated; end != nil && restarted && end.FinishedAt.Sub(last.FinishedAt.Time) < crashLoopResetTime {
 		return crashLoop(end)
 	}
 	w := c.State.Waiting
@@ -70,7 +70,7 @@ func containerFailure(c *corev1.ContainerStatus) string {
 
 // sidecarFailure returns the failure of another container that keeps requests from the application. A
 // fwatchdog gets them although a sidecar without a probe fails, and its handler may still be starting.
-func (all containers) sidecarFailure(application *podContainer) string {
+func (all Containers) sidecarFailure(application *container) string {
 	for i := range all {
 		if c := &all[i]; c.failure != "" && (c.hasProbe || application.ready && !application.hasSettings) {
 			return c.failure

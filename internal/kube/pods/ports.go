@@ -1,4 +1,4 @@
-package kube
+package pods
 
 import (
 	"cmp"
@@ -9,32 +9,43 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/kube/kubespec"
 )
 
-// portRule is what a workload contributes to the choice of port and container in each of its pods.
+// PortRule is what a workload contributes to the choice of port and container in each of its pods.
 // It is never modified, only replaced.
-type portRule struct {
+type PortRule struct {
 	workload, firstContainer string
 	// fixed is the setting weir/port, or 0.
 	fixed int
-	// slimFaas: the function is marked for SlimFaas, which uses the first port.
-	slimFaas bool
-	// targets are the ports of its Services, the most likely one first.
-	targets []servicePort
+	// SlimFaas: the function is marked for SlimFaas, which uses the first port.
+	SlimFaas bool
+	// Targets are the ports of its Services, the most likely one first.
+	Targets []ServicePort
 }
 
 // noRule applies to a pod until it belongs to a function.
-var noRule = &portRule{}
+var noRule = &PortRule{}
 
-func portRuleOf(name string, template *corev1.PodTemplateSpec, d *details) portRule {
+// NewPortRule returns the rule of a workload, without targets. port is the setting weir/port, or 0.
+func NewPortRule(workload string, port int, info *function.Info, template Containers) PortRule {
 	const slimFaasKey = "SlimFaas/Function"
-	r := portRule{workload: name, fixed: d.spec.Port}
-	r.slimFaas = strings.EqualFold(cmp.Or(d.info.Annotations[slimFaasKey], d.info.Labels[slimFaasKey]), "true")
-	if len(d.containers) > 0 {
-		r.firstContainer = d.containers[0].name.Value()
+	r := PortRule{workload: workload, fixed: port}
+	r.SlimFaas = strings.EqualFold(cmp.Or(info.Annotations[slimFaasKey], info.Labels[slimFaasKey]), "true")
+	if len(template) > 0 {
+		r.firstContainer = template[0].name.Value()
 	}
 	return r
+}
+
+// ServicePort is a TCP port of a Service.
+type ServicePort struct {
+	Name   string
+	Target intstr.IntOrString
+	TCP    bool // the connections do not have to be HTTP
+	// Undeclared: nothing says which protocol the port has.
+	Undeclared bool
 }
 
 // containerPort is a TCP port that a container declares, or that one of its probes checks.
@@ -79,13 +90,13 @@ func (p containerPort) is(port intstr.IntOrString) bool {
 	return p.number == port.IntVal
 }
 
-func (c *podContainer) listensOn(port int) bool {
+func (c *container) listensOn(port int) bool {
 	return slices.ContainsFunc(c.ports, func(p containerPort) bool { return int(p.number) == port })
 }
 
 // lookUp finds a port as Kubernetes does for a targetPort. The container is -1 if none has the port;
 // the number is then 0 for a name.
-func (all containers) lookUp(port intstr.IntOrString) (found containerPort, container int) {
+func (all Containers) lookUp(port intstr.IntOrString) (found containerPort, container int) {
 	for i := range all {
 		for _, p := range all[i].ports {
 			if p.is(port) {
@@ -96,37 +107,38 @@ func (all containers) lookUp(port intstr.IntOrString) (found containerPort, cont
 	return containerPort{number: port.IntVal}, -1
 }
 
-func isAuxiliary(name string) bool { return hasWord(name, kubespec.AuxiliaryPorts) }
+// IsAuxiliaryPort reports whether a name is that of a port for metrics, health checks or the like.
+func IsAuxiliaryPort(name string) bool { return hasWord(name, kubespec.AuxiliaryPorts) }
 
-// isMainName reports whether the port of a Service has no name, or a usual one for requests.
-func isMainName(name string) bool {
+// IsMainPort reports whether the port of a Service has no name, or a usual one for requests.
+func IsMainPort(name string) bool {
 	word, _, _ := strings.Cut(name, "-")
 	return word == "" || word == "http" || word == "web"
 }
 
-// port returns the function's port: the setting, else the targetPort of a Service, else the one that
+// Port returns the function's port: the setting, else the targetPort of a Service, else the one that
 // the containers suggest.
-func (all containers) port(r *portRule) int {
+func (all Containers) Port(r *PortRule) int {
 	if r.fixed != 0 {
 		return r.fixed
 	}
 	suggested := all.suggestedPort(r)
 	own, ownContainer := all.lookUp(intstr.FromInt32(suggested))
-	known := ownContainer >= 0 && !isAuxiliary(own.name)
+	known := ownContainer >= 0 && !IsAuxiliaryPort(own.name)
 	certain := known && (own.name == "http" || own.probed)
 	var chosen int32
-	for _, t := range r.targets {
-		target, container := all.lookUp(t.target)
+	for _, t := range r.Targets {
+		target, container := all.lookUp(t.Target)
 		switch {
-		case target.number == 0, isAuxiliary(target.name):
+		case target.number == 0, IsAuxiliaryPort(target.name):
 		case target.number == suggested:
 			return int(suggested)
 		// A Service may expose only a secondary port of a function that gets its requests from weir.
-		case known && t.tcp:
+		case known && t.TCP:
 		case known && container < 0 && target.number == 80: // a Service without targetPort
 		// Then only a sidecar that receives the requests first has precedence.
-		case certain && (container < 0 || container == ownContainer || !isMainName(t.name)):
-		case known && !certain && isMainName(t.name) && container >= 0 && container != ownContainer && !r.isMainTarget(own):
+		case certain && (container < 0 || container == ownContainer || !IsMainPort(t.Name)):
+		case known && !certain && IsMainPort(t.Name) && container >= 0 && container != ownContainer && !r.isMainTarget(own):
 			return int(target.number) // the suggested port is a sidecar's, even if the Service has it too
 		default:
 			chosen = cmp.Or(chosen, target.number)
@@ -135,13 +147,13 @@ func (all containers) port(r *portRule) int {
 	return int(cmp.Or(chosen, suggested))
 }
 
-func (r *portRule) isMainTarget(p containerPort) bool {
-	return slices.ContainsFunc(r.targets, func(t servicePort) bool { return isMainName(t.name) && p.is(t.target) })
+func (r *PortRule) isMainTarget(p containerPort) bool {
+	return slices.ContainsFunc(r.Targets, func(t ServicePort) bool { return IsMainPort(t.Name) && p.is(t.Target) })
 }
 
 // suggestedPort returns the port named http, else the only port of the first or the function's own
 // container, else the first port for SlimFaas, else 8080.
-func (all containers) suggestedPort(r *portRule) int32 {
+func (all Containers) suggestedPort(r *PortRule) int32 {
 	if len(all) == 0 {
 		return defaultPort
 	}
@@ -150,7 +162,7 @@ func (all containers) suggestedPort(r *portRule) int32 {
 		first = application
 	}
 	http := intstr.FromString("http")
-	if p, i := (containers{*first}).lookUp(http); i >= 0 {
+	if p, i := (Containers{*first}).lookUp(http); i >= 0 {
 		return p.number
 	}
 	for i := range all {
@@ -158,7 +170,7 @@ func (all containers) suggestedPort(r *portRule) int32 {
 			return p.number
 		}
 	}
-	for _, c := range []*podContainer{first, application} {
+	for _, c := range []*container{first, application} {
 		ports := c.declared()
 		if len(ports) == 1 {
 			return ports[0].number
@@ -167,9 +179,9 @@ func (all containers) suggestedPort(r *portRule) int32 {
 			return defaultPort
 		}
 	}
-	if _, i := all.lookUp(intstr.FromInt32(defaultPort)); i < 0 && r.slimFaas {
+	if _, i := all.lookUp(intstr.FromInt32(defaultPort)); i < 0 && r.SlimFaas {
 		for _, p := range slices.Concat(first.declared(), application.declared()) {
-			if !isAuxiliary(p.name) {
+			if !IsAuxiliaryPort(p.name) {
 				return p.number
 			}
 		}
@@ -177,29 +189,45 @@ func (all containers) suggestedPort(r *portRule) int32 {
 	return defaultPort
 }
 
-func (c *podContainer) declared() []containerPort {
+func (c *container) declared() []containerPort {
 	if i := slices.IndexFunc(c.ports, func(p containerPort) bool { return !p.declared }); i >= 0 {
 		return c.ports[:i]
 	}
 	return c.ports
 }
 
-// portWarning returns a text if only the default speaks for the function's port, while its container
+// PortWarning returns a text if only the default speaks for the function's port, while its container
 // has another one.
-func (w *workload) portWarning() string {
-	all, fallback := w.details.containers, intstr.FromInt32(defaultPort)
-	if len(all) == 0 || w.rule.fixed != 0 || all.port(w.rule) != defaultPort {
+func (all Containers) PortWarning(r *PortRule, metricsPort int) string {
+	fallback := intstr.FromInt32(defaultPort)
+	if len(all) == 0 || r.fixed != 0 || all.Port(r) != defaultPort {
 		return ""
 	}
-	if _, i := all.lookUp(fallback); i >= 0 || slices.ContainsFunc(w.rule.targets, func(t servicePort) bool { return t.target == fallback }) {
+	if _, i := all.lookUp(fallback); i >= 0 || slices.ContainsFunc(r.Targets, func(t ServicePort) bool { return t.Target == fallback }) {
 		return ""
 	}
-	c := &all[all.application(w.rule, defaultPort)]
+	c := &all[all.application(r, defaultPort)]
 	for _, p := range c.ports {
-		if !isAuxiliary(p.name) && int(p.number) != w.details.metricsPort {
+		if !IsAuxiliaryPort(p.name) && int(p.number) != metricsPort {
 			return fmt.Sprintf("weir sends requests to the default port %d, but the container %s has other ports, such as %d. "+
 				"Requests fail unless it listens on %[1]d. Name the right port http, or set weir/port.", defaultPort, c.name.Value(), p.number)
 		}
 	}
 	return ""
+}
+
+// NamedPorts returns the numbers of the ports that have a name, or nil. The first port of a name counts.
+func (all Containers) NamedPorts() (named map[string]int) {
+	for _, c := range all {
+		for _, p := range c.ports {
+			if p.name == "" || named[p.name] != 0 {
+				continue
+			}
+			if named == nil {
+				named = map[string]int{}
+			}
+			named[p.name] = int(p.number)
+		}
+	}
+	return named
 }

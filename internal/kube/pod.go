@@ -1,0 +1,67 @@
+package kube
+
+import (
+	"net/netip"
+	"unique"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/weir-run/weir/internal/kube/pods"
+)
+
+// pod is a live pod, and its place in the view.
+type pod struct {
+	pods.Pod
+	labels   labelSet
+	owner    workloadKey // kind and name of the controller, or empty
+	workload *workload   // nil if it belongs to none
+	cost     string      // the deletion cost
+}
+
+func readPod(p *corev1.Pod) (namespace string, parsed *pod) {
+	return p.Namespace, &pod{Pod: pods.Read(p), labels: labelSetOf(p.Labels), owner: controllerOf(p), cost: p.Annotations[deletionCostKey]}
+}
+
+// label is one label. Labels repeat in every pod of a function, so each string is
+// stored once.
+type label struct{ key, value unique.Handle[string] }
+
+// labelSet implements labels.Labels.
+type labelSet []label
+
+func labelSetOf(set map[string]string) labelSet {
+	all := make(labelSet, 0, len(set))
+	for key, value := range set {
+		all = append(all, label{unique.Make(key), unique.Make(value)})
+	}
+	return all
+}
+
+func (s labelSet) Lookup(key string) (string, bool) {
+	for _, l := range s {
+		if l.key.Value() == key {
+			return l.value.Value(), true
+		}
+	}
+	return "", false
+}
+
+func (s labelSet) Has(key string) bool { _, has := s.Lookup(key); return has }
+
+func (s labelSet) Get(key string) string { value, _ := s.Lookup(key); return value }
+
+// PodAt returns NAME.NAMESPACE of the watched pod with an address. It returns "" if there is none, or if the
+// pod has the address of its node. It searches all pods, so it is for requests of users only.
+func (p *Provider) PodAt(address netip.Addr) string {
+	ip := address.String()
+	p.view.mu.Lock()
+	defer p.view.mu.Unlock()
+	for _, ns := range p.view.namespaces {
+		for name, pod := range ns.pods {
+			if pod.IP == ip && !pod.HostNetwork {
+				return name + "." + ns.name
+			}
+		}
+	}
+	return ""
+}
