@@ -15,6 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	coordinationclient "k8s.io/client-go/kubernetes/typed/coordination/v1"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -55,7 +56,7 @@ type claims struct {
 	listed    chan struct{} // has an element after a complete list
 
 	mu  sync.Mutex
-	all map[objectName]*claim
+	all map[types.NamespacedName]*claim
 	// complete has the scopes whose claims were listed; denied those in which weir has no
 	// permission to read them or to write its own, and does not wait for it.
 	complete, denied map[string]bool
@@ -76,7 +77,7 @@ type claim struct {
 func newClaims(cfg Config, scopes []string, errors *errorLog) *claims {
 	return &claims{
 		cfg: cfg, name: claimName(cfg.Namespace, cfg.Lease), scopes: scopes, errors: errors, listed: make(chan struct{}, 1),
-		all: map[objectName]*claim{}, complete: map[string]bool{}, denied: map[string]bool{}, claimed: map[string]bool{}, reported: map[string]string{}, sent: map[string]bool{},
+		all: map[types.NamespacedName]*claim{}, complete: map[string]bool{}, denied: map[string]bool{}, claimed: map[string]bool{}, reported: map[string]string{}, sent: map[string]bool{},
 	}
 }
 
@@ -116,8 +117,8 @@ func compareClaims(a, b *claim) int {
 }
 
 // own returns the name of this installation's claim for a scope.
-func (c *claims) own(scope string) objectName {
-	return objectName{cmp.Or(scope, c.cfg.Namespace), c.name}
+func (c *claims) own(scope string) types.NamespacedName {
+	return types.NamespacedName{Namespace: cmp.Or(scope, c.cfg.Namespace), Name: c.name}
 }
 
 func (c *claims) scopeOf(namespace string) string {
@@ -144,8 +145,8 @@ func (c *claims) inForce(namespace string) (all []*claim) {
 	scope := c.scopeOf(namespace)
 	for name, it := range c.all {
 		own := name == c.own(scope)
-		applies := name.namespace == namespace && !it.forAll() || scope == allNamespaces && it.forAll()
-		if own || applies && name.name != c.name && it.missed < maxMissedRenewals {
+		applies := name.Namespace == namespace && !it.forAll() || scope == allNamespaces && it.forAll()
+		if own || applies && name.Name != c.name && it.missed < maxMissedRenewals {
 			all = append(all, it)
 		}
 	}
@@ -190,7 +191,7 @@ func (c *claims) put(lease *coordinationv1.Lease) {
 			it.missed = maxMissedRenewals
 		}
 		c.all[name] = it
-		if scope := c.scopeOf(name.namespace); name == c.own(scope) && time.Since(it.renewed()) < maxMissedRenewals*claimInterval {
+		if scope := c.scopeOf(name.Namespace); name == c.own(scope) && time.Since(it.renewed()) < maxMissedRenewals*claimInterval {
 			c.claimed[scope] = true
 		}
 	}
@@ -199,9 +200,9 @@ func (c *claims) put(lease *coordinationv1.Lease) {
 }
 
 // remove keeps this installation's own claims: while weir is uninstalled, it finishes its requests.
-func (c *claims) remove(name objectName) {
+func (c *claims) remove(name types.NamespacedName) {
 	c.mu.Lock()
-	if it := c.all[name]; it != nil && name.name == c.name {
+	if it := c.all[name]; it != nil && name.Name == c.name {
 		again := it.lease.DeepCopy()
 		again.ResourceVersion, again.UID = "", ""
 		c.all[name] = &claim{lease: again}
@@ -212,20 +213,11 @@ func (c *claims) remove(name objectName) {
 	c.onChange()
 }
 
-// retain removes the claims that are not in a complete list.
-func (c *claims) retain(scope string, names map[objectName]bool) {
+// markListed is called after a complete list of a scope.
+func (c *claims) markListed(scope string) {
 	c.mu.Lock()
-	var gone []objectName
-	for name := range c.all {
-		if c.scopeOf(name.namespace) == scope && !names[name] {
-			gone = append(gone, name)
-		}
-	}
 	c.complete[scope] = true
 	c.mu.Unlock()
-	for _, name := range gone {
-		c.remove(name)
-	}
 	select {
 	case c.listed <- struct{}{}:
 	default:
@@ -278,7 +270,7 @@ func (c *claims) renew(ctx context.Context, client coordinationclient.LeasesGett
 		ctx, cancel := context.WithTimeout(ctx, leaseTimeout)
 		defer cancel()
 		// Update also creates the Lease: see namedLeases.
-		written, err := client.Leases(name.namespace).Update(ctx, c.renewal(scope, own), metav1.UpdateOptions{})
+		written, err := client.Leases(name.Namespace).Update(ctx, c.renewal(scope, own), metav1.UpdateOptions{})
 		if err == nil && denied { // its watch may not be back yet
 			c.put(written)
 		}
@@ -290,7 +282,7 @@ func (c *claims) renew(ctx context.Context, client coordinationclient.LeasesGett
 			err = nil // another instance of this installation has renewed or created it
 		}
 		deleted := apierrors.IsNotFound(err) || apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause) // the namespace
-		if c.errors.observe(apiCall{verb, leaseResource, name.namespace}, err) || deleted {
+		if c.errors.observe(apiCall{verb, leaseResource, name.Namespace}, err) || deleted {
 			c.deny(scope)
 		}
 		if err != nil && !apierrors.IsForbidden(err) {
@@ -303,7 +295,7 @@ func (c *claims) renew(ctx context.Context, client coordinationclient.LeasesGett
 	if passed {
 		c.mu.Lock()
 		for name, it := range c.all {
-			if name.name != c.name && c.scopeOf(name.namespace) == scope {
+			if name.Name != c.name && c.scopeOf(name.Namespace) == scope {
 				it.missed++
 			}
 		}
@@ -315,7 +307,7 @@ func (c *claims) renew(ctx context.Context, client coordinationclient.LeasesGett
 // renewal returns the Lease to write. An expired claim gets a new time of acquisition, so that it
 // does not take the namespace from an installation that has served it meanwhile.
 func (c *claims) renewal(scope string, own *claim) *coordinationv1.Lease {
-	lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: c.name, Namespace: c.own(scope).namespace}}
+	lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: c.name, Namespace: c.own(scope).Namespace}}
 	if own != nil {
 		lease = own.lease.DeepCopy()
 	}
@@ -368,28 +360,30 @@ func (c *claims) report() {
 // reportOthers logs which namespaces an installation for all of them does not serve.
 func (c *claims) reportOthers() {
 	for name, it := range c.all {
-		text := c.conflictLocked(name.namespace)
-		if it.forAll() || c.scopeOf(name.namespace) != allNamespaces || text == c.reported[name.namespace] {
+		text := c.conflictLocked(name.Namespace)
+		if it.forAll() || c.scopeOf(name.Namespace) != allNamespaces || text == c.reported[name.Namespace] {
 			continue
 		}
-		c.reported[name.namespace] = text
+		c.reported[name.Namespace] = text
 		if text != "" {
 			c.cfg.Log.Info(text)
 		}
 	}
 }
 
-func (p *Provider) watchClaims(a *api, ns string) *resourceWatch {
-	return newWatch(p, ns, a.leases.Leases(ns), watched[coordinationv1.Lease]{
-		resource: leaseResource, labels: claimSelector,
-		read:     func(l *coordinationv1.Lease) *change { return &change{nameOf(l), func() { p.claims.put(l) }} },
-		remove:   p.claims.remove,
-		retain:   func(names map[objectName]bool) { p.claims.retain(ns, names) },
-		onDenied: func() { p.claims.deny(ns) },
+// store receives the claims of a scope. wasRead reports whether weir has been able to read other objects in it.
+func (c *claims) store(scope string, wasRead func(scope string) bool) watched[coordinationv1.Lease] {
+	return watched[coordinationv1.Lease]{
+		resource: leaseResource, scope: scope, labels: claimSelector,
+		read:     func(l *coordinationv1.Lease) func() { return func() { c.put(l) } },
+		remove:   c.remove,
+		stored:   lockedKeys(&c.mu, c.all),
+		onListed: func() { c.markListed(scope) },
+		onDenied: func() { c.deny(scope) },
 		onStale: func(stale bool) {
-			if stale && p.view.wasRead(ns) {
-				p.claims.deny(ns)
+			if stale && wasRead(scope) {
+				c.deny(scope)
 			}
 		},
-	})
+	}
 }

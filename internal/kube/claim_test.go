@@ -8,6 +8,7 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/weir-run/weir/internal/scale/providertest"
 )
@@ -140,7 +141,7 @@ func TestPrecedenceOfClaims(t *testing.T) {
 	} {
 		l := newClaims(Config{Namespace: "a", Lease: "weir"}, []string{c.scope}, nil)
 		l.onChange = func() {}
-		names := map[objectName]bool{nameOf(c.own): true}
+		names := map[types.NamespacedName]bool{nameOf(c.own): true}
 		for _, other := range c.others {
 			l.put(other)
 			names[nameOf(other)] = true
@@ -149,7 +150,7 @@ func TestPrecedenceOfClaims(t *testing.T) {
 		if l.serves("fn") {
 			t.Errorf("%s: serves before all claims are known", c.name)
 		}
-		l.retain(c.scope, names)
+		l.store(c.scope, nil).retain(names)
 		if l.serves("fn") != c.want || (l.conflict("fn") == "") != c.want {
 			t.Errorf("%s: serves: %t, conflict %q", c.name, l.serves("fn"), l.conflict("fn"))
 		}
@@ -162,7 +163,7 @@ func TestLeaseOfTheChart(t *testing.T) {
 	l.onChange = func() {}
 	lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: "fn", Name: "functions.fn.weir", ResourceVersion: "1"}}
 	l.put(lease)
-	l.retain("fn", map[objectName]bool{nameOf(lease): true})
+	l.store("fn", nil).retain(map[types.NamespacedName]bool{nameOf(lease): true})
 	if l.serves("fn") {
 		t.Error("serves without a claim")
 	}

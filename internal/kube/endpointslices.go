@@ -15,6 +15,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	discoveryclient "k8s.io/client-go/kubernetes/typed/discovery/v1"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -22,7 +23,7 @@ import (
 )
 
 const (
-	serviceResource, sliceResource = "services", "endpointslices.discovery.k8s.io"
+	sliceResource = "endpointslices.discovery.k8s.io"
 	// serviceInterval is the minimum time between two comparisons of all EndpointSlices.
 	serviceInterval = 50 * time.Millisecond
 	// sliceBatch is how many EndpointSlices are written before the next comparison, by sliceWriters
@@ -47,15 +48,15 @@ type services struct {
 	mu sync.Mutex
 	// services are all Services by namespace and name, slices those that weir has written.
 	services  map[string]map[string]*service
-	slices    map[objectName]*endpointSlice
-	ingresses map[objectName]albIngress
+	slices    map[types.NamespacedName]*endpointSlice
+	ingresses map[types.NamespacedName]albIngress
 	// assigned has the ports that the leader has assigned but not written yet.
 	assigned map[portKey]int
 	released map[int]time.Time
 	// For functions with weir/ready-at-zero: the slices that should list weir, the leader's handovers, and
 	// the timer of the next update.
 	readySlices map[function.Ref]readySlices
-	handovers   map[objectName]*handover
+	handovers   map[types.NamespacedName]*handover
 	timer       *time.Timer
 }
 
@@ -65,8 +66,8 @@ type portKey struct{ namespace, service, port string }
 func newServices(cfg Config, p *Provider) *services {
 	s := &services{
 		log: cfg.Log, errors: p.errors, view: p.view, peers: p.peers, isLeader: p.IsLeader, changed: make(chan struct{}, 1),
-		services: map[string]map[string]*service{}, slices: map[objectName]*endpointSlice{},
-		assigned: map[portKey]int{}, released: map[int]time.Time{}, ingresses: map[objectName]albIngress{},
+		services: map[string]map[string]*service{}, slices: map[types.NamespacedName]*endpointSlice{},
+		assigned: map[portKey]int{}, released: map[int]time.Time{}, ingresses: map[types.NamespacedName]albIngress{},
 	}
 	if cfg.Services == AllServices {
 		s.byDefault = function.AutoService
@@ -99,36 +100,30 @@ func (s *services) signal() {
 func (s *services) putService(read *service) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.services[read.name.namespace] == nil {
-		s.services[read.name.namespace] = map[string]*service{}
+	if s.services[read.name.Namespace] == nil {
+		s.services[read.name.Namespace] = map[string]*service{}
 	}
-	s.services[read.name.namespace][read.name.name] = read
+	s.services[read.name.Namespace][read.name.Name] = read
 	s.signal()
 }
 
-func (s *services) deleteService(name objectName) {
+func (s *services) deleteService(name types.NamespacedName) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.services[name.namespace], name.name)
+	delete(s.services[name.Namespace], name.Name)
 	s.signal()
 }
 
-// retainServices removes the Services that are not in a complete list.
-func (s *services) retainServices(scope string, names map[objectName]bool) {
+// serviceNames returns the names of all stored Services.
+func (s *services) serviceNames() (names []types.NamespacedName) {
 	s.mu.Lock()
-	for namespace, all := range s.services {
-		if scope != allNamespaces && scope != namespace {
-			continue
-		}
-		for name := range all {
-			if !names[objectName{namespace, name}] {
-				delete(all, name)
-			}
+	defer s.mu.Unlock()
+	for _, all := range s.services {
+		for _, svc := range all {
+			names = append(names, svc.name)
 		}
 	}
-	s.mu.Unlock()
-	s.view.listed(scope, allServices)
-	s.signal()
+	return names
 }
 
 // putSlice stores a slice, unless a newer version is known from weir's own write.
@@ -146,32 +141,15 @@ func (s *services) putSlice(read *endpointSlice) {
 	}
 }
 
-func (s *services) deleteSlice(name objectName) {
+func (s *services) deleteSlice(name types.NamespacedName) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.forgetSlice(name)
-	s.signal()
-}
-
-// forgetSlice needs the lock.
-func (s *services) forgetSlice(name objectName) {
 	if old := s.slices[name]; old != nil {
 		delete(s.slices, name)
 		for _, p := range old.ports {
 			s.released[p.port] = time.Now()
 		}
 	}
-}
-
-func (s *services) retainSlices(scope string, names map[objectName]bool) {
-	s.mu.Lock()
-	for name := range s.slices {
-		if (scope == allNamespaces || scope == name.namespace) && !names[name] {
-			s.forgetSlice(name)
-		}
-	}
-	s.mu.Unlock()
-	s.view.listed(scope, allSlices)
 	s.signal()
 }
 
@@ -213,8 +191,8 @@ type sliceWrite struct {
 // write, the urgent ones first.
 func (s *services) update() (writes []sliceWrite) {
 	u := serviceUpdate{
-		services: s, leader: s.isLeader(), addresses: s.peers.serving(), wanted: map[objectName]bool{},
-		nextHandovers: map[objectName]*handover{},
+		services: s, leader: s.isLeader(), addresses: s.peers.serving(), wanted: map[types.NamespacedName]bool{},
+		nextHandovers: map[types.NamespacedName]*handover{},
 	}
 	scopes, namespaces := s.view.serviceNamespaces(s.byDefault)
 	results := map[function.Ref]serviceResult{}
@@ -249,7 +227,7 @@ func (s *services) update() (writes []sliceWrite) {
 		}
 	}
 	for name, old := range s.slices {
-		if u.leader && !u.wanted[name] && s.view.isServed(name.namespace) {
+		if u.leader && !u.wanted[name] && s.view.isServed(name.Namespace) {
 			u.writes = append(u.writes, sliceWrite{slice: old, remove: true})
 		}
 	}
@@ -274,10 +252,10 @@ type serviceUpdate struct {
 	ports     map[portKey]int
 	used      map[int]portKey
 
-	wanted map[objectName]bool // the EndpointSlices that should exist
+	wanted map[types.NamespacedName]bool // the EndpointSlices that should exist
 	writes []sliceWrite
 	// nextHandovers are those that go on. repeat is when they need the next update, or 0.
-	nextHandovers map[objectName]*handover
+	nextHandovers map[types.NamespacedName]*handover
 	repeat        time.Duration
 }
 
@@ -290,7 +268,7 @@ func (u *serviceUpdate) add(fn *serviceFunction, svc *service) (ports []function
 		if !fn.accepts(target) {
 			continue
 		}
-		key := portKey{svc.name.namespace, svc.name.name, p.Name}
+		key := portKey{svc.name.Namespace, svc.name.Name, p.Name}
 		if u.ports[key] == 0 && u.leader {
 			u.ports[key] = u.assign(key, u.used)
 		}
@@ -309,8 +287,8 @@ func (u *serviceUpdate) add(fn *serviceFunction, svc *service) (ports []function
 	}
 	for _, family := range svc.families {
 		slice := &endpointSlice{
-			name:    objectName{svc.name.namespace, sliceName(svc.name.name, family)},
-			service: svc.name.name, owner: svc.uid, family: family, addresses: u.addresses[family], ports: endpointPorts,
+			name:    types.NamespacedName{Namespace: svc.name.Namespace, Name: sliceName(svc.name.Name, family)},
+			service: svc.name.Name, owner: svc.uid, family: family, addresses: u.addresses[family], ports: endpointPorts,
 		}
 		u.wanted[slice.name] = true
 		old := u.slices[slice.name]
@@ -340,8 +318,8 @@ func compareWrites(a, b sliceWrite) int {
 	return compareNames(a.slice.name, b.slice.name)
 }
 
-func compareNames(a, b objectName) int {
-	return cmp.Or(cmp.Compare(a.namespace, b.namespace), cmp.Compare(a.name, b.name))
+func compareNames(a, b types.NamespacedName) int {
+	return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 }
 
 // knownPorts returns the ports by the Services' ports, and those in use. If two slices have the same
@@ -359,7 +337,7 @@ func (s *services) knownPorts() (ports map[portKey]int, used map[int]portKey) {
 	for _, name := range slices.SortedFunc(maps.Keys(s.slices), compareNames) {
 		slice := s.slices[name]
 		for _, p := range slice.ports {
-			key := portKey{name.namespace, slice.service, p.name}
+			key := portKey{name.Namespace, slice.service, p.name}
 			add(key, p.port)
 			delete(s.assigned, key)
 		}
@@ -411,8 +389,8 @@ func (s *services) write(ctx context.Context, client discoveryclient.EndpointSli
 func (s *services) writeOne(ctx context.Context, client discoveryclient.EndpointSlicesGetter, w sliceWrite) error {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
-	name, slice := w.slice.name, client.EndpointSlices(w.slice.name.namespace)
-	call := apiCall{"update", sliceResource, name.namespace}
+	name, slice := w.slice.name, client.EndpointSlices(w.slice.name.Namespace)
+	call := apiCall{"update", sliceResource, name.Namespace}
 	var written *discoveryv1.EndpointSlice
 	var err error
 	switch {
@@ -421,7 +399,7 @@ func (s *services) writeOne(ctx context.Context, client discoveryclient.Endpoint
 		return nil
 	case w.remove:
 		call.verb = "delete"
-		err = slice.Delete(ctx, name.name, metav1.DeleteOptions{Preconditions: &metav1.Preconditions{ResourceVersion: &w.slice.version}})
+		err = slice.Delete(ctx, name.Name, metav1.DeleteOptions{Preconditions: &metav1.Preconditions{ResourceVersion: &w.slice.version}})
 		if err == nil || apierrors.IsNotFound(err) {
 			err = nil
 			s.deleteSlice(name)
@@ -440,7 +418,7 @@ func (s *services) writeOne(ctx context.Context, client discoveryclient.Endpoint
 		s.deleteSlice(name)
 		return nil
 	case apierrors.IsAlreadyExists(err):
-		s.errors.fail("slice "+name.namespace+"/"+name.name, denialDelay, "EndpointSlice not created: another one has this name; delete it, and weir will create its own", call.wrap(err))
+		s.errors.fail("slice "+name.Namespace+"/"+name.Name, denialDelay, "EndpointSlice not created: another one has this name; delete it, and weir will create its own", call.wrap(err))
 	}
 	return err
 }
@@ -474,17 +452,21 @@ func (s *services) hasEndpoint(addresses []string) bool {
 	return false
 }
 
-func (p *Provider) watchSlices(a *api, ns string) *resourceWatch {
-	return newWatch(p, ns, a.slices.EndpointSlices(ns), watched[discoveryv1.EndpointSlice]{
-		resource: sliceResource, labels: discoveryv1.LabelManagedBy + "=" + managedByWeir,
-		read: func(o *discoveryv1.EndpointSlice) *change {
+// sliceStore receives weir's EndpointSlices in a scope, and calls onListed after each complete list.
+func (s *services) sliceStore(scope string, onListed func()) watched[discoveryv1.EndpointSlice] {
+	return watched[discoveryv1.EndpointSlice]{
+		resource: sliceResource, scope: scope, labels: discoveryv1.LabelManagedBy + "=" + managedByWeir, emptyIfDenied: true,
+		read: func(o *discoveryv1.EndpointSlice) func() {
 			parsed := readSlice(o)
-			return &change{parsed.name, func() { p.services.putSlice(parsed) }}
+			return func() { s.putSlice(parsed) }
 		},
-		remove:   p.services.deleteSlice,
-		retain:   func(names map[objectName]bool) { p.services.retainSlices(ns, names) },
-		onDenied: func() { p.services.retainSlices(ns, nil) },
-	})
+		remove: s.deleteSlice,
+		stored: lockedKeys(&s.mu, s.slices),
+		onListed: func() {
+			onListed()
+			s.signal()
+		},
+	}
 }
 
 // DeleteSlices deletes the EndpointSlices of weir in the configured namespaces, after weir was

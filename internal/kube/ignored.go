@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/weir-run/weir/internal/kube/pods"
 )
@@ -46,26 +47,17 @@ func scraperAddresses(pod *corev1.Pod) []netip.Prefix {
 // scrapers are the pods of Prometheus.
 type scrapers struct {
 	mu   sync.Mutex
-	pods map[objectName][]netip.Prefix
+	pods map[types.NamespacedName][]netip.Prefix
 }
 
 // put stores the result of scraperAddresses.
-func (s *scrapers) put(name objectName, addresses []netip.Prefix) {
+func (s *scrapers) put(name types.NamespacedName, addresses []netip.Prefix) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.pods, name)
 	if len(addresses) > 0 {
 		s.pods[name] = addresses
 	}
-}
-
-// retain removes the pods that are not in a complete list.
-func (s *scrapers) retain(scope string, names map[objectName]bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	maps.DeleteFunc(s.pods, func(name objectName, _ []netip.Prefix) bool {
-		return (scope == allNamespaces || scope == name.namespace) && !names[name]
-	})
 }
 
 func (s *scrapers) addresses() []netip.Prefix {
@@ -76,22 +68,15 @@ func (s *scrapers) addresses() []netip.Prefix {
 	return all
 }
 
-// watchScrapers returns a watch for each of Config.PrometheusNamespaces whose pods weir does not watch anyway.
-func (p *Provider) watchScrapers(a *api) (all []*resourceWatch) {
-	for _, ns := range p.cfg.PrometheusNamespaces {
-		if slices.Contains(p.scopes, ns) || slices.Contains(p.scopes, allNamespaces) {
-			continue
-		}
-		all = append(all, newWatch(p, ns, a.core.Pods(ns), watched[corev1.Pod]{
-			resource: "pods", fields: livePods,
-			read: func(o *corev1.Pod) *change {
-				name, addresses := nameOf(o), scraperAddresses(o)
-				return &change{name, func() { p.scrapers.put(name, addresses) }}
-			},
-			remove:   func(name objectName) { p.scrapers.put(name, nil) },
-			retain:   func(names map[objectName]bool) { p.scrapers.retain(ns, names) },
-			onDenied: func() { p.scrapers.retain(ns, nil) },
-		}))
+// store receives the pods of a namespace that weir watches only for Prometheus.
+func (s *scrapers) store(namespace string) watched[corev1.Pod] {
+	return watched[corev1.Pod]{
+		resource: "pods", scope: namespace, fields: livePods, emptyIfDenied: true,
+		read: func(o *corev1.Pod) func() {
+			name, addresses := nameOf(o), scraperAddresses(o)
+			return func() { s.put(name, addresses) }
+		},
+		remove: func(name types.NamespacedName) { s.put(name, nil) },
+		stored: lockedKeys(&s.mu, s.pods),
 	}
-	return all
 }

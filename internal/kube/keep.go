@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/weir-run/weir/internal/base/function"
 )
@@ -82,12 +83,12 @@ func (w *workload) hpaConflict() string {
 }
 
 // putHPAMinimum stores whether an HPA has minReplicas: 0.
-func (v *view) putHPAMinimum(name objectName, zero bool) {
+func (v *view) putHPAMinimum(name types.NamespacedName, zero bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	ns := v.namespace(name.namespace)
-	ns.setZeroHPA(name.name, zero)
-	if target, known := ns.hpas[name.name]; known {
+	ns := v.namespace(name.Namespace)
+	ns.setZeroHPA(name.Name, zero)
+	if target, known := ns.hpas[name.Name]; known {
 		v.publish(ns, target.name)
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"sync/atomic"
 
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -119,7 +120,7 @@ func New(cfg Config) (*Provider, error) {
 	p.events = &events{errors: p.errors}
 	p.election = newElection(cfg, p.errors)
 	p.peers = newPeers(cfg)
-	p.scrapers.pods = map[objectName][]netip.Prefix{}
+	p.scrapers.pods = map[types.NamespacedName][]netip.Prefix{}
 	p.view = newView(cfg.Log, scopes, p.sendLeaderEvent)
 	p.election.onElected = p.view.sendPendingNotices
 	p.claims = newClaims(cfg, scopes, p.errors)
@@ -175,7 +176,7 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	}
 	all.Go(func() { p.election.run(ctx, a.leases) })
 	for _, ns := range p.scopes {
-		all.Go(func() { p.watchClaims(a, ns).run(ctx) })
+		all.Go(func() { newWatch(p, a.leases.Leases(ns), p.claims.store(ns, p.view.wasRead)).run(ctx) })
 		all.Go(func() { p.keepRecords(ctx, a, ns) })
 	}
 	all.Go(func() { p.claims.run(ctx, a.leases) })

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/weir-run/weir/internal/kube/kubespec"
 )
@@ -49,43 +50,39 @@ func readIngress(i *networkingv1.Ingress) (read albIngress) {
 }
 
 // ingressGaps returns the gaps of the Services behind Ingresses with ip targets. The caller holds the lock.
-func (s *services) ingressGaps() map[objectName]string {
-	gaps := map[objectName]string{}
+func (s *services) ingressGaps() map[types.NamespacedName]string {
+	gaps := map[types.NamespacedName]string{}
 	for _, name := range slices.SortedFunc(maps.Keys(s.ingresses), compareNames) {
 		for _, backend := range s.ingresses[name].services {
-			if svc := s.services[name.namespace][backend]; svc != nil && !svc.instanceTargets && (s.ingresses[name].explicit || !svc.external) {
-				gaps[svc.name] = kubespec.DirectGap("the Ingress "+name.name+" has the target type ip of AWS", kubespec.AWSAdvice)
+			if svc := s.services[name.Namespace][backend]; svc != nil && !svc.instanceTargets && (s.ingresses[name].explicit || !svc.external) {
+				gaps[svc.name] = kubespec.DirectGap("the Ingress "+name.Name+" has the target type ip of AWS", kubespec.AWSAdvice)
 			}
 		}
 	}
 	return gaps
 }
 
-// watchIngresses finds them. Without the permission to read Ingresses it assumes that there are none.
-func (p *Provider) watchIngresses(a *api, ns string) *resourceWatch {
-	s := p.services
-	edit := func(change func()) {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		change()
-		s.signal()
+// ingressStore receives the Ingresses of a scope.
+func (s *services) ingressStore(scope string) watched[networkingv1.Ingress] {
+	return watched[networkingv1.Ingress]{
+		resource: "ingresses.networking.k8s.io", scope: scope, emptyIfDenied: true,
+		read: func(o *networkingv1.Ingress) func() {
+			name, parsed := nameOf(o), readIngress(o)
+			return func() { s.putIngress(name, parsed) }
+		},
+		remove:   func(name types.NamespacedName) { s.putIngress(name, albIngress{}) },
+		stored:   lockedKeys(&s.mu, s.ingresses),
+		onListed: s.signal,
 	}
-	remove := func(name objectName) { edit(func() { delete(s.ingresses, name) }) }
-	read := func(o *networkingv1.Ingress) *change {
-		name, parsed := nameOf(o), readIngress(o)
-		if len(parsed.services) == 0 {
-			return &change{name, func() { remove(name) }}
-		}
-		return &change{name, func() { edit(func() { s.ingresses[name] = parsed }) }}
+}
+
+// putIngress stores an Ingress. One without Services counts as deleted.
+func (s *services) putIngress(name types.NamespacedName, ingress albIngress) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.ingresses, name)
+	if len(ingress.services) > 0 {
+		s.ingresses[name] = ingress
 	}
-	retain := func(names map[objectName]bool) {
-		edit(func() {
-			maps.DeleteFunc(s.ingresses, func(name objectName, _ albIngress) bool {
-				return (ns == allNamespaces || ns == name.namespace) && !names[name]
-			})
-		})
-	}
-	return newWatch(p, ns, a.networking.Ingresses(ns), watched[networkingv1.Ingress]{
-		resource: "ingresses.networking.k8s.io", read: read, remove: remove, retain: retain, onDenied: func() { retain(nil) },
-	})
+	s.signal()
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/kube/pods/podtest"
@@ -47,8 +48,8 @@ func TestInvalidSettingNotices(t *testing.T) {
 		v.sendPendingNotices()
 	}
 	expect("an invalid mark", 4)
-	v.deleteWorkload(deployments, objectName{"ns", "g"})
-	v.deleteWorkload(deployments, objectName{"ns", "f"})
+	v.deleteWorkload(deployments, types.NamespacedName{Namespace: "ns", Name: "g"})
+	v.deleteWorkload(deployments, types.NamespacedName{Namespace: "ns", Name: "f"})
 	if len(v.namespaces) != 0 {
 		t.Errorf("%d namespaces are left", len(v.namespaces))
 	}
@@ -125,5 +126,22 @@ func TestShortGraceNotice(t *testing.T) {
 	}
 	if len(owner.all) != 1 || owner.all[0] != "Deployment f GraceTooShort" {
 		t.Errorf("sent %v, expected one", owner.all)
+	}
+}
+
+// If the watch misses the deletion of an object with an invalid setting, a new leader must not report it.
+func TestMissedDeletionOfMisconfiguredObject(t *testing.T) {
+	v, _, events := newTestView("ns")
+	listAll(v, "ns")
+	events.leader = false
+	v.putWorkload(readDeployment(deployment("ns", "f", "u", labelsOfF, map[string]string{"weir/function": "maybe"})))
+	if len(v.namespaces["ns"].misconfigured) != 1 {
+		t.Fatal("the setting counts as valid")
+	}
+	workloadStore(v, "ns", "deployments.apps", deployments, readDeployment).retain(nil)
+	events.leader = true
+	v.sendPendingNotices()
+	if len(events.all) != 0 {
+		t.Errorf("Events about a deleted object: %q", events.all)
 	}
 }

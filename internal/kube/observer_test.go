@@ -11,6 +11,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/yaml"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -61,7 +62,7 @@ func TestObserverNotices(t *testing.T) {
 		v, f, owner := newTestView("ns")
 		listAll(v, "ns")
 		if tc.hpa {
-			v.putHPA(objectName{"ns", "h"}, workloadKey{deployments, "f"})
+			v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h"}, workloadKey{deployments, "f"})
 		}
 		app, ref := map[string]string{"app": "f"}, function.Ref{Name: "f", Namespace: "ns"}
 		d := deployment("ns", "f", "u", app, settings("weir/type", tc.scaleBy, "weir/zero", "true"))

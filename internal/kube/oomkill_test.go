@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/weir-run/weir/internal/base/function"
 )
@@ -48,7 +49,7 @@ func TestOneEventForEachOOMKill(t *testing.T) {
 			t.Errorf("%s: sent %v, and shows %+v", c.name, owner.all, kill)
 		}
 	}
-	v.deletePod(objectName{"ns", "a"})
+	v.deletePod(types.NamespacedName{Namespace: "ns", Name: "a"})
 	if kill := shown(); !kill.At.Equal(now) {
 		t.Errorf("after its pod has gone, the last kill is %+v", kill)
 	}

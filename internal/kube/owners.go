@@ -1,11 +1,14 @@
 package kube
 
 import (
+	"iter"
+	"maps"
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
 )
 
 // A pod belongs to the workload that controls it, directly or through a ReplicaSet. A Deployment
@@ -55,26 +58,12 @@ func (ns *namespaceView) workloadOf(p *pod) *workload {
 }
 
 // putReplicaSet stores the owner of a ReplicaSet if its name is misleading, and else forgets it.
-func (v *view) putReplicaSet(name objectName, owner workloadKey, misleading bool) {
+func (v *view) putReplicaSet(name types.NamespacedName, owner workloadKey, misleading bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	ns := v.namespace(name.namespace)
-	v.setReplicaSet(ns, name.name, owner, misleading)
+	ns := v.namespace(name.Namespace)
+	v.setReplicaSet(ns, name.Name, owner, misleading)
 	v.dropIfEmpty(ns)
-}
-
-// retainReplicaSets removes the ReplicaSets that are not in a complete list.
-func (v *view) retainReplicaSets(scope string, names map[objectName]bool) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	for _, ns := range v.namespacesOf(scope) {
-		for name := range ns.replicaSetOwners {
-			if !names[objectName{ns.name, name}] {
-				v.setReplicaSet(ns, name, workloadKey{}, false)
-			}
-		}
-	}
-	v.markListed(scope, replicaSets)
 }
 
 func (v *view) setReplicaSet(ns *namespaceView, name string, owner workloadKey, misleading bool) {
@@ -95,17 +84,17 @@ func (v *view) setReplicaSet(ns *namespaceView, name string, owner workloadKey, 
 	}
 }
 
-// watchReplicaSets finds their owners. Without the permission to read them, their names decide.
-func (p *Provider) watchReplicaSets(a *api, ns string) *resourceWatch {
-	return newWatch(p, ns, a.apps.ReplicaSets(ns), watched[appsv1.ReplicaSet]{
-		resource: "replicasets.apps",
-		read: func(o *appsv1.ReplicaSet) *change {
+// replicaSetStore finds their owners. Without the permission to read them, their names decide.
+func replicaSetStore(v *view, scope string) watched[appsv1.ReplicaSet] {
+	return watched[appsv1.ReplicaSet]{
+		resource: "replicasets.apps", scope: scope, emptyIfDenied: true,
+		read: func(o *appsv1.ReplicaSet) func() {
 			name, owner := nameOf(o), controllerOf(o)
 			misleading := owner != namesake(o.Name, o.Spec.Template.Labels[appsv1.DefaultDeploymentUniqueLabelKey])
-			return &change{name, func() { p.view.putReplicaSet(name, owner, misleading) }}
+			return func() { v.putReplicaSet(name, owner, misleading) }
 		},
-		remove:   func(name objectName) { p.view.putReplicaSet(name, workloadKey{}, false) },
-		retain:   func(names map[objectName]bool) { p.view.retainReplicaSets(ns, names) },
-		onDenied: func() { p.view.retainReplicaSets(ns, nil) },
-	})
+		remove:   func(name types.NamespacedName) { v.putReplicaSet(name, workloadKey{}, false) },
+		stored:   v.storedNames(scope, func(ns *namespaceView) iter.Seq[string] { return maps.Keys(ns.replicaSetOwners) }),
+		onListed: func() { v.listed(scope, replicaSets) },
+	}
 }

@@ -11,6 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/weir-run/weir/internal/kube/pods"
 )
@@ -144,15 +145,18 @@ func (p *peers) remove(name string) {
 	p.notify()
 }
 
-// retain removes the peers that are not in a complete list.
-func (p *peers) retain(names map[objectName]bool) {
+func (p *peers) names() (all []types.NamespacedName) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for name := range p.running {
-		if !names[objectName{p.cfg.Namespace, name}] {
-			delete(p.running, name)
-		}
+		all = append(all, types.NamespacedName{Namespace: p.cfg.Namespace, Name: name})
 	}
+	return all
+}
+
+func (p *peers) markListed() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	p.complete = true
 	p.notify()
 }
@@ -221,15 +225,17 @@ func (p *peers) ownAddresses() (own []string, replaceable bool) {
 	return p.own, replaceable
 }
 
-func (p *Provider) watchPeers(a *api) *resourceWatch {
-	return newWatch(p, p.cfg.Namespace, a.core.Pods(p.cfg.Namespace), watched[corev1.Pod]{
-		resource: "pods", labels: p.cfg.Peers, fields: livePods,
-		read: func(pod *corev1.Pod) *change {
-			name := nameOf(pod)
-			parsed, ok := p.peers.parse(pod)
-			return &change{name, func() { p.peers.put(name.name, parsed, ok) }}
+// store receives the pods of all instances.
+func (p *peers) store() watched[corev1.Pod] {
+	return watched[corev1.Pod]{
+		resource: "pods", scope: p.cfg.Namespace, labels: p.cfg.Peers, fields: livePods,
+		read: func(pod *corev1.Pod) func() {
+			name := pod.Name
+			parsed, ok := p.parse(pod)
+			return func() { p.put(name, parsed, ok) }
 		},
-		remove: func(name objectName) { p.peers.remove(name.name) },
-		retain: p.peers.retain,
-	})
+		remove:   func(name types.NamespacedName) { p.remove(name.Name) },
+		stored:   p.names,
+		onListed: p.markListed,
+	}
 }

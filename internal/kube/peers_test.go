@@ -8,6 +8,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/weir-run/weir/internal/kube/pods/podtest"
 )
@@ -46,7 +47,7 @@ func TestPeers(t *testing.T) {
 		if c.pod.Name != "b" {
 			all.remove("b")
 		}
-		all.retain(map[objectName]bool{{"", "a"}: true, {"", "b"}: true})
+		all.store().retain(map[types.NamespacedName]bool{{Namespace: "", Name: "a"}: true, {Namespace: "", Name: "b"}: true})
 		got := all.addresses()
 		if (len(got) == 1 && got[0] == "198.51.100.7:8082") != c.want || !all.listed() {
 			t.Errorf("%s: peers %v, expected %t", c.name, got, c.want)
@@ -70,7 +71,7 @@ func TestPeers(t *testing.T) {
 			}
 		}
 		all.cfg.Identity = "a"
-		all.retain(nil)
+		all.store().retain(nil)
 		if got := all.addresses(); len(got) != 0 {
 			t.Errorf("%s: peers %v after all were deleted", c.name, got)
 		}

@@ -10,6 +10,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	discoveryclient "k8s.io/client-go/kubernetes/typed/discovery/v1"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -152,7 +153,7 @@ type readySlices struct {
 	// used: weir accepts connections to a Service of the function. Then names is only empty if no instance of
 	// weir has an address for it.
 	used  bool
-	names []objectName
+	names []types.NamespacedName
 }
 
 func (u *serviceUpdate) readySlicesOf(fn *serviceFunction, services []*service) (r readySlices) {
@@ -163,7 +164,7 @@ func (u *serviceUpdate) readySlicesOf(fn *serviceFunction, services []*service) 
 		r.used = true
 		for _, family := range svc.families {
 			if len(u.addresses[family]) > 0 {
-				r.names = append(r.names, objectName{svc.name.namespace, sliceName(svc.name.name, family)})
+				r.names = append(r.names, types.NamespacedName{Namespace: svc.name.Namespace, Name: sliceName(svc.name.Name, family)})
 			}
 		}
 	}
@@ -219,10 +220,10 @@ func (u *serviceUpdate) repeatIn(d time.Duration) {
 // checkEndpoints notes in h if the Service of a slice has a ready endpoint other than weir. A ready pod is not
 // enough: Kubernetes may list it much later. After an error, weir stays ready until the next check.
 func (s *services) checkEndpoints(ctx context.Context, client discoveryclient.EndpointSlicesGetter, slice *endpointSlice, h *handover) {
-	list, err := client.EndpointSlices(slice.name.namespace).List(ctx, metav1.ListOptions{
+	list, err := client.EndpointSlices(slice.name.Namespace).List(ctx, metav1.ListOptions{
 		LabelSelector: discoveryv1.LabelServiceName + "=" + slice.service + "," + discoveryv1.LabelManagedBy + "!=" + managedByWeir,
 	})
-	s.errors.observe(apiCall{"list", sliceResource, slice.name.namespace}, err)
+	s.errors.observe(apiCall{"list", sliceResource, slice.name.Namespace}, err)
 	if err != nil {
 		return
 	}
@@ -278,12 +279,12 @@ func (s *services) hold(ctx context.Context, client discoveryclient.EndpointSlic
 			held := *slice
 			held.listing, held.hold = asReady, time.Now().UTC().Format(time.RFC3339Nano)
 			if err := s.writeOne(ctx, client, sliceWrite{slice: &held}); err != nil {
-				return from, apiCall{"update", sliceResource, name.namespace}.wrap(err)
+				return from, apiCall{"update", sliceResource, name.Namespace}.wrap(err)
 			}
 			slice = s.slice(name)
 		}
 		if slice == nil || slice.listing != asReady {
-			return from, fmt.Errorf("the EndpointSlice %s is missing or empty; the log of weir's leader says why", name.name)
+			return from, fmt.Errorf("the EndpointSlice %s is missing or empty; the log of weir's leader says why", name.Name)
 		}
 		if known := slice.listedAt.Add(proxyDelay); known.After(from) {
 			from = known
@@ -293,7 +294,7 @@ func (s *services) hold(ctx context.Context, client discoveryclient.EndpointSlic
 }
 
 // slice returns the last known state of an EndpointSlice, or nil.
-func (s *services) slice(name objectName) *endpointSlice {
+func (s *services) slice(name types.NamespacedName) *endpointSlice {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.slices[name]

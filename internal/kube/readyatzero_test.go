@@ -97,7 +97,7 @@ func (w *sliceWorld) setPod(ready bool) {
 
 // edit changes the slice as somebody else would.
 func (w *sliceWorld) edit(change func(*discoveryv1.EndpointSlice)) {
-	slice := w.instances[0].slice(objectName{"a", "f-weir-ipv4"}).object()
+	slice := w.instances[0].slice(types.NamespacedName{Namespace: "a", Name: "f-weir-ipv4"}).object()
 	change(slice)
 	w.store(slice)
 }
@@ -221,9 +221,9 @@ func TestHoldFails(t *testing.T) {
 		}
 		w.denied.Store(true)
 		expect("denied")
-		s.deleteSlice(objectName{"a", "f-weir-ipv4"})
+		s.deleteSlice(types.NamespacedName{Namespace: "a", Name: "f-weir-ipv4"})
 		expect("f-weir-ipv4 is missing")
-		s.peers.retain(nil)
+		s.peers.store().retain(nil)
 		expect(errNoInstance.Error())
 	})
 }

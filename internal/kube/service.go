@@ -39,7 +39,7 @@ const (
 
 // service is a Service as read from the API server.
 type service struct {
-	name     objectName
+	name     types.NamespacedName
 	uid      types.UID
 	selector map[string]string
 	families []discoveryv1.AddressType
@@ -98,7 +98,7 @@ func isUndeclared(p *corev1.ServicePort) bool {
 
 // endpointSlice is an EndpointSlice of weir.
 type endpointSlice struct {
-	name      objectName
+	name      types.NamespacedName
 	service   string
 	owner     types.UID // of the Service
 	family    discoveryv1.AddressType
@@ -144,7 +144,7 @@ func readSlice(s *discoveryv1.EndpointSlice) *endpointSlice {
 func (s *endpointSlice) object() *discoveryv1.EndpointSlice {
 	object := &discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{
-			Name: s.name.name, Namespace: s.name.namespace, ResourceVersion: s.version,
+			Name: s.name.Name, Namespace: s.name.Namespace, ResourceVersion: s.version,
 			Labels: map[string]string{discoveryv1.LabelServiceName: s.service, discoveryv1.LabelManagedBy: managedByWeir},
 			OwnerReferences: []metav1.OwnerReference{
 				{APIVersion: "v1", Kind: "Service", Name: s.service, UID: s.owner},

@@ -12,6 +12,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -64,13 +65,13 @@ func TestChooseServices(t *testing.T) {
 		other := &serviceFunction{podTemplate: podTemplate{labels: map[string]string{"app": "g", "release": "test"}}, name: "g"}
 		byName := map[string]*service{}
 		for _, s := range c.services {
-			byName[s.name.name] = s
+			byName[s.name.Name] = s
 		}
 		got := ""
 		if result := chooseServices(byName, []*serviceFunction{fn, other})[fn]; result != nil {
 			got = result.problem
 			for _, s := range result.services {
-				got += " " + s.name.name
+				got += " " + s.name.Name
 			}
 		}
 		if strings.TrimSpace(got) != c.want {
@@ -88,7 +89,7 @@ func TestServiceFamilies(t *testing.T) {
 	v, f, _ := newTestView("a")
 	s := &services{
 		log: v.log, view: v, peers: newPeers(Config{}), changed: make(chan struct{}, 1), isLeader: func() bool { return true },
-		services: map[string]map[string]*service{}, slices: map[objectName]*endpointSlice{}, assigned: map[portKey]int{}, released: map[int]time.Time{},
+		services: map[string]map[string]*service{}, slices: map[types.NamespacedName]*endpointSlice{}, assigned: map[portKey]int{}, released: map[int]time.Time{},
 	}
 	v.servicesChanged = s.signal
 	s.peers.put("weir-1", peer{ready: true, ips: []string{"192.0.2.1", "2001:db8::1"}}, true)
@@ -121,7 +122,7 @@ func TestServiceFamilies(t *testing.T) {
 	if writes = s.update(); len(writes) != 0 {
 		t.Errorf("%d writes without a change", len(writes))
 	}
-	v.deleteWorkload(deployments, objectName{"a", "f"}) // the last one of the namespace
+	v.deleteWorkload(deployments, types.NamespacedName{Namespace: "a", Name: "f"}) // the last one of the namespace
 	if writes = s.update(); len(writes) != 2 || !writes[0].remove || !writes[1].remove {
 		t.Errorf("after the function was deleted: %+v, want to delete both", writes)
 	}

@@ -20,8 +20,8 @@ type sliceRetry struct {
 
 // delays reports whether a write has to wait. A switch of weir/ready-at-zero does not wait for other slices.
 func (all sliceRetries) delays(w sliceWrite) bool {
-	r := all[w.slice.name.namespace]
-	return r != nil && time.Now().Before(r.at) && (!w.prompt || r.refused[w.slice.name.name])
+	r := all[w.slice.name.Namespace]
+	return r != nil && time.Now().Before(r.at) && (!w.prompt || r.refused[w.slice.name.Name])
 }
 
 // note stores the errors of writes, and has retry called at the end of each new pause.
@@ -31,14 +31,14 @@ func (all sliceRetries) note(writes []sliceWrite, errs []error, retry func()) {
 		if errs[i] == nil {
 			continue
 		}
-		r := cmp.Or(all[w.slice.name.namespace], &sliceRetry{})
-		all[w.slice.name.namespace] = r
+		r := cmp.Or(all[w.slice.name.Namespace], &sliceRetry{})
+		all[w.slice.name.Namespace] = r
 		if !now.Before(r.at) {
 			d := r.pause.next()
 			r.at, r.refused = now.Add(d), map[string]bool{}
 			time.AfterFunc(d, retry)
 		}
-		r.refused[w.slice.name.name] = !apierrors.IsConflict(errs[i])
+		r.refused[w.slice.name.Name] = !apierrors.IsConflict(errs[i])
 	}
 	maps.DeleteFunc(all, func(_ string, r *sliceRetry) bool { return !now.Before(r.at) })
 }

@@ -4,12 +4,14 @@ import (
 	"errors"
 	"testing"
 	"testing/synctest"
+
+	"k8s.io/apimachinery/pkg/types"
 )
 
 func TestFailedSliceDelaysOnlyItsNamespace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		write := func(namespace, name string, prompt bool) sliceWrite {
-			return sliceWrite{slice: &endpointSlice{name: objectName{namespace, name}}, prompt: prompt}
+			return sliceWrite{slice: &endpointSlice{name: types.NamespacedName{Namespace: namespace, Name: name}}, prompt: prompt}
 		}
 		retries, failed, due := sliceRetries{}, write("a", "f", true), make(chan struct{})
 		retries.note([]sliceWrite{failed}, []error{errors.New("denied")}, func() { close(due) })

@@ -2,12 +2,14 @@ package kube
 
 import (
 	"cmp"
+	"iter"
 	"maps"
 	"reflect"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/weir-run/weir/internal/kube/kubespec"
@@ -122,27 +124,13 @@ func (ns *namespaceView) updateRule(w *workload) {
 func (v *view) putTargets(s *service) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	ns := v.namespace(s.name.namespace)
+	ns := v.namespace(s.name.Namespace)
 	v.setTargets(ns, s)
 	v.dropIfEmpty(ns)
 }
 
-// retainTargets removes the Services that are not in a complete list.
-func (v *view) retainTargets(scope string, names map[objectName]bool) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	for _, ns := range v.namespacesOf(scope) {
-		for name := range ns.targets.byName {
-			if name := (objectName{ns.name, name}); !names[name] {
-				v.setTargets(ns, &service{name: name})
-			}
-		}
-	}
-	v.markListed(scope, allTargets)
-}
-
 func (v *view) setTargets(ns *namespaceView, s *service) {
-	old := ns.targets.byName[s.name.name]
+	old := ns.targets.byName[s.name.Name]
 	if old != nil {
 		if maps.Equal(old.selector, s.selector) && slices.Equal(old.ports, s.ports) {
 			return
@@ -151,7 +139,7 @@ func (v *view) setTargets(ns *namespaceView, s *service) {
 	}
 	var latest *indexedService
 	if len(s.selector) > 0 {
-		latest = &indexedService{name: s.name.name, selector: s.selector, ports: s.ports}
+		latest = &indexedService{name: s.name.Name, selector: s.selector, ports: s.ports}
 		ns.targets.add(latest)
 	}
 	if !v.synced(ns.name) {
@@ -164,31 +152,38 @@ func (v *view) setTargets(ns *namespaceView, s *service) {
 	}
 }
 
-// watchServices finds the functions' ports, and feeds p.services if there is one. Without the
-// permission to read Services it assumes that there are none.
-func (p *Provider) watchServices(a *api, ns string) *resourceWatch {
-	read := func(o *corev1.Service) *change {
-		parsed := readService(o)
-		return &change{parsed.name, func() {
-			p.view.putTargets(parsed)
-			if p.services != nil {
-				p.services.putService(parsed)
+// serviceStore finds the functions' ports, and also passes the Services to r unless that is nil.
+func serviceStore(v *view, scope string, r *services) watched[corev1.Service] {
+	indexed := v.storedNames(scope, func(ns *namespaceView) iter.Seq[string] { return maps.Keys(ns.targets.byName) })
+	return watched[corev1.Service]{
+		resource: "services", scope: scope, emptyIfDenied: true,
+		read: func(o *corev1.Service) func() {
+			parsed := readService(o)
+			return func() {
+				v.putTargets(parsed)
+				if r != nil {
+					r.putService(parsed)
+				}
 			}
-		}}
+		},
+		remove: func(name types.NamespacedName) {
+			v.putTargets(&service{name: name})
+			if r != nil {
+				r.deleteService(name)
+			}
+		},
+		stored: func() []types.NamespacedName {
+			if r != nil {
+				return r.serviceNames() // the index has only those with a selector
+			}
+			return indexed()
+		},
+		onListed: func() {
+			v.listed(scope, allTargets)
+			if r != nil {
+				v.listed(scope, allServices)
+				r.signal()
+			}
+		},
 	}
-	remove := func(name objectName) {
-		p.view.putTargets(&service{name: name})
-		if p.services != nil {
-			p.services.deleteService(name)
-		}
-	}
-	retain := func(names map[objectName]bool) {
-		p.view.retainTargets(ns, names)
-		if p.services != nil {
-			p.services.retainServices(ns, names)
-		}
-	}
-	return newWatch(p, ns, a.core.Services(ns), watched[corev1.Service]{
-		resource: serviceResource, read: read, remove: remove, retain: retain, onDenied: func() { retain(nil) },
-	})
 }

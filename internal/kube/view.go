@@ -2,12 +2,15 @@ package kube
 
 import (
 	"cmp"
+	"iter"
 	"log/slog"
 	"maps"
 	"reflect"
 	"slices"
 	"sync"
 	"time"
+
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
@@ -251,10 +254,10 @@ func (v *view) putWorkload(parsed parsedObject) {
 	v.publish(ns, key.name)
 }
 
-func (v *view) deleteWorkload(kind string, name objectName) {
+func (v *view) deleteWorkload(kind string, name types.NamespacedName) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	ns, key := v.namespace(name.namespace), workloadKey{kind, name.name}
+	ns, key := v.namespace(name.Namespace), workloadKey{kind, name.Name}
 	delete(ns.misconfigured, key)
 	delete(ns.othersAtZero, key)
 	v.removeTemplate(ns, key)
@@ -262,24 +265,19 @@ func (v *view) deleteWorkload(kind string, name objectName) {
 	v.dropIfEmpty(ns)
 }
 
-// retainWorkloads removes the workloads of a kind that are not in a complete list.
-func (v *view) retainWorkloads(scope, kind string, names map[objectName]bool) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	for _, ns := range v.namespacesOf(scope) {
-		for key := range ns.workloads {
-			if key.kind == kind && !names[objectName{ns.name, key.name}] {
-				v.removeWorkload(ns, key)
-			}
-		}
-		maps.DeleteFunc(ns.othersAtZero, func(key workloadKey, _ target) bool { return key.kind == kind && !names[objectName{ns.name, key.name}] })
-		for key := range ns.templates {
-			if key.kind == kind && !names[objectName{ns.name, key.name}] {
-				v.removeTemplate(ns, key)
+// workloadNames returns the names of a kind that deleteWorkload has something to delete for.
+func (ns *namespaceView) workloadNames(kind string) iter.Seq[string] {
+	names := map[string]bool{}
+	for _, keys := range []iter.Seq[workloadKey]{
+		maps.Keys(ns.workloads), maps.Keys(ns.othersAtZero), maps.Keys(ns.templates), maps.Keys(ns.misconfigured),
+	} {
+		for key := range keys {
+			if key.kind == kind {
+				names[key.name] = true
 			}
 		}
 	}
-	v.markListed(scope, kind)
+	return maps.Keys(names)
 }
 
 func (v *view) removeWorkload(ns *namespaceView, key workloadKey) {
@@ -324,26 +322,12 @@ func (v *view) putPod(namespace string, p *pod) {
 	}
 }
 
-func (v *view) deletePod(name objectName) {
+func (v *view) deletePod(name types.NamespacedName) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	ns := v.namespace(name.namespace)
-	v.removePod(ns, name.name)
+	ns := v.namespace(name.Namespace)
+	v.removePod(ns, name.Name)
 	v.dropIfEmpty(ns)
-}
-
-// retainPods removes the pods that are not in a complete list.
-func (v *view) retainPods(scope string, names map[objectName]bool) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	for _, ns := range v.namespacesOf(scope) {
-		for name := range ns.pods {
-			if !names[objectName{ns.name, name}] {
-				v.removePod(ns, name)
-			}
-		}
-	}
-	v.markListed(scope, allPods)
 }
 
 func (v *view) removePod(ns *namespaceView, name string) {
@@ -361,24 +345,10 @@ func (v *view) removePod(ns *namespaceView, name string) {
 
 // putHPA stores the target of an HPA. An empty target means that the HPA was
 // deleted.
-func (v *view) putHPA(name objectName, target workloadKey) {
+func (v *view) putHPA(name types.NamespacedName, target workloadKey) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.setHPATarget(v.namespace(name.namespace), name.name, target)
-}
-
-// retainHPAs removes the HPAs that are not in a complete list.
-func (v *view) retainHPAs(scope string, names map[objectName]bool) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	for _, ns := range v.namespacesOf(scope) {
-		for name := range ns.hpas {
-			if !names[objectName{ns.name, name}] {
-				v.setHPATarget(ns, name, workloadKey{})
-			}
-		}
-	}
-	v.markListed(scope, allHPAs)
+	v.setHPATarget(v.namespace(name.Namespace), name.Name, target)
 }
 
 func (v *view) setHPATarget(ns *namespaceView, name string, target workloadKey) {

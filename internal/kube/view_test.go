@@ -152,11 +152,11 @@ func TestSameName(t *testing.T) {
 	if want := []string{"StatefulSet f NameTaken"}; !slices.Equal(owner.all, want) {
 		t.Errorf("sent %v, expected %v", owner.all, want)
 	}
-	v.deleteWorkload(deployments, objectName{"ns", "f"})
+	v.deleteWorkload(deployments, types.NamespacedName{Namespace: "ns", Name: "f"})
 	if e := f.Get(ref); e == nil || e.Function().Kind != statefulSets {
 		t.Error("the StatefulSet is not served after the Deployment was deleted")
 	}
-	v.deleteWorkload(statefulSets, objectName{"ns", "f"})
+	v.deleteWorkload(statefulSets, types.NamespacedName{Namespace: "ns", Name: "f"})
 	if f.Get(ref) != nil || len(v.namespaces) != 0 {
 		t.Errorf("still published: %t; %d namespaces are left", f.Get(ref) != nil, len(v.namespaces))
 	}
@@ -165,7 +165,7 @@ func TestSameName(t *testing.T) {
 func TestHPA(t *testing.T) {
 	v, f, _ := newTestView(allNamespaces)
 	v.putWorkload(readDeployment(deployment("ns", "f", "d", map[string]string{"app": "d"}, marked)))
-	v.putHPA(objectName{"ns", "h"}, workloadKey{deployments, "f"})
+	v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h"}, workloadKey{deployments, "f"})
 	listAll(v, allNamespaces)
 	autoscaled := func() bool { return f.Get(function.Ref{Name: "f", Namespace: "ns"}).Function().ExternallyScaled }
 	for i, step := range []struct {
@@ -173,12 +173,12 @@ func TestHPA(t *testing.T) {
 		want bool
 	}{
 		{func() {}, true},
-		{func() { v.putHPA(objectName{"ns", "h2"}, workloadKey{deployments, "f"}) }, true},
-		{func() { v.putHPA(objectName{"ns", "h"}, workloadKey{}) }, true},
-		{func() { v.putHPA(objectName{"ns", "h2"}, workloadKey{statefulSets, "f"}) }, false},
-		{func() { v.putHPA(objectName{"ns", "h2"}, workloadKey{deployments, "f"}) }, true},
-		{func() { v.retainHPAs(allNamespaces, nil) }, false},
-		{func() { v.retainHPAs(allNamespaces, nil) }, false},
+		{func() { v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h2"}, workloadKey{deployments, "f"}) }, true},
+		{func() { v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h"}, workloadKey{}) }, true},
+		{func() { v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h2"}, workloadKey{statefulSets, "f"}) }, false},
+		{func() { v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h2"}, workloadKey{deployments, "f"}) }, true},
+		{func() { hpaStore(v, allNamespaces).retain(nil) }, false},
+		{func() { hpaStore(v, allNamespaces).retain(nil) }, false},
 	} {
 		if step.do(); autoscaled() != step.want {
 			t.Errorf("step %d: autoscaled %t", i, autoscaled())
@@ -202,13 +202,13 @@ func TestPodsOfOverlappingSelectors(t *testing.T) {
 	} {
 		v.putPod(readPod(livePod("ns", name, name, hashed, owner)))
 	}
-	v.putReplicaSet(objectName{"ns", "old-77"}, workloadKey{deployments, "a"}, true)
+	v.putReplicaSet(types.NamespacedName{Namespace: "ns", Name: "old-77"}, workloadKey{deployments, "a"}, true)
 	for name, want := range map[string][]string{"a": {"adopted", "of-a"}, "b": {"of-b"}, "s": {"of-s"}} {
 		if got := podNames(f, function.Ref{Name: name, Namespace: "ns"}); !slices.Equal(got, want) {
 			t.Errorf("pods of %s: %v, expected %v", name, got, want)
 		}
 	}
-	v.deleteWorkload(deployments, objectName{"ns", "a"})
+	v.deleteWorkload(deployments, types.NamespacedName{Namespace: "ns", Name: "a"})
 	if got, want := podNames(f, function.Ref{Name: "b", Namespace: "ns"}), []string{"of-b"}; !slices.Equal(got, want) {
 		t.Errorf("pods of b after a was deleted: %v, expected %v", got, want)
 	}
@@ -220,7 +220,7 @@ func TestViewAgainstModel(t *testing.T) {
 	for seed := range uint64(programtest.Rounds(2, 5, 500)) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		v, f, _ := newTestView(allNamespaces)
-		m := &model{deployments: map[objectName]*appsv1.Deployment{}, sets: map[objectName]*appsv1.StatefulSet{}, pods: map[objectName]*corev1.Pod{}}
+		m := &model{deployments: map[types.NamespacedName]*appsv1.Deployment{}, sets: map[types.NamespacedName]*appsv1.StatefulSet{}, pods: map[types.NamespacedName]*corev1.Pod{}}
 		listed := 40 + rng.IntN(40)
 		for step := range 300 {
 			m.step(rng, v)
@@ -238,15 +238,15 @@ func TestViewAgainstModel(t *testing.T) {
 }
 
 type model struct {
-	deployments map[objectName]*appsv1.Deployment
-	sets        map[objectName]*appsv1.StatefulSet
-	pods        map[objectName]*corev1.Pod
+	deployments map[types.NamespacedName]*appsv1.Deployment
+	sets        map[types.NamespacedName]*appsv1.StatefulSet
+	pods        map[types.NamespacedName]*corev1.Pod
 	made        int
 }
 
 func (m *model) step(rng *rand.Rand, v *view) {
 	ns := []string{"x", "y"}[rng.IntN(2)]
-	name := objectName{ns, string(rune('a' + rng.IntN(5)))}
+	name := types.NamespacedName{Namespace: ns, Name: string(rune('a' + rng.IntN(5)))}
 	label := func() map[string]string {
 		set := map[string]string{"app": string(rune('a' + rng.IntN(5))), "release": "r"}
 		if rng.IntN(4) == 0 {
@@ -260,7 +260,7 @@ func (m *model) step(rng *rand.Rand, v *view) {
 	case 0, 1:
 		d := m.deployments[name]
 		if d == nil || rng.IntN(3) == 0 { // created, or recreated while the watch missed the deletion
-			d = deployment(ns, name.name, uid, label(), marked)
+			d = deployment(ns, name.Name, uid, label(), marked)
 		} else {
 			d = d.DeepCopy()
 			d.Generation++
@@ -269,7 +269,7 @@ func (m *model) step(rng *rand.Rand, v *view) {
 		m.deployments[name] = d
 		v.putWorkload(readDeployment(d))
 	case 2:
-		s := statefulSet(ns, name.name, uid, label())
+		s := statefulSet(ns, name.Name, uid, label())
 		m.sets[name] = s
 		v.putWorkload(readStatefulSet(s))
 	case 3:
@@ -279,17 +279,17 @@ func (m *model) step(rng *rand.Rand, v *view) {
 		delete(m.sets, name)
 		v.deleteWorkload(statefulSets, name)
 	case 5, 6:
-		owner := []workloadKey{{}, {"ReplicaSet", name.name + "-77"}, {statefulSets, name.name}, {"Job", "j"}}[rng.IntN(4)]
+		owner := []workloadKey{{}, {"ReplicaSet", name.Name + "-77"}, {statefulSets, name.Name}, {"Job", "j"}}[rng.IntN(4)]
 		p := livePod(ns, "p"+fmt.Sprint(rng.IntN(8)), uid, label(), owner)
 		m.pods[nameOf(p)] = p
 		v.putPod(readPod(p))
 	case 7:
-		gone := objectName{ns, "p" + fmt.Sprint(rng.IntN(8))}
+		gone := types.NamespacedName{Namespace: ns, Name: "p" + fmt.Sprint(rng.IntN(8))}
 		delete(m.pods, gone)
 		v.deletePod(gone)
 	}
 	if rng.IntN(20) == 0 { // a new list, in which some pods are missing
-		names := map[objectName]bool{}
+		names := map[types.NamespacedName]bool{}
 		for name := range m.pods {
 			if rng.IntN(4) == 0 {
 				delete(m.pods, name)
@@ -301,12 +301,12 @@ func (m *model) step(rng *rand.Rand, v *view) {
 		missing := len(v.scopes[allNamespaces].missing) > 0
 		v.mu.Unlock()
 		if !missing {
-			v.retainPods(allNamespaces, names)
+			podStore(v, allNamespaces, &scrapers{}).retain(names)
 		} else {
 			for _, sp := range v.namespacesOf(allNamespaces) {
 				for name := range sp.pods {
-					if !names[objectName{sp.name, name}] {
-						v.deletePod(objectName{sp.name, name})
+					if !names[types.NamespacedName{Namespace: sp.name, Name: name}] {
+						v.deletePod(types.NamespacedName{Namespace: sp.name, Name: name})
 					}
 				}
 			}

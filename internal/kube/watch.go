@@ -2,7 +2,10 @@ package kube
 
 import (
 	"context"
+	"iter"
+	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -13,6 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/tools/cache"
 )
@@ -31,34 +35,70 @@ const (
 // watched says which objects of a resource weir reads, and where they go. It is the store of a reflector,
 // which passes it objects from a watch and changes from a list.
 type watched[T any] struct {
-	resource       string
+	// resource is the name in RBAC rules.
+	resource string
+	// scope is a namespace, or allNamespaces.
+	scope          string
 	labels, fields string // selectors
-	read           func(*T) *change
-	remove         func(objectName)
-	// retain is called after a complete list was applied, with the names of all
-	// objects. Others have been deleted.
-	retain func(map[objectName]bool)
-	// onDenied is called if weir may read the namespace, but has never been allowed to list the resource. It is nil
-	// for a resource that weir needs.
+	// read takes what weir needs from an object, and returns the function that stores it.
+	read   func(*T) (apply func())
+	remove func(types.NamespacedName)
+	// stored returns the names of the stored objects. It may include those of other scopes.
+	stored func() []types.NamespacedName
+	// onListed, if not nil, is called after a complete list was applied.
+	onListed func()
+	// onDenied, if not nil, is called if weir may read the namespace, but has never been allowed to list the resource.
 	onDenied func()
+	// emptyIfDenied: in that case weir assumes that there are no objects. Without either, it waits for the permission.
+	emptyIfDenied bool
 	// onStale, if not nil, is told whether the objects stay in their last known state because a request is denied.
 	onStale func(bool)
 }
 
-func (s watched[T]) Add(o any) error    { s.read(o.(*T)).apply(); return nil }
-func (s watched[T]) Update(o any) error { s.read(o.(*T)).apply(); return nil }
-func (s watched[T]) Delete(o any) error { s.remove(s.read(o.(*T)).name); return nil }
-func (s watched[T]) Resync() error      { return nil }
+// Add stores an object of the type *T.
+func (s watched[T]) Add(o any) error { s.read(o.(*T))(); return nil }
 
+// Update is the same as Add.
+func (s watched[T]) Update(o any) error { return s.Add(o) }
+
+// Delete removes an object.
+func (s watched[T]) Delete(o any) error { s.remove(nameOf(o.(metav1.Object))); return nil }
+
+// Resync does nothing.
+func (s watched[T]) Resync() error { return nil }
+
+// Replace applies a complete list.
 func (s watched[T]) Replace(all []any, _ string) error {
-	names := make(map[objectName]bool, len(all))
+	listed := make(map[types.NamespacedName]bool, len(all))
 	for _, o := range all {
 		c := o.(*change)
-		names[c.name] = true
+		listed[c.name] = true
 		c.apply()
 	}
-	s.retain(names)
+	s.retain(listed)
 	return nil
+}
+
+// retain removes the objects of the scope that are not in a complete list: the watch has missed their
+// deletion. It cannot go by the objects that it has seen, because weir also stores those that it writes.
+func (s watched[T]) retain(listed map[types.NamespacedName]bool) {
+	for _, name := range s.stored() {
+		if !listed[name] && (s.scope == allNamespaces || s.scope == name.Namespace) {
+			s.remove(name)
+		}
+	}
+	if s.onListed != nil {
+		s.onListed()
+	}
+}
+
+// lockedKeys returns a function that reads the names in a map while it holds mu.
+func lockedKeys[V any](mu *sync.Mutex, objects map[types.NamespacedName]V) func() []types.NamespacedName {
+	return func() []types.NamespacedName {
+		mu.Lock()
+		defer mu.Unlock()
+		return slices.Collect(maps.Keys(objects))
+	}
 }
 
 // resourceWatch lists and watches one resource in one scope with client-go's reflector. It
@@ -88,10 +128,13 @@ type listWatcher[L any] interface {
 	Watch(context.Context, metav1.ListOptions) (watch.Interface, error)
 }
 
-// newWatch returns the watch for a client of the scope ns. The items of L have the type T.
-func newWatch[T any, L objectList](p *Provider, ns string, client listWatcher[L], s watched[T]) *resourceWatch {
+// newWatch returns the watch that fills s from a client of its scope. The items of L have the type T.
+func newWatch[T any, L objectList](p *Provider, client listWatcher[L], s watched[T]) *resourceWatch {
+	if s.emptyIfDenied {
+		s.onDenied = func() { s.retain(nil) }
+	}
 	return &resourceWatch{
-		resource: s.resource, namespace: ns, errors: p.errors, example: new(T), store: s, onDenied: s.onDenied, onStale: s.onStale, view: p.view,
+		resource: s.resource, namespace: s.scope, errors: p.errors, example: new(T), store: s, onDenied: s.onDenied, onStale: s.onStale, view: p.view,
 		listPage: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
 			o.LabelSelector, o.FieldSelector = s.labels, s.fields
 			page, err := client.List(ctx, o)
@@ -102,7 +145,7 @@ func newWatch[T any, L objectList](p *Provider, ns string, client listWatcher[L]
 				ResourceVersion: page.GetResourceVersion(), Continue: page.GetContinue(), RemainingItemCount: page.GetRemainingItemCount(),
 			}}
 			return changes, meta.EachListItem(page, func(item runtime.Object) error {
-				changes.Items = append(changes.Items, s.read(any(item).(*T)))
+				changes.Items = append(changes.Items, &change{nameOf(item.(metav1.Object)), s.read(any(item).(*T))})
 				return nil
 			})
 		},
@@ -193,87 +236,110 @@ func tooOld(err error) bool {
 		apierrors.HasStatusCause(err, metav1.CauseTypeResourceVersionTooLarge)
 }
 
-// watches returns a watch for every resource and scope.
+// watches returns a watch for every resource and scope, except for the Leases.
 func (p *Provider) watches(a *api) []*resourceWatch {
 	var all []*resourceWatch
 	for _, ns := range p.scopes {
 		all = append(all,
-			newWatch(p, ns, a.apps.Deployments(ns), watchedWorkloads(p.view, ns, "deployments.apps", deployments, readDeployment)),
-			newWatch(p, ns, a.apps.StatefulSets(ns), watchedWorkloads(p.view, ns, "statefulsets.apps", statefulSets, readStatefulSet)),
-			p.watchPods(a, ns), p.watchHPAs(a, ns), p.watchReplicaSets(a, ns), p.watchServices(a, ns))
+			newWatch(p, a.apps.Deployments(ns), workloadStore(p.view, ns, "deployments.apps", deployments, readDeployment)),
+			newWatch(p, a.apps.StatefulSets(ns), workloadStore(p.view, ns, "statefulsets.apps", statefulSets, readStatefulSet)),
+			newWatch(p, a.core.Pods(ns), podStore(p.view, ns, &p.scrapers)),
+			newWatch(p, a.autoscaling.HorizontalPodAutoscalers(ns), hpaStore(p.view, ns)),
+			newWatch(p, a.apps.ReplicaSets(ns), replicaSetStore(p.view, ns)),
+			newWatch(p, a.core.Services(ns), serviceStore(p.view, ns, p.services)))
 		if p.services != nil {
-			all = append(all, p.watchSlices(a, ns), p.watchIngresses(a, ns))
+			all = append(all,
+				newWatch(p, a.slices.EndpointSlices(ns), p.services.sliceStore(ns, func() { p.view.listed(ns, allSlices) })),
+				newWatch(p, a.networking.Ingresses(ns), p.services.ingressStore(ns)))
 		}
 	}
 	if p.cfg.Peers != "" {
-		all = append(all, p.watchPeers(a))
+		all = append(all, newWatch(p, a.core.Pods(p.cfg.Namespace), p.peers.store()))
 	}
-	return append(all, p.watchScrapers(a)...)
+	for _, ns := range p.cfg.PrometheusNamespaces {
+		if !slices.Contains(p.scopes, ns) && !slices.Contains(p.scopes, allNamespaces) { // else podStore has its pods
+			all = append(all, newWatch(p, a.core.Pods(ns), p.scrapers.store(ns)))
+		}
+	}
+	return all
 }
 
-// watchedWorkloads passes the workloads of one kind to the view.
-func watchedWorkloads[T any](v *view, ns, resource, kind string, parse func(*T) parsedObject) watched[T] {
+// storedNames returns a function that lists the names of a scope. keys returns those of one namespace.
+func (v *view) storedNames(scope string, keys func(*namespaceView) iter.Seq[string]) func() []types.NamespacedName {
+	return func() (all []types.NamespacedName) {
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		for _, ns := range v.namespacesOf(scope) {
+			for name := range keys(ns) {
+				all = append(all, types.NamespacedName{Namespace: ns.name, Name: name})
+			}
+		}
+		return all
+	}
+}
+
+// workloadStore passes the workloads of one kind to the view.
+func workloadStore[T any](v *view, scope, resource, kind string, parse func(*T) parsedObject) watched[T] {
 	return watched[T]{
-		resource: resource,
-		read: func(o *T) *change {
+		resource: resource, scope: scope,
+		read: func(o *T) func() {
 			parsed := parse(o)
-			return &change{objectName{parsed.ref.namespace, parsed.ref.name}, func() { v.putWorkload(parsed) }}
+			return func() { v.putWorkload(parsed) }
 		},
-		remove:  func(name objectName) { v.deleteWorkload(kind, name) },
-		retain:  func(names map[objectName]bool) { v.retainWorkloads(ns, kind, names) },
-		onStale: func(stale bool) { v.setStale(ns, kind, stale) },
+		remove:   func(name types.NamespacedName) { v.deleteWorkload(kind, name) },
+		stored:   v.storedNames(scope, func(ns *namespaceView) iter.Seq[string] { return ns.workloadNames(kind) }),
+		onListed: func() { v.listed(scope, kind) },
+		onStale:  func(stale bool) { v.setStale(scope, kind, stale) },
 	}
 }
 
-func (p *Provider) watchPods(a *api, ns string) *resourceWatch {
-	return newWatch(p, ns, a.core.Pods(ns), watched[corev1.Pod]{
-		resource: "pods", fields: livePods,
-		read: func(o *corev1.Pod) *change {
+// podStore passes all live pods to the view, and those of Prometheus also to s.
+func podStore(v *view, scope string, s *scrapers) watched[corev1.Pod] {
+	return watched[corev1.Pod]{
+		resource: "pods", scope: scope, fields: livePods,
+		read: func(o *corev1.Pod) func() {
 			namespace, parsed := readPod(o)
 			name, scraper := nameOf(o), scraperAddresses(o)
-			return &change{name, func() {
-				p.scrapers.put(name, scraper)
-				p.view.putPod(namespace, parsed)
-			}}
+			return func() {
+				s.put(name, scraper)
+				v.putPod(namespace, parsed)
+			}
 		},
-		remove: func(name objectName) {
-			p.scrapers.put(name, nil)
-			p.view.deletePod(name)
+		remove: func(name types.NamespacedName) {
+			s.put(name, nil)
+			v.deletePod(name)
 		},
-		retain: func(names map[objectName]bool) {
-			p.scrapers.retain(ns, names)
-			p.view.retainPods(ns, names)
-		},
-		onStale: func(stale bool) { p.view.setStale(ns, allPods, stale) },
-	})
+		stored:   v.storedNames(scope, func(ns *namespaceView) iter.Seq[string] { return maps.Keys(ns.pods) }),
+		onListed: func() { v.listed(scope, allPods) },
+		onStale:  func(stale bool) { v.setStale(scope, allPods, stale) },
+	}
 }
 
-// watchHPAs finds the functions that an HPA scales: weir only scales them to and
-// from zero. Without the permission to read HPAs it assumes that there are none.
-func (p *Provider) watchHPAs(a *api, ns string) *resourceWatch {
-	return newWatch(p, ns, a.autoscaling.HorizontalPodAutoscalers(ns), watched[autoscalingv2.HorizontalPodAutoscaler]{
-		resource: "horizontalpodautoscalers.autoscaling",
-		read: func(h *autoscalingv2.HorizontalPodAutoscaler) *change {
+// hpaStore finds the functions that an HPA scales: weir only scales them to and from zero.
+func hpaStore(v *view, scope string) watched[autoscalingv2.HorizontalPodAutoscaler] {
+	return watched[autoscalingv2.HorizontalPodAutoscaler]{
+		resource: "horizontalpodautoscalers.autoscaling", scope: scope, emptyIfDenied: true,
+		read: func(h *autoscalingv2.HorizontalPodAutoscaler) func() {
 			name, target, toZero := nameOf(h), hpaTarget(h), h.Spec.MinReplicas != nil && *h.Spec.MinReplicas == 0
-			return &change{name, func() {
-				p.view.putHPAMinimum(name, toZero)
-				p.view.putHPA(name, target)
-			}}
+			return func() {
+				v.putHPAMinimum(name, toZero)
+				v.putHPA(name, target)
+			}
 		},
-		remove:   func(name objectName) { p.view.putHPA(name, workloadKey{}) },
-		retain:   func(names map[objectName]bool) { p.view.retainHPAs(ns, names) },
-		onDenied: func() { p.view.retainHPAs(ns, nil) },
-	})
+		remove:   func(name types.NamespacedName) { v.putHPA(name, workloadKey{}) },
+		stored:   v.storedNames(scope, func(ns *namespaceView) iter.Seq[string] { return maps.Keys(ns.hpas) }),
+		onListed: func() { v.listed(scope, allHPAs) },
+	}
 }
 
-type objectName struct{ namespace, name string }
-
-func nameOf(o metav1.Object) objectName { return objectName{o.GetNamespace(), o.GetName()} }
+func nameOf(o metav1.Object) types.NamespacedName {
+	return types.NamespacedName{Namespace: o.GetNamespace(), Name: o.GetName()}
+}
 
 // change contains only the parts of an object that the view needs, so that a list of changes
 // takes a fraction of the memory of the objects.
 type change struct {
-	name objectName
+	name types.NamespacedName
 	// apply updates the view.
 	apply func()
 }
