@@ -2,7 +2,6 @@ package kube
 
 import (
 	"context"
-	"log/slog"
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -12,6 +11,7 @@ import (
 	apps "k8s.io/client-go/applyconfigurations/apps/v1"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/kube/manifest"
 )
 
@@ -20,16 +20,16 @@ import (
 //
 // It asks with a dry run of a pod. The labels of the namespace do not show the cluster's defaults
 // and exemptions, or what OpenShift adds to a pod, and a warning does not show what is enforced.
-func (a *api) fitPodSecurity(ctx context.Context, config *apps.DeploymentApplyConfiguration, container string) error {
+func fitPodSecurity(ctx context.Context, a *client.API, config *apps.DeploymentApplyConfiguration, container string) error {
 	ctx, _ = function.CollectWarnings(ctx) // discarded: they are not about the final version
-	pod, refusal := a.tryPod(ctx, config)
+	pod, refusal := tryPod(ctx, a, config)
 	if refusal == nil {
 		return nil
 	}
 	manifest.Restrict(config, container, &pod.Spec)
-	_, refusal = a.tryPod(ctx, config)
+	_, refusal = tryPod(ctx, a, config)
 	if refusal != nil {
-		return deployErrorf(function.ErrForbidden, "nothing was changed, because no pod of the function could start: %v: "+
+		return client.UserErrorf(function.ErrForbidden, "nothing was changed, because no pod of the function could start: %v: "+
 			"correct this with kubectl -n %s edit deployment %s, or deploy to another namespace", refusal, *config.Namespace, *config.Name)
 	}
 	return nil
@@ -37,15 +37,15 @@ func (a *api) fitPodSecurity(ctx context.Context, config *apps.DeploymentApplyCo
 
 // tryPod returns the pod that config leads to, and the reason, if Pod Security refuses it. Other
 // errors are left to the real requests: they may apply only to a pod that weir itself creates.
-func (a *api) tryPod(ctx context.Context, config *apps.DeploymentApplyConfiguration) (pod *corev1.Pod, refusal error) {
+func tryPod(ctx context.Context, a *client.API, config *apps.DeploymentApplyConfiguration) (pod *corev1.Pod, refusal error) {
 	dryRun := []string{metav1.DryRunAll}
-	d, err := a.apps.Deployments(*config.Namespace).Apply(ctx, config, metav1.ApplyOptions{FieldManager: fieldManager, Force: true, DryRun: dryRun})
+	d, err := a.Apps.Deployments(*config.Namespace).Apply(ctx, config, metav1.ApplyOptions{FieldManager: client.FieldManager, Force: true, DryRun: dryRun})
 	if err != nil {
 		return nil, nil
 	}
 	pod = &corev1.Pod{ObjectMeta: d.Spec.Template.ObjectMeta, Spec: d.Spec.Template.Spec}
 	pod.GenerateName = d.Name + "-"
-	_, err = a.core.Pods(d.Namespace).Create(ctx, pod, metav1.CreateOptions{DryRun: dryRun})
+	_, err = a.Core.Pods(d.Namespace).Create(ctx, pod, metav1.CreateOptions{DryRun: dryRun})
 	if apierrors.IsForbidden(err) && strings.Contains(err.Error(), "violates PodSecurity") {
 		return pod, err
 	}
@@ -61,21 +61,6 @@ func (p *Provider) reportWarnings(ctx context.Context, d *appsv1.Deployment, pre
 		}
 		n := notice{"DeployWarning", "The function was deployed, but " + prefix + text}
 		p.cfg.Log.Warn(n.message, "kind", deployments, "function", function.Ref{Name: d.Name, Namespace: d.Namespace}.String(), "reason", n.reason)
-		p.events.send(objectRef{workloadKey{deployments, d.Name}, d.Namespace, d.UID}, n.event())
-	}
-}
-
-// warningHandler gives the API server's warnings to whoever collects them for the request. It logs
-// the others, each text once.
-type warningHandler struct {
-	log    *slog.Logger
-	logged function.Warnings
-}
-
-func (h *warningHandler) HandleWarningHeaderWithContext(ctx context.Context, _ int, _, text string) {
-	if collected := function.WarningsOf(ctx); collected != nil {
-		collected.Add(text)
-	} else if h.logged.Add(text) {
-		h.log.Warn("warning from the API server", "warning", text)
+		p.events.Send(client.ObjectRef{Kind: deployments, Namespace: d.Namespace, Name: d.Name, UID: d.UID}, n.event())
 	}
 }

@@ -19,6 +19,7 @@ import (
 	coordinationclient "k8s.io/client-go/kubernetes/typed/coordination/v1"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/client"
 )
 
 // Two installations of weir must not scale the same functions. Each has a Lease in every
@@ -33,10 +34,10 @@ const (
 	// the clocks of two nodes differ.
 	oldClaim = 2 * time.Minute
 
-	componentLabel           = "app.kubernetes.io/component"
-	claimOne, claimAll       = "functions", "all-functions"
-	claimSelector            = "app.kubernetes.io/name=weir," + componentLabel + " in (" + claimOne + "," + claimAll + ")"
-	leaseKind, leaseResource = "Lease", "leases.coordination.k8s.io"
+	componentLabel     = "app.kubernetes.io/component"
+	claimOne, claimAll = "functions", "all-functions"
+	claimSelector      = "app.kubernetes.io/name=weir," + componentLabel + " in (" + claimOne + "," + claimAll + ")"
+	leaseResource      = "leases.coordination.k8s.io"
 )
 
 // claimName returns the name of an installation's claims. Unlike the name of a release, it has a dot.
@@ -47,10 +48,10 @@ type claims struct {
 	cfg    Config
 	name   string // of this installation's claims
 	scopes []string
-	errors *errorLog
+	errors *client.ErrorLog
 	// onChange is called after each change, without the lock. sendEvent is that of the view.
 	onChange  func()
-	sendEvent func(objectRef, function.Event) bool
+	sendEvent func(client.ObjectRef, function.Event) bool
 	// onFailure is called if a repeated attempt to write the claim of a scope fails.
 	onFailure func(scope string, err error)
 	listed    chan struct{} // has an element after a complete list
@@ -74,7 +75,7 @@ type claim struct {
 	missed int       // the renewals since then
 }
 
-func newClaims(cfg Config, scopes []string, errors *errorLog) *claims {
+func newClaims(cfg Config, scopes []string, errors *client.ErrorLog) *claims {
 	return &claims{
 		cfg: cfg, name: claimName(cfg.Namespace, cfg.Lease), scopes: scopes, errors: errors, listed: make(chan struct{}, 1),
 		all: map[types.NamespacedName]*claim{}, complete: map[string]bool{}, denied: map[string]bool{}, claimed: map[string]bool{}, reported: map[string]string{}, sent: map[string]bool{},
@@ -125,7 +126,7 @@ func (c *claims) scopeOf(namespace string) string {
 	if slices.Contains(c.scopes, namespace) {
 		return namespace
 	}
-	return allNamespaces
+	return client.AllNamespaces
 }
 
 // decided reports whether it is known who serves the namespaces of a scope. The caller holds the lock.
@@ -145,7 +146,7 @@ func (c *claims) inForce(namespace string) (all []*claim) {
 	scope := c.scopeOf(namespace)
 	for name, it := range c.all {
 		own := name == c.own(scope)
-		applies := name.Namespace == namespace && !it.forAll() || scope == allNamespaces && it.forAll()
+		applies := name.Namespace == namespace && !it.forAll() || scope == client.AllNamespaces && it.forAll()
 		if own || applies && name.Name != c.name && it.missed < maxMissedRenewals {
 			all = append(all, it)
 		}
@@ -180,7 +181,7 @@ func (c *claims) conflictLocked(namespace string) string {
 
 func (c *claims) put(lease *coordinationv1.Lease) {
 	c.mu.Lock()
-	name := nameOf(lease)
+	name := client.NameOf(lease)
 	before := c.all[name]
 	if before == nil || before.lease.ResourceVersion != lease.ResourceVersion {
 		it := &claim{lease: lease, seen: time.Now()}
@@ -234,13 +235,13 @@ func (c *claims) deny(scope string) {
 }
 
 // run renews the claims of this installation until ctx is done.
-func (c *claims) run(ctx context.Context, client coordinationclient.LeasesGetter) {
+func (c *claims) run(ctx context.Context, api coordinationclient.LeasesGetter) {
 	ticker := time.NewTicker(claimInterval)
 	defer ticker.Stop()
 	for passed := false; ; {
 		var all sync.WaitGroup
 		for _, scope := range c.scopes {
-			all.Go(func() { c.renew(ctx, client, scope, passed) })
+			all.Go(func() { c.renew(ctx, api, scope, passed) })
 		}
 		all.Wait()
 		c.report()
@@ -258,7 +259,7 @@ func (c *claims) run(ctx context.Context, client coordinationclient.LeasesGetter
 // renew renews the claim for a scope, unless another instance of this installation has just done it.
 // If an interval has passed, it counts the missing renewals of others, but not while the API
 // server is unavailable, because they cannot renew either.
-func (c *claims) renew(ctx context.Context, client coordinationclient.LeasesGetter, scope string, passed bool) {
+func (c *claims) renew(ctx context.Context, api coordinationclient.LeasesGetter, scope string, passed bool) {
 	c.mu.Lock()
 	name := c.own(scope)
 	own, complete, claimed, denied := c.all[name], c.complete[scope], c.claimed[scope], c.denied[scope]
@@ -270,7 +271,7 @@ func (c *claims) renew(ctx context.Context, client coordinationclient.LeasesGett
 		ctx, cancel := context.WithTimeout(ctx, leaseTimeout)
 		defer cancel()
 		// Update also creates the Lease: see namedLeases.
-		written, err := client.Leases(name.Namespace).Update(ctx, c.renewal(scope, own), metav1.UpdateOptions{})
+		written, err := api.Leases(name.Namespace).Update(ctx, c.renewal(scope, own), metav1.UpdateOptions{})
 		if err == nil && denied { // its watch may not be back yet
 			c.put(written)
 		}
@@ -282,7 +283,7 @@ func (c *claims) renew(ctx context.Context, client coordinationclient.LeasesGett
 			err = nil // another instance of this installation has renewed or created it
 		}
 		deleted := apierrors.IsNotFound(err) || apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause) // the namespace
-		if c.errors.observe(apiCall{verb, leaseResource, name.Namespace}, err) || deleted {
+		if c.errors.Observe(client.Call{Verb: verb, Resource: leaseResource, Namespace: name.Namespace}, err) || deleted {
 			c.deny(scope)
 		}
 		if err != nil && !apierrors.IsForbidden(err) {
@@ -312,7 +313,7 @@ func (c *claims) renewal(scope string, own *claim) *coordinationv1.Lease {
 		lease = own.lease.DeepCopy()
 	}
 	component := claimOne
-	if scope == allNamespaces {
+	if scope == client.AllNamespaces {
 		component = claimAll
 	}
 	if lease.Labels == nil {
@@ -350,7 +351,7 @@ func (c *claims) report() {
 			}
 		}
 		if own := c.all[c.own(scope)]; text != "" && !c.sent[scope] && own != nil {
-			ref := objectRef{workloadKey{leaseKind, c.name}, own.lease.Namespace, own.lease.UID}
+			ref := client.ObjectRef{Kind: client.LeaseKind, Namespace: own.lease.Namespace, Name: c.name, UID: own.lease.UID}
 			c.sent[scope] = c.sendEvent(ref, function.Event{Warning: true, Reason: "SeveralWeirs", Message: text})
 		}
 	}
@@ -361,7 +362,7 @@ func (c *claims) report() {
 func (c *claims) reportOthers() {
 	for name, it := range c.all {
 		text := c.conflictLocked(name.Namespace)
-		if it.forAll() || c.scopeOf(name.Namespace) != allNamespaces || text == c.reported[name.Namespace] {
+		if it.forAll() || c.scopeOf(name.Namespace) != client.AllNamespaces || text == c.reported[name.Namespace] {
 			continue
 		}
 		c.reported[name.Namespace] = text
@@ -372,15 +373,15 @@ func (c *claims) reportOthers() {
 }
 
 // store receives the claims of a scope. wasRead reports whether weir has been able to read other objects in it.
-func (c *claims) store(scope string, wasRead func(scope string) bool) watched[coordinationv1.Lease] {
-	return watched[coordinationv1.Lease]{
-		resource: leaseResource, scope: scope, labels: claimSelector,
-		read:     func(l *coordinationv1.Lease) func() { return func() { c.put(l) } },
-		remove:   c.remove,
-		stored:   lockedKeys(&c.mu, c.all),
-		onListed: func() { c.markListed(scope) },
-		onDenied: func() { c.deny(scope) },
-		onStale: func(stale bool) {
+func (c *claims) store(scope string, wasRead func(scope string) bool) client.Store[coordinationv1.Lease] {
+	return client.Store[coordinationv1.Lease]{
+		Resource: leaseResource, Scope: scope, Labels: claimSelector,
+		Read:     func(l *coordinationv1.Lease) func() { return func() { c.put(l) } },
+		Remove:   c.remove,
+		Stored:   client.LockedKeys(&c.mu, c.all),
+		OnListed: func() { c.markListed(scope) },
+		OnDenied: func() { c.deny(scope) },
+		OnStale: func(stale bool) {
 			if stale && wasRead(scope) {
 				c.deny(scope)
 			}

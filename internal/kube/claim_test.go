@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/scale/providertest"
 )
 
@@ -135,22 +136,22 @@ func TestPrecedenceOfClaims(t *testing.T) {
 		{"younger", "fn", lease("fn", "a.weir", claimOne, 3, 1), []*coordinationv1.Lease{lease("fn", "b.weir", claimOne, 5, 1)}, false},
 		{"the other is long gone", "fn", lease("fn", "a.weir", claimOne, 3, 1), []*coordinationv1.Lease{lease("fn", "b.weir", claimOne, time.Hour, time.Hour)}, true},
 		{"the other has never run", "fn", lease("fn", "a.weir", claimOne, 3, 1), []*coordinationv1.Lease{{ObjectMeta: metav1.ObjectMeta{Namespace: "fn", Name: "functions.b.weir"}}}, true},
-		{"all, but the other is configured for this one", allNamespaces, lease("a", "a.weir", claimAll, 9, 1), []*coordinationv1.Lease{lease("fn", "b.weir", claimOne, 5, 1)}, false},
-		{"all, and the other is configured for another one", allNamespaces, lease("a", "a.weir", claimAll, 9, 1), []*coordinationv1.Lease{lease("x", "b.weir", claimOne, 50, 1)}, true},
-		{"two for all", allNamespaces, lease("a", "a.weir", claimAll, 3, 1), []*coordinationv1.Lease{lease("b", "b.weir", claimAll, 5, 1)}, false},
+		{"all, but the other is configured for this one", client.AllNamespaces, lease("a", "a.weir", claimAll, 9, 1), []*coordinationv1.Lease{lease("fn", "b.weir", claimOne, 5, 1)}, false},
+		{"all, and the other is configured for another one", client.AllNamespaces, lease("a", "a.weir", claimAll, 9, 1), []*coordinationv1.Lease{lease("x", "b.weir", claimOne, 50, 1)}, true},
+		{"two for all", client.AllNamespaces, lease("a", "a.weir", claimAll, 3, 1), []*coordinationv1.Lease{lease("b", "b.weir", claimAll, 5, 1)}, false},
 	} {
 		l := newClaims(Config{Namespace: "a", Lease: "weir"}, []string{c.scope}, nil)
 		l.onChange = func() {}
-		names := map[types.NamespacedName]bool{nameOf(c.own): true}
+		names := map[types.NamespacedName]bool{client.NameOf(c.own): true}
 		for _, other := range c.others {
 			l.put(other)
-			names[nameOf(other)] = true
+			names[client.NameOf(other)] = true
 		}
 		l.put(c.own)
 		if l.serves("fn") {
 			t.Errorf("%s: serves before all claims are known", c.name)
 		}
-		l.store(c.scope, nil).retain(names)
+		l.store(c.scope, nil).Retain(names)
 		if l.serves("fn") != c.want || (l.conflict("fn") == "") != c.want {
 			t.Errorf("%s: serves: %t, conflict %q", c.name, l.serves("fn"), l.conflict("fn"))
 		}
@@ -163,11 +164,11 @@ func TestLeaseOfTheChart(t *testing.T) {
 	l.onChange = func() {}
 	lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: "fn", Name: "functions.fn.weir", ResourceVersion: "1"}}
 	l.put(lease)
-	l.store("fn", nil).retain(map[types.NamespacedName]bool{nameOf(lease): true})
+	l.store("fn", nil).Retain(map[types.NamespacedName]bool{client.NameOf(lease): true})
 	if l.serves("fn") {
 		t.Error("serves without a claim")
 	}
-	lease = l.renewal("fn", l.all[nameOf(lease)])
+	lease = l.renewal("fn", l.all[client.NameOf(lease)])
 	lease.ResourceVersion = "2"
 	if l.put(lease); !l.serves("fn") {
 		t.Error("does not serve after its claim was written")

@@ -3,20 +3,11 @@ package kube
 import (
 	"bytes"
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
-	"testing/synctest"
-	"time"
-
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/fleet"
@@ -54,32 +45,6 @@ next:
 	return found
 }
 
-var (
-	podResource    = schema.GroupResource{Resource: "pods"}
-	errDenied      = apierrors.NewForbidden(podResource, "", errors.New(`user "system:serviceaccount:ns:weir" cannot list resource "pods"`))
-	errUnreachable = fmt.Errorf("dial tcp: %w", syscall.ECONNREFUSED)
-)
-
-func TestBackoff(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var b backoff
-		for _, most := range []time.Duration{300, 600, 1200, 2400, 4800, 7500, 7500, 7500} {
-			start := time.Now()
-			if !b.wait(t.Context()) {
-				t.Fatal("returned false")
-			}
-			if took, most := time.Since(start), most*time.Millisecond; took < most*2/3 || took > most {
-				t.Errorf("waited %v, expected %v to %v", took, most*2/3, most)
-			}
-		}
-		ctx, cancel := context.WithCancel(t.Context())
-		cancel()
-		if start := time.Now(); b.wait(ctx) || time.Since(start) > 0 {
-			t.Error("waited although the context was done")
-		}
-	})
-}
-
 // Without a valid configuration weir logs the reason once, keeps running, and
 // returns ErrUnavailable.
 func TestNoKubeconfig(t *testing.T) {
@@ -113,32 +78,4 @@ func TestNoKubeconfig(t *testing.T) {
 			t.Errorf("%d warnings:\n%s", n, strings.Join(log.all(), "\n"))
 		}
 	}
-}
-
-// The API server gets at most 50 changes of replicas a second after a burst of 200,
-// even if weir wakes thousands of functions.
-func TestWriteRateLimit(t *testing.T) {
-	kubeconfig := filepath.Join(t.TempDir(), "kubeconfig")
-	text := "apiVersion: v1\nkind: Config\ncurrent-context: c\nclusters: [{name: c, cluster: {server: \"http://127.0.0.1:1\"}}]\n" +
-		"contexts: [{name: c, context: {cluster: c, user: u}}]\nusers: [{name: u}]\n"
-	must(t, os.WriteFile(kubeconfig, []byte(text), 0o600))
-	synctest.Test(t, func(t *testing.T) { // no time passes between two requests
-		p, err := New(Config{Kubeconfig: kubeconfig, Namespace: "ns", Identity: "weir-0"})
-		must(t, err)
-		a, err := p.clients()
-		must(t, err)
-		defer a.close()
-		limiter, allowed := a.scaling.RESTClient().GetRateLimiter(), 0
-		for range 10_000 {
-			if limiter.TryAccept() {
-				allowed++
-			}
-		}
-		if allowed != 200 || limiter.QPS() != 50 {
-			t.Errorf("%d requests at once, then %v a second", allowed, limiter.QPS())
-		}
-		if background := a.background.RESTClient().GetRateLimiter(); !background.TryAccept() {
-			t.Error("Events wait for changes of replicas")
-		}
-	})
 }

@@ -40,6 +40,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/kube/pods/podtest"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/providertest"
@@ -705,7 +706,7 @@ func (w *writeLog) read(t *testing.T, meta metav1.ObjectMeta) []providertest.Wri
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		object := w.byUID[meta.UID]
-		if object == nil || isNewer(meta.ResourceVersion, object.version) {
+		if object == nil || client.IsNewer(meta.ResourceVersion, object.version) {
 			return false
 		}
 		all = append([]providertest.Write(nil), object.all...)

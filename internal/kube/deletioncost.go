@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/client"
 )
 
 // maxCostPatches is how many deletion costs are written at the same time.
@@ -36,19 +37,19 @@ func (p *Provider) ProtectPods(ctx context.Context, ref function.Ref, busy map[s
 
 // patchCost writes through the subresource status, which accepts changes of annotations but
 // ignores those of the spec, so that weir needs no permission to change what a pod runs.
-func (p *Provider) patchCost(ctx context.Context, a *api, ref function.Ref, patch costPatch) error {
-	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+func (p *Provider) patchCost(ctx context.Context, a *client.API, ref function.Ref, patch costPatch) error {
+	ctx, cancel := context.WithTimeout(ctx, client.WriteTimeout)
 	defer cancel()
-	call := apiCall{"patch", "pods/status", ref.Namespace}
-	_, err := a.background.Pods(ref.Namespace).Patch(ctx, patch.pod, types.MergePatchType, patch.body(), metav1.PatchOptions{FieldManager: fieldManager}, "status")
+	call := client.Call{Verb: "patch", Resource: "pods/status", Namespace: ref.Namespace}
+	_, err := a.Background.Pods(ref.Namespace).Patch(ctx, patch.pod, types.MergePatchType, patch.body(), metav1.PatchOptions{FieldManager: client.FieldManager}, "status")
 	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) {
 		return nil // the pod was deleted, and another may have its name
 	}
-	p.errors.observe(call, err)
+	p.errors.Observe(call, err)
 	if err == nil {
 		p.view.recordCost(ref, patch)
 	}
-	return call.wrap(err)
+	return call.Wrap(err)
 }
 
 // costPatch sets the deletion cost of a pod, or removes it if it is empty.

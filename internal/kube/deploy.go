@@ -19,6 +19,7 @@ import (
 	clientretry "k8s.io/client-go/util/retry"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/kube/manifest"
 	"github.com/weir-run/weir/internal/kube/pods"
 )
@@ -36,32 +37,6 @@ const (
 // write the status, change the object at the same time.
 var conflictBackoff = wait.Backoff{Steps: 8, Duration: 20 * time.Millisecond, Factor: 2, Jitter: 0.5}
 
-// deployError is an error of package function with a text of its own, which the user reads.
-type deployError struct {
-	kind error
-	text string
-}
-
-func (e *deployError) Error() string { return e.text }
-func (e *deployError) Unwrap() error { return e.kind }
-
-func deployErrorf(kind error, format string, args ...any) error {
-	return &deployError{kind, fmt.Sprintf(format, args...)}
-}
-
-// wrapDeploy translates an error of a request that needs the chart's value deploy.enabled.
-func (c apiCall) wrapDeploy(err error) error {
-	switch {
-	case apierrors.IsForbidden(err) && strings.Contains(err.Error(), " cannot "): // the others are quotas and the like
-		return deployErrorf(function.ErrForbidden, "weir may not %s: set the value deploy.enabled=true of weir's chart: %v", c, err)
-	case apierrors.IsForbidden(err):
-		return deployErrorf(function.ErrForbidden, "%s: %v", c, err)
-	case apierrors.IsInvalid(err), apierrors.IsBadRequest(err), apierrors.IsRequestEntityTooLargeError(err):
-		return deployErrorf(function.ErrInvalid, "%s: %v", c, err)
-	}
-	return c.wrap(err)
-}
-
 // Deploy creates a function, or changes an existing one if update is true.
 //
 // It uses server-side apply: weir owns the fields of the request, and those that it set when it
@@ -77,7 +52,7 @@ func (p *Provider) Deploy(ctx context.Context, d *openfaas.FunctionDeployment, u
 	}
 	ctx, cancel := context.WithTimeout(ctx, deployTimeout)
 	defer cancel()
-	pullSecrets, err := a.pullSecrets(ctx, d)
+	pullSecrets, err := findPullSecrets(ctx, a, d)
 	if err != nil {
 		return err
 	}
@@ -90,7 +65,7 @@ func (p *Provider) Deploy(ctx context.Context, d *openfaas.FunctionDeployment, u
 	if err != nil {
 		return err
 	}
-	err = a.createService(collecting, d)
+	err = createService(collecting, a, d)
 	p.reportWarnings(ctx, saved, "Kubernetes warns: ", warnings.All())
 	p.reportWarnings(ctx, saved, "it has a likely mistake: ", manifest.Warnings(d))
 	p.awaitChange(ctx, saved)
@@ -104,24 +79,24 @@ func (p *Provider) awaitChange(ctx context.Context, saved *appsv1.Deployment) {
 		p.view.mu.Lock()
 		defer p.view.mu.Unlock()
 		w := p.view.servedWorkload(function.Ref{Name: saved.Name, Namespace: saved.Namespace})
-		return w == nil || !isNewer(saved.ResourceVersion, w.version), nil
+		return w == nil || !client.IsNewer(saved.ResourceVersion, w.version), nil
 	})
 }
 
 // servedAPI returns the clients if weir serves a namespace.
-func (p *Provider) servedAPI(namespace string) (*api, error) {
+func (p *Provider) servedAPI(namespace string) (*client.API, error) {
 	a := p.api.Load()
 	if a == nil {
 		return nil, fmt.Errorf("%w: not connected to Kubernetes yet", function.ErrUnavailable)
 	}
 	if namespace == "" {
-		return nil, deployErrorf(function.ErrInvalid, "the request has no namespace")
+		return nil, client.UserErrorf(function.ErrInvalid, "the request has no namespace")
 	}
 	if p.view.scopeOf(namespace) == nil {
-		return nil, deployErrorf(function.ErrInvalid, "weir does not serve namespace %q: it serves %s", namespace, strings.Join(p.scopes, ", "))
+		return nil, client.UserErrorf(function.ErrInvalid, "weir does not serve namespace %q: it serves %s", namespace, strings.Join(p.scopes, ", "))
 	}
 	if text := p.claims.conflict(namespace); text != "" {
-		return nil, deployErrorf(function.ErrConflict, "%s", text)
+		return nil, client.UserErrorf(function.ErrConflict, "%s", text)
 	}
 	p.view.mu.Lock()
 	defer p.view.mu.Unlock()
@@ -131,10 +106,10 @@ func (p *Provider) servedAPI(namespace string) (*api, error) {
 	return a, nil
 }
 
-func (p *Provider) createDeployment(ctx context.Context, a *api, d *openfaas.FunctionDeployment, pullSecrets []string) (*appsv1.Deployment, error) {
+func (p *Provider) createDeployment(ctx context.Context, a *client.API, d *openfaas.FunctionDeployment, pullSecrets []string) (*appsv1.Deployment, error) {
 	ref := function.Ref{Name: d.Service, Namespace: d.Namespace}
 	if _, err := p.deployment(ctx, a, ref); err == nil {
-		return nil, deployErrorf(function.ErrConflict, "function %s exists already: update it instead", ref)
+		return nil, client.UserErrorf(function.ErrConflict, "function %s exists already: update it instead", ref)
 	} else if !errors.Is(err, function.ErrNotFound) {
 		return nil, err
 	}
@@ -143,28 +118,28 @@ func (p *Provider) createDeployment(ctx context.Context, a *api, d *openfaas.Fun
 		return nil, err
 	}
 	p.setPullPolicy(config)
-	if err := a.fitPodSecurity(ctx, config, d.Service); err != nil {
+	if err := fitPodSecurity(ctx, a, config, d.Service); err != nil {
 		return nil, err
 	}
-	saved, err := a.applyDeployment(ctx, config)
+	saved, err := applyDeployment(ctx, a, config)
 	if apierrors.IsNotFound(err) {
-		return nil, deployErrorf(function.ErrInvalid, "namespace %s does not exist", ref.Namespace)
+		return nil, client.UserErrorf(function.ErrInvalid, "namespace %s does not exist", ref.Namespace)
 	}
-	return saved, apiCall{"create", "deployments.apps", ref.Namespace}.wrapDeploy(err)
+	return saved, client.Call{Verb: "create", Resource: "deployments.apps", Namespace: ref.Namespace}.WrapDeploy(err)
 }
 
-func (p *Provider) changeDeployment(ctx context.Context, a *api, d *openfaas.FunctionDeployment, pullSecrets []string) (saved *appsv1.Deployment, err error) {
+func (p *Provider) changeDeployment(ctx context.Context, a *client.API, d *openfaas.FunctionDeployment, pullSecrets []string) (saved *appsv1.Deployment, err error) {
 	ref := function.Ref{Name: d.Service, Namespace: d.Namespace}
 	err = clientretry.RetryOnConflict(conflictBackoff, func() error {
 		live, err := p.deployment(ctx, a, ref)
 		if err != nil {
 			return err
 		}
-		live, err = a.ownFields(ctx, live)
+		live, err = ownFields(ctx, a, live)
 		if err != nil {
 			return err
 		}
-		config, err := apps.ExtractDeployment(live, fieldManager)
+		config, err := apps.ExtractDeployment(live, client.FieldManager)
 		if err != nil {
 			return fmt.Errorf("read which fields of %s weir has set: %w", ref, err)
 		}
@@ -178,13 +153,13 @@ func (p *Provider) changeDeployment(ctx context.Context, a *api, d *openfaas.Fun
 			// The image may have changed under the same name: start new pods.
 			config.Spec.Template.WithAnnotations(map[string]string{restartKey: time.Now().UTC().Format(time.RFC3339Nano)})
 		}
-		if err := a.fitPodSecurity(ctx, config, container); err != nil {
+		if err := fitPodSecurity(ctx, a, config, container); err != nil {
 			return err
 		}
 		// With the UID, a Deployment that was deleted meanwhile is not created again.
 		config.WithUID(live.UID).WithResourceVersion(live.ResourceVersion)
-		saved, err = a.applyDeployment(ctx, config)
-		return apiCall{"patch", "deployments.apps", ref.Namespace}.wrapDeploy(err)
+		saved, err = applyDeployment(ctx, a, config)
+		return client.Call{Verb: "patch", Resource: "deployments.apps", Namespace: ref.Namespace}.WrapDeploy(err)
 	})
 	return saved, err
 }
@@ -199,13 +174,13 @@ func (p *Provider) setPullPolicy(config *apps.DeploymentApplyConfiguration) {
 	}
 }
 
-func (a *api) applyDeployment(ctx context.Context, config *apps.DeploymentApplyConfiguration) (*appsv1.Deployment, error) {
-	return a.apps.Deployments(*config.Namespace).Apply(ctx, config, metav1.ApplyOptions{FieldManager: fieldManager, Force: true})
+func applyDeployment(ctx context.Context, a *client.API, config *apps.DeploymentApplyConfiguration) (*appsv1.Deployment, error) {
+	return a.Apps.Deployments(*config.Namespace).Apply(ctx, config, metav1.ApplyOptions{FieldManager: client.FieldManager, Force: true})
 }
 
 // deployment returns the Deployment of a function if weir may change it.
-func (p *Provider) deployment(ctx context.Context, a *api, ref function.Ref) (*appsv1.Deployment, error) {
-	live, err := a.apps.Deployments(ref.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
+func (p *Provider) deployment(ctx context.Context, a *client.API, ref function.Ref) (*appsv1.Deployment, error) {
+	live, err := a.Apps.Deployments(ref.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		if t, err := p.view.target(ref); err == nil && t.kind == statefulSets {
 			return nil, foreign("StatefulSet", ref)
@@ -213,7 +188,7 @@ func (p *Provider) deployment(ctx context.Context, a *api, ref function.Ref) (*a
 		return nil, fmt.Errorf("%w: %s", function.ErrNotFound, ref)
 	}
 	if err != nil {
-		return nil, apiCall{"get", "deployments.apps", ref.Namespace}.wrapDeploy(err)
+		return nil, client.Call{Verb: "get", Resource: "deployments.apps", Namespace: ref.Namespace}.WrapDeploy(err)
 	}
 	if _, openFaaS := live.Labels[manifest.FunctionLabel]; !openFaaS && !isManaged(live) {
 		return nil, foreign("Deployment", ref)
@@ -227,17 +202,17 @@ func isManaged(o metav1.Object) bool {
 
 // foreign returns the error for an object that neither weir nor OpenFaaS has created.
 func foreign(kind string, ref function.Ref) error {
-	return deployErrorf(function.ErrConflict, "%s %s was not created by weir or OpenFaaS, so weir does not change or delete it: "+
+	return client.UserErrorf(function.ErrConflict, "%s %s was not created by weir or OpenFaaS, so weir does not change or delete it: "+
 		"use kubectl -n %s edit or delete %s %s, or choose another name", kind, ref, ref.Namespace, strings.ToLower(kind), ref.Name)
 }
 
 // ownFields makes weir the owner of the fields that OpenFaaS has set, except for the replicas.
 // Otherwise, an environment variable that OpenFaaS has set could never be removed again.
-func (a *api) ownFields(ctx context.Context, live *appsv1.Deployment) (*appsv1.Deployment, error) {
+func ownFields(ctx context.Context, a *client.API, live *appsv1.Deployment) (*appsv1.Deployment, error) {
 	fields := live.ManagedFields
 	creator := -1
 	for i, entry := range fields {
-		if entry.Manager == fieldManager && entry.Operation == metav1.ManagedFieldsOperationApply {
+		if entry.Manager == client.FieldManager && entry.Operation == metav1.ManagedFieldsOperationApply {
 			return live, nil
 		}
 		if entry.Operation == metav1.ManagedFieldsOperationUpdate && entry.Subresource == "" && setsFunctionLabel(entry) {
@@ -257,7 +232,7 @@ func (a *api) ownFields(ctx context.Context, live *appsv1.Deployment) (*appsv1.D
 	if err != nil {
 		return nil, err
 	}
-	entry.Manager, entry.Operation, entry.FieldsV1 = fieldManager, metav1.ManagedFieldsOperationApply, &metav1.FieldsV1{Raw: raw}
+	entry.Manager, entry.Operation, entry.FieldsV1 = client.FieldManager, metav1.ManagedFieldsOperationApply, &metav1.FieldsV1{Raw: raw}
 	patch, err := json.Marshal([]map[string]any{
 		{"op": "replace", "path": "/metadata/managedFields", "value": fields},
 		{"op": "replace", "path": "/metadata/resourceVersion", "value": live.ResourceVersion},
@@ -265,8 +240,8 @@ func (a *api) ownFields(ctx context.Context, live *appsv1.Deployment) (*appsv1.D
 	if err != nil {
 		return nil, err
 	}
-	changed, err := a.apps.Deployments(live.Namespace).Patch(ctx, live.Name, types.JSONPatchType, patch, metav1.PatchOptions{FieldManager: fieldManager})
-	return changed, apiCall{"patch", "deployments.apps", live.Namespace}.wrapDeploy(err)
+	changed, err := a.Apps.Deployments(live.Namespace).Patch(ctx, live.Name, types.JSONPatchType, patch, metav1.PatchOptions{FieldManager: client.FieldManager})
+	return changed, client.Call{Verb: "patch", Resource: "deployments.apps", Namespace: live.Namespace}.WrapDeploy(err)
 }
 
 func setsFunctionLabel(entry metav1.ManagedFieldsEntry) bool {
@@ -283,14 +258,14 @@ func setsFunctionLabel(entry metav1.ManagedFieldsEntry) bool {
 }
 
 // createService creates the Service of a function if there is none. Requests do not change it.
-func (a *api) createService(ctx context.Context, d *openfaas.FunctionDeployment) error {
-	services := a.core.Services(d.Namespace)
+func createService(ctx context.Context, a *client.API, d *openfaas.FunctionDeployment) error {
+	services := a.Core.Services(d.Namespace)
 	_, err := services.Get(ctx, d.Service, metav1.GetOptions{})
 	if !apierrors.IsNotFound(err) {
-		return apiCall{"get", "services", d.Namespace}.wrapDeploy(err)
+		return client.Call{Verb: "get", Resource: "services", Namespace: d.Namespace}.WrapDeploy(err)
 	}
-	_, err = services.Apply(ctx, manifest.Service(d), metav1.ApplyOptions{FieldManager: fieldManager, Force: true})
-	return apiCall{"create", "services", d.Namespace}.wrapDeploy(err)
+	_, err = services.Apply(ctx, manifest.Service(d), metav1.ApplyOptions{FieldManager: client.FieldManager, Force: true})
+	return client.Call{Verb: "create", Resource: "services", Namespace: d.Namespace}.WrapDeploy(err)
 }
 
 // Remove deletes the Deployment of a function, and its Service if weir has created it.
@@ -305,23 +280,23 @@ func (p *Provider) Remove(ctx context.Context, ref function.Ref) error {
 	if err != nil {
 		return err
 	}
-	if err := a.apps.Deployments(ref.Namespace).Delete(ctx, ref.Name, deleteOptions(live)); err != nil && !apierrors.IsNotFound(err) {
-		return apiCall{"delete", "deployments.apps", ref.Namespace}.wrapDeploy(err)
+	if err := a.Apps.Deployments(ref.Namespace).Delete(ctx, ref.Name, deleteOptions(live)); err != nil && !apierrors.IsNotFound(err) {
+		return client.Call{Verb: "delete", Resource: "deployments.apps", Namespace: ref.Namespace}.WrapDeploy(err)
 	}
-	return a.removeService(ctx, ref)
+	return removeService(ctx, a, ref)
 }
 
-func (a *api) removeService(ctx context.Context, ref function.Ref) error {
-	services := a.core.Services(ref.Namespace)
+func removeService(ctx context.Context, a *client.API, ref function.Ref) error {
+	services := a.Core.Services(ref.Namespace)
 	live, err := services.Get(ctx, ref.Name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) || err == nil && !isManaged(live) {
 		return nil
 	}
 	if err != nil {
-		return apiCall{"get", "services", ref.Namespace}.wrapDeploy(err)
+		return client.Call{Verb: "get", Resource: "services", Namespace: ref.Namespace}.WrapDeploy(err)
 	}
 	if err := services.Delete(ctx, ref.Name, deleteOptions(live)); !apierrors.IsNotFound(err) {
-		return apiCall{"delete", "services", ref.Namespace}.wrapDeploy(err)
+		return client.Call{Verb: "delete", Resource: "services", Namespace: ref.Namespace}.WrapDeploy(err)
 	}
 	return nil
 }
@@ -332,17 +307,17 @@ func deleteOptions(o metav1.Object) metav1.DeleteOptions {
 	return metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &uid}, PropagationPolicy: &background}
 }
 
-// pullSecrets returns the secrets of d with credentials of a registry. All secrets must exist,
+// findPullSecrets returns the secrets of d with credentials of a registry. All secrets must exist,
 // because pods would otherwise not start.
-func (a *api) pullSecrets(ctx context.Context, d *openfaas.FunctionDeployment) ([]string, error) {
+func findPullSecrets(ctx context.Context, a *client.API, d *openfaas.FunctionDeployment) ([]string, error) {
 	var found []string
 	for _, name := range d.Secrets {
-		secret, err := a.core.Secrets(d.Namespace).Get(ctx, name, metav1.GetOptions{})
+		secret, err := a.Core.Secrets(d.Namespace).Get(ctx, name, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {
-			return nil, deployErrorf(function.ErrInvalid, "secret %s does not exist in namespace %s: create it first, for example with faas-cli secret create %s", name, d.Namespace, name)
+			return nil, client.UserErrorf(function.ErrInvalid, "secret %s does not exist in namespace %s: create it first, for example with faas-cli secret create %s", name, d.Namespace, name)
 		}
 		if err != nil {
-			return nil, apiCall{"get", "secrets", d.Namespace}.wrapDeploy(err)
+			return nil, client.Call{Verb: "get", Resource: "secrets", Namespace: d.Namespace}.WrapDeploy(err)
 		}
 		if secret.Type == corev1.SecretTypeDockerConfigJson {
 			found = append(found, name)

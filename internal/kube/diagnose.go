@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/kube/pods"
 )
 
@@ -24,7 +25,7 @@ const (
 
 // diagnose finds the reasons that Kubernetes reports only as Events: why the volume of a pod cannot
 // be mounted, and why the pods of a StatefulSet cannot be created. It also finds the pods that no node reports on.
-func (p *Provider) diagnose(ctx context.Context, client coreclient.EventsGetter) {
+func (p *Provider) diagnose(ctx context.Context, api coreclient.EventsGetter) {
 	ticker := time.NewTicker(diagnoseInterval)
 	defer ticker.Stop()
 	for {
@@ -35,7 +36,7 @@ func (p *Provider) diagnose(ctx context.Context, client coreclient.EventsGetter)
 		}
 		p.view.publishUnreported()
 		for _, o := range p.view.unexplained() {
-			if why := p.lastWarning(ctx, client, o); why.Reason != "" {
+			if why := p.lastWarning(ctx, api, o); why.Reason != "" {
 				p.view.explain(o, why)
 			}
 		}
@@ -43,11 +44,11 @@ func (p *Provider) diagnose(ctx context.Context, client coreclient.EventsGetter)
 }
 
 // lastWarning returns the latest warning about an object.
-func (p *Provider) lastWarning(ctx context.Context, client coreclient.EventsGetter, o objectRef) (why pods.WaitingReason) {
+func (p *Provider) lastWarning(ctx context.Context, api coreclient.EventsGetter, o client.ObjectRef) (why pods.WaitingReason) {
 	ctx, cancel := context.WithTimeout(ctx, diagnoseTimeout)
 	defer cancel()
-	list, err := client.Events(o.namespace).List(ctx, metav1.ListOptions{FieldSelector: "type=Warning,involvedObject.uid=" + string(o.uid)})
-	p.errors.observe(apiCall{"list", "events", o.namespace}, err)
+	list, err := api.Events(o.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "type=Warning,involvedObject.uid=" + string(o.UID)})
+	p.errors.Observe(client.Call{Verb: "list", Resource: "events", Namespace: o.Namespace}, err)
 	if err != nil {
 		return pods.WaitingReason{}
 	}
@@ -62,7 +63,7 @@ func (p *Provider) lastWarning(ctx context.Context, client coreclient.EventsGett
 
 // unexplained returns the pods that are being created for long, and the StatefulSets without some
 // of their pods.
-func (v *view) unexplained() (all []objectRef) {
+func (v *view) unexplained() (all []client.ObjectRef) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, ns := range v.namespaces {
@@ -79,7 +80,7 @@ func (v *view) unexplained() (all []objectRef) {
 					ready++
 				}
 				if p.Info.Reason == "ContainerCreating" && time.Since(p.Info.Created) > diagnoseInterval {
-					all = append(all, objectRef{workloadKey{allPods, p.Info.Name}, ns.name, p.UID})
+					all = append(all, client.ObjectRef{Kind: allPods, Namespace: ns.name, Name: p.Info.Name, UID: p.UID})
 				}
 			}
 			// It creates the next pod when the others are ready.
@@ -92,19 +93,19 @@ func (v *view) unexplained() (all []objectRef) {
 }
 
 // explain stores the reason until the object changes.
-func (v *view) explain(o objectRef, why pods.WaitingReason) {
+func (v *view) explain(o client.ObjectRef, why pods.WaitingReason) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	ns := v.namespaces[o.namespace]
+	ns := v.namespaces[o.Namespace]
 	if ns == nil {
 		return
 	}
-	if w := ns.workloads[o.workloadKey]; w != nil && w.uid == o.uid {
+	if w := ns.workloads[keyOf(o)]; w != nil && w.uid == o.UID {
 		w.creation = why
-		v.publish(ns, o.name)
+		v.publish(ns, o.Name)
 		return
 	}
-	if p := ns.pods[o.name]; o.kind == allPods && p != nil && p.UID == o.uid && p.workload != nil && p.Info.Reason == "ContainerCreating" {
+	if p := ns.pods[o.Name]; o.Kind == allPods && p != nil && p.UID == o.UID && p.workload != nil && p.Info.Reason == "ContainerCreating" {
 		p.Info.Reason, p.Info.Message = why.Reason, why.Message
 		v.publish(ns, p.workload.ref.Name)
 	}

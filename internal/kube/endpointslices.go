@@ -20,6 +20,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/kube/client"
 )
 
 const (
@@ -37,7 +38,7 @@ const (
 // knows the ports; the leader writes the EndpointSlices.
 type services struct {
 	log      *slog.Logger
-	errors   *errorLog
+	errors   *client.ErrorLog
 	view     *view
 	peers    *peers
 	isLeader func() bool
@@ -131,7 +132,7 @@ func (s *services) putSlice(read *endpointSlice) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	old := s.slices[read.name]
-	if old != nil && isNewer(old.version, read.version) {
+	if old != nil && client.IsNewer(old.version, read.version) {
 		return
 	}
 	read.noteTimes(old)
@@ -155,7 +156,7 @@ func (s *services) deleteSlice(name types.NamespacedName) {
 
 // run publishes the ports of the functions, and writes the EndpointSlices while this instance is the
 // leader.
-func (s *services) run(ctx context.Context, client discoveryclient.EndpointSlicesGetter) {
+func (s *services) run(ctx context.Context, api discoveryclient.EndpointSlicesGetter) {
 	retries := sliceRetries{}
 	for {
 		select {
@@ -168,7 +169,7 @@ func (s *services) run(ctx context.Context, client discoveryclient.EndpointSlice
 			writes = writes[:sliceBatch]
 			s.signal()
 		}
-		retries.note(writes, s.write(ctx, client, writes), s.signal)
+		retries.note(writes, s.write(ctx, api, writes), s.signal)
 		if wait.For(ctx, serviceInterval) != nil {
 			return
 		}
@@ -372,13 +373,13 @@ func (s *services) assign(key portKey, used map[int]portKey) int {
 }
 
 // write writes EndpointSlices, and returns the error of each write.
-func (s *services) write(ctx context.Context, client discoveryclient.EndpointSlicesGetter, writes []sliceWrite) []error {
+func (s *services) write(ctx context.Context, api discoveryclient.EndpointSlicesGetter, writes []sliceWrite) []error {
 	errs := make([]error, len(writes))
 	var all errgroup.Group
 	all.SetLimit(sliceWriters)
 	for i, w := range writes {
 		all.Go(func() error {
-			errs[i] = s.writeOne(ctx, client, w)
+			errs[i] = s.writeOne(ctx, api, w)
 			return nil
 		})
 	}
@@ -386,31 +387,31 @@ func (s *services) write(ctx context.Context, client discoveryclient.EndpointSli
 	return errs
 }
 
-func (s *services) writeOne(ctx context.Context, client discoveryclient.EndpointSlicesGetter, w sliceWrite) error {
-	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+func (s *services) writeOne(ctx context.Context, api discoveryclient.EndpointSlicesGetter, w sliceWrite) error {
+	ctx, cancel := context.WithTimeout(ctx, client.WriteTimeout)
 	defer cancel()
-	name, slice := w.slice.name, client.EndpointSlices(w.slice.name.Namespace)
-	call := apiCall{"update", sliceResource, name.Namespace}
+	name, slice := w.slice.name, api.EndpointSlices(w.slice.name.Namespace)
+	call := client.Call{Verb: "update", Resource: sliceResource, Namespace: name.Namespace}
 	var written *discoveryv1.EndpointSlice
 	var err error
 	switch {
 	case w.check != nil:
-		s.checkEndpoints(ctx, client, w.slice, w.check)
+		s.checkEndpoints(ctx, api, w.slice, w.check)
 		return nil
 	case w.remove:
-		call.verb = "delete"
+		call.Verb = "delete"
 		err = slice.Delete(ctx, name.Name, metav1.DeleteOptions{Preconditions: &metav1.Preconditions{ResourceVersion: &w.slice.version}})
 		if err == nil || apierrors.IsNotFound(err) {
 			err = nil
 			s.deleteSlice(name)
 		}
 	case w.slice.version == "":
-		call.verb = "create"
-		written, err = slice.Create(ctx, w.slice.object(), metav1.CreateOptions{FieldManager: fieldManager})
+		call.Verb = "create"
+		written, err = slice.Create(ctx, w.slice.object(), metav1.CreateOptions{FieldManager: client.FieldManager})
 	default:
-		written, err = slice.Update(ctx, w.slice.object(), metav1.UpdateOptions{FieldManager: fieldManager})
+		written, err = slice.Update(ctx, w.slice.object(), metav1.UpdateOptions{FieldManager: client.FieldManager})
 	}
-	s.errors.observe(call, err)
+	s.errors.Observe(call, err)
 	switch {
 	case err == nil && written != nil:
 		s.putSlice(readSlice(written))
@@ -418,7 +419,7 @@ func (s *services) writeOne(ctx context.Context, client discoveryclient.Endpoint
 		s.deleteSlice(name)
 		return nil
 	case apierrors.IsAlreadyExists(err):
-		s.errors.fail("slice "+name.Namespace+"/"+name.Name, denialDelay, "EndpointSlice not created: another one has this name; delete it, and weir will create its own", call.wrap(err))
+		s.errors.Fail("slice "+name.Namespace+"/"+name.Name, client.DenialDelay, "EndpointSlice not created: another one has this name; delete it, and weir will create its own", call.Wrap(err))
 	}
 	return err
 }
@@ -452,17 +453,17 @@ func (s *services) hasEndpoint(addresses []string) bool {
 	return false
 }
 
-// sliceStore receives weir's EndpointSlices in a scope, and calls onListed after each complete list.
-func (s *services) sliceStore(scope string, onListed func()) watched[discoveryv1.EndpointSlice] {
-	return watched[discoveryv1.EndpointSlice]{
-		resource: sliceResource, scope: scope, labels: discoveryv1.LabelManagedBy + "=" + managedByWeir, emptyIfDenied: true,
-		read: func(o *discoveryv1.EndpointSlice) func() {
+// sliceStore receives weir's EndpointSlices in a scope, and calls OnListed after each complete list.
+func (s *services) sliceStore(scope string, onListed func()) client.Store[discoveryv1.EndpointSlice] {
+	return client.Store[discoveryv1.EndpointSlice]{
+		Resource: sliceResource, Scope: scope, Labels: discoveryv1.LabelManagedBy + "=" + managedByWeir, EmptyIfDenied: true,
+		Read: func(o *discoveryv1.EndpointSlice) func() {
 			parsed := readSlice(o)
 			return func() { s.putSlice(parsed) }
 		},
-		remove: s.deleteSlice,
-		stored: lockedKeys(&s.mu, s.slices),
-		onListed: func() {
+		Remove: s.deleteSlice,
+		Stored: client.LockedKeys(&s.mu, s.slices),
+		OnListed: func() {
 			onListed()
 			s.signal()
 		},
@@ -472,22 +473,22 @@ func (s *services) sliceStore(scope string, onListed func()) watched[discoveryv1
 // DeleteSlices deletes the EndpointSlices of weir in the configured namespaces, after weir was
 // uninstalled.
 func (p *Provider) DeleteSlices(ctx context.Context) error {
-	a, err := p.clients()
+	a, err := client.New(p.clientConfig())
 	if err != nil {
 		return err
 	}
-	defer a.close()
+	defer a.Close()
 	var errs []error
 	err = p.inEachScope(func(ns string) error {
 		selector := metav1.ListOptions{LabelSelector: discoveryv1.LabelManagedBy + "=" + managedByWeir}
-		list, err := a.slices.EndpointSlices(ns).List(ctx, selector)
+		list, err := a.EndpointSlices.EndpointSlices(ns).List(ctx, selector)
 		if err != nil {
-			return apiCall{"list", sliceResource, ns}.wrap(err)
+			return client.Call{Verb: "list", Resource: sliceResource, Namespace: ns}.Wrap(err)
 		}
 		for _, slice := range list.Items {
-			err := a.slices.EndpointSlices(slice.Namespace).Delete(ctx, slice.Name, metav1.DeleteOptions{})
+			err := a.EndpointSlices.EndpointSlices(slice.Namespace).Delete(ctx, slice.Name, metav1.DeleteOptions{})
 			if err != nil && !apierrors.IsNotFound(err) {
-				errs = append(errs, apiCall{"delete", sliceResource, slice.Namespace}.wrap(err))
+				errs = append(errs, client.Call{Verb: "delete", Resource: sliceResource, Namespace: slice.Namespace}.Wrap(err))
 			}
 		}
 		return nil

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/kube/pods"
 )
 
@@ -69,14 +70,14 @@ func (s *scrapers) addresses() []netip.Prefix {
 }
 
 // store receives the pods of a namespace that weir watches only for Prometheus.
-func (s *scrapers) store(namespace string) watched[corev1.Pod] {
-	return watched[corev1.Pod]{
-		resource: "pods", scope: namespace, fields: livePods, emptyIfDenied: true,
-		read: func(o *corev1.Pod) func() {
-			name, addresses := nameOf(o), scraperAddresses(o)
+func (s *scrapers) store(namespace string) client.Store[corev1.Pod] {
+	return client.Store[corev1.Pod]{
+		Resource: "pods", Scope: namespace, Fields: pods.Live, EmptyIfDenied: true,
+		Read: func(o *corev1.Pod) func() {
+			name, addresses := client.NameOf(o), scraperAddresses(o)
 			return func() { s.put(name, addresses) }
 		},
-		remove: func(name types.NamespacedName) { s.put(name, nil) },
-		stored: lockedKeys(&s.mu, s.pods),
+		Remove: func(name types.NamespacedName) { s.put(name, nil) },
+		Stored: client.LockedKeys(&s.mu, s.pods),
 	}
 }

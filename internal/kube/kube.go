@@ -2,7 +2,7 @@
 // are marked as functions by an annotation or label. It watches them, their pods
 // and HorizontalPodAutoscalers, changes replicas through the Scale subresource,
 // and elects one of several instances of weir as the leader. For users of faas-cli it creates
-// and deletes functions. It is the only package that sends requests to Kubernetes.
+// and deletes functions.
 //
 // If a function has a pod, requests to it cause no requests to the API server.
 package kube
@@ -23,6 +23,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -73,22 +74,20 @@ const (
 // DefaultPeerPort is the default port of weir's metrics.
 const DefaultPeerPort = 8082
 
-// allNamespaces is the namespace of a watch over all namespaces.
-const allNamespaces = ""
-
 // Provider runs the functions of a cluster, for weir's gateway and autoscaler.
 type Provider struct {
 	cfg      Config
 	scopes   []string
-	errors   *errorLog
+	errors   *client.ErrorLog
+	watcher  client.Watcher
 	view     *view
-	events   *events
+	events   *client.Events
 	election *election
 	peers    *peers
 	scrapers scrapers
 	claims   *claims
-	services *services           // nil for NoServices
-	api      atomic.Pointer[api] // nil until connected
+	services *services                  // nil for NoServices
+	api      atomic.Pointer[client.API] // nil until connected
 	// logStreams has an element for each pod whose logs are being read.
 	logStreams chan struct{}
 	// recordsMu is held while the records of a scope are edited.
@@ -114,14 +113,15 @@ func New(cfg Config) (*Provider, error) {
 	if _, err := labels.Parse(cfg.Peers); err != nil {
 		return nil, fmt.Errorf("kubernetes: invalid label selector for weir's own pods %q: %w", cfg.Peers, err)
 	}
-	redirectKlog(cfg.Log)
-	p := &Provider{cfg: cfg, scopes: scopes, errors: newErrorLog(cfg.Log), logStreams: make(chan struct{}, maxLogStreams)}
+	client.RedirectKlog(cfg.Log)
+	p := &Provider{cfg: cfg, scopes: scopes, errors: client.NewErrorLog(cfg.Log), logStreams: make(chan struct{}, maxLogStreams)}
 	p.requests = func(function.Ref) uint64 { return 0 }
-	p.events = &events{errors: p.errors}
+	p.events = client.NewEvents(p.errors)
 	p.election = newElection(cfg, p.errors)
 	p.peers = newPeers(cfg)
 	p.scrapers.pods = map[types.NamespacedName][]netip.Prefix{}
 	p.view = newView(cfg.Log, scopes, p.sendLeaderEvent)
+	p.watcher = client.Watcher{Errors: p.errors, WasRead: p.view.wasRead, OnUnreadable: p.view.skip}
 	p.election.onElected = p.view.sendPendingNotices
 	p.claims = newClaims(cfg, scopes, p.errors)
 	p.claims.onChange, p.claims.sendEvent = func() { p.view.refresh(p.claims.isDecided) }, p.sendLeaderEvent
@@ -143,7 +143,7 @@ func scopesOf(cfg Config) ([]string, error) {
 		return []string{cfg.Namespace}, nil
 	}
 	if slices.Contains(cfg.Namespaces, "*") {
-		return []string{allNamespaces}, nil
+		return []string{client.AllNamespaces}, nil
 	}
 	var scopes []string
 	for _, ns := range cfg.Namespaces {
@@ -157,34 +157,38 @@ func scopesOf(cfg Config) ([]string, error) {
 	return scopes, nil
 }
 
+func (p *Provider) clientConfig() client.Config {
+	return client.Config{Log: p.cfg.Log, Kubeconfig: p.cfg.Kubeconfig, Version: p.cfg.Version}
+}
+
 // Run puts the functions of the cluster into f and keeps them up to date until
 // ctx is done. It must be called once. Errors are logged and retried, never
 // returned.
 func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
-	a := p.connect(ctx)
+	a := client.Connect(ctx, p.clientConfig(), p.errors)
 	if a == nil {
 		return nil
 	}
-	defer a.close()
+	defer a.Close()
 	p.view.setFleet(f)
 	p.api.Store(a)
-	p.events.start(ctx, a.background, p.cfg.Identity)
+	p.events.Start(ctx, a.Background, p.cfg.Identity)
 
 	var all sync.WaitGroup
 	for _, w := range p.watches(a) {
-		all.Go(func() { w.run(ctx) })
+		all.Go(func() { w.Run(ctx) })
 	}
-	all.Go(func() { p.election.run(ctx, a.leases) })
+	all.Go(func() { p.election.run(ctx, a.Leases) })
 	for _, ns := range p.scopes {
-		all.Go(func() { newWatch(p, a.leases.Leases(ns), p.claims.store(ns, p.view.wasRead)).run(ctx) })
+		all.Go(func() { client.NewWatch(p.watcher, a.Leases.Leases(ns), p.claims.store(ns, p.view.wasRead)).Run(ctx) })
 		all.Go(func() { p.keepRecords(ctx, a, ns) })
 	}
-	all.Go(func() { p.claims.run(ctx, a.leases) })
+	all.Go(func() { p.claims.run(ctx, a.Leases) })
 	if p.services != nil {
-		all.Go(func() { p.services.run(ctx, a.slices) })
+		all.Go(func() { p.services.run(ctx, a.EndpointSlices) })
 		all.Go(func() { p.services.monitor(ctx) })
 	}
-	all.Go(func() { p.diagnose(ctx, a.background) })
+	all.Go(func() { p.diagnose(ctx, a.Background) })
 	all.Wait()
 	return nil
 }
@@ -219,4 +223,21 @@ func (p *Provider) Conflict(namespace string) string {
 		}
 	}
 	return text
+}
+
+// Event sends an Event about a function. It never blocks.
+func (p *Provider) Event(ref function.Ref, e function.Event) {
+	if t, err := p.view.target(ref); err == nil {
+		p.events.Send(t.objectRef(), e)
+	}
+}
+
+// sendLeaderEvent sends an Event if this instance is the leader, and returns whether it
+// is. It is for Events that otherwise every instance would send.
+func (p *Provider) sendLeaderEvent(ref client.ObjectRef, e function.Event) bool {
+	if !p.election.isLeader() {
+		return false
+	}
+	p.events.Send(ref, e)
+	return true
 }

@@ -25,6 +25,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/scale/providertest"
 )
 
@@ -33,7 +34,7 @@ func TestMain(m *testing.M) {
 		childWeir()
 		return
 	}
-	redirectKlog(slog.New(slog.DiscardHandler)) // klog's logger is global and would outlive the first test
+	client.RedirectKlog(slog.New(slog.DiscardHandler)) // klog's logger is global and would outlive the first test
 	code := m.Run()
 	if shared.c != nil {
 		shared.c.close()
@@ -89,7 +90,7 @@ func TestInvalidConfig(t *testing.T) {
 	for _, c := range []struct{ given, want []string }{
 		{nil, []string{"ns"}},
 		{[]string{"b", "a", "b"}, []string{"b", "a"}},
-		{[]string{"a", "*"}, []string{allNamespaces}},
+		{[]string{"a", "*"}, []string{client.AllNamespaces}},
 	} {
 		cfg := good
 		cfg.Namespaces = c.given
@@ -174,13 +175,13 @@ func TestMissingPermissions(t *testing.T) {
 			}
 			if !c.needed {
 				l.waitSynced(t)
-				// The log line follows when requests have been denied for denialDelay. On a busy
+				// The log line follows when requests have been denied for DenialDelay. On a busy
 				// machine that needs more requests.
 				const maxRequests = 20
 				switch c.resource + " " + c.verb {
 				case "deployments/scale update":
 					for i := 0; i < maxRequests && !logged(); i++ {
-						time.Sleep(denialDelay / 2)
+						time.Sleep(client.DenialDelay / 2)
 						err := l.Scale(t.Context(), ref, 2, "")
 						if !errors.Is(err, function.ErrForbidden) || !strings.Contains(err.Error(), p.namespace) {
 							t.Errorf("Scale: %v, expected %v and the namespace", err, function.ErrForbidden)
@@ -188,13 +189,13 @@ func TestMissingPermissions(t *testing.T) {
 					}
 				case "events create":
 					for i := 0; i < maxRequests && !logged(); i++ {
-						time.Sleep(denialDelay / 2)
+						time.Sleep(client.DenialDelay / 2)
 						l.Event(ref, function.Event{Reason: "Test", Message: fmt.Sprint(i)})
 					}
 				case "pods/status patch":
 					eventually(t, "a pod", func() bool { return len(l.function(t, ref).Pods) == 1 })
 					for i := 0; i < maxRequests && !logged(); i++ {
-						time.Sleep(denialDelay / 2)
+						time.Sleep(client.DenialDelay / 2)
 						if err := l.ProtectPods(t.Context(), ref, map[string]int{l.function(t, ref).Pods[0].Name: 1}); !errors.Is(err, function.ErrForbidden) {
 							t.Errorf("ProtectPods: %v, expected %v", err, function.ErrForbidden)
 						}

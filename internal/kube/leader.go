@@ -11,6 +11,8 @@ import (
 	coordinationclient "k8s.io/client-go/kubernetes/typed/coordination/v1"
 	"k8s.io/client-go/tools/leaderelection"
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
+
+	"github.com/weir-run/weir/internal/kube/client"
 )
 
 // If the leader crashes, another instance of weir takes over within 14 s: the others check the
@@ -31,7 +33,7 @@ const (
 type election struct {
 	cfg    Config
 	log    *slog.Logger
-	errors *errorLog
+	errors *client.ErrorLog
 	// onElected is called each time this instance becomes the leader. It must not
 	// block.
 	onElected func()
@@ -41,7 +43,7 @@ type election struct {
 	renewed atomic.Pointer[time.Time]
 }
 
-func newElection(cfg Config, errors *errorLog) *election {
+func newElection(cfg Config, errors *client.ErrorLog) *election {
 	return &election{cfg: cfg, log: cfg.Log, errors: errors}
 }
 
@@ -54,12 +56,12 @@ func (e *election) isLeader() bool {
 }
 
 // run takes part in the election until ctx is done, and then releases the Lease.
-func (e *election) run(ctx context.Context, client coordinationclient.LeasesGetter) {
+func (e *election) run(ctx context.Context, api coordinationclient.LeasesGetter) {
 	for ctx.Err() == nil {
 		elector, err := leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
 			Lock: &leaseLock{election: e, LeaseLock: &resourcelock.LeaseLock{
 				LeaseMeta:  metav1.ObjectMeta{Namespace: e.cfg.Namespace, Name: e.cfg.Lease},
-				Client:     namedLeases{client},
+				Client:     namedLeases{api},
 				LockConfig: resourcelock.ResourceLockConfig{Identity: e.cfg.Identity},
 			}},
 			Name:          e.cfg.Lease,
@@ -142,5 +144,5 @@ func (l *leaseLock) write(ctx context.Context, verb string, r resourcelock.Leade
 }
 
 func (l *leaseLock) observe(verb string, err error) {
-	l.election.errors.observe(apiCall{verb, "leases.coordination.k8s.io", l.election.cfg.Namespace}, err)
+	l.election.errors.Observe(client.Call{Verb: verb, Resource: "leases.coordination.k8s.io", Namespace: l.election.cfg.Namespace}, err)
 }

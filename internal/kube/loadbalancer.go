@@ -8,6 +8,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/kube/kubespec"
 )
 
@@ -63,16 +64,16 @@ func (s *services) ingressGaps() map[types.NamespacedName]string {
 }
 
 // ingressStore receives the Ingresses of a scope.
-func (s *services) ingressStore(scope string) watched[networkingv1.Ingress] {
-	return watched[networkingv1.Ingress]{
-		resource: "ingresses.networking.k8s.io", scope: scope, emptyIfDenied: true,
-		read: func(o *networkingv1.Ingress) func() {
-			name, parsed := nameOf(o), readIngress(o)
+func (s *services) ingressStore(scope string) client.Store[networkingv1.Ingress] {
+	return client.Store[networkingv1.Ingress]{
+		Resource: "ingresses.networking.k8s.io", Scope: scope, EmptyIfDenied: true,
+		Read: func(o *networkingv1.Ingress) func() {
+			name, parsed := client.NameOf(o), readIngress(o)
 			return func() { s.putIngress(name, parsed) }
 		},
-		remove:   func(name types.NamespacedName) { s.putIngress(name, albIngress{}) },
-		stored:   lockedKeys(&s.mu, s.ingresses),
-		onListed: s.signal,
+		Remove:   func(name types.NamespacedName) { s.putIngress(name, albIngress{}) },
+		Stored:   client.LockedKeys(&s.mu, s.ingresses),
+		OnListed: s.signal,
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -60,7 +61,7 @@ func (p *Provider) Logs(ctx context.Context, r logs.Request, yield func(logs.Mes
 		return f.run(ctx, pods, yield)
 	}
 	if r.Instance != "" && len(pods) == 0 {
-		return deployErrorf(function.ErrNotFound, "function %s.%s has no pod %s", r.Name, r.Namespace, r.Instance)
+		return client.UserErrorf(function.ErrNotFound, "function %s.%s has no pod %s", r.Name, r.Namespace, r.Instance)
 	}
 	return p.pastLogs(ctx, a, r, pods, yield)
 }
@@ -89,7 +90,7 @@ func (v *view) logPods(r logs.Request) ([]logPod, error) {
 
 // pastLogs merges the logs of the pods by time. If it cannot read some of them, it returns the
 // first error after the logs of the others.
-func (p *Provider) pastLogs(ctx context.Context, a *api, r logs.Request, pods []logPod, yield func(logs.Message) error) error {
+func (p *Provider) pastLogs(ctx context.Context, a *client.API, r logs.Request, pods []logPod, yield func(logs.Message) error) error {
 	errs := fleet.MergeLogs(ctx, pods, func(ctx context.Context, pod logPod, yield func(logs.Message) error) error {
 		if err := p.readLog(ctx, a, r, pod, sinceOf(r), yield); !notStarted(err) {
 			return err
@@ -102,7 +103,7 @@ func (p *Provider) pastLogs(ctx context.Context, a *api, r logs.Request, pods []
 // follower reads the logs of a function's pods until its context is done.
 type follower struct {
 	p       *Provider
-	api     *api
+	api     *client.API
 	request logs.Request
 
 	readers  sync.WaitGroup
@@ -185,7 +186,7 @@ func notStarted(err error) bool {
 
 // readLog passes the lines of one pod that are later than after to yield, until its log ends or yield fails.
 // It returns an error only if it cannot open the log.
-func (p *Provider) readLog(ctx context.Context, a *api, r logs.Request, pod logPod, after time.Time, yield func(logs.Message) error) error {
+func (p *Provider) readLog(ctx context.Context, a *client.API, r logs.Request, pod logPod, after time.Time, yield func(logs.Message) error) error {
 	select {
 	case p.logStreams <- struct{}{}:
 	default:
@@ -200,16 +201,16 @@ func (p *Provider) readLog(ctx context.Context, a *api, r logs.Request, pod logP
 	if !after.IsZero() {
 		options.SinceTime = &metav1.Time{Time: after} // in whole seconds: the loop skips the rest
 	}
-	body, err := a.core.Pods(r.Namespace).GetLogs(pod.name, options).Stream(ctx)
+	body, err := a.Core.Pods(r.Namespace).GetLogs(pod.name, options).Stream(ctx)
 	if err != nil {
 		if apierrors.IsNotFound(err) {
-			return deployErrorf(function.ErrNotFound, "pod %s: %v", pod.name, err)
+			return client.UserErrorf(function.ErrNotFound, "pod %s: %v", pod.name, err)
 		}
-		call := apiCall{"get", "pods/log", r.Namespace}
+		call := client.Call{Verb: "get", Resource: "pods/log", Namespace: r.Namespace}
 		if apierrors.IsForbidden(err) {
-			return deployErrorf(function.ErrForbidden, "weir may not %s: set the value logs.enabled=true of weir's chart, or use kubectl logs: %v", call, err)
+			return client.UserErrorf(function.ErrForbidden, "weir may not %s: set the value logs.enabled=true of weir's chart, or use kubectl logs: %v", call, err)
 		}
-		return call.wrapDeploy(err)
+		return call.WrapDeploy(err)
 	}
 	defer body.Close()
 	lines := bufio.NewReaderSize(body, maxLogLine)

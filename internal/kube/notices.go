@@ -120,7 +120,7 @@ type misconfiguredObject struct {
 
 // putMisconfigured stores the state of an object that is not a function.
 func (v *view) putMisconfigured(ns *namespaceView, parsed parsedObject) {
-	key := parsed.ref.workloadKey
+	key := keyOf(parsed.ref)
 	if len(parsed.invalid) == 0 {
 		delete(ns.misconfigured, key)
 		return

@@ -138,7 +138,7 @@ func TestMissedDeletionOfMisconfiguredObject(t *testing.T) {
 	if len(v.namespaces["ns"].misconfigured) != 1 {
 		t.Fatal("the setting counts as valid")
 	}
-	workloadStore(v, "ns", "deployments.apps", deployments, readDeployment).retain(nil)
+	workloadStore(v, "ns", "deployments.apps", deployments, readDeployment).Retain(nil)
 	events.leader = true
 	v.sendPendingNotices()
 	if len(events.all) != 0 {

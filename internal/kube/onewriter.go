@@ -8,6 +8,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/client"
+	"github.com/weir-run/weir/internal/kube/pods"
 )
 
 // A controller does not count the pods that are stopping, so it starts a new one beside them as soon as the
@@ -33,24 +35,24 @@ func (v *view) awaitedPod(ref function.Ref) string {
 
 // checkOldPods returns function.ErrOldPods unless all pods of a target at zero have ended. The watch may not
 // have reported a pod yet, so the last word is the API server's. The answer holds as long as t's version does.
-func (p *Provider) checkOldPods(ctx context.Context, a *api, t target) error {
+func (p *Provider) checkOldPods(ctx context.Context, a *client.API, t target) error {
 	if name := p.view.awaitedPod(t.ref); name != "" {
 		return fmt.Errorf("%w: %s", function.ErrOldPods, name)
 	}
 	if !t.seen { // its controller may still create a pod for earlier replicas
 		return function.ErrOldPods
 	}
-	call := apiCall{"list", "pods", t.ref.Namespace}
-	pods, err := a.core.Pods(t.ref.Namespace).List(ctx, metav1.ListOptions{LabelSelector: t.selector.String(), FieldSelector: livePods})
-	p.errors.observe(call, err)
+	call := client.Call{Verb: "list", Resource: "pods", Namespace: t.ref.Namespace}
+	list, err := a.Core.Pods(t.ref.Namespace).List(ctx, metav1.ListOptions{LabelSelector: t.selector.String(), FieldSelector: pods.Live})
+	p.errors.Observe(call, err)
 	if err != nil {
-		return call.wrap(err)
+		return call.Wrap(err)
 	}
 	p.view.mu.Lock()
 	defer p.view.mu.Unlock()
-	for i := range pods.Items {
-		pod := &pods.Items[i]
-		if p.view.namespace(t.ref.Namespace).ownerOf(controllerOf(pod), labels.Set(pod.Labels)) == t.objectRef().workloadKey {
+	for i := range list.Items {
+		pod := &list.Items[i]
+		if p.view.namespace(t.ref.Namespace).ownerOf(controllerOf(pod), labels.Set(pod.Labels)) == keyOf(t.objectRef()) {
 			return fmt.Errorf("%w: %s", function.ErrOldPods, pod.Name)
 		}
 	}

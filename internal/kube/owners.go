@@ -9,6 +9,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/weir-run/weir/internal/kube/client"
 )
 
 // A pod belongs to the workload that controls it, directly or through a ReplicaSet. A Deployment
@@ -85,16 +87,16 @@ func (v *view) setReplicaSet(ns *namespaceView, name string, owner workloadKey, 
 }
 
 // replicaSetStore finds their owners. Without the permission to read them, their names decide.
-func replicaSetStore(v *view, scope string) watched[appsv1.ReplicaSet] {
-	return watched[appsv1.ReplicaSet]{
-		resource: "replicasets.apps", scope: scope, emptyIfDenied: true,
-		read: func(o *appsv1.ReplicaSet) func() {
-			name, owner := nameOf(o), controllerOf(o)
+func replicaSetStore(v *view, scope string) client.Store[appsv1.ReplicaSet] {
+	return client.Store[appsv1.ReplicaSet]{
+		Resource: "replicasets.apps", Scope: scope, EmptyIfDenied: true,
+		Read: func(o *appsv1.ReplicaSet) func() {
+			name, owner := client.NameOf(o), controllerOf(o)
 			misleading := owner != namesake(o.Name, o.Spec.Template.Labels[appsv1.DefaultDeploymentUniqueLabelKey])
 			return func() { v.putReplicaSet(name, owner, misleading) }
 		},
-		remove:   func(name types.NamespacedName) { v.putReplicaSet(name, workloadKey{}, false) },
-		stored:   v.storedNames(scope, func(ns *namespaceView) iter.Seq[string] { return maps.Keys(ns.replicaSetOwners) }),
-		onListed: func() { v.listed(scope, replicaSets) },
+		Remove:   func(name types.NamespacedName) { v.putReplicaSet(name, workloadKey{}, false) },
+		Stored:   v.storedNames(scope, func(ns *namespaceView) iter.Seq[string] { return maps.Keys(ns.replicaSetOwners) }),
+		OnListed: func() { v.listed(scope, replicaSets) },
 	}
 }

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/kube/client"
 )
 
 const (
@@ -25,17 +26,17 @@ const (
 // After an error, mounted applies. Without it, Password retries until ctx is done, because the
 // Secret and the permission may be created after the pod.
 func (p *Provider) Password(ctx context.Context, secret, mounted string) (string, error) {
-	a, err := p.clients()
+	a, err := client.New(p.clientConfig())
 	if err != nil {
 		return "", err
 	}
-	defer a.close()
-	for pause := (backoff{}); ; {
+	defer a.Close()
+	for pause := (client.Backoff{}); ; {
 		password, err := p.offerPassword(ctx, a, secret, cmp.Or(mounted, rand.Text()))
 		if err != nil && mounted != "" {
 			return mounted, nil // the error was logged
 		}
-		if err == nil || !pause.wait(ctx) {
+		if err == nil || !pause.Wait(ctx) {
 			return password, err
 		}
 	}
@@ -44,11 +45,11 @@ func (p *Provider) Password(ctx context.Context, secret, mounted string) (string
 // KeepPassword puts the password back whenever the Secret has none, until ctx is done. After a tool
 // has replaced the Secret with the chart's empty one, the next instance would generate another.
 func (p *Provider) KeepPassword(ctx context.Context, secret, password string) {
-	a := p.connect(ctx)
+	a := client.Connect(ctx, p.clientConfig(), p.errors)
 	if a == nil {
 		return
 	}
-	defer a.close()
+	defer a.Close()
 	for warned := false; wait.For(ctx, passwordInterval) == nil; {
 		stored, err := p.offerPassword(ctx, a, secret, password)
 		if err == nil && stored != password && !warned {
@@ -59,16 +60,16 @@ func (p *Provider) KeepPassword(ctx context.Context, secret, password string) {
 }
 
 // offerPassword stores a password unless the Secret has one, and returns the one that it has then.
-func (p *Provider) offerPassword(ctx context.Context, a *api, name, password string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+func (p *Provider) offerPassword(ctx context.Context, a *client.API, name, password string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, client.WriteTimeout)
 	defer cancel()
-	secrets := a.core.Secrets(p.cfg.Namespace)
+	secrets := a.Core.Secrets(p.cfg.Namespace)
 	for {
-		call := apiCall{"get", "secrets", p.cfg.Namespace}
+		call := client.Call{Verb: "get", Resource: "secrets", Namespace: p.cfg.Namespace}
 		secret, err := secrets.Get(ctx, name, metav1.GetOptions{})
-		p.errors.observe(call, err)
+		p.errors.Observe(call, err)
 		if err != nil {
-			return "", call.wrap(err)
+			return "", call.Wrap(err)
 		}
 		// Line breaks at the end are ignored, as in a file with the password.
 		if stored := strings.TrimRight(string(secret.Data[passwordKey]), "\r\n"); stored != "" {
@@ -78,14 +79,14 @@ func (p *Provider) offerPassword(ctx context.Context, a *api, name, password str
 			secret.Data = map[string][]byte{}
 		}
 		secret.Data[passwordKey] = []byte(password)
-		_, err = secrets.Update(ctx, secret, metav1.UpdateOptions{FieldManager: fieldManager})
+		_, err = secrets.Update(ctx, secret, metav1.UpdateOptions{FieldManager: client.FieldManager})
 		if apierrors.IsConflict(err) {
 			continue // another instance was faster
 		}
-		call.verb = "update"
-		p.errors.observe(call, err)
+		call.Verb = "update"
+		p.errors.Observe(call, err)
 		if err != nil {
-			return "", call.wrap(err)
+			return "", call.Wrap(err)
 		}
 		p.cfg.Log.Info("password stored in the Secret, which had none", "secret", name)
 		return password, nil

@@ -13,6 +13,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/kube/pods"
 )
 
@@ -226,16 +227,16 @@ func (p *peers) ownAddresses() (own []string, replaceable bool) {
 }
 
 // store receives the pods of all instances.
-func (p *peers) store() watched[corev1.Pod] {
-	return watched[corev1.Pod]{
-		resource: "pods", scope: p.cfg.Namespace, labels: p.cfg.Peers, fields: livePods,
-		read: func(pod *corev1.Pod) func() {
+func (p *peers) store() client.Store[corev1.Pod] {
+	return client.Store[corev1.Pod]{
+		Resource: "pods", Scope: p.cfg.Namespace, Labels: p.cfg.Peers, Fields: pods.Live,
+		Read: func(pod *corev1.Pod) func() {
 			name := pod.Name
 			parsed, ok := p.parse(pod)
 			return func() { p.put(name, parsed, ok) }
 		},
-		remove:   func(name types.NamespacedName) { p.remove(name.Name) },
-		stored:   p.names,
-		onListed: p.markListed,
+		Remove:   func(name types.NamespacedName) { p.remove(name.Name) },
+		Stored:   p.names,
+		OnListed: p.markListed,
 	}
 }

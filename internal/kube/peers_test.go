@@ -47,7 +47,7 @@ func TestPeers(t *testing.T) {
 		if c.pod.Name != "b" {
 			all.remove("b")
 		}
-		all.store().retain(map[types.NamespacedName]bool{{Namespace: "", Name: "a"}: true, {Namespace: "", Name: "b"}: true})
+		all.store().Retain(map[types.NamespacedName]bool{{Namespace: "", Name: "a"}: true, {Namespace: "", Name: "b"}: true})
 		got := all.addresses()
 		if (len(got) == 1 && got[0] == "198.51.100.7:8082") != c.want || !all.listed() {
 			t.Errorf("%s: peers %v, expected %t", c.name, got, c.want)
@@ -71,7 +71,7 @@ func TestPeers(t *testing.T) {
 			}
 		}
 		all.cfg.Identity = "a"
-		all.store().retain(nil)
+		all.store().Retain(nil)
 		if got := all.addresses(); len(got) != 0 {
 			t.Errorf("%s: peers %v after all were deleted", c.name, got)
 		}

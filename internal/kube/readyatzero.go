@@ -15,6 +15,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/kube/pods"
 )
 
@@ -219,11 +220,11 @@ func (u *serviceUpdate) repeatIn(d time.Duration) {
 
 // checkEndpoints notes in h if the Service of a slice has a ready endpoint other than weir. A ready pod is not
 // enough: Kubernetes may list it much later. After an error, weir stays ready until the next check.
-func (s *services) checkEndpoints(ctx context.Context, client discoveryclient.EndpointSlicesGetter, slice *endpointSlice, h *handover) {
-	list, err := client.EndpointSlices(slice.name.Namespace).List(ctx, metav1.ListOptions{
+func (s *services) checkEndpoints(ctx context.Context, api discoveryclient.EndpointSlicesGetter, slice *endpointSlice, h *handover) {
+	list, err := api.EndpointSlices(slice.name.Namespace).List(ctx, metav1.ListOptions{
 		LabelSelector: discoveryv1.LabelServiceName + "=" + slice.service + "," + discoveryv1.LabelManagedBy + "!=" + managedByWeir,
 	})
-	s.errors.observe(apiCall{"list", sliceResource, slice.name.Namespace}, err)
+	s.errors.Observe(client.Call{Verb: "list", Resource: sliceResource, Namespace: slice.name.Namespace}, err)
 	if err != nil {
 		return
 	}
@@ -247,10 +248,10 @@ func (p *Provider) PrepareZero(ctx context.Context, ref function.Ref) (from time
 	if p.services == nil || a == nil {
 		return time.Time{}, nil
 	}
-	for retries := newConflictRetries(); ; {
-		from, err = p.services.hold(ctx, a.slices, ref)
+	for retries := client.NewConflictRetries(); ; {
+		from, err = p.services.hold(ctx, a.EndpointSlices, ref)
 		// After a conflict, the watch reports the new version.
-		if !apierrors.IsConflict(err) || !retries.allow() || wait.For(ctx, serviceInterval) != nil {
+		if !apierrors.IsConflict(err) || !retries.Allow() || wait.For(ctx, serviceInterval) != nil {
 			break
 		}
 	}
@@ -261,7 +262,7 @@ func (p *Provider) PrepareZero(ctx context.Context, ref function.Ref) (from time
 }
 
 // hold puts a hold on the slices of a function, and returns when the proxies know all of them.
-func (s *services) hold(ctx context.Context, client discoveryclient.EndpointSlicesGetter, ref function.Ref) (from time.Time, err error) {
+func (s *services) hold(ctx context.Context, api discoveryclient.EndpointSlicesGetter, ref function.Ref) (from time.Time, err error) {
 	s.mu.Lock()
 	all, found := s.readySlices[ref]
 	s.mu.Unlock()
@@ -278,8 +279,8 @@ func (s *services) hold(ctx context.Context, client discoveryclient.EndpointSlic
 		if slice != nil && len(slice.addresses) > 0 && (slice.listing != asReady || slice.holdLeft() < holdMargin) {
 			held := *slice
 			held.listing, held.hold = asReady, time.Now().UTC().Format(time.RFC3339Nano)
-			if err := s.writeOne(ctx, client, sliceWrite{slice: &held}); err != nil {
-				return from, apiCall{"update", sliceResource, name.Namespace}.wrap(err)
+			if err := s.writeOne(ctx, api, sliceWrite{slice: &held}); err != nil {
+				return from, client.Call{Verb: "update", Resource: sliceResource, Namespace: name.Namespace}.Wrap(err)
 			}
 			slice = s.slice(name)
 		}

@@ -22,6 +22,7 @@ import (
 	discoveryclient "k8s.io/client-go/kubernetes/typed/discovery/v1"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/kube/pods/podtest"
 	"github.com/weir-run/weir/internal/scale/providertest"
 )
@@ -47,7 +48,7 @@ func newSliceWorld(t *testing.T) *sliceWorld {
 	w := &sliceWorld{}
 	for i := range w.instances {
 		v, _, _ := newTestView("a")
-		s := newServices(Config{Log: v.log}, &Provider{errors: newErrorLog(v.log), view: v, peers: newPeers(Config{})})
+		s := newServices(Config{Log: v.log}, &Provider{errors: client.NewErrorLog(v.log), view: v, peers: newPeers(Config{})})
 		s.isLeader = func() bool { return int(w.leader.Load()) == i }
 		v.servicesChanged, s.peers.changed = s.signal, s.signal
 		s.peers.put("weir-1", peer{ready: true, ips: []string{"192.0.2.1"}}, true)
@@ -223,7 +224,7 @@ func TestHoldFails(t *testing.T) {
 		expect("denied")
 		s.deleteSlice(types.NamespacedName{Namespace: "a", Name: "f-weir-ipv4"})
 		expect("f-weir-ipv4 is missing")
-		s.peers.store().retain(nil)
+		s.peers.store().Retain(nil)
 		expect(errNoInstance.Error())
 	})
 }

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/kube/client"
 )
 
 // recordsKey is the annotation of a claim with the records of its scope, as JSON. They are not kept in the
@@ -38,10 +39,10 @@ func (t *target) id() string { return string(t.uid[max(0, len(t.uid)-12):]) }
 
 // editRecords changes the records of a scope, and returns them. edit may be called several times. Without the
 // permission for claims, nothing is stored.
-func (p *Provider) editRecords(ctx context.Context, a *api, scope string, edit func(records)) (records, error) {
+func (p *Provider) editRecords(ctx context.Context, a *client.API, scope string, edit func(records)) (records, error) {
 	p.recordsMu[scope].Lock()
 	defer p.recordsMu[scope].Unlock()
-	for retries := newConflictRetries(); ; {
+	for retries := client.NewConflictRetries(); ; {
 		lease, all := p.claims.nextRenewal(scope), records{}
 		stored := lease != nil && json.Unmarshal([]byte(lease.Annotations[recordsKey]), &all) == nil && all != nil
 		if !stored {
@@ -55,16 +56,16 @@ func (p *Provider) editRecords(ctx context.Context, a *api, scope string, edit f
 		}
 		text, _ := json.Marshal(all) // numbers and booleans cannot fail
 		metav1.SetMetaDataAnnotation(&lease.ObjectMeta, recordsKey, string(text))
-		call := apiCall{"update", leaseResource, lease.Namespace}
-		written, err := a.leases.Leases(lease.Namespace).Update(ctx, lease, metav1.UpdateOptions{})
-		p.errors.observe(call, err)
+		call := client.Call{Verb: "update", Resource: leaseResource, Namespace: lease.Namespace}
+		written, err := a.Leases.Leases(lease.Namespace).Update(ctx, lease, metav1.UpdateOptions{})
+		p.errors.Observe(call, err)
 		if err == nil {
 			p.claims.put(written)
 			return all, nil
 		}
 		// After a conflict, the watch reports the new version.
-		if !apierrors.IsConflict(err) || !retries.allow() || wait.For(ctx, serviceInterval) != nil {
-			return nil, errors.New(call.wrap(err).Error()) // not a conflict or deletion of the function
+		if !apierrors.IsConflict(err) || !retries.Allow() || wait.For(ctx, serviceInterval) != nil {
+			return nil, errors.New(call.Wrap(err).Error()) // not a conflict or deletion of the function
 		}
 	}
 }
@@ -93,10 +94,10 @@ func (v *view) firstRecords(scope string) records {
 }
 
 // recordZero stores the replicas of a function that is about to be scaled to zero.
-func (p *Provider) recordZero(ctx context.Context, a *api, t target) error {
+func (p *Provider) recordZero(ctx context.Context, a *client.API, t target) error {
 	scope := p.claims.scopeOf(t.ref.Namespace)
 	if p.claims.nextRenewal(scope) == nil { // the permission may have just returned
-		p.claims.renew(ctx, a.leases, scope, false)
+		p.claims.renew(ctx, a.Leases, scope, false)
 	}
 	_, err := p.editRecords(ctx, a, scope, func(all records) {
 		all[t.id()] = record{t.replicas, t.generation, all[t.id()].Called}

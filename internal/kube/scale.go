@@ -5,23 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv1 "k8s.io/api/autoscaling/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/resourceversion"
 
 	"github.com/weir-run/weir/internal/base/function"
-)
-
-const (
-	// writeTimeout is the timeout of one request that reads or writes replicas.
-	writeTimeout = 10 * time.Second
-	// fieldManager names weir in the managedFields of objects.
-	fieldManager = "weir"
+	"github.com/weir-run/weir/internal/kube/client"
 )
 
 // target is the state of a workload that a write of replicas is based on.
@@ -47,8 +39,8 @@ func (t target) written(version string, replicas int) target {
 	return t
 }
 
-func (t *target) objectRef() objectRef {
-	return objectRef{workloadKey{t.kind, t.ref.Name}, t.ref.Namespace, t.uid}
+func (t *target) objectRef() client.ObjectRef {
+	return client.ObjectRef{Kind: t.kind, Namespace: t.ref.Namespace, Name: t.ref.Name, UID: t.uid}
 }
 
 // Wake scales a function from zero. It writes at once, based on the version that
@@ -95,12 +87,12 @@ func (p *Provider) Scale(ctx context.Context, ref function.Ref, replicas int, ve
 
 // change writes the replicas if needed says so. After a conflict it reads the object, and asks again.
 func (p *Provider) change(ctx context.Context, t target, replicas int, needed func(target) (bool, error)) error {
-	for retries := newConflictRetries(); ; {
+	for retries := client.NewConflictRetries(); ; {
 		if yes, err := needed(t); !yes {
 			return err
 		}
 		err := p.write(ctx, t, replicas)
-		if !errors.Is(err, function.ErrConflict) || !retries.allow() {
+		if !errors.Is(err, function.ErrConflict) || !retries.Allow() {
 			return err
 		}
 		t, err = p.read(ctx, t)
@@ -117,7 +109,7 @@ func (p *Provider) write(ctx context.Context, t target, replicas int) error {
 	if a == nil {
 		return fmt.Errorf("scale %s: %w: not connected to Kubernetes yet", t.ref, function.ErrUnavailable)
 	}
-	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, client.WriteTimeout)
 	defer cancel()
 	if t.oneWriter && t.replicas == 0 && replicas > 0 {
 		if err := p.checkOldPods(ctx, a, t); err != nil {
@@ -136,19 +128,19 @@ func (p *Provider) write(ctx context.Context, t target, replicas int) error {
 		ObjectMeta: metav1.ObjectMeta{Name: t.ref.Name, Namespace: t.ref.Namespace, UID: t.uid, ResourceVersion: t.version},
 		Spec:       autoscalingv1.ScaleSpec{Replicas: int32(replicas)},
 	}
-	options := metav1.UpdateOptions{FieldManager: fieldManager}
-	call := apiCall{"update", "deployments.apps/scale", t.ref.Namespace}
+	options := metav1.UpdateOptions{FieldManager: client.FieldManager}
+	call := client.Call{Verb: "update", Resource: "deployments.apps/scale", Namespace: t.ref.Namespace}
 	var written *autoscalingv1.Scale
 	var err error
 	if t.kind == statefulSets {
-		call.resource = "statefulsets.apps/scale"
-		written, err = a.scaling.StatefulSets(t.ref.Namespace).UpdateScale(ctx, t.ref.Name, scale, options)
+		call.Resource = "statefulsets.apps/scale"
+		written, err = a.Scaling.StatefulSets(t.ref.Namespace).UpdateScale(ctx, t.ref.Name, scale, options)
 	} else {
-		written, err = a.scaling.Deployments(t.ref.Namespace).UpdateScale(ctx, t.ref.Name, scale, options)
+		written, err = a.Scaling.Deployments(t.ref.Namespace).UpdateScale(ctx, t.ref.Name, scale, options)
 	}
-	p.errors.observe(call, err)
+	p.errors.Observe(call, err)
 	if err != nil {
-		return call.wrap(err)
+		return call.Wrap(err)
 	}
 	p.view.recordWrite(t.written(written.ResourceVersion, replicas))
 	return nil
@@ -157,28 +149,28 @@ func (p *Provider) write(ctx context.Context, t target, replicas int) error {
 // read returns the target as the API server has it now.
 func (p *Provider) read(ctx context.Context, t target) (target, error) {
 	a := p.api.Load()
-	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, client.WriteTimeout)
 	defer cancel()
-	call := apiCall{"get", "deployments.apps", t.ref.Namespace}
+	call := client.Call{Verb: "get", Resource: "deployments.apps", Namespace: t.ref.Namespace}
 	var parsed parsedObject
 	var err error
 	if t.kind == statefulSets {
-		call.resource = "statefulsets.apps"
+		call.Resource = "statefulsets.apps"
 		var s *appsv1.StatefulSet
-		s, err = a.scaling.StatefulSets(t.ref.Namespace).Get(ctx, t.ref.Name, metav1.GetOptions{})
+		s, err = a.Scaling.StatefulSets(t.ref.Namespace).Get(ctx, t.ref.Name, metav1.GetOptions{})
 		if err == nil {
 			parsed = readStatefulSet(s)
 		}
 	} else {
 		var d *appsv1.Deployment
-		d, err = a.scaling.Deployments(t.ref.Namespace).Get(ctx, t.ref.Name, metav1.GetOptions{})
+		d, err = a.Scaling.Deployments(t.ref.Namespace).Get(ctx, t.ref.Name, metav1.GetOptions{})
 		if err == nil {
 			parsed = readDeployment(d)
 		}
 	}
-	p.errors.observe(call, err)
+	p.errors.Observe(call, err)
 	if err != nil {
-		return target{}, call.wrap(err)
+		return target{}, call.Wrap(err)
 	}
 	if parsed.target.uid == "" {
 		return target{}, fmt.Errorf("%w: %s is being deleted", function.ErrNotFound, t.ref)
@@ -227,14 +219,7 @@ func (v *view) servedWorkload(ref function.Ref) *workload {
 func (v *view) recordWrite(t target) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if w := v.servedWorkload(t.ref); w != nil && w.uid == t.uid && isNewer(t.version, w.latest().version) {
+	if w := v.servedWorkload(t.ref); w != nil && w.uid == t.uid && client.IsNewer(t.version, w.latest().version) {
 		w.pendingWrite = &t
 	}
-}
-
-// isNewer compares two resource versions of an object. It returns false if one of
-// them is not a number.
-func isNewer(a, b string) bool {
-	order, err := resourceversion.CompareResourceVersion(a, b)
-	return err == nil && order > 0
 }

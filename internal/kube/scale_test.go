@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/scale/providertest"
 )
 
@@ -89,7 +90,7 @@ func TestScaleDuringStatusUpdates(t *testing.T) {
 			// More often than any controller writes. On a busy machine every attempt may meet a change,
 			// so they end before weir gives up.
 			start := time.Now()
-			if start.Sub(*began.Load()) < conflictTimeout/5 {
+			if start.Sub(*began.Load()) < client.ConflictTimeout/5 {
 				p.touchStatus(t, deployments, ref)
 			}
 			time.Sleep(max(5*time.Millisecond, 4*time.Since(start)))
@@ -165,7 +166,7 @@ func TestScaleIsRepeatedAfterAStall(t *testing.T) {
 			p.touchStatus(t, deployments, ref)
 		}
 		if attempt == stalled {
-			time.Sleep(conflictTimeout)
+			time.Sleep(client.ConflictTimeout)
 		}
 		return true, nil
 	}))
@@ -180,7 +181,7 @@ func TestRecordsAreStoredAfterAStall(t *testing.T) {
 		_, err := p.admin.CoordinationV1().Leases(p.namespace).Patch(t.Context(), claimName(p.namespace, "weir"),
 			types.MergePatchType, []byte(`{"metadata":{"labels":{"changed":"yes"}}}`), metav1.PatchOptions{})
 		must(t, err)
-		time.Sleep(conflictTimeout)
+		time.Sleep(client.ConflictTimeout)
 	})
 	_, err := l.editRecords(t.Context(), l.api.Load(), p.namespace, func(all records) {
 		stall()

@@ -14,6 +14,7 @@ import (
 	clientretry "k8s.io/client-go/util/retry"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/kube/manifest"
 )
 
@@ -25,9 +26,9 @@ func (p *Provider) Secrets(ctx context.Context, namespace string) ([]openfaas.Se
 	}
 	ctx, cancel := context.WithTimeout(ctx, deployTimeout)
 	defer cancel()
-	list, err := a.core.Secrets(namespace).List(ctx, metav1.ListOptions{LabelSelector: manifest.ManagedByLabel + "=" + manifest.ManagedBy})
+	list, err := a.Core.Secrets(namespace).List(ctx, metav1.ListOptions{LabelSelector: manifest.ManagedByLabel + "=" + manifest.ManagedBy})
 	if err != nil {
-		return nil, apiCall{"list", "secrets", namespace}.wrapDeploy(err)
+		return nil, client.Call{Verb: "list", Resource: "secrets", Namespace: namespace}.WrapDeploy(err)
 	}
 	all := make([]openfaas.Secret, len(list.Items))
 	for i, secret := range list.Items {
@@ -40,14 +41,14 @@ func (p *Provider) Secrets(ctx context.Context, namespace string) ([]openfaas.Se
 // the function's container has the name of the secret.
 func (p *Provider) SaveSecret(ctx context.Context, s *openfaas.Secret, update bool) error {
 	if reasons := validation.IsDNS1123Subdomain(s.Name); len(reasons) > 0 {
-		return deployErrorf(function.ErrInvalid, "invalid secret name %.100q: %s", s.Name, strings.Join(reasons, "; "))
+		return client.UserErrorf(function.ErrInvalid, "invalid secret name %.100q: %s", s.Name, strings.Join(reasons, "; "))
 	}
 	data := []byte(s.Value)
 	if len(data) == 0 || isBinary(s.RawValue) {
 		data = s.RawValue
 	}
 	if len(data) == 0 || len(data) > corev1.MaxSecretSize {
-		return deployErrorf(function.ErrInvalid, "secret %s has %d bytes: expected 1 to %d", s.Name, len(data), corev1.MaxSecretSize)
+		return client.UserErrorf(function.ErrInvalid, "secret %s has %d bytes: expected 1 to %d", s.Name, len(data), corev1.MaxSecretSize)
 	}
 	a, err := p.servedAPI(s.Namespace)
 	if err != nil {
@@ -57,16 +58,16 @@ func (p *Provider) SaveSecret(ctx context.Context, s *openfaas.Secret, update bo
 	defer cancel()
 	values := map[string][]byte{s.Name: data}
 	if update {
-		return a.updateSecret(ctx, s.Namespace, s.Name, values)
+		return updateSecret(ctx, a, s.Namespace, s.Name, values)
 	}
-	_, err = a.core.Secrets(s.Namespace).Create(ctx, &corev1.Secret{
+	_, err = a.Core.Secrets(s.Namespace).Create(ctx, &corev1.Secret{
 		ObjectMeta: metav1.ObjectMeta{Name: s.Name, Labels: map[string]string{manifest.ManagedByLabel: manifest.ManagedBy}},
 		Type:       corev1.SecretTypeOpaque, Data: values,
-	}, metav1.CreateOptions{FieldManager: fieldManager})
+	}, metav1.CreateOptions{FieldManager: client.FieldManager})
 	if apierrors.IsAlreadyExists(err) {
-		return deployErrorf(function.ErrConflict, "secret %s exists already in namespace %s", s.Name, s.Namespace)
+		return client.UserErrorf(function.ErrConflict, "secret %s exists already in namespace %s", s.Name, s.Namespace)
 	}
-	return apiCall{"create", "secrets", s.Namespace}.wrapDeploy(err)
+	return client.Call{Verb: "create", Resource: "secrets", Namespace: s.Namespace}.WrapDeploy(err)
 }
 
 // isBinary reports whether a file is not text. faas-cli sends a file in both fields, but it trims value,
@@ -75,15 +76,15 @@ func isBinary(file []byte) bool {
 	return !utf8.Valid(file) || bytes.ContainsFunc(file, func(r rune) bool { return r < ' ' && r != '\t' && r != '\n' && r != '\r' })
 }
 
-func (a *api) updateSecret(ctx context.Context, namespace, name string, values map[string][]byte) error {
+func updateSecret(ctx context.Context, a *client.API, namespace, name string, values map[string][]byte) error {
 	return clientretry.RetryOnConflict(conflictBackoff, func() error {
-		live, err := a.managedSecret(ctx, namespace, name)
+		live, err := managedSecret(ctx, a, namespace, name)
 		if err != nil {
 			return err
 		}
 		live.Data = values
-		_, err = a.core.Secrets(namespace).Update(ctx, live, metav1.UpdateOptions{FieldManager: fieldManager})
-		return apiCall{"update", "secrets", namespace}.wrapDeploy(err)
+		_, err = a.Core.Secrets(namespace).Update(ctx, live, metav1.UpdateOptions{FieldManager: client.FieldManager})
+		return client.Call{Verb: "update", Resource: "secrets", Namespace: namespace}.WrapDeploy(err)
 	})
 }
 
@@ -95,31 +96,31 @@ func (p *Provider) RemoveSecret(ctx context.Context, namespace, name string) err
 	}
 	ctx, cancel := context.WithTimeout(ctx, deployTimeout)
 	defer cancel()
-	live, err := a.managedSecret(ctx, namespace, name)
+	live, err := managedSecret(ctx, a, namespace, name)
 	if err != nil {
 		return err
 	}
-	err = a.core.Secrets(namespace).Delete(ctx, name, deleteOptions(live))
+	err = a.Core.Secrets(namespace).Delete(ctx, name, deleteOptions(live))
 	if apierrors.IsNotFound(err) {
 		return nil
 	}
-	return apiCall{"delete", "secrets", namespace}.wrapDeploy(err)
+	return client.Call{Verb: "delete", Resource: "secrets", Namespace: namespace}.WrapDeploy(err)
 }
 
 // managedSecret returns a secret if weir has created it.
-func (a *api) managedSecret(ctx context.Context, namespace, name string) (*corev1.Secret, error) {
+func managedSecret(ctx context.Context, a *client.API, namespace, name string) (*corev1.Secret, error) {
 	if reasons := validation.IsDNS1123Subdomain(name); len(reasons) > 0 {
-		return nil, deployErrorf(function.ErrInvalid, "invalid secret name %.100q: %s", name, strings.Join(reasons, "; "))
+		return nil, client.UserErrorf(function.ErrInvalid, "invalid secret name %.100q: %s", name, strings.Join(reasons, "; "))
 	}
-	live, err := a.core.Secrets(namespace).Get(ctx, name, metav1.GetOptions{})
+	live, err := a.Core.Secrets(namespace).Get(ctx, name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
-		return nil, deployErrorf(function.ErrNotFound, "no secret %s in namespace %s", name, namespace)
+		return nil, client.UserErrorf(function.ErrNotFound, "no secret %s in namespace %s", name, namespace)
 	}
 	if err != nil {
-		return nil, apiCall{"get", "secrets", namespace}.wrapDeploy(err)
+		return nil, client.Call{Verb: "get", Resource: "secrets", Namespace: namespace}.WrapDeploy(err)
 	}
 	if !isManaged(live) {
-		return nil, deployErrorf(function.ErrConflict, "secret %s was not created by weir, so weir does not change or delete it: use kubectl -n %s edit or delete secret %s", name, namespace, name)
+		return nil, client.UserErrorf(function.ErrConflict, "secret %s was not created by weir, so weir does not change or delete it: use kubectl -n %s edit or delete secret %s", name, namespace, name)
 	}
 	return live, nil
 }

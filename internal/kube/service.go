@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/kube/kubespec"
 	"github.com/weir-run/weir/internal/kube/pods"
 )
@@ -50,7 +51,7 @@ type service struct {
 }
 
 func readService(s *corev1.Service) *service {
-	read := &service{name: nameOf(s), uid: s.UID, selector: s.Spec.Selector, instanceTargets: s.Annotations[kubespec.ALBTargetKey] == "instance"}
+	read := &service{name: client.NameOf(s), uid: s.UID, selector: s.Spec.Selector, instanceTargets: s.Annotations[kubespec.ALBTargetKey] == "instance"}
 	facts := kubespec.Service{
 		Name: s.Name, Type: string(s.Spec.Type), ClusterIP: s.Spec.ClusterIP, ExternalTrafficPolicy: string(s.Spec.ExternalTrafficPolicy),
 		HasSelector: len(s.Spec.Selector) > 0, PublishNotReadyAddresses: s.Spec.PublishNotReadyAddresses,
@@ -124,7 +125,7 @@ func sliceName(service string, family discoveryv1.AddressType) string {
 
 func readSlice(s *discoveryv1.EndpointSlice) *endpointSlice {
 	read := &endpointSlice{
-		name: nameOf(s), service: s.Labels[discoveryv1.LabelServiceName], family: s.AddressType, version: s.ResourceVersion,
+		name: client.NameOf(s), service: s.Labels[discoveryv1.LabelServiceName], family: s.AddressType, version: s.ResourceVersion,
 		listing: readListing(s.Endpoints), hold: s.Annotations[holdKey],
 	}
 	for _, owner := range s.OwnerReferences {

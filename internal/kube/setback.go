@@ -7,6 +7,8 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/weir-run/weir/internal/kube/client"
 )
 
 const (
@@ -79,8 +81,8 @@ func (s *setBacks) notice() notice {
 // noteReplicas reports a writer that keeps undoing the scaling of w. latest is the next state of w.
 func (v *view) noteReplicas(ns *namespaceView, w, latest *workload) {
 	by := latest.replicasWriter
-	isHPA := by.scaled && (by.manager == hpaManager || ns.hpaCount[w.objectRef().workloadKey] > 0)
-	if latest.replicas == w.replicas || by.manager == "" || by.manager == fieldManager || isHPA || !v.synced(ns.name) {
+	isHPA := by.scaled && (by.manager == hpaManager || ns.hpaCount[keyOf(w.objectRef())] > 0)
+	if latest.replicas == w.replicas || by.manager == "" || by.manager == client.FieldManager || isHPA || !v.synced(ns.name) {
 		return
 	}
 	now := time.Now()

@@ -6,13 +6,15 @@ import (
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/weir-run/weir/internal/kube/client"
 )
 
 // sliceRetries delays the writes of EndpointSlices in each namespace where one has failed.
 type sliceRetries map[string]*sliceRetry
 
 type sliceRetry struct {
-	pause backoff
+	pause client.Backoff
 	at    time.Time
 	// refused are the slices that have failed in this pause, other than by a conflict.
 	refused map[string]bool
@@ -34,7 +36,7 @@ func (all sliceRetries) note(writes []sliceWrite, errs []error, retry func()) {
 		r := cmp.Or(all[w.slice.name.Namespace], &sliceRetry{})
 		all[w.slice.name.Namespace] = r
 		if !now.Before(r.at) {
-			d := r.pause.next()
+			d := r.pause.Next()
 			r.at, r.refused = now.Add(d), map[string]bool{}
 			time.AfterFunc(d, retry)
 		}

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/kube/kubespec"
 	"github.com/weir-run/weir/internal/kube/pods"
 )
@@ -153,11 +154,11 @@ func (v *view) setTargets(ns *namespaceView, s *service) {
 }
 
 // serviceStore finds the functions' ports, and also passes the Services to r unless that is nil.
-func serviceStore(v *view, scope string, r *services) watched[corev1.Service] {
+func serviceStore(v *view, scope string, r *services) client.Store[corev1.Service] {
 	indexed := v.storedNames(scope, func(ns *namespaceView) iter.Seq[string] { return maps.Keys(ns.targets.byName) })
-	return watched[corev1.Service]{
-		resource: "services", scope: scope, emptyIfDenied: true,
-		read: func(o *corev1.Service) func() {
+	return client.Store[corev1.Service]{
+		Resource: "services", Scope: scope, EmptyIfDenied: true,
+		Read: func(o *corev1.Service) func() {
 			parsed := readService(o)
 			return func() {
 				v.putTargets(parsed)
@@ -166,19 +167,19 @@ func serviceStore(v *view, scope string, r *services) watched[corev1.Service] {
 				}
 			}
 		},
-		remove: func(name types.NamespacedName) {
+		Remove: func(name types.NamespacedName) {
 			v.putTargets(&service{name: name})
 			if r != nil {
 				r.deleteService(name)
 			}
 		},
-		stored: func() []types.NamespacedName {
+		Stored: func() []types.NamespacedName {
 			if r != nil {
 				return r.serviceNames() // the index has only those with a selector
 			}
 			return indexed()
 		},
-		onListed: func() {
+		OnListed: func() {
 			v.listed(scope, allTargets)
 			if r != nil {
 				v.listed(scope, allServices)

@@ -10,16 +10,17 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/kube/client"
 )
 
 // StartFunctions gives each function at zero the replicas of a wake-up, unless it is stopped. It is
 // for a weir that was uninstalled, instead of Run. An error does not keep it from starting the others.
 func (p *Provider) StartFunctions(ctx context.Context) error {
-	a, err := p.clients()
+	a, err := client.New(p.clientConfig())
 	if err != nil {
 		return err
 	}
-	defer a.close()
+	defer a.Close()
 	p.api.Store(a)
 	var errs []error
 	seen := map[function.Ref]bool{} // a Deployment hides a StatefulSet of the same name
@@ -46,9 +47,9 @@ func (p *Provider) StartFunctions(ctx context.Context) error {
 	}
 	err = p.inEachScope(func(ns string) (unread error) {
 		for o := (metav1.ListOptions{Limit: uninstallPage}); ; {
-			list, err := a.apps.Deployments(ns).List(ctx, o)
+			list, err := a.Apps.Deployments(ns).List(ctx, o)
 			if err != nil {
-				unread = apiCall{"list", "deployments.apps", ns}.wrap(err)
+				unread = client.Call{Verb: "list", Resource: "deployments.apps", Namespace: ns}.Wrap(err)
 				break
 			}
 			for i := range list.Items {
@@ -60,9 +61,9 @@ func (p *Provider) StartFunctions(ctx context.Context) error {
 			}
 		}
 		for o := (metav1.ListOptions{Limit: uninstallPage}); ; {
-			list, err := a.apps.StatefulSets(ns).List(ctx, o)
+			list, err := a.Apps.StatefulSets(ns).List(ctx, o)
 			if err != nil {
-				unread = errors.Join(unread, apiCall{"list", "statefulsets.apps", ns}.wrap(err))
+				unread = errors.Join(unread, client.Call{Verb: "list", Resource: "statefulsets.apps", Namespace: ns}.Wrap(err))
 				break
 			}
 			for i := range list.Items {

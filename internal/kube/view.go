@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -23,7 +24,7 @@ type view struct {
 	log *slog.Logger
 	// sendEvent sends an Event about an object if this instance is the leader, and
 	// returns whether it is.
-	sendEvent func(objectRef, function.Event) bool
+	sendEvent func(client.ObjectRef, function.Event) bool
 
 	// serves reports whether this installation of weir serves a namespace. Nil means all.
 	serves func(namespace string) bool
@@ -90,7 +91,7 @@ const (
 	servicePorts = "ports of Services"
 )
 
-func newView(log *slog.Logger, scopes []string, sendEvent func(objectRef, function.Event) bool) *view {
+func newView(log *slog.Logger, scopes []string, sendEvent func(client.ObjectRef, function.Event) bool) *view {
 	v := &view{log: log, sendEvent: sendEvent, scopes: map[string]*scope{}, namespaces: map[string]*namespaceView{}}
 	for _, ns := range scopes {
 		v.scopes[ns] = &scope{missing: map[string]bool{deployments: true, statefulSets: true, allPods: true, allHPAs: true}, stale: map[string]bool{}}
@@ -127,7 +128,7 @@ func (v *view) dropIfEmpty(ns *namespaceView) {
 
 // namespacesOf returns the namespaces of a scope.
 func (v *view) namespacesOf(scope string) []*namespaceView {
-	if scope != allNamespaces {
+	if scope != client.AllNamespaces {
 		return []*namespaceView{v.namespace(scope)}
 	}
 	all := make([]*namespaceView, 0, len(v.namespaces))
@@ -141,7 +142,7 @@ func (v *view) scopeOf(namespace string) *scope {
 	if s := v.scopes[namespace]; s != nil {
 		return s
 	}
-	return v.scopes[allNamespaces]
+	return v.scopes[client.AllNamespaces]
 }
 
 // synced reports whether everything in a namespace was listed, and weir serves it.
@@ -223,8 +224,8 @@ func (v *view) markListed(scope, resource string) {
 func (v *view) putWorkload(parsed parsedObject) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	ns := v.namespace(parsed.ref.namespace)
-	key := parsed.ref.workloadKey
+	ns := v.namespace(parsed.ref.Namespace)
+	key := keyOf(parsed.ref)
 	v.putTemplate(ns, parsed)
 	delete(ns.othersAtZero, key)
 	if parsed.workload == nil {
@@ -469,7 +470,7 @@ func (v *view) putTemplate(ns *namespaceView, parsed parsedObject) {
 	if v.servicesChanged == nil {
 		return
 	}
-	key := parsed.ref.workloadKey
+	key := keyOf(parsed.ref)
 	if parsed.template.labels == nil { // being deleted
 		v.removeTemplate(ns, key)
 		return

@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/kube/pods/podtest"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/providertest"
@@ -29,9 +30,9 @@ type sentEvents struct {
 	all    []string
 }
 
-func (o *sentEvents) send(ref objectRef, e function.Event) bool {
+func (o *sentEvents) send(ref client.ObjectRef, e function.Event) bool {
 	if o.leader {
-		o.all = append(o.all, fmt.Sprintf("%s %s %s", ref.kind, ref.name, e.Reason))
+		o.all = append(o.all, fmt.Sprintf("%s %s %s", ref.Kind, ref.Name, e.Reason))
 	}
 	return o.leader
 }
@@ -163,10 +164,10 @@ func TestSameName(t *testing.T) {
 }
 
 func TestHPA(t *testing.T) {
-	v, f, _ := newTestView(allNamespaces)
+	v, f, _ := newTestView(client.AllNamespaces)
 	v.putWorkload(readDeployment(deployment("ns", "f", "d", map[string]string{"app": "d"}, marked)))
 	v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h"}, workloadKey{deployments, "f"})
-	listAll(v, allNamespaces)
+	listAll(v, client.AllNamespaces)
 	autoscaled := func() bool { return f.Get(function.Ref{Name: "f", Namespace: "ns"}).Function().ExternallyScaled }
 	for i, step := range []struct {
 		do   func()
@@ -177,8 +178,8 @@ func TestHPA(t *testing.T) {
 		{func() { v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h"}, workloadKey{}) }, true},
 		{func() { v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h2"}, workloadKey{statefulSets, "f"}) }, false},
 		{func() { v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h2"}, workloadKey{deployments, "f"}) }, true},
-		{func() { hpaStore(v, allNamespaces).retain(nil) }, false},
-		{func() { hpaStore(v, allNamespaces).retain(nil) }, false},
+		{func() { hpaStore(v, client.AllNamespaces).Retain(nil) }, false},
+		{func() { hpaStore(v, client.AllNamespaces).Retain(nil) }, false},
 	} {
 		if step.do(); autoscaled() != step.want {
 			t.Errorf("step %d: autoscaled %t", i, autoscaled())
@@ -219,13 +220,13 @@ func TestPodsOfOverlappingSelectors(t *testing.T) {
 func TestViewAgainstModel(t *testing.T) {
 	for seed := range uint64(programtest.Rounds(2, 5, 500)) {
 		rng := rand.New(rand.NewPCG(seed, 1))
-		v, f, _ := newTestView(allNamespaces)
+		v, f, _ := newTestView(client.AllNamespaces)
 		m := &model{deployments: map[types.NamespacedName]*appsv1.Deployment{}, sets: map[types.NamespacedName]*appsv1.StatefulSet{}, pods: map[types.NamespacedName]*corev1.Pod{}}
 		listed := 40 + rng.IntN(40)
 		for step := range 300 {
 			m.step(rng, v)
 			if step == listed {
-				listAll(v, allNamespaces)
+				listAll(v, client.AllNamespaces)
 			}
 			if step < listed {
 				continue
@@ -281,7 +282,7 @@ func (m *model) step(rng *rand.Rand, v *view) {
 	case 5, 6:
 		owner := []workloadKey{{}, {"ReplicaSet", name.Name + "-77"}, {statefulSets, name.Name}, {"Job", "j"}}[rng.IntN(4)]
 		p := livePod(ns, "p"+fmt.Sprint(rng.IntN(8)), uid, label(), owner)
-		m.pods[nameOf(p)] = p
+		m.pods[client.NameOf(p)] = p
 		v.putPod(readPod(p))
 	case 7:
 		gone := types.NamespacedName{Namespace: ns, Name: "p" + fmt.Sprint(rng.IntN(8))}
@@ -298,12 +299,12 @@ func (m *model) step(rng *rand.Rand, v *view) {
 			}
 		}
 		v.mu.Lock()
-		missing := len(v.scopes[allNamespaces].missing) > 0
+		missing := len(v.scopes[client.AllNamespaces].missing) > 0
 		v.mu.Unlock()
 		if !missing {
-			podStore(v, allNamespaces, &scrapers{}).retain(names)
+			podStore(v, client.AllNamespaces, &scrapers{}).Retain(names)
 		} else {
-			for _, sp := range v.namespacesOf(allNamespaces) {
+			for _, sp := range v.namespacesOf(client.AllNamespaces) {
 				for name := range sp.pods {
 					if !names[types.NamespacedName{Namespace: sp.name, Name: name}] {
 						v.deletePod(types.NamespacedName{Namespace: sp.name, Name: name})

@@ -21,6 +21,7 @@ import (
 	autoscalingclient "k8s.io/client-go/kubernetes/typed/autoscaling/v2"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/kube/pods/podtest"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/test/support/programtest"
@@ -252,8 +253,8 @@ func readLargeCluster(tb testing.TB, functions, marked int) (*Provider, *fleet.F
 	big := &largeCluster{functions: functions, marked: marked, pods: watch.NewFake()}
 	ctx, cancel := context.WithCancel(context.Background())
 	var all sync.WaitGroup
-	for _, s := range p.watches(&api{apps: bigApps{of: big}, core: bigCore{of: big}, autoscaling: bigAutoscaling{}}) {
-		all.Go(func() { s.run(ctx) })
+	for _, s := range p.watches(&client.API{Apps: bigApps{of: big}, Core: bigCore{of: big}, Autoscaling: bigAutoscaling{}}) {
+		all.Go(func() { s.Run(ctx) })
 	}
 	p.claims.deny("functions")
 	select {

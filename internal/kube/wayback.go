@@ -8,6 +8,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/kube/client"
 )
 
 // recordInterval is how often the records are compared with the workloads.
@@ -59,7 +60,7 @@ func (p *Provider) CountRequestsWith(count func(function.Ref) uint64) { p.reques
 
 // keepRecords keeps the records of a scope up to date until ctx is done. On the leader it also gives workloads
 // their replicas back.
-func (p *Provider) keepRecords(ctx context.Context, a *api, scope string) {
+func (p *Provider) keepRecords(ctx context.Context, a *client.API, scope string) {
 	viaService := map[string]uint64{} // by id, the requests that may have come through a Service
 	for wait.For(ctx, recordInterval) == nil {
 		if !p.view.isListed(scope) {
@@ -76,7 +77,7 @@ func (p *Provider) keepRecords(ctx context.Context, a *api, scope string) {
 			}
 		}
 		maps.DeleteFunc(viaService, func(id string, _ uint64) bool { return workloads[id].spec == nil })
-		editing, cancel := context.WithTimeout(ctx, writeTimeout)
+		editing, cancel := context.WithTimeout(ctx, client.WriteTimeout)
 		all, err := p.editRecords(editing, a, scope, func(all records) {
 			for _, id := range called {
 				all[id] = record{all[id].Replicas, all[id].Generation, true}
@@ -117,5 +118,5 @@ func (p *Provider) restore(ctx context.Context, t target, replicas int) {
 	message := fmt.Sprintf("weir had scaled this %s to zero, but it is no longer a function, so no request would start it. "+
 		"It has its replicas back: %d.", t.kind, replicas)
 	p.cfg.Log.Info(message, "workload", t.ref.String())
-	p.events.send(t.objectRef(), function.Event{Reason: "ReplicasRestored", Message: message})
+	p.events.Send(t.objectRef(), function.Event{Reason: "ReplicasRestored", Message: message})
 }

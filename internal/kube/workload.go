@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/kube/manifest"
 	"github.com/weir-run/weir/internal/kube/pods"
 )
@@ -26,16 +27,11 @@ const deletionCostKey = corev1.PodDeletionCost
 // workloadKey identifies a workload within its namespace.
 type workloadKey struct{ kind, name string }
 
-// objectRef identifies the object of an Event.
-type objectRef struct {
-	workloadKey
-	namespace string
-	uid       types.UID
-}
+func keyOf(ref client.ObjectRef) workloadKey { return workloadKey{ref.Kind, ref.Name} }
 
 // parsedObject is a Deployment or StatefulSet as read from the API server.
 type parsedObject struct {
-	ref      objectRef
+	ref      client.ObjectRef
 	target   target    // zero if the object is being deleted
 	workload *workload // nil if the object is not a function
 	template podTemplate
@@ -130,7 +126,7 @@ func readStatefulSet(s *appsv1.StatefulSet) parsedObject {
 
 // readWorkload reads what both kinds have in common. t has the fields that depend on the kind.
 func readWorkload(meta *metav1.ObjectMeta, replicas *int32, labelSelector *metav1.LabelSelector, template *corev1.PodTemplateSpec, t target) parsedObject {
-	parsed := parsedObject{ref: objectRef{workloadKey{t.kind, meta.Name}, meta.Namespace, meta.UID}}
+	parsed := parsedObject{ref: client.ObjectRef{Kind: t.kind, Namespace: meta.Namespace, Name: meta.Name, UID: meta.UID}}
 	selector, err := metav1.LabelSelectorAsSelector(labelSelector)
 	if meta.DeletionTimestamp != nil || err != nil { // the API server accepts no invalid selector
 		return parsed
@@ -177,7 +173,7 @@ func readWorkload(meta *metav1.ObjectMeta, replicas *int32, labelSelector *metav
 func (w *workload) update(latest *workload) (selectorChanged bool) {
 	selectorChanged = w.selector.String() != latest.selector.String()
 	w.target, w.creation, w.rollsOut = latest.target, latest.creation, latest.rollsOut
-	if w.pendingWrite != nil && !isNewer(w.pendingWrite.version, w.version) {
+	if w.pendingWrite != nil && !client.IsNewer(w.pendingWrite.version, w.version) {
 		w.pendingWrite = nil
 	}
 	if !reflect.DeepEqual(w.details, latest.details) {

@@ -28,6 +28,10 @@ const (
 	defaultMetricsPort = 8081
 )
 
+// Live is the field selector for the pods that have not ended. When a pod ends, the API server reports
+// it as deleted.
+const Live = "status.phase!=Succeeded,status.phase!=Failed"
+
 // Pod contains the parts of a live pod that weir needs.
 type Pod struct {
 	UID types.UID

@@ -1,4 +1,4 @@
-package kube
+package client
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 	eventrecord "k8s.io/client-go/tools/record"
 
@@ -16,21 +17,35 @@ import (
 // The API server rejects longer texts.
 const maxReason, maxMessage, maxInstance = 128, 1024, 128
 
-// events sends Events with client-go's recorder. It merges repeated Events, and limits those of
+// Events sends Events with client-go's recorder. It merges repeated Events, and limits those of
 // one object: 25 at once, then one every 5 minutes.
-type events struct {
+type Events struct {
 	recorder atomic.Pointer[eventrecord.EventRecorderLogger] // nil before the first connection
-	errors   *errorLog
+	errors   *ErrorLog
 }
 
-func (e *events) start(ctx context.Context, client coreclient.EventsGetter, identity string) {
+// ObjectRef identifies the object of an Event.
+type ObjectRef struct {
+	Kind, Namespace, Name string
+	UID                   types.UID
+}
+
+// LeaseKind is the kind of a Lease. Events about other kinds are for the API group apps.
+const LeaseKind = "Lease"
+
+// NewEvents returns a sender that drops all Events until it is started.
+func NewEvents(errors *ErrorLog) *Events { return &Events{errors: errors} }
+
+// Start sends Events from now on, until ctx is done. identity names this instance.
+func (e *Events) Start(ctx context.Context, client coreclient.EventsGetter, identity string) {
 	broadcaster := eventrecord.NewBroadcaster(eventrecord.WithContext(ctx))
-	broadcaster.StartRecordingToSink(eventSink{&coreclient.EventSinkImpl{Interface: client.Events(allNamespaces)}, e.errors})
+	broadcaster.StartRecordingToSink(eventSink{&coreclient.EventSinkImpl{Interface: client.Events(AllNamespaces)}, e.errors})
 	recorder := broadcaster.NewRecorder(runtime.NewScheme(), corev1.EventSource{Component: "weir", Host: truncate(identity, maxInstance)})
 	e.recorder.Store(&recorder)
 }
 
-func (e *events) send(ref objectRef, ev function.Event) {
+// Send never blocks.
+func (e *Events) Send(ref ObjectRef, ev function.Event) {
 	recorder := e.recorder.Load()
 	if recorder == nil {
 		return
@@ -39,46 +54,29 @@ func (e *events) send(ref objectRef, ev function.Event) {
 	if ev.Warning {
 		severity = corev1.EventTypeWarning
 	}
-	if ref.kind == leaseKind {
+	if ref.Kind == LeaseKind {
 		version = "coordination.k8s.io/v1"
 	}
-	about := &corev1.ObjectReference{APIVersion: version, Kind: ref.kind, Name: ref.name, Namespace: ref.namespace, UID: ref.uid}
+	about := &corev1.ObjectReference{APIVersion: version, Kind: ref.Kind, Name: ref.Name, Namespace: ref.Namespace, UID: ref.UID}
 	(*recorder).Event(about, severity, truncate(ev.Reason, maxReason), truncate(ev.Message, maxMessage))
 }
 
 // eventSink logs missing permissions.
 type eventSink struct {
 	*coreclient.EventSinkImpl
-	errors *errorLog
+	errors *ErrorLog
 }
 
 func (s eventSink) Create(ev *corev1.Event) (*corev1.Event, error) {
 	written, err := s.EventSinkImpl.Create(ev)
-	s.errors.observe(apiCall{"create", "events", ev.Namespace}, err)
+	s.errors.Observe(Call{"create", "events", ev.Namespace}, err)
 	return written, err
 }
 
 func (s eventSink) Patch(ev *corev1.Event, data []byte) (*corev1.Event, error) {
 	written, err := s.EventSinkImpl.Patch(ev, data)
-	s.errors.observe(apiCall{"patch", "events", ev.Namespace}, err)
+	s.errors.Observe(Call{"patch", "events", ev.Namespace}, err)
 	return written, err
-}
-
-// Event sends an Event about a function. It never blocks.
-func (p *Provider) Event(ref function.Ref, e function.Event) {
-	if t, err := p.view.target(ref); err == nil {
-		p.events.send(t.objectRef(), e)
-	}
-}
-
-// sendLeaderEvent sends an Event if this instance is the leader, and returns whether it
-// is. It is for Events that otherwise every instance would send.
-func (p *Provider) sendLeaderEvent(ref objectRef, e function.Event) bool {
-	if !p.election.isLeader() {
-		return false
-	}
-	p.events.send(ref, e)
-	return true
 }
 
 // truncate shortens a text to at most n bytes without splitting a character.

@@ -1,84 +1,99 @@
-package kube
+package client
 
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/weir-run/weir/internal/base/function"
 )
 
+var (
+	podResource    = schema.GroupResource{Resource: "pods"}
+	errDenied      = apierrors.NewForbidden(podResource, "", errors.New(`user "system:serviceaccount:ns:weir" cannot list resource "pods"`))
+	errUnreachable = fmt.Errorf("dial tcp: %w", syscall.ECONNREFUSED)
+)
+
 func TestErrorLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var log logBuffer
-		c := newErrorLog(slog.New(slog.NewTextHandler(&log, nil)))
-		list, watch := apiCall{"list", "pods", "ns"}, apiCall{"watch", "deployments.apps", allNamespaces}
+		var log strings.Builder
+		matching := func(parts ...string) []string {
+			return slices.DeleteFunc(slices.Collect(strings.Lines(log.String())), func(line string) bool {
+				return slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(line, part) })
+			})
+		}
+		c := NewErrorLog(slog.New(slog.NewTextHandler(&log, nil)))
+		list, watch := Call{"list", "pods", "ns"}, Call{"watch", "deployments.apps", AllNamespaces}
 		expect := func(when string, n int, parts ...string) {
 			t.Helper()
-			if got := log.matching(parts...); len(got) != n {
-				t.Errorf("%s: %d lines with %q, expected %d:\n%s", when, len(got), parts, n, strings.Join(log.all(), "\n"))
+			if got := matching(parts...); len(got) != n {
+				t.Errorf("%s: %d lines with %q, expected %d:\n%s", when, len(got), parts, n, &log)
 			}
 		}
 		for range 50 {
-			c.observe(list, errUnreachable)
-			c.observe(watch, errUnreachable)
+			c.Observe(list, errUnreachable)
+			c.Observe(watch, errUnreachable)
 			time.Sleep(5 * time.Second)
 		}
 		expect("away", 1, "level=WARN", "API server unavailable")
-		c.observe(watch, nil)
-		c.observe(list, nil)
+		c.Observe(watch, nil)
+		c.Observe(list, nil)
 		expect("back", 1, "level=INFO", "available again")
 
-		if c.observe(list, errDenied) {
+		if c.Observe(list, errDenied) {
 			t.Error("a single denial counts")
 		}
-		if c.observe(list, errDenied) {
+		if c.Observe(list, errDenied) {
 			t.Error("two denials at the same time count")
 		}
 		expect("denied for a moment", 0, "permission denied")
 		for range 50 {
-			time.Sleep(denialDelay)
-			if !c.observe(list, errDenied) {
+			time.Sleep(DenialDelay)
+			if !c.Observe(list, errDenied) {
 				t.Error("a lasting denial does not count")
 			}
-			c.observe(watch, nil)
+			c.Observe(watch, nil)
 		}
 		expect("forbidden", 1, "permission denied", "list pods in namespace ns", "Role in namespace ns", "may list pods")
-		c.observe(apiCall{"list", "pods", allNamespaces}, errDenied)
-		time.Sleep(denialDelay)
-		c.observe(apiCall{"list", "pods", allNamespaces}, errDenied)
+		c.Observe(Call{"list", "pods", AllNamespaces}, errDenied)
+		time.Sleep(DenialDelay)
+		c.Observe(Call{"list", "pods", AllNamespaces}, errDenied)
 		expect("everywhere", 1, "permission denied", "in all namespaces", "ClusterRole")
-		c.observe(list, nil)
+		c.Observe(list, nil)
 		expect("allowed", 1, "permission granted", "list pods in namespace ns")
 
 		// An error that comes and goes is logged at most once a minute.
-		before := len(log.matching("API server unavailable"))
+		before := len(matching("API server unavailable"))
 		for range 600 {
-			c.observe(list, errUnreachable)
-			c.observe(watch, nil)
+			c.Observe(list, errUnreachable)
+			c.Observe(watch, nil)
 			time.Sleep(time.Second)
 		}
-		if n := len(log.matching("API server unavailable")) - before; n < 9 || n > 11 {
+		if n := len(matching("API server unavailable")) - before; n < 9 || n > 11 {
 			t.Errorf("%d warnings in ten minutes, expected one a minute", n)
 		}
-		c.observe(list, errUnreachable)
+		c.Observe(list, errUnreachable)
 		time.Sleep(2 * relogInterval)
-		c.observe(list, errUnreachable)
-		if last := log.all()[len(log.all())-1]; !strings.Contains(last, "API server unavailable") {
+		c.Observe(list, errUnreachable)
+		if last := matching()[len(matching())-1]; !strings.Contains(last, "API server unavailable") {
 			t.Errorf("the server is unavailable again, but the last line is: %s", last)
 		}
-		n := len(log.all())
+		n := len(matching())
 		for _, err := range []error{context.Canceled, apierrors.NewConflict(podResource, "x", errors.New("y")), apierrors.NewResourceExpired("z")} {
-			c.observe(apiCall{"update", "x", "ns"}, err)
+			c.Observe(Call{"update", "x", "ns"}, err)
 		}
-		c.observe(apiCall{"update", "x", "ns"}, apierrors.NewNotFound(podResource, "x"))
-		for _, line := range log.all()[n:] {
+		c.Observe(Call{"update", "x", "ns"}, apierrors.NewNotFound(podResource, "x"))
+		for _, line := range matching()[n:] {
 			if strings.Contains(line, "WARN") {
 				t.Errorf("a normal response was logged: %s", line)
 			}
@@ -87,7 +102,7 @@ func TestErrorLog(t *testing.T) {
 }
 
 func TestWrapError(t *testing.T) {
-	c := apiCall{"update", "deployments.apps/scale", "ns"}
+	c := Call{"update", "deployments.apps/scale", "ns"}
 	for _, x := range []struct {
 		err, want error
 		parts     []string
@@ -102,7 +117,7 @@ func TestWrapError(t *testing.T) {
 		{errUnreachable, function.ErrUnavailable, []string{"refused"}},
 		{context.DeadlineExceeded, function.ErrUnavailable, []string{"deadline"}},
 	} {
-		got := c.wrap(x.err)
+		got := c.Wrap(x.err)
 		if !errors.Is(got, x.want) {
 			t.Errorf("%v was wrapped as %v, expected %v", x.err, got, x.want)
 		}
@@ -112,7 +127,7 @@ func TestWrapError(t *testing.T) {
 			}
 		}
 	}
-	if err := c.wrap(apierrors.NewBadRequest("nonsense")); err == nil || errors.Is(err, function.ErrUnavailable) {
+	if err := c.Wrap(apierrors.NewBadRequest("nonsense")); err == nil || errors.Is(err, function.ErrUnavailable) {
 		t.Errorf("a bad request is %v: it must not be retried", err)
 	}
 }

@@ -1,4 +1,4 @@
-package kube
+package client
 
 import (
 	"io"

@@ -1,0 +1,38 @@
+package client
+
+import (
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/resourceversion"
+)
+
+const (
+	// ConflictTimeout is how long a write is repeated because others change the object at the same time.
+	ConflictTimeout = 5 * time.Second
+	// lateAttempts are made after that time, because a slow API server may have used it up.
+	lateAttempts = 3
+)
+
+// conflictRetries limits how often a write is repeated after conflicts.
+type conflictRetries struct {
+	start time.Time
+	late  int
+}
+
+// NewConflictRetries is called before the first attempt.
+func NewConflictRetries() *conflictRetries { return &conflictRetries{start: time.Now()} }
+
+// Allow is called after a conflict, and reports whether to try again.
+func (r *conflictRetries) Allow() bool {
+	if time.Since(r.start) > ConflictTimeout {
+		r.late++
+	}
+	return r.late <= lateAttempts
+}
+
+// IsNewer compares two resource versions of an object. It returns false if one of
+// them is not a number.
+func IsNewer(a, b string) bool {
+	order, err := resourceversion.CompareResourceVersion(a, b)
+	return err == nil && order > 0
+}
