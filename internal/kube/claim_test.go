@@ -3,14 +3,10 @@ package kube
 import (
 	"strings"
 	"testing"
-	"time"
 
-	coordinationv1 "k8s.io/api/coordination/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/scale/providertest"
 )
 
@@ -55,7 +51,7 @@ func TestTwoInstallations(t *testing.T) {
 	if second.fleet.Len() != 0 {
 		t.Error("took over as soon as the first one stopped, which may be a restart")
 	}
-	must(t, p.admin.CoordinationV1().Leases(p.namespace).Delete(t.Context(), claimName(p.namespace, "weir"), metav1.DeleteOptions{}))
+	must(t, p.admin.CoordinationV1().Leases(p.namespace).Delete(t.Context(), "functions."+p.namespace+".weir", metav1.DeleteOptions{}))
 	eventually(t, "the second one to take over", func() bool { return second.fleet.Get(ref) != nil && second.Conflict("") == "" })
 	must(t, second.Wake(t.Context(), ref, 1))
 
@@ -91,7 +87,7 @@ func TestDeletedClaim(t *testing.T) {
 	p := newTestNamespace(t, deployments)
 	p.make(t, providertest.Function{Name: "f", Settings: settings()})
 	l := p.start(t).waitSynced(t)
-	leases, name := p.admin.CoordinationV1().Leases(p.namespace), claimName(p.namespace, "weir")
+	leases, name := p.admin.CoordinationV1().Leases(p.namespace), "functions."+p.namespace+".weir"
 	must(t, leases.Delete(t.Context(), name, metav1.DeleteOptions{}))
 	eventually(t, "the claim exists again", func() bool {
 		l.function(t, p.ref("f")) // it is served meanwhile
@@ -113,64 +109,4 @@ func TestClaimsWithoutPermission(t *testing.T) {
 	})
 	p.make(t, providertest.Function{Name: "f", Settings: settings()})
 	p.start(t).waitSynced(t).function(t, p.ref("f"))
-}
-
-func TestPrecedenceOfClaims(t *testing.T) {
-	now := time.Now()
-	lease := func(ns, install, component string, acquired, renewed time.Duration) *coordinationv1.Lease {
-		a, r := metav1.NewMicroTime(now.Add(-acquired)), metav1.NewMicroTime(now.Add(-renewed))
-		return &coordinationv1.Lease{
-			ObjectMeta: metav1.ObjectMeta{Namespace: ns, Name: "functions." + install, Labels: map[string]string{componentLabel: component}},
-			Spec:       coordinationv1.LeaseSpec{AcquireTime: &a, RenewTime: &r},
-		}
-	}
-	for _, c := range []struct {
-		name   string
-		scope  string
-		own    *coordinationv1.Lease
-		others []*coordinationv1.Lease
-		want   bool
-	}{
-		{"alone", "fn", lease("fn", "a.weir", claimOne, 1, 1), nil, true},
-		{"older", "fn", lease("fn", "a.weir", claimOne, 9, 1), []*coordinationv1.Lease{lease("fn", "b.weir", claimOne, 5, 1)}, true},
-		{"younger", "fn", lease("fn", "a.weir", claimOne, 3, 1), []*coordinationv1.Lease{lease("fn", "b.weir", claimOne, 5, 1)}, false},
-		{"the other is long gone", "fn", lease("fn", "a.weir", claimOne, 3, 1), []*coordinationv1.Lease{lease("fn", "b.weir", claimOne, time.Hour, time.Hour)}, true},
-		{"the other has never run", "fn", lease("fn", "a.weir", claimOne, 3, 1), []*coordinationv1.Lease{{ObjectMeta: metav1.ObjectMeta{Namespace: "fn", Name: "functions.b.weir"}}}, true},
-		{"all, but the other is configured for this one", client.AllNamespaces, lease("a", "a.weir", claimAll, 9, 1), []*coordinationv1.Lease{lease("fn", "b.weir", claimOne, 5, 1)}, false},
-		{"all, and the other is configured for another one", client.AllNamespaces, lease("a", "a.weir", claimAll, 9, 1), []*coordinationv1.Lease{lease("x", "b.weir", claimOne, 50, 1)}, true},
-		{"two for all", client.AllNamespaces, lease("a", "a.weir", claimAll, 3, 1), []*coordinationv1.Lease{lease("b", "b.weir", claimAll, 5, 1)}, false},
-	} {
-		l := newClaims(Config{Namespace: "a", Lease: "weir"}, []string{c.scope}, nil)
-		l.onChange = func() {}
-		names := map[types.NamespacedName]bool{client.NameOf(c.own): true}
-		for _, other := range c.others {
-			l.put(other)
-			names[client.NameOf(other)] = true
-		}
-		l.put(c.own)
-		if l.serves("fn") {
-			t.Errorf("%s: serves before all claims are known", c.name)
-		}
-		l.store(c.scope, nil).Retain(names)
-		if l.serves("fn") != c.want || (l.conflict("fn") == "") != c.want {
-			t.Errorf("%s: serves: %t, conflict %q", c.name, l.serves("fn"), l.conflict("fn"))
-		}
-	}
-}
-
-// The chart creates the Lease. It is no claim until weir has written it.
-func TestLeaseOfTheChart(t *testing.T) {
-	l := newClaims(Config{Namespace: "fn", Lease: "weir"}, []string{"fn"}, nil)
-	l.onChange = func() {}
-	lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: "fn", Name: "functions.fn.weir", ResourceVersion: "1"}}
-	l.put(lease)
-	l.store("fn", nil).Retain(map[types.NamespacedName]bool{client.NameOf(lease): true})
-	if l.serves("fn") {
-		t.Error("serves without a claim")
-	}
-	lease = l.renewal("fn", l.all[client.NameOf(lease)])
-	lease.ResourceVersion = "2"
-	if l.put(lease); !l.serves("fn") {
-		t.Error("does not serve after its claim was written")
-	}
 }

@@ -95,7 +95,7 @@ func (p *Provider) servedAPI(namespace string) (*client.API, error) {
 	if p.view.scopeOf(namespace) == nil {
 		return nil, client.UserErrorf(function.ErrInvalid, "weir does not serve namespace %q: it serves %s", namespace, strings.Join(p.scopes, ", "))
 	}
-	if text := p.claims.conflict(namespace); text != "" {
+	if text := p.claims.Conflict(namespace); text != "" {
 		return nil, client.UserErrorf(function.ErrConflict, "%s", text)
 	}
 	p.view.mu.Lock()

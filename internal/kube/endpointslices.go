@@ -81,7 +81,7 @@ func (p *Provider) useServices() {
 	p.services = newServices(p.cfg, p)
 	signal := p.services.signal
 	p.view.servicesChanged, p.peers.changed = signal, signal
-	p.election.onElected = func() {
+	p.election.OnElected = func() {
 		p.view.sendPendingNotices()
 		signal()
 	}

@@ -24,6 +24,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/kube/client"
+	"github.com/weir-run/weir/internal/kube/leases"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -82,10 +83,10 @@ type Provider struct {
 	watcher  client.Watcher
 	view     *view
 	events   *client.Events
-	election *election
+	election *leases.Election
 	peers    *peers
 	scrapers scrapers
-	claims   *claims
+	claims   *leases.Namespaces
 	services *services                  // nil for NoServices
 	api      atomic.Pointer[client.API] // nil until connected
 	// logStreams has an element for each pod whose logs are being read.
@@ -117,15 +118,16 @@ func New(cfg Config) (*Provider, error) {
 	p := &Provider{cfg: cfg, scopes: scopes, errors: client.NewErrorLog(cfg.Log), logStreams: make(chan struct{}, maxLogStreams)}
 	p.requests = func(function.Ref) uint64 { return 0 }
 	p.events = client.NewEvents(p.errors)
-	p.election = newElection(cfg, p.errors)
+	installation := leases.Config{Log: cfg.Log, Errors: p.errors, Namespace: cfg.Namespace, Lease: cfg.Lease, Identity: cfg.Identity}
+	p.election = leases.NewElection(installation)
 	p.peers = newPeers(cfg)
 	p.scrapers.pods = map[types.NamespacedName][]netip.Prefix{}
 	p.view = newView(cfg.Log, scopes, p.sendLeaderEvent)
 	p.watcher = client.Watcher{Errors: p.errors, WasRead: p.view.wasRead, OnUnreadable: p.view.skip}
-	p.election.onElected = p.view.sendPendingNotices
-	p.claims = newClaims(cfg, scopes, p.errors)
-	p.claims.onChange, p.claims.sendEvent = func() { p.view.refresh(p.claims.isDecided) }, p.sendLeaderEvent
-	p.view.serves, p.claims.onFailure = p.claims.serves, p.view.skip
+	p.election.OnElected = p.view.sendPendingNotices
+	p.claims = leases.NewNamespaces(installation, scopes)
+	p.claims.OnChange, p.claims.SendEvent = func() { p.view.refresh(p.claims.IsDecided) }, p.sendLeaderEvent
+	p.view.serves, p.claims.OnFailure = p.claims.Serves, p.view.skip
 	p.recordsMu = map[string]*sync.Mutex{}
 	for name, s := range p.view.scopes {
 		p.recordsMu[name] = &sync.Mutex{}
@@ -178,12 +180,12 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	for _, w := range p.watches(a) {
 		all.Go(func() { w.Run(ctx) })
 	}
-	all.Go(func() { p.election.run(ctx, a.Leases) })
+	all.Go(func() { p.election.Run(ctx, a.Leases) })
 	for _, ns := range p.scopes {
-		all.Go(func() { client.NewWatch(p.watcher, a.Leases.Leases(ns), p.claims.store(ns, p.view.wasRead)).Run(ctx) })
+		all.Go(func() { client.NewWatch(p.watcher, a.Leases.Leases(ns), p.claims.Store(ns, p.view.wasRead)).Run(ctx) })
 		all.Go(func() { p.keepRecords(ctx, a, ns) })
 	}
-	all.Go(func() { p.claims.run(ctx, a.Leases) })
+	all.Go(func() { p.claims.Run(ctx, a.Leases) })
 	if p.services != nil {
 		all.Go(func() { p.services.run(ctx, a.EndpointSlices) })
 		all.Go(func() { p.services.monitor(ctx) })
@@ -195,7 +197,7 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 
 // IsLeader reports whether this instance may scale functions down: it holds the
 // Lease and knows its peers.
-func (p *Provider) IsLeader() bool { return p.election.isLeader() && p.peers.listed() }
+func (p *Provider) IsLeader() bool { return p.election.IsLeader() && p.peers.listed() }
 
 // Peers returns host:port of the metrics of each other instance.
 func (p *Provider) Peers() []string { return p.peers.addresses() }
@@ -213,11 +215,11 @@ func (p *Provider) Alone() (known, alone bool) {
 // returns why weir serves none.
 func (p *Provider) Conflict(namespace string) string {
 	if namespace != "" {
-		return cmp.Or(p.claims.conflict(namespace), p.view.skipReason(namespace))
+		return cmp.Or(p.claims.Conflict(namespace), p.view.skipReason(namespace))
 	}
 	text := ""
 	for _, scope := range p.scopes {
-		text = cmp.Or(p.claims.conflict(scope), p.view.skipReason(scope))
+		text = cmp.Or(p.claims.Conflict(scope), p.view.skipReason(scope))
 		if text == "" {
 			return ""
 		}
@@ -235,7 +237,7 @@ func (p *Provider) Event(ref function.Ref, e function.Event) {
 // sendLeaderEvent sends an Event if this instance is the leader, and returns whether it
 // is. It is for Events that otherwise every instance would send.
 func (p *Provider) sendLeaderEvent(ref client.ObjectRef, e function.Event) bool {
-	if !p.election.isLeader() {
+	if !p.election.IsLeader() {
 		return false
 	}
 	p.events.Send(ref, e)

@@ -6,41 +6,11 @@ import (
 	"os"
 	"os/exec"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/weir-run/weir/internal/kube/leases"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
-
-// A suspended process must notice by the clock that its Lease has expired.
-func TestSuspendedLeader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		l := newElection(Config{}, nil)
-		ctx, cancel := context.WithCancel(t.Context())
-		now := time.Now()
-		if l.isLeader() {
-			t.Error("leader before the election")
-		}
-		l.term.Store(&ctx)
-		l.renewed.Store(&now)
-		time.Sleep(leaseDuration - time.Millisecond)
-		if !l.isLeader() {
-			t.Error("not the leader before the Lease expires")
-		}
-		time.Sleep(time.Millisecond)
-		if l.isLeader() {
-			t.Error("leader after the Lease has expired")
-		}
-		again := time.Now()
-		l.renewed.Store(&again)
-		if !l.isLeader() {
-			t.Error("not the leader after a renewal")
-		}
-		if cancel(); l.isLeader() {
-			t.Error("leader after the end of the term")
-		}
-	})
-}
 
 // asChild in the environment makes the test binary an instance of weir that the test kills.
 const asChild = "WEIR_TEST_KUBECONFIG"
@@ -83,8 +53,8 @@ func TestKilledLeader(t *testing.T) {
 	eventually(t, "the other has read the Lease twice", func() bool {
 		return l.IsLeader() || len(p.audit(t, "serviceaccount:"+p.namespace+":weir", `"verb":"get"`, `"resource":"leases"`, `"name":"weir"`)) >= 2
 	})
-	// After leaseDuration it may rightly have replaced a leader that got no CPU time.
-	if l.IsLeader() && time.Since(started) < leaseDuration {
+	// After LeaderDuration it may rightly have replaced a leader that got no CPU time.
+	if l.IsLeader() && time.Since(started) < leases.LeaderDuration {
 		t.Fatal("two leaders")
 	}
 	child.Process.Kill()

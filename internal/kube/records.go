@@ -6,17 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"time"
 
-	coordinationv1 "k8s.io/api/coordination/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/kube/client"
+	"github.com/weir-run/weir/internal/kube/leases"
 )
 
-// recordsKey is the annotation of a claim with the records of its scope, as JSON. They are not kept in the
+// recordsKey is the annotation of a Lease with the records of its scope, as JSON. They are not kept in the
 // workloads, because a rollback replaces their annotations, and weir may not edit them. A Lease has room for
 // 256 KiB, or about 8,000 records. Another format needs another key.
 const recordsKey = "weir/workloads-v1"
@@ -38,12 +37,12 @@ type records map[string]record
 func (t *target) id() string { return string(t.uid[max(0, len(t.uid)-12):]) }
 
 // editRecords changes the records of a scope, and returns them. edit may be called several times. Without the
-// permission for claims, nothing is stored.
+// permission for Leases, nothing is stored.
 func (p *Provider) editRecords(ctx context.Context, a *client.API, scope string, edit func(records)) (records, error) {
 	p.recordsMu[scope].Lock()
 	defer p.recordsMu[scope].Unlock()
 	for retries := client.NewConflictRetries(); ; {
-		lease, all := p.claims.nextRenewal(scope), records{}
+		lease, all := p.claims.NextRenewal(scope), records{}
 		stored := lease != nil && json.Unmarshal([]byte(lease.Annotations[recordsKey]), &all) == nil && all != nil
 		if !stored {
 			all = p.view.firstRecords(scope)
@@ -56,11 +55,11 @@ func (p *Provider) editRecords(ctx context.Context, a *client.API, scope string,
 		}
 		text, _ := json.Marshal(all) // numbers and booleans cannot fail
 		metav1.SetMetaDataAnnotation(&lease.ObjectMeta, recordsKey, string(text))
-		call := client.Call{Verb: "update", Resource: leaseResource, Namespace: lease.Namespace}
+		call := client.Call{Verb: "update", Resource: leases.Resource, Namespace: lease.Namespace}
 		written, err := a.Leases.Leases(lease.Namespace).Update(ctx, lease, metav1.UpdateOptions{})
 		p.errors.Observe(call, err)
 		if err == nil {
-			p.claims.put(written)
+			p.claims.Put(written)
 			return all, nil
 		}
 		// After a conflict, the watch reports the new version.
@@ -70,18 +69,7 @@ func (p *Provider) editRecords(ctx context.Context, a *client.API, scope string,
 	}
 }
 
-// nextRenewal returns this installation's claim for a scope, renewed. It returns nil if weir may not write it.
-func (c *claims) nextRenewal(scope string) *coordinationv1.Lease {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	own := c.all[c.own(scope)]
-	if own == nil || c.denied[scope] && time.Since(own.renewed()) > maxMissedRenewals*claimInterval {
-		return nil
-	}
-	return c.renewal(scope, own)
-}
-
-// firstRecords are those of a claim that has none, as after an installation: it takes over the functions
+// firstRecords are those of a Lease that has none, as after an installation: it takes over the functions
 // that an earlier weir has scaled to zero.
 func (v *view) firstRecords(scope string) records {
 	all := records{}
@@ -95,9 +83,9 @@ func (v *view) firstRecords(scope string) records {
 
 // recordZero stores the replicas of a function that is about to be scaled to zero.
 func (p *Provider) recordZero(ctx context.Context, a *client.API, t target) error {
-	scope := p.claims.scopeOf(t.ref.Namespace)
-	if p.claims.nextRenewal(scope) == nil { // the permission may have just returned
-		p.claims.renew(ctx, a.Leases, scope, false)
+	scope := p.claims.ScopeOf(t.ref.Namespace)
+	if p.claims.NextRenewal(scope) == nil { // the permission may have just returned
+		p.claims.Renew(ctx, a.Leases, scope, false)
 	}
 	_, err := p.editRecords(ctx, a, scope, func(all records) {
 		all[t.id()] = record{t.replicas, t.generation, all[t.id()].Called}

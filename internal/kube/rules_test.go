@@ -23,7 +23,7 @@ func functionRules(namespace, lease string) []rbacv1.PolicyRule {
 		{APIGroups: []string{"autoscaling"}, Resources: []string{"horizontalpodautoscalers"}, Verbs: []string{"list", "watch"}},
 		// Detect other installations of weir.
 		{APIGroups: []string{"coordination.k8s.io"}, Resources: []string{"leases"}, Verbs: []string{"list", "watch"}},
-		{APIGroups: []string{"coordination.k8s.io"}, Resources: []string{"leases"}, ResourceNames: []string{claimName(namespace, lease)}, Verbs: []string{"create", "update"}},
+		{APIGroups: []string{"coordination.k8s.io"}, Resources: []string{"leases"}, ResourceNames: []string{"functions." + namespace + "." + lease}, Verbs: []string{"create", "update"}},
 		// Report to the functions' owners. List: find out why a pod does not start.
 		{APIGroups: []string{""}, Resources: []string{"events"}, Verbs: []string{"create", "list", "patch"}},
 	}

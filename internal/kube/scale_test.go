@@ -176,9 +176,9 @@ func TestRecordsAreStoredAfterAStall(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, deployments)
 	l := p.start(t).waitSynced(t)
-	eventually(t, "the claim", func() bool { return l.claims.nextRenewal(p.namespace) != nil })
+	eventually(t, "the claim", func() bool { return l.claims.NextRenewal(p.namespace) != nil })
 	stall := sync.OnceFunc(func() {
-		_, err := p.admin.CoordinationV1().Leases(p.namespace).Patch(t.Context(), claimName(p.namespace, "weir"),
+		_, err := p.admin.CoordinationV1().Leases(p.namespace).Patch(t.Context(), "functions."+p.namespace+".weir",
 			types.MergePatchType, []byte(`{"metadata":{"labels":{"changed":"yes"}}}`), metav1.PatchOptions{})
 		must(t, err)
 		time.Sleep(client.ConflictTimeout)

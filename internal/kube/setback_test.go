@@ -16,7 +16,7 @@ func TestReplicasSetBack(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, deployments)
 	l := p.start(t).waitSynced(t)
-	eventually(t, "the election", l.election.isLeader)
+	eventually(t, "the election", l.election.IsLeader)
 	client, force := p.admin.AppsV1().Deployments(p.namespace), true
 	patch := func(name, manager string, replicas int, subresource ...string) {
 		_, err := client.Patch(t.Context(), name, types.MergePatchType, fmt.Appendf(nil, `{"spec":{"replicas":%d}}`, replicas), metav1.PatchOptions{FieldManager: manager}, subresource...)

@@ -22,7 +22,7 @@ import (
 // because a workload may be marked as a function later.
 type view struct {
 	log *slog.Logger
-	// sendEvent sends an Event about an object if this instance is the leader, and
+	// SendEvent sends an Event about an object if this instance is the leader, and
 	// returns whether it is.
 	sendEvent func(client.ObjectRef, function.Event) bool
 
@@ -158,7 +158,7 @@ func (v *view) isListed(scope string) bool {
 	return len(v.scopes[scope].missing) == 0
 }
 
-// refresh publishes or removes the functions of namespaces after a change of claims. decided
+// refresh publishes or removes the functions of namespaces after a change of Leases. decided
 // reports whether it is known who serves a scope.
 func (v *view) refresh(decided func(scope string) bool) {
 	v.mu.Lock()

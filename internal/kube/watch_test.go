@@ -256,7 +256,7 @@ func readLargeCluster(tb testing.TB, functions, marked int) (*Provider, *fleet.F
 	for _, s := range p.watches(&client.API{Apps: bigApps{of: big}, Core: bigCore{of: big}, Autoscaling: bigAutoscaling{}}) {
 		all.Go(func() { s.Run(ctx) })
 	}
-	p.claims.deny("functions")
+	p.claims.Store("functions", nil).OnDenied()
 	select {
 	case <-f.Synced():
 	case <-time.After(5 * waitTimeout):

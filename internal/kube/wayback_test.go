@@ -39,7 +39,7 @@ func (p *testNamespace) replicas(t *testing.T, name string) int {
 // records returns the stored records, or nil.
 func (p *testNamespace) records(t *testing.T) (all records) {
 	t.Helper()
-	lease, err := p.admin.CoordinationV1().Leases(p.namespace).Get(t.Context(), claimName(p.namespace, "weir"), metav1.GetOptions{})
+	lease, err := p.admin.CoordinationV1().Leases(p.namespace).Get(t.Context(), "functions."+p.namespace+".weir", metav1.GetOptions{})
 	must(t, err)
 	_ = json.Unmarshal([]byte(lease.Annotations[recordsKey]), &all)
 	return all

@@ -1,8 +1,7 @@
-package kube
+package leases
 
 import (
 	"context"
-	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -16,47 +15,47 @@ import (
 )
 
 // If the leader crashes, another instance of weir takes over within 14 s: the others check the
-// Lease every 1.5 to 3.3 s, and wait for leaseDuration after the last renewal that
+// Lease every 1.5 to 3.3 s, and wait for LeaderDuration after the last renewal that
 // they have seen.
 const (
-	leaseDuration = 7 * time.Second
+	// LeaderDuration is how long the leader's Lease is valid after a renewal.
+	LeaderDuration = 7 * time.Second
 	// renewDeadline is how long the leader tries to renew before it gives up. It is
-	// shorter than leaseDuration, so that there are never two leaders.
+	// shorter than LeaderDuration, so that there are never two leaders.
 	renewDeadline = 5 * time.Second
 	retryPeriod   = 1500 * time.Millisecond
-	// leaseTimeout is the timeout of one request, so that a hanging request can be
+	// requestTimeout is the timeout of one request, so that a hanging request can be
 	// repeated before renewDeadline.
-	leaseTimeout = 3 * time.Second
+	requestTimeout = 3 * time.Second
 )
 
-// election elects the leader by a Lease.
-type election struct {
-	cfg    Config
-	log    *slog.Logger
-	errors *client.ErrorLog
-	// onElected is called each time this instance becomes the leader. It must not
+// Election elects the leader by a Lease.
+type Election struct {
+	cfg Config
+	// OnElected is called each time this instance becomes the leader. It must not
 	// block.
-	onElected func()
+	OnElected func()
 	// term is done when this instance is no longer the leader. renewed is the time just before
 	// the last successful renewal.
 	term    atomic.Pointer[context.Context]
 	renewed atomic.Pointer[time.Time]
 }
 
-func newElection(cfg Config, errors *client.ErrorLog) *election {
-	return &election{cfg: cfg, log: cfg.Log, errors: errors}
+// NewElection returns an Election. The caller sets OnElected before Run.
+func NewElection(cfg Config) *Election {
+	return &Election{cfg: cfg}
 }
 
-// isLeader also checks the time of the last renewal: a process that was suspended
-// for longer than leaseDuration is no longer the leader, although its term is not
+// IsLeader reports whether this instance holds the Lease. It also checks the time of the last renewal: a process that was suspended
+// for longer than LeaderDuration is no longer the leader, although its term is not
 // done yet.
-func (e *election) isLeader() bool {
+func (e *Election) IsLeader() bool {
 	term, renewed := e.term.Load(), e.renewed.Load()
-	return term != nil && (*term).Err() == nil && renewed != nil && time.Since(*renewed) < leaseDuration
+	return term != nil && (*term).Err() == nil && renewed != nil && time.Since(*renewed) < LeaderDuration
 }
 
-// run takes part in the election until ctx is done, and then releases the Lease.
-func (e *election) run(ctx context.Context, api coordinationclient.LeasesGetter) {
+// Run takes part in the election until ctx is done, and then releases the Lease.
+func (e *Election) Run(ctx context.Context, api coordinationclient.LeasesGetter) {
 	for ctx.Err() == nil {
 		elector, err := leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
 			Lock: &leaseLock{election: e, LeaseLock: &resourcelock.LeaseLock{
@@ -65,7 +64,7 @@ func (e *election) run(ctx context.Context, api coordinationclient.LeasesGetter)
 				LockConfig: resourcelock.ResourceLockConfig{Identity: e.cfg.Identity},
 			}},
 			Name:          e.cfg.Lease,
-			LeaseDuration: leaseDuration, RenewDeadline: renewDeadline, RetryPeriod: retryPeriod,
+			LeaseDuration: LeaderDuration, RenewDeadline: renewDeadline, RetryPeriod: retryPeriod,
 			ReleaseOnCancel: true,
 			Callbacks: leaderelection.LeaderCallbacks{
 				OnStartedLeading: func(term context.Context) {
@@ -73,18 +72,18 @@ func (e *election) run(ctx context.Context, api coordinationclient.LeasesGetter)
 						return
 					}
 					e.term.Store(&term)
-					e.log.Info("became leader", "lease", e.cfg.Lease, "identity", e.cfg.Identity)
-					e.onElected()
+					e.cfg.Log.Info("became leader", "lease", e.cfg.Lease, "identity", e.cfg.Identity)
+					e.OnElected()
 				},
 				OnStoppedLeading: func() {
 					if e.term.Swap(nil) != nil {
-						e.log.Info("no longer leader", "lease", e.cfg.Lease)
+						e.cfg.Log.Info("no longer leader", "lease", e.cfg.Lease)
 					}
 				},
 			},
 		})
 		if err != nil {
-			e.log.Error("leader election not started; this instance cannot become leader", "error", err)
+			e.cfg.Log.Error("leader election not started; this instance cannot become leader", "error", err)
 			return
 		}
 		elector.Run(ctx)
@@ -112,11 +111,11 @@ func (p putLeases) Create(ctx context.Context, lease *coordinationv1.Lease, _ me
 // leaseLock adds a timeout and error logging to client-go's lock.
 type leaseLock struct {
 	*resourcelock.LeaseLock
-	election *election
+	election *Election
 }
 
 func (l *leaseLock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, leaseTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	record, raw, err := l.LeaseLock.Get(ctx)
 	l.observe("get", err)
@@ -133,7 +132,7 @@ func (l *leaseLock) Update(ctx context.Context, r resourcelock.LeaderElectionRec
 
 func (l *leaseLock) write(ctx context.Context, verb string, r resourcelock.LeaderElectionRecord, write func(context.Context, resourcelock.LeaderElectionRecord) error) error {
 	start := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, leaseTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	err := write(ctx, r)
 	l.observe(verb, err)
@@ -144,5 +143,5 @@ func (l *leaseLock) write(ctx context.Context, verb string, r resourcelock.Leade
 }
 
 func (l *leaseLock) observe(verb string, err error) {
-	l.election.errors.Observe(client.Call{Verb: verb, Resource: "leases.coordination.k8s.io", Namespace: l.election.cfg.Namespace}, err)
+	l.election.cfg.Errors.Observe(client.Call{Verb: verb, Resource: Resource, Namespace: l.election.cfg.Namespace}, err)
 }
