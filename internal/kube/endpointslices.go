@@ -21,6 +21,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/kube/client"
+	"github.com/weir-run/weir/internal/kube/peers"
 )
 
 const (
@@ -40,7 +41,7 @@ type services struct {
 	log      *slog.Logger
 	errors   *client.ErrorLog
 	view     *view
-	peers    *peers
+	peers    *peers.Set
 	isLeader func() bool
 	// byDefault is the value of Spec.Service for functions without one.
 	byDefault string
@@ -80,7 +81,7 @@ func newServices(cfg Config, p *Provider) *services {
 func (p *Provider) useServices() {
 	p.services = newServices(p.cfg, p)
 	signal := p.services.signal
-	p.view.servicesChanged, p.peers.changed = signal, signal
+	p.view.servicesChanged, p.peers.OnChange = signal, signal
 	p.election.OnElected = func() {
 		p.view.sendPendingNotices()
 		signal()
@@ -192,7 +193,7 @@ type sliceWrite struct {
 // write, the urgent ones first.
 func (s *services) update() (writes []sliceWrite) {
 	u := serviceUpdate{
-		services: s, leader: s.isLeader(), addresses: s.peers.serving(), wanted: map[types.NamespacedName]bool{},
+		services: s, leader: s.isLeader(), addresses: s.peers.ServingAddresses(), wanted: map[types.NamespacedName]bool{},
 		nextHandovers: map[types.NamespacedName]*handover{},
 	}
 	scopes, namespaces := s.view.serviceNamespaces(s.byDefault)
@@ -427,7 +428,7 @@ func (s *services) writeOne(ctx context.Context, api discoveryclient.EndpointSli
 // AwaitRelease returns when no EndpointSlice has the address of this instance any more, which is about to
 // stop. The nodes still need time to notice. If no other instance can take over, it returns at once.
 func (p *Provider) AwaitRelease(ctx context.Context) {
-	own, replaceable := p.peers.ownAddresses()
+	own, replaceable := p.peers.OwnAddresses()
 	if p.services == nil || !replaceable {
 		return
 	}

@@ -17,17 +17,7 @@ import (
 // IgnoredPeers returns the addresses whose traffic no observer counts, always in the same order: those of
 // weir, which counts its requests itself, those of Config.IgnorePeers, and those of Prometheus.
 func (p *Provider) IgnoredPeers() []netip.Prefix {
-	return slices.Concat(p.peers.podAddresses(), p.cfg.IgnorePeers, p.scrapers.addresses())
-}
-
-func (p *peers) podAddresses() (all []netip.Prefix) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, peer := range p.running {
-		all = append(all, peer.podAddresses...)
-	}
-	slices.SortFunc(all, netip.Prefix.Compare)
-	return all
+	return slices.Concat(p.peers.PodAddresses(), p.cfg.IgnorePeers, p.scrapers.addresses())
 }
 
 // scraperAddresses returns the addresses of a pod of Prometheus, and nil for other pods. Collectors that also

@@ -25,6 +25,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/kube/leases"
+	"github.com/weir-run/weir/internal/kube/peers"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -84,7 +85,7 @@ type Provider struct {
 	view     *view
 	events   *client.Events
 	election *leases.Election
-	peers    *peers
+	peers    *peers.Set
 	scrapers scrapers
 	claims   *leases.Namespaces
 	services *services                  // nil for NoServices
@@ -120,7 +121,7 @@ func New(cfg Config) (*Provider, error) {
 	p.events = client.NewEvents(p.errors)
 	installation := leases.Config{Log: cfg.Log, Errors: p.errors, Namespace: cfg.Namespace, Lease: cfg.Lease, Identity: cfg.Identity}
 	p.election = leases.NewElection(installation)
-	p.peers = newPeers(cfg)
+	p.peers = peers.New(peers.Config{Namespace: cfg.Namespace, Selector: cfg.Peers, Identity: cfg.Identity, Port: cfg.PeerPort})
 	p.scrapers.pods = map[types.NamespacedName][]netip.Prefix{}
 	p.view = newView(cfg.Log, scopes, p.sendLeaderEvent)
 	p.watcher = client.Watcher{Errors: p.errors, WasRead: p.view.wasRead, OnUnreadable: p.view.skip}
@@ -188,7 +189,7 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	all.Go(func() { p.claims.Run(ctx, a.Leases) })
 	if p.services != nil {
 		all.Go(func() { p.services.run(ctx, a.EndpointSlices) })
-		all.Go(func() { p.services.monitor(ctx) })
+		all.Go(func() { p.peers.CheckHealth(ctx) })
 	}
 	all.Go(func() { p.diagnose(ctx, a.Background) })
 	all.Wait()
@@ -197,18 +198,18 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 
 // IsLeader reports whether this instance may scale functions down: it holds the
 // Lease and knows its peers.
-func (p *Provider) IsLeader() bool { return p.election.IsLeader() && p.peers.listed() }
+func (p *Provider) IsLeader() bool { return p.election.IsLeader() && p.peers.IsListed() }
 
 // Peers returns host:port of the metrics of each other instance.
-func (p *Provider) Peers() []string { return p.peers.addresses() }
+func (p *Provider) Peers() []string { return p.peers.Addresses() }
 
 // Share returns the number of instances of weir in this release, and the rank of this one
 // among them, from 0. All instances of weir use the same order.
-func (p *Provider) Share() (rank, instances int) { return p.peers.share() }
+func (p *Provider) Share() (rank, instances int) { return p.peers.Share() }
 
 // Alone reports whether the peers are known, and whether there are none.
 func (p *Provider) Alone() (known, alone bool) {
-	return p.peers.listed(), len(p.peers.addresses()) == 0
+	return p.peers.IsListed(), len(p.peers.Addresses()) == 0
 }
 
 // Conflict returns why this weir does not serve a namespace, or "". With an empty namespace, it

@@ -23,6 +23,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/kube/client"
+	"github.com/weir-run/weir/internal/kube/peers"
 	"github.com/weir-run/weir/internal/kube/pods/podtest"
 	"github.com/weir-run/weir/internal/scale/providertest"
 )
@@ -48,11 +49,11 @@ func newSliceWorld(t *testing.T) *sliceWorld {
 	w := &sliceWorld{}
 	for i := range w.instances {
 		v, _, _ := newTestView("a")
-		s := newServices(Config{Log: v.log}, &Provider{errors: client.NewErrorLog(v.log), view: v, peers: newPeers(Config{})})
+		s := newServices(Config{Log: v.log}, &Provider{errors: client.NewErrorLog(v.log), view: v, peers: peers.New(peers.Config{})})
 		s.isLeader = func() bool { return int(w.leader.Load()) == i }
-		v.servicesChanged, s.peers.changed = s.signal, s.signal
-		s.peers.put("weir-1", peer{ready: true, ips: []string{"192.0.2.1"}}, true)
-		s.peers.put("weir-2", peer{ready: true, ips: []string{"192.0.2.2"}}, true)
+		v.servicesChanged, s.peers.OnChange = s.signal, s.signal
+		must(t, s.peers.Store().Add(instancePod("weir-1", "192.0.2.1")))
+		must(t, s.peers.Store().Add(instancePod("weir-2", "192.0.2.2")))
 		listAll(v, "a")
 		w.instances[i] = s
 	}
@@ -163,7 +164,9 @@ func TestReadyAtZeroWrites(t *testing.T) {
 			w.edit(func(s *discoveryv1.EndpointSlice) { s.Endpoints[1].Conditions = c })
 		}
 	}
-	stopWeir := func(_ *testing.T, w *sliceWorld) { w.instances[0].peers.remove("weir-2") }
+	stopWeir := func(_ *testing.T, w *sliceWorld) {
+		w.instances[0].peers.Store().Remove(types.NamespacedName{Name: "weir-2"})
+	}
 	broken := func(_ *testing.T, w *sliceWorld) { w.addService("g"); w.setFunction("g", 0) }
 	type at = map[int]step // by second
 	for name, c := range map[string]struct {
@@ -224,7 +227,7 @@ func TestHoldFails(t *testing.T) {
 		expect("denied")
 		s.deleteSlice(types.NamespacedName{Namespace: "a", Name: "f-weir-ipv4"})
 		expect("f-weir-ipv4 is missing")
-		s.peers.store().Retain(nil)
+		s.peers.Store().Retain(nil)
 		expect(errNoInstance.Error())
 	})
 }

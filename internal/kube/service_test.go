@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/peers"
 	"github.com/weir-run/weir/internal/kube/pods"
 	"github.com/weir-run/weir/internal/scale/providertest"
 )
@@ -88,11 +89,11 @@ func TestChooseServices(t *testing.T) {
 func TestServiceFamilies(t *testing.T) {
 	v, f, _ := newTestView("a")
 	s := &services{
-		log: v.log, view: v, peers: newPeers(Config{}), changed: make(chan struct{}, 1), isLeader: func() bool { return true },
+		log: v.log, view: v, peers: peers.New(peers.Config{}), changed: make(chan struct{}, 1), isLeader: func() bool { return true },
 		services: map[string]map[string]*service{}, slices: map[types.NamespacedName]*endpointSlice{}, assigned: map[portKey]int{}, released: map[int]time.Time{},
 	}
 	v.servicesChanged = s.signal
-	s.peers.put("weir-1", peer{ready: true, ips: []string{"192.0.2.1", "2001:db8::1"}}, true)
+	must(t, s.peers.Store().Add(instancePod("weir-1", "192.0.2.1", "2001:db8::1")))
 	d := deployment("a", "f", "u", map[string]string{"app": "f"}, map[string]string{"weir/function": "true", "weir/service": "auto"})
 	d.Spec.Template.Labels = map[string]string{"app": "f"}
 	v.putWorkload(readDeployment(d))
@@ -297,7 +298,7 @@ func (p *testNamespace) stopInstance(t *testing.T, l *testProvider, pod string) 
 	must(t, err)
 	must(t, p.admin.CoreV1().Pods(p.namespace).Delete(t.Context(), pod, metav1.DeleteOptions{}))
 	eventually(t, "the deletion to be known", func() bool {
-		return !slices.Contains(l.peers.serving()[discoveryv1.AddressTypeIPv4], it.Status.PodIP)
+		return !slices.Contains(l.peers.ServingAddresses()[discoveryv1.AddressTypeIPv4], it.Status.PodIP)
 	})
 	l.AwaitRelease(t.Context())
 	for _, slice := range p.slices(t) {

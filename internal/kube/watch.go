@@ -31,7 +31,7 @@ func (p *Provider) watches(a *client.API) []*client.Watch {
 		}
 	}
 	if p.cfg.Peers != "" {
-		all = append(all, client.NewWatch(p.watcher, a.Core.Pods(p.cfg.Namespace), p.peers.store()))
+		all = append(all, client.NewWatch(p.watcher, a.Core.Pods(p.cfg.Namespace), p.peers.Store()))
 	}
 	for _, ns := range p.cfg.PrometheusNamespaces {
 		if !slices.Contains(p.scopes, ns) && !slices.Contains(p.scopes, client.AllNamespaces) { // else podStore has its pods

@@ -1,4 +1,5 @@
-package kube
+// Package peers keeps track of the other instances of weir: their pods, and whether they accept connections.
+package peers
 
 import (
 	"net"
@@ -21,26 +22,36 @@ import (
 // is lost, the pod is never removed, and IsNodeUnreachable misses it if it was not ready at that time.
 const stopGrace = 30 * time.Second
 
-// peers are the other instances of weir.
-type peers struct {
+// Config says how to find the instances.
+type Config struct {
+	// Selector is a label selector for their pods in Namespace. If it is empty, this instance has no peers.
+	Namespace, Selector string
+	// Identity is the name of the pod of this instance.
+	Identity string
+	// Port is the port of their metrics.
+	Port int
+}
+
+// Set has the other instances of weir.
+type Set struct {
 	cfg Config
 	mu  sync.Mutex
 	// running are the running pods of all instances of weir by name, this one included.
 	running  map[string]peer
 	complete bool // all pods were listed
-	// unreachable are the addresses of instances that accept no connections, see monitor.
+	// unreachable are the addresses of instances that accept no connections, see CheckHealth.
 	unreachable map[string]bool
 	// own are the addresses of this instance, also after its pod was deleted.
 	own []string
-	// changed is called after each change, with the lock. It must not block. It may be nil.
-	changed func()
+	// OnChange is called after each change, with the lock. It must not block. It may be nil.
+	OnChange func()
 }
 
 type peer struct {
-	address string
-	ips     []string
-	ready   bool
-	silent  bool // see IsNodeUnreachable
+	address         string
+	ips             []string
+	ready           bool
+	nodeUnreachable bool // see IsNodeUnreachable
 	// OwnAddresses are the ips that it does not share with its node.
 	podAddresses []netip.Prefix
 	// stopBy is the end of the grace period of a deleted pod, else zero.
@@ -50,27 +61,28 @@ type peer struct {
 // canServe reports whether the peer accepts connections of Services.
 func (p *peer) canServe() bool { return p.ready && p.stopBy.IsZero() }
 
-func newPeers(cfg Config) *peers {
-	return &peers{cfg: cfg, running: map[string]peer{}, unreachable: map[string]bool{}}
+// New returns a Set that its Store fills.
+func New(cfg Config) *Set {
+	return &Set{cfg: cfg, running: map[string]peer{}, unreachable: map[string]bool{}}
 }
 
-// listed reports whether all peers are known. Until then this instance must not scale
+// IsListed reports whether all peers are known. Until then this instance must not scale
 // anything down.
-func (p *peers) listed() bool {
+func (p *Set) IsListed() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.complete || p.cfg.Peers == ""
+	return p.complete || p.cfg.Selector == ""
 }
 
 // others returns the names and addresses of the peers. Peers that are not ready
 // are included, because they may have requests. Those on silent nodes are taken for dead, unless
 // Kubernetes says the same of this instance, which is alive.
-func (p *peers) others() map[string]string {
+func (p *Set) others() map[string]string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	all := map[string]string{}
 	for name, peer := range p.running {
-		dead := peer.silent && !p.running[p.cfg.Identity].silent || !peer.stopBy.IsZero() && time.Since(peer.stopBy) >= stopGrace
+		dead := peer.nodeUnreachable && !p.running[p.cfg.Identity].nodeUnreachable || !peer.stopBy.IsZero() && time.Since(peer.stopBy) >= stopGrace
 		if name != p.cfg.Identity && !dead {
 			all[name] = peer.address
 		}
@@ -78,7 +90,8 @@ func (p *peers) others() map[string]string {
 	return all
 }
 
-func (p *peers) addresses() []string {
+// Addresses returns host:port of the metrics of each other instance, sorted.
+func (p *Set) Addresses() []string {
 	var all []string
 	for _, address := range p.others() {
 		all = append(all, address)
@@ -87,7 +100,8 @@ func (p *peers) addresses() []string {
 	return all
 }
 
-func (p *peers) share() (rank, instances int) {
+// Share returns the number of instances, and the rank of this one among them by name, from 0.
+func (p *Set) Share() (rank, instances int) {
 	others := p.others()
 	for name := range others {
 		if name < p.cfg.Identity {
@@ -98,18 +112,18 @@ func (p *peers) share() (rank, instances int) {
 }
 
 // parse returns false if the pod does not run.
-func (p *peers) parse(pod *corev1.Pod) (parsed peer, ok bool) {
+func (p *Set) parse(pod *corev1.Pod) (parsed peer, ok bool) {
 	if pod.Status.PodIP == "" || !hasRunningContainer(pod) {
 		return peer{}, false
 	}
-	parsed.address = net.JoinHostPort(pod.Status.PodIP, strconv.Itoa(p.cfg.PeerPort))
+	parsed.address = net.JoinHostPort(pod.Status.PodIP, strconv.Itoa(p.cfg.Port))
 	if pod.DeletionTimestamp != nil {
 		parsed.stopBy = pod.DeletionTimestamp.Time
 	}
 	for _, ip := range pod.Status.PodIPs {
 		parsed.ips = append(parsed.ips, ip.IP)
 	}
-	parsed.ready, parsed.silent, parsed.podAddresses = pods.IsReady(pod), pods.IsNodeUnreachable(pod), pods.OwnAddresses(pod)
+	parsed.ready, parsed.nodeUnreachable, parsed.podAddresses = pods.IsReady(pod), pods.IsNodeUnreachable(pod), pods.OwnAddresses(pod)
 	return parsed, true
 }
 
@@ -119,7 +133,7 @@ func hasRunningContainer(pod *corev1.Pod) bool {
 		func(c corev1.ContainerStatus) bool { return c.State.Running != nil })
 }
 
-func (p *peers) put(name string, parsed peer, ok bool) {
+func (p *Set) put(name string, parsed peer, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if ok {
@@ -133,20 +147,20 @@ func (p *peers) put(name string, parsed peer, ok bool) {
 	p.notify()
 }
 
-func (p *peers) notify() {
-	if p.changed != nil {
-		p.changed()
+func (p *Set) notify() {
+	if p.OnChange != nil {
+		p.OnChange()
 	}
 }
 
-func (p *peers) remove(name string) {
+func (p *Set) remove(name string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.running, name)
 	p.notify()
 }
 
-func (p *peers) names() (all []types.NamespacedName) {
+func (p *Set) names() (all []types.NamespacedName) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for name := range p.running {
@@ -155,16 +169,16 @@ func (p *peers) names() (all []types.NamespacedName) {
 	return all
 }
 
-func (p *peers) markListed() {
+func (p *Set) markListed() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.complete = true
 	p.notify()
 }
 
-// serving returns the addresses of the instances of weir that accept connections of Services, by
+// ServingAddresses returns the addresses of the instances of weir that accept connections of Services, by
 // family.
-func (p *peers) serving() map[discoveryv1.AddressType][]string {
+func (p *Set) ServingAddresses() map[discoveryv1.AddressType][]string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	all := map[discoveryv1.AddressType][]string{}
@@ -190,7 +204,7 @@ func (p *peers) serving() map[discoveryv1.AddressType][]string {
 }
 
 // candidates returns the addresses of the other instances that should accept connections of Services.
-func (p *peers) candidates() (all []string) {
+func (p *Set) candidates() (all []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for name, peer := range p.running {
@@ -201,7 +215,7 @@ func (p *peers) candidates() (all []string) {
 	return all
 }
 
-func (p *peers) setUnreachable(ip string, unreachable bool) {
+func (p *Set) setUnreachable(ip string, unreachable bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if unreachable == p.unreachable[ip] {
@@ -215,9 +229,9 @@ func (p *peers) setUnreachable(ip string, unreachable bool) {
 	p.notify()
 }
 
-// ownAddresses returns those of this instance. replaceable reports whether another one accepts
+// OwnAddresses returns those of this instance. replaceable reports whether another one accepts
 // connections of Services.
-func (p *peers) ownAddresses() (own []string, replaceable bool) {
+func (p *Set) OwnAddresses() (own []string, replaceable bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for name, peer := range p.running {
@@ -226,10 +240,10 @@ func (p *peers) ownAddresses() (own []string, replaceable bool) {
 	return p.own, replaceable
 }
 
-// store receives the pods of all instances.
-func (p *peers) store() client.Store[corev1.Pod] {
+// Store receives the pods of all instances.
+func (p *Set) Store() client.Store[corev1.Pod] {
 	return client.Store[corev1.Pod]{
-		Resource: "pods", Scope: p.cfg.Namespace, Labels: p.cfg.Peers, Fields: pods.Live,
+		Resource: "pods", Scope: p.cfg.Namespace, Labels: p.cfg.Selector, Fields: pods.Live,
 		Read: func(pod *corev1.Pod) func() {
 			name := pod.Name
 			parsed, ok := p.parse(pod)
@@ -239,4 +253,15 @@ func (p *peers) store() client.Store[corev1.Pod] {
 		Stored:   p.names,
 		OnListed: p.markListed,
 	}
+}
+
+// PodAddresses returns the addresses that the instances do not share with their nodes, sorted.
+func (p *Set) PodAddresses() (all []netip.Prefix) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, peer := range p.running {
+		all = append(all, peer.podAddresses...)
+	}
+	slices.SortFunc(all, netip.Prefix.Compare)
+	return all
 }

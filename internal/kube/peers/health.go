@@ -1,4 +1,4 @@
-package kube
+package peers
 
 import (
 	"bufio"
@@ -18,25 +18,25 @@ import (
 // instance of weir keeps a connection to each other one. The leader removes those that do not respond; if it
 // crashes itself, it is usually back before there is a new leader.
 const (
-	// monitorDialTimeout allows for one lost packet.
-	monitorDialTimeout = 2 * time.Second
-	monitorInterval    = 100 * time.Millisecond
+	// dialTimeout allows for one lost packet.
+	dialTimeout   = 2 * time.Second
+	checkInterval = 100 * time.Millisecond
 )
 
-// monitorKeepAlive ends a connection after 3 seconds without a response.
-var monitorKeepAlive = net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 2}
+// keepAlive ends a connection after 3 seconds without a response.
+var keepAlive = net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 2}
 
-// monitor checks the other instances until ctx is done.
-func (s *services) monitor(ctx context.Context) {
+// CheckHealth checks the other instances until ctx is done.
+func (p *Set) CheckHealth(ctx context.Context) {
 	running := map[string]context.CancelFunc{} // by address
-	for wait.For(ctx, monitorInterval) == nil {
+	for wait.For(ctx, checkInterval) == nil {
 		current := map[string]bool{}
-		for _, ip := range s.peers.candidates() {
+		for _, ip := range p.candidates() {
 			current[ip] = true
 			if running[ip] == nil {
 				ctx, cancel := context.WithCancel(ctx)
 				running[ip] = cancel
-				go s.monitorInstance(ctx, ip)
+				go p.checkInstance(ctx, ip)
 			}
 		}
 		for ip, cancel := range running {
@@ -48,17 +48,17 @@ func (s *services) monitor(ctx context.Context) {
 	}
 }
 
-// monitorInstance asks an instance whether it is ready, and again when the connection ends.
-func (s *services) monitorInstance(ctx context.Context, ip string) {
-	defer s.peers.setUnreachable(ip, false)
+// checkInstance asks an instance whether it is ready, and again when the connection ends.
+func (p *Set) checkInstance(ctx context.Context, ip string) {
+	defer p.setUnreachable(ip, false)
 	for known := false; ctx.Err() == nil; { // known: it has been ready
-		conn, err := s.askReady(ctx, ip)
+		conn, err := p.askReady(ctx, ip)
 		known = known || err == nil
 		if ctx.Err() == nil {
-			s.peers.setUnreachable(ip, err != nil && known)
+			p.setUnreachable(ip, err != nil && known)
 		}
 		if err != nil {
-			_ = wait.For(ctx, monitorInterval)
+			_ = wait.For(ctx, checkInterval)
 			continue
 		}
 		stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
@@ -69,13 +69,13 @@ func (s *services) monitorInstance(ctx context.Context, ip string) {
 }
 
 // askReady returns an open connection to an instance that is ready.
-func (s *services) askReady(ctx context.Context, ip string) (net.Conn, error) {
-	dialer := net.Dialer{Timeout: monitorDialTimeout, KeepAliveConfig: monitorKeepAlive}
-	conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(ip, strconv.Itoa(s.peers.cfg.PeerPort)))
+func (p *Set) askReady(ctx context.Context, ip string) (net.Conn, error) {
+	dialer := net.Dialer{Timeout: dialTimeout, KeepAliveConfig: keepAlive}
+	conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(ip, strconv.Itoa(p.cfg.Port)))
 	if err != nil {
 		return nil, err
 	}
-	_ = conn.SetDeadline(time.Now().Add(monitorDialTimeout))
+	_ = conn.SetDeadline(time.Now().Add(dialTimeout))
 	_, err = fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: weir\r\n\r\n", contract.PeerReadyPath)
 	if err == nil {
 		var response *http.Response
