@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/kubespec"
 )
 
 const noServiceText = "no Service for requests selects its pods and it has never been called through the gateway, so nothing might start it again; " +
@@ -40,13 +41,13 @@ func (v *view) keepReason(w *workload) string {
 // metrics or health checks counts only if the function names it.
 func (w *workload) hasService() bool {
 	setting := w.details.spec.Service
-	return len(w.services.ports) > 0 && (len(w.rule.Targets) > 0 || setting != "" && setting != function.AutoService)
+	return len(w.services.Ports) > 0 && (len(w.rule.Targets) > 0 || setting != "" && setting != function.AutoService)
 }
 
 // lacksService reports whether a function with the sidecar was meant to be started by a Service, but has none.
 // It may be a worker.
 func (w *workload) lacksService() bool {
-	return w.details.observed && w.services.wanted && !w.hasService()
+	return w.details.observed && w.services.Wanted && !w.hasService()
 }
 
 // keepNotices report the reasons as soon as they are known, because the function may be at zero already.
@@ -69,7 +70,7 @@ func (v *view) serviceGap(w *workload) string {
 	if v.servicesChanged == nil && v.serviceProblem(w) != "" {
 		return v.serviceProblem(w) + ", or remove weir/service"
 	}
-	return cmp.Or(w.services.gap, w.gateGap())
+	return cmp.Or(w.services.ZeroBlocker, w.gateGap())
 }
 
 // hpaConflict describes an HPA that scales the function to zero. Such an HPA only starts a workload that
@@ -108,6 +109,14 @@ func (ns *namespaceView) zeroHPAOf(key workloadKey) string {
 		if ns.hpas[name] == key {
 			return name
 		}
+	}
+	return ""
+}
+
+// gateGap returns why a load balancer that has put its readiness gate on the pods would fail at zero, or "".
+func (w *workload) gateGap() string {
+	if w.services.Wanted && slices.ContainsFunc(w.pods, func(p *pod) bool { return p.LoadBalanced }) {
+		return kubespec.DirectGap("its pods have the readiness gate of AWS's target type ip or of GKE's network endpoint groups", "use nodes as its targets")
 	}
 	return ""
 }

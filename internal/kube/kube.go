@@ -26,6 +26,7 @@ import (
 	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/kube/leases"
 	"github.com/weir-run/weir/internal/kube/peers"
+	"github.com/weir-run/weir/internal/kube/services"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -88,7 +89,7 @@ type Provider struct {
 	peers    *peers.Set
 	scrapers scrapers
 	claims   *leases.Namespaces
-	services *services                  // nil for NoServices
+	services *services.Reconciler       // nil for NoServices
 	api      atomic.Pointer[client.API] // nil until connected
 	// logStreams has an element for each pod whose logs are being read.
 	logStreams chan struct{}
@@ -188,7 +189,7 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	}
 	all.Go(func() { p.claims.Run(ctx, a.Leases) })
 	if p.services != nil {
-		all.Go(func() { p.services.run(ctx, a.EndpointSlices) })
+		all.Go(func() { p.services.Run(ctx, a.EndpointSlices) })
 		all.Go(func() { p.peers.CheckHealth(ctx) })
 	}
 	all.Go(func() { p.diagnose(ctx, a.Background) })

@@ -40,7 +40,7 @@ func (v *view) notices(w *workload) (all []notice) {
 	}
 	all = append(all, v.readyAtZeroNotices(w)...)
 	all = append(all, v.keepNotices(w)...)
-	if w.details.probeWarning != "" && len(w.services.ports) > 0 && w.details.spec.ScaleToZero && v.isWatchdog(w) {
+	if w.details.probeWarning != "" && len(w.services.Ports) > 0 && w.details.spec.ScaleToZero && v.isWatchdog(w) {
 		all = append(all, notice{"ProbeTooSlow", w.details.probeWarning})
 	}
 	if w.details.drainWarning != "" && v.isWatchdog(w) {
@@ -62,7 +62,7 @@ func (v *view) serviceProblem(w *workload) string {
 	if v.servicesChanged == nil && setting != "" && setting != function.NoService {
 		return "weir is not allowed to write EndpointSlices; set services.enabled in the values of its chart"
 	}
-	return w.services.problem
+	return w.services.Problem
 }
 
 // isWatchdog reports whether a pod of the function is known to be a fwatchdog. During a rollout that adds
@@ -198,4 +198,17 @@ func (w *workload) updateStartNotice() {
 	if w.creation.Reason != "" {
 		report("creation", "Pods cannot be created: "+w.creation.Text(""))
 	}
+}
+
+// readyAtZeroNotices reports that the setting has no effect.
+func (v *view) readyAtZeroNotices(w *workload) []notice {
+	const start = "weir/ready-at-zero has no effect: "
+	switch {
+	case !w.details.spec.ReadyAtZero:
+	case v.servicesChanged == nil:
+		return []notice{{"ServiceNotUsed", start + "weir is not allowed to write EndpointSlices. Set services.enabled in the values of its chart."}}
+	case w.services.ReadyAtZeroUnused:
+		return []notice{{"ServiceNotUsed", start + "weir uses no Service of the function. Set weir/service to auto or to the name of a usable Service."}}
+	}
+	return nil
 }

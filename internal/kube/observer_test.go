@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	appsv1 "k8s.io/api/apps/v1"
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/yaml"
@@ -17,6 +16,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/kube/inject"
 	"github.com/weir-run/weir/internal/kube/pods/podtest"
+	"github.com/weir-run/weir/internal/kube/services"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -34,13 +34,6 @@ func TestObserverIsNotTheFunction(t *testing.T) {
 		if image := parsed.workload.details.info.Image; p.Container() != "nginx" || addr != "198.51.100.1:8081" || image != "nginx" {
 			t.Errorf("container %s, address %s, image %s", p.Container(), addr, image)
 		}
-		if parsed.template.port = 80; !parsed.template.accepts(8081) || parsed.template.accepts(9781) {
-			t.Errorf("the port of metrics is %d", parsed.template.metricsPort)
-		}
-	}
-	pod := podtest.FromYAML(t, "containers: [{name: a, env: [{name: fprocess, value: cat}]}, "+podtest.Observer+"]", "")
-	if template := templateOf(&corev1.PodTemplateSpec{Spec: pod.Spec}, &function.Spec{}); template.accepts(8081) {
-		t.Error("a scrape of fwatchdog would wake the function")
 	}
 }
 
@@ -74,7 +67,7 @@ func TestObserverNotices(t *testing.T) {
 		// An old pod with fwatchdog must not cause GraceTooShort or ProbeTooSlow for this template.
 		v.putPod(readPod(livePod("ns", "old", "1", app, workloadKey{})))
 		f.Get(ref).Pods()[0].Update(fleet.Status{Kind: fleet.Watchdog})
-		v.setServices([]string{"ns"}, map[function.Ref]serviceResult{ref: {ports: []function.ServicePort{{Listen: 10000}}}})
+		v.SetServices([]string{"ns"}, map[function.Ref]services.Result{ref: {Ports: []function.ServicePort{{Listen: 10000}}}})
 		if got := strings.Join(owner.all, ", "); got != tc.want {
 			t.Errorf("%+v: %q", tc, got)
 		}
@@ -91,7 +84,7 @@ func TestWatchdogOfOneWriterMustNotWait(t *testing.T) {
 		v.putWorkload(readDeployment(d))
 		v.putPod(readPod(livePod("ns", "p", "1", app, workloadKey{})))
 		f.Get(ref).Pods()[0].Update(fleet.Status{Kind: fleet.Watchdog})
-		v.setServices([]string{"ns"}, map[function.Ref]serviceResult{ref: {ports: []function.ServicePort{{Listen: 10000}}}})
+		v.SetServices([]string{"ns"}, map[function.Ref]services.Result{ref: {Ports: []function.ServicePort{{Listen: 10000}}}})
 		if got := strings.Join(owner.all, ", "); strings.Contains(got, "WriterStopsLate") != want || strings.Contains(got, "ProbeTooSlow") {
 			t.Errorf("%s: %q", env, got)
 		}

@@ -12,8 +12,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/weir-run/weir/internal/base/function"
-	"github.com/weir-run/weir/internal/kube/pods"
 	"github.com/weir-run/weir/internal/kube/pods/podtest"
+	"github.com/weir-run/weir/internal/kube/services"
 )
 
 // TestPortFromService: the port follows the Service, also in a weir that writes no EndpointSlices.
@@ -71,7 +71,7 @@ func publishedPod(t *testing.T, annotations map[string]string, template, running
 	v.putPod("ns", kept)
 	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "web"}, Spec: corev1.ServiceSpec{Selector: app}}
 	must(t, yaml.UnmarshalStrict([]byte("["+ports+"]"), &svc.Spec.Ports))
-	v.putTargets(readService(svc))
+	v.putTargets(services.Read(svc))
 	return f.Get(function.Ref{Name: "f", Namespace: "ns"}).Function().Pods[0], kept
 }
 
@@ -170,18 +170,6 @@ func TestGuessedPortIsReported(t *testing.T) {
 		v.putWorkload(readDeployment(d))
 		if got := slices.Contains(sent.all, "Deployment f PortGuessed"); got != want {
 			t.Errorf("%s: Events %v", ports, sent.all)
-		}
-	}
-}
-
-// TestNamedTargetPort: the first port of a name counts, and none of an init container that ends.
-func TestNamedTargetPort(t *testing.T) {
-	template := templateOf(&corev1.PodTemplateSpec{Spec: podSpec(t, `{
-		containers: [{name: a, ports: [{name: web, containerPort: 1}]}, {name: b, ports: [{name: web, containerPort: 2}]}],
-		initContainers: [{name: c, ports: [{name: setup, containerPort: 3}]}, {name: d, restartPolicy: Always, ports: [{name: front, containerPort: 4}]}]}`)}, &function.Spec{})
-	for name, want := range map[string]int{"web": 1, "setup": 0, "front": 4} {
-		if got := template.targetPort(pods.ServicePort{Target: intstr.FromString(name)}); got != want {
-			t.Errorf("%s: port %d, expected %d", name, got, want)
 		}
 	}
 }

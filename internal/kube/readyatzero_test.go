@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -25,6 +26,8 @@ import (
 	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/kube/peers"
 	"github.com/weir-run/weir/internal/kube/pods/podtest"
+	"github.com/weir-run/weir/internal/kube/services"
+	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/internal/scale/providertest"
 )
 
@@ -32,7 +35,7 @@ import (
 // it can run in a synctest bubble.
 type sliceWorld struct {
 	discoveryclient.EndpointSliceInterface
-	instances [2]*services
+	instances [2]*sliceInstance
 	leader    atomic.Int32
 	// unlisted: Kubernetes does not list the pod as an endpoint. denied: the slice of f cannot be written.
 	unlisted, denied atomic.Bool
@@ -40,7 +43,45 @@ type sliceWorld struct {
 	mu      sync.Mutex
 	start   time.Time
 	version int
-	writes  []string // such as "5s ready"
+	slice   *discoveryv1.EndpointSlice // the latest version
+	writes  []string                   // such as "5s ready"
+}
+
+// sliceInstance has the parts of an instance of weir that write the EndpointSlices of the namespace a.
+type sliceInstance struct {
+	*services.Reconciler
+	view  *view
+	fleet *fleet.Fleet
+	peers *peers.Set
+	store client.Store[discoveryv1.EndpointSlice]
+}
+
+func newSliceInstance(isLeader func() bool) *sliceInstance {
+	v, f, _ := newTestView("a")
+	all := peers.New(peers.Config{})
+	s := services.New(services.Config{Log: v.log, Errors: client.NewErrorLog(v.log), Workloads: v, IsLeader: isLeader, Addresses: all.ServingAddresses})
+	v.servicesChanged, all.OnChange = s.Signal, s.Signal
+	return &sliceInstance{s, v, f, all, s.SliceStore("a", func() {})}
+}
+
+// The two ways in which an EndpointSlice lists weir.
+var (
+	terminatingEndpoint = discoveryv1.EndpointConditions{Ready: new(false), Serving: new(true), Terminating: new(true)}
+	readyEndpoint       = discoveryv1.EndpointConditions{Ready: new(true), Serving: new(true), Terminating: new(false)}
+)
+
+// conditionName returns "terminating" or "ready" if that applies to all endpoints, and else "".
+func conditionName(endpoints []discoveryv1.Endpoint) string {
+	allHave := func(want discoveryv1.EndpointConditions) bool {
+		return !slices.ContainsFunc(endpoints, func(e discoveryv1.Endpoint) bool { return !reflect.DeepEqual(e.Conditions, want) })
+	}
+	switch {
+	case allHave(terminatingEndpoint):
+		return "terminating"
+	case allHave(readyEndpoint):
+		return "ready"
+	}
+	return ""
 }
 
 var functionF = function.Ref{Name: "f", Namespace: "a"}
@@ -48,20 +89,17 @@ var functionF = function.Ref{Name: "f", Namespace: "a"}
 func newSliceWorld(t *testing.T) *sliceWorld {
 	w := &sliceWorld{}
 	for i := range w.instances {
-		v, _, _ := newTestView("a")
-		s := newServices(Config{Log: v.log}, &Provider{errors: client.NewErrorLog(v.log), view: v, peers: peers.New(peers.Config{})})
-		s.isLeader = func() bool { return int(w.leader.Load()) == i }
-		v.servicesChanged, s.peers.OnChange = s.signal, s.signal
+		s := newSliceInstance(func() bool { return int(w.leader.Load()) == i })
 		must(t, s.peers.Store().Add(instancePod("weir-1", "192.0.2.1")))
 		must(t, s.peers.Store().Add(instancePod("weir-2", "192.0.2.2")))
-		listAll(v, "a")
+		listAll(s.view, "a")
 		w.instances[i] = s
 	}
 	w.addService("f")
 	w.setFunction("f", 1)
 	w.setPod(true)
 	for _, s := range w.instances {
-		go s.run(t.Context(), w)
+		go s.Run(t.Context(), w)
 	}
 	time.Sleep(time.Minute)
 	w.mu.Lock()
@@ -72,7 +110,7 @@ func newSliceWorld(t *testing.T) *sliceWorld {
 
 func (w *sliceWorld) addService(name string) {
 	for _, s := range w.instances {
-		s.putService(readService(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: name}, Spec: corev1.ServiceSpec{
+		s.PutService(services.Read(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: name}, Spec: corev1.ServiceSpec{
 			Selector: map[string]string{"app": name}, Ports: []corev1.ServicePort{{Port: 8080}}, IPFamilies: []corev1.IPFamily{corev1.IPv4Protocol},
 		}}))
 	}
@@ -99,7 +137,9 @@ func (w *sliceWorld) setPod(ready bool) {
 
 // edit changes the slice as somebody else would.
 func (w *sliceWorld) edit(change func(*discoveryv1.EndpointSlice)) {
-	slice := w.instances[0].slice(types.NamespacedName{Namespace: "a", Name: "f-weir-ipv4"}).object()
+	w.mu.Lock()
+	slice := w.slice.DeepCopy()
+	w.mu.Unlock()
 	change(slice)
 	w.store(slice)
 }
@@ -109,8 +149,9 @@ func (w *sliceWorld) store(slice *discoveryv1.EndpointSlice) {
 	defer w.mu.Unlock()
 	w.version++
 	slice.ResourceVersion = strconv.Itoa(w.version)
+	w.slice = slice
 	for _, s := range w.instances {
-		s.putSlice(readSlice(slice))
+		s.store.Read(slice)()
 	}
 }
 
@@ -127,8 +168,7 @@ func (w *sliceWorld) Update(_ context.Context, slice *discoveryv1.EndpointSlice,
 	w.store(slice)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	name := map[listing]string{asTerminating: "terminating", asReady: "ready"}[readListing(slice.Endpoints)]
-	w.writes = append(w.writes, fmt.Sprint(time.Since(w.start).Truncate(time.Second), " ", name))
+	w.writes = append(w.writes, fmt.Sprint(time.Since(w.start).Truncate(time.Second), " ", conditionName(slice.Endpoints)))
 	return slice, nil
 }
 
@@ -151,13 +191,13 @@ func TestReadyAtZeroWrites(t *testing.T) {
 	// The instance that does not lead holds the slice, and may remove the pod at a second.
 	hold := func(second time.Duration) step {
 		return func(t *testing.T, w *sliceWorld) {
-			from, err := w.instances[1].hold(t.Context(), w, functionF)
+			from, err := w.instances[1].PrepareZero(t.Context(), w, functionF)
 			if got := from.Sub(w.start).Truncate(time.Second); err != nil || got != second*time.Second {
 				t.Errorf("the pod may be removed at %v, want %d s: %v", got, second, err)
 			}
 		}
 	}
-	elect := func(_ *testing.T, w *sliceWorld) { w.leader.Store(1); w.instances[1].signal() }
+	elect := func(_ *testing.T, w *sliceWorld) { w.leader.Store(1); w.instances[1].Signal() }
 	listed := func(yes bool) step { return func(_ *testing.T, w *sliceWorld) { w.unlisted.Store(!yes) } }
 	edit := func(c discoveryv1.EndpointConditions) step {
 		return func(_ *testing.T, w *sliceWorld) {
@@ -187,11 +227,11 @@ func TestReadyAtZeroWrites(t *testing.T) {
 		"an instance stops":         {at{0: scale(0), 10: stopWeir}, "0s ready, 10s ready"},
 		"the setting at zero":       {at{0: off(0), 1: pod(false), 10: scale(0), 20: off(0)}, "10s ready, 20s terminating"},
 		"without the setting":       {at{0: off(1), 1: pod(false), 2: off(0), 10: off(1), 11: pod(true)}, ""},
-		"an edit at zero":           {at{0: scale(0), 10: edit(asTerminating.conditions())}, "0s ready, 10s ready"},
-		"an edit during a hold":     {at{0: hold(5), 3: edit(asTerminating.conditions()), 5: hold(8)}, "0s ready, 3s ready, 10s terminating"},
-		"an edit after a start":     {at{0: pod(false), 10: pod(true), 12: edit(asTerminating.conditions())}, "0s ready, 12s ready, 15s terminating"},
+		"an edit at zero":           {at{0: scale(0), 10: edit(terminatingEndpoint)}, "0s ready, 10s ready"},
+		"an edit during a hold":     {at{0: hold(5), 3: edit(terminatingEndpoint), 5: hold(8)}, "0s ready, 3s ready, 10s terminating"},
+		"an edit after a start":     {at{0: pod(false), 10: pod(true), 12: edit(terminatingEndpoint)}, "0s ready, 12s ready, 15s terminating"},
 		"an edit while a pod runs":  {at{0: edit(discoveryv1.EndpointConditions{})}, "0s terminating"},
-		"an edit, without it":       {at{0: off(1), 1: edit(asReady.conditions())}, "1s terminating"},
+		"an edit, without it":       {at{0: off(1), 1: edit(readyEndpoint)}, "1s terminating"},
 		"another slice fails":       {at{0: broken, 20: pod(false), 22: pod(true), 30: pod(false)}, "20s ready, 27s terminating, 30s ready"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -219,16 +259,16 @@ func TestHoldFails(t *testing.T) {
 		expect := func(want string) {
 			t.Helper()
 			time.Sleep(time.Second)
-			if _, err := s.hold(t.Context(), w, functionF); err == nil || !strings.Contains(err.Error(), want) {
+			if _, err := s.PrepareZero(t.Context(), w, functionF); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("error %v, want %q", err, want)
 			}
 		}
 		w.denied.Store(true)
 		expect("denied")
-		s.deleteSlice(types.NamespacedName{Namespace: "a", Name: "f-weir-ipv4"})
+		s.store.Remove(types.NamespacedName{Namespace: "a", Name: "f-weir-ipv4"})
 		expect("f-weir-ipv4 is missing")
 		s.peers.Store().Retain(nil)
-		expect(errNoInstance.Error())
+		expect("no instance of weir is ready")
 	})
 }
 
@@ -237,9 +277,9 @@ func TestHoldWaitsForTheFirstUpdate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newSliceWorld(t)
 		w.setFunction("f", 1, "weir/ready-at-zero", "false")
-		synctest.Wait() // the next update follows after serviceInterval
+		synctest.Wait() // the next update follows after a pause
 		w.setFunction("f", 1)
-		if from, err := w.instances[0].hold(t.Context(), w, functionF); err != nil || !from.After(time.Now()) {
+		if from, err := w.instances[0].PrepareZero(t.Context(), w, functionF); err != nil || !from.After(time.Now()) {
 			t.Errorf("the pod may be removed from %v: %v", from, err)
 		}
 	})
@@ -277,7 +317,7 @@ func TestReadyAtZeroInCluster(t *testing.T) {
 	p, leader := startWithServices(t)
 	eventually(t, "a leader", leader.IsLeader)
 	other := p.startInstance(t)
-	ctx, client := t.Context(), p.admin.DiscoveryV1().EndpointSlices(p.namespace)
+	ctx, api := t.Context(), p.admin.DiscoveryV1().EndpointSlices(p.namespace)
 	for name, replicas := range map[string]int{"down": 1, "up": 0} {
 		p.make(t, providertest.Function{Name: name, Replicas: replicas, Settings: settings("weir/service", "auto")})
 		eventually(t, "the pods", func() bool {
@@ -288,29 +328,29 @@ func TestReadyAtZeroInCluster(t *testing.T) {
 		eventually(t, "the setting", func() bool { return other.function(t, p.ref(name)).Spec.ReadyAtZero })
 		p.createService(t, name, name, corev1.ServicePort{Port: 8080})
 	}
-	waitFor := func(name string, want listing) (slice *discoveryv1.EndpointSlice) {
+	waitFor := func(name, want string) (slice *discoveryv1.EndpointSlice) {
 		t.Helper()
 		eventually(t, fmt.Sprint("listing ", want, " of ", name), func() bool {
 			var err error
-			slice, err = client.Get(ctx, name+"-weir-ipv4", metav1.GetOptions{})
-			return err == nil && len(slice.Endpoints) == 2 && readListing(slice.Endpoints) == want
+			slice, err = api.Get(ctx, name+"-weir-ipv4", metav1.GetOptions{})
+			return err == nil && len(slice.Endpoints) == 2 && conditionName(slice.Endpoints) == want
 		})
 		return slice
 	}
-	waitFor("down", asTerminating)
+	waitFor("down", "terminating")
 	eventually(t, "the ports", func() bool { return len(other.function(t, p.ref("down")).ServicePorts) == 1 })
-	if c := waitFor("up", asReady).Endpoints[0].Conditions; !*c.Ready || !*c.Serving || *c.Terminating {
+	if c := waitFor("up", "ready").Endpoints[0].Conditions; !*c.Ready || !*c.Serving || *c.Terminating {
 		t.Errorf("conditions at zero: %+v", c)
 	}
-	_, err := client.Patch(ctx, "up-weir-ipv4", types.JSONPatchType, []byte(`[{"op":"replace","path":"/endpoints/0/conditions/ready","value":false}]`), metav1.PatchOptions{})
+	_, err := api.Patch(ctx, "up-weir-ipv4", types.JSONPatchType, []byte(`[{"op":"replace","path":"/endpoints/0/conditions/ready","value":false}]`), metav1.PatchOptions{})
 	must(t, err)
-	waitFor("up", asReady)
+	waitFor("up", "ready")
 
 	start := time.Now()
 	var scaling sync.WaitGroup
 	defer scaling.Wait()
 	scaling.Go(func() {
-		if err := other.Scale(ctx, p.ref("down"), 0, ""); err != nil || time.Since(start) < proxyDelay {
+		if err := other.Scale(ctx, p.ref("down"), 0, ""); err != nil || time.Since(start) < services.ProxyDelay {
 			t.Errorf("scaled to zero after %v: %v", time.Since(start), err)
 		}
 	})
@@ -319,12 +359,12 @@ func TestReadyAtZeroInCluster(t *testing.T) {
 		return len(p.audit(t, `"verb":"list"`, "/namespaces/"+p.namespace+"/endpointslices", "service-name%3Dup")) > 0
 	})
 	listed := time.Now()
-	_, err = client.Create(ctx, &discoveryv1.EndpointSlice{
+	_, err = api.Create(ctx, &discoveryv1.EndpointSlice{
 		ObjectMeta:  metav1.ObjectMeta{Name: "up-pods", Labels: map[string]string{discoveryv1.LabelServiceName: "up"}},
 		AddressType: discoveryv1.AddressTypeIPv4, Endpoints: []discoveryv1.Endpoint{{Addresses: []string{"198.51.100.1"}}},
 	}, metav1.CreateOptions{})
 	must(t, err)
-	if waitFor("up", asTerminating); time.Since(listed) < proxyDelay {
+	if waitFor("up", "terminating"); time.Since(listed) < services.ProxyDelay {
 		t.Errorf("weir was ready for only %v beside the pod", time.Since(listed))
 	}
 	scaling.Wait()
@@ -332,7 +372,7 @@ func TestReadyAtZeroInCluster(t *testing.T) {
 		!strings.Contains(writes[len(writes)-2], "endpointslices/down-weir") || !strings.Contains(writes[len(writes)-1], "deployments/down/scale") {
 		t.Errorf("want a write of the EndpointSlice, and then one of the replicas:\n%s", strings.Join(writes, "\n"))
 	}
-	waitFor("down", asReady)
+	waitFor("down", "ready")
 }
 
 // TestReadyAtZeroWithoutPermission: the last pod stays if the EndpointSlice cannot be written.

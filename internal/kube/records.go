@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -19,6 +20,9 @@ import (
 // workloads, because a rollback replaces their annotations, and weir may not edit them. A Lease has room for
 // 256 KiB, or about 8,000 records. Another format needs another key.
 const recordsKey = "weir/workloads-v1"
+
+// conflictPause is how long a write waits after a conflict, until the watch has reported the new version.
+const conflictPause = 50 * time.Millisecond
 
 // record is what weir must remember of a workload when it restarts.
 type record struct {
@@ -62,8 +66,7 @@ func (p *Provider) editRecords(ctx context.Context, a *client.API, scope string,
 			p.claims.Put(written)
 			return all, nil
 		}
-		// After a conflict, the watch reports the new version.
-		if !apierrors.IsConflict(err) || !retries.Allow() || wait.For(ctx, serviceInterval) != nil {
+		if !apierrors.IsConflict(err) || !retries.Allow() || wait.For(ctx, conflictPause) != nil {
 			return nil, errors.New(call.Wrap(err).Error()) // not a conflict or deletion of the function
 		}
 	}

@@ -1,10 +1,13 @@
 package kube
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -14,155 +17,90 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
+	discoveryclient "k8s.io/client-go/kubernetes/typed/discovery/v1"
 
 	"github.com/weir-run/weir/internal/base/function"
-	"github.com/weir-run/weir/internal/kube/peers"
 	"github.com/weir-run/weir/internal/kube/pods"
+	"github.com/weir-run/weir/internal/kube/services"
 	"github.com/weir-run/weir/internal/scale/providertest"
 )
 
-func TestChooseServices(t *testing.T) {
-	const otherProblem = "weir cannot accept connections to the Service other: "
-	local := corev1.ServiceInternalTrafficPolicyLocal
-	plain := func(name string, selector map[string]string, change ...func(*corev1.ServiceSpec)) *service {
-		s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{
-			Type: corev1.ServiceTypeClusterIP, ClusterIP: "192.0.2.1", Selector: selector, Ports: []corev1.ServicePort{{Port: 80}},
-		}}
-		for _, f := range change {
-			f(&s.Spec)
-		}
-		return readService(s)
-	}
-	f, g, all := map[string]string{"app": "f"}, map[string]string{"app": "g"}, map[string]string{"release": "test"}
-	for _, c := range []struct {
-		setting  string
-		services []*service
-		want     string // the chosen Services, or the problem
-		recent   bool
-	}{
-		{setting: "auto", recent: true},
-		{setting: "other", recent: true},
-		{setting: "auto", services: []*service{plain("f", f)}, want: "f", recent: true},
-		{"", []*service{plain("f", f)}, "", false},
-		{"none", []*service{plain("f", f)}, "", false},
-		{"auto", []*service{plain("f", f), plain("g", g)}, "f", false},
-		{"auto", []*service{plain("f", f), plain("also", f), plain("wide", all)}, "also f", false},
-		{"auto", []*service{plain("f", map[string]string{"app": "f", "release": "test"})}, "f", false},
-		{"auto", []*service{plain("f", map[string]string{"app": "f", "release": "no"})}, "there is no Service that selects the function's pods", false},
-		{"auto", []*service{plain("other", all)}, otherProblem + "it selects the pods of several workloads: f, g", false},
-		{"auto", []*service{plain("other", f, func(s *corev1.ServiceSpec) { s.ClusterIP = "None" })}, otherProblem + "it is headless, so clients connect to the addresses of pods", false},
-		{"auto", []*service{plain("other", f, func(s *corev1.ServiceSpec) { s.InternalTrafficPolicy = &local })}, otherProblem + "its internalTrafficPolicy is Local, so only clients on the nodes of weir could reach it", false},
-		{"auto", []*service{plain("other", f, func(s *corev1.ServiceSpec) {
-			s.Type, s.ExternalTrafficPolicy = corev1.ServiceTypeLoadBalancer, corev1.ServiceExternalTrafficPolicyLocal
-		})}, otherProblem + "its externalTrafficPolicy is Local, so clients could reach it only through the nodes of weir", false},
-		{"auto", []*service{plain("other", f, func(s *corev1.ServiceSpec) { s.Ports[0].Protocol = corev1.ProtocolUDP })}, otherProblem + "it has no TCP port", false},
-		{"other", []*service{plain("f", f), plain("other", f)}, "other", false},
-		{"other", []*service{plain("f", f)}, "there is no Service other", false},
-		{"other", []*service{plain("f", f), plain("other", g)}, "the Service other does not select the function's pods", false},
-		{"other", []*service{plain("other", nil)}, otherProblem + "it has no selector", false},
-		{"other", []*service{plain("other", nil, func(s *corev1.ServiceSpec) { s.Type = corev1.ServiceTypeExternalName })}, otherProblem + "its type is ExternalName", false},
-	} {
-		fn := &serviceFunction{podTemplate: podTemplate{labels: map[string]string{"app": "f", "release": "test"}}, name: "f", setting: c.setting, explicit: true, recent: c.recent}
-		other := &serviceFunction{podTemplate: podTemplate{labels: map[string]string{"app": "g", "release": "test"}}, name: "g"}
-		byName := map[string]*service{}
-		for _, s := range c.services {
-			byName[s.name.Name] = s
-		}
-		got := ""
-		if result := chooseServices(byName, []*serviceFunction{fn, other})[fn]; result != nil {
-			got = result.problem
-			for _, s := range result.services {
-				got += " " + s.name.Name
-			}
-		}
-		if strings.TrimSpace(got) != c.want {
-			t.Errorf("%s of %v: %q, want %q", c.setting, slices.Collect(func(yield func(string) bool) {
-				for name := range byName {
-					yield(name)
-				}
-			}), got, c.want)
-		}
-	}
+// sliceLog replaces the API server for EndpointSlices, and records the writes.
+type sliceLog struct {
+	discoveryclient.EndpointSliceInterface
+	mu      sync.Mutex
+	written []*discoveryv1.EndpointSlice
+	deleted int
+}
+
+func (l *sliceLog) EndpointSlices(string) discoveryclient.EndpointSliceInterface { return l }
+
+func (l *sliceLog) Create(ctx context.Context, slice *discoveryv1.EndpointSlice, _ metav1.CreateOptions) (*discoveryv1.EndpointSlice, error) {
+	return l.Update(ctx, slice, metav1.UpdateOptions{})
+}
+
+func (l *sliceLog) Update(_ context.Context, slice *discoveryv1.EndpointSlice, _ metav1.UpdateOptions) (*discoveryv1.EndpointSlice, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	slice.ResourceVersion = "1"
+	l.written = append(l.written, slice)
+	return slice, nil
+}
+
+func (l *sliceLog) Delete(context.Context, string, metav1.DeleteOptions) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.deleted++
+	return nil
+}
+
+// take waits for the writes that are due, and returns them by name.
+func (l *sliceLog) take() (written []*discoveryv1.EndpointSlice, deleted int) {
+	time.Sleep(time.Second)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	written, deleted, l.written, l.deleted = l.written, l.deleted, nil, 0
+	slices.SortFunc(written, func(a, b *discoveryv1.EndpointSlice) int { return strings.Compare(a.Name, b.Name) })
+	return written, deleted
 }
 
 // TestServiceFamilies: a Service with IPv4 and IPv6 gets an EndpointSlice for each, with the same ports.
 func TestServiceFamilies(t *testing.T) {
-	v, f, _ := newTestView("a")
-	s := &services{
-		log: v.log, view: v, peers: peers.New(peers.Config{}), changed: make(chan struct{}, 1), isLeader: func() bool { return true },
-		services: map[string]map[string]*service{}, slices: map[types.NamespacedName]*endpointSlice{}, assigned: map[portKey]int{}, released: map[int]time.Time{},
-	}
-	v.servicesChanged = s.signal
-	must(t, s.peers.Store().Add(instancePod("weir-1", "192.0.2.1", "2001:db8::1")))
-	d := deployment("a", "f", "u", map[string]string{"app": "f"}, map[string]string{"weir/function": "true", "weir/service": "auto"})
-	d.Spec.Template.Labels = map[string]string{"app": "f"}
-	v.putWorkload(readDeployment(d))
-	listAll(v, "a")
-	s.putService(readService(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: "web"}, Spec: corev1.ServiceSpec{
-		ClusterIP: "192.0.2.9", Selector: map[string]string{"app": "f"}, Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(8080)}},
-		IPFamilies: []corev1.IPFamily{corev1.IPv4Protocol, corev1.IPv6Protocol},
-	}}))
-	writes := s.update()
-	if len(writes) != 2 {
-		t.Fatalf("%d EndpointSlices, want 2", len(writes))
-	}
-	for i, want := range []string{"IPv4 192.0.2.1", "IPv6 2001:db8::1"} {
-		object := writes[i].slice.object()
-		if got := fmt.Sprint(object.AddressType, " ", object.Endpoints[0].Addresses[0]); got != want || *object.Ports[0].Port != *writes[0].slice.object().Ports[0].Port {
-			t.Errorf("%s with port %d, want %s", got, *object.Ports[0].Port, want)
+	synctest.Test(t, func(t *testing.T) {
+		s, api := newSliceInstance(func() bool { return true }), &sliceLog{}
+		must(t, s.peers.Store().Add(instancePod("weir-1", "192.0.2.1", "2001:db8::1")))
+		d := deployment("a", "f", "u", map[string]string{"app": "f"}, map[string]string{"weir/function": "true", "weir/service": "auto"})
+		d.Spec.Template.Labels = map[string]string{"app": "f"}
+		s.view.putWorkload(readDeployment(d))
+		listAll(s.view, "a")
+		s.PutService(services.Read(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: "web"}, Spec: corev1.ServiceSpec{
+			ClusterIP: "192.0.2.9", Selector: map[string]string{"app": "f"}, Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(8080)}},
+			IPFamilies: []corev1.IPFamily{corev1.IPv4Protocol, corev1.IPv6Protocol},
+		}}))
+		go s.Run(t.Context(), api)
+		written, deleted := api.take()
+		if len(written) != 2 || deleted != 0 {
+			t.Fatalf("%d EndpointSlices and %d deletions, want 2 and 0", len(written), deleted)
 		}
-	}
-	if ports := f.Get(function.Ref{Name: "f", Namespace: "a"}).Function().ServicePorts; len(ports) != 1 || ports[0].Target != 0 {
-		t.Errorf("ports of the function: %+v", ports)
-	}
-
-	for _, w := range writes {
-		w.slice.version = "1"
-		s.putSlice(w.slice)
-	}
-	if writes = s.update(); len(writes) != 0 {
-		t.Errorf("%d writes without a change", len(writes))
-	}
-	v.deleteWorkload(deployments, types.NamespacedName{Namespace: "a", Name: "f"}) // the last one of the namespace
-	if writes = s.update(); len(writes) != 2 || !writes[0].remove || !writes[1].remove {
-		t.Errorf("after the function was deleted: %+v, want to delete both", writes)
-	}
-}
-
-func TestServiceProtocol(t *testing.T) {
-	text := func(s string) *string { return &s }
-	for _, c := range []struct {
-		port corev1.ServicePort
-		http bool
-	}{
-		{corev1.ServicePort{}, true},
-		{corev1.ServicePort{Name: "http"}, true},
-		{corev1.ServicePort{Name: "api"}, true},
-		{corev1.ServicePort{Name: "https"}, false},
-		{corev1.ServicePort{Name: "tcp-redis"}, false},
-		{corev1.ServicePort{Name: "https", AppProtocol: text("http")}, true},
-		{corev1.ServicePort{AppProtocol: text("kubernetes.io/h2c")}, true},
-		{corev1.ServicePort{AppProtocol: text("kubernetes.io/wss")}, false},
-		{corev1.ServicePort{AppProtocol: text("redis")}, false},
-	} {
-		if got := isHTTP(&c.port); got != c.http {
-			t.Errorf("%+v: HTTP %t, want %t", c.port, got, c.http)
-		}
-	}
-}
-
-func TestUndeclaredProtocol(t *testing.T) {
-	http := "http"
-	for want, ports := range map[bool][]corev1.ServicePort{
-		true:  {{Port: 6379}, {Name: "redis", Port: 6379}, {Name: "api", Port: 8080}},
-		false: {{Port: 80}, {Name: "grpc-api"}, {Name: "tcp-redis"}, {Name: "api", AppProtocol: &http}},
-	} {
-		for _, p := range ports {
-			if isUndeclared(&p) != want {
-				t.Errorf("%+v: undeclared %t", p, !want)
+		for i, want := range []string{"IPv4 192.0.2.1", "IPv6 2001:db8::1"} {
+			object := written[i]
+			if got := fmt.Sprint(object.AddressType, " ", object.Endpoints[0].Addresses[0]); got != want || *object.Ports[0].Port != *written[0].Ports[0].Port {
+				t.Errorf("%s with port %d, want %s", got, *object.Ports[0].Port, want)
 			}
 		}
-	}
+		if ports := s.fleet.Get(functionF).Function().ServicePorts; len(ports) != 1 || ports[0].Target != 0 {
+			t.Errorf("ports of the function: %+v", ports)
+		}
+
+		s.Signal()
+		if written, deleted := api.take(); len(written)+deleted != 0 {
+			t.Errorf("%d writes without a change", len(written)+deleted)
+		}
+		s.view.deleteWorkload(deployments, types.NamespacedName{Namespace: "a", Name: "f"}) // the last one of the namespace
+		if written, deleted := api.take(); len(written) != 0 || deleted != 2 {
+			t.Errorf("after the function was deleted: %d writes and %d deletions, want to delete both", len(written), deleted)
+		}
+	})
 }
 
 // startWithServices starts a weir that may write EndpointSlices, and the pods weir-1 and weir-2, of

@@ -15,6 +15,7 @@ import (
 	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/kube/kubespec"
 	"github.com/weir-run/weir/internal/kube/pods"
+	"github.com/weir-run/weir/internal/kube/services"
 )
 
 // serviceTargets stores the Services of a namespace, to find the ports that they lead to.
@@ -122,25 +123,25 @@ func (ns *namespaceView) updateRule(w *workload) {
 }
 
 // putTargets stores the ports of a Service. One without a selector counts as deleted.
-func (v *view) putTargets(s *service) {
+func (v *view) putTargets(s *services.Service) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	ns := v.namespace(s.name.Namespace)
+	ns := v.namespace(s.Name.Namespace)
 	v.setTargets(ns, s)
 	v.dropIfEmpty(ns)
 }
 
-func (v *view) setTargets(ns *namespaceView, s *service) {
-	old := ns.targets.byName[s.name.Name]
+func (v *view) setTargets(ns *namespaceView, s *services.Service) {
+	old := ns.targets.byName[s.Name.Name]
 	if old != nil {
-		if maps.Equal(old.selector, s.selector) && slices.Equal(old.ports, s.ports) {
+		if maps.Equal(old.selector, s.Selector) && slices.Equal(old.ports, s.Ports) {
 			return
 		}
 		ns.targets.remove(old)
 	}
 	var latest *indexedService
-	if len(s.selector) > 0 {
-		latest = &indexedService{name: s.name.Name, selector: s.selector, ports: s.ports}
+	if len(s.Selector) > 0 {
+		latest = &indexedService{name: s.Name.Name, selector: s.Selector, ports: s.Ports}
 		ns.targets.add(latest)
 	}
 	if !v.synced(ns.name) {
@@ -154,28 +155,28 @@ func (v *view) setTargets(ns *namespaceView, s *service) {
 }
 
 // serviceStore finds the functions' ports, and also passes the Services to r unless that is nil.
-func serviceStore(v *view, scope string, r *services) client.Store[corev1.Service] {
+func serviceStore(v *view, scope string, r *services.Reconciler) client.Store[corev1.Service] {
 	indexed := v.storedNames(scope, func(ns *namespaceView) iter.Seq[string] { return maps.Keys(ns.targets.byName) })
 	return client.Store[corev1.Service]{
 		Resource: "services", Scope: scope, EmptyIfDenied: true,
 		Read: func(o *corev1.Service) func() {
-			parsed := readService(o)
+			parsed := services.Read(o)
 			return func() {
 				v.putTargets(parsed)
 				if r != nil {
-					r.putService(parsed)
+					r.PutService(parsed)
 				}
 			}
 		},
 		Remove: func(name types.NamespacedName) {
-			v.putTargets(&service{name: name})
+			v.putTargets(&services.Service{Name: name})
 			if r != nil {
-				r.deleteService(name)
+				r.DeleteService(name)
 			}
 		},
 		Stored: func() []types.NamespacedName {
 			if r != nil {
-				return r.serviceNames() // the index has only those with a selector
+				return r.ServiceNames() // the index has only those with a selector
 			}
 			return indexed()
 		},
@@ -183,7 +184,7 @@ func serviceStore(v *view, scope string, r *services) client.Store[corev1.Servic
 			v.listed(scope, allTargets)
 			if r != nil {
 				v.listed(scope, allServices)
-				r.signal()
+				r.Signal()
 			}
 		},
 	}

@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/kube/client"
+	"github.com/weir-run/weir/internal/kube/services"
 )
 
 // StartFunctions gives each function at zero the replicas of a wake-up, unless it is stopped. It is
@@ -117,3 +119,29 @@ const (
 	// uninstallPause is the time between two checks for old pods.
 	uninstallPause = 200 * time.Millisecond
 )
+
+// DeleteSlices deletes the EndpointSlices of weir in the configured namespaces, after weir was
+// uninstalled.
+func (p *Provider) DeleteSlices(ctx context.Context) error {
+	a, err := client.New(p.clientConfig())
+	if err != nil {
+		return err
+	}
+	defer a.Close()
+	var errs []error
+	err = p.inEachScope(func(ns string) error {
+		selector := metav1.ListOptions{LabelSelector: services.SliceSelector}
+		list, err := a.EndpointSlices.EndpointSlices(ns).List(ctx, selector)
+		if err != nil {
+			return client.Call{Verb: "list", Resource: services.SliceResource, Namespace: ns}.Wrap(err)
+		}
+		for _, slice := range list.Items {
+			err := a.EndpointSlices.EndpointSlices(slice.Namespace).Delete(ctx, slice.Name, metav1.DeleteOptions{})
+			if err != nil && !apierrors.IsNotFound(err) {
+				errs = append(errs, client.Call{Verb: "delete", Resource: services.SliceResource, Namespace: slice.Namespace}.Wrap(err))
+			}
+		}
+		return nil
+	})
+	return errors.Join(append(errs, err)...)
+}

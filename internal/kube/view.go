@@ -5,15 +5,14 @@ import (
 	"iter"
 	"log/slog"
 	"maps"
-	"reflect"
 	"slices"
 	"sync"
-	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/kube/client"
+	"github.com/weir-run/weir/internal/kube/services"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -71,7 +70,7 @@ type namespaceView struct {
 	misconfigured map[workloadKey]*misconfiguredObject
 	// templates are those of all workloads, because a Service may also select pods of others than
 	// functions. They are only stored if servicesChanged is set.
-	templates map[workloadKey]podTemplate
+	templates map[workloadKey]services.PodTemplate
 }
 
 // The resources to list in every scope. The first two are also the kinds of
@@ -113,7 +112,7 @@ func (v *view) namespace(name string) *namespaceView {
 		ns = &namespaceView{
 			name: name, workloads: map[workloadKey]*workload{}, othersAtZero: map[workloadKey]target{}, pods: map[string]*pod{},
 			replicaSetOwners: map[string]workloadKey{}, hpas: map[string]workloadKey{}, hpaCount: map[workloadKey]int{},
-			misconfigured: map[workloadKey]*misconfiguredObject{}, templates: map[workloadKey]podTemplate{},
+			misconfigured: map[workloadKey]*misconfiguredObject{}, templates: map[workloadKey]services.PodTemplate{},
 		}
 		v.namespaces[name] = ns
 	}
@@ -463,119 +462,9 @@ func (ns *namespaceView) unassign(p *pod) {
 	}
 }
 
-// Services.
-
-// putTemplate stores the pod template of a workload.
-func (v *view) putTemplate(ns *namespaceView, parsed parsedObject) {
-	if v.servicesChanged == nil {
-		return
-	}
-	key := keyOf(parsed.ref)
-	if parsed.template.labels == nil { // being deleted
-		v.removeTemplate(ns, key)
-		return
-	}
-	old, w := ns.templates[key], ns.workloads[key]
-	ns.templates[key] = parsed.template
-	sameSetting := w == nil && parsed.workload == nil ||
-		w != nil && parsed.workload != nil && w.details.spec.Service == parsed.workload.details.spec.Service &&
-			w.details.rule.SlimFaas == parsed.workload.details.rule.SlimFaas && reflect.DeepEqual(w.details.containers, parsed.workload.details.containers)
-	if !sameSetting || !reflect.DeepEqual(old, parsed.template) {
-		v.servicesChanged()
-	}
-}
-
-func (v *view) removeTemplate(ns *namespaceView, key workloadKey) {
-	if _, found := ns.templates[key]; found {
-		delete(ns.templates, key)
-		v.servicesChanged()
-	}
-}
-
 // listed is markListed for a caller without the lock.
 func (v *view) listed(scope, resource string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.markListed(scope, resource)
-}
-
-// serviceNamespaces returns the workloads of the namespaces that weir serves, and the scopes in which
-// everything was listed. byDefault is the setting of functions without one.
-func (v *view) serviceNamespaces(byDefault string) (scopes []string, all []serviceNamespace) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	for name, s := range v.scopes {
-		if s.listed() {
-			scopes = append(scopes, name)
-		}
-	}
-	for _, ns := range v.namespaces {
-		if !v.servesServices(ns.name) {
-			continue
-		}
-		one := serviceNamespace{name: ns.name, workloads: make([]*serviceFunction, 0, len(ns.templates))}
-		for key, template := range ns.templates {
-			fn := &serviceFunction{podTemplate: template, name: key.name}
-			hidden := key.kind == statefulSets && ns.workloads[workloadKey{deployments, key.name}] != nil
-			if w := ns.workloads[key]; w != nil && !hidden {
-				fn.setting, fn.explicit = cmp.Or(w.details.spec.Service, byDefault), w.details.spec.Service != ""
-				ns.updateRule(w)
-				fn.port = w.details.containers.Port(w.rule)
-				fn.recent = time.Since(w.created) < recentTime
-				fn.ready, fn.atZero = w.hasReadyPod(), w.readyAtZero()
-			}
-			one.workloads = append(one.workloads, fn)
-		}
-		all = append(all, one)
-	}
-	return scopes, all
-}
-
-// listed reports whether everything that the Services depend on was listed.
-func (s *scope) listed() bool {
-	return len(s.missing) == 0 || len(s.missing) == 1 && s.missing[servicePorts]
-}
-
-func (v *view) servesServices(namespace string) bool {
-	return v.scopeOf(namespace).listed() && (v.serves == nil || v.serves(namespace))
-}
-
-// isServed reports whether the Services of a namespace are known, and weir serves it. The namespace may
-// have no workloads.
-func (v *view) isServed(namespace string) bool {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return v.servesServices(namespace)
-}
-
-// serviceResult is what weir does for a function's Services.
-type serviceResult struct {
-	wanted  bool // weir looks for Services of the function
-	ports   []function.ServicePort
-	problem string // why it accepts no connections to them, or ""
-	gap     string // as in serviceOf
-	unused  bool   // weir/ready-at-zero is set, but there is no Service for it
-}
-
-// setServices publishes the results for all functions in the given scopes.
-func (v *view) setServices(scopes []string, results map[function.Ref]serviceResult) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	for _, scope := range scopes {
-		for _, ns := range v.namespacesOf(scope) {
-			for key, w := range ns.workloads {
-				result := results[w.ref]
-				if slices.Equal(result.ports, w.services.ports) && result.problem == w.services.problem && result.gap == w.services.gap &&
-					result.unused == w.services.unused && result.wanted == w.services.wanted {
-					continue
-				}
-				w.services = result
-				v.publish(ns, key.name)
-				if w.published != nil {
-					v.reportNotices(w)
-				}
-			}
-		}
-		v.markListed(scope, servicePorts)
-	}
 }

@@ -26,8 +26,8 @@ func (p *Provider) watches(a *client.API) []*client.Watch {
 			client.NewWatch(p.watcher, a.Core.Services(ns), serviceStore(p.view, ns, p.services)))
 		if p.services != nil {
 			all = append(all,
-				client.NewWatch(p.watcher, a.EndpointSlices.EndpointSlices(ns), p.services.sliceStore(ns, func() { p.view.listed(ns, allSlices) })),
-				client.NewWatch(p.watcher, a.Networking.Ingresses(ns), p.services.ingressStore(ns)))
+				client.NewWatch(p.watcher, a.EndpointSlices.EndpointSlices(ns), p.services.SliceStore(ns, func() { p.view.listed(ns, allSlices) })),
+				client.NewWatch(p.watcher, a.Networking.Ingresses(ns), p.services.IngressStore(ns)))
 		}
 	}
 	if p.cfg.Peers != "" {

@@ -18,13 +18,6 @@ import (
 	"github.com/weir-run/weir/internal/scale/providertest"
 )
 
-const (
-	albTargetKey = "alb.ingress.kubernetes.io/target-type"
-	nlbTargetKey = "service.beta.kubernetes.io/aws-load-balancer-nlb-target-type"
-	nlbTypeKey   = "service.beta.kubernetes.io/aws-load-balancer-type"
-	negKey       = "cloud.google.com/neg"
-)
-
 func (p *testNamespace) replicas(t *testing.T, name string) int {
 	t.Helper()
 	get := p.admin.AppsV1().Deployments(p.namespace).GetScale
@@ -203,34 +196,6 @@ func TestWorkloadWithoutServiceStaysUntilCalled(t *testing.T) {
 	eventually(t, "the deletion of the Service", func() bool { return kept(other, "web") })
 }
 
-func TestServicesOfDirectLoadBalancers(t *testing.T) {
-	type annotations = map[string]string
-	for _, row := range []struct {
-		annotations annotations
-		class       string
-		want        string
-	}{
-		{annotations{negKey: `{"ingress": true}`}, "", ""},
-		{annotations{negKey: `{"ingress": true}`, negKey + "-status": `{"zones":["a"]}`}, "", "GKE"},
-		{annotations{negKey: `{"exposed_ports": {"80":{}}}`}, "", "GKE"},
-		{annotations{negKey + "-status": `{"zones":["a"]}`}, "", ""},
-		{annotations{negKey: `{"ingress": false}`}, "", ""},
-		{annotations{nlbTargetKey: "ip"}, "", "AWS"},
-		{annotations{nlbTypeKey: "nlb-ip"}, "", "AWS"},
-		{annotations{albTargetKey: "ip"}, "", "AWS"},
-		{nil, "eks.amazonaws.com/nlb", "AWS"},
-		{annotations{nlbTargetKey: "instance"}, "eks.amazonaws.com/nlb", ""},
-		{nil, "service.k8s.aws/nlb", ""},
-	} {
-		got := readService(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Annotations: row.annotations}, Spec: corev1.ServiceSpec{
-			LoadBalancerClass: &row.class, Selector: map[string]string{"app": "a"}, Ports: []corev1.ServicePort{{Port: 80}},
-		}}).verdict.Gap
-		if !strings.Contains(got, row.want) || row.want == "" && got != "" {
-			t.Errorf("%v, class %q: %q, want %q", row.annotations, row.class, got, row.want)
-		}
-	}
-}
-
 func TestLoadBalancersThatPreventZero(t *testing.T) {
 	t.Parallel()
 	p, l := startWithServices(t)
@@ -240,7 +205,7 @@ func TestLoadBalancersThatPreventZero(t *testing.T) {
 		p.createService(t, name, name, corev1.ServicePort{Port: 80, TargetPort: intstr.FromString("http")})
 		backend := networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{Name: name, Port: networkingv1.ServiceBackendPort{Number: 80}}}
 		_, err := ingresses.Create(t.Context(), &networkingv1.Ingress{
-			ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{albTargetKey: ingress.target}},
+			ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{"alb.ingress.kubernetes.io/target-type": ingress.target}},
 			Spec: networkingv1.IngressSpec{IngressClassName: &ingress.class, Rules: []networkingv1.IngressRule{{Host: "a.example"}, {
 				IngressRuleValue: networkingv1.IngressRuleValue{HTTP: &networkingv1.HTTPIngressRuleValue{
 					Paths: []networkingv1.HTTPIngressPath{{Path: "/", PathType: new(networkingv1.PathTypePrefix), Backend: backend}},

@@ -18,6 +18,7 @@ import (
 	"github.com/weir-run/weir/internal/kube/client"
 	"github.com/weir-run/weir/internal/kube/manifest"
 	"github.com/weir-run/weir/internal/kube/pods"
+	"github.com/weir-run/weir/internal/kube/services"
 )
 
 // deletionCostKey is the annotation that orders the pods of a ReplicaSet when
@@ -34,7 +35,7 @@ type parsedObject struct {
 	ref      client.ObjectRef
 	target   target    // zero if the object is being deleted
 	workload *workload // nil if the object is not a function
-	template podTemplate
+	template services.PodTemplate
 	invalid  []function.InvalidSetting
 }
 
@@ -66,9 +67,9 @@ type workload struct {
 	// hidden: a Deployment of the same name is served instead.
 	hidden bool
 	// services are the ports for the function's own Services.
-	services serviceResult
+	services services.Result
 	// notedReadyAtZero is the state that the EndpointSlices were last compared for.
-	notedReadyAtZero readyAtZero
+	notedReadyAtZero services.ReadyAtZero
 	// zeroHPA is the name of an HPA that scales it to zero, or "".
 	zeroHPA string
 	// loggedNotices were logged, sentNotices were sent as Events.
@@ -142,7 +143,7 @@ func readWorkload(meta *metav1.ObjectMeta, replicas *int32, labelSelector *metav
 		Annotations: meta.Annotations, Labels: meta.Labels,
 		TemplateAnnotations: template.Annotations, TemplateLabels: template.Labels,
 	})
-	parsed.invalid, parsed.template = invalid, templateOf(template, &spec)
+	parsed.invalid, parsed.template = invalid, services.TemplateOf(template, &spec)
 	if !marked {
 		return parsed
 	}
@@ -188,7 +189,7 @@ func (w *workload) function(hasHPA bool) *function.Function {
 		Ref: w.ref, Kind: w.kind, Spec: w.details.spec, InvalidSettings: w.details.invalid,
 		Replicas: w.replicas, Version: versionOf(w.uid, w.generation), ExternallyScaled: hasHPA,
 		Created: w.created, Info: w.details.info, Reason: w.creation.Reason, Message: w.creation.Message,
-		ServicePorts: w.services.ports, Observed: w.details.observed, AwaitedPod: w.awaitedPod(),
+		ServicePorts: w.services.Ports, Observed: w.details.observed, AwaitedPod: w.awaitedPod(),
 		Exclusive: w.oneWriter || w.kind == statefulSets,
 	}
 	if len(w.pods) > 0 {
@@ -324,4 +325,8 @@ func (w *workload) lastOOMKill() (last function.OOMKill) {
 		}
 	}
 	return last
+}
+
+func (w *workload) hasReadyPod() bool {
+	return slices.ContainsFunc(w.pods, func(p *pod) bool { return p.Info.Ready && !p.Info.Stopping })
 }

@@ -1,9 +1,8 @@
-package kube
+package services
 
 import (
 	"cmp"
 	"context"
-	"errors"
 	"log/slog"
 	"maps"
 	"math/rand/v2"
@@ -21,13 +20,15 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/kube/client"
-	"github.com/weir-run/weir/internal/kube/peers"
 )
 
 const (
-	sliceResource = "endpointslices.discovery.k8s.io"
-	// serviceInterval is the minimum time between two comparisons of all EndpointSlices.
-	serviceInterval = 50 * time.Millisecond
+	// SliceResource is the name of EndpointSlices in RBAC rules.
+	SliceResource = "endpointslices.discovery.k8s.io"
+	// SliceSelector is the label selector for the EndpointSlices of weir.
+	SliceSelector = discoveryv1.LabelManagedBy + "=" + managedByWeir
+	// reconcileInterval is the minimum time between two comparisons of all EndpointSlices.
+	reconcileInterval = 50 * time.Millisecond
 	// sliceBatch is how many EndpointSlices are written before the next comparison, by sliceWriters
 	// at once.
 	sliceBatch, sliceWriters = 100, 8
@@ -35,21 +36,43 @@ const (
 	releaseTimeout = 30 * time.Second
 )
 
-// services leads callers of the functions' own Services to weir while no pod is ready. Every instance
+// Workloads has the workloads that Services may select, and receives the results. The Reconciler may hold its
+// lock while it calls a method.
+type Workloads interface {
+	// ServiceNamespaces returns the workloads of the namespaces that weir serves, and the scopes in which
+	// everything was listed. byDefault is the setting of functions without one.
+	ServiceNamespaces(byDefault string) (scopes []string, all []Namespace)
+	// SetServices publishes the results for all functions in the given scopes.
+	SetServices(scopes []string, results map[function.Ref]Result)
+	// IsServed reports whether the Services of a namespace are known, and weir serves it.
+	IsServed(namespace string) bool
+	// IsReadyAtZero reports whether a function has the setting weir/ready-at-zero.
+	IsReadyAtZero(function.Ref) bool
+}
+
+// Config configures a Reconciler. Call Signal when an answer of Workloads, IsLeader or Addresses changes.
+type Config struct {
+	Log       *slog.Logger
+	Errors    *client.ErrorLog
+	Workloads Workloads
+	IsLeader  func() bool
+	// Addresses returns those of the instances of weir that accept connections, sorted.
+	Addresses func() map[discoveryv1.AddressType][]string
+	// AllFunctions: weir also looks for the Services of functions without the setting weir/service.
+	AllFunctions bool
+}
+
+// Reconciler leads callers of the functions' own Services to weir while no pod is ready. Every instance
 // knows the ports; the leader writes the EndpointSlices.
-type services struct {
-	log      *slog.Logger
-	errors   *client.ErrorLog
-	view     *view
-	peers    *peers.Set
-	isLeader func() bool
+type Reconciler struct {
+	cfg Config
 	// byDefault is the value of Spec.Service for functions without one.
 	byDefault string
 	changed   chan struct{} // has an element after a change
 
 	mu sync.Mutex
 	// services are all Services by namespace and name, slices those that weir has written.
-	services  map[string]map[string]*service
+	services  map[string]map[string]*Service
 	slices    map[types.NamespacedName]*endpointSlice
 	ingresses map[types.NamespacedName]albIngress
 	// assigned has the ports that the leader has assigned but not written yet.
@@ -65,85 +88,74 @@ type services struct {
 // portKey identifies a port of a Service.
 type portKey struct{ namespace, service, port string }
 
-func newServices(cfg Config, p *Provider) *services {
-	s := &services{
-		log: cfg.Log, errors: p.errors, view: p.view, peers: p.peers, isLeader: p.IsLeader, changed: make(chan struct{}, 1),
-		services: map[string]map[string]*service{}, slices: map[types.NamespacedName]*endpointSlice{},
+// New returns a Reconciler without any objects.
+func New(cfg Config) *Reconciler {
+	s := &Reconciler{
+		cfg: cfg, changed: make(chan struct{}, 1),
+		services: map[string]map[string]*Service{}, slices: map[types.NamespacedName]*endpointSlice{},
 		assigned: map[portKey]int{}, released: map[int]time.Time{}, ingresses: map[types.NamespacedName]albIngress{},
 	}
-	if cfg.Services == AllServices {
+	if cfg.AllFunctions {
 		s.byDefault = function.AutoService
 	}
 	return s
 }
 
-// useServices is called by New.
-func (p *Provider) useServices() {
-	p.services = newServices(p.cfg, p)
-	signal := p.services.signal
-	p.view.servicesChanged, p.peers.OnChange = signal, signal
-	p.election.OnElected = func() {
-		p.view.sendPendingNotices()
-		signal()
-	}
-	for _, s := range p.view.scopes {
-		s.missing[allServices], s.missing[allSlices], s.missing[servicePorts] = true, true, true
-	}
-}
-
-// signal makes run compare the EndpointSlices.
-func (s *services) signal() {
+// Signal makes Run compare the EndpointSlices. It never blocks.
+func (s *Reconciler) Signal() {
 	select {
 	case s.changed <- struct{}{}:
 	default:
 	}
 }
 
-func (s *services) putService(read *service) {
+// PutService stores a Service.
+func (s *Reconciler) PutService(read *Service) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.services[read.name.Namespace] == nil {
-		s.services[read.name.Namespace] = map[string]*service{}
+	if s.services[read.Name.Namespace] == nil {
+		s.services[read.Name.Namespace] = map[string]*Service{}
 	}
-	s.services[read.name.Namespace][read.name.Name] = read
-	s.signal()
+	s.services[read.Name.Namespace][read.Name.Name] = read
+	s.Signal()
 }
 
-func (s *services) deleteService(name types.NamespacedName) {
+// DeleteService forgets a Service.
+func (s *Reconciler) DeleteService(name types.NamespacedName) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.services[name.Namespace], name.Name)
-	s.signal()
+	s.Signal()
 }
 
-// serviceNames returns the names of all stored Services.
-func (s *services) serviceNames() (names []types.NamespacedName) {
+// ServiceNames returns the names of all stored Services.
+func (s *Reconciler) ServiceNames() (names []types.NamespacedName) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, all := range s.services {
 		for _, svc := range all {
-			names = append(names, svc.name)
+			names = append(names, svc.Name)
 		}
 	}
 	return names
 }
 
 // putSlice stores a slice, unless a newer version is known from weir's own write.
-func (s *services) putSlice(read *endpointSlice) {
+func (s *Reconciler) putSlice(read *endpointSlice) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	old := s.slices[read.name]
 	if old != nil && client.IsNewer(old.version, read.version) {
 		return
 	}
-	read.noteTimes(old)
+	read.setTimes(old)
 	s.slices[read.name] = read
 	if old == nil || !old.sameContent(read) {
-		s.signal()
+		s.Signal()
 	}
 }
 
-func (s *services) deleteSlice(name types.NamespacedName) {
+func (s *Reconciler) deleteSlice(name types.NamespacedName) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if old := s.slices[name]; old != nil {
@@ -152,12 +164,12 @@ func (s *services) deleteSlice(name types.NamespacedName) {
 			s.released[p.port] = time.Now()
 		}
 	}
-	s.signal()
+	s.Signal()
 }
 
-// run publishes the ports of the functions, and writes the EndpointSlices while this instance is the
+// Run publishes the ports of the functions, and writes the EndpointSlices while this instance is the
 // leader.
-func (s *services) run(ctx context.Context, api discoveryclient.EndpointSlicesGetter) {
+func (s *Reconciler) Run(ctx context.Context, api discoveryclient.EndpointSlicesGetter) {
 	retries := sliceRetries{}
 	for {
 		select {
@@ -165,13 +177,13 @@ func (s *services) run(ctx context.Context, api discoveryclient.EndpointSlicesGe
 			return
 		case <-s.changed:
 		}
-		writes := slices.DeleteFunc(s.update(), retries.delays)
+		writes := slices.DeleteFunc(s.reconcile(), retries.delays)
 		if len(writes) > sliceBatch {
 			writes = writes[:sliceBatch]
-			s.signal()
+			s.Signal()
 		}
-		retries.note(writes, s.write(ctx, api, writes), s.signal)
-		if wait.For(ctx, serviceInterval) != nil {
+		retries.recordErrors(writes, s.write(ctx, api, writes), s.Signal)
+		if wait.For(ctx, reconcileInterval) != nil {
 			return
 		}
 	}
@@ -185,51 +197,51 @@ type sliceWrite struct {
 	check *handover
 	// urgent: the function has no ready pod, so its callers need the endpoints now.
 	urgent bool
-	// prompt: it belongs to a switch of weir/ready-at-zero.
-	prompt bool
+	// switchesCondition: it belongs to a switch of weir/ready-at-zero.
+	switchesCondition bool
 }
 
-// update publishes the ports of all functions, and returns the EndpointSlices that the leader has to
+// reconcile publishes the ports of all functions, and returns the EndpointSlices that the leader has to
 // write, the urgent ones first.
-func (s *services) update() (writes []sliceWrite) {
-	u := serviceUpdate{
-		services: s, leader: s.isLeader(), addresses: s.peers.ServingAddresses(), wanted: map[types.NamespacedName]bool{},
+func (s *Reconciler) reconcile() (writes []sliceWrite) {
+	u := reconciliation{
+		Reconciler: s, leader: s.cfg.IsLeader(), addresses: s.cfg.Addresses(), wanted: map[types.NamespacedName]bool{},
 		nextHandovers: map[types.NamespacedName]*handover{},
 	}
-	scopes, namespaces := s.view.serviceNamespaces(s.byDefault)
-	results := map[function.Ref]serviceResult{}
+	scopes, namespaces := s.cfg.Workloads.ServiceNamespaces(s.byDefault)
+	results := map[function.Ref]Result{}
 	s.mu.Lock()
 	u.ports, u.used = s.knownPorts()
 	s.readySlices = map[function.Ref]readySlices{}
-	ingressGaps := s.ingressGaps()
+	ingressBlockers := s.ingressBlockers()
 	for _, ns := range namespaces {
-		for _, fn := range ns.workloads {
-			if fn.atZero.enabled && (fn.setting == "" || fn.setting == function.NoService) {
-				ref := function.Ref{Name: fn.name, Namespace: ns.name}
-				results[ref], s.readySlices[ref] = serviceResult{unused: true}, readySlices{}
+		for _, fn := range ns.Workloads {
+			if fn.AtZero.Enabled && (fn.Setting == "" || fn.Setting == function.NoService) {
+				ref := function.Ref{Name: fn.Name, Namespace: ns.Name}
+				results[ref], s.readySlices[ref] = Result{ReadyAtZeroUnused: true}, readySlices{}
 			}
 		}
-		for fn, chosen := range chooseServices(s.services[ns.name], ns.workloads) {
-			awaited := fn.recent && len(chosen.services) == 0 && chosen.problem == ""
+		for fn, chosen := range chooseServices(s.services[ns.Name], ns.Workloads) {
+			awaited := fn.Recent && len(chosen.services) == 0 && chosen.problem == ""
 			if awaited {
-				time.AfterFunc(recentTime, s.signal)
+				time.AfterFunc(CreationGrace, s.Signal)
 			}
-			result := serviceResult{problem: chosen.problem, gap: chosen.gap, wanted: true}
-			ref := function.Ref{Name: fn.name, Namespace: ns.name}
-			if fn.atZero.enabled {
+			result := Result{Problem: chosen.problem, ZeroBlocker: chosen.zeroBlocker, Wanted: true}
+			ref := function.Ref{Name: fn.Name, Namespace: ns.Name}
+			if fn.AtZero.Enabled {
 				s.readySlices[ref] = u.readySlicesOf(fn, chosen.services)
-				result.unused = !s.readySlices[ref].used && !awaited
+				result.ReadyAtZeroUnused = !s.readySlices[ref].used && !awaited
 			}
 			for _, svc := range chosen.services {
-				result.ports = append(result.ports, u.add(fn, svc)...)
-				result.gap = cmp.Or(result.gap, ingressGaps[svc.name])
+				result.Ports = append(result.Ports, u.add(fn, svc)...)
+				result.ZeroBlocker = cmp.Or(result.ZeroBlocker, ingressBlockers[svc.Name])
 			}
-			slices.SortFunc(result.ports, func(a, b function.ServicePort) int { return cmp.Compare(a.Listen, b.Listen) })
+			slices.SortFunc(result.Ports, func(a, b function.ServicePort) int { return cmp.Compare(a.Listen, b.Listen) })
 			results[ref] = result
 		}
 	}
 	for name, old := range s.slices {
-		if u.leader && !u.wanted[name] && s.view.isServed(name.Namespace) {
+		if u.leader && !u.wanted[name] && s.cfg.Workloads.IsServed(name.Namespace) {
 			u.writes = append(u.writes, sliceWrite{slice: old, remove: true})
 		}
 	}
@@ -238,17 +250,17 @@ func (s *services) update() (writes []sliceWrite) {
 		s.timer.Stop()
 	}
 	if u.repeat > 0 {
-		s.timer = time.AfterFunc(u.repeat, s.signal)
+		s.timer = time.AfterFunc(u.repeat, s.Signal)
 	}
 	s.mu.Unlock()
-	s.view.setServices(scopes, results)
+	s.cfg.Workloads.SetServices(scopes, results)
 	slices.SortFunc(u.writes, compareWrites)
 	return u.writes
 }
 
-// serviceUpdate collects what update finds. It is used with the lock of services.
-type serviceUpdate struct {
-	*services
+// reconciliation collects what reconcile finds. It is used with the lock of services.
+type reconciliation struct {
+	*Reconciler
 	leader    bool
 	addresses map[discoveryv1.AddressType][]string // of weir
 	ports     map[portKey]int
@@ -263,14 +275,14 @@ type serviceUpdate struct {
 
 // add returns the ports of one Service of a function, and adds its EndpointSlices that differ from the
 // present ones. A port without an assignment is left out until the leader has assigned one.
-func (u *serviceUpdate) add(fn *serviceFunction, svc *service) (ports []function.ServicePort) {
+func (u *reconciliation) add(fn *Workload, svc *Service) (ports []function.ServicePort) {
 	var endpointPorts []endpointPort
-	for _, p := range svc.ports {
+	for _, p := range svc.Ports {
 		target := fn.targetPort(p)
 		if !fn.accepts(target) {
 			continue
 		}
-		key := portKey{svc.name.Namespace, svc.name.Name, p.Name}
+		key := portKey{svc.Name.Namespace, svc.Name.Name, p.Name}
 		if u.ports[key] == 0 && u.leader {
 			u.ports[key] = u.assign(key, u.used)
 		}
@@ -278,7 +290,7 @@ func (u *serviceUpdate) add(fn *serviceFunction, svc *service) (ports []function
 		if port == 0 {
 			continue
 		}
-		if target == fn.port {
+		if target == fn.Port {
 			target = 0
 		}
 		ports = append(ports, function.ServicePort{Listen: port, Target: target, TCP: p.TCP, Detect: p.Undeclared && fn.observed})
@@ -289,20 +301,20 @@ func (u *serviceUpdate) add(fn *serviceFunction, svc *service) (ports []function
 	}
 	for _, family := range svc.families {
 		slice := &endpointSlice{
-			name:    types.NamespacedName{Namespace: svc.name.Namespace, Name: sliceName(svc.name.Name, family)},
-			service: svc.name.Name, owner: svc.uid, family: family, addresses: u.addresses[family], ports: endpointPorts,
+			name:    types.NamespacedName{Namespace: svc.Name.Namespace, Name: sliceName(svc.Name.Name, family)},
+			service: svc.Name.Name, owner: svc.uid, family: family, addresses: u.addresses[family], ports: endpointPorts,
 		}
 		u.wanted[slice.name] = true
 		old := u.slices[slice.name]
-		if fn.atZero.enabled && u.leader {
-			u.chooseListing(fn, slice, old)
+		if fn.AtZero.Enabled && u.leader {
+			u.chooseCondition(fn, slice, old)
 		}
 		if !u.leader || old == nil && len(slice.addresses) == 0 || old != nil && old.sameContent(slice) {
 			continue
 		}
-		w := sliceWrite{slice: slice, urgent: !fn.ready || fn.atZero.needed}
+		w := sliceWrite{slice: slice, urgent: !fn.Ready || fn.AtZero.Needed}
 		if old != nil {
-			slice.version, w.prompt = old.version, fn.atZero.enabled && old.listing != slice.listing
+			slice.version, w.switchesCondition = old.version, fn.AtZero.Enabled && old.condition != slice.condition
 		}
 		u.writes = append(u.writes, w)
 	}
@@ -326,7 +338,7 @@ func compareNames(a, b types.NamespacedName) int {
 
 // knownPorts returns the ports by the Services' ports, and those in use. If two slices have the same
 // port, it belongs to the first. The caller holds the lock.
-func (s *services) knownPorts() (ports map[portKey]int, used map[int]portKey) {
+func (s *Reconciler) knownPorts() (ports map[portKey]int, used map[int]portKey) {
 	ports, used = map[portKey]int{}, map[int]portKey{}
 	add := func(key portKey, port int) bool {
 		owner, taken := used[port]
@@ -353,7 +365,7 @@ func (s *services) knownPorts() (ports map[portKey]int, used map[int]portKey) {
 }
 
 // assign returns a free port, or 0 if there is none. The caller holds the lock.
-func (s *services) assign(key portKey, used map[int]portKey) int {
+func (s *Reconciler) assign(key portKey, used map[int]portKey) int {
 	const count = lastServicePort - firstServicePort + 1
 	for i, start := 0, rand.N(count); i < count; i++ {
 		port := firstServicePort + (start+i)%count
@@ -369,12 +381,12 @@ func (s *services) assign(key portKey, used map[int]portKey) int {
 		used[port], s.assigned[key] = key, port
 		return port
 	}
-	s.log.Error("no port left on weir for a Service", "namespace", key.namespace, "service", key.service, "ports", count)
+	s.cfg.Log.Error("no port left on weir for a Service", "namespace", key.namespace, "service", key.service, "ports", count)
 	return 0
 }
 
 // write writes EndpointSlices, and returns the error of each write.
-func (s *services) write(ctx context.Context, api discoveryclient.EndpointSlicesGetter, writes []sliceWrite) []error {
+func (s *Reconciler) write(ctx context.Context, api discoveryclient.EndpointSlicesGetter, writes []sliceWrite) []error {
 	errs := make([]error, len(writes))
 	var all errgroup.Group
 	all.SetLimit(sliceWriters)
@@ -388,11 +400,11 @@ func (s *services) write(ctx context.Context, api discoveryclient.EndpointSlices
 	return errs
 }
 
-func (s *services) writeOne(ctx context.Context, api discoveryclient.EndpointSlicesGetter, w sliceWrite) error {
+func (s *Reconciler) writeOne(ctx context.Context, api discoveryclient.EndpointSlicesGetter, w sliceWrite) error {
 	ctx, cancel := context.WithTimeout(ctx, client.WriteTimeout)
 	defer cancel()
 	name, slice := w.slice.name, api.EndpointSlices(w.slice.name.Namespace)
-	call := client.Call{Verb: "update", Resource: sliceResource, Namespace: name.Namespace}
+	call := client.Call{Verb: "update", Resource: SliceResource, Namespace: name.Namespace}
 	var written *discoveryv1.EndpointSlice
 	var err error
 	switch {
@@ -412,7 +424,7 @@ func (s *services) writeOne(ctx context.Context, api discoveryclient.EndpointSli
 	default:
 		written, err = slice.Update(ctx, w.slice.object(), metav1.UpdateOptions{FieldManager: client.FieldManager})
 	}
-	s.errors.Observe(call, err)
+	s.cfg.Errors.Observe(call, err)
 	switch {
 	case err == nil && written != nil:
 		s.putSlice(readSlice(written))
@@ -420,30 +432,25 @@ func (s *services) writeOne(ctx context.Context, api discoveryclient.EndpointSli
 		s.deleteSlice(name)
 		return nil
 	case apierrors.IsAlreadyExists(err):
-		s.errors.Fail("slice "+name.Namespace+"/"+name.Name, client.DenialDelay, "EndpointSlice not created: another one has this name; delete it, and weir will create its own", call.Wrap(err))
+		s.cfg.Errors.Fail("slice "+name.Namespace+"/"+name.Name, client.DenialDelay, "EndpointSlice not created: another one has this name; delete it, and weir will create its own", call.Wrap(err))
 	}
 	return err
 }
 
-// AwaitRelease returns when no EndpointSlice has the address of this instance any more, which is about to
-// stop. The nodes still need time to notice. If no other instance can take over, it returns at once.
-func (p *Provider) AwaitRelease(ctx context.Context) {
-	own, replaceable := p.peers.OwnAddresses()
-	if p.services == nil || !replaceable {
-		return
-	}
+// AwaitRelease returns when no EndpointSlice has one of the addresses of this instance, or after releaseTimeout.
+func (s *Reconciler) AwaitRelease(ctx context.Context, own []string) {
 	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()
-	for p.services.hasEndpoint(own) {
-		if wait.For(ctx, serviceInterval) != nil {
-			p.cfg.Log.Warn("weir stops, but Services still have it as an endpoint: the leader has not updated their EndpointSlices", "waited", releaseTimeout)
+	for s.hasEndpoint(own) {
+		if wait.For(ctx, reconcileInterval) != nil {
+			s.cfg.Log.Warn("weir stops, but Services still have it as an endpoint: the leader has not updated their EndpointSlices", "waited", releaseTimeout)
 			return
 		}
 	}
 }
 
 // hasEndpoint reports whether an EndpointSlice has one of the addresses.
-func (s *services) hasEndpoint(addresses []string) bool {
+func (s *Reconciler) hasEndpoint(addresses []string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, slice := range s.slices {
@@ -454,10 +461,10 @@ func (s *services) hasEndpoint(addresses []string) bool {
 	return false
 }
 
-// sliceStore receives weir's EndpointSlices in a scope, and calls OnListed after each complete list.
-func (s *services) sliceStore(scope string, onListed func()) client.Store[discoveryv1.EndpointSlice] {
+// SliceStore receives weir's EndpointSlices in a scope, and calls OnListed after each complete list.
+func (s *Reconciler) SliceStore(scope string, onListed func()) client.Store[discoveryv1.EndpointSlice] {
 	return client.Store[discoveryv1.EndpointSlice]{
-		Resource: sliceResource, Scope: scope, Labels: discoveryv1.LabelManagedBy + "=" + managedByWeir, EmptyIfDenied: true,
+		Resource: SliceResource, Scope: scope, Labels: SliceSelector, EmptyIfDenied: true,
 		Read: func(o *discoveryv1.EndpointSlice) func() {
 			parsed := readSlice(o)
 			return func() { s.putSlice(parsed) }
@@ -466,33 +473,7 @@ func (s *services) sliceStore(scope string, onListed func()) client.Store[discov
 		Stored: client.LockedKeys(&s.mu, s.slices),
 		OnListed: func() {
 			onListed()
-			s.signal()
+			s.Signal()
 		},
 	}
-}
-
-// DeleteSlices deletes the EndpointSlices of weir in the configured namespaces, after weir was
-// uninstalled.
-func (p *Provider) DeleteSlices(ctx context.Context) error {
-	a, err := client.New(p.clientConfig())
-	if err != nil {
-		return err
-	}
-	defer a.Close()
-	var errs []error
-	err = p.inEachScope(func(ns string) error {
-		selector := metav1.ListOptions{LabelSelector: discoveryv1.LabelManagedBy + "=" + managedByWeir}
-		list, err := a.EndpointSlices.EndpointSlices(ns).List(ctx, selector)
-		if err != nil {
-			return client.Call{Verb: "list", Resource: sliceResource, Namespace: ns}.Wrap(err)
-		}
-		for _, slice := range list.Items {
-			err := a.EndpointSlices.EndpointSlices(slice.Namespace).Delete(ctx, slice.Name, metav1.DeleteOptions{})
-			if err != nil && !apierrors.IsNotFound(err) {
-				errs = append(errs, client.Call{Verb: "delete", Resource: sliceResource, Namespace: slice.Namespace}.Wrap(err))
-			}
-		}
-		return nil
-	})
-	return errors.Join(append(errs, err)...)
 }

@@ -1,4 +1,4 @@
-package kube
+package services
 
 import (
 	"cmp"
@@ -12,15 +12,7 @@ import (
 	"github.com/weir-run/weir/internal/kube/kubespec"
 )
 
-// Load balancers that cannot start a function, and that only its pods or an Ingress show. kubeservice has the others.
-
-// gateGap returns the gap of a function whose pods have that gate, or "".
-func (w *workload) gateGap() string {
-	if w.services.wanted && slices.ContainsFunc(w.pods, func(p *pod) bool { return p.LoadBalanced }) {
-		return kubespec.DirectGap("its pods have the readiness gate of AWS's target type ip or of GKE's network endpoint groups", "use nodes as its targets")
-	}
-	return ""
-}
+// Load balancers that cannot start a function, and that only an Ingress shows. Package kubespec has the others.
 
 // albIngress is an Ingress of AWS that may have ip targets.
 type albIngress struct {
@@ -50,21 +42,21 @@ func readIngress(i *networkingv1.Ingress) (read albIngress) {
 	return read
 }
 
-// ingressGaps returns the gaps of the Services behind Ingresses with ip targets. The caller holds the lock.
-func (s *services) ingressGaps() map[types.NamespacedName]string {
-	gaps := map[types.NamespacedName]string{}
+// ingressBlockers returns the reasons against zero of the Services behind Ingresses with ip targets. The caller holds the lock.
+func (s *Reconciler) ingressBlockers() map[types.NamespacedName]string {
+	blockers := map[types.NamespacedName]string{}
 	for _, name := range slices.SortedFunc(maps.Keys(s.ingresses), compareNames) {
 		for _, backend := range s.ingresses[name].services {
 			if svc := s.services[name.Namespace][backend]; svc != nil && !svc.instanceTargets && (s.ingresses[name].explicit || !svc.external) {
-				gaps[svc.name] = kubespec.DirectGap("the Ingress "+name.Name+" has the target type ip of AWS", kubespec.AWSAdvice)
+				blockers[svc.Name] = kubespec.DirectGap("the Ingress "+name.Name+" has the target type ip of AWS", kubespec.AWSAdvice)
 			}
 		}
 	}
-	return gaps
+	return blockers
 }
 
-// ingressStore receives the Ingresses of a scope.
-func (s *services) ingressStore(scope string) client.Store[networkingv1.Ingress] {
+// IngressStore receives the Ingresses of a scope.
+func (s *Reconciler) IngressStore(scope string) client.Store[networkingv1.Ingress] {
 	return client.Store[networkingv1.Ingress]{
 		Resource: "ingresses.networking.k8s.io", Scope: scope, EmptyIfDenied: true,
 		Read: func(o *networkingv1.Ingress) func() {
@@ -73,17 +65,17 @@ func (s *services) ingressStore(scope string) client.Store[networkingv1.Ingress]
 		},
 		Remove:   func(name types.NamespacedName) { s.putIngress(name, albIngress{}) },
 		Stored:   client.LockedKeys(&s.mu, s.ingresses),
-		OnListed: s.signal,
+		OnListed: s.Signal,
 	}
 }
 
 // putIngress stores an Ingress. One without Services counts as deleted.
-func (s *services) putIngress(name types.NamespacedName, ingress albIngress) {
+func (s *Reconciler) putIngress(name types.NamespacedName, ingress albIngress) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.ingresses, name)
 	if len(ingress.services) > 0 {
 		s.ingresses[name] = ingress
 	}
-	s.signal()
+	s.Signal()
 }

@@ -1,4 +1,4 @@
-package kube
+package services
 
 import (
 	"cmp"
@@ -23,11 +23,11 @@ type sliceRetry struct {
 // delays reports whether a write has to wait. A switch of weir/ready-at-zero does not wait for other slices.
 func (all sliceRetries) delays(w sliceWrite) bool {
 	r := all[w.slice.name.Namespace]
-	return r != nil && time.Now().Before(r.at) && (!w.prompt || r.refused[w.slice.name.Name])
+	return r != nil && time.Now().Before(r.at) && (!w.switchesCondition || r.refused[w.slice.name.Name])
 }
 
-// note stores the errors of writes, and has retry called at the end of each new pause.
-func (all sliceRetries) note(writes []sliceWrite, errs []error, retry func()) {
+// recordErrors stores the errors of writes, and has retry called at the end of each new pause.
+func (all sliceRetries) recordErrors(writes []sliceWrite, errs []error, retry func()) {
 	now := time.Now()
 	for i, w := range writes {
 		if errs[i] == nil {

@@ -1,0 +1,187 @@
+package kube
+
+import (
+	"cmp"
+	"context"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/kube/services"
+)
+
+// This file connects the view with package services.
+
+// useServices is called by New.
+func (p *Provider) useServices() {
+	p.services = services.New(services.Config{
+		Log: p.cfg.Log, Errors: p.errors, Workloads: p.view, IsLeader: p.IsLeader, Addresses: p.peers.ServingAddresses,
+		AllFunctions: p.cfg.Services == AllServices,
+	})
+	signal := p.services.Signal
+	p.view.servicesChanged, p.peers.OnChange = signal, signal
+	p.election.OnElected = func() {
+		p.view.sendPendingNotices()
+		signal()
+	}
+	for _, s := range p.view.scopes {
+		s.missing[allServices], s.missing[allSlices], s.missing[servicePorts] = true, true, true
+	}
+}
+
+// AwaitRelease returns when no EndpointSlice has the address of this instance any more, which is about to
+// stop. The nodes still need time to notice. If no other instance can take over, it returns at once.
+func (p *Provider) AwaitRelease(ctx context.Context) {
+	if own, replaceable := p.peers.OwnAddresses(); p.services != nil && replaceable {
+		p.services.AwaitRelease(ctx, own)
+	}
+}
+
+// PrepareZero lists weir as a ready endpoint of the Services of a function with weir/ready-at-zero, and returns
+// the time from which its last pod may be removed. If that is in the future, the caller must ask again then.
+// If the pod is not removed, the change is undone after some seconds.
+func (p *Provider) PrepareZero(ctx context.Context, ref function.Ref) (from time.Time, err error) {
+	a := p.api.Load()
+	if p.services == nil || a == nil {
+		return time.Time{}, nil
+	}
+	return p.services.PrepareZero(ctx, a.EndpointSlices, ref)
+}
+
+// awaitZero returns when the last pod of a function may be removed.
+func (p *Provider) awaitZero(ctx context.Context, ref function.Ref) error {
+	for {
+		from, err := p.PrepareZero(ctx, ref)
+		if err != nil || !from.After(time.Now()) {
+			return err
+		}
+		if err := wait.For(ctx, time.Until(from)); err != nil {
+			return err
+		}
+	}
+}
+
+// putTemplate stores the pod template of a workload.
+func (v *view) putTemplate(ns *namespaceView, parsed parsedObject) {
+	if v.servicesChanged == nil {
+		return
+	}
+	key := keyOf(parsed.ref)
+	if parsed.template.Labels == nil { // being deleted
+		v.removeTemplate(ns, key)
+		return
+	}
+	old, w := ns.templates[key], ns.workloads[key]
+	ns.templates[key] = parsed.template
+	sameSetting := w == nil && parsed.workload == nil ||
+		w != nil && parsed.workload != nil && w.details.spec.Service == parsed.workload.details.spec.Service &&
+			w.details.rule.SlimFaas == parsed.workload.details.rule.SlimFaas && reflect.DeepEqual(w.details.containers, parsed.workload.details.containers)
+	if !sameSetting || !reflect.DeepEqual(old, parsed.template) {
+		v.servicesChanged()
+	}
+}
+
+func (v *view) removeTemplate(ns *namespaceView, key workloadKey) {
+	if _, found := ns.templates[key]; found {
+		delete(ns.templates, key)
+		v.servicesChanged()
+	}
+}
+
+// ServiceNamespaces returns the workloads of the namespaces that weir serves, and the scopes in which
+// everything was listed. byDefault is the setting of functions without one.
+func (v *view) ServiceNamespaces(byDefault string) (scopes []string, all []services.Namespace) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for name, s := range v.scopes {
+		if s.listed() {
+			scopes = append(scopes, name)
+		}
+	}
+	for _, ns := range v.namespaces {
+		if !v.servesServices(ns.name) {
+			continue
+		}
+		one := services.Namespace{Name: ns.name, Workloads: make([]*services.Workload, 0, len(ns.templates))}
+		for key, template := range ns.templates {
+			fn := &services.Workload{PodTemplate: template, Name: key.name}
+			hidden := key.kind == statefulSets && ns.workloads[workloadKey{deployments, key.name}] != nil
+			if w := ns.workloads[key]; w != nil && !hidden {
+				fn.Setting, fn.Explicit = cmp.Or(w.details.spec.Service, byDefault), w.details.spec.Service != ""
+				ns.updateRule(w)
+				fn.Port = w.details.containers.Port(w.rule)
+				fn.Recent = time.Since(w.created) < services.CreationGrace
+				fn.Ready, fn.AtZero = w.hasReadyPod(), w.readyAtZero()
+			}
+			one.Workloads = append(one.Workloads, fn)
+		}
+		all = append(all, one)
+	}
+	return scopes, all
+}
+
+// listed reports whether everything that the Services depend on was listed.
+func (s *scope) listed() bool {
+	return len(s.missing) == 0 || len(s.missing) == 1 && s.missing[servicePorts]
+}
+
+func (v *view) servesServices(namespace string) bool {
+	return v.scopeOf(namespace).listed() && (v.serves == nil || v.serves(namespace))
+}
+
+// IsServed reports whether the Services of a namespace are known, and weir serves it. The namespace may
+// have no workloads.
+func (v *view) IsServed(namespace string) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.servesServices(namespace)
+}
+
+// SetServices publishes the results for all functions in the given scopes.
+func (v *view) SetServices(scopes []string, results map[function.Ref]services.Result) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, scope := range scopes {
+		for _, ns := range v.namespacesOf(scope) {
+			for key, w := range ns.workloads {
+				result := results[w.ref]
+				if slices.Equal(result.Ports, w.services.Ports) && result.Problem == w.services.Problem && result.ZeroBlocker == w.services.ZeroBlocker &&
+					result.ReadyAtZeroUnused == w.services.ReadyAtZeroUnused && result.Wanted == w.services.Wanted {
+					continue
+				}
+				w.services = result
+				v.publish(ns, key.name)
+				if w.published != nil {
+					v.reportNotices(w)
+				}
+			}
+		}
+		v.markListed(scope, servicePorts)
+	}
+}
+
+func (w *workload) readyAtZero() services.ReadyAtZero {
+	if !w.details.spec.ReadyAtZero {
+		return services.ReadyAtZero{}
+	}
+	scaledToZero := w.replicas == 0 || w.pendingWrite != nil && w.pendingWrite.replicas == 0
+	return services.ReadyAtZero{Enabled: true, Needed: scaledToZero || !w.hasReadyPod()}
+}
+
+// IsReadyAtZero reports whether a function has the setting weir/ready-at-zero.
+func (v *view) IsReadyAtZero(ref function.Ref) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	w := v.servedWorkload(ref)
+	return w != nil && w.details.spec.ReadyAtZero
+}
+
+// noteReadyAtZero has the slices compared if that state has changed.
+func (v *view) noteReadyAtZero(w *workload) {
+	if state := w.readyAtZero(); state != w.notedReadyAtZero && v.servicesChanged != nil {
+		w.notedReadyAtZero = state
+		v.servicesChanged()
+	}
+}
