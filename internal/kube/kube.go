@@ -1,8 +1,7 @@
 // Package kube runs functions on Kubernetes: Deployments and StatefulSets that
 // are marked as functions by an annotation or label. It watches them, their pods
-// and HorizontalPodAutoscalers, changes replicas through the Scale subresource,
-// and elects one of several instances of weir as the leader. For users of faas-cli it creates
-// and deletes functions.
+// and HorizontalPodAutoscalers, and changes replicas through the Scale subresource. Provider also
+// connects the packages client, leases, peers, services and deploy, none of which knows it.
 //
 // If a function has a pod, requests to it cause no requests to the API server.
 package kube
@@ -24,6 +23,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/kube/client"
+	"github.com/weir-run/weir/internal/kube/deploy"
 	"github.com/weir-run/weir/internal/kube/leases"
 	"github.com/weir-run/weir/internal/kube/peers"
 	"github.com/weir-run/weir/internal/kube/services"
@@ -79,6 +79,7 @@ const DefaultPeerPort = 8082
 
 // Provider runs the functions of a cluster, for weir's gateway and autoscaler.
 type Provider struct {
+	*deploy.Deployer
 	cfg      Config
 	scopes   []string
 	errors   *client.ErrorLog
@@ -130,6 +131,7 @@ func New(cfg Config) (*Provider, error) {
 	p.claims = leases.NewNamespaces(installation, scopes)
 	p.claims.OnChange, p.claims.SendEvent = func() { p.view.refresh(p.claims.IsDecided) }, p.sendLeaderEvent
 	p.view.serves, p.claims.OnFailure = p.claims.Serves, p.view.skip
+	p.Deployer = p.newDeployer()
 	p.recordsMu = map[string]*sync.Mutex{}
 	for name, s := range p.view.scopes {
 		p.recordsMu[name] = &sync.Mutex{}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/kube/client"
+	"github.com/weir-run/weir/internal/kube/deploy"
 	"github.com/weir-run/weir/internal/kube/manifest"
 	"github.com/weir-run/weir/internal/kube/pods"
 	"github.com/weir-run/weir/internal/kube/services"
@@ -227,7 +228,7 @@ func hpaTarget(h *autoscalingv2.HorizontalPodAutoscaler) workloadKey {
 var hiddenAnnotations = map[string]bool{
 	corev1.LastAppliedConfigAnnotation:  true,
 	"deployment.kubernetes.io/revision": true,
-	restartKey:                          true,
+	deploy.RestartKey:                   true,
 }
 
 func infoOf(meta *metav1.ObjectMeta, template *corev1.PodTemplateSpec) function.Info {

@@ -160,7 +160,7 @@ func checkWatchdogModules(t *testing.T, program string) {
 func TestSingleImporters(t *testing.T) {
 	importers := map[string][]string{
 		"k8s.io/": {
-			"internal/kube", "internal/kube/client", "internal/kube/leases", "internal/kube/manifest",
+			"internal/kube", "internal/kube/client", "internal/kube/deploy", "internal/kube/leases", "internal/kube/manifest",
 			"internal/kube/peers", "internal/kube/pods", "internal/kube/pods/podtest", "internal/kube/services",
 		},
 		"github.com/nats-io/": {"internal/scale/queue/jetstream"},

@@ -1,4 +1,4 @@
-package kube
+package deploy
 
 import (
 	"bytes"
@@ -19,8 +19,8 @@ import (
 )
 
 // Secrets returns the names of the secrets that weir has created in a namespace.
-func (p *Provider) Secrets(ctx context.Context, namespace string) ([]openfaas.Secret, error) {
-	a, err := p.servedAPI(namespace)
+func (dp *Deployer) Secrets(ctx context.Context, namespace string) ([]openfaas.Secret, error) {
+	a, err := dp.cfg.API(namespace)
 	if err != nil {
 		return nil, err
 	}
@@ -39,7 +39,7 @@ func (p *Provider) Secrets(ctx context.Context, namespace string) ([]openfaas.Se
 
 // SaveSecret creates a secret, or replaces the value of one that weir has created. The file in
 // the function's container has the name of the secret.
-func (p *Provider) SaveSecret(ctx context.Context, s *openfaas.Secret, update bool) error {
+func (dp *Deployer) SaveSecret(ctx context.Context, s *openfaas.Secret, update bool) error {
 	if reasons := validation.IsDNS1123Subdomain(s.Name); len(reasons) > 0 {
 		return client.UserErrorf(function.ErrInvalid, "invalid secret name %.100q: %s", s.Name, strings.Join(reasons, "; "))
 	}
@@ -50,7 +50,7 @@ func (p *Provider) SaveSecret(ctx context.Context, s *openfaas.Secret, update bo
 	if len(data) == 0 || len(data) > corev1.MaxSecretSize {
 		return client.UserErrorf(function.ErrInvalid, "secret %s has %d bytes: expected 1 to %d", s.Name, len(data), corev1.MaxSecretSize)
 	}
-	a, err := p.servedAPI(s.Namespace)
+	a, err := dp.cfg.API(s.Namespace)
 	if err != nil {
 		return err
 	}
@@ -89,8 +89,8 @@ func updateSecret(ctx context.Context, a *client.API, namespace, name string, va
 }
 
 // RemoveSecret deletes a secret that weir has created.
-func (p *Provider) RemoveSecret(ctx context.Context, namespace, name string) error {
-	a, err := p.servedAPI(namespace)
+func (dp *Deployer) RemoveSecret(ctx context.Context, namespace, name string) error {
+	a, err := dp.cfg.API(namespace)
 	if err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-package kube
+package deploy
 
 import (
 	"context"
@@ -54,13 +54,13 @@ func tryPod(ctx context.Context, a *client.API, config *apps.DeploymentApplyConf
 
 // reportWarnings passes on what the API server or weir has to say about a Deployment. faas-cli does not show the
 // response to a request that succeeded, so they also become Events.
-func (p *Provider) reportWarnings(ctx context.Context, d *appsv1.Deployment, prefix string, warnings []string) {
+func (dp *Deployer) reportWarnings(ctx context.Context, d *appsv1.Deployment, prefix string, warnings []string) {
 	for _, text := range warnings {
 		if caller := function.WarningsOf(ctx); caller != nil {
 			caller.Add(text)
 		}
-		n := notice{"DeployWarning", "The function was deployed, but " + prefix + text}
-		p.cfg.Log.Warn(n.message, "kind", deployments, "function", function.Ref{Name: d.Name, Namespace: d.Namespace}.String(), "reason", n.reason)
-		p.events.Send(client.ObjectRef{Kind: deployments, Namespace: d.Namespace, Name: d.Name, UID: d.UID}, n.event())
+		e := function.Event{Warning: true, Reason: "DeployWarning", Message: "The function was deployed, but " + prefix + text}
+		dp.cfg.Log.Warn(e.Message, "kind", function.KindDeployment, "function", function.Ref{Name: d.Name, Namespace: d.Namespace}.String(), "reason", e.Reason)
+		dp.cfg.SendEvent(client.ObjectRef{Kind: function.KindDeployment, Namespace: d.Namespace, Name: d.Name, UID: d.UID}, e)
 	}
 }
