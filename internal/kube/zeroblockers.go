@@ -120,3 +120,56 @@ func (w *workload) gateGap() string {
 	}
 	return ""
 }
+
+// startBlocker returns a KeepReason if something would block the next start of a running function, and else "".
+func (w *workload) startBlocker() string {
+	if w.replicas == 0 {
+		return ""
+	}
+	if w.creation.Reason != "" && w.hasReadyPod() {
+		return "Kubernetes refuses to create its pods, so it might not start again; correct the cause that the Event NotStarted names"
+	}
+	// weir waits for the old pods of one writer. A StatefulSet waits itself, because it reuses their names.
+	if !w.oneWriter && w.kind != statefulSets {
+		return ""
+	}
+	const text = "its next start would wait for the pod %s, %s; " +
+		"if that lasts, check the pod's node and finalizers, and delete it with --force only if its processes have ended"
+	for _, p := range w.pods {
+		switch {
+		case p.Info.Stopping:
+			return fmt.Sprintf(text, p.Info.Name, "which is still terminating")
+		case p.UnreachableNode.Name != "":
+			return fmt.Sprintf(text, p.Info.Name, "whose node does not report on it")
+		}
+	}
+	return ""
+}
+
+// At zero, Kubernetes drops the old pods of a rollout and reports it as successful. The next start would have
+// only the new version, which may not work.
+const rolloutText = "its rollout is incomplete, and only the new version would start from zero; " +
+	"this ends with the rollout, so if that is stuck, see kubectl rollout status, and fix it or roll it back"
+
+// deploymentRollsOut reports whether a Deployment has old pods, or new ones that have never all been available.
+func deploymentRollsOut(d *appsv1.Deployment, replicas int) bool {
+	// Scaling does not change this condition. Nor, reliably, does a rollout that begins by removing all pods.
+	completed := d.Spec.Strategy.Type != appsv1.RecreateDeploymentStrategyType && slices.ContainsFunc(d.Status.Conditions, func(c appsv1.DeploymentCondition) bool {
+		return c.Type == appsv1.DeploymentProgressing && c.Reason == "NewReplicaSetAvailable"
+	})
+	return d.Status.UpdatedReplicas < d.Status.Replicas || !completed && int(d.Status.AvailableReplicas) < replicas
+}
+
+// statefulSetRollsOut is deploymentRollsOut for a StatefulSet.
+func statefulSetRollsOut(s *appsv1.StatefulSet, replicas int) bool {
+	completed := s.Status.CurrentRevision == s.Status.UpdateRevision
+	return !completed && (s.Status.UpdatedReplicas < s.Status.Replicas || int(s.Status.AvailableReplicas) < replicas)
+}
+
+// rolloutGap returns rolloutText if it applies. A change that the controller has not seen may be a rollout.
+func (w *workload) rolloutGap() string {
+	if w.replicas > 0 && (w.rollsOut || !w.seen) {
+		return rolloutText
+	}
+	return ""
+}
