@@ -16,12 +16,12 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// view stores the workloads that are functions and all live pods, as the watches report them,
+// objectCache stores the workloads that are functions and all live pods, as the watches report them,
 // and publishes the functions to the Fleet. It stores all pods, with a few hundred bytes each,
 // because a workload may be marked as a function later.
-type view struct {
+type objectCache struct {
 	log *slog.Logger
-	// SendEvent sends an Event about an object if this instance is the leader, and
+	// sendEvent sends an Event about an object if this instance is the leader, and
 	// returns whether it is.
 	sendEvent func(client.ObjectRef, function.Event) bool
 
@@ -34,32 +34,31 @@ type view struct {
 	mu         sync.Mutex
 	fleet      *fleet.Fleet
 	scopes     map[string]*scope
-	namespaces map[string]*namespaceView
+	namespaces map[string]*namespaceCache
 }
 
 // scope is one watched namespace, or all of them. Its functions are published
 // once every resource was listed: without its pods a function would look scaled
 // to zero.
 type scope struct {
-	missing map[string]bool
-	// skipped: it could not be listed yet, and weir serves the others meanwhile.
-	skipped bool
+	unlisted map[string]bool
+	// unreadable: it could not be listed yet, and weir serves the others meanwhile.
+	unreadable bool
 	// stale has the kinds of objects whose watch is denied.
 	stale map[string]bool
 }
 
-// namespaceView is the content of one namespace.
-type namespaceView struct {
+// namespaceCache is the content of one namespace.
+type namespaceCache struct {
 	name string
 	// published: its functions are in the Fleet.
-	published bool
-	workloads map[workloadKey]*workload
-	// othersAtZero are the workloads without replicas that are not functions.
-	othersAtZero map[workloadKey]target
-	pods         map[string]*pod
+	published          bool
+	workloads          map[workloadKey]*workload
+	nonFunctionsAtZero map[workloadKey]scaleTarget
+	pods               map[string]*pod
 	// replicaSetOwners has the controllers of the ReplicaSets that are not named after them.
 	replicaSetOwners map[string]workloadKey
-	targets          serviceTargets
+	serviceIndex     serviceIndex
 	// hpas are the targets of the HPAs by name, hpaCount counts the HPAs of a
 	// target.
 	hpas     map[string]workloadKey
@@ -81,99 +80,99 @@ const (
 	replicaSets  = "ReplicaSet"
 	allPods      = "Pod"
 	allHPAs      = "HorizontalPodAutoscaler"
-	allClaims    = "Lease"
+	allLeases    = "Lease"
 	allServices  = "Service"
 	allSlices    = "EndpointSlice"
-	// allTargets are the Services as the view stores them.
-	allTargets = "targets of Services"
+	// indexedServices are the Services as the cache stores them.
+	indexedServices = "targets of Services"
 	// servicePorts are the ports of the functions' Services, which follow from all others.
 	servicePorts = "ports of Services"
 )
 
-func newView(log *slog.Logger, scopes []string, sendEvent func(client.ObjectRef, function.Event) bool) *view {
-	v := &view{log: log, sendEvent: sendEvent, scopes: map[string]*scope{}, namespaces: map[string]*namespaceView{}}
+func newObjectCache(log *slog.Logger, scopes []string, sendEvent func(client.ObjectRef, function.Event) bool) *objectCache {
+	c := &objectCache{log: log, sendEvent: sendEvent, scopes: map[string]*scope{}, namespaces: map[string]*namespaceCache{}}
 	for _, ns := range scopes {
-		v.scopes[ns] = &scope{missing: map[string]bool{deployments: true, statefulSets: true, allPods: true, allHPAs: true}, stale: map[string]bool{}}
+		c.scopes[ns] = &scope{unlisted: map[string]bool{deployments: true, statefulSets: true, allPods: true, allHPAs: true}, stale: map[string]bool{}}
 	}
-	return v
+	return c
 }
 
-func (v *view) setFleet(f *fleet.Fleet) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.fleet = f
+func (c *objectCache) setFleet(f *fleet.Fleet) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.fleet = f
 }
 
-// Functions that take or return a namespaceView need the lock.
+// Functions that take or return a namespaceCache need the lock.
 
-func (v *view) namespace(name string) *namespaceView {
-	ns := v.namespaces[name]
+func (c *objectCache) namespace(name string) *namespaceCache {
+	ns := c.namespaces[name]
 	if ns == nil {
-		ns = &namespaceView{
-			name: name, workloads: map[workloadKey]*workload{}, othersAtZero: map[workloadKey]target{}, pods: map[string]*pod{},
+		ns = &namespaceCache{
+			name: name, workloads: map[workloadKey]*workload{}, nonFunctionsAtZero: map[workloadKey]scaleTarget{}, pods: map[string]*pod{},
 			replicaSetOwners: map[string]workloadKey{}, hpas: map[string]workloadKey{}, hpaCount: map[workloadKey]int{},
 			misconfigured: map[workloadKey]*misconfiguredObject{}, templates: map[workloadKey]services.PodTemplate{},
 		}
-		v.namespaces[name] = ns
+		c.namespaces[name] = ns
 	}
 	return ns
 }
 
-func (v *view) dropIfEmpty(ns *namespaceView) {
-	if len(ns.workloads)+len(ns.othersAtZero)+len(ns.pods)+len(ns.hpas)+len(ns.misconfigured)+len(ns.templates)+len(ns.replicaSetOwners)+len(ns.targets.byName) == 0 {
-		delete(v.namespaces, ns.name)
+func (c *objectCache) dropIfEmpty(ns *namespaceCache) {
+	if len(ns.workloads)+len(ns.nonFunctionsAtZero)+len(ns.pods)+len(ns.hpas)+len(ns.misconfigured)+len(ns.templates)+len(ns.replicaSetOwners)+len(ns.serviceIndex.byName) == 0 {
+		delete(c.namespaces, ns.name)
 	}
 }
 
 // namespacesOf returns the namespaces of a scope.
-func (v *view) namespacesOf(scope string) []*namespaceView {
+func (c *objectCache) namespacesOf(scope string) []*namespaceCache {
 	if scope != client.AllNamespaces {
-		return []*namespaceView{v.namespace(scope)}
+		return []*namespaceCache{c.namespace(scope)}
 	}
-	all := make([]*namespaceView, 0, len(v.namespaces))
-	for _, ns := range v.namespaces {
+	all := make([]*namespaceCache, 0, len(c.namespaces))
+	for _, ns := range c.namespaces {
 		all = append(all, ns)
 	}
 	return all
 }
 
-func (v *view) scopeOf(namespace string) *scope {
-	if s := v.scopes[namespace]; s != nil {
+func (c *objectCache) scopeOf(namespace string) *scope {
+	if s := c.scopes[namespace]; s != nil {
 		return s
 	}
-	return v.scopes[client.AllNamespaces]
+	return c.scopes[client.AllNamespaces]
 }
 
 // synced reports whether everything in a namespace was listed, and weir serves it.
-func (v *view) synced(namespace string) bool {
-	s := v.scopeOf(namespace)
-	return s != nil && len(s.missing) == 0 && (v.serves == nil || v.serves(namespace))
+func (c *objectCache) synced(namespace string) bool {
+	s := c.scopeOf(namespace)
+	return s != nil && len(s.unlisted) == 0 && (c.serves == nil || c.serves(namespace))
 }
 
 // isListed reports whether everything in a scope was listed.
-func (v *view) isListed(scope string) bool {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return len(v.scopes[scope].missing) == 0
+func (c *objectCache) isListed(scope string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.scopes[scope].unlisted) == 0
 }
 
 // refresh publishes or removes the functions of namespaces after a change of Leases. decided
 // reports whether it is known who serves a scope.
-func (v *view) refresh(decided func(scope string) bool) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	for name := range v.scopes {
+func (c *objectCache) refresh(decided func(scope string) bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for name := range c.scopes {
 		if decided(name) {
-			v.markListed(name, allClaims)
+			c.markListed(name, allLeases)
 		}
 	}
-	for _, ns := range v.namespaces {
-		v.refreshNamespace(ns)
+	for _, ns := range c.namespaces {
+		c.refreshNamespace(ns)
 	}
 }
 
-func (v *view) refreshNamespace(ns *namespaceView) {
-	synced := v.synced(ns.name)
+func (c *objectCache) refreshNamespace(ns *namespaceCache) {
+	synced := c.synced(ns.name)
 	if synced == ns.published {
 		return
 	}
@@ -183,13 +182,13 @@ func (v *view) refreshNamespace(ns *namespaceView) {
 			ns.assign(p)
 		}
 		for key := range ns.workloads {
-			v.publish(ns, key.name)
+			c.publish(ns, key.name)
 		}
 		return
 	}
 	for _, w := range ns.workloads {
 		if w.published != nil {
-			v.fleet.Delete(w.ref)
+			c.fleet.Delete(w.ref)
 			w.published = nil
 		}
 	}
@@ -197,79 +196,79 @@ func (v *view) refreshNamespace(ns *namespaceView) {
 
 // markListed records that a resource was listed in a scope. After the last one it
 // publishes all functions of the scope.
-func (v *view) markListed(scope, resource string) {
-	s := v.scopes[scope]
-	if !s.missing[resource] {
+func (c *objectCache) markListed(scope, resource string) {
+	s := c.scopes[scope]
+	if !s.unlisted[resource] {
 		return
 	}
-	delete(s.missing, resource)
-	if len(s.missing) > 0 {
-		if s.missing[servicePorts] {
-			v.servicesChanged()
+	delete(s.unlisted, resource)
+	if len(s.unlisted) > 0 {
+		if s.unlisted[servicePorts] {
+			c.servicesChanged()
 		}
 		return
 	}
-	for _, ns := range v.namespacesOf(scope) {
-		v.refreshNamespace(ns)
+	for _, ns := range c.namespacesOf(scope) {
+		c.refreshNamespace(ns)
 	}
-	if s.skipped {
-		s.skipped = false
-		v.log.Info("namespace can be read now", "namespace", scope)
+	if s.unreadable {
+		s.unreadable = false
+		c.log.Info("namespace can be read now", "namespace", scope)
 	}
-	v.checkSynced()
+	c.checkSynced()
 }
 
 // putWorkload stores the new state of a Deployment or StatefulSet.
-func (v *view) putWorkload(parsed parsedObject) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	ns := v.namespace(parsed.ref.Namespace)
+func (c *objectCache) putWorkload(parsed parsedObject) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	ns := c.namespace(parsed.ref.Namespace)
 	key := keyOf(parsed.ref)
-	v.putTemplate(ns, parsed)
-	delete(ns.othersAtZero, key)
+	c.putTemplate(ns, parsed)
+	delete(ns.nonFunctionsAtZero, key)
 	if parsed.workload == nil {
 		if t := parsed.target; t.uid != "" && t.replicas == 0 {
-			ns.othersAtZero[key] = t
+			ns.nonFunctionsAtZero[key] = t
 		}
-		v.putMisconfigured(ns, parsed)
-		v.removeWorkload(ns, key)
+		c.putMisconfigured(ns, parsed)
+		c.removeWorkload(ns, key)
 		return
 	}
 	delete(ns.misconfigured, key)
 	w := ns.workloads[key]
 	if w != nil && w.uid != parsed.workload.uid {
-		v.removeWorkload(ns, key) // recreated, and the watch missed the deletion
+		c.removeWorkload(ns, key) // recreated, and the watch missed the deletion
 		w = nil
 	}
 	if w != nil {
-		v.noteReplicas(ns, w, parsed.workload)
+		c.detectDrift(ns, w, parsed.workload)
 	}
 	if w == nil {
 		w = parsed.workload
 		ns.workloads[key] = w
-		v.assignPods(ns, w)
+		c.assignPods(ns, w)
 	} else if w.update(parsed.workload) {
-		v.assignPods(ns, w)
+		c.assignPods(ns, w)
 	}
-	v.publish(ns, key.name)
+	c.publish(ns, key.name)
 }
 
-func (v *view) deleteWorkload(kind string, name types.NamespacedName) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	ns, key := v.namespace(name.Namespace), workloadKey{kind, name.Name}
+func (c *objectCache) deleteWorkload(kind string, name types.NamespacedName) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	ns, key := c.namespace(name.Namespace), workloadKey{kind, name.Name}
 	delete(ns.misconfigured, key)
-	delete(ns.othersAtZero, key)
-	v.removeTemplate(ns, key)
-	v.removeWorkload(ns, key)
-	v.dropIfEmpty(ns)
+	delete(ns.nonFunctionsAtZero, key)
+	c.removeTemplate(ns, key)
+	c.removeWorkload(ns, key)
+	c.dropIfEmpty(ns)
 }
 
 // workloadNames returns the names of a kind that deleteWorkload has something to delete for.
-func (ns *namespaceView) workloadNames(kind string) iter.Seq[string] {
+func (ns *namespaceCache) workloadNames(kind string) iter.Seq[string] {
 	names := map[string]bool{}
 	for _, keys := range []iter.Seq[workloadKey]{
-		maps.Keys(ns.workloads), maps.Keys(ns.othersAtZero), maps.Keys(ns.templates), maps.Keys(ns.misconfigured),
+		maps.Keys(ns.workloads), maps.Keys(ns.nonFunctionsAtZero), maps.Keys(ns.templates), maps.Keys(ns.misconfigured),
 	} {
 		for key := range keys {
 			if key.kind == kind {
@@ -280,26 +279,26 @@ func (ns *namespaceView) workloadNames(kind string) iter.Seq[string] {
 	return maps.Keys(names)
 }
 
-func (v *view) removeWorkload(ns *namespaceView, key workloadKey) {
+func (c *objectCache) removeWorkload(ns *namespaceCache, key workloadKey) {
 	w := ns.workloads[key]
 	if w == nil {
 		return
 	}
 	delete(ns.workloads, key)
 	if w.published != nil {
-		v.fleet.Delete(w.ref) // before another workload of that name is published
+		c.fleet.Delete(w.ref) // before another workload of that name is published
 		w.published = nil
 	}
 	for _, p := range slices.Clone(w.pods) {
-		v.reassignPod(ns, p)
+		c.reassignPod(ns, p)
 	}
-	v.publish(ns, key.name)
+	c.publish(ns, key.name)
 }
 
-func (v *view) putPod(namespace string, p *pod) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	ns := v.namespace(namespace)
+func (c *objectCache) putPod(namespace string, p *pod) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	ns := c.namespace(namespace)
 	old := ns.pods[p.Info.Name]
 	if old != nil {
 		p.CountCrashes(&old.Pod)
@@ -310,27 +309,27 @@ func (v *view) putPod(namespace string, p *pod) {
 		before = old.workload
 		ns.unassign(old)
 	}
-	if !v.synced(namespace) {
+	if !c.synced(namespace) {
 		return
 	}
 	ns.assign(p)
 	if before != nil && before != p.workload {
-		v.publish(ns, before.ref.Name)
+		c.publish(ns, before.ref.Name)
 	}
 	if p.workload != nil {
-		v.publish(ns, p.workload.ref.Name)
+		c.publish(ns, p.workload.ref.Name)
 	}
 }
 
-func (v *view) deletePod(name types.NamespacedName) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	ns := v.namespace(name.Namespace)
-	v.removePod(ns, name.Name)
-	v.dropIfEmpty(ns)
+func (c *objectCache) deletePod(name types.NamespacedName) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	ns := c.namespace(name.Namespace)
+	c.removePod(ns, name.Name)
+	c.dropIfEmpty(ns)
 }
 
-func (v *view) removePod(ns *namespaceView, name string) {
+func (c *objectCache) removePod(ns *namespaceCache, name string) {
 	p := ns.pods[name]
 	if p == nil {
 		return
@@ -339,19 +338,19 @@ func (v *view) removePod(ns *namespaceView, name string) {
 	w := p.workload
 	ns.unassign(p)
 	if w != nil {
-		v.publish(ns, w.ref.Name)
+		c.publish(ns, w.ref.Name)
 	}
 }
 
 // putHPA stores the target of an HPA. An empty target means that the HPA was
 // deleted.
-func (v *view) putHPA(name types.NamespacedName, target workloadKey) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.setHPATarget(v.namespace(name.Namespace), name.Name, target)
+func (c *objectCache) putHPA(name types.NamespacedName, target workloadKey) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.setHPATarget(c.namespace(name.Namespace), name.Name, target)
 }
 
-func (v *view) setHPATarget(ns *namespaceView, name string, target workloadKey) {
+func (c *objectCache) setHPATarget(ns *namespaceCache, name string, target workloadKey) {
 	if target == (workloadKey{}) {
 		ns.setZeroHPA(name, false)
 	}
@@ -365,19 +364,19 @@ func (v *view) setHPATarget(ns *namespaceView, name string, target workloadKey) 
 		if ns.hpaCount[old] == 0 {
 			delete(ns.hpaCount, old)
 		}
-		v.publish(ns, old.name)
+		c.publish(ns, old.name)
 	}
 	if target != (workloadKey{}) {
 		ns.hpas[name] = target
 		ns.hpaCount[target]++
-		v.publish(ns, target.name)
+		c.publish(ns, target.name)
 	}
 }
 
 // publish puts the function of a name into the Fleet if it has changed. If a
 // Deployment and a StatefulSet have the same name, only the Deployment is served.
-func (v *view) publish(ns *namespaceView, name string) {
-	if !v.synced(ns.name) {
+func (c *objectCache) publish(ns *namespaceCache, name string) {
+	if !c.synced(ns.name) {
 		return
 	}
 	w, hidden := ns.workloads[workloadKey{deployments, name}], ns.workloads[workloadKey{statefulSets, name}]
@@ -389,46 +388,46 @@ func (v *view) publish(ns *namespaceView, name string) {
 	}
 	w.hidden = false
 	if hidden != nil && !hidden.hidden {
-		v.hide(hidden)
+		c.hide(hidden)
 	}
 	ns.updateRule(w)
-	v.noteReadyAtZero(w)
+	c.noteReadyAtZero(w)
 	fn := w.function(ns.hpaCount[workloadKey{w.kind, name}] > 0)
 	w.zeroHPA = ns.zeroHPAOf(workloadKey{w.kind, name})
-	fn.KeepReason, fn.OOMKill = v.keepReason(w), w.lastOOMKill()
-	if w.published != nil && w.publishedDetails == w.details && w.published.OOMKill == fn.OOMKill && sameState(w.published, fn) {
+	fn.KeepReason, fn.OOMKill = c.zeroBlocker(w), w.lastOOMKill()
+	if w.published != nil && w.publishedConfig == w.config && w.published.OOMKill == fn.OOMKill && sameState(w.published, fn) {
 		return
 	}
-	w.published, w.publishedDetails = fn, w.details
-	v.fleet.Put(fn)
-	v.reportNotices(w)
+	w.published, w.publishedConfig = fn, w.config
+	c.fleet.Put(fn)
+	c.reportWarnings(w)
 }
 
-func (v *view) hide(w *workload) {
+func (c *objectCache) hide(w *workload) {
 	w.hidden = true
 	if w.published != nil {
-		v.fleet.Delete(w.ref)
+		c.fleet.Delete(w.ref)
 		w.published = nil
 	}
-	v.reportNotices(w)
+	c.reportWarnings(w)
 }
 
 // Pods and workloads.
 
 // assignPods reassigns the pods that match a new selector, or matched the old one.
-func (v *view) assignPods(ns *namespaceView, w *workload) {
-	if !v.synced(ns.name) {
+func (c *objectCache) assignPods(ns *namespaceCache, w *workload) {
+	if !c.synced(ns.name) {
 		return // markListed assigns all pods
 	}
 	for _, p := range ns.pods {
 		if w.selector.Matches(p.labels) || p.workload == w {
-			v.reassignPod(ns, p)
+			c.reassignPod(ns, p)
 		}
 	}
 }
 
 // reassignPod assigns a pod, and publishes its old and its new function.
-func (v *view) reassignPod(ns *namespaceView, p *pod) {
+func (c *objectCache) reassignPod(ns *namespaceCache, p *pod) {
 	before := p.workload
 	ns.assign(p)
 	if before == p.workload {
@@ -436,13 +435,13 @@ func (v *view) reassignPod(ns *namespaceView, p *pod) {
 	}
 	for _, w := range []*workload{before, p.workload} {
 		if w != nil {
-			v.publish(ns, w.ref.Name)
+			c.publish(ns, w.ref.Name)
 		}
 	}
 }
 
 // assign adds a pod to the workload that it belongs to.
-func (ns *namespaceView) assign(p *pod) {
+func (ns *namespaceCache) assign(p *pod) {
 	w := ns.workloadOf(p)
 	if w == p.workload && (w == nil || slices.Contains(w.pods, p)) {
 		return
@@ -455,16 +454,16 @@ func (ns *namespaceView) assign(p *pod) {
 	}
 }
 
-func (ns *namespaceView) unassign(p *pod) {
+func (ns *namespaceCache) unassign(p *pod) {
 	if w := p.workload; w != nil {
 		w.pods = slices.DeleteFunc(w.pods, func(q *pod) bool { return q == p })
 		p.workload = nil
 	}
 }
 
-// listed is markListed for a caller without the lock.
-func (v *view) listed(scope, resource string) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.markListed(scope, resource)
+// lockAndMarkListed is markListed for a caller without the lock.
+func (c *objectCache) lockAndMarkListed(scope, resource string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.markListed(scope, resource)
 }

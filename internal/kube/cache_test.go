@@ -23,7 +23,7 @@ import (
 	"github.com/weir-run/weir/test/support/programtest"
 )
 
-// sentEvents records the Events that a view sends. It accepts them only if
+// sentEvents records the Events that a cache sends. It accepts them only if
 // leader is true.
 type sentEvents struct {
 	leader bool
@@ -37,15 +37,15 @@ func (o *sentEvents) send(ref client.ObjectRef, e function.Event) bool {
 	return o.leader
 }
 
-func newTestView(scopes ...string) (*view, *fleet.Fleet, *sentEvents) {
+func newTestCache(scopes ...string) (*objectCache, *fleet.Fleet, *sentEvents) {
 	owner := &sentEvents{leader: true}
-	v, f := newView(slog.New(slog.DiscardHandler), scopes, owner.send), fleet.New(fleet.Config{Log: slog.New(slog.DiscardHandler)})
+	v, f := newObjectCache(slog.New(slog.DiscardHandler), scopes, owner.send), fleet.New(fleet.Config{Log: slog.New(slog.DiscardHandler)})
 	v.setFleet(f)
 	return v, f, owner
 }
 
 // listAll marks every resource of a scope as listed.
-func listAll(v *view, ns string) {
+func listAll(v *objectCache, ns string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, kind := range []string{deployments, statefulSets, allPods, allHPAs} {
@@ -104,7 +104,7 @@ func podNames(f *fleet.Fleet, ref function.Ref) []string {
 }
 
 func TestPublishAfterCompleteList(t *testing.T) {
-	v, f, _ := newTestView("a", "b")
+	v, f, _ := newTestCache("a", "b")
 	app := map[string]string{"app": "f"}
 	refA, refB := function.Ref{Name: "f", Namespace: "a"}, function.Ref{Name: "f", Namespace: "b"}
 	for _, ns := range []string{"a", "b"} {
@@ -114,7 +114,7 @@ func TestPublishAfterCompleteList(t *testing.T) {
 	if f.Len() != 0 {
 		t.Error("published before everything was listed")
 	}
-	if _, err := v.target(refA); err == nil || strings.Contains(err.Error(), function.ErrNotFound.Error()) {
+	if _, err := v.latestTarget(refA); err == nil || strings.Contains(err.Error(), function.ErrNotFound.Error()) {
 		t.Errorf("before it was listed: %v, expected unavailable", err)
 	}
 	listAll(v, "a")
@@ -128,7 +128,7 @@ func TestPublishAfterCompleteList(t *testing.T) {
 }
 
 func TestSameName(t *testing.T) {
-	v, f, owner := newTestView("ns")
+	v, f, owner := newTestCache("ns")
 	listAll(v, "ns")
 	ref := function.Ref{Name: "f", Namespace: "ns"}
 	v.putWorkload(readStatefulSet(statefulSet("ns", "f", "s", map[string]string{"app": "s"})))
@@ -147,8 +147,8 @@ func TestSameName(t *testing.T) {
 		t.Errorf("sent without being leader: %v", owner.all)
 	}
 	owner.leader = true
-	v.sendPendingNotices()
-	v.sendPendingNotices()
+	v.sendPendingWarnings()
+	v.sendPendingWarnings()
 	v.putWorkload(readStatefulSet(statefulSet("ns", "f", "s", map[string]string{"app": "s"})))
 	if want := []string{"StatefulSet f NameTaken"}; !slices.Equal(owner.all, want) {
 		t.Errorf("sent %v, expected %v", owner.all, want)
@@ -164,7 +164,7 @@ func TestSameName(t *testing.T) {
 }
 
 func TestHPA(t *testing.T) {
-	v, f, _ := newTestView(client.AllNamespaces)
+	v, f, _ := newTestCache(client.AllNamespaces)
 	v.putWorkload(readDeployment(deployment("ns", "f", "d", map[string]string{"app": "d"}, marked)))
 	v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h"}, workloadKey{deployments, "f"})
 	listAll(v, client.AllNamespaces)
@@ -188,7 +188,7 @@ func TestHPA(t *testing.T) {
 }
 
 func TestPodsOfOverlappingSelectors(t *testing.T) {
-	v, f, _ := newTestView("ns")
+	v, f, _ := newTestCache("ns")
 	listAll(v, "ns")
 	app := map[string]string{"app": "x"}
 	for _, name := range []string{"a", "b"} {
@@ -215,12 +215,12 @@ func TestPodsOfOverlappingSelectors(t *testing.T) {
 	}
 }
 
-// TestViewAgainstModel compares the view, with its shortcuts, with a
+// TestCacheAgainstModel compares the cache, with its shortcuts, with a
 // simple model after each random step.
-func TestViewAgainstModel(t *testing.T) {
+func TestCacheAgainstModel(t *testing.T) {
 	for seed := range uint64(programtest.Rounds(2, 5, 500)) {
 		rng := rand.New(rand.NewPCG(seed, 1))
-		v, f, _ := newTestView(client.AllNamespaces)
+		v, f, _ := newTestCache(client.AllNamespaces)
 		m := &model{deployments: map[types.NamespacedName]*appsv1.Deployment{}, sets: map[types.NamespacedName]*appsv1.StatefulSet{}, pods: map[types.NamespacedName]*corev1.Pod{}}
 		listed := 40 + rng.IntN(40)
 		for step := range 300 {
@@ -245,7 +245,7 @@ type model struct {
 	made        int
 }
 
-func (m *model) step(rng *rand.Rand, v *view) {
+func (m *model) step(rng *rand.Rand, v *objectCache) {
 	ns := []string{"x", "y"}[rng.IntN(2)]
 	name := types.NamespacedName{Namespace: ns, Name: string(rune('a' + rng.IntN(5)))}
 	label := func() map[string]string {
@@ -299,10 +299,10 @@ func (m *model) step(rng *rand.Rand, v *view) {
 			}
 		}
 		v.mu.Lock()
-		missing := len(v.scopes[client.AllNamespaces].missing) > 0
+		missing := len(v.scopes[client.AllNamespaces].unlisted) > 0
 		v.mu.Unlock()
 		if !missing {
-			podStore(v, client.AllNamespaces, &scrapers{}).Retain(names)
+			podStore(v, client.AllNamespaces, &prometheusPods{}).Retain(names)
 		} else {
 			for _, sp := range v.namespacesOf(client.AllNamespaces) {
 				for name := range sp.pods {
@@ -362,7 +362,7 @@ func (m *model) compare(f *fleet.Fleet) string {
 			return fmt.Sprintf("%s is unknown", ref)
 		}
 		fn := e.Function()
-		if fn.Kind != w.kind || fn.Version != versionOf(w.uid, w.generation) || fn.Spec.Port != w.details.spec.Port {
+		if fn.Kind != w.kind || fn.Version != versionOf(w.uid, w.generation) || fn.Spec.Port != w.config.spec.Port {
 			return fmt.Sprintf("%s is a %s of version %s, expected %s %s", ref, fn.Kind, fn.Version, w.kind, versionOf(w.uid, w.generation))
 		}
 		var want []string

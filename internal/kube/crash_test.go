@@ -12,7 +12,7 @@ import (
 )
 
 func TestCrashIsNoFailureToStart(t *testing.T) {
-	v, f, owner := newTestView("ns")
+	v, f, owner := newTestCache("ns")
 	listAll(v, "ns")
 	app, now := map[string]string{"app": "f"}, time.Now()
 	v.putWorkload(readDeployment(deployment("ns", "f", "u", app, marked)))
@@ -42,7 +42,7 @@ func TestCrashIsNoFailureToStart(t *testing.T) {
 		p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: c.ready}}
 		p.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "f", State: c.state, LastTerminationState: c.last}}
 		v.putPod(readPod(p))
-		v.sendPendingNotices()
+		v.sendPendingWarnings()
 		got := f.Get(function.Ref{Name: "f", Namespace: "ns"}).Function().Pods[0].Crashes
 		if got.Count != c.crashes || got.Exit != c.exit || slices.Contains(owner.all, "Deployment f NotStarted") != c.notStarted {
 			t.Errorf("it %s: %+v; Events: %v", c.name, got, owner.all)

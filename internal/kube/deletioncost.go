@@ -23,13 +23,13 @@ const maxCostPatches = 8
 // writes only changes, and does nothing for StatefulSets, which delete the pod with
 // the highest ordinal first.
 func (p *Provider) ProtectPods(ctx context.Context, ref function.Ref, busy map[string]int) error {
-	if _, err := p.view.target(ref); err != nil {
+	if _, err := p.cache.latestTarget(ref); err != nil {
 		return err
 	}
 	a := p.api.Load()
 	var all errgroup.Group
 	all.SetLimit(maxCostPatches)
-	for _, patch := range p.view.costPatches(ref, busy) {
+	for _, patch := range p.cache.costPatches(ref, busy) {
 		all.Go(func() error { return p.patchCost(ctx, a, ref, patch) })
 	}
 	return all.Wait()
@@ -47,7 +47,7 @@ func (p *Provider) patchCost(ctx context.Context, a *client.API, ref function.Re
 	}
 	p.errors.Observe(call, err)
 	if err == nil {
-		p.view.recordCost(ref, patch)
+		p.cache.recordCost(ref, patch)
 	}
 	return call.Wrap(err)
 }
@@ -71,26 +71,26 @@ func (c costPatch) body() []byte {
 }
 
 // costPatches returns the changes of deletion costs that ProtectPods has to write.
-func (v *view) costPatches(ref function.Ref, busy map[string]int) []costPatch {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	w := v.servedWorkload(ref)
+func (c *objectCache) costPatches(ref function.Ref, busy map[string]int) []costPatch {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	w := c.servedWorkload(ref)
 	if w == nil || w.kind != deployments {
 		return nil
 	}
 	// A cost is an int32. If the template's leaves no room for the requests, that of idle pods is moved.
-	template, _ := strconv.ParseInt(w.details.deletionCost, 10, 32) // 0 if it has none
+	template, _ := strconv.ParseInt(w.config.deletionCost, 10, 32) // 0 if it has none
 	idle := template
 	for _, n := range busy {
 		idle = min(max(idle, math.MinInt32-int64(n)), math.MaxInt32-int64(n))
 	}
 	var patches []costPatch
 	for _, p := range w.pods {
-		cost := w.details.deletionCost
+		cost := w.config.deletionCost
 		if sum := idle + int64(busy[p.Info.Name]); sum != template {
 			cost = strconv.FormatInt(sum, 10)
 		}
-		if cost != p.cost && !p.Info.Stopping {
+		if cost != p.deletionCost && !p.Info.Stopping {
 			patches = append(patches, costPatch{p.Info.Name, p.UID, cost})
 		}
 	}
@@ -98,10 +98,10 @@ func (v *view) costPatches(ref function.Ref, busy map[string]int) []costPatch {
 }
 
 // recordCost remembers weir's own patch until the watch has reported it.
-func (v *view) recordCost(ref function.Ref, patch costPatch) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if p := v.namespace(ref.Namespace).pods[patch.pod]; p != nil && p.UID == patch.uid {
-		p.cost = patch.cost
+func (c *objectCache) recordCost(ref function.Ref, patch costPatch) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if p := c.namespace(ref.Namespace).pods[patch.pod]; p != nil && p.UID == patch.uid {
+		p.deletionCost = patch.cost
 	}
 }

@@ -19,7 +19,7 @@ func TestBusyPodsCostMoreThanTheTemplate(t *testing.T) {
 		"-2147483648": {"idle": "-2147483648", "busy": "-2147483647", "busiest": "-2147483645"},
 		"2147483647":  {"idle": "2147483644", "busy": "2147483645", "busiest": "2147483647"},
 	} {
-		v, _, _ := newTestView("ns")
+		v, _, _ := newTestCache("ns")
 		listAll(v, "ns")
 		d := deployment("ns", "f", "f", app, marked)
 		d.Spec.Template.Annotations = map[string]string{deletionCostKey: template}

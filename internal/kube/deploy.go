@@ -13,7 +13,7 @@ import (
 func (p *Provider) newDeployer() *deploy.Deployer {
 	return deploy.New(deploy.Config{
 		Log: p.cfg.Log, PullPolicy: p.cfg.PullPolicy, SendEvent: p.events.Send,
-		API: p.servedAPI, IsStatefulSet: p.view.isStatefulSet, HasSeen: p.view.hasSeen,
+		API: p.servedAPI, IsStatefulSet: p.cache.isStatefulSet, HasSeen: p.cache.hasSeen,
 	})
 }
 
@@ -26,30 +26,30 @@ func (p *Provider) servedAPI(namespace string) (*client.API, error) {
 	if namespace == "" {
 		return nil, client.UserErrorf(function.ErrInvalid, "the request has no namespace")
 	}
-	if p.view.scopeOf(namespace) == nil {
+	if p.cache.scopeOf(namespace) == nil {
 		return nil, client.UserErrorf(function.ErrInvalid, "weir does not serve namespace %q: it serves %s", namespace, strings.Join(p.scopes, ", "))
 	}
-	if text := p.claims.Conflict(namespace); text != "" {
+	if text := p.namespaceLeases.Conflict(namespace); text != "" {
 		return nil, client.UserErrorf(function.ErrConflict, "%s", text)
 	}
-	p.view.mu.Lock()
-	defer p.view.mu.Unlock()
-	if !p.view.synced(namespace) {
+	p.cache.mu.Lock()
+	defer p.cache.mu.Unlock()
+	if !p.cache.synced(namespace) {
 		return nil, fmt.Errorf("%w: namespace %s not read yet", function.ErrUnavailable, namespace)
 	}
 	return a, nil
 }
 
 // isStatefulSet reports whether the function that is served under a name is a StatefulSet.
-func (v *view) isStatefulSet(ref function.Ref) bool {
-	t, err := v.target(ref)
+func (c *objectCache) isStatefulSet(ref function.Ref) bool {
+	t, err := c.latestTarget(ref)
 	return err == nil && t.kind == statefulSets
 }
 
 // hasSeen reports whether the watch has reported a resource version of a function. It is true for an unknown function.
-func (v *view) hasSeen(ref function.Ref, version string) bool {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	w := v.servedWorkload(ref)
+func (c *objectCache) hasSeen(ref function.Ref, version string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	w := c.servedWorkload(ref)
 	return w == nil || !client.IsNewer(version, w.version)
 }

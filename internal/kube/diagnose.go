@@ -19,8 +19,8 @@ const (
 	diagnoseTimeout  = 5 * time.Second
 	// maxDiagnoses limits the requests of one interval.
 	maxDiagnoses = 20
-	// oldEvent is when an Event does not explain the present state any more.
-	oldEvent = 10 * time.Minute
+	// maxEventAge is when an Event does not explain the present state any more.
+	maxEventAge = 10 * time.Minute
 )
 
 // diagnose finds the reasons that Kubernetes reports only as Events: why the volume of a pod cannot
@@ -34,10 +34,10 @@ func (p *Provider) diagnose(ctx context.Context, api coreclient.EventsGetter) {
 			return
 		case <-ticker.C:
 		}
-		p.view.publishUnreported()
-		for _, o := range p.view.unexplained() {
+		p.cache.publishUnreported()
+		for _, o := range p.cache.stuckObjects() {
 			if why := p.lastWarning(ctx, api, o); why.Reason != "" {
-				p.view.explain(o, why)
+				p.cache.setWaitingReason(o, why)
 			}
 		}
 	}
@@ -52,7 +52,7 @@ func (p *Provider) lastWarning(ctx context.Context, api coreclient.EventsGetter,
 	if err != nil {
 		return pods.WaitingReason{}
 	}
-	latest := time.Now().Add(-oldEvent)
+	latest := time.Now().Add(-maxEventAge)
 	for _, e := range list.Items {
 		if e.Source.Component != "weir" && e.LastTimestamp.After(latest) {
 			latest, why = e.LastTimestamp.Time, pods.WaitingReason{Reason: e.Reason, Message: e.Message}
@@ -61,12 +61,12 @@ func (p *Provider) lastWarning(ctx context.Context, api coreclient.EventsGetter,
 	return why
 }
 
-// unexplained returns the pods that are being created for long, and the StatefulSets without some
+// stuckObjects returns the pods that are being created for long, and the StatefulSets without some
 // of their pods.
-func (v *view) unexplained() (all []client.ObjectRef) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	for _, ns := range v.namespaces {
+func (c *objectCache) stuckObjects() (all []client.ObjectRef) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, ns := range c.namespaces {
 		for _, w := range ns.workloads {
 			if len(all) >= maxDiagnoses {
 				return all
@@ -84,7 +84,7 @@ func (v *view) unexplained() (all []client.ObjectRef) {
 				}
 			}
 			// It creates the next pod when the others are ready.
-			if w.kind == statefulSets && ready == len(w.pods) && ready < w.replicas && w.creation.Reason == "" {
+			if w.kind == statefulSets && ready == len(w.pods) && ready < w.replicas && w.creationFailure.Reason == "" {
 				all = append(all, w.objectRef())
 			}
 		}
@@ -92,27 +92,27 @@ func (v *view) unexplained() (all []client.ObjectRef) {
 	return all
 }
 
-// explain stores the reason until the object changes.
-func (v *view) explain(o client.ObjectRef, why pods.WaitingReason) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	ns := v.namespaces[o.Namespace]
+// setWaitingReason stores the reason until the object changes.
+func (c *objectCache) setWaitingReason(o client.ObjectRef, why pods.WaitingReason) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	ns := c.namespaces[o.Namespace]
 	if ns == nil {
 		return
 	}
 	if w := ns.workloads[keyOf(o)]; w != nil && w.uid == o.UID {
-		w.creation = why
-		v.publish(ns, o.Name)
+		w.creationFailure = why
+		c.publish(ns, o.Name)
 		return
 	}
 	if p := ns.pods[o.Name]; o.Kind == allPods && p != nil && p.UID == o.UID && p.workload != nil && p.Info.Reason == "ContainerCreating" {
 		p.Info.Reason, p.Info.Message = why.Reason, why.Message
-		v.publish(ns, p.workload.ref.Name)
+		c.publish(ns, p.workload.ref.Name)
 	}
 }
 
-// creationObstacle returns why a Deployment's pods cannot be created, for example because of a quota.
-func creationObstacle(d *appsv1.Deployment) pods.WaitingReason {
+// replicaFailureOf returns why a Deployment's pods cannot be created, for example because of a quota.
+func replicaFailureOf(d *appsv1.Deployment) pods.WaitingReason {
 	for _, c := range d.Status.Conditions {
 		if c.Type == appsv1.DeploymentReplicaFailure && c.Status == corev1.ConditionTrue {
 			return pods.WaitingReason{Reason: c.Reason, Message: c.Message}

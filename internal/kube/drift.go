@@ -12,11 +12,11 @@ import (
 )
 
 const (
-	// setBackWindow is the longest pause between two writes that belong together. GitOps tools may
+	// driftWindow is the longest pause between two writes that belong together. GitOps tools may
 	// compare only once an hour, and the function must become idle in between.
-	setBackWindow = 6 * time.Hour
-	// setBackReminder is the least time between two Events. Kubernetes keeps one for an hour.
-	setBackReminder = 30 * time.Minute
+	driftWindow = 6 * time.Hour
+	// driftReminder is the least time between two Events. Kubernetes keeps one for an hour.
+	driftReminder = 30 * time.Minute
 	// hpaManager is the field manager of HorizontalPodAutoscalers in most clusters.
 	hpaManager = "kube-controller-manager"
 )
@@ -47,16 +47,16 @@ func replicasWriterOf(meta *metav1.ObjectMeta) replicasWriter {
 	return replicasWriter{}
 }
 
-// setBacks counts how often in a row one writer has replaced an autoscaler's replicas by the same number.
-type setBacks struct {
+// replicaDrift counts how often in a row one writer has replaced an autoscaler's replicas by the same number.
+type replicaDrift struct {
 	writer          replicasWriter
 	replicas, count int
 	last, reported  time.Time
 }
 
 // add records a change of replicas that no autoscaler made, and returns whether an Event is due.
-func (s *setBacks) add(writer replicasWriter, replicas int, now time.Time) bool {
-	if writer != s.writer || replicas != s.replicas || now.Sub(s.last) > setBackWindow {
+func (s *replicaDrift) add(writer replicasWriter, replicas int, now time.Time) bool {
+	if writer != s.writer || replicas != s.replicas || now.Sub(s.last) > driftWindow {
 		s.writer, s.replicas, s.count = writer, replicas, 0
 	}
 	s.count, s.last = s.count+1, now
@@ -64,33 +64,33 @@ func (s *setBacks) add(writer replicasWriter, replicas int, now time.Time) bool 
 	if writer.scaled {
 		enough = 3 // people repeat kubectl scale
 	}
-	return s.count >= enough && now.Sub(s.reported) >= setBackReminder
+	return s.count >= enough && now.Sub(s.reported) >= driftReminder
 }
 
-func (s *setBacks) notice() notice {
+func (s *replicaDrift) warning() warning {
 	advice := "Remove spec.replicas from the manifest in git, or from its Helm chart, and use the annotation weir/min for a minimum. " +
 		"If the field must stay, Argo CD needs ignoreDifferences for /spec/replicas and the sync option RespectIgnoreDifferences=true."
 	if s.writer.scaled {
 		advice = "Stop the job or autoscaler that scales it. For a minimum, put the annotation weir/min into the manifest in git, without spec.replicas."
 	}
-	return notice{"ReplicasSetBack", fmt.Sprintf(
+	return warning{"ReplicasSetBack", fmt.Sprintf(
 		"The field manager %q keeps setting replicas back to %d. That undoes the scaling: it starts idle functions and stops busy pods. %s",
 		s.writer.manager, s.replicas, advice)}
 }
 
-// noteReplicas reports a writer that keeps undoing the scaling of w. latest is the next state of w.
-func (v *view) noteReplicas(ns *namespaceView, w, latest *workload) {
+// detectDrift reports a writer that keeps undoing the scaling of w. latest is the next state of w.
+func (c *objectCache) detectDrift(ns *namespaceCache, w, latest *workload) {
 	by := latest.replicasWriter
 	isHPA := by.scaled && (by.manager == hpaManager || ns.hpaCount[keyOf(w.objectRef())] > 0)
-	if latest.replicas == w.replicas || by.manager == "" || by.manager == client.FieldManager || isHPA || !v.synced(ns.name) {
+	if latest.replicas == w.replicas || by.manager == "" || by.manager == client.FieldManager || isHPA || !c.synced(ns.name) {
 		return
 	}
 	now := time.Now()
-	if !w.setBacks.add(by, latest.replicas, now) {
+	if !w.drift.add(by, latest.replicas, now) {
 		return
 	}
-	if n := w.setBacks.notice(); v.sendEvent(w.objectRef(), n.event()) {
-		w.setBacks.reported = now
-		v.log.Warn(n.message, "kind", w.kind, "function", w.ref.String(), "reason", n.reason)
+	if n := w.drift.warning(); c.sendEvent(w.objectRef(), n.event()) {
+		w.drift.reported = now
+		c.log.Warn(n.message, "kind", w.kind, "function", w.ref.String(), "reason", n.reason)
 	}
 }

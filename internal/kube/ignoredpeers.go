@@ -17,12 +17,12 @@ import (
 // IgnoredPeers returns the addresses whose traffic no observer counts, always in the same order: those of
 // weir, which counts its requests itself, those of Config.IgnorePeers, and those of Prometheus.
 func (p *Provider) IgnoredPeers() []netip.Prefix {
-	return slices.Concat(p.peers.PodAddresses(), p.cfg.IgnorePeers, p.scrapers.addresses())
+	return slices.Concat(p.peers.PodAddresses(), p.cfg.IgnorePeers, p.prometheus.addresses())
 }
 
-// scraperAddresses returns the addresses of a pod of Prometheus, and nil for other pods. Collectors that also
+// prometheusAddresses returns the addresses of a pod of Prometheus, and nil for other pods. Collectors that also
 // send data, such as those of OpenTelemetry, are left out: their requests may be real work.
-func scraperAddresses(pod *corev1.Pod) []netip.Prefix {
+func prometheusAddresses(pod *corev1.Pod) []netip.Prefix {
 	switch cmp.Or(pod.Labels["app.kubernetes.io/name"], pod.Labels["app"]) {
 	case "prometheus", "prometheus-server", "prometheus-agent", "vmagent":
 	default:
@@ -35,14 +35,13 @@ func scraperAddresses(pod *corev1.Pod) []netip.Prefix {
 	return pods.OwnAddresses(pod)
 }
 
-// scrapers are the pods of Prometheus.
-type scrapers struct {
+type prometheusPods struct {
 	mu   sync.Mutex
 	pods map[types.NamespacedName][]netip.Prefix
 }
 
-// put stores the result of scraperAddresses.
-func (s *scrapers) put(name types.NamespacedName, addresses []netip.Prefix) {
+// put stores the result of prometheusAddresses.
+func (s *prometheusPods) put(name types.NamespacedName, addresses []netip.Prefix) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.pods, name)
@@ -51,7 +50,7 @@ func (s *scrapers) put(name types.NamespacedName, addresses []netip.Prefix) {
 	}
 }
 
-func (s *scrapers) addresses() []netip.Prefix {
+func (s *prometheusPods) addresses() []netip.Prefix {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all := slices.Concat(slices.Collect(maps.Values(s.pods))...)
@@ -60,11 +59,11 @@ func (s *scrapers) addresses() []netip.Prefix {
 }
 
 // store receives the pods of a namespace that weir watches only for Prometheus.
-func (s *scrapers) store(namespace string) client.Store[corev1.Pod] {
+func (s *prometheusPods) store(namespace string) client.Store[corev1.Pod] {
 	return client.Store[corev1.Pod]{
 		Resource: "pods", Scope: namespace, Fields: pods.Live, EmptyIfDenied: true,
 		Read: func(o *corev1.Pod) func() {
-			name, addresses := client.NameOf(o), scraperAddresses(o)
+			name, addresses := client.NameOf(o), prometheusAddresses(o)
 			return func() { s.put(name, addresses) }
 		},
 		Remove: func(name types.NamespacedName) { s.put(name, nil) },

@@ -23,7 +23,7 @@ func TestScraperAddresses(t *testing.T) {
 		{set{"app": "prometheus", "component": "alertmanager"}, false, 0},
 		{set{"app.kubernetes.io/name": "grafana", "app": "prometheus"}, false, 0},
 	} {
-		got := scraperAddresses(&corev1.Pod{
+		got := prometheusAddresses(&corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Labels: c.labels}, Spec: corev1.PodSpec{HostNetwork: c.hostNetwork},
 			Status: corev1.PodStatus{PodIPs: []corev1.PodIP{{IP: "10.0.0.1"}, {IP: "fd00::1"}}},
 		})

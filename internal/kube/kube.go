@@ -80,18 +80,18 @@ const DefaultPeerPort = 8082
 // Provider runs the functions of a cluster, for weir's gateway and autoscaler.
 type Provider struct {
 	*deploy.Deployer
-	cfg      Config
-	scopes   []string
-	errors   *client.ErrorLog
-	watcher  client.Watcher
-	view     *view
-	events   *client.Events
-	election *leases.Election
-	peers    *peers.Set
-	scrapers scrapers
-	claims   *leases.Namespaces
-	services *services.Reconciler       // nil for NoServices
-	api      atomic.Pointer[client.API] // nil until connected
+	cfg             Config
+	scopes          []string
+	errors          *client.ErrorLog
+	watcher         client.Watcher
+	cache           *objectCache
+	events          *client.Events
+	election        *leases.Election
+	peers           *peers.Set
+	prometheus      prometheusPods
+	namespaceLeases *leases.Namespaces
+	services        *services.Reconciler       // nil for NoServices
+	api             atomic.Pointer[client.API] // nil until connected
 	// logStreams has an element for each pod whose logs are being read.
 	logStreams chan struct{}
 	// recordsMu is held while the records of a scope are edited.
@@ -124,18 +124,18 @@ func New(cfg Config) (*Provider, error) {
 	installation := leases.Config{Log: cfg.Log, Errors: p.errors, Namespace: cfg.Namespace, Lease: cfg.Lease, Identity: cfg.Identity}
 	p.election = leases.NewElection(installation)
 	p.peers = peers.New(peers.Config{Namespace: cfg.Namespace, Selector: cfg.Peers, Identity: cfg.Identity, Port: cfg.PeerPort})
-	p.scrapers.pods = map[types.NamespacedName][]netip.Prefix{}
-	p.view = newView(cfg.Log, scopes, p.sendLeaderEvent)
-	p.watcher = client.Watcher{Errors: p.errors, WasRead: p.view.wasRead, OnUnreadable: p.view.skip}
-	p.election.OnElected = p.view.sendPendingNotices
-	p.claims = leases.NewNamespaces(installation, scopes)
-	p.claims.OnChange, p.claims.SendEvent = func() { p.view.refresh(p.claims.IsDecided) }, p.sendLeaderEvent
-	p.view.serves, p.claims.OnFailure = p.claims.Serves, p.view.skip
+	p.prometheus.pods = map[types.NamespacedName][]netip.Prefix{}
+	p.cache = newObjectCache(cfg.Log, scopes, p.sendLeaderEvent)
+	p.watcher = client.Watcher{Errors: p.errors, WasRead: p.cache.wasRead, OnUnreadable: p.cache.markUnreadable}
+	p.election.OnElected = p.cache.sendPendingWarnings
+	p.namespaceLeases = leases.NewNamespaces(installation, scopes)
+	p.namespaceLeases.OnChange, p.namespaceLeases.SendEvent = func() { p.cache.refresh(p.namespaceLeases.IsDecided) }, p.sendLeaderEvent
+	p.cache.serves, p.namespaceLeases.OnFailure = p.namespaceLeases.Serves, p.cache.markUnreadable
 	p.Deployer = p.newDeployer()
 	p.recordsMu = map[string]*sync.Mutex{}
-	for name, s := range p.view.scopes {
+	for name, s := range p.cache.scopes {
 		p.recordsMu[name] = &sync.Mutex{}
-		s.missing[allClaims], s.missing[replicaSets], s.missing[allTargets] = true, true, true
+		s.unlisted[allLeases], s.unlisted[replicaSets], s.unlisted[indexedServices] = true, true, true
 	}
 	if cfg.Services != NoServices && cfg.Services != "" {
 		p.useServices()
@@ -176,7 +176,7 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 		return nil
 	}
 	defer a.Close()
-	p.view.setFleet(f)
+	p.cache.setFleet(f)
 	p.api.Store(a)
 	p.events.Start(ctx, a.Background, p.cfg.Identity)
 
@@ -186,10 +186,12 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	}
 	all.Go(func() { p.election.Run(ctx, a.Leases) })
 	for _, ns := range p.scopes {
-		all.Go(func() { client.NewWatch(p.watcher, a.Leases.Leases(ns), p.claims.Store(ns, p.view.wasRead)).Run(ctx) })
-		all.Go(func() { p.keepRecords(ctx, a, ns) })
+		all.Go(func() {
+			client.NewWatch(p.watcher, a.Leases.Leases(ns), p.namespaceLeases.Store(ns, p.cache.wasRead)).Run(ctx)
+		})
+		all.Go(func() { p.reconcileRecords(ctx, a, ns) })
 	}
-	all.Go(func() { p.claims.Run(ctx, a.Leases) })
+	all.Go(func() { p.namespaceLeases.Run(ctx, a.Leases) })
 	if p.services != nil {
 		all.Go(func() { p.services.Run(ctx, a.EndpointSlices) })
 		all.Go(func() { p.peers.CheckHealth(ctx) })
@@ -219,11 +221,11 @@ func (p *Provider) Alone() (known, alone bool) {
 // returns why weir serves none.
 func (p *Provider) Conflict(namespace string) string {
 	if namespace != "" {
-		return cmp.Or(p.claims.Conflict(namespace), p.view.skipReason(namespace))
+		return cmp.Or(p.namespaceLeases.Conflict(namespace), p.cache.unreadableReason(namespace))
 	}
 	text := ""
 	for _, scope := range p.scopes {
-		text = cmp.Or(p.claims.Conflict(scope), p.view.skipReason(scope))
+		text = cmp.Or(p.namespaceLeases.Conflict(scope), p.cache.unreadableReason(scope))
 		if text == "" {
 			return ""
 		}
@@ -233,7 +235,7 @@ func (p *Provider) Conflict(namespace string) string {
 
 // Event sends an Event about a function. It never blocks.
 func (p *Provider) Event(ref function.Ref, e function.Event) {
-	if t, err := p.view.target(ref); err == nil {
+	if t, err := p.cache.latestTarget(ref); err == nil {
 		p.events.Send(t.objectRef(), e)
 	}
 }

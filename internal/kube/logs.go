@@ -45,7 +45,7 @@ func (p *Provider) Logs(ctx context.Context, r logs.Request, yield func(logs.Mes
 	if err != nil {
 		return err
 	}
-	pods, err := p.view.logPods(r)
+	pods, err := p.cache.logPods(r)
 	if err != nil {
 		return err
 	}
@@ -67,14 +67,14 @@ func (p *Provider) Logs(ctx context.Context, r logs.Request, yield func(logs.Mes
 }
 
 // logPods returns the newest pods of a function that match r, the oldest of them first.
-func (v *view) logPods(r logs.Request) ([]logPod, error) {
+func (c *objectCache) logPods(r logs.Request) ([]logPod, error) {
 	ref := function.Ref{Name: r.Name, Namespace: r.Namespace}
-	if _, err := v.target(ref); err != nil {
+	if _, err := c.latestTarget(ref); err != nil {
 		return nil, err
 	}
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	w := v.servedWorkload(ref)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	w := c.servedWorkload(ref)
 	if w == nil {
 		return nil, nil
 	}
@@ -142,7 +142,7 @@ func (f *follower) run(ctx context.Context, pods []logPod, yield func(logs.Messa
 				return end.err // no pod can be read at all
 			}
 		case <-poll.C:
-			pods, err := f.p.view.logPods(f.request)
+			pods, err := f.p.cache.logPods(f.request)
 			if err != nil {
 				continue // deleted; it may be created again
 			}

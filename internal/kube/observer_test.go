@@ -31,7 +31,7 @@ func TestObserverIsNotTheFunction(t *testing.T) {
 		_, p := readPod(pod)
 		p.ApplyRule(parsed.workload.rule)
 		addr := p.WithAddresses(&function.Spec{}).Addr
-		if image := parsed.workload.details.info.Image; p.Container() != "nginx" || addr != "198.51.100.1:8081" || image != "nginx" {
+		if image := parsed.workload.config.info.Image; p.Container() != "nginx" || addr != "198.51.100.1:8081" || image != "nginx" {
 			t.Errorf("container %s, address %s, image %s", p.Container(), addr, image)
 		}
 	}
@@ -52,7 +52,7 @@ func TestObserverNotices(t *testing.T) {
 		{app: preStop, scaleBy: "cpu", want: "Deployment f HPANeeded"},
 		{app: preStop, scaleBy: "cpu", hpa: true},
 	} {
-		v, f, owner := newTestView("ns")
+		v, f, owner := newTestCache("ns")
 		listAll(v, "ns")
 		if tc.hpa {
 			v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h"}, workloadKey{deployments, "f"})
@@ -76,7 +76,7 @@ func TestObserverNotices(t *testing.T) {
 
 func TestWatchdogOfOneWriterMustNotWait(t *testing.T) {
 	for env, want := range map[string]bool{"": true, "{name: healthcheck_interval, value: '0'}": false} {
-		v, f, owner := newTestView("ns")
+		v, f, owner := newTestCache("ns")
 		listAll(v, "ns")
 		app, ref := map[string]string{"app": "f"}, function.Ref{Name: "f", Namespace: "ns"}
 		d := deployment("ns", "f", "u", app, settings("weir/zero", "true"))

@@ -24,10 +24,10 @@ func (w *workload) awaitedPod() string {
 	return w.pods[0].Info.Name
 }
 
-func (v *view) awaitedPod(ref function.Ref) string {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if w := v.servedWorkload(ref); w != nil {
+func (c *objectCache) awaitedPod(ref function.Ref) string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if w := c.servedWorkload(ref); w != nil {
 		return w.awaitedPod()
 	}
 	return ""
@@ -35,11 +35,11 @@ func (v *view) awaitedPod(ref function.Ref) string {
 
 // checkOldPods returns function.ErrOldPods unless all pods of a target at zero have ended. The watch may not
 // have reported a pod yet, so the last word is the API server's. The answer holds as long as t's version does.
-func (p *Provider) checkOldPods(ctx context.Context, a *client.API, t target) error {
-	if name := p.view.awaitedPod(t.ref); name != "" {
+func (p *Provider) checkOldPods(ctx context.Context, a *client.API, t scaleTarget) error {
+	if name := p.cache.awaitedPod(t.ref); name != "" {
 		return fmt.Errorf("%w: %s", function.ErrOldPods, name)
 	}
-	if !t.seen { // its controller may still create a pod for earlier replicas
+	if !t.generationObserved { // its controller may still create a pod for earlier replicas
 		return function.ErrOldPods
 	}
 	call := client.Call{Verb: "list", Resource: "pods", Namespace: t.ref.Namespace}
@@ -48,11 +48,11 @@ func (p *Provider) checkOldPods(ctx context.Context, a *client.API, t target) er
 	if err != nil {
 		return call.Wrap(err)
 	}
-	p.view.mu.Lock()
-	defer p.view.mu.Unlock()
+	p.cache.mu.Lock()
+	defer p.cache.mu.Unlock()
 	for i := range list.Items {
 		pod := &list.Items[i]
-		if p.view.namespace(t.ref.Namespace).ownerOf(controllerOf(pod), labels.Set(pod.Labels)) == keyOf(t.objectRef()) {
+		if p.cache.namespace(t.ref.Namespace).ownerOf(controllerOf(pod), labels.Set(pod.Labels)) == keyOf(t.objectRef()) {
 			return fmt.Errorf("%w: %s", function.ErrOldPods, pod.Name)
 		}
 	}

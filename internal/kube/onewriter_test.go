@@ -76,7 +76,7 @@ func TestNoStartBesideOldPod(t *testing.T) {
 			// An instance whose watch of pods is behind asks the API server.
 			blind := p.start(t).waitSynced(t)
 			eventually(t, "the refusal with the name of the pod", func() bool {
-				podStore(blind.view, p.namespace, &blind.scrapers).Retain(nil)
+				podStore(blind.cache, p.namespace, &blind.prometheus).Retain(nil)
 				err := blind.Wake(t.Context(), ref, 1)
 				refused("Wake without the pod in the view", err)
 				return err != function.ErrOldPods

@@ -13,7 +13,7 @@ import (
 )
 
 func TestOneEventForEachOOMKill(t *testing.T) {
-	v, f, owner := newTestView("ns")
+	v, f, owner := newTestCache("ns")
 	listAll(v, "ns")
 	app, now := map[string]string{"app": "f"}, time.Now().Truncate(time.Second)
 	v.putWorkload(readDeployment(deployment("ns", "f", "u", app, marked)))
@@ -43,7 +43,7 @@ func TestOneEventForEachOOMKill(t *testing.T) {
 		p.Spec.Containers = []corev1.Container{{Name: "f"}, {Name: "logs"}}
 		p.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: c.container, State: c.state, LastTerminationState: c.last}}
 		v.putPod(readPod(p))
-		v.sendPendingNotices()
+		v.sendPendingWarnings()
 		events := slices.DeleteFunc(slices.Clone(owner.all), func(e string) bool { return e != "Deployment f OutOfMemory" })
 		if kill := shown(); len(events) != c.events || kill.IsRecent(now) != (c.shownPod != "") || c.shownPod != "" && kill.Pod != c.shownPod {
 			t.Errorf("%s: sent %v, and shows %+v", c.name, owner.all, kill)

@@ -15,7 +15,7 @@ import (
 
 // A pod belongs to the workload that controls it, directly or through a ReplicaSet. A Deployment
 // names its ReplicaSets after itself and their hash, so a new pod is assigned without waiting for
-// the watch of ReplicaSets. The view stores only the ReplicaSets whose name misleads: those that were
+// the watch of ReplicaSets. The cache stores only the ReplicaSets whose name misleads: those that were
 // adopted or orphaned, and those of other controllers.
 
 // controllerOf returns the controller of an object. It is empty if there is none, or if it is of
@@ -31,8 +31,8 @@ func controllerOf(o metav1.Object) workloadKey {
 	return workloadKey{owner.Kind, owner.Name}
 }
 
-// namesake returns the Deployment that a ReplicaSet is named after, if any.
-func namesake(replicaSet, hash string) workloadKey {
+// deploymentOfReplicaSet returns the Deployment that a ReplicaSet is named after, if any.
+func deploymentOfReplicaSet(replicaSet, hash string) workloadKey {
 	if name, found := strings.CutSuffix(replicaSet, "-"+hash); found {
 		return workloadKey{deployments, name}
 	}
@@ -40,18 +40,18 @@ func namesake(replicaSet, hash string) workloadKey {
 }
 
 // ownerOf returns the workload of a pod with this controller and these labels.
-func (ns *namespaceView) ownerOf(controller workloadKey, podLabels labels.Labels) workloadKey {
+func (ns *namespaceCache) ownerOf(controller workloadKey, podLabels labels.Labels) workloadKey {
 	if controller.kind != replicaSets {
 		return controller
 	}
 	if key, stored := ns.replicaSetOwners[controller.name]; stored {
 		return key
 	}
-	return namesake(controller.name, podLabels.Get(appsv1.DefaultDeploymentUniqueLabelKey))
+	return deploymentOfReplicaSet(controller.name, podLabels.Get(appsv1.DefaultDeploymentUniqueLabelKey))
 }
 
 // workloadOf returns the function that owns a pod, or nil.
-func (ns *namespaceView) workloadOf(p *pod) *workload {
+func (ns *namespaceCache) workloadOf(p *pod) *workload {
 	// A pod whose labels were changed is about to be released by its controller.
 	if w := ns.workloads[ns.ownerOf(p.owner, p.labels)]; w != nil && w.selector.Matches(p.labels) {
 		return w
@@ -60,15 +60,15 @@ func (ns *namespaceView) workloadOf(p *pod) *workload {
 }
 
 // putReplicaSet stores the owner of a ReplicaSet if its name is misleading, and else forgets it.
-func (v *view) putReplicaSet(name types.NamespacedName, owner workloadKey, misleading bool) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	ns := v.namespace(name.Namespace)
-	v.setReplicaSet(ns, name.Name, owner, misleading)
-	v.dropIfEmpty(ns)
+func (c *objectCache) putReplicaSet(name types.NamespacedName, owner workloadKey, misleading bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	ns := c.namespace(name.Namespace)
+	c.setReplicaSet(ns, name.Name, owner, misleading)
+	c.dropIfEmpty(ns)
 }
 
-func (v *view) setReplicaSet(ns *namespaceView, name string, owner workloadKey, misleading bool) {
+func (c *objectCache) setReplicaSet(ns *namespaceCache, name string, owner workloadKey, misleading bool) {
 	if old, stored := ns.replicaSetOwners[name]; stored == misleading && (!stored || old == owner) {
 		return
 	}
@@ -76,27 +76,27 @@ func (v *view) setReplicaSet(ns *namespaceView, name string, owner workloadKey, 
 	if misleading {
 		ns.replicaSetOwners[name] = owner
 	}
-	if !v.synced(ns.name) {
+	if !c.synced(ns.name) {
 		return // markListed assigns all pods
 	}
 	for _, p := range ns.pods {
 		if p.owner == (workloadKey{replicaSets, name}) {
-			v.reassignPod(ns, p)
+			c.reassignPod(ns, p)
 		}
 	}
 }
 
 // replicaSetStore finds their owners. Without the permission to read them, their names decide.
-func replicaSetStore(v *view, scope string) client.Store[appsv1.ReplicaSet] {
+func replicaSetStore(c *objectCache, scope string) client.Store[appsv1.ReplicaSet] {
 	return client.Store[appsv1.ReplicaSet]{
 		Resource: "replicasets.apps", Scope: scope, EmptyIfDenied: true,
 		Read: func(o *appsv1.ReplicaSet) func() {
 			name, owner := client.NameOf(o), controllerOf(o)
-			misleading := owner != namesake(o.Name, o.Spec.Template.Labels[appsv1.DefaultDeploymentUniqueLabelKey])
-			return func() { v.putReplicaSet(name, owner, misleading) }
+			misleading := owner != deploymentOfReplicaSet(o.Name, o.Spec.Template.Labels[appsv1.DefaultDeploymentUniqueLabelKey])
+			return func() { c.putReplicaSet(name, owner, misleading) }
 		},
-		Remove:   func(name types.NamespacedName) { v.putReplicaSet(name, workloadKey{}, false) },
-		Stored:   v.storedNames(scope, func(ns *namespaceView) iter.Seq[string] { return maps.Keys(ns.replicaSetOwners) }),
-		OnListed: func() { v.listed(scope, replicaSets) },
+		Remove:   func(name types.NamespacedName) { c.putReplicaSet(name, workloadKey{}, false) },
+		Stored:   c.storedNames(scope, func(ns *namespaceCache) iter.Seq[string] { return maps.Keys(ns.replicaSetOwners) }),
+		OnListed: func() { c.lockAndMarkListed(scope, replicaSets) },
 	}
 }

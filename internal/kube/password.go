@@ -32,7 +32,7 @@ func (p *Provider) Password(ctx context.Context, secret, mounted string) (string
 	}
 	defer a.Close()
 	for pause := (client.Backoff{}); ; {
-		password, err := p.offerPassword(ctx, a, secret, cmp.Or(mounted, rand.Text()))
+		password, err := p.ensurePassword(ctx, a, secret, cmp.Or(mounted, rand.Text()))
 		if err != nil && mounted != "" {
 			return mounted, nil // the error was logged
 		}
@@ -42,16 +42,16 @@ func (p *Provider) Password(ctx context.Context, secret, mounted string) (string
 	}
 }
 
-// KeepPassword puts the password back whenever the Secret has none, until ctx is done. After a tool
+// ReconcilePassword puts the password back whenever the Secret has none, until ctx is done. After a tool
 // has replaced the Secret with the chart's empty one, the next instance would generate another.
-func (p *Provider) KeepPassword(ctx context.Context, secret, password string) {
+func (p *Provider) ReconcilePassword(ctx context.Context, secret, password string) {
 	a := client.Connect(ctx, p.clientConfig(), p.errors)
 	if a == nil {
 		return
 	}
 	defer a.Close()
 	for warned := false; wait.For(ctx, passwordInterval) == nil; {
-		stored, err := p.offerPassword(ctx, a, secret, password)
+		stored, err := p.ensurePassword(ctx, a, secret, password)
 		if err == nil && stored != password && !warned {
 			warned = true
 			p.cfg.Log.Warn("the password in the Secret has changed, but this instance keeps the old one: restart weir", "secret", secret)
@@ -59,8 +59,8 @@ func (p *Provider) KeepPassword(ctx context.Context, secret, password string) {
 	}
 }
 
-// offerPassword stores a password unless the Secret has one, and returns the one that it has then.
-func (p *Provider) offerPassword(ctx context.Context, a *client.API, name, password string) (string, error) {
+// ensurePassword stores a password unless the Secret has one, and returns the one that it has then.
+func (p *Provider) ensurePassword(ctx context.Context, a *client.API, name, password string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, client.WriteTimeout)
 	defer cancel()
 	secrets := a.Core.Secrets(p.cfg.Namespace)

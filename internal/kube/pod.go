@@ -9,17 +9,17 @@ import (
 	"github.com/weir-run/weir/internal/kube/pods"
 )
 
-// pod is a live pod, and its place in the view.
+// pod is a live pod, and its place in the cache.
 type pod struct {
 	pods.Pod
-	labels   labelSet
-	owner    workloadKey // kind and name of the controller, or empty
-	workload *workload   // nil if it belongs to none
-	cost     string      // the deletion cost
+	labels       labelSet
+	owner        workloadKey // kind and name of the controller, or empty
+	workload     *workload   // nil if it belongs to none
+	deletionCost string      // the deletion cost
 }
 
 func readPod(p *corev1.Pod) (namespace string, parsed *pod) {
-	return p.Namespace, &pod{Pod: pods.Read(p), labels: labelSetOf(p.Labels), owner: controllerOf(p), cost: p.Annotations[deletionCostKey]}
+	return p.Namespace, &pod{Pod: pods.Read(p), labels: labelSetOf(p.Labels), owner: controllerOf(p), deletionCost: p.Annotations[deletionCostKey]}
 }
 
 // label is one label. Labels repeat in every pod of a function, so each string is
@@ -54,9 +54,9 @@ func (s labelSet) Get(key string) string { value, _ := s.Lookup(key); return val
 // pod has the address of its node. It searches all pods, so it is for requests of users only.
 func (p *Provider) PodAt(address netip.Addr) string {
 	ip := address.String()
-	p.view.mu.Lock()
-	defer p.view.mu.Unlock()
-	for _, ns := range p.view.namespaces {
+	p.cache.mu.Lock()
+	defer p.cache.mu.Unlock()
+	for _, ns := range p.cache.namespaces {
 		for name, pod := range ns.pods {
 			if pod.IP == ip && !pod.HostNetwork {
 				return name + "." + ns.name

@@ -58,7 +58,7 @@ func portOfPod(fn *function.Function) (port string) {
 // publishedPod returns the only pod of a function f with this template and these ports of a Service.
 func publishedPod(t *testing.T, annotations map[string]string, template, running corev1.PodSpec, status corev1.PodStatus, ports string) (function.Pod, *pod) {
 	t.Helper()
-	v, f, _ := newTestView("ns")
+	v, f, _ := newTestCache("ns")
 	listAll(v, "ns")
 	app := map[string]string{"app": "f"}
 	d := deployment("ns", "f", "u", app, annotations)
@@ -71,7 +71,7 @@ func publishedPod(t *testing.T, annotations map[string]string, template, running
 	v.putPod("ns", kept)
 	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "web"}, Spec: corev1.ServiceSpec{Selector: app}}
 	must(t, yaml.UnmarshalStrict([]byte("["+ports+"]"), &svc.Spec.Ports))
-	v.putTargets(services.Read(svc))
+	v.putService(services.Read(svc))
 	return f.Get(function.Ref{Name: "f", Namespace: "ns"}).Function().Pods[0], kept
 }
 
@@ -163,7 +163,7 @@ func TestGuessedPortIsReported(t *testing.T) {
 		`readinessProbe: {httpGet: {port: 8081}}`:               false,
 		`ports: []`: false,
 	} {
-		v, _, sent := newTestView("ns")
+		v, _, sent := newTestCache("ns")
 		listAll(v, "ns")
 		d := deployment("ns", "f", "u", map[string]string{"app": "f"}, marked)
 		d.Spec.Template.Spec = podSpec(t, "{containers: [{name: app, "+ports+"}]}")

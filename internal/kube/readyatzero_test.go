@@ -50,14 +50,14 @@ type sliceWorld struct {
 // sliceInstance has the parts of an instance of weir that write the EndpointSlices of the namespace a.
 type sliceInstance struct {
 	*services.Reconciler
-	view  *view
+	cache *objectCache
 	fleet *fleet.Fleet
 	peers *peers.Set
 	store client.Store[discoveryv1.EndpointSlice]
 }
 
 func newSliceInstance(isLeader func() bool) *sliceInstance {
-	v, f, _ := newTestView("a")
+	v, f, _ := newTestCache("a")
 	all := peers.New(peers.Config{})
 	s := services.New(services.Config{Log: v.log, Errors: client.NewErrorLog(v.log), Workloads: v, IsLeader: isLeader, Addresses: all.ServingAddresses})
 	v.servicesChanged, all.OnChange = s.Signal, s.Signal
@@ -92,7 +92,7 @@ func newSliceWorld(t *testing.T) *sliceWorld {
 		s := newSliceInstance(func() bool { return int(w.leader.Load()) == i })
 		must(t, s.peers.Store().Add(instancePod("weir-1", "192.0.2.1")))
 		must(t, s.peers.Store().Add(instancePod("weir-2", "192.0.2.2")))
-		listAll(s.view, "a")
+		listAll(s.cache, "a")
 		w.instances[i] = s
 	}
 	w.addService("f")
@@ -121,7 +121,7 @@ func (w *sliceWorld) setFunction(name string, replicas int32, pairs ...string) {
 	d := deployment("a", name, name, map[string]string{"app": name}, annotations)
 	d.Spec.Replicas, d.Spec.Template.Labels = &replicas, d.Spec.Selector.MatchLabels
 	for _, s := range w.instances {
-		s.view.putWorkload(readDeployment(d))
+		s.cache.putWorkload(readDeployment(d))
 	}
 }
 
@@ -131,7 +131,7 @@ func (w *sliceWorld) setPod(ready bool) {
 		podtest.SetRunning(p, p.Status.PodIP)
 	}
 	for _, s := range w.instances {
-		s.view.putPod(readPod(p))
+		s.cache.putPod(readPod(p))
 	}
 }
 
@@ -286,10 +286,10 @@ func TestHoldWaitsForTheFirstUpdate(t *testing.T) {
 }
 
 func TestReadyAtZeroWithoutService(t *testing.T) {
-	reported := func(v *view) bool {
+	reported := func(v *objectCache) bool {
 		v.mu.Lock()
 		defer v.mu.Unlock()
-		return slices.ContainsFunc(v.servedWorkload(functionF).sentNotices, func(n notice) bool {
+		return slices.ContainsFunc(v.servedWorkload(functionF).sentWarnings, func(n warning) bool {
 			return strings.HasPrefix(n.message, "weir/ready-at-zero has no effect")
 		})
 	}
@@ -298,12 +298,12 @@ func TestReadyAtZeroWithoutService(t *testing.T) {
 			w := newSliceWorld(t)
 			w.setFunction("f", 1, "weir/service", setting)
 			time.Sleep(time.Second)
-			if got := reported(w.instances[0].view); got != want {
+			if got := reported(w.instances[0].cache); got != want {
 				t.Errorf("weir/service %q: Event %t, want %t", setting, got, want)
 			}
 		})
 	}
-	v, _, _ := newTestView("a")
+	v, _, _ := newTestCache("a")
 	listAll(v, "a")
 	v.putWorkload(readDeployment(deployment("a", "f", "u", map[string]string{"app": "f"}, settings("weir/ready-at-zero", "true"))))
 	if !reported(v) {

@@ -24,8 +24,8 @@ const recordsKey = "weir/workloads-v1"
 // conflictPause is how long a write waits after a conflict, until the watch has reported the new version.
 const conflictPause = 50 * time.Millisecond
 
-// record is what weir must remember of a workload when it restarts.
-type record struct {
+// scaleRecord is what weir must remember of a workload when it restarts.
+type scaleRecord struct {
 	// Replicas is how many it had when weir scaled it to zero, or 0. It is stored before that write, which is
 	// based on Generation. It is outdated once a later generation has replicas.
 	Replicas   int   `json:"r,omitempty"`
@@ -34,26 +34,26 @@ type record struct {
 	Called bool `json:"c,omitempty"`
 }
 
-// records are stored by target.id.
-type records map[string]record
+// scaleRecords are stored by scaleTarget.recordKey.
+type scaleRecords map[string]scaleRecord
 
-// id is the last group of the UID, which has 48 random bits.
-func (t *target) id() string { return string(t.uid[max(0, len(t.uid)-12):]) }
+// recordKey is the last group of the UID, which has 48 random bits.
+func (t *scaleTarget) recordKey() string { return string(t.uid[max(0, len(t.uid)-12):]) }
 
 // editRecords changes the records of a scope, and returns them. edit may be called several times. Without the
 // permission for Leases, nothing is stored.
-func (p *Provider) editRecords(ctx context.Context, a *client.API, scope string, edit func(records)) (records, error) {
+func (p *Provider) editRecords(ctx context.Context, a *client.API, scope string, edit func(scaleRecords)) (scaleRecords, error) {
 	p.recordsMu[scope].Lock()
 	defer p.recordsMu[scope].Unlock()
 	for retries := client.NewConflictRetries(); ; {
-		lease, all := p.claims.NextRenewal(scope), records{}
+		lease, all := p.namespaceLeases.NextRenewal(scope), scaleRecords{}
 		stored := lease != nil && json.Unmarshal([]byte(lease.Annotations[recordsKey]), &all) == nil && all != nil
 		if !stored {
-			all = p.view.firstRecords(scope)
+			all = p.cache.initialRecords(scope)
 		}
 		before := maps.Clone(all)
 		edit(all)
-		maps.DeleteFunc(all, func(_ string, r record) bool { return r == record{} })
+		maps.DeleteFunc(all, func(_ string, r scaleRecord) bool { return r == scaleRecord{} })
 		if lease == nil || stored && maps.Equal(all, before) {
 			return all, nil
 		}
@@ -63,7 +63,7 @@ func (p *Provider) editRecords(ctx context.Context, a *client.API, scope string,
 		written, err := a.Leases.Leases(lease.Namespace).Update(ctx, lease, metav1.UpdateOptions{})
 		p.errors.Observe(call, err)
 		if err == nil {
-			p.claims.Put(written)
+			p.namespaceLeases.Put(written)
 			return all, nil
 		}
 		if !apierrors.IsConflict(err) || !retries.Allow() || wait.For(ctx, conflictPause) != nil {
@@ -72,26 +72,26 @@ func (p *Provider) editRecords(ctx context.Context, a *client.API, scope string,
 	}
 }
 
-// firstRecords are those of a Lease that has none, as after an installation: it takes over the functions
+// initialRecords are those of a Lease that has none, as after an installation: it takes over the functions
 // that an earlier weir has scaled to zero.
-func (v *view) firstRecords(scope string) records {
-	all := records{}
-	for _, w := range v.snapshot(scope) {
+func (c *objectCache) initialRecords(scope string) scaleRecords {
+	all := scaleRecords{}
+	for _, w := range c.snapshot(scope) {
 		if w.replicas == 0 && w.spec != nil && w.spec.ScaleToZero {
-			all[w.id()] = record{Replicas: w.spec.Min, Generation: w.generation}
+			all[w.recordKey()] = scaleRecord{Replicas: w.spec.Min, Generation: w.generation}
 		}
 	}
 	return all
 }
 
 // recordZero stores the replicas of a function that is about to be scaled to zero.
-func (p *Provider) recordZero(ctx context.Context, a *client.API, t target) error {
-	scope := p.claims.ScopeOf(t.ref.Namespace)
-	if p.claims.NextRenewal(scope) == nil { // the permission may have just returned
-		p.claims.Renew(ctx, a.Leases, scope, false)
+func (p *Provider) recordZero(ctx context.Context, a *client.API, t scaleTarget) error {
+	scope := p.namespaceLeases.ScopeOf(t.ref.Namespace)
+	if p.namespaceLeases.NextRenewal(scope) == nil { // the permission may have just returned
+		p.namespaceLeases.Renew(ctx, a.Leases, scope, false)
 	}
-	_, err := p.editRecords(ctx, a, scope, func(all records) {
-		all[t.id()] = record{t.replicas, t.generation, all[t.id()].Called}
+	_, err := p.editRecords(ctx, a, scope, func(all scaleRecords) {
+		all[t.recordKey()] = scaleRecord{t.replicas, t.generation, all[t.recordKey()].Called}
 	})
 	if err != nil {
 		return fmt.Errorf("store the replicas of %s for a rollback: %w", t.ref, err)

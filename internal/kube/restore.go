@@ -16,7 +16,7 @@ const recordInterval = time.Second
 
 // workloadState is a function, or another workload without replicas, at one moment.
 type workloadState struct {
-	target
+	scaleTarget
 	spec *function.Spec // nil if it is not a function
 	// served: this installation serves its namespace.
 	served bool
@@ -25,30 +25,30 @@ type workloadState struct {
 }
 
 // snapshot returns the workloads of a scope.
-func (v *view) snapshot(scope string) (all []workloadState) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	for _, ns := range v.namespacesOf(scope) {
-		served := v.synced(ns.name)
+func (c *objectCache) snapshot(scope string) (all []workloadState) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, ns := range c.namespacesOf(scope) {
+		served := c.synced(ns.name)
 		for _, w := range ns.workloads {
-			all = append(all, workloadState{w.target, &w.details.spec, served, w.hasService(), w.lacksService()})
+			all = append(all, workloadState{w.scaleTarget, &w.config.spec, served, w.hasService(), w.lacksService()})
 		}
-		for _, t := range ns.othersAtZero {
-			all = append(all, workloadState{target: t, served: served})
+		for _, t := range ns.nonFunctionsAtZero {
+			all = append(all, workloadState{scaleTarget: t, served: served})
 		}
 	}
 	return all
 }
 
-// setCalled copies record.Called to the functions of a scope.
-func (v *view) setCalled(scope string, all records) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	for _, ns := range v.namespacesOf(scope) {
+// setCalled copies scaleRecord.Called to the functions of a scope.
+func (c *objectCache) setCalled(scope string, all scaleRecords) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, ns := range c.namespacesOf(scope) {
 		for key, w := range ns.workloads {
-			if called := all[w.id()].Called; called != w.called {
-				w.called = called
-				v.publish(ns, key.name)
+			if called := all[w.recordKey()].Called; called != w.wasCalled {
+				w.wasCalled = called
+				c.publish(ns, key.name)
 			}
 		}
 	}
@@ -58,29 +58,29 @@ func (v *view) setCalled(scope string, all records) {
 // It must be called before Run.
 func (p *Provider) CountRequestsWith(count func(function.Ref) uint64) { p.requests = count }
 
-// keepRecords keeps the records of a scope up to date until ctx is done. On the leader it also gives workloads
+// reconcileRecords keeps the records of a scope up to date until ctx is done. On the leader it also gives workloads
 // their replicas back.
-func (p *Provider) keepRecords(ctx context.Context, a *client.API, scope string) {
+func (p *Provider) reconcileRecords(ctx context.Context, a *client.API, scope string) {
 	viaService := map[string]uint64{} // by id, the requests that may have come through a Service
 	for wait.For(ctx, recordInterval) == nil {
-		if !p.view.isListed(scope) {
+		if !p.cache.isListed(scope) {
 			continue
 		}
 		workloads, called, leader := map[string]workloadState{}, []string{}, p.IsLeader()
-		for _, w := range p.view.snapshot(scope) {
-			workloads[w.id()] = w
+		for _, w := range p.cache.snapshot(scope) {
+			workloads[w.recordKey()] = w
 			switch {
 			case w.hasService:
-				viaService[w.id()] = p.requests(w.ref)
-			case w.lacksService && p.requests(w.ref) > viaService[w.id()]:
-				called = append(called, w.id())
+				viaService[w.recordKey()] = p.requests(w.ref)
+			case w.lacksService && p.requests(w.ref) > viaService[w.recordKey()]:
+				called = append(called, w.recordKey())
 			}
 		}
 		maps.DeleteFunc(viaService, func(id string, _ uint64) bool { return workloads[id].spec == nil })
 		editing, cancel := context.WithTimeout(ctx, client.WriteTimeout)
-		all, err := p.editRecords(editing, a, scope, func(all records) {
+		all, err := p.editRecords(editing, a, scope, func(all scaleRecords) {
 			for _, id := range called {
-				all[id] = record{all[id].Replicas, all[id].Generation, true}
+				all[id] = scaleRecord{all[id].Replicas, all[id].Generation, true}
 			}
 			if leader {
 				all.dropOutdated(workloads)
@@ -90,29 +90,29 @@ func (p *Provider) keepRecords(ctx context.Context, a *client.API, scope string)
 		if err != nil {
 			continue // it is logged
 		}
-		p.view.setCalled(scope, all)
+		p.cache.setCalled(scope, all)
 		for id, r := range all {
 			if w := workloads[id]; leader && r.Replicas > 0 && w.served && w.spec == nil {
-				p.restore(ctx, w.target, r.Replicas)
+				p.restore(ctx, w.scaleTarget, r.Replicas)
 			}
 		}
 	}
 }
 
-func (all records) dropOutdated(workloads map[string]workloadState) {
+func (all scaleRecords) dropOutdated(workloads map[string]workloadState) {
 	for id, r := range all {
 		if w, found := workloads[id]; !found {
 			delete(all, id)
 		} else if w.replicas > 0 && w.generation > r.Generation {
-			all[id] = record{Called: r.Called}
+			all[id] = scaleRecord{Called: r.Called}
 		}
 	}
 }
 
 // restore starts a workload that weir has scaled to zero, and that is no function any more. After an error,
-// keepRecords calls it again.
-func (p *Provider) restore(ctx context.Context, t target, replicas int) {
-	if p.change(ctx, t, replicas, atZero) != nil {
+// reconcileRecords calls it again.
+func (p *Provider) restore(ctx context.Context, t scaleTarget, replicas int) {
+	if p.updateReplicas(ctx, t, replicas, isAtZero) != nil {
 		return
 	}
 	message := fmt.Sprintf("weir had scaled this %s to zero, but it is no longer a function, so no request would start it. "+

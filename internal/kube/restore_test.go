@@ -30,7 +30,7 @@ func (p *testNamespace) replicas(t *testing.T, name string) int {
 }
 
 // records returns the stored records, or nil.
-func (p *testNamespace) records(t *testing.T) (all records) {
+func (p *testNamespace) records(t *testing.T) (all scaleRecords) {
 	t.Helper()
 	lease, err := p.admin.CoordinationV1().Leases(p.namespace).Get(t.Context(), "functions."+p.namespace+".weir", metav1.GetOptions{})
 	must(t, err)
@@ -40,10 +40,10 @@ func (p *testNamespace) records(t *testing.T) (all records) {
 
 // Later versions must read this.
 func TestFormatOfRecords(t *testing.T) {
-	var all records
+	var all scaleRecords
 	must(t, json.Unmarshal([]byte(`{"5d1c0a9e42b7":{"r":2,"g":7,"c":true}}`), &all))
-	w := target{uid: "0b0e5f6a-1c2d-4e3f-8a9b-5d1c0a9e42b7"}
-	if recordsKey != "weir/workloads-v1" || all[w.id()] != (record{Replicas: 2, Generation: 7, Called: true}) {
+	w := scaleTarget{uid: "0b0e5f6a-1c2d-4e3f-8a9b-5d1c0a9e42b7"}
+	if recordsKey != "weir/workloads-v1" || all[w.recordKey()] != (scaleRecord{Replicas: 2, Generation: 7, Called: true}) {
 		t.Errorf("%s: %+v", recordsKey, all)
 	}
 }
@@ -108,7 +108,7 @@ func TestRolloutPreventsZero(t *testing.T) {
 			eventually(t, "a complete rollout", free)
 			p.patch(t, "f", broken)
 			eventually(t, "the new version", func() bool {
-				seen, _ := l.view.target(ref)
+				seen, _ := l.cache.latestTarget(ref)
 				meta, _ := p.get(t, "f")
 				fn := l.function(t, ref)
 				unready := len(fn.Pods) > 0 && !(fn.Pods[0].Ready && fn.Pods[len(fn.Pods)-1].Ready)
@@ -215,9 +215,9 @@ func TestLoadBalancersThatPreventZero(t *testing.T) {
 		must(t, err)
 	}
 	p.patch(t, "gate", `{"spec":{"replicas":1,"template":{"spec":{"readinessGates":[{"conditionType":"target-health.elbv2.k8s.aws/a"}]}}}}`)
-	p.waitUntilKept(t, l, "ip", "NotScaledToZero", "the Ingress ip has")
-	p.waitUntilKept(t, l, "class", "NotScaledToZero", "the Ingress class has")
-	p.waitUntilKept(t, l, "gate", "NotScaledToZero", "readiness gate")
+	p.waitUntilZeroIsBlocked(t, l, "ip", "NotScaledToZero", "the Ingress ip has")
+	p.waitUntilZeroIsBlocked(t, l, "class", "NotScaledToZero", "the Ingress class has")
+	p.waitUntilZeroIsBlocked(t, l, "gate", "NotScaledToZero", "readiness gate")
 	must(t, ingresses.Delete(t.Context(), "ip", metav1.DeleteOptions{}))
 	eventually(t, "no reason without such an Ingress", func() bool {
 		return l.function(t, p.ref("ip")).KeepReason+l.function(t, p.ref("nginx")).KeepReason == ""

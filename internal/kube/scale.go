@@ -16,8 +16,8 @@ import (
 	"github.com/weir-run/weir/internal/kube/client"
 )
 
-// target is the state of a workload that a write of replicas is based on.
-type target struct {
+// scaleTarget is the state of a workload that a write of replicas is based on.
+type scaleTarget struct {
 	ref      function.Ref
 	kind     string
 	uid      types.UID
@@ -26,20 +26,20 @@ type target struct {
 	// after weir's own write, because the response does not contain it.
 	version    string
 	generation int64
-	// seen: its controller has acted on that generation.
-	seen     bool
-	selector labels.Selector
+	// generationObserved: its controller has acted on that generation.
+	generationObserved bool
+	selector           labels.Selector
 	// oneWriter: it must not start from zero while an old pod exists.
 	oneWriter bool
 }
 
-// written returns t as it is after weir's own write.
-func (t target) written(version string, replicas int) target {
-	t.version, t.replicas, t.generation, t.seen = version, replicas, 0, false
+// afterWrite returns t as it is after weir's own write.
+func (t scaleTarget) afterWrite(version string, replicas int) scaleTarget {
+	t.version, t.replicas, t.generation, t.generationObserved = version, replicas, 0, false
 	return t
 }
 
-func (t *target) objectRef() client.ObjectRef {
+func (t *scaleTarget) objectRef() client.ObjectRef {
 	return client.ObjectRef{Kind: t.kind, Namespace: t.ref.Namespace, Name: t.ref.Name, UID: t.uid}
 }
 
@@ -52,14 +52,14 @@ func (p *Provider) Wake(ctx context.Context, ref function.Ref, replicas int) err
 	if replicas < 1 || replicas > math.MaxInt32 {
 		return fmt.Errorf("wake %s: invalid number of replicas %d: expected 1 to %d", ref, replicas, math.MaxInt32)
 	}
-	t, err := p.view.target(ref)
+	t, err := p.cache.latestTarget(ref)
 	if err != nil {
 		return err
 	}
-	return p.change(ctx, t, replicas, atZero)
+	return p.updateReplicas(ctx, t, replicas, isAtZero)
 }
 
-func atZero(t target) (bool, error) { return t.replicas == 0, nil }
+func isAtZero(t scaleTarget) (bool, error) { return t.replicas == 0, nil }
 
 // Scale sets the replicas. With a version, it fails with function.ErrConflict if
 // the object's spec has changed since; changes of its status do not matter. A caller
@@ -68,7 +68,7 @@ func (p *Provider) Scale(ctx context.Context, ref function.Ref, replicas int, ve
 	if replicas < 0 || replicas > math.MaxInt32 {
 		return fmt.Errorf("scale %s: invalid number of replicas %d: expected 0 to %d", ref, replicas, math.MaxInt32)
 	}
-	t, err := p.view.target(ref)
+	t, err := p.cache.latestTarget(ref)
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func (p *Provider) Scale(ctx context.Context, ref function.Ref, replicas int, ve
 			return err
 		}
 	}
-	return p.change(ctx, t, replicas, func(t target) (bool, error) {
+	return p.updateReplicas(ctx, t, replicas, func(t scaleTarget) (bool, error) {
 		if version != "" && versionOf(t.uid, t.generation) != version {
 			return false, fmt.Errorf("scale %s: %w since version %s", ref, function.ErrConflict, version)
 		}
@@ -85,26 +85,26 @@ func (p *Provider) Scale(ctx context.Context, ref function.Ref, replicas int, ve
 	})
 }
 
-// change writes the replicas if needed says so. After a conflict it reads the object, and asks again.
-func (p *Provider) change(ctx context.Context, t target, replicas int, needed func(target) (bool, error)) error {
+// updateReplicas writes the replicas if needed says so. After a conflict it reads the object, and asks again.
+func (p *Provider) updateReplicas(ctx context.Context, t scaleTarget, replicas int, needed func(scaleTarget) (bool, error)) error {
 	for retries := client.NewConflictRetries(); ; {
 		if yes, err := needed(t); !yes {
 			return err
 		}
-		err := p.write(ctx, t, replicas)
+		err := p.writeScale(ctx, t, replicas)
 		if !errors.Is(err, function.ErrConflict) || !retries.Allow() {
 			return err
 		}
-		t, err = p.read(ctx, t)
+		t, err = p.getTarget(ctx, t)
 		if err != nil {
 			return err
 		}
 	}
 }
 
-// write sets replicas through the Scale subresource. It fails with function.ErrConflict if the object has
+// writeScale sets replicas through the Scale subresource. It fails with function.ErrConflict if the object has
 // another version than t, so what it has checked before still holds.
-func (p *Provider) write(ctx context.Context, t target, replicas int) error {
+func (p *Provider) writeScale(ctx context.Context, t scaleTarget, replicas int) error {
 	a := p.api.Load()
 	if a == nil {
 		return fmt.Errorf("scale %s: %w: not connected to Kubernetes yet", t.ref, function.ErrUnavailable)
@@ -142,12 +142,12 @@ func (p *Provider) write(ctx context.Context, t target, replicas int) error {
 	if err != nil {
 		return call.Wrap(err)
 	}
-	p.view.recordWrite(t.written(written.ResourceVersion, replicas))
+	p.cache.recordWrite(t.afterWrite(written.ResourceVersion, replicas))
 	return nil
 }
 
-// read returns the target as the API server has it now.
-func (p *Provider) read(ctx context.Context, t target) (target, error) {
+// getTarget asks the API server, not the cache.
+func (p *Provider) getTarget(ctx context.Context, t scaleTarget) (scaleTarget, error) {
 	a := p.api.Load()
 	ctx, cancel := context.WithTimeout(ctx, client.WriteTimeout)
 	defer cancel()
@@ -170,43 +170,43 @@ func (p *Provider) read(ctx context.Context, t target) (target, error) {
 	}
 	p.errors.Observe(call, err)
 	if err != nil {
-		return target{}, call.Wrap(err)
+		return scaleTarget{}, call.Wrap(err)
 	}
 	if parsed.target.uid == "" {
-		return target{}, fmt.Errorf("%w: %s is being deleted", function.ErrNotFound, t.ref)
+		return scaleTarget{}, fmt.Errorf("%w: %s is being deleted", function.ErrNotFound, t.ref)
 	}
 	if parsed.target.replicas != t.replicas {
-		p.view.recordWrite(parsed.target)
+		p.cache.recordWrite(parsed.target)
 	}
 	return parsed.target, nil
 }
 
-// target returns the last known state of a function: from the watch or, if newer,
+// latestTarget returns the last known state of a function: from the watch or, if newer,
 // from weir's own last write.
-func (v *view) target(ref function.Ref) (target, error) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	w := v.servedWorkload(ref)
+func (c *objectCache) latestTarget(ref function.Ref) (scaleTarget, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	w := c.servedWorkload(ref)
 	if w == nil {
-		if !v.synced(ref.Namespace) && v.scopeOf(ref.Namespace) != nil {
-			return target{}, fmt.Errorf("%w: %s: namespace %s not read yet", function.ErrUnavailable, ref, ref.Namespace)
+		if !c.synced(ref.Namespace) && c.scopeOf(ref.Namespace) != nil {
+			return scaleTarget{}, fmt.Errorf("%w: %s: namespace %s not read yet", function.ErrUnavailable, ref, ref.Namespace)
 		}
-		return target{}, fmt.Errorf("%w: %s", function.ErrNotFound, ref)
+		return scaleTarget{}, fmt.Errorf("%w: %s", function.ErrNotFound, ref)
 	}
 	return w.latest(), nil
 }
 
-func (w *workload) latest() target {
+func (w *workload) latest() scaleTarget {
 	if w.pendingWrite != nil {
 		return *w.pendingWrite
 	}
-	return w.target
+	return w.scaleTarget
 }
 
 // servedWorkload returns the workload that is served under a name, or nil.
-func (v *view) servedWorkload(ref function.Ref) *workload {
-	ns := v.namespaces[ref.Namespace]
-	if ns == nil || !v.synced(ref.Namespace) {
+func (c *objectCache) servedWorkload(ref function.Ref) *workload {
+	ns := c.namespaces[ref.Namespace]
+	if ns == nil || !c.synced(ref.Namespace) {
 		return nil
 	}
 	if w := ns.workloads[workloadKey{deployments, ref.Name}]; w != nil {
@@ -216,10 +216,10 @@ func (v *view) servedWorkload(ref function.Ref) *workload {
 }
 
 // recordWrite remembers a write of replicas until the watch has reported it.
-func (v *view) recordWrite(t target) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if w := v.servedWorkload(t.ref); w != nil && w.uid == t.uid && client.IsNewer(t.version, w.latest().version) {
+func (c *objectCache) recordWrite(t scaleTarget) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if w := c.servedWorkload(t.ref); w != nil && w.uid == t.uid && client.IsNewer(t.version, w.latest().version) {
 		w.pendingWrite = &t
 	}
 }

@@ -20,7 +20,7 @@ import (
 
 // weir's own write counts at once, until the watch reports a newer version.
 func TestPendingWrite(t *testing.T) {
-	v, _, _ := newTestView("ns")
+	v, _, _ := newTestCache("ns")
 	listAll(v, "ns")
 	ref := function.Ref{Name: "f", Namespace: "ns"}
 	seen := func(version string, generation int64, replicas int32) {
@@ -28,9 +28,9 @@ func TestPendingWrite(t *testing.T) {
 		d.ResourceVersion, d.Generation, d.Spec.Replicas = version, generation, &replicas
 		v.putWorkload(readDeployment(d))
 	}
-	expect := func(when, version string, generation int64, replicas int) target {
+	expect := func(when, version string, generation int64, replicas int) scaleTarget {
 		t.Helper()
-		got, err := v.target(ref)
+		got, err := v.latestTarget(ref)
 		if err != nil || got.version != version || got.generation != generation || got.replicas != replicas {
 			t.Errorf("%s: %+v, %v; expected version %s, generation %d, replicas %d", when, got, err, version, generation, replicas)
 		}
@@ -38,13 +38,13 @@ func TestPendingWrite(t *testing.T) {
 	}
 	seen("9", 4, 1)
 	before := expect("first version", "9", 4, 1)
-	v.recordWrite(before.written("10", 0)) // newer, although "10" < "9" as a string
+	v.recordWrite(before.afterWrite("10", 0)) // newer, although "10" < "9" as a string
 	expect("after the write", "10", 0, 0)
 	seen("9", 4, 1)
 	expect("the old version again", "10", 0, 0)
 	seen("10", 5, 0)
 	expect("the written version", "10", 5, 0)
-	v.recordWrite(before.written("8", 7))
+	v.recordWrite(before.afterWrite("8", 7))
 	expect("an older write", "10", 5, 0)
 	seen("11", 6, 3)
 	expect("a write by another client", "11", 6, 3)
@@ -157,11 +157,11 @@ func TestScaleIsRepeatedAfterAStall(t *testing.T) {
 	p := newTestNamespace(t, deployments)
 	p.make(t, providertest.Function{Name: "f", Settings: settings()})
 	l, ref := p.start(t).waitSynced(t), p.ref("f")
-	first, err := l.view.target(ref)
+	first, err := l.cache.latestTarget(ref)
 	must(t, err)
 	const stalled = 3
 	attempt := 0
-	must(t, l.change(t.Context(), first, 2, func(target) (bool, error) {
+	must(t, l.updateReplicas(t.Context(), first, 2, func(scaleTarget) (bool, error) {
 		if attempt++; attempt <= stalled {
 			p.touchStatus(t, deployments, ref)
 		}
@@ -176,16 +176,16 @@ func TestRecordsAreStoredAfterAStall(t *testing.T) {
 	t.Parallel()
 	p := newTestNamespace(t, deployments)
 	l := p.start(t).waitSynced(t)
-	eventually(t, "the claim", func() bool { return l.claims.NextRenewal(p.namespace) != nil })
+	eventually(t, "the claim", func() bool { return l.namespaceLeases.NextRenewal(p.namespace) != nil })
 	stall := sync.OnceFunc(func() {
 		_, err := p.admin.CoordinationV1().Leases(p.namespace).Patch(t.Context(), "functions."+p.namespace+".weir",
 			types.MergePatchType, []byte(`{"metadata":{"labels":{"changed":"yes"}}}`), metav1.PatchOptions{})
 		must(t, err)
 		time.Sleep(client.ConflictTimeout)
 	})
-	_, err := l.editRecords(t.Context(), l.api.Load(), p.namespace, func(all records) {
+	_, err := l.editRecords(t.Context(), l.api.Load(), p.namespace, func(all scaleRecords) {
 		stall()
-		all["f"] = record{Replicas: 2}
+		all["f"] = scaleRecord{Replicas: 2}
 	})
 	must(t, err)
 }
@@ -196,14 +196,14 @@ func TestVersionHoldsAfterARead(t *testing.T) {
 	p := newTestNamespace(t, deployments)
 	p.make(t, providertest.Function{Name: "f", Settings: settings()})
 	l, ref := p.start(t).waitSynced(t), p.ref("f")
-	stale, err := l.view.target(ref)
+	stale, err := l.cache.latestTarget(ref)
 	must(t, err)
 	p.resize(t, ref, 1)
 	eventually(t, "the new replicas", func() bool { return l.function(t, ref).Replicas == 1 })
 	version := l.function(t, ref).Version
 	l.stop() // its watch stays behind
 	p.touchStatus(t, deployments, ref)
-	_, err = l.read(t.Context(), stale)
+	_, err = l.getTarget(t.Context(), stale)
 	must(t, err)
 	must(t, l.Scale(t.Context(), ref, 2, version))
 }

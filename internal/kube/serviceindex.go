@@ -18,8 +18,8 @@ import (
 	"github.com/weir-run/weir/internal/kube/services"
 )
 
-// serviceTargets stores the Services of a namespace, to find the ports that they lead to.
-type serviceTargets struct {
+// serviceIndex stores the Services of a namespace, to find the ports that they lead to.
+type serviceIndex struct {
 	byName map[string]*indexedService
 	// byLabel has each Service under one label of its selector.
 	byLabel map[[2]string][]*indexedService
@@ -45,7 +45,7 @@ func (s *indexedService) selects(labels labelSet) bool {
 }
 
 // add uses the label that the fewest other Services use: all objects of a Helm release share some.
-func (t *serviceTargets) add(s *indexedService) {
+func (t *serviceIndex) add(s *indexedService) {
 	if t.byName == nil {
 		t.byName, t.byLabel = map[string]*indexedService{}, map[[2]string][]*indexedService{}
 	}
@@ -57,7 +57,7 @@ func (t *serviceTargets) add(s *indexedService) {
 	t.byName[s.name], t.byLabel[s.label] = s, append(t.byLabel[s.label], s)
 }
 
-func (t *serviceTargets) remove(s *indexedService) {
+func (t *serviceIndex) remove(s *indexedService) {
 	delete(t.byName, s.name)
 	t.byLabel[s.label] = slices.DeleteFunc(t.byLabel[s.label], func(other *indexedService) bool { return other == s })
 	if len(t.byLabel[s.label]) == 0 {
@@ -65,15 +65,15 @@ func (t *serviceTargets) remove(s *indexedService) {
 	}
 }
 
-// of returns the ports of a function's Services that may be for its requests, the most likely one first.
-func (t *serviceTargets) of(w *workload) (ports []pods.ServicePort) {
+// portsOf returns the ports portsOf a function's Services that may be for its requests, the most likely one first.
+func (t *serviceIndex) portsOf(w *workload) (ports []pods.ServicePort) {
 	var services []*indexedService
-	if named := t.byName[w.details.spec.Service]; named.selects(w.details.podLabels) {
+	if named := t.byName[w.config.spec.Service]; named.selects(w.config.podLabels) {
 		services = append(services, named)
 	} else {
-		for _, l := range w.details.podLabels {
+		for _, l := range w.config.podLabels {
 			for _, s := range t.byLabel[[2]string{l.key.Value(), l.value.Value()}] {
-				if s.selects(w.details.podLabels) && !isAuxiliaryService(s.name, w.ref.Name) {
+				if s.selects(w.config.podLabels) && !isAuxiliaryService(s.name, w.ref.Name) {
 					services = append(services, s)
 				}
 			}
@@ -82,7 +82,7 @@ func (t *serviceTargets) of(w *workload) (ports []pods.ServicePort) {
 	slices.SortFunc(services, func(a, b *indexedService) int {
 		return cmp.Or(trueFirst(a.name == w.ref.Name, b.name == w.ref.Name), cmp.Compare(a.name, b.name))
 	})
-	metrics := intstr.FromInt(w.details.metricsPort)
+	metrics := intstr.FromInt(w.config.metricsPort)
 	for _, s := range services {
 		for _, p := range s.ports {
 			if !pods.IsAuxiliaryPort(p.Name) && (p.Target != metrics || len(s.ports) == 1) {
@@ -114,62 +114,62 @@ func trueFirst(a, b bool) int {
 }
 
 // updateRule brings w.rule up to date. The pointer changes only with the content.
-func (ns *namespaceView) updateRule(w *workload) {
-	rule := w.details.rule
-	rule.Targets = ns.targets.of(w)
+func (ns *namespaceCache) updateRule(w *workload) {
+	rule := w.config.rule
+	rule.Targets = ns.serviceIndex.portsOf(w)
 	if !reflect.DeepEqual(w.rule, &rule) {
 		w.rule = &rule
 	}
 }
 
-// putTargets stores the ports of a Service. One without a selector counts as deleted.
-func (v *view) putTargets(s *services.Service) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	ns := v.namespace(s.Name.Namespace)
-	v.setTargets(ns, s)
-	v.dropIfEmpty(ns)
+// putService stores the ports of a Service. One without a selector counts as deleted.
+func (c *objectCache) putService(s *services.Service) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	ns := c.namespace(s.Name.Namespace)
+	c.indexService(ns, s)
+	c.dropIfEmpty(ns)
 }
 
-func (v *view) setTargets(ns *namespaceView, s *services.Service) {
-	old := ns.targets.byName[s.Name.Name]
+func (c *objectCache) indexService(ns *namespaceCache, s *services.Service) {
+	old := ns.serviceIndex.byName[s.Name.Name]
 	if old != nil {
 		if maps.Equal(old.selector, s.Selector) && slices.Equal(old.ports, s.Ports) {
 			return
 		}
-		ns.targets.remove(old)
+		ns.serviceIndex.remove(old)
 	}
 	var latest *indexedService
 	if len(s.Selector) > 0 {
 		latest = &indexedService{name: s.Name.Name, selector: s.Selector, ports: s.Ports}
-		ns.targets.add(latest)
+		ns.serviceIndex.add(latest)
 	}
-	if !v.synced(ns.name) {
+	if !c.synced(ns.name) {
 		return // markListed publishes all functions
 	}
 	for key, w := range ns.workloads {
-		if old.selects(w.details.podLabels) || latest.selects(w.details.podLabels) {
-			v.publish(ns, key.name)
+		if old.selects(w.config.podLabels) || latest.selects(w.config.podLabels) {
+			c.publish(ns, key.name)
 		}
 	}
 }
 
 // serviceStore finds the functions' ports, and also passes the Services to r unless that is nil.
-func serviceStore(v *view, scope string, r *services.Reconciler) client.Store[corev1.Service] {
-	indexed := v.storedNames(scope, func(ns *namespaceView) iter.Seq[string] { return maps.Keys(ns.targets.byName) })
+func serviceStore(c *objectCache, scope string, r *services.Reconciler) client.Store[corev1.Service] {
+	indexed := c.storedNames(scope, func(ns *namespaceCache) iter.Seq[string] { return maps.Keys(ns.serviceIndex.byName) })
 	return client.Store[corev1.Service]{
 		Resource: "services", Scope: scope, EmptyIfDenied: true,
 		Read: func(o *corev1.Service) func() {
 			parsed := services.Read(o)
 			return func() {
-				v.putTargets(parsed)
+				c.putService(parsed)
 				if r != nil {
 					r.PutService(parsed)
 				}
 			}
 		},
 		Remove: func(name types.NamespacedName) {
-			v.putTargets(&services.Service{Name: name})
+			c.putService(&services.Service{Name: name})
 			if r != nil {
 				r.DeleteService(name)
 			}
@@ -181,9 +181,9 @@ func serviceStore(v *view, scope string, r *services.Reconciler) client.Store[co
 			return indexed()
 		},
 		OnListed: func() {
-			v.listed(scope, allTargets)
+			c.lockAndMarkListed(scope, indexedServices)
 			if r != nil {
-				v.listed(scope, allServices)
+				c.lockAndMarkListed(scope, allServices)
 				r.Signal()
 			}
 		},

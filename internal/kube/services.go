@@ -12,22 +12,22 @@ import (
 	"github.com/weir-run/weir/internal/kube/services"
 )
 
-// This file connects the view with package services.
+// This file connects the cache with package services.
 
 // useServices is called by New.
 func (p *Provider) useServices() {
 	p.services = services.New(services.Config{
-		Log: p.cfg.Log, Errors: p.errors, Workloads: p.view, IsLeader: p.IsLeader, Addresses: p.peers.ServingAddresses,
+		Log: p.cfg.Log, Errors: p.errors, Workloads: p.cache, IsLeader: p.IsLeader, Addresses: p.peers.ServingAddresses,
 		AllFunctions: p.cfg.Services == AllServices,
 	})
 	signal := p.services.Signal
-	p.view.servicesChanged, p.peers.OnChange = signal, signal
+	p.cache.servicesChanged, p.peers.OnChange = signal, signal
 	p.election.OnElected = func() {
-		p.view.sendPendingNotices()
+		p.cache.sendPendingWarnings()
 		signal()
 	}
-	for _, s := range p.view.scopes {
-		s.missing[allServices], s.missing[allSlices], s.missing[servicePorts] = true, true, true
+	for _, s := range p.cache.scopes {
+		s.unlisted[allServices], s.unlisted[allSlices], s.unlisted[servicePorts] = true, true, true
 	}
 }
 
@@ -64,44 +64,44 @@ func (p *Provider) awaitZero(ctx context.Context, ref function.Ref) error {
 }
 
 // putTemplate stores the pod template of a workload.
-func (v *view) putTemplate(ns *namespaceView, parsed parsedObject) {
-	if v.servicesChanged == nil {
+func (c *objectCache) putTemplate(ns *namespaceCache, parsed parsedObject) {
+	if c.servicesChanged == nil {
 		return
 	}
 	key := keyOf(parsed.ref)
 	if parsed.template.Labels == nil { // being deleted
-		v.removeTemplate(ns, key)
+		c.removeTemplate(ns, key)
 		return
 	}
 	old, w := ns.templates[key], ns.workloads[key]
 	ns.templates[key] = parsed.template
 	sameSetting := w == nil && parsed.workload == nil ||
-		w != nil && parsed.workload != nil && w.details.spec.Service == parsed.workload.details.spec.Service &&
-			w.details.rule.SlimFaas == parsed.workload.details.rule.SlimFaas && reflect.DeepEqual(w.details.containers, parsed.workload.details.containers)
+		w != nil && parsed.workload != nil && w.config.spec.Service == parsed.workload.config.spec.Service &&
+			w.config.rule.SlimFaas == parsed.workload.config.rule.SlimFaas && reflect.DeepEqual(w.config.containers, parsed.workload.config.containers)
 	if !sameSetting || !reflect.DeepEqual(old, parsed.template) {
-		v.servicesChanged()
+		c.servicesChanged()
 	}
 }
 
-func (v *view) removeTemplate(ns *namespaceView, key workloadKey) {
+func (c *objectCache) removeTemplate(ns *namespaceCache, key workloadKey) {
 	if _, found := ns.templates[key]; found {
 		delete(ns.templates, key)
-		v.servicesChanged()
+		c.servicesChanged()
 	}
 }
 
 // ServiceNamespaces returns the workloads of the namespaces that weir serves, and the scopes in which
 // everything was listed. byDefault is the setting of functions without one.
-func (v *view) ServiceNamespaces(byDefault string) (scopes []string, all []services.Namespace) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	for name, s := range v.scopes {
+func (c *objectCache) ServiceNamespaces(byDefault string) (scopes []string, all []services.Namespace) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for name, s := range c.scopes {
 		if s.listed() {
 			scopes = append(scopes, name)
 		}
 	}
-	for _, ns := range v.namespaces {
-		if !v.servesServices(ns.name) {
+	for _, ns := range c.namespaces {
+		if !c.servesServices(ns.name) {
 			continue
 		}
 		one := services.Namespace{Name: ns.name, Workloads: make([]*services.Workload, 0, len(ns.templates))}
@@ -109,9 +109,9 @@ func (v *view) ServiceNamespaces(byDefault string) (scopes []string, all []servi
 			fn := &services.Workload{PodTemplate: template, Name: key.name}
 			hidden := key.kind == statefulSets && ns.workloads[workloadKey{deployments, key.name}] != nil
 			if w := ns.workloads[key]; w != nil && !hidden {
-				fn.Setting, fn.Explicit = cmp.Or(w.details.spec.Service, byDefault), w.details.spec.Service != ""
+				fn.Setting, fn.Explicit = cmp.Or(w.config.spec.Service, byDefault), w.config.spec.Service != ""
 				ns.updateRule(w)
-				fn.Port = w.details.containers.Port(w.rule)
+				fn.Port = w.config.containers.Port(w.rule)
 				fn.Recent = time.Since(w.created) < services.CreationGrace
 				fn.Ready, fn.AtZero = w.hasReadyPod(), w.readyAtZero()
 			}
@@ -124,27 +124,27 @@ func (v *view) ServiceNamespaces(byDefault string) (scopes []string, all []servi
 
 // listed reports whether everything that the Services depend on was listed.
 func (s *scope) listed() bool {
-	return len(s.missing) == 0 || len(s.missing) == 1 && s.missing[servicePorts]
+	return len(s.unlisted) == 0 || len(s.unlisted) == 1 && s.unlisted[servicePorts]
 }
 
-func (v *view) servesServices(namespace string) bool {
-	return v.scopeOf(namespace).listed() && (v.serves == nil || v.serves(namespace))
+func (c *objectCache) servesServices(namespace string) bool {
+	return c.scopeOf(namespace).listed() && (c.serves == nil || c.serves(namespace))
 }
 
 // IsServed reports whether the Services of a namespace are known, and weir serves it. The namespace may
 // have no workloads.
-func (v *view) IsServed(namespace string) bool {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return v.servesServices(namespace)
+func (c *objectCache) IsServed(namespace string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.servesServices(namespace)
 }
 
 // SetServices publishes the results for all functions in the given scopes.
-func (v *view) SetServices(scopes []string, results map[function.Ref]services.Result) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
+func (c *objectCache) SetServices(scopes []string, results map[function.Ref]services.Result) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for _, scope := range scopes {
-		for _, ns := range v.namespacesOf(scope) {
+		for _, ns := range c.namespacesOf(scope) {
 			for key, w := range ns.workloads {
 				result := results[w.ref]
 				if slices.Equal(result.Ports, w.services.Ports) && result.Problem == w.services.Problem && result.ZeroBlocker == w.services.ZeroBlocker &&
@@ -152,18 +152,18 @@ func (v *view) SetServices(scopes []string, results map[function.Ref]services.Re
 					continue
 				}
 				w.services = result
-				v.publish(ns, key.name)
+				c.publish(ns, key.name)
 				if w.published != nil {
-					v.reportNotices(w)
+					c.reportWarnings(w)
 				}
 			}
 		}
-		v.markListed(scope, servicePorts)
+		c.markListed(scope, servicePorts)
 	}
 }
 
 func (w *workload) readyAtZero() services.ReadyAtZero {
-	if !w.details.spec.ReadyAtZero {
+	if !w.config.spec.ReadyAtZero {
 		return services.ReadyAtZero{}
 	}
 	scaledToZero := w.replicas == 0 || w.pendingWrite != nil && w.pendingWrite.replicas == 0
@@ -171,17 +171,17 @@ func (w *workload) readyAtZero() services.ReadyAtZero {
 }
 
 // IsReadyAtZero reports whether a function has the setting weir/ready-at-zero.
-func (v *view) IsReadyAtZero(ref function.Ref) bool {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	w := v.servedWorkload(ref)
-	return w != nil && w.details.spec.ReadyAtZero
+func (c *objectCache) IsReadyAtZero(ref function.Ref) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	w := c.servedWorkload(ref)
+	return w != nil && w.config.spec.ReadyAtZero
 }
 
 // noteReadyAtZero has the slices compared if that state has changed.
-func (v *view) noteReadyAtZero(w *workload) {
-	if state := w.readyAtZero(); state != w.notedReadyAtZero && v.servicesChanged != nil {
+func (c *objectCache) noteReadyAtZero(w *workload) {
+	if state := w.readyAtZero(); state != w.notedReadyAtZero && c.servicesChanged != nil {
 		w.notedReadyAtZero = state
-		v.servicesChanged()
+		c.servicesChanged()
 	}
 }

@@ -71,8 +71,8 @@ func TestServiceFamilies(t *testing.T) {
 		must(t, s.peers.Store().Add(instancePod("weir-1", "192.0.2.1", "2001:db8::1")))
 		d := deployment("a", "f", "u", map[string]string{"app": "f"}, map[string]string{"weir/function": "true", "weir/service": "auto"})
 		d.Spec.Template.Labels = map[string]string{"app": "f"}
-		s.view.putWorkload(readDeployment(d))
-		listAll(s.view, "a")
+		s.cache.putWorkload(readDeployment(d))
+		listAll(s.cache, "a")
 		s.PutService(services.Read(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: "web"}, Spec: corev1.ServiceSpec{
 			ClusterIP: "192.0.2.9", Selector: map[string]string{"app": "f"}, Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(8080)}},
 			IPFamilies: []corev1.IPFamily{corev1.IPv4Protocol, corev1.IPv6Protocol},
@@ -96,7 +96,7 @@ func TestServiceFamilies(t *testing.T) {
 		if written, deleted := api.take(); len(written)+deleted != 0 {
 			t.Errorf("%d writes without a change", len(written)+deleted)
 		}
-		s.view.deleteWorkload(deployments, types.NamespacedName{Namespace: "a", Name: "f"}) // the last one of the namespace
+		s.cache.deleteWorkload(deployments, types.NamespacedName{Namespace: "a", Name: "f"}) // the last one of the namespace
 		if written, deleted := api.take(); len(written) != 0 || deleted != 2 {
 			t.Errorf("after the function was deleted: %d writes and %d deletions, want to delete both", len(written), deleted)
 		}

@@ -28,8 +28,8 @@ func (p *Provider) StartFunctions(ctx context.Context) error {
 	seen := map[function.Ref]bool{} // a Deployment hides a StatefulSet of the same name
 	var waiting []*workload         // for their old pods
 	start := func(w *workload) {
-		replicas := w.details.spec.WakeReplicas()
-		switch err := p.change(ctx, w.target, replicas, atZero); {
+		replicas := w.config.spec.WakeReplicas()
+		switch err := p.updateReplicas(ctx, w.scaleTarget, replicas, isAtZero); {
 		case err == nil:
 			p.cfg.Log.Info("function started", "function", w.ref.String(), "replicas", replicas)
 		case errors.Is(err, function.ErrOldPods) && ctx.Err() == nil:
@@ -43,7 +43,7 @@ func (p *Provider) StartFunctions(ctx context.Context) error {
 			return
 		}
 		seen[w.ref] = true
-		if w.replicas == 0 && !w.details.spec.Stopped {
+		if w.replicas == 0 && !w.config.spec.Stopped {
 			start(w)
 		}
 	}
@@ -83,8 +83,8 @@ func (p *Provider) StartFunctions(ctx context.Context) error {
 		w := waiting[0]
 		waiting = waiting[1:]
 		_ = wait.For(ctx, uninstallPause) // start reports that ctx is done
-		if t, err := p.read(ctx, w.target); err == nil {
-			w.target = t
+		if t, err := p.getTarget(ctx, w.scaleTarget); err == nil {
+			w.scaleTarget = t
 		} else if errors.Is(err, function.ErrNotFound) {
 			continue
 		}

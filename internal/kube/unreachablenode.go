@@ -15,7 +15,7 @@ const (
 	// still be replaced. That allows two rounds of extra pods. If no node reports on those either, more would not help.
 	unreportedSpan = 2 * firstReportTime
 
-	silentNodeReason = "NodeSilent"
+	unreachableNodeReason = "NodeSilent"
 )
 
 // firstUnreported returns the earliest UnreportedSince of the pods that are not stopping, or zero.
@@ -28,32 +28,31 @@ func (w *workload) firstUnreported() (first time.Time) {
 	return first
 }
 
-// markSilentNodes sets SilentNode and its explanation in pods, which are those of w.
-func (w *workload) markSilentNodes(pods []function.Pod, now time.Time) {
+// markUnreachableNodes sets SilentNode and its explanation in pods, which are those of w.
+func (w *workload) markUnreachableNodes(pods []function.Pod, now time.Time) {
 	first := w.firstUnreported()
 	for i, p := range w.pods {
 		node, since := p.UnreachableNode.Name, p.UnreachableNode.UnreportedSince
 		if node != "" && (since.IsZero() || now.Sub(since) >= firstReportTime && since.Sub(first) < unreportedSpan) {
-			pods[i].SilentNode, pods[i].Reason, pods[i].Message = node, silentNodeReason, "its node "+node+" does not report on it"
+			pods[i].SilentNode, pods[i].Reason, pods[i].Message = node, unreachableNodeReason, "its node "+node+" does not report on it"
 		}
 	}
 }
 
 // publishUnreported publishes the functions with unreported pods again, because no watch tells when firstReportTime is over.
-func (v *view) publishUnreported() {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	for _, ns := range v.namespaces {
+func (c *objectCache) publishUnreported() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, ns := range c.namespaces {
 		for key, w := range ns.workloads {
 			if !w.firstUnreported().IsZero() {
-				v.publish(ns, key.name)
+				c.publish(ns, key.name)
 			}
 		}
 	}
 }
 
-// silentNodeNotices has a notice for each silent node with a pod of the function.
-func (w *workload) silentNodeNotices() (all []notice) {
+func (w *workload) unreachableNodeWarnings() (all []warning) {
 	if w.published == nil {
 		return nil
 	}
@@ -61,7 +60,7 @@ func (w *workload) silentNodeNotices() (all []notice) {
 		if p.SilentNode == "" || p.Stopping {
 			continue
 		}
-		n := notice{silentNodeReason, "The node " + p.SilentNode + " does not report on its pods, so they may be lost. See kubectl describe node " + p.SilentNode + "."}
+		n := warning{unreachableNodeReason, "The node " + p.SilentNode + " does not report on its pods, so they may be lost. See kubectl describe node " + p.SilentNode + "."}
 		if !slices.Contains(all, n) {
 			all = append(all, n)
 		}

@@ -34,9 +34,9 @@ func runningPod(name string) *corev1.Pod {
 	return p
 }
 
-// viewOfF returns a view with the Deployment f, and a function that returns f.
-func viewOfF() (*view, func() *function.Function, *sentEvents) {
-	v, f, events := newTestView("ns")
+// cacheOfF returns a cache with the Deployment f, and a function that returns f.
+func cacheOfF() (*objectCache, func() *function.Function, *sentEvents) {
+	v, f, events := newTestCache("ns")
 	v.putWorkload(readDeployment(deployment("ns", "f", "u", labelsOfF, marked)))
 	listAll(v, "ns")
 	return v, f.Get(function.Ref{Name: "f", Namespace: "ns"}).Function, events
@@ -53,7 +53,7 @@ func TestSilentNodeIsNamed(t *testing.T) {
 		"waits for a gate":     {func(p *corev1.Pod) { p.Status.Conditions[0].Reason = "ReadinessGatesNotReady" }, ""},
 		"has no node":          {func(p *corev1.Pod) { p.Spec.NodeName, p.Status = "", corev1.PodStatus{} }, ""},
 	} {
-		v, f, events := viewOfF()
+		v, f, events := cacheOfF()
 		pod := runningPod("p")
 		podtest.LoseNode(pod)
 		row.change(pod)
@@ -71,7 +71,7 @@ func TestSilentNodeIsNamed(t *testing.T) {
 
 func TestUnreportedPodsAreReplacedTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		v, f, _ := viewOfF()
+		v, f, _ := cacheOfF()
 		for i, name := range []string{"a", "b", "c", "d"} {
 			v.putPod(readPod(scheduledPod(name)))
 			time.Sleep(firstReportTime - time.Second)

@@ -8,39 +8,39 @@ import "fmt"
 const unreadableAdvice = "see weir's log, and restore the namespace and its RoleBinding with helm upgrade, or remove it from the value namespaces"
 
 // checkSynced marks the Fleet as synced if no scope is awaited. The caller holds the lock.
-func (v *view) checkSynced() {
-	for _, s := range v.scopes {
-		if len(s.missing) > 0 && !s.skipped {
+func (c *objectCache) checkSynced() {
+	for _, s := range c.scopes {
+		if len(s.unlisted) > 0 && !s.unreadable {
 			return
 		}
 	}
-	v.fleet.MarkSynced()
+	c.fleet.MarkSynced()
 }
 
-// skip stops waiting for a scope whose requests keep failing. Until another scope was listed it does nothing,
+// markUnreadable stops waiting for a scope whose requests keep failing. Until another scope was listed it does nothing,
 // because the fault may be the API server's.
-func (v *view) skip(scope string, err error) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	s := v.scopes[scope]
-	if s == nil || s.skipped || len(s.missing) == 0 {
+func (c *objectCache) markUnreadable(scope string, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s := c.scopes[scope]
+	if s == nil || s.unreadable || len(s.unlisted) == 0 {
 		return
 	}
-	for _, other := range v.scopes {
-		if len(other.missing) == 0 {
-			s.skipped = true
-			v.log.Warn("namespace not served until weir can read it; if it was deleted, remove it from the chart's value namespaces", "namespace", scope, "error", err)
-			v.checkSynced()
+	for _, other := range c.scopes {
+		if len(other.unlisted) == 0 {
+			s.unreadable = true
+			c.log.Warn("namespace not served until weir can read it; if it was deleted, remove it from the chart's value namespaces", "namespace", scope, "error", err)
+			c.checkSynced()
 			return
 		}
 	}
 }
 
-// skipReason returns why a namespace is not served if it is skipped, and else "".
-func (v *view) skipReason(namespace string) string {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if s := v.scopes[namespace]; s != nil && s.skipped {
+// unreadableReason returns why a namespace is not served if it is unreadable, and else "".
+func (c *objectCache) unreadableReason(namespace string) string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s := c.scopes[namespace]; s != nil && s.unreadable {
 		return fmt.Sprintf("weir cannot read namespace %s, so it does not serve it; %s", namespace, unreadableAdvice)
 	}
 	return ""
@@ -48,31 +48,31 @@ func (v *view) skipReason(namespace string) string {
 
 // wasRead reports whether the workloads and pods of a scope were listed. Until then, a denial may be for the
 // whole namespace, and does not mean that weir has to do without a resource.
-func (v *view) wasRead(scope string) bool {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	s := v.scopes[scope]
-	return s == nil || !s.missing[deployments] && !s.missing[statefulSets] && !s.missing[allPods]
+func (c *objectCache) wasRead(scope string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s := c.scopes[scope]
+	return s == nil || !s.unlisted[deployments] && !s.unlisted[statefulSets] && !s.unlisted[allPods]
 }
 
 // setStale stores whether weir may no longer watch a kind of objects in a scope.
-func (v *view) setStale(scope, kind string, stale bool) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if v.scopes[scope].stale[kind] == stale {
+func (c *objectCache) setStale(scope, kind string, stale bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.scopes[scope].stale[kind] == stale {
 		return
 	}
-	v.scopes[scope].stale[kind] = stale
-	for _, ns := range v.namespacesOf(scope) {
+	c.scopes[scope].stale[kind] = stale
+	for _, ns := range c.namespacesOf(scope) {
 		for key := range ns.workloads {
-			v.publish(ns, key.name)
+			c.publish(ns, key.name)
 		}
 	}
 }
 
-// staleGap returns a KeepReason if weir would not see the next start of a function, and else "".
-func (v *view) staleGap(w *workload) string {
-	if s := v.scopeOf(w.ref.Namespace); s.stale[allPods] || s.stale[w.kind] {
+// staleBlocker returns a KeepReason if weir would not see the next start of a function, and else "".
+func (c *objectCache) staleBlocker(w *workload) string {
+	if s := c.scopeOf(w.ref.Namespace); s.stale[allPods] || s.stale[w.kind] {
 		return "weir cannot read its namespace, so it could not start it again; " + unreadableAdvice
 	}
 	return ""

@@ -17,7 +17,7 @@ import (
 // Kubernetes alternates between several reasons while a pod does not start. The owner gets one
 // Event for each thing that fails, until all pods are ready.
 func TestStartNotice(t *testing.T) {
-	v, f, owner := newTestView("ns")
+	v, f, owner := newTestCache("ns")
 	listAll(v, "ns")
 	ref, app := function.Ref{Name: "f", Namespace: "ns"}, map[string]string{"app": "f"}
 	d := deployment("ns", "f", "u", app, marked)
@@ -113,14 +113,14 @@ func TestStartNoticeOfCrash(t *testing.T) {
 			"does not start: CrashLoopBackOff: back-off 10s; last exit: OOMKilled, exit code 137; see kubectl logs"},
 		{function.Pod{Reason: "ContainerStatusUnknown"}, "does not start: ContainerStatusUnknown"},
 	} {
-		v, _, _ := newTestView("ns")
+		v, _, _ := newTestCache("ns")
 		listAll(v, "ns")
 		app := map[string]string{"app": "f"}
 		v.putWorkload(readDeployment(deployment("ns", "f", "u", app, marked)))
 		namespace, p := readPod(livePod("ns", "p", "p", app, workloadKey{}))
 		p.Info.Ready, p.Info.Reason, p.Info.Message, p.Info.LastExit = false, c.info.Reason, c.info.Message, c.info.LastExit
 		v.putPod(namespace, p)
-		if got := p.workload.startNotice.message; !strings.HasSuffix(got, c.want) {
+		if got := p.workload.startWarning.message; !strings.HasSuffix(got, c.want) {
 			t.Errorf("%q, expected %q", got, c.want)
 		}
 	}

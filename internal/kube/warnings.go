@@ -11,55 +11,55 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// notice is a problem of a function that its owner should fix.
-type notice struct{ reason, message string }
+// warning is a problem of a function that its owner should fix.
+type warning struct{ reason, message string }
 
-func (n notice) event() function.Event {
+func (n warning) event() function.Event {
 	return function.Event{Warning: true, Reason: n.reason, Message: n.message}
 }
 
-func (v *view) notices(w *workload) (all []notice) {
+func (c *objectCache) warnings(w *workload) (all []warning) {
 	if w.hidden {
-		all = append(all, notice{"NameTaken", fmt.Sprintf(
+		all = append(all, warning{"NameTaken", fmt.Sprintf(
 			"This StatefulSet is not served because there is also a Deployment %s. Rename one of them.", w.ref)})
 	}
-	for _, setting := range w.details.invalid {
-		all = append(all, notice{"BadSetting", setting.String() + ". The default is used."})
+	for _, setting := range w.config.invalid {
+		all = append(all, warning{"BadSetting", setting.String() + ". The default is used."})
 	}
-	for _, warning := range function.ConnectorWarnings(w.details.info.Annotations) {
-		all = append(all, notice{"NeedsConnector", warning.Text})
+	for _, connector := range function.ConnectorWarnings(w.config.info.Annotations) {
+		all = append(all, warning{"NeedsConnector", connector.Text})
 	}
-	if warning := w.details.containers.PortWarning(w.rule, w.details.metricsPort); warning != "" {
-		all = append(all, notice{"PortGuessed", warning})
+	if text := w.config.containers.PortWarning(w.rule, w.config.metricsPort); text != "" {
+		all = append(all, warning{"PortGuessed", text})
 	}
-	if w.details.graceWarning != "" && v.isWatchdog(w) {
-		all = append(all, notice{"GraceTooShort", w.details.graceWarning})
+	if w.config.graceWarning != "" && c.isWatchdog(w) {
+		all = append(all, warning{"GraceTooShort", w.config.graceWarning})
 	}
-	if problem := v.serviceProblem(w); problem != "" {
-		all = append(all, notice{"ServiceNotUsed", "Callers of the function's own Service do not start it: " + problem + "."})
+	if problem := c.serviceProblem(w); problem != "" {
+		all = append(all, warning{"ServiceNotUsed", "Callers of the function's own Service do not start it: " + problem + "."})
 	}
-	all = append(all, v.readyAtZeroNotices(w)...)
-	all = append(all, v.keepNotices(w)...)
-	if w.details.probeWarning != "" && len(w.services.Ports) > 0 && w.details.spec.ScaleToZero && v.isWatchdog(w) {
-		all = append(all, notice{"ProbeTooSlow", w.details.probeWarning})
+	all = append(all, c.readyAtZeroWarnings(w)...)
+	all = append(all, c.zeroBlockerWarnings(w)...)
+	if w.config.probeWarning != "" && len(w.services.Ports) > 0 && w.config.spec.ScaleToZero && c.isWatchdog(w) {
+		all = append(all, warning{"ProbeTooSlow", w.config.probeWarning})
 	}
-	if w.details.drainWarning != "" && v.isWatchdog(w) {
-		all = append(all, notice{"WriterStopsLate", w.details.drainWarning})
+	if w.config.drainWarning != "" && c.isWatchdog(w) {
+		all = append(all, warning{"WriterStopsLate", w.config.drainWarning})
 	}
-	all = append(all, w.observerNotices()...)
-	all = append(all, w.oomNotices()...)
-	all = append(all, w.silentNodeNotices()...)
-	w.updateStartNotice()
-	if w.startNotice != (notice{}) {
-		all = append(all, w.startNotice)
+	all = append(all, w.observerWarnings()...)
+	all = append(all, w.oomWarnings()...)
+	all = append(all, w.unreachableNodeWarnings()...)
+	w.updateStartWarning()
+	if w.startWarning != (warning{}) {
+		all = append(all, w.startWarning)
 	}
 	return all
 }
 
 // serviceProblem returns why the setting weir/service has no effect, or "".
-func (v *view) serviceProblem(w *workload) string {
-	setting := w.details.spec.Service
-	if v.servicesChanged == nil && setting != "" && setting != function.NoService {
+func (c *objectCache) serviceProblem(w *workload) string {
+	setting := w.config.spec.Service
+	if c.servicesChanged == nil && setting != "" && setting != function.NoService {
 		return "weir is not allowed to write EndpointSlices; set services.enabled in the values of its chart"
 	}
 	return w.services.Problem
@@ -67,46 +67,46 @@ func (v *view) serviceProblem(w *workload) string {
 
 // isWatchdog reports whether a pod of the function is known to be a fwatchdog. During a rollout that adds
 // an observer, old pods say nothing about the template.
-func (v *view) isWatchdog(w *workload) bool {
-	e := v.fleet.Get(w.ref)
-	return e != nil && !w.hidden && !w.details.observed && slices.ContainsFunc(e.Pods(), func(p *fleet.Pod) bool { return p.Status().Kind == fleet.Watchdog })
+func (c *objectCache) isWatchdog(w *workload) bool {
+	e := c.fleet.Get(w.ref)
+	return e != nil && !w.hidden && !w.config.hasObserver && slices.ContainsFunc(e.Pods(), func(p *fleet.Pod) bool { return p.Status().Kind == fleet.Watchdog })
 }
 
-// reportNotices reports new notices once. Every instance logs them, but only the leader sends
+// reportWarnings reports new warnings once. Every instance logs them, but only the leader sends
 // Events.
-func (v *view) reportNotices(w *workload) {
-	notices := v.notices(w)
-	if len(notices)+len(w.loggedNotices)+len(w.sentNotices) == 0 {
+func (c *objectCache) reportWarnings(w *workload) {
+	warnings := c.warnings(w)
+	if len(warnings)+len(w.loggedWarnings)+len(w.sentWarnings) == 0 {
 		return
 	}
-	for _, n := range notices {
-		if !slices.Contains(w.loggedNotices, n) {
-			v.log.Warn(n.message, "kind", w.kind, "function", w.ref.String(), "reason", n.reason)
+	for _, n := range warnings {
+		if !slices.Contains(w.loggedWarnings, n) {
+			c.log.Warn(n.message, "kind", w.kind, "function", w.ref.String(), "reason", n.reason)
 		}
 	}
-	sent := slices.DeleteFunc(slices.Clone(w.sentNotices), func(n notice) bool { return !slices.Contains(notices, n) })
-	for _, n := range notices {
-		if !slices.Contains(sent, n) && v.sendEvent(w.objectRef(), n.event()) {
+	sent := slices.DeleteFunc(slices.Clone(w.sentWarnings), func(n warning) bool { return !slices.Contains(warnings, n) })
+	for _, n := range warnings {
+		if !slices.Contains(sent, n) && c.sendEvent(w.objectRef(), n.event()) {
 			sent = append(sent, n)
 		}
 	}
-	w.loggedNotices, w.sentNotices = notices, sent
+	w.loggedWarnings, w.sentWarnings = warnings, sent
 }
 
-// sendPendingNotices sends the Events of all notices that were found while there
+// sendPendingWarnings sends the Events of all warnings that were found while there
 // was no leader.
-func (v *view) sendPendingNotices() {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	for _, ns := range v.namespaces {
-		if !v.synced(ns.name) {
+func (c *objectCache) sendPendingWarnings() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, ns := range c.namespaces {
+		if !c.synced(ns.name) {
 			continue
 		}
 		for _, w := range ns.workloads {
-			v.reportNotices(w)
+			c.reportWarnings(w)
 		}
 		for _, o := range ns.misconfigured {
-			v.reportMisconfigured(o)
+			c.reportMisconfigured(o)
 		}
 	}
 }
@@ -119,7 +119,7 @@ type misconfiguredObject struct {
 }
 
 // putMisconfigured stores the state of an object that is not a function.
-func (v *view) putMisconfigured(ns *namespaceView, parsed parsedObject) {
+func (c *objectCache) putMisconfigured(ns *namespaceCache, parsed parsedObject) {
 	key := keyOf(parsed.ref)
 	if len(parsed.invalid) == 0 {
 		delete(ns.misconfigured, key)
@@ -131,58 +131,58 @@ func (v *view) putMisconfigured(ns *namespaceView, parsed parsedObject) {
 	o := &misconfiguredObject{parsedObject: parsed}
 	ns.misconfigured[key] = o
 	for _, setting := range parsed.invalid {
-		v.log.Warn("object is not a function: invalid setting", "error", setting.String())
+		c.log.Warn("object is not a function: invalid setting", "error", setting.String())
 	}
-	v.reportMisconfigured(o)
+	c.reportMisconfigured(o)
 }
 
-func (v *view) reportMisconfigured(o *misconfiguredObject) {
+func (c *objectCache) reportMisconfigured(o *misconfiguredObject) {
 	if o.reported {
 		return
 	}
 	o.reported = true
 	for _, setting := range o.invalid {
-		o.reported = v.sendEvent(o.ref, notice{"BadSetting", "Not a function: " + setting.String() + "."}.event()) && o.reported
+		o.reported = c.sendEvent(o.ref, warning{"BadSetting", "Not a function: " + setting.String() + "."}.event()) && o.reported
 	}
 }
 
-// observerNotices are the notices for a function whose template has an observer.
-func (w *workload) observerNotices() (all []notice) {
-	if w.details.sleepWarning != "" {
-		all = append(all, notice{"WriterStopsLate", w.details.sleepWarning})
+// observerWarnings are the warnings for a function whose template has an observer.
+func (w *workload) observerWarnings() (all []warning) {
+	if w.config.sleepWarning != "" {
+		all = append(all, warning{"WriterStopsLate", w.config.sleepWarning})
 	}
-	if w.details.preStopWarning != "" {
-		all = append(all, notice{"NoPreStopHook", w.details.preStopWarning})
+	if w.config.preStopWarning != "" {
+		all = append(all, warning{"NoPreStopHook", w.config.preStopWarning})
 	}
-	if spec := &w.details.spec; w.details.observed && spec.Type == function.CPU && spec.Max > spec.Min && w.published != nil && !w.published.ExternallyScaled {
-		all = append(all, notice{"HPANeeded", "The function is scaled by cpu, which the sidecar " + contract.ObserverName + " does not measure, " +
+	if spec := &w.config.spec; w.config.hasObserver && spec.Type == function.CPU && spec.Max > spec.Min && w.published != nil && !w.published.ExternallyScaled {
+		all = append(all, warning{"HPANeeded", "The function is scaled by cpu, which the sidecar " + contract.ObserverName + " does not measure, " +
 			"so weir adds no replicas for it. Create a HorizontalPodAutoscaler, or scale by capacity or rps."})
 	}
 	return all
 }
 
-// oomNotices returns one notice for each recent kill. Its text has the pod and the time, so no two are equal.
-func (w *workload) oomNotices() (all []notice) {
+// oomWarnings returns one warning for each recent kill. Its text has the pod and the time, so no two are equal.
+func (w *workload) oomWarnings() (all []warning) {
 	now := time.Now()
 	for _, p := range w.pods {
 		if kill := p.LastOOMKill(); kill.IsRecent(now) {
-			all = append(all, notice{function.OutOfMemory, kill.String()})
+			all = append(all, warning{function.OutOfMemory, kill.String()})
 		}
 	}
 	return all
 }
 
-// updateStartNotice updates w.startNotice. It stays the same until all pods are ready, although
+// updateStartWarning updates w.startWarning. It stays the same until all pods are ready, although
 // Kubernetes reports several reasons in turn, such as ErrImagePull and ImagePullBackOff.
-func (w *workload) updateStartNotice() {
+func (w *workload) updateStartWarning() {
 	ready := !slices.ContainsFunc(w.pods, func(p *pod) bool { return !p.Info.Ready && !p.Info.Stopping })
-	if w.replicas == 0 || ready && w.creation.Reason == "" {
-		w.startStage, w.startNotice = "", notice{}
+	if w.replicas == 0 || ready && w.creationFailure.Reason == "" {
+		w.startStage, w.startWarning = "", warning{}
 		return
 	}
 	report := func(stage, message string) {
 		if w.startStage != stage {
-			w.startStage, w.startNotice = stage, notice{"NotStarted", message}
+			w.startStage, w.startWarning = stage, warning{"NotStarted", message}
 		}
 	}
 	for _, p := range w.pods {
@@ -195,20 +195,20 @@ func (w *workload) updateStartNotice() {
 			return
 		}
 	}
-	if w.creation.Reason != "" {
-		report("creation", "Pods cannot be created: "+w.creation.Text(""))
+	if w.creationFailure.Reason != "" {
+		report("creation", "Pods cannot be created: "+w.creationFailure.Text(""))
 	}
 }
 
-// readyAtZeroNotices reports that the setting has no effect.
-func (v *view) readyAtZeroNotices(w *workload) []notice {
+// readyAtZeroWarnings reports that the setting has no effect.
+func (c *objectCache) readyAtZeroWarnings(w *workload) []warning {
 	const start = "weir/ready-at-zero has no effect: "
 	switch {
-	case !w.details.spec.ReadyAtZero:
-	case v.servicesChanged == nil:
-		return []notice{{"ServiceNotUsed", start + "weir is not allowed to write EndpointSlices. Set services.enabled in the values of its chart."}}
+	case !w.config.spec.ReadyAtZero:
+	case c.servicesChanged == nil:
+		return []warning{{"ServiceNotUsed", start + "weir is not allowed to write EndpointSlices. Set services.enabled in the values of its chart."}}
 	case w.services.ReadyAtZeroUnused:
-		return []notice{{"ServiceNotUsed", start + "weir uses no Service of the function. Set weir/service to auto or to the name of a usable Service."}}
+		return []warning{{"ServiceNotUsed", start + "weir uses no Service of the function. Set weir/service to auto or to the name of a usable Service."}}
 	}
 	return nil
 }

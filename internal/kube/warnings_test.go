@@ -14,7 +14,7 @@ import (
 )
 
 func TestInvalidSettingNotices(t *testing.T) {
-	v, _, owner := newTestView("ns")
+	v, _, owner := newTestCache("ns")
 	listAll(v, "ns")
 	put := func(max string) {
 		d := deployment("ns", "f", "d", map[string]string{"app": "d"}, map[string]string{"weir/function": "true", "weir/max": max})
@@ -30,8 +30,8 @@ func TestInvalidSettingNotices(t *testing.T) {
 	put("many")
 	expect("not the leader", 0)
 	owner.leader = true
-	v.sendPendingNotices()
-	v.sendPendingNotices()
+	v.sendPendingWarnings()
+	v.sendPendingWarnings()
 	put("many")
 	expect("the same value", 1)
 	put("few")
@@ -45,7 +45,7 @@ func TestInvalidSettingNotices(t *testing.T) {
 	suspicious := deployment("ns", "g", "e", map[string]string{"app": "e"}, map[string]string{"weir/function": "ture"})
 	for range 2 {
 		v.putWorkload(readDeployment(suspicious))
-		v.sendPendingNotices()
+		v.sendPendingWarnings()
 	}
 	expect("an invalid mark", 4)
 	v.deleteWorkload(deployments, types.NamespacedName{Namespace: "ns", Name: "g"})
@@ -56,7 +56,7 @@ func TestInvalidSettingNotices(t *testing.T) {
 }
 
 func TestConnectorNotice(t *testing.T) {
-	v, f, owner := newTestView("ns")
+	v, f, owner := newTestCache("ns")
 	listAll(v, "ns")
 	for name, annotations := range map[string]map[string]string{"f": marked, "other": nil} {
 		d := deployment("ns", name, name, map[string]string{"app": name}, annotations)
@@ -102,7 +102,7 @@ func TestInvalidSettingEvents(t *testing.T) {
 
 // The notice is for fwatchdogs only: it is sent once a pod is known to be one.
 func TestShortGraceNotice(t *testing.T) {
-	v, f, owner := newTestView("ns")
+	v, f, owner := newTestCache("ns")
 	listAll(v, "ns")
 	app := map[string]string{"app": "f"}
 	d := deployment("ns", "f", "u", app, marked)
@@ -131,7 +131,7 @@ func TestShortGraceNotice(t *testing.T) {
 
 // If the watch misses the deletion of an object with an invalid setting, a new leader must not report it.
 func TestMissedDeletionOfMisconfiguredObject(t *testing.T) {
-	v, _, events := newTestView("ns")
+	v, _, events := newTestCache("ns")
 	listAll(v, "ns")
 	events.leader = false
 	v.putWorkload(readDeployment(deployment("ns", "f", "u", labelsOfF, map[string]string{"weir/function": "maybe"})))
@@ -140,7 +140,7 @@ func TestMissedDeletionOfMisconfiguredObject(t *testing.T) {
 	}
 	workloadStore(v, "ns", "deployments.apps", deployments, readDeployment).Retain(nil)
 	events.leader = true
-	v.sendPendingNotices()
+	v.sendPendingWarnings()
 	if len(events.all) != 0 {
 		t.Errorf("Events about a deleted object: %q", events.all)
 	}

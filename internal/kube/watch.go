@@ -18,15 +18,15 @@ func (p *Provider) watches(a *client.API) []*client.Watch {
 	var all []*client.Watch
 	for _, ns := range p.scopes {
 		all = append(all,
-			client.NewWatch(p.watcher, a.Apps.Deployments(ns), workloadStore(p.view, ns, "deployments.apps", deployments, readDeployment)),
-			client.NewWatch(p.watcher, a.Apps.StatefulSets(ns), workloadStore(p.view, ns, "statefulsets.apps", statefulSets, readStatefulSet)),
-			client.NewWatch(p.watcher, a.Core.Pods(ns), podStore(p.view, ns, &p.scrapers)),
-			client.NewWatch(p.watcher, a.Autoscaling.HorizontalPodAutoscalers(ns), hpaStore(p.view, ns)),
-			client.NewWatch(p.watcher, a.Apps.ReplicaSets(ns), replicaSetStore(p.view, ns)),
-			client.NewWatch(p.watcher, a.Core.Services(ns), serviceStore(p.view, ns, p.services)))
+			client.NewWatch(p.watcher, a.Apps.Deployments(ns), workloadStore(p.cache, ns, "deployments.apps", deployments, readDeployment)),
+			client.NewWatch(p.watcher, a.Apps.StatefulSets(ns), workloadStore(p.cache, ns, "statefulsets.apps", statefulSets, readStatefulSet)),
+			client.NewWatch(p.watcher, a.Core.Pods(ns), podStore(p.cache, ns, &p.prometheus)),
+			client.NewWatch(p.watcher, a.Autoscaling.HorizontalPodAutoscalers(ns), hpaStore(p.cache, ns)),
+			client.NewWatch(p.watcher, a.Apps.ReplicaSets(ns), replicaSetStore(p.cache, ns)),
+			client.NewWatch(p.watcher, a.Core.Services(ns), serviceStore(p.cache, ns, p.services)))
 		if p.services != nil {
 			all = append(all,
-				client.NewWatch(p.watcher, a.EndpointSlices.EndpointSlices(ns), p.services.SliceStore(ns, func() { p.view.listed(ns, allSlices) })),
+				client.NewWatch(p.watcher, a.EndpointSlices.EndpointSlices(ns), p.services.SliceStore(ns, func() { p.cache.lockAndMarkListed(ns, allSlices) })),
 				client.NewWatch(p.watcher, a.Networking.Ingresses(ns), p.services.IngressStore(ns)))
 		}
 	}
@@ -35,18 +35,18 @@ func (p *Provider) watches(a *client.API) []*client.Watch {
 	}
 	for _, ns := range p.cfg.PrometheusNamespaces {
 		if !slices.Contains(p.scopes, ns) && !slices.Contains(p.scopes, client.AllNamespaces) { // else podStore has its pods
-			all = append(all, client.NewWatch(p.watcher, a.Core.Pods(ns), p.scrapers.store(ns)))
+			all = append(all, client.NewWatch(p.watcher, a.Core.Pods(ns), p.prometheus.store(ns)))
 		}
 	}
 	return all
 }
 
 // storedNames returns a function that lists the names of a scope. keys returns those of one namespace.
-func (v *view) storedNames(scope string, keys func(*namespaceView) iter.Seq[string]) func() []types.NamespacedName {
+func (c *objectCache) storedNames(scope string, keys func(*namespaceCache) iter.Seq[string]) func() []types.NamespacedName {
 	return func() (all []types.NamespacedName) {
-		v.mu.Lock()
-		defer v.mu.Unlock()
-		for _, ns := range v.namespacesOf(scope) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		for _, ns := range c.namespacesOf(scope) {
 			for name := range keys(ns) {
 				all = append(all, types.NamespacedName{Namespace: ns.name, Name: name})
 			}
@@ -55,56 +55,56 @@ func (v *view) storedNames(scope string, keys func(*namespaceView) iter.Seq[stri
 	}
 }
 
-// workloadStore passes the workloads of one kind to the view.
-func workloadStore[T any](v *view, scope, resource, kind string, parse func(*T) parsedObject) client.Store[T] {
+// workloadStore passes the workloads of one kind to the cache.
+func workloadStore[T any](c *objectCache, scope, resource, kind string, parse func(*T) parsedObject) client.Store[T] {
 	return client.Store[T]{
 		Resource: resource, Scope: scope,
 		Read: func(o *T) func() {
 			parsed := parse(o)
-			return func() { v.putWorkload(parsed) }
+			return func() { c.putWorkload(parsed) }
 		},
-		Remove:   func(name types.NamespacedName) { v.deleteWorkload(kind, name) },
-		Stored:   v.storedNames(scope, func(ns *namespaceView) iter.Seq[string] { return ns.workloadNames(kind) }),
-		OnListed: func() { v.listed(scope, kind) },
-		OnStale:  func(stale bool) { v.setStale(scope, kind, stale) },
+		Remove:   func(name types.NamespacedName) { c.deleteWorkload(kind, name) },
+		Stored:   c.storedNames(scope, func(ns *namespaceCache) iter.Seq[string] { return ns.workloadNames(kind) }),
+		OnListed: func() { c.lockAndMarkListed(scope, kind) },
+		OnStale:  func(stale bool) { c.setStale(scope, kind, stale) },
 	}
 }
 
-// podStore passes all live pods to the view, and those of Prometheus also to s.
-func podStore(v *view, scope string, s *scrapers) client.Store[corev1.Pod] {
+// podStore passes all live pods to the cache, and those of Prometheus also to s.
+func podStore(c *objectCache, scope string, s *prometheusPods) client.Store[corev1.Pod] {
 	return client.Store[corev1.Pod]{
 		Resource: "pods", Scope: scope, Fields: pods.Live,
 		Read: func(o *corev1.Pod) func() {
 			namespace, parsed := readPod(o)
-			name, scraper := client.NameOf(o), scraperAddresses(o)
+			name, addresses := client.NameOf(o), prometheusAddresses(o)
 			return func() {
-				s.put(name, scraper)
-				v.putPod(namespace, parsed)
+				s.put(name, addresses)
+				c.putPod(namespace, parsed)
 			}
 		},
 		Remove: func(name types.NamespacedName) {
 			s.put(name, nil)
-			v.deletePod(name)
+			c.deletePod(name)
 		},
-		Stored:   v.storedNames(scope, func(ns *namespaceView) iter.Seq[string] { return maps.Keys(ns.pods) }),
-		OnListed: func() { v.listed(scope, allPods) },
-		OnStale:  func(stale bool) { v.setStale(scope, allPods, stale) },
+		Stored:   c.storedNames(scope, func(ns *namespaceCache) iter.Seq[string] { return maps.Keys(ns.pods) }),
+		OnListed: func() { c.lockAndMarkListed(scope, allPods) },
+		OnStale:  func(stale bool) { c.setStale(scope, allPods, stale) },
 	}
 }
 
 // hpaStore finds the functions that an HPA scales: weir only scales them to and from zero.
-func hpaStore(v *view, scope string) client.Store[autoscalingv2.HorizontalPodAutoscaler] {
+func hpaStore(c *objectCache, scope string) client.Store[autoscalingv2.HorizontalPodAutoscaler] {
 	return client.Store[autoscalingv2.HorizontalPodAutoscaler]{
 		Resource: "horizontalpodautoscalers.autoscaling", Scope: scope, EmptyIfDenied: true,
 		Read: func(h *autoscalingv2.HorizontalPodAutoscaler) func() {
 			name, target, toZero := client.NameOf(h), hpaTarget(h), h.Spec.MinReplicas != nil && *h.Spec.MinReplicas == 0
 			return func() {
-				v.putHPAMinimum(name, toZero)
-				v.putHPA(name, target)
+				c.putHPAMinimum(name, toZero)
+				c.putHPA(name, target)
 			}
 		},
-		Remove:   func(name types.NamespacedName) { v.putHPA(name, workloadKey{}) },
-		Stored:   v.storedNames(scope, func(ns *namespaceView) iter.Seq[string] { return maps.Keys(ns.hpas) }),
-		OnListed: func() { v.listed(scope, allHPAs) },
+		Remove:   func(name types.NamespacedName) { c.putHPA(name, workloadKey{}) },
+		Stored:   c.storedNames(scope, func(ns *namespaceCache) iter.Seq[string] { return maps.Keys(ns.hpas) }),
+		OnListed: func() { c.lockAndMarkListed(scope, allHPAs) },
 	}
 }

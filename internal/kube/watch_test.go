@@ -249,14 +249,14 @@ func readLargeCluster(tb testing.TB, functions, marked int) (*Provider, *fleet.F
 		tb.Fatal(err)
 	}
 	f := fleet.New(fleet.Config{Log: slog.New(slog.DiscardHandler)})
-	p.view.setFleet(f)
+	p.cache.setFleet(f)
 	big := &largeCluster{functions: functions, marked: marked, pods: watch.NewFake()}
 	ctx, cancel := context.WithCancel(context.Background())
 	var all sync.WaitGroup
 	for _, s := range p.watches(&client.API{Apps: bigApps{of: big}, Core: bigCore{of: big}, Autoscaling: bigAutoscaling{}}) {
 		all.Go(func() { s.Run(ctx) })
 	}
-	p.claims.Store("functions", nil).OnDenied()
+	p.namespaceLeases.Store("functions", nil).OnDenied()
 	select {
 	case <-f.Synced():
 	case <-time.After(5 * waitTimeout):
@@ -284,7 +284,7 @@ func BenchmarkLargeCluster(b *testing.B) {
 			for b.Loop() {
 				pod := big.pod(i % podsOfEach)
 				pod.Status.Conditions[0].Status = []corev1.ConditionStatus{corev1.ConditionTrue, corev1.ConditionFalse}[i/podsOfEach%2]
-				p.view.putPod(readPod(pod))
+				p.cache.putPod(readPod(pod))
 				i++
 			}
 			b.ReportMetric(float64(held)/1e6, "MB-held")

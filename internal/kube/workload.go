@@ -34,37 +34,37 @@ func keyOf(ref client.ObjectRef) workloadKey { return workloadKey{ref.Kind, ref.
 // parsedObject is a Deployment or StatefulSet as read from the API server.
 type parsedObject struct {
 	ref      client.ObjectRef
-	target   target    // zero if the object is being deleted
-	workload *workload // nil if the object is not a function
+	target   scaleTarget // zero if the object is being deleted
+	workload *workload   // nil if the object is not a function
 	template services.PodTemplate
 	invalid  []function.InvalidSetting
 }
 
 // workload is a Deployment or StatefulSet that is a function.
 type workload struct {
-	target
+	scaleTarget
 	created time.Time
-	// rule is that of details, with the ports of the Services.
+	// rule is that of config, with the ports of the Services.
 	rule *pods.PortRule
-	// details is never modified, only replaced, because published functions share it.
-	details *details
+	// config is never modified, only replaced, because published functions share it.
+	config *workloadConfig
 
 	// replicasWriter is only valid in a workload that was just read.
 	replicasWriter replicasWriter
-	setBacks       setBacks
+	drift          replicaDrift
 
-	// creation is why pods cannot be created.
-	creation pods.WaitingReason
-	// rollsOut: its last rollout is incomplete. called is record.Called.
-	rollsOut, called bool
-	pods             []*pod // by name
+	// creationFailure is why pods cannot be created.
+	creationFailure pods.WaitingReason
+	// wasCalled is scaleRecord.Called.
+	rollingOut, wasCalled bool
+	pods                  []*pod // by name
 	// pendingWrite is the state after a change of replicas, usually weir's own, that the watch has not
 	// reported yet, or nil.
-	pendingWrite *target
+	pendingWrite *scaleTarget
 	// published is the function as last put into the Fleet, or nil;
-	// publishedDetails are the details that it was made of.
-	published        *function.Function
-	publishedDetails *details
+	// publishedConfig is the config that it was made of.
+	published       *function.Function
+	publishedConfig *workloadConfig
 	// hidden: a Deployment of the same name is served instead.
 	hidden bool
 	// services are the ports for the function's own Services.
@@ -73,15 +73,15 @@ type workload struct {
 	notedReadyAtZero services.ReadyAtZero
 	// zeroHPA is the name of an HPA that scales it to zero, or "".
 	zeroHPA string
-	// loggedNotices were logged, sentNotices were sent as Events.
-	loggedNotices, sentNotices []notice
-	// startNotice is the notice about pods that do not start, and startStage what failed.
-	startNotice notice
-	startStage  string
+	// loggedWarnings were logged, sentWarnings were sent as Events.
+	loggedWarnings, sentWarnings []warning
+	// startWarning is the warning about pods that do not start, and startStage what failed.
+	startWarning warning
+	startStage   string
 }
 
-// details change only when a user edits the object.
-type details struct {
+// workloadConfig changes only when a user edits the object.
+type workloadConfig struct {
 	spec    function.Spec
 	invalid []function.InvalidSetting
 	info    function.Info
@@ -91,43 +91,43 @@ type details struct {
 	rule       pods.PortRule
 	// deletionCost is the one in the pod template.
 	deletionCost string
-	// GraceWarning is the text of the notice GraceTooShort, if it applies to a
+	// graceWarning is the text of the warning GraceTooShort, if it applies to a
 	// fwatchdog with these settings.
 	graceWarning string
-	// ProbeWarning is the text of the notice ProbeTooSlow, if it applies to a fwatchdog behind its own
+	// probeWarning is the text of the warning ProbeTooSlow, if it applies to a fwatchdog behind its own
 	// Service.
 	probeWarning string
-	// observed: the template has an observer. PreStopWarning is the text of the notice NoPreStopHook.
-	observed       bool
+	// preStopWarning is the text of the warning NoPreStopHook.
 	preStopWarning string
-	metricsPort    int // see MetricsPort
-	deletesClaims  bool
-	// SleepWarning and DrainWarning are texts of the notice WriterStopsLate. The second applies to a fwatchdog.
+	hasObserver    bool
+	metricsPort    int // see pods.MetricsPort
+	deletesPVCs    bool
+	// sleepWarning and drainWarning are texts of the warning WriterStopsLate. The second applies to a fwatchdog.
 	sleepWarning, drainWarning string
 }
 
 func readDeployment(d *appsv1.Deployment) parsedObject {
-	parsed := readWorkload(&d.ObjectMeta, d.Spec.Replicas, d.Spec.Selector, &d.Spec.Template, target{
-		kind: deployments, seen: d.Status.ObservedGeneration >= d.Generation, oneWriter: d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType,
+	parsed := readWorkload(&d.ObjectMeta, d.Spec.Replicas, d.Spec.Selector, &d.Spec.Template, scaleTarget{
+		kind: deployments, generationObserved: d.Status.ObservedGeneration >= d.Generation, oneWriter: d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType,
 	})
 	if w := parsed.workload; w != nil {
-		w.creation, w.rollsOut = creationObstacle(d), deploymentRollsOut(d, w.replicas)
+		w.creationFailure, w.rollingOut = replicaFailureOf(d), isDeploymentRollingOut(d, w.replicas)
 	}
 	return parsed
 }
 
 func readStatefulSet(s *appsv1.StatefulSet) parsedObject {
-	parsed := readWorkload(&s.ObjectMeta, s.Spec.Replicas, s.Spec.Selector, &s.Spec.Template, target{
-		kind: statefulSets, seen: s.Status.ObservedGeneration >= s.Generation,
+	parsed := readWorkload(&s.ObjectMeta, s.Spec.Replicas, s.Spec.Selector, &s.Spec.Template, scaleTarget{
+		kind: statefulSets, generationObserved: s.Status.ObservedGeneration >= s.Generation,
 	})
 	if w := parsed.workload; w != nil {
-		w.rollsOut, w.details.deletesClaims = statefulSetRollsOut(s, w.replicas), deletesClaims(s)
+		w.rollingOut, w.config.deletesPVCs = isStatefulSetRollingOut(s, w.replicas), deletesPVCs(s)
 	}
 	return parsed
 }
 
 // readWorkload reads what both kinds have in common. t has the fields that depend on the kind.
-func readWorkload(meta *metav1.ObjectMeta, replicas *int32, labelSelector *metav1.LabelSelector, template *corev1.PodTemplateSpec, t target) parsedObject {
+func readWorkload(meta *metav1.ObjectMeta, replicas *int32, labelSelector *metav1.LabelSelector, template *corev1.PodTemplateSpec, t scaleTarget) parsedObject {
 	parsed := parsedObject{ref: client.ObjectRef{Kind: t.kind, Namespace: meta.Namespace, Name: meta.Name, UID: meta.UID}}
 	selector, err := metav1.LabelSelectorAsSelector(labelSelector)
 	if meta.DeletionTimestamp != nil || err != nil { // the API server accepts no invalid selector
@@ -149,23 +149,23 @@ func readWorkload(meta *metav1.ObjectMeta, replicas *int32, labelSelector *metav
 		return parsed
 	}
 	w := &workload{
-		target: t, created: meta.CreationTimestamp.Time,
-		details: &details{
+		scaleTarget: t, created: meta.CreationTimestamp.Time,
+		config: &workloadConfig{
 			spec: spec, invalid: invalid, info: infoOf(meta, template),
 			deletionCost: template.Annotations[deletionCostKey], graceWarning: pods.GraceWarning(template),
-			observed: pods.HasObserver(&template.Spec), metricsPort: pods.MetricsPort(template, &spec),
+			hasObserver: pods.HasObserver(&template.Spec), metricsPort: pods.MetricsPort(template, &spec),
 		},
 	}
 	if t.oneWriter { // it must stop at once, even if that refuses connections
-		w.details.sleepWarning, w.details.drainWarning = pods.SleepWarning(&template.Spec), pods.DrainWarning(template)
+		w.config.sleepWarning, w.config.drainWarning = pods.SleepWarning(&template.Spec), pods.DrainWarning(template)
 	} else {
-		w.details.preStopWarning, w.details.probeWarning = pods.PreStopWarning(template), pods.ProbeWarning(template)
+		w.config.preStopWarning, w.config.probeWarning = pods.PreStopWarning(template), pods.ProbeWarning(template)
 	}
-	w.details.podLabels = labelSetOf(template.Labels)
-	slices.SortFunc(w.details.podLabels, func(a, b label) int { return cmp.Compare(a.key.Value(), b.key.Value()) })
-	w.details.containers = pods.ContainersOf(template.Annotations, template.Spec.Containers, template.Spec.InitContainers)
-	w.details.rule = pods.NewPortRule(meta.Name, spec.Port, &w.details.info, w.details.containers)
-	w.rule = &w.details.rule
+	w.config.podLabels = labelSetOf(template.Labels)
+	slices.SortFunc(w.config.podLabels, func(a, b label) int { return cmp.Compare(a.key.Value(), b.key.Value()) })
+	w.config.containers = pods.ContainersOf(template.Annotations, template.Spec.Containers, template.Spec.InitContainers)
+	w.config.rule = pods.NewPortRule(meta.Name, spec.Port, &w.config.info, w.config.containers)
+	w.rule = &w.config.rule
 	w.replicasWriter = replicasWriterOf(meta)
 	parsed.workload = w
 	return parsed
@@ -174,12 +174,12 @@ func readWorkload(meta *metav1.ObjectMeta, replicas *int32, labelSelector *metav
 // update applies the new state of the object. It returns whether the selector has changed.
 func (w *workload) update(latest *workload) (selectorChanged bool) {
 	selectorChanged = w.selector.String() != latest.selector.String()
-	w.target, w.creation, w.rollsOut = latest.target, latest.creation, latest.rollsOut
+	w.scaleTarget, w.creationFailure, w.rollingOut = latest.scaleTarget, latest.creationFailure, latest.rollingOut
 	if w.pendingWrite != nil && !client.IsNewer(w.pendingWrite.version, w.version) {
 		w.pendingWrite = nil
 	}
-	if !reflect.DeepEqual(w.details, latest.details) {
-		w.details = latest.details
+	if !reflect.DeepEqual(w.config, latest.config) {
+		w.config = latest.config
 	}
 	return selectorChanged
 }
@@ -187,24 +187,24 @@ func (w *workload) update(latest *workload) (selectorChanged bool) {
 // function returns the function to publish.
 func (w *workload) function(hasHPA bool) *function.Function {
 	fn := &function.Function{
-		Ref: w.ref, Kind: w.kind, Spec: w.details.spec, InvalidSettings: w.details.invalid,
+		Ref: w.ref, Kind: w.kind, Spec: w.config.spec, InvalidSettings: w.config.invalid,
 		Replicas: w.replicas, Version: versionOf(w.uid, w.generation), ExternallyScaled: hasHPA,
-		Created: w.created, Info: w.details.info, Reason: w.creation.Reason, Message: w.creation.Message,
-		ServicePorts: w.services.Ports, Observed: w.details.observed, AwaitedPod: w.awaitedPod(),
+		Created: w.created, Info: w.config.info, Reason: w.creationFailure.Reason, Message: w.creationFailure.Message,
+		ServicePorts: w.services.Ports, Observed: w.config.hasObserver, AwaitedPod: w.awaitedPod(),
 		Exclusive: w.oneWriter || w.kind == statefulSets,
 	}
 	if len(w.pods) > 0 {
 		fn.Pods = make([]function.Pod, len(w.pods))
 		for i, p := range w.pods {
 			p.ApplyRule(w.rule)
-			fn.Pods[i] = p.WithAddresses(&w.details.spec)
+			fn.Pods[i] = p.WithAddresses(&w.config.spec)
 		}
-		w.markSilentNodes(fn.Pods, time.Now())
+		w.markUnreachableNodes(fn.Pods, time.Now())
 	}
 	return fn
 }
 
-// sameState compares two functions that have the same details.
+// sameState compares two functions that have the same config.
 func sameState(a, b *function.Function) bool {
 	return a.Replicas == b.Replicas && a.Version == b.Version && a.ExternallyScaled == b.ExternallyScaled && a.KeepReason == b.KeepReason &&
 		a.AwaitedPod == b.AwaitedPod && a.Reason == b.Reason && a.Message == b.Message && slices.Equal(a.Pods, b.Pods) && slices.Equal(a.ServicePorts, b.ServicePorts)

@@ -60,8 +60,8 @@ func TestReadWorkload(t *testing.T) {
 	if w == nil {
 		t.Fatal("not a function")
 	}
-	if w.replicas != 3 || w.details.deletionCost != "-5" || w.details.spec.Max != 7 || w.details.spec.Type != function.RPS {
-		t.Errorf("replicas %d, cost %q, spec %+v", w.replicas, w.details.deletionCost, w.details.spec)
+	if w.replicas != 3 || w.config.deletionCost != "-5" || w.config.spec.Max != 7 || w.config.spec.Type != function.RPS {
+		t.Errorf("replicas %d, cost %q, spec %+v", w.replicas, w.config.deletionCost, w.config.spec)
 	}
 	fn := w.function(true)
 	if fn.Ref != (function.Ref{Name: "f", Namespace: "ns"}) || fn.Kind != function.KindDeployment || fn.Version != "u/4" || !fn.ExternallyScaled {
@@ -124,7 +124,7 @@ func TestReadPod(t *testing.T) {
 	p.Status.ContainerStatuses[1].RestartCount = 5 // restarts of a sidecar do not matter
 	ns, kept := readPod(p)
 	want := function.Pod{Name: "f-1", UID: "u", Ready: true, Created: created.Time, GracePeriod: time.Minute, MayStopEarly: true}
-	if ns != "ns" || kept.Info != want || kept.cost != "7" || kept.UID != "u" || kept.IP != "198.51.100.7" {
+	if ns != "ns" || kept.Info != want || kept.deletionCost != "7" || kept.UID != "u" || kept.IP != "198.51.100.7" {
 		t.Errorf("read as %q %+v", ns, kept)
 	}
 	if kept.owner != (workloadKey{"ReplicaSet", "f-abc"}) || kept.labels.Get("app") != "f" || kept.labels.Has("x") {

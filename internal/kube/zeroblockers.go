@@ -15,62 +15,62 @@ import (
 const noServiceText = "no Service for requests selects its pods and it has never been called through the gateway, so nothing might start it again; " +
 	"add a Service, or, if all its callers use the gateway, call it once or set weir/service to none"
 
-const deletesClaimsText = "Kubernetes would delete its volumes with its pods; set persistentVolumeClaimRetentionPolicy.whenScaled to Retain"
+const deletesPVCsText = "Kubernetes would delete its volumes with its pods; set persistentVolumeClaimRetentionPolicy.whenScaled to Retain"
 
-// deletesClaims reports whether scaling a StatefulSet down deletes the data of the removed pods.
-func deletesClaims(s *appsv1.StatefulSet) bool {
+// deletesPVCs reports whether scaling a StatefulSet down deletes the data of the removed pods.
+func deletesPVCs(s *appsv1.StatefulSet) bool {
 	policy := s.Spec.PersistentVolumeClaimRetentionPolicy
 	return len(s.Spec.VolumeClaimTemplates) > 0 && policy != nil && policy.WhenScaled == appsv1.DeletePersistentVolumeClaimRetentionPolicyType
 }
 
-// keepReason returns the KeepReason of a function.
-func (v *view) keepReason(w *workload) string {
-	if w.details.deletesClaims {
-		return deletesClaimsText
+// zeroBlocker returns why a function must not be scaled to zero, and what to do, or "".
+func (c *objectCache) zeroBlocker(w *workload) string {
+	if w.config.deletesPVCs {
+		return deletesPVCsText
 	}
-	if reason := cmp.Or(w.hpaConflict(), v.serviceGap(w)); reason != "" {
+	if reason := cmp.Or(w.hpaConflict(), c.serviceBlocker(w)); reason != "" {
 		return reason
 	}
-	if w.lacksService() && !w.called {
+	if w.lacksService() && !w.wasCalled {
 		return noServiceText
 	}
-	return cmp.Or(v.staleGap(w), w.rolloutGap(), w.startBlocker())
+	return cmp.Or(c.staleBlocker(w), w.rolloutBlocker(), w.startBlocker())
 }
 
 // hasService reports whether callers of a Service can start the function. A Service that only has ports for
 // metrics or health checks counts only if the function names it.
 func (w *workload) hasService() bool {
-	setting := w.details.spec.Service
+	setting := w.config.spec.Service
 	return len(w.services.Ports) > 0 && (len(w.rule.Targets) > 0 || setting != "" && setting != function.AutoService)
 }
 
 // lacksService reports whether a function with the sidecar was meant to be started by a Service, but has none.
 // It may be a worker.
 func (w *workload) lacksService() bool {
-	return w.details.observed && w.services.Wanted && !w.hasService()
+	return w.config.hasObserver && w.services.Wanted && !w.hasService()
 }
 
-// keepNotices report the reasons as soon as they are known, because the function may be at zero already.
-func (v *view) keepNotices(w *workload) (all []notice) {
+// zeroBlockerWarnings report the reasons as soon as they are known, because the function may be at zero already.
+func (c *objectCache) zeroBlockerWarnings(w *workload) (all []warning) {
 	if conflict := w.hpaConflict(); conflict != "" {
-		all = append(all, notice{"HPAScalesToZero", "weir does not scale the function to zero: " + conflict + "."})
+		all = append(all, warning{"HPAScalesToZero", "weir does not scale the function to zero: " + conflict + "."})
 	}
-	switch gap := v.serviceGap(w); {
-	case gap == "":
-	case w.details.spec.ScaleToZero:
-		all = append(all, notice{"NotScaledToZero", "not scaled to zero: " + gap})
-	case w.replicas == 0 && v.serviceProblem(w) == "":
-		all = append(all, notice{"ServiceNotUsed", "Some callers of the function's own Service fail while it is at zero: " + gap + "."})
+	switch blocker := c.serviceBlocker(w); {
+	case blocker == "":
+	case w.config.spec.ScaleToZero:
+		all = append(all, warning{"NotScaledToZero", "not scaled to zero: " + blocker})
+	case w.replicas == 0 && c.serviceProblem(w) == "":
+		all = append(all, warning{"ServiceNotUsed", "Some callers of the function's own Service fail while it is at zero: " + blocker + "."})
 	}
 	return all
 }
 
-// serviceGap returns why callers of the function's own Services would fail at zero, or "".
-func (v *view) serviceGap(w *workload) string {
-	if v.servicesChanged == nil && v.serviceProblem(w) != "" {
-		return v.serviceProblem(w) + ", or remove weir/service"
+// serviceBlocker returns why callers of the function's own Services would fail at zero, or "".
+func (c *objectCache) serviceBlocker(w *workload) string {
+	if c.servicesChanged == nil && c.serviceProblem(w) != "" {
+		return c.serviceProblem(w) + ", or remove weir/service"
 	}
-	return cmp.Or(w.services.ZeroBlocker, w.gateGap())
+	return cmp.Or(w.services.ZeroBlocker, w.readinessGateBlocker())
 }
 
 // hpaConflict describes an HPA that scales the function to zero. Such an HPA only starts a workload that
@@ -84,17 +84,17 @@ func (w *workload) hpaConflict() string {
 }
 
 // putHPAMinimum stores whether an HPA has minReplicas: 0.
-func (v *view) putHPAMinimum(name types.NamespacedName, zero bool) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	ns := v.namespace(name.Namespace)
+func (c *objectCache) putHPAMinimum(name types.NamespacedName, zero bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	ns := c.namespace(name.Namespace)
 	ns.setZeroHPA(name.Name, zero)
 	if target, known := ns.hpas[name.Name]; known {
-		v.publish(ns, target.name)
+		c.publish(ns, target.name)
 	}
 }
 
-func (ns *namespaceView) setZeroHPA(name string, zero bool) {
+func (ns *namespaceCache) setZeroHPA(name string, zero bool) {
 	switch i, found := slices.BinarySearch(ns.zeroHPAs, name); {
 	case zero && !found:
 		ns.zeroHPAs = slices.Insert(ns.zeroHPAs, i, name)
@@ -104,7 +104,7 @@ func (ns *namespaceView) setZeroHPA(name string, zero bool) {
 }
 
 // zeroHPAOf returns the name of an HPA that scales a workload to zero, or "".
-func (ns *namespaceView) zeroHPAOf(key workloadKey) string {
+func (ns *namespaceCache) zeroHPAOf(key workloadKey) string {
 	for _, name := range ns.zeroHPAs {
 		if ns.hpas[name] == key {
 			return name
@@ -113,10 +113,10 @@ func (ns *namespaceView) zeroHPAOf(key workloadKey) string {
 	return ""
 }
 
-// gateGap returns why a load balancer that has put its readiness gate on the pods would fail at zero, or "".
-func (w *workload) gateGap() string {
+// readinessGateBlocker returns why a load balancer that has put its readiness gate on the pods would fail at zero, or "".
+func (w *workload) readinessGateBlocker() string {
 	if w.services.Wanted && slices.ContainsFunc(w.pods, func(p *pod) bool { return p.LoadBalanced }) {
-		return kubespec.DirectGap("its pods have the readiness gate of AWS's target type ip or of GKE's network endpoint groups", "use nodes as its targets")
+		return kubespec.LoadBalancerBlocker("its pods have the readiness gate of AWS's target type ip or of GKE's network endpoint groups", "use nodes as its targets")
 	}
 	return ""
 }
@@ -126,7 +126,7 @@ func (w *workload) startBlocker() string {
 	if w.replicas == 0 {
 		return ""
 	}
-	if w.creation.Reason != "" && w.hasReadyPod() {
+	if w.creationFailure.Reason != "" && w.hasReadyPod() {
 		return "Kubernetes refuses to create its pods, so it might not start again; correct the cause that the Event NotStarted names"
 	}
 	// weir waits for the old pods of one writer. A StatefulSet waits itself, because it reuses their names.
@@ -151,8 +151,8 @@ func (w *workload) startBlocker() string {
 const rolloutText = "its rollout is incomplete, and only the new version would start from zero; " +
 	"this ends with the rollout, so if that is stuck, see kubectl rollout status, and fix it or roll it back"
 
-// deploymentRollsOut reports whether a Deployment has old pods, or new ones that have never all been available.
-func deploymentRollsOut(d *appsv1.Deployment, replicas int) bool {
+// isDeploymentRollingOut reports whether a Deployment has old pods, or new ones that have never all been available.
+func isDeploymentRollingOut(d *appsv1.Deployment, replicas int) bool {
 	// Scaling does not change this condition. Nor, reliably, does a rollout that begins by removing all pods.
 	completed := d.Spec.Strategy.Type != appsv1.RecreateDeploymentStrategyType && slices.ContainsFunc(d.Status.Conditions, func(c appsv1.DeploymentCondition) bool {
 		return c.Type == appsv1.DeploymentProgressing && c.Reason == "NewReplicaSetAvailable"
@@ -160,15 +160,15 @@ func deploymentRollsOut(d *appsv1.Deployment, replicas int) bool {
 	return d.Status.UpdatedReplicas < d.Status.Replicas || !completed && int(d.Status.AvailableReplicas) < replicas
 }
 
-// statefulSetRollsOut is deploymentRollsOut for a StatefulSet.
-func statefulSetRollsOut(s *appsv1.StatefulSet, replicas int) bool {
+// isStatefulSetRollingOut is isDeploymentRollingOut for a StatefulSet.
+func isStatefulSetRollingOut(s *appsv1.StatefulSet, replicas int) bool {
 	completed := s.Status.CurrentRevision == s.Status.UpdateRevision
 	return !completed && (s.Status.UpdatedReplicas < s.Status.Replicas || int(s.Status.AvailableReplicas) < replicas)
 }
 
-// rolloutGap returns rolloutText if it applies. A change that the controller has not seen may be a rollout.
-func (w *workload) rolloutGap() string {
-	if w.replicas > 0 && (w.rollsOut || !w.seen) {
+// rolloutBlocker returns rolloutText if it applies. A change that the controller has not seen may be a rollout.
+func (w *workload) rolloutBlocker() string {
+	if w.replicas > 0 && (w.rollingOut || !w.generationObserved) {
 		return rolloutText
 	}
 	return ""

@@ -16,8 +16,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/providertest"
 )
 
-// waitUntilKept waits until the function must not be scaled to zero, and an Event says why.
-func (p *testNamespace) waitUntilKept(t *testing.T, l *testProvider, name, reason, text string) {
+// waitUntilZeroIsBlocked waits until the function must not be scaled to zero, and an Event says why.
+func (p *testNamespace) waitUntilZeroIsBlocked(t *testing.T, l *testProvider, name, reason, text string) {
 	t.Helper()
 	eventually(t, name+" to be kept because of "+text, func() bool {
 		return strings.Contains(l.function(t, p.ref(name)).KeepReason, text) && slices.ContainsFunc(p.events(t, reason), func(e corev1.Event) bool {
@@ -65,7 +65,7 @@ func TestServicesThatPreventZero(t *testing.T) {
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
 			if row.want != "" {
-				p.waitUntilKept(t, l, row.name, "NotScaledToZero", row.want)
+				p.waitUntilZeroIsBlocked(t, l, row.name, "NotScaledToZero", row.want)
 				return
 			}
 			eventually(t, "its port", func() bool { return len(l.function(t, p.ref(row.name)).ServicePorts) == 1 })
@@ -86,7 +86,7 @@ func TestOthersThatPreventZero(t *testing.T) {
 	p.make(t, providertest.Function{Name: "off", Settings: settings("weir/service", "auto", "weir/zero", "true")})
 	p.make(t, providertest.Function{Name: "f", Settings: settings()})
 	l := p.start(t).waitSynced(t)
-	t.Run("services off", func(t *testing.T) { p.waitUntilKept(t, l, "off", "NotScaledToZero", "services.enabled") })
+	t.Run("services off", func(t *testing.T) { p.waitUntilZeroIsBlocked(t, l, "off", "NotScaledToZero", "services.enabled") })
 
 	hpas, least, amount := p.admin.AutoscalingV2().HorizontalPodAutoscalers(p.namespace), int32(0), resource.MustParse("1")
 	hpa := &autoscalingv2.HorizontalPodAutoscaler{
@@ -100,7 +100,7 @@ func TestOthersThatPreventZero(t *testing.T) {
 	}
 	_, err := hpas.Create(t.Context(), hpa, metav1.CreateOptions{})
 	must(t, err)
-	p.waitUntilKept(t, l, "f", "HPAScalesToZero", "minReplicas: 0")
+	p.waitUntilZeroIsBlocked(t, l, "f", "HPAScalesToZero", "minReplicas: 0")
 	for _, least = range []int32{1, 0} {
 		_, err = hpas.Update(t.Context(), hpa, metav1.UpdateOptions{})
 		must(t, err)

@@ -83,7 +83,7 @@ func usePasswordSecret(s *Config, o Options) (stop func(), err error) {
 		return nil, fmt.Errorf("no password from WEIR_BASIC_AUTH_SECRET=%q: %w", s.BasicAuthSecret, err)
 	}
 	ctx, stop = context.WithCancel(context.Background())
-	go p.KeepPassword(ctx, s.BasicAuthSecret, s.BasicAuthPassword)
+	go p.ReconcilePassword(ctx, s.BasicAuthSecret, s.BasicAuthPassword)
 	return stop, nil
 }
 

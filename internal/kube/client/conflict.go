@@ -13,17 +13,17 @@ const (
 	lateAttempts = 3
 )
 
-// conflictRetries limits how often a write is repeated after conflicts.
-type conflictRetries struct {
+// ConflictRetries limits how often a write is repeated after conflicts.
+type ConflictRetries struct {
 	start time.Time
 	late  int
 }
 
 // NewConflictRetries is called before the first attempt.
-func NewConflictRetries() *conflictRetries { return &conflictRetries{start: time.Now()} }
+func NewConflictRetries() *ConflictRetries { return &ConflictRetries{start: time.Now()} }
 
 // Allow is called after a conflict, and reports whether to try again.
-func (r *conflictRetries) Allow() bool {
+func (r *ConflictRetries) Allow() bool {
 	if time.Since(r.start) > ConflictTimeout {
 		r.late++
 	}

@@ -103,11 +103,12 @@ func (w *Watch) Run(ctx context.Context) {
 // list would keep every complete object in memory until the last one has arrived.
 func (w *Watch) IsWatchListSemanticsUnSupported() bool { return true }
 
-// List and Watch are required by the interface, and not called by the reflector.
+// List is required by the interface, and not called by the reflector.
 func (w *Watch) List(o metav1.ListOptions) (runtime.Object, error) {
 	return w.ListWithContext(context.Background(), o)
 }
 
+// Watch is as unused as List.
 func (w *Watch) Watch(o metav1.ListOptions) (watch.Interface, error) {
 	return w.WatchWithContext(context.Background(), o)
 }

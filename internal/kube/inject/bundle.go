@@ -94,8 +94,8 @@ func nameOf(o *node) string { return o.get("metadata", "name").String() }
 
 func namespaceOf(o *node) string { return o.get("metadata", "namespace").String() }
 
-// neighbors returns the objects of a kind in the workload's namespace that are filed under one of the terms.
-func (w *workload) neighbors(kind string, terms ...string) []*node {
+// relatedObjects returns the objects of a kind in the workload's namespace that are filed under one of the terms.
+func (w *workload) relatedObjects(kind string, terms ...string) []*node {
 	return w.index.find(kind, namespaceOf(w.node), terms...)
 }
 
@@ -127,8 +127,8 @@ func selects(selector, labels *node) bool {
 
 // permissions returns the rules of the roles that are bound to the workload's own service account.
 func (w *workload) permissions() (rules []*node) {
-	for _, binding := range w.neighbors(bindingByAccount, w.pod().get("serviceAccountName").String()) {
-		for _, role := range w.neighbors(binding.get("roleRef", "kind").String(), binding.get("roleRef", "name").String()) {
+	for _, binding := range w.relatedObjects(bindingByAccount, w.pod().get("serviceAccountName").String()) {
+		for _, role := range w.relatedObjects(binding.get("roleRef", "kind").String(), binding.get("roleRef", "name").String()) {
 			rules = append(rules, role.get("rules").list()...)
 		}
 	}

@@ -37,8 +37,8 @@ func hasKey(n *node, key string) bool {
 		slices.ContainsFunc(n.items, func(item *node) bool { return hasKey(item, key) })
 }
 
-// unsuitable returns why the workload must not get the sidecar, or "".
-func (w *workload) unsuitable() string {
+// whyIneligible returns why the workload must not get the sidecar, or "".
+func (w *workload) whyIneligible() string {
 	pod, src := w.pod(), sources(w.node)
 	_, isFunction, _ := function.Parse(src)
 	switch {
@@ -67,15 +67,15 @@ func needsWindows(pod *node) bool {
 	terms := pod.get("affinity", "nodeAffinity", "requiredDuringSchedulingIgnoredDuringExecution", "nodeSelectorTerms").list()
 	allowsOthers := func(term *node) bool {
 		return !slices.ContainsFunc(term.get("matchExpressions").list(), func(e *node) bool {
-			return e.get("key").String() == label && e.get("operator").String() == "In" && equal(e.get("values"), listOf(word(windows)))
+			return e.get("key").String() == label && e.get("operator").String() == "In" && equal(e.get("values"), listOf(plainString(windows)))
 		})
 	}
 	return pod.get("os", "name").String() == windows || pod.get("nodeSelector", label).String() == windows ||
 		pod.get("nodeSelector", "beta."+label).String() == windows || len(terms) > 0 && !slices.ContainsFunc(terms, allowsOthers)
 }
 
-// harmAtZero returns what scaling to zero would do to the workload, and why, or "".
-func (w *workload) harmAtZero() string {
+// zeroBlocker returns what scaling to zero would do to the workload, and why, or "".
+func (w *workload) zeroBlocker() string {
 	src := sources(w.node)
 	src.Annotations[keyFunction] = "true"
 	spec, _, _ := function.Parse(src)
@@ -91,22 +91,22 @@ func (w *workload) harmAtZero() string {
 	return w.wakeProblem()
 }
 
-// chosen reports whether the user has asked for this workload in particular.
-func (w *workload) chosen() bool {
+// isRequestedByUser reports whether the user has asked for this workload in particular.
+func (w *workload) isRequestedByUser() bool {
 	return len(w.workloads) == 1 || len(w.Only) > 0 || w.injected() || sources(w.node).Key(keyZero) != ""
 }
 
-// review warns of what endangers a workload that has the sidecar.
-func (w *workload) review() {
+// warnOfRisks warns of what endangers a workload that has the sidecar.
+func (w *workload) warnOfRisks() {
 	src := sources(w.node)
 	if spec, _, _ := function.Parse(src); !spec.ScaleToZero {
 		w.warn("will not be scaled to zero, because of its own labels or annotations: set %s to \"true\"", keyZero)
 	} else {
 		w.stopping = append(w.stopping, w.name)
-		if gap := w.serviceGap(spec.Service); gap != "" {
+		if gap := w.serviceBlocker(spec.Service); gap != "" {
 			w.warn("will not be scaled to zero, because %.2000s", gap)
 		}
-		w.warnOfFleetingData()
+		w.warnOfEphemeralData()
 		w.warnOfProbeDelay()
 		if w.hasSessions() && src.Key(keyBusy) == "" {
 			w.warn("may be stopped under the idle connections of its clients: add --busy-while-connected")
@@ -123,7 +123,7 @@ func (w *workload) review() {
 	sidecar := filter(w.node.get(containersPath...).list(), isSidecar)[0]
 	w.warnOfPolicies(sidecar)
 	w.warnOfLimitRanges(sidecar)
-	w.warnOfBlindHPA(sidecar)
+	w.warnOfHPAUtilization(sidecar)
 }
 
 // warnOfProbeDelay warns of the longest delay among the probes for which weir waits for the kubelet. It makes
@@ -149,7 +149,7 @@ func (w *workload) warnOfProbeDelay() {
 // warnOfPolicies warns if NetworkPolicies isolate the pods, and none lets weir read the sidecar.
 func (w *workload) warnOfPolicies(sidecar *node) {
 	ports := named(sidecar.get("ports").list(), contract.ObserverName)
-	policies := filter(w.neighbors("NetworkPolicy", labelTerms(w.podLabels())...), func(p *node) bool {
+	policies := filter(w.relatedObjects("NetworkPolicy", labelTerms(w.podLabels())...), func(p *node) bool {
 		types := p.get("spec", "policyTypes").strings()
 		return strings.HasPrefix(p.get("apiVersion").String()+"networking.k8s.io/", "networking.k8s.io/") &&
 			selects(p.get("spec", "podSelector"), w.podLabels()) && (len(types) == 0 || slices.Contains(types, "Ingress"))
@@ -165,7 +165,7 @@ func (w *workload) warnOfPolicies(sidecar *node) {
 	// Of weir, only this label is known, and neither its namespace nor its addresses.
 	mayBeWeir := func(peer *node) bool {
 		pods := peer.get("podSelector")
-		return selects(pods, mapOf("app.kubernetes.io/name", word("weir"))) || strings.Contains(style{}.inline(pods), "weir")
+		return selects(pods, mapOf("app.kubernetes.io/name", plainString("weir"))) || strings.Contains(style{}.inline(pods), "weir")
 	}
 	allows := func(list *node, match func(*node) bool) bool {
 		return len(list.list()) == 0 || slices.ContainsFunc(list.items, match)

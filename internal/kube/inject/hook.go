@@ -48,7 +48,7 @@ func (w *workload) withDrain(sidecar *node) *node {
 	if !slices.ContainsFunc(w.nativeSidecars(), w.writesSharedVolume) || len(named(env, contract.ObserverDrainVariable)) > 0 {
 		return sidecar
 	}
-	off := mapOf("name", word(contract.ObserverDrainVariable), "value", quoted("false"))
+	off := mapOf("name", plainString(contract.ObserverDrainVariable), "value", quoted("false"))
 	return sidecar.with(listOf(append(slices.Clone(env), off)...), "env")
 }
 

@@ -355,7 +355,7 @@ func (w *workload) change(apiVersion string) (*node, error) {
 		return w.node, nil
 	}
 	w.seen[w.name] = true
-	switch reason := w.unsuitable(); {
+	switch reason := w.whyIneligible(); {
 	case len(w.Only) > 0 && !slices.Contains(w.Only, w.name):
 	case w.Remove:
 		return w.remove()
@@ -371,8 +371,8 @@ func (w *workload) change(apiVersion string) (*node, error) {
 
 // inject returns the workload with the sidecar, unless that would harm it and the user has not chosen it.
 func (w *workload) inject() (*node, error) {
-	harm := w.harmAtZero()
-	if harm != "" && !w.chosen() && len(w.applications()) > 0 {
+	harm := w.zeroBlocker()
+	if harm != "" && !w.isRequestedByUser() && len(w.applications()) > 0 {
 		w.warn("is left out: %s; to inject it anyway, name it in --only", harm)
 		return w.node, nil
 	}
@@ -383,6 +383,6 @@ func (w *workload) inject() (*node, error) {
 		w.warn("is injected, but %s; --remove undoes this", harm)
 	}
 	result := w.add()
-	(&workload{run: w.run, node: result, kind: w.kind, name: w.name}).review()
+	(&workload{run: w.run, node: result, kind: w.kind, name: w.name}).warnOfRisks()
 	return result, nil
 }

@@ -29,7 +29,7 @@ func readJSON(decoder *json.Decoder, source string, depth int) (*node, error) {
 	case json.Number:
 		n = &node{kind: number, value: string(token), plain: true}
 	case bool:
-		n = truth(token)
+		n = boolNode(token)
 	case nil:
 		n = &node{kind: null}
 	case json.Delim:

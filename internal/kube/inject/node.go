@@ -173,12 +173,12 @@ func byName(fields []field) map[string]*node {
 
 func quoted(s string) *node { return &node{kind: text, value: s} }
 
-// word returns a string that YAML cannot mistake for another type.
-func word(s string) *node { return &node{kind: text, value: s, plain: true} }
+// plainString returns a string that YAML cannot mistake for another type.
+func plainString(s string) *node { return &node{kind: text, value: s, plain: true} }
 
 func integer(i int) *node { return &node{kind: number, value: fmt.Sprint(i), plain: true} }
 
-func truth(b bool) *node { return &node{kind: boolean, value: fmt.Sprint(b), plain: true} }
+func boolNode(b bool) *node { return &node{kind: boolean, value: fmt.Sprint(b), plain: true} }
 
 func listOf(items ...*node) *node { return &node{kind: list, items: items} }
 

@@ -115,9 +115,9 @@ func (w *workload) defaultResources() *node {
 		} else if application > 0 {
 			request = min(max(application/10/r.step*r.step, r.leastRequest), r.request)
 		}
-		result = result.with(word(format(request)), "requests", r.name)
+		result = result.with(plainString(format(request)), "requests", r.name)
 		if _, limited := r.of(w.allContainers()...); limited > 0 || r.name == "memory" {
-			result = result.with(word(format(limit)), "limits", r.name)
+			result = result.with(plainString(format(limit)), "limits", r.name)
 		}
 	}
 	return result
@@ -145,7 +145,7 @@ func (o Options) withResources(sidecar *node) *node {
 
 // warnOfLimitRanges warns of each LimitRange that rejects pods because of the sidecar, with the flags that satisfy it.
 func (w *workload) warnOfLimitRanges(sidecar *node) {
-	for _, limitRange := range w.neighbors("LimitRange", "") {
+	for _, limitRange := range w.relatedObjects("LimitRange", "") {
 		var flags []string
 		for _, r := range resources {
 			if request, limit, fits := w.fit(r, sidecar, limitRange); !fits && limit < r.leastLimit {
@@ -165,7 +165,7 @@ func (w *workload) warnOfLimitRanges(sidecar *node) {
 func (w *workload) fit(r resource, sidecar, limitRange *node) (request, limit int64, fits bool) {
 	request, limit = r.of(sidecar)
 	least, most, ratio := int64(0), int64(math.MaxInt64), 0.0
-	for _, l := range append([]*node{limitRange}, w.neighbors("LimitRange", "")...) { // the defaults of all apply
+	for _, l := range append([]*node{limitRange}, w.relatedObjects("LimitRange", "")...) { // the defaults of all apply
 		for _, item := range l.get("spec", "limits").list() {
 			get := func(key string) int64 { return amount(item.get(key, r.name).String()) }
 			kind := item.get("type").String()
@@ -197,9 +197,9 @@ const (
 	tolerance = 1.1
 )
 
-// warnOfBlindHPA warns if the application at its limit makes an HPA add pods without the sidecar, but not with it.
-func (w *workload) warnOfBlindHPA(sidecar *node) {
-	hpas := w.neighbors("HorizontalPodAutoscaler", w.kind+"/"+w.name)
+// warnOfHPAUtilization warns if the application at its limit makes an HPA add pods without the sidecar, but not with it.
+func (w *workload) warnOfHPAUtilization(sidecar *node) {
+	hpas := w.relatedObjects("HorizontalPodAutoscaler", w.kind+"/"+w.name)
 	for _, r := range resources {
 		who, target := "an HPA", usualTarget
 		if len(hpas) > 0 {

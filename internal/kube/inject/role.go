@@ -159,7 +159,7 @@ func (w *workload) whyController() string {
 		}
 	}
 	for _, service := range w.services() {
-		if len(w.neighbors(calledByAPIServer, nameOf(service))) > 0 {
+		if len(w.relatedObjects(calledByAPIServer, nameOf(service))) > 0 {
 			return "it is a webhook or an extension of the API server, which does not wait for a start"
 		}
 	}

@@ -49,20 +49,20 @@ func (b *bundle) checkServices() {
 	}
 }
 
-// serviceGap returns why the Services would make weir keep the workload running, and what to do, or "".
+// serviceBlocker returns why the Services would make weir keep the workload running, and what to do, or "".
 // setting is that of weir/service.
-func (w *workload) serviceGap(setting string) string {
+func (w *workload) serviceBlocker(setting string) string {
 	var verdicts []kubespec.Verdict
 	for _, s := range w.services() {
 		if setting == function.AutoService || setting == nameOf(s) {
 			verdicts = append(verdicts, w.verdicts[s])
 		}
 	}
-	for _, s := range w.neighbors(serviceByName, setting) {
+	for _, s := range w.relatedObjects(serviceByName, setting) {
 		if v := checkService(s); v.Problem != "" { // it may have no selector
 			verdicts = append(verdicts, v)
 		}
 	}
-	_, gap := kubespec.Combine(verdicts)
-	return gap
+	_, blocker := kubespec.Combine(verdicts)
+	return blocker
 }

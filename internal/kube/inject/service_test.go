@@ -46,7 +46,7 @@ func TestNoClaimWithoutServices(t *testing.T) {
 func TestServicesAreFoundWithoutSearch(t *testing.T) {
 	b := bundle{index: index{}}
 	for i := range 100 {
-		labels := mapOf("release", word("shop"), "app", word(fmt.Sprint("app", i)))
+		labels := mapOf("release", plainString("shop"), "app", plainString(fmt.Sprint("app", i)))
 		b.workloads = append(b.workloads, workloadLabels{labels: labels})
 		b.add("Service", mapOf("spec", mapOf("selector", labels)))
 	}

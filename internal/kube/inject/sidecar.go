@@ -23,7 +23,7 @@ func (w *workload) sidecar(reference string) *node {
 	port := w.freePort()
 	var env, user *node
 	if port != contract.ObserverPort {
-		env = listOf(mapOf("name", word(contract.ObserverPortVariable), "value", quoted(strconv.Itoa(port))))
+		env = listOf(mapOf("name", plainString(contract.ObserverPortVariable), "value", quoted(strconv.Itoa(port))))
 	}
 	// Otherwise the user is that of the pod, of the image, or the one that OpenShift assigns.
 	if id, set := w.pod().get("securityContext", "runAsUser").wholeNumber(); set && id == 0 {
@@ -35,23 +35,23 @@ func (w *workload) sidecar(reference string) *node {
 		ready += "?" + contract.ObserverAwaitQuery
 	}
 	return mapOf(
-		"name", word(contract.ObserverName),
+		"name", plainString(contract.ObserverName),
 		"image", image(reference),
-		"args", listOf(word("observe")),
+		"args", listOf(plainString("observe")),
 		"env", env,
-		"ports", listOf(mapOf("name", word(contract.ObserverName), "containerPort", integer(port))),
+		"ports", listOf(mapOf("name", plainString(contract.ObserverName), "containerPort", integer(port))),
 		// One failure takes the pod out of its Services, so a slow node must not cause one.
 		"readinessProbe", mapOf(
-			"httpGet", mapOf("path", word(ready), "port", integer(port)),
+			"httpGet", mapOf("path", plainString(ready), "port", integer(port)),
 			"periodSeconds", integer(2), "timeoutSeconds", integer(10), "failureThreshold", integer(1)),
 		"resources", w.defaultResources(),
 		"securityContext", mapOf(
-			"runAsNonRoot", truth(true),
+			"runAsNonRoot", boolNode(true),
 			"runAsUser", user,
-			"allowPrivilegeEscalation", truth(false),
-			"readOnlyRootFilesystem", truth(true),
-			"capabilities", mapOf("drop", listOf(word("ALL"))),
-			"seccompProfile", mapOf("type", word("RuntimeDefault"))),
+			"allowPrivilegeEscalation", boolNode(false),
+			"readOnlyRootFilesystem", boolNode(true),
+			"capabilities", mapOf("drop", listOf(plainString("ALL"))),
+			"seccompProfile", mapOf("type", plainString("RuntimeDefault"))),
 	)
 }
 

@@ -57,9 +57,9 @@ func (w *workload) mounts(c *node, want ...kubespec.Lifetime) []*node {
 
 func mountPath(mount *node) string { return path.Clean(mount.get("mountPath").String()) }
 
-// fleetingData returns the mounts of a container that may have data and end with the pod. certain is true if
+// ephemeralData returns the mounts of a container that may have data and end with the pod. certain is true if
 // the name of one says that it has data.
-func (w *workload) fleetingData(c *node) (mounts []*node, certain bool) {
+func (w *workload) ephemeralData(c *node) (mounts []*node, certain bool) {
 	mounts = filter(w.mounts(c, kubespec.WithPod, kubespec.Unknown), func(m *node) bool {
 		dir, volumeName := mountPath(m), m.get("name").String()
 		if strings.HasPrefix(dir, "/.") || // the dotfiles of a user without a home
@@ -89,7 +89,7 @@ func (w *workload) whyDataIsLost() string {
 		return "persistentVolumeClaimRetentionPolicy.whenScaled is Delete, which deletes its volumes, so weir keeps it running"
 	}
 	for _, c := range w.databases() {
-		_, fleeting := w.fleetingData(c)
+		_, fleeting := w.ephemeralData(c)
 		if fleeting || !slices.ContainsFunc(w.mounts(c, kubespec.Lasting), func(m *node) bool { return !sidePath.MatchString(mountPath(m)) }) {
 			return fmt.Sprintf("the container %.80q is a database or broker without a lasting volume", c.get("name"))
 		}
@@ -97,11 +97,11 @@ func (w *workload) whyDataIsLost() string {
 	return ""
 }
 
-// warnOfFleetingData warns once of all mounts whose data ends with the pod, unless whyDataIsLost says more.
-func (w *workload) warnOfFleetingData() {
+// warnOfEphemeralData warns once of all mounts whose data ends with the pod, unless whyDataIsLost says more.
+func (w *workload) warnOfEphemeralData() {
 	var dirs []string
 	for _, c := range w.running() {
-		mounts, _ := w.fleetingData(c)
+		mounts, _ := w.ephemeralData(c)
 		for _, m := range mounts {
 			if dir := fmt.Sprintf("%.200q", mountPath(m)); !slices.Contains(dirs, dir) {
 				dirs = append(dirs, dir)
@@ -147,6 +147,6 @@ func (w *workload) mayHoldData() bool {
 			s := sourceOf(v)
 			return s.Lifetime() != kubespec.NoData && s.Kind != "emptyDir"
 		}) ||
-		slices.ContainsFunc(w.running(), func(c *node) bool { mounts, _ := w.fleetingData(c); return len(mounts) > 0 }) ||
+		slices.ContainsFunc(w.running(), func(c *node) bool { mounts, _ := w.ephemeralData(c); return len(mounts) > 0 }) ||
 		w.hasSessions() || !slices.ContainsFunc(w.running(), servesHTTP)
 }

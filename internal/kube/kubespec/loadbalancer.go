@@ -17,16 +17,16 @@ const (
 	negAdvice = "set " + negKey + ` to {"ingress":false} and use a NodePort`
 )
 
-// DirectGap returns the gap for a sign of such a load balancer.
-func DirectGap(sign, advice string) string {
+// LoadBalancerBlocker returns Verdict.ZeroBlocker for a sign of such a load balancer.
+func LoadBalancerBlocker(sign, advice string) string {
 	return sign + ", so a load balancer sends its callers directly to pods and cannot start it from zero; " + advice +
 		", or let the load balancer call an Ingress controller or weir's gateway"
 }
 
-// loadBalancerGap returns the gap of a Service that says itself that it has such a load balancer, or "".
-func (s Service) loadBalancerGap() string {
+// loadBalancerBlocker returns Verdict.ZeroBlocker for a Service that says itself that it has such a load balancer, or "".
+func (s Service) loadBalancerBlocker() string {
 	has := func(what, advice string) string {
-		return DirectGap("the Service "+s.Name+" has "+what, advice)
+		return LoadBalancerBlocker("the Service "+s.Name+" has "+what, advice)
 	}
 	var neg struct {
 		Ingress bool           `json:"ingress"`

@@ -37,8 +37,8 @@ func (s Service) HasNodePorts() bool { return s.Type == "NodePort" || s.Type == 
 type Verdict struct {
 	// Problem is why weir cannot accept its connections, or "".
 	Problem string
-	// Gap is why some of its callers would fail at zero, and what to do, or "".
-	Gap string
+	// ZeroBlocker is why some of its callers would fail at zero, and what to do, or "".
+	ZeroBlocker string
 
 	name string
 	// forDiscovery: it is headless or shared. Beside a usable Service, it is for finding pods, not for calling them.
@@ -48,13 +48,13 @@ type Verdict struct {
 // Check returns the verdict on a Service that selects one workload.
 func (s Service) Check() Verdict {
 	headless := s.ClusterIP == "None"
-	v := Verdict{Gap: s.loadBalancerGap(), name: s.Name, forDiscovery: headless}
+	v := Verdict{ZeroBlocker: s.loadBalancerBlocker(), name: s.Name, forDiscovery: headless}
 	if s.PublishNotReadyAddresses {
-		v.Gap = fmt.Sprintf("the Service %s has publishNotReadyAddresses, so its callers are sent to pods that start or stop, and are refused; remove that field", s.Name)
+		v.ZeroBlocker = fmt.Sprintf("the Service %s has publishNotReadyAddresses, so its callers are sent to pods that start or stop, and are refused; remove that field", s.Name)
 	}
 	for _, p := range s.Ports {
 		if !p.IsTCP() {
-			v.Gap = fmt.Sprintf("the Service %s has the port %d/%s, whose traffic weir cannot count and which starts no pod; "+
+			v.ZeroBlocker = fmt.Sprintf("the Service %s has the port %d/%s, whose traffic weir cannot count and which starts no pod; "+
 				"if that port is not needed at zero, move it to another Service, and set weir/service to the name of the first", s.Name, p.Number, p.Protocol)
 		}
 	}
@@ -77,7 +77,7 @@ func (s Service) Check() Verdict {
 
 func (v *Verdict) reject(reason string) {
 	v.Problem = cmp.Or(v.Problem, fmt.Sprintf("weir cannot accept connections to the Service %s: %s", v.name, reason))
-	v.Gap = v.Problem + "; if its callers need not start the function, set weir/service to none or to the name of another Service"
+	v.ZeroBlocker = v.Problem + "; if its callers need not start the function, set weir/service to none or to the name of another Service"
 }
 
 // Selecting returns the verdict if the Service selects the pods of the workloads with these names.
@@ -96,14 +96,14 @@ func (v Verdict) Selecting(workloads []string) Verdict {
 
 // Combine takes the verdicts on all Services of a function. It returns why none is usable, and why the function
 // must not go to zero. Each may be "".
-func Combine(all []Verdict) (problem, gap string) {
+func Combine(all []Verdict) (problem, zeroBlocker string) {
 	if len(all) > 0 && !slices.ContainsFunc(all, func(v Verdict) bool { return v.Problem == "" }) {
-		return all[0].Problem, all[0].Gap
+		return all[0].Problem, all[0].ZeroBlocker
 	}
 	for _, v := range all {
 		if !v.forDiscovery {
-			gap = cmp.Or(gap, v.Gap)
+			zeroBlocker = cmp.Or(zeroBlocker, v.ZeroBlocker)
 		}
 	}
-	return "", gap
+	return "", zeroBlocker
 }

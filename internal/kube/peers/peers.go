@@ -75,7 +75,7 @@ func (p *Set) IsListed() bool {
 }
 
 // others returns the names and addresses of the peers. Peers that are not ready
-// are included, because they may have requests. Those on silent nodes are taken for dead, unless
+// are included, because they may have requests. Those on unreachable nodes are taken for dead, unless
 // Kubernetes says the same of this instance, which is alive.
 func (p *Set) others() map[string]string {
 	p.mu.Lock()

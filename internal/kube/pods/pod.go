@@ -39,7 +39,7 @@ type Pod struct {
 	// Scheduled: it has a node.
 	Scheduled   bool
 	HostNetwork bool
-	// LoadBalanced: see hasLoadBalancerGate.
+	// LoadBalanced: it has the readiness gate of a load balancer that cannot start a function.
 	LoadBalanced    bool
 	wasReady        bool // see CountCrashes
 	UnreachableNode UnreachableNode

@@ -58,7 +58,7 @@ func exitText(end *corev1.ContainerStateTerminated) string {
 	return fmt.Sprintf("%s, exit code %d", end.Reason, end.ExitCode)
 }
 
-// Text describes the obstacle, and how the process ended last if it has. Kubernetes often has no message.
+// Text describes the reason, and how the process ended last if it has. Kubernetes often has no message.
 func (c WaitingReason) Text(lastExit string) string {
 	text := strings.TrimSuffix(c.Reason+": "+c.Message, ": ")
 	switch {

@@ -48,7 +48,7 @@ func (s *Reconciler) ingressBlockers() map[types.NamespacedName]string {
 	for _, name := range slices.SortedFunc(maps.Keys(s.ingresses), compareNames) {
 		for _, backend := range s.ingresses[name].services {
 			if svc := s.services[name.Namespace][backend]; svc != nil && !svc.instanceTargets && (s.ingresses[name].explicit || !svc.external) {
-				blockers[svc.Name] = kubespec.DirectGap("the Ingress "+name.Name+" has the target type ip of AWS", kubespec.AWSAdvice)
+				blockers[svc.Name] = kubespec.LoadBalancerBlocker("the Ingress "+name.Name+" has the target type ip of AWS", kubespec.AWSAdvice)
 			}
 		}
 	}

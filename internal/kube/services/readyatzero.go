@@ -151,13 +151,13 @@ func (u *reconciliation) chooseCondition(fn *Workload, slice, old *endpointSlice
 			h.nextCheck = time.Now().Add(h.pause)
 			u.writes = append(u.writes, sliceWrite{slice: slice, check: h, switchesCondition: true})
 		}
-		u.repeatIn(time.Until(h.nextCheck))
+		u.requeueIn(time.Until(h.nextCheck))
 	default:
 		left = max(left, ProxyDelay-time.Since(h.endpointAt))
 		ready = left > 0
 	}
 	if left > 0 {
-		u.repeatIn(left)
+		u.requeueIn(left)
 	}
 	if h != nil && (ready || wasReady) {
 		u.nextHandovers[slice.name] = h
@@ -170,11 +170,11 @@ func (u *reconciliation) chooseCondition(fn *Workload, slice, old *endpointSlice
 	}
 }
 
-// repeatIn asks for the next update after d at the latest.
-func (u *reconciliation) repeatIn(d time.Duration) {
+// requeueIn asks for the next update after d at the latest.
+func (u *reconciliation) requeueIn(d time.Duration) {
 	d = max(d, reconcileInterval)
-	if u.repeat == 0 || d < u.repeat {
-		u.repeat = d
+	if u.requeueAfter == 0 || d < u.requeueAfter {
+		u.requeueAfter = d
 	}
 }
 

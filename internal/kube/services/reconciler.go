@@ -249,8 +249,8 @@ func (s *Reconciler) reconcile() (writes []sliceWrite) {
 	if s.timer != nil {
 		s.timer.Stop()
 	}
-	if u.repeat > 0 {
-		s.timer = time.AfterFunc(u.repeat, s.Signal)
+	if u.requeueAfter > 0 {
+		s.timer = time.AfterFunc(u.requeueAfter, s.Signal)
 	}
 	s.mu.Unlock()
 	s.cfg.Workloads.SetServices(scopes, results)
@@ -270,7 +270,7 @@ type reconciliation struct {
 	writes []sliceWrite
 	// nextHandovers are those that go on. repeat is when they need the next update, or 0.
 	nextHandovers map[types.NamespacedName]*handover
-	repeat        time.Duration
+	requeueAfter  time.Duration
 }
 
 // add returns the ports of one Service of a function, and adds its EndpointSlices that differ from the
@@ -293,7 +293,7 @@ func (u *reconciliation) add(fn *Workload, svc *Service) (ports []function.Servi
 		if target == fn.Port {
 			target = 0
 		}
-		ports = append(ports, function.ServicePort{Listen: port, Target: target, TCP: p.TCP, Detect: p.Undeclared && fn.observed})
+		ports = append(ports, function.ServicePort{Listen: port, Target: target, TCP: p.TCP, Detect: p.Undeclared && fn.hasObserver})
 		endpointPorts = append(endpointPorts, endpointPort{p.Name, port})
 	}
 	if len(ports) == 0 {

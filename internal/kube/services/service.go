@@ -177,7 +177,7 @@ func chooseServices(all map[string]*Service, workloads []*Workload) map[*Workloa
 		case w.Setting != function.AutoService && all[w.Setting] == nil:
 			result.problem = fmt.Sprintf("there is no Service %s", w.Setting)
 		case w.Setting != function.AutoService && all[w.Setting].verdict.Problem != "":
-			result.problem, result.zeroBlocker = all[w.Setting].verdict.Problem, all[w.Setting].verdict.Gap
+			result.problem, result.zeroBlocker = all[w.Setting].verdict.Problem, all[w.Setting].verdict.ZeroBlocker
 		case w.Setting != function.AutoService:
 			result.problem = fmt.Sprintf("the Service %s does not select the function's pods", w.Setting)
 		}

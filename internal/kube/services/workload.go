@@ -17,14 +17,14 @@ type PodTemplate struct {
 	// container ports with a name.
 	Port, metricsPort int
 	named             map[string]int
-	// observed: the pods have an observer, so their application may use any protocol.
-	observed bool
+	// hasObserver: the pods have an observer, so their application may use any protocol.
+	hasObserver bool
 }
 
 // TemplateOf returns the PodTemplate of a workload's pods. Without the setting, the caller adds the port.
 func TemplateOf(template *corev1.PodTemplateSpec, spec *function.Spec) PodTemplate {
 	return PodTemplate{
-		Labels: template.Labels, Port: spec.Port, metricsPort: pods.MetricsPort(template, spec), observed: pods.HasObserver(&template.Spec),
+		Labels: template.Labels, Port: spec.Port, metricsPort: pods.MetricsPort(template, spec), hasObserver: pods.HasObserver(&template.Spec),
 		named: pods.ContainersOf(nil, template.Spec.Containers, template.Spec.InitContainers).NamedPorts(),
 	}
 }
@@ -49,7 +49,7 @@ type Workload struct {
 	PodTemplate
 	Name string
 	// Setting is that of the function: a value of Spec.Service, or "" if the workload is not a
-	// function. explicit: it is not the default.
+	// function. Explicit: it is not the default.
 	Setting  string
 	Explicit bool
 	Ready    bool // a pod is ready
