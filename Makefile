@@ -13,7 +13,7 @@ PACKAGES   = ./...
 # client. In those of hibernate, its shadow memory is in the way. The one that takes longest starts first.
 BLACK_BOX  = ./test/fwatchdog ./cmd/weir ./test/... ./bench/... ./internal/base/function ./internal/base/contract \
              ./internal/command/server ./internal/command/cli ./internal/command/tracing ./internal/fwatchdog/hibernate \
-             ./internal/kube/inject ./internal/local/stack ./internal/kube/manifest
+             ./internal/kube/inject ./internal/local/stack ./internal/kube/manifest ./internal/kube/pods
 # Nearly all goroutines of these are those of a NATS server, which needs five times the
 # CPU with the race detector: only make soak uses it.
 NATS       = ./internal/scale/queue/jetstream
