@@ -4,8 +4,13 @@ import (
 	"context"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
+
+	"github.com/weir-run/weir/internal/kube/client"
+	"github.com/weir-run/weir/internal/kube/pods"
 )
 
 const (
@@ -14,13 +19,13 @@ const (
 	diagnoseTimeout  = 5 * time.Second
 	// maxDiagnoses limits the requests of one interval.
 	maxDiagnoses = 20
-	// oldEvent is when an Event does not explain the present state any more.
-	oldEvent = 10 * time.Minute
+	// maxEventAge is when an Event does not explain the present state any more.
+	maxEventAge = 10 * time.Minute
 )
 
 // diagnose finds the reasons that Kubernetes reports only as Events: why the volume of a pod cannot
 // be mounted, and why the pods of a StatefulSet cannot be created. It also finds the pods that no node reports on.
-func (p *Provider) diagnose(ctx context.Context, client coreclient.EventsGetter) {
+func (p *Provider) diagnose(ctx context.Context, api coreclient.EventsGetter) {
 	ticker := time.NewTicker(diagnoseInterval)
 	defer ticker.Stop()
 	for {
@@ -29,39 +34,39 @@ func (p *Provider) diagnose(ctx context.Context, client coreclient.EventsGetter)
 			return
 		case <-ticker.C:
 		}
-		p.view.publishUnreported()
-		for _, o := range p.view.unexplained() {
-			if why := p.lastWarning(ctx, client, o); why.reason != "" {
-				p.view.explain(o, why)
+		p.cache.publishUnreported()
+		for _, o := range p.cache.stuckObjects() {
+			if why := p.lastWarning(ctx, api, o); why.Reason != "" {
+				p.cache.setWaitingReason(o, why)
 			}
 		}
 	}
 }
 
 // lastWarning returns the latest warning about an object.
-func (p *Provider) lastWarning(ctx context.Context, client coreclient.EventsGetter, o objectRef) (why obstacle) {
+func (p *Provider) lastWarning(ctx context.Context, api coreclient.EventsGetter, o client.ObjectRef) (why pods.WaitingReason) {
 	ctx, cancel := context.WithTimeout(ctx, diagnoseTimeout)
 	defer cancel()
-	list, err := client.Events(o.namespace).List(ctx, metav1.ListOptions{FieldSelector: "type=Warning,involvedObject.uid=" + string(o.uid)})
-	p.errors.observe(apiCall{"list", "events", o.namespace}, err)
+	list, err := api.Events(o.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "type=Warning,involvedObject.uid=" + string(o.UID)})
+	p.errors.Observe(client.Call{Verb: "list", Resource: "events", Namespace: o.Namespace}, err)
 	if err != nil {
-		return obstacle{}
+		return pods.WaitingReason{}
 	}
-	latest := time.Now().Add(-oldEvent)
+	latest := time.Now().Add(-maxEventAge)
 	for _, e := range list.Items {
 		if e.Source.Component != "weir" && e.LastTimestamp.After(latest) {
-			latest, why = e.LastTimestamp.Time, obstacle{e.Reason, e.Message}
+			latest, why = e.LastTimestamp.Time, pods.WaitingReason{Reason: e.Reason, Message: e.Message}
 		}
 	}
 	return why
 }
 
-// unexplained returns the pods that are being created for long, and the StatefulSets without some
+// stuckObjects returns the pods that are being created for long, and the StatefulSets without some
 // of their pods.
-func (v *view) unexplained() (all []objectRef) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	for _, ns := range v.namespaces {
+func (c *objectCache) stuckObjects() (all []client.ObjectRef) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, ns := range c.namespaces {
 		for _, w := range ns.workloads {
 			if len(all) >= maxDiagnoses {
 				return all
@@ -71,15 +76,15 @@ func (v *view) unexplained() (all []objectRef) {
 			}
 			ready := 0
 			for _, p := range w.pods {
-				if p.info.Ready {
+				if p.Info.Ready {
 					ready++
 				}
-				if p.info.Reason == "ContainerCreating" && time.Since(p.info.Created) > diagnoseInterval {
-					all = append(all, objectRef{workloadKey{allPods, p.info.Name}, ns.name, p.uid})
+				if p.Info.Reason == "ContainerCreating" && time.Since(p.Info.Created) > diagnoseInterval {
+					all = append(all, client.ObjectRef{Kind: allPods, Namespace: ns.name, Name: p.Info.Name, UID: p.UID})
 				}
 			}
 			// It creates the next pod when the others are ready.
-			if w.kind == statefulSets && ready == len(w.pods) && ready < w.replicas && w.creation.reason == "" {
+			if w.kind == statefulSets && ready == len(w.pods) && ready < w.replicas && w.creationFailure.Reason == "" {
 				all = append(all, w.objectRef())
 			}
 		}
@@ -87,21 +92,31 @@ func (v *view) unexplained() (all []objectRef) {
 	return all
 }
 
-// explain stores the reason until the object changes.
-func (v *view) explain(o objectRef, why obstacle) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	ns := v.namespaces[o.namespace]
+// setWaitingReason stores the reason until the object changes.
+func (c *objectCache) setWaitingReason(o client.ObjectRef, why pods.WaitingReason) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	ns := c.namespaces[o.Namespace]
 	if ns == nil {
 		return
 	}
-	if w := ns.workloads[o.workloadKey]; w != nil && w.uid == o.uid {
-		w.creation = why
-		v.publish(ns, o.name)
+	if w := ns.workloads[keyOf(o)]; w != nil && w.uid == o.UID {
+		w.creationFailure = why
+		c.publish(ns, o.Name)
 		return
 	}
-	if p := ns.pods[o.name]; o.kind == allPods && p != nil && p.uid == o.uid && p.workload != nil && p.info.Reason == "ContainerCreating" {
-		p.info.Reason, p.info.Message = why.reason, why.message
-		v.publish(ns, p.workload.ref.Name)
+	if p := ns.pods[o.Name]; o.Kind == allPods && p != nil && p.UID == o.UID && p.workload != nil && p.Info.Reason == "ContainerCreating" {
+		p.Info.Reason, p.Info.Message = why.Reason, why.Message
+		c.publish(ns, p.workload.ref.Name)
 	}
+}
+
+// replicaFailureOf returns why a Deployment's pods cannot be created, for example because of a quota.
+func replicaFailureOf(d *appsv1.Deployment) pods.WaitingReason {
+	for _, c := range d.Status.Conditions {
+		if c.Type == appsv1.DeploymentReplicaFailure && c.Status == corev1.ConditionTrue {
+			return pods.WaitingReason{Reason: c.Reason, Message: c.Message}
+		}
+	}
+	return pods.WaitingReason{}
 }

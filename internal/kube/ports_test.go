@@ -12,6 +12,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/pods/podtest"
+	"github.com/weir-run/weir/internal/kube/services"
 )
 
 // TestPortFromService: the port follows the Service, also in a weir that writes no EndpointSlices.
@@ -56,7 +58,7 @@ func portOfPod(fn *function.Function) (port string) {
 // publishedPod returns the only pod of a function f with this template and these ports of a Service.
 func publishedPod(t *testing.T, annotations map[string]string, template, running corev1.PodSpec, status corev1.PodStatus, ports string) (function.Pod, *pod) {
 	t.Helper()
-	v, f, _ := newTestView("ns")
+	v, f, _ := newTestCache("ns")
 	listAll(v, "ns")
 	app := map[string]string{"app": "f"}
 	d := deployment("ns", "f", "u", app, annotations)
@@ -69,7 +71,7 @@ func publishedPod(t *testing.T, annotations map[string]string, template, running
 	v.putPod("ns", kept)
 	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "web"}, Spec: corev1.ServiceSpec{Selector: app}}
 	must(t, yaml.UnmarshalStrict([]byte("["+ports+"]"), &svc.Spec.Ports))
-	v.putTargets(readService(svc))
+	v.putService(services.Read(svc))
 	return f.Get(function.Ref{Name: "f", Namespace: "ns"}).Function().Pods[0], kept
 }
 
@@ -129,8 +131,8 @@ func TestPortAndContainer(t *testing.T) {
 			annotations = map[string]string{"SlimFaas/Function": "true"}
 		}
 		got, kept := publishedPod(t, annotations, template, running, corev1.PodStatus{}, c.service)
-		if got.Addr != "198.51.100.1:"+c.port || kept.container.Value() != "app" {
-			t.Errorf("%s: %s in %s, expected port %s in app", c.name, got.Addr, kept.container.Value(), c.port)
+		if got.Addr != "198.51.100.1:"+c.port || kept.Container() != "app" {
+			t.Errorf("%s: %s in %s, expected port %s in app", c.name, got.Addr, kept.Container(), c.port)
 		}
 	}
 }
@@ -139,7 +141,7 @@ func TestStateOfTheRightContainer(t *testing.T) {
 	template := podSpec(t, `{containers: [{name: app, env: [{name: max_inflight, value: "4"}]}]}`)
 	running := podSpec(t, `{containers: [{name: mesh}, {name: app, env: [{name: max_inflight, value: "4"}]}], initContainers: [{name: login, restartPolicy: Always}]}`)
 	crash := func(name string) []corev1.ContainerStatus {
-		return []corev1.ContainerStatus{waiting(name, "CrashLoopBackOff", "back-off")}
+		return []corev1.ContainerStatus{podtest.Waiting(name, "CrashLoopBackOff", "back-off")}
 	}
 	for want, status := range map[string]corev1.PodStatus{
 		"back-off":                  {ContainerStatuses: append(crash("mesh"), crash("app")...)},
@@ -161,25 +163,13 @@ func TestGuessedPortIsReported(t *testing.T) {
 		`readinessProbe: {httpGet: {port: 8081}}`:               false,
 		`ports: []`: false,
 	} {
-		v, _, sent := newTestView("ns")
+		v, _, sent := newTestCache("ns")
 		listAll(v, "ns")
 		d := deployment("ns", "f", "u", map[string]string{"app": "f"}, marked)
 		d.Spec.Template.Spec = podSpec(t, "{containers: [{name: app, "+ports+"}]}")
 		v.putWorkload(readDeployment(d))
 		if got := slices.Contains(sent.all, "Deployment f PortGuessed"); got != want {
 			t.Errorf("%s: Events %v", ports, sent.all)
-		}
-	}
-}
-
-// TestNamedTargetPort: the first port of a name counts, and none of an init container that ends.
-func TestNamedTargetPort(t *testing.T) {
-	pods := templateOf(&corev1.PodTemplateSpec{Spec: podSpec(t, `{
-		containers: [{name: a, ports: [{name: web, containerPort: 1}]}, {name: b, ports: [{name: web, containerPort: 2}]}],
-		initContainers: [{name: c, ports: [{name: setup, containerPort: 3}]}, {name: d, restartPolicy: Always, ports: [{name: front, containerPort: 4}]}]}`)}, &function.Spec{})
-	for name, want := range map[string]int{"web": 1, "setup": 0, "front": 4} {
-		if got := pods.targetPort(servicePort{target: intstr.FromString(name)}); got != want {
-			t.Errorf("%s: port %d, expected %d", name, got, want)
 		}
 	}
 }

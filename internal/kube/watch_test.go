@@ -1,10 +1,6 @@
 package kube
 
 import (
-	appsclient "k8s.io/client-go/kubernetes/typed/apps/v1"
-	autoscalingclient "k8s.io/client-go/kubernetes/typed/autoscaling/v2"
-	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
-
 	"context"
 	"fmt"
 	"log/slog"
@@ -16,13 +12,17 @@ import (
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
+	appsclient "k8s.io/client-go/kubernetes/typed/apps/v1"
+	autoscalingclient "k8s.io/client-go/kubernetes/typed/autoscaling/v2"
+	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/weir-run/weir/internal/kube/client"
+	"github.com/weir-run/weir/internal/kube/pods/podtest"
 	"github.com/weir-run/weir/internal/scale/fleet"
 	"github.com/weir-run/weir/test/support/programtest"
 )
@@ -91,7 +91,7 @@ func (b *largeCluster) pod(i int) *corev1.Pod {
 	p.Labels = labelsOf(name)
 	p.Labels["pod-template-hash"] = "5c8b4f9d77"
 	p.OwnerReferences = []metav1.OwnerReference{{Kind: "ReplicaSet", Name: name + "-5c8b4f9d77", Controller: &yes}}
-	setRunning(p, fmt.Sprintf("198.51.%d.%d", 100+i/250, i%250))
+	podtest.SetRunning(p, fmt.Sprintf("198.51.%d.%d", 100+i/250, i%250))
 	return p
 }
 
@@ -249,14 +249,14 @@ func readLargeCluster(tb testing.TB, functions, marked int) (*Provider, *fleet.F
 		tb.Fatal(err)
 	}
 	f := fleet.New(fleet.Config{Log: slog.New(slog.DiscardHandler)})
-	p.view.setFleet(f)
+	p.cache.setFleet(f)
 	big := &largeCluster{functions: functions, marked: marked, pods: watch.NewFake()}
 	ctx, cancel := context.WithCancel(context.Background())
 	var all sync.WaitGroup
-	for _, s := range p.watches(&api{apps: bigApps{of: big}, core: bigCore{of: big}, autoscaling: bigAutoscaling{}}) {
-		all.Go(func() { s.run(ctx) })
+	for _, s := range p.watches(&client.API{Apps: bigApps{of: big}, Core: bigCore{of: big}, Autoscaling: bigAutoscaling{}}) {
+		all.Go(func() { s.Run(ctx) })
 	}
-	p.claims.deny("functions")
+	p.namespaceLeases.Store("functions", nil).OnDenied()
 	select {
 	case <-f.Synced():
 	case <-time.After(5 * waitTimeout):
@@ -284,7 +284,7 @@ func BenchmarkLargeCluster(b *testing.B) {
 			for b.Loop() {
 				pod := big.pod(i % podsOfEach)
 				pod.Status.Conditions[0].Status = []corev1.ConditionStatus{corev1.ConditionTrue, corev1.ConditionFalse}[i/podsOfEach%2]
-				p.view.putPod(readPod(pod))
+				p.cache.putPod(readPod(pod))
 				i++
 			}
 			b.ReportMetric(float64(held)/1e6, "MB-held")
