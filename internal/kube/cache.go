@@ -394,7 +394,7 @@ func (c *objectCache) publish(ns *namespaceCache, name string) {
 	c.noteReadyAtZero(w)
 	fn := w.function(ns.hpaCount[workloadKey{w.kind, name}] > 0)
 	w.zeroHPA = ns.zeroHPAOf(workloadKey{w.kind, name})
-	fn.KeepReason, fn.OOMKill = c.zeroBlocker(w), w.lastOOMKill()
+	fn.ZeroBlocker, fn.OOMKill = c.zeroBlocker(w), w.lastOOMKill()
 	if w.published != nil && w.publishedConfig == w.config && w.published.OOMKill == fn.OOMKill && sameState(w.published, fn) {
 		return
 	}

@@ -103,7 +103,7 @@ func TestRolloutPreventsZero(t *testing.T) {
 			l, ref := p.start(t).waitSynced(t), p.ref("f")
 			free := func() bool {
 				fn := l.function(t, ref)
-				return fn.KeepReason == "" && len(fn.Pods) == 1 && fn.Pods[0].Ready
+				return fn.ZeroBlocker.String() == "" && len(fn.Pods) == 1 && fn.Pods[0].Ready
 			}
 			eventually(t, "a complete rollout", free)
 			p.patch(t, "f", broken)
@@ -114,8 +114,8 @@ func TestRolloutPreventsZero(t *testing.T) {
 				unready := len(fn.Pods) > 0 && !(fn.Pods[0].Ready && fn.Pods[len(fn.Pods)-1].Ready)
 				return seen.version == meta.ResourceVersion && (unready || name == "OnDelete")
 			})
-			if reason := l.function(t, ref).KeepReason; reason != rolloutText {
-				t.Errorf("KeepReason %q during a failed rollout", reason)
+			if reason := l.function(t, ref).ZeroBlocker.String(); reason != incompleteRollout.String() {
+				t.Errorf("ZeroBlocker %q during a failed rollout", reason)
 			}
 			p.patch(t, "f", working)
 			if name == "StatefulSet" { // its controller does not replace a pod that is not ready
@@ -139,11 +139,11 @@ func TestDeletionOfClaimsPreventsZero(t *testing.T) {
 	_, err = sets.Create(t.Context(), set, metav1.CreateOptions{})
 	must(t, err)
 	l, ref := p.start(t).waitSynced(t), p.ref("f")
-	if reason := l.function(t, ref).KeepReason; !strings.Contains(reason, "whenScaled") {
-		t.Errorf("KeepReason %q", reason)
+	if reason := l.function(t, ref).ZeroBlocker.String(); !strings.Contains(reason, "whenScaled") {
+		t.Errorf("ZeroBlocker %q", reason)
 	}
 	p.patch(t, "f", `{"spec":{"persistentVolumeClaimRetentionPolicy":{"whenScaled":"Retain"}}}`)
-	eventually(t, "no reason to keep it", func() bool { return l.function(t, ref).KeepReason == "" })
+	eventually(t, "no reason to keep it", func() bool { return l.function(t, ref).ZeroBlocker.String() == "" })
 }
 
 const withSidecar = `{"spec":{"template":{"spec":{"containers":[{"name":"weir-observer","image":"fwatchdog"}]}}}}`
@@ -180,7 +180,9 @@ func TestWorkloadWithoutServiceStaysUntilCalled(t *testing.T) {
 	go func() { ended <- provider.Run(ctx, l.fleet) }()
 	defer func() { cancel(); <-ended }()
 	l.waitSynced(t)
-	kept := func(l *testProvider, name string) bool { return l.function(t, p.ref(name)).KeepReason == noServiceText }
+	kept := func(l *testProvider, name string) bool {
+		return l.function(t, p.ref(name)).ZeroBlocker.String() == noService.String()
+	}
 	eventually(t, "the reasons", func() bool { return kept(l, "worker") && kept(l, "metrics") && !kept(l, "web") && !kept(l, "gateway") })
 
 	// A request that may have come through the Service is no call through the gateway.
@@ -220,6 +222,6 @@ func TestLoadBalancersThatPreventZero(t *testing.T) {
 	p.waitUntilZeroIsBlocked(t, l, "gate", "NotScaledToZero", "readiness gate")
 	must(t, ingresses.Delete(t.Context(), "ip", metav1.DeleteOptions{}))
 	eventually(t, "no reason without such an Ingress", func() bool {
-		return l.function(t, p.ref("ip")).KeepReason+l.function(t, p.ref("nginx")).KeepReason == ""
+		return l.function(t, p.ref("ip")).ZeroBlocker.String()+l.function(t, p.ref("nginx")).ZeroBlocker.String() == ""
 	})
 }

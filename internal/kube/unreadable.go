@@ -1,6 +1,10 @@
 package kube
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
 
 // A namespace that weir cannot read affects only itself. If it was never listed, weir starts without it, and
 // neither publishes its functions nor edits its records. Otherwise it keeps its last known state.
@@ -70,10 +74,10 @@ func (c *objectCache) setStale(scope, kind string, stale bool) {
 	}
 }
 
-// staleBlocker returns a KeepReason if weir would not see the next start of a function, and else "".
-func (c *objectCache) staleBlocker(w *workload) string {
+// staleBlocker blocks if weir would not see the next start of a function.
+func (c *objectCache) staleBlocker(w *workload) function.ZeroBlocker {
 	if s := c.scopeOf(w.ref.Namespace); s.stale[allPods] || s.stale[w.kind] {
-		return "weir cannot read its namespace, so it could not start it again; " + unreadableAdvice
+		return function.ZeroBlocker{Cause: "weir cannot read its namespace, so it could not start it again", Remedy: unreadableAdvice}
 	}
-	return ""
+	return function.ZeroBlocker{}
 }

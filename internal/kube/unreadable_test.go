@@ -75,7 +75,7 @@ func (g *guestSetup) expectReturn(t *testing.T) {
 	g.other.grantTo(t, g.home)
 	eventually(t, "the function", func() bool {
 		e := g.weir.fleet.Get(g.other.ref("web"))
-		return e != nil && e.Function().KeepReason == "" && g.weir.Conflict(g.other.namespace) == ""
+		return e != nil && e.Function().ZeroBlocker.String() == "" && g.weir.Conflict(g.other.namespace) == ""
 	})
 	g.expectPort(t)
 	eventually(t, "the recorded replicas", func() bool { return g.other.replicas(t, "idle") == 3 })
@@ -104,7 +104,7 @@ func TestNamespaceBecomesUnreadable(t *testing.T) {
 	g.home.stopServer(t)() // an open watch outlives its permission
 	eventually(t, "the denials", func() bool {
 		return len(g.weir.log.matching("permission denied", "services in namespace "+g.other.namespace)) > 0 &&
-			strings.Contains(g.weir.function(t, g.other.ref("web")).KeepReason, "cannot read")
+			strings.Contains(g.weir.function(t, g.other.ref("web")).ZeroBlocker.String(), "cannot read")
 	})
 	must(t, g.weir.Wake(t.Context(), g.home.ref("f"), 1))
 	g.expectPort(t)

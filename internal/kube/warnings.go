@@ -58,11 +58,18 @@ func (c *objectCache) warnings(w *workload) (all []warning) {
 
 // serviceProblem returns why the setting weir/service has no effect, or "".
 func (c *objectCache) serviceProblem(w *workload) string {
-	setting := w.config.spec.Service
-	if c.servicesChanged == nil && setting != "" && setting != function.NoService {
-		return "weir is not allowed to write EndpointSlices; set services.enabled in the values of its chart"
+	if c.lacksServicePermission(w) {
+		return servicesForbidden.String()
 	}
 	return w.services.Problem
+}
+
+var servicesForbidden = function.ZeroBlocker{Cause: "weir is not allowed to write EndpointSlices", Remedy: "set services.enabled in the values of its chart"}
+
+// lacksServicePermission reports whether a function asks for its Service, which weir may not use.
+func (c *objectCache) lacksServicePermission(w *workload) bool {
+	setting := w.config.spec.Service
+	return c.servicesChanged == nil && setting != "" && setting != function.NoService
 }
 
 // isWatchdog reports whether a pod of the function is known to be a fwatchdog. During a rollout that adds

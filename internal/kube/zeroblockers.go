@@ -12,10 +12,16 @@ import (
 	"github.com/weir-run/weir/internal/kube/kubespec"
 )
 
-const noServiceText = "no Service for requests selects its pods and it has never been called through the gateway, so nothing might start it again; " +
-	"add a Service, or, if all its callers use the gateway, call it once or set weir/service to none"
-
-const deletesPVCsText = "Kubernetes would delete its volumes with its pods; set persistentVolumeClaimRetentionPolicy.whenScaled to Retain"
+var (
+	noService = function.ZeroBlocker{
+		Cause:  "no Service for requests selects its pods and it has never been called through the gateway, so nothing might start it again",
+		Remedy: "add a Service, or, if all its callers use the gateway, call it once or set weir/service to none",
+	}
+	losesVolumes = function.ZeroBlocker{
+		Cause:  "Kubernetes would delete its volumes with its pods",
+		Remedy: "set persistentVolumeClaimRetentionPolicy.whenScaled to Retain",
+	}
+)
 
 // deletesPVCs reports whether scaling a StatefulSet down deletes the data of the removed pods.
 func deletesPVCs(s *appsv1.StatefulSet) bool {
@@ -23,16 +29,16 @@ func deletesPVCs(s *appsv1.StatefulSet) bool {
 	return len(s.Spec.VolumeClaimTemplates) > 0 && policy != nil && policy.WhenScaled == appsv1.DeletePersistentVolumeClaimRetentionPolicyType
 }
 
-// zeroBlocker returns why a function must not be scaled to zero, and what to do, or "".
-func (c *objectCache) zeroBlocker(w *workload) string {
+// zeroBlocker returns why a function must not be scaled to zero.
+func (c *objectCache) zeroBlocker(w *workload) function.ZeroBlocker {
 	if w.config.deletesPVCs {
-		return deletesPVCsText
+		return losesVolumes
 	}
-	if reason := cmp.Or(w.hpaConflict(), c.serviceBlocker(w)); reason != "" {
+	if reason := cmp.Or(w.hpaConflict(), c.serviceBlocker(w)); reason.Blocks() {
 		return reason
 	}
 	if w.lacksService() && !w.wasCalled {
-		return noServiceText
+		return noService
 	}
 	return cmp.Or(c.staleBlocker(w), w.rolloutBlocker(), w.startBlocker())
 }
@@ -52,35 +58,37 @@ func (w *workload) lacksService() bool {
 
 // zeroBlockerWarnings report the reasons as soon as they are known, because the function may be at zero already.
 func (c *objectCache) zeroBlockerWarnings(w *workload) (all []warning) {
-	if conflict := w.hpaConflict(); conflict != "" {
-		all = append(all, warning{"HPAScalesToZero", "weir does not scale the function to zero: " + conflict + "."})
+	if conflict := w.hpaConflict(); conflict.Blocks() {
+		all = append(all, warning{"HPAScalesToZero", "weir does not scale the function to zero: " + conflict.String() + "."})
 	}
 	switch blocker := c.serviceBlocker(w); {
-	case blocker == "":
+	case !blocker.Blocks():
 	case w.config.spec.ScaleToZero:
-		all = append(all, warning{"NotScaledToZero", "not scaled to zero: " + blocker})
+		all = append(all, warning{"NotScaledToZero", "not scaled to zero: " + blocker.String()})
 	case w.replicas == 0 && c.serviceProblem(w) == "":
-		all = append(all, warning{"ServiceNotUsed", "Some callers of the function's own Service fail while it is at zero: " + blocker + "."})
+		all = append(all, warning{"ServiceNotUsed", "Some callers of the function's own Service fail while it is at zero: " + blocker.String() + "."})
 	}
 	return all
 }
 
-// serviceBlocker returns why callers of the function's own Services would fail at zero, or "".
-func (c *objectCache) serviceBlocker(w *workload) string {
-	if c.servicesChanged == nil && c.serviceProblem(w) != "" {
-		return c.serviceProblem(w) + ", or remove weir/service"
+// serviceBlocker returns why callers of the function's own Services would fail at zero.
+func (c *objectCache) serviceBlocker(w *workload) function.ZeroBlocker {
+	if c.lacksServicePermission(w) {
+		return function.ZeroBlocker{Cause: servicesForbidden.Cause, Remedy: servicesForbidden.Remedy + ", or remove weir/service"}
 	}
 	return cmp.Or(w.services.ZeroBlocker, w.readinessGateBlocker())
 }
 
 // hpaConflict describes an HPA that scales the function to zero. Such an HPA only starts a workload that
 // it has stopped itself (KEP-2021), so weir would disable it by scaling to zero.
-func (w *workload) hpaConflict() string {
+func (w *workload) hpaConflict() function.ZeroBlocker {
 	if w.zeroHPA == "" {
-		return ""
+		return function.ZeroBlocker{}
 	}
-	return fmt.Sprintf("the HorizontalPodAutoscaler %s has minReplicas: 0, so it may remove the last pod while requests run or wait; "+
-		"set minReplicas to 1, and let weir scale to zero (weir/zero)", w.zeroHPA)
+	return function.ZeroBlocker{
+		Cause:  fmt.Sprintf("the HorizontalPodAutoscaler %s has minReplicas: 0, so it may remove the last pod while requests run or wait", w.zeroHPA),
+		Remedy: "set minReplicas to 1, and let weir scale to zero (weir/zero)",
+	}
 }
 
 // putHPAMinimum stores whether an HPA has minReplicas: 0.
@@ -113,43 +121,52 @@ func (ns *namespaceCache) zeroHPAOf(key workloadKey) string {
 	return ""
 }
 
-// readinessGateBlocker returns why a load balancer that has put its readiness gate on the pods would fail at zero, or "".
-func (w *workload) readinessGateBlocker() string {
+// readinessGateBlocker returns why a load balancer that has put its readiness gate on the pods would fail at zero.
+func (w *workload) readinessGateBlocker() function.ZeroBlocker {
 	if w.services.Wanted && slices.ContainsFunc(w.pods, func(p *pod) bool { return p.LoadBalanced }) {
 		return kubespec.LoadBalancerBlocker("its pods have the readiness gate of AWS's target type ip or of GKE's network endpoint groups", "use nodes as its targets")
 	}
-	return ""
+	return function.ZeroBlocker{}
 }
 
-// startBlocker returns a KeepReason if something would block the next start of a running function, and else "".
-func (w *workload) startBlocker() string {
+// startBlocker blocks if something would prevent the next start of a running function.
+func (w *workload) startBlocker() function.ZeroBlocker {
 	if w.replicas == 0 {
-		return ""
+		return function.ZeroBlocker{}
 	}
 	if w.creationFailure.Reason != "" && w.hasReadyPod() {
-		return "Kubernetes refuses to create its pods, so it might not start again; correct the cause that the Event NotStarted names"
+		return function.ZeroBlocker{
+			Cause:  "Kubernetes refuses to create its pods, so it might not start again",
+			Remedy: "correct the cause that the Event NotStarted names",
+		}
 	}
 	// weir waits for the old pods of one writer. A StatefulSet waits itself, because it reuses their names.
 	if !w.oneWriter && w.kind != statefulSets {
-		return ""
+		return function.ZeroBlocker{}
 	}
-	const text = "its next start would wait for the pod %s, %s; " +
-		"if that lasts, check the pod's node and finalizers, and delete it with --force only if its processes have ended"
+	waitsFor := func(p *pod, state string) function.ZeroBlocker {
+		return function.ZeroBlocker{
+			Cause:  fmt.Sprintf("its next start would wait for the pod %s, %s", p.Info.Name, state),
+			Remedy: "if that lasts, check the pod's node and finalizers, and delete it with --force only if its processes have ended",
+		}
+	}
 	for _, p := range w.pods {
 		switch {
 		case p.Info.Stopping:
-			return fmt.Sprintf(text, p.Info.Name, "which is still terminating")
+			return waitsFor(p, "which is still terminating")
 		case p.UnreachableNode.Name != "":
-			return fmt.Sprintf(text, p.Info.Name, "whose node does not report on it")
+			return waitsFor(p, "whose node does not report on it")
 		}
 	}
-	return ""
+	return function.ZeroBlocker{}
 }
 
 // At zero, Kubernetes drops the old pods of a rollout and reports it as successful. The next start would have
 // only the new version, which may not work.
-const rolloutText = "its rollout is incomplete, and only the new version would start from zero; " +
-	"this ends with the rollout, so if that is stuck, see kubectl rollout status, and fix it or roll it back"
+var incompleteRollout = function.ZeroBlocker{
+	Cause:  "its rollout is incomplete, and only the new version would start from zero",
+	Remedy: "this ends with the rollout, so if that is stuck, see kubectl rollout status, and fix it or roll it back",
+}
 
 // isDeploymentRollingOut reports whether a Deployment has old pods, or new ones that have never all been available.
 func isDeploymentRollingOut(d *appsv1.Deployment, replicas int) bool {
@@ -166,10 +183,10 @@ func isStatefulSetRollingOut(s *appsv1.StatefulSet, replicas int) bool {
 	return !completed && (s.Status.UpdatedReplicas < s.Status.Replicas || int(s.Status.AvailableReplicas) < replicas)
 }
 
-// rolloutBlocker returns rolloutText if it applies. A change that the controller has not seen may be a rollout.
-func (w *workload) rolloutBlocker() string {
+// rolloutBlocker returns incompleteRollout if it applies. A change that the controller has not seen may be a rollout.
+func (w *workload) rolloutBlocker() function.ZeroBlocker {
 	if w.replicas > 0 && (w.rollingOut || !w.generationObserved) {
-		return rolloutText
+		return incompleteRollout
 	}
-	return ""
+	return function.ZeroBlocker{}
 }

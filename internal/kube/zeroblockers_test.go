@@ -20,7 +20,7 @@ import (
 func (p *testNamespace) waitUntilZeroIsBlocked(t *testing.T, l *testProvider, name, reason, text string) {
 	t.Helper()
 	eventually(t, name+" to be kept because of "+text, func() bool {
-		return strings.Contains(l.function(t, p.ref(name)).KeepReason, text) && slices.ContainsFunc(p.events(t, reason), func(e corev1.Event) bool {
+		return strings.Contains(l.function(t, p.ref(name)).ZeroBlocker.String(), text) && slices.ContainsFunc(p.events(t, reason), func(e corev1.Event) bool {
 			return e.InvolvedObject.Name == name && strings.Contains(e.Message, text)
 		})
 	})
@@ -69,13 +69,13 @@ func TestServicesThatPreventZero(t *testing.T) {
 				return
 			}
 			eventually(t, "its port", func() bool { return len(l.function(t, p.ref(row.name)).ServicePorts) == 1 })
-			if reason := l.function(t, p.ref(row.name)).KeepReason; reason != "" {
+			if reason := l.function(t, p.ref(row.name)).ZeroBlocker.String(); reason != "" {
 				t.Errorf("kept: %s", reason)
 			}
 		})
 	}
 	must(t, p.admin.CoreV1().Services(p.namespace).Delete(t.Context(), "second-b", metav1.DeleteOptions{}))
-	eventually(t, "no reason without the Service", func() bool { return l.function(t, p.ref("second")).KeepReason == "" })
+	eventually(t, "no reason without the Service", func() bool { return l.function(t, p.ref("second")).ZeroBlocker.String() == "" })
 }
 
 // TestOthersThatPreventZero: weir/service without the permission for it, and an HPA that scales to zero
@@ -104,16 +104,16 @@ func TestOthersThatPreventZero(t *testing.T) {
 	for _, least = range []int32{1, 0} {
 		_, err = hpas.Update(t.Context(), hpa, metav1.UpdateOptions{})
 		must(t, err)
-		eventually(t, "the new minReplicas", func() bool { return (l.function(t, p.ref("f")).KeepReason == "") == (least == 1) })
+		eventually(t, "the new minReplicas", func() bool { return (l.function(t, p.ref("f")).ZeroBlocker.String() == "") == (least == 1) })
 	}
 	must(t, hpas.Delete(t.Context(), "h", metav1.DeleteOptions{}))
-	eventually(t, "no reason without the HPA", func() bool { return l.function(t, p.ref("f")).KeepReason == "" })
+	eventually(t, "no reason without the HPA", func() bool { return l.function(t, p.ref("f")).ZeroBlocker.String() == "" })
 }
 
 func TestPodOnLostNodePreventsZero(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct{ kind, patch, unready, evicted string }{
-		"Recreate":    {deployments, withRecreate, rolloutText, "still terminating"},
+		"Recreate":    {deployments, withRecreate, incompleteRollout.String(), "still terminating"},
 		"claim":       {deployments, withClaim, "does not report", "still terminating"},
 		"StatefulSet": {statefulSets, "{}", "does not report", "still terminating"},
 		"stateless":   {deployments, "{}", "", ""},
@@ -128,7 +128,7 @@ func TestPodOnLostNodePreventsZero(t *testing.T) {
 				t.Helper()
 				eventually(t, "the reason "+want, func() bool {
 					fn := l.function(t, p.ref("f"))
-					return slices.ContainsFunc(fn.Pods, state) && strings.Contains(fn.KeepReason, want) && (want != "" || fn.KeepReason == "")
+					return slices.ContainsFunc(fn.Pods, state) && strings.Contains(fn.ZeroBlocker.String(), want) && (want != "" || fn.ZeroBlocker.String() == "")
 				})
 			}
 			release := p.holdPod(t, l, "f")
@@ -151,7 +151,7 @@ func TestRefusedPodsPreventZero(t *testing.T) {
 	p := newTestNamespace(t, deployments)
 	p.make(t, providertest.Function{Name: "f", Settings: settings(), Replicas: 1})
 	l := p.start(t).waitSynced(t)
-	eventually(t, "a complete rollout", func() bool { return l.function(t, p.ref("f")).KeepReason == "" })
+	eventually(t, "a complete rollout", func() bool { return l.function(t, p.ref("f")).ZeroBlocker.String() == "" })
 	const restricted = `{"metadata":{"labels":{"pod-security.kubernetes.io/enforce":"restricted"}}}`
 	_, err := p.admin.CoreV1().Namespaces().Patch(t.Context(), p.namespace, types.MergePatchType, []byte(restricted), metav1.PatchOptions{})
 	must(t, err)
@@ -162,5 +162,7 @@ func TestRefusedPodsPreventZero(t *testing.T) {
 		return err != nil
 	})
 	p.resize(t, p.ref("f"), 2)
-	eventually(t, "the reason", func() bool { return strings.Contains(l.function(t, p.ref("f")).KeepReason, "refuses to create") })
+	eventually(t, "the reason", func() bool {
+		return strings.Contains(l.function(t, p.ref("f")).ZeroBlocker.String(), "refuses to create")
+	})
 }

@@ -64,5 +64,5 @@ func (w *workload) serviceBlocker(setting string) string {
 		}
 	}
 	_, blocker := kubespec.Combine(verdicts)
-	return blocker
+	return blocker.String()
 }

@@ -1,6 +1,10 @@
 package kubespec
 
-import "encoding/json"
+import (
+	"encoding/json"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
 
 // Some load balancers send traffic to the addresses of pods. They skip the endpoints of weir, which name no pod
 // of the Service, so behind them a function would stay at zero.
@@ -18,14 +22,16 @@ const (
 )
 
 // LoadBalancerBlocker returns Verdict.ZeroBlocker for a sign of such a load balancer.
-func LoadBalancerBlocker(sign, advice string) string {
-	return sign + ", so a load balancer sends its callers directly to pods and cannot start it from zero; " + advice +
-		", or let the load balancer call an Ingress controller or weir's gateway"
+func LoadBalancerBlocker(sign, advice string) function.ZeroBlocker {
+	return function.ZeroBlocker{
+		Cause:  sign + ", so a load balancer sends its callers directly to pods and cannot start it from zero",
+		Remedy: advice + ", or let the load balancer call an Ingress controller or weir's gateway",
+	}
 }
 
-// loadBalancerBlocker returns Verdict.ZeroBlocker for a Service that says itself that it has such a load balancer, or "".
-func (s Service) loadBalancerBlocker() string {
-	has := func(what, advice string) string {
+// loadBalancerBlocker returns Verdict.ZeroBlocker for a Service that says itself that it has such a load balancer.
+func (s Service) loadBalancerBlocker() function.ZeroBlocker {
+	has := func(what, advice string) function.ZeroBlocker {
 		return LoadBalancerBlocker("the Service "+s.Name+" has "+what, advice)
 	}
 	var neg struct {
@@ -42,5 +48,5 @@ func (s Service) loadBalancerBlocker() string {
 		target == "" && (class == "eks.amazonaws.com/nlb" || class == "service.k8s.aws/nlb" && s.WithoutNodePorts):
 		return has("the target type ip of AWS", AWSAdvice)
 	}
-	return ""
+	return function.ZeroBlocker{}
 }

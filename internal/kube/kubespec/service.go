@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/weir-run/weir/internal/base/function"
 )
 
 // This file decides whether weir can receive the connections to a Kubernetes Service while its function
@@ -37,8 +39,8 @@ func (s Service) HasNodePorts() bool { return s.Type == "NodePort" || s.Type == 
 type Verdict struct {
 	// Problem is why weir cannot accept its connections, or "".
 	Problem string
-	// ZeroBlocker is why some of its callers would fail at zero, and what to do, or "".
-	ZeroBlocker string
+	// ZeroBlocker is why some of its callers would fail at zero.
+	ZeroBlocker function.ZeroBlocker
 
 	name string
 	// forDiscovery: it is headless or shared. Beside a usable Service, it is for finding pods, not for calling them.
@@ -50,12 +52,17 @@ func (s Service) Check() Verdict {
 	headless := s.ClusterIP == "None"
 	v := Verdict{ZeroBlocker: s.loadBalancerBlocker(), name: s.Name, forDiscovery: headless}
 	if s.PublishNotReadyAddresses {
-		v.ZeroBlocker = fmt.Sprintf("the Service %s has publishNotReadyAddresses, so its callers are sent to pods that start or stop, and are refused; remove that field", s.Name)
+		v.ZeroBlocker = function.ZeroBlocker{
+			Cause:  fmt.Sprintf("the Service %s has publishNotReadyAddresses, so its callers are sent to pods that start or stop, and are refused", s.Name),
+			Remedy: "remove that field",
+		}
 	}
 	for _, p := range s.Ports {
 		if !p.IsTCP() {
-			v.ZeroBlocker = fmt.Sprintf("the Service %s has the port %d/%s, whose traffic weir cannot count and which starts no pod; "+
-				"if that port is not needed at zero, move it to another Service, and set weir/service to the name of the first", s.Name, p.Number, p.Protocol)
+			v.ZeroBlocker = function.ZeroBlocker{
+				Cause:  fmt.Sprintf("the Service %s has the port %d/%s, whose traffic weir cannot count and which starts no pod", s.Name, p.Number, p.Protocol),
+				Remedy: "if that port is not needed at zero, move it to another Service, and set weir/service to the name of the first",
+			}
 		}
 	}
 	switch {
@@ -77,7 +84,7 @@ func (s Service) Check() Verdict {
 
 func (v *Verdict) reject(reason string) {
 	v.Problem = cmp.Or(v.Problem, fmt.Sprintf("weir cannot accept connections to the Service %s: %s", v.name, reason))
-	v.ZeroBlocker = v.Problem + "; if its callers need not start the function, set weir/service to none or to the name of another Service"
+	v.ZeroBlocker = function.ZeroBlocker{Cause: v.Problem, Remedy: "if its callers need not start the function, set weir/service to none or to the name of another Service"}
 }
 
 // Selecting returns the verdict if the Service selects the pods of the workloads with these names.
@@ -95,8 +102,8 @@ func (v Verdict) Selecting(workloads []string) Verdict {
 }
 
 // Combine takes the verdicts on all Services of a function. It returns why none is usable, and why the function
-// must not go to zero. Each may be "".
-func Combine(all []Verdict) (problem, zeroBlocker string) {
+// must not go to zero. Each may be zero.
+func Combine(all []Verdict) (problem string, zeroBlocker function.ZeroBlocker) {
 	if len(all) > 0 && !slices.ContainsFunc(all, func(v Verdict) bool { return v.Problem == "" }) {
 		return all[0].Problem, all[0].ZeroBlocker
 	}

@@ -36,7 +36,7 @@ func TestServicesOfDirectLoadBalancers(t *testing.T) {
 	} {
 		got := Read(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Annotations: row.annotations}, Spec: corev1.ServiceSpec{
 			LoadBalancerClass: &row.class, Selector: map[string]string{"app": "a"}, Ports: []corev1.ServicePort{{Port: 80}},
-		}}).verdict.ZeroBlocker
+		}}).verdict.ZeroBlocker.String()
 		if !strings.Contains(got, row.want) || row.want == "" && got != "" {
 			t.Errorf("%v, class %q: %q, want %q", row.annotations, row.class, got, row.want)
 		}

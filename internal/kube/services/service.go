@@ -136,8 +136,8 @@ func (s workloadIndex) selectedBy(selector map[string]string) (selected []*Workl
 type matchedServices struct {
 	services []*Service
 	problem  string
-	// zeroBlocker is why callers of a Service would fail while the function is at zero, and what to do, or "".
-	zeroBlocker string
+	// zeroBlocker is why callers of a Service would fail while the function is at zero.
+	zeroBlocker function.ZeroBlocker
 }
 
 // chooseServices returns the Services of each function that has the setting.

@@ -66,7 +66,7 @@ func (c *collector) collect(ctx context.Context, all bool) {
 	c.addObservers()
 	d := &c.demand
 	d.ZeroBlocker = zeroBlocker(c.fn, c.pods)
-	d.ZeroBlocked = d.ZeroBlocker != ""
+	d.ZeroBlocked = d.ZeroBlocker.Blocks()
 	limits, limited := 0, 0
 	lacking, running := 0, 0 // pods that lack resources, and the requests that run in them
 	for _, p := range c.pods {

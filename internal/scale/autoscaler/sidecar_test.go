@@ -296,13 +296,13 @@ func TestRolloutAddsObserver(t *testing.T) {
 		if c.expect(5*time.Minute, 2); len(c.warnings()) != 1 || !strings.Contains(c.warnings()[0], "rollout") {
 			t.Errorf("Events %q", c.warnings())
 		}
-		c.pod, c.fn.KeepReason = nil, "it has a UDP port"
+		c.pod, c.fn.ZeroBlocker.Cause = nil, "it has a UDP port"
 		c.resize(2)
 		c.expect(5*time.Minute, 2)
 		if got := explain(c.Autoscaler, c.cluster).KeptAwake; !strings.Contains(got, "UDP") {
 			t.Errorf("status %q", got)
 		}
-		c.fn.KeepReason = ""
+		c.fn.ZeroBlocker.Cause = ""
 		c.resize(2)
 		c.expect(2*time.Second, 0)
 	})

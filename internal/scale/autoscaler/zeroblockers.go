@@ -9,25 +9,28 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-const (
-	ownServiceText = "its pods have no fwatchdog, so weir cannot count the requests that they get from their Service (weir/service); " +
-		"add the sidecar that counts them with weir inject, or add fwatchdog to the image"
-	oldPodsText   = "older pods without the sidecar still run, whose requests weir cannot count; this ends with the rollout"
-	otherPortText = "its Service (weir/service) also leads to port %d of the pods, whose requests fwatchdog does not count; " +
-		"if that port is not needed at zero, move it to another Service, and set weir/service to the name of the first"
+var (
+	uncountedService = function.ZeroBlocker{
+		Cause:  "its pods have no fwatchdog, so weir cannot count the requests that they get from their Service (weir/service)",
+		Remedy: "add the sidecar that counts them with weir inject, or add fwatchdog to the image",
+	}
+	oldPods = function.ZeroBlocker{
+		Cause:  "older pods without the sidecar still run, whose requests weir cannot count",
+		Remedy: "this ends with the rollout",
+	}
 )
 
-// zeroBlocker returns why a function that looks idle must not be scaled to zero, or "".
-func zeroBlocker(fn *function.Function, pods []*fleet.Pod) string {
-	if fn.KeepReason != "" || fn.Kind != function.KindDeployment && fn.Kind != function.KindStatefulSet {
-		return fn.KeepReason
+// zeroBlocker returns why a function that looks idle must not be scaled to zero.
+func zeroBlocker(fn *function.Function, pods []*fleet.Pod) function.ZeroBlocker {
+	if fn.ZeroBlocker.Blocks() || fn.Kind != function.KindDeployment && fn.Kind != function.KindStatefulSet {
+		return fn.ZeroBlocker
 	}
 	// An observer counts the traffic of all TCP ports.
 	observed := fn.Observed || slices.ContainsFunc(pods, func(p *fleet.Pod) bool { return p.Info().Observer != nil })
 	if observed {
 		pods = slices.DeleteFunc(slices.Clone(pods), func(p *fleet.Pod) bool { return p.Info().Observer != nil || p.State() == fleet.Stopping })
 		if len(pods) == 0 {
-			return ""
+			return function.ZeroBlocker{}
 		}
 	}
 	withoutWatchdog := slices.ContainsFunc(pods, func(p *fleet.Pod) bool {
@@ -38,16 +41,19 @@ func zeroBlocker(fn *function.Function, pods []*fleet.Pod) string {
 	ownService := len(fn.ServicePorts) > 0 || fn.Spec.Service != "" && fn.Spec.Service != function.NoService
 	switch {
 	case withoutWatchdog && fn.Observed && (ownService || !fn.Spec.GatewayOnly):
-		return oldPodsText
+		return oldPods
 	case withoutWatchdog && ownService:
-		return ownServiceText
+		return uncountedService
 	case withoutWatchdog && !fn.Spec.GatewayOnly:
-		return policy.NoWatchdogText
+		return policy.NoWatchdog
 	}
 	for _, p := range fn.ServicePorts {
 		if p.Target != 0 { // fwatchdog counts the requests to one port
-			return fmt.Sprintf(otherPortText, p.Target)
+			return function.ZeroBlocker{
+				Cause:  fmt.Sprintf("its Service (weir/service) also leads to port %d of the pods, whose requests fwatchdog does not count", p.Target),
+				Remedy: "if that port is not needed at zero, move it to another Service, and set weir/service to the name of the first",
+			}
 		}
 	}
-	return ""
+	return function.ZeroBlocker{}
 }

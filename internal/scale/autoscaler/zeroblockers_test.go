@@ -36,7 +36,7 @@ func TestOwnServiceAndZero(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, zeroSpec(), 1)
-				c.fn.Spec.Service, c.fn.Spec.GatewayOnly, c.fn.ServicePorts, c.fn.KeepReason = row.setting, row.gatewayOnly, row.ports, row.keep
+				c.fn.Spec.Service, c.fn.Spec.GatewayOnly, c.fn.ServicePorts, c.fn.ZeroBlocker.Cause = row.setting, row.gatewayOnly, row.ports, row.keep
 				c.setReplicas(1)
 				c.entry().Pods()[0].Update(row.status)
 				c.run(func(*Autoscaler) { wait(5 * time.Minute) })

@@ -130,7 +130,7 @@ type Decision struct {
 	Dependents Dependents
 	Hibernates bool
 	// ZeroBlocker is that of the Demand, with ReasonZeroBlocked.
-	ZeroBlocker string
+	ZeroBlocker function.ZeroBlocker
 	// Work is that of the Demand, if it prevents scaling down or to zero.
 	Work string
 

@@ -269,8 +269,7 @@ func (d Decision) scaleDownBlocker() string {
 	case ReasonUnready:
 		return "scaling down could cut off a request"
 	}
-	cause, _, _ := strings.Cut(cmp.Or(d.ZeroBlocker, NoWatchdogText), "; ")
-	return cause
+	return cmp.Or(d.ZeroBlocker, NoWatchdog).Cause
 }
 
 // remedy says how to remove the scaleDownBlocker, or is empty.
@@ -279,8 +278,7 @@ func (d Decision) remedy() string {
 	case ReasonUnready:
 		return d.DrainAdvice
 	case ReasonZeroBlocked:
-		_, advice, _ := strings.Cut(cmp.Or(d.ZeroBlocker, NoWatchdogText), "; ")
-		return advice
+		return cmp.Or(d.ZeroBlocker, NoWatchdog).Remedy
 	}
 	return ""
 }

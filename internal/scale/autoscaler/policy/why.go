@@ -9,9 +9,11 @@ import (
 	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 )
 
-// NoWatchdogText is the ZeroBlocker of pods without fwatchdog, and that of a Demand that names none.
-const NoWatchdogText = "its pods have no fwatchdog, and may get requests directly from their Service, which weir cannot count; " +
-	"add the sidecar that counts them with weir inject, or, if all requests come through weir, set the annotation weir/gateway-only to true"
+// NoWatchdog is the ZeroBlocker of pods without fwatchdog, and that of a Demand that names none.
+var NoWatchdog = function.ZeroBlocker{
+	Cause:  "its pods have no fwatchdog, and may get requests directly from their Service, which weir cannot count",
+	Remedy: "add the sidecar that counts them with weir inject, or, if all requests come through weir, set the annotation weir/gateway-only to true",
+}
 
 // Why describes the Decision in a sentence, with the numbers that led to it.
 func (d Decision) Why() string {
@@ -43,7 +45,7 @@ func (d Decision) Why() string {
 	case ReasonFixed:
 		return "the function runs outside of weir; its replicas cannot be changed"
 	case ReasonZeroBlocked:
-		return "not scaled to zero: " + cmp.Or(d.ZeroBlocker, NoWatchdogText)
+		return "not scaled to zero: " + cmp.Or(d.ZeroBlocker, NoWatchdog).String()
 	case ReasonStopped:
 		return "stopped by " + contract.Name("weir/stopped")
 	case ReasonExternallyScaled:
