@@ -1,5 +1,8 @@
 // Package light reads the setting light_requests, which lists the requests that need no slot. fwatchdog and the gateway
 // both use it, so that they agree.
+//
+// Users list the light requests, not the heavy ones, so that an unexpected spelling of a path stays limited. There is
+// no default, because an image server's work is GET.
 package light
 
 import (

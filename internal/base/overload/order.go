@@ -2,7 +2,8 @@
 //
 // Requests start in order of arrival. Under lasting overload, each would then start just before its client leaves, and
 // nobody would get a response. So once slots are wasted like that, the newest request starts first, for as long as clients
-// keep leaving. A request that has waited longer than any of those clients did keeps its turn.
+// keep leaving. A request that has waited longer than any of those clients did keeps its turn. A fixed target
+// delay, as in CoDel, would reject healthy bursts of slow jobs.
 //
 // A client that leaves during its response may have lost patience, or may have read enough. Only the first kind also leaves
 // while it waits. So such clients cause only a trial: for a short time, the oldest requests wait a little longer than those

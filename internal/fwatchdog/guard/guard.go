@@ -1,6 +1,13 @@
 // Package guard protects a function against running out of memory, file descriptors, processes or disk space. A Guard
 // samples their usage in the background, and learns what the requests of each route need. Its Gate says whether one more
 // may start. Package admission lets the others wait.
+//
+// With one estimate for all routes, heavy requests after light ones would kill a server, and a page would wait behind an
+// export. Long bodies reserve by their length, because size classes divide growth wrongly among them. Only memory that has
+// come back counts: reserving for kept memory saves few more servers, and delays a healthy JVM by many seconds.
+//
+// A new route gets more requests as soon as the handler's memory stops growing. A request that waits and allocates later
+// looks like a slow database call, so each second of protection for it would delay every harmless first burst by a second.
 package guard
 
 import (

@@ -7,6 +7,9 @@ import (
 )
 
 // What requests see of Config.MaxRequests. restart.go has the restart.
+//
+// A second copy of the handler would avoid the pause, but needs twice the memory and shares the first one's files.
+// Requests are counted, and not memory, because a loaded model looks like a leak.
 
 const (
 	// A process gets up to 1/jitterShare fewer requests, so that replicas do not restart together.

@@ -11,6 +11,10 @@
 //   - Each part of the file is authenticated, and all are back before the first thread continues.
 //   - After any failure from which the exact state cannot be restored, all processes are killed.
 //
+// The alternatives do not work without privileges. SIGSTOP frees nothing, and anybody could continue a process that
+// lacks its memory. process_madvise and memory.reclaim also need swap, and CRIU needs calls that the seccomp
+// profiles of container engines deny.
+//
 // A process.Reaper that reaps orphans must run, because the kernel hands threads that exit to their tracer.
 //
 // Hibernation has these side effects:

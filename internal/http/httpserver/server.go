@@ -10,6 +10,8 @@
 //   - Requests and responses are full-duplex: writing does not consume the request body.
 //   - Shutdown serves every request that has reached this process.
 //   - Requests that two programs could interpret differently are rejected.
+//
+// Of the existing servers, fasthttp does not report a disconnect, and hertz needs an adapter to run an http.Handler.
 package httpserver
 
 import (
