@@ -1,8 +1,7 @@
 // Package kube runs functions on Kubernetes: Deployments and StatefulSets that
 // are marked as functions by an annotation or label. It watches them, their pods
-// and HorizontalPodAutoscalers, changes replicas through the Scale subresource,
-// and elects one of several instances of weir as the leader. For users of faas-cli it creates
-// and deletes functions. It is the only package that sends requests to Kubernetes.
+// and HorizontalPodAutoscalers, and changes replicas through the Scale subresource. Provider also
+// connects the packages client, leases, peers, services and deploy, none of which knows it.
 //
 // If a function has a pod, requests to it cause no requests to the API server.
 package kube
@@ -19,9 +18,15 @@ import (
 	"sync/atomic"
 
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/kube/client"
+	"github.com/weir-run/weir/internal/kube/deploy"
+	"github.com/weir-run/weir/internal/kube/leases"
+	"github.com/weir-run/weir/internal/kube/peers"
+	"github.com/weir-run/weir/internal/kube/services"
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
@@ -72,22 +77,21 @@ const (
 // DefaultPeerPort is the default port of weir's metrics.
 const DefaultPeerPort = 8082
 
-// allNamespaces is the namespace of a watch over all namespaces.
-const allNamespaces = ""
-
 // Provider runs the functions of a cluster, for weir's gateway and autoscaler.
 type Provider struct {
-	cfg      Config
-	scopes   []string
-	errors   *errorLog
-	view     *view
-	events   *events
-	election *election
-	peers    *peers
-	scrapers scrapers
-	claims   *claims
-	services *services           // nil for NoServices
-	api      atomic.Pointer[api] // nil until connected
+	*deploy.Deployer
+	cfg             Config
+	scopes          []string
+	errors          *client.ErrorLog
+	watcher         client.Watcher
+	cache           *objectCache
+	events          *client.Events
+	election        *leases.Election
+	peers           *peers.Set
+	prometheus      prometheusPods
+	namespaceLeases *leases.Namespaces
+	services        *services.Reconciler       // nil for NoServices
+	api             atomic.Pointer[client.API] // nil until connected
 	// logStreams has an element for each pod whose logs are being read.
 	logStreams chan struct{}
 	// recordsMu is held while the records of a scope are edited.
@@ -113,22 +117,25 @@ func New(cfg Config) (*Provider, error) {
 	if _, err := labels.Parse(cfg.Peers); err != nil {
 		return nil, fmt.Errorf("kubernetes: invalid label selector for weir's own pods %q: %w", cfg.Peers, err)
 	}
-	redirectKlog(cfg.Log)
-	p := &Provider{cfg: cfg, scopes: scopes, errors: newErrorLog(cfg.Log), logStreams: make(chan struct{}, maxLogStreams)}
+	client.RedirectKlog(cfg.Log)
+	p := &Provider{cfg: cfg, scopes: scopes, errors: client.NewErrorLog(cfg.Log), logStreams: make(chan struct{}, maxLogStreams)}
 	p.requests = func(function.Ref) uint64 { return 0 }
-	p.events = &events{errors: p.errors}
-	p.election = newElection(cfg, p.errors)
-	p.peers = newPeers(cfg)
-	p.scrapers.pods = map[objectName][]netip.Prefix{}
-	p.view = newView(cfg.Log, scopes, p.sendLeaderEvent)
-	p.election.onElected = p.view.sendPendingNotices
-	p.claims = newClaims(cfg, scopes, p.errors)
-	p.claims.onChange, p.claims.sendEvent = func() { p.view.refresh(p.claims.isDecided) }, p.sendLeaderEvent
-	p.view.serves, p.claims.onFailure = p.claims.serves, p.view.skip
+	p.events = client.NewEvents(p.errors)
+	installation := leases.Config{Log: cfg.Log, Errors: p.errors, Namespace: cfg.Namespace, Lease: cfg.Lease, Identity: cfg.Identity}
+	p.election = leases.NewElection(installation)
+	p.peers = peers.New(peers.Config{Namespace: cfg.Namespace, Selector: cfg.Peers, Identity: cfg.Identity, Port: cfg.PeerPort})
+	p.prometheus.pods = map[types.NamespacedName][]netip.Prefix{}
+	p.cache = newObjectCache(cfg.Log, scopes, p.sendLeaderEvent)
+	p.watcher = client.Watcher{Errors: p.errors, WasRead: p.cache.wasRead, OnUnreadable: p.cache.markUnreadable}
+	p.election.OnElected = p.cache.sendPendingWarnings
+	p.namespaceLeases = leases.NewNamespaces(installation, scopes)
+	p.namespaceLeases.OnChange, p.namespaceLeases.SendEvent = func() { p.cache.refresh(p.namespaceLeases.IsDecided) }, p.sendLeaderEvent
+	p.cache.serves, p.namespaceLeases.OnFailure = p.namespaceLeases.Serves, p.cache.markUnreadable
+	p.Deployer = p.newDeployer()
 	p.recordsMu = map[string]*sync.Mutex{}
-	for name, s := range p.view.scopes {
+	for name, s := range p.cache.scopes {
 		p.recordsMu[name] = &sync.Mutex{}
-		s.missing[allClaims], s.missing[replicaSets], s.missing[allTargets] = true, true, true
+		s.unlisted[allLeases], s.unlisted[replicaSets], s.unlisted[indexedServices] = true, true, true
 	}
 	if cfg.Services != NoServices && cfg.Services != "" {
 		p.useServices()
@@ -142,7 +149,7 @@ func scopesOf(cfg Config) ([]string, error) {
 		return []string{cfg.Namespace}, nil
 	}
 	if slices.Contains(cfg.Namespaces, "*") {
-		return []string{allNamespaces}, nil
+		return []string{client.AllNamespaces}, nil
 	}
 	var scopes []string
 	for _, ns := range cfg.Namespaces {
@@ -156,66 +163,89 @@ func scopesOf(cfg Config) ([]string, error) {
 	return scopes, nil
 }
 
+func (p *Provider) clientConfig() client.Config {
+	return client.Config{Log: p.cfg.Log, Kubeconfig: p.cfg.Kubeconfig, Version: p.cfg.Version}
+}
+
 // Run puts the functions of the cluster into f and keeps them up to date until
 // ctx is done. It must be called once. Errors are logged and retried, never
 // returned.
 func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
-	a := p.connect(ctx)
+	a := client.Connect(ctx, p.clientConfig(), p.errors)
 	if a == nil {
 		return nil
 	}
-	defer a.close()
-	p.view.setFleet(f)
+	defer a.Close()
+	p.cache.setFleet(f)
 	p.api.Store(a)
-	p.events.start(ctx, a.background, p.cfg.Identity)
+	p.events.Start(ctx, a.Background, p.cfg.Identity)
 
 	var all sync.WaitGroup
 	for _, w := range p.watches(a) {
-		all.Go(func() { w.run(ctx) })
+		all.Go(func() { w.Run(ctx) })
 	}
-	all.Go(func() { p.election.run(ctx, a.leases) })
+	all.Go(func() { p.election.Run(ctx, a.Leases) })
 	for _, ns := range p.scopes {
-		all.Go(func() { p.watchClaims(a, ns).run(ctx) })
-		all.Go(func() { p.keepRecords(ctx, a, ns) })
+		all.Go(func() {
+			client.NewWatch(p.watcher, a.Leases.Leases(ns), p.namespaceLeases.Store(ns, p.cache.wasRead)).Run(ctx)
+		})
+		all.Go(func() { p.reconcileRecords(ctx, a, ns) })
 	}
-	all.Go(func() { p.claims.run(ctx, a.leases) })
+	all.Go(func() { p.namespaceLeases.Run(ctx, a.Leases) })
 	if p.services != nil {
-		all.Go(func() { p.services.run(ctx, a.slices) })
-		all.Go(func() { p.services.monitor(ctx) })
+		all.Go(func() { p.services.Run(ctx, a.EndpointSlices) })
+		all.Go(func() { p.peers.CheckHealth(ctx) })
 	}
-	all.Go(func() { p.diagnose(ctx, a.background) })
+	all.Go(func() { p.diagnose(ctx, a.Background) })
 	all.Wait()
 	return nil
 }
 
 // IsLeader reports whether this instance may scale functions down: it holds the
 // Lease and knows its peers.
-func (p *Provider) IsLeader() bool { return p.election.isLeader() && p.peers.listed() }
+func (p *Provider) IsLeader() bool { return p.election.IsLeader() && p.peers.IsListed() }
 
 // Peers returns host:port of the metrics of each other instance.
-func (p *Provider) Peers() []string { return p.peers.addresses() }
+func (p *Provider) Peers() []string { return p.peers.Addresses() }
 
 // Share returns the number of instances of weir in this release, and the rank of this one
 // among them, from 0. All instances of weir use the same order.
-func (p *Provider) Share() (rank, instances int) { return p.peers.share() }
+func (p *Provider) Share() (rank, instances int) { return p.peers.Share() }
 
 // Alone reports whether the peers are known, and whether there are none.
 func (p *Provider) Alone() (known, alone bool) {
-	return p.peers.listed(), len(p.peers.addresses()) == 0
+	return p.peers.IsListed(), len(p.peers.Addresses()) == 0
 }
 
 // Conflict returns why this weir does not serve a namespace, or "". With an empty namespace, it
 // returns why weir serves none.
 func (p *Provider) Conflict(namespace string) string {
 	if namespace != "" {
-		return cmp.Or(p.claims.conflict(namespace), p.view.skipReason(namespace))
+		return cmp.Or(p.namespaceLeases.Conflict(namespace), p.cache.unreadableReason(namespace))
 	}
 	text := ""
 	for _, scope := range p.scopes {
-		text = cmp.Or(p.claims.conflict(scope), p.view.skipReason(scope))
+		text = cmp.Or(p.namespaceLeases.Conflict(scope), p.cache.unreadableReason(scope))
 		if text == "" {
 			return ""
 		}
 	}
 	return text
+}
+
+// Event sends an Event about a function. It never blocks.
+func (p *Provider) Event(ref function.Ref, e function.Event) {
+	if t, err := p.cache.latestTarget(ref); err == nil {
+		p.events.Send(t.objectRef(), e)
+	}
+}
+
+// sendLeaderEvent sends an Event if this instance is the leader, and returns whether it
+// is. It is for Events that otherwise every instance would send.
+func (p *Provider) sendLeaderEvent(ref client.ObjectRef, e function.Event) bool {
+	if !p.election.IsLeader() {
+		return false
+	}
+	p.events.Send(ref, e)
+	return true
 }

@@ -6,27 +6,30 @@ import (
 	"fmt"
 	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/kube/client"
+	"github.com/weir-run/weir/internal/kube/services"
 )
 
 // StartFunctions gives each function at zero the replicas of a wake-up, unless it is stopped. It is
 // for a weir that was uninstalled, instead of Run. An error does not keep it from starting the others.
 func (p *Provider) StartFunctions(ctx context.Context) error {
-	a, err := p.clients()
+	a, err := client.New(p.clientConfig())
 	if err != nil {
 		return err
 	}
-	defer a.close()
+	defer a.Close()
 	p.api.Store(a)
 	var errs []error
 	seen := map[function.Ref]bool{} // a Deployment hides a StatefulSet of the same name
 	var waiting []*workload         // for their old pods
 	start := func(w *workload) {
-		replicas := w.details.spec.WakeReplicas()
-		switch err := p.change(ctx, w.target, replicas, atZero); {
+		replicas := w.config.spec.WakeReplicas()
+		switch err := p.updateReplicas(ctx, w.scaleTarget, replicas, isAtZero); {
 		case err == nil:
 			p.cfg.Log.Info("function started", "function", w.ref.String(), "replicas", replicas)
 		case errors.Is(err, function.ErrOldPods) && ctx.Err() == nil:
@@ -40,15 +43,15 @@ func (p *Provider) StartFunctions(ctx context.Context) error {
 			return
 		}
 		seen[w.ref] = true
-		if w.replicas == 0 && !w.details.spec.Stopped {
+		if w.replicas == 0 && !w.config.spec.Stopped {
 			start(w)
 		}
 	}
 	err = p.inEachScope(func(ns string) (unread error) {
 		for o := (metav1.ListOptions{Limit: uninstallPage}); ; {
-			list, err := a.apps.Deployments(ns).List(ctx, o)
+			list, err := a.Apps.Deployments(ns).List(ctx, o)
 			if err != nil {
-				unread = apiCall{"list", "deployments.apps", ns}.wrap(err)
+				unread = client.Call{Verb: "list", Resource: "deployments.apps", Namespace: ns}.Wrap(err)
 				break
 			}
 			for i := range list.Items {
@@ -60,9 +63,9 @@ func (p *Provider) StartFunctions(ctx context.Context) error {
 			}
 		}
 		for o := (metav1.ListOptions{Limit: uninstallPage}); ; {
-			list, err := a.apps.StatefulSets(ns).List(ctx, o)
+			list, err := a.Apps.StatefulSets(ns).List(ctx, o)
 			if err != nil {
-				unread = errors.Join(unread, apiCall{"list", "statefulsets.apps", ns}.wrap(err))
+				unread = errors.Join(unread, client.Call{Verb: "list", Resource: "statefulsets.apps", Namespace: ns}.Wrap(err))
 				break
 			}
 			for i := range list.Items {
@@ -80,8 +83,8 @@ func (p *Provider) StartFunctions(ctx context.Context) error {
 		w := waiting[0]
 		waiting = waiting[1:]
 		_ = wait.For(ctx, uninstallPause) // start reports that ctx is done
-		if t, err := p.read(ctx, w.target); err == nil {
-			w.target = t
+		if t, err := p.getTarget(ctx, w.scaleTarget); err == nil {
+			w.scaleTarget = t
 		} else if errors.Is(err, function.ErrNotFound) {
 			continue
 		}
@@ -116,3 +119,29 @@ const (
 	// uninstallPause is the time between two checks for old pods.
 	uninstallPause = 200 * time.Millisecond
 )
+
+// DeleteSlices deletes the EndpointSlices of weir in the configured namespaces, after weir was
+// uninstalled.
+func (p *Provider) DeleteSlices(ctx context.Context) error {
+	a, err := client.New(p.clientConfig())
+	if err != nil {
+		return err
+	}
+	defer a.Close()
+	var errs []error
+	err = p.inEachScope(func(ns string) error {
+		selector := metav1.ListOptions{LabelSelector: services.SliceSelector}
+		list, err := a.EndpointSlices.EndpointSlices(ns).List(ctx, selector)
+		if err != nil {
+			return client.Call{Verb: "list", Resource: services.SliceResource, Namespace: ns}.Wrap(err)
+		}
+		for _, slice := range list.Items {
+			err := a.EndpointSlices.EndpointSlices(slice.Namespace).Delete(ctx, slice.Name, metav1.DeleteOptions{})
+			if err != nil && !apierrors.IsNotFound(err) {
+				errs = append(errs, client.Call{Verb: "delete", Resource: services.SliceResource, Namespace: slice.Namespace}.Wrap(err))
+			}
+		}
+		return nil
+	})
+	return errors.Join(append(errs, err)...)
+}

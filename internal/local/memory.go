@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	diskusage "github.com/shirou/gopsutil/v3/disk"
 	"golang.org/x/sys/unix"
 
 	"github.com/weir-run/weir/internal/base/function"
@@ -61,7 +62,7 @@ type memoryStatus struct {
 func (m *memoryState) decline() { m.asked, m.declined = nil, time.Now() }
 
 // followUse needs a use that is newer than paused. Only such a count of requests is final.
-func (m *memoryState) followUse(use autoscaler.Use, now time.Time) {
+func (m *memoryState) followUse(use autoscaler.Usage, now time.Time) {
 	if len(use.NeededBy) > 0 {
 		m.needed = now
 	}
@@ -114,7 +115,7 @@ func (w *workload) isPreemptible() bool {
 }
 
 // lastUse includes the start, and the work that fwatchdog has found.
-func (w *workload) lastUse(use autoscaler.Use) time.Time {
+func (w *workload) lastUse(use autoscaler.Usage) time.Time {
 	times := []time.Time{w.created, use.Last, w.memory.declined}
 	for s := range w.reservations {
 		times = append(times, s.admitted.Add(s.startTime))
@@ -142,7 +143,7 @@ func (w *workload) raiseSize(s *reservation) {
 }
 
 // withoutHeld leaves out the requests that the scheduler itself holds back. They wait for the next start.
-func (w *workload) withoutHeld(use autoscaler.Use) autoscaler.Use {
+func (w *workload) withoutHeld(use autoscaler.Usage) autoscaler.Usage {
 	if drained := w.memory.drained; !drained.IsZero() {
 		use.Waiting = 0
 		if use.Last.After(drained) {
@@ -242,9 +243,9 @@ func (d *definition) hibernationDisk(tempDir string) disk {
 
 // free returns the bytes that hibernation may take. It leaves the last 1 % alone, as fwatchdog does.
 func (d disk) free() int64 {
-	var fs unix.Statfs_t
-	if unix.Statfs(d.dir, &fs) != nil {
+	usage, err := diskusage.Usage(d.dir)
+	if err != nil {
 		return math.MaxInt64
 	}
-	return (int64(fs.Bavail) - int64(fs.Blocks)/100) * int64(fs.Bsize)
+	return int64(usage.Free) - int64(usage.Total/100)
 }

@@ -30,7 +30,7 @@ type scheduler struct {
 	// reservations are in the order in which they have last joined the queue.
 	reservations []*reservation
 	// uses is the gateway's knowledge at the beginning of the round.
-	uses map[function.Ref]autoscaler.Use
+	uses map[function.Ref]autoscaler.Usage
 	wake chan struct{}
 }
 

@@ -19,9 +19,9 @@ var groups = map[string]struct{ folders, modules string }{
 		"github.com/spf13/ github.com/schollz/progressbar/ github.com/openfaas/faas-provider/ github.com/prometheus/client_golang/ go.opentelemetry.io/ github.com/go-logr/ golang.org/x/ sigs.k8s.io/yaml"},
 	"kube": {"scale fwatchdog http host base", "k8s.io/ github.com/openfaas/faas-provider/ go.yaml.in/yaml golang.org/x/sync/"},
 	"local": {"scale fwatchdog http host base",
-		"github.com/openfaas/faas-provider/logs go.yaml.in/yaml sigs.k8s.io/yaml github.com/drone/envsubst github.com/moby/buildkit/frontend/dockerfile/"},
+		"github.com/openfaas/faas-provider/logs go.yaml.in/yaml sigs.k8s.io/yaml github.com/drone/envsubst github.com/moby/buildkit/frontend/dockerfile/ github.com/shirou/gopsutil/v3/disk"},
 	"scale": {"http host base",
-		"github.com/prometheus/ go.opentelemetry.io/otel/ github.com/openfaas/faas-provider/logs github.com/nats-io/ github.com/minio/highwayhash"},
+		"github.com/prometheus/ go.opentelemetry.io/otel/ github.com/openfaas/faas-provider/logs github.com/nats-io/ github.com/minio/highwayhash golang.org/x/sync/ github.com/shirou/gopsutil/v3/disk"},
 	"fwatchdog": {"http host base", "github.com/prometheus/client_golang/ github.com/openfaas/faas-middleware/ github.com/shirou/gopsutil/v3/"},
 	"http":      {"base", ""},
 	"host":      {"base", "github.com/shirou/gopsutil/v3/"},
@@ -155,11 +155,14 @@ func checkWatchdogModules(t *testing.T, program string) {
 	}
 }
 
-// TestSingleImporters: only two packages import the libraries of Kubernetes, and one those of
+// TestSingleImporters: only the listed packages import the libraries of Kubernetes, and one those of
 // NATS.
 func TestSingleImporters(t *testing.T) {
 	importers := map[string][]string{
-		"k8s.io/":             {"internal/kube", "internal/kube/manifest"},
+		"k8s.io/": {
+			"internal/kube", "internal/kube/client", "internal/kube/deploy", "internal/kube/leases", "internal/kube/manifest",
+			"internal/kube/peers", "internal/kube/pods", "internal/kube/pods/podtest", "internal/kube/services",
+		},
 		"github.com/nats-io/": {"internal/scale/queue/jetstream"},
 	}
 	for _, p := range listPackages(t, root+"/...") {
@@ -178,5 +181,19 @@ func TestSingleImporters(t *testing.T) {
 func TestDispatchHasNoHTTP(t *testing.T) {
 	if slices.Contains(listPackages(t, module+"/internal/scale/dispatch")[0].Imports, "net/http") {
 		t.Error("internal/scale/dispatch imports net/http")
+	}
+}
+
+// TestPolicyHasNoIO: the autoscaler's policy only calculates, so that tests and the simulator need neither pods nor a clock.
+func TestPolicyHasNoIO(t *testing.T) {
+	const policy, format = module + "/internal/scale/autoscaler/policy", module + "/internal/scale/autoscaler/format"
+	allowed := []string{"cmp", "fmt", "math", "slices", "strconv", "strings", "time", format,
+		module + "/internal/base/contract", module + "/internal/base/function"} // the names of settings, and the Spec
+	for _, p := range listPackages(t, policy, format) {
+		for _, imported := range p.Imports {
+			if !slices.Contains(allowed, imported) {
+				t.Errorf("%s imports %s, which is not known to be free of I/O", p.ImportPath, imported)
+			}
+		}
 	}
 }

@@ -7,13 +7,15 @@ import (
 
 	"github.com/weir-run/weir/internal/base/contract"
 	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/format"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
 
 // Crashes and held slots change no decision. They are shown, so that the user can find the request that causes them.
 
 const (
-	// crashShown is how long a crash is shown. Kubernetes keeps its Event for as long.
-	crashShown = time.Hour
+	// crashRetention is how long a crash is shown. Kubernetes keeps its Event for as long.
+	crashRetention = time.Hour
 	// maxCrashes limits how many are remembered.
 	maxCrashes = 1000
 	// heldSlotsDelay is how long abandoned requests must hold slots of a pod, because many end soon after their client has left.
@@ -48,7 +50,7 @@ type faultLog struct {
 }
 
 // update takes the function, and the counters of its pods by UID: those of this evaluation, and the ones before.
-func (l *faultLog) update(now time.Time, fn *function.Function, read, before map[string]Counters) (f faults) {
+func (l *faultLog) update(now time.Time, fn *function.Function, read, before map[string]podCounters) (f faults) {
 	counted, heldSince := l.counted, l.heldSince
 	l.counted, l.heldSince = nil, nil
 	for i := range fn.Pods {
@@ -57,10 +59,10 @@ func (l *faultLog) update(now time.Time, fn *function.Function, read, before map
 			if c != counted[p.Name] {
 				l.add(max(1, c.Count-counted[p.Name].Count), crash{at: c.At, pod: p.Name, exit: c.Exit})
 			}
-			l.counted = with(l.counted, p.Name, c)
+			l.counted = withEntry(l.counted, p.Name, c)
 		}
 		counters := read[p.UID]
-		if last, known := before[p.UID]; (known || now.Sub(p.Created) < StableWindow) && counters.Crashes > last.Crashes {
+		if last, known := before[p.UID]; (known || now.Sub(p.Created) < policy.StableWindow) && counters.Crashes > last.Crashes {
 			l.add(int(min(counters.Crashes-last.Crashes, maxCrashes)), crash{at: now, pod: p.Name, inPlace: true})
 		}
 		if held := int(min(counters.Abandoned, float64(counters.MaxInflight))); held > 0 {
@@ -68,19 +70,19 @@ func (l *faultLog) update(now time.Time, fn *function.Function, read, before map
 			if !known {
 				since = now
 			}
-			l.heldSince = with(l.heldSince, p.UID, since)
+			l.heldSince = withEntry(l.heldSince, p.UID, since)
 			if now.Sub(since) >= heldSlotsDelay && held > f.held.held {
 				f.held = heldSlots{p.Name, held, counters.MaxInflight}
 			}
 		}
 	}
-	l.times = slices.DeleteFunc(l.times, func(at time.Time) bool { return now.Sub(at) >= crashShown })
+	l.times = slices.DeleteFunc(l.times, func(at time.Time) bool { return now.Sub(at) >= crashRetention })
 	f.crashes, f.lastCrash = len(l.times), l.lastCrash
 	return f
 }
 
-// with returns m, which may be nil, with one more entry.
-func with[V any](m map[string]V, key string, value V) map[string]V {
+// withEntry returns m, which may be nil, with one more entry.
+func withEntry[V any](m map[string]V, key string, value V) map[string]V {
 	if m == nil {
 		m = map[string]V{}
 	}
@@ -120,17 +122,17 @@ func (f faults) heldProblem() []replicaProblem {
 
 // crashProblem is only for the log and the Event. A crash is over, so it does not lead the summary.
 func (f faults) crashProblem(now time.Time) []replicaProblem {
-	if f.crashes == 0 || now.Sub(f.lastCrash.at) >= StableWindow { // an older one has been reported
+	if f.crashes == 0 || now.Sub(f.lastCrash.at) >= policy.StableWindow { // an older one has been reported
 		return nil
 	}
 	return []replicaProblem{{reason: "Crashed", headline: f.lastCrash.pod + " has crashed", text: f.lastCrash.String()}}
 }
 
 // addCrashes adds the recent crashes to a summary.
-func (f faults) addCrashes(m summary) summary {
+func (f faults) addCrashes(m policy.Summary) policy.Summary {
 	if f.crashes > 0 {
-		m.headline += fmt.Sprintf("; %d %s in the last hour", f.crashes, plural(f.crashes, "crash", "crashes"))
-		m.add("Last crash", f.lastCrash.String())
+		m.Headline += fmt.Sprintf("; %d %s in the last hour", f.crashes, format.Plural(f.crashes, "crash", "crashes"))
+		m.Add("Last crash", f.lastCrash.String())
 	}
 	return m
 }

@@ -1,9 +1,15 @@
 package autoscaler
 
-import "time"
+import (
+	"math"
+	"time"
+)
 
-// serviceMemory is the weight, in requests, of the durations that were measured in earlier evaluations.
-const serviceMemory = 20
+// serviceTimeWeight is the weight, in requests, of the durations that were measured in earlier evaluations.
+const serviceTimeWeight = 20
+
+// maxServiceTime prevents an overflow.
+const maxServiceTime = time.Duration(math.MaxInt64 / 4)
 
 // progress is what pods did between two readings.
 type progress struct {
@@ -37,7 +43,7 @@ func (s serviceTime) after(p progress) serviceTime {
 		taken := s.collected * p.finished / (p.finished + p.running)
 		s.collected -= taken
 		s.mean = (s.mean*s.weight + taken) / (s.weight + p.finished)
-		s.weight = min(s.weight+p.finished, serviceMemory)
+		s.weight = min(s.weight+p.finished, serviceTimeWeight)
 	}
 	if p.running == 0 {
 		s.collected = 0 // what is left is that of pods that are gone
@@ -52,5 +58,5 @@ func (s serviceTime) duration() time.Duration {
 		return 0
 	}
 	seconds := max(s.mean, s.collected/max(1, s.running))
-	return time.Duration(min(seconds, veryLong.Seconds()) * float64(time.Second))
+	return time.Duration(min(seconds, maxServiceTime.Seconds()) * float64(time.Second))
 }

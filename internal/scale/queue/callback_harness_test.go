@@ -1,7 +1,6 @@
 package queue_test
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -16,6 +15,7 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 	"github.com/weir-run/weir/internal/scale/queue"
 	"github.com/weir-run/weir/internal/scale/queue/queuetest"
+	"github.com/weir-run/weir/test/support/programtest"
 )
 
 // fakeReceivers responds to callbacks instead of the network.
@@ -123,7 +123,7 @@ type senderTest struct {
 	network *fakeReceivers
 	cfg     queue.CallbackConfig
 	submit  func(ctx context.Context, m *queue.Message, key string) (queue.ID, bool, error)
-	log     logBuffer
+	log     programtest.Log
 	*queue.CallbackSender
 }
 
@@ -169,24 +169,6 @@ func runSender(c *queue.CallbackSender) (drain, kill func()) {
 	return func() { drained(); <-done; killed() }, func() { killed(); drained(); <-done }
 }
 
-// logBuffer contains what was logged.
-type logBuffer struct {
-	mu  sync.Mutex
-	buf bytes.Buffer
-}
-
-func (b *logBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.buf.Write(p)
-}
-
-func (b *logBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.buf.String()
-}
-
 func callID(n int) queue.ID {
 	return queue.ID{Nonce: queue.Nonce{byte(n), byte(n >> 8), 9}, Seq: uint64(n) + 1}
 }
@@ -197,7 +179,7 @@ func (s *senderTest) putCallback(n int, url string) queue.ID {
 	id := callID(n)
 	m := &queue.Message{Function: function.Ref{Name: "figlet", Namespace: "fn"}, CallID: fmt.Sprintf("trace-%d", n), Callback: url}
 	state := &queue.Call{State: queue.Succeeded, Code: 200, Attempts: 3, MaxAttempts: 10, Ended: time.Now()}
-	answer := &queue.Answer{Began: true, Status: 200, Header: http.Header{"Content-Type": {"text/plain"}}, Body: []byte("result"), Size: 6, Took: 1500 * time.Millisecond}
+	answer := &queue.Response{Began: true, Status: 200, Header: http.Header{"Content-Type": {"text/plain"}}, Body: []byte("result"), Size: 6, Took: 1500 * time.Millisecond}
 	if err := s.Put(context.Background(), m, id, state, answer); err != nil {
 		s.t.Fatal(err)
 	}

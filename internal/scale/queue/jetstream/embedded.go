@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
-	"golang.org/x/sys/unix"
+	"github.com/shirou/gopsutil/v3/disk"
 
 	"github.com/weir-run/weir/internal/base/wait"
 	"github.com/weir-run/weir/internal/scale/queue"
@@ -57,7 +57,7 @@ func startEmbedded(ctx context.Context, cfg Config) (*embeddedServer, error) {
 	if err := updateDirectory(cfg.Dir, e.streamDir(cfg.queueName())); err != nil {
 		return nil, err
 	}
-	markerPath := filepath.Join(cfg.Dir, marker)
+	markerPath := filepath.Join(cfg.Dir, inUseFile)
 	if _, err := os.Stat(markerPath); err == nil {
 		e.killed = true
 	}
@@ -144,14 +144,14 @@ func (e *embeddedServer) start(ctx context.Context) error {
 	return nil
 }
 
-// marker exists while a server uses the directory. If it exists before a start, the previous server
+// inUseFile exists while a server uses the directory. If it exists before a start, the previous server
 // was killed.
-const marker = "weir-store-in-use"
+const inUseFile = "weir-store-in-use"
 
-// close stops the server and removes the marker.
+// close stops the server and removes the inUseFile.
 func (e *embeddedServer) close() {
 	e.stop()
-	os.Remove(filepath.Join(e.cfg.Dir, marker))
+	os.Remove(filepath.Join(e.cfg.Dir, inUseFile))
 }
 
 func (e *embeddedServer) stop() {
@@ -218,15 +218,15 @@ func (e *embeddedServer) messageDir(stream string) string {
 
 // checkSpace returns queue.ErrFull if n more bytes would use the reserved disk space.
 func (e *embeddedServer) checkSpace(n int64) error {
-	var st unix.Statfs_t
-	if err := unix.Statfs(e.cfg.Dir, &st); err != nil {
+	usage, err := disk.Usage(e.cfg.Dir)
+	if err != nil {
 		return fmt.Errorf("%w: free space of %s: %w", queue.ErrUnavailable, e.cfg.Dir, err)
 	}
 	reserve := e.cfg.Reserve
 	if reserve == 0 {
-		reserve = min(max(minReserve, int64(st.Blocks)*int64(st.Bsize)/50), maxReserve)
+		reserve = min(max(minReserve, int64(usage.Total)/50), maxReserve)
 	}
-	free := int64(st.Bavail) * int64(st.Bsize)
+	free := int64(usage.Free)
 	if free-n >= reserve {
 		if e.diskFull.CompareAndSwap(true, false) {
 			e.cfg.Log.Info("there is enough disk space for calls again", "dir", e.cfg.Dir, "free", free)

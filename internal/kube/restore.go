@@ -1,0 +1,122 @@
+package kube
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/base/wait"
+	"github.com/weir-run/weir/internal/kube/client"
+)
+
+// recordInterval is how often the records are compared with the workloads.
+const recordInterval = time.Second
+
+// workloadState is a function, or another workload without replicas, at one moment.
+type workloadState struct {
+	scaleTarget
+	spec *function.Spec // nil if it is not a function
+	// served: this installation serves its namespace.
+	served bool
+	// hasService and lacksService are both false if weir does not look for a Service.
+	hasService, lacksService bool
+}
+
+// snapshot returns the workloads of a scope.
+func (c *objectCache) snapshot(scope string) (all []workloadState) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, ns := range c.namespacesOf(scope) {
+		served := c.synced(ns.name)
+		for _, w := range ns.workloads {
+			all = append(all, workloadState{w.scaleTarget, &w.config.spec, served, w.hasService(), w.lacksService()})
+		}
+		for _, t := range ns.nonFunctionsAtZero {
+			all = append(all, workloadState{scaleTarget: t, served: served})
+		}
+	}
+	return all
+}
+
+// setCalled copies scaleRecord.Called to the functions of a scope.
+func (c *objectCache) setCalled(scope string, all scaleRecords) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, ns := range c.namespacesOf(scope) {
+		for key, w := range ns.workloads {
+			if called := all[w.recordKey()].Called; called != w.wasCalled {
+				w.wasCalled = called
+				c.publish(ns, key.name)
+			}
+		}
+	}
+}
+
+// CountRequestsWith sets the source of the number of requests that a function has had through this instance.
+// It must be called before Run.
+func (p *Provider) CountRequestsWith(count func(function.Ref) uint64) { p.requests = count }
+
+// reconcileRecords keeps the records of a scope up to date until ctx is done. On the leader it also gives workloads
+// their replicas back.
+func (p *Provider) reconcileRecords(ctx context.Context, a *client.API, scope string) {
+	viaService := map[string]uint64{} // by id, the requests that may have come through a Service
+	for wait.For(ctx, recordInterval) == nil {
+		if !p.cache.isListed(scope) {
+			continue
+		}
+		workloads, called, leader := map[string]workloadState{}, []string{}, p.IsLeader()
+		for _, w := range p.cache.snapshot(scope) {
+			workloads[w.recordKey()] = w
+			switch {
+			case w.hasService:
+				viaService[w.recordKey()] = p.requests(w.ref)
+			case w.lacksService && p.requests(w.ref) > viaService[w.recordKey()]:
+				called = append(called, w.recordKey())
+			}
+		}
+		maps.DeleteFunc(viaService, func(id string, _ uint64) bool { return workloads[id].spec == nil })
+		editing, cancel := context.WithTimeout(ctx, client.WriteTimeout)
+		all, err := p.editRecords(editing, a, scope, func(all scaleRecords) {
+			for _, id := range called {
+				all[id] = scaleRecord{all[id].Replicas, all[id].Generation, true}
+			}
+			if leader {
+				all.dropOutdated(workloads)
+			}
+		})
+		cancel()
+		if err != nil {
+			continue // it is logged
+		}
+		p.cache.setCalled(scope, all)
+		for id, r := range all {
+			if w := workloads[id]; leader && r.Replicas > 0 && w.served && w.spec == nil {
+				p.restore(ctx, w.scaleTarget, r.Replicas)
+			}
+		}
+	}
+}
+
+func (all scaleRecords) dropOutdated(workloads map[string]workloadState) {
+	for id, r := range all {
+		if w, found := workloads[id]; !found {
+			delete(all, id)
+		} else if w.replicas > 0 && w.generation > r.Generation {
+			all[id] = scaleRecord{Called: r.Called}
+		}
+	}
+}
+
+// restore starts a workload that weir has scaled to zero, and that is no function any more. After an error,
+// reconcileRecords calls it again.
+func (p *Provider) restore(ctx context.Context, t scaleTarget, replicas int) {
+	if p.updateReplicas(ctx, t, replicas, isAtZero) != nil {
+		return
+	}
+	message := fmt.Sprintf("weir had scaled this %s to zero, but it is no longer a function, so no request would start it. "+
+		"It has its replicas back: %d.", t.kind, replicas)
+	p.cfg.Log.Info(message, "workload", t.ref.String())
+	p.events.Send(t.objectRef(), function.Event{Reason: "ReplicasRestored", Message: message})
+}

@@ -1,0 +1,69 @@
+package kube
+
+import (
+	"slices"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+const (
+	// firstReportTime is how long a node may take to report on a new pod. A healthy one does so within
+	// a second, before it pulls images or mounts volumes.
+	firstReportTime = 20 * time.Second
+	// unreportedSpan is how much later than a workload's first unreported pod another one may be scheduled, and
+	// still be replaced. That allows two rounds of extra pods. If no node reports on those either, more would not help.
+	unreportedSpan = 2 * firstReportTime
+
+	unreachableNodeReason = "NodeSilent"
+)
+
+// firstUnreported returns the earliest UnreportedSince of the pods that are not stopping, or zero.
+func (w *workload) firstUnreported() (first time.Time) {
+	for _, p := range w.pods {
+		if since := p.UnreachableNode.UnreportedSince; !since.IsZero() && !p.Info.Stopping && (first.IsZero() || since.Before(first)) {
+			first = since
+		}
+	}
+	return first
+}
+
+// markUnreachableNodes sets SilentNode and its explanation in pods, which are those of w.
+func (w *workload) markUnreachableNodes(pods []function.Pod, now time.Time) {
+	first := w.firstUnreported()
+	for i, p := range w.pods {
+		node, since := p.UnreachableNode.Name, p.UnreachableNode.UnreportedSince
+		if node != "" && (since.IsZero() || now.Sub(since) >= firstReportTime && since.Sub(first) < unreportedSpan) {
+			pods[i].SilentNode, pods[i].Reason, pods[i].Message = node, unreachableNodeReason, "its node "+node+" does not report on it"
+		}
+	}
+}
+
+// publishUnreported publishes the functions with unreported pods again, because no watch tells when firstReportTime is over.
+func (c *objectCache) publishUnreported() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, ns := range c.namespaces {
+		for key, w := range ns.workloads {
+			if !w.firstUnreported().IsZero() {
+				c.publish(ns, key.name)
+			}
+		}
+	}
+}
+
+func (w *workload) unreachableNodeWarnings() (all []warning) {
+	if w.published == nil {
+		return nil
+	}
+	for _, p := range w.published.Pods {
+		if p.SilentNode == "" || p.Stopping {
+			continue
+		}
+		n := warning{unreachableNodeReason, "The node " + p.SilentNode + " does not report on its pods, so they may be lost. See kubectl describe node " + p.SilentNode + "."}
+		if !slices.Contains(all, n) {
+			all = append(all, n)
+		}
+	}
+	return all
+}

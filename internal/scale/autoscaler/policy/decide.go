@@ -1,0 +1,432 @@
+// Package policy decides how many replicas a function should have, and explains it. It does no I/O, and reads no
+// clock: Decide gets a Demand and the State of the last evaluation, and returns a Decision and the next State.
+//
+// Load is more than the running requests. Rejected requests of clients that bypass the gateway count as if they had
+// run, but at most double the load. Waiting requests all count until a replica has started. After that, they and the
+// queued calls count only as the capacity that would finish them in 6 seconds, because further pods would start after
+// the work is done.
+package policy
+
+import (
+	"cmp"
+	"math"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/function"
+)
+
+// Tick is the time between two evaluations of a function. It gives the panic
+// window six points.
+const Tick = time.Second
+
+// These constants are the defaults of Knative's autoscaler (pkg/autoscaler/config
+// and pkg/autoscaler/scaling in knative/serving).
+const (
+	// StableWindow is the time that load is averaged over normally, and how long
+	// panic mode lasts after its cause has ended.
+	StableWindow = 60 * time.Second
+	// PanicWindow is the time that load is averaged over in panic mode.
+	PanicWindow = StableWindow / 10
+	// Panic mode begins when the load of the panic window needs panicThreshold times
+	// the started pods.
+	panicThreshold = 2
+	// One decision scales up to at most maxUp times the started pods, and down to
+	// at least 1/maxDown of them.
+	maxUp, maxDown = 1000, 2
+)
+
+const (
+	// minTarget prevents a tiny target from asking for an unlimited number of
+	// replicas.
+	minTarget = 0.01
+	// maxLoad and maxWanted are more than any function has, and prevent overflows.
+	maxLoad   = 1e12
+	maxWanted = 1 << 30
+	// LostWakeTimeout is how long a function at zero may have requests before
+	// Decide wakes it. Normally the gateway that has the requests does so
+	// immediately, and a second write would only conflict with its write.
+	LostWakeTimeout = 2 * time.Second
+)
+
+// Reason is the reason of a Decision.
+type Reason string
+
+// Reasons for a change of replicas.
+const (
+	ReasonLoad     Reason = "load"      // the load of the stable window needs it
+	ReasonPanic    Reason = "panic"     // the load has risen fast; that of the panic window needs it
+	ReasonBounds   Reason = "bounds"    // replicas were below min or above max
+	ReasonIdle     Reason = "idle"      // scaled to zero, or to the minimum if it hibernates
+	ReasonWake     Reason = "wake"      // requests or a dependent need a function at zero, and no gateway woke it
+	ReasonSchedule Reason = "schedule"  // a wake-up time of the schedule
+	ReasonLostNode Reason = "lost-node" // an extra replica for one on a lost node is added, or removed again
+	ReasonAvoided  Reason = "avoided"   // the same for an avoided replica
+)
+
+// Reasons for no change.
+const (
+	ReasonSteady           Reason = "steady"     // the replicas are as wanted
+	ReasonAtZero           Reason = "asleep"     // scaled to zero, without requests
+	ReasonNoData           Reason = "no-data"    // the metrics of no pod are available
+	ReasonExternallyScaled Reason = "autoscaled" // Demand.ExternallyScaled
+	ReasonFixed            Reason = "fixed"      // Demand.Fixed
+	ReasonStopped          Reason = "stopped"    // Spec.Stopped; the replicas change if there are any
+
+	// The function is idle as far as weir knows; Demand.ZeroBlocked.
+	ReasonZeroBlocked Reason = "direct-requests"
+
+	// Fewer replicas are wanted, but
+	ReasonIncomplete Reason = "incomplete" // not every pod was read
+	ReasonUnknown    Reason = "unknown"    // the metrics of a pod are not available
+	ReasonPeers      Reason = "peers"      // another instance of weir did not respond
+	ReasonUnready    Reason = "unready"    // Demand.UnreadyBusy
+)
+
+// The first eight of allReasons change replicas.
+var allReasons = []Reason{
+	ReasonLoad, ReasonPanic, ReasonBounds, ReasonIdle, ReasonWake, ReasonSchedule, ReasonLostNode, ReasonAvoided,
+	ReasonSteady, ReasonAtZero, ReasonNoData, ReasonExternallyScaled, ReasonFixed, ReasonStopped, ReasonZeroBlocked,
+	ReasonIncomplete, ReasonUnknown, ReasonPeers, ReasonUnready,
+}
+
+// Decision is how many replicas a function should have, and the numbers that led
+// to it. Why puts them into a sentence.
+type Decision struct {
+	// From is the present number of replicas, Replicas the new one.
+	From, Replicas int
+	// ReadAll: the caller must read every pod, and then call Decide again with the same
+	// State. It is set if only a sample of the pods was read, and that is not enough to
+	// scale down or to know whether the function is idle.
+	ReadAll bool
+	Reason  Reason
+	// BusyPods has the names of the pods to be deleted last.
+	BusyPods []string
+	// DrainAdvice is the remedy for ReasonUnready.
+	DrainAdvice string
+
+	// Type is the kind of load. Load is the present one, Stable and Panic are the
+	// means over the two windows.
+	Type                function.ScaleType
+	Load, Stable, Panic float64
+	// Extra is how many replicas running and waiting requests need in addition to those for
+	// the load, with the means over the two windows.
+	Extra, ExtraStable, ExtraPanic float64
+	// Target is the load that one replica should have, proportion included.
+	Target float64
+	// InPanicMode: in panic mode replicas are not reduced.
+	InPanicMode bool
+	// Started pods, and the limits for this decision.
+	Started, Min, Max int
+	// Wanted is the number of replicas that the load needs. Replicas is higher if
+	// something else prevents a reduction.
+	Wanted int
+	// The function is scaled to zero when Idle, the time without activity, reaches
+	// IdleAfter. IdleAfter is 0 if it never is. With Demand.HibernateAfter, it hibernates then.
+	Idle, IdleAfter time.Duration
+	// UnreadPods, Backlog and StartTime are copied from the Demand.
+	UnreadPods, Backlog int
+	StartTime           time.Duration
+	// Dependents are those of the Demand, and Hibernates is set if it has HibernateAfter.
+	Dependents Dependents
+	Hibernates bool
+	// ZeroBlocker is that of the Demand, with ReasonZeroBlocked.
+	ZeroBlocker string
+	// Work is that of the Demand, if it prevents scaling down or to zero.
+	Work string
+
+	trace decisionTrace
+}
+
+// ChangesReplicas reports whether the replicas have to be changed.
+func (d Decision) ChangesReplicas() bool { return d.Replicas != d.From }
+
+// State is what Decide remembers of a function between evaluations. The zero State
+// is that of a new leader. Decide does not modify the State that it is given.
+//
+// Times in the State are durations on a clock that only counts the time between
+// evaluations, so that it never jumps or goes back.
+type State struct {
+	tick time.Time     // the last evaluation on the caller's clock
+	at   time.Duration // the same moment on the State's clock
+
+	replicas     int // at the last evaluation
+	load         window
+	extra        window // Decision.Extra
+	down         maxWindow
+	inUse        maxWindow // see keepReserve
+	idle         idleness
+	firstPod     firstPod
+	replacements replacements
+
+	// inPanicMode since the threshold was last exceeded at panicAt, with at least
+	// panicMax replicas.
+	inPanicMode bool
+	panicAt     time.Duration
+	panicMax    int
+
+	// stopped: the function has had no replicas since it was Stopped.
+	stopped bool
+	// requested: the function is at zero and has had requests since requestedAt.
+	requested   bool
+	requestedAt time.Duration
+	// scheduled is the last wake-up time of the schedule that is done.
+	scheduled time.Time
+	// scheduleDue: a later one has passed, and the function has had no replicas since. A start may have to
+	// wait for old pods.
+	scheduleDue bool
+}
+
+// EvaluatedAt returns the time that Decide was last called with, or zero.
+func (s *State) EvaluatedAt() time.Time { return s.tick }
+
+// Decide decides how many replicas a function should have. It is pure: the result
+// depends on the arguments only, and spec and d are not modified. The returned
+// State is for the next call for the same function, unless Decision.ReadAll is set.
+//
+// now should come from time.Now: its monotonic reading keeps the windows right when
+// the system's clock is set.
+func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision, State) {
+	d := new(*all)
+	d.Replicas = s.replacements.subtract(all)
+	elapsed := s.advance(now, d)
+	load, target := d.load(spec), max(minTarget, sanitize(spec.TargetFor(d.MaxInflight)*spec.Proportion))
+	extra := max(0, d.occupiedPods(spec)-load/target)
+	if d.LoadKnown {
+		s.load, s.extra = s.load.record(s.at, load), s.extra.record(s.at, extra)
+	}
+	s.idle = s.idle.observe(observation{now: now, at: s.at, elapsed: elapsed, demand: d})
+	s.observeFirstPod(d)
+
+	out := Decision{
+		From: all.Replicas, Started: max(0, d.Started), UnreadPods: d.UnreadPods, Backlog: int(sanitize(d.Backlog)),
+		Type: spec.Type, Load: load, Target: target, StartTime: d.StartTime,
+		Stable: s.load.mean(s.at, StableWindow), Panic: s.load.mean(s.at, PanicWindow),
+		Extra: extra, ExtraStable: s.extra.mean(s.at, StableWindow), ExtraPanic: s.extra.mean(s.at, PanicWindow),
+		Min: max(1, spec.Min), Max: max(1, spec.Min, spec.Max),
+		Dependents: d.Dependents, Hibernates: d.HibernateAfter > 0, trace: newTrace(spec, d),
+	}
+	if spec.ScaleToZero {
+		out.IdleAfter = cmp.Or(d.HibernateAfter, spec.Schedule.IdleTimeout(now, spec.ZeroAfter))
+		if d.starting() {
+			out.IdleAfter = max(out.IdleAfter, startTimeout)
+		}
+		out.Idle, out.Work = s.idleFor(now, spec), d.Work
+		if at, ok := spec.Schedule.LastWake(now); ok {
+			out.trace.idleSinceSchedule = now.Sub(at)-out.Idle <= 2*Tick // the wake-up itself is activity, too
+		}
+	}
+	switch {
+	case d.Fixed:
+		out.Wanted, out.Reason = d.Replicas, ReasonFixed
+	case spec.Stopped:
+		s.stopped, s.scheduleDue, out.Reason = true, false, ReasonStopped
+		return out, s
+	case d.Replicas <= 0:
+		out.Wanted, out.Reason = s.fromZero(now, spec, d, &out)
+	default:
+		out.Wanted, out.Reason = s.fromRunning(now, spec, d, &out)
+	}
+	s.replacements.add(all, d.Replicas, &out)
+	s.finish(spec, all, &out)
+	return out, s
+}
+
+// replicasFor is ceil(load / target). The tolerance prevents a rounding error of
+// the mean from adding a replica.
+func replicasFor(load, target float64) int {
+	const tolerance = 1e-9
+	return int(min(maxWanted, math.Ceil(load/target*(1-tolerance))))
+}
+
+// stableReplicas and panicReplicas are the replicas that the load of a window needs.
+func (d *Decision) stableReplicas() int {
+	return replicasFor(d.Stable+d.ExtraStable*d.Target, d.Target)
+}
+
+func (d *Decision) panicReplicas() int { return replicasFor(d.Panic+d.ExtraPanic*d.Target, d.Target) }
+
+// PresentReplicas is how many replicas the present load needs, regardless of the windows and the limits.
+func (d *Decision) PresentReplicas() int { return replicasFor(d.Load+d.Extra*d.Target, d.Target) }
+
+// advance moves the State's clock by the time since the last evaluation, and
+// returns that time; it is 0 if the caller's clock went back. After a change of
+// leader and after a wake-up, panic mode keeps the present replicas for a while.
+func (s *State) advance(now time.Time, d *Demand) time.Duration {
+	first := s.tick.IsZero()
+	var elapsed time.Duration
+	if !first {
+		elapsed = max(0, now.Sub(s.tick))
+	}
+	s.tick = now
+	s.at += elapsed
+	if s.scheduled.After(now) {
+		s.scheduled = now.Round(0)
+	}
+	woken := !first && s.replicas == 0 && d.Replicas > 0
+	if woken {
+		s.idle.since = s.at
+	}
+	if (first || woken) && d.Replicas > 0 {
+		s.inPanicMode, s.panicAt, s.panicMax = true, s.at, d.Replicas
+	}
+	s.replicas = max(0, d.Replicas)
+	return elapsed
+}
+
+// fromRunning returns how many replicas a function with replicas should have.
+func (s *State) fromRunning(now time.Time, spec *function.Spec, d *Demand, out *Decision) (int, Reason) {
+	s.requested, s.stopped, s.scheduleDue = false, false, false
+	s.scheduled = now.Round(0)
+	idle := spec.ScaleToZero && s.idle.known && !d.active() && out.Idle >= out.IdleAfter
+	if d.HibernateAfter > 0 {
+		if idle && d.Replicas > out.Min { // and forget the load, as at zero
+			s.releaseReplicas()
+			s.load, s.extra = window{}, window{}
+			return out.Min, ReasonIdle
+		}
+		return s.followDemand(spec, d, out)
+	}
+	idle = idle && !d.Dependents.AnyAwake()
+	if idle && !d.ZeroBlocked {
+		return 0, ReasonIdle
+	}
+	wanted, reason := s.followDemand(spec, d, out)
+	if idle && wanted == d.Replicas {
+		reason, out.ZeroBlocker = ReasonZeroBlocked, d.ZeroBlocker
+	}
+	return wanted, reason
+}
+
+// releaseReplicas ends everything that keeps replicas for an earlier load.
+func (s *State) releaseReplicas() {
+	s.inPanicMode = false
+	s.down, s.inUse = maxWindow{}, maxWindow{}
+}
+
+// followDemand returns how many replicas a function needs that is not scaled to zero.
+func (s *State) followDemand(spec *function.Spec, d *Demand, out *Decision) (int, Reason) {
+	if d.ExternallyScaled {
+		return d.Replicas, ReasonExternallyScaled
+	}
+	if !d.LoadKnown && d.Replicas < out.Min {
+		return out.Min, ReasonBounds
+	}
+	if !d.LoadKnown {
+		return d.Replicas, ReasonNoData
+	}
+	wanted := s.followLoad(d.Replicas, out)
+	wanted = s.keepReserve(spec, d, out, wanted)
+	if spec.DownWindow > 0 {
+		s.down = s.down.record(s.at, min(max(wanted, out.Min), out.Max), spec.DownWindow)
+		if s.down.max() > wanted {
+			wanted, out.trace.downWindow = s.down.max(), spec.DownWindow
+		}
+	} else {
+		s.down = maxWindow{}
+	}
+	// maxDown is applied after the down-window, otherwise each of its steps would
+	// last a down-window. Pods that are stopping may still count as started; they
+	// must not raise the replicas.
+	if half := min(out.Started/maxDown, d.Replicas); half > wanted {
+		wanted, out.trace.halved = half, true
+		out.trace.downWindow, out.trace.reserve = 0, 0
+	}
+	if working := min(d.Working, d.Replicas); working > max(wanted, out.Min) {
+		wanted, out.trace.working, out.Work = working, true, d.Work
+	}
+	bounded := min(max(wanted, out.Min), out.Max)
+	switch {
+	case bounded == d.Replicas:
+		return bounded, ReasonSteady
+	case d.Replicas > out.Max || d.Replicas < out.Min && wanted <= out.Min:
+		return bounded, ReasonBounds
+	case s.inPanicMode && bounded > d.Replicas:
+		return bounded, ReasonPanic
+	}
+	return bounded, ReasonLoad
+}
+
+// followLoad returns the replicas that the load of the two windows needs, and starts and
+// ends panic mode.
+func (s *State) followLoad(replicas int, out *Decision) int {
+	started := max(1, out.Started)
+	forStable, forPanic := out.stableReplicas(), out.panicReplicas()
+	switch {
+	case forPanic >= panicThreshold*started:
+		if !s.inPanicMode {
+			s.panicMax = replicas
+		}
+		s.inPanicMode, s.panicAt = true, s.at
+	case s.inPanicMode && s.at-s.panicAt >= StableWindow:
+		s.inPanicMode = false
+	}
+	out.InPanicMode = s.inPanicMode
+	if s.inPanicMode {
+		out.trace.panicLeft = StableWindow - (s.at - s.panicAt)
+		s.panicMax = max(s.panicMax, replicas, min(max(forStable, forPanic), maxUp*started))
+		return s.panicMax
+	}
+	return min(forStable, maxUp*started)
+}
+
+// fromZero returns how many replicas a function without replicas should have. It stays at
+// zero until a request, an async call or a dependent needs it, even if its owner scaled it down and
+// scale-to-zero is off. Requests that still run in stopping pods do not count.
+func (s *State) fromZero(now time.Time, spec *function.Spec, d *Demand, out *Decision) (int, Reason) {
+	s.releaseReplicas()
+	if waits := d.Waiting > 0 || d.Backlog > 0; !waits {
+		s.requested, s.load, s.extra = false, window{}, window{}
+	} else if !s.requested {
+		s.requested, s.requestedAt = true, s.at
+	}
+	replicas := max(spec.WakeReplicas(), out.Min)
+	switch {
+	case s.requested && s.at-s.requestedAt >= LostWakeTimeout:
+		if !d.ExternallyScaled {
+			replicas = min(max(replicas, min(out.panicReplicas(), maxUp)), out.Max)
+		}
+		return replicas, ReasonWake
+	case s.scheduleDue || s.WakeScheduled(now, spec):
+		s.scheduleDue = true
+		return replicas, ReasonSchedule
+	case (d.NeverScaled || s.stopped) && !spec.ScaleToZero:
+		return out.Min, ReasonBounds
+	case d.Dependents.Wakes && now.Sub(d.LastWake).Abs() >= LostWakeTimeout:
+		return replicas, ReasonWake
+	}
+	return 0, ReasonAtZero
+}
+
+// WakeScheduled reports whether a wake-up time has passed since the function last
+// had replicas. It ignores one that is so long ago that an idle function would be scaled to
+// zero again.
+func (s *State) WakeScheduled(now time.Time, spec *function.Spec) bool {
+	at, ok := spec.Schedule.LastWake(now)
+	return ok && at.After(s.scheduled) && now.Sub(at) < spec.Schedule.IdleTimeout(now, spec.ZeroAfter)
+}
+
+// finish sets Replicas to Wanted, unless this is a reduction and not enough is known
+// for it.
+func (s *State) finish(spec *function.Spec, d *Demand, out *Decision) {
+	out.Replicas = out.Wanted
+	reduction := out.Wanted < d.Replicas
+	out.ReadAll = !d.Complete && d.UnreadPods == 0 &&
+		(reduction || spec.ScaleToZero && d.Replicas > 0 && !d.Fixed && (!s.idle.known || s.idle.needsAllPods(d)))
+	if !reduction {
+		return
+	}
+	switch {
+	case d.UnreadPods > 0:
+		out.Reason = ReasonUnknown
+	case !d.Complete:
+		out.Reason = ReasonIncomplete
+	case !d.PeersRead:
+		out.Reason = ReasonPeers
+	case d.UnreadyBusy:
+		out.Reason, out.DrainAdvice = ReasonUnready, d.DrainAdvice
+	default:
+		out.BusyPods = d.Busy
+		return
+	}
+	out.Replicas = d.Replicas
+}

@@ -1,0 +1,57 @@
+package autoscaler
+
+import (
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/scale/autoscaler/format"
+	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
+)
+
+// summaryContext adds the faults of replicas, which the policy does not know.
+type summaryContext struct {
+	policy.SummaryContext
+	faults   faults
+	problems []replicaProblem
+}
+
+func (a *Autoscaler) summaryContextOf(ev evaluation, fn *function.Function, d *policy.Demand) summaryContext {
+	s := policy.SummaryContext{Open: d.Open, OldPod: fn.AwaitedPod, LostNodes: lostNodes(ev.entry.Pods()), Exclusive: fn.Exclusive}
+	if fn.Kind == function.KindProcess {
+		s.OldPod, s.OldProcess = "", fn.AwaitedPod
+	}
+	if d.Started < d.Replicas {
+		s.Failure, s.StartReason, s.Crashed = fn.Failure(), ev.entry.StartReason(), fn.HasCrashed()
+	}
+	last := latest(d.LastStart, d.LastEnd)
+	for _, g := range ev.gateways {
+		if g.demand.LastWake.After(last) {
+			last, s.NeededBy = g.demand.LastWake, g.demand.NeededBy
+		}
+		if g.demand.Waiting > 0 && g.demand.Awaits != "" {
+			s.AwaitedDependency = g.demand.Awaits
+		}
+	}
+	return summaryContext{SummaryContext: s}
+}
+
+// scalingSummary is the summary of the last Decision, unless the replicas were changed since, or hibernate.
+func (a *Autoscaler) scalingSummary(ref function.Ref, d policy.Decision, s policy.SummaryContext) policy.Summary {
+	if entry := a.cfg.Fleet.Get(ref); entry != nil && d.Reason != "" {
+		fn := entry.Function()
+		d.Started = max(d.Started, entry.StartedPods()) // the reader sees the present number beside it
+		switch now, h := fn.Replicas, fn.Hibernation; {
+		case now > 0 && now == h.Replicas:
+			return policy.Summary{Headline: "hibernating until the next request", Facts: []policy.Fact{{Label: "Memory freed", Text: contract.Freed(h.FreedBytes, h.TotalBytes)}}}
+		case h.StopReason != "" && (now == d.From || now == d.Replicas):
+			m := d.Summary(s)
+			m.Add("Last sleep", "stopped instead of hibernating, because "+h.StopReason)
+			return m
+		case now == d.From, now == d.Replicas:
+		case d.Replicas == 0:
+			return policy.Summary{Headline: format.Replicas(now) + ", just woken"}
+		default:
+			return policy.Summary{Headline: format.Replicas(now) + ", just set by a user or another autoscaler"}
+		}
+	}
+	return d.Summary(s)
+}
