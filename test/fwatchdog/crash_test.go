@@ -175,6 +175,9 @@ func TestCrashEndsFwatchdog(t *testing.T) {
 			w.touch("go")
 			wantStatus(t, bad.response(), 502)
 			w.WaitLog("crashed (exit status 3). 1 request was running: POST /crash call_id=culprit for ")
+			if how == "during a drain" && w.Wait() == 0 { // the crash also ends the last request, and with it the drain
+				return
+			}
 			w.wantExit(3)
 		})
 	}
