@@ -42,6 +42,8 @@ RACE_NAMES += CrashCostsOnlyItsRequest StuckHandlerIsRestarted RenewalServesAQue
 RACE_NAMES += Queue QueueUnderLoad RequestsOverTheLimitAreRejected AbandonedRequestKeepsHandlerAwake MemoryRunsOut RequestsTakeTurns
 RACE_NAMES += DrainUnderLoad DrainOfWebSockets SecondSignalEndsTheDrain GRPCDrainLosesNoCall ForkModes FailedRequestsReleaseEverything
 RACE_TESTS  = ^Test($(shell echo $(RACE_NAMES) | tr ' ' '|'))$$
+# Long runs on a virtual clock, which need minutes with the race detector. Only make soak runs them with it.
+SIMULATIONS = ^Test(LimitsAndOutagesCostNoRecords|FailuresOfTheCallsThemselvesAreNotSlowed|.*UploadsThatAreKeptStillReserve|OnlyShortUploadsPassOneThatIsKept|OpenStreamShutsOutNoPage|FirstBurstOfSlowRequestsHardlyWaits)$$
 # In GOFLAGS, -trimpath also reaches the go commands that tests start.
 TRIMPATH   = GOFLAGS='$(shell $(GO) env GOFLAGS) -trimpath'
 # make check and make lint run vet. bin/kube may have helm and faas-cli.
@@ -152,7 +154,7 @@ test-load: ## Run the tests that need an idle machine, such as floods and networ
 	@$(call summarize,$(TEST_PLAIN) -json -p 1 -run '$(LOAD_TESTS)' $(LOAD_PACKAGES))
 
 test-race: ## Test the concurrent packages, and fwatchdog's sleep, hibernation and limits, with the race detector; needs a C compiler
-	@$(call summarize,$(TEST_RACE) -json $(filter-out $(shell $(GO) list -e ./internal/kube/...),$(IN_PROCESS)) \
+	@$(call summarize,$(TEST_RACE) -json -skip '$(SIMULATIONS)' $(filter-out $(shell $(GO) list -e ./internal/kube/...),$(IN_PROCESS)) \
 	  && RACE_FWATCHDOG=1 $(TEST_PLAIN) -json -parallel 8 -run '$(RACE_TESTS)' ./test/fwatchdog ./cmd/weir)
 
 test-install: ## Test the Go module and the installed programs; as root with buildah, also the images
