@@ -91,7 +91,7 @@ var trees = []struct {
 }
 
 func TestMemoryOfTheMachine(t *testing.T) {
-	got, err := newMachineMemory(newHostFS()).Read(nil)
+	got, err := newMachineMemory("/proc").Read(nil)
 	if err != nil || len(got) != 1 || got[0].Used == 0 || got[0].Used >= got[0].Limit {
 		t.Errorf("%v, %v", got, err)
 	}

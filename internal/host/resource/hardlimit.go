@@ -16,12 +16,7 @@ type HardLimit struct {
 func NewHardLimit() *HardLimit { return newHardLimit(newHostFS()) }
 
 func newHardLimit(root fs.FS) *HardLimit {
-	h := &HardLimit{memory: newMemory(root).(*memory)}
-	h.machineSwap = func() uint64 {
-		text, _ := h.memory.text(meminfo)
-		free, _ := column(text, "SwapFree:", 0)
-		return free << 10
-	}
+	h := &HardLimit{memory: newMemory(root).(*memory), machineSwap: freeMachineSwap}
 	h.memory.ignoreHigh = true
 	return h
 }

@@ -1,10 +1,5 @@
 package resource
 
-import "bytes"
-
-// meminfo has amounts in KiB.
-const meminfo = "proc/meminfo"
-
 // machineMemory is a source for the memory of the whole machine, in bytes.
 type machineMemory func() (total, available uint64, err error)
 
@@ -14,16 +9,4 @@ func (m machineMemory) Read(dst []Sample) ([]Sample, error) {
 		return dst, err
 	}
 	return append(dst, Sample{Used: total - min(total, available), Limit: total}), nil
-}
-
-// column returns number i, counted from 0, after the prefix of a line.
-func column(text []byte, prefix string, i int) (uint64, bool) {
-	for line := range bytes.Lines(text) {
-		if rest, ok := bytes.CutPrefix(line, []byte(prefix)); ok {
-			if fields := bytes.Fields(rest); i < len(fields) {
-				return parseNumber(fields[i])
-			}
-		}
-	}
-	return 0, false
 }

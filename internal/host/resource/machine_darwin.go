@@ -2,12 +2,14 @@ package resource
 
 import (
 	"fmt"
-	"io/fs"
 
 	"golang.org/x/sys/unix"
 )
 
-func newMachineMemory(fs.FS) machineMemory { return readMachineMemory }
+func newMachineMemory(string) machineMemory { return readMachineMemory }
+
+// freeMachineSwap is 0, because HardLimit needs Linux.
+func freeMachineSwap() uint64 { return 0 }
 
 // readMachineMemory returns the kernel's measure, which memory_pressure prints too. It has steps of 1 %.
 // gopsutil starts vm_stat for each sample if cgo is off. It also counts active caches and memory that

@@ -1,6 +1,7 @@
 package resource
 
 import (
+	"os"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -9,6 +10,7 @@ import (
 func fileWith(text string) *fstest.MapFile { return &fstest.MapFile{Data: []byte(text)} }
 
 func TestMeminfo(t *testing.T) {
+	t.Setenv("HOST_PROC", "/proc") // gopsutil must not follow it
 	const full, arc = "MemTotal:  8388608 kB\nMemAvailable:  1024 kB\n", "c_min   4   1048576\nsize   4   5242880\n"
 	for _, c := range []struct {
 		meminfo, zfs string
@@ -21,7 +23,11 @@ func TestMeminfo(t *testing.T) {
 		{"MemTotal: many kB\nMemAvailable: 1 kB\n", "", 0},
 		{"", "", 0},
 	} {
-		_, got, err := newMachineMemory(fstest.MapFS{meminfo: fileWith(c.meminfo), "proc/spl/kstat/zfs/arcstats": fileWith(c.zfs)})()
+		proc := t.TempDir()
+		if err := os.CopyFS(proc, fstest.MapFS{"meminfo": fileWith(c.meminfo), "spl/kstat/zfs/arcstats": fileWith(c.zfs)}); err != nil {
+			t.Fatal(err)
+		}
+		_, got, err := newMachineMemory(proc)()
 		if got != c.want || (err != nil) != (c.want == 0) {
 			t.Errorf("%+v: %d, %v", c, got, err)
 		}

@@ -3,32 +3,52 @@
 package resource
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"path"
+
+	"github.com/shirou/gopsutil/v3/common"
+	"github.com/shirou/gopsutil/v3/mem"
 )
 
-func newMachineMemory(root fs.FS) machineMemory {
-	f := files{root: root}
+// readMeminfo reads the file meminfo in the directory proc. It ignores the variable HOST_PROC, with which a handler that
+// monitors another system would redirect gopsutil.
+func readMeminfo(proc string) (*mem.VirtualMemoryStat, error) {
+	ctx := context.WithValue(context.Background(), common.EnvKey, common.EnvMap{common.HostProcEnvKey: proc})
+	stat, err := mem.VirtualMemoryWithContext(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("%s/meminfo: %w", proc, err)
+	}
+	if stat.Total == 0 { // gopsutil reports no error for a file that it cannot open
+		return nil, fmt.Errorf("%s/meminfo cannot be opened, or has no MemTotal", proc)
+	}
+	return stat, nil
+}
+
+// freeMachineSwap returns the free bytes of swap space, or 0 if they are unknown.
+func freeMachineSwap() uint64 {
+	stat, err := readMeminfo("/proc")
+	if err != nil {
+		return 0
+	}
+	return stat.SwapFree
+}
+
+// newMachineMemory reads the proc file system that is mounted at the absolute path proc.
+func newMachineMemory(proc string) machineMemory {
+	f, arcstats := files{root: newHostFS()}, path.Join(proc[1:], "spl/kstat/zfs/arcstats")
 	var noZFS reuse
 	return func() (total, available uint64, err error) {
-		text, err := f.text(meminfo)
+		stat, err := readMeminfo(proc)
 		if err != nil {
 			return 0, 0, err
 		}
-		total, _ = column(text, "MemTotal:", 0)
-		available, ok := column(text, "MemAvailable:", 0)
-		if !ok { // some sandboxes
-			cached, _ := column(text, "Cached:", 0)
-			available, ok = column(text, "MemFree:", 0)
-			available += cached
-		}
-		if total == 0 || !ok {
-			return 0, 0, fmt.Errorf("%s: %w", meminfo, errFormat)
-		}
-		total, available = total<<10, available<<10
+		total, available = stat.Total, stat.Available
 		if !noZFS.allowed() {
-			text, err = f.text("proc/spl/kstat/zfs/arcstats")
+			text, err := f.text(arcstats)
 			if errors.Is(err, fs.ErrNotExist) {
 				noZFS = reuseFor(locateInterval - 1)
 			}
@@ -39,12 +59,22 @@ func newMachineMemory(root fs.FS) machineMemory {
 }
 
 // zfsCache returns the bytes that ZFS frees on demand, which MemAvailable leaves out. In LXC, total is the limit of
-// the container, while the cache is the host's and makes no room below that limit.
+// the container, while the cache is the host's and frees nothing below that limit.
 func zfsCache(arcstats []byte, total uint64) uint64 {
-	if host, _ := column(arcstats, "memory_all_bytes ", 1); host > total+total/100 {
+	if arcstat(arcstats, "memory_all_bytes") > total+total/100 {
 		return 0
 	}
-	size, _ := column(arcstats, "size ", 1)
-	least, _ := column(arcstats, "c_min ", 1)
+	size, least := arcstat(arcstats, "size"), arcstat(arcstats, "c_min")
 	return size - min(size, least)
+}
+
+// arcstat returns the value in a line of arcstats, which has a name, a type and a value. It is 0 if there is none.
+func arcstat(arcstats []byte, name string) uint64 {
+	for line := range bytes.Lines(arcstats) {
+		if fields := bytes.Fields(line); len(fields) > 2 && string(fields[0]) == name {
+			value, _ := parseNumber(fields[2])
+			return value
+		}
+	}
+	return 0
 }

@@ -27,9 +27,9 @@ type memory struct {
 // macOS has no cgroups, so its only sample is the whole machine.
 func newMemory(root fs.FS) Source {
 	if _, host := root.(hostFS); host && runtime.GOOS == "darwin" {
-		return newMachineMemory(root)
+		return newMachineMemory("/proc")
 	}
-	return &memory{cgroup: cgroup{files: files{root: root}, controller: "memory"}, host: newMachineMemory(root), share: share{measure: processMemory}}
+	return &memory{cgroup: cgroup{files: files{root: root}, controller: "memory"}, host: newMachineMemory("/proc"), share: share{measure: processMemory}}
 }
 
 func (m *memory) Read(dst []Sample) ([]Sample, error) {

@@ -1,8 +1,8 @@
 // Package resource measures the memory, file descriptors, processes and disk space that a process uses, and its limits.
 //
-// gopsutil does not read cgroup v2, counts descriptors by listing them, and finds children by starting pgrep,
-// so this package asks the kernel itself. Files are not kept open between samples: that would halve the cost
-// of a sample, but use the descriptors that are being measured.
+// gopsutil measures the machine's memory. It does not read cgroup v2, counts descriptors by listing them, finds children by
+// starting pgrep, and does not say whether a file system is read-only, so this package asks the kernel for the rest.
+// Files are not kept open between samples: that would halve the cost of a sample, but use the descriptors that are being measured.
 package resource
 
 // Memory measures the bytes of this process's cgroups, without caches. If they have no limit, the last sample is the
