@@ -52,7 +52,7 @@ var (
 	// ErrIdle means that the handler has had no request for Config.IdleTimeout, or gives way.
 	ErrIdle = errors.New("idle")
 	// ErrMaxRequests is the cause of Stopping and Waking in a Renewal.
-	ErrMaxRequests = errors.New("the handler has served its requests")
+	ErrMaxRequests = errors.New("handler_max_requests reached")
 	// ErrHibernatedLong means that the handler has hibernated for Config.HibernateTimeout.
 	ErrHibernatedLong = errors.New("hibernated for long")
 	// ErrEndedAtWake means that a hibernated handler has not survived what it found at its wake-up, such as a closed connection.

@@ -113,7 +113,7 @@ func (p *peers) update(ctx context.Context, address string, last peerReport) (pe
 	case report.Since == 0:
 		return peerReport{report: report, lastFull: requested}, nil
 	case report.Since != last.report.Revision || report.Gateway != last.report.Gateway || len(query) == 0:
-		return peerReport{}, fmt.Errorf("demand of weir at %s: the response has changes since revision %d, which was not requested", address, report.Since)
+		return peerReport{}, fmt.Errorf("read the load of peer %s: the response has changes since revision %d, which was not requested", address, report.Since)
 	}
 	return last.apply(report), nil
 }
@@ -147,7 +147,7 @@ func (p *peers) get(ctx context.Context, address, query string) (report fleet.Re
 		err = errors.New("the response does not name a gateway")
 	}
 	if err != nil {
-		err = fmt.Errorf("demand of weir at %s: %w", address, err)
+		err = fmt.Errorf("read the load of peer %s: %w", address, err)
 	}
 	return report, err
 }

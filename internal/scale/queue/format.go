@@ -41,7 +41,7 @@ func decodeItem(it Item) (m *Message, err error) {
 	case m.lane() != it.Lane:
 		return nil, fmt.Errorf("a call of %s in the lane %s", m.Function, it.Lane)
 	case m.Accepted.Year() < 1970 || m.Accepted.Year() > 9000:
-		return nil, fmt.Errorf("accepted in the year %d", m.Accepted.Year())
+		return nil, fmt.Errorf("invalid acceptance time: year %d", m.Accepted.Year())
 	}
 	return m, nil
 }
