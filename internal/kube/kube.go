@@ -40,6 +40,7 @@ type Config struct {
 	Namespace string
 	// Namespaces are the namespaces of the functions. Empty means Namespace
 	// alone, a "*" among them means all namespaces.
+	// weir watches all their pods, because any Deployment can become a function at any time.
 	Namespaces []string
 	// Identity is the name of weir's own pod, and its holder name in the Lease.
 	Identity string

@@ -35,6 +35,7 @@ func (c *objectCache) awaitedPod(ref function.Ref) string {
 
 // checkOldPods returns function.ErrOldPods unless all pods of a target at zero have ended. The watch may not
 // have reported a pod yet, so the last word is the API server's. The answer holds as long as t's version does.
+// Scaling with that version fails if another instance has scaled in between, so instances need no lock.
 func (p *Provider) checkOldPods(ctx context.Context, a *client.API, t scaleTarget) error {
 	if name := p.cache.awaitedPod(t.ref); name != "" {
 		return fmt.Errorf("%w: %s", function.ErrOldPods, name)

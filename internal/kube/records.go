@@ -17,8 +17,8 @@ import (
 )
 
 // recordsKey is the annotation of a Lease with the records of its scope, as JSON. They are not kept in the
-// workloads, because a rollback replaces their annotations, and weir may not edit them. A Lease has room for
-// 256 KiB, or about 8,000 records. Another format needs another key.
+// workloads, because a rollback replaces their annotations, a StatefulSet's controller drops foreign conditions, and weir
+// may not edit them. A Lease holds 256 KiB, or about 8,000 records. Another format needs another key.
 const recordsKey = "weir/workloads-v1"
 
 // conflictPause is how long a write waits after a conflict, until the watch has reported the new version.

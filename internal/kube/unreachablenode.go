@@ -29,6 +29,7 @@ func (w *workload) firstUnreported() (first time.Time) {
 }
 
 // markUnreachableNodes sets SilentNode and its explanation in pods, which are those of w.
+// A virtual node that reports on a running pod late looks unreachable until then.
 func (w *workload) markUnreachableNodes(pods []function.Pod, now time.Time) {
 	first := w.firstUnreported()
 	for i, p := range w.pods {

@@ -17,6 +17,7 @@ const (
 )
 
 // HeaderObserverRules has the ObserverRules as JSON, in each request of weir for the observer's metrics.
+// So the observer needs no access to the API server, and a changed probe needs no new injection.
 // They apply until a request has others. Every change of what counts is activity, so that a peer that sends its
 // own rules can keep the pod running, as with any request, but cannot make it look idle to weir.
 const HeaderObserverRules = "X-Weir-Observer-Rules"

@@ -13,6 +13,7 @@ import (
 
 // Mode Proxy: a handler may work on after the client has left or timed out. Such a request is followed until the handler
 // answers or closes. With max_inflight it keeps its slot meanwhile, and otherwise only the resource guard counts it.
+// An incomplete upload is aborted at once, even with hide_disconnect.
 
 const (
 	// abandonedFactor is how many times its time limit an abandoned request is followed. That outlasts a job that

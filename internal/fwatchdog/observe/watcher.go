@@ -56,6 +56,7 @@ const (
 )
 
 // watcher feeds a classifier with the kernel's reports, and knows when they are incomplete.
+// Polling alone would miss short connections.
 type watcher struct {
 	open func() (kernel, error)
 	logf func(format string, args ...any)

@@ -1,7 +1,9 @@
 // Package resource measures the memory, file descriptors, processes and disk space that a process uses, and its limits.
 //
-// gopsutil measures the machine's memory. It does not read cgroup v2, counts descriptors by listing them, finds children by
-// starting pgrep, and does not say whether a file system is read-only, so this package asks the kernel for the rest.
+// gopsutil measures the machine's memory. It does not read cgroup v2, leaves out the machine's threads, counts descriptors
+// by listing them, finds children by starting pgrep, and does not say whether a file system is read-only. So this package
+// asks the kernel for the rest.
+//
 // Files are not kept open between samples: that would halve the cost of a sample, but use the descriptors that are being measured.
 package resource
 

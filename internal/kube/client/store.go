@@ -11,6 +11,7 @@ import (
 
 // Store says which objects of a resource weir reads, and where they go. It is the store of a reflector,
 // which passes it objects from a watch and deltas from a list.
+// An informer would keep whole objects, where weir needs a few fields.
 type Store[T any] struct {
 	// Resource is the name in RBAC rules.
 	Resource string

@@ -18,7 +18,8 @@ func image(reference string) *node {
 	return &node{kind: text, value: reference, plain: strings.Contains(reference, "/")}
 }
 
-// sidecar returns the container that runs fwatchdog observe.
+// sidecar returns the container that runs fwatchdog observe. It is an ordinary one, because a native sidecar delays the
+// start and gets SIGTERM too late.
 func (w *workload) sidecar(reference string) *node {
 	port := w.freePort()
 	var env, user *node

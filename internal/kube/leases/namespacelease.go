@@ -23,9 +23,9 @@ import (
 )
 
 // Two installations of weir must not scale the same functions. Each has a Lease in every
-// namespace that it is configured for, and reads those of the others.
+// namespace that it is configured for, and reads those of the others. helm uninstall could not delete a shared one.
 // The oldest Lease counts. An installation for all namespaces has one Lease in its own namespace,
-// and leaves namespaces alone that others are configured for by name.
+// and leaves namespaces alone that others are configured for by name, because these may not read that Lease.
 const (
 	renewInterval = 10 * time.Second
 	// maxMissedRenewals is how many renewals may be missing before a Lease has expired.

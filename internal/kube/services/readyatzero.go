@@ -21,7 +21,7 @@ import (
 
 // Some proxies ignore terminating endpoints. With weir/ready-at-zero, the EndpointSlices of a function list
 // weir as ready while it has no ready pod. A proxy must always know a ready endpoint, so weir and the pods
-// overlap by ProxyDelay in both directions.
+// overlap by ProxyDelay in both directions. This is optional, because it needs a leader and two writes per cycle.
 //
 // Any instance may be asked to remove the last pod. It pins the slices: it lists weir as ready, and
 // sets pinKey to a new value. The leader leaves them ready for pinTime after it has seen that value. So a

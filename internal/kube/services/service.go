@@ -4,7 +4,8 @@
 // kube-proxy uses such endpoints only if no endpoint is ready (KEP-1669), so nothing has to be written
 // when the function is scaled to or from zero. For other proxies, see readyatzero.go.
 //
-// Each port of a Service has its own port on weir. The EndpointSlices store this assignment.
+// The endpoints are pods, because the API server rejects a Service's address as one. Each port of a Service has its own
+// port on weir, because the Host header from an Ingress does not identify the function. The EndpointSlices store this assignment.
 package services
 
 import (

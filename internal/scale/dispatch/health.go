@@ -10,7 +10,8 @@ import (
 // A pod that fails at once always has a free slot, so it would get most requests. This file has the rule by which
 // a gateway avoids it, and outlier.go says which requests it still gets.
 
-// Outcome is what an attempt says about the health of its pod.
+// Outcome is what an attempt says about the health of its pod. A failure is a 5xx, a gRPC status that corresponds to one,
+// or a broken connection. Rejections, health checks, light requests and TCP connections do not count.
 type Outcome uint8
 
 const (

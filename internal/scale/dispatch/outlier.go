@@ -12,7 +12,7 @@ import (
 const successesPerTrial = 10
 
 // outlierDetector decides which failing pods are avoided, and when they get a request anyway: a trial. It is a view of the
-// endpoints, and has no state of its own.
+// endpoints, and has no state of its own. An avoided pod also gets a request that would otherwise reach the hold timeout.
 type outlierDetector []*endpoint
 
 // avoids reports whether p gets only trials. Each serving pod that works makes up for one failing pod, so neither the

@@ -6,7 +6,8 @@ import (
 )
 
 // While calls wait for a slot, the outcomes of those that have run are stored together: after batchTime, or when
-// there are maxBatch. That saves CPU time for the deliveries. But a crash repeats the calls that wait here.
+// there are maxBatch. That saves a quarter of the CPU time per call (bench -only async).
+// But a crash repeats the calls that wait here.
 const (
 	batchTime = 10 * time.Millisecond
 	maxBatch  = maxSettling / 4

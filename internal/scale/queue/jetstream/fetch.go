@@ -172,7 +172,8 @@ func (s *Store) returnLateItems(subscription *nats.Subscription, messages <-chan
 }
 
 // collect receives items until the server has ended the request and all items have arrived. In a
-// cluster, items can arrive after the end of the request.
+// cluster, items can arrive after the end of the request. That is why the pull is our own: the client's Fetch drops such
+// items, which then stay undelivered until their lease ends.
 func (s *Store) collect(ctx context.Context, messages <-chan *nats.Msg, request pullRequest) (items []queue.Delivery, status pullStatus, err error) {
 	timer := time.NewTimer(request.Expires + pullGrace)
 	defer timer.Stop()
