@@ -18,11 +18,13 @@ import (
 func (s *reservation) resume(now time.Time) {
 	w := s.replica.workload
 	missing, lacks := w.missingDependency()
-	s.awaitsDependency = lacks && !s.replica.isRetired() && w.provider.running && now.Sub(s.admitted) < s.holdTimeout()
-	switch {
-	case !s.awaitsDependency:
+	if !lacks || s.replica.isRetired() || !w.provider.running || now.Sub(s.admitted) >= s.holdTimeout() {
+		s.admission.endDependencyWait()
 		s.session.send(contract.ControlMessage{Kind: contract.ControlRoom})
-	case s.replica.sleep.hibernates: // the autoscaler starts the dependencies of a function that is awake
+		return
+	}
+	s.admission.beginDependencyWait()
+	if s.replica.sleep.hibernates { // the autoscaler starts the dependencies of a function that is awake
 		s.replica.sleep = sleepState{kept: true, message: "wakes when its dependency " + missing.String() + " has started"}
 		w.publish()
 	}
@@ -44,7 +46,7 @@ func (w *workload) missingDependency() (function.Ref, bool) {
 // isAwaited reports whether a sleeper waits for w in order to wake.
 func (w *workload) isAwaited() bool {
 	return slices.ContainsFunc(w.provider.scheduler.reservations, func(s *reservation) bool {
-		return s.awaitsDependency && slices.Contains(s.replica.workload.withDependencies(), w)
+		return s.admission.awaitsDependency() && slices.Contains(s.replica.workload.withDependencies(), w)
 	})
 }
 

@@ -29,7 +29,7 @@ func (f *failedStarts) add(took int64, now time.Time) {
 
 // noteSuccess is called when the program is ready.
 func (s *reservation) noteSuccess() {
-	s.neverReady = false
+	s.outcome = outcomeKnown
 	if w := s.replica.workload; s.replica.def.sameProcess(w.def) {
 		w.memory.failed = failedStarts{}
 	}
@@ -37,11 +37,11 @@ func (s *reservation) noteSuccess() {
 
 // noteFailure is called when the program has ended. Its start has failed if it was never ready.
 func (s *reservation) noteFailure() {
-	w, unproven := s.replica.workload, s.neverReady
-	s.neverReady = false
+	w, neverReady := s.replica.workload, s.outcome == outcomePending
+	s.outcome = outcomeKnown
 	cancelled := s.replica.stopping && s.since.Sub(s.admitted) < firstRequestGrace
 	proves := func(r *replica) bool { return r != s.replica && r.def.sameProcess(w.def) && w.isStarted(r) }
-	if unproven && !cancelled && s.replica.def.sameProcess(w.def) && !slices.ContainsFunc(w.active, proves) {
+	if neverReady && !cancelled && s.replica.def.sameProcess(w.def) && !slices.ContainsFunc(w.active, proves) {
 		w.memory.failed.add(s.peak, time.Now())
 	}
 }
@@ -54,8 +54,8 @@ func (s *reservation) clearBackoffAfterOOM() (byPause bool) {
 	couldSleep := func(other *reservation) bool {
 		return other.replica.workload != s.replica.workload && other.phase.Awake() && other.replica.workload.isPreemptible()
 	}
-	if byPause || s.neverReady && slices.ContainsFunc(s.scheduler.reservations, couldSleep) {
-		s.neverReady = false
+	if byPause || s.outcome == outcomePending && slices.ContainsFunc(s.scheduler.reservations, couldSleep) {
+		s.outcome = outcomeKnown
 		failed.until, failed.took = time.Time{}, max(failed.took, s.overcommittedFree)
 	}
 	return byPause

@@ -40,7 +40,7 @@ func (s *reservation) needsMeasuring(use autoscaler.Usage, now time.Time) bool {
 		return false
 	case s.phase == capacity.Asleep:
 		return s.measured.IsZero()
-	case s.grows:
+	case s.start.grows():
 		return age >= 2*busyRound
 	case use.Open() || use.Last.After(s.measured) || s.replica.work != "":
 		return age >= quietRound/2
@@ -64,9 +64,9 @@ func (s *reservation) record(m *measurement, now time.Time) {
 		return
 	}
 	s.used, s.peak = m.bytes, max(s.peak, m.bytes)
-	if s.phase == capacity.Running && !s.awaitsFirstRequest && s.startTime > 0 {
+	if s.phase == capacity.Running && !s.start.awaitsFirstRequest() && s.startTime > 0 {
 		s.replica.workload.learnSize(s)
-	} else if !s.grows {
+	} else if !s.start.grows() {
 		s.replica.workload.raiseSize(s)
 	}
 }

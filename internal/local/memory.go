@@ -102,7 +102,7 @@ func (r *replica) isAwake() bool { return r.reservation != nil && r.reservation.
 // sleepers counts the replicas whose program sleeps, and is not about to wake.
 func (w *workload) sleepers() (n int) {
 	for s := range w.reservations {
-		if s.phase == capacity.Asleep && !s.waits && !s.replica.isRetired() {
+		if s.phase == capacity.Asleep && !s.admission.isQueued() && !s.replica.isRetired() {
 			n++
 		}
 	}

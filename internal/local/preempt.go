@@ -93,24 +93,28 @@ func (k *scheduler) applyEach(steps []capacity.Step, reservations []*reservation
 }
 
 func (k *scheduler) admit(s *reservation, now time.Time) {
-	if !s.waits {
+	if !s.admission.isQueued() {
 		return
 	}
-	s.waits, s.waiting, s.refusal = false, "", ""
+	s.admission.dequeue()
+	s.waiting, s.refusal = "", ""
 	s.admitted, s.grew, s.startTime = now, now, 0
-	s.awaitsFirstRequest, s.grows, s.unused = !s.replica.stopping, true, false
+	s.answer = unanswered
 	s.handled = k.uses[s.replica.def.ref].Pods[s.replica.name].Attempts
-	s.neverReady, s.replica.killed, s.replica.cramped = !s.replica.stopping, false, false
-	if !s.replica.stopping {
+	s.replica.killed, s.replica.cramped = false, false
+	if s.replica.stopping {
+		s.start, s.outcome = growing, outcomeKnown
+	} else {
+		s.start, s.outcome = warmingUp, outcomePending
 		s.replica.workload.memory.sleptFor = ""
 	}
 	s.enter(capacity.Starting)
-	if s.retries { // the start may hang again, so it gives way like an idle program
-		s.awaitsFirstRequest = false
+	if s.wakeCause == wakeToRetry { // the start may hang again, so it gives way like an idle program
+		s.start.endRequestWait()
 		s.enter(capacity.Running)
 	}
 	s.advance(now)
-	if s.acceptsControl {
+	if s.acceptsControl() {
 		s.resume(now)
 	}
 	k.provider.changed.Broadcast()
@@ -131,7 +135,7 @@ func (k *scheduler) explain(s *reservation, lack capacity.Shortage, other functi
 
 // refuse makes the requests fail that wait for s.
 func (k *scheduler) refuse(s *reservation, lack capacity.Shortage, free int64, now time.Time) {
-	if !s.waits || s.refusal != "" {
+	if !s.admission.isQueued() || s.refusal != "" {
 		return
 	}
 	w := s.replica.workload
@@ -152,7 +156,8 @@ func (k *scheduler) refuse(s *reservation, lack capacity.Shortage, free int64, n
 		s.refusal, s.refused, s.advanced = text, now, now
 		return
 	}
-	s.waits, s.waiting = false, ""
+	s.admission.dequeue()
+	s.waiting = ""
 	s.session.send(contract.ControlMessage{Kind: contract.ControlNoRoom, Text: "function " + w.def.ref.String() + ": " + text})
 }
 
@@ -186,7 +191,7 @@ func (k *scheduler) cancelUnwantedStart(s *reservation, now time.Time) {
 	w := s.replica.workload
 	use := k.uses[w.def.ref]
 	wanted := use.Open() || len(use.NeededBy) > 0 || !w.isPreemptible() && w.def.spec.Group == ""
-	if !expired && !s.replica.killed || !s.waits || s.replica.isRetired() || wanted || w.hasProcess() {
+	if !expired && !s.replica.killed || !s.admission.isQueued() || s.replica.isRetired() || wanted || w.hasProcess() {
 		return
 	}
 	w.memory.killed = s.replica.killed
@@ -200,8 +205,12 @@ func (k *scheduler) cancelUnwantedStart(s *reservation, now time.Time) {
 func (k *scheduler) requestPreemption(w *workload, why preemption) {
 	w.memory.asked = &why
 	for s := range w.reservations {
-		s.unused = !s.acceptsControl
-		if s.acceptsControl && s.phase == capacity.Running {
+		if !s.acceptsControl() {
+			s.answer = answeredUnused
+			continue
+		}
+		s.answer = unanswered
+		if s.phase == capacity.Running {
 			s.session.send(contract.ControlMessage{Kind: contract.ControlPreempt})
 		}
 	}
@@ -218,7 +227,7 @@ func (k *scheduler) advancePreemption(w *workload, use autoscaler.Usage, now tim
 	use = w.withoutHeld(use)
 	answered, hibernates := true, false
 	for s := range w.reservations {
-		answered = answered && (s.unused || s.replica.stopping || s.phase != capacity.Running)
+		answered = answered && (s.answer == answeredUnused || s.replica.stopping || s.phase != capacity.Running)
 		hibernates = hibernates || s.stored > 0 && !s.replica.stopping
 	}
 	switch {

@@ -282,7 +282,7 @@ func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, 
 func (r *replica) terminate(process *watchdogProcess, order string) {
 	r.workload.provider.mu.Lock()
 	defer r.workload.provider.mu.Unlock()
-	if r.reservation.acceptsControl {
+	if r.reservation.acceptsControl() {
 		r.reservation.session.send(contract.ControlMessage{Kind: order})
 	} else {
 		_ = process.Signal(unix.SIGTERM)

@@ -27,29 +27,26 @@ const (
 // reservation is what the scheduler knows about one fwatchdog, from its wait for room until all its processes have ended. The
 // Provider's mu protects it. Fields without a comment are those of capacity.Replica.
 type reservation struct {
-	scheduler      *scheduler
-	replica        *replica
-	pid            int              // 0 before the start
-	session        *watchdogSession // for orders
-	acceptsControl bool
-	idleTime       time.Duration // of the last ControlIdleTime, or 0
-	disk           disk
+	scheduler *scheduler
+	replica   *replica
+	pid       int              // 0 before the start
+	session   *watchdogSession // nil unless fwatchdog accepts control messages
+	idleTime  time.Duration    // of the last ControlIdleTime, or 0
+	disk      disk
 
-	phase                     capacity.Phase
-	since                     time.Time // in this phase
-	startTime                 time.Duration
-	awaitsFirstRequest, grows bool
-	serves                    bool   // false from a sleep until fwatchdog has the handler back
-	handled                   uint64 // requests before it was admitted
-	unused                    bool   // its answer to ControlPreempt
+	// See reservationstate.go.
+	admission admissionState
+	start     startState
+	outcome   startOutcome
+	handler   handlerState
+	wakeCause wakeCause
+	answer    preemptAnswer
 
-	neverReady bool // it was admitted in order to serve, and has not been ready since
+	phase     capacity.Phase
+	since     time.Time // in this phase
+	startTime time.Duration
+	handled   uint64 // requests before it was admitted
 
-	retries bool // it waits for room to repeat a failed start, and no request waits for that
-
-	awaitsDependency bool // it has got room, but has not been told yet
-
-	waits              bool
 	advanced, admitted time.Time         // the queue before it has moved; it has left the queue
 	waiting            string            // function.Memory.Waiting
 	shortage           capacity.Shortage // the cause of that
@@ -67,22 +64,25 @@ type reservation struct {
 // awaitAdmission waits until r may start a process, and returns false if it is stopped before. In both cases, call leave
 // afterwards. It takes the lock itself.
 func (k *scheduler) awaitAdmission(r *replica) bool {
-	s := &reservation{scheduler: k, replica: r, serves: true, disk: r.def.hibernationDisk(k.provider.tempDir)}
+	s := &reservation{scheduler: k, replica: r, disk: r.def.hibernationDisk(k.provider.tempDir)}
 	k.provider.mu.Lock()
 	defer k.provider.mu.Unlock()
 	r.reservation = s
 	s.enqueue()
-	for s.waits && !r.stopping {
+	for s.admission.isQueued() && !r.stopping {
 		k.provider.changed.Wait()
 	}
 	return !r.stopping
 }
 
 func (s *reservation) enqueue() {
-	s.waits, s.advanced = true, time.Now()
+	s.admission.enqueue()
+	s.advanced = time.Now()
 	s.scheduler.reservations = append(slices.DeleteFunc(s.scheduler.reservations, s.is), s)
 	s.scheduler.notify()
 }
+
+func (s *reservation) acceptsControl() bool { return s.session != nil }
 
 func (s *reservation) is(other *reservation) bool { return other == s }
 
@@ -123,11 +123,15 @@ func (s *reservation) enter(phase capacity.Phase) {
 
 // onStop is called when the replica begins to stop. s may be nil.
 func (s *reservation) onStop() {
-	if s != nil {
-		s.awaitsFirstRequest, s.refusal = false, ""
-		s.waits = s.waits && s.phase != capacity.Absent
-		s.enter(s.phase)
+	if s == nil {
+		return
 	}
+	s.start.endRequestWait()
+	s.refusal = ""
+	if s.phase == capacity.Absent {
+		s.admission.dequeue()
+	}
+	s.enter(s.phase)
 }
 
 // onProcess is called when fwatchdog has been started.
@@ -153,14 +157,17 @@ func (k *scheduler) onEvent(process *watchdogSession, e contract.Event) {
 	s := process.r.reservation
 	switch e.Kind {
 	case contract.EventAcceptsControl:
-		s.session, s.acceptsControl = process, true
+		s.session = process
 		process.send(contract.ControlMessage{Kind: contract.ControlAskFirst})
 		s.replica.workload.applySchedule()
 	case contract.EventWantsRoom:
 		s.sleep()
 		s.enqueue()
-	case contract.EventUnasked, contract.EventAsked:
-		s.retries = e.Kind == contract.EventUnasked
+	case contract.EventUnasked:
+		s.wakeCause = wakeToRetry
+		k.notify()
+	case contract.EventAsked:
+		s.wakeCause = wakeOnDemand
 		k.notify()
 	case contract.EventHibernated:
 		s.sleep()
@@ -169,12 +176,12 @@ func (k *scheduler) onEvent(process *watchdogSession, e contract.Event) {
 		s.sleep()
 		s.stored = 0
 	case contract.EventResumed, contract.EventServing:
-		s.serves, s.stored = true, 0
+		s.handler, s.stored = handlerPresent, 0
 		if s.phase == capacity.Asleep { // it has not asked
 			s.enter(capacity.Running)
 		}
 	case contract.EventUnused, contract.EventStopping:
-		s.unused = true
+		s.answer = answeredUnused
 		k.notify()
 	case contract.EventInUse:
 		s.replica.workload.memory.decline()
@@ -190,9 +197,9 @@ func (s *reservation) sleep() {
 	}
 	s.noteFailure()
 	s.settle()
-	s.used, s.serves = 0, false
+	s.used, s.handler = 0, handlerAway
 	s.enter(capacity.Asleep)
-	if w := s.replica.workload; w.memory.asked != nil && !w.isAwake() && !s.unused {
+	if w := s.replica.workload; w.memory.asked != nil && !w.isAwake() && s.answer == unanswered {
 		w.recordPreemption(*w.memory.asked)
 	}
 }
@@ -216,27 +223,29 @@ func (s *reservation) onKill() {
 	cramped := s.clearBackoffAfterOOM()
 	s.replica.killed, s.replica.cramped = true, s.replica.cramped || cramped
 	m := &s.replica.workload.memory
-	if s.awaitsFirstRequest && !cramped {
+	if s.start.awaitsFirstRequest() && !cramped {
 		m.peak = max(m.peak, 2*s.peak, s.overcommittedFree)
 	}
 	if s.overcommittedFree > 0 {
 		m.tooLittle, m.killedAt = s.overcommittedFree+s.overcommittedFree/8, time.Now()
 	}
-	s.awaitsFirstRequest, s.grows, s.overcommittedFree = false, false, 0
+	s.start, s.overcommittedFree = settled, 0
 	s.enter(capacity.Leaving)
 }
 
 // followStart notices that the program is ready, and that it has served its first request.
 func (s *reservation) followStart(use autoscaler.Usage, now time.Time) {
-	if s.neverReady && s.serves && s.replica.workload.isStarted(s.replica) { // also if no request has waited for that long
+	if s.outcome == outcomePending && s.handler == handlerPresent && s.replica.workload.isStarted(s.replica) { // also if no request has waited for that long
 		s.noteSuccess()
 	}
-	if !s.awaitsFirstRequest && !s.grows {
+	if s.start == settled {
 		return
 	}
-	s.grows = s.grows && now.Sub(s.grew) < growthTime
+	if now.Sub(s.grew) >= growthTime {
+		s.start.endGrowth()
+	}
 	served := use.Pods[s.replica.name].Attempts > s.handled
-	ready := s.serves && (served || s.replica.workload.isStarted(s.replica))
+	ready := s.handler == handlerPresent && (served || s.replica.workload.isStarted(s.replica))
 	switch {
 	case s.phase == capacity.Leaving:
 	case ready && s.startTime == 0:
@@ -244,7 +253,7 @@ func (s *reservation) followStart(use autoscaler.Usage, now time.Time) {
 		s.noteSuccess()
 		s.enter(capacity.Running)
 		s.advance(now)
-	case s.phase == capacity.Starting && !s.grows:
+	case s.phase == capacity.Starting && !s.start.grows():
 		s.phase = capacity.Running // it may never be ready, so it keeps the queue waiting no longer
 	}
 	visited := s.replica.workload.lastUse(use)
@@ -259,7 +268,7 @@ func (s *reservation) followStart(use autoscaler.Usage, now time.Time) {
 
 // settle ends the start.
 func (s *reservation) settle() {
-	s.awaitsFirstRequest, s.grows, s.measured = false, false, time.Time{}
+	s.start, s.measured = settled, time.Time{}
 	if s.overcommittedFree > 0 {
 		own, _ := os.ReadFile("/proc/self/oom_score_adj")
 		s.setOOMScore([]byte(process.ChildOOMScore(string(own))))
@@ -283,7 +292,7 @@ func (s *reservation) isExtra() bool {
 }
 
 func (s *reservation) isOptional(use autoscaler.Usage) bool {
-	return s.retries || s.isExtra() || s.isSpeculative(use)
+	return s.wakeCause == wakeToRetry || s.isExtra() || s.isSpeculative(use)
 }
 
 // isSpeculative reports whether s is a start that nobody has asked for since the function last ran: after a crash, or of a
@@ -318,7 +327,7 @@ func (s *reservation) replaced() *replica {
 func (k *scheduler) graceLeft(r *replica) time.Duration {
 	k.provider.mu.Lock()
 	defer k.provider.mu.Unlock()
-	if r.reservation.waits {
+	if r.reservation.admission.isQueued() {
 		return r.def.grace
 	}
 	return r.def.grace - time.Since(r.reservation.admitted)

@@ -19,7 +19,7 @@ func (w *workload) applySchedule() {
 	now := time.Now()
 	idleTime := w.def.spec.Schedule.IdleTimeout(now, w.def.spec.ZeroAfter)
 	for s := range w.reservations {
-		if s.acceptsControl && !s.replica.def.ownIdleTime && idleTime != cmp.Or(s.idleTime, s.replica.def.spec.ZeroAfter) {
+		if s.acceptsControl() && !s.replica.def.ownIdleTime && idleTime != cmp.Or(s.idleTime, s.replica.def.spec.ZeroAfter) {
 			s.idleTime = idleTime
 			s.session.send(contract.ControlMessage{Kind: contract.ControlIdleTime, Millis: idleTime.Milliseconds()})
 			w.publish()
@@ -48,7 +48,7 @@ func (r *replica) hibernateAfter() time.Duration {
 
 // warnOfIgnoredSchedule is called when a handler that may hibernate has started.
 func (r *replica) warnOfIgnoredSchedule() {
-	if r.workload.def.schedulesIdleTime() && !r.reservation.acceptsControl {
+	if r.workload.def.schedulesIdleTime() && !r.reservation.acceptsControl() {
 		r.workload.provider.Event(r.def.ref, function.Event{Warning: true, Reason: "BadSetting",
 			Message: "the idle times of weir/schedule do not apply to hibernation, because fwatchdog is too old: update it"})
 	}

@@ -101,10 +101,10 @@ func (k *scheduler) round() time.Duration {
 func (k *scheduler) follow(now time.Time) (due []*measurement) {
 	for _, s := range k.reservations {
 		use := k.uses[s.replica.def.ref]
-		if s.awaitsDependency {
+		if s.admission.awaitsDependency() {
 			s.resume(now)
 		}
-		if s.waits && s.isOptional(use) { // its patience begins when somebody needs it
+		if s.admission.isQueued() && s.isOptional(use) { // its patience begins when somebody needs it
 			s.advanced = now
 		}
 		s.replica.workload.memory.followUse(use, now)
@@ -120,10 +120,11 @@ func (k *scheduler) follow(now time.Time) (due []*measurement) {
 func (k *scheduler) pause() time.Duration {
 	awake, yields := 0, false
 	for _, s := range k.reservations {
-		if s.waits && !s.isExtra() && !s.retries || s.grows || s.awaitsDependency || s.replica.workload.memory.asked != nil {
+		isNeeded := s.admission.isQueued() && !s.isExtra() && s.wakeCause == wakeOnDemand
+		if isNeeded || s.start.grows() || s.admission.awaitsDependency() || s.replica.workload.memory.asked != nil {
 			return busyRound
 		}
-		if s.phase.Awake() || s.waits || s.measured.IsZero() {
+		if s.phase.Awake() || s.admission.isQueued() || s.measured.IsZero() {
 			awake++
 			yields = yields || s.replica.workload.isPreemptible()
 		}
@@ -169,13 +170,14 @@ func (k *scheduler) describe(s *reservation, now time.Time) capacity.Replica {
 	use := k.uses[w.def.ref]
 	r := capacity.Replica{
 		Function: w.def.ref.String(), Group: cmp.Or(s.replica.def.spec.Group, w.def.spec.Group),
-		Phase: s.phase, Age: now.Sub(s.since), StartTime: s.startTime, Stopping: s.replica.stopping, AwaitsFirstRequest: s.awaitsFirstRequest, Grows: s.grows,
+		Phase: s.phase, Age: now.Sub(s.since), StartTime: s.startTime, Stopping: s.replica.stopping,
+		AwaitsFirstRequest: s.start.awaitsFirstRequest(), Grows: s.start.grows(),
 		Steady: max(0, s.measured.Sub(s.changed)),
 		Used:   s.used, Peak: w.memory.peak, Least: w.memory.least, Requested: s.replica.def.requestedMemory,
 		Stored: s.stored, Disk: s.disk.device,
 		Preemptible: w.isPreemptible(), InUse: k.inUse(w, now), Needed: len(use.NeededBy) > 0, Idle: now.Sub(w.lastUse(w.withoutHeld(use))),
 		JustUsed: !isQuiet(w.withoutHeld(use).Last, now) || !isQuiet(w.memory.needed, now),
-		Waits:    s.waits, Stalled: now.Sub(s.advanced), WaitTimeout: s.holdTimeout(),
+		Waits:    s.admission.isQueued(), Stalled: now.Sub(s.advanced), WaitTimeout: s.holdTimeout(),
 	}
 	if now.Sub(w.memory.killedAt) < oomKillTTL {
 		r.Least = max(r.Least, w.memory.tooLittle)
@@ -190,7 +192,7 @@ func (k *scheduler) describe(s *reservation, now time.Time) capacity.Replica {
 	if asked := w.memory.asked; asked != nil && s.phase == capacity.Running {
 		r.Phase, r.Age = capacity.Leaving, now.Sub(asked.at)
 	}
-	if s.waits {
+	if s.admission.isQueued() {
 		r.Replaces = s.replaced() != nil
 		r.Extra = !r.Replaces && s.isOptional(use)
 		r.Failed, r.Took = !s.replica.stopping && w.memory.failed.pauses(now), w.memory.failed.took
@@ -215,10 +217,10 @@ func (k *scheduler) inUse(w *workload, now time.Time) bool {
 	}
 	for s := range w.reservations {
 		// The report of work may be from the start, so fwatchdog is asked to confirm it.
-		if s.awaitsFirstRequest || s.replica.work != "" && (!s.acceptsControl || now.Sub(w.memory.declined) < workPreemptPause) {
+		if s.start.awaitsFirstRequest() || s.replica.work != "" && (!s.acceptsControl() || now.Sub(w.memory.declined) < workPreemptPause) {
 			return true
 		}
-		if s.phase.Awake() && !s.acceptsControl && (s.replica.def.hibernateAfter > 0 || now.Sub(w.lastUse(use)) < legacyIdleTime) {
+		if s.phase.Awake() && !s.acceptsControl() && (s.replica.def.hibernateAfter > 0 || now.Sub(w.lastUse(use)) < legacyIdleTime) {
 			return true
 		}
 	}

@@ -44,7 +44,7 @@ func TestWhichStartsTakeNobodysRoom(t *testing.T) {
 	} {
 		p := &Provider{running: true}
 		w := &workload{provider: p, def: &definition{spec: c.spec}, memory: memoryState{ended: ended}}
-		s := &reservation{scheduler: &scheduler{provider: p, uses: map[function.Ref]autoscaler.Usage{{}: c.use}}, replica: &replica{workload: w, def: w.def}, waits: true}
+		s := &reservation{scheduler: &scheduler{provider: p, uses: map[function.Ref]autoscaler.Usage{{}: c.use}}, replica: &replica{workload: w, def: w.def}, admission: queued}
 		if c.crashed {
 			s.replica.exit = &function.Exit{}
 		}
@@ -60,7 +60,7 @@ func TestRetryOfAFailedStartTakesNobodysRoom(t *testing.T) {
 	p := &Provider{running: true}
 	w := &workload{provider: p, def: &definition{}}
 	busy := map[function.Ref]autoscaler.Usage{{}: {Running: 1}} // in another replica
-	s := &reservation{scheduler: &scheduler{provider: p, uses: busy}, replica: &replica{workload: w, def: w.def}, phase: capacity.Asleep, waits: true}
+	s := &reservation{scheduler: &scheduler{provider: p, uses: busy}, replica: &replica{workload: w, def: w.def}, phase: capacity.Asleep, admission: queued}
 	p.scheduler, s.scheduler.reservations, s.replica.reservation = s.scheduler, []*reservation{s}, s
 	for _, kind := range []string{contract.EventUnasked, contract.EventAsked} {
 		s.scheduler.onEvent(&watchdogSession{r: s.replica}, contract.Event{Kind: kind})
@@ -78,7 +78,7 @@ func TestSleeperThatAwaitsItsDependency(t *testing.T) {
 	}
 	app, db := add("app", 1, ref("mid")), add("db", 100)
 	p.functions = map[function.Ref]*workload{ref("app"): app, ref("mid"): add("mid", 10, ref("db")), ref("db"): db}
-	sleeper := &reservation{scheduler: p.scheduler, replica: &replica{workload: app}, phase: capacity.Asleep, awaitsDependency: true}
+	sleeper := &reservation{scheduler: p.scheduler, replica: &replica{workload: app}, phase: capacity.Asleep, admission: awaitingDependency}
 	p.scheduler.reservations = []*reservation{sleeper}
 	if got := sleeper.needOfDependencies(); got != 110 {
 		t.Errorf("its dependencies need %d, want the measured sizes of the whole chain", got)

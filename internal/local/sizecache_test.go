@@ -74,7 +74,7 @@ func TestRunWithoutAResponseShowsTheSize(t *testing.T) {
 		"larger when it has served": {time.Second, 80, 80},
 	} {
 		w := &workload{def: &definition{}, memory: memoryState{peak: c.before}}
-		s := &reservation{scheduler: &scheduler{}, replica: &replica{workload: w, def: w.def}, phase: capacity.Running, awaitsFirstRequest: true, grows: true, startTime: c.startTime}
+		s := &reservation{scheduler: &scheduler{}, replica: &replica{workload: w, def: w.def}, phase: capacity.Running, start: warmingUp, startTime: c.startTime}
 		s.record(&measurement{bytes: 50}, time.Now())
 		s.release()
 		if w.memory.peak != c.want {
