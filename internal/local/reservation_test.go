@@ -1,0 +1,498 @@
+package local
+
+import (
+	"bytes"
+	"encoding/json"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/base/function"
+	"github.com/weir-run/weir/internal/host/resource"
+	"github.com/weir-run/weir/internal/local/capacity"
+	"github.com/weir-run/weir/internal/scale/autoscaler"
+	"github.com/weir-run/weir/internal/scale/fleet"
+)
+
+const simulatedStack = `functions:
+  app: {fprocess: cat, labels: {weir/zero: true}}
+  always: {fprocess: cat}
+  client: {fprocess: cat, labels: {weir/zero: true}, annotations: {weir/depends-on: app}}
+`
+
+const (
+	simulatedHoldTime = 2 * time.Minute
+	// instant is the last step before a limit.
+	instant = time.Nanosecond
+)
+
+// simulation is a Provider on a virtual clock, without processes and with unlimited memory. The test causes the
+// scheduler's rounds, and plays the gateway and each fwatchdog.
+type simulation struct {
+	*Provider
+	t    *testing.T
+	uses map[function.Ref]autoscaler.Usage
+}
+
+func simulate(t *testing.T, test func(*testing.T, *simulation)) {
+	path := filepath.Join(t.TempDir(), "stack.yaml")
+	if err := os.WriteFile(path, []byte(simulatedStack), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		sim := &simulation{t: t, uses: map[function.Ref]autoscaler.Usage{}}
+		p, err := New(Config{
+			Stack: path, Namespace: "default", Fwatchdog: "never started", HoldTime: simulatedHoldTime,
+			Log:  slog.New(slog.DiscardHandler),
+			Uses: func() map[function.Ref]autoscaler.Usage { return sim.uses },
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		p.fleet, p.running, p.scheduler.headroom = fleet.New(fleet.Config{Log: p.cfg.Log}), true, resource.Headroom{}
+		for _, w := range p.functions {
+			w.publish()
+		}
+		p.fleet.MarkSynced()
+		sim.Provider = p
+		test(t, sim)
+	})
+}
+
+// roundAfter lets time pass, and makes one round. It returns the time until the next one.
+func (sim *simulation) roundAfter(d time.Duration) time.Duration {
+	time.Sleep(d)
+	return sim.scheduler.round()
+}
+
+// simulatedReplica is a reservation with the other ends of its connections.
+type simulatedReplica struct {
+	*reservation
+	sim *simulation
+	// mayStart gets the result of awaitAdmission.
+	mayStart chan bool
+	watchdog *watchdogSession
+	socket   *os.File // fwatchdog's end
+}
+
+// queue adds a replica that waits for its first start.
+func (sim *simulation) queue(name string) *simulatedReplica {
+	w := sim.functions[ref(name)]
+	r := &replica{workload: w, def: w.def, name: name + "-1", uid: sim.uid(), created: time.Now(), stop: make(chan struct{})}
+	w.active, w.want = append(w.active, r), w.want+1
+	childEnd, parentEnd, err := socketPair()
+	if err != nil {
+		sim.t.Fatal(err)
+	}
+	s := &simulatedReplica{sim: sim, mayStart: make(chan bool, 1), watchdog: &watchdogSession{r: r}, socket: childEnd}
+	s.watchdog.events, _ = parentEnd.SyscallConn()
+	sim.t.Cleanup(func() {
+		_, _ = childEnd.Close(), parentEnd.Close()
+		if !r.isRetired() {
+			s.stop() // ends awaitAdmission
+		}
+	})
+	go func() { s.mayStart <- sim.scheduler.awaitAdmission(r) }()
+	synctest.Wait()
+	s.reservation = r.reservation
+	return s
+}
+
+// starting adds a replica whose fwatchdog has just been started.
+func (sim *simulation) starting(name string) *simulatedReplica {
+	s := sim.queue(name)
+	sim.roundAfter(0)
+	if !<-s.mayStart {
+		sim.t.Fatal("it may not start")
+	}
+	s.report(contract.EventAcceptsControl)
+	s.expectMessages(contract.ControlAskFirst)
+	return s
+}
+
+// serving adds a replica that has served its first request.
+func (sim *simulation) serving(name string) *simulatedReplica {
+	s := sim.starting(name)
+	s.becomeReady()
+	s.serveRequest()
+	sim.roundAfter(time.Second)
+	s.expect("after its first request", capacity.Running, notWaiting, settled)
+	return s
+}
+
+// waking adds a replica that has hibernated, and asks to run again.
+func (sim *simulation) waking(name string) *simulatedReplica {
+	s := sim.serving(name)
+	s.report(contract.EventHibernated, contract.EventWantsRoom)
+	return s
+}
+
+func (s *simulatedReplica) report(kinds ...string) {
+	for _, kind := range kinds {
+		s.scheduler.onEvent(s.watchdog, contract.Event{Kind: kind})
+	}
+}
+
+func (s *simulatedReplica) becomeReady() {
+	s.sim.setPorts(s.replica, &samplePorts)
+	s.sim.fleet.Get(s.replica.def.ref).Pods()[0].Update(fleet.Status{State: fleet.Started})
+}
+
+// holdRequest lets a request wait at the gateway until serveRequest.
+func (s *simulatedReplica) holdRequest() {
+	use := s.sim.uses[s.replica.def.ref]
+	use.Waiting, use.Last = 1, time.Now()
+	s.sim.uses[s.replica.def.ref] = use
+}
+
+func (s *simulatedReplica) serveRequest() {
+	pod := s.sim.uses[s.replica.def.ref].Pods[s.replica.name]
+	pod.Attempts++
+	s.sim.uses[s.replica.def.ref] = autoscaler.Usage{Last: time.Now(), Pods: map[string]fleet.PodDemand{s.replica.name: pod}}
+}
+
+func (s *simulatedReplica) measure(bytes int64) {
+	s.record(&measurement{since: s.since, bytes: bytes}, time.Now())
+}
+
+func (s *simulatedReplica) stop() {
+	s.sim.mu.Lock()
+	defer s.sim.mu.Unlock()
+	s.watchdog.r.workload.stop(s.watchdog.r)
+}
+
+func (s *simulatedReplica) described() capacity.Replica {
+	return s.scheduler.describe(s.reservation, time.Now())
+}
+
+// expect checks the states, and what capacity.Decide learns of them.
+func (s *simulatedReplica) expect(when string, phase capacity.Phase, admission admissionState, start startState) {
+	s.sim.t.Helper()
+	if s.phase != phase || s.admission != admission || s.start != start {
+		s.sim.t.Fatalf("%s: phase, admission and start are %d, %d and %d, want %d, %d and %d", when, s.phase, s.admission, s.start, phase, admission, start)
+	}
+	got := s.described()
+	if got.Waits != (admission == queued || admission == queuedAgain) ||
+		got.Grows != (start == warmingUp || start == growing) ||
+		got.AwaitsFirstRequest != (start == warmingUp || start == awaitingRequest) {
+		s.sim.t.Fatalf("%s: it is described as %+v", when, got)
+	}
+}
+
+// expectMessages checks the kinds of the control messages since the last call.
+func (s *simulatedReplica) expectMessages(want ...string) {
+	s.sim.t.Helper()
+	buffer := make([]byte, 4096)
+	n, _, _ := unix.Recvfrom(int(s.socket.Fd()), buffer, unix.MSG_DONTWAIT)
+	var got []string
+	for line := range bytes.Lines(buffer[:max(n, 0)]) {
+		var message contract.ControlMessage
+		if err := json.Unmarshal(line, &message); err != nil {
+			s.sim.t.Fatal(err)
+		}
+		got = append(got, message.Kind)
+	}
+	if !slices.Equal(got, want) {
+		s.sim.t.Fatalf("fwatchdog has got %q, want %q", got, want)
+	}
+}
+
+func TestMemoryIsPromisedUntilAStartStopsGrowing(t *testing.T) {
+	simulate(t, func(t *testing.T, sim *simulation) {
+		app := sim.starting("app")
+		app.holdRequest()
+		sim.roundAfter(growthTime - instant)
+		app.measure(100 * mebibyte)
+		if next := sim.roundAfter(growthTime - instant); next != busyRound {
+			t.Errorf("while it grows, the next round is in %s", next)
+		}
+		app.expect("soon after its last growth", capacity.Starting, notWaiting, warmingUp)
+		sim.roundAfter(instant)
+		app.expect("after growthTime", capacity.Running, notWaiting, awaitingRequest)
+		app.stop()
+		app.expect("after the stop", capacity.Leaving, notWaiting, settled)
+	})
+}
+
+func TestReadyProgramAwaitsItsFirstRequest(t *testing.T) {
+	simulate(t, func(t *testing.T, sim *simulation) {
+		app, always := sim.starting("app"), sim.starting("always")
+		app.becomeReady()
+		always.becomeReady()
+		sim.roundAfter(10 * time.Second)
+		if app.startTime != 10*time.Second {
+			t.Errorf("its start has taken %s", app.startTime)
+		}
+		always.expect("without weir/zero", capacity.Running, notWaiting, settled)
+		sim.roundAfter(firstRequestGrace - instant)
+		app.expect("within the grace", capacity.Running, notWaiting, warmingUp)
+		if !app.described().InUse {
+			t.Error("it may be preempted within the grace")
+		}
+		sim.roundAfter(instant)
+		app.expect("after the grace", capacity.Running, notWaiting, settled)
+		if app.described().InUse {
+			t.Error("it is in use after the grace")
+		}
+	})
+}
+
+func TestWakeUpIsReadyOnlyWhenTheHandlerIsBack(t *testing.T) {
+	simulate(t, func(t *testing.T, sim *simulation) {
+		app := sim.serving("app")
+		app.report(contract.EventHibernated)
+		app.expect("after the hibernation", capacity.Asleep, notWaiting, settled)
+		app.holdRequest()
+		app.report(contract.EventWantsRoom)
+		app.expect("after it has asked", capacity.Asleep, queued, settled)
+		app.expectMessages()
+		sim.roundAfter(0)
+		app.expectMessages(contract.ControlRoom)
+
+		sim.roundAfter(time.Second)
+		app.expect("while only the Fleet takes it for ready", capacity.Starting, notWaiting, warmingUp)
+		if app.outcome != outcomePending {
+			t.Error("the wake-up has succeeded without a handler")
+		}
+		app.report(contract.EventResumed)
+		sim.roundAfter(time.Second)
+		app.expect("with its handler, and only an earlier request", capacity.Running, notWaiting, warmingUp)
+		app.serveRequest()
+		sim.roundAfter(0)
+		app.expect("after the request", capacity.Running, notWaiting, settled)
+	})
+}
+
+func TestRefusedSleeperLeavesTheQueue(t *testing.T) {
+	simulate(t, func(t *testing.T, sim *simulation) {
+		app := sim.waking("app")
+		app.report(contract.EventUnasked)
+		sim.cfg.MaxReplicas = 0
+		sim.roundAfter(time.Hour)
+		app.expect("while it only retries", capacity.Asleep, queued, settled)
+		app.report(contract.EventAsked)
+		sim.roundAfter(simulatedHoldTime - instant)
+		app.expectMessages()
+		sim.roundAfter(instant)
+		app.expectMessages(contract.ControlNoRoom)
+		app.expect("after the hold timeout", capacity.Asleep, notWaiting, settled)
+	})
+}
+
+func TestRetryIsPreemptibleWhileItGrows(t *testing.T) {
+	simulate(t, func(t *testing.T, sim *simulation) {
+		app := sim.serving("app")
+		app.report(contract.EventAsleep, contract.EventUnasked, contract.EventWantsRoom)
+		sim.roundAfter(0)
+		app.expect("after its admission", capacity.Running, notWaiting, growing)
+		app.holdRequest()
+		sim.roundAfter(growthTime)
+		app.expect("after growthTime", capacity.Running, notWaiting, settled)
+	})
+}
+
+func TestStopEndsTheWaitForAFirstStart(t *testing.T) {
+	simulate(t, func(t *testing.T, sim *simulation) {
+		sim.cfg.MaxReplicas = 1
+		sim.serving("always")
+		app := sim.queue("app")
+		sim.roundAfter(time.Second)
+		app.expect("beyond the quota", capacity.Absent, queued, settled)
+		app.stop()
+		if <-app.mayStart {
+			t.Error("it may start after its stop")
+		}
+		sim.roundAfter(0)
+		app.expect("after the stop", capacity.Absent, notWaiting, settled)
+	})
+}
+
+func TestGraceOfAStoppingSleeperBeginsAtItsAdmission(t *testing.T) {
+	simulate(t, func(t *testing.T, sim *simulation) {
+		app := sim.waking("app")
+		grace := app.replica.def.grace
+		app.stop()
+		time.Sleep(2 * grace)
+		app.expect("after the stop", capacity.Asleep, queued, settled)
+		if left := sim.scheduler.graceLeft(app.replica); left != grace {
+			t.Errorf("in the queue, %s of %s are left", left, grace)
+		}
+		sim.roundAfter(0)
+		app.expectMessages(contract.ControlRoom)
+		app.expect("after its admission", capacity.Leaving, notWaiting, growing)
+		if app.outcome != outcomeKnown {
+			t.Error("a wake-up in order to stop may count as a failed start")
+		}
+		time.Sleep(grace - time.Second)
+		if left := sim.scheduler.graceLeft(app.replica); left != time.Second {
+			t.Errorf("%s are left, want 1s", left)
+		}
+	})
+}
+
+func TestStartFailsOnlyIfItWasNeverReady(t *testing.T) {
+	for name, c := range map[string]struct {
+		run    func(*simulatedReplica)
+		failed bool
+	}{
+		"it exits":           {func(*simulatedReplica) {}, true},
+		"its handler exits":  {func(s *simulatedReplica) { s.report(contract.EventAsleep) }, true},
+		"it is cancelled":    {func(s *simulatedReplica) { time.Sleep(firstRequestGrace - instant); s.stop() }, false},
+		"it is stopped late": {func(s *simulatedReplica) { time.Sleep(firstRequestGrace); s.stop() }, true},
+		"it has settled":     {func(s *simulatedReplica) { s.sim.roundAfter(growthTime) }, true},
+		"it is ready after it has settled": {func(s *simulatedReplica) {
+			s.sim.roundAfter(growthTime)
+			s.becomeReady()
+			s.sim.roundAfter(time.Second)
+		}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, sim *simulation) {
+				app := sim.starting("app")
+				c.run(app)
+				app.release()
+				if got := app.replica.workload.memory.failed.pauses(time.Now()); got != c.failed {
+					t.Errorf("failed is %t", got)
+				}
+			})
+		})
+	}
+}
+
+func TestOOMKillRaisesTheSizeOnlyAtAStart(t *testing.T) {
+	simulate(t, func(t *testing.T, sim *simulation) {
+		for s, want := range map[*simulatedReplica]int64{sim.serving("always"): 100 * mebibyte, sim.starting("app"): 200 * mebibyte} {
+			s.measure(100 * mebibyte)
+			s.report(contract.EventOutOfMemory)
+			s.expect("after the kill", capacity.Leaving, notWaiting, settled)
+			if got := s.described().Peak; got != want {
+				t.Errorf("%s needs %d, want %d", s.replica.name, got, want)
+			}
+		}
+	})
+}
+
+func TestOOMKillOfAnOvercommittedStartIsForgotten(t *testing.T) {
+	simulate(t, func(t *testing.T, sim *simulation) {
+		app := sim.starting("app")
+		app.overcommittedFree = 800 * mebibyte
+		app.report(contract.EventOutOfMemory)
+		time.Sleep(oomKillTTL - instant)
+		if got := app.described().Least; got != 900*mebibyte {
+			t.Errorf("it needs at least %d, want an eighth more than was free", got)
+		}
+		time.Sleep(instant)
+		if got := app.described().Least; got != 0 {
+			t.Errorf("after oomKillTTL, it needs at least %d", got)
+		}
+	})
+}
+
+func TestOOMKillIsNoFailedStartIfOthersCouldHaveSlept(t *testing.T) {
+	for neighbor, failed := range map[string]bool{"always": true, "client": false} {
+		simulate(t, func(t *testing.T, sim *simulation) {
+			sim.serving(neighbor)
+			app := sim.starting("app")
+			app.report(contract.EventOutOfMemory)
+			app.release()
+			if got := app.replica.workload.memory.failed.pauses(time.Now()); got != failed {
+				t.Errorf("beside %s, failed is %t", neighbor, got)
+			}
+		})
+	}
+}
+
+func TestSleeperWaitsForItsDependency(t *testing.T) {
+	for name, end := range map[string]func(*simulatedReplica){
+		"until that has started": func(s *simulatedReplica) { s.sim.starting("app").becomeReady() },
+		"until the hold timeout": func(*simulatedReplica) { time.Sleep(instant) },
+		"until it is stopped":    (*simulatedReplica).stop,
+		"until the shutdown":     func(s *simulatedReplica) { s.sim.running = false },
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, sim *simulation) {
+				client, dependency := sim.waking("client"), sim.functions[ref("app")]
+				sim.roundAfter(0)
+				client.expect("after its admission", capacity.Starting, awaitingDependency, warmingUp)
+				if next := sim.roundAfter(simulatedHoldTime - instant); next != busyRound || !dependency.isAwaited() {
+					t.Errorf("the next round is in %s, and isAwaited is %t", next, dependency.isAwaited())
+				}
+				client.expectMessages()
+				end(client)
+				sim.roundAfter(0)
+				client.expectMessages(contract.ControlRoom)
+				if client.admission != notWaiting || dependency.isAwaited() {
+					t.Errorf("its admission is %d, and isAwaited is %t", client.admission, dependency.isAwaited())
+				}
+			})
+		})
+	}
+}
+
+func TestSleeperMayAskAgainWhileItWaitsForItsDependency(t *testing.T) {
+	simulate(t, func(t *testing.T, sim *simulation) {
+		client := sim.waking("client")
+		sim.roundAfter(0)
+		client.report(contract.EventWantsRoom)
+		client.expect("after it has asked again", capacity.Asleep, queuedAgain, settled)
+		if !sim.functions[ref("app")].isAwaited() {
+			t.Error("it no longer waits for its dependency")
+		}
+		sim.roundAfter(time.Second)
+		client.expect("after its second admission", capacity.Starting, awaitingDependency, warmingUp)
+		client.expectMessages()
+
+		client.report(contract.EventWantsRoom)
+		client.stop()
+		sim.scheduler.follow(time.Now())
+		client.expect("after the stop", capacity.Asleep, queued, settled)
+	})
+}
+
+func TestPreemptionWaitsForTheAnswer(t *testing.T) {
+	simulate(t, func(t *testing.T, sim *simulation) {
+		sim.cfg.MaxReplicas = 1
+		app := sim.serving("app")
+		app.report(contract.EventUnused) // not an answer to the next question
+		sim.queue("always")
+		sim.roundAfter(contract.QuietTime)
+		app.expectMessages(contract.ControlPreempt)
+		sim.roundAfter(preemptTimeout / 2)
+		sim.roundAfter(0)
+		if app.replica.stopping {
+			t.Fatal("it is stopped without an answer")
+		}
+		app.report(contract.EventUnused)
+		sim.roundAfter(0) // holds new requests back
+		sim.roundAfter(0)
+		app.expect("after its answer", capacity.Leaving, notWaiting, settled)
+	})
+}
+
+func TestLegacyWatchdogIsPreemptedWithoutAnAnswer(t *testing.T) {
+	simulate(t, func(t *testing.T, sim *simulation) {
+		sim.cfg.MaxReplicas = 1
+		app := sim.queue("app")
+		sim.roundAfter(0)
+		<-app.mayStart
+		app.serveRequest()
+		sim.roundAfter(time.Second)
+		sim.queue("always")
+		sim.roundAfter(legacyIdleTime - instant)
+		if !app.described().InUse {
+			t.Error("it is idle before it could report work")
+		}
+		sim.roundAfter(instant)
+		sim.roundAfter(0) // holds new requests back
+		sim.roundAfter(0)
+		app.expectMessages()
+		app.expect("after legacyIdleTime", capacity.Leaving, notWaiting, settled)
+	})
+}
