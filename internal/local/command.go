@@ -77,10 +77,10 @@ const (
 func (p *Provider) firstDelay(r *replica) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if r.created.Sub(r.workload.rested) > crashLoopWindow {
+	if r.created.Sub(r.workload.zeroedAt) > crashLoopWindow {
 		return 0
 	}
-	return min(r.workload.restDelay, maxCommandDelay/2)
+	return min(r.workload.zeroedDelay, maxCommandDelay/2)
 }
 
 // ReasonStartFailed is the function.Function.Reason of a Command that is at zero after a failed start.
@@ -92,8 +92,8 @@ func (p *Provider) scaleToZeroAfterFailure(r *replica, delay time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !r.stopping && !slices.ContainsFunc(r.workload.active, r.workload.isStarted) {
-		r.workload.rested, r.workload.restDelay = time.Now(), delay
-		r.workload.failedStart = r.workload.rested.UTC().Format(time.RFC3339) + ": " + r.failure
+		r.workload.zeroedAt, r.workload.zeroedDelay = time.Now(), delay
+		r.workload.failedStart = r.workload.zeroedAt.UTC().Format(time.RFC3339) + ": " + r.failure
 		r.workload.resize(0)
 	}
 }

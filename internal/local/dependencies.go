@@ -11,14 +11,14 @@ import (
 )
 
 // The gateway holds requests until the dependencies of their function have started. A direct client goes around it, so
-// a sleeper that has got room waits for them too. The caller holds the Provider's mu.
+// a sleeper that is admitted waits for them too. The caller holds the Provider's mu.
 
-// resume lets a sleeper run. After its hold timeout, it runs without its dependencies, as it would without weir.
-// During the shutdown, none is started.
-func (s *reservation) resume(now time.Time) {
+// resumeAfterDependencies lets a sleeper run. After its hold timeout, it runs without them, as it would
+// without weir. During the shutdown, none is started.
+func (s *reservation) resumeAfterDependencies(now time.Time) {
 	w := s.replica.workload
-	missing, lacks := w.missingDependency()
-	if !lacks || s.replica.isRetired() || !w.provider.running || now.Sub(s.admitted) >= s.holdTimeout() {
+	missing, isMissing := w.missingDependency()
+	if !isMissing || s.replica.isRetired() || !w.provider.running || now.Sub(s.admitted) >= s.holdTimeout() {
 		s.admission.endDependencyWait()
 		s.session.send(contract.ControlMessage{Kind: contract.ControlRoom})
 		return

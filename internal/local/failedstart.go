@@ -46,8 +46,8 @@ func (s *reservation) noteFailure() {
 	}
 }
 
-// clearBackoffAfterOOM ends the pause after an OOM kill at the start, if other functions could have made more room. It reports
-// whether the pause was the cause. Such a kill says little about the program's size.
+// clearBackoffAfterOOM ends the pause after an OOM kill at the start, if other functions could have freed memory.
+// It reports whether the pause was the cause. Such a kill says little about the program's size.
 func (s *reservation) clearBackoffAfterOOM() (byPause bool) {
 	failed := &s.replica.workload.memory.failed
 	byPause = s.overcommittedFree > 0 && failed.pauses(time.Now())
@@ -65,5 +65,5 @@ func (s *reservation) clearBackoffAfterOOM() (byPause bool) {
 func (k *scheduler) killedDuringBackoff(r *replica) bool {
 	k.provider.mu.Lock()
 	defer k.provider.mu.Unlock()
-	return r.cramped
+	return r.killedDuringBackoff
 }

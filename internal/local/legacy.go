@@ -9,7 +9,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 )
 
-// This file is only for an older fwatchdog, which writes no events, or fewer fields: docs/guides/updating.md promises that
+// This file is only for a legacy fwatchdog, which writes no events, or fewer fields: docs/guides/updating.md promises that
 // weir works with it. The texts are those of such versions, so they never change.
 
 var (
@@ -21,7 +21,7 @@ var (
 	legacyFailure   = regexp.MustCompile(`^[A-Z]+ \S+ - 50[04]\b|killing it|command not (found|executable)`)
 )
 
-// legacyEvent returns the event for a line of an older fwatchdog's stderr. For most lines, it has no kind.
+// legacyEvent returns the event for a line of a legacy fwatchdog's stderr. For most lines, it has no kind.
 func legacyEvent(line string) (e contract.Event) {
 	found := legacyMessage.FindStringSubmatch(line)
 	if found == nil || strings.HasPrefix(found[1], "stderr: ") {
@@ -47,8 +47,8 @@ func legacyEvent(line string) (e contract.Event) {
 	return e
 }
 
-// readOlder takes an event from a line of stderr, unless fwatchdog has written one itself. The caller holds mu.
-func (s *watchdogSession) readOlder(line string) {
+// readLegacyEvent takes an event from a line of stderr, unless fwatchdog has written one itself. The caller holds mu.
+func (s *watchdogSession) readLegacyEvent(line string) {
 	if s.hasEvents {
 		return
 	}
@@ -65,8 +65,8 @@ func (s *watchdogSession) readOlder(line string) {
 	}
 }
 
-// completeOlder sets Repeats for a fwatchdog whose events lack that field. The caller holds mu.
-func (s *watchdogSession) completeOlder(e contract.Event) contract.Event {
+// completeLegacyEvent sets Repeats for a fwatchdog whose events lack that field. The caller holds mu.
+func (s *watchdogSession) completeLegacyEvent(e contract.Event) contract.Event {
 	switch {
 	case e.Kind == contract.EventStopping:
 		s.stopReason = e.Text

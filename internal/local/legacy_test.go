@@ -6,7 +6,7 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 )
 
-func FuzzOlderEvent(f *testing.F) {
+func FuzzLegacyEvent(f *testing.F) {
 	for _, text := range []string{"forwarding requests to the handler at [::1]:80; it also", "not ready after 5s: x", "stderr: killing it"} {
 		f.Add("2026/01/02 03:04:05 " + text)
 	}
@@ -18,7 +18,7 @@ func FuzzOlderEvent(f *testing.F) {
 }
 
 // The lines are those that versions without events write.
-func TestOlderEvents(t *testing.T) {
+func TestLegacyEvents(t *testing.T) {
 	t.Parallel()
 	const at = "2026/01/02 03:04:05 "
 	for line, want := range map[string]contract.Event{

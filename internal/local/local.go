@@ -73,7 +73,7 @@ type Provider struct {
 	serial    atomic.Uint64 // for IDs and versions
 	replicas  sync.WaitGroup
 	done      chan struct{} // closed when the context of Run ends
-	hurry     chan struct{} // closed by Hurry
+	forceStop chan struct{} // closed by ForceStop
 
 	tempDir string // directory for the temporary directories of replicas; set by Run
 
@@ -85,7 +85,7 @@ type Provider struct {
 	fleet     *fleet.Fleet // nil before Run
 	scheduler *scheduler
 	sizes     *sizeCache
-	// started are the replicas that have a process. turns wakes those that wait to start one.
+	// started are the replicas that have a process. changed wakes those that wait to start one.
 	started []*replica
 	changed sync.Cond
 	running bool // true from the start of Run until its context ends
@@ -124,7 +124,7 @@ func New(cfg Config) (*Provider, error) {
 	p := &Provider{
 		cfg: cfg, id: hex.EncodeToString(random), fwatchdog: fwatchdog,
 		functions: map[function.Ref]*workload{}, first: s,
-		done: make(chan struct{}), hurry: make(chan struct{}),
+		done: make(chan struct{}), forceStop: make(chan struct{}),
 	}
 	p.cfg.Uses = func() map[function.Ref]autoscaler.Usage { return p.withLingering(cfg.Uses()) }
 	p.changed.L = &p.mu
@@ -171,10 +171,10 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	}
 	p.mu.Unlock()
 	f.MarkSynced()
-	var keeping sync.WaitGroup
+	var background sync.WaitGroup
 	ended := make(chan struct{})
-	keeping.Go(func() { p.scheduler.run(ended) })
-	keeping.Go(func() { p.sizes.run(p.cfg.Log, ended) })
+	background.Go(func() { p.scheduler.run(ended) })
+	background.Go(func() { p.sizes.run(p.cfg.Log, ended) })
 
 	<-ctx.Done()
 	p.mu.Lock()
@@ -190,12 +190,12 @@ func (p *Provider) Run(ctx context.Context, f *fleet.Fleet) error {
 	p.mu.Unlock()
 	p.replicas.Wait()
 	close(ended)
-	keeping.Wait()
+	background.Wait()
 	return nil
 }
 
 // ForceStop makes replicas that are stopping, now or later, kill their programs after a moment. Call it at most once.
-func (p *Provider) ForceStop() { close(p.hurry) }
+func (p *Provider) ForceStop() { close(p.forceStop) }
 
 // IsLeader implements autoscaler.Provider. There are no other instances.
 func (p *Provider) IsLeader() bool {

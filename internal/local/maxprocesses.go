@@ -75,7 +75,7 @@ func (w *workload) awaited() (found *replica) {
 }
 
 // awaitProcessSlot waits until the replica may start a process, and returns false if it is stopped before.
-// Call endTurn when all processes have ended.
+// Call releaseProcessSlot when all processes have ended.
 func (r *replica) awaitProcessSlot() bool {
 	p := r.workload.provider
 	p.mu.Lock()
@@ -89,7 +89,7 @@ func (r *replica) awaitProcessSlot() bool {
 	return !r.stopping
 }
 
-func (r *replica) endTurn() (stopping bool) {
+func (r *replica) releaseProcessSlot() (stopping bool) {
 	p := r.workload.provider
 	p.mu.Lock()
 	defer p.mu.Unlock()

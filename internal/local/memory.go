@@ -30,24 +30,23 @@ type memoryState struct {
 	peak, least int64
 	sizedBy     *reservation
 	sizeKey     string // of the program that peak was measured for
-	// tooLittle is a size that a start at killedAt has not survived with.
-	tooLittle int64
-	killedAt  time.Time
-	failed    failedStarts
-	ended     time.Time // its last process
-	needed    time.Time // by a dependent, whose calls may bypass the gateway
-	// asked is set while it is asked to give way, and declined is when it last did not.
-	asked    *preemption
-	declined time.Time
+	// insufficientSize did not suffice for the start that was killed at killedAt.
+	insufficientSize int64
+	killedAt         time.Time
+	failed           failedStarts
+	ended            time.Time   // its last process
+	needed           time.Time   // by a dependent, whose calls may bypass the gateway
+	preemption       *preemption // nil unless one is in progress
+	declinedAt       time.Time   // the last preemption that it has declined
 	// paused: new requests are held back. drained is since when none has been running in that pause, or zero.
-	paused  bool
-	drained time.Time
-	killed  bool
+	paused    bool
+	drained   time.Time
+	oomKilled bool
 
-	sleptFor    string
-	earlySleeps uint64
-	toldRefusal time.Time
-	published   memoryStatus
+	sleptFor        string
+	earlySleeps     uint64
+	refusalLoggedAt time.Time
+	published       memoryStatus
 }
 
 // memoryStatus is the scheduler's part of a function.Function.
@@ -59,7 +58,7 @@ type memoryStatus struct {
 	queued bool
 }
 
-func (m *memoryState) decline() { m.asked, m.declined = nil, time.Now() }
+func (m *memoryState) declinePreemption() { m.preemption, m.declinedAt = nil, time.Now() }
 
 // followUse needs a use that is newer than paused. Only such a count of requests is final.
 func (m *memoryState) followUse(use autoscaler.Usage, now time.Time) {
@@ -73,7 +72,6 @@ func (m *memoryState) followUse(use autoscaler.Usage, now time.Time) {
 	}
 }
 
-// reservations yields the reservations of the function's replicas.
 func (w *workload) reservations(yield func(*reservation) bool) {
 	for _, list := range [...][]*replica{w.active, w.stopping} {
 		for _, r := range list {
@@ -99,8 +97,8 @@ func (r *replica) hasProcess() bool {
 
 func (r *replica) isAwake() bool { return r.reservation != nil && r.reservation.phase.Awake() }
 
-// sleepers counts the replicas whose program sleeps, and is not about to wake.
-func (w *workload) sleepers() (n int) {
+// countSleepers counts the replicas whose program sleeps, and is not about to wake.
+func (w *workload) countSleepers() (n int) {
 	for s := range w.reservations {
 		if s.phase == capacity.Asleep && !s.admission.isQueued() && !s.replica.isRetired() {
 			n++
@@ -116,7 +114,7 @@ func (w *workload) isPreemptible() bool {
 
 // lastUse includes the start, and the work that fwatchdog has found.
 func (w *workload) lastUse(use autoscaler.Usage) time.Time {
-	times := []time.Time{w.created, use.Last, w.memory.declined}
+	times := []time.Time{w.created, use.Last, w.memory.declinedAt}
 	for s := range w.reservations {
 		times = append(times, s.admitted.Add(s.startTime))
 	}
@@ -127,7 +125,7 @@ func (w *workload) lastUse(use autoscaler.Usage) time.Time {
 func (w *workload) learnSize(s *reservation) {
 	m := &w.memory
 	if m.sizedBy == nil || m.sizedBy.replica.reservation != m.sizedBy {
-		m.sizedBy, m.peak, m.least, m.tooLittle = s, 0, s.used, 0
+		m.sizedBy, m.peak, m.least, m.insufficientSize = s, 0, s.used, 0
 		m.sizeKey = s.replica.def.sizeKey()
 	}
 	m.peak = max(m.peak, s.peak)
@@ -161,12 +159,12 @@ func (w *workload) usedMemory() (bytes int64) {
 }
 
 func (w *workload) neededMemory() int64 {
-	return max(w.memory.peak, w.memory.tooLittle, w.def.requestedMemory)
+	return max(w.memory.peak, w.memory.insufficientSize, w.def.requestedMemory)
 }
 
 // stopEarly scales the function to zero for another one.
 func (w *workload) stopEarly(why preemption) {
-	w.memory.asked = nil
+	w.memory.preemption = nil
 	if w.want > 0 && w.provider.running {
 		w.recordPreemption(why)
 		w.resize(0)
@@ -177,11 +175,11 @@ var shortageNames = map[capacity.Shortage]string{capacity.Memory: "memory", capa
 
 func (w *workload) recordPreemption(why preemption) {
 	message := "function sleeps early to make room"
-	if w.memory.asked == nil && !w.isAwake() {
+	if w.memory.preemption == nil && !w.isAwake() {
 		message = "sleeping function is stopped to make room"
 	}
 	w.provider.cfg.Log.Info(message, "function", w.def.ref.String(), "for", why.by.String(), "needs", shortageNames[why.shortage])
-	w.memory.asked, w.memory.sleptFor = nil, why.by.String()
+	w.memory.preemption, w.memory.sleptFor = nil, why.by.String()
 	w.memory.earlySleeps++
 }
 
@@ -198,7 +196,7 @@ func (w *workload) memoryStatus() memoryStatus {
 		}
 		if !w.hasProcess() {
 			status.noRoom = cmp.Or(status.noRoom, s.refusal)
-			status.queued = status.queued || s.waiting != "" && !s.isExtra()
+			status.queued = status.queued || s.waiting != "" && !s.isAboveMinimum()
 		}
 	}
 	return status
@@ -219,7 +217,7 @@ func (w *workload) describeMemory(fn *function.Function) {
 	if status.queued || status.paused {
 		w.holdFrom = time.Now().Add(function.MaxHoldTimeout)
 	}
-	if w.memory.killed {
+	if w.memory.oomKilled {
 		fn.Reason, fn.Message = reasonKilled, messageKilled
 	}
 }

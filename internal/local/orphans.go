@@ -13,7 +13,7 @@ import (
 // orphanStopTimeout is how long weir waits for the next sleeper of a killed weir to end.
 const orphanStopTimeout = 2 * time.Minute
 
-// awaitSleepers waits while the sleepers of the killed weir with the directory dir take turns to save their data; see
+// awaitSleepers waits while the sleepers of the killed weir with the directory dir save their data one after another; see
 // contract.Replica. It returns false if abort is closed first.
 func awaitSleepers(dir string, log *slog.Logger, abort <-chan struct{}) bool {
 	left := savingReplicas(dir)

@@ -79,7 +79,7 @@ var namedPort = regexp.MustCompile(`(?::|port |', )(\d{4,5})\b`)
 func (s *watchdogSession) readStderr(line string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.readOlder(line)
+	s.readLegacyEvent(line)
 	text := s.copyLine(line)
 	s.last = appendLast(s.last, line, maxLastLines)
 	if text != "" && text[0] != ' ' && text[0] != '\t' { // not the frames of a stack trace

@@ -17,7 +17,7 @@ import (
 // How the scheduler takes the steps of capacity.Decide.
 
 const (
-	// preemptPause is how long a function counts as in use after it has declined to give way. workPreemptPause applies
+	// preemptPause is how long a function counts as in use after it has declined a preemption. workPreemptPause applies
 	// while it also reports work.
 	preemptPause, workPreemptPause = time.Second, 5 * time.Second
 	// preemptTimeout is how long the answer may take, which includes a hibernation.
@@ -65,12 +65,12 @@ func (k *scheduler) applyEach(steps []capacity.Step, reservations []*reservation
 		case capacity.Admit:
 			k.admit(s, now)
 		case capacity.Wait:
-			s.waiting, s.shortage = k.explain(s, step.Shortage, other), step.Shortage
+			s.waiting, s.shortage = k.explainWait(s, step.Shortage, other), step.Shortage
 		case capacity.Refuse:
-			s.waiting, s.shortage = k.explain(s, step.Shortage, other), step.Shortage
+			s.waiting, s.shortage = k.explainWait(s, step.Shortage, other), step.Shortage
 			k.refuse(s, step.Shortage, free, now)
 		case capacity.Replace:
-			if old := s.replaced(); old != nil && !old.hasStoppingDependent() { // it would linger, and free nothing
+			if old := s.replicaToReplace(); old != nil && !old.hasStoppingDependent() { // it would linger, and free nothing
 				w.stop(old)
 			}
 		case capacity.Preempt:
@@ -88,7 +88,7 @@ func (k *scheduler) applyEach(steps []capacity.Step, reservations []*reservation
 	}
 	for _, w := range k.provider.functions {
 		m := &w.memory
-		m.paused = held[w] || m.asked != nil && (m.paused || m.asked.agreed)
+		m.paused = held[w] || m.preemption != nil && (m.paused || m.preemption.agreed)
 	}
 }
 
@@ -100,8 +100,8 @@ func (k *scheduler) admit(s *reservation, now time.Time) {
 	s.waiting, s.refusal = "", ""
 	s.admitted, s.grew, s.startTime = now, now, 0
 	s.answer = unanswered
-	s.handled = k.uses[s.replica.def.ref].Pods[s.replica.name].Attempts
-	s.replica.killed, s.replica.cramped = false, false
+	s.requestsAtAdmission = k.uses[s.replica.def.ref].Pods[s.replica.name].Attempts
+	s.replica.oomKilled, s.replica.killedDuringBackoff = false, false
 	if s.replica.stopping {
 		s.start, s.outcome = growing, outcomeKnown
 	} else {
@@ -109,20 +109,20 @@ func (k *scheduler) admit(s *reservation, now time.Time) {
 		s.replica.workload.memory.sleptFor = ""
 	}
 	s.enter(capacity.Starting)
-	if s.wakeCause == wakeToRetry { // the start may hang again, so it gives way like an idle program
+	if s.wakeCause == wakeToRetry { // the start may hang again, so it is preemptible like an idle program
 		s.start.endRequestWait()
 		s.enter(capacity.Running)
 	}
-	s.advance(now)
+	s.noteQueueMoved(now)
 	if s.acceptsControl() {
-		s.resume(now)
+		s.resumeAfterDependencies(now)
 	}
 	k.provider.changed.Broadcast()
 }
 
-// explain returns function.Memory.Waiting.
-func (k *scheduler) explain(s *reservation, lack capacity.Shortage, other function.Ref) string {
-	switch lack {
+// explainWait returns function.Memory.Waiting.
+func (k *scheduler) explainWait(s *reservation, shortage capacity.Shortage, other function.Ref) string {
+	switch shortage {
 	case capacity.GroupLock:
 		return fmt.Sprintf("it is the turn of %s in the group %s", other, s.replica.def.spec.Group)
 	case capacity.Retry:
@@ -134,26 +134,26 @@ func (k *scheduler) explain(s *reservation, lack capacity.Shortage, other functi
 }
 
 // refuse makes the requests fail that wait for s.
-func (k *scheduler) refuse(s *reservation, lack capacity.Shortage, free int64, now time.Time) {
+func (k *scheduler) refuse(s *reservation, shortage capacity.Shortage, free int64, now time.Time) {
 	if !s.admission.isQueued() || s.refusal != "" {
 		return
 	}
 	w := s.replica.workload
 	text := "it cannot run now, because " + s.waiting
-	switch lack {
+	switch shortage {
 	case capacity.Memory:
-		text += fmt.Sprintf(": it needs %d MiB, and %d MiB are free. %s. Add memory, or let them sleep", w.neededMemory()/mebibyte, free/mebibyte, k.holders(w, now))
+		text += fmt.Sprintf(": it needs %d MiB, and %d MiB are free. %s. Add memory, or let them sleep", w.neededMemory()/mebibyte, free/mebibyte, k.describeMemoryHolders(w, now))
 	case capacity.Retry:
 		text += ". If it is repaired, reload the stack file"
 	default:
 		text += ", and that has not changed in time. To wait longer, raise weir/hold-timeout"
 	}
-	if now.Sub(w.memory.toldRefusal) >= time.Minute {
-		w.memory.toldRefusal = now
+	if now.Sub(w.memory.refusalLoggedAt) >= time.Minute {
+		w.memory.refusalLoggedAt = now
 		k.provider.Event(w.def.ref, function.Event{Warning: true, Reason: "NoRoom", Message: text})
 	}
 	if s.phase == capacity.Absent {
-		s.refusal, s.refused, s.advanced = text, now, now
+		s.refusal, s.refused, s.queueMoved = text, now, now
 		return
 	}
 	s.admission.dequeue()
@@ -161,8 +161,8 @@ func (k *scheduler) refuse(s *reservation, lack capacity.Shortage, free int64, n
 	s.session.send(contract.ControlMessage{Kind: contract.ControlNoRoom, Text: "function " + w.def.ref.String() + ": " + text})
 }
 
-// holders names the largest functions other than w.
-func (k *scheduler) holders(w *workload, now time.Time) string {
+// describeMemoryHolders names the largest functions other than w.
+func (k *scheduler) describeMemoryHolders(w *workload, now time.Time) string {
 	all := slices.Collect(maps.Values(k.provider.functions))
 	all = slices.DeleteFunc(all, func(other *workload) bool { return other == w || other.usedMemory() == 0 })
 	slices.SortFunc(all, func(a, b *workload) int { return cmp.Compare(b.usedMemory(), a.usedMemory()) })
@@ -191,11 +191,11 @@ func (k *scheduler) cancelUnwantedStart(s *reservation, now time.Time) {
 	w := s.replica.workload
 	use := k.uses[w.def.ref]
 	wanted := use.Open() || len(use.NeededBy) > 0 || !w.isPreemptible() && w.def.spec.Group == ""
-	if !expired && !s.replica.killed || !s.admission.isQueued() || s.replica.isRetired() || wanted || w.hasProcess() {
+	if !expired && !s.replica.oomKilled || !s.admission.isQueued() || s.replica.isRetired() || wanted || w.hasProcess() {
 		return
 	}
-	w.memory.killed = s.replica.killed
-	if s.replica.killed {
+	w.memory.oomKilled = s.replica.oomKilled
+	if s.replica.oomKilled {
 		k.provider.Event(w.def.ref, function.Event{Warning: true, Reason: reasonKilled, Message: messageKilled})
 	}
 	w.resize(0)
@@ -203,7 +203,7 @@ func (k *scheduler) cancelUnwantedStart(s *reservation, now time.Time) {
 
 // requestPreemption lets the fwatchdogs of w check whether it is in use. Those that hibernate do so if it is not.
 func (k *scheduler) requestPreemption(w *workload, why preemption) {
-	w.memory.asked = &why
+	w.memory.preemption = &why
 	for s := range w.reservations {
 		if !s.acceptsControl() {
 			s.answer = answeredUnused
@@ -220,8 +220,8 @@ func (k *scheduler) requestPreemption(w *workload, why preemption) {
 // advancePreemption stops w when all its replicas have answered that they are unused. It first holds new requests back
 // for one round, so that none is served just before the stop.
 func (k *scheduler) advancePreemption(w *workload, use autoscaler.Usage, now time.Time) {
-	asked := w.memory.asked
-	if asked == nil {
+	pending := w.memory.preemption
+	if pending == nil {
 		return
 	}
 	use = w.withoutHeld(use)
@@ -231,13 +231,13 @@ func (k *scheduler) advancePreemption(w *workload, use autoscaler.Usage, now tim
 		hibernates = hibernates || s.stored > 0 && !s.replica.stopping
 	}
 	switch {
-	case !answered && now.Sub(asked.at) < preemptTimeout:
-	case !answered, hibernates, use.Open(), use.Last.After(asked.at), len(use.NeededBy) > 0:
-		w.memory.decline()
+	case !answered && now.Sub(pending.at) < preemptTimeout:
+	case !answered, hibernates, use.Open(), use.Last.After(pending.at), len(use.NeededBy) > 0:
+		w.memory.declinePreemption()
 	case !w.memory.paused:
-		asked.agreed = true
+		pending.agreed = true
 		k.notify()
 	default:
-		w.stopEarly(*asked)
+		w.stopEarly(*pending)
 	}
 }

@@ -87,8 +87,8 @@ func (p *Provider) redefine(w *workload, d *definition) {
 	if d.sameProcess(w.def) {
 		d.port = w.def.port
 	} else {
-		w.memory.least, w.memory.tooLittle = 0, 0 // the new program may be smaller
-		if d.spec.ScaleToZero && w.want > 0 && w.sleepers() == len(w.active) {
+		w.memory.least, w.memory.insufficientSize = 0, 0 // the new program may be smaller
+		if d.spec.ScaleToZero && w.want > 0 && w.countSleepers() == len(w.active) {
 			w.resize(0) // the next request starts it
 		}
 	}

@@ -41,9 +41,9 @@ const (
 // anyway.
 const listenTimeout = time.Second
 
-// hurryTime is how long a replica may still take to stop after Hurry. A wrapper such as npx can double
+// forceStopTime is how long a replica may still take to stop after ForceStop. A wrapper such as npx can double
 // one Ctrl-C, and most programs need no longer.
-const hurryTime = time.Second
+const forceStopTime = time.Second
 
 // replica runs a process of a function. If the process exits by itself, replica starts another one.
 type replica struct {
@@ -81,10 +81,10 @@ type replica struct {
 	// work is function.Pod.Work.
 	work  string
 	sleep sleepState
-	// reservation is nil unless it has a process, or waits for room.
+	// reservation is nil unless it has a process, or waits for admission.
 	reservation *reservation
-	// killed is true from an OOM kill until the next start. cramped: the cause was the pause after a failed start.
-	killed, cramped bool
+	// These two are true from an OOM kill until the next start.
+	oomKilled, killedDuringBackoff bool
 }
 
 // run runs one process after another until stop is closed.
@@ -93,12 +93,12 @@ func (r *replica) run() {
 	delay := r.workload.provider.firstDelay(r)
 	for attempts := 1; r.awaitProcessSlot(); {
 		if !r.workload.provider.scheduler.awaitAdmission(r) {
-			r.endTurn()
+			r.releaseProcessSlot()
 			return
 		}
 		start := time.Now()
 		err := r.runProcess()
-		if stopping := r.endTurn(); stopping {
+		if stopping := r.releaseProcessSlot(); stopping {
 			return
 		}
 		if exit, ok := errors.AsType[*exitError](err); ok && exit.early && attempts < maxPortAttempts {
@@ -107,7 +107,7 @@ func (r *replica) run() {
 		}
 		attempts = 1
 		runTime := time.Since(start)
-		if r.workload.provider.scheduler.killedDuringBackoff(r) { // it may be repaired, so its requests wait for a start with room
+		if r.workload.provider.scheduler.killedDuringBackoff(r) { // it may be repaired, so its requests wait for a start with enough memory
 			delay = 0
 		}
 		delay = nextDelay(delay, runTime)
@@ -200,7 +200,7 @@ func (r *replica) runProcess() error {
 	defer func() {
 		if leftNothing { // cleanUp would read all processes of the machine
 			_ = os.RemoveAll(tempDir)
-		} else if cleanUp(tempDir, r.def.killGrace, p.hurry) > 0 {
+		} else if cleanUp(tempDir, r.def.killGrace, p.forceStop) > 0 {
 			r.reportKill("a process that it has left")
 		}
 	}()
@@ -239,8 +239,8 @@ func (p *Provider) hasServed(ref function.Ref, uid string) bool {
 
 // waitForExit waits until a process has exited. It publishes its address, and stops it when the replica stops.
 func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, ports ports) {
-	var startTimer, hurryTimer, killTimer <-chan time.Time
-	var hurry <-chan struct{}
+	var startTimer, forceTimer, killTimer <-chan time.Time
+	var forceStop <-chan struct{}
 	command := r.workload.provider.cfg.Command
 	if command != nil && r.def.server {
 		startTimer = time.After(command.StartTimeout)
@@ -258,17 +258,17 @@ func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, 
 		case <-startTimer:
 			start.timeOut(command.StartTimeout)
 		case <-stop:
-			stop, hurry = nil, r.workload.provider.hurry
+			stop, forceStop = nil, r.workload.provider.forceStop
 			r.terminate(process, contract.ControlStop)
 			killTimer = time.After(r.def.grace)
-		case <-hurry:
-			hurry, hurryTimer = nil, time.After(hurryTime)
-		case <-hurryTimer:
+		case <-forceStop:
+			forceStop, forceTimer = nil, time.After(forceStopTime)
+		case <-forceTimer:
 			r.workload.provider.cfg.Log.Warn("replica killed at the second signal, so unsaved data is lost. After one signal, it has the time of "+contract.Name("kill_grace"), "function", r.def.ref.String(), "replica", r.name)
 			r.terminate(process, contract.ControlKill)
 			killTimer = time.After(graceMargin)
 		case <-killTimer:
-			if left := r.workload.provider.scheduler.graceLeft(r); left > 0 && hurryTimer == nil {
+			if left := r.workload.provider.scheduler.graceLeft(r); left > 0 && forceTimer == nil {
 				killTimer = time.After(left)
 				continue
 			}
@@ -278,12 +278,12 @@ func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, 
 	}
 }
 
-// terminate sends contract.ControlStop or ControlKill. A fwatchdog that takes no orders gets SIGTERM for each.
-func (r *replica) terminate(process *watchdogProcess, order string) {
+// terminate sends contract.ControlStop or ControlKill. A legacy fwatchdog gets SIGTERM for each.
+func (r *replica) terminate(process *watchdogProcess, kind string) {
 	r.workload.provider.mu.Lock()
 	defer r.workload.provider.mu.Unlock()
 	if r.reservation.acceptsControl() {
-		r.reservation.session.send(contract.ControlMessage{Kind: order})
+		r.reservation.session.send(contract.ControlMessage{Kind: kind})
 	} else {
 		_ = process.Signal(unix.SIGTERM)
 	}

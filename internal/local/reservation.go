@@ -24,8 +24,8 @@ const (
 	mebibyte       = 1 << 20
 )
 
-// reservation is what the scheduler knows about one fwatchdog, from its wait for room until all its processes have ended. The
-// Provider's mu protects it. Fields without a comment are those of capacity.Replica.
+// reservation is what the scheduler knows about one fwatchdog, from its wait for admission until all its processes have
+// ended. The Provider's mu protects it. capacity.Replica explains the fields that both have.
 type reservation struct {
 	scheduler *scheduler
 	replica   *replica
@@ -42,17 +42,18 @@ type reservation struct {
 	wakeCause wakeCause
 	answer    preemptAnswer
 
-	phase     capacity.Phase
-	since     time.Time // in this phase
-	startTime time.Duration
-	handled   uint64 // requests before it was admitted
+	phase               capacity.Phase
+	since               time.Time // in this phase
+	startTime           time.Duration
+	requestsAtAdmission uint64
 
-	advanced, admitted time.Time         // the queue before it has moved; it has left the queue
-	waiting            string            // function.Memory.Waiting
-	shortage           capacity.Shortage // the cause of that
-	refusal            string            // function.Function.NoRoom
-	refused            time.Time
-	// overcommittedFree is the memory that was free when it was admitted with capacity.Risk, or 0.
+	queueMoved time.Time // the beginning of capacity.Replica.Stalled
+	admitted   time.Time
+	waiting    string            // function.Memory.Waiting
+	shortage   capacity.Shortage // the cause of that
+	refusal    string            // function.Function.NoRoom
+	refused    time.Time
+	// overcommittedFree is the memory that was free when it was admitted with capacity.Overcommit, or 0.
 	overcommittedFree int64
 
 	used, peak, stored int64
@@ -61,7 +62,7 @@ type reservation struct {
 	cpu                time.Duration
 }
 
-// awaitAdmission waits until r may start a process, and returns false if it is stopped before. In both cases, call leave
+// awaitAdmission waits until r may start a process, and returns false if it is stopped before. In both cases, call release
 // afterwards. It takes the lock itself.
 func (k *scheduler) awaitAdmission(r *replica) bool {
 	s := &reservation{scheduler: k, replica: r, disk: r.def.hibernationDisk(k.provider.tempDir)}
@@ -77,7 +78,7 @@ func (k *scheduler) awaitAdmission(r *replica) bool {
 
 func (s *reservation) enqueue() {
 	s.admission.enqueue()
-	s.advanced = time.Now()
+	s.queueMoved = time.Now()
 	s.scheduler.reservations = append(slices.DeleteFunc(s.scheduler.reservations, s.is), s)
 	s.scheduler.notify()
 }
@@ -96,19 +97,19 @@ func (s *reservation) release() {
 		s.replica.workload.memory.ended = time.Now()
 	}
 	if !s.replica.workload.isAwake() {
-		s.replica.workload.memory.asked = nil
+		s.replica.workload.memory.preemption = nil
 	}
 	s.scheduler.notify()
 }
 
-// advance tells those behind s that the queue has moved. A replica that stops comes before all others.
-func (s *reservation) advance(now time.Time) {
+// noteQueueMoved tells those behind s that the queue has moved. A replica that stops comes before all others.
+func (s *reservation) noteQueueMoved(now time.Time) {
 	behind := s.scheduler.reservations
 	if !s.replica.stopping {
 		behind = behind[slices.Index(behind, s)+1:]
 	}
 	for _, other := range behind {
-		other.advanced = now
+		other.queueMoved = now
 	}
 }
 
@@ -184,10 +185,10 @@ func (k *scheduler) onEvent(process *watchdogSession, e contract.Event) {
 		s.answer = answeredUnused
 		k.notify()
 	case contract.EventInUse:
-		s.replica.workload.memory.decline()
+		s.replica.workload.memory.declinePreemption()
 		k.notify()
 	case contract.EventOutOfMemory:
-		s.onKill()
+		s.onOOMKill()
 	}
 }
 
@@ -196,16 +197,16 @@ func (s *reservation) sleep() {
 		return
 	}
 	s.noteFailure()
-	s.settle()
+	s.endStart()
 	s.used, s.handler = 0, handlerAway
 	s.enter(capacity.Asleep)
-	if w := s.replica.workload; w.memory.asked != nil && !w.isAwake() && s.answer == unanswered {
-		w.recordPreemption(*w.memory.asked)
+	if w := s.replica.workload; w.memory.preemption != nil && !w.isAwake() && s.answer == unanswered {
+		w.recordPreemption(*w.memory.preemption)
 	}
 }
 
-// onExit notices an OOM kill that fwatchdog has not reported, because it is older, or was the victim. It takes the lock
-// itself.
+// onExit notices an OOM kill that fwatchdog has not reported, because it is a legacy one, or was the victim. It takes
+// the lock itself.
 func (k *scheduler) onExit(r *replica, code int) {
 	if code != 128+int(syscall.SIGKILL) {
 		return
@@ -214,20 +215,20 @@ func (k *scheduler) onExit(r *replica, code int) {
 	k.provider.mu.Lock()
 	defer k.provider.mu.Unlock()
 	if kills > 0 {
-		r.reservation.onKill()
+		r.reservation.onOOMKill()
 	}
 }
 
-// onKill learns from an OOM kill. A program that was killed at its start needs more than it has got.
-func (s *reservation) onKill() {
-	cramped := s.clearBackoffAfterOOM()
-	s.replica.killed, s.replica.cramped = true, s.replica.cramped || cramped
+// onOOMKill learns from an OOM kill. A program that was killed at its start needs more than it has got.
+func (s *reservation) onOOMKill() {
+	byBackoff := s.clearBackoffAfterOOM()
+	s.replica.oomKilled, s.replica.killedDuringBackoff = true, s.replica.killedDuringBackoff || byBackoff
 	m := &s.replica.workload.memory
-	if s.start.awaitsFirstRequest() && !cramped {
+	if s.start.awaitsFirstRequest() && !byBackoff {
 		m.peak = max(m.peak, 2*s.peak, s.overcommittedFree)
 	}
 	if s.overcommittedFree > 0 {
-		m.tooLittle, m.killedAt = s.overcommittedFree+s.overcommittedFree/8, time.Now()
+		m.insufficientSize, m.killedAt = s.overcommittedFree+s.overcommittedFree/8, time.Now()
 	}
 	s.start, s.overcommittedFree = settled, 0
 	s.enter(capacity.Leaving)
@@ -244,7 +245,7 @@ func (s *reservation) followStart(use autoscaler.Usage, now time.Time) {
 	if now.Sub(s.grew) >= growthTime {
 		s.start.endGrowth()
 	}
-	served := use.Pods[s.replica.name].Attempts > s.handled
+	served := use.Pods[s.replica.name].Attempts > s.requestsAtAdmission
 	ready := s.handler == handlerPresent && (served || s.replica.workload.isStarted(s.replica))
 	switch {
 	case s.phase == capacity.Leaving:
@@ -252,22 +253,21 @@ func (s *reservation) followStart(use autoscaler.Usage, now time.Time) {
 		s.startTime = now.Sub(s.admitted)
 		s.noteSuccess()
 		s.enter(capacity.Running)
-		s.advance(now)
+		s.noteQueueMoved(now)
 	case s.phase == capacity.Starting && !s.start.grows():
 		s.phase = capacity.Running // it may never be ready, so it keeps the queue waiting no longer
 	}
-	visited := s.replica.workload.lastUse(use)
+	graceFrom := s.replica.workload.lastUse(use)
 	if ready {
-		visited = s.since
+		graceFrom = s.since
 	}
-	unwanted := !use.Open() && (!s.replica.workload.isPreemptible() || now.Sub(visited) >= firstRequestGrace)
-	if s.phase == capacity.Running && (served || unwanted || ready && s.isExtra()) {
-		s.settle()
+	unwanted := !use.Open() && (!s.replica.workload.isPreemptible() || now.Sub(graceFrom) >= firstRequestGrace)
+	if s.phase == capacity.Running && (served || unwanted || ready && s.isAboveMinimum()) {
+		s.endStart()
 	}
 }
 
-// settle ends the start.
-func (s *reservation) settle() {
+func (s *reservation) endStart() {
 	s.start, s.measured = settled, time.Time{}
 	if s.overcommittedFree > 0 {
 		own, _ := os.ReadFile("/proc/self/oom_score_adj")
@@ -277,8 +277,8 @@ func (s *reservation) settle() {
 	}
 }
 
-// isExtra reports whether s is a start beyond the function's minimum.
-func (s *reservation) isExtra() bool {
+// isAboveMinimum is false for a sleeper, because only a new start adds a replica.
+func (s *reservation) isAboveMinimum() bool {
 	before := 0
 	for _, other := range s.replica.workload.active {
 		if other == s.replica {
@@ -292,7 +292,7 @@ func (s *reservation) isExtra() bool {
 }
 
 func (s *reservation) isOptional(use autoscaler.Usage) bool {
-	return s.wakeCause == wakeToRetry || s.isExtra() || s.isSpeculative(use)
+	return s.wakeCause == wakeToRetry || s.isAboveMinimum() || s.isSpeculative(use)
 }
 
 // isSpeculative reports whether s is a start that nobody has asked for since the function last ran: after a crash, or of a
@@ -313,8 +313,8 @@ func (s *reservation) holdTimeout() time.Duration {
 	return cmp.Or(s.replica.workload.def.spec.HoldTimeout, s.scheduler.provider.cfg.HoldTime)
 }
 
-// replaced returns an old replica that is to stop when s has started, or nil.
-func (s *reservation) replaced() *replica {
+// replicaToReplace returns an old replica that is to stop when s has started, or nil.
+func (s *reservation) replicaToReplace() *replica {
 	w := s.replica.workload
 	i := slices.IndexFunc(w.active, func(r *replica) bool { return !r.def.sameProcess(w.def) })
 	if i < 0 || len(w.active) <= w.want || s.phase != capacity.Absent || !s.replica.def.sameProcess(w.def) {
@@ -323,7 +323,7 @@ func (s *reservation) replaced() *replica {
 	return w.active[i]
 }
 
-// graceLeft returns how much longer r may take to stop, because it has waited for room. It takes the lock itself.
+// graceLeft returns how much longer r may take to stop, because it has waited for admission. It takes the lock itself.
 func (k *scheduler) graceLeft(r *replica) time.Duration {
 	k.provider.mu.Lock()
 	defer k.provider.mu.Unlock()

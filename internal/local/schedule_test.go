@@ -11,8 +11,8 @@ func TestWarningsThatHibernationIgnoresTheSchedule(t *testing.T) {
 	for name, c := range map[string]struct{ environment, wrapper, want string }{
 		"it applies":    {},
 		"own idle time": {environment: "handler_idle_timeout: 1h", want: "handler_idle_timeout is set"},
-		// Such a fwatchdog has events, but does not say that it takes orders.
-		"older fwatchdog": {wrapper: `echo '{"kind": "serving"}' >&3; unset WEIR_PARENT_PIPE; exec 3<&-`, want: "fwatchdog is too old"},
+		// Such a fwatchdog has events, but does not say that it accepts control messages.
+		"legacy fwatchdog": {wrapper: `echo '{"kind": "serving"}' >&3; unset WEIR_PARENT_PIPE; exec 3<&-`, want: "fwatchdog is too old"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -14,15 +14,15 @@ import (
 
 // Times between two rounds of the scheduler. Events cause further rounds, and while all replicas sleep there are no others.
 const (
-	busyRound   = 100 * time.Millisecond // replicas wait, start or give way
+	busyRound   = 100 * time.Millisecond // replicas wait, start or are preempted
 	sharedRound = time.Second            // one function may grow, and need the memory of another
 	quietRound  = 5 * time.Second        // only the displayed sizes can change
 	// roundPause lets one round handle a burst of events.
 	roundPause = 5 * time.Millisecond
 )
 
-// scheduler lets replicas start and wake when there is room. In each round it gathers a capacity.Snapshot, and takes the steps
-// of capacity.Decide. The Provider's mu protects it, and the caller of its methods holds that, unless they say otherwise.
+// scheduler lets replicas start and wake when there is capacity. In each round it gathers a capacity.Snapshot, and takes the
+// steps of capacity.Decide. The Provider's mu protects it, and the caller of its methods holds that, unless they say otherwise.
 type scheduler struct {
 	provider *Provider
 	headroom resource.Headroom
@@ -94,7 +94,7 @@ func (k *scheduler) round() time.Duration {
 		w.publishMemory()
 	}
 	k.provider.rememberSizes()
-	return k.pause()
+	return k.nextRoundIn()
 }
 
 // follow applies what has happened since the last round, and returns the measurements that are due.
@@ -102,10 +102,10 @@ func (k *scheduler) follow(now time.Time) (due []*measurement) {
 	for _, s := range k.reservations {
 		use := k.uses[s.replica.def.ref]
 		if s.admission.awaitsDependency() {
-			s.resume(now)
+			s.resumeAfterDependencies(now)
 		}
-		if s.admission.isQueued() && s.isOptional(use) { // its patience begins when somebody needs it
-			s.advanced = now
+		if s.admission.isQueued() && s.isOptional(use) { // its wait timeout begins when somebody needs it
+			s.queueMoved = now
 		}
 		s.replica.workload.memory.followUse(use, now)
 		s.followStart(use, now)
@@ -117,20 +117,20 @@ func (k *scheduler) follow(now time.Time) (due []*measurement) {
 	return due
 }
 
-func (k *scheduler) pause() time.Duration {
-	awake, yields := 0, false
+func (k *scheduler) nextRoundIn() time.Duration {
+	awake, anyPreemptible := 0, false
 	for _, s := range k.reservations {
-		isNeeded := s.admission.isQueued() && !s.isExtra() && s.wakeCause == wakeOnDemand
-		if isNeeded || s.start.grows() || s.admission.awaitsDependency() || s.replica.workload.memory.asked != nil {
+		isNeeded := s.admission.isQueued() && !s.isAboveMinimum() && s.wakeCause == wakeOnDemand
+		if isNeeded || s.start.grows() || s.admission.awaitsDependency() || s.replica.workload.memory.preemption != nil {
 			return busyRound
 		}
 		if s.phase.Awake() || s.admission.isQueued() || s.measured.IsZero() {
 			awake++
-			yields = yields || s.replica.workload.isPreemptible()
+			anyPreemptible = anyPreemptible || s.replica.workload.isPreemptible()
 		}
 	}
 	switch {
-	case awake > 1 && yields:
+	case awake > 1 && anyPreemptible:
 		return sharedRound
 	case awake > 0:
 		return quietRound
@@ -177,10 +177,10 @@ func (k *scheduler) describe(s *reservation, now time.Time) capacity.Replica {
 		Stored: s.stored, Disk: s.disk.device,
 		Preemptible: w.isPreemptible(), InUse: k.inUse(w, now), Needed: len(use.NeededBy) > 0, Idle: now.Sub(w.lastUse(w.withoutHeld(use))),
 		JustUsed: !isQuiet(w.withoutHeld(use).Last, now) || !isQuiet(w.memory.needed, now),
-		Waits:    s.admission.isQueued(), Stalled: now.Sub(s.advanced), WaitTimeout: s.holdTimeout(),
+		Waits:    s.admission.isQueued(), Stalled: now.Sub(s.queueMoved), WaitTimeout: s.holdTimeout(),
 	}
 	if now.Sub(w.memory.killedAt) < oomKillTTL {
-		r.Least = max(r.Least, w.memory.tooLittle)
+		r.Least = max(r.Least, w.memory.insufficientSize)
 	}
 	if s.phase == capacity.Running && !r.InUse && r.Idle >= s.replica.def.hibernateAfter {
 		r.Disk = 0 // it may be writing its file, which would then count twice
@@ -189,11 +189,11 @@ func (k *scheduler) describe(s *reservation, now time.Time) capacity.Replica {
 		r.Least = s.stored + s.used
 		r.Peak = max(r.Peak, r.Least)
 	}
-	if asked := w.memory.asked; asked != nil && s.phase == capacity.Running {
-		r.Phase, r.Age = capacity.Leaving, now.Sub(asked.at)
+	if preemption := w.memory.preemption; preemption != nil && s.phase == capacity.Running {
+		r.Phase, r.Age = capacity.Leaving, now.Sub(preemption.at)
 	}
 	if s.admission.isQueued() {
-		r.Replaces = s.replaced() != nil
+		r.Replaces = s.replicaToReplace() != nil
 		r.Extra = !r.Replaces && s.isOptional(use)
 		r.Failed, r.Took = !s.replica.stopping && w.memory.failed.pauses(now), w.memory.failed.took
 		r.Dependencies = s.needOfDependencies()
@@ -206,18 +206,18 @@ func (k *scheduler) describe(s *reservation, now time.Time) capacity.Replica {
 
 func isQuiet(lastUse, now time.Time) bool { return now.Sub(lastUse) >= contract.QuietTime }
 
-// legacyIdleTime is how long a fwatchdog that takes no orders needs to report background work.
+// legacyIdleTime is how long a fwatchdog without control messages needs to report background work.
 const legacyIdleTime = 11 * time.Second
 
-// inUse reports whether it is pointless to ask w, or the functions that need it, to give way.
+// inUse reports whether it is pointless to preempt w, or the functions that need it.
 func (k *scheduler) inUse(w *workload, now time.Time) bool {
 	use := w.withoutHeld(k.uses[w.def.ref])
-	if use.Open() || now.Sub(w.memory.declined) < preemptPause {
+	if use.Open() || now.Sub(w.memory.declinedAt) < preemptPause {
 		return true
 	}
 	for s := range w.reservations {
 		// The report of work may be from the start, so fwatchdog is asked to confirm it.
-		if s.start.awaitsFirstRequest() || s.replica.work != "" && (!s.acceptsControl() || now.Sub(w.memory.declined) < workPreemptPause) {
+		if s.start.awaitsFirstRequest() || s.replica.work != "" && (!s.acceptsControl() || now.Sub(w.memory.declinedAt) < workPreemptPause) {
 			return true
 		}
 		if s.phase.Awake() && !s.acceptsControl() && (s.replica.def.hibernateAfter > 0 || now.Sub(w.lastUse(use)) < legacyIdleTime) {
@@ -233,10 +233,10 @@ func (k *scheduler) inUse(w *workload, now time.Time) bool {
 // replicaQuota returns how many replicas w may request, and how many of all functions are awake or about to be.
 func (k *scheduler) replicaQuota(w *workload) (limit, awake int) {
 	for _, other := range k.provider.functions {
-		n := other.want - other.sleepers()
+		n := other.want - other.countSleepers()
 		awake += n
 		if n > 0 && other.isPreemptible() {
-			limit = 1 // the first replica waits for that place
+			limit = 1 // the first replica waits until that one is preempted
 		}
 	}
 	return max(limit, w.want+k.provider.cfg.MaxReplicas-awake), awake

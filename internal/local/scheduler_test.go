@@ -11,7 +11,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/autoscaler"
 )
 
-func TestIdleFunctionYieldsItsPlace(t *testing.T) {
+func TestIdleFunctionIsPreemptedForTheReplicaQuota(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, "functions:\n  a: {fprocess: cat, labels: {weir/zero: true}}\n  b: {fprocess: cat}\n")
 	s.open(func(c *Config) { c.MaxReplicas = 1 })
@@ -24,7 +24,7 @@ func TestIdleFunctionYieldsItsPlace(t *testing.T) {
 	}
 }
 
-func TestWhichStartsTakeNobodysRoom(t *testing.T) {
+func TestWhichStartsPreemptNobody(t *testing.T) {
 	ended, dependent := time.Now(), []function.Ref{ref("app")}
 	zero, member := function.Spec{ScaleToZero: true}, function.Spec{Group: "gpu"}
 	for name, c := range map[string]struct {
@@ -56,7 +56,7 @@ func TestWhichStartsTakeNobodysRoom(t *testing.T) {
 	}
 }
 
-func TestRetryOfAFailedStartTakesNobodysRoom(t *testing.T) {
+func TestRetryOfAFailedStartPreemptsNobody(t *testing.T) {
 	p := &Provider{running: true}
 	w := &workload{provider: p, def: &definition{}}
 	busy := map[function.Ref]autoscaler.Usage{{}: {Running: 1}} // in another replica
@@ -84,7 +84,7 @@ func TestSleeperThatAwaitsItsDependency(t *testing.T) {
 		t.Errorf("its dependencies need %d, want the measured sizes of the whole chain", got)
 	}
 	if (&reservation{scheduler: p.scheduler, replica: &replica{workload: db}}).isSpeculative(autoscaler.Usage{NeededBy: []function.Ref{ref("mid")}}) {
-		t.Error("the member of a group for which it waits takes no turn")
+		t.Error("the member of a group for which it waits does not get the group lock")
 	}
 }
 

@@ -39,7 +39,7 @@ type watchdogSession struct {
 	namesOwnPort  bool     // its output has named a port of weir run
 	unusable      string   // of the last EventWaiting
 	elsewhere     string   // likewise
-	stopReason    string   // of the last EventStopping, for completeOlder
+	stopReason    string   // of the last EventStopping, for completeLegacyEvent
 	beforeHandler string   // fwatchdog's last message before the handler's start
 	failures      []string // messages that are to be printed when their line arrives
 	last, errors  []string // the last lines of stderr: all, and those of a Command
@@ -56,7 +56,7 @@ func (s *watchdogSession) readEvents(fd uintptr) (ended bool) {
 		s.hasEvents, s.partial = true, lines[len(lines)-1]
 		for _, line := range lines[:len(lines)-1] {
 			if e := (contract.Event{}); json.Unmarshal(line, &e) == nil {
-				s.handle(s.completeOlder(e))
+				s.handle(s.completeLegacyEvent(e))
 			}
 		}
 	}
@@ -65,9 +65,9 @@ func (s *watchdogSession) readEvents(fd uintptr) (ended bool) {
 // catchUp handles the events that were written before the current line of output. The caller holds mu.
 func (s *watchdogSession) catchUp() { _ = s.events.Control(func(fd uintptr) { s.readEvents(fd) }) }
 
-// send sends an order, and never blocks. The socket has room, because weir waits for answers. It needs no lock.
-func (s *watchdogSession) send(o contract.ControlMessage) {
-	line, _ := json.Marshal(o) // never fails
+// send never blocks. The socket's buffer suffices, because weir waits for answers. It needs no lock.
+func (s *watchdogSession) send(message contract.ControlMessage) {
+	line, _ := json.Marshal(message) // never fails
 	_ = s.events.Control(func(fd uintptr) { _, _ = unix.Write(int(fd), append(line, '\n')) })
 }
 
@@ -116,7 +116,7 @@ func (s *watchdogSession) handle(e contract.Event) {
 
 // notListening describes a handler that runs, but does not serve. The caller holds mu.
 func (s *watchdogSession) notListening(waited time.Duration) string {
-	if s.elsewhere != "" && s.given == 0 { // an older fwatchdog also sends it without upstream_url
+	if s.elsewhere != "" && s.given == 0 { // a legacy fwatchdog also sends it without upstream_url
 		return fmt.Sprintf("the server listens only at %.200s after %s, not at its %s. Unless it is still starting, remove that setting, so that weir finds the port",
 			s.elsewhere, waited, contract.Name("upstream_url"))
 	}

@@ -61,18 +61,18 @@ func TestCrashAfterHarmlessPortWarning(t *testing.T) {
 	for name, c := range map[string]struct {
 		script, environment string
 		replicas            int
-		older               bool
+		legacy              bool
 	}{
 		"before it listens": {script: complain + serve, replicas: 2},
 		"after it listens":  {script: serve + complain, replicas: 2},
 		"upstream_url":      {script: complain + serve, environment: "upstream_url: 'http://127.0.0.1:$PORT'", replicas: 2},
 		"on another port":   {script: complain + "$SERVER " + programtest.FreeAddr(t) + "; ", replicas: 1},
-		"older fwatchdog":   {script: complain + serve, replicas: 2, older: true},
+		"legacy fwatchdog":  {script: complain + serve, replicas: 2, legacy: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newScriptFixture(t, c.script+"exit 3", c.environment)
-			if c.older {
+			if c.legacy {
 				s.wrapFwatchdog("unset WEIR_PARENT_PIPE; exec 3<&-")
 			}
 			s.open().scale("f", c.replicas)

@@ -77,8 +77,8 @@ func (p *Provider) rememberSizes() {
 	c.unsaved <- peaks
 }
 
-// run writes the changes until unsaved is closed. It no longer pauses when hurry is closed.
-func (c *sizeCache) run(log *slog.Logger, hurry <-chan struct{}) {
+// run writes the changes until unsaved is closed. It no longer pauses when done is closed.
+func (c *sizeCache) run(log *slog.Logger, done <-chan struct{}) {
 	told := false
 	for peaks := range c.unsaved {
 		if err := c.write(peaks); err != nil && !told {
@@ -87,7 +87,7 @@ func (c *sizeCache) run(log *slog.Logger, hurry <-chan struct{}) {
 		}
 		select {
 		case <-time.After(sizesPause):
-		case <-hurry:
+		case <-done:
 		}
 	}
 }

@@ -20,8 +20,8 @@ func (w *workload) stop(r *replica) {
 	w.active = slices.DeleteFunc(w.active, func(other *replica) bool { return other == r })
 	w.stopping = append(w.stopping, r)
 	for _, other := range p.retired {
-		r.outlast(other)
-		other.outlast(r)
+		r.orderStopAfter(other)
+		other.orderStopAfter(r)
 	}
 	p.retired = append(p.retired, r)
 	p.signalUnneeded()
@@ -41,16 +41,16 @@ func (r *replica) isStopPending() bool { return r.isRetired() && !r.stopping }
 
 func (r *replica) dependsOn(other *replica) bool { return slices.Contains(r.needs, other.def.ref) }
 
-// outlast lets r wait for other if that is a dependent. The wait is limited: each dependent is killed after its grace,
+// orderStopAfter lets r wait for other if that is a dependent. The wait is limited: each dependent is killed after its grace,
 // later ones do not count, and neither does one that closes a cycle, as it can after a reload has reversed a dependency.
-func (r *replica) outlast(other *replica) {
-	if r.isStopPending() && other.dependsOn(r) && !other.created.After(r.retired) && !slices.Contains(other.withOutlasted(), r) {
+func (r *replica) orderStopAfter(other *replica) {
+	if r.isStopPending() && other.dependsOn(r) && !other.created.After(r.retired) && !slices.Contains(other.withAwaitedDependents(), r) {
 		r.stopsAfter, r.hadDependents = append(r.stopsAfter, other), true
 	}
 }
 
-// withOutlasted returns r, and all replicas that end before it gets its signal.
-func (r *replica) withOutlasted() []*replica {
+// withAwaitedDependents returns r, and all replicas that end before it gets its signal.
+func (r *replica) withAwaitedDependents() []*replica {
 	all := []*replica{r}
 	for i := 0; i < len(all); i++ {
 		for _, other := range all[i].stopsAfter {
@@ -64,7 +64,7 @@ func (r *replica) withOutlasted() []*replica {
 
 // stopTime returns how long a retired replica may take to end.
 func (r *replica) stopTime() (total time.Duration) {
-	for _, other := range r.withOutlasted() {
+	for _, other := range r.withAwaitedDependents() {
 		total += other.def.grace
 	}
 	return total

@@ -32,19 +32,19 @@ func TestDependencyOutlastsStoppingDependents(t *testing.T) {
 		then     string   // an event that follows the end of db1
 		shutdown bool
 	}{
-		"scaled to zero":     {stacks: []string{db1 + app1}},
-		"both changed":       {stacks: []string{db1 + app1, db2 + app2}, then: "start-app2"},
-		"room for a new app": {stacks: []string{db1 + entry("app1", "db", 2), db2 + entry("app2", "db", 2)}, then: "start-app2"},
-		"two reloads":        {stacks: []string{db1 + app1, db1 + app2, db2 + app2, entry("db3", "", 1) + app2}, then: "start-db3"},
-		"both removed":       {stacks: []string{db1 + app1, "  {}\n"}},
-		"app removed":        {stacks: []string{db1 + app1, db2}, then: "start-db2"},
-		"database removed":   {stacks: []string{db1 + app1, entry("app2", "", 2)}},
-		"dependency added":   {stacks: []string{db1 + entry("app1", "", 1), db1 + app1, db2 + app2}},
-		"reversed":           {stacks: []string{db1 + app1, entry("db2", "app", 1) + entry("app2", "", 1)}, then: "start-db2"},
-		"reversed, shutdown": {stacks: []string{db1 + app1, entry("db1", "app", 1) + entry("app2", "", 1)}, shutdown: true},
-		"cycle":              {stacks: []string{entry("db1", "app", 1) + app1, entry("db2", "app", 1) + app2}, then: "start-app2"},
-		"chain":              {stacks: []string{db1 + middle + entry("app1", "middle", 1), db2 + middle + entry("app2", "middle", 1)}},
-		"shutdown":           {stacks: []string{db1 + app1, db2 + app2}, shutdown: true},
+		"scaled to zero":       {stacks: []string{db1 + app1}},
+		"both changed":         {stacks: []string{db1 + app1, db2 + app2}, then: "start-app2"},
+		"a slot for a new app": {stacks: []string{db1 + entry("app1", "db", 2), db2 + entry("app2", "db", 2)}, then: "start-app2"},
+		"two reloads":          {stacks: []string{db1 + app1, db1 + app2, db2 + app2, entry("db3", "", 1) + app2}, then: "start-db3"},
+		"both removed":         {stacks: []string{db1 + app1, "  {}\n"}},
+		"app removed":          {stacks: []string{db1 + app1, db2}, then: "start-db2"},
+		"database removed":     {stacks: []string{db1 + app1, entry("app2", "", 2)}},
+		"dependency added":     {stacks: []string{db1 + entry("app1", "", 1), db1 + app1, db2 + app2}},
+		"reversed":             {stacks: []string{db1 + app1, entry("db2", "app", 1) + entry("app2", "", 1)}, then: "start-db2"},
+		"reversed, shutdown":   {stacks: []string{db1 + app1, entry("db1", "app", 1) + entry("app2", "", 1)}, shutdown: true},
+		"cycle":                {stacks: []string{entry("db1", "app", 1) + app1, entry("db2", "app", 1) + app2}, then: "start-app2"},
+		"chain":                {stacks: []string{db1 + middle + entry("app1", "middle", 1), db2 + middle + entry("app2", "middle", 1)}},
+		"shutdown":             {stacks: []string{db1 + app1, db2 + app2}, shutdown: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -30,9 +30,9 @@ type workload struct {
 	started          int // number of replicas started so far
 	load             map[string]int
 	deleted          bool
-	// rested is when a Command was last scaled to zero because it had failed, after restDelay.
-	rested    time.Time
-	restDelay time.Duration
+	// zeroedAt is when a Command was last scaled to zero because it had failed, after zeroedDelay.
+	zeroedAt    time.Time
+	zeroedDelay time.Duration
 	// failedStart describes that failure, until the next replica starts.
 	failedStart string
 	// holdFrom is function.Function.HoldFrom.
@@ -75,7 +75,7 @@ func (w *workload) startMissing() {
 
 func (w *workload) startReplica() {
 	w.started++
-	w.failedStart, w.memory.killed = "", false
+	w.failedStart, w.memory.oomKilled = "", false
 	r := &replica{
 		workload: w, def: w.def, needs: w.def.needs, created: time.Now(), stop: make(chan struct{}), wake: make(chan struct{}, 1),
 		name: w.def.ref.Name + "-" + strconv.Itoa(w.started),

@@ -1,9 +1,9 @@
 // Package capacity decides which replicas on one machine may start or wake, and which functions sleep early for them.
-// Replicas wait in one queue for three things: the turn in their group, a place, and memory. Decide is a pure
-// function. docs/guides/many-apps.md describes its rules for users.
+// Replicas wait in one queue for three things: the lock of their group, the replica quota, and memory. Decide is a
+// pure function. docs/guides/many-apps.md describes its rules for users.
 //
 // Programs of unknown size start one after another unless memory is plentiful, because each may need more than the
-// guess. One that has not finished its start does not give way for memory: it may be migrating its data. Nothing sleeps
+// guess. One that has not finished its start is not preempted for memory: it may be migrating its data. Nothing sleeps
 // for replicas beyond a function's minimum, or for a restart after a crash or a failed start that no request needs.
 package capacity
 
@@ -33,7 +33,7 @@ const (
 	Asleep                // the program hibernates, or fwatchdog has stopped it
 	Starting              // it starts or wakes
 	Running
-	Leaving // it stops, or was asked to give way
+	Leaving // it stops, or is being preempted
 )
 
 // Awake reports whether the program has its memory.
@@ -65,20 +65,20 @@ type Replica struct {
 	Preemptible, InUse bool
 	// Needed: a dependent has to sleep first. Urgent: a dependent is awake, and may wait for it.
 	Needed, Urgent bool
-	// JustUsed: its function has not had contract.QuietTime since its last response, so it cannot give way yet.
+	// JustUsed: its function has not had contract.QuietTime since its last response, so it cannot be preempted yet.
 	JustUsed bool
 	// Idle is the time since the last use of its function.
 	Idle time.Duration
 
 	// Waits: it is in the queue. It is Absent or Asleep then.
 	Waits bool
-	// Extra: nobody needs it now, as when its function has its minimum without it. Replaces: an older replica serves until it has started.
+	// Extra: nobody needs it now, as when its function has its minimum without it. Replaces: an old replica serves until it has started.
 	Extra, Replaces bool
 	// Failed: the last start of its function has failed, and nothing may sleep for it yet. Took is the most memory
 	// that the failed starts have taken.
 	Failed bool
 	Took   int64
-	// Stalled is the time since the queue before it has advanced, and Patience the limit for that.
+	// Stalled is the time since the queue before it has advanced, and WaitTimeout the limit for that.
 	Stalled, WaitTimeout time.Duration
 }
 
@@ -117,7 +117,7 @@ const (
 type Step struct {
 	Action  Action
 	Replica int
-	// For is the replica that gains from the step. For one that waits for its Turn, it is the one that has the turn.
+	// For is the replica that gains from the step. For one that waits for the GroupLock, it is the one that holds it.
 	For      int
 	Shortage Shortage
 }
@@ -128,9 +128,9 @@ const (
 	briefTime = 5 * time.Second
 	// overcommitAfter limits the wait of a replica that may fit although busy functions leave it too little.
 	overcommitAfter = 30 * time.Second
-	// minTurn is how long a busy member of a group keeps its turn while another one waits. Frequent short requests
-	// keep a function's memory or place for as long.
-	minTurn = 10 * time.Second
+	// minLockTime is how long a busy member of a group keeps the lock while another one waits. Frequent short requests
+	// keep a function's memory or share of the replica quota for as long.
+	minLockTime = 10 * time.Second
 	// A fifth of the memory stays free for requests and for the programs' code. Without half of that,
 	// fwatchdog's guard holds requests back.
 	reserveShare = 5

@@ -19,8 +19,8 @@ type plan struct {
 	unseen int64
 	// claims are the replicas for which memory is being freed. Later ones do not get that memory.
 	claims []*entry
-	// placesClaimed counts the replicas that wait although they have a place, or will get one.
-	placesClaimed int
+	// quotaClaimed counts the replicas that wait although they are within the replica quota, or will be.
+	quotaClaimed int
 	// next has the first replica in the queue for each group.
 	next map[string]*entry
 }
@@ -70,24 +70,24 @@ func (r *entry) rank() int {
 
 // serve adds the steps for one replica in the queue.
 func (p *plan) serve(w *entry) {
-	if p.holdsBack(w) || !p.hasTurn(w) || !p.hasPlace(w) {
+	if p.holdsBack(w) || !p.hasGroupLock(w) || !p.isWithinQuota(w) {
 		return
 	}
-	verb := p.findMemory(w)
-	if (verb == Admit || verb == Overcommit) && p.tooManyFirstStarts(w) {
-		verb = Wait
+	action := p.findMemory(w)
+	if (action == Admit || action == Overcommit) && p.tooManyFirstStarts(w) {
+		action = Wait
 	}
-	p.add(verb, w, w, Memory)
-	if verb == Admit || verb == Overcommit {
+	p.add(action, w, w, Memory)
+	if action == Admit || action == Overcommit {
 		w.Phase, w.Age, w.Steady, w.Waits = Starting, 0, 0, false
 		w.AwaitsFirstRequest, w.Grows, w.InUse = true, true, true
 	} else if slices.Contains(p.claims, w) && !w.Stopping {
-		p.placesClaimed++
+		p.quotaClaimed++
 	}
 }
 
-// hasTurn reports whether the group of w lets it run. Otherwise it adds the steps for w.
-func (p *plan) hasTurn(w *entry) bool {
+// hasGroupLock reports whether the group of w lets it run. Otherwise it adds the steps for w.
+func (p *plan) hasGroupLock(w *entry) bool {
 	if w.Group == "" || w.Stopping {
 		return true
 	}
@@ -100,58 +100,58 @@ func (p *plan) hasTurn(w *entry) bool {
 		return false
 	}
 	p.next[w.Group] = w
-	holders := p.turnHolders(w)
+	holders := p.groupLockHolders(w)
 	if len(holders) == 0 {
 		return true
 	}
-	verb := Wait
+	action := Wait
 	for _, r := range holders {
-		switch turn := max(minTurn, r.StartTime); {
+		switch lockTime := max(minLockTime, r.StartTime); {
 		case w.Extra, r.Stopping:
-		case w.Stalled >= turn && r.failsToStart():
+		case w.Stalled >= lockTime && r.failsToStart():
 			p.add(Drain, r, w, GroupLock)
 		case r.Phase == Starting:
-		case w.Stalled >= turn+contract.QuietTime+w.WaitTimeout:
-			verb = Refuse
-		case w.Stalled >= turn && !r.AwaitsFirstRequest:
+		case w.Stalled >= lockTime+contract.QuietTime+w.WaitTimeout:
+			action = Refuse
+		case w.Stalled >= lockTime && !r.AwaitsFirstRequest:
 			p.add(Drain, r, w, GroupLock)
 		case r.unused():
-			p.giveWay(r, w, GroupLock)
+			p.preempt(r, w, GroupLock)
 		}
 	}
-	p.add(verb, w, holders[0], GroupLock)
+	p.add(action, w, holders[0], GroupLock)
 	return false
 }
 
-func (p *plan) turnHolders(w *entry) []*entry {
+func (p *plan) groupLockHolders(w *entry) []*entry {
 	return p.where(func(r *entry) bool {
 		return w.Group != "" && r.Group == w.Group && (r.Function != w.Function || r.Stopping) && (r.Phase.Awake() || r.Stored > 0)
 	})
 }
 
-func (p *plan) placeHolders() []*entry {
+func (p *plan) quotaHolders() []*entry {
 	return p.where(func(r *entry) bool { return r.Phase.Awake() && !r.Stopping })
 }
 
-// hasPlace reports whether one more replica may be awake. Otherwise it adds the steps for w.
-func (p *plan) hasPlace(w *entry) bool {
-	holders := p.placeHolders()
-	missing := len(holders) + p.placesClaimed + 1 - p.MaxAwake
+// isWithinQuota reports whether one more replica may be awake. Otherwise it adds the steps for w.
+func (p *plan) isWithinQuota(w *entry) bool {
+	holders := p.quotaHolders()
+	missing := len(holders) + p.quotaClaimed + 1 - p.MaxAwake
 	if missing <= 0 || w.Stopping || w.Replaces {
 		return true
 	}
 	leaving := func() int { return len(p.where(func(r *entry) bool { return r.Phase == Leaving && !r.Stopping })) }
 	for _, r := range holders {
-		if !w.Extra && r.mayGiveWay() && leaving() < missing {
-			p.giveWay(r, w, ReplicaQuota)
+		if !w.Extra && r.canBePreempted() && leaving() < missing {
+			p.preempt(r, w, ReplicaQuota)
 		}
 	}
-	verb := Wait
+	action := Wait
 	if !w.Extra && (p.overdue(w) || w.Stalled >= w.WaitTimeout && len(p.claims) == 0 && !slices.ContainsFunc(holders, (*entry).changes)) {
-		verb = Refuse
+		action = Refuse
 	}
-	p.placesClaimed++
-	p.add(verb, w, w, ReplicaQuota)
+	p.quotaClaimed++
+	p.add(action, w, w, ReplicaQuota)
 	return false
 }
 
@@ -161,13 +161,13 @@ func (p *plan) overdue(w *entry) bool {
 	return w.Stalled >= w.WaitTimeout+overcommitAfter && !slices.ContainsFunc(p.all, startsOrStops)
 }
 
-// giveWay asks the function of r to sleep for w. If that is too early, the plan still counts on it.
-func (p *plan) giveWay(r, w *entry, lack Shortage) {
+// preempt asks the function of r to sleep for w. If that is too early, the plan still counts on it.
+func (p *plan) preempt(r, w *entry, shortage Shortage) {
 	switch {
 	case !r.JustUsed:
-		p.add(Preempt, r, w, lack)
-	case lack != GroupLock && w.Waits && w.Stalled >= minTurn:
-		p.add(Hold, r, w, lack)
+		p.add(Preempt, r, w, shortage)
+	case shortage != GroupLock && w.Waits && w.Stalled >= minLockTime:
+		p.add(Hold, r, w, shortage)
 	}
 	for _, other := range p.all {
 		if other.Function == r.Function && other.Phase == Running {
@@ -185,13 +185,13 @@ func (r *entry) failsToStart() bool {
 	return r.AwaitsFirstRequest && r.StartTime == 0 && r.Age >= r.WaitTimeout
 }
 
-func (r *entry) mayGiveWay() bool { return r.Preemptible && r.unused() }
+func (r *entry) canBePreempted() bool { return r.Preemptible && r.unused() }
 
 // changes reports whether r is in a phase that ends by itself.
 func (r *entry) changes() bool { return r.Phase == Starting || r.Phase == Leaving }
 
-func (p *plan) add(verb Action, r, other *entry, lack Shortage) {
-	p.steps = append(p.steps, Step{verb, r.index, other.index, lack})
+func (p *plan) add(action Action, r, other *entry, shortage Shortage) {
+	p.steps = append(p.steps, Step{action, r.index, other.index, shortage})
 }
 
 func (p *plan) where(selected func(*entry) bool) (found []*entry) {

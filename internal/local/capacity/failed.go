@@ -2,11 +2,11 @@ package capacity
 
 import "slices"
 
-// Nothing sleeps for a replica whose function has failed to start. It runs only in the room that is there.
+// Nothing sleeps for a replica whose function has failed to start. It runs only in the capacity that is free.
 
-// wouldDisplace reports whether w can run only if another function gives way.
+// wouldDisplace reports whether w can run only if another function is preempted.
 func (p *plan) wouldDisplace(w *entry) bool {
-	if len(p.turnHolders(w)) > 0 || len(p.placeHolders())+p.placesClaimed >= p.MaxAwake {
+	if len(p.groupLockHolders(w)) > 0 || len(p.quotaHolders())+p.quotaClaimed >= p.MaxAwake {
 		return true
 	}
 	least := max(w.Took, w.Peak, p.requested(w)) - w.Used
@@ -23,10 +23,10 @@ func (p *plan) holdsBack(w *entry) bool {
 	if !w.Failed || w.Extra || w.Replaces || !p.wouldDisplace(w) {
 		return false
 	}
-	verb := Wait
+	action := Wait
 	if w.Stalled >= w.WaitTimeout {
-		verb = Refuse
+		action = Refuse
 	}
-	p.add(verb, w, w, Retry)
+	p.add(action, w, w, Retry)
 	return true
 }

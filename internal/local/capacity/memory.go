@@ -93,7 +93,7 @@ func (p *plan) tooManyFirstStarts(w *entry) bool {
 	return len(growing) > 0 && int64(len(growing)+1)*firstStartSize > p.Free+p.Swap
 }
 
-// need returns how much must be free for w. A program of unknown size may be like the largest one that could give way.
+// need returns how much must be free for w. A program of unknown size may be like the largest one that could be preempted.
 func (p *plan) need(w *entry) int64 {
 	need := p.promise(w)
 	if p.sizeIsUnknown(w) {
@@ -124,7 +124,7 @@ func (p *plan) cannotFit(w *entry, more int64) bool {
 	return available+p.Swap < least && least <= p.total
 }
 
-// findMemory returns the verb for w, and adds the steps that free memory for it.
+// findMemory returns the action for w, and adds the steps that free memory for it.
 func (p *plan) findMemory(w *entry) Action {
 	if !p.Measured {
 		return Admit
@@ -183,7 +183,7 @@ func (p *plan) withoutReserve(w *entry, b budget) Action {
 	return p.admission(w, b)
 }
 
-// admission returns Risk if w may not fit, and the kernel might then kill another program.
+// admission returns Overcommit if w may not fit, and the kernel might then kill another program.
 func (p *plan) admission(w *entry, b budget) Action {
 	others, available := p.total-p.Free-w.Used, b.now+p.Swap
 	if others > 0 && p.need(w) > available || w.Peak == 0 && others > available {
@@ -196,8 +196,8 @@ func (p *plan) admission(w *entry, b budget) Action {
 func (p *plan) claim(w *entry) Action {
 	wanted := p.wanted(w) + p.reserve
 	for _, r := range p.all {
-		if r.mayGiveWay() && p.budget().coming < wanted {
-			p.giveWay(r, w, Memory)
+		if r.canBePreempted() && p.budget().coming < wanted {
+			p.preempt(r, w, Memory)
 		}
 	}
 	p.claims = append(p.claims, w)
@@ -212,8 +212,8 @@ func (p *plan) followGrowth() {
 	}
 	largest := slices.MaxFunc(inUse, bySize)
 	for _, r := range p.all {
-		if r.mayGiveWay() && p.budget().coming < p.reserve {
-			p.giveWay(r, largest, Memory)
+		if r.canBePreempted() && p.budget().coming < p.reserve {
+			p.preempt(r, largest, Memory)
 		}
 	}
 }

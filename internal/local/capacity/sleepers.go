@@ -22,7 +22,7 @@ func (p *plan) shortfall(r *entry, b budget) int64 {
 	return p.likely(r) + p.reserve/4 - b.ever - p.Swap
 }
 
-// stoppable returns the sleepers that stop or may be stopped, and that can get the room to save.
+// stoppable returns the sleepers that stop or may be stopped, and that can get the memory to save.
 func (p *plan) stoppable(b budget) []*entry {
 	return p.where(func(r *entry) bool {
 		if r.Phase != Asleep || r.Stored > 0 && p.shortfall(r, b) > 0 {
@@ -34,7 +34,7 @@ func (p *plan) stoppable(b budget) []*entry {
 }
 
 // stopOldest stops sleepers for w, until those that stop have the missing size together.
-func (p *plan) stopOldest(sleepers []*entry, missing int64, size func(*entry) int64, w *entry, lack Shortage) {
+func (p *plan) stopOldest(sleepers []*entry, missing int64, size func(*entry) int64, w *entry, shortage Shortage) {
 	for _, r := range sleepers {
 		if r.Stopping {
 			missing -= size(r)
@@ -42,7 +42,7 @@ func (p *plan) stopOldest(sleepers []*entry, missing int64, size func(*entry) in
 	}
 	for _, r := range sleepers {
 		if missing > 0 && !r.Stopping {
-			p.add(Stop, r, w, lack)
+			p.add(Stop, r, w, shortage)
 			r.Stopping = true
 			missing -= size(r)
 		}
