@@ -11,18 +11,20 @@ import (
 )
 
 // The gateway holds requests until the dependencies of their function have started. A direct client goes around it, so
-// a sleeper that has got room waits for them too. The caller holds the Provider's mu.
+// a sleeper that is admitted waits for them too. The caller holds the Provider's mu.
 
-// resume lets a sleeper run. After its hold timeout, it runs without its dependencies, as it would without weir.
-// During the shutdown, none is started.
-func (s *reservation) resume(now time.Time) {
+// resumeAfterDependencies lets a sleeper run. After its hold timeout, it runs without them, as it would
+// without weir. During the shutdown, none is started.
+func (s *reservation) resumeAfterDependencies(now time.Time) {
 	w := s.replica.workload
-	missing, lacks := w.missingDependency()
-	s.awaitsDependency = lacks && !s.replica.isRetired() && w.provider.running && now.Sub(s.admitted) < s.holdTimeout()
-	switch {
-	case !s.awaitsDependency:
+	missing, isMissing := w.missingDependency()
+	if !isMissing || s.replica.isRetired() || !w.provider.running || now.Sub(s.admitted) >= s.holdTimeout() {
+		s.admission.endDependencyWait()
 		s.session.send(contract.ControlMessage{Kind: contract.ControlRoom})
-	case s.replica.sleep.hibernates: // the autoscaler starts the dependencies of a function that is awake
+		return
+	}
+	s.admission.beginDependencyWait()
+	if s.replica.sleep.hibernates { // the autoscaler starts the dependencies of a function that is awake
 		s.replica.sleep = sleepState{kept: true, message: "wakes when its dependency " + missing.String() + " has started"}
 		w.publish()
 	}
@@ -44,7 +46,7 @@ func (w *workload) missingDependency() (function.Ref, bool) {
 // isAwaited reports whether a sleeper waits for w in order to wake.
 func (w *workload) isAwaited() bool {
 	return slices.ContainsFunc(w.provider.scheduler.reservations, func(s *reservation) bool {
-		return s.awaitsDependency && slices.Contains(s.replica.workload.withDependencies(), w)
+		return s.admission.awaitsDependency() && slices.Contains(s.replica.workload.withDependencies(), w)
 	})
 }
 

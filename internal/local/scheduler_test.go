@@ -11,7 +11,7 @@ import (
 	"github.com/weir-run/weir/internal/scale/autoscaler"
 )
 
-func TestIdleFunctionYieldsItsPlace(t *testing.T) {
+func TestIdleFunctionIsPreemptedForTheReplicaQuota(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, "functions:\n  a: {fprocess: cat, labels: {weir/zero: true}}\n  b: {fprocess: cat}\n")
 	s.open(func(c *Config) { c.MaxReplicas = 1 })
@@ -24,7 +24,7 @@ func TestIdleFunctionYieldsItsPlace(t *testing.T) {
 	}
 }
 
-func TestWhichStartsTakeNobodysRoom(t *testing.T) {
+func TestWhichStartsPreemptNobody(t *testing.T) {
 	ended, dependent := time.Now(), []function.Ref{ref("app")}
 	zero, member := function.Spec{ScaleToZero: true}, function.Spec{Group: "gpu"}
 	for name, c := range map[string]struct {
@@ -44,7 +44,7 @@ func TestWhichStartsTakeNobodysRoom(t *testing.T) {
 	} {
 		p := &Provider{running: true}
 		w := &workload{provider: p, def: &definition{spec: c.spec}, memory: memoryState{ended: ended}}
-		s := &reservation{scheduler: &scheduler{provider: p, uses: map[function.Ref]autoscaler.Usage{{}: c.use}}, replica: &replica{workload: w, def: w.def}, waits: true}
+		s := &reservation{scheduler: &scheduler{provider: p, uses: map[function.Ref]autoscaler.Usage{{}: c.use}}, replica: &replica{workload: w, def: w.def}, admission: queued}
 		if c.crashed {
 			s.replica.exit = &function.Exit{}
 		}
@@ -56,11 +56,11 @@ func TestWhichStartsTakeNobodysRoom(t *testing.T) {
 	}
 }
 
-func TestRetryOfAFailedStartTakesNobodysRoom(t *testing.T) {
+func TestRetryOfAFailedStartPreemptsNobody(t *testing.T) {
 	p := &Provider{running: true}
 	w := &workload{provider: p, def: &definition{}}
 	busy := map[function.Ref]autoscaler.Usage{{}: {Running: 1}} // in another replica
-	s := &reservation{scheduler: &scheduler{provider: p, uses: busy}, replica: &replica{workload: w, def: w.def}, phase: capacity.Asleep, waits: true}
+	s := &reservation{scheduler: &scheduler{provider: p, uses: busy}, replica: &replica{workload: w, def: w.def}, phase: capacity.Asleep, admission: queued}
 	p.scheduler, s.scheduler.reservations, s.replica.reservation = s.scheduler, []*reservation{s}, s
 	for _, kind := range []string{contract.EventUnasked, contract.EventAsked} {
 		s.scheduler.onEvent(&watchdogSession{r: s.replica}, contract.Event{Kind: kind})
@@ -78,13 +78,13 @@ func TestSleeperThatAwaitsItsDependency(t *testing.T) {
 	}
 	app, db := add("app", 1, ref("mid")), add("db", 100)
 	p.functions = map[function.Ref]*workload{ref("app"): app, ref("mid"): add("mid", 10, ref("db")), ref("db"): db}
-	sleeper := &reservation{scheduler: p.scheduler, replica: &replica{workload: app}, phase: capacity.Asleep, awaitsDependency: true}
+	sleeper := &reservation{scheduler: p.scheduler, replica: &replica{workload: app}, phase: capacity.Asleep, admission: awaitingDependency}
 	p.scheduler.reservations = []*reservation{sleeper}
 	if got := sleeper.needOfDependencies(); got != 110 {
 		t.Errorf("its dependencies need %d, want the measured sizes of the whole chain", got)
 	}
 	if (&reservation{scheduler: p.scheduler, replica: &replica{workload: db}}).isSpeculative(autoscaler.Usage{NeededBy: []function.Ref{ref("mid")}}) {
-		t.Error("the member of a group for which it waits takes no turn")
+		t.Error("the member of a group for which it waits does not get the group lock")
 	}
 }
 
