@@ -464,7 +464,7 @@ func scaleToZero(ctx context.Context, weir *server) error {
 			return fmt.Errorf("%d replicas, %d of them available, after scaling to zero", f.Replicas, f.AvailableReplicas)
 		}
 		// The status leaves out a replica that stops, and the next one would wait for it.
-		if left := proctable.Below(weir.pid()); len(left) > 0 {
+		if left := proctable.DescendantsOf(weir.pid()); len(left) > 0 {
 			return fmt.Errorf("%d processes still run after scaling to zero", len(left))
 		}
 		return nil

@@ -50,7 +50,7 @@ type AutoLimit struct {
 	ended      atomic.Uint64
 	timedOut   atomic.Uint64
 	duration   atomic.Int64  // sum, in nanoseconds
-	durationSq atomic.Uint64 // sum of squares, in squareUnit²
+	durationSq atomic.Uint64 // sum of squares, in squaredDurationUnit²
 	waited     atomic.Bool   // a request has waited for its slot
 }
 
@@ -85,11 +85,11 @@ const (
 	// tickInterval is a tenth of the shortest window, so that a harmful trial
 	// can be ended long before its window is complete.
 	tickInterval = 100 * time.Millisecond
-	// squareUnit is the resolution of the squared durations. It is small
+	// squaredDurationUnit is the resolution of the squared durations. It is small
 	// compared to a window, and the sum does not overflow for ten thousand hours.
-	squareUnit = 100 * time.Microsecond
-	// maxSquared limits what one request adds to the squared durations.
-	maxSquared = time.Hour
+	squaredDurationUnit = 100 * time.Microsecond
+	// maxSquaredDuration limits what one request adds to the squared durations.
+	maxSquaredDuration = time.Hour
 	// startLimit is the first limit. It does not overload a handler that
 	// processes one request at a time, and the limit can still reach hundreds
 	// within three windows.
@@ -113,7 +113,7 @@ func (a *AutoLimit) Observe(duration time.Duration) {
 		ended |= 1 << 32
 	}
 	a.duration.Add(int64(duration))
-	n := uint64(min(max(duration, 0), maxSquared) / squareUnit)
+	n := uint64(min(max(duration, 0), maxSquaredDuration) / squaredDurationUnit)
 	a.durationSq.Add(n * n)
 	a.ended.Add(ended)
 }
@@ -175,7 +175,7 @@ func (a *AutoLimit) takeSample() sample {
 		full:       float64(ended >> 32),
 		timedOut:   float64(a.timedOut.Swap(0)),
 		duration:   time.Duration(a.duration.Swap(0)).Seconds(),
-		durationSq: float64(a.durationSq.Swap(0)) * squareUnit.Seconds() * squareUnit.Seconds(),
+		durationSq: float64(a.durationSq.Swap(0)) * squaredDurationUnit.Seconds() * squaredDurationUnit.Seconds(),
 	}
 	if a.waited.Swap(false) {
 		s.full = max(s.full, 1)
@@ -192,7 +192,7 @@ func (a *AutoLimit) apply(d decision) {
 	a.notify(Change{
 		From: from, To: d.limit, Cause: d.cause,
 		InFlight: d.seen.inFlight(),
-		Duration: time.Duration(d.seen.cost() * float64(time.Second)),
+		Duration: time.Duration(d.seen.slotSecondsPerResponse() * float64(time.Second)),
 	})
 }
 
@@ -232,14 +232,14 @@ func (s sample) inFlight() float64 {
 	return s.running / s.seconds
 }
 
-// cost is the slot time in seconds per successful response. By Little's law,
+// slotSecondsPerResponse is the slot time in seconds per successful response. By Little's law,
 // inFlight ÷ cost is the rate of successful responses.
 //
 // It is calculated from the mean duration of the ended requests, not from their
 // rate, which is less stable: ten requests of 5 s may all end within the same tenth
 // of a second. If no request succeeded, half a response is assumed, so that the
 // cost still increases with the number of slots.
-func (s sample) cost() float64 {
+func (s sample) slotSecondsPerResponse() float64 {
 	if s.ended <= 0 {
 		return 0
 	}
@@ -256,10 +256,10 @@ func (s sample) relativeError() float64 {
 	return math.Sqrt(variance/s.ended) / mean
 }
 
-// turnover is the mean total duration of the request that occupies a slot,
+// slotHoldTime is the mean total duration of the request that occupies a slot,
 // averaged over the slots: if most requests take 5 ms and some take 2 s, it is
 // close to 2 s. Most requests that run now have ended after that time.
-func (s sample) turnover() float64 {
+func (s sample) slotHoldTime() float64 {
 	if s.duration <= 0 {
 		return 0
 	}
@@ -270,23 +270,23 @@ func (s sample) turnover() float64 {
 const (
 	windowSeconds  = 1.0
 	windowRequests = 10
-	// windowError is the relative error at which a window is complete.
-	windowError = 0.03
+	// windowMaxRelativeError is the relative error at which a window is complete.
+	windowMaxRelativeError = 0.03
 	// windowTurnovers is the maximum length of a window, in turnovers, if its error
-	// stays above windowError. For the trial of a higher limit, it is one.
+	// stays above windowMaxRelativeError. For the trial of a higher limit, it is one.
 	windowTurnovers = 2
-	// windowEnded is the share of the slot time that the ended requests must
+	// windowMinEndedShare is the share of the slot time that the ended requests must
 	// account for. At the start and after an increase of the limit, short
 	// requests end first and make the handler look too fast.
-	windowEnded = 0.9
+	windowMinEndedShare = 0.9
 )
 
 // complete reports whether s is a complete window.
 func (s sample) complete(maxTurnovers float64) bool {
-	if s.seconds < windowSeconds || s.ended < windowRequests || s.duration < windowEnded*s.running {
+	if s.seconds < windowSeconds || s.ended < windowRequests || s.duration < windowMinEndedShare*s.running {
 		return false
 	}
-	return s.relativeError() <= windowError || s.seconds >= maxTurnovers*s.turnover()
+	return s.relativeError() <= windowMaxRelativeError || s.seconds >= maxTurnovers*s.slotHoldTime()
 }
 
 // Ratios are expressed as logarithms: log(2) means twice as much.
@@ -294,13 +294,13 @@ const (
 	// minGain is the share of the ideal gain that a higher limit must reach to be
 	// kept: with twice the slots, 2^minGain times the responses.
 	minGain = 0.2
-	// nearlyIdeal is the part of the ideal gain that may be missing if a higher
+	// idealGainTolerance is the part of the ideal gain that may be missing if a higher
 	// limit is nearly ideal. A lower limit would then clearly reduce the number of
 	// responses, and is not tried soon.
-	nearlyIdeal = 0.2
-	// maxLoss is the loss of responses that ends the trial of a higher limit before
+	idealGainTolerance = 0.2
+	// maxThroughputLoss is the loss of responses that ends the trial of a higher limit before
 	// its window is complete.
-	maxLoss = 0.2
+	maxThroughputLoss = 0.2
 	// Factors between the current limit and the one that is tried. The next trial
 	// after a failed one uses minFactor. While trials succeed, the factor grows to
 	// one of the maximums.
@@ -316,12 +316,12 @@ const (
 	// before the next trial.
 	maxWindowsHigher = 8
 	maxWindowsLower  = 32
-	// costChanged is the change of cost that shows that the handler or its load has
+	// costChangeThreshold is the change of cost that shows that the handler or its load has
 	// changed.
-	costChanged = 0.25
-	// guardFactor reduces the limit once per window while a resource guard
+	costChangeThreshold = 0.25
+	// guardDecreaseFactor reduces the limit once per window while a resource guard
 	// rejects requests.
-	guardFactor = 0.9
+	guardDecreaseFactor = 0.9
 	// minIncrease is the smallest assumed increase of running requests in a trial.
 	// If the increase is smaller, the limit is rarely reached, and a higher one does
 	// no harm as long as the cost stays the same.
@@ -346,7 +346,7 @@ const (
 //     "Certainly" refers to the standard error of the two windows.
 //   - A higher limit that clearly loses responses is given up before its window is complete.
 //   - After failed trials, trials become rare: one higher limit in nine windows, and one lower
-//     limit in thirty-three. If the cost changes by costChanged, both are due after one more window.
+//     limit in thirty-three. If the cost changes by costChangeThreshold, both are due after one more window.
 //   - After each change, settleTurnovers are ignored.
 //   - While a resource guard rejects requests and at least half of the limit is in flight,
 //     the limit falls by a tenth per second.
@@ -367,7 +367,7 @@ type limitSearch struct {
 	baseline     sample  // under the best known limit, since the last trial
 	baselineCost float64 // cost when the best known limit was last measured
 
-	higher, lower trials
+	higher, lower trialSchedule
 	// lowerFirst is set after a failed trial of a higher limit, and when the
 	// handler became slower: a lower limit is tried next.
 	lowerFirst bool
@@ -376,8 +376,8 @@ type limitSearch struct {
 	slower bool
 }
 
-// trials is the schedule of trials in one direction, in windows.
-type trials struct {
+// trialSchedule is the schedule of trials in one direction, in windows.
+type trialSchedule struct {
 	factor   float64 // for the next trial
 	interval int     // from a failed trial to the next
 	due      int     // windows until the next trial
@@ -394,8 +394,8 @@ type decision struct {
 func newLimitSearch(start, highest int) limitSearch {
 	return limitSearch{
 		highest: highest, limit: start,
-		higher: trials{factor: maxFactorHigher, interval: 1},
-		lower:  trials{factor: maxFactorLower, interval: 1, due: 1},
+		higher: trialSchedule{factor: maxFactorHigher, interval: 1},
+		lower:  trialSchedule{factor: maxFactorLower, interval: 1, due: 1},
 	}
 }
 
@@ -406,23 +406,23 @@ func (c *limitSearch) tick(s sample, guardTripped bool) decision {
 	switch {
 	case guardTripped:
 		return c.reduceForGuard()
-	case c.trial > c.limit && c.trialHarms():
+	case c.trial > c.limit && c.trialReducesThroughput():
 		return c.revert(c.current, 2)
-	case c.settle > 0 && c.current.seconds < max(c.settle, c.current.turnover()):
-		return c.keep() // longer than settle if the trial makes the handler slower
+	case c.settle > 0 && c.current.seconds < max(c.settle, c.current.slotHoldTime()):
+		return c.keepLimit() // longer than settle if the trial makes the handler slower
 	case c.settle > 0:
 		c.settle, c.current = 0, sample{}
-		return c.keep()
+		return c.keepLimit()
 	case !c.current.complete(c.maxTurnovers()):
 		if c.trial == 0 && c.current.seconds >= windowSeconds && c.current.full == 0 && c.current.inFlight() < float64(c.limit)/2 {
 			c.current = sample{} // little load: do not mix it with the load that follows
 		}
-		return c.keep()
+		return c.keepLimit()
 	}
 	window := c.current
 	c.current = sample{}
 	if c.trial != 0 {
-		return c.judgeTrial(window)
+		return c.evaluateTrial(window)
 	}
 	return c.nextTrial(window)
 }
@@ -434,7 +434,7 @@ func (c *limitSearch) maxTurnovers() float64 {
 	return windowTurnovers
 }
 
-func (c *limitSearch) keep() decision {
+func (c *limitSearch) keepLimit() decision {
 	if c.trial != 0 {
 		return decision{limit: c.trial}
 	}
@@ -449,12 +449,12 @@ func (c *limitSearch) reduceForGuard() decision {
 		return c.revert(c.current, 2)
 	}
 	if c.current.seconds < windowSeconds {
-		return c.keep()
+		return c.keepLimit()
 	}
 	window := c.current
 	c.current, c.settle, c.baseline = sample{}, 0, sample{}
 	if window.inFlight() >= float64(c.limit)/2 {
-		c.limit = max(1, int(guardFactor*float64(c.limit)))
+		c.limit = max(1, int(guardDecreaseFactor*float64(c.limit)))
 	}
 	return decision{c.limit, CauseGuard, window}
 }
@@ -463,10 +463,10 @@ func (c *limitSearch) reduceForGuard() decision {
 // another one.
 func (c *limitSearch) nextTrial(window sample) decision {
 	if c.handlerChanged(window) {
-		return c.keep()
+		return c.keepLimit()
 	}
 	c.baseline = c.baseline.plus(window)
-	c.baselineCost = c.baseline.cost()
+	c.baselineCost = c.baseline.slotSecondsPerResponse()
 	c.higher.due--
 	c.lower.due--
 	tryHigher := c.higher.due < 0 && window.full > 0 && c.limit < c.highest
@@ -474,37 +474,37 @@ func (c *limitSearch) nextTrial(window sample) decision {
 	tryLower := c.lower.due < 0 && (busy || c.slower) && c.limit > 1
 	switch {
 	case tryLower && (c.lowerFirst || !tryHigher):
-		return c.try(c.nextLower(window), CauseTryLower, window)
+		return c.startTrial(c.nextLowerLimit(window), CauseTryLower, window)
 	case tryHigher:
-		return c.try(c.nextHigher(), CauseTryHigher, window)
+		return c.startTrial(c.nextHigherLimit(), CauseTryHigher, window)
 	}
-	return c.keep()
+	return c.keepLimit()
 }
 
 // handlerChanged reports whether the handler or its load differs from before.
 // Trials in both directions are then due, but only after the next window: the
 // change happened within this one.
 func (c *limitSearch) handlerChanged(window sample) bool {
-	change := math.Log(window.cost() / c.baselineCost)
-	if c.baselineCost <= 0 || math.Abs(change) <= max(costChanged, 3*window.relativeError()) {
+	change := math.Log(window.slotSecondsPerResponse() / c.baselineCost)
+	if c.baselineCost <= 0 || math.Abs(change) <= max(costChangeThreshold, 3*window.relativeError()) {
 		return false
 	}
 	c.higher.interval, c.higher.due = 1, 0
 	c.lower.interval, c.lower.due = 1, 0
 	c.slower = change > 0
 	c.lowerFirst = c.slower
-	c.baseline, c.baselineCost = sample{}, window.cost()
+	c.baseline, c.baselineCost = sample{}, window.slotSecondsPerResponse()
 	return true
 }
 
-// nextHigher is the higher limit to try next.
-func (c *limitSearch) nextHigher() int {
+// nextHigherLimit is the higher limit to try next.
+func (c *limitSearch) nextHigherLimit() int {
 	return min(max(c.limit+1, int(math.Round(float64(c.limit)*c.higher.factor))), c.highest)
 }
 
-// nextLower is the lower limit to try next. It is below the number of running
+// nextLowerLimit is the lower limit to try next. It is below the number of running
 // requests; otherwise the trial would change nothing.
-func (c *limitSearch) nextLower(window sample) int {
+func (c *limitSearch) nextLowerLimit(window sample) int {
 	factor := c.lower.factor
 	if window.timedOut > window.ended/2 {
 		factor = maxFactorLower
@@ -513,33 +513,33 @@ func (c *limitSearch) nextLower(window sample) int {
 	return max(1, min(c.limit-1, int(math.Round(from/factor))))
 }
 
-func (c *limitSearch) try(limit int, cause Cause, window sample) decision {
-	c.trial, c.settle = limit, settleTurnovers*window.turnover()
+func (c *limitSearch) startTrial(limit int, cause Cause, window sample) decision {
+	c.trial, c.settle = limit, settleTurnovers*window.slotHoldTime()
 	return decision{limit, cause, window}
 }
 
-// judgeTrial compares the window of a trial with the baseline. If the trial is
+// evaluateTrial compares the window of a trial with the baseline. If the trial is
 // better, its limit becomes the best known one, and the next trial starts from
 // there while the limit is reached.
-func (c *limitSearch) judgeTrial(window sample) decision {
+func (c *limitSearch) evaluateTrial(window sample) decision {
 	c.slower = false
 	uncertainty := math.Hypot(window.relativeError(), c.baseline.relativeError())
 	if c.trial > c.limit {
-		increase, costIncrease := compare(c.baseline, window)
+		increase, costIncrease := compareSamples(c.baseline, window)
 		switch {
 		// Half of the uncertainty counts in favor of the trial. The uncertainty is
 		// high when durations differ widely, and a limit that is too high does
 		// little harm then.
 		case costIncrease > (1-minGain)*increase+uncertainty/2:
 			return c.revert(window, 2)
-		case costIncrease < nearlyIdeal*increase:
+		case costIncrease < idealGainTolerance*increase:
 			c.lower.interval, c.lower.due = maxWindowsLower, maxWindowsLower
 		default:
 			c.lower.interval, c.lower.due = 1, 0
 		}
 		c.higher.factor, c.higher.due = min(c.higher.factor*c.higher.factor, maxFactorHigher), 0
 	} else {
-		increase, costIncrease := compare(window, c.baseline)
+		increase, costIncrease := compareSamples(window, c.baseline)
 		if costIncrease <= (1-minGain)*increase+uncertainty {
 			return c.revert(window, 4)
 		}
@@ -547,7 +547,7 @@ func (c *limitSearch) judgeTrial(window sample) decision {
 	}
 	c.lowerFirst = c.trial < c.limit
 	c.limit, c.trial = c.trial, 0
-	c.baseline, c.baselineCost = sample{}, window.cost()
+	c.baseline, c.baselineCost = sample{}, window.slotSecondsPerResponse()
 	return c.nextTrial(window)
 }
 
@@ -561,29 +561,29 @@ func (c *limitSearch) revert(seen sample, delay int) decision {
 	}
 	t.interval = min(delay*t.interval, maxInterval)
 	t.due, t.factor = t.interval, minFactor
-	c.settle = settleTurnovers * max(c.baseline.turnover(), seen.turnover())
+	c.settle = settleTurnovers * max(c.baseline.slotHoldTime(), seen.slotHoldTime())
 	c.trial, c.current, c.baseline = 0, sample{}, c.baseline.halved()
 	return decision{c.limit, CauseRevert, seen}
 }
 
-// trialHarms reports whether the trial of a higher limit clearly reduces the number
+// trialReducesThroughput reports whether the trial of a higher limit clearly reduces the number
 // of responses. It is then ended before its window is complete.
-func (c *limitSearch) trialHarms() bool {
-	if c.current.ended < windowRequests || c.baseline.cost() <= 0 {
+func (c *limitSearch) trialReducesThroughput() bool {
+	if c.current.ended < windowRequests || c.baseline.slotSecondsPerResponse() <= 0 {
 		return false
 	}
-	costIncrease := math.Log(c.current.cost()/c.baseline.cost()) - 3*(c.current.relativeError()+c.baseline.relativeError())
-	return costIncrease > math.Log(float64(c.trial)/float64(c.limit))+maxLoss
+	costIncrease := math.Log(c.current.slotSecondsPerResponse()/c.baseline.slotSecondsPerResponse()) - 3*(c.current.relativeError()+c.baseline.relativeError())
+	return costIncrease > math.Log(float64(c.trial)/float64(c.limit))+maxThroughputLoss
 }
 
-// compare returns, as logarithms, the increase from low to high of the number of
+// compareSamples returns, as logarithms, the increase from low to high of the number of
 // running requests and of the cost of a successful response. With an ideal handler
 // the cost stays the same. With an overloaded one it increases as much as the
 // number of running requests.
-func compare(low, high sample) (increase, costIncrease float64) {
-	if low.running <= 0 || low.cost() <= 0 {
+func compareSamples(low, high sample) (increase, costIncrease float64) {
+	if low.running <= 0 || low.slotSecondsPerResponse() <= 0 {
 		return minIncrease, 0 // nothing was measured
 	}
 	increase = math.Log(high.inFlight() / low.inFlight())
-	return max(increase, minIncrease), math.Log(high.cost() / low.cost())
+	return max(increase, minIncrease), math.Log(high.slotSecondsPerResponse() / low.slotSecondsPerResponse())
 }

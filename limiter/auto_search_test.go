@@ -39,7 +39,7 @@ func (h handlerModel) tick(limit int) sample {
 
 // run simulates some seconds and returns the best known limit.
 func (c *limitSearch) run(seconds int, h handlerModel, guardTripped bool) int {
-	limit := c.keep().limit
+	limit := c.keepLimit().limit
 	for range seconds * 10 {
 		limit = c.tick(h.tick(limit), guardTripped).limit
 	}

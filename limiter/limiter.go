@@ -58,19 +58,19 @@ type Limiter struct {
 	waitingTime    integral // up to queue.now
 }
 
-const never = -1
+const noTimestamp = -1
 
 // New returns a Limiter with limit slots and room for maxQueue waiting
 // requests. A limit of 0 or less means no limit; requests are still counted. With
 // a maxQueue of 0 or less, no request waits. A limit above MaxLimit is lowered to
 // MaxLimit.
 func New(limit, maxQueue int) *Limiter {
-	l := &Limiter{start: time.Now(), maxQueue: maxQueue, limit: normalize(limit), lastStart: never}
+	l := &Limiter{start: time.Now(), maxQueue: maxQueue, limit: normalizeLimit(limit), lastStart: noTimestamp}
 	l.pool.New = func() any { return &waiter{granted: make(chan struct{}, 1)} }
 	return l
 }
 
-func normalize(limit int) int {
+func normalizeLimit(limit int) int {
 	if limit <= 0 {
 		return unlimited
 	}
@@ -97,7 +97,7 @@ func (l *Limiter) try(now int64, maxRunning int) error {
 		l.mu.Unlock()
 		return ErrNotAllowed
 	}
-	l.take(now)
+	l.takeSlot(now)
 	l.mu.Unlock()
 	return nil
 }
@@ -177,16 +177,16 @@ func (l *Limiter) Resize(limit int) {
 	now := l.clock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.limit = normalize(limit)
+	l.limit = normalizeLimit(limit)
 	for l.queue.len > 0 && l.running < l.limit {
-		l.take(now)
+		l.takeSlot(now)
 		l.advanceQueue()
 		l.queue.pop().granted <- struct{}{} // buffered: does not block
 	}
 }
 
-// take takes a free slot. The caller holds mu.
-func (l *Limiter) take(now int64) {
+// takeSlot takes a free slot. The caller holds mu.
+func (l *Limiter) takeSlot(now int64) {
 	l.advance(now)
 	l.running++
 	l.lastStart = l.now
@@ -204,7 +204,7 @@ func (l *Limiter) Wait(ctx context.Context, waiting func()) error {
 	now := l.clock()
 	l.mu.Lock()
 	if l.running < l.limit {
-		l.take(now)
+		l.takeSlot(now)
 		l.mu.Unlock()
 		return nil
 	}
@@ -226,7 +226,7 @@ func (l *Limiter) Wait(ctx context.Context, waiting func()) error {
 		l.pool.Put(w)
 		return nil
 	case <-ctx.Done():
-		l.leave(w)
+		l.removeWaiter(w)
 		return context.Cause(ctx)
 	}
 }
@@ -237,16 +237,16 @@ func (l *Limiter) notify(waiting func(), w *waiter) {
 	returned := false
 	defer func() {
 		if !returned {
-			l.leave(w)
+			l.removeWaiter(w)
 		}
 	}()
 	waiting()
 	returned = true
 }
 
-// leave removes w from the wait queue. If w has been granted a slot in the
+// removeWaiter removes w from the wait queue. If w has been granted a slot in the
 // meantime, leave releases the slot.
-func (l *Limiter) leave(w *waiter) {
+func (l *Limiter) removeWaiter(w *waiter) {
 	now := l.clock()
 	l.mu.Lock()
 	queued := w.queued
@@ -338,7 +338,7 @@ func (l *Limiter) Stats() Stats {
 		RunningSeconds: runningTime.seconds(),
 		WaitingSeconds: waitingTime.seconds(),
 	}
-	if lastStart != never {
+	if lastStart != noTimestamp {
 		// Relative to now: the wall clock may have been set since New.
 		s.LastStart = now.Add(time.Duration(lastStart) - sinceStart)
 	}

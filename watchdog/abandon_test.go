@@ -124,7 +124,7 @@ func (s *stubborn) wantStatus(c net.Conn, status int) {
 
 func (s *stubborn) wantFree() {
 	s.t.Helper()
-	s.until("nothing runs", func() bool { return s.running()+s.abandonedWithoutSlot() == 0 })
+	s.until("nothing runs", func() bool { return s.runningCount()+s.abandonedWithoutSlot() == 0 })
 }
 
 // wantHeld checks that /job keeps the only slot until it finishes.
@@ -223,7 +223,7 @@ func TestAbandonedFreesSlot(t *testing.T) {
 	t.Run("overdue", func(t *testing.T) {
 		s := startStubborn(t, "tcp", "max_inflight=1", "exec_timeout=20ms")
 		s.until("a request is overdue", func() bool {
-			if s.running() == 0 { // on a busy machine, one may time out before it is sent
+			if s.runningCount() == 0 { // on a busy machine, one may time out before it is sent
 				s.send(rawGet("/job"))
 			}
 			return strings.Contains(s.output.String(), "GET /job was abandoned 200ms ago")
@@ -243,7 +243,7 @@ func TestAbandonedHoldsQueue(t *testing.T) {
 	s.leave(rawGet("/job"))
 	s.until("the request is logged", func() bool { return strings.Contains(s.output.String(), "/job") })
 	c := s.send(rawGet("/"))
-	s.until("the next request waits", func() bool { return s.admission.Stats().Waiting[admission.Slot] == 1 })
+	s.until("the next request waits", func() bool { return s.admission.Stats().Waiting[admission.CauseSlot] == 1 })
 	s.finish()
 	s.wantStatus(c, 200)
 }
@@ -256,7 +256,7 @@ func TestAbandonedWithoutLimit(t *testing.T) {
 		s.leave(rawGet("/job"))
 	}
 	s.until("the requests are counted, but not in flight", func() bool {
-		return s.noticed.Load() == n && s.running() == 0 && s.abandonedWithoutSlot() == maxSlotless
+		return s.noticed.Load() == n && s.runningCount() == 0 && s.abandonedWithoutSlot() == maxSlotless
 	})
 	s.finish()
 	s.wantFree()
@@ -266,5 +266,5 @@ func (w *Watchdog) abandonedWithoutSlot() int {
 	if w.proxy == nil {
 		return 0
 	}
-	return w.proxy.Follower.(*call.Follower).Slotless()
+	return w.proxy.Follower.(*call.AbandonedTracker).CountWithoutSlot()
 }

@@ -45,11 +45,11 @@ type Config struct {
 	Handler http.Handler `ignored:"true"`
 	// ignored are the invalid variables that FromEnv has left to the handler.
 	ignored []*ConfigError `ignored:"true"`
-	// replica and serverPort are contract.Replica and contract.ServerPort. A replica without a mode refuses servers.
+	// replica and serverPort are contract.EnvReplica and contract.EnvServerPort. A replica without a mode refuses servers.
 	replica       bool   `ignored:"true"`
 	refuseServers bool   `ignored:"true"`
 	serverPort    string `ignored:"true"`
-	// parentIdleTime is contract.IdleTime.
+	// parentIdleTime is contract.EnvIdleTime.
 	parentIdleTime time.Duration `ignored:"true"`
 
 	Port          int    `envconfig:"port" default:"8080" desc:"Port for requests; 0 selects a free port."`
@@ -104,7 +104,7 @@ type Config struct {
 	DiskSize     int64         `envconfig:"disk_size" default:"0" desc:"Size of 'disk_path' if its file system does not enforce one, such as the 'sizeLimit' of an 'emptyDir'. While less than 'min_disk' of it is free, one request runs at a time. 0 means none."`
 	StuckTimeout time.Duration `envconfig:"stuck_timeout" default:"off" desc:"Fail '/_/health' once a resource has been past its threshold for this long with at most one request running, or once requests have only timed out for this long. Kubernetes then restarts the container. With 'handler_restart' or under a local weir, timeouts make fwatchdog restart the server."`
 	// thresholdsFromEnv distinguishes a threshold that is set to 90% from the default.
-	thresholdsFromEnv thresholdsSet `ignored:"true"`
+	thresholdsFromEnv explicitThresholds `ignored:"true"`
 
 	MaxHeader   int64  `envconfig:"max_header" default:"64Ki" desc:"Maximum size of a request's header. Larger ones get 431."`
 	MaxBody     int64  `envconfig:"max_body" default:"0" desc:"Maximum size of a request body, and of a buffered response. 0 means no limit, or 512Mi in the modes that keep bodies in memory."`

@@ -153,7 +153,7 @@ func TestVariablesOfTheHandler(t *testing.T) {
 		ModeClassic:   both + "combine_output write_debug debug_headers marshal_request ",
 	} {
 		want := mustConfig(t, mode, "fprocess=cat")
-		for _, s := range settings.List(new(variables)) {
+		for _, s := range settings.List(new(envSettings)) {
 			for _, name := range s.Names {
 				const value = "'\x01"
 				if _, err := fromEnv(t, mode, "fprocess=cat", "WATCHDOG_"+strings.ToUpper(name)+"="+value); err == nil || name == "mode" {

@@ -13,10 +13,10 @@ import (
 // ownsServer reports whether fwatchdog has a server that it could start again.
 func (c *Config) ownsServer() bool { return c.Mode == ModeHTTP && len(c.Command) > 0 }
 
-func (c *Config) restartsCrashed() bool { return c.HandlerRestart && c.ownsServer() }
+func (c *Config) restartsOnCrash() bool { return c.HandlerRestart && c.ownsServer() }
 
-// restartsStuck needs no handler_restart under a local weir, which has no liveness probe.
-func (c *Config) restartsStuck() bool {
+// restartsWhenStuck needs no handler_restart under a local weir, which has no liveness probe.
+func (c *Config) restartsWhenStuck() bool {
 	return c.StuckTimeout > 0 && (c.HandlerRestart || c.replica) && c.ownsServer()
 }
 
@@ -24,30 +24,30 @@ func (w *Watchdog) onCrash(c handler.Crash) {
 	n, requests := w.runningRequests()
 	next := ""
 	switch {
-	case c.Restarts && w.cfg.restartsCrashed():
+	case c.Restarts && w.cfg.restartsOnCrash():
 		w.metrics.crashes.Inc()
 		next = ": starting it again"
 	case n == 0 || w.signaledAt.Load() != nil: // the line about the exit says it all, or the drain has stopped it
 		return
 	case !c.Restarts && !w.cfg.HandlerRestart:
-		requests += ". To start it again while other requests wait, set " + contract.Name("handler_restart") + "=true"
+		requests += ". To start it again while other requests wait, set " + contract.SettingName("handler_restart") + "=true"
 	}
-	w.log.failure(fmt.Sprintf("the handler has crashed (%s)%s. %s", c.Exit.Text, next, requests))
+	w.log.logFailure(fmt.Sprintf("the handler has crashed (%s)%s. %s", c.Exit.Text, next, requests))
 }
 
 func (w *Watchdog) onStuck() {
 	_, requests := w.runningRequests()
-	w.log.failure(fmt.Sprintf("the handler is stuck, because requests have only timed out for %s (%s): starting it again. If they need longer, raise %s. %s",
-		w.cfg.StuckTimeout, contract.Name("stuck_timeout"), contract.Name("exec_timeout"), requests))
+	w.log.logFailure(fmt.Sprintf("the handler is stuck, because requests have only timed out for %s (%s): starting it again. If they need longer, raise %s. %s",
+		w.cfg.StuckTimeout, contract.SettingName("stuck_timeout"), contract.SettingName("exec_timeout"), requests))
 }
 
 // runningRequests returns the number of requests that may have caused a fault, and a sentence that lists them.
 func (w *Watchdog) runningRequests() (n int, sentence string) {
 	n, list := w.resources.Gate.RunningCalls(time.Now())
-	return n, wereRunning(n, list)
+	return n, runningRequestsText(n, list)
 }
 
-func wereRunning(n int, list string) string {
+func runningRequestsText(n int, list string) string {
 	switch n {
 	case 0:
 		return "No request was running"

@@ -22,7 +22,7 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 		reason = cause.Error()
 	}
 	w.log.printf("%s: no new connections in %s", reason, w.cfg.HealthcheckInterval)
-	if sig, ok := errors.AsType[StopSignal](cause); ok && w.cfg.wraps() {
+	if sig, ok := errors.AsType[StopSignal](cause); ok && w.cfg.wrapsServer() {
 		w.reaper.SetStopSignal(syscall.Signal(sig))
 	}
 	w.health.Set(health.Draining)
@@ -38,10 +38,10 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 		return ErrKilled
 	}
 
-	w.log.printf("No new connections allowed, draining: %d requests", w.admission.Stats().Requests())
-	timeout, cancel := w.room.WithDeadline(context.Background(), time.Now().Add(w.cfg.ShutdownTimeout), context.DeadlineExceeded)
+	w.log.printf("No new connections allowed, draining: %d requests", w.admission.Stats().RunningOrWaiting())
+	timeout, cancel := w.parentAdmission.WithDeadline(context.Background(), time.Now().Add(w.cfg.ShutdownTimeout), context.DeadlineExceeded)
 	defer cancel()
-	if w.cfg.sharesStopTime() {
+	if w.cfg.sharesShutdownTimeout() {
 		w.killAt = time.Now().Add(w.cfg.ShutdownTimeout + w.cfg.KillGrace)
 	}
 	closed := w.shutdownServer(timeout)
@@ -55,8 +55,8 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 			return ErrKilled
 		}
 	}
-	if timeout.Err() == nil && w.running() > 0 && w.reaper.Running() {
-		w.log.printf("only %d endless streams and upgraded connections are open: stopping the handler, so that it can end them", w.running())
+	if timeout.Err() == nil && w.runningCount() > 0 && w.reaper.Running() {
+		w.log.printf("only %d endless streams and upgraded connections are open: stopping the handler, so that it can end them", w.runningCount())
 		if err := w.terminateAndWait(timeout); err != nil {
 			return err
 		}
@@ -66,12 +66,12 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 	if timeout.Err() == nil {
 		return nil
 	}
-	w.log.errorf("shutdown_timeout of %s exceeded: aborting %d requests", w.cfg.ShutdownTimeout, w.running())
+	w.log.errorf("shutdown_timeout of %s exceeded: aborting %d requests", w.cfg.ShutdownTimeout, w.runningCount())
 	w.rejectWaiting()
-	if w.running() == 0 || !w.reaper.Running() {
+	if w.runningCount() == 0 || !w.reaper.Running() {
 		return nil
 	}
-	if w.cfg.wraps() && w.signaledAt.Load() != nil { // it waits for the end of its streams, as nginx does after SIGQUIT
+	if w.cfg.wrapsServer() && w.signaledAt.Load() != nil { // it waits for the end of its streams, as nginx does after SIGQUIT
 		return nil
 	}
 	// The handler may still end its responses properly.
@@ -84,8 +84,8 @@ func (w *Watchdog) drain(cause error, handlerExit <-chan error) error {
 	return w.terminateAndWait(grace)
 }
 
-// running returns the number of requests and probes that have a slot.
-func (w *Watchdog) running() int { return w.admission.Stats().WithSlot() }
+// runningCount returns the number of requests and probes that have a slot.
+func (w *Watchdog) runningCount() int { return w.admission.Stats().WithSlot() }
 
 // onlyStreamsLeft reports whether all requests have their responses, except endless streams and
 // upgraded connections. closed is the result of shutdownServer.
@@ -95,7 +95,7 @@ func (w *Watchdog) onlyStreamsLeft(closed <-chan struct{}) bool {
 	if w.proxy != nil {
 		upgraded = w.proxy.Upgraded()
 	}
-	if s := w.admission.Stats(); s.WithSlot() > streams+upgraded || s.Waiting[admission.Slot] > 0 {
+	if s := w.admission.Stats(); s.WithSlot() > streams+upgraded || s.Waiting[admission.CauseSlot] > 0 {
 		return false
 	}
 	select {
@@ -118,7 +118,7 @@ func (w *Watchdog) terminateAndWait(ctx context.Context) error {
 }
 
 // awaitResponses waits until all responses have ended or ctx is done. If handlerRuns is set, it
-// waits only failTime, for the last data, after that has returned false.
+// waits only failFlushTimeout, for the last data, after that has returned false.
 func (w *Watchdog) awaitResponses(ctx context.Context, handlerRuns func() bool) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -126,7 +126,7 @@ func (w *Watchdog) awaitResponses(ctx context.Context, handlerRuns func() bool) 
 	go func() {
 		defer close(ended)
 		<-w.shutdownServer(ctx)
-		<-w.awaitReleased(ctx)
+		<-w.awaitSlotsReleased(ctx)
 	}()
 	for {
 		select {
@@ -137,19 +137,19 @@ func (w *Watchdog) awaitResponses(ctx context.Context, handlerRuns func() bool) 
 		case <-time.After(exitPollInterval):
 			if handlerRuns != nil && !handlerRuns() {
 				handlerRuns = nil
-				defer time.AfterFunc(failTime, cancel).Stop()
+				defer time.AfterFunc(failFlushTimeout, cancel).Stop()
 			}
 		}
 	}
 }
 
 const (
-	// rejectTime limits how long rejectWaiting waits for the responses to be sent.
-	rejectTime = 100 * time.Millisecond
-	// failTime limits how long failRequests waits for the responses to be sent.
-	failTime = 2 * time.Second
-	// abortTime limits how long stop waits for the runners of aborted requests.
-	abortTime = time.Second
+	// rejectFlushTimeout limits how long rejectWaiting waits for the responses to be sent.
+	rejectFlushTimeout = 100 * time.Millisecond
+	// failFlushTimeout limits how long failRequests waits for the responses to be sent.
+	failFlushTimeout = 2 * time.Second
+	// abortTimeout limits how long stop waits for the runners of aborted requests.
+	abortTimeout = time.Second
 	// idlePollInterval is the interval of checks whether requests are in progress.
 	idlePollInterval = 5 * time.Millisecond
 	// exitPollInterval is the interval of checks whether the handler still runs.
@@ -162,13 +162,13 @@ func (w *Watchdog) rejectWaiting() {
 		return
 	}
 	w.admission.Close(admission.ErrShuttingDown)
-	ctx, cancel := context.WithTimeout(context.Background(), rejectTime)
+	ctx, cancel := context.WithTimeout(context.Background(), rejectFlushTimeout)
 	defer cancel()
 	<-w.shutdownServer(ctx)
 }
 
-// declareDead rejects all further requests, because there is no handler.
-func (w *Watchdog) declareDead() {
+// markHandlerDead rejects all further requests, because there is no handler.
+func (w *Watchdog) markHandlerDead() {
 	w.health.Set(health.Dead)
 	w.lock.close()
 	w.admission.Close(admission.ErrHandlerExited)
@@ -176,8 +176,8 @@ func (w *Watchdog) declareDead() {
 
 // failRequests responds with 502 to all requests.
 func (w *Watchdog) failRequests() {
-	w.declareDead()
-	ctx, cancel := context.WithTimeout(context.Background(), failTime)
+	w.markHandlerDead()
+	ctx, cancel := context.WithTimeout(context.Background(), failFlushTimeout)
 	defer cancel()
 	select {
 	case <-w.shutdownServer(ctx):
@@ -196,13 +196,13 @@ func (w *Watchdog) shutdownServer(ctx context.Context) <-chan struct{} {
 	return done
 }
 
-// awaitReleased returns a channel that is closed when all slots are free, or when ctx is done.
+// awaitSlotsReleased returns a channel that is closed when all slots are free, or when ctx is done.
 // An upgraded connection has a slot.
-func (w *Watchdog) awaitReleased(ctx context.Context) <-chan struct{} {
+func (w *Watchdog) awaitSlotsReleased(ctx context.Context) <-chan struct{} {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for w.running() > 0 && wait.For(ctx, idlePollInterval) == nil {
+		for w.runningCount() > 0 && wait.For(ctx, idlePollInterval) == nil {
 		}
 	}()
 	return done
@@ -224,10 +224,10 @@ func (w *Watchdog) stop() (status process.Status) {
 	if w.supervisor != nil {
 		status = w.supervisor.Stop(grace)
 	} else if w.reaper.Stop(grace, 0, w.kill) {
-		w.onEvent(handler.Kill{Grace: w.cfg.KillGrace})
+		w.onEvent(handler.HandlerKilled{Grace: w.cfg.KillGrace})
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), abortTime)
+	ctx, cancel := context.WithTimeout(context.Background(), abortTimeout)
 	defer cancel()
-	<-w.awaitReleased(ctx)
+	<-w.awaitSlotsReleased(ctx)
 	return status
 }

@@ -9,7 +9,7 @@ import (
 // registerDrainForecast adds the metrics from which weir learns whether it may delete a pod that has requests.
 func (w *Watchdog) registerDrainForecast() {
 	gauge := func(name string, labels prometheus.Labels, read func() float64) {
-		w.metrics.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help(name), ConstLabels: labels}, read))
+		w.metrics.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: metricHelp(name), ConstLabels: labels}, read))
 	}
 	risk := func(cause string, applies func() bool) {
 		gauge(contract.MetricDrainRisk, prometheus.Labels{"cause": cause}, func() float64 {
@@ -27,13 +27,13 @@ func (w *Watchdog) registerDrainForecast() {
 		}
 		return w.cfg.HealthcheckInterval.Seconds() + longest.Seconds()
 	})
-	risk(contract.DrainUnlimited, func() bool { return longest == 0 })
-	risk(contract.DrainTooShort, func() bool { return w.cfg.ShutdownTimeout < longest })
-	risk(contract.DrainStreams, func() bool {
+	risk(contract.DrainRiskUnlimited, func() bool { return longest == 0 })
+	risk(contract.DrainRiskTooShort, func() bool { return w.cfg.ShutdownTimeout < longest })
+	risk(contract.DrainRiskStreams, func() bool {
 		streams, _ := w.chain.Streams.Open()
 		// Files are sent without regard to exec_timeout.
-		return streams > 0 || w.proxy != nil && w.proxy.Upgraded() > 0 || w.cfg.Mode == ModeStatic && w.running() > 0
+		return streams > 0 || w.proxy != nil && w.proxy.Upgraded() > 0 || w.cfg.Mode == ModeStatic && w.runningCount() > 0
 	})
 	// exec_timeout counts neither waits nor pauses.
-	risk(contract.DrainWaiting, func() bool { return w.admission.Stats().AnyWaiting || w.resources.turns.Stats().Paused > 0 })
+	risk(contract.DrainRiskWaiting, func() bool { return w.admission.Stats().AnyWaiting || w.resources.turns.Stats().Paused > 0 })
 }

@@ -13,12 +13,12 @@ func TestDrainForecast(t *testing.T) {
 		env, contentType, risk string
 		seconds                float64
 	}{
-		{"", "", contract.DrainUnlimited, 0},
-		{"exec_timeout=0", "", contract.DrainUnlimited, 0},
-		{"write_timeout=10m", "", contract.DrainUnlimited, 0},
+		{"", "", contract.DrainRiskUnlimited, 0},
+		{"exec_timeout=0", "", contract.DrainRiskUnlimited, 0},
+		{"write_timeout=10m", "", contract.DrainRiskUnlimited, 0},
 		{"exec_timeout=10m", "", "", 600.125},
-		{"exec_timeout=10m shutdown_timeout=9m", "", contract.DrainTooShort, 600.125},
-		{"exec_timeout=10m", "text/event-stream", contract.DrainStreams, 600.125},
+		{"exec_timeout=10m shutdown_timeout=9m", "", contract.DrainRiskTooShort, 600.125},
+		{"exec_timeout=10m", "text/event-stream", contract.DrainRiskStreams, 600.125},
 	} {
 		t.Run(test.env+test.contentType, func(t *testing.T) {
 			i := startInproc(t, func(w http.ResponseWriter, r *http.Request) {

@@ -18,43 +18,43 @@ import (
 // onEvent passes an event of the handler on to the log, to the metrics, and to the weir that has started this process.
 func (w *Watchdog) onEvent(event handler.Event) {
 	switch e := event.(type) {
-	case handler.Change:
+	case handler.StateChange:
 		w.hibernation.onChange(e)
-		w.onChange(e)
+		w.onStateChange(e)
 	case handler.Hibernation:
 		w.memory.releaseSoon()
-		w.hibernation.begun(e)
+		w.hibernation.onHibernated(e)
 	case handler.StillHibernates:
-		parent.Tell(w.hibernation.told)
+		parent.Send(w.hibernation.told)
 	case handler.Resumption:
-		w.hibernation.resumed(e)
+		w.hibernation.onResumed(e)
 	case handler.ProcessesLost:
-		w.hibernation.lost(e)
-	case handler.NoHibernation:
-		w.hibernation.refused(e)
-	case handler.Launch:
+		w.hibernation.onProcessesLost(e)
+	case handler.HibernationRefused:
+		w.hibernation.onRefused(e)
+	case handler.CommandLaunched:
 		command := mask.Command(w.cfg.Command)
 		lines := []string{fmt.Sprintf("Forking: %s, arguments: %q", command[0], command[1:])}
 		if e.Port != 0 {
 			lines = append(lines, fmt.Sprintf("upstream_url is not set: starting the handler with PORT=%d, and waiting for the port that it opens", e.Port))
 		}
-		parent.Tell(contract.Event{Kind: contract.EventStarting, Port: int(e.Port), Text: lines[len(lines)-1]})
+		parent.Send(contract.Event{Kind: contract.EventStarting, Port: int(e.Port), Text: lines[len(lines)-1]})
 		for _, line := range lines {
 			w.log.printf("%s", line)
 		}
 	case handler.PortChosen:
-		parent.Tell(contract.Event{Kind: contract.EventServing, Port: int(e.Address.Port())})
+		parent.Send(contract.Event{Kind: contract.EventServing, Port: int(e.Address.Port())})
 		if e.Others != "" {
 			e.Others = "; it also listens on " + e.Others + ". To choose another port, set upstream_url=http://HOST:PORT"
 		}
 		w.log.printf("forwarding requests to the handler at %s%s", e.Address, e.Others)
-	case handler.Ambiguity:
-		w.warnOfAmbiguity(e)
+	case handler.PortAmbiguous:
+		w.warnOfAmbiguousPort(e)
 	case handler.StartSlow:
 		elsewhere := strings.Join(e.Elsewhere, " or ")
-		parent.Tell(contract.Event{Kind: contract.EventWaiting, Seconds: int(e.After.Seconds()), Unusable: e.Unusable, Elsewhere: elsewhere})
+		parent.Send(contract.Event{Kind: contract.EventWaiting, Seconds: int(e.After.Seconds()), Unusable: e.Unusable, Elsewhere: elsewhere})
 		where := ""
-		if elsewhere != "" && w.cfg.namedPort() != 0 {
+		if elsewhere != "" && w.cfg.wrappedServerPort() != 0 {
 			where = wrapAdvice(e.Elsewhere)
 		} else if elsewhere != "" {
 			where = "; the handler listens elsewhere, so set upstream_url=" + elsewhere
@@ -66,7 +66,7 @@ func (w *Watchdog) onEvent(event handler.Event) {
 			where = "; the handler does not listen anywhere yet"
 		}
 		reason := fmt.Sprintf("found no TCP port of the handler%s. %s", where, w.ownPortsHint())
-		if port := w.cfg.namedPort(); port != 0 {
+		if port := w.cfg.wrappedServerPort(); port != 0 {
 			reason = fmt.Sprintf("%v (-wrap %d)%s", e.Err, port, where)
 		} else if w.cfg.UpstreamURL != "" {
 			reason = fmt.Sprintf("%v (upstream_url=%s)%s", e.Err, w.cfg.UpstreamURL, where)
@@ -74,14 +74,14 @@ func (w *Watchdog) onEvent(event handler.Event) {
 			reason = fmt.Sprintf("the handler listens only on %s; to use one of these, set upstream_url=http://HOST:PORT. %s", e.Unusable, w.ownPortsHint())
 		}
 		w.log.warnf("not ready after %s: %s", e.After, reason)
-	case handler.NoPort:
+	case handler.NoPortChosen:
 		w.log.errorf("the handler has exited before it served a port; see its output for the cause. Only if that is a port: %s", w.ownPortsHint())
-	case handler.Kill:
-		parent.Tell(contract.Event{Kind: contract.EventKilled})
+	case handler.HandlerKilled:
+		parent.Send(contract.Event{Kind: contract.EventKilled})
 		w.warnOfKill(e.Grace)
 	case handler.SleepBlocked:
 		if e.Error {
-			w.log.failure("error: the handler stays awake " + e.Reason)
+			w.log.logFailure("error: the handler stays awake " + e.Reason)
 		} else {
 			w.log.printf("the handler stays awake %s", e.Reason)
 		}
@@ -94,39 +94,39 @@ func (w *Watchdog) onEvent(event handler.Event) {
 		w.onStuck()
 	case handler.RestartPostponed:
 		w.log.warnf("the restart for handler_max_requests is postponed, because %v; the handler serves on until the next attempt", e.Reason)
-	case handler.Deferral:
+	case handler.RestartDeferred:
 		w.log.printf("the restart for handler_max_requests is postponed while other replicas restart; the handler serves on")
-	case handler.LongHold:
+	case handler.RestartSlow:
 		w.log.warnf("the restart for handler_max_requests has held new requests for %s, and still waits for the handler's work to end; add a replica to serve them meanwhile", e.For)
 	case handler.InUse:
-		parent.Tell(contract.Event{Kind: contract.EventInUse, Text: e.Reason})
+		parent.Send(contract.Event{Kind: contract.EventInUse, Text: e.Reason})
 	case handler.Unused:
-		parent.Tell(contract.Event{Kind: contract.EventUnused})
+		parent.Send(contract.Event{Kind: contract.EventUnused})
 	case handler.BackgroundStart:
-		parent.Tell(contract.Event{Kind: contract.EventUnasked})
+		parent.Send(contract.Event{Kind: contract.EventBackgroundStart})
 	case handler.BackgroundStartEnded:
-		parent.Tell(contract.Event{Kind: contract.EventAsked})
+		parent.Send(contract.Event{Kind: contract.EventBackgroundStartEnded})
 	case handler.OutOfMemory:
-		parent.Tell(contract.Event{Kind: contract.EventOutOfMemory})
+		parent.Send(contract.Event{Kind: contract.EventOutOfMemory})
 	case handler.Busy:
 		w.onBusy(e)
 	}
 }
 
-// warnOfAmbiguity also reaches the user of weir run.
-func (w *Watchdog) warnOfAmbiguity(a handler.Ambiguity) {
+// warnOfAmbiguousPort also reaches the user of weir run.
+func (w *Watchdog) warnOfAmbiguousPort(a handler.PortAmbiguous) {
 	remedy := "start fwatchdog with -wrap PORT"
 	if w.cfg.replica {
-		remedy = "set " + contract.Name("http_upstream_url")
+		remedy = "set " + contract.SettingName("http_upstream_url")
 	}
 	text := fmt.Sprintf("warning: the handler serves HTTP at both %s and %s. All requests go to the first, which is a guess; to name the port, %s", a.Chosen, a.Other, remedy)
-	parent.Tell(contract.Event{Kind: contract.EventFailure, Text: text})
+	parent.Send(contract.Event{Kind: contract.EventFailure, Text: text})
 	w.log.warnf("%s", text)
 }
 
 func (w *Watchdog) warnOfKill(grace time.Duration) {
 	setting := "kill_grace"
-	if w.health.State() >= health.Draining && w.cfg.sharesStopTime() {
+	if w.health.State() >= health.Draining && w.cfg.sharesShutdownTimeout() {
 		setting = "shutdown_timeout"
 	}
 	if at := w.signaledAt.Load(); at != nil {
@@ -137,23 +137,23 @@ func (w *Watchdog) warnOfKill(grace time.Duration) {
 }
 
 func (w *Watchdog) onBusy(b handler.Busy) {
-	parent.Tell(contract.Event{Kind: contract.EventBusy, Text: b.Text})
+	parent.Send(contract.Event{Kind: contract.EventBusy, Text: b.Text})
 	if w.cfg.HandlerIdleTimeout <= 0 {
 		return
 	}
 	w.metrics.setBusy(b.Kind)
 	if b.Overdue && w.cfg.parentIdleTime != w.cfg.HandlerIdleTimeout { // weir reports it for its own idle time
-		w.logWork(b)
+		w.logBusy(b)
 	}
 }
 
-// logWork logs work once between two requests, even if it comes and goes. It logs direct clients only once at all,
+// logBusy logs work once between two requests, even if it comes and goes. It logs direct clients only once at all,
 // because a health check would cause the same line after every request.
-func (w *Watchdog) logWork(b handler.Busy) {
+func (w *Watchdog) logBusy(b handler.Busy) {
 	period := b.Kind + b.Since.String()
 	advice := "; to let it sleep regardless, set awake_while_busy=false"
 	switch {
-	case b.Kind == activity.Port:
+	case b.Kind == activity.KindPort:
 		if w.loggedClients {
 			return
 		}
@@ -164,23 +164,23 @@ func (w *Watchdog) logWork(b handler.Busy) {
 	default:
 		w.loggedWork = period
 	}
-	if b.Kind == activity.Request {
+	if b.Kind == activity.KindRequest {
 		advice = ""
 	}
 	w.log.printf("no new request for %s, but the handler stays awake because %s%s", w.cfg.HandlerIdleTimeout, b.Text, advice)
 }
 
-func (w *Watchdog) onChange(c handler.Change) {
+func (w *Watchdog) onStateChange(c handler.StateChange) {
 	took, timeout := c.Took.Round(time.Millisecond), w.supervisor.IdleTimeout()
 	if c.To == handler.Asleep {
-		parent.Tell(contract.Event{Kind: contract.EventAsleep})
+		parent.Send(contract.Event{Kind: contract.EventAsleep})
 	}
 	switch {
 	case c.To == handler.Serving && c.From.Paused():
 		w.resources.SampleNow()
 	case c.To == handler.Serving:
 		if w.cfg.UpstreamURL != "" {
-			parent.Tell(contract.Event{Kind: contract.EventServing})
+			parent.Send(contract.Event{Kind: contract.EventServing})
 		}
 		if w.cfg.ReadyPath == "" {
 			w.lock.setReady()
@@ -194,7 +194,7 @@ func (w *Watchdog) onChange(c handler.Change) {
 			w.log.printf("the handler is awake; it took %s to start", took)
 			return
 		}
-		if w.hibernation.on() && !w.hibernation.noDisk {
+		if w.hibernation.enabled() && !w.hibernation.noDisk {
 			w.log.printf("the handler hibernates after %s without requests, to a file in %s (handler_sleep)", timeout, w.hibernation.dir)
 		} else if timeout > 0 {
 			w.log.printf("the handler is stopped after %s without requests, and started again for the next one (handler_idle_timeout)", timeout)
@@ -221,9 +221,9 @@ func (w *Watchdog) onChange(c handler.Change) {
 		w.log.printf("a request is waiting: waking the handler")
 	case c.To == handler.Exited && c.Cause != nil:
 		if errors.Is(c.Cause, portlock.ErrTaken) {
-			parent.Tell(contract.Event{Kind: contract.EventAddressTaken})
+			parent.Send(contract.Event{Kind: contract.EventAddressTaken})
 		}
-		w.declareDead()
+		w.markHandlerDead()
 	}
 }
 
@@ -233,7 +233,7 @@ func (w *Watchdog) ownPortsHint() string {
 		return "It should listen on $PORT, or on a port that no other program uses"
 	}
 	other := "$PORT or any other port"
-	if w.cfg.wraps() {
+	if w.cfg.wrapsServer() {
 		other = "another port"
 	}
 	return fmt.Sprintf("It cannot listen on %d or %d, because fwatchdog does. If its address is already in use, let it listen on %s, "+

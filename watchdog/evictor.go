@@ -16,7 +16,7 @@ func (w *Watchdog) newEvictor() *httpserver.Evictor {
 		Descriptors: resource.NewDescriptorCount(w.cfg.MaxFds),
 		Admitted: func() int {
 			s := w.admission.Stats()
-			return s.Requests() - s.Waiting[admission.Start] - s.Held()
+			return s.RunningOrWaiting() - s.Waiting[admission.CauseStart] - s.WaitingForGuard()
 		},
 		PerRequest: guard.DescriptorsPerRequest,
 		Refresh:    w.resources.SampleNow,

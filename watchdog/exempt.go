@@ -13,7 +13,7 @@ import (
 // slots and metrics of their own.
 
 func (c *Config) classifier() admission.Classifier {
-	list, _ := light.Parse(c.LightRequests) // see checkLight
+	list, _ := light.Parse(c.LightRequests) // see checkLightRequests
 	return admission.Classifier{Light: list, ExemptProbes: c.ExemptProbes, ProbePaths: splitList(c.ExemptProbePaths), ProbeAgents: splitList(c.ExemptProbeUserAgents)}
 }
 
@@ -35,10 +35,10 @@ func (c *Config) checkProbePaths(report reportFunc) {
 	}
 }
 
-func (c *Config) checkLight(report reportFunc) {
+func (c *Config) checkLightRequests(report reportFunc) {
 	if list, err := light.Parse(c.LightRequests); err != nil {
 		report("light_requests", c.LightRequests, err.Error())
 	} else if list != nil && c.Mode != ModeHTTP && c.Mode != ModeInproc {
-		report("light_requests", c.LightRequests, "no list, or "+contract.Name("mode")+"=http: only a server has light requests")
+		report("light_requests", c.LightRequests, "no list, or "+contract.SettingName("mode")+"=http: only a server has light requests")
 	}
 }

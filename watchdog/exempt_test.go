@@ -29,8 +29,8 @@ func TestWhichRequestsAreProbes(t *testing.T) {
 		for i := 0; i < len(header); i += 2 {
 			r.Header.Set(header[i], header[i+1])
 		}
-		if (probes.Classify(r) == admission.Probe) != want || (off.Classify(r) == admission.Probe) {
-			t.Errorf("%s %s %q: %t, want %t; with exempt_probes=false: %t", method, path, header, (probes.Classify(r) == admission.Probe), want, (off.Classify(r) == admission.Probe))
+		if (probes.Classify(r) == admission.ClassProbe) != want || (off.Classify(r) == admission.ClassProbe) {
+			t.Errorf("%s %s %q: %t, want %t; with exempt_probes=false: %t", method, path, header, (probes.Classify(r) == admission.ClassProbe), want, (off.Classify(r) == admission.ClassProbe))
 		}
 	}
 	for _, agent := range []string{
@@ -57,15 +57,15 @@ func TestWhichRequestsAreProbes(t *testing.T) {
 	check(true, "POST", contract.GRPCHealthPath, "12345", "User-Agent", "grpc_health_probe grpc-go/1.72.1")
 	for method, want := range map[string]bool{"OPTIONS": true, "GET": false} { // without Host and User-Agent
 		r := httptest.NewRequest(method, "/", nil)
-		if r.Host = ""; (probes.Classify(r) == admission.Probe) != want {
+		if r.Host = ""; (probes.Classify(r) == admission.ClassProbe) != want {
 			t.Errorf("%s as HAProxy sends it: %t", method, !want)
 		}
 	}
 	check(false, "GET", "/healthz", "a body")
 	check(false, "GET", "/healthz", "", "Connection", "Upgrade", "Upgrade", "websocket")
 	check(false, "GET", "/healthz", "", contract.HeaderStartTime, "1")
-	check(true, "GET", "/any", "", contract.HeaderStartTime, "1", contract.HeaderMonitor, "1")
-	check(false, "POST", "/any", "", contract.HeaderStartTime, "1", contract.HeaderMonitor, "1")
+	check(true, "GET", "/any", "", contract.HeaderStartTime, "1", contract.HeaderHealthCheck, "1")
+	check(false, "POST", "/any", "", contract.HeaderStartTime, "1", contract.HeaderHealthCheck, "1")
 	check(true, "POST", contract.GRPCHealthPath, "12345", "User-Agent", kubelet+" grpc-go/1.72.1")
 	check(false, "POST", contract.GRPCHealthPath, "12345", "User-Agent", "grpc-go/1.72.1")
 	check(false, "POST", "/grpc.health.v1.Health/Watch", "12345", "User-Agent", kubelet)
@@ -149,7 +149,7 @@ func TestProbesPassTheResourceGuard(t *testing.T) {
 			t.Errorf("with %d running probes: status %d, want %d", taken, got, want)
 		}
 		if taken < minProbes {
-			reserve(t, w, admission.Probe)
+			reserve(t, w, admission.ClassProbe)
 		}
 	}
 }
@@ -183,12 +183,12 @@ func TestLightRequestsPassAJob(t *testing.T) {
 	for request, status := range map[string]int{"GET /status?id=7": 200, "POST /jobs/7/cancel": 200, "POST /status": 429, "POST /jobs/%2e%2e/cancel": 429} {
 		b.send(request+" HTTP/1.1\r\nHost: x\r\n\r\n").want(status, "")
 	}
-	if resp, _ := get(t, b.url+contract.ReadyPath); resp.StatusCode != 429 || resp.Header.Get(contract.HeaderLight) != "GET /status, POST /jobs/*/cancel" {
+	if resp, _ := get(t, b.url+contract.ReadyPath); resp.StatusCode != 429 || resp.Header.Get(contract.HeaderLightRequests) != "GET /status, POST /jobs/*/cancel" {
 		t.Errorf("readiness: %d %v", resp.StatusCode, resp.Header)
 	}
 	programtest.Eventually(t, "only their own metric counts them", func() bool {
 		_, page := get(t, b.metrics)
-		return strings.Contains(page, contract.MetricLight+`{code="200"} 2`) && !strings.Contains(page, contract.MetricRequests+`{code="200"`)
+		return strings.Contains(page, contract.MetricLightRequests+`{code="200"} 2`) && !strings.Contains(page, contract.MetricRequests+`{code="200"`)
 	})
 	for mode, list := range map[Mode]string{ModeInproc: "GET status", ModeStreaming: "GET"} {
 		if _, err := fromEnv(t, mode, "fprocess=cat", "WATCHDOG_LIGHT_REQUESTS="+list); err == nil || !strings.Contains(err.Error(), "LIGHT_REQUESTS") {

@@ -15,13 +15,13 @@ func (c *Config) checkFairQueue(report reportFunc) {
 	if key, err := waitlist.ParseKey(c.FairQueue); err != nil {
 		report("fair_queue", c.FairQueue, err.Error())
 	} else if key != waitlist.Off && c.MaxInflight <= 0 {
-		report("fair_queue", c.FairQueue, contract.Name("max_inflight")+" to be set too, because without a limit no request waits")
+		report("fair_queue", c.FairQueue, contract.SettingName("max_inflight")+" to be set too, because without a limit no request waits")
 	}
 }
 
 // logIneffectiveFairQueue reports what only the requests can show.
 func (w *Watchdog) logIneffectiveFairQueue(a *admission.Controller) {
-	name := contract.Name("fair_queue")
+	name := contract.SettingName("fair_queue")
 	a.OnNoClients = func(requests int) {
 		w.log.warnf("none of the first %d requests had the header %s, so all count as one client; check %s", requests, w.cfg.fairQueue(), name)
 	}
@@ -30,6 +30,6 @@ func (w *Watchdog) logIneffectiveFairQueue(a *admission.Controller) {
 			"let the proxy write only the client's address into a header, and set %[1]s to its name", name)
 	}
 	a.OnNoQueue = func() {
-		w.log.warnf("%s has no effect on requests that do not come through weir, because they cannot wait; set %s", name, contract.Name("max_queue"))
+		w.log.warnf("%s has no effect on requests that do not come through weir, because they cannot wait; set %s", name, contract.SettingName("max_queue"))
 	}
 }

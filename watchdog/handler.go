@@ -27,13 +27,13 @@ func (w *Watchdog) newRunner() (call.Runner, error) {
 		if w.cfg.Handler == nil {
 			return nil, errors.New("mode inproc: Config.Handler is nil")
 		}
-		return call.Embed(w.cfg.Handler), nil
+		return call.InProcessRunner(w.cfg.Handler), nil
 	}
 	return nil, fmt.Errorf("unknown mode %q", w.cfg.Mode)
 }
 
-// forks reports whether each request has a process of its own.
-func (c *Config) forks() bool {
+// forksPerRequest reports whether each request has a process of its own.
+func (c *Config) forksPerRequest() bool {
 	return c.Mode == ModeStreaming || c.Mode == ModeSerializing || c.Mode == ModeClassic
 }
 
@@ -56,12 +56,12 @@ func (w *Watchdog) newForkHandler() *fork.Handler {
 		CGI:            w.cfg.CGIResponse,
 		MaxBuffered:    w.cfg.maxBuffered(),
 		MaxBody:        w.cfg.MaxBody,
-		Stderr:         w.output.lines("stderr", w.stderr),
-		PrefixLogs:     w.output.prefix,
+		Stderr:         w.logOutput.lineWriter("stderr", w.stderr),
+		PrefixLogs:     w.logOutput.prefix,
 		LogBufferSize:  w.cfg.LogBufferSize,
 		Log:            w.log.timestamped(slog.LevelInfo),
 		ErrorLog:       w.log.timestamped(slog.LevelError),
-		Debug:          w.output.lines("stdout", w.stdout),
+		Debug:          w.logOutput.lineWriter("stdout", w.stdout),
 		CombineOutput:  w.cfg.CombineOutput,
 		WriteDebug:     w.cfg.WriteDebug,
 		DebugHeaders:   w.cfg.DebugHeaders,

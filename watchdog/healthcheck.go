@@ -21,10 +21,10 @@ import (
 // fwatchdog -run-healthcheck reads the lock file. If there is none, it asks the watchdog's port.
 
 const (
-	// headerCheck in a request for /_/health asks for the same header in the response: checkPassed, or why the
+	// headerHealthCheck in a request for /_/health asks for the same header in the response: checkPassed, or why the
 	// check fails. No other program at the port sends it.
-	headerCheck = "X-Watchdog-Check"
-	checkPassed = "passed"
+	headerHealthCheck = "X-Watchdog-Check"
+	checkPassed       = "passed"
 	// checkTimeout limits that request.
 	checkTimeout = 5 * time.Second
 )
@@ -34,7 +34,7 @@ const (
 func Probe(environ []string, stderr io.Writer) int {
 	path := LockPath(environ)
 	locked := Locked(path) // first, because the reason is written first
-	f, err := os.Open(path + reasonSuffix)
+	f, err := os.Open(path + reasonFileSuffix)
 	if err == nil {
 		defer f.Close()
 	} else if locked {
@@ -42,7 +42,7 @@ func Probe(environ []string, stderr io.Writer) int {
 	}
 	result := ""
 	if !locked {
-		result = askPort(environ)
+		result = requestHealthCheck(environ)
 		if result == checkPassed {
 			return 0
 		}
@@ -51,33 +51,33 @@ func Probe(environ []string, stderr io.Writer) int {
 	if result != "" {
 		fmt.Fprintln(stderr, result)
 	} else if f != nil {
-		_, _ = io.CopyN(stderr, f, maxReason)
+		_, _ = io.CopyN(stderr, f, maxReasonBytes)
 	}
 	return 1
 }
 
-// askPort returns the headerCheck of the watchdog with this environment, or "" if none responds.
-func askPort(environ []string) string {
-	var v variables
-	settings.Load(&v, prefix, true, settings.Environ(environ)) // other settings need not be valid
+// requestHealthCheck returns the headerHealthCheck of the watchdog with this environment, or "" if none responds.
+func requestHealthCheck(environ []string) string {
+	var v envSettings
+	settings.Load(&v, envPrefix, true, settings.Environ(environ)) // other settings need not be valid
 	conn, err := net.DialTimeout("tcp", net.JoinHostPort(v.ListenAddress, strconv.Itoa(v.Port)), checkTimeout)
 	if err != nil {
 		return ""
 	}
 	defer conn.Close()
 	_ = conn.SetDeadline(time.Now().Add(checkTimeout))
-	fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n%s: \r\n\r\n", contract.HealthPath, headerCheck)
-	r, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, 2*maxReason)), nil)
+	fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n%s: \r\n\r\n", contract.HealthPath, headerHealthCheck)
+	r, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, 2*maxReasonBytes)), nil)
 	if err != nil {
 		return ""
 	}
-	return r.Header.Get(headerCheck)
+	return r.Header.Get(headerHealthCheck)
 }
 
-// answerCheck adds headerCheck to the response of /_/health if r asks for it.
-func (l *lockFile) answerCheck(rw http.ResponseWriter, r *http.Request) {
-	if r.Header[headerCheck] != nil {
-		rw.Header().Set(headerCheck, cmp.Or(l.failure(), checkPassed))
+// setHealthCheckHeader adds headerHealthCheck to the response of /_/health if r asks for it.
+func (l *lockFile) setHealthCheckHeader(rw http.ResponseWriter, r *http.Request) {
+	if r.Header[headerHealthCheck] != nil {
+		rw.Header().Set(headerHealthCheck, cmp.Or(l.failure(), checkPassed))
 	}
 }
 
@@ -85,7 +85,7 @@ func (l *lockFile) answerCheck(rw http.ResponseWriter, r *http.Request) {
 func (p *probes) awaitFirstReady(ctx context.Context) {
 	for p.cfg.ReadyPath != "" && wait.For(ctx, readinessPollInterval) == nil && !p.lock.ready.Load() {
 		if p.health.State() == health.Serving && p.programProblem.Load() == nil {
-			p.unlessAsleep(ctx, p.readyPath.status)
+			p.checkUnlessAsleep(ctx, p.readyPath.status)
 		}
 	}
 }

@@ -20,8 +20,8 @@ import (
 
 const sleepHibernate = "hibernate"
 
-// hibernation reports what a hibernating handler does, in the log, the metrics and to weir.
-type hibernation struct {
+// hibernationReporter reports what a hibernating handler does, in the log, the metrics and to weir.
+type hibernationReporter struct {
 	cfg     *Config
 	log     *logger
 	metrics *metrics
@@ -35,10 +35,10 @@ type hibernation struct {
 	told contract.Event // the last EventHibernated
 }
 
-func (h *hibernation) on() bool { return h.dir != "" }
+func (h *hibernationReporter) enabled() bool { return h.dir != "" }
 
 // prepare chooses the directory and registers the metrics, if the handler is to hibernate.
-func (h *hibernation) prepare() error {
+func (h *hibernationReporter) prepare() error {
 	if h.cfg.HandlerSleep != sleepHibernate {
 		return nil
 	}
@@ -52,8 +52,8 @@ func (h *hibernation) prepare() error {
 	} else if err := diskfile.Check(h.dir); err != nil {
 		return settings.NewError("hibernate_dir", h.dir, fmt.Sprintf("a writable directory on a disk, but %v", err))
 	}
-	h.freed = prometheus.NewGauge(prometheus.GaugeOpts{Name: contract.MetricHibernated, Help: help(contract.MetricHibernated)})
-	h.results = prometheus.NewCounterVec(prometheus.CounterOpts{Name: contract.MetricHibernations, Help: help(contract.MetricHibernations)}, []string{"result"})
+	h.freed = prometheus.NewGauge(prometheus.GaugeOpts{Name: contract.MetricHibernated, Help: metricHelp(contract.MetricHibernated)})
+	h.results = prometheus.NewCounterVec(prometheus.CounterOpts{Name: contract.MetricHibernations, Help: metricHelp(contract.MetricHibernations)}, []string{"result"})
 	for _, result := range []string{"ok", "refused", "lost"} {
 		h.results.WithLabelValues(result)
 	}
@@ -62,7 +62,7 @@ func (h *hibernation) prepare() error {
 }
 
 // chooseDir takes the first usual directory that can hold the file. If none can, each hibernation tries the first again.
-func (h *hibernation) chooseDir() {
+func (h *hibernationReporter) chooseDir() {
 	first := cmp.Or(settings.Environ(h.cfg.Environ)["TMPDIR"], "/var/tmp")
 	for _, dir := range []string{first, "/var/tmp", "/tmp"} {
 		if diskfile.Check(dir) == nil {
@@ -75,38 +75,38 @@ func (h *hibernation) chooseDir() {
 	h.log.warnf("warning: the handler will be stopped, not hibernated, because %v. Set hibernate_dir to a writable directory on a disk", diskfile.Check(first))
 }
 
-func (h *hibernation) begun(e handler.Hibernation) {
+func (h *hibernationReporter) onHibernated(e handler.Hibernation) {
 	h.counted = true
 	h.freed.Set(float64(e.Freed))
 	h.results.WithLabelValues("ok").Inc()
 	h.metrics.sleeps.Inc()
 	h.told = contract.Event{Kind: contract.EventHibernated, Bytes: e.Freed, Total: e.Total}
-	parent.Tell(h.told)
-	h.log.printf("no request for %s: the handler hibernates, and has freed %s in %s", e.Idle, contract.Freed(e.Freed, e.Total), e.Took.Round(time.Millisecond))
+	parent.Send(h.told)
+	h.log.printf("no request for %s: the handler hibernates, and has freed %s in %s", e.Idle, contract.FormatFreedMemory(e.Freed, e.Total), e.Took.Round(time.Millisecond))
 }
 
-func (h *hibernation) resumed(e handler.Resumption) {
+func (h *hibernationReporter) onResumed(e handler.Resumption) {
 	h.freed.Set(0)
 	h.metrics.wakes.WithLabelValues(wakeOK).Inc()
 	h.metrics.wakeSeconds.Observe(e.Took.Seconds())
-	parent.Tell(contract.Event{Kind: contract.EventResumed, Millis: e.Took.Milliseconds(), Text: e.Reason})
+	parent.Send(contract.Event{Kind: contract.EventResumed, Millis: e.Took.Milliseconds(), Text: e.Reason})
 	h.log.printf("the handler is awake for %s; it took %s to leave hibernation", e.Reason, e.Took.Round(time.Millisecond))
 }
 
-func (h *hibernation) lost(e handler.ProcessesLost) {
+func (h *hibernationReporter) onProcessesLost(e handler.ProcessesLost) {
 	text := fmt.Sprintf("these processes ended right after the wake-up, and their memory is lost: %.120s. "+
 		"If the server took the pause for a hang, raise the timeout of its workers", strings.Join(e.Processes, ", "))
-	parent.Tell(contract.Event{Kind: contract.EventLoss, Text: text})
+	parent.Send(contract.Event{Kind: contract.EventProcessesLost, Text: text})
 	h.logStop(slog.LevelWarn, "warning: "+text)
 }
 
-func (h *hibernation) refused(e handler.NoHibernation) {
+func (h *hibernationReporter) onRefused(e handler.HibernationRefused) {
 	reason := e.Err.Error()
 	if errors.Is(e.Err, hibernate.ErrIOUring) && !h.cfg.DenyIOUring {
 		reason += ". If it also works without, as Node does, " + h.howToDenyIOUring()
 	}
 	h.results.WithLabelValues("refused").Inc()
-	parent.Tell(contract.Event{Kind: contract.EventStopping, Text: reason})
+	parent.Send(contract.Event{Kind: contract.EventStopping, Text: reason})
 	if reason != h.refusal {
 		h.refusal = reason
 		h.logStop(slog.LevelWarn, "warning: the handler cannot hibernate, and is stopped instead, because "+reason)
@@ -114,7 +114,7 @@ func (h *hibernation) refused(e handler.NoHibernation) {
 }
 
 // denyIOUring applies deny_io_uring. Call it before the handler starts.
-func (h *hibernation) denyIOUring() {
+func (h *hibernationReporter) denyIOUring() {
 	if !h.cfg.DenyIOUring {
 		return
 	}
@@ -123,9 +123,9 @@ func (h *hibernation) denyIOUring() {
 	}
 }
 
-func (h *hibernation) howToDenyIOUring() string {
+func (h *hibernationReporter) howToDenyIOUring() string {
 	const setting = "deny_io_uring"
-	switch flag := contract.Name(setting); {
+	switch flag := contract.SettingName(setting); {
 	case flag != setting:
 		return "start weir run with " + flag + "=true"
 	case h.cfg.replica:
@@ -134,24 +134,24 @@ func (h *hibernation) howToDenyIOUring() string {
 	return "set " + setting + "=true"
 }
 
-func (h *hibernation) onChange(c handler.Change) {
+func (h *hibernationReporter) onChange(c handler.StateChange) {
 	switch {
 	case c.To == handler.Serving:
 		h.counted = false
 	case c.Cause == handler.ErrHibernatedLong:
-		text := fmt.Sprintf("it has hibernated for %s (%s)", h.cfg.HibernateTimeout, contract.Name("hibernate_timeout"))
-		parent.Tell(contract.Event{Kind: contract.EventStopping, Text: text})
+		text := fmt.Sprintf("it has hibernated for %s (%s)", h.cfg.HibernateTimeout, contract.SettingName("hibernate_timeout"))
+		parent.Send(contract.Event{Kind: contract.EventStopping, Text: text})
 		h.log.printf("stopping the handler, because %s", text)
 	case errors.Is(c.Cause, hibernate.ErrKilled), c.Cause == handler.ErrEndedAtWake:
 		h.freed.Set(0)
 		h.results.WithLabelValues("lost").Inc()
-		parent.Tell(contract.Event{Kind: contract.EventStopping, Text: c.Cause.Error()})
+		parent.Send(contract.Event{Kind: contract.EventStopping, Text: c.Cause.Error()})
 		h.logStop(slog.LevelError, fmt.Sprintf("error: %v. What it had only in memory is lost, and the next request starts it anew", c.Cause))
 	}
 }
 
-// logStop logs a failure that an EventStopping or EventLoss has reported.
-func (h *hibernation) logStop(level slog.Level, text string) {
-	parent.Tell(contract.Event{Kind: contract.EventFailure, Text: text, Repeats: true})
+// logStop logs a failure that an EventStopping or EventProcessesLost has reported.
+func (h *hibernationReporter) logStop(level slog.Level, text string) {
+	parent.Send(contract.Event{Kind: contract.EventFailure, Text: text, Repeats: true})
 	h.log.logf(level, "%s", text)
 }

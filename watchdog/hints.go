@@ -8,8 +8,8 @@ import (
 	"github.com/weir-run/weir/internal/fwatchdog/handler"
 )
 
-// hintInterval limits how often processes are examined.
-const hintInterval = 10 * time.Second
+// modeHintInterval limits how often processes are examined.
+const modeHintInterval = 10 * time.Second
 
 // modeHint returns a function that examines the process of a request that takes long. If it
 // listens on a port, it is probably an HTTP server, which needs mode=http. This is logged once.
@@ -22,11 +22,11 @@ func modeHint(log *logger) func(pid int) {
 			return
 		}
 		defer mu.Unlock()
-		if logged || time.Since(last) < hintInterval {
+		if logged || time.Since(last) < modeHintInterval {
 			return
 		}
 		last = time.Now()
-		if found := handler.URLs(pid, false); len(found) > 0 {
+		if found := handler.ListenerURLs(pid, false); len(found) > 0 {
 			logged = true
 			log.warnf("the process of a request that takes long listens at %s: if it is an HTTP server, set mode=http and upstream_url=%s",
 				strings.Join(found, ", "), found[0])

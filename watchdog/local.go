@@ -18,10 +18,10 @@ import (
 
 // What fwatchdog does only as a replica of a weir on the same machine.
 
-// handlerEnviron returns the environment of the handler; see contract.HandlerPrefix.
+// handlerEnviron returns the environment of the handler; see contract.HandlerEnvPrefix.
 func handlerEnviron(environ []string) (own []string) {
 	for _, variable := range environ {
-		if rest, ok := strings.CutPrefix(variable, contract.HandlerPrefix); ok {
+		if rest, ok := strings.CutPrefix(variable, contract.HandlerEnvPrefix); ok {
 			own = append(own, rest)
 		}
 	}
@@ -29,7 +29,7 @@ func handlerEnviron(environ []string) (own []string) {
 		return own
 	}
 	return slices.DeleteFunc(slices.Clone(environ), func(v string) bool {
-		return strings.HasPrefix(v, contract.Replica+"=") || strings.HasPrefix(v, contract.IdleTime+"=")
+		return strings.HasPrefix(v, contract.EnvReplica+"=") || strings.HasPrefix(v, contract.EnvIdleTime+"=")
 	})
 }
 
@@ -63,7 +63,7 @@ func refuseServers(h *fork.Handler) {
 			}
 			if port == uint16(given) || handler.ServesApplication(ctx, l) {
 				return fmt.Errorf("%w (it listens on port %d), but it runs as a program that responds on stdout: "+
-					"add \"mode: http\" to the function's environment in the stack file, or \"mode: streaming\" if this is intended", call.ErrServer, port)
+					"add \"mode: http\" to the function's environment in the stack file, or \"mode: streaming\" if this is intended", call.ErrProgramIsServer, port)
 			}
 		}
 		return nil

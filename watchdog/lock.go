@@ -41,12 +41,12 @@ func lockInUse(f *os.File) bool {
 	return errors.Is(unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK)
 }
 
-// reasonSuffix makes the name of the file that tells Probe why it fails. The lock file itself
+// reasonFileSuffix makes the name of the file that tells Probe why it fails. The lock file itself
 // exists from the start, as images that test it expect.
-const reasonSuffix = ".reason"
+const reasonFileSuffix = ".reason"
 
-// maxReason limits how much of that file is printed.
-const maxReason = 4 << 10
+// maxReasonBytes limits how much of that file is printed.
+const maxReasonBytes = 4 << 10
 
 // lockFile is the state of a watchdog's lock file.
 type lockFile struct {
@@ -60,7 +60,7 @@ type lockFile struct {
 	problem   error // of the last update
 	closed    bool
 	file      *os.File // open while the lock file exists
-	hasReason bool     // this watchdog has written the file with reasonSuffix
+	hasReason bool     // this watchdog has written the file with reasonFileSuffix
 }
 
 // removeStale removes the lock file of a watchdog that does not run any more. With it,
@@ -77,7 +77,7 @@ func (l *lockFile) removeStale() {
 		l.log.warnf("cannot remove an old lock file (%v), so exec probes always succeed: use HTTP probes, or set TMPDIR to a writable directory", err)
 	}
 	if path != "" {
-		_ = os.Remove(path + reasonSuffix)
+		_ = os.Remove(path + reasonFileSuffix)
 	}
 }
 
@@ -94,7 +94,7 @@ func (l *lockFile) update(problem error) {
 	path := l.path
 	_ = os.MkdirAll(filepath.Dir(path), 0o777) // if this fails, so does OpenFile
 	if reason := l.failureLocked(); reason != "" {
-		if f, err := os.OpenFile(path+reasonSuffix, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o660); err == nil {
+		if f, err := os.OpenFile(path+reasonFileSuffix, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o660); err == nil {
 			fmt.Fprintln(f, reason)
 			_ = f.Close()
 			l.hasReason = true
@@ -158,7 +158,7 @@ func (l *lockFile) close() {
 // removeReason and removeFiles require l.mu.
 func (l *lockFile) removeReason() {
 	if l.hasReason {
-		_ = os.Remove(l.path + reasonSuffix)
+		_ = os.Remove(l.path + reasonFileSuffix)
 		l.hasReason = false
 	}
 }

@@ -22,10 +22,10 @@ func TestLevelsInJSON(t *testing.T) {
 	}
 	l.printf("error: the text does not decide")
 	expect("INFO")
-	l.failure("command not found")
+	l.logFailure("command not found")
 	expect("ERROR")
 	for status, want := range map[int]string{200: "INFO", 404: "INFO", 429: "WARN", 503: "WARN", 500: "ERROR", 502: "ERROR", 504: "ERROR"} {
-		l.access(&call.Call{Request: httptest.NewRequest("GET", "/", nil), Status: status}, false, false)
+		l.logAccess(&call.Call{Request: httptest.NewRequest("GET", "/", nil), Status: status}, false, false)
 		expect(want)
 	}
 }

@@ -11,15 +11,15 @@ import (
 )
 
 const (
-	// restTime is the time without new requests after which memory is released, and the interval of that check.
-	restTime = 5 * time.Second
-	// The heap is collected after maxGarbage was allocated, or after endedGoroutines have ended, as they
+	// memoryReleaseDelay is the time without new requests after which memory is released, and the interval of that check.
+	memoryReleaseDelay = 5 * time.Second
+	// The heap is collected after gcAllocThreshold was allocated, or after gcGoroutineThreshold have ended, as they
 	// do with the connections of clients.
-	maxGarbage      = 1 << 20
-	endedGoroutines = 16
-	// The program's pages are released when more than maxMapped are resident. The periodic work of the watchdog
+	gcAllocThreshold     = 1 << 20
+	gcGoroutineThreshold = 16
+	// The program's pages are released when more than maxMappedBytes are resident. The periodic work of the watchdog
 	// alone maps less.
-	maxMapped = 2560 << 10
+	maxMappedBytes = 2560 << 10
 )
 
 // memoryReleaser returns unused memory to the operating system. The runtime alone would keep the heap of the last
@@ -31,7 +31,7 @@ type memoryReleaser struct {
 	soon      chan struct{}
 }
 
-// releaseSoon releases memory without waiting for restTime.
+// releaseSoon releases memory without waiting for memoryReleaseDelay.
 func (m *memoryReleaser) releaseSoon() {
 	select {
 	case m.soon <- struct{}{}:
@@ -40,28 +40,28 @@ func (m *memoryReleaser) releaseSoon() {
 }
 
 func (m *memoryReleaser) run(ctx context.Context) {
-	due, goroutines := allocatedBytes()+maxGarbage, 0
+	due, goroutines := allocatedBytes()+gcAllocThreshold, 0
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-m.soon:
 			time.Sleep(20 * time.Millisecond) // not in the way of a request that follows at once
-		case <-time.After(restTime):
-			if !m.asleep() && time.Since(m.lastStart()) < restTime {
+		case <-time.After(memoryReleaseDelay):
+			if !m.asleep() && time.Since(m.lastStart()) < memoryReleaseDelay {
 				continue
 			}
 		}
 		total, running := allocatedBytes(), runtime.NumGoroutine()
 		goroutines = max(goroutines, running)
-		if m.shrink != nil && (total >= due || goroutines-running >= endedGoroutines) {
-			due, goroutines = total+maxGarbage, running
+		if m.shrink != nil && (total >= due || goroutines-running >= gcGoroutineThreshold) {
+			due, goroutines = total+gcAllocThreshold, running
 			m.shrink()
 			runtime.GC() // a sync.Pool is empty after two collections
 			debug.FreeOSMemory()
 		}
-		if proctable.MappedBytes() > maxMapped {
-			proctable.ReleaseProgram()
+		if proctable.MappedBytes() > maxMappedBytes {
+			proctable.ReleaseExecutablePages()
 		}
 	}
 }

@@ -35,23 +35,23 @@ type metrics struct {
 	wakeSeconds prometheus.Histogram
 	busy        *prometheus.GaugeVec
 	// series caches the time series of requests and duration, by the index of the method
-	// and by code − firstCode.
-	series [len(methods) + 1][lastCode - firstCode + 1]atomic.Pointer[series]
+	// and by code − minStatusCode.
+	series [len(methodLabels) + 1][maxStatusCode - minStatusCode + 1]atomic.Pointer[requestSeries]
 }
 
-type series struct {
+type requestSeries struct {
 	count    prometheus.Counter
 	duration prometheus.Observer
 }
 
-const firstCode, lastCode = 100, 599
+const minStatusCode, maxStatusCode = 100, 599
 
-// methods are the values of the label method. Other methods are counted as "unknown", so
+// methodLabels are the values of the label method. Other methods are counted as "unknown", so
 // that clients cannot create time series.
-var methods = [...]string{"GET", "POST", "PUT", "HEAD", "PATCH", "DELETE", "OPTIONS", "CONNECT", "TRACE"}
+var methodLabels = [...]string{"GET", "POST", "PUT", "HEAD", "PATCH", "DELETE", "OPTIONS", "CONNECT", "TRACE"}
 
-// gauges contains the sources of the metrics that are read for each scrape.
-type gauges struct {
+// gaugeSources contains the sources of the metrics that are read for each scrape.
+type gaugeSources struct {
 	stats func() admission.Stats
 	// highest is the maximum of an automatic limit, 0 for a fixed one.
 	highest int
@@ -63,10 +63,10 @@ type gauges struct {
 	dropped func() uint64
 }
 
-// family is a row of the metrics table in docs/reference/metrics.md.
-type family struct{ name, kind, labels, help string }
+// metricFamily is a row of the metrics table in docs/reference/metrics.md.
+type metricFamily struct{ name, kind, labels, help string }
 
-var families = []family{
+var metricFamilies = []metricFamily{
 	{contract.MetricRequests, "counter", "code, method", "Responses, including those to rejected requests."},
 	{contract.MetricDuration, "histogram", "code, method", "Seconds from the request header to the end of the response."},
 	{contract.MetricInFlight, "gauge", "", "Requests that have a slot."},
@@ -81,7 +81,7 @@ var families = []family{
 	{contract.MetricQueueWait, "histogram", "", "Seconds that requests waited for their slot. Requests that did not wait, or got no slot, are not included."},
 	{contract.MetricRejected, "counter", "reason", "Requests that were rejected before the handler received them."},
 	{contract.MetricProbes, "counter", "code", "Responses to health checks and scrapes of the handler. The other metrics of requests do not include them."},
-	{contract.MetricLight, "counter", "code", "Responses to `light_requests`. The other counts of requests do not include them."},
+	{contract.MetricLightRequests, "counter", "code", "Responses to `light_requests`. The other counts of requests do not include them."},
 	{contract.MetricLightInFlight, "gauge", "", "Light requests in progress."},
 	{contract.MetricConnections, "counter", "", "New connections to the handler; only in mode http."},
 	{contract.MetricResourceUsage, "gauge", "resource", "Usage divided by limit, for `memory`, `fds` (watchdog or handler, whichever is higher), `pids` and `disk` (bytes or inodes, whichever is higher). Absent if it is unknown or the threshold is off."},
@@ -92,7 +92,7 @@ var families = []family{
 	{contract.MetricRequestMemory, "gauge", "", "The most memory that one request has needed; 0 if it is unknown."},
 	{contract.MetricPaused, "gauge", "", "Requests whose processes are paused until memory returns."},
 	{contract.MetricPauses, "counter", "", "Times that a request was paused."},
-	{contract.MetricEnded, "counter", "", "Requests that were ended because pausing was not enough."},
+	{contract.MetricRequestsOutOfMemory, "counter", "", "Requests that were ended because pausing was not enough."},
 	{contract.MetricReady, "gauge", "", "1 if /_/ready returns 200. The response of the function's ready_path is ignored."},
 	{contract.MetricDrainSeconds, "gauge", "", "How long requests may run after SIGTERM: `healthcheck_interval` plus `exec_timeout`; 0 if that sets no total limit."},
 	{contract.MetricDrainRisk, "gauge", "cause", "1 if SIGTERM could now end a request early: `exec_timeout` sets no total limit, `shutdown_timeout` is shorter, `streams` are open, or requests are `waiting`."},
@@ -110,8 +110,8 @@ var families = []family{
 	{contract.MetricWakeSeconds, "histogram", "", "Duration of successful starts of a sleeping handler."},
 }
 
-func help(name string) string {
-	for _, f := range families {
+func metricHelp(name string) string {
+	for _, f := range metricFamilies {
 		if f.name == name {
 			return f.help
 		}
@@ -119,20 +119,20 @@ func help(name string) string {
 	panic("metric " + name + " is not in the table")
 }
 
-func newMetrics(g gauges) *metrics {
+func newMetrics(g gaugeSources) *metrics {
 	codeMethod := []string{"code", "method"}
 	m := &metrics{
 		registry: prometheus.NewRegistry(),
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: contract.MetricRequests, Help: help(contract.MetricRequests)}, codeMethod),
+			Name: contract.MetricRequests, Help: metricHelp(contract.MetricRequests)}, codeMethod),
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: contract.MetricDuration, Help: help(contract.MetricDuration), Buckets: prometheus.DefBuckets}, codeMethod),
+			Name: contract.MetricDuration, Help: metricHelp(contract.MetricDuration), Buckets: prometheus.DefBuckets}, codeMethod),
 		rejected: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: contract.MetricRejected, Help: help(contract.MetricRejected)}, []string{"reason"}),
+			Name: contract.MetricRejected, Help: metricHelp(contract.MetricRejected)}, []string{"reason"}),
 		light: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: contract.MetricLight, Help: help(contract.MetricLight)}, []string{"code"}),
+			Name: contract.MetricLightRequests, Help: metricHelp(contract.MetricLightRequests)}, []string{"code"}),
 		probes: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: contract.MetricProbes, Help: help(contract.MetricProbes)}, []string{"code"}),
+			Name: contract.MetricProbes, Help: metricHelp(contract.MetricProbes)}, []string{"code"}),
 	}
 	for _, reason := range []string{
 		contract.RejectInflight, contract.RejectQueue, contract.RejectDraining,
@@ -152,62 +152,62 @@ const wakeOK, wakeFailed = "ok", "failed"
 
 // registerSleep adds the metrics of a handler that may start more than once.
 func (m *metrics) registerSleep(sleeps func() bool, restartTime func() time.Duration) {
-	m.sleeps = prometheus.NewCounter(prometheus.CounterOpts{Name: contract.MetricSleeps, Help: help(contract.MetricSleeps)})
-	m.restarts = prometheus.NewCounter(prometheus.CounterOpts{Name: contract.MetricRestarts, Help: help(contract.MetricRestarts)})
-	m.wakes = prometheus.NewCounterVec(prometheus.CounterOpts{Name: contract.MetricWakes, Help: help(contract.MetricWakes)}, []string{"result"})
+	m.sleeps = prometheus.NewCounter(prometheus.CounterOpts{Name: contract.MetricSleeps, Help: metricHelp(contract.MetricSleeps)})
+	m.restarts = prometheus.NewCounter(prometheus.CounterOpts{Name: contract.MetricRestarts, Help: metricHelp(contract.MetricRestarts)})
+	m.wakes = prometheus.NewCounterVec(prometheus.CounterOpts{Name: contract.MetricWakes, Help: metricHelp(contract.MetricWakes)}, []string{"result"})
 	m.wakeSeconds = prometheus.NewHistogram(prometheus.HistogramOpts{
-		Name: contract.MetricWakeSeconds, Help: help(contract.MetricWakeSeconds), Buckets: prometheus.ExponentialBuckets(0.01, 2, 15)})
+		Name: contract.MetricWakeSeconds, Help: metricHelp(contract.MetricWakeSeconds), Buckets: prometheus.ExponentialBuckets(0.01, 2, 15)})
 	m.wakes.WithLabelValues(wakeOK)
 	m.wakes.WithLabelValues(wakeFailed)
-	asleep := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: contract.MetricAsleep, Help: help(contract.MetricAsleep)}, func() float64 {
+	asleep := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: contract.MetricAsleep, Help: metricHelp(contract.MetricAsleep)}, func() float64 {
 		if sleeps() {
 			return 1
 		}
 		return 0
 	})
-	m.busy = prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: contract.MetricBusy, Help: help(contract.MetricBusy)}, []string{"cause"})
+	m.busy = prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: contract.MetricBusy, Help: metricHelp(contract.MetricBusy)}, []string{"cause"})
 	m.setBusy("")
-	restartSeconds := prometheus.NewCounterFunc(prometheus.CounterOpts{Name: contract.MetricRestartSeconds, Help: help(contract.MetricRestartSeconds)},
+	restartSeconds := prometheus.NewCounterFunc(prometheus.CounterOpts{Name: contract.MetricRestartSeconds, Help: metricHelp(contract.MetricRestartSeconds)},
 		func() float64 { return restartTime().Seconds() })
 	m.registry.MustRegister(asleep, m.busy, m.sleeps, m.restarts, restartSeconds, m.wakes, m.wakeSeconds)
 }
 
 func (m *metrics) registerCrashes() {
-	m.crashes = prometheus.NewCounter(prometheus.CounterOpts{Name: contract.MetricCrashes, Help: help(contract.MetricCrashes)})
+	m.crashes = prometheus.NewCounter(prometheus.CounterOpts{Name: contract.MetricCrashes, Help: metricHelp(contract.MetricCrashes)})
 	m.registry.MustRegister(m.crashes)
 }
 
 func (m *metrics) registerAbandoned(count func() int64) {
-	m.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: contract.MetricAbandoned, Help: help(contract.MetricAbandoned)},
+	m.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: contract.MetricAbandoned, Help: metricHelp(contract.MetricAbandoned)},
 		func() float64 { return float64(count()) }))
 }
 
 // registerGuards adds the metrics of the need for memory, and of pauses.
-func (m *metrics) registerGuards(g *resources) {
+func (m *metrics) registerGuards(g *resourceGuards) {
 	gauge := func(name string, read func() float64) prometheus.Collector {
-		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help(name)}, read)
+		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: metricHelp(name)}, read)
 	}
 	counter := func(name string, read func() uint64) prometheus.Collector {
-		return prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help(name)}, func() float64 { return float64(read()) })
+		return prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: metricHelp(name)}, func() float64 { return float64(read()) })
 	}
 	m.registry.MustRegister(
-		gauge(contract.MetricIdleMemory, func() float64 { idle, _ := g.Gate.Needs(); return idle }),
-		gauge(contract.MetricRequestMemory, func() float64 { _, request := g.Gate.Needs(); return request }),
+		gauge(contract.MetricIdleMemory, func() float64 { idle, _ := g.Gate.MemoryNeeds(); return idle }),
+		gauge(contract.MetricRequestMemory, func() float64 { _, request := g.Gate.MemoryNeeds(); return request }),
 		gauge(contract.MetricPaused, func() float64 { return float64(g.turns.Stats().Paused) }),
 		counter(contract.MetricPauses, func() uint64 { return g.turns.Stats().Pauses }),
-		counter(contract.MetricEnded, func() uint64 { return g.turns.Stats().Ended }))
+		counter(contract.MetricRequestsOutOfMemory, func() uint64 { return g.turns.Stats().Ended }))
 }
 
-// setBusy takes the kind of an activity.Use.
+// setBusy takes the kind of an activity.BusyReason.
 func (m *metrics) setBusy(kind string) {
-	for _, cause := range []string{activity.CPU, activity.Port, activity.Lock, activity.Request} {
+	for _, cause := range []string{activity.KindCPU, activity.KindPort, activity.KindLock, activity.KindRequest} {
 		m.busy.WithLabelValues(cause).Set(map[string]float64{kind: 1}[cause])
 	}
 }
 
 // countConnections adds the counter of connections to the handler, and returns what increments it.
 func (m *metrics) countConnections() func() {
-	c := prometheus.NewCounter(prometheus.CounterOpts{Name: contract.MetricConnections, Help: help(contract.MetricConnections)})
+	c := prometheus.NewCounter(prometheus.CounterOpts{Name: contract.MetricConnections, Help: metricHelp(contract.MetricConnections)})
 	m.registry.MustRegister(c)
 	return c.Inc
 }
@@ -219,18 +219,18 @@ func (m *metrics) observe(method string, code int, duration time.Duration) {
 	s.duration.Observe(duration.Seconds())
 }
 
-func (m *metrics) find(method string, code int) *series {
-	index := len(methods)
-	for i, known := range methods {
+func (m *metrics) find(method string, code int) *requestSeries {
+	index := len(methodLabels)
+	for i, known := range methodLabels {
 		if method == known {
 			index = i
 			break
 		}
 	}
-	if code < firstCode || code > lastCode {
+	if code < minStatusCode || code > maxStatusCode {
 		return m.newSeries(index, code)
 	}
-	cached := &m.series[index][code-firstCode]
+	cached := &m.series[index][code-minStatusCode]
 	s := cached.Load()
 	if s == nil {
 		s = m.newSeries(index, code)
@@ -239,30 +239,30 @@ func (m *metrics) find(method string, code int) *series {
 	return s
 }
 
-func (m *metrics) newSeries(index, code int) *series {
+func (m *metrics) newSeries(index, code int) *requestSeries {
 	method := "unknown"
-	if index < len(methods) {
-		method = strings.ToLower(methods[index])
+	if index < len(methodLabels) {
+		method = strings.ToLower(methodLabels[index])
 	}
 	label := strconv.Itoa(code)
-	return &series{m.requests.WithLabelValues(label, method), m.duration.WithLabelValues(label, method)}
+	return &requestSeries{m.requests.WithLabelValues(label, method), m.duration.WithLabelValues(label, method)}
 }
 
 // gaugeCollector reads the admission once per scrape, so that its metrics are
 // consistent.
 type gaugeCollector struct {
-	gauges
+	gaugeSources
 	inFlight, inFlightSeconds, lastStart, max, highest, light *prometheus.Desc
 	queued, queuedSeconds, queueRatio, held, heldSeconds      *prometheus.Desc
 	ready, cpu, usage, logLinesDropped                        *prometheus.Desc
 }
 
-func newGaugeCollector(g gauges) *gaugeCollector {
+func newGaugeCollector(g gaugeSources) *gaugeCollector {
 	desc := func(name string, labels ...string) *prometheus.Desc {
-		return prometheus.NewDesc(name, help(name), labels, nil)
+		return prometheus.NewDesc(name, metricHelp(name), labels, nil)
 	}
 	return &gaugeCollector{
-		gauges:          g,
+		gaugeSources:    g,
 		inFlight:        desc(contract.MetricInFlight),
 		inFlightSeconds: desc(contract.MetricInFlightSeconds),
 		lastStart:       desc(contract.MetricLastStart),
@@ -307,29 +307,29 @@ func (c *gaugeCollector) Collect(out chan<- prometheus.Metric) {
 	}
 	gauge(c.lastStart, last)
 	gauge(c.max, float64(s.Limit))
-	if c.gauges.highest > 0 {
-		gauge(c.highest, float64(c.gauges.highest))
+	if c.gaugeSources.highest > 0 {
+		gauge(c.highest, float64(c.gaugeSources.highest))
 	}
-	gauge(c.queued, float64(s.Waiting[admission.Slot]))
-	counter(c.queuedSeconds, s.WaitingSeconds[admission.Slot])
-	gauge(c.queueRatio, float64(s.Waiting[admission.Slot])/float64(max(1, s.Limit)))
-	gauge(c.held, float64(s.Held()))
-	for cause := admission.Start; cause <= admission.Disk; cause++ {
+	gauge(c.queued, float64(s.Waiting[admission.CauseSlot]))
+	counter(c.queuedSeconds, s.WaitingSeconds[admission.CauseSlot])
+	gauge(c.queueRatio, float64(s.Waiting[admission.CauseSlot])/float64(max(1, s.Limit)))
+	gauge(c.held, float64(s.WaitingForGuard()))
+	for cause := admission.CauseStart; cause <= admission.CauseDisk; cause++ {
 		counter(c.heldSeconds, s.WaitingSeconds[cause], cause.String())
 	}
 	ready := 0.0
-	if c.gauges.ready() {
+	if c.gaugeSources.ready() {
 		ready = 1
 	}
 	gauge(c.ready, ready)
-	if seconds, ok := c.gauges.cpu(); ok {
+	if seconds, ok := c.gaugeSources.cpu(); ok {
 		counter(c.cpu, seconds)
 	}
-	if c.gauges.dropped != nil {
-		counter(c.logLinesDropped, float64(c.gauges.dropped()))
+	if c.gaugeSources.dropped != nil {
+		counter(c.logLinesDropped, float64(c.gaugeSources.dropped()))
 	}
-	if c.gauges.usage != nil {
-		for kind, share := range c.gauges.usage() {
+	if c.gaugeSources.usage != nil {
+		for kind, share := range c.gaugeSources.usage() {
 			gauge(c.usage, share, string(kind))
 		}
 	}

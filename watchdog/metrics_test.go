@@ -24,7 +24,7 @@ const (
 func TestDocsOfMetrics(t *testing.T) {
 	var table strings.Builder
 	table.WriteString("| name | type | labels | meaning |\n|---|---|---|---|\n")
-	for _, f := range families {
+	for _, f := range metricFamilies {
 		labels := strings.ReplaceAll(f.labels, ", ", "`, `")
 		if labels != "" {
 			labels = "`" + labels + "`"
@@ -49,7 +49,7 @@ func TestMetricsMatchTheTable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, f := range families {
+	for _, f := range metricFamilies {
 		if got := found[f.name]; got == nil {
 			t.Errorf("%s is missing", f.name)
 		} else if kind := strings.ToLower(got.GetType().String()); kind != f.kind {
@@ -58,7 +58,7 @@ func TestMetricsMatchTheTable(t *testing.T) {
 	}
 	for name := range found {
 		if strings.HasPrefix(name, "http_") || strings.HasPrefix(name, "watchdog_") {
-			if !slices.ContainsFunc(families, func(f family) bool { return f.name == name }) {
+			if !slices.ContainsFunc(metricFamilies, func(f metricFamily) bool { return f.name == name }) {
 				t.Errorf("%s is not in the table", name)
 			}
 		}
@@ -66,7 +66,7 @@ func TestMetricsMatchTheTable(t *testing.T) {
 }
 
 func TestClientsCannotCreateTimeSeries(t *testing.T) {
-	m := newMetrics(gauges{})
+	m := newMetrics(gaugeSources{})
 	for i := range 1000 {
 		m.observe(fmt.Sprintf("M%d", i), 200, time.Millisecond)
 		m.observe("GET", 700+i%2, time.Millisecond)

@@ -11,8 +11,8 @@ import (
 	"github.com/weir-run/weir/internal/host/resource"
 )
 
-// oomClaimTime is how long an OOM kill may explain the death of a child. After that, its victim was another process.
-const oomClaimTime = time.Second
+// oomAttributionWindow is how long an OOM kill may explain the death of a child. After that, its victim was another process.
+const oomAttributionWindow = time.Second
 
 // oomLog names OOM kills in the log.
 type oomLog struct {
@@ -29,19 +29,19 @@ func (o oomLog) advice() string {
 	const raise = "raise the memory limit (such as --memory)"
 	switch n {
 	case 0:
-		return raise + ". " + wereRunning(n, requests)
+		return raise + ". " + runningRequestsText(n, requests)
 	case 1:
-		return fmt.Sprintf("%s, or limit the input with %s. %s", raise, contract.Name("max_body"), wereRunning(n, requests))
+		return fmt.Sprintf("%s, or limit the input with %s. %s", raise, contract.SettingName("max_body"), runningRequestsText(n, requests))
 	}
 	return fmt.Sprintf("%s, or set a lower %s, and %s for the others. %s",
-		raise, contract.Name("max_inflight"), contract.Name("max_queue"), wereRunning(n, requests))
+		raise, contract.SettingName("max_inflight"), contract.SettingName("max_queue"), runningRequestsText(n, requests))
 }
 
-// claim reports whether an OOM kill explains the SIGKILL of a child, and logs it.
-func (o oomLog) claim() bool {
+// attributeKill reports whether an OOM kill explains the SIGKILL of a child, and logs it.
+func (o oomLog) attributeKill() bool {
 	taken, _ := o.kills.Claim(1)
 	if taken > 0 {
-		o.log.failure("the kernel has killed the handler because it is out of memory (OOM kill): " + o.advice())
+		o.log.logFailure("the kernel has killed the handler because it is out of memory (OOM kill): " + o.advice())
 	}
 	return taken > 0
 }
@@ -58,7 +58,7 @@ func (o oomLog) watch(ctx context.Context, nextSample func() <-chan struct{}) {
 			continue
 		}
 		advice := o.advice()
-		_ = wait.For(ctx, oomClaimTime)
+		_ = wait.For(ctx, oomAttributionWindow)
 		if taken, _ := o.kills.Claim(left); taken > 0 && !o.shared {
 			o.log.errorf("the kernel has killed a process in fwatchdog's cgroup because it is out of memory (OOM kill): %s", advice)
 		}

@@ -14,8 +14,8 @@ import (
 	"github.com/weir-run/weir/internal/host/process"
 )
 
-// output is the watchdog's log, and the way of the handler's lines to Stdout and Stderr.
-type output struct {
+// logOutput is the watchdog's log, and the way of the handler's lines to Stdout and Stderr.
+type logOutput struct {
 	log, accessLog *logger
 	stdout, stderr *logs.Writer
 	prefix         bool // the handler's lines get date, time and stream as text
@@ -23,7 +23,7 @@ type output struct {
 	interactive    bool // the handler writes to the terminal itself
 }
 
-func (o *output) open(stdout, stderr io.Writer, c *Config) {
+func (o *logOutput) open(stdout, stderr io.Writer, c *Config) {
 	o.stderr = logs.New(stderr)
 	o.log, o.accessLog = newLogger(o.stderr, c.LogFormat), newLogger(o.stderr.Batched(), c.LogFormat)
 	o.prefix, o.maxLine = c.PrefixLogs && o.log.json == nil, c.LogBufferSize
@@ -36,7 +36,7 @@ func (o *output) open(stdout, stderr io.Writer, c *Config) {
 	o.stdout.OnDropped = func(lines uint64) { o.log.warnf("%d log lines dropped: nobody has read stdout", lines) }
 }
 
-func (o *output) shrink() {
+func (o *logOutput) shrinkBuffers() {
 	o.stdout.Shrink()
 	o.stderr.Shrink()
 }
@@ -78,7 +78,7 @@ func sameFile(a, b io.Writer) bool {
 }
 
 // droppedLines returns how many log lines were lost.
-func (o *output) droppedLines() uint64 {
+func (o *logOutput) droppedLines() uint64 {
 	if o.stdout == o.stderr {
 		return o.stderr.Dropped()
 	}
@@ -87,7 +87,7 @@ func (o *output) droppedLines() uint64 {
 
 // copy copies the handler's output to the log until all processes have
 // closed the pipe.
-func (o *output) copy(stream string, from *os.File) {
+func (o *logOutput) copy(stream string, from *os.File) {
 	to := o.stdout
 	if stream == "stderr" {
 		to = o.stderr
@@ -100,13 +100,13 @@ func (o *output) copy(stream string, from *os.File) {
 			return append(append(dst, line...), '\n')
 		}
 	}
-	if err := process.CopyLines(o.lines(stream, to), from, o.maxLine, format); err != nil {
+	if err := process.CopyLines(o.lineWriter(stream, to), from, o.maxLine, format); err != nil {
 		o.log.errorf("read the handler's %s: %v", stream, err)
 	}
 }
 
-// lines returns the writer for whole lines of the handler's stream.
-func (o *output) lines(stream string, to io.Writer) io.Writer {
+// lineWriter returns the writer for whole lines of the handler's stream.
+func (o *logOutput) lineWriter(stream string, to io.Writer) io.Writer {
 	if o.log.json == nil {
 		return to
 	}

@@ -13,8 +13,8 @@ func FuzzHandlerOutputBecomesJSON(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, in []byte) {
 		var out bytes.Buffer
-		w := &output{log: newLogger(&out, "json")}
-		w.lines("stdout", &out).Write(in)
+		w := &logOutput{log: newLogger(&out, "json")}
+		w.lineWriter("stdout", &out).Write(in)
 		lines := bytes.Count(in, []byte("\n"))
 		if len(in) > 0 && in[len(in)-1] != '\n' {
 			lines++

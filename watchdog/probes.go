@@ -23,9 +23,9 @@ type probes struct {
 	cfg        *Config
 	health     *health.Health
 	admission  *admission.Controller
-	resources  *resources
+	resources  *resourceGuards
 	supervisor *handler.Supervisor // nil except in mode http
-	unanswered *call.Unanswered
+	unanswered *call.ConsecutiveTimeouts
 	readyPath  *readyPathCheck
 	lock       *lockFile
 	log        *logger
@@ -49,13 +49,13 @@ func (p *probes) readyHandler() http.Handler {
 		rw.Header().Set(contract.HeaderMaxInflight, strconv.Itoa(p.admission.Limit()))
 		rw.Header().Set(contract.HeaderMaxQueue, strconv.Itoa(p.cfg.MaxQueue))
 		if light != "" {
-			rw.Header().Set(contract.HeaderLight, light)
+			rw.Header().Set(contract.HeaderLightRequests, light)
 		}
 		if fairQueue != "" {
 			rw.Header().Set(contract.HeaderFairQueue, fairQueue)
 		}
 		if p.cfg.restartsHandler() {
-			rw.Header().Set(contract.HeaderHandler, handlerCondition(p.supervisor))
+			rw.Header().Set(contract.HeaderHandlerCondition, handlerCondition(p.supervisor))
 		}
 		ready.ServeHTTP(rw, r)
 	})
@@ -65,27 +65,27 @@ func (p *probes) readyHandler() http.Handler {
 func (p *probes) ready(r *http.Request) (status int, reason string) {
 	if p.supervisor != nil && p.supervisor.State() == handler.Starting {
 		// The handler listens, but requests still wait for the sample of its idle memory.
-		started, _ := p.supervisor.Want()
+		started, _ := p.supervisor.RequestStart()
 		select {
 		case <-started:
 		case <-r.Context().Done():
 		}
 	}
-	if status, reason := p.capacity(); status != http.StatusOK {
+	if status, reason := p.checkCapacity(); status != http.StatusOK {
 		return status, reason
 	}
 	if p.cfg.ReadyPath == "" {
-		return p.unlessAsleep(r.Context(), p.checkHandler)
+		return p.checkUnlessAsleep(r.Context(), p.checkHandler)
 	}
-	return p.unlessAsleep(r.Context(), p.readyPath.status)
+	return p.checkUnlessAsleep(r.Context(), p.readyPath.status)
 }
 
-// unlessAsleep returns the result of a readiness check of the handler. A handler that sleeps is ready.
-func (p *probes) unlessAsleep(ctx context.Context, check func(context.Context) (int, string)) (status int, reason string) {
-	if p.supervisor.BeginCheck() {
-		defer p.supervisor.EndCheck()
+// checkUnlessAsleep returns the result of a readiness check of the handler. A handler that sleeps is ready.
+func (p *probes) checkUnlessAsleep(ctx context.Context, check func(context.Context) (int, string)) (status int, reason string) {
+	if p.supervisor.BeginProbe() {
+		defer p.supervisor.EndProbe()
 		status, reason = check(ctx)
-		if !p.supervisor.Sleeps() {
+		if !p.supervisor.IsAsleep() {
 			return status, reason
 		}
 	}
@@ -102,9 +102,9 @@ func (p *probes) checkHandler(ctx context.Context) (status int, reason string) {
 	return http.StatusOK, "ready"
 }
 
-// capacity returns 200 if another request would run, or with a queue, if at most
+// checkCapacity returns 200 if another request would run, or with a queue, if at most
 // ready_queue requests are waiting.
-func (p *probes) capacity() (status int, reason string) {
+func (p *probes) checkCapacity() (status int, reason string) {
 	if reason := p.programProblem.Load(); reason != nil {
 		return http.StatusServiceUnavailable, *reason
 	}
@@ -120,9 +120,9 @@ const (
 	// readinessPollInterval is the interval of checks while the watchdog is not ready. Shorter changes
 	// are not logged, because kubelets and gateways do not notice them either.
 	readinessPollInterval = 500 * time.Millisecond
-	// At most readinessBurst lines are logged without delay. After that, one line is
+	// At most readinessLogBurst lines are logged without delay. After that, one line is
 	// logged per readinessLogInterval.
-	readinessBurst       = 10
+	readinessLogBurst    = 10
 	readinessLogInterval = 10 * time.Second
 )
 
@@ -133,15 +133,15 @@ func (p *probes) logReadiness(ctx context.Context) {
 	l := newReadinessLog(p.log.logf)
 	for ctx.Err() == nil {
 		sampled := p.resources.NextSample()
-		if status, _ := p.capacity(); status == http.StatusOK && l.logged == status && l.current == status && !p.supervisor.Refuses() {
+		if status, _ := p.checkCapacity(); status == http.StatusOK && l.logged == status && l.current == status && !p.supervisor.RefusesConnections() {
 			select {
 			case <-ctx.Done():
 			case <-sampled:
 			}
 		} else if wait.For(ctx, readinessPollInterval) == nil && p.health.State() == health.Serving {
-			status, reason := p.capacity()
-			if status == http.StatusOK && p.supervisor.Refuses() {
-				status, reason = p.unlessAsleep(ctx, p.checkHandler)
+			status, reason := p.checkCapacity()
+			if status == http.StatusOK && p.supervisor.RefusesConnections() {
+				status, reason = p.checkUnlessAsleep(ctx, p.checkHandler)
 			}
 			l.observe(time.Now(), status, reason)
 		}
@@ -166,7 +166,7 @@ func (l *readinessLog) observe(now time.Time, status int, reason string) {
 		l.current = status
 		l.changes++
 	}
-	if status == l.logged || l.credit.Sub(now) > (readinessBurst-1)*readinessLogInterval {
+	if status == l.logged || l.credit.Sub(now) > (readinessLogBurst-1)*readinessLogInterval {
 		return
 	}
 	if l.credit.Before(now) {

@@ -118,7 +118,7 @@ func TestReadinessLogIsRateLimited(t *testing.T) {
 		l.observe(now, []int{200, 429}[i/3%2], "max_inflight reached")
 		now = now.Add(readinessPollInterval)
 	}
-	if n, most := len(lines), readinessBurst+int(time.Hour/readinessLogInterval)+1; n > most || n < most/2 {
+	if n, most := len(lines), readinessLogBurst+int(time.Hour/readinessLogInterval)+1; n > most || n < most/2 {
 		t.Errorf("%d lines, want at most %d", n, most)
 	}
 	if last := lines[len(lines)-1]; !strings.Contains(last, " changes ") {
@@ -132,12 +132,12 @@ func TestReadinessLogIsRateLimited(t *testing.T) {
 		t.Error("the final state is not logged")
 	}
 	// After a quiet period, a burst is possible again.
-	lines, now = nil, now.Add(readinessBurst*readinessLogInterval)
-	for i := range readinessBurst {
+	lines, now = nil, now.Add(readinessLogBurst*readinessLogInterval)
+	for i := range readinessLogBurst {
 		l.observe(now, []int{200, 429}[i%2], "max_inflight reached")
 	}
-	if len(lines) != readinessBurst {
-		t.Errorf("%d lines after a quiet period, want %d", len(lines), readinessBurst)
+	if len(lines) != readinessLogBurst {
+		t.Errorf("%d lines after a quiet period, want %d", len(lines), readinessLogBurst)
 	}
 }
 

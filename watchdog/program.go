@@ -16,7 +16,7 @@ const programCheckInterval = 2 * time.Second
 // monitorProgram writes the lock file. In the modes with a process for each request, it makes
 // readiness and exec probes fail while the program cannot be started, until stop is called.
 func (p *probes) monitorProgram(reaper *process.Reaper) (stop func()) {
-	if !p.cfg.forks() {
+	if !p.cfg.forksPerRequest() {
 		p.lock.update(nil)
 		return func() {}
 	}
@@ -54,7 +54,7 @@ func (p *probes) setProgramError(err error) {
 		return
 	}
 	err = fmt.Errorf("the handler cannot be started: %w", err)
-	p.log.failure(err.Error() + "; not ready until it can: correct the command or the image")
+	p.log.logFailure(err.Error() + "; not ready until it can: correct the command or the image")
 	p.lock.update(err)
 	p.programProblem.Store(new(err.Error()))
 }

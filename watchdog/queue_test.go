@@ -61,7 +61,7 @@ func startBusy(t testing.TB, h http.HandlerFunc, env ...string) *busyWatchdog {
 func startReserved(t testing.TB, h http.HandlerFunc, env ...string) *busyWatchdog {
 	t.Helper()
 	b := startWithOneSlot(t, h, env...)
-	b.release = sync.OnceFunc(reserve(t, b.Watchdog, admission.Limited))
+	b.release = sync.OnceFunc(reserve(t, b.Watchdog, admission.ClassLimited))
 	t.Cleanup(b.release)
 	return b
 }
@@ -134,7 +134,7 @@ func (b *busyWatchdog) tryEnqueue(raw string) (c *client, ok bool) {
 		b.t.Fatal(err)
 	}
 	programtest.Eventually(b.t, "the request waits or has ended", func() bool {
-		ok = b.admission.Stats().Waiting[admission.Slot] == 1
+		ok = b.admission.Stats().Waiting[admission.CauseSlot] == 1
 		return ok || peer.Readable()
 	})
 	return c, ok
@@ -143,7 +143,7 @@ func (b *busyWatchdog) tryEnqueue(raw string) (c *client, ok bool) {
 func (b *busyWatchdog) awaitWaiting(n int) {
 	b.t.Helper()
 	programtest.WaitFor(b.t, "the queue has its length", func() error {
-		if got := b.admission.Stats().Waiting[admission.Slot]; got != n {
+		if got := b.admission.Stats().Waiting[admission.CauseSlot]; got != n {
 			return fmt.Errorf("%d requests wait, want %d", got, n)
 		}
 		return nil
@@ -437,7 +437,7 @@ func TestClientThatDisconnectsJustBeforeItsSlot(t *testing.T) {
 		leaving.closeAndWait()
 		b.release()
 		programtest.Eventually(t, "no request runs or waits", func() bool {
-			return b.admission.Stats().InFlight == 0 && b.admission.Stats().Waiting[admission.Slot] == 0
+			return b.admission.Stats().InFlight == 0 && b.admission.Stats().Waiting[admission.CauseSlot] == 0
 		})
 		b.wantNothingReceived()
 		b.shutDown()
@@ -856,7 +856,7 @@ func TestQueueHandsRequestsBack(t *testing.T) {
 	t.Parallel()
 	b := startBusy(t, echo)
 	request := func(handBack string) string {
-		return "GET / HTTP/1.1\r\nHost: x\r\n" + fromGateway + contract.HeaderHandBack + ": " + handBack + "\r\n\r\n"
+		return "GET / HTTP/1.1\r\nHost: x\r\n" + fromGateway + contract.HeaderRequeue + ": " + handBack + "\r\n\r\n"
 	}
 	stays := b.enqueue(1, request("true"))
 	if resp := b.send(request("1ms")).want(503, ""); resp.Header.Get(contract.HeaderReject) != contract.RejectQueue {

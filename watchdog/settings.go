@@ -23,11 +23,11 @@ import (
 //
 // To add a setting, add a field to Config and run make docs.
 
-const prefix = settings.WatchdogPrefix
+const envPrefix = settings.WatchdogPrefix
 
-// variables are all settings: those of Config, and two whose values are not single fields
+// envSettings are all settings: those of Config, and two whose values are not single fields
 // of Config.
-type variables struct {
+type envSettings struct {
 	FunctionProcess command  `envconfig:"function_process" alias:"fprocess" modes:"streaming, serializing, http, classic" desc:"The handler's command, unless one follows '--'. If it is unset in mode http, fwatchdog starts no handler."`
 	InflightLimit   inflight `envconfig:"max_inflight" default:"0" desc:"Maximum concurrent requests. Further ones get 429, or wait if there is a queue. 0 or less means no limit. 'auto:64' finds the best limit up to 64, and 'auto' up to 1000."`
 	Config
@@ -97,7 +97,7 @@ func fromVariables(command, environ []string, env map[string]string, defaultMode
 		delete(env, "mode")
 	}
 	if len(command) > 0 {
-		for _, name := range []string{"fprocess", "function_process", prefix + "_FPROCESS", prefix + "_FUNCTION_PROCESS"} {
+		for _, name := range []string{"fprocess", "function_process", envPrefix + "_FPROCESS", envPrefix + "_FUNCTION_PROCESS"} {
 			delete(env, name)
 		}
 		if defaultMode == ModeStreaming {
@@ -109,7 +109,7 @@ func fromVariables(command, environ []string, env map[string]string, defaultMode
 		cfg, invalid := load(command, environ, env, defaultMode)
 		var errs []error
 		for _, e := range invalid {
-			if mayBeForHandler(e, cfg.Mode) && env[e.Name] != "" {
+			if mayBeHandlerVariable(e, cfg.Mode) && env[e.Name] != "" {
 				ignored = append(ignored, e)
 				delete(env, e.Name)
 			} else {
@@ -136,9 +136,9 @@ var (
 	classicSettings = []string{"combine_output", "write_debug", "debug_headers", "marshal_request"}
 )
 
-// mayBeForHandler reports whether an invalid variable has a plain name that the OpenFaaS watchdog
+// mayBeHandlerVariable reports whether an invalid variable has a plain name that the OpenFaaS watchdog
 // for this mode does not read.
-func mayBeForHandler(e *ConfigError, mode Mode) bool {
+func mayBeHandlerVariable(e *ConfigError, mode Mode) bool {
 	own := ofWatchdogSettings
 	if mode == ModeClassic {
 		own = classicSettings
@@ -153,19 +153,19 @@ func (c *Config) Warnings() []string {
 	var lines []string
 	for _, e := range c.ignored {
 		lines = append(lines, fmt.Sprintf("warning: %v; fwatchdog uses its default, and the handler still gets the variable. Set %s_%s to configure only fwatchdog",
-			e, prefix, strings.ToUpper(e.Name)))
+			e, envPrefix, strings.ToUpper(e.Name)))
 	}
 	return lines
 }
 
 // load reads the settings in env. The Config is only valid if there are no errors.
 func load(command, environ []string, env map[string]string, defaultMode Mode) (Config, []*ConfigError) {
-	var v variables
+	var v envSettings
 	read := settings.Load
 	if slices.Equal(environ, os.Environ()) {
-		read = settings.LoadOwn
+		read = settings.LoadFromProcessEnv
 	}
-	used, invalid := read(&v, prefix, true, env)
+	used, invalid := read(&v, envPrefix, true, env)
 	if len(command) > 0 {
 		v.FunctionProcess = slices.Clone(command)
 	}
@@ -173,8 +173,8 @@ func load(command, environ []string, env map[string]string, defaultMode Mode) (C
 	cfg.fillLogDebug()
 	cfg.fromArguments = len(command) > 0
 	cfg.Environ = handlerEnviron(environ)
-	cfg.replica, cfg.serverPort = env[contract.Replica] != "", env[contract.ServerPort]
-	cfg.parentIdleTime, _ = time.ParseDuration(env[contract.IdleTime])
+	cfg.replica, cfg.serverPort = env[contract.EnvReplica] != "", env[contract.EnvServerPort]
+	cfg.parentIdleTime, _ = time.ParseDuration(env[contract.EnvIdleTime])
 	cfg.refuseServers = cfg.replica && used["mode"].Value == ""
 	cfg.LockPath = LockPath(environ)
 	if cfg.DiskPath == "" {
@@ -189,8 +189,8 @@ func load(command, environ []string, env map[string]string, defaultMode Mode) (C
 }
 
 // defaults are the variables of an empty environment.
-var defaults = sync.OnceValue(func() (v variables) {
-	settings.Load(&v, prefix, false, nil)
+var defaults = sync.OnceValue(func() (v envSettings) {
+	settings.Load(&v, envPrefix, false, nil)
 	return v
 })
 
@@ -208,7 +208,7 @@ func DefaultConfig(m Mode) Config {
 const maxDefaultInterval = 5 * time.Second
 
 // config returns the Config with the defaults that depend on the mode or on other settings.
-func (v *variables) config(used map[string]settings.Variable, defaultMode Mode) Config {
+func (v *envSettings) config(used map[string]settings.Variable, defaultMode Mode) Config {
 	c := v.Config
 	c.Command, c.MaxInflight, c.AutoInflight = v.FunctionProcess, v.InflightLimit.limit, v.InflightLimit.auto
 	unset := func(name string) bool { return used[name].Value == "" }
@@ -231,7 +231,7 @@ func (v *variables) config(used map[string]settings.Variable, defaultMode Mode) 
 		c.QueueTimeout = c.ExecTimeout
 	}
 	c.recordDefaultTimeouts(unset)
-	c.thresholdsFromEnv = thresholdsSet{memory: !unset("max_memory"), fds: !unset("max_fds"), pids: !unset("max_pids"), disk: !unset("min_disk")}
+	c.thresholdsFromEnv = explicitThresholds{memory: !unset("max_memory"), fds: !unset("max_fds"), pids: !unset("max_pids"), disk: !unset("min_disk")}
 	if unset("ready_queue") {
 		c.ReadyQueue = max(0, c.MaxQueue) / 2
 	}
@@ -248,7 +248,7 @@ func (c *Config) checkSettings(used map[string]settings.Variable, invalid []*Con
 	reported := make(map[string]bool)
 	report := func(name, value, expected string) {
 		key := name
-		for _, s := range settings.List(new(variables)) {
+		for _, s := range settings.List(new(envSettings)) {
 			if slices.Contains(s.Names, name) {
 				key = s.Names[0]
 			}
@@ -290,24 +290,24 @@ func (c *Config) checkSettings(used map[string]settings.Variable, invalid []*Con
 	return errs
 }
 
-// distinctive are settings that a handler hardly has too. Names that are similar to them are
+// distinctiveSettings are settings that a handler hardly has too. Names that are similar to them are
 // reported even with capitals; other capitals, such as LOG_LEVEL, are for the handler.
-var distinctive = []string{"fprocess", "upstream_url", "exec_timeout", "max_inflight", "max_queue", "queue_timeout", "handler_idle_timeout"}
+var distinctiveSettings = []string{"fprocess", "upstream_url", "exec_timeout", "max_inflight", "max_queue", "queue_timeout", "handler_idle_timeout"}
 
 // misspelledSettings returns the variables that are probably meant as settings, but are
 // none, with the name of the most similar setting or "".
 func misspelledSettings(environ []string) map[string]string {
 	var names []string
-	for _, s := range settings.List(new(variables)) {
+	for _, s := range settings.List(new(envSettings)) {
 		names = append(names, s.Names...)
 	}
 	env := settings.Environ(environ)
-	misspelled := settings.Unknown(new(variables), prefix, env)
+	misspelled := settings.Unknown(new(envSettings), envPrefix, env)
 	for name := range env {
-		if slices.Contains(names, name) || strings.HasPrefix(name, prefix+"_") {
+		if slices.Contains(names, name) || strings.HasPrefix(name, envPrefix+"_") {
 			continue
 		}
-		if meant := spelling.Suggest(name, names); meant != "" && (name == strings.ToLower(name) || slices.Contains(distinctive, meant)) {
+		if meant := spelling.Suggest(name, names); meant != "" && (name == strings.ToLower(name) || slices.Contains(distinctiveSettings, meant)) {
 			misspelled[name] = meant
 		}
 	}

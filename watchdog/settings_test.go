@@ -183,7 +183,7 @@ func TestEverySetting(t *testing.T) {
 			if strings.HasSuffix(c.name, "process") {
 				base = c.with
 			}
-			prefixed := prefix + "_" + strings.ToUpper(c.name)
+			prefixed := envPrefix + "_" + strings.ToUpper(c.name)
 			for _, e := range []struct {
 				variable string
 				want     any
@@ -339,7 +339,7 @@ func TestVariablesThatAreNotSettings(t *testing.T) {
 // envconfig reads PORT or MODE for a field that has an envconfig tag.
 func TestUpperCaseNamesWithoutPrefixAreIgnored(t *testing.T) {
 	environ := []string{"fprocess=cat"}
-	for _, setting := range settings.List(new(variables)) {
+	for _, setting := range settings.List(new(envSettings)) {
 		for _, name := range setting.Names {
 			name = strings.ToUpper(name)
 			t.Setenv(name, "/x") // invalid, or not the default
@@ -409,7 +409,7 @@ var update = flag.Bool("update", false, "update the generated documentation")
 // The names of settings are unique and in lower case, and each has a description.
 func TestTags(t *testing.T) {
 	seen := make(map[string]bool)
-	for _, s := range settings.List(new(variables)) {
+	for _, s := range settings.List(new(envSettings)) {
 		for _, name := range s.Names {
 			if seen[name] || name != strings.ToLower(name) {
 				t.Errorf("name %q occurs twice or is not in lower case", name)
@@ -500,7 +500,7 @@ func modesNote(s settings.Setting) string {
 
 func configPage() string {
 	var table strings.Builder
-	for _, s := range settings.List(new(variables)) {
+	for _, s := range settings.List(new(envSettings)) {
 		fmt.Fprintf(&table, "| %s | %s | %s | %s%s |\n", nameCell(s), settingstest.Kind(s), defaultCell(s), settingstest.Markdown(s.Tag.Get("desc")), modesNote(s))
 	}
 	list := func(names []string) string { return "`" + strings.Join(names, "`, `") + "`" }
@@ -623,4 +623,4 @@ func FuzzFromEnv(f *testing.F) {
 	})
 }
 
-func TestBothLoadersAgree(t *testing.T) { settingstest.CompareLoaders[variables](t, prefix) }
+func TestBothLoadersAgree(t *testing.T) { settingstest.CompareLoaders[envSettings](t, envPrefix) }

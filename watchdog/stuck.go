@@ -12,7 +12,7 @@ import (
 func (p *probes) liveHandler() http.Handler {
 	live := p.health.Live(p.stuckReason)
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
-		p.lock.answerCheck(rw, r)
+		p.lock.setHealthCheckHeader(rw, r)
 		if p.cfg.StuckTimeout > 0 {
 			httpserver.WillBlock(rw) // for a measurement
 		}
@@ -26,22 +26,22 @@ func (p *probes) stuckReason() string {
 	if timeout <= 0 {
 		return ""
 	}
-	if p.hangs(timeout) {
+	if p.onlyTimeoutsFor(timeout) {
 		return fmt.Sprintf("stuck: requests time out, and the handler has answered none for %s", timeout)
 	}
 	// With at most one request in flight, the cause is a leak and not the load. Only a restart releases the resource.
 	p.resources.Refresh()
-	if kind, since, ok := p.resources.Tripped(); ok && min(time.Since(since), time.Since(p.resources.Crowded())) >= timeout {
+	if kind, since, ok := p.resources.Tripped(); ok && min(time.Since(since), time.Since(p.resources.LastConcurrentAt())) >= timeout {
 		return fmt.Sprintf("stuck: %s threshold exceeded for %s with at most one request in flight", kind, timeout)
 	}
 	return ""
 }
 
-// hangs reports whether requests have only timed out for that long.
-func (p *probes) hangs(timeout time.Duration) bool {
+// onlyTimeoutsFor reports whether requests have only timed out for that long.
+func (p *probes) onlyTimeoutsFor(timeout time.Duration) bool {
 	n, first, last := p.unanswered.Count()
 	// One timeout may be the fault of its request, unless no other can get a slot.
 	s := p.admission.Stats()
 	enough := n > 1 || n == 1 && s.Full() && s.LastStart.Before(first)
-	return enough && last.Sub(first) >= timeout && !p.supervisor.Sleeps()
+	return enough && last.Sub(first) >= timeout && !p.supervisor.IsAsleep()
 }

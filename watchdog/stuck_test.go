@@ -21,7 +21,7 @@ func TestStuck(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := startStubborn(t, "tcp", "stuck_timeout=1ns", "exec_timeout=300ms", c.env)
-			s.until("the handler serves", func() bool { return !s.supervisor.Holds() })
+			s.until("the handler serves", func() bool { return !s.supervisor.BlocksRequests() })
 			for range c.n {
 				s.wantStatus(s.send(c.request), 504)
 			}

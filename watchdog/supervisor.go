@@ -30,7 +30,7 @@ func (c *Config) idleGrace() time.Duration {
 }
 
 func (c *Config) restartsHandler() bool {
-	return c.HandlerIdleTimeout > 0 || c.HandlerMaxRequests > 0 || c.restartsCrashed() || c.restartsStuck()
+	return c.HandlerIdleTimeout > 0 || c.HandlerMaxRequests > 0 || c.restartsOnCrash() || c.restartsWhenStuck()
 }
 
 func (c *Config) checkMaxRequests(report reportFunc) {
@@ -38,7 +38,7 @@ func (c *Config) checkMaxRequests(report reportFunc) {
 	case n < 0:
 		report("handler_max_requests", strconv.Itoa(n), "a number that is not negative")
 	case n > 0 && (c.Mode != ModeHTTP || len(c.Command) == 0):
-		report("handler_max_requests", strconv.Itoa(n), "0, or "+contract.Name("mode")+"=http with a command: fwatchdog can only restart a server that it has started")
+		report("handler_max_requests", strconv.Itoa(n), "0, or "+contract.SettingName("mode")+"=http with a command: fwatchdog can only restart a server that it has started")
 	}
 }
 
@@ -46,7 +46,7 @@ func (c *Config) checkSleep(report reportFunc) {
 	switch value := c.HandlerIdleTimeout.String(); {
 	case c.HandlerIdleTimeout <= 0:
 	case c.Mode != ModeHTTP:
-		report("handler_idle_timeout", value, "off, or "+contract.Name("mode")+"=http: in other modes, no process runs between requests")
+		report("handler_idle_timeout", value, "off, or "+contract.SettingName("mode")+"=http: in other modes, no process runs between requests")
 	case len(c.Command) == 0:
 		report("handler_idle_timeout", value, "off, or a command in fprocess or after --: fwatchdog can only stop a handler that it has started")
 	}
@@ -62,7 +62,7 @@ func (w *Watchdog) Wake() {
 	}
 }
 
-// handlerCondition returns the value of contract.HeaderHandler.
+// handlerCondition returns the value of contract.HeaderHandlerCondition.
 func handlerCondition(s *handler.Supervisor) string {
 	switch {
 	case s.Failure() != nil:
@@ -73,9 +73,9 @@ func handlerCondition(s *handler.Supervisor) string {
 	return contract.HandlerNormal
 }
 
-// handsBack reports whether another pod would serve r sooner than this one, whose handler r would wait for.
-func (w *Watchdog) handsBack(r *http.Request) bool {
-	return r.Header.Get(contract.HeaderHasOther) == "true" && handlerCondition(w.supervisor) != contract.HandlerNormal
+// shouldRejectDuringRestart reports whether another pod would serve r sooner than this one, whose handler r would wait for.
+func (w *Watchdog) shouldRejectDuringRestart(r *http.Request) bool {
+	return r.Header.Get(contract.HeaderHasOtherPod) == "true" && handlerCondition(w.supervisor) != contract.HandlerNormal
 }
 
 // httpRunner sets w.proxy and w.supervisor.
@@ -93,23 +93,23 @@ func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 	}
 	p.Reuse, p.OnConnect, p.HTTP2 = reuseModes[c.Reuse], w.metrics.countConnections(), httpserver.HasHTTP2
 	p.HideDisconnect, p.Memory.Free = c.HideDisconnect, c.newFreeMemory()
-	p.Follower = &call.Follower{Timeout: cmp.Or(w.timeouts.Exec, c.WriteTimeout), KeepsSlot: c.MaxInflight > 0, Warnf: w.log.warnf}
+	p.Follower = &call.AbandonedTracker{Timeout: cmp.Or(w.timeouts.Exec, c.WriteTimeout), KeepsSlot: c.MaxInflight > 0, Warnf: w.log.warnf}
 	only, _ := strconv.ParseUint(c.serverPort, 10, 16)
 	cfg := handler.Config{
-		Command: c.Command, Environ: c.Environ, FindPort: c.UpstreamURL == "", OnlyPort: uint16(only), NamedPort: c.namedPort(), OwnsProcess: w.ownsProcess(),
+		Command: c.Command, Environ: c.Environ, FindPort: c.UpstreamURL == "", OnlyPort: uint16(only), NamedPort: c.wrappedServerPort(), OwnsProcess: w.ownsProcess(),
 		IdleTimeout: c.HandlerIdleTimeout, WakeTimeout: cmp.Or(w.timeouts.Exec, w.timeouts.Silence.Value), IdleGrace: c.idleGrace(), Abort: w.kill, HibernateTimeout: c.HibernateTimeout,
 		BusyWithin: cmp.Or(c.HandlerIdleTimeout, c.parentIdleTime), MeasureWork: c.AwakeWhileBusy, OnDemand: c.HandlerIdleTimeout > 0 || c.replica,
-		MaxRequests: c.HandlerMaxRequests, JobTimeout: w.timeouts.Job(),
-		Reaper: w.reaper, Proxy: p, CopyOutput: w.output.copy, OnEvent: w.onEvent, Logf: w.log.printf,
+		MaxRequests: c.HandlerMaxRequests, JobTimeout: w.timeouts.HandlerLimit(),
+		Reaper: w.reaper, Proxy: p, CopyOutput: w.logOutput.copy, OnEvent: w.onEvent, Logf: w.log.printf,
 		Draining: func() bool { return w.health.State() >= health.Draining },
 	}
-	if w.room != nil {
-		cfg.AwaitAdmission = w.room.Await
+	if w.parentAdmission != nil {
+		cfg.AwaitAdmission = w.parentAdmission.Await
 	}
 	cfg.HasNeighbors = c.replica
-	cfg.Restart, cfg.FaultGrace = c.restartsCrashed(), c.KillGrace
-	if c.restartsStuck() {
-		cfg.Stuck = func() bool { return w.probes.hangs(c.StuckTimeout) }
+	cfg.Restart, cfg.FaultGrace = c.restartsOnCrash(), c.KillGrace
+	if c.restartsWhenStuck() {
+		cfg.Stuck = func() bool { return w.probes.onlyTimeoutsFor(c.StuckTimeout) }
 	}
 	p.KeepUnsent = cfg.Restart || cfg.Stuck != nil
 	if w.ownsProcess() {
@@ -119,25 +119,25 @@ func (w *Watchdog) httpRunner() (_ call.Runner, err error) {
 	if c.ReadyPath != "" {
 		cfg.ReadyPath = w.probes.readyPath.freshStatus
 	}
-	w.hibernation = hibernation{cfg: c, log: w.log, metrics: w.metrics}
+	w.hibernation = hibernationReporter{cfg: c, log: w.log, metrics: w.metrics}
 	if err := w.hibernation.prepare(); err != nil {
 		return nil, err
 	}
 	w.hibernation.denyIOUring()
 	cfg.HibernateDir = w.hibernation.dir
-	if w.room != nil && w.hibernation.on() {
-		w.room.MayHibernate()
+	if w.parentAdmission != nil && w.hibernation.enabled() {
+		w.parentAdmission.MarkHibernatable()
 	}
 	w.proxy, w.supervisor = p, handler.New(cfg)
 	w.probes.supervisor = w.supervisor
 	w.admission.Handler = w.supervisor
 	if c.restartsHandler() {
-		w.metrics.registerSleep(w.supervisor.Sleeps, w.supervisor.RestartTime)
-		w.admission.HandsBack, w.chain.Failure = w.handsBack, w.supervisor.Failure
+		w.metrics.registerSleep(w.supervisor.IsAsleep, w.supervisor.RestartTime)
+		w.admission.HandsBack, w.chain.Failure = w.shouldRejectDuringRestart, w.supervisor.Failure
 	}
 	if cfg.Restart {
 		w.metrics.registerCrashes()
-		w.chain.Responds = w.supervisor.NoteResponse
+		w.chain.Responds = w.supervisor.RecordResponse
 	}
 	return call.Forward(w.supervisor, p), nil
 }

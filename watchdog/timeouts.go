@@ -10,29 +10,29 @@ import (
 // This file decides which timeouts apply; docs/reference/fwatchdog.md states the rule. Package call applies
 // them to a request.
 
-// defaultValue is the value that a timeout got because it was not set.
-type defaultValue struct {
+// defaultTimeout is the value that a timeout got because it was not set.
+type defaultTimeout struct {
 	value time.Duration
 	valid bool
 }
 
 // is reports whether a field with the value d still has its default: neither a variable nor the
 // program has set it.
-func (v defaultValue) is(d time.Duration) bool { return v.valid && v.value == d }
+func (v defaultTimeout) is(d time.Duration) bool { return v.valid && v.value == d }
 
 // defaultTimeouts are the timeouts that FromEnv or DefaultConfig has given their defaults.
-type defaultTimeouts struct{ read, write, exec, client, queue, shutdown, kill defaultValue }
+type defaultTimeouts struct{ read, write, exec, client, queue, shutdown, kill defaultTimeout }
 
 // recordDefaultTimeouts is called when all fields of c have their values or defaults.
 func (c *Config) recordDefaultTimeouts(unset func(name string) bool) {
 	c.unset = defaultTimeouts{
-		read:     defaultValue{c.ReadTimeout, unset("read_timeout")},
-		write:    defaultValue{c.WriteTimeout, unset("write_timeout")},
-		exec:     defaultValue{c.ExecTimeout, unset("exec_timeout")},
-		client:   defaultValue{c.ClientTimeout, unset("client_timeout")},
-		queue:    defaultValue{c.QueueTimeout, unset("queue_timeout")},
-		shutdown: defaultValue{c.ShutdownTimeout, unset("shutdown_timeout")},
-		kill:     defaultValue{c.KillGrace, unset("kill_grace")},
+		read:     defaultTimeout{c.ReadTimeout, unset("read_timeout")},
+		write:    defaultTimeout{c.WriteTimeout, unset("write_timeout")},
+		exec:     defaultTimeout{c.ExecTimeout, unset("exec_timeout")},
+		client:   defaultTimeout{c.ClientTimeout, unset("client_timeout")},
+		queue:    defaultTimeout{c.QueueTimeout, unset("queue_timeout")},
+		shutdown: defaultTimeout{c.ShutdownTimeout, unset("shutdown_timeout")},
+		kill:     defaultTimeout{c.KillGrace, unset("kill_grace")},
 	}
 	c.extendDefaultTimeouts()
 }
@@ -74,13 +74,13 @@ func (c *Config) timeouts() (t call.Timeouts) {
 		t.Exec = c.ExecTimeout
 		return t
 	}
-	t.Silence = call.Limit{Name: "exec_timeout", Value: c.ExecTimeout, Silence: true}
+	t.Silence = call.TimeLimit{Name: "exec_timeout", Value: c.ExecTimeout, Silence: true}
 	// An event stream may outlast write_timeout, and in mode classic, exec_timeout has no default.
 	if t.Write > c.ExecTimeout || c.ExecTimeout == 0 {
 		t.Silence.Name, t.Silence.Value = "write_timeout", c.WriteTimeout
 	}
 	if !readSet && c.unset.client.is(c.ClientTimeout) && t.Write == 0 {
-		t.UploadSilence = call.Limit{Name: "read_timeout", Value: c.ReadTimeout, Silence: true}
+		t.UploadSilence = call.TimeLimit{Name: "read_timeout", Value: c.ReadTimeout, Silence: true}
 	}
 	return t
 }

@@ -91,7 +91,7 @@ func startPaced(t *testing.T, mode Mode, d time.Duration, env ...string) *instan
 		t.Fatal(err)
 	}
 	cfg.Handler = http.HandlerFunc(paced)
-	for field, unset := range map[*time.Duration]*defaultValue{
+	for field, unset := range map[*time.Duration]*defaultTimeout{
 		&cfg.ReadTimeout: &cfg.unset.read, &cfg.WriteTimeout: &cfg.unset.write, &cfg.ExecTimeout: &cfg.unset.exec,
 	} {
 		if unset.valid && *field > 0 {
@@ -170,7 +170,7 @@ func TestTimeoutsInEveryMode(t *testing.T) {
 					if c.exceeded == "" {
 						return got == "200 "+strings.Repeat("line\n", c.lines)
 					}
-					exceeded, named := expand(c.exceeded), header.Get(contract.HeaderExceeded)
+					exceeded, named := expand(c.exceeded), header.Get(contract.HeaderTimeoutExceeded)
 					want := "504 " + named + "\n"
 					switch {
 					case strings.HasPrefix(got, "200 line") && strings.HasSuffix(got, "unexpected EOF"):

@@ -34,7 +34,7 @@ const expectedReuse = "auto, on or off"
 
 // UnmarshalText implements encoding.TextUnmarshaler. It also accepts the other spellings of booleans.
 func (r *Reuse) UnmarshalText(text []byte) error {
-	switch on, ok := spelling.Bool(string(text)); {
+	switch on, ok := spelling.ParseBool(string(text)); {
 	case len(text) == 0 || strings.EqualFold(string(text), "auto"):
 		*r = ReuseAuto
 	case !ok:
@@ -63,7 +63,7 @@ func (w *Watchdog) checkOwnUpstream() error {
 	port, _ := strconv.Atoi(cmp.Or(u.Port(), "80"))
 	for setting, l := range map[string]net.Listener{"port": w.listener, "metrics_port": w.metricsListener} {
 		own := l.Addr().(*net.TCPAddr).AddrPort()
-		if int(own.Port()) == port && slices.ContainsFunc(resolve(u.Hostname()), func(to netip.Addr) bool { return accepts(own.Addr(), to) }) {
+		if int(own.Port()) == port && slices.ContainsFunc(resolveHost(u.Hostname()), func(to netip.Addr) bool { return listenerAccepts(own.Addr(), to) }) {
 			return settings.NewError("upstream_url", w.cfg.UpstreamURL, fmt.Sprintf(
 				"a port other than the watchdog's own (%s=%d), because it would send requests to itself; move the handler, or change %[1]s", setting, port))
 		}
@@ -71,8 +71,8 @@ func (w *Watchdog) checkOwnUpstream() error {
 	return nil
 }
 
-// resolve returns the addresses of host, or none if they are unknown.
-func resolve(host string) []netip.Addr {
+// resolveHost returns the addresses of host, or none if they are unknown.
+func resolveHost(host string) []netip.Addr {
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
 	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
@@ -82,8 +82,8 @@ func resolve(host string) []netip.Addr {
 	return addrs
 }
 
-// accepts reports whether a listener at the address own gets the connections to the address to.
-func accepts(own, to netip.Addr) bool {
+// listenerAccepts reports whether a listener at the address own gets the connections to the address to.
+func listenerAccepts(own, to netip.Addr) bool {
 	own, to = own.Unmap().WithZone(""), to.Unmap().WithZone("")
 	switch {
 	case to.IsUnspecified(): // means this machine; Go tries both families for ::

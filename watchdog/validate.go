@@ -41,12 +41,12 @@ func (c *Config) check(report reportFunc) {
 	c.checkTimes(report)
 	c.checkQueue(report)
 	c.checkProbePaths(report)
-	c.checkLight(report)
+	c.checkLightRequests(report)
 	c.checkFairQueue(report)
 	c.checkSleep(report)
 	c.checkMaxRequests(report)
 	if c.MinDisk != (Threshold{}) && c.DiskPath == "" {
-		report("disk_path", "", "a directory, unless "+contract.Name("min_disk")+" is off")
+		report("disk_path", "", "a directory, unless "+contract.SettingName("min_disk")+" is off")
 	}
 	if c.MaxHeader < 0 || c.MaxHeader > maxHeader {
 		report("max_header", strconv.FormatInt(c.MaxHeader, 10), fmt.Sprintf("a number of bytes up to %d", maxHeader))
@@ -77,10 +77,10 @@ func (c *Config) check(report reportFunc) {
 	}
 	if c.JWTAuth {
 		if c.FunctionName == "" {
-			report("OPENFAAS_NAME", "", "the function's name, because "+contract.Name("jwt_auth")+" is on")
+			report("OPENFAAS_NAME", "", "the function's name, because "+contract.SettingName("jwt_auth")+" is on")
 		}
 		if c.FunctionNamespace == "" {
-			report("OPENFAAS_NAMESPACE", "", "the function's namespace, because "+contract.Name("jwt_auth")+" is on")
+			report("OPENFAAS_NAMESPACE", "", "the function's namespace, because "+contract.SettingName("jwt_auth")+" is on")
 		}
 	}
 }
@@ -199,9 +199,9 @@ func (c *Config) checkQueue(report reportFunc) {
 		report("max_queue", strconv.Itoa(c.MaxQueue), "a number that is not negative")
 		return
 	case c.MaxQueue > 0 && c.MaxInflight <= 0:
-		report("max_queue", strconv.Itoa(c.MaxQueue), contract.Name("max_inflight")+" to be set too, because without a limit no request waits")
+		report("max_queue", strconv.Itoa(c.MaxQueue), contract.SettingName("max_inflight")+" to be set too, because without a limit no request waits")
 	}
 	if c.ReadyQueue < 0 || c.ReadyQueue > c.MaxQueue {
-		report("ready_queue", strconv.Itoa(c.ReadyQueue), "a number from 0 to "+contract.Name("max_queue"))
+		report("ready_queue", strconv.Itoa(c.ReadyQueue), "a number from 0 to "+contract.SettingName("max_queue"))
 	}
 }

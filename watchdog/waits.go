@@ -18,10 +18,10 @@ var waitBuckets = []float64{0.005, 0.025, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 20, 30,
 
 // registerWaits adds the histograms of a's waits.
 func (m *metrics) registerWaits(a *admission.Controller) {
-	slot := prometheus.NewHistogram(prometheus.HistogramOpts{Name: contract.MetricQueueWait, Help: help(contract.MetricQueueWait), Buckets: prometheus.DefBuckets})
-	all := prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: contract.MetricWait, Help: help(contract.MetricWait), Buckets: waitBuckets}, []string{"cause"})
-	all.WithLabelValues(admission.Slot.String()) // rate() misses what a series has when it first appears
-	all.WithLabelValues(admission.Memory.String())
+	slot := prometheus.NewHistogram(prometheus.HistogramOpts{Name: contract.MetricQueueWait, Help: metricHelp(contract.MetricQueueWait), Buckets: prometheus.DefBuckets})
+	all := prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: contract.MetricWait, Help: metricHelp(contract.MetricWait), Buckets: waitBuckets}, []string{"cause"})
+	all.WithLabelValues(admission.CauseSlot.String()) // rate() misses what a series has when it first appears
+	all.WithLabelValues(admission.CauseMemory.String())
 	m.registry.MustRegister(slot, all)
 	a.OnSlot = func(d time.Duration) { slot.Observe(d.Seconds()) }
 	a.OnWait = func(cause admission.Cause, d time.Duration) { all.WithLabelValues(cause.String()).Observe(d.Seconds()) }

@@ -48,15 +48,15 @@ func Wrap(port string, command, environ []string) (Config, error) {
 	return cfg, nil
 }
 
-func (c *Config) wraps() bool { return c.wrapPort != 0 }
+func (c *Config) wrapsServer() bool { return c.wrapPort != 0 }
 
-// sharesStopTime reports whether a stopping server gets what requests have left of ShutdownTimeout.
-func (c *Config) sharesStopTime() bool { return c.wraps() && c.unset.kill.is(c.KillGrace) }
+// sharesShutdownTimeout reports whether a stopping server gets what requests have left of ShutdownTimeout.
+func (c *Config) sharesShutdownTimeout() bool { return c.wrapsServer() && c.unset.kill.is(c.KillGrace) }
 
 func (c *Config) wrapURL() string { return fmt.Sprint("http://127.0.0.1:", c.wrapPort) }
 
-// namedPort returns the port of -wrap, or 0 if there is none or upstream_url replaces it.
-func (c *Config) namedPort() uint16 {
+// wrappedServerPort returns the port of -wrap, or 0 if there is none or upstream_url replaces it.
+func (c *Config) wrappedServerPort() uint16 {
 	if c.UpstreamURL != c.wrapURL() {
 		return 0
 	}
@@ -64,7 +64,7 @@ func (c *Config) namedPort() uint16 {
 }
 
 func (c *Config) checkWrap() error {
-	port := int(c.namedPort())
+	port := int(c.wrappedServerPort())
 	switch {
 	case c.Mode != ModeHTTP:
 		return settings.NewError("mode", string(c.Mode), "http or unset, because -wrap runs a server")

@@ -12,13 +12,13 @@ func TestSettingsOverrideTheDefaultsOfWrap(t *testing.T) {
 		{"WATCHDOG_EXEC_TIMEOUT=1m", "WATCHDOG_PREFIX_LOGS=true", "WATCHDOG_UPSTREAM_URL=unix:///app.sock"},
 	} {
 		c, err := Wrap("80", []string{"server"}, environ)
-		if err != nil || c.ExecTimeout != time.Minute || !c.PrefixLogs || c.UpstreamURL != "unix:///app.sock" || c.namedPort() != 0 {
+		if err != nil || c.ExecTimeout != time.Minute || !c.PrefixLogs || c.UpstreamURL != "unix:///app.sock" || c.wrappedServerPort() != 0 {
 			t.Errorf("%q: got %v, %v, %q, %v", environ, c.ExecTimeout, c.PrefixLogs, c.UpstreamURL, err)
 		}
 	}
 	c, err := Wrap("80", []string{"server"}, []string{"A=b"})
-	if err != nil || c.ExecTimeout != 0 || c.PrefixLogs || c.namedPort() != 80 || strings.Join(c.Environ, " ") != "A=b" {
-		t.Errorf("got %v, %v, %d, %q, %v", c.ExecTimeout, c.PrefixLogs, c.namedPort(), c.Environ, err)
+	if err != nil || c.ExecTimeout != 0 || c.PrefixLogs || c.wrappedServerPort() != 80 || strings.Join(c.Environ, " ") != "A=b" {
+		t.Errorf("got %v, %v, %d, %q, %v", c.ExecTimeout, c.PrefixLogs, c.wrappedServerPort(), c.Environ, err)
 	}
 }
 

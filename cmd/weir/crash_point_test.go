@@ -107,7 +107,7 @@ func (s *crashingStore) reach(step string) {
 }
 
 func stepOf(step string, lane queue.Lane) string {
-	if lane == queue.Callbacks {
+	if lane == queue.CallbackLane {
 		return "callback " + step
 	}
 	return step

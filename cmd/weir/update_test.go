@@ -23,7 +23,7 @@ func TestUpdateLosesNothing(t *testing.T) {
 	t.Parallel()
 	programtest.SkipIfShort(t)
 	paths, _ := filepath.Glob(filepath.Join(fixtureDir, "*.zip"))
-	for format := 1; format <= queue.Format; format++ {
+	for format := 1; format <= queue.FormatVersion; format++ {
 		if !slices.ContainsFunc(paths, func(path string) bool { return strings.Contains(path, fmt.Sprintf("format%d-", format)) }) {
 			t.Errorf("%s has no fixture of format %d", fixtureDir, format)
 		}

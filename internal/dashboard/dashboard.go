@@ -67,8 +67,8 @@ func Handler(cfg Config) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) { http.ServeFileFS(w, r, static, "static/index.html") })
 	mux.Handle("GET /static/{file}", http.FileServerFS(static))
-	mux.Handle("GET /overview", onlyForScript(cfg.serveOverview))
-	management := onlyForScript(cfg.API.Management().ServeHTTP)
+	mux.Handle("GET /overview", requireScriptHeader(cfg.serveOverview))
+	management := requireScriptHeader(cfg.API.Management().ServeHTTP)
 	for _, route := range apiRoutes {
 		mux.Handle(route, management)
 	}
@@ -81,7 +81,7 @@ func Handler(cfg Config) http.Handler {
 	})
 }
 
-func onlyForScript(next http.HandlerFunc) http.HandlerFunc {
+func requireScriptHeader(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get(scriptHeader) == "" {
 			http.Error(w, "this path is only for the dashboard's own page; the API is on the port of the gateway", http.StatusForbidden)

@@ -33,7 +33,7 @@ func Main(version, commit, defaultMode string) {
 	var wrap *string // nil without the flag
 	flag.Func("wrap", "run COMMAND as an existing image's server, which listens on `PORT`: without timeouts, and with its own log, stop signal and exit code",
 		func(port string) error { wrap = &port; return nil })
-	explainName := func() bool { return explainWrongName(version, commit, watchdog.Mode(defaultMode)) }
+	explainName := func() bool { return explainWrongProgram(version, commit, watchdog.Mode(defaultMode)) }
 	flag.Usage = func() {
 		io.WriteString(flag.CommandLine.Output(), usage)
 		flag.PrintDefaults()
@@ -103,8 +103,8 @@ func readConfig(wrap *string, defaultMode watchdog.Mode) (watchdog.Config, error
 	return watchdog.FromCommand(command(), os.Environ(), defaultMode)
 }
 
-// noCommand explains the usual cause of a -- without a command.
-const noCommand = `No command follows --. In a Dockerfile, ENTRYPOINT clears the CMD of the base image.
+// noCommandText explains the usual cause of a -- without a command.
+const noCommandText = `No command follows --. In a Dockerfile, ENTRYPOINT clears the CMD of the base image.
 Put the image's old entrypoint after --, and repeat its CMD. This command prints both lines for the base image:
 docker inspect -f 'ENTRYPOINT ["fwatchdog", "-wrap", "{{$or := ""}}{{range $p, $_ := .Config.ExposedPorts}}{{$or}}{{$p}}{{$or = " or "}}{{else}}PORT{{end}}", "--"{{range .Config.Entrypoint}}, {{json .}}{{end}}]{{println}}{{with .Config.Cmd}}CMD {{json .}}{{end}}' IMAGE`
 
@@ -117,7 +117,7 @@ const gcPercent = 200
 func run(version, commit string, wrap *string, defaultMode watchdog.Mode) error {
 	parent.Connect()
 	defer parent.Flush()
-	contract.UseFlags(os.Getenv(contract.Run) != "")
+	contract.UseFlags(os.Getenv(contract.EnvRun) != "")
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(gcPercent)
 	}
@@ -131,7 +131,7 @@ func run(version, commit string, wrap *string, defaultMode watchdog.Mode) error 
 	if err != nil {
 		text := err.Error()
 		if bare && (wrap != nil || lacksHandler(defaultMode)) {
-			text += "\n" + noCommand
+			text += "\n" + noCommandText
 		}
 		log.Printf("Version: %s\tSHA: %s", version, commit)
 		for line := range strings.SplitSeq(text, "\n") {
@@ -145,7 +145,7 @@ func run(version, commit string, wrap *string, defaultMode watchdog.Mode) error 
 	}
 	if cfg.Mode == watchdog.ModeHTTP {
 		if bare && len(cfg.Command) == 0 { // valid with upstream_url
-			log.Print(noCommand)
+			log.Print(noCommandText)
 		}
 		socket.ReserveProcessors(os.Getenv("GOMAXPROCS") != "")
 	}

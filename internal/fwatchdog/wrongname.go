@@ -14,16 +14,16 @@ import (
 // weirCommands are the commands of cmd/weir.
 var weirCommands = []string{"calls", "completion", "generate", "help", "inject", "logs", "run", "scale", "status", "up", "version", "wake"}
 
-const wrongName = `This program is fwatchdog, not weir: Go gives it that name when it installs %s
+const wrongProgramText = `This program is fwatchdog, not weir: Go gives it that name when it installs %s
 without /cmd/... at the end. In a checkout, "make build" puts weir and fwatchdog into bin/.
 To install them from a published module, run:
 
   %s
 `
 
-// explainWrongName says how to install weir if the user takes this program for it, and reports whether
+// explainWrongProgram says how to install weir if the user takes this program for it, and reports whether
 // it did. With a handler, fwatchdog works under any name.
-func explainWrongName(version, commit string, defaultMode watchdog.Mode) bool {
+func explainWrongProgram(version, commit string, defaultMode watchdog.Mode) bool {
 	if filepath.Base(os.Args[0]) != "weir" {
 		return false
 	}
@@ -31,7 +31,7 @@ func explainWrongName(version, commit string, defaultMode watchdog.Mode) bool {
 	if !weirCommand && (hasCommand() || !lacksHandler(defaultMode)) {
 		return false
 	}
-	fmt.Fprintf(os.Stderr, wrongName, buildinfo.Module, buildinfo.InstallCommand(version, commit))
+	fmt.Fprintf(os.Stderr, wrongProgramText, buildinfo.Module, buildinfo.InstallCommand(version, commit))
 	return true
 }
 

@@ -75,14 +75,14 @@ type namespaceCache struct {
 // The resources to list in every scope. The first two are also the kinds of
 // workloads.
 const (
-	deployments  = function.KindDeployment
-	statefulSets = function.KindStatefulSet
-	replicaSets  = "ReplicaSet"
-	allPods      = "Pod"
-	allHPAs      = "HorizontalPodAutoscaler"
-	allLeases    = "Lease"
-	allServices  = "Service"
-	allSlices    = "EndpointSlice"
+	kindDeployments    = function.KindDeployment
+	kindStatefulSets   = function.KindStatefulSet
+	kindReplicaSets    = "ReplicaSet"
+	kindPods           = "Pod"
+	kindHPAs           = "HorizontalPodAutoscaler"
+	kindLeases         = "Lease"
+	kindServices       = "Service"
+	kindEndpointSlices = "EndpointSlice"
 	// indexedServices are the Services as the cache stores them.
 	indexedServices = "targets of Services"
 	// servicePorts are the ports of the functions' Services, which follow from all others.
@@ -92,7 +92,7 @@ const (
 func newObjectCache(log *slog.Logger, scopes []string, sendEvent func(client.ObjectRef, function.Event) bool) *objectCache {
 	c := &objectCache{log: log, sendEvent: sendEvent, scopes: map[string]*scope{}, namespaces: map[string]*namespaceCache{}}
 	for _, ns := range scopes {
-		c.scopes[ns] = &scope{unlisted: map[string]bool{deployments: true, statefulSets: true, allPods: true, allHPAs: true}, stale: map[string]bool{}}
+		c.scopes[ns] = &scope{unlisted: map[string]bool{kindDeployments: true, kindStatefulSets: true, kindPods: true, kindHPAs: true}, stale: map[string]bool{}}
 	}
 	return c
 }
@@ -163,7 +163,7 @@ func (c *objectCache) refresh(decided func(scope string) bool) {
 	defer c.mu.Unlock()
 	for name := range c.scopes {
 		if decided(name) {
-			c.markListed(name, allLeases)
+			c.markListed(name, kindLeases)
 		}
 	}
 	for _, ns := range c.namespaces {
@@ -379,7 +379,7 @@ func (c *objectCache) publish(ns *namespaceCache, name string) {
 	if !c.synced(ns.name) {
 		return
 	}
-	w, hidden := ns.workloads[workloadKey{deployments, name}], ns.workloads[workloadKey{statefulSets, name}]
+	w, hidden := ns.workloads[workloadKey{kindDeployments, name}], ns.workloads[workloadKey{kindStatefulSets, name}]
 	if w == nil {
 		w, hidden = hidden, nil
 	}
@@ -388,10 +388,10 @@ func (c *objectCache) publish(ns *namespaceCache, name string) {
 	}
 	w.hidden = false
 	if hidden != nil && !hidden.hidden {
-		c.hide(hidden)
+		c.unpublish(hidden)
 	}
-	ns.updateRule(w)
-	c.noteReadyAtZero(w)
+	ns.updatePortRule(w)
+	c.syncReadyAtZero(w)
 	fn := w.function(ns.hpaCount[workloadKey{w.kind, name}] > 0)
 	w.zeroHPA = ns.zeroHPAOf(workloadKey{w.kind, name})
 	fn.ZeroBlocker, fn.OOMKill = c.zeroBlocker(w), w.lastOOMKill()
@@ -403,7 +403,7 @@ func (c *objectCache) publish(ns *namespaceCache, name string) {
 	c.reportWarnings(w)
 }
 
-func (c *objectCache) hide(w *workload) {
+func (c *objectCache) unpublish(w *workload) {
 	w.hidden = true
 	if w.published != nil {
 		c.fleet.Delete(w.ref)

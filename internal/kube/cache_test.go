@@ -48,7 +48,7 @@ func newTestCache(scopes ...string) (*objectCache, *fleet.Fleet, *sentEvents) {
 func listAll(v *objectCache, ns string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	for _, kind := range []string{deployments, statefulSets, allPods, allHPAs} {
+	for _, kind := range []string{kindDeployments, kindStatefulSets, kindPods, kindHPAs} {
 		v.markListed(ns, kind)
 	}
 }
@@ -82,7 +82,7 @@ func livePod(ns, name, uid string, labels map[string]string, owner workloadKey) 
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: ns, Name: name, UID: types.UID(uid), Labels: maps.Clone(labels)}}
 	p.Labels["pod-template-hash"] = "77"
 	if owner == (workloadKey{}) {
-		owner = workloadKey{replicaSets, labels["app"] + "-77"}
+		owner = workloadKey{kindReplicaSets, labels["app"] + "-77"}
 	}
 	p.OwnerReferences = []metav1.OwnerReference{{Kind: owner.kind, Name: owner.name, Controller: &yes}}
 	p.Status.PodIP = "198.51.100.1"
@@ -133,14 +133,14 @@ func TestSameName(t *testing.T) {
 	ref := function.Ref{Name: "f", Namespace: "ns"}
 	v.putWorkload(readStatefulSet(statefulSet("ns", "f", "s", map[string]string{"app": "s"})))
 	first := f.Get(ref)
-	if first.Function().Kind != statefulSets {
+	if first.Function().Kind != kindStatefulSets {
 		t.Fatalf("published as a %s", first.Function().Kind)
 	}
 	owner.leader = false
 	for range 3 {
 		v.putWorkload(readDeployment(deployment("ns", "f", "d", map[string]string{"app": "d"}, marked)))
 	}
-	if e := f.Get(ref); e == first || e.Function().Kind != deployments || !first.Deleted() {
+	if e := f.Get(ref); e == first || e.Function().Kind != kindDeployments || !first.Deleted() {
 		t.Errorf("a %s is served; old entry deleted: %t", e.Function().Kind, first.Deleted())
 	}
 	if len(owner.all) != 0 {
@@ -153,11 +153,11 @@ func TestSameName(t *testing.T) {
 	if want := []string{"StatefulSet f NameTaken"}; !slices.Equal(owner.all, want) {
 		t.Errorf("sent %v, expected %v", owner.all, want)
 	}
-	v.deleteWorkload(deployments, types.NamespacedName{Namespace: "ns", Name: "f"})
-	if e := f.Get(ref); e == nil || e.Function().Kind != statefulSets {
+	v.deleteWorkload(kindDeployments, types.NamespacedName{Namespace: "ns", Name: "f"})
+	if e := f.Get(ref); e == nil || e.Function().Kind != kindStatefulSets {
 		t.Error("the StatefulSet is not served after the Deployment was deleted")
 	}
-	v.deleteWorkload(statefulSets, types.NamespacedName{Namespace: "ns", Name: "f"})
+	v.deleteWorkload(kindStatefulSets, types.NamespacedName{Namespace: "ns", Name: "f"})
 	if f.Get(ref) != nil || len(v.namespaces) != 0 {
 		t.Errorf("still published: %t; %d namespaces are left", f.Get(ref) != nil, len(v.namespaces))
 	}
@@ -166,7 +166,7 @@ func TestSameName(t *testing.T) {
 func TestHPA(t *testing.T) {
 	v, f, _ := newTestCache(client.AllNamespaces)
 	v.putWorkload(readDeployment(deployment("ns", "f", "d", map[string]string{"app": "d"}, marked)))
-	v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h"}, workloadKey{deployments, "f"})
+	v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h"}, workloadKey{kindDeployments, "f"})
 	listAll(v, client.AllNamespaces)
 	autoscaled := func() bool { return f.Get(function.Ref{Name: "f", Namespace: "ns"}).Function().ExternallyScaled }
 	for i, step := range []struct {
@@ -174,10 +174,12 @@ func TestHPA(t *testing.T) {
 		want bool
 	}{
 		{func() {}, true},
-		{func() { v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h2"}, workloadKey{deployments, "f"}) }, true},
+		{func() { v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h2"}, workloadKey{kindDeployments, "f"}) }, true},
 		{func() { v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h"}, workloadKey{}) }, true},
-		{func() { v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h2"}, workloadKey{statefulSets, "f"}) }, false},
-		{func() { v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h2"}, workloadKey{deployments, "f"}) }, true},
+		{func() {
+			v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h2"}, workloadKey{kindStatefulSets, "f"})
+		}, false},
+		{func() { v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h2"}, workloadKey{kindDeployments, "f"}) }, true},
 		{func() { hpaStore(v, client.AllNamespaces).Retain(nil) }, false},
 		{func() { hpaStore(v, client.AllNamespaces).Retain(nil) }, false},
 	} {
@@ -197,19 +199,19 @@ func TestPodsOfOverlappingSelectors(t *testing.T) {
 	v.putWorkload(readStatefulSet(statefulSet("ns", "s", "s", app)))
 	hashed := map[string]string{"app": "x", "pod-template-hash": "77"}
 	for name, owner := range map[string]workloadKey{
-		"of-a": {"ReplicaSet", "a-77"}, "of-b": {"ReplicaSet", "b-77"}, "of-s": {statefulSets, "s"},
-		"of-t": {statefulSets, "t"}, "of-job": {"Job", "a"}, "of-daemons": {"DaemonSet", "a"},
+		"of-a": {"ReplicaSet", "a-77"}, "of-b": {"ReplicaSet", "b-77"}, "of-s": {kindStatefulSets, "s"},
+		"of-t": {kindStatefulSets, "t"}, "of-job": {"Job", "a"}, "of-daemons": {"DaemonSet", "a"},
 		"adopted": {"ReplicaSet", "old-77"}, "of-other": {"ReplicaSet", "a-b-77"},
 	} {
 		v.putPod(readPod(livePod("ns", name, name, hashed, owner)))
 	}
-	v.putReplicaSet(types.NamespacedName{Namespace: "ns", Name: "old-77"}, workloadKey{deployments, "a"}, true)
+	v.putReplicaSet(types.NamespacedName{Namespace: "ns", Name: "old-77"}, workloadKey{kindDeployments, "a"}, true)
 	for name, want := range map[string][]string{"a": {"adopted", "of-a"}, "b": {"of-b"}, "s": {"of-s"}} {
 		if got := podNames(f, function.Ref{Name: name, Namespace: "ns"}); !slices.Equal(got, want) {
 			t.Errorf("pods of %s: %v, expected %v", name, got, want)
 		}
 	}
-	v.deleteWorkload(deployments, types.NamespacedName{Namespace: "ns", Name: "a"})
+	v.deleteWorkload(kindDeployments, types.NamespacedName{Namespace: "ns", Name: "a"})
 	if got, want := podNames(f, function.Ref{Name: "b", Namespace: "ns"}), []string{"of-b"}; !slices.Equal(got, want) {
 		t.Errorf("pods of b after a was deleted: %v, expected %v", got, want)
 	}
@@ -275,12 +277,12 @@ func (m *model) step(rng *rand.Rand, v *objectCache) {
 		v.putWorkload(readStatefulSet(s))
 	case 3:
 		delete(m.deployments, name)
-		v.deleteWorkload(deployments, name)
+		v.deleteWorkload(kindDeployments, name)
 	case 4:
 		delete(m.sets, name)
-		v.deleteWorkload(statefulSets, name)
+		v.deleteWorkload(kindStatefulSets, name)
 	case 5, 6:
-		owner := []workloadKey{{}, {"ReplicaSet", name.Name + "-77"}, {statefulSets, name.Name}, {"Job", "j"}}[rng.IntN(4)]
+		owner := []workloadKey{{}, {"ReplicaSet", name.Name + "-77"}, {kindStatefulSets, name.Name}, {"Job", "j"}}[rng.IntN(4)]
 		p := livePod(ns, "p"+fmt.Sprint(rng.IntN(8)), uid, label(), owner)
 		m.pods[client.NameOf(p)] = p
 		v.putPod(readPod(p))
@@ -350,7 +352,7 @@ func (m *model) compare(f *fleet.Fleet) string {
 		ns, kept := readPod(p)
 		var best *workload
 		for _, w := range candidates {
-			if w.ref.Namespace == ns && w.selector.Matches(kept.labels) && (kept.owner == workloadKey{w.kind, w.ref.Name} || w.kind == deployments && kept.owner == workloadKey{replicaSets, w.ref.Name + "-77"}) {
+			if w.ref.Namespace == ns && w.selector.Matches(kept.labels) && (kept.owner == workloadKey{w.kind, w.ref.Name} || w.kind == kindDeployments && kept.owner == workloadKey{kindReplicaSets, w.ref.Name + "-77"}) {
 				best = w
 			}
 		}
@@ -381,7 +383,7 @@ func (m *model) compare(f *fleet.Fleet) string {
 
 func TestAutoscaledByHPA(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	p.make(t, providertest.Function{Name: "f", Settings: settings()})
 	l, ref := p.start(t).waitSynced(t), p.ref("f")
 	hpas := p.admin.AutoscalingV2().HorizontalPodAutoscalers(p.namespace)
@@ -400,7 +402,7 @@ func TestAutoscaledByHPA(t *testing.T) {
 // Pods that have ended stay in the API for a long time.
 func TestEndedPodsIgnored(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	p.make(t, providertest.Function{Name: "f", Settings: settings(), Replicas: 1})
 	pods := p.admin.CoreV1().Pods(p.namespace)
 	add := func(name string) *corev1.Pod {

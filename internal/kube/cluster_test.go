@@ -392,7 +392,7 @@ func (p *testNamespace) make(t *testing.T, fn providertest.Function) {
 	replicas := int32(fn.Replicas)
 	selector, pods := template(fn.Name)
 	meta := metav1.ObjectMeta{Name: fn.Name, Annotations: fn.Settings}
-	if p.kind == statefulSets {
+	if p.kind == kindStatefulSets {
 		_, err := p.admin.AppsV1().StatefulSets(p.namespace).Create(ctx, &appsv1.StatefulSet{
 			ObjectMeta: meta, Spec: appsv1.StatefulSetSpec{Replicas: &replicas, Selector: selector, Template: pods},
 		}, metav1.CreateOptions{})
@@ -413,7 +413,7 @@ func (p *testNamespace) make(t *testing.T, fn providertest.Function) {
 // get returns the object's metadata, and whether its controller has seen it.
 func (p *testNamespace) get(t *testing.T, name string) (metav1.ObjectMeta, bool) {
 	t.Helper()
-	if p.kind == statefulSets {
+	if p.kind == kindStatefulSets {
 		s, err := p.admin.AppsV1().StatefulSets(p.namespace).Get(t.Context(), name, metav1.GetOptions{})
 		must(t, err)
 		return s.ObjectMeta, s.Status.ObservedGeneration == s.Generation
@@ -427,7 +427,7 @@ func (p *testNamespace) remove(t *testing.T, ref function.Ref) {
 	t.Helper()
 	background := metav1.DeletePropagationBackground
 	options := metav1.DeleteOptions{PropagationPolicy: &background}
-	if p.kind == statefulSets {
+	if p.kind == kindStatefulSets {
 		must(t, p.admin.AppsV1().StatefulSets(ref.Namespace).Delete(t.Context(), ref.Name, options))
 		return
 	}
@@ -443,7 +443,7 @@ func (p *testNamespace) replaceSettings(t *testing.T, ref function.Ref, settings
 	// The controllers write the status at the same time.
 	var err error
 	for range 20 {
-		if p.kind == statefulSets {
+		if p.kind == kindStatefulSets {
 			s, _ := p.admin.AppsV1().StatefulSets(ref.Namespace).Get(t.Context(), ref.Name, metav1.GetOptions{})
 			set(&s.ObjectMeta)
 			_, err = p.admin.AppsV1().StatefulSets(ref.Namespace).Update(t.Context(), s, metav1.UpdateOptions{})
@@ -463,7 +463,7 @@ func (p *testNamespace) resize(t *testing.T, ref function.Ref, replicas int) {
 	t.Helper()
 	scale := &autoscalingv1.Scale{ObjectMeta: metav1.ObjectMeta{Name: ref.Name, Namespace: ref.Namespace}, Spec: autoscalingv1.ScaleSpec{Replicas: int32(replicas)}}
 	var err error
-	if p.kind == statefulSets {
+	if p.kind == kindStatefulSets {
 		_, err = p.admin.AppsV1().StatefulSets(ref.Namespace).UpdateScale(t.Context(), ref.Name, scale, metav1.UpdateOptions{})
 	} else {
 		_, err = p.admin.AppsV1().Deployments(ref.Namespace).UpdateScale(t.Context(), ref.Name, scale, metav1.UpdateOptions{})
@@ -566,7 +566,7 @@ func (p *testNamespace) touchStatus(t *testing.T, kind string, ref function.Ref)
 	t.Helper()
 	patch := fmt.Appendf(nil, `{"status":{"conditions":[{"type":"Touched","status":"True","message":"%d"}]}}`, time.Now().UnixNano())
 	var err error
-	if strings.EqualFold(kind, statefulSets) {
+	if strings.EqualFold(kind, kindStatefulSets) {
 		_, err = p.admin.AppsV1().StatefulSets(ref.Namespace).Patch(t.Context(), ref.Name, "application/merge-patch+json", patch, metav1.PatchOptions{}, "status")
 	} else {
 		_, err = p.admin.AppsV1().Deployments(ref.Namespace).Patch(t.Context(), ref.Name, "application/merge-patch+json", patch, metav1.PatchOptions{}, "status")
@@ -706,7 +706,7 @@ func (w *writeLog) read(t *testing.T, meta metav1.ObjectMeta) []providertest.Wri
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		object := w.byUID[meta.UID]
-		if object == nil || client.IsNewer(meta.ResourceVersion, object.version) {
+		if object == nil || client.IsNewerVersion(meta.ResourceVersion, object.version) {
 			return false
 		}
 		all = append([]providertest.Write(nil), object.all...)

@@ -16,7 +16,7 @@ import (
 // TestCommands uses the built program as the server and as its command line.
 func TestCommands(t *testing.T) {
 	programtest.SkipIfShort(t)
-	p := newTestNamespace(t, deployments, func(rules []rbacv1.PolicyRule) []rbacv1.PolicyRule { return append(rules, logRule()) })
+	p := newTestNamespace(t, kindDeployments, func(rules []rbacv1.PolicyRule) []rbacv1.PolicyRule { return append(rules, logRule()) })
 	p.startKubelet(t)
 	p.make(t, providertest.Function{Name: "f", Settings: settings("weir/function", "true", "weir/zero", "true", "weir/gateway-only", "true")})
 	// The pods get no address, so that weir does not probe one that belongs to somebody else.

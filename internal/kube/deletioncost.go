@@ -40,7 +40,7 @@ func (p *Provider) ProtectPods(ctx context.Context, ref function.Ref, busy map[s
 func (p *Provider) patchCost(ctx context.Context, a *client.API, ref function.Ref, patch costPatch) error {
 	ctx, cancel := context.WithTimeout(ctx, client.WriteTimeout)
 	defer cancel()
-	call := client.Call{Verb: "patch", Resource: "pods/status", Namespace: ref.Namespace}
+	call := client.APIRequest{Verb: "patch", Resource: "pods/status", Namespace: ref.Namespace}
 	_, err := a.Background.Pods(ref.Namespace).Patch(ctx, patch.pod, types.MergePatchType, patch.body(), metav1.PatchOptions{FieldManager: client.FieldManager}, "status")
 	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) {
 		return nil // the pod was deleted, and another may have its name
@@ -75,7 +75,7 @@ func (c *objectCache) costPatches(ref function.Ref, busy map[string]int) []costP
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	w := c.servedWorkload(ref)
-	if w == nil || w.kind != deployments {
+	if w == nil || w.kind != kindDeployments {
 		return nil
 	}
 	// A cost is an int32. If the template's leaves no room for the requests, that of idle pods is moved.

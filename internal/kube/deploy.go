@@ -13,7 +13,7 @@ import (
 func (p *Provider) newDeployer() *deploy.Deployer {
 	return deploy.New(deploy.Config{
 		Log: p.cfg.Log, PullPolicy: p.cfg.PullPolicy, SendEvent: p.events.Send,
-		API: p.servedAPI, IsStatefulSet: p.cache.isStatefulSet, HasSeen: p.cache.hasSeen,
+		API: p.servedAPI, IsStatefulSet: p.cache.isStatefulSet, HasSeen: p.cache.hasSeenVersion,
 	})
 }
 
@@ -43,13 +43,13 @@ func (p *Provider) servedAPI(namespace string) (*client.API, error) {
 // isStatefulSet reports whether the function that is served under a name is a StatefulSet.
 func (c *objectCache) isStatefulSet(ref function.Ref) bool {
 	t, err := c.latestTarget(ref)
-	return err == nil && t.kind == statefulSets
+	return err == nil && t.kind == kindStatefulSets
 }
 
-// hasSeen reports whether the watch has reported a resource version of a function. It is true for an unknown function.
-func (c *objectCache) hasSeen(ref function.Ref, version string) bool {
+// hasSeenVersion reports whether the watch has reported a resource version of a function. It is true for an unknown function.
+func (c *objectCache) hasSeenVersion(ref function.Ref, version string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	w := c.servedWorkload(ref)
-	return w == nil || !client.IsNewer(version, w.version)
+	return w == nil || !client.IsNewerVersion(version, w.version)
 }

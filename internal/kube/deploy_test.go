@@ -28,7 +28,7 @@ import (
 // startDeployer starts a weir that may deploy functions.
 func startDeployer(t *testing.T) (*testNamespace, *testProvider) {
 	t.Helper()
-	p := newTestNamespace(t, deployments, func(rules []rbacv1.PolicyRule) []rbacv1.PolicyRule { return append(rules, deployRules()...) })
+	p := newTestNamespace(t, kindDeployments, func(rules []rbacv1.PolicyRule) []rbacv1.PolicyRule { return append(rules, deployRules()...) })
 	return p, p.start(t).waitSynced(t)
 }
 
@@ -196,7 +196,7 @@ func TestDeployErrors(t *testing.T) {
 	p, l := startDeployer(t)
 	ctx := t.Context()
 	must(t, l.Deploy(ctx, p.request("f"), false))
-	limited := newTestNamespace(t, deployments)
+	limited := newTestNamespace(t, kindDeployments)
 	reader := limited.start(t).waitSynced(t)
 	for what, tc := range map[string]struct {
 		err, kind error
@@ -270,7 +270,7 @@ func TestSecrets(t *testing.T) {
 // TestPullPolicy: the configured policy applies to images named by a tag, also when they change.
 func TestPullPolicy(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments, func(rules []rbacv1.PolicyRule) []rbacv1.PolicyRule { return append(rules, deployRules()...) })
+	p := newTestNamespace(t, kindDeployments, func(rules []rbacv1.PolicyRule) []rbacv1.PolicyRule { return append(rules, deployRules()...) })
 	l := p.start(t, func(c *Config) { c.PullPolicy = string(corev1.PullIfNotPresent) }).waitSynced(t)
 	policy := func() corev1.PullPolicy { return p.live(t, "f").Spec.Template.Spec.Containers[0].ImagePullPolicy }
 	must(t, l.Deploy(t.Context(), p.request("f"), false))

@@ -48,7 +48,7 @@ func (p *Provider) lastWarning(ctx context.Context, api coreclient.EventsGetter,
 	ctx, cancel := context.WithTimeout(ctx, diagnoseTimeout)
 	defer cancel()
 	list, err := api.Events(o.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "type=Warning,involvedObject.uid=" + string(o.UID)})
-	p.errors.Observe(client.Call{Verb: "list", Resource: "events", Namespace: o.Namespace}, err)
+	p.errors.Observe(client.APIRequest{Verb: "list", Resource: "events", Namespace: o.Namespace}, err)
 	if err != nil {
 		return pods.WaitingReason{}
 	}
@@ -80,11 +80,11 @@ func (c *objectCache) stuckObjects() (all []client.ObjectRef) {
 					ready++
 				}
 				if p.Info.Reason == "ContainerCreating" && time.Since(p.Info.Created) > diagnoseInterval {
-					all = append(all, client.ObjectRef{Kind: allPods, Namespace: ns.name, Name: p.Info.Name, UID: p.UID})
+					all = append(all, client.ObjectRef{Kind: kindPods, Namespace: ns.name, Name: p.Info.Name, UID: p.UID})
 				}
 			}
 			// It creates the next pod when the others are ready.
-			if w.kind == statefulSets && ready == len(w.pods) && ready < w.replicas && w.creationFailure.Reason == "" {
+			if w.kind == kindStatefulSets && ready == len(w.pods) && ready < w.replicas && w.creationFailure.Reason == "" {
 				all = append(all, w.objectRef())
 			}
 		}
@@ -105,7 +105,7 @@ func (c *objectCache) setWaitingReason(o client.ObjectRef, why pods.WaitingReaso
 		c.publish(ns, o.Name)
 		return
 	}
-	if p := ns.pods[o.Name]; o.Kind == allPods && p != nil && p.UID == o.UID && p.workload != nil && p.Info.Reason == "ContainerCreating" {
+	if p := ns.pods[o.Name]; o.Kind == kindPods && p != nil && p.UID == o.UID && p.workload != nil && p.Info.Reason == "ContainerCreating" {
 		p.Info.Reason, p.Info.Message = why.Reason, why.Message
 		c.publish(ns, p.workload.ref.Name)
 	}

@@ -15,8 +15,8 @@ const (
 	// driftWindow is the longest pause between two writes that belong together. GitOps tools may
 	// compare only once an hour, and the function must become idle in between.
 	driftWindow = 6 * time.Hour
-	// driftReminder is the least time between two Events. Kubernetes keeps one for an hour.
-	driftReminder = 30 * time.Minute
+	// driftEventInterval is the least time between two Events. Kubernetes keeps one for an hour.
+	driftEventInterval = 30 * time.Minute
 	// hpaManager is the field manager of HorizontalPodAutoscalers in most clusters.
 	hpaManager = "kube-controller-manager"
 )
@@ -64,7 +64,7 @@ func (s *replicaDrift) add(writer replicasWriter, replicas int, now time.Time) b
 	if writer.scaled {
 		enough = 3 // people repeat kubectl scale
 	}
-	return s.count >= enough && now.Sub(s.reported) >= driftReminder
+	return s.count >= enough && now.Sub(s.reported) >= driftEventInterval
 }
 
 func (s *replicaDrift) warning() warning {

@@ -14,7 +14,7 @@ import (
 
 func TestReplicasSetBack(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	l := p.start(t).waitSynced(t)
 	eventually(t, "the election", l.election.IsLeader)
 	client, force := p.admin.AppsV1().Deployments(p.namespace), true

@@ -14,7 +14,7 @@ func TestLeaderWithAnyHostName(t *testing.T) {
 	programtest.SkipIfShort(t)
 	for _, name := range []string{"", "my b\xfcro"} {
 		t.Run(strconv.Quote(name), func(t *testing.T) {
-			p := newTestNamespace(t, deployments)
+			p := newTestNamespace(t, kindDeployments)
 			w := programtest.NewWeir(t, "WEIR_KUBECONFIG="+p.kubeconfig, "WEIR_NAMESPACE="+p.namespace, "WEIR_DRAIN_INTERVAL=0")
 			w.Binary = programtest.Build(t, "cmd/weir") // with the race detector, it would take minutes to compile
 			programtest.SetHostName(t, name)

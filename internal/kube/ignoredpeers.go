@@ -61,7 +61,7 @@ func (s *prometheusPods) addresses() []netip.Prefix {
 // store receives the pods of a namespace that weir watches only for Prometheus.
 func (s *prometheusPods) store(namespace string) client.Store[corev1.Pod] {
 	return client.Store[corev1.Pod]{
-		Resource: "pods", Scope: namespace, Fields: pods.Live, EmptyIfDenied: true,
+		Resource: "pods", Scope: namespace, Fields: pods.LiveFieldSelector, EmptyIfDenied: true,
 		Read: func(o *corev1.Pod) func() {
 			name, addresses := client.NameOf(o), prometheusAddresses(o)
 			return func() { s.put(name, addresses) }

@@ -35,7 +35,7 @@ func TestScraperAddresses(t *testing.T) {
 
 func TestIgnoredPeersInCluster(t *testing.T) {
 	t.Parallel()
-	p, monitoring := newTestNamespace(t, deployments), newTestNamespace(t, deployments)
+	p, monitoring := newTestNamespace(t, kindDeployments), newTestNamespace(t, kindDeployments)
 	_, err := p.admin.RbacV1().RoleBindings(monitoring.namespace).Create(t.Context(), &rbacv1.RoleBinding{
 		ObjectMeta: metav1.ObjectMeta{Name: "other"}, RoleRef: rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: "weir"},
 		Subjects: []rbacv1.Subject{{Kind: rbacv1.ServiceAccountKind, Name: "weir", Namespace: p.namespace}},

@@ -135,7 +135,7 @@ func New(cfg Config) (*Provider, error) {
 	p.recordsMu = map[string]*sync.Mutex{}
 	for name, s := range p.cache.scopes {
 		p.recordsMu[name] = &sync.Mutex{}
-		s.unlisted[allLeases], s.unlisted[replicaSets], s.unlisted[indexedServices] = true, true, true
+		s.unlisted[kindLeases], s.unlisted[kindReplicaSets], s.unlisted[indexedServices] = true, true, true
 	}
 	if cfg.Services != NoServices && cfg.Services != "" {
 		p.useServices()
@@ -208,12 +208,12 @@ func (p *Provider) IsLeader() bool { return p.election.IsLeader() && p.peers.IsL
 // Peers returns host:port of the metrics of each other instance.
 func (p *Provider) Peers() []string { return p.peers.Addresses() }
 
-// Share returns the number of instances of weir in this release, and the rank of this one
+// InstanceRank returns the number of instances of weir in this release, and the rank of this one
 // among them, from 0. All instances of weir use the same order.
-func (p *Provider) Share() (rank, instances int) { return p.peers.Share() }
+func (p *Provider) InstanceRank() (rank, instances int) { return p.peers.InstanceRank() }
 
-// Alone reports whether the peers are known, and whether there are none.
-func (p *Provider) Alone() (known, alone bool) {
+// IsSoleInstance reports whether the peers are known, and whether there are none.
+func (p *Provider) IsSoleInstance() (known, alone bool) {
 	return p.peers.IsListed(), len(p.peers.Addresses()) == 0
 }
 

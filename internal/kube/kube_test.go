@@ -49,7 +49,7 @@ func conform(t *testing.T, kind string) {
 	providertest.Run(t, func(t *testing.T) providertest.Subject {
 		p := newTestNamespace(t, kind)
 		return providertest.Subject{
-			Namespace: p.namespace, Several: true, Unordered: kind == statefulSets, WaitTimeout: waitTimeout,
+			Namespace: p.namespace, Several: true, Unordered: kind == kindStatefulSets, WaitTimeout: waitTimeout,
 			New:  func(t *testing.T) providertest.Provider { return p.weir(t) },
 			Make: p.make, Remove: p.remove, ReplaceSettings: p.replaceSettings, Resize: p.resize,
 			Running: p.podCount, Restart: p.restart,
@@ -63,9 +63,9 @@ func conform(t *testing.T, kind string) {
 	})
 }
 
-func TestConformanceDeployments(t *testing.T) { conform(t, deployments) }
+func TestConformanceDeployments(t *testing.T) { conform(t, kindDeployments) }
 
-func TestConformanceStatefulSets(t *testing.T) { conform(t, statefulSets) }
+func TestConformanceStatefulSets(t *testing.T) { conform(t, kindStatefulSets) }
 
 func TestInvalidConfig(t *testing.T) {
 	good := Config{Namespace: "ns", Identity: "weir-0"}
@@ -104,7 +104,7 @@ func TestInvalidConfig(t *testing.T) {
 // This test must not run in parallel: its provider would also serve the namespaces of other tests,
 // and send Events about their functions.
 func TestAllNamespaces(t *testing.T) {
-	p, q := newTestNamespace(t, deployments), newTestNamespace(t, deployments)
+	p, q := newTestNamespace(t, kindDeployments), newTestNamespace(t, kindDeployments)
 	meta := metav1.ObjectMeta{Name: "weir-" + p.namespace}
 	_, err := p.admin.RbacV1().ClusterRoles().Create(t.Context(), &rbacv1.ClusterRole{ObjectMeta: meta, Rules: functionRules(p.namespace, "weir")}, metav1.CreateOptions{})
 	must(t, err)
@@ -167,7 +167,7 @@ func TestMissingPermissions(t *testing.T) {
 			if named == "" {
 				named = c.verb + " " + c.resource + ".apps"
 			}
-			p := newTestNamespace(t, deployments, without(c.resource, c.verb))
+			p := newTestNamespace(t, kindDeployments, without(c.resource, c.verb))
 			p.make(t, providertest.Function{Name: "f", Settings: settings(), Replicas: 1})
 			l, ref := p.start(t), p.ref("f")
 			logged := func() bool {
@@ -175,13 +175,13 @@ func TestMissingPermissions(t *testing.T) {
 			}
 			if !c.needed {
 				l.waitSynced(t)
-				// The log line follows when requests have been denied for DenialDelay. On a busy
+				// The log line follows when requests have been denied for ForbiddenGracePeriod. On a busy
 				// machine that needs more requests.
 				const maxRequests = 20
 				switch c.resource + " " + c.verb {
 				case "deployments/scale update":
 					for i := 0; i < maxRequests && !logged(); i++ {
-						time.Sleep(client.DenialDelay / 2)
+						time.Sleep(client.ForbiddenGracePeriod / 2)
 						err := l.Scale(t.Context(), ref, 2, "")
 						if !errors.Is(err, function.ErrForbidden) || !strings.Contains(err.Error(), p.namespace) {
 							t.Errorf("Scale: %v, expected %v and the namespace", err, function.ErrForbidden)
@@ -189,13 +189,13 @@ func TestMissingPermissions(t *testing.T) {
 					}
 				case "events create":
 					for i := 0; i < maxRequests && !logged(); i++ {
-						time.Sleep(client.DenialDelay / 2)
+						time.Sleep(client.ForbiddenGracePeriod / 2)
 						l.Event(ref, function.Event{Reason: "Test", Message: fmt.Sprint(i)})
 					}
 				case "pods/status patch":
 					eventually(t, "a pod", func() bool { return len(l.function(t, ref).Pods) == 1 })
 					for i := 0; i < maxRequests && !logged(); i++ {
-						time.Sleep(client.DenialDelay / 2)
+						time.Sleep(client.ForbiddenGracePeriod / 2)
 						if err := l.ProtectPods(t.Context(), ref, map[string]int{l.function(t, ref).Pods[0].Name: 1}); !errors.Is(err, function.ErrForbidden) {
 							t.Errorf("ProtectPods: %v, expected %v", err, function.ErrForbidden)
 						}
@@ -226,7 +226,7 @@ func TestMissingPermissions(t *testing.T) {
 // While the API server is down weir keeps its state and logs one warning.
 // Afterwards it catches up.
 func TestAPIServerRestart(t *testing.T) {
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	p.make(t, providertest.Function{Name: "f", Settings: settings(), Replicas: 1})
 	p.make(t, providertest.Function{Name: "g", Settings: settings()})
 	l, ref := p.start(t).waitSynced(t), p.ref("f")
@@ -269,8 +269,8 @@ func TestAPIServerRestart(t *testing.T) {
 // tests show that no permission is missing.
 func TestRulesAreMinimal(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
-	for _, kind := range []string{deployments, statefulSets} {
+	p := newTestNamespace(t, kindDeployments)
+	for _, kind := range []string{kindDeployments, kindStatefulSets} {
 		p.kind = kind
 		name := strings.ToLower(kind)
 		p.make(t, providertest.Function{Name: name, Settings: settings()})
@@ -393,7 +393,7 @@ func TestManifestRules(t *testing.T) {
 // cluster, to read secrets, or to disturb the leader elections of others.
 func TestPermissionsRunNoCode(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	p.make(t, providertest.Function{Name: "f", Settings: settings(), Replicas: 1})
 	l := p.start(t).waitSynced(t)
 	eventually(t, "a pod", func() bool { return len(l.function(t, p.ref("f")).Pods) == 1 })

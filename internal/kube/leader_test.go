@@ -34,7 +34,7 @@ func childWeir() {
 // a busy machine.
 func TestKilledLeader(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	kubeconfig := p.account(t, "killed", p.namespace, append(functionRules(p.namespace, "weir"), ownRules("weir")...))
 	child := exec.Command(os.Args[0])
 	child.Env = append(os.Environ(), asChild+"="+kubeconfig, "WEIR_TEST_NAMESPACE="+p.namespace)
@@ -53,8 +53,8 @@ func TestKilledLeader(t *testing.T) {
 	eventually(t, "the other has read the Lease twice", func() bool {
 		return l.IsLeader() || len(p.audit(t, "serviceaccount:"+p.namespace+":weir", `"verb":"get"`, `"resource":"leases"`, `"name":"weir"`)) >= 2
 	})
-	// After LeaderDuration it may rightly have replaced a leader that got no CPU time.
-	if l.IsLeader() && time.Since(started) < leases.LeaderDuration {
+	// After LeaderLeaseDuration it may rightly have replaced a leader that got no CPU time.
+	if l.IsLeader() && time.Since(started) < leases.LeaderLeaseDuration {
 		t.Fatal("two leaders")
 	}
 	child.Process.Kill()

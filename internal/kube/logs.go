@@ -52,7 +52,7 @@ func (p *Provider) Logs(ctx context.Context, r logs.Request, yield func(logs.Mes
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // closes the streams
 	if r.Follow {
-		f := follower{
+		f := logFollower{
 			p: p, api: a, request: r, messages: make(chan logs.Message), ended: make(chan streamEnd),
 			reading: map[string]bool{}, last: map[string]time.Time{},
 		}
@@ -92,7 +92,7 @@ func (c *objectCache) logPods(r logs.Request) ([]logPod, error) {
 // first error after the logs of the others.
 func (p *Provider) pastLogs(ctx context.Context, a *client.API, r logs.Request, pods []logPod, yield func(logs.Message) error) error {
 	errs := fleet.MergeLogs(ctx, pods, func(ctx context.Context, pod logPod, yield func(logs.Message) error) error {
-		if err := p.readLog(ctx, a, r, pod, sinceOf(r), yield); !notStarted(err) {
+		if err := p.readLog(ctx, a, r, pod, sinceOf(r), yield); !isLogUnavailable(err) {
 			return err
 		}
 		return nil
@@ -100,8 +100,8 @@ func (p *Provider) pastLogs(ctx context.Context, a *client.API, r logs.Request, 
 	return cmp.Or(ctx.Err(), cmp.Or(errs...))
 }
 
-// follower reads the logs of a function's pods until its context is done.
-type follower struct {
+// logFollower reads the logs of a function's pods until its context is done.
+type logFollower struct {
 	p       *Provider
 	api     *client.API
 	request logs.Request
@@ -119,7 +119,7 @@ type streamEnd struct {
 	err error
 }
 
-func (f *follower) run(ctx context.Context, pods []logPod, yield func(logs.Message) error) error {
+func (f *logFollower) run(ctx context.Context, pods []logPod, yield func(logs.Message) error) error {
 	for _, pod := range pods {
 		f.start(ctx, pod, f.request)
 	}
@@ -138,7 +138,7 @@ func (f *follower) run(ctx context.Context, pods []logPod, yield func(logs.Messa
 			}
 		case end := <-f.ended:
 			delete(f.reading, end.pod)
-			if end.err != nil && !notStarted(end.err) && len(f.reading)+len(f.last) == 0 {
+			if end.err != nil && !isLogUnavailable(end.err) && len(f.reading)+len(f.last) == 0 {
 				return end.err // no pod can be read at all
 			}
 		case <-poll.C:
@@ -156,7 +156,7 @@ func (f *follower) run(ctx context.Context, pods []logPod, yield func(logs.Messa
 }
 
 // start reads the lines of a pod that were not passed on yet.
-func (f *follower) start(ctx context.Context, pod logPod, r logs.Request) {
+func (f *logFollower) start(ctx context.Context, pod logPod, r logs.Request) {
 	f.reading[pod.name] = true
 	after, known := f.last[pod.name]
 	if !known {
@@ -179,8 +179,8 @@ func sinceOf(r logs.Request) time.Time {
 	return r.Since.Add(-1)
 }
 
-// notStarted reports whether a pod has no logs yet, or none any more.
-func notStarted(err error) bool {
+// isLogUnavailable reports whether a pod has no logs yet, or none any more.
+func isLogUnavailable(err error) bool {
 	return errors.Is(err, function.ErrInvalid) || errors.Is(err, function.ErrNotFound)
 }
 
@@ -206,7 +206,7 @@ func (p *Provider) readLog(ctx context.Context, a *client.API, r logs.Request, p
 		if apierrors.IsNotFound(err) {
 			return client.UserErrorf(function.ErrNotFound, "pod %s: %v", pod.name, err)
 		}
-		call := client.Call{Verb: "get", Resource: "pods/log", Namespace: r.Namespace}
+		call := client.APIRequest{Verb: "get", Resource: "pods/log", Namespace: r.Namespace}
 		if apierrors.IsForbidden(err) {
 			return client.UserErrorf(function.ErrForbidden, "weir may not %s: set the value logs.enabled=true of weir's chart, or use kubectl logs: %v", call, err)
 		}

@@ -23,7 +23,7 @@ func (p *testNamespace) second(t *testing.T) func(*Config) {
 // over when the claim of the first one is deleted, as by helm uninstall.
 func TestTwoInstallations(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	p.make(t, providertest.Function{Name: "f", Settings: settings()})
 	ref, other := p.ref("f"), p.second(t)
 	first := p.start(t).waitSynced(t)
@@ -67,7 +67,7 @@ func TestExpiredClaim(t *testing.T) {
 		t.Skip("takes 40 s")
 	}
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	p.make(t, providertest.Function{Name: "f", Settings: settings()})
 	other := p.second(t)
 	p.start(t).waitSynced(t).stop()
@@ -84,7 +84,7 @@ func TestDeletedClaim(t *testing.T) {
 		t.Skip("takes 10 s")
 	}
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	p.make(t, providertest.Function{Name: "f", Settings: settings()})
 	l := p.start(t).waitSynced(t)
 	leases, name := p.admin.CoordinationV1().Leases(p.namespace), "functions."+p.namespace+".weir"
@@ -99,7 +99,7 @@ func TestDeletedClaim(t *testing.T) {
 // Without the permission to read or write claims weir serves nevertheless.
 func TestClaimsWithoutPermission(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments, func(rules []rbacv1.PolicyRule) (rest []rbacv1.PolicyRule) {
+	p := newTestNamespace(t, kindDeployments, func(rules []rbacv1.PolicyRule) (rest []rbacv1.PolicyRule) {
 		for _, r := range rules {
 			if r.Resources[0] != "leases" {
 				rest = append(rest, r)

@@ -29,7 +29,7 @@ func TestObserverIsNotTheFunction(t *testing.T) {
 		d.Spec.Template.Spec = pod.Spec
 		parsed := readDeployment(d)
 		_, p := readPod(pod)
-		p.ApplyRule(parsed.workload.rule)
+		p.ApplyPortRule(parsed.workload.rule)
 		addr := p.WithAddresses(&function.Spec{}).Addr
 		if image := parsed.workload.config.info.Image; p.Container() != "nginx" || addr != "198.51.100.1:8081" || image != "nginx" {
 			t.Errorf("container %s, address %s, image %s", p.Container(), addr, image)
@@ -55,7 +55,7 @@ func TestObserverNotices(t *testing.T) {
 		v, f, owner := newTestCache("ns")
 		listAll(v, "ns")
 		if tc.hpa {
-			v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h"}, workloadKey{deployments, "f"})
+			v.putHPA(types.NamespacedName{Namespace: "ns", Name: "h"}, workloadKey{kindDeployments, "f"})
 		}
 		app, ref := map[string]string{"app": "f"}, function.Ref{Name: "f", Namespace: "ns"}
 		d := deployment("ns", "f", "u", app, settings("weir/type", tc.scaleBy, "weir/zero", "true"))
@@ -66,7 +66,7 @@ func TestObserverNotices(t *testing.T) {
 		v.putWorkload(readDeployment(d))
 		// An old pod with fwatchdog must not cause GraceTooShort or ProbeTooSlow for this template.
 		v.putPod(readPod(livePod("ns", "old", "1", app, workloadKey{})))
-		f.Get(ref).Pods()[0].Update(fleet.Status{Kind: fleet.Watchdog})
+		f.Get(ref).Pods()[0].Update(fleet.Status{Kind: fleet.KindWatchdog})
 		v.SetServices([]string{"ns"}, map[function.Ref]services.Result{ref: {Ports: []function.ServicePort{{Listen: 10000}}}})
 		if got := strings.Join(owner.all, ", "); got != tc.want {
 			t.Errorf("%+v: %q", tc, got)
@@ -83,7 +83,7 @@ func TestWatchdogOfOneWriterMustNotWait(t *testing.T) {
 		d.Spec.Strategy.Type, d.Spec.Template.Spec = appsv1.RecreateDeploymentStrategyType, podtest.FromYAML(t, "containers: [{name: a, env: ["+env+"]}]", "").Spec
 		v.putWorkload(readDeployment(d))
 		v.putPod(readPod(livePod("ns", "p", "1", app, workloadKey{})))
-		f.Get(ref).Pods()[0].Update(fleet.Status{Kind: fleet.Watchdog})
+		f.Get(ref).Pods()[0].Update(fleet.Status{Kind: fleet.KindWatchdog})
 		v.SetServices([]string{"ns"}, map[function.Ref]services.Result{ref: {Ports: []function.ServicePort{{Listen: 10000}}}})
 		if got := strings.Join(owner.all, ", "); strings.Contains(got, "WriterStopsLate") != want || strings.Contains(got, "ProbeTooSlow") {
 			t.Errorf("%s: %q", env, got)
@@ -93,7 +93,7 @@ func TestWatchdogOfOneWriterMustNotWait(t *testing.T) {
 
 func TestObserverInCluster(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	const redis = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: f, annotations: {weir/type: cpu, weir/max: "3"}}, spec: {selector: {matchLabels: {app: f}},
   template: {metadata: {labels: {app: f}}, spec: {containers: [{name: redis, image: redis, ports: [{containerPort: 6379}], livenessProbe: {exec: {command: [x]}}}]}}}}`
 	injected, _, err := inject.Run([]inject.Input{{Name: "redis", Open: func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(redis)), nil }}},

@@ -42,8 +42,8 @@ func (p *Provider) checkOldPods(ctx context.Context, a *client.API, t scaleTarge
 	if !t.generationObserved { // its controller may still create a pod for earlier replicas
 		return function.ErrOldPods
 	}
-	call := client.Call{Verb: "list", Resource: "pods", Namespace: t.ref.Namespace}
-	list, err := a.Core.Pods(t.ref.Namespace).List(ctx, metav1.ListOptions{LabelSelector: t.selector.String(), FieldSelector: pods.Live})
+	call := client.APIRequest{Verb: "list", Resource: "pods", Namespace: t.ref.Namespace}
+	list, err := a.Core.Pods(t.ref.Namespace).List(ctx, metav1.ListOptions{LabelSelector: t.selector.String(), FieldSelector: pods.LiveFieldSelector})
 	p.errors.Observe(call, err)
 	if err != nil {
 		return call.Wrap(err)

@@ -22,7 +22,7 @@ const (
 func (p *testNamespace) patch(t *testing.T, name, patch string) {
 	t.Helper()
 	var err error
-	if p.kind == statefulSets {
+	if p.kind == kindStatefulSets {
 		_, err = p.admin.AppsV1().StatefulSets(p.namespace).Patch(t.Context(), name, types.StrategicMergePatchType, []byte(patch), metav1.PatchOptions{})
 	} else {
 		_, err = p.admin.AppsV1().Deployments(p.namespace).Patch(t.Context(), name, types.StrategicMergePatchType, []byte(patch), metav1.PatchOptions{})
@@ -48,7 +48,7 @@ func (p *testNamespace) holdPod(t *testing.T, l *testProvider, name string) (rel
 func TestNoStartBesideOldPod(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct{ kind, patch string }{
-		"Recreate": {deployments, withRecreate}, "claim": {deployments, withClaim}, "StatefulSet": {statefulSets, withClaim},
+		"Recreate": {kindDeployments, withRecreate}, "claim": {kindDeployments, withClaim}, "StatefulSet": {kindStatefulSets, withClaim},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -91,7 +91,7 @@ func TestNoStartBesideOldPod(t *testing.T) {
 // Neither its own old pods delay a stateless function, nor the pods of others one with a single writer.
 func TestStartWithoutWaiting(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	p.make(t, providertest.Function{Name: "stateless", Settings: settings()})
 	p.make(t, providertest.Function{Name: "db", Settings: settings()})
 	p.patch(t, "db", withRecreate)
@@ -111,7 +111,7 @@ func TestStartWithoutWaiting(t *testing.T) {
 
 func TestUninstallWaitsForOldPod(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	p.make(t, providertest.Function{Name: "f", Settings: settings()})
 	p.patch(t, "f", withRecreate)
 	l := p.start(t).waitSynced(t)

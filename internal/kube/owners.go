@@ -34,14 +34,14 @@ func controllerOf(o metav1.Object) workloadKey {
 // deploymentOfReplicaSet returns the Deployment that a ReplicaSet is named after, if any.
 func deploymentOfReplicaSet(replicaSet, hash string) workloadKey {
 	if name, found := strings.CutSuffix(replicaSet, "-"+hash); found {
-		return workloadKey{deployments, name}
+		return workloadKey{kindDeployments, name}
 	}
 	return workloadKey{}
 }
 
 // ownerOf returns the workload of a pod with this controller and these labels.
 func (ns *namespaceCache) ownerOf(controller workloadKey, podLabels labels.Labels) workloadKey {
-	if controller.kind != replicaSets {
+	if controller.kind != kindReplicaSets {
 		return controller
 	}
 	if key, stored := ns.replicaSetOwners[controller.name]; stored {
@@ -80,7 +80,7 @@ func (c *objectCache) setReplicaSet(ns *namespaceCache, name string, owner workl
 		return // markListed assigns all pods
 	}
 	for _, p := range ns.pods {
-		if p.owner == (workloadKey{replicaSets, name}) {
+		if p.owner == (workloadKey{kindReplicaSets, name}) {
 			c.reassignPod(ns, p)
 		}
 	}
@@ -97,6 +97,6 @@ func replicaSetStore(c *objectCache, scope string) client.Store[appsv1.ReplicaSe
 		},
 		Remove:   func(name types.NamespacedName) { c.putReplicaSet(name, workloadKey{}, false) },
 		Stored:   c.storedNames(scope, func(ns *namespaceCache) iter.Seq[string] { return maps.Keys(ns.replicaSetOwners) }),
-		OnListed: func() { c.lockAndMarkListed(scope, replicaSets) },
+		OnListed: func() { c.lockAndMarkListed(scope, kindReplicaSets) },
 	}
 }

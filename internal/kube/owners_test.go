@@ -16,7 +16,7 @@ import (
 // TestFunctionHasOnlyItsOwnPods: the selector of shop matches all pods of the namespace.
 func TestFunctionHasOnlyItsOwnPods(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	ctx, apps, one := t.Context(), p.admin.AppsV1(), int32(1)
 	podsWith := func(labels ...string) (*metav1.LabelSelector, corev1.PodTemplateSpec) {
 		selector, pods := template("shop") // they share their labels

@@ -16,8 +16,8 @@ import (
 
 const (
 	passwordKey = "password"
-	// passwordInterval is how often KeepPassword looks at the Secret.
-	passwordInterval = 10 * time.Second
+	// passwordCheckInterval is how often KeepPassword looks at the Secret.
+	passwordCheckInterval = 10 * time.Second
 )
 
 // Password returns the password in a Secret of weir's own namespace. If there is none, it stores
@@ -50,7 +50,7 @@ func (p *Provider) ReconcilePassword(ctx context.Context, secret, password strin
 		return
 	}
 	defer a.Close()
-	for warned := false; wait.For(ctx, passwordInterval) == nil; {
+	for warned := false; wait.For(ctx, passwordCheckInterval) == nil; {
 		stored, err := p.ensurePassword(ctx, a, secret, password)
 		if err == nil && stored != password && !warned {
 			warned = true
@@ -65,7 +65,7 @@ func (p *Provider) ensurePassword(ctx context.Context, a *client.API, name, pass
 	defer cancel()
 	secrets := a.Core.Secrets(p.cfg.Namespace)
 	for {
-		call := client.Call{Verb: "get", Resource: "secrets", Namespace: p.cfg.Namespace}
+		call := client.APIRequest{Verb: "get", Resource: "secrets", Namespace: p.cfg.Namespace}
 		secret, err := secrets.Get(ctx, name, metav1.GetOptions{})
 		p.errors.Observe(call, err)
 		if err != nil {

@@ -13,7 +13,7 @@ import (
 
 func TestPeersInCluster(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	l := p.start(t).waitSynced(t)
 	eventually(t, "peers known", l.peers.IsListed)
 	labels := map[string]string{"app.kubernetes.io/instance": "weir"}
@@ -32,7 +32,7 @@ func TestPeersInCluster(t *testing.T) {
 		all := l.Peers()
 		return len(all) == 1 && strings.HasSuffix(all[0], ":8082") && strings.HasPrefix(all[0], "198.51.")
 	})
-	p.kind = statefulSets
+	p.kind = kindStatefulSets
 	p.resize(t, p.ref("weir"), 0)
 	eventually(t, "none", func() bool { return len(l.Peers()) == 0 })
 }

@@ -41,7 +41,7 @@ func (p *testNamespace) setPodSecurity(t *testing.T, enforce, warn string) {
 
 func TestSampleIsRestricted(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	p.setPodSecurity(t, "restricted", "restricted")
 	file, err := os.Open("../../deploy/function.yaml")
 	must(t, err)

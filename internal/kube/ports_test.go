@@ -19,7 +19,7 @@ import (
 // TestPortFromService: the port follows the Service, also in a weir that writes no EndpointSlices.
 func TestPortFromService(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	selector, pods := template("f")
 	pods.Spec = podSpec(t, `{containers: [{name: app, image: a}], initContainers: [{name: login, image: b, restartPolicy: Always, ports: [{name: front, containerPort: 4180}]}]}`)
 	_, err := p.admin.AppsV1().Deployments(p.namespace).Create(t.Context(), &appsv1.Deployment{

@@ -60,7 +60,7 @@ func newSliceInstance(isLeader func() bool) *sliceInstance {
 	v, f, _ := newTestCache("a")
 	all := peers.New(peers.Config{})
 	s := services.New(services.Config{Log: v.log, Errors: client.NewErrorLog(v.log), Workloads: v, IsLeader: isLeader, Addresses: all.ServingAddresses})
-	v.servicesChanged, all.OnChange = s.Signal, s.Signal
+	v.servicesChanged, all.OnChange = s.Trigger, s.Trigger
 	return &sliceInstance{s, v, f, all, s.SliceStore("a", func() {})}
 }
 
@@ -197,7 +197,7 @@ func TestReadyAtZeroWrites(t *testing.T) {
 			}
 		}
 	}
-	elect := func(_ *testing.T, w *sliceWorld) { w.leader.Store(1); w.instances[1].Signal() }
+	elect := func(_ *testing.T, w *sliceWorld) { w.leader.Store(1); w.instances[1].Trigger() }
 	listed := func(yes bool) step { return func(_ *testing.T, w *sliceWorld) { w.unlisted.Store(!yes) } }
 	edit := func(c discoveryv1.EndpointConditions) step {
 		return func(_ *testing.T, w *sliceWorld) {
@@ -350,7 +350,7 @@ func TestReadyAtZeroInCluster(t *testing.T) {
 	var scaling sync.WaitGroup
 	defer scaling.Wait()
 	scaling.Go(func() {
-		if err := other.Scale(ctx, p.ref("down"), 0, ""); err != nil || time.Since(start) < services.ProxyDelay {
+		if err := other.Scale(ctx, p.ref("down"), 0, ""); err != nil || time.Since(start) < services.ProxyPropagationDelay {
 			t.Errorf("scaled to zero after %v: %v", time.Since(start), err)
 		}
 	})
@@ -364,7 +364,7 @@ func TestReadyAtZeroInCluster(t *testing.T) {
 		AddressType: discoveryv1.AddressTypeIPv4, Endpoints: []discoveryv1.Endpoint{{Addresses: []string{"198.51.100.1"}}},
 	}, metav1.CreateOptions{})
 	must(t, err)
-	if waitFor("up", "terminating"); time.Since(listed) < services.ProxyDelay {
+	if waitFor("up", "terminating"); time.Since(listed) < services.ProxyPropagationDelay {
 		t.Errorf("weir was ready for only %v beside the pod", time.Since(listed))
 	}
 	scaling.Wait()

@@ -21,8 +21,8 @@ import (
 // 256 KiB, or about 8,000 records. Another format needs another key.
 const recordsKey = "weir/workloads-v1"
 
-// conflictPause is how long a write waits after a conflict, until the watch has reported the new version.
-const conflictPause = 50 * time.Millisecond
+// conflictRetryDelay is how long a write waits after a conflict, until the watch has reported the new version.
+const conflictRetryDelay = 50 * time.Millisecond
 
 // scaleRecord is what weir must remember of a workload when it restarts.
 type scaleRecord struct {
@@ -59,14 +59,14 @@ func (p *Provider) editRecords(ctx context.Context, a *client.API, scope string,
 		}
 		text, _ := json.Marshal(all) // numbers and booleans cannot fail
 		metav1.SetMetaDataAnnotation(&lease.ObjectMeta, recordsKey, string(text))
-		call := client.Call{Verb: "update", Resource: leases.Resource, Namespace: lease.Namespace}
+		call := client.APIRequest{Verb: "update", Resource: leases.Resource, Namespace: lease.Namespace}
 		written, err := a.Leases.Leases(lease.Namespace).Update(ctx, lease, metav1.UpdateOptions{})
 		p.errors.Observe(call, err)
 		if err == nil {
 			p.namespaceLeases.Put(written)
 			return all, nil
 		}
-		if !apierrors.IsConflict(err) || !retries.Allow() || wait.For(ctx, conflictPause) != nil {
+		if !apierrors.IsConflict(err) || !retries.Allow() || wait.For(ctx, conflictRetryDelay) != nil {
 			return nil, errors.New(call.Wrap(err).Error()) // not a conflict or deletion of the function
 		}
 	}

@@ -40,8 +40,8 @@ func (c *objectCache) snapshot(scope string) (all []workloadState) {
 	return all
 }
 
-// setCalled copies scaleRecord.Called to the functions of a scope.
-func (c *objectCache) setCalled(scope string, all scaleRecords) {
+// copyCalledFlags copies scaleRecord.Called to the functions of a scope.
+func (c *objectCache) copyCalledFlags(scope string, all scaleRecords) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, ns := range c.namespacesOf(scope) {
@@ -90,7 +90,7 @@ func (p *Provider) reconcileRecords(ctx context.Context, a *client.API, scope st
 		if err != nil {
 			continue // it is logged
 		}
-		p.cache.setCalled(scope, all)
+		p.cache.copyCalledFlags(scope, all)
 		for id, r := range all {
 			if w := workloads[id]; leader && r.Replicas > 0 && w.served && w.spec == nil {
 				p.restore(ctx, w.scaleTarget, r.Replicas)

@@ -21,7 +21,7 @@ import (
 func (p *testNamespace) replicas(t *testing.T, name string) int {
 	t.Helper()
 	get := p.admin.AppsV1().Deployments(p.namespace).GetScale
-	if p.kind == statefulSets {
+	if p.kind == kindStatefulSets {
 		get = p.admin.AppsV1().StatefulSets(p.namespace).GetScale
 	}
 	scale, err := get(t.Context(), name, metav1.GetOptions{})
@@ -50,7 +50,7 @@ func TestFormatOfRecords(t *testing.T) {
 
 func TestFormerFunctionGetsReplicasBack(t *testing.T) {
 	t.Parallel()
-	for _, kind := range []string{deployments, statefulSets} {
+	for _, kind := range []string{kindDeployments, kindStatefulSets} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			p := newTestNamespace(t, kind)
@@ -92,8 +92,8 @@ func TestRolloutPreventsZero(t *testing.T) {
 	const broken, working = `{"spec":{"template":{"metadata":{"labels":{"` + manualStatus + `":"yes"}}}}}`,
 		`{"spec":{"template":{"metadata":{"labels":{"` + manualStatus + `":null}}}}}`
 	for name, row := range map[string]struct{ kind, strategy string }{
-		"rolling": {deployments, "{}"}, "Recreate": {deployments, withRecreate}, "StatefulSet": {statefulSets, "{}"},
-		"OnDelete": {statefulSets, `{"spec":{"updateStrategy":{"type":"OnDelete","rollingUpdate":null}}}`},
+		"rolling": {kindDeployments, "{}"}, "Recreate": {kindDeployments, withRecreate}, "StatefulSet": {kindStatefulSets, "{}"},
+		"OnDelete": {kindStatefulSets, `{"spec":{"updateStrategy":{"type":"OnDelete","rollingUpdate":null}}}`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -114,7 +114,7 @@ func TestRolloutPreventsZero(t *testing.T) {
 				unready := len(fn.Pods) > 0 && !(fn.Pods[0].Ready && fn.Pods[len(fn.Pods)-1].Ready)
 				return seen.version == meta.ResourceVersion && (unready || name == "OnDelete")
 			})
-			if reason := l.function(t, ref).ZeroBlocker.String(); reason != incompleteRollout.String() {
+			if reason := l.function(t, ref).ZeroBlocker.String(); reason != incompleteRolloutBlocker.String() {
 				t.Errorf("ZeroBlocker %q during a failed rollout", reason)
 			}
 			p.patch(t, "f", working)
@@ -128,7 +128,7 @@ func TestRolloutPreventsZero(t *testing.T) {
 
 func TestDeletionOfClaimsPreventsZero(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, statefulSets)
+	p := newTestNamespace(t, kindStatefulSets)
 	p.make(t, providertest.Function{Name: "model", Settings: settings()})
 	sets := p.admin.AppsV1().StatefulSets(p.namespace)
 	set, err := sets.Get(t.Context(), "model", metav1.GetOptions{})
@@ -181,7 +181,7 @@ func TestWorkloadWithoutServiceStaysUntilCalled(t *testing.T) {
 	defer func() { cancel(); <-ended }()
 	l.waitSynced(t)
 	kept := func(l *testProvider, name string) bool {
-		return l.function(t, p.ref(name)).ZeroBlocker.String() == noService.String()
+		return l.function(t, p.ref(name)).ZeroBlocker.String() == noServiceBlocker.String()
 	}
 	eventually(t, "the reasons", func() bool { return kept(l, "worker") && kept(l, "metrics") && !kept(l, "web") && !kept(l, "gateway") })
 

@@ -129,10 +129,10 @@ func (p *Provider) writeScale(ctx context.Context, t scaleTarget, replicas int) 
 		Spec:       autoscalingv1.ScaleSpec{Replicas: int32(replicas)},
 	}
 	options := metav1.UpdateOptions{FieldManager: client.FieldManager}
-	call := client.Call{Verb: "update", Resource: "deployments.apps/scale", Namespace: t.ref.Namespace}
+	call := client.APIRequest{Verb: "update", Resource: "deployments.apps/scale", Namespace: t.ref.Namespace}
 	var written *autoscalingv1.Scale
 	var err error
-	if t.kind == statefulSets {
+	if t.kind == kindStatefulSets {
 		call.Resource = "statefulsets.apps/scale"
 		written, err = a.Scaling.StatefulSets(t.ref.Namespace).UpdateScale(ctx, t.ref.Name, scale, options)
 	} else {
@@ -151,10 +151,10 @@ func (p *Provider) getTarget(ctx context.Context, t scaleTarget) (scaleTarget, e
 	a := p.api.Load()
 	ctx, cancel := context.WithTimeout(ctx, client.WriteTimeout)
 	defer cancel()
-	call := client.Call{Verb: "get", Resource: "deployments.apps", Namespace: t.ref.Namespace}
+	call := client.APIRequest{Verb: "get", Resource: "deployments.apps", Namespace: t.ref.Namespace}
 	var parsed parsedObject
 	var err error
-	if t.kind == statefulSets {
+	if t.kind == kindStatefulSets {
 		call.Resource = "statefulsets.apps"
 		var s *appsv1.StatefulSet
 		s, err = a.Scaling.StatefulSets(t.ref.Namespace).Get(ctx, t.ref.Name, metav1.GetOptions{})
@@ -209,17 +209,17 @@ func (c *objectCache) servedWorkload(ref function.Ref) *workload {
 	if ns == nil || !c.synced(ref.Namespace) {
 		return nil
 	}
-	if w := ns.workloads[workloadKey{deployments, ref.Name}]; w != nil {
+	if w := ns.workloads[workloadKey{kindDeployments, ref.Name}]; w != nil {
 		return w
 	}
-	return ns.workloads[workloadKey{statefulSets, ref.Name}]
+	return ns.workloads[workloadKey{kindStatefulSets, ref.Name}]
 }
 
 // recordWrite remembers a write of replicas until the watch has reported it.
 func (c *objectCache) recordWrite(t scaleTarget) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if w := c.servedWorkload(t.ref); w != nil && w.uid == t.uid && client.IsNewer(t.version, w.latest().version) {
+	if w := c.servedWorkload(t.ref); w != nil && w.uid == t.uid && client.IsNewerVersion(t.version, w.latest().version) {
 		w.pendingWrite = &t
 	}
 }

@@ -54,7 +54,7 @@ func TestPendingWrite(t *testing.T) {
 // write, and none if it is running.
 func TestWakeIsOneRequest(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	p.make(t, providertest.Function{Name: "f", Settings: settings()})
 	l, ref := p.start(t).waitSynced(t), p.ref("f")
 	user := "system:serviceaccount:" + p.namespace + ":weir"
@@ -78,7 +78,7 @@ func TestWakeIsOneRequest(t *testing.T) {
 // Changes of the object's status cause conflicts, which Scale and Wake resolve.
 func TestScaleDuringStatusUpdates(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	p.make(t, providertest.Function{Name: "f", Settings: settings()})
 	l, ref := p.start(t).waitSynced(t), p.ref("f")
 	ctx, cancel := context.WithCancel(t.Context())
@@ -91,7 +91,7 @@ func TestScaleDuringStatusUpdates(t *testing.T) {
 			// so they end before weir gives up.
 			start := time.Now()
 			if start.Sub(*began.Load()) < client.ConflictTimeout/5 {
-				p.touchStatus(t, deployments, ref)
+				p.touchStatus(t, kindDeployments, ref)
 			}
 			time.Sleep(max(5*time.Millisecond, 4*time.Since(start)))
 		}
@@ -135,7 +135,7 @@ func TestScaleDuringStatusUpdates(t *testing.T) {
 // A decision must not be applied if another instance of weir has woken the function meanwhile.
 func TestScaleConflictsWithWake(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	p.make(t, providertest.Function{Name: "f", Settings: settings(), Replicas: 1})
 	deciding, other := p.start(t).waitSynced(t), p.start(t).waitSynced(t)
 	ref := p.ref("f")
@@ -154,7 +154,7 @@ func TestScaleConflictsWithWake(t *testing.T) {
 // An API server that stalls during an attempt uses up the time for all of them.
 func TestScaleIsRepeatedAfterAStall(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	p.make(t, providertest.Function{Name: "f", Settings: settings()})
 	l, ref := p.start(t).waitSynced(t), p.ref("f")
 	first, err := l.cache.latestTarget(ref)
@@ -163,7 +163,7 @@ func TestScaleIsRepeatedAfterAStall(t *testing.T) {
 	attempt := 0
 	must(t, l.updateReplicas(t.Context(), first, 2, func(scaleTarget) (bool, error) {
 		if attempt++; attempt <= stalled {
-			p.touchStatus(t, deployments, ref)
+			p.touchStatus(t, kindDeployments, ref)
 		}
 		if attempt == stalled {
 			time.Sleep(client.ConflictTimeout)
@@ -174,7 +174,7 @@ func TestScaleIsRepeatedAfterAStall(t *testing.T) {
 
 func TestRecordsAreStoredAfterAStall(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	l := p.start(t).waitSynced(t)
 	eventually(t, "the claim", func() bool { return l.namespaceLeases.NextRenewal(p.namespace) != nil })
 	stall := sync.OnceFunc(func() {
@@ -193,7 +193,7 @@ func TestRecordsAreStoredAfterAStall(t *testing.T) {
 // An object that weir has read may be ahead of the watch by a change of its status alone.
 func TestVersionHoldsAfterARead(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	p.make(t, providertest.Function{Name: "f", Settings: settings()})
 	l, ref := p.start(t).waitSynced(t), p.ref("f")
 	stale, err := l.cache.latestTarget(ref)
@@ -202,7 +202,7 @@ func TestVersionHoldsAfterARead(t *testing.T) {
 	eventually(t, "the new replicas", func() bool { return l.function(t, ref).Replicas == 1 })
 	version := l.function(t, ref).Version
 	l.stop() // its watch stays behind
-	p.touchStatus(t, deployments, ref)
+	p.touchStatus(t, kindDeployments, ref)
 	_, err = l.getTarget(t.Context(), stale)
 	must(t, err)
 	must(t, l.Scale(t.Context(), ref, 2, version))

@@ -80,7 +80,7 @@ func (t *serviceIndex) portsOf(w *workload) (ports []pods.ServicePort) {
 		}
 	}
 	slices.SortFunc(services, func(a, b *indexedService) int {
-		return cmp.Or(trueFirst(a.name == w.ref.Name, b.name == w.ref.Name), cmp.Compare(a.name, b.name))
+		return cmp.Or(compareTrueFirst(a.name == w.ref.Name, b.name == w.ref.Name), cmp.Compare(a.name, b.name))
 	})
 	metrics := intstr.FromInt(w.config.metricsPort)
 	for _, s := range services {
@@ -91,8 +91,8 @@ func (t *serviceIndex) portsOf(w *workload) (ports []pods.ServicePort) {
 		}
 	}
 	slices.SortStableFunc(ports, func(a, b pods.ServicePort) int {
-		return cmp.Or(trueFirst(!a.TCP, !b.TCP), trueFirst(pods.IsMainPort(a.Name), pods.IsMainPort(b.Name)),
-			trueFirst(!slices.Contains(kubespec.DoubtfulPorts, a.Name), !slices.Contains(kubespec.DoubtfulPorts, b.Name)))
+		return cmp.Or(compareTrueFirst(!a.TCP, !b.TCP), compareTrueFirst(pods.IsMainPort(a.Name), pods.IsMainPort(b.Name)),
+			compareTrueFirst(!slices.Contains(kubespec.LikelyAuxiliaryPorts, a.Name), !slices.Contains(kubespec.LikelyAuxiliaryPorts, b.Name)))
 	})
 	return ports
 }
@@ -103,7 +103,7 @@ func isAuxiliaryService(service, function string) bool {
 	return found && pods.IsAuxiliaryPort(suffix)
 }
 
-func trueFirst(a, b bool) int {
+func compareTrueFirst(a, b bool) int {
 	switch {
 	case a == b:
 		return 0
@@ -113,8 +113,8 @@ func trueFirst(a, b bool) int {
 	return 1
 }
 
-// updateRule brings w.rule up to date. The pointer changes only with the content.
-func (ns *namespaceCache) updateRule(w *workload) {
+// updatePortRule brings w.rule up to date. The pointer changes only with the content.
+func (ns *namespaceCache) updatePortRule(w *workload) {
 	rule := w.config.rule
 	rule.Targets = ns.serviceIndex.portsOf(w)
 	if !reflect.DeepEqual(w.rule, &rule) {
@@ -183,8 +183,8 @@ func serviceStore(c *objectCache, scope string, r *services.Reconciler) client.S
 		OnListed: func() {
 			c.lockAndMarkListed(scope, indexedServices)
 			if r != nil {
-				c.lockAndMarkListed(scope, allServices)
-				r.Signal()
+				c.lockAndMarkListed(scope, kindServices)
+				r.Trigger()
 			}
 		},
 	}

@@ -20,14 +20,14 @@ func (p *Provider) useServices() {
 		Log: p.cfg.Log, Errors: p.errors, Workloads: p.cache, IsLeader: p.IsLeader, Addresses: p.peers.ServingAddresses,
 		AllFunctions: p.cfg.Services == AllServices,
 	})
-	signal := p.services.Signal
+	signal := p.services.Trigger
 	p.cache.servicesChanged, p.peers.OnChange = signal, signal
 	p.election.OnElected = func() {
 		p.cache.sendPendingWarnings()
 		signal()
 	}
 	for _, s := range p.cache.scopes {
-		s.unlisted[allServices], s.unlisted[allSlices], s.unlisted[servicePorts] = true, true, true
+		s.unlisted[kindServices], s.unlisted[kindEndpointSlices], s.unlisted[servicePorts] = true, true, true
 	}
 }
 
@@ -107,10 +107,10 @@ func (c *objectCache) ServiceNamespaces(byDefault string) (scopes []string, all 
 		one := services.Namespace{Name: ns.name, Workloads: make([]*services.Workload, 0, len(ns.templates))}
 		for key, template := range ns.templates {
 			fn := &services.Workload{PodTemplate: template, Name: key.name}
-			hidden := key.kind == statefulSets && ns.workloads[workloadKey{deployments, key.name}] != nil
+			hidden := key.kind == kindStatefulSets && ns.workloads[workloadKey{kindDeployments, key.name}] != nil
 			if w := ns.workloads[key]; w != nil && !hidden {
 				fn.Setting, fn.Explicit = cmp.Or(w.config.spec.Service, byDefault), w.config.spec.Service != ""
-				ns.updateRule(w)
+				ns.updatePortRule(w)
 				fn.Port = w.config.containers.Port(w.rule)
 				fn.Recent = time.Since(w.created) < services.CreationGrace
 				fn.Ready, fn.AtZero = w.hasReadyPod(), w.readyAtZero()
@@ -178,8 +178,8 @@ func (c *objectCache) IsReadyAtZero(ref function.Ref) bool {
 	return w != nil && w.config.spec.ReadyAtZero
 }
 
-// noteReadyAtZero has the slices compared if that state has changed.
-func (c *objectCache) noteReadyAtZero(w *workload) {
+// syncReadyAtZero has the slices compared if that state has changed.
+func (c *objectCache) syncReadyAtZero(w *workload) {
 	if state := w.readyAtZero(); state != w.notedReadyAtZero && c.servicesChanged != nil {
 		w.notedReadyAtZero = state
 		c.servicesChanged()

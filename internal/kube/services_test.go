@@ -92,11 +92,11 @@ func TestServiceFamilies(t *testing.T) {
 			t.Errorf("ports of the function: %+v", ports)
 		}
 
-		s.Signal()
+		s.Trigger()
 		if written, deleted := api.take(); len(written)+deleted != 0 {
 			t.Errorf("%d writes without a change", len(written)+deleted)
 		}
-		s.cache.deleteWorkload(deployments, types.NamespacedName{Namespace: "a", Name: "f"}) // the last one of the namespace
+		s.cache.deleteWorkload(kindDeployments, types.NamespacedName{Namespace: "a", Name: "f"}) // the last one of the namespace
 		if written, deleted := api.take(); len(written) != 0 || deleted != 2 {
 			t.Errorf("after the function was deleted: %d writes and %d deletions, want to delete both", len(written), deleted)
 		}
@@ -107,7 +107,7 @@ func TestServiceFamilies(t *testing.T) {
 // which the first one is this weir.
 func startWithServices(t *testing.T) (*testNamespace, *testProvider) {
 	t.Helper()
-	p := newTestNamespace(t, deployments, func(rules []rbacv1.PolicyRule) []rbacv1.PolicyRule { return append(rules, serviceRules()...) })
+	p := newTestNamespace(t, kindDeployments, func(rules []rbacv1.PolicyRule) []rbacv1.PolicyRule { return append(rules, serviceRules()...) })
 	labels := map[string]string{"app.kubernetes.io/instance": "weir"}
 	replicas, first := int32(2), int32(1)
 	_, err := p.admin.AppsV1().StatefulSets(p.namespace).Create(t.Context(), &appsv1.StatefulSet{

@@ -48,10 +48,10 @@ func (p *Provider) StartFunctions(ctx context.Context) error {
 		}
 	}
 	err = p.inEachScope(func(ns string) (unread error) {
-		for o := (metav1.ListOptions{Limit: uninstallPage}); ; {
+		for o := (metav1.ListOptions{Limit: uninstallPageSize}); ; {
 			list, err := a.Apps.Deployments(ns).List(ctx, o)
 			if err != nil {
-				unread = client.Call{Verb: "list", Resource: "deployments.apps", Namespace: ns}.Wrap(err)
+				unread = client.APIRequest{Verb: "list", Resource: "deployments.apps", Namespace: ns}.Wrap(err)
 				break
 			}
 			for i := range list.Items {
@@ -62,10 +62,10 @@ func (p *Provider) StartFunctions(ctx context.Context) error {
 				break
 			}
 		}
-		for o := (metav1.ListOptions{Limit: uninstallPage}); ; {
+		for o := (metav1.ListOptions{Limit: uninstallPageSize}); ; {
 			list, err := a.Apps.StatefulSets(ns).List(ctx, o)
 			if err != nil {
-				unread = errors.Join(unread, client.Call{Verb: "list", Resource: "statefulsets.apps", Namespace: ns}.Wrap(err))
+				unread = errors.Join(unread, client.APIRequest{Verb: "list", Resource: "statefulsets.apps", Namespace: ns}.Wrap(err))
 				break
 			}
 			for i := range list.Items {
@@ -82,7 +82,7 @@ func (p *Provider) StartFunctions(ctx context.Context) error {
 	for len(waiting) > 0 {
 		w := waiting[0]
 		waiting = waiting[1:]
-		_ = wait.For(ctx, uninstallPause) // start reports that ctx is done
+		_ = wait.For(ctx, uninstallPollInterval) // start reports that ctx is done
 		if t, err := p.getTarget(ctx, w.scaleTarget); err == nil {
 			w.scaleTarget = t
 		} else if errors.Is(err, function.ErrNotFound) {
@@ -114,10 +114,10 @@ func (p *Provider) inEachScope(list func(namespace string) error) error {
 }
 
 const (
-	// uninstallPage is the number of workloads that StartFunctions reads at a time.
-	uninstallPage = 200
-	// uninstallPause is the time between two checks for old pods.
-	uninstallPause = 200 * time.Millisecond
+	// uninstallPageSize is the number of workloads that StartFunctions reads at a time.
+	uninstallPageSize = 200
+	// uninstallPollInterval is the time between two checks for old pods.
+	uninstallPollInterval = 200 * time.Millisecond
 )
 
 // DeleteSlices deletes the EndpointSlices of weir in the configured namespaces, after weir was
@@ -133,12 +133,12 @@ func (p *Provider) DeleteSlices(ctx context.Context) error {
 		selector := metav1.ListOptions{LabelSelector: services.SliceSelector}
 		list, err := a.EndpointSlices.EndpointSlices(ns).List(ctx, selector)
 		if err != nil {
-			return client.Call{Verb: "list", Resource: services.SliceResource, Namespace: ns}.Wrap(err)
+			return client.APIRequest{Verb: "list", Resource: services.SliceResource, Namespace: ns}.Wrap(err)
 		}
 		for _, slice := range list.Items {
 			err := a.EndpointSlices.EndpointSlices(slice.Namespace).Delete(ctx, slice.Name, metav1.DeleteOptions{})
 			if err != nil && !apierrors.IsNotFound(err) {
-				errs = append(errs, client.Call{Verb: "delete", Resource: services.SliceResource, Namespace: slice.Namespace}.Wrap(err))
+				errs = append(errs, client.APIRequest{Verb: "delete", Resource: services.SliceResource, Namespace: slice.Namespace}.Wrap(err))
 			}
 		}
 		return nil

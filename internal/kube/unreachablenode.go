@@ -8,12 +8,12 @@ import (
 )
 
 const (
-	// firstReportTime is how long a node may take to report on a new pod. A healthy one does so within
+	// firstPodStatusTimeout is how long a node may take to report on a new pod. A healthy one does so within
 	// a second, before it pulls images or mounts volumes.
-	firstReportTime = 20 * time.Second
-	// unreportedSpan is how much later than a workload's first unreported pod another one may be scheduled, and
+	firstPodStatusTimeout = 20 * time.Second
+	// unreportedPodWindow is how much later than a workload's first unreported pod another one may be scheduled, and
 	// still be replaced. That allows two rounds of extra pods. If no node reports on those either, more would not help.
-	unreportedSpan = 2 * firstReportTime
+	unreportedPodWindow = 2 * firstPodStatusTimeout
 
 	unreachableNodeReason = "NodeSilent"
 )
@@ -28,18 +28,18 @@ func (w *workload) firstUnreported() (first time.Time) {
 	return first
 }
 
-// markUnreachableNodes sets SilentNode and its explanation in pods, which are those of w.
+// markUnreachableNodes sets UnreachableNode and its explanation in pods, which are those of w.
 func (w *workload) markUnreachableNodes(pods []function.Pod, now time.Time) {
 	first := w.firstUnreported()
 	for i, p := range w.pods {
 		node, since := p.UnreachableNode.Name, p.UnreachableNode.UnreportedSince
-		if node != "" && (since.IsZero() || now.Sub(since) >= firstReportTime && since.Sub(first) < unreportedSpan) {
-			pods[i].SilentNode, pods[i].Reason, pods[i].Message = node, unreachableNodeReason, "its node "+node+" does not report on it"
+		if node != "" && (since.IsZero() || now.Sub(since) >= firstPodStatusTimeout && since.Sub(first) < unreportedPodWindow) {
+			pods[i].UnreachableNode, pods[i].Reason, pods[i].Message = node, unreachableNodeReason, "its node "+node+" does not report on it"
 		}
 	}
 }
 
-// publishUnreported publishes the functions with unreported pods again, because no watch tells when firstReportTime is over.
+// publishUnreported publishes the functions with unreported pods again, because no watch tells when firstPodStatusTimeout is over.
 func (c *objectCache) publishUnreported() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -57,10 +57,10 @@ func (w *workload) unreachableNodeWarnings() (all []warning) {
 		return nil
 	}
 	for _, p := range w.published.Pods {
-		if p.SilentNode == "" || p.Stopping {
+		if p.UnreachableNode == "" || p.Stopping {
 			continue
 		}
-		n := warning{unreachableNodeReason, "The node " + p.SilentNode + " does not report on its pods, so they may be lost. See kubectl describe node " + p.SilentNode + "."}
+		n := warning{unreachableNodeReason, "The node " + p.UnreachableNode + " does not report on its pods, so they may be lost. See kubectl describe node " + p.UnreachableNode + "."}
 		if !slices.Contains(all, n) {
 			all = append(all, n)
 		}

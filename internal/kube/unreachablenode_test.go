@@ -59,11 +59,11 @@ func TestSilentNodeIsNamed(t *testing.T) {
 		row.change(pod)
 		v.putPod(readPod(pod))
 		got, silent := f().Pods[0], row.want != ""
-		if got.SilentNode != row.want || strings.Contains(got.Message, "node3") != silent || slices.Contains(events.all, "Deployment f NodeSilent") != silent {
+		if got.UnreachableNode != row.want || strings.Contains(got.Message, "node3") != silent || slices.Contains(events.all, "Deployment f NodeSilent") != silent {
 			t.Errorf("%s: %+v, Events %q", name, got, events.all)
 		}
 		v.putPod(readPod(runningPod("p")))
-		if got := f().Pods[0]; got.SilentNode+got.Reason != "" {
+		if got := f().Pods[0]; got.UnreachableNode+got.Reason != "" {
 			t.Errorf("%s: after the node's return: %+v", name, got)
 		}
 	}
@@ -74,14 +74,14 @@ func TestUnreportedPodsAreReplacedTwice(t *testing.T) {
 		v, f, _ := cacheOfF()
 		for i, name := range []string{"a", "b", "c", "d"} {
 			v.putPod(readPod(scheduledPod(name)))
-			time.Sleep(firstReportTime - time.Second)
+			time.Sleep(firstPodStatusTimeout - time.Second)
 			v.publishUnreported()
-			if f().Pods[i].SilentNode != "" {
+			if f().Pods[i].UnreachableNode != "" {
 				t.Errorf("pod %s had no time to be reported", name)
 			}
 			time.Sleep(time.Second)
 			v.publishUnreported()
-			if p := f().Pods[i]; (p.SilentNode != "") != (i < 2) {
+			if p := f().Pods[i]; (p.UnreachableNode != "") != (i < 2) {
 				t.Errorf("pod %s: %+v", name, p)
 			}
 		}

@@ -56,7 +56,7 @@ func (c *objectCache) wasRead(scope string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.scopes[scope]
-	return s == nil || !s.unlisted[deployments] && !s.unlisted[statefulSets] && !s.unlisted[allPods]
+	return s == nil || !s.unlisted[kindDeployments] && !s.unlisted[kindStatefulSets] && !s.unlisted[kindPods]
 }
 
 // setStale stores whether weir may no longer watch a kind of objects in a scope.
@@ -76,7 +76,7 @@ func (c *objectCache) setStale(scope, kind string, stale bool) {
 
 // staleBlocker blocks if weir would not see the next start of a function.
 func (c *objectCache) staleBlocker(w *workload) function.ZeroBlocker {
-	if s := c.scopeOf(w.ref.Namespace); s.stale[allPods] || s.stale[w.kind] {
+	if s := c.scopeOf(w.ref.Namespace); s.stale[kindPods] || s.stale[w.kind] {
 		return function.ZeroBlocker{Cause: "weir cannot read its namespace, so it could not start it again", Remedy: unreadableAdvice}
 	}
 	return function.ZeroBlocker{}

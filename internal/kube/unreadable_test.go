@@ -45,7 +45,7 @@ func (g *guestSetup) configure(c *Config) {
 func newGuestSetup(t *testing.T) *guestSetup {
 	home, first := startWithServices(t)
 	first.stop()
-	other := newTestNamespace(t, deployments)
+	other := newTestNamespace(t, kindDeployments)
 	g := &guestSetup{home: home, other: other, revoke: other.grantTo(t, home)}
 	home.make(t, providertest.Function{Name: "f", Settings: settings()})
 	other.make(t, providertest.Function{Name: "idle", Settings: settings(), Replicas: 3})
@@ -114,7 +114,7 @@ func TestNamespaceBecomesUnreadable(t *testing.T) {
 // With permissions for the whole cluster, weir can list such namespaces, but not claim them.
 func TestStartWithDeletedNamespaces(t *testing.T) {
 	t.Parallel()
-	p, terminating := newTestNamespace(t, deployments), newTestNamespace(t, deployments)
+	p, terminating := newTestNamespace(t, kindDeployments), newTestNamespace(t, kindDeployments)
 	must(t, p.admin.CoreV1().Namespaces().Delete(t.Context(), terminating.namespace, metav1.DeleteOptions{}))
 	p.make(t, providertest.Function{Name: "f", Settings: settings()})
 	l := p.start(t, func(c *Config) {
@@ -125,7 +125,7 @@ func TestStartWithDeletedNamespaces(t *testing.T) {
 
 func TestUninstallWithDeletedNamespace(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments, func(rules []rbacv1.PolicyRule) []rbacv1.PolicyRule { return append(rules, serviceRules()...) })
+	p := newTestNamespace(t, kindDeployments, func(rules []rbacv1.PolicyRule) []rbacv1.PolicyRule { return append(rules, serviceRules()...) })
 	p.make(t, providertest.Function{Name: "f", Settings: settings()})
 	uninstall := func(namespaces ...string) error {
 		cfg := p.config(t)

@@ -85,7 +85,7 @@ func (p *testNamespace) forbidPods(t *testing.T) {
 }
 
 func TestPodsForbidden(t *testing.T) {
-	for _, kind := range []string{deployments, statefulSets} {
+	for _, kind := range []string{kindDeployments, kindStatefulSets} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			p := newTestNamespace(t, kind)

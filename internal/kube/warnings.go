@@ -59,12 +59,12 @@ func (c *objectCache) warnings(w *workload) (all []warning) {
 // serviceProblem returns why the setting weir/service has no effect, or "".
 func (c *objectCache) serviceProblem(w *workload) string {
 	if c.lacksServicePermission(w) {
-		return servicesForbidden.String()
+		return servicesForbiddenBlocker.String()
 	}
 	return w.services.Problem
 }
 
-var servicesForbidden = function.ZeroBlocker{Cause: "weir is not allowed to write EndpointSlices", Remedy: "set services.enabled in the values of its chart"}
+var servicesForbiddenBlocker = function.ZeroBlocker{Cause: "weir is not allowed to write EndpointSlices", Remedy: "set services.enabled in the values of its chart"}
 
 // lacksServicePermission reports whether a function asks for its Service, which weir may not use.
 func (c *objectCache) lacksServicePermission(w *workload) bool {
@@ -76,7 +76,7 @@ func (c *objectCache) lacksServicePermission(w *workload) bool {
 // an observer, old pods say nothing about the template.
 func (c *objectCache) isWatchdog(w *workload) bool {
 	e := c.fleet.Get(w.ref)
-	return e != nil && !w.hidden && !w.config.hasObserver && slices.ContainsFunc(e.Pods(), func(p *fleet.Pod) bool { return p.Status().Kind == fleet.Watchdog })
+	return e != nil && !w.hidden && !w.config.hasObserver && slices.ContainsFunc(e.Pods(), func(p *fleet.Pod) bool { return p.Status().Kind == fleet.KindWatchdog })
 }
 
 // reportWarnings reports new warnings once. Every instance logs them, but only the leader sends

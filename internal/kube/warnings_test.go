@@ -48,8 +48,8 @@ func TestInvalidSettingNotices(t *testing.T) {
 		v.sendPendingWarnings()
 	}
 	expect("an invalid mark", 4)
-	v.deleteWorkload(deployments, types.NamespacedName{Namespace: "ns", Name: "g"})
-	v.deleteWorkload(deployments, types.NamespacedName{Namespace: "ns", Name: "f"})
+	v.deleteWorkload(kindDeployments, types.NamespacedName{Namespace: "ns", Name: "g"})
+	v.deleteWorkload(kindDeployments, types.NamespacedName{Namespace: "ns", Name: "f"})
 	if len(v.namespaces) != 0 {
 		t.Errorf("%d namespaces are left", len(v.namespaces))
 	}
@@ -74,7 +74,7 @@ func TestConnectorNotice(t *testing.T) {
 
 func TestInvalidSettingEvents(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	p.make(t, providertest.Function{Name: "f", Settings: settings("weir/max", "many")})
 	first := p.start(t).waitSynced(t)
 	eventually(t, "leading", first.IsLeader)
@@ -88,7 +88,7 @@ func TestInvalidSettingEvents(t *testing.T) {
 	p.replaceSettings(t, p.ref("f"), settings("weir/max", "few"))
 	eventually(t, "an Event for the other value", func() bool { return len(p.events(t, "BadSetting")) == 2 })
 	for _, e := range p.events(t, "BadSetting") {
-		if e.InvolvedObject.Kind != deployments || e.InvolvedObject.Name != "f" || e.Type != "Warning" || e.Source.Component != "weir" ||
+		if e.InvolvedObject.Kind != kindDeployments || e.InvolvedObject.Name != "f" || e.Type != "Warning" || e.Source.Component != "weir" ||
 			!strings.Contains(e.Message, "weir/max") || e.Count != 1 {
 			t.Errorf("the Event is %+v", e)
 		}
@@ -115,12 +115,12 @@ func TestShortGraceNotice(t *testing.T) {
 		}
 		v.putPod(readPod(p))
 	}
-	for _, kind := range []fleet.Kind{fleet.NoWatchdog, fleet.Watchdog, fleet.Watchdog} {
+	for _, kind := range []fleet.Kind{fleet.KindNoWatchdog, fleet.KindWatchdog, fleet.KindWatchdog} {
 		put(false)
 		f.Get(function.Ref{Name: "f", Namespace: "ns"}).Pods()[0].Update(fleet.Status{State: fleet.Started, Kind: kind})
 		before := len(owner.all)
 		put(true)
-		if kind == fleet.NoWatchdog && len(owner.all) != before {
+		if kind == fleet.KindNoWatchdog && len(owner.all) != before {
 			t.Errorf("sent for a pod without fwatchdog: %v", owner.all)
 		}
 	}
@@ -138,7 +138,7 @@ func TestMissedDeletionOfMisconfiguredObject(t *testing.T) {
 	if len(v.namespaces["ns"].misconfigured) != 1 {
 		t.Fatal("the setting counts as valid")
 	}
-	workloadStore(v, "ns", "deployments.apps", deployments, readDeployment).Retain(nil)
+	workloadStore(v, "ns", "deployments.apps", kindDeployments, readDeployment).Retain(nil)
 	events.leader = true
 	v.sendPendingWarnings()
 	if len(events.all) != 0 {

@@ -18,15 +18,15 @@ func (p *Provider) watches(a *client.API) []*client.Watch {
 	var all []*client.Watch
 	for _, ns := range p.scopes {
 		all = append(all,
-			client.NewWatch(p.watcher, a.Apps.Deployments(ns), workloadStore(p.cache, ns, "deployments.apps", deployments, readDeployment)),
-			client.NewWatch(p.watcher, a.Apps.StatefulSets(ns), workloadStore(p.cache, ns, "statefulsets.apps", statefulSets, readStatefulSet)),
+			client.NewWatch(p.watcher, a.Apps.Deployments(ns), workloadStore(p.cache, ns, "deployments.apps", kindDeployments, readDeployment)),
+			client.NewWatch(p.watcher, a.Apps.StatefulSets(ns), workloadStore(p.cache, ns, "statefulsets.apps", kindStatefulSets, readStatefulSet)),
 			client.NewWatch(p.watcher, a.Core.Pods(ns), podStore(p.cache, ns, &p.prometheus)),
 			client.NewWatch(p.watcher, a.Autoscaling.HorizontalPodAutoscalers(ns), hpaStore(p.cache, ns)),
 			client.NewWatch(p.watcher, a.Apps.ReplicaSets(ns), replicaSetStore(p.cache, ns)),
 			client.NewWatch(p.watcher, a.Core.Services(ns), serviceStore(p.cache, ns, p.services)))
 		if p.services != nil {
 			all = append(all,
-				client.NewWatch(p.watcher, a.EndpointSlices.EndpointSlices(ns), p.services.SliceStore(ns, func() { p.cache.lockAndMarkListed(ns, allSlices) })),
+				client.NewWatch(p.watcher, a.EndpointSlices.EndpointSlices(ns), p.services.SliceStore(ns, func() { p.cache.lockAndMarkListed(ns, kindEndpointSlices) })),
 				client.NewWatch(p.watcher, a.Networking.Ingresses(ns), p.services.IngressStore(ns)))
 		}
 	}
@@ -73,7 +73,7 @@ func workloadStore[T any](c *objectCache, scope, resource, kind string, parse fu
 // podStore passes all live pods to the cache, and those of Prometheus also to s.
 func podStore(c *objectCache, scope string, s *prometheusPods) client.Store[corev1.Pod] {
 	return client.Store[corev1.Pod]{
-		Resource: "pods", Scope: scope, Fields: pods.Live,
+		Resource: "pods", Scope: scope, Fields: pods.LiveFieldSelector,
 		Read: func(o *corev1.Pod) func() {
 			namespace, parsed := readPod(o)
 			name, addresses := client.NameOf(o), prometheusAddresses(o)
@@ -87,8 +87,8 @@ func podStore(c *objectCache, scope string, s *prometheusPods) client.Store[core
 			c.deletePod(name)
 		},
 		Stored:   c.storedNames(scope, func(ns *namespaceCache) iter.Seq[string] { return maps.Keys(ns.pods) }),
-		OnListed: func() { c.lockAndMarkListed(scope, allPods) },
-		OnStale:  func(stale bool) { c.setStale(scope, allPods, stale) },
+		OnListed: func() { c.lockAndMarkListed(scope, kindPods) },
+		OnStale:  func(stale bool) { c.setStale(scope, kindPods, stale) },
 	}
 }
 
@@ -105,6 +105,6 @@ func hpaStore(c *objectCache, scope string) client.Store[autoscalingv2.Horizonta
 		},
 		Remove:   func(name types.NamespacedName) { c.putHPA(name, workloadKey{}) },
 		Stored:   c.storedNames(scope, func(ns *namespaceCache) iter.Seq[string] { return maps.Keys(ns.hpas) }),
-		OnListed: func() { c.lockAndMarkListed(scope, allHPAs) },
+		OnListed: func() { c.lockAndMarkListed(scope, kindHPAs) },
 	}
 }

@@ -108,7 +108,7 @@ type workloadConfig struct {
 
 func readDeployment(d *appsv1.Deployment) parsedObject {
 	parsed := readWorkload(&d.ObjectMeta, d.Spec.Replicas, d.Spec.Selector, &d.Spec.Template, scaleTarget{
-		kind: deployments, generationObserved: d.Status.ObservedGeneration >= d.Generation, oneWriter: d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType,
+		kind: kindDeployments, generationObserved: d.Status.ObservedGeneration >= d.Generation, oneWriter: d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType,
 	})
 	if w := parsed.workload; w != nil {
 		w.creationFailure, w.rollingOut = replicaFailureOf(d), isDeploymentRollingOut(d, w.replicas)
@@ -118,7 +118,7 @@ func readDeployment(d *appsv1.Deployment) parsedObject {
 
 func readStatefulSet(s *appsv1.StatefulSet) parsedObject {
 	parsed := readWorkload(&s.ObjectMeta, s.Spec.Replicas, s.Spec.Selector, &s.Spec.Template, scaleTarget{
-		kind: statefulSets, generationObserved: s.Status.ObservedGeneration >= s.Generation,
+		kind: kindStatefulSets, generationObserved: s.Status.ObservedGeneration >= s.Generation,
 	})
 	if w := parsed.workload; w != nil {
 		w.rollingOut, w.config.deletesPVCs = isStatefulSetRollingOut(s, w.replicas), deletesPVCs(s)
@@ -175,7 +175,7 @@ func readWorkload(meta *metav1.ObjectMeta, replicas *int32, labelSelector *metav
 func (w *workload) update(latest *workload) (selectorChanged bool) {
 	selectorChanged = w.selector.String() != latest.selector.String()
 	w.scaleTarget, w.creationFailure, w.rollingOut = latest.scaleTarget, latest.creationFailure, latest.rollingOut
-	if w.pendingWrite != nil && !client.IsNewer(w.pendingWrite.version, w.version) {
+	if w.pendingWrite != nil && !client.IsNewerVersion(w.pendingWrite.version, w.version) {
 		w.pendingWrite = nil
 	}
 	if !reflect.DeepEqual(w.config, latest.config) {
@@ -191,12 +191,12 @@ func (w *workload) function(hasHPA bool) *function.Function {
 		Replicas: w.replicas, Version: versionOf(w.uid, w.generation), ExternallyScaled: hasHPA,
 		Created: w.created, Info: w.config.info, Reason: w.creationFailure.Reason, Message: w.creationFailure.Message,
 		ServicePorts: w.services.Ports, Observed: w.config.hasObserver, AwaitedPod: w.awaitedPod(),
-		Exclusive: w.oneWriter || w.kind == statefulSets,
+		Exclusive: w.oneWriter || w.kind == kindStatefulSets,
 	}
 	if len(w.pods) > 0 {
 		fn.Pods = make([]function.Pod, len(w.pods))
 		for i, p := range w.pods {
-			p.ApplyRule(w.rule)
+			p.ApplyPortRule(w.rule)
 			fn.Pods[i] = p.WithAddresses(&w.config.spec)
 		}
 		w.markUnreachableNodes(fn.Pods, time.Now())
@@ -228,7 +228,7 @@ func hpaTarget(h *autoscalingv2.HorizontalPodAutoscaler) workloadKey {
 var hiddenAnnotations = map[string]bool{
 	corev1.LastAppliedConfigAnnotation:  true,
 	"deployment.kubernetes.io/revision": true,
-	deploy.RestartKey:                   true,
+	deploy.RestartedAtAnnotation:        true,
 }
 
 func infoOf(meta *metav1.ObjectMeta, template *corev1.PodTemplateSpec) function.Info {

@@ -100,7 +100,7 @@ func TestHPATarget(t *testing.T) {
 	h := &autoscalingv2.HorizontalPodAutoscaler{Spec: autoscalingv2.HorizontalPodAutoscalerSpec{
 		ScaleTargetRef: autoscalingv2.CrossVersionObjectReference{APIVersion: "apps/v1", Kind: "Deployment", Name: "f"},
 	}}
-	if got := hpaTarget(h); got != (workloadKey{deployments, "f"}) {
+	if got := hpaTarget(h); got != (workloadKey{kindDeployments, "f"}) {
 		t.Errorf("target %v", got)
 	}
 	now := metav1.Now()

@@ -13,11 +13,11 @@ import (
 )
 
 var (
-	noService = function.ZeroBlocker{
+	noServiceBlocker = function.ZeroBlocker{
 		Cause:  "no Service for requests selects its pods and it has never been called through the gateway, so nothing might start it again",
 		Remedy: "add a Service, or, if all its callers use the gateway, call it once or set weir/service to none",
 	}
-	losesVolumes = function.ZeroBlocker{
+	volumeLossBlocker = function.ZeroBlocker{
 		Cause:  "Kubernetes would delete its volumes with its pods",
 		Remedy: "set persistentVolumeClaimRetentionPolicy.whenScaled to Retain",
 	}
@@ -32,13 +32,13 @@ func deletesPVCs(s *appsv1.StatefulSet) bool {
 // zeroBlocker returns why a function must not be scaled to zero.
 func (c *objectCache) zeroBlocker(w *workload) function.ZeroBlocker {
 	if w.config.deletesPVCs {
-		return losesVolumes
+		return volumeLossBlocker
 	}
 	if reason := cmp.Or(w.hpaConflict(), c.serviceBlocker(w)); reason.Blocks() {
 		return reason
 	}
 	if w.lacksService() && !w.wasCalled {
-		return noService
+		return noServiceBlocker
 	}
 	return cmp.Or(c.staleBlocker(w), w.rolloutBlocker(), w.startBlocker())
 }
@@ -74,7 +74,7 @@ func (c *objectCache) zeroBlockerWarnings(w *workload) (all []warning) {
 // serviceBlocker returns why callers of the function's own Services would fail at zero.
 func (c *objectCache) serviceBlocker(w *workload) function.ZeroBlocker {
 	if c.lacksServicePermission(w) {
-		return function.ZeroBlocker{Cause: servicesForbidden.Cause, Remedy: servicesForbidden.Remedy + ", or remove weir/service"}
+		return function.ZeroBlocker{Cause: servicesForbiddenBlocker.Cause, Remedy: servicesForbiddenBlocker.Remedy + ", or remove weir/service"}
 	}
 	return cmp.Or(w.services.ZeroBlocker, w.readinessGateBlocker())
 }
@@ -141,7 +141,7 @@ func (w *workload) startBlocker() function.ZeroBlocker {
 		}
 	}
 	// weir waits for the old pods of one writer. A StatefulSet waits itself, because it reuses their names.
-	if !w.oneWriter && w.kind != statefulSets {
+	if !w.oneWriter && w.kind != kindStatefulSets {
 		return function.ZeroBlocker{}
 	}
 	waitsFor := func(p *pod, state string) function.ZeroBlocker {
@@ -163,7 +163,7 @@ func (w *workload) startBlocker() function.ZeroBlocker {
 
 // At zero, Kubernetes drops the old pods of a rollout and reports it as successful. The next start would have
 // only the new version, which may not work.
-var incompleteRollout = function.ZeroBlocker{
+var incompleteRolloutBlocker = function.ZeroBlocker{
 	Cause:  "its rollout is incomplete, and only the new version would start from zero",
 	Remedy: "this ends with the rollout, so if that is stuck, see kubectl rollout status, and fix it or roll it back",
 }
@@ -183,10 +183,10 @@ func isStatefulSetRollingOut(s *appsv1.StatefulSet, replicas int) bool {
 	return !completed && (s.Status.UpdatedReplicas < s.Status.Replicas || int(s.Status.AvailableReplicas) < replicas)
 }
 
-// rolloutBlocker returns incompleteRollout if it applies. A change that the controller has not seen may be a rollout.
+// rolloutBlocker returns incompleteRolloutBlocker if it applies. A change that the controller has not seen may be a rollout.
 func (w *workload) rolloutBlocker() function.ZeroBlocker {
 	if w.replicas > 0 && (w.rollingOut || !w.generationObserved) {
-		return incompleteRollout
+		return incompleteRolloutBlocker
 	}
 	return function.ZeroBlocker{}
 }

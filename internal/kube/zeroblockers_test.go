@@ -82,7 +82,7 @@ func TestServicesThatPreventZero(t *testing.T) {
 // itself.
 func TestOthersThatPreventZero(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	p.make(t, providertest.Function{Name: "off", Settings: settings("weir/service", "auto", "weir/zero", "true")})
 	p.make(t, providertest.Function{Name: "f", Settings: settings()})
 	l := p.start(t).waitSynced(t)
@@ -113,10 +113,10 @@ func TestOthersThatPreventZero(t *testing.T) {
 func TestPodOnLostNodePreventsZero(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct{ kind, patch, unready, evicted string }{
-		"Recreate":    {deployments, withRecreate, incompleteRollout.String(), "still terminating"},
-		"claim":       {deployments, withClaim, "does not report", "still terminating"},
-		"StatefulSet": {statefulSets, "{}", "does not report", "still terminating"},
-		"stateless":   {deployments, "{}", "", ""},
+		"Recreate":    {kindDeployments, withRecreate, incompleteRolloutBlocker.String(), "still terminating"},
+		"claim":       {kindDeployments, withClaim, "does not report", "still terminating"},
+		"StatefulSet": {kindStatefulSets, "{}", "does not report", "still terminating"},
+		"stateless":   {kindDeployments, "{}", "", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -148,7 +148,7 @@ func TestPodOnLostNodePreventsZero(t *testing.T) {
 
 func TestRefusedPodsPreventZero(t *testing.T) {
 	t.Parallel()
-	p := newTestNamespace(t, deployments)
+	p := newTestNamespace(t, kindDeployments)
 	p.make(t, providertest.Function{Name: "f", Settings: settings(), Replicas: 1})
 	l := p.start(t).waitSynced(t)
 	eventually(t, "a complete rollout", func() bool { return l.function(t, p.ref("f")).ZeroBlocker.String() == "" })

@@ -21,7 +21,7 @@ func (s *reservation) resume(now time.Time) {
 	s.awaitsDependency = lacks && !s.replica.isRetired() && w.provider.running && now.Sub(s.admitted) < s.holdTimeout()
 	switch {
 	case !s.awaitsDependency:
-		s.session.send(contract.ControlMessage{Kind: contract.ControlRoom})
+		s.session.send(contract.ControlMessage{Kind: contract.ControlAdmit})
 	case s.replica.sleep.hibernates: // the autoscaler starts the dependencies of a function that is awake
 		s.replica.sleep = sleepState{kept: true, message: "wakes when its dependency " + missing.String() + " has started"}
 		w.publish()

@@ -30,7 +30,7 @@ func (c *Config) replicaEnviron(d *definition, ports ports, dir string) []string
 	handler := maps.Clone(env)
 	handler["TMPDIR"] = cmp.Or(env["TMPDIR"], c.TempDir)
 	if c.Command != nil {
-		handler, env[contract.Run] = settings.Environ(c.Command.Environ), "true"
+		handler, env[contract.EnvRun] = settings.Environ(c.Command.Environ), "true"
 		for name, value := range settings.Environ(c.Command.Variables) {
 			handler[name] = expandPort(value, ports.handler)
 		}
@@ -46,12 +46,12 @@ func (c *Config) replicaEnviron(d *definition, ports ports, dir string) []string
 		}
 	}
 	for name, value := range handler {
-		env[contract.HandlerPrefix+name] = value
+		env[contract.HandlerEnvPrefix+name] = value
 	}
 	if port := c.Command.serverPort(); port != 0 {
-		env[contract.ServerPort] = strconv.Itoa(port)
+		env[contract.EnvServerPort] = strconv.Itoa(port)
 	}
-	env["TMPDIR"], env[contract.Replica], env[contract.IdleTime] = dir, "true", d.spec.ZeroAfter.String()
+	env["TMPDIR"], env[contract.EnvReplica], env[contract.EnvIdleTime] = dir, "true", d.spec.ZeroAfter.String()
 	return sortedEnv(env)
 }
 
@@ -82,7 +82,7 @@ func environ(base []string, stack map[string]string, ports ports) map[string]str
 // has example ports if the stack file sets none.
 func validationEnv(stack map[string]string) []string {
 	env := environ(nil, stack, samplePorts)
-	env[contract.Replica] = "true"
+	env[contract.EnvReplica] = "true"
 	for _, name := range []string{"port", "metrics_port", "WATCHDOG_PORT", "WATCHDOG_METRICS_PORT", "listen_address", "WATCHDOG_LISTEN_ADDRESS"} {
 		if value := stack[name]; value != "" {
 			env[name] = expandPort(value, samplePorts.handler)

@@ -23,7 +23,7 @@ type sleepState struct {
 	message          string // function.Pod.Message
 }
 
-var sleepEvents = []string{contract.EventServing, contract.EventHibernated, contract.EventResumed, contract.EventLoss, contract.EventStopping}
+var sleepEvents = []string{contract.EventServing, contract.EventHibernated, contract.EventResumed, contract.EventProcessesLost, contract.EventStopping}
 
 // hibernation applies handler_sleep=hibernate. cfg has the settings of the replicas.
 func (r *definitions) hibernation(d *definition, e *stack.Function, cfg *watchdog.Config) {
@@ -41,7 +41,7 @@ func (r *definitions) hibernation(d *definition, e *stack.Function, cfg *watchdo
 	}
 	d.hibernateAfter = cfg.HandlerIdleTimeout
 	if d.hibernateAfter <= 0 {
-		r.warnings = append(r.warnings, e.Position.Sprintf("%s: "+contract.Name("handler_sleep")+"=hibernate has no effect: it needs a server ("+contract.Name("mode")+"=http), and "+contract.Name("weir/zero")+"=true for an idle time", e.Name))
+		r.warnings = append(r.warnings, e.Position.Sprintf("%s: "+contract.SettingName("handler_sleep")+"=hibernate has no effect: it needs a server ("+contract.SettingName("mode")+"=http), and "+contract.SettingName("weir/zero")+"=true for an idle time", e.Name))
 		delete(d.environment, settings.Lookup(d.environment, "handler_sleep").Name) // each replica would repeat that
 	} else if dir := cfg.HibernateDir; dir != "" {
 		if !filepath.IsAbs(dir) {
@@ -66,12 +66,12 @@ func (p *Provider) setSleep(r *replica, e contract.Event) {
 		r.sleep.kept, r.sleep.message, h.StopReason, news = true, "", "", false
 		r.workload.newVersion() // the autoscaler may have just decided to stop it
 	case contract.EventHibernated:
-		r.sleep, r.workload.toldStop = sleepState{true, true, e.Bytes, e.Total, function.Hibernating(e.Bytes, e.Total)}, ""
+		r.sleep, r.workload.toldStop = sleepState{true, true, e.Bytes, e.Total, function.DescribeHibernation(e.Bytes, e.Total)}, ""
 	case contract.EventResumed:
 		took := time.Duration(e.Millis) * time.Millisecond
 		r.sleep = sleepState{kept: true, message: fmt.Sprintf("woke from hibernation in %s, for %s", took, e.Text)}
 		h.Wakes, h.WakeSeconds, h.LastWakeSeconds = h.Wakes+1, h.WakeSeconds+took.Seconds(), took.Seconds()
-	case contract.EventLoss:
+	case contract.EventProcessesLost:
 		r.sleep.message = e.Text
 	case contract.EventStopping:
 		r.sleep = sleepState{message: "stopped instead of hibernating, because " + e.Text}
@@ -79,7 +79,7 @@ func (p *Provider) setSleep(r *replica, e contract.Event) {
 	}
 	r.workload.publish()
 	if news {
-		p.Event(r.def.ref, function.Event{Reason: function.Hibernates, Message: r.sleep.message})
+		p.Event(r.def.ref, function.Event{Reason: function.ReasonHibernates, Message: r.sleep.message})
 	}
 }
 

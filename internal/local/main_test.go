@@ -151,7 +151,7 @@ func processInfo(pid int) string {
 
 // watchdogPIDs returns the process IDs of a function's fwatchdogs.
 func (s *fixture) watchdogPIDs(name string) (pids []int) {
-	for _, p := range proctable.Below(os.Getpid()) {
+	for _, p := range proctable.DescendantsOf(os.Getpid()) {
 		pid := p.PID
 		text := processInfo(pid)
 		if strings.HasPrefix(text, s.fwatchdog+" ") && strings.Contains(text, "\nTMPDIR="+s.temp+"/") && strings.Contains(text, "/"+name+"-") {

@@ -42,7 +42,7 @@ func (s *reservation) needsMeasuring(use autoscaler.Usage, now time.Time) bool {
 		return s.measured.IsZero()
 	case s.grows:
 		return age >= 2*busyRound
-	case use.Open() || use.Last.After(s.measured) || s.replica.work != "":
+	case use.HasOpenRequests() || use.Last.After(s.measured) || s.replica.work != "":
 		return age >= quietRound/2
 	default:
 		return age >= idleMeasuring

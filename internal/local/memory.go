@@ -215,7 +215,7 @@ func (w *workload) publishMemory() {
 func (w *workload) describeMemory(fn *function.Function) {
 	status := w.memoryStatus()
 	w.memory.published = status
-	fn.Memory, fn.NoRoom, fn.Paused = status.Memory, status.noRoom, status.paused
+	fn.Memory, fn.Unschedulable, fn.Paused = status.Memory, status.noRoom, status.paused
 	if status.queued || status.paused {
 		w.holdFrom = time.Now().Add(function.MaxHoldTimeout)
 	}

@@ -14,7 +14,7 @@ import (
 const orphanStopTimeout = 2 * time.Minute
 
 // awaitSleepers waits while the sleepers of the killed weir with the directory dir take turns to save their data; see
-// contract.Replica. It returns false if abort is closed first.
+// contract.EnvReplica. It returns false if abort is closed first.
 func awaitSleepers(dir string, log *slog.Logger, abort <-chan struct{}) bool {
 	left := savingReplicas(dir)
 	if left > 0 {

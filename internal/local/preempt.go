@@ -153,7 +153,7 @@ func (k *scheduler) refuse(s *reservation, lack capacity.Shortage, free int64, n
 		return
 	}
 	s.waits, s.waiting = false, ""
-	s.session.send(contract.ControlMessage{Kind: contract.ControlNoRoom, Text: "function " + w.def.ref.String() + ": " + text})
+	s.session.send(contract.ControlMessage{Kind: contract.ControlDenyAdmission, Text: "function " + w.def.ref.String() + ": " + text})
 }
 
 // holders names the largest functions other than w.
@@ -185,7 +185,7 @@ func (k *scheduler) cancelUnwantedStart(s *reservation, now time.Time) {
 	}
 	w := s.replica.workload
 	use := k.uses[w.def.ref]
-	wanted := use.Open() || len(use.NeededBy) > 0 || !w.isPreemptible() && w.def.spec.Group == ""
+	wanted := use.HasOpenRequests() || len(use.NeededBy) > 0 || !w.isPreemptible() && w.def.spec.Group == ""
 	if !expired && !s.replica.killed || !s.waits || s.replica.isRetired() || wanted || w.hasProcess() {
 		return
 	}
@@ -223,7 +223,7 @@ func (k *scheduler) advancePreemption(w *workload, use autoscaler.Usage, now tim
 	}
 	switch {
 	case !answered && now.Sub(asked.at) < preemptTimeout:
-	case !answered, hibernates, use.Open(), use.Last.After(asked.at), len(use.NeededBy) > 0:
+	case !answered, hibernates, use.HasOpenRequests(), use.Last.After(asked.at), len(use.NeededBy) > 0:
 		w.memory.decline()
 	case !w.memory.paused:
 		asked.agreed = true

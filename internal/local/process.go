@@ -42,7 +42,7 @@ func (s *watchdogSession) startProcess(path, dir string, env []string) (*watchdo
 	defer childEnd.Close()
 	cmd := exec.Command(path)
 	cmd.Dir, cmd.ExtraFiles = dir, []*os.File{childEnd} // descriptor 3
-	cmd.Env = append(env, contract.ParentPipe+"=3")
+	cmd.Env = append(env, contract.EnvParentPipe+"=3")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // without signals from weir's terminal
 	stdout, stdoutErr := cmd.StdoutPipe()
 	stderr, stderrErr := cmd.StderrPipe()
@@ -162,7 +162,7 @@ func removeOld(parent string, log *slog.Logger, abort <-chan struct{}) {
 		if unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil && awaitSleepers(dir, log, abort) {
 			killed := cleanUp(dir, graceMargin, abort)
 			if killed > 0 {
-				log.Warn("processes that a killed weir had left were killed without waiting for "+contract.Name("kill_grace")+", so unsaved data is lost", "after", graceMargin)
+				log.Warn("processes that a killed weir had left were killed without waiting for "+contract.SettingName("kill_grace")+", so unsaved data is lost", "after", graceMargin)
 			}
 			log.Info("removed the temporary directory that a killed weir had left", "directory", dir, "processes", killed)
 		}

@@ -78,7 +78,7 @@ type replica struct {
 	problem string
 	// failure is function.Pod.Failure during that delay, or with a problem.
 	failure string
-	// work is function.Pod.Work.
+	// work is function.Pod.BusyReason.
 	work  string
 	sleep sleepState
 	// reservation is nil unless it has a process, or waits for room.
@@ -264,7 +264,7 @@ func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, 
 		case <-hurry:
 			hurry, hurryTimer = nil, time.After(hurryTime)
 		case <-hurryTimer:
-			r.workload.provider.cfg.Log.Warn("replica killed at the second signal, so unsaved data is lost. After one signal, it has the time of "+contract.Name("kill_grace"), "function", r.def.ref.String(), "replica", r.name)
+			r.workload.provider.cfg.Log.Warn("replica killed at the second signal, so unsaved data is lost. After one signal, it has the time of "+contract.SettingName("kill_grace"), "function", r.def.ref.String(), "replica", r.name)
 			r.terminate(process, contract.ControlKill)
 			killTimer = time.After(graceMargin)
 		case <-killTimer:
@@ -272,7 +272,7 @@ func (r *replica) waitForExit(process *watchdogProcess, start *watchdogSession, 
 				killTimer = time.After(left)
 				continue
 			}
-			r.workload.provider.cfg.Log.Warn("replica killed: its fwatchdog did not stop within "+contract.Name("shutdown_timeout")+" and "+contract.Name("kill_grace"), "function", r.def.ref.String(), "replica", r.name, "grace", r.def.grace)
+			r.workload.provider.cfg.Log.Warn("replica killed: its fwatchdog did not stop within "+contract.SettingName("shutdown_timeout")+" and "+contract.SettingName("kill_grace"), "function", r.def.ref.String(), "replica", r.name, "grace", r.def.grace)
 			_ = process.Signal(unix.SIGKILL)
 		}
 	}
@@ -301,7 +301,7 @@ func (r *replica) reportKill(who string) {
 func (r *replica) pod() function.Pod {
 	pod := function.Pod{
 		Name: r.name, UID: r.uid, Created: r.created, GracePeriod: r.def.grace, Asleep: r.sleep.hibernates,
-		Stopping: r.stopping, Work: r.work, Ready: r.ports != nil && !r.stopping, LastExit: r.lastExit, Exit: r.exit, Crashes: r.crashes, Message: r.sleep.message,
+		Stopping: r.stopping, BusyReason: r.work, Ready: r.ports != nil && !r.stopping, LastExit: r.lastExit, Exit: r.exit, Crashes: r.crashes, Message: r.sleep.message,
 	}
 	if r.reservation != nil && r.reservation.waiting != "" {
 		pod.Reason, pod.Message = "WaitingForRoom", r.reservation.waiting

@@ -53,7 +53,7 @@ type reservation struct {
 	advanced, admitted time.Time         // the queue before it has moved; it has left the queue
 	waiting            string            // function.Memory.Waiting
 	shortage           capacity.Shortage // the cause of that
-	refusal            string            // function.Function.NoRoom
+	refusal            string            // function.Function.Unschedulable
 	refused            time.Time
 	// overcommittedFree is the memory that was free when it was admitted with capacity.Risk, or 0.
 	overcommittedFree int64
@@ -139,7 +139,7 @@ func (s *reservation) onProcess(process *watchdogSession) {
 }
 
 func (s *reservation) setOOMScore(score []byte) {
-	set := func(pid int) { _ = os.WriteFile(proctable.File(pid, "oom_score_adj"), score, 0) }
+	set := func(pid int) { _ = os.WriteFile(proctable.ProcPath(pid, "oom_score_adj"), score, 0) }
 	set(s.pid) // before the search, so that a handler that it misses inherits the score
 	for _, p := range proctable.Tree(s.pid) {
 		set(p.PID)
@@ -154,13 +154,13 @@ func (k *scheduler) onEvent(process *watchdogSession, e contract.Event) {
 	switch e.Kind {
 	case contract.EventAcceptsControl:
 		s.session, s.acceptsControl = process, true
-		process.send(contract.ControlMessage{Kind: contract.ControlAskFirst})
+		process.send(contract.ControlMessage{Kind: contract.ControlRequireAdmission})
 		s.replica.workload.applySchedule()
-	case contract.EventWantsRoom:
+	case contract.EventAdmissionRequest:
 		s.sleep()
 		s.enqueue()
-	case contract.EventUnasked, contract.EventAsked:
-		s.retries = e.Kind == contract.EventUnasked
+	case contract.EventBackgroundStart, contract.EventBackgroundStartEnded:
+		s.retries = e.Kind == contract.EventBackgroundStart
 		k.notify()
 	case contract.EventHibernated:
 		s.sleep()
@@ -251,7 +251,7 @@ func (s *reservation) followStart(use autoscaler.Usage, now time.Time) {
 	if ready {
 		visited = s.since
 	}
-	unwanted := !use.Open() && (!s.replica.workload.isPreemptible() || now.Sub(visited) >= firstRequestGrace)
+	unwanted := !use.HasOpenRequests() && (!s.replica.workload.isPreemptible() || now.Sub(visited) >= firstRequestGrace)
 	if s.phase == capacity.Running && (served || unwanted || ready && s.isExtra()) {
 		s.settle()
 	}
@@ -263,7 +263,7 @@ func (s *reservation) settle() {
 	if s.overcommittedFree > 0 {
 		own, _ := os.ReadFile("/proc/self/oom_score_adj")
 		s.setOOMScore([]byte(process.ChildOOMScore(string(own))))
-		_ = os.WriteFile(proctable.File(s.pid, "oom_score_adj"), own, 0)
+		_ = os.WriteFile(proctable.ProcPath(s.pid, "oom_score_adj"), own, 0)
 		s.overcommittedFree = 0
 	}
 }
@@ -291,7 +291,7 @@ func (s *reservation) isOptional(use autoscaler.Usage) bool {
 func (s *reservation) isSpeculative(use autoscaler.Usage) bool {
 	w, crashed, needed := s.replica.workload, s.replica.exit != nil, len(use.NeededBy) > 0
 	switch {
-	case s.phase != capacity.Absent, use.Open(), use.Last.After(w.memory.ended), w.isAwaited():
+	case s.phase != capacity.Absent, use.HasOpenRequests(), use.Last.After(w.memory.ended), w.isAwaited():
 		return false
 	case w.def.spec.Group != "":
 		return crashed || needed

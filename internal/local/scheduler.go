@@ -202,7 +202,7 @@ func (k *scheduler) describe(s *reservation, now time.Time) capacity.Replica {
 	return r
 }
 
-func isQuiet(lastUse, now time.Time) bool { return now.Sub(lastUse) >= contract.QuietTime }
+func isQuiet(lastUse, now time.Time) bool { return now.Sub(lastUse) >= contract.MinIdleBeforePreempt }
 
 // legacyIdleTime is how long a fwatchdog that takes no orders needs to report background work.
 const legacyIdleTime = 11 * time.Second
@@ -210,7 +210,7 @@ const legacyIdleTime = 11 * time.Second
 // inUse reports whether it is pointless to ask w, or the functions that need it, to give way.
 func (k *scheduler) inUse(w *workload, now time.Time) bool {
 	use := w.withoutHeld(k.uses[w.def.ref])
-	if use.Open() || now.Sub(w.memory.declined) < preemptPause {
+	if use.HasOpenRequests() || now.Sub(w.memory.declined) < preemptPause {
 		return true
 	}
 	for s := range w.reservations {

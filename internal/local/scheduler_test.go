@@ -62,9 +62,9 @@ func TestRetryOfAFailedStartTakesNobodysRoom(t *testing.T) {
 	busy := map[function.Ref]autoscaler.Usage{{}: {Running: 1}} // in another replica
 	s := &reservation{scheduler: &scheduler{provider: p, uses: busy}, replica: &replica{workload: w, def: w.def}, phase: capacity.Asleep, waits: true}
 	p.scheduler, s.scheduler.reservations, s.replica.reservation = s.scheduler, []*reservation{s}, s
-	for _, kind := range []string{contract.EventUnasked, contract.EventAsked} {
+	for _, kind := range []string{contract.EventBackgroundStart, contract.EventBackgroundStartEnded} {
 		s.scheduler.onEvent(&watchdogSession{r: s.replica}, contract.Event{Kind: kind})
-		if extra := s.scheduler.describe(s, time.Now()).Extra; extra != (kind == contract.EventUnasked) {
+		if extra := s.scheduler.describe(s, time.Now()).Extra; extra != (kind == contract.EventBackgroundStart) {
 			t.Errorf("after the event %s, Extra is %t", kind, extra)
 		}
 	}

@@ -118,7 +118,7 @@ func (s *watchdogSession) handle(e contract.Event) {
 func (s *watchdogSession) notListening(waited time.Duration) string {
 	if s.elsewhere != "" && s.given == 0 { // an older fwatchdog also sends it without upstream_url
 		return fmt.Sprintf("the server listens only at %.200s after %s, not at its %s. Unless it is still starting, remove that setting, so that weir finds the port",
-			s.elsewhere, waited, contract.Name("upstream_url"))
+			s.elsewhere, waited, contract.SettingName("upstream_url"))
 	}
 	if port := s.r.workload.provider.cfg.Command.serverPort(); port != 0 && s.unusable != "" {
 		return fmt.Sprintf("the server listens on %.200s, but not on port %d: correct --server-port, or leave it out", s.unusable, port)

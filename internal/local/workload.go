@@ -145,7 +145,7 @@ func (w *workload) replaceOld() (done bool) {
 func (w *workload) isStarted(r *replica) bool {
 	e := w.provider.fleet.Get(w.def.ref)
 	return e != nil && slices.ContainsFunc(e.Pods(), func(p *fleet.Pod) bool {
-		return p.Info().UID == r.uid && p.State() == fleet.Started && !p.Status().LacksResources && p.Status().Condition != fleet.Failed
+		return p.Info().UID == r.uid && p.State() == fleet.Started && !p.Status().LacksResources && p.Status().Condition != fleet.ConditionFailed
 	})
 }
 
@@ -153,7 +153,7 @@ func (w *workload) isStarted(r *replica) bool {
 func (w *workload) hasFailed(r *replica) bool {
 	e := w.provider.fleet.Get(w.def.ref)
 	return e != nil && slices.ContainsFunc(e.Pods(), func(p *fleet.Pod) bool {
-		return p.Info().UID == r.uid && p.Status().Condition == fleet.Failed
+		return p.Info().UID == r.uid && p.Status().Condition == fleet.ConditionFailed
 	})
 }
 
@@ -180,7 +180,7 @@ func (w *workload) publish() {
 		Ref: w.def.ref, Kind: function.KindProcess, Spec: w.spec(), InvalidSettings: w.def.invalidSettings,
 		Replicas: w.want, Version: w.versionText(), NeverScaled: !w.scaled, ManualMax: w.maximum(),
 		Created: w.created, Info: w.def.info, Hibernation: w.describeHibernation(),
-		WorkAdvice: "To " + verb + " it anyway, " + w.provider.cfg.Command.howToSet("awake_while_busy", "false"),
+		BusyAdvice: "To " + verb + " it anyway, " + w.provider.cfg.Command.howToSet("awake_while_busy", "false"),
 	}
 	if w.provider.cfg.Command.oneCopy() {
 		fn.MaxAdvice = oneCopyAdvice

@@ -63,9 +63,9 @@ func (w *weir) updateFleet() {
 	for _, known := range w.fleet.Get(ref).Pods() {
 		switch p := w.pods[known.Info().Name]; {
 		case p.started:
-			known.Update(fleet.Status{Kind: fleet.Watchdog, MaxInflight: s.maxInflight, State: fleet.Started, HasFreeSlot: true})
+			known.Update(fleet.Status{Kind: fleet.KindWatchdog, MaxInflight: s.maxInflight, State: fleet.Started, HasFreeSlot: true})
 		case p.responds:
-			known.Update(fleet.Status{Kind: fleet.Watchdog, MaxInflight: s.maxInflight, State: fleet.Starting})
+			known.Update(fleet.Status{Kind: fleet.KindWatchdog, MaxInflight: s.maxInflight, State: fleet.Starting})
 		}
 	}
 }

@@ -43,8 +43,8 @@ func complete(version, commit string, info *debug.BuildInfo) (string, string) {
 	return version, commit
 }
 
-// Query returns what follows the @ when the go command is to fetch the source of a build.
-func Query(version, commit string) string {
+// ModuleQuery returns what follows the @ when the go command is to fetch the source of a build.
+func ModuleQuery(version, commit string) string {
 	version = strings.TrimSuffix(strings.TrimSuffix(version, "+dirty"), "-dirty")
 	// Versions that end in g and the commit, as those of git describe do, look like tags but are none.
 	if regexp.MustCompile(`^v?\d+\.\d+\.\d+(-[\w.-]+)?$`).MatchString(version) && !strings.HasSuffix(version, "g"+commit) {
@@ -58,5 +58,5 @@ func Query(version, commit string) string {
 
 // InstallCommand returns the command that installs weir and fwatchdog of the same version as a build.
 func InstallCommand(version, commit string) string {
-	return "go install " + Module + "/cmd/...@" + Query(version, commit)
+	return "go install " + Module + "/cmd/...@" + ModuleQuery(version, commit)
 }

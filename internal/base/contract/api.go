@@ -1,7 +1,7 @@
 package contract
 
-// LogType is the media type of a response of /system/logs.
-const LogType = "application/x-ndjson"
+// LogContentType is the media type of a response of /system/logs.
+const LogContentType = "application/x-ndjson"
 
 // HeaderError has the code of an error that weir itself has made. Programs read it instead of the text.
 const HeaderError = "X-Weir-Error"

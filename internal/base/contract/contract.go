@@ -30,10 +30,10 @@ const ExplanationPath = "/explanation"
 // accepts connections to the Services of functions.
 const PeerReadyPath = "/readyz"
 
-// ParentPipe is the environment variable with which weir starts a fwatchdog on its own machine: the
+// EnvParentPipe is the environment variable with which weir starts a fwatchdog on its own machine: the
 // number of a descriptor. fwatchdog stops when its other end is closed, and writes each Event to it.
 // Each byte that it reads wakes the handler. weir writes them only for handler_sleep=hibernate.
-const ParentPipe = "WEIR_PARENT_PIPE"
+const EnvParentPipe = "WEIR_PARENT_PIPE"
 
 // Headers, in canonical form.
 const (
@@ -52,14 +52,14 @@ const (
 	// HeaderAsyncTime is how long an asynchronous call may take, as a Go duration. Only the gateway
 	// sets it. It replaces the watchdog's defaults, but no timeout that is set.
 	HeaderAsyncTime = "X-Weir-Async-Max-Time"
-	// HeaderExceeded is set if a time limit has ended the request. It names the limit and its value.
-	HeaderExceeded = "X-Watchdog-Timeout"
-	// HeaderHeld is set with HeaderExceeded if the request keeps its slot, because the handler may still work on it.
+	// HeaderTimeoutExceeded is set if a time limit has ended the request. It names the limit and its value.
+	HeaderTimeoutExceeded = "X-Watchdog-Timeout"
+	// HeaderSlotHeld is set with HeaderTimeoutExceeded if the request keeps its slot, because the handler may still work on it.
 	// It says how long the request may keep the slot, as a Go duration.
-	HeaderHeld = "X-Watchdog-Held"
+	HeaderSlotHeld = "X-Watchdog-Held"
 	// HeaderDeadline is in the handler's response to an asynchronous call. It has the time after
 	// the call's arrival at which the watchdog aborts the response, as a Go duration, a space, and
-	// the value of HeaderExceeded for that case.
+	// the value of HeaderTimeoutExceeded for that case.
 	HeaderDeadline = "X-Watchdog-Deadline"
 	// HeaderCallID identifies a request in gateway, watchdog and handler.
 	HeaderCallID = "X-Call-Id"
@@ -78,8 +78,8 @@ const (
 	// HeaderMaxInflight and HeaderMaxQueue are set by /_/ready.
 	HeaderMaxInflight = "X-Watchdog-Max-Inflight"
 	HeaderMaxQueue    = "X-Watchdog-Max-Queue"
-	// HeaderLight is set by /_/ready to light_requests, unless that is empty.
-	HeaderLight = "X-Watchdog-Light-Requests"
+	// HeaderLightRequests is set by /_/ready to light_requests, unless that is empty.
+	HeaderLightRequests = "X-Watchdog-Light-Requests"
 	// HeaderFairQueue is set by /_/ready to fair_queue, unless that is empty.
 	HeaderFairQueue = "X-Watchdog-Fair-Queue"
 )
@@ -88,16 +88,16 @@ const (
 // received the response. It is nginx's status for this case.
 const StatusClientClosed = 499
 
-// StreamWindow is how many bytes of a request body with HTTP/2 fwatchdog receives before it admits
+// StreamWindowSize is how many bytes of a request body with HTTP/2 fwatchdog receives before it admits
 // the request. weir keeps at least that much, so that it can send a rejected request to another pod.
-const StreamWindow = 64 << 10
+const StreamWindowSize = 64 << 10
 
-// IdleConnectionTime is how long fwatchdog, and by default weir, keeps a client's unused connection. A load balancer
+// IdleConnectionTimeout is how long fwatchdog, and by default weir, keeps a client's unused connection. A load balancer
 // must close it first, or a request can meet the close and fail. Those of Google wait for 600 s.
-const IdleConnectionTime = 620 * time.Second
+const IdleConnectionTimeout = 620 * time.Second
 
-// maxCallID limits a call ID, in bytes.
-const maxCallID = 256
+// maxCallIDLength limits a call ID, in bytes.
+const maxCallIDLength = 256
 
 // ValidCallID reports whether a client's call ID is used as it is: 1 to 256 visible
 // ASCII characters without quotes, backslashes, $, < and >, which are not safe in all
@@ -109,7 +109,7 @@ func ValidCallID(id string) bool {
 			return false
 		}
 	}
-	return id != "" && len(id) <= maxCallID
+	return id != "" && len(id) <= maxCallIDLength
 }
 
 // FormatCallID returns a random UUID (RFC 9562, version 4) made of random bytes.
@@ -139,10 +139,10 @@ const (
 	// RejectHandler is used with status 502: the handler has exited, or accepts no
 	// connections.
 	RejectHandler = "handler"
-	// RejectRestart is only for requests with HeaderHasOther.
+	// RejectRestart is only for requests with HeaderHasOtherPod.
 	RejectRestart = "restart"
-	// RejectRoom follows ControlNoRoom. weir passes the response on, with this value in HeaderError.
-	RejectRoom = "room"
+	// RejectNoCapacity follows ControlDenyAdmission. weir passes the response on, with this value in HeaderError.
+	RejectNoCapacity = "room"
 	// The resource that is nearly used up.
 	RejectMemory = "memory"
 	RejectFds    = "fds"
@@ -152,53 +152,53 @@ const (
 
 // Values of the label cause of MetricDrainRisk.
 const (
-	DrainUnlimited = "exec_timeout"
-	DrainTooShort  = "shutdown_timeout"
-	DrainStreams   = "streams"
-	DrainWaiting   = "waiting"
+	DrainRiskUnlimited = "exec_timeout"
+	DrainRiskTooShort  = "shutdown_timeout"
+	DrainRiskStreams   = "streams"
+	DrainRiskWaiting   = "waiting"
 )
 
 // Metrics of the watchdog.
 const (
-	MetricRequests        = "http_requests_total"
-	MetricDuration        = "http_request_duration_seconds"
-	MetricInFlight        = "http_requests_in_flight"
-	MetricInFlightSeconds = "http_requests_in_flight_seconds_total"
-	MetricLastStart       = "http_last_request_start_timestamp_seconds"
-	MetricMaxInflight     = "watchdog_max_inflight"
-	MetricHighestInflight = "watchdog_max_inflight_highest"
-	MetricQueueDepth      = "watchdog_queue_depth"
-	MetricQueueSeconds    = "watchdog_queue_depth_seconds_total"
-	MetricQueueRatio      = "queue_ratio"
-	MetricQueueWait       = "watchdog_queue_wait_seconds"
-	MetricRejected        = "watchdog_rejected_total"
-	MetricLight           = "watchdog_light_requests_total"
-	MetricLightInFlight   = "watchdog_light_requests_in_flight"
-	MetricProbes          = "watchdog_probe_requests_total"
-	MetricConnections     = "watchdog_upstream_connections_total"
-	MetricResourceUsage   = "watchdog_resource_usage_ratio"
-	MetricHeld            = "watchdog_requests_held"
-	MetricHeldSeconds     = "watchdog_held_seconds_total"
-	MetricWait            = "watchdog_wait_seconds"
-	MetricIdleMemory      = "watchdog_idle_memory_bytes"
-	MetricRequestMemory   = "watchdog_request_memory_bytes"
-	MetricPaused          = "watchdog_requests_paused"
-	MetricPauses          = "watchdog_request_pauses_total"
-	MetricEnded           = "watchdog_requests_out_of_memory_total"
-	MetricReady           = "watchdog_ready"
-	MetricDrainSeconds    = "watchdog_drain_seconds"
-	MetricDrainRisk       = "watchdog_drain_risk"
-	MetricCPUSeconds      = "watchdog_cpu_seconds_total"
-	MetricLogLinesDropped = "watchdog_log_lines_dropped_total"
-	MetricAsleep          = "watchdog_handler_asleep"
-	MetricBusy            = "watchdog_handler_busy"
-	MetricHibernated      = "watchdog_handler_hibernated_bytes"
-	MetricHibernations    = "watchdog_handler_hibernations_total"
-	MetricSleeps          = "watchdog_handler_sleeps_total"
-	MetricRestarts        = "watchdog_handler_restarts_total"
-	MetricRestartSeconds  = "watchdog_handler_restart_seconds_total"
-	MetricWakes           = "watchdog_handler_wakes_total"
-	MetricWakeSeconds     = "watchdog_handler_wake_seconds"
+	MetricRequests            = "http_requests_total"
+	MetricDuration            = "http_request_duration_seconds"
+	MetricInFlight            = "http_requests_in_flight"
+	MetricInFlightSeconds     = "http_requests_in_flight_seconds_total"
+	MetricLastStart           = "http_last_request_start_timestamp_seconds"
+	MetricMaxInflight         = "watchdog_max_inflight"
+	MetricHighestInflight     = "watchdog_max_inflight_highest"
+	MetricQueueDepth          = "watchdog_queue_depth"
+	MetricQueueSeconds        = "watchdog_queue_depth_seconds_total"
+	MetricQueueRatio          = "queue_ratio"
+	MetricQueueWait           = "watchdog_queue_wait_seconds"
+	MetricRejected            = "watchdog_rejected_total"
+	MetricLightRequests       = "watchdog_light_requests_total"
+	MetricLightInFlight       = "watchdog_light_requests_in_flight"
+	MetricProbes              = "watchdog_probe_requests_total"
+	MetricConnections         = "watchdog_upstream_connections_total"
+	MetricResourceUsage       = "watchdog_resource_usage_ratio"
+	MetricHeld                = "watchdog_requests_held"
+	MetricHeldSeconds         = "watchdog_held_seconds_total"
+	MetricWait                = "watchdog_wait_seconds"
+	MetricIdleMemory          = "watchdog_idle_memory_bytes"
+	MetricRequestMemory       = "watchdog_request_memory_bytes"
+	MetricPaused              = "watchdog_requests_paused"
+	MetricPauses              = "watchdog_request_pauses_total"
+	MetricRequestsOutOfMemory = "watchdog_requests_out_of_memory_total"
+	MetricReady               = "watchdog_ready"
+	MetricDrainSeconds        = "watchdog_drain_seconds"
+	MetricDrainRisk           = "watchdog_drain_risk"
+	MetricCPUSeconds          = "watchdog_cpu_seconds_total"
+	MetricLogLinesDropped     = "watchdog_log_lines_dropped_total"
+	MetricAsleep              = "watchdog_handler_asleep"
+	MetricBusy                = "watchdog_handler_busy"
+	MetricHibernated          = "watchdog_handler_hibernated_bytes"
+	MetricHibernations        = "watchdog_handler_hibernations_total"
+	MetricSleeps              = "watchdog_handler_sleeps_total"
+	MetricRestarts            = "watchdog_handler_restarts_total"
+	MetricRestartSeconds      = "watchdog_handler_restart_seconds_total"
+	MetricWakes               = "watchdog_handler_wakes_total"
+	MetricWakeSeconds         = "watchdog_handler_wake_seconds"
 	// MetricAbandoned is the number of requests that have timed out or lost their client, and still hold a slot.
 	MetricAbandoned = "watchdog_abandoned_requests"
 	// MetricCrashes counts the exits of a serving handler that fwatchdog has restarted. It is present with handler_restart.

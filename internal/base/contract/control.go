@@ -2,11 +2,11 @@ package contract
 
 import "time"
 
-// QuietTime is how long a program runs after its last use before it sleeps early. Some programs acknowledge a write, and
+// MinIdleBeforePreempt is how long a program runs after its last use before it sleeps early. Some programs acknowledge a write, and
 // save it a moment later. It also precedes a hibernation, which may end in a stop.
-const QuietTime = 3 * time.Second
+const MinIdleBeforePreempt = 3 * time.Second
 
-// ControlMessage is what weir tells the fwatchdog of a local replica, as one line of JSON on the socket of ParentPipe. weir
+// ControlMessage is what weir tells the fwatchdog of a local replica, as one line of JSON on the socket of EnvParentPipe. weir
 // sends them only after EventAcceptsControl, because an older fwatchdog takes every byte for a wake-up. A zero byte
 // between them still wakes the handler. fwatchdog ignores unknown kinds and fields.
 type ControlMessage struct {
@@ -18,18 +18,18 @@ type ControlMessage struct {
 
 // Kinds of a ControlMessage.
 const (
-	// ControlAskFirst makes fwatchdog send EventWantsRoom from now on.
-	ControlAskFirst = "askFirst"
-	// ControlRoom answers EventWantsRoom: the handler may take its memory.
-	ControlRoom = "room"
-	// ControlNoRoom answers EventWantsRoom: the handler stays asleep, and the requests that wait for it get 503 with Text.
+	// ControlRequireAdmission makes fwatchdog send EventAdmissionRequest from now on.
+	ControlRequireAdmission = "askFirst"
+	// ControlAdmit answers EventAdmissionRequest: the handler may take its memory.
+	ControlAdmit = "room"
+	// ControlDenyAdmission answers EventAdmissionRequest: the handler stays asleep, and the requests that wait for it get 503 with Text.
 	// fwatchdog asks again while there is still a reason to wake. weir never sends this to a replica that it stops.
-	ControlNoRoom = "noRoom"
+	ControlDenyAdmission = "noRoom"
 	// ControlPreempt makes fwatchdog check now whether the handler is in use, as it does at the end of the idle time. The
 	// answer is EventInUse, EventUnused, or, with handler_sleep=hibernate, EventHibernated or EventStopping. Messages that
 	// precede the answer may share it. A handler that already hibernates repeats its EventHibernated.
 	ControlPreempt = "giveWay"
-	// ControlIdleTime replaces IdleTime, and the idle time of a handler that hibernates, with Millis.
+	// ControlIdleTime replaces EnvIdleTime, and the idle time of a handler that hibernates, with Millis.
 	ControlIdleTime = "idleTime"
 	// ControlStop and ControlKill act like the first and the second SIGTERM, but do not count as signals. A supervisor that
 	// signals all processes would otherwise cause the second one.
@@ -41,13 +41,13 @@ const (
 const (
 	// EventAcceptsControl follows EventListening.
 	EventAcceptsControl = "takesOrders"
-	// EventWantsRoom means that a handler that hibernates or was stopped is to run again, for a request, a connection,
+	// EventAdmissionRequest means that a handler that hibernates or was stopped is to run again, for a request, a connection,
 	// a signal or its shutdown. fwatchdog waits for the answer, or for weir's end. That wait counts towards no timeout.
-	EventWantsRoom = "wantsRoom"
-	// EventUnasked precedes an EventWantsRoom for which no request waits: fwatchdog repeats a start that has failed.
-	// That holds until EventAsked, which follows when a request arrives or the wait ends.
-	EventUnasked = "unasked"
-	EventAsked   = "asked"
+	EventAdmissionRequest = "wantsRoom"
+	// EventBackgroundStart precedes an EventAdmissionRequest for which no request waits: fwatchdog repeats a start that has failed.
+	// That holds until EventBackgroundStartEnded, which follows when a request arrives or the wait ends.
+	EventBackgroundStart      = "unasked"
+	EventBackgroundStartEnded = "asked"
 	// EventInUse means that the handler does not give way. Text says why, and can follow "because".
 	EventInUse = "inUse"
 	// EventUnused means that weir may stop the replica.

@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// Run is an environment variable that weir run sets for its fwatchdog, whose messages then name flags.
-const Run = "WEIR_RUN"
+// EnvRun is an environment variable that weir run sets for its fwatchdog, whose messages then name flags.
+const EnvRun = "WEIR_RUN"
 
 // RunFlags has the settings of fwatchdog and the labels for which weir run has a flag of their own.
 var RunFlags = map[string]string{
@@ -21,8 +21,8 @@ var usesFlags atomic.Bool
 // holds for all its messages.
 func UseFlags(on bool) { usesFlags.Store(on) }
 
-// Name returns a setting of fwatchdog or a label as the user of this process writes it. It is only for messages.
-func Name(setting string) string {
+// SettingName returns a setting of fwatchdog or a label as the user of this process writes it. It is only for messages.
+func SettingName(setting string) string {
 	switch {
 	case !usesFlags.Load():
 		return setting

@@ -2,8 +2,8 @@ package contract
 
 import "fmt"
 
-// Freed writes the sizes of an EventHibernated for people, such as "26 of 348 MiB".
-func Freed(bytes, total int64) string {
+// FormatFreedMemory writes the sizes of an EventHibernated for people, such as "26 of 348 MiB".
+func FormatFreedMemory(bytes, total int64) string {
 	const mib = 1 << 20
 	if total < bytes { // an older fwatchdog reports no total
 		return fmt.Sprintf("%.1f MiB", float64(bytes)/mib)

@@ -8,9 +8,9 @@ import (
 // Monitors are health checks and scrapes of a function's own paths. Neither program counts them as load.
 
 const (
-	// HeaderMonitor marks a request that a gateway has not counted, so that fwatchdog does not count it either. In
+	// HeaderHealthCheck marks a request that a gateway has not counted, so that fwatchdog does not count it either. In
 	// a response it means that the gateway has answered in place of the function, or fwatchdog in place of a sleeping handler.
-	HeaderMonitor = "X-Weir-Monitor"
+	HeaderHealthCheck = "X-Weir-Monitor"
 	// HeaderScrape identifies programs that contain Prometheus' scraper, such as the distributions of
 	// the OpenTelemetry Collector. Each has another User-Agent.
 	HeaderScrape = "X-Prometheus-Scrape-Timeout-Seconds"
@@ -20,8 +20,8 @@ const (
 	GRPCServing = "\x00\x00\x00\x00\x02\x08\x01"
 )
 
-// monitorAgents are the beginnings of the User-Agents of monitors.
-var monitorAgents = [...]string{
+// healthCheckUserAgents are the beginnings of the User-Agents of monitors.
+var healthCheckUserAgents = [...]string{
 	"kube-probe/",
 	"Prometheus/", "Blackbox Exporter/", "Blackbox-Exporter/", "vm_promscrape", "Alloy/", "GrafanaAgent/", "otelcol",
 	"ELB-HealthChecker/", "Amazon-Route53-Health-Check-Service",
@@ -30,9 +30,9 @@ var monitorAgents = [...]string{
 	"Envoy/HC", "Consul Health Check", "Uptime-Kuma/", "grpc_health_probe",
 }
 
-// MayBeMonitor reports whether r has the form of a monitor's request: a GET, HEAD or OPTIONS without a body or
+// MayBeHealthCheck reports whether r has the form of a monitor's request: a GET, HEAD or OPTIONS without a body or
 // Upgrade, or a gRPC health check. A browser's preflight needs the function's own answer. path is the one that the function gets.
-func MayBeMonitor(r *http.Request, path string) bool {
+func MayBeHealthCheck(r *http.Request, path string) bool {
 	switch r.Method {
 	case http.MethodGet, http.MethodHead:
 		return r.ContentLength == 0 && r.Header["Upgrade"] == nil
@@ -44,10 +44,10 @@ func MayBeMonitor(r *http.Request, path string) bool {
 	return false
 }
 
-// FromMonitor reports whether the header of r is that of a well-known monitor. Anybody can send one.
-func FromMonitor(r *http.Request) bool {
+// FromHealthChecker reports whether the header of r is that of a well-known monitor. Anybody can send one.
+func FromHealthChecker(r *http.Request) bool {
 	if agent := r.Header["User-Agent"]; len(agent) > 0 && agent[0] != "" {
-		for _, prefix := range &monitorAgents {
+		for _, prefix := range &healthCheckUserAgents {
 			if agent[0][0] == prefix[0] && strings.HasPrefix(agent[0], prefix) {
 				return true
 			}

@@ -2,23 +2,23 @@ package contract
 
 // Environment variables with which weir starts a fwatchdog on its own machine. The handler does not get them.
 const (
-	// HandlerPrefix marks the handler's variables. If any variable has it, the handler gets only those,
+	// HandlerEnvPrefix marks the handler's variables. If any variable has it, the handler gets only those,
 	// without the prefix, so that its environment and fwatchdog's settings do not mix.
-	HandlerPrefix = "WEIR_HANDLER_"
-	// ServerPort is the only port that fwatchdog looks for. The handler gets it in PORT.
-	ServerPort = "WEIR_SERVER_PORT"
-	// Replica is always set. If the user has chosen no mode, a request then fails if its process is an HTTP server.
+	HandlerEnvPrefix = "WEIR_HANDLER_"
+	// EnvServerPort is the only port that fwatchdog looks for. The handler gets it in PORT.
+	EnvServerPort = "WEIR_SERVER_PORT"
+	// EnvReplica is always set. If the user has chosen no mode, a request then fails if its process is an HTTP server.
 	//
 	// The TMPDIR of each replica is a directory of its own, and they have one parent. Each fwatchdog holds a shared flock
 	// on that parent. After weir's end, it wakes a handler only when it has that lock exclusively. If its handler may
 	// hibernate, it also holds a shared flock on its own directory, for which the next weir waits.
-	Replica = "WEIR_REPLICA"
-	// IdleTime is the function's weir/zero-after, as Go writes a duration. fwatchdog reports EventBusy within it.
-	IdleTime = "WEIR_IDLE_TIME"
+	EnvReplica = "WEIR_REPLICA"
+	// EnvIdleTime is the function's weir/zero-after, as Go writes a duration. fwatchdog reports EventBusy within it.
+	EnvIdleTime = "WEIR_IDLE_TIME"
 )
 
 // Event is what the fwatchdog of a local replica tells weir. It writes each as one line of JSON to the descriptor
-// of ParentPipe, which is a socket, and which every version keeps from the handler. It ignores errors, because an
+// of EnvParentPipe, which is a socket, and which every version keeps from the handler. It ignores errors, because an
 // older weir passes the reading end of a pipe. weir ignores unknown kinds and fields.
 type Event struct {
 	Kind string `json:"kind"`
@@ -66,8 +66,8 @@ const (
 	EventHibernated = "hibernated"
 	// EventResumed ends that, after a wake-up of Millis. Text says for what, such as "a request".
 	EventResumed = "resumed"
-	// EventLoss means that some of the handler's processes have ended right after EventResumed. Text names them.
-	EventLoss = "loss"
+	// EventProcessesLost means that some of the handler's processes have ended right after EventResumed. Text names them.
+	EventProcessesLost = "loss"
 	// EventStopping means that fwatchdog stops the handler, which was to hibernate, or has lost it. Text says why, and can
 	// follow "because". The next request starts it again.
 	EventStopping = "stopping"

@@ -1,9 +1,9 @@
 package contract
 
-// HeaderHandler is set by /_/ready if fwatchdog may start its handler more than once. Such a fwatchdog obeys HeaderHasOther.
-const HeaderHandler = "X-Watchdog-Handler"
+// HeaderHandlerCondition is set by /_/ready if fwatchdog may start its handler more than once. Such a fwatchdog obeys HeaderHasOtherPod.
+const HeaderHandlerCondition = "X-Watchdog-Handler"
 
-// Values of HeaderHandler.
+// Values of HeaderHandlerCondition.
 const (
 	// HandlerNormal includes a handler that sleeps or wakes.
 	HandlerNormal = "normal"
@@ -13,9 +13,9 @@ const (
 	HandlerFailed = "failed"
 )
 
-// HeaderHasOther is set to "true" by weir if it can send the request to another pod. A request that would wait for
+// HeaderHasOtherPod is set to "true" by weir if it can send the request to another pod. A request that would wait for
 // a handler that restarts or has failed then gets RejectRestart.
-const HeaderHasOther = "X-Weir-Has-Other"
+const HeaderHasOtherPod = "X-Weir-Has-Other"
 
 // HeaderDeferRestart is set to "true" by weir while so many other pods restart that this one should serve on, although
 // it has reached handler_max_requests. It applies until a request arrives without it.

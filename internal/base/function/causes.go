@@ -7,16 +7,16 @@ import (
 	"github.com/weir-run/weir/internal/base/spelling"
 )
 
-// causeOf returns a clause that says why a value of one of weir's keys is invalid and what to do, or "" if the
+// invalidValueCause returns a clause that says why a value of one of weir's keys is invalid and what to do, or "" if the
 // description of valid values says it all.
-func causeOf(weirKey string, v value) string {
+func invalidValueCause(weirKey string, v rawValue) string {
 	name := strings.TrimPrefix(weirKey, weirPrefix)
-	number, isNumber := spelling.Number(v.text)
-	_, isDuration := spelling.Duration(v.text)
-	on, isBool := spelling.Bool(v.text)
+	number, isNumber := spelling.ParseNumber(v.text)
+	_, isDuration := spelling.ParseDuration(v.text)
+	on, isBool := spelling.ParseBool(v.text)
 	switch name {
 	case "retry-codes", "depends-on", "schedule", "ignore-paths", "ignore-peers", "ignore-ports": // they have commas and quotes
-		return spelling.Invisible(v.text)
+		return spelling.DescribeInvisibleRune(v.text)
 	case "zero":
 		if isDuration {
 			return "the idle time belongs in weir/zero-after"
@@ -25,45 +25,45 @@ func causeOf(weirKey string, v value) string {
 		if isBool && !on || slices.Contains([]string{"never", "none"}, strings.ToLower(v.text)) {
 			return "to keep the function running, set weir/zero to false"
 		}
-		return spelling.DurationCause(v.text)
+		return spelling.ExplainInvalidDuration(v.text)
 	case "hold-timeout", "down-window", "retry-min-wait", "retry-max-wait":
-		return spelling.DurationCause(v.text)
+		return spelling.ExplainInvalidDuration(v.text)
 	case "target":
 		if strings.HasSuffix(v.text, "%") {
 			return "a percentage of the target belongs in weir/target-proportion"
 		}
 	case "target-proportion":
 		if isNumber && number > 1 && number <= 100 {
-			return "for a percentage, write " + clip(v.text) + "%"
+			return "for a percentage, write " + truncate(v.text) + "%"
 		}
 	}
-	return spelling.Cause(v.text)
+	return spelling.ExplainInvalid(v.text)
 }
 
-// otherNames are what people who know other autoscalers call weir's keys, without separators.
-var otherNames = map[string]string{
+// keyAliases are what people who know other autoscalers call weir's keys, without separators.
+var keyAliases = map[string]string{
 	"minreplicas": "min", "minscale": "min", "scalemin": "min", "maxreplicas": "max", "maxscale": "max", "scalemax": "max",
 	"scaletozero": "zero", "scalezero": "zero", "zeroduration": "zero-after", "idletimeout": "zero-after", "idle": "zero-after",
 }
 
-// keyForOtherName returns the key that an unknown one of weir stands for, or "".
-func keyForOtherName(key string) string {
+// keyForAlias returns the key that an unknown one of weir stands for, or "".
+func keyForAlias(key string) string {
 	name, own := strings.CutPrefix(strings.ToLower(key), weirPrefix)
-	if meant := otherNames[strings.Map(keepLetters, name)]; own && meant != "" {
+	if meant := keyAliases[strings.Map(lowerLettersOnly, name)]; own && meant != "" {
 		return weirPrefix + meant
 	}
 	return ""
 }
 
-func keepLetters(r rune) rune {
+func lowerLettersOnly(r rune) rune {
 	if r < 'a' || r > 'z' {
 		return -1
 	}
 	return r
 }
 
-// visible removes white space and invisible characters.
-func visible(text string) string {
+// stripInvisible removes white space and invisible characters.
+func stripInvisible(text string) string {
 	return strings.Map(func(r rune) rune {
 		if r <= ' ' || spelling.IsInvisible(r) {
 			return -1

@@ -66,13 +66,13 @@ func (s *dependencySearch) drop(e Edge, expected string) {
 	}
 }
 
-// maxCycleText limits how many functions of a cycle are named.
-const maxCycleText = 8
+// maxNamedInCycle limits how many functions of a cycle are named.
+const maxNamedInCycle = 8
 
 func cycleText(cycle []Ref, to Ref) string {
 	var names []string
 	for i, ref := range cycle {
-		if i == maxCycleText {
+		if i == maxNamedInCycle {
 			names = append(names, "…")
 			break
 		}

@@ -25,10 +25,10 @@ type Hibernation struct {
 	StopReason string `json:"stopReason,omitempty"`
 }
 
-// Hibernates is the reason of the Events about hibernation.
-const Hibernates = "Hibernates"
+// ReasonHibernates is the reason of the Events about hibernation.
+const ReasonHibernates = "Hibernates"
 
-// Hibernating describes a hibernation that has freed some bytes of a total.
-func Hibernating(bytes, total int64) string {
-	return "hibernating until the next request; " + contract.Freed(bytes, total) + " of memory freed"
+// DescribeHibernation describes a hibernation that has freed some bytes of a total.
+func DescribeHibernation(bytes, total int64) string {
+	return "hibernating until the next request; " + contract.FormatFreedMemory(bytes, total) + " of memory freed"
 }

@@ -7,20 +7,20 @@ import (
 	"strings"
 )
 
-// MaxIgnored limits each list of paths, peers or ports whose traffic does not count.
-const MaxIgnored = 64
+// MaxIgnoreListLength limits each list of paths, peers or ports whose traffic does not count.
+const MaxIgnoreListLength = 64
 
-func (p *parser) readIgnorePaths(v value) string {
+func (p *parser) readIgnorePaths(v rawValue) string {
 	return readList(&p.IgnorePaths, v, "paths that begin with /, without a query or *", func(path string) (string, bool) {
 		return path, path[0] == '/' && !strings.ContainsAny(path, "?* \t\n")
 	})
 }
 
-func (p *parser) readIgnorePeers(v value) string {
+func (p *parser) readIgnorePeers(v rawValue) string {
 	return readList(&p.IgnorePeers, v, "IP addresses or ranges such as 10.1.0.0/16", ParsePeer)
 }
 
-func (p *parser) readIgnorePorts(v value) string {
+func (p *parser) readIgnorePorts(v rawValue) string {
 	return readList(&p.IgnorePorts, v, "port numbers", ParsePort)
 }
 
@@ -41,7 +41,7 @@ func ParsePeer(text string) (netip.Prefix, bool) {
 	return prefix.Masked(), err == nil && prefix.Bits() > 0
 }
 
-// ParseList parses up to MaxIgnored items that are separated by commas. If one is invalid, it returns none.
+// ParseList parses up to MaxIgnoreListLength items that are separated by commas. If one is invalid, it returns none.
 func ParseList[T any](list string, parse func(string) (T, bool)) (all []T, ok bool) {
 	for text := range strings.SplitSeq(list, ",") {
 		text = strings.TrimSpace(text)
@@ -49,7 +49,7 @@ func ParseList[T any](list string, parse func(string) (T, bool)) (all []T, ok bo
 			continue
 		}
 		item, ok := parse(text)
-		if !ok || len(all) == MaxIgnored {
+		if !ok || len(all) == MaxIgnoreListLength {
 			return nil, false
 		}
 		all = append(all, item)
@@ -57,11 +57,11 @@ func ParseList[T any](list string, parse func(string) (T, bool)) (all []T, ok bo
 	return all, true
 }
 
-func readList[T any](to *[]T, v value, items string, parse func(string) (T, bool)) (expected string) {
+func readList[T any](to *[]T, v rawValue, items string, parse func(string) (T, bool)) (expected string) {
 	var ok bool
 	*to, ok = ParseList(v.text, parse)
 	if !ok {
-		return fmt.Sprintf("up to %d %s, separated by commas", MaxIgnored, items)
+		return fmt.Sprintf("up to %d %s, separated by commas", MaxIgnoreListLength, items)
 	}
 	return ""
 }

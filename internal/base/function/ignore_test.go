@@ -12,7 +12,7 @@ func TestIgnoreLists(t *testing.T) {
 		{"paths", "/healthz,metrics", ""},
 		{"paths", "/health*", ""},
 		{"paths", "/a /b", ""},
-		{"paths", strings.Repeat("/a,", MaxIgnored+1), ""},
+		{"paths", strings.Repeat("/a,", MaxIgnoreListLength+1), ""},
 		{"peers", "10.1.2.3/16, fd00::1,::ffff:10.0.0.1", "[] [10.1.0.0/16 fd00::1/128 10.0.0.1/32] []"},
 		{"peers", "prometheus", ""},
 		{"peers", "0.0.0.0/0", ""},

@@ -11,30 +11,30 @@ import (
 
 // Limits of Kubernetes.
 const (
-	maxLabelWord = 63
-	maxKeyPrefix = 253
+	maxLabelValueLength = 63
+	maxKeyPrefix        = 253
 )
 
-const labelWordRule = "at most 63 letters, digits, '-', '_' and '.', with a letter or digit at both ends"
+const labelValueRule = "at most 63 letters, digits, '-', '_' and '.', with a letter or digit at both ends"
 
 // CheckLabel returns an error that says what to do if Kubernetes would reject a label.
 func CheckLabel(key, text string) error {
 	if !isKey(key) {
 		return keyError("label", key)
 	}
-	if text == "" || isLabelWord(text) {
+	if text == "" || isLabelValue(text) {
 		return nil
 	}
 	advice := "move it to annotations, which may have any value"
 	if slices.Contains(knownKeys(), key) {
 		advice = "move it to annotations, where weir reads it too"
 	}
-	if same := labelSpelling(key, text); same != "" {
+	if same := suggestLabelValue(key, text); same != "" {
 		advice = fmt.Sprintf("write %q, or %s", same, advice)
-	} else if cause := spelling.Invisible(text); cause != "" {
+	} else if cause := spelling.DescribeInvisibleRune(text); cause != "" {
 		advice = cause
 	}
-	return fmt.Errorf("label %s=%s: Kubernetes rejects it, because a label's value has %s; %s", key, quote(text), labelWordRule, advice)
+	return fmt.Errorf("label %s=%s: Kubernetes rejects it, because a label's value has %s; %s", key, quote(text), labelValueRule, advice)
 }
 
 // CheckAnnotationKey is CheckLabel for the key of an annotation.
@@ -47,28 +47,28 @@ func CheckAnnotationKey(key string) error {
 
 func keyError(kind, key string) error {
 	advice := "rename it"
-	if cause := spelling.Invisible(key); cause != "" {
+	if cause := spelling.DescribeInvisibleRune(key); cause != "" {
 		advice = cause
 	} else if kind == "label" && CheckAnnotationKey(key) == nil {
 		advice = "move it to annotations, whose keys may have capitals anywhere"
 	}
 	return fmt.Errorf("%s %s: Kubernetes rejects it, because a key has %s, after an optional lower-case prefix such as example.com/; %s",
-		kind, quote(key), labelWordRule, advice)
+		kind, quote(key), labelValueRule, advice)
 }
 
-// labelSpelling returns a valid value of a label that means the same to weir as text, or "".
-func labelSpelling(key, text string) string {
+// suggestLabelValue returns a valid value of a label that means the same to weir as text, or "".
+func suggestLabelValue(key, text string) string {
 	same := strings.TrimSpace(text)
 	if slices.Contains(knownKeys(), key) {
-		if share, ok := spelling.Share(same); ok && strings.HasSuffix(key, "target-proportion") {
+		if share, ok := spelling.ParseFraction(same); ok && strings.HasSuffix(key, "target-proportion") {
 			same = strconv.FormatFloat(share, 'g', 10, 64)
-		} else if want, ok := spelling.Duration(same); ok {
-			if got, _ := spelling.Duration(visible(same)); got == want {
-				same = visible(same)
+		} else if want, ok := spelling.ParseDuration(same); ok {
+			if got, _ := spelling.ParseDuration(stripInvisible(same)); got == want {
+				same = stripInvisible(same)
 			}
 		}
 	}
-	if !isLabelWord(same) {
+	if !isLabelValue(same) {
 		return ""
 	}
 	return same
@@ -77,17 +77,17 @@ func labelSpelling(key, text string) string {
 func isKey(key string) bool {
 	prefix, name, found := strings.Cut(key, "/")
 	if !found {
-		return isLabelWord(key)
+		return isLabelValue(key)
 	}
 	for part := range strings.SplitSeq(prefix, ".") {
 		if part == "" || part[0] == '-' || part[len(part)-1] == '-' || strings.Trim(part, "abcdefghijklmnopqrstuvwxyz0123456789-") != "" {
 			return false
 		}
 	}
-	return len(prefix) <= maxKeyPrefix && isLabelWord(name)
+	return len(prefix) <= maxKeyPrefix && isLabelValue(name)
 }
 
-func isLabelWord(s string) bool {
+func isLabelValue(s string) bool {
 	for i := range len(s) {
 		c := s[i]
 		inner := i > 0 && i < len(s)-1
@@ -95,5 +95,5 @@ func isLabelWord(s string) bool {
 			return false
 		}
 	}
-	return s != "" && len(s) <= maxLabelWord
+	return s != "" && len(s) <= maxLabelValueLength
 }

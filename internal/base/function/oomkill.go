@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// oomKillShown is how long an OOM kill is displayed. Kubernetes keeps its Event for as long.
-const oomKillShown = time.Hour
+// oomKillDisplayTime is how long an OOM kill is displayed. Kubernetes keeps its Event for as long.
+const oomKillDisplayTime = time.Hour
 
 // OOMKill is the end of a function's container for lack of memory. The kernel usually kills fwatchdog together with its
 // handler, so the pod's log says nothing about it. The zero value means that there was none.
@@ -18,7 +18,7 @@ type OOMKill struct {
 }
 
 // IsRecent reports whether there was a kill that is still to be displayed.
-func (k OOMKill) IsRecent(now time.Time) bool { return now.Sub(k.At) < oomKillShown }
+func (k OOMKill) IsRecent(now time.Time) bool { return now.Sub(k.At) < oomKillDisplayTime }
 
 // String describes the kill and its remedy.
 func (k OOMKill) String() string {

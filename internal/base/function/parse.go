@@ -24,8 +24,8 @@ type Sources struct {
 	TemplateAnnotations, TemplateLabels map[string]string
 }
 
-// places are the sources in order of precedence.
-var places = [...]struct {
+// sourcesByPrecedence are the sources in order of precedence.
+var sourcesByPrecedence = [...]struct {
 	name string
 	of   func(*Sources) map[string]string
 }{
@@ -36,7 +36,7 @@ var places = [...]struct {
 }
 
 func (s *Sources) has(key string) bool {
-	for _, p := range places {
+	for _, p := range sourcesByPrecedence {
 		if _, found := p.of(s)[key]; found {
 			return true
 		}
@@ -44,10 +44,10 @@ func (s *Sources) has(key string) bool {
 	return false
 }
 
-// value is the text of one label or annotation. by is the system that its key belongs to.
-type value struct {
+// rawValue is the text of one label or annotation. by is the system that its key belongs to.
+type rawValue struct {
 	key, text, place string
-	by               system
+	by               labelSystem
 }
 
 // parser builds a Spec.
@@ -56,7 +56,7 @@ type parser struct {
 	src     *Sources
 	invalid []InvalidSetting
 	// given has the valid values by their weir key, without defaults.
-	given map[string]value
+	given map[string]rawValue
 	// zero is the value of weir/zero, which ScaleToZero combines with min.
 	zero bool
 }
@@ -65,7 +65,7 @@ type parser struct {
 // whether it is marked as a function. If so, spec is always valid: an invalid setting is reported, and
 // replaced by the default. If not, invalid has only what may be the reason.
 func Parse(src Sources) (spec Spec, isFunction bool, invalid []InvalidSetting) {
-	p := &parser{src: &src, given: map[string]value{}}
+	p := &parser{src: &src, given: map[string]rawValue{}}
 	p.checkUnknownKeys()
 	by, isFunction := p.findFunctionKey()
 	if !isFunction {
@@ -85,7 +85,7 @@ func Parse(src Sources) (spec Spec, isFunction bool, invalid []InvalidSetting) {
 
 // findFunctionKey returns the first system whose key marks the workload as a function. If weir/function
 // is false, the others do not count.
-func (p *parser) findFunctionKey() (by system, isFunction bool) {
+func (p *parser) findFunctionKey() (by labelSystem, isFunction bool) {
 	for by := range numSystems {
 		if by == openfaas {
 			// Any value counts, even an empty one.
@@ -98,9 +98,9 @@ func (p *parser) findFunctionKey() (by system, isFunction bool) {
 		if !found {
 			continue
 		}
-		switch yes, ok := spelling.Bool(v.text); {
+		switch yes, ok := spelling.ParseBool(v.text); {
 		case !ok:
-			p.reject(v, spelling.Explain(expectedBool, spelling.Cause(v.text)))
+			p.reject(v, spelling.WithCause(expectedBool, spelling.ExplainInvalid(v.text)))
 		case yes:
 			return by, true
 		case by == weir:
@@ -112,7 +112,7 @@ func (p *parser) findFunctionKey() (by system, isFunction bool) {
 
 // read reads one setting from the key of the first system that has a value, or sets its default.
 // An invalid value is not replaced by the value of another system.
-func (p *parser) read(s *setting, marked system) {
+func (p *parser) read(s *setting, marked labelSystem) {
 	for by := range numSystems {
 		v, found := p.find(s.keys[by], by)
 		if !found {
@@ -123,15 +123,15 @@ func (p *parser) read(s *setting, marked system) {
 			p.given[s.keys[weir]] = v
 			return
 		}
-		cause := causeOf(s.keys[weir], v)
+		cause := invalidValueCause(s.keys[weir], v)
 		if v.key == "SlimFaas/Scale" { // JSON
-			cause = spelling.Invisible(v.text)
+			cause = spelling.DescribeInvisibleRune(v.text)
 		}
-		p.reject(v, spelling.Explain(expected, cause))
+		p.reject(v, spelling.WithCause(expected, cause))
 		break
 	}
 	if def := s.defaults[marked]; def != "" {
-		v := value{text: def, place: "default", by: marked}
+		v := rawValue{text: def, place: "default", by: marked}
 		if expected := s.read(p, v); expected != "" {
 			panic("function: the default of " + s.keys[weir] + " is not " + expected)
 		}
@@ -139,26 +139,26 @@ func (p *parser) read(s *setting, marked system) {
 }
 
 // find returns the value of a key from the first place that has one. Empty values do not count.
-func (p *parser) find(key string, by system) (value, bool) {
+func (p *parser) find(key string, by labelSystem) (rawValue, bool) {
 	if key == "" {
-		return value{}, false
+		return rawValue{}, false
 	}
-	for _, place := range places {
+	for _, place := range sourcesByPrecedence {
 		if text := strings.TrimSpace(place.of(p.src)[key]); text != "" {
-			return value{key, text, place.name, by}, true
+			return rawValue{key, text, place.name, by}, true
 		}
 	}
-	return value{}, false
+	return rawValue{}, false
 }
 
-func (p *parser) isTrue(key string, by system) bool {
+func (p *parser) isTrue(key string, by labelSystem) bool {
 	v, _ := p.find(key, by)
-	yes, _ := spelling.Bool(v.text)
+	yes, _ := spelling.ParseBool(v.text)
 	return yes
 }
 
 // reconcileReplicas resolves contradictions between min, max, zero and at-start.
-func (p *parser) reconcileReplicas(marked system) {
+func (p *parser) reconcileReplicas(marked labelSystem) {
 	least, minGiven := p.given[weirPrefix+"min"]
 	most, maxGiven := p.given[weirPrefix+"max"]
 	maxGiven = maxGiven && most.by != slimfaas // only about scaling by load
@@ -197,7 +197,7 @@ func (p *parser) reconcileReplicas(marked system) {
 }
 
 // reconcileRetryWaits ensures MinWait ≤ MaxWait.
-func (p *parser) reconcileRetryWaits(marked system) {
+func (p *parser) reconcileRetryWaits(marked labelSystem) {
 	r := &p.Retry
 	least, minGiven := p.given[weirPrefix+"retry-min-wait"]
 	most, maxGiven := p.given[weirPrefix+"retry-max-wait"]
@@ -236,15 +236,15 @@ var knownKeys = sync.OnceValue(func() (keys []string) {
 // checkUnknownKeys reports misspelled keys, and all unknown keys that begin with weir/. The
 // other systems have more keys than weir reads, so their unknown keys are ignored.
 func (p *parser) checkUnknownKeys() {
-	for _, place := range places {
+	for _, place := range sourcesByPrecedence {
 		for key, text := range place.of(p.src) {
 			if slices.Contains(knownKeys(), key) {
 				continue
 			}
-			if meant := cmp.Or(keyForOtherName(key), similarKey(visible(key))); meant != "" {
-				p.reject(value{key, text, place.name, weir}, spelling.Explain("the key "+meant, spelling.Invisible(key)))
+			if meant := cmp.Or(keyForAlias(key), similarKey(stripInvisible(key))); meant != "" {
+				p.reject(rawValue{key, text, place.name, weir}, spelling.WithCause("the key "+meant, spelling.DescribeInvisibleRune(key)))
 			} else if strings.HasPrefix(key, weirPrefix) {
-				p.reject(value{key, text, place.name, weir}, "one of "+strings.Join(knownKeys()[:len(settings)+1], ", "))
+				p.reject(rawValue{key, text, place.name, weir}, "one of "+strings.Join(knownKeys()[:len(settings)+1], ", "))
 			}
 		}
 	}
@@ -283,7 +283,7 @@ func (p *parser) checkVisibility() {
 }
 
 // reject records an invalid setting, once per place and key.
-func (p *parser) reject(v value, expected string) {
+func (p *parser) reject(v rawValue, expected string) {
 	s := InvalidSetting{Object: v.place, Key: v.key, Value: v.text, Expected: expected}
 	if p.src.Kind != "" {
 		s.Object = fmt.Sprintf("%s %s/%s, %s", p.src.Kind, p.src.Namespace, p.src.Name, v.place)
@@ -294,14 +294,14 @@ func (p *parser) reject(v value, expected string) {
 	}
 }
 
-// maxQuoted limits how much of a value a message repeats.
-const maxQuoted = 128
+// maxQuotedLength limits how much of a value a message repeats.
+const maxQuotedLength = 128
 
-func quote(s string) string { return strconv.Quote(clip(s)) }
+func quote(s string) string { return strconv.Quote(truncate(s)) }
 
-func clip(s string) string {
-	if len(s) > maxQuoted {
-		s = s[:maxQuoted] + "…"
+func truncate(s string) string {
+	if len(s) > maxQuotedLength {
+		s = s[:maxQuotedLength] + "…"
 	}
 	return s
 }
@@ -309,12 +309,12 @@ func clip(s string) string {
 // The functions below read one value each. They return what they expected, or "" if the value is
 // valid.
 
-func (p *parser) readMin(v value) string         { return readInt(&p.Min, v, 0, MaxReplicas) }
-func (p *parser) readAtStart(v value) string     { return readInt(&p.AtStart, v, 0, MaxReplicas) }
-func (p *parser) readPort(v value) string        { return readInt(&p.Port, v, 1, 65535) }
-func (p *parser) readMetricsPort(v value) string { return readInt(&p.MetricsPort, v, 1, 65535) }
+func (p *parser) readMin(v rawValue) string         { return readInt(&p.Min, v, 0, MaxReplicas) }
+func (p *parser) readAtStart(v rawValue) string     { return readInt(&p.AtStart, v, 0, MaxReplicas) }
+func (p *parser) readPort(v rawValue) string        { return readInt(&p.Port, v, 1, 65535) }
+func (p *parser) readMetricsPort(v rawValue) string { return readInt(&p.MetricsPort, v, 1, 65535) }
 
-func (p *parser) readMax(v value) string {
+func (p *parser) readMax(v rawValue) string {
 	if v.by == slimfaas && v.key != "" {
 		return p.readScale(v)
 	}
@@ -322,7 +322,7 @@ func (p *parser) readMax(v value) string {
 }
 
 // readScale reads SlimFaas/Scale. Without triggers SlimFaas does not scale by load.
-func (p *parser) readScale(v value) string {
+func (p *parser) readScale(v rawValue) string {
 	scale := struct {
 		ReplicaMax *int
 		Triggers   []json.RawMessage
@@ -342,27 +342,27 @@ func (p *parser) readScale(v value) string {
 	return ""
 }
 
-func (p *parser) readConcurrency(v value) string {
+func (p *parser) readConcurrency(v rawValue) string {
 	return readInt(&p.Concurrency, v, 0, MaxConcurrency)
 }
 
-func (p *parser) readAsyncConcurrency(v value) string {
+func (p *parser) readAsyncConcurrency(v rawValue) string {
 	return readInt(&p.AsyncConcurrency, v, minConcurrency(v), MaxConcurrency)
 }
 
-func (p *parser) readAsyncPerReplica(v value) string {
+func (p *parser) readAsyncPerReplica(v rawValue) string {
 	return readInt(&p.AsyncPerReplica, v, minConcurrency(v), MaxConcurrency)
 }
 
 // minConcurrency is 1 for SlimFaas, where 0 does not mean "no limit".
-func minConcurrency(v value) int {
+func minConcurrency(v rawValue) int {
 	if v.by == slimfaas {
 		return 1
 	}
 	return 0
 }
 
-func readInt(to *int, v value, least, most int) string {
+func readInt(to *int, v rawValue, least, most int) string {
 	n, err := strconv.Atoi(v.text)
 	if err != nil || n < least || n > most {
 		return fmt.Sprintf("a whole number from %d to %d", least, most)
@@ -371,26 +371,26 @@ func readInt(to *int, v value, least, most int) string {
 	return ""
 }
 
-func (p *parser) readService(v value) string {
-	if !isLabel(v.text) {
+func (p *parser) readService(v rawValue) string {
+	if !isDNSLabel(v.text) {
 		return "auto, none, or the name of a Service"
 	}
 	p.Service = v.text
 	return ""
 }
 
-func (p *parser) readGroup(v value) string {
+func (p *parser) readGroup(v rawValue) string {
 	if p.src.Kind != KindProcess {
 		return "no group: only the programs of a stack file on one machine can take turns"
 	}
-	if !isLabel(v.text) {
+	if !isDNSLabel(v.text) {
 		return "a name of lower case letters, digits and '-' between them, at most 63 long"
 	}
 	p.Group = v.text
 	return ""
 }
 
-func (p *parser) readType(v value) string {
+func (p *parser) readType(v rawValue) string {
 	t := ScaleType(strings.ToLower(v.text))
 	if !slices.Contains([]ScaleType{Capacity, RPS, CPU, Queue}, t) {
 		return "one of capacity, rps, cpu, queue"
@@ -399,7 +399,7 @@ func (p *parser) readType(v value) string {
 	return ""
 }
 
-func (p *parser) readTarget(v value) string {
+func (p *parser) readTarget(v rawValue) string {
 	if v.by == slimfaas {
 		n := 0
 		expected := readInt(&n, v, 1, MaxConcurrency)
@@ -412,7 +412,7 @@ func (p *parser) readTarget(v value) string {
 	if p.Type == CPU {
 		text = strings.TrimSuffix(text, "m")
 	}
-	f, ok := spelling.Number(text)
+	f, ok := spelling.ParseNumber(text)
 	switch {
 	case ok && f > 0 && f <= MaxTarget:
 		p.Target = f
@@ -423,8 +423,8 @@ func (p *parser) readTarget(v value) string {
 	return fmt.Sprintf("a number of more than 0 and at most %d", MaxTarget)
 }
 
-func (p *parser) readProportion(v value) string {
-	f, ok := spelling.Share(v.text)
+func (p *parser) readProportion(v rawValue) string {
+	f, ok := spelling.ParseFraction(v.text)
 	if !ok || f < MinProportion || f > 1 {
 		return "a number from 0.01 to 1, or a percentage such as 70%"
 	}
@@ -432,18 +432,18 @@ func (p *parser) readProportion(v value) string {
 	return ""
 }
 
-func (p *parser) readZero(v value) string         { return readBool(&p.zero, v) }
-func (p *parser) readGatewayOnly(v value) string  { return readBool(&p.GatewayOnly, v) }
-func (p *parser) readStopped(v value) string      { return readBool(&p.Stopped, v) }
-func (p *parser) readStartWithAny(v value) string { return readBool(&p.StartWithAny, v) }
-func (p *parser) readCORS(v value) string         { return readBool(&p.CORS, v) }
-func (p *parser) readReadyAtZero(v value) string  { return readBool(&p.ReadyAtZero, v) }
-func (p *parser) readStartingPage(v value) string { return readBool(&p.StartingPage, v) }
+func (p *parser) readZero(v rawValue) string         { return readBool(&p.zero, v) }
+func (p *parser) readGatewayOnly(v rawValue) string  { return readBool(&p.GatewayOnly, v) }
+func (p *parser) readStopped(v rawValue) string      { return readBool(&p.Stopped, v) }
+func (p *parser) readStartWithAny(v rawValue) string { return readBool(&p.StartWithAny, v) }
+func (p *parser) readCORS(v rawValue) string         { return readBool(&p.CORS, v) }
+func (p *parser) readReadyAtZero(v rawValue) string  { return readBool(&p.ReadyAtZero, v) }
+func (p *parser) readStartingPage(v rawValue) string { return readBool(&p.StartingPage, v) }
 
-func (p *parser) readBusyWhileConnected(v value) string { return readBool(&p.BusyWhileConnected, v) }
+func (p *parser) readBusyWhileConnected(v rawValue) string { return readBool(&p.BusyWhileConnected, v) }
 
-func (p *parser) readUpstreamReuse(v value) string {
-	on, ok := spelling.Bool(v.text)
+func (p *parser) readUpstreamReuse(v rawValue) string {
+	on, ok := spelling.ParseBool(v.text)
 	if !ok && !strings.EqualFold(v.text, "auto") {
 		return "auto, on or off"
 	}
@@ -451,8 +451,8 @@ func (p *parser) readUpstreamReuse(v value) string {
 	return ""
 }
 
-func readBool(to *bool, v value) string {
-	b, ok := spelling.Bool(v.text)
+func readBool(to *bool, v rawValue) string {
+	b, ok := spelling.ParseBool(v.text)
 	if !ok {
 		return expectedBool
 	}
@@ -460,8 +460,8 @@ func readBool(to *bool, v value) string {
 	return ""
 }
 
-func (p *parser) readZeroAfter(v value) string {
-	t, ok := spelling.Duration(v.text)
+func (p *parser) readZeroAfter(v rawValue) string {
+	t, ok := spelling.ParseDuration(v.text)
 	if v.by == slimfaas {
 		if !ok || t < 0 || t > MaxZeroAfter {
 			return "whole seconds from 0 to " + strconv.Itoa(int(MaxZeroAfter/time.Second))
@@ -475,8 +475,8 @@ func (p *parser) readZeroAfter(v value) string {
 	return ""
 }
 
-func (p *parser) readHoldTimeout(v value) string {
-	t, ok := spelling.Duration(v.text)
+func (p *parser) readHoldTimeout(v rawValue) string {
+	t, ok := spelling.ParseDuration(v.text)
 	if !ok || t < time.Millisecond || t > MaxHoldTimeout {
 		return expectedDuration + ", from 1ms to 1h"
 	}
@@ -484,12 +484,12 @@ func (p *parser) readHoldTimeout(v value) string {
 	return ""
 }
 
-func (p *parser) readDownWindow(v value) string {
-	if on, ok := spelling.Bool(v.text); ok && !on {
+func (p *parser) readDownWindow(v rawValue) string {
+	if on, ok := spelling.ParseBool(v.text); ok && !on {
 		p.DownWindow, p.DownWindowOff = 0, true
 		return ""
 	}
-	t, ok := spelling.Duration(v.text)
+	t, ok := spelling.ParseDuration(v.text)
 	if !ok || t < 0 || t > MaxDownWindow {
 		return expectedDuration + ", at most 1h, or off"
 	}
@@ -497,7 +497,7 @@ func (p *parser) readDownWindow(v value) string {
 	return ""
 }
 
-func (p *parser) readRetryAttempts(v value) string {
+func (p *parser) readRetryAttempts(v rawValue) string {
 	least := 1
 	if v.by == openfaas {
 		least = 0 // users of OpenFaaS write it to disable retries
@@ -510,7 +510,7 @@ func (p *parser) readRetryAttempts(v value) string {
 }
 
 // readRetryCodes rejects the whole list if one code is invalid.
-func (p *parser) readRetryCodes(v value) string {
+func (p *parser) readRetryCodes(v rawValue) string {
 	const expected = "status codes from 300 to 599, separated by commas, such as 429,500,503"
 	var codes []int
 	for text := range strings.SplitSeq(v.text, ",") {
@@ -532,11 +532,11 @@ func (p *parser) readRetryCodes(v value) string {
 	return ""
 }
 
-func (p *parser) readRetryMinWait(v value) string { return readRetryWait(&p.Retry.MinWait, v) }
-func (p *parser) readRetryMaxWait(v value) string { return readRetryWait(&p.Retry.MaxWait, v) }
+func (p *parser) readRetryMinWait(v rawValue) string { return readRetryWait(&p.Retry.MinWait, v) }
+func (p *parser) readRetryMaxWait(v rawValue) string { return readRetryWait(&p.Retry.MaxWait, v) }
 
-func readRetryWait(to *time.Duration, v value) string {
-	t, ok := spelling.Duration(v.text)
+func readRetryWait(to *time.Duration, v rawValue) string {
+	t, ok := spelling.ParseDuration(v.text)
 	if !ok || t < 0 || t > MaxRetryWait {
 		return expectedDuration + ", from 0 to 24h"
 	}
@@ -544,9 +544,9 @@ func readRetryWait(to *time.Duration, v value) string {
 	return ""
 }
 
-func (p *parser) readRetryJitter(v value) string {
+func (p *parser) readRetryJitter(v rawValue) string {
 	j := Jitter(strings.ToLower(v.text))
-	if on, ok := spelling.Bool(v.text); ok && !on || j == "exponential" {
+	if on, ok := spelling.ParseBool(v.text); ok && !on || j == "exponential" {
 		j = NoJitter
 	}
 	if !slices.Contains([]Jitter{FullJitter, EqualJitter, NoJitter}, j) {
@@ -557,7 +557,7 @@ func (p *parser) readRetryJitter(v value) string {
 }
 
 // readDependsOn reports invalid names, and uses the others.
-func (p *parser) readDependsOn(v value) string {
+func (p *parser) readDependsOn(v rawValue) string {
 	names := strings.Split(v.text, ",")
 	if strings.HasPrefix(v.text, "[") {
 		names = nil
@@ -585,13 +585,13 @@ func (p *parser) readDependsOn(v value) string {
 	}
 	if len(invalid) > 0 {
 		expected := "NAME or NAME.NAMESPACE separated by commas; " + quote(invalid[0]) + " is invalid, the others are used"
-		p.reject(v, spelling.Explain(expected, spelling.Invisible(invalid[0])))
+		p.reject(v, spelling.WithCause(expected, spelling.DescribeInvisibleRune(invalid[0])))
 	}
 	p.DependsOn, p.DependsOnKey = refs, v.key
 	return ""
 }
 
-func (p *parser) readSchedule(v value) string {
+func (p *parser) readSchedule(v rawValue) string {
 	zone := "UTC"
 	if v.by == slimfaas {
 		zone = "GB" // the default of SlimFaas

@@ -11,7 +11,7 @@ import (
 )
 
 // marked returns annotations of a function, including the key by which that system marks it.
-func marked(by system, annotations map[string]string) Sources {
+func marked(by labelSystem, annotations map[string]string) Sources {
 	src := Sources{Kind: KindDeployment, Namespace: "shop", Name: "cart", Annotations: annotations}
 	switch by {
 	case openfaas:
@@ -57,7 +57,7 @@ func TestParse(t *testing.T) {
 	}
 	same := func(*Spec) {}
 	for _, row := range []struct {
-		by         system
+		by         labelSystem
 		key, value string
 		want       Spec
 	}{
@@ -314,7 +314,7 @@ func TestParsePrecedence(t *testing.T) {
 
 func TestParseInvalid(t *testing.T) {
 	for _, row := range []struct {
-		by         system
+		by         labelSystem
 		key, value string
 		expected   string // part of it
 	}{
@@ -376,7 +376,7 @@ func TestParseInvalid(t *testing.T) {
 		{weir, "weir/schedule", `{"Default":{"WakeUp":["+7:00"]}}`, "00:00 to 23:59"},
 		{weir, "weir/schedule", `{"Default":{"ScaleDownTimeout":[{"Time":"7","Value":1}]}}`, "00:00 to 23:59"},
 		{weir, "weir/schedule", `{"Default":{"ScaleDownTimeout":[{"Time":"07:00","Value":-1}]}}`, "Value of 07:00"},
-		{weir, "weir/schedule", `{"Default":{"WakeUp":[` + strings.Repeat(`"07:00",`, maxTimes) + `"07:00"]}}`, "at most 1440"},
+		{weir, "weir/schedule", `{"Default":{"WakeUp":[` + strings.Repeat(`"07:00",`, maxScheduleEntries) + `"07:00"]}}`, "at most 1440"},
 		{weir, "weir/start-with-any", "maybe", "true or false"},
 		{weir, "weir/port", "0", "from 1 to 65535"},
 		{weir, "weir/metrics-port", "http", "from 1 to 65535"},
@@ -398,12 +398,12 @@ func TestParseInvalid(t *testing.T) {
 		}
 		got, isFunction, invalid := Parse(marked(row.by, annotations))
 		if !isFunction || len(invalid) != 1 {
-			t.Errorf("%s=%q: function %t, invalid %v; want one", row.key, clip(row.value), isFunction, invalid)
+			t.Errorf("%s=%q: function %t, invalid %v; want one", row.key, truncate(row.value), isFunction, invalid)
 			continue
 		}
 		s := invalid[0]
 		if s.Object != "Deployment shop/cart, annotation" || s.Key != row.key || s.Value != row.value || !strings.Contains(s.Expected, row.expected) {
-			t.Errorf("%s=%q: %+v, want expected %q", row.key, clip(row.value), s, row.expected)
+			t.Errorf("%s=%q: %+v, want expected %q", row.key, truncate(row.value), s, row.expected)
 		}
 		want, _, _ := Parse(marked(row.by, map[string]string{"weir/at-start": "5"}))
 		if row.key == "weir/at-start" {
@@ -411,7 +411,7 @@ func TestParseInvalid(t *testing.T) {
 		}
 		got.DependsOn, got.DependsOnKey = nil, "" // valid names are used
 		if !reflect.DeepEqual(got, want) {
-			t.Errorf("%s=%q: got %+v, want the default: %+v", row.key, clip(row.value), got, want)
+			t.Errorf("%s=%q: got %+v, want the default: %+v", row.key, truncate(row.value), got, want)
 		}
 	}
 }
@@ -455,7 +455,7 @@ func TestParseContradictions(t *testing.T) {
 // If both waits are set, the maximum applies; otherwise the one that is set.
 func TestParseRetryWaits(t *testing.T) {
 	for _, row := range []struct {
-		by          system
+		by          labelSystem
 		least, most string
 		min, max    time.Duration
 	}{
@@ -646,7 +646,7 @@ func FuzzParseRef(f *testing.F) {
 			}
 			return
 		}
-		if !isLabel(ref.Name) || !isLabel(ref.Namespace) {
+		if !isDNSLabel(ref.Name) || !isDNSLabel(ref.Namespace) {
 			t.Errorf("%q in %q is %+v", text, namespace, ref)
 		}
 		if again, err := ParseRef(ref.String(), "elsewhere"); err != nil || again != ref {

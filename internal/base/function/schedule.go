@@ -113,8 +113,8 @@ type scheduleJSON struct {
 	}
 }
 
-// maxTimes limits each list: one time per minute of the day.
-const maxTimes = 24 * 60
+// maxScheduleEntries limits each list: one time per minute of the day.
+const maxScheduleEntries = 24 * 60
 
 // parseSchedule parses the JSON of a schedule. The text of an error is what was expected, for the
 // field Expected of an InvalidSetting.
@@ -123,13 +123,13 @@ func parseSchedule(text []byte, zone string) (*Schedule, error) {
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&parsed); err != nil {
-		return nil, fmt.Errorf(`JSON such as {"TimeZoneID":"Europe/Paris","Default":{"WakeUp":["07:00"],"ScaleDownTimeout":[{"Time":"21:00","Value":60}]}}; %s`, clip(err.Error()))
+		return nil, fmt.Errorf(`JSON such as {"TimeZoneID":"Europe/Paris","Default":{"WakeUp":["07:00"],"ScaleDownTimeout":[{"Time":"21:00","Value":60}]}}; %s`, truncate(err.Error()))
 	}
 	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
 		return nil, errors.New("a single JSON object, with nothing after it")
 	}
-	if len(parsed.Default.WakeUp) > maxTimes || len(parsed.Default.ScaleDownTimeout) > maxTimes {
-		return nil, fmt.Errorf("at most %d times in a list", maxTimes)
+	if len(parsed.Default.WakeUp) > maxScheduleEntries || len(parsed.Default.ScaleDownTimeout) > maxScheduleEntries {
+		return nil, fmt.Errorf("at most %d times in a list", maxScheduleEntries)
 	}
 	location, err := loadZone(parsed.TimeZoneID)
 	if err != nil {
@@ -169,12 +169,12 @@ func parseTimeOfDay(text string) (TimeOfDay, error) {
 	return TimeOfDay(time.Duration(h)*time.Hour + time.Duration(m)*time.Minute), nil
 }
 
-// zones caches time zones, because thousands of functions may use the same one, and each takes
+// timeZoneCache caches time zones, because thousands of functions may use the same one, and each takes
 // some kilobytes. Only existing zones are cached.
-var zones sync.Map // string → *time.Location
+var timeZoneCache sync.Map // string → *time.Location
 
 func loadZone(name string) (*time.Location, error) {
-	if known, ok := zones.Load(name); ok {
+	if known, ok := timeZoneCache.Load(name); ok {
 		return known.(*time.Location), nil
 	}
 	location, err := time.LoadLocation(name)
@@ -182,6 +182,6 @@ func loadZone(name string) (*time.Location, error) {
 	if err != nil || name == "" || name == "Local" {
 		return nil, fmt.Errorf("an IANA time zone such as Europe/Paris as TimeZoneID, not %s", quote(name))
 	}
-	known, _ := zones.LoadOrStore(name, location)
+	known, _ := timeZoneCache.LoadOrStore(name, location)
 	return known.(*time.Location), nil
 }

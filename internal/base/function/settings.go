@@ -1,11 +1,11 @@
 package function
 
-// system is one of the systems whose labels and annotations weir reads, in order of
+// labelSystem is one of the systems whose labels and annotations weir reads, in order of
 // precedence.
-type system int
+type labelSystem int
 
 const (
-	weir system = iota
+	weir labelSystem = iota
 	openfaas
 	slimfaas
 	numSystems
@@ -28,7 +28,7 @@ type setting struct {
 	defaults perSystem
 	// read stores a value in the parser, or returns what it expected. The value is not empty, and
 	// has no space around it.
-	read func(p *parser, v value) (expected string)
+	read func(p *parser, v rawValue) (expected string)
 }
 
 const (

@@ -43,7 +43,7 @@ func TestDocumentedSettings(t *testing.T) {
 		}
 		cells = row(others, key)
 		for i, name := range []string{"OpenFaaS", "SlimFaas"} {
-			by := openfaas + system(i)
+			by := openfaas + labelSystem(i)
 			if cells[i] != code(s.keys[by]) {
 				t.Errorf("%s has the key %q for %s, want %q", key, cells[i], name, s.keys[by])
 			}

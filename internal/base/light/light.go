@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// MaxRunning is how many light requests a replica runs at once. Further ones are ordinary requests.
-	MaxRunning = 256
+	// MaxConcurrent is how many light requests a replica runs at once. Further ones are ordinary requests.
+	MaxConcurrent = 256
 	// maxLength keeps the list small enough for a header.
 	maxLength = 2048
 )
@@ -64,7 +64,7 @@ func isPattern(path string) bool {
 			return false
 		}
 	}
-	return isPlain(path)
+	return isCanonicalPath(path)
 }
 
 // String returns a text that is parsed as the same List, and is safe in a header.
@@ -76,14 +76,14 @@ func (l List) String() string {
 	return strings.Join(entries, ", ")
 }
 
-// Has reports whether r is light. target is its path as the handler receives it, not decoded, and may have a query. GET
+// Matches reports whether r is light. target is its path as the handler receives it, not decoded, and may have a query. GET
 // includes HEAD. A request that a server might take for another one is not light.
-func (l List) Has(r *http.Request, target string) bool {
+func (l List) Matches(r *http.Request, target string) bool {
 	for _, e := range l {
 		if e.method != "" && e.method != r.Method && (e.method != http.MethodGet || r.Method != http.MethodHead) {
 			continue
 		}
-		if path, _, _ := strings.Cut(target, "?"); e.path == "" || matches(e.path, path) && isPlain(path) {
+		if path, _, _ := strings.Cut(target, "?"); e.path == "" || matches(e.path, path) && isCanonicalPath(path) {
 			return r.Header["X-Http-Method-Override"] == nil && r.Header["X-Http-Method"] == nil && r.Header["X-Method-Override"] == nil
 		}
 	}
@@ -106,9 +106,9 @@ func matches(pattern, path string) bool {
 	}
 }
 
-// isPlain reports whether all servers split path into the same segments. Some resolve dots, merge slashes, decode twice, take
+// isCanonicalPath reports whether all servers split path into the same segments. Some resolve dots, merge slashes, decode twice, take
 // a backslash for a slash, or cut a path at one of the other characters.
-func isPlain(path string) bool {
+func isCanonicalPath(path string) bool {
 	if !strings.HasPrefix(path, "/") || strings.Contains(path, "//") {
 		return false
 	}

@@ -24,12 +24,12 @@ func TestHas(t *testing.T) {
 		},
 	} {
 		for _, request := range requests {
-			if method, target, _ := strings.Cut(request, " "); list.Has(&http.Request{Method: method}, target) != want {
+			if method, target, _ := strings.Cut(request, " "); list.Matches(&http.Request{Method: method}, target) != want {
 				t.Errorf("%s is light: %t", request, !want)
 			}
 		}
 	}
-	if list.Has(&http.Request{Method: "GET", Header: http.Header{"X-Http-Method-Override": {"POST"}}}, "/") {
+	if list.Matches(&http.Request{Method: "GET", Header: http.Header{"X-Http-Method-Override": {"POST"}}}, "/") {
 		t.Error("a POST passes as a GET")
 	}
 }
@@ -50,7 +50,7 @@ func FuzzParse(f *testing.F) {
 			t.Errorf("%q becomes %q: %v", list, again, err)
 		}
 		u, err := url.ParseRequestURI(target)
-		if err == nil && (List{{path: "/static/*"}}).Has(&http.Request{}, target) && !strings.HasPrefix(path.Clean(u.Path), "/static/") {
+		if err == nil && (List{{path: "/static/*"}}).Matches(&http.Request{}, target) && !strings.HasPrefix(path.Clean(u.Path), "/static/") {
 			t.Errorf("%q is light", target)
 		}
 	})

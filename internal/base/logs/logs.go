@@ -16,12 +16,12 @@ const (
 	// maxBuffered is the size of each of the two buffers: one is filled while the
 	// other is written. It holds the access log of about 10,000 requests.
 	maxBuffered = 1 << 20
-	// flushDelay is how long a line may stay in the buffer. While lines keep coming, it is busyDelay,
+	// flushDelay is how long a line may stay in the buffer. While lines keep coming, it is busyFlushDelay,
 	// because each write interrupts the requests.
-	flushDelay, busyDelay = 5 * time.Millisecond, 50 * time.Millisecond
-	// After maxStreak writes without a pause of batchDelay, the lines of Batched wait that long. At a few
+	flushDelay, busyFlushDelay = 5 * time.Millisecond, 50 * time.Millisecond
+	// After maxConsecutiveWrites writes without a pause of batchDelay, the lines of Batched wait that long. At a few
 	// lines per second, a write for each would cost as much as its request.
-	maxStreak, batchDelay = 5, time.Second
+	maxConsecutiveWrites, batchDelay = 5, time.Second
 	// A buffer of flushSize bytes is written without delay: it fills a pipe. It is also the most that the
 	// sink gets in one write.
 	flushSize = 64 << 10
@@ -32,13 +32,13 @@ const (
 	closeTimeout = 2 * time.Second
 )
 
-// urgency is how soon a buffer must be written.
-type urgency int
+// flushUrgency is how soon a buffer must be written.
+type flushUrgency int
 
 const (
-	batched urgency = iota + 1
-	soon
-	atOnce
+	flushBatched flushUrgency = iota + 1
+	flushSoon
+	flushNow
 )
 
 // ErrStalled is returned by Close if the sink did not accept the last lines.
@@ -70,12 +70,12 @@ type Writer struct {
 	mu      sync.Mutex // locked after order; guards the fields below
 	written sync.Cond  // signals that a buffer was written, or that the sink is stalled
 	buffer  []byte
-	spare   []byte    // the other buffer, empty; nil while it is written
-	writing bool      // a goroutine is in sink.Write
-	since   time.Time // when that call began
-	streak  int       // number of writes since a pause of batchDelay
-	needed  urgency   // of buffer; 0 if it is empty
-	timed   urgency   // for which the timer is set, or 0
+	spare   []byte       // the other buffer, empty; nil while it is written
+	writing bool         // a goroutine is in sink.Write
+	since   time.Time    // when that call began
+	streak  int          // number of writes since a pause of batchDelay
+	needed  flushUrgency // of buffer; 0 if it is empty
+	timed   flushUrgency // for which the timer is set, or 0
 
 	in, out uint64 // bytes accepted, and bytes given to the sink
 	closed  bool
@@ -104,7 +104,7 @@ func New(sink io.Writer) *Writer {
 // the buffer is full and the sink is not stalled. It returns len(p) and nil even if the
 // lines are lost, because a program must not fail if it cannot log. After Close it
 // returns os.ErrClosed.
-func (w *Writer) Write(p []byte) (int, error) { return w.add(p, soon) }
+func (w *Writer) Write(p []byte) (int, error) { return w.add(p, flushSoon) }
 
 // Batched returns a writer for lines that may wait for a second while they keep coming, such as an access log.
 // They stay in order with those of Write.
@@ -112,9 +112,9 @@ func (w *Writer) Batched() io.Writer { return batchedWriter{w} }
 
 type batchedWriter struct{ w *Writer }
 
-func (b batchedWriter) Write(p []byte) (int, error) { return b.w.add(p, batched) }
+func (b batchedWriter) Write(p []byte) (int, error) { return b.w.add(p, flushBatched) }
 
-func (w *Writer) add(p []byte, u urgency) (int, error) {
+func (w *Writer) add(p []byte, u flushUrgency) (int, error) {
 	w.order.Lock()
 	defer w.order.Unlock()
 	w.mu.Lock()
@@ -220,7 +220,7 @@ func (w *Writer) Err() error {
 // schedule sets the timer. The caller holds mu.
 func (w *Writer) schedule() {
 	if len(w.buffer) >= flushSize {
-		w.needed = atOnce
+		w.needed = flushNow
 	}
 	if w.writing || w.needed <= w.timed { // write calls schedule again
 		return
@@ -231,12 +231,12 @@ func (w *Writer) schedule() {
 	}
 	w.timed = w.needed
 	switch {
-	case w.needed == atOnce:
+	case w.needed == flushNow:
 		w.timer.Reset(0)
-	case w.needed == batched && w.streak >= maxStreak:
+	case w.needed == flushBatched && w.streak >= maxConsecutiveWrites:
 		w.timer.Reset(batchDelay - sinceWrite)
 	default:
-		w.timer.Reset(max(flushDelay, busyDelay-sinceWrite))
+		w.timer.Reset(max(flushDelay, busyFlushDelay-sinceWrite))
 	}
 }
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// hidden replaces a secret.
-const hidden = "…"
+// placeholder replaces a secret.
+const placeholder = "…"
 
 // Secrets returns text without the passwords of URLs, the IDs of results, and credentials after Bearer, and the values of
 // flags, query parameters, JSON fields and variables whose names suggest a secret. It needs linear time, and allocates only if it finds one.
@@ -28,10 +28,10 @@ func Secrets(text string) string {
 		case '@':
 			from, to = passwordBefore(text, i)
 		case '-':
-			from, to = resultAround(text, i)
+			from, to = findResultID(text, i)
 		}
 		if from < to && from >= done {
-			masked = append(append(masked, text[done:from]...), hidden...)
+			masked = append(append(masked, text[done:from]...), placeholder...)
 			done, i = to, max(i, to-1)
 		}
 	}
@@ -48,9 +48,9 @@ func Command(args []string) []string {
 		name, value, _ := strings.Cut(arg, "=")
 		switch {
 		case i > 0 && strings.HasPrefix(args[i-1], "-") && isSecret(args[i-1]) && !strings.HasPrefix(arg, "--"):
-			masked[i] = hidden
+			masked[i] = placeholder
 		case value != "" && isSecret(name) && (i == 0 || args[i-1] != "-c"): // a script goes on after the value
-			masked[i] = name + "=" + hidden
+			masked[i] = name + "=" + placeholder
 		default:
 			masked[i] = Secrets(arg)
 		}
@@ -60,14 +60,14 @@ func Command(args []string) []string {
 
 // Parts and endings of names, in lower case.
 var (
-	secretParts     = bytes.Fields([]byte("key token secret passw passphrase signature credential authorization"))
-	secretEndings   = bytes.Fields([]byte("pass pwd sig jwt"))
-	harmlessEndings = bytes.Fields([]byte("file path dir stdin tokens tokenizer keyword keywords"))
+	secretParts       = bytes.Fields([]byte("key token secret passw passphrase signature credential authorization"))
+	secretSuffixes    = bytes.Fields([]byte("pass pwd sig jwt"))
+	nonSecretSuffixes = bytes.Fields([]byte("file path dir stdin tokens tokenizer keyword keywords"))
 )
 
 // isSecret reports whether name is a single name that suggests a secret.
 func isSecret(name string) bool {
-	if len(name) < len("key") || runBefore(name, len(name), inName) > 0 {
+	if len(name) < len("key") || runStart(name, len(name), isNameByte) > 0 {
 		return false
 	}
 	var buffer [64]byte
@@ -77,28 +77,28 @@ func isSecret(name string) bool {
 	}
 	has := func(part []byte) bool { return bytes.Contains(lower, part) }
 	endsIn := func(ending []byte) bool { return bytes.HasSuffix(lower, ending) }
-	return (slices.ContainsFunc(secretParts, has) || slices.ContainsFunc(secretEndings, endsIn)) && !slices.ContainsFunc(harmlessEndings, endsIn)
+	return (slices.ContainsFunc(secretParts, has) || slices.ContainsFunc(secretSuffixes, endsIn)) && !slices.ContainsFunc(nonSecretSuffixes, endsIn)
 }
 
-func inID(c byte) bool { return 'a' <= c && c <= 'z' || '0' <= c && c <= '9' }
+func isIDByte(c byte) bool { return 'a' <= c && c <= 'z' || '0' <= c && c <= '9' }
 
-func inName(c byte) bool {
-	return inID(c) || 'A' <= c && c <= 'Z' || c == '-' || c == '_' || c == '.' || c == '%' || c == '[' || c == ']'
+func isNameByte(c byte) bool {
+	return isIDByte(c) || 'A' <= c && c <= 'Z' || c == '-' || c == '_' || c == '.' || c == '%' || c == '[' || c == ']'
 }
 
-// runBefore returns where the run of bytes begins that ends before text[i].
-func runBefore(text string, i int, in func(byte) bool) int {
+// runStart returns where the run of bytes begins that ends before text[i].
+func runStart(text string, i int, in func(byte) bool) int {
 	for i > 0 && in(text[i-1]) {
 		i--
 	}
 	return i
 }
 
-// wordEnds are the bytes that end a value or a URL in a sentence.
-const wordEnds = " \t\r\n\""
+// valueTerminators are the bytes that end a value or a URL in a sentence.
+const valueTerminators = " \t\r\n\""
 
-// end returns the index of the first of ends from text[i] on that no backslash escapes, or len(text).
-func end(text string, i int, ends string) int {
+// indexUnescaped returns the index of the first of ends from text[i] on that no backslash escapes, or len(text).
+func indexUnescaped(text string, i int, ends string) int {
 	for ; i < len(text) && strings.IndexByte(ends, text[i]) < 0; i++ {
 		if text[i] == '\\' {
 			i++
@@ -109,14 +109,14 @@ func end(text string, i int, ends string) int {
 
 // valueAfter finds the value of NAME=VALUE or -NAME VALUE. text[i] follows the name.
 func valueAfter(text string, i int) (from, to int) {
-	start, before := runBefore(text, i, inName), byte(' ')
+	start, before := runStart(text, i, isNameByte), byte(' ')
 	if start > 0 {
 		before = text[start-1]
 	}
 	isFlag := text[start] == '-' && (before == ' ' || before == '"' || before == '\'')
 	name := text[start:i]
 	if text[i] == ' ' && (name == "Bearer" || name == "Basic" && strings.HasSuffix(text[:start], "uthorization: ")) {
-		return i + 1, end(text, i+1, wordEnds+`'\`)
+		return i + 1, indexUnescaped(text, i+1, valueTerminators+`'\`)
 	}
 	if text[i] == ' ' && !isFlag || !isSecret(name) {
 		return 0, 0
@@ -129,11 +129,11 @@ func valueAfter(text string, i int) (from, to int) {
 	case value == "" || text[i] == ' ' && strings.HasPrefix(value, "--"):
 		return 0, 0
 	case before == '?' || before == '&':
-		return from, end(text, from, wordEnds+"&")
+		return from, indexUnescaped(text, from, valueTerminators+"&")
 	case value[0] == '"' || value[0] == '\'':
-		return from, end(text, min(end(text, from+1, value[:1])+1, len(text)), wordEnds)
+		return from, indexUnescaped(text, min(indexUnescaped(text, from+1, value[:1])+1, len(text)), valueTerminators)
 	}
-	return from, end(text, from, wordEnds)
+	return from, indexUnescaped(text, from, valueTerminators)
 }
 
 // passwordAfter finds the password in ://USER:PASSWORD@ at text[i], or the token in ://TOKEN@. A password may
@@ -145,8 +145,8 @@ func passwordAfter(text string, i int) (from, to int) {
 	}
 	from = len(text) - len(rest)
 	rest, _, _ = strings.Cut(rest, "://")
-	rest = rest[:end(rest, 0, wordEnds)]
-	authority := rest[:end(rest, 0, "/?#")]
+	rest = rest[:indexUnescaped(rest, 0, valueTerminators)]
+	authority := rest[:indexUnescaped(rest, 0, "/?#")]
 	user, password, hasColon := strings.Cut(authority, ":")
 	at := strings.LastIndexByte(authority, '@')
 	if at < 0 && strings.Trim(password, "0123456789") != "" && !strings.HasPrefix(user, "[") { // no port follows the colon
@@ -167,12 +167,12 @@ func fieldAfter(text string, i int) (from, to int) {
 	name, escaped := strings.CutSuffix(name, `\`)
 	quote := text[len(name):i]
 	value, ok := strings.CutPrefix(strings.TrimLeft(text[i+1:], " "), quote)
-	if !ok || !isSecret(name[runBefore(name, len(name), inName):]) {
+	if !ok || !isSecret(name[runStart(name, len(name), isNameByte):]) {
 		return 0, 0
 	}
 	from = len(text) - len(value)
 	if !escaped {
-		return from, end(text, from, `"`)
+		return from, indexUnescaped(text, from, `"`)
 	}
 	for to = from; to < len(text) && text[to] != '"' && !strings.HasPrefix(text[to:], quote); to++ {
 		if strings.HasPrefix(text[to:], `\\`) { // an escape within the value, and the next byte, which may be escaped too
@@ -192,33 +192,33 @@ var schemesWithAt = []string{"acct", "jsr", "mailto", "npm", "sip", "xmpp"}
 func passwordBefore(text string, i int) (from, to int) {
 	const maxLength = 200 // keeps the time linear
 	word := text[max(0, i-maxLength):i]
-	word = word[strings.LastIndexAny(word, wordEnds+"'")+1:]
+	word = word[strings.LastIndexAny(word, valueTerminators+"'")+1:]
 	if j := strings.IndexByte(word, '='); j >= 0 && !strings.ContainsAny(word[:j], ":?&") { // a flag or variable, not a query
 		word = word[j+1:]
 	}
 	user, password, _ := strings.Cut(word, ":")
 	isImage := strings.HasPrefix(text[i:], "@sha256:")
-	if user == "" || '0' <= user[0] && user[0] <= '9' || slices.Contains(schemesWithAt, user) || runBefore(user, len(user), inName) > 0 || strings.HasPrefix(password, "//") || isImage {
+	if user == "" || '0' <= user[0] && user[0] <= '9' || slices.Contains(schemesWithAt, user) || runStart(user, len(user), isNameByte) > 0 || strings.HasPrefix(password, "//") || isImage {
 		return 0, 0
 	}
 	rest := text[i:min(len(text), i+maxLength)] // the password may contain @
-	return i - len(password), i + strings.LastIndexByte(rest[:end(rest, 0, wordEnds+"'/")], '@')
+	return i - len(password), i + strings.LastIndexByte(rest[:indexUnescaped(rest, 0, valueTerminators+"'/")], '@')
 }
 
 // nonceLength is the length of the secret part of a queue.ID.
 const nonceLength = 26
 
-// resultAround finds the ID of a result by the hyphen at text[i]: that of its path, or its own.
-func resultAround(text string, i int) (from, to int) {
+// findResultID finds the ID of a result by the hyphen at text[i]: that of its path, or its own.
+func findResultID(text string, i int) (from, to int) {
 	if strings.HasPrefix(text[i:], "-call/") && strings.HasSuffix(text[:i], "/async") {
 		from = i + len("-call/")
-		return from, end(text, from, wordEnds+"/?&:,;")
+		return from, indexUnescaped(text, from, valueTerminators+"/?&:,;")
 	}
-	from, to = runBefore(text, i, inID), i+1
+	from, to = runStart(text, i, isIDByte), i+1
 	if i-from != nonceLength || strings.ContainsAny(text[from:i], "0189") { // base 32 has no such digits
 		return 0, 0
 	}
-	for to < len(text) && inID(text[to]) {
+	for to < len(text) && isIDByte(text[to]) {
 		to++
 	}
 	return from, to

@@ -61,7 +61,7 @@ func FuzzSecrets(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		if got := Secrets(text); got != text && !strings.Contains(got, hidden) {
+		if got := Secrets(text); got != text && !strings.Contains(got, placeholder) {
 			t.Errorf("%q became %q", text, got)
 		}
 		Command(strings.Fields(text))

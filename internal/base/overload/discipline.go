@@ -12,18 +12,18 @@ package overload
 
 import "time"
 
-// Message is for the log when the order changes.
-const Message = "clients leave soon after their wait ends, so the newest requests now start first until that stops; add capacity to serve them all"
+// LIFOLogMessage is for the log when the order changes.
+const LIFOLogMessage = "clients leave soon after their wait ends, so the newest requests now start first until that stops; add capacity to serve them all"
 
 const (
 	// The order changes when the wasted slots add up to wasteThreshold. Each slot that was of use multiplies that sum by wasteDecay.
 	wasteThreshold = 2.5
 	wasteDecay     = 0.9
-	// The change lasts for holdFactor times the patience of the clients after the last client has left. Trials that find no
+	// The change lasts for lifoDurationFactor times the patience of the clients after the last client has left. Trials that find no
 	// greater patience are as far apart.
-	holdFactor = 10
-	// A request keeps its turn once it has waited 1/marginDivisor longer than that patience.
-	marginDivisor = 8
+	lifoDurationFactor = 10
+	// A request keeps its turn once it has waited 1/timeoutMarginDivisor longer than that patience.
+	timeoutMarginDivisor = 8
 )
 
 // Discipline belongs to one queue, whose lock guards it. The zero Discipline is first in, first out.
@@ -61,34 +61,34 @@ type lifoPeriod struct {
 
 func (p lifoPeriod) active(now time.Time) bool { return now.Before(p.until) }
 
-func (p lifoPeriod) passesOver(now, arrived time.Time) bool {
-	return p.active(now) && now.Sub(arrived) < p.patience+p.patience/marginDivisor
+func (p lifoPeriod) skipsRequest(now, arrived time.Time) bool {
+	return p.active(now) && now.Sub(arrived) < p.patience+p.patience/timeoutMarginDivisor
 }
 
-// Served records that a client has stayed for its response.
-func (o *Discipline) Served() {
+// RecordServed records that a client has stayed for its response.
+func (o *Discipline) RecordServed() {
 	o.unanswered.decay()
 	o.answered.decay()
 }
 
-// Abandoned records that a client has left while its request ran, and reports whether the order has changed. answered means that
+// RecordAbandoned records that a client has left while its request ran, and reports whether the order has changed. answered means that
 // the response had begun. Do not call Abandoned for a stream that only its client ends.
-func (o *Discipline) Abandoned(now time.Time, waited, ran time.Duration, answered bool) (changed bool) {
+func (o *Discipline) RecordAbandoned(now time.Time, waited, ran time.Duration, answered bool) (changed bool) {
 	if waited <= ran { // it was not mainly the wait that took too long
 		return false
 	}
 	if answered {
-		return o.leftResponse(now, waited+ran)
+		return o.recordLeftDuringResponse(now, waited+ran)
 	}
 	if enough := o.unanswered.add(waited + ran); !enough && !o.change.active(now) {
 		return false
 	}
 	patience := o.unanswered.longest
 	o.unanswered = wastedSlots{}
-	return o.hold(now, patience)
+	return o.startLIFO(now, patience)
 }
 
-func (o *Discipline) leftResponse(now time.Time, stayed time.Duration) (changed bool) {
+func (o *Discipline) recordLeftDuringResponse(now time.Time, stayed time.Duration) (changed bool) {
 	if o.trial.active(now.Add(-stayed)) { // the trial may have made the wait longer
 		return false
 	}
@@ -99,46 +99,46 @@ func (o *Discipline) leftResponse(now time.Time, stayed time.Duration) (changed 
 	o.answered = wastedSlots{}
 	switch {
 	case now.Sub(o.timedOut) < patience: // the queue's timeout shows the overload, and would end each wait before its client does
-		return o.hold(now, patience)
+		return o.startLIFO(now, patience)
 	case !now.Before(o.nextTrial):
-		o.trial, o.nextTrial = lifoPeriod{patience, now.Add(patience)}, now.Add(holdFactor*patience)
+		o.trial, o.nextTrial = lifoPeriod{patience, now.Add(patience)}, now.Add(lifoDurationFactor*patience)
 	}
 	return false
 }
 
-// LeftQueue records that a client has left while its request waited, and reports whether the order has changed.
-func (o *Discipline) LeftQueue(now, arrived time.Time) (changed bool) {
+// RecordLeftQueue records that a client has left while its request waited, and reports whether the order has changed.
+func (o *Discipline) RecordLeftQueue(now, arrived time.Time) (changed bool) {
 	stayed := now.Sub(arrived)
 	switch active := o.change.active(now); {
 	case o.trial.active(now) && stayed >= o.trial.patience/2: // an earlier end has another reason
 		if !active || stayed > o.change.patience {
 			o.nextTrial = o.trial.until // other clients may have still more patience
 		}
-		return o.hold(now, stayed)
+		return o.startLIFO(now, stayed)
 	case active:
-		o.hold(now, 0)
+		o.startLIFO(now, 0)
 	}
 	return false
 }
 
-// TimedOut records that the timeout of the queue has ended a wait for a slot.
-func (o *Discipline) TimedOut(now, arrived time.Time) {
+// RecordTimeout records that the timeout of the queue has ended a wait for a slot.
+func (o *Discipline) RecordTimeout(now, arrived time.Time) {
 	if !o.change.active(arrived) && !o.trial.active(arrived) { // else the request may have been passed over
 		o.timedOut = now
 	}
 }
 
-// hold begins or prolongs the change, and reports whether it has begun.
-func (o *Discipline) hold(now time.Time, patience time.Duration) (begun bool) {
+// startLIFO begins or prolongs the change, and reports whether it has begun.
+func (o *Discipline) startLIFO(now time.Time, patience time.Duration) (begun bool) {
 	active := o.change.active(now)
 	if active {
 		patience = max(patience, o.change.patience)
 	}
-	o.change = lifoPeriod{patience, now.Add(holdFactor * patience)}
+	o.change = lifoPeriod{patience, now.Add(lifoDurationFactor * patience)}
 	return !active
 }
 
 // NewestFirst reports whether the next slot goes to the newest request, and not to the oldest, which arrived at the time oldest.
 func (o *Discipline) NewestFirst(now, oldest time.Time) bool {
-	return o.change.passesOver(now, oldest) || o.trial.passesOver(now, oldest)
+	return o.change.skipsRequest(now, oldest) || o.trial.skipsRequest(now, oldest)
 }

@@ -53,21 +53,21 @@ func (s *simulation) run(length time.Duration) {
 			switch {
 			case r.left:
 			case ran >= job:
-				if o.Served(); now.Sub(begin) >= warmUp {
+				if o.RecordServed(); now.Sub(begin) >= warmUp {
 					s.served++
 				}
 			case ran >= r.enough || now.Sub(r.arrived) >= r.patience:
 				r.left = true
-				count(o.Abandoned(now, r.started.Sub(r.arrived), ran, s.streams))
+				count(o.RecordAbandoned(now, r.started.Sub(r.arrived), ran, s.streams))
 			}
 			return ran >= job || r.left && !s.worksOn
 		})
 		waiting = slices.DeleteFunc(waiting, func(r *request) bool {
 			switch waited := now.Sub(r.arrived); {
 			case waited >= r.patience:
-				count(o.LeftQueue(now, r.arrived))
+				count(o.RecordLeftQueue(now, r.arrived))
 			case waited >= cmp.Or(s.timeout, never):
-				o.TimedOut(now, r.arrived)
+				o.RecordTimeout(now, r.arrived)
 			default:
 				return false
 			}
@@ -110,7 +110,7 @@ func TestClientsThatHaveReadEnoughStarveNobody(t *testing.T) {
 			}
 			s, control := simulate(false), simulate(true)
 			// A trial holds a request for as long as a client has stayed, plus the margin. Then a slot must become free.
-			if stayed := control.longestWait + job; s.changes > 0 || s.longestWait > stayed+stayed/marginDivisor+job {
+			if stayed := control.longestWait + job; s.changes > 0 || s.longestWait > stayed+stayed/timeoutMarginDivisor+job {
 				t.Errorf("%d workers stop %v of their streams: %d changes of the order, and a wait of %s instead of %s",
 					workers, stopping, s.changes, s.longestWait, control.longestWait)
 			}

@@ -9,36 +9,36 @@ import (
 	"github.com/weir-run/weir/internal/base/spelling"
 )
 
-// Mistake describes an amount of a container's limits or requests that Kubernetes rejects, or that it
+// ValidationError describes an amount of a container's limits or requests that Kubernetes rejects, or that it
 // takes for something else than was meant.
-type Mistake struct {
+type ValidationError struct {
 	// Text says what is wrong and what to write. It does not repeat the amount.
 	Text string
 	// Fatal: Kubernetes rejects the amount, or no container can start with it.
 	Fatal bool
 }
 
-// leastMemory is less than any container needs.
-const leastMemory = 1 << 20
+// minMemoryBytes is less than any container needs.
+const minMemoryBytes = 1 << 20
 
 // CheckMemory checks an amount of memory, which is a limit or a request. It returns nil if there is no mistake.
-func CheckMemory(text string, limit bool) *Mistake {
+func CheckMemory(text string, limit bool) *ValidationError {
 	number, unit, valid := splitKubernetes(text)
 	switch {
 	case text == "":
 		return nil
 	case !valid:
-		return &Mistake{spelling.Explain("expected an amount such as 128Mi or 1Gi", Cause(text)), true}
-	case unit == "m" && number > 0 && number < 1000*leastMemory:
-		return &Mistake{fmt.Sprintf("m means thousandths of a byte to Kubernetes, and megabytes only to Docker: write %sMi", strings.TrimSuffix(text, "m")), limit}
-	case unit == "" && number > 0 && number < leastMemory:
-		return &Mistake{fmt.Sprintf("a number without a unit means bytes: write %sMi for megabytes, or %[1]sGi for gigabytes", text), limit}
+		return &ValidationError{spelling.WithCause("expected an amount such as 128Mi or 1Gi", ExplainInvalid(text)), true}
+	case unit == "m" && number > 0 && number < 1000*minMemoryBytes:
+		return &ValidationError{fmt.Sprintf("m means thousandths of a byte to Kubernetes, and megabytes only to Docker: write %sMi", strings.TrimSuffix(text, "m")), limit}
+	case unit == "" && number > 0 && number < minMemoryBytes:
+		return &ValidationError{fmt.Sprintf("a number without a unit means bytes: write %sMi for megabytes, or %[1]sGi for gigabytes", text), limit}
 	}
 	return nil
 }
 
 // CheckCPU is CheckMemory for an amount of CPU.
-func CheckCPU(text string) *Mistake {
+func CheckCPU(text string) *ValidationError {
 	const expected = "expected a number of cores such as 0.5, or thousandths of a core such as 500m"
 	_, unit, valid := splitKubernetes(text)
 	if text == "" || valid && !strings.HasPrefix(unit, "M") {
@@ -46,10 +46,10 @@ func CheckCPU(text string) *Mistake {
 	}
 	digits, unit := split(text)
 	if valid {
-		return &Mistake{Text: fmt.Sprintf("%s means millions of cores: write %sm for thousandths of a core", unit, digits)}
+		return &ValidationError{Text: fmt.Sprintf("%s means millions of cores: write %sm for thousandths of a core", unit, digits)}
 	}
-	cause := spelling.Cause(text)
-	if number, ok := spelling.Number(digits); ok && cause == "" {
+	cause := spelling.ExplainInvalid(text)
+	if number, ok := spelling.ParseNumber(digits); ok && cause == "" {
 		switch strings.ToLower(unit) {
 		case "%":
 			cause = "for this share of one core, write " + strconv.FormatFloat(number*10, 'g', 10, 64) + "m"
@@ -59,19 +59,19 @@ func CheckCPU(text string) *Mistake {
 			cause = "write " + digits + "m"
 		}
 	}
-	return &Mistake{spelling.Explain(expected, cause), true}
+	return &ValidationError{spelling.WithCause(expected, cause), true}
 }
 
-// Cause returns a clause that says why an amount of bytes is invalid and what to write, such as for 40MB and
+// ExplainInvalid returns a clause that says why an amount of bytes is invalid and what to write, such as for 40MB and
 // 1g, or "". As in Docker, these units are powers of 1024.
-func Cause(text string) string {
-	if cause := spelling.Cause(text); cause != "" {
+func ExplainInvalid(text string) string {
+	if cause := spelling.ExplainInvalid(text); cause != "" {
 		return cause
 	}
 	digits, unit := split(text)
 	letter := strings.TrimSuffix(strings.TrimSuffix(strings.ToUpper(unit), "B"), "I")
 	meant := digits + letter + "i"
-	switch _, ok := spelling.Number(digits); {
+	switch _, ok := spelling.ParseNumber(digits); {
 	case !ok || !slices.Contains([]string{"K", "M", "G", "T"}, letter):
 		return ""
 	case units[unit] == 0 || unit == "K":
@@ -97,7 +97,7 @@ func split(text string) (digits, unit string) {
 func splitKubernetes(text string) (number float64, unit string, valid bool) {
 	end := strings.LastIndexAny(text, "0123456789.") + 1
 	digits, unit := text[:end], text[end:]
-	number, ok := spelling.Number(digits)
+	number, ok := spelling.ParseNumber(digits)
 	_, known := units[unit]
 	known = known && unit != "K" || unit == "m" || unit == "u" || unit == "n"
 	exponent := strings.ContainsAny(digits, "eE")

@@ -8,16 +8,16 @@ import (
 	"github.com/kelseyhightower/envconfig"
 )
 
-// environLock is held while LoadOwn changes the environment of this process.
+// environLock is held while LoadFromProcessEnv changes the environment of this process.
 var environLock sync.Mutex
 
-// LoadOwn is Load for the settings of this process: envconfig reads them from its environment, and applies the
+// LoadFromProcessEnv is Load for the settings of this process: envconfig reads them from its environment, and applies the
 // defaults. env has that environment, and what the command line changes in it.
 //
 // envconfig knows no aliases and no values such as 2Mi, stops at the first error, and would take a handler's PORT
-// for PREFIX_PORT. Where it would go wrong, LoadOwn sets PREFIX_NAME until it returns. So call it before anything
+// for PREFIX_PORT. Where it would go wrong, LoadFromProcessEnv sets PREFIX_NAME until it returns. So call it before anything
 // else is started.
-func LoadOwn(spec any, prefix string, lowerCase bool, env map[string]string) (used map[string]Variable, invalid []*Error) {
+func LoadFromProcessEnv(spec any, prefix string, lowerCase bool, env map[string]string) (used map[string]Variable, invalid []*Error) {
 	environLock.Lock()
 	defer environLock.Unlock()
 	corrections := map[string]string{}

@@ -10,10 +10,10 @@ import (
 	"github.com/weir-run/weir/internal/base/quantity"
 )
 
-// Saturate replaces the numbers in env that fit into 64 bits but are too large for Load, with the
+// ClampNumbers replaces the numbers in env that fit into 64 bits but are too large for Load, with the
 // largest that Load accepts. Such a number means "no limit". Settings that have a maximum or a
 // list of values are left as they are.
-func Saturate(spec any, prefix string, env map[string]string) {
+func ClampNumbers(spec any, prefix string, env map[string]string) {
 	for _, s := range List(spec) {
 		if s.Tag.Get("max") != "" || s.Tag.Get("oneof") != "" {
 			continue

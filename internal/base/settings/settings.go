@@ -100,7 +100,7 @@ func (e *Error) Error() string {
 // Load returns the variables that it used, by the first name of their setting, and all
 // invalid ones. Their settings have the default.
 //
-// Load neither reads nor changes the environment of this process. For that, see LoadOwn.
+// Load neither reads nor changes the environment of this process. For that, see LoadFromProcessEnv.
 func Load(spec any, prefix string, lowerCase bool, env map[string]string) (used map[string]Variable, invalid []*Error) {
 	fields := reflect.ValueOf(spec).Elem()
 	return resolve(spec, prefix, lowerCase, env, func(s Setting, text string) { setField(fields.FieldByName(s.Name), text) })
@@ -111,13 +111,13 @@ func resolve(spec any, prefix string, lowerCase bool, env map[string]string, set
 	used = map[string]Variable{}
 	for _, s := range List(spec) {
 		name := s.Names[0]
-		text, err := s.translate(s.Tag.Get("default"))
+		text, err := s.normalize(s.Tag.Get("default"))
 		if err != nil {
 			panic(fmt.Sprintf("settings: default of %s: expected %v", name, err))
 		}
 		if v, ok := s.find(env, prefix, lowerCase); ok {
 			used[name] = v
-			if value, err := s.translate(v.Value); err != nil {
+			if value, err := s.normalize(v.Value); err != nil {
 				invalid = append(invalid, NewError(v.Name, v.Value, err.Error()))
 			} else {
 				text = value
@@ -160,7 +160,7 @@ func (s *Setting) find(env map[string]string, prefix string, lowerCase bool) (fi
 			if v.Value == "" || isServiceLink(v) {
 				continue
 			}
-			if isTrue, valid := spelling.Bool(v.Value); s.Type.Kind() != reflect.Bool || !valid || isTrue {
+			if isTrue, valid := spelling.ParseBool(v.Value); s.Type.Kind() != reflect.Bool || !valid || isTrue {
 				return v, true
 			}
 			if !ok {
@@ -190,9 +190,9 @@ func isServiceLink(v Variable) bool {
 	return ok && strings.HasSuffix(v.Name, "_PORT") && slices.Contains([]string{"tcp", "udp", "sctp"}, protocol)
 }
 
-// translate checks a value and returns it in the form that envconfig reads. "" becomes the
+// normalize checks a value and returns it in the form that envconfig reads. "" becomes the
 // zero value. The error describes valid values.
-func (s *Setting) translate(text string) (string, error) {
+func (s *Setting) normalize(text string) (string, error) {
 	if strings.ContainsRune(text, 0) {
 		return "", errors.New("text without a zero byte")
 	}
@@ -206,16 +206,16 @@ func (s *Setting) translate(text string) (string, error) {
 	case encoding.TextUnmarshaler:
 		return text, v.UnmarshalText([]byte(text))
 	case *bool:
-		isTrue, ok := spelling.Bool(text)
+		isTrue, ok := spelling.ParseBool(text)
 		if !ok && text != "" {
-			return "", errors.New(spelling.Explain("true or false, yes or no, on or off", spelling.Cause(text)))
+			return "", errors.New(spelling.WithCause("true or false, yes or no, on or off", spelling.ExplainInvalid(text)))
 		}
 		return strconv.FormatBool(isTrue), nil
 	}
 	if s.Type.Kind() == reflect.String {
 		return text, nil
 	}
-	n, err := s.number(text)
+	n, err := s.parseNumber(text)
 	if err != nil {
 		return "", err
 	}
@@ -230,8 +230,8 @@ func (s *Setting) translate(text string) (string, error) {
 	return strconv.FormatInt(n, 10), nil
 }
 
-// number parses a duration (in nanoseconds), an int64 (a number of bytes) or an int.
-func (s *Setting) number(text string) (int64, error) {
+// parseNumber parses a duration (in nanoseconds), an int64 (a number of bytes) or an int.
+func (s *Setting) parseNumber(text string) (int64, error) {
 	switch {
 	case text == "":
 		return 0, nil
@@ -243,21 +243,21 @@ func (s *Setting) number(text string) (int64, error) {
 		if n >= maxNumber {
 			err = quantity.ErrInvalid
 		} else if err != nil {
-			err = errors.New(spelling.Explain(err.Error(), quantity.Cause(text)))
+			err = errors.New(spelling.WithCause(err.Error(), quantity.ExplainInvalid(text)))
 		}
 		return n, err
 	}
 	n, err := strconv.ParseInt(text, 10, 32)
 	if err != nil {
-		return 0, errors.New(spelling.Explain("a whole number of at most 2147483647", spelling.Cause(text)))
+		return 0, errors.New(spelling.WithCause("a whole number of at most 2147483647", spelling.ExplainInvalid(text)))
 	}
 	return n, nil
 }
 
 func (s *Setting) checkRange(n int64) error {
 	low, high := s.Tag.Get("min"), s.Tag.Get("max")
-	least, _ := s.number(low)
-	most, _ := s.number(high)
+	least, _ := s.parseNumber(low)
+	most, _ := s.parseNumber(high)
 	switch {
 	case low == "" || n >= least && (high == "" || n <= most):
 		return nil
@@ -270,14 +270,14 @@ func (s *Setting) checkRange(n int64) error {
 // maxNumber is half of the maximum of int64, so that the sum of two values cannot overflow.
 const maxNumber = 1 << 62
 
-// ParseDuration accepts what spelling.Duration does unless it is negative, and off for 0.
+// ParseDuration accepts what spelling.ParseDuration does unless it is negative, and off for 0.
 func ParseDuration(text string) (time.Duration, error) {
 	if strings.EqualFold(strings.TrimSpace(text), "off") {
 		return 0, nil
 	}
-	d, ok := spelling.Duration(text)
+	d, ok := spelling.ParseDuration(text)
 	if !ok || d < 0 || d > maxNumber {
-		return 0, errors.New(spelling.Explain("seconds such as 30, or a duration such as 1m30s, not negative", spelling.DurationCause(text)))
+		return 0, errors.New(spelling.WithCause("seconds such as 30, or a duration such as 1m30s, not negative", spelling.ExplainInvalidDuration(text)))
 	}
 	return d, nil
 }

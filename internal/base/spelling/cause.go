@@ -12,17 +12,17 @@ const (
 	quotes = `"'‘’‚“”„«»`
 )
 
-// Cause returns a clause that says what is wrong with an invalid value and what to do, if it is one of the
+// ExplainInvalid returns a clause that says what is wrong with an invalid value and what to do, if it is one of the
 // mistakes that a list of valid values does not reveal. Otherwise it returns "".
-func Cause(text string) string {
-	if cause := Invisible(text); cause != "" {
+func ExplainInvalid(text string) string {
+	if cause := DescribeInvisibleRune(text); cause != "" {
 		return cause
 	}
 	text = strings.TrimSpace(text)
 	first, _ := utf8.DecodeRuneInString(text)
-	whole, rest := cutRun(text, digits)
+	whole, rest := cutLeading(text, digits)
 	afterComma, comma := strings.CutPrefix(rest, ",")
-	fraction, unit := cutRun(afterComma, digits)
+	fraction, unit := cutLeading(afterComma, digits)
 	switch {
 	case strings.ContainsRune(quotes, first):
 		return "the quotes are part of the value: remove them"
@@ -38,14 +38,14 @@ func Cause(text string) string {
 	return fmt.Sprintf("it has a decimal comma: write %q", whole+"."+afterComma)
 }
 
-// DurationCause is Cause for an invalid duration.
-func DurationCause(text string) string {
-	if cause := Cause(text); cause != "" {
+// ExplainInvalidDuration is Cause for an invalid duration.
+func ExplainInvalidDuration(text string) string {
+	if cause := ExplainInvalid(text); cause != "" {
 		return cause
 	}
 	text = strings.TrimSpace(text)
-	_, isDuration := Duration(text)
-	_, needsUnit := Duration(text + "s")
+	_, isDuration := ParseDuration(text)
+	_, needsUnit := ParseDuration(text + "s")
 	switch {
 	case mayBeMonths(text):
 		return "M can mean minutes or months: write min, or use days"
@@ -55,9 +55,9 @@ func DurationCause(text string) string {
 	return ""
 }
 
-// Invisible returns a clause that names the first character that looks like a space or like nothing, as text
+// DescribeInvisibleRune returns a clause that names the first character that looks like a space or like nothing, as text
 // that was copied from a web page has them, or "".
-func Invisible(text string) string {
+func DescribeInvisibleRune(text string) string {
 	for _, r := range text {
 		switch {
 		case r == '\u00a0' || r == '\u202f' || r == '\u2007':
@@ -74,8 +74,8 @@ func IsInvisible(r rune) bool {
 	return r > unicode.MaxASCII && (unicode.IsSpace(r) || unicode.Is(unicode.Cf, r))
 }
 
-// Explain appends a cause, unless it is empty, to a description of valid values.
-func Explain(expected, cause string) string {
+// WithCause appends a cause, unless it is empty, to a description of valid values.
+func WithCause(expected, cause string) string {
 	if cause == "" {
 		return expected
 	}

@@ -13,7 +13,7 @@ func SuggestFunction(name string, known []string) (meant []string) {
 		if short == "" || len(candidateShort) > maxLength {
 			continue
 		}
-		errors := distance(short, candidateShort)
+		errors := editDistance(short, candidateShort)
 		if strings.HasPrefix(candidate, name) {
 			errors = 0
 		}

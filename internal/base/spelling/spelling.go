@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Bool accepts true, yes, on, t, y and 1, and their opposites, in any case.
-func Bool(text string) (value, ok bool) {
+// ParseBool accepts true, yes, on, t, y and 1, and their opposites, in any case.
+func ParseBool(text string) (value, ok bool) {
 	switch strings.ToLower(strings.TrimSpace(text)) {
 	case "true", "yes", "on", "t", "y", "1":
 		return true, true
@@ -19,8 +19,8 @@ func Bool(text string) (value, ok bool) {
 	return false, false
 }
 
-// Number accepts decimal numbers only: no NaN, infinity or hexadecimal.
-func Number(text string) (float64, bool) {
+// ParseNumber accepts decimal numbers only: no NaN, infinity or hexadecimal.
+func ParseNumber(text string) (float64, bool) {
 	text = strings.TrimSpace(text)
 	if strings.Trim(text, "0123456789.eE+-") != "" {
 		return 0, false
@@ -29,21 +29,21 @@ func Number(text string) (float64, bool) {
 	return f, err == nil
 }
 
-// Share accepts a number such as 0.7, or the same as a percentage: 70%.
-func Share(text string) (float64, bool) {
+// ParseFraction accepts a number such as 0.7, or the same as a percentage: 70%.
+func ParseFraction(text string) (float64, bool) {
 	if percent, found := strings.CutSuffix(strings.TrimSpace(text), "%"); found {
-		f, ok := Number(percent)
+		f, ok := ParseNumber(percent)
 		return f / 100, ok
 	}
-	return Number(text)
+	return ParseNumber(text)
 }
 
-// maxDuration limits the length of a duration that is not in Go's format.
-const maxDuration = 128
+// maxDurationLength limits the length of a duration that is not in Go's format.
+const maxDurationLength = 128
 
-// Duration accepts whole seconds, the format of time.ParseDuration, and numbers with units in any case, such
+// ParseDuration accepts whole seconds, the format of time.ParseDuration, and numbers with units in any case, such
 // as 5min, 1d, "2 hours" and "1h 30m". A day has 24 hours. Only the first two can be negative.
-func Duration(text string) (time.Duration, bool) {
+func ParseDuration(text string) (time.Duration, bool) {
 	text = strings.TrimSpace(text)
 	if _, err := strconv.ParseInt(text, 10, 64); err == nil {
 		text += "s"
@@ -51,14 +51,14 @@ func Duration(text string) (time.Duration, bool) {
 	if d, err := time.ParseDuration(text); err == nil {
 		return d, true
 	}
-	if text == "" || len(text) > maxDuration || mayBeMonths(text) {
+	if text == "" || len(text) > maxDurationLength || mayBeMonths(text) {
 		return 0, false
 	}
 	var total time.Duration
 	for rest := strings.ToLower(text); ; {
 		var number, name string
-		number, rest = cutRun(rest, "0123456789.")
-		name, rest = cutRun(strings.TrimLeft(rest, " \t"), "abcdefghijklmnopqrstuvwxyz")
+		number, rest = cutLeading(rest, "0123456789.")
+		name, rest = cutLeading(strings.TrimLeft(rest, " \t"), "abcdefghijklmnopqrstuvwxyz")
 		unit, times := unitOf(name)
 		d, err := time.ParseDuration(number + unit)
 		if times == 0 || err != nil || d > (1<<63-1-total)/times {
@@ -72,8 +72,8 @@ func Duration(text string) (time.Duration, bool) {
 	}
 }
 
-// cutRun cuts text after the characters of set at its start.
-func cutRun(text, set string) (run, rest string) {
+// cutLeading cuts text after the characters of set at its start.
+func cutLeading(text, set string) (run, rest string) {
 	rest = strings.TrimLeft(text, set)
 	return text[:len(text)-len(rest)], rest
 }
@@ -101,6 +101,6 @@ func unitOf(name string) (unit string, times time.Duration) {
 
 // mayBeMonths reports whether text is a number with the unit M, which means months to systemd.
 func mayBeMonths(text string) bool {
-	number, unit := cutRun(text, "0123456789. ")
+	number, unit := cutLeading(text, "0123456789. ")
 	return number != "" && unit == "M"
 }

@@ -10,13 +10,13 @@ import (
 func TestBool(t *testing.T) {
 	for want, texts := range map[bool]string{true: "true|TRUE|tRue|yes|Yes|Y|on|ON|1|t| yes\n", false: "false|no|NO|n|off|Off|0|F|\toff "} {
 		for text := range strings.SplitSeq(texts, "|") {
-			if got, ok := Bool(text); !ok || got != want {
+			if got, ok := ParseBool(text); !ok || got != want {
 				t.Errorf("Bool(%q) = %v, %v", text, got, ok)
 			}
 		}
 	}
 	for _, text := range []string{"", "ture", "2", "y es", `"true"`} {
-		if _, ok := Bool(text); ok {
+		if _, ok := ParseBool(text); ok {
 			t.Errorf("Bool accepts %q", text)
 		}
 	}
@@ -29,13 +29,13 @@ func TestDuration(t *testing.T) {
 		"1 hour, 30 minutes": "90m", "1 hour and 1 second": "1h1s",
 	} {
 		expected, _ := time.ParseDuration(want)
-		if got, ok := Duration(text); !ok || got != expected {
+		if got, ok := ParseDuration(text); !ok || got != expected {
 			t.Errorf("Duration(%q) = %v, %v, want %s", text, got, ok, want)
 		}
 	}
 	for _, text := range []string{"", "min", "1.5", "1,5h", "1 5m", "1h 30", "1h,", "1h and", "5M", "1 month", "-1d", "1h -5m", "1e3s", "1..2d", "5 m s",
 		"5\u00a0min", "20000w", "15000w 15000w", "99999999999"} {
-		if got, ok := Duration(text); ok {
+		if got, ok := ParseDuration(text); ok {
 			t.Errorf("Duration(%q) = %v", text, got)
 		}
 	}
@@ -43,12 +43,12 @@ func TestDuration(t *testing.T) {
 
 func TestShare(t *testing.T) {
 	for text, want := range map[string]float64{"0.7": 0.7, "70%": 0.7, " 70 % ": 0.7, "1%": 0.01, "100%": 1, "12.5%": 0.125} {
-		if got, ok := Share(text); !ok || got != want {
+		if got, ok := ParseFraction(text); !ok || got != want {
 			t.Errorf("Share(%q) = %v, %v", text, got, ok)
 		}
 	}
 	for _, text := range []string{"", "%", "70%%", "NaN%", "0x1p-1", "0,7"} {
-		if _, ok := Share(text); ok {
+		if _, ok := ParseFraction(text); ok {
 			t.Errorf("Share accepts %q", text)
 		}
 	}
@@ -60,7 +60,7 @@ func TestCause(t *testing.T) {
 		"0,750": `decimal comma: write "0.750"`, "1,000": `write "1000", or "1.000"`, `"5m"`: "quotes", "“5m”": "quotes", "${IDLE}": "variable",
 		"5m # idle": "comment", "5M": "months", "1h 30": "no unit", "1.5": "no unit", "soon": "", "": "", "1,2,3": "", "500h": "",
 	} {
-		if got := DurationCause(text); !strings.Contains(got, want) || want == "" && got != "" {
+		if got := ExplainInvalidDuration(text); !strings.Contains(got, want) || want == "" && got != "" {
 			t.Errorf("DurationCause(%q) = %q, want %q", text, got, want)
 		}
 	}
@@ -72,16 +72,16 @@ func FuzzSpelling(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		d, ok := Duration(text)
+		d, ok := ParseDuration(text)
 		if want, err := time.ParseDuration(text); err == nil && (!ok || d != want) || d < 0 && !strings.Contains(text, "-") {
 			t.Errorf("Duration(%q) = %v, %v", text, d, ok)
 		}
-		b, ok := Bool(text)
+		b, ok := ParseBool(text)
 		if want, err := strconv.ParseBool(text); err == nil && (!ok || b != want) {
 			t.Errorf("Bool(%q) = %v, %v", text, b, ok)
 		}
-		Share(text)
-		if cause := DurationCause(text); strings.ContainsAny(cause, "\n\x1b") {
+		ParseFraction(text)
+		if cause := ExplainInvalidDuration(text); strings.ContainsAny(cause, "\n\x1b") {
 			t.Errorf("the cause of %q has a control character: %q", text, cause)
 		}
 	})

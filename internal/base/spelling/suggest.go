@@ -21,7 +21,7 @@ func Suggest(name string, known []string) string {
 		if len(text)-len(name) > allowed || len(name)-len(text) > allowed {
 			continue
 		}
-		if errors := distance(name, text); errors <= allowed && errors < least {
+		if errors := editDistance(name, text); errors <= allowed && errors < least {
 			best, least = candidate, errors
 		}
 	}
@@ -35,9 +35,9 @@ func sameLetters(a, b string) bool {
 // maxLength is the maximum length of a known name without separators.
 const maxLength = 63
 
-// distance returns how many letters must be inserted, deleted, replaced or swapped
+// editDistance returns how many letters must be inserted, deleted, replaced or swapped
 // with the next one to turn a into b.
-func distance(a, b string) int {
+func editDistance(a, b string) int {
 	var rows [3][maxLength + 1]int
 	before, previous, current := rows[0][:len(b)+1], rows[1][:len(b)+1], rows[2][:len(b)+1]
 	for j := range previous {

@@ -5,10 +5,10 @@ import (
 	"container/list"
 )
 
-// maxLead is by how many the starts that pass the oldest request may outnumber the starts of the oldest request. It is
+// maxOvertakes is by how many the starts that pass the oldest request may outnumber the starts of the oldest request. It is
 // enough for the requests of a page. Beyond it, every second slot goes to the oldest request, because many clients may
 // be one that changes its identity, and one client may be a proxy with many users.
-const maxLead = 16
+const maxOvertakes = 16
 
 // clientState exists only while the client has a request that waits or runs.
 type clientState struct {
@@ -20,24 +20,24 @@ type clientState struct {
 	heapIndex  int
 }
 
-// byWaiting is a heap whose first client has the most waiting requests.
-type byWaiting []*clientState
+// clientHeap is a heap whose first client has the most waiting requests.
+type clientHeap []*clientState
 
-func (h *byWaiting) Len() int           { return len(*h) }
-func (h *byWaiting) Less(i, j int) bool { return (*h)[i].waiting.Len() > (*h)[j].waiting.Len() }
+func (h *clientHeap) Len() int           { return len(*h) }
+func (h *clientHeap) Less(i, j int) bool { return (*h)[i].waiting.Len() > (*h)[j].waiting.Len() }
 
-func (h *byWaiting) Swap(i, j int) {
+func (h *clientHeap) Swap(i, j int) {
 	s := *h
 	s[i], s[j] = s[j], s[i]
 	s[i].heapIndex, s[j].heapIndex = i, j
 }
 
-func (h *byWaiting) Push(v any) {
+func (h *clientHeap) Push(v any) {
 	a := v.(*clientState)
 	a.heapIndex, *h = len(*h), append(*h, a)
 }
 
-func (h *byWaiting) Pop() any {
+func (h *clientHeap) Pop() any {
 	last := len(*h) - 1
 	a := (*h)[last]
 	(*h)[last], *h = nil, (*h)[:last]
@@ -60,9 +60,9 @@ func (l *List[T]) closeIfUnused(a *clientState) {
 	}
 }
 
-// join adds a waiting request to the state of its client.
-func (l *List[T]) join(e *Entry[T], c Client) {
-	if c == Nobody {
+// addToClient adds a waiting request to the state of its client.
+func (l *List[T]) addToClient(e *Entry[T], c Client) {
+	if c == NoClient {
 		return
 	}
 	a := l.stateOf(c)
@@ -78,8 +78,8 @@ func (l *List[T]) join(e *Entry[T], c Client) {
 	}
 }
 
-// leave undoes join.
-func (l *List[T]) leave(e *Entry[T]) {
+// removeFromClient undoes join.
+func (l *List[T]) removeFromClient(e *Entry[T]) {
 	a := e.state
 	if a == nil {
 		return
@@ -95,26 +95,26 @@ func (l *List[T]) leave(e *Entry[T]) {
 	l.closeIfUnused(a)
 }
 
-// Regroup gives each waiting request another client.
-func (l *List[T]) Regroup(clientOf func(T) Client) {
+// ReassignClients gives each waiting request another client.
+func (l *List[T]) ReassignClients(clientOf func(T) Client) {
 	for e := range walk[*Entry[T]](&l.all, fromFront) {
-		l.leave(e)
+		l.removeFromClient(e)
 	}
 	for e := range walk[*Entry[T]](&l.all, fromFront) {
-		l.join(e, clientOf(e.value))
+		l.addToClient(e, clientOf(e.value))
 	}
 }
 
 // Started records that a request has got a slot, whether or not the request has waited. Ended must follow.
 func (l *List[T]) Started(c Client) {
-	if c != Nobody {
+	if c != NoClient {
 		l.stateOf(c).running++
 	}
 }
 
 // Ended records that a request has freed its slot, which ends the turn of its client.
 func (l *List[T]) Ended(c Client) {
-	if c == Nobody {
+	if c == NoClient {
 		return
 	}
 	a := l.clients[c]
@@ -129,9 +129,9 @@ func (l *List[T]) Ended(c Client) {
 	}
 }
 
-// leastServed returns the next request of the client with the fewest running requests, or nil. The search ends at the
+// nextOfLeastServedClient returns the next request of the client with the fewest running requests, or nil. The search ends at the
 // first client without a slot, so it takes about as many steps as there are slots.
-func (l *List[T]) leastServed(may func(T) bool) (best *Entry[T]) {
+func (l *List[T]) nextOfLeastServedClient(may func(T) bool) (best *Entry[T]) {
 	for a := range walk[*clientState](&l.turns, l.direction) {
 		if best != nil && a.running >= best.state.running {
 			continue
@@ -150,7 +150,7 @@ func (l *List[T]) leastServed(may func(T) bool) (best *Entry[T]) {
 // request of the client that has most, unless the newcomer would then have more. No request must leave once there are over half
 // as many clients as requests, so that a client cannot empty the list by changing its identity.
 func (l *List[T]) ToEvict(newcomer Client) (request T) {
-	if newcomer == Nobody || len(l.longest) == 0 {
+	if newcomer == NoClient || len(l.longest) == 0 {
 		return request
 	}
 	own, most := 0, &l.longest[0].waiting

@@ -24,8 +24,8 @@ const (
 type Client uint64
 
 const (
-	// Nobody's requests take no turns.
-	Nobody Client = iota
+	// NoClient's requests take no turns.
+	NoClient Client = iota
 	// Anonymous is the client of all requests that lack the header.
 	Anonymous
 )
@@ -49,7 +49,7 @@ var (
 // ParseKey reads fair_queue. With an error, which says what was expected, the Key is Off.
 func ParseKey(text string) (Key, error) {
 	text = strings.TrimSpace(text)
-	_, isBool := spelling.Bool(text)
+	_, isBool := spelling.ParseBool(text)
 	name := http.CanonicalHeaderKey(text)
 	switch {
 	case text == "":
@@ -68,14 +68,14 @@ func isInvalidInName(c rune) bool {
 	return !('a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '-' || c == '_' || c == '.')
 }
 
-// Client returns the sender of r. viaGateway says that r comes from weir, which has appended the address of its own
+// ClientOf returns the sender of r. viaGateway says that r comes from weir, which has appended the address of its own
 // caller to X-Forwarded-For. A request thus has the same client in the gateway and in the pod.
 //
 // Of X-Forwarded-For, only the entry of the nearest proxy counts, because a client can write all earlier entries.
-func (k Key) Client(r *http.Request, viaGateway bool) Client {
+func (k Key) ClientOf(r *http.Request, viaGateway bool) Client {
 	switch {
 	case k == Off:
-		return Nobody
+		return NoClient
 	case k.IsAddress():
 		return clientNamed(k.address(r, viaGateway))
 	}
@@ -85,8 +85,8 @@ func (k Key) Client(r *http.Request, viaGateway bool) Client {
 // IsAddress reports whether k identifies clients by their address.
 func (k Key) IsAddress() bool { return k == Address || k == contract.HeaderForwardedFor }
 
-// Sender returns whom the first entry of X-Forwarded-For names. Anybody can write that, so it must decide no turn.
-func Sender(r *http.Request) Client {
+// ForwardedClient returns whom the first entry of X-Forwarded-For names. Anybody can write that, so it must decide no turn.
+func ForwardedClient(r *http.Request) Client {
 	first, _, _ := strings.Cut(r.Header.Get(contract.HeaderForwardedFor), ",")
 	return clientNamed(withoutPort(strings.TrimSpace(first)))
 }

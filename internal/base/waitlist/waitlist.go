@@ -32,8 +32,8 @@ type List[T any] struct {
 
 	clients map[Client]*clientState
 	turns   list.List // of the clients with waiting requests
-	longest byWaiting
-	// lead is limited by maxLead. It changes by leadStep when chosen, the last result of Next, leaves the list.
+	longest clientHeap
+	// lead is limited by maxOvertakes. It changes by leadStep when chosen, the last result of Next, leaves the list.
 	lead, leadStep int
 	chosen         *Entry[T]
 	direction      direction // of the last Next
@@ -94,14 +94,14 @@ func (l *List[T]) Len() int { return l.all.Len() }
 func (l *List[T]) Add(request T, c Client, ticket uint64, arrival time.Time) *Entry[T] {
 	e := &Entry[T]{value: request, ticket: ticket, arrival: arrival}
 	e.inAll = insert(&l.all, e)
-	l.join(e, c)
+	l.addToClient(e, c)
 	return e
 }
 
 // Remove ends the wait of a request.
 func (l *List[T]) Remove(e *Entry[T]) {
 	l.all.Remove(e.inAll)
-	l.leave(e)
+	l.removeFromClient(e)
 	if e == l.chosen {
 		l.lead, l.chosen = max(0, l.lead+l.leadStep), nil
 	}
@@ -154,8 +154,8 @@ func (l *List[T]) Next(now time.Time, may func(T) bool) (request T) {
 		return find(&l.all, l.direction, may).value
 	}
 	l.chosen, l.leadStep = oldest, -1
-	if l.lead < maxLead || l.direction == fromBack {
-		l.chosen = l.leastServed(may)
+	if l.lead < maxOvertakes || l.direction == fromBack {
+		l.chosen = l.nextOfLeastServedClient(may)
 	}
 	switch {
 	case l.direction == fromBack:

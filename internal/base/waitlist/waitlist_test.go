@@ -75,7 +75,7 @@ func TestChangingIdentityGainsLittle(t *testing.T) {
 	for i := range Client(1000) {
 		q.add(1000 + i)
 	}
-	if first := string([]rune(q.drain())[:2*honest+maxLead]); strings.Count(first, "a") != honest {
+	if first := string([]rune(q.drain())[:2*honest+maxOvertakes]); strings.Count(first, "a") != honest {
 		t.Errorf("only %d of the earlier requests have run", strings.Count(first, "a"))
 	}
 	q = newQueue(strings.Repeat("a", honest))
@@ -92,7 +92,7 @@ func TestChangingIdentityGainsLittle(t *testing.T) {
 func TestSurplus(t *testing.T) {
 	q := newQueue("aabba")
 	newest := q.add('a')
-	if q.ToEvict('c') != newest || q.ToEvict('b') != newest || q.ToEvict('a') != nil || q.ToEvict(Nobody) != nil {
+	if q.ToEvict('c') != newest || q.ToEvict('b') != newest || q.ToEvict('a') != nil || q.ToEvict(NoClient) != nil {
 		t.Error("not the newest request of the client that has most, for the others only")
 	}
 	if newQueue("aaabb").ToEvict('b') != nil {
@@ -134,7 +134,7 @@ func TestRandom(t *testing.T) {
 
 func TestGatewayAndPodSeeTheSameClient(t *testing.T) {
 	client := func(k Key, peer, forwarded string, viaGateway bool) Client {
-		return k.Client(&http.Request{RemoteAddr: peer, Header: http.Header{"X-Forwarded-For": {forwarded}}}, viaGateway)
+		return k.ClientOf(&http.Request{RemoteAddr: peer, Header: http.Header{"X-Forwarded-For": {forwarded}}}, viaGateway)
 	}
 	for _, c := range []struct {
 		key                          Key
@@ -166,13 +166,13 @@ func FuzzParseKey(f *testing.F) {
 		if again, err := ParseKey(string(key)); again != key || err != nil {
 			t.Errorf("the gateway reads %q as %q: %v", key, again, err)
 		}
-		key.Client(&http.Request{RemoteAddr: text, Header: http.Header{"X-Forwarded-For": {text}}}, len(text)%2 == 0)
+		key.ClientOf(&http.Request{RemoteAddr: text, Header: http.Header{"X-Forwarded-For": {text}}}, len(text)%2 == 0)
 	})
 }
 
 func TestTurnsBeginWithTheNewestUnderOverload(t *testing.T) {
 	q := newQueue("abccc")
-	for !q.Discipline.Abandoned(time.Now(), time.Hour, time.Second, false) {
+	for !q.Discipline.RecordAbandoned(time.Now(), time.Hour, time.Second, false) {
 	}
 	if got := q.drain(); got != "cbacc" {
 		t.Error(got)

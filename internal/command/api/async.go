@@ -29,7 +29,7 @@ type Async interface {
 	DeadLetters(ctx context.Context, ref function.Ref, after uint64, n int) ([]queue.DeadLetter, error)
 	DeadLetter(ctx context.Context, id queue.ID) (queue.DeadLetter, error)
 	Resend(ctx context.Context, id queue.ID) (queue.ID, error)
-	Drop(ctx context.Context, id queue.ID) error
+	DeleteDeadLetter(ctx context.Context, id queue.ID) error
 	Backlog
 }
 
@@ -41,9 +41,9 @@ const (
 	queueTimeout = 10 * time.Second
 	// maxIdempotencyKey limits a client's Idempotency-Key.
 	maxIdempotencyKey = 255
-	// retryAfterStore is the Retry-After header if the store is full or unavailable,
+	// storeRetryAfterSeconds is the Retry-After header if the store is full or unavailable,
 	// in seconds.
-	retryAfterStore = 5
+	storeRetryAfterSeconds = 5
 
 	asyncFunctionPath = "/async-function/"
 	asyncCallPath     = "/async-call/"
@@ -88,7 +88,7 @@ func withCall(handle func(*API, context.Context, Async, http.ResponseWriter, *re
 func (a *API) showCall(ctx context.Context, q Async, w http.ResponseWriter, r *request, id queue.ID) {
 	call, err := q.Call(ctx, id)
 	// Errors show nothing of a function, and a page that polls needs to read them.
-	if err == nil && !a.openToPages(r.Request, call.Function) {
+	if err == nil && !a.allowsCORS(r.Request, call.Function) {
 		gateway.RemoveCORSHeaders(w.Header())
 	}
 	a.writeResult(w, call, err)
@@ -240,7 +240,7 @@ func (a *API) serveDeadLetter(ctx context.Context, q Async, w http.ResponseWrite
 	case http.MethodPost:
 		resent, err = q.Resend(ctx, id)
 	case http.MethodDelete:
-		err = q.Drop(ctx, id)
+		err = q.DeleteDeadLetter(ctx, id)
 	default:
 		letter, err = q.DeadLetter(ctx, id)
 	}

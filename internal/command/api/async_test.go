@@ -121,7 +121,9 @@ func (a *fakeAsync) Resend(_ context.Context, id queue.ID) (queue.ID, error) {
 	return queue.ID{Nonce: id.Nonce, Seq: id.Seq + 1}, a.record("resend %s", id)
 }
 
-func (a *fakeAsync) Drop(_ context.Context, id queue.ID) error { return a.record("delete %s", id) }
+func (a *fakeAsync) DeleteDeadLetter(_ context.Context, id queue.ID) error {
+	return a.record("delete %s", id)
+}
 
 func (*fakeAsync) CheckCallback(url string) error {
 	if !strings.HasPrefix(url, "http") {
@@ -335,7 +337,7 @@ func TestAsyncCall(t *testing.T) {
 		{"DELETE", "/async-call/" + id, queue.ErrNotFound, 404, "cancel " + id + "; search " + id, "no such call"},
 		{"DELETE", "/async-call/" + callID, nil, 200, "search " + callID, `"reason":"cancelled"`},
 		{"GET", "/async-call/" + callID, nil, 404, "", "expected the ID"},
-		{"GET", "/async-call/" + id, queue.ErrNewer, 503, "status " + id, "a newer version"},
+		{"GET", "/async-call/" + id, queue.ErrNewerFormat, 503, "status " + id, "a newer version"},
 		{"DELETE", "/async-function/" + callID, nil, 200, "search " + callID, `"reason":"cancelled"`},
 		{"DELETE", "/async-function/" + callID, queue.ErrEnded, 409, "search " + callID, "has ended"},
 		{"DELETE", "/async-function/105445aa%2F0;o=1", nil, 200, "search 105445aa/0;o=1", `"reason":"cancelled"`},

@@ -41,14 +41,14 @@ func explainRetries(r queue.Retries) RetryStatus {
 	}
 	s := RetryStatus{Retries: r}
 	switch r.Slowed {
-	case queue.Limit:
+	case queue.RateLimited:
 		s.Why = "many calls fail"
-		s.Advice = "if a database or API behind the function has a limit, set " + contract.Name("weir/async-concurrency") +
+		s.Advice = "if a database or API behind the function has a limit, set " + contract.SettingName("weir/async-concurrency") +
 			" to what it can take; that also spares it the failing attempts"
 	case queue.Outage:
 		s.Why = "all calls fail"
 		s.Advice = "repair the function or what it needs, and the calls go on by themselves; to wait for longer, raise " +
-			contract.Name("weir/retry-max-wait")
+			contract.SettingName("weir/retry-max-wait")
 	}
 	if s.Why != "" && r.LastStatus != 0 { // an instance that has taken over an outage may have seen no failure yet
 		s.Why += fmt.Sprintf(", the last with status %d", r.LastStatus)

@@ -13,7 +13,7 @@ func TestExplainRetries(t *testing.T) {
 		why, label string
 	}{
 		{queue.Retries{Waiting: 3}, "", ""},
-		{queue.Retries{Waiting: 3, Slowed: queue.Limit, LastStatus: 429}, "many calls fail, the last with status 429", "weir/async-concurrency"},
+		{queue.Retries{Waiting: 3, Slowed: queue.RateLimited, LastStatus: 429}, "many calls fail, the last with status 429", "weir/async-concurrency"},
 		{queue.Retries{Waiting: 3, Slowed: queue.Outage}, "all calls fail", "weir/retry-max-wait"},
 	} {
 		got := explainRetries(c.retries)

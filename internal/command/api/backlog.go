@@ -16,23 +16,23 @@ var errNoFunctionParameter = errors.New("expected the query parameter function=N
 
 // Backlog is the part of Async that acts on all calls of a function.
 type Backlog interface {
-	Extent(ctx context.Context, ref function.Ref) (queue.Extent, error)
+	BacklogSnapshot(ctx context.Context, ref function.Ref) (queue.BacklogSnapshot, error)
 	CancelAll(ctx context.Context, ref function.Ref, after, through uint64) (queue.CanceledPage, error)
-	DropAll(ctx context.Context, ref function.Ref, through uint64) (int, error)
+	DeleteDeadLetters(ctx context.Context, ref function.Ref, through uint64) (int, error)
 }
 
-// deletedLetters is the result of deleting the dead letters of a function.
-type deletedLetters struct {
+// deleteDeadLettersResult is the result of deleting the dead letters of a function.
+type deleteDeadLettersResult struct {
 	Deleted int `json:"deleted"`
 }
 
-func (a *API) showExtent(ctx context.Context, q Async, w http.ResponseWriter, r *request) {
+func (a *API) showBacklogSnapshot(ctx context.Context, q Async, w http.ResponseWriter, r *request) {
 	ref, _, err := a.parseFunction(r)
 	if err != nil {
 		gateway.WriteText(w, http.StatusBadRequest, err.Error())
 		return
 	}
-	extent, err := q.Extent(ctx, ref)
+	extent, err := q.BacklogSnapshot(ctx, ref)
 	a.writeResult(w, extent, err)
 }
 
@@ -58,11 +58,11 @@ func (a *API) deleteDeadLetters(ctx context.Context, q Async, w http.ResponseWri
 		gateway.WriteText(w, http.StatusBadRequest, err.Error())
 		return
 	}
-	n, err := q.DropAll(ctx, ref, through)
+	n, err := q.DeleteDeadLetters(ctx, ref, through)
 	if n > 0 {
 		a.cfg.Log.Info("dead letters deleted", "function", ref.String(), "calls", n)
 	}
-	a.writeResult(w, deletedLetters{n}, err)
+	a.writeResult(w, deleteDeadLettersResult{n}, err)
 }
 
 // parseFunction returns the query parameters function, which is required, and after.

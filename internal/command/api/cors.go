@@ -11,11 +11,11 @@ import (
 // This file decides what pages of other origins may do on the public routes. The asynchronous routes send requests
 // to a function and show its responses, so they get CORS headers only if the user has opened that function.
 
-const howToOpen = "give it the annotation weir/cors=true, or set WEIR_CORS_ORIGINS"
+const enableCORSAdvice = "give it the annotation weir/cors=true, or set WEIR_CORS_ORIGINS"
 
-// openToPages reports whether the page that sent r may call a function asynchronously and read its results,
+// allowsCORS reports whether the page that sent r may call a function asynchronously and read its results,
 // provided that the gateway allows its origin.
-func (a *API) openToPages(r *http.Request, name string) bool {
+func (a *API) allowsCORS(r *http.Request, name string) bool {
 	if a.cfg.AsyncCORS {
 		return true
 	}
@@ -33,15 +33,15 @@ func (a *API) openToPages(r *http.Request, name string) bool {
 // writePreflight answers a preflight for one of weir's own routes. It does not ask the function, which cannot
 // know what a header such as X-Callback-Url would make weir do.
 func (a *API) writePreflight(w http.ResponseWriter, r *request, t *route) {
-	if t.path == asyncFunctionPath && !isSimple(r.Request) && !a.openToPages(r.Request, r.name) {
-		gateway.WriteText(w, http.StatusForbidden, fmt.Sprintf("pages of other origins may not call the function %.128q asynchronously: %s", r.name, howToOpen))
+	if t.path == asyncFunctionPath && !isSimplePreflight(r.Request) && !a.allowsCORS(r.Request, r.name) {
+		gateway.WriteText(w, http.StatusForbidden, fmt.Sprintf("pages of other origins may not call the function %.128q asynchronously: %s", r.name, enableCORSAdvice))
 		return
 	}
 	a.gateway.WritePreflight(w, r.Request)
 }
 
-// isSimple reports whether a preflight asks only for a request that every page may send without one.
-func isSimple(preflight *http.Request) bool {
+// isSimplePreflight reports whether a preflight asks only for a request that every page may send without one.
+func isSimplePreflight(preflight *http.Request) bool {
 	switch preflight.Header.Get(gateway.HeaderRequestMethod) {
 	case http.MethodGet, http.MethodHead, http.MethodPost:
 		return preflight.Header["Access-Control-Request-Headers"] == nil
@@ -51,7 +51,7 @@ func isSimple(preflight *http.Request) bool {
 
 // setCORSHeaders lets pages read the response of a route if they may. For a call, showCall has the last word.
 func (a *API) setCORSHeaders(w http.ResponseWriter, r *request, t *route) {
-	if t.isOwn() && (t.path != asyncFunctionPath || a.openToPages(r.Request, r.name)) {
+	if t.handlesCORS() && (t.path != asyncFunctionPath || a.allowsCORS(r.Request, r.name)) {
 		a.gateway.SetCORSHeaders(w.Header(), r.Request)
 	}
 }
@@ -62,9 +62,9 @@ func (a *API) checkCrossOriginCallback(q Async, r *request, url string) error {
 	if !r.entry.Function().Spec.CORS || a.auth.crossOrigin.Check(asWrite) == nil {
 		return nil
 	}
-	if ref, own := q.CallbackFunction(url); own && !a.openToPages(r.Request, ref.String()) {
+	if ref, own := q.CallbackFunction(url); own && !a.allowsCORS(r.Request, ref.String()) {
 		return &gateway.ErrorResponse{Status: http.StatusForbidden, Reason: "callback",
-			Text: fmt.Sprintf("pages of other origins may not send callbacks to the function %s: %s", ref, howToOpen)}
+			Text: fmt.Sprintf("pages of other origins may not send callbacks to the function %s: %s", ref, enableCORSAdvice)}
 	}
 	return nil
 }

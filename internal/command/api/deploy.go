@@ -17,8 +17,8 @@ const (
 	// maxDeployBody limits the description of a function or secret. Kubernetes limits a secret
 	// to 1 MiB, but faas-cli sends it in two encodings.
 	maxDeployBody = 8 << 20
-	// fleetTimeout limits how long a response waits until the fleet has the change.
-	fleetTimeout = 5 * time.Second
+	// fleetUpdateTimeout limits how long a response waits until the fleet has the change.
+	fleetUpdateTimeout = 5 * time.Second
 )
 
 // withDeployer returns a handler that calls handle if there is a Deployer. Otherwise it writes
@@ -92,7 +92,7 @@ func (a *API) deleteFunction(w http.ResponseWriter, r *request) {
 // awaitFleet waits until the fleet has a change, so that the client's next request does not get
 // an outdated response, such as 404 for a new function.
 func (a *API) awaitFleet(ctx context.Context, hasChange func() bool) {
-	ctx, cancel := context.WithTimeout(ctx, fleetTimeout)
+	ctx, cancel := context.WithTimeout(ctx, fleetUpdateTimeout)
 	defer cancel()
 	for {
 		changed := a.cfg.Fleet.Changed()
@@ -149,9 +149,9 @@ func (a *API) changeSecret(w http.ResponseWriter, r *request) {
 	w.WriteHeader(http.StatusAccepted)
 }
 
-// changes are the methods that change functions and secrets.
-var changes = map[string]string{http.MethodPost: "created", http.MethodPut: "updated", http.MethodDelete: "deleted"}
+// changeVerbs are the methods that change functions and secrets.
+var changeVerbs = map[string]string{http.MethodPost: "created", http.MethodPut: "updated", http.MethodDelete: "deleted"}
 
 func (a *API) logChange(r *request, kind, name string) {
-	a.cfg.Log.Info(kind+" "+changes[r.Method]+" by request", slog.String(kind, name), slog.String("client", r.RemoteAddr))
+	a.cfg.Log.Info(kind+" "+changeVerbs[r.Method]+" by request", slog.String(kind, name), slog.String("client", r.RemoteAddr))
 }

@@ -241,7 +241,7 @@ func TestNewFunctionIsKnown(t *testing.T) {
 		}
 		d.delay = time.Hour
 		start := time.Now()
-		if rec := a.request("POST", "/system/functions", `{"service":"new"}`, withPassword); rec.Code != 202 || time.Since(start) != fleetTimeout {
+		if rec := a.request("POST", "/system/functions", `{"service":"new"}`, withPassword); rec.Code != 202 || time.Since(start) != fleetUpdateTimeout {
 			t.Errorf("a slow provider: %d after %s", rec.Code, time.Since(start))
 		}
 		synctest.Wait()

@@ -26,10 +26,10 @@ func parseLocalhost(host string) (ref function.Ref, ok bool) {
 	return function.Ref{Name: host[:i], Namespace: host[i+1:]}, i > 0 && i < len(host)-1
 }
 
-// withoutSubdomain returns the function that a result of parseLocalhost may name. An app may have subdomains, such as
+// resolveSubdomain returns the function that a result of parseLocalhost may name. An app may have subdomains, such as
 // tenant.app.localhost, so the last label is a namespace only if that has functions, or if no function has this name.
-func (a *API) withoutSubdomain(ref function.Ref) function.Ref {
-	if ref.Namespace == "" || a.isOwnLocalhost(ref) {
+func (a *API) resolveSubdomain(ref function.Ref) function.Ref {
+	if ref.Namespace == "" || a.isGatewayLocalhost(ref) {
 		return ref
 	}
 	ref.Name = ref.Name[strings.LastIndexByte(ref.Name, '.')+1:]
@@ -44,13 +44,13 @@ func (a *API) withoutSubdomain(ref function.Ref) function.Ref {
 	return function.Ref{Name: ref.Namespace}
 }
 
-// isOwnLocalhost reports whether a result of parseLocalhost is a name of weir itself.
-func (a *API) isOwnLocalhost(ref function.Ref) bool {
+// isGatewayLocalhost reports whether a result of parseLocalhost is a name of weir itself.
+func (a *API) isGatewayLocalhost(ref function.Ref) bool {
 	return a.ownLocal[ref] || ref.Namespace != "" && a.own[ref]
 }
 
-// mayMeanWeir reports whether people are likely to call weir itself NAME.localhost.
-func (a *API) mayMeanWeir(name string) bool {
+// isLikelyGatewayName reports whether people are likely to call weir itself NAME.localhost.
+func (a *API) isLikelyGatewayName(name string) bool {
 	return name == "gateway" || name == "weir" || a.own[function.Ref{Name: name}]
 }
 
@@ -58,17 +58,17 @@ func (a *API) mayMeanWeir(name string) bool {
 // Ingress of a local cluster has a name below localhost too, which weir may not know to be its own. So for
 // NAME.localhost, routes have precedence if a proxy sent the request, or the name is a usual one for weir.
 func (a *API) localhostIsFunction(ref function.Ref, r *http.Request, target string) bool {
-	shared := ref.Namespace == "" && (a.mayMeanWeir(ref.Name) || gateway.FromProxy(r))
-	return !a.isOwnLocalhost(ref) && !(shared && hasRoute(r, target))
+	shared := ref.Namespace == "" && (a.isLikelyGatewayName(ref.Name) || gateway.FromProxy(r))
+	return !a.isGatewayLocalhost(ref) && !(shared && hasRoute(r, target))
 }
 
 // LocalHost returns the shortest name below localhost at which a function has all paths, or "" if weir
 // itself has these names.
 func (a *API) LocalHost(ref function.Ref) string {
 	switch {
-	case ref.Namespace == a.cfg.Namespace && !a.mayMeanWeir(ref.Name) && !a.isOwnLocalhost(function.Ref{Name: ref.Name}):
+	case ref.Namespace == a.cfg.Namespace && !a.isLikelyGatewayName(ref.Name) && !a.isGatewayLocalhost(function.Ref{Name: ref.Name}):
 		return ref.Name + localDomain
-	case a.isOwnLocalhost(ref):
+	case a.isGatewayLocalhost(ref):
 		return ""
 	}
 	return ref.String() + localDomain
@@ -77,8 +77,8 @@ func (a *API) LocalHost(ref function.Ref) string {
 // noRouteText explains the 404 for a request that has neither a route nor a function.
 func (a *API) noRouteText(r *http.Request) string {
 	const text = "no such path; functions are at /function/NAME"
-	if ref, ok := parseLocalhost(hostName(r.Host)); ok && !a.isOwnLocalhost(ref) {
-		ref = a.withoutSubdomain(ref)
+	if ref, ok := parseLocalhost(hostName(r.Host)); ok && !a.isGatewayLocalhost(ref) {
+		ref = a.resolveSubdomain(ref)
 		if ref, err := function.ParseRef(ref.Name, cmp.Or(ref.Namespace, a.cfg.Namespace)); err == nil {
 			return text + ", NAME.localhost and NAME.NAMESPACE.localhost, but there is no function " + ref.String()
 		}

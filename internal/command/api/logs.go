@@ -33,8 +33,8 @@ type logEnd struct {
 // showLogs writes the log lines of a function as JSON, one a line.
 func (a *API) showLogs(w http.ResponseWriter, r *request) {
 	// With the local provider, clients that do not ask for lines of JSON keep the response that they know.
-	if a.cfg.Logs == nil || a.cfg.Deployer == nil && !strings.Contains(r.Header.Get("Accept"), contract.LogType) {
-		gateway.WriteText(w, http.StatusNotImplemented, "with WEIR_PROVIDER=local, use weir logs, or send Accept: "+contract.LogType)
+	if a.cfg.Logs == nil || a.cfg.Deployer == nil && !strings.Contains(r.Header.Get("Accept"), contract.LogContentType) {
+		gateway.WriteText(w, http.StatusNotImplemented, "with WEIR_PROVIDER=local, use weir logs, or send Accept: "+contract.LogContentType)
 		return
 	}
 	query, err := parseLogsQuery(r.URL.Query())
@@ -50,7 +50,7 @@ func (a *API) showLogs(w http.ResponseWriter, r *request) {
 		return
 	}
 	defer a.logSlots.release()
-	w.Header().Set("Content-Type", contract.LogType)
+	w.Header().Set("Content-Type", contract.LogContentType)
 	w.Header().Set("Cache-Control", "no-store")
 	if r.Method == http.MethodHead {
 		return

@@ -38,7 +38,7 @@ func (a *API) hostRef(r *http.Request, target string) (ref function.Ref, ok bool
 	host := hostName(r.Host)
 	ref, ok = parseLocalhost(host)
 	if ok {
-		ref = a.withoutSubdomain(ref)
+		ref = a.resolveSubdomain(ref)
 		ok = a.localhostIsFunction(ref, r, target)
 	} else {
 		ref, ok = parseHost(host)
@@ -51,8 +51,8 @@ func (a *API) hostRef(r *http.Request, target string) (ref function.Ref, ok bool
 	return ref, true
 }
 
-// byHost returns the function that the Host names, or nil.
-func (a *API) byHost(r *http.Request, target string) *fleet.Entry {
+// functionByHost returns the function that the Host names, or nil.
+func (a *API) functionByHost(r *http.Request, target string) *fleet.Entry {
 	ref, ok := a.hostRef(r, target)
 	if !ok {
 		return nil

@@ -26,7 +26,7 @@ func (a *API) queueError(err error) *gateway.ErrorResponse {
 		return &gateway.ErrorResponse{Status: http.StatusRequestEntityTooLarge, Reason: "body", Text: "the call with its headers is too large for the store of asynchronous calls; with WEIR_NATS_URL, raise max_payload on the NATS servers"}
 	case errors.Is(err, queue.ErrFull):
 		return storeError(contract.ErrorQueueFull, "the call was not accepted because the queue is full (WEIR_ASYNC_MAX_CALLS for each function, WEIR_ASYNC_MAX_STORE, or the disk); try again later")
-	case errors.Is(err, queue.ErrNewer) && !errors.Is(err, queue.ErrNotOpen):
+	case errors.Is(err, queue.ErrNewerFormat) && !errors.Is(err, queue.ErrNotOpen):
 		return storeError("queue_away", "a newer version of weir has stored the call, and this instance cannot read it; try again when all instances are updated")
 	case errors.Is(err, queue.ErrUndecodable):
 		return &gateway.ErrorResponse{Status: http.StatusConflict, Reason: "undecodable", Text: "the dead letter cannot be decoded; GET shows it, DELETE deletes it"}
@@ -58,5 +58,5 @@ func (a *API) lookupError(err error) *gateway.ErrorResponse {
 
 // storeError is the response if the store is full or unavailable.
 func storeError(reason, text string) *gateway.ErrorResponse {
-	return &gateway.ErrorResponse{Status: http.StatusServiceUnavailable, Reason: reason, Text: text, RetryAfter: retryAfterStore}
+	return &gateway.ErrorResponse{Status: http.StatusServiceUnavailable, Reason: reason, Text: text, RetryAfter: storeRetryAfterSeconds}
 }

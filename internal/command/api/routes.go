@@ -35,9 +35,9 @@ const functionPath = "/function/"
 const protectedPrefix = "/system/"
 
 var (
-	get        = []string{http.MethodGet}
-	writes     = []string{http.MethodPost, http.MethodPut, http.MethodDelete}
-	getOrWrite = []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete}
+	getMethods        = []string{http.MethodGet}
+	writeMethods      = []string{http.MethodPost, http.MethodPut, http.MethodDelete}
+	getOrWriteMethods = []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete}
 )
 
 // routes is the routing table, the most frequent routes first. It does not apply
@@ -45,40 +45,40 @@ var (
 var routes = []route{
 	{functionPath, nil, true, true, withFunction((*API).invoke)},
 	{asyncFunctionPath, nil, true, true, (*API).submitOrCancel},
-	{"/async-call/", get, true, false, withCall((*API).showCall)},
+	{"/async-call/", getMethods, true, false, withCall((*API).showCall)},
 	{"/wake-function/", []string{http.MethodGet, http.MethodPost}, true, false, withNamespacedFunction((*API).wake)},
 	{"/wake-functions", []string{http.MethodPost}, true, false, (*API).wakeAll},
-	{"/status-function/", get, true, false, withNamespacedFunction((*API).status)},
-	{"/status-functions", get, true, false, (*API).statuses},
-	{"/status-functions-stream", get, true, false, (*API).stream},
-	{"/healthz", get, true, false, (*API).healthz},
+	{"/status-function/", getMethods, true, false, withNamespacedFunction((*API).status)},
+	{"/status-functions", getMethods, true, false, (*API).statuses},
+	{"/status-functions-stream", getMethods, true, false, (*API).stream},
+	{"/healthz", getMethods, true, false, (*API).healthz},
 
 	{"/async-call/", []string{http.MethodDelete}, false, false, cancelCall},
-	{"/system/functions", get, false, false, (*API).listFunctions},
-	{"/system/functions", []string{http.MethodPost, http.MethodPut}, false, false, withDeployer((*API).deployFunction, deployInstead)},
-	{"/system/functions", []string{http.MethodDelete}, false, false, withDeployer((*API).deleteFunction, deployInstead)},
-	{"/system/function/", get, false, false, withNamespacedFunction((*API).describeFunction)},
+	{"/system/functions", getMethods, false, false, (*API).listFunctions},
+	{"/system/functions", []string{http.MethodPost, http.MethodPut}, false, false, withDeployer((*API).deployFunction, deployUnsupportedText)},
+	{"/system/functions", []string{http.MethodDelete}, false, false, withDeployer((*API).deleteFunction, deployUnsupportedText)},
+	{"/system/function/", getMethods, false, false, withNamespacedFunction((*API).describeFunction)},
 	{"/system/scale-function/", []string{http.MethodPost}, false, false, (*API).scaleFunction},
-	{"/system/async-calls", get, false, false, withQueue((*API).listCalls)},
-	{"/system/async-results", get, false, false, withQueue((*API).listResults)},
+	{"/system/async-calls", getMethods, false, false, withQueue((*API).listCalls)},
+	{"/system/async-results", getMethods, false, false, withQueue((*API).listResults)},
 	{"/system/async-calls", []string{http.MethodDelete}, false, false, withQueue((*API).cancelAll)},
-	{"/system/async-backlog", get, false, false, withQueue((*API).showExtent)},
-	{"/system/async-calls/", get, false, false, withCall((*API).showRequest)},
+	{"/system/async-backlog", getMethods, false, false, withQueue((*API).showBacklogSnapshot)},
+	{"/system/async-calls/", getMethods, false, false, withCall((*API).showRequest)},
 	{"/system/dead-letters", []string{http.MethodGet, http.MethodPost}, false, false, withQueue((*API).serveDeadLetters)},
 	{"/system/dead-letters", []string{http.MethodDelete}, false, false, withQueue((*API).deleteDeadLetters)},
 	{"/system/dead-letters/", []string{http.MethodGet, http.MethodPost, http.MethodDelete}, false, false, withCall((*API).serveDeadLetter)},
-	{"/system/info", get, false, false, (*API).info},
-	{"/system/namespaces", get, false, false, (*API).listNamespaces},
-	{"/system/namespace/", getOrWrite, false, false, notImplemented("weir does not create namespaces: use kubectl create namespace, and add it to WEIR_NAMESPACE")},
-	{"/system/secrets", get, false, false, withDeployer((*API).listSecrets, secretsInstead)},
-	{"/system/secrets", writes, false, false, withDeployer((*API).changeSecret, secretsInstead)},
-	{"/system/logs", get, false, false, (*API).showLogs},
+	{"/system/info", getMethods, false, false, (*API).info},
+	{"/system/namespaces", getMethods, false, false, (*API).listNamespaces},
+	{"/system/namespace/", getOrWriteMethods, false, false, notImplemented("weir does not create namespaces: use kubectl create namespace, and add it to WEIR_NAMESPACE")},
+	{"/system/secrets", getMethods, false, false, withDeployer((*API).listSecrets, secretsUnsupportedText)},
+	{"/system/secrets", writeMethods, false, false, withDeployer((*API).changeSecret, secretsUnsupportedText)},
+	{"/system/logs", getMethods, false, false, (*API).showLogs},
 }
 
 // These texts say what to do without a Deployer.
 const (
-	deployInstead  = "weir deploys functions only on Kubernetes: with WEIR_PROVIDER=local, add the function to weir's stack.yaml"
-	secretsInstead = "weir manages secrets only on Kubernetes: with WEIR_PROVIDER=local, set environment variables in weir's stack.yaml"
+	deployUnsupportedText  = "weir deploys functions only on Kubernetes: with WEIR_PROVIDER=local, add the function to weir's stack.yaml"
+	secretsUnsupportedText = "weir manages secrets only on Kubernetes: with WEIR_PROVIDER=local, set environment variables in weir's stack.yaml"
 )
 
 // notImplemented serves a route of OpenFaaS that weir does not have.
@@ -135,19 +135,19 @@ func (t *route) allows(method string) bool {
 	return false
 }
 
-// isOwn reports whether weir itself responds to preflights and sets the CORS headers of the route.
-func (t *route) isOwn() bool { return t.public && t.path != functionPath }
+// handlesCORS reports whether weir itself responds to preflights and sets the CORS headers of the route.
+func (t *route) handlesCORS() bool { return t.public && t.path != functionPath }
 
-// answersPreflight reports whether r is a preflight for the route that weir responds to itself.
-func (t *route) answersPreflight(r *http.Request) bool {
-	return t.isOwn() && gateway.IsPreflight(r) && t.allows(r.Header.Get(gateway.HeaderRequestMethod))
+// handlesPreflight reports whether r is a preflight for the route that weir responds to itself.
+func (t *route) handlesPreflight(r *http.Request) bool {
+	return t.handlesCORS() && gateway.IsPreflight(r) && t.allows(r.Header.Get(gateway.HeaderRequestMethod))
 }
 
 // hasRoute reports whether a route serves the method and target of a request.
 func hasRoute(r *http.Request, target string) bool {
 	for i := range routes {
 		t := &routes[i]
-		if _, _, ok := t.match(target); ok && (t.allows(r.Method) || t.answersPreflight(r)) {
+		if _, _, ok := t.match(target); ok && (t.allows(r.Method) || t.handlesPreflight(r)) {
 			return true
 		}
 	}
@@ -169,12 +169,12 @@ func hasPath(target string) bool {
 // sent. They are not decoded, cleaned or redirected, so a protected path has
 // only one spelling, and a function gets its path unchanged.
 func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	target, ok := gateway.Target(w, r)
+	target, ok := gateway.RequestTarget(w, r)
 	if !ok {
 		return
 	}
 	req := &request{Request: r}
-	req.entry = a.byHost(r, target)
+	req.entry = a.functionByHost(r, target)
 	if req.entry != nil {
 		req.rest = target
 		a.invoke(w, req)
@@ -193,7 +193,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if !t.public && !a.auth.authorize(w, r) {
 			return
 		}
-		preflight := t.answersPreflight(r)
+		preflight := t.handlesPreflight(r)
 		if !preflight && !t.allows(r.Method) {
 			allow = append(allow, t.methods...)
 			continue
@@ -228,7 +228,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // names a function, and no page of another origin may read a response.
 func (a *API) Management() http.Handler {
 	return a.Protect(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		target, ok := gateway.Target(w, r)
+		target, ok := gateway.RequestTarget(w, r)
 		if !ok {
 			return
 		}

@@ -56,7 +56,7 @@ are not listed, but "weir calls show ID" finds them until their result expires, 
 	return c.command(cmd, func(cmd *cobra.Command, args []string) error {
 		switch {
 		case len(args) > 1 && cmd.HasSubCommands():
-			return noCommand(cmd, args)
+			return rejectUnknownCommand(cmd, args)
 		case len(args) > 1:
 			return usageError("too many arguments: expected weir calls list [NAME]")
 		case limit < 1 || limit > maxCallsLimit:
@@ -70,7 +70,7 @@ are not listed, but "weir calls show ID" finds them until their result expires, 
 		functions, err := c.functions(cmd, args...)
 		cmd.SuggestionsMinimumDistance = 2
 		if errors.Is(err, errNoFunction) && len(cmd.SuggestionsFor(args[0])) > 0 {
-			return noCommand(cmd, args)
+			return rejectUnknownCommand(cmd, args)
 		}
 		if err != nil {
 			return err
@@ -82,10 +82,10 @@ are not listed, but "weir calls show ID" finds them until their result expires, 
 		case format.json:
 			return printJSON(cmd.OutOrStdout(), calls, "  ")
 		case len(calls) == 0 && onlyFailed:
-			note(cmd, "no call has failed")
+			printNote(cmd, "no call has failed")
 			return nil
 		case len(calls) == 0:
-			note(cmd, `no call waits, runs or has failed; "weir calls ID" shows one that has succeeded`)
+			printNote(cmd, `no call waits, runs or has failed; "weir calls ID" shows one that has succeeded`)
 			return nil
 		}
 		return callsTable(calls, functions).print(cmd.OutOrStdout())
@@ -102,7 +102,7 @@ func (c *connection) listCalls(cmd *cobra.Command, functions []client.Function, 
 		all, cut = append(all, calls[:min(len(calls), limit)]...), cut || len(calls) > limit
 		return err
 	}
-	err := c.eachStore(functions, everything, func(weir *client.Client, own []client.Function) error {
+	err := c.forEachInstance(functions, everything, func(weir *client.Client, own []client.Function) error {
 		for _, name := range deadLetterNames(own, everything) {
 			if err := add(weir.DeadLetters(cmd.Context(), name, limit+1)); err != nil {
 				return err
@@ -119,7 +119,7 @@ func (c *connection) listCalls(cmd *cobra.Command, functions []client.Function, 
 		return nil
 	})
 	if cut {
-		note(cmd, "there are more calls than the oldest %d: raise --limit to see them", limit)
+		printNote(cmd, "there are more calls than the oldest %d: raise --limit to see them", limit)
 	}
 	slices.SortStableFunc(all, func(a, b queue.Call) int { return a.Accepted.Compare(b.Accepted) })
 	return all, err
@@ -133,9 +133,9 @@ func deadLetterNames(functions []client.Function, everything bool) []string {
 	return distinct(functions, func(f client.Function) string { return f.Name })
 }
 
-// eachStore calls do for each instance that has some of the functions, or with everything for each. Instances without
+// forEachInstance calls do for each instance that has some of the functions, or with everything for each. Instances without
 // a store for calls are an error only if no other has one.
-func (c *connection) eachStore(functions []client.Function, everything bool, do func(*client.Client, []client.Function) error) error {
+func (c *connection) forEachInstance(functions []client.Function, everything bool, do func(*client.Client, []client.Function) error) error {
 	var noStore error
 	stores := 0
 	for _, weir := range c.clients {
@@ -175,7 +175,7 @@ func callsTable(calls []queue.Call, functions []client.Function) *table {
 	for _, call := range calls {
 		reason := call.Reason
 		if code := strconv.Itoa(call.Code); call.Code != 0 && !strings.Contains(reason, code) {
-			reason = joinKnown(", ", reason, "status "+code)
+			reason = joinNonEmpty(", ", reason, "status "+code)
 		}
 		t.row(call.ID, cmp.Or(names[call.Function], call.Function), string(call.State), strconv.Itoa(startedAttempts(call)), cmp.Or(relativeTime(call.Accepted), "-"), reason)
 	}

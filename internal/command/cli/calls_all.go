@@ -14,11 +14,11 @@ import (
 
 var errNotConfirmed = errors.New("nothing was changed: answer y, or use --yes")
 
-// allFlags are --all and --yes of the commands that remove calls.
-type allFlags struct{ all, yes bool }
+// bulkFlags are --all and --yes of the commands that remove calls.
+type bulkFlags struct{ all, yes bool }
 
 // addTo adds the flags, and completes the name of a function after --all.
-func (f *allFlags) addTo(cmd *cobra.Command, c *connection, usage string) {
+func (f *bulkFlags) addTo(cmd *cobra.Command, c *connection, usage string) {
 	cmd.Flags().BoolVar(&f.all, "all", false, usage)
 	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "with --all, do not ask first on a terminal")
 	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
@@ -30,7 +30,7 @@ func (f *allFlags) addTo(cmd *cobra.Command, c *connection, usage string) {
 }
 
 // confirm asks a question if stdin is a terminal, and returns an error unless the answer is yes.
-func (f *allFlags) confirm(cmd *cobra.Command, format string, args ...any) error {
+func (f *bulkFlags) confirm(cmd *cobra.Command, format string, args ...any) error {
 	in := cmd.InOrStdin()
 	if f.yes || !isTerminal(in) {
 		return nil
@@ -43,28 +43,28 @@ func (f *allFlags) confirm(cmd *cobra.Command, format string, args ...any) error
 	return nil
 }
 
-// extentOf returns the function that args name, and what it has in the store now. Calls outlive their function, so the
+// backlogSnapshotOf returns the function that args name, and what it has in the store now. Calls outlive their function, so the
 // name may also be one that only a store knows.
-func (c *connection) extentOf(cmd *cobra.Command, args []string) (client.Function, queue.Extent, error) {
+func (c *connection) backlogSnapshotOf(cmd *cobra.Command, args []string) (client.Function, queue.BacklogSnapshot, error) {
 	if len(args) != 1 || args[0] == "" {
-		return client.Function{}, queue.Extent{}, usageError("expected %s --all NAME, with the name of one function", cmd.CommandPath())
+		return client.Function{}, queue.BacklogSnapshot{}, usageError("expected %s --all NAME, with the name of one function", cmd.CommandPath())
 	}
 	found, err := c.functions(cmd, args[0])
 	if err == nil {
-		extent, err := found[0].Extent(cmd.Context())
+		extent, err := found[0].BacklogSnapshot(cmd.Context())
 		return found[0], extent, withStoreAdvice(err)
 	}
 	if !errors.Is(err, errNoFunction) {
-		return client.Function{}, queue.Extent{}, err
+		return client.Function{}, queue.BacklogSnapshot{}, err
 	}
 	name := args[0]
 	if !strings.Contains(name, ".") {
-		name = joinKnown(".", name, c.namespace)
+		name = joinNonEmpty(".", name, c.namespace)
 	}
-	var extent queue.Extent
+	var extent queue.BacklogSnapshot
 	for _, weir := range c.clients {
 		f := client.Function{Client: weir, Name: name}
-		if e, err := f.Extent(cmd.Context()); err == nil && e.Calls+e.DeadLetters > 0 {
+		if e, err := f.BacklogSnapshot(cmd.Context()); err == nil && e.Calls+e.DeadLetters > 0 {
 			found, extent = append(found, f), e
 		}
 	}
@@ -72,15 +72,15 @@ func (c *connection) extentOf(cmd *cobra.Command, args []string) (client.Functio
 		err = fmt.Errorf("several instances of weir have calls of %s: select one with --url", name)
 	}
 	if len(found) != 1 {
-		return client.Function{}, queue.Extent{}, err
+		return client.Function{}, queue.BacklogSnapshot{}, err
 	}
 	return found[0], extent, nil
 }
 
-func (c *connection) cancelAll(cmd *cobra.Command, args []string, flags *allFlags) error {
-	f, extent, err := c.extentOf(cmd, args)
+func (c *connection) cancelAll(cmd *cobra.Command, args []string, flags *bulkFlags) error {
+	f, extent, err := c.backlogSnapshotOf(cmd, args)
 	if err == nil && extent.Calls > 0 {
-		err = flags.confirm(cmd, "Cancel %s of %s at %s? Canceled calls cannot be retried.", countOf(extent.Calls, "call"), f.Name, f.Client.URL)
+		err = flags.confirm(cmd, "Cancel %s of %s at %s? Canceled calls cannot be retried.", pluralize(extent.Calls, "call"), f.Name, f.Client.URL)
 	}
 	if err != nil {
 		return err
@@ -90,18 +90,18 @@ func (c *connection) cancelAll(cmd *cobra.Command, args []string, flags *allFlag
 		total, err = f.CancelAll(cmd.Context(), extent)
 	}
 	if err != nil {
-		return fmt.Errorf("stopped after at least %s: %w; the others still run, so repeat the command", countOf(total.Canceled, "canceled call"), err)
+		return fmt.Errorf("stopped after at least %s: %w; the others still run, so repeat the command", pluralize(total.Canceled, "canceled call"), err)
 	}
-	if err := printLine(cmd.OutOrStdout(), "%s canceled", countOf(total.Canceled, "call")); err != nil || total.Unreadable == 0 {
+	if err := printLine(cmd.OutOrStdout(), "%s canceled", pluralize(total.Canceled, "call")); err != nil || total.Unreadable == 0 {
 		return err
 	}
-	return fmt.Errorf("%s stayed in the queue, because this weir cannot read them: if an update is under way, repeat the command after it", countOf(total.Unreadable, "call"))
+	return fmt.Errorf("%s stayed in the queue, because this weir cannot read them: if an update is under way, repeat the command after it", pluralize(total.Unreadable, "call"))
 }
 
-func (c *connection) deleteAll(cmd *cobra.Command, args []string, flags *allFlags) error {
-	f, extent, err := c.extentOf(cmd, args)
+func (c *connection) deleteAll(cmd *cobra.Command, args []string, flags *bulkFlags) error {
+	f, extent, err := c.backlogSnapshotOf(cmd, args)
 	if err == nil && extent.DeadLetters > 0 {
-		err = flags.confirm(cmd, "Delete %s of %s at %s? Deleted calls cannot be retried.", countOf(extent.DeadLetters, "failed call"), f.Name, f.Client.URL)
+		err = flags.confirm(cmd, "Delete %s of %s at %s? Deleted calls cannot be retried.", pluralize(extent.DeadLetters, "failed call"), f.Name, f.Client.URL)
 	}
 	deleted := 0
 	if err == nil && extent.DeadLetters > 0 {
@@ -110,5 +110,5 @@ func (c *connection) deleteAll(cmd *cobra.Command, args []string, flags *allFlag
 	if err != nil {
 		return err
 	}
-	return printLine(cmd.OutOrStdout(), "%s deleted", countOf(deleted, "failed call"))
+	return printLine(cmd.OutOrStdout(), "%s deleted", pluralize(deleted, "failed call"))
 }

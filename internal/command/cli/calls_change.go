@@ -55,7 +55,7 @@ func (c *connection) retryAll(cmd *cobra.Command, names []string) error {
 	everything := len(names) == 0 && c.namespace == ""
 	total := 0
 	var errs []error
-	err = c.eachStore(functions, everything, func(weir *client.Client, own []client.Function) error {
+	err = c.forEachInstance(functions, everything, func(weir *client.Client, own []client.Function) error {
 		for _, name := range deadLetterNames(own, everything) {
 			resent, failed, err := weir.RetryAll(cmd.Context(), name)
 			total += resent
@@ -69,14 +69,14 @@ func (c *connection) retryAll(cmd *cobra.Command, names []string) error {
 		return nil
 	})
 	if err == nil || total > 0 {
-		errs = append(errs, printLine(cmd.OutOrStdout(), "%s queued again", countOf(total, "failed call")))
+		errs = append(errs, printLine(cmd.OutOrStdout(), "%s queued again", pluralize(total, "failed call")))
 	}
 	return errors.Join(append(errs, err)...)
 }
 
 func newCancelCommand() *cobra.Command {
 	var c connection
-	var flags allFlags
+	var flags bulkFlags
 	cmd := &cobra.Command{
 		Use:   "cancel ID...",
 		Short: "Cancel calls that wait or run",
@@ -107,7 +107,7 @@ With --all, cancel all calls of a function, except those that arrive after the c
 
 func newDeleteCallCommand() *cobra.Command {
 	var c connection
-	var flags allFlags
+	var flags bulkFlags
 	cmd := &cobra.Command{
 		Use:        "delete ID...",
 		SuggestFor: []string{"rm", "remove", "drop"},

@@ -45,8 +45,8 @@ Until the call ends, and while it is kept as a failed call, the path and the sta
 	})
 }
 
-// shownCall is the JSON of weir calls show.
-type shownCall struct {
+// showCallOutput is the JSON of weir calls show.
+type showCallOutput struct {
 	queue.Call
 	Request *queue.Request `json:"request,omitempty"`
 }
@@ -64,7 +64,7 @@ func (c *connection) showCall(cmd *cobra.Command, arg string, format outputForma
 		}
 		request, err = weir.Request(cmd.Context(), callID(arg))
 		if err != nil {
-			note(cmd, "the request is not shown: %v", err)
+			printNote(cmd, "the request is not shown: %v", err)
 		}
 		return nil
 	})
@@ -73,7 +73,7 @@ func (c *connection) showCall(cmd *cobra.Command, arg string, format outputForma
 	case err != nil:
 		return err
 	case format.json:
-		return printJSON(out, shownCall{call, request}, "  ")
+		return printJSON(out, showCallOutput{call, request}, "  ")
 	case onlyResult:
 		return printResult(out, call)
 	}
@@ -90,7 +90,7 @@ func (c *connection) showCall(cmd *cobra.Command, arg string, format outputForma
 
 func isText(r *queue.Result) bool {
 	body := r.Body
-	if isCut(r) { // perhaps within a character
+	if isTruncated(r) { // perhaps within a character
 		for i := 1; i < utf8.UTFMax && len(body) > 0 && !utf8.Valid(body); i++ {
 			body = body[:len(body)-1]
 		}
@@ -98,7 +98,7 @@ func isText(r *queue.Result) bool {
 	return utf8.Valid(body) && !strings.ContainsRune(string(body), 0)
 }
 
-func isCut(r *queue.Result) bool { return r.Cut || int64(len(r.Body)) < r.Size }
+func isTruncated(r *queue.Result) bool { return r.Cut || int64(len(r.Body)) < r.Size }
 
 // printResult writes the body of the response unchanged, except to a terminal.
 func printResult(to io.Writer, call queue.Call) error {
@@ -114,7 +114,7 @@ func printResult(to io.Writer, call queue.Call) error {
 			body = printableLines(body)
 		}
 	}
-	if _, err := io.WriteString(to, body); err != nil || !isCut(call.Result) {
+	if _, err := io.WriteString(to, body); err != nil || !isTruncated(call.Result) {
 		return err
 	}
 	return fmt.Errorf("the result is incomplete: weir has stored %d of %d bytes; raise WEIR_ASYNC_RESULT_SIZE, or use a callback, which gets up to WEIR_CALLBACK_MAX_BODY", len(call.Result.Body), call.Result.Size)
@@ -125,7 +125,7 @@ func requestBody(r *queue.Request) string {
 	text := strings.TrimSuffix(string(r.Body), "\n")
 	switch {
 	case !isText(&queue.Result{Body: r.Body, Size: int64(r.Size)}):
-		return countOf(r.Size, "byte") + ", not text; -o json has the start in base64"
+		return pluralize(r.Size, "byte") + ", not text; -o json has the start in base64"
 	case len(r.Body) < r.Size:
 		return fmt.Sprintf("%s... (%d bytes)", strings.ToValidUTF8(text, ""), r.Size)
 	}
@@ -157,15 +157,15 @@ func callDetails(call queue.Call, request *queue.Request) *table {
 		t.field("Response", fmt.Sprintf("status %d after %s", call.Code, time.Duration(call.Seconds*float64(time.Second)).Round(time.Millisecond)))
 	}
 	if callback := call.Callback; callback != nil {
-		t.field("Callback", joinKnown(", ", callback.URL, string(callback.State), callback.Reason))
+		t.field("Callback", joinNonEmpty(", ", callback.URL, string(callback.State), callback.Reason))
 		t.field("Callback cut", callback.Cut)
 	}
 	if r := call.Result; r != nil {
 		cut := ""
-		if isCut(r) {
+		if isTruncated(r) {
 			cut = fmt.Sprintf("only the first %d are stored", len(r.Body))
 		}
-		t.field("Result", joinKnown(", ", r.ContentType, countOf(int(r.Size), "byte"), cut))
+		t.field("Result", joinNonEmpty(", ", r.ContentType, pluralize(int(r.Size), "byte"), cut))
 	}
 	return t
 }

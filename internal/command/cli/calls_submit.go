@@ -95,7 +95,7 @@ func parseHeaders(lines []string) (http.Header, error) {
 		switch {
 		case !ok || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value):
 			return nil, usageError("--header: expected 'Name: value' without control characters") // it may contain a secret
-		case slices.Contains(dataset.OwnHeaders, name):
+		case slices.Contains(dataset.ReservedHeaders, name):
 			return nil, usageError("--header %s: weir calls submit sets this header for each record, so omit it", name)
 		}
 		header.Add(name, strings.TrimSpace(value))
@@ -124,7 +124,7 @@ func submit(cmd *cobra.Command, f client.Function, cfg dataset.Config) error {
 		screen.notef("reading one record for each line from the terminal; end them with Ctrl-D")
 		screen.terminal = false
 	}
-	cfg.Function, cfg.Weir, cfg.Notef, cfg.Output = f.Ref.String(), sameInstance(f.Client), screen.notef, screen.beside(cmd.OutOrStdout())
+	cfg.Function, cfg.Weir, cfg.Notef, cfg.Output = f.Ref.String(), instanceFinder(f.Client), screen.notef, screen.wrapWriter(cmd.OutOrStdout())
 	cfg.Encode = func(to io.Writer, r dataset.Result) error { return printJSON(to, r, "") }
 	run := dataset.New(cfg)
 	stopShowing := screen.show(run.Progress)
@@ -133,17 +133,17 @@ func submit(cmd *cobra.Command, f client.Function, cfg dataset.Config) error {
 	p := run.Progress()
 	switch {
 	case ctx.Err() != nil:
-		return &exitError{code: exitInterrupted, err: fmt.Errorf("interrupted after %s. %s", countOf(p.Done, "result"), whatNext(f, cfg))}
+		return &exitError{code: exitInterrupted, err: fmt.Errorf("interrupted after %s. %s", pluralize(p.Done, "result"), resumeAdvice(f, cfg))}
 	case err != nil && p.Read > 0:
-		return fmt.Errorf("%w\n%s", withStoreAdvice(err), whatNext(f, cfg))
+		return fmt.Errorf("%w\n%s", withStoreAdvice(err), resumeAdvice(f, cfg))
 	case err != nil:
 		return withStoreAdvice(err)
 	case p.Total == 0:
-		note(cmd, "the input has no records")
+		printNote(cmd, "the input has no records")
 	case cfg.NoWait:
-		note(cmd, "%s queued", countOf(p.Total-p.Done, "call"))
+		printNote(cmd, "%s queued", pluralize(p.Total-p.Done, "call"))
 	default:
-		note(cmd, "%s: %d succeeded, %d did not", countOf(p.Total, "record"), p.Done-p.Failed, p.Failed)
+		printNote(cmd, "%s: %d succeeded, %d did not", pluralize(p.Total, "record"), p.Done-p.Failed, p.Failed)
 	}
 	if p.Failed > 0 {
 		return errors.New(`not all records have succeeded: their results have another "state", and the "reason"`)
@@ -151,8 +151,8 @@ func submit(cmd *cobra.Command, f client.Function, cfg dataset.Config) error {
 	return nil
 }
 
-// whatNext is for a run that has ended early.
-func whatNext(f client.Function, cfg dataset.Config) string {
+// resumeAdvice is for a run that has ended early.
+func resumeAdvice(f client.Function, cfg dataset.Config) string {
 	next := "Next time, add --results FILE to be able to go on"
 	if cfg.ResultsFile != "" {
 		next = "Repeat the command to go on"
@@ -160,8 +160,8 @@ func whatNext(f client.Function, cfg dataset.Config) string {
 	return fmt.Sprintf(`The queued calls still run. %s; "weir calls cancel --all %s" stops all calls of the function`, next, f.Name)
 }
 
-// sameInstance returns a function that finds a local weir again after its restart. It must not be called concurrently.
-func sameInstance(weir *client.Client) func() *client.Client {
+// instanceFinder returns a function that finds a local weir again after its restart. It must not be called concurrently.
+func instanceFinder(weir *client.Client) func() *client.Client {
 	return func() *client.Client {
 		if weir.Dir == "" {
 			return weir

@@ -56,10 +56,10 @@ environment variables: "weir help settings" lists them.`,
   weir status
   kubectl get deployment,service shop -o yaml | weir inject | kubectl apply -f -`,
 		Version:       o.Version,
-		Args:          noCommand,
+		Args:          rejectUnknownCommand,
 		SilenceErrors: true,
 		SilenceUsage:  true,
-		RunE:          func(*cobra.Command, []string) error { return withLog(o, nil, (*launch).serve) },
+		RunE:          func(*cobra.Command, []string) error { return withLog(o, nil, (*serverLaunch).serve) },
 	}
 	root.SetVersionTemplate(versionLine)
 	root.Flags().Bool("version", false, "print the version")
@@ -95,8 +95,8 @@ func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
 	}
 }
 
-// noCommand rejects the arguments of a command that takes none but its subcommands.
-func noCommand(cmd *cobra.Command, args []string) error {
+// rejectUnknownCommand rejects the arguments of a command that takes none but its subcommands.
+func rejectUnknownCommand(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
@@ -138,7 +138,7 @@ func newUninstallCommand(name string, o server.Options) *cobra.Command {
 		Short:  "A step of helm uninstall",
 		Hidden: true,
 		RunE: func(*cobra.Command, []string) error {
-			return withLog(o, nil, func(l *launch) error { return server.AfterUninstall(name, l.config, l.Options) })
+			return withLog(o, nil, func(l *serverLaunch) error { return server.AfterUninstall(name, l.config, l.Options) })
 		},
 	}
 }

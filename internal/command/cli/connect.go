@@ -160,7 +160,7 @@ func passwordFrom(password, file string) (string, error) {
 }
 
 func (c *connection) connectRemote(cmd *cobra.Command, u *url.URL, user, password string) error {
-	roots, err := readRoots(cmp.Or(c.caFile, os.Getenv(caFileVariable)))
+	roots, err := readRootCAs(cmp.Or(c.caFile, os.Getenv(caFileVariable)))
 	if err != nil {
 		return err
 	}
@@ -185,8 +185,8 @@ func (c *connection) connectRemote(cmd *cobra.Command, u *url.URL, user, passwor
 	return nil
 }
 
-// readRoots returns the certificates in a file, or nil without one.
-func readRoots(file string) (*x509.CertPool, error) {
+// readRootCAs returns the certificates in a file, or nil without one.
+func readRootCAs(file string) (*x509.CertPool, error) {
 	if file == "" {
 		return nil, nil
 	}

@@ -11,9 +11,9 @@ import (
 type durationFlag time.Duration
 
 func (f *durationFlag) Set(text string) error {
-	d, ok := spelling.Duration(text)
+	d, ok := spelling.ParseDuration(text)
 	if !ok {
-		return errors.New(spelling.Explain("expected a duration such as 30s, 10m or 1d", spelling.DurationCause(text)))
+		return errors.New(spelling.WithCause("expected a duration such as 30s, 10m or 1d", spelling.ExplainInvalidDuration(text)))
 	}
 	*f = durationFlag(d)
 	return nil

@@ -163,10 +163,10 @@ func (o generateOptions) writeFunction(out io.Writer, f *stack.Function) error {
 	}
 	deployment, err := manifest.Deployment(d, nil)
 	if err != nil {
-		return mistakes(f, err)
+		return withErrorPositions(f, err)
 	}
 	if o.restricted {
-		manifest.Restrict(deployment, f.Name, nil)
+		manifest.ApplyRestrictedPolicy(deployment, f.Name, nil)
 	}
 	for _, object := range []any{deployment, manifest.Service(d)} {
 		text, err := kubeyaml.Marshal(object)
@@ -186,8 +186,8 @@ func invalidSettings(f *stack.Function) []function.InvalidSetting {
 	return invalid
 }
 
-// mistakes returns the error of manifest.Validate with the position of each mistake.
-func mistakes(f *stack.Function, err error) error {
+// withErrorPositions returns the error of manifest.Validate with the position of each mistake.
+func withErrorPositions(f *stack.Function, err error) error {
 	invalid, ok := errors.AsType[*manifest.Error](err)
 	if !ok {
 		return f.Position.Errorf("%w", err)

@@ -23,10 +23,10 @@ func rejectUnknownTopics(root *cobra.Command) {
 				if err != nil || !topic.HasSubCommands() {
 					return err
 				}
-				return noCommand(topic, rest)
+				return rejectUnknownCommand(topic, rest)
 			}
 		case "completion":
-			cmd.Args, cmd.RunE = noCommand, func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
+			cmd.Args, cmd.RunE = rejectUnknownCommand, func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 		}
 	}
 }
@@ -38,19 +38,19 @@ func newSettingsTopic() *cobra.Command {
 		var text strings.Builder
 		text.WriteString("weir, weir run and weir up read these environment variables. An empty one counts as not set.\n")
 		for _, setting := range settings.List(new(server.Config)) {
-			fmt.Fprintf(&text, "\n%s_%s", server.Prefix, setting.Tag.Get("envconfig"))
+			fmt.Fprintf(&text, "\n%s_%s", server.EnvPrefix, setting.Tag.Get("envconfig"))
 			if value := setting.Tag.Get("default"); value != "" {
 				fmt.Fprintf(&text, " (default %s)", value)
 			}
-			text.WriteString(indent(setting.Tag.Get("desc")))
+			text.WriteString(indentParagraph(setting.Tag.Get("desc")))
 		}
 		fmt.Fprint(cmd.OutOrStdout(), text.String())
 	})
 	return cmd
 }
 
-// indent returns a paragraph as indented lines, with a line break before and after them.
-func indent(paragraph string) string {
+// indentParagraph returns a paragraph as indented lines, with a line break before and after them.
+func indentParagraph(paragraph string) string {
 	const width = 100
 	var text strings.Builder
 	column := width

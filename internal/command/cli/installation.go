@@ -55,7 +55,7 @@ func findFwatchdog(setting, version, commit string) (string, error) {
 // ownSource returns where the source of this program is: in the checkout that it runs from, which is
 // its directory or the one above, or else in its version of the module.
 func ownSource(version, commit string) build.Source {
-	source := build.Source{Version: buildinfo.Query(version, commit)}
+	source := build.Source{Version: buildinfo.ModuleQuery(version, commit)}
 	for _, dir := range programDirs() {
 		for _, dir := range []string{dir, filepath.Dir(dir)} {
 			if text, _ := os.ReadFile(filepath.Join(dir, "go.mod")); bytes.HasPrefix(text, []byte("module "+buildinfo.Module+"\n")) {

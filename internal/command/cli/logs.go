@@ -76,7 +76,7 @@ goes on while the function is at zero, and shows new replicas too; Ctrl-C ends i
 			if slices.ContainsFunc(functions, func(other client.Function) bool { return other.Ref.Name == f.Ref.Name && other.Ref != f.Ref }) {
 				prefix += "." + f.Ref.Namespace
 			}
-			prefix += whichInstance(f, functions)
+			prefix += instanceSuffix(f, functions)
 			if timestamps {
 				prefix = m.Timestamp.Local().Format("2006-01-02T15:04:05.000Z07:00 ") + prefix
 			}
@@ -86,16 +86,16 @@ goes on while the function is at zero, and shows new replicas too; Ctrl-C ends i
 			return followLogs(cmd, functions, request, show)
 		}
 		if err = mergeLogs(cmd.Context(), functions, request, show); err == nil && lines == 0 {
-			note(cmd, "no lines found: the function has not run yet, its pods have ended, or the flags select none; -f waits for new ones")
+			printNote(cmd, "no lines found: the function has not run yet, its pods have ended, or the flags select none; -f waits for new ones")
 		}
 		return err
 	})
 }
 
-type showLine func(client.Function, faaslogs.Message) error
+type logLineFunc func(client.Function, faaslogs.Message) error
 
 // followLogs shows lines as they arrive, until all logs have ended.
-func followLogs(cmd *cobra.Command, functions []client.Function, r faaslogs.Request, show showLine) error {
+func followLogs(cmd *cobra.Command, functions []client.Function, r faaslogs.Request, show logLineFunc) error {
 	var mu sync.Mutex
 	ended := make(chan error)
 	for _, f := range functions {
@@ -108,13 +108,13 @@ func followLogs(cmd *cobra.Command, functions []client.Function, r faaslogs.Requ
 		}()
 	}
 	for range len(functions) - 1 {
-		note(cmd, "%v", <-ended)
+		printNote(cmd, "%v", <-ended)
 	}
 	return <-ended
 }
 
 // mergeLogs shows the lines of all functions in order of time.
-func mergeLogs(ctx context.Context, functions []client.Function, r faaslogs.Request, show showLine) error {
+func mergeLogs(ctx context.Context, functions []client.Function, r faaslogs.Request, show logLineFunc) error {
 	return errors.Join(fleet.MergeLogs(ctx, functions, func(ctx context.Context, f client.Function, yield func(faaslogs.Message) error) error {
 		// Only one of several functions has the replica.
 		if err := f.Logs(ctx, r, yield); err != nil && (len(functions) == 1 || !client.HasStatus(err, http.StatusNotFound)) {

@@ -39,19 +39,19 @@ func (c *connection) allFunctions(cmd *cobra.Command) ([]client.Function, error)
 		switch {
 		case errs[i] == nil:
 			responding = append(responding, weir)
-		case !slices.Contains(errs, nil) || startedHere(weir) > 0:
+		case !slices.Contains(errs, nil) || workDirRank(weir) > 0:
 			return nil, errs[i]
 		default:
-			note(cmd, "the functions of one instance are missing: %v", errs[i])
+			printNote(cmd, "the functions of one instance are missing: %v", errs[i])
 		}
 	}
 	c.clients = responding
 	return slices.Concat(lists...), nil
 }
 
-// startedHere is 0 unless a local instance was started in the working directory or above it. It is higher
+// workDirRank is 0 unless a local instance was started in the working directory or above it. It is higher
 // for closer directories.
-func startedHere(weir *client.Client) int {
+func workDirRank(weir *client.Client) int {
 	if dir, _ := os.Getwd(); len(weir.Dir) > 1 && strings.HasPrefix(dir+"/", weir.Dir+"/") {
 		return len(weir.Dir)
 	}
@@ -101,8 +101,8 @@ func (c *connection) find(all []client.Function, name string) (client.Function, 
 	if len(found) == 0 {
 		return client.Function{}, unknownFunction(all, name)
 	}
-	slices.SortStableFunc(found, func(a, b client.Function) int { return cmp.Compare(startedHere(b.Client), startedHere(a.Client)) })
-	if len(found) == 1 || startedHere(found[0].Client) > startedHere(found[1].Client) {
+	slices.SortStableFunc(found, func(a, b client.Function) int { return cmp.Compare(workDirRank(b.Client), workDirRank(a.Client)) })
+	if len(found) == 1 || workDirRank(found[0].Client) > workDirRank(found[1].Client) {
 		return found[0], nil
 	}
 	text := fmt.Sprintf("several instances of weir have a function %s: select one with", name)
@@ -112,8 +112,8 @@ func (c *connection) find(all []client.Function, name string) (client.Function, 
 	return client.Function{}, errors.New(text)
 }
 
-// whichInstance returns a text to put after the name of f if another instance has a function with that name, or "".
-func whichInstance(f client.Function, all []client.Function) string {
+// instanceSuffix returns a text to put after the name of f if another instance has a function with that name, or "".
+func instanceSuffix(f client.Function, all []client.Function) string {
 	if !slices.ContainsFunc(all, func(other client.Function) bool { return other.Ref == f.Ref && other.Client != f.Client }) {
 		return ""
 	}

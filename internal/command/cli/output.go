@@ -78,8 +78,8 @@ func printLine(to io.Writer, format string, args ...any) error {
 	return err
 }
 
-// note tells the user something that does not belong to the output.
-func note(cmd *cobra.Command, format string, args ...any) {
+// printNote tells the user something that does not belong to the output.
+func printNote(cmd *cobra.Command, format string, args ...any) {
 	_ = printLine(cmd.ErrOrStderr(), "weir: "+format, args...) // there is no other place to report it
 }
 
@@ -127,8 +127,8 @@ func (t *table) print(to io.Writer) error {
 	return errors.Join(err, w.Flush())
 }
 
-// joinKnown joins the texts that are not empty.
-func joinKnown(separator string, texts ...string) (all string) {
+// joinNonEmpty joins the texts that are not empty.
+func joinNonEmpty(separator string, texts ...string) (all string) {
 	for _, text := range texts {
 		if all != "" && text != "" {
 			all += separator
@@ -138,8 +138,8 @@ func joinKnown(separator string, texts ...string) (all string) {
 	return all
 }
 
-// countOf returns a number with its noun, such as "1 replica".
-func countOf(n int, noun string) string {
+// pluralize returns a number with its noun, such as "1 replica".
+func pluralize(n int, noun string) string {
 	if n == 1 {
 		return "1 " + noun
 	}

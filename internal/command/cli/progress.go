@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	// A terminal's bar is drawn every barInterval, and a log gets a line every progressInterval.
-	barInterval      = 200 * time.Millisecond
-	progressInterval = 10 * time.Second
+	// A terminal's bar is drawn every barRedrawInterval, and a log gets a line every progressInterval.
+	barRedrawInterval = 200 * time.Millisecond
+	progressInterval  = 10 * time.Second
 	// rateWindow is the time over which the rate is measured.
 	rateWindow = 30 * time.Second
 )
@@ -43,8 +43,8 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
-// beside returns a writer that clears the bar first if to shares the terminal with it.
-func (s *progressScreen) beside(to io.Writer) io.Writer {
+// wrapWriter returns a writer that clears the bar first if to shares the terminal with it.
+func (s *progressScreen) wrapWriter(to io.Writer) io.Writer {
 	if to != s.to && !isTerminal(to) {
 		return to
 	}
@@ -59,7 +59,7 @@ func (s *progressScreen) beside(to io.Writer) io.Writer {
 }
 
 func (s *progressScreen) notef(format string, args ...any) {
-	_ = printLine(s.beside(s.to), "weir: "+format, args...) // there is no other place to report it
+	_ = printLine(s.wrapWriter(s.to), "weir: "+format, args...) // there is no other place to report it
 }
 
 // show displays the progress until stop is called.
@@ -69,7 +69,7 @@ func (s *progressScreen) show(read func() dataset.Progress) (stop func()) {
 	showing.Go(func() {
 		var rate rateMeter
 		logged := time.Now()
-		for tick := time.Tick(barInterval); ; {
+		for tick := time.Tick(barRedrawInterval); ; {
 			select {
 			case <-done:
 				return
@@ -87,7 +87,7 @@ func (s *progressScreen) show(read func() dataset.Progress) (stop func()) {
 	return func() {
 		close(done)
 		showing.Wait()
-		_, _ = s.beside(s.to).Write(nil)
+		_, _ = s.wrapWriter(s.to).Write(nil)
 	}
 }
 
@@ -132,5 +132,5 @@ func (m *rateMeter) add(now time.Time, done int) (perSecond float64) {
 		m.samples = m.samples[1:]
 	}
 	first := m.samples[0]
-	return float64(done-first.done) / max(now.Sub(first.at), barInterval).Seconds()
+	return float64(done-first.done) / max(now.Sub(first.at), barRedrawInterval).Seconds()
 }

@@ -56,7 +56,7 @@ in your home directory, and continue when you run the same command, or the same 
 				return err
 			}
 			for _, text := range f.notes {
-				note(cmd, "%s", text)
+				printNote(cmd, "%s", text)
 			}
 			defer r.unlock()
 			return withLog(o, r.settings, r.serve)
@@ -64,7 +64,7 @@ in your home directory, and continue when you run the same command, or the same 
 	}
 	f.define(cmd.Flags())
 	_ = cmd.RegisterFlagCompletionFunc("mode", cobra.FixedCompletions(runModes, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
-	_ = cmd.RegisterFlagCompletionFunc("sleep", cobra.FixedCompletions(runSleeps, cobra.ShellCompDirectiveNoFileComp))
+	_ = cmd.RegisterFlagCompletionFunc("sleep", cobra.FixedCompletions(runSleepModes, cobra.ShellCompDirectiveNoFileComp))
 	return cmd
 }
 
@@ -98,8 +98,8 @@ func (f *runFlags) define(flags *pflag.FlagSet) {
 	})
 }
 
-// run is what weir run adds to the settings.
-type run struct {
+// runSession is what weir run adds to the settings.
+type runSession struct {
 	function *stack.Function
 	spec     function.Spec
 	command  local.Command
@@ -116,23 +116,23 @@ type run struct {
 }
 
 // prepareRun checks the command line, and chooses the settings with which weir serves the command.
-func (f *runFlags) prepareRun(args []string, stdout io.Writer) (*run, error) {
+func (f *runFlags) prepareRun(args []string, stdout io.Writer) (*runSession, error) {
 	dir, err := os.Getwd()
 	if err != nil {
 		return nil, fmt.Errorf("current directory: %w", err)
 	}
-	r := &run{stdout: stdout, unlock: func() {}, verbose: f.verbose || os.Getenv("WEIR_LOG_LEVEL") != "" || os.Getenv("WEIR_LOG_FORMAT") != ""}
+	r := &runSession{stdout: stdout, unlock: func() {}, verbose: f.verbose || os.Getenv("WEIR_LOG_LEVEL") != "" || os.Getenv("WEIR_LOG_FORMAT") != ""}
 	r.function, r.command.StartTimeout, err = f.function(args, dir)
 	if err != nil {
 		return nil, &exitError{code: 2, err: err}
 	}
-	r.spec, r.command.ServerPort, r.command.OneCopy = f.spec, f.serverPort, f.oneCopy(r.function)
+	r.spec, r.command.ServerPort, r.command.OneCopy = f.spec, f.serverPort, f.isSingleReplica(r.function)
 	// Python would keep its output in a buffer, because it writes to a pipe.
 	r.command.Environ = slices.DeleteFunc(append([]string{"PYTHONUNBUFFERED=1"}, os.Environ()...), func(v string) bool {
-		return strings.HasPrefix(v, server.Prefix+"_")
+		return strings.HasPrefix(v, server.EnvPrefix+"_")
 	})
 	r.command.Variables = f.env
-	f.noteInherited(os.Environ())
+	f.recordInheritedSettings(os.Environ())
 	if len(args) > 0 {
 		if err := checkProgram(args[0], slices.Concat(r.command.Environ, f.env)); err != nil {
 			return nil, err
@@ -149,7 +149,7 @@ func (f *runFlags) prepareRun(args []string, stdout io.Writer) (*run, error) {
 }
 
 // serve runs weir with the command as its only function.
-func (r *run) serve(l *launch) error {
+func (r *runSession) serve(l *serverLaunch) error {
 	if brief := (briefLog{out: l.Output}); !r.verbose {
 		l.Log, l.stopping, r.command.Brief = slog.New(brief), brief.stopping, brief.event
 	}
@@ -159,13 +159,13 @@ func (r *run) serve(l *launch) error {
 }
 
 // configure makes the local provider run the command.
-func (r *run) configure(c *local.Config) {
+func (r *runSession) configure(c *local.Config) {
 	c.Command = &r.command
 	c.Load = func() (*stack.File, error) { return &stack.File{Functions: []*stack.Function{r.function.Clone()}}, nil }
 }
 
 // printURLs tells the user how to reach the function, as soon as that works.
-func (r *run) printURLs(ctx context.Context, w *server.Server, user string) {
+func (r *runSession) printURLs(ctx context.Context, w *server.Server, user string) {
 	select {
 	case <-w.Synced():
 	case <-ctx.Done():
@@ -192,7 +192,7 @@ func (r *run) printURLs(ctx context.Context, w *server.Server, user string) {
 	line("Dashboard", w.DashboardURL())
 	password := "the password in WEIR_BASIC_AUTH_PASSWORD"
 	if r.passwordFile != "" {
-		password = "password: cat " + shellWord(r.passwordFile)
+		password = "password: cat " + shellQuote(r.passwordFile)
 	}
 	line("Login", "user "+user+", "+password)
 	if env := r.function.Environment; env["mode"] == "http" && env["http_upstream_url"] == "" && r.command.ServerPort == 0 {
@@ -209,8 +209,8 @@ func withUnit(duration string) string {
 	return duration
 }
 
-// shellWord quotes a text for a shell if that is necessary.
-func shellWord(text string) string {
+// shellQuote quotes a text for a shell if that is necessary.
+func shellQuote(text string) string {
 	if !strings.ContainsAny(text, " \t\n'\"\\$`*?&;|<>()#!") {
 		return text
 	}

@@ -9,12 +9,12 @@ import (
 	"github.com/weir-run/weir/internal/command/server"
 )
 
-// maxSameRuns limits how often the same command can be served from one directory at the same time.
-const maxSameRuns = 100
+// maxRunsPerDir limits how often the same command can be served from one directory at the same time.
+const maxRunsPerDir = 100
 
 // chooseFiles adds the password file and the directory for asynchronous calls to the settings, unless the user has
 // set them.
-func (r *run) chooseFiles(f runFlags) (err error) {
+func (r *runSession) chooseFiles(f runFlags) (err error) {
 	r.passwordFile = os.Getenv("WEIR_BASIC_AUTH_PASSWORD_FILE")
 	if r.passwordFile == "" && os.Getenv("WEIR_BASIC_AUTH_PASSWORD") == "" {
 		// The one of weir up, so that the user has one password for all dashboards.
@@ -55,7 +55,7 @@ func lockRunDir(name string) (dir string, unlock func(), err error) {
 	dir = first
 	for n := 2; ; n++ {
 		unlock, err = server.LockDir(dir)
-		if err == nil || n > maxSameRuns {
+		if err == nil || n > maxRunsPerDir {
 			return dir, unlock, err
 		}
 		dir = fmt.Sprintf("%s-%d", first, n)

@@ -44,7 +44,7 @@ type runFlags struct {
 
 var runModes = []string{"http", "streaming", "serializing", "classic", "static"}
 
-var runSleeps = []string{"stop", "hibernate"}
+var runSleepModes = []string{"stop", "hibernate"}
 
 // readyStartTimeout is the default of --start-timeout with a readiness path, because such servers load for a while.
 const readyStartTimeout = "2m"
@@ -97,7 +97,7 @@ func (f *runFlags) function(args []string, dir string) (_ *stack.Function, start
 	if f.readyPath != "" {
 		fn.Environment["ready_path"] = f.readyPath
 	}
-	check(slices.Contains(runSleeps, f.sleep), "sleep", f.sleep, "stop or hibernate")
+	check(slices.Contains(runSleepModes, f.sleep), "sleep", f.sleep, "stop or hibernate")
 	if f.changed("sleep") {
 		fn.Environment["handler_sleep"] = f.sleep
 	}
@@ -141,34 +141,34 @@ func (f *runFlags) function(args []string, dir string) (_ *stack.Function, start
 	return fn, startTimeout, cmp.Or(err, f.applyLabels(fn))
 }
 
-// oneCopy reports whether fn is a server, and no flag asks for more than one replica of it.
-func (f *runFlags) oneCopy(fn *stack.Function) bool {
+// isSingleReplica reports whether fn is a server, and no flag asks for more than one replica of it.
+func (f *runFlags) isSingleReplica(fn *stack.Function) bool {
 	limit, err := strconv.Atoi(cmp.Or(fn.Environment["max_inflight"], "0")) // an error for auto
 	return fn.Environment["mode"] == "http" && err == nil && limit <= 0 && max(f.spec.Min, f.spec.AtStart) <= 1 &&
 		!f.changed("max-replicas") && function.Sources{Labels: fn.Labels}.Key("weir/max") == ""
 }
 
-// launcher matches programs whose name says nothing about the application.
-var launcher = regexp.MustCompile(`^(python|node|ruby|php|perl|java|sh|bash|env|go|deno|bun|npm|npx|uv|flask|uvicorn|gunicorn|manage|main|index|start|run)[0-9.]*$`)
+// launcherPattern matches programs whose name says nothing about the application.
+var launcherPattern = regexp.MustCompile(`^(python|node|ruby|php|perl|java|sh|bash|env|go|deno|bun|npm|npx|uv|flask|uvicorn|gunicorn|manage|main|index|start|run)[0-9.]*$`)
 
 // defaultName returns the name of the program if it is the user's own or a filter, and else that of the directory.
 func defaultName(program, dir string, server bool) string {
 	name := filepath.Base(program)
 	name = strings.TrimSuffix(name, filepath.Ext(name))
-	if launcher.MatchString(name) || server && !strings.Contains(program, "/") {
+	if launcherPattern.MatchString(name) || server && !strings.Contains(program, "/") {
 		return cmp.Or(toName(filepath.Base(dir)), "app")
 	}
 	return cmp.Or(toName(name), "app")
 }
 
-var notInName = regexp.MustCompile(`[^a-z0-9]+`)
+var invalidNameChars = regexp.MustCompile(`[^a-z0-9]+`)
 
 // maxNameLength is that of a DNS label.
 const maxNameLength = 63
 
 // toName converts a text to the name of a function. It returns "" if the text has no letters or digits.
 func toName(text string) string {
-	name := strings.TrimLeft(notInName.ReplaceAllString(strings.ToLower(text), "-"), "-")
+	name := strings.TrimLeft(invalidNameChars.ReplaceAllString(strings.ToLower(text), "-"), "-")
 	return strings.TrimRight(name[:min(len(name), maxNameLength)], "-")
 }
 

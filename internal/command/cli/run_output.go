@@ -36,7 +36,7 @@ func (b briefLog) event(e function.Event) {
 	switch scaled := e.Reason == function.ScaledUp || e.Reason == function.ScaledDown; {
 	case e.Reason == function.Woken:
 		b.print("starting")
-	case e.Reason == function.Hibernates:
+	case e.Reason == function.ReasonHibernates:
 		b.print(e.Message)
 	case scaled && e.To == 0:
 		b.print("scaled to zero; the next request starts it again")
@@ -61,7 +61,7 @@ func (b briefLog) Handle(_ context.Context, record slog.Record) error {
 	text := record.Message
 	for _, a := range append(slices.Collect(record.Attrs), b.attrs...) {
 		// The provider says why a replica has not started, or has exited and so has no metrics.
-		if _, unread := a.Value.Any().(autoscaler.UnreadPodError); unread || a.Equal(slog.String("reason", string(dispatch.ReasonNotStarted))) {
+		if _, unread := a.Value.Any().(autoscaler.ScrapeError); unread || a.Equal(slog.String("reason", string(dispatch.ReasonNotStarted))) {
 			return nil
 		}
 		if a.Key != "function" && a.Key != "event" {

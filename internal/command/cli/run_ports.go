@@ -23,15 +23,15 @@ const (
 	firstRunPort = 8080
 	runPortStep  = 100
 	runPortTries = 10
-	// dashboardOffset is the distance of the dashboard's port from weir's.
-	dashboardOffset = 3
+	// dashboardPortOffset is the distance of the dashboard's port from weir's.
+	dashboardPortOffset = 3
 )
 
 var digits = regexp.MustCompile(`[0-9]+`)
 
 // openPorts opens weir's ports, except those that the user has set in variables, and adds them to the settings. It
 // avoids the ports that the command line names, because the server probably needs them.
-func (r *run) openPorts(f runFlags, args []string) error {
+func (r *runSession) openPorts(f runFlags, args []string) error {
 	named := digits.FindAllString(fmt.Sprint(args, f.env, " ", f.serverPort), -1)
 	isFree := func(port int) bool { return !slices.Contains(named, strconv.Itoa(port)) && !local.PortInUse(port) }
 	r.listeners = map[string]net.Listener{}
@@ -84,7 +84,7 @@ func (r *run) openPorts(f runFlags, args []string) error {
 	r.command.OwnPorts = []int{port}
 	if os.Getenv("WEIR_DASHBOARD_LISTEN") == "" {
 		ports := []int{0}
-		if next := port + dashboardOffset; port >= 1024 && next <= 65535 {
+		if next := port + dashboardPortOffset; port >= 1024 && next <= 65535 {
 			ports = []int{next, 0}
 		}
 		dashboard, err := open("WEIR_DASHBOARD_LISTEN", ports...)

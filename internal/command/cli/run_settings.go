@@ -20,8 +20,8 @@ import (
 
 // --env and --label, which replace what the other flags of weir run set by default.
 
-// chosenByRun are the settings of fwatchdog that --env cannot set, with what to use instead.
-var chosenByRun = map[string]string{
+// reservedRunSettings are the settings of fwatchdog that --env cannot set, with what to use instead.
+var reservedRunSettings = map[string]string{
 	"fprocess": "the command after --", "port": "--port or --server-port", "metrics_port": "WEIR_METRICS_LISTEN", "listen_address": "WEIR_LISTEN",
 }
 
@@ -30,13 +30,15 @@ var settingNames = sync.OnceValue(func() map[string]string {
 	names := map[string]string{}
 	for _, s := range append(settings.List(new(watchdog.Config)), settings.Setting{Names: []string{"max_inflight"}}, settings.Setting{Names: []string{"fprocess", "function_process"}}) {
 		for _, name := range s.Names {
-			names[name], names[prefixed(name)] = s.Names[0], s.Names[0]
+			names[name], names[withEnvPrefix(name)] = s.Names[0], s.Names[0]
 		}
 	}
 	return names
 })
 
-func prefixed(setting string) string { return settings.WatchdogPrefix + "_" + strings.ToUpper(setting) }
+func withEnvPrefix(setting string) string {
+	return settings.WatchdogPrefix + "_" + strings.ToUpper(setting)
+}
 
 // checkConflict returns an error if a flag has given a setting another value than typed does.
 func (f *runFlags) checkConflict(typed, setting string, differs bool) error {
@@ -52,9 +54,9 @@ func (f *runFlags) applyEnv(fn *stack.Function) error {
 	for _, pair := range f.env {
 		name, value, ok := strings.Cut(pair, "=")
 		setting, meant := names[name], spelling.Suggest(name, slices.Sorted(maps.Keys(names)))
-		typed[prefixed(setting)] = fmt.Sprintf("--env %.100q", pair)
-		flag, lowerCase := typed[prefixed(setting)], name == strings.ToLower(name)
-		switch isPrefixed := strings.HasPrefix(name, prefixed("")); {
+		typed[withEnvPrefix(setting)] = fmt.Sprintf("--env %.100q", pair)
+		flag, lowerCase := typed[withEnvPrefix(setting)], name == strings.ToLower(name)
+		switch isPrefixed := strings.HasPrefix(name, withEnvPrefix("")); {
 		case !ok || name == "":
 			return fmt.Errorf("%s: expected NAME=VALUE", flag)
 		case name == "PORT" && fn.Environment["mode"] == "http":
@@ -63,8 +65,8 @@ func (f *runFlags) applyEnv(fn *stack.Function) error {
 				return fmt.Errorf("%s: expected 1 to 65535, and the same as in --server-port if that is set", flag)
 			}
 			f.serverPort = int(port)
-		case chosenByRun[setting] != "":
-			return fmt.Errorf("%s: weir run sets this itself; use %s", flag, chosenByRun[setting])
+		case reservedRunSettings[setting] != "":
+			return fmt.Errorf("%s: weir run sets this itself; use %s", flag, reservedRunSettings[setting])
 		case setting != "":
 			if err := f.checkConflict(flag, setting, value != fromFlags[setting]); err != nil {
 				return err
@@ -83,27 +85,27 @@ func (f *runFlags) applyEnv(fn *stack.Function) error {
 	// With the prefix, fwatchdog takes no invalid value for a variable of the handler.
 	env := []string{"fprocess=true"}
 	for name, value := range fn.Environment {
-		env = append(env, name+"="+value, prefixed(name)+"="+strings.NewReplacer("$PORT", "1", "${PORT}", "1").Replace(value))
+		env = append(env, name+"="+value, withEnvPrefix(name)+"="+strings.NewReplacer("$PORT", "1", "${PORT}", "1").Replace(value))
 	}
 	_, err := watchdog.FromEnv(env, watchdog.ModeStreaming)
 	if invalid, ok := errors.AsType[*watchdog.ConfigError](err); ok && typed[invalid.Name] != "" {
 		return fmt.Errorf("%s: expected %s", typed[invalid.Name], invalid.Expected)
 	} else if ok && names[invalid.Name] != "" {
-		return settings.NewError(contract.Name(names[invalid.Name]), invalid.Value, invalid.Expected)
+		return settings.NewError(contract.SettingName(names[invalid.Name]), invalid.Value, invalid.Expected)
 	} else if ok {
 		return invalid
 	}
 	return err
 }
 
-// noteInherited notes the variables of weir's environment that look like settings, and that no flag sets.
-func (f *runFlags) noteInherited(environ []string) {
+// recordInheritedSettings notes the variables of weir's environment that look like settings, and that no flag sets.
+func (f *runFlags) recordInheritedSettings(environ []string) {
 	names, given := settingNames(), settings.Environ(f.env)
 	for _, name := range slices.Sorted(maps.Keys(settings.Environ(environ))) {
 		setting := names[name]
 		hasFlag := given[name] != "" || f.changed(strings.TrimPrefix(contract.RunFlags[setting], "--"))
 		if setting != "" && !hasFlag {
-			flag := cmp.Or(chosenByRun[setting], contract.Name(setting))
+			flag := cmp.Or(reservedRunSettings[setting], contract.SettingName(setting))
 			f.notes = append(f.notes, fmt.Sprintf("only the command gets the variable %s; to set it for weir run, use %s", name, flag))
 		}
 	}

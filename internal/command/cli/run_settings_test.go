@@ -64,7 +64,7 @@ func TestRunKeepsOneCopyUnlessAskedForMore(t *testing.T) {
 		f, fn, err := parseRun(t, line)
 		if err != nil {
 			t.Errorf("%s: %v", line, err)
-		} else if got := f.oneCopy(fn); got != slices.Contains(one, line) {
+		} else if got := f.isSingleReplica(fn); got != slices.Contains(one, line) {
 			t.Errorf("%s: one copy is %t", line, got)
 		}
 	}
@@ -73,7 +73,7 @@ func TestRunKeepsOneCopyUnlessAskedForMore(t *testing.T) {
 func TestRunNotesInheritedSettings(t *testing.T) {
 	for line, want := range map[string]int{"": 1, "--max-inflight 2": 0, "-e max_inflight=2": 0} {
 		f, _, _ := parseRun(t, line)
-		f.noteInherited([]string{"max_inflight=1", "PORT=3000", "HOME=/"})
+		f.recordInheritedSettings([]string{"max_inflight=1", "PORT=3000", "HOME=/"})
 		if len(f.notes) != want {
 			t.Errorf("%q: got the notes %q, want %d", line, f.notes, want)
 		}

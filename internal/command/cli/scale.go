@@ -46,8 +46,8 @@ For a lasting change, set the function's annotation weir/min, weir/max or weir/s
 		}
 		d, err := f.Describe(cmd.Context())
 		if err == nil && d.Replicas < int(n) && f.Client.Dir != "" { // Kubernetes reports the new number later
-			return fmt.Errorf("%s has only %s: see weir's log for the limit that it has reached", f.Name, countOf(d.Replicas, "replica"))
+			return fmt.Errorf("%s has only %s: see weir's log for the limit that it has reached", f.Name, pluralize(d.Replicas, "replica"))
 		}
-		return printLine(cmd.OutOrStdout(), "%s is scaled to %s; the autoscaler may change that again", f.Name, countOf(int(n), "replica"))
+		return printLine(cmd.OutOrStdout(), "%s is scaled to %s; the autoscaler may change that again", f.Name, pluralize(int(n), "replica"))
 	})
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/weir-run/weir/internal/command/server"
 )
 
-// launch is the start of a server. withLog sets config and the log; a command sets the other fields and calls serve.
-type launch struct {
+// serverLaunch is the start of a server. withLog sets config and the log; a command sets the other fields and calls serve.
+type serverLaunch struct {
 	server.Options
 	config *server.Config
 	// started, if not nil, runs beside the server. Its context is done when the shutdown begins.
@@ -30,10 +30,10 @@ type launch struct {
 
 // withLog runs a command that has settings and logs to stderr. values replace variables of the environment.
 // An error becomes the last line of the log.
-func withLog(o server.Options, values map[string]string, run func(*launch) error) error {
+func withLog(o server.Options, values map[string]string, run func(*serverLaunch) error) error {
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // otherwise a closed log pipe would stop the program
 	o.Output = logs.New(os.Stderr)
-	l, env := &launch{Options: o}, settings.Environ(os.Environ())
+	l, env := &serverLaunch{Options: o}, settings.Environ(os.Environ())
 	maps.Copy(env, values)
 	err := l.configure(env)
 	if err == nil {
@@ -48,7 +48,7 @@ func withLog(o server.Options, values map[string]string, run func(*launch) error
 }
 
 // configure reads the settings, and creates the logger that they describe.
-func (l *launch) configure(env map[string]string) (err error) {
+func (l *serverLaunch) configure(env map[string]string) (err error) {
 	l.config, err = server.ReadConfig(env)
 	if err != nil {
 		return fmt.Errorf("invalid settings:\n%w", err)
@@ -61,7 +61,7 @@ func (l *launch) configure(env map[string]string) (err error) {
 	log = slog.New(maskedLog{log.Handler()})
 	l.Log = log
 	l.Output.OnDropped = func(lines uint64) { log.Warn("log lines dropped: nobody has read stderr", "lines", lines) }
-	for name, meant := range settings.Unknown(l.config, server.Prefix, env) {
+	for name, meant := range settings.Unknown(l.config, server.EnvPrefix, env) {
 		if isClientVariable(name) {
 			continue
 		}
@@ -72,7 +72,7 @@ func (l *launch) configure(env map[string]string) (err error) {
 
 // serve runs weir and handles the signals: the first TERM or INT shuts down gracefully, the second
 // immediately; HUP reloads the stack.
-func (l *launch) serve() (err error) {
+func (l *serverLaunch) serve() (err error) {
 	if l.config.Provider == "local" {
 		l.config.Fwatchdog, err = findFwatchdog(l.config.Fwatchdog, l.Version, l.Commit)
 		if err != nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/weir-run/weir/internal/local"
 )
 
-// maxChanges is how many of the last changes of replicas are shown.
-const maxChanges = 5
+// maxShownChanges is how many of the last changes of replicas are shown.
+const maxShownChanges = 5
 
 func newStatusCommand() *cobra.Command {
 	var c connection
@@ -66,7 +66,7 @@ each replica, the settings that weir has rejected, and the last changes.`,
 		case format.json:
 			return printJSON(out, documents, "  ")
 		case len(documents) == 0:
-			note(cmd, noFunctions)
+			printNote(cmd, noFunctions)
 			return nil
 		default:
 			return statusTable(functions, states, len(c.clients) > 1).print(out)
@@ -83,9 +83,9 @@ func statusDocument(f client.Function, d *client.Description) map[string]json.Ra
 	return d.JSON
 }
 
-// decision explains the number of replicas. An older weir has no summary.
-func decision(d *client.Description) string {
-	if hasGivenUp(d) { // the autoscaler takes that for a change by a user
+// explainReplicas explains the number of replicas. An older weir has no summary.
+func explainReplicas(d *client.Description) string {
+	if hasAbortedStart(d) { // the autoscaler takes that for a change by a user
 		return "the last start has failed: scaled to zero until the next request"
 	}
 	return cmp.Or(d.Autoscaling.Summary, d.Autoscaling.Why, "no decision yet")
@@ -95,14 +95,14 @@ func decision(d *client.Description) string {
 func startProblem(d *client.Description) string {
 	for _, p := range d.Pods {
 		if p.State == "starting" && p.Reason != "" {
-			return joinKnown(": ", p.Name, p.Reason, p.Message, cmp.Or(p.Exit, p.LastExit))
+			return joinNonEmpty(": ", p.Name, p.Reason, p.Message, cmp.Or(p.Exit, p.LastExit))
 		}
 	}
 	return d.Missing
 }
 
-// hasGivenUp reports whether weir run has returned to zero because its command does not start.
-func hasGivenUp(d *client.Description) bool { return d.MissingReason == local.ReasonStartFailed }
+// hasAbortedStart reports whether weir run has returned to zero because its command does not start.
+func hasAbortedStart(d *client.Description) bool { return d.MissingReason == local.ReasonStartFailed }
 
 func statusTable(functions []client.Function, states []*client.Description, severalInstances bool) *table {
 	t := new(table)
@@ -122,14 +122,14 @@ func statusTable(functions []client.Function, states []*client.Description, seve
 		if d == nil {
 			continue
 		}
-		status := joinKnown("; ", decision(d), retriesHint(d.Async.Retries))
-		if hasGivenUp(d) || d.Async.Retries.Slowed != "" {
+		status := joinNonEmpty("; ", explainReplicas(d), retriesHint(d.Async.Retries))
+		if hasAbortedStart(d) || d.Async.Retries.Slowed != "" {
 			status += "; see weir status " + functions[i].Name
 		}
 		if len(d.Faults) > 0 {
-			status += "; " + countOf(len(d.Faults), "setting") + " rejected"
+			status += "; " + pluralize(len(d.Faults), "setting") + " rejected"
 		}
-		row(functions[i].Name, fmt.Sprintf("%d/%d", d.AvailableReplicas, d.Replicas), requestCount(d), failedShare(d), usedMemory(d.Memory), functions[i].Client.URL, status)
+		row(functions[i].Name, fmt.Sprintf("%d/%d", d.AvailableReplicas, d.Replicas), requestCount(d), failureRateText(d), usedMemory(d.Memory), functions[i].Client.URL, status)
 	}
 	return t
 }
@@ -138,8 +138,8 @@ func requestCount(d *client.Description) string {
 	return strconv.FormatFloat(d.InvocationCount, 'f', 0, 64)
 }
 
-// failedShare returns the percentage of recent requests that have failed. 0% means none, and 100% all.
-func failedShare(d *client.Description) string {
+// failureRateText returns the percentage of recent requests that have failed. 0% means none, and 100% all.
+func failureRateText(d *client.Description) string {
 	f := d.Autoscaling.Failures
 	switch {
 	case f.Requests == 0:
@@ -174,7 +174,7 @@ func memoryDetails(m function.Memory) string {
 
 func statusDetails(f client.Function, d *client.Description) *table {
 	t, e := new(table), &d.Autoscaling
-	t.row(f.Name + ": " + decision(d))
+	t.row(f.Name + ": " + explainReplicas(d))
 	t.row()
 	for _, fact := range e.Facts {
 		t.field(fact.Label, fact.Text)
@@ -183,7 +183,7 @@ func statusDetails(f client.Function, d *client.Description) *table {
 	t.field("Kept awake", e.KeptAwake)
 	t.field("Requests", requestCount(d))
 	if recent := e.Failures; recent.Requests > 0 {
-		text := fmt.Sprintf("%s (%d of %d) in the minute up to the last request, %s", failedShare(d), recent.Failed, recent.Requests, relativeTime(recent.LastRequest))
+		text := fmt.Sprintf("%s (%d of %d) in the minute up to the last request, %s", failureRateText(d), recent.Failed, recent.Requests, relativeTime(recent.LastRequest))
 		if recent.Failed > 0 {
 			text += "; see weir logs " + f.Name
 		}
@@ -198,7 +198,7 @@ func statusDetails(f client.Function, d *client.Description) *table {
 		t.field("Waited for memory", text)
 	}
 	if n := d.Memory.EarlySleeps; n > 0 {
-		t.field("Slept early", countOf(int(n), "time")+" to make room for others")
+		t.field("Slept early", pluralize(int(n), "time")+" to make room for others")
 	}
 	if h := d.Hibernation; h.Wakes > 0 {
 		t.field("Wake-ups", fmt.Sprintf("%d from hibernation; the last took %.0fms", h.Wakes, 1000*h.LastWakeSeconds))
@@ -209,7 +209,7 @@ func statusDetails(f client.Function, d *client.Description) *table {
 	}
 	addRetries(t, d.Async.Retries)
 	t.field("URL", f.Client.URL+"/function/"+f.Name)
-	if e.Why != decision(d) {
+	if e.Why != explainReplicas(d) {
 		t.field("Details", e.Why)
 	}
 	section := func(title string, rows int) {
@@ -227,7 +227,7 @@ func statusDetails(f client.Function, d *client.Description) *table {
 		} else if p.State == "started" && !p.Room {
 			state += ", full"
 		}
-		t.row("  "+p.Name, state, joinKnown(": ", p.Reason, p.Message))
+		t.row("  "+p.Name, state, joinNonEmpty(": ", p.Reason, p.Message))
 		if p.LastExit != "" {
 			t.row("    last exit: " + cmp.Or(p.Exit, p.LastExit))
 		}
@@ -240,7 +240,7 @@ func statusDetails(f client.Function, d *client.Description) *table {
 		t.row("  " + setting.String())
 	}
 	section("Last changes", len(e.Changes))
-	for _, change := range e.Changes[:min(len(e.Changes), maxChanges)] {
+	for _, change := range e.Changes[:min(len(e.Changes), maxShownChanges)] {
 		t.row("  "+relativeTime(change.At), fmt.Sprintf("%d to %d", change.From, change.To), cmp.Or(change.Summary, change.Why))
 	}
 	return t

@@ -57,7 +57,7 @@ Asynchronous calls are stored in your home directory, and continue when you star
 			if os.Getenv("WEIR_LISTEN") == "" {
 				values["WEIR_LISTEN"], values["WEIR_DASHBOARD_LISTEN"] = "127.0.0.1:8080", cmp.Or(os.Getenv("WEIR_DASHBOARD_LISTEN"), "127.0.0.1:8083")
 			}
-			return withLog(o, values, func(l *launch) error { return l.up(file) })
+			return withLog(o, values, func(l *serverLaunch) error { return l.up(file) })
 		},
 	}
 	cmd.Flags().StringVarP(&file, "file", "f", "", "the stack `FILE` (default stack.yaml, stack.yml, or the only YAML file with functions)")
@@ -65,7 +65,7 @@ Asynchronous calls are stored in your home directory, and continue when you star
 }
 
 // up builds and serves the functions of a stack file, and builds them again whenever their sources change.
-func (l *launch) up(file string) error {
+func (l *serverLaunch) up(file string) error {
 	dir, err := buildDir(file)
 	if err != nil {
 		return err

@@ -8,7 +8,7 @@ import (
 )
 
 // useProjectStore gives weir up a queue, unless a setting does. Functions are served also if that fails.
-func (l *launch) useProjectStore(file string) (unlock func()) {
+func (l *serverLaunch) useProjectStore(file string) (unlock func()) {
 	unlock = func() {}
 	err := l.config.UseDefaultStore(func() (string, error) {
 		dir, err := projectStoreDir(file)

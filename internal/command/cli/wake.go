@@ -15,8 +15,8 @@ import (
 	"github.com/weir-run/weir/internal/command/client"
 )
 
-// readyInterval is how often weir wake --wait asks whether a function is ready.
-const readyInterval = 100 * time.Millisecond
+// readyPollInterval is how often weir wake --wait asks whether a function is ready.
+const readyPollInterval = 100 * time.Millisecond
 
 func newWakeCommand() *cobra.Command {
 	var c connection
@@ -49,12 +49,12 @@ runs, the idle time starts again.`,
 		var woken []wakeUp
 		await = await || cmd.Flags().Changed("timeout")
 		for _, f := range functions {
-			w := wakeUp{Function: f, label: f.Name + whichInstance(f, functions), await: await}
+			w := wakeUp{Function: f, label: f.Name + instanceSuffix(f, functions), await: await}
 			switch err := w.start(cmd.Context()); {
 			case err == nil:
 				woken = append(woken, w)
 			case all && client.HasCode(err, contract.ErrorStopped):
-				note(cmd, "%v", err)
+				printNote(cmd, "%v", err)
 			default:
 				errs = append(errs, err)
 			}
@@ -98,12 +98,12 @@ func (w *wakeUp) report(cmd *cobra.Command, deadline time.Time) error {
 			return printLine(cmd.OutOrStdout(), "%s is ready", w.label)
 		case !w.await:
 			return printLine(cmd.OutOrStdout(), "%s is starting", w.label)
-		case hasGivenUp(d) && d.Missing != w.oldProblem:
+		case hasAbortedStart(d) && d.Missing != w.oldProblem:
 			return fmt.Errorf("%s has not started: %s; see weir logs %s", w.label, d.Missing, w.Name)
 		case time.Now().After(deadline):
-			return fmt.Errorf("%s is not ready within --timeout: %s; see weir logs %s", w.label, cmp.Or(startProblem(d), decision(d)), w.Name)
+			return fmt.Errorf("%s is not ready within --timeout: %s; see weir logs %s", w.label, cmp.Or(startProblem(d), explainReplicas(d)), w.Name)
 		}
-		if err := wait.For(cmd.Context(), readyInterval); err != nil {
+		if err := wait.For(cmd.Context(), readyPollInterval); err != nil {
 			return err
 		}
 	}

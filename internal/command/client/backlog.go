@@ -9,8 +9,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue"
 )
 
-// Extent returns what the function has in the store now.
-func (f Function) Extent(ctx context.Context) (e queue.Extent, err error) {
+// BacklogSnapshot returns what the function has in the store now.
+func (f Function) BacklogSnapshot(ctx context.Context) (e queue.BacklogSnapshot, err error) {
 	err = f.Client.get(ctx, "/system/async-backlog?function="+url.QueryEscape(f.Name), &e)
 	if HasStatus(err, http.StatusNotFound) {
 		err = fmt.Errorf("the weir at %s is too old to change all calls at once: update it, or give the IDs", f.Client.URL)
@@ -19,7 +19,7 @@ func (f Function) Extent(ctx context.Context) (e queue.Extent, err error) {
 }
 
 // CancelAll cancels the calls of an Extent. After an error, total has those of the pages before.
-func (f Function) CancelAll(ctx context.Context, e queue.Extent) (total queue.CanceledPage, err error) {
+func (f Function) CancelAll(ctx context.Context, e queue.BacklogSnapshot) (total queue.CanceledPage, err error) {
 	for after := uint64(0); ; {
 		var page queue.CanceledPage
 		path := fmt.Sprintf("/system/async-calls?function=%s&after=%d&through=%d", url.QueryEscape(f.Name), after, e.LastCall)
@@ -35,7 +35,7 @@ func (f Function) CancelAll(ctx context.Context, e queue.Extent) (total queue.Ca
 }
 
 // DeleteAll deletes the dead letters of an Extent, and returns how many.
-func (f Function) DeleteAll(ctx context.Context, e queue.Extent) (int, error) {
+func (f Function) DeleteAll(ctx context.Context, e queue.BacklogSnapshot) (int, error) {
 	var result struct{ Deleted int }
 	path := fmt.Sprintf("/system/dead-letters?function=%s&through=%d", url.QueryEscape(f.Name), e.LastDeadLetter)
 	_, err := f.Client.do(ctx, http.MethodDelete, path, nil, &result)

@@ -29,8 +29,8 @@ const (
 	requestTimeout = 15 * time.Second
 	// submitTimeout is longer than weir waits for the body of a call and for its store.
 	submitTimeout = 75 * time.Second
-	// maxResponse has room for a dead letter with the largest body and result, in base64.
-	maxResponse = 64 << 20
+	// maxResponseBytes has room for a dead letter with the largest body and result, in base64.
+	maxResponseBytes = 64 << 20
 	// maxErrorText limits the text of an error response.
 	maxErrorText = 1 << 10
 )
@@ -130,10 +130,10 @@ func (c *Client) Identify(ctx context.Context) error {
 	case response.StatusCode >= http.StatusInternalServerError:
 		return fmt.Errorf("%s responds with status %d: if it is a proxy in front of weir, check that weir runs", c.URL, response.StatusCode)
 	}
-	return c.notWeir(fmt.Sprintf("/system/info has status %d", response.StatusCode))
+	return c.notWeirError(fmt.Sprintf("/system/info has status %d", response.StatusCode))
 }
 
-func (c *Client) notWeir(why string) error {
+func (c *Client) notWeirError(why string) error {
 	return fmt.Errorf("%s is not weir's API (%s): use the address of the gateway (port 8080 by default) without the path of a function; an Ingress must publish /system/", c.URL, why)
 }
 
@@ -178,7 +178,7 @@ func (c *Client) send(ctx context.Context, method, path string, body any) (*http
 		return nil, err
 	}
 	r.SetBasicAuth(c.User, c.Password)
-	r.Header.Set("Accept", "application/json, "+contract.LogType)
+	r.Header.Set("Accept", "application/json, "+contract.LogContentType)
 	response, err := c.roundTrip(r)
 	if err != nil || response.StatusCode/100 == 2 {
 		return response, err
@@ -221,12 +221,12 @@ func (c *Client) doWithin(ctx context.Context, timeout time.Duration, method, pa
 		return nil, err
 	}
 	defer response.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(response.Body, maxResponse))
+	text, err := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes))
 	if err != nil {
 		return nil, c.connectionError(ctx, err)
 	}
 	if result != nil && json.Unmarshal(text, result) != nil {
-		return nil, c.notWeir("the response is not the expected JSON")
+		return nil, c.notWeirError("the response is not the expected JSON")
 	}
 	return response.Header, nil
 }

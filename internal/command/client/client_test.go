@@ -60,7 +60,7 @@ func TestInstancesOfOtherNetworksAreIgnored(t *testing.T) {
 	if all, _ := Instances(dir, dir); len(all) != 1 {
 		t.Fatal(all)
 	}
-	files, _ := records(dir)
+	files, _ := instanceFiles(dir)
 	if err := os.WriteFile(files[0], []byte(`{"listen":"127.0.0.1:1","network":"a container"}`), 0o600); err != nil {
 		t.Fatal(err)
 	}

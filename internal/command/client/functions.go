@@ -85,9 +85,9 @@ func (f Function) Describe(ctx context.Context) (*Description, error) {
 	}
 	d := new(Description)
 	if json.Unmarshal(text, d) != nil || json.Unmarshal(text, &d.JSON) != nil || d.JSON == nil {
-		return nil, f.Client.notWeir("the response does not describe a function")
+		return nil, f.Client.notWeirError("the response does not describe a function")
 	}
-	d.fillFromOlder()
+	d.fillFromLegacy()
 	return d, nil
 }
 

@@ -19,8 +19,8 @@ import (
 
 const (
 	recordPrefix = "instance-"
-	// maxRecord is much more than a record needs for its path.
-	maxRecord = 64 << 10
+	// maxRecordBytes is much more than a record needs for its path.
+	maxRecordBytes = 64 << 10
 )
 
 // Instance is what a weir on this machine records for the other commands of its user. The weir
@@ -37,8 +37,8 @@ type Instance struct {
 	Network string `json:"network"`
 }
 
-// network identifies the running kernel and the network namespace. It is empty without /proc.
-func network() string {
+// networkNamespaceID identifies the running kernel and the network namespace. It is empty without /proc.
+func networkNamespaceID() string {
 	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	namespace, _ := os.Readlink("/proc/self/ns/net")
 	return strings.TrimSpace(string(boot)) + namespace
@@ -50,9 +50,9 @@ func (i Instance) Record(dir string) (remove func(), err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
-	old, _ := records(dir) // if dir cannot be read, the next steps fail too
+	old, _ := instanceFiles(dir) // if dir cannot be read, the next steps fail too
 	for _, file := range old {
-		if _, err := readRecord(file); errors.Is(err, errEnded) {
+		if _, err := readRecord(file); errors.Is(err, errInstanceEnded) {
 			_ = os.Remove(file)
 		}
 	}
@@ -60,7 +60,7 @@ func (i Instance) Record(dir string) (remove func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	i.Network = network()
+	i.Network = networkNamespaceID()
 	file := filepath.Join(dir, recordPrefix+rand.Text()+".json")
 	// The file gets its name when it is locked and complete.
 	if err = errors.Join(unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB), json.NewEncoder(f).Encode(i)); err == nil {
@@ -72,7 +72,7 @@ func (i Instance) Record(dir string) (remove func(), err error) {
 	return func() { _, _ = os.Remove(file), f.Close() }, nil
 }
 
-func records(dir string) (files []string, err error) {
+func instanceFiles(dir string) (files []string, err error) {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
 		if e.Type().IsRegular() && strings.HasPrefix(e.Name(), recordPrefix) && strings.HasSuffix(e.Name(), ".json") {
@@ -82,7 +82,7 @@ func records(dir string) (files []string, err error) {
 	return files, err
 }
 
-var errEnded = errors.New("the instance has ended")
+var errInstanceEnded = errors.New("the instance has ended")
 
 func readRecord(file string) (i Instance, err error) {
 	f, err := os.OpenFile(file, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
@@ -92,20 +92,20 @@ func readRecord(file string) (i Instance, err error) {
 	defer f.Close()
 	switch err := unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB); {
 	case err == nil:
-		return i, errEnded
+		return i, errInstanceEnded
 	case !errors.Is(err, unix.EWOULDBLOCK):
 		return i, err
 	}
-	err = json.NewDecoder(io.LimitReader(f, maxRecord)).Decode(&i)
+	err = json.NewDecoder(io.LimitReader(f, maxRecordBytes)).Decode(&i)
 	return i, err
 }
 
 // Instances returns the running instances that are recorded in dirs, sorted by address. denied is
 // a directory that the user may not read, or "".
 func Instances(dirs ...string) (all []Instance, denied string) {
-	here := network()
+	here := networkNamespaceID()
 	for _, dir := range dirs {
-		files, err := records(dir)
+		files, err := instanceFiles(dir)
 		if errors.Is(err, os.ErrPermission) {
 			denied = dir
 		}

@@ -2,8 +2,8 @@ package client
 
 import "strings"
 
-// fillFromOlder is only for an older weir, whose description has some values only as parts of sentences.
-func (d *Description) fillFromOlder() {
+// fillFromLegacy is only for an older weir, whose description has some values only as parts of sentences.
+func (d *Description) fillFromLegacy() {
 	if d.MissingReason == "" {
 		d.MissingReason, _, _ = strings.Cut(d.Missing, ":")
 	}

@@ -13,7 +13,7 @@ func TestDescriptionOfOlderWeir(t *testing.T) {
 		{"lastExit": "exit status 3; last output: a | b", "exit": "exit status 3", "lastOutput": ["a | b"]}]}`), &d); err != nil {
 		t.Fatal(err)
 	}
-	d.fillFromOlder()
+	d.fillFromLegacy()
 	if older := d.Pods[0]; d.MissingReason != "StartFailed" || older.Exit != "exit status 3" || !slices.Equal(older.LastOutput, []string{"a", "b"}) {
 		t.Errorf("got %+v, want the reason, the exit and two lines from the sentences", d)
 	}

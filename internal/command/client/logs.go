@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// logSilence is the time after which a connection counts as broken: weir sends an empty line every 15 s.
-	logSilence = time.Minute
+	// logIdleTimeout is the time after which a connection counts as broken: weir sends an empty line every 15 s.
+	logIdleTimeout = time.Minute
 	// maxLogMessage has room for the longest line, with each of its bytes escaped.
 	maxLogMessage = 1 << 20
 )
@@ -30,7 +30,7 @@ func (f Function) Logs(ctx context.Context, r logs.Request, yield func(logs.Mess
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silence := time.AfterFunc(logSilence, func() { cancel(context.DeadlineExceeded) })
+	silence := time.AfterFunc(logIdleTimeout, func() { cancel(context.DeadlineExceeded) })
 	defer silence.Stop()
 	response, err := f.Client.send(ctx, http.MethodGet, "/system/logs?"+query.Encode(), nil)
 	if err != nil {
@@ -39,7 +39,7 @@ func (f Function) Logs(ctx context.Context, r logs.Request, yield func(logs.Mess
 	defer response.Body.Close()
 	lines := bufio.NewScanner(response.Body)
 	lines.Buffer(nil, maxLogMessage)
-	for ; lines.Scan(); silence.Reset(logSilence) {
+	for ; lines.Scan(); silence.Reset(logIdleTimeout) {
 		silence.Stop() // yield may wait for a pager
 		if len(lines.Bytes()) == 0 {
 			continue

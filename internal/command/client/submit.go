@@ -17,9 +17,9 @@ const (
 	// ParallelCalls is how many calls of Submit reuse their connections at once.
 	ParallelCalls        = 32
 	HeaderIdempotencyKey = "Idempotency-Key"
-	// largeBody is from which size a body waits for weir's consent. If weir rejected it while it is sent, the response
+	// expectContinueSize is from which size a body waits for weir's consent. If weir rejected it while it is sent, the response
 	// could be lost with the connection.
-	largeBody = 64 << 10
+	expectContinueSize = 64 << 10
 )
 
 // ErrNoResults means that weir lacks the route of Results.
@@ -35,7 +35,7 @@ func (c *Client) Submit(ctx context.Context, function, path string, header http.
 	}
 	r.Header = header.Clone()
 	r.Header.Set("Accept-Encoding", "identity") // otherwise Go asks for gzip, and weir would store that
-	if len(body) > largeBody {
+	if len(body) > expectContinueSize {
 		r.Header.Set("Expect", "100-continue")
 	}
 	response, err := c.roundTrip(r)

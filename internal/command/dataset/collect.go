@@ -14,13 +14,13 @@ import (
 )
 
 const (
-	// The pause at the end of the feed doubles from minPause to maxPause while no result arrives.
-	minPause = 50 * time.Millisecond
-	maxPause = 400 * time.Millisecond
+	// The pause at the end of the feed doubles from minPollInterval to maxPollInterval while no result arrives.
+	minPollInterval = 50 * time.Millisecond
+	maxPollInterval = 400 * time.Millisecond
 	// searchInterval is after how long without a result calls are looked up by their IDs.
 	searchInterval = 30 * time.Second
-	// enoughOpen is after how many calls that have not ended such a search stops. The run must wait for these anyway.
-	enoughOpen = 20
+	// maxOpenCallsPerSearch is after how many calls that have not ended such a search stops. The run must wait for these anyway.
+	maxOpenCallsPerSearch = 20
 )
 
 // collector writes the results of a Run.
@@ -30,15 +30,15 @@ type collector struct {
 	searchAt time.Time
 }
 
-// follow returns when the whole input has its results.
-func (c *collector) follow(ctx context.Context) error {
-	for pause := minPause; ; pause = min(2*pause, maxPause) {
+// followResults returns when the whole input has its results.
+func (c *collector) followResults(ctx context.Context) error {
+	for pause := minPollInterval; ; pause = min(2*pause, maxPollInterval) {
 		before := c.Progress().Done
 		if err := c.catchUp(ctx); err != nil {
 			return err
 		}
 		if time.Now().After(c.searchAt) {
-			if err := c.search(ctx); err != nil {
+			if err := c.lookUpMissing(ctx); err != nil {
 				return err
 			}
 			c.searchAt = time.Now().Add(searchInterval)
@@ -47,7 +47,7 @@ func (c *collector) follow(ctx context.Context) error {
 			return nil
 		}
 		if c.Progress().Done > before {
-			pause, c.searchAt = minPause, time.Now().Add(searchInterval)
+			pause, c.searchAt = minPollInterval, time.Now().Add(searchInterval)
 		}
 		if err := wait.For(ctx, pause); err != nil {
 			return err
@@ -65,7 +65,7 @@ func (c *collector) isComplete() bool {
 func (c *collector) catchUp(ctx context.Context) error {
 	for {
 		var page queue.ResultPage
-		err := c.link.repeat(ctx, func(weir *client.Client) (err error) {
+		err := c.link.retry(ctx, func(weir *client.Client) (err error) {
 			if c.journal.hasPosition {
 				page, err = weir.Results(ctx, c.Function, c.callIDPrefix(), c.journal.position)
 			} else {
@@ -78,7 +78,7 @@ func (c *collector) catchUp(ctx context.Context) error {
 		}
 		for i := range page.Calls {
 			if line, err := strconv.ParseUint(strings.TrimPrefix(page.Calls[i].CallID, c.callIDPrefix()), 10, 31); err == nil && line > 0 {
-				if err := c.finish(resultOf(int(line), &page.Calls[i])); err != nil {
+				if err := c.writeResult(resultOf(int(line), &page.Calls[i])); err != nil {
 					return err
 				}
 			}
@@ -101,28 +101,28 @@ func (c *collector) advance(page queue.ResultPage) error {
 	return c.journal.addPosition(page.Next)
 }
 
-// search looks up the oldest calls without a result. The feed lacks those whose results have expired.
-func (c *collector) search(ctx context.Context) error {
+// lookUpMissing looks up the oldest calls without a result. The feed lacks those whose results have expired.
+func (c *collector) lookUpMissing(ctx context.Context) error {
 	var failure error
 	open := 0
-	err := c.journal.scan(func(a accepted) bool {
+	err := c.journal.scan(func(a acceptedCall) bool {
 		if c.hasResult(a.line) {
 			return true
 		}
 		var call queue.Call
-		failure = c.link.repeat(ctx, func(weir *client.Client) (err error) {
+		failure = c.link.retry(ctx, func(weir *client.Client) (err error) {
 			call, err = weir.Call(ctx, a.id)
 			return err
 		})
 		switch {
 		case client.HasStatus(failure, http.StatusNotFound):
-			failure = c.finish(Result{Line: a.line, ID: a.id, State: expired, Reason: "weir does not have the call any more; it has probably run"})
+			failure = c.writeResult(Result{Line: a.line, ID: a.id, State: expired, Reason: "weir does not have the call any more; it has probably run"})
 		case failure == nil && call.State.Ended():
-			failure = c.finish(resultOf(a.line, &call))
+			failure = c.writeResult(resultOf(a.line, &call))
 		default:
 			open++
 		}
-		return failure == nil && open < enoughOpen
+		return failure == nil && open < maxOpenCallsPerSearch
 	}, func(uint64) {})
 	return cmp.Or(failure, err)
 }

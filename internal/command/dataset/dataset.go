@@ -48,7 +48,7 @@ type Progress struct {
 // Run processes one dataset.
 type Run struct {
 	Config
-	link link
+	link retryingClient
 
 	mu        sync.Mutex // guards the fields below, and the writes to the files
 	journal   journal
@@ -63,7 +63,7 @@ type Run struct {
 // New returns a Run that has not begun.
 func New(cfg Config) *Run {
 	r := &Run{Config: cfg, noted: map[string]bool{}}
-	r.link = link{connect: cfg.Weir, notef: cfg.Notef, weir: cfg.Weir()}
+	r.link = retryingClient{connect: cfg.Weir, notef: cfg.Notef, weir: cfg.Weir()}
 	return r
 }
 
@@ -88,7 +88,7 @@ func (r *Run) Do(ctx context.Context) (err error) {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return r.submitAll(ctx) })
 	if !r.NoWait {
-		group.Go(func() error { return c.follow(ctx) })
+		group.Go(func() error { return c.followResults(ctx) })
 	}
 	return group.Wait()
 }
@@ -127,26 +127,26 @@ func (r *Run) prepare() error {
 	}
 }
 
-// finish writes a result, unless its line has one.
-func (r *Run) finish(result Result) error {
+// writeResult writes a result, unless its line has one.
+func (r *Run) writeResult(result Result) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.ledger.finish(result.Line, result.State == succeeded) {
+	if !r.ledger.recordResult(result.Line, result.State == succeeded) {
 		return nil
 	}
 	switch {
 	case result.State == rejected:
 		r.Notef("line %d was not queued: %s", result.Line, result.Reason)
 	case result.State == expired:
-		r.noteOnce(expired, "the result of line %d has expired (WEIR_ASYNC_RESULT_TIME), and others may have too: look for the state %q", result.Line, expired)
+		r.warnOnce(expired, "the result of line %d has expired (WEIR_ASYNC_RESULT_TIME), and others may have too: look for the state %q", result.Line, expired)
 	case result.Cut:
-		r.noteOnce("cut", `the response to line %d has %d bytes, and was cut: raise WEIR_ASYNC_RESULT_SIZE. All such results have "cut":true`, result.Line, result.Size)
+		r.warnOnce("cut", `the response to line %d has %d bytes, and was cut: raise WEIR_ASYNC_RESULT_SIZE. All such results have "cut":true`, result.Line, result.Size)
 	}
 	return r.Encode(r.Output, result)
 }
 
-// noteOnce needs mu.
-func (r *Run) noteOnce(kind, format string, args ...any) {
+// warnOnce needs mu.
+func (r *Run) warnOnce(kind, format string, args ...any) {
 	if !r.noted[kind] {
 		r.noted[kind] = true
 		r.Notef(format, args...)

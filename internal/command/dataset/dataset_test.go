@@ -77,7 +77,7 @@ func TestFilesOfVersion1Open(t *testing.T) {
 	}
 	for i, body := range []string{"b", "new", "a"} {
 		rec := record{line: i + 1, body: []byte(body)}
-		if isNew, err := r.note(i, rec, false); err != nil || isNew != (body == "new") {
+		if isNew, err := r.recordInput(i, rec, false); err != nil || isNew != (body == "new") {
 			t.Errorf("line %d: new: %v, %v", rec.line, isNew, err)
 		}
 	}

@@ -66,14 +66,14 @@ func (r *Run) loadResults() error {
 		number++
 		damaged = json.Unmarshal(text, &result) != nil || result.Line < 1 || result.Line > math.MaxInt32
 		if !damaged {
-			r.ledger.finish(result.Line, result.State == succeeded)
+			r.ledger.recordResult(result.Line, result.State == succeeded)
 		}
 		return !damaged
 	})
 	if damaged {
 		return fmt.Errorf("line %d of %s is not a result: undo that change, or use another file for --results", number, r.ResultsFile)
 	}
-	return errors.Join(err, cutUnfinishedLine(r.results))
+	return errors.Join(err, truncatePartialLine(r.results))
 }
 
 func (r *Run) close() error {

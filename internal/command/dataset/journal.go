@@ -13,7 +13,7 @@ import (
 	"strings"
 )
 
-// A journal is a text file that only grows. Its first line is a journalHead in JSON. Each other line is one of
+// A journal is a text file that only grows. Its first line is a journalHeader in JSON. Each other line is one of
 //
 //	a LINE CHECKSUM ID    weir has accepted this line of the input as that call
 //	r NUMBER              the results up to this number of weir's feed have been written
@@ -21,7 +21,7 @@ import (
 // It contains the IDs of calls, so only its owner may read it.
 type journal struct {
 	file *os.File
-	journalHead
+	journalHeader
 	// position is the last NUMBER. hasPosition is false without one.
 	position    uint64
 	hasPosition bool
@@ -32,7 +32,7 @@ const (
 	journalSuffix  = ".journal"
 )
 
-type journalHead struct {
+type journalHeader struct {
 	Version int `json:"version"`
 	// Run begins the X-Call-Id of each call, and Secret its Idempotency-Key.
 	Run    string `json:"run"`
@@ -43,26 +43,26 @@ type journalHead struct {
 
 // begin empties the journal for a new run.
 func (j *journal) begin(request string) error {
-	j.journalHead = journalHead{journalVersion, strings.ToLower(rand.Text()[:16]), rand.Text(), request}
+	j.journalHeader = journalHeader{journalVersion, strings.ToLower(rand.Text()[:16]), rand.Text(), request}
 	if err := j.file.Truncate(0); err != nil {
 		return err
 	}
-	return json.NewEncoder(j.file).Encode(j.journalHead)
+	return json.NewEncoder(j.file).Encode(j.journalHeader)
 }
 
 // load reads the journal of an earlier run into l.
 func (j *journal) load(request string, l *ledger) error {
-	if err := cutUnfinishedLine(j.file); err != nil {
+	if err := truncatePartialLine(j.file); err != nil {
 		return err
 	}
-	err := j.scan(func(c accepted) bool {
+	err := j.scan(func(c acceptedCall) bool {
 		l.at(c.line).checksum = c.checksum
 		return true
 	}, func(position uint64) { j.position, j.hasPosition = position, true })
 	if err != nil {
 		return err
 	}
-	switch err := json.NewDecoder(io.NewSectionReader(j.file, 0, math.MaxInt64)).Decode(&j.journalHead); {
+	switch err := json.NewDecoder(io.NewSectionReader(j.file, 0, math.MaxInt64)).Decode(&j.journalHeader); {
 	case err != nil || j.Version == 0:
 		return fmt.Errorf("%s is not a journal of weir calls submit: use another file for --results", j.file.Name())
 	case j.Version > journalVersion:
@@ -73,14 +73,14 @@ func (j *journal) load(request string, l *ledger) error {
 	return nil
 }
 
-// accepted is a line of the input that has become a call.
-type accepted struct {
+// acceptedCall is a line of the input that has become a call.
+type acceptedCall struct {
 	line     int
 	checksum uint32
 	id       string
 }
 
-func (j *journal) addAccepted(c accepted) error {
+func (j *journal) addAccepted(c acceptedCall) error {
 	_, err := fmt.Fprintf(j.file, "a %d %x %s\n", c.line, c.checksum, c.id)
 	return err
 }
@@ -92,13 +92,13 @@ func (j *journal) addPosition(position uint64) error {
 }
 
 // scan reads the journal from its beginning, until onAccepted returns false. Others may add to it meanwhile.
-func (j *journal) scan(onAccepted func(accepted) bool, onPosition func(uint64)) error {
+func (j *journal) scan(onAccepted func(acceptedCall) bool, onPosition func(uint64)) error {
 	return eachLine(j.file, func(text []byte) bool {
 		switch f := strings.Fields(string(text)); {
 		case len(f) == 4 && f[0] == "a":
 			line, err1 := strconv.ParseUint(f[1], 10, 31)
 			checksum, err2 := strconv.ParseUint(f[2], 16, 32)
-			return errors.Join(err1, err2) != nil || onAccepted(accepted{int(line), uint32(checksum), f[3]})
+			return errors.Join(err1, err2) != nil || onAccepted(acceptedCall{int(line), uint32(checksum), f[3]})
 		case len(f) == 2 && f[0] == "r":
 			if position, err := strconv.ParseUint(f[1], 10, 64); err == nil {
 				onPosition(position)
@@ -121,8 +121,8 @@ func eachLine(f *os.File, do func(text []byte) bool) error {
 	}
 }
 
-// cutUnfinishedLine removes what a killed run has written of its last line.
-func cutUnfinishedLine(f *os.File) error {
+// truncatePartialLine removes what a killed run has written of its last line.
+func truncatePartialLine(f *os.File) error {
 	var size int64
 	if err := eachLine(f, func(text []byte) bool { size += int64(len(text)); return true }); err != nil {
 		return err

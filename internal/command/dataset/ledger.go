@@ -33,8 +33,8 @@ func (l *ledger) at(line int) *entry {
 	return &l.pages[page][line%pageSize]
 }
 
-// read notes a record of the input, and reports whether it must be submitted.
-func (l *ledger) read(r record) (isNew bool) {
+// recordInput notes a record of the input, and reports whether it must be submitted.
+func (l *ledger) recordInput(r record) (isNew bool) {
 	e := l.at(r.line)
 	e.read = true
 	l.records++
@@ -44,8 +44,8 @@ func (l *ledger) read(r record) (isNew bool) {
 	return !e.done && e.checksum == 0
 }
 
-// finish notes a result, and reports whether it is the first of its line.
-func (l *ledger) finish(line int, succeeded bool) bool {
+// recordResult notes a result, and reports whether it is the first of its line.
+func (l *ledger) recordResult(line int, succeeded bool) bool {
 	e := l.at(line)
 	if e.done {
 		return false
@@ -61,10 +61,10 @@ func (l *ledger) finish(line int, succeeded bool) bool {
 	return true
 }
 
-// changedError says that the input is not that of an earlier run.
-type changedError struct{ line int }
+// inputChangedError says that the input is not that of an earlier run.
+type inputChangedError struct{ line int }
 
-func (e changedError) Error() string {
+func (e inputChangedError) Error() string {
 	return fmt.Sprintf("the input has changed at line %d since the results were begun: restore it, or use another file for --results", e.line)
 }
 
@@ -74,7 +74,7 @@ func (l *ledger) compare(previous int, r record) error {
 		return err
 	}
 	if sum := l.at(r.line).checksum; sum != 0 && sum != r.checksum() {
-		return changedError{r.line}
+		return inputChangedError{r.line}
 	}
 	return nil
 }
@@ -85,7 +85,7 @@ func (l *ledger) compareEnd(last int) error { return l.compareBlank(last+1, len(
 func (l *ledger) compareBlank(from, to int) error {
 	for line := from; line < to; line++ {
 		if l.at(line).checksum != 0 {
-			return changedError{line}
+			return inputChangedError{line}
 		}
 	}
 	return nil

@@ -18,19 +18,19 @@ import (
 )
 
 const (
-	// maxBytes limits the records that are on their way, except that one is always allowed.
-	maxBytes = 8 << 20
+	// maxInFlightBytes limits the records that are on their way, except that one is always allowed.
+	maxInFlightBytes = 8 << 20
 	// maxPending limits the records without a result. weir keeps a million results and keys, so it deletes none before it is collected.
 	maxPending = 200_000
 )
 
-// OwnHeaders are set for each call, so Config.Header must not have them.
-var OwnHeaders = []string{contract.HeaderCallID, client.HeaderIdempotencyKey}
+// ReservedHeaders are set for each call, so Config.Header must not have them.
+var ReservedHeaders = []string{contract.HeaderCallID, client.HeaderIdempotencyKey}
 
 // submitAll queues the records that weir has not accepted yet.
 func (r *Run) submitAll(ctx context.Context) error {
 	senders, ctx := errgroup.WithContext(ctx)
-	records, memory := make(chan record), semaphore.NewWeighted(maxBytes)
+	records, memory := make(chan record), semaphore.NewWeighted(maxInFlightBytes)
 	// Nothing waits for this goroutine, because a read from a pipe or a terminal cannot be interrupted.
 	readErr := make(chan error, 1)
 	go func() {
@@ -67,7 +67,7 @@ func (r *Run) submitAll(ctx context.Context) error {
 	return nil
 }
 
-func (r record) weight() int64 { return min(int64(len(r.body)), maxBytes) }
+func (r record) weight() int64 { return min(int64(len(r.body)), maxInFlightBytes) }
 
 // readAll sends the new records of the input to a channel.
 func (r *Run) readAll(ctx context.Context, to chan<- record, memory *semaphore.Weighted) error {
@@ -76,7 +76,7 @@ func (r *Run) readAll(ctx context.Context, to chan<- record, memory *semaphore.W
 		if err != nil && err != io.EOF {
 			return fmt.Errorf("read the input: %w", err)
 		}
-		isNew, changed := r.note(last, rec, err == io.EOF)
+		isNew, changed := r.recordInput(last, rec, err == io.EOF)
 		if changed != nil || err == io.EOF {
 			return changed
 		}
@@ -85,7 +85,7 @@ func (r *Run) readAll(ctx context.Context, to chan<- record, memory *semaphore.W
 			continue
 		}
 		for !r.NoWait && r.pending() > maxPending {
-			if err := wait.For(ctx, maxPause); err != nil {
+			if err := wait.For(ctx, maxPollInterval); err != nil {
 				return err
 			}
 		}
@@ -106,8 +106,8 @@ func (r *Run) pending() int {
 	return r.ledger.pending
 }
 
-// note enters the record after the line last, or the end of the input, into the ledger.
-func (r *Run) note(last int, rec record, end bool) (isNew bool, err error) {
+// recordInput enters the record after the line last, or the end of the input, into the ledger.
+func (r *Run) recordInput(last int, rec record, end bool) (isNew bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if end {
@@ -116,12 +116,12 @@ func (r *Run) note(last int, rec record, end bool) (isNew bool, err error) {
 	if err := r.ledger.compare(last, rec); err != nil {
 		return false, err
 	}
-	return r.ledger.read(rec), nil
+	return r.ledger.recordInput(rec), nil
 }
 
 func (r *Run) submit(ctx context.Context, rec record) error {
 	if rec.tooLong {
-		return r.finish(Result{Line: rec.line, State: rejected, Reason: fmt.Sprintf("it has more than %d bytes, which no WEIR_ASYNC_MAX_BODY allows", maxLine)})
+		return r.writeResult(Result{Line: rec.line, State: rejected, Reason: fmt.Sprintf("it has more than %d bytes, which no WEIR_ASYNC_MAX_BODY allows", maxLine)})
 	}
 	header := http.Header{"Content-Type": {"text/plain; charset=utf-8"}}
 	if (rec.body[0] == '{' || rec.body[0] == '[') && json.Valid(rec.body) {
@@ -133,19 +133,19 @@ func (r *Run) submit(ctx context.Context, rec record) error {
 	header[contract.HeaderCallID] = []string{r.callIDPrefix() + strconv.Itoa(rec.line)}
 	header[client.HeaderIdempotencyKey] = []string{fmt.Sprintf("%s-%d-%x", r.journal.Secret, rec.line, rec.checksum())}
 	var id string
-	err := r.link.repeat(ctx, func(weir *client.Client) (err error) {
+	err := r.link.retry(ctx, func(weir *client.Client) (err error) {
 		// A request that Ctrl-C has ended may have been accepted, and the journal would not know.
 		id, err = weir.Submit(context.WithoutCancel(ctx), r.Function, r.Path, header, rec.body)
 		return err
 	})
 	if client.HasStatus(err, http.StatusRequestEntityTooLarge) {
-		return r.finish(Result{Line: rec.line, State: rejected, Status: http.StatusRequestEntityTooLarge, Reason: err.Error()})
+		return r.writeResult(Result{Line: rec.line, State: rejected, Status: http.StatusRequestEntityTooLarge, Reason: err.Error()})
 	} else if err != nil {
 		return err
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err := r.journal.addAccepted(accepted{rec.line, rec.checksum(), id}); err != nil || !r.NoWait || r.ResultsFile != "" {
+	if err := r.journal.addAccepted(acceptedCall{rec.line, rec.checksum(), id}); err != nil || !r.NoWait || r.ResultsFile != "" {
 		return err
 	}
 	return r.Encode(r.Output, Result{Line: rec.line, ID: id, State: string(queue.Queued)})

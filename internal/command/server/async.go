@@ -22,21 +22,21 @@ import (
 )
 
 const (
-	// reopenInterval is the time between two attempts to connect to NATS servers.
-	reopenInterval = time.Second
-	// repairInterval is the time between two attempts to open WEIR_DATA_DIR, which somebody has to
+	// reconnectInterval is the time between two attempts to connect to NATS servers.
+	reconnectInterval = time.Second
+	// dataDirRetryInterval is the time between two attempts to open WEIR_DATA_DIR, which somebody has to
 	// repair.
-	repairInterval = 30 * time.Second
-	// aloneTimeout is how long weir waits for another instance to stop before it opens
+	dataDirRetryInterval = 30 * time.Second
+	// soleInstanceTimeout is how long weir waits for another instance to stop before it opens
 	// WEIR_DATA_DIR: during an update the old pod may still run.
-	aloneTimeout = time.Minute
+	soleInstanceTimeout = time.Minute
 )
 
 // newQueue returns the queue of asynchronous calls, whose store is not open yet.
 func (w *Server) newQueue() *queue.Lazy {
-	c := queue.LazyConfig{Setting: "WEIR_NATS_URL", Interval: reopenInterval, Log: w.log}
-	if w.config.embedded() {
-		c.Setting, c.Interval = cmp.Or(w.config.defaultStore, "WEIR_DATA_DIR="+w.config.DataDir), repairInterval
+	c := queue.LazyConfig{Setting: "WEIR_NATS_URL", Interval: reconnectInterval, Log: w.log}
+	if w.config.usesEmbeddedNATS() {
+		c.Setting, c.Interval = cmp.Or(w.config.defaultStore, "WEIR_DATA_DIR="+w.config.DataDir), dataDirRetryInterval
 	}
 	c.Open = func(ctx context.Context) (queue.Config, io.Closer, error) {
 		store, err := jetstream.Open(ctx, w.storeConfig())
@@ -44,7 +44,7 @@ func (w *Server) newQueue() *queue.Lazy {
 			return queue.Config{}, nil, err
 		}
 		if w.config.defaultStore != "" {
-			w.logEarlierCalls(ctx, store)
+			w.logUnfinishedCalls(ctx, store)
 		}
 		return w.queueConfig(store), store, nil
 	}
@@ -53,20 +53,20 @@ func (w *Server) newQueue() *queue.Lazy {
 
 // runQueue processes calls until ctx is done.
 func (w *Server) runQueue(ctx context.Context) error {
-	if w.config.embedded() && w.cluster != nil {
-		if err := w.waitAlone(ctx); err != nil {
+	if w.config.usesEmbeddedNATS() && w.cluster != nil {
+		if err := w.awaitSoleInstance(ctx); err != nil {
 			return err
 		}
 	}
 	return w.async.Run(ctx, w.gateway)
 }
 
-// waitAlone waits until there are no other instances of weir in this release. With embedded
+// awaitSoleInstance waits until there are no other instances of weir in this release. With embedded
 // stores, they would not know each other's calls.
-func (w *Server) waitAlone(ctx context.Context) error {
+func (w *Server) awaitSoleInstance(ctx context.Context) error {
 	logged := false
-	for deadline := time.Now().Add(aloneTimeout); ; {
-		known, alone := w.cluster.Alone()
+	for deadline := time.Now().Add(soleInstanceTimeout); ; {
+		known, alone := w.cluster.IsSoleInstance()
 		switch {
 		case known && alone:
 			return nil
@@ -91,7 +91,7 @@ func (w *Server) storeConfig() jetstream.Config {
 		URL: s.NatsURL, Domain: s.NatsDomain, Replicas: s.NatsReplicas, Credentials: s.NatsCredentials,
 		User: s.NatsUser, Password: s.NatsPassword, CA: s.NatsCa, Certificate: s.NatsCert, Key: s.NatsKey,
 		MaxData:  int(s.AsyncMaxBody+s.MaxHeader) + maxMessageDetails,
-		MaxBytes: s.maxStore(), MaxLane: int64(s.AsyncMaxCalls), LetterBytes: s.maxStore() / 4,
+		MaxBytes: s.maxStoreBytes(), MaxLane: int64(s.AsyncMaxCalls), LetterBytes: s.maxStoreBytes() / 4,
 		Window: s.AsyncWindow,
 	}
 }
@@ -103,7 +103,7 @@ const maxMessageDetails = 64 << 10
 func (w *Server) queueConfig(store queue.Store) queue.Config {
 	s := w.config
 	config := queue.Config{
-		Store: store, Fleet: w.fleet, Log: w.log, Share: w.share,
+		Store: store, Fleet: w.fleet, Log: w.log, Share: w.instanceRank,
 		MaxAge: s.AsyncMaxAge, MaxRun: s.AsyncMaxTime, Window: s.AsyncWindow,
 		ResultTTL: s.AsyncResultTime, ResultSize: s.AsyncResultSize,
 		Callbacks: queue.CallbackConfig{
@@ -133,7 +133,7 @@ func (w *Server) ownHosts() []string {
 	host, port, _ := net.SplitHostPort(address)
 	hosts := append([]string{"localhost", "127.0.0.1", "::1"}, listenAddresses(host)...)
 	// A machine may have a name that no URL can contain, or none.
-	if name, _ := os.Hostname(); queue.CheckOwn([]string{net.JoinHostPort(name, port)}) == nil {
+	if name, _ := os.Hostname(); queue.CheckOwnHosts([]string{net.JoinHostPort(name, port)}) == nil {
 		hosts = append(hosts, strings.ToLower(name))
 	}
 	for _, host := range hosts {

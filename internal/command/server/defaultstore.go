@@ -20,8 +20,8 @@ func (s *Config) UseDefaultStore(lock func() (dir string, err error)) error {
 	return err
 }
 
-// logEarlierCalls names the unfinished calls in the default store. The user has not chosen it, and may not expect them.
-func (w *Server) logEarlierCalls(ctx context.Context, store queue.Store) {
+// logUnfinishedCalls names the unfinished calls in the default store. The user has not chosen it, and may not expect them.
+func (w *Server) logUnfinishedCalls(ctx context.Context, store queue.Store) {
 	backlogs, _ := store.Backlogs(ctx) // the queue reports a store that fails
 	for lane, backlog := range backlogs {
 		if ref, ok := queue.RefOf(lane); ok {

@@ -32,10 +32,10 @@ type cluster interface {
 	api.Deployer
 	// Conflict returns why this weir does not serve a namespace, or "".
 	Conflict(namespace string) string
-	// Share returns the rank of this instance, from 0, and the number of instances in its release.
-	Share() (rank, instances int)
-	// Alone reports whether the other instances are known, and whether there are none.
-	Alone() (known, alone bool)
+	// InstanceRank returns the rank of this instance, from 0, and the number of instances in its release.
+	InstanceRank() (rank, instances int)
+	// IsSoleInstance reports whether the other instances are known, and whether there are none.
+	IsSoleInstance() (known, alone bool)
 	// AwaitRelease returns when the Services of functions no longer route to this instance.
 	AwaitRelease(ctx context.Context)
 	// PrepareZero is autoscaler.Config.PrepareZero.

@@ -115,7 +115,7 @@ func New(s *Config, o Options) (_ *Server, err error) {
 	w.scraper = scrape.New()
 	w.gateway, err = gateway.New(gateway.Config{
 		Config: dispatch.Config{
-			Fleet: w.fleet, Provider: w.provider, Log: log, Share: w.share,
+			Fleet: w.fleet, Provider: w.provider, Log: log, Share: w.instanceRank,
 			HoldRequests: s.HoldRequests, HoldBytes: s.HoldBytes, HoldTime: s.HoldTimeout,
 			Trigger: func(ref function.Ref) { w.autoscaler.Trigger(ref) }, // which is created later
 		},
@@ -197,8 +197,8 @@ func (w *Server) newAdminServer(handler http.Handler) *http.Server {
 const (
 	// maxStreams limits the concurrent requests of one HTTP/2 connection.
 	maxStreams = 250
-	// streamWindow is how much of the body of such a request is received before a pod reads it.
-	streamWindow = 256 << 10
+	// streamWindowSize is how much of the body of such a request is received before a pod reads it.
+	streamWindowSize = 256 << 10
 )
 
 // newServer returns a server for clients of functions.
@@ -210,7 +210,7 @@ func (w *Server) newServer(handler http.Handler) *httpserver.Server {
 		Logf:           func(format string, args ...any) { w.log.Warn(fmt.Sprintf(format, args...)) },
 	}
 	server.OnReject = gateway.SetErrorCode
-	server.EnableHTTP2(handler, maxStreams, streamWindow, slog.NewLogLogger(w.log.Handler(), slog.LevelWarn))
+	server.EnableHTTP2(handler, maxStreams, streamWindowSize, slog.NewLogLogger(w.log.Handler(), slog.LevelWarn))
 	return server
 }
 
@@ -375,10 +375,10 @@ func (w *Server) Reload() {
 	w.log.Info("stack reloaded")
 }
 
-// share returns the number of instances of weir in this release, and the rank of this one.
-func (w *Server) share() (rank, instances int) {
+// instanceRank returns the number of instances of weir in this release, and the rank of this one.
+func (w *Server) instanceRank() (rank, instances int) {
 	if w.cluster != nil {
-		return w.cluster.Share()
+		return w.cluster.InstanceRank()
 	}
 	return 0, 1
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/weir-run/weir/internal/base/settings"
 )
 
-// Prefix is the prefix of all settings. For a Service named weir, Kubernetes sets
+// EnvPrefix is the prefix of all settings. For a Service named weir, Kubernetes sets
 // WEIR_PORT, WEIR_SERVICE_HOST and others: no setting may have such a name.
-const Prefix = "WEIR"
+const EnvPrefix = "WEIR"
 
 // Config is the configuration from the environment. internal/base/settings explains the tags, which are also
 // the source of docs/reference/weir-settings.md.
@@ -110,8 +110,8 @@ func (l *level) UnmarshalText(text []byte) error {
 // variable, with its value and what was expected.
 func ReadConfig(env map[string]string) (*Config, error) {
 	s := new(Config)
-	settings.Saturate(s, Prefix, env)
-	used, invalid := settings.LoadOwn(s, Prefix, false, env)
+	settings.ClampNumbers(s, EnvPrefix, env)
+	used, invalid := settings.LoadFromProcessEnv(s, EnvPrefix, false, env)
 	if used["drain_interval"].Value == "" && s.Provider == "kubernetes" {
 		s.DrainInterval = defaultDrainInterval
 	}

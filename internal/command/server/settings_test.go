@@ -24,7 +24,7 @@ func variables(env string) map[string]string {
 	all := map[string]string{}
 	for entry := range strings.FieldsSeq(env) {
 		name, value, _ := strings.Cut(entry, "=")
-		all[Prefix+"_"+name] = value
+		all[EnvPrefix+"_"+name] = value
 	}
 	return all
 }
@@ -204,7 +204,7 @@ func TestPasswordFile(t *testing.T) {
 }
 
 func TestUnknownSettings(t *testing.T) {
-	got := settings.Unknown(new(Config), Prefix, settings.Environ([]string{
+	got := settings.Unknown(new(Config), EnvPrefix, settings.Environ([]string{
 		"WEIR_LISTEN=:1", "WEIR_LISTNE=:1", "PATH=/", "WEIR_PORT=tcp://1.2.3.4:80", "WEIR_SERVICE_HOST=1", "WEIR_SERVICE_PORT_HTTP=80",
 		"WEIR_PORT_80_TCP=x", "WEIR_PORT_80_TCP_ADDR=x", "WEIR_METRICS_PORT_8082_TCP_PROTO=tcp", "WEIR_COLOUR=blue",
 	}))
@@ -239,7 +239,7 @@ expected and exits with code 1. It warns of unknown variables that begin with ` 
 		if d := setting.Tag.Get("default"); d != "" {
 			def = "`" + d + "`"
 		}
-		fmt.Fprintf(&b, "| `%s_%s` | %s | %s | %s |\n", Prefix, setting.Tag.Get("envconfig"), kind, def, settingstest.Markdown(setting.Tag.Get("desc")))
+		fmt.Fprintf(&b, "| `%s_%s` | %s | %s | %s |\n", EnvPrefix, setting.Tag.Get("envconfig"), kind, def, settingstest.Markdown(setting.Tag.Get("desc")))
 	}
 	const page = "../../../docs/reference/weir-settings.md"
 	if *update {
@@ -279,7 +279,7 @@ func TestOwnHosts(t *testing.T) {
 		if !slices.Contains(own, "gateway.example") || slices.Contains(own, "203.0.113.1:8080") {
 			t.Errorf("%s: %v", listen, own)
 		}
-		if err := queue.CheckOwn(own); err != nil {
+		if err := queue.CheckOwnHosts(own); err != nil {
 			t.Error(err)
 		}
 	}
@@ -328,12 +328,12 @@ func TestLockDataDir(t *testing.T) {
 	unlock()
 }
 
-func TestBothLoadersAgree(t *testing.T) { settingstest.CompareLoaders[Config](t, Prefix) }
+func TestBothLoadersAgree(t *testing.T) { settingstest.CompareLoaders[Config](t, EnvPrefix) }
 
 func TestIdleConnectionsLastAsLongAsInFwatchdog(t *testing.T) {
 	var c Config
-	settings.Load(&c, Prefix, false, nil)
-	if c.IdleTimeout != contract.IdleConnectionTime {
-		t.Errorf("weir: %s, fwatchdog: %s", c.IdleTimeout, contract.IdleConnectionTime)
+	settings.Load(&c, EnvPrefix, false, nil)
+	if c.IdleTimeout != contract.IdleConnectionTimeout {
+		t.Errorf("weir: %s, fwatchdog: %s", c.IdleTimeout, contract.IdleConnectionTimeout)
 	}
 }

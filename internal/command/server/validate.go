@@ -48,7 +48,7 @@ func (s *Config) validateNames(report reportFunc) {
 		report("WEIR_NAMESPACE=%q: expected namespaces separated by commas, each of lower case letters, digits and '-', or *", s.Namespace)
 	}
 	if _, ok := function.ParseList(s.IgnorePeers, function.ParsePeer); !ok {
-		report("WEIR_IGNORE_PEERS=%q: expected up to %d IP addresses or ranges such as 10.1.0.0/16, separated by commas", s.IgnorePeers, function.MaxIgnored)
+		report("WEIR_IGNORE_PEERS=%q: expected up to %d IP addresses or ranges such as 10.1.0.0/16, separated by commas", s.IgnorePeers, function.MaxIgnoreListLength)
 	}
 	if slices.ContainsFunc(splitList(s.PrometheusNamespaces), func(name string) bool { return !isLabel(name) }) {
 		report("WEIR_PROMETHEUS_NAMESPACES=%q: expected namespaces separated by commas, each of lower case letters, digits and '-'", s.PrometheusNamespaces)
@@ -92,18 +92,18 @@ func (s *Config) validateAddresses(report reportFunc) {
 }
 
 // hasStore reports whether asynchronous calls are enabled.
-func (s *Config) hasStore() bool { return s.embedded() || s.NatsURL != "" }
+func (s *Config) hasStore() bool { return s.usesEmbeddedNATS() || s.NatsURL != "" }
 
-// embedded reports whether weir runs an embedded NATS server, which stores the calls in
+// usesEmbeddedNATS reports whether weir runs an embedded NATS server, which stores the calls in
 // WEIR_DATA_DIR or the default store.
-func (s *Config) embedded() bool { return s.DataDir != "" || s.defaultStore != "" }
+func (s *Config) usesEmbeddedNATS() bool { return s.DataDir != "" || s.defaultStore != "" }
 
-// maxStore returns the maximum size of all queued calls in bytes.
-func (s *Config) maxStore() int64 {
+// maxStoreBytes returns the maximum size of all queued calls in bytes.
+func (s *Config) maxStoreBytes() int64 {
 	switch {
 	case s.AsyncMaxStore > 0:
 		return s.AsyncMaxStore
-	case s.embedded():
+	case s.usesEmbeddedNATS():
 		return 10 << 30
 	}
 	return 4 << 30
@@ -111,7 +111,7 @@ func (s *Config) maxStore() int64 {
 
 func (s *Config) validateStore(report reportFunc) {
 	external := s.NatsURL != ""
-	if s.embedded() && external {
+	if s.usesEmbeddedNATS() && external {
 		report("WEIR_DATA_DIR and WEIR_NATS_URL are both set: expected one of them")
 	}
 	for _, f := range []struct {
@@ -130,7 +130,7 @@ func (s *Config) validateStore(report reportFunc) {
 	if external && s.NatsSync == "always" {
 		report("WEIR_NATS_SYNC=%q: WEIR_NATS_URL does not support it; configure the servers instead (jetstream { sync_interval: always })", s.NatsSync)
 	}
-	if s.NatsListen != "" && !s.embedded() {
+	if s.NatsListen != "" && !s.usesEmbeddedNATS() {
 		report("WEIR_NATS_LISTEN=%q: requires WEIR_DATA_DIR, which is not set", s.NatsListen)
 	}
 	for server := range strings.SplitSeq(s.NatsURL, ",") {
@@ -167,10 +167,10 @@ func isLoopback(host string) bool {
 // validateCallbacks checks hosts and networks at startup: the queue would check them
 // only once the servers of WEIR_NATS_URL are available.
 func (s *Config) validateCallbacks(report reportFunc) {
-	if err := queue.CheckAllow(splitList(s.CallbackAllow)); err != nil {
+	if err := queue.CheckAllowedHosts(splitList(s.CallbackAllow)); err != nil {
 		report("WEIR_CALLBACK_ALLOW=%q: %w", s.CallbackAllow, err)
 	}
-	if err := queue.CheckOwn(splitList(s.Hosts)); err != nil {
+	if err := queue.CheckOwnHosts(splitList(s.Hosts)); err != nil {
 		report("WEIR_HOSTS=%q: %w", s.Hosts, err)
 	}
 }

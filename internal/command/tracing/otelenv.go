@@ -152,9 +152,9 @@ func (e otelEnv) resource() (all []attribute.KeyValue) {
 // maxQueuedSpans limits a queue that the library allocates at the start.
 const maxQueuedSpans = 1 << 20
 
-// batching returns the OTEL_BSP_ variables. The library would panic for a negative or huge size, and spin
+// batchOptions returns the OTEL_BSP_ variables. The library would panic for a negative or huge size, and spin
 // without a delay.
-func (e otelEnv) batching() []sdktrace.BatchSpanProcessorOption {
+func (e otelEnv) batchOptions() []sdktrace.BatchSpanProcessorOption {
 	queue := e.number("OTEL_BSP_MAX_QUEUE_SIZE", sdktrace.DefaultMaxQueueSize, 1, maxQueuedSpans)
 	batch := e.number("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", sdktrace.DefaultMaxExportBatchSize, 1, maxQueuedSpans)
 	delay := e.number("OTEL_BSP_SCHEDULE_DELAY", sdktrace.DefaultScheduleDelay, 0, math.MaxInt32)

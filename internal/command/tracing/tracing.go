@@ -48,7 +48,7 @@ func Start(log *slog.Logger, version string) (_ Tracing, stop func()) {
 	host, _ := os.Hostname()
 	service := resource.NewSchemaless(append([]attribute.KeyValue{attribute.String("host.name", host),
 		attribute.String("service.name", "weir"), attribute.String("service.version", version)}, env.resource()...)...)
-	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter, env.batching()...), sdktrace.WithResource(service))
+	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter, env.batchOptions()...), sdktrace.WithResource(service))
 	log.Info("exporting traces", "collector", to.host, "protocol", to.protocol)
 	return Tracing{provider.Tracer("github.com/weir-run/weir"), env.propagator()}, func() {
 		ctx, cancel := context.WithTimeout(ctx, flushTimeout)

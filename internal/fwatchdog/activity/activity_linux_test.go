@@ -52,7 +52,7 @@ func (p *puppet) do(line string) (result string) {
 
 func (p *puppet) pause() *WakeWatcher {
 	k := &WakeWatcher{Handler: p.Handler}
-	k.Awaited()
+	k.HasWaitingClient()
 	k.Watch()
 	p.t.Cleanup(k.Close)
 	return k
@@ -65,7 +65,7 @@ func (p *puppet) wantClient(what string, want bool) {
 	m.Begin()
 	defer m.End()
 	use, k := m.Measure(), p.pause()
-	if arrival, _ := k.arrival(); (use.Kind == Port) != want || (k.reason+arrival != "") != want {
+	if arrival, _ := k.checkArrivals(); (use.Kind == KindPort) != want || (k.reason+arrival != "") != want {
 		p.t.Errorf("%s: the handler stays awake for %q, and wakes for %q", what, use.Text, k.reason+arrival)
 	}
 }
@@ -75,7 +75,7 @@ func wantKnock(t *testing.T, k *WakeWatcher) {
 	ctx, cancel := context.WithTimeout(t.Context(), programtest.WaitTimeout)
 	defer cancel()
 	var tick <-chan time.Time
-	if !mayBorrow() {
+	if !canUsePidfdGetfd() {
 		tick = time.After(0)
 	}
 	if reason, err := k.Wait(ctx.Done(), tick); !strings.Contains(reason, " to its ") {
@@ -112,7 +112,7 @@ func TestWhoIsAClient(t *testing.T) {
 
 			m := Meter{Handler: server.Handler}
 			m.Begin()
-			for deadline := time.Now().Add(programtest.WaitTimeout); mayBorrow() && m.Measure().Kind != Port; {
+			for deadline := time.Now().Add(programtest.WaitTimeout); canUsePidfdGetfd() && m.Measure().Kind != KindPort; {
 				if time.Now().After(deadline) {
 					t.Fatal("short connections are not noticed")
 				}
@@ -128,7 +128,7 @@ func TestWhoIsAClient(t *testing.T) {
 			server.wantClient("an abandoned connection in the queue", false)
 
 			k = &WakeWatcher{Handler: server.Handler}
-			k.Awaited()
+			k.HasWaitingClient()
 			client.do(connect + "; c.close()") // while the memory is being saved
 			k.Watch()
 			defer k.Close()
@@ -146,7 +146,7 @@ func TestLockThatFollowsOneFromTheStartIsNew(t *testing.T) {
 	locks := WatchLocks(p.Processes())
 	p.do("second = open('job', 'w'); first.close(); flock(second, LOCK_EX)")
 	locks.update(p.Processes())
-	if got := locks.use(p.Processes()); got.Kind != Lock {
+	if got := locks.busyReason(p.Processes()); got.Kind != KindLock {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -181,7 +181,7 @@ func TestWhatIsATransaction(t *testing.T) {
 			held.since = held.since.Add(-step.later)
 			locks.held[lock] = held
 		}
-		if got := locks.use(p.Processes()); (got.Kind == Lock) != step.want {
+		if got := locks.busyReason(p.Processes()); (got.Kind == KindLock) != step.want {
 			t.Errorf("%s after %s: got %+v", step.later, step.line, got)
 		}
 	}
@@ -190,7 +190,7 @@ func TestWhatIsATransaction(t *testing.T) {
 	k := p.pause()
 	fmt.Fprintln(startPuppet(t, dir).in, "flock(open('pid'), LOCK_SH)")
 	programtest.WaitFor(t, "the other program waits", func() error {
-		if got := locks.use(p.Processes()); got.Kind != Lock {
+		if got := locks.busyReason(p.Processes()); got.Kind != KindLock {
 			return fmt.Errorf("got %+v", got)
 		}
 		return nil

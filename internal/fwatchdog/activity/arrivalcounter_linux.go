@@ -29,11 +29,11 @@ func startArrivalCounter(owners *proctable.Sockets, listeners []socket) *arrival
 	if err != nil {
 		return nil
 	}
-	takeEvents(epoll) // of sockets that have failed or were shut down
+	drainEvents(epoll) // of sockets that have failed or were shut down
 	w := &arrivalCounter{epoll: epoll, tripped: make(chan bool, 1)}
 	w.cut, err = unix.Eventfd(0, unix.EFD_CLOEXEC)
 	if err == nil {
-		err = unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, w.cut, &unix.EpollEvent{Events: unix.EPOLLIN, Fd: cutEvent})
+		err = unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, w.cut, &unix.EpollEvent{Events: unix.EPOLLIN, Fd: stopEventID})
 	}
 	if err != nil {
 		w.close()
@@ -51,7 +51,7 @@ func startArrivalCounter(owners *proctable.Sockets, listeners []socket) *arrival
 	return w
 }
 
-const cutEvent = 1
+const stopEventID = 1
 
 // wait blocks the standard signals, because they would wake the thread too.
 func (w *arrivalCounter) wait() (tripped bool) {
@@ -61,7 +61,7 @@ func (w *arrivalCounter) wait() (tripped bool) {
 		_, _, err := unix.Syscall6(unix.SYS_EPOLL_PWAIT, uintptr(w.epoll), uintptr(unsafe.Pointer(&event)), 1, ^uintptr(0),
 			uintptr(unsafe.Pointer(&blocked)), unsafe.Sizeof(blocked))
 		if err != unix.EINTR {
-			return err == 0 && event.Fd != cutEvent
+			return err == 0 && event.Fd != stopEventID
 		}
 	}
 }
@@ -71,7 +71,7 @@ func (w *arrivalCounter) wait() (tripped bool) {
 func (w *arrivalCounter) awaitSleep() uint64 {
 	const interval, limit = 20 * time.Microsecond, 5 * time.Second
 	for began := time.Now(); ; time.Sleep(interval) {
-		call, err := os.ReadFile(proctable.File(w.thread, "syscall"))
+		call, err := os.ReadFile(proctable.ProcPath(w.thread, "syscall"))
 		inWait := err != nil || bytes.HasPrefix(call, fmt.Append(nil, unix.SYS_EPOLL_PWAIT, " "))
 		thread, _ := proctable.ReadThread(w.thread)
 		if inWait && !thread.Runnable || len(w.tripped) > 0 || time.Since(began) > limit {

@@ -12,7 +12,7 @@ import (
 
 // Go's runtime signals threads and puts them to sleep, above all while it collects garbage.
 func TestEveryVisitorAndNothingElseTripsTheWire(t *testing.T) {
-	if !mayBorrow() {
+	if !canUsePidfdGetfd() {
 		t.Skip("needs pidfd_getfd")
 	}
 	server, _ := startPair(t, "AF_UNIX", "''")

@@ -26,35 +26,35 @@ type arrivals struct {
 func (b *arrivalWatcher) watch(h Handler, owners *proctable.Sockets, addresses []socket) (r arrivals) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.removeWire(h)
+	b.stopCounter(h)
 	if b.rings > 0 {
 		r = arrivals{b.rings, b.addresses[0].listenAddress}
 	}
 	b.owners, b.addresses, b.rings = owners, addresses, 0
-	b.layWire(h)
+	b.startCounter(h)
 	return r
 }
 
-// NoteCheck must follow each change of Checking. Any goroutine may call it, also for nil.
-func (m *Meter) NoteCheck() {
+// CheckingChanged must follow each change of Checking. Any goroutine may call it, also for nil.
+func (m *Meter) CheckingChanged() {
 	if m == nil {
 		return
 	}
 	m.watcher.mu.Lock()
 	defer m.watcher.mu.Unlock()
-	m.watcher.removeWire(m.Handler)
-	m.watcher.layWire(m.Handler)
+	m.watcher.stopCounter(m.Handler)
+	m.watcher.startCounter(m.Handler)
 }
 
-func (b *arrivalWatcher) layWire(h Handler) {
+func (b *arrivalWatcher) startCounter(h Handler) {
 	if len(b.addresses) > 0 && !h.Checking() {
-		b.dials = h.visits().dials
+		b.dials = h.ownUseCounts().dials
 		b.counter = startArrivalCounter(b.owners, b.addresses)
 	}
 }
 
-func (b *arrivalWatcher) removeWire(h Handler) {
-	if arrivals := b.counter.remove(); arrivals > 0 && b.dials == h.visits().dials {
+func (b *arrivalWatcher) stopCounter(h Handler) {
+	if arrivals := b.counter.remove(); arrivals > 0 && b.dials == h.ownUseCounts().dials {
 		b.rings += arrivals
 	}
 	b.counter = nil

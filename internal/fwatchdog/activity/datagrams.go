@@ -40,19 +40,19 @@ func (s *sockets) readUDP(kernel *sockdiag.Client) {
 	_ = kernel.EachUDP(func(u sockdiag.UDP) {
 		twin := slices.ContainsFunc(s.listeners, func(l socket) bool { return l.port == u.Local.Port() })
 		if twin || isServerPort(u.Local, ephemeralPorts()) {
-			s.addMailbox(listenAddress{port: u.Local.Port(), datagram: true}, u.Inode, u.Unread)
+			s.addDatagramSocket(listenAddress{port: u.Local.Port(), datagram: true}, u.Inode, u.Unread)
 		}
 	})
 }
 
-// addMailbox skips a hidden socket, which could not be watched.
-func (s *sockets) addMailbox(at listenAddress, inode, unread uint32) {
+// addDatagramSocket skips a hidden socket, which could not be watched.
+func (s *sockets) addDatagramSocket(at listenAddress, inode, unread uint32) {
 	if s.handler.Has(decimal(inode)) && !s.own.Has(decimal(inode)) {
 		s.mailboxes = append(s.mailboxes, socket{listenAddress: at, inode: inode, arrivals: int(unread)})
 	}
 }
 
-// emptyMailboxes returns the mailboxes that the handler reads. Datagrams that it ignores do not count as use.
-func (s *sockets) emptyMailboxes() []socket {
+// drainedDatagramSockets returns the mailboxes that the handler reads. Datagrams that it ignores do not count as use.
+func (s *sockets) drainedDatagramSockets() []socket {
 	return slices.DeleteFunc(slices.Clone(s.mailboxes), func(m socket) bool { return m.arrivals > 0 })
 }

@@ -27,9 +27,9 @@ func dropPtrace(t *testing.T) {
 
 // usedAt reports whether m finds a lasting client at one listener. With hidden descriptors, it may find others too.
 func usedAt(m *Meter, at listenAddress) bool {
-	s := m.clients.look(m.Processes())
+	s := m.clients.readSockets(m.Processes())
 	s.connections = slices.DeleteFunc(s.connections, func(c connection) bool { return c.listenAddress != at })
-	return m.clients.lastingClient(s) == at
+	return m.clients.persistentClientListener(s) == at
 }
 
 func TestHiddenProcessGetsNoSocketsOfOthers(t *testing.T) {

@@ -6,8 +6,8 @@ import "github.com/weir-run/weir/internal/host/sockdiag"
 // such as a debugger, closes its listener, and its connection then looks like an outgoing one. The zero value has none.
 type KnownListeners struct{ known map[listenAddress]bool }
 
-// NoteListeners looks at the listeners now, in case they close before the first measurement.
-func (h Handler) NoteListeners() {
+// RecordListeners looks at the listeners now, in case they close before the first measurement.
+func (h Handler) RecordListeners() {
 	_ = socketsOf(h.Processes(), h.Listeners).read(new(sockdiag.Client), false)
 }
 

@@ -11,9 +11,9 @@ import (
 )
 
 // The kernel does not tell whether a lock is for a transaction or for the life of its process. One that the handler had
-// when it began to serve is taken to be for life. Any other counts as a transaction for up to transactionTime: it may
+// when it began to serve is taken to be for life. Any other counts as a transaction for up to maxTransactionTime: it may
 // still be that of a database that the first request has opened.
-const transactionTime = 10 * time.Minute
+const maxTransactionTime = 10 * time.Minute
 
 // The bytes that SQLite locks: in a database, and in the file NAME-shm of its WAL mode.
 const (
@@ -75,21 +75,21 @@ func isSQLiteWrite(lock proctable.Lock) bool {
 	return lock.Exclusive && (within(sqlitePending, sqliteReserved) || within(walWriter, walOpen))
 }
 
-// transaction returns the file of a transaction, or "".
-func (l *Locks) transaction() (path string) {
+// transactionFile returns the file of a transaction, or "".
+func (l *Locks) transactionFile() (path string) {
 	if l == nil {
 		return ""
 	}
 	for lock, held := range l.held {
-		if isSQLiteWrite(lock) || time.Since(held.since) < transactionTime {
+		if isSQLiteWrite(lock) || time.Since(held.since) < maxTransactionTime {
 			return held.path
 		}
 	}
 	return ""
 }
 
-// awaited returns a file for whose lock another program is blocked, or "".
-func (l *Locks) awaited(processes []proctable.Process) (path string) {
+// contendedFile returns a file for whose lock another program is blocked, or "".
+func (l *Locks) contendedFile(processes []proctable.Process) (path string) {
 	if l == nil || len(l.held) == 0 {
 		return ""
 	}
@@ -103,12 +103,12 @@ func (l *Locks) awaited(processes []proctable.Process) (path string) {
 	return ""
 }
 
-func (l *Locks) use(processes []proctable.Process) Use {
-	if path := l.transaction(); path != "" {
-		return Use{Lock, fmt.Sprintf("it holds a lock on %q, and may be in a transaction", path)}
+func (l *Locks) busyReason(processes []proctable.Process) BusyReason {
+	if path := l.transactionFile(); path != "" {
+		return BusyReason{KindLock, fmt.Sprintf("it holds a lock on %q, and may be in a transaction", path)}
 	}
-	if path := l.awaited(processes); path != "" {
-		return Use{Lock, fmt.Sprintf("another program waits for its lock on %q", path)}
+	if path := l.contendedFile(processes); path != "" {
+		return BusyReason{KindLock, fmt.Sprintf("another program waits for its lock on %q", path)}
 	}
-	return Use{}
+	return BusyReason{}
 }

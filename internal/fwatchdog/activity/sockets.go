@@ -30,15 +30,15 @@ func (d listenAddress) String() string {
 	return fmt.Sprint("port ", d.port)
 }
 
-// party is who has the other end of a connection.
-type party int
+// peerKind is who has the other end of a connection.
+type peerKind int
 
 const (
-	nobody party = iota // the other end has been closed
-	itself              // the handler
-	watchdog
-	stranger
-	namesake // it has the user of a process of the handler whose descriptors are hidden, so it may be either
+	peerClosed  peerKind = iota // the other end has been closed
+	peerHandler                 // the handler
+	peerWatchdog
+	peerExternal
+	peerSameUser // it has the user of a process of the handler whose descriptors are hidden, so it may be either
 )
 
 // socket is a listener or a mailbox of the handler, or its end of a connection to a listener.
@@ -52,21 +52,21 @@ type socket struct {
 type connection struct {
 	socket
 	id       uint64 // unique among those of its listener
-	from     party
+	from     peerKind
 	segments uint32 // with data, in both directions; 0 for a Unix socket
 	// asked means that the other end has sent data, and spoken that either has. Both are true for Unix sockets, which do not tell.
 	asked, spoken bool
 	unanswered    bool // the handler is known to have the next turn
-	recent        bool // the other end has connected or sent data within replyTime
+	recent        bool // the other end has connected or sent data within assumedReplyTimeout
 	remote        bool // it has another address, so it is not the handler
 }
 
 // isClient is the definition of a client, for staying awake and for waking. A connection on which nobody has
 // said anything is only a check of the port, or a browser's spare one.
-func (c connection) isClient() bool { return c.from == stranger && (c.spoken || c.inode == 0) }
+func (c connection) isClient() bool { return c.from == peerExternal && (c.spoken || c.inode == 0) }
 
-// replyTime is how long the other end is assumed to wait for a reply where the kernel cannot tell.
-const replyTime = time.Second
+// assumedReplyTimeout is how long the other end is assumed to wait for a reply where the kernel cannot tell.
+const assumedReplyTimeout = time.Second
 
 // sockets is one look at a handler's sockets.
 type sockets struct {
@@ -104,33 +104,33 @@ func (s *sockets) read(kernel *sockdiag.Client, onlyListeners bool) error {
 
 func decimal(n uint32) string { return strconv.FormatUint(uint64(n), 10) }
 
-// isHandlers leaves out what the handler has only inherited. A process with hidden descriptors may have any socket
+// belongsToHandler leaves out what the handler has only inherited. A process with hidden descriptors may have any socket
 // that no other program is seen to have, if the socket belongs to the present or the first user of that process.
-func (s *sockets) isHandlers(inode, user uint32) bool {
+func (s *sockets) belongsToHandler(inode, user uint32) bool {
 	switch {
 	case s.own.Has(decimal(inode)):
 		return false
 	case s.handler.Has(decimal(inode)):
 		return true
-	case s.handler.Hides(decimal(user)), s.handler.HidesAny() && int(user) == os.Geteuid():
+	case s.handler.HasHiddenDescriptors(decimal(user)), s.handler.HasAnyHiddenDescriptors() && int(user) == os.Geteuid():
 		return !s.others().Has(decimal(inode))
 	}
 	return false
 }
 
-// partyOf returns who has a socket.
-func (s *sockets) partyOf(inode, user uint32) party {
+// peerKindOf returns who has a socket.
+func (s *sockets) peerKindOf(inode, user uint32) peerKind {
 	switch {
 	case inode == 0:
-		return nobody
+		return peerClosed
 	case s.own.Has(decimal(inode)):
-		return watchdog
+		return peerWatchdog
 	case s.handler.Has(decimal(inode)):
-		return itself
-	case s.handler.Hides(decimal(user)) && int(user) != os.Geteuid():
-		return namesake
+		return peerHandler
+	case s.handler.HasHiddenDescriptors(decimal(user)) && int(user) != os.Geteuid():
+		return peerSameUser
 	}
-	return stranger
+	return peerExternal
 }
 
 // readTCP expects no listeners in s.
@@ -142,32 +142,32 @@ func (s *sockets) readTCP(kernel *sockdiag.Client, onlyListeners bool) error {
 		})
 	}
 	var incoming []sockdiag.TCP
-	callers := map[[2]netip.AddrPort]party{}
+	callers := map[[2]netip.AddrPort]peerKind{}
 	err := kernel.EachTCP(onlyListeners, func(t *sockdiag.TCP) {
 		switch {
-		case t.State == sockdiag.Listen && s.isHandlers(t.Inode, t.User):
+		case t.State == sockdiag.Listen && s.belongsToHandler(t.Inode, t.User):
 			addresses = append(addresses, t.Local)
 			s.listeners = append(s.listeners, listener(listenAddress{port: t.Local.Port()}, t.Inode, t.Unread, t.Unacked))
 		case t.Peer.Port() == 0:
-		case listenerAt(t.Local) >= 0, s.addresses.known[listenAddress{port: t.Local.Port()}] && s.partyOf(t.Inode, t.User) == itself:
+		case listenerAt(t.Local) >= 0, s.addresses.known[listenAddress{port: t.Local.Port()}] && s.peerKindOf(t.Inode, t.User) == peerHandler:
 			incoming = append(incoming, *t)
 		case listenerAt(t.Peer) >= 0, s.addresses.known[listenAddress{port: t.Peer.Port()}]:
-			callers[[2]netip.AddrPort{t.Local, t.Peer}] = s.partyOf(t.Inode, t.User)
+			callers[[2]netip.AddrPort{t.Local, t.Peer}] = s.peerKindOf(t.Inode, t.User)
 		}
 	})
 	for _, t := range incoming {
 		c := tcpConnection(&t)
 		caller, local := callers[[2]netip.AddrPort{t.Peer, t.Local}]
 		switch {
-		case t.State != sockdiag.Established && t.State != sockdiag.CloseWait && caller != itself && caller != namesake: // the handler has closed it
+		case t.State != sockdiag.Established && t.State != sockdiag.CloseWait && caller != peerHandler && caller != peerSameUser: // the handler has closed it
 		case local:
 			c.from = caller
 		case t.State == sockdiag.Established, c.recent && !t.Peer.Addr().IsLoopback(): // it may have closed only its half
-			c.from = stranger
+			c.from = peerExternal
 		}
 		s.connections = append(s.connections, c)
-		if c.inode == 0 && c.from == nobody && !c.spoken && t.Peer.Addr().IsLoopback() {
-			s.discountCheck(listenerAt(t.Local))
+		if c.inode == 0 && c.from == peerClosed && !c.spoken && t.Peer.Addr().IsLoopback() {
+			s.discountPortCheck(listenerAt(t.Local))
 		}
 	}
 	return err
@@ -177,8 +177,8 @@ func listener(at listenAddress, inode, queued, backlog uint32) socket {
 	return socket{listenAddress: at, inode: inode, arrivals: int(queued), full: queued >= backlog}
 }
 
-// discountCheck takes a check of the port out of the arrivals of a listener, unless checks are about to lock clients out.
-func (s *sockets) discountCheck(listener int) {
+// discountPortCheck takes a check of the port out of the arrivals of a listener, unless checks are about to lock clients out.
+func (s *sockets) discountPortCheck(listener int) {
 	if l := &s.listeners[listener]; !l.full {
 		l.arrivals--
 	}
@@ -192,7 +192,7 @@ func tcpConnection(t *sockdiag.TCP) connection {
 		asked:      t.DataIn > 0,
 		spoken:     t.DataIn > 0 || t.DataOut > 0,
 		unanswered: t.DataOut == 0 || t.SinceIn < t.SinceOut,
-		recent:     t.SinceIn < replyTime,
+		recent:     t.SinceIn < assumedReplyTimeout,
 		remote:     t.Peer.Addr() != t.Local.Addr() && !t.Peer.Addr().IsLoopback(),
 	}
 }
@@ -206,16 +206,16 @@ func (s *sockets) readUnix(kernel *sockdiag.Client, onlyListeners bool) {
 		switch {
 		case u.Name == "":
 		case u.Datagram && u.Peer == 0:
-			s.addMailbox(listenAddress{name: u.Name, datagram: true}, u.Inode, u.Unread)
-		case u.State != sockdiag.Close && s.isHandlers(u.Inode, u.User):
+			s.addDatagramSocket(listenAddress{name: u.Name, datagram: true}, u.Inode, u.Unread)
+		case u.State != sockdiag.Close && s.belongsToHandler(u.Inode, u.User):
 			named = append(named, u)
 			listening[u.Name] = listening[u.Name] || u.State == sockdiag.Listen
 		}
 	})
 	add := func(end socket, peer uint32) {
-		from := s.partyOf(peer, users[peer])
-		if from == namesake && s.others().Hides(decimal(users[peer])) { // the kernel does not tell whether it talks
-			from = stranger
+		from := s.peerKindOf(peer, users[peer])
+		if from == peerSameUser && s.others().HasHiddenDescriptors(decimal(users[peer])) { // the kernel does not tell whether it talks
+			from = peerExternal
 		}
 		s.connections = append(s.connections, connection{
 			socket: end, id: uint64(peer), from: from,

@@ -4,7 +4,7 @@ package activity
 
 import "github.com/weir-run/weir/internal/host/proctable"
 
-func ringOnArrival(*proctable.Sockets, []socket, func()) (stop func()) { return nil }
+func notifyOnArrival(*proctable.Sockets, []socket, func()) (stop func()) { return nil }
 
 type arrivalCounter struct{}
 

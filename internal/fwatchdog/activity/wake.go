@@ -11,10 +11,10 @@ import (
 )
 
 const (
-	// lockInterval is how often the machine's locks are read for a handler that holds a lock.
-	lockInterval = 5 * time.Second
-	// portCheckTime is how long a monitor may take to close its connection. It delays the wake-up for a client.
-	portCheckTime = 20 * time.Millisecond
+	// lockPollInterval is how often the machine's locks are read for a handler that holds a lock.
+	lockPollInterval = 5 * time.Second
+	// portCheckGrace is how long a monitor may take to close its connection. It delays the wake-up for a client.
+	portCheckGrace = 20 * time.Millisecond
 )
 
 // WakeWatcher finds those who wait for a handler whose processes do not run: whoever used it when the pause began, and
@@ -43,39 +43,39 @@ type WakeWatcher struct {
 	err    error
 }
 
-// Awaited reports whether a client would wake the handler at once.
-func (k *WakeWatcher) Awaited() bool {
-	k.look()
-	k.abandoned = k.sockets.queued()
-	k.mailboxes = k.sockets.emptyMailboxes()
+// HasWaitingClient reports whether a client would wake the handler at once.
+func (k *WakeWatcher) HasWaitingClient() bool {
+	k.readSockets()
+	k.abandoned = k.sockets.queuedConnections()
+	k.mailboxes = k.sockets.drainedDatagramSockets()
 	k.rings = make(chan struct{}, 1)
-	return k.client() != ""
+	return k.waitingClientReason() != ""
 }
 
-func (k *WakeWatcher) look() {
+func (k *WakeWatcher) readSockets() {
 	k.processes = k.Processes()
 	k.sockets = socketsOf(k.processes, k.Listeners)
 	k.err = k.sockets.read(&k.kernel, false)
 }
 
-// queued counts the connections with a message that the handler has not accepted.
-func (s *sockets) queued() map[listenAddress]int {
+// queuedConnections counts the connections with a message that the handler has not accepted.
+func (s *sockets) queuedConnections() map[listenAddress]int {
 	count := map[listenAddress]int{}
 	for _, c := range s.connections {
-		if c.inode == 0 && c.asked && c.from != itself {
+		if c.inode == 0 && c.asked && c.from != peerHandler {
 			count[c.listenAddress]++
 		}
 	}
 	return count
 }
 
-// client returns the reason to end a pause at its beginning, or "".
-func (k *WakeWatcher) client() (reason string) {
-	queued := k.sockets.queued()
+// waitingClientReason returns the reason to end a pause at its beginning, or "".
+func (k *WakeWatcher) waitingClientReason() (reason string) {
+	queued := k.sockets.queuedConnections()
 	for _, c := range k.sockets.connections {
 		switch {
 		case c.isClient() && (c.unanswered || !k.OnlyUnanswered),
-			c.from == stranger && c.recent && !c.spoken, // it may wait for a greeting
+			c.from == peerExternal && c.recent && !c.spoken, // it may wait for a greeting
 			queued[c.listenAddress] > k.abandoned[c.listenAddress]:
 			return c.arrivalReason()
 		}
@@ -93,31 +93,31 @@ func (d listenAddress) arrivalReason() string {
 // Watch looks at the handler, which must not run until Close.
 func (k *WakeWatcher) Watch() {
 	k.arrivals = map[uint32]int{}
-	k.look()
-	k.reason = k.client()
+	k.readSockets()
+	k.reason = k.waitingClientReason()
 	k.Locks.update(k.processes)
-	if path := k.Locks.transaction(); path != "" {
+	if path := k.Locks.transactionFile(); path != "" {
 		k.reason = fmt.Sprintf("its transaction on %q", path)
 	}
-	watched := append(k.sockets.reachable(), k.mailboxes...)
+	watched := append(k.sockets.externallyReachable(), k.mailboxes...)
 	k.connected = len(watched) > len(k.sockets.listeners)
 	for _, s := range watched {
 		k.arrivals[s.inode] = s.arrivals
 	}
-	k.stop = ringOnArrival(k.sockets.handler, watched, k.ring)
+	k.stop = notifyOnArrival(k.sockets.handler, watched, k.notify)
 }
 
-// reachable returns the sockets at which something can arrive from others.
-func (s *sockets) reachable() (all []socket) {
+// externallyReachable returns the sockets at which something can arrive from others.
+func (s *sockets) externallyReachable() (all []socket) {
 	for _, c := range s.connections {
-		if c.from == stranger && c.inode != 0 {
+		if c.from == peerExternal && c.inode != 0 {
 			all = append(all, c.socket)
 		}
 	}
 	return append(all, s.listeners...)
 }
 
-func (k *WakeWatcher) ring() {
+func (k *WakeWatcher) notify() {
 	select {
 	case k.rings <- struct{}{}:
 	default:
@@ -145,18 +145,18 @@ func (k *WakeWatcher) Close() {
 // call returns only one that still holds.
 func (k *WakeWatcher) Wait(done <-chan struct{}, tick <-chan time.Time) (reason string, err error) {
 	if k.told {
-		k.watchAnew()
+		k.resetBaseline()
 	}
 	defer func() { k.told = reason != "" }()
 	for k.reason == "" && k.err == nil {
 		select {
 		case <-k.rings:
-			k.reason, k.err = k.arrival()
+			k.reason, k.err = k.checkArrivals()
 		case <-tick:
 			if k.stop == nil {
-				k.reason, k.err = k.arrival()
+				k.reason, k.err = k.checkArrivals()
 			}
-			k.reason = cmp.Or(k.reason, k.lockWaiter())
+			k.reason = cmp.Or(k.reason, k.lockWaiterReason())
 			return k.reason, k.err
 		case <-done:
 			return "", nil
@@ -165,30 +165,30 @@ func (k *WakeWatcher) Wait(done <-chan struct{}, tick <-chan time.Time) (reason 
 	return k.reason, k.err
 }
 
-// watchAnew forgets the clients that have left. If they have filled a queue, new ones could not be noticed, so the
+// resetBaseline forgets the clients that have left. If they have filled a queue, new ones could not be noticed, so the
 // reason stays.
-func (k *WakeWatcher) watchAnew() {
-	k.look()
+func (k *WakeWatcher) resetBaseline() {
+	k.readSockets()
 	if slices.ContainsFunc(k.sockets.listeners, func(l socket) bool { return l.full }) {
 		return
 	}
-	k.abandoned = k.sockets.queued()
+	k.abandoned = k.sockets.queuedConnections()
 	k.Close()
 	k.Watch()
 }
 
-func (k *WakeWatcher) arrival() (reason string, err error) {
+func (k *WakeWatcher) checkArrivals() (reason string, err error) {
 	err = k.sockets.read(&k.kernel, !k.connected)
-	if k.grown() == "" {
+	if k.newArrivalReason() == "" {
 		return "", err
 	}
-	time.Sleep(portCheckTime)
+	time.Sleep(portCheckGrace)
 	err = k.sockets.read(&k.kernel, false)
-	return k.grown(), err
+	return k.newArrivalReason(), err
 }
 
-// grown returns the reason to wake if a socket has more arrivals than at the beginning.
-func (k *WakeWatcher) grown() (reason string) {
+// newArrivalReason returns the reason to wake if a socket has more arrivals than at the beginning.
+func (k *WakeWatcher) newArrivalReason() (reason string) {
 	all := slices.Concat(k.sockets.listeners, k.sockets.mailboxes)
 	for _, c := range k.sockets.connections {
 		all = append(all, c.socket)
@@ -201,12 +201,12 @@ func (k *WakeWatcher) grown() (reason string) {
 	return ""
 }
 
-func (k *WakeWatcher) lockWaiter() (reason string) {
-	if time.Since(k.locksRead) < lockInterval {
+func (k *WakeWatcher) lockWaiterReason() (reason string) {
+	if time.Since(k.locksRead) < lockPollInterval {
 		return ""
 	}
 	k.locksRead = time.Now()
-	if path := k.Locks.awaited(k.processes); path != "" {
+	if path := k.Locks.contendedFile(k.processes); path != "" {
 		return fmt.Sprintf("a program that waits for its lock on %q", path)
 	}
 	return ""

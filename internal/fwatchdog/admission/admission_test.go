@@ -48,14 +48,14 @@ func TestWaitsHaveTheirCauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := guard.New(guard.Config{})
 		c := New(Config{MaxInflight: 1, MaxQueue: 1}, g)
-		first, second := send(t, c, Limited), send(t, c, Limited)
+		first, second := send(t, c, ClassLimited), send(t, c, ClassLimited)
 		first.want(t, "")
-		send(t, c, Limited).want(t, contract.RejectQueue)
+		send(t, c, ClassLimited).want(t, contract.RejectQueue)
 		time.Sleep(2 * time.Second)
 		g.Suspend(true)
 		c.Release(&first.Ticket)
 		time.Sleep(3 * time.Second)
-		if s := c.Stats(); s.InFlight != 1 || s.Held() != 1 || s.WaitingSeconds != [Causes]float64{Slot: 2, Memory: 3} {
+		if s := c.Stats(); s.InFlight != 1 || s.WaitingForGuard() != 1 || s.WaitingSeconds != [NumCauses]float64{CauseSlot: 2, CauseMemory: 3} {
 			t.Errorf("%+v", s)
 		}
 		g.Suspend(false)
@@ -71,12 +71,12 @@ func TestHeldRequestKeepsItsSlotUntilItGivesUp(t *testing.T) {
 		g := guard.New(guard.Config{})
 		c := New(Config{MaxInflight: 2}, g)
 		g.Suspend(true)
-		leaving, staying := send(t, c, Limited), send(t, c, Limited)
-		send(t, c, Limited).want(t, contract.RejectInflight)
+		leaving, staying := send(t, c, ClassLimited), send(t, c, ClassLimited)
+		send(t, c, ClassLimited).want(t, contract.RejectInflight)
 		leaving.leave()
 		leaving.want(t, context.Canceled.Error())
 		staying.want(t, contract.RejectMemory)
-		if s, waited := c.Stats(), staying.Waits.For(Memory); s.Requests() != 0 || s.Held() != 0 || waited != maxHold {
+		if s, waited := c.Stats(), staying.Waits.For(CauseMemory); s.RunningOrWaiting() != 0 || s.WaitingForGuard() != 0 || waited != maxGuardWait {
 			t.Errorf("after %s: %+v", waited, s)
 		}
 	})
@@ -86,7 +86,7 @@ func TestQueueTimeoutCoversSlotAndGuard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := guard.New(guard.Config{})
 		c := New(Config{MaxInflight: 1, MaxQueue: 1, QueueTimeout: time.Minute}, g)
-		first, second := send(t, c, Limited), send(t, c, Limited)
+		first, second := send(t, c, ClassLimited), send(t, c, ClassLimited)
 		time.Sleep(20 * time.Second)
 		g.Suspend(true)
 		c.Release(&first.Ticket)
@@ -99,8 +99,8 @@ func TestQueueTimeoutCoversSlotAndGuard(t *testing.T) {
 func TestQueueIsBoundedAndInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(Config{MaxInflight: 1, MaxQueue: 3, QueueTimeout: time.Minute}, guard.New(guard.Config{}))
-		calls := []*call{send(t, c, Limited), send(t, c, Limited), send(t, c, Limited), send(t, c, Limited)}
-		send(t, c, Limited).want(t, contract.RejectQueue)
+		calls := []*call{send(t, c, ClassLimited), send(t, c, ClassLimited), send(t, c, ClassLimited), send(t, c, ClassLimited)}
+		send(t, c, ClassLimited).want(t, contract.RejectQueue)
 		for _, k := range calls {
 			k.want(t, "")
 			c.Release(&k.Ticket)
@@ -122,14 +122,14 @@ func (w onWait) SetReadDeadline(time.Time) error {
 func TestWaiterThatLeavesAsItGetsASlotFreesIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(Config{MaxInflight: 1, MaxQueue: 1}, guard.New(guard.Config{}))
-		first := send(t, c, Limited)
+		first := send(t, c, ClassLimited)
 		ctx, leave := context.WithCancel(t.Context())
 		rw := onWait{httptest.NewRecorder(), func() {
 			c.Release(&first.Ticket)
 			leave()
 		}}
 		err := c.Admit(&Ticket{Arrival: time.Now()}, rw, httptest.NewRequestWithContext(ctx, "GET", "/", nil))
-		if s := c.Stats(); err != context.Canceled || s.Requests() != 0 {
+		if s := c.Stats(); err != context.Canceled || s.RunningOrWaiting() != 0 {
 			t.Errorf("%v, %+v", err, s)
 		}
 	})
@@ -145,11 +145,11 @@ func TestRetryAfter(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := New(Config{MaxInflight: 1, MaxQueue: k.queue}, guard.New(guard.Config{}))
-			first := send(t, c, Limited)
+			first := send(t, c, ClassLimited)
 			time.Sleep(k.mean)
 			c.Release(&first.Ticket)
 			for range 1 + k.waiting {
-				send(t, c, Limited)
+				send(t, c, ClassLimited)
 			}
 			if got := c.RetryAfter(); got != k.want {
 				t.Errorf("%+v: %d", k, got)

@@ -15,13 +15,13 @@ import (
 type Class int
 
 const (
-	// Limited requests are the load: they share max_inflight.
-	Limited Class = iota
-	// A Probe is a health check or scrape of the handler's own paths. It neither wakes the handler nor waits for the guard.
-	Probe
-	// Light requests use the handler, but are no load. Only the thresholds of the guard apply to them.
-	Light
-	classes
+	// ClassLimited requests are the load: they share max_inflight.
+	ClassLimited Class = iota
+	// A ClassProbe is a health check or scrape of the handler's own paths. It neither wakes the handler nor waits for the guard.
+	ClassProbe
+	// ClassLight requests use the handler, but are no load. Only the thresholds of the guard apply to them.
+	ClassLight
+	numClasses
 )
 
 const (
@@ -45,31 +45,31 @@ type Classifier struct {
 // Classify returns the class of r.
 func (k *Classifier) Classify(r *http.Request) Class {
 	if k.isProbe(r) {
-		return Probe
+		return ClassProbe
 	}
-	if k.Light.Has(r, r.RequestURI) {
-		return Light
+	if k.Light.Matches(r, r.RequestURI) {
+		return ClassLight
 	}
-	return Limited
+	return ClassLimited
 }
 
 // isProbe leaves the decision to the gateway that r comes from, if any: it has counted all that it has not marked.
 func (k *Classifier) isProbe(r *http.Request) bool {
-	if !k.ExemptProbes || !contract.MayBeMonitor(r, r.URL.Path) {
+	if !k.ExemptProbes || !contract.MayBeHealthCheck(r, r.URL.Path) {
 		return false
 	}
 	if r.Header[contract.HeaderStartTime] != nil {
-		return r.Header[contract.HeaderMonitor] != nil
+		return r.Header[contract.HeaderHealthCheck] != nil
 	}
-	return contract.FromMonitor(r) || r.Method != http.MethodPost && slices.Contains(k.ProbePaths, r.URL.Path) ||
+	return contract.FromHealthChecker(r) || r.Method != http.MethodPost && slices.Contains(k.ProbePaths, r.URL.Path) ||
 		slices.ContainsFunc(k.ProbeAgents, func(part string) bool { return strings.Contains(r.UserAgent(), part) })
 }
 
-// takeOwnSlot gives t a slot of its class, or makes it Limited. So a forged User-Agent gains few slots, and no class is worse
+// takeClassSlot gives t a slot of its class, or makes it Limited. So a forged User-Agent gains few slots, and no class is worse
 // off than ordinary requests.
-func (c *Controller) takeOwnSlot(t *Ticket) {
+func (c *Controller) takeClassSlot(t *Ticket) {
 	allowed := math.MaxInt
-	if t.Class == Probe {
+	if t.Class == ClassProbe {
 		allowed = max(minProbes, c.guard.Gate.HowManyFit())
 		if t.request.Header[contract.HeaderPeer] != nil {
 			allowed = min(allowed-1, maxProxiedProbes)
@@ -78,16 +78,16 @@ func (c *Controller) takeOwnSlot(t *Ticket) {
 	if c.takeSlot(t, t.Arrival, allowed) {
 		return
 	}
-	if t.Class == Probe {
-		c.Handler.EndCheck()
+	if t.Class == ClassProbe {
+		c.Handler.EndProbe()
 	}
-	t.Class = Limited
+	t.Class = ClassLimited
 }
 
 // takeSlot takes a slot of t's class if fewer than allowed are taken. Except for a probe, a request with a slot keeps the handler awake.
 func (c *Controller) takeSlot(t *Ticket, now time.Time, allowed int) bool {
 	t.hasSlot = c.slots[t.Class].TryAt(now, allowed) == nil
-	if t.hasSlot && t.Class != Probe {
+	if t.hasSlot && t.Class != ClassProbe {
 		c.Handler.BeginRequest(t.request)
 	}
 	return t.hasSlot

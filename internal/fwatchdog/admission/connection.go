@@ -15,8 +15,8 @@ import (
 // What a wait means for the client's connection.
 
 const (
-	// shortBody is the length of a body that always fits into the kernel's buffer.
-	shortBody = 64 << 10
+	// maxShortBodySize is the length of a body that always fits into the kernel's buffer.
+	maxShortBodySize = 64 << 10
 	// maxBuffered is how much of a longer body is received while its request waits.
 	maxBuffered = 1 << 20
 	// maxWaitingBytes limits the memory for longer bodies. It is enough for eight bodies of
@@ -26,7 +26,7 @@ const (
 
 // awaitBody waits for the body of t, or for its first part.
 func (c *Controller) awaitBody(t *Ticket, rw http.ResponseWriter) error {
-	deadline, timeout := c.cfg.deadline(t, progress{lacks: Slot}, 0)
+	deadline, timeout := c.cfg.deadline(t, waitProgress{lacks: CauseSlot}, 0)
 	read, control := wait.Deadline(t.Arrival, c.cfg.ReadTimeout), http.NewResponseController(rw)
 	_ = control.SetReadDeadline(wait.Earlier(deadline, read))
 	err := httpserver.AwaitBody(rw)
@@ -35,13 +35,13 @@ func (c *Controller) awaitBody(t *Ticket, rw http.ResponseWriter) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, os.ErrDeadlineExceeded) && !deadline.IsZero() && !time.Now().Before(deadline):
-		return timedOut(Slot, timeout)
+		return waitTimeoutError(CauseSlot, timeout)
 	}
 	return requestbody.ConvertReadError(t.request, err)
 }
 
-// keepConnection suspends the timeouts of the server until resume is called.
-func (c *Controller) keepConnection(rw http.ResponseWriter, r *http.Request) (resume func()) {
+// suspendTimeouts suspends the timeouts of the server until resume is called.
+func (c *Controller) suspendTimeouts(rw http.ResponseWriter, r *http.Request) (resume func()) {
 	control, size := http.NewResponseController(rw), c.bodies.buffer(rw, r)
 	setTimeouts := func(read, write time.Duration) {
 		_ = control.SetReadDeadline(wait.Deadline(time.Now(), read))
@@ -64,7 +64,7 @@ func (b *bodyBudget) buffer(rw http.ResponseWriter, r *http.Request) (size int64
 	if size < 0 {
 		size = maxBuffered
 	}
-	if size <= shortBody {
+	if size <= maxShortBodySize {
 		return 0
 	}
 	if b.bytes.Add(size) > maxWaitingBytes {

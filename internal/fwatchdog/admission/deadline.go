@@ -14,15 +14,15 @@ type Timeout struct {
 }
 
 const (
-	// maxHold limits the wait for the guard if the user has not asked for a queue.
-	maxHold = 30 * time.Second
-	// maxGatewayHold applies to a request that a gateway can send to another pod.
-	maxGatewayHold = 5 * time.Second
+	// maxGuardWait limits the wait for the guard if the user has not asked for a queue.
+	maxGuardWait = 30 * time.Second
+	// maxGatewayGuardWait applies to a request that a gateway can send to another pod.
+	maxGatewayGuardWait = 5 * time.Second
 )
 
 // deadline returns until when t may wait for what it lacks, or zero, and the limit that ends then. stalled is the part of
 // its wait in which the handler could not start. That part counts only towards the limits of the caller.
-func (c *Config) deadline(t *Ticket, p progress, stalled time.Duration) (deadline time.Time, first Timeout) {
+func (c *Config) deadline(t *Ticket, p waitProgress, stalled time.Duration) (deadline time.Time, first Timeout) {
 	limit := func(from time.Time, timeout Timeout) {
 		if end := from.Add(timeout.Value); timeout.Value > 0 && (deadline.IsZero() || end.Before(deadline)) {
 			deadline, first = end, timeout
@@ -30,13 +30,13 @@ func (c *Config) deadline(t *Ticket, p progress, stalled time.Duration) (deadlin
 	}
 	queue := Timeout{"queue_timeout", c.QueueTimeout}
 	switch {
-	case p.lacks == Slot:
+	case p.lacks == CauseSlot:
 		limit(t.Arrival.Add(stalled), queue)
-		limit(t.Arrival, Timeout{contract.HeaderHandBack, headerDuration(t.request, contract.HeaderHandBack)})
-	case p.lacks != Start:
-		limit(t.Arrival.Add(max(stalled, p.waited[Start]+t.Waits.For(Start))), queue)
-		limit(p.since.Add(-sumOfResources(p.waited)), Timeout{Value: c.longestHold(t.request)})
-	case t.Class == Probe:
+		limit(t.Arrival, Timeout{contract.HeaderRequeue, headerDuration(t.request, contract.HeaderRequeue)})
+	case p.lacks != CauseStart:
+		limit(t.Arrival.Add(max(stalled, p.waited[CauseStart]+t.Waits.For(CauseStart))), queue)
+		limit(p.since.Add(-sumOfResources(p.waited)), Timeout{Value: c.guardWaitLimit(t.request)})
+	case t.Class == ClassProbe:
 		limit(p.since, c.ProbeStartTimeout)
 	case t.AsyncTime > 0:
 		limit(p.since.Add(stalled), c.AsyncStartTimeout)
@@ -48,14 +48,14 @@ func (c *Config) deadline(t *Ticket, p progress, stalled time.Duration) (deadlin
 	return deadline, first
 }
 
-// longestHold returns how long r may wait for the guard, or 0 if only queue_timeout applies.
-func (c *Config) longestHold(r *http.Request) time.Duration {
-	movable := r.Header[contract.HeaderStartTime] != nil && 0 <= r.ContentLength && r.ContentLength <= contract.StreamWindow
+// guardWaitLimit returns how long r may wait for the guard, or 0 if only queue_timeout applies.
+func (c *Config) guardWaitLimit(r *http.Request) time.Duration {
+	movable := r.Header[contract.HeaderStartTime] != nil && 0 <= r.ContentLength && r.ContentLength <= contract.StreamWindowSize
 	switch {
-	case movable && (c.MaxQueue == 0 || r.Header[contract.HeaderHandBack] != nil):
-		return maxGatewayHold
+	case movable && (c.MaxQueue == 0 || r.Header[contract.HeaderRequeue] != nil):
+		return maxGatewayGuardWait
 	case c.MaxQueue == 0:
-		return maxHold
+		return maxGuardWait
 	}
 	return 0
 }

@@ -26,42 +26,42 @@ var (
 	// ErrAsleep is the error of a Probe while the handler sleeps.
 	ErrAsleep = errors.New("the handler sleeps")
 
-	errRestarting = &Rejection{http.StatusServiceUnavailable, contract.RejectRestart, "the handler is being started again" + retryLater}
+	errRestarting = &Rejection{http.StatusServiceUnavailable, contract.RejectRestart, "the handler is being started again" + retryLaterText}
 	errNeedsBody  = errors.New("the body has not arrived")
 )
 
 const (
-	retryLater   = "; retry later or on another pod"
-	notListening = "the handler does not accept connections yet"
+	retryLaterText   = "; retry later or on another pod"
+	notListeningText = "the handler does not accept connections yet"
 )
 
-// slotsTaken has the text of OpenFaaS.
-func slotsTaken(limit int) error {
+// limitReachedError has the text of OpenFaaS.
+func limitReachedError(limit int) error {
 	return &Rejection{http.StatusTooManyRequests, contract.RejectInflight, "Concurrent request limit exceeded. Max concurrent requests: " + strconv.Itoa(limit)}
 }
 
-func cannotWait(format string, args ...any) error {
+func cannotWaitError(format string, args ...any) error {
 	return &Rejection{http.StatusServiceUnavailable, contract.RejectQueue, fmt.Sprintf(format, args...)}
 }
 
-func queueFull(running, waiting int) error {
-	return cannotWait("max_queue reached: %d requests running, %d waiting"+retryLater, running, waiting)
+func queueFullError(running, waiting int) error {
+	return cannotWaitError("max_queue reached: %d requests running, %d waiting"+retryLaterText, running, waiting)
 }
 
-func tooManyAwaitStart(n int) error {
-	return cannotWait(notListening+", and %d requests are waiting for it", n)
+func tooManyStartWaitersError(n int) error {
+	return cannotWaitError(notListeningText+", and %d requests are waiting for it", n)
 }
 
-func shortage(kind guard.Kind) error {
-	return &Rejection{http.StatusServiceUnavailable, string(kind), "not enough " + kind.Noun() + " for another request" + retryLater}
+func shortageError(kind guard.Kind) error {
+	return &Rejection{http.StatusServiceUnavailable, string(kind), "not enough " + kind.DisplayName() + " for another request" + retryLaterText}
 }
 
-func timedOut(lacks Cause, timeout Timeout) error {
+func waitTimeoutError(lacks Cause, timeout Timeout) error {
 	switch lacks {
-	case Slot:
-		return cannotWait("%s of %s exceeded before a slot was free"+retryLater, timeout.Name, timeout.Value)
-	case Start:
-		return cannotWait(notListening+": %s of %s exceeded", timeout.Name, timeout.Value)
+	case CauseSlot:
+		return cannotWaitError("%s of %s exceeded before a slot was free"+retryLaterText, timeout.Name, timeout.Value)
+	case CauseStart:
+		return cannotWaitError(notListeningText+": %s of %s exceeded", timeout.Name, timeout.Value)
 	}
-	return shortage(guard.Kind(lacks.String()))
+	return shortageError(guard.Kind(lacks.String()))
 }

@@ -7,14 +7,14 @@ import (
 	"github.com/weir-run/weir/internal/base/waitlist"
 )
 
-// enoughAnonymous is after how many requests without the header of fair_queue, and none with it, its name is probably wrong.
-const enoughAnonymous = 20
+// anonymousWarnThreshold is after how many requests without the header of fair_queue, and none with it, its name is probably wrong.
+const anonymousWarnThreshold = 20
 
-// enoughMerged is how often the sender must change, while the client stays the same, before that is probably a proxy.
-const enoughMerged = 10
+// proxyWarnThreshold is how often the sender must change, while the client stays the same, before that is probably a proxy.
+const proxyWarnThreshold = 10
 
-// fairness has the signs that fair_queue has no effect.
-type fairness struct {
+// fairQueueDiagnostics has the signs that fair_queue has no effect.
+type fairQueueDiagnostics struct {
 	anonymous                atomic.Int64
 	identified, reportedFull atomic.Bool
 	// These describe the last request, and count the changes of its sender since the client has changed.
@@ -25,37 +25,37 @@ type fairness struct {
 
 func (t *Ticket) viaGateway() bool { return t.request.Header[contract.HeaderStartTime] != nil }
 
-// identify sets the client of a Limited request.
-func (c *Controller) identify(t *Ticket) {
-	t.client = c.cfg.FairQueue.Client(t.request, t.viaGateway())
-	c.noteSender(t)
+// identifyClient sets the client of a Limited request.
+func (c *Controller) identifyClient(t *Ticket) {
+	t.client = c.cfg.FairQueue.ClientOf(t.request, t.viaGateway())
+	c.detectProxyAddress(t)
 	switch f := &c.fairness; {
 	case f.identified.Load():
 	case t.client != waitlist.Anonymous:
 		f.identified.Store(true)
-	case f.anonymous.Add(1) == enoughAnonymous:
-		c.OnNoClients(enoughAnonymous)
+	case f.anonymous.Add(1) == anonymousWarnThreshold:
+		c.OnNoClients(anonymousWarnThreshold)
 	}
 }
 
-// noteSender finds out whether the address that identifies the client is that of a proxy.
-func (c *Controller) noteSender(t *Ticket) {
+// detectProxyAddress finds out whether the address that identifies the client is that of a proxy.
+func (c *Controller) detectProxyAddress(t *Ticket) {
 	f := &c.fairness
 	if !c.cfg.FairQueue.IsAddress() || f.reportedMerged.Load() {
 		return
 	}
-	sender := uint64(waitlist.Sender(t.request))
+	sender := uint64(waitlist.ForwardedClient(t.request))
 	sameSender := f.sender.Swap(sender) == sender
 	if f.client.Swap(uint64(t.client)) != uint64(t.client) {
 		f.merged.Store(0)
-	} else if !sameSender && f.merged.Add(1) == enoughMerged && !f.reportedMerged.Swap(true) {
+	} else if !sameSender && f.merged.Add(1) == proxyWarnThreshold && !f.reportedMerged.Swap(true) {
 		c.OnOneClient()
 	}
 }
 
-// noteNoQueue is called for a request that is rejected because max_queue is 0. A gateway has a queue of its own.
-func (c *Controller) noteNoQueue(t *Ticket) {
-	if t.client != waitlist.Nobody && !t.viaGateway() && !c.fairness.reportedFull.Swap(true) {
+// recordNoQueueRejection is called for a request that is rejected because max_queue is 0. A gateway has a queue of its own.
+func (c *Controller) recordNoQueueRejection(t *Ticket) {
+	if t.client != waitlist.NoClient && !t.viaGateway() && !c.fairness.reportedFull.Swap(true) {
 		c.OnNoQueue()
 	}
 }

@@ -10,17 +10,17 @@ type Handler interface {
 	// BeginRequest keeps the handler awake until EndRequest.
 	BeginRequest(*http.Request)
 	EndRequest(*http.Request)
-	// BeginCheck takes their place for a Probe. If the handler sleeps, it returns false, and EndCheck does not follow.
-	BeginCheck() bool
-	EndCheck()
+	// BeginProbe takes their place for a Probe. If the handler sleeps, it returns false, and EndProbe does not follow.
+	BeginProbe() bool
+	EndProbe()
 	// Accepts reports which classes need not wait for a start.
 	Accepts() (limited, light, probes bool)
 	// CountRequest is the last step of an admission. Unless ok, the request waits for a start. The Job may be nil.
 	CountRequest(r *http.Request, light bool) (j Job, ok bool)
-	// Want asks for a start. Once done is closed, result returns why the start has failed, or nil to ask again.
-	Want() (done <-chan struct{}, result func() error)
-	// Stalled returns the total time in which the handler could not start.
-	Stalled() time.Duration
+	// RequestStart asks for a start. Once done is closed, result returns why the start has failed, or nil to ask again.
+	RequestStart() (done <-chan struct{}, result func() error)
+	// StalledTime returns the total time in which the handler could not start.
+	StalledTime() time.Duration
 }
 
 // A Job delays the handler's restart until End, or until MarkStream says that it will not end by itself. The type is an
@@ -30,14 +30,14 @@ type Job = interface {
 	End(abandoned bool)
 }
 
-// alwaysThere is the Handler of the modes that have no process to wait for.
-type alwaysThere struct{}
+// alwaysReadyHandler is the Handler of the modes that have no process to wait for.
+type alwaysReadyHandler struct{}
 
-func (alwaysThere) BeginRequest(*http.Request)                   {}
-func (alwaysThere) EndRequest(*http.Request)                     {}
-func (alwaysThere) BeginCheck() bool                             { return true }
-func (alwaysThere) EndCheck()                                    {}
-func (alwaysThere) Accepts() (limited, light, probes bool)       { return true, true, true }
-func (alwaysThere) CountRequest(*http.Request, bool) (Job, bool) { return nil, true }
-func (alwaysThere) Want() (<-chan struct{}, func() error)        { return nil, nil }
-func (alwaysThere) Stalled() time.Duration                       { return 0 }
+func (alwaysReadyHandler) BeginRequest(*http.Request)                    {}
+func (alwaysReadyHandler) EndRequest(*http.Request)                      {}
+func (alwaysReadyHandler) BeginProbe() bool                              { return true }
+func (alwaysReadyHandler) EndProbe()                                     {}
+func (alwaysReadyHandler) Accepts() (limited, light, probes bool)        { return true, true, true }
+func (alwaysReadyHandler) CountRequest(*http.Request, bool) (Job, bool)  { return nil, true }
+func (alwaysReadyHandler) RequestStart() (<-chan struct{}, func() error) { return nil, nil }
+func (alwaysReadyHandler) StalledTime() time.Duration                    { return 0 }

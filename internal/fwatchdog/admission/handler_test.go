@@ -22,13 +22,13 @@ func neverStarting(cfg Config) *Controller {
 }
 
 func TestWaitForAStartHasItsOwnTimeouts(t *testing.T) {
-	for class, want := range map[Class]time.Duration{Limited: time.Minute, Light: time.Minute, Probe: 5 * time.Second} {
+	for class, want := range map[Class]time.Duration{ClassLimited: time.Minute, ClassLight: time.Minute, ClassProbe: 5 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			c := neverStarting(Config{QueueTimeout: time.Second, StartTimeout: Timeout{Value: time.Minute}, ProbeStartTimeout: Timeout{Value: 5 * time.Second}})
 			k := send(t, c, class)
 			k.want(t, contract.RejectQueue)
-			if s := c.Stats(); k.Waits.For(Start) != want || s.WithSlot() != 0 || s.AnyWaiting {
-				t.Errorf("class %d has waited %s, want %s: %+v", class, k.Waits.For(Start), want, s)
+			if s := c.Stats(); k.Waits.For(CauseStart) != want || s.WithSlot() != 0 || s.AnyWaiting {
+				t.Errorf("class %d has waited %s, want %s: %+v", class, k.Waits.For(CauseStart), want, s)
 			}
 		})
 	}
@@ -39,12 +39,12 @@ func TestWaitersForAStartAreBounded(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := neverStarting(Config{MaxInflight: maxInflight, StartTimeout: Timeout{Value: time.Minute}})
 			for range bound {
-				send(t, c, Limited)
+				send(t, c, ClassLimited)
 			}
-			extra := send(t, c, Light)
+			extra := send(t, c, ClassLight)
 			extra.want(t, contract.RejectQueue)
-			if s := c.Stats(); s.Waiting[Start] != bound || s.WithSlot() != bound || extra.Waits.For(Start) != 0 {
-				t.Errorf("max_inflight=%d: rejected after %s: %+v", maxInflight, extra.Waits.For(Start), s)
+			if s := c.Stats(); s.Waiting[CauseStart] != bound || s.WithSlot() != bound || extra.Waits.For(CauseStart) != 0 {
+				t.Errorf("max_inflight=%d: rejected after %s: %+v", maxInflight, extra.Waits.For(CauseStart), s)
 			}
 		})
 	}

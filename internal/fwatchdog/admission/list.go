@@ -14,36 +14,36 @@ const minStartWaiters = 1000
 // waiter is a request in the list.
 type waiter struct {
 	*Ticket
-	progress
+	waitProgress
 	entry   *waitlist.Entry[*waiter]
 	changed chan struct{} // has a value after a change of progress
 }
 
-// progress is how far a waiting request has come.
-type progress struct {
+// waitProgress is how far a waiting request has come.
+type waitProgress struct {
 	lacks  Cause // none once the request has left the list
 	err    error
-	since  time.Time             // when lacks last changed
-	waited [Causes]time.Duration // the waits that have ended by then
+	since  time.Time                // when lacks last changed
+	waited [NumCauses]time.Duration // the waits that have ended by then
 }
 
 // waitList has all waiting requests. Controller.mu guards it.
 type waitList struct {
 	// The requests in forSlot wait for a slot, and those in withSlot for the handler or the guard.
 	forSlot, withSlot waitlist.List[*waiter]
-	order             overload.Discipline
+	discipline        overload.Discipline
 	lastTicket        uint64
 	// count has the number of waiting requests for each cause, and load the number of Limited ones.
-	count, load [Causes]int
+	count, load [NumCauses]int
 	// seconds is the integral of load up to now.
-	seconds [Causes]float64
+	seconds [NumCauses]float64
 	now     time.Time
 }
 
-func (l *waitList) init() { l.forSlot.Discipline, l.withSlot.Discipline = &l.order, &l.order }
+func (l *waitList) init() { l.forSlot.Discipline, l.withSlot.Discipline = &l.discipline, &l.discipline }
 
-func (l *waitList) partFor(lacks Cause) *waitlist.List[*waiter] {
-	if lacks == Slot {
+func (l *waitList) listFor(lacks Cause) *waitlist.List[*waiter] {
+	if lacks == CauseSlot {
 		return &l.forSlot
 	}
 	return &l.withSlot
@@ -52,18 +52,18 @@ func (l *waitList) partFor(lacks Cause) *waitlist.List[*waiter] {
 // push puts w at the end of the part for what w lacks.
 func (l *waitList) push(w *waiter, lacks Cause) {
 	l.lastTicket++
-	client := waitlist.Nobody
-	if lacks == Slot {
+	client := waitlist.NoClient
+	if lacks == CauseSlot {
 		client = w.client
 	}
-	w.entry = l.partFor(lacks).Add(w, client, l.lastTicket, w.Arrival)
+	w.entry = l.listFor(lacks).Add(w, client, l.lastTicket, w.Arrival)
 }
 
 func (l *waitList) add(t *Ticket, lacks Cause, now time.Time) *waiter {
 	l.integrate(now)
-	w := &waiter{Ticket: t, progress: progress{lacks: lacks, since: l.now}, changed: make(chan struct{}, 1)}
+	w := &waiter{Ticket: t, waitProgress: waitProgress{lacks: lacks, since: l.now}, changed: make(chan struct{}, 1)}
 	l.push(w, lacks)
-	l.tally(w, lacks, 1)
+	l.addCount(w, lacks, 1)
 	return w
 }
 
@@ -73,12 +73,12 @@ func (l *waitList) update(w *waiter, lacks Cause, err error, now time.Time) {
 		return
 	}
 	l.integrate(now)
-	l.tally(w, w.lacks, -1)
-	if lacks == none {
-		l.partFor(w.lacks).Remove(w.entry)
+	l.addCount(w, w.lacks, -1)
+	if lacks == causeNone {
+		l.listFor(w.lacks).Remove(w.entry)
 	} else {
-		l.tally(w, lacks, 1)
-		if w.lacks == Slot {
+		l.addCount(w, lacks, 1)
+		if w.lacks == CauseSlot {
 			l.forSlot.Remove(w.entry)
 			l.push(w, lacks)
 		}
@@ -91,9 +91,9 @@ func (l *waitList) update(w *waiter, lacks Cause, err error, now time.Time) {
 	}
 }
 
-func (l *waitList) tally(w *waiter, cause Cause, n int) {
+func (l *waitList) addCount(w *waiter, cause Cause, n int) {
 	l.count[cause] += n
-	if w.Class == Limited {
+	if w.Class == ClassLimited {
 		l.load[cause] += n
 	}
 }

@@ -30,7 +30,7 @@ func testOverload(t *testing.T, streams bool) {
 				var clients sync.WaitGroup
 				n := int(factor * capacity)
 				for i := range n {
-					k, patient := send(t, c, Limited), i%50 == 0
+					k, patient := send(t, c, ClassLimited), i%50 == 0
 					patience := 3*time.Second + spread*time.Duration(i*7%11)/10
 					if patient {
 						patience = time.Hour
@@ -45,7 +45,7 @@ func testOverload(t *testing.T, streams bool) {
 						}
 						if left := patience - time.Since(k.Arrival); left < job {
 							time.Sleep(left)
-							c.Abandon(&k.Ticket, streams)
+							c.RecordAbandoned(&k.Ticket, streams)
 						} else {
 							good.Add(1)
 						}
@@ -59,7 +59,7 @@ func testOverload(t *testing.T, streams bool) {
 				}
 
 				time.Sleep(duration)
-				first, _, second, _ := send(t, c, Limited), send(t, c, Limited), send(t, c, Limited), send(t, c, Limited)
+				first, _, second, _ := send(t, c, ClassLimited), send(t, c, ClassLimited), send(t, c, ClassLimited), send(t, c, ClassLimited)
 				c.Release(&first.Ticket)
 				second.want(t, "")
 			})
@@ -71,22 +71,22 @@ func TestLightRequestsHaveTheirOwnSlots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := guard.New(guard.Config{})
 		c := New(Config{MaxInflight: 1, MaxQueue: 1}, g)
-		send(t, c, Limited)
-		send(t, c, Limited)
+		send(t, c, ClassLimited)
+		send(t, c, ClassLimited)
 		g.Suspend(true)
-		held := send(t, c, Light)
+		held := send(t, c, ClassLight)
 		if len(held.result) > 0 {
 			t.Error("a light request ignores the guard")
 		}
 		g.Suspend(false)
 		held.want(t, "")
-		for range light.MaxRunning - 1 {
-			send(t, c, Light).want(t, "")
+		for range light.MaxConcurrent - 1 {
+			send(t, c, ClassLight).want(t, "")
 		}
-		send(t, c, Light).want(t, contract.RejectQueue)
+		send(t, c, ClassLight).want(t, contract.RejectQueue)
 		time.Sleep(time.Minute)
 		c.Release(&held.Ticket)
-		if s := c.Stats(); s.InFlight != 1 || s.Light != light.MaxRunning-1 || c.RetryAfter() != 1 {
+		if s := c.Stats(); s.InFlight != 1 || s.Light != light.MaxConcurrent-1 || c.RetryAfter() != 1 {
 			t.Errorf("%+v, Retry-After %d", s, c.RetryAfter())
 		}
 	})
@@ -99,9 +99,9 @@ func TestAutomaticLimitRisesBesideStreams(t *testing.T) {
 		go c.Run(t.Context())
 		var stream *call
 		for range streams {
-			stream = send(t, c, Limited)
+			stream = send(t, c, ClassLimited)
 			stream.want(t, "")
-			c.MarkLasting(&stream.Ticket)
+			c.MarkLongLived(&stream.Ticket)
 		}
 		var all sync.WaitGroup
 		for range clients {

@@ -17,12 +17,12 @@ type Stats struct {
 	// Probes and Light requests have slots of their own.
 	Probes, Light int
 	// Waiting counts Limited requests by what they lack. Those that lack anything but a Slot have their slot.
-	Waiting [Causes]int
+	Waiting [NumCauses]int
 	// AnyWaiting includes the other classes.
 	AnyWaiting bool
 	// These are the integrals of InFlight and Waiting.
 	InFlightSeconds float64
-	WaitingSeconds  [Causes]float64
+	WaitingSeconds  [NumCauses]float64
 	// WaitingBytes is the memory for the long bodies of waiting requests.
 	WaitingBytes int64
 }
@@ -32,26 +32,26 @@ func (c *Controller) Stats() Stats {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.waiting.integrate(time.Now())
-	s, light := c.slots[Limited].Stats(), c.slots[Light].Stats()
+	s, light := c.slots[ClassLimited].Stats(), c.slots[ClassLight].Stats()
 	lastUse := slices.MaxFunc([]time.Time{s.LastStart, light.LastStart}, time.Time.Compare)
 	return Stats{
-		Limit: c.Limit(), InFlight: s.Running, InFlightSeconds: s.RunningSeconds, LastStart: s.LastStart, Probes: c.slots[Probe].Running(),
-		Light: light.Running, LastUse: lastUse, AnyWaiting: c.waiting.count != [Causes]int{},
+		Limit: c.Limit(), InFlight: s.Running, InFlightSeconds: s.RunningSeconds, LastStart: s.LastStart, Probes: c.slots[ClassProbe].Running(),
+		Light: light.Running, LastUse: lastUse, AnyWaiting: c.waiting.count != [NumCauses]int{},
 		Waiting: c.waiting.load, WaitingSeconds: c.waiting.seconds, WaitingBytes: c.bodies.bytes.Load(),
 	}
 }
 
 // Limit returns the number of slots, or 0 if there is no limit.
-func (c *Controller) Limit() int { return c.slots[Limited].Limit() }
+func (c *Controller) Limit() int { return c.slots[ClassLimited].Limit() }
 
 // Full reports whether no slot is free.
 func (s Stats) Full() bool { return s.Limit > 0 && s.InFlight >= s.Limit }
 
-// Held returns the number of requests that wait for the guard.
-func (s Stats) Held() int { return sumOfResources(s.Waiting) }
+// WaitingForGuard returns the number of requests that wait for the guard.
+func (s Stats) WaitingForGuard() int { return sumOfResources(s.Waiting) }
 
-// Requests returns the number of requests that run or wait, without probes.
-func (s Stats) Requests() int { return s.InFlight + s.Light + s.Waiting[Slot] }
+// RunningOrWaiting returns the number of requests that run or wait, without probes.
+func (s Stats) RunningOrWaiting() int { return s.InFlight + s.Light + s.Waiting[CauseSlot] }
 
 // WithSlot returns the number of requests that have a slot of any class.
 func (s Stats) WithSlot() int { return s.InFlight + s.Light + s.Probes }
@@ -64,11 +64,11 @@ const unreadyAfter = time.Second
 func (c *Controller) Ready() (status int, reason string) {
 	c.guard.Refresh()
 	s := c.Stats()
-	switch reason := cmp.Or(c.guard.Gate.Unready(s.Full() && c.cfg.MaxQueue > 0), c.longGuardWait()); {
+	switch reason := cmp.Or(c.guard.Gate.UnreadyReason(s.Full() && c.cfg.MaxQueue > 0), c.longGuardWait()); {
 	case reason != "":
 		return http.StatusServiceUnavailable, reason
-	case c.cfg.MaxQueue > 0 && s.Waiting[Slot] > c.cfg.ReadyQueue:
-		return http.StatusTooManyRequests, fmt.Sprintf("%d requests wait, ready_queue is %d", s.Waiting[Slot], c.cfg.ReadyQueue)
+	case c.cfg.MaxQueue > 0 && s.Waiting[CauseSlot] > c.cfg.ReadyQueue:
+		return http.StatusTooManyRequests, fmt.Sprintf("%d requests wait, ready_queue is %d", s.Waiting[CauseSlot], c.cfg.ReadyQueue)
 	case c.cfg.MaxQueue == 0 && s.Full():
 		return http.StatusTooManyRequests, "max_inflight reached"
 	}
@@ -80,7 +80,7 @@ func (c *Controller) longGuardWait() (reason string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for w := range c.waiting.withSlot.InOrder(time.Now()) {
-		if w.lacks != Start && time.Since(w.since)+sumOfResources(w.waited) >= unreadyAfter {
+		if w.lacks != CauseStart && time.Since(w.since)+sumOfResources(w.waited) >= unreadyAfter {
 			return w.lacks.String() + ": requests are held back"
 		}
 	}

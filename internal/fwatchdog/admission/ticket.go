@@ -41,12 +41,12 @@ func (t *Ticket) begin(r *http.Request) {
 	}
 }
 
-// forGuard describes the request. queues means that the user has set max_queue.
-func (t *Ticket) forGuard(queues bool) guard.Request {
+// guardRequest describes the request. queues means that the user has set max_queue.
+func (t *Ticket) guardRequest(queues bool) guard.Request {
 	r := t.request
 	return guard.Request{
 		Method: r.Method, Path: r.URL.Path, CallID: r.Header[contract.HeaderCallID], Length: r.ContentLength, Body: t.body,
-		Queues: queues, Light: t.Class == Light, Stream: t.asksForStream(),
+		Queues: queues, Light: t.Class == ClassLight, Stream: t.asksForStream(),
 	}
 }
 

@@ -14,20 +14,20 @@ type Cause int
 
 // The causes. Pause is the only one that Admit does not wait for: see package turns.
 const (
-	Slot Cause = iota
-	Start
-	Memory
-	Descriptors
-	Processes
-	Disk
-	Pause
-	// Causes is their number.
-	Causes
+	CauseSlot Cause = iota
+	CauseStart
+	CauseMemory
+	CauseDescriptors
+	CauseProcesses
+	CauseDisk
+	CausePause
+	// NumCauses is their number.
+	NumCauses
 
-	none Cause = -1
+	causeNone Cause = -1
 )
 
-var causeNames = [Causes]string{
+var causeNames = [NumCauses]string{
 	contract.WaitSlot, contract.WaitStart, contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk, contract.WaitPause,
 }
 
@@ -38,19 +38,19 @@ func (c Cause) String() string { return causeNames[c] }
 func causeOf(kind guard.Kind) Cause { return Cause(slices.Index(causeNames[:], string(kind))) }
 
 // sumOfResources adds up the causes that come from the guard.
-func sumOfResources[T int | time.Duration](by [Causes]T) T {
-	return by[Memory] + by[Descriptors] + by[Processes] + by[Disk]
+func sumOfResources[T int | time.Duration](by [NumCauses]T) T {
+	return by[CauseMemory] + by[CauseDescriptors] + by[CauseProcesses] + by[CauseDisk]
 }
 
 // Waits is how long a request has waited. It is safe for concurrent use, because a pause may end while the response begins.
-type Waits struct{ by [Causes]atomic.Int64 }
+type Waits struct{ by [NumCauses]atomic.Int64 }
 
 // For returns the wait for one cause.
 func (w *Waits) For(cause Cause) time.Duration { return time.Duration(w.by[cause].Load()) }
 
 // All iterates over the causes for which the request has waited.
 func (w *Waits) All(yield func(Cause, time.Duration) bool) {
-	for cause := range Causes {
+	for cause := range NumCauses {
 		if d := w.For(cause); d > 0 && !yield(cause, d) {
 			return
 		}
@@ -60,17 +60,17 @@ func (w *Waits) All(yield func(Cause, time.Duration) bool) {
 // AddWait records a wait of t. The caller uses AddWait for the waits that come after the admission.
 func (c *Controller) AddWait(t *Ticket, cause Cause, d time.Duration) {
 	t.Waits.by[cause].Add(int64(d))
-	if d > 0 && t.Class != Probe {
+	if d > 0 && t.Class != ClassProbe {
 		c.OnWait(cause, d)
 	}
 }
 
-// report records the waits of a request that has left the list.
-func (c *Controller) report(w *waiter) {
+// recordWaits records the waits of a request that has left the list.
+func (c *Controller) recordWaits(w *waiter) {
 	for cause, d := range w.waited {
 		c.AddWait(w.Ticket, Cause(cause), d)
 	}
-	if d := w.waited[Slot]; d > 0 && w.hasSlot {
+	if d := w.waited[CauseSlot]; d > 0 && w.hasSlot {
 		c.OnSlot(d)
 		c.pace.observeWait(d)
 	}

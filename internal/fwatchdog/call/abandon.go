@@ -15,19 +15,19 @@ import (
 // answers or closes. With max_inflight it keeps its slot meanwhile, and otherwise only the resource guard counts it.
 
 const (
-	// abandonedFactor is how many times its time limit an abandoned request is followed. That outlasts a job that
+	// abandonedTimeoutFactor is how many times its time limit an abandoned request is followed. That outlasts a job that
 	// is merely too slow, and still frees the slot of one that will never be answered.
-	abandonedFactor = 10
-	// maxSlotless is how many requests are followed without a slot. Each needs a file descriptor.
-	maxSlotless = 64
-	// cancelTime is how long a 504 waits for the handler to cancel, so that the client's next request finds the slot free.
-	cancelTime = 50 * time.Millisecond
-	// reactionTime is how long an answer counts as a reaction to the disconnect, and not as the end of slow work.
-	reactionTime = 250 * time.Millisecond
+	abandonedTimeoutFactor = 10
+	// maxAbandonedWithoutSlot is how many requests are followed without a slot. Each needs a file descriptor.
+	maxAbandonedWithoutSlot = 64
+	// cancelGrace is how long a 504 waits for the handler to cancel, so that the client's next request finds the slot free.
+	cancelGrace = 50 * time.Millisecond
+	// disconnectReactionWindow is how long an answer counts as a reaction to the disconnect, and not as the end of slow work.
+	disconnectReactionWindow = 250 * time.Millisecond
 )
 
-// Follower is the proxy.Follower for the Calls of one Chain.
-type Follower struct {
+// AbandonedTracker is the proxy.AbandonedTracker for the Calls of one Chain.
+type AbandonedTracker struct {
 	// Timeout is the time limit of a request. It must be above 0.
 	Timeout time.Duration
 	// KeepsSlot means that max_inflight is set.
@@ -37,29 +37,29 @@ type Follower struct {
 	slotless atomic.Int32
 }
 
-// Slotless returns how many requests are followed without a slot.
-func (f *Follower) Slotless() int { return int(f.slotless.Load()) }
+// CountWithoutSlot returns how many requests are followed without a slot.
+func (f *AbandonedTracker) CountWithoutSlot() int { return int(f.slotless.Load()) }
 
 // limit returns how long a request is followed.
-func (f *Follower) limit() time.Duration {
-	return abandonedFactor * min(f.Timeout, math.MaxInt64/abandonedFactor)
+func (f *AbandonedTracker) limit() time.Duration {
+	return abandonedTimeoutFactor * min(f.Timeout, math.MaxInt64/abandonedTimeoutFactor)
 }
 
-// Follow implements proxy.Follower.
-func (f *Follower) Follow(rw http.ResponseWriter, r *http.Request, a *proxy.Abandoned) {
+// Track implements proxy.AbandonedTracker.
+func (f *AbandonedTracker) Track(rw http.ResponseWriter, r *http.Request, a *proxy.Abandoned) {
 	c, ok := rw.(*Call)
-	if !ok || !c.isLoad() { // a readiness check is no Call
+	if !ok || !c.hasInflightSlot() { // a readiness check is no Call
 		a.Drop()
 		return
 	}
-	r, a.Cause = r.Clone(context.Background()), c.clock.explain(a.Cause)
+	r, a.Cause = r.Clone(context.Background()), c.clock.timeoutCause(a.Cause)
 	ch, start := c.chain, c.Ticket.Start // c may be reused before the request ends
 	wait := func() { f.wait(ch, r, a, start) }
 	if f.KeepsSlot {
-		c.followInSlot(wait, f.limit())
+		c.awaitAbandonedInSlot(wait, f.limit())
 		return
 	}
-	if f.slotless.Add(1) > maxSlotless {
+	if f.slotless.Add(1) > maxAbandonedWithoutSlot {
 		f.slotless.Add(-1)
 		a.Drop()
 		return
@@ -72,8 +72,8 @@ func (f *Follower) Follow(rw http.ResponseWriter, r *http.Request, a *proxy.Aban
 	}()
 }
 
-// followInSlot keeps the slot of a request, which keeps the handler awake.
-func (c *Call) followInSlot(wait func(), limit time.Duration) {
+// awaitAbandonedInSlot keeps the slot of a request, which keeps the handler awake.
+func (c *Call) awaitAbandonedInSlot(wait func(), limit time.Duration) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -82,25 +82,25 @@ func (c *Call) followInSlot(wait func(), limit time.Duration) {
 	httpserver.WillBlock(c)
 	select {
 	case <-done:
-	case <-time.After(cancelTime):
+	case <-time.After(cancelGrace):
 		c.holdLimit = limit
-		c.Linger(done) // c is not recycled, because the proxy has watched the context of its request
+		c.HoldSlotUntil(done) // c is not recycled, because the proxy has watched the context of its request
 	}
 }
 
 // wait waits for the end of a request that reached the handler at start. The cause of a is the limit that it has exceeded,
 // context.Canceled if its client has left, or a *requestbody.Error.
-func (f *Follower) wait(ch *Chain, r *http.Request, a *proxy.Abandoned, start time.Time) {
+func (f *AbandonedTracker) wait(ch *Chain, r *http.Request, a *proxy.Abandoned, start time.Time) {
 	// Clients of a hung handler may all leave before its time limit.
-	if timeout := ch.Timeouts.Job(); timeout > 0 && !isOwnTimeout(a.Cause) {
-		overdue := time.AfterFunc(max(reactionTime, timeout-time.Since(start)), ch.Unanswered.add)
+	if timeout := ch.Timeouts.HandlerLimit(); timeout > 0 && !isFunctionTimeout(a.Cause) {
+		overdue := time.AfterFunc(max(disconnectReactionWindow, timeout-time.Since(start)), ch.Unanswered.add)
 		defer overdue.Stop()
 	}
 	ch.Unanswered.open.Add(1)
 	defer ch.Unanswered.open.Add(-1)
 	abandoned, limit := time.Now(), f.limit()
 	switch how := a.Wait(limit); {
-	case how == proxy.Answered && time.Since(abandoned) > reactionTime:
+	case how == proxy.Responded && time.Since(abandoned) > disconnectReactionWindow:
 		ch.Unanswered.Reset()
 	case how == proxy.Overdue && f.KeepsSlot:
 		f.Warnf("%.20s %.200s was abandoned %s ago (%v), and the handler has not answered: freeing its slot. If the work takes that long, raise exec_timeout",

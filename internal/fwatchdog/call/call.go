@@ -27,14 +27,14 @@ type Call struct {
 	Reason       string // explains Status
 
 	chain *Chain
-	clock *clock // nil unless the request is in the step invoke
+	clock *timeoutClock // nil unless the request is in the step invoke
 	progress
 
 	// fromHandler is true while the handler writes the response.
 	fromHandler bool
 	// fromMonitor is true for a health check or scrape, even if it has to use an ordinary slot.
 	fromMonitor bool
-	// caller is the value of the request header that addCaller sets.
+	// caller is the value of the request header that addCallerAddress sets.
 	caller [1]string
 	// lingering, if set, is closed when the work of the request has ended.
 	lingering <-chan struct{}
@@ -52,8 +52,8 @@ type Call struct {
 // with the context of the request. Its errors are those of the packages fork, handler and proxy.
 type Runner func(*Call) error
 
-// isLoad reports whether the request has a slot of max_inflight.
-func (c *Call) isLoad() bool { return c.Ticket.Class == admission.Limited }
+// hasInflightSlot reports whether the request has a slot of max_inflight.
+func (c *Call) hasInflightSlot() bool { return c.Ticket.Class == admission.ClassLimited }
 
 // deadlines returns the deadlines for a Runner; zero means none. Only exec applies to event streams.
 func (c *Call) deadlines() (exec, write time.Time) {
@@ -64,10 +64,10 @@ func (c *Call) deadlines() (exec, write time.Time) {
 	return c.clock.exec, c.clock.write
 }
 
-// Linger keeps the slot until done is closed, because the work of the request outlasts its response.
-func (c *Call) Linger(done <-chan struct{}) { c.lingering = done }
+// HoldSlotUntil keeps the slot until done is closed, because the work of the request outlasts its response.
+func (c *Call) HoldSlotUntil(done <-chan struct{}) { c.lingering = done }
 
-// WaitedForStart records the time in which the request was repeated, because the handler was loading.
-func (c *Call) WaitedForStart(d time.Duration) {
-	c.chain.Admission.AddWait(&c.Ticket, admission.Start, d)
+// RecordStartWait records the time in which the request was repeated, because the handler was loading.
+func (c *Call) RecordStartWait(d time.Duration) {
+	c.chain.Admission.AddWait(&c.Ticket, admission.CauseStart, d)
 }

@@ -8,12 +8,12 @@ import (
 	"github.com/weir-run/weir/internal/http/http1"
 )
 
-// addCaller adds the address of the caller to the header of the request, because the handler's own peer is the
+// addCallerAddress adds the address of the caller to the header of the request, because the handler's own peer is the
 // watchdog. The value is stored in c, which saves an allocation.
 //
 // If a proxy has already named a client, that header stays as it is: handlers count its entries
 // from the end, and prefer X-Forwarded-For to other headers. The address is then in HeaderPeer.
-func (c *Call) addCaller() {
+func (c *Call) addCallerAddress() {
 	h := c.Request.Header
 	name := contract.HeaderForwardedFor
 	if hasValue(h[name]) || hasValue(h["Forwarded"]) || hasValue(h["X-Real-Ip"]) {

@@ -13,7 +13,7 @@ func TestCallerIsAnAddressWithoutPortAndZone(t *testing.T) {
 	} {
 		r := httptest.NewRequest("GET", "/", nil)
 		r.RemoteAddr = remote
-		(&Call{Request: r}).addCaller()
+		(&Call{Request: r}).addCallerAddress()
 		if got := r.Header.Get(contract.HeaderForwardedFor); got != want {
 			t.Errorf("%s: %q, want %q", remote, got, want)
 		}

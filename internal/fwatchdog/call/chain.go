@@ -20,10 +20,10 @@ import (
 type Mode int
 
 const (
-	InProcess Mode = iota // an http.Handler of this program, or static files
-	Proxy                 // a server
-	Fork                  // a process for each request
-	Classic               // Fork with the error responses of classic-watchdog
+	ModeInProcess Mode = iota // an http.Handler of this program, or static files
+	ModeProxy                 // a server
+	ModeFork                  // a process for each request
+	ModeClassic               // Fork with the error responses of classic-watchdog
 )
 
 // Chain is the http.Handler for the requests of one handler. Set its fields before the first request; all
@@ -54,13 +54,13 @@ type Chain struct {
 
 	// The Chain counts these for the drain and the liveness probe.
 	Streams    Streams
-	Unanswered Unanswered
+	Unanswered ConsecutiveTimeouts
 	// Abandoned counts the requests that have timed out or lost their client, and still have a slot of max_inflight.
 	Abandoned atomic.Int64
 
-	authenticated http.Handler // nil without Authenticate
-	closes        closeLimit   // of askToReconnect
-	calls         sync.Pool    // in mode Proxy
+	authenticated http.Handler     // nil without Authenticate
+	closes        closeRateLimiter // of askToReconnect
+	calls         sync.Pool        // in mode Proxy
 }
 
 // Authenticate puts a middleware before the admission. The middleware must pass its ResponseWriter on unchanged.
@@ -81,11 +81,11 @@ func (ch *Chain) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	}
 	c.ResponseWriter, c.Request, c.chain, c.Arrival = rw, r, ch, time.Now()
 	c.Ticket.Class, c.Ticket.Arrival = ch.Classifier.Classify(r), c.Arrival
-	c.fromMonitor = c.Ticket.Class == admission.Probe
+	c.fromMonitor = c.Ticket.Class == admission.ClassProbe
 	if c.fromMonitor {
-		delete(r.Header, contract.HeaderMonitor) // the handler might pass it on to other functions
+		delete(r.Header, contract.HeaderHealthCheck) // the handler might pass it on to other functions
 	}
-	c.addCaller()
+	c.addCallerAddress()
 	defer c.finish()
 	if ch.authenticated != nil {
 		httpserver.WillBlock(c) // the middleware computes for long, and its log is not buffered
@@ -117,7 +117,7 @@ func (c *Call) finish() {
 		panic(http.ErrAbortHandler)
 	}
 	// The other modes give the request to a user's handler, or to goroutines that can outlive the request.
-	if ch.Mode == Proxy && httpserver.Recycle(c.ResponseWriter) {
+	if ch.Mode == ModeProxy && httpserver.Recycle(c.ResponseWriter) {
 		*c = Call{}
 		ch.calls.Put(c)
 	}
@@ -136,7 +136,7 @@ func (c *Call) admit() {
 		}
 		c.reject(rejection.Status, rejection.Reason, rejection.Text+"\n")
 	} else if err == admission.ErrAsleep {
-		c.answerProbe()
+		c.respondToProbe()
 	} else if err != nil {
 		c.fail(err)
 	}
@@ -150,7 +150,7 @@ func (c *Call) release() {
 		return
 	}
 	var abandoned int64
-	if c.isLoad() && (c.holdLimit > 0 || c.Ticket.TimedOut || c.Status == contract.StatusClientClosed) {
+	if c.hasInflightSlot() && (c.holdLimit > 0 || c.Ticket.TimedOut || c.Status == contract.StatusClientClosed) {
 		abandoned = 1
 	}
 	c.chain.Abandoned.Add(abandoned)
@@ -169,16 +169,16 @@ func (c *Call) invoke() (repeat bool) {
 	c.fromHandler = true
 	err := c.chain.Run(c)
 	c.fromHandler = false
-	if err == nil && c.writeTimedOut { // mode InProcess does not return the errors of writes
+	if err == nil && c.writeTimedOut { // mode ModeInProcess does not return the errors of writes
 		err = context.DeadlineExceeded
 	}
-	if err == handler.ErrRepeat {
+	if err == handler.ErrRetryAfterRestart {
 		c.clock.request.Body = c.Request.Body // the proxy may have put the body back into the clock's copy of the request
 		return true
 	}
 	if err != nil {
-		c.fail(c.clock.explain(err))
-	} else if c.isLoad() {
+		c.fail(c.clock.timeoutCause(err))
+	} else if c.hasInflightSlot() {
 		c.chain.Unanswered.Reset()
 	}
 	return false

@@ -14,12 +14,12 @@ import (
 	"github.com/weir-run/weir/internal/http/httpserver"
 )
 
-// clock applies the time limits to one request, and knows which of them has ended it. Runners keep
+// timeoutClock applies the time limits to one request, and knows which of them has ended it. Runners keep
 // the two deadlines, and know nothing of the limit on silence, which ends the request's context.
 // Clocks are reused, so that a request allocates no timer.
-type clock struct {
+type timeoutClock struct {
 	mu sync.Mutex
-	// timer calls checkSilence after at most timerSet, which is 0 if it is not running. It keeps
+	// timer calls checkIdleTimeout after at most timerSet, which is 0 if it is not running. It keeps
 	// running between requests, because setting it costs more than the rest of the clock.
 	timer    *time.Timer
 	timerSet time.Duration
@@ -30,7 +30,7 @@ type clockState struct {
 	call        *Call         // nil while the clock is not in use
 	request     *http.Request // of call, before startClock has replaced it
 	exec, write time.Time     // deadlines; zero means none
-	execLimit   Limit         // the reason for exec
+	execLimit   TimeLimit     // the reason for exec
 	// asyncTime is WEIR_ASYNC_MAX_TIME if the request is an asynchronous call, else 0.
 	asyncTime time.Duration
 	cancel    context.CancelCauseFunc // of a request that does not come from httpserver
@@ -40,21 +40,21 @@ type clockState struct {
 	silence   error                   // not nil if silence has ended the request
 }
 
-var clocks = sync.Pool{New: func() any { return new(clock) }}
+var clocks = sync.Pool{New: func() any { return new(timeoutClock) }}
 
 // startClock starts the clock of a request that has been admitted. Stop the clock when the Runner has returned.
 func (c *Call) startClock() {
-	c.clock = clocks.Get().(*clock)
+	c.clock = clocks.Get().(*timeoutClock)
 	c.clock.start(c)
 }
 
-func (c *clock) start(call *Call) {
+func (c *timeoutClock) start(call *Call) {
 	r, t, start := call.Request, &call.chain.Timeouts, call.Ticket.Start
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clockState = clockState{
 		call: call, request: r,
-		exec: wait.Deadline(start, t.Exec), write: wait.Deadline(start, t.Write), execLimit: Limit{Name: "exec_timeout", Value: t.Exec},
+		exec: wait.Deadline(start, t.Exec), write: wait.Deadline(start, t.Write), execLimit: TimeLimit{Name: "exec_timeout", Value: t.Exec},
 		asyncTime: call.Ticket.AsyncTime,
 	}
 	if c.asyncTime > 0 {
@@ -66,7 +66,7 @@ func (c *clock) start(call *Call) {
 	}
 	c.watching = t.Silence.Value > 0 && c.asyncTime == 0
 	if (c.watching || call.chain.WatchUploads) && r.Body != nil && r.Body != http.NoBody && call.progress.body == nil {
-		call.progress.body, r.Body = r.Body, (*flowBody)(&call.progress)
+		call.progress.body, r.Body = r.Body, (*progressBody)(&call.progress)
 	}
 	if !c.watching {
 		return
@@ -76,22 +76,22 @@ func (c *clock) start(call *Call) {
 		ctx, c.cancel = context.WithCancelCause(r.Context())
 		call.Request, c.grpc = r.WithContext(ctx), grpccall.Is(r)
 	}
-	call.progressAt(start.Sub(flowEpoch))
+	call.progressAt(start.Sub(progressEpoch))
 	if c.timerSet == 0 || c.timerSet > t.Silence.Value {
 		c.setTimer(t.Silence.Value)
 	}
 }
 
-func (c *clock) setTimer(d time.Duration) {
+func (c *timeoutClock) setTimer(d time.Duration) {
 	c.timerSet = d
 	if c.timer == nil {
-		c.timer = time.AfterFunc(d, c.checkSilence)
+		c.timer = time.AfterFunc(d, c.checkIdleTimeout)
 	} else {
 		c.timer.Reset(d)
 	}
 }
 
-func (c *clock) stop() {
+func (c *timeoutClock) stop() {
 	c.mu.Lock()
 	if c.cancel != nil {
 		c.cancel(nil)
@@ -102,20 +102,22 @@ func (c *clock) stop() {
 	clocks.Put(c)
 }
 
-func (c *clock) asyncLimit() Limit { return Limit{Name: "WEIR_ASYNC_MAX_TIME", Value: c.asyncTime} }
+func (c *timeoutClock) asyncLimit() TimeLimit {
+	return TimeLimit{Name: "WEIR_ASYNC_MAX_TIME", Value: c.asyncTime}
+}
 
 // callerDeadline returns the first deadline that the caller has set, or zero, and its limit. These count from the arrival,
 // but without the start of the handler.
-func (c *clock) callerDeadline() (time.Time, Limit) {
+func (c *timeoutClock) callerDeadline() (time.Time, TimeLimit) {
 	t := &c.call.Ticket
-	l := Limit{Name: contract.HeaderTimeout, Value: t.Timeout}
+	l := TimeLimit{Name: contract.HeaderTimeout, Value: t.Timeout}
 	if c.asyncTime > 0 && (l.Value == 0 || c.asyncTime < l.Value) {
 		l = c.asyncLimit()
 	}
-	return wait.Deadline(t.Arrival.Add(t.Waits.For(admission.Start)), l.Value), l
+	return wait.Deadline(t.Arrival.Add(t.Waits.For(admission.CauseStart)), l.Value), l
 }
 
-func (c *clock) applyCallerLimits() {
+func (c *timeoutClock) applyCallerLimits() {
 	if deadline, l := c.callerDeadline(); !deadline.IsZero() && (c.exec.IsZero() || deadline.Before(c.exec)) {
 		c.exec, c.execLimit = deadline, l
 	}
@@ -123,9 +125,9 @@ func (c *clock) applyCallerLimits() {
 
 // setWriteDeadline interrupts a write to a slow client soon after the deadline. In the modes with a
 // process for each request, exec limits only the process.
-func (c *clock) setWriteDeadline() {
+func (c *timeoutClock) setWriteDeadline() {
 	deadline := c.write
-	if mode := c.call.chain.Mode; deadline.IsZero() && (mode == Proxy || mode == InProcess) {
+	if mode := c.call.chain.Mode; deadline.IsZero() && (mode == ModeProxy || mode == ModeInProcess) {
 		deadline = c.exec
 	}
 	if !deadline.IsZero() {
@@ -133,8 +135,8 @@ func (c *clock) setWriteDeadline() {
 	}
 }
 
-// freeze stops the limits of the function while the request is paused. It returns the deadline that the caller has set, or zero.
-func (c *clock) freeze() time.Time {
+// pause stops the limits of the function while the request is paused. It returns the deadline that the caller has set, or zero.
+func (c *timeoutClock) pause() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.frozen = time.Now()
@@ -142,8 +144,8 @@ func (c *clock) freeze() time.Time {
 	return deadline
 }
 
-// thaw undoes freeze, and returns the new deadlines and the length of the pause.
-func (c *clock) thaw() (exec, write time.Time, paused time.Duration) {
+// resume undoes freeze, and returns the new deadlines and the length of the pause.
+func (c *timeoutClock) resume() (exec, write time.Time, paused time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	paused, c.frozen = time.Since(c.frozen), time.Time{}
@@ -162,9 +164,9 @@ func (c *clock) thaw() (exec, write time.Time, paused time.Duration) {
 	return c.exec, c.write, paused
 }
 
-// checkSilence ends the request if it has been silent for too long, and otherwise sets the timer
+// checkIdleTimeout ends the request if it has been silent for too long, and otherwise sets the timer
 // again. The timer of an earlier request may call it too.
-func (c *clock) checkSilence() {
+func (c *timeoutClock) checkIdleTimeout() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.timerSet = 0
@@ -181,7 +183,7 @@ func (c *clock) checkSilence() {
 		c.setTimer(t.Silence.Value)
 		return
 	}
-	if left := l.Value - f.silentFor(); left > 0 {
+	if left := l.Value - f.idleFor(); left > 0 {
 		c.setTimer(left)
 		return
 	}
@@ -200,19 +202,19 @@ func (c *clock) checkSilence() {
 }
 
 // deadline returns the first deadline of the request, or zero, and its limit.
-func (c *clock) deadline() (time.Time, Limit) {
-	if c.write.IsZero() || !c.exec.IsZero() && !c.write.Before(c.exec) || c.outlastsWrite() {
+func (c *timeoutClock) deadline() (time.Time, TimeLimit) {
+	if c.write.IsZero() || !c.exec.IsZero() && !c.write.Before(c.exec) || c.ignoresWriteTimeout() {
 		return c.exec, c.execLimit
 	}
-	return c.write, Limit{Name: "write_timeout", Value: c.call.chain.Timeouts.Write}
+	return c.write, TimeLimit{Name: "write_timeout", Value: c.call.chain.Timeouts.Write}
 }
 
-// outlastsWrite reports whether the response is an event stream to which write_timeout does not apply.
-func (c *clock) outlastsWrite() bool {
+// ignoresWriteTimeout reports whether the response is an event stream to which write_timeout does not apply.
+func (c *timeoutClock) ignoresWriteTimeout() bool {
 	switch c.call.chain.Mode {
-	case Proxy:
+	case ModeProxy:
 		return c.call.eventStream
-	case InProcess:
+	case ModeInProcess:
 		return false
 	}
 	return isEventStream(c.call.chain.ContentType)
@@ -220,7 +222,7 @@ func (c *clock) outlastsWrite() bool {
 
 // beginResponse is called with the header of the handler's response. A response that is aborted
 // cannot say why, so the gateway learns the deadline of an asynchronous call in advance.
-func (c *clock) beginResponse(h http.Header) {
+func (c *timeoutClock) beginResponse(h http.Header) {
 	if types := h["Content-Type"]; len(types) > 0 {
 		c.call.eventStream = isEventStream(types[0])
 	}
@@ -232,12 +234,12 @@ func (c *clock) beginResponse(h http.Header) {
 	}
 }
 
-// maxAsyncLead is how much earlier than this clock the gateway's timer of an asynchronous call may
+// maxAsyncTimerSkew is how much earlier than this clock the gateway's timer of an asynchronous call may
 // expire. That timer starts before the call is sent.
-const maxAsyncLead = 250 * time.Millisecond
+const maxAsyncTimerSkew = 250 * time.Millisecond
 
-// explain returns the limit that has ended the request, if err was caused by one, and otherwise err.
-func (c *clock) explain(err error) error {
+// timeoutCause returns the limit that has ended the request, if err was caused by one, and otherwise err.
+func (c *timeoutClock) timeoutCause(err error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	deadline, l := c.deadline()
@@ -245,12 +247,12 @@ func (c *clock) explain(err error) error {
 	stall := httpserver.Stalled(c.call)
 	switch {
 	case stall > 0 && (timedOut || canceled):
-		return Limit{Name: "client_timeout", Value: stall}
+		return TimeLimit{Name: "client_timeout", Value: stall}
 	case (timedOut || canceled) && !deadline.IsZero() && !time.Now().Before(deadline):
 		return l
 	case c.silence != nil:
 		return c.silence
-	case canceled && c.asyncTime > 0 && time.Since(c.call.Ticket.Arrival) > c.asyncTime-maxAsyncLead:
+	case canceled && c.asyncTime > 0 && time.Since(c.call.Ticket.Arrival) > c.asyncTime-maxAsyncTimerSkew:
 		return c.asyncLimit()
 	}
 	return err

@@ -23,18 +23,18 @@ import (
 // response is incomplete.
 func (c *Call) fail(err error) {
 	err = c.explainUpload(err)
-	shown := forUser(err)
-	status, body := errorResponse(shown, c.chain.Mode == Classic)
+	shown := withSettingName(err)
+	status, body := errorResponse(shown, c.chain.Mode == ModeClassic)
 	c.Reason = shown.Error()
 	c.Ticket.TimedOut = errors.Is(err, context.DeadlineExceeded)
-	c.noteFailure(err)
-	if l, _ := errors.AsType[Limit](err); errors.Is(err, context.Canceled) || l.Name == contract.HeaderTimeout {
-		c.chain.Admission.Abandon(&c.Ticket, c.Begun() && l.Name != contract.HeaderTimeout)
+	c.recordFailure(err)
+	if l, _ := errors.AsType[TimeLimit](err); errors.Is(err, context.Canceled) || l.Name == contract.HeaderTimeout {
+		c.chain.Admission.RecordAbandoned(&c.Ticket, c.ResponseStarted() && l.Name != contract.HeaderTimeout)
 	}
 	if errors.Is(err, context.Canceled) {
 		c.Reason = "client disconnected"
 	}
-	if c.Begun() || status == contract.StatusClientClosed {
+	if c.ResponseStarted() || status == contract.StatusClientClosed {
 		c.Status, c.aborted = status, true
 		panic(http.ErrAbortHandler)
 	}
@@ -42,8 +42,8 @@ func (c *Call) fail(err error) {
 		c.Header()["Connection"] = connectionClose
 	}
 	c.Header().Del("Trailer")
-	if isNoRoom(err) {
-		c.reject(status, contract.RejectRoom, body)
+	if isAdmissionDenied(err) {
+		c.reject(status, contract.RejectNoCapacity, body)
 		return
 	}
 	// weir would hold a request that a failed wake-up has rejected, and its client would never learn the reason.
@@ -56,9 +56,9 @@ func (c *Call) fail(err error) {
 		c.Header().Set(contract.HeaderInterrupted, contract.RejectHandler)
 	}
 	if status == http.StatusRequestTimeout || status == http.StatusGatewayTimeout {
-		c.Header().Set(contract.HeaderExceeded, err.Error())
+		c.Header().Set(contract.HeaderTimeoutExceeded, err.Error())
 		if c.holdLimit > 0 {
-			c.Header().Set(contract.HeaderHeld, c.holdLimit.String())
+			c.Header().Set(contract.HeaderSlotHeld, c.holdLimit.String())
 		}
 	}
 	c.setDuration()
@@ -97,13 +97,13 @@ func errorResponse(err error, classic bool) (status int, body string) {
 		return http.StatusRequestHeaderFieldsTooLarge, err.Error() + "\n"
 	case errors.Is(err, proxy.ErrUnreachable), errors.Is(err, proxy.ErrBadResponse), errors.Is(err, fork.ErrResponseTooLarge), errors.Is(err, fork.ErrBadHead):
 		return http.StatusBadGateway, err.Error() + "\n"
-	case isNoRoom(err):
+	case isAdmissionDenied(err):
 		return http.StatusServiceUnavailable, err.Error() + "\n"
 	}
 	return http.StatusInternalServerError, err.Error() + "\n"
 }
 
-func isNoRoom(err error) bool {
-	_, ok := errors.AsType[parent.NoRoom](err)
+func isAdmissionDenied(err error) bool {
+	_, ok := errors.AsType[parent.AdmissionError](err)
 	return ok
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/weir-run/weir/internal/fwatchdog/fork"
 )
 
-// ErrServer is for fork.Handler.Refuse.
-var ErrServer = errors.New("the program is an HTTP server")
+// ErrProgramIsServer is for fork.Handler.Refuse.
+var ErrProgramIsServer = errors.New("the program is an HTTP server")
 
 // StartProcess returns the Runner of the modes Fork and Classic.
 func StartProcess(h *fork.Handler) Runner {
@@ -24,7 +24,7 @@ func StartProcess(h *fork.Handler) Runner {
 			c.writeLongFailure(exit)
 			return nil
 		}
-		if errors.Is(err, ErrServer) && c.clock != nil && c.Begun() && c.Request.Header.Get(contract.HeaderAsyncTime) == "" {
+		if errors.Is(err, ErrProgramIsServer) && c.clock != nil && c.ResponseStarted() && c.Request.Header.Get(contract.HeaderAsyncTime) == "" {
 			// The server's first lines have been sent with the status 200. The explanation follows them, and the
 			// response ends normally, because clients and proxies drop the end of an aborted one.
 			c.Reason = err.Error()
@@ -50,10 +50,10 @@ func (c *Call) SetPaused(paused bool) (deadline time.Time) {
 		return time.Time{}
 	}
 	if paused {
-		return c.clock.freeze()
+		return c.clock.pause()
 	}
-	exec, write, d := c.clock.thaw()
-	c.chain.Admission.AddWait(&c.Ticket, admission.Pause, d)
+	exec, write, d := c.clock.resume()
+	c.chain.Admission.AddWait(&c.Ticket, admission.CausePause, d)
 	return c.processDeadline(exec, write)
 }
 
@@ -62,7 +62,7 @@ func (c *Call) writeLongFailure(exit *fork.ExitError) {
 	defer exit.LongOutput.Close()
 	c.fromHandler, c.Reason = false, exit.Text
 	h := c.Header()
-	h["Content-Type"], h[contract.HeaderInternal] = textPlain, internalWatchdog
+	h["Content-Type"], h[contract.HeaderInternal] = textPlain, internalWatchdogHeader
 	h.Set("Content-Length", strconv.FormatInt(int64(len(exit.Text))+1+exit.LongOutput.Size(), 10))
 	c.setDuration()
 	c.WriteHeader(http.StatusInternalServerError)

@@ -16,17 +16,17 @@ func Forward(s *handler.Supervisor, p *proxy.Proxy) Runner {
 		switch {
 		case c.clock == nil: // a readiness check must not wake the handler
 			return p.Serve(c.ResponseWriter, c.Request, exec, write)
-		case c.Ticket.Class == admission.Probe:
+		case c.Ticket.Class == admission.ClassProbe:
 			err = p.Serve(c, c.Request, exec, write)
-			if err != nil && s.Sleeps() && !c.Begun() && !errors.Is(err, context.Canceled) {
-				c.answerProbe() // the handler's stop has interrupted the probe
+			if err != nil && s.IsAsleep() && !c.ResponseStarted() && !errors.Is(err, context.Canceled) {
+				c.respondToProbe() // the handler's stop has interrupted the probe
 				return nil
 			}
 		default:
 			err = s.Serve(c, c.Request, exec, write)
 		}
 		if errors.Is(err, proxy.ErrUnreachable) {
-			s.NoteRefusal()
+			s.RecordConnectionRefused()
 		}
 		return err
 	}

@@ -16,14 +16,14 @@ import (
 	"github.com/weir-run/weir/internal/http/requestbody"
 )
 
-// Embed returns the Runner for a handler of this program. The context of its request expires at a time limit, and the
+// InProcessRunner returns the Runner for a handler of this program. The context of its request expires at a time limit, and the
 // client then gets a timeout response immediately. If the handler continues, its output is discarded, and the request
 // keeps its slot until the handler returns.
-func Embed(h http.Handler) Runner {
+func InProcessRunner(h http.Handler) Runner {
 	return func(c *Call) error {
 		r := c.Request
 		if http1.HasToken(r.Header["Connection"], "Expect") { // from weir, which only waits for the admission
-			httpserver.Continue(c)
+			httpserver.SendContinue(c)
 			delete(r.Header, "Expect")
 		}
 		deadline := wait.Earlier(c.deadlines())
@@ -137,7 +137,7 @@ func (i *inprocWriter) expire() {
 		return
 	}
 	i.expired = true
-	if i.call.isLoad() {
+	if i.call.hasInflightSlot() {
 		i.abandoned = 1
 		i.call.chain.Abandoned.Add(1)
 	}
@@ -149,12 +149,12 @@ func (i *inprocWriter) expire() {
 	i.call.Header()["Connection"] = connectionClose
 	status, err := http.StatusGatewayTimeout, context.DeadlineExceeded
 	if clock := i.call.clock; clock != nil {
-		err = clock.explain(err)
+		err = clock.timeoutCause(err)
 	}
 	if request := (*requestbody.Error)(nil); errors.As(err, &request) {
 		status = request.Status
 	}
-	i.call.Header().Set(contract.HeaderExceeded, err.Error())
+	i.call.Header().Set(contract.HeaderTimeoutExceeded, err.Error())
 	i.call.fromHandler = false
 	Respond(i.call, status, err.Error()+"\n")
 	_ = http.NewResponseController(i.call).Flush()

@@ -21,13 +21,13 @@ type Timeouts struct {
 	// Read, Write and Exec limit the total time. They are 0 unless they are set.
 	Read, Write, Exec time.Duration
 	// Silence limits the time in which no data of a request or of its response flows.
-	Silence Limit
+	Silence TimeLimit
 	// UploadSilence applies instead while the request waits for data from the client.
-	UploadSilence Limit
+	UploadSilence TimeLimit
 }
 
-// Job returns the first limit that is set on a request in the handler, or 0.
-func (t *Timeouts) Job() time.Duration { return cmp.Or(t.Exec, t.Write, t.Silence.Value) }
+// HandlerLimit returns the first limit that is set on a request in the handler, or 0.
+func (t *Timeouts) HandlerLimit() time.Duration { return cmp.Or(t.Exec, t.Write, t.Silence.Value) }
 
 // ServerWrite is the write timeout of a connection, which leaves time to report write_timeout.
 func (t *Timeouts) ServerWrite() time.Duration {
@@ -37,53 +37,53 @@ func (t *Timeouts) ServerWrite() time.Duration {
 	return t.Write + WriteGrace
 }
 
-// Limit is a time limit. As an error, it means that this limit has ended a request.
-type Limit struct {
+// TimeLimit is a time limit. As an error, it means that this limit has ended a request.
+type TimeLimit struct {
 	Name    string
 	Value   time.Duration
 	Silence bool // the limit applies to only the time without data
 }
 
-func (l Limit) Error() string {
+func (l TimeLimit) Error() string {
 	if l.Silence {
 		return fmt.Sprintf("%s of %s exceeded: no data for that long; set a longer %[1]s to wait longer", l.Name, l.Value)
 	}
 	return fmt.Sprintf("%s of %s exceeded", l.Name, l.Value)
 }
 
-func (l Limit) Unwrap() error { return context.DeadlineExceeded }
+func (l TimeLimit) Unwrap() error { return context.DeadlineExceeded }
 
-// forUser returns a time limit with the name by which the user sets it, and any other error as it is. Headers keep
+// withSettingName returns a time limit with the name by which the user sets it, and any other error as it is. Headers keep
 // the name of the setting, because programs read them.
-func forUser(err error) error {
+func withSettingName(err error) error {
 	switch e := err.(type) {
-	case Limit:
-		return e.forUser()
+	case TimeLimit:
+		return e.withSettingName()
 	case *requestbody.Error:
-		if late, ok := e.Err.(lateUpload); ok {
-			return uploadError(Limit(late).forUser())
+		if late, ok := e.Err.(uploadTimeoutError); ok {
+			return uploadError(TimeLimit(late).withSettingName())
 		}
 	}
 	return err
 }
 
-func (l Limit) forUser() Limit {
+func (l TimeLimit) withSettingName() TimeLimit {
 	switch l.Name {
 	case "exec_timeout", "read_timeout", "write_timeout", "client_timeout": // others come from the request
-		l.Name = contract.Name(l.Name)
+		l.Name = contract.SettingName(l.Name)
 	}
 	return l
 }
 
 // uploadError is the error of a request whose body has not arrived within l. It does not wrap l,
 // because the handler has not timed out.
-func uploadError(l Limit) error {
-	return &requestbody.Error{Status: http.StatusRequestTimeout, Err: lateUpload(l)}
+func uploadError(l TimeLimit) error {
+	return &requestbody.Error{Status: http.StatusRequestTimeout, Err: uploadTimeoutError(l)}
 }
 
-type lateUpload Limit
+type uploadTimeoutError TimeLimit
 
-func (l lateUpload) Error() string { return Limit(l).Error() }
+func (l uploadTimeoutError) Error() string { return TimeLimit(l).Error() }
 
 // explainUpload adds the limit to the error of a body that has not arrived in time.
 func (c *Call) explainUpload(err error) error {
@@ -92,10 +92,10 @@ func (c *Call) explainUpload(err error) error {
 		return err
 	}
 	if stall := httpserver.Stalled(c); stall > 0 {
-		return uploadError(Limit{Name: "client_timeout", Value: stall})
+		return uploadError(TimeLimit{Name: "client_timeout", Value: stall})
 	}
 	if read := c.chain.Timeouts.Read; read > 0 {
-		return uploadError(Limit{Name: "read_timeout", Value: read})
+		return uploadError(TimeLimit{Name: "read_timeout", Value: read})
 	}
 	return err
 }

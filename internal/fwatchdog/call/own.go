@@ -13,17 +13,17 @@ import (
 
 // Header values that are shared by all responses. They must not be changed.
 var (
-	textPlain          = []string{"text/plain"}
-	connectionClose    = []string{"close"}
-	internalWatchdog   = []string{contract.InternalWatchdog}
-	internalMiddleware = []string{contract.InternalMiddleware}
+	textPlain                = []string{"text/plain"}
+	connectionClose          = []string{"close"}
+	internalWatchdogHeader   = []string{contract.InternalWatchdog}
+	internalMiddlewareHeader = []string{contract.InternalMiddleware}
 )
 
 // Respond writes a text that is marked as fwatchdog's own response.
 func Respond(w http.ResponseWriter, status int, body string) {
 	h := w.Header()
 	h["Content-Type"] = textPlain
-	h[contract.HeaderInternal] = internalWatchdog
+	h[contract.HeaderInternal] = internalWatchdogHeader
 	h["Content-Length"] = []string{strconv.Itoa(len(body))}
 	h.Del("Content-Encoding")
 	w.WriteHeader(status)
@@ -32,7 +32,7 @@ func Respond(w http.ResponseWriter, status int, body string) {
 
 // reject responds to a request that the handler has not received.
 func (c *Call) reject(status int, reason, body string) {
-	if c.isLoad() {
+	if c.hasInflightSlot() {
 		c.chain.Rejected(reason)
 	}
 	c.rejected = true
@@ -45,9 +45,9 @@ func (c *Call) reject(status int, reason, body string) {
 	h["Retry-After"] = []string{strconv.Itoa(c.chain.Admission.RetryAfter())}
 	h[contract.HeaderReject] = []string{reason}
 	if status == http.StatusTooManyRequests {
-		h[contract.HeaderInternal] = internalMiddleware
+		h[contract.HeaderInternal] = internalMiddlewareHeader
 	} else {
-		h[contract.HeaderInternal] = internalWatchdog
+		h[contract.HeaderInternal] = internalWatchdogHeader
 	}
 	h["Content-Length"] = []string{strconv.Itoa(len(body))}
 	c.WriteHeader(status)
@@ -57,9 +57,9 @@ func (c *Call) reject(status int, reason, body string) {
 // asleepBody is a comment in Prometheus' text format, so a scrape succeeds without samples.
 const asleepBody = "# OK: fwatchdog answers for this handler while it sleeps\n"
 
-// answerProbe responds in place of a sleeping handler, as weir does for a function at zero. The probe
+// respondToProbe responds in place of a sleeping handler, as weir does for a function at zero. The probe
 // fails if the handler cannot start.
-func (c *Call) answerProbe() {
+func (c *Call) respondToProbe() {
 	c.fromHandler = false
 	if c.chain.Failure != nil {
 		if err := c.chain.Failure(); err != nil {
@@ -68,8 +68,8 @@ func (c *Call) answerProbe() {
 		}
 	}
 	h := c.Header()
-	h[contract.HeaderInternal] = internalWatchdog
-	h.Set(contract.HeaderMonitor, "asleep")
+	h[contract.HeaderInternal] = internalWatchdogHeader
+	h.Set(contract.HeaderHealthCheck, "asleep")
 	h.Set("Cache-Control", "no-store")
 	if c.Request.Method == http.MethodPost {
 		grpccall.Succeed(c, contract.GRPCServing)

@@ -32,14 +32,14 @@ func (c *Call) askToReconnect() {
 	}
 }
 
-// closeLimit is a token bucket. It starts full.
-type closeLimit struct {
+// closeRateLimiter is a token bucket. It starts full.
+type closeRateLimiter struct {
 	mu     sync.Mutex
 	fullAt time.Time
 }
 
 // allow takes a token if there is one. The bucket holds closeBurst tokens, and gains one per closeInterval.
-func (l *closeLimit) allow(now time.Time) bool {
+func (l *closeRateLimiter) allow(now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	refill := max(0, l.fullAt.Sub(now)) + closeInterval

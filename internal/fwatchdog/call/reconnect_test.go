@@ -6,7 +6,7 @@ import (
 )
 
 func TestClosesAreLimited(t *testing.T) {
-	var closes closeLimit
+	var closes closeRateLimiter
 	now := time.Now()
 	for _, step := range []struct {
 		pause time.Duration

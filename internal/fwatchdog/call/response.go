@@ -15,14 +15,14 @@ import (
 // A Call is a ResponseWriter that records the status and the length of the response. From responses of the handler,
 // it removes the headers that mark fwatchdog's own.
 
-// Begun reports whether the client may have received a part of the response.
-func (c *Call) Begun() bool { return c.Status != 0 }
+// ResponseStarted reports whether the client may have received a part of the response.
+func (c *Call) ResponseStarted() bool { return c.Status != 0 }
 
 // Unwrap makes http.ResponseController work.
 func (c *Call) Unwrap() http.ResponseWriter { return c.ResponseWriter }
 
 func (c *Call) WriteHeader(status int) {
-	if c.Begun() {
+	if c.ResponseStarted() {
 		return
 	}
 	h := c.Header()
@@ -30,10 +30,10 @@ func (c *Call) WriteHeader(status int) {
 		delete(h, contract.HeaderReject)
 		delete(h, contract.HeaderInterrupted)
 		delete(h, contract.HeaderInternal)
-		delete(h, contract.HeaderExceeded)
-		delete(h, contract.HeaderHeld)
+		delete(h, contract.HeaderTimeoutExceeded)
+		delete(h, contract.HeaderSlotHeld)
 		delete(h, contract.HeaderDeadline)
-		c.noteResponse()
+		c.recordResponseStart()
 		if c.clock != nil && status >= 200 {
 			c.clock.beginResponse(h)
 		}
@@ -46,7 +46,7 @@ func (c *Call) WriteHeader(status int) {
 	if c.chain.Draining() && status != http.StatusSwitchingProtocols {
 		h["Connection"] = connectionClose
 	}
-	if c.clock != nil && isEndless(c.Request, h) {
+	if c.clock != nil && isEndlessStream(c.Request, h) {
 		c.beginStream()
 	}
 	c.addServerTiming()
@@ -60,7 +60,7 @@ func (c *Call) Write(p []byte) (int, error) {
 	}
 	c.beginWrite()
 	n, err := c.ResponseWriter.Write(p)
-	c.wrote(err)
+	c.recordWrite(err)
 	c.Bytes += int64(n)
 	return n, err
 }
@@ -72,7 +72,7 @@ func (c *Call) ReadFrom(src io.Reader) (int64, error) {
 	}
 	c.beginWrite()
 	n, err := io.Copy(c.ResponseWriter, src)
-	c.wrote(err)
+	c.recordWrite(err)
 	c.Bytes += n
 	return n, err
 }
@@ -84,12 +84,12 @@ func (c *Call) FlushError() error {
 	}
 	c.beginWrite()
 	err := http.NewResponseController(c.ResponseWriter).Flush()
-	c.wrote(err)
+	c.recordWrite(err)
 	return err
 }
 
-// wrote is called with the result of a write to the client.
-func (c *Call) wrote(err error) {
+// recordWrite is called with the result of a write to the client.
+func (c *Call) recordWrite(err error) {
 	c.endWrite()
 	if err != nil && errors.Is(err, os.ErrDeadlineExceeded) {
 		c.writeTimedOut = true
@@ -104,8 +104,8 @@ func (c *Call) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	conn, rw, err := http.NewResponseController(c.ResponseWriter).Hijack()
 	if err == nil {
 		c.addServerTiming()
-		c.markLasting()
-		c.noteResponse()
+		c.markLongLived()
+		c.recordResponseStart()
 		c.beginWrite()
 		if c.Status == 0 {
 			c.Status = http.StatusSwitchingProtocols
@@ -114,7 +114,7 @@ func (c *Call) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return conn, rw, err
 }
 
-func (c *Call) noteResponse() {
+func (c *Call) recordResponseStart() {
 	if c.chain.Responds != nil {
 		c.chain.Responds()
 	}

@@ -22,12 +22,12 @@ func (s *Streams) add(r *http.Request, n int64) {
 	}
 }
 
-// isEndless recognizes endless gRPC calls, and event streams that respond to GET, as those of EventSource do, whose
+// isEndlessStream recognizes endless gRPC calls, and event streams that respond to GET, as those of EventSource do, whose
 // clients reconnect. An event stream that responds to POST is usually a result that arrives in parts, such as the
 // answer of a language model, and may finish like any other response.
-func isEndless(r *http.Request, response http.Header) bool {
+func isEndlessStream(r *http.Request, response http.Header) bool {
 	types := response["Content-Type"]
-	return grpccall.Endless(r) || r.Method == http.MethodGet && len(types) > 0 && isEventStream(types[0])
+	return grpccall.IsEndless(r) || r.Method == http.MethodGet && len(types) > 0 && isEventStream(types[0])
 }
 
 func isEventStream(contentType string) bool {
@@ -39,7 +39,7 @@ func isEventStream(contentType string) bool {
 func (c *Call) beginStream() {
 	c.endless = true
 	c.chain.Streams.add(c.Request, 1)
-	c.markLasting()
+	c.markLongLived()
 }
 
 func (c *Call) endStream() {
@@ -48,9 +48,9 @@ func (c *Call) endStream() {
 	}
 }
 
-// markLasting tells the admission that the handler has begun an endless stream, or has upgraded the connection.
-func (c *Call) markLasting() {
+// markLongLived tells the admission that the handler has begun an endless stream, or has upgraded the connection.
+func (c *Call) markLongLived() {
 	if c.fromHandler {
-		c.chain.Admission.MarkLasting(&c.Ticket)
+		c.chain.Admission.MarkLongLived(&c.Ticket)
 	}
 }

@@ -29,8 +29,8 @@ var buffers = sync.Pool{New: func() any { return new(buffer) }}
 // server discards the rest, or closes the connection.
 const bodyGrace = 500 * time.Millisecond
 
-// past is a deadline that interrupts reads and writes immediately.
-var past = time.Unix(1, 0)
+// expiredDeadline is a deadline that interrupts reads and writes immediately.
+var expiredDeadline = time.Unix(1, 0)
 
 // call is a request and its process. Apart from the goroutine of Serve it has at most
 // three: watch, sendBody or sendInput, and logStderr.
@@ -53,7 +53,7 @@ type call struct {
 	goroutines     sync.WaitGroup // all except sendBody and logStderr
 	logging        sync.WaitGroup // logStderr
 	deadline       time.Time
-	leftovers      leftovers
+	leftovers      backgroundState
 	// over is closed, with mu locked, when the call has failed or the output is complete.
 	over     chan struct{}
 	bodyDone chan struct{} // closed when sendBody returns; nil without a body
@@ -74,17 +74,17 @@ func newCall(h *Handler, w Response, r *http.Request) *call {
 // setInput makes a body that has arrived the input. The caller closes it after the call.
 func (c *call) setInput(body *requestbody.Buffer) {
 	c.length = body.Size()
-	switch content, short := body.Short(); {
+	switch content, short := body.HeapContent(); {
 	case !short:
 		c.longInput = body
-	case c.h.marshals():
+	case c.h.marshalsRequest():
 		var b bytes.Buffer
 		_ = marshalRequest(&b, c.r.Header, body)
 		c.input = b.Bytes()
 	default:
 		c.input = content
 	}
-	if c.h.marshals() {
+	if c.h.marshalsRequest() {
 		c.length = -1
 	}
 }
@@ -93,16 +93,16 @@ func (c *call) setInput(body *requestbody.Buffer) {
 type stderrTarget int
 
 const (
-	toNowhere stderrTarget = iota
-	toResponse
-	toLog
+	stderrDiscard stderrTarget = iota
+	stderrToResponse
+	stderrToLog
 )
 
 func (h *Handler) stderrTarget() stderrTarget {
 	if h.Stderr == nil {
-		return toNowhere
+		return stderrDiscard
 	}
-	return toLog
+	return stderrToLog
 }
 
 // start creates the pipes, the process and the goroutines. If it fails, it releases all
@@ -130,7 +130,7 @@ func (c *call) start(deadline time.Time, stderr stderrTarget) error {
 	}
 	if err != nil {
 		c.closePipes()
-		return notStarted(err)
+		return startError(err)
 	}
 	c.job = c.h.Turns.Add(c.child)
 	c.startGoroutines(deadline)
@@ -152,9 +152,9 @@ func (c *call) openPipes(spec *process.Spec, stderr stderrTarget) (err error) {
 		return err
 	}
 	switch stderr {
-	case toResponse:
+	case stderrToResponse:
 		spec.Stderr = spec.Stdout
-	case toLog:
+	case stderrToLog:
 		c.stderr, spec.Stderr, err = newOutput()
 	}
 	return err
@@ -203,7 +203,7 @@ func (c *call) startGoroutines(deadline time.Time) {
 	if c.body == nil {
 		return
 	}
-	httpserver.Continue(c.w) // the output of the process may be faster than the first read
+	httpserver.SendContinue(c.w) // the output of the process may be faster than the first read
 	c.bodyDone = make(chan struct{})
 	go c.sendBody()
 }
@@ -217,7 +217,7 @@ func (c *call) sendInput() {
 	switch {
 	case c.longInput == nil:
 		_, err = c.stdin.Write(c.input)
-	case c.h.marshals():
+	case c.h.marshalsRequest():
 		err = marshalRequest(c.stdin, c.r.Header, c.longInput)
 	default:
 		_, err = c.longInput.WriteTo(c.stdin)
@@ -227,20 +227,20 @@ func (c *call) sendInput() {
 	}
 }
 
-const examineDelay = 5 * time.Second
+const inspectProcessDelay = 5 * time.Second
 
 // watch stops the call at the deadline or when the client disconnects.
 func (c *call) watch(deadline time.Time) {
 	defer c.goroutines.Done()
-	expired, paused := expiry(deadline), false
+	expired, paused := deadlineChannel(deadline), false
 	setPaused := func(now bool) {
 		if now != paused {
-			paused, expired = now, expiry(c.w.SetPaused(now))
+			paused, expired = now, deadlineChannel(c.w.SetPaused(now))
 		}
 	}
 	var examination *time.Timer
 	if c.h.Examine != nil {
-		examination = time.AfterFunc(examineDelay, func() { c.h.Examine(c.child.Pid()) })
+		examination = time.AfterFunc(inspectProcessDelay, func() { c.h.Examine(c.child.Pid()) })
 		defer examination.Stop()
 	}
 	var check <-chan time.Time
@@ -274,8 +274,8 @@ func (c *call) watch(deadline time.Time) {
 	c.killIfRunning(reason)
 }
 
-// expiry returns a channel that receives at the deadline, or never if that is zero.
-func expiry(deadline time.Time) <-chan time.Time {
+// deadlineChannel returns a channel that receives at the deadline, or never if that is zero.
+func deadlineChannel(deadline time.Time) <-chan time.Time {
 	if deadline.IsZero() {
 		return nil
 	}
@@ -315,12 +315,12 @@ func (c *call) killLocked(reason error) {
 		c.err = reason
 	}
 	if c.responding {
-		_ = c.control.SetWriteDeadline(past) // interrupts a blocked write to the client
+		_ = c.control.SetWriteDeadline(expiredDeadline) // interrupts a blocked write to the client
 	}
 	if !c.isOver() {
 		c.stdout.end()
 		c.child.Terminate()
-		c.job.Stopping()
+		c.job.MarkStopping()
 		close(c.over)
 	}
 }
@@ -409,7 +409,7 @@ func (c *call) finish() error {
 	if !c.isOver() {
 		close(c.over)
 	}
-	if c.err == nil && c.job.Ended() {
+	if c.err == nil && c.job.Killed() {
 		c.err = ErrOutOfMemory
 	}
 	if c.err == nil && c.child.Interrupted() && !c.h.sendsEvents() {
@@ -417,7 +417,7 @@ func (c *call) finish() error {
 	}
 	c.mu.Unlock()
 	if c.stdin != nil {
-		_ = c.stdin.SetWriteDeadline(past)
+		_ = c.stdin.SetWriteDeadline(expiredDeadline)
 	}
 	if c.bodyDone != nil {
 		c.finishBody()
@@ -439,7 +439,7 @@ func (c *call) finishBody() {
 		c.mu.Lock()
 		c.bodyAbandoned = true
 		c.mu.Unlock()
-		_ = c.control.SetReadDeadline(past)
+		_ = c.control.SetReadDeadline(expiredDeadline)
 		<-c.bodyDone
 	}
 }

@@ -415,7 +415,7 @@ func startCall(t *testing.T, script string) *call {
 	s := serveShell(t, script, mode(Serializing))
 	s.h.once.Do(s.h.init)
 	c := newCall(s.h, &wrappedWriter{ResponseWriter: httptest.NewRecorder()}, httptest.NewRequest("GET", "/", nil))
-	if err := c.start(time.Time{}, toNowhere); err != nil {
+	if err := c.start(time.Time{}, stderrDiscard); err != nil {
 		t.Fatal(err)
 	}
 	return c

@@ -11,24 +11,24 @@ import (
 // case, "_" instead of "-", and the first value. The following variables describe the
 // request, and no header can set them.
 const (
-	prefix           = "Http_"
-	method           = prefix + "Method"
-	query            = prefix + "Query"
-	path             = prefix + "Path"
-	transferEncoding = prefix + "Transfer_Encoding"
+	envPrefix           = "Http_"
+	envMethod           = envPrefix + "Method"
+	envQuery            = envPrefix + "Query"
+	envPath             = envPrefix + "Path"
+	envTransferEncoding = envPrefix + "Transfer_Encoding"
 	// Only in classic mode:
-	contentLength    = prefix + "Content_Length"
-	contentLengthOld = prefix + "ContentLength"
-	host             = prefix + "Host"
-	// proxy is never set: HTTP clients in many languages send their requests to the
+	envContentLength       = envPrefix + "Content_Length"
+	envContentLengthLegacy = envPrefix + "ContentLength"
+	envHost                = envPrefix + "Host"
+	// envProxy is never set: HTTP clients in many languages send their requests to the
 	// address in http_proxy (httpoxy, CVE-2016-5385).
-	proxy = prefix + "Proxy"
+	envProxy = envPrefix + "Proxy"
 )
 
 // splitEnviron separates the variables that a request header can replace.
 func splitEnviron(environ []string) (base, header []string) {
 	for _, kv := range environ {
-		if strings.HasPrefix(kv, prefix) {
+		if strings.HasPrefix(kv, envPrefix) {
 			header = append(header, kv)
 		} else {
 			base = append(base, kv)
@@ -55,21 +55,21 @@ func (h *Handler) environ(r *http.Request) []string {
 }
 
 func (h *Handler) appendRequest(env []string, r *http.Request) []string {
-	env = appendVariable(env, method, r.Method)
+	env = appendVariable(env, envMethod, r.Method)
 	if r.URL.RawQuery != "" {
-		env = appendVariable(env, query, r.URL.RawQuery)
+		env = appendVariable(env, envQuery, r.URL.RawQuery)
 	}
 	if r.URL.Path != "" {
-		env = appendVariable(env, path, r.URL.Path)
+		env = appendVariable(env, envPath, r.URL.Path)
 	}
 	if len(r.TransferEncoding) > 0 {
-		env = appendVariable(env, transferEncoding, r.TransferEncoding[0])
+		env = appendVariable(env, envTransferEncoding, r.TransferEncoding[0])
 	}
 	if h.Mode == Classic {
 		length := strconv.FormatInt(r.ContentLength, 10)
-		env = append(env, contentLengthOld+"="+length, contentLength+"="+length)
+		env = append(env, envContentLengthLegacy+"="+length, envContentLength+"="+length)
 		if r.Host != "" {
-			env = appendVariable(env, host, r.Host)
+			env = appendVariable(env, envHost, r.Host)
 		}
 	}
 	return h.appendHeaders(env, r.Header)
@@ -90,8 +90,8 @@ func (h *Handler) appendHeaders(env []string, header http.Header) []string {
 		if len(values) == 0 || strings.ContainsAny(field, "=\x00") {
 			continue
 		}
-		name := prefix + strings.ReplaceAll(field, "-", "_")
-		if h.reserved(name) || strings.Contains(field, "_") && hasVariable(env[first:], name) {
+		name := envPrefix + strings.ReplaceAll(field, "-", "_")
+		if h.isReservedVariable(name) || strings.Contains(field, "_") && hasVariable(env[first:], name) {
 			continue
 		}
 		env = appendVariable(env, name, values[0])
@@ -99,9 +99,9 @@ func (h *Handler) appendHeaders(env []string, header http.Header) []string {
 	return env
 }
 
-// reserved reports whether headers cannot set this variable, in any case.
-func (h *Handler) reserved(name string) bool {
-	for _, r := range [...]string{proxy, method, query, path, transferEncoding} {
+// isReservedVariable reports whether headers cannot set this variable, in any case.
+func (h *Handler) isReservedVariable(name string) bool {
+	for _, r := range [...]string{envProxy, envMethod, envQuery, envPath, envTransferEncoding} {
 		if strings.EqualFold(name, r) {
 			return true
 		}
@@ -109,7 +109,7 @@ func (h *Handler) reserved(name string) bool {
 	if h.Mode != Classic {
 		return false
 	}
-	return strings.EqualFold(name, contentLength) || strings.EqualFold(name, contentLengthOld) || strings.EqualFold(name, host)
+	return strings.EqualFold(name, envContentLength) || strings.EqualFold(name, envContentLengthLegacy) || strings.EqualFold(name, envHost)
 }
 
 // appendVariable writes a NUL byte, which a decoded path can contain, as %00. In a

@@ -66,8 +66,8 @@ type Response interface {
 	Progress()
 	// SetPaused is called at the start and the end of each pause, and returns the deadline that applies from then on.
 	SetPaused(paused bool) time.Time
-	// Linger is called if Serve returns while processes still run. done is closed when they have exited.
-	Linger(done <-chan struct{})
+	// HoldSlotUntil is called if Serve returns while processes still run. done is closed when they have exited.
+	HoldSlotUntil(done <-chan struct{})
 }
 
 // Mode is how the request body and the response are transferred.
@@ -120,7 +120,7 @@ type Handler struct {
 	// Stderr receives the standard error of the processes, one Write per line; nil
 	// drops it.
 	Stderr io.Writer
-	// Examine, if set, is called once for each process that runs for examineDelay, or that is
+	// Examine, if set, is called once for each process that runs for inspectProcessDelay, or that is
 	// about to be killed because of its deadline or a disconnected client.
 	Examine func(pid int)
 	// Refuse, if set, is called every RefuseInterval while a process runs. An error ends the call.
@@ -148,7 +148,7 @@ type Handler struct {
 	MarshalRequest bool
 
 	quietTime time.Duration // 0 means defaultQuietTime
-	holdTime  time.Duration // 0 means defaultHoldTime
+	holdTime  time.Duration // 0 means defaultFirstOutputDelay
 	once      sync.Once
 	baseEnv   []string // variables in Environ that a request cannot replace
 	headerEnv []string // Http_… in Environ: a request header replaces them
@@ -185,7 +185,7 @@ func (h *Handler) Serve(w Response, r *http.Request, deadline time.Time) error {
 	case Serializing:
 		return h.serialize(w, r, deadline)
 	case Classic:
-		return h.classic(w, r, deadline)
+		return h.serveClassic(w, r, deadline)
 	default:
 		return h.stream(w, r, deadline)
 	}
@@ -228,8 +228,8 @@ func (h *Handler) serialize(w Response, r *http.Request, deadline time.Time) err
 	return respond(w, r, head, out, started)
 }
 
-// classic is serialize with the methods, the log and the headers of classic-watchdog.
-func (h *Handler) classic(w Response, r *http.Request, deadline time.Time) error {
+// serveClassic is serialize with the methods, the log and the headers of classic-watchdog.
+func (h *Handler) serveClassic(w Response, r *http.Request, deadline time.Time) error {
 	started := time.Now()
 	switch r.Method {
 	case http.MethodGet, http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete:
@@ -255,7 +255,7 @@ func (h *Handler) classic(w Response, r *http.Request, deadline time.Time) error
 	}
 	stderr := h.stderrTarget()
 	if h.CombineOutput && !h.CGI {
-		stderr = toResponse
+		stderr = stderrToResponse
 	}
 	buf := buffers.Get().(*buffer)
 	defer buffers.Put(buf)
@@ -283,7 +283,7 @@ func (h *Handler) classic(w Response, r *http.Request, deadline time.Time) error
 	return err
 }
 
-func (h *Handler) marshals() bool { return h.Mode == Classic && h.MarshalRequest }
+func (h *Handler) marshalsRequest() bool { return h.Mode == Classic && h.MarshalRequest }
 
 // marshalRequest writes the JSON piece by piece, so that the body is never in memory twice.
 func marshalRequest(to io.Writer, header http.Header, body *requestbody.Buffer) error {
@@ -299,7 +299,7 @@ func marshalRequest(to io.Writer, header http.Header, body *requestbody.Buffer) 
 
 // printOutput passes out to write, in pieces if it is long. These end with a line if possible.
 func (h *Handler) printOutput(out *requestbody.Buffer, write func(piece []byte)) {
-	if content, ok := out.Short(); ok {
+	if content, ok := out.HeapContent(); ok {
 		write(content)
 		return
 	}
@@ -331,7 +331,7 @@ func (h *Handler) classicError(err error, out *requestbody.Buffer) error {
 	}
 	if exit, ok := errors.AsType[*ExitError](err); ok {
 		out.Detach() // its first part is reused
-		if content, ok := out.Short(); ok {
+		if content, ok := out.HeapContent(); ok {
 			exit.Output = content
 		} else {
 			exit.LongOutput = out
@@ -361,18 +361,18 @@ func (h *Handler) sendsEvents() bool {
 }
 
 // run runs a process and closes input. out has its output even if an error is returned.
-func (h *Handler) run(w Response, r *http.Request, deadline time.Time, input, out *requestbody.Buffer, stderr stderrTarget) (head, error) {
+func (h *Handler) run(w Response, r *http.Request, deadline time.Time, input, out *requestbody.Buffer, stderr stderrTarget) (responseHead, error) {
 	defer input.Close()
 	c := newCall(h, w, r)
 	c.setInput(input)
 	if err := c.start(deadline, stderr); err != nil {
-		return head{}, err
+		return responseHead{}, err
 	}
 	c.readOutput(out, h.MaxBuffered)
 	err := c.finish()
 	var start []byte
 	if h.CGI {
-		start, _ = io.ReadAll(io.LimitReader(out.Peek(), maxHead))
+		start, _ = io.ReadAll(io.LimitReader(out.Peek(), maxHeadSize))
 	}
 	head, headErr := h.parseHead(start)
 	if _, exited := errors.AsType[*ExitError](err); exited && headErr != nil && !errors.Is(headErr, errNoHead) {
@@ -389,7 +389,7 @@ func (h *Handler) readBody(w http.ResponseWriter, r *http.Request, deadline time
 	}
 	control := http.NewResponseController(w)
 	if !deadline.IsZero() {
-		timer := time.AfterFunc(time.Until(deadline), func() { _ = control.SetReadDeadline(past) })
+		timer := time.AfterFunc(time.Until(deadline), func() { _ = control.SetReadDeadline(expiredDeadline) })
 		defer timer.Stop()
 	}
 	err := body.ReadRequest(r, h.MaxBuffered)
@@ -406,7 +406,7 @@ func (h *Handler) readBody(w http.ResponseWriter, r *http.Request, deadline time
 func hasBody(r *http.Request) bool { return r.Body != nil && r.Body != http.NoBody }
 
 // respond sends a buffered response.
-func respond(w http.ResponseWriter, r *http.Request, h head, out *requestbody.Buffer, started time.Time) error {
+func respond(w http.ResponseWriter, r *http.Request, h responseHead, out *requestbody.Buffer, started time.Time) error {
 	length := out.Size() - int64(h.size)
 	if h.size > 0 {
 		_, _ = io.CopyN(io.Discard, out, int64(h.size))
@@ -431,8 +431,8 @@ func writeError(err error) error {
 	return context.Canceled
 }
 
-// notStarted wraps an error of starting the process.
-func notStarted(err error) error {
+// startError wraps an error of starting the process.
+func startError(err error) error {
 	if errors.Is(err, syscall.E2BIG) {
 		return fmt.Errorf("%w: the request headers are too large for the environment of a process: %w", ErrNotStarted, err)
 	}

@@ -84,7 +84,7 @@ func TestStreamingFailureWithoutOutputHasStatus(t *testing.T) {
 
 func TestStreamingFailureAfterOutputAbortsResponse(t *testing.T) {
 	t.Parallel()
-	text := strings.Repeat("x", maxHeld)
+	text := strings.Repeat("x", maxDelayedOutput)
 	for script, code := range map[string]int{"exit 1": 1, "kill -TERM $$": 128 + 15} {
 		s := serveShell(t, "printf "+text+"; "+script, holdLong)
 		s.wantAborted(text)
@@ -346,7 +346,7 @@ func TestNotStarted(t *testing.T) {
 		if err := s.result(); !errors.Is(err, ErrNotStarted) {
 			t.Errorf("Serve: %v", err)
 		}
-		if err := notStarted(syscall.EAGAIN); !errors.Is(err, ErrNotStarted) || !errors.Is(err, syscall.EAGAIN) {
+		if err := startError(syscall.EAGAIN); !errors.Is(err, ErrNotStarted) || !errors.Is(err, syscall.EAGAIN) {
 			t.Errorf("EAGAIN: %v", err)
 		}
 	})

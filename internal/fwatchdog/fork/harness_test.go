@@ -94,7 +94,7 @@ type wrappedWriter struct {
 
 func (w *wrappedWriter) Progress()                {}
 func (w *wrappedWriter) SetPaused(bool) time.Time { return time.Time{} }
-func (w *wrappedWriter) Linger(done <-chan struct{}) {
+func (w *wrappedWriter) HoldSlotUntil(done <-chan struct{}) {
 	if w.lingering != nil {
 		w.lingering <- done
 	}

@@ -19,11 +19,11 @@ var ErrBadHead = errors.New("cgi_response is on, but the output does not begin w
 
 var errNoHead = fmt.Errorf("%w: it has ended before an empty line", ErrBadHead)
 
-// maxHead limits the header block. It is less than a buffer, and than the proxies before fwatchdog accept.
-const maxHead = 32 << 10
+// maxHeadSize limits the header block. It is less than a buffer, and than the proxies before fwatchdog accept.
+const maxHeadSize = 32 << 10
 
-// head is the status and the header of a response.
-type head struct {
+// responseHead is the status and the header of a response.
+type responseHead struct {
 	status int
 	header http.Header
 	size   int // in the output
@@ -31,11 +31,11 @@ type head struct {
 
 // parseHead returns the head of a response that begins with output. Without Handler.CGI it is always the same. With it,
 // it is read as in RFC 3875, section 6, and the error is errNoHead while more output is needed.
-func (h *Handler) parseHead(output []byte) (head, error) {
-	result := head{status: http.StatusOK, header: http.Header{}}
+func (h *Handler) parseHead(output []byte) (responseHead, error) {
+	result := responseHead{status: http.StatusOK, header: http.Header{}}
 	if h.CGI {
-		if err := result.parse(string(output[:min(len(output), maxHead)])); err != nil {
-			return head{}, err
+		if err := result.parse(string(output[:min(len(output), maxHeadSize)])); err != nil {
+			return responseHead{}, err
 		}
 	}
 	if result.header["Content-Type"] == nil && h.ContentType != "" {
@@ -44,7 +44,7 @@ func (h *Handler) parseHead(output []byte) (head, error) {
 	return result, nil
 }
 
-func (h *head) parse(text string) error {
+func (h *responseHead) parse(text string) error {
 	for line := range strings.Lines(text) {
 		h.size += len(line)
 		line, complete := strings.CutSuffix(line, "\n")
@@ -61,14 +61,14 @@ func (h *head) parse(text string) error {
 		}
 		h.header.Add(name, http1.TrimSpace(value))
 	}
-	if len(text) == maxHead {
-		return fmt.Errorf("%w: it has no empty line in its first %d KiB", ErrBadHead, maxHead>>10)
+	if len(text) == maxHeadSize {
+		return fmt.Errorf("%w: it has no empty line in its first %d KiB", ErrBadHead, maxHeadSize>>10)
 	}
 	return errNoHead
 }
 
 // interpret takes the status from the header, and removes the fields that a script may not set.
-func (h *head) interpret() error {
+func (h *responseHead) interpret() error {
 	if values := h.header["Status"]; values != nil {
 		code, _, _ := strings.Cut(values[len(values)-1], " ")
 		h.status, _ = strconv.Atoi(code)
@@ -80,39 +80,39 @@ func (h *head) interpret() error {
 	}
 	connection := h.header["Connection"]
 	maps.DeleteFunc(h.header, func(name string, _ []string) bool {
-		return name == "Status" || name == "Content-Length" || http1.HopByHop(name) || http1.HasToken(connection, name) || isOwn(name)
+		return name == "Status" || name == "Content-Length" || http1.HopByHop(name) || http1.HasToken(connection, name) || isReservedHeader(name)
 	})
 	return nil
 }
 
-// isOwn reports whether a header belongs to weir or fwatchdog.
-func isOwn(name string) bool {
+// isReservedHeader reports whether a header belongs to weir or fwatchdog.
+func isReservedHeader(name string) bool {
 	return slices.ContainsFunc([]string{"X-Weir-", "X-Watchdog-", "X-Openfaas-"}, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) ||
 		slices.Contains([]string{contract.HeaderDuration, contract.HeaderCallID, contract.HeaderStartTime}, name)
 }
 
-func (h head) send(w http.ResponseWriter) {
+func (h responseHead) send(w http.ResponseWriter) {
 	maps.Copy(w.Header(), h.header)
 	w.WriteHeader(h.status)
 }
 
-func (h head) hasBody() bool {
+func (h responseHead) hasBody() bool {
 	return h.status != http.StatusNoContent && h.status != http.StatusNotModified
 }
 
 // body returns where the rest of the output goes.
-func (h head) body(w io.Writer) io.Writer {
+func (h responseHead) body(w io.Writer) io.Writer {
 	if h.hasBody() {
 		return w
 	}
 	return io.Discard
 }
 
-func (h head) isError() bool { return h.status >= http.StatusBadRequest }
+func (h responseHead) isError() bool { return h.status >= http.StatusBadRequest }
 
 // result returns the error of a call that has ended with err. A script that has reported its failure with its own
 // status may exit with any code, as php-cgi does.
-func (h head) result(err error) error {
+func (h responseHead) result(err error) error {
 	if _, exited := errors.AsType[*ExitError](err); exited && h.isError() {
 		return nil
 	}

@@ -91,7 +91,7 @@ func FuzzParseHead(f *testing.F) {
 			t.Fatalf("%+v", h)
 		}
 		for name, values := range h.header {
-			if !http1.ValidName(name) || !http1.ValidValue(strings.Join(values, "")) || isOwn(name) {
+			if !http1.ValidName(name) || !http1.ValidValue(strings.Join(values, "")) || isReservedHeader(name) {
 				t.Fatalf("%q: %q", name, values)
 			}
 		}

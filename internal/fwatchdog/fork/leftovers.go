@@ -12,19 +12,19 @@ const (
 	// defaultQuietTime is how long the response waits for an idle background process that
 	// has the output open. More output is likely from a shell, which is between two commands, and from a
 	// process that has paused before. They get patience times as long.
-	defaultQuietTime = time.Second
-	patience         = 3
+	defaultQuietTime    = time.Second
+	busyQuietTimeFactor = 3
 	// checksPerQuietTime is how often the output is checked for silence in that time.
 	checksPerQuietTime = 8
 	// minQuietTime applies if the deadline is near.
 	minQuietTime = 40 * time.Millisecond
-	// settleTime is how long Serve waits for processes that it stops. Most exit at once, and
+	// exitWaitTimeout is how long Serve waits for processes that it stops. Most exit at once, and
 	// the client's next request should find their slot free.
-	settleTime = 50 * time.Millisecond
+	exitWaitTimeout = 50 * time.Millisecond
 )
 
-// leftovers is the state of a response whose process has exited, while others have its output open.
-type leftovers struct {
+// backgroundState is the state of a response whose process has exited, while others have its output open.
+type backgroundState struct {
 	quietSince time.Time // zero after output has arrived
 	wrote      bool      // output has arrived after a silence
 	input      uint64    // what the filters had read at the last check
@@ -49,7 +49,7 @@ func (c *call) timeLeft() time.Duration {
 }
 
 // checkOutputSoon makes read look at the processes that have the output open.
-func (c *call) checkOutputSoon() { c.stdout.wakeAfter(c.quietTime(1) / checksPerQuietTime) }
+func (c *call) checkOutputSoon() { c.stdout.setReadTimeout(c.quietTime(1) / checksPerQuietTime) }
 
 // read reads the output until all processes have closed it, or only idle background processes
 // have it open.
@@ -63,14 +63,14 @@ func (c *call) read(p []byte) (int, error) {
 			return n, err
 		}
 		if c.stdout.available() == 0 {
-			c.checkLeftovers(time.Now())
+			c.checkBackgroundProcesses(time.Now())
 		}
 		c.checkOutputSoon()
 	}
 }
 
-func (c *call) checkLeftovers(now time.Time) {
-	state, l := &c.leftovers, c.child.Leftovers()
+func (c *call) checkBackgroundProcesses(now time.Time) {
+	state, l := &c.leftovers, c.child.RemainingProcesses()
 	// A filter such as gzip may write nothing for long while it receives input.
 	if state.quietSince.IsZero() || c.job.Paused() || l.Input != state.input && state.terminated.IsZero() {
 		state.quietSince, state.input = now, l.Input
@@ -84,7 +84,7 @@ func (c *call) checkLeftovers(now time.Time) {
 		if l.Background && now.Sub(state.terminated) >= c.h.KillGrace {
 			c.child.KillBackground()
 		}
-	case l.Busy, (l.Script || state.wrote) && quiet < c.quietTime(patience), l.Filter && !l.Background:
+	case l.Busy, (l.Script || state.wrote) && quiet < c.quietTime(busyQuietTimeFactor), l.Filter && !l.Background:
 	case l.Filter: // it waits for the end of its input, which a background process has open
 		c.logBackground(quiet)
 		state.terminated = now
@@ -103,7 +103,7 @@ func (c *call) logBackground(quiet time.Duration) {
 }
 
 // cleanUp stops the remaining processes and closes the pipes. If that takes longer than
-// settleTime, it continues in the background.
+// exitWaitTimeout, it continues in the background.
 func (c *call) cleanUp(failed bool) {
 	if c.child.Gone() && (c.stderr == nil || !c.stderr.hasWriters()) && !(failed && c.stdout.hasWriters()) {
 		c.job.Done()
@@ -115,7 +115,7 @@ func (c *call) cleanUp(failed bool) {
 	go func() {
 		defer close(done)
 		defer c.job.Done()
-		c.job.Stopping()
+		c.job.MarkStopping()
 		var discarding sync.WaitGroup
 		defer discarding.Wait()
 		defer c.closePipes()
@@ -139,8 +139,8 @@ func (c *call) cleanUp(failed bool) {
 	}()
 	select {
 	case <-done:
-	case <-time.After(settleTime):
-		c.w.Linger(done)
+	case <-time.After(exitWaitTimeout):
+		c.w.HoldSlotUntil(done)
 	}
 }
 

@@ -38,11 +38,11 @@ func newOutput() (o *output, childEnd *os.File, err error) {
 // end can be called during a Read.
 func (o *output) end() {
 	o.ending.Store(true)
-	_ = o.SetReadDeadline(past)
+	_ = o.SetReadDeadline(expiredDeadline)
 }
 
-// wakeAfter makes Read return os.ErrDeadlineExceeded after d. It can be called during a Read.
-func (o *output) wakeAfter(d time.Duration) {
+// setReadTimeout makes Read return os.ErrDeadlineExceeded after d. It can be called during a Read.
+func (o *output) setReadTimeout(d time.Duration) {
 	_ = o.SetReadDeadline(time.Now().Add(d))
 	if o.ending.Load() {
 		o.end()

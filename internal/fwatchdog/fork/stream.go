@@ -8,10 +8,10 @@ import (
 )
 
 const (
-	// defaultHoldTime is how long the first output waits for the exit of a process that has only said why it fails.
-	defaultHoldTime = 5 * time.Millisecond
-	// maxHeld is the block size of stdio. Output of this length is data, and does not wait.
-	maxHeld = 4 << 10
+	// defaultFirstOutputDelay is how long the first output waits for the exit of a process that has only said why it fails.
+	defaultFirstOutputDelay = 5 * time.Millisecond
+	// maxDelayedOutput is the block size of stdio. Output of this length is data, and does not wait.
+	maxDelayedOutput = 4 << 10
 )
 
 // stream sends the output to the client while it arrives, and returns the result of the call. The response begins with
@@ -31,7 +31,7 @@ func (c *call) stream() error {
 			head.send(c.w)
 		}
 		return err
-	case !head.isError() && c.failsAtOnce(len(first)):
+	case !head.isError() && c.failsImmediately(len(first)):
 		output := c.readRest(first, buf[:])
 		err = c.finish()
 		if exit, ok := errors.AsType[*ExitError](err); ok {
@@ -47,7 +47,7 @@ func (c *call) stream() error {
 }
 
 // readStart reads until the head of the response is known, and returns the output that has arrived after it.
-func (c *call) readStart(buf []byte) (h head, first []byte, err error) {
+func (c *call) readStart(buf []byte) (h responseHead, first []byte, err error) {
 	for n := 0; ; {
 		more, readErr := c.read(buf[n:])
 		n += more
@@ -58,9 +58,9 @@ func (c *call) readStart(buf []byte) (h head, first []byte, err error) {
 	}
 }
 
-// failsAtOnce reports whether a process that has written n bytes of its body fails within the hold time.
-func (c *call) failsAtOnce(n int) bool {
-	for end := time.Now().Add(cmp.Or(c.h.holdTime, defaultHoldTime)); n+c.stdout.available() < maxHeld && time.Now().Before(end); {
+// failsImmediately reports whether a process that has written n bytes of its body fails within the hold time.
+func (c *call) failsImmediately(n int) bool {
+	for end := time.Now().Add(cmp.Or(c.h.holdTime, defaultFirstOutputDelay)); n+c.stdout.available() < maxDelayedOutput && time.Now().Before(end); {
 		select {
 		case <-c.child.Done():
 			return c.child.Status().ExitCode() != 0
@@ -83,7 +83,7 @@ func (c *call) readRest(first, buf []byte) []byte {
 }
 
 // copyOutput sends part and the further output to the client, until that ends or the client disconnects.
-func (c *call) copyOutput(h head, part, buf []byte) {
+func (c *call) copyOutput(h responseHead, part, buf []byte) {
 	for body := h.body(c.w); ; {
 		_, err := body.Write(part)
 		if err == nil {

@@ -16,7 +16,7 @@ type Body struct {
 
 // WatchBody replaces the body of r with a Body if it is long, or may be. Otherwise it returns nil.
 func WatchBody(r *http.Request) *Body {
-	if r.ContentLength >= 0 && r.ContentLength < minBody || r.Body == nil || r.Body == http.NoBody {
+	if r.ContentLength >= 0 && r.ContentLength < minLargeBodySize || r.Body == nil || r.Body == http.NoBody {
 		return nil
 	}
 	b := &Body{ReadCloser: r.Body, length: r.ContentLength}

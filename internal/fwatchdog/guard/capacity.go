@@ -21,7 +21,7 @@ type capacity struct {
 	tripped time.Time
 	// rejects means that requests wait only if the user has asked for a queue.
 	rejects bool
-	// usedUp means that even an idle handler gets only one request per trialInterval. diskFull is the same for those that write.
+	// usedUp means that even an idle handler gets only one request per trialRequestInterval. diskFull is the same for those that write.
 	usedUp, diskFull bool
 	// nearlyOut means that any request can lead to usedUp, so that each needs a new sample.
 	nearlyOut bool
@@ -29,8 +29,8 @@ type capacity struct {
 
 var allowAll = capacity{running: unlimited, resource: Memory, waiting: unlimited}
 
-// and returns what both allow.
-func (a capacity) and(b capacity) capacity {
+// intersect returns what both allow.
+func (a capacity) intersect(b capacity) capacity {
 	if b.running < a.running || b.running == a.running && b.rejects && !a.rejects {
 		a.running, a.resource = b.running, b.resource
 	}
@@ -41,5 +41,5 @@ func (a capacity) and(b capacity) capacity {
 	return a
 }
 
-// count rounds a number of requests down.
-func count(n float64) int { return int(max(0, min(n, unlimited))) }
+// floorCount rounds a number of requests down.
+func floorCount(n float64) int { return int(max(0, min(n, unlimited))) }

@@ -94,7 +94,7 @@ func (m *containerModel) run(clients int, d time.Duration) {
 			load := gate.load()
 			m.memory.set(uint64(used), 256*mib)
 			m.guard.samplers[0].sample(m.now)
-			interval := min(m.guard.plan(m.now, load), currentInterval)
+			interval := min(m.guard.planNextSample(m.now, load), maxSampleAge)
 			m.nextSample = m.now.Add(interval/2 + time.Duration(m.random.Int64N(int64(interval))))
 		}
 		m.running = slices.DeleteFunc(m.running, func(r modelRequest) bool {
@@ -119,13 +119,13 @@ func (m *containerModel) run(clients int, d time.Duration) {
 }
 
 func (m *containerModel) send(path string) {
-	if t := m.guard.Gate.Join(m.withBody(get(path)), m.now); !m.decided(t) {
+	if t := m.guard.Gate.NewTicket(m.withBody(get(path)), m.now); !m.decided(t) {
 		m.waiting, m.nextSample = append(m.waiting, t), wait.Earlier(m.nextSample, m.now.Add(minInterval))
 	}
 }
 
 func (m *containerModel) decided(t *Ticket) bool {
-	switch lacks, mayWait := m.guard.Gate.Try(t, m.now); {
+	switch lacks, mayWait := m.guard.Gate.TryStart(t, m.now); {
 	case lacks == "":
 		m.started, m.current, m.body = m.started+1, t.Path, t.Length
 		if t.Body != nil {
@@ -198,7 +198,7 @@ func TestEstimatePreventsOutOfMemory(t *testing.T) {
 		return func(m *containerModel) {
 			m.duration = always(delay + delay/2)
 			m.need = func(r *modelRequest, age time.Duration) float64 { return r.size * float64(age/delay) }
-			if delay > firstCalm { // a cold server that waits that long looks like one that needs nothing
+			if delay > firstStableTime { // a cold server that waits that long looks like one that needs nothing
 				m.once(m.size(), m.duration())
 			}
 		}
@@ -340,10 +340,10 @@ func TestEstimateRejectsWhatCannotFit(t *testing.T) {
 		t.Errorf("%d run, %d wait, %d are rejected", len(m.running), len(m.waiting), m.rejected)
 	}
 	gate := &m.guard.Gate
-	if _, mayWait := gate.Try(gate.Join(Request{Method: "GET", Path: "/", Queues: true}, m.now), m.now); !mayWait {
+	if _, mayWait := gate.TryStart(gate.NewTicket(Request{Method: "GET", Path: "/", Queues: true}, m.now), m.now); !mayWait {
 		t.Error("rejected despite max_queue")
 	}
-	if reason := gate.Unready(false); !strings.HasPrefix(reason, "memory") {
+	if reason := gate.UnreadyReason(false); !strings.HasPrefix(reason, "memory") {
 		t.Errorf("the reason to be unready is %q", reason)
 	}
 }
@@ -394,7 +394,7 @@ func TestGuardSaysWhatFits(t *testing.T) {
 	if log.with("idle 22 MiB, GET /api/con%0Avert/* needs 130 MiB, so 1 fits into 256 MiB") != 1 {
 		t.Error(log)
 	}
-	if idle, need := m.guard.Gate.Needs(); math.Abs(idle-22*mib) > mib || math.Abs(need-130*mib) > mib {
+	if idle, need := m.guard.Gate.MemoryNeeds(); math.Abs(idle-22*mib) > mib || math.Abs(need-130*mib) > mib {
 		t.Errorf("idle %.0f, a request %.0f", idle, need)
 	}
 }

@@ -10,24 +10,24 @@ import (
 func TestNoGuardRejectsForGood(t *testing.T) {
 	const all, trials = 100, 4 // of the requests in 20 s
 	for name, c := range map[string]struct {
-		monitor
+		resourceMonitor
 		used   uint64
 		writes bool
 		want   int
 	}{
-		"memory":                 {monitor{kind: Memory}, 995, true, all},
-		"few descriptors":        {monitor{kind: FileDescriptors, isDefault: true}, 950, true, all},
-		"no descriptors":         {monitor{kind: FileDescriptors, isDefault: true}, 995, true, trials},
-		"threshold that is set":  {monitor{kind: Processes}, 950, false, trials},
-		"uploads to a full disk": {monitor{kind: Disk, free: true, isDefault: true}, 1000, true, trials},
-		"reads of a full disk":   {monitor{kind: Disk, free: true, isDefault: true}, 1000, false, all},
+		"memory":                 {resourceMonitor{kind: Memory}, 995, true, all},
+		"few descriptors":        {resourceMonitor{kind: FileDescriptors, isDefault: true}, 950, true, all},
+		"no descriptors":         {resourceMonitor{kind: FileDescriptors, isDefault: true}, 995, true, trials},
+		"threshold that is set":  {resourceMonitor{kind: Processes}, 950, false, trials},
+		"uploads to a full disk": {resourceMonitor{kind: Disk, free: true, isDefault: true}, 1000, true, trials},
+		"reads of a full disk":   {resourceMonitor{kind: Disk, free: true, isDefault: true}, 1000, false, all},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				source := new(fakeSource)
 				source.set(100, 1000)
 				c.source, c.threshold = source, threshold(t, "90%")
-				g, _ := runGuard(t, &c.monitor)
+				g, _ := runGuard(t, &c.resourceMonitor)
 				try(g, get("/events"), time.Now()).MarkEndless()
 				source.set(c.used, 1000)
 				look(g, time.Second)
@@ -44,11 +44,11 @@ func TestNoGuardRejectsForGood(t *testing.T) {
 				if served != c.want {
 					t.Errorf("%d requests were served, want %d", served, c.want)
 				}
-				if c.want == trials && g.Gate.Unready(false) == "" {
+				if c.want == trials && g.Gate.UnreadyReason(false) == "" {
 					t.Error("ready although requests are rejected")
 				}
-				if advance(trialReadyTime); g.Gate.Unready(false) != "" {
-					t.Errorf("a load balancer would never send another request: %s", g.Gate.Unready(false))
+				if advance(trialReadyTimeout); g.Gate.UnreadyReason(false) != "" {
+					t.Errorf("a load balancer would never send another request: %s", g.Gate.UnreadyReason(false))
 				}
 				if try(g, get("/events"), time.Now()) != nil {
 					t.Error("streams pile up above the threshold")
@@ -62,7 +62,7 @@ func TestWaitingRequestsAreBounded(t *testing.T) {
 	g, now := New(Config{}), time.Now()
 	g.Suspend(true)
 	for i := range maxWaiting + 1 {
-		if lacks, mayWait := g.Gate.Try(g.Gate.Join(get("/"), now), now); lacks != Memory || mayWait != (i < maxWaiting) {
+		if lacks, mayWait := g.Gate.TryStart(g.Gate.NewTicket(get("/"), now), now); lacks != Memory || mayWait != (i < maxWaiting) {
 			t.Fatalf("request %d lacks %q, and may wait: %t", i, lacks, mayWait)
 		}
 	}
@@ -76,7 +76,7 @@ func TestNotReadyWhenAMediumRequestNoLongerFits(t *testing.T) {
 			advance(time.Minute)
 			p.start()
 			advance(time.Second)
-			if why := p.Gate.Unready(false); (why == "") != ready {
+			if why := p.Gate.UnreadyReason(false); (why == "") != ready {
 				t.Errorf("a request takes %d of the last 22 MiB: unready for %q", need/mib, why)
 			}
 		})
@@ -97,9 +97,9 @@ func TestOpenStreamShutsOutNoPage(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
 						source := new(fakeSource)
 						source.set(mib, podMemory)
-						g, _ := runGuard(t, &monitor{kind: kind, free: kind == Disk, isDefault: kind == Disk, source: source, threshold: threshold(t, "10%")})
+						g, _ := runGuard(t, &resourceMonitor{kind: kind, free: kind == Disk, isDefault: kind == Disk, source: source, threshold: threshold(t, "10%")})
 						for i := 0; routes == "beyond the table" && i < maxRoutes; i++ {
-							g.Gate.change(func() {
+							g.Gate.updateAndNotify(func() {
 								busy := g.Gate.estimate.add(routeName{prefix: fmt.Sprint(i)}, new(Ticket))
 								busy.tickets, busy.proven = 1, 1
 							})
@@ -111,9 +111,9 @@ func TestOpenStreamShutsOutNoPage(t *testing.T) {
 						try(g, stream, time.Now()).MarkEndless()
 						look(g, time.Minute)
 
-						waiting := g.Gate.Join(again, time.Now())
+						waiting := g.Gate.NewTicket(again, time.Now())
 						for range 3 {
-							if lacks, _ := g.Gate.Try(waiting, time.Now()); lacks != kind {
+							if lacks, _ := g.Gate.TryStart(waiting, time.Now()); lacks != kind {
 								t.Fatalf("another copy of the stream lacks %q", lacks)
 							}
 							ticket := try(g, page, time.Now())
@@ -121,7 +121,7 @@ func TestOpenStreamShutsOutNoPage(t *testing.T) {
 								t.Fatal("the page is shut out")
 							}
 							g.Gate.Leave(ticket, time.Now())
-							look(g, trialInterval)
+							look(g, trialRequestInterval)
 						}
 					})
 				})

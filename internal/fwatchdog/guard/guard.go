@@ -32,8 +32,8 @@ const (
 	Disk            Kind = "disk"
 )
 
-// Noun returns the name of the resource in messages.
-func (k Kind) Noun() string {
+// DisplayName returns the name of the resource in messages.
+func (k Kind) DisplayName() string {
 	return map[Kind]string{Memory: "memory", FileDescriptors: "file descriptors", Processes: "processes", Disk: "disk space"}[k]
 }
 
@@ -91,19 +91,19 @@ type Guard struct {
 	mu      sync.Mutex
 	updated chan struct{} // closed after the next sample; nil when nobody waits for it
 	crowded time.Time     // of the last sample with more than one running request
-	neared  time.Time     // of the last sample whose growth would reach a threshold within nearTime
+	neared  time.Time     // of the last sample whose growth would reach a threshold within nearThresholdHorizon
 	alarmed bool          // the alarm was set after the last sample
 }
 
 // New returns a Guard. Before its first sample it allows any number of requests.
 func New(cfg Config) *Guard {
 	g := &Guard{sampleNow: make(chan struct{}, 1)}
-	g.Gate.allowed, g.Gate.estimate = allowAll, estimator{newTable(), nothingRead}
+	g.Gate.allowed, g.Gate.estimate = allowAll, estimator{newRouteTable(), emptyReading}
 	g.samplers = [2]*sampler{g.newProcessSampler(cfg), g.newDiskSampler(cfg)}
 	if runtime.GOOS != "linux" {
 		// Without /proc and cgroups, only the share of the machine's memory is known, which says nothing about requests.
 		s := g.samplers[0]
-		s.monitors = slices.DeleteFunc(s.monitors, func(m *monitor) bool { return m.kind != Memory || m.threshold.Absolute() })
+		s.monitors = slices.DeleteFunc(s.monitors, func(m *resourceMonitor) bool { return m.kind != Memory || m.threshold.Absolute() })
 	}
 	for _, s := range g.samplers {
 		s.allowed = allowAll
@@ -128,21 +128,21 @@ func (g *Guard) newProcessSampler(cfg Config) *sampler {
 		}
 		return g.HandlerPID()
 	}
-	handlerFiles := resource.HandlerDescriptors(handler, func() bool { return g.Gate.load().unused() })
-	memoryRest := restAlways
+	handlerFiles := resource.HandlerDescriptors(handler, func() bool { return g.Gate.load().noRequestsYet() })
+	memoryRest := baselineAlways
 	if cfg.DetectLeaks {
-		memoryRest = restBeforeRequests
+		memoryRest = baselineBeforeRequests
 	}
 	return g.newSampler(cfg,
-		&monitor{kind: Memory, name: "memory", threshold: cfg.MaxMemory, source: resource.Memory(), perWaiter: 4 * minMemory,
-			rest: restingLevel{policy: memoryRest}, neighbors: neighbors{own: cfg.OwnMemory}},
-		&monitor{kind: FileDescriptors, name: "file descriptors of the watchdog", threshold: cfg.MaxFileDescriptors, source: resource.OwnDescriptors(), perWaiter: 2,
+		&resourceMonitor{kind: Memory, name: "memory", threshold: cfg.MaxMemory, source: resource.Memory(), perWaiter: 4 * minMemory,
+			rest: idleBaseline{policy: memoryRest}, neighbors: cgroupNeighbors{own: cfg.OwnMemory}},
+		&resourceMonitor{kind: FileDescriptors, name: "file descriptors of the watchdog", threshold: cfg.MaxFileDescriptors, source: resource.OwnDescriptors(), perWaiter: 2,
 			// Later samples include the idle connections of clients.
-			rest: restingLevel{policy: restAtStart}, perRequest: DescriptorsPerRequest},
-		&monitor{kind: FileDescriptors, name: "file descriptors of the handler", threshold: cfg.MaxFileDescriptors, source: handlerFiles,
-			rest: restingLevel{policy: restBeforeRequests}, perRequest: handlerDescriptorsPerRequest},
-		&monitor{kind: Processes, name: "processes and threads", threshold: cfg.MaxProcesses, source: resource.Processes(),
-			rest: restingLevel{policy: restBeforeRequests}},
+			rest: idleBaseline{policy: baselineAtStart}, perRequest: DescriptorsPerRequest},
+		&resourceMonitor{kind: FileDescriptors, name: "file descriptors of the handler", threshold: cfg.MaxFileDescriptors, source: handlerFiles,
+			rest: idleBaseline{policy: baselineBeforeRequests}, perRequest: handlerDescriptorsPerRequest},
+		&resourceMonitor{kind: Processes, name: "processes and threads", threshold: cfg.MaxProcesses, source: resource.Processes(),
+			rest: idleBaseline{policy: baselineBeforeRequests}},
 	)
 }
 
@@ -159,22 +159,22 @@ func (g *Guard) newDiskSampler(cfg Config) *sampler {
 		sizeThreshold = resource.Threshold{}
 	}
 	return g.newSampler(cfg,
-		&monitor{kind: Disk, name: "disk space", threshold: cfg.MinFreeDisk, free: true, source: space},
-		&monitor{kind: Disk, name: "inodes", threshold: inodeThreshold, free: true, source: inodes},
+		&resourceMonitor{kind: Disk, name: "disk space", threshold: cfg.MinFreeDisk, free: true, source: space},
+		&resourceMonitor{kind: Disk, name: "inodes", threshold: inodeThreshold, free: true, source: inodes},
 		// If files are never deleted, single requests exceed the size, and the kubelet replaces the
 		// pod. Without single requests, the guard would reject requests for ever.
-		&monitor{kind: Disk, name: "disk_size", threshold: sizeThreshold, free: true, single: true, source: resource.Directory(cfg.DiskPath, cfg.DiskSize)},
+		&resourceMonitor{kind: Disk, name: "disk_size", threshold: sizeThreshold, free: true, single: true, source: resource.Directory(cfg.DiskPath, cfg.DiskSize)},
 	)
 }
 
-func (g *Guard) newSampler(cfg Config, all ...*monitor) *sampler {
+func (g *Guard) newSampler(cfg Config, all ...*resourceMonitor) *sampler {
 	for _, m := range all {
 		m.isDefault = cfg.Defaults[m.kind]
 		if !m.isDefault {
-			m.rest.policy = restIgnored
+			m.rest.policy = baselineIgnored
 		}
 	}
-	return &sampler{guard: g, monitors: slices.DeleteFunc(all, func(m *monitor) bool { return m.threshold.Off() })}
+	return &sampler{guard: g, monitors: slices.DeleteFunc(all, func(m *resourceMonitor) bool { return m.threshold.Off() })}
 }
 
 // Usage returns the share of each resource that is in use; for a disk, the share
@@ -207,8 +207,8 @@ func (g *Guard) Tripped() (kind Kind, since time.Time, ok bool) {
 	return kind, since, ok
 }
 
-// Crowded returns when more than one request was last seen running.
-func (g *Guard) Crowded() time.Time {
+// LastConcurrentAt returns when more than one request was last seen running.
+func (g *Guard) LastConcurrentAt() time.Time {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.crowded
@@ -216,11 +216,11 @@ func (g *Guard) Crowded() time.Time {
 
 // Suspend lets no request start while others are paused for lack of memory.
 func (g *Guard) Suspend(on bool) {
-	g.Gate.change(func() { g.Gate.suspended = on })
-	g.changed()
+	g.Gate.updateAndNotify(func() { g.Gate.suspended = on })
+	g.notifyChange()
 }
 
-func (g *Guard) changed() {
+func (g *Guard) notifyChange() {
 	if g.OnChange != nil {
 		g.OnChange()
 	}
@@ -235,7 +235,7 @@ func (g *Guard) log(format string, args ...any) {
 // sampler samples some resources.
 type sampler struct {
 	guard    *Guard
-	monitors []*monitor
+	monitors []*resourceMonitor
 	last     time.Time // of the last sample
 
 	// The results of the last sample, guarded by Guard.mu.
@@ -254,14 +254,14 @@ type status struct {
 // sample reads all resources, and tells the Gate what they allow.
 func (s *sampler) sample(now time.Time) {
 	g, elapsed, urgent, nearing := s.guard, now.Sub(s.last), false, false
-	estimates, r := s == g.samplers[0] && runtime.GOOS == "linux", nothingRead
-	g.Gate.settleStreams(now)
+	estimates, r := s == g.samplers[0] && runtime.GOOS == "linux", emptyReading
+	g.Gate.reclassifyStreams(now)
 	o := g.Gate.load()
 	s.last, r.at = now, now
 	// Reading all threads is expensive, and matters only while requests wait for the end of a step.
 	r.quiet = estimates && o.waiting > 0 && g.Quiet != nil && g.Gate.anyRoute((*route).unmeasured) && g.Quiet()
 	if estimates && g.WatchdogMemory != nil && g.Gate.anyRoute((*route).unmeasured) {
-		r.warmUp = min(float64(g.WatchdogMemory()), maxWarmUp)
+		r.warmUp = min(float64(g.WatchdogMemory()), maxWarmUpBytes)
 	}
 	allowed, statuses := allowAll, make([]status, 0, len(s.monitors))
 	for _, m := range s.monitors {
@@ -269,10 +269,10 @@ func (s *sampler) sample(now time.Time) {
 			continue
 		}
 		m.updateTrip(now, g)
-		allowed = allowed.and(m.allow(o, now))
+		allowed = allowed.intersect(m.allowedCapacity(o, now))
 		m.addTo(&r)
-		urgent = urgent || m.reaches(elapsed, urgentSteps*busyInterval) || o.waiting > 0 && m.growth > 0
-		nearing = nearing || m.reaches(elapsed, nearTime)
+		urgent = urgent || m.reachesThresholdWithin(elapsed, urgentHorizonIntervals*busyInterval) || o.waiting > 0 && m.growth > 0
+		nearing = nearing || m.reachesThresholdWithin(elapsed, nearThresholdHorizon)
 		statuses = append(statuses, status{m.kind, m.usage, m.tripped})
 	}
 	g.mu.Lock()
@@ -284,15 +284,15 @@ func (s *sampler) sample(now time.Time) {
 		g.crowded = now
 	}
 	g.nearlyOut.Store(g.samplers[0].allowed.nearlyOut)
-	g.Gate.change(func() {
-		g.Gate.allowed = g.samplers[0].allowed.and(g.samplers[1].allowed)
+	g.Gate.updateAndNotify(func() {
+		g.Gate.allowed = g.samplers[0].allowed.intersect(g.samplers[1].allowed)
 		if estimates {
-			r.used[bytes] -= float64(o.waiting) * minMemory // their connections are no growth of the running requests
+			r.used[memoryIndex] -= float64(o.waiting) * minMemory // their connections are no growth of the running requests
 			g.Gate.estimate.update(r)
 		}
 	})
 	g.mu.Unlock()
-	g.changed()
+	g.notifyChange()
 	if advice := g.Gate.advice(now); advice != "" {
 		g.log("%s", advice)
 	}

@@ -93,7 +93,7 @@ func threshold(t *testing.T, text string) resource.Threshold {
 }
 
 // runGuard runs a Guard with these monitors in the current bubble.
-func runGuard(t *testing.T, monitors ...*monitor) (*Guard, *fakeLog) {
+func runGuard(t *testing.T, monitors ...*resourceMonitor) (*Guard, *fakeLog) {
 	t.Helper()
 	g, l := New(Config{}), new(fakeLog)
 	g.Log = l.printf
@@ -133,8 +133,8 @@ func get(path string) Request {
 }
 
 func try(g *Guard, r Request, now time.Time) *Ticket {
-	t := g.Gate.Join(r, now)
-	if lacks, _ := g.Gate.Try(t, now); lacks != "" {
+	t := g.Gate.NewTicket(r, now)
+	if lacks, _ := g.Gate.TryStart(t, now); lacks != "" {
 		g.Gate.Leave(t, now)
 		return nil
 	}
@@ -177,7 +177,7 @@ func TestGuardTripsAndClears(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				source := new(fakeSource)
 				source.set(c.low, 1000)
-				m := &monitor{kind: c.kind, name: "it", threshold: threshold(t, "90%"), source: source, free: c.free}
+				m := &resourceMonitor{kind: c.kind, name: "it", threshold: threshold(t, "90%"), source: source, free: c.free}
 				if c.free {
 					m.threshold = threshold(t, "10%")
 				}
@@ -232,7 +232,7 @@ func TestGuardAcceptsSingleRequestWithoutMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := new(fakeSource)
 		source.set(990, 1000)
-		g, l := runGuard(t, &monitor{kind: Memory, name: "memory", threshold: threshold(t, "90%"), source: source})
+		g, l := runGuard(t, &resourceMonitor{kind: Memory, name: "memory", threshold: threshold(t, "90%"), source: source})
 		look(g, time.Minute)
 		if first, second := enter(g), enter(g); first == nil || second != nil {
 			t.Errorf("tickets: %v, %v", first, second)
@@ -248,7 +248,7 @@ func TestGuardWithNestedLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := new(fakeSource)
 		source.setAll(resource.Sample{Used: 100, Limit: 0}, resource.Sample{Used: 500, Limit: 1000})
-		g, _ := runGuard(t, &monitor{kind: Processes, name: "it", threshold: threshold(t, "90%"), source: source})
+		g, _ := runGuard(t, &resourceMonitor{kind: Processes, name: "it", threshold: threshold(t, "90%"), source: source})
 		if got := g.Usage()[Processes]; got != 0.5 {
 			t.Errorf("usage %v", got)
 		}
@@ -275,7 +275,7 @@ func TestGuardWithAbsoluteThreshold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := new(fakeSource)
 		source.setAll(resource.Sample{Used: 899, Limit: 0}, resource.Sample{Used: 5000, Limit: 10000})
-		g, _ := runGuard(t, &monitor{kind: Processes, name: "it", threshold: threshold(t, "900"), source: source})
+		g, _ := runGuard(t, &resourceMonitor{kind: Processes, name: "it", threshold: threshold(t, "900"), source: source})
 		look(g, time.Second)
 		if allowed(g).running != unlimited {
 			t.Error("rejects requests below the threshold")
@@ -298,8 +298,8 @@ func TestGuardWithUnreadableSource(t *testing.T) {
 		empty.fail(resource.ErrNoData)
 		source.set(950, 1000)
 		g, l := runGuard(t,
-			&monitor{kind: Processes, name: "processes", threshold: threshold(t, "90%"), source: source},
-			&monitor{kind: FileDescriptors, name: "descriptors", threshold: threshold(t, "90%"), source: empty})
+			&resourceMonitor{kind: Processes, name: "processes", threshold: threshold(t, "90%"), source: source},
+			&resourceMonitor{kind: FileDescriptors, name: "descriptors", threshold: threshold(t, "90%"), source: empty})
 		if allowed(g).running != 0 {
 			t.Fatal("did not trip")
 		}
@@ -333,7 +333,7 @@ func TestGuardWithUnreadableSource(t *testing.T) {
 func TestGuardLogIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := new(fakeSource)
-		g, l := runGuard(t, &monitor{kind: Processes, name: "it", threshold: threshold(t, "90%"), source: source})
+		g, l := runGuard(t, &resourceMonitor{kind: Processes, name: "it", threshold: threshold(t, "90%"), source: source})
 		for range 100 {
 			source.set(950, 1000)
 			look(g, 1500*time.Millisecond)
@@ -353,12 +353,12 @@ func TestGuardWithUnresponsiveDisk(t *testing.T) {
 		t.Cleanup(func() { close(disk.block) }) // after Run has returned
 		source.set(950, 1000)
 		g, _ := runGuard(t,
-			&monitor{kind: Processes, threshold: threshold(t, "90%"), source: source},
-			&monitor{kind: Disk, threshold: threshold(t, "1%"), free: true, source: disk})
+			&resourceMonitor{kind: Processes, threshold: threshold(t, "90%"), source: source},
+			&resourceMonitor{kind: Disk, threshold: threshold(t, "1%"), free: true, source: disk})
 		if allowed(g).running != 0 {
 			t.Error("the other guards wait for the disk")
 		}
-		advance(time.Second + currentInterval/2)
+		advance(time.Second + maxSampleAge/2)
 		start := time.Now()
 		if err := g.WaitForSample(t.Context()); err != nil || time.Since(start) >= diskTimeout {
 			t.Errorf("a further sample took %s: %v", time.Since(start), err)
@@ -370,7 +370,7 @@ func TestWaitForSample(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := new(fakeSource)
 		source.set(100, 1000)
-		g, _ := runGuard(t, &monitor{kind: Processes, name: "it", threshold: threshold(t, "90%"), source: source})
+		g, _ := runGuard(t, &resourceMonitor{kind: Processes, name: "it", threshold: threshold(t, "90%"), source: source})
 		start, reads := time.Now(), source.reads()
 		for range 10 {
 			var all sync.WaitGroup

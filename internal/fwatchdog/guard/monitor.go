@@ -10,8 +10,8 @@ import (
 	"github.com/weir-run/weir/internal/host/resource"
 )
 
-// monitor compares one resource with its threshold. It is used by one goroutine.
-type monitor struct {
+// resourceMonitor compares one resource with its threshold. It is used by one goroutine.
+type resourceMonitor struct {
 	kind       Kind
 	name       string // for the log
 	threshold  resource.Threshold
@@ -21,8 +21,8 @@ type monitor struct {
 	source     resource.Source
 	perWaiter  float64 // what is reserved for a waiting request
 	perRequest float64 // and for a running one, unless the estimator measures that
-	rest       restingLevel
-	neighbors  neighbors
+	rest       idleBaseline
+	neighbors  cgroupNeighbors
 
 	// Results of the last sample.
 	samples   []resource.Sample
@@ -47,13 +47,13 @@ type monitor struct {
 }
 
 // A tripped guard clears after minTripTime at the earliest, when usage has
-// fallen to clearUsed of the threshold or free space has risen to clearFree of
+// fallen to clearUsedFactor of the threshold or free space has risen to clearFreeFactor of
 // it. This prevents it from switching back and forth. A handler that rests above
-// that level never gets there: see backAtRest.
+// that level never gets there: see isBackAtBaseline.
 const (
-	clearUsed   = 8.0 / 9
-	clearFree   = 9.0 / 8
-	minTripTime = time.Second
+	clearUsedFactor = 8.0 / 9
+	clearFreeFactor = 9.0 / 8
+	minTripTime     = time.Second
 )
 
 // logInterval is the shortest interval between messages about trips.
@@ -61,7 +61,7 @@ const logInterval = 10 * time.Second
 
 // read takes a sample. It returns false if that is not possible. The resource then
 // does not limit requests.
-func (m *monitor) read(load load, g *Guard) bool {
+func (m *resourceMonitor) read(load requestLoad, g *Guard) bool {
 	var err error
 	m.samples, err = m.source.Read(m.samples[:0])
 	after := g.Gate.load()
@@ -84,9 +84,9 @@ func (m *monitor) read(load load, g *Guard) bool {
 	return known
 }
 
-// relevant are the samples that the threshold applies to. An absolute threshold
+// relevantSamples are the samples that the threshold applies to. An absolute threshold
 // applies to our own cgroup, not to those above it.
-func (m *monitor) relevant() []resource.Sample {
+func (m *resourceMonitor) relevantSamples() []resource.Sample {
 	if m.threshold.Absolute() {
 		return m.samples[:min(1, len(m.samples))]
 	}
@@ -95,10 +95,10 @@ func (m *monitor) relevant() []resource.Sample {
 
 // measure compares the samples with the threshold. It returns false if there is
 // no sample for which both a limit and a threshold are known.
-func (m *monitor) measure() (known bool) {
+func (m *resourceMonitor) measure() (known bool) {
 	usage, remaining, cleared := 0.0, math.Inf(1), true
 	m.raised = 0
-	for i, s := range m.relevant() {
+	for i, s := range m.relevantSamples() {
 		used, limit := float64(s.Used), float64(s.Limit)
 		if s.Limit > 0 {
 			usage = max(usage, used/limit)
@@ -109,18 +109,18 @@ func (m *monitor) measure() (known bool) {
 			}
 			free, threshold := limit-used, float64(resource.FreeAt(m.threshold, s.Limit))
 			remaining = min(remaining, free-threshold)
-			cleared = cleared && free >= clearFree*threshold
+			cleared = cleared && free >= clearFreeFactor*threshold
 		} else {
 			n, ok := resource.UsedAt(m.threshold, s.Limit)
 			if !ok {
 				continue
 			}
-			threshold := m.rest.raise(float64(n), i, limit)
+			threshold := m.rest.raiseThreshold(float64(n), i, limit)
 			if threshold > float64(n) {
 				m.raised = max(m.raised, threshold/limit)
 			}
 			remaining = min(remaining, threshold-used)
-			cleared = cleared && used <= clearUsed*threshold
+			cleared = cleared && used <= clearUsedFactor*threshold
 		}
 		known = true
 	}
@@ -138,21 +138,21 @@ func (m *monitor) measure() (known bool) {
 
 // exceeded reports whether usage has reached the threshold, or free space is
 // below it.
-func (m *monitor) exceeded() bool {
+func (m *resourceMonitor) exceeded() bool {
 	if m.free {
 		return m.remaining < 0
 	}
 	return m.remaining <= 0
 }
 
-// backAtRest reports whether usage is below the threshold while no request runs, or
+// isBackAtBaseline reports whether usage is below the threshold while no request runs, or
 // nearer to its last level without requests than to the threshold.
-func (m *monitor) backAtRest() bool {
+func (m *resourceMonitor) isBackAtBaseline() bool {
 	return !m.exceeded() && (m.idle || m.idleRemaining > 0 && m.remaining > m.idleRemaining/2)
 }
 
 // updateTrip trips or clears the guard.
-func (m *monitor) updateTrip(now time.Time, g *Guard) {
+func (m *resourceMonitor) updateTrip(now time.Time, g *Guard) {
 	switch {
 	case m.tripped.IsZero() && m.exceeded():
 		m.tripped = now
@@ -161,7 +161,7 @@ func (m *monitor) updateTrip(now time.Time, g *Guard) {
 			m.tripLogged = now
 			g.log("%s: %s, threshold %s: delaying or rejecting requests", m.name, m.describe(), m.describeThreshold())
 		}
-	case !m.tripped.IsZero() && (m.cleared || m.backAtRest()) && now.Sub(m.tripped) >= minTripTime:
+	case !m.tripped.IsZero() && (m.cleared || m.isBackAtBaseline()) && now.Sub(m.tripped) >= minTripTime:
 		if !m.suppressed {
 			g.log("%s: %s, threshold %s: accepting requests again after %s", m.name, m.describe(), m.describeThreshold(), now.Sub(m.tripped).Round(time.Millisecond))
 		}
@@ -176,21 +176,21 @@ func (m *monitor) updateTrip(now time.Time, g *Guard) {
 	}
 }
 
-// usedUpShare is the share of descriptors or processes above which even a single request will probably fail.
-const usedUpShare = 0.98
+// exhaustedFraction is the share of descriptors or processes above which even a single request will probably fail.
+const exhaustedFraction = 0.98
 
-// allow returns what the last sample allows. o is the load right before it.
-func (m *monitor) allow(o load, now time.Time) capacity {
+// allowedCapacity returns what the last sample allows. o is the load right before it.
+func (m *resourceMonitor) allowedCapacity(o requestLoad, now time.Time) capacity {
 	a := allowAll
 	a.resource = m.kind
 	if m.perRequest > 0 {
-		a.running = count(float64(o.running) + m.remaining/m.perRequest)
+		a.running = floorCount(float64(o.running) + m.remaining/m.perRequest)
 	}
 	if free, _ := resource.Nearest(m.samples); m.perWaiter > 0 {
 		if m.kind == FileDescriptors { // those above the threshold are for probes
 			free = int64(m.remaining)
 		}
-		a.waiting = count(float64(o.waiting) + float64(free)/m.perWaiter)
+		a.waiting = floorCount(float64(o.waiting) + float64(free)/m.perWaiter)
 	}
 	// Garbage crosses a default threshold often. The estimate is enough as soon as it is collected.
 	if m.tripped.IsZero() || m.kind == Memory && m.isDefault && !m.exceeded() {
@@ -202,22 +202,22 @@ func (m *monitor) allow(o load, now time.Time) capacity {
 	case m.kind == Disk && m.isDefault:
 		a.diskFull = true
 	default:
-		a.usedUp = !m.isDefault || m.usage >= usedUpShare
+		a.usedUp = !m.isDefault || m.usage >= exhaustedFraction
 		a.nearlyOut = !a.usedUp
 	}
 	// Above a default threshold, requests wait for as long as they get their turns.
-	stalled := o.running > 0 && min(now.Sub(m.tripped), now.Sub(o.lastStart), now.Sub(o.lastEnd)) > settleTime
+	stalled := o.running > 0 && min(now.Sub(m.tripped), now.Sub(o.lastStart), now.Sub(o.lastEnd)) > smallRequestSettleTime
 	a.rejects = !m.isDefault || m.single || a.usedUp || stalled
 	return a
 }
 
-// reaches reports whether usage grows above its threshold, or would reach it within d when it continues to
+// reachesThresholdWithin reports whether usage grows above its threshold, or would reach it within d when it continues to
 // grow as in the elapsed time.
-func (m *monitor) reaches(elapsed, d time.Duration) bool {
+func (m *resourceMonitor) reachesThresholdWithin(elapsed, d time.Duration) bool {
 	return m.growth > 0 && (m.remaining > 0 || !m.idle) && elapsed > 0 && m.growth/elapsed.Seconds()*d.Seconds() > m.remaining
 }
 
-func (m *monitor) describeThreshold() string {
+func (m *resourceMonitor) describeThreshold() string {
 	if m.raised > 0 {
 		return fmt.Sprintf("%.1f%% (raised from %s for what the handler holds without requests)", 100*m.raised, m.threshold)
 	}
@@ -225,9 +225,9 @@ func (m *monitor) describeThreshold() string {
 }
 
 // describe returns the sample with the highest usage as text for the log.
-func (m *monitor) describe() string {
+func (m *resourceMonitor) describe() string {
 	highest := m.samples[0]
-	for _, s := range m.relevant() {
+	for _, s := range m.relevantSamples() {
 		if s.Limit > 0 && (highest.Limit == 0 || s.Usage() > highest.Usage()) {
 			highest = s
 		}
@@ -246,9 +246,9 @@ func (m *monitor) describe() string {
 }
 
 // addTo adds the last sample to r, if the need of this resource is estimated.
-func (m *monitor) addTo(r *reading) {
-	if i := slices.Index(estimated[:], m.kind); i >= 0 {
-		r.used[i], r.remaining[i] = m.neighbors.without(m.used, m.remaining), m.remaining
+func (m *resourceMonitor) addTo(r *reading) {
+	if i := slices.Index(estimatedResources[:], m.kind); i >= 0 {
+		r.used[i], r.remaining[i] = m.neighbors.ownUsage(m.used, m.remaining), m.remaining
 	}
 	if m.kind == Memory {
 		_, limit := resource.Nearest(m.samples)

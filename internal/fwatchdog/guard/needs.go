@@ -14,10 +14,10 @@ import (
 // adviceInterval is the shortest time between two messages about the need of requests.
 const adviceInterval = time.Minute
 
-// extremes are the smallest and the largest need of a request that a route has ever shown.
-type extremes struct{ smallest, largest float64 }
+// needRange are the smallest and the largest need of a request that a route has ever shown.
+type needRange struct{ smallest, largest float64 }
 
-func (x *extremes) add(need float64) {
+func (x *needRange) add(need float64) {
 	if x.smallest == 0 || need < x.smallest {
 		x.smallest = max(need, minMemory)
 	}
@@ -39,17 +39,17 @@ func (e *estimator) largestRoute() (largest *route) {
 	return largest
 }
 
-// Needs returns the bytes in use without requests, and the most that a request has needed. Both are 0 if they are unknown.
-func (g *Gate) Needs() (idle, request float64) {
+// MemoryNeeds returns the bytes in use without requests, and the most that a request has needed. Both are 0 if they are unknown.
+func (g *Gate) MemoryNeeds() (idle, request float64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if math.IsInf(g.estimate.remaining[bytes], 0) {
+	if math.IsInf(g.estimate.remaining[memoryIndex], 0) {
 		return 0, 0
 	}
 	if r := g.estimate.largestRoute(); r != nil {
 		request = r.largestNeed()
 	}
-	return math.Round(g.estimate.idle()), math.Round(request)
+	return math.Round(g.estimate.idleMemory()), math.Round(request)
 }
 
 // advice returns a line for the log if measured requests fill the memory while others wait, and otherwise "".
@@ -58,13 +58,13 @@ func (g *Gate) advice(now time.Time) string {
 	defer g.mu.Unlock()
 	e := &g.estimate
 	if g.lastStart.IsZero() {
-		g.firstIdle = e.idle()
+		g.firstIdle = e.idleMemory()
 	}
 	if g.waiting == 0 || now.Sub(g.advised) < adviceInterval || !slices.ContainsFunc(e.all, (*route).waitsForMemory) {
 		return ""
 	}
 	r := e.largestRoute()
-	if r == nil || !e.exceeds(bytes, r.largestNeed(), maxNoise) {
+	if r == nil || !e.exceeds(memoryIndex, r.largestNeed(), noiseFraction) {
 		return ""
 	}
 	g.advised = now
@@ -81,17 +81,17 @@ func (r *route) waitsForMemory() bool {
 // be yet to come, and those that run together show only their mean.
 func (e *estimator) advise(r *route, firstIdle float64) string {
 	const mib = 1 << 20
-	need, inflight, queue := r.largestNeed(), contract.Name("max_inflight"), contract.Name("max_queue")
-	text := fmt.Sprintf("idle %.0f MiB, %s %s needs %.0f MiB", e.idle()/mib, r.method, r.name, need/mib)
+	need, inflight, queue := r.largestNeed(), contract.SettingName("max_inflight"), contract.SettingName("max_queue")
+	text := fmt.Sprintf("idle %.0f MiB, %s %s needs %.0f MiB", e.idleMemory()/mib, r.method, r.name, need/mib)
 	basis := "That is the largest need so far"
 	if r.uploads.longestEver > 0 {
-		basis += ", with bodies of up to " + size(r.uploads.longestEver)
+		basis += ", with bodies of up to " + formatSize(r.uploads.longestEver)
 	}
-	n, verb := e.fit(need), "fit"
+	n, verb := e.maxFitting(need), "fit"
 	switch {
 	case n == 1:
 		verb = "fits"
-	case e.exceeds(bytes, e.idle()-firstIdle, littleShare), r.seen.smallest < need*3/4:
+	case e.exceeds(memoryIndex, e.idleMemory()-firstIdle, largeFraction), r.seen.smallest < need*3/4:
 		return fmt.Sprintf("%s. %s. But needs differ, or the handler keeps memory, so it is not known how many fit into %.0f MiB. "+
 			"Raise the memory limit, or measure: after a restart, send your largest request alone, and read the metric %s. Then set %s to what fits, and %s",
 			text, basis, e.memoryLimit/mib, contract.MetricRequestMemory, inflight, queue)
@@ -100,8 +100,8 @@ func (e *estimator) advise(r *route, firstIdle float64) string {
 		text, n, verb, e.memoryLimit/mib, basis, inflight, queue)
 }
 
-// size formats the length of a body.
-func size(n float64) string {
+// formatSize formats the length of a body.
+func formatSize(n float64) string {
 	if n < 1<<20 {
 		return fmt.Sprintf("%.0f KiB", math.Ceil(n/(1<<10)))
 	}

@@ -45,8 +45,8 @@ func TestAdviceIsSafe(t *testing.T) {
 func TestRunningIncludesRequestsThatHaveJustFailed(t *testing.T) {
 	gate, now := &New(Config{}).Gate, time.Unix(1000, 0)
 	start := func(method, path string, length int64) *Ticket {
-		ticket := gate.Join(Request{Method: method, Path: path, Length: length}, now)
-		gate.Try(ticket, now)
+		ticket := gate.NewTicket(Request{Method: method, Path: path, Length: length}, now)
+		gate.TryStart(ticket, now)
 		return ticket
 	}
 	fail := func(ticket *Ticket) {
@@ -59,15 +59,15 @@ func TestRunningIncludesRequestsThatHaveJustFailed(t *testing.T) {
 	start("GET", "/a\nb", 0)
 	start("POST", "/photos/1", thumbnail)
 	fail(start("POST", "/photos/2", photo))
-	gate.Join(Request{Method: "GET", Path: "/waits"}, now)
+	gate.NewTicket(Request{Method: "GET", Path: "/waits"}, now)
 	if n, text := gate.Running(now); n != 3 || text != "2 of POST /photos/* with 20 KiB to 3.0 MiB, 1 of GET /a%0Ab" {
 		t.Errorf("%d: %s", n, text)
 	}
-	var many []brief
-	for range 2 * maxNamed {
-		many = append(many, brief{route: &route{method: "GET"}})
+	var many []requestSummary
+	for range 2 * maxNamedRoutes {
+		many = append(many, requestSummary{route: &route{method: "GET"}})
 	}
-	if text := describe(many); strings.Count(text, "GET") != maxNamed || !strings.HasSuffix(text, "and others") {
+	if text := describeRequests(many); strings.Count(text, "GET") != maxNamedRoutes || !strings.HasSuffix(text, "and others") {
 		t.Error(text)
 	}
 }

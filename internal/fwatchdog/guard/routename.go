@@ -16,32 +16,32 @@ type routeName struct {
 }
 
 const (
-	// anyPart stands for an ID or the name of a file.
-	anyPart = "*"
-	// maxPart is the length of the longest segment that may be a word.
-	maxPart      = 32
-	maxExtension = len(".html")
+	// wildcardSegment stands for an ID or the name of a file.
+	wildcardSegment = "*"
+	// maxSegmentLength is the length of the longest segment that may be a word.
+	maxSegmentLength = 32
+	maxExtension     = len(".html")
 )
 
 // nameOf does not allocate: the result refers to the memory of r.Path.
 func nameOf(r Request) routeName {
 	if r.Method == http.MethodOptions { // a browser's preflight says nothing about the request that follows
-		return routeName{parts: [3]string{anyPart}, preflight: true}
+		return routeName{parts: [3]string{wildcardSegment}, preflight: true}
 	}
-	name, n, end := routeName{writes: r.writes()}, 0, -1
+	name, n, end := routeName{writes: r.isWrite()}, 0, -1
 	for part := range strings.SplitSeq(r.Path, "/") {
 		end += 1 + len(part)
 		switch {
 		case part == "":
 			continue
-		case n == 0 && end <= maxPart && (part == "api" || len(part) == 2 && part[0] == 'v' && isDigit(part[1])):
+		case n == 0 && end <= maxSegmentLength && (part == "api" || len(part) == 2 && part[0] == 'v' && isDigit(part[1])):
 			name.prefix = r.Path[:end]
 			continue
 		case !isWord(strings.TrimSuffix(part, ".php")):
 			if ext := path.Ext(part); len(ext) <= maxExtension && isWord(strings.TrimPrefix(ext, ".")) {
 				name.extension = ext
 			}
-			part = anyPart
+			part = wildcardSegment
 		}
 		name.parts[n], n = part, n+1
 		if n == len(name.parts) {
@@ -53,7 +53,7 @@ func nameOf(r Request) routeName {
 
 // isWord allows one digit between other characters, as in html2pdf.
 func isWord(part string) bool {
-	if len(part) > maxPart {
+	if len(part) > maxSegmentLength {
 		return false
 	}
 	hasDigit := false
@@ -72,15 +72,15 @@ func isDigit(c byte) bool { return '0' <= c && c <= '9' }
 // resembles reports whether two paths may differ only by a name that looks like a word, as /thumb/cat and /thumb/dog do.
 func (n *routeName) resembles(other *routeName) bool {
 	for i, part := range n.parts {
-		if part == other.parts[i] && (i == 0 || part != "" && part != anyPart) {
+		if part == other.parts[i] && (i == 0 || part != "" && part != wildcardSegment) {
 			return n.writes == other.writes && n.preflight == other.preflight
 		}
 	}
 	return false
 }
 
-// top returns the name with only its first segment.
-func (n routeName) top() routeName {
+// firstSegment returns the name with only its first segment.
+func (n routeName) firstSegment() routeName {
 	clear(n.parts[1:])
 	return n
 }
@@ -96,7 +96,7 @@ func (n routeName) clone() routeName {
 // String returns a path that is safe to log.
 func (n routeName) String() string {
 	for i, part := range n.parts {
-		if part != anyPart {
+		if part != wildcardSegment {
 			n.parts[i] = url.PathEscape(part)
 		}
 	}

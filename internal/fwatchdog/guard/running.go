@@ -15,34 +15,34 @@ import (
 // After an OOM kill or a crash, the log names the requests that were running. Most have failed by the time that it is known.
 
 const (
-	// failureTime is how long a request that has failed still counts as running.
-	failureTime = time.Second
+	// failureRetention is how long a request that has failed still counts as running.
+	failureRetention = time.Second
 	// maxFailures limits the list if a handler fails all the time.
 	maxFailures = 1000
-	// maxNamed is how many routes a message names.
-	maxNamed = 5
-	// maxCalls is how many single requests a message names.
-	maxCalls = 20
+	// maxNamedRoutes is how many routes a message names.
+	maxNamedRoutes = 5
+	// maxNamedCalls is how many single requests a message names.
+	maxNamedCalls = 20
 )
 
-// brief is what the log says about a request.
-type brief struct {
+// requestSummary is what the log says about a request.
+type requestSummary struct {
 	route      *route
 	length     float64
 	call       string // its method, path and ID
 	start, end time.Time
 }
 
-func briefOf(t *Ticket, end time.Time) brief {
+func summarizeRequest(t *Ticket, end time.Time) requestSummary {
 	length := t.Length
 	if t.Body != nil {
 		length = max(length, t.Body.read.Load())
 	}
-	return brief{t.route, float64(length), callOf(t.Request), t.start, end}
+	return requestSummary{t.route, float64(length), describeCall(t.Request), t.start, end}
 }
 
-// callOf returns a text that is safe to log, and does not refer to the memory of r.
-func callOf(r Request) string {
+// describeCall returns a text that is safe to log, and does not refer to the memory of r.
+func describeCall(r Request) string {
 	path := mask.Secrets((&url.URL{Path: r.Path}).EscapedPath())
 	id := "none"
 	if len(r.CallID) > 0 && contract.ValidCallID(r.CallID[0]) {
@@ -52,11 +52,11 @@ func callOf(r Request) string {
 }
 
 // failures are the last requests that have failed, the oldest first.
-type failures []brief
+type failures []requestSummary
 
 func (f *failures) add(t *Ticket, now time.Time) {
-	*f = append(*f, briefOf(t, now))
-	for len(*f) > maxFailures || now.Sub((*f)[0].end) > failureTime {
+	*f = append(*f, summarizeRequest(t, now))
+	for len(*f) > maxFailures || now.Sub((*f)[0].end) > failureRetention {
 		*f = (*f)[1:]
 	}
 }
@@ -65,41 +65,41 @@ func (f *failures) add(t *Ticket, now time.Time) {
 func (g *Gate) Running(now time.Time) (n int, text string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	all := g.briefs(now)
-	return len(all), describe(all)
+	all := g.requestSummaries(now)
+	return len(all), describeRequests(all)
 }
 
 // RunningCalls is Running with the method, path, call ID and age of single requests. Those that ended last come
 // first, and the oldest of those that still run.
 func (g *Gate) RunningCalls(now time.Time) (n int, text string) {
 	g.mu.Lock()
-	all := g.briefs(now)
+	all := g.requestSummaries(now)
 	g.mu.Unlock()
-	slices.SortStableFunc(all, func(a, b brief) int { return b.end.Compare(a.end) })
+	slices.SortStableFunc(all, func(a, b requestSummary) int { return b.end.Compare(a.end) })
 	var parts []string
-	for _, b := range all[:min(len(all), maxCalls)] {
+	for _, b := range all[:min(len(all), maxNamedCalls)] {
 		parts = append(parts, fmt.Sprintf("%s for %s", b.call, b.end.Sub(b.start).Round(time.Millisecond)))
 	}
-	if len(all) > maxCalls {
+	if len(all) > maxNamedCalls {
 		parts = append(parts, "and others")
 	}
 	return len(all), strings.Join(parts, ", ")
 }
 
-// briefs returns the requests that run or have just failed. The caller holds mu.
-func (g *Gate) briefs(now time.Time) []brief {
-	all := slices.DeleteFunc(slices.Clone(g.failures), func(b brief) bool { return now.Sub(b.end) > failureTime })
-	for _, l := range [...]*tickets{&g.running, &g.streams} {
+// requestSummaries returns the requests that run or have just failed. The caller holds mu.
+func (g *Gate) requestSummaries(now time.Time) []requestSummary {
+	all := slices.DeleteFunc(slices.Clone(g.failures), func(b requestSummary) bool { return now.Sub(b.end) > failureRetention })
+	for _, l := range [...]*ticketList{&g.running, &g.streams} {
 		for t := l.first; t != nil; t = t.next {
-			all = append(all, briefOf(t, now))
+			all = append(all, summarizeRequest(t, now))
 		}
 	}
 	return all
 }
 
-// describe groups requests by their routes, and begins with the longest bodies.
-func describe(all []brief) string {
-	slices.SortStableFunc(all, func(a, b brief) int { return cmp.Compare(b.length, a.length) })
+// describeRequests groups requests by their routes, and begins with the longest bodies.
+func describeRequests(all []requestSummary) string {
+	slices.SortStableFunc(all, func(a, b requestSummary) int { return cmp.Compare(b.length, a.length) })
 	var routes []*route
 	lengths := map[*route][]float64{}
 	for _, b := range all {
@@ -109,17 +109,17 @@ func describe(all []brief) string {
 		lengths[b.route] = append(lengths[b.route], b.length)
 	}
 	var parts []string
-	for _, r := range routes[:min(len(routes), maxNamed)] {
+	for _, r := range routes[:min(len(routes), maxNamedRoutes)] {
 		l := lengths[r]
 		part := fmt.Sprintf("%d of %s %s", len(l), r.method, r.name)
-		if shortest, longest := size(max(0, l[len(l)-1])), size(l[0]); l[0] > 0 && shortest == longest {
+		if shortest, longest := formatSize(max(0, l[len(l)-1])), formatSize(l[0]); l[0] > 0 && shortest == longest {
 			part += " with " + longest
 		} else if l[0] > 0 {
 			part += " with " + shortest + " to " + longest
 		}
 		parts = append(parts, part)
 	}
-	if len(routes) > maxNamed {
+	if len(routes) > maxNamedRoutes {
 		parts = append(parts, "and others")
 	}
 	return strings.Join(parts, ", ")

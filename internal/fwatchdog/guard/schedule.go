@@ -18,22 +18,22 @@ const (
 	// minInterval applies while requests wait, and others have just started or ended.
 	minInterval = 10 * time.Millisecond
 	// urgentInterval applies if usage would reach its threshold within
-	// urgentSteps busyIntervals when it continues to grow at the same rate, or if it grows while requests wait.
-	urgentInterval = 25 * time.Millisecond
-	urgentSteps    = 4
+	// urgentHorizonIntervals busyIntervals when it continues to grow at the same rate, or if it grows while requests wait.
+	urgentInterval         = 25 * time.Millisecond
+	urgentHorizonIntervals = 4
 	// busyInterval applies while requests run that may reach a threshold, or that others wait for.
 	busyInterval = 100 * time.Millisecond
-	// It also applies for a second after a sample by which usage would reach its threshold within nearTime.
-	nearTime = 2 * steadyInterval
-	// currentInterval is how long a sample is current. It applies while only small requests run, while a guard is
-	// tripped, and after manyRequests have ended between two samples.
-	currentInterval = 200 * time.Millisecond
-	manyRequests    = 20
+	// It also applies for a second after a sample by which usage would reach its threshold within nearThresholdHorizon.
+	nearThresholdHorizon = 2 * steadyInterval
+	// maxSampleAge is how long a sample is current. It applies while only small requests run, while a guard is
+	// tripped, and after manyRequestsThreshold have ended between two samples.
+	maxSampleAge          = 200 * time.Millisecond
+	manyRequestsThreshold = 20
 	// steadyInterval applies when requests have ended before each of the last steadySamples.
 	steadyInterval = time.Second
 	steadySamples  = 5
-	// restInterval applies otherwise. These samples only serve the log.
-	restInterval = 10 * time.Second
+	// idleInterval applies otherwise. These samples only serve the log.
+	idleInterval = 10 * time.Second
 )
 
 // diskTimeout limits the wait for a sample of the disk. A network file system may not respond.
@@ -61,8 +61,8 @@ func (g *Guard) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-timer.C:
-			if !requested && g.interval.Load() == int64(restInterval) && g.sleeps(g.Gate.load()) {
-				timer.Reset(restInterval)
+			if !requested && g.interval.Load() == int64(idleInterval) && g.isHandlerAsleep(g.Gate.load()) {
+				timer.Reset(idleInterval)
 				continue
 			}
 		case <-g.sampleNow:
@@ -75,14 +75,14 @@ func (g *Guard) Run(ctx context.Context) {
 		requested = false
 		now, load := time.Now(), g.Gate.load()
 		g.sampleAll(now)
-		timer.Reset(g.plan(now, load))
+		timer.Reset(g.planNextSample(now, load))
 		g.LoadChanged() // a request may have started meanwhile
 	}
 }
 
-// sleeps reports whether the handler sleeps, and no request is about to wake it.
-func (g *Guard) sleeps(load load) bool {
-	return load.open()+load.waiting == 0 && g.Asleep != nil && g.Asleep()
+// isHandlerAsleep reports whether the handler sleeps, and no request is about to wake it.
+func (g *Guard) isHandlerAsleep(load requestLoad) bool {
+	return load.openRequests()+load.waiting == 0 && g.Asleep != nil && g.Asleep()
 }
 
 // sampleAll samples the processes, and the disk unless its last sample still hangs.
@@ -111,35 +111,35 @@ func (g *Guard) sampleAll(now time.Time) {
 
 // mayHang reports whether a sample of the disk may take long. No sample may run during the call.
 func (s *sampler) mayHang() bool {
-	return slices.ContainsFunc(s.monitors, func(m *monitor) bool { return !resource.IsLocal(m.source) })
+	return slices.ContainsFunc(s.monitors, func(m *resourceMonitor) bool { return !resource.IsLocal(m.source) })
 }
 
-// plan returns the interval after a sample that began at now with load, and wakes those who wait for it.
-func (g *Guard) plan(now time.Time, load load) (interval time.Duration) {
+// planNextSample returns the interval after a sample that began at now with load, and wakes those who wait for it.
+func (g *Guard) planNextSample(now time.Time, load requestLoad) (interval time.Duration) {
 	_, _, tripped := g.Tripped()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	ended := load.finished - g.finished
 	g.steady++
-	if ended == 0 && load.open() == 0 {
+	if ended == 0 && load.openRequests() == 0 {
 		g.steady = 0
 	}
 	switch {
-	case g.sleeps(load):
-		interval = restInterval
-	case load.waiting > 0 && min(now.Sub(load.lastStart), now.Sub(load.lastEnd)) < currentInterval:
+	case g.isHandlerAsleep(load):
+		interval = idleInterval
+	case load.waiting > 0 && min(now.Sub(load.lastStart), now.Sub(load.lastEnd)) < maxSampleAge:
 		interval = minInterval
 	case g.samplers[0].urgent || g.samplers[1].urgent:
 		interval = urgentInterval
 	case now.Sub(g.neared) < steadyInterval,
-		load.open() > 0 && (tripped || load.waiting > 0 || g.Gate.anyRoute(g.Gate.estimate.needsWatching)):
+		load.openRequests() > 0 && (tripped || load.waiting > 0 || g.Gate.anyRoute(g.Gate.estimate.needsWatching)):
 		interval = busyInterval
-	case load.open() > 0 || tripped || ended >= manyRequests || load.waiting > 0 || g.Gate.anyRoute(g.Gate.estimate.releasing):
-		interval = currentInterval
+	case load.openRequests() > 0 || tripped || ended >= manyRequestsThreshold || load.waiting > 0 || g.Gate.anyRoute(g.Gate.estimate.isReleasingMemory):
+		interval = maxSampleAge
 	case g.steady >= steadySamples:
 		interval = steadyInterval
 	default:
-		interval = restInterval
+		interval = idleInterval
 	}
 	g.last, g.finished, g.alarmed = now, load.finished, false
 	g.interval.Store(int64(interval))
@@ -157,27 +157,27 @@ func (g *Guard) NeedsSample(now time.Time, toAdmit bool) bool {
 	if toAdmit && interval > 0 && g.nearlyOut.Load() {
 		return true
 	}
-	if interval <= currentInterval || toAdmit && interval == steadyInterval && g.Gate.load().open() == 0 {
+	if interval <= maxSampleAge || toAdmit && interval == steadyInterval && g.Gate.load().openRequests() == 0 {
 		return false
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return now.Sub(g.last) > currentInterval
+	return now.Sub(g.last) > maxSampleAge
 }
 
 // LoadChanged must be called after a request has started or ended. While samples are rare, it sets the alarm for
 // as long as requests run. Its time is random, so that they are observed as often as with a sample every
-// currentInterval: otherwise their need would stay unknown.
+// maxSampleAge: otherwise their need would stay unknown.
 func (g *Guard) LoadChanged() {
-	if time.Duration(g.interval.Load()) <= currentInterval {
+	if time.Duration(g.interval.Load()) <= maxSampleAge {
 		return
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	switch running := g.Gate.load().open() > 0; {
+	switch running := g.Gate.load().openRequests() > 0; {
 	case running && !g.alarmed:
 		g.alarmed = true
-		g.SetAlarm(1 + rand.N(currentInterval))
+		g.SetAlarm(1 + rand.N(maxSampleAge))
 	case !running && g.alarmed:
 		g.alarmed = false
 		g.SetAlarm(0)

@@ -26,8 +26,8 @@ func newPod(t *testing.T, need uint64) *pod {
 	p.memory.set(p.base, podMemory)
 	p.disk.set(0, 1000)
 	p.Guard, _ = runGuard(t,
-		&monitor{kind: Memory, threshold: threshold(t, "90%"), source: p.memory},
-		&monitor{kind: Disk, threshold: threshold(t, "1%"), free: true, source: p.disk})
+		&resourceMonitor{kind: Memory, threshold: threshold(t, "90%"), source: p.memory},
+		&resourceMonitor{kind: Disk, threshold: threshold(t, "1%"), free: true, source: p.disk})
 	return p
 }
 
@@ -112,12 +112,12 @@ func TestManyShortRequestsSetNoAlarm(t *testing.T) {
 // Requests that no sample has seen would count as small, and a later burst would get the handler killed.
 func TestRareRequestsAreObserved(t *testing.T) {
 	// With a period of exactly busyInterval, each sample would find the same usage, as with a cache.
-	for _, period := range []time.Duration{110 * time.Millisecond, steadyInterval, restInterval, time.Minute} {
+	for _, period := range []time.Duration{110 * time.Millisecond, steadyInterval, idleInterval, time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			const need = 30 * mib
 			p := newPod(t, need)
-			p.serve(t, 400, 50*time.Millisecond, period)                      // samples are random and can be a second apart, so 100 requests may be too few
-			p.Gate.change(func() { p.Gate.estimate.named()[0].proven = 100 }) // so that only the measured need limits the burst
+			p.serve(t, 400, 50*time.Millisecond, period)                                     // samples are random and can be a second apart, so 100 requests may be too few
+			p.Gate.updateAndNotify(func() { p.Gate.estimate.namedRoutes()[0].proven = 100 }) // so that only the measured need limits the burst
 			for p.start() {
 			}
 			if n := len(p.running); n < 3 || n*need > podMemory {
@@ -188,7 +188,7 @@ func TestSamplesWhileRequestsRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPod(t, 0)
 		p.start()
-		if n := p.samplesDuring(func() { advance(currentInterval) }); n == 0 {
+		if n := p.samplesDuring(func() { advance(maxSampleAge) }); n == 0 {
 			t.Error("no sample after the start of a request")
 		}
 		if n := p.samplesDuring(func() { advance(time.Second) }); n != 10 {

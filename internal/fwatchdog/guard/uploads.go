@@ -6,22 +6,22 @@ import (
 )
 
 const (
-	// minBody is the shortest body whose length says something about the need.
-	minBody = 256 << 10
-	// guessPerByte is the need for each byte of a route's first long bodies: enough to decode a JPEG.
-	guessPerByte = 32
-	// A chunked body counts as guessLength or more until it has ended, or has stayed short for shortTime. That delays
-	// others for a moment, so after maxShort short ones in a row, the next are taken for short until they prove long.
-	guessLength = 4 << 20
-	shortTime   = 20 * time.Millisecond
-	maxShort    = 32
-	// A body is slow if its pace after paceTime shows that it will take longer than slowTime.
-	paceTime = 250 * time.Millisecond
-	slowTime = 2 * time.Second
+	// minLargeBodySize is the shortest body whose length says something about the need.
+	minLargeBodySize = 256 << 10
+	// defaultNeedPerBodyByte is the need for each byte of a route's first long bodies: enough to decode a JPEG.
+	defaultNeedPerBodyByte = 32
+	// A chunked body counts as assumedChunkedLength or more until it has ended, or has stayed short for shortBodyTime. That delays
+	// others for a moment, so after maxShortBodies short ones in a row, the next are taken for short until they prove long.
+	assumedChunkedLength = 4 << 20
+	shortBodyTime        = 20 * time.Millisecond
+	maxShortBodies       = 32
+	// A body is slow if its pace after uploadRateWindow shows that it will take longer than slowUploadTime.
+	uploadRateWindow = 250 * time.Millisecond
+	slowUploadTime   = 2 * time.Second
 )
 
-// uploads reserves memory for the long bodies of a route, by their length.
-type uploads struct {
+// uploadTracker reserves memory for the long bodies of a route, by their length.
+type uploadTracker struct {
 	running []*Ticket
 	// next is the first that has not fitted. Later ones wait behind it, or shorter ones would starve it.
 	next *Ticket
@@ -32,19 +32,19 @@ type uploads struct {
 	longestEver float64
 	// short counts the chunked bodies since the last long one.
 	short int
-	swell
+	memoryGrowth
 }
 
-// swell is how the memory of a route has grown since some last came back.
-type swell struct {
+// memoryGrowth is how the memory of a route has grown since some last came back.
+type memoryGrowth struct {
 	from float64 // what the route held at the beginning
 	// These are bytes of bodies: the longest one, the most that the handler had at once, and those of ended requests.
 	longest, widest, ended float64
 	grownPerByte           float64
 }
 
-// progress is what the samples have shown of a running body.
-type progress struct {
+// uploadProgress is what the samples have shown of a running body.
+type uploadProgress struct {
 	seemsShort bool
 	slow       bool
 	// exempt means that it is slow, and that its client is the reason, or that the handler does not keep it.
@@ -53,63 +53,63 @@ type progress struct {
 	mark, low, rise float64
 }
 
-// arrived returns how much of a long body the handler has got. It is 0 for a short one.
-func arrived(t *Ticket) float64 {
-	if n := t.Body.read.Load(); n >= minBody {
+// receivedBytes returns how much of a long body the handler has got. It is 0 for a short one.
+func receivedBytes(t *Ticket) float64 {
+	if n := t.Body.read.Load(); n >= minLargeBodySize {
 		return float64(n)
 	}
 	return 0
 }
 
-// reserved returns the length for which t reserves memory.
-func (u *uploads) reserved(t *Ticket) float64 {
+// reservedLength returns the length for which t reserves memory.
+func (u *uploadTracker) reservedLength(t *Ticket) float64 {
 	switch {
 	case t.Body.complete.Load():
-		return arrived(t)
+		return receivedBytes(t)
 	case t.exempt: // it would keep the others waiting for long
 		return 0
 	case t.Length >= 0:
 		return float64(t.Length)
-	case arrived(t) == 0 && (t.seemsShort || u.short > maxShort):
+	case receivedBytes(t) == 0 && (t.seemsShort || u.short > maxShortBodies):
 		return 0
 	}
-	return max(arrived(t), u.basis, guessLength)
+	return max(receivedBytes(t), u.basis, assumedChunkedLength)
 }
 
 // outlasts reports whether a body of that length would be done long before t needs what it has reserved.
-func (u *uploads) outlasts(t *Ticket, length float64) bool {
-	rest := u.reserved(t)
+func (u *uploadTracker) outlasts(t *Ticket, length float64) bool {
+	rest := u.reservedLength(t)
 	if t.Length >= 0 {
-		rest -= arrived(t)
+		rest -= receivedBytes(t)
 	}
-	return t.slow && !t.Body.complete.Load() && muchSmaller*length < rest
+	return t.slow && !t.Body.complete.Load() && muchSmallerFactor*length < rest
 }
 
 // length returns the sum of what the running requests reserve for, except those that outlast a body of length own,
 // and the number of these.
-func (u *uploads) length(own float64) (sum, outlasting float64) {
+func (u *uploadTracker) length(own float64) (sum, outlasting float64) {
 	for _, t := range u.running {
 		if u.outlasts(t, own) {
 			outlasting++
 		} else {
-			sum += u.reserved(t)
+			sum += u.reservedLength(t)
 		}
 	}
 	return sum, outlasting
 }
 
-// yields reports whether t must wait behind next. It need not if next waits for a body that outlasts t anyway.
-func (u *uploads) yields(t *Ticket) bool {
+// mustWaitBehindNext reports whether t must wait behind next. It need not if next waits for a body that outlasts t anyway.
+func (u *uploadTracker) mustWaitBehindNext(t *Ticket) bool {
 	return u.next != nil && u.next != t && !slices.ContainsFunc(u.running, func(o *Ticket) bool {
-		return u.outlasts(o, u.reserved(t)) && !u.outlasts(o, u.reserved(u.next))
+		return u.outlasts(o, u.reservedLength(t)) && !u.outlasts(o, u.reservedLength(u.next))
 	})
 }
 
-// lacks reports whether t must wait, because its body does not fit beside those of the running requests. The route
+// lacksMemory reports whether t must wait, because its body does not fit beside those of the running requests. The route
 // holds held, and may take free in addition.
-func (u *uploads) lacks(t *Ticket, free, held float64) bool {
-	own, perByte := u.reserved(t), u.perByte
-	if own == 0 || u.yields(t) {
+func (u *uploadTracker) lacksMemory(t *Ticket, free, held float64) bool {
+	own, perByte := u.reservedLength(t), u.perByte
+	if own == 0 || u.mustWaitBehindNext(t) {
 		return own > 0
 	}
 	// The growth may be the garbage of ended requests. But those that pass a slow body must not lift its reservation.
@@ -117,7 +117,7 @@ func (u *uploads) lacks(t *Ticket, free, held float64) bool {
 		perByte = max(perByte, u.grownPerByte)
 	}
 	if u.basis == 0 {
-		perByte = max(perByte, guessPerByte)
+		perByte = max(perByte, defaultNeedPerBodyByte)
 	}
 	others, outlasting := u.length(own)
 	if outlasting == 0 { // so what is held is a part of what is reserved
@@ -134,25 +134,25 @@ func (u *uploads) lacks(t *Ticket, free, held float64) bool {
 	return true
 }
 
-// explains reports whether the lengths of bodies account for much of the need of a request.
-func (u *uploads) explains(need float64) bool { return u.perByte*u.longestEver >= need/2 }
+// accountsForNeed reports whether the lengths of bodies account for much of the need of a request.
+func (u *uploadTracker) accountsForNeed(need float64) bool { return u.perByte*u.longestEver >= need/2 }
 
 // observe takes a sample, by which the route holds that much memory. The handler cannot keep a body that is longer
 // than threshold.
-func (u *uploads) observe(held, threshold float64, now time.Time) {
+func (u *uploadTracker) observe(held, threshold float64, now time.Time) {
 	sum := 0.0
 	for _, t := range u.running {
-		sum, u.longest = sum+arrived(t), max(u.longest, arrived(t))
+		sum, u.longest = sum+receivedBytes(t), max(u.longest, receivedBytes(t))
 		age := now.Sub(t.start)
-		t.slow = age >= paceTime && age.Seconds()*u.reserved(t) > slowTime.Seconds()*float64(t.Body.read.Load())
+		t.slow = age >= uploadRateWindow && age.Seconds()*u.reservedLength(t) > slowUploadTime.Seconds()*float64(t.Body.read.Load())
 		if t.Body.awaitsClient.Load() {
-			t.seemsShort, t.exempt = t.seemsShort || age >= shortTime, t.exempt || t.slow
+			t.seemsShort, t.exempt = t.seemsShort || age >= shortBodyTime, t.exempt || t.slow
 		}
-		if age < paceTime || t.Body.complete.Load() || u.keeps(t) {
+		if age < uploadRateWindow || t.Body.complete.Load() || u.buffersWholeBody(t) {
 			continue
 		}
 		t.exempt = t.exempt || t.slow && float64(t.Length) > threshold
-		if t.streams(arrived(t), held) {
+		if t.isStreamed(receivedBytes(t), held) {
 			t.exempt = t.exempt || t.slow
 			u.grownPerByte = 0 // the growth was fixed, such as a buffer
 		}
@@ -165,52 +165,52 @@ func (u *uploads) observe(held, threshold float64, now time.Time) {
 	}
 }
 
-// streams takes a sample, by which n bytes have arrived. It reports whether n has just doubled, while the route has grown
+// isStreamed takes a sample, by which n bytes have arrived. It reports whether n has just doubled, while the route has grown
 // by much less. Fewer bytes would prove nothing: they may only have gone into the buffer of a socket or pipe.
-func (p *progress) streams(n, held float64) bool {
+func (p *uploadProgress) isStreamed(n, held float64) bool {
 	p.low = min(p.low, held)
 	p.rise = max(p.rise, held-p.low)
 	if n < 2*p.mark {
 		return false
 	}
-	streams := p.mark > 0 && muchSmaller*p.rise < n-p.mark
+	streams := p.mark > 0 && muchSmallerFactor*p.rise < n-p.mark
 	p.mark, p.low, p.rise = n, held, 0
 	return streams
 }
 
-// keeps reports whether the handler has needed memory for the whole of bodies about as long as t. It may take the beginning
+// buffersWholeBody reports whether the handler has needed memory for the whole of bodies about as long as t. It may take the beginning
 // of t without growing, into a free part of its heap or into a file.
-func (u *uploads) keeps(t *Ticket) bool {
-	return muchSmaller*u.perByte >= 1 && u.reserved(t) <= muchSmaller*u.basis
+func (u *uploadTracker) buffersWholeBody(t *Ticket) bool {
+	return muchSmallerFactor*u.perByte >= 1 && u.reservedLength(t) <= muchSmallerFactor*u.basis
 }
 
-// measured records that a body has shown its need, while the route held that much. If a much longer body has needed no
+// recordNeed records that a body has shown its need, while the route held that much. If a much longer body has needed no
 // more than the earlier ones, their need was fixed, such as a buffer.
-func (u *uploads) measured(t *Ticket, held float64) {
-	if n := arrived(t); n > muchSmaller*u.basis {
+func (u *uploadTracker) recordNeed(t *Ticket, held float64) {
+	if n := receivedBytes(t); n > muchSmallerFactor*u.basis {
 		u.perByte, u.basis = min(u.perByte, max(u.perByte*u.basis, held)/n), n
 	}
 }
 
-// rested records that the handler has come to rest.
-func (u *uploads) rested(held float64) {
+// recordIdle records that the handler has come to rest.
+func (u *uploadTracker) recordIdle(held float64) {
 	for _, t := range u.running {
 		if u.basis == 0 || t.Body.complete.Load() {
-			u.measured(t, held)
+			u.recordNeed(t, held)
 		}
 	}
 }
 
-// returned records that memory has come back, and that held is left.
-func (u *uploads) returned(held float64) {
-	if muchSmaller*u.longest >= u.basis {
+// recordMemoryFreed records that memory has come back, and that held is left.
+func (u *uploadTracker) recordMemoryFreed(held float64) {
+	if muchSmallerFactor*u.longest >= u.basis {
 		u.perByte = max(u.perByte, u.grownPerByte)
 	}
-	u.swell = swell{from: held}
+	u.memoryGrowth = memoryGrowth{from: held}
 }
 
 // add starts a request.
-func (u *uploads) add(t *Ticket) {
+func (u *uploadTracker) add(t *Ticket) {
 	if t.Body == nil {
 		return
 	}
@@ -222,27 +222,27 @@ func (u *uploads) add(t *Ticket) {
 }
 
 // end ends a request, during which the route has held that much.
-func (u *uploads) end(t *Ticket, held float64) {
+func (u *uploadTracker) end(t *Ticket, held float64) {
 	if t.Body == nil {
 		return
 	}
 	u.remove(t)
-	n := arrived(t)
+	n := receivedBytes(t)
 	if n == 0 {
 		return
 	}
-	u.measured(t, held)
-	if muchSmaller*held < n*u.perByte {
-		u.perByte *= fading
+	u.recordNeed(t, held)
+	if muchSmallerFactor*held < n*u.perByte {
+		u.perByte *= needDecayFactor
 	}
 	u.ended, u.longest, u.widest, u.short = u.ended+n, max(u.longest, n), max(u.widest, n), 0
 }
 
-func (u *uploads) remove(t *Ticket) {
+func (u *uploadTracker) remove(t *Ticket) {
 	u.running = slices.DeleteFunc(u.running, func(other *Ticket) bool { return other == t })
 }
 
-func (u *uploads) endWait(t *Ticket) {
+func (u *uploadTracker) endWait(t *Ticket) {
 	if u.next == t {
 		u.next = nil
 	}

@@ -21,7 +21,7 @@ func (m *containerModel) withBody(r Request) Request {
 	if m.chunked {
 		r.Length = -1
 	}
-	if m.chunked || m.length >= minBody {
+	if m.chunked || m.length >= minLargeBodySize {
 		r.Body = &Body{length: m.length}
 	}
 	return r
@@ -92,7 +92,7 @@ func TestLongBodiesReserveByTheirLength(t *testing.T) {
 	for _, chunked := range []bool{false, true} {
 		for name, before := range map[string]func(m *containerModel){
 			"after small ones":  func(m *containerModel) { m.upload(5, thumbnail); m.rest() },
-			"after medium ones": func(m *containerModel) { m.upload(10, minBody); m.rest() },
+			"after medium ones": func(m *containerModel) { m.upload(10, minLargeBodySize); m.rest() },
 			"beside small ones": func(m *containerModel) { m.upload(20, thumbnail) },
 			"after all sizes": func(m *containerModel) {
 				m.upload(1, photo)
@@ -123,7 +123,7 @@ func TestHarmlessUploadsHardlyWait(t *testing.T) {
 		}, 100 << 20},
 		"with a fixed buffer, after short ones": {func(m *containerModel) {
 			m.size = always(5.0 * mib)
-			m.upload(3, minBody)
+			m.upload(3, minLargeBodySize)
 			m.rest()
 		}, 100 << 20},
 		"slow streams": {func(m *containerModel) {
@@ -159,11 +159,11 @@ func TestSlowlyReadUploadBlocksNoOthers(t *testing.T) {
 		earlier, long, other int64
 		within               time.Duration
 	}{
-		"short ones":                    {buffer, 0, 200 * mib, 2 * minBody, time.Second},
-		"short ones, beside garbage":    {garbage, 0, 200 * mib, 2 * minBody, 3 * time.Second},
-		"short ones, after a short one": {buffer, 2 * minBody, 200 * mib, 2 * minBody, 2 * time.Second},
+		"short ones":                    {buffer, 0, 200 * mib, 2 * minLargeBodySize, time.Second},
+		"short ones, beside garbage":    {garbage, 0, 200 * mib, 2 * minLargeBodySize, 3 * time.Second},
+		"short ones, after a short one": {buffer, 2 * minLargeBodySize, 200 * mib, 2 * minLargeBodySize, 2 * time.Second},
 		"long ones":                     {buffer, 0, 200 * mib, 200 * mib, 10 * time.Second},
-		"long ones, after a short one":  {buffer, 2 * minBody, 200 * mib, 200 * mib, 10 * time.Second},
+		"long ones, after a short one":  {buffer, 2 * minLargeBodySize, 200 * mib, 200 * mib, 10 * time.Second},
 		"long ones, after a long one":   {buffer, 150 * mib, 200 * mib, 200 * mib, 10 * time.Second},
 		"longer than the memory":        {garbage, 0, 2000 * mib, 2000 * mib, 3 * time.Second},
 	} {
@@ -207,7 +207,7 @@ func TestOnlyShortUploadsPassOneThatIsKept(t *testing.T) {
 	m := newImporter(false, func(n float64) float64 { return 2*mib + n })
 	m.upload(1, 180*mib)
 	m.run(1, 3*time.Second)
-	m.length = 2 * minBody
+	m.length = 2 * minLargeBodySize
 	if m.run(2, 3*time.Second); m.finished != 2 || len(m.waiting) != 1 {
 		t.Errorf("%d short ones are done, and %d uploads wait", m.finished, len(m.waiting))
 	}
@@ -226,14 +226,14 @@ func TestUploadThatStopsWaitingBlocksNoLaterOne(t *testing.T) {
 	m.upload(1, photo)
 	m.length = 2 * photo
 	gate := &m.guard.Gate
-	left := gate.Join(m.withBody(get(m.path())), m.now)
-	if lacks, _ := gate.Try(left, m.now); lacks != Memory || left.route.uploads.next != left {
+	left := gate.NewTicket(m.withBody(get(m.path())), m.now)
+	if lacks, _ := gate.TryStart(left, m.now); lacks != Memory || left.route.uploads.next != left {
 		t.Fatal("the upload does not wait for its length")
 	}
 	m.length = photo
-	later := gate.Join(m.withBody(get(m.path())), m.now) // before Leave, so that it does not reuse the ticket
+	later := gate.NewTicket(m.withBody(get(m.path())), m.now) // before Leave, so that it does not reuse the ticket
 	gate.Leave(left, m.now)
-	if lacks, _ := gate.Try(later, m.now); lacks != "" {
+	if lacks, _ := gate.TryStart(later, m.now); lacks != "" {
 		t.Errorf("the later upload lacks %s", lacks)
 	}
 }
@@ -243,7 +243,7 @@ func TestUploadsReserveAcrossRoutes(t *testing.T) {
 	paths := []string{"POST /photos", "POST /avatars"}
 	for _, path := range paths {
 		m.path = always(path)
-		m.upload(4, minBody)
+		m.upload(4, minLargeBodySize)
 		m.rest()
 	}
 	m.length = photo
@@ -288,12 +288,12 @@ func TestWatchBody(t *testing.T) {
 	if r := httptest.NewRequest("POST", "/", strings.NewReader("short")); WatchBody(r) != nil {
 		t.Error("a short body is watched")
 	}
-	text := strings.Repeat("x", minBody)
-	for _, length := range []int64{-1, minBody} {
+	text := strings.Repeat("x", minLargeBodySize)
+	for _, length := range []int64{-1, minLargeBodySize} {
 		r := httptest.NewRequest("POST", "/", strings.NewReader(text))
 		r.ContentLength = length
 		b := WatchBody(r)
-		if got, _ := io.ReadAll(r.Body); string(got) != text || b.read.Load() != minBody || !b.complete.Load() {
+		if got, _ := io.ReadAll(r.Body); string(got) != text || b.read.Load() != minLargeBodySize || !b.complete.Load() {
 			t.Errorf("length %d: got %d bytes, counted %d", length, len(got), b.read.Load())
 		}
 	}

@@ -33,8 +33,8 @@ func withRig(t *testing.T, cfg Config, f func(*testing.T, *rig)) {
 		limits := admission.Config{MaxInflight: 1, MaxQueue: 1, QueueTimeout: startTimeout, StartTimeout: admission.Timeout{Value: startTimeout}}
 		r := &rig{New(cfg), t, admission.New(limits, guard.New(guard.Config{})), make(chan struct{})}
 		r.admission.Handler = r.Supervisor
-		r.resetCount()
-		go r.watchCount(t.Context(), nil, r.finished)
+		r.resetRequestCount()
+		go r.watchRequestCount(t.Context(), nil, r.finished)
 		f(t, r)
 	})
 }
@@ -42,7 +42,7 @@ func withRig(t *testing.T, cfg Config, f func(*testing.T, *rig)) {
 // pass takes the handler through states, and lets the requests react to each.
 func (r *rig) pass(states ...State) {
 	for _, to := range states {
-		r.change(Change{To: to})
+		r.changeState(StateChange{To: to})
 		synctest.Wait()
 	}
 }
@@ -82,13 +82,13 @@ func (r *rig) want(want error, requests ...*request) {
 
 func TestAllClassesWaitForTheFirstStart(t *testing.T) {
 	withRig(t, Config{}, func(t *testing.T, r *rig) {
-		all := []*request{r.request(admission.Limited), r.request(admission.Light), r.request(admission.Probe)}
+		all := []*request{r.request(admission.ClassLimited), r.request(admission.ClassLight), r.request(admission.ClassProbe)}
 		time.Sleep(3 * time.Second)
 		r.want(errWaits, all...)
 		r.pass(Serving)
 		r.want(nil, all...)
 		for _, q := range all {
-			if d := q.Waits.For(admission.Start); d != 3*time.Second {
+			if d := q.Waits.For(admission.CauseStart); d != 3*time.Second {
 				t.Errorf("class %d has waited %s", q.Class, d)
 			}
 		}
@@ -96,10 +96,10 @@ func TestAllClassesWaitForTheFirstStart(t *testing.T) {
 }
 
 func TestRequestsWakeTheHandlerAndProbesDoNot(t *testing.T) {
-	for _, class := range []admission.Class{admission.Limited, admission.Light} {
+	for _, class := range []admission.Class{admission.ClassLimited, admission.ClassLight} {
 		withRig(t, Config{IdleTimeout: time.Minute}, func(t *testing.T, r *rig) {
 			r.pass(Serving, Stopping, Asleep)
-			r.want(admission.ErrAsleep, r.request(admission.Probe))
+			r.want(admission.ErrAsleep, r.request(admission.ClassProbe))
 			if r.isWanted() {
 				t.Fatal("a probe wakes the handler")
 			}
@@ -111,11 +111,11 @@ func TestRequestsWakeTheHandlerAndProbesDoNot(t *testing.T) {
 			r.want(errWaits, q)
 			r.pass(Serving)
 			r.want(nil, q)
-			if r.leaveIfIdle(time.Now()) {
+			if r.stopServingIfIdle(time.Now()) {
 				t.Fatal("the handler sleeps during a request")
 			}
 			r.admission.Release(&q.Ticket)
-			if !r.leaveIfIdle(time.Now()) {
+			if !r.stopServingIfIdle(time.Now()) {
 				t.Error("the handler stays awake after the request")
 			}
 		})
@@ -125,7 +125,7 @@ func TestRequestsWakeTheHandlerAndProbesDoNot(t *testing.T) {
 func TestFailedWakeUpFailsOnlyTheRequestsThatWaitForIt(t *testing.T) {
 	withRig(t, Config{IdleTimeout: time.Minute}, func(t *testing.T, r *rig) {
 		r.pass(Serving, Stopping, Asleep)
-		first, light, queued := r.request(admission.Limited), r.request(admission.Light), r.request(admission.Limited)
+		first, light, queued := r.request(admission.ClassLimited), r.request(admission.ClassLight), r.request(admission.ClassLimited)
 		r.pass(Waking, Stopping)
 		r.fail(r.current(), ErrWakeFailed)
 		r.want(ErrWakeFailed, first, light)
@@ -144,8 +144,8 @@ func TestStartTimeoutBeginsAfterTheWaitForRoom(t *testing.T) {
 	}}
 	withRig(t, cfg, func(t *testing.T, r *rig) {
 		r.pass(Serving, Stopping, Asleep)
-		q := r.request(admission.Limited)
-		r.awaitRoom(t.Context())
+		q := r.request(admission.ClassLimited)
+		r.awaitAdmission(t.Context())
 		r.pass(Waking)
 		if err := <-q.result; err == nil || time.Since(q.Arrival) != time.Hour+startTimeout {
 			t.Errorf("%v after %s", err, time.Since(q.Arrival))
@@ -156,15 +156,15 @@ func TestStartTimeoutBeginsAfterTheWaitForRoom(t *testing.T) {
 func TestLightRequestsPassUntilTheLastJobEnds(t *testing.T) {
 	withRig(t, Config{MaxRequests: 1}, func(t *testing.T, r *rig) {
 		r.pass(Serving)
-		last, next, early := r.request(admission.Limited), r.request(admission.Limited), r.request(admission.Light)
-		r.want(nil, last, early, r.request(admission.Probe))
+		last, next, early := r.request(admission.ClassLimited), r.request(admission.ClassLimited), r.request(admission.ClassLight)
+		r.want(nil, last, early, r.request(admission.ClassProbe))
 		r.admission.Release(&early.Ticket)
 		r.admission.Release(&last.Ticket)
-		late := r.request(admission.Light)
+		late := r.request(admission.ClassLight)
 		<-r.finished
 		r.pass(Stopping, Waking)
 		r.want(errWaits, next, late)
-		r.resetCount()
+		r.resetRequestCount()
 		r.pass(Serving)
 		r.want(nil, next, late)
 	})
@@ -173,12 +173,12 @@ func TestLightRequestsPassUntilTheLastJobEnds(t *testing.T) {
 func TestRestartDoesNotUseUpTimeouts(t *testing.T) {
 	withRig(t, Config{MaxRequests: 1}, func(t *testing.T, r *rig) {
 		r.pass(Serving)
-		r.admission.Release(&r.request(admission.Limited).Ticket)
-		withSlot, queued := r.request(admission.Limited), r.request(admission.Limited)
+		r.admission.Release(&r.request(admission.ClassLimited).Ticket)
+		withSlot, queued := r.request(admission.ClassLimited), r.request(admission.ClassLimited)
 		<-r.finished
 		r.pass(Stopping)
 		time.Sleep(time.Hour)
-		r.resetCount()
+		r.resetRequestCount()
 		r.pass(Waking, Serving)
 		r.want(nil, withSlot)
 		r.want(errWaits, queued)
@@ -188,21 +188,21 @@ func TestRestartDoesNotUseUpTimeouts(t *testing.T) {
 func TestRestartWaitsForDetachedWorkButNotForStreams(t *testing.T) {
 	withRig(t, Config{MaxRequests: 2}, func(t *testing.T, r *rig) {
 		r.pass(Serving)
-		stream, abandoned := r.request(admission.Light), r.request(admission.Limited)
-		r.admission.MarkLasting(&stream.Ticket)
+		stream, abandoned := r.request(admission.ClassLight), r.request(admission.ClassLimited)
+		r.admission.MarkLongLived(&stream.Ticket)
 		ended := r.admission.Detach(&abandoned.Ticket)
 		r.admission.Release(&abandoned.Ticket)
-		r.admission.Release(&r.request(admission.Limited).Ticket)
-		held := r.request(admission.Limited)
+		r.admission.Release(&r.request(admission.ClassLimited).Ticket)
+		held := r.request(admission.ClassLimited)
 		r.want(errWaits, held)
-		time.Sleep(overdueAge + 2*finishInterval)
+		time.Sleep(overdueAge + 2*finishPollInterval)
 		r.want(nil, held) // the restart is postponed
 		r.admission.Release(&held.Ticket)
 		ended()
 		began := time.Now()
 		<-r.finished
-		if d := time.Since(began); d != streamTime {
-			t.Errorf("the restart has waited %s for a stream, want %s", d, streamTime)
+		if d := time.Since(began); d != restartStreamTimeout {
+			t.Errorf("the restart has waited %s for a stream, want %s", d, restartStreamTimeout)
 		}
 	})
 }

@@ -23,16 +23,16 @@ const (
 	// quickly, and a start of minutes does not cause many attempts.
 	minProbeInterval = 2 * time.Millisecond
 	maxProbeInterval = 50 * time.Millisecond
-	// firstDelay is the time after which the first Delay is reported.
-	firstDelay = 5 * time.Second
+	// slowStartThreshold is the time after which the first Delay is reported.
+	slowStartThreshold = 5 * time.Second
 	// daemonCheckInterval is the interval of checks whether a daemonized handler still
 	// runs. It is not a child of this process, which therefore is not notified.
 	daemonCheckInterval = time.Second
 	// outputTimeout limits the wait for the last output of a stopped handler. A process
 	// that has left the handler's process group may keep the pipe open.
 	outputTimeout = time.Second
-	// maxRestGrace limits how much longer a stop takes if the command has used up the grace, and leaves other processes.
-	maxRestGrace = 5 * time.Second
+	// maxExtraStopGrace limits how much longer a stop takes if the command has used up the grace, and leaves other processes.
+	maxExtraStopGrace = 5 * time.Second
 )
 
 // launch is one run of the command.
@@ -54,21 +54,21 @@ func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error
 			return err
 		}
 	}
-	begin, nextDelay := time.Now(), firstDelay
+	begin, nextDelay := time.Now(), slowStartThreshold
 	for interval := minProbeInterval; ; interval = min(2*interval, maxInterval) {
 		late := time.Since(begin) >= nextDelay
 		var urls []string
 		if late && s.launch != nil { // before the probe, so that a port which opens meanwhile does not count as a wrong one
-			urls = URLs(s.launch.Pid(), s.cfg.OwnsProcess)
+			urls = ListenerURLs(s.launch.Pid(), s.cfg.OwnsProcess)
 		}
-		err := errNoChoice
+		err := errNoPortChosen
 		if s.findPort(ctx) {
 			if err = s.probe(ctx); err == nil || errors.Is(err, portlock.ErrTaken) {
 				return err
 			}
 		}
 		if late && ctx.Err() == nil {
-			s.reportDelay(StartSlow{After: nextDelay, Err: err}, urls)
+			s.reportSlowStart(StartSlow{After: nextDelay, Err: err}, urls)
 			nextDelay *= 2
 		}
 		if err := wait.For(ctx, interval); err != nil {
@@ -76,14 +76,14 @@ func (s *Supervisor) start(ctx context.Context, maxInterval time.Duration) error
 		}
 		if err := s.exitedEarly(); err != nil {
 			if (s.cfg.FindPort || s.cfg.NamedPort != 0) && s.launch.Status().ExitCode() != 0 {
-				s.cfg.OnEvent(NoPort{})
+				s.cfg.OnEvent(NoPortChosen{})
 			}
 			return err
 		}
 	}
 }
 
-var errNoChoice = errors.New("no port has been chosen")
+var errNoPortChosen = errors.New("no port has been chosen")
 
 // findPort reports whether the handler's address is known.
 func (s *Supervisor) findPort(ctx context.Context) bool {
@@ -93,7 +93,7 @@ func (s *Supervisor) findPort(ctx context.Context) bool {
 	return !s.cfg.FindPort || s.launch.finder.find(ctx)
 }
 
-func (s *Supervisor) reportDelay(d StartSlow, urls []string) {
+func (s *Supervisor) reportSlowStart(d StartSlow, urls []string) {
 	if s.cfg.FindPort {
 		d.Unusable = s.launch.finder.describe(0)
 	}
@@ -109,7 +109,7 @@ func (s *Supervisor) reportDelay(d StartSlow, urls []string) {
 
 func (s *Supervisor) startProcess() (err error) {
 	l, environ := &launch{}, s.cfg.Environ
-	var event Launch
+	var event CommandLaunched
 	if s.cfg.FindPort {
 		event.Port, environ, err = s.prepareFinder(l)
 		if err != nil {
@@ -196,7 +196,7 @@ func (s *Supervisor) exitError() error {
 // If the child exits with code 0, but a process that it has started accepts connections, that process is the handler.
 func (s *Supervisor) serve(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
-	work := s.newWorkWatch()
+	work := s.newActivityWatcher()
 	defer work.end()
 	s.meter.Store(&work.meter)
 	var helpers sync.WaitGroup
@@ -205,20 +205,20 @@ func (s *Supervisor) serve(ctx context.Context) error {
 	if s.cfg.FindPort {
 		helpers.Go(func() { s.launch.finder.watch(ctx, s.refusals) })
 	}
-	watch := s.newIdleWatch(work)
+	watch := s.newIdleWatcher(work)
 	if s.cfg.BusyWithin > 0 {
 		helpers.Go(func() { work.run(ctx) })
 	}
 	helpers.Go(func() { watch.run(ctx) })
 	if processes := s.resumed.Load(); processes != nil {
-		helpers.Go(func() { s.watchResumed(ctx, *processes) })
+		helpers.Go(func() { s.watchAfterResume(ctx, *processes) })
 	}
 	if s.Failure() != nil {
 		helpers.Go(func() { s.awaitRecovery(ctx) })
 	}
 	finished := make(chan struct{})
 	if s.cfg.MaxRequests > 0 {
-		helpers.Go(func() { s.watchCount(ctx, work, finished) })
+		helpers.Go(func() { s.watchRequestCount(ctx, work, finished) })
 	}
 	var daemonCheck, stuckCheck <-chan time.Time
 	if s.cfg.Stuck != nil {
@@ -235,7 +235,7 @@ func (s *Supervisor) serve(ctx context.Context) error {
 				return ErrStuck
 			}
 		case unusedSince := <-watch.idle:
-			if s.leaveIfIdle(unusedSince) {
+			if s.stopServingIfIdle(unusedSince) {
 				return ErrIdle
 			}
 			watch.again <- struct{}{}
@@ -258,12 +258,12 @@ func (s *Supervisor) serve(ctx context.Context) error {
 // stopProcesses stops all processes, with SIGKILL after grace, and collects their last output. It returns how the
 // command has exited, or SIGKILL if any process has needed that.
 func (s *Supervisor) stopProcesses(grace time.Duration) (status process.Status) {
-	killed := s.cfg.Reaper.Stop(grace, min(s.cfg.IdleGrace, maxRestGrace), s.cfg.Abort)
+	killed := s.cfg.Reaper.Stop(grace, min(s.cfg.IdleGrace, maxExtraStopGrace), s.cfg.Abort)
 	if killed {
-		s.cfg.OnEvent(Kill{grace})
+		s.cfg.OnEvent(HandlerKilled{grace})
 	}
 	l := s.launch
-	if l == nil || s.cfg.Reaper.Denied() != nil { // the next start continues with l, so that there is no second copy
+	if l == nil || s.cfg.Reaper.CheckSignalPermission() != nil { // the next start continues with l, so that there is no second copy
 		return status
 	}
 	<-l.Done()

@@ -18,10 +18,10 @@ import (
 // failed its trial: see failure.go.
 
 const (
-	// A process that exits closes its connections and its port in any order, within closeTime.
-	closeTime = 50 * time.Millisecond
-	// exitTime is how long a handler may take from closing its port to its exit. It exceeds daemonCheckInterval.
-	exitTime = 2 * time.Second
+	// A process that exits closes its connections and its port in any order, within exitCloseWindow.
+	exitCloseWindow = 50 * time.Millisecond
+	// exitAfterCloseTimeout is how long a handler may take from closing its port to its exit. It exceeds daemonCheckInterval.
+	exitAfterCloseTimeout = 2 * time.Second
 )
 
 var (
@@ -31,21 +31,21 @@ var (
 	ErrInterrupted = errors.New("the handler has ended")
 )
 
-// service is one period in which the handler serves.
-type service struct {
+// servingPeriod is one period in which the handler serves.
+type servingPeriod struct {
 	ended context.Context // done when requests no longer reach these processes
 	end   context.CancelFunc
 	// closedAt is when the port was first found closed. It is nil after each response.
 	closedAt atomic.Pointer[time.Time]
 }
 
-func newService() *service {
+func newServingPeriod() *servingPeriod {
 	ended, end := context.WithCancel(context.Background())
-	return &service{ended: ended, end: end}
+	return &servingPeriod{ended: ended, end: end}
 }
 
 // endsBy reports whether the service has ended at the deadline, or when ctx is done.
-func (v *service) endsBy(ctx context.Context, deadline time.Time) bool {
+func (v *servingPeriod) endsBy(ctx context.Context, deadline time.Time) bool {
 	select {
 	case <-v.ended.Done():
 	case <-ctx.Done():
@@ -54,8 +54,8 @@ func (v *service) endsBy(ctx context.Context, deadline time.Time) bool {
 	return v.ended.Err() != nil
 }
 
-// NoteResponse records that the handler has begun a response.
-func (s *Supervisor) NoteResponse() {
+// RecordResponse records that the handler has begun a response.
+func (s *Supervisor) RecordResponse() {
 	if !s.served.Load() { // most calls need not write
 		s.served.Store(true)
 	}
@@ -64,8 +64,8 @@ func (s *Supervisor) NoteResponse() {
 	}
 }
 
-// explainBreak returns the error of a request that was sent during v: ErrRepeat if the next handler can have it.
-func (s *Supervisor) explainBreak(v *service, rw Response, r *http.Request, err error) error {
+// classifyConnectionError returns the error of a request that was sent during v: ErrRetryAfterRestart if the next handler can have it.
+func (s *Supervisor) classifyConnectionError(v *servingPeriod, rw Response, r *http.Request, err error) error {
 	refused := errors.Is(err, proxy.ErrUnreachable)
 	if !refused && !errors.Is(err, proxy.ErrBadResponse) {
 		return err
@@ -78,27 +78,27 @@ func (s *Supervisor) explainBreak(v *service, rw Response, r *http.Request, err 
 	case v.ended.Err() == nil:
 	case !refused:
 		return fmt.Errorf("%w: %w", ErrInterrupted, err)
-	case proxy.IsUnsent(err) && !rw.Begun():
-		return ErrRepeat
+	case proxy.IsUnsent(err) && !rw.ResponseStarted():
+		return ErrRetryAfterRestart
 	}
 	return err
 }
 
 // awaitExit returns when v has ended, or the handler seems to live on. A request whose connection has failed keeps its
 // slot meanwhile, so that the queue does not run into a handler that is exiting.
-func (s *Supervisor) awaitExit(ctx context.Context, v *service) {
-	if v.closedAt.Load() == nil && (v.endsBy(ctx, time.Now().Add(closeTime)) || s.cfg.Proxy.Check(ctx) == nil) {
+func (s *Supervisor) awaitExit(ctx context.Context, v *servingPeriod) {
+	if v.closedAt.Load() == nil && (v.endsBy(ctx, time.Now().Add(exitCloseWindow)) || s.cfg.Proxy.Check(ctx) == nil) {
 		return
 	}
 	v.closedAt.CompareAndSwap(nil, new(time.Now()))
 	if closed := v.closedAt.Load(); closed != nil {
-		v.endsBy(ctx, closed.Add(exitTime))
+		v.endsBy(ctx, closed.Add(exitAfterCloseTimeout))
 	}
 }
 
 // isStuck reports whether the handler is to be restarted although it runs.
 func (s *Supervisor) isStuck() bool {
-	return s.cfg.Stuck() && !s.cfg.Draining() && s.maySignal() == nil
+	return s.cfg.Stuck() && !s.cfg.Draining() && s.checkSignalPermission() == nil
 }
 
 // mayRestart reports whether Config.Restart applies to an exit.
@@ -111,7 +111,7 @@ func (s *Supervisor) mayRestart(exit *ExitError) bool {
 	case s.cfg.AwaitAdmission != nil && s.launch.Status().OOM: // the parent decides what fits into the machine
 		return false
 	}
-	return s.maySignal() == nil // otherwise its remaining processes would be in the way
+	return s.checkSignalPermission() == nil // otherwise its remaining processes would be in the way
 }
 
 // stopAfterFault removes a handler for which serve has returned cause, and reports whether it is to start again.
@@ -123,7 +123,7 @@ func (s *Supervisor) stopAfterFault(ctx context.Context, cause error) bool {
 	exit, exited := errors.AsType[*ExitError](cause)
 	restarts := !exited || !draining && s.mayRestart(exit)
 	ran := time.Since(s.since)
-	failed := exited && trial != nil && !draining && (!restarts || ran < loadingTime) // a later exit is no failure to load
+	failed := exited && trial != nil && !draining && (!restarts || ran < loadingWindow) // a later exit is no failure to load
 	if exited {
 		s.cfg.OnEvent(Crash{Exit: exit, Restarts: restarts || failed})
 	} else {
@@ -140,8 +140,8 @@ func (s *Supervisor) stopAfterFault(ctx context.Context, cause error) bool {
 	s.resumed.Store(nil)
 	s.restarts.run(true)
 	s.history.restartCause, s.history.crashed, s.history.pause = cause, true, 0
-	s.change(Change{To: Stopping, Cause: cause})
-	s.Want()
+	s.changeState(StateChange{To: Stopping, Cause: cause})
+	s.RequestStart()
 	if trial != nil {
 		s.fail(trial, cause)
 	}

@@ -14,10 +14,10 @@ const (
 	// The delay of a start that no request waits for doubles from minRetryDelay to maxRetryDelay.
 	minRetryDelay = time.Second
 	maxRetryDelay = 30 * time.Second
-	// A handler on trial has recovered when it has run for proofFactor times as long as in its last failed trial,
-	// but at least for minProofTime and at most for loadingTime.
-	proofFactor  = 2
-	minProofTime = 2 * time.Second
+	// A handler on trial has recovered when it has run for recoveryTimeFactor times as long as in its last failed trial,
+	// but at least for minRecoveryTime and at most for loadingWindow.
+	recoveryTimeFactor = 2
+	minRecoveryTime    = 2 * time.Second
 )
 
 // Failure returns the error of the last start until the handler has recovered, and otherwise nil.
@@ -31,21 +31,21 @@ func (s *Supervisor) Failure() error {
 	return nil
 }
 
-// noteFailure must precede the change of the state.
-func (s *Supervisor) noteFailure(cause error) {
+// recordFailure must precede the change of the state.
+func (s *Supervisor) recordFailure(cause error) {
 	h := &s.history
 	if s.failure.Swap(&cause) == nil {
 		h.retryDelay, h.failedTrial = 0, 0
 	}
 	h.retryDelay = min(max(2*h.retryDelay, minRetryDelay), maxRetryDelay)
-	if ran := time.Since(s.since); s.State() != Waking && ran < loadingTime { // a later exit is no failure to load
+	if ran := time.Since(s.since); s.State() != Waking && ran < loadingWindow { // a later exit is no failure to load
 		h.failedTrial = ran
 	}
 }
 
 // awaitRecovery ends the failure of a handler that keeps running. ctx ends with the state Serving.
 func (s *Supervisor) awaitRecovery(ctx context.Context) {
-	if wait.For(ctx, min(max(proofFactor*s.history.failedTrial, minProofTime), loadingTime)) == nil {
+	if wait.For(ctx, min(max(recoveryTimeFactor*s.history.failedTrial, minRecoveryTime), loadingWindow)) == nil {
 		s.failure.Store(nil)
 	}
 }
@@ -69,12 +69,12 @@ func (s *Supervisor) awaitReasonToStart(ctx context.Context) {
 	}
 }
 
-// awaitRoomToStart is awaitRoom, and reports for how long no request waits for the room.
-func (s *Supervisor) awaitRoomToStart(ctx context.Context) bool {
+// awaitStartAdmission is awaitAdmission, and reports for how long no request waits for the room.
+func (s *Supervisor) awaitStartAdmission(ctx context.Context) bool {
 	if wanted := s.current().wanted; wanted.Err() == nil && s.cfg.AwaitAdmission != nil {
 		s.cfg.OnEvent(BackgroundStart{})
 		defer s.cfg.OnEvent(BackgroundStartEnded{})
 		defer context.AfterFunc(wanted, func() { s.cfg.OnEvent(BackgroundStartEnded{}) })()
 	}
-	return s.awaitRoom(ctx)
+	return s.awaitAdmission(ctx)
 }

@@ -22,47 +22,47 @@ import (
 // Without upstream_url, the Supervisor finds the port on which the handler listens.
 
 const (
-	// doubtDelay is how long a port that may not be the handler's main port is passed over.
-	doubtDelay = 3 * time.Second
-	// namedDelay is how long other ports are passed over if the command names the one in PORT.
-	namedDelay = 8 * time.Second
-	// acceptDelay is how long after the start a port that accepts no connections is passed over. It may be that of a
+	// uncertainPortDelay is how long a port that may not be the handler's main port is passed over.
+	uncertainPortDelay = 3 * time.Second
+	// namedPortWait is how long other ports are passed over if the command names the one in PORT.
+	namedPortWait = 8 * time.Second
+	// unacceptingPortDelay is how long after the start a port that accepts no connections is passed over. It may be that of a
 	// server that still loads, so this is less than the default of weir run's --start-timeout.
-	acceptDelay = 25 * time.Second
-	// identifyWait is how long the responses of new ports are awaited before the choice.
-	identifyWait = 100 * time.Millisecond
-	// watchTime is how long after the choice a better port is still looked for.
-	watchTime = 2 * time.Minute
-	// lateScanPause is the longest pause between scans after the choice.
-	lateScanPause = 5 * time.Second
+	unacceptingPortDelay = 25 * time.Second
+	// identifyTimeout is how long the responses of new ports are awaited before the choice.
+	identifyTimeout = 100 * time.Millisecond
+	// portWatchDuration is how long after the choice a better port is still looked for.
+	portWatchDuration = 2 * time.Minute
+	// maxRescanInterval is the longest pause between scans after the choice.
+	maxRescanInterval = 5 * time.Second
 	// The pause after a scan is scanPauseFactor times as long as the scan, so that a slow start
 	// costs little CPU, but at most maxScanPause.
 	scanPauseFactor = 10
 	maxScanPause    = 250 * time.Millisecond
 	// maxPorts limits how many ports of the handler are examined.
 	maxPorts = 64
-	// frontPort is where images have a proxy before their application, often with a password.
-	frontPort = 80
+	// frontProxyPort is where images have a proxy before their application, often with a password.
+	frontProxyPort = 80
 )
 
 // portKind is what a port is used for. The lowest kind is the best choice.
 type portKind int
 
 const (
-	portGiven    portKind = iota // the one in PORT
-	portRedirect                 // frontPort, if it only redirects to another address
-	portUsual                    // serves HTTP, and is one of usualPorts
-	portHTTP                     // serves HTTP
-	portHTTP2                    // serves only HTTP/2
-	portDoubtful                 // serves metrics, but perhaps not only these
-	portTool                     // serves HTTP, but is one of toolPorts
-	portSilent                   // has not responded yet
+	portFromEnv      portKind = iota // the one in PORT
+	portRedirect                     // frontProxyPort, if it only redirects to another address
+	portWellKnown                    // serves HTTP, and is one of wellKnownPorts
+	portHTTP                         // serves HTTP
+	portHTTP2                        // serves only HTTP/2
+	portMaybeMetrics                 // serves metrics, but perhaps not only these
+	portDebugTool                    // serves HTTP, but is one of toolPorts
+	portUnresponsive                 // has not responded yet
 	// The following kinds are never chosen.
 	portReserved // one of toolPorts, before it is examined
 	portMetrics
 	portDebugger
 	portNotHTTP
-	portLoop // frontPort, if it forwards to fwatchdog
+	portLoop // frontProxyPort, if it forwards to fwatchdog
 )
 
 func (k portKind) String() string {
@@ -70,10 +70,10 @@ func (k portKind) String() string {
 }
 
 var (
-	// usualPorts are the defaults of web frameworks.
-	usualPorts = []uint16{80, 3000, 4000, 4567, 5000, 8000, 8080, 8888, 9292}
+	// wellKnownPorts are the defaults of web frameworks.
+	wellKnownPorts = []uint16{80, 3000, 4000, 4567, 5000, 8000, 8080, 8888, 9292}
 	// toolPorts are the defaults of debuggers and metrics exporters. They are left alone for
-	// doubtDelay, because some debuggers accept only one connection.
+	// uncertainPortDelay, because some debuggers accept only one connection.
 	toolPorts = []uint16{2112, 2345, 5005, 5678, 6060, 9090, 9100, 9229, 9404, 9464}
 )
 
@@ -93,35 +93,35 @@ type handlerPort struct {
 // rank is lowest for the best port. An application on loopback follows the others, but precedes metrics and tools.
 func (p *handlerPort) rank() portKind {
 	switch {
-	case p.kind == portGiven:
-		return portGiven
+	case p.kind == portFromEnv:
+		return portFromEnv
 	case p.private || p.kind > portHTTP2:
-		return max(p.kind, portUsual) + portHTTP2
+		return max(p.kind, portWellKnown) + portHTTP2
 	}
-	return max(p.kind, portUsual)
+	return max(p.kind, portWellKnown)
 }
 
-// fronts reports whether p is taken for a proxy before o. It may be silent, because it waits for o.
-func (p *handlerPort) fronts(o *handlerPort) bool {
-	return p.address.Port() == frontPort && o.address.Port() != frontPort && p.kind <= portSilent && p.kind != portRedirect &&
+// isProxyFor reports whether p is taken for a proxy before o. It may be silent, because it waits for o.
+func (p *handlerPort) isProxyFor(o *handlerPort) bool {
+	return p.address.Port() == frontProxyPort && o.address.Port() != frontProxyPort && p.kind <= portUnresponsive && p.kind != portRedirect &&
 		(!p.private || o.private) && !slices.Equal(p.lineage, o.lineage)
 }
 
-// below reports whether the process of p descends from that of o.
-func (p *handlerPort) below(o *handlerPort) bool {
+// isDescendantOf reports whether the process of p descends from that of o.
+func (p *handlerPort) isDescendantOf(o *handlerPort) bool {
 	return len(p.lineage) > 0 && len(o.lineage) > 0 && slices.Contains(p.lineage[1:], o.lineage[0])
 }
 
-// helps reports whether p is taken for a helper of the server at o. A helper has a random port. Its server is a
+// isHelperOf reports whether p is taken for a helper of the server at o. A helper has a random port. Its server is a
 // process above it that serves or still loads, or else one that serves on a fixed port.
-func (p *handlerPort) helps(o *handlerPort) bool {
+func (p *handlerPort) isHelperOf(o *handlerPort) bool {
 	switch {
-	case !p.random || p.kind == portGiven || o.below(p):
+	case !p.random || p.kind == portFromEnv || o.isDescendantOf(p):
 		return false
-	case p.below(o):
-		return o.kind <= portDoubtful || o.kind == portSilent && time.Since(o.loading) < doubtDelay
+	case p.isDescendantOf(o):
+		return o.kind <= portMaybeMetrics || o.kind == portUnresponsive && time.Since(o.loading) < uncertainPortDelay
 	}
-	return !o.random && o.kind <= min(p.kind, portDoubtful)
+	return !o.random && o.kind <= min(p.kind, portMaybeMetrics)
 }
 
 // portFinder chooses one of the handler's ports. One goroutine at a time may use it.
@@ -135,20 +135,20 @@ type portFinder struct {
 	stated     []string                // the numbers in the command and its environment
 	use        func(address string)
 	report     func(Event)
-	dials      *proxy.Dials // also counts the connections of identify
-	began      time.Time    // the start
-	fixedUntil time.Time    // if the last start has chosen a fixed port, random ones are passed over until then
+	dials      *proxy.DialCounter // also counts the connections of identify
+	began      time.Time          // the start
+	fixedUntil time.Time          // if the last start has chosen a fixed port, random ones are passed over until then
 
 	ports    map[uint16]*handlerPort
 	side     []uint16     // the ports that have been open beside the chosen one, also in the last start
 	chosen   *handlerPort // nil before the choice; may be closed
 	lost     uint16       // the first fixed port that was replaced because it had closed; it is chosen again if it returns
-	watched  time.Time    // the beginning of watchTime
+	watched  time.Time    // the beginning of portWatchDuration
 	nextScan time.Time
 	logged   int  // the number of ports in the last Choice; -1 after a new choice
 	warned   bool // an Ambiguity has been reported for the choice
 
-	front atomic.Pointer[front] // nil unless the chosen port is one; any goroutine may read it
+	front atomic.Pointer[frontProxy] // nil unless the chosen port is one; any goroutine may read it
 }
 
 // prepareFinder sets l.finder, and returns the handler's PORT and its environment. Call it before the handler starts.
@@ -164,7 +164,7 @@ func (s *Supervisor) prepareFinder(l *launch) (port uint16, environ []string, er
 		only:    s.cfg.OnlyPort != 0,
 		named:   slices.Contains(strings.FieldsFunc(strings.Join(s.cfg.Command[1:], " "), notDigit), strconv.Itoa(int(port))),
 		scan:    func() []netip.AddrPort { return scanner.Scan(l.Pid(), s.cfg.OwnsProcess) },
-		owners:  func() map[uint16][]int { return proctable.Lineages(l.Pid(), s.cfg.OwnsProcess) },
+		owners:  func() map[uint16][]int { return proctable.AncestorsByPort(l.Pid(), s.cfg.OwnsProcess) },
 		stated:  append(strings.FieldsFunc(strings.Join(slices.Concat(s.cfg.Command, s.cfg.Environ), " "), notDigit), strconv.Itoa(int(port))),
 		use:     s.cfg.Proxy.SetAddress,
 		report:  s.cfg.OnEvent,
@@ -174,7 +174,7 @@ func (s *Supervisor) prepareFinder(l *launch) (port uint16, environ []string, er
 	}
 	s.finder.Store(l.finder)
 	if s.history.fixed {
-		l.finder.fixedUntil = time.Now().Add(s.history.longest + doubtDelay + acceptDelay)
+		l.finder.fixedUntil = time.Now().Add(s.history.longest + uncertainPortDelay + unacceptingPortDelay)
 	}
 	environ = slices.DeleteFunc(slices.Clone(s.cfg.Environ), func(v string) bool { return strings.HasPrefix(v, "PORT=") })
 	return port, append(environ, "PORT="+strconv.Itoa(int(port))), nil
@@ -182,9 +182,9 @@ func (s *Supervisor) prepareFinder(l *launch) (port uint16, environ []string, er
 
 func notDigit(r rune) bool { return r < '0' || r > '9' }
 
-// isRandom reports whether a port is in the kernel's ephemeral range, and nothing shows that somebody has asked for it.
-func (f *portFinder) isRandom(port uint16) bool {
-	return activity.IsEphemeral(port) && !slices.Contains(usualPorts, port) && !slices.Contains(f.stated, strconv.Itoa(int(port)))
+// isEphemeral reports whether a port is in the kernel's ephemeral range, and nothing shows that somebody has asked for it.
+func (f *portFinder) isEphemeral(port uint16) bool {
+	return activity.IsEphemeral(port) && !slices.Contains(wellKnownPorts, port) && !slices.Contains(f.stated, strconv.Itoa(int(port)))
 }
 
 // closed reports whether the chosen port has closed.
@@ -198,15 +198,15 @@ func (f *portFinder) find(ctx context.Context) bool {
 		f.update()
 		f.nextScan = time.Now().Add(min(scanPauseFactor*time.Since(start), maxScanPause))
 	}
-	if f.examine(ctx) {
+	if f.classifyPorts(ctx) {
 		f.update() // servers often open their ports one right after the other
-		f.examine(ctx)
+		f.classifyPorts(ctx)
 	}
 	f.choose()
 	return f.chosen != nil
 }
 
-// watch calls find for watchTime after the choice and after each refused connection, because a handler may open its
+// watch calls find for portWatchDuration after the choice and after each refused connection, because a handler may open its
 // main port after another one. It goes on while the choice may be a helper's port. The pauses grow, because scans
 // take CPU that a new pod may lack.
 func (f *portFinder) watch(ctx context.Context, refusals <-chan struct{}) {
@@ -217,13 +217,13 @@ func (f *portFinder) watch(ctx context.Context, refusals <-chan struct{}) {
 			return
 		case <-refusals:
 			f.watched = time.Now()
-		case <-time.After(min(age+minProbeInterval, max(maxScanPause, age/scanPauseFactor), lateScanPause)):
+		case <-time.After(min(age+minProbeInterval, max(maxScanPause, age/scanPauseFactor), maxRescanInterval)):
 		}
-		if time.Since(f.watched) < watchTime || f.chosen.random {
+		if time.Since(f.watched) < portWatchDuration || f.chosen.random {
 			f.find(ctx)
-		} else if f.chosen.kind != portGiven {
+		} else if f.chosen.kind != portFromEnv {
 			f.update()
-			f.noteSides() // one that is first seen after the chosen port has closed would pass for its successor
+			f.recordSecondaryPorts() // one that is first seen after the chosen port has closed would pass for its successor
 		}
 	}
 }
@@ -231,7 +231,7 @@ func (f *portFinder) watch(ctx context.Context, refusals <-chan struct{}) {
 // update makes f.ports the ports that are open now.
 func (f *portFinder) update() {
 	listeners := slices.DeleteFunc(f.scan(), func(a netip.AddrPort) bool {
-		return f.chosen == nil && a.Port() != f.given && (slices.Contains(f.side, a.Port()) || time.Now().Before(f.fixedUntil) && f.isRandom(a.Port()))
+		return f.chosen == nil && a.Port() != f.given && (slices.Contains(f.side, a.Port()) || time.Now().Before(f.fixedUntil) && f.isEphemeral(a.Port()))
 	})
 	// Of several addresses with one port, IPv4 comes first.
 	slices.SortFunc(listeners, netip.AddrPort.Compare)
@@ -243,10 +243,10 @@ func (f *portFinder) update() {
 		}
 		p := cmp.Or(open[port], f.ports[port])
 		if p == nil {
-			p, added = &handlerPort{address: connectAddress(l), kind: portSilent, opened: time.Now(), loading: time.Now(), random: f.isRandom(port), private: true}, true
+			p, added = &handlerPort{address: connectAddress(l), kind: portUnresponsive, opened: time.Now(), loading: time.Now(), random: f.isEphemeral(port), private: true}, true
 			if port == f.given {
-				p.kind = portGiven
-			} else if f.chosen != nil && f.chosen.address == p.address && f.chosen.kind <= portTool {
+				p.kind = portFromEnv
+			} else if f.chosen != nil && f.chosen.address == p.address && f.chosen.kind <= portDebugTool {
 				p = f.chosen
 			} else if slices.Contains(toolPorts, port) {
 				p.kind = portReserved
@@ -282,22 +282,22 @@ func hasLoopback6() bool {
 	return err == nil && c.Close() == nil
 }
 
-// examine finds out the kinds of new ports, and reports whether it has waited for any. Ports
-// that respond later get their kind in a later call. Beside PORT, only usualPorts are examined.
-func (f *portFinder) examine(ctx context.Context) (waited bool) {
+// classifyPorts finds out the kinds of new ports, and reports whether it has waited for any. Ports
+// that respond later get their kind in a later call. Beside PORT, only wellKnownPorts are examined.
+func (f *portFinder) classifyPorts(ctx context.Context) (waited bool) {
 	for _, p := range f.ports {
 		undecided := f.chosen == nil || f.chosen.random && f.closed()
-		due := p.examined.IsZero() && (p.kind != portReserved || undecided && time.Since(p.opened) >= doubtDelay)
+		due := p.examined.IsZero() && (p.kind != portReserved || undecided && time.Since(p.opened) >= uncertainPortDelay)
 		// A server may close connections while it starts.
-		wanted := undecided || f.chosen.random && f.chosen.below(p) && time.Since(p.opened) < watchTime
-		again := p.kind == portNotHTTP && wanted && time.Since(p.examined) >= min(time.Since(p.opened)/2+maxProbeInterval, doubtDelay)
-		matters := f.ports[f.given] == nil || !f.only && p.kind != portGiven && slices.Contains(usualPorts, p.address.Port())
+		wanted := undecided || f.chosen.random && f.chosen.isDescendantOf(p) && time.Since(p.opened) < portWatchDuration
+		again := p.kind == portNotHTTP && wanted && time.Since(p.examined) >= min(time.Since(p.opened)/2+maxProbeInterval, uncertainPortDelay)
+		matters := f.ports[f.given] == nil || !f.only && p.kind != portFromEnv && slices.Contains(wellKnownPorts, p.address.Port())
 		if p.result == nil && matters && (due || again) {
 			p.examined, p.result, waited = time.Now(), make(chan portKind, 1), true
-			go func(result chan<- portKind) { result <- identify(ctx, p.address, f.dials) }(p.result)
+			go func(result chan<- portKind) { result <- identifyPort(ctx, p.address, f.dials) }(p.result)
 		}
 	}
-	deadline := time.Now().Add(identifyWait)
+	deadline := time.Now().Add(identifyTimeout)
 	for _, p := range f.ports {
 		if p.result == nil || !waited && len(p.result) == 0 {
 			continue
@@ -315,24 +315,24 @@ func (f *portFinder) examine(ctx context.Context) (waited bool) {
 func (f *portFinder) choose() {
 	all := f.sorted()
 	for _, p := range all {
-		if p.kind == portSilent && len(all) > 1 && time.Since(p.opened) < watchTime && hasBacklog(p.address.Port()) {
+		if p.kind == portUnresponsive && len(all) > 1 && time.Since(p.opened) < portWatchDuration && hasBacklog(p.address.Port()) {
 			p.loading = time.Now()
 		}
 	}
 	for _, p := range all {
-		if slices.ContainsFunc(all, func(o *handlerPort) bool { return p.helps(o) || !f.only && o.fronts(p) }) {
+		if slices.ContainsFunc(all, func(o *handlerPort) bool { return p.isHelperOf(o) || !f.only && o.isProxyFor(p) }) {
 			continue
 		}
-		if p.kind > portSilent || p.kind >= portDoubtful && time.Since(p.opened) < doubtDelay {
+		if p.kind > portUnresponsive || p.kind >= portMaybeMetrics && time.Since(p.opened) < uncertainPortDelay {
 			continue
 		}
-		if p.kind != portGiven && (f.only || f.named && f.ports[f.given] == nil && time.Since(p.opened) < namedDelay) {
+		if p.kind != portFromEnv && (f.only || f.named && f.ports[f.given] == nil && time.Since(p.opened) < namedPortWait) {
 			continue
 		}
-		if p.kind == portSilent && f.chosen == nil && time.Since(f.began) < acceptDelay && hasBacklog(p.address.Port()) {
+		if p.kind == portUnresponsive && f.chosen == nil && time.Since(f.began) < unacceptingPortDelay && hasBacklog(p.address.Port()) {
 			continue // a request would only wait behind that of identify, and miss a port that opens later
 		}
-		if f.chosen == nil || f.replaces(p) {
+		if f.chosen == nil || f.shouldSwitchTo(p) {
 			if f.closed() && !f.chosen.random {
 				f.lost = cmp.Or(f.lost, f.chosen.address.Port())
 			}
@@ -344,43 +344,43 @@ func (f *portFinder) choose() {
 	if f.chosen == nil || f.closed() {
 		return
 	}
-	f.front.Store(newFront(f.chosen, f.ports[f.offered]))
-	f.noteSides()
+	f.front.Store(newFrontProxy(f.chosen, f.ports[f.offered]))
+	f.recordSecondaryPorts()
 	if len(f.ports) > f.logged {
 		f.logged = len(f.ports)
 		f.report(PortChosen{f.chosen.address, f.describe(f.chosen.address.Port())})
 	}
 	for _, p := range all {
-		if !f.warned && p != f.chosen && (p.kind <= portHTTP2 || p.kind == portLoop) && p.kind != portRedirect && !p.helps(f.chosen) {
+		if !f.warned && p != f.chosen && (p.kind <= portHTTP2 || p.kind == portLoop) && p.kind != portRedirect && !p.isHelperOf(f.chosen) {
 			f.warned = true
-			f.report(Ambiguity{f.chosen.address, p.address})
+			f.report(PortAmbiguous{f.chosen.address, p.address})
 		}
 	}
 }
 
-// noteSides adds to f.side. A server on a random port may open the next one just before it closes the last.
-func (f *portFinder) noteSides() {
+// recordSecondaryPorts adds to f.side. A server on a random port may open the next one just before it closes the last.
+func (f *portFinder) recordSecondaryPorts() {
 	f.side = slices.DeleteFunc(f.side, func(port uint16) bool {
-		return port == f.chosen.address.Port() || f.ports[port] == nil && f.isRandom(port)
+		return port == f.chosen.address.Port() || f.ports[port] == nil && f.isEphemeral(port)
 	})
 	for port, p := range f.ports {
-		if !f.closed() && p != f.chosen && !slices.Contains(f.side, port) && (!p.random || !f.chosen.random || time.Since(p.opened) >= doubtDelay) {
+		if !f.closed() && p != f.chosen && !slices.Contains(f.side, port) && (!p.random || !f.chosen.random || time.Since(p.opened) >= uncertainPortDelay) {
 			f.side = append(f.side, port)
 		}
 	}
 }
 
-// replaces reports whether p is better than the chosen port, or has opened in its place. While a server is down, no
+// shouldSwitchTo reports whether p is better than the chosen port, or has opened in its place. While a server is down, no
 // request goes to its side ports, to its helpers or to what it protects.
-func (f *portFinder) replaces(p *handlerPort) bool {
+func (f *portFinder) shouldSwitchTo(p *handlerPort) bool {
 	side := slices.Contains(f.side, p.address.Port())
 	switch {
-	case side && f.chosen.fronts(p), p.helps(f.chosen) && (side || p.below(f.chosen)):
+	case side && f.chosen.isProxyFor(p), p.isHelperOf(f.chosen) && (side || p.isDescendantOf(f.chosen)):
 		return false
-	case f.closed() && !side && (f.chosen.kind != portGiven || p.kind == portGiven):
+	case f.closed() && !side && (f.chosen.kind != portFromEnv || p.kind == portFromEnv):
 		return true
 	}
-	return p.rank() < f.chosen.rank() || p.fronts(f.chosen) || f.chosen.helps(p) ||
+	return p.rank() < f.chosen.rank() || p.isProxyFor(f.chosen) || f.chosen.isHelperOf(p) ||
 		p != f.chosen && p.address.Port() == f.lost && p.rank() == f.chosen.rank()
 }
 
@@ -403,7 +403,7 @@ func (f *portFinder) describe(except uint16) string {
 	for _, p := range f.sorted() {
 		switch {
 		case p.address.Port() == except:
-		case p.kind == portSilent && p.examined.IsZero():
+		case p.kind == portUnresponsive && p.examined.IsZero():
 			all = append(all, p.address.String())
 		default:
 			all = append(all, fmt.Sprintf("%s (%s)", p.address, p.kind))

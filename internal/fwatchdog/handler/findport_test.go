@@ -38,8 +38,8 @@ func TestIdentify(t *testing.T) {
 	}{
 		"application":               {http.NotFound, func(http.ResponseWriter, *http.Request) { t.Error("request for /") }, portHTTP},
 		"application with metrics":  {metrics, respond("hello"), portHTTP},
-		"exporter with a home page": {metrics, respond(`<a href="/metrics">Metrics</a>`), portDoubtful},
-		"metrics or API":            {metrics, http.NotFound, portDoubtful},
+		"exporter with a home page": {metrics, respond(`<a href="/metrics">Metrics</a>`), portMaybeMetrics},
+		"metrics or API":            {metrics, http.NotFound, portMaybeMetrics},
 		"exporter":                  {metrics, metrics, portMetrics},
 		"gRPC":                      {raw("\x00\x00\x00\x04\x00\x00\x00\x00\x00"), http.NotFound, portHTTP2},
 		"Redis":                     {raw("-ERR unknown command\r\n"), http.NotFound, portNotHTTP},
@@ -49,7 +49,7 @@ func TestIdentify(t *testing.T) {
 		mux.Handle("/metrics", c.metrics)
 		mux.Handle("/", c.root)
 		s := httptest.NewServer(mux)
-		if got := identify(t.Context(), s.Listener.Addr().(*net.TCPAddr).AddrPort(), new(proxy.Dials)); got != c.want {
+		if got := identifyPort(t.Context(), s.Listener.Addr().(*net.TCPAddr).AddrPort(), new(proxy.DialCounter)); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
 		s.Close()
@@ -76,7 +76,7 @@ func TestIdentifyRelay(t *testing.T) {
 
 func TestChoosePort(t *testing.T) {
 	var used string
-	f := &portFinder{ports: map[uint16]*handlerPort{}, use: func(address string) { used = address }, report: func(Event) {}, dials: new(proxy.Dials)}
+	f := &portFinder{ports: map[uint16]*handlerPort{}, use: func(address string) { used = address }, report: func(Event) {}, dials: new(proxy.DialCounter)}
 	open := func(port uint16, kind portKind, age time.Duration) {
 		f.ports[port] = &handlerPort{address: netip.AddrPortFrom(proctable.Loopback4, port), kind: kind, opened: time.Now().Add(-age)}
 	}
@@ -87,9 +87,9 @@ func TestChoosePort(t *testing.T) {
 		}
 	}
 	open(1, portDebugger, time.Hour)
-	open(2, portDoubtful, -time.Hour)
+	open(2, portMaybeMetrics, -time.Hour)
 	want("a debugger is never chosen, a doubtful port not at once", "")
-	open(2, portDoubtful, doubtDelay)
+	open(2, portMaybeMetrics, uncertainPortDelay)
 	want("nothing better has appeared", "127.0.0.1:2")
 	open(5, portHTTP, 0)
 	open(6, portHTTP, 0)
@@ -100,7 +100,7 @@ func TestChoosePort(t *testing.T) {
 	want("a new port replaces the closed one", "127.0.0.1:7")
 	open(3, portHTTP, 0)
 	want("an equal port changes nothing", "127.0.0.1:7")
-	open(9, portGiven, 0)
+	open(9, portFromEnv, 0)
 	want("PORT is the best", "127.0.0.1:9")
 }
 
@@ -114,11 +114,11 @@ func TestChooseBesideHelpers(t *testing.T) {
 	type step struct {
 		open []port
 		want uint16 // at once
-		then uint16 // after doubtDelay
+		then uint16 // after uncertainPortDelay
 	}
 	top, child, sibling := []int{2, 1}, []int{3, 2, 1}, []int{4, 1}
 	server, helper, side := port{10, portHTTP, top}, port{100, portHTTP, child}, port{20, portHTTP, top}
-	given, front, private := port{30, portGiven, top}, port{frontPort, portUsual, sibling}, port{5, portUsual, top}
+	given, front, private := port{30, portFromEnv, top}, port{frontProxyPort, portWellKnown, sibling}, port{5, portWellKnown, top}
 	random, next := port{102, portHTTP, top}, port{104, portHTTP, sibling}
 	for name, steps := range map[string][]step{
 		"helper of a gRPC server":   {{[]port{{10, portHTTP2, top}}, 10, 10}, {[]port{{10, portHTTP2, top}, helper}, 10, 10}},
@@ -126,8 +126,8 @@ func TestChooseBesideHelpers(t *testing.T) {
 		"helper in a long reload":   {{[]port{server}, 10, 10}, {[]port{server, helper}, 10, 10}, {[]port{helper}, 10, 10}},
 		"move to a random port":     {{[]port{server}, 10, 10}, {[]port{{100, portHTTP, top}}, 100, 100}},
 		"child with a fixed port":   {{[]port{{100, portHTTP, top}}, 100, 100}, {[]port{{100, portHTTP, top}, {10, portHTTP, child}}, 100, 100}},
-		"silent port of a sibling":  {{[]port{{10, portSilent, sibling}, helper}, 100, 100}},
-		"silent port of a launcher": {{[]port{{10, portSilent, top}, helper}, 0, 100}},
+		"silent port of a sibling":  {{[]port{{10, portUnresponsive, sibling}, helper}, 100, 100}},
+		"silent port of a launcher": {{[]port{{10, portUnresponsive, top}, helper}, 0, 100}},
 		"metrics of a launcher":     {{[]port{{10, portMetrics, top}, helper}, 100, 100}},
 
 		"side port in a reload":         {{[]port{server, side}, 10, 10}, {[]port{side}, 10, 10}, {[]port{server, side}, 10, 10}},
@@ -139,17 +139,17 @@ func TestChooseBesideHelpers(t *testing.T) {
 		"random side port":              {{[]port{random, next}, 102, 102}, {[]port{next}, 102, 102}},
 
 		"public after private":           {{[]port{private}, 5, 5}, {[]port{private, server}, 10, 10}, {[]port{private}, 10, 10}},
-		"private PORT":                   {{[]port{{31, portGiven, top}, server}, 31, 31}},
-		"private beside metrics":         {{[]port{{7, portHTTP, top}, {2, portDoubtful, top}, {4, portTool, top}, {6, portMetrics, top}}, 7, 7}},
+		"private PORT":                   {{[]port{{31, portFromEnv, top}, server}, 31, 31}},
+		"private beside metrics":         {{[]port{{7, portHTTP, top}, {2, portMaybeMetrics, top}, {4, portDebugTool, top}, {6, portMetrics, top}}, 7, 7}},
 		"private beside a public helper": {{[]port{private, next}, 5, 5}, {[]port{next}, 5, 5}},
 
 		"front in a reload":              {{[]port{front, given}, 80, 80}, {[]port{given}, 80, 80}, {[]port{front, given}, 80, 80}},
 		"front after PORT":               {{[]port{given}, 30, 30}, {[]port{front, given}, 80, 80}},
-		"front that waits for PORT":      {{[]port{{frontPort, portSilent, sibling}, given}, 0, 80}},
-		"front with hidden descriptors":  {{[]port{{frontPort, portUsual, nil}, given}, 80, 80}},
-		"port 80 of the same process":    {{[]port{{frontPort, portUsual, top}, given}, 30, 30}},
-		"port 80 that redirects":         {{[]port{{frontPort, portRedirect, sibling}, given}, 30, 30}},
-		"port 80 that leads back":        {{[]port{{frontPort, portLoop, sibling}}, 0, 0}, {[]port{{frontPort, portLoop, sibling}, server}, 10, 10}},
+		"front that waits for PORT":      {{[]port{{frontProxyPort, portUnresponsive, sibling}, given}, 0, 80}},
+		"front with hidden descriptors":  {{[]port{{frontProxyPort, portWellKnown, nil}, given}, 80, 80}},
+		"port 80 of the same process":    {{[]port{{frontProxyPort, portWellKnown, top}, given}, 30, 30}},
+		"port 80 that redirects":         {{[]port{{frontProxyPort, portRedirect, sibling}, given}, 30, 30}},
+		"port 80 that leads back":        {{[]port{{frontProxyPort, portLoop, sibling}}, 0, 0}, {[]port{{frontProxyPort, portLoop, sibling}, server}, 10, 10}},
 		"port 80 only before the server": {{[]port{front}, 80, 80}, {[]port{given}, 30, 30}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -168,7 +168,7 @@ func TestChooseBesideHelpers(t *testing.T) {
 					if f.choose(); used != want {
 						t.Errorf("%s, step %d: port %d, want %d", name, i, used, want)
 					}
-					time.Sleep(doubtDelay)
+					time.Sleep(uncertainPortDelay)
 				}
 			}
 		})
@@ -176,7 +176,7 @@ func TestChooseBesideHelpers(t *testing.T) {
 }
 
 // watchedFinder has chosen port 10, which serves HTTP, and watches. Its scans find the ports that open has last
-// named. Nothing examines them: they are silent, and so may be chosen after doubtDelay.
+// named. Nothing examines them: they are silent, and so may be chosen after uncertainPortDelay.
 func watchedFinder(t *testing.T) (open func(...uint16), refuse func(), used *atomic.Value) {
 	var listeners atomic.Value
 	open = func(ports ...uint16) { listeners.Store(ports) }
@@ -211,7 +211,7 @@ func TestRefusalLongAfterTheStartChoosesAnew(t *testing.T) {
 			time.Sleep(time.Hour)
 			open(20)
 			refuse()
-			if time.Sleep(2 * doubtDelay); used.Load() != want {
+			if time.Sleep(2 * uncertainPortDelay); used.Load() != want {
 				t.Errorf("after the ports %d, requests go to %s, want %s", before, used.Load(), want)
 			}
 		})
@@ -243,15 +243,15 @@ func TestPortThatAcceptsNothingIsPassedOver(t *testing.T) {
 	}
 	defer l.Close()
 	address := l.Addr().(*net.TCPAddr).AddrPort()
-	go identify(t.Context(), address, new(proxy.Dials))
+	go identifyPort(t.Context(), address, new(proxy.DialCounter))
 	chosen := func(age time.Duration) bool {
 		f := &portFinder{began: time.Now().Add(-age), use: func(string) {}, report: func(Event) {}}
-		f.ports = map[uint16]*handlerPort{address.Port(): {address: address, kind: portSilent, opened: f.began}}
+		f.ports = map[uint16]*handlerPort{address.Port(): {address: address, kind: portUnresponsive, opened: f.began}}
 		f.choose()
 		return f.chosen != nil
 	}
-	programtest.Eventually(t, "the port is passed over", func() bool { return !chosen(doubtDelay) })
-	if !chosen(acceptDelay) {
+	programtest.Eventually(t, "the port is passed over", func() bool { return !chosen(uncertainPortDelay) })
+	if !chosen(unacceptingPortDelay) {
 		t.Error("a server that loads for long is not chosen")
 	}
 	c, err := l.Accept()
@@ -259,13 +259,13 @@ func TestPortThatAcceptsNothingIsPassedOver(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if !chosen(doubtDelay) {
+	if !chosen(uncertainPortDelay) {
 		t.Error("a server that only leaves /metrics unanswered is not chosen")
 	}
 }
 
 func TestScansSlowDown(t *testing.T) {
-	for kind, want := range map[portKind][2]int{portGiven: {40, 70}, portHTTP: {140, 170}} {
+	for kind, want := range map[portKind][2]int{portFromEnv: {40, 70}, portHTTP: {140, 170}} {
 		synctest.Test(t, func(t *testing.T) {
 			p, scans := &handlerPort{address: netip.AddrPortFrom(proctable.Loopback4, 3000), kind: kind, examined: time.Now()}, 0
 			f := &portFinder{chosen: p, ports: map[uint16]*handlerPort{3000: p}, logged: 1}

@@ -13,12 +13,12 @@ import (
 // hibernate takes an idle handler from Pausing through Hibernated. It returns true if the same processes are to serve
 // again, and false in the state Stopping.
 func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
-	s.awaitChecks(ctx)
+	s.awaitProbes(ctx)
 	s.cfg.Proxy.Reset() // the handler would close these connections as soon as it wakes
-	wanted, cancel := s.untilWanted(ctx)
+	wanted, cancel := s.contextUntilRequest(ctx)
 	defer cancel()
-	s.wakeWatcher = &activity.WakeWatcher{Handler: s.activityTarget(), OnlyUnanswered: !s.measuresWork()}
-	for s.isAwaited() && time.Since(s.since) < probeGrace {
+	s.wakeWatcher = &activity.WakeWatcher{Handler: s.activityTarget(), OnlyUnanswered: !s.measuresActivity()}
+	for s.hasWaitingClient() && time.Since(s.since) < probeGrace {
 		if wait.For(wanted, minProbeInterval) != nil {
 			break
 		}
@@ -30,7 +30,7 @@ func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
 	case err == nil && s.current().wanted.Err() != nil:
 		err = s.cfg.Proxy.Check(ctx)
 		if err == nil || ctx.Err() != nil {
-			s.unconfirmedStart.Store(newAttempt())
+			s.unconfirmedStart.Store(newStartAttempt())
 			return true
 		}
 		err = ErrEndedAtWake // the request goes to a new process
@@ -39,11 +39,11 @@ func (s *Supervisor) hibernate(ctx context.Context) (serves bool) {
 	case err == nil, needed:
 		return true
 	default:
-		s.announce(NoHibernation{err})
+		s.reportAndResolvePreempt(HibernationRefused{err})
 		err = ErrIdle
 	}
 	s.resumed.Store(nil)
-	s.change(Change{To: Stopping, Cause: err})
+	s.changeState(StateChange{To: Stopping, Cause: err})
 	return false
 }
 
@@ -65,8 +65,8 @@ func (s *Supervisor) hibernateUntil(ctx, wanted context.Context) error {
 	s.wakeWatcher.Watch()
 	defer s.wakeWatcher.Close()
 	took := time.Since(s.since)
-	s.change(Change{To: Hibernated})
-	s.announce(Hibernation{Idle: s.idleFor, Freed: image.Bytes, Total: image.Total, Took: took})
+	s.changeState(StateChange{To: Hibernated})
+	s.reportAndResolvePreempt(Hibernation{Idle: s.idleFor, Freed: image.Bytes, Total: image.Total, Took: took})
 	reason, cause := s.awaitWake(ctx, image)
 	if cause == errAborted {
 		_ = image.Wake() // only releases the killed processes

@@ -20,22 +20,22 @@ import (
 const (
 	// maxIdentifyBytes is how much of a response identify reads.
 	maxIdentifyBytes = 2 << 10
-	// identifyRestTimeout limits the wait for the rest of a response that has begun.
-	identifyRestTimeout = 50 * time.Millisecond
+	// identifyBodyTimeout limits the wait for the rest of a response that has begun.
+	identifyBodyTimeout = 50 * time.Millisecond
 	// redisPort is the default of Redis, which logs an attack when it reads the word "Host:".
 	redisPort = 6379
 )
 
 var (
-	// redirection matches a redirect of the request for contract.ReadyPath that keeps or drops the path, as one to
+	// redirectPattern matches a redirect of the request for contract.ReadyPath that keeps or drops the path, as one to
 	// HTTPS does, and captures its origin. A redirect to a login page has another path, or a query.
-	redirection = regexp.MustCompile(`(?i)\nlocation: *(https?://[^/?\s]+)(/|` + contract.ReadyPath + `)?\r\n`)
-	// metricsLink matches the home page of an exporter.
-	metricsLink = regexp.MustCompile(`(?i)(href=["']?|\nlocation: *)[./]*metrics\b`)
+	redirectPattern = regexp.MustCompile(`(?i)\nlocation: *(https?://[^/?\s]+)(/|` + contract.ReadyPath + `)?\r\n`)
+	// metricsLinkPattern matches the home page of an exporter.
+	metricsLinkPattern = regexp.MustCompile(`(?i)(href=["']?|\nlocation: *)[./]*metrics\b`)
 )
 
-// URLs returns the addresses of proctable.Listening in the form of upstream_url.
-func URLs(root int, orphans bool) (urls []string) {
+// ListenerURLs returns the addresses of proctable.Listening in the form of upstream_url.
+func ListenerURLs(root int, orphans bool) (urls []string) {
 	for _, l := range proctable.Listening(root, orphans) {
 		if addr := l.Address.Addr().Unmap(); addr.IsUnspecified() {
 			urls = append(urls, "http://"+netip.AddrPortFrom(proctable.Loopback4, l.Address.Port()).String())
@@ -51,13 +51,13 @@ func URLs(root int, orphans bool) (urls []string) {
 
 // ServesApplication reports whether the listener at address speaks HTTP, and does not seem to be a debugger or for metrics.
 func ServesApplication(ctx context.Context, address netip.AddrPort) bool {
-	return !slices.Contains(toolPorts, address.Port()) && identify(ctx, connectAddress(address), new(proxy.Dials)) <= portHTTP2
+	return !slices.Contains(toolPorts, address.Port()) && identifyPort(ctx, connectAddress(address), new(proxy.DialCounter)) <= portHTTP2
 }
 
-// identify finds out what a port of the handler serves. It asks for /metrics, for which most
+// identifyPort finds out what a port of the handler serves. It asks for /metrics, for which most
 // applications do no work, and for / only if it gets metrics.
-func identify(ctx context.Context, address netip.AddrPort, dials *proxy.Dials) portKind {
-	if address.Port() == frontPort {
+func identifyPort(ctx context.Context, address netip.AddrPort, dials *proxy.DialCounter) portKind {
+	if address.Port() == frontProxyPort {
 		if kind, ok := identifyRelay(responseStart(ctx, address, contract.ReadyPath, dials)); ok {
 			return kind
 		}
@@ -75,15 +75,15 @@ func identify(ctx context.Context, address netip.AddrPort, dials *proxy.Dials) p
 		if isMetrics(root) {
 			return portMetrics
 		}
-		if _, status, _ := bytes.Cut(root, []byte(" ")); len(status) == 0 || status[0] > '3' || metricsLink.Match(root) {
-			return portDoubtful
+		if _, status, _ := bytes.Cut(root, []byte(" ")); len(status) == 0 || status[0] > '3' || metricsLinkPattern.Match(root) {
+			return portMaybeMetrics
 		}
 	}
 	switch {
-	case slices.Contains(usualPorts, address.Port()):
-		return portUsual
+	case slices.Contains(wellKnownPorts, address.Port()):
+		return portWellKnown
 	case slices.Contains(toolPorts, address.Port()):
-		return portTool
+		return portDebugTool
 	}
 	return portHTTP
 }
@@ -94,13 +94,13 @@ func identifyRelay(response []byte) (kind portKind, ok bool) {
 	if bytes.Contains(bytes.ToLower(response), []byte(strings.ToLower(contract.HeaderMaxInflight))) {
 		return portLoop, true
 	}
-	to := redirection.FindSubmatch(response)
+	to := redirectPattern.FindSubmatch(response)
 	return portRedirect, to != nil && string(to[1]) != "http://localhost"
 }
 
 // responseStart returns the first bytes that a server sends for a GET request. It waits for them
 // until ctx is done, because a server may listen long before it has loaded its application.
-func responseStart(ctx context.Context, address netip.AddrPort, path string, dials *proxy.Dials) []byte {
+func responseStart(ctx context.Context, address netip.AddrPort, path string, dials *proxy.DialCounter) []byte {
 	dials.Begun.Add(1)
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", address.String())
 	dials.Ended.Add(1)
@@ -116,7 +116,7 @@ func responseStart(ctx context.Context, address netip.AddrPort, path string, dia
 	fmt.Fprintf(c, "GET %s HTTP/1.1\r\n%s\r\nUser-Agent: fwatchdog-port-check\r\nConnection: close\r\n\r\n", path, host)
 	response := make([]byte, maxIdentifyBytes)
 	first, _ := c.Read(response)
-	_ = c.SetReadDeadline(time.Now().Add(identifyRestTimeout))
+	_ = c.SetReadDeadline(time.Now().Add(identifyBodyTimeout))
 	rest, _ := io.ReadFull(c, response[first:])
 	return response[:first+rest]
 }

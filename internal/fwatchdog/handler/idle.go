@@ -11,22 +11,22 @@ import (
 	"github.com/weir-run/weir/internal/fwatchdog/activity"
 )
 
-// idleWatch finds the moment at which a handler in the state Serving may sleep: the end of its idle time, or a call of
+// idleWatcher finds the moment at which a handler in the state Serving may sleep: the end of its idle time, or a call of
 // Preempt. Both lead to the same check.
-type idleWatch struct {
+type idleWatcher struct {
 	s    *Supervisor
-	work *workWatch
+	work *activityWatcher
 	// idle gets a time: the handler may sleep unless it has been used since then. If it stays awake, again gets a value.
 	idle     chan time.Time
 	again    chan struct{}
 	reported map[bool]bool // by Awake.Error
 }
 
-func (s *Supervisor) newIdleWatch(work *workWatch) *idleWatch {
-	return &idleWatch{s: s, work: work, idle: make(chan time.Time), again: make(chan struct{}, 1), reported: map[bool]bool{}}
+func (s *Supervisor) newIdleWatcher(work *activityWatcher) *idleWatcher {
+	return &idleWatcher{s: s, work: work, idle: make(chan time.Time), again: make(chan struct{}, 1), reported: map[bool]bool{}}
 }
 
-func (w *idleWatch) run(ctx context.Context) {
+func (w *idleWatcher) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		pause := w.check(ctx)
 		select {
@@ -39,27 +39,27 @@ func (w *idleWatch) run(ctx context.Context) {
 
 // check returns the time until the next check. A handler that is not ready stays awake, because it would count as ready
 // while it sleeps.
-func (w *idleWatch) check(ctx context.Context) (pause time.Duration) {
+func (w *idleWatcher) check(ctx context.Context) (pause time.Duration) {
 	s := w.s
-	asked, timeout := s.isAsked(), s.IdleTimeout()
+	asked, timeout := s.isPreemptPending(), s.IdleTimeout()
 	left := time.Duration(math.MaxInt64)
 	if timeout > 0 {
-		left = s.idleLeft(timeout)
+		left = s.idleTimeLeft(timeout)
 	}
-	first := s.cfg.startsAgain() && s.history.longest == 0 // the first start lasts until ready_path succeeds too
+	first := s.cfg.mayStartAgain() && s.history.longest == 0 // the first start lasts until ready_path succeeds too
 	if left > 0 && !first && !asked {
 		return left
 	}
-	if status, ok := s.askReadyPath(ctx); !ok {
-		reason := fmt.Sprintf("its %s fails: status %d", contract.Name("ready_path"), status)
-		s.answer(InUse{reason})
+	if status, ok := s.probeReadyPath(ctx); !ok {
+		reason := fmt.Sprintf("its %s fails: status %d", contract.SettingName("ready_path"), status)
+		s.resolvePreempt(InUse{reason})
 		if left <= 0 {
 			w.stayAwake(ctx, SleepBlocked{Reason: "while " + reason})
 		}
 		return recheckInterval
 	}
 	if s.cfg.Draining() {
-		s.answer(InUse{"it is shutting down"})
+		s.resolvePreempt(InUse{"it is shutting down"})
 		return recheckInterval
 	}
 	if first {
@@ -67,41 +67,41 @@ func (w *idleWatch) check(ctx context.Context) (pause time.Duration) {
 		s.restartIdleTime()
 		return 0
 	}
-	if err := s.maySignal(); err != nil {
-		s.answer(InUse{err.Error()})
+	if err := s.checkSignalPermission(); err != nil {
+		s.resolvePreempt(InUse{err.Error()})
 		w.stayAwake(ctx, SleepBlocked{Reason: "because " + err.Error(), Error: true})
-		return maxWorkInterval
+		return maxActivityInterval
 	}
 	began := time.Now()
-	w.work.checkLastMoment(ctx)
-	switch use := w.work.lastFound(); {
-	case use.Kind == activity.Lock:
-		s.answer(InUse{use.Text})
-		return w.work.pause()
+	w.work.checkBeforeSleep(ctx)
+	switch use := w.work.lastBusyReason(); {
+	case use.Kind == activity.KindLock:
+		s.resolvePreempt(InUse{use.Text})
+		return w.work.nextCheckDelay()
 	case asked:
-		w.giveWay(ctx, began.Add(-contract.QuietTime))
+		w.preempt(ctx, began.Add(-contract.MinIdleBeforePreempt))
 	default:
-		w.offerSleep(ctx, time.Now().Add(-s.IdleTimeout()))
+		w.trySleep(ctx, time.Now().Add(-s.IdleTimeout()))
 	}
 	return 0
 }
 
-func (w *idleWatch) giveWay(ctx context.Context, unusedSince time.Time) {
+func (w *idleWatcher) preempt(ctx context.Context, unusedSince time.Time) {
 	s := w.s
 	if s.cfg.HibernateDir != "" {
-		w.offerSleep(ctx, unusedSince)
+		w.trySleep(ctx, unusedSince)
 	}
 	switch {
 	case ctx.Err() != nil: // the next state has the answer
 	case s.usedSince(unusedSince):
-		s.answer(InUse{cmp.Or(w.work.lastFound().Text, "it has just been used")})
+		s.resolvePreempt(InUse{cmp.Or(w.work.lastBusyReason().Text, "it has just been used")})
 	default:
-		s.answer(Unused{})
+		s.resolvePreempt(Unused{})
 	}
 }
 
-// offerSleep returns if the handler stays awake, or when ctx is done.
-func (w *idleWatch) offerSleep(ctx context.Context, unusedSince time.Time) {
+// trySleep returns if the handler stays awake, or when ctx is done.
+func (w *idleWatcher) trySleep(ctx context.Context, unusedSince time.Time) {
 	select {
 	case w.idle <- unusedSince:
 	case <-ctx.Done():
@@ -112,7 +112,7 @@ func (w *idleWatch) offerSleep(ctx context.Context, unusedSince time.Time) {
 	}
 }
 
-func (w *idleWatch) stayAwake(ctx context.Context, e SleepBlocked) {
+func (w *idleWatcher) stayAwake(ctx context.Context, e SleepBlocked) {
 	if !w.reported[e.Error] && ctx.Err() == nil {
 		w.reported[e.Error] = true
 		w.s.cfg.OnEvent(e)
@@ -127,8 +127,8 @@ func (g *gate) usedSince(t time.Time) bool {
 
 func (g *gate) usedSinceLocked(t time.Time) bool { return len(g.requests) > 0 || g.idleSince.After(t) }
 
-// leaveIfIdle changes to Stopping or Pausing unless the handler has been used since t, and reports whether it has changed.
-func (s *Supervisor) leaveIfIdle(t time.Time) bool {
+// stopServingIfIdle changes to Stopping or Pausing unless the handler has been used since t, and reports whether it has changed.
+func (s *Supervisor) stopServingIfIdle(t time.Time) bool {
 	to := Stopping
 	if s.cfg.HibernateDir != "" {
 		to = Pausing
@@ -140,12 +140,12 @@ func (s *Supervisor) leaveIfIdle(t time.Time) bool {
 	idle := !s.usedSinceLocked(t)
 	if idle {
 		s.idleFor = min(s.IdleTimeout(), time.Since(s.idleSince).Round(time.Millisecond))
-		s.enterLocked(to)
+		s.setStateLocked(to)
 	}
 	s.mu.Unlock()
 	if idle {
-		s.report(Change{From: Serving, To: to, Cause: ErrIdle})
-		s.answerFromState()
+		s.report(StateChange{From: Serving, To: to, Cause: ErrIdle})
+		s.resolvePreemptFromState()
 	}
 	return idle
 }

@@ -11,12 +11,12 @@ import (
 	"github.com/weir-run/weir/internal/http/proxy"
 )
 
-// Many servers open their port at once, and respond with 503 while they load. A proxy on frontPort responds with
+// Many servers open their port at once, and respond with 503 while they load. A proxy on frontProxyPort responds with
 // 502 until the application behind it listens.
 
 const (
-	// loadingTime is how long after a start a 503 may mean that. A handler that needs longer needs a ReadyPath.
-	loadingTime = 30 * time.Second
+	// loadingWindow is how long after a start a 503 may mean that. A handler that needs longer needs a ReadyPath.
+	loadingWindow = 30 * time.Second
 	// The pause before a request is repeated doubles from minLoadingPause to maxLoadingPause.
 	minLoadingPause = 10 * time.Millisecond
 	maxLoadingPause = 250 * time.Millisecond
@@ -26,26 +26,26 @@ func isRepeatable(r *http.Request) bool {
 	return (r.Method == http.MethodGet || r.Method == http.MethodHead) && r.ContentLength == 0
 }
 
-func (s *Supervisor) isFront() bool {
+func (s *Supervisor) usesFrontProxy() bool {
 	_, address := s.cfg.Proxy.Address()
-	return strings.HasSuffix(address, fmt.Sprint(":", frontPort))
+	return strings.HasSuffix(address, fmt.Sprint(":", frontProxyPort))
 }
 
-// serveLoading is Proxy.Serve while the handler may be loading. It repeats a GET or HEAD that gets 503. That ends with
+// serveWhileLoading is Proxy.Serve while the handler may be loading. It repeats a GET or HEAD that gets 503. That ends with
 // the first response that only a loaded application gives; redirects often work earlier.
-func (s *Supervisor) serveLoading(until *time.Time, rw Response, r *http.Request, exec, write time.Time) error {
+func (s *Supervisor) serveWhileLoading(until *time.Time, rw Response, r *http.Request, exec, write time.Time) error {
 	repeatable := isRepeatable(r)
 	// The last attempt must have time to pass its 503 on.
 	last := wait.Earlier(*until, wait.Earlier(exec, write)).Add(-2 * maxLoadingPause)
 	began, waited := time.Now(), time.Duration(0)
 	accept := func(status int, _ proxy.ResponseHeader) bool {
-		loads := status == http.StatusServiceUnavailable || status == http.StatusBadGateway && s.isFront()
+		loads := status == http.StatusServiceUnavailable || status == http.StatusBadGateway && s.usesFrontProxy()
 		if !loads && status/100 != 3 || time.Now().After(*until) {
 			s.loadingUntil.CompareAndSwap(until, nil)
 		}
 		final := !loads || !repeatable || time.Now().After(last) || s.cfg.Draining()
 		if final {
-			rw.WaitedForStart(waited)
+			rw.RecordStartWait(waited)
 		}
 		return final
 	}

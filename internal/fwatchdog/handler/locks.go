@@ -11,9 +11,9 @@ import (
 	"github.com/weir-run/weir/internal/host/sockdiag"
 )
 
-// workerTime is how long the workers of a server may take to load after it has opened its port, for their locks to count
+// workerLoadTime is how long the workers of a server may take to load after it has opened its port, for their locks to count
 // as being from the start.
-const workerTime = 10 * time.Second
+const workerLoadTime = 10 * time.Second
 
 // watchLocks notes the locks of a handler that has just started. They matter only for hibernation: a stop releases them.
 // Servers such as gunicorn listen before they load the application, so it waits until connections are accepted.
@@ -22,17 +22,17 @@ func (s *Supervisor) watchLocks(ctx context.Context) {
 		return
 	}
 	inodes := s.ownListeners()
-	for began := time.Now(); isQueued(inodes) && time.Since(began) < workerTime; {
+	for began := time.Now(); hasPendingConnections(inodes) && time.Since(began) < workerLoadTime; {
 		s.cfg.Proxy.Reset() // a single worker would wait for a request on the connection of the probe
-		if wait.For(ctx, max(minProbeInterval, time.Since(began)/readyPathShare)) != nil {
+		if wait.For(ctx, max(minProbeInterval, time.Since(began)/readyPathIntervalDivisor)) != nil {
 			break
 		}
 	}
 	s.locks = activity.WatchLocks(s.cfg.Reaper.Processes())
 }
 
-// isQueued reports whether connections wait to be accepted at one of the listeners.
-func isQueued(inodes []string) (found bool) {
+// hasPendingConnections reports whether connections wait to be accepted at one of the listeners.
+func hasPendingConnections(inodes []string) (found bool) {
 	note := func(inode uint32, queued bool) { found = found || queued && slices.Contains(inodes, fmt.Sprint(inode)) }
 	kernel := new(sockdiag.Client)
 	_ = kernel.EachTCP(true, func(l *sockdiag.TCP) { note(l.Inode, l.Unread > 0) })

@@ -12,8 +12,8 @@ import (
 // Requests are counted, and not memory, because a loaded model looks like a leak.
 
 const (
-	// A process gets up to 1/jitterShare fewer requests, so that replicas do not restart together.
-	jitterShare = 10
+	// A process gets up to 1/jitterDivisor fewer requests, so that replicas do not restart together.
+	jitterDivisor = 10
 	// A restart waits for a job until the job is overdueAge old. If most jobs are slower than that, it also waits for
 	// overdueFactor times the longest one.
 	overdueAge    = 3 * time.Second
@@ -39,7 +39,7 @@ type countedRequests struct {
 	limited, streams int               // limited counts the running jobs that are not light
 	count, allowed   int               // for the present process
 	cutStreams       int               // by the last restart
-	ended            durations         // of the jobs since the restart is due
+	ended            requestDurations  // of the jobs since the restart is due
 	lastWrite        time.Time         // the end of the last job that may have written
 	lightPasses      bool              // in the state Finishing, although no limited job runs
 	othersRestart    bool              // the last request had contract.HeaderDeferRestart
@@ -48,13 +48,13 @@ type countedRequests struct {
 	retry, retryIdle time.Time
 }
 
-// durations describes jobs that the handler has completed.
-type durations struct {
+// requestDurations describes jobs that the handler has completed.
+type requestDurations struct {
 	slow, quick int
 	longest     time.Duration
 }
 
-func (d *durations) add(took time.Duration) {
+func (d *requestDurations) add(took time.Duration) {
 	d.longest = max(d.longest, took)
 	if took > overdueAge {
 		d.slow++
@@ -63,22 +63,22 @@ func (d *durations) add(took time.Duration) {
 	}
 }
 
-// patience returns the age up to which a job may hold the other requests. Usually a slow job ends beside the others, and
+// overdueThreshold returns the age up to which a job may hold the other requests. Usually a slow job ends beside the others, and
 // the restart follows at once. But where slow jobs are the rule, one always runs unless new ones are held.
-func (d *durations) patience() time.Duration {
+func (d *requestDurations) overdueThreshold() time.Duration {
 	if d.slow > max(1, d.quick) {
 		return overdueAge + overdueFactor*d.longest
 	}
 	return overdueAge
 }
 
-// resetCount begins the count for a new process.
-func (s *Supervisor) resetCount() {
+// resetRequestCount begins the count for a new process.
+func (s *Supervisor) resetRequestCount() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.jobs.count, s.jobs.allowed = 0, s.cfg.MaxRequests-rand.N(s.cfg.MaxRequests/jitterShare+1)
+	s.jobs.count, s.jobs.allowed = 0, s.cfg.MaxRequests-rand.N(s.cfg.MaxRequests/jitterDivisor+1)
 	s.jobs.allowed += s.jobs.cutStreams // their clients connect again, and must not cause the next restart
-	s.jobs.cutStreams, s.jobs.ended, s.jobs.deferred = 0, durations{}, false
+	s.jobs.cutStreams, s.jobs.ended, s.jobs.deferred = 0, requestDurations{}, false
 	s.jobs.retry, s.jobs.retryIdle = time.Time{}, time.Time{}
 }
 
@@ -90,10 +90,10 @@ func (s *Supervisor) CountRequest(r *http.Request, light bool) (_ Job, ok bool) 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	l := &s.jobs
-	if passes := light && s.State() == Finishing && (l.limited > 0 || l.lightPasses); s.Holds() && !passes {
+	if passes := light && s.State() == Finishing && (l.limited > 0 || l.lightPasses); s.BlocksRequests() && !passes {
 		return nil, false
 	}
-	j := &job{s: s, light: light, mayWrite: !light || !isRepeatable(r), began: time.Now(), stalled: s.Stalled()}
+	j := &job{s: s, light: light, mayWrite: !light || !isRepeatable(r), began: time.Now(), stalled: s.StalledTime()}
 	l.running[j] = (struct{}{})
 	if !light {
 		l.limited++
@@ -122,7 +122,7 @@ func (j *job) End(abandoned bool) {
 	case !l.remove(j):
 		l.streams--
 	case l.count >= l.allowed && !j.light && !abandoned: // the job may have waited for a request that was held
-		l.ended.add(time.Since(j.began) - (s.Stalled() - j.stalled))
+		l.ended.add(time.Since(j.began) - (s.StalledTime() - j.stalled))
 	}
 	s.finishIfDue()
 }
@@ -154,7 +154,7 @@ func (s *Supervisor) finishIfDue() {
 		return
 	}
 	l.lightPasses = false
-	s.enterLocked(Finishing)
+	s.setStateLocked(Finishing)
 	select {
 	case s.finishing <- struct{}{}:
 	default:
@@ -168,7 +168,7 @@ func (s *Supervisor) defersRestart() bool {
 	defers := l.othersRestart && l.count-l.allowed < s.cfg.MaxRequests-1
 	if defers && !l.deferred {
 		l.deferred = true
-		go s.cfg.OnEvent(Deferral{}) // the log may block
+		go s.cfg.OnEvent(RestartDeferred{}) // the log may block
 	}
 	return defers
 }
@@ -176,7 +176,7 @@ func (s *Supervisor) defersRestart() bool {
 // hasOverdueJob reports whether a job has run too long to hold requests for it. It may even be waiting for one of them,
 // through a gateway or another service, so it keeps half of its time limit. The caller holds mu.
 func (s *Supervisor) hasOverdueJob() bool {
-	limit := s.jobs.ended.patience()
+	limit := s.jobs.ended.overdueThreshold()
 	if s.cfg.JobTimeout > 0 {
 		limit = min(limit, s.cfg.JobTimeout/2)
 	}

@@ -37,9 +37,9 @@ func simulate(t *testing.T, maxRequests int, clients ...client) (restarts int, l
 		a.Handler = s
 		go func() {
 			for t.Context().Err() == nil {
-				s.resetCount()
-				s.change(Change{To: Serving})
-				s.watchCount(t.Context(), nil, make(chan struct{}))
+				s.resetRequestCount()
+				s.changeState(StateChange{To: Serving})
+				s.watchRequestCount(t.Context(), nil, make(chan struct{}))
 				mu.Lock()
 				if time.Now().Before(end) {
 					restarts++
@@ -61,7 +61,7 @@ func simulate(t *testing.T, maxRequests int, clients ...client) (restarts int, l
 					mu.Unlock()
 					time.Sleep(c.takes)
 					if c.leaves {
-						a.Abandon(ticket, false)
+						a.RecordAbandoned(ticket, false)
 					}
 					a.Release(ticket)
 					if c.once {
@@ -85,7 +85,7 @@ func TestSlowRequestsHoldOthersBriefly(t *testing.T) {
 		"a report, now and earlier": {[]client{pages, {takes: 18 * s, once: true}, {from: 19 * s, takes: 35 * s, once: true}}, true},
 		"a long poll":               {[]client{pages, {takes: 30 * s}}, true},
 		"a long poll alone":         {[]client{{takes: s / 100, rest: 70 * s}, {takes: 30 * s}}, true},
-		"a light long poll":         {[]client{pages, {class: admission.Light, takes: 30 * s}}, true},
+		"a light long poll":         {[]client{pages, {class: admission.ClassLight, takes: 30 * s}}, true},
 		"a followed log":            {[]client{pages, {takes: 100 * s, leaves: true}}, true},
 		"jobs of two seconds":       {[]client{pages, {takes: 2 * s}, {from: s, takes: 2 * s}}, true},
 		"overlapping downloads":     {[]client{pages, {takes: 60 * s}, {from: 5 * s, takes: 60 * s}}, false},
@@ -93,7 +93,7 @@ func TestSlowRequestsHoldOthersBriefly(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			restarts, waited, _ := simulate(t, 8, c.clients...)
-			if waited > overdueAge+contract.QuietTime+s || c.restarts && restarts < 3 {
+			if waited > overdueAge+contract.MinIdleBeforePreempt+s || c.restarts && restarts < 3 {
 				t.Errorf("%d restarts, and a request has waited for %s", restarts, waited)
 			}
 		})
@@ -106,22 +106,22 @@ func TestServerWithOnlySlowRequestsRestarts(t *testing.T) {
 		clients = append(clients, client{from: i * 5 * time.Second, takes: (20 + 3*i) * time.Second})
 	}
 	restarts, _, events := simulate(t, 8, clients...)
-	if restarts < 4 || events[LongHold{longHold}] < restarts {
-		t.Errorf("%d restarts, of which %d were reported as long", restarts, events[LongHold{longHold}])
+	if restarts < 4 || events[RestartSlow{slowRestartThreshold}] < restarts {
+		t.Errorf("%d restarts, of which %d were reported as long", restarts, events[RestartSlow{slowRestartThreshold}])
 	}
 }
 
 func TestReconnectingStreamsDoNotUseUpTheNextProcess(t *testing.T) {
 	withRig(t, Config{MaxRequests: 1}, func(t *testing.T, r *rig) {
 		r.pass(Serving)
-		stream := r.request(admission.Limited)
-		r.admission.MarkLasting(&stream.Ticket)
+		stream := r.request(admission.ClassLimited)
+		r.admission.MarkLongLived(&stream.Ticket)
 		<-r.finished
-		r.announceRenewal()
+		r.reportRestart()
 		r.admission.Release(&stream.Ticket)
-		r.resetCount()
+		r.resetRequestCount()
 		r.pass(Serving)
-		r.want(nil, r.request(admission.Limited))
+		r.want(nil, r.request(admission.ClassLimited))
 		if state := r.State(); state != Serving {
 			t.Errorf("the state after the reconnect is %s", state)
 		}

@@ -15,19 +15,19 @@ import (
 )
 
 const (
-	// intruderTime is how long a neighbor may listen at an address that this handler has claimed. Its own fwatchdog
+	// addressConflictTimeout is how long a neighbor may listen at an address that this handler has claimed. Its own fwatchdog
 	// usually notices that, and stops it, much sooner.
-	intruderTime = 10 * time.Second
-	// intruderInterval is the interval of checks meanwhile. Each reads all processes.
-	intruderInterval = 200 * time.Millisecond
+	addressConflictTimeout = 10 * time.Second
+	// addressConflictPollInterval is the interval of checks meanwhile. Each reads all processes.
+	addressConflictPollInterval = 200 * time.Millisecond
 )
 
 var errUnconfirmed = errors.New("the server at the handler's address may be another program")
 
-// neighbors keeps requests from the servers of other replicas on this machine. It is nil without Config.HasNeighbors.
-type neighbors struct {
+// replicaIsolation keeps requests from the servers of other replicas on this machine. It is nil without Config.HasNeighbors.
+type replicaIsolation struct {
 	cfg   *Config
-	claim portlock.Claim
+	claim portlock.AddressLock
 	// confirmed is true once the server at the handler's address is known to be no neighbor's.
 	confirmed atomic.Bool
 	// fixed is the handler's address if a neighbor may want it too. A neighbor can replace a Unix socket, share a port
@@ -35,18 +35,18 @@ type neighbors struct {
 	fixed atomic.Pointer[portlock.Watch]
 }
 
-// newNeighbors also returns nil without a command: such a function is meant to use another's server.
-func newNeighbors(cfg *Config) *neighbors {
+// newReplicaIsolation also returns nil without a command: such a function is meant to use another's server.
+func newReplicaIsolation(cfg *Config) *replicaIsolation {
 	if !cfg.HasNeighbors || len(cfg.Command) == 0 {
 		return nil
 	}
-	n := &neighbors{cfg: cfg}
-	cfg.Proxy.Vet = n.vet
+	n := &replicaIsolation{cfg: cfg}
+	cfg.Proxy.Vet = n.verifyListener
 	return n
 }
 
 // reserve claims the handler's address before its start, if that is known. The error wraps portlock.ErrTaken.
-func (n *neighbors) reserve(ctx context.Context) error {
+func (n *replicaIsolation) reserve(ctx context.Context) error {
 	if n == nil || n.cfg.FindPort && n.cfg.OnlyPort == 0 {
 		return nil
 	}
@@ -55,18 +55,18 @@ func (n *neighbors) reserve(ctx context.Context) error {
 		address = fmt.Sprint("localhost:", n.cfg.OnlyPort)
 	}
 	if err := n.claim.Reserve(ctx, portlock.Resolve(ctx, network, address)); err != nil {
-		return taken(address)
+		return addressTakenError(address)
 	}
 	return nil
 }
 
-func taken(address string) error {
+func addressTakenError(address string) error {
 	return fmt.Errorf("the handler's address %s is %w", address, portlock.ErrTaken)
 }
 
-// confirm returns nil if a server listens at the handler's address, and is no neighbor's. An error that wraps
+// confirmOwnListener returns nil if a server listens at the handler's address, and is no neighbor's. An error that wraps
 // portlock.ErrTaken is final.
-func (n *neighbors) confirm(ctx context.Context) error {
+func (n *replicaIsolation) confirmOwnListener(ctx context.Context) error {
 	if n == nil {
 		return nil
 	}
@@ -76,11 +76,11 @@ func (n *neighbors) confirm(ctx context.Context) error {
 	}
 	network, address := n.cfg.Proxy.Address()
 	resolved := portlock.Resolve(ctx, network, address)
-	if err := n.claim.Take(resolved); err != nil {
-		return taken(address)
+	if err := n.claim.Lock(resolved); err != nil {
+		return addressTakenError(address)
 	}
 	watch := &portlock.Watch{Address: resolved}
-	_, waited, err := n.awaitIntruder(ctx, watch)
+	_, waited, err := n.awaitAddressFree(ctx, watch)
 	if err != nil {
 		return err
 	}
@@ -95,40 +95,40 @@ func (n *neighbors) confirm(ctx context.Context) error {
 }
 
 // isFixed is false for a port that weir has chosen for this replica alone.
-func (n *neighbors) isFixed(address string) bool {
+func (n *replicaIsolation) isFixed(address string) bool {
 	return n.cfg.OnlyPort != 0 || !strings.HasSuffix(address, ":"+settings.Environ(n.cfg.Environ)["PORT"])
 }
 
-// vet is proxy.Proxy.Vet.
-func (n *neighbors) vet(ctx context.Context) (holds func() bool, err error) {
+// verifyListener is proxy.Proxy.Vet.
+func (n *replicaIsolation) verifyListener(ctx context.Context) (holds func() bool, err error) {
 	if !n.confirmed.Load() {
 		return nil, errUnconfirmed
 	}
 	if watch := n.fixed.Load(); watch != nil {
-		holds, _, err = n.awaitIntruder(ctx, watch)
+		holds, _, err = n.awaitAddressFree(ctx, watch)
 	}
 	return holds, err
 }
 
-// awaitIntruder is watch.Check that waits until no neighbor listens.
-func (n *neighbors) awaitIntruder(ctx context.Context, watch *portlock.Watch) (holds func() bool, waited bool, err error) {
-	for deadline := time.Now().Add(intruderTime); ; waited = true {
+// awaitAddressFree is watch.Check that waits until no neighbor listens.
+func (n *replicaIsolation) awaitAddressFree(ctx context.Context, watch *portlock.Watch) (holds func() bool, waited bool, err error) {
+	for deadline := time.Now().Add(addressConflictTimeout); ; waited = true {
 		holds, err = watch.Check()
 		if err == nil {
 			return holds, waited, nil
 		}
 		if time.Now().After(deadline) {
 			_, address := n.cfg.Proxy.Address()
-			return nil, true, taken(address)
+			return nil, true, addressTakenError(address)
 		}
-		if err := wait.For(ctx, intruderInterval); err != nil {
+		if err := wait.For(ctx, addressConflictPollInterval); err != nil {
 			return nil, true, err
 		}
 	}
 }
 
 // release is for a handler whose processes have ended.
-func (n *neighbors) release() {
+func (n *replicaIsolation) release() {
 	if n != nil {
 		n.confirmed.Store(false)
 		n.fixed.Store(nil)
@@ -138,7 +138,7 @@ func (n *neighbors) release() {
 
 // probe returns nil if the handler itself accepts connections.
 func (s *Supervisor) probe(ctx context.Context) error {
-	if err := s.neighbors.confirm(ctx); err != nil {
+	if err := s.neighbors.confirmOwnListener(ctx); err != nil {
 		return err
 	}
 	return s.cfg.Proxy.Probe(ctx)

@@ -28,7 +28,7 @@ func (s *Supervisor) busyWithin() time.Duration {
 	return cmp.Or(time.Duration(s.idleTime.Load()), s.cfg.BusyWithin)
 }
 
-// recheckIdle ends the pause of the idleWatch.
+// recheckIdle ends the pause of the idleWatcher.
 func (s *Supervisor) recheckIdle() {
 	select {
 	case s.recheck <- struct{}{}:
@@ -44,23 +44,23 @@ type preemptRequest struct {
 	standing Event
 }
 
-// Preempt checks the handler as if its idle time was contract.QuietTime, and returns at once. The answer is InUse,
-// Unused, Hibernation, StillHibernates or NoHibernation. All calls before an answer share that answer.
+// Preempt checks the handler as if its idle time was contract.MinIdleBeforePreempt, and returns at once. The answer is InUse,
+// Unused, Hibernation, StillHibernates or HibernationRefused. All calls before an answer share that answer.
 func (s *Supervisor) Preempt() {
 	s.question.mu.Lock()
 	s.question.open = true
 	s.question.mu.Unlock()
-	s.answerFromState()
+	s.resolvePreemptFromState()
 }
 
-func (s *Supervisor) isAsked() bool {
+func (s *Supervisor) isPreemptPending() bool {
 	s.question.mu.Lock()
 	defer s.question.mu.Unlock()
 	return s.question.open
 }
 
-// answerFromState answers an open question, or passes it to the idleWatch. It follows each change of the state.
-func (s *Supervisor) answerFromState() {
+// resolvePreemptFromState answers an open question, or passes it to the idleWatcher. It follows each change of the state.
+func (s *Supervisor) resolvePreemptFromState() {
 	q := &s.question
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -73,44 +73,44 @@ func (s *Supervisor) answerFromState() {
 	case state == Serving:
 		s.recheckIdle()
 	case state.Paused():
-		s.answerLocked(q.standing)
+		s.resolvePreemptLocked(q.standing)
 	case state == Exited:
-		s.answerLocked(Unused{})
+		s.resolvePreemptLocked(Unused{})
 	case state == Finishing:
-		s.answerLocked(InUse{"it is about to restart"})
+		s.resolvePreemptLocked(InUse{"it is about to restart"})
 	case state == Starting, s.current().wanted.Err() != nil:
-		s.answerLocked(InUse{"it is starting"})
+		s.resolvePreemptLocked(InUse{"it is starting"})
 	default:
-		s.answerLocked(Unused{})
+		s.resolvePreemptLocked(Unused{})
 	}
 }
 
-// answer reports e if there is an open question.
-func (s *Supervisor) answer(e Event) {
+// resolvePreempt reports e if there is an open question.
+func (s *Supervisor) resolvePreempt(e Event) {
 	s.question.mu.Lock()
 	defer s.question.mu.Unlock()
-	s.answerLocked(e)
+	s.resolvePreemptLocked(e)
 }
 
-func (s *Supervisor) answerLocked(e Event) {
+func (s *Supervisor) resolvePreemptLocked(e Event) {
 	if s.question.open && e != nil {
 		s.question.open = false
 		s.cfg.OnEvent(e)
 	}
 }
 
-// announce reports e in any case, and takes it for the answer to an open question.
-func (s *Supervisor) announce(e Event) {
+// reportAndResolvePreempt reports e in any case, and takes it for the answer to an open question.
+func (s *Supervisor) reportAndResolvePreempt(e Event) {
 	s.question.mu.Lock()
 	defer s.question.mu.Unlock()
 	s.question.open = false
 	s.cfg.OnEvent(e)
 }
 
-// answerFromNowOn makes e the answer for as long as the state is Hibernated.
-func (s *Supervisor) answerFromNowOn(e Event) {
+// setHibernatedPreemptResult makes e the answer for as long as the state is Hibernated.
+func (s *Supervisor) setHibernatedPreemptResult(e Event) {
 	s.question.mu.Lock()
 	defer s.question.mu.Unlock()
 	s.question.standing = e
-	s.answerLocked(e)
+	s.resolvePreemptLocked(e)
 }

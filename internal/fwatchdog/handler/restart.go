@@ -14,15 +14,15 @@ import (
 // For all other work, it is postponed.
 
 const (
-	finishInterval = 10 * time.Millisecond
+	finishPollInterval = 10 * time.Millisecond
 	// How long requests are held for endless streams, and for work in the background.
-	streamTime     = 5 * time.Second
-	backgroundTime = 10 * time.Second
-	// longHold is when a LongHold is reported.
-	longHold = 10 * time.Second
-	// After a postponement, the handler serves for retryFactor times as long as it has held requests, and at least minRetry.
-	retryFactor = 5
-	minRetry    = time.Second
+	restartStreamTimeout     = 5 * time.Second
+	restartBackgroundTimeout = 10 * time.Second
+	// slowRestartThreshold is when a RestartSlow is reported.
+	slowRestartThreshold = 10 * time.Second
+	// After a postponement, the handler serves for restartRetryFactor times as long as it has held requests, and at least minRestartRetryDelay.
+	restartRetryFactor   = 5
+	minRestartRetryDelay = time.Second
 )
 
 var (
@@ -31,8 +31,8 @@ var (
 	errDeferred = errors.New("other replicas restart")
 )
 
-// watchCount closes finished when a handler in the state Finishing may be stopped. No request can reach it by then.
-func (s *Supervisor) watchCount(ctx context.Context, work *workWatch, finished chan<- struct{}) {
+// watchRequestCount closes finished when a handler in the state Finishing may be stopped. No request can reach it by then.
+func (s *Supervisor) watchRequestCount(ctx context.Context, work *activityWatcher, finished chan<- struct{}) {
 	var reported bool
 	for {
 		select {
@@ -43,9 +43,9 @@ func (s *Supervisor) watchCount(ctx context.Context, work *workWatch, finished c
 		if s.State() != Finishing { // the signal was for an earlier process
 			continue
 		}
-		s.answerFromState()
-		report := time.AfterFunc(longHold, func() { s.cfg.OnEvent(LongHold{longHold}) })
-		err := s.finish(ctx, work)
+		s.resolvePreemptFromState()
+		report := time.AfterFunc(slowRestartThreshold, func() { s.cfg.OnEvent(RestartSlow{slowRestartThreshold}) })
+		err := s.awaitWorkFinished(ctx, work)
 		report.Stop()
 		if ctx.Err() != nil {
 			return
@@ -54,7 +54,7 @@ func (s *Supervisor) watchCount(ctx context.Context, work *workWatch, finished c
 			close(finished)
 			return
 		}
-		s.postpone(err)
+		s.postponeRestart(err)
 		if !reported && err != errDraining && err != errDeferred {
 			reported = true
 			s.cfg.OnEvent(RestartPostponed{err})
@@ -62,28 +62,28 @@ func (s *Supervisor) watchCount(ctx context.Context, work *workWatch, finished c
 	}
 }
 
-// finish waits for the end of the handler's work, or returns why requests must not be held any longer.
-func (s *Supervisor) finish(ctx context.Context, work *workWatch) error {
-	if err := s.maySignal(); err != nil {
+// awaitWorkFinished waits for the end of the handler's work, or returns why requests must not be held any longer.
+func (s *Supervisor) awaitWorkFinished(ctx context.Context, work *activityWatcher) error {
+	if err := s.checkSignalPermission(); err != nil {
 		return err
 	}
 	if !s.cfg.MeasureWork {
-		return s.awaitJobs(ctx, contract.QuietTime)
+		return s.awaitJobs(ctx, contract.MinIdleBeforePreempt)
 	}
 	var deadline time.Time
 	for {
-		if err := s.awaitJobs(ctx, contract.QuietTime-restTime); err != nil {
+		if err := s.awaitJobs(ctx, contract.MinIdleBeforePreempt-minIdleBeforeSleep); err != nil {
 			return err
 		}
-		deadline = wait.Earlier(deadline, time.Now().Add(backgroundTime))
-		use := work.measure(ctx, restTime)
+		deadline = wait.Earlier(deadline, time.Now().Add(restartBackgroundTimeout))
+		use := work.measure(ctx, minIdleBeforeSleep)
 		if use.Kind == "" {
-			return s.awaitJobs(ctx, contract.QuietTime)
+			return s.awaitJobs(ctx, contract.MinIdleBeforePreempt)
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("%s (to restart it regardless, set %s=false)", use.Text, contract.Name("awake_while_busy"))
+			return fmt.Errorf("%s (to restart it regardless, set %s=false)", use.Text, contract.SettingName("awake_while_busy"))
 		}
-		s.passLight(ctx)
+		s.admitLightRequests(ctx)
 	}
 }
 
@@ -92,7 +92,7 @@ func (s *Supervisor) awaitJobs(ctx context.Context, quiet time.Duration) error {
 	for {
 		s.mu.Lock()
 		l, overdue, deferred := &s.jobs, s.hasOverdueJob(), s.defersRestart()
-		done := len(l.running) == 0 && time.Since(l.lastWrite) >= quiet && (l.streams == 0 || time.Since(s.entered) >= streamTime)
+		done := len(l.running) == 0 && time.Since(l.lastWrite) >= quiet && (l.streams == 0 || time.Since(s.entered) >= restartStreamTimeout)
 		s.mu.Unlock()
 		switch {
 		case s.cfg.Draining():
@@ -104,14 +104,14 @@ func (s *Supervisor) awaitJobs(ctx context.Context, quiet time.Duration) error {
 		case done:
 			return nil
 		}
-		if err := wait.For(ctx, finishInterval); err != nil {
+		if err := wait.For(ctx, finishPollInterval); err != nil {
 			return err
 		}
 	}
 }
 
-// passLight admits light requests between two measurements. During a measurement, they would look like work.
-func (s *Supervisor) passLight(ctx context.Context) {
+// admitLightRequests admits light requests between two measurements. During a measurement, they would look like work.
+func (s *Supervisor) admitLightRequests(ctx context.Context) {
 	set := func(passes bool) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -119,32 +119,32 @@ func (s *Supervisor) passLight(ctx context.Context) {
 	}
 	set(true)
 	s.fail(s.current(), nil) // the waiting requests ask again
-	_ = wait.For(ctx, lastLook)
+	_ = wait.For(ctx, finalMeasurePeriod)
 	set(false)
 }
 
-// postpone sends the waiting requests to the old process.
-func (s *Supervisor) postpone(cause error) {
+// postponeRestart sends the waiting requests to the old process.
+func (s *Supervisor) postponeRestart(cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.jobs.retry = time.Now().Add(max(minRetry, retryFactor*time.Since(s.entered)))
+	s.jobs.retry = time.Now().Add(max(minRestartRetryDelay, restartRetryFactor*time.Since(s.entered)))
 	if cause != errOverdue {
 		s.jobs.retryIdle = s.jobs.retry
 	}
-	s.enterLocked(Serving)
+	s.setStateLocked(Serving)
 }
 
-// stopForRenewal stops a handler that has finished. It does not become Asleep, so it need not ask for room again.
-func (s *Supervisor) stopForRenewal(ctx context.Context) {
-	s.announceRenewal()
-	s.Want()
+// stopForRestart stops a handler that has finished. It does not become Asleep, so it need not ask for room again.
+func (s *Supervisor) stopForRestart(ctx context.Context) {
+	s.reportRestart()
+	s.RequestStart()
 	s.resumed.Store(nil)
 	s.history.restartCause = ErrMaxRequests
-	s.change(Change{To: Stopping, Cause: ErrMaxRequests})
-	s.retire(ctx)
+	s.changeState(StateChange{To: Stopping, Cause: ErrMaxRequests})
+	s.stopGracefully(ctx)
 }
 
-func (s *Supervisor) announceRenewal() {
+func (s *Supervisor) reportRestart() {
 	s.mu.Lock()
 	s.jobs.cutStreams = s.jobs.streams
 	e := Restart{Requests: s.jobs.count, Streams: s.jobs.streams}

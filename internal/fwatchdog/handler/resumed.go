@@ -20,17 +20,17 @@ const (
 	// That moment lasts for resumeChecks times resumeInterval. puma looks at its workers every five seconds.
 	resumeChecks   = 4
 	resumeInterval = 1500 * time.Millisecond
-	// reopenTime is how long a request that has broken then waits for the server to listen again.
-	reopenTime = 20 * time.Second
-	// maxBreaks limits how often it is sent, because it may be the cause.
-	maxBreaks = 2
+	// relistenTimeout is how long a request that has broken then waits for the server to listen again.
+	relistenTimeout = 20 * time.Second
+	// maxResendAttempts limits how often it is sent, because it may be the cause.
+	maxResendAttempts = 2
 )
 
-// ErrRepeat means that a request has got no response, and should wait for the next start of the handler.
-var ErrRepeat = errors.New("the handler is being started again")
+// ErrRetryAfterRestart means that a request has got no response, and should wait for the next start of the handler.
+var ErrRetryAfterRestart = errors.New("the handler is being started again")
 
-// watchResumed reports which of the processes end right after their hibernation.
-func (s *Supervisor) watchResumed(ctx context.Context, processes []proctable.Process) {
+// watchAfterResume reports which of the processes end right after their hibernation.
+func (s *Supervisor) watchAfterResume(ctx context.Context, processes []proctable.Process) {
 	defer s.resumed.Store(nil)
 	for range resumeChecks {
 		if wait.For(ctx, resumeInterval) != nil && s.State() != Pausing || s.cfg.Draining() {
@@ -54,9 +54,9 @@ func (s *Supervisor) watchResumed(ctx context.Context, processes []proctable.Pro
 	}
 }
 
-// sendResumed is send for a request that may be repeated if it gets no response.
-func (s *Supervisor) sendResumed(rw Response, r *http.Request, exec, write time.Time) error {
-	last := wait.Earlier(time.Now().Add(reopenTime), wait.Earlier(exec, write)).Add(-2 * maxLoadingPause)
+// sendAfterResume is send for a request that may be repeated if it gets no response.
+func (s *Supervisor) sendAfterResume(rw Response, r *http.Request, exec, write time.Time) error {
+	last := wait.Earlier(time.Now().Add(relistenTimeout), wait.Earlier(exec, write)).Add(-2 * maxLoadingPause)
 	breaks := 0
 	for pause := minLoadingPause; ; pause = min(2*pause, maxLoadingPause) {
 		err := s.send(rw, r, exec, write)
@@ -66,14 +66,14 @@ func (s *Supervisor) sendResumed(rw Response, r *http.Request, exec, write time.
 		} else if !errors.Is(err, proxy.ErrUnreachable) {
 			return err
 		}
-		if rw.Begun() || breaks == maxBreaks || time.Now().After(last) {
+		if rw.ResponseStarted() || breaks == maxResendAttempts || time.Now().After(last) {
 			return err
 		}
 		if wait.For(r.Context(), pause) != nil || s.cfg.Draining() {
 			return err
 		}
-		if s.Holds() {
-			return ErrRepeat
+		if s.BlocksRequests() {
+			return ErrRetryAfterRestart
 		}
 	}
 }

@@ -24,8 +24,8 @@ const (
 	// for slow ones, because a request is waiting.
 	wakeProbeInterval = 4 * time.Millisecond
 	// A request for ready_path costs the handler more, and often a log line. So that interval grows to
-	// 1/readyPathShare of the time since the start.
-	readyPathShare = 100
+	// 1/readyPathIntervalDivisor of the time since the start.
+	readyPathIntervalDivisor = 100
 	// probeGrace is how long the stop waits for health checks and scrapes that are in the handler.
 	probeGrace = time.Second
 	// recheckInterval is the interval of checks of a handler that may not sleep yet.
@@ -36,10 +36,10 @@ const (
 	// so it stays far below their timeout.
 	minRetryPause = 250 * time.Millisecond
 	maxRetryPause = 4 * time.Second
-	// A start is given up when requests stop waiting for it, or after unlimitedWakeTime if they never do, but
-	// not before startTimeFactor times the longest start so far.
-	unlimitedWakeTime = 10 * time.Minute
-	startTimeFactor   = 3
+	// A start is given up when requests stop waiting for it, or after fallbackWakeTimeout if they never do, but
+	// not before startTimeoutFactor times the longest start so far.
+	fallbackWakeTimeout = 10 * time.Minute
+	startTimeoutFactor  = 3
 )
 
 // startHistory is what earlier starts have shown about the handler.
@@ -59,33 +59,33 @@ type startHistory struct {
 	crashed      bool  // the last stop was for a Crash, or for a handler that was Stuck
 }
 
-// askReadyPath accepts every 2xx, as do the probes that get this status from /_/ready.
-func (s *Supervisor) askReadyPath(ctx context.Context) (status int, ok bool) {
+// probeReadyPath accepts every 2xx, as do the probes that get this status from /_/ready.
+func (s *Supervisor) probeReadyPath(ctx context.Context) (status int, ok bool) {
 	if s.cfg.ReadyPath == nil {
 		return http.StatusOK, true
 	}
-	if s.BeginCheck() { // the work for this request must not keep the handler awake
-		defer s.EndCheck()
+	if s.BeginProbe() { // the work for this request must not keep the handler awake
+		defer s.EndProbe()
 	}
 	status = s.cfg.ReadyPath(ctx)
 	return status, status/100 == 2
 }
 
-func (s *Supervisor) awaitChecks(ctx context.Context) {
-	for s.checking() && time.Since(s.since) < probeGrace && wait.For(ctx, time.Millisecond) == nil {
+func (s *Supervisor) awaitProbes(ctx context.Context) {
+	for s.probeInProgress() && time.Since(s.since) < probeGrace && wait.For(ctx, time.Millisecond) == nil {
 	}
 }
 
 // sleep takes an idle handler from Stopping to Asleep.
 func (s *Supervisor) sleep(ctx context.Context) {
-	s.retire(ctx)
-	s.change(Change{To: Asleep, Cause: ErrIdle})
+	s.stopGracefully(ctx)
+	s.changeState(StateChange{To: Asleep, Cause: ErrIdle})
 }
 
-// retire stops a handler that has not failed.
-func (s *Supervisor) retire(ctx context.Context) {
-	s.awaitChecks(ctx)
-	s.history.notePorts(s.launch.finder)
+// stopGracefully stops a handler that has not failed.
+func (s *Supervisor) stopGracefully(ctx context.Context) {
+	s.awaitProbes(ctx)
+	s.history.recordPorts(s.launch.finder)
 	s.history.pause, s.history.crashed = 0, false
 	s.removeHandler(ctx, s.cfg.IdleGrace)
 }
@@ -117,11 +117,11 @@ func (s *Supervisor) wakeForRequests(ctx context.Context) error {
 			return ctx.Err()
 		}
 		switch {
-		case s.State() == Stopping: // see stopForRenewal and stopAfterFault
-			s.change(Change{To: Waking, Cause: s.history.restartCause})
+		case s.State() == Stopping: // see stopForRestart and stopAfterFault
+			s.changeState(StateChange{To: Waking, Cause: s.history.restartCause})
 			s.stalls.run(true) // wake has a limit of its own
-		case s.awaitRoomToStart(ctx):
-			s.change(Change{To: Waking})
+		case s.awaitStartAdmission(ctx):
+			s.changeState(StateChange{To: Waking})
 		default:
 			continue
 		}
@@ -132,7 +132,7 @@ func (s *Supervisor) wakeForRequests(ctx context.Context) error {
 		if err == nil {
 			s.history.longest, s.history.givenUp = max(s.history.longest, time.Since(s.since)), 0
 			if s.cfg.ReadyPath == nil || s.history.crashed { // it was also ready before its crash
-				s.unconfirmedStart.Store(newAttempt())
+				s.unconfirmedStart.Store(newStartAttempt())
 			} else {
 				s.failure.Store(nil)
 			}
@@ -147,18 +147,18 @@ func (s *Supervisor) wakeForRequests(ctx context.Context) error {
 }
 
 // failWake fails the requests of a, and returns in the state Asleep when the next start may begin.
-func (s *Supervisor) failWake(ctx context.Context, a *attempt, cause error) {
+func (s *Supervisor) failWake(ctx context.Context, a *startAttempt, cause error) {
 	s.history.pause = min(max(2*s.history.pause, minRetryPause), maxRetryPause)
 	cause = fmt.Errorf("%w: %v", ErrWakeFailed, cause)
-	s.noteFailure(cause)
-	s.change(Change{To: Stopping, Cause: cause, Pause: s.history.pause})
+	s.recordFailure(cause)
+	s.changeState(StateChange{To: Stopping, Cause: cause, Pause: s.history.pause})
 	s.fail(a, cause)
 	if s.history.crashed {
 		s.removeHandler(ctx, s.cfg.FaultGrace)
 	} else {
 		s.removeHandler(ctx, s.cfg.IdleGrace)
 	}
-	s.change(Change{To: Asleep, Cause: cause})
+	s.changeState(StateChange{To: Asleep, Cause: cause})
 	_ = wait.For(ctx, s.history.pause) // the caller checks ctx
 }
 
@@ -177,21 +177,21 @@ func (s *Supervisor) blockedPortHint() string {
 		return ""
 	}
 	return fmt.Sprintf(" (its address %s is in use. Unless a server sets SO_REUSEADDR, closed connections block its port for a minute: "+
-		"set that option, or listen on $PORT without "+contract.Name("upstream_url")+")", address)
+		"set that option, or listen on $PORT without "+contract.SettingName("upstream_url")+")", address)
 }
 
 // wake starts the handler, and waits until it is ready.
 func (s *Supervisor) wake(ctx context.Context) error {
-	limit := max(cmp.Or(s.cfg.WakeTimeout, unlimitedWakeTime), startTimeFactor*max(s.history.longest, s.history.givenUp))
+	limit := max(cmp.Or(s.cfg.WakeTimeout, fallbackWakeTimeout), startTimeoutFactor*max(s.history.longest, s.history.givenUp))
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	missing := "it accepted no connections"
 	err := s.start(ctx, wakeProbeInterval)
 	if err == nil { // at the first start, readiness probes keep requests away until then
-		missing, err = "its "+contract.Name("ready_path")+" did not return 200", s.awaitReadyPath(ctx)
+		missing, err = "its "+contract.SettingName("ready_path")+" did not return 200", s.awaitReadyPath(ctx)
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
-		s.history.givenUp = min(limit, unlimitedWakeTime) // the handler may only have become slower
+		s.history.givenUp = min(limit, fallbackWakeTimeout) // the handler may only have become slower
 		return fmt.Errorf("%s within %s", missing, limit.Round(time.Millisecond))
 	}
 	return err
@@ -199,19 +199,19 @@ func (s *Supervisor) wake(ctx context.Context) error {
 
 func (s *Supervisor) awaitReadyPath(ctx context.Context) error {
 	for {
-		if _, ok := s.askReadyPath(ctx); ok {
+		if _, ok := s.probeReadyPath(ctx); ok {
 			return nil
 		}
-		if err := cmp.Or(s.exitedEarly(), wait.For(ctx, max(wakeProbeInterval, time.Since(s.since)/readyPathShare))); err != nil {
+		if err := cmp.Or(s.exitedEarly(), wait.For(ctx, max(wakeProbeInterval, time.Since(s.since)/readyPathIntervalDivisor))); err != nil {
 			return err
 		}
 		s.findPort(ctx)
 	}
 }
 
-// notePorts remembers the choice of f, which may be nil, unless the server's port may be another one.
-func (h *startHistory) notePorts(f *portFinder) {
-	if f == nil || f.closed() || f.chosen.random && slices.ContainsFunc(f.sorted(), func(p *handlerPort) bool { return p.kind == portSilent || f.chosen.below(p) }) {
+// recordPorts remembers the choice of f, which may be nil, unless the server's port may be another one.
+func (h *startHistory) recordPorts(f *portFinder) {
+	if f == nil || f.closed() || f.chosen.random && slices.ContainsFunc(f.sorted(), func(p *handlerPort) bool { return p.kind == portUnresponsive || f.chosen.isDescendantOf(p) }) {
 		return
 	}
 	h.fixed = !f.chosen.random
@@ -221,5 +221,5 @@ func (h *startHistory) notePorts(f *portFinder) {
 	} else if chosen != h.port {
 		h.port = 0
 	}
-	h.others = slices.DeleteFunc(slices.Clone(f.side), f.isRandom)
+	h.others = slices.DeleteFunc(slices.Clone(f.side), f.isEphemeral)
 }

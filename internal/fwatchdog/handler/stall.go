@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// Stalled returns the total time in which the handler could not start, because its processes were being stopped or renewed,
+// StalledTime returns the total time in which the handler could not start, because its processes were being stopped or renewed,
 // or it waited for room. That time does not count towards the timeouts of waiting requests.
-func (s *Supervisor) Stalled() time.Duration { return s.stalls.total() }
+func (s *Supervisor) StalledTime() time.Duration { return s.stalls.total() }
 
 // Restarting reports whether requests wait because of Config.MaxRequests, a Crash, or a handler that is Stuck.
 func (s *Supervisor) Restarting() bool { return s != nil && s.restarts.runs() }

@@ -42,7 +42,7 @@ func (s State) String() string {
 	}[s]
 }
 
-func (s State) holds() bool { return s != Serving && s != Exited }
+func (s State) blocksRequests() bool { return s != Serving && s != Exited }
 
 // Paused reports whether the same processes continue if Serving follows.
 func (s State) Paused() bool { return s == Pausing || s == Hibernated }
@@ -72,34 +72,34 @@ func (e *ExitError) Error() string { return "handler exited: " + e.Text }
 // Event is what a Supervisor reports.
 type Event interface{ event() }
 
-func (Change) event()               {}
-func (Launch) event()               {}
+func (StateChange) event()          {}
+func (CommandLaunched) event()      {}
 func (PortChosen) event()           {}
-func (Ambiguity) event()            {}
+func (PortAmbiguous) event()        {}
 func (StartSlow) event()            {}
-func (NoPort) event()               {}
-func (Kill) event()                 {}
+func (NoPortChosen) event()         {}
+func (HandlerKilled) event()        {}
 func (Busy) event()                 {}
 func (SleepBlocked) event()         {}
 func (Hibernation) event()          {}
 func (Resumption) event()           {}
-func (NoHibernation) event()        {}
+func (HibernationRefused) event()   {}
 func (ProcessesLost) event()        {}
 func (InUse) event()                {}
 func (Unused) event()               {}
 func (StillHibernates) event()      {}
 func (Restart) event()              {}
 func (RestartPostponed) event()     {}
-func (Deferral) event()             {}
-func (LongHold) event()             {}
+func (RestartDeferred) event()      {}
+func (RestartSlow) event()          {}
 func (OutOfMemory) event()          {}
 func (Crash) event()                {}
 func (Stuck) event()                {}
 func (BackgroundStart) event()      {}
 func (BackgroundStartEnded) event() {}
 
-// Change is a change of the state. Requests that wait for it continue only after it has been reported.
-type Change struct {
+// StateChange is a change of the state. Requests that wait for it continue only after it has been reported.
+type StateChange struct {
 	From, To State
 	Took     time.Duration // the time in From
 	// Cause is ErrIdle or wraps ErrWakeFailed for Stopping and Asleep, and is the reason for Exited. From a pause,
@@ -109,8 +109,8 @@ type Change struct {
 	Pause time.Duration // the least time until the next start
 }
 
-// Launch precedes each start of the command. Port is its PORT, or 0 if its address is configured.
-type Launch struct{ Port uint16 }
+// CommandLaunched precedes each start of the command. Port is its PORT, or 0 if its address is configured.
+type CommandLaunched struct{ Port uint16 }
 
 // PortChosen reports the port that gets the requests. It is repeated when the handler opens Others.
 type PortChosen struct {
@@ -118,8 +118,8 @@ type PortChosen struct {
 	Others  string
 }
 
-// Ambiguity follows a Choice once if the Other port serves an application too.
-type Ambiguity struct{ Chosen, Other netip.AddrPort }
+// PortAmbiguous follows a Choice once if the Other port serves an application too.
+type PortAmbiguous struct{ Chosen, Other netip.AddrPort }
 
 // StartSlow reports that the handler does not accept connections After its start, and again each time that has doubled.
 type StartSlow struct {
@@ -130,15 +130,15 @@ type StartSlow struct {
 	Sockets   []string // the URLs of its Unix sockets, which many programs open long before their port
 }
 
-// NoPort reports that the handler has failed before one of its ports was chosen.
-type NoPort struct{}
+// NoPortChosen reports that the handler has failed before one of its ports was chosen.
+type NoPortChosen struct{}
 
-// Kill reports that the stop signal has not ended the handler in time.
-type Kill struct{ Grace time.Duration }
+// HandlerKilled reports that the stop signal has not ended the handler in time.
+type HandlerKilled struct{ Grace time.Duration }
 
 // Busy reports that the handler's Use has another kind, or has become Overdue. Use is zero when the work has ended.
 type Busy struct {
-	activity.Use
+	activity.BusyReason
 	Since   time.Time // when a request last began or ended
 	Overdue bool      // Since was at least Config.BusyWithin ago
 }
@@ -181,11 +181,11 @@ type Restart struct{ Requests, Streams int }
 // RestartPostponed reports the first time that a Renewal has to wait. Reason can follow "because".
 type RestartPostponed struct{ Reason error }
 
-// Deferral reports that a Renewal is due, and waits for the restarts of other replicas.
-type Deferral struct{}
+// RestartDeferred reports that a Renewal is due, and waits for the restarts of other replicas.
+type RestartDeferred struct{}
 
-// LongHold reports that a Renewal has held requests for that long, and still waits for the handler's work.
-type LongHold struct{ For time.Duration }
+// RestartSlow reports that a Renewal has held requests for that long, and still waits for the handler's work.
+type RestartSlow struct{ For time.Duration }
 
 // Crash reports that a handler in the state Serving has exited by itself. It precedes the Change.
 type Crash struct {
@@ -205,5 +205,5 @@ type BackgroundStart struct{}
 // BackgroundStartEnded ends Unasked: a request waits now, or the call has returned. It may be repeated.
 type BackgroundStartEnded struct{}
 
-// NoHibernation reports why an idle handler is stopped instead.
-type NoHibernation struct{ Err error }
+// HibernationRefused reports why an idle handler is stopped instead.
+type HibernationRefused struct{ Err error }

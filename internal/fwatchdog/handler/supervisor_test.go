@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 type supervised struct {
 	*Supervisor
 	mu      sync.Mutex
-	changes []Change
+	changes []StateChange
 }
 
 func supervise(t *testing.T, cfg Config) (*supervised, <-chan error) {
@@ -49,7 +49,7 @@ func supervise(t *testing.T, cfg Config) (*supervised, <-chan error) {
 		cfg.CopyOutput = func(_ string, from *os.File) { _, _ = io.Copy(io.Discard, from) }
 	}
 	cfg.OnEvent = func(e Event) {
-		if c, ok := e.(Change); ok {
+		if c, ok := e.(StateChange); ok {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.changes = append(s.changes, c)
@@ -79,8 +79,8 @@ func (s *supervised) wantStates(t *testing.T, want ...State) {
 // request does what the watchdog does for a request, except for EndRequest.
 func (s *supervised) request(ctx context.Context) error {
 	r := httptest.NewRequestWithContext(ctx, http.MethodGet, "/", nil)
-	if s.BeginRequest(r); s.Holds() {
-		done, result := s.Want()
+	if s.BeginRequest(r); s.BlocksRequests() {
+		done, result := s.RequestStart()
 		select {
 		case <-done:
 		case <-ctx.Done():
@@ -141,6 +141,6 @@ func TestLastOutputIsCopiedBeforeTheEnd(t *testing.T) {
 // recorder is a Response.
 type recorder struct{ *httptest.ResponseRecorder }
 
-func (r recorder) Begun() bool                { return r.Body.Len() > 0 }
-func (recorder) Progress()                    {}
-func (recorder) WaitedForStart(time.Duration) {}
+func (r recorder) ResponseStarted() bool       { return r.Body.Len() > 0 }
+func (recorder) Progress()                     {}
+func (recorder) RecordStartWait(time.Duration) {}

@@ -10,9 +10,9 @@ import (
 
 // What ends a hibernation.
 
-// isAwaited reports whether a connection would wake the handler at once.
-func (s *Supervisor) isAwaited() bool {
-	return s.wakeWatcher.Awaited() || s.cfg.Proxy.Identifying()
+// hasWaitingClient reports whether a connection would wake the handler at once.
+func (s *Supervisor) hasWaitingClient() bool {
+	return s.wakeWatcher.HasWaitingClient() || s.cfg.Proxy.Identifying()
 }
 
 // awaitWakeReason returns when a hibernated handler must run. After an error, it runs only to be stopped.

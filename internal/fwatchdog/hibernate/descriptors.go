@@ -18,13 +18,13 @@ import (
 func descriptors(threads []int) (links []string, err error) {
 	var last []os.DirEntry
 	for _, tid := range threads {
-		entries, err := os.ReadDir(proctable.File(tid, "fd"))
+		entries, err := os.ReadDir(proctable.ProcPath(tid, "fd"))
 		if err != nil {
 			return nil, errors.Unwrap(err)
 		}
 		if !slices.EqualFunc(entries, last, func(a, b os.DirEntry) bool { return a.Name() == b.Name() }) {
 			for _, entry := range entries {
-				links = append(links, proctable.File(tid, "fd/"+entry.Name()))
+				links = append(links, proctable.ProcPath(tid, "fd/"+entry.Name()))
 			}
 		}
 		last = entries
@@ -46,7 +46,7 @@ func checkDescriptor(link string) error {
 	if err != nil {
 		return errUnknownDescriptor
 	}
-	if target == ringName {
+	if target == ioUringName {
 		return ErrIOUring
 	}
 	kind, unnamed := strings.CutPrefix(target, "anon_inode:")

@@ -15,7 +15,7 @@ import (
 var blockSize = uint64(os.Getpagesize() / 8 * os.Getpagesize())
 
 // splitBlocks divides ranges into the full blocks that they contain, and the rest. Some results may be empty.
-func splitBlocks(ranges []pages) (blocks, scattered []pages) {
+func splitBlocks(ranges []pageRange) (blocks, scattered []pageRange) {
 	for _, r := range ranges {
 		from := min(-r.start%blockSize, r.size())
 		to := from + (r.size()-from)/blockSize*blockSize
@@ -28,8 +28,8 @@ func splitBlocks(ranges []pages) (blocks, scattered []pages) {
 // hugePagesOff is a setting of PR_GET_THP_DISABLE. The other bits of a setting are flags, which make exceptions.
 const hugePagesOff = 1
 
-func setHugePages(setting uint64) call {
-	return call{unix.SYS_PRCTL, unix.PR_SET_THP_DISABLE, setting & hugePagesOff, setting &^ hugePagesOff}
+func setHugePages(setting uint64) syscallArgs {
+	return syscallArgs{unix.SYS_PRCTL, unix.PR_SET_THP_DISABLE, setting & hugePagesOff, setting &^ hugePagesOff}
 }
 
 // suspendHugePages turns them off if p could get any. Unless the error wraps ErrKilled, the worker is as it was.
@@ -38,14 +38,14 @@ func (p *process) suspendHugePages() error {
 		return nil
 	}
 	const purpose = "turn off huge pages"
-	if err := p.runFor(purpose, call{unix.SYS_PRCTL, unix.PR_GET_THP_DISABLE}); err != nil {
+	if err := p.runSyscalls(purpose, syscallArgs{unix.SYS_PRCTL, unix.PR_GET_THP_DISABLE}); err != nil {
 		return err
 	}
 	own := uint64(p.worker.result)
 	if own == hugePagesOff { // through a process that has the same memory, and will also restore the setting
 		return nil
 	}
-	if err := p.runFor(purpose, setHugePages(hugePagesOff)); err != nil {
+	if err := p.runSyscalls(purpose, setHugePages(hugePagesOff)); err != nil {
 		return err
 	}
 	p.hugePageSetting = &own

@@ -92,13 +92,15 @@ func TestHugePageSettingOutlastsAFailure(t *testing.T) {
 }
 
 func TestOnlyFullBlocksMayBecomeHugePages(t *testing.T) {
-	span := func(from, to uint64) pages { return pages{start: from * blockSize / 4, end: to * blockSize / 4} }
-	empty := func(r pages) bool { return r.size() == 0 }
-	blocks, scattered := splitBlocks([]pages{span(1, 2), span(3, 7), span(8, 12), span(15, 25)})
-	if want := []pages{span(8, 12), span(16, 24)}; !slices.Equal(slices.DeleteFunc(blocks, empty), want) {
+	span := func(from, to uint64) pageRange {
+		return pageRange{start: from * blockSize / 4, end: to * blockSize / 4}
+	}
+	empty := func(r pageRange) bool { return r.size() == 0 }
+	blocks, scattered := splitBlocks([]pageRange{span(1, 2), span(3, 7), span(8, 12), span(15, 25)})
+	if want := []pageRange{span(8, 12), span(16, 24)}; !slices.Equal(slices.DeleteFunc(blocks, empty), want) {
 		t.Errorf("the blocks are %v, want %v", blocks, want)
 	}
-	if want := []pages{span(1, 2), span(3, 4), span(4, 7), span(15, 16), span(24, 25)}; !slices.Equal(slices.DeleteFunc(scattered, empty), want) {
+	if want := []pageRange{span(1, 2), span(3, 4), span(4, 7), span(15, 16), span(24, 25)}; !slices.Equal(slices.DeleteFunc(scattered, empty), want) {
 		t.Errorf("the rest is %v, want %v", scattered, want)
 	}
 }

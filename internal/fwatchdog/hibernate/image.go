@@ -16,18 +16,18 @@ import (
 )
 
 const (
-	// attempts is how often processes are held again if they were caught at a bad moment.
-	attempts = 10
-	// After a pause, processes get up to 1/catchUpShare of it to catch up, within these limits.
-	catchUpShare = 10
-	minCatchUp   = 50 * time.Millisecond
-	maxCatchUp   = time.Second
+	// maxStopAttempts is how often processes are held again if they were caught at a bad moment.
+	maxStopAttempts = 10
+	// After a pause, processes get up to 1/catchUpDivisor of it to catch up, within these limits.
+	catchUpDivisor = 10
+	minCatchUp     = 50 * time.Millisecond
+	maxCatchUp     = time.Second
 )
 
-var errChanged = errors.New("does not come to rest")
+var errProcessesChanged = errors.New("does not come to rest")
 
-// step is called before each step with its name. Tests replace it, to make the step fail.
-var step = func(string) error { return nil }
+// testHookStep is called before each step with its name. Tests replace it, to make the step fail.
+var testHookStep = func(string) error { return nil }
 
 // Image is a set of hibernated processes.
 type Image struct {
@@ -47,13 +47,13 @@ type Image struct {
 // Start hibernates the processes that list returns, with a file in dir. ctx cancels that until the memory is freed.
 // After an error, the Image is of no use.
 func Start(ctx context.Context, dir string, list func() []int) (im *Image, err error) {
-	for i := range attempts {
+	for i := range maxStopAttempts {
 		time.Sleep(time.Duration(i) * time.Millisecond)
 		im = &Image{tracer: tracer{}, wake: make(chan chan error)}
 		result := make(chan error)
-		go im.trace(ctx, dir, list, result)
+		go im.runTracer(ctx, dir, list, result)
 		err = <-result
-		if !errors.Is(err, errChanged) {
+		if !errors.Is(err, errProcessesChanged) {
 			break
 		}
 	}
@@ -71,7 +71,7 @@ func (im *Image) Wake() error {
 func (im *Image) NeedsWake() bool {
 	const stopSignals = 1<<(unix.SIGTERM-1) | 1<<(unix.SIGINT-1) | 1<<(unix.SIGQUIT-1)
 	return slices.ContainsFunc(im.processes, func(p *process) bool {
-		if proctable.Undisturbed(p.pid, stopSignals) {
+		if proctable.IsStoppedWithoutSignals(p.pid, stopSignals) {
 			return false
 		}
 		s := proctable.ReadStatus(p.pid)
@@ -79,11 +79,11 @@ func (im *Image) NeedsWake() bool {
 	})
 }
 
-// trace is the life of the tracer, which to the kernel is one thread.
-func (im *Image) trace(ctx context.Context, dir string, list func() []int, result chan error) {
+// runTracer is the life of the tracer, which to the kernel is one thread.
+func (im *Image) runTracer(ctx context.Context, dir string, list func() []int, result chan error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread() // the thread must not end: it may be the parent of a process that asks to die with it
-	err := im.empty(ctx, dir, list)
+	err := im.swapOut(ctx, dir, list)
 	if err == nil {
 		result <- nil
 		result = <-im.wake
@@ -98,17 +98,17 @@ func (im *Image) trace(ctx context.Context, dir string, list func() []int, resul
 	}
 	result <- err
 	im.store.file.Remove()
-	if tid, ok := errors.AsType[stuckError](err); ok {
+	if tid, ok := errors.AsType[threadStuckError](err); ok {
 		releaseStuck(int(tid))
 	}
 }
 
-// empty holds the processes, and moves their memory to the file.
-func (im *Image) empty(ctx context.Context, dir string, list func() []int) (err error) {
+// swapOut holds the processes, and moves their memory to the file.
+func (im *Image) swapOut(ctx context.Context, dir string, list func() []int) (err error) {
 	if err := im.store.open(dir); err != nil {
 		return err
 	}
-	if err := im.tracer.holdAll(ctx, list); err != nil {
+	if err := im.tracer.stopAll(ctx, list); err != nil {
 		return err
 	}
 	im.since = time.Now()
@@ -121,7 +121,7 @@ func (im *Image) empty(ctx context.Context, dir string, list func() []int) (err 
 		return err
 	}
 	for _, p := range im.processes {
-		im.Total += memoryShare(p.pid)
+		im.Total += proportionalMemory(p.pid)
 	}
 	im.Total = max(im.Total, im.Bytes)
 	for _, p := range im.processes {
@@ -129,15 +129,15 @@ func (im *Image) empty(ctx context.Context, dir string, list func() []int) (err 
 		if err := p.suspendHugePages(); err != nil {
 			return err
 		}
-		if err := p.discard(); err != nil {
+		if err := p.discardPages(); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// refill writes the memory back, in the order that hugepages.go explains.
-func (im *Image) refill() error {
+// swapIn writes the memory back, in the order that hugepages.go explains.
+func (im *Image) swapIn() error {
 	if err := im.store.restore(im.store.scattered); err != nil {
 		return err
 	}
@@ -156,10 +156,10 @@ func (im *Image) refill() error {
 // seen which of their connections were closed meanwhile.
 func (im *Image) resume() error {
 	if im.emptied {
-		if err := im.refill(); err != nil {
+		if err := im.swapIn(); err != nil {
 			return err
 		}
-		if err := im.tracer.check(); err != nil {
+		if err := im.tracer.checkAllStopped(); err != nil {
 			return err // the others might wait for its locks forever
 		}
 	}
@@ -167,11 +167,11 @@ func (im *Image) resume() error {
 	if !im.since.IsZero() {
 		pause = time.Since(im.since)
 	}
-	catchUp := min(max(pause/catchUpShare, minCatchUp), maxCatchUp)
+	catchUp := min(max(pause/catchUpDivisor, minCatchUp), maxCatchUp)
 	deadline := time.Now().Add(catchUp)
 	for _, p := range im.processes {
 		p.shortenTimeouts(pause)
-		if err := p.reenter(); err != nil {
+		if err := p.reenterSyscall(); err != nil {
 			return err
 		}
 		im.tracer.release(p.pid, deadline)

@@ -133,15 +133,15 @@ func diskDir(t *testing.T) string {
 // at calls do in place of the steps with a name, from the nth on.
 func at(t *testing.T, name string, n int32, do func() error) {
 	var count atomic.Int32
-	before := step
-	step = func(s string) error {
+	before := testHookStep
+	testHookStep = func(s string) error {
 		if s == name && count.Add(1) >= n {
 			return do()
 		}
 		return nil
 	}
 	t.Cleanup(func() {
-		if step = before; count.Load() < n {
+		if testHookStep = before; count.Load() < n {
 			t.Errorf("the step %s has come %d times, want at least %d", name, count.Load(), n)
 		}
 	})
@@ -202,7 +202,7 @@ func TestHibernateFailsAtEachStep(t *testing.T) {
 				return
 			}
 			all.wantIntact(t)
-			step = func(string) error { return nil }
+			testHookStep = func(string) error { return nil }
 			if err := cycle(t.Context(), dir, all); err != nil {
 				t.Errorf("the next hibernation: %v", err)
 			}
@@ -309,7 +309,7 @@ func TestHibernateLeavesOwnMemoryAlone(t *testing.T) {
 	defer unix.FcntlInt(lease.Fd(), unix.F_SETLEASE, unix.F_UNLCK) // the child has the descriptor too
 	go syscall.ForkExec(program, nil, nil)
 	programtest.Eventually(t, "the child exists", func() bool {
-		for _, p := range proctable.Below(os.Getpid()) {
+		for _, p := range proctable.DescendantsOf(os.Getpid()) {
 			if p.Forked {
 				child = p.PID
 			}
@@ -364,7 +364,7 @@ func TestRingsAreToldFromOtherData(t *testing.T) {
 		{0, 0, 0, 0, 7, 3, 8, 4}:         false,
 		{0, 0, 0, 0, 2, 2, 3, 3}:         false,
 	} {
-		if got := isRing(&words); got != want {
+		if got := isIOUringHeader(&words); got != want {
 			t.Errorf("isRing of %v is %v, want %v", words, got, want)
 		}
 	}

@@ -18,12 +18,12 @@ import (
 type process struct {
 	pid, parent int
 	mappings    []proctable.Mapping
-	workers     []*worker // all threads
-	worker      *worker   // frees the pages
-	noRing      bool      // checkRing has found that out
-	timeouts    []uint64  // see shortenTimeouts
-	saved       []pages   // what the file has
-	freed       []pages   // the same, joined where nothing is between them
+	workers     []*worker   // all threads
+	worker      *worker     // frees the pages
+	noRing      bool        // checkIOUring has found that out
+	timeouts    []uint64    // see shortenTimeouts
+	saved       []pageRange // what the file has
+	freed       []pageRange // the same, joined where nothing is between them
 
 	getsHugePages   bool    // in a mapping with saved pages
 	hugePageSetting *uint64 // its own, if suspendHugePages has changed that
@@ -32,18 +32,18 @@ type process struct {
 // inspectAll returns the processes, each before its parent, and knows which of their pages may be freed.
 func inspectAll(ctx context.Context, t tracer) ([]*process, error) {
 	var all []*process
-	var written []pages // of all, which may share their memory
+	var written []pageRange // of all, which may share their memory
 	for _, pid := range t.pids() {
 		p := &process{pid: pid}
 		if err := p.inspect(t.threads(pid)); err != nil {
-			return nil, describe(pid, err)
+			return nil, processError(pid, err)
 		}
 		all = append(all, p)
 		written = append(written, p.worker.rseq)
 	}
 	sortChildrenFirst(all)
 	for _, p := range all {
-		kept := append(written, commandLine(p.pid)) // ps reads that
+		kept := append(written, commandLineRange(p.pid)) // ps reads that
 		for _, m := range p.mappings {
 			if err := p.selectPages(ctx, m, kept); err != nil {
 				return all, err // a worker may have been used
@@ -68,8 +68,8 @@ func sortChildrenFirst(all []*process) {
 	slices.SortStableFunc(all, func(a, b *process) int { return depth(b) - depth(a) })
 }
 
-// describe makes a process the subject of err. It has no ID, so that the same reason has the same text after each start.
-func describe(pid int, err error) error {
+// processError makes a process the subject of err. It has no ID, so that the same reason has the same text after each start.
+func processError(pid int, err error) error {
 	return fmt.Errorf("its process %q %w", proctable.ReadStatus(pid)["Name"], err)
 }
 
@@ -84,7 +84,7 @@ func (p *process) inspect(threads []int) (err error) {
 	if err != nil {
 		return fmt.Errorf("hides its descriptors: %w", err)
 	}
-	results := []error{step("inspect")} // the first failure is reported
+	results := []error{testHookStep("inspect")} // the first failure is reported
 	for _, link := range links {
 		results = append(results, checkDescriptor(link))
 	}
@@ -103,7 +103,7 @@ func checkMapping(m proctable.Mapping) error {
 	switch {
 	case strings.HasPrefix(m.Name, "/[aio]"):
 		return errors.New("uses Linux AIO, with which the kernel can reach its memory")
-	case m.Name == ringName:
+	case m.Name == ioUringName:
 		return ErrIOUring
 	case m.Has("um", "uw", "ui"):
 		return errors.New("uses userfaultfd")
@@ -114,7 +114,7 @@ func checkMapping(m proctable.Mapping) error {
 }
 
 // selectPages adds to p.saved and p.freed the pages that p has written and shares with nobody, except those in kept.
-func (p *process) selectPages(ctx context.Context, m proctable.Mapping, kept []pages) error {
+func (p *process) selectPages(ctx context.Context, m proctable.Mapping, kept []pageRange) error {
 	shared := m.Has("sh")
 	writable := m.Has("rd") && m.Has("wr")
 	mayHaveData := m.Written || m.Has("sh", "ht")
@@ -124,14 +124,14 @@ func (p *process) selectPages(ctx context.Context, m proctable.Mapping, kept []p
 	// Shared memory, huge pages, shadow stacks, and pages that are tagged, sealed or may be dropped are never freed.
 	fixed := m.Has("sh", "ms", "ht", "ss", "mt", "sl", "dp")
 	joins := false // nothing that must stay has come since the last page that is freed
-	return eachPage(ctx, p.pid, m, func(page pages, state pageState) error {
+	return eachPage(ctx, p.pid, m, func(page pageRange, state pageState) error {
 		stays := fixed || slices.ContainsFunc(kept, page.overlaps)
 		switch {
 		case stays:
 			joins = false
 		case state == pagePrivate:
-			p.saved = extend(p.saved, page, false)
-			p.freed = extend(p.freed, page, joins)
+			p.saved = appendRange(p.saved, page, false)
+			p.freed = appendRange(p.freed, page, joins)
 			p.getsHugePages = p.getsHugePages || m.HugePages
 			joins = true
 		case state == pageUntouched: // has the same content after madvise
@@ -140,7 +140,7 @@ func (p *process) selectPages(ctx context.Context, m proctable.Mapping, kept []p
 		}
 		mayBeRing := state == pagePrivate || state == pageShared && shared
 		if mayBeRing && !p.noRing {
-			return p.checkRing(page)
+			return p.checkIOUring(page)
 		}
 		return nil
 	})

@@ -15,23 +15,25 @@ import (
 	"github.com/weir-run/weir/internal/host/proctable"
 )
 
-// pages is a range of addresses in another process.
-type pages struct {
+// pageRange is a range of addresses in another process.
+type pageRange struct {
 	start, end uint64
 	code       bool // it is executable
 }
 
 // size is in bytes.
-func (r pages) size() uint64 { return r.end - r.start }
+func (r pageRange) size() uint64 { return r.end - r.start }
 
 // part returns the range between two offsets in r.
-func (r pages) part(from, to uint64) pages { return pages{r.start + from, r.start + to, r.code} }
+func (r pageRange) part(from, to uint64) pageRange {
+	return pageRange{r.start + from, r.start + to, r.code}
+}
 
 // overlaps reports whether the ranges have an address in common.
-func (r pages) overlaps(other pages) bool { return r.start < other.end && other.start < r.end }
+func (r pageRange) overlaps(other pageRange) bool { return r.start < other.end && other.start < r.end }
 
-// extend adds r to list, as a part of the last entry if it follows that directly, or across a gap.
-func extend(list []pages, r pages, acrossGap bool) []pages {
+// appendRange adds r to list, as a part of the last entry if it follows that directly, or across a gap.
+func appendRange(list []pageRange, r pageRange, acrossGap bool) []pageRange {
 	n := len(list) - 1
 	if n >= 0 && list[n].code == r.code && (list[n].end == r.start || acrossGap) {
 		list[n].end = r.end
@@ -41,24 +43,24 @@ func extend(list []pages, r pages, acrossGap bool) []pages {
 }
 
 // readMemory fills buffer from the ranges, whose sizes add up to its length.
-func readMemory(pid int, buffer []byte, from ...pages) error {
+func readMemory(pid int, buffer []byte, from ...pageRange) error {
 	return copyMemory(unix.ProcessVMReadv, pid, buffer, from)
 }
 
 // readWord returns the 8 bytes at an address.
 func readWord(pid int, at uint64) (uint64, error) {
 	var b [8]byte
-	err := readMemory(pid, b[:], pages{start: at, end: at + 8})
+	err := readMemory(pid, b[:], pageRange{start: at, end: at + 8})
 	return binary.NativeEndian.Uint64(b[:]), err
 }
 
 // writeMemory is the reverse of readMemory. The ranges are all code, or none is.
-func writeMemory(pid int, buffer []byte, to ...pages) error {
+func writeMemory(pid int, buffer []byte, to ...pageRange) error {
 	if !to[0].code {
 		return copyMemory(unix.ProcessVMWritev, pid, buffer, to)
 	}
 	// Only this slower way updates the instruction cache of an ARM processor.
-	memory, err := os.OpenFile(proctable.File(pid, "mem"), os.O_WRONLY, 0)
+	memory, err := os.OpenFile(proctable.ProcPath(pid, "mem"), os.O_WRONLY, 0)
 	if err != nil {
 		return err
 	}
@@ -72,7 +74,7 @@ func writeMemory(pid int, buffer []byte, to ...pages) error {
 	return nil
 }
 
-func copyMemory(move func(int, []unix.Iovec, []unix.RemoteIovec, uint) (int, error), pid int, buffer []byte, ranges []pages) error {
+func copyMemory(move func(int, []unix.Iovec, []unix.RemoteIovec, uint) (int, error), pid int, buffer []byte, ranges []pageRange) error {
 	local := unix.Iovec{Base: &buffer[0]}
 	local.SetLen(len(buffer))
 	remote := make([]unix.RemoteIovec, len(ranges))
@@ -86,10 +88,10 @@ func copyMemory(move func(int, []unix.Iovec, []unix.RemoteIovec, uint) (int, err
 	return err
 }
 
-// commandLine returns where a process has its arguments and its environment.
-func commandLine(pid int) (r pages) {
+// commandLineRange returns where a process has its arguments and its environment.
+func commandLineRange(pid int) (r pageRange) {
 	const argStart, envEnd = 48 - 3, 51 - 3 // see proc_pid_stat(5)
-	stat, _ := os.ReadFile(proctable.File(pid, "stat"))
+	stat, _ := os.ReadFile(proctable.ProcPath(pid, "stat"))
 	afterName := stat[bytes.LastIndexByte(stat, ')')+1:]
 	fields := strings.Fields(string(afterName))
 	if len(fields) > envEnd {
@@ -99,9 +101,9 @@ func commandLine(pid int) (r pages) {
 	return r
 }
 
-// memoryShare returns the bytes of a process's anonymous and shared memory. Each page is divided among its users.
-func memoryShare(pid int) (share int64) {
-	rollup, _ := os.ReadFile(proctable.File(pid, "smaps_rollup"))
+// proportionalMemory returns the bytes of a process's anonymous and shared memory. Each page is divided among its users.
+func proportionalMemory(pid int) (share int64) {
+	rollup, _ := os.ReadFile(proctable.ProcPath(pid, "smaps_rollup"))
 	for line := range strings.Lines(string(rollup)) {
 		fields := strings.Fields(line)
 		if len(fields) > 1 && (fields[0] == "Pss_Anon:" || fields[0] == "Pss_Shmem:") {

@@ -16,10 +16,10 @@ type pageState int
 
 // The values of pageState.
 const (
-	pageUntouched pageState = iota // in its file, or it has only zeros
-	pagePrivate                    // in memory that the process has written, and shares with nobody
-	pageShared                     // in memory of a file, or of a shared mapping
-	pageElsewhere                  // shared since a fork, in swap, on its way there, or a guard
+	pageUntouched    pageState = iota // in its file, or it has only zeros
+	pagePrivate                       // in memory that the process has written, and shares with nobody
+	pageShared                        // in memory of a file, or of a shared mapping
+	pageCOWOrSwapped                  // shared since a fork, in swap, on its way there, or a guard
 )
 
 // stateOf converts an entry of proc_pid_pagemap(5).
@@ -38,12 +38,12 @@ func stateOf(entry uint64) pageState {
 	case entry&(swapped|ofFile) == ofFile:
 		return pageShared
 	}
-	return pageElsewhere
+	return pageCOWOrSwapped
 }
 
 // eachPage calls do for the pages of a mapping, until that fails or ctx ends.
-func eachPage(ctx context.Context, pid int, m proctable.Mapping, do func(pages, pageState) error) error {
-	pagemap, err := os.Open(proctable.File(pid, "pagemap"))
+func eachPage(ctx context.Context, pid int, m proctable.Mapping, do func(pageRange, pageState) error) error {
+	pagemap, err := os.Open(proctable.ProcPath(pid, "pagemap"))
 	if err != nil {
 		return err
 	}
@@ -59,7 +59,7 @@ func eachPage(ctx context.Context, pid int, m proctable.Mapping, do func(pages, 
 		}
 		for entry := range slices.Chunk(entries, entrySize) {
 			state := stateOf(binary.NativeEndian.Uint64(entry))
-			if err := do(pages{at, at + size, code}, state); err != nil {
+			if err := do(pageRange{at, at + size, code}, state); err != nil {
 				return err
 			}
 			at += size

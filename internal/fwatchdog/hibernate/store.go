@@ -24,9 +24,9 @@ import (
 const (
 	// The file is written and read in chunks, by so many readers at once. Their buffers are all the memory that a
 	// wake-up needs beyond the processes' own. They are one huge page, into which virtual disks read three times as fast.
-	readers    = 4
+	numReaders = 4
 	bufferSize = 2 << 20
-	chunkSize  = bufferSize/readers - 64<<10 // whole pages of any size, with room for a tag
+	chunkSize  = bufferSize/numReaders - 64<<10 // whole pages of any size, with room for a tag
 	tagSize    = 16
 )
 
@@ -42,7 +42,7 @@ type store struct {
 
 type chunk struct {
 	pid          int
-	ranges       []pages
+	ranges       []pageRange
 	offset, size uint64
 	tag          [tagSize]byte
 }
@@ -59,22 +59,22 @@ func (s *store) open(dir string) (err error) {
 	if err != nil {
 		return err
 	}
-	return step("open")
+	return testHookStep("open")
 }
 
-// plan divides the pages into chunks.
-func (s *store) plan(processes []*process) {
+// planChunks divides the pages into chunks.
+func (s *store) planChunks(processes []*process) {
 	for _, p := range processes {
 		blocks, scattered := splitBlocks(p.saved)
-		s.scattered = append(s.scattered, s.allot(p.pid, scattered)...)
-		s.blocks = append(s.blocks, s.allot(p.pid, blocks)...)
+		s.scattered = append(s.scattered, s.allocateChunks(p.pid, scattered)...)
+		s.blocks = append(s.blocks, s.allocateChunks(p.pid, blocks)...)
 		p.saved = nil
 		p.mappings = nil
 	}
 }
 
-// allot returns chunks for the ranges, at the end of the file.
-func (s *store) allot(pid int, ranges []pages) (chunks []*chunk) {
+// allocateChunks returns chunks for the ranges, at the end of the file.
+func (s *store) allocateChunks(pid int, ranges []pageRange) (chunks []*chunk) {
 	var c *chunk
 	for _, r := range ranges {
 		for r.size() > 0 {
@@ -93,11 +93,13 @@ func (s *store) allot(pid int, ranges []pages) (chunks []*chunk) {
 }
 
 // sameKind reports whether r is written back to the same process as c, and in the same way.
-func (c *chunk) sameKind(pid int, r pages) bool { return c.pid == pid && c.ranges[0].code == r.code }
+func (c *chunk) sameKind(pid int, r pageRange) bool {
+	return c.pid == pid && c.ranges[0].code == r.code
+}
 
 // save writes the pages of the processes, and returns their size.
 func (s *store) save(ctx context.Context, processes []*process) (int64, error) {
-	s.plan(processes)
+	s.planChunks(processes)
 	if !s.file.Fits(s.size) {
 		return 0, fmt.Errorf("the disk of the directory %q is too full", s.file.Dir)
 	}
@@ -106,7 +108,7 @@ func (s *store) save(ctx context.Context, processes []*process) (int64, error) {
 	tried := new(chunk) // the last one that was written back as a test
 	err := eachChunk(all, 1, func(c *chunk, data []byte) error {
 		canceled := ctx.Err()
-		stepErr := step("copy")
+		stepErr := testHookStep("copy")
 		readErr := readMemory(c.pid, data, c.ranges...)
 		err := cmp.Or(canceled, stepErr, readErr)
 		if err == nil && !tried.sameKind(c.pid, c.ranges[0]) {
@@ -114,7 +116,7 @@ func (s *store) save(ctx context.Context, processes []*process) (int64, error) {
 			tried = c
 		}
 		if err != nil {
-			return describe(c.pid, fmt.Errorf("cannot be copied with process_vm_readv and process_vm_writev: %w", err))
+			return processError(c.pid, fmt.Errorf("cannot be copied with process_vm_readv and process_vm_writev: %w", err))
 		}
 		return s.write(c, data)
 	})
@@ -126,7 +128,7 @@ func (s *store) write(c *chunk, data []byte) error {
 	sealed := s.cipher.Seal(data[:0], c.nonce(), data, nil)
 	c.tag = [tagSize]byte(sealed[c.size:])
 	storeErr := s.file.Store(data, int64(c.offset))
-	stepErr := step("write")
+	stepErr := testHookStep("write")
 	if err := cmp.Or(storeErr, stepErr); err != nil {
 		return fmt.Errorf("the file in %q cannot be written: %w", s.file.Dir, err)
 	}
@@ -136,7 +138,7 @@ func (s *store) write(c *chunk, data []byte) error {
 // read fills data from the file, and decrypts it in place.
 func (s *store) read(c *chunk, data []byte) error {
 	loadErr := s.file.Load(data, int64(c.offset))
-	stepErr := step("read")
+	stepErr := testHookStep("read")
 	if err := cmp.Or(loadErr, stepErr); err != nil {
 		return fmt.Errorf("the file with its memory cannot be read: %w", err)
 	}
@@ -149,11 +151,11 @@ func (s *store) read(c *chunk, data []byte) error {
 
 // restore writes the pages of some chunks back.
 func (s *store) restore(chunks []*chunk) error {
-	return eachChunk(chunks, readers, func(c *chunk, data []byte) error {
+	return eachChunk(chunks, numReaders, func(c *chunk, data []byte) error {
 		if err := s.read(c, data); err != nil {
 			return err
 		}
-		stepErr := step("restore")
+		stepErr := testHookStep("restore")
 		writeErr := writeMemory(c.pid, data, c.ranges...)
 		if err := cmp.Or(stepErr, writeErr); err != nil {
 			return fmt.Errorf("the memory of its process %d cannot be restored: %w", c.pid, err)
@@ -185,7 +187,7 @@ func eachChunk(chunks []*chunk, goroutines int, do func(c *chunk, data []byte) e
 	errs := make([]error, goroutines)
 	for g := range errs {
 		running.Go(func() {
-			own := buffer[g*bufferSize/readers:]
+			own := buffer[g*bufferSize/numReaders:]
 			for {
 				i := next.Add(1) - 1
 				if errs[g] != nil || i >= int64(len(chunks)) {

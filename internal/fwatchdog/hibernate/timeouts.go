@@ -20,6 +20,6 @@ func (p *process) shortenTimeouts(pause time.Duration) {
 		if seconds >= passed {
 			left = binary.NativeEndian.AppendUint64(nil, seconds-passed)
 		}
-		_ = writeMemory(p.pid, left, pages{start: at, end: at + uint64(len(left))}) // or it waits longer
+		_ = writeMemory(p.pid, left, pageRange{start: at, end: at + uint64(len(left))}) // or it waits longer
 	}
 }

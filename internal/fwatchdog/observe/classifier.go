@@ -13,26 +13,26 @@ import (
 const (
 	// maxConnections limits the table of open connections to about 10 MB.
 	maxConnections = 65536
-	// keptDumps is how many dumps may lack a connection before it is forgotten. Its event may be on the way,
+	// maxMissedDumps is how many dumps may lack a connection before it is forgotten. Its event may be on the way,
 	// and a dump can skip a socket while others come and go.
-	keptDumps = 4
-	// silentTime is how long a TCP probe may stay connected on an overloaded node.
-	silentTime = 2 * time.Second
-	// maxPassedOn is how many probes can use one connection between two dumps.
-	maxPassedOn = 4
+	maxMissedDumps = 4
+	// maxTCPProbeTime is how long a TCP probe may stay connected on an overloaded node.
+	maxTCPProbeTime = 2 * time.Second
+	// maxProxiedProbes is how many probes can use one connection between two dumps.
+	maxProxiedProbes = 4
 	// maxResponseTime limits what is learned from one wait, which an unrelated message of the server may have ended.
 	maxResponseTime = time.Minute
-	// maxGreeting is more than a server can send to a TCP probe before it hears from it: TCP's initial window.
-	maxGreeting = 16 << 10
+	// maxGreetingBytes is more than a server can send to a TCP probe before it hears from it: TCP's initial window.
+	maxGreetingBytes = 16 << 10
 )
 
-// classifier decides which traffic is activity. It gets all times from its caller.
-type classifier struct {
+// trafficClassifier decides which traffic is activity. It gets all times from its caller.
+type trafficClassifier struct {
 	start     time.Time
 	cfg       Config
 	rules     contract.ObserverRules // from weir
 	listeners listeners
-	probes    probes
+	probes    probeMatcher
 
 	connections          map[uint64]*connection // by cookie
 	dump                 uint32                 // the number of the last one
@@ -68,21 +68,21 @@ type report struct {
 	unsupported, lost, stale  bool
 }
 
-func newClassifier(cfg Config, now time.Time) *classifier {
-	return &classifier{start: now, cfg: cfg, connections: map[uint64]*connection{}, held: map[endpoint]int{}, listeners: listeners{seen: map[uint16]time.Time{}}}
+func newClassifier(cfg Config, now time.Time) *trafficClassifier {
+	return &trafficClassifier{start: now, cfg: cfg, connections: map[uint64]*connection{}, held: map[endpoint]int{}, listeners: listeners{seen: map[uint16]time.Time{}}}
 }
 
-// clock returns the time since the start. It is not affected by changes of the system's time.
-func (c *classifier) clock(now time.Time) time.Duration { return now.Sub(c.start) }
+// sinceStart returns the time since the start. It is not affected by changes of the system's time.
+func (c *trafficClassifier) sinceStart(now time.Time) time.Duration { return now.Sub(c.start) }
 
-func (c *classifier) setRules(rules contract.ObserverRules, now time.Time) {
+func (c *trafficClassifier) setRules(rules contract.ObserverRules, now time.Time) {
 	sameProbes := slices.Equal(rules.Probes, c.rules.Probes)
 	if sameProbes && slices.Equal(rules.IgnorePeers, c.rules.IgnorePeers) && slices.Equal(rules.IgnorePorts, c.rules.IgnorePorts) &&
 		slices.Equal(rules.HTTPPorts, c.rules.HTTPPorts) && rules.BusyWhileConnected == c.rules.BusyWhileConnected {
 		return
 	}
 	c.rules = rules
-	c.missed(now, 0)
+	c.recordUnobserved(now, 0)
 	if !sameProbes {
 		c.probes.set(rules.Probes)
 	}
@@ -94,24 +94,24 @@ func (c *classifier) setRules(rules contract.ObserverRules, now time.Time) {
 	c.recent = slices.DeleteFunc(c.recent, func(p peerActivity) bool { return c.ignores(p.endpoint) })
 }
 
-func (c *classifier) ignores(e endpoint) bool {
+func (c *trafficClassifier) ignores(e endpoint) bool {
 	has := func(p netip.Prefix) bool { return p.Contains(e.peer) }
 	return e.port == c.cfg.Port || slices.Contains(c.rules.IgnorePorts, e.port) || slices.Contains(c.cfg.Rules.IgnorePorts, e.port) ||
 		slices.ContainsFunc(c.rules.IgnorePeers, has) || slices.ContainsFunc(c.cfg.Rules.IgnorePeers, has)
 }
 
 // isHTTP reports whether a port is known to serve HTTP or gRPC.
-func (c *classifier) isHTTP(port uint16) bool {
+func (c *trafficClassifier) isHTTP(port uint16) bool {
 	return slices.Contains(usualHTTPPorts, port) || slices.Contains(c.rules.HTTPPorts, port) ||
 		slices.ContainsFunc(c.rules.Probes, func(p contract.ObserverProbe) bool { return p.Port == port && p.Kind != contract.ProbeTCP })
 }
 
-// missed records a time that was not observed, with an estimate of its requests. It counts as activity.
-func (c *classifier) missed(now time.Time, requests float64) {
-	c.lastActive, c.requests = max(c.lastActive, c.clock(now)), c.requests+requests
+// recordUnobserved records a time that was not observed, with an estimate of its requests. It counts as activity.
+func (c *trafficClassifier) recordUnobserved(now time.Time, requests float64) {
+	c.lastActive, c.requests = max(c.lastActive, c.sinceStart(now)), c.requests+requests
 }
 
-func (c *classifier) count(e endpoint, at time.Duration, requests float64) {
+func (c *trafficClassifier) count(e endpoint, at time.Duration, requests float64) {
 	c.lastActive, c.requests = max(c.lastActive, at), c.requests+requests
 	p := peerActivity{e, contract.PeerActive, c.start.Add(at)}
 	if i := slices.IndexFunc(c.recent, func(p peerActivity) bool { return p.endpoint == e }); i >= 0 {
@@ -125,19 +125,19 @@ func (c *classifier) count(e endpoint, at time.Duration, requests float64) {
 	c.recent = append(c.recent, p)
 }
 
-func (c *classifier) beginDump(now time.Time) {
+func (c *trafficClassifier) beginDump(now time.Time) {
 	c.dump, c.overflow = c.dump+1, false
 	clear(c.held)
-	c.previousDump, c.dumped = c.dumped, c.clock(now)
+	c.previousDump, c.dumped = c.dumped, c.sinceStart(now)
 }
 
-// open takes a socket of a dump.
-func (c *classifier) open(s *sockdiag.TCP, now time.Time) {
+// observeOpen takes a socket of a dump.
+func (c *trafficClassifier) observeOpen(s *sockdiag.TCP, now time.Time) {
 	if s.State == sockdiag.Listen {
 		c.addListener(s.Local.Port(), now)
 		return
 	}
-	t, conn := c.clock(now), c.connections[s.Cookie]
+	t, conn := c.sinceStart(now), c.connections[s.Cookie]
 	if conn == nil {
 		e := endpoint{s.Peer.Addr(), s.Local.Port()}
 		if !c.listeners.has(e.port) || c.ignores(e) {
@@ -145,7 +145,7 @@ func (c *classifier) open(s *sockdiag.TCP, now time.Time) {
 		}
 		if len(c.connections) >= maxConnections {
 			c.overflow = true
-			c.missed(now, 0)
+			c.recordUnobserved(now, 0)
 			return
 		}
 		conn = &connection{endpoint: e, firstSeen: t - max(s.SinceIn, s.SinceOut)}
@@ -160,36 +160,36 @@ func (c *classifier) open(s *sockdiag.TCP, now time.Time) {
 	case conn.counts:
 	case s.DataIn == 0:
 		// A TCP probe does not stay, whatever the server sends.
-		if s.DataOut == 0 || s.State != sockdiag.Established || t-conn.firstSeen < silentTime {
+		if s.DataOut == 0 || s.State != sockdiag.Established || t-conn.firstSeen < maxTCPProbeTime {
 			return
 		}
 	default:
-		v := newVisit(s, t, conn.firstSeen)
-		patience, places := c.probes.patience(v)
+		v := newExchangeSample(s, t, conn.firstSeen)
+		patience, places := c.probes.maxPendingTime(v)
 		conn.held = t < v.at+patience && c.held[conn.endpoint] < places
 		if conn.held {
 			c.held[conn.endpoint]++
 			return
 		}
 		// The kubelet has given up, but a slow application has not closed its side.
-		if patience > 0 && s.State != sockdiag.Established && c.probes.explain(v) {
+		if patience > 0 && s.State != sockdiag.Established && c.probes.matchProbe(v) {
 			conn.probe = true
 			return
 		}
 	}
-	c.judge(conn, s, t, false)
+	c.accountTraffic(conn, s, t, false)
 }
 
-// passedOn reports whether the new traffic d of a connection belongs to probes that a proxy in the pod has
+// isProxiedProbe reports whether the new traffic d of a connection belongs to probes that a proxy in the pod has
 // passed on, or may still do so.
-func (c *classifier) passedOn(conn *connection, s *sockdiag.TCP, d sockdiag.Counters, t time.Duration) bool {
-	v := newVisit(s, t, t-s.SinceIn)
-	if !v.local || !conn.counts || d.DataIn == 0 || d.DataIn > maxPassedOn || conn.waitsUntil > t {
+func (c *trafficClassifier) isProxiedProbe(conn *connection, s *sockdiag.TCP, d sockdiag.Counters, t time.Duration) bool {
+	v := newExchangeSample(s, t, t-s.SinceIn)
+	if !v.local || !conn.counts || d.DataIn == 0 || d.DataIn > maxProxiedProbes || conn.waitsUntil > t {
 		return false
 	}
 	v.kept, v.bytes = true, d.In/uint64(d.DataIn)
 	if d.DataOut < d.DataIn || s.SinceIn < s.SinceOut { // the response is still missing
-		patience, _ := c.probes.patience(v)
+		patience, _ := c.probes.maxPendingTime(v)
 		return t < v.at+patience && s.State == sockdiag.Established
 	}
 	all := true
@@ -198,7 +198,7 @@ func (c *classifier) passedOn(conn *connection, s *sockdiag.TCP, d sockdiag.Coun
 		if i+1 < d.DataIn {
 			v.blur = max(0, v.at-c.previousDump)
 		}
-		all = c.probes.explain(v) && all
+		all = c.probes.matchProbe(v) && all
 	}
 	if all {
 		conn.judged = s.Counters
@@ -206,8 +206,8 @@ func (c *classifier) passedOn(conn *connection, s *sockdiag.TCP, d sockdiag.Coun
 	return all
 }
 
-// judge accounts for the new traffic of a connection that is not a probe.
-func (c *classifier) judge(conn *connection, s *sockdiag.TCP, t time.Duration, closed bool) {
+// accountTraffic accounts for the new traffic of a connection that is not a probe.
+func (c *trafficClassifier) accountTraffic(conn *connection, s *sockdiag.TCP, t time.Duration, closed bool) {
 	d := s.Minus(conn.judged)
 	if d.DataIn == 0 || d.In == 0 { // a FIN, or a retransmission
 		d.In, d.DataIn = 0, 0
@@ -216,17 +216,17 @@ func (c *classifier) judge(conn *connection, s *sockdiag.TCP, t time.Duration, c
 		conn.judged, conn.certain = s.Counters, conn.certain && (s.DataOut == 0 || s.Unread > 0)
 		return
 	}
-	if are, complete := conn.pings(d); complete {
-		conn.speaksHTTP()
+	if are, complete := conn.matchPings(d); complete {
+		conn.markHTTP()
 		conn.judged, conn.pingSince = s.Counters, 0
 		return
 	} else if are && !closed {
 		conn.pingSince = cmp.Or(conn.pingSince, t)
-		if t-conn.pingSince < pingTime {
+		if t-conn.pingSince < pingAckTimeout {
 			return
 		}
 	}
-	if (!closed || t-conn.firstSeen >= maxPatience) && c.passedOn(conn, s, d, t) {
+	if (!closed || t-conn.firstSeen >= maxProbeDuration) && c.isProxiedProbe(conn, s, d, t) {
 		return
 	}
 	requests := requestsIn(d)
@@ -236,21 +236,21 @@ func (c *classifier) judge(conn *connection, s *sockdiag.TCP, t time.Duration, c
 	conn.active = t - min(s.SinceIn, s.SinceOut)
 	c.count(conn.endpoint, conn.active, requests)
 	waited, http := conn.waitsUntil > t, c.isHTTP(conn.port)
-	if waited && d.Out > maxHeartbeat {
-		c.responded(conn, t-s.SinceOut)
+	if waited && d.Out > maxHeartbeatBytes {
+		c.recordResponse(conn, t-s.SinceOut)
 	}
 	conn.waitsUntil = 0
 	if peerSentLast(s, d, waited, http) {
-		conn.ask(s, d, waited)
+		conn.recordPeerData(s, d, waited)
 		if http || onlyHandshake(s) {
-			conn.speaksHTTP()
+			conn.markHTTP()
 		}
 	}
 	conn.judged, conn.pingSince, conn.counts, conn.held = s.Counters, 0, true, false
 }
 
-// responded learns from a wait that has ended at the time t.
-func (c *classifier) responded(conn *connection, t time.Duration) {
+// recordResponse learns from a wait that has ended at the time t.
+func (c *trafficClassifier) recordResponse(conn *connection, t time.Duration) {
 	if took := t - conn.asked; conn.large && took > 0 {
 		c.responseTime += (min(took, maxResponseTime) - c.responseTime) / 4
 	}
@@ -258,52 +258,52 @@ func (c *classifier) responded(conn *connection, t time.Duration) {
 
 // isLoad reports whether a connection in flight is likely to occupy the application. After the first exchange, a
 // request looks like a message that gets no response, so it is load only for as long as responses usually take.
-func (c *classifier) isLoad(conn *connection, t time.Duration) bool {
+func (c *trafficClassifier) isLoad(conn *connection, t time.Duration) bool {
 	return conn.waitsUntil > t && (conn.certain || conn.large && t-conn.asked < 2*c.responseTime)
 }
 
-func (c *classifier) addListener(port uint16, now time.Time) {
+func (c *trafficClassifier) addListener(port uint16, now time.Time) {
 	for _, inbound := range c.listeners.add(port, now) {
-		c.closed(&inbound.TCP, inbound.at)
+		c.observeClosed(&inbound.TCP, inbound.at)
 	}
 }
 
-func (c *classifier) endDump(now time.Time) {
+func (c *trafficClassifier) endDump(now time.Time) {
 	c.advance(now)
 	c.listeners.expire(now)
 	c.sampled = 0
-	t := c.clock(now)
+	t := c.sinceStart(now)
 	for cookie, conn := range c.connections {
-		if c.dump-conn.dump > keptDumps {
+		if c.dump-conn.dump > maxMissedDumps {
 			delete(c.connections, cookie)
-		} else if c.busy(conn, t) != "" && c.isLoad(conn, t) {
+		} else if c.busyReason(conn, t) != "" && c.isLoad(conn, t) {
 			c.sampled++
 		}
 	}
 }
 
-// busy returns why a connection is in flight, or "".
-func (c *classifier) busy(conn *connection, t time.Duration) string {
+// busyReason returns why a connection is in flight, or "".
+func (c *trafficClassifier) busyReason(conn *connection, t time.Duration) string {
 	switch {
-	case conn.dump != c.dump, conn.finished, conn.probe, conn.held, conn.halfClosed && t-conn.active > longDoubt:
+	case conn.dump != c.dump, conn.finished, conn.probe, conn.held, conn.halfClosed && t-conn.active > longResponseWait:
 		return ""
 	case conn.waitsUntil > t:
 		return contract.PeerWaiting
 	case !c.rules.BusyWhileConnected && !c.cfg.Rules.BusyWhileConnected, conn.halfClosed:
 		return ""
-	case conn.counts, t-conn.firstSeen >= silentTime:
+	case conn.counts, t-conn.firstSeen >= maxTCPProbeTime:
 		return contract.PeerConnected
 	}
 	return ""
 }
 
-// closed takes a socket that the kernel has destroyed.
-func (c *classifier) closed(s *sockdiag.TCP, now time.Time) {
-	t, e, conn := c.clock(now), endpoint{s.Peer.Addr(), s.Local.Port()}, c.connections[s.Cookie]
+// observeClosed takes a socket that the kernel has destroyed.
+func (c *trafficClassifier) observeClosed(s *sockdiag.TCP, now time.Time) {
+	t, e, conn := c.sinceStart(now), endpoint{s.Peer.Addr(), s.Local.Port()}, c.connections[s.Cookie]
 	switch {
 	case conn != nil:
 		delete(c.connections, s.Cookie)
-		if c.busy(conn, t) != "" {
+		if c.busyReason(conn, t) != "" {
 			c.count(e, t, 0)
 		}
 	case e.peer.IsUnspecified():
@@ -314,54 +314,54 @@ func (c *classifier) closed(s *sockdiag.TCP, now time.Time) {
 	case c.ignores(e):
 		return
 	case !c.listeners.has(e.port):
-		c.listeners.unknown = append(c.listeners.unknown, closing{*s, now})
+		c.listeners.unknown = append(c.listeners.unknown, closedConn{*s, now})
 		return
 	default:
 		conn = &connection{endpoint: e, firstSeen: t - max(s.SinceIn, s.SinceOut)}
 	}
-	v := newVisit(s, t, conn.firstSeen)
+	v := newExchangeSample(s, t, conn.firstSeen)
 	switch {
 	case conn.probe:
 	case conn.counts && v.wiped:
 		c.countedClosings++
-		if t-v.at < maxPatience {
-			c.probes.explain(v)
+		if t-v.at < maxProbeDuration {
+			c.probes.matchProbe(v)
 		}
 		if conn.waitsUntil > t {
-			c.responded(conn, t-s.SinceOut)
+			c.recordResponse(conn, t-s.SinceOut)
 		}
 		c.count(e, v.end, 0)
 	case conn.counts:
 		c.countedClosings++
-		if s.DataIn > 0 && t-v.at < maxPatience {
-			c.probes.explain(v) // so that a probe is learned although each dump sees it open
+		if s.DataIn > 0 && t-v.at < maxProbeDuration {
+			c.probes.matchProbe(v) // so that a probe is learned although each dump sees it open
 		}
-		c.judge(conn, s, t, true)
-	case s.DataIn == 0 && !v.wiped && !tookData(s):
-		c.probes.sawEmpty(e.port, t)
-	case s.DataIn == 0 && !v.wiped, !c.probes.explain(v):
+		c.accountTraffic(conn, s, t, true)
+	case s.DataIn == 0 && !v.wiped && !clientReadData(s):
+		c.probes.recordEmptyConnection(e.port, t)
+	case s.DataIn == 0 && !v.wiped, !c.probes.matchProbe(v):
 		c.countedClosings++
 		c.count(e, v.end, 1)
 	}
 }
 
-// tookData reports whether a client that has sent no data has read the server's, and has closed normally, stayed or
+// clientReadData reports whether a client that has sent no data has read the server's, and has closed normally, stayed or
 // taken much. A TCP probe resets the connection, or closes it before the data arrives, which is then not acknowledged.
-func tookData(s *sockdiag.TCP) bool {
-	return s.Out > 0 && (s.In == 1 && s.Acked >= s.Out || s.Acked > maxGreeting || s.Acked > 1 && s.SinceIn-s.SinceAck >= silentTime/2 && s.DataOut > 2)
+func clientReadData(s *sockdiag.TCP) bool {
+	return s.Out > 0 && (s.In == 1 && s.Acked >= s.Out || s.Acked > maxGreetingBytes || s.Acked > 1 && s.SinceIn-s.SinceAck >= maxTCPProbeTime/2 && s.DataOut > 2)
 }
 
 // advance lets time pass.
-func (c *classifier) advance(now time.Time) {
-	if t := c.clock(now); t > c.integrated {
+func (c *trafficClassifier) advance(now time.Time) {
+	if t := c.sinceStart(now); t > c.integrated {
 		c.inFlightSeconds += float64(c.sampled) * (t - c.integrated).Seconds()
 		c.integrated = t
 	}
 }
 
-func (c *classifier) report(now time.Time, withPeers bool) report {
+func (c *trafficClassifier) report(now time.Time, withPeers bool) report {
 	c.advance(now)
-	t := c.clock(now)
+	t := c.sinceStart(now)
 	r := report{requests: c.requests, inFlightSeconds: c.inFlightSeconds, lastActive: c.wallTime(c.lastActive, now), stale: c.overflow}
 	add := func(p peerActivity) {
 		if withPeers && len(r.peers) < contract.MaxReportedPeers && !slices.ContainsFunc(r.peers, func(q peerActivity) bool { return q.endpoint == p.endpoint }) {
@@ -369,7 +369,7 @@ func (c *classifier) report(now time.Time, withPeers bool) report {
 		}
 	}
 	for _, conn := range c.connections {
-		if state := c.busy(conn, t); state != "" {
+		if state := c.busyReason(conn, t); state != "" {
 			r.inFlight++
 			if !c.isLoad(conn, t) {
 				r.idle++
@@ -385,7 +385,7 @@ func (c *classifier) report(now time.Time, withPeers bool) report {
 
 // wallTime converts a time of the classifier's clock. It follows a change of the system's time, in whole
 // steps of 10 ms, so that the result is otherwise the same in each read.
-func (c *classifier) wallTime(t time.Duration, now time.Time) time.Time {
-	changed := now.Round(0).Sub(c.start.Round(0)) - c.clock(now)
+func (c *trafficClassifier) wallTime(t time.Duration, now time.Time) time.Time {
+	changed := now.Round(0).Sub(c.start.Round(0)) - c.sinceStart(now)
 	return c.start.Add(t + changed.Round(10*time.Millisecond))
 }

@@ -102,7 +102,7 @@ func TestTablesAreBounded(t *testing.T) {
 		t.Errorf("%v requests, %d visits, %d peers", r.requests, len(w.probes.history), len(w.recent))
 	}
 	for cookie := range uint64(maxConnections + 1) {
-		w.open(&sockdiag.TCP{Cookie: cookie, State: sockdiag.Established, Local: netip.AddrPortFrom(pod, 80), Peer: netip.AddrPortFrom(other, 1)}, epoch.Add(w.now))
+		w.observeOpen(&sockdiag.TCP{Cookie: cookie, State: sockdiag.Established, Local: netip.AddrPortFrom(pod, 80), Peer: netip.AddrPortFrom(other, 1)}, epoch.Add(w.now))
 	}
 	if !w.run(w.now).stale || len(w.connections) != maxConnections {
 		t.Errorf("a table of %d connections is not stale", len(w.connections))

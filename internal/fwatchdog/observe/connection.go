@@ -36,17 +36,17 @@ type connection struct {
 
 const (
 	forever = time.Duration(1<<63 - 1)
-	// pingTime is how long the acknowledgment of a ping may take. Without one, it was data.
-	pingTime = 2 * time.Second
-	// replyTime and the round-trip time are how soon a client's library replies to the server by itself.
-	replyTime = 100 * time.Millisecond
+	// pingAckTimeout is how long the acknowledgment of a ping may take. Without one, it was data.
+	pingAckTimeout = 2 * time.Second
+	// autoReplyWindow and the round-trip time are how soon a client's library replies to the server by itself.
+	autoReplyWindow = 100 * time.Millisecond
 	// With HTTP, data that follows the server's at once may be the next request, or the end of a handshake or an
-	// HTTP/2 acknowledgment, to which no response will come. It is in flight for longDoubt, or for shortDoubt if
+	// HTTP/2 acknowledgment, to which no response will come. It is in flight for longResponseWait, or for shortResponseWait if
 	// the segments are as small as HTTP/2's control frames.
-	shortDoubt, longDoubt = 5 * time.Second, 10 * time.Minute
-	smallSegment          = 56
-	// maxHeartbeat is more than the ping or pong of a WebSocket has, and less than an HTTP message.
-	maxHeartbeat = 64
+	shortResponseWait, longResponseWait = 5 * time.Second, 10 * time.Minute
+	smallSegmentBytes                   = 56
+	// maxHeartbeatBytes is more than the ping or pong of a WebSocket has, and less than an HTTP message.
+	maxHeartbeatBytes = 64
 	// handshakeSegments are those that a socket has received when it is accepted.
 	handshakeSegments = 2
 	// http2Preface is the least that a client sends before a ping: the preface and an empty SETTINGS frame.
@@ -59,9 +59,9 @@ var usualHTTPPorts = []uint16{80, 443, 8080, 8443, 50051}
 // recordOverheads are what TLS adds to a frame: nothing, TLS 1.3, and TLS 1.2 with AES-GCM or ChaCha20.
 var recordOverheads = []uint64{0, 22, 29, 21}
 
-// pings reports whether the traffic d can be HTTP/2 pings, at most one from each side, and whether all have
+// matchPings reports whether the traffic d can be HTTP/2 pings, at most one from each side, and whether all have
 // their acknowledgment.
-func (c *connection) pings(d sockdiag.Counters) (are, complete bool) {
+func (c *connection) matchPings(d sockdiag.Counters) (are, complete bool) {
 	if c.judged.In < http2Preface || c.judged.Out == 0 {
 		return false, false
 	}
@@ -101,35 +101,35 @@ func peerSentLast(s *sockdiag.TCP, d sockdiag.Counters, waited, http bool) bool 
 	return waited || d.DataIn > d.DataOut || acks == 0 || !http && acks < d.DataIn
 }
 
-// httpLimit returns how long the peer's data in d is in flight without a response, if the protocol is HTTP.
-func httpLimit(s *sockdiag.TCP, d sockdiag.Counters, waited bool) time.Duration {
+// httpResponseWaitLimit returns how long the peer's data in d is in flight without a response, if the protocol is HTTP.
+func httpResponseWaitLimit(s *sockdiag.TCP, d sockdiag.Counters, waited bool) time.Duration {
 	pause := s.SinceOut - s.SinceIn
-	prompt := pause <= replyTime+2*s.RTT
+	prompt := pause <= autoReplyWindow+2*s.RTT
 	// SETTINGS acknowledgments have 9 bytes, WINDOW_UPDATE and RST_STREAM 13, and pings 17.
 	oneFrame := s.In-d.In >= http2Preface && d.DataIn == 1 && (slices.Contains(recordOverheads, d.In-9) || d.In == 13 || d.In == 13+22)
 	switch {
 	case s.DataOut == 0 || s.Unread > 0:
 		return forever
 	case oneFrame, d.DataOut == 0 && prompt && d.In <= 17+13:
-		return shortDoubt
-	case d.DataOut > 0 && d.In < smallSegment*uint64(d.DataIn) && (d.DataOut > 1 || d.Out < smallSegment) && pause <= 10*replyTime:
-		return shortDoubt
+		return shortResponseWait
+	case d.DataOut > 0 && d.In < smallSegmentBytes*uint64(d.DataIn) && (d.DataOut > 1 || d.Out < smallSegmentBytes) && pause <= 10*autoReplyWindow:
+		return shortResponseWait
 	case pause == 0 && waited && d.DataOut > d.DataIn && d.AllIn > d.DataIn: // more likely, two responses
-		return shortDoubt
+		return shortResponseWait
 	case prompt:
-		return longDoubt
+		return longResponseWait
 	}
 	return forever
 }
 
-// ask records that the new traffic d ends with data from the peer. That waits until the server sends something.
-func (c *connection) ask(s *sockdiag.TCP, d sockdiag.Counters, waited bool) {
-	c.asked, c.waitsUntil, c.limit = c.active, forever, httpLimit(s, d, waited)
-	c.certain, c.large = s.DataOut == 0 || s.Unread > 0, d.In > maxHeartbeat*uint64(d.DataIn)
+// recordPeerData records that the new traffic d ends with data from the peer. That waits until the server sends something.
+func (c *connection) recordPeerData(s *sockdiag.TCP, d sockdiag.Counters, waited bool) {
+	c.asked, c.waitsUntil, c.limit = c.active, forever, httpResponseWaitLimit(s, d, waited)
+	c.certain, c.large = s.DataOut == 0 || s.Unread > 0, d.In > maxHeartbeatBytes*uint64(d.DataIn)
 }
 
-// speaksHTTP limits a wait that may be for nothing.
-func (c *connection) speaksHTTP() {
+// markHTTP limits a wait that may be for nothing.
+func (c *connection) markHTTP() {
 	if c.limit != forever {
 		c.waitsUntil = min(c.waitsUntil, c.asked+c.limit)
 	}

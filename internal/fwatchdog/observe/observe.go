@@ -29,7 +29,7 @@ func Run(ctx context.Context, cfg Config, logf func(format string, args ...any))
 	}
 	w := &watcher{open: openKernel, logf: logf, classifier: newClassifier(cfg, time.Now())}
 	w.connect(true)
-	proctable.ReleaseProgram()
+	proctable.ReleaseExecutablePages()
 	watching, stop := context.WithCancel(context.Background())
 	defer stop()
 	go w.run(watching)

@@ -21,8 +21,8 @@ func FuzzClassify(f *testing.F) {
 		}
 		_, _ = binary.Decode(counters, binary.NativeEndian, &s.Counters)
 		w := newWorld(1, contract.ObserverRules{})
-		w.open(s, epoch)
-		w.closed(s, epoch)
+		w.observeOpen(s, epoch)
+		w.observeClosed(s, epoch)
 	})
 }
 

@@ -24,15 +24,15 @@ import (
 //
 // find starts a probe's own series when an unexplained visit repeats one of a period ago, and chance is unlikely.
 // Trust is how long the series outlives its visits: each point is half a period past the due time. It starts at
-// maxTrust and gains 1 with each visit. Two kinds of series may consist of somebody else's visits: that of an
+// maxConfidence and gains 1 with each visit. Two kinds of series may consist of somebody else's visits: that of an
 // exec probe, which may make no connection and starts with 2, and one whose visits stray far from their due times
 // (steady is well below 0). These lose 2 for a late visit, and end at 0. find also replaces a series that is
-// overdue, or unsteady while a precise one exists. noteSurplus drops all series if one seems to block another.
+// overdue, or unsteady while a precise one exists. recordSurplus drops all series if one seems to block another.
 //
 // companions.go adds series for the connections that a probe causes, such as redirects. They are learned from
 // what comes right beside the probe's own visits (its beats) and not alone. A companion gains 1 for each beat that
 // it accompanies, and loses 2 for each that it misses and 3 for a late visit. It explains nothing until it has
-// maxTrust, or earlyTrust in the first beats, and it ends at 0 or with the probe's own series.
+// maxConfidence, or earlyConfidence in the first beats, and it ends at 0 or with the probe's own series.
 //
 // Known limit: beside an exec probe that makes no connection, a client in the pod with the same period passes for
 // the probe. probes_test.go simulates both errors, and must pass after every change to these rules.
@@ -40,19 +40,19 @@ import (
 const (
 	// maxHistory limits the remembered visits. If they span less than a period, the pod is busy anyway.
 	maxHistory = 1024
-	// maxPatience limits how long an open connection may pass for a slow probe, whatever its timeout.
-	maxPatience = 30 * time.Second
-	// maxTrust is how much regular visits can make up for late or missing ones, each of which costs 2.
-	maxTrust = 8
-	// looseBytes is how much a probe's size varies with TLS or HTTP/2, whose last frames may not arrive.
-	looseBytes = 96
+	// maxProbeDuration limits how long an open connection may pass for a slow probe, whatever its timeout.
+	maxProbeDuration = 30 * time.Second
+	// maxConfidence is how much regular visits can make up for late or missing ones, each of which costs 2.
+	maxConfidence = 8
+	// probeSizeTolerance is how much a probe's size varies with TLS or HTTP/2, whose last frames may not arrive.
+	probeSizeTolerance = 96
 	// maxSurplus is the surplus at which all series are learned again.
 	maxSurplus = 12
 )
 
-// visit is a connection that has received data and may be a probe, or one exchange on a connection that a
+// exchangeSample is a connection that has received data and may be a probe, or one exchange on a connection that a
 // proxy in the pod keeps open. Its times are on the classifier's clock.
-type visit struct {
+type exchangeSample struct {
 	endpoint
 	bytes   uint64
 	at, end time.Duration // of the request, and of the last data
@@ -62,31 +62,31 @@ type visit struct {
 	kept  bool // its connection stays open
 	wiped bool // its bytes are unknown
 
-	role  role
+	role  trafficRole
 	probe *probe // with roleProbe
 }
 
-// role is what a visit was taken for.
-type role uint8
+// trafficRole is what a visit was taken for.
+type trafficRole uint8
 
 const (
-	roleClient role = iota
+	roleClient trafficRole = iota
 	roleProbe
-	roleCompanion
+	roleFollowUp
 )
 
-func newVisit(s *sockdiag.TCP, t, began time.Duration) visit {
+func newExchangeSample(s *sockdiag.TCP, t, began time.Duration) exchangeSample {
 	peer := s.Peer.Addr()
-	return visit{
+	return exchangeSample{
 		endpoint: endpoint{peer, s.Local.Port()}, bytes: s.In, at: began, end: t - min(s.SinceIn, s.SinceOut),
-		local: peer.IsLoopback() || peer == s.Local.Addr(), wiped: s.Wiped(),
+		local: peer.IsLoopback() || peer == s.Local.Addr(), wiped: s.Aborted(),
 	}
 }
 
-// probes tells the kubelet's probes from clients, which may have the same address, size and period.
-type probes struct {
+// probeMatcher tells the kubelet's probes from clients, which may have the same address, size and period.
+type probeMatcher struct {
 	all     []*probe
-	history []visit // in the order of their arrival
+	history []exchangeSample // in the order of their arrival
 	// surplus counts the unexplained visits that look like a probe's, while another probe has no series.
 	surplus int
 }
@@ -97,15 +97,15 @@ type probe struct {
 	// jitter is how early a visit may be, and how late it may be without loss of trust.
 	jitter time.Duration
 
-	own        series
+	own        probeSeries
 	beats      int // visits since a probe last found its series
-	companions []*series
+	companions []*probeSeries
 }
 
-// series is a visit that recurs with a probe's period.
-type series struct {
+// probeSeries is a visit that recurs with a probe's period.
+type probeSeries struct {
 	probe *probe
-	last  visit
+	last  exchangeSample
 	// due is when the next visit is expected, and wasDue when the last one was.
 	due, wasDue time.Duration
 	// steady is the jitter minus four times the mean deviation of its visits.
@@ -116,7 +116,7 @@ type series struct {
 }
 
 // set replaces the probes. Those that stay the same keep what they have learned.
-func (ps *probes) set(all []contract.ObserverProbe) {
+func (ps *probeMatcher) set(all []contract.ObserverProbe) {
 	old := ps.all
 	ps.all = nil
 	for _, spec := range all {
@@ -127,65 +127,65 @@ func (ps *probes) set(all []contract.ObserverProbe) {
 		}
 		p := &probe{
 			ObserverProbe: spec, period: time.Duration(min(spec.PeriodSeconds, 1<<24)) * time.Second, // a few of them must not overflow
-			timeout: min(time.Duration(max(1, spec.TimeoutSeconds))*time.Second, maxPatience), delay: time.Duration(spec.DelaySeconds) * time.Second,
+			timeout: min(time.Duration(max(1, spec.TimeoutSeconds))*time.Second, maxProbeDuration), delay: time.Duration(spec.DelaySeconds) * time.Second,
 		}
 		p.jitter = min(p.period/100*45, 2*time.Second)
 		ps.all = append(ps.all, p)
 	}
 }
 
-// slack returns by how many bytes two visits of one series may differ.
-func (p *probe) slack(a, b *visit) uint64 {
-	if a.kept || b.kept || max(a.bytes, b.bytes) > looseBytes+32 && (p.Kind != contract.ProbeHTTP || a.local) {
-		return looseBytes
+// sizeTolerance returns by how many bytes two visits of one series may differ.
+func (p *probe) sizeTolerance(a, b *exchangeSample) uint64 {
+	if a.kept || b.kept || max(a.bytes, b.bytes) > probeSizeTolerance+32 && (p.Kind != contract.ProbeHTTP || a.local) {
+		return probeSizeTolerance
 	}
 	return 1 // the FIN
 }
 
-func (p *probe) alike(a, b *visit) bool {
-	return a.endpoint == b.endpoint && (a.wiped || b.wiped || max(a.bytes, b.bytes)-min(a.bytes, b.bytes) <= p.slack(a, b))
+func (p *probe) isSimilar(a, b *exchangeSample) bool {
+	return a.endpoint == b.endpoint && (a.wiped || b.wiped || max(a.bytes, b.bytes)-min(a.bytes, b.bytes) <= p.sizeTolerance(a, b))
 }
 
-// sawEmpty takes a connection that is known to have had no data. While the TCP probes of its port may end like
+// recordEmptyConnection takes a connection that is known to have had no data. While the TCP probes of its port may end like
 // that, they explain nothing: a client could take their place.
-func (ps *probes) sawEmpty(port uint16, t time.Duration) {
+func (ps *probeMatcher) recordEmptyConnection(port uint16, t time.Duration) {
 	for _, p := range ps.all {
 		if p.Kind == contract.ProbeTCP && p.Port == port {
-			p.own, p.companions, p.delay = series{}, nil, max(p.delay, t+2*p.period)
+			p.own, p.companions, p.delay = probeSeries{}, nil, max(p.delay, t+2*p.period)
 		}
 	}
 }
 
-// free reports whether the series has not yet had its visit for the period of t, and has not ended.
-func (s *series) free(t time.Duration) bool {
-	return s.active && t >= s.due-s.early() && t < s.due+time.Duration(s.trust)*s.probe.period/2
+// isOpenAt reports whether the series has not yet had its visit for the period of t, and has not ended.
+func (s *probeSeries) isOpenAt(t time.Duration) bool {
+	return s.active && t >= s.due-s.earlyTolerance() && t < s.due+time.Duration(s.trust)*s.probe.period/2
 }
 
-// early returns how early a visit may be. It is less for a steady series: several that look alike could
+// earlyTolerance returns how early a visit may be. It is less for a steady series: several that look alike could
 // otherwise make room for a client, if each moved up to the place of the one before.
-func (s *series) early() time.Duration {
+func (s *probeSeries) earlyTolerance() time.Duration {
 	return s.probe.jitter - min(max(0, s.steady), s.probe.jitter/2)
 }
 
-// misfit ranks the free series for a visit. Companions of rare probes come last, so that one which was learned
+// mismatchScore ranks the free series for a visit. Companions of rare probes come last, so that one which was learned
 // from another probe's visits stays unused, and ends.
-func (s *series) misfit(t time.Duration) time.Duration {
+func (s *probeSeries) mismatchScore(t time.Duration) time.Duration {
 	if s == &s.probe.own {
 		return (t - s.due).Abs()
 	}
 	return (t - s.due).Abs() + min(s.probe.period/8, 2*s.probe.jitter)
 }
 
-// take moves the series on by one period. The kubelet's ticker keeps its beat after a late probe, so the
+// recordMatch moves the series on by one period. The kubelet's ticker keeps its beat after a late probe, so the
 // series follows a delay slowly. But it never saves up a whole period, in which a client could hide.
-func (s *series) take(v visit) {
+func (s *probeSeries) recordMatch(v exchangeSample) {
 	p := s.probe
 	s.wasDue, s.steady = s.due, s.steady+(p.jitter-min(4*(v.at-s.due).Abs(), 2*p.jitter)-s.steady)/8
 	s.due = max(s.due+(v.at-s.due)/8, v.at-p.period/100*45) + p.period
 	s.last = v
 }
 
-func (ps *probes) series(yield func(*series) bool) {
+func (ps *probeMatcher) series(yield func(*probeSeries) bool) {
 	for _, p := range ps.all {
 		if !yield(&p.own) {
 			return
@@ -198,12 +198,12 @@ func (ps *probes) series(yield func(*series) bool) {
 	}
 }
 
-// patience returns how long an open connection may still turn out to be a probe, counted from its beginning,
+// maxPendingTime returns how long an open connection may still turn out to be a probe, counted from its beginning,
 // and how many connections of its endpoint can be one.
-func (ps *probes) patience(v visit) (longest time.Duration, places int) {
+func (ps *probeMatcher) maxPendingTime(v exchangeSample) (longest time.Duration, places int) {
 	for s := range ps.series {
 		// A handshake may not be complete yet.
-		if s.free(v.at) && (s.probe.alike(&s.last, &v) || s.last.endpoint == v.endpoint && v.bytes < s.last.bytes && s.probe.Kind != contract.ProbeHTTP && !v.kept) {
+		if s.isOpenAt(v.at) && (s.probe.isSimilar(&s.last, &v) || s.last.endpoint == v.endpoint && v.bytes < s.last.bytes && s.probe.Kind != contract.ProbeHTTP && !v.kept) {
 			longest = max(longest, s.probe.timeout+time.Second)
 		}
 		if s.active && s.last.endpoint == v.endpoint {
@@ -213,47 +213,47 @@ func (ps *probes) patience(v visit) (longest time.Duration, places int) {
 	return longest, places
 }
 
-// explain reports whether a finished visit belongs to a probe.
-func (ps *probes) explain(v visit) bool {
+// matchProbe reports whether a finished visit belongs to a probe.
+func (ps *probeMatcher) matchProbe(v exchangeSample) bool {
 	if len(ps.all) == 0 {
 		return false
 	}
-	var best *series
+	var best *probeSeries
 	for s := range ps.series {
-		if s.free(v.at) && s.probe.alike(&s.last, &v) && (best == nil || s.misfit(v.at) < best.misfit(v.at)) {
+		if s.isOpenAt(v.at) && s.probe.isSimilar(&s.last, &v) && (best == nil || s.mismatchScore(v.at) < best.mismatchScore(v.at)) {
 			best = s
 		}
 	}
 	if best == nil {
-		best = ps.exchange(&v)
+		best = ps.swapSeries(&v)
 	}
 	switch {
 	case best == nil:
-		v.probe = ps.find(v)
+		v.probe = ps.learnSeries(v)
 		if v.probe != nil {
 			v.role = roleProbe
 		} else {
-			ps.noteSurplus(&v)
+			ps.recordSurplus(&v)
 		}
 	case best != &best.probe.own:
 		if v.at > best.due+best.probe.jitter { // more likely, there is one series too many
 			best.trust -= 3
 		}
-		best.take(v)
-		v.role = roleCompanion
+		best.recordMatch(v)
+		v.role = roleFollowUp
 	default:
 		p := best.probe
 		if (p.Kind == contract.ProbeExec || best.steady < -p.jitter/2) && v.at > best.due+p.jitter {
 			best.trust -= 2
 		} else {
-			best.trust = min(best.trust+1, maxTrust)
+			best.trust = min(best.trust+1, maxConfidence)
 		}
 		if best.trust <= 0 { // the visits of a slower probe, or of a client beside a probe that makes no connection
-			p.own, p.companions = series{}, nil
+			p.own, p.companions = probeSeries{}, nil
 			break
 		}
-		ps.learnCompanions(p, v.at)
-		best.take(v)
+		ps.learnFollowUps(p, v.at)
+		best.recordMatch(v)
 		p.beats++
 		v.role, v.probe = roleProbe, p
 	}
@@ -264,12 +264,12 @@ func (ps *probes) explain(v visit) bool {
 	return v.role != roleClient
 }
 
-// noteSurplus starts again if one probe seems to hold the visits of another, which then cannot find its series.
+// recordSurplus starts again if one probe seems to hold the visits of another, which then cannot find its series.
 // If the visits are a client's, the probes only count for some periods more.
-func (ps *probes) noteSurplus(v *visit) {
+func (ps *probeMatcher) recordSurplus(v *exchangeSample) {
 	if !slices.ContainsFunc(ps.all, func(p *probe) bool { return !p.own.active && v.at >= p.delay }) {
 		ps.surplus = 0
-	} else if slices.ContainsFunc(ps.all, func(p *probe) bool { return p.own.active && p.own.steady < 0 && p.alike(&p.own.last, v) }) {
+	} else if slices.ContainsFunc(ps.all, func(p *probe) bool { return p.own.active && p.own.steady < 0 && p.isSimilar(&p.own.last, v) }) {
 		ps.surplus++
 	}
 	if ps.surplus < maxSurplus {
@@ -277,23 +277,23 @@ func (ps *probes) noteSurplus(v *visit) {
 	}
 	ps.surplus = 0
 	for _, p := range ps.all {
-		p.own, p.companions = series{}, nil
+		p.own, p.companions = probeSeries{}, nil
 	}
 	for i := range ps.history {
 		ps.history[i].role, ps.history[i].probe = roleClient, nil
 	}
 }
 
-// exchange returns a series that is free for v after another one has taken over its last visit, or nil. Probes
+// swapSeries returns a series that is free for v after another one has taken over its last visit, or nil. Probes
 // that look alike and come at nearly the same time are easily mixed up.
-func (ps *probes) exchange(v *visit) *series {
+func (ps *probeMatcher) swapSeries(v *exchangeSample) *probeSeries {
 	for s := range ps.series {
-		if !s.active || !s.probe.alike(&s.last, v) || v.at < s.wasDue-s.early() || v.at >= s.due-s.early() {
+		if !s.active || !s.probe.isSimilar(&s.last, v) || v.at < s.wasDue-s.earlyTolerance() || v.at >= s.due-s.earlyTolerance() {
 			continue
 		}
 		for other := range ps.series {
-			if other != s && other.free(s.last.at) && other.probe.alike(&other.last, &s.last) {
-				other.take(s.last)
+			if other != s && other.isOpenAt(s.last.at) && other.probe.isSimilar(&other.last, &s.last) {
+				other.recordMatch(s.last)
 				s.due = s.wasDue
 				return s
 			}
@@ -302,15 +302,15 @@ func (ps *probes) exchange(v *visit) *series {
 	return nil
 }
 
-// find makes v the series of a probe that has none or misses its own, if visits like it came with its period.
-func (ps *probes) find(v visit) *probe {
+// learnSeries makes v the series of a probe that has none or misses its own, if visits like it came with its period.
+func (ps *probeMatcher) learnSeries(v exchangeSample) *probe {
 	var best *probe
 	var bestError time.Duration
 	for _, p := range ps.all {
 		exec := p.Kind == contract.ProbeExec
-		taken := p.own.active && v.at < p.own.due+p.jitter && !ps.holdsRedirect(p, &v)
+		taken := p.own.active && v.at < p.own.due+p.jitter && !ps.tracksRedirect(p, &v)
 		// An unsteady series may consist of another probe's visits. It gives way to a precise one.
-		if taken && (exec || p.own.steady >= 0 || p.alike(&p.own.last, &v)) {
+		if taken && (exec || p.own.steady >= 0 || p.isSimilar(&p.own.last, &v)) {
 			continue
 		}
 		if v.at < p.delay || exec && (!v.local || v.kept) || !exec && v.port != p.Port || p.Kind == contract.ProbeTCP && !v.wiped {
@@ -323,7 +323,7 @@ func (ps *probes) find(v visit) *probe {
 			earlier++
 		}
 		off, ok := ps.recurs(p, &v, earlier)
-		if ok && ps.follows(p, &v) {
+		if ok && ps.isFollowUp(p, &v) {
 			off, ok = ps.recurs(p, &v, earlier+2)
 		}
 		if ok && (!taken || off < p.jitter/4) && (best == nil || off < bestError) {
@@ -336,7 +336,7 @@ func (ps *probes) find(v visit) *probe {
 	for _, p := range ps.all {
 		p.beats = 1 // their companions can only now be told from those of this probe
 	}
-	best.own, best.companions = series{probe: best, last: v, due: v.at + best.period, wasDue: v.at, trust: maxTrust, active: true}, nil
+	best.own, best.companions = probeSeries{probe: best, last: v, due: v.at + best.period, wasDue: v.at, trust: maxConfidence, active: true}, nil
 	if best.Kind == contract.ProbeExec {
 		best.own.trust = 2
 	}
@@ -345,11 +345,11 @@ func (ps *probes) find(v visit) *probe {
 
 // recurs reports whether each of the last periods had an unexplained visit like v, and how far off the worst was.
 // In a crowd of clients, that would be chance.
-func (ps *probes) recurs(p *probe, v *visit, periods int) (worst time.Duration, ok bool) {
+func (ps *probeMatcher) recurs(p *probe, v *exchangeSample, periods int) (worst time.Duration, ok bool) {
 	for n := 1; n <= periods; n++ {
 		off, crowd := forever, 0
 		for i := range ps.history {
-			if h := &ps.history[i]; h.role == roleClient && p.alike(h, v) {
+			if h := &ps.history[i]; h.role == roleClient && p.isSimilar(h, v) {
 				distance := (v.at - time.Duration(n)*p.period - h.at).Abs()
 				off = min(off, distance)
 				if distance < p.period/2 {
@@ -358,7 +358,7 @@ func (ps *probes) recurs(p *probe, v *visit, periods int) (worst time.Duration, 
 			}
 		}
 		worst = max(worst, off)
-		if worst > p.jitter || crowd > (1+maxCompanions/2)*len(ps.all) {
+		if worst > p.jitter || crowd > (1+maxFollowUps/2)*len(ps.all) {
 			return 0, false
 		}
 	}

@@ -9,15 +9,15 @@ import (
 // Kubernetes takes a container without a readiness probe for ready as soon as it runs, and sends it calls that are
 // refused. So the observer keeps the pod unready until the application listens. The times count from its start.
 const (
-	// listenTime limits that, because the port may be wrong. It is well below a rollout's default deadline.
-	listenTime = 3 * time.Minute
-	// Only weir knows the port, and usually tells it within rulesTime. After that, a listener on any port will do,
-	// although it may be an exporter's. After aloneTime, the pod is taken for one without a port.
-	rulesTime, aloneTime = 4 * time.Second, 10 * time.Second
+	// listenTimeout limits that, because the port may be wrong. It is well below a rollout's default deadline.
+	listenTimeout = 3 * time.Minute
+	// Only weir knows the port, and usually tells it within rulesTimeout. After that, a listener on any port will do,
+	// although it may be an exporter's. After noRulesTimeout, the pod is taken for one without a port.
+	rulesTimeout, noRulesTimeout = 4 * time.Second, 10 * time.Second
 )
 
-// awaiting is the state of the wait for the application's listener.
-type awaiting struct {
+// listenerWait is the state of the wait for the application's listener.
+type listenerWait struct {
 	told bool   // weir has sent rules
 	port uint16 // their AwaitPort
 	over bool   // for good
@@ -27,17 +27,17 @@ type awaiting struct {
 func (w *watcher) ready(unprobed bool) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	a, t := &w.awaiting, w.classifier.clock(time.Now())
+	a, t := &w.awaiting, w.classifier.sinceStart(time.Now())
 	switch {
 	case a.over, w.kernel == nil, !a.told && !unprobed:
 		return true
 	case !a.told:
 		// The rules may still come, and name a port without a listener.
-		return t >= aloneTime || t >= rulesTime && w.listens(0)
+		return t >= noRulesTimeout || t >= rulesTimeout && w.listens(0)
 	case a.port == 0 || w.listens(a.port):
 		a.over = true
-	case t >= listenTime:
-		w.logf("nothing listens on port %d after %v, so the pod is reported as ready without it. Correct the port, or give the application a readiness probe", a.port, listenTime)
+	case t >= listenTimeout:
+		w.logf("nothing listens on port %d after %v, so the pod is reported as ready without it. Correct the port, or give the application a readiness probe", a.port, listenTimeout)
 		a.over = true
 	}
 	return a.over

@@ -37,19 +37,19 @@ func newServer(w *watcher, draining *atomic.Bool) *http.Server {
 	})
 	mux.Handle("GET /metrics", &metrics{watcher: w, draining: draining})
 	return &http.Server{
-		Handler: mux, ConnState: new(clients).track, MaxHeaderBytes: contract.MaxObserverRules + 4<<10,
+		Handler: mux, ConnState: new(connLimiter).track, MaxHeaderBytes: contract.MaxObserverRules + 4<<10,
 		ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout,
 	}
 }
 
-// clients limits the connections. It never refuses a new one, which may be the kubelet's probe, but closes
+// connLimiter limits the connections. It never refuses a new one, which may be the kubelet's probe, but closes
 // the oldest one of the peer that has the most.
-type clients struct {
+type connLimiter struct {
 	mu  sync.Mutex
 	all []net.Conn // the oldest is first
 }
 
-func (c *clients) track(conn net.Conn, state http.ConnState) {
+func (c *connLimiter) track(conn net.Conn, state http.ConnState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if state == http.StateClosed {

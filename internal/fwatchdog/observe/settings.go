@@ -32,7 +32,7 @@ func FromEnviron(environ []string) (Config, error) {
 		}
 	}
 	list := func(items string) string {
-		return fmt.Sprintf("up to %d %s, separated by commas", function.MaxIgnored, items)
+		return fmt.Sprintf("up to %d %s, separated by commas", function.MaxIgnoreListLength, items)
 	}
 	read(contract.ObserverPortVariable, "a port from 1 to 65535", func(text string) (ok bool) {
 		cfg.Port, ok = function.ParsePort(text)
@@ -47,12 +47,12 @@ func FromEnviron(environ []string) (Config, error) {
 		return ok
 	})
 	read("observe_busy_while_connected", "true or false", func(text string) bool {
-		on, ok := spelling.Bool(text)
+		on, ok := spelling.ParseBool(text)
 		cfg.Rules.BusyWhileConnected = on
 		return ok
 	})
 	read(contract.ObserverDrainVariable, "true or false", func(text string) bool {
-		on, ok := spelling.Bool(text)
+		on, ok := spelling.ParseBool(text)
 		cfg.SkipDrain = ok && !on
 		return ok
 	})

@@ -21,7 +21,7 @@ var (
 
 // world plays a history of connections to a classifier, with a dump about every 500 ms.
 type world struct {
-	*classifier
+	*trafficClassifier
 	random  *rand.Rand
 	now     time.Duration
 	events  []event
@@ -44,7 +44,7 @@ type simulated struct {
 }
 
 func newWorld(seed uint64, rules contract.ObserverRules) *world {
-	w := &world{classifier: newClassifier(Config{Port: 9781}, epoch), random: rand.New(rand.NewPCG(seed, 1)), sockets: map[uint64]*simulated{}}
+	w := &world{trafficClassifier: newClassifier(Config{Port: 9781}, epoch), random: rand.New(rand.NewPCG(seed, 1)), sockets: map[uint64]*simulated{}}
 	w.setRules(rules, epoch)
 	w.poll()
 	return w
@@ -62,10 +62,10 @@ func (w *world) poll() {
 	now := epoch.Add(w.now)
 	w.beginDump(now)
 	for _, port := range []uint16{80, 81, 9781} {
-		w.open(&sockdiag.TCP{State: sockdiag.Listen, Local: netip.AddrPortFrom(pod, port)}, now)
+		w.observeOpen(&sockdiag.TCP{State: sockdiag.Listen, Local: netip.AddrPortFrom(pod, port)}, now)
 	}
 	for _, cookie := range slices.Sorted(maps.Keys(w.sockets)) {
-		w.open(w.sockets[cookie].report(), now)
+		w.observeOpen(w.sockets[cookie].report(), now)
 	}
 	w.endDump(now)
 }
@@ -127,7 +127,7 @@ func (s *simulated) close(at time.Duration) {
 		if s.report(); s.w.resets {
 			s.Peer, s.Counters, s.SinceIn = netip.AddrPortFrom(s.Peer.Addr(), 0), sockdiag.Counters{}, 0
 		}
-		s.w.closed(&s.TCP, epoch.Add(at))
+		s.w.observeClosed(&s.TCP, epoch.Add(at))
 	})
 }
 

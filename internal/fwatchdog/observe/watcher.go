@@ -36,23 +36,23 @@ func openKernel() (kernel, error) {
 }
 
 const (
-	// The time between dumps follows their cost: they get 1/cheapShare of a core between minInterval and
-	// usualInterval, and never more than 1/costlyShare. A read of the metrics makes one early if that is cheap.
-	minInterval, usualInterval = 1500 * time.Millisecond, 2 * time.Second
-	cheapShare, costlyShare    = 1000, 50
-	// overdue is how late a dump may be before the numbers are stale.
-	overdue = 5 * time.Second
-	// batchTime lets events gather, so that they do not each wake the observer.
-	batchTime = 5 * time.Millisecond
-	// lostTime is how long lost events are reported.
-	lostTime = 10 * time.Second
-	// retryTime is the longest time between attempts to open the kernel's interface.
-	retryTime = time.Minute
+	// The time between dumps follows their cost: they get 1/cheapCPUDivisor of a core between minInterval and
+	// usualInterval, and never more than 1/costlyCPUDivisor. A read of the metrics makes one early if that is cheap.
+	minInterval, usualInterval        = 1500 * time.Millisecond, 2 * time.Second
+	cheapCPUDivisor, costlyCPUDivisor = 1000, 50
+	// maxDumpDelay is how late a dump may be before the numbers are stale.
+	maxDumpDelay = 5 * time.Second
+	// eventBatchDelay lets events gather, so that they do not each wake the observer.
+	eventBatchDelay = 5 * time.Millisecond
+	// lostEventsTTL is how long lost events are reported.
+	lostEventsTTL = 10 * time.Second
+	// maxRetryInterval is the longest time between attempts to open the kernel's interface.
+	maxRetryInterval = time.Minute
 
-	// Each event costs the node some microseconds. After floodCount connections that count within floodTime,
-	// the pod is evidently busy, and the events are turned off for pauseTime.
-	floodCount, floodTime = 100, 500 * time.Millisecond
-	pauseTime             = time.Second
+	// Each event costs the node some microseconds. After floodCount connections that count within floodWindow,
+	// the pod is evidently busy, and the events are turned off for floodPauseTime.
+	floodCount, floodWindow = 100, 500 * time.Millisecond
+	floodPauseTime          = time.Second
 )
 
 // watcher feeds a classifier with the kernel's reports, and knows when they are incomplete.
@@ -61,13 +61,13 @@ type watcher struct {
 	logf func(format string, args ...any)
 
 	mu         sync.Mutex
-	classifier *classifier
+	classifier *trafficClassifier
 	kernel     kernel // nil while it is unsupported
 	cost       time.Duration
 	dumped     time.Time // the last attempt
 	dumpFailed bool
 	lostAt     time.Time
-	awaiting   awaiting
+	awaiting   listenerWait
 
 	window       time.Time // since when closings are counted to detect a flood
 	windowClosed uint64    // classifier.countedClosings at that time
@@ -92,14 +92,14 @@ func (w *watcher) connect(first bool) bool {
 		w.logf("connections can be observed now")
 	}
 	w.kernel, w.window = k, now
-	w.classifier.missed(now, 0)
+	w.classifier.recordUnobserved(now, 0)
 	w.poll(now)
 	return true
 }
 
 // run follows the kernel until ctx is done. Call connect first.
 func (w *watcher) run(ctx context.Context) {
-	for delay := time.Second; w.kernel == nil; delay = min(2*delay, retryTime) {
+	for delay := time.Second; w.kernel == nil; delay = min(2*delay, maxRetryInterval) {
 		select {
 		case <-ctx.Done():
 			return
@@ -118,7 +118,7 @@ func (w *watcher) run(ctx context.Context) {
 		w.mu.Unlock()
 		w.kernel.Wait(time.Until(next))
 		if time.Now().Before(next) {
-			time.Sleep(batchTime)
+			time.Sleep(eventBatchDelay)
 		}
 	}
 	w.mu.Lock()
@@ -128,22 +128,22 @@ func (w *watcher) run(ctx context.Context) {
 }
 
 func (w *watcher) interval() time.Duration {
-	return max(minInterval, min(usualInterval, w.cost*cheapShare), w.cost*costlyShare)
+	return max(minInterval, min(usualInterval, w.cost*cheapCPUDivisor), w.cost*costlyCPUDivisor)
 }
 
 // update reads the events, and makes a dump if the last one is older than maxAge.
 func (w *watcher) update(now time.Time, maxAge time.Duration) {
 	c := w.classifier
-	if err := w.kernel.Closed(func(s *sockdiag.TCP) { c.closed(s, now) }); err != nil && now.Sub(w.flooded) < floodTime {
-		c.missed(now, 0) // the flood goes on, so nothing is in doubt
+	if err := w.kernel.Closed(func(s *sockdiag.TCP) { c.observeClosed(s, now) }); err != nil && now.Sub(w.flooded) < floodWindow {
+		c.recordUnobserved(now, 0) // the flood goes on, so nothing is in doubt
 	} else if err != nil {
-		w.lose(now, err)
+		w.recordLostEvents(now, err)
 	}
 	if now.Sub(w.dumped) >= maxAge {
 		w.poll(now)
-	} else if c.listeners.crowded() {
-		if _, err := w.kernel.Dump(true, func(s *sockdiag.TCP) { c.open(s, now) }); err != nil {
-			w.lose(now, err)
+	} else if c.listeners.hasTooManyUnknown() {
+		if _, err := w.kernel.Dump(true, func(s *sockdiag.TCP) { c.observeOpen(s, now) }); err != nil {
+			w.recordLostEvents(now, err)
 		}
 		c.listeners.discard()
 	}
@@ -151,17 +151,17 @@ func (w *watcher) update(now time.Time, maxAge time.Duration) {
 	c.advance(now)
 }
 
-func (w *watcher) lose(now time.Time, err error) {
-	if now.Sub(w.lostAt) > lostTime {
+func (w *watcher) recordLostEvents(now time.Time, err error) {
+	if now.Sub(w.lostAt) > lostEventsTTL {
 		w.logf("reports of closed connections were lost, which counts as activity: %v. If this repeats, give the sidecar more CPU, or raise net.core.rmem_max on the node", err)
 	}
 	w.lostAt = now
-	w.classifier.missed(now, 0)
+	w.classifier.recordUnobserved(now, 0)
 }
 
 func (w *watcher) poll(now time.Time) {
 	w.classifier.beginDump(now)
-	cost, err := w.kernel.Dump(false, func(s *sockdiag.TCP) { w.classifier.open(s, now) })
+	cost, err := w.kernel.Dump(false, func(s *sockdiag.TCP) { w.classifier.observeOpen(s, now) })
 	if err == nil {
 		w.classifier.endDump(now)
 	} else if !w.dumpFailed {
@@ -175,21 +175,21 @@ func (w *watcher) throttle(now time.Time) {
 	closings, elapsed := w.classifier.countedClosings-w.windowClosed, now.Sub(w.window)
 	switch {
 	case !w.pausedUntil.IsZero():
-		w.classifier.missed(now, w.rate*now.Sub(w.flooded).Seconds())
+		w.classifier.recordUnobserved(now, w.rate*now.Sub(w.flooded).Seconds())
 		w.flooded = now
 		if now.Before(w.pausedUntil) {
 			return
 		}
 		if err := w.kernel.Subscribe(true); err != nil {
-			w.lose(now, err)
-			w.pausedUntil, w.rate = now.Add(pauseTime), 0
+			w.recordLostEvents(now, err)
+			w.pausedUntil, w.rate = now.Add(floodPauseTime), 0
 			return
 		}
 		w.pausedUntil = time.Time{}
-	case elapsed > floodTime:
-	case closings >= floodCount && elapsed >= 4*batchTime: // a shorter time says little about the rate
+	case elapsed > floodWindow:
+	case closings >= floodCount && elapsed >= 4*eventBatchDelay: // a shorter time says little about the rate
 		_ = w.kernel.Subscribe(false)
-		w.pausedUntil, w.flooded, w.rate = now.Add(pauseTime), now, float64(closings)/elapsed.Seconds()
+		w.pausedUntil, w.flooded, w.rate = now.Add(floodPauseTime), now, float64(closings)/elapsed.Seconds()
 	default:
 		return
 	}
@@ -205,13 +205,13 @@ func (w *watcher) read(rules *contract.ObserverRules, withPeers bool) report {
 		w.classifier.setRules(*rules, now)
 		w.awaiting.told, w.awaiting.port = true, rules.AwaitPort
 	}
-	late := now.Sub(w.dumped) > w.interval()+overdue
+	late := now.Sub(w.dumped) > w.interval()+maxDumpDelay
 	if w.kernel != nil {
-		w.update(now, min(w.interval(), w.cost*cheapShare/4))
+		w.update(now, min(w.interval(), w.cost*cheapCPUDivisor/4))
 	}
 	r := w.classifier.report(now, withPeers)
 	r.unsupported = w.kernel == nil
-	r.lost = now.Sub(w.lostAt) < lostTime
+	r.lost = now.Sub(w.lostAt) < lostEventsTTL
 	r.stale = w.kernel != nil && (r.stale || late || w.dumpFailed)
 	return r
 }

@@ -106,18 +106,18 @@ func TestWaitForTheListenerIsBounded(t *testing.T) {
 		"with a probe":           {listener: own},
 		"it listens":             {rules: &contract.ObserverRules{AwaitPort: 80}, listener: app, unprobed: true},
 		"a worker":               {rules: &contract.ObserverRules{}, listener: own, unprobed: true},
-		"only an exporter":       {rules: &contract.ObserverRules{AwaitPort: 81}, listener: app, want: listenTime},
-		"only on loopback":       {rules: &contract.ObserverRules{AwaitPort: 80}, listener: netip.AddrPortFrom(home, 80), want: listenTime},
+		"only an exporter":       {rules: &contract.ObserverRules{AwaitPort: 81}, listener: app, want: listenTimeout},
+		"only on loopback":       {rules: &contract.ObserverRules{AwaitPort: 80}, listener: netip.AddrPortFrom(home, 80), want: listenTimeout},
 		"no sock_diag":           {rules: &contract.ObserverRules{AwaitPort: 81}, unprobed: true, absent: true},
-		"without weir":           {listener: app, unprobed: true, want: rulesTime},
-		"a worker, without weir": {listener: own, unprobed: true, want: aloneTime},
+		"without weir":           {listener: app, unprobed: true, want: rulesTimeout},
+		"a worker, without weir": {listener: own, unprobed: true, want: noRulesTimeout},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			k, start := new(fakeKernel), time.Now()
 			k.absent.Store(c.absent)
 			k.listener.Store(&c.listener)
 			w := watch(t, k)
-			for w.read(c.rules, false); !w.ready(c.unprobed) && time.Since(start) <= listenTime; {
+			for w.read(c.rules, false); !w.ready(c.unprobed) && time.Since(start) <= listenTimeout; {
 				time.Sleep(second)
 			}
 			if took := time.Since(start); took != c.want {

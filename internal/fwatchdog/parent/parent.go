@@ -1,4 +1,4 @@
-// Package parent is the connection of a local replica to the weir that has started it; see contract.ParentPipe.
+// Package parent is the connection of a local replica to the weir that has started it; see contract.EnvParentPipe.
 package parent
 
 import (
@@ -12,44 +12,44 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 )
 
-// weir is nil without a parent.
-var weir *outbox
+// parentOutbox is nil without a parent.
+var parentOutbox *outbox
 
 // Connect takes the connection, if there is one. Call it before anything is started, so that no child process inherits
 // the descriptor or the variable.
 func Connect() {
-	fd, _ := strconv.Atoi(os.Getenv(contract.ParentPipe))
+	fd, _ := strconv.Atoi(os.Getenv(contract.EnvParentPipe))
 	if fd <= 0 {
 		return
 	}
-	_ = os.Unsetenv(contract.ParentPipe)
+	_ = os.Unsetenv(contract.EnvParentPipe)
 	unix.CloseOnExec(fd)
-	weir = newOutbox(fd)
+	parentOutbox = newOutbox(fd)
 }
 
 // Connected reports whether there is a parent.
-func Connected() bool { return weir != nil }
+func Connected() bool { return parentOutbox != nil }
 
-// Tell sends e if there is a parent. It never blocks.
-func Tell(e contract.Event) {
-	if weir != nil {
-		weir.send(e)
+// Send sends e if there is a parent. It never blocks.
+func Send(e contract.Event) {
+	if parentOutbox != nil {
+		parentOutbox.send(e)
 	}
 }
 
 // Flush gives weir a moment to take the last events.
 func Flush() {
-	if weir != nil {
-		weir.flush()
+	if parentOutbox != nil {
+		parentOutbox.flush()
 	}
 }
 
-// Follow calls obey for each order, and wake for each zero byte. It returns when weir has ended.
-func Follow(obey func(contract.ControlMessage), wake func()) {
-	readOrders(bufio.NewReader(weir.file), obey, wake)
+// Receive calls obey for each order, and wake for each zero byte. It returns when weir has ended.
+func Receive(handle func(contract.ControlMessage), wake func()) {
+	readControlMessages(bufio.NewReader(parentOutbox.file), handle, wake)
 }
 
-func readOrders(from *bufio.Reader, obey func(contract.ControlMessage), wake func()) {
+func readControlMessages(from *bufio.Reader, handle func(contract.ControlMessage), wake func()) {
 	var line []byte
 	for {
 		switch b, err := from.ReadByte(); {
@@ -60,9 +60,9 @@ func readOrders(from *bufio.Reader, obey func(contract.ControlMessage), wake fun
 		case b != '\n':
 			line = append(line, b)
 		default:
-			var order contract.ControlMessage
-			if json.Unmarshal(line, &order) == nil {
-				obey(order)
+			var message contract.ControlMessage
+			if json.Unmarshal(line, &message) == nil {
+				handle(message)
 			}
 			line = nil
 		}

@@ -15,8 +15,8 @@ func FuzzReadOrders(f *testing.F) {
 		var last contract.ControlMessage
 		wakes := 0
 		from := bufio.NewReader(strings.NewReader(before + "\n{\"kind\":\"room\"}\n"))
-		readOrders(from, func(o contract.ControlMessage) { last = o }, func() { wakes++ })
-		if last != (contract.ControlMessage{Kind: contract.ControlRoom}) || wakes != strings.Count(before, "\x00") {
+		readControlMessages(from, func(o contract.ControlMessage) { last = o }, func() { wakes++ })
+		if last != (contract.ControlMessage{Kind: contract.ControlAdmit}) || wakes != strings.Count(before, "\x00") {
 			t.Errorf("the last order is %+v, after %d wake-ups", last, wakes)
 		}
 	})

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// situation is all that a decision depends on. Amounts are in bytes.
-type situation struct {
+// memorySnapshot is all that a decision depends on. Amounts are in bytes.
+type memorySnapshot struct {
 	free, limit int64
 	// step is how much the usage has grown since the last look.
 	step int64
@@ -17,8 +17,8 @@ type situation struct {
 	stalled time.Duration
 }
 
-// state is what is known about a request.
-type state struct {
+// jobState is what is known about a request.
+type jobState struct {
 	size int64
 	// growing means that it has grown lately, or was paused while it grew.
 	growing bool
@@ -29,28 +29,30 @@ type state struct {
 
 const (
 	// The largest request may wait for its client, or for a lock of a paused one. After patience, the others may
-	// use the memory that was kept free for it. After deadlockTime, they may also use half of the reserve. That is before
+	// use the memory that was kept free for it. After deadlockTimeout, they may also use half of the reserve. That is before
 	// the default timeout would end the largest. After maxStall, nothing is paused.
-	patience     = 3 * time.Second
-	deadlockTime = 20 * time.Second
-	maxStall     = time.Minute
+	stallTimeout    = 3 * time.Second
+	deadlockTimeout = 20 * time.Second
+	maxStall        = time.Minute
 )
 
-// plenty reports whether so much memory is free that no request is paused, whatever it claims: a pause can break a
+// hasAmpleMemory reports whether so much memory is free that no request is paused, whatever it claims: a pause can break a
 // program. A later start leaves too little for the largest request, because paused ones keep their memory. From 60 %,
 // the ImageMagick load of bench comes close to the limit; from 70 %, some of six Ghostscript jobs fail.
-func (s situation) plenty() bool { return s.free > s.limit/2 }
+func (s memorySnapshot) hasAmpleMemory() bool { return s.free > s.limit/2 }
 
-// reserve is the memory that only the largest request may use. It must last until the next look.
-func (s situation) reserve() int64 { return min(s.limit/10, 512<<20) }
+// reservedBytes is the memory that only the largest request may use. It must last until the next look.
+func (s memorySnapshot) reservedBytes() int64 { return min(s.limit/10, 512<<20) }
 
-// unknown reports whether a request grows beyond all recent ones.
-func (s situation) unknown(r state) bool { return r.growing && r.size > s.known+s.known/8 }
+// exceedsKnownSizes reports whether a request grows beyond all recent ones.
+func (s memorySnapshot) exceedsKnownSizes(r jobState) bool {
+	return r.growing && r.size > s.known+s.known/8
+}
 
-// claim returns how much a request is expected to grow.
-func (s situation) claim(r state, largest bool) int64 {
+// expectedGrowth returns how much a request is expected to grow.
+func (s memorySnapshot) expectedGrowth(r jobState, largest bool) int64 {
 	switch {
-	case s.unknown(r):
+	case s.exceedsKnownSizes(r):
 		return 2 * r.size
 	case r.size > s.known/4 || r.paused || largest && r.growing:
 		return max(0, s.known-r.size)
@@ -60,9 +62,9 @@ func (s situation) claim(r state, largest bool) int64 {
 
 // decide returns which requests should be paused. The largest always runs, so that its memory becomes free. The others
 // may grow if their claim fits after those of all larger ones.
-func (s situation) decide(all []state) (pause []bool) {
+func (s memorySnapshot) decide(all []jobState) (pause []bool) {
 	pause = make([]bool, len(all))
-	if len(all) < 2 || s.plenty() || s.stalled >= maxStall {
+	if len(all) < 2 || s.hasAmpleMemory() || s.stalled >= maxStall {
 		return pause
 	}
 	order := make([]int, len(all))
@@ -70,8 +72,8 @@ func (s situation) decide(all []state) (pause []bool) {
 		order[i] = i
 	}
 	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(all[b].size, all[a].size) })
-	largest, others, reserve := all[order[0]], order[1:], s.reserve()
-	if s.stalled >= deadlockTime {
+	largest, others, reserve := all[order[0]], order[1:], s.reservedBytes()
+	if s.stalled >= deadlockTimeout {
 		reserve /= 2
 	}
 	if s.free-s.step < reserve {
@@ -81,30 +83,30 @@ func (s situation) decide(all []state) (pause []bool) {
 		return pause
 	}
 	others = slices.DeleteFunc(others, func(i int) bool { return !all[i].growing || all[i].stopping })
-	left := s.free - reserve - s.claim(largest, true)
+	left := s.free - reserve - s.expectedGrowth(largest, true)
 	for _, i := range others {
-		left -= s.claim(all[i], false)
+		left -= s.expectedGrowth(all[i], false)
 		pause[i] = left < 0
 	}
 	for rank, i := range others {
 		switch {
-		case s.stalled >= patience && rank == len(others)-1: // one at a time, so that the reserve lasts
+		case s.stalled >= stallTimeout && rank == len(others)-1: // one at a time, so that the reserve lasts
 			pause[i] = false
-		case left < 0 && s.unknown(largest): // it may need all that is left
+		case left < 0 && s.exceedsKnownSizes(largest): // it may need all that is left
 			pause[i] = true
 		}
 	}
 	return pause
 }
 
-// victim returns the request that must end because pausing is not enough, or -1. It is the largest one that runs and grows.
-func (s situation) victim(all []state) int {
+// chooseVictim returns the request that must end because pausing is not enough, or -1. It is the largest one that runs and grows.
+func (s memorySnapshot) chooseVictim(all []jobState) int {
 	victim := -1
-	if len(all) < 2 || s.step <= 0 || s.free-min(s.step, s.reserve()/2) > s.reserve()/3 {
+	if len(all) < 2 || s.step <= 0 || s.free-min(s.step, s.reservedBytes()/2) > s.reservedBytes()/3 {
 		return victim
 	}
 	for i, r := range all {
-		if r.growing && !r.paused && r.size > s.reserve() && (victim < 0 || r.size > all[victim].size) {
+		if r.growing && !r.paused && r.size > s.reservedBytes() && (victim < 0 || r.size > all[victim].size) {
 			victim = i
 		}
 	}

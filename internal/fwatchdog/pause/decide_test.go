@@ -6,28 +6,28 @@ import (
 )
 
 func TestDecide(t *testing.T) {
-	grows := func(size int64) state { return state{size: size, growing: true} }
-	waits := func(size int64) state { return state{size: size, growing: true, paused: true} }
+	grows := func(size int64) jobState { return jobState{size: size, growing: true} }
+	waits := func(size int64) jobState { return jobState{size: size, growing: true, paused: true} }
 	for name, c := range map[string]struct {
-		situation // of 1000
-		all       []state
-		paused    []int
-		victim    int
+		memorySnapshot // of 1000
+		all            []jobState
+		paused         []int
+		victim         int
 	}{
-		"alone":                        {situation{step: 9}, []state{grows(990)}, nil, -1},
-		"plenty of memory":             {situation{step: 9}, []state{grows(90), grows(90)}, nil, -1},
-		"known to fit":                 {situation{step: 9, known: 280}, []state{grows(250), grows(200), grows(100)}, nil, -1},
-		"two of three fit":             {situation{step: 9, known: 360}, []state{grows(150), grows(200), grows(170)}, []int{0}, -1},
-		"unknown size":                 {situation{step: 9}, []state{grows(165), grows(170), grows(160), {size: 5}}, []int{0, 2}, -1},
-		"below half":                   {situation{step: 90}, []state{grows(250), grows(249)}, nil, -1},
-		"below half again":             {situation{known: 600}, []state{waits(250), waits(200)}, nil, -1},
-		"nothing grows":                {situation{known: 480}, []state{{size: 480}, {size: 470}}, nil, -1},
-		"SIGTERM":                      {situation{known: 600}, []state{{size: 600}, {size: 200, growing: true, stopping: true}}, nil, -1},
-		"the largest does nothing":     {situation{known: 500, stalled: patience}, []state{{size: 500}, waits(150), waits(140)}, []int{1}, -1},
-		"and only the reserve is free": {situation{known: 600, stalled: patience}, []state{{size: 600}, waits(320)}, []int{1}, -1},
-		"possibly a deadlock":          {situation{known: 600, stalled: deadlockTime}, []state{{size: 600}, waits(320)}, nil, -1},
-		"every pause ends":             {situation{known: 600, stalled: maxStall}, []state{{size: 600}, waits(380)}, nil, -1},
-		"pausing is not enough":        {situation{step: 9}, []state{waits(200), grows(770)}, []int{0}, 1},
+		"alone":                        {memorySnapshot{step: 9}, []jobState{grows(990)}, nil, -1},
+		"plenty of memory":             {memorySnapshot{step: 9}, []jobState{grows(90), grows(90)}, nil, -1},
+		"known to fit":                 {memorySnapshot{step: 9, known: 280}, []jobState{grows(250), grows(200), grows(100)}, nil, -1},
+		"two of three fit":             {memorySnapshot{step: 9, known: 360}, []jobState{grows(150), grows(200), grows(170)}, []int{0}, -1},
+		"unknown size":                 {memorySnapshot{step: 9}, []jobState{grows(165), grows(170), grows(160), {size: 5}}, []int{0, 2}, -1},
+		"below half":                   {memorySnapshot{step: 90}, []jobState{grows(250), grows(249)}, nil, -1},
+		"below half again":             {memorySnapshot{known: 600}, []jobState{waits(250), waits(200)}, nil, -1},
+		"nothing grows":                {memorySnapshot{known: 480}, []jobState{{size: 480}, {size: 470}}, nil, -1},
+		"SIGTERM":                      {memorySnapshot{known: 600}, []jobState{{size: 600}, {size: 200, growing: true, stopping: true}}, nil, -1},
+		"the largest does nothing":     {memorySnapshot{known: 500, stalled: stallTimeout}, []jobState{{size: 500}, waits(150), waits(140)}, []int{1}, -1},
+		"and only the reserve is free": {memorySnapshot{known: 600, stalled: stallTimeout}, []jobState{{size: 600}, waits(320)}, []int{1}, -1},
+		"possibly a deadlock":          {memorySnapshot{known: 600, stalled: deadlockTimeout}, []jobState{{size: 600}, waits(320)}, nil, -1},
+		"every pause ends":             {memorySnapshot{known: 600, stalled: maxStall}, []jobState{{size: 600}, waits(380)}, nil, -1},
+		"pausing is not enough":        {memorySnapshot{step: 9}, []jobState{waits(200), grows(770)}, []int{0}, 1},
 	} {
 		c.limit, c.free = 1000, 1000
 		for _, r := range c.all {
@@ -39,7 +39,7 @@ func TestDecide(t *testing.T) {
 				paused = append(paused, i)
 			}
 		}
-		if victim := c.situation.victim(c.all); !slices.Equal(paused, c.paused) || victim != c.victim {
+		if victim := c.memorySnapshot.chooseVictim(c.all); !slices.Equal(paused, c.paused) || victim != c.victim {
 			t.Errorf("%s: pauses %v and ends %d, want %v and %d", name, paused, victim, c.paused, c.victim)
 		}
 	}

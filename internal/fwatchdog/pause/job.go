@@ -40,11 +40,11 @@ func (j *Job) Changed() <-chan struct{} {
 // Paused reports whether the job waits for its turn.
 func (j *Job) Paused() bool { return j != nil && j.paused.Load() }
 
-// Ended reports whether the job was killed because memory ran out.
-func (j *Job) Ended() bool { return j != nil && j.ended.Load() }
+// Killed reports whether the job was killed because memory ran out.
+func (j *Job) Killed() bool { return j != nil && j.ended.Load() }
 
-// Stopping records that the job has received SIGTERM. If it is paused, it is continued unless memory is nearly used up.
-func (j *Job) Stopping() {
+// MarkStopping records that the job has received SIGTERM. If it is paused, it is continued unless memory is nearly used up.
+func (j *Job) MarkStopping() {
 	if j != nil {
 		j.stopping.Store(true)
 	}
@@ -58,22 +58,22 @@ func (j *Job) Done() {
 }
 
 const (
-	// growthTime is how long a job counts as growing after it has grown by a growthStep of its size.
-	growthTime = time.Second
-	growthStep = 32
+	// growthWindow is how long a job counts as growing after it has grown by a growthStepDivisor of its size.
+	growthWindow      = time.Second
+	growthStepDivisor = 32
 )
 
 func (j *Job) setSize(size int64, now time.Time) {
 	j.size = size
 	j.peak, j.grownTo = max(j.peak, j.size), min(j.grownTo, j.size)
-	if j.size > j.grownTo+j.grownTo/growthStep {
+	if j.size > j.grownTo+j.grownTo/growthStepDivisor {
 		j.grown, j.grownTo = now, j.size
 	}
 }
 
-func (j *Job) state(now time.Time) state {
-	return state{
-		size: j.size, growing: j.Paused() || now.Sub(j.grown) < growthTime,
+func (j *Job) state(now time.Time) jobState {
+	return jobState{
+		size: j.size, growing: j.Paused() || now.Sub(j.grown) < growthWindow,
 		paused: j.Paused(), stopping: j.stopping.Load() || j.child.Interrupted(),
 	}
 }
@@ -111,7 +111,7 @@ func (j *Job) setPaused(paused bool) {
 	}
 }
 
-func (j *Job) end() {
+func (j *Job) kill() {
 	j.ended.Store(true)
 	j.peak += j.peak / 2 // it needed more than it got
 	_ = j.child.Kill()

@@ -19,7 +19,7 @@ func findProcesses(jobs []*Job) {
 		}
 		j.processes, owners[j.child.Pid()] = j.processes[:0], j
 	}
-	for _, p := range proctable.Below(os.Getpid()) {
+	for _, p := range proctable.DescendantsOf(os.Getpid()) {
 		if j := cmp.Or(owners[p.Group], owners[p.Parent], owners[p.PID]); j != nil {
 			j.processes, owners[p.PID] = append(j.processes, p), j
 		}

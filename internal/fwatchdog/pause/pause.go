@@ -44,7 +44,7 @@ type Scheduler struct {
 	measured, changed  time.Time // changed is when the usage last changed
 	next               time.Time // of the next look; zero if none is planned
 	peaks              [16]int64 // of the last jobs that were measured
-	turn               turn
+	turn               stallTracker
 	logged             time.Time
 }
 
@@ -104,7 +104,7 @@ func (s *Scheduler) Run(ctx context.Context) {
 			return
 		case <-s.wake:
 		case <-timer.C:
-			s.look()
+			s.checkMemory()
 		}
 		s.mu.Lock()
 		if !s.next.IsZero() {
@@ -115,8 +115,8 @@ func (s *Scheduler) Run(ctx context.Context) {
 }
 
 const (
-	// fillRate is several times what one processor can allocate, in bytes per second.
-	fillRate = 8 << 30
+	// maxAllocationRate is several times what one processor can allocate, in bytes per second.
+	maxAllocationRate = 8 << 30
 	// The interval between looks is at least minInterval. When the usage has not changed for quietTime, it is
 	// quietFactor times as long, and at least quietInterval.
 	quietTime     = 2500 * time.Millisecond
@@ -134,14 +134,14 @@ func (s *Scheduler) interval(now time.Time) time.Duration {
 	if len(s.jobs) < 2 {
 		return maxInterval
 	}
-	shortest, seconds := minInterval, float64(s.free)/fillRate/float64(min(len(s.jobs), runtime.NumCPU()))
+	shortest, seconds := minInterval, float64(s.free)/maxAllocationRate/float64(min(len(s.jobs), runtime.NumCPU()))
 	if now.Sub(s.changed) >= quietTime {
 		shortest, seconds = quietInterval, quietFactor*seconds
 	}
 	return max(shortest, time.Duration(min(seconds, maxInterval.Seconds())*float64(time.Second)))
 }
 
-func (s *Scheduler) look() {
+func (s *Scheduler) checkMemory() {
 	free, limit := s.memory.Free()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -159,23 +159,23 @@ func (s *Scheduler) look() {
 	}
 	if changed || s.stats.Paused > 0 && now.Sub(s.measured) >= maxInterval {
 		s.measured = now
-		s.schedule(situation{free: free, limit: limit, step: step}, now)
+		s.schedule(memorySnapshot{free: free, limit: limit, step: step}, now)
 	}
 	s.next = time.Now().Add(s.interval(now))
 }
 
 // schedule measures the jobs, and pauses, continues or ends them.
-func (s *Scheduler) schedule(at situation, now time.Time) {
+func (s *Scheduler) schedule(at memorySnapshot, now time.Time) {
 	measure(s.jobs, at.limit-at.free, s.idleFree-at.free, now)
 	at.known = slices.Max(s.peaks[:])
-	states := make([]state, len(s.jobs))
+	states := make([]jobState, len(s.jobs))
 	for i, j := range s.jobs {
 		states[i] = j.state(now)
-		if !states[i].growing || j.Ended() {
+		if !states[i].growing || j.Killed() {
 			at.known = max(at.known, j.peak)
 		}
 	}
-	at.stalled = s.turn.stalled(s.jobs, s.stats.Paused > 0, now)
+	at.stalled = s.turn.stalledFor(s.jobs, s.stats.Paused > 0, now)
 	pauses := s.stats.Pauses
 	for i, pause := range at.decide(states) {
 		s.setPaused(s.jobs[i], pause, now)
@@ -186,8 +186,8 @@ func (s *Scheduler) schedule(at situation, now time.Time) {
 		s.Logf("memory: %d of %d MiB are free, and requests still grow: pausing %d of %d until memory returns. To avoid that, raise the memory limit or lower max_inflight",
 			at.free>>20, at.limit>>20, s.stats.Paused, len(s.jobs))
 	}
-	if i := at.victim(states); i >= 0 && s.stats.Pauses == pauses && !slices.ContainsFunc(s.jobs, (*Job).Ended) && s.memory.FreeSwap() < at.reserve() {
-		s.jobs[i].end()
+	if i := at.chooseVictim(states); i >= 0 && s.stats.Pauses == pauses && !slices.ContainsFunc(s.jobs, (*Job).Killed) && s.memory.FreeSwap() < at.reservedBytes() {
+		s.jobs[i].kill()
 		s.stats.Ended++
 		s.Logf("memory: only %d of %d MiB are free: ending a request that uses %d MiB, so that the others can finish. Raise the memory limit, or lower max_inflight",
 			at.free>>20, at.limit>>20, states[i].size>>20)

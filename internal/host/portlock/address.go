@@ -16,8 +16,8 @@ import (
 	"github.com/weir-run/weir/internal/host/proctable"
 )
 
-// localTimeout limits the wait for a name or a connection. Those of this machine take much less.
-const localTimeout = time.Second
+// localDialTimeout limits the wait for a name or a connection. Those of this machine take much less.
+const localDialTimeout = time.Second
 
 // Address has the places on this machine to which a connection may go. It is empty for another machine.
 type Address []endpoint
@@ -58,7 +58,7 @@ func Resolve(ctx context.Context, network, address string) (a Address) {
 	if err != nil || host == "" {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, localTimeout)
+	ctx, cancel := context.WithTimeout(ctx, localDialTimeout)
 	defer cancel()
 	ips, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	for _, ip := range ips {
@@ -103,7 +103,7 @@ func realPath(path string) string {
 
 // accepts reports whether a server listens at a.
 func (a Address) accepts(ctx context.Context) bool {
-	dialer := net.Dialer{Timeout: localTimeout}
+	dialer := net.Dialer{Timeout: localDialTimeout}
 	return slices.ContainsFunc(a, func(e endpoint) bool {
 		network, address := "tcp", e.tcp.String()
 		if e.path != "" {

@@ -29,13 +29,13 @@ func isLocked(e endpoint) bool {
 	return err == nil && c.Close() == nil
 }
 
-// joinable reports whether the server at a has set SO_REUSEPORT, so that a neighbor can listen beside it at any time.
-func (a Address) joinable() bool {
-	return slices.ContainsFunc(a, func(e endpoint) bool { return e.path == "" && len(tcpListeners(e.tcp)) > 0 && canJoin(e) })
+// allowsReusePort reports whether the server at a has set SO_REUSEPORT, so that a neighbor can listen beside it at any time.
+func (a Address) allowsReusePort() bool {
+	return slices.ContainsFunc(a, func(e endpoint) bool { return e.path == "" && len(tcpListeners(e.tcp)) > 0 && canBindReusePort(e) })
 }
 
-// canJoin binds a socket that does not listen, and so gets no connection.
-func canJoin(e endpoint) bool {
+// canBindReusePort binds a socket that does not listen, and so gets no connection.
+func canBindReusePort(e endpoint) bool {
 	ip, port := e.tcp.Addr(), int(e.tcp.Port())
 	family := unix.AF_INET6
 	var address unix.Sockaddr = &unix.SockaddrInet6{Addr: ip.As16(), Port: port}

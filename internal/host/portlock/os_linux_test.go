@@ -73,7 +73,7 @@ func TestJoinableDependsOnlyOnThePresentServer(t *testing.T) {
 			address := first.Addr().String()
 			serveOnce(t, first)
 			listen(t, address, present)
-			if got := Resolve(t.Context(), "tcp", address).joinable(); got != (present == 1) {
+			if got := Resolve(t.Context(), "tcp", address).allowsReusePort(); got != (present == 1) {
 				t.Errorf("SO_REUSEPORT=%d after a server with %d: joinable is %t", present, earlier, got)
 			}
 		}

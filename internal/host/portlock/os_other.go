@@ -34,5 +34,5 @@ func isLocked(e endpoint) bool {
 	return err == ErrTaken
 }
 
-// joinable returns false, because CheckListeners could not find out who has joined.
-func (Address) joinable() bool { return false }
+// allowsReusePort returns false, because CheckListeners could not find out who has joined.
+func (Address) allowsReusePort() bool { return false }

@@ -16,8 +16,8 @@ import (
 	"github.com/weir-run/weir/internal/host/sockdiag"
 )
 
-// view identifies the sockets that can get a connection to a. find is tcpListeners or firstListener.
-func (a Address) view(find func(netip.AddrPort) []string) string {
+// listenerFingerprint identifies the sockets that can get a connection to a. find is tcpListeners or firstListener.
+func (a Address) listenerFingerprint(find func(netip.AddrPort) []string) string {
 	var parts []string
 	for _, e := range a {
 		var file unix.Stat_t
@@ -78,11 +78,11 @@ func tcpListeners(to netip.AddrPort) (inodes []string) {
 	return inodes
 }
 
-// neighborHasAny reports whether another replica has one of the sockets.
-func neighborHasAny(inodes []string) bool {
+// otherReplicaOwnsAny reports whether another replica has one of the sockets.
+func otherReplicaOwnsAny(inodes []string) bool {
 	self := proctable.Process{PID: os.Getpid()}
 	if isReplica(self) { // its own sockets, the usual case, need no look at the whole machine
-		own := proctable.WithDescendants(proctable.Below(self.PID), func(p proctable.Process) bool { return p.Parent == self.PID })
+		own := proctable.WithDescendants(proctable.DescendantsOf(self.PID), func(p proctable.Process) bool { return p.Parent == self.PID })
 		inodes = slices.DeleteFunc(inodes, proctable.OpenSockets(own...).Has)
 	}
 	if len(inodes) == 0 {
@@ -96,5 +96,5 @@ func neighborHasAny(inodes []string) bool {
 // isReplica reports whether p is a fwatchdog that a weir has started. Its handler may overwrite its own environment.
 func isReplica(p proctable.Process) bool {
 	environ := append([]byte{0}, p.Environ()...)
-	return bytes.Contains(environ, []byte("\x00"+contract.Replica+"="))
+	return bytes.Contains(environ, []byte("\x00"+contract.EnvReplica+"="))
 }

@@ -23,9 +23,9 @@ import (
 // ErrTaken means that an address belongs to another replica.
 var ErrTaken = errors.New("in use by another function or replica")
 
-// Claim has the addresses of the server that this process's descendants run. The zero value has none. It is safe for
+// AddressLock has the addresses of the server that this process's descendants run. The zero value has none. It is safe for
 // concurrent use.
-type Claim struct {
+type AddressLock struct {
 	mu      sync.Mutex
 	locks   map[endpoint]io.Closer
 	outside bool // the server was there before
@@ -36,14 +36,14 @@ func Check(a Address) error {
 	if slices.ContainsFunc(a, isLocked) {
 		return ErrTaken
 	}
-	if neighborHasAny(a.listeners()) {
+	if otherReplicaOwnsAny(a.listeners()) {
 		return ErrTaken
 	}
 	return nil
 }
 
 // Reserve is Take for a server that is about to start.
-func (c *Claim) Reserve(ctx context.Context, a Address) error {
+func (c *AddressLock) Reserve(ctx context.Context, a Address) error {
 	if err := Check(a); err != nil {
 		return err
 	}
@@ -51,11 +51,11 @@ func (c *Claim) Reserve(ctx context.Context, a Address) error {
 	c.mu.Lock()
 	c.outside = outside
 	c.mu.Unlock()
-	return c.Take(a)
+	return c.Lock(a)
 }
 
-// Take locks an address, or returns ErrTaken. If the system has no lock to give, the server runs without one.
-func (c *Claim) Take(a Address) error {
+// Lock locks an address, or returns ErrTaken. If the system has no lock to give, the server runs without one.
+func (c *AddressLock) Lock(a Address) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.outside {
@@ -83,7 +83,7 @@ func (c *Claim) Take(a Address) error {
 }
 
 // Release gives up all addresses, as does the end of this process.
-func (c *Claim) Release() {
+func (c *AddressLock) Release() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, held := range c.locks {

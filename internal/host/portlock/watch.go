@@ -19,12 +19,12 @@ func (w *Watch) Check() (holds func() bool, err error) {
 	defer w.mu.Unlock()
 	a := w.Address
 	if !w.exclusive {
-		if view := a.view(tcpListeners); view != w.cleared {
-			if neighborHasAny(a.listeners()) {
+		if view := a.listenerFingerprint(tcpListeners); view != w.cleared {
+			if otherReplicaOwnsAny(a.listeners()) {
 				return nil, ErrTaken
 			}
 			w.cleared = view
-			w.exclusive = view != "" && !a.joinable() && view == a.view(firstListener)
+			w.exclusive = view != "" && !a.allowsReusePort() && view == a.listenerFingerprint(firstListener)
 		}
 	}
 	cleared, find := w.cleared, tcpListeners
@@ -32,7 +32,7 @@ func (w *Watch) Check() (holds func() bool, err error) {
 		find = firstListener
 	}
 	return func() bool {
-		if a.view(find) == cleared {
+		if a.listenerFingerprint(find) == cleared {
 			return true
 		}
 		w.mu.Lock()

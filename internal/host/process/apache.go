@@ -21,9 +21,9 @@ func (r *Reaper) IsApache(command, environ []string) bool {
 
 // hasRunApache looks for Apache among the descendants, and remembers it. Other programs named httpd ignore SIGWINCH.
 func (r *Reaper) hasRunApache() bool {
-	descendants := proctable.WithDescendants(proctable.Own(), func(p proctable.Process) bool { return p.Parent == os.Getpid() })
+	descendants := proctable.WithDescendants(proctable.OwnDescendants(), func(p proctable.Process) bool { return p.Parent == os.Getpid() })
 	if slices.ContainsFunc(descendants, func(p proctable.Process) bool {
-		return slices.Contains([]string{"apache2", "httpd"}, p.Program()) && p.Catches(syscall.SIGWINCH)
+		return slices.Contains([]string{"apache2", "httpd"}, p.Program()) && p.CatchesSignal(syscall.SIGWINCH)
 	}) {
 		r.apache.Store(true)
 	}

@@ -48,7 +48,7 @@ func (c *Checker) checkCommand(name string, depth int) error {
 func (c *Checker) checkFile(path string, depth int) error {
 	file := c.Spec.fromDir(path)
 	if err := checkExecutable(file); err != nil {
-		return permanent(startError(c.Spec, path, err))
+		return permanentError(startError(c.Spec, path, err))
 	}
 	f, err := os.Open(file)
 	if err != nil {
@@ -84,11 +84,11 @@ func (c *Checker) checkFile(path string, depth int) error {
 	case errors.Is(err, syscall.ENOEXEC):
 		return fmt.Errorf("%s: %w: %w (neither a program for %s nor a script that begins with #!)", path, ErrNotExecutable, err, runtime.GOARCH)
 	}
-	return permanent(startError(c.Spec, path, err))
+	return permanentError(startError(c.Spec, path, err))
 }
 
-// permanent returns err if it is about the program, and nil if it is about a lack of resources.
-func permanent(err error) error {
+// permanentError returns err if it is about the program, and nil if it is about a lack of resources.
+func permanentError(err error) error {
 	if errors.Is(err, ErrNotFound) || errors.Is(err, ErrNotExecutable) {
 		return err
 	}

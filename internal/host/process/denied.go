@@ -20,8 +20,8 @@ func deniedError(pid int) error {
 		"add the capability CAP_KILL (--cap-add KILL), or run fwatchdog as that user", pid)
 }
 
-// denied returns an error if a process of the child's group may not be signaled. kill(2) hides that if another one may be.
-func (c *Child) denied() error {
+// checkSignalPermission returns an error if a process of the child's group may not be signaled. kill(2) hides that if another one may be.
+func (c *Child) checkSignalPermission() error {
 	err := c.Signal(0)
 	if errors.Is(err, syscall.EPERM) {
 		return deniedError(c.pid)
@@ -37,10 +37,10 @@ func (c *Child) denied() error {
 	return nil
 }
 
-// Denied returns an error that names the remedy if a process runs that Stop cannot end.
-func (r *Reaper) Denied() error {
-	for _, c := range r.all() {
-		if err := c.denied(); err != nil {
+// CheckSignalPermission returns an error that names the remedy if a process runs that Stop cannot end.
+func (r *Reaper) CheckSignalPermission() error {
+	for _, c := range r.liveChildren() {
+		if err := c.checkSignalPermission(); err != nil {
 			return err
 		}
 	}
@@ -57,14 +57,14 @@ func (r *Reaper) stoppable() bool {
 	daemon := func() bool {
 		return slices.ContainsFunc(r.daemons(), func(p proctable.Process) bool { return !isDenied(p.PID) })
 	}
-	return slices.ContainsFunc(r.all(), func(c *Child) bool { return !c.beyondReach() }) || daemon() || daemon()
+	return slices.ContainsFunc(r.liveChildren(), func(c *Child) bool { return !c.isUnsignalable() }) || daemon() || daemon()
 }
 
-// beyondReach reports whether the child's group has no process left that may be signaled.
-func (c *Child) beyondReach() bool { return c.Gone() || errors.Is(c.Signal(0), syscall.EPERM) }
+// isUnsignalable reports whether the child's group has no process left that may be signaled.
+func (c *Child) isUnsignalable() bool { return c.Gone() || errors.Is(c.Signal(0), syscall.EPERM) }
 
-// report passes err to OnDenied, unless it is nil.
-func (r *Reaper) report(sig os.Signal, err error) {
+// reportDenied passes err to OnDenied, unless it is nil.
+func (r *Reaper) reportDenied(sig os.Signal, err error) {
 	if err != nil && r.OnDenied != nil {
 		r.OnDenied(sig, err)
 	}
@@ -73,6 +73,6 @@ func (r *Reaper) report(sig os.Signal, err error) {
 // kill is kill(2) with a report.
 func (r *Reaper) kill(target int, sig syscall.Signal) {
 	if errors.Is(doneError(syscall.Kill(target, sig)), syscall.EPERM) {
-		r.report(sig, deniedError(max(target, -target)))
+		r.reportDenied(sig, deniedError(max(target, -target)))
 	}
 }

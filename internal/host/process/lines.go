@@ -77,16 +77,16 @@ func (c *lineCopier) add(p []byte) {
 		if complete || tooLong {
 			end := len(line)
 			if tooLong {
-				end = wholeCharacters(line)
+				end = completeRunesLength(line)
 			}
 			c.write(line[:end])
-			c.partial = append(reuse(c.partial), line[end:]...)
+			c.partial = append(resetBuffer(c.partial), line[end:]...)
 		}
 	}
 }
 
-// wholeCharacters returns the length of p without an incomplete character at its end, unless that is all of p.
-func wholeCharacters(p []byte) int {
+// completeRunesLength returns the length of p without an incomplete character at its end, unless that is all of p.
+func completeRunesLength(p []byte) int {
 	for i := len(p) - 1; i > 0 && i > len(p)-utf8.UTFMax; i-- {
 		if !utf8.FullRune(p[i:]) {
 			return i
@@ -106,11 +106,11 @@ func (c *lineCopier) write(line []byte) {
 		c.out = append(append(c.out, line...), '\n')
 	}
 	_, c.err = c.dst.Write(c.out)
-	c.out = reuse(c.out)
+	c.out = resetBuffer(c.out)
 }
 
-// reuse empties a buffer, or drops it if it is large.
-func reuse(b []byte) []byte {
+// resetBuffer empties a buffer, or drops it if it is large.
+func resetBuffer(b []byte) []byte {
 	if cap(b) > maxKeptBuffer {
 		return nil
 	}

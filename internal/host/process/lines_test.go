@@ -134,7 +134,7 @@ func FuzzCopyLines(f *testing.F) {
 				continue
 			}
 			for max > 0 && len(text) > max {
-				n := wholeCharacters([]byte(text[:max]))
+				n := completeRunesLength([]byte(text[:max]))
 				want = append(want, text[:n]+"\n")
 				text = text[n:]
 			}

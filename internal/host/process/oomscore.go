@@ -24,12 +24,12 @@ type oomScore struct {
 	own   string // from before them; weir may change it at any time
 }
 
-// SacrificeChildren makes Linux kill the children before this process when memory runs out. Call it before Start.
-func (r *Reaper) SacrificeChildren() {
+// RaiseChildOOMScore makes Linux kill the children before this process when memory runs out. Call it before Start.
+func (r *Reaper) RaiseChildOOMScore() {
 	r.oomScore.file, _ = os.OpenFile("/proc/self/oom_score_adj", os.O_RDWR, 0)
 }
 
-// ChildOOMScore returns the oom_score_adj that SacrificeChildren gives to the children of a process with the score own.
+// ChildOOMScore returns the oom_score_adj that RaiseChildOOMScore gives to the children of a process with the score own.
 func ChildOOMScore(own string) string {
 	score, err := strconv.Atoi(strings.TrimSpace(own))
 	if err != nil || score == -maxOOMScore { // the user has forbidden all kills

@@ -131,8 +131,8 @@ func (c *Child) Signal(sig syscall.Signal) error {
 	return doneError(err)
 }
 
-// signalAlone is Signal for the child without its group.
-func (c *Child) signalAlone(sig syscall.Signal) error {
+// signalLeaderOnly is Signal for the child without its group.
+func (c *Child) signalLeaderOnly(sig syscall.Signal) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.orphans != nil {

@@ -55,8 +55,8 @@ type Reaper struct {
 	orphaned []*Child // reaped, but their group still has processes
 	null     *os.File
 	closed   bool
-	spared   []int  // the process groups of SpareExisting
-	mark     string // the markOf the processes that SpareExisting does not spare; "" for all
+	spared   []int  // the process groups of IgnoreExistingDaemons
+	mark     string // the markOf the processes that IgnoreExistingDaemons does not spare; "" for all
 
 	terminating sync.Mutex
 	terminated  map[int]bool // the targets of kill(2) by which daemons have received SIGTERM
@@ -93,7 +93,7 @@ func (r *Reaper) Close() {
 	r.closed = true
 	r.mu.Unlock()
 	r.forks.Unlock()
-	for _, c := range r.all() {
+	for _, c := range r.liveChildren() {
 		_ = c.Kill() // fails if the group has exited
 	}
 	r.wakeUp()

@@ -211,7 +211,7 @@ func TestChildStaysKnownWhileItIsReaped(t *testing.T) {
 		t.Fatal(err)
 	}
 	programtest.Eventually(t, "the Reaper has found the zombie", func() bool { return r.child(c.pid) == nil })
-	if len(r.all()) != 1 {
+	if len(r.liveChildren()) != 1 {
 		t.Error("its group is unknown")
 	}
 }

@@ -11,7 +11,7 @@ import (
 // signalServer sends sig to the server that c is or has started, and not to its workers: for
 // them, a signal that reloads the server is often fatal. If no process listens, the group gets it.
 func (r *Reaper) signalServer(c *Child, sig syscall.Signal) {
-	all := proctable.Own()
+	all := proctable.OwnDescendants()
 	t := serverTree{sig: sig, listening: proctable.Listeners(), children: map[int][]proctable.Process{}}
 	for _, p := range all {
 		t.children[p.Parent] = append(t.children[p.Parent], p)
@@ -20,7 +20,7 @@ func (r *Reaper) signalServer(c *Child, sig syscall.Signal) {
 	add := func(isRoot func(proctable.Process) bool) {
 		for _, p := range all {
 			if isRoot(p) {
-				receivers = append(receivers, t.receivers(p)...)
+				receivers = append(receivers, t.signalTargets(p)...)
 			}
 		}
 	}
@@ -36,7 +36,7 @@ func (r *Reaper) signalServer(c *Child, sig syscall.Signal) {
 	}
 	if len(receivers) == 0 {
 		_ = c.Signal(sig) // fails if the group has exited
-		r.report(sig, c.denied())
+		r.reportDenied(sig, c.checkSignalPermission())
 	}
 	for _, p := range receivers {
 		r.kill(p.PID, sig)
@@ -50,19 +50,19 @@ type serverTree struct {
 	children  map[int][]proctable.Process
 }
 
-// receivers returns the topmost processes that listen, among p and its descendants. Their
+// signalTargets returns the topmost processes that listen, among p and its descendants. Their
 // ancestors get the signal only if they handle it: it would kill a wrapper such as "sh -c".
-func (t serverTree) receivers(p proctable.Process) (found []proctable.Process) {
+func (t serverTree) signalTargets(p proctable.Process) (found []proctable.Process) {
 	if p.Listens(t.listening) {
 		return []proctable.Process{p}
 	}
 	for _, child := range t.children[p.PID] {
-		found = append(found, t.receivers(child)...)
+		found = append(found, t.signalTargets(child)...)
 	}
 	switch {
-	case len(found) == 0 || !p.Catches(t.sig):
+	case len(found) == 0 || !p.CatchesSignal(t.sig):
 		return found
-	case p.Program() == "bash" && p.Catches(syscall.SIGXCPU):
+	case p.Program() == "bash" && p.CatchesSignal(syscall.SIGXCPU):
 		return found // with a trap for EXIT, bash catches all fatal signals, and then exits
 	case !p.IsShell() && (len(found) > 1 || found[0].Forked):
 		return []proctable.Process{p} // a master whose workers open their own sockets

@@ -11,8 +11,8 @@ import (
 	"github.com/weir-run/weir/internal/host/proctable"
 )
 
-// all returns the children that run, or whose group does.
-func (r *Reaper) all() []*Child {
+// liveChildren returns the children that run, or whose group does.
+func (r *Reaper) liveChildren() []*Child {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	all := slices.Clone(r.orphaned)
@@ -25,7 +25,7 @@ func (r *Reaper) all() []*Child {
 // Running reports whether a child, a process of its group or a daemon runs.
 func (r *Reaper) Running() bool {
 	// A process that forks and exits while /proc is read can hide its child once.
-	return slices.ContainsFunc(r.all(), func(c *Child) bool { return !c.Gone() }) ||
+	return slices.ContainsFunc(r.liveChildren(), func(c *Child) bool { return !c.Gone() }) ||
 		len(r.daemons()) > 0 || len(r.daemons()) > 0
 }
 
@@ -44,7 +44,7 @@ func (r *Reaper) Terminate() {
 	if !r.requestStop() {
 		return
 	}
-	for _, c := range r.all() {
+	for _, c := range r.liveChildren() {
 		c.interrupted.Store(true)
 		c.Terminate()
 	}
@@ -61,7 +61,7 @@ func (r *Reaper) requestStop() (over bool) {
 }
 
 func (r *Reaper) servers() []*Child {
-	return slices.DeleteFunc(r.all(), func(c *Child) bool { return !c.server })
+	return slices.DeleteFunc(r.liveChildren(), func(c *Child) bool { return !c.server })
 }
 
 // stopServers takes the stopRequest of each server to its end, by SIGKILL after grace, unless it is aborted. It returns
@@ -70,7 +70,7 @@ func (r *Reaper) stopServers(grace, restGrace time.Duration, aborted func() bool
 	deadline := time.Now().Add(grace)
 	for _, c := range r.servers() {
 		over := func() bool { return aborted() || r.requestStop() }
-		if !await(time.Until(deadline), c.done, over) && !await(c.request.extraTime(), c.done, over) {
+		if !pollUntil(time.Until(deadline), c.done, over) && !pollUntil(c.request.extraTime(), c.done, over) {
 			killed = true
 			c.request.kill(c)
 		}
@@ -105,7 +105,7 @@ func (r *Reaper) terminateGroups(daemons []proctable.Process) {
 
 // Stop calls Terminate, and kills all processes that still run after grace, or when abort is
 // closed. The processes that a server's command leaves get SIGTERM only at its end, so they have at least
-// restGrace from then on. Filters may take up to killTime longer. Stop reports whether grace was too short.
+// restGrace from then on. Filters may take up to killTimeout longer. Stop reports whether grace was too short.
 // Denied reports the processes that remain.
 func (r *Reaper) Stop(grace, restGrace time.Duration, abort <-chan struct{}) (killed bool) {
 	aborted := func() bool {
@@ -122,21 +122,21 @@ func (r *Reaper) Stop(grace, restGrace time.Duration, abort <-chan struct{}) (ki
 	grace, serverKilled := r.stopServers(grace, restGrace, aborted)
 	if !aborted() {
 		r.Terminate()
-		for _, c := range r.all() {
+		for _, c := range r.liveChildren() {
 			stopping.Go(func() {
-				if c.Stop(grace, max(grace*3/4, killTime/2)) {
+				if c.Stop(grace, max(grace*3/4, killTimeout/2)) {
 					stubborn.Store(true)
 				}
 			})
 		}
-		killed = !await(grace, abort, func() bool {
+		killed = !pollUntil(grace, abort, func() bool {
 			r.terminateDaemons()
 			return aborted() || !r.stoppable()
 		})
 	}
 	r.killDaemons()
-	await(killTime, abort, func() bool { return aborted() || !r.stoppable() })
-	for _, c := range r.all() {
+	pollUntil(killTimeout, abort, func() bool { return aborted() || !r.stoppable() })
+	for _, c := range r.liveChildren() {
 		_ = c.Kill() // fails if the group has exited
 	}
 	stopping.Wait()
@@ -148,7 +148,7 @@ func (r *Reaper) Stop(grace, restGrace time.Duration, abort <-chan struct{}) (ki
 
 // killDaemons repeats SIGKILL until there are none, because they may fork meanwhile.
 func (r *Reaper) killDaemons() {
-	await(killTime, nil, func() bool {
+	pollUntil(killTimeout, nil, func() bool {
 		killed := slices.DeleteFunc(r.daemons(), func(p proctable.Process) bool { return syscall.Kill(p.PID, syscall.SIGKILL) == syscall.EPERM })
 		return len(killed) == 0
 	})

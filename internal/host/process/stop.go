@@ -39,8 +39,8 @@ func (c *Child) members() []proctable.Process {
 
 func (c *Child) writesOutput(pid int) bool { return proctable.PipeAt(pid, 1).In(c.pipes[1:]...) }
 
-// filters returns the filters among members.
-func (c *Child) filters(members []proctable.Process) []proctable.Process {
+// outputFilters returns the filters among members.
+func (c *Child) outputFilters(members []proctable.Process) []proctable.Process {
 	found := proctable.WithDescendants(members, func(p proctable.Process) bool {
 		input := proctable.PipeAt(p.PID, 0)
 		return p.PID != c.pid && input != proctable.Pipe{} && input != c.pipes[0]
@@ -52,8 +52,8 @@ func (c *Child) filters(members []proctable.Process) []proctable.Process {
 	return found
 }
 
-// Leftovers describes the processes that remain after a child has exited.
-type Leftovers struct {
+// RemainingProcesses describes the processes that remain after a child has exited.
+type RemainingProcesses struct {
 	// Filter is set if one of them reads from a pipe, and Background if one does not.
 	Filter, Background bool
 	// Busy is set if one of them computes, or has input that it has not read yet.
@@ -65,10 +65,10 @@ type Leftovers struct {
 	Input uint64
 }
 
-// Leftovers examines the rest of the child's group, and the processes that write to its output.
-func (c *Child) Leftovers() (l Leftovers) {
+// RemainingProcesses examines the rest of the child's group, and the processes that write to its output.
+func (c *Child) RemainingProcesses() (l RemainingProcesses) {
 	members := c.members()
-	filters := c.filters(members)
+	filters := c.outputFilters(members)
 	for _, p := range members {
 		if proctable.Contains(filters, p.PID) {
 			l.Filter, l.Busy = true, l.Busy || p.Busy || proctable.PipeAt(p.PID, 0) != proctable.Pipe{} && p.HasInput()
@@ -85,7 +85,7 @@ func (c *Child) Leftovers() (l Leftovers) {
 func (c *Child) Terminate() {
 	c.terminateOnce(func() {
 		if c.server {
-			c.terminateExcept(c.filters)
+			c.terminateExcept(c.outputFilters)
 			return
 		}
 		// The later commands of a pipeline are not spared: they would take the end of their
@@ -104,12 +104,12 @@ func (c *Child) Terminate() {
 }
 
 // TerminateBackground is Terminate for a child that has exited. It spares all filters.
-func (c *Child) TerminateBackground() { c.terminateOnce(func() { c.terminateExcept(c.filters) }) }
+func (c *Child) TerminateBackground() { c.terminateOnce(func() { c.terminateExcept(c.outputFilters) }) }
 
 func (c *Child) terminateOnce(send func()) {
 	c.terminate.Do(func() {
 		send()
-		c.reaper.report(syscall.SIGTERM, c.denied())
+		c.reaper.reportDenied(syscall.SIGTERM, c.checkSignalPermission())
 	})
 }
 
@@ -151,17 +151,17 @@ func (c *Child) remaining() (filters, others []proctable.Process) {
 func (c *Child) Stop(grace, filterTime time.Duration) (killed bool) {
 	c.Terminate()
 	if len(c.spared) > 0 {
-		killed = !await(grace, nil, func() bool { _, others := c.remaining(); return len(others) == 0 })
+		killed = !pollUntil(grace, nil, func() bool { _, others := c.remaining(); return len(others) == 0 })
 		if killed {
 			c.KillBackground()
 		}
-		await(filterTime, nil, func() bool { filters, _ := c.remaining(); return len(filters) == 0 })
+		pollUntil(filterTime, nil, func() bool { filters, _ := c.remaining(); return len(filters) == 0 })
 		_ = c.Signal(syscall.SIGTERM)
 	}
-	if !await(grace, c.done, c.beyondReach) {
+	if !pollUntil(grace, c.done, c.isUnsignalable) {
 		killed = true
 		_ = c.Kill()
-		await(killTime, c.done, c.beyondReach)
+		pollUntil(killTimeout, c.done, c.isUnsignalable)
 	}
 	_ = c.Kill() // a child that has left its group, or a process that Gone has missed
 	if !isDenied(c.pid) {
@@ -177,10 +177,10 @@ func (c *Child) StopWriters(grace time.Duration) {
 		for _, p := range c.members() {
 			_ = syscall.Kill(p.PID, sig)
 		}
-		if await(grace, nil, func() bool { return len(c.members()) == 0 }) {
+		if pollUntil(grace, nil, func() bool { return len(c.members()) == 0 }) {
 			return
 		}
-		grace = killTime
+		grace = killTimeout
 	}
 }
 
@@ -205,24 +205,24 @@ func (c *Child) Gone() bool {
 }
 
 const (
-	// killTime limits the wait for processes that have received SIGKILL.
-	killTime = time.Second
-	// The interval of await grows from minPoll to maxPoll.
-	minPoll = time.Millisecond
-	maxPoll = 50 * time.Millisecond
+	// killTimeout limits the wait for processes that have received SIGKILL.
+	killTimeout = time.Second
+	// The interval of await grows from minPollInterval to maxPollInterval.
+	minPollInterval = time.Millisecond
+	maxPollInterval = 50 * time.Millisecond
 )
 
-// await polls until done returns true, at most for limit. It also polls when wake is closed.
-func await(limit time.Duration, wake <-chan struct{}, done func() bool) bool {
+// pollUntil polls until done returns true, at most for limit. It also polls when wake is closed.
+func pollUntil(limit time.Duration, wake <-chan struct{}, done func() bool) bool {
 	deadline := time.Now().Add(limit)
-	for interval := minPoll; !done(); interval = min(2*interval, maxPoll) {
+	for interval := minPollInterval; !done(); interval = min(2*interval, maxPollInterval) {
 		left := time.Until(deadline)
 		if left <= 0 {
 			return false
 		}
 		select {
 		case <-wake:
-			wake, interval = nil, minPoll/2
+			wake, interval = nil, minPollInterval/2
 		case <-time.After(min(interval, left)):
 		}
 	}

@@ -94,7 +94,7 @@ func (s *stopRequest) kill(c *Child) {
 		}
 	}
 	if s.command {
-		_ = c.signalAlone(syscall.SIGKILL)
+		_ = c.signalLeaderOnly(syscall.SIGKILL)
 	}
 	s.ended = time.Now()
 }
@@ -103,7 +103,7 @@ func (s *stopRequest) kill(c *Child) {
 // pid ignores both.
 func (s *stopRequest) signalFor(pid int) syscall.Signal {
 	for _, sig := range []syscall.Signal{s.signal, syscall.SIGTERM} {
-		if !ignores(pid, sig) {
+		if !ignoresSignal(pid, sig) {
 			return sig
 		}
 	}
@@ -116,7 +116,7 @@ func (s *stopRequest) send(c *Child, pid int) bool {
 	case sig == 0:
 		return false
 	case pid == c.pid:
-		return c.signalAlone(sig) == nil
+		return c.signalLeaderOnly(sig) == nil
 	default:
 		return syscall.Kill(pid, sig) == nil
 	}
@@ -125,7 +125,7 @@ func (s *stopRequest) send(c *Child, pid int) bool {
 // findForeground returns the commands that the shells in the group of c wait for.
 func (s *stopRequest) findForeground(c *Child) (found []foregroundCommand) {
 	members := c.members()
-	filters := c.filters(members)
+	filters := c.outputFilters(members)
 	for _, shell := range members {
 		if shell.Group != c.pid || !shell.IsShell() || proctable.Contains(filters, shell.PID) {
 			continue
@@ -133,7 +133,7 @@ func (s *stopRequest) findForeground(c *Child) (found []foregroundCommand) {
 		sig := s.signalFor(shell.PID)
 		for _, p := range members {
 			if p.Parent == shell.PID && p.Group == c.pid && !proctable.Contains(filters, p.PID) && !inBackground(p) {
-				found = append(found, foregroundCommand{pid: p.PID, trapped: sig == 0 || shell.Catches(sig)})
+				found = append(found, foregroundCommand{pid: p.PID, trapped: sig == 0 || shell.CatchesSignal(sig)})
 			}
 		}
 	}
@@ -143,13 +143,13 @@ func (s *stopRequest) findForeground(c *Child) (found []foregroundCommand) {
 // inBackground reports whether p has one of the marks that a shell gives to a command before &: its input is /dev/null,
 // and it ignores SIGINT. The program may have removed one.
 func inBackground(p proctable.Process) bool {
-	return p.HasNullInput() || ignores(p.PID, syscall.SIGINT)
+	return p.HasNullInput() || ignoresSignal(p.PID, syscall.SIGINT)
 }
 
-// ignores reports whether sig has no effect on pid.
-func ignores(pid int, sig syscall.Signal) bool {
+// ignoresSignal reports whether sig has no effect on pid.
+func ignoresSignal(pid int, sig syscall.Signal) bool {
 	if sig == syscall.SIGWINCH { // the only stop signal that is ignored by default
-		return !proctable.Process{PID: pid}.Catches(sig)
+		return !proctable.Process{PID: pid}.CatchesSignal(sig)
 	}
 	return proctable.ReadStatus(pid).Signals("SigIgn")&(1<<(sig-1)) != 0
 }

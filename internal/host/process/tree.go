@@ -14,13 +14,15 @@ import (
 // Which processes are a Reaper's.
 
 // Processes returns the processes that Stop would end.
-func (r *Reaper) Processes() []proctable.Process { return r.among(proctable.Below(os.Getpid())) }
+func (r *Reaper) Processes() []proctable.Process {
+	return r.managedAmong(proctable.DescendantsOf(os.Getpid()))
+}
 
-// among returns those of all that are in the group of a child, the orphans that r reaps, and their descendants. The
+// managedAmong returns those of all that are in the group of a child, the orphans that r reaps, and their descendants. The
 // filters of this process's own output are left out.
-func (r *Reaper) among(all []proctable.Process) []proctable.Process {
-	self, output, children := os.Getpid(), []proctable.Pipe{proctable.OwnPipe(1), proctable.OwnPipe(2)}, r.all()
-	spared, mark := r.sparedGroups()
+func (r *Reaper) managedAmong(all []proctable.Process) []proctable.Process {
+	self, output, children := os.Getpid(), []proctable.Pipe{proctable.OwnPipe(1), proctable.OwnPipe(2)}, r.liveChildren()
+	spared, mark := r.ignoredGroups()
 	return proctable.WithDescendants(all, func(p proctable.Process) bool {
 		return inGroup(p, children) || r.orphans && p.Parent == self && !slices.Contains(spared, p.Group) &&
 			(mark == "" || mark == markOf(strconv.Itoa(p.PID))) && !proctable.PipeAt(p.PID, 0).In(output...)
@@ -36,8 +38,8 @@ func (r *Reaper) daemons() []proctable.Process {
 	if !r.orphans {
 		return nil
 	}
-	children := r.all()
-	return slices.DeleteFunc(r.among(proctable.Own()), func(p proctable.Process) bool { return inGroup(p, children) })
+	children := r.liveChildren()
+	return slices.DeleteFunc(r.managedAmong(proctable.OwnDescendants()), func(p proctable.Process) bool { return inGroup(p, children) })
 }
 
 // unsupervised returns the daemons whose process group has no supervisor. A supervisor is the parent of a member,
@@ -53,7 +55,7 @@ func (r *Reaper) unsupervised() []proctable.Process {
 		if group, isDaemon := groupOf[p.Parent]; p.Parent == self || isDaemon && group == p.Group {
 			continue
 		}
-		if r.child(p.Parent) == nil || !ignores(p.Parent, syscall.SIGTERM) {
+		if r.child(p.Parent) == nil || !ignoresSignal(p.Parent, syscall.SIGTERM) {
 			supervised[p.Group] = true
 		}
 	}
@@ -66,10 +68,10 @@ func (r *Reaper) supervised() []proctable.Process {
 	return slices.DeleteFunc(r.daemons(), func(p proctable.Process) bool { return proctable.Contains(unsupervised, p.PID) })
 }
 
-// SpareExisting makes Processes, Running, Terminate and Stop ignore the daemons that run now, and their process
-// groups, until SpareNone is called. They were started by the script that has executed this program, so nothing
+// IgnoreExistingDaemons makes Processes, Running, Terminate and Stop ignore the daemons that run now, and their process
+// groups, until ClearIgnoredDaemons is called. They were started by the script that has executed this program, so nothing
 // would start them again. PID 1 also ignores what others start in its container later, as with docker exec.
-func (r *Reaper) SpareExisting() {
+func (r *Reaper) IgnoreExistingDaemons() {
 	daemons := r.daemons()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -77,22 +79,22 @@ func (r *Reaper) SpareExisting() {
 		r.spared = append(r.spared, p.Group)
 	}
 	if filter, err := readDumpFilter("self"); os.Getpid() == 1 && err == nil &&
-		os.WriteFile("/proc/self/coredump_filter", fmt.Appendf(nil, "%#x", filter^markBit), 0) == nil {
+		os.WriteFile("/proc/self/coredump_filter", fmt.Appendf(nil, "%#x", filter^coredumpFilterMarkBit), 0) == nil {
 		r.mark = markOf("self")
 	}
 }
 
-// markBit tells the descendants of PID 1 from other orphans. It is a bit of coredump_filter (core(5)) that matters
+// coredumpFilterMarkBit tells the descendants of PID 1 from other orphans. It is a bit of coredump_filter (core(5)) that matters
 // only for persistent memory. Unlike a variable of the environment, it passes every exec, change of user and
 // change of the process's title, and everybody may read it.
-const markBit = 1 << 7
+const coredumpFilterMarkBit = 1 << 7
 
 func markOf(pid string) string {
 	filter, err := readDumpFilter(pid)
 	if err != nil {
 		return ""
 	}
-	return strconv.FormatUint(filter&markBit, 10)
+	return strconv.FormatUint(filter&coredumpFilterMarkBit, 10)
 }
 
 func readDumpFilter(pid string) (uint64, error) {
@@ -100,15 +102,15 @@ func readDumpFilter(pid string) (uint64, error) {
 	return strconv.ParseUint(strings.TrimSpace(string(text)), 16, 32)
 }
 
-// SpareNone undoes SpareExisting.
-func (r *Reaper) SpareNone() {
+// ClearIgnoredDaemons undoes IgnoreExistingDaemons.
+func (r *Reaper) ClearIgnoredDaemons() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.spared, r.mark = nil, ""
 }
 
-// sparedGroups forgets the groups that have ended, because their IDs may be used again.
-func (r *Reaper) sparedGroups() (groups []int, mark string) {
+// ignoredGroups forgets the groups that have ended, because their IDs may be used again.
+func (r *Reaper) ignoredGroups() (groups []int, mark string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.spared = slices.DeleteFunc(r.spared, func(group int) bool { return syscall.Kill(-group, 0) == syscall.ESRCH })

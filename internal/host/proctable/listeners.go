@@ -109,16 +109,16 @@ type Sockets struct {
 // Descriptor is an open file of a process.
 type Descriptor struct{ PID, FD int }
 
-func (s *Sockets) has(l Listener) bool { return s.Has(l.Inode) || s.Hides(l.user) }
+func (s *Sockets) has(l Listener) bool { return s.Has(l.Inode) || s.HasHiddenDescriptors(l.user) }
 
 // Has reports whether the socket with this inode is known to be one of s.
 func (s *Sockets) Has(inode string) bool { return s.inodes[inode] != Descriptor{} }
 
-// Hides reports whether one of the processes has this user ID, and hidden descriptors.
-func (s *Sockets) Hides(user string) bool { return s.hiddenUsers[user] }
+// HasHiddenDescriptors reports whether one of the processes has this user ID, and hidden descriptors.
+func (s *Sockets) HasHiddenDescriptors(user string) bool { return s.hiddenUsers[user] }
 
-// HidesAny reports whether one of the processes has hidden descriptors.
-func (s *Sockets) HidesAny() bool { return len(s.hiddenUsers) > 0 }
+// HasAnyHiddenDescriptors reports whether one of the processes has hidden descriptors.
+func (s *Sockets) HasAnyHiddenDescriptors() bool { return len(s.hiddenUsers) > 0 }
 
 // Descriptor returns one for the socket with this inode, or zero.
 func (s *Sockets) Descriptor(inode string) Descriptor { return s.inodes[inode] }
@@ -127,14 +127,14 @@ func (s *Sockets) Descriptor(inode string) Descriptor { return s.inodes[inode] }
 func OpenSockets(all ...Process) *Sockets {
 	s := &Sockets{map[string]Descriptor{}, map[string]bool{}}
 	for _, p := range all {
-		if _, err := os.Readlink(File(p.PID, "cwd")); errors.Is(err, fs.ErrPermission) { // protected like the descriptors
+		if _, err := os.Readlink(ProcPath(p.PID, "cwd")); errors.Is(err, fs.ErrPermission) { // protected like the descriptors
 			if users := strings.Fields(ReadStatus(p.PID)["Uid"]); len(users) > 1 {
 				s.hiddenUsers[users[1]] = true // the effective one
 			}
 			continue
 		}
-		for _, fd := range numberedFiles(File(p.PID, "fd")) {
-			target, _ := os.Readlink(File(p.PID, "fd/"+strconv.Itoa(fd)))
+		for _, fd := range numberedFiles(ProcPath(p.PID, "fd")) {
+			target, _ := os.Readlink(ProcPath(p.PID, "fd/"+strconv.Itoa(fd)))
 			if inode, ok := strings.CutPrefix(target, "socket:["); ok {
 				s.inodes[strings.TrimSuffix(inode, "]")] = Descriptor{p.PID, fd}
 			}

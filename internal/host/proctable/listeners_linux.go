@@ -9,14 +9,14 @@ import (
 // Listening returns the listeners of the process root, of its group and of their descendants. With orphans, all
 // descendants of this process count. Other containers of a pod do not, although they share its network.
 func Listening(root int, orphans bool) []Listener {
-	open, own := OpenSockets(tree(root, orphans)...), OpenSockets(Process{PID: os.Getpid()})
+	open, own := OpenSockets(processTree(root, orphans)...), OpenSockets(Process{PID: os.Getpid()})
 	return slices.DeleteFunc(Listeners(), func(l Listener) bool { return !open.has(l) || own.Has(l.Inode) })
 }
 
-// Lineages returns, for each TCP port of Listening, the ID of its process followed by those of the ancestors up to
+// AncestorsByPort returns, for each TCP port of Listening, the ID of its process followed by those of the ancestors up to
 // root. Of processes that share a port, the highest counts. Ports of processes with hidden descriptors are missing.
-func Lineages(root int, orphans bool) map[uint16][]int {
-	all, listeners := tree(root, orphans), TCPListeners(0)
+func AncestorsByPort(root int, orphans bool) map[uint16][]int {
+	all, listeners := processTree(root, orphans), TCPListeners(0)
 	parents := map[int]int{}
 	for _, p := range all {
 		parents[p.PID] = p.Parent
@@ -37,8 +37,8 @@ func Lineages(root int, orphans bool) map[uint16][]int {
 	return found
 }
 
-func tree(root int, orphans bool) []Process {
-	return WithDescendants(Own(), func(p Process) bool { return p.PID == root || p.Group == root || orphans && p.Parent == os.Getpid() })
+func processTree(root int, orphans bool) []Process {
+	return WithDescendants(OwnDescendants(), func(p Process) bool { return p.PID == root || p.Group == root || orphans && p.Parent == os.Getpid() })
 }
 
 // Scanner is a faster Listening for TCP. It examines processes only while there are sockets that were opened after
@@ -73,7 +73,7 @@ func (s *Scanner) Scan(root int, orphans bool) (found []netip.AddrPort) {
 		}
 		if !s.own[socket.Inode] && socket.Address.Port() != s.given {
 			if open == nil {
-				open = OpenSockets(tree(root, orphans)...)
+				open = OpenSockets(processTree(root, orphans)...)
 			}
 			if !open.has(socket) {
 				continue

@@ -32,8 +32,8 @@ func Listening(root int, _ bool) (found []Listener) {
 	return found
 }
 
-// Lineages tells the processes of ports only on Linux.
-func Lineages(int, bool) map[uint16][]int { return nil }
+// AncestorsByPort tells the processes of ports only on Linux.
+func AncestorsByPort(int, bool) map[uint16][]int { return nil }
 
 // Scanner is a faster Listening.
 type Scanner struct{ given uint16 }

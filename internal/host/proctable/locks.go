@@ -20,12 +20,12 @@ type Lock struct {
 func HeldLocks(all []Process) map[Lock]string {
 	held := map[Lock]string{}
 	for _, p := range all {
-		for _, fd := range fileNames(File(p.PID, "fd")) {
-			path, _ := os.Readlink(File(p.PID, "fd/"+fd))
+		for _, fd := range fileNames(ProcPath(p.PID, "fd")) {
+			path, _ := os.Readlink(ProcPath(p.PID, "fd/"+fd))
 			if !strings.HasPrefix(path, "/") {
 				continue
 			}
-			info, _ := os.ReadFile(File(p.PID, "fdinfo/"+fd))
+			info, _ := os.ReadFile(ProcPath(p.PID, "fdinfo/"+fd))
 			for line := range strings.Lines(string(info)) {
 				if lock, _, ok := parseLock(line); ok {
 					lock.Descriptor = fd

@@ -23,5 +23,5 @@ func SelectOwn(selected func(pid int) bool) []Process {
 	return readSelected(slices.Compact(pids), selected)
 }
 
-// Own returns all that SelectOwn offers.
-func Own() []Process { return SelectOwn(anyProcess) }
+// OwnDescendants returns all that SelectOwn offers.
+func OwnDescendants() []Process { return SelectOwn(anyProcess) }

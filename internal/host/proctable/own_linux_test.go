@@ -22,7 +22,7 @@ func TestSubreaperReadsOnlyItsOwnProcesses(t *testing.T) {
 	}
 	defer unix.Wait4(orphan, nil, 0, nil)
 	defer unix.Kill(orphan, unix.SIGKILL)
-	if own := Own(); !Contains(own, orphan) || Contains(own, os.Getppid()) {
+	if own := OwnDescendants(); !Contains(own, orphan) || Contains(own, os.Getppid()) {
 		t.Errorf("found %v, want only the orphan %d", own, orphan)
 	}
 }

@@ -18,10 +18,10 @@ var programMappings = sync.OnceValue(func() []Mapping {
 	return unchangedMappings(string(smaps))
 })
 
-// ReleaseProgram unmaps the unchanged pages of this program's file, most of which are only needed for the
+// ReleaseExecutablePages unmaps the unchanged pages of this program's file, most of which are only needed for the
 // start. The kernel maps files in large blocks, so that two thirds of the program are resident after the start.
 // It maps a page again when it is needed.
-func ReleaseProgram() {
+func ReleaseExecutablePages() {
 	for _, m := range programMappings() {
 		_, _, _ = unix.RawSyscall(unix.SYS_MADVISE, uintptr(m.Start), uintptr(m.End-m.Start), unix.MADV_DONTNEED)
 	}
@@ -48,7 +48,7 @@ func (m *Mapping) OnDisk() bool { return m.file != "" && !strings.HasPrefix(m.fi
 
 // Mappings returns those of a process.
 func Mappings(pid int) ([]Mapping, error) {
-	smaps, err := os.ReadFile(File(pid, "smaps"))
+	smaps, err := os.ReadFile(ProcPath(pid, "smaps"))
 	if err != nil {
 		return nil, errors.Unwrap(err)
 	}

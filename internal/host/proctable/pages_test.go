@@ -31,7 +31,7 @@ func TestUnchangedMappings(t *testing.T) {
 
 func TestProgramRunsAfterRelease(t *testing.T) {
 	for range 3 {
-		ReleaseProgram()
+		ReleaseExecutablePages()
 		if _, err := os.ReadFile("/proc/self/smaps"); err != nil {
 			t.Fatal(err)
 		}

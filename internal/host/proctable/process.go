@@ -79,8 +79,8 @@ func numberedFiles(dir string) (numbers []int) {
 	return numbers
 }
 
-// File returns the path of a file in the directory of a process or thread.
-func File(pid int, name string) string { return "/proc/" + strconv.Itoa(pid) + "/" + name }
+// ProcPath returns the path of a file in the directory of a process or thread.
+func ProcPath(pid int, name string) string { return "/proc/" + strconv.Itoa(pid) + "/" + name }
 
 // forkNoExec is the flag PF_FORKNOEXEC of Linux.
 const forkNoExec = 0x40
@@ -90,7 +90,7 @@ const clockTick = 10 * time.Millisecond
 
 // readProc returns false if the process has exited. See proc_pid_stat(5).
 func readProc(pid int) (Process, bool) {
-	stat, _ := os.ReadFile(File(pid, "stat"))
+	stat, _ := os.ReadFile(ProcPath(pid, "stat"))
 	begin, end := bytes.IndexByte(stat, '('), bytes.LastIndexByte(stat, ')')
 	fields := strings.Fields(string(stat[end+1:]))
 	if begin < 0 || end < begin || len(fields) < 18 || fields[0] == "Z" && (fields[17] == "1" || fields[17] == "0") { // other threads may outlast the first
@@ -132,7 +132,7 @@ func Contains(all []Process, pid int) bool {
 
 // Program returns the name of the executable. The name of a script's process is that of the script.
 func (p Process) Program() string {
-	if path, err := os.Readlink(File(p.PID, "exe")); err == nil {
+	if path, err := os.Readlink(ProcPath(p.PID, "exe")); err == nil {
 		return path[strings.LastIndexByte(path, '/')+1:]
 	}
 	return p.name
@@ -168,7 +168,7 @@ func OwnPipe(fd uintptr) Pipe {
 // PipeAt returns the pipe at a descriptor of another process.
 func PipeAt(pid, fd int) Pipe {
 	var st unix.Stat_t
-	return pipeOfStat(&st, unix.Stat(File(pid, "fd/"+strconv.Itoa(fd)), &st))
+	return pipeOfStat(&st, unix.Stat(ProcPath(pid, "fd/"+strconv.Itoa(fd)), &st))
 }
 
 // In reports whether id is one of the pipes.
@@ -176,7 +176,7 @@ func (id Pipe) In(pipes ...Pipe) bool { return id != Pipe{} && slices.Contains(p
 
 // HasInput reports whether the pipe at the standard input of p contains data.
 func (p Process) HasInput() bool {
-	fd, err := unix.Open(File(p.PID, "fd/0"), unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC|unix.O_NOCTTY, 0)
+	fd, err := unix.Open(ProcPath(p.PID, "fd/0"), unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC|unix.O_NOCTTY, 0)
 	if err != nil {
 		return false
 	}
@@ -188,30 +188,30 @@ func (p Process) HasInput() bool {
 
 // BytesRead returns how much p has read from all files, or 0 if the kernel does not tell.
 func (p Process) BytesRead() uint64 {
-	text, _ := os.ReadFile(File(p.PID, "io"))
+	text, _ := os.ReadFile(ProcPath(p.PID, "io"))
 	return numberAfter(text, "rchar:")
 }
 
 // BytesWritten is BytesRead for writes. It includes the children that p has waited for.
 func (p Process) BytesWritten() uint64 {
-	text, _ := os.ReadFile(File(p.PID, "io"))
+	text, _ := os.ReadFile(ProcPath(p.PID, "io"))
 	return numberAfter(text, "wchar:")
 }
 
 // Environ returns the environment with which p was started. A zero byte ends each variable.
 func (p Process) Environ() []byte {
-	environ, _ := os.ReadFile(File(p.PID, "environ"))
+	environ, _ := os.ReadFile(ProcPath(p.PID, "environ"))
 	return environ
 }
 
-// Catches reports whether p has a handler for sig.
-func (p Process) Catches(sig unix.Signal) bool {
+// CatchesSignal reports whether p has a handler for sig.
+func (p Process) CatchesSignal(sig unix.Signal) bool {
 	return ReadStatus(p.PID).Signals("SigCgt")&(1<<(sig-1)) != 0
 }
 
 // Memory returns the bytes that p has in memory, without mapped files of a disk.
 func (p Process) Memory() int64 {
-	text, _ := os.ReadFile(File(p.PID, "status"))
+	text, _ := os.ReadFile(ProcPath(p.PID, "status"))
 	return memoryIn(text)
 }
 

@@ -11,7 +11,7 @@ func Tree(pid int) []Process {
 	if !runs {
 		return nil
 	}
-	return append(WithDescendants(Below(pid), func(p Process) bool { return p.Parent == pid }), root)
+	return append(WithDescendants(DescendantsOf(pid), func(p Process) bool { return p.Parent == pid }), root)
 }
 
 // MemoryOf is the sum of Process.Memory, except that pages count once if a process shares them with its forks.
@@ -25,7 +25,7 @@ func MemoryOf(all []Process) (total int64) {
 	for _, p := range all {
 		var share int64
 		if shares[p.PID] { // the kernel visits each page for this file
-			text, _ := os.ReadFile(File(p.PID, "smaps_rollup"))
+			text, _ := os.ReadFile(ProcPath(p.PID, "smaps_rollup"))
 			share = int64(numberAfter(text, "\nPss_Anon:")+numberAfter(text, "\nPss_Shmem:")) << 10
 		}
 		total += cmp.Or(share, p.Memory())

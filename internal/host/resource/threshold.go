@@ -28,7 +28,7 @@ func ParseThreshold(text string) (t Threshold, err error) {
 		t.absolute, ok = parseAbsolute(text)
 	}
 	if !ok {
-		return Threshold{}, errors.New(spelling.Explain("a percentage such as 90%, a size such as 200Mi, or off", quantity.Cause(text)))
+		return Threshold{}, errors.New(spelling.WithCause("a percentage such as 90%, a size such as 200Mi, or off", quantity.ExplainInvalid(text)))
 	}
 	return t, nil
 }

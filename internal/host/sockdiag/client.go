@@ -33,7 +33,7 @@ func (c *Client) EachTCP(onlyListeners bool, visit func(*TCP)) error {
 func tcpQuery(states uint32, port uint16) query {
 	body := make([]byte, 60)
 	binary.BigEndian.PutUint16(body[4:], port)
-	native.PutUint32(body[52:], states)
+	nativeEndian.PutUint32(body[52:], states)
 	return query{kind: messageGetSock, body: body}
 }
 
@@ -78,7 +78,7 @@ func SocketAt(local, peer netip.AddrPort) (inode, user uint32, err error) {
 	binary.BigEndian.PutUint16(body[10:], peer.Port())
 	copy(body[12:], local.Addr().AsSlice())
 	copy(body[28:], peer.Addr().AsSlice())
-	native.PutUint64(body[48:], math.MaxUint64) // any cookie
+	nativeEndian.PutUint64(body[48:], math.MaxUint64) // any cookie
 	var buffer [1 << 10]byte
 	err = query{kind: messageByFamily, body: body[:], single: true}.run(buffer[:], func(report []byte) error {
 		if !inetReport(report).valid() {

@@ -22,7 +22,7 @@ const (
 	headerSize = 16 // of nlmsghdr
 )
 
-var native = binary.NativeEndian
+var nativeEndian = binary.NativeEndian
 
 var errMalformed = errors.New("the kernel's report of a socket is malformed")
 
@@ -39,15 +39,15 @@ type query struct {
 // parseMessages calls visit with the report of each socket in a netlink datagram, and returns whether it ends a dump.
 func parseMessages(b []byte, visit func(report []byte) error) (done bool, err error) {
 	for len(b) > 0 {
-		if len(b) < headerSize || native.Uint32(b) < headerSize || uint64(native.Uint32(b)) > uint64(len(b)) {
+		if len(b) < headerSize || nativeEndian.Uint32(b) < headerSize || uint64(nativeEndian.Uint32(b)) > uint64(len(b)) {
 			return false, errMalformed
 		}
-		size := int(native.Uint32(b))
+		size := int(nativeEndian.Uint32(b))
 		body := b[headerSize:size]
-		switch native.Uint16(b[4:]) {
+		switch nativeEndian.Uint16(b[4:]) {
 		case messageDone, messageError:
-			if len(body) >= 4 && int32(native.Uint32(body)) < 0 {
-				return true, syscall.Errno(-int32(native.Uint32(body)))
+			if len(body) >= 4 && int32(nativeEndian.Uint32(body)) < 0 {
+				return true, syscall.Errno(-int32(nativeEndian.Uint32(body)))
 			}
 			return true, nil
 		case messageGetSock, messageByFamily:
@@ -55,7 +55,7 @@ func parseMessages(b []byte, visit func(report []byte) error) (done bool, err er
 				return false, err
 			}
 		}
-		b = skip(b, size)
+		b = skipAligned(b, size)
 	}
 	return false, nil
 }
@@ -63,17 +63,17 @@ func parseMessages(b []byte, visit func(report []byte) error) (done bool, err er
 // attribute returns the value of the first attribute of a kind in b, or nil.
 func attribute(b []byte, kind uint16) ([]byte, error) {
 	for len(b) >= 4 {
-		size := int(native.Uint16(b))
+		size := int(nativeEndian.Uint16(b))
 		if size < 4 || size > len(b) {
 			return nil, errMalformed
 		}
-		if native.Uint16(b[2:]) == kind {
+		if nativeEndian.Uint16(b[2:]) == kind {
 			return b[4:size], nil
 		}
-		b = skip(b, size)
+		b = skipAligned(b, size)
 	}
 	return nil, nil
 }
 
-// skip returns what follows a message or an attribute, and its padding.
-func skip(b []byte, size int) []byte { return b[min(len(b), (size+3)&^3):] }
+// skipAligned returns what follows a message or an attribute, and its padding.
+func skipAligned(b []byte, size int) []byte { return b[min(len(b), (size+3)&^3):] }

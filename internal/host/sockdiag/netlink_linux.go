@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// shared is the socket for single queries. To open one takes longer than such a query, whose one reply is there at once.
-var shared struct {
+// sharedSocket is the socket for single queries. To open one takes longer than such a query, whose one reply is there at once.
+var sharedSocket struct {
 	sync.Mutex
 	open bool
 	fd   int
@@ -19,16 +19,16 @@ var shared struct {
 // nothing remains of one that has failed.
 func (q query) run(buffer []byte, visit func(report []byte) error) (err error) {
 	if q.single {
-		shared.Lock()
-		defer shared.Unlock()
-		if !shared.open {
-			shared.fd, err = openNetlink(0)
+		sharedSocket.Lock()
+		defer sharedSocket.Unlock()
+		if !sharedSocket.open {
+			sharedSocket.fd, err = openNetlink(0)
 			if err != nil {
 				return err
 			}
-			shared.open = true
+			sharedSocket.open = true
 		}
-		return q.runOn(shared.fd, buffer, visit)
+		return q.runOn(sharedSocket.fd, buffer, visit)
 	}
 	fd, err := openNetlink(q.timeout)
 	if err != nil {
@@ -41,13 +41,13 @@ func (q query) run(buffer []byte, visit func(report []byte) error) (err error) {
 func (q query) runOn(fd int, buffer []byte, visit func(report []byte) error) error {
 	request := make([]byte, headerSize, 128)
 	request = append(request, q.body...)
-	native.PutUint32(request, uint32(len(request)))
-	native.PutUint16(request[4:], q.kind)
+	nativeEndian.PutUint32(request, uint32(len(request)))
+	nativeEndian.PutUint16(request[4:], q.kind)
 	flags := uint16(unix.NLM_F_REQUEST)
 	if !q.single {
 		flags |= unix.NLM_F_DUMP
 	}
-	native.PutUint16(request[6:], flags)
+	nativeEndian.PutUint16(request[6:], flags)
 	if _, err := unix.Write(fd, request); err != nil {
 		return err
 	}

@@ -4,11 +4,11 @@ import "testing"
 
 func FuzzParseMessages(f *testing.F) {
 	m := make([]byte, headerSize+diagSize+4+infoSize)
-	native.PutUint32(m, uint32(len(m)))
-	native.PutUint16(m[4:], messageByFamily)
+	nativeEndian.PutUint32(m, uint32(len(m)))
+	nativeEndian.PutUint16(m[4:], messageByFamily)
 	m[headerSize], m[headerSize+5], m[headerSize+7] = familyIPv6, 80, 1
-	native.PutUint16(m[headerSize+diagSize:], 4+infoSize)
-	native.PutUint16(m[headerSize+diagSize+2:], attributeInfo)
+	nativeEndian.PutUint16(m[headerSize+diagSize:], 4+infoSize)
+	nativeEndian.PutUint16(m[headerSize+diagSize+2:], attributeInfo)
 	f.Add(m)
 	f.Add(m[:100])
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -23,9 +23,9 @@ type TCP struct {
 	RTT                         time.Duration
 }
 
-// Wiped reports whether this side has ended the connection with SO_LINGER 0, or has failed to connect. Linux then
+// Aborted reports whether this side has ended the connection with SO_LINGER 0, or has failed to connect. Linux then
 // clears the peer's port, the counters and SinceIn (tcp_disconnect), so any data may have been exchanged.
-func (s *TCP) Wiped() bool { return s.Peer.Port() == 0 && !s.Peer.Addr().IsUnspecified() }
+func (s *TCP) Aborted() bool { return s.Peer.Port() == 0 && !s.Peer.Addr().IsUnspecified() }
 
 // Counters are totals since a connection began.
 type Counters struct {
@@ -70,8 +70,8 @@ func (m inetReport) valid() bool {
 
 func (m inetReport) local() netip.AddrPort { return m.address(m[8:], m[4:]) }
 func (m inetReport) peer() netip.AddrPort  { return m.address(m[24:], m[6:]) }
-func (m inetReport) user() uint32          { return native.Uint32(m[64:]) }
-func (m inetReport) inode() uint32         { return native.Uint32(m[68:]) }
+func (m inetReport) user() uint32          { return nativeEndian.Uint32(m[64:]) }
+func (m inetReport) inode() uint32         { return nativeEndian.Uint32(m[68:]) }
 
 func (m inetReport) address(ip, port []byte) netip.AddrPort {
 	if m[0] == familyIPv4 {
@@ -91,17 +91,17 @@ func (s *TCP) parse(m inetReport, visit func(*TCP)) error {
 	if err != nil || len(info) < infoSize {
 		return err
 	}
-	u32 := func(at int) uint32 { return native.Uint32(info[at:]) }
-	u64 := func(at int) uint64 { return native.Uint64(info[at:]) }
+	u32 := func(at int) uint32 { return nativeEndian.Uint32(info[at:]) }
+	u64 := func(at int) uint64 { return nativeEndian.Uint64(info[at:]) }
 	ms := func(at int) time.Duration { return time.Duration(max(0, int32(u32(at)))) * time.Millisecond }
 	*s = TCP{
-		Cookie: uint64(native.Uint32(m[44:])) | uint64(native.Uint32(m[48:]))<<32,
+		Cookie: uint64(nativeEndian.Uint32(m[44:])) | uint64(nativeEndian.Uint32(m[48:]))<<32,
 		Local:  unmap(m.local()), Peer: unmap(m.peer()), State: m[1], Inode: m.inode(), User: m.user(),
-		Unread: native.Uint32(m[56:]), Unacked: native.Uint32(m[60:]), Acked: u64(120),
+		Unread: nativeEndian.Uint32(m[56:]), Unacked: nativeEndian.Uint32(m[60:]), Acked: u64(120),
 		Counters: Counters{In: u64(128), Out: u64(200) - u64(208), AllOut: u32(136), AllIn: u32(140), DataIn: u32(152), DataOut: u32(156)},
 		SinceOut: ms(44), SinceIn: ms(52), SinceAck: ms(56), RTT: time.Duration(u32(68)) * time.Microsecond,
 	}
-	if s.Wiped() {
+	if s.Aborted() {
 		s.SinceIn = 0 // data may have come until the end
 	}
 	visit(s)

@@ -19,12 +19,12 @@ func (c *Client) EachUDP(visit func(UDP)) error {
 		if !m.valid() {
 			return errMalformed
 		}
-		visit(UDP{Local: unmap(m.local()), Inode: m.inode(), Unread: native.Uint32(m[56:])})
+		visit(UDP{Local: unmap(m.local()), Inode: m.inode(), Unread: nativeEndian.Uint32(m[56:])})
 		return nil
 	}
 	for _, family := range []byte{familyIPv4, familyIPv6} {
 		body := [56]byte{family, syscall.IPPROTO_UDP} // inet_diag_req_v2
-		native.PutUint32(body[4:], 1<<Close)
+		nativeEndian.PutUint32(body[4:], 1<<Close)
 		q := query{kind: messageByFamily, body: body[:], timeout: kernelTimeout}
 		if err := q.run(c.buffer[:], parse); err != nil {
 			return err

@@ -40,8 +40,8 @@ func (c *Client) EachUnix(onlyListeners bool, visit func(Unix)) error {
 		states |= 1<<Established | 1<<Close
 	}
 	body := [24]byte{familyUnix} // unix_diag_req
-	native.PutUint32(body[4:], states)
-	native.PutUint32(body[12:], showName|showPeer|showQueue|showUnread|showUser)
+	nativeEndian.PutUint32(body[4:], states)
+	nativeEndian.PutUint32(body[12:], showName|showPeer|showQueue|showUnread|showUser)
 	q := query{kind: messageByFamily, body: body[:], timeout: kernelTimeout}
 	return q.run(c.buffer[:], func(report []byte) error { return parseUnix(report, visit) })
 }
@@ -82,5 +82,5 @@ func firstWord(b []byte) uint32 {
 	if len(b) < 4 {
 		return 0
 	}
-	return native.Uint32(b)
+	return nativeEndian.Uint32(b)
 }

@@ -21,9 +21,9 @@ const (
 )
 
 const (
-	// maxPushback limits the pushback, in seconds. A client waits for it within the call, and
+	// maxPushbackSeconds limits the pushback, in seconds. A client waits for it within the call, and
 	// its next attempt may reach another pod.
-	maxPushback = 5
+	maxPushbackSeconds = 5
 	// maxMessage limits the text of a status before it is encoded. Clients accept 8 KiB of headers.
 	maxMessage = 1 << 10
 	// maxTimeoutValue is the largest number in HeaderTimeout.
@@ -39,9 +39,9 @@ func Is(r *http.Request) bool {
 	return ok && (rest == "" || rest[0] == '+' || rest[0] == ';')
 }
 
-// Endless reports whether r is a call of a standard service that lasts as long as its client
+// IsEndless reports whether r is a call of a standard service that lasts as long as its client
 // likes. A proxy cannot tell whether other calls will end.
-func Endless(r *http.Request) bool {
+func IsEndless(r *http.Request) bool {
 	return Is(r) && (r.URL.Path == "/grpc.health.v1.Health/Watch" || strings.HasPrefix(r.URL.Path, "/grpc.reflection."))
 }
 
@@ -53,12 +53,12 @@ func Respond(w http.ResponseWriter, r *http.Request, status int, message string)
 	h := w.Header()
 	h["Content-Type"], h["Content-Length"] = []string{"application/grpc"}, nil
 	if seconds, err := strconv.Atoi(h.Get("Retry-After")); err == nil {
-		pushback := time.Duration(min(seconds, maxPushback)) * time.Second
+		pushback := time.Duration(min(seconds, maxPushbackSeconds)) * time.Second
 		if deadline, ok := Deadline(r); !ok || pushback <= time.Until(deadline)/2 {
 			h.Set(headerPushback, strconv.FormatInt(pushback.Milliseconds(), 10))
 		}
 	}
-	h.Set(headerStatus, code(status))
+	h.Set(headerStatus, codeForHTTPStatus(status))
 	h.Set(headerMessage, encodeMessage(message))
 	w.WriteHeader(http.StatusOK)
 }
@@ -73,12 +73,12 @@ func Succeed(w http.ResponseWriter, message string) {
 
 // Interrupt ends a call whose response has begun with the gRPC status for an HTTP status.
 func Interrupt(w http.ResponseWriter, status int, message string) {
-	w.Header().Set(http.TrailerPrefix+headerStatus, code(status))
+	w.Header().Set(http.TrailerPrefix+headerStatus, codeForHTTPStatus(status))
 	w.Header().Set(http.TrailerPrefix+headerMessage, encodeMessage(message))
 }
 
-// code returns the gRPC status code for an error of a proxy.
-func code(status int) string {
+// codeForHTTPStatus returns the gRPC status code for an error of a proxy.
+func codeForHTTPStatus(status int) string {
 	switch status {
 	case http.StatusRequestTimeout, http.StatusGatewayTimeout:
 		return "4" // DEADLINE_EXCEEDED
@@ -108,9 +108,9 @@ func encodeMessage(message string) string {
 
 type deadlineKey struct{}
 
-// NoteDeadline returns r with the deadline of a call that arrives now, for Deadline. The context
+// WithDeadline returns r with the deadline of a call that arrives now, for Deadline. The context
 // does not end at that time, because the client cancels the call.
-func NoteDeadline(r *http.Request, now time.Time) *http.Request {
+func WithDeadline(r *http.Request, now time.Time) *http.Request {
 	timeout, ok := parseTimeout(r.Header.Get(HeaderTimeout))
 	if !ok {
 		return r
@@ -118,7 +118,7 @@ func NoteDeadline(r *http.Request, now time.Time) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), deadlineKey{}, now.Add(timeout)))
 }
 
-// Deadline returns the deadline that NoteDeadline has found.
+// Deadline returns the deadline that WithDeadline has found.
 func Deadline(r *http.Request) (deadline time.Time, ok bool) {
 	deadline, ok = r.Context().Value(deadlineKey{}).(time.Time)
 	return deadline, ok

@@ -55,7 +55,7 @@ func TestPushbackLeavesTimeForRetry(t *testing.T) {
 	} {
 		w := httptest.NewRecorder()
 		w.Header().Set("Retry-After", c.retryAfter)
-		Respond(w, NoteDeadline(&http.Request{Header: http.Header{HeaderTimeout: {c.timeout}}}, time.Now()), http.StatusTooManyRequests, "full")
+		Respond(w, WithDeadline(&http.Request{Header: http.Header{HeaderTimeout: {c.timeout}}}, time.Now()), http.StatusTooManyRequests, "full")
 		if got := w.Header().Get(headerPushback); got != c.want {
 			t.Errorf("%+v: got %q", c, got)
 		}

@@ -19,7 +19,7 @@ func (s *Server) accept(l net.Listener, t *socket.Task) error {
 		if err == nil {
 			retry = 0
 			s.start(nc)
-			s.Evictor.accepted(t, nil)
+			s.Evictor.afterAccept(t, nil)
 			continue
 		}
 		t.WillBlock()
@@ -30,7 +30,7 @@ func (s *Server) accept(l net.Listener, t *socket.Task) error {
 		case isTemporary(err): // for example too many open files
 			retry = min(max(2*retry, 5*time.Millisecond), time.Second)
 			s.logf("connection not accepted: %v; trying again in %s", err, retry)
-			s.Evictor.accepted(t, err)
+			s.Evictor.afterAccept(t, err)
 			time.Sleep(retry)
 		case errors.Is(err, net.ErrClosed):
 			return http.ErrServerClosed

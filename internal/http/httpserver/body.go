@@ -13,13 +13,13 @@ import (
 )
 
 const (
-	// maxDiscard is how much of a body the handler may leave unread. With more, a response that has
+	// maxDiscardBytes is how much of a body the handler may leave unread. With more, a response that has
 	// not begun gets Connection: close.
-	maxDiscard = 256 << 10
-	// maxTrailer is the largest size of a trailer.
-	maxTrailer = 64 << 10
-	// awaitedBody is how much of a body AwaitBody waits for.
-	awaitedBody = 64 << 10
+	maxDiscardBytes = 256 << 10
+	// maxTrailerBytes is the largest size of a trailer.
+	maxTrailerBytes = 64 << 10
+	// awaitedBodySize is how much of a body AwaitBody waits for.
+	awaitedBodySize = 64 << 10
 )
 
 // body is the body of a request. It may be read while another goroutine writes the response.
@@ -61,8 +61,8 @@ func (b *body) read(p []byte) (n int, err error) {
 	if b.err != nil {
 		return 0, b.err
 	}
-	b.request()
-	if !b.sized && (b.chunks != nil || b.left > awaitedBody) {
+	b.sendContinue()
+	if !b.sized && (b.chunks != nil || b.left > awaitedBodySize) {
 		b.sized = true
 		socket.LimitBuffers(b.conn.socket.Conn)
 	}
@@ -89,21 +89,21 @@ func (b *body) read(p []byte) (n int, err error) {
 	return n, err
 }
 
-// request asks a client that waits for a 100 Continue for the body. The caller holds mu.
-func (b *body) request() {
+// sendContinue asks a client that waits for a 100 Continue for the body. The caller holds mu.
+func (b *body) sendContinue() {
 	if b.awaitsContinue {
 		b.awaitsContinue = false
 		b.response.writeContinue()
 	}
 }
 
-// Continue asks for the body of the request that w responds to, as its first read would. It is for handlers that
+// SendContinue asks for the body of the request that w responds to, as its first read would. It is for handlers that
 // may begin their response before that read. If w does not come from a Server, Continue does nothing.
-func Continue(w http.ResponseWriter) {
+func SendContinue(w http.ResponseWriter) {
 	if r := unwrap(w); r != nil && r.body != nil {
 		r.body.mu.Lock()
 		defer r.body.mu.Unlock()
-		r.body.request()
+		r.body.sendContinue()
 	}
 }
 
@@ -118,12 +118,12 @@ func (b *body) readTrailer() error {
 			return err
 		}
 		size += len(text)
-		if size > maxTrailer {
+		if size > maxTrailerBytes {
 			return errHeaderTooLarge
 		}
 		line, _ := http1.CutLine(string(text))
 		if line == "" {
-			b.returnBuffered()
+			b.unreadBuffered()
 			return io.EOF
 		}
 		name, value, ok := http1.CutField(line)
@@ -141,8 +141,8 @@ func (b *body) readTrailer() error {
 	}
 }
 
-// returnBuffered gives the beginning of the next request back to the connection.
-func (b *body) returnBuffered() {
+// unreadBuffered gives the beginning of the next request back to the connection.
+func (b *body) unreadBuffered() {
 	if n := b.chunked.Buffered(); n > 0 {
 		next, _ := b.chunked.Peek(n)
 		b.conn.unread(next)
@@ -163,7 +163,7 @@ func (b *body) isShort() bool {
 		return false
 	}
 	defer b.mu.Unlock()
-	return b.err == io.EOF || b.err == nil && !b.awaitsContinue && b.chunks == nil && b.left <= maxDiscard
+	return b.err == io.EOF || b.err == nil && !b.awaitsContinue && b.chunks == nil && b.left <= maxDiscardBytes
 }
 
 // stop ends the use of the body by the handler, and interrupts a read in progress.
@@ -186,7 +186,7 @@ func (b *body) discard() bool {
 	if b.err != nil {
 		return b.err == io.EOF
 	}
-	deadline := time.Now().Add(lingerPause)
+	deadline := time.Now().Add(lingerIdleTimeout)
 	_ = b.conn.SetReadDeadline(deadline) // applies only to reads that wait
 	buffer := socket.NewBuffer()
 	defer buffer.Free()
@@ -245,7 +245,7 @@ func unwrap(w http.ResponseWriter) *response {
 func (b *body) await() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	missing := int(min(b.left, awaitedBody)) - len(b.conn.input)
+	missing := int(min(b.left, awaitedBodySize)) - len(b.conn.input)
 	if b.chunks != nil || b.awaitsContinue || b.err != nil || missing <= 0 {
 		return nil
 	}

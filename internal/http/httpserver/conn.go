@@ -17,11 +17,11 @@ import (
 )
 
 const (
-	// After a response, a connection that is to be closed is read for lingerTotal, and while
-	// data arrives at least every lingerPause. Otherwise it would be reset, and the client might
+	// After a response, a connection that is to be closed is read for lingerTotalTimeout, and while
+	// data arrives at least every lingerIdleTimeout. Otherwise it would be reset, and the client might
 	// lose the response.
-	lingerPause = 2 * time.Second
-	lingerTotal = 5 * time.Second
+	lingerIdleTimeout  = 2 * time.Second
+	lingerTotalTimeout = 5 * time.Second
 )
 
 // conn is one connection. All methods are called by its goroutine unless stated otherwise.
@@ -110,10 +110,10 @@ func (c *conn) serve() {
 	}
 }
 
-// endSoon is called during Shutdown, by any goroutine. It makes an idle connection check once
+// closeWhenIdle is called during Shutdown, by any goroutine. It makes an idle connection check once
 // more whether a request has arrived, and close otherwise, and limits the time for the rest of a
 // header.
-func (c *conn) endSoon() {
+func (c *conn) closeWhenIdle() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
@@ -143,7 +143,7 @@ func (c *conn) serveRequest() (keep bool) {
 	}
 	c.mu.Lock()
 	c.state, c.request, c.exceededStall = stateServing, w.ctx, false
-	c.readLimit, c.writeLimit = after(w.start, c.server.ReadTimeout), after(w.start, c.server.WriteTimeout)
+	c.readLimit, c.writeLimit = deadlineAfter(w.start, c.server.ReadTimeout), deadlineAfter(w.start, c.server.WriteTimeout)
 	c.mu.Unlock()
 	if err := c.prepareRequest(w); err != nil {
 		c.rejectRequest(err)
@@ -191,11 +191,11 @@ func (c *conn) prepareRequest(w *response) error {
 // beginHeader is called if the header of a request has not arrived completely.
 func (c *conn) beginHeader(start time.Time) {
 	c.mu.Lock()
-	c.state, c.readLimit = stateHeader, after(start, c.server.HeaderTimeout)
+	c.state, c.readLimit = stateHeader, deadlineAfter(start, c.server.HeaderTimeout)
 	c.idleFrom = start.Sub(c.opened)
 	c.mu.Unlock()
 	if c.server.draining.Load() {
-		c.endSoon()
+		c.closeWhenIdle()
 	}
 }
 
@@ -246,7 +246,7 @@ func (c *conn) extendInput() error {
 		c.input = c.buffer[:copy(c.buffer[:], c.input)]
 	default:
 		size := 2 * max(cap(c.input), socket.BufferSize)
-		if !c.server.reserve(size) {
+		if !c.server.reservePendingBytes(size) {
 			return errTooManyHeaders
 		}
 		longer := append(make([]byte, 0, size), c.input...)
@@ -320,7 +320,7 @@ func (c *conn) receive(p []byte) (int, error) {
 func (c *conn) await(n int) error {
 	arrived := 0
 	if !c.used {
-		c.socket.Acknowledge() // see socket.ListenHTTP
+		c.socket.QuickAck() // see socket.ListenHTTP
 	}
 	for start := time.Now(); ; {
 		if !c.prepareRead(start) {
@@ -404,8 +404,8 @@ func (c *conn) linger() {
 	c.freeInput()
 	buffer := socket.NewBuffer()
 	defer buffer.Free()
-	for end := time.Now().Add(lingerTotal); ; {
-		_ = c.SetReadDeadline(wait.Earlier(end, time.Now().Add(lingerPause)))
+	for end := time.Now().Add(lingerTotalTimeout); ; {
+		_ = c.SetReadDeadline(wait.Earlier(end, time.Now().Add(lingerIdleTimeout)))
 		if _, err := c.socket.Read(buffer[:]); err != nil {
 			return
 		}
@@ -430,8 +430,8 @@ func (c *conn) resetOnClose(on bool) {
 
 func isTimeout(err error) bool { return errors.Is(err, os.ErrDeadlineExceeded) }
 
-// after returns start+d, or no deadline if d is 0.
-func after(start time.Time, d time.Duration) time.Time {
+// deadlineAfter returns start+d, or no deadline if d is 0.
+func deadlineAfter(start time.Time, d time.Duration) time.Time {
 	if d <= 0 {
 		return time.Time{}
 	}

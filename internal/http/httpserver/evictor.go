@@ -11,8 +11,8 @@ import (
 
 const (
 	// minIdle is the time that every client has to begin its next request. The newest connections, up to a quarter
-	// of the reserve, have newestIdle, so that a probe can be sent while requests use the other descriptors.
-	minIdle, newestIdle = 50 * time.Millisecond, time.Second
+	// of the reserve, have minIdleForNewest, so that a probe can be sent while requests use the other descriptors.
+	minIdle, minIdleForNewest = 50 * time.Millisecond, time.Second
 	// evictTimeout limits the wait for connections to close.
 	evictTimeout = 250 * time.Millisecond
 )
@@ -38,7 +38,7 @@ type Evictor struct {
 
 	mu       sync.Mutex // is held while room is made
 	server   atomic.Pointer[Server]
-	standard standardConns
+	standard netHTTPConns
 }
 
 // idleConn is a connection that was idle when it was listed.
@@ -50,8 +50,8 @@ type idleConn struct {
 	}
 }
 
-// accepted is called after each attempt to accept a connection. e and t may be nil.
-func (e *Evictor) accepted(t *socket.Task, err error) {
+// afterAccept is called after each attempt to accept a connection. e and t may be nil.
+func (e *Evictor) afterAccept(t *socket.Task, err error) {
 	if e == nil {
 		return
 	}
@@ -59,14 +59,14 @@ func (e *Evictor) accepted(t *socket.Task, err error) {
 		e.acceptsLeft.Store(0)
 	}
 	if e.acceptsLeft.Add(-1) < 0 {
-		e.makeRoom(t)
+		e.freeDescriptors(t)
 	}
 }
 
 // beginRequest must be followed by endRequest. e and t may be nil.
 func (e *Evictor) beginRequest(t *socket.Task) {
 	if e != nil && e.requests.Add(1) > e.maxRequests.Load() {
-		e.makeRoom(t)
+		e.freeDescriptors(t)
 	}
 }
 
@@ -76,8 +76,8 @@ func (e *Evictor) endRequest() {
 	}
 }
 
-// makeRoom frees a reserve of descriptors, and those for the requests that are not admitted yet.
-func (e *Evictor) makeRoom(t *socket.Task) {
+// freeDescriptors frees a reserve of descriptors, and those for the requests that are not admitted yet.
+func (e *Evictor) freeDescriptors(t *socket.Task) {
 	t.WillBlock()
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -106,7 +106,7 @@ func (e *Evictor) evict(n, spared int) (evicted bool) {
 		idle = s.appendIdle(idle)
 	}
 	slices.SortFunc(idle, func(a, b idleConn) int { return a.since.Compare(b.since) })
-	for ; spared > 0 && len(idle) > 0 && time.Since(idle[len(idle)-1].since) < newestIdle; spared-- {
+	for ; spared > 0 && len(idle) > 0 && time.Since(idle[len(idle)-1].since) < minIdleForNewest; spared-- {
 		idle = idle[:len(idle)-1]
 	}
 	idle = idle[:min(n, len(idle))]

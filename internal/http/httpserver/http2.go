@@ -11,13 +11,13 @@ import (
 )
 
 const (
-	// maxFrame is the largest frame that a client may send, and the smallest such limit that
+	// maxFrameSize is the largest frame that a client may send, and the smallest such limit that
 	// HTTP/2 allows. Both sides need buffers of this size.
-	maxFrame = 16 << 10
-	// handOverInterval is how often Shutdown checks whether new connections have chosen their
+	maxFrameSize = 16 << 10
+	// http2HandoffPollInterval is how often Shutdown checks whether new connections have chosen their
 	// protocol, and goAwayInterval how often it looks for connections that need a GOAWAY.
-	handOverInterval = 5 * time.Millisecond
-	goAwayInterval   = 50 * time.Millisecond
+	http2HandoffPollInterval = 5 * time.Millisecond
+	goAwayInterval           = 50 * time.Millisecond
 )
 
 // EnableHTTP2 sets s.HTTP2 to a server for HTTP/2 without TLS, with the limits and timeouts of s.
@@ -39,7 +39,7 @@ func (s *Server) EnableHTTP2(handler http.Handler, maxStreams, window int, error
 		Protocols: protocols, ErrorLog: errorLog, MaxHeaderBytes: s.maxHeader(),
 		ReadHeaderTimeout: s.HeaderTimeout, IdleTimeout: s.IdleTimeout,
 		HTTP2: &http.HTTP2Config{
-			MaxConcurrentStreams: maxStreams, MaxReadFrameSize: maxFrame, WriteByteTimeout: s.StallTimeout,
+			MaxConcurrentStreams: maxStreams, MaxReadFrameSize: maxFrameSize, WriteByteTimeout: s.StallTimeout,
 			MaxReceiveBufferPerStream: window, MaxReceiveBufferPerConnection: maxStreams * window,
 		},
 	}
@@ -51,7 +51,7 @@ func (s *Server) EnableHTTP2(handler http.Handler, maxStreams, window int, error
 // shutdownHTTP2 sends GOAWAY on all connections of s.HTTP2, and waits until they are closed.
 func (s *Server) shutdownHTTP2(ctx context.Context) error {
 	for s.expectsHTTP2() {
-		if wait.For(ctx, handOverInterval) != nil {
+		if wait.For(ctx, http2HandoffPollInterval) != nil {
 			return context.Cause(ctx)
 		}
 	}
@@ -97,20 +97,20 @@ func (c *conn) serveHTTP2() {
 	_ = c.socket.SetDeadline(time.Time{})
 	defer c.server.remove(c)
 	nc := c.socket.Detach()
-	l := &singleListener{conn: &replayed{Conn: nc, in: prefixed{data: data, Reader: nc}}}
+	l := &singleListener{conn: &replayConn{Conn: nc, in: prefixedReader{data: data, Reader: nc}}}
 	_ = h2.Serve(l)    // starts a goroutine for the connection, and returns when Accept fails
 	if l.conn != nil { // h2 is shut down
 		_ = nc.Close()
 	}
 }
 
-// replayed is a connection whose first bytes have been read before.
-type replayed struct {
+// replayConn is a connection whose first bytes have been read before.
+type replayConn struct {
 	net.Conn
-	in prefixed
+	in prefixedReader
 }
 
-func (r *replayed) Read(p []byte) (int, error) { return r.in.Read(p) }
+func (r *replayConn) Read(p []byte) (int, error) { return r.in.Read(p) }
 
 // singleListener accepts one connection.
 type singleListener struct{ conn net.Conn }

@@ -18,7 +18,7 @@ func (c *conn) awaitRequest(first bool) bool {
 		c.mu.Unlock()
 		err = c.setInput(c.socket.ReadBuffer(false))
 	}
-	if err != nil && first && c.server.OnNotHTTP != nil && time.Since(c.opened) >= silentClientTime {
+	if err != nil && first && c.server.OnNotHTTP != nil && time.Since(c.opened) >= healthCheckMaxIdle {
 		c.server.OnNotHTTP()
 	}
 	return err == nil
@@ -50,8 +50,8 @@ func (c *conn) beginIdle(first bool) {
 		c.setReadDeadline(latest)
 	}
 	c.mu.Unlock()
-	if c.server.draining.Load() { // otherwise Shutdown sees the state and calls endSoon
-		c.endSoon()
+	if c.server.draining.Load() { // otherwise Shutdown sees the state and calls closeWhenIdle
+		c.closeWhenIdle()
 	}
 }
 

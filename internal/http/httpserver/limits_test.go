@@ -324,12 +324,12 @@ func TestFullDuplex(t *testing.T) {
 func TestUnreadBody(t *testing.T) {
 	t.Parallel()
 	_, addr := startServer(t, func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, "early") })
-	for _, size := range []int{10, maxDiscard, 16 << 20} {
+	for _, size := range []int{10, maxDiscardBytes, 16 << 20} {
 		c := dial(t, addr)
 		fmt.Fprintf(c, "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n", size)
 		in := bufio.NewReader(c)
 		r, err := http.ReadResponse(in, nil)
-		if err != nil || r.Close != (size > maxDiscard) {
+		if err != nil || r.Close != (size > maxDiscardBytes) {
 			t.Fatalf("%d bytes: %v %v", size, r, err)
 		}
 		if body, err := io.ReadAll(r.Body); string(body) != "early" {
@@ -338,7 +338,7 @@ func TestUnreadBody(t *testing.T) {
 		if _, err := c.Write(make([]byte, size)); err != nil {
 			t.Errorf("%d bytes: %v", size, err)
 		}
-		if size > maxDiscard {
+		if size > maxDiscardBytes {
 			continue
 		}
 		io.WriteString(c, "GET / HTTP/1.1\r\nHost: h\r\n\r\n")
@@ -494,7 +494,7 @@ func TestAwaitBody(t *testing.T) {
 	}
 	for _, size := range []int{1, 10_000, 60_000, 1_000_000} {
 		c := send(size, size/2)
-		if size <= awaitedBody {
+		if size <= awaitedBodySize {
 			select {
 			case r := <-results:
 				t.Errorf("%d bytes: %v after half of the body", size, r)

@@ -35,7 +35,7 @@ func (w *response) ReadFrom(src io.Reader) (int64, error) {
 	if limited != nil {
 		limited.N -= n
 	}
-	w.check(err)
+	w.recordWriteError(err)
 	return n, err
 }
 
@@ -45,14 +45,14 @@ func (w *response) writePipe(p *socket.Pipe) (int64, error) {
 	if err := w.beginWrite(n); err != nil {
 		return 0, err
 	}
-	w.next = socket.More
+	w.next = socket.HintMore
 	err := w.flush(p.Prefix, false)
-	w.next = socket.Unknown
+	w.next = socket.HintUnknown
 	if err != nil {
 		return 0, err
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.check(w.conn.writePipe(p, w.onWait))
+	w.recordWriteError(w.conn.writePipe(p, w.onWait))
 	return int64(n - p.Len()), w.failed
 }

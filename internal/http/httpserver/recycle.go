@@ -37,13 +37,13 @@ func (c *conn) newResponse() *response {
 
 // recycle is called after a complete response.
 func (w *response) recycle() {
-	if !w.recyclable || max(cap(w.head.values), len(w.header)) > maxRecycledFields || cap(w.lines.text) > bufferedBody {
+	if !w.recyclable || max(cap(w.head.values), len(w.header)) > maxRecycledFields || cap(w.lines.text) > bodyBufferSize {
 		return
 	}
 	server, in, values, out := w.conn.server, w.head.header, w.head.values, w.header
 	clear(in)
 	clear(values)
 	clear(out)
-	*w = response{head: head{header: in, values: values[:0]}, header: out, lines: Lines{text: w.lines.text[:0]}}
+	*w = response{head: head{header: in, values: values[:0]}, header: out, lines: RawHeader{text: w.lines.text[:0]}}
 	server.recycled.Put(w)
 }

@@ -16,7 +16,7 @@ func TestRecycledRequestsStartEmpty(t *testing.T) {
 	seen, reused := map[*http.Request]bool{}, 0
 	describe := func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/lines" {
-			UseLines(w, -1).Add("Date", "then")
+			UseRawHeader(w, -1).Add("Date", "then")
 		}
 		w.Header().Add("Seen", fmt.Sprint(r.Header, r.URL, r.Close, r.Context().Err()))
 		echo(w, r)

@@ -248,8 +248,8 @@ func (h *head) announcedTrailers() (http.Header, error) {
 	return trailer, nil
 }
 
-// notTrailers are fields that must be known before the body (RFC 9110, section 6.5.1).
-var notTrailers = func() map[string]bool {
+// forbiddenTrailers are fields that must be known before the body (RFC 9110, section 6.5.1).
+var forbiddenTrailers = func() map[string]bool {
 	m := map[string]bool{}
 	for name := range strings.FieldsSeq(`Authorization Cache-Control Connection Content-Encoding Content-Length
 		Content-Range Content-Type Expect Host Keep-Alive Max-Forwards Pragma Proxy-Authenticate Proxy-Authorization
@@ -260,4 +260,4 @@ var notTrailers = func() map[string]bool {
 }()
 
 // isTrailer reports whether a field may be sent in a trailer.
-func isTrailer(name string) bool { return !notTrailers[name] && !strings.HasPrefix(name, "If-") }
+func isTrailer(name string) bool { return !forbiddenTrailers[name] && !strings.HasPrefix(name, "If-") }

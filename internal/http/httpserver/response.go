@@ -16,11 +16,11 @@ import (
 	"github.com/weir-run/weir/internal/http/socket"
 )
 
-// bufferedBody is how much of a response's body is collected before it is sent.
-const bufferedBody = 4 << 10
+// bodyBufferSize is how much of a response's body is collected before it is sent.
+const bodyBufferSize = 4 << 10
 
-// sniffed is how much of a body http.DetectContentType considers.
-const sniffed = 512
+// sniffLength is how much of a body http.DetectContentType considers.
+const sniffLength = 512
 
 // output has the beginning of a response until it is sent in one write.
 type output struct{ head, body []byte }
@@ -29,7 +29,7 @@ type output struct{ head, body []byte }
 const maxPooledOutput = 32 << 10
 
 var outputs = sync.Pool{New: func() any {
-	return &output{head: make([]byte, 0, bufferedBody), body: make([]byte, 0, bufferedBody)}
+	return &output{head: make([]byte, 0, bodyBufferSize), body: make([]byte, 0, bodyBufferSize)}
 }}
 
 // response is the http.ResponseWriter of a request. It also implements http.Hijacker,
@@ -45,7 +45,7 @@ type response struct {
 	recyclable bool      // see Recycle
 
 	header   http.Header
-	lines    Lines
+	lines    RawHeader
 	status   int   // 0 before WriteHeader
 	length   int64 // Content-Length, -1 if the handler has set none
 	written  int64 // bytes of the body that the handler has written
@@ -62,8 +62,8 @@ type response struct {
 	// mu is held while something is written, because a body that is read in another goroutine
 	// may cause a 100 Continue.
 	mu     sync.Mutex
-	onWait Waiter      // see OnWriteWait
-	next   socket.Next // after the current write
+	onWait WriteWaitListener // see OnWriteWait
+	next   socket.WriteHint  // after the current write
 }
 
 // Header implements http.ResponseWriter.
@@ -195,12 +195,12 @@ func (w *response) writeInformational(status int) {
 	w.send(append(b, "\r\n"...))
 }
 
-// Waiter is notified by OnWriteWait.
-type Waiter interface{ WriteWaits() }
+// WriteWaitListener is notified by OnWriteWait.
+type WriteWaitListener interface{ WriteWaits() }
 
 // OnWriteWait makes w notify waiter whenever a write has to wait for the client, until it is called with
 // nil. It returns false if w does not come from a Server, or uses HTTP/2.
-func OnWriteWait(w http.ResponseWriter, waiter Waiter) bool {
+func OnWriteWait(w http.ResponseWriter, waiter WriteWaitListener) bool {
 	r := unwrap(w)
 	if r == nil {
 		return false
@@ -223,12 +223,12 @@ func (w *response) writeContinue() {
 // send writes to the client. The caller holds mu.
 func (w *response) send(data ...[]byte) {
 	if w.failed == nil {
-		w.check(w.conn.write(data, w.next, w.onWait))
+		w.recordWriteError(w.conn.write(data, w.next, w.onWait))
 	}
 }
 
-// check is called with the result of a write. The caller holds mu.
-func (w *response) check(err error) {
+// recordWriteError is called with the result of a write. The caller holds mu.
+func (w *response) recordWriteError(err error) {
 	if err != nil {
 		w.failed, w.close, w.conn.stalled = err, true, isTimeout(err)
 		w.ctx.Disconnected()
@@ -245,10 +245,10 @@ func (w *response) Write(p []byte) (int, error) {
 		return 0, err
 	}
 	if w.head.method == http.MethodHead {
-		w.out.body = append(w.out.body, p[:min(len(p), sniffed-min(sniffed, len(w.out.body)))]...)
+		w.out.body = append(w.out.body, p[:min(len(p), sniffLength-min(sniffLength, len(w.out.body)))]...)
 		return len(p), nil
 	}
-	if len(w.out.body)+len(p) <= bufferedBody {
+	if len(w.out.body)+len(p) <= bodyBufferSize {
 		w.out.body = append(w.out.body, p...)
 		return len(p), nil
 	}
@@ -260,13 +260,13 @@ func (w *response) Write(p []byte) (int, error) {
 
 // WriteString implements io.StringWriter.
 func (w *response) WriteString(s string) (int, error) {
-	if len(s) > bufferedBody || w.head.method == http.MethodHead {
+	if len(s) > bodyBufferSize || w.head.method == http.MethodHead {
 		return w.Write([]byte(s))
 	}
 	if err := w.beginWrite(len(s)); err != nil || s == "" {
 		return 0, err
 	}
-	if len(w.out.body)+len(s) > bufferedBody {
+	if len(w.out.body)+len(s) > bodyBufferSize {
 		if err := w.flush(nil, false); err != nil {
 			return 0, err
 		}
@@ -316,7 +316,7 @@ func (w *response) flush(p []byte, last bool) error {
 		b = append(b, "\r\n"...)
 	}
 	b = append(b, out.body...)
-	if len(p) <= bufferedBody {
+	if len(p) <= bodyBufferSize {
 		b, p = append(b, p...), nil
 	}
 	var end []byte
@@ -333,7 +333,7 @@ func (w *response) flush(p []byte, last bool) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if last && w.close && w.body == nil {
-		w.next = socket.End
+		w.next = socket.HintEnd
 	}
 	switch {
 	case len(p) > 0 && len(end) > 0:
@@ -533,20 +533,20 @@ func (w *response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	_ = c.socket.SetDeadline(time.Time{})
 	c.server.remove(c)
 	nc := c.socket.Detach()
-	in := bufio.NewReaderSize(&prefixed{data: c.input, Reader: nc}, max(socket.BufferSize, len(c.input)))
+	in := bufio.NewReaderSize(&prefixedReader{data: c.input, Reader: nc}, max(socket.BufferSize, len(c.input)))
 	if n := len(c.input); n > 0 {
 		_, _ = in.Peek(n) // so that Buffered shows it
 	}
 	return nc, bufio.NewReadWriter(in, bufio.NewWriter(nc)), nil
 }
 
-// prefixed reads data before Reader.
-type prefixed struct {
+// prefixedReader reads data before Reader.
+type prefixedReader struct {
 	data []byte
 	io.Reader
 }
 
-func (p *prefixed) Read(b []byte) (int, error) {
+func (p *prefixedReader) Read(b []byte) (int, error) {
 	if len(p.data) == 0 {
 		return p.Reader.Read(b)
 	}

@@ -35,8 +35,8 @@ const (
 	defaultFirstByteTimeout = 500 * time.Millisecond
 	// partialHeaderTimeout is how long Shutdown waits for the rest of a request header.
 	partialHeaderTimeout = 5 * time.Second
-	// silentClientTime is longer than a health check keeps its connection without sending anything.
-	silentClientTime = time.Second
+	// healthCheckMaxIdle is longer than a health check keeps its connection without sending anything.
+	healthCheckMaxIdle = time.Second
 	// timeoutTolerance is how late an idle connection may be closed. Its deadline is not
 	// set anew for each request.
 	timeoutTolerance = time.Second
@@ -191,7 +191,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	}
 	s.mu.Lock()
 	for c := range s.conns {
-		c.endSoon()
+		c.closeWhenIdle()
 	}
 	s.mu.Unlock()
 	if s.HTTP2 != nil {
@@ -267,8 +267,8 @@ func (s *Server) maxHeader() int {
 	return DefaultMaxHeaderBytes
 }
 
-// reserve takes n bytes of MaxPendingBytes, and reports whether they were free.
-func (s *Server) reserve(n int) bool {
+// reservePendingBytes takes n bytes of MaxPendingBytes, and reports whether they were free.
+func (s *Server) reservePendingBytes(n int) bool {
 	limit := s.MaxPendingBytes
 	if limit == 0 {
 		limit = DefaultMaxPendingBytes

@@ -210,7 +210,7 @@ func TestLongUnreadBodyAfterFlush(t *testing.T) {
 	})
 	c := dial(t, addr)
 	fmt.Fprintf(c, "POST /first HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%sGET /second HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n",
-		2*maxDiscard, make([]byte, 2*maxDiscard))
+		2*maxDiscardBytes, make([]byte, 2*maxDiscardBytes))
 	if text, err := io.ReadAll(c); !strings.Contains(string(text), "/second") {
 		t.Errorf("no response to the second request: %q, %v", text, err)
 	}

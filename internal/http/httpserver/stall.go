@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	// stallChecks is how often within StallTimeout a waiting read or write checks whether the client
+	// stallChecksPerTimeout is how often within StallTimeout a waiting read or write checks whether the client
 	// has made progress, which the kernel does not report. It is the precision of StallTimeout.
-	stallChecks = 16
+	stallChecksPerTimeout = 16
 	// maxStallCheck is the longest time between two checks.
 	maxStallCheck = time.Second
 )
@@ -28,7 +28,7 @@ func (c *conn) waitDeadline(start, limit time.Time) (deadline time.Time, ok bool
 		c.exceededStall = true
 		return now, false
 	}
-	return wait.Earlier(limit, now.Add(min(stall/stallChecks, maxStallCheck))), true
+	return wait.Earlier(limit, now.Add(min(stall/stallChecksPerTimeout, maxStallCheck))), true
 }
 
 // writeProgress is when a client has last accepted a part of its response.
@@ -54,9 +54,9 @@ func Stalled(w http.ResponseWriter) time.Duration {
 	for {
 		switch v := w.(type) {
 		case *response:
-			return v.conn.exceeded()
+			return v.conn.exceededStallTimeout()
 		case *stream:
-			return max(v.read.exceeded(), v.write.exceeded())
+			return max(v.read.exceededStallTimeout(), v.write.exceededStallTimeout())
 		case interface{ Unwrap() http.ResponseWriter }:
 			w = v.Unwrap()
 		default:
@@ -65,7 +65,7 @@ func Stalled(w http.ResponseWriter) time.Duration {
 	}
 }
 
-func (c *conn) exceeded() time.Duration {
+func (c *conn) exceededStallTimeout() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.exceededStall {
@@ -74,7 +74,7 @@ func (c *conn) exceeded() time.Duration {
 	return c.server.StallTimeout
 }
 
-func (l *waitLimit) exceeded() time.Duration {
+func (l *waitLimit) exceededStallTimeout() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.stalled {

@@ -23,19 +23,19 @@ type evictingListener struct {
 func (l evictingListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err == nil || isTemporary(err) {
-		l.evictor.accepted(nil, err)
+		l.evictor.afterAccept(nil, err)
 	}
 	return c, err
 }
 
-// standardConns knows the idle connections of net/http's servers, which includes those with HTTP/2.
-type standardConns struct {
+// netHTTPConns knows the idle connections of net/http's servers, which includes those with HTTP/2.
+type netHTTPConns struct {
 	mu    sync.Mutex
 	since map[net.Conn]time.Time
 }
 
 // setState is an http.Server.ConnState.
-func (s *standardConns) setState(c net.Conn, state http.ConnState) {
+func (s *netHTTPConns) setState(c net.Conn, state http.ConnState) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.since == nil {
@@ -48,33 +48,33 @@ func (s *standardConns) setState(c net.Conn, state http.ConnState) {
 	}
 }
 
-func (s *standardConns) idle() (idle []idleConn) {
+func (s *netHTTPConns) idle() (idle []idleConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c, since := range s.since {
-		idle = append(idle, idleConn{since, standardConn{s, c}})
+		idle = append(idle, idleConn{since, netHTTPConn{s, c}})
 	}
 	return idle
 }
 
-type standardConn struct {
-	all  *standardConns
+type netHTTPConn struct {
+	all  *netHTTPConns
 	conn net.Conn
 }
 
-func (c standardConn) evict(since time.Time) (done, closed bool) {
+func (c netHTTPConn) evict(since time.Time) (done, closed bool) {
 	c.all.mu.Lock()
 	defer c.all.mu.Unlock()
-	if !c.all.since[c.conn].Equal(since) || inTransit(c.conn) {
+	if !c.all.since[c.conn].Equal(since) || hasDataInTransit(c.conn) {
 		return true, false
 	}
 	delete(c.all.since, c.conn)
 	return true, c.conn.Close() == nil
 }
 
-// inTransit reports whether a request may have arrived on c, or the end of a response has not reached the client.
-func inTransit(c net.Conn) (busy bool) {
-	if r, ok := c.(*replayed); ok {
+// hasDataInTransit reports whether a request may have arrived on c, or the end of a response has not reached the client.
+func hasDataInTransit(c net.Conn) (busy bool) {
+	if r, ok := c.(*replayConn); ok {
 		c = r.Conn
 	}
 	if s, err := socket.New(c); err == nil {

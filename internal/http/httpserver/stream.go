@@ -10,22 +10,22 @@ import (
 	"github.com/weir-run/weir/internal/http/grpccall"
 )
 
-// lateWrite is how long a write may take that begins after its deadline, such as that of an error
+// lateWriteTimeout is how long a write may take that begins after its deadline, such as that of an error
 // message.
-const lateWrite = time.Second
+const lateWriteTimeout = time.Second
 
 // serveStream calls handler for a request of HTTP/2, with the timeouts of s.
 func (s *Server) serveStream(handler http.Handler, w http.ResponseWriter, r *http.Request) {
 	now, control := time.Now(), http.NewResponseController(w)
 	st := &stream{
 		ResponseWriter: w,
-		read:           waitLimit{stall: s.StallTimeout, deadline: after(now, s.ReadTimeout), set: control.SetReadDeadline},
-		write:          waitLimit{stall: s.StallTimeout, deadline: after(now, s.WriteTimeout), set: control.SetWriteDeadline, least: lateWrite},
+		read:           waitLimit{stall: s.StallTimeout, deadline: deadlineAfter(now, s.ReadTimeout), set: control.SetReadDeadline},
+		write:          waitLimit{stall: s.StallTimeout, deadline: deadlineAfter(now, s.WriteTimeout), set: control.SetWriteDeadline, least: lateWriteTimeout},
 	}
 	defer st.read.close()
 	defer st.write.close()
 	if grpccall.Is(r) {
-		r = grpccall.NoteDeadline(r, now)
+		r = grpccall.WithDeadline(r, now)
 		st.read.stall = 0 // the client of a streaming call may have nothing to say
 	}
 	if r.ContentLength == 0 {
@@ -49,7 +49,7 @@ func (s *stream) Write(p []byte) (written int, err error) {
 	for {
 		s.read.restart() // a client that reads is not stalled
 		s.write.begin()
-		n, err := s.ResponseWriter.Write(p[written:min(len(p), written+maxFrame)])
+		n, err := s.ResponseWriter.Write(p[written:min(len(p), written+maxFrameSize)])
 		written += n
 		if err != nil || written == len(p) {
 			return written, err
@@ -134,7 +134,7 @@ func (l *waitLimit) apply() {
 	if l.closed || l.since.IsZero() {
 		return
 	}
-	deadline, stall := l.deadline, after(l.since, l.stall)
+	deadline, stall := l.deadline, deadlineAfter(l.since, l.stall)
 	if least := l.since.Add(l.least); !deadline.IsZero() && deadline.Before(least) {
 		deadline = least
 	}

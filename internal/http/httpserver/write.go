@@ -9,15 +9,15 @@ import (
 	"github.com/weir-run/weir/internal/http/socket"
 )
 
-// smallWrite is the largest amount of data that may be written after the deadline, if the kernel
+// smallWriteSize is the largest amount of data that may be written after the deadline, if the kernel
 // accepts it at once. It may be the response that reports the timeout.
-const smallWrite = 16 << 10
+const smallWriteSize = 16 << 10
 
 // write writes data until writeLimit, or until the client has received nothing for StallTimeout.
 // waiter may be nil.
-func (c *conn) write(data [][]byte, next socket.Next, waiter Waiter) error {
+func (c *conn) write(data [][]byte, next socket.WriteHint, waiter WriteWaitListener) error {
 	c.writes.Add(1)
-	if (len(data) > 1 || len(data[0]) > smallWrite) && c.writeExpired() {
+	if (len(data) > 1 || len(data[0]) > smallWriteSize) && c.writeExpired() {
 		return os.ErrDeadlineExceeded
 	}
 	n, err := c.socket.TryWriteAll(data, next)
@@ -59,7 +59,7 @@ func (c *conn) writeWaiting(data net.Buffers) error {
 }
 
 // writePipe is write for the content of a pipe.
-func (c *conn) writePipe(p *socket.Pipe, waiter Waiter) error {
+func (c *conn) writePipe(p *socket.Pipe, waiter WriteWaitListener) error {
 	c.writes.Add(1)
 	if c.writeExpired() {
 		return os.ErrDeadlineExceeded

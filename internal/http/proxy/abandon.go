@@ -10,18 +10,18 @@ import (
 	"time"
 )
 
-// Follower takes over abandoned requests.
-type Follower interface {
-	// Follow is called by Serve, with its arguments.
-	Follow(http.ResponseWriter, *http.Request, *Abandoned)
+// AbandonedTracker takes over abandoned requests.
+type AbandonedTracker interface {
+	// Track is called by Serve, with its arguments.
+	Track(http.ResponseWriter, *http.Request, *Abandoned)
 }
 
-// Ending is how an Abandoned request has ended.
-type Ending uint8
+// AbandonOutcome is how an Abandoned request has ended.
+type AbandonOutcome uint8
 
 const (
-	// Answered means that the upstream has begun its final response, possibly because it saw the disconnect.
-	Answered Ending = iota
+	// Responded means that the upstream has begun its final response, possibly because it saw the disconnect.
+	Responded AbandonOutcome = iota
 	// Closed means that the upstream has closed the connection without a valid response.
 	Closed
 	// Overdue means that the upstream has done neither within the limit of Wait.
@@ -40,11 +40,11 @@ type Abandoned struct {
 	answer func() error // waits for the head of the response; nil if none can arrive
 	hangUp func()       // interrupts answer
 	once   sync.Once
-	ending Ending
+	ending AbandonOutcome
 }
 
 // Wait waits for the end of the request, but no longer than limit. It discards the response.
-func (a *Abandoned) Wait(limit time.Duration) Ending {
+func (a *Abandoned) Wait(limit time.Duration) AbandonOutcome {
 	a.proxy.abandoned.Store(a, nil)
 	defer a.proxy.abandoned.Delete(a)
 	defer time.AfterFunc(limit, func() { a.end(Overdue) }).Stop()
@@ -54,14 +54,14 @@ func (a *Abandoned) Wait(limit time.Duration) Ending {
 	case a.answer() != nil:
 		return a.end(Closed)
 	}
-	return a.end(Answered)
+	return a.end(Responded)
 }
 
 // Drop closes the connection or stream of the request. It returns Dropped, unless the request has ended before.
-func (a *Abandoned) Drop() Ending { return a.end(Dropped) }
+func (a *Abandoned) Drop() AbandonOutcome { return a.end(Dropped) }
 
 // end returns the argument of its first call.
-func (a *Abandoned) end(e Ending) Ending {
+func (a *Abandoned) end(e AbandonOutcome) AbandonOutcome {
 	a.once.Do(func() {
 		a.ending = e
 		a.hangUp()
@@ -86,11 +86,11 @@ func (x *exchange) abandon(err error) {
 		x.conn.closeWrite() // even with HideDisconnect, because the upstream would wait for the rest
 	}
 	c := x.takeConn()
-	c.UseIn(nil)
+	c.BindToTask(nil)
 	_ = c.Conn.SetDeadline(time.Time{})
 	rest := &exchange{conn: c, in: x.in}
 	x.in = reader{}
-	x.proxy.Follower.Follow(x.w, x.r, &Abandoned{Cause: err, proxy: x.proxy, answer: rest.skipToFinalHead, hangUp: func() { c.Close() }})
+	x.proxy.Follower.Track(x.w, x.r, &Abandoned{Cause: err, proxy: x.proxy, answer: rest.skipToFinalHead, hangUp: func() { c.Close() }})
 }
 
 // sentAll reports whether the request was written to its end.
@@ -114,9 +114,9 @@ func (x *exchange) skipToFinalHead() error {
 // roundTripHTTP2 sends out, and waits for the head of the response until the context of out ends.
 func (x *exchange) roundTripHTTP2(out *http.Request) (response *http.Response, err error) {
 	p, ctx := x.proxy, out.Context()
-	var working *hiddenStream
+	var working *detachedStream
 	if p.HideDisconnect {
-		response, working, err = roundTripHidden(p.transport(), out)
+		response, working, err = roundTripDetached(p.transport(), out)
 	} else {
 		response, err = p.transport().RoundTrip(out)
 	}
@@ -124,15 +124,15 @@ func (x *exchange) roundTripHTTP2(out *http.Request) (response *http.Response, e
 		// HTTP/2 can show a disconnect only by resetting the stream, and no answer follows that.
 		a := &Abandoned{Cause: x.classifyHTTP2(ctx, err), proxy: p, hangUp: func() {}}
 		if working != nil {
-			a.answer, a.hangUp = working.answer, working.reset
+			a.answer, a.hangUp = working.awaitResponse, working.reset
 		}
-		p.Follower.Follow(x.w, x.r, a)
+		p.Follower.Track(x.w, x.r, a)
 	}
 	return response, err
 }
 
-// hiddenStream is a stream of HTTP/2 that can outlast its client.
-type hiddenStream struct {
+// detachedStream is a stream of HTTP/2 that can outlast its client.
+type detachedStream struct {
 	reset context.CancelFunc
 
 	mu      sync.Mutex
@@ -144,12 +144,12 @@ type hiddenStream struct {
 	err      error
 }
 
-// roundTripHidden is t.RoundTrip. But if the context of out ends between the end of the request and the
+// roundTripDetached is t.RoundTrip. But if the context of out ends between the end of the request and the
 // response, it leaves the stream open and returns it.
-func roundTripHidden(t *http.Transport, out *http.Request) (*http.Response, *hiddenStream, error) {
+func roundTripDetached(t *http.Transport, out *http.Request) (*http.Response, *detachedStream, error) {
 	client := out.Context()
 	ctx, reset := context.WithCancel(context.Background())
-	s := &hiddenStream{reset: reset, wrote: make(chan struct{}), done: make(chan struct{})}
+	s := &detachedStream{reset: reset, wrote: make(chan struct{}), done: make(chan struct{})}
 	noteWrite := sync.OnceFunc(func() { close(s.wrote) })
 	out = out.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteRequest: func(info httptrace.WroteRequestInfo) {
 		s.mu.Lock()
@@ -185,7 +185,7 @@ func roundTripHidden(t *http.Transport, out *http.Request) (*http.Response, *hid
 }
 
 // awaitSent reports whether all of the request is sent. net/http says so only after the upstream has got it.
-func (s *hiddenStream) awaitSent() bool {
+func (s *detachedStream) awaitSent() bool {
 	const patience = 250 * time.Millisecond
 	select {
 	case <-s.wrote:
@@ -197,7 +197,7 @@ func (s *hiddenStream) awaitSent() bool {
 	return s.sentAll
 }
 
-func (s *hiddenStream) answer() error {
+func (s *detachedStream) awaitResponse() error {
 	<-s.done
 	if s.err == nil {
 		_ = s.response.Body.Close()

@@ -33,6 +33,6 @@ func (p *Proxy) SetAddress(address string) {
 	if t := p.http2.Swap(nil); t != nil {
 		t.CloseIdleConnections() // the others end after http2IdleTimeout without streams
 	}
-	p.server.gone()
+	p.server.markUnreachable()
 	p.protocols.forget()
 }

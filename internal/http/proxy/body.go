@@ -14,9 +14,9 @@ import (
 const (
 	// copyBufferSize is the size of the buffer for a long request.
 	copyBufferSize = 64 << 10
-	// maxChunkLine is the maximum length of the size line of a chunk with its
+	// maxChunkLineLength is the maximum length of the size line of a chunk with its
 	// extensions, as in net/http.
-	maxChunkLine = 4<<10 - 2
+	maxChunkLineLength = 4<<10 - 2
 )
 
 var (
@@ -127,13 +127,13 @@ func (x *exchange) chunkLine() ([]byte, error) {
 	for {
 		b := x.in.buffered()
 		if n := bytes.IndexByte(b, '\n'); n >= 0 {
-			if n == 0 || n > maxChunkLine || b[n-1] != '\r' || bytes.IndexByte(b[:n-1], '\r') >= 0 {
+			if n == 0 || n > maxChunkLineLength || b[n-1] != '\r' || bytes.IndexByte(b[:n-1], '\r') >= 0 {
 				return nil, errChunk
 			}
 			x.in.skip(n + 1)
 			return b[:n-1], nil
 		}
-		if len(b) > maxChunkLine {
+		if len(b) > maxChunkLineLength {
 			return nil, errChunk
 		}
 		if err := x.readMore(true); err != nil {
@@ -177,7 +177,7 @@ func (x *exchange) announceTrailers(h http.Header) {
 	for _, list := range x.head.trailers {
 		for name := range strings.SplitSeq(list, ",") {
 			name = http.CanonicalHeaderKey(strings.Trim(name, " \t"))
-			if http1.ValidName(name) && forwardable(name) && !x.head.withheld(name) {
+			if http1.ValidName(name) && forwardable(name) && !x.head.isDroppedHeader(name) {
 				h.Add("Trailer", name)
 			}
 		}
@@ -194,7 +194,7 @@ func (x *exchange) copyTrailers() error {
 			return nil
 		}
 		n, complete := http1.HeadEnd(b, from)
-		if x.in.heads+n > maxHead {
+		if x.in.heads+n > maxHeadSize {
 			return errHeadSize
 		}
 		if complete {
@@ -221,7 +221,7 @@ func (x *exchange) writeTrailers(block string) error {
 	announced := h["Trailer"]
 	flushed := false
 	for _, f := range fields {
-		if !forwardable(f.name) || x.head.withheld(f.name) {
+		if !forwardable(f.name) || x.head.isDroppedHeader(f.name) {
 			continue
 		}
 		if http1.HasToken(announced, f.name) {

@@ -25,16 +25,16 @@ const (
 	// connecting to the upstream, and sent together with the head. It fits into the
 	// socket buffers, so that the write does not wait for the upstream to read.
 	maxInlineBody = 64 << 10
-	// smallWrite is the maximum size of a write that never waits, because it fits
+	// smallWriteSize is the maximum size of a write that never waits, because it fits
 	// into the send buffer of any idle socket.
-	smallWrite = 4 << 10
-	// maxPooledOut is the maximum size of the buffers in exchangePool. Larger
+	smallWriteSize = 4 << 10
+	// maxPooledBufferSize is the maximum size of the buffers in exchangePool. Larger
 	// buffers, which a long head needs, are not reused.
-	maxPooledOut = 16 << 10
-	// watchDelay is the time after which the exchange starts to check whether the
+	maxPooledBufferSize = 16 << 10
+	// clientWatchDelay is the time after which the exchange starts to check whether the
 	// client has disconnected. Most responses are faster, and starting the check
 	// takes as long as parsing a response.
-	watchDelay = 20 * time.Millisecond
+	clientWatchDelay = 20 * time.Millisecond
 	// Under load, a request also waits for the others. That must not start the check for all of them.
 	delayPerExchange, maxWatchDelay = 50 * time.Microsecond, 70 * time.Millisecond
 	// continueTimeout is how long the upstream may take to ask for a body that
@@ -65,8 +65,8 @@ type exchange struct {
 	task    *socket.Task    // runs the exchange; may be nil
 	start   time.Time
 	request *Request
-	own     Request // request of Serve
-	traffic Traffic // from Request.OnLasting, or nil
+	own     Request         // request of Serve
+	traffic TrafficObserver // from Request.OnLongLived, or nil
 
 	execDeadline   time.Time // for the complete exchange
 	writeDeadline  time.Time // for the complete exchange, unless the response is an event stream
@@ -85,7 +85,7 @@ type exchange struct {
 	stopWatching func() bool
 	watcher      *resetWatcher // nil before WriteWaits
 	transferErr  error         // why WriteWaits has interrupted the response
-	awaitsWait   bool          // x is the httpserver.Waiter of w
+	awaitsWait   bool          // x is the httpserver.WriteWaitListener of w
 
 	out     []byte // head of the request, and a small body
 	outBody []byte // a small body that is not in out
@@ -105,11 +105,11 @@ var exchangePool = sync.Pool{New: func() any {
 	return &exchange{out: make([]byte, 0, 2<<10)}
 }}
 
-// running counts the exchanges that are in use.
-var running atomic.Int32
+// activeExchanges counts the exchanges that are in use.
+var activeExchanges atomic.Int32
 
 func newExchange() *exchange {
-	running.Add(1)
+	activeExchanges.Add(1)
 	return exchangePool.Get().(*exchange)
 }
 
@@ -119,7 +119,7 @@ func (x *exchange) release() {
 	x.closeConn()
 	x.own.shared.finish()
 	x.in.reset()
-	if cap(x.out) > maxPooledOut {
+	if cap(x.out) > maxPooledBufferSize {
 		x.out = make([]byte, 0, 2<<10)
 	}
 	clear(x.head.fields)
@@ -130,21 +130,21 @@ func (x *exchange) release() {
 	*x = exchange{out: x.out[:0], own: Request{buffered: body[:0]}, head: responseHead{
 		fields: x.head.fields[:0], connection: x.head.connection[:0], trailers: x.head.trailers[:0]}}
 	exchangePool.Put(x)
-	running.Add(-1)
+	activeExchanges.Add(-1)
 }
 
 // chooseReuse decides whether the connection can be used after this request.
 func (x *exchange) chooseReuse() {
 	x.epoch = x.proxy.server.epoch.Load()
-	x.single = x.request.Reuse == ReuseNever || !x.trusted() &&
+	x.single = x.request.Reuse == ReuseNever || !x.trustsServer() &&
 		(x.length != 0 || !Idempotent(x.r.Method) && !x.keptAlive()) && !x.proxy.server.readsBodies(x.length)
 	if x.single && x.upgrade == "" && (!x.streamed || x.request.Reuse == ReuseNever || !x.proxy.closesEarly(x.ctx)) {
 		x.out = append(x.out, "Connection: close\r\n"...)
 	}
 }
 
-// trusted reports whether the server need not be identified.
-func (x *exchange) trusted() bool { return x.request.Watchdog || x.request.Reuse == ReuseAlways }
+// trustsServer reports whether the server need not be identified.
+func (x *exchange) trustsServer() bool { return x.request.Watchdog || x.request.Reuse == ReuseAlways }
 
 // begin prepares x for an attempt to send req to p.
 func (x *exchange) begin(p *Proxy, req *Request) {
@@ -248,7 +248,7 @@ func (x *exchange) appendBufferedBody() error {
 		x.out = strconv.AppendInt(x.out, int64(len(body)), 16)
 		x.out = append(x.out, '\r', '\n')
 	}
-	if !chunked && len(x.out)+len(body) > smallWrite {
+	if !chunked && len(x.out)+len(body) > smallWriteSize {
 		x.outBody = body
 		return nil
 	}
@@ -288,7 +288,7 @@ func (x *exchange) attemptRoundTrip() (Stage, error) {
 		if err == nil {
 			return Sent, nil
 		}
-		receipt := x.receiptOf(err)
+		receipt := x.deliveryStatusOf(err)
 		err = x.classifyError(err)
 		if receipt != notReceived {
 			// The stage remains Sent even if the second connection is refused.
@@ -303,29 +303,29 @@ func (x *exchange) attemptRoundTrip() (Stage, error) {
 	}
 }
 
-// receipt says whether the upstream has received a request that got no response.
-type receipt uint8
+// deliveryStatus says whether the upstream has received a request that got no response.
+type deliveryStatus uint8
 
 const (
-	maybeReceived receipt = iota
+	maybeReceived deliveryStatus = iota
 	notReceived
 	wasReceived
 )
 
-// receiptOf determines the receipt for the error of a request. It is certain that the upstream
+// deliveryStatusOf determines the receipt for the error of a request. It is certain that the upstream
 // has not received any part of it if no byte was written, or if the upstream closed the
 // connection and has not acknowledged any byte: a FIN acknowledges all data that arrived before
 // it, and a closed socket responds to later data with a reset. After a FIN that acknowledges the
 // request, the upstream has read it, and the request may be the reason why the upstream has
 // crashed. A reset proves nothing, because an acknowledgement may have been delayed.
-func (x *exchange) receiptOf(err error) receipt {
+func (x *exchange) deliveryStatusOf(err error) deliveryStatus {
 	if x.upload == nil && x.conn.totalSent() == x.sentBefore {
 		return notReceived
 	}
 	if err != io.EOF || x.in.total > 0 {
 		return maybeReceived
 	}
-	if x.reused && !x.request.Watchdog && x.start.Sub(x.conn.idleSince) >= defaultIdleTimeout && x.repeatable() {
+	if x.reused && !x.request.Watchdog && x.start.Sub(x.conn.idleSince) >= defaultIdleTimeout && x.isRetryable() {
 		return maybeReceived // at its idle timeout, a server may send a FIN without reading
 	}
 	acked, ok := x.conn.acked()
@@ -404,8 +404,8 @@ func (x *exchange) connect() error {
 	x.reused = false
 	if x.request.Reuse == ReuseNever {
 		x.proxy.pool.closeIdle() // that of Probe
-	} else if first && (x.repeatable() || x.keptAlive()) {
-		x.conn = x.proxy.pool.get(x.start, x.maxIdle(), !x.isShort(), x.task.Place())
+	} else if first && (x.isRetryable() || x.keptAlive()) {
+		x.conn = x.proxy.pool.get(x.start, x.maxIdle(), !x.isShort(), x.task.Affinity())
 		if x.conn != nil && x.single && x.streamed {
 			// A server may respond and close the connection without reading the upload. What it has held back
 			// for an acknowledgement is then lost. On a new connection, the kernel does not delay the first ones.
@@ -425,7 +425,7 @@ func (x *exchange) connect() error {
 	x.conn.responding.Store(false)
 	x.in.src, x.sentBefore = x.conn, x.conn.totalSent()
 	if x.isShort() {
-		x.conn.limitWait(x.start, min(watchDelay+time.Duration(running.Load())*delayPerExchange, maxWatchDelay), deadline)
+		x.conn.setCoarseDeadline(x.start, min(clientWatchDelay+time.Duration(activeExchanges.Load())*delayPerExchange, maxWatchDelay), deadline)
 	} else {
 		x.watchClient()
 	}
@@ -437,7 +437,7 @@ func (x *exchange) connect() error {
 // must not be repeated. Long idle times are therefore safe only with fwatchdog, whose timeout is known,
 // and for requests that may be repeated.
 func (x *exchange) maxIdle() time.Duration {
-	if !x.request.Watchdog && !(x.proxy.server.patient() && x.repeatable()) {
+	if !x.request.Watchdog && !(x.proxy.server.hasLongKeepAlive() && x.isRetryable()) {
 		return min(defaultIdleTimeout, x.proxy.pool.idleTimeout())
 	}
 	return x.proxy.pool.idleTimeout()
@@ -446,12 +446,12 @@ func (x *exchange) maxIdle() time.Duration {
 // keptAlive reports whether the server keeps idle connections open. Otherwise it might
 // close one while it gets a request that cannot be repeated.
 func (x *exchange) keptAlive() bool {
-	return x.trusted() || x.proxy.server.keepsAlive.Load()
+	return x.trustsServer() || x.proxy.server.keepsAlive.Load()
 }
 
 // watchClient sets the real deadlines. From then on, the client's disconnect ends the reads and writes.
 func (x *exchange) watchClient() {
-	if !x.reused && !x.repeatable() && !x.keptAlive() {
+	if !x.reused && !x.isRetryable() && !x.keptAlive() {
 		// A server with a single thread may be waiting for a request on an idle connection.
 		x.proxy.pool.closeIdle()
 	}
@@ -463,7 +463,7 @@ func (x *exchange) watchClient() {
 	}
 }
 
-// watchClientOnTimeout reports whether err was caused only by watchDelay. If so, it
+// watchClientOnTimeout reports whether err was caused only by clientWatchDelay. If so, it
 // calls watchClient, and the caller must repeat the operation that failed.
 func (x *exchange) watchClientOnTimeout(err error) bool {
 	if x.stopWatching != nil || !isTimeout(err) {
@@ -481,7 +481,7 @@ func (x *exchange) deadline() time.Time {
 // isShort reports whether the request fits into the kernel's buffer, so that sending it does not
 // have to wait.
 func (x *exchange) isShort() bool {
-	return !x.streamed && len(x.outBody) == 0 && len(x.out) <= smallWrite
+	return !x.streamed && len(x.outBody) == 0 && len(x.out) <= smallWriteSize
 }
 
 // send writes out and outBody, and starts the upload of a body that needs no
@@ -490,7 +490,7 @@ func (x *exchange) send() (err error) {
 	x.conn.endRequest()
 	switch {
 	case x.reused && x.isShort():
-		x.conn.Request(x.out) // written by the first read
+		x.conn.WriteBeforeNextRead(x.out) // written by the first read
 	case len(x.outBody) > 0:
 		err = x.conn.writeBoth(x.out, x.outBody)
 	default:
@@ -556,8 +556,8 @@ func (x *exchange) awaitResponse() error {
 	}
 }
 
-// repeatable reports whether the request may be sent a second time.
-func (x *exchange) repeatable() bool {
+// isRetryable reports whether the request may be sent a second time.
+func (x *exchange) isRetryable() bool {
 	return x.in.total == 0 && !x.streamed && Idempotent(x.r.Method)
 }
 
@@ -576,7 +576,7 @@ func (x *exchange) readHead() error {
 	for {
 		b := x.in.buffered()
 		n, complete := http1.HeadEnd(b, from)
-		if x.in.heads+n > maxHead {
+		if x.in.heads+n > maxHeadSize {
 			return errHeadSize
 		}
 		if complete {
@@ -619,18 +619,18 @@ func (x *exchange) returnConn() {
 	}
 	switch {
 	case x.single || !x.head.keepAlive:
-		p.server.seen()
-		c.UseIn(nil)
-		p.retire(c)
-	case x.length != 0 && !x.trusted() && x.epoch != p.server.epoch.Load():
+		p.server.markSeen()
+		c.BindToTask(nil)
+		p.closeAfterUpstream(c)
+	case x.length != 0 && !x.trustsServer() && x.epoch != p.server.epoch.Load():
 		c.Close() // the server may have been replaced by one that does not read bodies
-	case x.length < 0 && !x.trusted() && !p.server.readsBodies(c.totalSent()-x.sentBefore):
-		p.server.seen()
+	case x.length < 0 && !x.trustsServer() && !p.server.readsBodies(c.totalSent()-x.sentBefore):
+		p.server.markSeen()
 		c.Close()
 	case !x.request.Watchdog && !x.staysOpen(c):
 		c.Close()
 	default:
-		c.UseIn(nil)
+		c.BindToTask(nil)
 		p.pool.put(c, wait.Now())
 	}
 }
@@ -647,7 +647,7 @@ func (x *exchange) takeConn() *conn {
 	if x.ctx.Err() == nil {
 		x.proxy.server.forget()
 	} else {
-		x.proxy.server.seen()
+		x.proxy.server.markSeen()
 	}
 	if x.stopWatching != nil {
 		x.stopWatching()

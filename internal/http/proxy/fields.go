@@ -42,8 +42,8 @@ func (fs *Fields) valid() bool {
 	return !slices.ContainsFunc(*fs, func(f field) bool { return !http1.ValidValue(f.value) })
 }
 
-// emptied returns the memory of fs without its content.
-func (fs *Fields) emptied() Fields {
+// cleared returns the memory of fs without its content.
+func (fs *Fields) cleared() Fields {
 	clear(*fs)
 	return (*fs)[:0]
 }

@@ -181,7 +181,7 @@ func (f *proxyServer) wait(t testing.TB) error {
 }
 
 // observeWatching returns a function that waits until the exchange of the latest request
-// watches its client, which a short one does only after watchDelay. Call that function after the
+// watches its client, which a short one does only after clientWatchDelay. Call that function after the
 // upstream has received the request, because a dial also watches the client.
 func (f *proxyServer) observeWatching(t testing.TB) (await func()) {
 	var latest atomic.Pointer[watchedContext]

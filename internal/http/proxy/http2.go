@@ -26,7 +26,7 @@ const (
 	responseWindow = 256 << 10
 	// maxBufferedHTTP2 is Request.MaxBuffered for HTTP/2. It is more than can be sent to a
 	// fwatchdog before it admits or rejects the request.
-	maxBufferedHTTP2 = 2 * contract.StreamWindow
+	maxBufferedHTTP2 = 2 * contract.StreamWindowSize
 	// http2IdleTimeout is how long an unused connection is kept. It can be long, because servers
 	// announce with GOAWAY that they close one.
 	http2IdleTimeout = time.Minute
@@ -40,7 +40,7 @@ func (p *Proxy) transport() *http.Transport {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
 	t := &http.Transport{
-		Protocols: protocols, DisableCompression: true, IdleConnTimeout: http2IdleTimeout, MaxResponseHeaderBytes: maxHead,
+		Protocols: protocols, DisableCompression: true, IdleConnTimeout: http2IdleTimeout, MaxResponseHeaderBytes: maxHeadSize,
 		HTTP2: &http.HTTP2Config{MaxReadFrameSize: frameSize, MaxReceiveBufferPerStream: responseWindow},
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			c, err := p.dial(ctx, time.Time{})
@@ -69,8 +69,8 @@ func (x *exchange) attemptAny() (Stage, error) {
 		return x.attemptHTTP2()
 	}
 	stage, err := x.attempt()
-	if only := &x.proxy.protocols.onlyHTTP2; err == nil && req.HTTP2 && only.answer() == unknown {
-		only.known.Store(int32(no))
+	if only := &x.proxy.protocols.onlyHTTP2; err == nil && req.HTTP2 && only.result() == supportUnknown {
+		only.known.Store(int32(unsupported))
 	}
 	if err != nil && stage == Sent && req.HTTP2 && x.proxy.refusesHTTP1(x.ctx, err) && x.upload == nil {
 		x.closeConn()
@@ -103,7 +103,7 @@ func (x *exchange) attemptHTTP2() (stage Stage, err error) {
 		stage, err = x.responseHTTP2(response, limit)
 		if shared := x.request.shared; err == nil && shared != nil && !grpccall.Is(x.r) {
 			stopWatching() // see conn.clientGone
-			x.awaitRest(shared.sent(), shared.moves)
+			x.awaitUploadEnd(shared.sent(), shared.progressCount)
 		}
 		_ = response.Body.Close()
 	}
@@ -249,7 +249,7 @@ func (x *exchange) responseHTTP2(response *http.Response, limit *streamLimit) (S
 		return ClientFailed, err
 	}
 	if req.shared != nil {
-		req.shared.lastAttempt()
+		req.shared.markLastAttempt()
 	}
 	h := x.w.Header()
 	head.copyTo(h)
@@ -265,7 +265,7 @@ func (x *exchange) responseHTTP2(response *http.Response, limit *streamLimit) (S
 	x.modifyHeader(h)
 	x.headerDeadline = time.Time{}
 	if head.eventStream {
-		x.beginLasting()
+		x.beginLongLived()
 		x.writeDeadline = time.Time{}
 		_ = http.NewResponseController(x.w).SetWriteDeadline(x.execDeadline)
 	}
@@ -303,8 +303,8 @@ func (x *exchange) copyHTTP2(response *http.Response) error {
 			if _, err := x.w.Write(buf[:n]); err != nil {
 				return clientError{err}
 			}
-			if response.ContentLength < 0 && time.Since(start) > slowWrite {
-				if err := x.request.reserve(MaxTransfer); err != nil {
+			if response.ContentLength < 0 && time.Since(start) > slowWriteThreshold {
+				if err := x.request.reserve(MaxTransferBufferSize); err != nil {
 					return err
 				}
 			}
@@ -322,7 +322,7 @@ func (x *exchange) copyHTTP2(response *http.Response) error {
 		}
 	}
 	for name, values := range response.Trailer {
-		if forwardable(name) && !x.head.withheld(name) && len(values) > 0 {
+		if forwardable(name) && !x.head.isDroppedHeader(name) && len(values) > 0 {
 			x.w.Header()[http.TrailerPrefix+name] = values
 		}
 	}

@@ -57,8 +57,8 @@ func (s *sharedBody) endAttempt() error {
 	return requestbody.ConvertReadError(s.request.r, s.err)
 }
 
-// lastAttempt releases the buffer as soon as the current attempt has sent it.
-func (s *sharedBody) lastAttempt() {
+// markLastAttempt releases the buffer as soon as the current attempt has sent it.
+func (s *sharedBody) markLastAttempt() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.request.bodyLost = true
@@ -72,8 +72,8 @@ func (s *sharedBody) sent() <-chan struct{} {
 	return s.current.closed
 }
 
-// moves returns a number that grows while the body is being sent.
-func (s *sharedBody) moves() int64 {
+// progressCount returns a number that grows while the body is being sent.
+func (s *sharedBody) progressCount() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return int64(s.current.off)

@@ -128,7 +128,7 @@ func TestRealServers(t *testing.T) {
 			name, _, _ := strings.Cut(s.name, ",")
 			var response string
 			programtest.Eventually(t, "a response to identifyRequest", func() bool {
-				response, _ = p.ask(false, identifyRequest+identifyRest)
+				response, _ = p.sendRawRequest(false, identifyRequest+identifyRequestTail)
 				return response != ""
 			})
 			known := recognize(response)
@@ -227,7 +227,7 @@ func TestPauseWithNginx(t *testing.T) {
 		p.dropIdle()
 		get(t, f.Server, "/")
 		f.wait(t)
-		return p.server.patient()
+		return p.server.hasLongKeepAlive()
 	})
 	p.pool.mu.Lock()
 	p.IdleTimeout = 0
@@ -253,7 +253,7 @@ func TestPauseWithNginx(t *testing.T) {
 			t.Errorf("%.4s: %d new and %d idle connections, want %d and about 20", c.request, n, p.idleConns(), c.opened)
 		}
 	}
-	if p.age(patientIdleTimeout); p.idleConns() != 0 || p.identified() {
+	if p.age(longKeepAliveIdleTimeout); p.idleConns() != 0 || p.identified() {
 		t.Errorf("%d idle connections after patientIdleTimeout, identified: %v", p.idleConns(), p.identified())
 	}
 }

@@ -2,8 +2,8 @@ package proxy
 
 import "io"
 
-// minSplice is the shortest rest of a body for which a pipe is cheaper than a copy.
-const minSplice = 32 << 10
+// minSpliceSize is the shortest rest of a body for which a pipe is cheaper than a copy.
+const minSpliceSize = 32 << 10
 
 // copyLong sends a long body of known length to the client. What has arrived already goes through a
 // pipe, or is added to the buffer, so that it is sent together with what is buffered. Both may lose an
@@ -44,7 +44,7 @@ func (x *exchange) copyLong() error {
 func (x *exchange) splice(to io.ReaderFrom, left int64) (int64, error) {
 	buffered := x.in.buffered()
 	left -= int64(len(buffered))
-	if left < minSplice {
+	if left < minSpliceSize {
 		return 0, nil
 	}
 	pipe := x.conn.FillPipe(left)

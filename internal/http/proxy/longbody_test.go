@@ -27,7 +27,7 @@ func TestLongBodies(t *testing.T) {
 		var clients sync.WaitGroup
 		for client := range 24 {
 			clients.Go(func() {
-				for _, n := range []int{readBufferSize - 12, readBufferSize + minSplice - 130, largeBufferSize - 12, 1<<20 + 1} {
+				for _, n := range []int{readBufferSize - 12, readBufferSize + minSpliceSize - 130, largeBufferSize - 12, 1<<20 + 1} {
 					n += client
 					if _, body, err := get(t, f.Server, "/"+strconv.Itoa(n)); err != nil || body != string(content[len(content)-n:]) {
 						t.Errorf("%d bytes: got %d others, %v", n, len(body), err)

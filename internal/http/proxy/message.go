@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	// maxHead is the maximum size in bytes of the head of a response, including the
+	// maxHeadSize is the maximum size in bytes of the head of a response, including the
 	// interim responses before it. net/http's server has the same limit for requests.
-	maxHead = 1 << 20
+	maxHeadSize = 1 << 20
 	// maxFields is the maximum number of header lines in one head. It is needed in
-	// addition to maxHead, because a short line takes more memory than its bytes.
+	// addition to maxHeadSize, because a short line takes more memory than its bytes.
 	maxFields = 4096
 )
 
@@ -27,9 +27,9 @@ var (
 	errTrailer    = errors.New("malformed trailer")
 )
 
-// notHTTP reports whether the upstream's response cannot be parsed. Another attempt
+// isMalformedResponse reports whether the upstream's response cannot be parsed. Another attempt
 // would not change that.
-func notHTTP(err error) bool {
+func isMalformedResponse(err error) bool {
 	for _, target := range []error{errStatusLine, errField, errHeadSize, errLength, errSwitch} {
 		if errors.Is(err, target) {
 			return true
@@ -348,8 +348,8 @@ func (h *responseHead) parseStatusLine(line string) (minor byte, err error) {
 	return line[7], nil
 }
 
-// unfold joins lines that begin with a space or tab with the line before them.
-var unfold = strings.NewReplacer("\r\n ", " ", "\r\n\t", " ", "\n ", " ", "\n\t", " ")
+// lineUnfolder joins lines that begin with a space or tab with the line before them.
+var lineUnfolder = strings.NewReplacer("\r\n ", " ", "\r\n\t", " ", "\n ", " ", "\n\t", " ")
 
 // parseFields parses the header lines of block, up to its empty line, into fields, which is
 // empty. It removes spaces before a colon and joins folded lines (RFC 9112, 5.1 and 5.2).
@@ -363,7 +363,7 @@ func parseFields(fields []field, block string) ([]field, error) {
 				return fields, nil
 			}
 			if (line[0] == ' ' || line[0] == '\t') && len(fields) > 0 {
-				return parseFields(fields[:0], unfold.Replace(block))
+				return parseFields(fields[:0], lineUnfolder.Replace(block))
 			}
 			name, value, ok = strings.Cut(line, ":")
 			if ok { // a first line that begins with a space stays invalid
@@ -397,13 +397,13 @@ func (h *responseHead) hasNoBody(method string) bool {
 	return method == http.MethodHead || h.status == http.StatusNoContent || h.status == http.StatusNotModified
 }
 
-// withheld reports whether a header of the upstream is not forwarded, because it
+// isDroppedHeader reports whether a header of the upstream is not forwarded, because it
 // applies only to the upstream's connection, or because only a fwatchdog may set it.
-func (h *responseHead) withheld(name string) bool {
+func (h *responseHead) isDroppedHeader(name string) bool {
 	switch name {
 	case "Content-Length":
 		return h.chunked // which overrides it (RFC 9112, 6.3)
-	case contract.HeaderReject, contract.HeaderInterrupted, contract.HeaderInternal, contract.HeaderExceeded, contract.HeaderHeld, contract.HeaderDeadline:
+	case contract.HeaderReject, contract.HeaderInterrupted, contract.HeaderInternal, contract.HeaderTimeoutExceeded, contract.HeaderSlotHeld, contract.HeaderDeadline:
 		return !h.fromWatchdog
 	}
 	return http1.HopByHop(name) || h.namesFields && http1.HasToken(h.connection, name)
@@ -412,7 +412,7 @@ func (h *responseHead) withheld(name string) bool {
 // Get implements ResponseHeader. It does not return withheld headers.
 func (h *responseHead) Get(name string) string {
 	for _, f := range h.fields {
-		if f.name == name && !h.withheld(name) {
+		if f.name == name && !h.isDroppedHeader(name) {
 			return f.value
 		}
 	}
@@ -436,14 +436,14 @@ func (h *responseHead) copyTo(to http.Header) {
 		if len(to) == 0 {
 			break
 		}
-		if !h.withheld(f.name) {
+		if !h.isDroppedHeader(f.name) {
 			delete(to, f.name)
 		}
 	}
 	values := make([]string, 0, len(h.fields)) // one allocation for all
 	length := false
 	for _, f := range h.fields {
-		if h.withheld(f.name) || f.name == "Content-Length" && length {
+		if h.isDroppedHeader(f.name) || f.name == "Content-Length" && length {
 			continue
 		}
 		length = length || f.name == "Content-Length"
@@ -459,7 +459,7 @@ func (h *responseHead) copyTo(to http.Header) {
 // removeFrom undoes copyTo after an interim response.
 func (h *responseHead) removeFrom(from http.Header) {
 	for _, f := range h.fields {
-		if !h.withheld(f.name) {
+		if !h.isDroppedHeader(f.name) {
 			delete(from, f.name)
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/weir-run/weir/internal/http/socket"
 )
 
-// maxSearch is how many idle connections a request considers.
-const maxSearch = 64
+// maxIdleConnsSearched is how many idle connections a request considers.
+const maxIdleConnsSearched = 64
 
 // pool contains the idle connections. The most recently used one is taken first, so
 // that connections that were only needed for a burst expire.
@@ -25,18 +25,18 @@ type pool struct {
 
 // get returns a connection that has been idle for less than maxIdle, or nil. If check is true, it
 // skips connections that the upstream has closed. It prefers one at place.
-func (p *pool) get(now time.Time, maxIdle time.Duration, check bool, place socket.Place) *conn {
+func (p *pool) get(now time.Time, maxIdle time.Duration, check bool, place socket.LoopAffinity) *conn {
 	for {
 		p.mu.Lock()
 		last := len(p.idle) - 1
-		for last >= 0 && p.proxy.server.unsteady.Load() && now.Sub(p.idle[last].idleSince) < settleTime {
+		for last >= 0 && p.proxy.server.unsteady.Load() && now.Sub(p.idle[last].idleSince) < closeDetectionDelay {
 			last--
 		}
 		if last < 0 {
 			p.mu.Unlock()
 			return nil
 		}
-		for i := last; i >= 0 && last-i < maxSearch; i-- {
+		for i := last; i >= 0 && last-i < maxIdleConnsSearched; i-- {
 			if p.idle[i].place == place {
 				if i < last && now.Sub(p.idle[i].idleSince) < maxIdle {
 					last = i
@@ -56,14 +56,14 @@ func (p *pool) get(now time.Time, maxIdle time.Duration, check bool, place socke
 			return c
 		}
 		c.Close()
-		if p.proxy.server.patient() {
+		if p.proxy.server.hasLongKeepAlive() {
 			return nil // a new connection replaces c, and other requests can use the rest
 		}
 	}
 }
 
 func (p *pool) put(c *conn, now time.Time) {
-	c.idleSince, c.place = now, c.Place()
+	c.idleSince, c.place = now, c.Affinity()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed || c.moved != p.proxy.moved.Load() || p.proxy.MaxIdle > 0 && len(p.idle) >= p.proxy.MaxIdle {
@@ -79,7 +79,7 @@ func (p *pool) put(c *conn, now time.Time) {
 	}
 	p.timerActive = true
 	if p.timer == nil {
-		p.timer = time.AfterFunc(p.idleTimeout(), p.expire)
+		p.timer = time.AfterFunc(p.idleTimeout(), p.closeExpired)
 	} else {
 		p.timer.Reset(p.idleTimeout())
 	}
@@ -89,8 +89,8 @@ func (p *pool) idleTimeout() time.Duration {
 	if p.proxy.IdleTimeout > 0 {
 		return p.proxy.IdleTimeout
 	}
-	if p.proxy.server.patient() {
-		return patientIdleTimeout
+	if p.proxy.server.hasLongKeepAlive() {
+		return longKeepAliveIdleTimeout
 	}
 	return defaultIdleTimeout
 }
@@ -107,9 +107,9 @@ func (p *pool) isClosed() bool {
 	return p.closed
 }
 
-// expire closes connections that have been idle for too long. It is called by the
+// closeExpired closes connections that have been idle for too long. It is called by the
 // timer, which is active while there are idle connections.
-func (p *pool) expire() {
+func (p *pool) closeExpired() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()

@@ -19,28 +19,28 @@ const (
 	http2Preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00"
 )
 
-// answer is what an upstream has shown about a protocol.
-type answer int32
+// protocolSupport is what an upstream has shown about a protocol.
+type protocolSupport int32
 
 const (
-	unknown answer = iota
-	yes
-	no
+	supportUnknown protocolSupport = iota
+	supported
+	unsupported
 )
 
-// question is asked on a connection of its own until there is an answer. Concurrent requests
+// protocolProbe is asked on a connection of its own until there is an answer. Concurrent requests
 // share that connection.
-type question struct {
+type protocolProbe struct {
 	known atomic.Int32 // an answer
 
 	mu      sync.Mutex
 	pending chan struct{} // closed when the upstream has been asked
 }
 
-func (q *question) answer() answer { return answer(q.known.Load()) }
+func (q *protocolProbe) result() protocolSupport { return protocolSupport(q.known.Load()) }
 
-func (q *question) ask(ctx context.Context, ask func() answer) answer {
-	if a := q.answer(); a != unknown {
+func (q *protocolProbe) run(ctx context.Context, ask func() protocolSupport) protocolSupport {
+	if a := q.result(); a != supportUnknown {
 		return a
 	}
 	q.mu.Lock()
@@ -60,61 +60,61 @@ func (q *question) ask(ctx context.Context, ask func() answer) answer {
 	case <-pending:
 	case <-ctx.Done():
 	}
-	return q.answer()
+	return q.result()
 }
 
 // protocols is what was learned about the upstream's HTTP.
-type protocols struct{ http2, onlyHTTP2, closesEarly question }
+type protocols struct{ http2, onlyHTTP2, closesEarly protocolProbe }
 
 // forget is called when another server may have replaced the known one.
 func (p *protocols) forget() {
-	p.http2.known.Store(int32(unknown))
-	p.onlyHTTP2.known.Store(int32(unknown))
-	p.closesEarly.known.Store(int32(unknown))
+	p.http2.known.Store(int32(supportUnknown))
+	p.onlyHTTP2.known.Store(int32(supportUnknown))
+	p.closesEarly.known.Store(int32(supportUnknown))
 }
 
 // usesHTTP2 reports whether r is sent with HTTP/2: if the upstream speaks nothing else, or if both
 // it and the client speak HTTP/2. gRPC needs HTTP/2, so a call also uses it in case of doubt.
 func (p *Proxy) usesHTTP2(r *http.Request) bool {
-	if p.protocols.onlyHTTP2.answer() == yes {
+	if p.protocols.onlyHTTP2.result() == supported {
 		return true
 	}
 	if r.ProtoMajor != 2 {
 		return false
 	}
-	a := p.protocols.http2.ask(r.Context(), p.askHTTP2)
-	return a == yes || a == unknown && grpccall.Is(r)
+	a := p.protocols.http2.run(r.Context(), p.probeHTTP2)
+	return a == supported || a == supportUnknown && grpccall.Is(r)
 }
 
 // refusesHTTP1 reports whether a request with HTTP/1.1 has failed with err because the upstream
 // speaks only HTTP/2. Then no handler has received it.
 func (p *Proxy) refusesHTTP1(ctx context.Context, err error) bool {
-	return errors.Is(err, ErrBadResponse) && p.protocols.onlyHTTP2.ask(ctx, p.askOnlyHTTP2) == yes
+	return errors.Is(err, ErrBadResponse) && p.protocols.onlyHTTP2.run(ctx, p.probeOnlyHTTP2) == supported
 }
 
-// askHTTP2 sends the preface. Servers of HTTP/2 respond with their SETTINGS, and others with an error.
-func (p *Proxy) askHTTP2() answer {
+// probeHTTP2 sends the preface. Servers of HTTP/2 respond with their SETTINGS, and others with an error.
+func (p *Proxy) probeHTTP2() protocolSupport {
 	response, _ := p.firstBytes(http2Preface)
 	switch {
 	case len(response) == 0:
-		return unknown
+		return supportUnknown
 	case isSettings(response):
-		return yes
+		return supported
 	}
-	return no
+	return unsupported
 }
 
-// askOnlyHTTP2 first sends identifyRequest, which servers of HTTP/1.1 reject with a status and
+// probeOnlyHTTP2 first sends identifyRequest, which servers of HTTP/1.1 reject with a status and
 // without calling a handler.
-func (p *Proxy) askOnlyHTTP2() answer {
+func (p *Proxy) probeOnlyHTTP2() protocolSupport {
 	response, err := p.firstBytes(identifyRequest)
 	switch {
 	case len(response) > 0 && !isSettings(response):
-		return no
+		return unsupported
 	case errors.Is(err, ErrUnreachable), isTimeout(err):
-		return unknown
+		return supportUnknown
 	}
-	return p.askHTTP2()
+	return p.probeHTTP2()
 }
 
 // firstBytes sends request on a new connection, and returns as much of the response as the

@@ -42,9 +42,9 @@ const (
 	// 2 s, Node 5 s), so that no request is sent on a connection that is being
 	// closed.
 	defaultIdleTimeout = 500 * time.Millisecond
-	// patientIdleTimeout replaces it for servers such as nginx (75 s). Since their timeout can
+	// longKeepAliveIdleTimeout replaces it for servers such as nginx (75 s). Since their timeout can
 	// be configured, only requests that may be repeated use the additional time.
-	patientIdleTimeout = 30 * time.Second
+	longKeepAliveIdleTimeout = 30 * time.Second
 	// defaultDialTimeout applies when the request has no deadline.
 	defaultDialTimeout = 30 * time.Second
 )
@@ -96,13 +96,13 @@ type Proxy struct {
 	Divert func(http.ResponseWriter, *http.Request) string
 	// Follower, if set, gets the requests that Serve gives up while the upstream may be working on them. The
 	// upstream sees the disconnect, but can still answer.
-	Follower Follower
+	Follower AbandonedTracker
 	// HideDisconnect hides that disconnect from an upstream that has received all of the request. It needs a Follower.
 	HideDisconnect bool
 	// KeepUnsent makes Serve give a request its body back after ErrUnreachable, if it can. See IsUnsent.
 	KeepUnsent bool
 	// IdleTimeout is how long an unused connection is kept; 0 means half a second,
-	// which is shorter than the timeouts of common servers, or patientIdleTimeout.
+	// which is shorter than the timeouts of common servers, or longKeepAliveIdleTimeout.
 	// exchange.maxIdle says which requests use it for that long.
 	IdleTimeout time.Duration
 	// MaxIdle limits the number of unused connections; 0 means no limit.
@@ -116,7 +116,7 @@ type Proxy struct {
 	// default, about 15 minutes.
 	UnacknowledgedTimeout time.Duration
 	// Dials counts the attempts to open a connection that can carry requests.
-	Dials Dials
+	Dials DialCounter
 
 	network, address string                 // as given to New; connect to Address
 	moved            atomic.Pointer[string] // the address of SetAddress, or nil
@@ -125,7 +125,7 @@ type Proxy struct {
 
 	pool      pool
 	tunnels   openTunnels
-	server    server
+	server    serverInfo
 	abandoned sync.Map // its keys are the *Abandoned in Wait
 
 	interrupted atomic.Bool // see ExpectInterruptions
@@ -134,8 +134,8 @@ type Proxy struct {
 	http2     atomic.Pointer[http.Transport] // nil until it is used
 }
 
-// Dials counts attempts to connect.
-type Dials struct{ Begun, Ended atomic.Int64 }
+// DialCounter counts attempts to connect.
+type DialCounter struct{ Begun, Ended atomic.Int64 }
 
 // New returns a Proxy for http://host:port/base or unix:///path.sock. It does not
 // open a connection.
@@ -210,7 +210,7 @@ func (p *Proxy) ServeIf(w http.ResponseWriter, r *http.Request, exec, write time
 	x.begin(p, req)
 	x.execDeadline, x.writeDeadline = exec, write
 	_, err := x.attemptAny()
-	if p.KeepUnsent && errors.Is(err, ErrUnreachable) && req.putBack(p.BufferBody) {
+	if p.KeepUnsent && errors.Is(err, ErrUnreachable) && req.rewindBody(p.BufferBody) {
 		return unsentError{err}
 	}
 	return err
@@ -289,9 +289,9 @@ func (p *Proxy) dialAt(ctx context.Context, address string, deadline time.Time) 
 		d.Timeout = defaultDialTimeout
 	}
 	moved := p.moved.Load()
-	nc, err := p.dialVetted(ctx, &d, address)
+	nc, err := p.dialVerified(ctx, &d, address)
 	if err == nil {
-		p.server.connected()
+		p.server.countConnection()
 		if p.OnConnect != nil {
 			p.OnConnect()
 		}
@@ -302,7 +302,7 @@ func (p *Proxy) dialAt(ctx context.Context, address string, deadline time.Time) 
 		return c, err
 	}
 	if ctx.Err() == nil {
-		p.server.gone()
+		p.server.markUnreachable()
 	}
 	p.protocols.forget()
 	if ctx.Err() != nil {
@@ -314,8 +314,8 @@ func (p *Proxy) dialAt(ctx context.Context, address string, deadline time.Time) 
 	return nil, fmt.Errorf("%w: %w", ErrUnreachable, err)
 }
 
-// dialVetted returns the first connection that Vet accepts.
-func (p *Proxy) dialVetted(ctx context.Context, d *net.Dialer, other string) (c net.Conn, err error) {
+// dialVerified returns the first connection that Vet accepts.
+func (p *Proxy) dialVerified(ctx context.Context, d *net.Dialer, other string) (c net.Conn, err error) {
 	network, address := p.Address()
 	for {
 		var holds func() bool
@@ -340,10 +340,10 @@ type conn struct {
 	*socket.Conn
 	moved     *string // Proxy.moved before the dial
 	idleSince time.Time
-	place     socket.Place // when it last became idle
-	sent      int64        // bytes written, except those of Conn.Request
-	limited   bool         // socket.LimitBuffers was called
-	// shortWait is the deadline that limitWait has set, and zero after any other one.
+	place     socket.LoopAffinity // when it last became idle
+	sent      int64               // bytes written, except those of Conn.WriteBeforeNextRead
+	limited   bool                // socket.LimitBuffers was called
+	// shortWait is the deadline that setCoarseDeadline has set, and zero after any other one.
 	shortWait time.Time
 	// responding means that the response to a request with an upload has begun.
 	responding atomic.Bool
@@ -370,12 +370,12 @@ func (c *conn) Write(p []byte) (int, error) {
 }
 
 // totalSent returns how many bytes were written.
-func (c *conn) totalSent() int64 { return c.sent + int64(c.Requested()) }
+func (c *conn) totalSent() int64 { return c.sent + int64(c.RequestBytesWritten()) }
 
-// endRequest must be called before the next Conn.Request.
+// endRequest must be called before the next Conn.WriteBeforeNextRead.
 func (c *conn) endRequest() {
 	c.sent = c.totalSent()
-	c.Request(nil)
+	c.WriteBeforeNextRead(nil)
 }
 
 // SetDeadline implements net.Conn.
@@ -404,17 +404,17 @@ func (c *conn) setDeadline(set func(net.Conn, time.Time) error, t time.Time) err
 	return set(c.Conn.Conn, t)
 }
 
-// useIn is UseIn, which may remove the deadlines.
+// useIn is BindToTask, which may remove the deadlines.
 func (c *conn) useIn(t *socket.Task) {
-	if c.place != t.Place() {
+	if c.place != t.Affinity() {
 		c.shortWait = time.Time{}
 	}
-	c.UseIn(t)
+	c.BindToTask(t)
 }
 
-// limitWait sets a deadline between d and 2*d after now, or limit if that is earlier. It
+// setCoarseDeadline sets a deadline between d and 2*d after now, or limit if that is earlier. It
 // normally does nothing for a connection that is used all the time.
-func (c *conn) limitWait(now time.Time, d time.Duration, limit time.Time) {
+func (c *conn) setCoarseDeadline(now time.Time, d time.Duration, limit time.Time) {
 	latest := now.Add(2 * d)
 	if !limit.IsZero() && limit.Before(latest) {
 		_ = c.SetDeadline(limit)
@@ -426,7 +426,7 @@ func (c *conn) limitWait(now time.Time, d time.Duration, limit time.Time) {
 
 // writeBoth sends a and b in one system call, if the socket accepts them.
 func (c *conn) writeBoth(a, b []byte) error {
-	n, err := c.TryWriteAll([][]byte{a, b}, socket.Unknown)
+	n, err := c.TryWriteAll([][]byte{a, b}, socket.HintUnknown)
 	c.sent += int64(n)
 	if err == nil && n < len(a) {
 		_, err = c.Write(a[n:])

@@ -309,7 +309,7 @@ func TestWriteDeadline(t *testing.T) {
 	}
 }
 
-// The head, or the rest of the body, takes longer than watchDelay.
+// The head, or the rest of the body, takes longer than clientWatchDelay.
 func TestSlowResponse(t *testing.T) {
 	forBothEntryPoints(t, func(t *testing.T, via entryPoint) {
 		paused, resume := make(chan struct{}, 1), make(chan struct{})
@@ -341,7 +341,7 @@ func TestSlowResponse(t *testing.T) {
 	})
 }
 
-// When the client disconnects, before or after watchDelay, the connection to the upstream
+// When the client disconnects, before or after clientWatchDelay, the connection to the upstream
 // is closed.
 func TestClientDisconnects(t *testing.T) {
 	forBothEntryPoints(t, func(t *testing.T, via entryPoint) {

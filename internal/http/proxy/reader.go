@@ -29,15 +29,15 @@ type reader struct {
 func (b *reader) buffered() []byte { return b.buf[b.r:b.w] }
 func (b *reader) skip(n int)       { b.r += n }
 
-// LendBuffer implements socket.Lender.
+// LendBuffer implements socket.BufferLender.
 func (b *reader) LendBuffer() []byte {
 	b.small = readBuffers.Get().(*[readBufferSize]byte)
 	b.buf = b.small[:]
 	return b.buf
 }
 
-// TakeBack implements socket.Lender.
-func (b *reader) TakeBack() {
+// ReturnBuffer implements socket.BufferLender.
+func (b *reader) ReturnBuffer() {
 	readBuffers.Put(b.small)
 	b.small, b.buf = nil, nil
 }
@@ -46,9 +46,9 @@ func (b *reader) TakeBack() {
 func (b *reader) fill() (err error) {
 	var n int
 	if b.buf == nil {
-		n, err = b.src.ReadLate(b)
+		n, err = b.src.ReadWithLazyBuffer(b)
 	} else {
-		b.makeRoom()
+		b.compactOrGrow()
 		n, err = b.src.Read(b.buf[b.w:])
 	}
 	b.w += n
@@ -63,8 +63,8 @@ func (b *reader) fill() (err error) {
 	return err
 }
 
-// makeRoom drops what was read, or grows the buffer.
-func (b *reader) makeRoom() {
+// compactOrGrow drops what was read, or grows the buffer.
+func (b *reader) compactOrGrow() {
 	switch {
 	case b.r == b.w:
 		b.r, b.w = 0, 0
@@ -93,7 +93,7 @@ func (b *reader) reset() {
 		largeBuffers.Put(b.large)
 	}
 	if b.small != nil {
-		b.TakeBack()
+		b.ReturnBuffer()
 	}
 	*b = reader{}
 }

@@ -85,9 +85,9 @@ type Request struct {
 	// Inspects reports whether ModifyResponse reads or replaces the field with a canonical name. It may
 	// not get the others, and never gets Content-Length. If Inspects is nil, it gets all.
 	Inspects func(status int, name string) bool
-	// OnLasting is called when the connection has been upgraded, or an event stream begins. It may be nil,
+	// OnLongLived is called when the connection has been upgraded, or an event stream begins. It may be nil,
 	// and so may its result.
-	OnLasting func() Traffic
+	OnLongLived func() TrafficObserver
 	// Watchdog means that the next upstream is known to be a fwatchdog. Its headers
 	// X-Watchdog-Reject and X-OpenFaaS-Internal are forwarded; those of other
 	// upstreams are removed before AcceptResponse is called. Because the request
@@ -213,9 +213,9 @@ func NewRequest(w http.ResponseWriter, r *http.Request) *Request {
 // may use the previous request any more.
 func (req *Request) Reset(w http.ResponseWriter, r *http.Request) {
 	*req = Request{
-		w: w, r: r, Header: req.Header.emptied(), ResponseFields: req.ResponseFields.emptied(), spare: req.spare,
+		w: w, r: r, Header: req.Header.cleared(), ResponseFields: req.ResponseFields.cleared(), spare: req.spare,
 		OnBuffer: req.OnBuffer, AcceptResponse: req.AcceptResponse, ModifyResponse: req.ModifyResponse, Inspects: req.Inspects,
-		OnLasting: req.OnLasting, OnTransfer: req.OnTransfer,
+		OnLongLived: req.OnLongLived, OnTransfer: req.OnTransfer,
 	}
 }
 
@@ -284,7 +284,7 @@ func (req *Request) readAll(body *requestbody.Buffer) error {
 		return err
 	}
 	req.length = body.Size()
-	if content, ok := body.Short(); ok {
+	if content, ok := body.HeapContent(); ok {
 		req.buffered, req.bodyRead = content, true
 		return nil
 	}
@@ -315,7 +315,7 @@ func (req *Request) SendTo(p *Proxy) error {
 	if err == nil {
 		return nil
 	}
-	e := &AttemptError{Stage: stage, Err: err, Final: req.bodyLost || notHTTP(err), Repeated: x.repeated}
+	e := &AttemptError{Stage: stage, Err: err, Final: req.bodyLost || isMalformedResponse(err), Repeated: x.repeated}
 	if stage == Rejected {
 		e.Response = x.w.(*Response)
 	}
@@ -424,7 +424,7 @@ func (b *bodyReader) Read(p []byte) (int, error) {
 	n, err := body.Read(p)
 	b.off += n
 	if b.off > maxInlineBody {
-		err = cmp.Or(req.reserve(cmp.Or(max(req.length, 0), MaxTransfer)), err)
+		err = cmp.Or(req.reserve(cmp.Or(max(req.length, 0), MaxTransferBufferSize)), err)
 	}
 	req.bufferUpload(p[:n])
 	req.bodyRead = err == io.EOF

@@ -269,11 +269,11 @@ func TestClientDisconnectsWhileWaiting(t *testing.T) {
 	}
 }
 
-// slowBody delays each read for longer than the deadline that watchDelay causes.
+// slowBody delays each read for longer than the deadline that clientWatchDelay causes.
 type slowBody struct{ io.ReadCloser }
 
 func (b slowBody) Read(p []byte) (int, error) {
-	time.Sleep(3 * watchDelay)
+	time.Sleep(3 * clientWatchDelay)
 	return b.ReadCloser.Read(p)
 }
 

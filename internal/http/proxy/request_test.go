@@ -65,7 +65,7 @@ func TestNoLocalResources(t *testing.T) {
 // HeaderTimeout applies until the head has arrived, not to the body.
 func TestHeaderTimeout(t *testing.T) {
 	t.Parallel()
-	for _, length := range []int{5, 2 * smallWrite} {
+	for _, length := range []int{5, 2 * smallWriteSize} {
 		parallel(t, fmt.Sprint(length), func(t *testing.T) {
 			release := make(chan struct{})
 			silent := newProxy(t, rawUpstream(t, func(_ net.Conn, br *bufio.Reader) { readRequest(br); <-release }))

@@ -36,7 +36,7 @@ func (x *exchange) writeResponse() error {
 		x.modifyHeader(h)
 	}
 	if x.head.eventStream {
-		x.beginLasting()
+		x.beginLongLived()
 		if x.stopWatching == nil {
 			x.watchClient()
 		}
@@ -77,16 +77,16 @@ func (x *exchange) passRawHeader(h http.Header) bool {
 		return false
 	}
 	length := head.length
-	if head.withheld("Content-Length") || head.status == http.StatusNoContent {
+	if head.isDroppedHeader("Content-Length") || head.status == http.StatusNoContent {
 		length = -1
 	}
-	lines := httpserver.UseLines(x.w, length)
+	lines := httpserver.UseRawHeader(x.w, length)
 	if lines == nil {
 		return false
 	}
 	for _, f := range head.fields {
 		switch {
-		case f.name == "Content-Length", head.withheld(f.name), own && f.name == contract.HeaderDuration, req.ResponseFields.index(f.name) >= 0:
+		case f.name == "Content-Length", head.isDroppedHeader(f.name), own && f.name == contract.HeaderDuration, req.ResponseFields.index(f.name) >= 0:
 		case !own && req.Inspects(head.status, f.name):
 			h[f.name] = append(h[f.name], f.value)
 		default:
@@ -148,7 +148,7 @@ func (x *exchange) watchUpstream() {
 	}
 }
 
-// WriteWaits implements httpserver.Waiter. Until then, the next read notices a reset.
+// WriteWaits implements httpserver.WriteWaitListener. Until then, the next read notices a reset.
 func (x *exchange) WriteWaits() {
 	if x.watcher == nil {
 		x.watcher = &resetWatcher{control: http.NewResponseController(x.w)}
@@ -156,7 +156,7 @@ func (x *exchange) WriteWaits() {
 		if x.head.length >= 0 {
 			return
 		}
-		x.transferErr = x.request.reserve(MaxTransfer)
+		x.transferErr = x.request.reserve(MaxTransferBufferSize)
 		if x.transferErr != nil {
 			x.conn.abort()
 			x.watcher.Disconnected()

@@ -37,7 +37,7 @@ func (p *Proxy) age(d time.Duration) {
 		c.idleSince = c.idleSince.Add(-d)
 	}
 	p.pool.mu.Unlock()
-	p.pool.expire()
+	p.pool.closeExpired()
 }
 
 // dropIdle closes the idle connections.

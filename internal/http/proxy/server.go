@@ -23,57 +23,57 @@ import (
 // A request without Host is no alternative, because some servers call a handler for it.
 
 const (
-	// identifyAfter is the number of new connections, without a pause, after which the server
+	// identifyAfterConns is the number of new connections, without a pause, after which the server
 	// is identified. Reuse saves little if there are fewer requests.
-	identifyAfter = 8
+	identifyAfterConns = 8
 	// Most servers log identifyRequest. After it was sent identifyBurst times within
-	// identifyPeriod, identifyAgainAfter replaces identifyAfter.
-	identifyBurst      = 3
-	identifyPeriod     = time.Minute
-	identifyAgainAfter = 128
-	identifyTimeout    = time.Second
-	// unknownPeriod is how long a server that was not recognized is not asked again.
-	unknownPeriod = 10 * time.Minute
-	// busyPeriod is the same for one that has not responded, and may only be busy.
-	busyPeriod = 10 * time.Second
+	// identifyPeriod, reidentifyAfterConns replaces identifyAfterConns.
+	identifyBurst        = 3
+	identifyPeriod       = time.Minute
+	reidentifyAfterConns = 128
+	identifyTimeout      = time.Second
+	// unknownServerBackoff is how long a server that was not recognized is not asked again.
+	unknownServerBackoff = 10 * time.Minute
+	// busyServerBackoff is the same for one that has not responded, and may only be busy.
+	busyServerBackoff = 10 * time.Second
 	// fragmentPause is the time between knownServer.fragments.
 	fragmentPause = 2 * time.Millisecond
-	// trialTime is how long the first connection to a recognized server must stay open.
-	trialTime = 10 * time.Millisecond
-	// settleTime is how long an unsteady server may take to close a connection after a response.
-	settleTime = 10 * time.Millisecond
+	// keepAliveCheckTime is how long the first connection to a recognized server must stay open.
+	keepAliveCheckTime = 10 * time.Millisecond
+	// closeDetectionDelay is how long an unsteady server may take to close a connection after a response.
+	closeDetectionDelay = 10 * time.Millisecond
 	// closeTimeout is how long a server may take to close a connection after a request
 	// with Connection: close.
 	closeTimeout = time.Second
-	// silentExpects is the number of times that a server may not react to
+	// maxIgnoredExpects is the number of times that a server may not react to
 	// Expect: 100-continue before this header is no longer sent to it.
-	silentExpects = 2
+	maxIgnoredExpects = 2
 )
 
 // identifyRequest is no valid request line, so a server rejects it before any handler is
 // called. The space makes h11 do so without waiting for the rest of the head.
 const identifyRequest = " weir identifies this server\r\n"
 
-// identifyRest completes the head with an invalid header, because waitress 2 accepts any request line.
-const identifyRest = "invalid header\r\n\r\n"
+// identifyRequestTail completes the head with an invalid header, because waitress 2 accepts any request line.
+const identifyRequestTail = "invalid header\r\n\r\n"
 
-// signature is what the ordinary responses of a server have in common.
-type signature struct {
+// serverSignature is what the ordinary responses of a server have in common.
+type serverSignature struct {
 	name  string // the Server header
 	dated bool   // there is a Date header, which servers that are written by hand rarely send
 }
 
-// server is what was learned about the upstream's HTTP server.
-type server struct {
+// serverInfo is what was learned about the upstream's HTTP server.
+type serverInfo struct {
 	// epoch is incremented when another server may have replaced the known one.
 	epoch atomic.Uint64
 	// identity is only valid in its epoch.
-	identity atomic.Pointer[identity]
+	identity atomic.Pointer[serverIdentity]
 	// keepsAlive means that the server has kept a connection open after a response.
 	// Some servers, such as uWSGI with --http-socket, close each connection after a response
 	// without announcing it. A POST that is sent at that moment fails, and must not be repeated.
 	keepsAlive atomic.Bool
-	// unsteady means that connections are only used after settleTime; see knownServer.
+	// unsteady means that connections are only used after closeDetectionDelay; see knownServer.
 	unsteady atomic.Bool
 	// lastSeen is when a connection ended regularly, and nil if one has become idle since.
 	lastSeen atomic.Pointer[time.Time]
@@ -87,19 +87,19 @@ type server struct {
 	asking      bool      // identify is running
 	asked       int       // how often it was started since periodStart
 	periodStart time.Time
-	unknown     signature // is not identified before unknownEnd
+	unknown     serverSignature // is not identified before unknownEnd
 	unknownEnd  time.Time
 }
 
-// identity is the result of identify.
-type identity struct {
+// serverIdentity is the result of identify.
+type serverIdentity struct {
 	*knownServer
 	epoch     uint64
-	signature signature
+	signature serverSignature
 }
 
 // known returns the identity of the server, or nil.
-func (s *server) known() *identity {
+func (s *serverInfo) known() *serverIdentity {
 	if id := s.identity.Load(); id != nil && id.epoch == s.epoch.Load() {
 		return id
 	}
@@ -108,13 +108,13 @@ func (s *server) known() *identity {
 
 // forget is called when the server has closed a connection without announcing it, and
 // when no connection is left that shows that the server is still the same.
-func (s *server) forget() {
+func (s *serverInfo) forget() {
 	s.epoch.Add(1)
 	s.keepsAlive.Store(false)
 }
 
-// gone is called when the server does not accept a connection.
-func (s *server) gone() {
+// markUnreachable is called when the server does not accept a connection.
+func (s *serverInfo) markUnreachable() {
 	s.forget()
 	s.silent.Store(0)
 	s.mu.Lock()
@@ -122,25 +122,25 @@ func (s *server) gone() {
 	s.opened, s.unknownEnd = 0, time.Time{}
 }
 
-// distrust keeps servers with that signature from being identified for d.
-func (s *server) distrust(sig signature, d time.Duration) {
+// suspendIdentification keeps servers with that signature from being identified for d.
+func (s *serverInfo) suspendIdentification(sig serverSignature, d time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.unknown, s.unknownEnd = sig, time.Now().Add(d)
 }
 
-// seen is called when a connection ends for a reason that says nothing about the server, as when
+// markSeen is called when a connection ends for a reason that says nothing about the server, as when
 // nginx closes it after 1,000 requests. The server counts as the same if the next connection
 // follows immediately (connected) and has the same signature (responded).
-func (s *server) seen() {
+func (s *serverInfo) markSeen() {
 	if s.known() != nil {
 		now := time.Now()
 		s.lastSeen.Store(&now)
 	}
 }
 
-// connected is called for each new connection.
-func (s *server) connected() {
+// countConnection is called for each new connection.
+func (s *serverInfo) countConnection() {
 	if last := s.lastSeen.Load(); last != nil && time.Since(*last) > defaultIdleTimeout && s.lastSeen.CompareAndSwap(last, nil) {
 		s.forget()
 	}
@@ -148,24 +148,24 @@ func (s *server) connected() {
 
 // readsBodies reports whether a connection can be reused after a request with a body of
 // that length. -1 is an unknown length.
-func (s *server) readsBodies(length int64) bool {
+func (s *serverInfo) readsBodies(length int64) bool {
 	id := s.known()
 	return id != nil && (id.maxBody == anyLength || length <= id.maxBody && (length >= 0 || id.shortChunked))
 }
 
-// patient reports whether idle connections are kept for patientIdleTimeout.
-func (s *server) patient() bool {
+// hasLongKeepAlive reports whether idle connections are kept for longKeepAliveIdleTimeout.
+func (s *serverInfo) hasLongKeepAlive() bool {
 	id := s.known()
 	return id != nil && id.patient
 }
 
-func (s *server) ignoresExpect() bool { return s.silent.Load() >= silentExpects }
+func (s *serverInfo) ignoresExpect() bool { return s.silent.Load() >= maxIgnoredExpects }
 
 // responded is called after the response on a connection that is new or not reused. It notices a
 // replaced server, and has an unknown one identified if that can save connections.
 func (x *exchange) responded() {
 	s := &x.proxy.server
-	sig := signature{name: x.head.Get("Server"), dated: x.head.Get("Date") != ""}
+	sig := serverSignature{name: x.head.Get("Server"), dated: x.head.Get("Date") != ""}
 	if id := s.known(); id != nil {
 		if id.signature != sig {
 			s.forget()
@@ -173,7 +173,7 @@ func (x *exchange) responded() {
 		return
 	}
 	s.unsteady.Store(strings.Contains(sig.name, "hypercorn"))
-	if !x.single && !containsAny(sig.name, patientNames) || containsAny(sig.name, unsafeNames) {
+	if !x.single && !containsAny(sig.name, longKeepAliveServers) || containsAny(sig.name, unsafeReuseServers) {
 		return
 	}
 	if s.shouldIdentify(sig, x.start, time.Now()) {
@@ -184,7 +184,7 @@ func (x *exchange) responded() {
 
 // shouldIdentify counts a connection that was in use from start to end. If it returns true, the
 // caller must call identify.
-func (s *server) shouldIdentify(sig signature, start, end time.Time) bool {
+func (s *serverInfo) shouldIdentify(sig serverSignature, start, end time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.asking || sig == s.unknown && end.Before(s.unknownEnd) {
@@ -198,7 +198,7 @@ func (s *server) shouldIdentify(sig signature, start, end time.Time) bool {
 	if end.Sub(s.periodStart) > identifyPeriod {
 		s.asked, s.periodStart = 0, end
 	}
-	if s.opened < identifyAfter || s.asked >= identifyBurst && s.opened < identifyAgainAfter {
+	if s.opened < identifyAfterConns || s.asked >= identifyBurst && s.opened < reidentifyAfterConns {
 		return false
 	}
 	s.opened, s.asking = 0, true
@@ -212,15 +212,15 @@ func (p *Proxy) closesEarly(ctx context.Context) bool {
 	if id := p.server.known(); id != nil {
 		return id.closesEarly
 	}
-	return p.protocols.closesEarly.ask(ctx, func() answer {
+	return p.protocols.closesEarly.run(ctx, func() protocolSupport {
 		switch known, err := p.recognize(false); {
 		case known != nil && known.closesEarly:
-			return yes
+			return supported
 		case errors.Is(err, ErrUnreachable):
-			return unknown
+			return supportUnknown
 		}
-		return no
-	}) == yes
+		return unsupported
+	}) == supported
 }
 
 // recognize sends identifyRequest on a connection of its own. dated is that of the server's signature.
@@ -229,12 +229,12 @@ func (p *Proxy) recognize(dated bool) (*knownServer, error) {
 	// handler for one, so it gets the end of the connection instead.
 	request := identifyRequest
 	if dated {
-		request += identifyRest
+		request += identifyRequestTail
 	}
-	response, err := p.ask(!dated, request)
+	response, err := p.sendRawRequest(!dated, request)
 	known := recognize(response)
 	if known != nil && known.fragments != nil {
-		response, err = p.ask(false, known.fragments...)
+		response, err = p.sendRawRequest(false, known.fragments...)
 		if recognize(response) != known {
 			return nil, err
 		}
@@ -243,7 +243,7 @@ func (p *Proxy) recognize(dated bool) (*knownServer, error) {
 }
 
 // identify stores what recognize finds.
-func (p *Proxy) identify(sig signature) {
+func (p *Proxy) identify(sig serverSignature) {
 	s := &p.server
 	defer func() {
 		s.mu.Lock()
@@ -255,12 +255,12 @@ func (p *Proxy) identify(sig signature) {
 	known, err := p.recognize(sig.dated)
 	if known != nil {
 		s.unsteady.Store(known.unsteady)
-		s.identity.Store(&identity{known, epoch, sig})
-		s.seen()
+		s.identity.Store(&serverIdentity{known, epoch, sig})
+		s.markSeen()
 	} else if err == nil {
-		s.distrust(sig, unknownPeriod)
+		s.suspendIdentification(sig, unknownServerBackoff)
 	} else if isTimeout(err) {
-		s.distrust(sig, busyPeriod)
+		s.suspendIdentification(sig, busyServerBackoff)
 	}
 }
 
@@ -271,9 +271,9 @@ func (p *Proxy) Identifying() bool {
 	return p.server.asking
 }
 
-// ask sends the parts of a request on a new connection, and returns the response. That is empty
+// sendRawRequest sends the parts of a request on a new connection, and returns the response. That is empty
 // if it begins before the last part. The error says why there was none.
-func (p *Proxy) ask(closeWrite bool, parts ...string) (string, error) {
+func (p *Proxy) sendRawRequest(closeWrite bool, parts ...string) (string, error) {
 	deadline := time.Now().Add(identifyTimeout)
 	c, err := p.dial(context.Background(), deadline)
 	if err != nil {
@@ -281,7 +281,7 @@ func (p *Proxy) ask(closeWrite bool, parts ...string) (string, error) {
 	}
 	defer c.Close()
 	for i, part := range parts {
-		if i > 0 && !c.silentFor(fragmentPause) {
+		if i > 0 && !c.staysIdleFor(fragmentPause) {
 			return "", nil
 		}
 		c.SetDeadline(deadline)
@@ -297,8 +297,8 @@ func (p *Proxy) ask(closeWrite bool, parts ...string) (string, error) {
 	return string(response), nil
 }
 
-// silentFor waits for d, and reports whether the upstream has neither sent data nor closed c.
-func (c *conn) silentFor(d time.Duration) bool {
+// staysIdleFor waits for d, and reports whether the upstream has neither sent data nor closed c.
+func (c *conn) staysIdleFor(d time.Duration) bool {
 	c.SetDeadline(time.Now().Add(d))
 	_, err := c.Read(make([]byte, 1))
 	return isTimeout(err)
@@ -310,25 +310,25 @@ func (x *exchange) staysOpen(c *conn) bool {
 	s := &x.proxy.server
 	id := s.known()
 	if id != nil && id.closesAfterError && x.head.status == http.StatusInternalServerError {
-		s.seen()
+		s.markSeen()
 		return false
 	}
 	if id == nil || s.keepsAlive.Load() {
 		return true
 	}
-	if !c.silentFor(trialTime) {
+	if !c.staysIdleFor(keepAliveCheckTime) {
 		s.forget()
-		s.distrust(id.signature, unknownPeriod)
+		s.suspendIdentification(id.signature, unknownServerBackoff)
 		return false
 	}
 	s.keepsAlive.Store(true)
 	return true
 }
 
-// retire closes a connection after the upstream has closed it. The side that closes first
+// closeAfterUpstream closes a connection after the upstream has closed it. The side that closes first
 // cannot use the port for a minute, and this side would run out of ports at 500 requests per
 // second to another machine. A reset would avoid the wait, but a handler may still be reading.
-func (p *Proxy) retire(c *conn) {
+func (p *Proxy) closeAfterUpstream(c *conn) {
 	if c.Readable() {
 		c.Close()
 		return

@@ -21,7 +21,7 @@ import (
 
 // assumeGo makes p reuse connections after requests with a body.
 func (p *Proxy) assumeGo() {
-	p.server.identity.Store(&identity{knownServer: &knownServers[0], epoch: p.server.epoch.Load()})
+	p.server.identity.Store(&serverIdentity{knownServer: &knownServers[0], epoch: p.server.epoch.Load()})
 	p.server.keepsAlive.Store(true)
 }
 
@@ -156,7 +156,7 @@ s.serve_forever()`, false},
 			sent := 0
 			for range 3 {
 				checkPaths(t, f, 40)
-				f.p.identify(signature{dated: c.known})
+				f.p.identify(serverSignature{dated: c.known})
 				sent += 40
 			}
 			if f.p.identified() != c.known {
@@ -184,7 +184,7 @@ s.set_inheritable(True)
 print(s.getsockname()[1], flush=True)
 os.execlp('gunicorn', 'gunicorn', '--log-level', 'error', '--threads', '4', '-b', 'fd://%d' % s.fileno(), 'wsgiref.simple_server:demo_app')`))
 	programtest.Eventually(t, "gunicorn is identified", func() bool {
-		p.identify(signature{dated: true})
+		p.identify(serverSignature{dated: true})
 		return p.identified()
 	})
 }
@@ -294,13 +294,13 @@ func TestServerIgnoresExpect(t *testing.T) {
 				io.WriteString(c, okResponse)
 			}
 		})))
-		for i := range silentExpects + 2 {
+		for i := range maxIgnoredExpects + 2 {
 			r := post(f.Server, strings.NewReader(strings.Repeat("x", 1<<20)), false)
 			r.Header.Set("Expect", "100-continue")
 			if res, _, err := do(t, f.Server, r); err != nil || res.StatusCode != 200 {
 				t.Fatal(status(res), err)
 			}
-			if got, want := receive(t, expected), i < silentExpects; got != want {
+			if got, want := receive(t, expected), i < maxIgnoredExpects; got != want {
 				t.Errorf("request %d was sent with Expect: %v, want %v", i, got, want)
 			}
 		}
@@ -371,7 +371,7 @@ func TestImitatedServer(t *testing.T) {
 				return asked.Load() > 0 && !f.p.server.asking
 			})
 			checkPaths(t, f, 100)
-			if f.p.identified() || asked.Load() > 2+int32(time.Since(start)/busyPeriod) { // one is for closesEarly
+			if f.p.identified() || asked.Load() > 2+int32(time.Since(start)/busyServerBackoff) { // one is for closesEarly
 				t.Errorf("identified: %v, asked %d times", f.p.identified(), asked.Load())
 			}
 		})
@@ -395,7 +395,7 @@ func TestServerReplacedAfterRegularClose(t *testing.T) {
 			}
 		})))
 		f.p.assumeGo()
-		f.p.server.identity.Load().signature = signature{"same", true}
+		f.p.server.identity.Load().signature = serverSignature{"same", true}
 		postPath(t, f, "/a", 200)
 		if f.wait(t); !f.p.identified() {
 			t.Fatal("the server was forgotten after a regular close")
@@ -426,8 +426,8 @@ func TestKnownServerWithoutKeepAlive(t *testing.T) {
 	if x := (&exchange{proxy: p}); x.staysOpen(c) || p.server.keepsAlive.Load() || p.identified() {
 		t.Error("the server is still trusted")
 	}
-	for range identifyAfter {
-		if now := time.Now(); p.server.shouldIdentify(signature{}, now, now) {
+	for range identifyAfterConns {
+		if now := time.Now(); p.server.shouldIdentify(serverSignature{}, now, now) {
 			t.Error("the server is identified again")
 		}
 	}
@@ -436,10 +436,10 @@ func TestKnownServerWithoutKeepAlive(t *testing.T) {
 // Rare requests cause no identifyRequest, and a server that is forgotten all the time gets few.
 func TestIdentifyIsRare(t *testing.T) {
 	for gap, want := range map[time.Duration]int{time.Second: 0, time.Millisecond: identifyBurst + 7} {
-		var s server
+		var s serverInfo
 		now, asked := time.Now(), 0
 		for range 1000 {
-			if now = now.Add(gap); s.shouldIdentify(signature{}, now, now) {
+			if now = now.Add(gap); s.shouldIdentify(serverSignature{}, now, now) {
 				s.asking = false
 				asked++
 			}
@@ -470,10 +470,10 @@ func TestUnsteadyServer(t *testing.T) {
 	}
 	c := f.p.pool.idle[0]
 	defer c.Close()
-	if f.p.pool.get(c.idleSince.Add(settleTime/2), time.Hour, false, c.place) != nil {
+	if f.p.pool.get(c.idleSince.Add(closeDetectionDelay/2), time.Hour, false, c.place) != nil {
 		t.Fatal("the connection was used before settleTime")
 	}
-	if f.p.pool.get(c.idleSince.Add(settleTime), time.Hour, false, c.place) != c {
+	if f.p.pool.get(c.idleSince.Add(closeDetectionDelay), time.Hour, false, c.place) != c {
 		t.Error("the connection was not used after settleTime")
 	}
 }
@@ -483,7 +483,7 @@ func TestIdleTimeoutMeetsRequest(t *testing.T) {
 	t.Parallel()
 	script, served := closeFirst(func(c *net.TCPConn) { readRequest(bufio.NewReader(c)) }, make(chan struct{}, 1))
 	f := newProxyServer(t, viaServe, newProxy(t, rawUpstream(t, script)))
-	f.p.server.identity.Store(&identity{knownServer: &knownServer{patient: true}})
+	f.p.server.identity.Store(&serverIdentity{knownServer: &knownServer{patient: true}})
 	f.p.addIdle(t).idleSince = time.Now().Add(-5 * time.Second)
 	if res, body, err := get(t, f.Server, "/"); err != nil || body != "ok" || served.Load() != 1 {
 		t.Errorf("%s %q %v, served %d times", status(res), body, err, served.Load())

@@ -18,7 +18,7 @@ import (
 func TestDeadlineAfterGoroutine(t *testing.T) {
 	t.Parallel()
 	p := newProxy(t, rawUpstream(t, func(_ net.Conn, br *bufio.Reader) { io.Copy(io.Discard, br) }))
-	p.addIdle(t).limitWait(time.Now(), time.Second, time.Time{})
+	p.addIdle(t).setCoarseDeadline(time.Now(), time.Second, time.Time{})
 	result := make(chan error, 1)
 	front := httpservertest.Start(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		result <- p.Serve(w, r, time.Now().Add(3*maxWatchDelay), time.Time{})

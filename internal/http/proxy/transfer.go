@@ -6,10 +6,10 @@ import (
 )
 
 const (
-	// MaxTransfer is the most memory that the buffers for a long body take; see socket.LimitBuffers.
-	MaxTransfer = 1 << 20
-	// slowWrite is the duration of a write with HTTP/2 that shows a slow client.
-	slowWrite = 100 * time.Millisecond
+	// MaxTransferBufferSize is the most memory that the buffers for a long body take; see socket.LimitBuffers.
+	MaxTransferBufferSize = 1 << 20
+	// slowWriteThreshold is the duration of a write with HTTP/2 that shows a slow client.
+	slowWriteThreshold = 100 * time.Millisecond
 )
 
 // transferError is an error of Request.OnTransfer.
@@ -27,7 +27,7 @@ func (req *Request) reserve(length int64) error {
 	if req.OnTransfer == nil || length <= maxInlineBody {
 		return nil
 	}
-	if err := req.OnTransfer(min(length, MaxTransfer)); err != nil {
+	if err := req.OnTransfer(min(length, MaxTransferBufferSize)); err != nil {
 		return transferError{err}
 	}
 	return nil

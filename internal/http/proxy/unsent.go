@@ -17,9 +17,9 @@ func IsUnsent(err error) bool {
 	return ok
 }
 
-// putBack undoes the reading of the body after ErrUnreachable, and reports whether that was possible. buffers is
+// rewindBody undoes the reading of the body after ErrUnreachable, and reports whether that was possible. buffers is
 // Proxy.BufferBody.
-func (req *Request) putBack(buffers bool) bool {
+func (req *Request) rewindBody(buffers bool) bool {
 	switch {
 	case req.length == 0:
 		return true

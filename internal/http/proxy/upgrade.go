@@ -16,11 +16,11 @@ import (
 // sides have closed it.
 type tunnel struct {
 	client, upstream net.Conn
-	traffic          Traffic // may be nil
+	traffic          TrafficObserver // may be nil
 }
 
-// Traffic is told what the two sides of a tunnel or an event stream do, before the other side can know.
-type Traffic interface {
+// TrafficObserver is told what the two sides of a tunnel or an event stream do, before the other side can know.
+type TrafficObserver interface {
 	Sent(byClient bool)
 	// Closed means that this side sends nothing more.
 	Closed(byClient bool)
@@ -29,10 +29,10 @@ type Traffic interface {
 // IsUpgrade reports whether the upstream may make a tunnel of r.
 func IsUpgrade(r *http.Request) bool { return upgradeProtocols(r) != "" }
 
-// beginLasting calls Request.OnLasting.
-func (x *exchange) beginLasting() {
-	if x.request.OnLasting != nil {
-		x.traffic = x.request.OnLasting()
+// beginLongLived calls Request.OnLongLived.
+func (x *exchange) beginLongLived() {
+	if x.request.OnLongLived != nil {
+		x.traffic = x.request.OnLongLived()
 	}
 }
 
@@ -51,7 +51,7 @@ func (x *exchange) runTunnel() error {
 	defer client.Close()
 	client.SetDeadline(time.Time{})
 	x.conn.SetDeadline(time.Time{})
-	x.beginLasting()
+	x.beginLongLived()
 	t := &tunnel{client, x.conn.Detach(), x.traffic}
 	defer t.upstream.Close()
 	if !x.proxy.tunnels.add(t) {
@@ -78,7 +78,9 @@ func (x *exchange) runTunnel() error {
 
 // Tunnel copies data between two connections in both directions until both sides have closed theirs.
 // The caller closes the connections. traffic may be nil.
-func Tunnel(client, upstream net.Conn, traffic Traffic) { (&tunnel{client, upstream, traffic}).run() }
+func Tunnel(client, upstream net.Conn, traffic TrafficObserver) {
+	(&tunnel{client, upstream, traffic}).run()
+}
 
 func (t *tunnel) run() {
 	socket.LimitBuffers(t.client)

@@ -13,19 +13,19 @@ import (
 )
 
 const (
-	// chunkSizeRoom is the space for the size line of a chunk of up to
+	// chunkHeaderSize is the space for the size line of a chunk of up to
 	// copyBufferSize bytes.
-	chunkSizeRoom = 8
+	chunkHeaderSize = 8
 	// lingerTimeout is how long a client may continue to send a body that the
 	// upstream does not read. If the connection was closed immediately, the client
 	// might not be able to read the response.
 	lingerTimeout = 500 * time.Millisecond
-	// uploadPause is how long the rest of a body may stand still after a successful response is complete. After
+	// uploadIdleTimeout is how long the rest of a body may stand still after a successful response is complete. After
 	// other responses it is lingerTimeout, because most clients then stop sending.
-	uploadPause = 10 * time.Second
-	// endDelay is how long the end of a response waits for the end of the body. Usually that is enough for the
+	uploadIdleTimeout = 10 * time.Second
+	// uploadEndGrace is how long the end of a response waits for the end of the body. Usually that is enough for the
 	// request to end before its client can send the next one.
-	endDelay = 20 * time.Millisecond
+	uploadEndGrace = 20 * time.Millisecond
 )
 
 // upload sends a long request body in its own goroutine, so that the upstream can
@@ -72,7 +72,7 @@ func (u *upload) copy() error {
 	defer copyBuffers.Put(buf)
 	var sent int64
 	for {
-		n, err := u.src.Read(buf[chunkSizeRoom : copyBufferSize-2])
+		n, err := u.src.Read(buf[chunkHeaderSize : copyBufferSize-2])
 		sent += int64(n)
 		switch {
 		case u.max > 0 && sent > u.max:
@@ -93,23 +93,23 @@ func (u *upload) copy() error {
 	}
 }
 
-// write sends the n bytes of buf that follow chunkSizeRoom in one system call, as a
+// write sends the n bytes of buf that follow chunkHeaderSize in one system call, as a
 // chunk if the length of the body is unknown. It reports whether that succeeded.
 func (u *upload) write(buf *[copyBufferSize]byte, n int) bool {
 	if u.canceled.Load() {
 		return false
 	}
-	b := buf[chunkSizeRoom : chunkSizeRoom+n]
+	b := buf[chunkHeaderSize : chunkHeaderSize+n]
 	if u.length < 0 {
-		var size [chunkSizeRoom]byte
+		var size [chunkHeaderSize]byte
 		line := append(strconv.AppendInt(size[:0], int64(n), 16), '\r', '\n')
-		start := chunkSizeRoom - len(line)
+		start := chunkHeaderSize - len(line)
 		copy(buf[start:], line)
-		b = append(buf[start:chunkSizeRoom+n], '\r', '\n')
+		b = append(buf[start:chunkHeaderSize+n], '\r', '\n')
 	}
 	_, err := u.c.Write(b)
 	u.moves.Add(1)
-	u.c.Acknowledge() // see exchange.connect
+	u.c.QuickAck() // see exchange.connect
 	return err == nil
 }
 
@@ -138,7 +138,7 @@ func (x *exchange) finishUpload(err error) error {
 	}
 	x.task.WillBlock()
 	if err == nil {
-		x.awaitRest(u.done, u.moves.Load)
+		x.awaitUploadEnd(u.done, u.moves.Load)
 	} else {
 		x.awaitUploadError()
 	}
@@ -163,14 +163,14 @@ func (x *exchange) finishUpload(err error) error {
 	return err
 }
 
-// awaitRest is called when the response is complete, and waits until the body is sent, or stands still. The
+// awaitUploadEnd is called when the response is complete, and waits until the body is sent, or stands still. The
 // upstream may be reading it yet, and the client may be waiting for the response before it sends more.
-func (x *exchange) awaitRest(sent <-chan struct{}, moves func() int64) {
-	timer := time.NewTimer(endDelay)
+func (x *exchange) awaitUploadEnd(sent <-chan struct{}, moves func() int64) {
+	timer := time.NewTimer(uploadEndGrace)
 	defer timer.Stop()
 	pause, success := lingerTimeout, x.head.status < http.StatusMultipleChoices
 	if success {
-		pause = uploadPause
+		pause = uploadIdleTimeout
 	}
 	for before := int64(-1); ; {
 		select {

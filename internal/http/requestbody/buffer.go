@@ -9,13 +9,13 @@ import (
 )
 
 const (
-	// maxShort is how much of a body is kept on the heap, without a check of the free memory.
-	maxShort = 64 << 10
-	// maxBlock is the largest step in which a Buffer grows and shrinks.
-	maxBlock = 1 << 20
+	// maxHeapBodySize is how much of a body is kept on the heap, without a check of the free memory.
+	maxHeapBodySize = 64 << 10
+	// maxBlockSize is the largest step in which a Buffer grows and shrinks.
+	maxBlockSize = 1 << 20
 )
 
-var copyBuffers = sync.Pool{New: func() any { return new([maxShort]byte) }}
+var copyBuffers = sync.Pool{New: func() any { return new([maxHeapBodySize]byte) }}
 
 // Buffer holds a body, which is first written and then read once. A long body is kept in blocks outside the heap,
 // so that it takes no more memory than its length, and returns it to the system while it is read.
@@ -42,8 +42,8 @@ func (b *Buffer) Detach() { b.head = bytes.Clone(b.head) }
 // Size returns the number of bytes that were written.
 func (b *Buffer) Size() int64 { return b.size }
 
-// Short returns the content if all of it is on the heap. It stays valid after Close.
-func (b *Buffer) Short() (content []byte, ok bool) { return b.head, len(b.blocks) == 0 }
+// HeapContent returns the content if all of it is on the heap. It stays valid after Close.
+func (b *Buffer) HeapContent() (content []byte, ok bool) { return b.head, len(b.blocks) == 0 }
 
 // Fill appends the bytes of one call of read. The error is that of read, or a *MemoryError, which empties b.
 func (b *Buffer) Fill(read func([]byte) (int, error)) (int, error) {
@@ -68,14 +68,14 @@ func (b *Buffer) last() *[]byte {
 }
 
 func (b *Buffer) grow() error {
-	more := min(max(b.size, 512), maxBlock)
+	more := min(max(b.size, 512), maxBlockSize)
 	if b.expected > b.size {
-		more = min(max(more, maxShort), b.expected-b.size)
+		more = min(max(more, maxHeapBodySize), b.expected-b.size)
 	}
 	if len(b.blocks) > 0 {
-		setAside(*b.last())
-	} else if max(b.size+1, b.expected) <= maxShort {
-		b.head = slices.Grow(b.head, int(min(more, maxShort-b.size)))
+		evictFromRSS(*b.last())
+	} else if max(b.size+1, b.expected) <= maxHeapBodySize {
+		b.head = slices.Grow(b.head, int(min(more, maxHeapBodySize-b.size)))
 		return nil
 	}
 	var err *MemoryError
@@ -124,12 +124,12 @@ func (b *Buffer) Read(p []byte) (n int, err error) {
 // WriteTo implements io.WriterTo. w never gets the blocks themselves: the HTTP/2 server may still read the
 // argument of a Write that has failed.
 func (b *Buffer) WriteTo(w io.Writer) (int64, error) {
-	if content, ok := b.Short(); ok {
+	if content, ok := b.HeapContent(); ok {
 		n, err := w.Write(content)
 		b.head = content[n:]
 		return int64(n), err
 	}
-	buf := copyBuffers.Get().(*[maxShort]byte)
+	buf := copyBuffers.Get().(*[maxHeapBodySize]byte)
 	n, err := io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{b}, buf[:])
 	if err == nil {
 		copyBuffers.Put(buf)

@@ -10,7 +10,7 @@ import (
 )
 
 func TestBufferKeepsContent(t *testing.T) {
-	for _, size := range []int{0, 1, maxShort - 1, maxShort, maxShort + 1, maxBlock, 3*maxBlock + 7} {
+	for _, size := range []int{0, 1, maxHeapBodySize - 1, maxHeapBodySize, maxHeapBodySize + 1, maxBlockSize, 3*maxBlockSize + 7} {
 		want := make([]byte, size)
 		rand.Read(want)
 		for _, length := range []int{size, -1} {
@@ -49,5 +49,5 @@ func TestBuffersShareMemory(t *testing.T) {
 	first.Close()
 	read(4<<20, 200).Close()
 	m.Free, m.allowed = func() int64 { return 0 }, 0
-	read(maxShort, 200)
+	read(maxHeapBodySize, 200)
 }

@@ -21,16 +21,16 @@ type MemoryError struct {
 }
 
 func (e *MemoryError) Error() string {
-	advice := "raise the memory limit, or stream it with " + contract.Name("mode") + "=streaming, or " + contract.Name("mode") + "=http without " + contract.Name("http_buffer_req_body")
+	advice := "raise the memory limit, or stream it with " + contract.SettingName("mode") + "=streaming, or " + contract.SettingName("mode") + "=http without " + contract.SettingName("http_buffer_req_body")
 	if e.Crowded {
-		advice = "other bodies use it, so retry later, lower " + contract.Name("max_inflight") + " or raise the memory limit"
+		advice = "other bodies use it, so retry later, lower " + contract.SettingName("max_inflight") + " or raise the memory limit"
 	}
 	return fmt.Sprintf("not enough memory to buffer %d bytes or more; %s", e.Size, advice)
 }
 
 // Buffers leave half as much memory free as they hold, within these bounds. It is for the heap, for sockets, and
 // for starting the handler.
-const minSpare, maxSpare = 1 << 20, 12 << 20
+const minHeadroom, maxHeadroom = 1 << 20, 12 << 20
 
 // Memory gives Buffers their blocks while enough memory is free. It is safe for concurrent use.
 type Memory struct {
@@ -48,13 +48,13 @@ func (m *Memory) fits(more int64) bool {
 	if m.Free == nil || more <= m.allowed {
 		return true
 	}
-	spare := min(max((m.held+more)/2, minSpare), maxSpare)
+	spare := min(max((m.held+more)/2, minHeadroom), maxHeadroom)
 	room := m.Free() - spare
 	if more > room && time.Since(m.collected) > time.Second {
 		debug.FreeOSMemory()
 		m.collected, room = time.Now(), m.Free()-spare
 	}
-	m.allowed = min(room, maxBlock)
+	m.allowed = min(room, maxBlockSize)
 	return more <= room
 }
 
@@ -63,7 +63,7 @@ func (m *Memory) fits(more int64) bool {
 func (m *Memory) Collect() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.Free != nil && m.Free() < maxSpare/2 {
+	if m.Free != nil && m.Free() < maxHeadroom/2 {
 		debug.FreeOSMemory()
 	}
 }
@@ -111,6 +111,6 @@ func (m *Memory) freeLocked(blocks [][]byte) {
 	}
 }
 
-// setAside removes a block from the resident size of this process. It keeps its content, because the mapping is
+// evictFromRSS removes a block from the resident size of this process. It keeps its content, because the mapping is
 // shared. If the handler then uses up the memory, the kernel does not take this process for the largest, and kill it.
-func setAside(block []byte) { _ = unix.Madvise(block, unix.MADV_DONTNEED) }
+func evictFromRSS(block []byte) { _ = unix.Madvise(block, unix.MADV_DONTNEED) }

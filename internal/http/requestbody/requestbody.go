@@ -19,7 +19,7 @@ var ErrTooLarge error = tooLargeError{}
 
 type tooLargeError struct{}
 
-func (tooLargeError) Error() string { return "larger than " + contract.Name("max_body") }
+func (tooLargeError) Error() string { return "larger than " + contract.SettingName("max_body") }
 
 // Error means that the client has not sent a valid request body, or that there is no room for it.
 type Error struct {
@@ -93,7 +93,7 @@ func (b *Buffer) ReadRequest(r *http.Request, maxSize int64) (err error) {
 	b.expected = r.ContentLength
 	if maxSize > 0 && b.expected > maxSize {
 		err = ErrTooLarge
-	} else if b.expected > maxShort {
+	} else if b.expected > maxHeapBodySize {
 		err = b.memory.check(b.expected)
 	}
 	for err == nil {

@@ -11,12 +11,12 @@ import (
 // Linux lets the buffers of a socket grow to several MiB, and cgroup v2 counts them as memory. A proxy
 // between a fast and a slow peer would fill them on both sides.
 const (
-	// maxUnsent limits what waits to be sent. What is on its way does not count, so distant peers stay fast.
-	maxUnsent = 128 << 10
-	// nearReceiveBuffer, which the kernel doubles, is enough for a peer within nearRoundTrip. For others the
+	// maxUnsentBytes limits what waits to be sent. What is on its way does not count, so distant peers stay fast.
+	maxUnsentBytes = 128 << 10
+	// lowRTTReceiveBuffer, which the kernel doubles, is enough for a peer within lowRTTThreshold. For others the
 	// kernel decides, by how much is read in a round trip.
-	nearReceiveBuffer = 192 << 10
-	nearRoundTrip     = 2 * time.Millisecond
+	lowRTTReceiveBuffer = 192 << 10
+	lowRTTThreshold     = 2 * time.Millisecond
 )
 
 // LimitBuffers limits the kernel's memory for a TCP connection. Call it only when much data is expected: until
@@ -33,12 +33,12 @@ func LimitBuffers(c net.Conn) {
 	_ = raw.Control(func(fd uintptr) {
 		limitUnsent(fd)
 		info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
-		if err == nil && time.Duration(info.Min_rtt)*time.Microsecond < nearRoundTrip {
-			_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUF, nearReceiveBuffer)
+		if err == nil && time.Duration(info.Min_rtt)*time.Microsecond < lowRTTThreshold {
+			_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUF, lowRTTReceiveBuffer)
 		}
 	})
 }
 
 func limitUnsent(fd uintptr) {
-	_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, maxUnsent)
+	_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, maxUnsentBytes)
 }

@@ -11,12 +11,12 @@ import (
 // (TCP_DEFER_ACCEPT), so that it needs no poller. That is not done all the time, because closing the
 // listener resets such connections, and so a shutdown has to wait for them.
 const (
-	floodConnections, floodTime = 100, 100 * time.Millisecond
-	// calmTime is how long after a flood connections are still deferred.
-	calmTime = time.Second
+	floodConnections, floodWindow = 100, 100 * time.Millisecond
+	// floodCooldown is how long after a flood connections are still deferred.
+	floodCooldown = time.Second
 )
 
-type deferral struct {
+type deferAcceptState struct {
 	count   int // connections since counted
 	counted time.Time
 
@@ -34,7 +34,7 @@ func (l *listener) countConnection() {
 	}
 	before := l.counted
 	l.count, l.counted = 0, time.Now()
-	if l.counted.Sub(before) > floodTime {
+	if l.counted.Sub(before) > floodWindow {
 		return
 	}
 	l.mu.Lock()
@@ -43,7 +43,7 @@ func (l *listener) countConnection() {
 	if l.calm != nil {
 		l.calm.Stop()
 	}
-	l.calm = time.AfterFunc(calmTime, func() {
+	l.calm = time.AfterFunc(floodCooldown, func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.setDeferring(false)

@@ -13,11 +13,11 @@ import (
 // does not block. Unlike read and write, the calls for sockets skip the checks for files. p must not be empty.
 
 func read(fd uintptr, p []byte) (int, error) {
-	return call(unix.SYS_RECVFROM, fd, p)
+	return rawSyscall(unix.SYS_RECVFROM, fd, p)
 }
 
 func write(fd uintptr, p []byte) (int, error) {
-	return call(unix.SYS_SENDTO, fd, p)
+	return rawSyscall(unix.SYS_SENDTO, fd, p)
 }
 
 // writeAll writes the pieces before the first empty one. With more, the kernel holds back the last packet.
@@ -55,7 +55,7 @@ func readable(fd uintptr) bool {
 	}
 }
 
-func call(trap, fd uintptr, p []byte) (int, error) {
+func rawSyscall(trap, fd uintptr, p []byte) (int, error) {
 	for {
 		n, _, errno := syscall.RawSyscall6(trap, fd, uintptr(unsafe.Pointer(&p[0])), uintptr(len(p)), 0, 0, 0)
 		switch errno {

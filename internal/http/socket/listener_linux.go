@@ -20,7 +20,7 @@ import (
 // understand their timeouts. Serve them with Conn.Go. Only one goroutine may call Accept.
 //
 // The kernel lets the response acknowledge the first request too. So a server that waits for the rest
-// of that request must call Conn.Acknowledge or set Conn.AckBeforeWait.
+// of that request must call Conn.QuickAck or set Conn.AckBeforeWait.
 func ListenHTTP(address string) (net.Listener, error) {
 	loops, err := startLoops()
 	if err != nil {
@@ -34,7 +34,7 @@ func ListenHTTP(address string) (net.Listener, error) {
 	}
 	defer standard.Close()
 	raw, _ := standard.(*net.TCPListener).SyscallConn() // fails only for nil
-	fd, err := duplicate(raw)
+	fd, err := dupDescriptor(raw)
 	if err != nil {
 		return nil, &net.OpError{Op: "listen", Net: "tcp", Addr: standard.Addr(), Err: err}
 	}
@@ -44,8 +44,8 @@ func ListenHTTP(address string) (net.Listener, error) {
 	return l, nil
 }
 
-// acceptorBonus lets one task accept enough connections for all loops, also while its own has long rounds.
-const acceptorBonus = (maxLoops - 1) * maxTurn
+// acceptorExtraBudget lets one task accept enough connections for all loops, also while its own has long rounds.
+const acceptorExtraBudget = (maxLoops - 1) * maxOpsBeforeYield
 
 // WithAcceptor calls accept, the only caller of Accept, and waits for it. If l comes from ListenHTTP, accept runs as
 // a task, so that a loop under load gets its connections without another thread. Otherwise its argument is nil.
@@ -55,7 +55,7 @@ func WithAcceptor(l net.Listener, accept func(*Task) error) error {
 		return accept(nil)
 	}
 	result := make(chan error, 1)
-	t := &Task{loop: own.stream.loop, bonus: acceptorBonus}
+	t := &Task{loop: own.stream.loop, bonus: acceptorExtraBudget}
 	t.main = func() { result <- accept(t) }
 	own.stream.task, own.stream.reader = t, t
 	t.loop.wake(t)
@@ -74,9 +74,9 @@ func setInheritedOptions(fd uintptr) {
 type listener struct {
 	stream *stream
 	addr   net.Addr
-	deferral
+	deferAcceptState
 
-	loops []*loop
+	loops []*eventLoop
 
 	// onReadable and its results are fields so that a call does not allocate.
 	onReadable func(fd uintptr) bool
@@ -112,8 +112,8 @@ func (l *listener) Accept() (net.Conn, error) {
 
 // leastUsedLoop returns the first of the loops with the fewest clients. Clients that come one after the other thus
 // stay in the listener's loop, as does their connection to the upstream, and no other loop has to wake up.
-func (l *listener) leastUsedLoop() *loop {
-	return slices.MinFunc(l.loops, func(a, b *loop) int { return cmp.Compare(a.clients.Load(), b.clients.Load()) })
+func (l *listener) leastUsedLoop() *eventLoop {
+	return slices.MinFunc(l.loops, func(a, b *eventLoop) int { return cmp.Compare(a.clients.Load(), b.clients.Load()) })
 }
 
 func (l *listener) tryAccept(fd uintptr) bool {

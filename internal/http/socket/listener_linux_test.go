@@ -104,7 +104,7 @@ func TestCloseInterruptsAccepted(t *testing.T) {
 
 func TestFinalWrite(t *testing.T) {
 	c, client := accept(t, "127.0.0.1:0", "127.0.0.1")
-	if n, err := c.TryWriteAll([][]byte{[]byte("a"), []byte("bc"), []byte("d")}, socket.End); n != 4 || err != nil {
+	if n, err := c.TryWriteAll([][]byte{[]byte("a"), []byte("bc"), []byte("d")}, socket.HintEnd); n != 4 || err != nil {
 		t.Fatal(n, err)
 	}
 	if got, err := io.ReadAll(client); string(got) != "abcd" || err != nil {

@@ -17,19 +17,19 @@ import (
 const (
 	// maxLoops limits the descriptors and threads on a large machine.
 	maxLoops = 8
-	// maxArrivals limits the new requests of a round, so that those in progress end while their memory is cached.
-	maxArrivals = 8
-	// recentPoll is how long the result of a poll replaces the check of an idle connection.
-	recentPoll = 200 * time.Microsecond
-	// A task that runs for stallTime has probably blocked. If that happens twice within cautionTime, others
-	// probably block too, so the loop runs each task in a separate goroutine for the next cautionTime.
-	stallTime, cautionTime = 25 * time.Millisecond, 500 * time.Millisecond
+	// maxNewRequestsPerRound limits the new requests of a round, so that those in progress end while their memory is cached.
+	maxNewRequestsPerRound = 8
+	// pollResultTTL is how long the result of a poll replaces the check of an idle connection.
+	pollResultTTL = 200 * time.Microsecond
+	// A task that runs for stallTime has probably blocked. If that happens twice within stallRepeatWindow, others
+	// probably block too, so the loop runs each task in a separate goroutine for the next stallRepeatWindow.
+	stallTime, stallRepeatWindow = 25 * time.Millisecond, 500 * time.Millisecond
 )
 
-// loop waits for the sockets of its tasks, and runs one task after the other, like a worker of nginx. One
+// eventLoop waits for the sockets of its tasks, and runs one task after the other, like a worker of nginx. One
 // goroutine at a time drives it. If a task blocks, that goroutine stays with the task, and a new one takes over.
-type loop struct {
-	recent time.Duration // recentPoll, except in tests
+type eventLoop struct {
+	recent time.Duration // pollResultTTL, except in tests
 
 	// These fields belong to the goroutine that drives the loop.
 	poller
@@ -55,14 +55,14 @@ type loop struct {
 	// These fields serve a quiet loop, and are guarded by mu.
 	alarm      *wait.Alarm
 	alarmed    bool
-	sinceSleep int     // tasks that have run without the supervisor
-	postponed  []*side // wait without a timer for their deadline; only while alarmed
+	sinceSleep int            // tasks that have run without the supervisor
+	postponed  []*ioDirection // wait without a timer for their deadline; only while alarmed
 }
 
 // loops are those of the process.
 var loops struct {
 	sync.Mutex
-	all      []*loop
+	all      []*eventLoop
 	reserved int // processors that ReserveProcessors has given to loops
 }
 
@@ -85,11 +85,11 @@ func ReserveProcessors(setByUser bool) {
 func loopCount() int { return cmp.Or(loops.reserved, min(runtime.GOMAXPROCS(0), maxLoops)) }
 
 // startLoops returns the loops, which never end.
-func startLoops() ([]*loop, error) {
+func startLoops() ([]*eventLoop, error) {
 	loops.Lock()
 	defer loops.Unlock()
 	for len(loops.all) < loopCount() {
-		l, err := newLoop(loops.reserved > 0)
+		l, err := newEventLoop(loops.reserved > 0)
 		if err != nil {
 			return nil, fmt.Errorf("start an event loop: %w", err)
 		}
@@ -98,11 +98,11 @@ func startLoops() ([]*loop, error) {
 	return loops.all, nil
 }
 
-func newLoop(mayBeBusy bool) (_ *loop, err error) {
-	l := &loop{recent: recentPoll, poller: poller{mayBeBusy: mayBeBusy}}
-	l.supervisor = time.AfterFunc(time.Hour, l.supervise)
+func newEventLoop(mayBeBusy bool) (_ *eventLoop, err error) {
+	l := &eventLoop{recent: pollResultTTL, poller: poller{mayBeBusy: mayBeBusy}}
+	l.supervisor = time.AfterFunc(time.Hour, l.takeOverIfStalled)
 	l.supervisor.Stop()
-	l.alarm, err = wait.NewAlarm(l.ring)
+	l.alarm, err = wait.NewAlarm(l.onAlarm)
 	if err != nil {
 		return nil, err
 	}
@@ -115,10 +115,10 @@ func newLoop(mayBeBusy bool) (_ *loop, err error) {
 }
 
 // run drives the loop until a task blocks.
-func (l *loop) run() {
+func (l *eventLoop) run() {
 	for driving := true; driving; {
 		for l.next == len(l.round) {
-			l.beginRound()
+			l.collectRunnable()
 		}
 		t := l.round[l.next]
 		l.round[l.next] = nil
@@ -138,8 +138,8 @@ func (l *loop) run() {
 	}
 }
 
-// beginRound collects the tasks that can run. It may wait, and may find none.
-func (l *loop) beginRound() {
+// collectRunnable collects the tasks that can run. It may wait, and may find none.
+func (l *eventLoop) collectRunnable() {
 	l.round, l.next = l.round[:0], 0
 	l.mu.Lock()
 	l.polling = len(l.woken)+len(l.arrivals) == 0
@@ -157,7 +157,7 @@ func (l *loop) beginRound() {
 
 	var streams [maxEvents]*stream
 	l.mu.Lock()
-	if l.sinceSleep > 0 && time.Since(asleep) >= quietSleep {
+	if l.sinceSleep > 0 && time.Since(asleep) >= quietSleepThreshold {
 		l.sinceSleep = 0
 	}
 	l.round, l.polling = append(l.round, l.woken...), false
@@ -174,23 +174,23 @@ func (l *loop) beginRound() {
 			s.notify(events[i].Events, l)
 		}
 	}
-	n := min(len(l.arrivals), maxArrivals)
+	n := min(len(l.arrivals), maxNewRequestsPerRound)
 	if n > 0 && len(events) < maxEvents {
 		now := wait.Now()
 		for _, t := range l.arrivals[:n] {
 			t.polled = now
 		}
 	}
-	l.round = slices.Insert(l.round, 0, l.arrivals[:n]...) // first, while the poll is recent; see stream.silent
+	l.round = slices.Insert(l.round, 0, l.arrivals[:n]...) // first, while the poll is recent; see stream.knownEmpty
 	l.arrivals = slices.Delete(l.arrivals, 0, n)
 	l.addWork(len(l.round), n)
-	if !l.cautiousTill.IsZero() && passed(l.cautiousTill) {
+	if !l.cautiousTill.IsZero() && deadlinePassed(l.cautiousTill) {
 		l.cautiousTill = time.Time{}
 	}
 }
 
 // wake makes the loop run t. Any goroutine may call it.
-func (l *loop) wake(t *Task) {
+func (l *eventLoop) wake(t *Task) {
 	l.mu.Lock()
 	l.woken = append(l.woken, t)
 	polling := l.polling
@@ -201,15 +201,15 @@ func (l *loop) wake(t *Task) {
 	}
 }
 
-// supervise takes over the loop if the same task has run since its last call.
-func (l *loop) supervise() {
+// takeOverIfStalled takes over the loop if the same task has run since its last call.
+func (l *eventLoop) takeOverIfStalled() {
 	l.supervised.Store(false) // first, so that a task that starts from now on calls startSupervision
 	t, runs := l.running.Load(), l.runs.Load()
 	switch progress := l.runsBefore.Swap(runs) != runs; {
 	case !progress && t != nil && l.running.CompareAndSwap(t, nil):
 		now := wait.Now()
-		if now.Sub(l.lastStall) < cautionTime {
-			l.cautiousTill = now.Add(cautionTime)
+		if now.Sub(l.lastStall) < stallRepeatWindow {
+			l.cautiousTill = now.Add(stallRepeatWindow)
 		}
 		l.lastStall = now
 		l.run()
@@ -218,14 +218,14 @@ func (l *loop) supervise() {
 	}
 }
 
-func (l *loop) setSupervisor() {
+func (l *eventLoop) setSupervisor() {
 	if !l.supervised.Swap(true) {
 		l.supervisor.Reset(stallTime)
 	}
 }
 
 // watch changes the events of s that the loop reports from before to after. Either may be 0.
-func (l *loop) watch(s *stream, before, after uint32) error {
+func (l *eventLoop) watch(s *stream, before, after uint32) error {
 	operation := unix.EPOLL_CTL_MOD
 	if before == 0 {
 		operation = unix.EPOLL_CTL_ADD
@@ -240,7 +240,7 @@ func (l *loop) watch(s *stream, before, after uint32) error {
 }
 
 // forget is called before the descriptor of s is closed, which also removes it from the poller.
-func (l *loop) forget(s *stream) {
+func (l *eventLoop) forget(s *stream) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.streams[s.fd] = nil

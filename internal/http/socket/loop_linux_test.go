@@ -16,9 +16,9 @@ import (
 const testTimeout = 20 * time.Second
 
 // testLoop returns a loop of its own. Without a supervisor, a task that keeps it stops it for good.
-func testLoop(t *testing.T, supervisor bool) *loop {
+func testLoop(t *testing.T, supervisor bool) *eventLoop {
 	t.Helper()
-	l, err := newLoop(true)
+	l, err := newEventLoop(true)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,7 +27,7 @@ func testLoop(t *testing.T, supervisor bool) *loop {
 }
 
 // pair returns a connection that waits in l, or in Go's poller if l is nil, and its other end.
-func pair(t *testing.T, l *loop) (*Conn, *net.TCPConn) {
+func pair(t *testing.T, l *eventLoop) (*Conn, *net.TCPConn) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -43,7 +43,7 @@ func pair(t *testing.T, l *loop) (*Conn, *net.TCPConn) {
 		t.Fatal(err)
 	}
 	c, err := New(own)
-	if err != nil || l != nil && !c.becomeStream(l) {
+	if err != nil || l != nil && !c.moveToEventLoop(l) {
 		t.Fatal("no stream:", err)
 	}
 	t.Cleanup(func() { peer.Close(); c.Close() })
@@ -52,7 +52,7 @@ func pair(t *testing.T, l *loop) (*Conn, *net.TCPConn) {
 }
 
 // startEcho starts a task that sends back what it receives.
-func startEcho(t *testing.T, l *loop) net.Conn {
+func startEcho(t *testing.T, l *eventLoop) net.Conn {
 	c, peer := pair(t, l)
 	c.Go(func() {
 		for {
@@ -114,7 +114,7 @@ func TestTaskThatKeepsTheLoop(t *testing.T) {
 		"blocks":                   {true, func(_ *Conn, release <-chan struct{}) { <-release }},
 		"waits like a goroutine":   {false, func(c *Conn, _ <-chan struct{}) { c.Read(make([]byte, 1)) }},
 		"never has to wait": {false, func(c *Conn, release <-chan struct{}) {
-			for c.UseIn(c.Task()); len(release) == 0; {
+			for c.BindToTask(c.Task()); len(release) == 0; {
 				c.Raw.Read(func(uintptr) bool { return true })
 			}
 		}},
@@ -229,15 +229,15 @@ func TestShortReadLeavesSomething(t *testing.T) {
 }
 
 // request sends text with Request in a new task of l, or in a goroutine if l is nil, and returns the response.
-func request(t *testing.T, l *loop, c *Conn, text string) (response string, err error) {
+func request(t *testing.T, l *eventLoop, c *Conn, text string) (response string, err error) {
 	t.Helper()
 	done := make(chan struct{})
 	var task *Task
 	send := func() {
 		defer close(done)
-		c.UseIn(task)
-		defer c.UseIn(nil)
-		c.Request([]byte(text))
+		c.BindToTask(task)
+		defer c.BindToTask(nil)
+		c.WriteBeforeNextRead([]byte(text))
 		b, n := make([]byte, 16), 0
 		n, err = c.Read(b)
 		response = string(b[:n])
@@ -256,18 +256,18 @@ func TestConnectionChangesItsPlace(t *testing.T) {
 	first, second := testLoop(t, false), testLoop(t, false)
 	c, peer := pair(t, nil)
 	go io.Copy(peer, peer)
-	for i, l := range []*loop{nil, first, second, nil, first, first} {
+	for i, l := range []*eventLoop{nil, first, second, nil, first, first} {
 		if got, err := request(t, l, c, "ping"); got != "ping" || err != nil {
 			t.Fatalf("request %d: got %q, %v", i, got, err)
 		}
-		if l != nil && c.Place() != (Place{l}) {
+		if l != nil && c.Affinity() != (LoopAffinity{l}) {
 			t.Errorf("request %d has not moved the connection", i)
 		}
 	}
 	detached := c.Detach().(*net.TCPConn)
 	defer detached.Close()
 	ping(t, detached)
-	for _, l := range []*loop{first, second} {
+	for _, l := range []*eventLoop{first, second} {
 		l.mu.Lock()
 		if slices.ContainsFunc(l.streams, func(s *stream) bool { return s != nil }) {
 			t.Error("a loop still has the connection")
@@ -288,7 +288,7 @@ func TestBusyOnlyUnderLoad(t *testing.T) {
 	for range 3 {
 		await(t, "the loop is busy", func() bool {
 			for range 3 {
-				for range busyWork {
+				for range busyTaskThreshold {
 					l.wake(&Task{loop: l, main: func() {}})
 				}
 				ping(t, echo)
@@ -302,12 +302,12 @@ func TestBusyOnlyUnderLoad(t *testing.T) {
 
 // TestMoreRequestsThanARound: none waits for another event.
 func TestMoreRequestsThanARound(t *testing.T) {
-	l, err := newLoop(false) // a busy one would also wake up without an event
+	l, err := newEventLoop(false) // a busy one would also wake up without an event
 	if err != nil {
 		t.Fatal(err)
 	}
 	var clients []net.Conn
-	for range maxEvents + maxArrivals + 1 {
+	for range maxEvents + maxNewRequestsPerRound + 1 {
 		clients = append(clients, startEcho(t, l))
 		ping(t, clients[len(clients)-1])
 	}
@@ -330,7 +330,7 @@ func TestLeastUsedLoop(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	own := []*loop{testLoop(t, false), testLoop(t, false)}
+	own := []*eventLoop{testLoop(t, false), testLoop(t, false)}
 	l.(*listener).loops = own
 	for i, step := range []struct {
 		loop  int

@@ -14,13 +14,13 @@ type monitor struct {
 	raw  syscall.RawConn
 
 	mu       sync.Mutex
-	watchers map[int32]watched // by file descriptor
-	watches  int32             // number of calls of Watch
+	watchers map[int32]watchedConn // by file descriptor
+	watches  int32                 // number of calls of Watch
 }
 
-// watched is a watched connection. Its number distinguishes it from another connection that had the
+// watchedConn is a watched connection. Its number distinguishes it from another connection that had the
 // same descriptor.
-type watched struct {
+type watchedConn struct {
 	Watcher
 	number int32
 }
@@ -32,7 +32,7 @@ var startMonitor = sync.OnceValue(func() *monitor {
 		return nil
 	}
 	_ = unix.SetNonblock(fd, true) // lets Go's own poller wait for it
-	m := &monitor{file: os.NewFile(uintptr(fd), "epoll"), watchers: map[int32]watched{}}
+	m := &monitor{file: os.NewFile(uintptr(fd), "epoll"), watchers: map[int32]watchedConn{}}
 	m.raw, err = m.file.SyscallConn()
 	if err != nil {
 		return nil
@@ -65,7 +65,7 @@ func (s *Conn) Watch(w Watcher, onlyResets bool) bool {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		m.watches++
-		m.watchers[int32(fd)] = watched{w, m.watches}
+		m.watchers[int32(fd)] = watchedConn{w, m.watches}
 		event.Fd, event.Pad = int32(fd), m.watches
 		added = m.control(unix.EPOLL_CTL_ADD, fd, &event) == nil
 	})

@@ -10,8 +10,8 @@ func ListenHTTP(address string) (net.Listener, error) { return net.Listen("tcp",
 // WithAcceptor calls accept with nil.
 func WithAcceptor(_ net.Listener, accept func(*Task) error) error { return accept(nil) }
 
-// acknowledge does nothing: only Linux has TCP_QUICKACK.
-func acknowledge(uintptr) {}
+// quickAck does nothing: only Linux has TCP_QUICKACK.
+func quickAck(uintptr) {}
 
 // LimitBuffers does nothing: only Linux counts buffers as the memory of a container.
 func LimitBuffers(net.Conn) {}

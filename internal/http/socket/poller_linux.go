@@ -15,8 +15,8 @@ import (
 
 const (
 	maxEvents = 128
-	// A poller is busy once busyWork tasks have run within busyTime, and until they take twice as long.
-	busyWork, busyTime = 32, 10 * time.Millisecond
+	// A poller is busy once busyTaskThreshold tasks have run within busyWindow, and until they take twice as long.
+	busyTaskThreshold, busyWindow = 32, 10 * time.Millisecond
 	// Before a busy poller sleeps, it lets other threads run, at most maxYields times. Each takes about a microsecond
 	// if there is none, so the average for each request on an open connection is limited to yieldsPerRequest.
 	maxYields, yieldsPerRequest = 64, 2
@@ -33,7 +33,7 @@ type poller struct {
 	mayBeBusy     bool // other goroutines have processors of their own
 
 	work         int       // tasks that have run since counted
-	counted      time.Time // when work has last reached busyWork
+	counted      time.Time // when work has last reached busyTaskThreshold
 	noYieldUntil time.Time
 	yields       int // how many are still allowed
 
@@ -56,7 +56,7 @@ func (p *poller) open() (err error) {
 	}
 	p.onReadable = func(uintptr) bool { return p.collect(0) }
 	if err = errors.Join(unix.SetNonblock(p.epoll, true), p.control(unix.EPOLL_CTL_ADD, p.wakeup, unix.EPOLLIN)); err == nil {
-		err = p.joinGo()
+		err = p.useRuntimePoller()
 	}
 	if err != nil {
 		return errors.Join(err, unix.Close(p.epoll), unix.Close(p.wakeup))
@@ -80,12 +80,12 @@ func (p *poller) interrupt() {
 func (p *poller) addWork(tasks, requests int) {
 	p.yields = min(p.yields+yieldsPerRequest*requests, maxYields)
 	p.work += tasks
-	if p.work < busyWork || !p.mayBeBusy {
+	if p.work < busyTaskThreshold || !p.mayBeBusy {
 		return
 	}
 	before := p.counted
 	p.work, p.counted = 0, wait.Now()
-	if p.file != nil && p.counted.Sub(before) < busyTime {
+	if p.file != nil && p.counted.Sub(before) < busyWindow {
 		_ = p.file.Close()
 		p.file = nil
 		runtime.Gosched() // starts a thread for Go's poller, in which this one may have waited
@@ -109,8 +109,8 @@ func (p *poller) poll(mayWait bool) []unix.EpollEvent {
 func (p *poller) waitBusy() {
 	switch {
 	case p.yields > 0 && (p.collect(0) || p.yield()):
-	case time.Since(p.counted) < 2*busyTime || p.joinGo() != nil:
-		p.collect(busyTime)
+	case time.Since(p.counted) < 2*busyWindow || p.useRuntimePoller() != nil:
+		p.collect(busyWindow)
 	default:
 		p.collect(0)
 	}
@@ -134,8 +134,8 @@ func (p *poller) yield() bool {
 	return p.n > 0
 }
 
-// joinGo makes the poller wait through Go's poller.
-func (p *poller) joinGo() error {
+// useRuntimePoller makes the poller wait through Go's poller.
+func (p *poller) useRuntimePoller() error {
 	fd, err := unix.FcntlInt(uintptr(p.epoll), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
 		return err

@@ -11,15 +11,15 @@ import (
 // therefore sets an alarm for stallTime when it wakes up, and stops it when its work is done. It starts the
 // supervisor and the timers of deadlines only if the alarm rings.
 
-// A loop is quiet after a sleep of quietSleep, for as many tasks as one request needs.
-const quietSleep, quietRuns = 5 * time.Millisecond, 8
+// A loop is quiet after a sleep of quietSleepThreshold, for as many tasks as one request needs.
+const quietSleepThreshold, quietTaskCount = 5 * time.Millisecond, 8
 
 // startSupervision is called before a task runs while the supervisor is not set.
-func (l *loop) startSupervision() {
+func (l *eventLoop) startSupervision() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.sinceSleep++
-	if l.sinceSleep <= quietRuns {
+	if l.sinceSleep <= quietTaskCount {
 		l.setAlarm(stallTime)
 		return
 	}
@@ -30,15 +30,15 @@ func (l *loop) startSupervision() {
 }
 
 // setAlarm does not move an alarm that is set. The caller holds mu.
-func (l *loop) setAlarm(d time.Duration) {
+func (l *eventLoop) setAlarm(d time.Duration) {
 	if l.alarmed != (d > 0) {
 		l.alarmed = d > 0
 		l.alarm.Set(d)
 	}
 }
 
-// ring starts the timers that the alarm has replaced.
-func (l *loop) ring() {
+// onAlarm starts the timers that the alarm has replaced.
+func (l *eventLoop) onAlarm() {
 	l.mu.Lock()
 	postponed := l.postponed
 	l.postponed = nil
@@ -53,8 +53,8 @@ func (l *loop) ring() {
 	}
 }
 
-// postpone is arm without setting a timer. It returns false unless the alarm will ring before the deadline.
-func (d *side) postpone() bool {
+// postponeTimer is arm without setting a timer. It returns false unless the alarm will ring before the deadline.
+func (d *ioDirection) postponeTimer() bool {
 	l := d.stream.loop
 	if l.supervised.Load() || time.Until(d.deadline) <= stallTime {
 		return false
@@ -69,10 +69,10 @@ func (d *side) postpone() bool {
 }
 
 // endPostponement is called at the end of a wait whose timer was postponed.
-func (d *side) endPostponement() {
+func (d *ioDirection) endPostponement() {
 	l := d.stream.loop
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.postponed = slices.DeleteFunc(l.postponed, func(other *side) bool { return other == d })
+	l.postponed = slices.DeleteFunc(l.postponed, func(other *ioDirection) bool { return other == d })
 	d.postponed, d.armed = false, d.armed && d.timed
 }

@@ -10,7 +10,7 @@ import (
 
 // quietExchange starts a task of a new loop that waits with a deadline. It repeats that until the task was seen
 // waiting before the alarm has rung, which a busy machine may prevent.
-func quietExchange(t *testing.T, timeout time.Duration) (l *loop, c *Conn, peer io.Writer, result chan error) {
+func quietExchange(t *testing.T, timeout time.Duration) (l *eventLoop, c *Conn, peer io.Writer, result chan error) {
 	t.Helper()
 	await(t, "a task waits without a timer", func() bool {
 		l = testLoop(t, true)

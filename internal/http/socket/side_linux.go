@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// side is the reading or the writing side of a stream, whose mutex guards it.
-type side struct {
+// ioDirection is the reading or the writing side of a stream, whose mutex guards it.
+type ioDirection struct {
 	stream *stream
 	parked *Task
 	events uint32 // of epoll, for this side
@@ -36,12 +36,12 @@ const (
 
 // do calls attempt until it returns true, and waits for an event in between. t is the task that calls do, or nil
 // if that is unknown. attempt must not block.
-func (d *side) do(attempt func(fd uintptr) bool, t *Task) (err error) {
+func (d *ioDirection) do(attempt func(fd uintptr) bool, t *Task) (err error) {
 	s := d.stream
 	s.mu.Lock()
 	if t != nil {
 		t.turn++
-		if t.turn > maxTurn+t.bonus {
+		if t.turn > maxOpsBeforeYield+t.bonus {
 			d.ready = true
 			d.pause(t)
 		}
@@ -64,18 +64,18 @@ func (d *side) do(attempt func(fd uintptr) bool, t *Task) (err error) {
 }
 
 // err returns why no operation is possible, or nil.
-func (d *side) err() error {
+func (d *ioDirection) err() error {
 	switch {
 	case d.stream.closed:
 		return net.ErrClosed
-	case d.expired, !d.armed && passed(d.deadline):
+	case d.expired, !d.armed && deadlinePassed(d.deadline):
 		return os.ErrDeadlineExceeded
 	}
 	return nil
 }
 
 // wait returns when d is ready, or with an error.
-func (d *side) wait(t *Task) error {
+func (d *ioDirection) wait(t *Task) error {
 	s := d.stream
 	for !d.done() {
 		if s.watched&d.events == 0 {
@@ -85,8 +85,8 @@ func (d *side) wait(t *Task) error {
 			s.watched |= d.events
 		}
 		if !d.armed {
-			if !d.postpone() {
-				d.arm()
+			if !d.postponeTimer() {
+				d.armTimer()
 			}
 			continue
 		}
@@ -106,16 +106,16 @@ func (d *side) wait(t *Task) error {
 }
 
 // done reports whether a wait is over.
-func (d *side) done() bool { return d.ready || d.expired || d.stream.closed }
+func (d *ioDirection) done() bool { return d.ready || d.expired || d.stream.closed }
 
-func (d *side) pause(t *Task) {
+func (d *ioDirection) pause(t *Task) {
 	d.stream.mu.Unlock()
 	t.yield(d)
 	d.stream.mu.Lock()
 }
 
 // park makes t, which has paused, continue when its wait is over. It takes the mutex. d may be nil.
-func (d *side) park(t *Task) {
+func (d *ioDirection) park(t *Task) {
 	if d == nil {
 		return
 	}
@@ -128,7 +128,7 @@ func (d *side) park(t *Task) {
 }
 
 // wake lets whoever waits continue. current is the loop that calls it, or nil.
-func (d *side) wake(current *loop) {
+func (d *ioDirection) wake(current *eventLoop) {
 	t := d.parked
 	d.parked = nil
 	switch {
@@ -144,7 +144,7 @@ func (d *side) wake(current *loop) {
 }
 
 // setDeadline takes the mutex.
-func (d *side) setDeadline(deadline time.Time) error {
+func (d *ioDirection) setDeadline(deadline time.Time) error {
 	d.stream.mu.Lock()
 	defer d.stream.mu.Unlock()
 	if d.stream.closed {
@@ -153,12 +153,12 @@ func (d *side) setDeadline(deadline time.Time) error {
 	d.timed = d.timed && !deadline.Before(d.deadline)
 	d.deadline, d.armed, d.expired = deadline, false, false
 	if d.waiting {
-		d.arm()
+		d.armTimer()
 	}
 	return nil
 }
 
-func (d *side) arm() {
+func (d *ioDirection) armTimer() {
 	d.armed = true
 	if d.deadline.IsZero() {
 		d.stopTimer()
@@ -177,20 +177,20 @@ func (d *side) arm() {
 }
 
 // checkDeadline takes the mutex. The deadline may have changed since the timer was set.
-func (d *side) checkDeadline() {
+func (d *ioDirection) checkDeadline() {
 	d.stream.mu.Lock()
 	defer d.stream.mu.Unlock()
 	d.timed = false
 	if d.armed && !d.stream.closed {
-		d.arm()
+		d.armTimer()
 	}
 }
 
-func (d *side) stopTimer() {
+func (d *ioDirection) stopTimer() {
 	d.timed = false
 	if d.timer != nil {
 		d.timer.Stop()
 	}
 }
 
-func passed(deadline time.Time) bool { return !deadline.IsZero() && time.Until(deadline) <= 0 }
+func deadlinePassed(deadline time.Time) bool { return !deadline.IsZero() && time.Until(deadline) <= 0 }

@@ -48,8 +48,8 @@ type Conn struct {
 	// The arguments and results of onRead and onWrite, which are fields so that a call does
 	// not allocate.
 	in       []byte
-	lender   Lender   // has the memory if in is nil
-	received borrowed // the lender of ReadBuffer
+	lender   BufferLender // has the memory if in is nil
+	received pooledLender // the lender of ReadBuffer
 	read     int
 	readErr  error
 	readWait bool
@@ -60,7 +60,7 @@ type Conn struct {
 	requestSent int
 
 	out      [3][]byte
-	next     Next
+	next     WriteHint
 	written  int
 	writeErr error
 	onWrite  func(fd uintptr) bool
@@ -90,7 +90,7 @@ func New(c net.Conn) (*Conn, error) {
 // all changes of the socket since before the first call.
 func (s *Conn) tryRead(fd uintptr) bool {
 	if len(s.request) > 0 {
-		if s.requestSent == 0 && !s.stream.silent() && s.IsReadable(fd) {
+		if s.requestSent == 0 && !s.stream.knownEmpty() && s.IsReadable(fd) {
 			s.readErr = ErrStale
 			return true
 		}
@@ -114,27 +114,27 @@ func (s *Conn) tryRead(fd uintptr) bool {
 	}
 	s.read, s.readErr = read(fd, p)
 	if s.readErr != syscall.EAGAIN {
-		s.stream.noteRead(s.read > 0 && s.read < len(p))
+		s.stream.recordRead(s.read > 0 && s.read < len(p))
 		return true
 	}
 	if s.AckBeforeWait {
-		acknowledge(fd)
+		quickAck(fd)
 	}
 	if s.in == nil {
-		s.lender.TakeBack()
+		s.lender.ReturnBuffer()
 	}
 	return !s.readWait
 }
 
 var errPartial = errors.New("the request was written partially")
 
-// Request lets the next Read write p before it waits for the response, which saves a system call.
+// WriteBeforeNextRead lets the next Read write p before it waits for the response, which saves a system call.
 // Read returns ErrStale, and does not write anything, if the connection has data to read already.
 // p must not change until Requested returns all of its length.
-func (s *Conn) Request(p []byte) { s.request, s.requestSent = p, 0 }
+func (s *Conn) WriteBeforeNextRead(p []byte) { s.request, s.requestSent = p, 0 }
 
-// Requested returns how many bytes of the last Request were written.
-func (s *Conn) Requested() int { return s.requestSent }
+// RequestBytesWritten returns how many bytes of the last Request were written.
+func (s *Conn) RequestBytesWritten() int { return s.requestSent }
 
 // Read implements io.Reader. It waits until the read deadline.
 func (s *Conn) Read(p []byte) (int, error) { return s.readInto(p, true) }
@@ -164,30 +164,30 @@ func (s *Conn) readInto(p []byte, wait bool) (int, error) {
 	}
 }
 
-// Lender has memory for a read. TakeBack is called if there was nothing to read.
-type Lender interface {
+// BufferLender has memory for a read. ReturnBuffer is called if there was nothing to read.
+type BufferLender interface {
 	LendBuffer() []byte
-	TakeBack()
+	ReturnBuffer()
 }
 
-// ReadLate is like Read, but has no memory while it waits. Under load, the memory that it then gets is
+// ReadWithLazyBuffer is like Read, but has no memory while it waits. Under load, the memory that it then gets is
 // also still in the processor's cache.
-func (s *Conn) ReadLate(from Lender) (int, error) {
+func (s *Conn) ReadWithLazyBuffer(from BufferLender) (int, error) {
 	s.lender = from
 	n, err := s.readInto(nil, true)
 	s.lender = nil
 	return n, err
 }
 
-// borrowed lends a Buffer.
-type borrowed struct{ buffer *Buffer }
+// pooledLender lends a Buffer.
+type pooledLender struct{ buffer *Buffer }
 
-func (b *borrowed) LendBuffer() []byte {
+func (b *pooledLender) LendBuffer() []byte {
 	b.buffer = NewBuffer()
 	return b.buffer[:]
 }
 
-func (b *borrowed) TakeBack() {
+func (b *pooledLender) ReturnBuffer() {
 	b.buffer.Free()
 	b.buffer = nil
 }
@@ -198,7 +198,7 @@ func (s *Conn) ReadBuffer(wait bool) (*Buffer, int, error) {
 	s.lender = &s.received
 	n, err := s.readInto(nil, wait)
 	if err != nil && s.received.buffer != nil {
-		s.received.TakeBack()
+		s.received.ReturnBuffer()
 	}
 	b := s.received.buffer
 	s.received.buffer = nil
@@ -222,12 +222,12 @@ func (s *Conn) result(err error) (int, error) {
 }
 
 func (s *Conn) tryWrite(fd uintptr) bool {
-	if len(s.out[1]) == 0 && s.next == Unknown {
+	if len(s.out[1]) == 0 && s.next == HintUnknown {
 		s.written, s.writeErr = write(fd, s.out[0])
 		return true
 	}
-	s.written, s.writeErr = writeAll(fd, &s.out, s.next != Unknown)
-	if s.next == End && s.written == len(s.out[0])+len(s.out[1])+len(s.out[2]) {
+	s.written, s.writeErr = writeAll(fd, &s.out, s.next != HintUnknown)
+	if s.next == HintEnd && s.written == len(s.out[0])+len(s.out[1])+len(s.out[2]) {
 		closeWrite(fd)
 	}
 	return true
@@ -247,20 +247,20 @@ func (s *Conn) Write(p []byte) (int, error) {
 }
 
 // TryWrite writes what the socket accepts without waiting.
-func (s *Conn) TryWrite(p []byte) (int, error) { return s.TryWriteAll([][]byte{p}, Unknown) }
+func (s *Conn) TryWrite(p []byte) (int, error) { return s.TryWriteAll([][]byte{p}, HintUnknown) }
 
-// Next is what follows a write. The kernel may hold back the last packet, to send both together.
-type Next uint8
+// WriteHint is what follows a write. The kernel may hold back the last packet, to send both together.
+type WriteHint uint8
 
 // The values of Next.
 const (
-	Unknown Next = iota
-	More         // another write, at once
-	End          // nothing: if the write is complete, it closes this side of the connection
+	HintUnknown WriteHint = iota
+	HintMore              // another write, at once
+	HintEnd               // nothing: if the write is complete, it closes this side of the connection
 )
 
 // TryWriteAll is TryWrite for one to three pieces that are not empty.
-func (s *Conn) TryWriteAll(pieces [][]byte, next Next) (int, error) {
+func (s *Conn) TryWriteAll(pieces [][]byte, next WriteHint) (int, error) {
 	copy(s.out[:len(pieces)], pieces)
 	s.next = next
 	var err error
@@ -290,8 +290,8 @@ func (s *Conn) Readable() bool {
 	return ready || err != nil
 }
 
-// Acknowledge makes the kernel acknowledge immediately what it has received.
-func (s *Conn) Acknowledge() { _ = s.Raw.Control(acknowledge) }
+// QuickAck makes the kernel acknowledge immediately what it has received.
+func (s *Conn) QuickAck() { _ = s.Raw.Control(quickAck) }
 
 // Watcher is notified by Conn.Watch. The call must not block.
 type Watcher interface{ Disconnected() }

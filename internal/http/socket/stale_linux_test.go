@@ -10,7 +10,7 @@ import (
 // relay is a task that sends what its client sends to an upstream, like a proxy.
 type relay struct {
 	*testing.T
-	loop           *loop
+	loop           *eventLoop
 	conn, upstream *Conn
 	client, server *net.TCPConn
 	before         chan func() // if it has a function, the task calls that before it sends
@@ -33,10 +33,10 @@ func startRelay(t *testing.T) *relay {
 			if len(r.before) > 0 {
 				(<-r.before)()
 			}
-			r.upstream.UseIn(r.conn.Task())
-			r.upstream.Request(b[:n])
+			r.upstream.BindToTask(r.conn.Task())
+			r.upstream.WriteBeforeNextRead(b[:n])
 			_, err = r.upstream.Read(make([]byte, 8))
-			r.upstream.UseIn(nil)
+			r.upstream.BindToTask(nil)
 			r.results <- err
 		}
 	})
@@ -135,8 +135,8 @@ func TestRequestOnStaleConnection(t *testing.T) {
 
 func (r *relay) requireStale() {
 	r.Helper()
-	if err := receive(r.T, r.results); err != ErrStale || r.upstream.Requested() > 0 {
-		r.Errorf("got %v after %d bytes", err, r.upstream.Requested())
+	if err := receive(r.T, r.results); err != ErrStale || r.upstream.RequestBytesWritten() > 0 {
+		r.Errorf("got %v after %d bytes", err, r.upstream.RequestBytesWritten())
 	}
 }
 

@@ -22,25 +22,25 @@ type stream struct {
 
 	mu        sync.Mutex // is held while fd is used, and guards the rest
 	fd        uintptr
-	loop      *loop
+	loop      *eventLoop
 	watched   uint32 // the events that the loop reports
 	closed    bool
 	irregular bool // the loop has reported an end, an error or urgent data
-	in, out   side
+	in, out   ioDirection
 	changed   sync.Cond // for goroutines that wait for a side
 
 	peer     net.Addr
 	accepted bool // counts as a client of its loop, which never changes
 }
 
-func newStream(fd uintptr, l *loop, peer net.Addr) *stream {
+func newStream(fd uintptr, l *eventLoop, peer net.Addr) *stream {
 	s := &stream{fd: fd, loop: l, peer: peer}
-	s.in, s.out, s.changed.L = side{stream: s, events: readEvents}, side{stream: s, events: writeEvents}, &s.mu
+	s.in, s.out, s.changed.L = ioDirection{stream: s, events: readEvents}, ioDirection{stream: s, events: writeEvents}, &s.mu
 	return s
 }
 
-// duplicate returns another descriptor of a socket, which no poller has.
-func duplicate(raw syscall.RawConn) (uintptr, error) {
+// dupDescriptor returns another descriptor of a socket, which no poller has.
+func dupDescriptor(raw syscall.RawConn) (uintptr, error) {
 	fd, err := -1, error(nil)
 	if closed := raw.Control(func(own uintptr) { fd, err = unix.FcntlInt(own, unix.F_DUPFD_CLOEXEC, 0) }); closed != nil {
 		return 0, closed
@@ -48,9 +48,9 @@ func duplicate(raw syscall.RawConn) (uintptr, error) {
 	return uintptr(fd), os.NewSyscallError("fcntl", err)
 }
 
-// becomeStream takes the connection from Go's poller. That fails if no file descriptor is left.
-func (s *Conn) becomeStream(l *loop) bool {
-	fd, err := duplicate(s.Raw)
+// moveToEventLoop takes the connection from Go's poller. That fails if no file descriptor is left.
+func (s *Conn) moveToEventLoop(l *eventLoop) bool {
+	fd, err := dupDescriptor(s.Raw)
 	if err != nil {
 		return false
 	}
@@ -70,7 +70,7 @@ func (s *Conn) Detach() net.Conn {
 	}
 	st.task.WillBlock()
 	st.reader = nil
-	fd, err := duplicate(s.Raw)
+	fd, err := dupDescriptor(s.Raw)
 	if err != nil {
 		return st
 	}
@@ -84,7 +84,7 @@ func (s *Conn) Detach() net.Conn {
 }
 
 // moveTo takes s out of its loop. l gets it when it next waits.
-func (s *stream) moveTo(l *loop) {
+func (s *stream) moveTo(l *eventLoop) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.watched != 0 && !s.closed {
@@ -95,7 +95,7 @@ func (s *stream) moveTo(l *loop) {
 }
 
 // notify is called by a loop with events of epoll. They may be those of an earlier user of the descriptor.
-func (s *stream) notify(events uint32, from *loop) {
+func (s *stream) notify(events uint32, from *eventLoop) {
 	s.mu.Lock()
 	if events&^(unix.EPOLLIN|unix.EPOLLOUT) != 0 {
 		s.irregular = true
@@ -114,16 +114,16 @@ func (s *stream) notify(events uint32, from *loop) {
 func (s *stream) read(f func(fd uintptr) bool) error  { return s.in.do(f, s.reader) }
 func (s *stream) write(f func(fd uintptr) bool) error { return s.out.do(f, nil) }
 
-// noteRead is called during a read. s may be nil.
-func (s *stream) noteRead(short bool) {
+// recordRead is called during a read. s may be nil.
+func (s *stream) recordRead(short bool) {
 	if s != nil {
 		s.in.drained = short
 	}
 }
 
-// silent is called during a read. It reports whether the loop has just found nothing to read, in the poll that has
+// knownEmpty is called during a read. It reports whether the loop has just found nothing to read, in the poll that has
 // started the reader's request. s may be nil.
-func (s *stream) silent() bool {
+func (s *stream) knownEmpty() bool {
 	return s != nil && s.reader != nil && s.in.unchanged && s.watched&readEvents != 0 && !s.irregular &&
 		s.loop.running.Load() == s.reader && !s.reader.polled.IsZero() && time.Since(s.reader.polled) < s.loop.recent
 }
@@ -143,7 +143,7 @@ func (s *stream) Close() error {
 		s.loop.forget(s)
 	}
 	_, _, _ = syscall.RawSyscall(unix.SYS_CLOSE, s.fd, 0, 0) // does not block: SO_LINGER has no time
-	for _, d := range [...]*side{&s.in, &s.out} {
+	for _, d := range [...]*ioDirection{&s.in, &s.out} {
 		d.stopTimer()
 		d.wake(nil)
 	}

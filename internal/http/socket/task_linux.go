@@ -11,18 +11,18 @@ import (
 // A task may do all that a goroutine may, except keep its thread locked. Before it waits for anything but
 // a socket, it should call WillBlock. Otherwise its loop stands still meanwhile, each time for up to twice stallTime.
 type Task struct {
-	loop   *loop
+	loop   *eventLoop
 	main   func()
-	resume func() (awaited *side, alive bool) // nil before the start
-	yield  func(awaited *side) bool
+	resume func() (awaited *ioDirection, alive bool) // nil before the start
+	yield  func(awaited *ioDirection) bool
 	turn   int // operations since it was resumed
-	bonus  int // operations that its turn may have beyond maxTurn
+	bonus  int // operations that its turn may have beyond maxOpsBeforeYield
 	// polled is when the loop has collected all events before it resumed the task for a new request, or zero.
 	polled time.Time
 }
 
-// maxTurn is the number of operations after which a task that never has to wait lets the others run.
-const maxTurn = 8
+// maxOpsBeforeYield is the number of operations after which a task that never has to wait lets the others run.
+const maxOpsBeforeYield = 8
 
 // Go calls f in a new goroutine, which is the Task of s if s comes from ListenHTTP. Call it at most once,
 // before s is used.
@@ -36,7 +36,7 @@ func (s *Conn) Go(f func()) {
 	t.loop.wake(t)
 }
 
-// Task returns the task of Go or UseIn, or nil.
+// Task returns the task of Go or BindToTask, or nil.
 func (s *Conn) Task() *Task {
 	if s.stream == nil {
 		return nil
@@ -54,9 +54,9 @@ func (t *Task) WillBlock() {
 
 // run runs t until it waits or ends. Afterwards, t must be parked at the result unless that is nil. The task
 // cannot do that itself, because it could then be resumed before it has paused.
-func (t *Task) run() *side {
+func (t *Task) run() *ioDirection {
 	if t.resume == nil { // not in Go, whose caller may have locked its thread
-		t.resume, _ = iter.Pull(func(yield func(*side) bool) {
+		t.resume, _ = iter.Pull(func(yield func(*ioDirection) bool) {
 			t.yield = yield
 			growStack(0)
 			t.main()
@@ -78,10 +78,10 @@ func growStack(i int) byte {
 	return frame[i]
 }
 
-// UseIn lets the task t use s, which does not come from ListenHTTP. Until UseIn(nil), only t may read from s.
+// BindToTask lets the task t use s, which does not come from ListenHTTP. Until BindToTask(nil), only t may read from s.
 // No other goroutine may use s during the call. If s changes its Place, it may lose its deadlines.
-func (s *Conn) UseIn(t *Task) {
-	if s.stream == nil && (t == nil || !s.becomeStream(t.loop)) {
+func (s *Conn) BindToTask(t *Task) {
+	if s.stream == nil && (t == nil || !s.moveToEventLoop(t.loop)) {
 		t.WillBlock()
 		return
 	}
@@ -91,23 +91,23 @@ func (s *Conn) UseIn(t *Task) {
 	}
 }
 
-// Place is equal for a Task and a Conn if UseIn needs no system call.
-type Place struct{ loop *loop }
+// LoopAffinity is equal for a Task and a Conn if BindToTask needs no system call.
+type LoopAffinity struct{ loop *eventLoop }
 
-// Place returns where t runs. t may be nil.
-func (t *Task) Place() Place {
+// Affinity returns where t runs. t may be nil.
+func (t *Task) Affinity() LoopAffinity {
 	if t == nil {
-		return Place{}
+		return LoopAffinity{}
 	}
-	return Place{t.loop}
+	return LoopAffinity{t.loop}
 }
 
-// Place returns where s waits.
-func (s *Conn) Place() Place {
+// Affinity returns where s waits.
+func (s *Conn) Affinity() LoopAffinity {
 	if s.stream == nil {
-		return Place{}
+		return LoopAffinity{}
 	}
-	return Place{s.stream.loop}
+	return LoopAffinity{s.stream.loop}
 }
 
 // AwaitBuffer is ReadBuffer(true) for the goroutine of Go, when data is unlikely to have arrived yet. No other

@@ -12,8 +12,8 @@ type stream struct{ net.Conn }
 
 func (*stream) read(func(uintptr) bool) error  { return net.ErrClosed }
 func (*stream) write(func(uintptr) bool) error { return net.ErrClosed }
-func (*stream) noteRead(bool)                  {}
-func (*stream) silent() bool                   { return false }
+func (*stream) recordRead(bool)                {}
+func (*stream) knownEmpty() bool               { return false }
 
 // ReserveProcessors does nothing.
 func ReserveProcessors(bool) {}
@@ -27,17 +27,17 @@ func (*Conn) Task() *Task { return nil }
 // WillBlock does nothing.
 func (*Task) WillBlock() {}
 
-// UseIn does nothing.
-func (*Conn) UseIn(*Task) {}
+// BindToTask does nothing.
+func (*Conn) BindToTask(*Task) {}
 
-// Place is the same for all.
-type Place struct{}
+// LoopAffinity is the same for all.
+type LoopAffinity struct{}
 
-// Place returns the only one.
-func (*Task) Place() Place { return Place{} }
+// Affinity returns the only one.
+func (*Task) Affinity() LoopAffinity { return LoopAffinity{} }
 
-// Place returns the only one.
-func (*Conn) Place() Place { return Place{} }
+// Affinity returns the only one.
+func (*Conn) Affinity() LoopAffinity { return LoopAffinity{} }
 
 // AwaitBuffer is ReadBuffer(true).
 func (s *Conn) AwaitBuffer() (*Buffer, int, error) { return s.ReadBuffer(true) }

@@ -9,8 +9,8 @@ import (
 const (
 	// ConflictTimeout is how long a write is repeated because others change the object at the same time.
 	ConflictTimeout = 5 * time.Second
-	// lateAttempts are made after that time, because a slow API server may have used it up.
-	lateAttempts = 3
+	// attemptsAfterTimeout are made after that time, because a slow API server may have used it up.
+	attemptsAfterTimeout = 3
 )
 
 // ConflictRetries limits how often a write is repeated after conflicts.
@@ -27,12 +27,12 @@ func (r *ConflictRetries) Allow() bool {
 	if time.Since(r.start) > ConflictTimeout {
 		r.late++
 	}
-	return r.late <= lateAttempts
+	return r.late <= attemptsAfterTimeout
 }
 
-// IsNewer compares two resource versions of an object. It returns false if one of
+// IsNewerVersion compares two resource versions of an object. It returns false if one of
 // them is not a number.
-func IsNewer(a, b string) bool {
+func IsNewerVersion(a, b string) bool {
 	order, err := resourceversion.CompareResourceVersion(a, b)
 	return err == nil && order > 0
 }

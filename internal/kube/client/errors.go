@@ -14,13 +14,13 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// Call describes a request to the API server in the terms of RBAC.
-type Call struct{ Verb, Resource, Namespace string }
+// APIRequest describes a request to the API server in the terms of RBAC.
+type APIRequest struct{ Verb, Resource, Namespace string }
 
-func (c Call) isListOrWatch() bool { return c.Verb == "list" || c.Verb == "watch" }
+func (c APIRequest) isListOrWatch() bool { return c.Verb == "list" || c.Verb == "watch" }
 
 // String returns a text such as "list pods in namespace a".
-func (c Call) String() string {
+func (c APIRequest) String() string {
 	where := "in namespace " + c.Namespace
 	if c.Namespace == AllNamespaces {
 		where = "in all namespaces"
@@ -29,7 +29,7 @@ func (c Call) String() string {
 }
 
 // Wrap translates an error of the API server into one of package function.
-func (c Call) Wrap(err error) error {
+func (c APIRequest) Wrap(err error) error {
 	switch {
 	case err == nil:
 		return nil
@@ -63,7 +63,7 @@ func UserErrorf(kind error, format string, args ...any) error {
 }
 
 // WrapDeploy translates an error of a request that needs the chart's value deploy.enabled.
-func (c Call) WrapDeploy(err error) error {
+func (c APIRequest) WrapDeploy(err error) error {
 	switch {
 	case apierrors.IsForbidden(err) && strings.Contains(err.Error(), " cannot "): // the others are quotas and the like
 		return UserErrorf(function.ErrForbidden, "weir may not %s: set the value deploy.enabled=true of weir's chart: %v", c, err)
@@ -75,7 +75,7 @@ func (c Call) WrapDeploy(err error) error {
 	return c.Wrap(err)
 }
 
-func (c Call) remedy() string {
+func (c APIRequest) remedy() string {
 	kind := "Role in namespace " + c.Namespace
 	if c.Namespace == AllNamespaces {
 		kind = "ClusterRole"
@@ -103,10 +103,10 @@ const (
 	// relogInterval is the minimum time between two log lines about a problem
 	// that comes and goes.
 	relogInterval = time.Minute
-	// DenialDelay is how long requests must be denied before weir acts on it: an
+	// ForbiddenGracePeriod is how long requests must be denied before weir acts on it: an
 	// API server that has just started denies everything until it has read its
 	// roles.
-	DenialDelay = 2 * time.Second
+	ForbiddenGracePeriod = 2 * time.Second
 )
 
 // NewErrorLog returns an ErrorLog that writes to log.
@@ -116,7 +116,7 @@ func NewErrorLog(log *slog.Logger) *ErrorLog {
 
 // Observe records the outcome of a request. It returns true if weir lacks the
 // permission for it.
-func (l *ErrorLog) Observe(call Call, err error) (denied bool) {
+func (l *ErrorLog) Observe(call APIRequest, err error) (denied bool) {
 	if errors.Is(err, context.Canceled) {
 		return false
 	}
@@ -130,7 +130,7 @@ func (l *ErrorLog) Observe(call Call, err error) (denied bool) {
 	}
 	l.resolve(apiServerKey, "API server available again")
 	if isDenied {
-		return l.Fail(call.String(), DenialDelay, "permission denied by the API server; continuing without it", call.Wrap(err))
+		return l.Fail(call.String(), ForbiddenGracePeriod, "permission denied by the API server; continuing without it", call.Wrap(err))
 	}
 	if err == nil {
 		l.resolve(call.String(), "permission granted: "+call.String())

@@ -33,7 +33,7 @@ func TestErrorLog(t *testing.T) {
 			})
 		}
 		c := NewErrorLog(slog.New(slog.NewTextHandler(&log, nil)))
-		list, watch := Call{"list", "pods", "ns"}, Call{"watch", "deployments.apps", AllNamespaces}
+		list, watch := APIRequest{"list", "pods", "ns"}, APIRequest{"watch", "deployments.apps", AllNamespaces}
 		expect := func(when string, n int, parts ...string) {
 			t.Helper()
 			if got := matching(parts...); len(got) != n {
@@ -58,16 +58,16 @@ func TestErrorLog(t *testing.T) {
 		}
 		expect("denied for a moment", 0, "permission denied")
 		for range 50 {
-			time.Sleep(DenialDelay)
+			time.Sleep(ForbiddenGracePeriod)
 			if !c.Observe(list, errDenied) {
 				t.Error("a lasting denial does not count")
 			}
 			c.Observe(watch, nil)
 		}
 		expect("forbidden", 1, "permission denied", "list pods in namespace ns", "Role in namespace ns", "may list pods")
-		c.Observe(Call{"list", "pods", AllNamespaces}, errDenied)
-		time.Sleep(DenialDelay)
-		c.Observe(Call{"list", "pods", AllNamespaces}, errDenied)
+		c.Observe(APIRequest{"list", "pods", AllNamespaces}, errDenied)
+		time.Sleep(ForbiddenGracePeriod)
+		c.Observe(APIRequest{"list", "pods", AllNamespaces}, errDenied)
 		expect("everywhere", 1, "permission denied", "in all namespaces", "ClusterRole")
 		c.Observe(list, nil)
 		expect("allowed", 1, "permission granted", "list pods in namespace ns")
@@ -90,9 +90,9 @@ func TestErrorLog(t *testing.T) {
 		}
 		n := len(matching())
 		for _, err := range []error{context.Canceled, apierrors.NewConflict(podResource, "x", errors.New("y")), apierrors.NewResourceExpired("z")} {
-			c.Observe(Call{"update", "x", "ns"}, err)
+			c.Observe(APIRequest{"update", "x", "ns"}, err)
 		}
-		c.Observe(Call{"update", "x", "ns"}, apierrors.NewNotFound(podResource, "x"))
+		c.Observe(APIRequest{"update", "x", "ns"}, apierrors.NewNotFound(podResource, "x"))
 		for _, line := range matching()[n:] {
 			if strings.Contains(line, "WARN") {
 				t.Errorf("a normal response was logged: %s", line)
@@ -102,7 +102,7 @@ func TestErrorLog(t *testing.T) {
 }
 
 func TestWrapError(t *testing.T) {
-	c := Call{"update", "deployments.apps/scale", "ns"}
+	c := APIRequest{"update", "deployments.apps/scale", "ns"}
 	for _, x := range []struct {
 		err, want error
 		parts     []string

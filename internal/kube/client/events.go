@@ -69,13 +69,13 @@ type eventSink struct {
 
 func (s eventSink) Create(ev *corev1.Event) (*corev1.Event, error) {
 	written, err := s.EventSinkImpl.Create(ev)
-	s.errors.Observe(Call{"create", "events", ev.Namespace}, err)
+	s.errors.Observe(APIRequest{"create", "events", ev.Namespace}, err)
 	return written, err
 }
 
 func (s eventSink) Patch(ev *corev1.Event, data []byte) (*corev1.Event, error) {
 	written, err := s.EventSinkImpl.Patch(ev, data)
-	s.errors.Observe(Call{"patch", "events", ev.Namespace}, err)
+	s.errors.Observe(APIRequest{"patch", "events", ev.Namespace}, err)
 	return written, err
 }
 

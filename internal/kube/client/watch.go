@@ -139,7 +139,7 @@ func retry[T any](ctx context.Context, w *Watch, verb string, request func() (T,
 		if err != nil && ctx.Err() != nil {
 			return result, ctx.Err()
 		}
-		denied := w.watcher.Errors.Observe(Call{verb, w.resource, w.namespace}, err)
+		denied := w.watcher.Errors.Observe(APIRequest{verb, w.resource, w.namespace}, err)
 		if w.onStale != nil && (denied || err == nil) {
 			w.onStale(denied)
 		}
@@ -154,7 +154,7 @@ func retry[T any](ctx context.Context, w *Watch, verb string, request func() (T,
 			}
 		case failedAt.IsZero():
 			failedAt = time.Now()
-		case time.Since(failedAt) > DenialDelay:
+		case time.Since(failedAt) > ForbiddenGracePeriod:
 			w.watcher.OnUnreadable(w.namespace, err)
 		}
 		if !pause.Wait(ctx) {

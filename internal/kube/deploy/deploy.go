@@ -29,10 +29,10 @@ import (
 const (
 	// deployTimeout is the timeout of a change with all of its requests to the API server.
 	deployTimeout = 30 * time.Second
-	// changeDelay is how long a change waits for the watch at most.
-	changeDelay = 5 * time.Second
-	// RestartKey is the annotation of pods that `kubectl rollout restart` changes.
-	RestartKey = "kubectl.kubernetes.io/restartedAt"
+	// watchSyncTimeout is how long a change waits for the watch at most.
+	watchSyncTimeout = 5 * time.Second
+	// RestartedAtAnnotation is the annotation of pods that `kubectl rollout restart` changes.
+	RestartedAtAnnotation = "kubectl.kubernetes.io/restartedAt"
 )
 
 // conflictBackoff is for changes that are repeated because others, such as the controllers that
@@ -97,7 +97,7 @@ func (dp *Deployer) Deploy(ctx context.Context, d *openfaas.FunctionDeployment, 
 // awaitChange waits until the watch has reported the change of a known function, so that the
 // client's next request does not get the old one. The change is saved even if that takes too long.
 func (dp *Deployer) awaitChange(ctx context.Context, saved *appsv1.Deployment) {
-	_ = wait.PollUntilContextTimeout(ctx, 5*time.Millisecond, changeDelay, true, func(context.Context) (bool, error) {
+	_ = wait.PollUntilContextTimeout(ctx, 5*time.Millisecond, watchSyncTimeout, true, func(context.Context) (bool, error) {
 		return dp.cfg.HasSeen(function.Ref{Name: saved.Name, Namespace: saved.Namespace}, saved.ResourceVersion), nil
 	})
 }
@@ -121,7 +121,7 @@ func (dp *Deployer) createDeployment(ctx context.Context, a *client.API, d *open
 	if apierrors.IsNotFound(err) {
 		return nil, client.UserErrorf(function.ErrInvalid, "namespace %s does not exist", ref.Namespace)
 	}
-	return saved, client.Call{Verb: "create", Resource: "deployments.apps", Namespace: ref.Namespace}.WrapDeploy(err)
+	return saved, client.APIRequest{Verb: "create", Resource: "deployments.apps", Namespace: ref.Namespace}.WrapDeploy(err)
 }
 
 func (dp *Deployer) changeDeployment(ctx context.Context, a *client.API, d *openfaas.FunctionDeployment, pullSecrets []string) (saved *appsv1.Deployment, err error) {
@@ -131,7 +131,7 @@ func (dp *Deployer) changeDeployment(ctx context.Context, a *client.API, d *open
 		if err != nil {
 			return err
 		}
-		live, err = ownFields(ctx, a, live)
+		live, err = takeFieldOwnership(ctx, a, live)
 		if err != nil {
 			return err
 		}
@@ -143,11 +143,11 @@ func (dp *Deployer) changeDeployment(ctx context.Context, a *client.API, d *open
 		if i := pods.FunctionContainer(live.Spec.Template.Annotations, live.Spec.Template.Spec.Containers); i >= 0 {
 			container = live.Spec.Template.Spec.Containers[i].Name
 		}
-		manifest.Change(config, container, d, pullSecrets)
+		manifest.UpdateDeployment(config, container, d, pullSecrets)
 		dp.setPullPolicy(config)
 		if !manifest.HasDigest(d.Image) {
 			// The image may have changed under the same name: start new pods.
-			config.Spec.Template.WithAnnotations(map[string]string{RestartKey: time.Now().UTC().Format(time.RFC3339Nano)})
+			config.Spec.Template.WithAnnotations(map[string]string{RestartedAtAnnotation: time.Now().UTC().Format(time.RFC3339Nano)})
 		}
 		if err := fitPodSecurity(ctx, a, config, container); err != nil {
 			return err
@@ -155,7 +155,7 @@ func (dp *Deployer) changeDeployment(ctx context.Context, a *client.API, d *open
 		// With the UID, a Deployment that was deleted meanwhile is not created again.
 		config.WithUID(live.UID).WithResourceVersion(live.ResourceVersion)
 		saved, err = applyDeployment(ctx, a, config)
-		return client.Call{Verb: "patch", Resource: "deployments.apps", Namespace: ref.Namespace}.WrapDeploy(err)
+		return client.APIRequest{Verb: "patch", Resource: "deployments.apps", Namespace: ref.Namespace}.WrapDeploy(err)
 	})
 	return saved, err
 }
@@ -184,7 +184,7 @@ func (dp *Deployer) deployment(ctx context.Context, a *client.API, ref function.
 		return nil, fmt.Errorf("%w: %s", function.ErrNotFound, ref)
 	}
 	if err != nil {
-		return nil, client.Call{Verb: "get", Resource: "deployments.apps", Namespace: ref.Namespace}.WrapDeploy(err)
+		return nil, client.APIRequest{Verb: "get", Resource: "deployments.apps", Namespace: ref.Namespace}.WrapDeploy(err)
 	}
 	if _, openFaaS := live.Labels[manifest.FunctionLabel]; !openFaaS && !isManaged(live) {
 		return nil, errNotManaged("Deployment", ref)
@@ -202,9 +202,9 @@ func errNotManaged(kind string, ref function.Ref) error {
 		"use kubectl -n %s edit or delete %s %s, or choose another name", kind, ref, ref.Namespace, strings.ToLower(kind), ref.Name)
 }
 
-// ownFields makes weir the owner of the fields that OpenFaaS has set, except for the replicas.
+// takeFieldOwnership makes weir the owner of the fields that OpenFaaS has set, except for the replicas.
 // Otherwise, an environment variable that OpenFaaS has set could never be removed again.
-func ownFields(ctx context.Context, a *client.API, live *appsv1.Deployment) (*appsv1.Deployment, error) {
+func takeFieldOwnership(ctx context.Context, a *client.API, live *appsv1.Deployment) (*appsv1.Deployment, error) {
 	fields := live.ManagedFields
 	creator := -1
 	for i, entry := range fields {
@@ -237,7 +237,7 @@ func ownFields(ctx context.Context, a *client.API, live *appsv1.Deployment) (*ap
 		return nil, err
 	}
 	changed, err := a.Apps.Deployments(live.Namespace).Patch(ctx, live.Name, types.JSONPatchType, patch, metav1.PatchOptions{FieldManager: client.FieldManager})
-	return changed, client.Call{Verb: "patch", Resource: "deployments.apps", Namespace: live.Namespace}.WrapDeploy(err)
+	return changed, client.APIRequest{Verb: "patch", Resource: "deployments.apps", Namespace: live.Namespace}.WrapDeploy(err)
 }
 
 func setsFunctionLabel(entry metav1.ManagedFieldsEntry) bool {
@@ -258,10 +258,10 @@ func createService(ctx context.Context, a *client.API, d *openfaas.FunctionDeplo
 	services := a.Core.Services(d.Namespace)
 	_, err := services.Get(ctx, d.Service, metav1.GetOptions{})
 	if !apierrors.IsNotFound(err) {
-		return client.Call{Verb: "get", Resource: "services", Namespace: d.Namespace}.WrapDeploy(err)
+		return client.APIRequest{Verb: "get", Resource: "services", Namespace: d.Namespace}.WrapDeploy(err)
 	}
 	_, err = services.Apply(ctx, manifest.Service(d), metav1.ApplyOptions{FieldManager: client.FieldManager, Force: true})
-	return client.Call{Verb: "create", Resource: "services", Namespace: d.Namespace}.WrapDeploy(err)
+	return client.APIRequest{Verb: "create", Resource: "services", Namespace: d.Namespace}.WrapDeploy(err)
 }
 
 // Remove deletes the Deployment of a function, and its Service if weir has created it.
@@ -277,7 +277,7 @@ func (dp *Deployer) Remove(ctx context.Context, ref function.Ref) error {
 		return err
 	}
 	if err := a.Apps.Deployments(ref.Namespace).Delete(ctx, ref.Name, deleteOptions(live)); err != nil && !apierrors.IsNotFound(err) {
-		return client.Call{Verb: "delete", Resource: "deployments.apps", Namespace: ref.Namespace}.WrapDeploy(err)
+		return client.APIRequest{Verb: "delete", Resource: "deployments.apps", Namespace: ref.Namespace}.WrapDeploy(err)
 	}
 	return removeService(ctx, a, ref)
 }
@@ -289,10 +289,10 @@ func removeService(ctx context.Context, a *client.API, ref function.Ref) error {
 		return nil
 	}
 	if err != nil {
-		return client.Call{Verb: "get", Resource: "services", Namespace: ref.Namespace}.WrapDeploy(err)
+		return client.APIRequest{Verb: "get", Resource: "services", Namespace: ref.Namespace}.WrapDeploy(err)
 	}
 	if err := services.Delete(ctx, ref.Name, deleteOptions(live)); !apierrors.IsNotFound(err) {
-		return client.Call{Verb: "delete", Resource: "services", Namespace: ref.Namespace}.WrapDeploy(err)
+		return client.APIRequest{Verb: "delete", Resource: "services", Namespace: ref.Namespace}.WrapDeploy(err)
 	}
 	return nil
 }
@@ -313,7 +313,7 @@ func findPullSecrets(ctx context.Context, a *client.API, d *openfaas.FunctionDep
 			return nil, client.UserErrorf(function.ErrInvalid, "secret %s does not exist in namespace %s: create it first, for example with faas-cli secret create %s", name, d.Namespace, name)
 		}
 		if err != nil {
-			return nil, client.Call{Verb: "get", Resource: "secrets", Namespace: d.Namespace}.WrapDeploy(err)
+			return nil, client.APIRequest{Verb: "get", Resource: "secrets", Namespace: d.Namespace}.WrapDeploy(err)
 		}
 		if secret.Type == corev1.SecretTypeDockerConfigJson {
 			found = append(found, name)

@@ -22,12 +22,12 @@ import (
 // and exemptions, or what OpenShift adds to a pod, and a warning does not show what is enforced.
 func fitPodSecurity(ctx context.Context, a *client.API, config *apps.DeploymentApplyConfiguration, container string) error {
 	ctx, _ = function.CollectWarnings(ctx) // discarded: they are not about the final version
-	pod, refusal := tryPod(ctx, a, config)
+	pod, refusal := dryRunPod(ctx, a, config)
 	if refusal == nil {
 		return nil
 	}
-	manifest.Restrict(config, container, &pod.Spec)
-	_, refusal = tryPod(ctx, a, config)
+	manifest.ApplyRestrictedPolicy(config, container, &pod.Spec)
+	_, refusal = dryRunPod(ctx, a, config)
 	if refusal != nil {
 		return client.UserErrorf(function.ErrForbidden, "nothing was changed, because no pod of the function could start: %v: "+
 			"correct this with kubectl -n %s edit deployment %s, or deploy to another namespace", refusal, *config.Namespace, *config.Name)
@@ -35,9 +35,9 @@ func fitPodSecurity(ctx context.Context, a *client.API, config *apps.DeploymentA
 	return nil
 }
 
-// tryPod returns the pod that config leads to, and the reason, if Pod Security refuses it. Other
+// dryRunPod returns the pod that config leads to, and the reason, if Pod Security refuses it. Other
 // errors are left to the real requests: they may apply only to a pod that weir itself creates.
-func tryPod(ctx context.Context, a *client.API, config *apps.DeploymentApplyConfiguration) (pod *corev1.Pod, refusal error) {
+func dryRunPod(ctx context.Context, a *client.API, config *apps.DeploymentApplyConfiguration) (pod *corev1.Pod, refusal error) {
 	dryRun := []string{metav1.DryRunAll}
 	d, err := a.Apps.Deployments(*config.Namespace).Apply(ctx, config, metav1.ApplyOptions{FieldManager: client.FieldManager, Force: true, DryRun: dryRun})
 	if err != nil {

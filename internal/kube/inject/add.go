@@ -19,8 +19,8 @@ const (
 	keyBusy      = "weir/busy-while-connected"
 )
 
-// add returns the workload with the sidecar, the hooks and the annotations.
-func (w *workload) add() *node {
+// withInjection returns the workload with the sidecar, the hooks and the annotations.
+func (w *workload) withInjection() *node {
 	w.handled++
 	old := w.node.get(containersPath...)
 	containers, repaired := w.withHooks(old.items)
@@ -35,7 +35,7 @@ func (w *workload) add() *node {
 	}
 	result := w.node.with(old.withItems(containers), containersPath...).with(w.addAnnotations(), annotationsPath...)
 	if repaired {
-		return w.applicable(result)
+		return w.prepareForApply(result)
 	}
 	return result
 }
@@ -49,14 +49,14 @@ func (w *workload) addAnnotations() *node {
 			return
 		}
 		if ours, found := w.record.Annotations[key]; !found || ours != old.String() {
-			w.remember(key, old)
+			w.recordOriginal(key, old)
 		}
 		w.record.Annotations[key] = value
 		annotations = annotations.with(quoted(value), key)
 	}
 	// Later runs keep the defaults of the first, because weir has changed the replicas since.
 	if !w.injected() {
-		w.remember("annotations", annotations)
+		w.recordOriginal("annotations", annotations)
 		w.setDefaults(set)
 	}
 	set(keyZeroAfter, w.ZeroAfter)

@@ -12,31 +12,31 @@ import (
 // changeAlias gives an alias the value want.
 func (e *editor) changeAlias(old, want *node) {
 	if !equal(cmp.Or(e.changed[old.target], old), want) {
-		e.put(old.start, old.end, e.inline(want))
+		e.replaceText(old.start, old.end, e.inline(want))
 	}
 }
 
-// keep protects a value from the changes to the anchors before it.
-func (e *editor) keep(n *node) {
+// protectFromAnchorChanges protects a value from the changes to the anchors before it.
+func (e *editor) protectFromAnchorChanges(n *node) {
 	if n.target != nil {
 		e.changeAlias(n, n)
 		return
 	}
 	for _, f := range n.written {
 		if f.name == mergeKey {
-			e.keepMerged(f.value, n, n)
+			e.protectMergeKey(f.value, n, n)
 		} else {
-			e.keep(f.value)
+			e.protectFromAnchorChanges(f.value)
 		}
 	}
 	for _, item := range n.items {
-		e.keep(item)
+		e.protectFromAnchorChanges(item)
 	}
 }
 
-// keepMerged is keep for the merge key of a mapping that turns from old into want. An alias can stay if
+// protectMergeKey is keep for the merge key of a mapping that turns from old into want. An alias can stay if
 // the mapping does not inherit the fields that have changed.
-func (e *editor) keepMerged(merged, old, want *node) {
+func (e *editor) protectMergeKey(merged, old, want *node) {
 	now := e.changed[merged.target]
 	leaks := func(f field) bool {
 		if own := find(old.written, f.name); own != nil { // for kubectl, a merge key overrides the fields before it
@@ -46,10 +46,10 @@ func (e *editor) keepMerged(merged, old, want *node) {
 	}
 	if merged.kind == list && merged.target == nil {
 		for _, item := range merged.items {
-			e.keepMerged(item, old, want)
+			e.protectMergeKey(item, old, want)
 		}
 	} else if now == nil || slices.ContainsFunc(slices.Concat(merged.fields, now.fields), leaks) {
-		e.keep(merged)
+		e.protectFromAnchorChanges(merged)
 	}
 }
 
@@ -63,8 +63,8 @@ func (e *editor) unwrap(old, key *node) bool {
 	case first.name != mergeKey || old.start != old.open || merged.kind != mapping || e.source[first.key.start:merged.start] != "<<: ":
 		return false
 	case old.flow && (merged.anchor != "" || merged.target != nil):
-		e.put(old.start, merged.start, "")
-		e.put(merged.end, old.end, "")
+		e.replaceText(old.start, merged.start, "")
+		e.replaceText(merged.end, old.end, "")
 		return true
 	case old.flow || merged.flow || merged.anchor == "":
 		return false
@@ -73,13 +73,13 @@ func (e *editor) unwrap(old, key *node) bool {
 	if key != nil && strings.TrimSpace(e.source[key.end:old.start]) == ":" {
 		from, space = len(strings.TrimRight(e.source[:lineEnd(e.source, key.end)], "\r\n")), " "
 	}
-	e.put(from, merged.start, space)
+	e.replaceText(from, merged.start, space)
 	line := lineEnd(e.source, merged.start)
 	for ; line < merged.end; line = lineEnd(e.source, line) {
 		if strings.HasPrefix(e.source[line:], "  ") {
-			e.put(line, line+2, "")
+			e.replaceText(line, line+2, "")
 		}
 	}
-	e.put(line, lineEnd(e.source, old.end), "")
+	e.replaceText(line, lineEnd(e.source, old.end), "")
 	return true
 }

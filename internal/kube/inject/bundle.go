@@ -7,13 +7,13 @@ import (
 	"github.com/weir-run/weir/internal/kube/kubespec"
 )
 
-// bundle is what the whole input says about the surroundings of its workloads.
-type bundle struct {
+// manifestSet is what the whole input says about the surroundings of its workloads.
+type manifestSet struct {
 	// workloads has the identity and the pod labels of each Deployment and StatefulSet.
 	workloads []workloadLabels
 	// allServices has those with a selector.
 	allServices, policies []*node
-	index                 index
+	index                 objectIndex
 	verdicts              map[*node]kubespec.Verdict // of allServices
 }
 
@@ -29,7 +29,7 @@ const (
 	calledByAPIServer = "Service that the API server calls"
 )
 
-func (b *bundle) add(kind string, o *node) {
+func (b *manifestSet) add(kind string, o *node) {
 	addReference := func(as string, to *node) {
 		if to != nil {
 			b.index.add(as, to.get("namespace").String(), to.get("name").String(), o)
@@ -69,7 +69,7 @@ func (b *bundle) add(kind string, o *node) {
 }
 
 // complete does what needs all workloads: it files the objects with selectors, and checks the Services.
-func (b *bundle) complete() {
+func (b *manifestSet) complete() {
 	counts := termCounts{}
 	for _, w := range b.workloads {
 		for _, term := range labelTerms(w.labels) {

@@ -36,8 +36,8 @@ func (d document) parse() (*node, error) {
 
 var kindLine = regexp.MustCompile(`(?m)^["']?kind["']?: +["']?(\w+)`)
 
-// evidentlyOther reports whether the text of a document that cannot be parsed shows that it has no workload.
-func (d document) evidentlyOther() bool {
+// clearlyHasNoWorkload reports whether the text of a document that cannot be parsed shows that it has no workload.
+func (d document) clearlyHasNoWorkload() bool {
 	kinds := kindLine.FindAllStringSubmatch(d.text, -1)
 	return len(kinds) > 0 && !slices.ContainsFunc(kinds, func(match []string) bool { return isWorkload(match[1]) || strings.HasSuffix(match[1], "List") })
 }
@@ -45,16 +45,16 @@ func (d document) evidentlyOther() bool {
 // checkText rejects what is not text in UTF-8.
 func checkText(source string) error {
 	if strings.HasPrefix(source, "\xff\xfe") || strings.HasPrefix(source, "\xfe\xff") {
-		return problemAt(0, "the input is UTF-16 or UTF-32: save it as UTF-8")
+		return errorAt(0, "the input is UTF-16 or UTF-32: save it as UTF-8")
 	}
 	for i, c := range source {
 		switch {
 		case c == utf8.RuneError && !strings.HasPrefix(source[i:], string(utf8.RuneError)):
-			return problemAt(i, "the byte %#02x is not valid UTF-8: expected YAML or JSON in UTF-8", source[i])
+			return errorAt(i, "the byte %#02x is not valid UTF-8: expected YAML or JSON in UTF-8", source[i])
 		case c == '\r' && !strings.HasPrefix(source[i:], "\r\n"):
-			return problemAt(i, "a line ends with CR alone: save the input with LF or CRLF")
+			return errorAt(i, "a line ends with CR alone: save the input with LF or CRLF")
 		case c < ' ' && c != '\t' && c != '\n' && c != '\r':
-			return problemAt(i, "the input has the control character %#02x: expected YAML or JSON in UTF-8, not binary data or UTF-16", c)
+			return errorAt(i, "the input has the control character %#02x: expected YAML or JSON in UTF-8, not binary data or UTF-16", c)
 		}
 	}
 	return nil
@@ -72,7 +72,7 @@ func split(source string) ([]document, error) {
 			parts, err = splitJSON(document{text: source[start:offset], offset: start})
 			documents = append(documents, parts...)
 			if len(documents) > maxDocuments {
-				err = problemAt(documents[maxDocuments].offset, "the file has more than %d documents: split it", maxDocuments)
+				err = errorAt(documents[maxDocuments].offset, "the file has more than %d documents: split it", maxDocuments)
 			}
 		}
 		start, begun, hasContent = offset, false, false
@@ -112,7 +112,7 @@ func splitJSON(d document) ([]document, error) {
 		values += strings.Count(d.text, separator)
 	}
 	if values+strings.Count(d.text, "\n") > maxValues {
-		return nil, problemAt(d.offset, "the document has more than %d lines and values: split it", maxValues)
+		return nil, errorAt(d.offset, "the document has more than %d lines and values: split it", maxValues)
 	}
 	first := skipSpace(d.text, 0)
 	if isMarker(d.text[first:], "---") {
@@ -141,6 +141,6 @@ func splitJSON(d document) ([]document, error) {
 		if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal([]byte(d.text[end:]), &object)); ok {
 			at = end + int(syntax.Offset)
 		}
-		return nil, problemAt(d.offset+max(at-1, 0), "invalid JSON: %v", err)
+		return nil, errorAt(d.offset+max(at-1, 0), "invalid JSON: %v", err)
 	}
 }

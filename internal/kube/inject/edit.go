@@ -8,7 +8,7 @@ import (
 
 // editor finds the changes to the text of a document that give it another value.
 type editor struct {
-	style
+	renderStyle
 	source string
 	edits  []edit
 	// changed has the new values of anchors.
@@ -24,11 +24,11 @@ type edit struct {
 // unless that has exactly this value.
 func rewrite(d document, old, want *node, newline string) (string, error) {
 	e := editor{source: d.text, changed: map[*node]*node{}}
-	e.style = style{json: old.flow && d.text[old.written[0].key.start] == '"', step: "  "}
+	e.renderStyle = renderStyle{json: old.flow && d.text[old.written[0].key.start] == '"', step: "  "}
 	e.change(old, want, nil, old.flow)
 	result := document{text: applyEdits(d.text, e.edits, newline), json: d.json}
 	if got, err := result.parse(); err != nil || !equal(got, want) {
-		return "", problemAt(old.start, "cannot edit this object without changing something else: write it without anchors, merge keys, tags and explicit keys (?)")
+		return "", errorAt(old.start, "cannot edit this object without changing something else: write it without anchors, merge keys, tags and explicit keys (?)")
 	}
 	return result.text, nil
 }
@@ -46,15 +46,17 @@ func applyEdits(source string, edits []edit, newline string) string {
 	return b.String() + source[done:]
 }
 
-func (e *editor) put(start, end int, text string) { e.edits = append(e.edits, edit{start, end, text}) }
+func (e *editor) replaceText(start, end int, text string) {
+	e.edits = append(e.edits, edit{start, end, text})
+}
 
 // indent returns spaces up to the column of an offset.
 func (e *editor) indent(offset int) string {
 	return strings.Repeat(" ", offset-lineStart(e.source, offset))
 }
 
-// margin returns the space before an offset, if nothing else precedes it on its line.
-func (e *editor) margin(offset int) (string, bool) {
+// leadingSpace returns the space before an offset, if nothing else precedes it on its line.
+func (e *editor) leadingSpace(offset int) (string, bool) {
 	before := strings.TrimRight(e.source[:offset], " \t")
 	return e.source[len(before):offset], strings.HasSuffix(before, "\n")
 }
@@ -62,7 +64,7 @@ func (e *editor) margin(offset int) (string, bool) {
 // change edits old, which is the value of key, or an item if that is nil.
 func (e *editor) change(old, want, key *node, inFlow bool) {
 	if old == want {
-		e.keep(old)
+		e.protectFromAnchorChanges(old)
 		return
 	}
 	if old.anchor != "" {
@@ -88,16 +90,16 @@ func (e *editor) replace(old, want, key *node, inFlow bool) {
 	}
 	switch empty := old.start == old.end; {
 	case inFlow || key == nil || !empty && (old.flow || !isBlock(old)):
-		e.put(old.start, old.end, line)
+		e.replaceText(old.start, old.end, line)
 	case empty && isBlock(want):
 		end := lineEnd(e.source, old.end)
-		e.put(end, end, e.block(want, e.indent(key.start)+e.step))
+		e.replaceText(end, end, e.block(want, e.indent(key.start)+e.step))
 	case empty:
-		e.put(old.start, old.end, " "+line)
+		e.replaceText(old.start, old.end, " "+line)
 	default:
 		colon := min(skipSpace(e.source, key.end)+1, len(e.source))
-		e.put(colon, colon, strings.TrimRight(" "+line, " "))
-		e.put(lineEnd(e.source, colon), lineEnd(e.source, old.end), "")
+		e.replaceText(colon, colon, strings.TrimRight(" "+line, " "))
+		e.replaceText(lineEnd(e.source, colon), lineEnd(e.source, old.end), "")
 	}
 }
 
@@ -109,8 +111,8 @@ type entry struct {
 
 func (e *editor) changeMapping(old, want, key *node) {
 	if key != nil && len(old.written) > 0 {
-		outer, keyIsFirst := e.margin(key.start)
-		if inner, first := e.margin(old.written[0].key.start); first && keyIsFirst && len(inner) > len(outer) {
+		outer, keyIsFirst := e.leadingSpace(key.start)
+		if inner, first := e.leadingSpace(old.written[0].key.start); first && keyIsFirst && len(inner) > len(outer) {
 			e.step = inner[len(outer):]
 		}
 	}
@@ -126,7 +128,7 @@ func (e *editor) changeMapping(old, want, key *node) {
 			if value != nil {
 				e.change(f.value, value, f.key, old.flow)
 			} else {
-				e.keepMerged(f.value, old, want)
+				e.protectMergeKey(f.value, old, want)
 			}
 		}
 		entries = append(entries, entry{f.key.start, f.value.end, deleted})
@@ -175,15 +177,15 @@ func (e *editor) changeEntries(old *node, entries []entry, added *node) {
 		if !x.deleted {
 			continue
 		}
-		if margin, first := e.margin(x.start); first || i == len(entries)-1 {
-			e.put(x.start-len(margin), lineEnd(e.source, x.end), "")
+		if margin, first := e.leadingSpace(x.start); first || i == len(entries)-1 {
+			e.replaceText(x.start-len(margin), lineEnd(e.source, x.end), "")
 		} else { // it follows a dash, and the next entry takes its place
-			e.put(x.start, entries[i+1].start, "")
+			e.replaceText(x.start, entries[i+1].start, "")
 		}
 	}
 	if isBlock(added) {
 		end := lineEnd(e.source, old.end)
-		e.put(end, end, e.block(added, e.indent(entries[0].start)))
+		e.replaceText(end, end, e.block(added, e.indent(entries[0].start)))
 	}
 }
 
@@ -194,13 +196,13 @@ func (e *editor) changeFlowEntries(old *node, entries []entry, added *node) {
 		case !x.deleted:
 			kept = true
 		case kept:
-			e.put(entries[i-1].end, x.end, "")
+			e.replaceText(entries[i-1].end, x.end, "")
 		case i < len(entries)-1:
-			e.put(x.start, entries[i+1].start, "")
+			e.replaceText(x.start, entries[i+1].start, "")
 		default:
-			e.put(x.start, x.end, "")
+			e.replaceText(x.start, x.end, "")
 			if next := skipSpace(e.source, x.end); strings.HasPrefix(e.source[next:], ",") {
-				e.put(next, next+1, "")
+				e.replaceText(next, next+1, "")
 			}
 		}
 	}
@@ -208,7 +210,7 @@ func (e *editor) changeFlowEntries(old *node, entries []entry, added *node) {
 	if len(entries) > 0 {
 		last := entries[len(entries)-1]
 		at = last.end
-		margin, ownLines = e.margin(last.start)
+		margin, ownLines = e.leadingSpace(last.start)
 	}
 	separator, render := ", ", e.inline
 	if ownLines {
@@ -224,5 +226,5 @@ func (e *editor) changeFlowEntries(old *node, entries []entry, added *node) {
 	if kept {
 		parts = slices.Insert(parts, 0, "")
 	}
-	e.put(at, at, strings.Join(parts, separator))
+	e.replaceText(at, at, strings.Join(parts, separator))
 }

@@ -11,22 +11,22 @@ import (
 
 // Whether a workload gets the sidecar, and what its user must know. Nothing here changes a manifest.
 
-// harmlessDelay is the longest delay of a probe, in seconds, that is not worth a warning. A pod needs about
+// maxHarmlessProbeDelay is the longest delay of a probe, in seconds, that is not worth a warning. A pod needs about
 // as long to start, and the default timeouts of common clients begin at 5 s.
-const harmlessDelay = 2
+const maxHarmlessProbeDelay = 2
 
-// sandbox matches the usual names of runtime classes whose pods have a kernel of their own.
-var sandbox = regexp.MustCompile(`kata|gvisor|runsc|firecracker|sandbox`)
+// sandboxRuntimePattern matches the usual names of runtime classes whose pods have a kernel of their own.
+var sandboxRuntimePattern = regexp.MustCompile(`kata|gvisor|runsc|firecracker|sandbox`)
 
-// whyPatch returns why the object is only a part of a workload, or "".
-func (w *workload) whyPatch() string {
+// partialObjectReason returns why the object is only a part of a workload, or "".
+func (w *workload) partialObjectReason() string {
 	switch {
 	case hasKey(w.node, "$patch"):
 		return "it has the key $patch"
 	case w.node.get("spec", "selector").absent():
 		return "it has no spec.selector"
 	case w.node.get(containersPath...).absent() ||
-		slices.ContainsFunc(w.applications(), func(c *node) bool { return c.kind == mapping && c.get("image").absent() }):
+		slices.ContainsFunc(w.appContainers(), func(c *node) bool { return c.kind == mapping && c.get("image").absent() }):
 		return "it lacks the image of a container"
 	}
 	return ""
@@ -54,7 +54,7 @@ func (w *workload) whyIneligible() string {
 		return "it has an init container called " + contract.ObserverName
 	}
 	// Commands, probes and variables do not tell fwatchdog from the watchdogs of OpenFaaS. Only the image does.
-	for _, c := range w.applications() {
+	for _, c := range w.appContainers() {
 		if name := c.get("image").String() + ":"; strings.HasPrefix(name, imageRepository+":") || strings.HasPrefix(name, imageRepository+"@") {
 			return "it runs fwatchdog, which counts its requests"
 		}
@@ -116,7 +116,7 @@ func (w *workload) warnOfRisks() {
 	if !w.node.get("spec", "replicas").absent() && w.node.get("metadata", "resourceVersion").absent() {
 		w.withReplicas = append(w.withReplicas, w.name)
 	}
-	if class := w.pod().get("runtimeClassName").String(); sandbox.MatchString(class) {
+	if class := w.pod().get("runtimeClassName").String(); sandboxRuntimePattern.MatchString(class) {
 		w.warn("has the runtimeClassName %.80q: in such a sandbox the sidecar may see no connections, and then weir keeps the pods running", class)
 	}
 	w.warnOfTwoWriters()
@@ -129,8 +129,8 @@ func (w *workload) warnOfRisks() {
 // warnOfProbeDelay warns of the longest delay among the probes for which weir waits for the kubelet. It makes
 // the others itself, without their delay.
 func (w *workload) warnOfProbeDelay() {
-	longest, container, kind := harmlessDelay, "", ""
-	for _, c := range w.running() {
+	longest, container, kind := maxHarmlessProbeDelay, "", ""
+	for _, c := range w.longRunningContainers() {
 		for _, name := range []string{"startupProbe", "readinessProbe"} {
 			probe := c.get(name)
 			byWeir := !probe.get("httpGet").absent() && probe.get("httpGet", "host").String() == "" &&
@@ -148,7 +148,7 @@ func (w *workload) warnOfProbeDelay() {
 
 // warnOfPolicies warns if NetworkPolicies isolate the pods, and none lets weir read the sidecar.
 func (w *workload) warnOfPolicies(sidecar *node) {
-	ports := named(sidecar.get("ports").list(), contract.ObserverName)
+	ports := filterByName(sidecar.get("ports").list(), contract.ObserverName)
 	policies := filter(w.relatedObjects("NetworkPolicy", labelTerms(w.podLabels())...), func(p *node) bool {
 		types := p.get("spec", "policyTypes").strings()
 		return strings.HasPrefix(p.get("apiVersion").String()+"networking.k8s.io/", "networking.k8s.io/") &&
@@ -165,7 +165,7 @@ func (w *workload) warnOfPolicies(sidecar *node) {
 	// Of weir, only this label is known, and neither its namespace nor its addresses.
 	mayBeWeir := func(peer *node) bool {
 		pods := peer.get("podSelector")
-		return selects(pods, mapOf("app.kubernetes.io/name", plainString("weir"))) || strings.Contains(style{}.inline(pods), "weir")
+		return selects(pods, mapOf("app.kubernetes.io/name", plainString("weir"))) || strings.Contains(renderStyle{}.inline(pods), "weir")
 	}
 	allows := func(list *node, match func(*node) bool) bool {
 		return len(list.list()) == 0 || slices.ContainsFunc(list.items, match)

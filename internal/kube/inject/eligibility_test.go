@@ -284,24 +284,24 @@ func TestWarnings(t *testing.T) {
 func TestLimitRange(t *testing.T) {
 	for _, c := range []struct {
 		limits      string
-		cpu, memory Allowance
+		cpu, memory ResourceAmounts
 	}{
 		{limits: "type: Container, min: {cpu: 10m, memory: 16Mi}, max: {cpu: 2, memory: 1Gi}, maxLimitRequestRatio: {memory: 8}"},
 		{limits: "type: PersistentVolumeClaim, min: {storage: 1Gi}"},
 		{limits: "type: Pod, min: {cpu: 50m}, max: {memory: 1Gi}"},
-		{"type: Container, min: {cpu: 50m, memory: 32Mi}", Allowance{"50m", "100m"}, Allowance{"32Mi", "128Mi"}},
-		{"type: Container, min: {memory: 256Mi}", Allowance{}, Allowance{"256Mi", "256Mi"}},
-		{"type: Container, max: {memory: 100M}", Allowance{}, Allowance{"16Mi", "100000000"}},
-		{"type: Container, maxLimitRequestRatio: {memory: 3}", Allowance{}, Allowance{"43Mi", "128Mi"}},
-		{"type: Container, maxLimitRequestRatio: {cpu: 10}", Allowance{"10m", "100m"}, Allowance{}},
-		{"type: Container, default: {cpu: 500m}, maxLimitRequestRatio: {cpu: 4}", Allowance{"25m", "100m"}, Allowance{}},
-		{"type: Container, max: {cpu: 1}, maxLimitRequestRatio: {cpu: 20}", Allowance{"10m", "100m"}, Allowance{}},
-		{"type: Pod, max: {memory: 576Mi}", Allowance{}, Allowance{"16Mi", "64Mi"}},
+		{"type: Container, min: {cpu: 50m, memory: 32Mi}", ResourceAmounts{"50m", "100m"}, ResourceAmounts{"32Mi", "128Mi"}},
+		{"type: Container, min: {memory: 256Mi}", ResourceAmounts{}, ResourceAmounts{"256Mi", "256Mi"}},
+		{"type: Container, max: {memory: 100M}", ResourceAmounts{}, ResourceAmounts{"16Mi", "100000000"}},
+		{"type: Container, maxLimitRequestRatio: {memory: 3}", ResourceAmounts{}, ResourceAmounts{"43Mi", "128Mi"}},
+		{"type: Container, maxLimitRequestRatio: {cpu: 10}", ResourceAmounts{"10m", "100m"}, ResourceAmounts{}},
+		{"type: Container, default: {cpu: 500m}, maxLimitRequestRatio: {cpu: 4}", ResourceAmounts{"25m", "100m"}, ResourceAmounts{}},
+		{"type: Container, max: {cpu: 1}, maxLimitRequestRatio: {cpu: 20}", ResourceAmounts{"10m", "100m"}, ResourceAmounts{}},
+		{"type: Pod, max: {memory: 576Mi}", ResourceAmounts{}, ResourceAmounts{"16Mi", "64Mi"}},
 	} {
 		input := app("x", "", http+", resources: {requests: {memory: 256Mi}, limits: {memory: 512Mi}}") + object("LimitRange", "l", "spec: {limits: [{"+c.limits+"}]}")
 		o, want := Options{CPU: c.cpu, Memory: c.memory}, ""
 		for _, r := range resources {
-			if a := o.allowance(r); a.Limit != "" {
+			if a := o.resourceAmounts(r); a.Limit != "" {
 				want += fmt.Sprintf(" --sidecar-%[1]s-request=%s --sidecar-%[1]s-limit=%[3]s", r.name, a.Request, a.Limit)
 			}
 		}
@@ -361,12 +361,12 @@ func TestSidecarDoesNotBlindHPA(t *testing.T) {
 func TestResourceFlags(t *testing.T) {
 	for _, c := range []struct {
 		input       string
-		cpu, memory Allowance
+		cpu, memory ResourceAmounts
 		want        string
 	}{
-		{"", Allowance{"50m", "1"}, Allowance{Request: "32Mi"}, `{"limits":{"cpu":"1","memory":"128Mi"},"requests":{"cpu":"50m","memory":"32Mi"}}`},
-		{"", Allowance{Limit: "5m"}, Allowance{Request: "1Gi"}, `{"limits":{"cpu":"5m","memory":"1Gi"},"requests":{"cpu":"5m","memory":"1Gi"}}`},
-		{guaranteed("4", "4Gi"), Allowance{Request: "50m"}, Allowance{Limit: "200Mi"}, `{"limits":{"cpu":"50m","memory":"200Mi"},"requests":{"cpu":"50m","memory":"200Mi"}}`},
+		{"", ResourceAmounts{"50m", "1"}, ResourceAmounts{Request: "32Mi"}, `{"limits":{"cpu":"1","memory":"128Mi"},"requests":{"cpu":"50m","memory":"32Mi"}}`},
+		{"", ResourceAmounts{Limit: "5m"}, ResourceAmounts{Request: "1Gi"}, `{"limits":{"cpu":"5m","memory":"1Gi"},"requests":{"cpu":"5m","memory":"1Gi"}}`},
+		{guaranteed("4", "4Gi"), ResourceAmounts{Request: "50m"}, ResourceAmounts{Limit: "200Mi"}, `{"limits":{"cpu":"50m","memory":"200Mi"},"requests":{"cpu":"50m","memory":"200Mi"}}`},
 	} {
 		input, o := cmp.Or(c.input, basic), Options{CPU: c.cpu, Memory: c.memory}
 		first, _ := roundTrip(t, o, input)

@@ -136,11 +136,11 @@ func TestBadOptions(t *testing.T) {
 		"from 1s":                           {ZeroAfter: "-1m"},
 		"expected an image":                 {Image: "a\nb: c"},
 		"cannot be combined":                {Remove: true, Image: "a"},
-		"or the resources":                  {Remove: true, Memory: Allowance{Limit: "64Mi"}},
-		`--sidecar-cpu-request is "fast"`:   {CPU: Allowance{Request: "fast"}},
-		`--sidecar-memory-request is "64m"`: {Memory: Allowance{Request: "64m"}},
-		"even an idle sidecar":              {Memory: Allowance{Limit: "8Mi"}},
-		"is above --sidecar-cpu-limit":      {CPU: Allowance{"1", "500m"}},
+		"or the resources":                  {Remove: true, Memory: ResourceAmounts{Limit: "64Mi"}},
+		`--sidecar-cpu-request is "fast"`:   {CPU: ResourceAmounts{Request: "fast"}},
+		`--sidecar-memory-request is "64m"`: {Memory: ResourceAmounts{Request: "64m"}},
+		"even an idle sidecar":              {Memory: ResourceAmounts{Limit: "8Mi"}},
+		"is above --sidecar-cpu-limit":      {CPU: ResourceAmounts{"1", "500m"}},
 	} {
 		if _, _, err := runOn(o, basic); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: error %v, want %s", o, err, want)

@@ -13,8 +13,8 @@ import (
 // replaces an evicted or deleted pod at once, so a writer would go on beside its successor. A workload with one
 // writer therefore gets no sleep: a refused connection costs less than lost data.
 
-// sleepSeconds is how long the application keeps serving after the sidecar has stopped being ready.
-const sleepSeconds = 5
+// preStopSleepSeconds is how long the application keeps serving after the sidecar has stopped being ready.
+const preStopSleepSeconds = 5
 
 // withHooks returns the containers with the hooks that they should have. repaired is true if it took one away.
 func (w *workload) withHooks(old []*node) (containers []*node, repaired bool) {
@@ -30,7 +30,7 @@ func (w *workload) withHooks(old []*node) (containers []*node, repaired bool) {
 	}
 	for i, c := range old {
 		containers[i] = w.removeHook(c)
-		if sleepOf(containers[i].get("lifecycle", "preStop")) > 0 {
+		if preStopSleepOf(containers[i].get("lifecycle", "preStop")) > 0 {
 			w.warn("keeps the preStop hook of the container %.80q, whose sleep lets it write beside the pod that replaces it: "+
 				"remove the sleep, unless two pods can share the data", c.get("name"))
 		}
@@ -45,7 +45,7 @@ func (w *workload) withHooks(old []*node) (containers []*node, repaired bool) {
 // withDrain makes the sidecar exit at once if an init container writes, because Kubernetes stops that only after it.
 func (w *workload) withDrain(sidecar *node) *node {
 	env := sidecar.get("env").list()
-	if !slices.ContainsFunc(w.nativeSidecars(), w.writesSharedVolume) || len(named(env, contract.ObserverDrainVariable)) > 0 {
+	if !slices.ContainsFunc(w.nativeSidecars(), w.writesSharedVolume) || len(filterByName(env, contract.ObserverDrainVariable)) > 0 {
 		return sidecar
 	}
 	off := mapOf("name", plainString(contract.ObserverDrainVariable), "value", quoted("false"))
@@ -56,7 +56,7 @@ func (w *workload) withDrain(sidecar *node) *node {
 // A hook that the user has changed stays.
 func (w *workload) removeHook(c *node) *node {
 	name := c.get("name").String()
-	if seconds, ours := w.record.PreStop[name]; ours && equal(c.get("lifecycle", "preStop"), hook(seconds)) {
+	if seconds, ours := w.record.PreStop[name]; ours && equal(c.get("lifecycle", "preStop"), preStopHook(seconds)) {
 		lifecycle := c.get("lifecycle").with(w.restore(name+".preStop", nil), "preStop")
 		c = c.with(w.restore(name+".lifecycle", lifecycle), "lifecycle")
 	}
@@ -66,30 +66,30 @@ func (w *workload) removeHook(c *node) *node {
 	return c
 }
 
-func hook(seconds int) *node { return mapOf("sleep", mapOf("seconds", integer(seconds))) }
+func preStopHook(seconds int) *node { return mapOf("sleep", mapOf("seconds", integer(seconds))) }
 
 // hookSeconds returns how long the hooks sleep. The API server rejects a sleep that is longer than the grace
 // period, and the application needs some of that.
 func (w *workload) hookSeconds() int {
 	grace, set := w.pod().get("terminationGracePeriodSeconds").wholeNumber()
-	if !set || grace >= 2*sleepSeconds {
-		return sleepSeconds
+	if !set || grace >= 2*preStopSleepSeconds {
+		return preStopSleepSeconds
 	}
 	w.warn("has a grace period of %d s, so requests may fail when a pod stops: "+
-		"set terminationGracePeriodSeconds to at least %d before you inject", grace, 2*sleepSeconds)
-	if grace <= sleepSeconds {
+		"set terminationGracePeriodSeconds to at least %d before you inject", grace, 2*preStopSleepSeconds)
+	if grace <= preStopSleepSeconds {
 		return grace / 2
 	}
-	return sleepSeconds
+	return preStopSleepSeconds
 }
 
 // addHook returns a container of the application with a preStop hook.
 func (w *workload) addHook(c *node, seconds int) *node {
 	name, existing := c.get("name").String(), c.get("lifecycle", "preStop")
 	if len(existing.entries()) > 0 {
-		if _, ours := w.record.PreStop[name]; !ours && sleepOf(existing) < sleepSeconds {
+		if _, ours := w.record.PreStop[name]; !ours && preStopSleepOf(existing) < preStopSleepSeconds {
 			w.warn("keeps the preStop hook of the container %.80q, which may let it stop while requests still arrive: "+
-				"begin the hook with a sleep of %d seconds", name, sleepSeconds)
+				"begin the hook with a sleep of %d seconds", name, preStopSleepSeconds)
 		}
 		return c
 	}
@@ -97,15 +97,15 @@ func (w *workload) addHook(c *node, seconds int) *node {
 		return c
 	}
 	w.record.PreStop[name] = seconds
-	w.remember(name+".lifecycle", c.get("lifecycle"))
-	w.remember(name+".preStop", existing)
-	return c.with(hook(seconds), "lifecycle", "preStop")
+	w.recordOriginal(name+".lifecycle", c.get("lifecycle"))
+	w.recordOriginal(name+".preStop", existing)
+	return c.with(preStopHook(seconds), "lifecycle", "preStop")
 }
 
 var sleepCommand = regexp.MustCompile(`^(?:\S*sh -\w*c\s+)?(?:\S*/)?sleep (\d+)`)
 
-// sleepOf returns how many seconds a hook evidently waits before it does anything else.
-func sleepOf(preStop *node) int {
+// preStopSleepOf returns how many seconds a hook evidently waits before it does anything else.
+func preStopSleepOf(preStop *node) int {
 	seconds, _ := preStop.get("sleep", "seconds").wholeNumber()
 	if match := sleepCommand.FindStringSubmatch(strings.Join(preStop.get("exec", "command").strings(), " ")); match != nil {
 		seconds, _ = strconv.Atoi(match[1])

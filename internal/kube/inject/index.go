@@ -2,8 +2,8 @@ package inject
 
 import "slices"
 
-// index finds objects without a search, so that the time of a run grows only in proportion to its input.
-type index map[indexKey][]*node
+// objectIndex finds objects without a search, so that the time of a run grows only in proportion to its input.
+type objectIndex map[indexKey][]*node
 
 type indexKey struct{ kind, namespace, term string }
 
@@ -11,7 +11,7 @@ type indexKey struct{ kind, namespace, term string }
 const anyNamespace = "*"
 
 // add files an object under a term, such as its name or a label that it selects.
-func (x index) add(kind, namespace, term string, o *node) {
+func (x objectIndex) add(kind, namespace, term string, o *node) {
 	for _, key := range []indexKey{{kind, namespace, term}, {kind, anyNamespace, term}} {
 		x[key] = append(x[key], o)
 	}
@@ -19,7 +19,7 @@ func (x index) add(kind, namespace, term string, o *node) {
 
 // find returns the objects with one of the terms that may be in a namespace. A namespace that is missing is chosen
 // when the manifests are applied, so it matches all.
-func (x index) find(kind, namespace string, terms ...string) (found []*node) {
+func (x objectIndex) find(kind, namespace string, terms ...string) (found []*node) {
 	namespaces := []string{namespace, ""}
 	if namespace == "" {
 		namespaces = []string{anyNamespace}

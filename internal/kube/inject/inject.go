@@ -23,14 +23,14 @@ const chartVersion = "0.1.0"
 const imageRepository = "ghcr.io/weir-run/fwatchdog"
 
 var (
-	// release matches the version of a release. Those of git describe begin with v, or have no dots.
-	release        = regexp.MustCompile(`^\d+\.\d+\.\d+(-[\w.-]+)?$`)
-	imageReference = regexp.MustCompile(`^[\w\[][\w.:/@\[\]+-]*$`)
+	// releaseVersionPattern matches the version of a release. Those of git describe begin with v, or have no dots.
+	releaseVersionPattern = regexp.MustCompile(`^\d+\.\d+\.\d+(-[\w.-]+)?$`)
+	imageReference        = regexp.MustCompile(`^[\w\[][\w.:/@\[\]+-]*$`)
 )
 
 // DefaultImage returns the image of the sidecar for a version of weir.
 func DefaultImage(version string) string {
-	if !release.MatchString(version) {
+	if !releaseVersionPattern.MatchString(version) {
 		version = chartVersion
 	}
 	return imageRepository + ":" + version
@@ -46,17 +46,17 @@ type Options struct {
 	// BusyWhileConnected is the value of weir/busy-while-connected, if it is not empty.
 	BusyWhileConnected string
 	// CPU and Memory also replace those of an existing sidecar.
-	CPU, Memory Allowance
+	CPU, Memory ResourceAmounts
 	// Only has the names of the workloads to change. If it is empty, all are changed that take no harm.
 	Only []string
 }
 
 func (o Options) check() error {
-	if o.Remove && (o.Image+o.ZeroAfter+o.BusyWhileConnected != "" || cmp.Or(o.CPU, o.Memory) != Allowance{}) {
+	if o.Remove && (o.Image+o.ZeroAfter+o.BusyWhileConnected != "" || cmp.Or(o.CPU, o.Memory) != ResourceAmounts{}) {
 		return errors.New("--remove cannot be combined with --image, --zero-after, --busy-while-connected or the resources of the sidecar")
 	}
 	for _, r := range resources {
-		if err := r.check(o.allowance(r)); err != nil {
+		if err := r.check(o.resourceAmounts(r)); err != nil {
 			return err
 		}
 	}
@@ -83,7 +83,7 @@ type Report struct {
 	Notes []string
 }
 
-func (r *run) notes() (notes []string) {
+func (r *injector) notes() (notes []string) {
 	if len(r.withReplicas) > 0 {
 		notes = append(notes, "remove spec.replicas from "+nameList(r.withReplicas)+", and set "+keyMin+" if you need more than one pod: "+
 			"applying the field undoes weir's scaling, and with Helm 4 an upgrade or rollback fails with a conflict unless it has --force-conflicts")
@@ -117,12 +117,12 @@ func Run(inputs []Input, o Options) (output string, report Report, err error) {
 		return "", Report{}, err
 	}
 	// The first pass only fills the bundle, because what matters to a workload may come after it.
-	survey := &run{surveying: true, bundle: bundle{index: index{}}}
+	survey := &injector{surveying: true, manifestSet: manifestSet{index: objectIndex{}}}
 	if _, err := survey.files(inputs, sources); err != nil {
 		return "", Report{}, err
 	}
 	survey.complete()
-	r := &run{Options: o, bundle: survey.bundle, seen: map[string]bool{}}
+	r := &injector{Options: o, manifestSet: survey.manifestSet, seen: map[string]bool{}}
 	results, err := r.files(inputs, sources)
 	if err != nil {
 		return "", Report{}, err
@@ -199,10 +199,10 @@ func join(files []string) string {
 	return strings.Join(parts, "")
 }
 
-// run is the state of Run.
-type run struct {
+// injector is the state of Run.
+type injector struct {
 	Options
-	bundle
+	manifestSet
 	surveying bool
 	seen      map[string]bool // names of workloads
 	handled   int
@@ -219,7 +219,7 @@ type run struct {
 }
 
 // position returns FILE:LINE for an offset of the current file.
-func (r *run) position(offset int) string {
+func (r *injector) position(offset int) string {
 	offset = max(0, min(offset, len(r.source)-1))
 	if offset < r.counted {
 		r.line -= strings.Count(r.source[offset:r.counted], "\n")
@@ -231,11 +231,11 @@ func (r *run) position(offset int) string {
 }
 
 // files returns the new text of each input.
-func (r *run) files(inputs []Input, sources []string) (results []string, err error) {
+func (r *injector) files(inputs []Input, sources []string) (results []string, err error) {
 	for i, source := range sources {
 		r.name, r.source, r.line, r.counted = inputs[i].Name, strings.TrimPrefix(source, byteOrderMark), 1, 0
 		result, err := r.file()
-		if p, ok := errors.AsType[*problem](err); ok {
+		if p, ok := errors.AsType[*offsetError](err); ok {
 			err = fmt.Errorf("%s: %w", r.position(p.offset), err)
 		}
 		if err != nil {
@@ -250,11 +250,11 @@ func (r *run) files(inputs []Input, sources []string) (results []string, err err
 }
 
 // warnAt adds a warning for an offset of the current document.
-func (r *run) warnAt(offset int, format string, args ...any) {
+func (r *injector) warnAt(offset int, format string, args ...any) {
 	r.warnings = append(r.warnings, r.position(r.document.offset+offset)+": "+fmt.Sprintf(format, args...))
 }
 
-func (r *run) file() (string, error) {
+func (r *injector) file() (string, error) {
 	newline := "\n"
 	if strings.HasSuffix(r.source[:lineEnd(r.source, 0)], "\r\n") {
 		newline = "\r\n"
@@ -271,7 +271,7 @@ func (r *run) file() (string, error) {
 	var edits []edit
 	for _, d := range documents {
 		result, err := r.edit(d, newline)
-		if p, ok := errors.AsType[*problem](err); ok {
+		if p, ok := errors.AsType[*offsetError](err); ok {
 			p.offset += d.offset
 		}
 		if err != nil {
@@ -283,10 +283,10 @@ func (r *run) file() (string, error) {
 }
 
 // edit returns the new text of a document.
-func (r *run) edit(d document, newline string) (string, error) {
+func (r *injector) edit(d document, newline string) (string, error) {
 	r.document, r.adopted = d, nil
 	old, err := d.parse()
-	if p, ok := errors.AsType[*problem](err); ok && d.evidentlyOther() {
+	if p, ok := errors.AsType[*offsetError](err); ok && d.clearlyHasNoWorkload() {
 		r.warnAt(p.offset, "the object is unchanged, and was not read: %v", err)
 		return d.text, nil
 	}
@@ -295,14 +295,14 @@ func (r *run) edit(d document, newline string) (string, error) {
 	}
 	isOperation := func(n *node) bool { return n.get("op") != nil } // of a JSON patch
 	if old.kind != mapping && (old.kind != list || len(filter(old.items, isOperation)) < len(old.items)) {
-		return "", problemAt(old.start, "found %s, expected a Kubernetes object with apiVersion and kind", old.kind)
+		return "", errorAt(old.start, "found %s, expected a Kubernetes object with apiVersion and kind", old.kind)
 	}
 	want, err := r.object(old, "", "")
 	if err != nil || want == old {
 		return d.text, err
 	}
 	result, err := rewrite(d, old, want, newline)
-	return strings.ReplaceAll(adoptions(r.adopted, d), "\n", newline) + result, err
+	return strings.ReplaceAll(adoptionManifests(r.adopted, d), "\n", newline) + result, err
 }
 
 func isWorkload(kind string) bool {
@@ -310,7 +310,7 @@ func isWorkload(kind string) bool {
 }
 
 // object returns the new value of an object. The items of a typed list may lack apiVersion and kind.
-func (r *run) object(o *node, apiVersion, kind string) (*node, error) {
+func (r *injector) object(o *node, apiVersion, kind string) (*node, error) {
 	apiVersion, kind = cmp.Or(o.get("apiVersion").String(), apiVersion), cmp.Or(o.get("kind").String(), kind)
 	itemKind, isList := strings.CutSuffix(kind, "List")
 	switch {
@@ -328,9 +328,9 @@ func (r *run) object(o *node, apiVersion, kind string) (*node, error) {
 		}
 		return o.with(o.get("items").withItems(items), "items"), nil
 	case isWorkload(kind):
-		return (&workload{run: r, node: o, kind: kind, name: nameOf(o)}).change(apiVersion)
+		return (&workload{injector: r, node: o, kind: kind, name: nameOf(o)}).change(apiVersion)
 	case r.surveying:
-		r.bundle.add(kind, o)
+		r.manifestSet.add(kind, o)
 	case apiVersion == "apps/v1" && !slices.Contains([]string{"DaemonSet", "ReplicaSet", "ControllerRevision"}, kind):
 		r.warnAt(o.start, "the object is unchanged: its kind is %.80q, expected Deployment or StatefulSet", kind)
 	}
@@ -339,10 +339,10 @@ func (r *run) object(o *node, apiVersion, kind string) (*node, error) {
 
 // change returns the new value of a workload. One that stays as it is need not be valid.
 func (w *workload) change(apiVersion string) (*node, error) {
-	patch := w.whyPatch()
+	patch := w.partialObjectReason()
 	switch group, _, _ := strings.Cut(apiVersion, "/"); {
 	case apiVersion == "" && patch == "":
-		return nil, problemAt(w.node.start, "the %s has no apiVersion, expected apps/v1", w.kind)
+		return nil, errorAt(w.node.start, "the %s has no apiVersion, expected apps/v1", w.kind)
 	case apiVersion != "apps/v1" && apiVersion != "":
 		if group == "apps" || group == "extensions" || group == "v1" {
 			w.warn("is unchanged: its apiVersion is %.80q, expected apps/v1", apiVersion)
@@ -372,7 +372,7 @@ func (w *workload) change(apiVersion string) (*node, error) {
 // inject returns the workload with the sidecar, unless that would harm it and the user has not chosen it.
 func (w *workload) inject() (*node, error) {
 	harm := w.zeroBlocker()
-	if harm != "" && !w.isRequestedByUser() && len(w.applications()) > 0 {
+	if harm != "" && !w.isRequestedByUser() && len(w.appContainers()) > 0 {
 		w.warn("is left out: %s; to inject it anyway, name it in --only", harm)
 		return w.node, nil
 	}
@@ -382,7 +382,7 @@ func (w *workload) inject() (*node, error) {
 	if harm != "" {
 		w.warn("is injected, but %s; --remove undoes this", harm)
 	}
-	result := w.add()
-	(&workload{run: w.run, node: result, kind: w.kind, name: w.name}).warnOfRisks()
+	result := w.withInjection()
+	(&workload{injector: w.injector, node: result, kind: w.kind, name: w.name}).warnOfRisks()
 	return result, nil
 }

@@ -9,7 +9,7 @@ import (
 // parseJSON parses one JSON value. The parser of YAML rejects some, such as those with surrogate pairs.
 func parseJSON(source string) (*node, error) {
 	if !json.Valid([]byte(source)) { // this also limits the depth
-		return nil, problemAt(0, "invalid JSON")
+		return nil, errorAt(0, "invalid JSON")
 	}
 	decoder := json.NewDecoder(strings.NewReader(source))
 	decoder.UseNumber()
@@ -20,7 +20,7 @@ func readJSON(decoder *json.Decoder, source string, depth int) (*node, error) {
 	start := len(source) - len(strings.TrimLeft(source[decoder.InputOffset():], " \t\r\n,:"))
 	token, err := decoder.Token()
 	if err != nil {
-		return nil, problemAt(start, "invalid JSON: %v", err)
+		return nil, errorAt(start, "invalid JSON: %v", err)
 	}
 	var n *node
 	switch token := token.(type) {
@@ -34,7 +34,7 @@ func readJSON(decoder *json.Decoder, source string, depth int) (*node, error) {
 		n = &node{kind: null}
 	case json.Delim:
 		var children []*node
-		n = &node{kind: list, flow: true, flaw: tooDeep(start, depth)}
+		n = &node{kind: list, flow: true, flaw: tooDeepError(start, depth)}
 		for decoder.More() {
 			child, err := readJSON(decoder, source, depth+1)
 			if err != nil {
@@ -43,7 +43,7 @@ func readJSON(decoder *json.Decoder, source string, depth int) (*node, error) {
 			children, n.flaw = append(children, child), cmp.Or(n.flaw, child.flaw)
 		}
 		if _, err := decoder.Token(); err != nil {
-			return nil, problemAt(start, "invalid JSON: %v", err)
+			return nil, errorAt(start, "invalid JSON: %v", err)
 		}
 		if token == '[' {
 			n.items = children

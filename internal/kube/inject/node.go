@@ -193,14 +193,14 @@ func mapOf(pairs ...any) *node {
 	return n
 }
 
-// problem is an error at an offset of a document.
-type problem struct {
+// offsetError is an error at an offset of a document.
+type offsetError struct {
 	offset  int
 	message string
 }
 
-func (p *problem) Error() string { return p.message }
+func (p *offsetError) Error() string { return p.message }
 
-func problemAt(offset int, format string, args ...any) error {
-	return &problem{offset, fmt.Sprintf(format, args...)}
+func errorAt(offset int, format string, args ...any) error {
+	return &offsetError{offset, fmt.Sprintf(format, args...)}
 }

@@ -8,8 +8,8 @@ import (
 // keyRecord is the annotation with the record. weir would report a key that begins with weir/ as unknown.
 const keyRecord = "inject.weir/added"
 
-// record is what was added to a workload. Later versions must be able to read it.
-type record struct {
+// injectionRecord is what was added to a workload. Later versions must be able to read it.
+type injectionRecord struct {
 	Sidecar bool `json:"sidecar,omitempty"`
 	// PreStop has the seconds of the hooks, by container.
 	PreStop     map[string]int    `json:"preStop,omitempty"`
@@ -25,7 +25,7 @@ func (w *workload) injected() bool { return w.recordNode().String() != "" }
 
 func (w *workload) readRecord() error {
 	if n := w.recordNode(); w.injected() && json.Unmarshal([]byte(n.value), &w.record) != nil {
-		return problemAt(n.start, "the annotation %s is not what weir inject wrote: restore or delete it", keyRecord)
+		return errorAt(n.start, "the annotation %s is not what weir inject wrote: restore or delete it", keyRecord)
 	}
 	if w.record.PreStop == nil {
 		w.record.PreStop = map[string]int{}
@@ -39,17 +39,17 @@ func (w *workload) readRecord() error {
 	return nil
 }
 
-func (r record) String() string {
+func (r injectionRecord) String() string {
 	encoded, _ := json.Marshal(r) // it cannot fail for these types
 	return string(encoded)
 }
 
-// remember records a value that is about to be replaced or filled, unless it is missing or has fields.
-func (w *workload) remember(name string, old *node) {
+// recordOriginal records a value that is about to be replaced or filled, unless it is missing or has fields.
+func (w *workload) recordOriginal(name string, old *node) {
 	if old == nil || isBlock(old) {
 		return
 	}
-	spelling := style{}.inline(old)
+	spelling := renderStyle{}.inline(old)
 	if written := w.document.text[old.start:old.end]; old.kind != mapping && equal(parseScalar(written), old) {
 		spelling = written
 	}
@@ -73,7 +73,7 @@ func (w *workload) restore(name string, now *node) *node {
 
 // parseScalar returns the string or null that is spelled so on one line, or else nil.
 func parseScalar(spelling string) *node {
-	if strings.ContainsAny(spelling, breaks) {
+	if strings.ContainsAny(spelling, lineBreaks) {
 		return nil
 	}
 	parsed, _ := parseYAML("value: " + spelling + "\n")

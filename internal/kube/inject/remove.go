@@ -42,11 +42,11 @@ func (w *workload) remove() (*node, error) {
 	if replicas, set := w.node.get("spec", "replicas").wholeNumber(); set && replicas == 0 {
 		w.warn("has 0 replicas: weir gives them back if it has scaled it to zero and still runs; otherwise use kubectl scale")
 	}
-	return w.applicable(result), nil
+	return w.prepareForApply(result), nil
 }
 
-// applicable prepares a result that lacks parts of the workload for kubectl apply.
-func (w *workload) applicable(result *node) *node {
+// prepareForApply prepares a result that lacks parts of the workload for kubectl apply.
+func (w *workload) prepareForApply(result *node) *node {
 	if w.needsAdoption() {
 		w.warn("is printed twice, first unchanged, because kubectl apply only removes what it has applied before")
 		w.adopted = append(w.adopted, w.node)
@@ -66,10 +66,10 @@ func (w *workload) needsAdoption() bool {
 	return stored && !w.node.get("metadata", "resourceVersion").absent() && !equal(applied.get(annotationsPath...).get(keyRecord), w.recordNode())
 }
 
-// adoptions returns the text of objects, to be put before the document d.
-func adoptions(objects []*node, d document) string {
+// adoptionManifests returns the text of objects, to be put before the document d.
+func adoptionManifests(objects []*node, d document) string {
 	var b strings.Builder
-	s := style{json: d.json, step: "  "}
+	s := renderStyle{json: d.json, step: "  "}
 	for _, o := range objects {
 		if d.json {
 			b.WriteString(s.indented(o, "") + "\n")

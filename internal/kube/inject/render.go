@@ -9,8 +9,8 @@ import (
 	"unicode"
 )
 
-// style is how new values are written.
-type style struct {
+// renderStyle is how new values are written.
+type renderStyle struct {
 	json bool
 	// step is the indentation of a nested mapping, and listStep that of the dashes of a list.
 	step, listStep string
@@ -23,7 +23,7 @@ var (
 )
 
 // inline returns a value on one line.
-func (s style) inline(n *node) string {
+func (s renderStyle) inline(n *node) string {
 	var parts []string
 	switch {
 	case n.kind == list:
@@ -48,7 +48,7 @@ func (s style) inline(n *node) string {
 	return quote(n.value)
 }
 
-func (s style) key(f field) string {
+func (s renderStyle) key(f field) string {
 	_, isBoolean := booleans[f.name]
 	typed := f.key != nil && (f.key.kind == boolean || f.key.kind == number) // in quotes, on or 010 would be another key
 	if !s.json && (typed || safeKey.MatchString(f.name) && !isBoolean && !strings.EqualFold(f.name, "null")) {
@@ -78,7 +78,7 @@ func quote(s string) string {
 }
 
 // indented returns a value in brackets. JSON has a line for each entry.
-func (s style) indented(n *node, indent string) string {
+func (s renderStyle) indented(n *node, indent string) string {
 	line := s.inline(n)
 	var b bytes.Buffer
 	if !s.json || json.Indent(&b, []byte(line), indent, s.step) != nil {
@@ -90,7 +90,7 @@ func (s style) indented(n *node, indent string) string {
 func isBlock(n *node) bool { return len(n.fields)+len(n.items) > 0 }
 
 // block returns the lines of a mapping or list that is not empty.
-func (s style) block(n *node, indent string) string {
+func (s renderStyle) block(n *node, indent string) string {
 	var b strings.Builder
 	for _, f := range n.fields {
 		b.WriteString(indent + s.key(f) + ":")

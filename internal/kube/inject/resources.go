@@ -13,8 +13,8 @@ import (
 // Amounts are in thousandths of a core or a byte, and 0 if they are not set.
 const mebibyte = 1000 << 20
 
-// Allowance is the request and the limit of the sidecar for one resource, as quantities. Empty ones get defaults.
-type Allowance struct{ Request, Limit string }
+// ResourceAmounts is the request and the limit of the sidecar for one resource, as quantities. Empty ones get defaults.
+type ResourceAmounts struct{ Request, Limit string }
 
 // resource has the defaults of the sidecar for CPU or memory.
 type resource struct {
@@ -35,8 +35,8 @@ var (
 	units    = map[string]float64{"m": 1, "": 1e3, "k": 1e6, "M": 1e9, "G": 1e12, "T": 1e15, "Ki": 1000 << 10, "Mi": 1000 << 20, "Gi": 1000 << 30, "Ti": 1000 << 40}
 )
 
-// amount returns a quantity in thousandths, so that 0.5 equals 500m, or 0 if it is invalid.
-func amount(text string) int64 {
+// parseMilliQuantity returns a quantity in thousandths, so that 0.5 equals 500m, or 0 if it is invalid.
+func parseMilliQuantity(text string) int64 {
 	match := quantity.FindStringSubmatch(text)
 	if match == nil {
 		return 0
@@ -45,7 +45,7 @@ func amount(text string) int64 {
 	return int64(min(f*units[match[2]]+0.5, 1<<56))
 }
 
-func format(n int64) string {
+func formatMilliQuantity(n int64) string {
 	switch {
 	case n%mebibyte == 0:
 		return fmt.Sprint(n/mebibyte, "Mi")
@@ -57,33 +57,33 @@ func format(n int64) string {
 
 func (r resource) flag(part string) string { return "--sidecar-" + r.name + "-" + part }
 
-func (o Options) allowance(r resource) Allowance {
-	return map[string]Allowance{"cpu": o.CPU, "memory": o.Memory}[r.name]
+func (o Options) resourceAmounts(r resource) ResourceAmounts {
+	return map[string]ResourceAmounts{"cpu": o.CPU, "memory": o.Memory}[r.name]
 }
 
-func (r resource) check(a Allowance) error {
+func (r resource) check(a ResourceAmounts) error {
 	for _, f := range [][2]string{{"request", a.Request}, {"limit", a.Limit}} {
-		if f[1] != "" && amount(f[1]) < r.step {
-			return fmt.Errorf("%s is %q, expected an amount such as %s", r.flag(f[0]), f[1], format(r.limit))
+		if f[1] != "" && parseMilliQuantity(f[1]) < r.step {
+			return fmt.Errorf("%s is %q, expected an amount such as %s", r.flag(f[0]), f[1], formatMilliQuantity(r.limit))
 		}
 	}
-	if a.Limit != "" && amount(a.Limit) <= r.idle {
-		return fmt.Errorf("%s is %q, but even an idle sidecar needs more than %s", r.flag("limit"), a.Limit, format(r.idle))
+	if a.Limit != "" && parseMilliQuantity(a.Limit) <= r.idle {
+		return fmt.Errorf("%s is %q, but even an idle sidecar needs more than %s", r.flag("limit"), a.Limit, formatMilliQuantity(r.idle))
 	}
-	if a.Limit != "" && amount(a.Request) > amount(a.Limit) {
+	if a.Limit != "" && parseMilliQuantity(a.Request) > parseMilliQuantity(a.Limit) {
 		return fmt.Errorf("%s is above %s", r.flag("request"), r.flag("limit"))
 	}
 	return nil
 }
 
-// of returns the sum of the requests of containers, and that of their limits. Each is 0 unless all have one.
-func (r resource) of(containers ...*node) (request, limit int64) {
+// sumOf returns the sum of the requests of containers, and that of their limits. Each is 0 unless all have one.
+func (r resource) sumOf(containers ...*node) (request, limit int64) {
 	allRequest, allLimit := true, true
 	for _, c := range containers {
 		most := c.get("resources", "limits", r.name)
 		least := cmp.Or(c.get("resources", "requests", r.name), most)
-		request, allRequest = request+amount(least.String()), allRequest && !least.absent()
-		limit, allLimit = limit+amount(most.String()), allLimit && !most.absent()
+		request, allRequest = request+parseMilliQuantity(least.String()), allRequest && !least.absent()
+		limit, allLimit = limit+parseMilliQuantity(most.String()), allLimit && !most.absent()
 	}
 	if !allRequest {
 		request = 0
@@ -102,12 +102,12 @@ func (w *workload) defaultResources() *node {
 		return nil // it shares those of the pod, which its own might exceed
 	}
 	guaranteed := !slices.ContainsFunc(resources, func(r resource) bool {
-		request, limit := r.of(w.allContainers()...)
+		request, limit := r.sumOf(w.allContainers()...)
 		return limit == 0 || request != limit
 	})
 	var result *node
 	for _, r := range resources {
-		application, _ := r.of(w.running()...)
+		application, _ := r.sumOf(w.longRunningContainers()...)
 		request, limit := r.request, r.limit
 		if guaranteed {
 			request = min(max(application/20/r.step*r.step, r.leastLimit), r.limit)
@@ -115,9 +115,9 @@ func (w *workload) defaultResources() *node {
 		} else if application > 0 {
 			request = min(max(application/10/r.step*r.step, r.leastRequest), r.request)
 		}
-		result = result.with(plainString(format(request)), "requests", r.name)
-		if _, limited := r.of(w.allContainers()...); limited > 0 || r.name == "memory" {
-			result = result.with(plainString(format(limit)), "limits", r.name)
+		result = result.with(plainString(formatMilliQuantity(request)), "requests", r.name)
+		if _, limited := r.sumOf(w.allContainers()...); limited > 0 || r.name == "memory" {
+			result = result.with(plainString(formatMilliQuantity(limit)), "limits", r.name)
 		}
 	}
 	return result
@@ -127,15 +127,15 @@ func (w *workload) defaultResources() *node {
 // the other follows if the two were equal, or if the request would exceed the limit.
 func (o Options) withResources(sidecar *node) *node {
 	for _, r := range resources {
-		request, limit := r.of(sidecar)
-		a := o.allowance(r)
-		if a.Limit == "" && limit > 0 && (request == limit || amount(a.Request) > limit) {
+		request, limit := r.sumOf(sidecar)
+		a := o.resourceAmounts(r)
+		if a.Limit == "" && limit > 0 && (request == limit || parseMilliQuantity(a.Request) > limit) {
 			a.Limit = a.Request
-		} else if a.Request == "" && request > 0 && (request == limit || request > amount(a.Limit)) {
+		} else if a.Request == "" && request > 0 && (request == limit || request > parseMilliQuantity(a.Limit)) {
 			a.Request = a.Limit
 		}
 		for _, f := range [][2]string{{"requests", a.Request}, {"limits", a.Limit}} {
-			if f[1] != "" && amount(f[1]) != amount(sidecar.get("resources", f[0], r.name).String()) {
+			if f[1] != "" && parseMilliQuantity(f[1]) != parseMilliQuantity(sidecar.get("resources", f[0], r.name).String()) {
 				sidecar = sidecar.with(quoted(f[1]), "resources", f[0], r.name)
 			}
 		}
@@ -148,11 +148,11 @@ func (w *workload) warnOfLimitRanges(sidecar *node) {
 	for _, limitRange := range w.relatedObjects("LimitRange", "") {
 		var flags []string
 		for _, r := range resources {
-			if request, limit, fits := w.fit(r, sidecar, limitRange); !fits && limit < r.leastLimit {
-				flags = []string{"room for " + format(r.leastLimit) + " of " + r.name + " to its max"}
+			if request, limit, fits := w.fitLimitRange(r, sidecar, limitRange); !fits && limit < r.leastLimit {
+				flags = []string{"room for " + formatMilliQuantity(r.leastLimit) + " of " + r.name + " to its max"}
 				break
 			} else if !fits {
-				flags = append(flags, r.flag("request")+"="+format(request), r.flag("limit")+"="+format(limit))
+				flags = append(flags, r.flag("request")+"="+formatMilliQuantity(request), r.flag("limit")+"="+formatMilliQuantity(limit))
 			}
 		}
 		if len(flags) > 0 {
@@ -161,19 +161,19 @@ func (w *workload) warnOfLimitRanges(sidecar *node) {
 	}
 }
 
-// fit reports whether a LimitRange admits the sidecar, and returns amounts that it admits.
-func (w *workload) fit(r resource, sidecar, limitRange *node) (request, limit int64, fits bool) {
-	request, limit = r.of(sidecar)
+// fitLimitRange reports whether a LimitRange admits the sidecar, and returns amounts that it admits.
+func (w *workload) fitLimitRange(r resource, sidecar, limitRange *node) (request, limit int64, fits bool) {
+	request, limit = r.sumOf(sidecar)
 	least, most, ratio := int64(0), int64(math.MaxInt64), 0.0
 	for _, l := range append([]*node{limitRange}, w.relatedObjects("LimitRange", "")...) { // the defaults of all apply
 		for _, item := range l.get("spec", "limits").list() {
-			get := func(key string) int64 { return amount(item.get(key, r.name).String()) }
+			get := func(key string) int64 { return parseMilliQuantity(item.get(key, r.name).String()) }
 			kind := item.get("type").String()
 			if kind == "Container" {
 				limit = cmp.Or(limit, get("default"), get("max"))
 				request = cmp.Or(request, get("defaultRequest"), get("default"), get("max"), get("min"))
 			}
-			if _, others := r.of(w.running()...); l == limitRange && kind == "Pod" && 0 < others && others <= get("max") {
+			if _, others := r.sumOf(w.longRunningContainers()...); l == limitRange && kind == "Pod" && 0 < others && others <= get("max") {
 				most = min(most, get("max")-others)
 			} else if l == limitRange && kind == "Container" {
 				least, most, ratio = get("min"), min(most, cmp.Or(get("max"), most)), float64(get("maxLimitRequestRatio"))/1000
@@ -191,29 +191,29 @@ func (w *workload) fit(r resource, sidecar, limitRange *node) (request, limit in
 }
 
 const (
-	// usualTarget is the utilization in percent of an HPA without metrics, and is assumed for one that is not in the input.
-	usualTarget = 80
-	// tolerance is how far above its target an HPA begins to add pods.
-	tolerance = 1.1
+	// defaultHPAUtilization is the utilization in percent of an HPA without metrics, and is assumed for one that is not in the input.
+	defaultHPAUtilization = 80
+	// hpaTolerance is how far above its target an HPA begins to add pods.
+	hpaTolerance = 1.1
 )
 
 // warnOfHPAUtilization warns if the application at its limit makes an HPA add pods without the sidecar, but not with it.
 func (w *workload) warnOfHPAUtilization(sidecar *node) {
 	hpas := w.relatedObjects("HorizontalPodAutoscaler", w.kind+"/"+w.name)
 	for _, r := range resources {
-		who, target := "an HPA", usualTarget
+		who, target := "an HPA", defaultHPAUtilization
 		if len(hpas) > 0 {
 			who, target = fmt.Sprintf("the HPA %.253q", nameOf(hpas[0])), r.target(hpas[0].get("spec"))
 		} else if w.mayHoldData() {
 			return // such workloads rarely have one
 		}
-		request, limit := r.of(w.running()...)
-		own, _ := r.of(sidecar)
+		request, limit := r.sumOf(w.longRunningContainers()...)
+		own, _ := r.sumOf(sidecar)
 		if request == 0 || limit == 0 || !w.pod().get("resources", "requests", r.name).absent() {
 			continue
 		}
 		before, after := math.Floor(100*float64(limit)/float64(request)), math.Floor(100*float64(limit+r.idle)/float64(request+own))
-		if threshold := tolerance * float64(target); before > threshold && after <= threshold {
+		if threshold := hpaTolerance * float64(target); before > threshold && after <= threshold {
 			w.warn("uses at most %.0f %% of the %s that it requests with the sidecar, so %s with a target of %d %% would never add a pod: "+
 				"give the HPA a metric of the type ContainerResource, or lower its target or %s", after, r.name, who, target, r.flag("request"))
 		}
@@ -224,7 +224,7 @@ func (w *workload) warnOfHPAUtilization(sidecar *node) {
 func (r resource) target(spec *node) int {
 	metrics := spec.get("metrics").list()
 	if len(metrics) == 0 && r.name == "cpu" {
-		return cmp.Or(spec.get("targetCPUUtilizationPercentage").int(), usualTarget)
+		return cmp.Or(spec.get("targetCPUUtilizationPercentage").int(), defaultHPAUtilization)
 	}
 	for _, m := range metrics {
 		if m.get("resource", "name").String() == r.name {

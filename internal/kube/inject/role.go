@@ -13,34 +13,34 @@ import (
 
 // What a workload is for: a server, a database or broker, a worker, or a controller.
 
-// words matches a name that has one of the alternatives as a whole word.
-func words(alternatives ...string) *regexp.Regexp {
+// wholeWordPattern matches a name that has one of the alternatives as a whole word.
+func wholeWordPattern(alternatives ...string) *regexp.Regexp {
 	return regexp.MustCompile(`(?i)(^|[^a-z])(` + strings.Join(alternatives, "|") + `)([^a-z]|$)`)
 }
 
 var (
-	httpPortName = words(kubespec.HTTPPorts...)
+	httpPortName = wholeWordPattern(kubespec.HTTPPorts...)
 	httpPorts    = []int{80, 443, 3000, 5000, 8000, 8080, 8443, 50051}
-	// auxiliaryName matches the ports that are not for the application's clients.
-	auxiliaryName = words(slices.Concat(kubespec.AuxiliaryPorts, kubespec.DoubtfulPorts)...)
+	// auxiliaryPortPattern matches the ports that are not for the application's clients.
+	auxiliaryPortPattern = wholeWordPattern(slices.Concat(kubespec.AuxiliaryPorts, kubespec.LikelyAuxiliaryPorts)...)
 
-	// dataPorts are those of MySQL, PostgreSQL, SQL Server, Oracle, Redis, Memcached, MongoDB, Cassandra, CouchDB,
+	// databasePorts are those of MySQL, PostgreSQL, SQL Server, Oracle, Redis, Memcached, MongoDB, Cassandra, CouchDB,
 	// CockroachDB, Neo4j, Elasticsearch, etcd, ZooKeeper, AMQP, MQTT, ActiveMQ, Kafka and NATS.
-	dataPorts    = []int{3306, 5432, 1433, 1521, 6379, 11211, 27017, 9042, 5984, 26257, 7687, 9200, 2379, 2181, 5672, 5671, 1883, 8883, 61616, 9092, 4222}
-	dataPortName = regexp.MustCompile(`^(tcp-)?(` + dataProducts + `|amqps?|mqtts?|memcache)$`)
-	// dataImage matches the last part of an image's name. Only editions may surround the product, because
+	databasePorts       = []int{3306, 5432, 1433, 1521, 6379, 11211, 27017, 9042, 5984, 26257, 7687, 9200, 2379, 2181, 5672, 5671, 1883, 8883, 61616, 9092, 4222}
+	databasePortPattern = regexp.MustCompile(`^(tcp-)?(` + databaseProducts + `|amqps?|mqtts?|memcache)$`)
+	// databaseImagePattern matches the last part of an image's name. Only editions may surround the product, because
 	// kafka-consumer or mongo-express is a client.
-	dataImage = regexp.MustCompile(`^((cp|eclipse|apache|percona|docker)-)?(` + dataProducts + `)` +
+	databaseImagePattern = regexp.MustCompile(`^((cp|eclipse|apache|percona|docker)-)?(` + databaseProducts + `)` +
 		`(-?(\d+|server|stack|cluster|ha|galera|repmgr|sharded|community|enterprise|ce|oss|classic|artemis|alpine|native|streaming))*$`)
-	// relayImage matches programs that have the port of a database, but not its data.
-	relayImage = regexp.MustCompile(`proxy|bouncer|pgpool|pgcat|router|envoy|tunnel|socat|exporter`)
+	// dbProxyImagePattern matches programs that have the port of a database, but not its data.
+	dbProxyImagePattern = regexp.MustCompile(`proxy|bouncer|pgpool|pgcat|router|envoy|tunnel|socat|exporter`)
 
 	controllerFlag = regexp.MustCompile(`(^|\s)--?((enable-)?leader-elect|election-id)`)
-	// discovered are the resources that ordinary servers watch for their settings and their peers.
-	discovered = []string{"configmaps", "secrets", "pods", "services", "endpoints", "endpointslices"}
+	// discoveryResources are the resources that ordinary servers watch for their settings and their peers.
+	discoveryResources = []string{"configmaps", "secrets", "pods", "services", "endpoints", "endpointslices"}
 )
 
-const dataProducts = `postgres(ql)?|postgis|pgvector|timescaledb|spilo|mysql|mariadb|percona|mssql|cockroach(db)?|clickhouse|influxdb|` +
+const databaseProducts = `postgres(ql)?|postgis|pgvector|timescaledb|spilo|mysql|mariadb|percona|mssql|cockroach(db)?|clickhouse|influxdb|` +
 	`mongo(db)?|cassandra|scylla(db)?|couchdb|couchbase|neo4j|arangodb|elasticsearch|opensearch|solr|meilisearch|qdrant|minio|` +
 	`redis|valkey|keydb|dragonfly|memcached|etcd|zookeeper|rabbitmq|kafka|redpanda|nats|pulsar|activemq|mosquitto|emqx`
 
@@ -63,32 +63,32 @@ func clientPorts(c *node) []*node {
 	return filter(c.get("ports").list(), func(port *node) bool {
 		name, n := port.get("name").String(), port.get("containerPort").int()
 		admission := strings.Contains(name, "webhook") && n%1000 == 443 || n == 10250
-		return isTCP(port) && !auxiliaryName.MatchString(name) && !admission && !strings.HasSuffix(imageName(c), "exporter")
+		return isTCP(port) && !auxiliaryPortPattern.MatchString(name) && !admission && !strings.HasSuffix(imageName(c), "exporter")
 	})
 }
 
-func hasDataPort(c *node) bool {
+func hasDatabasePort(c *node) bool {
 	return slices.ContainsFunc(clientPorts(c), func(port *node) bool {
 		name, n := port.get("name").String(), port.get("containerPort").int()
-		return dataPortName.MatchString(name) || slices.Contains(dataPorts, n) && (n == 9200 || !httpPortName.MatchString(name))
+		return databasePortPattern.MatchString(name) || slices.Contains(databasePorts, n) && (n == 9200 || !httpPortName.MatchString(name))
 	})
 }
 
 // databases returns the containers that are databases or brokers.
 func (w *workload) databases() []*node {
-	all := w.running()
+	all := w.longRunningContainers()
 	return filter(all, func(c *node) bool {
 		// A further container with a command and without ports only uses the tools of the image, as for a backup.
 		tool := c != all[0] && !c.get("command").absent() && len(clientPorts(c)) == 0
-		return dataImage.MatchString(imageName(c)) && !tool || hasDataPort(c) && !relayImage.MatchString(imageName(c))
+		return databaseImagePattern.MatchString(imageName(c)) && !tool || hasDatabasePort(c) && !dbProxyImagePattern.MatchString(imageName(c))
 	})
 }
 
 // hasSessions reports whether clients keep connections to the workload that must not be cut while they are idle.
 // A proxy for a database has such clients too, unless it is only a sidecar.
 func (w *workload) hasSessions() bool {
-	others := filter(w.running(), func(c *node) bool { return !hasDataPort(c) && len(clientPorts(c)) > 0 })
-	return len(w.databases()) > 0 || len(others) == 0 && slices.ContainsFunc(w.applications()[:1], hasDataPort)
+	others := filter(w.longRunningContainers(), func(c *node) bool { return !hasDatabasePort(c) && len(clientPorts(c)) > 0 })
+	return len(w.databases()) > 0 || len(others) == 0 && slices.ContainsFunc(w.appContainers()[:1], hasDatabasePort)
 }
 
 // servesHTTP looks for signs of HTTP or gRPC. The exporter beside another server is none.
@@ -112,11 +112,11 @@ func (w *workload) wakeProblem() string {
 	forClients := func(port *node) bool {
 		return port.get("containerPort").int() != scraped || scraped <= 9000 || httpPortName.MatchString(port.get("name").String())
 	}
-	switch controller := w.whyController(); {
+	switch controller := w.controllerEvidence(); {
 	case !isDatabase && controller != "":
 		return "its work would stop at zero, because " + controller
 	case len(w.allServices) == 0: // its Service may be elsewhere, and declaring ports is optional
-		if !isDatabase && !slices.ContainsFunc(w.running(), func(c *node) bool { return slices.ContainsFunc(clientPorts(c), forClients) }) {
+		if !isDatabase && !slices.ContainsFunc(w.longRunningContainers(), func(c *node) bool { return slices.ContainsFunc(clientPorts(c), forClients) }) {
 			return "the input has no Services, and it declares no TCP port for clients: add its Service to the input, to show that it has callers"
 		}
 	case len(services) == 0:
@@ -139,21 +139,21 @@ func (w *workload) isForClients(service *node) bool {
 		isTarget := func(p *node) bool {
 			return p.get("name").String() == target || p.get("containerPort").String() == target
 		}
-		for _, c := range w.running() {
+		for _, c := range w.longRunningContainers() {
 			if slices.ContainsFunc(c.get("ports").list(), isTarget) && !slices.ContainsFunc(clientPorts(c), isTarget) {
 				return false
 			}
 		}
-		return isTCP(port) && !auxiliaryName.MatchString(port.get("name").String())
+		return isTCP(port) && !auxiliaryPortPattern.MatchString(port.get("name").String())
 	})
 }
 
-// whyController returns the sign that the workload has work without clients, whatever ports it has, or "".
-func (w *workload) whyController() string {
+// controllerEvidence returns the sign that the workload has work without clients, whatever ports it has, or "".
+func (w *workload) controllerEvidence() string {
 	if component := w.podLabels().get("app.kubernetes.io/component").String(); slices.Contains([]string{"controller", "operator", "worker"}, component) {
 		return "its labels call it the " + component
 	}
-	for _, c := range w.applications() {
+	for _, c := range w.appContainers() {
 		if flag := controllerFlag.FindString(strings.Join(slices.Concat(c.get("command").strings(), c.get("args").strings()), " ")); flag != "" {
 			return "it has the flag " + strings.TrimSpace(flag) + " of Kubernetes controllers"
 		}
@@ -166,7 +166,7 @@ func (w *workload) whyController() string {
 	for _, rule := range w.permissions() {
 		verbs := rule.get("verbs").strings()
 		for _, r := range rule.get("resources").strings() {
-			if r == "leases" || (slices.Contains(verbs, "watch") || slices.Contains(verbs, "*")) && !slices.Contains(discovered, r) && !strings.Contains(r, "/") {
+			if r == "leases" || (slices.Contains(verbs, "watch") || slices.Contains(verbs, "*")) && !slices.Contains(discoveryResources, r) && !strings.Contains(r, "/") {
 				return fmt.Sprintf("its service account has a controller's rights for %.80q", r)
 			}
 		}

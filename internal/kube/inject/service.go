@@ -7,7 +7,7 @@ import (
 
 // Which Services lead to a workload, and whether weir can use them.
 
-func (b *bundle) servicesOf(namespace string, podLabels *node) []*node {
+func (b *manifestSet) servicesOf(namespace string, podLabels *node) []*node {
 	return filter(b.index.find("Service", namespace, labelTerms(podLabels)...), func(s *node) bool { return hasLabels(podLabels, s.get("spec", "selector")) })
 }
 
@@ -32,7 +32,7 @@ func checkService(s *node) kubespec.Verdict {
 }
 
 // checkServices sets the verdicts.
-func (b *bundle) checkServices() {
+func (b *manifestSet) checkServices() {
 	selected := map[*node][]string{}
 	seen := map[[3]string]bool{} // the input may have a workload twice
 	for _, w := range b.workloads {
@@ -45,7 +45,7 @@ func (b *bundle) checkServices() {
 	}
 	b.verdicts = map[*node]kubespec.Verdict{}
 	for _, s := range b.allServices {
-		b.verdicts[s] = checkService(s).Selecting(selected[s])
+		b.verdicts[s] = checkService(s).WithSelectedWorkloads(selected[s])
 	}
 }
 
@@ -63,6 +63,6 @@ func (w *workload) serviceBlocker(setting string) string {
 			verdicts = append(verdicts, v)
 		}
 	}
-	_, blocker := kubespec.Combine(verdicts)
+	_, blocker := kubespec.CombineVerdicts(verdicts)
 	return blocker.String()
 }

@@ -44,7 +44,7 @@ func TestNoClaimWithoutServices(t *testing.T) {
 
 // A label that all workloads share must not make each of them look at all Services.
 func TestServicesAreFoundWithoutSearch(t *testing.T) {
-	b := bundle{index: index{}}
+	b := manifestSet{index: objectIndex{}}
 	for i := range 100 {
 		labels := mapOf("release", plainString("shop"), "app", plainString(fmt.Sprint("app", i)))
 		b.workloads = append(b.workloads, workloadLabels{labels: labels})

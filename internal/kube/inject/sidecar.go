@@ -31,7 +31,7 @@ func (w *workload) sidecar(reference string) *node {
 	}
 	// Otherwise the pod would be ready, and get calls, before the application listens.
 	ready := contract.ReadyPath
-	if slices.ContainsFunc(w.applications(), func(c *node) bool { return c.get("readinessProbe").absent() }) {
+	if slices.ContainsFunc(w.appContainers(), func(c *node) bool { return c.get("readinessProbe").absent() }) {
 		ready += "?" + contract.ObserverAwaitQuery
 	}
 	return mapOf(

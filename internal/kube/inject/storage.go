@@ -14,11 +14,11 @@ import (
 // Where a workload keeps data, and whether that outlives its pods.
 
 var (
-	dataName    = words(`data|(pg|app|user)data|datadir|db|database|sqlite|storage|store|state|uploads?|media|files|mnesia`)
-	scratchName = words(`te?mp|tmp(fs|dir)|scratch|work-?dir|caches?|run|pids?|locks?|sock(et)?s?|uds|ipc|cloudsql|shm|logs?|etc|conf(ig)?|configdb|` +
+	dataVolumePattern    = wholeWordPattern(`data|(pg|app|user)data|datadir|db|database|sqlite|storage|store|state|uploads?|media|files|mnesia`)
+	scratchVolumePattern = wholeWordPattern(`te?mp|tmp(fs|dir)|scratch|work-?dir|caches?|run|pids?|locks?|sock(et)?s?|uds|ipc|cloudsql|shm|logs?|etc|conf(ig)?|configdb|` +
 		`certs?|tls|ssl|secrets?|tokens?|keys|bin|plugins|static|assets|nginx|npm`)
-	// sidePath matches where a database has other things than its data.
-	sidePath = regexp.MustCompile(`backup|dump|initdb|^/(etc|var/log)/`)
+	// nonDataPathPattern matches where a database has other things than its data.
+	nonDataPathPattern = regexp.MustCompile(`backup|dump|initdb|^/(etc|var/log)/`)
 )
 
 // sourceOf returns the source of a volume. The default is an emptyDir.
@@ -34,7 +34,7 @@ func sourceOf(v *node) kubespec.Volume {
 	return kubespec.Volume{Kind: "emptyDir"}
 }
 
-func named(all []*node, name string) []*node {
+func filterByName(all []*node, name string) []*node {
 	return filter(all, func(n *node) bool { return n.get("name").String() == name })
 }
 
@@ -47,8 +47,8 @@ func (w *workload) mounts(c *node, want ...kubespec.Lifetime) []*node {
 	return filter(writableMounts(c), func(m *node) bool {
 		name, has := m.get("name").String(), kubespec.NoData
 		if slices.ContainsFunc(w.node.get("spec", "volumeClaimTemplates").list(), func(t *node) bool { return nameOf(t) == name }) {
-			has = kubespec.Lasting
-		} else if volumes := named(w.pod().get("volumes").list(), name); len(volumes) > 0 {
+			has = kubespec.Persistent
+		} else if volumes := filterByName(w.pod().get("volumes").list(), name); len(volumes) > 0 {
 			has = sourceOf(volumes[0]).Lifetime()
 		}
 		return slices.Contains(want, has)
@@ -60,24 +60,24 @@ func mountPath(mount *node) string { return path.Clean(mount.get("mountPath").St
 // ephemeralData returns the mounts of a container that may have data and end with the pod. certain is true if
 // the name of one says that it has data.
 func (w *workload) ephemeralData(c *node) (mounts []*node, certain bool) {
-	mounts = filter(w.mounts(c, kubespec.WithPod, kubespec.Unknown), func(m *node) bool {
+	mounts = filter(w.mounts(c, kubespec.PodLifetime, kubespec.Unknown), func(m *node) bool {
 		dir, volumeName := mountPath(m), m.get("name").String()
 		if strings.HasPrefix(dir, "/.") || // the dotfiles of a user without a home
-			slices.ContainsFunc(w.mounts(c, kubespec.Lasting), func(l *node) bool { return strings.HasPrefix(mountPath(l), dir+"/") }) {
+			slices.ContainsFunc(w.mounts(c, kubespec.Persistent), func(l *node) bool { return strings.HasPrefix(mountPath(l), dir+"/") }) {
 			return false
 		}
 		// The innermost name that says something decides: /data/cache is a cache.
 		for _, name := range slices.Backward(append([]string{volumeName, m.get("subPath").String()}, strings.Split(dir, "/")...)) {
-			if scratchName.MatchString(name) {
+			if scratchVolumePattern.MatchString(name) {
 				return false
-			} else if dataName.MatchString(name) {
+			} else if dataVolumePattern.MatchString(name) {
 				certain = true
 				return true
 			}
 		}
 		// What an init container fills is there again after each start.
 		return strings.HasPrefix(dir, "/var/lib/") || !slices.ContainsFunc(w.pod().get("initContainers").list(), func(init *node) bool {
-			return init != c && len(named(init.get("volumeMounts").list(), volumeName)) > 0
+			return init != c && len(filterByName(init.get("volumeMounts").list(), volumeName)) > 0
 		})
 	})
 	return mounts, certain
@@ -90,7 +90,7 @@ func (w *workload) whyDataIsLost() string {
 	}
 	for _, c := range w.databases() {
 		_, fleeting := w.ephemeralData(c)
-		if fleeting || !slices.ContainsFunc(w.mounts(c, kubespec.Lasting), func(m *node) bool { return !sidePath.MatchString(mountPath(m)) }) {
+		if fleeting || !slices.ContainsFunc(w.mounts(c, kubespec.Persistent), func(m *node) bool { return !nonDataPathPattern.MatchString(mountPath(m)) }) {
 			return fmt.Sprintf("the container %.80q is a database or broker without a lasting volume", c.get("name"))
 		}
 	}
@@ -100,7 +100,7 @@ func (w *workload) whyDataIsLost() string {
 // warnOfEphemeralData warns once of all mounts whose data ends with the pod, unless whyDataIsLost says more.
 func (w *workload) warnOfEphemeralData() {
 	var dirs []string
-	for _, c := range w.running() {
+	for _, c := range w.longRunningContainers() {
 		mounts, _ := w.ephemeralData(c)
 		for _, m := range mounts {
 			if dir := fmt.Sprintf("%.200q", mountPath(m)); !slices.Contains(dirs, dir) {
@@ -119,34 +119,34 @@ func (w *workload) warnOfEphemeralData() {
 func (w *workload) writesSharedVolume(c *node) bool {
 	mounts := writableMounts(c)
 	return slices.ContainsFunc(w.pod().get("volumes").list(), func(v *node) bool {
-		return len(named(mounts, v.get("name").String())) > 0 && sourceOf(v).SharesWrites()
+		return len(filterByName(mounts, v.get("name").String())) > 0 && sourceOf(v).SharesWrites()
 	})
 }
 
 // hasOneWriter reports whether a pod must not run beside its replacement.
 func (w *workload) hasOneWriter() bool {
-	return w.recreates() || slices.ContainsFunc(w.allContainers(), w.writesSharedVolume)
+	return w.usesRecreateStrategy() || slices.ContainsFunc(w.allContainers(), w.writesSharedVolume)
 }
 
 // warnOfTwoWriters warns of what runs two pods on one volume.
 func (w *workload) warnOfTwoWriters() {
-	if w.kind == function.KindDeployment && !w.recreates() && w.hasOneWriter() {
+	if w.kind == function.KindDeployment && !w.usesRecreateStrategy() && w.hasOneWriter() {
 		w.warn("starts a new pod beside the old one at each update, including this one, and two servers can corrupt the files that they share: " +
 			"set spec.strategy to {type: Recreate} first")
 	}
 }
 
-func (w *workload) recreates() bool {
+func (w *workload) usesRecreateStrategy() bool {
 	return w.node.get("spec", "strategy", "type").String() == "Recreate"
 }
 
 // mayHoldData reports whether more replicas could split the application's data.
 func (w *workload) mayHoldData() bool {
-	return w.kind == function.KindStatefulSet || w.recreates() ||
+	return w.kind == function.KindStatefulSet || w.usesRecreateStrategy() ||
 		slices.ContainsFunc(w.pod().get("volumes").list(), func(v *node) bool {
 			s := sourceOf(v)
 			return s.Lifetime() != kubespec.NoData && s.Kind != "emptyDir"
 		}) ||
-		slices.ContainsFunc(w.running(), func(c *node) bool { mounts, _ := w.ephemeralData(c); return len(mounts) > 0 }) ||
-		w.hasSessions() || !slices.ContainsFunc(w.running(), servesHTTP)
+		slices.ContainsFunc(w.longRunningContainers(), func(c *node) bool { mounts, _ := w.ephemeralData(c); return len(mounts) > 0 }) ||
+		w.hasSessions() || !slices.ContainsFunc(w.longRunningContainers(), servesHTTP)
 }

@@ -13,10 +13,10 @@ import (
 
 // workload is a Deployment or StatefulSet, as it is in the input.
 type workload struct {
-	*run
+	*injector
 	node       *node
 	kind, name string
-	record     record
+	record     injectionRecord
 }
 
 var (
@@ -28,19 +28,19 @@ func (w *workload) pod() *node { return w.node.get("spec", "template", "spec") }
 
 func isSidecar(container *node) bool { return container.get("name").String() == contract.ObserverName }
 
-// applications returns the containers, except for the sidecar.
-func (w *workload) applications() []*node {
+// appContainers returns the containers, except for the sidecar.
+func (w *workload) appContainers() []*node {
 	return slices.DeleteFunc(slices.Clone(w.node.get(containersPath...).list()), isSidecar)
 }
 
 // allContainers also returns the init containers.
 func (w *workload) allContainers() []*node {
-	return slices.Concat(w.applications(), w.pod().get("initContainers").list())
+	return slices.Concat(w.appContainers(), w.pod().get("initContainers").list())
 }
 
-// running returns the containers that run as long as the pod, except for the sidecar.
-func (w *workload) running() []*node {
-	return append(w.applications(), w.nativeSidecars()...)
+// longRunningContainers returns the containers that run as long as the pod, except for the sidecar.
+func (w *workload) longRunningContainers() []*node {
+	return append(w.appContainers(), w.nativeSidecars()...)
 }
 
 func (w *workload) nativeSidecars() []*node {
@@ -84,8 +84,8 @@ func (n *node) int() int {
 	return 0
 }
 
-// shapes are the types of the fields that this package reads. [] is every item, and * every value.
-var shapes = []struct {
+// expectedFieldTypes are the types of the fields that this package reads. [] is every item, and * every value.
+var expectedFieldTypes = []struct {
 	path string
 	kind kind
 }{
@@ -122,11 +122,11 @@ func expectAt(n *node, want kind, name string, path []string) error {
 	}
 	switch _, whole := n.wholeNumber(); {
 	case n.kind != here && here == text && n.kind != mapping && n.kind != list:
-		return problemAt(n.start, "%s is %.80s, expected a string: put it in quotes", name, n.value)
+		return errorAt(n.start, "%s is %.80s, expected a string: put it in quotes", name, n.value)
 	case n.kind != here:
-		return problemAt(n.start, "%s is %s, expected %s", name, n.kind, here)
+		return errorAt(n.start, "%s is %s, expected %s", name, n.kind, here)
 	case here == number && (!whole || strings.HasPrefix(n.value, "-")):
-		return problemAt(n.start, "%s is %.80s, expected a whole number that is not negative", name, n.value)
+		return errorAt(n.start, "%s is %.80s, expected a whole number that is not negative", name, n.value)
 	case len(path) == 0:
 		return nil
 	}
@@ -139,7 +139,7 @@ func expectAt(n *node, want kind, name string, path []string) error {
 		if path[0] != "*" && path[0] != f.name {
 			continue
 		}
-		if err := expectAt(f.value, want, strings.TrimPrefix(name+"."+style{}.key(f), "."), path[1:]); err != nil {
+		if err := expectAt(f.value, want, strings.TrimPrefix(name+"."+renderStyle{}.key(f), "."), path[1:]); err != nil {
 			return err
 		}
 	}
@@ -151,26 +151,26 @@ func (w *workload) check() error {
 	if w.node.flaw != nil {
 		return w.node.flaw
 	}
-	for _, s := range shapes {
+	for _, s := range expectedFieldTypes {
 		if err := expect(w.node, s.kind, strings.Split(s.path, ".")...); err != nil {
 			return err
 		}
 	}
 	if w.name == "" && w.node.get("metadata", "generateName").String() == "" {
-		return problemAt(w.node.start, "the %s has no metadata.name", w.kind)
+		return errorAt(w.node.start, "the %s has no metadata.name", w.kind)
 	}
 	containers := w.node.get(containersPath...)
-	if len(w.applications()) == 0 {
-		return problemAt(cmp.Or(containers, w.node).start, "%s %.253q has no containers in spec.template.spec.containers", w.kind, w.name)
+	if len(w.appContainers()) == 0 {
+		return errorAt(cmp.Or(containers, w.node).start, "%s %.253q has no containers in spec.template.spec.containers", w.kind, w.name)
 	}
 	names := map[string]bool{}
 	for _, c := range slices.Concat(containers.items, w.pod().get("initContainers").list()) {
 		name := c.get("name").String()
 		if name == "" {
-			return problemAt(c.start, "a container has no name")
+			return errorAt(c.start, "a container has no name")
 		}
 		if names[name] {
-			return problemAt(c.start, "two containers are called %.80q: rename one", name)
+			return errorAt(c.start, "two containers are called %.80q: rename one", name)
 		}
 		names[name] = true
 	}

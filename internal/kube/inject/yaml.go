@@ -17,12 +17,12 @@ import (
 const (
 	// maxDepth limits the nesting. The schemas of large CustomResourceDefinitions have about 50 levels.
 	maxDepth = 200
-	// maxExpansion is how many times larger its aliases may make a document.
-	maxExpansion = 100
+	// maxAliasExpansion is how many times larger its aliases may make a document.
+	maxAliasExpansion = 100
 
-	// breaks are the line breaks of YAML 1.1.
-	breaks = "\n\r\u0085\u2028\u2029"
-	spaces = " \t" + breaks
+	// lineBreaks are the line breaks of YAML 1.1.
+	lineBreaks = "\n\r\u0085\u2028\u2029"
+	spaces     = " \t" + lineBreaks
 
 	templateAdvice = "this looks like a template: render it first, for example with helm template"
 )
@@ -31,7 +31,7 @@ const (
 func parseYAML(source string) (*node, error) {
 	root, err := decodeYAML(source)
 	if err != nil {
-		return nil, locate(source)
+		return nil, locateSyntaxError(source)
 	}
 	if root == nil {
 		return nil, nil
@@ -56,20 +56,20 @@ func decodeYAML(source string) (*yaml.Node, error) {
 	return document.Content[0], nil
 }
 
-// locate returns the syntax error of a document.
-func locate(source string) error {
+// locateSyntaxError returns the syntax error of a document.
+func locateSyntaxError(source string) error {
 	line, message := spelling.LocateYAMLError(source, func(text string) error { _, err := decodeYAML(text); return err })
 	offset := 0
 	for range line - 1 {
 		offset = lineEnd(source, offset)
 	}
 	if len(source) > spelling.MaxSearchedYAML {
-		return problemAt(offset, "invalid YAML, here or further down: %s", message)
+		return errorAt(offset, "invalid YAML, here or further down: %s", message)
 	}
 	if templateAction.MatchString(source[:lineEnd(source, offset)]) {
 		message += "; " + templateAdvice
 	}
-	return problemAt(offset, "invalid YAML: %s", message)
+	return errorAt(offset, "invalid YAML: %s", message)
 }
 
 var templateAction = regexp.MustCompile(`(?m)(^|[:-] ) *\{[{%]`)
@@ -88,7 +88,7 @@ func (r *yamlReader) seek(y *yaml.Node) int {
 		c, width := utf8.DecodeRuneInString(r.source[r.offset:])
 		r.offset += width
 		r.column++
-		if strings.ContainsRune(breaks, c) && !strings.HasPrefix(r.source[r.offset-width:], "\r\n") {
+		if strings.ContainsRune(lineBreaks, c) && !strings.HasPrefix(r.source[r.offset-width:], "\r\n") {
 			r.line, r.column = r.line+1, 1
 		}
 	}
@@ -100,7 +100,7 @@ func (r *yamlReader) read(y *yaml.Node, depth int) *node {
 	if y.Kind == yaml.AliasNode {
 		return r.alias(y, start)
 	}
-	n := &node{start: start, open: start, end: start, anchor: y.Anchor, size: 1 + len(y.Value), flaw: tooDeep(start, depth)}
+	n := &node{start: start, open: start, end: start, anchor: y.Anchor, size: 1 + len(y.Value), flaw: tooDeepError(start, depth)}
 	if y.Anchor != "" || y.Style&yaml.TaggedStyle != 0 || y.Value != "" {
 		for n.open < len(r.source) && strings.IndexByte("&!", r.source[n.open]) >= 0 {
 			n.end = n.open + max(1, strings.IndexAny(r.source[n.open:], spaces+",]}"))
@@ -130,11 +130,11 @@ func (r *yamlReader) read(y *yaml.Node, depth int) *node {
 	return n
 }
 
-func tooDeep(offset, depth int) error {
+func tooDeepError(offset, depth int) error {
 	if depth != maxDepth+1 {
 		return nil
 	}
-	return problemAt(offset, "values are nested more than %d levels deep", maxDepth)
+	return errorAt(offset, "values are nested more than %d levels deep", maxDepth)
 }
 
 // alias returns the value of an alias, or null with a flaw.
@@ -142,9 +142,9 @@ func (r *yamlReader) alias(y *yaml.Node, start int) *node {
 	n := node{kind: null}
 	switch target := r.anchors[y.Alias]; {
 	case target == nil:
-		n.flaw = problemAt(start, "the alias *%s is inside its own anchor", y.Value)
-	case r.expanded+target.size > maxExpansion*len(r.source):
-		n.flaw = problemAt(start, "aliases make the document more than %d times larger", maxExpansion)
+		n.flaw = errorAt(start, "the alias *%s is inside its own anchor", y.Value)
+	case r.expanded+target.size > maxAliasExpansion*len(r.source):
+		n.flaw = errorAt(start, "aliases make the document more than %d times larger", maxAliasExpansion)
 	default:
 		r.expanded += target.size
 		n = *target
@@ -214,12 +214,12 @@ func (n *node) setFields(children []*node) {
 		merges := key.value == mergeKey && key.plain
 		switch {
 		case key.kind == mapping:
-			n.flaw = cmp.Or(n.flaw, problemAt(key.start, "a key is a mapping; "+templateAdvice))
+			n.flaw = cmp.Or(n.flaw, errorAt(key.start, "a key is a mapping; "+templateAdvice))
 		case key.kind == list:
-			n.flaw = cmp.Or(n.flaw, problemAt(key.start, "a key is a list, expected a string"))
+			n.flaw = cmp.Or(n.flaw, errorAt(key.start, "a key is a list, expected a string"))
 		case last[key.value] != key && !merges:
 			if key.value == "apiVersion" {
-				n.flaw = cmp.Or(n.flaw, problemAt(last[key.value].start, "apiVersion occurs twice: put --- between two objects"))
+				n.flaw = cmp.Or(n.flaw, errorAt(last[key.value].start, "apiVersion occurs twice: put --- between two objects"))
 			}
 			continue
 		}
@@ -236,7 +236,7 @@ func (n *node) setFields(children []*node) {
 		var inherited []field
 		for _, m := range merged {
 			if m.kind != mapping {
-				n.flaw = cmp.Or(n.flaw, problemAt(m.start, "the value of << is %s, expected a mapping", m.kind))
+				n.flaw = cmp.Or(n.flaw, errorAt(m.start, "the value of << is %s, expected a mapping", m.kind))
 			}
 			inherited = append(inherited, m.fields...)
 		}

@@ -10,7 +10,7 @@ var (
 
 	// AuxiliaryPorts says that a port is not for the application's clients.
 	AuxiliaryPorts = []string{"metrics", "prometheus", "prom", "monitoring", "telemetry", "admin", "management", "debug", "pprof", "health", "healthz", "jmx"}
-	// DoubtfulPorts mostly says the same, but an application can also have such a name, as in pdf-exporter. weir inject
+	// LikelyAuxiliaryPorts mostly says the same, but an application can also have such a name, as in pdf-exporter. weir inject
 	// does not rely on such a port to wake a workload, and weir still sends requests to it if there is no other.
-	DoubtfulPorts = []string{"exporter", "metric", "monitor", "healthcheck", "probe", "probes", "livez", "liveness", "ready", "readyz", "readiness"}
+	LikelyAuxiliaryPorts = []string{"exporter", "metric", "monitor", "healthcheck", "probe", "probes", "livez", "liveness", "ready", "readyz", "readiness"}
 )

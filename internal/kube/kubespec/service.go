@@ -87,8 +87,8 @@ func (v *Verdict) reject(reason string) {
 	v.ZeroBlocker = function.ZeroBlocker{Cause: v.Problem, Remedy: "if its callers need not start the function, set weir/service to none or to the name of another Service"}
 }
 
-// Selecting returns the verdict if the Service selects the pods of the workloads with these names.
-func (v Verdict) Selecting(workloads []string) Verdict {
+// WithSelectedWorkloads returns the verdict if the Service selects the pods of the workloads with these names.
+func (v Verdict) WithSelectedWorkloads(workloads []string) Verdict {
 	const mostNames = 5
 	if len(workloads) > 1 {
 		names := slices.Sorted(slices.Values(workloads))
@@ -101,9 +101,9 @@ func (v Verdict) Selecting(workloads []string) Verdict {
 	return v
 }
 
-// Combine takes the verdicts on all Services of a function. It returns why none is usable, and why the function
+// CombineVerdicts takes the verdicts on all Services of a function. It returns why none is usable, and why the function
 // must not go to zero. Each may be zero.
-func Combine(all []Verdict) (problem string, zeroBlocker function.ZeroBlocker) {
+func CombineVerdicts(all []Verdict) (problem string, zeroBlocker function.ZeroBlocker) {
 	if len(all) > 0 && !slices.ContainsFunc(all, func(v Verdict) bool { return v.Problem == "" }) {
 		return all[0].Problem, all[0].ZeroBlocker
 	}

@@ -16,8 +16,8 @@ var (
 	// diskPath matches the disks among the system's paths.
 	diskPath = regexp.MustCompile(`^/(run/(media|mnt|desktop)/|dev/(disk/|mapper/|nvme|(s|v|xv)d[a-z]))`)
 
-	shareDriver      = regexp.MustCompile(`file|fuse|smb|nfs|efs|ceph|blob|s3`)
-	credentialDriver = regexp.MustCompile(`secret|cert|spiffe`)
+	fileShareDriverPattern = regexp.MustCompile(`file|fuse|smb|nfs|efs|ceph|blob|s3`)
+	credentialDriver       = regexp.MustCompile(`secret|cert|spiffe`)
 )
 
 // Lifetime is how long a volume keeps what is written to it.
@@ -26,12 +26,12 @@ type Lifetime int
 const (
 	// NoData is for settings, credentials and the like.
 	NoData Lifetime = iota
-	// WithPod means that the data is deleted with the pod.
-	WithPod
+	// PodLifetime means that the data is deleted with the pod.
+	PodLifetime
 	// Unknown is for an inline CSI volume, unless its driver evidently mounts a file share or a bucket.
 	Unknown
-	// Lasting means that the next pod finds the data.
-	Lasting
+	// Persistent means that the next pod finds the data.
+	Persistent
 )
 
 // Volume is the source of a volume. Its fields have the names of the Kubernetes API.
@@ -48,7 +48,7 @@ func (s Volume) Lifetime() Lifetime {
 	case "configMap", "secret", "downwardAPI", "projected", "image", "gitRepo":
 		return NoData
 	case "emptyDir", "ephemeral":
-		return WithPod
+		return PodLifetime
 	case "hostPath":
 		clean := path.Clean(s.Path)
 		if s.Type == "Socket" || s.Type != "BlockDevice" && systemPath.MatchString(clean) && !diskPath.MatchString(clean) {
@@ -57,15 +57,15 @@ func (s Volume) Lifetime() Lifetime {
 	case "csi":
 		if credentialDriver.MatchString(s.Driver) {
 			return NoData
-		} else if !shareDriver.MatchString(s.Driver) {
+		} else if !fileShareDriverPattern.MatchString(s.Driver) {
 			return Unknown
 		}
 	}
-	return Lasting
+	return Persistent
 }
 
 // SharesWrites reports whether a pod and its replacement may write to the same data through a writable mount.
 func (s Volume) SharesWrites() bool {
 	lifetime := s.Lifetime()
-	return !s.ReadOnly && (lifetime == Lasting || lifetime == Unknown)
+	return !s.ReadOnly && (lifetime == Persistent || lifetime == Unknown)
 }

@@ -15,13 +15,13 @@ import (
 )
 
 // If the leader crashes, another instance of weir takes over within 14 s: the others check the
-// Lease every 1.5 to 3.3 s, and wait for LeaderDuration after the last renewal that
+// Lease every 1.5 to 3.3 s, and wait for LeaderLeaseDuration after the last renewal that
 // they have seen.
 const (
-	// LeaderDuration is how long the leader's Lease is valid after a renewal.
-	LeaderDuration = 7 * time.Second
+	// LeaderLeaseDuration is how long the leader's Lease is valid after a renewal.
+	LeaderLeaseDuration = 7 * time.Second
 	// renewDeadline is how long the leader tries to renew before it gives up. It is
-	// shorter than LeaderDuration, so that there are never two leaders.
+	// shorter than LeaderLeaseDuration, so that there are never two leaders.
 	renewDeadline = 5 * time.Second
 	retryPeriod   = 1500 * time.Millisecond
 	// requestTimeout is the timeout of one request, so that a hanging request can be
@@ -47,11 +47,11 @@ func NewElection(cfg Config) *Election {
 }
 
 // IsLeader reports whether this instance holds the Lease. It also checks the time of the last renewal: a process that was suspended
-// for longer than LeaderDuration is no longer the leader, although its term is not
+// for longer than LeaderLeaseDuration is no longer the leader, although its term is not
 // done yet.
 func (e *Election) IsLeader() bool {
 	term, renewed := e.term.Load(), e.renewed.Load()
-	return term != nil && (*term).Err() == nil && renewed != nil && time.Since(*renewed) < LeaderDuration
+	return term != nil && (*term).Err() == nil && renewed != nil && time.Since(*renewed) < LeaderLeaseDuration
 }
 
 // Run takes part in the election until ctx is done, and then releases the Lease.
@@ -60,11 +60,11 @@ func (e *Election) Run(ctx context.Context, api coordinationclient.LeasesGetter)
 		elector, err := leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
 			Lock: &leaseLock{election: e, LeaseLock: &resourcelock.LeaseLock{
 				LeaseMeta:  metav1.ObjectMeta{Namespace: e.cfg.Namespace, Name: e.cfg.Lease},
-				Client:     namedLeases{api},
+				Client:     putLeasesGetter{api},
 				LockConfig: resourcelock.ResourceLockConfig{Identity: e.cfg.Identity},
 			}},
 			Name:          e.cfg.Lease,
-			LeaseDuration: LeaderDuration, RenewDeadline: renewDeadline, RetryPeriod: retryPeriod,
+			LeaseDuration: LeaderLeaseDuration, RenewDeadline: renewDeadline, RetryPeriod: retryPeriod,
 			ReleaseOnCancel: true,
 			Callbacks: leaderelection.LeaderCallbacks{
 				OnStartedLeading: func(term context.Context) {
@@ -90,21 +90,21 @@ func (e *Election) Run(ctx context.Context, api coordinationclient.LeasesGetter)
 	}
 }
 
-// namedLeases creates Leases with PUT. RBAC can limit that to one name, because the name is part
+// putLeasesGetter creates Leases with PUT. RBAC can limit that to one name, because the name is part
 // of the URL. A POST would need the permission to create any Lease of the namespace.
-type namedLeases struct {
+type putLeasesGetter struct {
 	coordinationclient.LeasesGetter
 }
 
-func (n namedLeases) Leases(namespace string) coordinationclient.LeaseInterface {
-	return putLeases{n.LeasesGetter.Leases(namespace)}
+func (n putLeasesGetter) Leases(namespace string) coordinationclient.LeaseInterface {
+	return putLeaseClient{n.LeasesGetter.Leases(namespace)}
 }
 
-type putLeases struct {
+type putLeaseClient struct {
 	coordinationclient.LeaseInterface
 }
 
-func (p putLeases) Create(ctx context.Context, lease *coordinationv1.Lease, _ metav1.CreateOptions) (*coordinationv1.Lease, error) {
+func (p putLeaseClient) Create(ctx context.Context, lease *coordinationv1.Lease, _ metav1.CreateOptions) (*coordinationv1.Lease, error) {
 	return p.Update(ctx, lease, metav1.UpdateOptions{})
 }
 
@@ -143,5 +143,5 @@ func (l *leaseLock) write(ctx context.Context, verb string, r resourcelock.Leade
 }
 
 func (l *leaseLock) observe(verb string, err error) {
-	l.election.cfg.Errors.Observe(client.Call{Verb: verb, Resource: Resource, Namespace: l.election.cfg.Namespace}, err)
+	l.election.cfg.Errors.Observe(client.APIRequest{Verb: verb, Resource: Resource, Namespace: l.election.cfg.Namespace}, err)
 }

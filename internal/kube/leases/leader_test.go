@@ -18,7 +18,7 @@ func TestSuspendedLeader(t *testing.T) {
 		}
 		l.term.Store(&ctx)
 		l.renewed.Store(&now)
-		time.Sleep(LeaderDuration - time.Millisecond)
+		time.Sleep(LeaderLeaseDuration - time.Millisecond)
 		if !l.IsLeader() {
 			t.Error("not the leader before the Lease expires")
 		}

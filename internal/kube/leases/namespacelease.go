@@ -84,15 +84,15 @@ func NewNamespaces(cfg Config, scopes []string) *Namespaces {
 	}
 }
 
-func (c *namespaceLease) renewed() time.Time {
+func (c *namespaceLease) renewTime() time.Time {
 	if t := c.lease.Spec.RenewTime; t != nil {
 		return t.Time
 	}
 	return time.Time{}
 }
 
-// acquired is later than all others if the Lease was never written.
-func (c *namespaceLease) acquired() time.Time {
+// acquireTime is later than all others if the Lease was never written.
+func (c *namespaceLease) acquireTime() time.Time {
 	if t := c.lease.Spec.AcquireTime; t != nil {
 		return t.Time
 	}
@@ -116,11 +116,11 @@ func comparePrecedence(a, b *namespaceLease) int {
 		}
 		return 1
 	}
-	return cmp.Or(a.acquired().Compare(b.acquired()), cmp.Compare(a.lease.Name, b.lease.Name))
+	return cmp.Or(a.acquireTime().Compare(b.acquireTime()), cmp.Compare(a.lease.Name, b.lease.Name))
 }
 
-// own returns the name of this installation's Lease for a scope.
-func (c *Namespaces) own(scope string) types.NamespacedName {
+// ownLeaseName returns the name of this installation's Lease for a scope.
+func (c *Namespaces) ownLeaseName(scope string) types.NamespacedName {
 	return types.NamespacedName{Namespace: cmp.Or(scope, c.cfg.Namespace), Name: c.name}
 }
 
@@ -149,7 +149,7 @@ func (c *Namespaces) IsDecided(scope string) bool {
 func (c *Namespaces) unexpired(namespace string) (all []*namespaceLease) {
 	scope := c.ScopeOf(namespace)
 	for name, it := range c.all {
-		own := name == c.own(scope)
+		own := name == c.ownLeaseName(scope)
 		applies := name.Namespace == namespace && !it.forAll() || scope == client.AllNamespaces && it.forAll()
 		if own || applies && name.Name != c.name && it.missed < maxMissedRenewals {
 			all = append(all, it)
@@ -191,13 +191,13 @@ func (c *Namespaces) Put(lease *coordinationv1.Lease) {
 	if before == nil || before.lease.ResourceVersion != lease.ResourceVersion {
 		it := &namespaceLease{lease: lease, seen: time.Now()}
 		switch {
-		case before != nil && before.renewed().Equal(it.renewed()): // another change, such as of a label
+		case before != nil && before.renewTime().Equal(it.renewTime()): // another change, such as of a label
 			it.missed = before.missed
-		case before == nil && time.Since(it.renewed()) > leaseExpiry:
+		case before == nil && time.Since(it.renewTime()) > leaseExpiry:
 			it.missed = maxMissedRenewals
 		}
 		c.all[name] = it
-		if scope := c.ScopeOf(name.Namespace); name == c.own(scope) && time.Since(it.renewed()) < maxMissedRenewals*renewInterval {
+		if scope := c.ScopeOf(name.Namespace); name == c.ownLeaseName(scope) && time.Since(it.renewTime()) < maxMissedRenewals*renewInterval {
 			c.held[scope] = true
 		}
 	}
@@ -231,8 +231,8 @@ func (c *Namespaces) markListed(scope string) {
 	c.OnChange()
 }
 
-// deny is called if weir lacks a permission for the Leases of a scope, or if its namespace is deleted.
-func (c *Namespaces) deny(scope string) {
+// markForbidden is called if weir lacks a permission for the Leases of a scope, or if its namespace is deleted.
+func (c *Namespaces) markForbidden(scope string) {
 	c.mu.Lock()
 	c.denied[scope] = true
 	c.mu.Unlock()
@@ -249,7 +249,7 @@ func (c *Namespaces) Run(ctx context.Context, api coordinationclient.LeasesGette
 			all.Go(func() { c.Renew(ctx, api, scope, intervalPassed) })
 		}
 		all.Wait()
-		c.report()
+		c.reportConflicts()
 		select {
 		case <-ctx.Done():
 			return
@@ -266,7 +266,7 @@ func (c *Namespaces) Run(ctx context.Context, api coordinationclient.LeasesGette
 // server is unavailable, because they cannot renew either.
 func (c *Namespaces) Renew(ctx context.Context, api coordinationclient.LeasesGetter, scope string, intervalPassed bool) {
 	c.mu.Lock()
-	name := c.own(scope)
+	name := c.ownLeaseName(scope)
 	own, complete, held, denied := c.all[name], c.complete[scope], c.held[scope], c.denied[scope]
 	c.mu.Unlock()
 	if !complete {
@@ -275,8 +275,8 @@ func (c *Namespaces) Renew(ctx context.Context, api coordinationclient.LeasesGet
 	if own == nil || time.Since(own.seen) > renewInterval/2 || !held {
 		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 		defer cancel()
-		// Update also creates the Lease: see namedLeases.
-		written, err := api.Leases(name.Namespace).Update(ctx, c.renewal(scope, own), metav1.UpdateOptions{})
+		// Update also creates the Lease: see putLeasesGetter.
+		written, err := api.Leases(name.Namespace).Update(ctx, c.renewedLease(scope, own), metav1.UpdateOptions{})
 		if err == nil && denied { // its watch may not be back yet
 			c.Put(written)
 		}
@@ -288,8 +288,8 @@ func (c *Namespaces) Renew(ctx context.Context, api coordinationclient.LeasesGet
 			err = nil // another instance of this installation has renewed or created it
 		}
 		deleted := apierrors.IsNotFound(err) || apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause) // the namespace
-		if c.cfg.Errors.Observe(client.Call{Verb: verb, Resource: Resource, Namespace: name.Namespace}, err) || deleted {
-			c.deny(scope)
+		if c.cfg.Errors.Observe(client.APIRequest{Verb: verb, Resource: Resource, Namespace: name.Namespace}, err) || deleted {
+			c.markForbidden(scope)
 		}
 		if err != nil && !apierrors.IsForbidden(err) {
 			if intervalPassed {
@@ -310,10 +310,10 @@ func (c *Namespaces) Renew(ctx context.Context, api coordinationclient.LeasesGet
 	}
 }
 
-// renewal returns the Lease to write. An expired Lease gets a new time of acquisition, so that it
+// renewedLease returns the Lease to write. An expired Lease gets a new time of acquisition, so that it
 // does not take the namespace from an installation that has served it meanwhile.
-func (c *Namespaces) renewal(scope string, own *namespaceLease) *coordinationv1.Lease {
-	lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: c.name, Namespace: c.own(scope).Namespace}}
+func (c *Namespaces) renewedLease(scope string, own *namespaceLease) *coordinationv1.Lease {
+	lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: c.name, Namespace: c.ownLeaseName(scope).Namespace}}
 	if own != nil {
 		lease = own.lease.DeepCopy()
 	}
@@ -326,15 +326,15 @@ func (c *Namespaces) renewal(scope string, own *namespaceLease) *coordinationv1.
 	}
 	maps.Copy(lease.Labels, map[string]string{"app.kubernetes.io/name": "weir", componentLabel: component})
 	now, seconds := metav1.NowMicro(), int32(maxMissedRenewals*renewInterval/time.Second)
-	if own == nil || time.Since(own.renewed()) > maxMissedRenewals*renewInterval || lease.Spec.AcquireTime == nil {
+	if own == nil || time.Since(own.renewTime()) > maxMissedRenewals*renewInterval || lease.Spec.AcquireTime == nil {
 		lease.Spec.AcquireTime = &now
 	}
 	lease.Spec.HolderIdentity, lease.Spec.RenewTime, lease.Spec.LeaseDurationSeconds = &c.cfg.Identity, &now, &seconds
 	return lease
 }
 
-// report logs conflicts with other installations, and sends an Event about this installation's Lease.
-func (c *Namespaces) report() {
+// reportConflicts logs conflicts with other installations, and sends an Event about this installation's Lease.
+func (c *Namespaces) reportConflicts() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, scope := range c.scopes {
@@ -355,7 +355,7 @@ func (c *Namespaces) report() {
 				c.cfg.Log.Info("no other installation of weir is configured for the namespace any more", "namespace", cmp.Or(scope, "*"))
 			}
 		}
-		if own := c.all[c.own(scope)]; text != "" && !c.sent[scope] && own != nil {
+		if own := c.all[c.ownLeaseName(scope)]; text != "" && !c.sent[scope] && own != nil {
 			ref := client.ObjectRef{Kind: client.LeaseKind, Namespace: own.lease.Namespace, Name: c.name, UID: own.lease.UID}
 			c.sent[scope] = c.SendEvent(ref, function.Event{Warning: true, Reason: "SeveralWeirs", Message: text})
 		}
@@ -385,10 +385,10 @@ func (c *Namespaces) Store(scope string, wasRead func(scope string) bool) client
 		Remove:   c.remove,
 		Stored:   client.LockedKeys(&c.mu, c.all),
 		OnListed: func() { c.markListed(scope) },
-		OnDenied: func() { c.deny(scope) },
+		OnDenied: func() { c.markForbidden(scope) },
 		OnStale: func(stale bool) {
 			if stale && wasRead(scope) {
-				c.deny(scope)
+				c.markForbidden(scope)
 			}
 		},
 	}
@@ -398,9 +398,9 @@ func (c *Namespaces) Store(scope string, wasRead func(scope string) bool) client
 func (c *Namespaces) NextRenewal(scope string) *coordinationv1.Lease {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	own := c.all[c.own(scope)]
-	if own == nil || c.denied[scope] && time.Since(own.renewed()) > maxMissedRenewals*renewInterval {
+	own := c.all[c.ownLeaseName(scope)]
+	if own == nil || c.denied[scope] && time.Since(own.renewTime()) > maxMissedRenewals*renewInterval {
 		return nil
 	}
-	return c.renewal(scope, own)
+	return c.renewedLease(scope, own)
 }

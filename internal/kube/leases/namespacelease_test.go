@@ -64,7 +64,7 @@ func TestLeaseOfTheChart(t *testing.T) {
 	if l.Serves("fn") {
 		t.Error("serves without a Lease of its own")
 	}
-	lease = l.renewal("fn", l.all[client.NameOf(lease)])
+	lease = l.renewedLease("fn", l.all[client.NameOf(lease)])
 	lease.ResourceVersion = "2"
 	if l.Put(lease); !l.Serves("fn") {
 		t.Error("does not serve after its Lease was written")

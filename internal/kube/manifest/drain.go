@@ -7,14 +7,14 @@ import (
 	"github.com/weir-run/weir/watchdog"
 )
 
-// Drain has the longest times of the steps in which fwatchdog stops.
-type Drain struct{ Interval, Shutdown, KillGrace time.Duration }
+// DrainTimes has the longest times of the steps in which fwatchdog stops.
+type DrainTimes struct{ Interval, Shutdown, KillGrace time.Duration }
 
 // Total returns the grace period that fwatchdog needs.
-func (d *Drain) Total() time.Duration { return d.Interval + d.Shutdown + d.KillGrace }
+func (d *DrainTimes) Total() time.Duration { return d.Interval + d.Shutdown + d.KillGrace }
 
-// DrainOf returns how a fwatchdog with these variables stops, or nil if one of its times is invalid.
-func DrainOf(env map[string]string) *Drain {
+// DrainTimesOf returns how a fwatchdog with these variables stops, or nil if one of its times is invalid.
+func DrainTimesOf(env map[string]string) *DrainTimes {
 	var times []string // other settings may need variables of the image to be valid
 	for _, name := range []string{"read_timeout", "write_timeout", "exec_timeout", "healthcheck_interval", "shutdown_timeout", "kill_grace"} {
 		times = append(times, name+"="+settings.Lookup(env, name).Value)
@@ -23,5 +23,5 @@ func DrainOf(env map[string]string) *Drain {
 	if err != nil || len(cfg.Warnings()) > 0 {
 		return nil
 	}
-	return &Drain{cfg.HealthcheckInterval, cfg.ShutdownTimeout, cfg.KillGrace}
+	return &DrainTimes{cfg.HealthcheckInterval, cfg.ShutdownTimeout, cfg.KillGrace}
 }

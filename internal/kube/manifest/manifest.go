@@ -65,8 +65,8 @@ func Deployment(d *types.FunctionDeployment, pullSecrets []string) (*apps.Deploy
 	if d.Namespace == "" {
 		config.Namespace = nil
 	}
-	derivedFrom(nil, nil, "").set(config.Spec.Template.Spec, &config.Spec.Template.Spec.Containers[0], derived{})
-	Change(config, d.Service, d, pullSecrets)
+	derivedFieldsOf(nil, nil, "").set(config.Spec.Template.Spec, &config.Spec.Template.Spec.Containers[0], derivedFields{})
+	UpdateDeployment(config, d.Service, d, pullSecrets)
 	return config, nil
 }
 
@@ -81,26 +81,26 @@ func defaultContainer(name string) *core.ContainerApplyConfiguration {
 		WithLivenessProbe(probe().WithPeriodSeconds(livenessPeriod))
 }
 
-// Change sets everything in config that follows from d, and leaves the rest as it is. What an
+// UpdateDeployment sets everything in config that follows from d, and leaves the rest as it is. What an
 // earlier request has set and d does not is removed. d must be valid.
-func Change(config *apps.DeploymentApplyConfiguration, containerName string, d *types.FunctionDeployment, pullSecrets []string) {
+func UpdateDeployment(config *apps.DeploymentApplyConfiguration, containerName string, d *types.FunctionDeployment, pullSecrets []string) {
 	pod, c := podOf(config), containerOf(config, containerName)
 	env := environment(d)
-	last := derivedFrom(config.Annotations, valuesOf(c.Env), value(c.Image))
-	if value(value(value(c.ReadinessProbe).HTTPGet).Path) == defaultProbePath {
+	last := derivedFieldsOf(config.Annotations, valuesOf(c.Env), deref(c.Image))
+	if deref(deref(deref(c.ReadinessProbe).HTTPGet).Path) == defaultProbePath {
 		last.readyPath = defaultProbePath // also if an older weir did not follow the health path
 	}
-	derivedFrom(value(d.Annotations), env, d.Image).set(pod, c, last)
-	setProbeNumbers(c, value(d.Annotations), config.Annotations)
+	derivedFieldsOf(deref(d.Annotations), env, d.Image).set(pod, c, last)
+	applyProbeAnnotations(c, deref(d.Annotations), config.Annotations)
 
-	all := maps.Clone(value(d.Labels))
+	all := maps.Clone(deref(d.Labels))
 	if all == nil {
 		all = map[string]string{}
 	}
 	all[FunctionLabel], all[ManagedByLabel] = d.Service, ManagedBy
 	config.Labels, config.Annotations = all, withRequested(d)
 	template := config.Spec.Template
-	template.Labels, template.Annotations = maps.Clone(all), maps.Clone(value(d.Annotations))
+	template.Labels, template.Annotations = maps.Clone(all), maps.Clone(deref(d.Annotations))
 	if selector := config.Spec.Selector; selector != nil {
 		maps.Copy(template.Labels, selector.MatchLabels)
 	}
@@ -145,7 +145,7 @@ func podOf(config *apps.DeploymentApplyConfiguration) *core.PodSpecApplyConfigur
 
 func containerOf(config *apps.DeploymentApplyConfiguration, name string) *core.ContainerApplyConfiguration {
 	pod := podOf(config)
-	i := slices.IndexFunc(pod.Containers, func(c core.ContainerApplyConfiguration) bool { return value(c.Name) == name })
+	i := slices.IndexFunc(pod.Containers, func(c core.ContainerApplyConfiguration) bool { return deref(c.Name) == name })
 	if i < 0 {
 		i = len(pod.Containers)
 		pod.WithContainers(core.Container().WithName(name))
@@ -153,16 +153,16 @@ func containerOf(config *apps.DeploymentApplyConfiguration, name string) *core.C
 	return &pod.Containers[i]
 }
 
-// derived are fields that follow from the request, but that users may change afterwards. A new
+// derivedFields are fields that follow from the request, but that users may change afterwards. A new
 // request sets them only if they follow from it with another value than from the last one.
-type derived struct {
+type derivedFields struct {
 	gracePeriod           int64
 	readyPath, healthPath string
 	pullPolicy            corev1.PullPolicy
 }
 
-func derivedFrom(annotations, env map[string]string, image string) derived {
-	d := derived{gracePeriod: gracePeriod(env), pullPolicy: corev1.PullAlways}
+func derivedFieldsOf(annotations, env map[string]string, image string) derivedFields {
+	d := derivedFields{gracePeriod: gracePeriod(env), pullPolicy: corev1.PullAlways}
 	d.healthPath = cmp.Or(annotations[healthPathKey], defaultProbePath)
 	d.readyPath = cmp.Or(annotations[readyPathKey], d.healthPath)
 	if HasDigest(image) {
@@ -172,7 +172,7 @@ func derivedFrom(annotations, env map[string]string, image string) derived {
 }
 
 // set sets the fields that differ from those that followed from the last request.
-func (d derived) set(pod *core.PodSpecApplyConfiguration, c *core.ContainerApplyConfiguration, last derived) {
+func (d derivedFields) set(pod *core.PodSpecApplyConfiguration, c *core.ContainerApplyConfiguration, last derivedFields) {
 	if d.gracePeriod != last.gracePeriod {
 		pod.WithTerminationGracePeriodSeconds(d.gracePeriod)
 	}
@@ -209,7 +209,7 @@ func gracePeriod(env map[string]string) int64 {
 	write := timeout("write_timeout", defaultTimeout)
 	longest := max(write, timeout("exec_timeout", 0), timeout("read_timeout", 0), timeout("shutdown_timeout", 0))
 	grace := timeout("healthcheck_interval", write) + longest
-	if drain := DrainOf(env); drain != nil { // fwatchdog has further settings, such as kill_grace
+	if drain := DrainTimesOf(env); drain != nil { // fwatchdog has further settings, such as kill_grace
 		grace = max(grace, drain.Total())
 	}
 	grace = max(minGracePeriod, min(grace, 7*24*time.Hour))
@@ -249,7 +249,7 @@ func variables(env map[string]string) []core.EnvVarApplyConfiguration {
 func valuesOf(env []core.EnvVarApplyConfiguration) map[string]string {
 	values := map[string]string{}
 	for _, e := range env {
-		values[value(e.Name)] = value(e.Value)
+		values[deref(e.Name)] = deref(e.Value)
 	}
 	return values
 }
@@ -314,13 +314,13 @@ func setSecrets(pod *core.PodSpecApplyConfiguration, c *core.ContainerApplyConfi
 
 // removeMount removes what is mounted at a path, with its volume.
 func removeMount(pod *core.PodSpecApplyConfiguration, c *core.ContainerApplyConfiguration, path string) {
-	i := slices.IndexFunc(c.VolumeMounts, func(m core.VolumeMountApplyConfiguration) bool { return value(m.MountPath) == path })
+	i := slices.IndexFunc(c.VolumeMounts, func(m core.VolumeMountApplyConfiguration) bool { return deref(m.MountPath) == path })
 	if i < 0 {
 		return
 	}
-	name := value(c.VolumeMounts[i].Name)
+	name := deref(c.VolumeMounts[i].Name)
 	c.VolumeMounts = slices.Delete(c.VolumeMounts, i, i+1)
-	pod.Volumes = slices.DeleteFunc(pod.Volumes, func(v core.VolumeApplyConfiguration) bool { return value(v.Name) == name })
+	pod.Volumes = slices.DeleteFunc(pod.Volumes, func(v core.VolumeApplyConfiguration) bool { return deref(v.Name) == name })
 }
 
 // Service returns the Service of a function. d must be valid.
@@ -335,8 +335,8 @@ func Service(d *types.FunctionDeployment) *core.ServiceApplyConfiguration {
 	return service
 }
 
-// value returns what p points to, or the zero value.
-func value[T any](p *T) (v T) {
+// deref returns what p points to, or the zero value.
+func deref[T any](p *T) (v T) {
 	if p != nil {
 		v = *p
 	}

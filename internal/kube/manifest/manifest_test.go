@@ -131,7 +131,7 @@ func TestChange(t *testing.T) {
 	pod.WithEnableServiceLinks(true)
 	pod.Containers[0].LivenessProbe.HTTPGet.WithPath("/alive")
 	next := &types.FunctionDeployment{Service: "hello", Namespace: "fn", Image: "example.test/hello@sha256:0"}
-	Change(config, "hello", next, nil)
+	UpdateDeployment(config, "hello", next, nil)
 
 	want, err := Deployment(next, nil)
 	if err != nil {
@@ -147,12 +147,12 @@ func TestChange(t *testing.T) {
 
 	// Edits remain as long as the request has the same values.
 	pod.WithTerminationGracePeriodSeconds(7)
-	Change(config, "hello", next, nil)
+	UpdateDeployment(config, "hello", next, nil)
 	if *pod.TerminationGracePeriodSeconds != 7 {
 		t.Errorf("grace period %d, expected the edited one", *pod.TerminationGracePeriodSeconds)
 	}
 	next.EnvVars = map[string]string{"exec_timeout": "5m"}
-	Change(config, "hello", next, nil)
+	UpdateDeployment(config, "hello", next, nil)
 	if *pod.TerminationGracePeriodSeconds != 330 {
 		t.Errorf("grace period %d, expected one for exec_timeout", *pod.TerminationGracePeriodSeconds)
 	}
@@ -167,7 +167,7 @@ func TestChangeAppliesIgnoredAnnotations(t *testing.T) {
 	}
 	config.Annotations = map[string]string{healthPathKey: "/healthz", "com.openfaas.ready.http.periodSeconds": "7"}
 	d.Annotations = &config.Annotations
-	Change(config, "hello", d, nil)
+	UpdateDeployment(config, "hello", d, nil)
 	expect(t, config.Spec.Template.Spec.Containers[0].ReadinessProbe,
 		`httpGet: {path: /healthz, port: http}`+"\nperiodSeconds: 7\nfailureThreshold: 1\ntimeoutSeconds: 5")
 }

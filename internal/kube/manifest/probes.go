@@ -17,8 +17,8 @@ const (
 	readinessPeriod, readinessFailures = 2, 1
 )
 
-// probeNumber is an annotation of OpenFaaS that sets a number of a probe.
-type probeNumber struct {
+// probeAnnotation is an annotation of OpenFaaS that sets a number of a probe.
+type probeAnnotation struct {
 	key      string
 	field    **int32
 	least    int32
@@ -26,9 +26,9 @@ type probeNumber struct {
 	fallback int32 // without the annotation; 0 leaves it to Kubernetes
 }
 
-// probeNumbers returns the annotations with the fields of c that they set. If two set the same
+// probeAnnotations returns the annotations with the fields of c that they set. If two set the same
 // field, the later one has precedence.
-func probeNumbers(c *core.ContainerApplyConfiguration) []probeNumber {
+func probeAnnotations(c *core.ContainerApplyConfiguration) []probeAnnotation {
 	live, ready := c.LivenessProbe, c.ReadinessProbe
 	// A probe that somebody has removed stays removed.
 	if live == nil {
@@ -37,7 +37,7 @@ func probeNumbers(c *core.ContainerApplyConfiguration) []probeNumber {
 	if ready == nil {
 		ready = core.Probe()
 	}
-	return []probeNumber{
+	return []probeAnnotation{
 		{"com.openfaas.health.http.initialDelay", &live.InitialDelaySeconds, 0, true, 0},
 		{"com.openfaas.health.http.initialDelaySeconds", &live.InitialDelaySeconds, 0, true, 0},
 		{"com.openfaas.health.http.periodSeconds", &live.PeriodSeconds, 1, true, livenessPeriod},
@@ -53,17 +53,17 @@ func probeNumbers(c *core.ContainerApplyConfiguration) []probeNumber {
 }
 
 // parse rounds a duration up to whole seconds.
-func (n probeNumber) parse(text string) (number int32, ok bool) {
+func (n probeAnnotation) parse(text string) (number int32, ok bool) {
 	parsed, err := strconv.ParseInt(strings.TrimSpace(text), 10, 32)
-	if d, isDuration := spelling.Duration(text); n.seconds && isDuration && d >= 0 {
+	if d, isDuration := spelling.ParseDuration(text); n.seconds && isDuration && d >= 0 {
 		parsed, err = int64(math.Ceil(d.Seconds())), nil
 	}
 	return int32(parsed), err == nil && parsed >= int64(n.least) && parsed <= math.MaxInt32
 }
 
-// setProbeNumbers sets what the annotations ask for, and resets what only the last ones asked for.
-func setProbeNumbers(c *core.ContainerApplyConfiguration, annotations, last map[string]string) {
-	all := probeNumbers(c)
+// applyProbeAnnotations sets what the annotations ask for, and resets what only the last ones asked for.
+func applyProbeAnnotations(c *core.ContainerApplyConfiguration, annotations, last map[string]string) {
+	all := probeAnnotations(c)
 	for _, n := range all {
 		if last[n.key] == "" {
 			continue
@@ -80,8 +80,8 @@ func setProbeNumbers(c *core.ContainerApplyConfiguration, annotations, last map[
 	}
 }
 
-func (p *problems) checkProbeNumbers(annotations map[string]string) {
-	for _, n := range probeNumbers(core.Container()) {
+func (p *fieldErrors) checkProbeAnnotations(annotations map[string]string) {
+	for _, n := range probeAnnotations(core.Container()) {
 		text := annotations[n.key]
 		if _, ok := n.parse(text); ok || text == "" {
 			continue
@@ -90,6 +90,6 @@ func (p *problems) checkProbeNumbers(annotations map[string]string) {
 		if n.seconds {
 			expected += ", or a duration such as 30s"
 		}
-		p.add(at("annotations", n.key), "annotation "+n.key, text, spelling.Explain(expected, spelling.Cause(text)))
+		p.add(fieldPath("annotations", n.key), "annotation "+n.key, text, spelling.WithCause(expected, spelling.ExplainInvalid(text)))
 	}
 }

@@ -15,9 +15,9 @@ import (
 // requestedKey is the annotation of a Deployment that has a requested as JSON, unless it is empty.
 const requestedKey = "weir.run/requested"
 
-// requested is the part of a request that cannot be told from its Deployment. faas-cli diff
+// originalRequest is the part of a request that cannot be told from its Deployment. faas-cli diff
 // compares texts, so weir must report a function in the words of the request.
-type requested struct {
+type originalRequest struct {
 	// Amounts are those that Kubernetes spells differently, such as 0.5 for limits.cpu.
 	Amounts map[string]string `json:"amounts,omitempty"`
 	// Labels and Env are the names in the request that weir also sets by itself.
@@ -32,16 +32,16 @@ var (
 
 // withRequested returns the annotations of the Deployment for d.
 func withRequested(d *types.FunctionDeployment) map[string]string {
-	r := requested{Amounts: map[string]string{}, Labels: keysIn(value(d.Labels), ownLabels), Env: keysIn(d.EnvVars, ownVariables)}
-	for kind, amounts := range map[string]types.FunctionResources{"limits": value(d.Limits), "requests": value(d.Requests)} {
+	r := originalRequest{Amounts: map[string]string{}, Labels: keysIn(deref(d.Labels), ownLabels), Env: keysIn(d.EnvVars, ownVariables)}
+	for kind, amounts := range map[string]types.FunctionResources{"limits": deref(d.Limits), "requests": deref(d.Requests)} {
 		for name, text := range map[string]string{".cpu": amounts.CPU, ".memory": amounts.Memory} {
-			if stored(text) != text {
+			if canonicalQuantity(text) != text {
 				r.Amounts[kind+name] = text
 			}
 		}
 	}
 	annotations := map[string]string{}
-	maps.Copy(annotations, value(d.Annotations))
+	maps.Copy(annotations, deref(d.Annotations))
 	delete(annotations, requestedKey)
 	if text, _ := json.Marshal(r); string(text) != "{}" { // strings cause no error
 		annotations[requestedKey] = string(text)
@@ -53,8 +53,8 @@ func keysIn(m map[string]string, keys []string) []string {
 	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool { _, has := m[key]; return !has })
 }
 
-// stored returns an amount as the API server stores it, or "" if it is none.
-func stored(amount string) string {
+// canonicalQuantity returns an amount as the API server stores it, or "" if it is none.
+func canonicalQuantity(amount string) string {
 	q, err := resource.ParseQuantity(amount)
 	if err != nil {
 		return ""
@@ -69,7 +69,7 @@ func AsRequested(info *function.Info, pod *corev1.PodSpec, c *corev1.Container) 
 	if _, named := info.Labels[FunctionLabel]; !named || info.Labels[ManagedByLabel] != ManagedBy {
 		return
 	}
-	var r requested
+	var r originalRequest
 	_ = json.Unmarshal([]byte(info.Annotations[requestedKey]), &r) // without it, the Deployment's words are used
 	delete(info.Annotations, requestedKey)
 	for _, key := range ownLabels {
@@ -90,7 +90,7 @@ func AsRequested(info *function.Info, pod *corev1.PodSpec, c *corev1.Container) 
 			continue
 		}
 		for name, amount := range map[string]*string{".cpu": &amounts.CPU, ".memory": &amounts.Memory} {
-			if text := r.Amounts[kind+name]; *amount != "" && stored(text) == *amount {
+			if text := r.Amounts[kind+name]; *amount != "" && canonicalQuantity(text) == *amount {
 				*amount = text
 			}
 		}

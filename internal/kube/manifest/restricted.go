@@ -13,18 +13,18 @@ import (
 // its templates work with it.
 const nonRootUser = 12000
 
-// Restrict adds what the Pod Security level restricted demands. That includes a user ID: with
+// ApplyRestrictedPolicy adds what the Pod Security level restricted demands. That includes a user ID: with
 // runAsNonRoot alone, the kubelet starts no image whose user is root or a name.
 //
 // current is the pod with the fields of all managers, or nil. Restrict keeps what is set there.
-func Restrict(config *apps.DeploymentApplyConfiguration, containerName string, current *corev1.PodSpec) {
+func ApplyRestrictedPolicy(config *apps.DeploymentApplyConfiguration, containerName string, current *corev1.PodSpec) {
 	pod, c := podOf(config), containerOf(config, containerName)
 	pod.SecurityContext = cmp.Or(pod.SecurityContext, core.PodSecurityContext())
 	c.SecurityContext = cmp.Or(c.SecurityContext, core.SecurityContext())
-	ofPod, ofContainer := value(value(current).SecurityContext), corev1.SecurityContext{}
-	for _, other := range value(current).Containers {
+	ofPod, ofContainer := deref(deref(current).SecurityContext), corev1.SecurityContext{}
+	for _, other := range deref(current).Containers {
 		if other.Name == containerName {
-			ofContainer = value(other.SecurityContext)
+			ofContainer = deref(other.SecurityContext)
 		}
 	}
 	if ofPod.RunAsNonRoot == nil {
@@ -39,7 +39,7 @@ func Restrict(config *apps.DeploymentApplyConfiguration, containerName string, c
 	if ofContainer.AllowPrivilegeEscalation == nil {
 		c.SecurityContext.WithAllowPrivilegeEscalation(false)
 	}
-	if drop := value(ofContainer.Capabilities).Drop; !slices.Contains(drop, "ALL") {
+	if drop := deref(ofContainer.Capabilities).Drop; !slices.Contains(drop, "ALL") {
 		c.SecurityContext.Capabilities = cmp.Or(c.SecurityContext.Capabilities, core.Capabilities())
 		c.SecurityContext.Capabilities.Drop = []corev1.Capability{"ALL"}
 	}

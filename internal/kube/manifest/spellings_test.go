@@ -69,7 +69,7 @@ func FuzzChecksAgreeWithKubernetes(f *testing.F) {
 		if err := function.CheckLabel("weir/zero-after", text); (err == nil) != (len(validation.IsValidLabelValue(text)) == 0) {
 			t.Errorf("value %q: %v", text, err)
 		}
-		for _, m := range []*quantity.Mistake{quantity.CheckMemory(text, false), quantity.CheckCPU(text)} {
+		for _, m := range []*quantity.ValidationError{quantity.CheckMemory(text, false), quantity.CheckCPU(text)} {
 			if len(text) > 6 || text == "" {
 				continue // Kubernetes takes minutes for a long exponent
 			}

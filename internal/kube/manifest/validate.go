@@ -20,41 +20,41 @@ import (
 // Error has the mistakes of a request. It wraps function.ErrInvalid.
 type Error struct {
 	Function string
-	Mistakes []Mistake
+	Mistakes []FieldError
 }
 
-// Mistake is an invalid value.
-type Mistake struct {
+// FieldError is an invalid value.
+type FieldError struct {
 	// Path has the keys that lead to it in a stack file, such as labels and the label's key. It is empty for the name.
 	Path []string
 	Text string
 }
 
 func (e *Error) Error() string {
-	return fmt.Sprintf("%v function %.100q: %s", function.ErrInvalid, e.Function, strings.Join(problems(e.Mistakes).texts(), "\n"))
+	return fmt.Sprintf("%v function %.100q: %s", function.ErrInvalid, e.Function, strings.Join(fieldErrors(e.Mistakes).texts(), "\n"))
 }
 
 func (e *Error) Unwrap() error { return function.ErrInvalid }
 
-// problems collects the mistakes of a request.
-type problems []Mistake
+// fieldErrors collects the mistakes of a request.
+type fieldErrors []FieldError
 
-func at(path ...string) []string { return path }
+func fieldPath(path ...string) []string { return path }
 
 // add records the reasons why a value is invalid, if there are any.
-func (p *problems) add(path []string, what, value string, reasons ...string) {
+func (p *fieldErrors) add(path []string, what, value string, reasons ...string) {
 	if len(reasons) > 0 {
-		*p = append(*p, Mistake{path, fmt.Sprintf("%s %.100q: %s", what, value, strings.Join(reasons, "; "))})
+		*p = append(*p, FieldError{path, fmt.Sprintf("%s %.100q: %s", what, value, strings.Join(reasons, "; "))})
 	}
 }
 
-func (p *problems) addError(path []string, err error) {
+func (p *fieldErrors) addError(path []string, err error) {
 	if err != nil {
-		*p = append(*p, Mistake{path, err.Error()})
+		*p = append(*p, FieldError{path, err.Error()})
 	}
 }
 
-func (p problems) texts() (all []string) {
+func (p fieldErrors) texts() (all []string) {
 	for _, m := range p {
 		all = append(all, m.Text)
 	}
@@ -63,19 +63,19 @@ func (p problems) texts() (all []string) {
 
 // Validate returns all mistakes in one *Error.
 func Validate(d *types.FunctionDeployment) error {
-	var p problems
-	p.add(at(), "name", d.Service, validation.IsDNS1035Label(d.Service)...) // the Service needs a letter at its start
+	var p fieldErrors
+	p.add(fieldPath(), "name", d.Service, validation.IsDNS1035Label(d.Service)...) // the Service needs a letter at its start
 	if d.Namespace != "" {
-		p.add(at("namespace"), "namespace", d.Namespace, validation.IsDNS1123Label(d.Namespace)...)
+		p.add(fieldPath("namespace"), "namespace", d.Namespace, validation.IsDNS1123Label(d.Namespace)...)
 	}
 	if d.Image == "" || strings.ContainsFunc(d.Image, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }) {
-		p.add(at("image"), "image", d.Image, "expected the name of an image, without spaces")
+		p.add(fieldPath("image"), "image", d.Image, "expected the name of an image, without spaces")
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.EnvVars)) {
-		p.add(at("environment", name), "environment variable", name, validation.IsEnvVarName(name)...)
+		p.add(fieldPath("environment", name), "environment variable", name, validation.IsEnvVarName(name)...)
 	}
 	for _, name := range d.Secrets {
-		p.add(at("secrets", name), "secret", name, validation.IsDNS1123Subdomain(name)...)
+		p.add(fieldPath("secrets", name), "secret", name, validation.IsDNS1123Subdomain(name)...)
 	}
 	p.checkConstraints(d.Constraints)
 	p.checkResources("limits", d.Limits)
@@ -87,27 +87,27 @@ func Validate(d *types.FunctionDeployment) error {
 	return &Error{d.Service, p}
 }
 
-func (p *problems) checkConstraints(constraints []string) {
+func (p *fieldErrors) checkConstraints(constraints []string) {
 	for _, constraint := range constraints {
 		key, value, found := strings.Cut(constraint, "=")
 		if !found || len(validation.IsQualifiedName(key))+len(validation.IsValidLabelValue(value)) > 0 {
-			p.add(at("constraints", constraint), "constraint", constraint, "expected key=value with a label of the nodes, such as kubernetes.io/arch=amd64")
+			p.add(fieldPath("constraints", constraint), "constraint", constraint, "expected key=value with a label of the nodes, such as kubernetes.io/arch=amd64")
 		}
 	}
 }
 
-func (p *problems) checkResources(kind string, r *types.FunctionResources) {
+func (p *fieldErrors) checkResources(kind string, r *types.FunctionResources) {
 	all := quantities(r)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		if m := mistakeIn(kind, name, all[name]); m != nil && m.Fatal {
-			p.add(at(kind, string(name)), kind+" "+string(name), all[name], m.Text)
+		if m := checkQuantity(kind, name, all[name]); m != nil && m.Fatal {
+			p.add(fieldPath(kind, string(name)), kind+" "+string(name), all[name], m.Text)
 		} else if q, err := resource.ParseQuantity(all[name]); err != nil || q.Sign() < 0 {
-			p.add(at(kind, string(name)), kind+" "+string(name), all[name], "expected an amount such as 128Mi of memory, 100m or 0.5 of cpu, or 1 GPU")
+			p.add(fieldPath(kind, string(name)), kind+" "+string(name), all[name], "expected an amount such as 128Mi of memory, 100m or 0.5 of cpu, or 1 GPU")
 		}
 	}
 }
 
-func mistakeIn(kind string, name corev1.ResourceName, amount string) *quantity.Mistake {
+func checkQuantity(kind string, name corev1.ResourceName, amount string) *quantity.ValidationError {
 	switch name {
 	case corev1.ResourceMemory:
 		return quantity.CheckMemory(amount, kind == "limits")
@@ -119,35 +119,35 @@ func mistakeIn(kind string, name corev1.ResourceName, amount string) *quantity.M
 
 // Warnings returns the mistakes of a request that Validate accepts, because its pods may run nevertheless.
 func Warnings(d *types.FunctionDeployment) []string {
-	var p problems
+	var p fieldErrors
 	for kind, r := range map[string]*types.FunctionResources{"limits": d.Limits, "requests": d.Requests} {
 		for name, amount := range quantities(r) {
-			if m := mistakeIn(kind, name, amount); m != nil && !m.Fatal {
-				p.add(at(kind, string(name)), kind+" "+string(name), amount, m.Text)
+			if m := checkQuantity(kind, name, amount); m != nil && !m.Fatal {
+				p.add(fieldPath(kind, string(name)), kind+" "+string(name), amount, m.Text)
 			}
 		}
 	}
 	return slices.Sorted(slices.Values(p.texts()))
 }
 
-func (p *problems) checkMetadata(d *types.FunctionDeployment) {
-	labels, annotations := value(d.Labels), value(d.Annotations)
+func (p *fieldErrors) checkMetadata(d *types.FunctionDeployment) {
+	labels, annotations := deref(d.Labels), deref(d.Annotations)
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
-		p.addError(at("labels", key), function.CheckLabel(key, labels[key]))
+		p.addError(fieldPath("labels", key), function.CheckLabel(key, labels[key]))
 	}
 	for _, key := range slices.Sorted(maps.Keys(annotations)) {
-		p.addError(at("annotations", key), function.CheckAnnotationKey(key))
+		p.addError(fieldPath("annotations", key), function.CheckAnnotationKey(key))
 	}
-	p.addError(at("annotations"), apivalidation.ValidateAnnotationsSize(annotations))
+	p.addError(fieldPath("annotations"), apivalidation.ValidateAnnotationsSize(annotations))
 	for _, own := range [][2]string{{FunctionLabel, d.Service}, {ManagedByLabel, ManagedBy}} {
 		if got, given := labels[own[0]]; given && got != own[1] {
-			p.add(at("labels", own[0]), "label "+own[0], got, fmt.Sprintf("weir sets this label to %q; remove it from the request", own[1]))
+			p.add(fieldPath("labels", own[0]), "label "+own[0], got, fmt.Sprintf("weir sets this label to %q; remove it from the request", own[1]))
 		}
 	}
-	p.checkProbeNumbers(annotations)
+	p.checkProbeAnnotations(annotations)
 	for _, key := range []string{readyPathKey, healthPathKey} {
 		if path := annotations[key]; path != "" && !strings.HasPrefix(path, "/") {
-			p.add(at("annotations", key), "annotation "+key, path, "expected a path that begins with /")
+			p.add(fieldPath("annotations", key), "annotation "+key, path, "expected a path that begins with /")
 		}
 	}
 }

@@ -52,7 +52,7 @@ func (p *Set) CheckHealth(ctx context.Context) {
 func (p *Set) checkInstance(ctx context.Context, ip string) {
 	defer p.setUnreachable(ip, false)
 	for known := false; ctx.Err() == nil; { // known: it has been ready
-		conn, err := p.askReady(ctx, ip)
+		conn, err := p.probeReady(ctx, ip)
 		known = known || err == nil
 		if ctx.Err() == nil {
 			p.setUnreachable(ip, err != nil && known)
@@ -68,8 +68,8 @@ func (p *Set) checkInstance(ctx context.Context, ip string) {
 	}
 }
 
-// askReady returns an open connection to an instance that is ready.
-func (p *Set) askReady(ctx context.Context, ip string) (net.Conn, error) {
+// probeReady returns an open connection to an instance that is ready.
+func (p *Set) probeReady(ctx context.Context, ip string) (net.Conn, error) {
 	dialer := net.Dialer{Timeout: dialTimeout, KeepAliveConfig: keepAlive}
 	conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(ip, strconv.Itoa(p.cfg.Port)))
 	if err != nil {

@@ -100,8 +100,8 @@ func (p *Set) Addresses() []string {
 	return all
 }
 
-// Share returns the number of instances, and the rank of this one among them by name, from 0.
-func (p *Set) Share() (rank, instances int) {
+// InstanceRank returns the number of instances, and the rank of this one among them by name, from 0.
+func (p *Set) InstanceRank() (rank, instances int) {
 	others := p.others()
 	for name := range others {
 		if name < p.cfg.Identity {
@@ -243,7 +243,7 @@ func (p *Set) OwnAddresses() (own []string, replaceable bool) {
 // Store receives the pods of all instances.
 func (p *Set) Store() client.Store[corev1.Pod] {
 	return client.Store[corev1.Pod]{
-		Resource: "pods", Scope: p.cfg.Namespace, Labels: p.cfg.Selector, Fields: pods.Live,
+		Resource: "pods", Scope: p.cfg.Namespace, Labels: p.cfg.Selector, Fields: pods.LiveFieldSelector,
 		Read: func(pod *corev1.Pod) func() {
 			name := pod.Name
 			parsed, ok := p.parse(pod)

@@ -52,7 +52,7 @@ func TestPeers(t *testing.T) {
 		}
 		shares := func(identity string) (rank, instances int) {
 			all.cfg.Identity = identity
-			return all.Share()
+			return all.InstanceRank()
 		}
 		for identity, want := range map[string][2]int{"0": {0, 1}, "a": {0, 1}, "c": {0, 1}} {
 			if c.want { // pod b is a peer
@@ -86,7 +86,7 @@ func TestSilentInstanceKeepsItsPeers(t *testing.T) {
 		parsed, ok := all.parse(pod)
 		all.put(name, parsed, ok)
 	}
-	if _, instances := all.Share(); instances != 2 {
+	if _, instances := all.InstanceRank(); instances != 2 {
 		t.Errorf("%d instances", instances)
 	}
 }

@@ -107,19 +107,19 @@ func (all Containers) find(tests ...func(*container) bool) int {
 	return min(len(all), 1) - 1
 }
 
-// first returns the index of the default container, or else of the one that is first in the template.
+// defaultIndex returns the index of the default container, or else of the one that is first in the template.
 // Others may have been injected before it.
-func (all Containers) first(r *PortRule) int {
+func (all Containers) defaultIndex(r *PortRule) int {
 	return all.find(
 		func(c *container) bool { return c.isDefault },
 		func(c *container) bool { return c.name.Value() == r.firstContainer },
 	)
 }
 
-// application returns the index of the function's own container. port is the function's port, or 0
+// appIndex returns the index of the function's own container. port is the function's port, or 0
 // while it is not known.
-func (all Containers) application(r *PortRule, port int) int {
-	first := all.first(r)
+func (all Containers) appIndex(r *PortRule, port int) int {
+	first := all.defaultIndex(r)
 	return all.find(
 		func(c *container) bool { return c.isDefault },
 		func(c *container) bool { return c.hasSettings },
@@ -136,7 +136,7 @@ func (all Containers) application(r *PortRule, port int) int {
 // follows without its settings and Services. It returns -1 if there is none.
 func FunctionContainer(annotations map[string]string, ordinary []corev1.Container) int {
 	all := ContainersOf(annotations, ordinary, nil)
-	i := all.application(noRule, all.Port(noRule))
+	i := all.appIndex(emptyPortRule, all.Port(emptyPortRule))
 	if observer := slices.IndexFunc(ordinary, isObserver); observer >= 0 && observer <= i {
 		i++
 	}

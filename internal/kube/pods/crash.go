@@ -6,8 +6,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// exitAfterKill is the exit code of a process that SIGKILL has ended.
-const exitAfterKill = 137
+// exitCodeSIGKILL is the exit code of a process that SIGKILL has ended.
+const exitCodeSIGKILL = 137
 
 // crash is the last end of a container that was neither a regular stop nor an OOMKill.
 type crash struct {
@@ -20,11 +20,11 @@ func lastCrashOf(c *corev1.ContainerStatus) crash {
 	if end == nil {
 		end = c.LastTerminationState.Terminated
 	}
-	if end == nil || end.ExitCode == 0 || end.ExitCode == exitAfterTerm || end.Reason == "OOMKilled" {
+	if end == nil || end.ExitCode == 0 || end.ExitCode == exitCodeSIGTERM || end.Reason == "OOMKilled" {
 		return crash{}
 	}
 	text := exitText(end)
-	if end.ExitCode == exitAfterKill { // a runtime can miss the kernel's event
+	if end.ExitCode == exitCodeSIGKILL { // a runtime can miss the kernel's event
 		text += ": SIGKILL, possibly an OOM kill"
 	}
 	return crash{end.FinishedAt.UTC(), text}

@@ -106,11 +106,11 @@ func (p *Pod) setObserverPorts() {
 			}
 		}
 	}
-	_, owner := p.containers.lookUp(port)
+	_, owner := p.containers.lookUpPort(port)
 	known := p.rule.fixed != 0 || owner >= 0 // otherwise it may be only the default
 	for _, t := range p.rule.Targets {
 		known = known || t.Target == port
-		if target, _ := p.containers.lookUp(t.Target); target.number != 0 && (hasWord(t.Name, kubespec.HTTPPorts) || !t.TCP && !t.Undeclared) {
+		if target, _ := p.containers.lookUpPort(t.Target); target.number != 0 && (hasWord(t.Name, kubespec.HTTPPorts) || !t.TCP && !t.Undeclared) {
 			o.HTTPPorts = append(o.HTTPPorts, uint16(target.number))
 		}
 	}

@@ -59,7 +59,7 @@ func TestObserverPorts(t *testing.T) {
 			rule: service("", 92), want: "92 []"},
 	} {
 		p := Read(podtest.FromYAML(t, "containers: ["+tc.containers+", "+podtest.Observer+"]", ""))
-		p.ApplyRule(&tc.rule)
+		p.ApplyPortRule(&tc.rule)
 		if got := fmt.Sprint(p.Info.Observer.AwaitPort, p.Info.Observer.HTTPPorts); got != tc.want {
 			t.Errorf("%s: %s, want %s", tc.name, got, tc.want)
 		}

@@ -8,14 +8,14 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// exitAfterTerm is the exit code of a process that SIGTERM has ended.
-const exitAfterTerm = 143
+// exitCodeSIGTERM is the exit code of a process that SIGTERM has ended.
+const exitCodeSIGTERM = 143
 
 // oomKillTime returns when the kernel has last ended a container for lack of memory, or the zero time. Runtimes also
 // report a regular stop as OOMKilled if any process of the container was killed before.
 func oomKillTime(c *corev1.ContainerStatus) time.Time {
 	for _, end := range []*corev1.ContainerStateTerminated{c.State.Terminated, c.LastTerminationState.Terminated} {
-		if end != nil && end.Reason == "OOMKilled" && end.ExitCode != 0 && end.ExitCode != exitAfterTerm {
+		if end != nil && end.Reason == "OOMKilled" && end.ExitCode != 0 && end.ExitCode != exitCodeSIGTERM {
 			return end.FinishedAt.UTC()
 		}
 	}

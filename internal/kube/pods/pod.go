@@ -28,9 +28,9 @@ const (
 	defaultMetricsPort = 8081
 )
 
-// Live is the field selector for the pods that have not ended. When a pod ends, the API server reports
+// LiveFieldSelector is the field selector for the pods that have not ended. When a pod ends, the API server reports
 // it as deleted.
-const Live = "status.phase!=Succeeded,status.phase!=Failed"
+const LiveFieldSelector = "status.phase!=Succeeded,status.phase!=Failed"
 
 // Pod contains the parts of a live pod that weir needs.
 type Pod struct {
@@ -57,7 +57,7 @@ type Pod struct {
 	container unique.Handle[string]
 }
 
-// Read reads a pod. Its port and container are provisional until ApplyRule is called.
+// Read reads a pod. Its port and container are provisional until ApplyPortRule is called.
 func Read(p *corev1.Pod) Pod {
 	parsed := Pod{
 		UID: p.UID, IP: strings.Clone(p.Status.PodIP),
@@ -76,20 +76,20 @@ func Read(p *corev1.Pod) Pod {
 	parsed.wasReady = parsed.Info.Ready
 	parsed.containers = ContainersOf(p.Annotations, p.Spec.Containers, p.Spec.InitContainers)
 	parsed.failure = parsed.containers.readStates(&p.Status)
-	parsed.ApplyRule(noRule)
+	parsed.ApplyPortRule(emptyPortRule)
 	return parsed
 }
 
 // Container returns the name of the function's container.
 func (p *Pod) Container() string { return p.container.Value() }
 
-// ApplyRule sets the port and container, and all that follows from them.
-func (p *Pod) ApplyRule(r *PortRule) {
+// ApplyPortRule sets the port and container, and all that follows from them.
+func (p *Pod) ApplyPortRule(r *PortRule) {
 	if p.rule == r {
 		return
 	}
 	p.rule, p.port = r, p.containers.Port(r)
-	i := p.containers.application(r, p.port)
+	i := p.containers.appIndex(r, p.port)
 	if i < 0 {
 		return
 	}

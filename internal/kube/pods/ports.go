@@ -25,8 +25,8 @@ type PortRule struct {
 	Targets []ServicePort
 }
 
-// noRule applies to a pod until it belongs to a function.
-var noRule = &PortRule{}
+// emptyPortRule applies to a pod until it belongs to a function.
+var emptyPortRule = &PortRule{}
 
 // NewPortRule returns the rule of a workload, without targets. port is the setting weir/port, or 0.
 func NewPortRule(workload string, port int, info *function.Info, template Containers) PortRule {
@@ -74,7 +74,7 @@ func portsOf(c *corev1.Container) (all []containerPort) {
 		case probe.GRPC != nil:
 			port = intstr.FromInt32(probe.GRPC.Port)
 		}
-		if i := slices.IndexFunc(all, func(p containerPort) bool { return p.is(port) }); i >= 0 {
+		if i := slices.IndexFunc(all, func(p containerPort) bool { return p.matches(port) }); i >= 0 {
 			all[i].probed = true
 		} else if port.IntVal != 0 {
 			all = append(all, containerPort{number: port.IntVal, probed: true})
@@ -83,7 +83,7 @@ func portsOf(c *corev1.Container) (all []containerPort) {
 	return all
 }
 
-func (p containerPort) is(port intstr.IntOrString) bool {
+func (p containerPort) matches(port intstr.IntOrString) bool {
 	if port.Type == intstr.String {
 		return p.name == port.StrVal
 	}
@@ -94,12 +94,12 @@ func (c *container) listensOn(port int) bool {
 	return slices.ContainsFunc(c.ports, func(p containerPort) bool { return int(p.number) == port })
 }
 
-// lookUp finds a port as Kubernetes does for a targetPort. The container is -1 if none has the port;
+// lookUpPort finds a port as Kubernetes does for a targetPort. The container is -1 if none has the port;
 // the number is then 0 for a name.
-func (all Containers) lookUp(port intstr.IntOrString) (found containerPort, container int) {
+func (all Containers) lookUpPort(port intstr.IntOrString) (found containerPort, container int) {
 	for i := range all {
 		for _, p := range all[i].ports {
-			if p.is(port) {
+			if p.matches(port) {
 				return p, i
 			}
 		}
@@ -123,12 +123,12 @@ func (all Containers) Port(r *PortRule) int {
 		return r.fixed
 	}
 	suggested := all.suggestedPort(r)
-	own, ownContainer := all.lookUp(intstr.FromInt32(suggested))
+	own, ownContainer := all.lookUpPort(intstr.FromInt32(suggested))
 	known := ownContainer >= 0 && !IsAuxiliaryPort(own.name)
 	certain := known && (own.name == "http" || own.probed)
 	var chosen int32
 	for _, t := range r.Targets {
-		target, container := all.lookUp(t.Target)
+		target, container := all.lookUpPort(t.Target)
 		switch {
 		case target.number == 0, IsAuxiliaryPort(target.name):
 		case target.number == suggested:
@@ -148,7 +148,7 @@ func (all Containers) Port(r *PortRule) int {
 }
 
 func (r *PortRule) isMainTarget(p containerPort) bool {
-	return slices.ContainsFunc(r.Targets, func(t ServicePort) bool { return IsMainPort(t.Name) && p.is(t.Target) })
+	return slices.ContainsFunc(r.Targets, func(t ServicePort) bool { return IsMainPort(t.Name) && p.matches(t.Target) })
 }
 
 // suggestedPort returns the port named http, else the only port of the first or the function's own
@@ -157,16 +157,16 @@ func (all Containers) suggestedPort(r *PortRule) int32 {
 	if len(all) == 0 {
 		return defaultPort
 	}
-	first, application := &all[all.first(r)], &all[all.application(r, 0)]
+	first, application := &all[all.defaultIndex(r)], &all[all.appIndex(r, 0)]
 	if first.isHelper() && len(application.declared()) > 0 {
 		first = application
 	}
 	http := intstr.FromString("http")
-	if p, i := (Containers{*first}).lookUp(http); i >= 0 {
+	if p, i := (Containers{*first}).lookUpPort(http); i >= 0 {
 		return p.number
 	}
 	for i := range all {
-		if p, found := all[i : i+1].lookUp(http); found >= 0 && !(all[i].native && all[i].isHelper()) {
+		if p, found := all[i : i+1].lookUpPort(http); found >= 0 && !(all[i].native && all[i].isHelper()) {
 			return p.number
 		}
 	}
@@ -179,7 +179,7 @@ func (all Containers) suggestedPort(r *PortRule) int32 {
 			return defaultPort
 		}
 	}
-	if _, i := all.lookUp(intstr.FromInt32(defaultPort)); i < 0 && r.SlimFaas {
+	if _, i := all.lookUpPort(intstr.FromInt32(defaultPort)); i < 0 && r.SlimFaas {
 		for _, p := range slices.Concat(first.declared(), application.declared()) {
 			if !IsAuxiliaryPort(p.name) {
 				return p.number
@@ -203,10 +203,10 @@ func (all Containers) PortWarning(r *PortRule, metricsPort int) string {
 	if len(all) == 0 || r.fixed != 0 || all.Port(r) != defaultPort {
 		return ""
 	}
-	if _, i := all.lookUp(fallback); i >= 0 || slices.ContainsFunc(r.Targets, func(t ServicePort) bool { return t.Target == fallback }) {
+	if _, i := all.lookUpPort(fallback); i >= 0 || slices.ContainsFunc(r.Targets, func(t ServicePort) bool { return t.Target == fallback }) {
 		return ""
 	}
-	c := &all[all.application(r, defaultPort)]
+	c := &all[all.appIndex(r, defaultPort)]
 	for _, p := range c.ports {
 		if !IsAuxiliaryPort(p.name) && int(p.number) != metricsPort {
 			return fmt.Sprintf("weir sends requests to the default port %d, but the container %s has other ports, such as %d. "+

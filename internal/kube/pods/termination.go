@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-var onlySleep = regexp.MustCompile(`^(?:\S*sh -c )?(?:\S*/)?sleep (\d{1,9})s?$`)
+var sleepOnlyPattern = regexp.MustCompile(`^(?:\S*sh -c )?(?:\S*/)?sleep (\d{1,9})s?$`)
 
 // terminationOf returns PreStop and MayStopEarly of a function.Pod. Ordinary containers get SIGTERM
 // together, so a proxy among them may end before the application. Native sidecars get it afterwards.
@@ -25,7 +25,7 @@ func terminationOf(spec *corev1.PodSpec) (preStop time.Duration, mayStopEarly bo
 	case l.PreStop.Sleep != nil:
 		return time.Duration(min(l.PreStop.Sleep.Seconds, math.MaxInt32)) * time.Second, false
 	case l.PreStop.Exec != nil:
-		if match := onlySleep.FindStringSubmatch(strings.Join(l.PreStop.Exec.Command, " ")); match != nil {
+		if match := sleepOnlyPattern.FindStringSubmatch(strings.Join(l.PreStop.Exec.Command, " ")); match != nil {
 			seconds, _ := strconv.Atoi(match[1]) // at most nine digits
 			return time.Duration(seconds) * time.Second, false
 		}

@@ -10,17 +10,17 @@ import (
 	"github.com/weir-run/weir/internal/kube/manifest"
 )
 
-// endpointDelay is how long the nodes need to notice that a pod is no longer ready.
-const endpointDelay = 2 * time.Second
+// endpointPropagationDelay is how long the nodes need to notice that a pod is no longer ready.
+const endpointPropagationDelay = 2 * time.Second
 
 // drainOf returns the function's container, and how long a fwatchdog in it takes to stop, or nil if that is not known.
-func drainOf(template *corev1.PodTemplateSpec) (*corev1.Container, *manifest.Drain) {
+func drainOf(template *corev1.PodTemplateSpec) (*corev1.Container, *manifest.DrainTimes) {
 	i := FunctionContainer(template.Annotations, template.Spec.Containers)
 	if i < 0 {
 		return nil, nil
 	}
 	c := &template.Spec.Containers[i]
-	return c, manifest.DrainOf(variables(c))
+	return c, manifest.DrainTimesOf(variables(c))
 }
 
 // GraceWarning returns a text if a fwatchdog with these settings may drain for
@@ -53,8 +53,8 @@ func ProbeWarning(template *corev1.PodTemplateSpec) string {
 		return "The container has no readinessProbe. " + advice
 	}
 	delay := time.Duration(cmp.Or(probe.PeriodSeconds, 10)*cmp.Or(probe.FailureThreshold, 3)) * time.Second
-	if delay+endpointDelay > drain.Interval {
-		return fmt.Sprintf("The readinessProbe needs up to %v to fail (periodSeconds × failureThreshold), and Kubernetes %v to apply this, but fwatchdog accepts connections for only %v while it stops (healthcheck_interval). %s", delay, endpointDelay, drain.Interval, advice)
+	if delay+endpointPropagationDelay > drain.Interval {
+		return fmt.Sprintf("The readinessProbe needs up to %v to fail (periodSeconds × failureThreshold), and Kubernetes %v to apply this, but fwatchdog accepts connections for only %v while it stops (healthcheck_interval). %s", delay, endpointPropagationDelay, drain.Interval, advice)
 	}
 	return ""
 }

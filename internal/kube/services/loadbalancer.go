@@ -66,7 +66,7 @@ func (s *Reconciler) IngressStore(scope string) client.Store[networkingv1.Ingres
 		},
 		Remove:   func(name types.NamespacedName) { s.putIngress(name, albIngress{}) },
 		Stored:   client.LockedKeys(&s.mu, s.ingresses),
-		OnListed: s.Signal,
+		OnListed: s.Trigger,
 	}
 }
 
@@ -78,5 +78,5 @@ func (s *Reconciler) putIngress(name types.NamespacedName, ingress albIngress) {
 	if len(ingress.services) > 0 {
 		s.ingresses[name] = ingress
 	}
-	s.Signal()
+	s.Trigger()
 }

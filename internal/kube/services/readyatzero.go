@@ -21,19 +21,19 @@ import (
 
 // Some proxies ignore terminating endpoints. With weir/ready-at-zero, the EndpointSlices of a function list
 // weir as ready while it has no ready pod. A proxy must always know a ready endpoint, so weir and the pods
-// overlap by ProxyDelay in both directions.
+// overlap by ProxyPropagationDelay in both directions.
 //
 // Any instance may be asked to remove the last pod. It pins the slices: it lists weir as ready, and
-// sets pinKey to a new value. The leader leaves them ready for pinTime after it has seen that value. So a
+// sets pinKey to a new value. The leader leaves them ready for pinDuration after it has seen that value. So a
 // pin needs no common clock, outlasts a change of leader, and ends by itself if the pod stays.
 
 const (
-	// ProxyDelay is how long proxies get to notice a change. By default, Traefik applies one every 2 s.
+	// ProxyPropagationDelay is how long proxies get to notice a change. By default, Traefik applies one every 2 s.
 	// ingress-nginx does so every 3.3 s, and its workers need another second.
-	ProxyDelay = 5 * time.Second
+	ProxyPropagationDelay = 5 * time.Second
 
-	pinKey  = "weir/hold"
-	pinTime = 2 * ProxyDelay
+	pinKey      = "weir/hold"
+	pinDuration = 2 * ProxyPropagationDelay
 	// pinMargin is the part of a pin that must be left for the write of the replicas.
 	pinMargin = 2 * time.Second
 
@@ -47,18 +47,18 @@ var errNoInstance = errors.New("no instance of weir is ready")
 type endpointCondition int
 
 const (
-	asTerminating endpointCondition = iota // but serving; also a slice without endpoints
-	asReady
-	asEdited // by somebody else
+	conditionTerminating endpointCondition = iota // but serving; also a slice without endpoints
+	conditionReady
+	conditionEdited // by somebody else
 )
 
 func (l endpointCondition) conditions() discoveryv1.EndpointConditions {
-	return discoveryv1.EndpointConditions{Ready: new(l == asReady), Serving: new(true), Terminating: new(l != asReady)}
+	return discoveryv1.EndpointConditions{Ready: new(l == conditionReady), Serving: new(true), Terminating: new(l != conditionReady)}
 }
 
 func readCondition(endpoints []discoveryv1.Endpoint) endpointCondition {
 	same := func(a, b *bool) bool { return a != nil && *a == *b }
-	for _, l := range []endpointCondition{asTerminating, asReady} {
+	for _, l := range []endpointCondition{conditionTerminating, conditionReady} {
 		want := l.conditions()
 		if !slices.ContainsFunc(endpoints, func(e discoveryv1.Endpoint) bool {
 			c := e.Conditions
@@ -67,7 +67,7 @@ func readCondition(endpoints []discoveryv1.Endpoint) endpointCondition {
 			return l
 		}
 	}
-	return asEdited
+	return conditionEdited
 }
 
 // setTimes sets the times of a slice that replaces old, which may be nil.
@@ -85,12 +85,12 @@ func (s *endpointSlice) setTimes(old *endpointSlice) {
 	}
 }
 
-// pinLeft returns how long the pin on a slice lasts. It is not positive if there is none.
-func (s *endpointSlice) pinLeft() time.Duration {
+// pinTimeLeft returns how long the pin on a slice lasts. It is not positive if there is none.
+func (s *endpointSlice) pinTimeLeft() time.Duration {
 	if s == nil || s.pin == "" {
 		return 0
 	}
-	return pinTime - time.Since(s.pinnedAt)
+	return pinDuration - time.Since(s.pinnedAt)
 }
 
 // ReadyAtZero is the part of a function's state that decides how its slices list weir.
@@ -134,11 +134,11 @@ func (u *reconciliation) readySlicesOf(fn *Workload, services []*Service) (r rea
 
 // chooseCondition sets how a slice of a function with weir/ready-at-zero lists weir. old may be nil.
 func (u *reconciliation) chooseCondition(fn *Workload, slice, old *endpointSlice) {
-	h, wasReady := u.handovers[slice.name], old != nil && old.condition == asReady
+	h, wasReady := u.handovers[slice.name], old != nil && old.condition == conditionReady
 	if fn.AtZero.Needed || h == nil && wasReady {
 		h = &handover{}
 	}
-	left := old.pinLeft()
+	left := old.pinTimeLeft()
 	ready := left > 0
 	switch {
 	case h == nil:
@@ -153,7 +153,7 @@ func (u *reconciliation) chooseCondition(fn *Workload, slice, old *endpointSlice
 		}
 		u.requeueIn(time.Until(h.nextCheck))
 	default:
-		left = max(left, ProxyDelay-time.Since(h.endpointAt))
+		left = max(left, ProxyPropagationDelay-time.Since(h.endpointAt))
 		ready = left > 0
 	}
 	if left > 0 {
@@ -163,7 +163,7 @@ func (u *reconciliation) chooseCondition(fn *Workload, slice, old *endpointSlice
 		u.nextHandovers[slice.name] = h
 	}
 	if ready && len(slice.addresses) > 0 {
-		slice.condition = asReady
+		slice.condition = conditionReady
 		if old != nil {
 			slice.pin = old.pin
 		}
@@ -184,7 +184,7 @@ func (s *Reconciler) checkEndpoints(ctx context.Context, api discoveryclient.End
 	list, err := api.EndpointSlices(slice.name.Namespace).List(ctx, metav1.ListOptions{
 		LabelSelector: discoveryv1.LabelServiceName + "=" + slice.service + "," + discoveryv1.LabelManagedBy + "!=" + managedByWeir,
 	})
-	s.cfg.Errors.Observe(client.Call{Verb: "list", Resource: SliceResource, Namespace: slice.name.Namespace}, err)
+	s.cfg.Errors.Observe(client.APIRequest{Verb: "list", Resource: SliceResource, Namespace: slice.name.Namespace}, err)
 	if err != nil {
 		return
 	}
@@ -194,7 +194,7 @@ func (s *Reconciler) checkEndpoints(ctx context.Context, api discoveryclient.End
 			s.mu.Lock()
 			h.endpointAt = time.Now()
 			s.mu.Unlock()
-			s.Signal()
+			s.Trigger()
 			return
 		}
 	}
@@ -231,18 +231,18 @@ func (s *Reconciler) pinReady(ctx context.Context, api discoveryclient.EndpointS
 	}
 	for _, name := range all.names {
 		slice := s.slice(name)
-		if slice != nil && len(slice.addresses) > 0 && (slice.condition != asReady || slice.pinLeft() < pinMargin) {
+		if slice != nil && len(slice.addresses) > 0 && (slice.condition != conditionReady || slice.pinTimeLeft() < pinMargin) {
 			pinned := *slice
-			pinned.condition, pinned.pin = asReady, time.Now().UTC().Format(time.RFC3339Nano)
+			pinned.condition, pinned.pin = conditionReady, time.Now().UTC().Format(time.RFC3339Nano)
 			if err := s.writeOne(ctx, api, sliceWrite{slice: &pinned}); err != nil {
-				return from, client.Call{Verb: "update", Resource: SliceResource, Namespace: name.Namespace}.Wrap(err)
+				return from, client.APIRequest{Verb: "update", Resource: SliceResource, Namespace: name.Namespace}.Wrap(err)
 			}
 			slice = s.slice(name)
 		}
-		if slice == nil || slice.condition != asReady {
+		if slice == nil || slice.condition != conditionReady {
 			return from, fmt.Errorf("the EndpointSlice %s is missing or empty; the log of weir's leader says why", name.Name)
 		}
-		if known := slice.conditionSince.Add(ProxyDelay); known.After(from) {
+		if known := slice.conditionSince.Add(ProxyPropagationDelay); known.After(from) {
 			from = known
 		}
 	}

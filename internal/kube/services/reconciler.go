@@ -101,8 +101,8 @@ func New(cfg Config) *Reconciler {
 	return s
 }
 
-// Signal makes Run compare the EndpointSlices. It never blocks.
-func (s *Reconciler) Signal() {
+// Trigger makes Run compare the EndpointSlices. It never blocks.
+func (s *Reconciler) Trigger() {
 	select {
 	case s.changed <- struct{}{}:
 	default:
@@ -117,7 +117,7 @@ func (s *Reconciler) PutService(read *Service) {
 		s.services[read.Name.Namespace] = map[string]*Service{}
 	}
 	s.services[read.Name.Namespace][read.Name.Name] = read
-	s.Signal()
+	s.Trigger()
 }
 
 // DeleteService forgets a Service.
@@ -125,7 +125,7 @@ func (s *Reconciler) DeleteService(name types.NamespacedName) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.services[name.Namespace], name.Name)
-	s.Signal()
+	s.Trigger()
 }
 
 // ServiceNames returns the names of all stored Services.
@@ -145,13 +145,13 @@ func (s *Reconciler) putSlice(read *endpointSlice) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	old := s.slices[read.name]
-	if old != nil && client.IsNewer(old.version, read.version) {
+	if old != nil && client.IsNewerVersion(old.version, read.version) {
 		return
 	}
 	read.setTimes(old)
 	s.slices[read.name] = read
 	if old == nil || !old.sameContent(read) {
-		s.Signal()
+		s.Trigger()
 	}
 }
 
@@ -164,7 +164,7 @@ func (s *Reconciler) deleteSlice(name types.NamespacedName) {
 			s.released[p.port] = time.Now()
 		}
 	}
-	s.Signal()
+	s.Trigger()
 }
 
 // Run publishes the ports of the functions, and writes the EndpointSlices while this instance is the
@@ -177,12 +177,12 @@ func (s *Reconciler) Run(ctx context.Context, api discoveryclient.EndpointSlices
 			return
 		case <-s.changed:
 		}
-		writes := slices.DeleteFunc(s.reconcile(), retries.delays)
+		writes := slices.DeleteFunc(s.reconcile(), retries.shouldDelay)
 		if len(writes) > sliceBatch {
 			writes = writes[:sliceBatch]
-			s.Signal()
+			s.Trigger()
 		}
-		retries.recordErrors(writes, s.write(ctx, api, writes), s.Signal)
+		retries.recordErrors(writes, s.write(ctx, api, writes), s.Trigger)
 		if wait.For(ctx, reconcileInterval) != nil {
 			return
 		}
@@ -224,7 +224,7 @@ func (s *Reconciler) reconcile() (writes []sliceWrite) {
 		for fn, chosen := range chooseServices(s.services[ns.Name], ns.Workloads) {
 			awaited := fn.Recent && len(chosen.services) == 0 && chosen.problem == ""
 			if awaited {
-				time.AfterFunc(CreationGrace, s.Signal)
+				time.AfterFunc(CreationGrace, s.Trigger)
 			}
 			result := Result{Problem: chosen.problem, ZeroBlocker: chosen.zeroBlocker, Wanted: true}
 			ref := function.Ref{Name: fn.Name, Namespace: ns.Name}
@@ -250,7 +250,7 @@ func (s *Reconciler) reconcile() (writes []sliceWrite) {
 		s.timer.Stop()
 	}
 	if u.requeueAfter > 0 {
-		s.timer = time.AfterFunc(u.requeueAfter, s.Signal)
+		s.timer = time.AfterFunc(u.requeueAfter, s.Trigger)
 	}
 	s.mu.Unlock()
 	s.cfg.Workloads.SetServices(scopes, results)
@@ -284,7 +284,7 @@ func (u *reconciliation) add(fn *Workload, svc *Service) (ports []function.Servi
 		}
 		key := portKey{svc.Name.Namespace, svc.Name.Name, p.Name}
 		if u.ports[key] == 0 && u.leader {
-			u.ports[key] = u.assign(key, u.used)
+			u.ports[key] = u.assignPort(key, u.used)
 		}
 		port := u.ports[key]
 		if port == 0 {
@@ -364,8 +364,8 @@ func (s *Reconciler) knownPorts() (ports map[portKey]int, used map[int]portKey) 
 	return ports, used
 }
 
-// assign returns a free port, or 0 if there is none. The caller holds the lock.
-func (s *Reconciler) assign(key portKey, used map[int]portKey) int {
+// assignPort returns a free port, or 0 if there is none. The caller holds the lock.
+func (s *Reconciler) assignPort(key portKey, used map[int]portKey) int {
 	const count = lastServicePort - firstServicePort + 1
 	for i, start := 0, rand.N(count); i < count; i++ {
 		port := firstServicePort + (start+i)%count
@@ -373,7 +373,7 @@ func (s *Reconciler) assign(key portKey, used map[int]portKey) int {
 			continue
 		}
 		if at, found := s.released[port]; found {
-			if time.Since(at) < releasedPortTime {
+			if time.Since(at) < releasedPortCooldown {
 				continue
 			}
 			delete(s.released, port)
@@ -404,7 +404,7 @@ func (s *Reconciler) writeOne(ctx context.Context, api discoveryclient.EndpointS
 	ctx, cancel := context.WithTimeout(ctx, client.WriteTimeout)
 	defer cancel()
 	name, slice := w.slice.name, api.EndpointSlices(w.slice.name.Namespace)
-	call := client.Call{Verb: "update", Resource: SliceResource, Namespace: name.Namespace}
+	call := client.APIRequest{Verb: "update", Resource: SliceResource, Namespace: name.Namespace}
 	var written *discoveryv1.EndpointSlice
 	var err error
 	switch {
@@ -432,7 +432,7 @@ func (s *Reconciler) writeOne(ctx context.Context, api discoveryclient.EndpointS
 		s.deleteSlice(name)
 		return nil
 	case apierrors.IsAlreadyExists(err):
-		s.cfg.Errors.Fail("slice "+name.Namespace+"/"+name.Name, client.DenialDelay, "EndpointSlice not created: another one has this name; delete it, and weir will create its own", call.Wrap(err))
+		s.cfg.Errors.Fail("slice "+name.Namespace+"/"+name.Name, client.ForbiddenGracePeriod, "EndpointSlice not created: another one has this name; delete it, and weir will create its own", call.Wrap(err))
 	}
 	return err
 }
@@ -473,7 +473,7 @@ func (s *Reconciler) SliceStore(scope string, onListed func()) client.Store[disc
 		Stored: client.LockedKeys(&s.mu, s.slices),
 		OnListed: func() {
 			onListed()
-			s.Signal()
+			s.Trigger()
 		},
 	}
 }

@@ -30,9 +30,9 @@ const (
 	// The ports on weir that are assigned to Services. They are below those that Linux uses for
 	// outgoing connections.
 	firstServicePort, lastServicePort = 10000, 29999
-	// releasedPortTime is how long a port is not assigned again, because a node may still send
+	// releasedPortCooldown is how long a port is not assigned again, because a node may still send
 	// connections of the old Service there.
-	releasedPortTime = 10 * time.Minute
+	releasedPortCooldown = 10 * time.Minute
 
 	managedByWeir = "weir"
 )
@@ -155,7 +155,7 @@ func chooseServices(all map[string]*Service, workloads []*Workload) map[*Workloa
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		s := all[name]
 		selected := index.selectedBy(s.Selector)
-		verdict := s.verdict.Selecting(workloadNames(selected))
+		verdict := s.verdict.WithSelectedWorkloads(workloadNames(selected))
 		for _, w := range selected {
 			result := found[w]
 			if result == nil || w.Setting != function.AutoService && w.Setting != name {
@@ -170,7 +170,7 @@ func chooseServices(all map[string]*Service, workloads []*Workload) map[*Workloa
 	for w, result := range found {
 		switch {
 		case len(verdicts[w]) > 0:
-			result.problem, result.zeroBlocker = kubespec.Combine(verdicts[w])
+			result.problem, result.zeroBlocker = kubespec.CombineVerdicts(verdicts[w])
 		case w.Recent && (w.Setting == function.AutoService || all[w.Setting] == nil):
 		case w.Setting == function.AutoService && w.Explicit:
 			result.problem = "there is no Service that selects the function's pods"

@@ -20,8 +20,8 @@ type sliceRetry struct {
 	refused map[string]bool
 }
 
-// delays reports whether a write has to wait. A switch of weir/ready-at-zero does not wait for other slices.
-func (all sliceRetries) delays(w sliceWrite) bool {
+// shouldDelay reports whether a write has to wait. A switch of weir/ready-at-zero does not wait for other slices.
+func (all sliceRetries) shouldDelay(w sliceWrite) bool {
 	r := all[w.slice.name.Namespace]
 	return r != nil && time.Now().Before(r.at) && (!w.switchesCondition || r.refused[w.slice.name.Name])
 }

@@ -16,11 +16,11 @@ func TestFailedSliceDelaysOnlyItsNamespace(t *testing.T) {
 		retries, failed, due := sliceRetries{}, write("a", "f", true), make(chan struct{})
 		retries.recordErrors([]sliceWrite{failed}, []error{errors.New("denied")}, func() { close(due) })
 		for w, want := range map[sliceWrite]bool{failed: true, write("a", "g", false): true, write("a", "g", true): false, write("b", "f", false): false} {
-			if retries.delays(w) != want {
+			if retries.shouldDelay(w) != want {
 				t.Errorf("%v, switches %v: delayed is not %v", w.slice.name, w.switchesCondition, want)
 			}
 		}
-		if <-due; retries.delays(failed) {
+		if <-due; retries.shouldDelay(failed) {
 			t.Error("delayed after the pause")
 		}
 	})

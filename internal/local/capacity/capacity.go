@@ -65,7 +65,7 @@ type Replica struct {
 	Preemptible, InUse bool
 	// Needed: a dependent has to sleep first. Urgent: a dependent is awake, and may wait for it.
 	Needed, Urgent bool
-	// JustUsed: its function has not had contract.QuietTime since its last response, so it cannot give way yet.
+	// JustUsed: its function has not had contract.MinIdleBeforePreempt since its last response, so it cannot give way yet.
 	JustUsed bool
 	// Idle is the time since the last use of its function.
 	Idle time.Duration

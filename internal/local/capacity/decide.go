@@ -111,7 +111,7 @@ func (p *plan) hasTurn(w *entry) bool {
 		case w.Stalled >= turn && r.failsToStart():
 			p.add(Drain, r, w, GroupLock)
 		case r.Phase == Starting:
-		case w.Stalled >= turn+contract.QuietTime+w.WaitTimeout:
+		case w.Stalled >= turn+contract.MinIdleBeforePreempt+w.WaitTimeout:
 			verb = Refuse
 		case w.Stalled >= turn && !r.AwaitsFirstRequest:
 			p.add(Drain, r, w, GroupLock)

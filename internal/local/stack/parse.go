@@ -291,7 +291,7 @@ func (p *parser) resources(e entry, record func(entry)) *Resources {
 	for _, field := range p.fields(e, "memory", "cpu") {
 		record(field)
 		amount := p.text(field)
-		var mistake *quantity.Mistake
+		var mistake *quantity.ValidationError
 		if field.key == "memory" {
 			r.Memory, mistake = amount, quantity.CheckMemory(amount, e.key == "limits")
 		} else {
@@ -308,7 +308,7 @@ func (p *parser) resources(e entry, record func(entry)) *Resources {
 
 func (p *parser) boolean(e entry) bool {
 	text := p.text(e)
-	value, ok := spelling.Bool(text)
+	value, ok := spelling.ParseBool(text)
 	if !ok && text != "" {
 		p.fail(e.line, "%s: expected true or false, but found %s", show(e.path), show(text))
 	}

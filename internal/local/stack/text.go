@@ -60,7 +60,7 @@ func (p *parser) document(text string) *yaml.Node {
 			return nil
 		}
 		content := strings.Split(parsed, "\n")[line-1]
-		p.fail(line, "invalid YAML: %s", spelling.Explain(fmt.Sprintf("%.300s", message), yamlAdvice(message, content)))
+		p.fail(line, "invalid YAML: %s", spelling.WithCause(fmt.Sprintf("%.300s", message), yamlAdvice(message, content)))
 		return nil
 	}
 	if more {

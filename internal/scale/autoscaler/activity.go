@@ -15,8 +15,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
 
-// activitySeconds is how long samples are kept.
-const activitySeconds = 120
+// activityRetentionSeconds is how long samples are kept.
+const activityRetentionSeconds = 120
 
 // Activity is the recent load of a function, at all instances of weir and all of its pods.
 type Activity struct {
@@ -94,7 +94,7 @@ func (l *activityLog) observe(now time.Time, d *policy.Demand, rejected float64)
 	case s.Sample != last.Sample || s.Rejected > 0:
 		l.samples = append(l.samples, s)
 	}
-	for len(l.samples) > 1 && l.samples[1].second <= s.second-activitySeconds {
+	for len(l.samples) > 1 && l.samples[1].second <= s.second-activityRetentionSeconds {
 		l.samples = l.samples[1:]
 	}
 }
@@ -104,7 +104,7 @@ func (l *activityLog) addChange(c Change) {
 }
 
 func (l *activityLog) read(now time.Time, details bool) (a Activity) {
-	first := now.Unix() - activitySeconds + 1
+	first := now.Unix() - activityRetentionSeconds + 1
 	for i, s := range l.samples {
 		a.Running, a.Waiting, a.Held = s.Running, s.Waiting, s.Held
 		if s.second < first {
@@ -167,7 +167,7 @@ func (a *Autoscaler) ownActivities(details string) map[string]Activity {
 		activity.Failures, activity.MemoryWait = t.failures, t.memoryWait
 		t.mu.Unlock()
 		if decision.Reason != "" {
-			activity.Why, activity.Backlog = decision.Why(), decision.Backlog
+			activity.Why, activity.Backlog = decision.Explain(), decision.Backlog
 			m := a.currentSummary(t.ref, decision, sc)
 			activity.Summary = m.Headline
 			if len(sc.problems) > 0 {

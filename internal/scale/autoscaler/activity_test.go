@@ -33,7 +33,7 @@ func TestActivityLog(t *testing.T) {
 	for second := range int64(1000) {
 		l.observe(at(7+second), &policy.Demand{Replicas: 2}, 0)
 	}
-	if a := l.read(at(1006), true); len(l.samples) != 1 || len(a.Samples) != activitySeconds || a.Rejected != 0 {
+	if a := l.read(at(1006), true); len(l.samples) != 1 || len(a.Samples) != activityRetentionSeconds || a.Rejected != 0 {
 		t.Errorf("idle: %d samples stored, %d returned, %d rejected", len(l.samples), len(a.Samples), a.Rejected)
 	}
 }

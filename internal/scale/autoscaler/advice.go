@@ -7,9 +7,9 @@ import (
 	"github.com/weir-run/weir/internal/scale/autoscaler/policy"
 )
 
-// advise tells the owner of a local function once that its load needs more replicas than it may have, and once
+// adviseOnMaxReplicas tells the owner of a local function once that its load needs more replicas than it may have, and once
 // for each time without requests that only work keeps it awake.
-func (c *collector) advise(d policy.Decision) {
+func (c *demandCollector) adviseOnMaxReplicas(d policy.Decision) {
 	warn := func(reason, message string) {
 		c.a.cfg.Provider.Event(c.fn.Ref, function.Event{Warning: true, Reason: reason, Message: message})
 	}
@@ -17,7 +17,7 @@ func (c *collector) advise(d policy.Decision) {
 		c.t.maxReported = true
 		warn("MaxReached", c.fn.MaxAdvice)
 	}
-	if d.Work == "" || d.IdleAfter == 0 {
+	if d.BusyReason == "" || d.IdleAfter == 0 {
 		return
 	}
 	last := latest(c.demand.LastStart, c.demand.LastEnd)

@@ -15,8 +15,8 @@ func (c *cluster) setWork(n int) {
 	fn := *c.entry().Function()
 	fn.Pods = slices.Clone(fn.Pods)
 	for i := range fn.Pods {
-		if fn.Pods[i].Work = ""; i < n {
-			fn.Pods[i].Work = computing
+		if fn.Pods[i].BusyReason = ""; i < n {
+			fn.Pods[i].BusyReason = computing
 		}
 	}
 	c.fleet.Put(&fn)
@@ -37,7 +37,7 @@ func (c *cluster) told(reason string) (messages []string) {
 func TestWorkKeepsFunctionAwake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, zeroSpec(), 1)
-		c.fn.WorkAdvice = "Turn it off"
+		c.fn.BusyAdvice = "Turn it off"
 		c.setReplicas(1)
 		c.run(func(a *Autoscaler) {
 			c.setWork(1)

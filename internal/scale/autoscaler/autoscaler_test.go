@@ -75,7 +75,7 @@ func (c *cluster) setReplicas(replicas int) {
 	c.mu.Unlock()
 	c.fleet.Put(&fn)
 	for i, p := range c.entry().Pods() {
-		p.Update(*cmp.Or(statuses[i], &fleet.Status{State: fleet.Started, Kind: fleet.Watchdog, HasFreeSlot: true, MaxInflight: 10}))
+		p.Update(*cmp.Or(statuses[i], &fleet.Status{State: fleet.Started, Kind: fleet.KindWatchdog, HasFreeSlot: true, MaxInflight: 10}))
 	}
 }
 
@@ -271,12 +271,12 @@ func TestPodsWithoutFwatchdogAreNotScaledToZero(t *testing.T) {
 		status   fleet.Status
 		replicas int
 	}{
-		"Deployment":       {func(*function.Function) {}, fleet.Status{State: fleet.Started, Kind: fleet.NoWatchdog, HasFreeSlot: true}, 1},
-		"StatefulSet":      {func(f *function.Function) { f.Kind = function.KindStatefulSet }, fleet.Status{State: fleet.Started, Kind: fleet.NoWatchdog, HasFreeSlot: true}, 1},
+		"Deployment":       {func(*function.Function) {}, fleet.Status{State: fleet.Started, Kind: fleet.KindNoWatchdog, HasFreeSlot: true}, 1},
+		"StatefulSet":      {func(f *function.Function) { f.Kind = function.KindStatefulSet }, fleet.Status{State: fleet.Started, Kind: fleet.KindNoWatchdog, HasFreeSlot: true}, 1},
 		"unreachable":      {func(*function.Function) {}, fleet.Status{}, 1},
-		"all through weir": {func(f *function.Function) { f.Spec.GatewayOnly = true }, fleet.Status{State: fleet.Started, Kind: fleet.NoWatchdog, HasFreeSlot: true}, 0},
-		"process":          {func(f *function.Function) { f.Kind = function.KindProcess }, fleet.Status{State: fleet.Started, Kind: fleet.NoWatchdog, HasFreeSlot: true}, 0},
-		"with a fwatchdog": {func(*function.Function) {}, fleet.Status{State: fleet.Started, Kind: fleet.Watchdog, HasFreeSlot: true}, 0},
+		"all through weir": {func(f *function.Function) { f.Spec.GatewayOnly = true }, fleet.Status{State: fleet.Started, Kind: fleet.KindNoWatchdog, HasFreeSlot: true}, 0},
+		"process":          {func(f *function.Function) { f.Kind = function.KindProcess }, fleet.Status{State: fleet.Started, Kind: fleet.KindNoWatchdog, HasFreeSlot: true}, 0},
+		"with a fwatchdog": {func(*function.Function) {}, fleet.Status{State: fleet.Started, Kind: fleet.KindWatchdog, HasFreeSlot: true}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -311,7 +311,7 @@ func TestPodThatLacksResources(t *testing.T) {
 			c.pods["f-0"].InFlight = 0
 			c.report.Functions = []fleet.Demand{{Function: c.fn.Ref.String(), Waiting: 4}}
 			c.mu.Unlock()
-			c.entry().Pods()[0].Update(fleet.Status{State: fleet.Started, Kind: fleet.Watchdog, LacksResources: true, MaxInflight: 100})
+			c.entry().Pods()[0].Update(fleet.Status{State: fleet.Started, Kind: fleet.KindWatchdog, LacksResources: true, MaxInflight: 100})
 			wait(30 * time.Second)
 			if c.written() != "" {
 				t.Errorf("wrote %s: %s", c.written(), explain(a, c).Why)
@@ -459,7 +459,7 @@ func TestAutoscalerDoesNotReadWatchdogsAtURLs(t *testing.T) {
 		fn.Kind, fn.Fixed, fn.Replicas = function.KindURL, true, 1
 		fn.Pods = []function.Pod{{Name: "f-0", UID: "f-0", Addr: "198.51.100.1:80", Ready: true, Created: time.Now()}}
 		c.fleet.Put(&fn)
-		c.entry().Pods()[0].Update(fleet.Status{State: fleet.Started, Kind: fleet.Watchdog, HasFreeSlot: true, MaxInflight: 10})
+		c.entry().Pods()[0].Update(fleet.Status{State: fleet.Started, Kind: fleet.KindWatchdog, HasFreeSlot: true, MaxInflight: 10})
 		c.run(func(*Autoscaler) {
 			wait(5 * time.Second)
 			c.mu.Lock()

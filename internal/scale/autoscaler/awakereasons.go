@@ -21,7 +21,7 @@ type awakeReasons struct {
 	connections int
 	// busy: the pods have more work than the gateways know of.
 	busy bool
-	// workAdvice is Function.WorkAdvice, unless an open request keeps the function awake regardless.
+	// workAdvice is Function.BusyAdvice, unless an open request keeps the function awake regardless.
 	workAdvice string
 	// problem is why the activity of a pod is unknown, or "".
 	problem string
@@ -29,7 +29,7 @@ type awakeReasons struct {
 	peers []scrape.ActivePeer
 }
 
-func (c *collector) awakeReasons() awakeReasons {
+func (c *demandCollector) awakeReasons() awakeReasons {
 	w := awakeReasons{problem: c.observers.problem.message}
 	for _, g := range c.gateways {
 		w.open += g.demand.Running + g.demand.Waiting
@@ -40,7 +40,7 @@ func (c *collector) awakeReasons() awakeReasons {
 	}
 	w.busy = c.demand.Open > w.open
 	if c.demand.Open == 0 {
-		w.workAdvice = c.fn.WorkAdvice
+		w.workAdvice = c.fn.BusyAdvice
 	}
 	peers := c.observers.peers
 	slices.SortStableFunc(peers, scrape.ComparePeers)
@@ -70,15 +70,15 @@ func (a *Autoscaler) explainAwake(w awakeReasons, d policy.Decision, now time.Ti
 	case w.problem != "":
 		return w.problem, peers
 	case d.Dependents.AnyAwake():
-		return "It is " + d.Dependents.Describe() + " (" + contract.Name("weir/depends-on") + ").", peers
-	case d.Work != "":
+		return "It is " + d.Dependents.Describe() + " (" + contract.SettingName("weir/depends-on") + ").", peers
+	case d.BusyReason != "":
 		return w.workSentence(d) + ".", peers
 	case d.Reason == policy.ReasonZeroBlocked:
-		return "It is idle, but " + d.Why() + ".", peers
+		return "It is idle, but " + d.Explain() + ".", peers
 	case peer.State != "" && peer.State != contract.PeerActive:
 		return peerSentence(peer, now), peers
 	case w.connections > 0:
-		return fmt.Sprintf("Connections through weir wait for a response, or are open with "+contract.Name("weir/busy-while-connected")+": %d.", w.connections), peers
+		return fmt.Sprintf("Connections through weir wait for a response, or are open with "+contract.SettingName("weir/busy-while-connected")+": %d.", w.connections), peers
 	case w.open > 0:
 		return fmt.Sprintf("Requests or TCP connections through weir are open: %d.", w.open), peers
 	case d.Backlog > 0:
@@ -88,14 +88,14 @@ func (a *Autoscaler) explainAwake(w awakeReasons, d policy.Decision, now time.Ti
 	case w.busy:
 		return "Requests are running in its replicas.", peers
 	case w.last.After(since):
-		return fmt.Sprintf("The last request or TCP connection through weir was %s ago. If it is from a monitor, add its path to "+contract.Name("weir/ignore-paths")+".",
-			format.Seconds(max(0, now.Sub(w.last)))), peers
+		return fmt.Sprintf("The last request or TCP connection through weir was %s ago. If it is from a monitor, add its path to "+contract.SettingName("weir/ignore-paths")+".",
+			format.RoundToSeconds(max(0, now.Sub(w.last)))), peers
 	}
 	return "", peers
 }
 
 func (w awakeReasons) workSentence(d policy.Decision) string {
-	return strings.TrimSuffix("It keeps running because "+d.Work+". "+w.workAdvice, ". ")
+	return strings.TrimSuffix("It keeps running because "+d.BusyReason+". "+w.workAdvice, ". ")
 }
 
 func peerSentence(p scrape.ActivePeer, now time.Time) string {
@@ -103,7 +103,7 @@ func peerSentence(p scrape.ActivePeer, now time.Time) string {
 	if p.PeerPod != "" {
 		who += " (pod " + p.PeerPod + ")"
 	}
-	advice := fmt.Sprintf("If no real client uses that address or port, add %s to "+contract.Name("weir/ignore-peers")+", or %d to "+contract.Name("weir/ignore-ports"), p.Peer, p.Port)
+	advice := fmt.Sprintf("If no real client uses that address or port, add %s to "+contract.SettingName("weir/ignore-peers")+", or %d to "+contract.SettingName("weir/ignore-ports"), p.Peer, p.Port)
 	if p.Peer.IsLoopback() {
 		who += " (another container, kubectl port-forward, or any client of a service mesh)"
 	}
@@ -111,7 +111,7 @@ func peerSentence(p scrape.ActivePeer, now time.Time) string {
 	case contract.PeerWaiting:
 		return fmt.Sprintf("%s waits for a response from %s. %s.", who, where, advice)
 	case contract.PeerConnected:
-		return fmt.Sprintf("%s has an open connection to %s. %s, or remove "+contract.Name("weir/busy-while-connected")+".", who, where, advice)
+		return fmt.Sprintf("%s has an open connection to %s. %s, or remove "+contract.SettingName("weir/busy-while-connected")+".", who, where, advice)
 	}
-	return fmt.Sprintf("%s used %s %s ago. %s.", who, where, format.Seconds(max(0, now.Sub(p.At))), advice)
+	return fmt.Sprintf("%s used %s %s ago. %s.", who, where, format.RoundToSeconds(max(0, now.Sub(p.At))), advice)
 }

@@ -45,7 +45,7 @@ type fakeProvider struct {
 	writes int // changes of replicas so far
 }
 
-var started = fleet.Status{State: fleet.Started, Kind: fleet.Watchdog, HasFreeSlot: true, MaxInflight: 5}
+var started = fleet.Status{State: fleet.Started, Kind: fleet.KindWatchdog, HasFreeSlot: true, MaxInflight: 5}
 
 // put publishes fn with the given number of started pods.
 func (p *fakeProvider) put(fn function.Function, replicas int) {

@@ -15,13 +15,13 @@ func (a *Autoscaler) currentSummary(ref function.Ref, d policy.Decision, s summa
 	usual := withProblems(a.scalingSummary(ref, d, s.SummaryContext), s.problems)
 	if entry := a.cfg.Fleet.Get(ref); entry != nil {
 		fn := entry.Function()
-		return s.faults.addCrashes(withOOMKill(withCapacity(usual, fn, entry.StartedPods()), fn.OOMKill, time.Now()))
+		return s.faults.addCrashes(withOOMKill(withCapacityReason(usual, fn, entry.StartedPods()), fn.OOMKill, time.Now()))
 	}
 	return usual
 }
 
-// withCapacity returns usual, unless the function waits for room, has made room, or was killed for lack of it.
-func withCapacity(usual policy.Summary, fn *function.Function, started int) policy.Summary {
+// withCapacityReason returns usual, unless the function waits for room, has made room, or was killed for lack of it.
+func withCapacityReason(usual policy.Summary, fn *function.Function, started int) policy.Summary {
 	m := fn.Memory
 	hibernates := fn.Replicas > 0 && fn.Replicas == fn.Hibernation.Replicas
 	switch {
@@ -30,12 +30,12 @@ func withCapacity(usual policy.Summary, fn *function.Function, started int) poli
 	case m.Waiting != "" && fn.Replicas > 0 && started == 0:
 		return policy.Summary{Headline: "waiting to start, because " + m.Waiting}
 	case m.Waiting != "":
-		usual.Lead("a replica waits, because " + m.Waiting)
+		usual.PromoteHeadline("a replica waits, because " + m.Waiting)
 	case fn.Spec.Stopped:
 	case fn.Reason == function.OutOfMemory && fn.Replicas == 0:
 		return policy.Summary{Headline: fn.Message}
 	case m.SleptFor != "" && hibernates:
-		usual.Lead(preemptionText(m))
+		usual.PromoteHeadline(preemptionText(m))
 	case m.SleptFor != "" && fn.Replicas == 0:
 		return policy.Summary{Headline: preemptionText(m)}
 	}

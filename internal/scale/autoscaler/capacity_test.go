@@ -25,11 +25,11 @@ func TestSummaryWithRoom(t *testing.T) {
 		{waits, 2, 1, 0, "a replica waits, because WHY | Scaling: USUAL"},
 	} {
 		fn := &function.Function{Memory: c.memory, Replicas: c.replicas, Hibernation: function.Hibernation{Replicas: c.hibernated}}
-		if got := oneLine(withCapacity(policy.Summary{Headline: "USUAL"}, fn, c.started)); got != c.want {
+		if got := oneLine(withCapacityReason(policy.Summary{Headline: "USUAL"}, fn, c.started)); got != c.want {
 			t.Errorf("%+v: got %q", c, got)
 		}
 	}
-	if got := oneLine(withCapacity(policy.Summary{Headline: "USUAL"}, &function.Function{Reason: function.OutOfMemory, Message: "KILLED"}, 0)); got != "KILLED" {
+	if got := oneLine(withCapacityReason(policy.Summary{Headline: "USUAL"}, &function.Function{Reason: function.OutOfMemory, Message: "KILLED"}, 0)); got != "KILLED" {
 		t.Errorf("after an OOM kill: got %q", got)
 	}
 }

@@ -14,19 +14,19 @@ import (
 )
 
 const (
-	// minSpan is the shortest time for which a mean is calculated, in seconds. For a
+	// minMeanSpanSeconds is the shortest time for which a mean is calculated, in seconds. For a
 	// shorter one the present value is more accurate.
-	minSpan = 0.02
+	minMeanSpanSeconds = 0.02
 	// startTolerance is how much LastStart may differ between two readings of the
 	// same start, because it is transmitted as a float.
 	startTolerance = time.Millisecond
 )
 
-// collector computes the Demand of one function for one evaluation. The load is
+// demandCollector computes the Demand of one function for one evaluation. The load is
 // known from two sources: pods with fwatchdog have exact counters, of which a
 // sample of pods is read; for all other pods the gateways know what they sent,
 // and an observer adds what its pod got directly.
-type collector struct {
+type demandCollector struct {
 	a          *Autoscaler
 	t          *trackedFunction
 	fn         *function.Function
@@ -38,28 +38,28 @@ type collector struct {
 	triggered  bool // the evaluation is between ticks
 
 	observers    observerLoad
-	failedScrape *reading // of a started pod whose metrics could not be read, or nil
-	progress     progress // since the last evaluation
+	failedScrape *reading    // of a started pod whose metrics could not be read, or nil
+	progress     podProgress // since the last evaluation
 
 	demand   policy.Demand
 	read     map[string]podCounters // read in this evaluation, by UID
 	inFlight map[string]int         // present requests in each pod, by pod name
 	hasLight map[string]bool        // the pods in which a gateway has light requests, by name
-	sick     []string               // see sickPods
+	sick     []string               // see unhealthyPods
 	rejected float64                // requests that gateways and pods rejected since their last readings
 }
 
 // collect sets c.demand. If all is true it reads every pod instead of a sample, but
 // no pod twice.
-func (c *collector) collect(ctx context.Context, all bool) {
+func (c *demandCollector) collect(ctx context.Context, all bool) {
 	c.demand = policy.Demand{
 		Replicas: c.fn.Replicas, PeersRead: c.peersRead, ExternallyScaled: c.fn.ExternallyScaled, Fixed: c.fn.Fixed, NeverScaled: c.fn.NeverScaled,
 		Created: c.fn.Created, LastEnd: c.t.lastEnd, Backlog: float64(c.a.backlog(c.fn.Ref)), Failing: c.fn.Failure() != "", Dependents: c.dependents,
 		StartTime: c.t.starts.typical,
 	}
 	c.inFlight, c.rejected = make(map[string]int, len(c.pods)), 0
-	c.progress, c.hasLight, c.failedScrape = progress{}, map[string]bool{}, nil
-	watchdogs, others := c.classify()
+	c.progress, c.hasLight, c.failedScrape = podProgress{}, map[string]bool{}, nil
+	watchdogs, others := c.classifyPods()
 	c.addGateways()
 	c.addForwarded(others)
 	c.addCounters(ctx, watchdogs, all)
@@ -84,8 +84,8 @@ func (c *collector) collect(ctx context.Context, all bool) {
 		if p.Status().LacksResources && p.State() == fleet.Started {
 			lacking, running = lacking+1, running+c.inFlight[p.Info().Name]-int(c.read[p.Info().UID].Held)
 		}
-		if work := p.Info().Work; work != "" && p.State() != fleet.Stopping {
-			d.Working, d.Work = d.Working+1, work
+		if work := p.Info().BusyReason; work != "" && p.State() != fleet.Stopping {
+			d.Working, d.BusyReason = d.Working+1, work
 		}
 		busy := c.inFlight[p.Info().Name] > 0 || c.hasLight[p.Info().Name] || c.read[p.Info().UID].Light > 0
 		if busy && p.State() != fleet.Stopping {
@@ -97,7 +97,7 @@ func (c *collector) collect(ctx context.Context, all bool) {
 		}
 	}
 	c.countLost()
-	c.sick = sickPods(c.pods, c.gateways, d.Replicas-d.Lost)
+	c.sick = unhealthyPods(c.pods, c.gateways, d.Replicas-d.Lost)
 	d.Sick, d.FixedOrder = len(c.sick), c.fn.Kind == function.KindStatefulSet
 	if c.fn.Hibernation.Keeps && d.Started > 0 {
 		d.HibernateAfter = c.fn.Hibernation.After
@@ -113,21 +113,21 @@ func (c *collector) collect(ctx context.Context, all bool) {
 	}
 }
 
-// classify returns the pods whose counters can be read, and the UIDs of those that
+// classifyPods returns the pods whose counters can be read, and the UIDs of those that
 // only the gateways know. A watchdog at a URL is among the latter, because the
 // address of its metrics is unknown, and so is a lost pod. A pod that never responded has no load. Unless it
 // is pending, it prevents scaling down until it has had zero-after to start.
-func (c *collector) classify() (watchdogs []*fleet.Pod, others map[string]bool) {
+func (c *demandCollector) classifyPods() (watchdogs []*fleet.Pod, others map[string]bool) {
 	others = map[string]bool{}
 	for _, p := range c.pods {
 		info, status := p.Info(), p.Status()
 		switch {
 		case p.State() == fleet.Stopping:
-		case info.Observer != nil, isLost(p):
+		case info.Observer != nil, isOnUnreachableNode(p):
 			others[info.UID] = true
-		case status.Kind == fleet.Watchdog && info.MetricsAddr != "":
+		case status.Kind == fleet.KindWatchdog && info.MetricsAddr != "":
 			watchdogs = append(watchdogs, p)
-		case status.Kind == fleet.Watchdog, status.Kind == fleet.NoWatchdog:
+		case status.Kind == fleet.KindWatchdog, status.Kind == fleet.KindNoWatchdog:
 			others[info.UID] = true
 		case info.Pending:
 		case c.now.Sub(info.Created) < c.fn.Spec.ZeroAfter:
@@ -137,20 +137,20 @@ func (c *collector) classify() (watchdogs []*fleet.Pod, others map[string]bool) 
 	return watchdogs, others
 }
 
-// interval is the time since the last reading of a gateway, in seconds. It is 0 if that is too short for a mean.
-type interval float64
+// readingInterval is the time since the last reading of a gateway, in seconds. It is 0 if that is too short for a mean.
+type readingInterval float64
 
-// since returns the last reading of a gateway.
-func (c *collector) since(g gatewayDemand) (fleet.Demand, interval) {
+// lastReading returns the last reading of a gateway.
+func (c *demandCollector) lastReading(g gatewayDemand) (fleet.Demand, readingInterval) {
 	last, known := c.t.gateways[g.gateway]
-	if span := g.now.Sub(last.now).Seconds(); known && span >= minSpan {
-		return last.demand, interval(span)
+	if span := g.now.Sub(last.now).Seconds(); known && span >= minMeanSpanSeconds {
+		return last.demand, readingInterval(span)
 	}
 	return last.demand, 0
 }
 
 // mean returns the mean number of requests between two totals of their seconds, or else the present number.
-func (span interval) mean(total, before float64, present int) float64 {
+func (span readingInterval) mean(total, before float64, present int) float64 {
 	if span == 0 || total < before {
 		return float64(present)
 	}
@@ -158,10 +158,10 @@ func (span interval) mean(total, before float64, present int) float64 {
 }
 
 // addGateways adds the requests that wait at the gateways.
-func (c *collector) addGateways() {
+func (c *demandCollector) addGateways() {
 	d := &c.demand
 	for _, g := range c.gateways {
-		last, span := c.since(g)
+		last, span := c.lastReading(g)
 		waiting := g.demand.Waiting
 		if g.demand.OnlyLight {
 			waiting = 0
@@ -186,13 +186,13 @@ func (c *collector) addGateways() {
 }
 
 // addForwarded adds the requests that the gateways sent to the pods with these UIDs.
-func (c *collector) addForwarded(uids map[string]bool) {
+func (c *demandCollector) addForwarded(uids map[string]bool) {
 	if len(uids) == 0 {
 		return
 	}
 	d := &c.demand
 	for _, g := range c.gateways {
-		last, span := c.since(g)
+		last, span := c.lastReading(g)
 		for name, p := range g.demand.Pods {
 			if !uids[p.UID] {
 				continue
@@ -206,25 +206,25 @@ func (c *collector) addForwarded(uids map[string]bool) {
 				d.Rate += float64(p.Attempts-before.Attempts) / float64(span)
 			}
 			finished := float64(p.Attempts) - float64(before.Attempts) - float64(p.Running-before.Running)
-			c.progress.add(progress{seconds: max(0, p.RunningSeconds-before.RunningSeconds), finished: max(0, finished), running: float64(p.Running)})
+			c.progress.add(podProgress{seconds: max(0, p.RunningSeconds-before.RunningSeconds), finished: max(0, finished), running: float64(p.Running)})
 		}
 	}
 }
 
-// UnreadPodError is the error in the warning about a pod whose metrics cannot be read.
-type UnreadPodError struct{ error }
+// ScrapeError is the error in the warning about a pod whose metrics cannot be read.
+type ScrapeError struct{ error }
 
 // addCounters adds the load that the watchdogs counted.
-func (c *collector) addCounters(ctx context.Context, watchdogs []*fleet.Pod, all bool) {
+func (c *demandCollector) addCounters(ctx context.Context, watchdogs []*fleet.Pod, all bool) {
 	d := &c.demand
 	d.Complete, d.LoadKnown = true, len(watchdogs) == 0
-	var grouped [strata][]*fleet.Pod
+	var grouped [numStrata][]*fleet.Pod
 	for _, p := range watchdogs {
 		g := stratumOf(p, c.now)
 		grouped[g] = append(grouped[g], p)
 	}
-	all = all || len(watchdogs) <= maxUnsettled && len(grouped[settled]) < len(watchdogs)
-	var total rates
+	all = all || len(watchdogs) <= maxUnsettled && len(grouped[stratumSettled]) < len(watchdogs)
+	var total loadRates
 	for _, pods := range grouped {
 		picked := pods
 		if !all {
@@ -250,7 +250,7 @@ func (c *collector) addCounters(ctx context.Context, watchdogs []*fleet.Pod, all
 }
 
 // readRates reads the pods, and returns the load and the number of those that responded.
-func (c *collector) readRates(ctx context.Context, picked []*fleet.Pod) (sum rates, read int) {
+func (c *demandCollector) readRates(ctx context.Context, picked []*fleet.Pod) (sum loadRates, read int) {
 	d := &c.demand
 	for _, r := range c.readings(ctx, picked) {
 		if r.err != nil {
@@ -258,7 +258,7 @@ func (c *collector) readRates(ctx context.Context, picked []*fleet.Pod) (sum rat
 			if r.pod.State() == fleet.Started {
 				c.failedScrape = new(r)
 			}
-			c.a.warn("pod "+c.fn.String(), "cannot read the metrics of a pod; its function is not scaled down until they can be read", UnreadPodError{r.err})
+			c.a.warn("pod "+c.fn.String(), "cannot read the metrics of a pod; its function is not scaled down until they can be read", ScrapeError{r.err})
 			continue
 		}
 		read++
@@ -282,7 +282,7 @@ func (c *collector) readRates(ctx context.Context, picked []*fleet.Pod) (sum rat
 
 // saveReadings stores the readings, so that the next evaluation can compare with them.
 // Pods that were not read keep their previous reading.
-func (c *collector) saveReadings() {
+func (c *demandCollector) saveReadings() {
 	pods := make(map[string]podCounters, len(c.pods))
 	for _, p := range c.pods {
 		uid := p.Info().UID
@@ -311,13 +311,13 @@ func latest(a, b time.Time) time.Time {
 	return a
 }
 
-// rates is the load of pods between two readings. running, held and queued are mean
+// loadRates is the load of pods between two readings. running, held and queued are mean
 // numbers of requests, cpu is mean milli-CPU, rejected and started are requests
 // per second.
-type rates struct{ running, held, queued, rejected, started, cpu float64 }
+type loadRates struct{ running, held, queued, rejected, started, cpu float64 }
 
 // add adds s, multiplied by scale.
-func (r *rates) add(s rates, scale float64) {
+func (r *loadRates) add(s loadRates, scale float64) {
 	r.running += s.running * scale
 	r.held += s.held * scale
 	r.queued += s.queued * scale
@@ -328,7 +328,7 @@ func (r *rates) add(s rates, scale float64) {
 
 // rates compares a reading with the previous one. If there is none, or if the
 // counters went back, it returns firstRates. It sets r.counters.unclaimed and r.counters.restart.
-func (c *collector) rates(r *reading) rates {
+func (c *demandCollector) rates(r *reading) loadRates {
 	uid, name := r.pod.Info().UID, r.pod.Info().Name
 	last, known := c.t.pods[uid]
 	now := r.counters.Counters
@@ -344,15 +344,15 @@ func (c *collector) rates(r *reading) rates {
 	restart, restarted := last.restart.after(last.Counters, now, finished)
 	r.counters.restart = restart
 	if !restarted {
-		c.progress.add(progress{seconds: now.InFlightSeconds - last.InFlightSeconds, finished: finished, running: now.InFlight})
+		c.progress.add(podProgress{seconds: now.InFlightSeconds - last.InFlightSeconds, finished: finished, running: now.InFlight})
 	}
 	// The gateways' reports are older than the reading, so a rejection counts only once
 	// they have not claimed it in a later tick. Those of a pod that the last evaluation
 	// skipped count at once, because they belong to this longer span.
 	unclaimed := max(0, last.unclaimed+rejected-c.rejectedFromGateways(name, uid))
 	r.counters.unclaimed = unclaimed
-	if span < minSpan || last.asleep {
-		present := rates{running: now.InFlight, held: now.Held, queued: now.Queued}
+	if span < minMeanSpanSeconds || last.asleep {
+		present := loadRates{running: now.InFlight, held: now.Held, queued: now.Queued}
 		if restarted {
 			return restart.limit(present, 0)
 		}
@@ -366,9 +366,9 @@ func (c *collector) rates(r *reading) rates {
 	}
 	r.counters.unclaimed -= notRetried
 	c.rejected += notRetried
-	measured := rates{
+	measured := loadRates{
 		running:  (now.InFlightSeconds - last.InFlightSeconds) / span,
-		held:     meanHeld(last.Counters, now),
+		held:     meanWaitingForMemory(last.Counters, now),
 		queued:   max(0, now.QueuedSeconds-last.QueuedSeconds) / span,
 		rejected: notRetried / span,
 		started:  max(0, finished+now.InFlight-last.InFlight) / span,
@@ -383,19 +383,19 @@ func (c *collector) rates(r *reading) rates {
 
 // firstRates returns the present numbers of requests, but no more than the pod's totals allow as means since
 // the last evaluation. Until a new pod got its requests, they were counted at a gateway or in other pods.
-func (c *collector) firstRates(now scrape.Counters) rates {
+func (c *demandCollector) firstRates(now scrape.Counters) loadRates {
 	span := c.now.Sub(c.t.state.EvaluatedAt()).Seconds()
-	if c.t.state.EvaluatedAt().IsZero() || span < minSpan {
-		return rates{running: now.InFlight, held: now.Held, queued: now.Queued}
+	if c.t.state.EvaluatedAt().IsZero() || span < minMeanSpanSeconds {
+		return loadRates{running: now.InFlight, held: now.Held, queued: now.Queued}
 	}
 	running := min(now.InFlight, now.InFlightSeconds/span)
-	return rates{running: running, held: running * now.Held / max(1, now.InFlight), queued: min(now.Queued, now.QueuedSeconds/span)}
+	return loadRates{running: running, held: running * now.Held / max(1, now.InFlight), queued: min(now.Queued, now.QueuedSeconds/span)}
 }
 
 // rejectedFromGateways is how many requests of weir's gateways the pod rejected
 // since the last evaluation. The gateways retry them or let them wait, and count
 // them there.
-func (c *collector) rejectedFromGateways(name, uid string) (n float64) {
+func (c *demandCollector) rejectedFromGateways(name, uid string) (n float64) {
 	for _, g := range c.gateways {
 		p, ok := g.demand.Pods[name]
 		if !ok || p.UID != uid {
@@ -428,7 +428,7 @@ type reading struct {
 
 // readings returns the readings of the pods. It reads only those that were not read in
 // this evaluation yet, and a pod that sleeps only once, until it gets a request.
-func (c *collector) readings(ctx context.Context, pods []*fleet.Pod) []reading {
+func (c *demandCollector) readings(ctx context.Context, pods []*fleet.Pod) []reading {
 	if c.read == nil {
 		c.read = make(map[string]podCounters, min(len(c.pods), sampleMax))
 	}

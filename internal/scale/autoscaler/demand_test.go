@@ -18,7 +18,7 @@ func (c *cluster) measurer() func(gateway fleet.Demand) policy.Demand {
 	a := New(Config{Fleet: c.fleet, Counters: c, Log: slog.New(slog.DiscardHandler)})
 	return func(gateway fleet.Demand) policy.Demand {
 		time.Sleep(Tick)
-		m := collector{a: a, t: a.track(c.fn.Ref), fn: c.entry().Function(), pods: c.entry().Pods(), now: time.Now(),
+		m := demandCollector{a: a, t: a.track(c.fn.Ref), fn: c.entry().Function(), pods: c.entry().Pods(), now: time.Now(),
 			gateways: []gatewayDemand{{"own", time.Now(), &gateway}}}
 		m.collect(c.t.Context(), false)
 		m.collect(c.t.Context(), false) // as after Decision.ReadAll
@@ -28,7 +28,7 @@ func (c *cluster) measurer() func(gateway fleet.Demand) policy.Demand {
 }
 
 func TestLongRequestsCountWithTheirDuration(t *testing.T) {
-	for _, kind := range []fleet.Kind{fleet.Watchdog, fleet.NoWatchdog} {
+	for _, kind := range []fleet.Kind{fleet.KindWatchdog, fleet.KindNoWatchdog} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, capacitySpec(), 1)
 			c.entry().Pods()[0].Update(fleet.Status{State: fleet.Started, Kind: kind})
@@ -73,7 +73,7 @@ func TestServingPodsDoNotStandForOthers(t *testing.T) {
 			fn.Pods = slices.Concat(old, fn.Pods[100:])
 			c.fleet.Put(&fn)
 			for _, p := range c.entry().Pods()[100:] {
-				p.Update(fleet.Status{State: state, Kind: fleet.Watchdog})
+				p.Update(fleet.Status{State: state, Kind: fleet.KindWatchdog})
 			}
 			if d := c.measurer()(fleet.Demand{}); math.Round(d.Running) != 200 || len(c.reads) > 2*sampleMax {
 				t.Errorf("with 900 new pods that are %s: %g of 200 requests in %d readings", state, d.Running, len(c.reads))

@@ -131,12 +131,12 @@ func (a *Autoscaler) ownExplanation(ref function.Ref) Explanation {
 	if d.Reason == "" {
 		return e
 	}
-	e.Reason, e.Why, e.Type = d.Reason, d.Why(), d.Type
+	e.Reason, e.Why, e.Type = d.Reason, d.Explain(), d.Type
 	e.Load, e.Stable, e.Panic, e.Target, e.InPanicMode = d.Load, d.Stable, d.Panic, d.Target, d.InPanicMode
 	e.Wanted, e.Replicas, e.Started, e.Min, e.Max = d.Wanted, d.Replicas, d.Started, d.Min, d.Max
 	m := a.currentSummary(ref, d, sc)
 	e.Summary, e.Facts, e.Backlog = m.Headline, m.Facts, d.Backlog
-	e.StartSeconds = format.Seconds(d.StartTime).Seconds()
+	e.StartSeconds = format.RoundToSeconds(d.StartTime).Seconds()
 	e.KeptAwake, e.ActivePeers = a.explainAwake(awake, d, time.Now())
 	e.IdleSeconds = d.Idle.Seconds()
 	if !d.Hibernates {

@@ -17,7 +17,7 @@ type Failures struct {
 }
 
 // countFailures returns the function's Failures. Call it once per evaluation, before saveReadings.
-func (c *collector) countFailures() Failures {
+func (c *demandCollector) countFailures() Failures {
 	for _, p := range c.pods {
 		info := p.Info()
 		now, read := c.read[info.UID]

@@ -46,7 +46,7 @@ func TestDirectRequestsFail(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c := collector{t: tracked, fn: new(function.Function), pods: []*fleet.Pod{pod}, now: time.Now(), read: map[string]podCounters{pod.Info().UID: {Counters: counters}}}
+		c := demandCollector{t: tracked, fn: new(function.Function), pods: []*fleet.Pod{pod}, now: time.Now(), read: map[string]podCounters{pod.Info().UID: {Counters: counters}}}
 		defer c.saveReadings()
 		return c.countFailures()
 	}
@@ -69,7 +69,7 @@ func TestFailuresAfterALongPause(t *testing.T) {
 		pod, now := scrapetest.PodAt("a:1"), time.Now()
 		last := map[string]podCounters{pod.Info().UID: {Counters: scrape.Counters{At: now.Add(-time.Hour)}, asleep: asleep}}
 		read := map[string]podCounters{pod.Info().UID: {Counters: scrape.Counters{At: now, Requests: 2, Served: 2, Failed: 2}}}
-		c := collector{t: &trackedFunction{pods: last}, pods: []*fleet.Pod{pod}, now: now, read: read}
+		c := demandCollector{t: &trackedFunction{pods: last}, pods: []*fleet.Pod{pod}, now: now, read: read}
 		if got := c.countFailures().Failed; got != want {
 			t.Errorf("asleep %t: %d have failed, want %d", asleep, got, want)
 		}

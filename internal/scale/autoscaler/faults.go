@@ -105,15 +105,15 @@ func (c crash) String() string {
 		return fmt.Sprintf("The handler of %s crashed at %s, and was started again. %s.", c.pod, at, remedy)
 	}
 	return fmt.Sprintf("%s crashed at %s, after it had been ready (%s). %s. With %s, only the handler restarts, and waiting requests stay.",
-		c.pod, at, c.exit, remedy, contract.Name("handler_restart=true"))
+		c.pod, at, c.exit, remedy, contract.SettingName("handler_restart=true"))
 }
 
 func (h heldSlots) String() string {
 	return fmt.Sprintf("%d of the %d slots of %s are held by requests that have timed out or lost their client. If they are only slow, raise %s or the timeout of the client; if they hang, set %s.",
-		h.held, h.all, h.pod, contract.Name("exec_timeout"), contract.Name("stuck_timeout"))
+		h.held, h.all, h.pod, contract.SettingName("exec_timeout"), contract.SettingName("stuck_timeout"))
 }
 
-func (f faults) heldProblem() []replicaProblem {
+func (f faults) heldSlotsProblem() []replicaProblem {
 	if f.held.held == 0 {
 		return nil
 	}

@@ -22,8 +22,8 @@ type MemoryWait struct {
 	RequestBytes int64 `json:"requestBytes"`
 }
 
-// meanHeld is the mean number of held requests between two readings. An older fwatchdog has only the present one.
-func meanHeld(last, now scrape.Counters) float64 {
+// meanWaitingForMemory is the mean number of held requests between two readings. An older fwatchdog has only the present one.
+func meanWaitingForMemory(last, now scrape.Counters) float64 {
 	if now.HeldSeconds == 0 {
 		return now.Held
 	}
@@ -32,7 +32,7 @@ func meanHeld(last, now scrape.Counters) float64 {
 
 // memoryWait returns the wait in the pod with the largest need, or else previous, until that is a minute old.
 // It must be called before saveReadings.
-func (c *collector) memoryWait(previous MemoryWait) (w MemoryWait) {
+func (c *demandCollector) memoryWait(previous MemoryWait) (w MemoryWait) {
 	for uid, now := range c.read {
 		last, known := c.t.pods[uid]
 		span := max(Tick, now.At.Sub(last.At)).Seconds()

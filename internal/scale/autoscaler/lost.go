@@ -6,14 +6,16 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// isLost reports whether neither the provider nor weir hears from a pod. One that serves is not lost.
-func isLost(p *fleet.Pod) bool { return p.Info().SilentNode != "" && p.State() == fleet.Starting }
+// isOnUnreachableNode reports whether neither the provider nor weir hears from a pod. One that serves is not lost.
+func isOnUnreachableNode(p *fleet.Pod) bool {
+	return p.Info().UnreachableNode != "" && p.State() == fleet.Starting
+}
 
-// lostNodes returns the names of the nodes with lost pods, sorted.
-func lostNodes(pods []*fleet.Pod) (nodes []string) {
+// unreachableNodes returns the names of the nodes with lost pods, sorted.
+func unreachableNodes(pods []*fleet.Pod) (nodes []string) {
 	for _, p := range pods {
-		if isLost(p) {
-			nodes = append(nodes, p.Info().SilentNode)
+		if isOnUnreachableNode(p) {
+			nodes = append(nodes, p.Info().UnreachableNode)
 		}
 	}
 	slices.Sort(nodes)
@@ -22,11 +24,11 @@ func lostNodes(pods []*fleet.Pod) (nodes []string) {
 
 // countLost sets Demand.Lost. The lost pods of an exclusive function count as unread instead, because a reduction
 // might delete the working ones. If it has none of those, its requests wait for the lost pods, and are no load.
-func (c *collector) countLost() {
+func (c *demandCollector) countLost() {
 	d, lost, responded := &c.demand, 0, false
 	for _, p := range c.pods {
-		if isLost(p) {
-			lost, responded = lost+1, responded || p.Status().Kind != fleet.Unknown
+		if isOnUnreachableNode(p) {
+			lost, responded = lost+1, responded || p.Status().Kind != fleet.KindUnknown
 		}
 	}
 	switch {

@@ -41,9 +41,9 @@ func (c *cluster) setWaiting(n int) {
 	c.waitingSince = time.Now()
 }
 
-var unreachable = fleet.Status{Kind: fleet.Watchdog}
+var unreachable = fleet.Status{Kind: fleet.KindWatchdog}
 
-func onSilentNode(p *function.Pod) { p.Ready, p.SilentNode = false, "node3" }
+func onSilentNode(p *function.Pod) { p.Ready, p.UnreachableNode = false, "node3" }
 
 func TestLostPodIsReplaced(t *testing.T) {
 	const extra, none = "2 replicas, 1 of them extra because the node node3 is silent", "the node node3 is silent; no extra replica, because "
@@ -58,7 +58,7 @@ func TestLostPodIsReplaced(t *testing.T) {
 		"running":        {same, unreachable, onSilentNode, 0, "1>2", extra},
 		"pending":        {same, fleet.Status{}, func(p *function.Pod) { onSilentNode(p); p.Pending = true }, 1, "1>2", extra},
 		"only unready":   {same, unreachable, func(p *function.Pod) { p.Ready = false }, 0, "", "keeps 1 replica"},
-		"still serves":   {same, fleet.Status{State: fleet.Started, Kind: fleet.Watchdog}, onSilentNode, 0, "", "keeps 1 replica"},
+		"still serves":   {same, fleet.Status{State: fleet.Started, Kind: fleet.KindWatchdog}, onSilentNode, 0, "", "keeps 1 replica"},
 		"at its maximum": {func(f *function.Function) { f.Spec.Max = 1 }, unreachable, onSilentNode, 50, "", none + "the maximum is 1"},
 		"exclusive":      {func(f *function.Function) { f.Exclusive = true }, unreachable, onSilentNode, 50, "", none + "the old one"},
 		"not yet marked": {func(f *function.Function) { f.Exclusive = true }, unreachable, func(*function.Pod) {}, 50, "", "keeps 1 replica"},
@@ -115,7 +115,7 @@ func TestScalingDownBesideALostPod(t *testing.T) {
 		"idle":                  {func(*function.Function) {}, unreachable, 1, 0},
 		"idle at its maximum":   {func(f *function.Function) { f.Spec.Max = 1 }, unreachable, 1, 0},
 		"may lack a fwatchdog":  {func(f *function.Function) { f.Spec.Max = 1 }, fleet.Status{}, 1, 1},
-		"exclusive":             {exclusive, fleet.Status{Kind: fleet.NoWatchdog}, 2, 2},
+		"exclusive":             {exclusive, fleet.Status{Kind: fleet.KindNoWatchdog}, 2, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -136,7 +136,7 @@ func TestScalingDownBesideALostPod(t *testing.T) {
 func TestLostObserverDoesNotPreventZero(t *testing.T) {
 	testObserved(t, zeroSpec(), 0, func(t *testing.T, c *observedCluster) {
 		c.cluster.mu.Lock()
-		c.observe = func(pod string, _ *scrape.Observed) error {
+		c.observe = func(pod string, _ *scrape.ObserverMetrics) error {
 			return map[string]error{"f-0": context.DeadlineExceeded}[pod]
 		}
 		c.cluster.mu.Unlock()

@@ -22,7 +22,7 @@ type replicaProblem struct {
 // withProblems adds the problems to a summary. The most urgent is the first.
 func withProblems(m policy.Summary, problems []replicaProblem) policy.Summary {
 	if len(problems) > 0 {
-		m.Lead(problems[0].headline)
+		m.PromoteHeadline(problems[0].headline)
 	}
 	for _, p := range problems {
 		m.Add(p.label, p.text)
@@ -33,9 +33,9 @@ func withProblems(m policy.Summary, problems []replicaProblem) policy.Summary {
 // problemLog has when each headline was last reported.
 type problemLog map[string]time.Time
 
-// report logs the problems and sends their Events, each at most once in a problemInterval.
+// report logs the problems and sends their Events, each at most once in a problemReportInterval.
 func (l *problemLog) report(cfg *Config, fn *function.Function, problems []replicaProblem, now time.Time) {
-	maps.DeleteFunc(*l, func(_ string, at time.Time) bool { return now.Sub(at) >= problemInterval })
+	maps.DeleteFunc(*l, func(_ string, at time.Time) bool { return now.Sub(at) >= problemReportInterval })
 	for _, p := range problems {
 		if _, reported := (*l)[p.headline]; reported {
 			continue

@@ -9,13 +9,13 @@ import (
 // Requests pile up in a pod whose handler restarts. Their number shows the length of the pause, and not how many pods
 // are needed. So until the pod has caught up, its load is limited to what it would be without the pause.
 
-// maxCatchUp limits how long after a restart a pod counts as catching up. It includes the time in which a server
+// maxRestartCatchUp limits how long after a restart a pod counts as catching up. It includes the time in which a server
 // loads its application behind an open port.
-const maxCatchUp = 15 * time.Second
+const maxRestartCatchUp = 15 * time.Second
 
 // restartState is what one reading of a pod passes on to the next.
 type restartState struct {
-	usual   rates     // the last load that no restart has affected
+	usual   loadRates // the last load that no restart has affected
 	backlog float64   // how many requests have yet to finish until the pod has caught up
 	seen    time.Time // the last reading that included a pause
 }
@@ -26,14 +26,14 @@ func (s restartState) after(last, now scrape.Counters, finished float64) (_ rest
 		s.backlog, s.seen = now.InFlight+now.Queued, now.At
 		return s, true
 	}
-	affected = s.backlog > 0 && now.At.Sub(s.seen) < maxCatchUp
+	affected = s.backlog > 0 && now.At.Sub(s.seen) < maxRestartCatchUp
 	s.backlog = max(0, s.backlog-finished)
 	return s, affected
 }
 
 // limit returns the measured load without the effect of a restart. More requests per second still raise it, by
 // their usual duration.
-func (s restartState) limit(measured rates, service time.Duration) rates {
+func (s restartState) limit(measured loadRates, service time.Duration) loadRates {
 	measured.running = min(measured.running, max(s.usual.running, measured.started*service.Seconds()))
 	measured.queued = min(measured.queued, s.usual.queued)
 	measured.rejected = min(measured.rejected, s.usual.rejected)

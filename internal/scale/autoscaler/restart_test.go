@@ -12,7 +12,7 @@ import (
 func TestRestartIsNoLoad(t *testing.T) {
 	f, fn := fleet.New(fleet.Config{}), &function.Function{Pods: []function.Pod{{UID: "a"}}}
 	f.Put(fn)
-	c := collector{t: &trackedFunction{pods: map[string]podCounters{"a": {Counters: scrape.Counters{At: time.Unix(0, 0)}}}}}
+	c := demandCollector{t: &trackedFunction{pods: map[string]podCounters{"a": {Counters: scrape.Counters{At: time.Unix(0, 0)}}}}}
 	for i, step := range []struct {
 		scrape.Counters
 		want float64

@@ -13,32 +13,32 @@ const (
 	sampleMax    = 16
 	// maxUnsettled is up to how many pods all are read while some are not settled, because their load is uneven then.
 	maxUnsettled = 64
-	// sampleRotation is how long the same pods are sampled: their counters give a mean
+	// sampleRotationPeriod is how long the same pods are sampled: their counters give a mean
 	// only from one reading to the next.
-	sampleRotation = policy.StableWindow
+	sampleRotationPeriod = policy.StableWindow
 )
 
 // A stratum has pods whose load is alike. A pod that was read stands only for others of its stratum.
 type stratum int
 
 const (
-	settled  stratum = iota
-	young            // clients with open connections have not found it yet
-	starved          // it lacks a resource, and admits few requests
-	starting         // it serves nothing
-	strata
+	stratumSettled  stratum = iota
+	stratumNew              // clients with open connections have not found it yet
+	stratumStarved          // it lacks a resource, and admits few requests
+	stratumStarting         // it serves nothing
+	numStrata
 )
 
 func stratumOf(p *fleet.Pod, now time.Time) stratum {
 	switch status := p.Status(); {
 	case status.State != fleet.Started:
-		return starting
+		return stratumStarting
 	case status.LacksResources:
-		return starved
+		return stratumStarved
 	case now.Sub(p.Info().Created) < policy.StableWindow:
-		return young
+		return stratumNew
 	}
-	return settled
+	return stratumSettled
 }
 
 // sampleSize is large enough for an error of 5 % at 95 % confidence.
@@ -57,7 +57,7 @@ func samplePods(pods []*fleet.Pod, now time.Time) []*fleet.Pod {
 	if size == len(pods) {
 		return pods
 	}
-	turn := uint64(now.Unix()) / uint64(sampleRotation.Seconds())
+	turn := uint64(now.Unix()) / uint64(sampleRotationPeriod.Seconds())
 	first := int(turn % uint64(len(pods)))
 	picked := make([]*fleet.Pod, size)
 	for i := range picked {

@@ -15,7 +15,7 @@ const scrapeFailureDelay = 20 * time.Second
 
 // useGatewayLoad takes the load from the gateways while requests wait, if no watchdog could be read. That is enough
 // to scale up. An exclusive function first waits until it is clear that its pods serve, and are not cut off.
-func (c *collector) useGatewayLoad(watchdogs []*fleet.Pod) {
+func (c *demandCollector) useGatewayLoad(watchdogs []*fleet.Pod) {
 	d := &c.demand
 	if d.Waiting+d.Backlog <= 0 || c.fn.Exclusive && !c.metricsBlocked() {
 		return
@@ -29,12 +29,12 @@ func (c *collector) useGatewayLoad(watchdogs []*fleet.Pod) {
 }
 
 // metricsBlocked reports whether a pod that serves has been unread for scrapeFailureDelay.
-func (c *collector) metricsBlocked() bool {
+func (c *demandCollector) metricsBlocked() bool {
 	return c.failedScrape != nil && !c.t.scrapeFailingSince.IsZero() && c.now.Sub(c.t.scrapeFailingSince) >= scrapeFailureDelay
 }
 
 // reportScrapeFailure names the port in an Event if metricsBlocked.
-func (c *collector) reportScrapeFailure() {
+func (c *demandCollector) reportScrapeFailure() {
 	switch {
 	case c.failedScrape == nil:
 		c.t.scrapeFailingSince = time.Time{}

@@ -12,7 +12,7 @@ import (
 )
 
 func TestWaitingRequestsAreLoadWithoutMetrics(t *testing.T) {
-	serves := fleet.Status{State: fleet.Started, Kind: fleet.Watchdog, MaxInflight: 10}
+	serves := fleet.Status{State: fleet.Started, Kind: fleet.KindWatchdog, MaxInflight: 10}
 	for name, row := range map[string]struct {
 		status    fleet.Status
 		exclusive bool

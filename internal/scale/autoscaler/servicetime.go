@@ -11,14 +11,14 @@ const serviceTimeWeight = 20
 // maxServiceTime prevents an overflow.
 const maxServiceTime = time.Duration(math.MaxInt64 / 4)
 
-// progress is what pods did between two readings.
-type progress struct {
+// podProgress is what pods did between two readings.
+type podProgress struct {
 	seconds  float64 // that all requests together spent in them
 	finished float64
 	running  float64 // at the second reading
 }
 
-func (p *progress) add(q progress) {
+func (p *podProgress) add(q podProgress) {
 	p.seconds += q.seconds
 	p.finished += q.finished
 	p.running += q.running
@@ -32,7 +32,7 @@ type serviceTime struct {
 }
 
 // after returns the serviceTime that includes p.
-func (s serviceTime) after(p progress) serviceTime {
+func (s serviceTime) after(p podProgress) serviceTime {
 	if p.finished > s.running {
 		// Requests begin and end between two readings, so a much older one, such as a stream, says nothing about them.
 		s.collected = min(s.collected, p.seconds)

@@ -46,11 +46,11 @@ func TestReplicasFollowTheDurationOfRequests(t *testing.T) {
 
 func TestOpenStreamDoesNotLengthenShortRequests(t *testing.T) {
 	for _, age := range []int{40, 4000} {
-		s := serviceTime{}.after(progress{seconds: 0.5, finished: 5})
+		s := serviceTime{}.after(podProgress{seconds: 0.5, finished: 5})
 		for range age {
-			s = s.after(progress{seconds: 1, running: 1})
+			s = s.after(podProgress{seconds: 1, running: 1})
 		}
-		if got := s.after(progress{seconds: 3, finished: 20, running: 3}).duration(); got > 300*time.Millisecond {
+		if got := s.after(podProgress{seconds: 3, finished: 20, running: 3}).duration(); got > 300*time.Millisecond {
 			t.Errorf("beside a stream of %d s, requests of 0.1 s take %s", age, got)
 		}
 	}

@@ -17,12 +17,12 @@ import (
 )
 
 const (
-	// A problem of an observer is reported after problemDelay, because it starts a moment after the application,
-	// or after creationDelay while its image may be pulled. It is reported again after problemInterval, before
+	// A problem of an observer is reported after problemReportDelay, because it starts a moment after the application,
+	// or after creationDelay while its image may be pulled. It is reported again after problemReportInterval, before
 	// Kubernetes deletes the Event.
-	problemDelay    = 10 * time.Second
-	creationDelay   = 2 * time.Minute
-	problemInterval = 30 * time.Minute
+	problemReportDelay    = 10 * time.Second
+	creationDelay         = 2 * time.Minute
+	problemReportInterval = 30 * time.Minute
 )
 
 // unsureTexts say why an observer is unsure, and what to do.
@@ -35,7 +35,7 @@ var unsureTexts = map[string]string{
 
 // observedPod is what the autoscaler remembers of a pod with an observer.
 type observedPod struct {
-	last scrape.Observed // zero until it was read
+	last scrape.ObserverMetrics // zero until it was read
 	// unknownSince is since when the pod's activity is unknown, or zero.
 	unknownSince time.Time
 }
@@ -58,7 +58,7 @@ type observerLoad struct {
 
 // readObservers reads the observers of all pods. A sample would not do: an observer that has no rules
 // takes the probes for requests.
-func (c *collector) readObservers(ctx context.Context) {
+func (c *demandCollector) readObservers(ctx context.Context) {
 	var pods []*fleet.Pod
 	for _, p := range c.pods {
 		if p.Info().Observer != nil && p.State() != fleet.Stopping {
@@ -74,7 +74,7 @@ func (c *collector) readObservers(ctx context.Context) {
 	if c.a.cfg.IgnoredPeers != nil {
 		ignored = c.a.cfg.IgnoredPeers()
 	}
-	readings, errs := make([]scrape.Observed, len(pods)), make([]error, len(pods))
+	readings, errs := make([]scrape.ObserverMetrics, len(pods)), make([]error, len(pods))
 	var all errgroup.Group
 	all.SetLimit(maxConcurrentScrapes)
 	for i, p := range pods {
@@ -103,7 +103,7 @@ func (c *collector) readObservers(ctx context.Context) {
 }
 
 // addObserved compares a reading with the last one, which may be zero.
-func (c *collector) addObserved(name string, last, now scrape.Observed) {
+func (c *demandCollector) addObserved(name string, last, now scrape.ObserverMetrics) {
 	// Any change of the time is activity, so the node's clock does not matter. A new observer reports its own
 	// start, and one that was unsure may have missed something.
 	if now.LastActive.Sub(last.LastActive).Abs() >= startTolerance || last.Unsure != "" && now.Unsure == "" {
@@ -112,7 +112,7 @@ func (c *collector) addObserved(name string, last, now scrape.Observed) {
 	load := &c.observers
 	load.inFlight[name] = int(math.Ceil(now.InFlight))
 	running, requests := now.InFlight-now.Idle, 0.0
-	if span := now.At.Sub(last.At).Seconds(); !last.At.IsZero() && span >= minSpan && now.InFlightSeconds >= last.InFlightSeconds && now.Requests >= last.Requests {
+	if span := now.At.Sub(last.At).Seconds(); !last.At.IsZero() && span >= minMeanSpanSeconds && now.InFlightSeconds >= last.InFlightSeconds && now.Requests >= last.Requests {
 		running, requests = (now.InFlightSeconds-last.InFlightSeconds)/span, now.Requests-last.Requests
 		load.rate += requests / span
 	}
@@ -129,9 +129,9 @@ func (c *collector) addObserved(name string, last, now scrape.Observed) {
 }
 
 // checkObserver counts a pod whose activity is unknown, and returns its new unknownSince.
-func (c *collector) checkObserver(p *fleet.Pod, pod observedPod, err error) time.Time {
+func (c *demandCollector) checkObserver(p *fleet.Pod, pod observedPod, err error) time.Time {
 	info := p.Info()
-	if err == nil && pod.last.Unsure == "" || err != nil && isLost(p) {
+	if err == nil && pod.last.Unsure == "" || err != nil && isOnUnreachableNode(p) {
 		return time.Time{}
 	}
 	if err != nil && !info.Ready && !info.Observer.ApplicationRuns && p.State() != fleet.Started {
@@ -145,7 +145,7 @@ func (c *collector) checkObserver(p *fleet.Pod, pod observedPod, err error) time
 	if pod.unknownSince.IsZero() {
 		return c.now
 	}
-	delay := problemDelay
+	delay := problemReportDelay
 	if info.Observer.Starting {
 		delay = creationDelay
 	}
@@ -180,7 +180,7 @@ func problemOf(info *function.Pod, unsure string, err error) observerProblem {
 }
 
 // addObservers adds the result of readObservers to the demand.
-func (c *collector) addObservers() {
+func (c *demandCollector) addObservers() {
 	d, load := &c.demand, &c.observers
 	d.ObservedRunning, d.ObservedRate = load.running, load.rate
 	d.UnreadPods += load.unknown
@@ -192,7 +192,7 @@ func (c *collector) addObservers() {
 
 // reportProblem sends an Event, unless one with the same reason was sent recently.
 func (a *Autoscaler) reportProblem(t *trackedFunction, p observerProblem, now time.Time) {
-	if last, sent := t.problemsSent[p.reason]; p.reason == "" || sent && now.Sub(last) < problemInterval {
+	if last, sent := t.problemsSent[p.reason]; p.reason == "" || sent && now.Sub(last) < problemReportInterval {
 		return
 	}
 	if t.problemsSent == nil {

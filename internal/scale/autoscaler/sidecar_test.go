@@ -22,7 +22,7 @@ type observedCluster struct {
 	*cluster
 	*Autoscaler
 	// observe changes the report of an idle observer, or fails. Guarded by cluster.mu.
-	observe func(pod string, o *scrape.Observed) error
+	observe func(pod string, o *scrape.ObserverMetrics) error
 	// pod changes what the provider knows of a pod.
 	pod func(*function.Pod)
 }
@@ -54,7 +54,7 @@ func (c *observedCluster) resize(replicas int) {
 	c.fleet.Put(&fn)
 	for _, p := range c.entry().Pods() {
 		if p.Info().Ready {
-			p.Update(fleet.Status{State: fleet.Started, Kind: fleet.NoWatchdog, HasFreeSlot: true})
+			p.Update(fleet.Status{State: fleet.Started, Kind: fleet.KindNoWatchdog, HasFreeSlot: true})
 		}
 	}
 }
@@ -64,17 +64,17 @@ func (c *observedCluster) Scale(_ context.Context, _ function.Ref, replicas int,
 	return nil
 }
 
-func (c *observedCluster) ReadObserver(_ context.Context, p *fleet.Pod, _ string) (o scrape.Observed, err error) {
+func (c *observedCluster) ReadObserver(_ context.Context, p *fleet.Pod, _ string) (o scrape.ObserverMetrics, err error) {
 	c.cluster.mu.Lock()
 	defer c.cluster.mu.Unlock()
-	o = scrape.Observed{At: time.Now(), LastActive: c.fn.Created}
+	o = scrape.ObserverMetrics{At: time.Now(), LastActive: c.fn.Created}
 	if c.observe != nil {
 		err = c.observe(p.Info().Name, &o)
 	}
 	return o, err
 }
 
-func (c *observedCluster) set(observe func(pod string, o *scrape.Observed) error) {
+func (c *observedCluster) set(observe func(pod string, o *scrape.ObserverMetrics) error) {
 	c.cluster.mu.Lock()
 	defer c.cluster.mu.Unlock()
 	c.observe = observe
@@ -107,20 +107,20 @@ func (c *observedCluster) warnings() (all []string) {
 
 func TestObservedIdleTime(t *testing.T) {
 	// Each of these keeps the function awake while it lasts, even in one of many pods.
-	for name, change := range map[string]func(*scrape.Observed) error{
-		"requests":              func(o *scrape.Observed) error { o.LastActive = o.At.Truncate(30 * time.Second); return nil },
-		"a clock that is late":  func(o *scrape.Observed) error { o.LastActive = o.At.Add(-time.Hour); return nil },
-		"a clock that is early": func(o *scrape.Observed) error { o.LastActive = o.At.Add(time.Hour); return nil },
-		"a silent request":      func(o *scrape.Observed) error { o.InFlight = 1; return nil },
-		"lost reports":          func(o *scrape.Observed) error { o.Unsure = contract.UnsureLost; return nil },
-		"a restart":             func(o *scrape.Observed) error { return errors.New("connection refused") },
+	for name, change := range map[string]func(*scrape.ObserverMetrics) error{
+		"requests":              func(o *scrape.ObserverMetrics) error { o.LastActive = o.At.Truncate(30 * time.Second); return nil },
+		"a clock that is late":  func(o *scrape.ObserverMetrics) error { o.LastActive = o.At.Add(-time.Hour); return nil },
+		"a clock that is early": func(o *scrape.ObserverMetrics) error { o.LastActive = o.At.Add(time.Hour); return nil },
+		"a silent request":      func(o *scrape.ObserverMetrics) error { o.InFlight = 1; return nil },
+		"lost reports":          func(o *scrape.ObserverMetrics) error { o.Unsure = contract.UnsureLost; return nil },
+		"a restart":             func(o *scrape.ObserverMetrics) error { return errors.New("connection refused") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			spec := zeroSpec()
 			spec.Min = 20
 			testObserved(t, spec, 20, func(t *testing.T, c *observedCluster) {
 				c.expect(50*time.Second, 20)
-				c.set(func(pod string, o *scrape.Observed) error {
+				c.set(func(pod string, o *scrape.ObserverMetrics) error {
 					if pod == "f-7" {
 						return change(o)
 					}
@@ -128,7 +128,7 @@ func TestObservedIdleTime(t *testing.T) {
 				})
 				c.expect(130*time.Second, 20)
 				now := time.Now()
-				c.set(func(pod string, o *scrape.Observed) error {
+				c.set(func(pod string, o *scrape.ObserverMetrics) error {
 					if pod == "f-7" && name == "a restart" {
 						o.LastActive = now
 					}
@@ -143,7 +143,7 @@ func TestObservedIdleTime(t *testing.T) {
 
 func TestEstimatesDoNotKeepAwake(t *testing.T) {
 	testObserved(t, zeroSpec(), 1, func(t *testing.T, c *observedCluster) {
-		c.set(func(_ string, o *scrape.Observed) error {
+		c.set(func(_ string, o *scrape.ObserverMetrics) error {
 			o.Requests = time.Since(c.fn.Created).Seconds()
 			o.InFlightSeconds = o.Requests / 100
 			return nil
@@ -161,7 +161,7 @@ func TestObservedLoad(t *testing.T) {
 		spec.Type = by
 		testObserved(t, spec, 1, func(t *testing.T, c *observedCluster) {
 			// One pod gets 12 requests at once and per second directly, and 7 from the gateway. The target is 5.
-			c.set(func(pod string, o *scrape.Observed) error {
+			c.set(func(pod string, o *scrape.ObserverMetrics) error {
 				if pod == "f-0" {
 					o.InFlight, o.Requests = 12, 12*time.Since(c.fn.Created).Seconds()
 					o.InFlightSeconds = o.Requests
@@ -193,7 +193,7 @@ func TestIdleConnectionsAddNoReplicas(t *testing.T) {
 			testObserved(t, spec, 1, func(t *testing.T, c *observedCluster) {
 				c.pod = func(p *function.Pod) { p.Ready, p.UID = ready, "new" }
 				c.resize(1)
-				c.set(func(_ string, o *scrape.Observed) error {
+				c.set(func(_ string, o *scrape.ObserverMetrics) error {
 					if o.InFlight, o.Idle = 120, 120; old {
 						o.Idle, o.CountsIdle, o.InFlightSeconds = 0, true, 120*time.Since(c.fn.Created).Seconds()
 					}
@@ -214,7 +214,7 @@ func TestObservedLoadWithHPA(t *testing.T) {
 	testObserved(t, zeroSpec(), 2, func(t *testing.T, c *observedCluster) {
 		c.fn.ExternallyScaled = true
 		c.resize(2)
-		c.set(func(_ string, o *scrape.Observed) error {
+		c.set(func(_ string, o *scrape.ObserverMetrics) error {
 			o.InFlight, o.InFlightSeconds = 100, 100*time.Since(c.fn.Created).Seconds()
 			return nil
 		})
@@ -244,7 +244,7 @@ func TestObserverProblems(t *testing.T) {
 			testObserved(t, zeroSpec(), 3, func(t *testing.T, c *observedCluster) {
 				c.pod = func(p *function.Pod) { p.Observer = &row.observer }
 				c.resize(3)
-				c.set(func(_ string, o *scrape.Observed) error { o.Unsure = row.unsure; return row.err })
+				c.set(func(_ string, o *scrape.ObserverMetrics) error { o.Unsure = row.unsure; return row.err })
 				if c.expect(5*time.Second, 3); c.warnings() != nil {
 					t.Fatalf("during the start: %q", c.warnings())
 				}
@@ -275,7 +275,9 @@ func TestObservedPodsWithoutWork(t *testing.T) {
 					}
 				}
 				c.resize(2)
-				c.set(func(pod string, _ *scrape.Observed) error { return map[string]error{"f-1": scrape.ErrNotObserver}[pod] })
+				c.set(func(pod string, _ *scrape.ObserverMetrics) error {
+					return map[string]error{"f-1": scrape.ErrNotObserver}[pod]
+				})
 				if c.expect(125*time.Second, 0); c.warnings() != nil {
 					t.Error(c.warnings())
 				}
@@ -323,7 +325,7 @@ func TestKeptAwake(t *testing.T) {
 		}
 		peers := func(state string) {
 			start := time.Now()
-			c.set(func(pod string, o *scrape.Observed) error {
+			c.set(func(pod string, o *scrape.ObserverMetrics) error {
 				for i := range contract.MaxReportedPeers {
 					o.Peers = append(o.Peers, scrape.ActivePeer{Peer: netip.MustParseAddr("192.0.2.2"), Port: 80, State: contract.PeerActive, At: start.Add(-time.Duration(i+1) * time.Second)})
 				}

@@ -22,7 +22,7 @@ type startTimes struct {
 
 // observe is called with all pods in every evaluation. If roomAwaited, the starts of those without an address have
 // not begun, because they wait for room or for their turn.
-func (s *startTimes) observe(now time.Time, pods []*fleet.Pod, roomAwaited bool) {
+func (s *startTimes) observe(now time.Time, pods []*fleet.Pod, unschedulable bool) {
 	known, pending := s.newest, s.pending
 	s.pending = nil
 	for _, p := range pods {
@@ -36,14 +36,14 @@ func (s *startTimes) observe(now time.Time, pods []*fleet.Pod, roomAwaited bool)
 			seen = now
 		}
 		switch {
-		case !isNew || info.Failure != "" || info.SilentNode != "":
+		case !isNew || info.Failure != "" || info.UnreachableNode != "":
 		case state == fleet.Started:
 			s.add(now.Sub(seen))
 		case state == fleet.Starting:
 			if s.pending == nil {
 				s.pending = map[string]time.Time{}
 			}
-			if roomAwaited && info.Addr == "" {
+			if unschedulable && info.Addr == "" {
 				seen = time.Time{}
 			}
 			s.pending[info.Name] = seen

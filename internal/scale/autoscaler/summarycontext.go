@@ -15,7 +15,7 @@ type summaryContext struct {
 }
 
 func (a *Autoscaler) summaryContextOf(ev evaluation, fn *function.Function, d *policy.Demand) summaryContext {
-	s := policy.SummaryContext{Open: d.Open, OldPod: fn.AwaitedPod, LostNodes: lostNodes(ev.entry.Pods()), Exclusive: fn.Exclusive}
+	s := policy.SummaryContext{Open: d.Open, OldPod: fn.AwaitedPod, LostNodes: unreachableNodes(ev.entry.Pods()), Exclusive: fn.Exclusive}
 	if fn.Kind == function.KindProcess {
 		s.OldPod, s.OldProcess = "", fn.AwaitedPod
 	}
@@ -41,7 +41,7 @@ func (a *Autoscaler) scalingSummary(ref function.Ref, d policy.Decision, s polic
 		d.Started = max(d.Started, entry.StartedPods()) // the reader sees the present number beside it
 		switch now, h := fn.Replicas, fn.Hibernation; {
 		case now > 0 && now == h.Replicas:
-			return policy.Summary{Headline: "hibernating until the next request", Facts: []policy.Fact{{Label: "Memory freed", Text: contract.Freed(h.FreedBytes, h.TotalBytes)}}}
+			return policy.Summary{Headline: "hibernating until the next request", Facts: []policy.Fact{{Label: "Memory freed", Text: contract.FormatFreedMemory(h.FreedBytes, h.TotalBytes)}}}
 		case h.StopReason != "" && (now == d.From || now == d.Replicas):
 			m := d.Summary(s)
 			m.Add("Last sleep", "stopped instead of hibernating, because "+h.StopReason)

@@ -19,8 +19,8 @@ type Usage struct {
 	Pods map[string]fleet.PodDemand
 }
 
-// Open reports whether requests or async calls run or wait.
-func (u Usage) Open() bool { return u.Running > 0 || u.Waiting > 0 }
+// HasOpenRequests reports whether requests or async calls run or wait.
+func (u Usage) HasOpenRequests() bool { return u.Running > 0 || u.Waiting > 0 }
 
 // Usages returns the present Usage of all functions. It may be called at any time.
 func (a *Autoscaler) Usages() map[function.Ref]Usage {

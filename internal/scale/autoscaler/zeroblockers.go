@@ -10,11 +10,11 @@ import (
 )
 
 var (
-	uncountedService = function.ZeroBlocker{
+	uncountedServiceBlocker = function.ZeroBlocker{
 		Cause:  "its pods have no fwatchdog, so weir cannot count the requests that they get from their Service (weir/service)",
 		Remedy: "add the sidecar that counts them with weir inject, or add fwatchdog to the image",
 	}
-	oldPods = function.ZeroBlocker{
+	oldPodsBlocker = function.ZeroBlocker{
 		Cause:  "older pods without the sidecar still run, whose requests weir cannot count",
 		Remedy: "this ends with the rollout",
 	}
@@ -35,17 +35,17 @@ func zeroBlocker(fn *function.Function, pods []*fleet.Pod) function.ZeroBlocker 
 	}
 	withoutWatchdog := slices.ContainsFunc(pods, func(p *fleet.Pod) bool {
 		kind := p.Status().Kind
-		return p.State() != fleet.Stopping && (kind == fleet.NoWatchdog || kind == fleet.Unknown && p.Info().Ready)
+		return p.State() != fleet.Stopping && (kind == fleet.KindNoWatchdog || kind == fleet.KindUnknown && p.Info().Ready)
 	})
 	// Callers of the function's own Service bypass weir while a pod is ready, whatever GatewayOnly says.
 	ownService := len(fn.ServicePorts) > 0 || fn.Spec.Service != "" && fn.Spec.Service != function.NoService
 	switch {
 	case withoutWatchdog && fn.Observed && (ownService || !fn.Spec.GatewayOnly):
-		return oldPods
+		return oldPodsBlocker
 	case withoutWatchdog && ownService:
-		return uncountedService
+		return uncountedServiceBlocker
 	case withoutWatchdog && !fn.Spec.GatewayOnly:
-		return policy.NoWatchdog
+		return policy.NoWatchdogBlocker
 	}
 	for _, p := range fn.ServicePorts {
 		if p.Target != 0 { // fwatchdog counts the requests to one port

@@ -14,8 +14,8 @@ import (
 // all its requests. weir/gateway-only does not change that, and no Event recommends it.
 func TestOwnServiceAndZero(t *testing.T) {
 	one, two := []function.ServicePort{{Listen: 10000}}, []function.ServicePort{{Listen: 10000}, {Listen: 10001, Target: 9000}}
-	plain := fleet.Status{State: fleet.Started, Kind: fleet.NoWatchdog, HasFreeSlot: true}
-	watchdog := fleet.Status{State: fleet.Started, Kind: fleet.Watchdog, HasFreeSlot: true}
+	plain := fleet.Status{State: fleet.Started, Kind: fleet.KindNoWatchdog, HasFreeSlot: true}
+	watchdog := fleet.Status{State: fleet.Started, Kind: fleet.KindWatchdog, HasFreeSlot: true}
 	for name, row := range map[string]struct {
 		setting, keep string
 		ports         []function.ServicePort

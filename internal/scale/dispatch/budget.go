@@ -6,13 +6,13 @@ import (
 
 // Retries of requests that a handler may have received are limited for each
 // function, so that retries cannot double the load of one that is failing. The
-// budget grows by retryRate each second up to retryReserve, and by retryShare with each
-// request up to retryMax.
+// budget grows by retryBudgetRate each second up to retryBudgetReserve, and by retryBudgetRatio with each
+// request up to retryBudgetMax.
 const (
-	retryShare   = 0.1
-	retryRate    = 10.0
-	retryReserve = 100.0
-	retryMax     = 1000.0
+	retryBudgetRatio   = 0.1
+	retryBudgetRate    = 10.0
+	retryBudgetReserve = 100.0
+	retryBudgetMax     = 1000.0
 )
 
 // retryBudget is a token bucket. The dispatcher's lock guards it.
@@ -23,14 +23,14 @@ type retryBudget struct {
 
 func (b *retryBudget) addRequest(now time.Time) {
 	b.refill(now)
-	b.tokens = min(b.tokens+retryShare, retryMax)
+	b.tokens = min(b.tokens+retryBudgetRatio, retryBudgetMax)
 }
 
 func (b *retryBudget) refill(now time.Time) {
 	if b.updated.IsZero() {
-		b.tokens = retryReserve
-	} else if b.tokens < retryReserve {
-		b.tokens = min(b.tokens+retryRate*now.Sub(b.updated).Seconds(), retryReserve)
+		b.tokens = retryBudgetReserve
+	} else if b.tokens < retryBudgetReserve {
+		b.tokens = min(b.tokens+retryBudgetRate*now.Sub(b.updated).Seconds(), retryBudgetReserve)
 	}
 	b.updated = now
 }

@@ -7,9 +7,9 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// halfClosedTime is how long a client that has closed its sending side may wait for a response, as for the
+// halfClosedTimeout is how long a client that has closed its sending side may wait for a response, as for the
 // observer. The client may have gone, and some servers never close their side.
-const halfClosedTime = 10 * time.Minute
+const halfClosedTimeout = 10 * time.Minute
 
 // Connection is a lasting connection to a pod with an observer, such as a WebSocket. The observer ignores
 // weir's addresses, so its rules are applied here: data is activity, and the connection keeps the pod while
@@ -23,9 +23,9 @@ type Connection struct {
 	clientClosed, podClosed bool
 }
 
-// WillConnect is called for a waiting request that is expected to become a Connection. All such requests count as one
+// ExpectConnection is called for a waiting request that is expected to become a Connection. All such requests count as one
 // waiting request: they start a pod, but do not show how many are needed.
-func (d *Dispatcher) WillConnect(w *Waiter) {
+func (d *Dispatcher) ExpectConnection(w *Waiter) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	w.willConnect = true
@@ -49,7 +49,7 @@ func (d *Dispatcher) Connect(w *Waiter) *Connection {
 }
 
 // disconnect ends a Connection. The end counts as activity only if the connection has kept the pod running.
-func (c *counts) disconnect(conn *Connection, e *fleet.Entry, now time.Time) {
+func (c *requestCounts) disconnect(conn *Connection, e *fleet.Entry, now time.Time) {
 	active, _ := conn.state(e, now)
 	c.lastEnd, c.lastDisconnect = latest(c.lastEnd, active), now
 	delete(c.connections, conn)
@@ -75,7 +75,7 @@ func (c *Connection) state(e *fleet.Entry, now time.Time) (active time.Time, kee
 	defer c.mu.Unlock()
 	keeps = c.clientSentLast || e.Function().Spec.BusyWhileConnected
 	if c.clientClosed {
-		keeps = c.clientSentLast && now.Sub(c.active) < halfClosedTime
+		keeps = c.clientSentLast && now.Sub(c.active) < halfClosedTimeout
 	}
 	if keeps && !c.podClosed && !c.endpoint.removed {
 		return now, true
@@ -84,7 +84,7 @@ func (c *Connection) state(e *fleet.Entry, now time.Time) (active time.Time, kee
 }
 
 // addConnections adds the Connections to a demand that has its pods.
-func (c *counts) addConnections(demand *fleet.Demand, e *fleet.Entry, now time.Time) {
+func (c *requestCounts) addConnections(demand *fleet.Demand, e *fleet.Entry, now time.Time) {
 	for conn := range c.connections {
 		active, keeps := conn.state(e, now)
 		demand.LastEnd = latest(demand.LastEnd, active)

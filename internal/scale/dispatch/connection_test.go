@@ -39,7 +39,7 @@ func TestConnectionInReportOfChanges(t *testing.T) {
 		expect("query", time.Hour, func() { c.Sent(true) }, 1)
 		expect("a day later", 24*time.Hour, func() {}, 1)
 		expect("last query", 0, func() { c.Sent(true); c.Closed(true) }, 1)
-		expect("half closed for long", halfClosedTime, func() {}, 0)
+		expect("half closed for long", halfClosedTimeout, func() {}, 0)
 		expect("closed", time.Hour, func() { d.Release(w, ResultHandled) }, 0)
 	})
 }

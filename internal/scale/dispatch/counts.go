@@ -22,8 +22,8 @@ func (s requestState) waits() bool {
 	return s == waitsForSlot || s == waitsAsLight || s == waitsToConnect
 }
 
-// counts has the numbers of one function's requests. The dispatcher's lock guards it.
-type counts struct {
+// requestCounts has the numbers of one function's requests. The dispatcher's lock guards it.
+type requestCounts struct {
 	// running requests are at a pod, waiting ones are not: they are queued, or their body is being read.
 	// Monitors, light requests and Connections are no load, and are counted apart.
 	running, waiting inFlightMeter
@@ -40,19 +40,19 @@ type counts struct {
 	lastHandled                        time.Time // the end of the last attempt that a handler received
 }
 
-// move changes the state of a request, and the numbers with it.
-func (c *counts) move(w *Waiter, to requestState, now time.Time) {
+// setState changes the state of a request, and the numbers with it.
+func (c *requestCounts) setState(w *Waiter, to requestState, now time.Time) {
 	c.add(w, -1, now)
 	w.state = to
 	c.add(w, 1, now)
 }
 
-func (c *counts) add(w *Waiter, n int, now time.Time) {
+func (c *requestCounts) add(w *Waiter, n int, now time.Time) {
 	switch {
 	case w.state == uncounted:
-	case w.Kind == KindMonitor && w.state.waits():
+	case w.Kind == KindHealthCheck && w.state.waits():
 		c.monitors.waiting += n
-	case w.Kind == KindMonitor:
+	case w.Kind == KindHealthCheck:
 		c.monitors.running += n
 	case w.state == runsInSlot:
 		c.running.add(n, now)
@@ -69,18 +69,20 @@ func (c *counts) add(w *Waiter, n int, now time.Time) {
 }
 
 // waitingRequests returns how many requests wait, without monitors.
-func (c *counts) waitingRequests() int { return c.waiting.n + c.light.waiting + max(0, c.connecting-1) }
+func (c *requestCounts) waitingRequests() int {
+	return c.waiting.n + c.light.waiting + max(0, c.connecting-1)
+}
 
-// held returns how many requests wait, including monitors.
-func (c *counts) held() int { return c.waitingRequests() + c.monitors.waiting }
+// waitingTotal returns how many requests wait, including monitors.
+func (c *requestCounts) waitingTotal() int { return c.waitingRequests() + c.monitors.waiting }
 
 // inProgress returns the number of requests and Connections, without monitors.
-func (c *counts) inProgress() int {
+func (c *requestCounts) inProgress() int {
 	return c.running.n + c.light.running + c.waitingRequests() + len(c.connections)
 }
 
 // addLight shows the listed requests as one open request, unless others keep the function awake.
-func (c *counts) addLight(demand *fleet.Demand) {
+func (c *requestCounts) addLight(demand *fleet.Demand) {
 	demand.Light = c.light.total
 	switch {
 	case demand.Running > 0:

@@ -73,8 +73,8 @@ func (s *dependencies) ready(e *fleet.Entry) bool {
 	return true
 }
 
-// awaiting reports whether requests wait for a dependency.
-func (s *dependencies) awaiting() bool { return s.pending != (function.Ref{}) }
+// hasWaiters reports whether requests wait for a dependency.
+func (s *dependencies) hasWaiters() bool { return s.pending != (function.Ref{}) }
 
 // awaited returns the dependencies, until all have started.
 func (s *dependencies) awaited(e *fleet.Entry) []*fleet.Entry {
@@ -84,8 +84,8 @@ func (s *dependencies) awaited(e *fleet.Entry) []*fleet.Entry {
 	return s.of(e)
 }
 
-// failing returns the first dependency that cannot start, and why. failure is "" if there is none.
-func (s *dependencies) failing(e *fleet.Entry) (ref function.Ref, failure string) {
+// firstFailing returns the first dependency that cannot start, and why. failure is "" if there is none.
+func (s *dependencies) firstFailing(e *fleet.Entry) (ref function.Ref, failure string) {
 	for _, other := range s.of(e) {
 		if failure := failureOf(other); failure != "" {
 			return other.Function().Ref, failure

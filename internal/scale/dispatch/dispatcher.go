@@ -39,7 +39,7 @@ type Dispatcher struct {
 
 	mu           sync.Mutex // guards the fields below
 	queues       queues
-	counts       counts
+	counts       requestCounts
 	endpoints    endpoints
 	dependencies dependencies
 	waker        waker
@@ -88,8 +88,8 @@ func (d *Dispatcher) Ref() function.Ref { return d.ref }
 // the slot. Otherwise it counts as waiting, and the caller must call Wait or Cancel.
 // The error is an *Error, or for a monitor also ErrAtZero or ErrStarting.
 func (d *Dispatcher) Admit(w *Waiter, ready bool) error {
-	if w.Kind == KindMonitor {
-		return d.admitMonitor(w, ready)
+	if w.Kind == KindHealthCheck {
+		return d.admitHealthCheck(w, ready)
 	}
 	now, err := d.startRequest(w, ready)
 	d.keepDependenciesAwake(d.entry.Load(), now)
@@ -109,14 +109,14 @@ func (d *Dispatcher) startRequest(w *Waiter, ready bool) (time.Time, error) {
 	d.counts.lastStart = now
 	d.retryBudget.addRequest(now)
 	d.waker.startWake(e, now)
-	return now, d.assignOrCount(w, e, ready, now)
+	return now, d.assignOrMarkWaiting(w, e, ready, now)
 }
 
-// assignOrCount gives a new request a slot, or counts it as waiting. The caller holds the lock.
-func (d *Dispatcher) assignOrCount(w *Waiter, e *fleet.Entry, ready bool, now time.Time) error {
+// assignOrMarkWaiting gives a new request a slot, or counts it as waiting. The caller holds the lock.
+func (d *Dispatcher) assignOrMarkWaiting(w *Waiter, e *fleet.Entry, ready bool, now time.Time) error {
 	w.ticket, w.arrived, w.hold = d.queues.nextTicket(), now, d.policy.holdTime(e)
-	w.listed, w.client = w.isIn(e.Light()), w.clientBy(e.FairQueue())
-	if w.listed && w.Kind != KindMonitor {
+	w.listed, w.client = w.matchesList(e.LightRequests()), w.clientBy(e.FairQueue())
+	if w.listed && w.Kind != KindHealthCheck {
 		d.counts.light.total++
 	}
 	p := d.selectFor(w, e, now)
@@ -125,10 +125,10 @@ func (d *Dispatcher) assignOrCount(w *Waiter, e *fleet.Entry, ready bool, now ti
 		return nil
 	}
 	// A queue full of jobs does not keep out a light request whose body is still to be read.
-	exempt := w.listed && w.Kind != KindMonitor && p != nil && d.counts.light.waiting < light.MaxRunning
+	exempt := w.listed && w.Kind != KindHealthCheck && p != nil && d.counts.light.waiting < light.MaxConcurrent
 	// A request without its body displaces none, because it does not yet count for its client.
-	if !exempt && d.counts.held() >= d.registry.cfg.HoldRequests && !d.overflowOldest(e, now) && !(ready && d.evictForFairness(w, now)) {
-		return functionError(d.ref, ReasonHoldRequests, "too many requests are waiting already (%d)", d.counts.held())
+	if !exempt && d.counts.waitingTotal() >= d.registry.cfg.HoldRequests && !d.overflowOldest(e, now) && !(ready && d.evictForFairness(w, now)) {
+		return functionError(d.ref, ReasonHoldRequests, "too many requests are waiting already (%d)", d.counts.waitingTotal())
 	}
 	w.coldStart = !d.endpoints.anyStarted
 	d.startWaiting(w, now)
@@ -138,12 +138,12 @@ func (d *Dispatcher) assignOrCount(w *Waiter, e *fleet.Entry, ready bool, now ti
 // startWaiting counts a request as waiting, or updates how a waiting one is counted.
 func (d *Dispatcher) startWaiting(w *Waiter, now time.Time) {
 	switch {
-	case w.listed && !d.endpoints.exceedsLight(w, d.entry.Load(), now):
-		d.counts.move(w, waitsAsLight, now)
+	case w.listed && !d.endpoints.noPodAcceptsLight(w, d.entry.Load(), now):
+		d.counts.setState(w, waitsAsLight, now)
 	case w.willConnect:
-		d.counts.move(w, waitsToConnect, now)
+		d.counts.setState(w, waitsToConnect, now)
 	default:
-		d.counts.move(w, waitsForSlot, now)
+		d.counts.setState(w, waitsForSlot, now)
 	}
 }
 
@@ -154,7 +154,7 @@ func (d *Dispatcher) selectFor(w *Waiter, e *fleet.Entry, now time.Time) *endpoi
 			return p
 		}
 	}
-	if !d.queues.isNext(w, d.dependencies.awaiting()) {
+	if !d.queues.isNext(w, d.dependencies.hasWaiters()) {
 		return nil
 	}
 	return d.chooseFor(w, e, now)
@@ -186,7 +186,7 @@ func (d *Dispatcher) Wait(ctx context.Context, w *Waiter) error {
 		return w.err
 	}
 	var impatient <-chan time.Time
-	if w.Kind == KindPage && !w.retrying {
+	if w.Kind == KindBrowserPage && !w.retrying {
 		impatient = time.Tick(startingPageDelay)
 	}
 	for {
@@ -209,7 +209,7 @@ func (d *Dispatcher) enqueue(w *Waiter) (queued bool) {
 	now := time.Now()
 	e := d.entry.Load()
 	d.classifyQueue(e, now)
-	w.listed, w.client = w.isIn(d.queues.lightList), w.clientBy(d.queues.fairQueue)
+	w.listed, w.client = w.matchesList(d.queues.lightList), w.clientBy(d.queues.fairQueue)
 	if !e.Deleted() {
 		if p := d.selectFor(w, e, now); p != nil {
 			d.assign(w, p, now)
@@ -224,16 +224,16 @@ func (d *Dispatcher) enqueue(w *Waiter) (queued bool) {
 		d.startWaiting(w, now)
 	}
 	w.err = nil
-	first := d.queues.add(w, causeOfWait(e, d.dependencies.awaiting()), now)
-	w.notifyPlaced(false)
+	first := d.queues.add(w, causeOfWait(e, d.dependencies.hasWaiters()), now)
+	w.notifyHasSlot(false)
 	switch {
 	case !d.watching:
 		d.watching = true
 		go d.watch()
-		if d.endpoints.anyStarted && d.registry.cfg.Trigger != nil && w.Kind != KindMonitor {
+		if d.endpoints.anyStarted && d.registry.cfg.Trigger != nil && w.Kind != KindHealthCheck {
 			d.registry.cfg.Trigger(d.ref)
 		}
-	case first, w.Kind == KindMonitor, w.listed && d.queues.listed == 1:
+	case first, w.Kind == KindHealthCheck, w.listed && d.queues.listed == 1:
 		d.triggerRecheck()
 	}
 	return true
@@ -247,12 +247,12 @@ func (d *Dispatcher) Cancel(w *Waiter) {
 	now := time.Now()
 	switch {
 	case w.isQueued():
-		if d.queues.canceled(w, now) {
+		if d.queues.recordCanceled(w, now) {
 			d.logOverload()
 		}
 		d.dequeue(w, now)
 	case w.state.waits():
-		d.counts.move(w, uncounted, now)
+		d.counts.setState(w, uncounted, now)
 	case w.endpoint != nil:
 		d.releaseLocked(w, ResultNotSent, now)
 	}
@@ -272,13 +272,13 @@ func (d *Dispatcher) Release(w *Waiter, result Result) {
 func (d *Dispatcher) releaseLocked(w *Waiter, result Result, now time.Time) {
 	p, hadSlot := w.endpoint, w.state == runsInSlot
 	w.endpoint = nil
-	if w.Kind != KindMonitor && (result == ResultHandled || result == ResultBroken) {
+	if w.Kind != KindHealthCheck && (result == ResultHandled || result == ResultBroken) {
 		p.handled++
 		d.counts.lastHandled = now
 	}
 	d.recordOutcome(w, p, now)
 	p.release(w, result, now)
-	d.counts.move(w, uncounted, now)
+	d.counts.setState(w, uncounted, now)
 	if !hadSlot {
 		d.assignLight(d.entry.Load(), now)
 		return
@@ -296,12 +296,12 @@ func (d *Dispatcher) releaseLocked(w *Waiter, result Result, now time.Time) {
 }
 
 func (d *Dispatcher) logOverload() {
-	go d.registry.cfg.Log.Warn(overload.Message, "function", d.name) // the log may block
+	go d.registry.cfg.Log.Warn(overload.LIFOLogMessage, "function", d.name) // the log may block
 }
 
-// Done counts a finished request other than a monitor or a Connection. rejected is true for a client's request
+// CountFinished counts a finished request other than a monitor or a Connection. rejected is true for a client's request
 // that no pod could accept.
-func (d *Dispatcher) Done(rejected bool) {
+func (d *Dispatcher) CountFinished(rejected bool) {
 	if rejected {
 		d.rejected.Add(1)
 	}
@@ -315,20 +315,20 @@ func (d *Dispatcher) assign(w *Waiter, p *endpoint, now time.Time) {
 	w.endpoint, w.pod, w.to, w.err = p, p.pod, p.destination(w.Port, &d.connections), nil
 	w.assigned = now
 	if w.listed && d.endpoints.isLightIn(w, p, now) {
-		d.counts.move(w, runsAsLight, now)
+		d.counts.setState(w, runsAsLight, now)
 		p.count(w, 1, now)
 		return
 	}
-	d.counts.move(w, runsInSlot, now)
+	d.counts.setState(w, runsInSlot, now)
 	p.addRequest(w, now)
-	w.trial = outlierDetector(d.endpoints.all).avoids(p)
+	w.trial = outlierDetector(d.endpoints.all).isEjected(p)
 	if w.trial {
 		p.health.streak.postponeTrial(&d.endpoints.health, now)
 	} else {
 		d.endpoints.health.lastStart = now
 	}
 	d.queues.slotTaken(w)
-	w.notifyPlaced(true)
+	w.notifyHasSlot(true)
 }
 
 // assignQueued is assign for a queued request.
@@ -348,7 +348,7 @@ func (d *Dispatcher) assignFreed(p *endpoint, now time.Time) {
 		d.triggerRecheck() // monitors need no dependencies
 		return
 	}
-	p.followLimit(now)
+	p.refreshLimit(now)
 	c := d.endpoints.criteria(e, now)
 	freeFor := func(class slotClass) bool {
 		c.class = class
@@ -361,7 +361,7 @@ func (d *Dispatcher) assignFreed(p *endpoint, now time.Time) {
 
 // failQueued ends the wait of a queued request with an error.
 func (d *Dispatcher) failQueued(w *Waiter, err error, now time.Time) {
-	d.queues.failed(w, err, now)
+	d.queues.recordFailed(w, err, now)
 	d.dequeue(w, now)
 	w.err = err
 	w.ready <- struct{}{}
@@ -369,7 +369,7 @@ func (d *Dispatcher) failQueued(w *Waiter, err error, now time.Time) {
 
 func (d *Dispatcher) dequeue(w *Waiter, now time.Time) {
 	d.queues.remove(w, now)
-	d.counts.move(w, uncounted, now)
+	d.counts.setState(w, uncounted, now)
 	if d.queues.len() == 0 && d.watching {
 		d.triggerRecheck()
 	}

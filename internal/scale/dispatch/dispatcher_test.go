@@ -399,9 +399,9 @@ func (rt *randomTest) request(r *rand.Rand) {
 func (rt *randomTest) start(req *testRequest) {
 	rt.add(req, 1)
 	share := rt.limit
-	if req.Kind == KindCall {
+	if req.Kind == KindAsyncCall {
 		rank, gateways := rt.d.registry.cfg.Share()
-		share = fleet.Share(rt.limit, rank, gateways, req.pod.Info().UID)
+		share = fleet.InstanceQuota(rt.limit, rank, gateways, req.pod.Info().UID)
 	}
 	name := req.pod.Info().UID
 	rt.mu.Lock()
@@ -417,7 +417,7 @@ func (rt *randomTest) add(req *testRequest, n int) {
 	defer rt.mu.Unlock()
 	name := req.pod.Info().UID
 	rt.running[name] += n
-	if req.Kind == KindCall {
+	if req.Kind == KindAsyncCall {
 		rt.async[name] += n
 	}
 }

@@ -14,16 +14,16 @@ import (
 const (
 	// When a pod reports a free slot after a rejection, it does not get all waiting
 	// requests at once, because other gateways also send some. First it gets one
-	// request more than it had. That number doubles after each rampStep, and the
-	// limit ends after rampSteps of them.
-	rampStep  = 20 * time.Millisecond
-	rampSteps = 12
+	// request more than it had. That number doubles after each rampUpInterval, and the
+	// limit ends after rampUpSteps of them.
+	rampUpInterval = 20 * time.Millisecond
+	rampUpSteps    = 12
 
-	// A pod that reports that it is full still gets one request after fullPodRetry, and
-	// then after twice as long each time, up to fullPodRetryMax. The report is a sample,
+	// A pod that reports that it is full still gets one request after fullPodRetryDelay, and
+	// then after twice as long each time, up to maxFullPodRetryDelay. The report is a sample,
 	// which may miss a slot that is free only briefly.
-	fullPodRetry    = 50 * time.Millisecond
-	fullPodRetryMax = 800 * time.Millisecond
+	fullPodRetryDelay    = 50 * time.Millisecond
+	maxFullPodRetryDelay = 800 * time.Millisecond
 )
 
 // endpoints are the pods of a function, as destinations of this gateway. The type chooses the pod for a request.
@@ -61,7 +61,7 @@ type endpoint struct {
 
 	light  lightRequests
 	offer  slotOffer
-	health health
+	health podHealth
 
 	// After a rejection the pod is limited: to base requests while it is full, to one
 	// more from nextAttempt on, and to more and more after it has reported a free slot at
@@ -72,7 +72,7 @@ type endpoint struct {
 	// atLimit: the pod does not report whether it has a free slot, and counts as full until a request ends.
 	atLimit bool
 
-	limitChecked time.Time // by followLimit
+	limitChecked time.Time // by refreshLimit
 }
 
 // load returns how many slots of the pod are taken.
@@ -203,7 +203,7 @@ func (p *endpoint) recordResult(result Result, now time.Time) {
 		p.rejections, p.atLimit = 0, false
 		p.pod.RecheckIfFull()
 	case ResultBroken:
-		if p.pod.Status().Kind == fleet.Watchdog {
+		if p.pod.Status().Kind == fleet.KindWatchdog {
 			p.pod.MarkUnreachable()
 		}
 	case ResultUnreachable:
@@ -227,7 +227,7 @@ func (p *endpoint) recordResult(result Result, now time.Time) {
 
 // postponeAttempt sets when a full pod gets its next request.
 func (p *endpoint) postponeAttempt(now time.Time) {
-	p.nextAttempt = now.Add(min(fullPodRetry<<min(p.rejections, 10), fullPodRetryMax))
+	p.nextAttempt = now.Add(min(fullPodRetryDelay<<min(p.rejections, 10), maxFullPodRetryDelay))
 }
 
 // addRequest counts a request that is sent to the pod.
@@ -242,17 +242,17 @@ func (p *endpoint) addRequest(w *Waiter, now time.Time) {
 // count counts a request that starts (1) or ends (-1).
 func (p *endpoint) count(w *Waiter, n int, now time.Time) {
 	switch {
-	case w.state == runsAsLight && w.Kind == KindMonitor:
+	case w.state == runsAsLight && w.Kind == KindHealthCheck:
 		p.light.monitors += n
 	case w.state == runsAsLight:
 		p.light.running += n
 		p.running.add(0, now) // so that reports include the pod
-	case w.Kind == KindMonitor:
+	case w.Kind == KindHealthCheck:
 		p.monitors += n
 	default:
 		p.running.add(n, now)
 	}
-	if w.Kind == KindCall {
+	if w.Kind == KindAsyncCall {
 		p.calls += n
 	}
 }
@@ -262,7 +262,7 @@ func (p *endpoint) release(w *Waiter, result Result, now time.Time) {
 	p.count(w, -1, now)
 	isLight := w.state == runsAsLight
 	if isLight && (result == ResultRejected || result == ResultAtLimit) {
-		p.light.pausedUntil = now.Add(lightPause)
+		p.light.pausedUntil = now.Add(lightRejectionBackoff)
 	}
 	if !isLight || result != ResultHandled { // the success of a light request does not show that a slot is free
 		p.recordResult(result, now)
@@ -290,8 +290,8 @@ func (p *endpoint) limitAfterRejection(hasFreeSlot bool, now time.Time) int {
 	}
 	// now may be before freeSince: goroutines read the clock before they get the
 	// dispatcher's lock.
-	steps := max(0, int(now.Sub(p.freeSince)/rampStep))
-	if steps >= rampSteps {
+	steps := max(0, int(now.Sub(p.freeSince)/rampUpInterval))
+	if steps >= rampUpSteps {
 		p.limited = false
 		return math.MaxInt
 	}

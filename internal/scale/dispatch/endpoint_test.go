@@ -189,7 +189,7 @@ func TestRamp(t *testing.T) {
 		}
 		for range 4 {
 			before := sent.Load()
-			time.Sleep(rampStep + time.Millisecond)
+			time.Sleep(rampUpInterval + time.Millisecond)
 			synctest.Wait()
 			if got := sent.Load(); got <= before {
 				t.Errorf("after one more step still %d requests", got)

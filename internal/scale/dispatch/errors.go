@@ -51,8 +51,8 @@ func StoppedError(ref function.Ref) *Error {
 	return functionError(ref, ReasonStopped, "it was stopped by its owner (weir/stopped)")
 }
 
-// triedPort names the port of a pod for an error, without its address. It returns "" if no pod has one.
-func triedPort(e *fleet.Entry) string {
+// triedPortText names the port of a pod for an error, without its address. It returns "" if no pod has one.
+func triedPortText(e *fleet.Entry) string {
 	for _, p := range e.Function().Pods {
 		if _, port, err := net.SplitHostPort(p.Addr); err == nil && !p.Stopping {
 			return "; weir tried port " + port

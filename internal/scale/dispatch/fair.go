@@ -9,7 +9,7 @@ import (
 // clientBy returns whose turn a request takes under a value of fair_queue. Monitors and asynchronous calls take no turns.
 func (w *Waiter) clientBy(key waitlist.Key) waitlist.Client {
 	if key == waitlist.Off || w.Request == nil || !w.isClient() {
-		return waitlist.Nobody
+		return waitlist.NoClient
 	}
 	return w.Request.Client(key)
 }
@@ -20,7 +20,7 @@ func (q *queues) setFairQueue(key waitlist.Key) {
 		return
 	}
 	q.fairQueue = key
-	q.clients.Regroup(func(w *Waiter) waitlist.Client {
+	q.clients.ReassignClients(func(w *Waiter) waitlist.Client {
 		w.client = w.clientBy(key)
 		return w.client
 	})
@@ -30,7 +30,7 @@ func (q *queues) setFairQueue(key waitlist.Key) {
 func (d *Dispatcher) evictForFairness(w *Waiter, now time.Time) bool {
 	surplus := d.queues.clients.ToEvict(w.client)
 	if surplus != nil {
-		d.failQueued(surplus, functionError(d.ref, ReasonHoldRequests, "too many requests are waiting already (%d), and this client has most", d.counts.held()), now)
+		d.failQueued(surplus, functionError(d.ref, ReasonHoldRequests, "too many requests are waiting already (%d), and this client has most", d.counts.waitingTotal()), now)
 	}
 	return surplus != nil
 }

@@ -41,7 +41,7 @@ type testRequest struct {
 
 func callIf(async bool) Kind {
 	if async {
-		return KindCall
+		return KindAsyncCall
 	}
 	return KindClient
 }
@@ -95,7 +95,7 @@ func checkQueues(t testing.TB, d *Dispatcher) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	n := 0
-	for class, q := range map[slotClass]*waitlist.List[*Waiter]{classClient: &d.queues.clients, classCall: &d.queues.calls} {
+	for class, q := range map[slotClass]*waitlist.List[*Waiter]{classClient: &d.queues.clients, classAsyncCall: &d.queues.calls} {
 		last := uint64(0)
 		for w := range q.All {
 			if w.ticket <= last {

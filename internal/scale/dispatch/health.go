@@ -22,22 +22,22 @@ const (
 const (
 	// A pod is failing if its last historyLength outcomes were all failures, and working if at most toleratedFailures were.
 	historyLength, toleratedFailures = 10, 2
-	allFailed                        = 1<<historyLength - 1
+	allFailedMask                    = 1<<historyLength - 1
 	// While slow requests fill the other pods, a healthy pod may get only requests that would fail anywhere. So trials follow
 	// each other closely until the others have served successesUntilBackoff requests. Then the pause doubles with each that fails.
 	successesUntilBackoff        = 5
-	unprovenPause                = 50 * time.Millisecond
+	unconfirmedFailurePause      = 50 * time.Millisecond
 	minTrialPause, maxTrialPause = time.Second, 30 * time.Second
 	// They also follow closely while the others are stalled: all are full, and have taken no request for stallFactor times
 	// as long as one usually takes, but at least for minTrialPause.
 	stallFactor = 2
-	// A pod is sick after failedTrialsUntilSick failed trials, between which the others have served. A burst of bad requests can make
+	// A pod is sick after failedTrialsUntilUnhealthy failed trials, between which the others have served. A burst of bad requests can make
 	// any pod fail for a moment, which is worth neither a warning nor a replica.
-	failedTrialsUntilSick = 3
+	failedTrialsUntilUnhealthy = 3
 )
 
-// health is what this gateway has got from one pod.
-type health struct {
+// podHealth is what this gateway has got from one pod.
+type podHealth struct {
 	history     uint16 // a bit for each failure, the last outcome lowest
 	lastSuccess time.Time
 	streak      failureStreak // valid while the pod is failing
@@ -63,21 +63,23 @@ type healthTotals struct {
 	mayHaveFailing bool
 }
 
-func (h *health) failing() bool { return h.history == allFailed }
+func (h *podHealth) failing() bool { return h.history == allFailedMask }
 
-func (h *health) working() bool { return bits.OnesCount16(h.history) <= toleratedFailures }
+func (h *podHealth) working() bool { return bits.OnesCount16(h.history) <= toleratedFailures }
 
-func (h *health) sick() bool { return h.failing() && h.streak.confirmations >= failedTrialsUntilSick }
+func (h *podHealth) unhealthy() bool {
+	return h.failing() && h.streak.confirmations >= failedTrialsUntilUnhealthy
+}
 
-func (h *health) addSuccess(all *healthTotals, took time.Duration, now time.Time) {
-	h.history, h.lastSuccess = h.history<<1&allFailed, now
+func (h *podHealth) addSuccess(all *healthTotals, took time.Duration, now time.Time) {
+	h.history, h.lastSuccess = h.history<<1&allFailedMask, now
 	all.successes++
 	all.usualTime = (all.usualTime + took) / 2
 }
 
-func (h *health) addFailure(all *healthTotals, isTrial bool, now time.Time) {
+func (h *podHealth) addFailure(all *healthTotals, isTrial bool, now time.Time) {
 	s, failedBefore := &h.streak, h.failing()
-	h.history = h.history<<1&allFailed | 1
+	h.history = h.history<<1&allFailedMask | 1
 	switch {
 	case !h.failing():
 		return
@@ -86,7 +88,7 @@ func (h *health) addFailure(all *healthTotals, isTrial bool, now time.Time) {
 		all.mayHaveFailing = true
 		*s = failureStreak{number: all.streaks, successesAtStart: all.successes}
 		s.postponeTrial(all, now)
-	case isTrial && s.isProven(all):
+	case isTrial && s.isConfirmed(all):
 		s.failedTrials++
 		if all.successes > s.successesAtConfirmation {
 			s.confirmations, s.successesAtConfirmation = s.confirmations+1, all.successes
@@ -96,13 +98,13 @@ func (h *health) addFailure(all *healthTotals, isTrial bool, now time.Time) {
 	s.lastFailure = now
 }
 
-func (s *failureStreak) isProven(all *healthTotals) bool {
+func (s *failureStreak) isConfirmed(all *healthTotals) bool {
 	return all.successes-s.successesAtStart >= successesUntilBackoff
 }
 
 func (s *failureStreak) postponeTrial(all *healthTotals, now time.Time) {
-	pause := unprovenPause
-	if s.isProven(all) {
+	pause := unconfirmedFailurePause
+	if s.isConfirmed(all) {
 		pause = min(minTrialPause<<min(max(s.failedTrials-1, 0), 10), maxTrialPause)
 	}
 	s.successesAtTrial, s.lastTrial, s.nextTrial = all.successes, now, now.Add(pause)
@@ -111,5 +113,5 @@ func (s *failureStreak) postponeTrial(all *healthTotals, now time.Time) {
 // nextTrialFor returns when a request that has arrived at that time, and finds the other pods full, may be a trial.
 func (s *failureStreak) nextTrialFor(all *healthTotals, arrived time.Time) time.Time {
 	stalled := latest(all.lastStart, arrived).Add(max(minTrialPause, stallFactor*all.usualTime))
-	return wait.Earlier(s.nextTrial, latest(stalled, s.lastTrial.Add(unprovenPause)))
+	return wait.Earlier(s.nextTrial, latest(stalled, s.lastTrial.Add(unconfirmedFailurePause)))
 }

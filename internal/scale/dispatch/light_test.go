@@ -20,11 +20,11 @@ func oneSlotWith(list string) fleet.Status {
 
 type withMethod string
 
-func (m withMethod) IsIn(l light.List) bool { return l.Has(&http.Request{Method: string(m)}, "/") }
+func (m withMethod) IsIn(l light.List) bool { return l.Matches(&http.Request{Method: string(m)}, "/") }
 
 // Client takes the method for the name of the client.
 func (m withMethod) Client(k waitlist.Key) waitlist.Client {
-	return k.Client(&http.Request{RemoteAddr: string(m)}, false)
+	return k.ClientOf(&http.Request{RemoteAddr: string(m)}, false)
 }
 
 // arrive returns a request once it runs or waits.
@@ -58,15 +58,15 @@ func TestLightPassesJobs(t *testing.T) {
 		early.release(ResultRejected)
 		go func() { _ = d.Wait(t.Context(), &early.Waiter) }()
 		wantLoad(t, d, 1, 2)
-		time.Sleep(2 * lightPause)
+		time.Sleep(2 * lightRejectionBackoff)
 		wantLoad(t, d, 2, 1)
 
-		for range light.MaxRunning {
+		for range light.MaxConcurrent {
 			arrive(t, d, "GET")
 		}
-		wantLoad(t, d, 1+light.MaxRunning, 2)
+		wantLoad(t, d, 1+light.MaxConcurrent, 2)
 		early.release(ResultHandled)
-		wantLoad(t, d, 1+light.MaxRunning, 1)
+		wantLoad(t, d, 1+light.MaxConcurrent, 1)
 	})
 }
 

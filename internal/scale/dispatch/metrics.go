@@ -116,5 +116,5 @@ func (m *metrics) collectDispatcher(ch chan<- prometheus.Metric, d *Dispatcher) 
 	ch <- prometheus.MustNewConstMetric(m.connections, prometheus.CounterValue, float64(d.connections.Load()), d.name)
 	ch <- prometheus.MustNewConstMetric(m.inflight, prometheus.GaugeValue, float64(load.Running+load.Waiting), d.name)
 	ch <- prometheus.MustNewConstMetric(m.waiting, prometheus.GaugeValue, float64(load.Waiting), d.name)
-	ch <- prometheus.MustNewConstMetric(m.avoided, prometheus.GaugeValue, float64(d.sickPods()), d.name)
+	ch <- prometheus.MustNewConstMetric(m.avoided, prometheus.GaugeValue, float64(d.unhealthyPods()), d.name)
 }

@@ -10,10 +10,10 @@ import (
 // does not know whether they have waiting requests. So that their requests do not starve, a gateway with more than its share of a
 // full pod offers a slot from time to time, by leaving it free.
 const (
-	// offerTime is enough for a gateway with waiting requests to probe the pod and send one.
-	offerTime = 2 * fleet.AwaitedInterval
-	// offerInterval limits the cost of offers that nobody takes to 5 % of one slot.
-	offerInterval = 20 * offerTime
+	// slotOfferDuration is enough for a gateway with waiting requests to probe the pod and send one.
+	slotOfferDuration = 2 * fleet.AwaitedProbeInterval
+	// slotOfferInterval limits the cost of offers that nobody takes to 5 % of one slot.
+	slotOfferInterval = 20 * slotOfferDuration
 )
 
 // slotOffer is the state of the offers in one pod.
@@ -30,23 +30,23 @@ func (ps *endpoints) offerSlot(p *endpoint, result Result, queuedFor time.Durati
 	if full := had >= places || p.limited || !status.HasFreeSlot; !full || status.MaxInflight <= 0 {
 		return false
 	}
-	_, gateways := ps.position()
+	_, gateways := ps.gatewayRank()
 	if gateways == 1 {
 		return false
 	}
 	if result == ResultRejected && p.load() >= max(1, places/gateways) {
-		p.nextAttempt = now.Add(fullPodRetryMax) // it has its share, and probes find a slot that stays free
+		p.nextAttempt = now.Add(maxFullPodRetryDelay) // it has its share, and probes find a slot that stays free
 	}
-	share := roundedShare(places, gateways)
+	share := perGatewayLimit(places, gateways)
 	// A slot that cannot be divided may be the pod's only one, so it is offered only under lasting overload.
-	takesTurns := had*gateways > places && queuedFor >= offerInterval
+	takesTurns := had*gateways > places && queuedFor >= slotOfferInterval
 	switch {
 	case result == ResultRejected && p.load() > share:
 		o.next = o.end // others use the pod, and may need more of it
 	case result == ResultRejected && p.load()*gateways <= places:
-		o.next = now.Add(offerInterval) // a slot that it wins is not offered again at once
+		o.next = now.Add(slotOfferInterval) // a slot that it wins is not offered again at once
 	case result == ResultHandled && !now.Before(o.next) && (had > share || takesTurns):
-		*o = slotOffer{keep: p.load(), end: now.Add(offerTime), next: now.Add(offerInterval)}
+		*o = slotOffer{keep: p.load(), end: now.Add(slotOfferDuration), next: now.Add(slotOfferInterval)}
 		return true
 	}
 	return false

@@ -22,7 +22,7 @@ type contender struct {
 }
 
 func (c *contender) probe(ctx context.Context) {
-	for p := c.d.entry.Load().Pods()[0]; ctx.Err() == nil; time.Sleep(fleet.AwaitedInterval*4/5 + rand.N(fleet.AwaitedInterval*2/5)) {
+	for p := c.d.entry.Load().Pods()[0]; ctx.Err() == nil; time.Sleep(fleet.AwaitedProbeInterval*4/5 + rand.N(fleet.AwaitedProbeInterval*2/5)) {
 		if len(c.slots) < cap(c.slots) {
 			p.Update(fleettest.WatchdogStatus(cap(c.slots), 0))
 		}

@@ -15,19 +15,19 @@ const successesPerTrial = 10
 // endpoints, and has no state of its own.
 type outlierDetector []*endpoint
 
-// avoids reports whether p gets only trials. Each serving pod that works makes up for one failing pod, so neither the
+// isEjected reports whether p gets only trials. Each serving pod that works makes up for one failing pod, so neither the
 // last pod nor more than half are avoided. If the requests are the cause, the others get them, and cease to work.
-func (t outlierDetector) avoids(p *endpoint) bool {
+func (t outlierDetector) isEjected(p *endpoint) bool {
 	return p.health.failing() && t.hasMajorityWithout(p, isServing)
 }
 
-// reportsSick is avoids for a sick pod, except that it stays true while the working pods restart.
-func (t outlierDetector) reportsSick(p *endpoint) bool {
-	return p.health.sick() && t.hasMajorityWithout(p, func(pod *fleet.Pod) bool { return pod.State() != fleet.Stopping })
+// reportsUnhealthy is avoids for a sick pod, except that it stays true while the working pods restart.
+func (t outlierDetector) reportsUnhealthy(p *endpoint) bool {
+	return p.health.unhealthy() && t.hasMajorityWithout(p, func(pod *fleet.Pod) bool { return pod.State() != fleet.Stopping })
 }
 
 func isServing(p *fleet.Pod) bool {
-	return p.State() == fleet.Started && p.Status().Condition <= fleet.Normal
+	return p.State() == fleet.Started && p.Status().Condition <= fleet.ConditionNormal
 }
 
 // hasMajorityWithout reports whether the working pods outnumber those that have been failing for longer than p.
@@ -45,14 +45,14 @@ func (t outlierDetector) hasMajorityWithout(p *endpoint, counts func(*fleet.Pod)
 	return surplus > 0
 }
 
-// pauses reports whether p is avoided, and its next trial is still to come.
-func (t outlierDetector) pauses(p *endpoint, now time.Time) bool {
-	return t.avoids(p) && now.Before(p.health.streak.nextTrial)
+// isAwaitingTrial reports whether p is avoided, and its next trial is still to come.
+func (t outlierDetector) isAwaitingTrial(p *endpoint, now time.Time) bool {
+	return t.isEjected(p) && now.Before(p.health.streak.nextTrial)
 }
 
 // leavesNoPodFor reports whether w is a retry, and each pod that could take it is avoided.
 func (t outlierDetector) leavesNoPodFor(w *Waiter) bool {
-	return w.retrying && !slices.ContainsFunc(t, func(p *endpoint) bool { return isServing(p.pod) && !w.avoids(p) && !t.avoids(p) })
+	return w.retrying && !slices.ContainsFunc(t, func(p *endpoint) bool { return isServing(p.pod) && !w.avoids(p) && !t.isEjected(p) })
 }
 
 // trialUrgency is how much a request depends on an avoided pod.
@@ -66,14 +66,14 @@ const (
 
 // chooseTrial returns an avoided endpoint that is to get w, or nil.
 func (ps *endpoints) chooseTrial(w *Waiter, e *fleet.Entry, now time.Time, class slotClass, need trialUrgency) *endpoint {
-	if class == classMonitor || w.retrying && need == hasOtherSlot || ps.firstServing(e, class) == nil {
+	if class == classHealthCheck || w.retrying && need == hasOtherSlot || ps.firstServing(e, class) == nil {
 		return nil
 	}
 	t, c := outlierDetector(ps.all), ps.criteria(e, now)
 	c.class, c.trial = class, true
 	ps.health.mayHaveFailing = slices.ContainsFunc(ps.all, func(p *endpoint) bool { return p.health.failing() })
 	for _, p := range ps.all {
-		if !t.avoids(p) || w.avoids(p) {
+		if !t.isEjected(p) || w.avoids(p) {
 			continue
 		}
 		s := &p.health.streak
@@ -92,9 +92,9 @@ func (ps *endpoints) chooseTrial(w *Waiter, e *fleet.Entry, now time.Time, class
 	return nil
 }
 
-// tryAvoidedPod gives a client's request whose wait has expired to an avoided pod, which may work again. It reports whether
+// tryEjectedPod gives a client's request whose wait has expired to an avoided pod, which may work again. It reports whether
 // the request has moved. As with overflow, it moves only once.
-func (d *Dispatcher) tryAvoidedPod(w *Waiter, e *fleet.Entry, now time.Time) bool {
+func (d *Dispatcher) tryEjectedPod(w *Waiter, e *fleet.Entry, now time.Time) bool {
 	if !d.endpoints.health.mayHaveFailing || !w.isClient() || w.overflowed {
 		return false
 	}
@@ -112,7 +112,7 @@ func (d *Dispatcher) recordOutcome(w *Waiter, p *endpoint, now time.Time) {
 	outcome, h := w.Outcome, &p.health
 	w.Outcome = OutcomeUnknown
 	switch {
-	case w.state != runsInSlot || w.Kind == KindMonitor:
+	case w.state != runsInSlot || w.Kind == KindHealthCheck:
 	case outcome == OutcomeFailure:
 		h.addFailure(&d.endpoints.health, w.trial, now)
 		if d.endpoints.health.mayHaveFailing {
@@ -122,20 +122,20 @@ func (d *Dispatcher) recordOutcome(w *Waiter, p *endpoint, now time.Time) {
 		if h.lastSuccess.IsZero() {
 			p.pod.MarkServed()
 		}
-		if h.sick() { // the log may block
+		if h.unhealthy() { // the log may block
 			go d.registry.cfg.Log.Info("an avoided replica works again, and gets its share of the requests", "function", d.name, "replica", p.pod.Info().Name)
 		}
 		h.addSuccess(&d.endpoints.health, now.Sub(w.assigned), now)
 	}
 }
 
-// sickPods counts the pods that this gateway reports as sick.
-func (d *Dispatcher) sickPods() (n int) {
+// unhealthyPods counts the pods that this gateway reports as sick.
+func (d *Dispatcher) unhealthyPods() (n int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.endpoints.update(d.entry.Load())
 	for _, p := range d.endpoints.all {
-		if p.pod.State() == fleet.Started && outlierDetector(d.endpoints.all).reportsSick(p) {
+		if p.pod.State() == fleet.Started && outlierDetector(d.endpoints.all).reportsUnhealthy(p) {
 			n++
 		}
 	}

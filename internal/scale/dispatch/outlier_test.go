@@ -63,15 +63,15 @@ func TestFailingPodGetsOnlyTrials(t *testing.T) {
 		if failed := w.send(10_000, 10*time.Millisecond); failed != historyLength+8 {
 			t.Errorf("%d requests have failed", failed)
 		}
-		if pods := w.d.demand(time.Now()).Pods; w.d.sickPods() != 1 || pods["f-0"].LastSick.IsZero() || !pods["f-1"].LastSick.IsZero() {
-			t.Errorf("%d pods are sick: %+v", w.d.sickPods(), pods)
+		if pods := w.d.demand(time.Now()).Pods; w.d.unhealthyPods() != 1 || pods["f-0"].LastSick.IsZero() || !pods["f-1"].LastSick.IsZero() {
+			t.Errorf("%d pods are sick: %+v", w.d.unhealthyPods(), pods)
 		}
 		if w.e.Pods()[0].HasServed() || !w.e.Pods()[1].HasServed() {
 			t.Error("only f-1 has served")
 		}
 		w.failing = nil
 		w.send(30, time.Second)
-		if r := acquireNow(t, w.d); r.pod.Info().Name != "f-0" || r.trial || w.d.sickPods() != 0 {
+		if r := acquireNow(t, w.d); r.pod.Info().Name != "f-0" || r.trial || w.d.unhealthyPods() != 0 {
 			t.Error("the pod is still avoided after a success")
 		}
 	})
@@ -109,7 +109,7 @@ func TestRequestsThatFailEverywhereMakeNoPodSick(t *testing.T) {
 	for _, pause := range []time.Duration{0, 100 * time.Millisecond, time.Minute} {
 		testWard(t, 3, []string{"f-0", "f-1", "f-2"}, func(t *testing.T, w *ward) {
 			for i := range 200 {
-				if w.send(1, pause); w.d.sickPods() > 0 {
+				if w.send(1, pause); w.d.unhealthyPods() > 0 {
 					t.Fatalf("with pauses of %s, a pod is sick after %d requests", pause, i+1)
 				}
 			}
@@ -127,8 +127,8 @@ func TestBadRequestsBesideAFullPodDelayNoOthers(t *testing.T) {
 		acquireNow(t, w.d) // a long job fills f-0, so f-1 gets all the bad requests
 		for range 100 {
 			r, took := w.await(KindClient)
-			if w.answer(r); took > unprovenPause || w.d.sickPods() > 0 {
-				t.Fatalf("a request has waited for %s, and %d pods are sick", took, w.d.sickPods())
+			if w.answer(r); took > unconfirmedFailurePause || w.d.unhealthyPods() > 0 {
+				t.Fatalf("a request has waited for %s, and %d pods are sick", took, w.d.unhealthyPods())
 			}
 		}
 	})
@@ -140,8 +140,8 @@ func TestLongJobElsewhereDoesNotKeepRequestsFromAnAvoidedPod(t *testing.T) {
 		acquireNow(t, w.d) // a long job fills f-1, so f-0 gets all the bad requests
 		for range 20 {
 			r, took := w.await(KindClient)
-			if w.answer(r); took > minTrialPause || w.d.sickPods() > 0 {
-				t.Fatalf("a request has waited for %s, and %d pods are sick", took, w.d.sickPods())
+			if w.answer(r); took > minTrialPause || w.d.unhealthyPods() > 0 {
+				t.Fatalf("a request has waited for %s, and %d pods are sick", took, w.d.unhealthyPods())
 			}
 		}
 	})
@@ -155,10 +155,10 @@ func TestWaitingRequestsDoNotStarveBesideAnAvoidedPod(t *testing.T) {
 		within time.Duration
 	}{
 		"full, until the hold timeout": {KindClient, func(*ward) {}, 10 * time.Second},
-		"full, until a trial":          {KindCall, func(*ward) {}, maxTrialPause},
+		"full, until a trial":          {KindAsyncCall, func(*ward) {}, maxTrialPause},
 		"drains":                       {KindClient, func(w *ward) { w.e.Pods()[1].MarkStopping() }, time.Second},
-		"unreachable":                  {KindCall, func(w *ward) { w.e.Pods()[1].MarkUnreachable() }, time.Second},
-		"cannot restart":               {KindClient, status(fleet.Status{State: fleet.Started, Kind: fleet.Watchdog, Condition: fleet.Failed}), time.Second},
+		"unreachable":                  {KindAsyncCall, func(w *ward) { w.e.Pods()[1].MarkUnreachable() }, time.Second},
+		"cannot restart":               {KindClient, status(fleet.Status{State: fleet.Started, Kind: fleet.KindWatchdog, Condition: fleet.ConditionFailed}), time.Second},
 		"vanishes":                     {KindClient, func(w *ward) { w.fleet.Put(fleettest.NewFunction("f", 1, 1)) }, time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -180,7 +180,7 @@ func TestRetryDoesNotWaitIfOnlyAnAvoidedPodIsLeft(t *testing.T) {
 		w.send(historyLength, 0)
 		r, start := acquireNow(t, w.d), time.Now()
 		r.release(ResultHandled)
-		if !w.d.WaitOther(t.Context(), &r.Waiter) || r.pod.Info().Name != "f-0" || time.Since(start) > 0 {
+		if !w.d.WaitForOtherPod(t.Context(), &r.Waiter) || r.pod.Info().Name != "f-0" || time.Since(start) > 0 {
 			t.Errorf("got %s after %s", r.pod.Info().Name, time.Since(start))
 		}
 	})
@@ -188,14 +188,14 @@ func TestRetryDoesNotWaitIfOnlyAnAvoidedPodIsLeft(t *testing.T) {
 
 func TestMonitorIsNoTrialAndNoSuccess(t *testing.T) {
 	testWard(t, 2, nil, func(t *testing.T, w *ward) {
-		r, _ := w.await(KindMonitor)
+		r, _ := w.await(KindHealthCheck)
 		if w.answer(r); r.pod.HasServed() {
 			t.Error("the monitor counts as served")
 		}
 		w.failing = []string{"f-0"}
 		w.send(historyLength+successesPerTrial, 0)
 		time.Sleep(time.Minute)
-		if r, _ := w.await(KindMonitor); r.pod.Info().Name != "f-1" {
+		if r, _ := w.await(KindHealthCheck); r.pod.Info().Name != "f-1" {
 			t.Error("the monitor has gone to the avoided pod")
 		}
 	})

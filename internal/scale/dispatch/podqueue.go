@@ -9,9 +9,9 @@ import (
 // A request in a pod's queue (max_queue) cannot move to a new pod. So while more pods can come, requests wait
 // in the gateway, and the queues take only the requests that the gateway cannot hold any longer.
 
-// canGrow reports whether requests that wait in the gateway can bring the function more started pods. Another
+// canScaleUp reports whether requests that wait in the gateway can bring the function more started pods. Another
 // autoscaler sees only the requests in the pods.
-func canGrow(e *fleet.Entry) bool {
+func canScaleUp(e *fleet.Entry) bool {
 	fn := e.Function()
 	if fn.Fixed || fn.ExternallyScaled {
 		return false
@@ -20,18 +20,18 @@ func canGrow(e *fleet.Entry) bool {
 	return len(e.Pods()) < most || e.StartedPods() < most
 }
 
-// avoidsQueues is canGrow, but counts the pods at most once for each choice.
-func (c *selectionCriteria) avoidsQueues() bool {
+// avoidsPodQueues is canScaleUp, but counts the pods at most once for each choice.
+func (c *selectionCriteria) avoidsPodQueues() bool {
 	if !c.growthKnown {
-		c.grows, c.growthKnown = canGrow(c.entry), true
+		c.grows, c.growthKnown = canScaleUp(c.entry), true
 	}
 	return c.grows
 }
 
-// overflow moves a client's queued request to the shortest queue of a pod, and reports whether the request has moved.
+// overflowToPodQueue moves a client's queued request to the shortest queue of a pod, and reports whether the request has moved.
 // A request moves only once, so that the wait ends if the pod rejects the request. A retry stays, because it avoids a pod.
-func (d *Dispatcher) overflow(w *Waiter, e *fleet.Entry, now time.Time) bool {
-	if !w.isClient() || w.overflowed || w.retrying || !canGrow(e) {
+func (d *Dispatcher) overflowToPodQueue(w *Waiter, e *fleet.Entry, now time.Time) bool {
+	if !w.isClient() || w.overflowed || w.retrying || !canScaleUp(e) {
 		return false
 	}
 	c := d.endpoints.criteria(e, now)
@@ -48,8 +48,8 @@ func (d *Dispatcher) overflow(w *Waiter, e *fleet.Entry, now time.Time) bool {
 // overflowOldest applies overflow to the oldest request, so that one more can wait. It reports whether a request has moved.
 func (d *Dispatcher) overflowOldest(e *fleet.Entry, now time.Time) bool {
 	for w := range d.queues.clients.All {
-		if w.Kind != KindMonitor && !w.overflowed && !w.retrying {
-			return d.overflow(w, e, now)
+		if w.Kind != KindHealthCheck && !w.overflowed && !w.retrying {
+			return d.overflowToPodQueue(w, e, now)
 		}
 	}
 	return false
@@ -59,7 +59,7 @@ func (d *Dispatcher) overflowOldest(e *fleet.Entry, now time.Time) bool {
 // resources, because its queue also waits for resources.
 func (ps *endpoints) shortestQueue(c *selectionCriteria) (best *endpoint) {
 	for _, p := range ps.all {
-		if p.pod.State() != fleet.Started || p.pod.Status().MaxQueue == 0 || p.monitors > 0 || p.pod.Avoided() || outlierDetector(ps.all).avoids(p) {
+		if p.pod.State() != fleet.Started || p.pod.Status().MaxQueue == 0 || p.monitors > 0 || p.pod.IsDeprioritized() || outlierDetector(ps.all).isEjected(p) {
 			continue
 		}
 		_, accepted := c.limits(p)
@@ -70,41 +70,41 @@ func (ps *endpoints) shortestQueue(c *selectionCriteria) (best *endpoint) {
 	return best
 }
 
-// WantsHandBack reports whether the pod of w should hand the request back if the guards hold it for long, although the pod has a queue.
-func (d *Dispatcher) WantsHandBack(w *Waiter) bool {
-	return w.pod.Status().MaxQueue > 0 && !w.overflowed && canGrow(d.entry.Load())
+// WantsRequeue reports whether the pod of w should hand the request back if the guards hold it for long, although the pod has a queue.
+func (d *Dispatcher) WantsRequeue(w *Waiter) bool {
+	return w.pod.Status().MaxQueue > 0 && !w.overflowed && canScaleUp(d.entry.Load())
 }
 
 // HasOtherPod reports whether the pod of w should hand the request back if it would wait for a restart of the handler.
-func (w *Waiter) HasOtherPod() bool { return w.Port == 0 && !w.overflowed && w.pod.MayHandBack() }
+func (w *Waiter) HasOtherPod() bool { return w.Port == 0 && !w.overflowed && w.pod.MayRequeue() }
 
 // Direct clients or other gateways may have taken a slot that seems free. Then the pod hands the request back.
 const (
 	// minQueueTime is not 0, because a pod may free a slot a moment after its response has arrived.
 	minQueueTime = 20 * time.Millisecond
-	// maxMoveTime is enough for a quick new pod. An older request stays in a queue: the slots may never be left free.
-	maxMoveTime = 4 * time.Second
-	// avoidTime is how long after its pause a pod that has handed a request back is the last choice.
-	avoidTime = time.Second
+	// maxRequeueAge is enough for a quick new pod. An older request stays in a queue: the slots may never be left free.
+	maxRequeueAge = 4 * time.Second
+	// requeuePenaltyTime is how long after its pause a pod that has handed a request back is the last choice.
+	requeuePenaltyTime = time.Second
 )
 
 // QueueTime returns how long a client's request should wait in a pod that is to hand it back, or 0 for no limit. The time
 // grows with the request's age, so that the request is soon served by a queue that moves.
 func (w *Waiter) QueueTime() time.Duration {
 	age := time.Since(w.arrived)
-	if !w.isClient() || age >= min(maxMoveTime, w.hold/2) {
+	if !w.isClient() || age >= min(maxRequeueAge, w.hold/2) {
 		return 0
 	}
 	return max(minQueueTime, age/2)
 }
 
-// limitInterval is how often max_inflight=auto can change a pod's limit.
-const limitInterval = 100 * time.Millisecond
+// limitRefreshInterval is how often max_inflight=auto can change a pod's limit.
+const limitRefreshInterval = 100 * time.Millisecond
 
-// followLimit is called while requests wait for the pod. With an empty queue, a pod never reports that it is
+// refreshLimit is called while requests wait for the pod. With an empty queue, a pod never reports that it is
 // full, so it would be probed too rarely to get the requests for the trial of a higher limit.
-func (p *endpoint) followLimit(now time.Time) {
-	if s := p.pod.Status(); s.MaxQueue > 0 && s.HasFreeSlot && now.Sub(p.limitChecked) >= limitInterval {
+func (p *endpoint) refreshLimit(now time.Time) {
+	if s := p.pod.Status(); s.MaxQueue > 0 && s.HasFreeSlot && now.Sub(p.limitChecked) >= limitRefreshInterval {
 		p.limitChecked = now
 		p.pod.Recheck()
 	}

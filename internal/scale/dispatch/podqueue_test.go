@@ -82,7 +82,7 @@ func TestPodQueueTakesRequestsAtTheHoldTimeout(t *testing.T) {
 		wantPlaces(t, d, 1, 4)
 		time.Sleep(time.Second)
 		wantPlaces(t, d, 4, 0)
-		if !d.WantsHandBack(&all[0].Waiter) || d.WantsHandBack(&all[1].Waiter) {
+		if !d.WantsRequeue(&all[0].Waiter) || d.WantsRequeue(&all[1].Waiter) {
 			t.Error("only a request that can still wait in the gateway should be handed back")
 		}
 		all[1].release(ResultRejected)
@@ -110,7 +110,7 @@ func TestQueueTimeGrowsWithTheAge(t *testing.T) {
 	for _, c := range []struct{ hold, age, want time.Duration }{
 		{time.Minute, 0, minQueueTime},
 		{time.Minute, 2 * time.Second, time.Second},
-		{time.Minute, maxMoveTime, 0},
+		{time.Minute, maxRequeueAge, 0},
 		{2 * time.Second, time.Second, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {

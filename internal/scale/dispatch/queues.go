@@ -9,9 +9,9 @@ import (
 )
 
 // Clients get a free slot before asynchronous calls, because a client waits for its response. So that
-// calls also run under constant load, one in callShare slots goes to a call, as long as calls have less
+// calls also run under constant load, one in asyncSlotDivisor slots goes to a call, as long as calls have less
 // than that part of the busy slots. Without the second condition, long calls would collect all slots.
-const callShare = 10
+const asyncSlotDivisor = 10
 
 // slotClass says which slots a request may take.
 type slotClass int
@@ -19,13 +19,13 @@ type slotClass int
 const (
 	// classClient takes any slot, and may wait in a pod.
 	classClient slotClass = iota
-	// classCall takes a slot only while the pod has fewer requests than this gateway's own share.
-	classCall
-	// classDueCall is a call whose turn has come. It takes what a client would, since clients may keep a
+	// classAsyncCall takes a slot only while the pod has fewer requests than this gateway's own share.
+	classAsyncCall
+	// classDueAsyncCall is a call whose turn has come. It takes what a client would, since clients may keep a
 	// pod's queue filled, but calls together never exceed this gateway's own share.
-	classDueCall
-	// classMonitor takes any slot, but does not wait in a pod, or for dependencies.
-	classMonitor
+	classDueAsyncCall
+	// classHealthCheck takes any slot, but does not wait in a pod, or for dependencies.
+	classHealthCheck
 )
 
 // queues holds the requests of one function that wait for a slot, and decides which list is next. It chooses no pods.
@@ -55,7 +55,7 @@ func (q *queues) init(running *inFlightMeter) {
 func (q *queues) len() int { return q.clients.Len() + q.calls.Len() }
 
 func (q *queues) listOf(w *Waiter) *waitlist.List[*Waiter] {
-	if w.Kind == KindCall {
+	if w.Kind == KindAsyncCall {
 		return &q.calls
 	}
 	return &q.clients
@@ -104,7 +104,7 @@ func (q *queues) setLightList(list *light.List) (changed bool) {
 	}
 	q.lightList, q.listed = list, 0
 	for w := range q.clients.All {
-		w.listed = w.isIn(list)
+		w.listed = w.matchesList(list)
 		if w.listed {
 			q.listed++
 		}
@@ -122,34 +122,34 @@ func (q *queues) clientsQueuedFor(now time.Time) time.Duration {
 
 func (q *queues) classOf(w *Waiter) slotClass {
 	switch {
-	case w.Kind == KindMonitor:
-		return classMonitor
+	case w.Kind == KindHealthCheck:
+		return classHealthCheck
 	case w.isClient():
 		return classClient
-	case q.callIsDue():
-		return classDueCall
+	case q.isAsyncCallDue():
+		return classDueAsyncCall
 	}
-	return classCall
+	return classAsyncCall
 }
 
-// callIsDue reports whether the next slot belongs to an asynchronous call.
-func (q *queues) callIsDue() bool {
-	return q.overtaken >= callShare-1 && q.runningCalls <= q.running.n/callShare
+// isAsyncCallDue reports whether the next slot belongs to an asynchronous call.
+func (q *queues) isAsyncCallDue() bool {
+	return q.overtaken >= asyncSlotDivisor-1 && q.runningCalls <= q.running.n/asyncSlotDivisor
 }
 
 // isNext reports whether no queued request comes before w. A monitor passes requests that wait for a dependency.
 func (q *queues) isNext(w *Waiter, awaitsDependency bool) bool {
-	if w.Kind == KindMonitor && awaitsDependency {
+	if w.Kind == KindHealthCheck && awaitsDependency {
 		return true
 	}
-	return q.clients.Len() == 0 && (w.Kind != KindCall || q.calls.Len() == 0)
+	return q.clients.Len() == 0 && (w.Kind != KindAsyncCall || q.calls.Len() == 0)
 }
 
 // heads yields the oldest request of each list, in the order in which the lists get slots. A retry cannot use every
 // slot, so the request behind a retry is a head too.
 func (q *queues) heads(yield func(*Waiter) bool) {
 	call := q.calls.Oldest()
-	if call != nil && q.callIsDue() {
+	if call != nil && q.isAsyncCallDue() {
 		if !yield(call) {
 			return
 		}
@@ -190,7 +190,7 @@ func (q *queues) next(p *endpoint, freeFor func(slotClass) bool, now time.Time) 
 func (q *queues) slotTaken(w *Waiter) {
 	q.clients.Started(w.client)
 	switch {
-	case w.Kind == KindCall:
+	case w.Kind == KindAsyncCall:
 		q.runningCalls++
 		q.overtaken = 0
 	case q.calls.Len() > 0:
@@ -198,30 +198,30 @@ func (q *queues) slotTaken(w *Waiter) {
 	}
 }
 
-// slotReleased records whether a slot was of use to its client. It reports whether overload.Message is to be logged.
+// slotReleased records whether a slot was of use to its client. It reports whether overload.LIFOLogMessage is to be logged.
 func (q *queues) slotReleased(w *Waiter, result Result, now time.Time) (overloaded bool) {
 	q.clients.Ended(w.client)
 	switch {
-	case w.Kind == KindCall:
+	case w.Kind == KindAsyncCall:
 		q.runningCalls--
-	case w.Kind == KindMonitor:
+	case w.Kind == KindHealthCheck:
 	case w.Abandoned:
-		waited := w.waits[forSlot] + w.waits[forResources] // a slow start is no overload
-		return q.order.Abandoned(now, waited, now.Sub(w.arrived)-waited, w.Answered)
+		waited := w.waits[waitForSlot] + w.waits[waitForResources] // a slow start is no overload
+		return q.order.RecordAbandoned(now, waited, now.Sub(w.arrived)-waited, w.Answered)
 	case result == ResultHandled:
-		q.order.Served()
+		q.order.RecordServed()
 	}
 	return false
 }
 
-// canceled records that a queued request has given up. It reports whether overload.Message is to be logged.
-func (q *queues) canceled(w *Waiter, now time.Time) (overloaded bool) {
-	return w.isClient() && q.order.LeftQueue(now, w.arrived)
+// recordCanceled records that a queued request has given up. It reports whether overload.LIFOLogMessage is to be logged.
+func (q *queues) recordCanceled(w *Waiter, now time.Time) (overloaded bool) {
+	return w.isClient() && q.order.RecordLeftQueue(now, w.arrived)
 }
 
-// failed records that err has ended the wait of a queued request.
-func (q *queues) failed(w *Waiter, err error, now time.Time) {
+// recordFailed records that err has ended the wait of a queued request.
+func (q *queues) recordFailed(w *Waiter, err error, now time.Time) {
 	if e, ok := err.(*Error); ok && e.Reason == ReasonFull && w.isClient() {
-		q.order.TimedOut(now, w.arrived)
+		q.order.RecordTimeout(now, w.arrived)
 	}
 }

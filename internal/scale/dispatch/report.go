@@ -137,7 +137,7 @@ func (d *Dispatcher) demand(now time.Time) fleet.Demand {
 	if d.waker.neededBy != (function.Ref{}) {
 		demand.NeededBy = d.waker.neededBy.String()
 	}
-	if d.dependencies.awaiting() {
+	if d.dependencies.hasWaiters() {
 		demand.Awaits = d.dependencies.pending.String()
 	}
 	d.endpoints.update(d.entry.Load())
@@ -151,7 +151,7 @@ func (d *Dispatcher) demand(now time.Time) fleet.Demand {
 		info := p.pod.Info()
 		sent := fleet.PodDemand{UID: info.UID, Running: p.running.n, RunningSeconds: p.running.seconds(now),
 			Attempts: p.handled, Rejected: p.rejected, Light: p.light.running, Limit: p.pod.LearnedLimit(), LastSuccess: p.health.lastSuccess}
-		if outlierDetector(d.endpoints.all).reportsSick(p) {
+		if outlierDetector(d.endpoints.all).reportsUnhealthy(p) {
 			sent.LastSick = p.health.streak.lastFailure
 		}
 		demand.Pods[info.Name] = sent

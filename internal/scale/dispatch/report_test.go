@@ -31,7 +31,7 @@ func TestReport(t *testing.T) {
 				}
 				time.Sleep(10*time.Second - time.Duration(i%2)*time.Millisecond)
 				r.release(ResultHandled)
-				d.Done(false)
+				d.CountFinished(false)
 			}()
 		}
 		time.Sleep(5 * time.Second)
@@ -95,7 +95,7 @@ func TestReportOfChanges(t *testing.T) {
 			t.Helper()
 			d := reg.For(f.Get(fleettest.RefOf(name)))
 			acquireNow(t, d).release(ResultHandled)
-			d.Done(false)
+			d.CountFinished(false)
 		}
 		expect := func(what string, earlier fleet.Report, want string, since int64) fleet.Report {
 			t.Helper()
@@ -159,7 +159,7 @@ func TestReportOfDeletedFunction(t *testing.T) {
 			time.Sleep(time.Second)
 			f.Delete(fn.Ref)
 			running.release(ResultHandled)
-			d.Done(false)
+			d.CountFinished(false)
 			reg.removeDispatcher(d)
 			if recreated {
 				acquireNow(t, reg.For(fleettest.Put(f, fn, fleettest.WatchdogStatus(2, 0))))

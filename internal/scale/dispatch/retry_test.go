@@ -10,11 +10,11 @@ import (
 	"github.com/weir-run/weir/test/support/fleettest"
 )
 
-// retry ends the attempt of r, and returns the result of WaitOther once r runs or waits.
+// retry ends the attempt of r, and returns the result of WaitForOtherPod once r runs or waits.
 func (r *testRequest) retry(t *testing.T) <-chan bool {
 	r.release(ResultHandled)
 	result := make(chan bool, 1)
-	go func() { result <- r.d.WaitOther(t.Context(), &r.Waiter) }()
+	go func() { result <- r.d.WaitForOtherPod(t.Context(), &r.Waiter) }()
 	synctest.Wait()
 	return result
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/weir-run/weir/internal/scale/fleet"
 )
 
-// Pods that run at most packLimit requests at once are filled one after the
+// Pods that run at most binPackingLimit requests at once are filled one after the
 // other, so that the others stay idle and can be removed.
-const packLimit = 3
+const binPackingLimit = 3
 
 type selectionCriteria struct {
 	spec           *function.Spec
@@ -19,20 +19,20 @@ type selectionCriteria struct {
 	class          slotClass
 	trial          bool // an avoided pod may be available
 
-	// These are for avoidsQueues.
+	// These are for avoidsPodQueues.
 	entry              *fleet.Entry
 	grows, growthKnown bool
 }
 
-// position returns this gateway's rank and the number of gateways, within their valid ranges.
-func (ps *endpoints) position() (rank, gateways int) {
+// gatewayRank returns this gateway's rank and the number of gateways, within their valid ranges.
+func (ps *endpoints) gatewayRank() (rank, gateways int) {
 	rank, gateways = ps.share()
 	gateways = max(1, gateways)
 	return min(max(0, rank), gateways-1), gateways
 }
 
 func (ps *endpoints) criteria(e *fleet.Entry, now time.Time) selectionCriteria {
-	rank, gateways := ps.position()
+	rank, gateways := ps.gatewayRank()
 	return selectionCriteria{spec: &e.Function().Spec, rank: rank, gateways: gateways, now: now, entry: e}
 }
 
@@ -40,27 +40,27 @@ func (ps *endpoints) criteria(e *fleet.Entry, now time.Time) selectionCriteria {
 // many it may send, including those that the pod queues. 0 is no limit.
 func (c *selectionCriteria) limits(p *endpoint) (running, accepted int) {
 	status := p.pod.Status()
-	if status.Kind != fleet.Watchdog {
+	if status.Kind != fleet.KindWatchdog {
 		limit := p.pod.Limit()
 		if limit <= 0 {
 			return 0, 0
 		}
 		// A rejection by most other programs looks like a response, so the shares must not
 		// exceed its limit, unless there are more gateways than slots.
-		running = max(1, c.exactShare(p, limit))
+		running = max(1, c.exactQuota(p, limit))
 		return running, running
 	}
 	if status.MaxInflight <= 0 {
 		return 0, 0
 	}
 	// Other gateways may not use their shares, so each may try all slots. Each uses only its share of the pod's queue.
-	accepted = max(status.MaxInflight, roundedShare(status.MaxInflight+max(0, status.MaxQueue), c.gateways))
-	return roundedShare(status.MaxInflight, c.gateways), accepted
+	accepted = max(status.MaxInflight, perGatewayLimit(status.MaxInflight+max(0, status.MaxQueue), c.gateways))
+	return perGatewayLimit(status.MaxInflight, c.gateways), accepted
 }
 
-// roundedShare returns one gateway's share of a limit. It is rounded up, so that
+// perGatewayLimit returns one gateway's share of a limit. It is rounded up, so that
 // each gateway can use each pod; a fwatchdog rejects what exceeds its limit.
-func roundedShare(limit, gateways int) int {
+func perGatewayLimit(limit, gateways int) int {
 	return (limit + gateways - 1) / gateways
 }
 
@@ -70,7 +70,7 @@ type availability int
 const (
 	unavailable availability = iota
 	wouldQueue               // the request would wait in the pod, or the pod reports that it is full
-	beyondShare              // the request would run at once, unless other gateways use their shares
+	beyondQuota              // the request would run at once, unless other gateways use their shares
 	available                // the request would run at once
 )
 
@@ -79,33 +79,33 @@ func (ps *endpoints) availability(p *endpoint, c *selectionCriteria) availabilit
 		return unavailable
 	}
 	status, n := p.pod.Status(), p.load()
-	if status.LacksResources || p.pod.Avoided() || !c.trial && outlierDetector(ps.all).avoids(p) {
+	if status.LacksResources || p.pod.IsDeprioritized() || !c.trial && outlierDetector(ps.all).isEjected(p) {
 		return unavailable
 	}
 	limit := ps.limitOf(p, status.HasFreeSlot, c.now)
-	if c.class == classCall || c.class == classDueCall {
-		switch share := c.ownShare(p); {
+	if c.class == classAsyncCall || c.class == classDueAsyncCall {
+		switch share := c.asyncQuota(p); {
 		case n < min(limit, share):
 			return available
-		case c.class == classCall || p.calls >= share:
+		case c.class == classAsyncCall || p.calls >= share:
 			return unavailable
 		}
 	}
 	running, accepted := c.limits(p)
-	if c.class == classMonitor || p.monitors > 0 {
+	if c.class == classHealthCheck || p.monitors > 0 {
 		accepted = min(accepted, p.pod.Limit()) // fwatchdog has extra slots for monitors, so its queue would not keep the limit
 	}
 	switch {
 	case n >= limit, accepted > 0 && n >= accepted:
 		return unavailable
-	case status.MaxQueue > 0 && running > 0 && n >= status.MaxInflight && c.avoidsQueues():
+	case status.MaxQueue > 0 && running > 0 && n >= status.MaxInflight && c.avoidsPodQueues():
 		return unavailable // beyond the whole limit, because other gateways may not use their shares
 	case !status.HasFreeSlot, running > 0 && n >= max(running, status.MaxInflight):
 		return wouldQueue
-	case status.MaxQueue > 0 && p.atLimit && c.now.Sub(p.nextAttempt) < avoidTime:
+	case status.MaxQueue > 0 && p.atLimit && c.now.Sub(p.nextAttempt) < requeuePenaltyTime:
 		return wouldQueue
 	case running > 0 && n >= running:
-		return beyondShare
+		return beyondQuota
 	}
 	return available
 }
@@ -116,7 +116,7 @@ func (ps *endpoints) limitOf(p *endpoint, hasFreeSlot bool, now time.Time) int {
 	limit := p.limitAfterRejection(hasFreeSlot, now)
 	switch {
 	case p.limited && !p.full:
-		ps.recheckAfter = min(ps.recheckAfter, rampStep)
+		ps.recheckAfter = min(ps.recheckAfter, rampUpInterval)
 	case p.limited && p.load() >= limit:
 		ps.recheckAfter = min(ps.recheckAfter, p.nextAttempt.Sub(now))
 	}
@@ -129,7 +129,7 @@ func (ps *endpoints) limitOf(p *endpoint, hasFreeSlot bool, now time.Time) int {
 
 // choose returns the endpoint for one more request, or nil if there is none:
 //   - without a limit on the pods, the less loaded of two random ones,
-//   - with a limit up to packLimit, the first with a free slot,
+//   - with a limit up to binPackingLimit, the first with a free slot,
 //   - otherwise the next one with a free slot, in turn.
 //
 // Slots of this gateway's share come first.
@@ -149,7 +149,7 @@ func (ps *endpoints) choose(e *fleet.Entry, now time.Time, class slotClass) *end
 			return p
 		}
 		return ps.firstFree(&c, 0)
-	case running <= packLimit:
+	case running <= binPackingLimit:
 		return ps.firstFree(&c, 0)
 	}
 	return ps.firstFree(&c, ps.next%len(ps.all))
@@ -179,7 +179,7 @@ func (ps *endpoints) firstServing(e *fleet.Entry, class slotClass) *endpoint {
 	if e.Function().Paused {
 		return nil
 	}
-	if class == classMonitor && atZero(e) || class != classMonitor && !ps.dependencies.ready(e) {
+	if class == classHealthCheck && atZero(e) || class != classHealthCheck && !ps.dependencies.ready(e) {
 		return nil
 	}
 	return first
@@ -232,7 +232,7 @@ func (ps *endpoints) firstFree(c *selectionCriteria, start int) *endpoint {
 		case available:
 			ps.next = at + 1
 			return p
-		case beyondShare, wouldQueue:
+		case beyondQuota, wouldQueue:
 			if a > best || a == best && p.load() < fallback.load() {
 				fallback, best = p, a
 			}

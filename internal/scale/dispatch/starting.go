@@ -7,10 +7,10 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// ErrStarting is why a monitor, or a request of KindPage, gets no slot while the function starts.
+// ErrStarting is why a monitor, or a request of KindBrowserPage, gets no slot while the function starts.
 var ErrStarting = errors.New("the function is starting")
 
-// startingPageDelay is how long a request of KindPage waits for a start. Browsers see no page during quick starts.
+// startingPageDelay is how long a request of KindBrowserPage waits for a start. Browsers see no page during quick starts.
 const startingPageDelay = 1500 * time.Millisecond
 
 // leaveIfStarting ends the wait of a request for the first pod or a dependency, but not a wait for a slot.
@@ -18,7 +18,7 @@ const startingPageDelay = 1500 * time.Millisecond
 func (d *Dispatcher) leaveIfStarting(w *Waiter) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if w.isQueued() && (!isRunning(d.entry.Load()) || d.dependencies.awaiting()) {
+	if w.isQueued() && (!isRunning(d.entry.Load()) || d.dependencies.hasWaiters()) {
 		now := time.Now()
 		d.waker.wantedUntil = now.Add(wakeRetryWindow)
 		d.failQueued(w, ErrStarting, now)
@@ -48,10 +48,10 @@ func (d *Dispatcher) StartStatus() StartStatus {
 	if s.Failure != "" {
 		return s
 	}
-	if ref, failure := d.dependencies.failing(e); failure != "" {
+	if ref, failure := d.dependencies.firstFailing(e); failure != "" {
 		return StartStatus{Dependency: ref, Failure: failure}
 	}
-	if d.dependencies.awaiting() {
+	if d.dependencies.hasWaiters() {
 		return StartStatus{Dependency: d.dependencies.pending}
 	}
 	if atZero(e) && d.waker.err != nil && !errors.Is(d.waker.err, function.ErrOldPods) {

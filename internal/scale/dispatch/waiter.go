@@ -14,12 +14,12 @@ type Kind int
 const (
 	// KindClient is the ordinary request of a client.
 	KindClient Kind = iota
-	// KindPage is KindClient, except that Wait returns ErrStarting if the function still starts after startingPageDelay.
-	KindPage
-	// KindMonitor is a health check or scrape. It takes a slot, but is no demand, wakes nothing, and waits for no start.
-	KindMonitor
-	// KindCall is an asynchronous call. It gets only slots of this gateway's own share of a pod.
-	KindCall
+	// KindBrowserPage is KindClient, except that Wait returns ErrStarting if the function still starts after startingPageDelay.
+	KindBrowserPage
+	// KindHealthCheck is a health check or scrape. It takes a slot, but is no demand, wakes nothing, and waits for no start.
+	KindHealthCheck
+	// KindAsyncCall is an asynchronous call. It gets only slots of this gateway's own share of a pod.
+	KindAsyncCall
 )
 
 // Waiter is a request that waits for a slot in a pod, and later has it. While the
@@ -58,7 +58,7 @@ type Waiter struct {
 	// coldStart: the request arrived when no pod had started, and has had no response.
 	coldStart bool
 	// waits is valid while the request is not queued; see waitClock.
-	waits [waitCauses]time.Duration
+	waits [numWaitCauses]time.Duration
 	// assigned is when the request got its present or last slot.
 	assigned time.Time
 	// overflowed: the request went to a pod's queue or an avoided pod, because the gateway could not hold it any longer.
@@ -67,28 +67,28 @@ type Waiter struct {
 	client waitlist.Client
 	// trial: the request has got its present or last slot in an avoided pod.
 	trial bool
-	// retrying: the request is in WaitOther.
+	// retrying: the request is in WaitForOtherPod.
 	retrying bool
 	// listed: the request matches the light_requests of a pod; see light.go.
 	listed bool
-	// willConnect is set by WillConnect, connection by Connect.
+	// willConnect is set by ExpectConnection, connection by Connect.
 	willConnect bool
 	connection  *Connection
 
-	state requestState             // set by counts.move
+	state requestState             // set by counts.setState
 	entry *waitlist.Entry[*Waiter] // nil unless the request is queued
 	// ready receives a value when endpoint or err was set.
 	ready chan struct{}
 }
 
-func (w *Waiter) isClient() bool { return w.Kind == KindClient || w.Kind == KindPage }
+func (w *Waiter) isClient() bool { return w.Kind == KindClient || w.Kind == KindBrowserPage }
 
 func (w *Waiter) isQueued() bool { return w.entry != nil }
 
 // avoids reports whether the request is a retry, and its last attempt was in p.
 func (w *Waiter) avoids(p *endpoint) bool { return w.retrying && keyOf(p.pod) == keyOf(w.pod) }
 
-func (w *Waiter) notifyPlaced(placed bool) {
+func (w *Waiter) notifyHasSlot(placed bool) {
 	if w.OnPlaced != nil {
 		w.OnPlaced(placed)
 	}

@@ -50,12 +50,12 @@ func (p *waitPolicy) timeoutError(e *fleet.Entry, anyStarted bool) error {
 	case !anyStarted && fn.Fixed:
 		return functionError(p.ref, ReasonNotStarted, "no response from its address within %s; see /system/function/%s", hold, p.ref)
 	case !anyStarted:
-		why := triedPort(e) + "; see the log of the replicas"
+		why := triedPortText(e) + "; see the log of the replicas"
 		if reason := e.StartReason(); reason != "" {
 			why = fmt.Sprintf(": %s; see /system/function/%s", reason, p.ref)
 		}
 		return functionError(p.ref, ReasonNotStarted, "no replica started within %s (%d of %d exist)%s", hold, len(e.Pods()), fn.Replicas, why)
-	case p.dependencies.awaiting():
+	case p.dependencies.hasWaiters():
 		return functionError(p.ref, ReasonDependency, "its dependency %s did not start within %s", p.dependencies.pending, hold)
 	}
 	return functionError(p.ref, ReasonFull, "no free slot in its replicas (%d started) within %s", e.StartedPods(), hold)
@@ -82,12 +82,12 @@ func (p *waitPolicy) stoppedAmong(dependencies []*fleet.Entry) error {
 // checkFailing returns an error if it is pointless for a client to wait, because the function, or a dependency
 // that it needs to start, gets no room from the local provider, keeps crashing or has no image.
 func (p *waitPolicy) checkFailing(e *fleet.Entry, lastHandled, now time.Time) error {
-	if text := e.Function().NoRoom; text != "" {
+	if text := e.Function().Unschedulable; text != "" {
 		return functionError(p.ref, ReasonCapacity, "%s", text)
 	}
 	for _, other := range p.dependencies.awaited(e) {
-		if fn := other.Function(); fn.NoRoom != "" {
-			return functionError(p.ref, ReasonCapacity, "its dependency %s: %s", fn.Ref, fn.NoRoom)
+		if fn := other.Function(); fn.Unschedulable != "" {
+			return functionError(p.ref, ReasonCapacity, "its dependency %s: %s", fn.Ref, fn.Unschedulable)
 		}
 	}
 	if p.dependencies.allStarted || now.Sub(lastHandled) < restartGrace {
@@ -103,7 +103,7 @@ func (p *waitPolicy) startFailure(e *fleet.Entry) error {
 	} else if failure != "" {
 		return functionError(p.ref, ReasonNotStarted, "it cannot start: %s; see /system/function/%s", failure, p.ref)
 	}
-	if ref, failure := p.dependencies.failing(e); failure != "" {
+	if ref, failure := p.dependencies.firstFailing(e); failure != "" {
 		return functionError(p.ref, ReasonDependency, "its dependency %s cannot start: %s; see /system/function/%s", ref, failure, ref)
 	}
 	return nil

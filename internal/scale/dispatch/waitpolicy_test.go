@@ -35,7 +35,7 @@ func TestFailingFunction(t *testing.T) {
 		reg, f, _ := newRegistry(t, nil)
 		d := reg.For(fleettest.Put(f, withFailures("a", ""), fleet.Status{}))
 		call := make(chan error, 1)
-		go func() { call <- (&testRequest{d: d, Waiter: Waiter{Kind: KindCall}}).run(t.Context()) }()
+		go func() { call <- (&testRequest{d: d, Waiter: Waiter{Kind: KindAsyncCall}}).run(t.Context()) }()
 		time.AfterFunc(5*time.Second, func() { f.Put(withFailures("a", "ErrImagePull")) })
 		expectRejected(t, d, 5*time.Second, "a.ns: it cannot start: ErrImagePull")
 		expectRejected(t, d, 0, "ErrImagePull")

@@ -11,16 +11,16 @@ import (
 type waitCause int
 
 const (
-	forCapacity waitCause = iota
-	forStart
-	forDependency
-	forResources
-	forSlot
-	waitCauses
+	waitForCapacity waitCause = iota
+	waitForStart
+	waitForDependency
+	waitForResources
+	waitForSlot
+	numWaitCauses
 )
 
-var waitCauseNames = [waitCauses]string{
-	forCapacity: contract.RejectRoom, forStart: contract.WaitStart, forDependency: "dependency", forResources: "resources", forSlot: contract.WaitSlot,
+var waitCauseNames = [numWaitCauses]string{
+	waitForCapacity: contract.RejectNoCapacity, waitForStart: contract.WaitStart, waitForDependency: "dependency", waitForResources: "resources", waitForSlot: contract.WaitSlot,
 }
 
 // waitClock sums up how long each cause has applied. All queued requests have the same cause at one time, so
@@ -28,7 +28,7 @@ var waitCauseNames = [waitCauses]string{
 type waitClock struct {
 	cause  waitCause
 	since  time.Time
-	totals [waitCauses]time.Duration
+	totals [numWaitCauses]time.Duration
 }
 
 func (c *waitClock) set(cause waitCause, now time.Time) {
@@ -47,18 +47,18 @@ func (c *waitClock) addTo(w *Waiter, sign time.Duration, now time.Time) {
 // causeOfWait returns what the queued requests of a function wait for at present.
 func causeOfWait(e *fleet.Entry, awaitsDependency bool) waitCause {
 	if awaitsDependency {
-		return forDependency
+		return waitForDependency
 	}
-	cause := forStart
+	cause := waitForStart
 	if e.Function().Memory.WaitingReason != "" {
-		cause = forCapacity
+		cause = waitForCapacity
 	}
 	for _, p := range e.Pods() {
 		if p.State() == fleet.Started {
 			if !p.Status().LacksResources {
-				return forSlot
+				return waitForSlot
 			}
-			cause = forResources
+			cause = waitForResources
 		}
 	}
 	return cause
@@ -71,11 +71,11 @@ func (w *Waiter) AttemptTime() time.Duration { return time.Since(w.assigned) }
 func (w *Waiter) AddRejectedAttempt(reason string, d time.Duration) {
 	switch reason {
 	case contract.RejectQueue:
-		w.waits[forSlot] += d
+		w.waits[waitForSlot] += d
 	case contract.RejectHandler, contract.RejectRestart:
-		w.waits[forStart] += d
+		w.waits[waitForStart] += d
 	case contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk:
-		w.waits[forResources] += d
+		w.waits[waitForResources] += d
 	}
 }
 

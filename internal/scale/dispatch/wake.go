@@ -16,12 +16,12 @@ import (
 const (
 	// wakeTimeout limits one call of Provider.Wake.
 	wakeTimeout = 10 * time.Second
-	// A failed call is repeated after wakeRetry, then after twice as long each
-	// time, up to wakeRetryMax. That is how long requests wait at most once the
+	// A failed call is repeated after wakeRetryDelay, then after twice as long each
+	// time, up to maxWakeRetryDelay. That is how long requests wait at most once the
 	// provider is available again. The provider limits the total rate of its
 	// writes itself.
-	wakeRetry    = 100 * time.Millisecond
-	wakeRetryMax = time.Second
+	wakeRetryDelay    = 100 * time.Millisecond
+	maxWakeRetryDelay = time.Second
 	// replicasTimeout is how long requested replicas may take to appear in the
 	// fleet before they are requested again, which changes nothing if the
 	// provider has them already.
@@ -29,9 +29,9 @@ const (
 	// wakeRetryWindow is how long a failed wake is repeated if no request waits
 	// for it.
 	wakeRetryWindow = 10 * time.Second
-	// oldPodsInterval is how often the provider is asked whether old pods have ended. It
+	// oldPodsPollInterval is how often the provider is asked whether old pods have ended. It
 	// sends no request while it knows of one.
-	oldPodsInterval = 50 * time.Millisecond
+	oldPodsPollInterval = 50 * time.Millisecond
 )
 
 // waker scales one function from zero.
@@ -126,7 +126,7 @@ func (s *waker) launchWake(e *fleet.Entry, now time.Time) {
 // needed. It does not depend on the context of a request, because other requests may
 // wait after the client of the first one has disconnected.
 func (s *waker) scaleUp(e *fleet.Entry) {
-	retry := wakeRetry
+	retry := wakeRetryDelay
 	for {
 		s.mu.Lock()
 		replicas := cmp.Or(s.replicas, e.Function().Spec.WakeReplicas())
@@ -139,12 +139,12 @@ func (s *waker) scaleUp(e *fleet.Entry) {
 		if err == nil {
 			pause = replicasTimeout
 		} else if errors.Is(err, function.ErrOldPods) {
-			pause = oldPodsInterval
+			pause = oldPodsPollInterval
 		}
 		if s.awaitReplicas(e, pause) {
 			return
 		}
-		retry = min(2*retry, wakeRetryMax)
+		retry = min(2*retry, maxWakeRetryDelay)
 	}
 }
 
@@ -237,9 +237,9 @@ func (s *waker) observePodStarted(now time.Time) {
 	}
 }
 
-// Responded is called when a pod responds to a request. It records how long a wake took until the first
+// RecordResponse is called when a pod responds to a request. It records how long a wake took until the first
 // response to a request that waited for it.
-func (d *Dispatcher) Responded(w *Waiter) {
+func (d *Dispatcher) RecordResponse(w *Waiter) {
 	if !w.coldStart {
 		return
 	}

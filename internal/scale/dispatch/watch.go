@@ -50,7 +50,7 @@ func (d *Dispatcher) serveQueue(e *fleet.Entry) (next time.Duration, dependencyC
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
-	d.releaseMonitorsAtZero(e, now)
+	d.releaseHealthChecksAtZero(e, now)
 	d.assignLight(e, now)
 	for d.serveNext(e, now) {
 	}
@@ -58,13 +58,13 @@ func (d *Dispatcher) serveQueue(e *fleet.Entry) (next time.Duration, dependencyC
 		d.watching = false
 		return 0, nil, false
 	}
-	d.queues.clock.set(causeOfWait(e, d.dependencies.awaiting()), now)
+	d.queues.clock.set(causeOfWait(e, d.dependencies.hasWaiters()), now)
 	if d.counts.waitingRequests() > 0 { // not only monitors
 		d.waker.startWake(e, now)
 	}
 	next = d.endpoints.recheckAfter
 	if d.queues.listed > 0 {
-		next = min(next, lightPause)
+		next = min(next, lightRejectionBackoff)
 	}
 	for w := range d.queues.heads {
 		if left := d.policy.timeLeft(w, e, now); left > 0 {
@@ -104,17 +104,17 @@ func (d *Dispatcher) serveFirst(w *Waiter, e *fleet.Entry, now time.Time) (done 
 			d.assignQueued(d.queues.nextWaiter(w, p, now), p, now)
 		case w.lacksOtherPod(e):
 			d.failQueued(w, errNoOtherPod, now)
-		case w.Kind == KindMonitor && !isRunning(e):
+		case w.Kind == KindHealthCheck && !isRunning(e):
 			d.failQueued(w, d.policy.errorWithoutPod(e, now), now)
 		case d.endpoints.mustRequeue(w, e, now):
 			d.failQueued(w, functionError(d.ref, ReasonShare, "other instances of weir may have free slots in its replicas"), now)
-		case w.Kind == KindCall && w.pod == nil && e.StartedPods() > 0:
+		case w.Kind == KindAsyncCall && w.pod == nil && e.StartedPods() > 0:
 			return false // no pod has rejected the call, so the hold timeout does not apply
 		case d.policy.timeLeft(w, e, now) <= 0:
-			if !d.overflow(w, e, now) && !d.tryAvoidedPod(w, e, now) {
+			if !d.overflowToPodQueue(w, e, now) && !d.tryEjectedPod(w, e, now) {
 				d.failQueued(w, d.policy.timeoutError(e, d.endpoints.anyStarted), now)
 			}
-		case w.Kind == KindCall:
+		case w.Kind == KindAsyncCall:
 			return false // no client waits, and the call runs as soon as a failing function is fixed
 		default:
 			err := d.policy.checkFailing(e, d.counts.lastHandled, now)

@@ -8,25 +8,25 @@ type Condition uint8
 
 // The conditions, from the best to the worst.
 const (
-	Unreported Condition = iota // as good as Normal
-	Normal
-	Restarting
-	Failed // the handler could not start again
+	ConditionUnreported Condition = iota // as good as Normal
+	ConditionNormal
+	ConditionRestarting
+	ConditionFailed // the handler could not start again
 )
 
 var conditions = map[string]Condition{
-	contract.HandlerNormal: Normal, contract.HandlerRestarting: Restarting, contract.HandlerFailed: Failed,
+	contract.HandlerNormal: ConditionNormal, contract.HandlerRestarting: ConditionRestarting, contract.HandlerFailed: ConditionFailed,
 }
 
-// Avoided reports whether the pod should get no requests, because a started one is in a better Condition.
-func (p *Pod) Avoided() bool {
+// IsDeprioritized reports whether the pod should get no requests, because a started one is in a better Condition.
+func (p *Pod) IsDeprioritized() bool {
 	c := p.Status().Condition
-	return c > Normal && p.hasOtherBetterThan(c)
+	return c > ConditionNormal && p.hasOtherBetterThan(c)
 }
 
-// MayHandBack reports whether the pod can reject a request when it restarts, and another one would then serve the request.
-func (p *Pod) MayHandBack() bool {
-	return p.Status().Condition != Unreported && p.hasOtherBetterThan(Restarting)
+// MayRequeue reports whether the pod can reject a request when it restarts, and another one would then serve the request.
+func (p *Pod) MayRequeue() bool {
+	return p.Status().Condition != ConditionUnreported && p.hasOtherBetterThan(ConditionRestarting)
 }
 
 func (p *Pod) hasOtherBetterThan(c Condition) bool {
@@ -40,5 +40,5 @@ func (p *Pod) hasOtherBetterThan(c Condition) bool {
 
 // MarkRestarting is called when the pod has rejected a request with contract.RejectRestart.
 func (p *Pod) MarkRestarting() {
-	p.changeAndProbe(func(s *Status) { s.Condition = max(s.Condition, Restarting) })
+	p.updateStatusAndProbe(func(s *Status) { s.Condition = max(s.Condition, ConditionRestarting) })
 }

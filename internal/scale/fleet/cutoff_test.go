@@ -33,7 +33,7 @@ func TestPodOnASilentNodeIsUsedWhileItAcceptsConnections(t *testing.T) {
 			started := func() bool { return p.State() == Started }
 			programtest.Eventually(t, "the pod has started", started)
 
-			info.Ready, info.SilentNode = false, "node"
+			info.Ready, info.UnreachableNode = false, "node"
 			if f.Put(functionOf(refOf(1), info)); !started() {
 				t.Fatal("the mark alone has taken the pod out of service")
 			}

@@ -5,8 +5,8 @@ import "time"
 const (
 	// FailureWindow is how far Failures reach back from the last request.
 	FailureWindow = time.Minute
-	// failureStep is the resolution of the window, which may be longer by this much.
-	failureStep = 10 * time.Second
+	// failureBucketWidth is the resolution of the window, which may be longer by this much.
+	failureBucketWidth = 10 * time.Second
 )
 
 // Failures counts the requests that have ended in the FailureWindow up to the last one. The window does not
@@ -19,7 +19,7 @@ type Failures struct {
 
 // FailureLog records Failures. The zero value is empty.
 type FailureLog struct {
-	steps [FailureWindow/failureStep + 1]failureCounts // a ring
+	steps [FailureWindow/failureBucketWidth + 1]failureCounts // a ring
 	last  time.Time
 }
 
@@ -28,11 +28,11 @@ type failureCounts struct {
 	requests, failed int
 }
 
-func stepOf(t time.Time) int64 { return t.Unix() / int64(failureStep/time.Second) }
+func bucketOf(t time.Time) int64 { return t.Unix() / int64(failureBucketWidth/time.Second) }
 
 // Add counts requests that have just ended, and those of them that have failed.
 func (l *FailureLog) Add(now time.Time, requests, failed int) {
-	step := stepOf(now)
+	step := bucketOf(now)
 	counts := &l.steps[uint64(step)%uint64(len(l.steps))]
 	if counts.step != step {
 		*counts = failureCounts{step: step}
@@ -47,7 +47,7 @@ func (l *FailureLog) Add(now time.Time, requests, failed int) {
 // Read returns the sums of the window.
 func (l *FailureLog) Read() Failures {
 	f := Failures{LastRequest: l.last}
-	expired := stepOf(l.last) - int64(len(l.steps))
+	expired := bucketOf(l.last) - int64(len(l.steps))
 	for _, counts := range l.steps {
 		if counts.step > expired {
 			f.Requests += counts.requests

@@ -7,8 +7,8 @@ import (
 	"github.com/weir-run/weir/internal/base/waitlist"
 )
 
-// fairState is what is known about the fair_queue of a function.
-type fairState struct {
+// fairQueueState is what is known about the fair_queue of a function.
+type fairQueueState struct {
 	mu  sync.Mutex // serializes changes
 	key atomic.Pointer[waitlist.Key]
 }
@@ -22,13 +22,13 @@ func (e *Entry) FairQueue() waitlist.Key {
 	return waitlist.Off
 }
 
-// learnFairQueue is called when the values of the pods may have changed.
-func (e *Entry) learnFairQueue() {
+// updateFairQueue is called when the values of the pods may have changed.
+func (e *Entry) updateFairQueue() {
 	e.fair.mu.Lock()
 	defer e.fair.mu.Unlock()
 	text, known := "", false
 	for _, p := range e.Pods() {
-		if s := p.Status(); s.Kind != Unknown && s.State != Stopping && text == "" {
+		if s := p.Status(); s.Kind != KindUnknown && s.State != Stopping && text == "" {
 			text, known = s.FairQueue, true
 		}
 	}
@@ -37,7 +37,7 @@ func (e *Entry) learnFairQueue() {
 	}
 }
 
-func (s *fairState) set(text string) {
+func (s *fairQueueState) set(text string) {
 	key, _ := waitlist.ParseKey(text) // an invalid one is Off
 	s.key.Store(&key)
 }

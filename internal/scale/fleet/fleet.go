@@ -154,8 +154,8 @@ type Entry struct {
 	fn      atomic.Pointer[function.Function]
 	pods    atomic.Pointer[[]*Pod]
 	deleted atomic.Bool
-	light   lightState
-	fair    fairState
+	light   lightRequestsState
+	fair    fairQueueState
 	changed broadcast
 }
 
@@ -314,9 +314,9 @@ func (s State) String() string {
 type Kind uint8
 
 const (
-	Unknown    Kind = iota // it has not responded yet
-	Watchdog               // fwatchdog, which reports its limits and whether it is ready
-	NoWatchdog             // any other program
+	KindUnknown    Kind = iota // it has not responded yet
+	KindWatchdog               // fwatchdog, which reports its limits and whether it is ready
+	KindNoWatchdog             // any other program
 )
 
 func (k Kind) String() string {
@@ -327,7 +327,7 @@ func (k Kind) String() string {
 type Status struct {
 	State State
 	Kind  Kind
-	// Assumed: Kind is NoWatchdog only because the pod does not respond to probes. It may have
+	// Assumed: Kind is KindNoWatchdog only because the pod does not respond to probes. It may have
 	// a fwatchdog that lacks CPU. Or the pod shows signs of fwatchdog, but gets no HTTP probes because it has an observer.
 	Assumed bool
 	// HasFreeSlot: the pod would accept the next request, to run it or to queue it.
@@ -392,7 +392,7 @@ func (p *Pod) State() State {
 
 // Limit returns how many requests the pod runs at once, 0 if that is unknown or unlimited.
 func (p *Pod) Limit() int {
-	if s := p.Status(); s.Kind == Watchdog {
+	if s := p.Status(); s.Kind == KindWatchdog {
 		return s.MaxInflight
 	}
 	limit, concurrency := cmp.Or(p.LearnedLimit(), p.Info().MaxInflight), p.entry.Function().Spec.Concurrency
@@ -433,18 +433,18 @@ func (p *Pod) UnreachableReason() string {
 }
 
 // Update sets the status. A pod that is Stopping keeps that state.
-func (p *Pod) Update(s Status) { p.change(func(old *Status) { *old = s }) }
+func (p *Pod) Update(s Status) { p.updateStatus(func(old *Status) { *old = s }) }
 
 // MarkFull is called when the pod has rejected a request because it was full. It gets no
 // requests until a probe finds a free slot.
-func (p *Pod) MarkFull() { p.changeAndProbe(func(s *Status) { s.HasFreeSlot = false }) }
+func (p *Pod) MarkFull() { p.updateStatusAndProbe(func(s *Status) { s.HasFreeSlot = false }) }
 
 // Recheck schedules a probe, because the status may be out of date.
 func (p *Pod) Recheck() { p.probeSoon() }
 
 // RecheckIfFull schedules the probe of a full pod as early as for waiting requests.
 func (p *Pod) RecheckIfFull() {
-	if pr := p.entry.fleet.cfg.Probe; pr != nil && (!p.Status().HasFreeSlot || p.Status().Condition == Restarting) {
+	if pr := p.entry.fleet.cfg.Probe; pr != nil && (!p.Status().HasFreeSlot || p.Status().Condition == ConditionRestarting) {
 		pr.recheckIfFull(p)
 	}
 }
@@ -453,12 +453,12 @@ func (p *Pod) RecheckIfFull() {
 // Starting until a probe succeeds.
 func (p *Pod) MarkUnreachable() {
 	p.unreachable.Store(true)
-	p.changeAndProbe(func(s *Status) { *s = notStarted(*s) })
+	p.updateStatusAndProbe(func(s *Status) { *s = unreachableStatus(*s) })
 }
 
 // MarkStopping is called when the pod has rejected a request because it is draining.
 func (p *Pod) MarkStopping() {
-	p.changeAndProbe(func(s *Status) {
+	p.updateStatusAndProbe(func(s *Status) {
 		setStopping(s)
 		p.expectRestart(s)
 	})
@@ -473,14 +473,14 @@ func (p *Pod) expectRestart(s *Status) {
 
 func setStopping(s *Status) { s.HasFreeSlot, s.LacksResources, s.State = false, false, Stopping }
 
-// changeAndProbe applies what a request has found, and schedules a probe to verify it.
-func (p *Pod) changeAndProbe(change func(*Status)) {
-	p.change(change)
+// updateStatusAndProbe applies what a request has found, and schedules a probe to verify it.
+func (p *Pod) updateStatusAndProbe(change func(*Status)) {
+	p.updateStatus(change)
 	p.probeSoon()
 }
 
-// change modifies the status and broadcasts, if there is a difference.
-func (p *Pod) change(change func(*Status)) {
+// updateStatus modifies the status and broadcasts, if there is a difference.
+func (p *Pod) updateStatus(change func(*Status)) {
 	p.mu.Lock()
 	old := p.status.Load()
 	s := *old
@@ -493,11 +493,11 @@ func (p *Pod) change(change func(*Status)) {
 		p.status.Store(&s)
 	}
 	p.mu.Unlock()
-	if s.Light != old.Light || s.Kind != old.Kind || s.State != old.State && p.entry.Light() != nil {
-		p.entry.learnLight()
+	if s.Light != old.Light || s.Kind != old.Kind || s.State != old.State && p.entry.LightRequests() != nil {
+		p.entry.updateLightRequests()
 	}
 	if s.FairQueue != old.FairQueue || s.Kind != old.Kind || s.State != old.State {
-		p.entry.learnFairQueue()
+		p.entry.updateFairQueue()
 	}
 	if changed {
 		p.entry.broadcast()
@@ -513,7 +513,7 @@ func (p *Pod) probeSoon() {
 // setInfo stores newer information from the provider.
 func (p *Pod) setInfo(info *function.Pod) {
 	old, checksChanged := p.Info(), false
-	p.change(func(s *Status) {
+	p.updateStatus(func(s *Status) {
 		checksChanged = p.replaceInfo(info)
 		// Without a Prober only Update changes the status.
 		if p.entry.fleet.cfg.Probe != nil && (checksChanged || old.Ready != info.Ready) {
@@ -527,15 +527,15 @@ func (p *Pod) setInfo(info *function.Pod) {
 
 // remove is called when the pod no longer exists.
 func (p *Pod) remove() {
-	p.change(setStopping)
+	p.updateStatus(setStopping)
 	if pr := p.entry.fleet.cfg.Probe; pr != nil {
 		pr.remove(p)
 	}
 }
 
-// Share divides a limit among the instances of weir, and returns the part of the one with this rank. key names
+// InstanceQuota divides a limit among the instances of weir, and returns the part of the one with this rank. key names
 // what is limited. The key decides who gets the remainder, so that all get about the same over many keys.
-func Share(limit, rank, instances int, key string) int {
+func InstanceQuota(limit, rank, instances int, key string) int {
 	if limit%instances != 0 {
 		h := fnv.New32a()
 		_, _ = h.Write([]byte(key)) // never fails

@@ -132,7 +132,7 @@ func TestRestartedPodIsANewPod(t *testing.T) {
 	info := podOf(1)
 	f.Put(functionOf(refOf(1), info))
 	old := f.Get(refOf(1)).Pods()[0]
-	old.Update(Status{State: Started, Kind: Watchdog, HasFreeSlot: true, MaxInflight: 3})
+	old.Update(Status{State: Started, Kind: KindWatchdog, HasFreeSlot: true, MaxInflight: 3})
 	info.UID = "restarted"
 	f.Put(functionOf(refOf(1), info))
 	p := f.Get(refOf(1)).Pods()[0]

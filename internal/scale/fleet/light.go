@@ -8,23 +8,23 @@ import (
 	"github.com/weir-run/weir/internal/base/light"
 )
 
-// lightState is what is known about the light requests of a function.
-type lightState struct {
+// lightRequestsState is what is known about the light requests of a function.
+type lightRequestsState struct {
 	mu   sync.Mutex // serializes changes
 	list atomic.Pointer[light.List]
 }
 
-// Light returns the requests that are light in any pod, or nil if there are none. Without pods, it returns the list of the
+// LightRequests returns the requests that are light in any pod, or nil if there are none. Without pods, it returns the list of the
 // last pods, or before the first pod the list in the function's variables. The pointer changes only with the list.
-func (e *Entry) Light() *light.List { return e.light.list.Load() }
+func (e *Entry) LightRequests() *light.List { return e.light.list.Load() }
 
-// learnLight is called when the lists of the pods may have changed.
-func (e *Entry) learnLight() {
+// updateLightRequests is called when the lists of the pods may have changed.
+func (e *Entry) updateLightRequests() {
 	e.light.mu.Lock()
 	defer e.light.mu.Unlock()
 	var texts []string
 	for _, p := range e.Pods() {
-		if s := p.Status(); s.Kind != Unknown && s.State != Stopping && !slices.Contains(texts, s.Light) {
+		if s := p.Status(); s.Kind != KindUnknown && s.State != Stopping && !slices.Contains(texts, s.Light) {
 			texts = append(texts, s.Light)
 		}
 	}
@@ -33,7 +33,7 @@ func (e *Entry) learnLight() {
 	}
 }
 
-func (s *lightState) set(texts ...string) {
+func (s *lightRequestsState) set(texts ...string) {
 	var all light.List
 	for _, text := range texts {
 		list, _ := light.Parse(text) // an invalid one selects nothing

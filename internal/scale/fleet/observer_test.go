@@ -23,7 +23,7 @@ func TestObservedPodGetsNoConnections(t *testing.T) {
 	put(false, &function.Checks{Awaited: "an exec probe"})
 	e := f.Get(refOf(1))
 	p := e.Pods()[0]
-	waitFor(t, e, "a probe", func() bool { return p.Status().Kind == NoWatchdog })
+	waitFor(t, e, "a probe", func() bool { return p.Status().Kind == KindNoWatchdog })
 	if p.State() != Starting {
 		t.Fatal("started before its exec probe has passed")
 	}
@@ -62,7 +62,7 @@ func TestObserverBesideWatchdog(t *testing.T) {
 	}))
 	e := f.Get(refOf(1))
 	waitFor(t, e, "started before the kubelet knows", func() bool { return e.StartedPods() == 1 })
-	if s := e.Pods()[0].Status(); s.Kind != NoWatchdog || !s.Assumed {
+	if s := e.Pods()[0].Status(); s.Kind != KindNoWatchdog || !s.Assumed {
 		t.Errorf("the gateway would not retry what fwatchdog rejects: %+v", s)
 	}
 }

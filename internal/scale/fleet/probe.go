@@ -20,9 +20,9 @@ import (
 
 // Limits for what a probe reads. Any program may listen at the address.
 const (
-	maxProbeHeader = 8 << 10
-	maxProbeBody   = 256
-	maxInterim     = 5 // 1xx responses before the final one
+	maxProbeHeader      = 8 << 10
+	maxProbeBody        = 256
+	maxInterimResponses = 5 // 1xx responses before the final one
 )
 
 // probeRequest describes one probe.
@@ -224,7 +224,7 @@ func readResponse(in *bufio.Reader, source *limitedReader) (r readyResponse, reu
 		}
 	}
 	var res *http.Response
-	for range maxInterim {
+	for range maxInterimResponses {
 		res, err = http.ReadResponse(in, getRequest)
 		if err != nil || res.StatusCode >= 200 || res.StatusCode == http.StatusSwitchingProtocols {
 			break
@@ -252,8 +252,8 @@ func readResponse(in *bufio.Reader, source *limitedReader) (r readyResponse, reu
 		return readyResponse{}, false, source.err
 	}
 	rest, err := res.Body.Read(make([]byte, 1))
-	r.light, r.fairQueue = res.Header.Get(contract.HeaderLight), res.Header.Get(contract.HeaderFairQueue)
-	r.condition = conditions[res.Header.Get(contract.HeaderHandler)]
+	r.light, r.fairQueue = res.Header.Get(contract.HeaderLightRequests), res.Header.Get(contract.HeaderFairQueue)
+	r.condition = conditions[res.Header.Get(contract.HeaderHandlerCondition)]
 	r.body = string(bytes.TrimSpace(body))
 	return r, rest == 0 && errors.Is(err, io.EOF) && !res.Close && in.Buffered() == 0, nil
 }
@@ -299,8 +299,8 @@ func statusAfter(old Status, ready bool, r probeResult) Status {
 		if r.response.watchdog {
 			return watchdogStatus(r.response)
 		}
-		if r.response.badGateway() && old.Kind != NoWatchdog && (old.Kind == Watchdog || !ready) {
-			return notStarted(old)
+		if r.response.badGateway() && old.Kind != KindNoWatchdog && (old.Kind == KindWatchdog || !ready) {
+			return unreachableStatus(old)
 		}
 		return noWatchdogStatus(ready)
 	case notHTTP, connected:
@@ -310,20 +310,20 @@ func statusAfter(old Status, ready bool, r probeResult) Status {
 		s.Assumed = old.Assumed
 		return s
 	case noResponse:
-		if old.Kind == NoWatchdog || old.Kind == Unknown && ready && r.failures >= assumeNoWatchdogAfter {
+		if old.Kind == KindNoWatchdog || old.Kind == KindUnknown && ready && r.failures >= assumeNoWatchdogAfter {
 			s := noWatchdogStatus(ready)
 			s.Assumed = true
 			return s
 		}
 	}
-	if old.State == Started && r.failures > 0 && r.failures < maxFailures && (old.Kind == Watchdog || ready) {
+	if old.State == Started && r.failures > 0 && r.failures < maxFailures && (old.Kind == KindWatchdog || ready) {
 		return old
 	}
-	return notStarted(old)
+	return unreachableStatus(old)
 }
 
 func watchdogStatus(r readyResponse) Status {
-	s := Status{Kind: Watchdog, MaxInflight: r.maxInflight, MaxQueue: r.maxQueue, Light: r.light, FairQueue: r.fairQueue, Condition: r.condition}
+	s := Status{Kind: KindWatchdog, MaxInflight: r.maxInflight, MaxQueue: r.maxQueue, Light: r.light, FairQueue: r.fairQueue, Condition: r.condition}
 	switch {
 	case r.status >= 200 && r.status < 300: // a ready_path may respond with any 2xx
 		s.State, s.HasFreeSlot = Started, true
@@ -333,7 +333,7 @@ func watchdogStatus(r readyResponse) Status {
 		s.State = Stopping
 	case r.status == http.StatusServiceUnavailable && lacksResource(r.body):
 		s.State, s.LacksResources = Started, true
-	case r.status == http.StatusServiceUnavailable && r.condition == Failed:
+	case r.status == http.StatusServiceUnavailable && r.condition == ConditionFailed:
 		s.State, s.HasFreeSlot = Started, true
 	}
 	return s
@@ -353,15 +353,15 @@ func lacksResource(body string) bool {
 
 // noWatchdogStatus is the status of a reachable pod without fwatchdog.
 func noWatchdogStatus(ready bool) Status {
-	s := Status{Kind: NoWatchdog}
+	s := Status{Kind: KindNoWatchdog}
 	if ready {
 		s.State, s.HasFreeSlot = Started, true
 	}
 	return s
 }
 
-// notStarted is the status of an unreachable pod. Its kind and limits remain known.
-func notStarted(s Status) Status {
+// unreachableStatus is the status of an unreachable pod. Its kind and limits remain known.
+func unreachableStatus(s Status) Status {
 	s.State, s.HasFreeSlot, s.LacksResources = Starting, false, false
 	return s
 }

@@ -101,11 +101,11 @@ func TestProbe(t *testing.T) {
 		{"HTTP/1.0", listen(t, respond("HTTP/1.0 200 OK\r\n\r\n")), probeResult{outcome: responded, response: readyResponse{status: 200}}},
 		{"101", listen(t, respond("HTTP/1.1 101 Switching Protocols\r\nUpgrade: x\r\n\r\n")), probeResult{outcome: notHTTP}},
 		{"watchdog", listen(t, respond("HTTP/1.1 429 Too Many Requests\r\nContent-Length: 5\r\n"+limitHeaders+"\r\nfull\n")),
-			probeResult{outcome: responded, response: readyResponse{429, true, 7, 3, "full", false, "", "", Unreported}}},
+			probeResult{outcome: responded, response: readyResponse{429, true, 7, 3, "full", false, "", "", ConditionUnreported}}},
 		{"interim response", listen(t, respond("HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 0\r\n"+limitHeaders+"\r\n")),
-			probeResult{outcome: responded, response: readyResponse{200, true, 7, 3, "", false, "", "", Unreported}}},
+			probeResult{outcome: responded, response: readyResponse{200, true, 7, 3, "", false, "", "", ConditionUnreported}}},
 		{"long body of a watchdog", listen(t, respond("HTTP/1.1 503 x\r\nContent-Length: 100000\r\n"+limitHeaders+"\r\n"+strings.Repeat("a", 100000))),
-			probeResult{outcome: responded, response: readyResponse{503, true, 7, 3, strings.Repeat("a", maxProbeBody), false, "", "", Unreported}}},
+			probeResult{outcome: responded, response: readyResponse{503, true, 7, 3, strings.Repeat("a", maxProbeBody), false, "", "", ConditionUnreported}}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -180,10 +180,10 @@ func TestLimitHeaders(t *testing.T) {
 		}
 	}
 	for headers, want := range map[string]readyResponse{
-		"X-Watchdog-Max-Inflight: 0\r\n":                                          {200, true, 0, 0, "", false, "", "", Unreported},
-		"x-watchdog-max-inflight: 12\r\nX-WATCHDOG-MAX-QUEUE: 999999999\r\n":      {200, true, 12, 999999999, "", false, "", "", Unreported},
-		"X-Watchdog-Max-Inflight: 000000001\r\nX-Watchdog-Max-Queue: 0\r\n":       {200, true, 1, 0, "", false, "", "", Unreported},
-		"X-Watchdog-Max-Inflight: \t 5 \t \r\nSomething: X-Watchdog: nothing\r\n": {200, true, 5, 0, "", false, "", "", Unreported},
+		"X-Watchdog-Max-Inflight: 0\r\n":                                          {200, true, 0, 0, "", false, "", "", ConditionUnreported},
+		"x-watchdog-max-inflight: 12\r\nX-WATCHDOG-MAX-QUEUE: 999999999\r\n":      {200, true, 12, 999999999, "", false, "", "", ConditionUnreported},
+		"X-Watchdog-Max-Inflight: 000000001\r\nX-Watchdog-Max-Queue: 0\r\n":       {200, true, 1, 0, "", false, "", "", ConditionUnreported},
+		"X-Watchdog-Max-Inflight: \t 5 \t \r\nSomething: X-Watchdog: nothing\r\n": {200, true, 5, 0, "", false, "", "", ConditionUnreported},
 	} {
 		r, reusable, err := readText("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n" + headers + "\r\n")
 		if err != nil || r != want || !reusable {
@@ -238,13 +238,13 @@ func TestProbeReusesConnection(t *testing.T) {
 }
 
 func TestStatusAfter(t *testing.T) {
-	starting := Status{Kind: Watchdog, MaxInflight: 4, MaxQueue: 2}
-	started := Status{State: Started, Kind: Watchdog, HasFreeSlot: true, MaxInflight: 4, MaxQueue: 2}
+	starting := Status{Kind: KindWatchdog, MaxInflight: 4, MaxQueue: 2}
+	started := Status{State: Started, Kind: KindWatchdog, HasFreeSlot: true, MaxInflight: 4, MaxQueue: 2}
 	full, stopping := started, starting
 	full.HasFreeSlot, stopping.State = false, Stopping
 	lacking := full
 	lacking.LacksResources = true
-	noWatchdog, noWatchdogStarted := Status{Kind: NoWatchdog}, Status{Kind: NoWatchdog, State: Started, HasFreeSlot: true}
+	noWatchdog, noWatchdogStarted := Status{Kind: KindNoWatchdog}, Status{Kind: KindNoWatchdog, State: Started, HasFreeSlot: true}
 	other := func(status int) probeResult {
 		return probeResult{outcome: responded, response: readyResponse{status: status}}
 	}
@@ -308,7 +308,7 @@ func TestStatusAfter(t *testing.T) {
 		{noWatchdogStarted, false, timeout1, noWatchdog},
 		{noWatchdogStarted, true, probeResult{outcome: noResponse, failures: 9}, assumedStarted},
 		{noWatchdogStarted, true, other(503), noWatchdogStarted},
-		{assumedStarted, true, probeResult{outcome: unreachable}, Status{Kind: NoWatchdog, Assumed: true}},
+		{assumedStarted, true, probeResult{outcome: unreachable}, Status{Kind: KindNoWatchdog, Assumed: true}},
 		{assumedStarted, true, response(200, "ready"), started},
 	} {
 		if got := statusAfter(c.old, c.ready, c.result); got != c.want {
@@ -343,7 +343,7 @@ func FuzzResponse(f *testing.F) {
 		}
 		old := Status{State: State(n % 2), Kind: Kind(n % 3), HasFreeSlot: n%2 == 1 && n&8 != 0}
 		s := statusAfter(old, ready, out)
-		if s.HasFreeSlot && s.State != Started || s.LacksResources && (s.HasFreeSlot || s.State != Started || s.Kind != Watchdog) || s.Assumed && s.Kind != NoWatchdog || s.Kind == NoWatchdog && s.State == Started && !ready && s != old {
+		if s.HasFreeSlot && s.State != Started || s.LacksResources && (s.HasFreeSlot || s.State != Started || s.Kind != KindWatchdog) || s.Assumed && s.Kind != KindNoWatchdog || s.Kind == KindNoWatchdog && s.State == Started && !ready && s != old {
 			t.Fatalf("%+v, ready %t, %+v: %+v", old, ready, out, s)
 		}
 	})

@@ -26,9 +26,9 @@ const (
 	DefaultMaxConcurrent = 512
 )
 
-// AwaitedInterval is the pause between two probes of a full pod while requests wait. Only a probe shows
+// AwaitedProbeInterval is the pause between two probes of a full pod while requests wait. Only a probe shows
 // that another gateway or a direct client has released a slot.
-const AwaitedInterval = 50 * time.Millisecond
+const AwaitedProbeInterval = 50 * time.Millisecond
 
 const (
 	// firstInterval is the first pause, because a pod often serves a few milliseconds after
@@ -40,18 +40,18 @@ const (
 	// kernel repeats it only after a second. It no longer applies once a fwatchdog has responded.
 	urgentTimeout = 500 * time.Millisecond
 	// A full pod is probed after firstFullInterval, then less and less often until the
-	// pause is fullInterval, or AwaitedInterval.
+	// pause is fullInterval, or AwaitedProbeInterval.
 	firstFullInterval = 10 * time.Millisecond
 	fullInterval      = time.Second
-	// After resourceAttempts probes a pod that lacks a resource is probed less often,
+	// After resourceProbeAttempts probes a pod that lacks a resource is probed less often,
 	// because the shortage may never end.
-	resourceAttempts = 200
-	// minPause is the minimum pause between two probes of a pod, even if many requests fail.
-	minPause = 10 * time.Millisecond
+	resourceProbeAttempts = 200
+	// minProbePause is the minimum pause between two probes of a pod, even if many requests fail.
+	minProbePause = 10 * time.Millisecond
 	// assumedRecheckInterval is how often a pod that is only assumed to have no fwatchdog is probed: it may be a
 	// watchdog. The pause doubles while it hangs up, as PostgreSQL does, which logs each probe.
 	assumedRecheckInterval = time.Minute
-	maxDoublings           = 10
+	maxBackoffDoublings    = 10
 	// maxDiscardedResults is how many consecutive results are discarded because a request found
 	// something else during the probe.
 	maxDiscardedResults = 2
@@ -77,7 +77,7 @@ type Prober struct {
 	probe func(context.Context, *probeRequest) probeResult
 
 	mu        sync.Mutex // guards the fields below, and the probeState of all pods
-	queues    [classes]probeQueue
+	queues    [numClasses]probeQueue
 	idleConns int // connections kept for the next probe
 	wake      chan struct{}
 	probes    sync.WaitGroup
@@ -87,7 +87,7 @@ type Prober struct {
 
 // probeState is the Prober's state of one pod. Prober.mu guards it.
 type probeState struct {
-	phase phase
+	phase probePhase
 	class probeClass
 	index int // in the heap of its phase
 	// repeat: something changed while the pod was being probed.
@@ -106,18 +106,18 @@ type probeState struct {
 	lag time.Duration
 }
 
-// awaitedPause is AwaitedInterval, or longer for a pod that responds slowly: it lacks CPU, which probes take from its requests.
+// awaitedPause is AwaitedProbeInterval, or longer for a pod that responds slowly: it lacks CPU, which probes take from its requests.
 func (s *probeState) awaitedPause() time.Duration {
-	return min(max(AwaitedInterval, s.lag), fullInterval)
+	return min(max(AwaitedProbeInterval, s.lag), fullInterval)
 }
 
-// phase is where a pod is between two probes.
-type phase uint8
+// probePhase is where a pod is between two probes.
+type probePhase uint8
 
 const (
-	unscheduled phase = iota // not probed until something changes
-	waiting                  // until nextAt
-	due                      // waits for a slot
+	unscheduled probePhase = iota // not probed until something changes
+	waiting                       // until nextAt
+	due                           // waits for a slot
 	probing
 	removed
 )
@@ -127,14 +127,14 @@ const (
 type probeClass uint8
 
 const (
-	// urgent pods are new or became unreachable, and respond quickly. Those with the fewest
+	// classUrgent pods are new or became unreachable, and respond quickly. Those with the fewest
 	// attempts are probed first, so that new pods do not wait for pods that crash repeatedly.
-	urgent probeClass = iota
-	// slow pods have not started within urgentPeriod, or their probes time out.
-	slow
-	full
-	healthy // started, with a free slot
-	classes
+	classUrgent probeClass = iota
+	// classSlow pods have not started within urgentPeriod, or their probes time out.
+	classSlow
+	classFull
+	classHealthy // started, with a free slot
+	numClasses
 )
 
 // Rates are probes per second. A probe takes about 100 µs of CPU, including the pod's part.
@@ -163,18 +163,18 @@ func newProbeQueue(c probeClass, maxConcurrent int) probeQueue {
 	// Half of all slots are for urgent pods: requests wait for them.
 	q := probeQueue{slots: max(1, maxConcurrent/8)}
 	switch c {
-	case urgent:
+	case classUrgent:
 		q.slots, q.rate = max(1, maxConcurrent/2), urgentRate
-	case slow:
+	case classSlow:
 		q.slots, q.rate = max(1, maxConcurrent/4), slowRate
-	case full:
+	case classFull:
 		q.rate = fullRate
-	case healthy:
+	case classHealthy:
 		q.rate = healthyRate
 	}
 	q.waiting.less = func(a, b *probeState) bool { return a.nextAt.Before(b.nextAt) }
 	q.due.less = func(a, b *probeState) bool {
-		if c == urgent && a.attempts != b.attempts {
+		if c == classUrgent && a.attempts != b.attempts {
 			return a.attempts < b.attempts
 		}
 		return a.nextAt.Before(b.nextAt)
@@ -266,9 +266,9 @@ func (pr *Prober) probeSoon(p *Pod) {
 	now := time.Now()
 	pr.schedule(p, now)
 	switch {
-	case s.class != full:
+	case s.class != classFull:
 		pr.rescheduleEarlier(p, now)
-	case before.class == full && before.phase != unscheduled:
+	case before.class == classFull && before.phase != unscheduled:
 		// The pod has just reported that it is full. Further rejections must not postpone the
 		// next probe.
 		pr.rescheduleEarlier(p, before.nextAt)
@@ -280,19 +280,19 @@ func (pr *Prober) recheckIfFull(p *Pod) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
 	s := &p.probe
-	if t := s.lastAt.Add(s.awaitedPause()); s.class == full && t.Before(s.nextAt) {
+	if t := s.lastAt.Add(s.awaitedPause()); s.class == classFull && t.Before(s.nextAt) {
 		pr.rescheduleEarlier(p, t)
 		pr.wakeScheduler()
 	}
 }
 
-// rescheduleEarlier moves a pod's next probe forward to t, but keeps minPause. pr.mu is locked.
+// rescheduleEarlier moves a pod's next probe forward to t, but keeps minProbePause. pr.mu is locked.
 func (pr *Prober) rescheduleEarlier(p *Pod, t time.Time) {
 	s := &p.probe
 	if s.phase != waiting {
 		return
 	}
-	if earliest := s.lastAt.Add(minPause); t.Before(earliest) {
+	if earliest := s.lastAt.Add(minProbePause); t.Before(earliest) {
 		t = earliest
 	}
 	if t.Before(s.nextAt) {
@@ -363,11 +363,11 @@ func (pr *Prober) start(ctx context.Context, p *Pod, now time.Time) {
 		conn:        s.conn,
 		connectOnly: p.connectOnly(),
 		checksOnly:  !p.needsConnection(),
-		keepAlive:   (s.class == urgent || s.class == full) && pr.idleConns+pr.active() < pr.MaxConcurrent,
+		keepAlive:   (s.class == classUrgent || s.class == classFull) && pr.idleConns+pr.active() < pr.MaxConcurrent,
 		timeout:     pr.Timeout,
 	}
 	s.conn = nil
-	if p.Status().Kind != Watchdog && !s.notStartedSince.IsZero() && now.Sub(s.notStartedSince) < urgentPeriod {
+	if p.Status().Kind != KindWatchdog && !s.notStartedSince.IsZero() && now.Sub(s.notStartedSince) < urgentPeriod {
 		r.timeout = min(r.timeout, urgentTimeout)
 	}
 	pr.probes.Go(func() { pr.runProbe(ctx, p, r) })
@@ -376,7 +376,7 @@ func (pr *Prober) start(ctx context.Context, p *Pod, now time.Time) {
 // connectOnly reports whether a pod must not get an HTTP probe. An application beside an observer may be
 // a database, which would log it as an attack.
 func (p *Pod) connectOnly() bool {
-	return p.Info().Observer != nil || p.Status().Kind == NoWatchdog && !p.Status().Assumed
+	return p.Info().Observer != nil || p.Status().Kind == KindNoWatchdog && !p.Status().Assumed
 }
 
 // needsConnection reports whether a probe must connect to the pod's port. Databases log each connection without
@@ -384,14 +384,14 @@ func (p *Pod) connectOnly() bool {
 // that may be a database. pr.mu is locked.
 func (p *Pod) needsConnection() bool {
 	info, status := p.Info(), p.Status()
-	if wasReadyOnSilentNode(info) {
+	if wasReadyOnUnreachableNode(info) {
 		return true
 	}
 	if o := info.Observer; o != nil {
 		unverified := o.AwaitPort != 0 && !(info.Ready && o.Awaits) // no probe shows that the application listens
 		return status.State != Started && (unverified || p.unreachable.Load())
 	}
-	return status.State != Started || status.Kind != NoWatchdog || p.probe.spokeHTTP || status.Assumed && info.Checks == nil
+	return status.State != Started || status.Kind != KindNoWatchdog || p.probe.spokeHTTP || status.Assumed && info.Checks == nil
 }
 
 func (pr *Prober) active() int {
@@ -421,7 +421,7 @@ func (pr *Prober) runProbe(ctx context.Context, p *Pod, r *probeRequest) {
 	s := &p.probe
 	pr.queues[s.class].active--
 	s.lag -= s.lag / 8
-	if out.outcome == noResponse && s.class == full || out.response.status == http.StatusTooManyRequests {
+	if out.outcome == noResponse && s.class == classFull || out.response.status == http.StatusTooManyRequests {
 		s.lag = max(s.lag, time.Since(s.lastAt)) // other probes may also wait for the handler's ready_path
 	}
 	s.conn = out.conn
@@ -492,13 +492,13 @@ func (pr *Prober) updateStatus(p *Pod, out probeResult) {
 	}
 	old := *p.Status()
 	if out.outcome == noResponse && p.entry.Function().Kind == function.KindProcess {
-		old.Kind = Watchdog // a local replica always has a fwatchdog, so it only lacks CPU
+		old.Kind = KindWatchdog // a local replica always has a fwatchdog, so it only lacks CPU
 	}
-	p.change(func(s *Status) {
-		*s = statusAfter(old, p.ready(NoWatchdog), out)
+	p.updateStatus(func(s *Status) {
+		*s = statusAfter(old, p.ready(KindNoWatchdog), out)
 		p.expectRestart(s)
 		if o := p.Info().Observer; o != nil {
-			s.Assumed = o.BesideWatchdog && s.Kind == NoWatchdog
+			s.Assumed = o.BesideWatchdog && s.Kind == KindNoWatchdog
 		}
 		p.requireReady(s)
 	})
@@ -525,7 +525,7 @@ func (pr *Prober) schedule(p *Pod, now time.Time) {
 		s.attempts = 0
 	}
 	// A connection is kept only if the next probe comes soon.
-	if !needed || c == healthy || c == slow {
+	if !needed || c == classHealthy || c == classSlow {
 		pr.closeConn(p)
 	}
 	s.class = c
@@ -554,45 +554,45 @@ func (pr *Prober) unschedule(p *Pod) {
 func (pr *Prober) nextProbe(p *Pod, now time.Time) (c probeClass, pause time.Duration, needed bool) {
 	s, status, state := &p.probe, p.Status(), p.State()
 	info := p.Info()
-	noWatchdogNotReady := status.Kind == NoWatchdog && !info.Ready && !wasReadyOnSilentNode(info) && !checksSuffice(info)
+	noWatchdogNotReady := status.Kind == KindNoWatchdog && !info.Ready && !wasReadyOnUnreachableNode(info) && !checksSuffice(info)
 	fullPause := min(max(firstFullInterval<<min(s.attempts, 8), s.lag), fullInterval)
 	switch {
 	case state == Stopping, noWatchdogNotReady && state == Starting:
-		return healthy, 0, false
-	case s.hangUps > 0 && status.Kind == Unknown && info.Checks != nil && info.Checks.Awaited != "":
-		return healthy, 0, false // the pod does not speak HTTP, and cannot start before the provider reports a change
+		return classHealthy, 0, false
+	case s.hangUps > 0 && status.Kind == KindUnknown && info.Checks != nil && info.Checks.Awaited != "":
+		return classHealthy, 0, false // the pod does not speak HTTP, and cannot start before the provider reports a change
 	case state == Started && info.Checks == nil && !p.needsConnection():
-		return healthy, 0, false
-	case state == Started && status.Condition == Restarting && s.failures == 0 && p.entry.SlotAwaited():
-		return full, min(fullPause, s.awaitedPause()), true
-	case state == Started && status.Condition > Normal && s.failures == 0:
-		return full, fullPause, true
+		return classHealthy, 0, false
+	case state == Started && status.Condition == ConditionRestarting && s.failures == 0 && p.entry.SlotAwaited():
+		return classFull, min(fullPause, s.awaitedPause()), true
+	case state == Started && status.Condition > ConditionNormal && s.failures == 0:
+		return classFull, fullPause, true
 	case state == Started && status.HasFreeSlot && info.Asleep:
-		return healthy, 0, false
+		return classHealthy, 0, false
 	case noWatchdogNotReady: // the provider's information changed during the probe
-		return urgent, 0, true
+		return classUrgent, 0, true
 	case state == Started && status.HasFreeSlot && s.failures == 0 && info.Checks != nil:
-		return healthy, min(pr.RecheckInterval, checkInterval), true
-	case state == Started && status.Assumed && info.Checks == nil && !wasReadyOnSilentNode(info):
-		doublings := min(max(0, s.hangUps-assumeNoWatchdogAfter), maxDoublings)
-		return healthy, max(pr.RecheckInterval, assumedRecheckInterval<<doublings), true
+		return classHealthy, min(pr.RecheckInterval, checkInterval), true
+	case state == Started && status.Assumed && info.Checks == nil && !wasReadyOnUnreachableNode(info):
+		doublings := min(max(0, s.hangUps-assumeNoWatchdogAfter), maxBackoffDoublings)
+		return classHealthy, max(pr.RecheckInterval, assumedRecheckInterval<<doublings), true
 	case state == Started && s.failures > 0:
-		return slow, 10 * pr.Interval, true
+		return classSlow, 10 * pr.Interval, true
 	case state == Started && status.HasFreeSlot:
-		return healthy, pr.RecheckInterval, true
+		return classHealthy, pr.RecheckInterval, true
 	case state == Started && !p.entry.SlotAwaited():
-		return full, fullPause, true
-	case state == Started && status.LacksResources && s.attempts > resourceAttempts:
-		return full, 10 * pr.Interval, true
+		return classFull, fullPause, true
+	case state == Started && status.LacksResources && s.attempts > resourceProbeAttempts:
+		return classFull, 10 * pr.Interval, true
 	case state == Started:
-		return full, min(fullPause, s.awaitedPause()), true
+		return classFull, min(fullPause, s.awaitedPause()), true
 	}
 	age := now.Sub(s.notStartedSince)
 	// A probe that times out occupies a slot until then, which must not delay urgent pods.
 	if age >= urgentPeriod || s.failures > 0 || p.checksTimeOut() {
-		return slow, pr.probeInterval(age), true
+		return classSlow, pr.probeInterval(age), true
 	}
-	return urgent, pr.probeInterval(age), true
+	return classUrgent, pr.probeInterval(age), true
 }
 
 // probeInterval returns the time between two probes of a pod that has not started since

@@ -156,7 +156,7 @@ func TestProbesOfStartedPod(t *testing.T) {
 		if n := len(pods.times(addr1)); n != 11 {
 			t.Errorf("started after probe %d, expected 11", n)
 		}
-		if s := *e.Pods()[0].Status(); s != (Status{State: Started, Kind: Watchdog, HasFreeSlot: true, MaxInflight: 4, MaxQueue: 2}) {
+		if s := *e.Pods()[0].Status(); s != (Status{State: Started, Kind: KindWatchdog, HasFreeSlot: true, MaxInflight: 4, MaxQueue: 2}) {
 			t.Errorf("%+v", s)
 		}
 		waitNotStarted(e)
@@ -165,7 +165,7 @@ func TestProbesOfStartedPod(t *testing.T) {
 		within(t, "seconds for twelve probes", int((lost-started)/time.Second), 48, 72)
 		time.Sleep(time.Second)
 		within(t, "in the second after", countBetween(pods.times(addr1), lost, lost+time.Second), 43, 66)
-		if s := e.Pods()[0].Status(); s.Kind != Watchdog || s.MaxInflight != 4 {
+		if s := e.Pods()[0].Status(); s.Kind != KindWatchdog || s.MaxInflight != 4 {
 			t.Errorf("a lost watchdog is %+v", *s)
 		}
 	})
@@ -217,7 +217,7 @@ func TestFullPodIsProbedOftenOnlyWhileRequestsWait(t *testing.T) {
 			within(t, "in 10 s while nobody waits", probesIn(10*time.Second), 8, 15)
 			before := len(pods.times(addr1))
 			done := f.Get(refOf(1)).AwaitSlot()
-			time.Sleep(AwaitedInterval + 1)
+			time.Sleep(AwaitedProbeInterval + 1)
 			within(t, "when a request begins to wait", len(pods.times(addr1))-before, 1, 2)
 			within(t, "in a second of waiting", probesIn(time.Second), 16, 26)
 			done()
@@ -357,7 +357,7 @@ func TestPodsWithoutWatchdog(t *testing.T) {
 		setReady(false)
 		time.Sleep(time.Minute)
 		p := f.Get(refOf(1)).Pods()[0]
-		if s := *p.Status(); s != (Status{Kind: NoWatchdog}) {
+		if s := *p.Status(); s != (Status{Kind: KindNoWatchdog}) {
 			t.Fatalf("not ready: %+v", s)
 		}
 		if n := len(pods.times(addr1)); n != 1 {
@@ -365,7 +365,7 @@ func TestPodsWithoutWatchdog(t *testing.T) {
 		}
 		setReady(true)
 		time.Sleep(100 * time.Millisecond)
-		if s := *p.Status(); s != (Status{Kind: NoWatchdog, State: Started, HasFreeSlot: true}) {
+		if s := *p.Status(); s != (Status{Kind: KindNoWatchdog, State: Started, HasFreeSlot: true}) {
 			t.Errorf("ready: %+v", s)
 		}
 		setReady(false)
@@ -399,12 +399,12 @@ func TestPodWithoutResponse(t *testing.T) {
 		f.Put(functionOf(refOf(1), podOf(1)))
 		p := f.Get(refOf(1)).Pods()[0]
 		time.Sleep(20 * time.Second)
-		if s := p.Status(); s.Kind != NoWatchdog || s.State != Started {
+		if s := p.Status(); s.Kind != KindNoWatchdog || s.State != Started {
 			t.Fatalf("%+v", *s)
 		}
 		within(t, "probes until then", len(pods.times(addr1)), 3, 4)
 		time.Sleep(10 * time.Minute)
-		if s := p.Status(); s.Kind != Watchdog || s.State != Started {
+		if s := p.Status(); s.Kind != KindWatchdog || s.State != Started {
 			t.Errorf("after the first response: %+v", *s)
 		}
 	})
@@ -722,7 +722,7 @@ func TestProbesReleaseResources(t *testing.T) {
 		e := f.Get(refOf(i))
 		waitFor(t, e, "all known as watchdogs", func() bool {
 			for _, p := range e.Pods() {
-				if p.Status().Kind != Watchdog {
+				if p.Status().Kind != KindWatchdog {
 					return false
 				}
 			}
@@ -766,7 +766,7 @@ func TestRunReturnsDuringProbes(t *testing.T) {
 	go func() { ran <- f.Run(ctx) }()
 	f.Put(functionOf(refOf(1), function.Pod{UID: "1", Addr: watchdog}, function.Pod{UID: "2", Addr: hangs}))
 	e := f.Get(refOf(1))
-	waitFor(t, e, "known as a watchdog", func() bool { return e.Pods()[0].Status().Kind == Watchdog })
+	waitFor(t, e, "known as a watchdog", func() bool { return e.Pods()[0].Status().Kind == KindWatchdog })
 	cancel()
 	if err := <-ran; err != nil {
 		t.Error(err)

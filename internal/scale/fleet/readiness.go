@@ -28,15 +28,15 @@ type checkState struct {
 // ready reports whether the application is ready in a pod of this kind. p.mu is locked.
 func (p *Pod) ready(kind Kind) bool {
 	info, passed := p.Info(), !p.checks.passedAt.IsZero()
-	if kind == Watchdog {
+	if kind == KindWatchdog {
 		return info.Checks == nil || passed && info.Checks.Awaited == ""
 	}
-	return info.Ready || wasReadyOnSilentNode(info) || checksSuffice(info) && (passed || len(info.Checks.Pending) == 0)
+	return info.Ready || wasReadyOnUnreachableNode(info) || checksSuffice(info) && (passed || len(info.Checks.Pending) == 0)
 }
 
-// wasReadyOnSilentNode reports whether a pod was ready when its node fell silent. Only probes can tell whether it still serves.
-func wasReadyOnSilentNode(info *function.Pod) bool {
-	return info.SilentNode != "" && !info.Pending && info.Checks == nil
+// wasReadyOnUnreachableNode reports whether a pod was ready when its node fell silent. Only probes can tell whether it still serves.
+func wasReadyOnUnreachableNode(info *function.Pod) bool {
+	return info.UnreachableNode != "" && !info.Pending && info.Checks == nil
 }
 
 // checksSuffice reports whether a pod without fwatchdog can be ready before the provider says so.
@@ -45,8 +45,8 @@ func checksSuffice(info *function.Pod) bool { return info.Checks != nil && info.
 // requireReady takes a pod whose application is not ready out of service. A Failed one stays, so that clients learn
 // the reason. p.mu is locked.
 func (p *Pod) requireReady(s *Status) {
-	if s.State == Started && s.Condition != Failed && !p.ready(s.Kind) {
-		*s = notStarted(*s)
+	if s.State == Started && s.Condition != ConditionFailed && !p.ready(s.Kind) {
+		*s = unreachableStatus(*s)
 	}
 }
 

@@ -43,13 +43,13 @@ func startApplication(t *testing.T) *application {
 
 func TestApplicationsOwnCheck(t *testing.T) {
 	t.Parallel()
-	for _, kind := range []Kind{Watchdog, NoWatchdog} {
+	for _, kind := range []Kind{KindWatchdog, KindNoWatchdog} {
 		t.Run(kind.String(), func(t *testing.T) {
 			t.Parallel()
 			app := startApplication(t)
 			info := function.Pod{Name: "a", UID: "1", Addr: app.Listener.Addr().String()}
 			check := checkAt(app.Server, "/healthz")
-			if kind == Watchdog {
+			if kind == KindWatchdog {
 				info.Addr = programtest.FreeAddr(t)
 				startWatchdog(t, info.Addr, "mode=http", "upstream_url="+app.URL, "fprocess=sleep 600")
 				addr, _ := net.ResolveTCPAddr("tcp", info.Addr)
@@ -98,7 +98,7 @@ func TestApplicationsOwnCheck(t *testing.T) {
 			put(true, nil)
 			waitFor(t, e, "the provider has made it", started)
 			put(false, nil) // the kubelet finds /_/ready failing
-			expect("only fwatchdog's own probe fails", map[Kind]State{Watchdog: Started, NoWatchdog: Starting}[kind])
+			expect("only fwatchdog's own probe fails", map[Kind]State{KindWatchdog: Started, KindNoWatchdog: Starting}[kind])
 		})
 	}
 }

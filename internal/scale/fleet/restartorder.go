@@ -4,7 +4,7 @@ package fleet
 // restart already have their turns in the order of the list, so that not all of them give way.
 func (p *Pod) ShouldDeferRestart() bool {
 	own := p.Status().Condition
-	if own == Unreported {
+	if own == ConditionUnreported {
 		return false
 	}
 	started, ahead, passed := 0, 0, false
@@ -14,8 +14,8 @@ func (p *Pod) ShouldDeferRestart() bool {
 		}
 		started++
 		if other == p {
-			passed = own == Restarting
-		} else if !passed && other.Status().Condition == Restarting {
+			passed = own == ConditionRestarting
+		} else if !passed && other.Status().Condition == ConditionRestarting {
 			ahead++
 		}
 	}

@@ -85,12 +85,12 @@ func TestWatchdogLifecycle(t *testing.T) {
 	w := startWatchdog(t, info.Addr, "mode=http", "upstream_url=http://"+handler, "http_port="+handlerPort,
 		fmt.Sprintf("fprocess=sh -c 'until [ -e %s ]; do sleep 0.02; done; exec %s'", start, programtest.Build(t, "testdata/handlers/hello")),
 		"max_inflight=1", "max_queue=0", "exec_timeout=60s", "write_timeout=60s", "healthcheck_interval=20s")
-	waitFor(t, e, "a watchdog whose handler starts", func() bool { return p.Status().Kind == Watchdog && p.State() == Starting })
+	waitFor(t, e, "a watchdog whose handler starts", func() bool { return p.Status().Kind == KindWatchdog && p.State() == Starting })
 	if err := os.WriteFile(start, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	waitFor(t, e, "started, with a free slot", func() bool {
-		return *p.Status() == Status{State: Started, Kind: Watchdog, HasFreeSlot: true, MaxInflight: 1}
+		return *p.Status() == Status{State: Started, Kind: KindWatchdog, HasFreeSlot: true, MaxInflight: 1}
 	})
 
 	ctx, cancel := context.WithCancel(t.Context())
@@ -118,7 +118,7 @@ func TestWatchdogLifecycle(t *testing.T) {
 	next := e.Pods()[0]
 	w = startWatchdog(t, info.Addr, "fprocess=cat", "max_inflight=3", "max_queue=5")
 	waitFor(t, e, "the next process started", func() bool {
-		return *next.Status() == Status{State: Started, Kind: Watchdog, HasFreeSlot: true, MaxInflight: 3, MaxQueue: 5}
+		return *next.Status() == Status{State: Started, Kind: KindWatchdog, HasFreeSlot: true, MaxInflight: 3, MaxQueue: 5}
 	})
 	w.Kill()
 	waitFor(t, e, "not started after a kill", func() bool { return next.State() == Starting })
@@ -158,7 +158,7 @@ func TestWatchdogWithoutResources(t *testing.T) {
 			e := f.Get(refOf(1))
 			p := e.Pods()[0]
 			waitFor(t, e, "started without resources", func() bool {
-				return *p.Status() == Status{State: Started, Kind: Watchdog, LacksResources: true, MaxInflight: 3}
+				return *p.Status() == Status{State: Started, Kind: KindWatchdog, LacksResources: true, MaxInflight: 3}
 			})
 			if e.StartedPods() != 1 {
 				t.Errorf("%d started", e.StartedPods())
@@ -193,10 +193,10 @@ func TestServerWithoutWatchdogGetsOneRequest(t *testing.T) {
 	f.Put(functionOf(refOf(1), info))
 	e := f.Get(refOf(1))
 	p := e.Pods()[0]
-	waitFor(t, e, "no fwatchdog, not started", func() bool { return *p.Status() == Status{Kind: NoWatchdog} })
+	waitFor(t, e, "no fwatchdog, not started", func() bool { return *p.Status() == Status{Kind: KindNoWatchdog} })
 	info.Ready = true
 	f.Put(functionOf(refOf(1), info))
-	waitFor(t, e, "started after the provider says ready", func() bool { return *p.Status() == Status{Kind: NoWatchdog, State: Started, HasFreeSlot: true} })
+	waitFor(t, e, "started after the provider says ready", func() bool { return *p.Status() == Status{Kind: KindNoWatchdog, State: Started, HasFreeSlot: true} })
 	waitFor(t, e, "rechecked", func() bool { return conns.Load() >= 5 })
 	p.MarkUnreachable()
 	waitFor(t, e, "started again", func() bool { return p.State() == Started })
@@ -229,7 +229,7 @@ func TestOtherPrograms(t *testing.T) {
 	e := f.Get(refOf(1))
 	waitFor(t, e, "all started, the first one a watchdog, the others not", func() bool {
 		for i, p := range e.Pods() {
-			if s := p.Status(); s.State != Started || (s.Kind == Watchdog) != (i == 0) || (s.Kind == NoWatchdog) != (i != 0) {
+			if s := p.Status(); s.State != Started || (s.Kind == KindWatchdog) != (i == 0) || (s.Kind == KindNoWatchdog) != (i != 0) {
 				return false
 			}
 		}

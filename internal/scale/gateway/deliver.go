@@ -19,8 +19,8 @@ var _ queue.Pods = (*Gateway)(nil)
 // reasonCanceled is the Reason of a queue.Response if the request's context was canceled.
 const reasonCanceled = "cancelled"
 
-// HasShare implements queue.Pods.
-func (g *Gateway) HasShare(e *fleet.Entry) bool { return g.dispatch.HasShare(e) }
+// HasAsyncQuota implements queue.Pods.
+func (g *Gateway) HasAsyncQuota(e *fleet.Entry) bool { return g.dispatch.HasAsyncQuota(e) }
 
 // Deliver implements queue.Pods. It sends an asynchronous call to the function
 // like a client's request, but uses only this gateway's own share of the pods.
@@ -37,7 +37,7 @@ func (g *Gateway) HasShare(e *fleet.Entry) bool { return g.dispatch.HasShare(e) 
 func (g *Gateway) Deliver(e *fleet.Entry, r *http.Request, limit int64, setHasSlot func(bool)) queue.Response {
 	rec := &responseRecorder{limit: limit, header: http.Header{}}
 	inv := g.newInvocation(rec, r, e, r.RequestURI)
-	inv.waiter.Kind, inv.waiter.OnPlaced = dispatch.KindCall, setHasSlot
+	inv.waiter.Kind, inv.waiter.OnPlaced = dispatch.KindAsyncCall, setHasSlot
 	inv.request.MaxBody = 0 // checked when the call was submitted
 	if at := r.Header.Get(contract.HeaderStartTime); at != "" {
 		inv.startTime = at
@@ -98,9 +98,9 @@ func (g *Gateway) serveRecovering(inv *invocation) (complete bool) {
 	return true
 }
 
-// maybeHandled reports whether a handler may have received the request of a failed
+// mayHaveReachedHandler reports whether a handler may have received the request of a failed
 // attempt.
-func maybeHandled(err *proxy.AttemptError) bool {
+func mayHaveReachedHandler(err *proxy.AttemptError) bool {
 	switch err.Stage {
 	case proxy.Sent, proxy.Responding:
 		return true

@@ -34,8 +34,8 @@ func (e *ErrorResponse) setHeaders(h http.Header) {
 // Retry-After of rejected requests, in seconds: slots become free soon, but a pod takes
 // longer to start.
 const (
-	retryAfterFull  = 1
-	retryAfterStart = 5
+	retryAfterFullSeconds  = 1
+	retryAfterStartSeconds = 5
 )
 
 // Reasons of errors in addition to those of package dispatch.
@@ -47,29 +47,29 @@ const (
 	reasonOther          = "other"     // weir failed; see its log
 )
 
-// responses has the status and Retry-After for each reason. A body that cannot be read has the status of
+// responsesByReason has the status and Retry-After for each reason. A body that cannot be read has the status of
 // its error, and a connection that timed out has 504.
-var responses = map[dispatch.Reason]struct{ status, retryAfter int }{
-	dispatch.ReasonStopping:     {http.StatusServiceUnavailable, retryAfterFull},
+var responsesByReason = map[dispatch.Reason]struct{ status, retryAfter int }{
+	dispatch.ReasonStopping:     {http.StatusServiceUnavailable, retryAfterFullSeconds},
 	dispatch.ReasonGone:         {http.StatusNotFound, 0},
 	dispatch.ReasonStopped:      {http.StatusServiceUnavailable, 0},
-	dispatch.ReasonHoldRequests: {http.StatusServiceUnavailable, retryAfterFull},
-	dispatch.ReasonHoldBytes:    {http.StatusServiceUnavailable, retryAfterFull},
-	dispatch.ReasonNotWoken:     {http.StatusServiceUnavailable, retryAfterStart},
-	dispatch.ReasonNotStarted:   {http.StatusServiceUnavailable, retryAfterStart},
-	dispatch.ReasonDependency:   {http.StatusServiceUnavailable, retryAfterStart},
-	dispatch.ReasonCapacity:     {http.StatusServiceUnavailable, retryAfterStart},
-	dispatch.ReasonFull:         {http.StatusServiceUnavailable, retryAfterFull},
-	dispatch.ReasonShare:        {http.StatusServiceUnavailable, retryAfterFull},
+	dispatch.ReasonHoldRequests: {http.StatusServiceUnavailable, retryAfterFullSeconds},
+	dispatch.ReasonHoldBytes:    {http.StatusServiceUnavailable, retryAfterFullSeconds},
+	dispatch.ReasonNotWoken:     {http.StatusServiceUnavailable, retryAfterStartSeconds},
+	dispatch.ReasonNotStarted:   {http.StatusServiceUnavailable, retryAfterStartSeconds},
+	dispatch.ReasonDependency:   {http.StatusServiceUnavailable, retryAfterStartSeconds},
+	dispatch.ReasonCapacity:     {http.StatusServiceUnavailable, retryAfterStartSeconds},
+	dispatch.ReasonFull:         {http.StatusServiceUnavailable, retryAfterFullSeconds},
+	dispatch.ReasonShare:        {http.StatusServiceUnavailable, retryAfterFullSeconds},
 	reasonBody:                  {http.StatusRequestEntityTooLarge, 0},
-	reasonResources:             {http.StatusServiceUnavailable, retryAfterStart},
+	reasonResources:             {http.StatusServiceUnavailable, retryAfterStartSeconds},
 	reasonPort:                  {http.StatusBadGateway, 0},
 	reasonConnectionLost:        {http.StatusBadGateway, 0},
 	reasonOther:                 {http.StatusBadGateway, 0},
 }
 
 func newError(reason dispatch.Reason, format string, args ...any) *ErrorResponse {
-	r := responses[reason]
+	r := responsesByReason[reason]
 	return &ErrorResponse{Status: r.status, Reason: string(reason), Text: fmt.Sprintf(format, args...), RetryAfter: r.retryAfter}
 }
 
@@ -87,7 +87,7 @@ func ResponseFor(w http.ResponseWriter, err error) *ErrorResponse {
 		return nil
 	}
 	text := body.Error()
-	if exceeded := clientTimeout(w); exceeded != "" {
+	if exceeded := describeClientTimeout(w); exceeded != "" {
 		text = "request body: " + exceeded
 	}
 	e := newError(reasonBody, "%s: %s", http.StatusText(body.Status), text)
@@ -98,8 +98,8 @@ func ResponseFor(w http.ResponseWriter, err error) *ErrorResponse {
 // fail ends the request with the response for an error.
 func (inv *invocation) fail(err error) {
 	switch e := ResponseFor(inv.w, err); {
-	case inv.hasSubstituteResponse(err) && inv.isMonitor():
-		inv.respondToMonitor(err)
+	case inv.hasSubstituteResponse(err) && inv.isHealthCheck():
+		inv.respondToHealthCheck(err)
 	case inv.hasSubstituteResponse(err):
 		inv.writeStartingPage()
 	case errors.Is(err, requestbody.ErrTooLarge):
@@ -116,7 +116,7 @@ func (inv *invocation) fail(err error) {
 
 // hasSubstituteResponse reports whether an error leads to the response for a monitor or to the starting page.
 func (inv *invocation) hasSubstituteResponse(err error) bool {
-	if e, ok := errors.AsType[*dispatch.Error](err); ok && inv.waiter.Kind == dispatch.KindPage {
+	if e, ok := errors.AsType[*dispatch.Error](err); ok && inv.waiter.Kind == dispatch.KindBrowserPage {
 		return e.Reason == dispatch.ReasonNotWoken || e.Reason == dispatch.ReasonNotStarted || e.Reason == dispatch.ReasonDependency
 	}
 	return errors.Is(err, dispatch.ErrAtZero) || errors.Is(err, dispatch.ErrStarting)
@@ -131,10 +131,10 @@ func (inv *invocation) abort() {
 }
 
 func (inv *invocation) writeError(e *ErrorResponse) {
-	if !inv.isMonitor() {
+	if !inv.isHealthCheck() {
 		inv.g.RecordError(inv.dispatcher.Ref(), e)
 	} else if inv.hitStoppingPod(e) {
-		inv.respondToMonitor(dispatch.ErrAtZero)
+		inv.respondToHealthCheck(dispatch.ErrAtZero)
 		return
 	}
 	inv.status, inv.errorResponse = e.Status, e

@@ -25,7 +25,7 @@ func TestResponses(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, found := range regexp.MustCompile(`Reason = "(\w+)"`).FindAllSubmatch(source, -1) {
-		if _, ok := responses[dispatch.Reason(found[1])]; !ok {
+		if _, ok := responsesByReason[dispatch.Reason(found[1])]; !ok {
 			t.Errorf("the reason %s has no response", found[1])
 		}
 	}

@@ -88,10 +88,10 @@ func (g *Gateway) Serve(w http.ResponseWriter, r *http.Request, e *fleet.Entry, 
 	case ServeHealthCheck(w, r, e, path):
 	case e.Function().Spec.CORS && IsPreflight(r):
 		g.WritePreflight(w, r)
-	case prefix.lacksSlash(r, path) && !isMonitor(r, withSlash(path), e.Function()):
-		WriteRedirect(w, prefix.Path+withSlash(path))
+	case prefix.lacksSlash(r, path) && !isHealthCheck(r, withLeadingSlash(path), e.Function()):
+		WriteRedirect(w, prefix.Path+withLeadingSlash(path))
 	default:
-		inv := g.newInvocation(w, r, e, withSlash(path))
+		inv := g.newInvocation(w, r, e, withLeadingSlash(path))
 		inv.prefix = prefix
 		inv.serve()
 		if httpserver.Recycle(w) {
@@ -120,10 +120,10 @@ func (inv *invocation) serve() {
 	inv.waiter.Request = inv
 	switch fn := inv.entry.Function(); {
 	case inv.isAsync(): // Deliver has set the kind
-	case isMonitor(inv.r, inv.request.Path, fn):
-		inv.waiter.Kind = dispatch.KindMonitor
+	case isHealthCheck(inv.r, inv.request.Path, fn):
+		inv.waiter.Kind = dispatch.KindHealthCheck
 	case fn.Spec.StartingPage && isNavigation(inv.r):
-		inv.waiter.Kind = dispatch.KindPage
+		inv.waiter.Kind = dispatch.KindBrowserPage
 	}
 	inv.callID = clientCallID(inv.r)
 	if inv.callID == "" {
@@ -138,15 +138,15 @@ func (inv *invocation) serve() {
 	inv.forward()
 }
 
-func (inv *invocation) isAsync() bool { return inv.waiter.Kind == dispatch.KindCall }
+func (inv *invocation) isAsync() bool { return inv.waiter.Kind == dispatch.KindAsyncCall }
 
-func (inv *invocation) isMonitor() bool { return inv.waiter.Kind == dispatch.KindMonitor }
+func (inv *invocation) isHealthCheck() bool { return inv.waiter.Kind == dispatch.KindHealthCheck }
 
 // IsIn is for dispatch.Waiter.Request.
-func (inv *invocation) IsIn(list light.List) bool { return list.Has(inv.r, inv.request.Path) }
+func (inv *invocation) IsIn(list light.List) bool { return list.Matches(inv.r, inv.request.Path) }
 
 // Client is for dispatch.Waiter.Request.
-func (inv *invocation) Client(key waitlist.Key) waitlist.Client { return key.Client(inv.r, false) }
+func (inv *invocation) Client(key waitlist.Key) waitlist.Client { return key.ClientOf(inv.r, false) }
 
 // awaitEndpoint waits for the first endpoint. The request counts when its body has arrived,
 // and a body that fits into memory is read before it gets a slot. So a slow client neither
@@ -168,7 +168,7 @@ func (inv *invocation) awaitEndpoint() error {
 		return err
 	}
 	if inv.entry.Function().Observed && !inv.isAsync() && (proxy.IsUpgrade(inv.r) || isEventSource(inv.r)) {
-		d.WillConnect(&inv.waiter)
+		d.ExpectConnection(&inv.waiter)
 	}
 	if err := inv.request.BufferBody(inv.waiter.Deadline()); err != nil {
 		d.Cancel(&inv.waiter)
@@ -221,14 +221,14 @@ func (inv *invocation) forward() {
 // prepareAttempt sets what differs between attempts.
 func (inv *invocation) prepareAttempt() {
 	status, own := inv.waiter.Pod().Status(), inv.waiter.Port == 0
-	inv.request.Watchdog, inv.request.MaybeWatchdog = own && status.Kind == fleet.Watchdog, own && status.Assumed
+	inv.request.Watchdog, inv.request.MaybeWatchdog = own && status.Kind == fleet.KindWatchdog, own && status.Assumed
 	inv.request.Plain = !inv.request.MaybeWatchdog && !(own && inv.waiter.Pod().MayHaveLimiter())
 	if len(inv.request.Header) == 0 {
 		inv.setRequestHeaders()
 	}
-	inv.setAsyncTime()
-	inv.markMonitor()
-	inv.markHandBack()
+	inv.setAsyncTimeoutHeader()
+	inv.markHealthCheck()
+	inv.markRequeue()
 	inv.markHasOtherPod()
 	inv.markDeferRestart()
 	if inv.attempts > 0 {
@@ -258,7 +258,7 @@ func (inv *invocation) attempt() (err error) {
 	}
 	inv.maybeHandled = false
 	if failed, ok := errors.AsType[*proxy.AttemptError](err); ok {
-		result, inv.maybeHandled = inv.resultOf(failed), maybeHandled(failed)
+		result, inv.maybeHandled = inv.resultOf(failed), mayHaveReachedHandler(failed)
 		if failed.Stage == proxy.NotSent {
 			inv.attempts--
 		}
@@ -284,7 +284,7 @@ func (inv *invocation) resultOf(err *proxy.AttemptError) dispatch.Result {
 			return dispatch.ResultAtLimit
 		}
 		switch inv.rejectReason {
-		case contract.RejectRoom: // the replica is not full, and asks again for the next request
+		case contract.RejectNoCapacity: // the replica is not full, and asks again for the next request
 			return dispatch.ResultNotSent
 		case contract.RejectRestart:
 			return dispatch.ResultRestarting
@@ -308,8 +308,8 @@ func (inv *invocation) resultOf(err *proxy.AttemptError) dispatch.Result {
 // acceptResponse returns false for the response of a fwatchdog or of-watchdog that rejected the
 // request. The client does not get such a response.
 func (inv *invocation) acceptResponse(status int, h proxy.ResponseHeader) bool {
-	inv.dispatcher.Responded(&inv.waiter)
-	if inv.isMonitor() && status >= http.StatusInternalServerError && inv.dispatcher.AtZero() {
+	inv.dispatcher.RecordResponse(&inv.waiter)
+	if inv.isHealthCheck() && status >= http.StatusInternalServerError && inv.dispatcher.AtZero() {
 		inv.rejectReason, inv.interrupted = contract.RejectDraining, false // a program may fail its checks while it stops
 		return false
 	}
@@ -320,7 +320,7 @@ func (inv *invocation) acceptResponse(status int, h proxy.ResponseHeader) bool {
 	if !inv.request.Watchdog && !inv.request.MaybeWatchdog {
 		return true
 	}
-	if pod := inv.waiter.Pod(); status == http.StatusBadGateway && pod.Status().Condition == fleet.Normal && h.Get(contract.HeaderInternal) != "" {
+	if pod := inv.waiter.Pod(); status == http.StatusBadGateway && pod.Status().Condition == fleet.ConditionNormal && h.Get(contract.HeaderInternal) != "" {
 		pod.Recheck() // the handler may have failed to start
 	}
 	inv.rejectReason = h.Get(contract.HeaderReject)
@@ -333,25 +333,25 @@ func isEventSource(r *http.Request) bool {
 	return r.Method == http.MethodGet && r.Header.Get("Accept") == "text/event-stream"
 }
 
-// onLasting is Request.OnLasting.
-func (inv *invocation) onLasting() proxy.Traffic {
+// onLongLived is Request.OnLongLived.
+func (inv *invocation) onLongLived() proxy.TrafficObserver {
 	if !proxy.IsUpgrade(inv.r) && !isEventSource(inv.r) {
 		return nil
 	}
 	inv.lasting, inv.waiter.Outcome = true, outcomeOf(inv.status >= http.StatusInternalServerError)
-	return connect(inv.dispatcher, &inv.waiter)
+	return openConnection(inv.dispatcher, &inv.waiter)
 }
 
-// connect is Dispatcher.Connect for package proxy.
-func connect(d *dispatch.Dispatcher, w *dispatch.Waiter) proxy.Traffic {
+// openConnection is Dispatcher.Connect for package proxy.
+func openConnection(d *dispatch.Dispatcher, w *dispatch.Waiter) proxy.TrafficObserver {
 	if c := d.Connect(w); c != nil {
 		return c
 	}
 	return nil
 }
 
-// inspects reports whether modifyResponse reads or replaces a header.
-func (inv *invocation) inspects(status int, name string) bool {
+// inspectsHeader reports whether modifyResponse reads or replaces a header.
+func (inv *invocation) inspectsHeader(status int, name string) bool {
 	switch name {
 	case contract.HeaderReject, contract.HeaderError, headerAllowOrigin, headerExposeHeaders:
 		return true
@@ -363,8 +363,8 @@ func (inv *invocation) inspects(status int, name string) bool {
 func (inv *invocation) modifyResponse(status int, h http.Header) {
 	inv.status = countedStatus(status, h)
 	delete(h, contract.HeaderError) // a function may pass on the response to a request of its own
-	if inv.rejectionForwarded && inv.rejectReason == contract.RejectRoom {
-		h.Set(contract.HeaderError, contract.RejectRoom)
+	if inv.rejectionForwarded && inv.rejectReason == contract.RejectNoCapacity {
+		h.Set(contract.HeaderError, contract.RejectNoCapacity)
 	} else if inv.rejectionForwarded {
 		h.Set(contract.HeaderError, codeRejected)
 	}
@@ -383,16 +383,16 @@ func (inv *invocation) finish() {
 		status = contract.StatusClientClosed
 	}
 	switch {
-	case inv.isMonitor():
-		inv.g.metrics.monitors.WithLabelValues(inv.dispatcher.Name(), inv.monitorResult()).Inc()
+	case inv.isHealthCheck():
+		inv.g.metrics.monitors.WithLabelValues(inv.dispatcher.Name(), inv.healthCheckResult()).Inc()
 	case inv.standIn:
 		inv.g.metrics.startingPages.WithLabelValues(inv.dispatcher.Name()).Inc()
-		inv.dispatcher.Done(false)
+		inv.dispatcher.CountFinished(false)
 	case inv.waiter.Connected():
 		inv.g.metrics.observe(inv.dispatcher.Name(), status, duration)
 	default:
 		inv.g.metrics.observe(inv.dispatcher.Name(), status, duration)
-		inv.dispatcher.Done(!inv.isAsync() && (inv.rejectionForwarded || inv.errorResponse != nil && status == http.StatusServiceUnavailable))
+		inv.dispatcher.CountFinished(!inv.isAsync() && (inv.rejectionForwarded || inv.errorResponse != nil && status == http.StatusServiceUnavailable))
 	}
 	inv.countOutcome(inv.start.Add(duration))
 	inv.observeWaits()

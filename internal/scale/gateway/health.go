@@ -36,7 +36,7 @@ func writeHealth(w http.ResponseWriter, r *http.Request, e *fleet.Entry, path st
 	}
 	started, hasFreeSlot := 0, false
 	for _, p := range e.Pods() {
-		if p.State() == fleet.Started && p.Status().Condition != fleet.Failed {
+		if p.State() == fleet.Started && p.Status().Condition != fleet.ConditionFailed {
 			started++
 			hasFreeSlot = hasFreeSlot || p.Status().HasFreeSlot
 		}

@@ -128,7 +128,7 @@ func TestRejectedHTTP2RequestIsSentAgain(t *testing.T) {
 			for i, http2 := range c.http2 {
 				server := httpservertest.Start(pod, func(s *httpserver.Server) {
 					if http2 {
-						s.EnableHTTP2(pod, 10, contract.StreamWindow, nil)
+						s.EnableHTTP2(pod, 10, contract.StreamWindowSize, nil)
 					}
 				})
 				t.Cleanup(server.Close)

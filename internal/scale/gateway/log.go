@@ -33,7 +33,7 @@ func (inv *invocation) log(status int, duration time.Duration) {
 		return
 	}
 	var reason slog.Attr // an empty one is not logged
-	if text := clientTimeout(inv.w); text != "" {
+	if text := describeClientTimeout(inv.w); text != "" {
 		reason = slog.String("reason", text)
 	} else if inv.broken != nil {
 		reason = slog.String("reason", inv.broken.Error())

@@ -26,8 +26,8 @@ func errNoMemory() *ErrorResponse {
 	return newError(reasonResources, "weir has no memory left for further requests, because of long uploads and downloads; try again later, or raise its memory limit")
 }
 
-// reserve is Request.OnTransfer. A request counts with the largest size that it has reported.
-func (inv *invocation) reserve(size int64) error {
+// reserveMemory is Request.OnTransfer. A request counts with the largest size that it has reported.
+func (inv *invocation) reserveMemory(size int64) error {
 	t := &inv.g.bodyMemory
 	if inv.isAsync() { // the bodies of a call are in memory, and have limits of their own
 		return nil

@@ -154,7 +154,7 @@ func codeLabel(code int) string {
 // share one label.
 func knownReason(reason string) string {
 	switch reason {
-	case contract.RejectInflight, contract.RejectQueue, contract.RejectDraining, contract.RejectRoom,
+	case contract.RejectInflight, contract.RejectQueue, contract.RejectDraining, contract.RejectNoCapacity,
 		contract.RejectHandler, contract.RejectRestart, contract.RejectMemory, contract.RejectFds, contract.RejectPids, contract.RejectDisk:
 		return reason
 	}

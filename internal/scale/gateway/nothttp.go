@@ -7,14 +7,14 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// notHTTPInterval is the minimum time between two Events NotHTTP for one port.
-const notHTTPInterval = 10 * time.Minute
+// notHTTPEventInterval is the minimum time between two Events NotHTTP for one port.
+const notHTTPEventInterval = 10 * time.Minute
 
 // reportNotHTTP tells the function's owner of a client that has not sent an HTTP request. It reports nothing
 // once the port has had a request: browsers, for example, open connections that they never use.
 func (h *serviceHandler) reportNotHTTP() {
 	last, now := h.reported.Load(), time.Now()
-	if h.isHTTP.Load() || last != nil && now.Sub(*last) < notHTTPInterval || !h.reported.CompareAndSwap(last, &now) {
+	if h.isHTTP.Load() || last != nil && now.Sub(*last) < notHTTPEventInterval || !h.reported.CompareAndSwap(last, &now) {
 		return
 	}
 	port := "the function's port"

@@ -15,7 +15,7 @@ import (
 // countOutcome counts a request that has ended, for the share of failed requests.
 func (inv *invocation) countOutcome(now time.Time) {
 	switch {
-	case inv.isMonitor():
+	case inv.isHealthCheck():
 	case inv.standIn && inv.dispatcher.StartStatus().Failure == "": // the browser is still waiting
 	case inv.isAsync() && !inv.reachedHandler(): // the queue counts no attempt either
 	default:

@@ -10,9 +10,9 @@ import (
 var invocations = sync.Pool{New: func() any {
 	inv := new(invocation)
 	inv.request = proxy.NewRequest(nil, nil)
-	inv.request.AcceptResponse, inv.request.ModifyResponse, inv.request.Inspects = inv.acceptResponse, inv.modifyResponse, inv.inspects
+	inv.request.AcceptResponse, inv.request.ModifyResponse, inv.request.Inspects = inv.acceptResponse, inv.modifyResponse, inv.inspectsHeader
 	inv.request.OnBuffer = func(delta int) error { return inv.dispatcher.ReserveBuffer(delta) }
-	inv.request.OnLasting, inv.request.OnTransfer = inv.onLasting, inv.reserve
+	inv.request.OnLongLived, inv.request.OnTransfer = inv.onLongLived, inv.reserveMemory
 	return inv
 }}
 

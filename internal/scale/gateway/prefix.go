@@ -53,7 +53,7 @@ func withoutOrigin(url, host string) string {
 	if !ok || rest != "" && !strings.ContainsAny(rest[:1], "/?#") {
 		return url
 	}
-	return withSlash(rest)
+	return withLeadingSlash(rest)
 }
 
 // WriteRedirect sends a browser to another path, with the same method and body. It must not be

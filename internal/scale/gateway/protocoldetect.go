@@ -24,17 +24,17 @@ const (
 // errClientGone is the result of a connection that was reset, or has ended without data.
 var errClientGone = errors.New("the client has closed its connection")
 
-// detectingServer serves a port that need not be HTTP. The first bytes of a connection decide whether it is
+// protocolDetectingServer serves a port that need not be HTTP. The first bytes of a connection decide whether it is
 // forwarded unchanged, or gets all that weir does for HTTP.
-type detectingServer struct {
+type protocolDetectingServer struct {
 	*httpserver.Server
 	tcp *tcpServer
 }
 
-// newDetectingServer serves a connection with HTTP if isHTTP accepts the first bytes. isHTTP gets up to size
+// newProtocolDetectingServer serves a connection with HTTP if isHTTP accepts the first bytes. isHTTP gets up to size
 // bytes, and returns known=false if it needs more. A connection that ends without data, such as a load
 // balancer's health check, is not forwarded either, because it must start no pod.
-func newDetectingServer(server *httpserver.Server, tcp *tcpServer, size int, isHTTP func(head []byte) (yes, known bool)) detectingServer {
+func newProtocolDetectingServer(server *httpserver.Server, tcp *tcpServer, size int, isHTTP func(head []byte) (yes, known bool)) protocolDetectingServer {
 	server.Divert = func(conn net.Conn) (serve func()) {
 		_ = conn.SetReadDeadline(time.Now().Add(detectTimeout))
 		defer conn.SetReadDeadline(time.Time{})
@@ -48,17 +48,17 @@ func newDetectingServer(server *httpserver.Server, tcp *tcpServer, size int, isH
 		}
 		return nil
 	}
-	return detectingServer{server, tcp}
+	return protocolDetectingServer{server, tcp}
 }
 
-func (s detectingServer) Shutdown(ctx context.Context) error {
+func (s protocolDetectingServer) Shutdown(ctx context.Context) error {
 	if err := s.Server.Shutdown(ctx); err != nil {
 		return err
 	}
 	return s.tcp.Shutdown(ctx)
 }
 
-func (s detectingServer) Close() error { return errors.Join(s.Server.Close(), s.tcp.Close()) }
+func (s protocolDetectingServer) Close() error { return errors.Join(s.Server.Close(), s.tcp.Close()) }
 
 // peek calls enough with up to size unread bytes whenever more have arrived, until it returns true or the read
 // deadline has passed. It consumes nothing.
@@ -87,9 +87,9 @@ func peek(conn net.Conn, size int, enough func(head []byte) bool) error {
 	return err
 }
 
-// beginsRequest reports whether head is the beginning of an HTTP request for a path, or HTTP/2's preface.
+// beginsHTTPRequest reports whether head is the beginning of an HTTP request for a path, or HTTP/2's preface.
 // known is false if the answer depends on the next bytes.
-func beginsRequest(head []byte) (isHTTP, known bool) {
+func beginsHTTPRequest(head []byte) (isHTTP, known bool) {
 	line, _, complete := bytes.Cut(head, []byte("\n"))
 	final := complete || len(head) >= detectBytes
 	method, rest, _ := bytes.Cut(line, []byte(" "))

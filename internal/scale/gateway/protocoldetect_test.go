@@ -32,7 +32,7 @@ func FuzzBeginsRequest(f *testing.F) {
 		"OPTIONS * RTSP/1.0\r\n":               "false true",
 		"GET http://example.com/proxy HTTP/1.1\r\n": "false true",
 	} {
-		if got := fmt.Sprint(beginsRequest([]byte(head))); got != want {
+		if got := fmt.Sprint(beginsHTTPRequest([]byte(head))); got != want {
 			f.Errorf("%.40q: %s, want %s", head, got, want)
 		}
 		f.Add([]byte(head))
@@ -40,9 +40,9 @@ func FuzzBeginsRequest(f *testing.F) {
 	// The result must not depend on how the bytes are split into packets.
 	f.Fuzz(func(t *testing.T, head []byte) {
 		head = head[:min(len(head), detectBytes)]
-		whole, _ := beginsRequest(head)
+		whole, _ := beginsHTTPRequest(head)
 		for n := 1; n < len(head); n++ {
-			if isHTTP, known := beginsRequest(head[:n]); known && isHTTP != whole {
+			if isHTTP, known := beginsHTTPRequest(head[:n]); known && isHTTP != whole {
 				t.Fatalf("%q is HTTP: %t, but %q: %t", head[:n], isHTTP, head, whole)
 			}
 		}

@@ -18,8 +18,8 @@ var errNoOtherSlot = errors.New("no other replica is free")
 // tryAgain decides whether a request is sent again after a failed attempt, and
 // waits for the next endpoint if so. Otherwise it ends the request.
 func (inv *invocation) tryAgain(failed *proxy.AttemptError) bool {
-	if inv.isMonitor() && (failed.Stage == proxy.NotSent || failed.Stage == proxy.Rejected || failed.Stage == proxy.Sent) && inv.dispatcher.AtZero() {
-		inv.respondToMonitor(dispatch.ErrAtZero)
+	if inv.isHealthCheck() && (failed.Stage == proxy.NotSent || failed.Stage == proxy.Rejected || failed.Stage == proxy.Sent) && inv.dispatcher.AtZero() {
+		inv.respondToHealthCheck(dispatch.ErrAtZero)
 		return false
 	}
 	switch failed.Stage {
@@ -55,7 +55,7 @@ func (inv *invocation) tryAgain(failed *proxy.AttemptError) bool {
 		if s := failed.Response.Status; s == http.StatusTooManyRequests || s == http.StatusServiceUnavailable {
 			inv.podWasFull = true
 		}
-		if failed.Final || inv.rejectReason == contract.RejectRoom { // the request has already waited in the replica for room
+		if failed.Final || inv.rejectReason == contract.RejectNoCapacity { // the request has already waited in the replica for room
 			inv.forwardRejection(failed)
 			return false
 		}
@@ -169,7 +169,7 @@ func brokenStatus(failed *proxy.AttemptError) int {
 func (inv *invocation) switchPod() bool {
 	start, waited := time.Now(), inv.waiter.Waited()
 	var err error
-	if !inv.dispatcher.WaitOther(inv.r.Context(), &inv.waiter) {
+	if !inv.dispatcher.WaitForOtherPod(inv.r.Context(), &inv.waiter) {
 		err = errNoOtherSlot
 	}
 	if inv.waiter.Waited() > waited {

@@ -40,7 +40,7 @@ func (h *serviceHandler) isEndpointScrape(r *http.Request) bool {
 
 // beginsEndpointScrape is isEndpointScrape for the first bytes of a connection.
 func (h *serviceHandler) beginsEndpointScrape(head []byte) (yes, known bool) {
-	if isHTTP, known := beginsRequest(head); !isHTTP {
+	if isHTTP, known := beginsHTTPRequest(head); !isHTTP {
 		return false, known
 	}
 	if !bytes.Contains(head, []byte("\n\r\n")) {
@@ -50,10 +50,10 @@ func (h *serviceHandler) beginsEndpointScrape(head []byte) (yes, known bool) {
 	return err == nil && h.isEndpointScrape(r), true
 }
 
-// answerEndpointScrape responds without samples. It closes the connection, which may be to a port that is not HTTP.
-func answerEndpointScrape(w http.ResponseWriter) {
+// respondToEndpointScrape responds without samples. It closes the connection, which may be to a port that is not HTTP.
+func respondToEndpointScrape(w http.ResponseWriter) {
 	w.Header().Set("Connection", "close")
-	w.Header().Set("Content-Type", monitorType)
-	w.Header().Set(contract.HeaderMonitor, "endpoint")
+	w.Header().Set("Content-Type", healthCheckContentType)
+	w.Header().Set(contract.HeaderHealthCheck, "endpoint")
 	_, _ = io.WriteString(w, "# This endpoint of the Service is weir. The function's pods have its metrics.\n")
 }

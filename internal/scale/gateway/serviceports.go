@@ -47,8 +47,8 @@ type portServer interface {
 }
 
 const (
-	// portInterval is the minimum time between two updates of the ports.
-	portInterval = 20 * time.Millisecond
+	// portUpdateInterval is the minimum time between two updates of the ports.
+	portUpdateInterval = 20 * time.Millisecond
 	// portRetryInterval is how often a port is tried again: one that cannot be opened here, or one
 	// of a pod that accepts no connections yet.
 	portRetryInterval = 100 * time.Millisecond
@@ -88,7 +88,7 @@ func (s *ServicePorts) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		if wait.For(ctx, portInterval) != nil {
+		if wait.For(ctx, portUpdateInterval) != nil {
 			return nil
 		}
 	}
@@ -139,9 +139,9 @@ func (s *ServicePorts) listen(p openPort) bool {
 	delete(s.failed, p.Listen)
 	switch h := (&serviceHandler{g: s.g, ref: p.ref, port: p.Target, hostSuffix: ":" + strconv.Itoa(p.Listen)}); {
 	case p.TCP:
-		p.server = newDetectingServer(s.newServer(h), newTCPServer(s.g, p.ref, p.Target), scrapeBytes, h.beginsEndpointScrape)
+		p.server = newProtocolDetectingServer(s.newServer(h), newTCPServer(s.g, p.ref, p.Target), scrapeBytes, h.beginsEndpointScrape)
 	case p.Detect:
-		p.server = newDetectingServer(s.newServer(h), newTCPServer(s.g, p.ref, p.Target), detectBytes, beginsRequest)
+		p.server = newProtocolDetectingServer(s.newServer(h), newTCPServer(s.g, p.ref, p.Target), detectBytes, beginsHTTPRequest)
 	default:
 		server := s.newServer(h)
 		server.OnNotHTTP = h.reportNotHTTP
@@ -219,7 +219,7 @@ func (h *serviceHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if !h.isHTTP.Load() {
 		h.isHTTP.Store(true)
 	}
-	target, ok := Target(w, r)
+	target, ok := RequestTarget(w, r)
 	if !ok {
 		return
 	}
@@ -230,7 +230,7 @@ func (h *serviceHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if h.isEndpointScrape(r) {
 		h.g.metrics.monitors.WithLabelValues(h.ref.String(), "answered").Inc()
-		answerEndpointScrape(w)
+		respondToEndpointScrape(w)
 		return
 	}
 	if h.port == 0 && ServeHealthCheck(w, r, e, target) {

@@ -101,7 +101,7 @@ func (inv *invocation) writeStartingPage() {
 	code := codeStarting
 	if start.Failure != "" {
 		code = string(dispatch.ReasonNotStarted)
-		page.Title, page.Reason, page.Reload = name+" cannot start", start.Failure, retryAfterStart
+		page.Title, page.Reason, page.Reload = name+" cannot start", start.Failure, retryAfterStartSeconds
 	}
 	inv.status, inv.standIn = http.StatusServiceUnavailable, true
 	h := inv.w.Header()

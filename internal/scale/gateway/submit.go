@@ -22,7 +22,7 @@ func (g *Gateway) ReadCall(w http.ResponseWriter, r *http.Request, e *fleet.Entr
 		return nil, err
 	}
 	return &queue.Message{
-		Function: e.Function().Ref, Method: r.Method, Path: withSlash(path), Host: r.Host,
+		Function: e.Function().Ref, Method: r.Method, Path: withLeadingSlash(path), Host: r.Host,
 		Header: storedHeader(r, prefix), Body: body, CallID: clientCallID(r), Callback: r.Header.Get(contract.HeaderCallbackURL),
 	}, nil
 }

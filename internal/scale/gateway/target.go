@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// Target returns the path and query of a request as the client sent them. For CONNECT, and for a
+// RequestTarget returns the path and query of a request as the client sent them. For CONNECT, and for a
 // target without a path, it writes an error and returns false.
-func Target(w http.ResponseWriter, r *http.Request) (target string, ok bool) {
+func RequestTarget(w http.ResponseWriter, r *http.Request) (target string, ok bool) {
 	target, ok = rawTarget(r)
 	if !ok {
 		WriteText(w, http.StatusBadRequest, targetError(r))
@@ -36,7 +36,7 @@ func rawTarget(r *http.Request) (target string, ok bool) {
 	if end < 0 {
 		return "/", true
 	}
-	return withSlash(after[end:]), true
+	return withLeadingSlash(after[end:]), true
 }
 
 // targetError explains why rawTarget failed.
@@ -48,8 +48,8 @@ func targetError(r *http.Request) string {
 	return sent + "expected a path that begins with /; functions are at /function/NAME"
 }
 
-// withSlash returns a path and query whose path is not empty.
-func withSlash(rest string) string {
+// withLeadingSlash returns a path and query whose path is not empty.
+func withLeadingSlash(rest string) string {
 	if strings.HasPrefix(rest, "/") {
 		return rest
 	}

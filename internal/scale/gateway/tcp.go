@@ -69,14 +69,14 @@ func (s *tcpServer) forward(client net.Conn) error {
 		s.g.metrics.observe(d.Name(), status, time.Since(start))
 		d.CountOutcome(time.Now(), status == http.StatusServiceUnavailable)
 		if !w.Connected() {
-			d.Done(false)
+			d.CountFinished(false)
 		}
 	}()
 	if err := d.Admit(&w, true); err != nil {
 		return err
 	}
 	if !w.HasSlot() && e.Function().Observed {
-		d.WillConnect(&w)
+		d.ExpectConnection(&w)
 	}
 	ctx, stopWatching := watchClient(s.g.dispatch.Context(), client)
 	upstream, err := dialPod(ctx, d, &w)
@@ -89,7 +89,7 @@ func (s *tcpServer) forward(client net.Conn) error {
 	}
 	defer upstream.Close()
 	status = http.StatusSwitchingProtocols // as for upgraded connections
-	proxy.Tunnel(client, upstream, connect(d, &w))
+	proxy.Tunnel(client, upstream, openConnection(d, &w))
 	d.Release(&w, dispatch.ResultHandled)
 	return nil
 }

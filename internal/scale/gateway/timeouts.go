@@ -10,9 +10,9 @@ import (
 	"github.com/weir-run/weir/internal/http/httpserver"
 )
 
-// setAsyncTime tells a fwatchdog how long an asynchronous call may take. In all other cases it
+// setAsyncTimeoutHeader tells a fwatchdog how long an asynchronous call may take. In all other cases it
 // removes that header, so that no client can lift a pod's limits.
-func (inv *invocation) setAsyncTime() {
+func (inv *invocation) setAsyncTimeoutHeader() {
 	h, limit := &inv.request.Header, inv.g.cfg.AsyncMaxTime
 	switch {
 	case inv.isAsync() && limit > 0 && (inv.request.Watchdog || inv.request.MaybeWatchdog):
@@ -33,8 +33,8 @@ func takeDeadline(h http.Header, took time.Duration) (exceeded string) {
 	return limit
 }
 
-// clientTimeout describes WEIR_CLIENT_TIMEOUT if the client of w has exceeded it, else it returns "".
-func clientTimeout(w http.ResponseWriter) string {
+// describeClientTimeout describes WEIR_CLIENT_TIMEOUT if the client of w has exceeded it, else it returns "".
+func describeClientTimeout(w http.ResponseWriter) string {
 	if d := httpserver.Stalled(w); d > 0 {
 		return fmt.Sprintf("WEIR_CLIENT_TIMEOUT of %s exceeded", d)
 	}

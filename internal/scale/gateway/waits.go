@@ -30,7 +30,7 @@ func (inv *invocation) waitsAttr() slog.Attr {
 }
 
 func (inv *invocation) observeWaits() {
-	if inv.isMonitor() {
+	if inv.isHealthCheck() {
 		return
 	}
 	for cause, d := range inv.waiter.Waits {

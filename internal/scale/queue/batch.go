@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// While calls wait for a slot, the outcomes of those that have run are stored together: after batchTime, or when
+// While calls wait for a slot, the outcomes of those that have run are stored together: after batchDelay, or when
 // there are maxBatch. That saves CPU time for the deliveries. But a crash repeats the calls that wait here.
 const (
-	batchTime = 10 * time.Millisecond
-	maxBatch  = maxSettling / 4
+	batchDelay = 10 * time.Millisecond
+	maxBatch   = maxPendingOutcomes / 4
 )
 
 // batch has jobs that have returned from the gateway, and whose outcomes wait to be stored.
@@ -21,7 +21,7 @@ type batch struct {
 // addToBatch adds a job whose outcome is set.
 func (w *worker) addToBatch(j *job, now time.Time) {
 	if len(w.batch.jobs) == 0 {
-		w.batch.due = now.Add(batchTime)
+		w.batch.due = now.Add(batchDelay)
 	}
 	w.batch.jobs = append(w.batch.jobs, j)
 	if len(w.batch.jobs) == maxBatch {
@@ -32,23 +32,23 @@ func (w *worker) addToBatch(j *job, now time.Time) {
 func (w *worker) storeBatch() {
 	jobs := w.batch.jobs
 	w.batch = batch{}
-	w.q.goroutines.Go(func() { w.settleAll(jobs) })
+	w.q.goroutines.Go(func() { w.storeOutcomes(jobs) })
 }
 
-// settleAll stores the outcomes of the jobs. It settles retries, dead letters, and calls that have a callback or were
+// storeOutcomes stores the outcomes of the jobs. It settles retries, dead letters, and calls that have a callback or were
 // stopped separately. They have waited too, so that their requests do not delay the next deliveries.
-func (w *worker) settleAll(jobs []*job) {
+func (w *worker) storeOutcomes(jobs []*job) {
 	var plain []*job
 	for _, j := range jobs {
 		if j.outcome.action == complete && j.m.Callback == "" && !j.isAbandoned() && !j.isCancelled() {
 			plain = append(plain, j)
 		} else {
-			w.settleSeparately(j)
+			w.storeOutcomeSeparately(j)
 		}
 	}
 	if len(plain) < 2 || !w.q.saveAll(plain) {
 		for _, j := range plain {
-			w.settleSeparately(j)
+			w.storeOutcomeSeparately(j)
 		}
 		return
 	}
@@ -69,13 +69,13 @@ func (w *worker) settleAll(jobs []*job) {
 	}
 }
 
-// settleSeparately settles a job of a batch in its own goroutine, which repeats requests that fail.
-func (w *worker) settleSeparately(j *job) {
+// storeOutcomeSeparately settles a job of a batch in its own goroutine, which repeats requests that fail.
+func (w *worker) storeOutcomeSeparately(j *job) {
 	w.q.goroutines.Go(func() {
 		if j.isCancelled() && j.outcome.rec.Reason != reasonCancelled {
 			j.persist("record", j.saveProgress) // abandons the job if another instance has stored the cancellation
 		}
-		w.settled <- j.settle(*j.outcome)
+		w.settled <- j.storeOutcome(*j.outcome)
 	})
 }
 

@@ -121,7 +121,7 @@ func TestBatchIsStoredAfterAnError(t *testing.T) {
 func TestBatchKeepsDeadLettersAndCallbacks(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		weir := env.start(0, nil)
-		env.failStore("Fetch", queue.Callbacks, -1) // so that the callbacks stay in the queue
+		env.failStore("Fetch", queue.CallbackLane, -1) // so that the callbacks stay in the queue
 		ids := env.startBacklog(weir, func(i int, m *queue.Message) {
 			switch i % 4 {
 			case 0:

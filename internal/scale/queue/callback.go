@@ -103,7 +103,7 @@ func (c *callbacks) put(ctx context.Context, m *Message, id ID, state *Call, a *
 	if m.Callback == "" {
 		return "", nil
 	}
-	r := &result{
+	r := &callbackResult{
 		call: id, m: m, state: state, ended: state.Ended,
 		status: state.Code, took: time.Duration(state.Seconds * float64(time.Second)),
 	}
@@ -120,10 +120,10 @@ func (c *callbacks) put(ctx context.Context, m *Message, id ID, state *Call, a *
 		r.ended = time.Now()
 	}
 	store := c.q.cfg.Store
-	if _, _, err := store.Put(ctx, Callbacks, r.encodeWithin(store.MaxData()), callbackKey(id)); err != nil {
+	if _, _, err := store.Put(ctx, CallbackLane, r.encodeWithin(store.MaxData()), callbackKey(id)); err != nil {
 		return "", fmt.Errorf("callback of item %d: %w", id.Seq, err)
 	}
-	c.q.wake(Callbacks, true)
+	c.q.wake(CallbackLane, true)
 	cut = r.explainTruncation(c.bodyLimit(m))
 	if cut != "" {
 		c.q.cfg.Log.Warn("callback is incomplete", "call_id", loggedCallID(state.CallID), "function", state.Function, "reason", cut)

@@ -58,9 +58,9 @@ var privateNets = []netip.Prefix{
 
 // IPv6 networks that translate to the IPv4 address in their addresses.
 var (
-	nat64      = netip.MustParsePrefix("64:ff9b::/96")    // RFC 6052: the last four bytes
-	translated = netip.MustParsePrefix("::ffff:0:0:0/96") // RFC 2765: the same
-	sixTo4     = netip.MustParsePrefix("2002::/16")       // RFC 3056: those after the prefix
+	nat64          = netip.MustParsePrefix("64:ff9b::/96")    // RFC 6052: the last four bytes
+	ipv4Translated = netip.MustParsePrefix("::ffff:0:0:0/96") // RFC 2765: the same
+	sixTo4         = netip.MustParsePrefix("2002::/16")       // RFC 3056: those after the prefix
 )
 
 // newAddressGuard parses hosts, addresses and networks.
@@ -120,12 +120,12 @@ func (g *addressGuard) allows(addr netip.Addr) bool {
 func (g *addressGuard) refused(addr netip.Addr) error {
 	for _, r := range refusedNets {
 		if r.net.Contains(addr) {
-			return refusal(addr.String(), r.why)
+			return refusedError(addr.String(), r.why)
 		}
 	}
 	for _, private := range privateNets {
 		if g.denyPrivate && private.Contains(addr) {
-			return refusal(addr.String(), "is private (WEIR_CALLBACK_DENY_PRIVATE)")
+			return refusedError(addr.String(), "is private (WEIR_CALLBACK_DENY_PRIVATE)")
 		}
 	}
 	local, err := g.local()
@@ -135,14 +135,14 @@ func (g *addressGuard) refused(addr netip.Addr) error {
 	for _, a := range local {
 		if n, ok := a.(*net.IPNet); ok {
 			if own, ok := netip.AddrFromSlice(n.IP); ok && own.Unmap() == addr {
-				return refusal(addr.String(), "is an address of this host")
+				return refusedError(addr.String(), "is an address of this host")
 			}
 		}
 	}
 	return nil
 }
 
-func refusal(to, why string) error {
+func refusedError(to, why string) error {
 	return fmt.Errorf("%w: %s %s; to allow it, add it to WEIR_CALLBACK_ALLOW", errRefused, to, why)
 }
 
@@ -153,7 +153,7 @@ func embeddedIPv4(addr netip.Addr) (netip.Addr, bool) {
 	}
 	b := addr.As16()
 	switch {
-	case nat64.Contains(addr), translated.Contains(addr):
+	case nat64.Contains(addr), ipv4Translated.Contains(addr):
 		return netip.AddrFrom4([4]byte(b[12:])), true
 	case sixTo4.Contains(addr):
 		return netip.AddrFrom4([4]byte(b[2:6])), true

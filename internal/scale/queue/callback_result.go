@@ -11,8 +11,8 @@ import (
 	"github.com/weir-run/weir/internal/http/http1"
 )
 
-// result is the result of an ended call, for its callback URL.
-type result struct {
+// callbackResult is the result of an ended call, for its callback URL.
+type callbackResult struct {
 	call  ID
 	m     *Message // the call
 	state *Call
@@ -35,7 +35,7 @@ const (
 )
 
 // request returns the request to the receiver, as it is stored.
-func (r *result) request() *Message {
+func (r *callbackResult) request() *Message {
 	m := &Message{
 		Function: r.m.Function, Method: http.MethodPost, Path: r.m.Callback, Header: r.requestHeader(), Body: r.body,
 		CallID: r.m.CallID, Accepted: r.ended, Nonce: r.call.Nonce, ResultOf: r.call,
@@ -47,7 +47,7 @@ func (r *result) request() *Message {
 	return m
 }
 
-func (r *result) requestHeader() http.Header {
+func (r *callbackResult) requestHeader() http.Header {
 	h := make(http.Header, len(r.header)+12)
 	for name, values := range r.header {
 		if !http1.ValidName(name) || isReservedHeader(name) || strings.HasPrefix(http.CanonicalHeaderKey(name), "X-Weir-") {
@@ -66,23 +66,23 @@ func (r *result) requestHeader() http.Header {
 	h.Set(headerRetry, strconv.Itoa(max(r.state.Attempts-1, 0)))
 	h.Set(headerRetryMax, strconv.Itoa(r.state.MaxAttempts))
 	h.Set(headerState, string(r.state.State))
-	if reason := shorten(r.state.Reason); reason != "" {
+	if reason := truncateReason(r.state.Reason); reason != "" {
 		h.Set(headerReason, reason)
 	}
 	if r.size > int64(len(r.body)) {
-		h.Add(headerCut, "body")
+		h.Add(headerTruncated, "body")
 		h.Set(headerBodySize, strconv.FormatInt(r.size, 10))
 	}
 	if r.headerCut {
-		h.Add(headerCut, "header")
+		h.Add(headerTruncated, "header")
 	}
-	h.Set(headerDepth, strconv.Itoa(depthOf(r.m.Header)+1))
+	h.Set(headerDepth, strconv.Itoa(callbackDepthOf(r.m.Header)+1))
 	return h
 }
 
 // encodeWithin returns the stored request in at most size bytes: it cuts the body, and then leaves
 // the header of the response out. The rest is short.
-func (r *result) encodeWithin(size int) []byte {
+func (r *callbackResult) encodeWithin(size int) []byte {
 	data := r.request().Encode()
 	if over := len(data) - size; over > 0 && len(r.body) > 0 {
 		const note = 64 // for X-Weir-Cut and X-Weir-Body-Size
@@ -114,7 +114,7 @@ func resultHeader(h http.Header) (kept http.Header, cut bool) {
 	if size <= maxResultHeader && lines <= maxResultLines {
 		return kept, false
 	}
-	return http.Header{"Content-Type": {shorten(h.Get("Content-Type"))}}, true
+	return http.Header{"Content-Type": {truncateReason(h.Get("Content-Type"))}}, true
 }
 
 // isReservedHeader reports whether a header of the response must not be passed on: it describes the

@@ -12,8 +12,8 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-func failedResult() *result {
-	return &result{
+func failedResult() *callbackResult {
+	return &callbackResult{
 		call:   ID{Nonce: Nonce{1, 2, 3}, Seq: 77},
 		m:      &Message{Function: function.Ref{Name: "figlet", Namespace: "fn"}, CallID: "trace-1", Callback: "https://receiver.example/hook?x=1"},
 		state:  &Call{State: Failed, Reason: "it answered 418", Attempts: 3, MaxAttempts: 10},
@@ -38,7 +38,7 @@ func TestCallbackRequest(t *testing.T) {
 }
 
 func TestCallbackIsTruncatedToFitTheStore(t *testing.T) {
-	long := func() *result {
+	long := func() *callbackResult {
 		r := failedResult()
 		r.body, r.size = bytes.Repeat([]byte("x"), 10_000), 10_000
 		return r
@@ -51,7 +51,7 @@ func TestCallbackIsTruncatedToFitTheStore(t *testing.T) {
 			t.Errorf("limit %d: got %d bytes, %v", size, len(data), err)
 			continue
 		}
-		if cut := got.Header.Get(headerCut) == "body"; cut != (size < whole) || cut && got.Header.Get(headerBodySize) != "10000" {
+		if cut := got.Header.Get(headerTruncated) == "body"; cut != (size < whole) || cut && got.Header.Get(headerBodySize) != "10000" {
 			t.Errorf("limit %d: got %d bytes of the body, header %v", size, len(got.Body), got.Header)
 		}
 	}

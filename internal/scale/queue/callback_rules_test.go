@@ -227,7 +227,7 @@ func TestCallbackRetrySurvivesKillOfTheStore(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := s.store.Put(context.Background(), queue.Callbacks, item.Data, ""); err != nil {
+		if _, _, err := s.store.Put(context.Background(), queue.CallbackLane, item.Data, ""); err != nil {
 			t.Fatal(err)
 		}
 		if err := s.store.Remove(context.Background(), 1); err != nil {
@@ -297,7 +297,7 @@ func TestUndecodableCallbackBecomesDeadLetter(t *testing.T) {
 		s := newSenderTest(t, queue.CallbackConfig{}, queuetest.Config{}, nil)
 		drain, _ := runSender(s.CallbackSender)
 		defer drain()
-		if _, _, err := s.store.Put(context.Background(), queue.Callbacks, []byte{99, 1, 2}, ""); err != nil {
+		if _, _, err := s.store.Put(context.Background(), queue.CallbackLane, []byte{99, 1, 2}, ""); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)

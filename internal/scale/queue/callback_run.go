@@ -35,8 +35,8 @@ func (c *callbacks) deliver(j *job, rec *record) decision {
 	switch {
 	case j.receiverErr != nil: // it was accepted with other settings, or by another instance
 		return rec.refuse(j.receiverErr.Error())
-	case depthOf(m.Header) > maxCallbackDepth:
-		return rec.refuse(fmt.Sprintf("%d callbacks have led to one another: this chain seems to have no end", depthOf(m.Header)-1))
+	case callbackDepthOf(m.Header) > maxCallbackDepth:
+		return rec.refuse(fmt.Sprintf("%d callbacks have led to one another: this chain seems to have no end", callbackDepthOf(m.Header)-1))
 	case j.receiver.own:
 		return c.submitCall(j, rec)
 	}
@@ -52,7 +52,7 @@ func (c *callbacks) deliver(j *job, rec *record) decision {
 		a.Reason = errorWithoutURL(err)
 	}
 	c.metrics.tries.WithLabelValues(statusClass(status)).Inc()
-	r := decide(rec, a, c.cfg.Retry, conditions{time.Now(), j.expiry(), j.q.random, 0, "the receiver"})
+	r := decide(rec, a, c.cfg.Retry, decisionInput{time.Now(), j.expiry(), j.q.random, 0, "the receiver"})
 	if r.action == retryLater {
 		c.q.cfg.Log.Info("callback will be sent again", "call_id", loggedCallID(rec.CallID), "function", rec.Function,
 			"receiver", j.receiver.key, "code", rec.Code, "reason", rec.Reason, "attempts", rec.Attempts, "wait", r.delay)
@@ -62,13 +62,13 @@ func (c *callbacks) deliver(j *job, rec *record) decision {
 
 // refuse ends a callback that cannot be sent.
 func (r *record) refuse(why string) decision {
-	r.State, r.Reason, r.Next, r.Ended = Failed, withCause(reasonRefused, shorten(why)), time.Time{}, time.Now()
+	r.State, r.Reason, r.Next, r.Ended = Failed, withCause(reasonRefused, truncateReason(why)), time.Time{}, time.Now()
 	return decision{action: complete, rec: r}
 }
 
 // submitCall submits a callback to one of weir's own functions as a call.
 func (c *callbacks) submitCall(j *job, rec *record) decision {
-	m := ownCall(j.m, j.receiver, time.Now())
+	m := callbackAsCall(j.m, j.receiver, time.Now())
 	if m.Callback != "" {
 		if err := c.check(m.Callback); err != nil {
 			rec.Attempts++

@@ -31,10 +31,10 @@ const (
 	// headerState and headerReason have the final state of the call.
 	headerState  = "X-Weir-State"
 	headerReason = "X-Weir-Reason"
-	// headerCut says that the body or the header is incomplete, and headerBodySize has the size of
+	// headerTruncated says that the body or the header is incomplete, and headerBodySize has the size of
 	// the complete body.
-	headerCut      = "X-Weir-Cut"
-	headerBodySize = "X-Weir-Body-Size"
+	headerTruncated = "X-Weir-Cut"
+	headerBodySize  = "X-Weir-Body-Size"
 	// headerDepth counts callbacks that have led to one another.
 	headerDepth = "X-Weir-Callbacks"
 )
@@ -46,11 +46,11 @@ const (
 	maxResponseBody   = 64 << 10
 )
 
-// idleConnections is the maximum number of idle connections to all receivers. idleTime is shorter
+// maxIdleConnections is the maximum number of idle connections to all receivers. idleConnTimeout is shorter
 // than the usual timeout of servers.
 const (
-	idleConnections = 256
-	idleTime        = 30 * time.Second
+	maxIdleConnections = 256
+	idleConnTimeout    = 30 * time.Second
 )
 
 // transport returns a client for HTTP/1.1 that connects only to allowed addresses.
@@ -61,9 +61,9 @@ func (c *callbacks) transport() *http.Transport {
 		TLSNextProto:           map[string]func(string, *tls.Conn) http.RoundTripper{},
 		TLSHandshakeTimeout:    c.cfg.Timeout,
 		MaxResponseHeaderBytes: maxResponseHeader,
-		MaxIdleConns:           idleConnections,
+		MaxIdleConns:           maxIdleConnections,
 		MaxIdleConnsPerHost:    maxPerReceiver,
-		IdleConnTimeout:        idleTime,
+		IdleConnTimeout:        idleConnTimeout,
 		DisableCompression:     true,
 	}
 }
@@ -124,8 +124,8 @@ func (c *callbacks) post(ctx context.Context, to *receiver, m *Message) (int, ht
 	return resp.StatusCode, resp.Header, nil
 }
 
-// depthOf returns how many callbacks have led to a call.
-func depthOf(h http.Header) int {
+// callbackDepthOf returns how many callbacks have led to a call.
+func callbackDepthOf(h http.Header) int {
 	n, err := strconv.ParseUint(h.Get(headerDepth), 10, 31)
 	if err != nil {
 		return 0
@@ -133,8 +133,8 @@ func depthOf(h http.Header) int {
 	return int(n)
 }
 
-// ownCall returns a callback as a call of weir's own function.
-func ownCall(callback *Message, to *receiver, now time.Time) *Message {
+// callbackAsCall returns a callback as a call of weir's own function.
+func callbackAsCall(callback *Message, to *receiver, now time.Time) *Message {
 	m := &Message{
 		Function: to.ref, Method: http.MethodPost, Path: to.path, Host: to.url.Host,
 		Header: callback.Header, Body: callback.Body, CallID: callback.CallID, Accepted: now,
@@ -155,13 +155,13 @@ func errorWithoutURL(err error) string {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return "no answer in time"
 	}
-	return shorten(err.Error())
+	return truncateReason(err.Error())
 }
 
 // maxReason limits the texts of responses and errors in the state of a call.
 const maxReason = 256
 
-func shorten(text string) string {
+func truncateReason(text string) string {
 	text = strings.ToValidUTF8(strings.Map(controlToSpace, text), "�")
 	if len(text) > maxReason {
 		text = strings.ToValidUTF8(text[:maxReason], "") + "…"

@@ -4,7 +4,7 @@ import "fmt"
 
 // explainTruncation says which part of the response an encoded result lacks, and what to do. It is empty if nothing is
 // missing. limit is CallbackConfig.MaxBody.
-func (r *result) explainTruncation(limit int64) string {
+func (r *callbackResult) explainTruncation(limit int64) string {
 	text, kept := "", int64(len(r.body))
 	if kept < r.size {
 		advice := "raise WEIR_CALLBACK_MAX_BODY (at most 8Mi)"

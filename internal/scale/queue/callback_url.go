@@ -59,7 +59,7 @@ func (c *callbacks) check(text string) error {
 		return nil
 	}
 	if host == "localhost" || strings.HasSuffix(host, ".localhost") {
-		return refusal(host, "is loopback")
+		return refusedError(host, "is loopback")
 	}
 	if addr, err := netip.ParseAddr(host); err == nil {
 		return c.guard.check(addr)
@@ -207,14 +207,14 @@ func ownHosts(texts []string) (map[string]bool, error) {
 // resolved when the callback is sent.
 func (q *Queue) CheckCallback(url string) error { return q.callbacks.check(url) }
 
-// CheckAllow validates CallbackConfig.Allow.
-func CheckAllow(allow []string) error {
+// CheckAllowedHosts validates CallbackConfig.Allow.
+func CheckAllowedHosts(allow []string) error {
 	_, err := newAddressGuard(allow)
 	return err
 }
 
-// CheckOwn validates CallbackConfig.Own.
-func CheckOwn(own []string) error {
+// CheckOwnHosts validates CallbackConfig.Own.
+func CheckOwnHosts(own []string) error {
 	_, err := ownHosts(own)
 	return err
 }

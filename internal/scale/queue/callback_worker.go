@@ -54,7 +54,7 @@ func (w *worker) startCallbacks(now time.Time) {
 	for _, j := range w.prefetched {
 		key := j.receiver.key
 		switch {
-		case running[key] < maxPerReceiver && len(w.running) < maxCallbacks && w.settling < maxSettling:
+		case running[key] < maxPerReceiver && len(w.running) < maxCallbacks && w.settling < maxPendingOutcomes:
 			running[key]++
 			j.started = now
 			w.launch(nil, j)

@@ -148,7 +148,7 @@ func (x *callIDIndex) addRecords(ctx context.Context, s *indexState) error {
 // callIDOf returns the ID and the X-Call-Id of an item, or "" if it is not a call.
 func callIDOf(it Item) (ID, string) {
 	m, err := decodeItem(it)
-	if err != nil || it.Lane == Callbacks {
+	if err != nil || it.Lane == CallbackLane {
 		return ID{}, ""
 	}
 	id := ID{m.Nonce, it.Seq}

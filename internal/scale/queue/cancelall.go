@@ -13,8 +13,8 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// Extent describes what a function has in the store at one moment. Later calls and dead letters have higher numbers.
-type Extent struct {
+// BacklogSnapshot describes what a function has in the store at one moment. Later calls and dead letters have higher numbers.
+type BacklogSnapshot struct {
 	// Calls counts those that have not ended.
 	Calls          int    `json:"calls"`
 	LastCall       uint64 `json:"lastCall"`
@@ -22,23 +22,23 @@ type Extent struct {
 	LastDeadLetter uint64 `json:"lastDeadLetter"`
 }
 
-// Extent returns the limits for CancelAll and DropAll, and about how many they would affect.
-func (q *Queue) Extent(ctx context.Context, ref function.Ref) (e Extent, err error) {
-	e.LastCall, e.LastDeadLetter, err = q.cfg.Store.LastNumbers(ctx)
+// BacklogSnapshot returns the limits for CancelAll and DeleteDeadLetters, and about how many they would affect.
+func (q *Queue) BacklogSnapshot(ctx context.Context, ref function.Ref) (e BacklogSnapshot, err error) {
+	e.LastCall, e.LastDeadLetter, err = q.cfg.Store.LastSequences(ctx)
 	if err != nil {
-		return Extent{}, err
+		return BacklogSnapshot{}, err
 	}
 	backlogs, err := q.cfg.Store.Backlogs(ctx)
 	if err != nil {
-		return Extent{}, err
+		return BacklogSnapshot{}, err
 	}
 	dead, err := q.cfg.Store.CountDeadLetters(ctx)
 	e.Calls, e.DeadLetters = backlogs[LaneOf(ref)].Items, dead[LaneOf(ref)]
 	return e, err
 }
 
-// DropAll deletes the dead letters of a function with numbers up to through, and returns how many.
-func (q *Queue) DropAll(ctx context.Context, ref function.Ref, through uint64) (int, error) {
+// DeleteDeadLetters deletes the dead letters of a function with numbers up to through, and returns how many.
+func (q *Queue) DeleteDeadLetters(ctx context.Context, ref function.Ref, through uint64) (int, error) {
 	return q.cfg.Store.DeleteDeadLetters(ctx, LaneOf(ref), through)
 }
 
@@ -52,13 +52,13 @@ type CanceledPage struct {
 }
 
 const (
-	// cancelPageTime is how long one CancelAll goes on, well within the timeouts of clients and proxies.
-	cancelPageTime = 2 * time.Second
+	// cancelPageTimeout is how long one CancelAll goes on, well within the timeouts of clients and proxies.
+	cancelPageTimeout = 2 * time.Second
 	// A group of calls is read, and then canceled, by cancelWorkers goroutines. Each reads cancelStride numbers.
 	cancelWorkers = 32
 	cancelStride  = 32
-	// Calls above largeCall bytes are read by one goroutine, because each keeps a block of the store in memory.
-	largeCall = 16 << 10
+	// Calls above largeCallSize bytes are read by one goroutine, because each keeps a block of the store in memory.
+	largeCallSize = 16 << 10
 	// cancelFetchPause is how long no calls of a lane are fetched after a group. It bridges the time until the next page,
 	// and ends by itself if the client has left.
 	cancelFetchPause = 3 * time.Second
@@ -69,13 +69,13 @@ const (
 // do not start while older ones are being canceled. After an error, the page can be repeated.
 func (q *Queue) CancelAll(ctx context.Context, ref function.Ref, after, through uint64) (page CanceledPage, err error) {
 	lane := LaneOf(ref)
-	for start := time.Now(); time.Since(start) < cancelPageTime; {
+	for start := time.Now(); time.Since(start) < cancelPageTimeout; {
 		group, err := q.readGroup(ctx, lane, after, through)
 		if err != nil {
 			return page, err
 		}
-		mark := cancelMark{Lane: lane, After: after, Through: group.last, Hold: !group.isLast}
-		q.broadcastMark(mark)
+		mark := cancelRange{Lane: lane, After: after, Through: group.last, Hold: !group.isLast}
+		q.broadcastCancelRange(mark)
 		n, err := q.cancelGroup(ctx, ref, group)
 		page.Canceled, page.Unreadable = page.Canceled+n, page.Unreadable+group.unreadable
 		if err != nil || !mark.Hold {
@@ -89,15 +89,15 @@ func (q *Queue) CancelAll(ctx context.Context, ref function.Ref, after, through 
 
 // callGroup has all calls of a lane in a range of numbers. last is the highest number that was read.
 type callGroup struct {
-	calls      []groupedCall // oldest first
+	calls      []callWithRecord // oldest first
 	unreadable int
 	last       uint64
 	// isLast is true if no further group follows.
 	isLast bool
 }
 
-// groupedCall is a call with its record as a queued one.
-type groupedCall struct {
+// callWithRecord is a call with its record as a queued one.
+type callWithRecord struct {
 	id  ID
 	rec *record
 }
@@ -111,7 +111,7 @@ func (q *Queue) readGroup(ctx context.Context, lane Lane, after, through uint64)
 		return callGroup{}, err
 	}
 	parts, errs := make([]callGroup, cancelWorkers), make([]error, cancelWorkers)
-	if len(first.Data) > largeCall {
+	if len(first.Data) > largeCallSize {
 		parts = parts[:1]
 	}
 	end := first.Seq - 1
@@ -141,7 +141,7 @@ func (q *Queue) readRange(ctx context.Context, lane Lane, after, through uint64)
 		after, g.last = it.Seq, it.Seq
 		if m, err := decodeItem(it); err == nil {
 			id := ID{m.Nonce, it.Seq}
-			g.calls = append(g.calls, groupedCall{id, newRecord(id, m)})
+			g.calls = append(g.calls, callWithRecord{id, newRecord(id, m)})
 		} else {
 			g.unreadable++
 		}
@@ -158,8 +158,8 @@ func (q *Queue) cancelGroup(ctx context.Context, ref function.Ref, g callGroup) 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
 	defer cancel()
 	var count atomic.Int64
-	err := eachCall(g.calls, func(c groupedCall) error {
-		call, err := q.cancelAnnounced(ctx, ref, c.id, c.rec)
+	err := eachCall(g.calls, func(c callWithRecord) error {
+		call, err := q.cancelMarked(ctx, ref, c.id, c.rec)
 		if err == nil && call.Reason == reasonCancelled {
 			count.Add(1)
 		}
@@ -173,13 +173,13 @@ func (q *Queue) cancelGroup(ctx context.Context, ref function.Ref, g callGroup) 
 		removed, err = q.cfg.Store.RemoveOldest(ctx, LaneOf(ref), g.calls[0].id.Seq, g.calls[len(g.calls)-1].id.Seq)
 	}
 	if err == nil && !removed {
-		err = eachCall(g.calls, func(c groupedCall) error { return q.removeEnded(ctx, c.id) })
+		err = eachCall(g.calls, func(c callWithRecord) error { return q.removeEnded(ctx, c.id) })
 	}
 	return int(count.Load()), err
 }
 
 // eachCall calls do in cancelWorkers goroutines, and returns one of its errors.
-func eachCall(calls []groupedCall, do func(groupedCall) error) error {
+func eachCall(calls []callWithRecord, do func(callWithRecord) error) error {
 	var workers sync.WaitGroup
 	errs := make([]error, cancelWorkers)
 	for w := range errs {
@@ -193,8 +193,8 @@ func eachCall(calls []groupedCall, do func(groupedCall) error) error {
 	return cmp.Or(errs...)
 }
 
-// cancelAnnounced stores the last record of a call that cannot start any more, and returns how it has ended.
-func (q *Queue) cancelAnnounced(ctx context.Context, ref function.Ref, id ID, rec *record) (Call, error) {
+// cancelMarked stores the last record of a call that cannot start any more, and returns how it has ended.
+func (q *Queue) cancelMarked(ctx context.Context, ref function.Ref, id ID, rec *record) (Call, error) {
 	if j := q.job(id); j != nil {
 		select {
 		case <-j.done:
@@ -211,7 +211,7 @@ func (q *Queue) cancelAnnounced(ctx context.Context, ref function.Ref, id ID, re
 	done := rec.asCancelled()
 	err := q.cfg.Store.SaveUnless(ctx, id, done.encode(), q.cfg.ResultTTL, func(data []byte) bool {
 		stored, unreadable = decodeRecord(data)
-		return unreadable == nil || errors.Is(unreadable, ErrNewer)
+		return unreadable == nil || errors.Is(unreadable, ErrNewerFormat)
 	})
 	if errors.Is(err, ErrEnded) {
 		switch {
@@ -238,9 +238,9 @@ func (q *Queue) removeEnded(ctx context.Context, id ID) error {
 	return nil
 }
 
-// cancelMark says that the calls of a lane with numbers above After and up to Through are canceled. One notification
+// cancelRange says that the calls of a lane with numbers above After and up to Through are canceled. One notification
 // for each call would overflow the buffers of the other instances.
-type cancelMark struct {
+type cancelRange struct {
 	Lane    Lane   `json:"lane"`
 	After   uint64 `json:"after"`
 	Through uint64 `json:"through"`
@@ -249,28 +249,28 @@ type cancelMark struct {
 	at   time.Time
 }
 
-func (m cancelMark) covers(seq uint64) bool { return seq > m.After && seq <= m.Through }
+func (m cancelRange) covers(seq uint64) bool { return seq > m.After && seq <= m.Through }
 
-// broadcastMark applies a mark in all instances.
-func (q *Queue) broadcastMark(m cancelMark) {
-	q.applyMark(m)
-	if _, instances := q.share(); instances > 1 {
+// broadcastCancelRange applies a mark in all instances.
+func (q *Queue) broadcastCancelRange(m cancelRange) {
+	q.applyCancelRange(m)
+	if _, instances := q.instanceRank(); instances > 1 {
 		text, _ := json.Marshal(m) // it has only numbers and texts
 		// If it is lost, the other instances find the records, as after Cancel.
 		_ = q.cfg.Store.Notify(append([]byte{notifyCancelAll}, text...))
 	}
 }
 
-// receiveMark takes the mark of any instance.
-func (q *Queue) receiveMark(text string) {
-	var m cancelMark
+// receiveCancelRange takes the mark of any instance.
+func (q *Queue) receiveCancelRange(text string) {
+	var m cancelRange
 	if json.Unmarshal([]byte(text), &m) == nil {
-		q.applyMark(m)
+		q.applyCancelRange(m)
 	}
 }
 
-// applyMark stops the jobs of a mark, and remembers it for calls that the store is delivering.
-func (q *Queue) applyMark(m cancelMark) {
+// applyCancelRange stops the jobs of a mark, and remembers it for calls that the store is delivering.
+func (q *Queue) applyCancelRange(m cancelRange) {
 	var stopped []*job
 	m.at = time.Now()
 	q.mu.Lock()

@@ -38,7 +38,7 @@ func TestCancelAllStopsAllInstances(t *testing.T) {
 			ids = append(ids, a.submit(fn, nil))
 		}
 		time.Sleep(5 * time.Second)
-		extent, err := b.Extent(ctx, fn)
+		extent, err := b.BacklogSnapshot(ctx, fn)
 		if err != nil || extent.Calls != len(ids) {
 			t.Fatal(extent, err)
 		}
@@ -86,7 +86,7 @@ func TestCancelAllLeavesCallsOfANewerVersion(t *testing.T) {
 	runTest(t, queuetest.Config{}, func(env *testEnv) {
 		weir := env.start(0, nil)
 		weir.submit(fn, nil)
-		if _, _, err := weir.store.Put(ctx, queue.LaneOf(fn), []byte{queue.Format + 1}, ""); err != nil {
+		if _, _, err := weir.store.Put(ctx, queue.LaneOf(fn), []byte{queue.FormatVersion + 1}, ""); err != nil {
 			t.Fatal(err)
 		}
 		for range 2000 {

@@ -41,11 +41,11 @@ type Config struct {
 
 // Defaults of Config.
 const (
-	DefaultMaxAge     = 24 * time.Hour
-	DefaultMaxRun     = 12 * time.Hour
-	DefaultResultTTL  = time.Hour
-	DefaultResultSize = 64 << 10
-	DefaultWindow     = time.Hour
+	DefaultMaxAge          = 24 * time.Hour
+	DefaultMaxRunTime      = 12 * time.Hour
+	DefaultResultTTL       = time.Hour
+	DefaultResultSize      = 64 << 10
+	DefaultDuplicateWindow = time.Hour
 )
 
 const (
@@ -68,7 +68,7 @@ type Queue struct {
 	callbacks *callbacks
 	secret    atomic.Pointer[[32]byte] // of the store
 	callIDs   *callIDIndex
-	overview  overview
+	overview  clusterActivity
 
 	// fetchCtx ends when no more calls may be fetched.
 	fetchCtx    context.Context
@@ -84,7 +84,7 @@ type Queue struct {
 	running bool // Run was called
 	workers map[Lane]*worker
 	jobs    map[ID]*job
-	pacers  map[function.Ref]*pacer
+	pacers  map[function.Ref]*retryPacer
 	// ended is signaled when a worker or a job has ended.
 	ended *sync.Cond
 	// ready is the last known number of calls that are ready in the store.
@@ -93,7 +93,7 @@ type Queue struct {
 	// cancelled has the IDs of canceled calls that the store may be delivering.
 	cancelled map[ID]time.Time
 	// marks has the same for CancelAll.
-	marks map[Lane]cancelMark
+	marks map[Lane]cancelRange
 	// sweepAt is when the oldest call of a lane may have expired.
 	sweepAt  map[Lane]time.Time
 	sweeping map[Lane]bool
@@ -110,15 +110,15 @@ func New(cfg Config) (*Queue, error) {
 		cfg.Share = func() (int, int) { return 0, 1 }
 	}
 	cfg.MaxAge = cmp.Or(max(0, cfg.MaxAge), DefaultMaxAge)
-	cfg.MaxRun = cmp.Or(max(0, cfg.MaxRun), DefaultMaxRun)
+	cfg.MaxRun = cmp.Or(max(0, cfg.MaxRun), DefaultMaxRunTime)
 	cfg.ResultTTL = cmp.Or(max(0, cfg.ResultTTL), DefaultResultTTL)
 	cfg.ResultSize = max(0, cmp.Or(cfg.ResultSize, DefaultResultSize))
-	cfg.Window = cmp.Or(max(0, cfg.Window), DefaultWindow)
+	cfg.Window = cmp.Or(max(0, cfg.Window), DefaultDuplicateWindow)
 	q := &Queue{
 		cfg: cfg, random: rand.Float64, callIDs: newCallIDIndex(cfg.Store),
 		workers: map[Lane]*worker{}, jobs: map[ID]*job{}, ready: map[Lane]int{}, notifiedAt: map[Lane]time.Time{},
-		cancelled: map[ID]time.Time{}, marks: map[Lane]cancelMark{}, sweepAt: map[Lane]time.Time{}, sweeping: map[Lane]bool{}, pacers: map[function.Ref]*pacer{},
-		overview: overview{instance: rand.Uint64(), others: map[uint64]report{}, retries: map[Lane]Retries{}, progress: map[Lane]Progress{}, rates: map[Lane]*completionRate{}},
+		cancelled: map[ID]time.Time{}, marks: map[Lane]cancelRange{}, sweepAt: map[Lane]time.Time{}, sweeping: map[Lane]bool{}, pacers: map[function.Ref]*retryPacer{},
+		overview: clusterActivity{instance: rand.Uint64(), others: map[uint64]activityReport{}, retries: map[Lane]Retries{}, progress: map[Lane]Progress{}, rates: map[Lane]*completionRate{}},
 	}
 	q.ended = sync.NewCond(&q.mu)
 	q.fetchCtx, q.cancelFetch = context.WithCancel(context.Background())
@@ -133,22 +133,22 @@ func New(cfg Config) (*Queue, error) {
 	return q, nil
 }
 
-// share returns valid values of Config.Share.
-func (q *Queue) share() (rank, instances int) {
+// instanceRank returns valid values of Config.Share.
+func (q *Queue) instanceRank() (rank, instances int) {
 	rank, instances = q.cfg.Share()
 	instances = max(1, instances)
 	return min(max(0, rank), instances-1), instances
 }
 
 // pacerOf returns the pacer of a function. It outlives the worker, because it knows that the function has worked.
-func (q *Queue) pacerOf(ref function.Ref) *pacer {
+func (q *Queue) pacerOf(ref function.Ref) *retryPacer {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.pacers[ref] == nil {
-		q.pacers[ref] = &pacer{log: q.cfg.Log.With("function", ref.String())}
+		q.pacers[ref] = &retryPacer{log: q.cfg.Log.With("function", ref.String())}
 	}
 	return q.pacers[ref]
 }
 
-// openRecordTime is how long the record of a call without an outcome is stored: longer than a call can last.
-func (q *Queue) openRecordTime() time.Duration { return q.cfg.MaxAge + q.cfg.MaxRun + time.Hour }
+// pendingRecordTTL is how long the record of a call without an outcome is stored: longer than a call can last.
+func (q *Queue) pendingRecordTTL() time.Duration { return q.cfg.MaxAge + q.cfg.MaxRun + time.Hour }

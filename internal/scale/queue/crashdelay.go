@@ -13,10 +13,10 @@ import (
 // all its attempts, because the calls that only ran beside a crash look the same.
 
 const (
-	// crashFactor multiplies the wait with each crash, up to maxCrashWait. With the default weir/retry-min-wait, a call causes
+	// crashBackoffFactor multiplies the wait with each crash, up to maxCrashWait. With the default weir/retry-min-wait, a call causes
 	// four crashes before it waits for longer than the ten minutes after which Kubernetes forgets them.
-	crashFactor  = 6
-	maxCrashWait = 30 * time.Minute
+	crashBackoffFactor = 6
+	maxCrashWait       = 30 * time.Minute
 )
 
 // reasonCrash is added to the reason of a call.
@@ -30,12 +30,12 @@ func (a *Response) crashed() bool {
 // waitAfterCrashOrHang returns the least wait after the last attempt of rec, which has had the response a.
 func waitAfterCrashOrHang(rec *record, a *Response, rules *function.Retry, random func() float64) time.Duration {
 	// The attempt keeps its slot for that long. If the call hangs each time, it uses a falling share of one slot.
-	if held, _ := time.ParseDuration(a.Header.Get(contract.HeaderHeld)); held > 0 {
+	if held, _ := time.ParseDuration(a.Header.Get(contract.HeaderSlotHeld)); held > 0 {
 		return max(held, min(min(held, maxRetryAfter)*time.Duration(rec.Attempts), maxRetryAfter))
 	}
 	if !a.crashed() || rec.Crashes < 2 || rules.MaxWaitSet {
 		return 0
 	}
-	wait := time.Duration(min(float64(rules.MinWait)*math.Pow(crashFactor, float64(min(rec.Crashes-1, 32))), float64(maxCrashWait)))
+	wait := time.Duration(min(float64(rules.MinWait)*math.Pow(crashBackoffFactor, float64(min(rec.Crashes-1, 32))), float64(maxCrashWait)))
 	return wait - fraction(wait/2, random()) // so that the calls of one crash do not meet again
 }

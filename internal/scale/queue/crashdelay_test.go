@@ -16,7 +16,7 @@ func TestCallThatHarmsItsReplicaIsRetriedLater(t *testing.T) {
 	lost := queue.Response{Began: true, Status: 502, Reason: "connection_lost"}
 	interrupted := queue.Response{Status: 502, Header: http.Header{contract.HeaderInterrupted: {contract.RejectHandler}}}
 	held := func(d string) queue.Response {
-		return queue.Response{Status: 504, Header: http.Header{contract.HeaderHeld: {d}}}
+		return queue.Response{Status: 504, Header: http.Header{contract.HeaderSlotHeld: {d}}}
 	}
 	crashWaits := [][2]time.Duration{{0, 10 * second}, {30 * second, minute}, {3 * minute, 6 * minute}, {15 * minute, 30 * minute}, {15 * minute, 30 * minute}}
 	usualWaits := [][2]time.Duration{{0, 10 * second}, {0, 20 * second}, {0, 40 * second}, {0, 80 * second}}

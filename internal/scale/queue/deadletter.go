@@ -35,16 +35,16 @@ type DeadLetter struct {
 // ErrUndecodable: a dead letter cannot be sent again, because its content is not a call.
 var ErrUndecodable = errors.New("the dead letter cannot be read as a call")
 
-func encodeLetter(rec *record, message []byte) []byte {
+func encodeDeadLetter(rec *record, message []byte) []byte {
 	return append(append(rec.encode(), '\n'), message...)
 }
 
-func decodeLetter(data []byte) (*record, []byte, error) {
+func splitDeadLetter(data []byte) (*record, []byte, error) {
 	head, message, ok := bytes.Cut(data, []byte{'\n'})
 	if version := binaryVersion(data); version > 1 {
-		return nil, nil, newerError("dead letter", version)
+		return nil, nil, newerFormatError("dead letter", version)
 	} else if version == 1 {
-		head, message, ok = cutLetter1(data)
+		head, message, ok = splitDeadLetterV1(data)
 	}
 	if !ok {
 		return nil, nil, errors.New("dead letter: the data is incomplete")
@@ -58,14 +58,14 @@ func decodeLetter(data []byte) (*record, []byte, error) {
 func (j *job) addDeadLetter(rec *record) bool {
 	message := j.currentDelivery().Item().Data
 	kept := *rec
-	letter := encodeLetter(&kept, message)
+	letter := encodeDeadLetter(&kept, message)
 	if most := j.q.cfg.Store.MaxData(); len(letter) > most {
 		if kept.Result != nil {
 			kept.Result = &Result{ContentType: kept.Result.ContentType, Size: kept.Result.Size}
-			letter = encodeLetter(&kept, message)
+			letter = encodeDeadLetter(&kept, message)
 		}
 		if over := len(letter) - most; over > 0 {
-			letter = encodeLetter(&kept, message[:max(0, len(message)-over)])
+			letter = encodeDeadLetter(&kept, message[:max(0, len(message)-over)])
 		}
 	}
 	return j.persist("dead letter", func(ctx context.Context) error {
@@ -107,9 +107,9 @@ func (q *Queue) DeadLetter(ctx context.Context, id ID) (DeadLetter, error) {
 }
 
 // decodeDeadLetter decodes a stored dead letter. m is nil if its message cannot be read.
-func decodeDeadLetter(letter *StoredLetter) (d DeadLetter, m *Message) {
+func decodeDeadLetter(letter *StoredDeadLetter) (d DeadLetter, m *Message) {
 	d.Number, d.Place = letter.Seq, letter.Seq
-	rec, data, err := decodeLetter(letter.Data)
+	rec, data, err := splitDeadLetter(letter.Data)
 	if err != nil {
 		ref, _ := RefOf(letter.Lane)
 		d.Call = Call{ID: letter.ID.String(), Function: ref.String(), State: Dead, Reason: withCause(reasonUndecodable, err.Error())}
@@ -163,7 +163,7 @@ func (q *Queue) Resend(ctx context.Context, id ID) (ID, error) {
 	return fresh, nil
 }
 
-// Drop deletes a dead letter.
-func (q *Queue) Drop(ctx context.Context, id ID) error {
+// DeleteDeadLetter deletes a dead letter.
+func (q *Queue) DeleteDeadLetter(ctx context.Context, id ID) error {
 	return q.cfg.Store.DeleteDeadLetter(ctx, id)
 }

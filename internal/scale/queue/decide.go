@@ -44,7 +44,7 @@ const (
 type decision struct {
 	action action
 	delay  time.Duration
-	stage  stage // of hold
+	stage  retryStage // of hold
 	rec    *record
 	// response is the last one, or nil.
 	response *Response
@@ -54,7 +54,7 @@ func (j *job) cancelledDecision() decision {
 	return decision{action: complete, rec: j.record().asCancelled()}
 }
 
-func (j *job) expired() decision {
+func (j *job) expiredDecision() decision {
 	rec := *j.record()
 	rec.State, rec.Next, rec.Ended = Dead, time.Time{}, time.Now()
 	rec.Reason = withCause(reasonExpired, rec.Reason)
@@ -69,8 +69,8 @@ func withCause(reason, why string) string {
 	return reason + ": " + why
 }
 
-func (j *job) undecodable(err error) decision {
-	if errors.Is(err, ErrNewer) {
+func (j *job) undecodableDecision(err error) decision {
+	if errors.Is(err, ErrNewerFormat) {
 		return j.leaveToNewerInstance(err)
 	}
 	rec := *j.record()
@@ -92,12 +92,12 @@ func (j *job) decide(e *fleet.Entry, a Response, cut error, cancelled bool) deci
 			a.Status, a.Reason = http.StatusGatewayTimeout, fmt.Sprintf("it ran for longer than %v (WEIR_ASYNC_MAX_TIME)", j.q.cfg.MaxRun)
 		case j.q.runCtx.Err() != nil:
 			// weir is stopping. An interrupted call was no attempt.
-			rec.State, rec.Started = rec.waiting(), time.Time{}
+			rec.State, rec.Started = rec.waitingState(), time.Time{}
 			return decision{action: retryLater, rec: &rec}
 		}
 	}
 	rules := &e.Function().Spec.Retry
-	r := decide(&rec, a, *rules, conditions{now, j.expiry(), j.q.random, int(j.worker.refusedCount.Load()), "the function"})
+	r := decide(&rec, a, *rules, decisionInput{now, j.expiry(), j.q.random, int(j.worker.refusedCount.Load()), "the function"})
 	if cancelled && r.action == retryLater {
 		j.setRecord(r.rec)
 		return j.cancelledDecision()
@@ -118,17 +118,17 @@ func (j *job) decide(e *fleet.Entry, a Response, cut error, cancelled bool) deci
 // lastAttemptMargin is how long before its expiry a call is delivered that would have to wait for longer.
 const lastAttemptMargin = time.Minute
 
-// waiting returns the state of a call that has not ended and is not running.
-func (r *record) waiting() State {
+// waitingState returns the state of a call that has not ended and is not running.
+func (r *record) waitingState() State {
 	if r.Attempts > 0 {
 		return Retrying
 	}
 	return Queued
 }
 
-// conditions has the input of a decision. expiry is until when the call may wait. random returns values in
+// decisionInput has the input of a decision. expiry is until when the call may wait. random returns values in
 // [0,1). refusals is the number of consecutive refusals of the function's calls.
-type conditions struct {
+type decisionInput struct {
 	now, expiry time.Time
 	random      func() float64
 	refusals    int
@@ -136,13 +136,13 @@ type conditions struct {
 }
 
 // decide returns what happens to a call after a response. It changes rec.
-func decide(rec *record, a Response, rules function.Retry, at conditions) decision {
+func decide(rec *record, a Response, rules function.Retry, at decisionInput) decision {
 	if !a.Began {
-		rec.State = rec.waiting()
+		rec.State = rec.waitingState()
 		rec.Refusals++
-		rec.Reason = refusalOf(a)
+		rec.Reason = rejectionReasonOf(a)
 		// The call is delivered again at its expiry, and becomes a dead letter.
-		delay := min(refusalWait(max(rec.Refusals, at.refusals), at.random), max(0, at.expiry.Sub(at.now)))
+		delay := min(rejectionBackoff(max(rec.Refusals, at.refusals), at.random), max(0, at.expiry.Sub(at.now)))
 		rec.Next = at.now.Add(delay)
 		return decision{action: retryLater, delay: delay, rec: rec}
 	}
@@ -154,8 +154,8 @@ func decide(rec *record, a Response, rules function.Retry, at conditions) decisi
 	why := fmt.Sprintf("%s answered %d", at.responder, a.Status)
 	if a.Reason != "" {
 		why = gatewayErrorReason(a)
-	} else if limit := a.Header.Get(contract.HeaderExceeded); limit != "" {
-		why = shorten(withCause(why, limit))
+	} else if limit := a.Header.Get(contract.HeaderTimeoutExceeded); limit != "" {
+		why = truncateReason(withCause(why, limit))
 	}
 	r := decision{action: complete, rec: rec, response: &a}
 	switch {
@@ -186,8 +186,8 @@ func (r decision) dead(reason string) decision {
 	return r
 }
 
-// refusalOf returns the reason why no handler has started a call.
-func refusalOf(a Response) string {
+// rejectionReasonOf returns the reason why no handler has started a call.
+func rejectionReasonOf(a Response) string {
 	if a.Reason != "" {
 		return gatewayErrorReason(a)
 	}
@@ -197,13 +197,13 @@ func refusalOf(a Response) string {
 // gatewayErrorReason returns the reason and the text of weir's own response.
 func gatewayErrorReason(a Response) string {
 	said := string(a.Body[:min(len(a.Body), maxReason)])
-	return shorten(withCause(a.Reason, strings.TrimSpace(said)))
+	return truncateReason(withCause(a.Reason, strings.TrimSpace(said)))
 }
 
-// refusalRetry has the waits of calls that no handler has started. Half of the wait is random, so that they
+// rejectionRetry has the waits of calls that no handler has started. Half of the wait is random, so that they
 // are not all delivered at once.
-var refusalRetry = function.Retry{MinWait: time.Second, MaxWait: 30 * time.Second, Jitter: function.EqualJitter}
+var rejectionRetry = function.Retry{MinWait: time.Second, MaxWait: 30 * time.Second, Jitter: function.EqualJitter}
 
-func refusalWait(n int, random func() float64) time.Duration {
-	return backOff(&refusalRetry, n, random)
+func rejectionBackoff(n int, random func() float64) time.Duration {
+	return backOff(&rejectionRetry, n, random)
 }

@@ -21,7 +21,7 @@ const (
 // deliver calls that are running.
 func (q *Queue) sweepIfDue(lane Lane, ref function.Ref) {
 	now := time.Now()
-	if rank, instances := q.share(); fleet.Share(1, rank, instances, ref.String()) == 0 {
+	if rank, instances := q.instanceRank(); fleet.InstanceQuota(1, rank, instances, ref.String()) == 0 {
 		return
 	}
 	q.mu.Lock()
@@ -75,12 +75,12 @@ func (q *Queue) sweepOnce(lane Lane) (expired bool) {
 		case j == nil:
 			continue
 		case unreadable != nil:
-			r = j.undecodable(unreadable)
+			r = j.undecodableDecision(unreadable)
 		default:
 			r = j.decideWithoutRun()
 		}
 		expired = expired || r.action == deadLetter
-		j.settle(r)
+		j.storeOutcome(r)
 	}
 	return expired
 }

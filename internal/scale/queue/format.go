@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// Format is the version of the stored formats that this weir writes; it reads all earlier ones. A new
+// FormatVersion is the version of the stored formats that this weir writes; it reads all earlier ones. A new
 // version needs a reader for this one, and a fixture in cmd/weir/testdata/stores.
 //
 // The Store keeps the version next to each item, because released versions of weir reject a message with
 // a line that they do not know, and still run during a rolling update.
-const Format = 2
+const FormatVersion = 2
 
-// ErrNewer: the data has a format that this weir does not know. It is not changed or removed.
-var ErrNewer = errors.New("a newer version of weir has stored it")
+// ErrNewerFormat: the data has a format that this weir does not know. It is not changed or removed.
+var ErrNewerFormat = errors.New("a newer version of weir has stored it")
 
 const (
 	// newerFormatDelay is the delay of an item that only a newer instance can process.
@@ -26,12 +26,12 @@ const (
 // decodeItem returns the call or callback of an item in any format up to Format.
 func decodeItem(it Item) (m *Message, err error) {
 	switch version := binaryVersion(it.Data); {
-	case it.Format > Format || version > 1:
-		return nil, newerError("message", max(it.Format, version))
-	case version == 1 && it.Lane == Callbacks:
-		m, err = decodeCallback1(it.Data)
+	case it.Format > FormatVersion || version > 1:
+		return nil, newerFormatError("message", max(it.Format, version))
+	case version == 1 && it.Lane == CallbackLane:
+		m, err = decodeCallbackV1(it.Data)
 	case version == 1:
-		m, err = decodeCall1(it.Data, it.Seq)
+		m, err = decodeCallV1(it.Data, it.Seq)
 	default:
 		m, err = Decode(it.Data)
 	}
@@ -54,14 +54,14 @@ func binaryVersion(data []byte) int {
 	return int(data[0])
 }
 
-func newerError(what string, version int) error {
-	return fmt.Errorf("%s: version %d: %w", what, version, ErrNewer)
+func newerFormatError(what string, version int) error {
+	return fmt.Errorf("%s: version %d: %w", what, version, ErrNewerFormat)
 }
 
 // encodeCall returns a call in a format that all instances with this store can read.
 func (q *Queue) encodeCall(m *Message) []byte {
-	if q.cfg.Store.SharedFormat() == 1 && m.lane() != Callbacks {
-		return encodeCall1(m)
+	if q.cfg.Store.SharedFormat() == 1 && m.lane() != CallbackLane {
+		return encodeCallV1(m)
 	}
 	return m.Encode()
 }

@@ -19,30 +19,30 @@ import (
 
 // Flags of a call.
 const (
-	flagKeyed1 = 1 << iota
-	flagResent1
+	flagKeyedV1 = 1 << iota
+	flagResentV1
 )
 
-// decodeCall1 reads the call with a sequence number. It has
+// decodeCallV1 reads the call with a sequence number. It has
 //
 //	the lengths of head and body
 //	head: namespace, name, method, path, host, call ID, callback URL;
 //	      the time in seconds and nanoseconds; the nonce; flags; the ID of a resent call;
 //	      the number of header names, and each name with the number of its values and the values
 //	body
-func decodeCall1(data []byte, seq uint64) (*Message, error) {
-	r := reader1{rest: data[1:]}
+func decodeCallV1(data []byte, seq uint64) (*Message, error) {
+	r := readerV1{rest: data[1:]}
 	headSize, bodySize := r.number(), r.number()
-	head := reader1{rest: r.bytes(headSize)}
+	head := readerV1{rest: r.bytes(headSize)}
 	m := &Message{Header: http.Header{}, Body: r.bytes(bodySize)}
-	for _, text := range m.texts1() {
+	for _, text := range m.stringFieldsV1() {
 		*text = head.text()
 	}
 	m.Accepted = time.Unix(head.signed(), int64(head.number())).UTC()
 	m.Nonce = head.nonce()
 	flags := head.number()
-	m.Keyed = flags&flagKeyed1 != 0
-	if flags&flagResent1 != 0 {
+	m.Keyed = flags&flagKeyedV1 != 0
+	if flags&flagResentV1 != 0 {
 		m.Resent = head.id()
 	}
 	for range head.count() {
@@ -51,7 +51,7 @@ func decodeCall1(data []byte, seq uint64) (*Message, error) {
 			m.Header[name] = append(m.Header[name], head.text())
 		}
 	}
-	if err := check1(m, &r, &head); err != nil {
+	if err := checkDecodedV1(m, &r, &head); err != nil {
 		return nil, fmt.Errorf("call in format 1: %w", err)
 	}
 	if m.CallID == "" { // its client got the ID as X-Call-Id, and expects it in the callback
@@ -62,21 +62,21 @@ func decodeCall1(data []byte, seq uint64) (*Message, error) {
 	return m, nil
 }
 
-// texts1 returns the texts of a call in their stored order.
-func (m *Message) texts1() []*string {
+// stringFieldsV1 returns the texts of a call in their stored order.
+func (m *Message) stringFieldsV1() []*string {
 	return []*string{&m.Function.Namespace, &m.Function.Name, &m.Method, &m.Path, &m.Host, &m.CallID, &m.Callback}
 }
 
-// decodeCallback1 returns the request for a stored result. It has
+// decodeCallbackV1 returns the request for a stored result. It has
 //
 //	the ID of the call; call ID, name, namespace, URL, state, reason;
 //	status, size of the body, duration, attempts, their maximum, depth; the time in nanoseconds;
 //	twice the number of header lines, plus 1 if lines are missing; each line's name and value;
 //	the body as a text
-func decodeCallback1(data []byte) (*Message, error) {
-	r := reader1{rest: data[1:]}
+func decodeCallbackV1(data []byte) (*Message, error) {
+	r := readerV1{rest: data[1:]}
 	call, state := &Message{}, &Call{}
-	res := result{call: r.id(), m: call, state: state, header: http.Header{}}
+	res := callbackResult{call: r.id(), m: call, state: state, header: http.Header{}}
 	call.CallID, call.Function.Name, call.Function.Namespace, call.Callback = r.text(), r.text(), r.text(), r.text()
 	state.State, state.Reason = State(r.text()), r.text()
 	res.status, res.size, res.took = int(r.number()), int64(r.number()), time.Duration(r.number())
@@ -90,14 +90,14 @@ func decodeCallback1(data []byte) (*Message, error) {
 		res.header[name] = append(res.header[name], r.text())
 	}
 	res.body = r.bytes(r.number())
-	if err := check1(call, &r); err != nil {
+	if err := checkDecodedV1(call, &r); err != nil {
 		return nil, fmt.Errorf("callback in format 1: %w", err)
 	}
 	return res.request(), nil
 }
 
-// check1 returns an error unless the readers have read all their data, and m names a function.
-func check1(m *Message, readers ...*reader1) error {
+// checkDecodedV1 returns an error unless the readers have read all their data, and m names a function.
+func checkDecodedV1(m *Message, readers ...*readerV1) error {
 	for _, r := range readers {
 		if r.err != nil {
 			return r.err
@@ -110,16 +110,16 @@ func check1(m *Message, readers ...*reader1) error {
 	return err
 }
 
-// cutLetter1 splits a dead letter, which has its record as a text, and then its message.
-func cutLetter1(data []byte) (rec, message []byte, ok bool) {
-	r := reader1{rest: data[1:]}
+// splitDeadLetterV1 splits a dead letter, which has its record as a text, and then its message.
+func splitDeadLetterV1(data []byte) (rec, message []byte, ok bool) {
+	r := readerV1{rest: data[1:]}
 	rec = r.bytes(r.number())
 	return rec, r.rest, r.err == nil
 }
 
-// decodeCallbackState1 reads the record of a callback, which is a Callback in JSON without a version. The
+// decodeCallbackStateV1 reads the record of a callback, which is a Callback in JSON without a version. The
 // records of calls are the same in formats 1 and 2.
-func decodeCallbackState1(data []byte) (*record, error) {
+func decodeCallbackStateV1(data []byte) (*record, error) {
 	var c Callback
 	if err := json.Unmarshal(data, &c); err != nil || c.State == "" {
 		return nil, errors.New("record of a call: it has no version")
@@ -127,15 +127,15 @@ func decodeCallbackState1(data []byte) (*record, error) {
 	return &record{Call: Call{State: c.State, Code: c.Code, Attempts: c.Attempts, Next: c.Next, Reason: c.Reason}, Became: c.Call}, nil
 }
 
-// reader1 reads the values of format 1. After an error, it returns zero values.
-type reader1 struct {
+// readerV1 reads the values of format 1. After an error, it returns zero values.
+type readerV1 struct {
 	rest []byte
 	err  error
 }
 
-func (r *reader1) fail() { r.rest, r.err = nil, errors.New("the data is incomplete") }
+func (r *readerV1) fail() { r.rest, r.err = nil, errors.New("the data is incomplete") }
 
-func (r *reader1) number() uint64 {
+func (r *readerV1) number() uint64 {
 	n, size := binary.Uvarint(r.rest)
 	if size <= 0 {
 		r.fail()
@@ -145,13 +145,13 @@ func (r *reader1) number() uint64 {
 	return n
 }
 
-func (r *reader1) signed() int64 {
+func (r *readerV1) signed() int64 {
 	n := r.number()
 	return int64(n>>1) ^ -int64(n&1)
 }
 
 // count returns a number of values, each of which has at least one byte.
-func (r *reader1) count() uint64 {
+func (r *readerV1) count() uint64 {
 	n := r.number()
 	if n > uint64(len(r.rest)) {
 		r.fail()
@@ -161,7 +161,7 @@ func (r *reader1) count() uint64 {
 }
 
 // bytes returns a part of the data, or nil if n is 0.
-func (r *reader1) bytes(n uint64) (part []byte) {
+func (r *readerV1) bytes(n uint64) (part []byte) {
 	if n > uint64(len(r.rest)) {
 		r.fail()
 	} else if n > 0 {
@@ -170,11 +170,11 @@ func (r *reader1) bytes(n uint64) (part []byte) {
 	return part
 }
 
-func (r *reader1) text() string { return string(r.bytes(r.number())) }
+func (r *readerV1) text() string { return string(r.bytes(r.number())) }
 
-func (r *reader1) nonce() (n Nonce) {
+func (r *readerV1) nonce() (n Nonce) {
 	copy(n[:], r.bytes(uint64(len(n))))
 	return n
 }
 
-func (r *reader1) id() ID { return ID{r.nonce(), r.number()} }
+func (r *readerV1) id() ID { return ID{r.nonce(), r.number()} }

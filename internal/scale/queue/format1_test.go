@@ -37,15 +37,15 @@ func TestCallInFormat1(t *testing.T) {
 		t.Errorf("%v\n got %+v\nwant %+v", err, got, want)
 	}
 	want.Header["X-None"] = nil
-	if got := encodeCall1(want); !bytes.Equal(got, it.Data) {
+	if got := encodeCallV1(want); !bytes.Equal(got, it.Data) {
 		t.Errorf("encoded as\n%q, want\n%q", got, it.Data)
 	}
 	for n := 1; n < len(it.Data); n++ {
-		if _, err := decodeCall1(it.Data[:n], 1); err == nil {
+		if _, err := decodeCallV1(it.Data[:n], 1); err == nil {
 			t.Fatalf("%d of %d bytes: no error", n, len(it.Data))
 		}
 	}
-	if _, err := decodeCall1(append(it.Data, 0), 1); err == nil {
+	if _, err := decodeCallV1(append(it.Data, 0), 1); err == nil {
 		t.Error("one more byte: no error")
 	}
 }
@@ -56,13 +56,13 @@ func FuzzDecodeStored(f *testing.F) {
 	f.Add([]byte("\x01\x07{\"v\":1}\x01"))
 	f.Add([]byte(`{"url":"http://a","state":"retrying","attempts":1}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		for _, lane := range []Lane{"call.shop.resize", Callbacks} {
+		for _, lane := range []Lane{"call.shop.resize", CallbackLane} {
 			if m, err := decodeItem(Item{Lane: lane, Seq: 1, Data: data}); (m == nil) == (err == nil) {
 				t.Errorf("got %+v and %v", m, err)
 			}
-			decodeDeadLetter(&StoredLetter{Lane: lane, Data: data})
+			decodeDeadLetter(&StoredDeadLetter{Lane: lane, Data: data})
 		}
-		if rec, err := decodeRecord(data); rec != nil && errors.Is(err, ErrNewer) {
+		if rec, err := decodeRecord(data); rec != nil && errors.Is(err, ErrNewerFormat) {
 			t.Errorf("got %+v and %v", rec, err)
 		}
 	})

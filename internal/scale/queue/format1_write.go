@@ -7,10 +7,10 @@ import (
 	"slices"
 )
 
-// encodeCall1 returns a call in format 1, for a store that is shared with instances of that version: they
+// encodeCallV1 returns a call in format 1, for a store that is shared with instances of that version: they
 // would move a call in a later format to the dead letters. They leave callbacks that they cannot read in the
 // queue, so those need no writer.
-func encodeCall1(call *Message) []byte {
+func encodeCallV1(call *Message) []byte {
 	m := *call
 	m.CallID = cmp.Or(m.CallID, ID{Nonce: m.Nonce}.CallID())
 	var head []byte
@@ -19,7 +19,7 @@ func encodeCall1(call *Message) []byte {
 		addNumber(len(text))
 		head = append(head, text...)
 	}
-	for _, text := range m.texts1() {
+	for _, text := range m.stringFieldsV1() {
 		addText(*text)
 	}
 	head = binary.AppendVarint(head, m.Accepted.Unix())
@@ -27,12 +27,12 @@ func encodeCall1(call *Message) []byte {
 	head = append(head, m.Nonce[:]...)
 	var flags byte
 	if m.Keyed {
-		flags = flagKeyed1
+		flags = flagKeyedV1
 	}
 	if m.Resent == (ID{}) {
 		head = append(head, flags)
 	} else {
-		head = append(append(head, flags|flagResent1), m.Resent.Nonce[:]...)
+		head = append(append(head, flags|flagResentV1), m.Resent.Nonce[:]...)
 		head = binary.AppendUvarint(head, m.Resent.Seq)
 	}
 	addNumber(len(m.Header))

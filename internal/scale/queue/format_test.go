@@ -28,7 +28,7 @@ func TestNewerDataIsLeftUnchanged(t *testing.T) {
 		change func(message []byte) []byte
 		record string
 	}{
-		"format of the item": {format: queue.Format + 1},
+		"format of the item": {format: queue.FormatVersion + 1},
 		"unknown line":       {change: func(m []byte) []byte { return bytes.Replace(m, []byte("\r\n"), []byte("\r\nWeir-Priority: 1\r\n"), 1) }},
 		"binary version":     {change: func([]byte) []byte { return []byte{3, 0, 0} }},
 		"record":             {record: newerRecord},
@@ -49,7 +49,7 @@ func TestNewerDataIsLeftUnchanged(t *testing.T) {
 				}
 				weir, log := env.startLogging()
 				time.Sleep(150 * time.Second)
-				if _, err := weir.Cancel(ctx, id); !errors.Is(err, queue.ErrNewer) {
+				if _, err := weir.Cancel(ctx, id); !errors.Is(err, queue.ErrNewerFormat) {
 					t.Errorf("Cancel: got %v, want ErrNewer", err)
 				}
 				it, err := store.Get(ctx, seq)

@@ -261,7 +261,7 @@ func (g *fakeGateway) share(f *fakeFunction) int {
 	return n
 }
 
-func (g *fakeGateway) HasShare(e *fleet.Entry) bool {
+func (g *fakeGateway) HasAsyncQuota(e *fleet.Entry) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	f := g.functions[e.Function().Ref]
@@ -456,11 +456,11 @@ func (s *killableStore) Fetch(ctx context.Context, lane queue.Lane, n int, wait 
 	return got, err
 }
 
-func (s *killableStore) Recall(lane queue.Lane, receipts []queue.Receipt) error {
+func (s *killableStore) RedeliverNow(lane queue.Lane, receipts []queue.Receipt) error {
 	if err := s.checkAlive(); err != nil {
 		return err
 	}
-	return s.Store.Recall(lane, receipts)
+	return s.Store.RedeliverNow(lane, receipts)
 }
 
 func (s *killableStore) Save(ctx context.Context, id queue.ID, data []byte, keep time.Duration) error {

@@ -20,7 +20,7 @@ type ID struct {
 	Seq   uint64
 }
 
-var nonceText = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
+var nonceEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
 // String returns the nonce in base 32, '-', and Seq in base 36: at most 40 characters, valid in a URL path.
 func (id ID) String() string { return id.Nonce.String() + "-" + strconv.FormatUint(id.Seq, 36) }
@@ -38,15 +38,15 @@ func loggedCallID(callID string) string {
 	return callID
 }
 
-func (n Nonce) String() string { return nonceText.EncodeToString(n[:]) }
+func (n Nonce) String() string { return nonceEncoding.EncodeToString(n[:]) }
 
 var errID = errors.New("expected the ID of a call from the Location header of its 202")
 
 func parseNonce(text string) (n Nonce, err error) {
-	if len(text) != nonceText.EncodedLen(len(n)) {
+	if len(text) != nonceEncoding.EncodedLen(len(n)) {
 		return n, errID
 	}
-	if _, err := nonceText.Decode(n[:], []byte(text)); err != nil {
+	if _, err := nonceEncoding.Decode(n[:], []byte(text)); err != nil {
 		return n, errID
 	}
 	return n, nil

@@ -114,7 +114,7 @@ func (j *job) setHasSlot(hasSlot bool) {
 		j.saveTimer = time.AfterFunc(saveRunningDelay, j.saveRunning)
 		j.timer.Reset(j.q.cfg.MaxRun)
 	} else {
-		rec.State, rec.Started = rec.waiting(), time.Time{}
+		rec.State, rec.Started = rec.waitingState(), time.Time{}
 		j.saveTimer.Stop()
 		j.timer.Reset(time.Until(j.expiry()))
 	}
@@ -204,7 +204,7 @@ func (j *job) deliver(e *fleet.Entry) decision {
 	r, ok := j.prepare()
 	pacer, rules, earlier := j.worker.pacer, &e.Function().Spec.Retry, j.record().Attempts
 	if since := j.record().OutageSince; !since.IsZero() {
-		pacer.learnOutage(since, j.record().Code)
+		pacer.adoptOutage(since, j.record().Code)
 	}
 	if !ok {
 		return r
@@ -222,7 +222,7 @@ func (j *job) deliver(e *fleet.Entry) decision {
 	j.timer = time.AfterFunc(time.Until(j.expiry()), j.timeOut)
 	defer j.timer.Stop()
 	rec := *j.rec
-	rec.State, rec.Started, rec.Next, rec.Reason = rec.waiting(), time.Time{}, time.Time{}, ""
+	rec.State, rec.Started, rec.Next, rec.Reason = rec.waitingState(), time.Time{}, time.Time{}, ""
 	rec.MaxAttempts, rec.OutageSince = max(1, rules.Attempts), time.Time{}
 	j.rec = &rec
 	cancelled := j.cancelled
@@ -232,7 +232,7 @@ func (j *job) deliver(e *fleet.Entry) decision {
 	}
 	req, err := j.request(ctx, &rec)
 	if err != nil {
-		return j.undecodable(err)
+		return j.undecodableDecision(err)
 	}
 	a := j.q.pods.Deliver(e, req, j.bodyLimit(), j.setHasSlot)
 	j.mu.Lock()
@@ -257,7 +257,7 @@ func (j *job) deliver(e *fleet.Entry) decision {
 		if earlier > 0 {
 			j.q.metrics.retries.WithLabelValues(name).Inc()
 		}
-		if since := pacer.count(time.Now(), rules, earlier, r.response, j.took); r.action == retryLater {
+		if since := pacer.recordAttempt(time.Now(), rules, earlier, r.response, j.took); r.action == retryLater {
 			r.rec.OutageSince = since
 		}
 	}
@@ -276,14 +276,14 @@ func (j *job) decideWithoutRun() decision {
 
 // prepare reads the record of the call if there may be one. ok is false if the call must not run now.
 func (j *job) prepare() (r decision, ok bool) {
-	_, instances := j.q.share()
-	redelivered := j.currentDelivery().Times() > 1
+	_, instances := j.q.instanceRank()
+	redelivered := j.currentDelivery().DeliveryCount() > 1
 	// Another instance may have canceled the call while it waited here.
 	if redelivered || j.waited && instances > 1 || j.isCallback() {
 		j.readRecord = true
 		rec, err := j.q.load(j.q.runCtx, j.recordID())
 		switch {
-		case errors.Is(err, ErrNewer):
+		case errors.Is(err, ErrNewerFormat):
 			return j.leaveToNewerInstance(err), false
 		case err != nil:
 			// Without the record it is not known whether the call has ended.
@@ -303,7 +303,7 @@ func (j *job) prepare() (r decision, ok bool) {
 	case j.isCancelled():
 		return j.cancelledDecision(), false
 	case !now.Before(j.expiry()):
-		return j.expired(), false
+		return j.expiredDecision(), false
 	case rec.Next.After(now):
 		// The instance that delayed the call was killed before the store knew the delay.
 		return decision{action: requeue, delay: rec.Next.Sub(now)}, false
@@ -359,15 +359,15 @@ func (j *job) saveRunning() {
 	}
 }
 
-// stopSaving returns when the record of the running call cannot be written any more.
-func (j *job) stopSaving() {
+// stopSaveRunning returns when the record of the running call cannot be written any more.
+func (j *job) stopSaveRunning() {
 	if !j.savingStopped {
 		<-j.saveToken
 	}
 }
 
-// tryStopSaving is like stopSaving, but returns false instead of waiting.
-func (j *job) tryStopSaving() bool {
+// tryStopSaveRunning is like stopSaveRunning, but returns false instead of waiting.
+func (j *job) tryStopSaveRunning() bool {
 	select {
 	case <-j.saveToken:
 		j.savingStopped = true
@@ -388,7 +388,7 @@ func (q *Queue) newJob(d Delivery) (j *job, unreadable error) {
 		j.m.Function, _ = RefOf(it.Lane)
 		j.id = ID{hashToNonce(it.Data), it.Seq}
 		j.rec = newRecord(j.id, j.m)
-		if it.Lane == Callbacks {
+		if it.Lane == CallbackLane {
 			j.rec.Function = ""
 		}
 	} else {
@@ -419,7 +419,7 @@ func (q *Queue) newJob(d Delivery) (j *job, unreadable error) {
 // lane returns the lane that the message belongs to.
 func (m *Message) lane() Lane {
 	if m.ResultOf != (ID{}) {
-		return Callbacks
+		return CallbackLane
 	}
 	return LaneOf(m.Function)
 }

@@ -41,8 +41,8 @@ const (
 	lineLength     = "Content-Length"
 )
 
-// details returns the lines before Content-Length. Those without a value are not stored.
-func (m *Message) details() [9][2]string {
+// metadataLines returns the lines before Content-Length. Those without a value are not stored.
+func (m *Message) metadataLines() [9][2]string {
 	idempotent, resent, resultOf := "", "", ""
 	if m.Keyed {
 		idempotent = "true"
@@ -62,7 +62,7 @@ func (m *Message) details() [9][2]string {
 
 // Encode returns the message as a Store keeps it.
 func (m *Message) Encode() []byte {
-	details, names := m.details(), slices.Sorted(maps.Keys(m.Header))
+	details, names := m.metadataLines(), slices.Sorted(maps.Keys(m.Header))
 	size := len(m.Method) + len(m.Path) + len(m.Body) + 64
 	for _, line := range details {
 		size += len(line[0]) + len(line[1]) + 4
@@ -107,7 +107,7 @@ func appendLine(b []byte, name, value string) []byte {
 	return append(b, "\r\n"...)
 }
 
-// Decode parses the result of Encode. Body is a part of data, not a copy. The error wraps ErrNewer if the
+// Decode parses the result of Encode. Body is a part of data, not a copy. The error wraps ErrNewerFormat if the
 // message has a line that this weir does not know.
 func Decode(data []byte) (*Message, error) {
 	m, err := decode(data)
@@ -149,7 +149,7 @@ func decode(data []byte) (*Message, error) {
 				return nil, fmt.Errorf("%s: %.64q", name, value)
 			}
 		default:
-			if err := m.setDetail(name, value); err != nil {
+			if err := m.setMetadata(name, value); err != nil {
 				return nil, fmt.Errorf("%s: %.64q: %w", name, value, err)
 			}
 		}
@@ -166,7 +166,7 @@ func decode(data []byte) (*Message, error) {
 	return m, nil
 }
 
-func (m *Message) setDetail(name, value string) (err error) {
+func (m *Message) setMetadata(name, value string) (err error) {
 	switch name {
 	case lineFunction:
 		m.Function, err = function.ParseRef(value, "")
@@ -189,7 +189,7 @@ func (m *Message) setDetail(name, value string) (err error) {
 	default:
 		err = errors.New("unknown")
 		if strings.HasPrefix(name, "Weir-") {
-			err = ErrNewer
+			err = ErrNewerFormat
 		}
 	}
 	return err

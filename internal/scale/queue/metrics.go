@@ -133,7 +133,7 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(m.inflight, prometheus.GaugeValue, float64(inflight), ref.String())
 		retries := m.q.Retries(ref)
 		ch <- prometheus.MustNewConstMetric(m.retrying, prometheus.GaugeValue, float64(retries.Waiting), ref.String())
-		for _, cause := range []Trouble{Limit, Outage} {
+		for _, cause := range []FailureMode{RateLimited, Outage} {
 			slowed := 0.0
 			if retries.Slowed == cause {
 				slowed = 1

@@ -436,11 +436,11 @@ func TestDeadLetters(t *testing.T) {
 		if err != nil || string(d.Body) != "the body" || d.Header.Get("X-A") != "b" || string(d.Result.Body) != "why not" || d.Code != 500 || d.Host != "h" || d.Method != "POST" {
 			t.Errorf("got dead letter %+v, %v", d, err)
 		}
-		if err := weir.Drop(ctx, ids[1]); err != nil {
+		if err := weir.DeleteDeadLetter(ctx, ids[1]); err != nil {
 			t.Error(err)
 		}
 		for _, id := range []queue.ID{ids[1], {Seq: 1}} {
-			if err := weir.Drop(ctx, id); !errors.Is(err, queue.ErrNotFound) {
+			if err := weir.DeleteDeadLetter(ctx, id); !errors.Is(err, queue.ErrNotFound) {
 				t.Errorf("Drop: got %v, want ErrNotFound", err)
 			}
 			if _, err := weir.Resend(ctx, id); !errors.Is(err, queue.ErrNotFound) {
@@ -526,7 +526,7 @@ func TestCallRunsOnceWhileOutcomeCannotBeStored(t *testing.T) {
 				})
 				lane := queue.Lane("")
 				if c.callback {
-					lane = queue.Callbacks
+					lane = queue.CallbackLane
 				}
 				env.failStore(c.method, lane, -1)
 				time.Sleep(50 * time.Second) // more than three leases

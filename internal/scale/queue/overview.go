@@ -18,14 +18,14 @@ type Retries struct {
 	// PerSecond is how many retries have started in a second, on average over the last few.
 	PerSecond float64 `json:"perSecond"`
 	// Slowed says why retries are held, if any are. LastStatus is then that of the last failure.
-	Slowed     Trouble `json:"slowed,omitempty"`
-	LastStatus int     `json:"lastStatus,omitempty"`
+	Slowed     FailureMode `json:"slowed,omitempty"`
+	LastStatus int         `json:"lastStatus,omitempty"`
 	// Until is when weir stops waiting for the end of an Outage.
 	Until time.Time `json:"until,omitzero"`
 }
 
-// activity is what one instance does with the calls of a lane. Retries.Waiting is not set.
-type activity struct {
+// laneActivity is what one instance does with the calls of a lane. Retries.Waiting is not set.
+type laneActivity struct {
 	Retries
 	// Jobs are the calls that it has fetched and not returned. Held are those of its pacer.
 	Jobs int `json:"jobs,omitempty"`
@@ -39,22 +39,22 @@ type activity struct {
 	FirstWorks bool `json:"firstWorks,omitempty"`
 }
 
-// report is the notification in which an instance tells the others its activity.
-type report struct {
-	Instance uint64            `json:"instance"`
-	Lanes    map[Lane]activity `json:"lanes"`
+// activityReport is the notification in which an instance tells the others its activity.
+type activityReport struct {
+	Instance uint64                `json:"instance"`
+	Lanes    map[Lane]laneActivity `json:"lanes"`
 	received time.Time
 }
 
 // reportTTL is how long the report of an instance counts.
 const reportTTL = 3 * pollInterval
 
-// overview adds up the activity of all instances. The store knows only how many calls are running or delayed.
-type overview struct {
+// clusterActivity adds up the activity of all instances. The store knows only how many calls are running or delayed.
+type clusterActivity struct {
 	instance uint64 // random
 
 	mu      sync.Mutex
-	others  map[uint64]report
+	others  map[uint64]activityReport
 	retries map[Lane]Retries
 	// progress has no dead letters, because lanes without items have them too.
 	progress map[Lane]Progress
@@ -64,13 +64,13 @@ type overview struct {
 
 // receiveReport takes the report of any instance.
 func (q *Queue) receiveReport(text string) {
-	o, r := &q.overview, report{received: time.Now()}
+	o, r := &q.overview, activityReport{received: time.Now()}
 	if json.Unmarshal([]byte(text), &r) != nil || r.Instance == o.instance {
 		return
 	}
 	for lane, a := range r.Lanes {
 		if ref, _ := RefOf(lane); a.FirstWorks && q.canDeliver(lane) {
-			q.pacerOf(ref).learnFirstWorks()
+			q.pacerOf(ref).recordPeerSuccess()
 		}
 	}
 	o.mu.Lock()
@@ -79,10 +79,10 @@ func (q *Queue) receiveReport(text string) {
 }
 
 // update calculates the Retries and the Progress of all lanes.
-func (o *overview) update(backlogs map[Lane]Backlog, own map[Lane]activity) {
+func (o *clusterActivity) update(backlogs map[Lane]Backlog, own map[Lane]laneActivity) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	maps.DeleteFunc(o.others, func(_ uint64, r report) bool { return time.Since(r.received) > reportTTL })
+	maps.DeleteFunc(o.others, func(_ uint64, r activityReport) bool { return time.Since(r.received) > reportTTL })
 	maps.DeleteFunc(o.rates, func(lane Lane, _ *completionRate) bool { return backlogs[lane].Items == 0 })
 	clear(o.retries)
 	clear(o.progress)
@@ -92,7 +92,7 @@ func (o *overview) update(backlogs map[Lane]Backlog, own map[Lane]activity) {
 			a := r.Lanes[lane]
 			sum.Jobs, sum.Held, sum.PerSecond, sum.Delays = sum.Jobs+a.Jobs, sum.Held+a.Held, sum.PerSecond+a.PerSecond, sum.Delays || a.Delays
 			sum.Running, sum.EndedPerSecond = sum.Running+a.Running, sum.EndedPerSecond+a.EndedPerSecond
-			if sum.Slowed == noTrouble {
+			if sum.Slowed == noFailureMode {
 				sum.Slowed, sum.LastStatus, sum.Until = a.Slowed, a.LastStatus, a.Until
 			}
 		}
@@ -133,20 +133,20 @@ func (q *Queue) runningIn(lane Lane) int {
 	return 0
 }
 
-// updateOverview takes the backlogs, and the result of jobsByLane from before they were read.
-func (q *Queue) updateOverview(backlogs map[Lane]Backlog, jobsBefore map[Lane]int) {
-	own, jobs := map[Lane]activity{}, q.jobsByLane()
+// updateClusterActivity takes the backlogs, and the result of jobsByLane from before they were read.
+func (q *Queue) updateClusterActivity(backlogs map[Lane]Backlog, jobsBefore map[Lane]int) {
+	own, jobs := map[Lane]laneActivity{}, q.jobsByLane()
 	for lane := range backlogs {
 		ref, _ := RefOf(lane)
 		if e := q.cfg.Fleet.Get(ref); e != nil {
-			a := activity{Jobs: max(jobsBefore[lane], jobs[lane]), Running: q.runningIn(lane), EndedPerSecond: q.overview.measureRate(lane)}
+			a := laneActivity{Jobs: max(jobsBefore[lane], jobs[lane]), Running: q.runningIn(lane), EndedPerSecond: q.overview.measureRate(lane)}
 			q.pacerOf(ref).describe(time.Now(), &e.Function().Spec.Retry, &a)
 			own[lane] = a
 		}
 	}
 	q.overview.update(backlogs, own)
-	if _, instances := q.share(); instances > 1 && len(own) > 0 {
-		if text, err := json.Marshal(report{Instance: q.overview.instance, Lanes: own}); err == nil {
+	if _, instances := q.instanceRank(); instances > 1 && len(own) > 0 {
+		if text, err := json.Marshal(activityReport{Instance: q.overview.instance, Lanes: own}); err == nil {
 			_ = q.cfg.Store.Notify(append([]byte{notifyActivity}, text...)) // the next one follows soon
 		}
 	}
@@ -155,7 +155,7 @@ func (q *Queue) updateOverview(backlogs map[Lane]Backlog, jobsBefore map[Lane]in
 // explainHold adds to the reason of a call whose retry is overdue. The result is only shown, and never stored.
 func (r Retries) explainHold(reason string) string {
 	switch r.Slowed {
-	case Limit:
+	case RateLimited:
 		return fmt.Sprintf("%s; it waits for its turn, because many calls fail and retries are slowed to %g a second", reason, r.PerSecond)
 	case Outage:
 		return fmt.Sprintf("%s; it waits until another call succeeds, but not beyond %s", reason, r.Until.UTC().Format(time.RFC3339))

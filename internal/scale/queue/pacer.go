@@ -15,34 +15,34 @@ import (
 const (
 	// probeInterval is the time between two retries in an Outage, unless few calls are held.
 	probeInterval = time.Second
-	// lateCost is how many starts a call beyond the early stage counts for under a Limit. It exceeds retriesPerSuccess, so
+	// lateStageTokenCost is how many starts a call beyond the early stage counts for under a Limit. It exceeds retriesPerSuccess, so
 	// that these calls stay below the limit.
-	lateCost = 1.5
+	lateStageTokenCost = 1.5
 	// burstTime is for how long unused starts are saved up.
 	burstTime = 250 * time.Millisecond
-	// Held calls are recalled every minRecallInterval to maxRecallInterval, depending on the rate.
-	minRecallInterval = 20 * time.Millisecond
-	maxRecallInterval = 100 * time.Millisecond
-	// recallMargin keeps a call from being recalled when the store may already have delivered it again.
-	recallMargin = time.Second
-	// The log reports Trouble when calls have been held for logAfter, and at most once in logInterval.
-	logAfter    = time.Second
+	// Held calls are recalled every minRedeliverInterval to maxRedeliverInterval, depending on the rate.
+	minRedeliverInterval = 20 * time.Millisecond
+	maxRedeliverInterval = 100 * time.Millisecond
+	// redeliverMargin keeps a call from being recalled when the store may already have delivered it again.
+	redeliverMargin = time.Second
+	// The log reports Trouble when calls have been held for logDelay, and at most once in logInterval.
+	logDelay    = time.Second
 	logInterval = time.Minute
-	// rateMemory is the time constant of the rate that users see.
-	rateMemory = 5 * time.Second
+	// rateTimeConstant is the time constant of the rate that users see.
+	rateTimeConstant = 5 * time.Second
 )
 
-// stage says how many of its attempts a call has used. Calls of an earlier stage go first.
-type stage int
+// retryStage says how many of its attempts a call has used. Calls of an earlier stage go first.
+type retryStage int
 
 const (
-	earlyStage stage = iota // up to half
+	earlyStage retryStage = iota // up to half
 	lateStage
 	lastStage // all but one, which is not risked in an Outage
-	stages
+	numStages
 )
 
-func stageOf(attempts int, rules *function.Retry) stage {
+func stageOf(attempts int, rules *function.Retry) retryStage {
 	switch {
 	case attempts <= rules.Attempts/2:
 		return earlyStage
@@ -52,22 +52,22 @@ func stageOf(attempts int, rules *function.Retry) stage {
 	return lastStage
 }
 
-// pacer slows down the retries of one function while it has Trouble. Under a Limit, they start a little faster than
+// retryPacer slows down the retries of one function while it has Trouble. Under a Limit, they start a little faster than
 // calls succeed. In an Outage, single ones find out when it has ended. It never delays a first attempt.
 //
 // The other retries are held: they go back to the store with a long delay, which is no attempt, and are recalled when
 // it is their turn. So they cost nothing while they wait, and return by themselves if this instance dies.
-type pacer struct {
+type retryPacer struct {
 	log *slog.Logger
 
 	mu       sync.Mutex
-	outcomes outcomes
+	outcomes failureDetector
 	// held has the held calls by stage. The newest is recalled first, so that in an Outage one call makes several attempts.
-	held      [stages][]heldCall
+	held      [numStages][]heldCall
 	heldSince time.Time // zero while none is held
 	// starts limits the retries that start, and recalls those that are recalled. Not every retry was recalled, and
 	// another instance may get one that was.
-	starts, recalls allowance
+	starts, recalls tokenBucket
 	// released is the size of the last batch that was recalled at releasedAt, without Trouble.
 	released   int
 	releasedAt time.Time
@@ -75,7 +75,7 @@ type pacer struct {
 	started   float64 // retries, as they had faded at startedAt
 	startedAt time.Time
 	lastDue   time.Time // of the calls that this instance has delayed
-	logged    Trouble
+	logged    FailureMode
 	loggedAt  time.Time
 }
 
@@ -85,14 +85,14 @@ type heldCall struct {
 	due     int64 // in Unix seconds, which saves memory
 }
 
-// allowance is a token bucket whose rate may change at any time.
-type allowance struct {
+// tokenBucket is a token bucket whose rate may change at any time.
+type tokenBucket struct {
 	tokens  float64
 	updated time.Time
 }
 
-func (a *allowance) take(now time.Time, perSecond, cost float64) bool {
-	a.tokens = min(a.tokens+perSecond*now.Sub(a.updated).Seconds(), max(lateCost, perSecond*burstTime.Seconds()))
+func (a *tokenBucket) take(now time.Time, perSecond, cost float64) bool {
+	a.tokens = min(a.tokens+perSecond*now.Sub(a.updated).Seconds(), max(lateStageTokenCost, perSecond*burstTime.Seconds()))
 	a.updated = now
 	if a.tokens < cost {
 		return false
@@ -101,49 +101,49 @@ func (a *allowance) take(now time.Time, perSecond, cost float64) bool {
 	return true
 }
 
-// count adds the result of an attempt of a call that has had earlier ones. It returns the beginning of an Outage, or zero.
-func (p *pacer) count(now time.Time, rules *function.Retry, earlier int, a *Response, took time.Duration) (outageSince time.Time) {
+// recordAttempt adds the result of an attempt of a call that has had earlier ones. It returns the beginning of an Outage, or zero.
+func (p *retryPacer) recordAttempt(now time.Time, rules *function.Retry, earlier int, a *Response, took time.Duration) (outageSince time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
 	case a.Status == http.StatusServiceUnavailable && a.Header.Get("Retry-After") != "": // the function lets this call poll
 	case isRetried(rules, a):
-		p.outcomes.failed(now, rules, earlier, a.Status, took)
+		p.outcomes.recordFailure(now, rules, earlier, a.Status, took)
 	case a.Status/100 == 2:
-		p.outcomes.succeeded(now, rules, earlier, took)
+		p.outcomes.recordSuccess(now, rules, earlier, took)
 	}
-	if p.outcomes.polls() {
+	if p.outcomes.requiresPolling() {
 		return time.Time{}
 	}
 	return p.outcomes.outageSince
 }
 
-// learnFirstWorks is called when another instance has seen a first attempt succeed.
-func (p *pacer) learnFirstWorks() {
+// recordPeerSuccess is called when another instance has seen a first attempt succeed.
+func (p *retryPacer) recordPeerSuccess() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.outcomes.firstWorks = true
 }
 
 // forgetHeld is called while the function has no calls. The held ones have been canceled, or have run elsewhere.
-func (p *pacer) forgetHeld() {
+func (p *retryPacer) forgetHeld() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.logged != noTrouble {
+	if p.logged != noFailureMode {
 		p.log.Info("no asynchronous call waits for a retry any more")
 	}
-	p.held, p.heldSince, p.logged = [stages][]heldCall{}, time.Time{}, noTrouble
+	p.held, p.heldSince, p.logged = [numStages][]heldCall{}, time.Time{}, noFailureMode
 }
 
-func (p *pacer) learnOutage(since time.Time, status int) {
+func (p *retryPacer) adoptOutage(since time.Time, status int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.outcomes.learnOutage(since, status)
+	p.outcomes.adoptOutage(since, status)
 }
 
 // rate returns how many retries may start in a second. In a long Outage, few calls must make their attempts last.
-func (p *pacer) rate(now time.Time, trouble Trouble) float64 {
-	if trouble == Limit {
+func (p *retryPacer) rate(now time.Time, trouble FailureMode) float64 {
+	if trouble == RateLimited {
 		return p.outcomes.limitedRate()
 	}
 	age := now.Sub(p.outcomes.outageSince)
@@ -151,12 +151,12 @@ func (p *pacer) rate(now time.Time, trouble Trouble) float64 {
 }
 
 // allows takes the start of one call from a, if it is that call's turn.
-func (p *pacer) allows(a *allowance, now time.Time, rules *function.Retry, trouble Trouble, s stage) bool {
+func (p *retryPacer) allows(a *tokenBucket, now time.Time, rules *function.Retry, trouble FailureMode, s retryStage) bool {
 	cost := 1.0
-	if trouble == Limit {
-		cost = p.outcomes.goodShare(now, rules, s) // or bad records would use up the starts of the good ones
+	if trouble == RateLimited {
+		cost = p.outcomes.recoverableRatio(now, rules, s) // or bad records would use up the starts of the good ones
 		if s != earlyStage {
-			cost *= lateCost
+			cost *= lateStageTokenCost
 		}
 	}
 	isTurn := s <= p.nextStage()
@@ -169,7 +169,7 @@ func (p *pacer) allows(a *allowance, now time.Time, rules *function.Retry, troub
 }
 
 // nextStage returns the earliest stage that has held calls, or lastStage.
-func (p *pacer) nextStage() (s stage) {
+func (p *retryPacer) nextStage() (s retryStage) {
 	for s < lastStage && len(p.held[s]) == 0 {
 		s++
 	}
@@ -178,25 +178,25 @@ func (p *pacer) nextStage() (s stage) {
 
 // admit returns 0 if the retry of a call that has had some attempts may start. Otherwise it returns the delay with
 // which the call is held. That grows with the Trouble's age, and ends in time for an attempt before the call's expiry.
-func (p *pacer) admit(now time.Time, rules *function.Retry, attempts int, expiry time.Time) (delay time.Duration) {
+func (p *retryPacer) admit(now time.Time, rules *function.Retry, attempts int, expiry time.Time) (delay time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if trouble := p.outcomes.trouble(now, rules); trouble != noTrouble && !p.allows(&p.starts, now, rules, trouble, stageOf(attempts, rules)) {
+	if trouble := p.outcomes.failureMode(now, rules); trouble != noFailureMode && !p.allows(&p.starts, now, rules, trouble, stageOf(attempts, rules)) {
 		delay = rules.MaxWait
 		if !p.heldSince.IsZero() {
-			delay = max(delay, min(now.Sub(p.heldSince), patience(rules)/2))
+			delay = max(delay, min(now.Sub(p.heldSince), maxOutageDuration(rules)/2))
 		}
-		delay = min(delay+2*recallMargin, expiry.Sub(now)-max(rules.MinWait, recallMargin))
+		delay = min(delay+2*redeliverMargin, expiry.Sub(now)-max(rules.MinWait, redeliverMargin))
 	}
 	if delay > 0 {
 		return delay
 	}
-	p.started, p.startedAt = p.started*fade(now.Sub(p.startedAt), rateMemory)+1, now
+	p.started, p.startedAt = p.started*decayWeight(now.Sub(p.startedAt), rateTimeConstant)+1, now
 	return 0
 }
 
-// delayed notes that the store delivers a call again at due.
-func (p *pacer) delayed(due time.Time) {
+// recordDelayed notes that the store delivers a call again at due.
+func (p *retryPacer) recordDelayed(due time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if due.After(p.lastDue) {
@@ -205,7 +205,7 @@ func (p *pacer) delayed(due time.Time) {
 }
 
 // hold adds a call that the store has taken back until due.
-func (p *pacer) hold(now time.Time, receipt Receipt, due time.Time, s stage) {
+func (p *retryPacer) hold(now time.Time, receipt Receipt, due time.Time, s retryStage) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.heldSince.IsZero() {
@@ -214,23 +214,23 @@ func (p *pacer) hold(now time.Time, receipt Receipt, due time.Time, s stage) {
 	p.held[s] = append(p.held[s], heldCall{receipt, due.Unix()})
 }
 
-// recall returns the held calls whose turn it is, and when to ask again, which is zero if there is nothing to wait for.
-func (p *pacer) recall(now time.Time, rules *function.Retry) (receipts []Receipt, again time.Time) {
+// releaseHeld returns the held calls whose turn it is, and when to ask again, which is zero if there is nothing to wait for.
+func (p *retryPacer) releaseHeld(now time.Time, rules *function.Retry) (receipts []Receipt, again time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.heldSince.IsZero() && p.logged == noTrouble {
+	if p.heldSince.IsZero() && p.logged == noFailureMode {
 		return nil, time.Time{}
 	}
-	for s := range stages {
+	for s := range numStages {
 		p.held[s] = withoutDue(p.held[s], now)
 	}
-	trouble, interval := p.outcomes.trouble(now, rules), maxRecallInterval
-	if trouble != noTrouble {
+	trouble, interval := p.outcomes.failureMode(now, rules), maxRedeliverInterval
+	if trouble != noFailureMode {
 		p.released = 0
 		for p.heldCount() > 0 && p.allows(&p.recalls, now, rules, trouble, p.nextStage()) {
 			receipts = p.appendNewest(receipts, now)
 		}
-		interval = min(max(time.Duration(float64(time.Second)/p.rate(now, trouble)), minRecallInterval), interval)
+		interval = min(max(time.Duration(float64(time.Second)/p.rate(now, trouble)), minRedeliverInterval), interval)
 	} else if now.Sub(p.releasedAt) >= interval {
 		// The batches double, so that few calls lose an attempt if the Trouble is not over.
 		p.released, p.releasedAt = min(max(1, 2*p.released), p.heldCount()), now
@@ -240,28 +240,28 @@ func (p *pacer) recall(now time.Time, rules *function.Retry) (receipts []Receipt
 	}
 	p.logChange(now, rules, trouble)
 	if p.heldCount() == 0 {
-		p.held, p.heldSince = [stages][]heldCall{}, time.Time{}
+		p.held, p.heldSince = [numStages][]heldCall{}, time.Time{}
 	}
 	return receipts, now.Add(interval)
 }
 
-// recallAll returns all held calls, for another instance or the next start.
-func (p *pacer) recallAll(now time.Time) (receipts []Receipt) {
+// releaseAllHeld returns all held calls, for another instance or the next start.
+func (p *retryPacer) releaseAllHeld(now time.Time) (receipts []Receipt) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for p.heldCount() > 0 {
 		receipts = p.appendNewest(receipts, now)
 	}
-	p.held, p.heldSince = [stages][]heldCall{}, time.Time{}
+	p.held, p.heldSince = [numStages][]heldCall{}, time.Time{}
 	return receipts
 }
 
-func (p *pacer) heldCount() int {
+func (p *retryPacer) heldCount() int {
 	return len(p.held[earlyStage]) + len(p.held[lateStage]) + len(p.held[lastStage])
 }
 
 // appendNewest takes the next held call. There must be one.
-func (p *pacer) appendNewest(receipts []Receipt, now time.Time) []Receipt {
+func (p *retryPacer) appendNewest(receipts []Receipt, now time.Time) []Receipt {
 	from := &p.held[p.nextStage()]
 	last := len(*from) - 1
 	c := (*from)[last]
@@ -272,7 +272,7 @@ func (p *pacer) appendNewest(receipts []Receipt, now time.Time) []Receipt {
 	return append(receipts, c.receipt)
 }
 
-func (c heldCall) isDue(now time.Time) bool { return c.due <= now.Add(recallMargin).Unix() }
+func (c heldCall) isDue(now time.Time) bool { return c.due <= now.Add(redeliverMargin).Unix() }
 
 // withoutDue drops the oldest calls if they return by themselves.
 func withoutDue(calls []heldCall, now time.Time) []heldCall {
@@ -283,10 +283,10 @@ func withoutDue(calls []heldCall, now time.Time) []heldCall {
 }
 
 // logChange reports the beginning and the end of Trouble that holds calls.
-func (p *pacer) logChange(now time.Time, rules *function.Retry, trouble Trouble) {
+func (p *retryPacer) logChange(now time.Time, rules *function.Retry, trouble FailureMode) {
 	o := &p.outcomes
-	if trouble == noTrouble && p.logged != noTrouble && p.heldCount() == 0 {
-		p.logged = noTrouble
+	if trouble == noFailureMode && p.logged != noFailureMode && p.heldCount() == 0 {
+		p.logged = noFailureMode
 		if o.outageSince.IsZero() {
 			p.log.Info("retries of asynchronous calls run at full speed again")
 		} else {
@@ -294,30 +294,30 @@ func (p *pacer) logChange(now time.Time, rules *function.Retry, trouble Trouble)
 				"last_status", o.lastStatus, "waited", now.Sub(o.outageSince).Round(time.Second))
 		}
 	}
-	if trouble == noTrouble || trouble == p.logged || p.heldCount() == 0 || now.Sub(p.heldSince) < logAfter || now.Sub(p.loggedAt) < logInterval {
+	if trouble == noFailureMode || trouble == p.logged || p.heldCount() == 0 || now.Sub(p.heldSince) < logDelay || now.Sub(p.loggedAt) < logInterval {
 		return
 	}
 	p.logged, p.loggedAt = trouble, now
-	if trouble == Limit {
-		p.log.Warn("many asynchronous calls fail, so their retries are slowed down; waiting uses no attempt. If something behind the function has a limit, set "+contract.Name("weir/async-concurrency"),
+	if trouble == RateLimited {
+		p.log.Warn("many asynchronous calls fail, so their retries are slowed down; waiting uses no attempt. If something behind the function has a limit, set "+contract.SettingName("weir/async-concurrency"),
 			"last_status", o.lastStatus, "retries_per_second", math.Round(10*o.limitedRate())/10)
 	} else {
-		p.log.Warn("all asynchronous calls fail, so their retries are slowed down until one succeeds; waiting uses no attempt. To wait for longer, raise "+contract.Name("weir/retry-max-wait"),
-			"last_status", o.lastStatus, "longest_wait", patience(rules))
+		p.log.Warn("all asynchronous calls fail, so their retries are slowed down until one succeeds; waiting uses no attempt. To wait for longer, raise "+contract.SettingName("weir/retry-max-wait"),
+			"last_status", o.lastStatus, "longest_wait", maxOutageDuration(rules))
 	}
 }
 
 // describe fills in what the pacer knows.
-func (p *pacer) describe(now time.Time, rules *function.Retry, a *activity) {
+func (p *retryPacer) describe(now time.Time, rules *function.Retry, a *laneActivity) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	a.Held, a.Delays = p.heldCount(), p.heldCount() > 0 || p.lastDue.After(now)
 	a.FirstWorks = p.outcomes.firstWorks
-	a.PerSecond = p.started * fade(now.Sub(p.startedAt), rateMemory) / rateMemory.Seconds()
-	if trouble := p.outcomes.trouble(now, rules); a.Held > 0 && trouble != noTrouble {
+	a.PerSecond = p.started * decayWeight(now.Sub(p.startedAt), rateTimeConstant) / rateTimeConstant.Seconds()
+	if trouble := p.outcomes.failureMode(now, rules); a.Held > 0 && trouble != noFailureMode {
 		a.Slowed, a.LastStatus = trouble, p.outcomes.lastStatus
 		if trouble == Outage {
-			a.Until = p.outcomes.outageSince.Add(patience(rules))
+			a.Until = p.outcomes.outageSince.Add(maxOutageDuration(rules))
 		}
 	}
 }

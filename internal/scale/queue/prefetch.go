@@ -12,8 +12,8 @@ const (
 	// prefetchTime is the time for which calls are fetched in advance, so that pods stay busy while
 	// the store responds.
 	prefetchTime = 50 * time.Millisecond
-	// longCallTime is the duration from which calls are not fetched in advance.
-	longCallTime = 500 * time.Millisecond
+	// longCallThreshold is the duration from which calls are not fetched in advance.
+	longCallThreshold = 500 * time.Millisecond
 	// maxPrefetch and maxPrefetchBytes limit the calls that are fetched in advance.
 	maxPrefetch      = 64
 	maxPrefetchBytes = 4 << 20
@@ -38,17 +38,17 @@ type prefetcher struct {
 // credit returns how many more calls the gateway may get.
 func (f *prefetcher) credit(q *Queue, e *fleet.Entry) int {
 	spec := &e.Function().Spec
-	rank, instances := q.share()
-	if spec.Stopped || !q.pods.HasShare(e) {
+	rank, instances := q.instanceRank()
+	if spec.Stopped || !q.pods.HasAsyncQuota(e) {
 		return 0
 	}
 	waiting := int(f.waiting.Load())
 	n := 1 + (len(f.running)-waiting)/2 - waiting
-	if f.readsRecords && f.meanTime < longCallTime {
+	if f.readsRecords && f.meanTime < longCallThreshold {
 		n += min(f.throughput.callsInTransit(), int(maxPrefetchBytes/max(f.meanSize, 1)))
 	}
 	if most := spec.AsyncConcurrency; most > 0 {
-		n = min(n, fleet.Share(most, rank, instances, e.Function().Ref.String())-len(f.running))
+		n = min(n, fleet.InstanceQuota(most, rank, instances, e.Function().Ref.String())-len(f.running))
 	}
 	return n
 }
@@ -70,17 +70,17 @@ func (f *prefetcher) fetchCount(credit, prefetched, bytes int) int {
 
 func (f *prefetcher) prefetchCount() int {
 	running := len(f.running) - int(f.waiting.Load())
-	if f.meanTime == 0 || f.meanTime >= longCallTime {
+	if f.meanTime == 0 || f.meanTime >= longCallThreshold {
 		return 0
 	}
 	n := math.Ceil(float64(running) * float64(prefetchTime) / float64(f.meanTime))
 	return max(int(min(n, float64(max(maxPrefetch, running)))), f.throughput.callsInTransit())
 }
 
-// addTime adds the duration of a call to the average.
-func (f *prefetcher) addTime(took time.Duration) {
+// addDuration adds the duration of a call to the average.
+func (f *prefetcher) addDuration(took time.Duration) {
 	took = max(took, time.Microsecond)
-	if f.meanTime == 0 || f.meanTime >= longCallTime && took < longCallTime {
+	if f.meanTime == 0 || f.meanTime >= longCallThreshold && took < longCallThreshold {
 		f.meanTime = took
 		return
 	}

@@ -24,7 +24,7 @@ func TestWanted(t *testing.T) {
 		{running: 10, held: 0, want: 50, mean: 10 * time.Millisecond},
 		{running: 2, held: 0, want: 1, mean: 400 * time.Millisecond}, // one in advance
 		{running: 2, held: 1, want: 0, mean: 400 * time.Millisecond},
-		{running: 2, held: 0, want: 0, mean: longCallTime},
+		{running: 2, held: 0, want: 0, mean: longCallThreshold},
 		{running: 10, held: 20, bytes: maxPrefetchBytes, want: 0, mean: 10 * time.Millisecond},
 		{credit: 1, running: 9, held: 20, bytes: 2 * maxPrefetchBytes, want: 0, mean: 10 * time.Millisecond},
 	} {

@@ -35,7 +35,7 @@ func (q *Queue) Progress(ref function.Ref) Progress {
 }
 
 // progressOf divides the items of a lane by the activity of all instances.
-func progressOf(items int, sum activity) Progress {
+func progressOf(items int, sum laneActivity) Progress {
 	p := Progress{Running: min(sum.Running, items)}
 	p.Retrying = min(sum.Waiting, items-p.Running)
 	p.Queued = items - p.Running - p.Retrying
@@ -52,10 +52,10 @@ func progressOf(items int, sum activity) Progress {
 	return p
 }
 
-// A rate is the average of the last rateWindow, or of as long as the last rateCalls calls have taken.
+// A rate is the average of the last rateWindow, or of as long as the last rateMinCalls calls have taken.
 const (
-	rateWindow = 30 * time.Second
-	rateCalls  = 10
+	rateWindow   = 30 * time.Second
+	rateMinCalls = 10
 )
 
 // completionRate measures how fast this instance ends the calls of a lane, while that has any.
@@ -75,7 +75,7 @@ func (r *completionRate) measure(now time.Time) float64 {
 	if len(r.samples) == 0 || r.samples[len(r.samples)-1].ended != r.ended {
 		r.samples = append(r.samples, completionSample{now, r.ended})
 	}
-	for len(r.samples) > 1 && now.Sub(r.samples[1].at) >= rateWindow && r.ended-r.samples[1].ended >= rateCalls {
+	for len(r.samples) > 1 && now.Sub(r.samples[1].at) >= rateWindow && r.ended-r.samples[1].ended >= rateMinCalls {
 		r.samples = r.samples[1:]
 	}
 	first, last := r.samples[0], r.samples[len(r.samples)-1]
@@ -86,7 +86,7 @@ func (r *completionRate) measure(now time.Time) float64 {
 }
 
 // countEnded adds a call to the rate of its lane.
-func (o *overview) countEnded(lane Lane) {
+func (o *clusterActivity) countEnded(lane Lane) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if r := o.rates[lane]; r != nil {
@@ -95,7 +95,7 @@ func (o *overview) countEnded(lane Lane) {
 }
 
 // measureRate returns how many calls of a lane this instance ends in a second.
-func (o *overview) measureRate(lane Lane) float64 {
+func (o *clusterActivity) measureRate(lane Lane) float64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.rates[lane] == nil {
@@ -104,11 +104,11 @@ func (o *overview) measureRate(lane Lane) float64 {
 	return o.rates[lane].measure(time.Now())
 }
 
-// After it has counted the dead letters, an instance waits countPause times as long as that has taken, but at most
+// After it has counted the dead letters, an instance waits countPauseFactor times as long as that has taken, but at most
 // maxCountPause. That limits the load while very many of them are being changed.
 const (
-	countPause    = 20
-	maxCountPause = 30 * time.Second
+	countPauseFactor = 20
+	maxCountPause    = 30 * time.Second
 )
 
 // countDeadLetters keeps the numbers of dead letters up to date.
@@ -121,7 +121,7 @@ func (q *Queue) countDeadLetters(ctx context.Context) {
 			q.overview.mu.Lock()
 			q.overview.dead = dead
 			q.overview.mu.Unlock()
-			pause = min(max(pause, countPause*time.Since(start)), maxCountPause)
+			pause = min(max(pause, countPauseFactor*time.Since(start)), maxCountPause)
 		}
 		if wait.For(ctx, pause) != nil {
 			return

@@ -58,8 +58,8 @@ type Store interface {
 	// AckAll is like Ack for each of one or more deliveries, but cheaper. It need not repeat a failed request. After
 	// an error, some of the items may be removed.
 	AckAll(ctx context.Context, deliveries []Delivery) error
-	// Recall ends the delays of items of a lane, which must not be over yet. It may be lost.
-	Recall(lane Lane, receipts []Receipt) error
+	// RedeliverNow ends the delays of items of a lane, which must not be over yet. It may be lost.
+	RedeliverNow(lane Lane, receipts []Receipt) error
 	// Backlogs returns the number of items of all lanes that are not empty.
 	Backlogs(ctx context.Context) (map[Lane]Backlog, error)
 
@@ -87,15 +87,15 @@ type Store interface {
 	AddDeadLetter(ctx context.Context, lane Lane, id ID, letter []byte) error
 	// ListDeadLetters returns up to n dead letters of a lane, or of all lanes if lane is empty,
 	// oldest first, with numbers above after.
-	ListDeadLetters(ctx context.Context, lane Lane, after uint64, n int) ([]StoredLetter, error)
+	ListDeadLetters(ctx context.Context, lane Lane, after uint64, n int) ([]StoredDeadLetter, error)
 	// LoadDeadLetter returns the dead letter of a call.
-	LoadDeadLetter(ctx context.Context, id ID) (StoredLetter, error)
+	LoadDeadLetter(ctx context.Context, id ID) (StoredDeadLetter, error)
 	// DeleteDeadLetter deletes a dead letter.
 	DeleteDeadLetter(ctx context.Context, id ID) error
 	// DeleteDeadLetters deletes the dead letters of a lane with numbers up to through, and returns how many.
 	DeleteDeadLetters(ctx context.Context, lane Lane, through uint64) (int, error)
-	// LastNumbers returns the highest numbers that an item and a dead letter have got so far, in any lane.
-	LastNumbers(ctx context.Context) (item, letter uint64, err error)
+	// LastSequences returns the highest numbers that an item and a dead letter have got so far, in any lane.
+	LastSequences(ctx context.Context) (item, letter uint64, err error)
 	// CountDeadLetters returns the number of dead letters of all lanes that have any. It is cheap unless some were
 	// deleted since the last call.
 	CountDeadLetters(ctx context.Context) (map[Lane]int, error)
@@ -119,8 +119,8 @@ type Store interface {
 // Lane is a queue within a Store: that of a function's calls, or that of callbacks.
 type Lane string
 
-// Callbacks is the lane of requests to callback URLs.
-const Callbacks Lane = "callback"
+// CallbackLane is the lane of requests to callback URLs.
+const CallbackLane Lane = "callback"
 
 const callLanePrefix = "call."
 
@@ -148,15 +148,15 @@ type Item struct {
 // Delivery is an item that this instance is to process.
 type Delivery interface {
 	Item() Item
-	// Times returns how often the item was delivered, including this time.
-	Times() int
+	// DeliveryCount returns how often the item was delivered, including this time.
+	DeliveryCount() int
 	// Ack removes the item. It returns when the store has done so.
 	Ack(ctx context.Context) error
 	// Retry delivers the item again after delay.
 	Retry(ctx context.Context, delay time.Duration) error
 	// Extend renews the lease.
 	Extend() error
-	// Receipt is for Store.Recall, after Retry.
+	// Receipt is for Store.RedeliverNow, after Retry.
 	Receipt() Receipt
 }
 
@@ -173,8 +173,8 @@ type Record struct {
 // Retry.
 type Backlog struct{ Items, Delivered int }
 
-// StoredLetter is a dead letter as it is stored. Seq is its number among the dead letters.
-type StoredLetter struct {
+// StoredDeadLetter is a dead letter as it is stored. Seq is its number among the dead letters.
+type StoredDeadLetter struct {
 	Lane Lane
 	ID   ID
 	Seq  uint64
@@ -183,9 +183,9 @@ type StoredLetter struct {
 
 // Pods delivers calls to functions. It is implemented by the gateway.
 type Pods interface {
-	// HasShare reports whether any slot of the function's pods belongs to this instance. While no
+	// HasAsyncQuota reports whether any slot of the function's pods belongs to this instance. While no
 	// pod has started, one instance has a share, and its first call wakes the function.
-	HasShare(e *fleet.Entry) bool
+	HasAsyncQuota(e *fleet.Entry) bool
 	// Deliver sends a request like that of a client: it wakes the function, and waits for a free
 	// slot. RequestURI has the raw path and query. At most limit bytes of the response's body are
 	// returned. Deliver calls setHasSlot with true before it sends the request, and with false if a pod

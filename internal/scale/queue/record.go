@@ -51,11 +51,11 @@ func decodeRecord(data []byte) (*record, error) {
 	}
 	switch {
 	case r.Version > recordVersion:
-		return nil, newerError("record of a call", r.Version)
+		return nil, newerFormatError("record of a call", r.Version)
 	case err != nil:
 		return nil, fmt.Errorf("record of a call: %w", err)
 	case r.Version == 0:
-		return decodeCallbackState1(data)
+		return decodeCallbackStateV1(data)
 	case r.Result != nil:
 		r.Result.Cut = r.Result.Size > int64(len(r.Result.Body))
 	}

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// requestStart is how much of a body a Request has: enough to tell which record of a dataset it is.
-const requestStart = 1 << 10
+// requestPreviewSize is how much of a body a Request has: enough to tell which record of a dataset it is.
+const requestPreviewSize = 1 << 10
 
 // Request is the beginning of a call's request, as GET /system/async-calls/ID returns it. Those who only know the ID
 // must not get it.
@@ -35,12 +35,12 @@ func (q *Queue) Request(ctx context.Context, id ID) (Request, error) {
 			return Request{}, ErrNotFound
 		}
 	}
-	return Request{Method: m.Method, Path: m.shownPath(), Body: m.Body[:min(len(m.Body), requestStart)], Size: len(m.Body)}, nil
+	return Request{Method: m.Method, Path: m.shownPath(), Body: m.Body[:min(len(m.Body), requestPreviewSize)], Size: len(m.Body)}, nil
 }
 
 // shownPath returns Path, but that of a callback URL without its query, which may contain a key.
 func (m *Message) shownPath() string {
-	if depthOf(m.Header) == 0 {
+	if callbackDepthOf(m.Header) == 0 {
 		return m.Path
 	}
 	path, _, _ := strings.Cut(m.Path, "?")

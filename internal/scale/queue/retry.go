@@ -19,7 +19,7 @@ func isRetried(rules *function.Retry, a *Response) bool {
 // backOff returns the wait before the n-th retry, starting with 1: MinWait × 2^(n-1), at most
 // MaxWait, with jitter. random returns values in [0,1).
 func backOff(rules *function.Retry, n int, random func() float64) time.Duration {
-	wait := doubling(rules.MinWait, rules.MaxWait, n)
+	wait := exponentialDelay(rules.MinWait, rules.MaxWait, n)
 	switch rules.Jitter {
 	case function.FullJitter:
 		return fraction(wait, random())
@@ -29,8 +29,8 @@ func backOff(rules *function.Retry, n int, random func() float64) time.Duration 
 	return wait
 }
 
-// doubling returns least × 2^(n-1), limited to 0 and most.
-func doubling(least, most time.Duration, n int) time.Duration {
+// exponentialDelay returns least × 2^(n-1), limited to 0 and most.
+func exponentialDelay(least, most time.Duration, n int) time.Duration {
 	least, most = max(0, least), max(0, most)
 	shift := max(1, n) - 1
 	if least == 0 || most == 0 {

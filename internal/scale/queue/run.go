@@ -21,7 +21,7 @@ func (q *Queue) Run(ctx context.Context, pods Pods) error {
 	q.running, q.pods = true, pods
 	q.mu.Unlock()
 
-	for _, part := range []func(context.Context){q.poll, q.readNotifications, q.extend, q.countDeadLetters} {
+	for _, part := range []func(context.Context){q.poll, q.readNotifications, q.extendLeases, q.countDeadLetters} {
 		q.goroutines.Go(func() { part(ctx) })
 	}
 	<-ctx.Done()
@@ -104,7 +104,7 @@ func (q *Queue) readBacklogs(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	q.updateOverview(all, jobs)
+	q.updateClusterActivity(all, jobs)
 	q.mu.Lock()
 	clear(q.ready)
 	for lane, b := range all {
@@ -133,17 +133,17 @@ func (q *Queue) removeOldState(all map[Lane]Backlog) {
 			p.forgetHeld()
 		}
 	}
-	maps.DeleteFunc(q.pacers, func(ref function.Ref, _ *pacer) bool {
+	maps.DeleteFunc(q.pacers, func(ref function.Ref, _ *retryPacer) bool {
 		return q.workers[LaneOf(ref)] == nil && q.cfg.Fleet.Get(ref) == nil
 	})
 	maps.DeleteFunc(q.notifiedAt, func(_ Lane, at time.Time) bool { return time.Since(at) > notifyInterval })
 	maps.DeleteFunc(q.sweepAt, func(lane Lane, _ time.Time) bool { return all[lane].Items == 0 })
 	maps.DeleteFunc(q.cancelled, func(_ ID, at time.Time) bool { return time.Since(at) > cancelledTTL })
-	maps.DeleteFunc(q.marks, func(_ Lane, m cancelMark) bool { return time.Since(m.at) > cancelledTTL })
+	maps.DeleteFunc(q.marks, func(_ Lane, m cancelRange) bool { return time.Since(m.at) > cancelledTTL })
 }
 
-// extend renews the leases of all jobs.
-func (q *Queue) extend(ctx context.Context) {
+// extendLeases renews the leases of all jobs.
+func (q *Queue) extendLeases(ctx context.Context) {
 	ticker := time.NewTicker(q.cfg.Store.Lease() / 3)
 	defer ticker.Stop()
 	for {
@@ -172,7 +172,7 @@ const (
 	notifyBacklog   = 'b' // a lane
 	notifyCancel    = 'c' // an ID
 	notifyActivity  = 'a' // a report, as JSON
-	notifyCancelAll = 'm' // a cancelMark, as JSON
+	notifyCancelAll = 'm' // a cancelRange, as JSON
 )
 
 // notifyInterval is the minimum time between two notifications about a lane.
@@ -182,14 +182,14 @@ func (q *Queue) readNotifications(ctx context.Context) {
 	for {
 		select {
 		case message := <-q.cfg.Store.Notifications():
-			q.notified(string(message))
+			q.handleNotification(string(message))
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-func (q *Queue) notified(message string) {
+func (q *Queue) handleNotification(message string) {
 	if message == "" {
 		return
 	}
@@ -204,7 +204,7 @@ func (q *Queue) notified(message string) {
 			q.cancelLocally(id)
 		}
 	case notifyCancelAll:
-		q.receiveMark(about)
+		q.receiveCancelRange(about)
 	case notifyActivity:
 		q.receiveReport(about)
 	}
@@ -212,7 +212,7 @@ func (q *Queue) notified(message string) {
 
 // canDeliver reports whether the function of a lane exists. Callbacks can always be delivered.
 func (q *Queue) canDeliver(lane Lane) bool {
-	if lane == Callbacks {
+	if lane == CallbackLane {
 		return true
 	}
 	ref, ok := RefOf(lane)

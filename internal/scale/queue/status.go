@@ -38,7 +38,7 @@ func (q *Queue) Call(ctx context.Context, id ID) (Call, error) {
 			// A dead letter is stored for longer than the state of its callback.
 			state = nil
 		}
-		if state != nil && state.State == Queued && q.cannotFetch(Callbacks) {
+		if state != nil && state.State == Queued && q.cannotFetch(CallbackLane) {
 			state.Reason = reasonCannotFetch
 		}
 		rec.Callback = state
@@ -91,7 +91,7 @@ func (q *Queue) Calls(ctx context.Context, ref function.Ref, after uint64, n int
 		case err == nil && !call.State.Ended():
 			call.Result = nil
 			page.Calls = append(page.Calls, call)
-		case err != nil && !errors.Is(err, ErrNotFound) && !errors.Is(err, ErrNewer):
+		case err != nil && !errors.Is(err, ErrNotFound) && !errors.Is(err, ErrNewerFormat):
 			return CallPage{}, err
 		}
 	}
@@ -135,7 +135,7 @@ func (q *Queue) find(ctx context.Context, id ID) (*record, error) {
 	if err != nil {
 		return nil, err
 	}
-	rec, _, err = decodeLetter(letter.Data)
+	rec, _, err = splitDeadLetter(letter.Data)
 	return rec, err
 }
 
@@ -152,7 +152,7 @@ func (q *Queue) queued(ctx context.Context, id ID) (*Message, error) {
 		return nil, nil
 	}
 	m, err := decodeItem(it)
-	if errors.Is(err, ErrNewer) {
+	if errors.Is(err, ErrNewerFormat) {
 		return nil, err
 	}
 	if err != nil || m.Nonce != id.Nonce {
@@ -250,7 +250,7 @@ func (q *Queue) cancelQueued(ctx context.Context, id ID, last bool) (call Call, 
 			return Call{}, false, err
 		}
 	}
-	if _, instances := q.share(); instances > 1 {
+	if _, instances := q.instanceRank(); instances > 1 {
 		// Another instance may be running it. It also reads the record.
 		_ = q.cfg.Store.Notify(append([]byte{notifyCancel}, id.String()...))
 	}

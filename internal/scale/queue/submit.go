@@ -34,7 +34,7 @@ func (q *Queue) Submit(ctx context.Context, m *Message, key string) (id ID, dupl
 		return ID{}, false, err
 	}
 	// The key has its own record, because that of the call may already have the outcome.
-	known := keyRecord(m.Nonce)
+	known := idempotencyRecordNonce(m.Nonce)
 	switch found, err := q.cfg.Store.Find(ctx, known); {
 	case err == nil:
 		return ID{m.Nonce, found.Seq}, true, nil
@@ -87,7 +87,7 @@ func (q *Queue) addReady(lane Lane, by int) {
 // notifyNewItem wakes the worker of a lane, and notifies the other instances.
 func (q *Queue) notifyNewItem(lane Lane) {
 	now := time.Now()
-	_, instances := q.share()
+	_, instances := q.instanceRank()
 	q.mu.Lock()
 	notify := instances > 1 && now.Sub(q.notifiedAt[lane]) >= notifyInterval
 	if notify {
@@ -123,8 +123,8 @@ func (q *Queue) nonce(ctx context.Context, lane, text string) (n Nonce, err erro
 	return n, nil
 }
 
-// keyRecord returns the nonce of the record of an Idempotency-Key.
-func keyRecord(n Nonce) Nonce { return hashToNonce(append([]byte("key\x00"), n[:]...)) }
+// idempotencyRecordNonce returns the nonce of the record of an Idempotency-Key.
+func idempotencyRecordNonce(n Nonce) Nonce { return hashToNonce(append([]byte("key\x00"), n[:]...)) }
 
 func hashToNonce(data []byte) (n Nonce) {
 	sum := sha256.Sum256(data)

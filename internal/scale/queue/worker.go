@@ -11,20 +11,20 @@ import (
 )
 
 const (
-	// shareInterval is how often a worker checks its share of the pods, which depends on the number of instances.
-	shareInterval = time.Second
+	// quotaCheckInterval is how often a worker checks its share of the pods, which depends on the number of instances.
+	quotaCheckInterval = time.Second
 	// fetchWait is how long the store may wait for an item.
 	fetchWait = time.Second
 	// fetchRetryWait is the wait after an error of the store.
 	fetchRetryWait = time.Second
-	// maxQuietFailures is how many fetches in a row may fail without an error in the log.
-	maxQuietFailures = 2
+	// maxUnloggedFailures is how many fetches in a row may fail without an error in the log.
+	maxUnloggedFailures = 2
 	// maxPrefetchWait is how long a call waits here. Then it is requeued, because another instance may have a
 	// free slot.
 	maxPrefetchWait = time.Second
-	// maxSettling limits the number of calls whose outcomes are being written, in case the store is
+	// maxPendingOutcomes limits the number of calls whose outcomes are being written, in case the store is
 	// slow.
-	maxSettling = 256
+	maxPendingOutcomes = 256
 	// maxDelayed limits the number of delayed calls whose time is known here. The others start up to a second
 	// late.
 	maxDelayed = 4096
@@ -37,7 +37,7 @@ type worker struct {
 	lane Lane
 	ref  function.Ref
 	// pacer is nil for callbacks. recallAt is when it must be asked again, or zero.
-	pacer    *pacer
+	pacer    *retryPacer
 	recallAt time.Time
 	// newItems is signaled when the store may have more items, and changed for any other reason. Both are
 	// buffered.
@@ -46,10 +46,10 @@ type worker struct {
 	prefetchedCount atomic.Int64
 	inflight        atomic.Int64
 	refusedCount    atomic.Int64
-	// cannotFetch is true after more than maxQuietFailures.
+	// cannotFetch is true after more than maxUnloggedFailures.
 	cannotFetch atomic.Bool
 
-	fetched  chan fetched
+	fetched  chan fetchResult
 	returned chan *job
 	settled  chan time.Time
 
@@ -74,7 +74,7 @@ type worker struct {
 	loads map[string]*receiverLoad
 }
 
-type fetched struct {
+type fetchResult struct {
 	got  []Delivery
 	err  error
 	took time.Duration
@@ -85,7 +85,7 @@ func newWorker(q *Queue, lane Lane, ref function.Ref) *worker {
 		q: q, lane: lane, ref: ref,
 		newItems: make(chan struct{}, 1), changed: make(chan struct{}, 1),
 		// The buffers are so large that jobs rarely wait for this goroutine.
-		fetched: make(chan fetched, 1), returned: make(chan *job, 64), settled: make(chan time.Time, 64),
+		fetched: make(chan fetchResult, 1), returned: make(chan *job, 64), settled: make(chan time.Time, 64),
 		prefetcher: prefetcher{running: map[*job]struct{}{}}, loads: map[string]*receiverLoad{},
 	}
 }
@@ -94,7 +94,7 @@ func (w *worker) run() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	draining := w.q.fetchCtx.Done()
-	if w.lane != Callbacks {
+	if w.lane != CallbackLane {
 		w.pacer = w.q.pacerOf(w.ref)
 	}
 	for {
@@ -105,15 +105,15 @@ func (w *worker) run() {
 			changed = e.Changed()
 		}
 		open := w.q.canDeliver(w.lane) && !w.q.isDraining()
-		if open && w.lane == Callbacks {
-			w.checkDelayed(now)
+		if open && w.lane == CallbackLane {
+			w.checkDelayedDue(now)
 			w.startCallbacks(now)
 			w.fetch(0, now)
 		} else if open && e != nil {
-			w.checkDelayed(now)
+			w.checkDelayedDue(now)
 			var receipts []Receipt
-			receipts, w.recallAt = w.pacer.recall(now, &e.Function().Spec.Retry)
-			w.recall(receipts)
+			receipts, w.recallAt = w.pacer.releaseHeld(now, &e.Function().Spec.Retry)
+			w.redeliverHeld(receipts)
 			w.fetch(w.startCalls(e, now), now)
 		} else {
 			for j := range w.running {
@@ -122,7 +122,7 @@ func (w *worker) run() {
 			w.requeue(w.prefetched)
 			w.prefetched, w.prefetchedBytes, w.delayed = nil, 0, nil
 			if w.pacer != nil {
-				w.recall(w.pacer.recallAll(now))
+				w.redeliverHeld(w.pacer.releaseAllHeld(now))
 			}
 		}
 		if len(w.batch.jobs) > 0 && !w.batch.due.After(now) {
@@ -188,7 +188,7 @@ func (w *worker) tryEnd() bool {
 
 // nextWait returns how long the worker may wait for a signal.
 func (w *worker) nextWait(now time.Time) time.Duration {
-	wait := shareInterval
+	wait := quotaCheckInterval
 	sooner := func(at time.Time) {
 		if at.After(now) {
 			wait = min(wait, at.Sub(now))
@@ -210,20 +210,20 @@ func (w *worker) nextWait(now time.Time) time.Duration {
 	return wait
 }
 
-// checkDelayed sets mayHaveMore if delayed calls are due.
-func (w *worker) checkDelayed(now time.Time) {
+// checkDelayedDue sets mayHaveMore if delayed calls are due.
+func (w *worker) checkDelayedDue(now time.Time) {
 	for len(w.delayed) > 0 && !w.delayed[0].After(now) {
 		heap.Pop(&w.delayed)
 		w.mayHaveMore = true
 	}
 }
 
-// recall makes the store deliver calls that the pacer has held. If that fails, they return after their delay.
-func (w *worker) recall(receipts []Receipt) {
+// redeliverHeld makes the store deliver calls that the pacer has held. If that fails, they return after their delay.
+func (w *worker) redeliverHeld(receipts []Receipt) {
 	if len(receipts) == 0 {
 		return
 	}
-	if err := w.q.cfg.Store.Recall(w.lane, receipts); err != nil {
+	if err := w.q.cfg.Store.RedeliverNow(w.lane, receipts); err != nil {
 		w.q.cfg.Log.Debug("held retries were not recalled, and start later", "function", w.ref.String(), "error", err)
 	}
 	w.q.addReady(w.lane, len(receipts))
@@ -240,7 +240,7 @@ func (w *worker) startCalls(e *fleet.Entry, now time.Time) (credit int) {
 		switch {
 		case j.isCancelled() || !now.Before(j.expiry()):
 			w.finish(j, j.decideWithoutRun)
-		case credit > 0 && w.settling < maxSettling && !w.pausedUntil.After(now):
+		case credit > 0 && w.settling < maxPendingOutcomes && !w.pausedUntil.After(now):
 			w.launch(e, j)
 			credit--
 		case now.Sub(j.deliveredAt) >= maxPrefetchWait:
@@ -256,7 +256,7 @@ func (w *worker) startCalls(e *fleet.Entry, now time.Time) (credit int) {
 	w.prefetched = kept
 	if len(old) > 0 {
 		// The pods were busier than expected.
-		w.meanTime = max(w.meanTime, longCallTime)
+		w.meanTime = max(w.meanTime, longCallThreshold)
 		w.requeue(old)
 	}
 	return credit
@@ -275,12 +275,12 @@ func (w *worker) launch(e *fleet.Entry, j *job) {
 			r = j.deliver(e)
 		}
 		j.leaveGateway()
-		if j.began && !j.isCallback() && w.waiting.Load() > 0 && j.tryStopSaving() {
+		if j.began && !j.isCallback() && w.waiting.Load() > 0 && j.tryStopSaveRunning() {
 			j.outcome = &r
 		}
 		w.returned <- j
 		if j.outcome == nil {
-			w.settled <- j.settle(r)
+			w.settled <- j.storeOutcome(r)
 		}
 	})
 }
@@ -288,7 +288,7 @@ func (w *worker) launch(e *fleet.Entry, j *job) {
 // finish stores the outcome of a call without running it.
 func (w *worker) finish(j *job, rule func() decision) {
 	w.settling++
-	w.q.goroutines.Go(func() { w.settled <- j.settle(rule()) })
+	w.q.goroutines.Go(func() { w.settled <- j.storeOutcome(rule()) })
 }
 
 func (w *worker) requeue(all []*job) {
@@ -312,7 +312,7 @@ func (w *worker) jobReturned(j *job) {
 	}
 	switch {
 	case j.began:
-		w.addTime(j.took)
+		w.addDuration(j.took)
 		w.throughput.addCall(now)
 		w.readsRecords = j.readRecord
 		w.lastStart, w.refusedInRow = now, 0
@@ -336,7 +336,7 @@ func (w *worker) jobReturned(j *job) {
 func (w *worker) outcomeStored(later time.Time) {
 	w.settling--
 	if !later.IsZero() && w.pacer != nil {
-		w.pacer.delayed(later)
+		w.pacer.recordDelayed(later)
 	}
 	if !later.IsZero() && len(w.delayed) < maxDelayed {
 		heap.Push(&w.delayed, later)
@@ -345,11 +345,11 @@ func (w *worker) outcomeStored(later time.Time) {
 
 // fetch gets more items from the store. credit is how many more calls the gateway may get.
 func (w *worker) fetch(credit int, now time.Time) {
-	if !w.mayHaveMore || w.fetching || w.fetchAfter.After(now) || w.pausedUntil.After(now) || w.settling >= maxSettling {
+	if !w.mayHaveMore || w.fetching || w.fetchAfter.After(now) || w.pausedUntil.After(now) || w.settling >= maxPendingOutcomes {
 		return
 	}
 	n := 0
-	if w.lane == Callbacks {
+	if w.lane == CallbackLane {
 		n = w.wantedCallbacks()
 	} else {
 		n = w.fetchCount(credit, len(w.prefetched), w.prefetchedBytes)
@@ -363,21 +363,21 @@ func (w *worker) fetch(credit int, now time.Time) {
 		defer cancel()
 		start := time.Now()
 		got, err := w.q.cfg.Store.Fetch(ctx, w.lane, n, fetchWait)
-		w.fetched <- fetched{got, err, time.Since(start)}
+		w.fetched <- fetchResult{got, err, time.Since(start)}
 	})
 }
 
 // itemsFetched is called with the response of the store.
-func (w *worker) itemsFetched(f fetched) {
+func (w *worker) itemsFetched(f fetchResult) {
 	w.fetching = false
 	if f.err != nil {
 		w.fetchAfter = time.Now().Add(fetchRetryWait)
 		w.failedFetches++
-		if w.failedFetches == maxQuietFailures+1 {
+		if w.failedFetches == maxUnloggedFailures+1 {
 			w.q.cfg.Log.Error("queued calls cannot be fetched from the store, and do not run until they can", "lane", string(w.lane), "error", f.err)
 		}
 	} else {
-		if w.failedFetches > maxQuietFailures {
+		if w.failedFetches > maxUnloggedFailures {
 			w.q.cfg.Log.Info("queued calls can be fetched again", "lane", string(w.lane))
 		}
 		w.failedFetches = 0
@@ -387,7 +387,7 @@ func (w *worker) itemsFetched(f fetched) {
 			w.throughput.addRoundTrip(min(f.took, time.Since(f.got[0].Item().Stored)))
 		}
 	}
-	w.cannotFetch.Store(w.failedFetches > maxQuietFailures)
+	w.cannotFetch.Store(w.failedFetches > maxUnloggedFailures)
 	for _, d := range f.got {
 		w.addItem(d)
 	}
@@ -399,7 +399,7 @@ func (w *worker) addItem(d Delivery) {
 	switch {
 	case j == nil:
 	case unreadable != nil:
-		w.finish(j, func() decision { return j.undecodable(unreadable) })
+		w.finish(j, func() decision { return j.undecodableDecision(unreadable) })
 	default:
 		w.addSize(len(d.Item().Data))
 		w.prefetched = append(w.prefetched, j)

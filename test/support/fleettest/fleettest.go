@@ -107,12 +107,12 @@ func Put(f *fleet.Fleet, fn *function.Function, status fleet.Status) *fleet.Entr
 
 // WatchdogStatus is the status of a started fwatchdog with room.
 func WatchdogStatus(maxInflight, maxQueue int) fleet.Status {
-	return fleet.Status{State: fleet.Started, Kind: fleet.Watchdog, HasFreeSlot: true, MaxInflight: maxInflight, MaxQueue: maxQueue}
+	return fleet.Status{State: fleet.Started, Kind: fleet.KindWatchdog, HasFreeSlot: true, MaxInflight: maxInflight, MaxQueue: maxQueue}
 }
 
 var (
 	// NoWatchdogStatus is the status of a started pod without fwatchdog.
-	NoWatchdogStatus = fleet.Status{State: fleet.Started, Kind: fleet.NoWatchdog, HasFreeSlot: true}
+	NoWatchdogStatus = fleet.Status{State: fleet.Started, Kind: fleet.KindNoWatchdog, HasFreeSlot: true}
 	// NoResourcesStatus is the status of a fwatchdog that lacks memory, for example.
-	NoResourcesStatus = fleet.Status{State: fleet.Started, Kind: fleet.Watchdog, LacksResources: true, MaxInflight: 10}
+	NoResourcesStatus = fleet.Status{State: fleet.Started, Kind: fleet.KindWatchdog, LacksResources: true, MaxInflight: 10}
 )

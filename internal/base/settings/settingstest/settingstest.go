@@ -26,7 +26,7 @@ func Kind(s settings.Setting) string {
 	}[name], strings.ToLower(name))
 }
 
-// CompareLoaders checks that Load and LoadOwn agree on every setting of T.
+// CompareLoaders checks that Load and LoadFromProcessEnv agree on every setting of T.
 func CompareLoaders[T any](t *testing.T, prefix string) {
 	for _, value := range []string{"", "0", "010", "-1", "30", "1m30s", "1.5", "2Mi", "80%", "yes", "off", "auto:4", "debug", "http", "a 'b c'"} {
 		for _, namePrefix := range []string{"", prefix + "_"} {
@@ -38,7 +38,7 @@ func CompareLoaders[T any](t *testing.T, prefix string) {
 				before := os.Environ()
 				env := settings.Environ(before)
 				settings.Load(&direct, prefix, true, env)
-				settings.LoadOwn(&own, prefix, true, env)
+				settings.LoadFromProcessEnv(&own, prefix, true, env)
 				if !reflect.DeepEqual(direct, own) {
 					t.Errorf("Load:    %+v\nLoadOwn: %+v", direct, own)
 				}

@@ -20,7 +20,7 @@ func Replicas(n int) string { return strconv.Itoa(n) + Plural(n, " replica", " r
 
 // Duration writes whole seconds as a label accepts them, such as "1h 30m".
 func Duration(d time.Duration) string {
-	d = Seconds(d)
+	d = RoundToSeconds(d)
 	var parts []string
 	for _, unit := range []struct {
 		name   string
@@ -37,5 +37,5 @@ func Duration(d time.Duration) string {
 	return strings.Join(parts, " ")
 }
 
-// Seconds rounds d to whole seconds.
-func Seconds(d time.Duration) time.Duration { return d.Round(time.Second) }
+// RoundToSeconds rounds d to whole seconds.
+func RoundToSeconds(d time.Duration) time.Duration { return d.Round(time.Second) }

@@ -30,18 +30,18 @@ const (
 	// Panic mode begins when the load of the panic window needs panicThreshold times
 	// the started pods.
 	panicThreshold = 2
-	// One decision scales up to at most maxUp times the started pods, and down to
-	// at least 1/maxDown of them.
-	maxUp, maxDown = 1000, 2
+	// One decision scales up to at most maxScaleUpRate times the started pods, and down to
+	// at least 1/maxScaleDownRate of them.
+	maxScaleUpRate, maxScaleDownRate = 1000, 2
 )
 
 const (
 	// minTarget prevents a tiny target from asking for an unlimited number of
 	// replicas.
 	minTarget = 0.01
-	// maxLoad and maxWanted are more than any function has, and prevent overflows.
-	maxLoad   = 1e12
-	maxWanted = 1 << 30
+	// maxLoad and maxDesiredReplicas are more than any function has, and prevent overflows.
+	maxLoad            = 1e12
+	maxDesiredReplicas = 1 << 30
 	// LostWakeTimeout is how long a function at zero may have requests before
 	// Decide wakes it. Normally the gateway that has the requests does so
 	// immediately, and a second write would only conflict with its write.
@@ -131,8 +131,8 @@ type Decision struct {
 	Hibernates bool
 	// ZeroBlocker is that of the Demand, with ReasonZeroBlocked.
 	ZeroBlocker function.ZeroBlocker
-	// Work is that of the Demand, if it prevents scaling down or to zero.
-	Work string
+	// BusyReason is that of the Demand, if it prevents scaling down or to zero.
+	BusyReason string
 
 	trace decisionTrace
 }
@@ -154,9 +154,9 @@ type State struct {
 	extra        window // Decision.Extra
 	down         maxWindow
 	inUse        maxWindow // see keepReserve
-	idle         idleness
-	firstPod     firstPod
-	replacements replacements
+	idle         idleTracker
+	firstPod     firstPodState
+	replacements replacementReplicas
 
 	// inPanicMode since the threshold was last exceeded at panicAt, with at least
 	// panicMax replicas.
@@ -210,7 +210,7 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 		if d.starting() {
 			out.IdleAfter = max(out.IdleAfter, startTimeout)
 		}
-		out.Idle, out.Work = s.idleFor(now, spec), d.Work
+		out.Idle, out.BusyReason = s.idleFor(now, spec), d.BusyReason
 		if at, ok := spec.Schedule.LastWake(now); ok {
 			out.trace.idleSinceSchedule = now.Sub(at)-out.Idle <= 2*Tick // the wake-up itself is activity, too
 		}
@@ -222,12 +222,12 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 		s.stopped, s.scheduleDue, out.Reason = true, false, ReasonStopped
 		return out, s
 	case d.Replicas <= 0:
-		out.Wanted, out.Reason = s.fromZero(now, spec, d, &out)
+		out.Wanted, out.Reason = s.decideAtZero(now, spec, d, &out)
 	default:
-		out.Wanted, out.Reason = s.fromRunning(now, spec, d, &out)
+		out.Wanted, out.Reason = s.decideWhileRunning(now, spec, d, &out)
 	}
 	s.replacements.add(all, d.Replicas, &out)
-	s.finish(spec, all, &out)
+	s.finalizeReplicas(spec, all, &out)
 	return out, s
 }
 
@@ -235,7 +235,7 @@ func Decide(now time.Time, spec *function.Spec, all *Demand, s State) (Decision,
 // the mean from adding a replica.
 func replicasFor(load, target float64) int {
 	const tolerance = 1e-9
-	return int(min(maxWanted, math.Ceil(load/target*(1-tolerance))))
+	return int(min(maxDesiredReplicas, math.Ceil(load/target*(1-tolerance))))
 }
 
 // stableReplicas and panicReplicas are the replicas that the load of a window needs.
@@ -273,8 +273,8 @@ func (s *State) advance(now time.Time, d *Demand) time.Duration {
 	return elapsed
 }
 
-// fromRunning returns how many replicas a function with replicas should have.
-func (s *State) fromRunning(now time.Time, spec *function.Spec, d *Demand, out *Decision) (int, Reason) {
+// decideWhileRunning returns how many replicas a function with replicas should have.
+func (s *State) decideWhileRunning(now time.Time, spec *function.Spec, d *Demand, out *Decision) (int, Reason) {
 	s.requested, s.stopped, s.scheduleDue = false, false, false
 	s.scheduled = now.Round(0)
 	idle := spec.ScaleToZero && s.idle.known && !d.active() && out.Idle >= out.IdleAfter
@@ -284,13 +284,13 @@ func (s *State) fromRunning(now time.Time, spec *function.Spec, d *Demand, out *
 			s.load, s.extra = window{}, window{}
 			return out.Min, ReasonIdle
 		}
-		return s.followDemand(spec, d, out)
+		return s.replicasForDemand(spec, d, out)
 	}
 	idle = idle && !d.Dependents.AnyAwake()
 	if idle && !d.ZeroBlocked {
 		return 0, ReasonIdle
 	}
-	wanted, reason := s.followDemand(spec, d, out)
+	wanted, reason := s.replicasForDemand(spec, d, out)
 	if idle && wanted == d.Replicas {
 		reason, out.ZeroBlocker = ReasonZeroBlocked, d.ZeroBlocker
 	}
@@ -303,8 +303,8 @@ func (s *State) releaseReplicas() {
 	s.down, s.inUse = maxWindow{}, maxWindow{}
 }
 
-// followDemand returns how many replicas a function needs that is not scaled to zero.
-func (s *State) followDemand(spec *function.Spec, d *Demand, out *Decision) (int, Reason) {
+// replicasForDemand returns how many replicas a function needs that is not scaled to zero.
+func (s *State) replicasForDemand(spec *function.Spec, d *Demand, out *Decision) (int, Reason) {
 	if d.ExternallyScaled {
 		return d.Replicas, ReasonExternallyScaled
 	}
@@ -314,7 +314,7 @@ func (s *State) followDemand(spec *function.Spec, d *Demand, out *Decision) (int
 	if !d.LoadKnown {
 		return d.Replicas, ReasonNoData
 	}
-	wanted := s.followLoad(d.Replicas, out)
+	wanted := s.replicasForLoad(d.Replicas, out)
 	wanted = s.keepReserve(spec, d, out, wanted)
 	if spec.DownWindow > 0 {
 		s.down = s.down.record(s.at, min(max(wanted, out.Min), out.Max), spec.DownWindow)
@@ -324,15 +324,15 @@ func (s *State) followDemand(spec *function.Spec, d *Demand, out *Decision) (int
 	} else {
 		s.down = maxWindow{}
 	}
-	// maxDown is applied after the down-window, otherwise each of its steps would
+	// maxScaleDownRate is applied after the down-window, otherwise each of its steps would
 	// last a down-window. Pods that are stopping may still count as started; they
 	// must not raise the replicas.
-	if half := min(out.Started/maxDown, d.Replicas); half > wanted {
+	if half := min(out.Started/maxScaleDownRate, d.Replicas); half > wanted {
 		wanted, out.trace.halved = half, true
 		out.trace.downWindow, out.trace.reserve = 0, 0
 	}
 	if working := min(d.Working, d.Replicas); working > max(wanted, out.Min) {
-		wanted, out.trace.working, out.Work = working, true, d.Work
+		wanted, out.trace.working, out.BusyReason = working, true, d.BusyReason
 	}
 	bounded := min(max(wanted, out.Min), out.Max)
 	switch {
@@ -346,9 +346,9 @@ func (s *State) followDemand(spec *function.Spec, d *Demand, out *Decision) (int
 	return bounded, ReasonLoad
 }
 
-// followLoad returns the replicas that the load of the two windows needs, and starts and
+// replicasForLoad returns the replicas that the load of the two windows needs, and starts and
 // ends panic mode.
-func (s *State) followLoad(replicas int, out *Decision) int {
+func (s *State) replicasForLoad(replicas int, out *Decision) int {
 	started := max(1, out.Started)
 	forStable, forPanic := out.stableReplicas(), out.panicReplicas()
 	switch {
@@ -363,16 +363,16 @@ func (s *State) followLoad(replicas int, out *Decision) int {
 	out.InPanicMode = s.inPanicMode
 	if s.inPanicMode {
 		out.trace.panicLeft = StableWindow - (s.at - s.panicAt)
-		s.panicMax = max(s.panicMax, replicas, min(max(forStable, forPanic), maxUp*started))
+		s.panicMax = max(s.panicMax, replicas, min(max(forStable, forPanic), maxScaleUpRate*started))
 		return s.panicMax
 	}
-	return min(forStable, maxUp*started)
+	return min(forStable, maxScaleUpRate*started)
 }
 
-// fromZero returns how many replicas a function without replicas should have. It stays at
+// decideAtZero returns how many replicas a function without replicas should have. It stays at
 // zero until a request, an async call or a dependent needs it, even if its owner scaled it down and
 // scale-to-zero is off. Requests that still run in stopping pods do not count.
-func (s *State) fromZero(now time.Time, spec *function.Spec, d *Demand, out *Decision) (int, Reason) {
+func (s *State) decideAtZero(now time.Time, spec *function.Spec, d *Demand, out *Decision) (int, Reason) {
 	s.releaseReplicas()
 	if waits := d.Waiting > 0 || d.Backlog > 0; !waits {
 		s.requested, s.load, s.extra = false, window{}, window{}
@@ -383,7 +383,7 @@ func (s *State) fromZero(now time.Time, spec *function.Spec, d *Demand, out *Dec
 	switch {
 	case s.requested && s.at-s.requestedAt >= LostWakeTimeout:
 		if !d.ExternallyScaled {
-			replicas = min(max(replicas, min(out.panicReplicas(), maxUp)), out.Max)
+			replicas = min(max(replicas, min(out.panicReplicas(), maxScaleUpRate)), out.Max)
 		}
 		return replicas, ReasonWake
 	case s.scheduleDue || s.WakeScheduled(now, spec):
@@ -405,9 +405,9 @@ func (s *State) WakeScheduled(now time.Time, spec *function.Spec) bool {
 	return ok && at.After(s.scheduled) && now.Sub(at) < spec.Schedule.IdleTimeout(now, spec.ZeroAfter)
 }
 
-// finish sets Replicas to Wanted, unless this is a reduction and not enough is known
+// finalizeReplicas sets Replicas to Wanted, unless this is a reduction and not enough is known
 // for it.
-func (s *State) finish(spec *function.Spec, d *Demand, out *Decision) {
+func (s *State) finalizeReplicas(spec *function.Spec, d *Demand, out *Decision) {
 	out.Replicas = out.Wanted
 	reduction := out.Wanted < d.Replicas
 	out.ReadAll = !d.Complete && d.UnreadPods == 0 &&

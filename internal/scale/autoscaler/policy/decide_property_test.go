@@ -145,7 +145,7 @@ func checkRandomLoad(t *testing.T, r source, ticks int, seen map[Reason]int) {
 		}
 		got, next := Decide(now, spec, &d, s)
 		for _, violation := range append(violations(spec, &d, got, idle, next.replacements.replicas > 0), summaryViolations(got)...) {
-			t.Fatalf("tick %d: %s\nspec %+v\ndemand %+v\ndecision %+v\n%s", tick, violation, *spec, d, got, got.Why())
+			t.Fatalf("tick %d: %s\nspec %+v\ndemand %+v\ndecision %+v\n%s", tick, violation, *spec, d, got, got.Explain())
 		}
 		checkDeterministic(t, arguments{now, spec, &d, s}, got, next)
 		checkMonotonic(t, r, arguments{now, spec, &d, s}, got)

@@ -75,7 +75,7 @@ func (s *simulation) want(replicas int, reason Reason) {
 	s.t.Helper()
 	if s.last.Replicas != replicas || s.last.Reason != reason {
 		s.t.Fatalf("after %s: %d replicas because of %q, want %d because of %q: %s\n%+v",
-			s.now.Sub(noon), s.last.Replicas, s.last.Reason, replicas, reason, s.last.Why(), s.last)
+			s.now.Sub(noon), s.last.Replicas, s.last.Reason, replicas, reason, s.last.Explain(), s.last)
 	}
 }
 
@@ -163,7 +163,7 @@ func TestReplicasForLoad(t *testing.T) {
 				c.change(spec, &s.d)
 			}
 			if d := s.run(5 * time.Minute); d.Replicas != c.want || d.ChangesReplicas() {
-				t.Errorf("%d replicas, want %d: %s", d.Replicas, c.want, d.Why())
+				t.Errorf("%d replicas, want %d: %s", d.Replicas, c.want, d.Explain())
 			}
 		})
 	}
@@ -519,7 +519,7 @@ func TestWhy(t *testing.T) {
 	seen := map[Reason]bool{}
 	for _, r := range allReasons {
 		d := Decision{Reason: r, Type: function.Capacity, From: 3, Wanted: 2, Load: 12.5, Stable: 11, Panic: 12, Target: 5, Started: 3, Min: 1, Max: 20, UnreadPods: 1, IdleAfter: time.Minute}
-		why := d.Why()
+		why := d.Explain()
 		if seen[r] || r == "" || why == "" || strings.Contains(why, "%!") || strings.ContainsAny(string(r), " _\n") {
 			t.Errorf("%q: %s", r, why)
 		}
@@ -530,7 +530,7 @@ func TestWhy(t *testing.T) {
 	s.decide(6 * time.Second)
 	// docs/guides/scaling.md explains this sentence.
 	const want = "65 concurrent requests (60s average 33.5, 6s average 65), target 10 per replica: 7 wanted (min 1, max 20), 3 started, panic mode"
-	if got := s.last.Why(); got != want {
+	if got := s.last.Explain(); got != want {
 		t.Errorf("%s\nwant %s", got, want)
 	}
 }
@@ -562,7 +562,7 @@ func (s *simulation) timeToZero(limit time.Duration) time.Duration {
 			return passed
 		}
 	}
-	s.t.Fatalf("not at zero after %s: %s %s", limit, s.last.Reason, s.last.Why())
+	s.t.Fatalf("not at zero after %s: %s %s", limit, s.last.Reason, s.last.Explain())
 	return 0
 }
 
@@ -909,7 +909,7 @@ func TestSchedule(t *testing.T) {
 	// The idle time is two hours from 13:00 on.
 	s.run(2 * time.Hour)
 	if s.last.Replicas == 0 {
-		t.Fatalf("at zero too early: %s", s.last.Why())
+		t.Fatalf("at zero too early: %s", s.last.Explain())
 	}
 	s.step(time.Second)
 	s.want(0, ReasonIdle)

@@ -96,9 +96,9 @@ type Demand struct {
 	Created, LastStart, LastEnd, LastWake time.Time
 	// Busy has the names of the pods with requests.
 	Busy []string
-	// Working pods are in use although no request begins or ends. Work is the function.Pod.Work of one.
-	Working int
-	Work    string
+	// Working pods are in use although no request begins or ends. Work is the function.Pod.BusyReason of one.
+	Working    int
+	BusyReason string
 	// HibernateAfter is the idle time of handlers that hibernate, in place of being scaled to zero, or 0.
 	HibernateAfter time.Duration
 	// Dependents keep the function from being scaled to zero.

@@ -21,8 +21,8 @@ func (m *Summary) Add(label, text string) {
 	}
 }
 
-// Lead sets a more urgent headline. The previous one moves to the first fact.
-func (m *Summary) Lead(headline string) {
+// PromoteHeadline sets a more urgent headline. The previous one moves to the first fact.
+func (m *Summary) PromoteHeadline(headline string) {
 	if len(m.Facts) > 0 && m.Facts[0].Label == "Scaling" {
 		m.Facts[0].Text += "; " + m.Headline // labels are unique
 	} else {

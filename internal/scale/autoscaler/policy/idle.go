@@ -7,11 +7,11 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// idleness is since when a function has had no requests. The clocks of other
+// idleTracker is since when a function has had no requests. The clocks of other
 // machines are used only in the first evaluation. Later it is enough that one of
 // their timestamps has changed: then there was a request since the last
 // evaluation.
-type idleness struct {
+type idleTracker struct {
 	since time.Duration // the last activity
 	// known: since is valid, because all pods and all instances of weir were read at least once.
 	known bool
@@ -24,8 +24,8 @@ type idleness struct {
 	allReadAt        time.Duration // when all pods were last read
 }
 
-// veryLong is longer than any function is idle, and sums of it do not overflow.
-const veryLong = time.Duration(math.MaxInt64 / 4)
+// infiniteIdleTime is longer than any function is idle, and sums of it do not overflow.
+const infiniteIdleTime = time.Duration(math.MaxInt64 / 4)
 
 // observation is a Demand with its time on both clocks.
 type observation struct {
@@ -35,11 +35,11 @@ type observation struct {
 	demand  *Demand
 }
 
-func (i idleness) observe(o observation) idleness {
+func (i idleTracker) observe(o observation) idleTracker {
 	d := o.demand
 	maxAge := o.elapsed
 	if !i.initialized {
-		maxAge = veryLong
+		maxAge = infiniteIdleTime
 		i.since = o.at - timeSince(o.now, d.Created, maxAge)
 	}
 	i.since = max(i.since,
@@ -65,13 +65,13 @@ func (i idleness) observe(o observation) idleness {
 // needsAllPods reports whether all pods must be read because a sample shows no
 // requests, and the others were not read since the last activity. Their older
 // requests would otherwise look new when they are read before scaling to zero.
-func (i idleness) needsAllPods(d *Demand) bool { return !d.active() && i.allReadAt < i.since }
+func (i idleTracker) needsAllPods(d *Demand) bool { return !d.active() && i.allReadAt < i.since }
 
 // activity returns the time of the request that has changed a timestamp, on the State's
 // clock. If the timestamp has not changed, it returns a time very long ago.
 func (o observation) activity(before, after time.Time, maxAge time.Duration) time.Duration {
 	if !after.After(before) {
-		return -veryLong
+		return -infiniteIdleTime
 	}
 	return o.at - timeSince(o.now, after, maxAge)
 }

@@ -11,17 +11,17 @@ import (
 // Kubernetes counts a pod on a lost node as a replica for five minutes. So Decide works without such pods,
 // and adds them to its result. Whichever pods a reduction deletes, as many others as wanted remain.
 
-// replacements are the part of the replicas that is not there for the load: lost and sick pods, and after their return or deletion
+// replacementReplicas are the part of the replicas that is not there for the load: lost and sick pods, and after their return or deletion
 // the extra ones, until they are removed. Otherwise panic mode would keep those, and each loss would add more.
-type replacements struct {
+type replacementReplicas struct {
 	replicas int
 	needed   int    // by the load, at the last evaluation
 	reason   Reason // for adding and removing the extra ones
-	forSick  sickReplacements
+	forSick  unhealthyReplacements
 }
 
 // subtract returns the replicas that are there for the load. A function that has only lost pods is not at zero.
-func (s *replacements) subtract(d *Demand) int {
+func (s *replacementReplicas) subtract(d *Demand) int {
 	s.replicas = max(d.Lost+d.Sick, min(s.replicas, d.Replicas-s.needed))
 	if d.ExternallyScaled || d.Fixed || d.Replicas <= 0 {
 		s.replicas = 0
@@ -33,7 +33,7 @@ func (s *replacements) subtract(d *Demand) int {
 }
 
 // add raises out.Wanted by the lost and sick pods, up to the maximum. forLoad is the result of subtract.
-func (s *replacements) add(d *Demand, forLoad int, out *Decision) {
+func (s *replacementReplicas) add(d *Demand, forLoad int, out *Decision) {
 	s.needed = out.Wanted
 	extra := d.Lost + s.forSick.count(d, s.needed)
 	switch {
@@ -55,15 +55,15 @@ func (s *replacements) add(d *Demand, forLoad int, out *Decision) {
 	}
 }
 
-// sickReplacements decides whether sick pods get extra replicas. They do until the load falls: then the reduction removes the
+// unhealthyReplacements decides whether sick pods get extra replicas. They do until the load falls: then the reduction removes the
 // sick pods. Removing them earlier would start pods without end if each new one is sick too.
-type sickReplacements struct {
+type unhealthyReplacements struct {
 	// needed is how many replicas the load needed when the others last were too few.
 	needed int
 }
 
 // count returns the extra replicas, if the load needs this many.
-func (s *sickReplacements) count(d *Demand, needed int) int {
+func (s *unhealthyReplacements) count(d *Demand, needed int) int {
 	switch {
 	case d.Sick == 0:
 		s.needed = 0
@@ -86,8 +86,8 @@ func (d Decision) replacementText() (text string) {
 	return text
 }
 
-// lostSummary names the lost nodes, and says whether their pods are replaced.
-func (d Decision) lostSummary(s SummaryContext) (m Summary) {
+// unreachableNodeSummary names the lost nodes, and says whether their pods are replaced.
+func (d Decision) unreachableNodeSummary(s SummaryContext) (m Summary) {
 	if d.trace.loadKnown {
 		m, _ = d.loadSummary(s)
 	}
@@ -101,21 +101,21 @@ func (d Decision) lostSummary(s SummaryContext) (m Summary) {
 	case d.Reason == ReasonExternallyScaled:
 		m.Headline = cause + "; no extra replica, because another autoscaler sets the replicas"
 	case extra == 0 || d.Replicas <= d.trace.lost:
-		m.Headline = fmt.Sprintf("%s; no extra replica, because the maximum is %d (%s)", cause, d.Max, contract.Name("weir/max"))
+		m.Headline = fmt.Sprintf("%s; no extra replica, because the maximum is %d (%s)", cause, d.Max, contract.SettingName("weir/max"))
 	default:
 		m.Headline = fmt.Sprintf("%s, %d of them extra because %s", format.Replicas(d.Replicas), extra, cause)
 	}
 	if starting := d.Replicas - d.trace.lost - d.Started; starting > 0 && !s.Exclusive {
 		m.Add("Starting", format.Replicas(starting))
 	}
-	m.Add("Next", d.countdown())
+	m.Add("Next", d.scaleToZeroCountdown())
 	m.Add("Remedy", d.remedy())
 	return m
 }
 
-// sickSummary is for a function that has extra replicas for sick ones.
-func (d Decision) sickSummary() (m Summary) {
+// unhealthySummary is for a function that has extra replicas for sick ones.
+func (d Decision) unhealthySummary() (m Summary) {
 	m.Headline = fmt.Sprintf("%s, %d of them extra because avoided ones do not count", format.Replicas(d.Replicas), d.trace.extra)
-	m.Add("Next", d.countdown())
+	m.Add("Next", d.scaleToZeroCountdown())
 	return m
 }

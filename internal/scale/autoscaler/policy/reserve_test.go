@@ -46,7 +46,7 @@ func TestReserveHasOnlyReplicasThatWereInUse(t *testing.T) {
 	s.d.Running = 0
 	s.run(2 * time.Second)
 	if s.last.Replicas > 4 {
-		t.Fatalf("one busy second added replicas: %s", s.last.Why())
+		t.Fatalf("one busy second added replicas: %s", s.last.Explain())
 	}
 	s.d.Running, s.d.Waiting = 30, 150
 	s.run(10 * time.Second)

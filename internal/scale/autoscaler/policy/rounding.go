@@ -11,13 +11,13 @@ import (
 const (
 	// maxDecimals is more than the tolerance of replicasFor leaves of a load.
 	maxDecimals = 12
-	// negligible is a load that is described as none. It may be a rounding error.
-	negligible = 1e-6
+	// negligibleLoad is a load that is described as none. It may be a rounding error.
+	negligibleLoad = 1e-6
 )
 
-// roundForReader rounds a load and a target to the fewest decimals with which a reader who divides them gets
+// roundForDisplay rounds a load and a target to the fewest decimals with which a reader who divides them gets
 // the same replicas. The load gets at least the given decimals, and the target at least three.
-func roundForReader(load, target float64, decimals int) (float64, float64) {
+func roundForDisplay(load, target float64, decimals int) (float64, float64) {
 	for ; decimals <= maxDecimals; decimals++ {
 		l, t := round(load, decimals), round(target, max(3, decimals))
 		// 0.6 is not shown as 1.
@@ -30,10 +30,10 @@ func roundForReader(load, target float64, decimals int) (float64, float64) {
 
 // roundPart rounds a part of a load, to zero only if it is negligible.
 func roundPart(v float64) float64 {
-	if v < negligible {
+	if v < negligibleLoad {
 		return 0
 	}
-	v, _ = roundForReader(v, maxLoad, 0)
+	v, _ = roundForDisplay(v, maxLoad, 0)
 	return v
 }
 
@@ -42,15 +42,15 @@ func round(v float64, decimals int) float64 {
 	return math.Round(v*scale) / scale
 }
 
-func number(v float64) string { return strconv.FormatFloat(round(v, maxDecimals), 'f', -1, 64) }
+func formatNumber(v float64) string { return strconv.FormatFloat(round(v, maxDecimals), 'f', -1, 64) }
 
-// amount is a load with its unit. state follows a number of concurrent requests.
-func amount(v float64, t function.ScaleType, state string) string {
+// formatLoad is a load with its unit. state follows a number of concurrent requests.
+func formatLoad(v float64, t function.ScaleType, state string) string {
 	switch t {
 	case function.CPU:
-		return number(v) + " milli-CPU in use"
+		return formatNumber(v) + " milli-CPU in use"
 	case function.RPS:
 		state = "per second"
 	}
-	return number(v) + format.Plural(v, " request ", " requests ") + state
+	return formatNumber(v) + format.Plural(v, " request ", " requests ") + state
 }

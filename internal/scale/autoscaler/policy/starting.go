@@ -12,8 +12,8 @@ func (d *Demand) starting() bool {
 	return d.Replicas > 0 && d.Started <= 0 && !d.Failing && !d.ZeroBlocked
 }
 
-// firstPod makes the idle time begin when the first pod has started.
-type firstPod struct {
+// firstPodState makes the idle time begin when the first pod has started.
+type firstPodState struct {
 	// awaited: no pod had started at the last evaluation.
 	awaited bool
 	// startedAt is when the idle time last began for this reason, or 0.

@@ -55,7 +55,7 @@ func TestNewLeaderWaitsForFirstPod(t *testing.T) {
 func TestPodThatNeverStarts(t *testing.T) {
 	s := wokenSimulation(t)
 	s.idleAfter(time.Hour)
-	if why := s.last.Why(); !strings.Contains(why, "no replica has started") {
+	if why := s.last.Explain(); !strings.Contains(why, "no replica has started") {
 		t.Error(why)
 	}
 }

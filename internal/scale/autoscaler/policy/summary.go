@@ -20,7 +20,7 @@ func (d Decision) Summary(s SummaryContext) Summary {
 		return Summary{Headline: headline}
 	}
 	if len(s.LostNodes) > 0 && d.Wanted > 0 {
-		return d.lostSummary(s)
+		return d.unreachableNodeSummary(s)
 	}
 	m := d.runningSummary(s)
 	m.Add("Remedy", d.remedy())
@@ -39,7 +39,7 @@ func (d Decision) headlineWithoutLoad(s SummaryContext) string {
 	case ReasonFixed:
 		return "runs outside of weir, which does not scale it"
 	case ReasonStopped:
-		return "stopped by its owner (" + contract.Name("weir/stopped") + ")"
+		return "stopped by its owner (" + contract.SettingName("weir/stopped") + ")"
 	case ReasonIdle:
 		if d.Replicas > 0 {
 			return "keeps " + format.Replicas(d.Replicas) + " to hibernate after " + format.Duration(d.Idle) + " without requests"
@@ -74,23 +74,23 @@ func (d Decision) runningSummary(s SummaryContext) (m Summary) {
 	count := format.Replicas(d.Replicas)
 	switch {
 	case d.Reason == ReasonZeroBlocked || d.Wanted == 0:
-		m.Headline = d.keepsText() + " because " + d.scaleDownBlocker()
+		m.Headline = d.surplusHeadline() + " because " + d.scaleDownBlocker()
 		m.Add("Load", "no requests for "+format.Duration(d.Idle))
 	case d.Reason == ReasonExternallyScaled:
 		m.Headline = count + ", set by another autoscaler"
-		m.Add("Next", d.countdown())
+		m.Add("Next", d.scaleToZeroCountdown())
 	case d.Reason == ReasonNoData, d.Reason == ReasonUnknown && !d.trace.loadKnown:
-		m.Headline = d.keepsText() + " because no replica reports its load"
+		m.Headline = d.surplusHeadline() + " because no replica reports its load"
 	case !d.trace.loadKnown:
 		m.Headline = count + ", the minimum"
 		m.Add("Load", "unknown because no replica reports metrics")
 	case d.trace.sick > 0 && d.trace.extra > 0:
-		m = d.sickSummary()
+		m = d.unhealthySummary()
 	default:
 		return d.boundedSummary(s)
 	}
 	if s.WaitsForMemory {
-		m.Lead(memoryHeadline)
+		m.PromoteHeadline(memoryHeadline)
 	}
 	return m
 }
@@ -98,7 +98,7 @@ func (d Decision) runningSummary(s SummaryContext) (m Summary) {
 // boundedSummary leads with whatever makes the replicas differ from those that the load needs.
 func (d Decision) boundedSummary(s SummaryContext) Summary {
 	m, needed := d.loadSummary(s)
-	count, needs, next := format.Replicas(d.Replicas), "needs "+format.Replicas(needed), d.countdown()
+	count, needs, next := format.Replicas(d.Replicas), "needs "+format.Replicas(needed), d.scaleToZeroCountdown()
 	if s.WaitsForMemory {
 		needs += " for lack of memory"
 	}
@@ -109,10 +109,10 @@ func (d Decision) boundedSummary(s SummaryContext) Summary {
 		m.Headline = fmt.Sprintf("%s, and gets %d in this step", needs, d.Replicas)
 	case needed == d.Replicas:
 	case d.Replicas > d.Min:
-		m.Headline = d.keepsText() + " " + d.surplusReason()
+		m.Headline = d.surplusHeadline() + " " + d.surplusReason()
 		m.Add("Needed", format.Replicas(max(1, needed)))
-	case d.Min == 1 && d.Work != "":
-		m.Headline = "kept awake because " + d.Work
+	case d.Min == 1 && d.BusyReason != "":
+		m.Headline = "kept awake because " + d.BusyReason
 	case d.Min == 1 && d.IdleAfter > 0 && d.Dependents.AnyAwake():
 		m.Headline = count + ", " + d.Dependents.Describe()
 	case next != "":
@@ -122,7 +122,7 @@ func (d Decision) boundedSummary(s SummaryContext) Summary {
 	}
 	m.Add("Next", next)
 	if s.WaitsForMemory && needed <= d.Replicas {
-		m.Lead(memoryHeadline)
+		m.PromoteHeadline(memoryHeadline)
 	}
 	return m
 }
@@ -141,16 +141,16 @@ func (d Decision) loadSummary(s SummaryContext) (m Summary, needed int) {
 	if present {
 		load, extra, needed = d.Load, d.Extra, now
 	}
-	if needed <= 1 && load+extra < negligible {
+	if needed <= 1 && load+extra < negligibleLoad {
 		m.Add("Load", d.idleCause(s))
 		return m, 0
 	}
-	if load < negligible {
+	if load < negligibleLoad {
 		load = 0
 	}
 	forLoad := replicasFor(load, d.Target)
-	shown, target := roundForReader(load, d.Target, 0)
-	total := amount(shown, d.Type, "at once")
+	shown, target := roundForDisplay(load, d.Target, 0)
+	total := formatLoad(shown, d.Type, "at once")
 	if present {
 		m.Headline = format.Replicas(needed) + " for " + total
 		m.Add("Load", d.presentLoad(shown))
@@ -158,11 +158,11 @@ func (d Decision) loadSummary(s SummaryContext) (m Summary, needed int) {
 		m.Headline = format.Replicas(needed) + " for the load of the last " + window
 		m.Add("Load", "on average "+total+" in the last "+window)
 	}
-	m.Add("Target", number(target)+" per replica")
+	m.Add("Target", formatNumber(target)+" per replica")
 	if forLoad < needed {
-		filled, _ := roundForReader(load/d.Target+extra, 1, 1)
+		filled, _ := roundForDisplay(load/d.Target+extra, 1, 1)
 		m.Headline = format.Replicas(needed) + " to fit all running and waiting requests"
-		m.Add("Capacity", "running and waiting requests fill "+number(filled)+format.Plural(filled, " replica", " replicas"))
+		m.Add("Capacity", "running and waiting requests fill "+formatNumber(filled)+format.Plural(filled, " replica", " replicas"))
 	}
 	return m, needed
 }
@@ -170,31 +170,31 @@ func (d Decision) loadSummary(s SummaryContext) (m Summary, needed int) {
 // presentLoad describes the present load, rounded to shown, with its parts.
 func (d Decision) presentLoad(shown float64) string {
 	b := d.trace
-	switch onlyRunning := b.waiting < negligible && !b.rejected; {
+	switch onlyRunning := b.waiting < negligibleLoad && !b.rejected; {
 	case d.Type == function.RPS, d.Type == function.CPU, onlyRunning && shown == math.Trunc(shown):
-		return amount(shown, d.Type, "running")
+		return formatLoad(shown, d.Type, "running")
 	case onlyRunning:
-		return "on average " + amount(shown, d.Type, "running")
+		return "on average " + formatLoad(shown, d.Type, "running")
 	}
 	running, waiting := roundPart(b.running), roundPart(b.waiting)
-	parts := []string{amount(running, d.Type, "running")}
+	parts := []string{formatLoad(running, d.Type, "running")}
 	switch {
 	case running == 0:
-		parts[0] = amount(waiting, d.Type, "waiting")
+		parts[0] = formatLoad(waiting, d.Type, "waiting")
 	case waiting > 0:
-		parts = append(parts, number(waiting)+" waiting")
+		parts = append(parts, formatNumber(waiting)+" waiting")
 	}
 	if b.rejected {
 		parts = append(parts, "some rejected")
 	}
 	text := strings.Join(parts, " and ")
 	switch {
-	case number(running+waiting) == number(shown):
+	case formatNumber(running+waiting) == formatNumber(shown):
 		return text
 	case !b.rejected && math.Abs(b.running+b.waiting-d.Load) < 1e-6:
-		return amount(shown, d.Type, "running or waiting") // the rounded parts would not add up
+		return formatLoad(shown, d.Type, "running or waiting") // the rounded parts would not add up
 	}
-	return text + format.Plural(running+waiting, " counts as ", " count as ") + number(shown)
+	return text + format.Plural(running+waiting, " counts as ", " count as ") + formatNumber(shown)
 }
 
 // idleCause describes a function without load.
@@ -204,11 +204,11 @@ func (d Decision) idleCause(s SummaryContext) string {
 		return strconv.Itoa(s.Open) + format.Plural(s.Open, " request or connection open", " requests or connections open")
 	case d.IdleAfter > 0 && d.trace.idleSinceSchedule:
 		return "no requests since the scheduled wake-up " + format.Duration(d.Idle) + " ago"
-	case d.IdleAfter > 0 && s.NeededBy != "" && d.countdown() == "":
+	case d.IdleAfter > 0 && s.NeededBy != "" && d.scaleToZeroCountdown() == "":
 		return "needed by " + s.NeededBy
 	case d.IdleAfter > 0 && s.NeededBy != "":
 		return "needed by " + s.NeededBy + " " + format.Duration(d.Idle) + " ago"
-	case d.countdown() != "":
+	case d.scaleToZeroCountdown() != "":
 		return "no requests for " + format.Duration(d.Idle)
 	case d.Type == function.CPU:
 		return "no CPU in use"
@@ -218,9 +218,9 @@ func (d Decision) idleCause(s SummaryContext) string {
 	return "no requests running"
 }
 
-// countdown says when an idle function is scaled to zero. It is empty between two requests of a busy one.
-func (d Decision) countdown() string {
-	idle := format.Seconds(d.Idle)
+// scaleToZeroCountdown says when an idle function is scaled to zero. It is empty between two requests of a busy one.
+func (d Decision) scaleToZeroCountdown() string {
+	idle := format.RoundToSeconds(d.Idle)
 	if idle < 2*Tick || idle >= d.IdleAfter || d.Started == 0 || d.trace.zeroBlocked || d.Dependents.AnyAwake() {
 		return ""
 	}
@@ -230,8 +230,8 @@ func (d Decision) countdown() string {
 	return "scales to zero in " + format.Duration(d.IdleAfter-idle)
 }
 
-// keepsText begins the headline for replicas that the present load does not explain.
-func (d Decision) keepsText() string {
+// surplusHeadline begins the headline for replicas that the present load does not explain.
+func (d Decision) surplusHeadline() string {
 	if d.Replicas > d.From {
 		return "scales up to " + format.Replicas(d.Replicas)
 	}
@@ -244,14 +244,14 @@ func (d Decision) surplusReason() string {
 	case d.Replicas > d.Wanted:
 		return "because " + d.scaleDownBlocker()
 	case b.working:
-		return "because " + cmp.Or(d.Work, "they work")
+		return "because " + cmp.Or(d.BusyReason, "they work")
 	case b.downWindow > 0:
-		return "because they were needed in the last " + format.Duration(b.downWindow) + " (" + contract.Name("weir/down-window") + ")"
+		return "because they were needed in the last " + format.Duration(b.downWindow) + " (" + contract.SettingName("weir/down-window") + ")"
 	case b.reserve > 0:
 		return d.reserveText()
 	case b.halved:
 		return "because one step removes at most half"
-	case d.countdown() != "" && d.IdleAfter-d.Idle < b.panicLeft:
+	case d.scaleToZeroCountdown() != "" && d.IdleAfter-d.Idle < b.panicLeft:
 		return "in case the load rises"
 	default:
 		return "for another " + format.Duration(max(Tick, b.panicLeft)) + " in case the load rises"
@@ -269,7 +269,7 @@ func (d Decision) scaleDownBlocker() string {
 	case ReasonUnready:
 		return "scaling down could cut off a request"
 	}
-	return cmp.Or(d.ZeroBlocker, NoWatchdog).Cause
+	return cmp.Or(d.ZeroBlocker, NoWatchdogBlocker).Cause
 }
 
 // remedy says how to remove the scaleDownBlocker, or is empty.
@@ -278,7 +278,7 @@ func (d Decision) remedy() string {
 	case ReasonUnready:
 		return d.DrainAdvice
 	case ReasonZeroBlocked:
-		return cmp.Or(d.ZeroBlocker, NoWatchdog).Remedy
+		return cmp.Or(d.ZeroBlocker, NoWatchdogBlocker).Remedy
 	}
 	return ""
 }
@@ -288,15 +288,15 @@ func (d Decision) addDelays(m *Summary, s SummaryContext) {
 	switch missing := min(d.From, d.Replicas) - d.Started; {
 	case missing <= 0:
 	case s.OldProcess != "":
-		m.Lead("requests wait until the old replica " + s.OldProcess + " has stopped")
+		m.PromoteHeadline("requests wait until the old replica " + s.OldProcess + " has stopped")
 	case s.StartReason != "" && s.Crashed:
-		m.Lead(format.Replicas(missing) + format.Plural(missing, " waits", " wait") + " for a restart after a crash (" + s.StartReason + ")")
+		m.PromoteHeadline(format.Replicas(missing) + format.Plural(missing, " waits", " wait") + " for a restart after a crash (" + s.StartReason + ")")
 	case s.StartReason != "":
-		m.Lead(format.Replicas(missing) + format.Plural(missing, " has", " have") + " not started (" + s.StartReason + ")")
+		m.PromoteHeadline(format.Replicas(missing) + format.Plural(missing, " has", " have") + " not started (" + s.StartReason + ")")
 	default:
 		m.Add("Starting", format.Replicas(missing))
 	}
 	if s.AwaitedDependency != "" {
-		m.Lead("requests wait for the dependency " + s.AwaitedDependency + " to start")
+		m.PromoteHeadline("requests wait for the dependency " + s.AwaitedDependency + " to start")
 	}
 }

@@ -132,7 +132,7 @@ func TestSummary(t *testing.T) {
 			play: func(s *simulation) { running(23)(s); s.d.Started = 1; s.decide(time.Second) }},
 		{want: "1 replica, the minimum | Load: no requests running | Starting: 1 replica", play: func(s *simulation) { s.d.Started = 0; s.decide(time.Second) }},
 		{want: "needs 2 replicas for lack of memory, but the maximum is 1 | Load: 2 requests running and 2 waiting | Target: 9 per replica | Capacity: running and waiting requests fill 2 replicas", SummaryContext: SummaryContext{WaitsForMemory: true}, play: func(s *simulation) { s.spec.Max, s.d.SaturatedAt, s.d.Held = 1, 2, 2; running(4)(s) }},
-		{want: "needs 2 replicas, but the maximum is 1 | Load: 10 requests running | Target: 9 per replica", play: func(s *simulation) { sleepy(s); s.spec.Max, s.d.Work = 1, "GET / is still open"; running(10)(s) }},
+		{want: "needs 2 replicas, but the maximum is 1 | Load: 10 requests running | Target: 9 per replica", play: func(s *simulation) { sleepy(s); s.spec.Max, s.d.BusyReason = 1, "GET / is still open"; running(10)(s) }},
 		{want: "keeps 5 replicas because scaling down could cut off a request | Load: 2 requests running | Target: 9 per replica | Needed: 1 replica | Remedy: ADVICE", play: func(s *simulation) {
 			s.d.UnreadyBusy, s.d.DrainAdvice = true, "ADVICE"
 			drop(s, settle)
@@ -144,7 +144,7 @@ func TestSummary(t *testing.T) {
 		s := newSimulation(t, spec, 1)
 		c.play(s)
 		if got := s.last.Summary(c.SummaryContext).String(); got != c.want {
-			t.Errorf("got  %s\nwant %s\n%s", got, c.want, s.last.Why())
+			t.Errorf("got  %s\nwant %s\n%s", got, c.want, s.last.Explain())
 		}
 	}
 }
@@ -170,7 +170,7 @@ func summaryViolations(d Decision) (all []string) {
 		return all
 	}
 	n := func(i int) float64 { f, _ := strconv.ParseFloat(m[i], 64); return f }
-	needed := int(min(maxWanted, math.Ceil(max((n(1)+n(2))/n(3), n(4))*(1-1e-9))))
+	needed := int(min(maxDesiredReplicas, math.Ceil(max((n(1)+n(2))/n(3), n(4))*(1-1e-9))))
 	if needed < d.Replicas && d.Replicas <= d.Min { // the load is not the cause
 		return all
 	}

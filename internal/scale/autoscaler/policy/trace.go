@@ -16,7 +16,7 @@ type decisionTrace struct {
 	rejected         bool
 	// panicLeft is how long panic mode lasts if the load stays low.
 	panicLeft time.Duration
-	// downWindow is set if it keeps replicas, halved if maxDown does, working if their work does.
+	// downWindow is set if it keeps replicas, halved if maxScaleDownRate does, working if their work does.
 	downWindow      time.Duration
 	halved, working bool
 	// reserve is the reserveTime if it keeps replicas.

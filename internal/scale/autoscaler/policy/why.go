@@ -9,74 +9,74 @@ import (
 	"github.com/weir-run/weir/internal/scale/autoscaler/format"
 )
 
-// NoWatchdog is the ZeroBlocker of pods without fwatchdog, and that of a Demand that names none.
-var NoWatchdog = function.ZeroBlocker{
+// NoWatchdogBlocker is the ZeroBlocker of pods without fwatchdog, and that of a Demand that names none.
+var NoWatchdogBlocker = function.ZeroBlocker{
 	Cause:  "its pods have no fwatchdog, and may get requests directly from their Service, which weir cannot count",
 	Remedy: "add the sidecar that counts them with weir inject, or, if all requests come through weir, set the annotation weir/gateway-only to true",
 }
 
-// Why describes the Decision in a sentence, with the numbers that led to it.
-func (d Decision) Why() string {
+// Explain describes the Decision in a sentence, with the numbers that led to it.
+func (d Decision) Explain() string {
 	switch d.Reason {
 	case ReasonIdle:
 		if d.Started == 0 {
-			return fmt.Sprintf("no replica has started, and no requests for %s; the limit is %s", format.Seconds(d.Idle), d.IdleAfter)
+			return fmt.Sprintf("no replica has started, and no requests for %s; the limit is %s", format.RoundToSeconds(d.Idle), d.IdleAfter)
 		}
-		return fmt.Sprintf("no requests for %s; the limit is %s", format.Seconds(d.Idle), d.IdleAfter)
+		return fmt.Sprintf("no requests for %s; the limit is %s", format.RoundToSeconds(d.Idle), d.IdleAfter)
 	case ReasonWake:
 		if d.Dependents.Wakes {
 			return d.Dependents.Describe()
 		}
-		return fmt.Sprintf("requests have waited for %s without any replica: %s", LostWakeTimeout, d.numbers())
+		return fmt.Sprintf("requests have waited for %s without any replica: %s", LostWakeTimeout, d.numbersText())
 	case ReasonSchedule:
 		return "wake-up time of the schedule"
 	case ReasonLostNode:
 		if d.Replicas < d.From {
-			return "the replica on a lost node is back or was deleted, so the extra one goes: " + d.numbers()
+			return "the replica on a lost node is back or was deleted, so the extra one goes: " + d.numbersText()
 		}
-		return "replicas on a lost node do not count: " + d.numbers()
+		return "replicas on a lost node do not count: " + d.numbersText()
 	case ReasonAvoided:
 		if d.Replicas < d.From {
-			return "no extra replica is needed for an avoided one: " + d.numbers()
+			return "no extra replica is needed for an avoided one: " + d.numbersText()
 		}
-		return "avoided replicas do not count: " + d.numbers()
+		return "avoided replicas do not count: " + d.numbersText()
 	case ReasonAtZero:
 		return "scaled to zero; no requests"
 	case ReasonFixed:
 		return "the function runs outside of weir; its replicas cannot be changed"
 	case ReasonZeroBlocked:
-		return "not scaled to zero: " + cmp.Or(d.ZeroBlocker, NoWatchdog).String()
+		return "not scaled to zero: " + cmp.Or(d.ZeroBlocker, NoWatchdogBlocker).String()
 	case ReasonStopped:
-		return "stopped by " + contract.Name("weir/stopped")
+		return "stopped by " + contract.SettingName("weir/stopped")
 	case ReasonExternallyScaled:
 		return "another autoscaler sets the replicas; weir only scales to and from zero"
 	case ReasonNoData:
 		return fmt.Sprintf("%d replicas have started, but the metrics of none are available%s", d.Started, d.backlogText())
 	case ReasonBounds:
 		if d.From == 0 {
-			return fmt.Sprintf("started because scale-to-zero is off ("+contract.Name("weir/zero")+" is not set): min %d, max %d", d.Min, d.Max)
+			return fmt.Sprintf("started because scale-to-zero is off ("+contract.SettingName("weir/zero")+" is not set): min %d, max %d", d.Min, d.Max)
 		}
 		return fmt.Sprintf("%d replicas, outside of min %d and max %d", d.From, d.Min, d.Max)
 	case ReasonIncomplete:
-		return d.notReduced("the metrics of some replicas have not been fetched")
+		return d.notReducedText("the metrics of some replicas have not been fetched")
 	case ReasonUnknown:
-		return d.notReduced(fmt.Sprintf("replicas without available metrics: %d", d.UnreadPods))
+		return d.notReducedText(fmt.Sprintf("replicas without available metrics: %d", d.UnreadPods))
 	case ReasonPeers:
-		return d.notReduced("another instance of weir did not respond")
+		return d.notReducedText("another instance of weir did not respond")
 	case ReasonUnready:
-		return d.notReduced("a replica that is not ready would be deleted first, and might not finish its requests; " + d.DrainAdvice)
+		return d.notReducedText("a replica that is not ready would be deleted first, and might not finish its requests; " + d.DrainAdvice)
 	}
-	return d.numbers()
+	return d.numbersText()
 }
 
-func (d Decision) notReduced(cause string) string {
+func (d Decision) notReducedText(cause string) string {
 	if d.Wanted == 0 {
-		return fmt.Sprintf("no requests for %s, but not scaled to zero: %s", format.Seconds(d.Idle), cause)
+		return fmt.Sprintf("no requests for %s, but not scaled to zero: %s", format.RoundToSeconds(d.Idle), cause)
 	}
-	return fmt.Sprintf("not scaled down to %d: %s; %s", d.Wanted, cause, d.numbers())
+	return fmt.Sprintf("not scaled down to %d: %s; %s", d.Wanted, cause, d.numbersText())
 }
 
-func (d Decision) numbers() string {
+func (d Decision) numbersText() string {
 	panicMode, extra, reserve := "", "", ""
 	if d.trace.reserve > 0 {
 		reserve = "; replicas stay " + d.reserveText()

@@ -9,19 +9,19 @@ import (
 // window and a part of one more second, rounded up to a power of two.
 const (
 	resolution = time.Second
-	buckets    = 64
-	mask       = buckets - 1
+	numBuckets = 64
+	bucketMask = numBuckets - 1
 )
 
-// firstSpan is the time that the first reading is recorded for. It is a present value,
+// firstReadingSpan is the time that the first reading is recorded for. It is a present value,
 // not a mean, so it should have almost no weight after the second reading.
-const firstSpan = time.Millisecond
+const firstReadingSpan = time.Millisecond
 
 // window remembers a load for StableWindow. It can be copied: sums is never modified
 // after it was stored. A window without load allocates nothing.
 type window struct {
 	// sums holds load × seconds per bucket; nil if all are 0.
-	sums *[buckets]float64
+	sums *[numBuckets]float64
 	// from and at are the begin and end of the recorded time.
 	from, at time.Duration
 	filled   bool
@@ -30,7 +30,7 @@ type window struct {
 // record adds the mean load between the last record and at.
 func (w window) record(at time.Duration, load float64) window {
 	if !w.filled {
-		w = window{from: at - firstSpan, at: at - firstSpan, filled: true}
+		w = window{from: at - firstReadingSpan, at: at - firstReadingSpan, filled: true}
 	}
 	if at <= w.at {
 		return w
@@ -39,25 +39,25 @@ func (w window) record(at time.Duration, load float64) window {
 		w.at = at
 		return w
 	}
-	var sums [buckets]float64
+	var sums [numBuckets]float64
 	if w.sums != nil {
 		sums = *w.sums
 	}
 	first, last := bucketAt(w.at), bucketAt(at)
-	if last-first >= buckets {
-		sums = [buckets]float64{}
-		first = last - buckets + 1
+	if last-first >= numBuckets {
+		sums = [numBuckets]float64{}
+		first = last - numBuckets + 1
 	}
 	for b := first; b <= last; b++ {
 		begin, end := time.Duration(b)*resolution, time.Duration(b+1)*resolution
 		if begin >= w.at {
-			sums[b&mask] = 0
+			sums[b&bucketMask] = 0
 		}
-		sums[b&mask] += load * (min(end, at) - max(begin, w.at)).Seconds()
+		sums[b&bucketMask] += load * (min(end, at) - max(begin, w.at)).Seconds()
 	}
 	w.at = at
 	w.sums = nil
-	if sums != ([buckets]float64{}) {
+	if sums != ([numBuckets]float64{}) {
 		w.sums = &sums
 	}
 	return w
@@ -81,7 +81,7 @@ func (w window) mean(at, span time.Duration) float64 {
 	}
 	var sum float64
 	for b := bucketAt(begin); b <= bucketAt(w.at); b++ {
-		sum += w.sums[b&mask] * w.shareSince(b, begin)
+		sum += w.sums[b&bucketMask] * w.shareSince(b, begin)
 	}
 	return sum / (w.at - begin).Seconds()
 }
@@ -103,13 +103,13 @@ func (w window) shareSince(b int64, begin time.Duration) float64 {
 // down-window. It is a monotonic queue: each entry is lower and later than the one
 // before. It can be copied.
 type maxWindow struct {
-	past   []wanted
-	last   wanted
+	past   []recommendation
+	last   recommendation
 	filled bool
 }
 
-// wanted is a number of replicas, and the last time that it was wanted.
-type wanted struct {
+// recommendation is a number of replicas, and the last time that it was wanted.
+type recommendation struct {
 	replicas int
 	at       time.Duration
 }
@@ -126,7 +126,7 @@ func (m maxWindow) record(at time.Duration, replicas int, span time.Duration) ma
 	default:
 		m.past = append(slices.Clip(m.past), m.last)
 	}
-	m.last, m.filled = wanted{replicas, at}, true
+	m.last, m.filled = recommendation{replicas, at}, true
 	for len(m.past) > 0 && at-m.past[0].at >= span {
 		m.past = m.past[1:]
 	}

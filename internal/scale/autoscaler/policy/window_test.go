@@ -35,14 +35,14 @@ func TestWindowMean(t *testing.T) {
 			load := float64(r.IntN(5) * r.IntN(5))
 			if len(parts) == 0 {
 				step = 0
-				parts = append(parts, part{at - firstSpan, at, load})
+				parts = append(parts, part{at - firstReadingSpan, at, load})
 			} else {
 				parts = append(parts, part{at, at + step, load})
 			}
 			at += step
 			w = w.record(at, load)
 			for _, span := range []time.Duration{PanicWindow, StableWindow} {
-				begin := max(at-span, start-firstSpan)
+				begin := max(at-span, start-firstReadingSpan)
 				var sum float64
 				for _, p := range parts {
 					if p.to > begin {
@@ -87,12 +87,12 @@ func TestMaxWindow(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, 2))
 		span := time.Duration(1+r.IntN(120)) * time.Second
 		var d maxWindow
-		var history []wanted
+		var history []recommendation
 		var at time.Duration
 		for range 300 {
 			at += time.Duration(r.Int64N(int64(5 * time.Second)))
 			n := r.IntN(1 + r.IntN(30))
-			history = append(history, wanted{n, at})
+			history = append(history, recommendation{n, at})
 			before, highest := d, d.max()
 			d = d.record(at, n, span)
 			want := 0

@@ -64,23 +64,23 @@ type Counters struct {
 }
 
 // drainRisks are the causes of contract.MetricDrainRisk. Of those that apply, the first is reported.
-var drainRisks = []string{contract.DrainStreams, contract.DrainUnlimited, contract.DrainTooShort, contract.DrainWaiting}
+var drainRisks = []string{contract.DrainRiskStreams, contract.DrainRiskUnlimited, contract.DrainRiskTooShort, contract.DrainRiskWaiting}
 
 // Scraper reads the counters of pods that run fwatchdog.
 type Scraper struct {
 	client http.Client
 }
 
-// families are the requested metrics.
-var families = []string{
+// metricFamilies are the requested metrics.
+var metricFamilies = []string{
 	contract.MetricInFlight, contract.MetricInFlightSeconds, contract.MetricQueueDepth, contract.MetricQueueSeconds,
 	contract.MetricRequests, contract.MetricRejected, contract.MetricCPUSeconds, contract.MetricMaxInflight,
 	contract.MetricLastStart, contract.MetricReady, contract.MetricHeld, contract.MetricHeldSeconds,
-	contract.MetricIdleMemory, contract.MetricRequestMemory, contract.MetricLight, contract.MetricLightInFlight,
+	contract.MetricIdleMemory, contract.MetricRequestMemory, contract.MetricLightRequests, contract.MetricLightInFlight,
 	contract.MetricDrainSeconds, contract.MetricDrainRisk, contract.MetricRestartSeconds, contract.MetricAbandoned, contract.MetricCrashes,
 }
 
-var scrapeQuery = url.Values{"name[]": families}.Encode()
+var scrapeQuery = url.Values{"name[]": metricFamilies}.Encode()
 
 // New returns a Scraper that reuses one connection to each pod.
 func New() *Scraper {
@@ -156,7 +156,7 @@ func ParseCounters(r io.Reader) (Counters, error) {
 		CPUSeconds: sum(contract.MetricCPUSeconds, nil), Held: sum(contract.MetricHeld, nil),
 		HeldSeconds: sum(contract.MetricHeldSeconds, nil), MemorySeconds: sum(contract.MetricHeldSeconds, isMemory),
 		IdleBytes: int64(sum(contract.MetricIdleMemory, nil)), RequestBytes: int64(sum(contract.MetricRequestMemory, nil)),
-		Light: sum(contract.MetricLightInFlight, nil), LightEnded: sum(contract.MetricLight, nil),
+		Light: sum(contract.MetricLightInFlight, nil), LightEnded: sum(contract.MetricLightRequests, nil),
 		RestartSeconds: sum(contract.MetricRestartSeconds, nil),
 		Abandoned:      sum(contract.MetricAbandoned, nil), Crashes: sum(contract.MetricCrashes, nil),
 		// If the limit is automatic this is its present value, not its maximum:

@@ -26,8 +26,8 @@ import (
 const (
 	// maxObserverBody is much more than the requested metrics need.
 	maxObserverBody = 64 << 10
-	// maxObserved limits each number of an observer, so that sums do not overflow.
-	maxObserved = 1e15
+	// maxObservedValue limits each number of an observer, so that sums do not overflow.
+	maxObservedValue = 1e15
 )
 
 // UnsureOther stands for the reasons that this version does not know.
@@ -38,8 +38,8 @@ var unsureReasons = []string{contract.UnsureUnsupported, contract.UnsureLost, co
 // ErrNotObserver means that another program has responded. It has no details, because they would be text from an untrusted program.
 var ErrNotObserver = errors.New("the response is not that of fwatchdog observe")
 
-// Observed is what the observer of a pod reports. Only InFlight and LastActive are exact.
-type Observed struct {
+// ObserverMetrics is what the observer of a pod reports. Only InFlight and LastActive are exact.
+type ObserverMetrics struct {
 	At                                  time.Time
 	InFlight, InFlightSeconds, Requests float64
 	// Idle is the part of InFlight that is no load. If the observer is too old to tell, CountsIdle is set, and
@@ -100,28 +100,28 @@ var observerQuery = url.Values{"name[]": {
 }}.Encode()
 
 // ReadObserver reads the observer of a pod. rules is the result of ObserverRules. Its errors contain no text from the pod.
-func (s *Scraper) ReadObserver(ctx context.Context, pod *fleet.Pod, rules string) (Observed, error) {
+func (s *Scraper) ReadObserver(ctx context.Context, pod *fleet.Pod, rules string) (ObserverMetrics, error) {
 	info := pod.Info()
 	ip, _, _ := net.SplitHostPort(info.Addr)
 	u := url.URL{Scheme: "http", Host: net.JoinHostPort(ip, strconv.Itoa(info.Observer.Port)), Path: "/metrics", RawQuery: observerQuery}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
 	if err != nil {
-		return Observed{}, err
+		return ObserverMetrics{}, err
 	}
 	req.Header.Set(contract.HeaderObserverRules, rules)
 	resp, err := s.client.Do(req)
 	if err != nil {
-		return Observed{}, observerError(err)
+		return ObserverMetrics{}, observerError(err)
 	}
 	defer func() { _ = resp.Body.Close() }()
 	at := time.Now()
 	if resp.StatusCode != http.StatusOK {
-		return Observed{}, fmt.Errorf("%w: status %d", ErrNotObserver, resp.StatusCode)
+		return ObserverMetrics{}, fmt.Errorf("%w: status %d", ErrNotObserver, resp.StatusCode)
 	}
 	// A response that is cut off is an error: it may lack the line that says that the pod is busy.
 	o, err := parseObserved(http.MaxBytesReader(nil, resp.Body, maxObserverBody), at)
 	if err != nil {
-		return Observed{}, observerError(err)
+		return ObserverMetrics{}, observerError(err)
 	}
 	return o, nil
 }
@@ -142,11 +142,11 @@ func observerError(err error) error {
 }
 
 // parseObserved reads Prometheus' text format. A missing or impossible value is an error, because 0 means idle.
-func parseObserved(r io.Reader, at time.Time) (Observed, error) {
+func parseObserved(r io.Reader, at time.Time) (ObserverMetrics, error) {
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	found, err := parser.TextToMetricFamilies(r)
 	if err != nil {
-		return Observed{}, err
+		return ObserverMetrics{}, err
 	}
 	valid := found[contract.MetricObserverUnsure] != nil && found[contract.MetricInFlight] != nil
 	each := func(name string, use func(value float64, labels map[string]string)) {
@@ -156,7 +156,7 @@ func parseObserved(r io.Reader, at time.Time) (Observed, error) {
 				labels[l.GetName()] = l.GetValue()
 			}
 			value := m.GetCounter().GetValue() + m.GetGauge().GetValue() + m.GetUntyped().GetValue()
-			valid = valid && value >= 0 && value <= maxObserved
+			valid = valid && value >= 0 && value <= maxObservedValue
 			use(value, labels)
 		}
 	}
@@ -164,7 +164,7 @@ func parseObserved(r io.Reader, at time.Time) (Observed, error) {
 		each(name, func(value float64, _ map[string]string) { total += value })
 		return total
 	}
-	o := Observed{
+	o := ObserverMetrics{
 		At: at, InFlight: min(sum(contract.MetricInFlight), function.MaxConcurrency), InFlightSeconds: sum(contract.MetricInFlightSeconds),
 		Requests: sum(contract.MetricRequests), LastActive: unixTime(sum(contract.MetricLastStart)),
 	}
@@ -185,7 +185,7 @@ func parseObserved(r io.Reader, at time.Time) (Observed, error) {
 		}
 	})
 	if !valid || o.LastActive.IsZero() {
-		return Observed{}, ErrNotObserver
+		return ObserverMetrics{}, ErrNotObserver
 	}
 	return o, nil
 }

@@ -41,7 +41,7 @@ func TestRealObserver(t *testing.T) {
 	must(err)
 	defer app.Close()
 	programtest.Start(t, exec.Command(os.Getenv(variable), "observe"))
-	await := func(what, rules string, done func(Observed) bool) (o Observed) {
+	await := func(what, rules string, done func(ObserverMetrics) bool) (o ObserverMetrics) {
 		t.Helper()
 		programtest.WaitFor(t, what, func() (err error) {
 			if o, err = readObserverAt(t, contract.ObserverPort, rules); err == nil && !done(o) {
@@ -51,7 +51,7 @@ func TestRealObserver(t *testing.T) {
 		})
 		return o
 	}
-	if o := await("the largest rules", largestRules(), func(Observed) bool { return true }); o.Unsure == contract.UnsureUnsupported {
+	if o := await("the largest rules", largestRules(), func(ObserverMetrics) bool { return true }); o.Unsure == contract.UnsureUnsupported {
 		t.Skip("the kernel does not report sockets")
 	}
 
@@ -65,13 +65,13 @@ func TestRealObserver(t *testing.T) {
 	must(err)
 	defer served.Close()
 	spec := &function.Spec{BusyWhileConnected: true}
-	await("a busy peer", ObserverRules(&function.Observer{}, spec, nil), func(o Observed) bool {
+	await("a busy peer", ObserverRules(&function.Observer{}, spec, nil), func(o ObserverMetrics) bool {
 		return o.InFlight == 1 && !o.CountsIdle && slices.ContainsFunc(o.Peers, func(p ActivePeer) bool {
 			return p.Peer == client && p.Port == 6379 && p.State != contract.PeerActive
 		})
 	})
-	var last Observed
-	await("no activity if the peer is ignored", ObserverRules(&function.Observer{}, spec, []netip.Prefix{netip.PrefixFrom(client, 32)}), func(o Observed) bool {
+	var last ObserverMetrics
+	await("no activity if the peer is ignored", ObserverRules(&function.Observer{}, spec, []netip.Prefix{netip.PrefixFrom(client, 32)}), func(o ObserverMetrics) bool {
 		defer func() { last = o }()
 		return o.InFlight == 0 && o.Unsure == "" && o.LastActive.Equal(last.LastActive)
 	})

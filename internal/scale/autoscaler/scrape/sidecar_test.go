@@ -27,7 +27,7 @@ func peerLine(peer, port, state string) string {
 }
 
 // readObserverAt reads the observer at a port of this machine.
-func readObserverAt(t *testing.T, port int, rules string) (Observed, error) {
+func readObserverAt(t *testing.T, port int, rules string) (ObserverMetrics, error) {
 	f, ref := fleet.New(fleet.Config{}), function.Ref{Name: "f", Namespace: "ns"}
 	f.Put(&function.Function{Ref: ref, Pods: []function.Pod{{Addr: "127.0.0.1:1", Observer: &function.Observer{Port: port}}}})
 	s := New()
@@ -67,7 +67,7 @@ func TestObserverRules(t *testing.T) {
 
 func TestReadObserver(t *testing.T) {
 	t.Parallel()
-	read := func(status int, body string) (Observed, error) {
+	read := func(status int, body string) (ObserverMetrics, error) {
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.Header.Get(contract.HeaderObserverRules) != "{}" {
 				t.Errorf("header %v", r.Header)

@@ -19,17 +19,17 @@ import (
 )
 
 const (
-	// unloadTime is how long the server keeps a block of up to 8 MiB in memory after it has read an
+	// blockCacheTTL is how long the server keeps a block of up to 8 MiB in memory after it has read an
 	// item of it.
-	unloadTime = 12 * time.Second
-	// maxLoaded is the maximum number of blocks that Get keeps in memory.
-	maxLoaded = 8
-	// loadTimeout is how long Get waits until another block can be loaded.
-	loadTimeout = 2 * time.Second
-	// scanInterval is the minimum time between two reads of the directory.
-	scanInterval = time.Second
-	// scanSize is how much of a file is read to find its first sequence number.
-	scanSize = 64 << 10
+	blockCacheTTL = 12 * time.Second
+	// maxLoadedBlocks is the maximum number of blocks that Get keeps in memory.
+	maxLoadedBlocks = 8
+	// blockLoadTimeout is how long Get waits until another block can be loaded.
+	blockLoadTimeout = 2 * time.Second
+	// blockScanInterval is the minimum time between two reads of the directory.
+	blockScanInterval = time.Second
+	// blockScanSize is how much of a file is read to find its first sequence number.
+	blockScanSize = 64 << 10
 	// seqFlagBits has the bits that mark a deleted item or one without content.
 	seqFlagBits = 3 << 62
 )
@@ -56,7 +56,7 @@ type loadedBlock struct {
 
 // load waits until the block of an item may be loaded.
 func (l *loadedBlocks) load(ctx context.Context, seq uint64) error {
-	deadline := time.Now().Add(loadTimeout) // includes the wait for others that load a block
+	deadline := time.Now().Add(blockLoadTimeout) // includes the wait for others that load a block
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	firstSeq, ok := l.blockOf(seq)
@@ -66,8 +66,8 @@ func (l *loadedBlocks) load(ctx context.Context, seq uint64) error {
 	for {
 		now := time.Now()
 		l.blocks = slices.DeleteFunc(l.blocks, func(b loadedBlock) bool { return b.firstSeq == firstSeq || !now.Before(b.unloaded) })
-		if len(l.blocks) < maxLoaded || l.unloadOne(ctx) {
-			l.blocks = append(l.blocks, loadedBlock{firstSeq, now.Add(unloadTime)})
+		if len(l.blocks) < maxLoadedBlocks || l.unloadOne(ctx) {
+			l.blocks = append(l.blocks, loadedBlock{firstSeq, now.Add(blockCacheTTL)})
 			return nil
 		}
 		if now.After(deadline) {
@@ -107,7 +107,7 @@ func (l *loadedBlocks) blockOf(seq uint64) (firstSeq uint64, ok bool) {
 
 // scan updates the list of blocks.
 func (l *loadedBlocks) scan(now time.Time) {
-	if now.Sub(l.scanned) < scanInterval {
+	if now.Sub(l.scanned) < blockScanInterval {
 		return
 	}
 	l.scanned = now
@@ -137,8 +137,8 @@ func firstSeqOf(path string) (uint64, bool) {
 		return 0, false
 	}
 	defer file.Close()
-	data, err := io.ReadAll(io.LimitReader(file, scanSize))
-	for err == nil && len(data) >= recordHeader {
+	data, err := io.ReadAll(io.LimitReader(file, blockScanSize))
+	for err == nil && len(data) >= recordHeaderSize {
 		if seq := binary.LittleEndian.Uint64(data[4:]); seq&seqFlagBits == 0 {
 			return seq, seq > 0
 		}

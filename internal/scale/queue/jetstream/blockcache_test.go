@@ -50,11 +50,11 @@ func TestGetLimitsMemory(t *testing.T) { // not parallel: it measures the memory
 			t.Fatalf("item %d (deleted: %t): got %d bytes, %v", i, deleted[i], len(item.Data), err)
 		}
 	}
-	if len(s.loaded.blocks) != maxLoaded {
-		t.Errorf("got %d loaded blocks, want %d", len(s.loaded.blocks), maxLoaded)
+	if len(s.loaded.blocks) != maxLoadedBlocks {
+		t.Errorf("got %d loaded blocks, want %d", len(s.loaded.blocks), maxLoadedBlocks)
 	}
 	// The server keeps the last block, and one more is being replaced.
-	if got, limit := heapSize()-before, int64(maxLoaded+2)*8<<20; got > limit {
+	if got, limit := heapSize()-before, int64(maxLoadedBlocks+2)*8<<20; got > limit {
 		t.Errorf("got %d MiB of blocks in memory, want at most %d", got>>20, limit>>20)
 	}
 }
@@ -72,7 +72,7 @@ func TestLeastRecentlyUsedBlockIsUnloaded(t *testing.T) {
 	dir := t.TempDir()
 	for n, seq := range []uint64{1, 100, 200, 300, 400, 500, 600, 700, 800, 900, 1000} {
 		// Each file begins with a deleted record, so the second one has the first sequence number.
-		record := make([]byte, recordHeader+checksumSize)
+		record := make([]byte, recordHeaderSize+checksumSize)
 		record[0] = byte(len(record))
 		deleted := bytes.Clone(record)
 		deleted[4], deleted[11] = 7, 0x40

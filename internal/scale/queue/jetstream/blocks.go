@@ -23,9 +23,9 @@ import (
 // subject; subject, length of the headers (if there are any), headers, data; checksum.
 
 const (
-	recordHeader = 4 + 8 + 8 + 2
-	checksumSize = 8
-	headersFlag  = 1 << 31
+	recordHeaderSize = 4 + 8 + 8 + 2
+	checksumSize     = 8
+	headersFlag      = 1 << 31
 	// maxRecord is more than the size of any record.
 	maxRecord = 64 << 20
 )
@@ -106,7 +106,7 @@ func validLength(data []byte, key [32]byte) int {
 		}
 		hash.Reset()
 		hash.Write(data[length+4 : length+20])
-		hash.Write(data[length+recordHeader : length+recordHeader+subject])
+		hash.Write(data[length+recordHeaderSize : length+recordHeaderSize+subject])
 		hash.Write(data[length+body : length+n-checksumSize])
 		if !bytes.Equal(hash.Sum(checksum[:0]), data[length+n-checksumSize:length+n]) {
 			break
@@ -119,13 +119,13 @@ func validLength(data []byte, key [32]byte) int {
 // parseRecord returns the length of the first record, the position after its subject, and the
 // length of the subject. All are 0 if the record is invalid.
 func parseRecord(data []byte) (n, body, subject int) {
-	if len(data) < recordHeader {
+	if len(data) < recordHeaderSize {
 		return 0, 0, 0
 	}
 	length := binary.LittleEndian.Uint32(data)
 	n = int(length &^ headersFlag)
 	subject = int(binary.LittleEndian.Uint16(data[20:]))
-	body = recordHeader + subject
+	body = recordHeaderSize + subject
 	if length&headersFlag != 0 {
 		body += 4
 	}

@@ -168,7 +168,7 @@ func withoutSecrets(urls string) string {
 	return strings.Join(all, ",")
 }
 
-func (s *Store) isVersion211() bool {
+func (s *Store) isNATS211() bool {
 	return strings.HasPrefix(s.conn.ConnectedServerVersion(), "2.11.")
 }
 

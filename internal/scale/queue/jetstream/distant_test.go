@@ -67,7 +67,7 @@ type sleepingPods struct {
 	used  chan int
 }
 
-func (sleepingPods) HasShare(*fleet.Entry) bool { return true }
+func (sleepingPods) HasAsyncQuota(*fleet.Entry) bool { return true }
 
 func (p sleepingPods) Deliver(_ *fleet.Entry, _ *http.Request, _ int64, placed func(bool)) queue.Response {
 	p.slots <- struct{}{}

@@ -33,8 +33,8 @@ const (
 	// syncInterval is how often data is written to the disk if Sync is false.
 	syncInterval = 10 * time.Second
 
-	minReserve = 64 << 20
-	maxReserve = 1 << 30
+	minDiskReserve = 64 << 20
+	maxDiskReserve = 1 << 30
 )
 
 // embeddedServer is a NATS server in this process.
@@ -224,7 +224,7 @@ func (e *embeddedServer) checkSpace(n int64) error {
 	}
 	reserve := e.cfg.Reserve
 	if reserve == 0 {
-		reserve = min(max(minReserve, int64(usage.Total)/50), maxReserve)
+		reserve = min(max(minDiskReserve, int64(usage.Total)/50), maxDiskReserve)
 	}
 	free := int64(usage.Free)
 	if free-n >= reserve {

@@ -35,8 +35,8 @@ const (
 	codeWrongSequenceConst jetstream.ErrorCode = 10164
 )
 
-// missingItem matches the errors of a deletion, of which the client library keeps only the text.
-var missingItem = regexp.MustCompile(`no message found|sequence \d+ not found`)
+// missingItemPattern matches the errors of a deletion, of which the client library keeps only the text.
+var missingItemPattern = regexp.MustCompile(`no message found|sequence \d+ not found`)
 
 // itemName names a call in an error. Errors are logged, and the ID is a secret.
 func itemName(id queue.ID) string { return "item " + strconv.FormatUint(id.Seq, 10) }
@@ -61,7 +61,7 @@ func errorKind(err error) error {
 		return apiErrorKind(api)
 	}
 	switch {
-	case errors.Is(err, jetstream.ErrMsgDeleteUnsuccessful) && missingItem.MatchString(err.Error()):
+	case errors.Is(err, jetstream.ErrMsgDeleteUnsuccessful) && missingItemPattern.MatchString(err.Error()):
 		return queue.ErrNotFound
 	case errors.Is(err, jetstream.ErrMsgNotFound):
 		return queue.ErrNotFound

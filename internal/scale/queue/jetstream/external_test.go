@@ -145,8 +145,8 @@ func TestKilledServerForgetsDeliveries(t *testing.T) {
 		waitFor(t, "delivery of all items "+when, func() bool {
 			got, _ := s.Fetch(t.Context(), lane, 3, time.Second) // only a few, because the server saves the first ones
 			for _, d := range got {
-				if seen++; !isExpected(d.Times()) {
-					t.Errorf("%s: item %d: unexpected number of deliveries %d", when, d.Item().Seq, d.Times())
+				if seen++; !isExpected(d.DeliveryCount()) {
+					t.Errorf("%s: item %d: unexpected number of deliveries %d", when, d.Item().Seq, d.DeliveryCount())
 				}
 			}
 			return seen >= n
@@ -178,7 +178,7 @@ func TestKilledServerForgetsDeliveries(t *testing.T) {
 		got, _ := s.Fetch(t.Context(), lane, 2*n, time.Second)
 		for _, d := range got {
 			if d.Item().Seq == newSeq {
-				return d.Times() == 1
+				return d.DeliveryCount() == 1
 			}
 		}
 		return false

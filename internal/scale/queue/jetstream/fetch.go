@@ -24,10 +24,10 @@ const (
 	// pullBytes is the maximum size of one response, which is in memory twice. A single item may be
 	// larger.
 	pullBytes = 16 << 20
-	// slowPullBytes replaces pullBytes for slowTime after a response was late. On a slow connection, the rest of a
+	// slowPullBytes replaces pullBytes for slowPullPeriod after a response was late. On a slow connection, the rest of a
 	// large response would make the next one late too.
-	slowPullBytes = 1 << 20
-	slowTime      = time.Minute
+	slowPullBytes  = 1 << 20
+	slowPullPeriod = time.Minute
 	// unlimitedBytes is more than the size of any item.
 	unlimitedBytes = 1 << 30
 	// clockTolerance is the tolerance for the server's clock and timers.
@@ -202,7 +202,7 @@ func (s *Store) collect(ctx context.Context, messages <-chan *nats.Msg, request 
 			}
 			return nil, noResponse, ctx.Err()
 		case <-timer.C:
-			s.slowUntil.Store(time.Now().Add(slowTime).Unix())
+			s.slowUntil.Store(time.Now().Add(slowPullPeriod).Unix())
 			if len(items) > 0 {
 				return items, noResponse, nil
 			}
@@ -300,7 +300,7 @@ func (s *Store) newDelivery(msg *nats.Msg) (*delivery, error) {
 
 func (d *delivery) Item() queue.Item { return d.item }
 
-func (d *delivery) Times() int { return d.times }
+func (d *delivery) DeliveryCount() int { return d.times }
 
 // Ack implements queue.Delivery. It returns when the server has applied it.
 //
@@ -356,8 +356,8 @@ func (d *delivery) Receipt() queue.Receipt {
 	return queue.Receipt{Seq: d.item.Seq, Number: d.number}
 }
 
-// Recall implements queue.Store. The server accepts a second NAK for a delivery, which it finds by SEQ and NUMBER.
-func (s *Store) Recall(lane queue.Lane, receipts []queue.Receipt) error {
+// RedeliverNow implements queue.Store. The server accepts a second NAK for a delivery, which it finds by SEQ and NUMBER.
+func (s *Store) RedeliverNow(lane queue.Lane, receipts []queue.Receipt) error {
 	state, now := s.lanes.get(lane), time.Now()
 	for _, r := range receipts {
 		subject := strings.Split(*state.ackSubject.Load(), ".")

@@ -46,24 +46,24 @@ func (s *Store) SharedFormat() int {
 	if s.oldQueue.Load() {
 		return 1
 	}
-	return queue.Format
+	return queue.FormatVersion
 }
 
 const (
-	// replaceInterval is the time between two checks whether the old stream is empty.
-	replaceInterval = time.Second
-	// lockTime is how long an instance that was killed while it replaced the stream keeps others from going on.
+	// migrationCheckInterval is the time between two checks whether the old stream is empty.
+	migrationCheckInterval = time.Second
+	// lockTTL is how long an instance that was killed while it replaced the stream keeps others from going on.
 	// An instance uses its lock for half of this time, so that its requests arrive in time.
-	lockTime = 2 * attemptTimeout
-	// maxReplacePause limits the time between failed attempts, each of which delays new calls by up to lockTime.
-	maxReplacePause = time.Hour
+	lockTTL = 2 * attemptTimeout
+	// maxMigrationPause limits the time between failed attempts, each of which delays new calls by up to lockTTL.
+	maxMigrationPause = time.Hour
 )
 
 var errLocked = fmt.Errorf("%w: another instance is replacing the stream of queued calls", queue.ErrUnavailable)
 
-// replacement is stored in the meta stream. It is the lock of the instance that replaces the queue, and tells
+// migrationLock is stored in the meta stream. It is the lock of the instance that replaces the queue, and tells
 // the next instance how to go on if that one is killed.
-type replacement struct {
+type migrationLock struct {
 	// Locked is true until the instance has finished.
 	Locked bool `json:"locked"`
 	// Stream has the settings of the new stream. It is set before the old one is deleted, and cleared when the
@@ -71,13 +71,13 @@ type replacement struct {
 	Stream *jetstream.StreamConfig `json:"stream,omitempty"`
 }
 
-func (s *Store) replacementSubject() string { return s.cfg.Name + ".m.replacement" }
+func (s *Store) migrationSubject() string { return s.cfg.Name + ".m.replacement" }
 
 // closedSubject is the only subject of the old stream while it is being replaced, so that it accepts no calls.
 func (s *Store) closedSubject() string { return s.cfg.Name + ".replacing" }
 
-// isOldQueue reports whether a stream is the queue of format 1, open or closed.
-func (s *Store) isOldQueue(current jetstream.StreamConfig) bool {
+// isLegacyQueue reports whether a stream is the queue of format 1, open or closed.
+func (s *Store) isLegacyQueue(current jetstream.StreamConfig) bool {
 	old := s.queueConfig()
 	old.Retention = jetstream.WorkQueuePolicy
 	closed := old
@@ -85,20 +85,20 @@ func (s *Store) isOldQueue(current jetstream.StreamConfig) bool {
 	return current.Name == old.Name && (isSameKind(current, old) || isSameKind(current, closed))
 }
 
-// replacer replaces the old stream. Only one goroutine uses it.
-type replacer struct {
+// streamMigrator replaces the old stream. Only one goroutine uses it.
+type streamMigrator struct {
 	*Store
-	replacement
+	migrationLock
 	// seq is the number of the stored replacement, and seen is when this instance first read it.
 	seq  uint64
 	seen time.Time
 }
 
-// openOldQueue opens the queue on external servers if it has the old retention policy, or is being replaced.
+// openLegacyQueue opens the queue on external servers if it has the old retention policy, or is being replaced.
 // It returns nil in all other cases.
-func (s *Store) openOldQueue(ctx context.Context) (jetstream.Stream, error) {
-	r := &replacer{Store: s}
-	ctx, cancel := context.WithTimeout(ctx, 3*lockTime)
+func (s *Store) openLegacyQueue(ctx context.Context) (jetstream.Stream, error) {
+	r := &streamMigrator{Store: s}
+	ctx, cancel := context.WithTimeout(ctx, 3*lockTTL)
 	defer cancel()
 	stream, err := r.update(ctx, false)
 	for errors.Is(err, errLocked) && wait.For(ctx, retryInterval) == nil {
@@ -112,17 +112,17 @@ func (s *Store) openOldQueue(ctx context.Context) (jetstream.Stream, error) {
 	return stream, s.explainError("stream "+s.queueName(), err)
 }
 
-// replaceOldQueue returns when this instance or another one has replaced the old stream.
-func (s *Store) replaceOldQueue(ctx context.Context) {
-	r := &replacer{Store: s}
+// migrateLegacyQueue returns when this instance or another one has replaced the old stream.
+func (s *Store) migrateLegacyQueue(ctx context.Context) {
+	r := &streamMigrator{Store: s}
 	var nextAttempt time.Time
-	for pause := lockTime; s.oldQueue.Load() && wait.For(ctx, replaceInterval) == nil; {
+	for pause := lockTTL; s.oldQueue.Load() && wait.For(ctx, migrationCheckInterval) == nil; {
 		attempt := time.Now().After(nextAttempt)
 		switch stream, err := r.update(ctx, attempt); {
 		case err == nil:
 			s.oldQueue.Store(stream != nil)
 		case attempt && r.Locked && !errors.Is(err, errLocked) && ctx.Err() == nil:
-			pause = min(2*pause, maxReplacePause)
+			pause = min(2*pause, maxMigrationPause)
 			nextAttempt = time.Now().Add(pause)
 			s.log.Warn("the old stream of queued calls was not replaced; weir keeps using it", "error", s.explainError("stream "+s.queueName(), err), "next_attempt", pause)
 		}
@@ -134,8 +134,8 @@ func (s *Store) replaceOldQueue(ctx context.Context) {
 //
 // All changes need the lock, because NATS cannot delete a stream on a condition: one instance could delete the
 // stream that another one has just created, or opened for calls again.
-func (r *replacer) update(ctx context.Context, mayDelete bool) (jetstream.Stream, error) {
-	ctx, cancel := context.WithTimeout(ctx, lockTime/2)
+func (r *streamMigrator) update(ctx context.Context, mayDelete bool) (jetstream.Stream, error) {
+	ctx, cancel := context.WithTimeout(ctx, lockTTL/2)
 	defer cancel()
 	stream, err := r.findQueue(ctx)
 	if err == nil {
@@ -146,7 +146,7 @@ func (r *replacer) update(ctx context.Context, mayDelete bool) (jetstream.Stream
 		return nil, err
 	case stream == nil && r.Stream == nil && !r.Locked:
 		return nil, nil
-	case r.Locked && time.Since(r.seen) < lockTime:
+	case r.Locked && time.Since(r.seen) < lockTTL:
 		return nil, errLocked
 	}
 	if stream != nil && mayDelete {
@@ -160,13 +160,13 @@ func (r *replacer) update(ctx context.Context, mayDelete bool) (jetstream.Stream
 			return stream, nil
 		}
 	}
-	if err := r.save(ctx, replacement{Locked: true, Stream: r.Stream}); err != nil {
+	if err := r.save(ctx, migrationLock{Locked: true, Stream: r.Stream}); err != nil {
 		return nil, err
 	}
 	// After an error the lock stays, because a request may still be on its way.
 	stream, err = r.updateLocked(ctx, mayDelete)
 	if err == nil {
-		err = r.save(ctx, replacement{})
+		err = r.save(ctx, migrationLock{})
 	}
 	if err != nil {
 		return nil, err
@@ -174,7 +174,7 @@ func (r *replacer) update(ctx context.Context, mayDelete bool) (jetstream.Stream
 	return stream, nil
 }
 
-func (r *replacer) updateLocked(ctx context.Context, mayDelete bool) (jetstream.Stream, error) {
+func (r *streamMigrator) updateLocked(ctx context.Context, mayDelete bool) (jetstream.Stream, error) {
 	stream, err := r.findQueue(ctx)
 	if err != nil {
 		return nil, err
@@ -193,7 +193,7 @@ func (r *replacer) updateLocked(ctx context.Context, mayDelete bool) (jetstream.
 		}
 		// Sequence numbers are a part of IDs, and must not be used again.
 		config.Retention, config.FirstSeq = jetstream.LimitsPolicy, lastSeq+1
-		if err := r.save(ctx, replacement{Locked: true, Stream: &config}); err != nil {
+		if err := r.save(ctx, migrationLock{Locked: true, Stream: &config}); err != nil {
 			return nil, err
 		}
 		if err := r.js.DeleteStream(ctx, config.Name); err != nil {
@@ -215,9 +215,9 @@ func (r *replacer) updateLocked(ctx context.Context, mayDelete bool) (jetstream.
 }
 
 // findQueue returns the old stream, or nil if there is none.
-func (r *replacer) findQueue(ctx context.Context) (jetstream.Stream, error) {
+func (r *streamMigrator) findQueue(ctx context.Context) (jetstream.Stream, error) {
 	stream, err := r.js.Stream(ctx, r.queueName())
-	if errors.Is(err, jetstream.ErrStreamNotFound) || err == nil && !r.isOldQueue(stream.CachedInfo().Config) {
+	if errors.Is(err, jetstream.ErrStreamNotFound) || err == nil && !r.isLegacyQueue(stream.CachedInfo().Config) {
 		return nil, nil
 	}
 	return stream, err
@@ -225,11 +225,11 @@ func (r *replacer) findQueue(ctx context.Context) (jetstream.Stream, error) {
 
 // isUnused reports whether the old stream has no items, and no instance of format 1 runs. Those always wait for
 // callbacks, and would not delete the items of the new stream.
-func (r *replacer) isUnused(ctx context.Context, stream jetstream.Stream) (bool, error) {
+func (r *streamMigrator) isUnused(ctx context.Context, stream jetstream.Stream) (bool, error) {
 	if _, err := stream.GetMsg(ctx, 1, jetstream.WithGetMsgSubject(r.subject(">"))); !errors.Is(err, jetstream.ErrMsgNotFound) {
 		return false, err
 	}
-	c, err := stream.Consumer(ctx, consumerName(queue.Callbacks))
+	c, err := stream.Consumer(ctx, consumerName(queue.CallbackLane))
 	if errors.Is(err, jetstream.ErrConsumerNotFound) {
 		return true, nil
 	}
@@ -238,7 +238,7 @@ func (r *replacer) isUnused(ctx context.Context, stream jetstream.Stream) (bool,
 
 // closeQueue makes the stream accept no more items; Put retries meanwhile. unused is false if an item came
 // first. Then the caller must restore the subjects.
-func (r *replacer) closeQueue(ctx context.Context, stream jetstream.Stream) (lastSeq uint64, unused bool, err error) {
+func (r *streamMigrator) closeQueue(ctx context.Context, stream jetstream.Stream) (lastSeq uint64, unused bool, err error) {
 	closed := stream.CachedInfo().Config
 	closed.Subjects = []string{r.closedSubject()}
 	if _, err := r.js.UpdateStream(ctx, closed); err != nil {
@@ -256,8 +256,8 @@ func (r *replacer) closeQueue(ctx context.Context, stream jetstream.Stream) (las
 	return lastSeq, unused, err
 }
 
-func (r *replacer) load(ctx context.Context) error {
-	msg, err := r.meta.GetLastMsgForSubject(ctx, r.replacementSubject())
+func (r *streamMigrator) load(ctx context.Context) error {
+	msg, err := r.meta.GetLastMsgForSubject(ctx, r.migrationSubject())
 	if errors.Is(err, jetstream.ErrMsgNotFound) {
 		msg = &jetstream.RawStreamMsg{Data: []byte("{}")}
 	} else if err != nil {
@@ -266,23 +266,23 @@ func (r *replacer) load(ctx context.Context) error {
 	if msg.Sequence != r.seq {
 		r.seq, r.seen = msg.Sequence, time.Now()
 	}
-	r.replacement = replacement{}
-	return json.Unmarshal(msg.Data, &r.replacement)
+	r.migrationLock = migrationLock{}
+	return json.Unmarshal(msg.Data, &r.migrationLock)
 }
 
 // save returns errLocked if another instance has saved a replacement since load.
-func (r *replacer) save(ctx context.Context, next replacement) error {
+func (r *streamMigrator) save(ctx context.Context, next migrationLock) error {
 	data, err := json.Marshal(next)
 	if err != nil {
 		return err
 	}
-	ack, err := r.publish(ctx, &nats.Msg{Subject: r.replacementSubject(), Data: data,
+	ack, err := r.publish(ctx, &nats.Msg{Subject: r.migrationSubject(), Data: data,
 		Header: nats.Header{jetstream.ExpectedLastSubjSeqHeader: {strconv.FormatUint(r.seq, 10)}}})
 	if isWrongSequence(err) {
 		return errLocked
 	} else if err != nil {
 		return err
 	}
-	r.replacement, r.seq, r.seen = next, ack.Sequence, time.Now()
+	r.migrationLock, r.seq, r.seen = next, ack.Sequence, time.Now()
 	return nil
 }

@@ -52,7 +52,7 @@ func queueInfo(t testing.TB, s *Store) (info *jetstream.StreamInfo) {
 func waitReplaced(t testing.TB, stores ...*Store) {
 	t.Helper()
 	for _, s := range stores {
-		programtest.Eventually(t, "the old queue is replaced", func() bool { return s.SharedFormat() == queue.Format })
+		programtest.Eventually(t, "the old queue is replaced", func() bool { return s.SharedFormat() == queue.FormatVersion })
 		if config := queueInfo(t, s).Config; config.Retention != jetstream.LimitsPolicy || config.Subjects[0] != s.subject(">") {
 			t.Fatalf("the new queue has the settings %+v", config)
 		}
@@ -86,7 +86,7 @@ func TestOldQueueIsUsedUntilItIsEmpty(t *testing.T) {
 			createOldQueue(t, cfg)
 			s, other := openAt(t, cfg), openAt(t, cfg)
 			last := put(t, s, lane, "new")
-			if stream, err := (&replacer{Store: s}).update(t.Context(), true); stream == nil || s.SharedFormat() != 1 {
+			if stream, err := (&streamMigrator{Store: s}).update(t.Context(), true); stream == nil || s.SharedFormat() != 1 {
 				t.Fatalf("the old queue has items, but is not used: %v", err)
 			}
 			var all []queue.Delivery
@@ -112,7 +112,7 @@ func TestOldQueueIsUsedUntilItIsEmpty(t *testing.T) {
 func TestOldQueueStaysWhileAnOldInstanceRuns(t *testing.T) {
 	t.Parallel()
 	s := openManual(t, Config{Name: "weir", URL: startNATS(t, "").URL})
-	c, err := s.js.CreateConsumer(t.Context(), s.queueName(), s.consumerConfig(queue.Callbacks))
+	c, err := s.js.CreateConsumer(t.Context(), s.queueName(), s.consumerConfig(queue.CallbackLane))
 	if err == nil {
 		_, err = c.Fetch(1, jetstream.FetchMaxWait(time.Hour))
 	}
@@ -123,7 +123,7 @@ func TestOldQueueStaysWhileAnOldInstanceRuns(t *testing.T) {
 		info, err := c.Info(t.Context())
 		return err == nil && info.NumWaiting > 0
 	})
-	if stream, err := (&replacer{Store: s}).update(t.Context(), true); stream == nil {
+	if stream, err := (&streamMigrator{Store: s}).update(t.Context(), true); stream == nil {
 		t.Errorf("the old queue is gone: %v", err)
 	}
 }
@@ -151,7 +151,7 @@ func atEachStep(t *testing.T, test func(t *testing.T, s *Store) (interfere, chec
 					RequestSent:      func(string, []byte) { count() },
 					ResponseReceived: func(string, []byte, nats.Header) { count() },
 				}))
-				_, _ = (&replacer{Store: s}).update(t.Context(), true)
+				_, _ = (&streamMigrator{Store: s}).update(t.Context(), true)
 				if steps > replaceSteps {
 					t.Errorf("a replacement has %d steps: raise replaceSteps", steps)
 				}
@@ -204,7 +204,7 @@ func TestTwoInstancesReplaceOnce(t *testing.T) {
 		other := &Store{cfg: s.cfg, log: s.log, conn: s.conn, js: s.js, meta: s.meta}
 		var stored *jetstream.PubAck
 		interfere = func() {
-			_, _ = (&replacer{Store: other}).update(t.Context(), true)
+			_, _ = (&streamMigrator{Store: other}).update(t.Context(), true)
 			stored, _ = other.js.Publish(t.Context(), s.subject(lane), []byte("x"), jetstream.WithRetryAttempts(0))
 		}
 		return interfere, func() {

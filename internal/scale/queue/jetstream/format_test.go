@@ -41,7 +41,7 @@ func TestNewerDirectoryIsLeftUnchanged(t *testing.T) {
 			t.Fatal(err)
 		}
 		before := files()
-		if _, err := Open(t.Context(), Config{Dir: dir}); !errors.Is(err, queue.ErrNewer) {
+		if _, err := Open(t.Context(), Config{Dir: dir}); !errors.Is(err, queue.ErrNewerFormat) {
 			t.Errorf("format %q: got %v, want ErrNewer", format, err)
 		}
 		if !maps.Equal(files(), before) {
@@ -68,7 +68,7 @@ func TestNewerStreamsAreLeftUnchanged(t *testing.T) {
 			if format == formatText {
 				break
 			}
-			if _, err := Open(t.Context(), cfg); !errors.Is(err, queue.ErrNewer) || !strings.Contains(err.Error(), config.Name) {
+			if _, err := Open(t.Context(), cfg); !errors.Is(err, queue.ErrNewerFormat) || !strings.Contains(err.Error(), config.Name) {
 				t.Errorf("%s: got %v, want ErrNewer", config.Name, err)
 			}
 		}

@@ -89,16 +89,16 @@ type Config struct {
 }
 
 const (
-	defaultName          = "weir"
-	defaultMaxData       = 8<<20 - maxHeaders // above 8 MiB, NATS logs a warning
-	defaultBytes         = 16 << 30
-	defaultExternalBytes = 4 << 30
-	defaultMaxLane       = 1_000_000
-	defaultRecordBytes   = 1 << 30
-	defaultLetterBytes   = 1 << 30
-	defaultMaxRecords    = 1_000_000
-	defaultWindow        = 2 * time.Minute
-	defaultLease         = 15 * time.Second
+	defaultName            = "weir"
+	defaultMaxData         = 8<<20 - maxHeaders // above 8 MiB, NATS logs a warning
+	defaultBytes           = 16 << 30
+	defaultExternalBytes   = 4 << 30
+	defaultMaxLaneItems    = 1_000_000
+	defaultRecordBytes     = 1 << 30
+	defaultDeadLetterBytes = 1 << 30
+	defaultMaxRecords      = 1_000_000
+	defaultDuplicateWindow = 2 * time.Minute
+	defaultLease           = 15 * time.Second
 )
 
 // callTimeout limits each request to the server. A cluster elects a new leader in less time.
@@ -112,7 +112,7 @@ const maxHeaders = 1 << 10
 
 var validName = regexp.MustCompile(`^[A-Za-z0-9_-]{1,64}$`)
 
-func (c *Config) complete() error {
+func (c *Config) applyDefaults() error {
 	if (c.Dir == "") == (c.URL == "") {
 		return errors.New("expected either a directory or the URL of a NATS server")
 	}
@@ -139,11 +139,11 @@ func (c *Config) complete() error {
 		setDefault(&c.MaxBytes, defaultExternalBytes)
 	}
 	setDefault(&c.MaxBytes, defaultBytes)
-	setDefault(&c.MaxLane, defaultMaxLane)
+	setDefault(&c.MaxLane, defaultMaxLaneItems)
 	setDefault(&c.RecordBytes, defaultRecordBytes)
 	setDefault(&c.MaxRecords, defaultMaxRecords)
-	setDefault(&c.LetterBytes, defaultLetterBytes)
-	setDefault(&c.Window, defaultWindow)
+	setDefault(&c.LetterBytes, defaultDeadLetterBytes)
+	setDefault(&c.Window, defaultDuplicateWindow)
 	setDefault(&c.Lease, defaultLease)
 	return nil
 }
@@ -188,7 +188,7 @@ type Store struct {
 
 	lanes           lanes
 	redelivery      redelivery
-	letterCount     letterCount
+	letterCount     deadLetterCounts
 	loaded          loadedBlocks
 	notifications   chan []byte
 	permissionError atomic.Pointer[string] // the last permission that the server denied
@@ -203,7 +203,7 @@ var _ queue.Store = (*Store)(nil)
 // error wraps queue.ErrUnavailable, another attempt may succeed later. Other errors need an
 // administrator.
 func Open(ctx context.Context, cfg Config) (*Store, error) {
-	if err := cfg.complete(); err != nil {
+	if err := cfg.applyDefaults(); err != nil {
 		return nil, err
 	}
 	s := &Store{cfg: cfg, log: cfg.Log, notifications: make(chan []byte, maxNotifications), suspected: make(chan struct{}, 1)}
@@ -231,15 +231,15 @@ func (s *Store) open(ctx context.Context) error {
 	if err := s.connect(ctx); err != nil {
 		return err
 	}
-	err := s.streams(ctx)
-	if s.lowerWindow(err) {
-		err = s.streams(ctx)
+	err := s.ensureStreams(ctx)
+	if s.lowerDuplicateWindow(err) {
+		err = s.ensureStreams(ctx)
 	}
 	if err != nil {
 		return err
 	}
 	s.checkPayload()
-	s.redelivery.lastSeq, s.redelivery.connection = s.queue.CachedInfo().State.LastSeq, s.connection()
+	s.redelivery.lastSeq, s.redelivery.connection = s.queue.CachedInfo().State.LastSeq, s.reconnectCount()
 	if err := s.subscribe(); err != nil {
 		return wrapError("subscribe to notifications", err)
 	}
@@ -260,7 +260,7 @@ func (s *Store) open(ctx context.Context) error {
 		s.running.Go(func() { s.watchStreams(background) })
 		s.running.Go(func() { s.watchQuorum(background) })
 	}
-	s.running.Go(func() { s.replaceOldQueue(background) })
+	s.running.Go(func() { s.migrateLegacyQueue(background) })
 	return nil
 }
 

@@ -113,7 +113,7 @@ func TestAcknowledgedItemsSurviveSIGKILL(t *testing.T) {
 			}
 			for _, d := range all {
 				delivered[strings.TrimSpace(string(d.Item().Data))]++
-				if d.Times() > 1 {
+				if d.DeliveryCount() > 1 {
 					redelivered++
 				}
 			}

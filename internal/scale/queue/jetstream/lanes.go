@@ -135,7 +135,7 @@ func (s *Store) Backlogs(ctx context.Context) (map[queue.Lane]queue.Backlog, err
 	switch {
 	case len(all) == 0:
 		return all, nil
-	case len(all)*listFactor < info.State.Consumers:
+	case len(all)*consumerListCostFactor < info.State.Consumers:
 		err = s.eachConsumerOf(ctx, all, count)
 	default:
 		err = s.eachConsumer(ctx, count)
@@ -210,8 +210,8 @@ func (l *lanes) clearEmpty(backlogs map[queue.Lane]queue.Backlog) {
 	}
 }
 
-// listFactor: listing this many consumers takes as long as a request for a single one.
-const listFactor = 64
+// consumerListCostFactor: listing this many consumers takes as long as a request for a single one.
+const consumerListCostFactor = 64
 
 func (s *Store) eachConsumerOf(ctx context.Context, all map[queue.Lane]queue.Backlog, do func(*jetstream.ConsumerInfo)) error {
 	for lane := range all {

@@ -13,12 +13,12 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue"
 )
 
-// readCost: listing the subjects of this many dead letters takes as long as reading one.
-const readCost = 25
+// deadLetterReadCost: listing the subjects of this many dead letters takes as long as reading one.
+const deadLetterReadCost = 25
 
-// letterCount has the numbers of dead letters up to lastSeq. The server can only count by subject, and each dead
+// deadLetterCounts has the numbers of dead letters up to lastSeq. The server can only count by subject, and each dead
 // letter has its own, so the numbers are kept and updated.
-type letterCount struct {
+type deadLetterCounts struct {
 	mu      sync.Mutex
 	lanes   map[queue.Lane]int
 	total   uint64
@@ -35,17 +35,17 @@ func (s *Store) CountDeadLetters(ctx context.Context) (map[queue.Lane]int, error
 	defer c.mu.Unlock()
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
-	stream, err := s.js.Stream(ctx, s.lettersName())
+	stream, err := s.js.Stream(ctx, s.deadLetterStreamName())
 	if err != nil {
 		return nil, wrapError("count dead letters", err)
 	}
 	info := stream.CachedInfo()
 	added := info.State.LastSeq - c.lastSeq
 	onlyAdded := info.Created.Equal(c.created) && info.State.LastSeq >= c.lastSeq && info.State.Msgs == c.total+added
-	if onlyAdded && added*readCost <= info.State.Msgs {
-		err = s.countNewLetters(ctx, c, info.State.LastSeq)
+	if onlyAdded && added*deadLetterReadCost <= info.State.Msgs {
+		err = s.countNewDeadLetters(ctx, c, info.State.LastSeq)
 	} else {
-		err = s.countAllLetters(ctx, c, stream)
+		err = s.countAllDeadLetters(ctx, c, stream)
 	}
 	if err != nil {
 		return nil, wrapError("count dead letters", err)
@@ -53,11 +53,11 @@ func (s *Store) CountDeadLetters(ctx context.Context) (map[queue.Lane]int, error
 	return maps.Clone(c.lanes), nil
 }
 
-func (s *Store) countNewLetters(ctx context.Context, c *letterCount, lastSeq uint64) error {
+func (s *Store) countNewDeadLetters(ctx context.Context, c *deadLetterCounts, lastSeq uint64) error {
 	for ; c.lastSeq < lastSeq; c.lastSeq++ {
 		switch msg, err := s.getMsg(ctx, s.letters, c.lastSeq+1); {
 		case err == nil:
-			c.lanes[s.letterLane(msg.Subject)]++
+			c.lanes[s.deadLetterLane(msg.Subject)]++
 			c.total++
 		case !errors.Is(err, jetstream.ErrMsgNotFound):
 			return err
@@ -66,23 +66,23 @@ func (s *Store) countNewLetters(ctx context.Context, c *letterCount, lastSeq uin
 	return nil
 }
 
-// countAllLetters may miscount dead letters that change meanwhile. Then the total is wrong too, and the next call
+// countAllDeadLetters may miscount dead letters that change meanwhile. Then the total is wrong too, and the next call
 // counts again.
-func (s *Store) countAllLetters(ctx context.Context, c *letterCount, stream jetstream.Stream) error {
-	info, err := stream.Info(ctx, jetstream.WithSubjectFilter(s.letterSubject("*", "*")))
+func (s *Store) countAllDeadLetters(ctx context.Context, c *deadLetterCounts, stream jetstream.Stream) error {
+	info, err := stream.Info(ctx, jetstream.WithSubjectFilter(s.deadLetterSubject("*", "*")))
 	if err != nil {
 		return err
 	}
 	c.lanes, c.total, c.lastSeq, c.created = map[queue.Lane]int{}, 0, info.State.LastSeq, info.Created
 	for subject, n := range info.State.Subjects {
-		c.lanes[s.letterLane(subject)] += int(n)
+		c.lanes[s.deadLetterLane(subject)] += int(n)
 		c.total += n
 	}
 	return nil
 }
 
-// letterLane returns the lane in the subject of a dead letter.
-func (s *Store) letterLane(subject string) queue.Lane {
+// deadLetterLane returns the lane in the subject of a dead letter.
+func (s *Store) deadLetterLane(subject string) queue.Lane {
 	token, _, _ := strings.Cut(strings.TrimPrefix(subject, s.cfg.Name+".d."), ".")
 	return queue.Lane(strings.ReplaceAll(token, "/", "."))
 }

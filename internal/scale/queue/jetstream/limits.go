@@ -16,20 +16,20 @@ import (
 
 // This file obeys the limits that the administrator of external servers has set.
 
-// windowLimit matches the error for a stream whose duplicate window is too long.
-var windowLimit = regexp.MustCompile(`duplicates window can not be larger th[ae]n server limit of ([0-9a-zµ.]+)`)
+// duplicateWindowErrorPattern matches the error for a stream whose duplicate window is too long.
+var duplicateWindowErrorPattern = regexp.MustCompile(`duplicates window can not be larger th[ae]n server limit of ([0-9a-zµ.]+)`)
 
-// lowerWindow reports whether err is about the server's limit of the duplicate window, and then uses that limit.
-func (s *Store) lowerWindow(err error) bool {
+// lowerDuplicateWindow reports whether err is about the server's limit of the duplicate window, and then uses that limit.
+func (s *Store) lowerDuplicateWindow(err error) bool {
 	if err == nil {
 		return false
 	}
-	match := windowLimit.FindStringSubmatch(err.Error())
+	match := duplicateWindowErrorPattern.FindStringSubmatch(err.Error())
 	if match == nil {
 		return false
 	}
 	limit, err := time.ParseDuration(match[1])
-	if err != nil || limit <= 0 || limit >= s.window() {
+	if err != nil || limit <= 0 || limit >= s.duplicateWindow() {
 		return false
 	}
 	s.maxWindow.Store(int64(limit))
@@ -38,8 +38,8 @@ func (s *Store) lowerWindow(err error) bool {
 	return true
 }
 
-// window returns the duplicate window of the queue.
-func (s *Store) window() time.Duration {
+// duplicateWindow returns the duplicate window of the queue.
+func (s *Store) duplicateWindow() time.Duration {
 	if limit := s.maxWindow.Load(); limit > 0 {
 		return time.Duration(limit)
 	}
@@ -57,8 +57,8 @@ func (s *Store) checkPayload() {
 const (
 	// maxFreedConsumers is how many consumers are deleted at once to make room for others.
 	maxFreedConsumers = 16
-	// freeInterval is the time until the next search for consumers to delete, if there were none.
-	freeInterval = time.Second
+	// consumerFreeInterval is the time until the next search for consumers to delete, if there were none.
+	consumerFreeInterval = time.Second
 )
 
 // consumerSearch keeps many waiting lanes from listing the consumers all the time.
@@ -107,7 +107,7 @@ func (s *Store) freeConsumers(ctx context.Context) error {
 		}
 	})
 	if len(idle) == 0 {
-		s.search.next = time.Now().Add(freeInterval)
+		s.search.next = time.Now().Add(consumerFreeInterval)
 	}
 	for _, lane := range idle {
 		err = errors.Join(err, s.deleteIdleConsumer(ctx, lane))

@@ -17,10 +17,10 @@ import (
 // knownStream notices that, and then old calls remove nothing.
 
 const (
-	// The streams are checked after a request has found none, but not more often than every minStreamCheck, and
-	// at least every maxStreamCheck.
-	minStreamCheck = time.Second
-	maxStreamCheck = 10 * time.Second
+	// The streams are checked after a request has found none, but not more often than every minStreamCheckInterval, and
+	// at least every maxStreamCheckInterval.
+	minStreamCheckInterval = time.Second
+	maxStreamCheckInterval = 10 * time.Second
 	// seqGap is more than the number of messages that a stream gets between two checks.
 	seqGap = 10_000_000
 	// usedKey is in the metadata of a single copy in a cluster once it has had a message. All servers store the
@@ -28,8 +28,8 @@ const (
 	usedKey = "weir.used"
 )
 
-// suspectLoss has the streams checked soon if err may mean that one is missing.
-func (s *Store) suspectLoss(err error) {
+// checkStreamsIfMissing has the streams checked soon if err may mean that one is missing.
+func (s *Store) checkStreamsIfMissing(err error) {
 	if errors.Is(err, jetstream.ErrStreamNotFound) || errors.Is(err, jetstream.ErrNoStreamResponse) {
 		select {
 		case s.suspected <- struct{}{}:
@@ -41,10 +41,10 @@ func (s *Store) suspectLoss(err error) {
 // watchStreams creates lost streams again.
 func (s *Store) watchStreams(ctx context.Context) {
 	failed := map[string]bool{}
-	for wait.For(ctx, minStreamCheck) == nil {
+	for wait.For(ctx, minStreamCheckInterval) == nil {
 		select {
 		case <-s.suspected:
-		case <-time.After(maxStreamCheck - minStreamCheck):
+		case <-time.After(maxStreamCheckInterval - minStreamCheckInterval):
 		case <-ctx.Done():
 			return
 		}
@@ -71,9 +71,9 @@ func (s *Store) restoreStream(ctx context.Context, want jetstream.StreamConfig) 
 	stream, err := s.inspect(check, want.Name)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
 		want.FirstSeq = s.known[want.Name].position().lastSeq + seqGap
-		stream, err = s.stream(ctx, want, true)
+		stream, err = s.ensureStream(ctx, want, true)
 		if err != nil {
-			s.lowerWindow(err)
+			s.lowerDuplicateWindow(err)
 			return err
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/weir-run/weir/internal/scale/queue"
 )
 
-// LastNumbers implements queue.Store.
-func (s *Store) LastNumbers(ctx context.Context) (item, letter uint64, err error) {
+// LastSequences implements queue.Store.
+func (s *Store) LastSequences(ctx context.Context) (item, letter uint64, err error) {
 	last := func(name string) (uint64, error) {
 		stream, err := retry(ctx, s, func(ctx context.Context) (jetstream.Stream, error) { return s.js.Stream(ctx, name) })
 		if err != nil {
@@ -22,7 +22,7 @@ func (s *Store) LastNumbers(ctx context.Context) (item, letter uint64, err error
 	}
 	item, err = last(s.queueName())
 	if err == nil {
-		letter, err = last(s.lettersName())
+		letter, err = last(s.deadLetterStreamName())
 	}
 	return item, letter, err
 }
@@ -48,7 +48,7 @@ func (s *Store) DeleteDeadLetters(ctx context.Context, lane queue.Lane, through 
 	if err := checkLane(lane); err != nil {
 		return 0, err
 	}
-	n, err := s.purge(ctx, s.lettersName(), s.letterSubject(laneToken(lane), "*"), through)
+	n, err := s.purge(ctx, s.deadLetterStreamName(), s.deadLetterSubject(laneToken(lane), "*"), through)
 	return n, wrapError("delete dead letters of "+string(lane), err)
 }
 

@@ -14,8 +14,8 @@ import (
 // description shows that the stream has no leader, or that the leader hears from nobody.
 
 const (
-	// quorumCheck is the time between two checks. They send no request while Backlogs sees a quorum.
-	quorumCheck = 2 * time.Second
+	// quorumCheckInterval is the time between two checks. They send no request while Backlogs sees a quorum.
+	quorumCheckInterval = 2 * time.Second
 	// heartbeatTimeout is three heartbeats of a stream's leader.
 	heartbeatTimeout = 3 * time.Second
 	// switchServerAfter is how long the queue may have no quorum before weir tries another server. Most elections take less.
@@ -42,18 +42,18 @@ func (s *Store) sinceQuorum() time.Duration { return time.Since(*s.quorumAt.Load
 // watchQuorum tries one server after the other while the queue has no quorum.
 func (s *Store) watchQuorum(ctx context.Context) {
 	logged := false
-	for wait.For(ctx, quorumCheck) == nil {
-		if s.sinceQuorum() < quorumCheck {
+	for wait.For(ctx, quorumCheckInterval) == nil {
+		if s.sinceQuorum() < quorumCheckInterval {
 			logged = false
 			continue
 		}
-		connection := s.connection()
+		connection := s.reconnectCount()
 		_, err := attempt(ctx, s, func(ctx context.Context) (jetstream.Stream, error) { return s.inspect(ctx, s.queueName()) })
 		if s.sinceQuorum() < switchServerAfter || errors.Is(err, jetstream.ErrStreamNotFound) || ctx.Err() != nil {
 			continue
 		}
 		hasOthers := s.conn.ConnectedClusterName() != "" || len(s.conn.Servers()) > 1
-		if !hasOthers || !s.conn.IsConnected() || s.connection() != connection {
+		if !hasOthers || !s.conn.IsConnected() || s.reconnectCount() != connection {
 			continue
 		}
 		if !logged {

@@ -109,14 +109,16 @@ func (s *Store) lastMessage(ctx context.Context, stream jetstream.Stream, subjec
 // laneToken returns a lane as one part of a dead letter's subject.
 func laneToken(lane queue.Lane) string { return strings.ReplaceAll(string(lane), ".", "/") }
 
-func (s *Store) letterSubject(lane, id string) string { return s.cfg.Name + ".d." + lane + "." + id }
+func (s *Store) deadLetterSubject(lane, id string) string {
+	return s.cfg.Name + ".d." + lane + "." + id
+}
 
 // AddDeadLetter implements queue.Store.
 func (s *Store) AddDeadLetter(ctx context.Context, lane queue.Lane, id queue.ID, letter []byte) error {
 	if err := checkLane(lane); err != nil {
 		return err
 	}
-	msg := &nats.Msg{Subject: s.letterSubject(laneToken(lane), id.String()), Data: letter,
+	msg := &nats.Msg{Subject: s.deadLetterSubject(laneToken(lane), id.String()), Data: letter,
 		Header: nats.Header{jetstream.ExpectedLastSubjSeqHeader: {"0"}}}
 	_, err := s.publishRetrying(ctx, msg)
 	if isWrongSequence(err) {
@@ -129,7 +131,7 @@ func (s *Store) AddDeadLetter(ctx context.Context, lane queue.Lane, id queue.ID,
 }
 
 // ListDeadLetters implements queue.Store.
-func (s *Store) ListDeadLetters(ctx context.Context, lane queue.Lane, after uint64, n int) ([]queue.StoredLetter, error) {
+func (s *Store) ListDeadLetters(ctx context.Context, lane queue.Lane, after uint64, n int) ([]queue.StoredDeadLetter, error) {
 	token := "*"
 	if lane != "" {
 		if err := checkLane(lane); err != nil {
@@ -137,10 +139,10 @@ func (s *Store) ListDeadLetters(ctx context.Context, lane queue.Lane, after uint
 		}
 		token = laneToken(lane)
 	}
-	subject := s.letterSubject(token, "*")
-	var all []queue.StoredLetter
+	subject := s.deadLetterSubject(token, "*")
+	var all []queue.StoredDeadLetter
 	for len(all) < n {
-		letter, err := s.nextLetter(ctx, subject, after)
+		letter, err := s.nextDeadLetter(ctx, subject, after)
 		if errors.Is(err, queue.ErrNotFound) {
 			break
 		} else if err != nil {
@@ -151,21 +153,21 @@ func (s *Store) ListDeadLetters(ctx context.Context, lane queue.Lane, after uint
 	return all, nil
 }
 
-func (s *Store) nextLetter(ctx context.Context, subject string, after uint64) (queue.StoredLetter, error) {
+func (s *Store) nextDeadLetter(ctx context.Context, subject string, after uint64) (queue.StoredDeadLetter, error) {
 	msg, err := s.getMsg(ctx, s.letters, after+1, jetstream.WithGetMsgSubject(subject))
 	if err != nil {
-		return queue.StoredLetter{}, wrapError("list dead letters", err)
+		return queue.StoredDeadLetter{}, wrapError("list dead letters", err)
 	}
-	return s.parseLetter(msg)
+	return s.parseDeadLetter(msg)
 }
 
 // LoadDeadLetter implements queue.Store.
-func (s *Store) LoadDeadLetter(ctx context.Context, id queue.ID) (queue.StoredLetter, error) {
-	msg, err := s.lastMessage(ctx, s.letters, s.letterSubject("*", id.String()))
+func (s *Store) LoadDeadLetter(ctx context.Context, id queue.ID) (queue.StoredDeadLetter, error) {
+	msg, err := s.lastMessage(ctx, s.letters, s.deadLetterSubject("*", id.String()))
 	if err != nil {
-		return queue.StoredLetter{}, wrapError("dead letter of "+itemName(id), err)
+		return queue.StoredDeadLetter{}, wrapError("dead letter of "+itemName(id), err)
 	}
-	return s.parseLetter(msg)
+	return s.parseDeadLetter(msg)
 }
 
 // DeleteDeadLetter implements queue.Store.
@@ -179,13 +181,13 @@ func (s *Store) DeleteDeadLetter(ctx context.Context, id queue.ID) error {
 	return wrapError("delete dead letter of "+itemName(id), s.letters.DeleteMsg(ctx, letter.Seq))
 }
 
-func (s *Store) parseLetter(msg *jetstream.RawStreamMsg) (queue.StoredLetter, error) {
+func (s *Store) parseDeadLetter(msg *jetstream.RawStreamMsg) (queue.StoredDeadLetter, error) {
 	_, text, _ := strings.Cut(strings.TrimPrefix(msg.Subject, s.cfg.Name+".d."), ".")
 	id, err := queue.ParseID(text)
 	if err != nil {
-		return queue.StoredLetter{}, fmt.Errorf("message %d of the dead letters was not created by weir: delete it", msg.Sequence)
+		return queue.StoredDeadLetter{}, fmt.Errorf("message %d of the dead letters was not created by weir: delete it", msg.Sequence)
 	}
-	return queue.StoredLetter{Lane: s.letterLane(msg.Subject), ID: id, Seq: msg.Sequence, Data: msg.Data}, nil
+	return queue.StoredDeadLetter{Lane: s.deadLetterLane(msg.Subject), ID: id, Seq: msg.Sequence, Data: msg.Data}, nil
 }
 
 // Secret implements queue.Store. The first instance creates it.

@@ -22,12 +22,12 @@ type redelivery struct {
 	connection uint64
 }
 
-// connection returns the number of reconnections, which identifies the connection.
-func (s *Store) connection() uint64 { return s.conn.Stats().Reconnects }
+// reconnectCount returns the number of reconnections, which identifies the connection.
+func (s *Store) reconnectCount() uint64 { return s.conn.Stats().Reconnects }
 
 // checkReconnect updates lastSeq after a reconnection.
 func (s *Store) checkReconnect(ctx context.Context) error {
-	r, connection := &s.redelivery, s.connection()
+	r, connection := &s.redelivery, s.reconnectCount()
 	r.mu.Lock()
 	known := r.connection == connection
 	r.mu.Unlock()
@@ -49,5 +49,5 @@ func (s *Store) checkReconnect(ctx context.Context) error {
 func (s *Store) maybeRedelivered(seq uint64) bool {
 	s.redelivery.mu.Lock()
 	defer s.redelivery.mu.Unlock()
-	return seq <= s.redelivery.lastSeq || s.redelivery.connection != s.connection()
+	return seq <= s.redelivery.lastSeq || s.redelivery.connection != s.reconnectCount()
 }

@@ -25,7 +25,7 @@ func (s *Store) publishOnce(ctx context.Context, msg *nats.Msg) (*jetstream.PubA
 	defer cancel()
 	id := msg.Header.Get(jetstream.MsgIDHeader)
 	for n := 1; hasCode(err, codeIDConflict); {
-		settled := s.isVersion211() && s.awaitEarlier(ctx, msg.Subject)
+		settled := s.isNATS211() && s.awaitEarlierPublishes(ctx, msg.Subject)
 		if !settled && wait.For(ctx, retryInterval) != nil {
 			break
 		}
@@ -39,9 +39,9 @@ func (s *Store) publishOnce(ctx context.Context, msg *nats.Msg) (*jetstream.PubA
 	return ack, err
 }
 
-// awaitEarlier reports whether a cluster of NATS 2.11 has stored or rejected all earlier messages. It sends one with a
+// awaitEarlierPublishes reports whether a cluster of NATS 2.11 has stored or rejected all earlier messages. It sends one with a
 // condition that is never true, which that version checks in the order of the messages.
-func (s *Store) awaitEarlier(ctx context.Context, subject string) bool {
+func (s *Store) awaitEarlierPublishes(ctx context.Context, subject string) bool {
 	_, err := s.publishRetrying(ctx, &nats.Msg{Subject: subject,
 		Header: nats.Header{jetstream.ExpectedLastSeqHeader: {strconv.FormatInt(math.MaxInt64/10, 10)}}})
 	return isWrongSequence(err)

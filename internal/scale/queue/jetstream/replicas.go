@@ -16,8 +16,8 @@ import (
 const (
 	// defaultReplicas is the smallest number with which one server may fail.
 	defaultReplicas = 3
-	// growKey is in the metadata of a stream that got fewer replicas because the servers allowed no more.
-	growKey = "weir.grow"
+	// growReplicasKey is in the metadata of a stream that got fewer replicas because the servers allowed no more.
+	growReplicasKey = "weir.grow"
 	// peersWait is how long a new store waits for a third server, and peersInterval how often it asks. Servers that
 	// start together need a moment to find each other, and NATS 2.14 may for a while forget a replica that was added later.
 	peersWait     = 5 * time.Second
@@ -27,7 +27,7 @@ const (
 // withReplicas returns config with n replicas, which weir has chosen.
 func withReplicas(config jetstream.StreamConfig, n int) jetstream.StreamConfig {
 	config.Replicas = n
-	return withMetadataKey(config, growKey, n < defaultReplicas)
+	return withMetadataKey(config, growReplicasKey, n < defaultReplicas)
 }
 
 func withMetadataKey(config jetstream.StreamConfig, key string, set bool) jetstream.StreamConfig {
@@ -99,7 +99,7 @@ func (s *Store) reduceReplicas(ctx context.Context) (changed bool) {
 
 // addReplicas adds the replicas that a stream could not get at first, and reports whether it has.
 func (s *Store) addReplicas(ctx context.Context, info *jetstream.StreamInfo) bool {
-	if s.cfg.Replicas > 0 || info.Config.Metadata[growKey] == "" || !inCluster(info) {
+	if s.cfg.Replicas > 0 || info.Config.Metadata[growReplicasKey] == "" || !inCluster(info) {
 		return false
 	}
 	for n := defaultReplicas; n > info.Config.Replicas; n-- {

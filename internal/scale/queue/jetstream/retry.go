@@ -20,7 +20,7 @@ func retry[T any](ctx context.Context, s *Store, do func(context.Context) (T, er
 		if err == nil {
 			return response, nil
 		}
-		s.suspectLoss(err)
+		s.checkStreamsIfMissing(err)
 		moved := errors.Is(err, nats.ErrConnectionClosed) && !s.conn.IsClosed() // by watchQuorum
 		if !isRetryable(err) && !moved || wait.For(ctx, retryInterval) != nil {
 			return response, err

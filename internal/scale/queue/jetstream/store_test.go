@@ -116,7 +116,7 @@ func TestPutGetFetchAck(t *testing.T) {
 	s := openEmbedded(t)
 	first := put(t, s, lane, "one")
 	put(t, s, lane, "two")
-	put(t, s, queue.Callbacks, "other lane")
+	put(t, s, queue.CallbackLane, "other lane")
 	checkBacklog(t, s, queue.Backlog{Items: 2})
 	item, err := s.Get(t.Context(), first)
 	if err != nil || string(item.Data) != "one" || item.Lane != lane || item.Seq != first || time.Since(item.Stored) > time.Minute {
@@ -124,7 +124,7 @@ func TestPutGetFetchAck(t *testing.T) {
 	}
 	all := fetch(t, s, lane, 10)
 	if len(all) != 2 || string(all[0].Item().Data) != "one" || string(all[1].Item().Data) != "two" ||
-		all[0].Times() != 1 || all[0].Item().Seq != first || all[0].Item().Lane != lane {
+		all[0].DeliveryCount() != 1 || all[0].Item().Seq != first || all[0].Item().Lane != lane {
 		t.Fatalf("fetch: got %v, want the items in order", all)
 	}
 	checkBacklog(t, s, queue.Backlog{Items: 2, Delivered: 2})
@@ -147,7 +147,7 @@ func TestPutWithSameKeyIsStoredOnce(t *testing.T) {
 	s := openEmbedded(t)
 	seq1, dup1, err1 := s.Put(t.Context(), lane, []byte("a"), "key")
 	seq2, dup2, err2 := s.Put(t.Context(), lane, []byte("b"), "key")
-	seq3, dup3, err3 := s.Put(t.Context(), queue.Callbacks, []byte("c"), "key")
+	seq3, dup3, err3 := s.Put(t.Context(), queue.CallbackLane, []byte("c"), "key")
 	if err := errors.Join(err1, err2, err3); err != nil {
 		t.Fatal(err)
 	}
@@ -174,8 +174,8 @@ func TestRetryDelaysDelivery(t *testing.T) {
 	}
 	waitFor(t, "the end of the delay", func() bool { return backlog(t, s, lane) == queue.Backlog{Items: 1} })
 	d = fetch(t, s, lane, 1)[0]
-	if time.Now().Before(due) || d.Times() != 2 {
-		t.Fatalf("got delivery %d, %v before the end of the delay", d.Times(), time.Until(due))
+	if time.Now().Before(due) || d.DeliveryCount() != 2 {
+		t.Fatalf("got delivery %d, %v before the end of the delay", d.DeliveryCount(), time.Until(due))
 	}
 	if err := d.Retry(t.Context(), 0); err != nil {
 		t.Fatal(err)
@@ -198,7 +198,7 @@ func TestLeaseEndsWithoutExtend(t *testing.T) {
 		}
 	}()
 	again := fetch(t, s, lane, 2)
-	if len(again) != 1 || string(again[0].Item().Data) != "not extended" || again[0].Times() != 2 {
+	if len(again) != 1 || string(again[0].Item().Data) != "not extended" || again[0].DeliveryCount() != 2 {
 		t.Fatalf("got %v, want the item without Extend", again)
 	}
 	ack(t, again...)
@@ -350,7 +350,7 @@ func TestDeadLetters(t *testing.T) {
 	ctx := t.Context()
 	dotted := queue.Lane("call.default.echo.v2")
 	ids := []queue.ID{newID(1), newID(2), newID(3), newID(4)}
-	for i, lane := range []queue.Lane{lane, dotted, lane, queue.Callbacks} {
+	for i, lane := range []queue.Lane{lane, dotted, lane, queue.CallbackLane} {
 		for range 2 {
 			if err := s.AddDeadLetter(ctx, lane, ids[i], []byte{byte(i)}); err != nil {
 				t.Fatal(err)
@@ -358,7 +358,7 @@ func TestDeadLetters(t *testing.T) {
 		}
 	}
 	all, err := s.ListDeadLetters(ctx, "", 0, 10)
-	if err != nil || len(all) != 4 || all[0].ID != ids[0] || all[3].Lane != queue.Callbacks || all[1].Lane != dotted {
+	if err != nil || len(all) != 4 || all[0].ID != ids[0] || all[3].Lane != queue.CallbackLane || all[1].Lane != dotted {
 		t.Fatalf("list all: got %+v, %v", all, err)
 	}
 	letters, err := s.ListDeadLetters(ctx, lane, 0, 1)
@@ -468,8 +468,8 @@ func TestLeasesEndWhenStoreReopens(t *testing.T) {
 	s = open(t, Config{Dir: dir, Lease: time.Hour})
 	checkBacklog(t, s, queue.Backlog{Items: 3})
 	for _, d := range fetch(t, s, lane, 3) {
-		if d.Times() != 2 {
-			t.Fatalf("item %s: got delivery %d, want 2", d.Item().Data, d.Times())
+		if d.DeliveryCount() != 2 {
+			t.Fatalf("item %s: got delivery %d, want 2", d.Item().Data, d.DeliveryCount())
 		}
 		ack(t, d)
 	}

@@ -17,7 +17,7 @@ func (c *Config) queueName() string { return c.Name + "-queue" }
 
 func (s *Store) queueName() string { return s.cfg.queueName() }
 
-func (s *Store) lettersName() string { return s.cfg.Name + "-dead-letters" }
+func (s *Store) deadLetterStreamName() string { return s.cfg.Name + "-dead-letters" }
 
 // baseConfig returns the settings that all streams have. AllowDirect is off, so that reads go to the leader:
 // followers may be behind. A leader that has just lost its connection may still return old data for some
@@ -39,7 +39,7 @@ func (s *Store) queueConfig() jetstream.StreamConfig {
 		items.Retention = jetstream.WorkQueuePolicy
 	}
 	items.MaxBytes, items.MaxMsgsPerSubject = s.cfg.MaxBytes, s.cfg.MaxLane
-	items.Duplicates = s.window()
+	items.Duplicates = s.duplicateWindow()
 	return items
 }
 
@@ -52,7 +52,7 @@ func (s *Store) streamConfigs() [4]jetstream.StreamConfig {
 	records.MaxMsgsPerSubject, records.AllowMsgTTL = 1, true
 	records.MaxBytes, records.MaxMsgs = s.cfg.RecordBytes, s.cfg.MaxRecords
 
-	letters.Name, letters.Subjects = s.lettersName(), []string{s.cfg.Name + ".d.>"}
+	letters.Name, letters.Subjects = s.deadLetterStreamName(), []string{s.cfg.Name + ".d.>"}
 	letters.Description = "weir: calls that were given up"
 	letters.Discard, letters.MaxBytes = jetstream.DiscardNew, s.cfg.LetterBytes
 
@@ -63,8 +63,8 @@ func (s *Store) streamConfigs() [4]jetstream.StreamConfig {
 	return [...]jetstream.StreamConfig{meta, items, records, letters}
 }
 
-// streams creates missing streams and updates the settings of existing ones.
-func (s *Store) streams(ctx context.Context) error {
+// ensureStreams creates missing streams and updates the settings of existing ones.
+func (s *Store) ensureStreams(ctx context.Context) error {
 	all := s.streamConfigs()
 	meta, items, records, letters := all[0], all[1], all[2], all[3]
 	lost, err := s.checkStreams(ctx, all[:])
@@ -74,21 +74,21 @@ func (s *Store) streams(ctx context.Context) error {
 	if lost[items.Name] { // the last number is unknown, and other instances may still run calls; see lost.go
 		items.FirstSeq = uint64(time.Now().UnixMilli())
 	}
-	s.meta, err = s.stream(ctx, meta, lost[meta.Name])
+	s.meta, err = s.ensureStream(ctx, meta, lost[meta.Name])
 	if err != nil {
 		return err
 	}
 	if s.server == nil {
-		s.queue, err = s.openOldQueue(ctx)
+		s.queue, err = s.openLegacyQueue(ctx)
 	}
 	if err == nil && s.queue == nil {
-		s.queue, err = s.stream(ctx, items, lost[items.Name])
+		s.queue, err = s.ensureStream(ctx, items, lost[items.Name])
 	}
 	if err == nil {
-		s.records, err = s.stream(ctx, records, lost[records.Name])
+		s.records, err = s.ensureStream(ctx, records, lost[records.Name])
 	}
 	if err == nil {
-		s.letters, err = s.stream(ctx, letters, false)
+		s.letters, err = s.ensureStream(ctx, letters, false)
 	}
 	return err
 }
@@ -115,7 +115,7 @@ func (s *Store) checkStreams(ctx context.Context, all []jetstream.StreamConfig) 
 		if err := checkFormat("stream "+want.Name, current.Metadata[formatKey]); err != nil {
 			return nil, err
 		}
-		if !isSameKind(current, want) && !s.isOldQueue(current) {
+		if !isSameKind(current, want) && !s.isLegacyQueue(current) {
 			return nil, fmt.Errorf("stream %s was not created by weir (retention %s, storage %s, subjects %s), and is left unchanged: give weir's streams another prefix with WEIR_NATS_PREFIX",
 				want.Name, current.Retention, current.Storage, current.Subjects)
 		}
@@ -123,8 +123,8 @@ func (s *Store) checkStreams(ctx context.Context, all []jetstream.StreamConfig) 
 	return lost, nil
 }
 
-// stream creates or updates a stream. With existed, it reports a missing one as lost.
-func (s *Store) stream(ctx context.Context, want jetstream.StreamConfig, existed bool) (jetstream.Stream, error) {
+// ensureStream creates or updates a stream. With existed, it reports a missing one as lost.
+func (s *Store) ensureStream(ctx context.Context, want jetstream.StreamConfig, existed bool) (jetstream.Stream, error) {
 	ctx, cancel := withTimeout(ctx)
 	defer cancel()
 	stream, err := s.js.Stream(ctx, want.Name)
@@ -168,7 +168,7 @@ func (s *Store) stream(ctx context.Context, want jetstream.StreamConfig, existed
 // that setting, NATS 2.11.0 deletes all messages when it starts, unless the first one is gone.
 func (s *Store) clearFirstSeq(ctx context.Context, stream jetstream.Stream) (jetstream.Stream, error) {
 	config := stream.CachedInfo().Config
-	if config.FirstSeq == 0 || !s.isVersion211() {
+	if config.FirstSeq == 0 || !s.isNATS211() {
 		return stream, nil
 	}
 	config.FirstSeq = 0
@@ -194,7 +194,7 @@ func mergeConfig(current, want jetstream.StreamConfig) (jetstream.StreamConfig, 
 	maps.Copy(merged.Metadata, want.Metadata)
 	if want.Replicas > 0 {
 		merged.Replicas = want.Replicas
-		delete(merged.Metadata, growKey)
+		delete(merged.Metadata, growReplicasKey)
 	}
 	if want.Duplicates > 0 {
 		merged.Duplicates = want.Duplicates

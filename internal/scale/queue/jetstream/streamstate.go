@@ -17,16 +17,16 @@ type knownStream struct {
 	replicas atomic.Int64
 
 	mu sync.Mutex
-	at position
+	at streamPosition
 }
 
-// position is the last sequence number of a stream, which only a loss can lower.
-type position struct {
+// streamPosition is the last sequence number of a stream, which only a loss can lower.
+type streamPosition struct {
 	lastSeq uint64
 	losses  int
 }
 
-func (k *knownStream) position() position {
+func (k *knownStream) position() streamPosition {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.at
@@ -34,13 +34,13 @@ func (k *knownStream) position() position {
 
 // advance records the last sequence number in a response, and reports whether it reveals a new loss. before is the
 // position before the request, because responses can overtake each other. added is how many messages it has stored.
-func (k *knownStream) advance(before position, lastSeq, added uint64) (lost bool) {
+func (k *knownStream) advance(before streamPosition, lastSeq, added uint64) (lost bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	switch {
 	case before.losses != k.at.losses: // the response may be about the old stream
 	case lastSeq < before.lastSeq+added:
-		k.at = position{lastSeq, k.at.losses + 1}
+		k.at = streamPosition{lastSeq, k.at.losses + 1}
 		return true
 	default:
 		k.at.lastSeq = max(k.at.lastSeq, lastSeq)
@@ -65,7 +65,7 @@ func (s *Store) inspect(ctx context.Context, name string) (jetstream.Stream, err
 }
 
 // observe learns from the description of a stream. before is its position before the request.
-func (s *Store) observe(before position, info *jetstream.StreamInfo) {
+func (s *Store) observe(before streamPosition, info *jetstream.StreamInfo) {
 	if s.server != nil {
 		return
 	}

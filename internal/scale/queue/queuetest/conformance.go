@@ -121,7 +121,7 @@ func (c *storeTest) wantNothing(what string, lane queue.Lane, wait time.Duration
 	got, err := c.Fetch(c.ctx, lane, 10, wait)
 	c.noError("Fetch", err)
 	for _, d := range got {
-		c.Errorf("%s: got item %q with number %d, delivered %d times, want none", what, d.Item().Data, d.Item().Seq, d.Times())
+		c.Errorf("%s: got item %q with number %d, delivered %d times, want none", what, d.Item().Data, d.Item().Seq, d.DeliveryCount())
 	}
 }
 
@@ -147,9 +147,9 @@ func putAndGet(c *storeTest) {
 		_, err = c.Get(c.ctx, seq)
 		c.wantError(fmt.Sprintf("Get of %d", seq), err, queue.ErrNotFound)
 	}
-	empty := c.put(queue.Callbacks, "")
+	empty := c.put(queue.CallbackLane, "")
 	it, err = c.Get(c.ctx, empty)
-	if err != nil || it.Lane != queue.Callbacks || len(it.Data) != 0 {
+	if err != nil || it.Lane != queue.CallbackLane || len(it.Data) != 0 {
 		c.Errorf("item without data: got %+v, %v", it, err)
 	}
 }
@@ -165,8 +165,8 @@ func deliveryOrder(c *storeTest) {
 	}
 	for i, lane := range []queue.Lane{laneA, laneB} {
 		for j, d := range c.fetch(lane, 25) {
-			if it := d.Item(); string(it.Data) != fmt.Sprint(2*j+i) || it.Lane != lane || d.Times() != 1 {
-				c.Errorf("item %d of lane %s: got %q, delivered %d times, want it once", j, lane, it.Data, d.Times())
+			if it := d.Item(); string(it.Data) != fmt.Sprint(2*j+i) || it.Lane != lane || d.DeliveryCount() != 1 {
+				c.Errorf("item %d of lane %s: got %q, delivered %d times, want it once", j, lane, it.Data, d.DeliveryCount())
 			}
 		}
 	}

@@ -74,9 +74,9 @@ func recall(c *storeTest) {
 		c.noError("Retry", d.Retry(c.ctx, time.Hour))
 	}
 	receipts := []queue.Receipt{all[1].Receipt(), all[0].Receipt()}
-	c.noError("Recall", c.Recall(laneA, receipts[:1]))
-	if d := c.fetch(laneA, 1)[0]; d.Item().Seq != seq || d.Times() < 2 {
-		c.Errorf("got item %d in its delivery %d, want item %d again", d.Item().Seq, d.Times(), seq)
+	c.noError("Recall", c.RedeliverNow(laneA, receipts[:1]))
+	if d := c.fetch(laneA, 1)[0]; d.Item().Seq != seq || d.DeliveryCount() < 2 {
+		c.Errorf("got item %d in its delivery %d, want item %d again", d.Item().Seq, d.DeliveryCount(), seq)
 	}
 	c.wantNothing("after Recall", laneA, 200*time.Millisecond)
 }
@@ -125,8 +125,8 @@ func retry(c *storeTest) {
 	if took := time.Since(start); took < delay-50*time.Millisecond {
 		c.Errorf("got it again after %v, want %v", took, delay)
 	}
-	if again.Times() != 2 || string(again.Item().Data) != "first" || again.Item().Seq != d.Item().Seq {
-		c.Errorf("got %q with number %d, delivered %d times, want the first item, twice", again.Item().Data, again.Item().Seq, again.Times())
+	if again.DeliveryCount() != 2 || string(again.Item().Data) != "first" || again.Item().Seq != d.Item().Seq {
+		c.Errorf("got %q with number %d, delivered %d times, want the first item, twice", again.Item().Data, again.Item().Seq, again.DeliveryCount())
 	}
 }
 
@@ -135,8 +135,8 @@ func retryWithoutDelay(c *storeTest) {
 	for times := 1; times <= 3; times++ {
 		start := time.Now()
 		d := c.fetch(laneA, 1)[0]
-		if d.Times() != times {
-			c.Errorf("got an item delivered %d times, want %d", d.Times(), times)
+		if d.DeliveryCount() != times {
+			c.Errorf("got an item delivered %d times, want %d", d.DeliveryCount(), times)
 		}
 		if took := time.Since(start); took >= c.Lease() {
 			c.Errorf("got it again after %v, want no delay", took)
@@ -153,8 +153,8 @@ func lease(c *storeTest) {
 	if took := time.Since(start); took < c.Lease()*9/10 {
 		c.Errorf("got it again after %v, want the lease %v", took, c.Lease())
 	}
-	if again.Times() != 2 || again.Item().Seq != d.Item().Seq {
-		c.Errorf("got number %d, delivered %d times, want the same item, twice", again.Item().Seq, again.Times())
+	if again.DeliveryCount() != 2 || again.Item().Seq != d.Item().Seq {
+		c.Errorf("got number %d, delivered %d times, want the same item, twice", again.Item().Seq, again.DeliveryCount())
 	}
 	c.noError("Ack", again.Ack(c.ctx))
 	c.noError("late Ack of the first delivery", d.Ack(c.ctx))
@@ -193,7 +193,7 @@ func oldest(c *storeTest) {
 	other := c.put(laneB, "b")
 	first, second := c.put(laneA, "1"), c.put(laneA, "2")
 	for after, want := range map[uint64]uint64{0: other, other: first} {
-		if it, err := c.Oldest(c.ctx, "", after); err != nil || it.Seq != want || it.Format != queue.Format {
+		if it, err := c.Oldest(c.ctx, "", after); err != nil || it.Seq != want || it.Format != queue.FormatVersion {
 			c.Errorf("item of any lane after %d: got number %d in format %d, %v, want %d", after, it.Seq, it.Format, err, want)
 		}
 	}
@@ -232,16 +232,16 @@ func backlogs(c *storeTest) {
 	check("there are no items", nil)
 	for range 5 {
 		c.put(laneA, "x")
-		c.put(queue.Callbacks, "y")
+		c.put(queue.CallbackLane, "y")
 	}
 	c.put(laneB, "z")
-	check("three lanes have items", map[queue.Lane]queue.Backlog{laneA: {Items: 5}, queue.Callbacks: {Items: 5}, laneB: {Items: 1}})
+	check("three lanes have items", map[queue.Lane]queue.Backlog{laneA: {Items: 5}, queue.CallbackLane: {Items: 5}, laneB: {Items: 1}})
 	got := c.fetch(laneA, 3)
-	check("three items are delivered", map[queue.Lane]queue.Backlog{laneA: {Items: 5, Delivered: 3}, queue.Callbacks: {Items: 5, Delivered: 0}, laneB: {Items: 1, Delivered: 0}})
+	check("three items are delivered", map[queue.Lane]queue.Backlog{laneA: {Items: 5, Delivered: 3}, queue.CallbackLane: {Items: 5, Delivered: 0}, laneB: {Items: 1, Delivered: 0}})
 	c.noError("Ack", got[0].Ack(c.ctx))
 	c.noError("Retry", got[1].Retry(c.ctx, time.Hour))
 	c.noError("Ack", c.fetch(laneB, 1)[0].Ack(c.ctx))
-	check("one item is acknowledged, and one delayed", map[queue.Lane]queue.Backlog{laneA: {Items: 4, Delivered: 2}, queue.Callbacks: {Items: 5, Delivered: 0}})
+	check("one item is acknowledged, and one delayed", map[queue.Lane]queue.Backlog{laneA: {Items: 4, Delivered: 2}, queue.CallbackLane: {Items: 5, Delivered: 0}})
 	c.noError("Retry", got[2].Retry(c.ctx, 0))
-	check("one item can be delivered again", map[queue.Lane]queue.Backlog{laneA: {Items: 4, Delivered: 1}, queue.Callbacks: {Items: 5, Delivered: 0}})
+	check("one item can be delivered again", map[queue.Lane]queue.Backlog{laneA: {Items: 4, Delivered: 1}, queue.CallbackLane: {Items: 5, Delivered: 0}})
 }

@@ -38,7 +38,7 @@ func manyDeadLetters(c *storeTest) {
 	wantCounts(map[queue.Lane]int{laneA: 59, laneB: 2})
 
 	seq := c.put(laneA, "call")
-	lastItem, lastLetter, err := c.LastNumbers(c.ctx)
+	lastItem, lastLetter, err := c.LastSequences(c.ctx)
 	if err != nil || lastItem != seq {
 		c.Errorf("LastNumbers: got item %d, %v, want %d", lastItem, err, seq)
 	}

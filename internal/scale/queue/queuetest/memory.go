@@ -21,7 +21,7 @@ type Config struct {
 	// MaxData limits the size of an item. The default is 1 MiB. MaxItems limits the number of items, and
 	// MaxLane that of one lane. 0 means no limit.
 	MaxData, MaxItems, MaxLane int
-	// SharedFormat is that of queue.Store. Format is that of its items. The default of both is queue.Format.
+	// SharedFormat is that of queue.Store. Format is that of its items. The default of both is queue.FormatVersion.
 	SharedFormat, Format int
 	// FailBefore is called before a method of the store does anything. If it returns an error, the method
 	// returns that error and does nothing.
@@ -41,7 +41,7 @@ type Memory struct {
 	lanes      map[queue.Lane]*lane
 	keys       map[string]storedKey
 	records    map[queue.Nonce]record
-	letters    []queue.StoredLetter // by Seq
+	letters    []queue.StoredDeadLetter // by Seq
 	lastLetter uint64
 	lastRecord uint64
 	stores     []*Store
@@ -82,7 +82,7 @@ func NewMemory(cfg Config) *Memory {
 	cfg.Lease = cmp.Or(cfg.Lease, 15*time.Second)
 	cfg.Window = cmp.Or(cfg.Window, 2*time.Minute)
 	cfg.MaxData = cmp.Or(cfg.MaxData, 1<<20)
-	cfg.SharedFormat, cfg.Format = cmp.Or(cfg.SharedFormat, queue.Format), cmp.Or(cfg.Format, queue.Format)
+	cfg.SharedFormat, cfg.Format = cmp.Or(cfg.SharedFormat, queue.FormatVersion), cmp.Or(cfg.Format, queue.FormatVersion)
 	m := &Memory{
 		cfg: cfg, items: map[uint64]*item{}, lanes: map[queue.Lane]*lane{}, keys: map[string]storedKey{},
 		records: map[queue.Nonce]record{}, now: time.Now,
@@ -222,8 +222,8 @@ type delivery struct {
 	times int
 }
 
-func (d *delivery) Item() queue.Item { return d.item }
-func (d *delivery) Times() int       { return d.times }
+func (d *delivery) Item() queue.Item   { return d.item }
+func (d *delivery) DeliveryCount() int { return d.times }
 
 // Ack implements queue.Delivery. It also removes the item after the end of the lease.
 func (d *delivery) Ack(ctx context.Context) error {
@@ -254,8 +254,8 @@ func (d *delivery) Retry(ctx context.Context, delay time.Duration) error {
 
 func (d *delivery) Receipt() queue.Receipt { return queue.Receipt{Seq: d.item.Seq} }
 
-// Recall implements queue.Store. Like NATS, it also ends the lease of a later delivery.
-func (s *Store) Recall(lane queue.Lane, receipts []queue.Receipt) error {
+// RedeliverNow implements queue.Store. Like NATS, it also ends the lease of a later delivery.
+func (s *Store) RedeliverNow(lane queue.Lane, receipts []queue.Receipt) error {
 	return s.m.call(context.Background(), "Recall", lane, func() error {
 		for _, r := range receipts {
 			if it := s.m.items[r.Seq]; it != nil {

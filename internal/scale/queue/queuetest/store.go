@@ -254,7 +254,7 @@ func (s *Store) LastRecord(ctx context.Context) (number uint64, err error) {
 
 // letter returns the index of a dead letter. The caller holds mu.
 func (m *Memory) letter(id queue.ID) (int, bool) {
-	at := slices.IndexFunc(m.letters, func(l queue.StoredLetter) bool { return l.ID == id })
+	at := slices.IndexFunc(m.letters, func(l queue.StoredDeadLetter) bool { return l.ID == id })
 	return at, at >= 0
 }
 
@@ -268,15 +268,15 @@ func (s *Store) AddDeadLetter(ctx context.Context, name queue.Lane, id queue.ID,
 			return nil
 		}
 		s.m.lastLetter++
-		s.m.letters = append(s.m.letters, queue.StoredLetter{Lane: name, ID: id, Seq: s.m.lastLetter, Data: slices.Clone(data)})
+		s.m.letters = append(s.m.letters, queue.StoredDeadLetter{Lane: name, ID: id, Seq: s.m.lastLetter, Data: slices.Clone(data)})
 		return nil
 	})
 }
 
 // ListDeadLetters implements queue.Store.
-func (s *Store) ListDeadLetters(ctx context.Context, name queue.Lane, after uint64, n int) (found []queue.StoredLetter, err error) {
+func (s *Store) ListDeadLetters(ctx context.Context, name queue.Lane, after uint64, n int) (found []queue.StoredDeadLetter, err error) {
 	err = s.m.call(ctx, "ListDeadLetters", name, func() error {
-		first, _ := slices.BinarySearchFunc(s.m.letters, after, func(l queue.StoredLetter, after uint64) int { return cmp.Compare(l.Seq, after+1) })
+		first, _ := slices.BinarySearchFunc(s.m.letters, after, func(l queue.StoredDeadLetter, after uint64) int { return cmp.Compare(l.Seq, after+1) })
 		for _, l := range s.m.letters[first:] {
 			if len(found) >= n {
 				break
@@ -291,7 +291,7 @@ func (s *Store) ListDeadLetters(ctx context.Context, name queue.Lane, after uint
 }
 
 // LoadDeadLetter implements queue.Store.
-func (s *Store) LoadDeadLetter(ctx context.Context, id queue.ID) (found queue.StoredLetter, err error) {
+func (s *Store) LoadDeadLetter(ctx context.Context, id queue.ID) (found queue.StoredDeadLetter, err error) {
 	err = s.m.call(ctx, "LoadDeadLetter", "", func() error {
 		at, there := s.m.letter(id)
 		if !there {
@@ -319,15 +319,15 @@ func (s *Store) DeleteDeadLetter(ctx context.Context, id queue.ID) error {
 func (s *Store) DeleteDeadLetters(ctx context.Context, name queue.Lane, through uint64) (deleted int, err error) {
 	err = s.m.call(ctx, "DeleteDeadLetters", name, func() error {
 		before := len(s.m.letters)
-		s.m.letters = slices.DeleteFunc(s.m.letters, func(l queue.StoredLetter) bool { return l.Lane == name && l.Seq <= through })
+		s.m.letters = slices.DeleteFunc(s.m.letters, func(l queue.StoredDeadLetter) bool { return l.Lane == name && l.Seq <= through })
 		deleted = before - len(s.m.letters)
 		return nil
 	})
 	return deleted, err
 }
 
-// LastNumbers implements queue.Store.
-func (s *Store) LastNumbers(ctx context.Context) (item, letter uint64, err error) {
+// LastSequences implements queue.Store.
+func (s *Store) LastSequences(ctx context.Context) (item, letter uint64, err error) {
 	err = s.m.call(ctx, "LastNumbers", "", func() error {
 		item, letter = s.m.seq, s.m.lastLetter
 		return nil

@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// flowEpoch lets a flow store monotonic times as integers.
-var flowEpoch = time.Now()
+// progressEpoch lets a flow store monotonic times as integers.
+var progressEpoch = time.Now()
 
 // progress records when data of a request or of its response has last moved. It replaces the body of
 // the request. All methods are safe for concurrent use.
 type progress struct {
 	body io.ReadCloser // of the request; nil if it has none
-	last atomic.Int64  // time since flowEpoch
+	last atomic.Int64  // time since progressEpoch
 	// writes is the number of writes to the client that are in progress. An upgraded connection
 	// is a write that does not end.
 	writes   atomic.Int32
@@ -23,12 +23,12 @@ type progress struct {
 }
 
 // Progress records that data has moved. Runners call it for output that they buffer or discard.
-func (f *progress) Progress() { f.progressAt(time.Since(flowEpoch)) }
+func (f *progress) Progress() { f.progressAt(time.Since(progressEpoch)) }
 
 func (f *progress) progressAt(sinceEpoch time.Duration) { f.last.Store(int64(sinceEpoch)) }
 
-func (f *progress) silentFor() time.Duration {
-	return time.Since(flowEpoch) - time.Duration(f.last.Load())
+func (f *progress) idleFor() time.Duration {
+	return time.Since(progressEpoch) - time.Duration(f.last.Load())
 }
 
 func (f *progress) beginWrite() { f.writes.Add(1) }
@@ -44,10 +44,10 @@ func (f *progress) uploading() bool { return f.body != nil && !f.received.Load()
 // awaitsClient reports whether the request needs a part of its body that the client has not sent.
 func (f *progress) awaitsClient() bool { return f.reading.Load() || f.failed.Load() }
 
-// flowBody is the body of a request whose flow is recorded.
-type flowBody progress
+// progressBody is the body of a request whose flow is recorded.
+type progressBody progress
 
-func (b *flowBody) Read(p []byte) (int, error) {
+func (b *progressBody) Read(p []byte) (int, error) {
 	b.reading.Store(true)
 	n, err := b.body.Read(p)
 	(*progress)(b).Progress()
@@ -60,4 +60,4 @@ func (b *flowBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (b *flowBody) Close() error { return b.body.Close() }
+func (b *progressBody) Close() error { return b.body.Close() }

@@ -23,7 +23,7 @@ func TestExactShares(t *testing.T) {
 				pod := fmt.Sprintf("e3b0c442-98fc-1c14-9afb-%012d", i)
 				sum := 0
 				for rank := range gateways {
-					share := fleet.Share(limit, rank, gateways, pod)
+					share := fleet.InstanceQuota(limit, rank, gateways, pod)
 					if share < limit/gateways || share > limit/gateways+1 {
 						t.Errorf("gateway %d of %d has %d of %d slots", rank, gateways, share, limit)
 					}
@@ -60,8 +60,8 @@ func TestOwnShares(t *testing.T) {
 		"no limit":                       {fleettest.WatchdogStatus(0, 0), func(f *function.Function) { f.Spec.Target = 7.5 }, 8},
 		"no limit, CPU target": {fleettest.WatchdogStatus(0, 0), func(f *function.Function) { f.Spec.Type, f.Spec.Target = function.CPU, 900 },
 			function.DefaultTarget},
-		"starting": {fleet.Status{Kind: fleet.Watchdog, MaxInflight: 5}, nil, 0},
-		"stopping": {fleet.Status{State: fleet.Stopping, Kind: fleet.Watchdog, MaxInflight: 5, HasFreeSlot: true}, nil, 0},
+		"starting": {fleet.Status{Kind: fleet.KindWatchdog, MaxInflight: 5}, nil, 0},
+		"stopping": {fleet.Status{State: fleet.Stopping, Kind: fleet.KindWatchdog, MaxInflight: 5, HasFreeSlot: true}, nil, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := fleet.New(fleet.Config{})
@@ -77,7 +77,7 @@ func TestOwnShares(t *testing.T) {
 				})
 				d := reg.For(e)
 				for {
-					w := Waiter{Kind: KindCall}
+					w := Waiter{Kind: KindAsyncCall}
 					if err := d.Admit(&w, true); err != nil {
 						t.Fatal(err)
 					}
@@ -105,7 +105,7 @@ func TestPlaced(t *testing.T) {
 		d := reg.For(e)
 		var placed []bool
 		newAsyncRequest := func() *testRequest {
-			return &testRequest{d: d, Waiter: Waiter{Kind: KindCall, OnPlaced: func(yes bool) { placed = append(placed, yes) }}}
+			return &testRequest{d: d, Waiter: Waiter{Kind: KindAsyncCall, OnPlaced: func(yes bool) { placed = append(placed, yes) }}}
 		}
 		running := []*testRequest{acquireNow(t, d), acquireNow(t, d)}
 		for range 4 {
@@ -160,7 +160,7 @@ func TestHandBack(t *testing.T) {
 		d := reg.For(f.Get(fn.Ref))
 		acquire := func() chan error {
 			got := make(chan error, 1)
-			r := &testRequest{d: d, Waiter: Waiter{Kind: KindCall}}
+			r := &testRequest{d: d, Waiter: Waiter{Kind: KindAsyncCall}}
 			go func() {
 				err := r.acquire(t.Context())
 				if err == nil {
@@ -217,7 +217,7 @@ func TestNoShare(t *testing.T) {
 			reg, f, _ := newRegistry(t, func(c *Config) { c.Share = func() (int, int) { return rank, 2 } })
 			fn := fleettest.NewFunction("a", 1, 0)
 			f.Put(fn)
-			r := &testRequest{d: reg.For(f.Get(fn.Ref)), Waiter: Waiter{Kind: KindCall}}
+			r := &testRequest{d: reg.For(f.Get(fn.Ref)), Waiter: Waiter{Kind: KindAsyncCall}}
 			got := make(chan error, 1)
 			start := time.Now()
 			go func() { got <- r.acquire(t.Context()) }()
@@ -247,10 +247,10 @@ func TestHasShare(t *testing.T) {
 			reg, f, _ := newRegistry(t, func(cfg *Config) { cfg.Share = func() (int, int) { return rank, c.gateways } })
 			fn := fleettest.NewFunction("a", 1, 0)
 			f.Put(fn)
-			if reg.HasShare(f.Get(fn.Ref)) {
+			if reg.HasAsyncQuota(f.Get(fn.Ref)) {
 				before++
 			}
-			if reg.HasShare(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(c.slots, 0))) {
+			if reg.HasAsyncQuota(fleettest.Put(f, fleettest.NewFunction("a", 1, 1), fleettest.WatchdogStatus(c.slots, 0))) {
 				after++
 			}
 		}

@@ -17,9 +17,9 @@ import (
 // maxNamedPods keeps the remedy within the length of an Event.
 const maxNamedPods = 5
 
-// sickPods returns the sorted names of the pods that a gateway reports as sick, unless another has had a later success there.
+// unhealthyPods returns the sorted names of the pods that a gateway reports as sick, unless another has had a later success there.
 // The gateways may disagree, so the result is limited to half of the replicas again.
-func sickPods(pods []*fleet.Pod, gateways []gatewayDemand, replicas int) (names []string) {
+func unhealthyPods(pods []*fleet.Pod, gateways []gatewayDemand, replicas int) (names []string) {
 	for _, p := range pods {
 		var sick, success time.Time
 		for _, g := range gateways {
@@ -47,15 +47,15 @@ func (c change) deletionOrder() map[string]int {
 	return order
 }
 
-// markSick tells the provider which pods are sick, for reductions by a user or another autoscaler.
-func (a *Autoscaler) markSick(ctx context.Context, c change) {
+// markUnhealthy tells the provider which pods are sick, for reductions by a user or another autoscaler.
+func (a *Autoscaler) markUnhealthy(ctx context.Context, c change) {
 	ref := c.fn.Ref
 	if err := a.cfg.Provider.ProtectPods(ctx, ref, c.deletionOrder()); err != nil && ctx.Err() == nil {
 		a.warn(ref.String()+" sick", "cannot mark the avoided replicas, so scaling down may remove working ones first", fmt.Errorf("%s: %w", ref, err))
 	}
 }
 
-func (c *collector) sickProblem() []replicaProblem {
+func (c *demandCollector) unhealthyProblem() []replicaProblem {
 	if len(c.sick) == 0 {
 		return nil
 	}

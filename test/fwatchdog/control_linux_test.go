@@ -27,7 +27,7 @@ type parentEnd struct {
 
 // replicaSettings leave the handler awake until it is told to sleep.
 func replicaSettings(env ...string) []string {
-	return append([]string{contract.ParentPipe + "=3", contract.Replica + "=true", contract.IdleTime + "=1h"}, env...)
+	return append([]string{contract.EnvParentPipe + "=3", contract.EnvReplica + "=true", contract.EnvIdleTime + "=1h"}, env...)
 }
 
 func connectParent(t *testing.T, cmd *exec.Cmd) *parentEnd {
@@ -81,11 +81,11 @@ func startSleeper(t *testing.T, env ...string) (subject, *parentEnd) {
 	p := connectParent(t, cmd)
 	w := startSubjectBy(t, cmd, "counter", replicaSettings(append(env, "handler_idle_timeout=1h")...)...)
 	p.next(contract.EventAcceptsControl)
-	p.order(contract.ControlAskFirst)
+	p.order(contract.ControlRequireAdmission)
 	used := time.Now()
 	w.count(1)
 	p.giveWayUntil(contract.EventHibernated)
-	if quiet := time.Since(used); quiet < contract.QuietTime {
+	if quiet := time.Since(used); quiet < contract.MinIdleBeforePreempt {
 		t.Errorf("it has given way %s after a request", quiet)
 	}
 	return w, p
@@ -96,25 +96,25 @@ func TestSleeperWakesOnlyWithRoom(t *testing.T) {
 	w, p := startSleeper(t)
 	p.giveWayUntil(contract.EventHibernated)
 	refused := w.begin("GET", "/count", "")
-	p.next(contract.EventWantsRoom)
-	p.send(contract.ControlMessage{Kind: contract.ControlNoRoom, Text: "wiki has the memory"})
+	p.next(contract.EventAdmissionRequest)
+	p.send(contract.ControlMessage{Kind: contract.ControlDenyAdmission, Text: "wiki has the memory"})
 	r := refused.response()
-	wantRejected(t, r, 503, contract.RejectRoom)
+	wantRejected(t, r, 503, contract.RejectNoCapacity)
 	if r.body != "wiki has the memory\n" || w.metric(hibernatedBytes) == 0 {
 		t.Errorf("the response is %q; want weir's text, and a handler that still hibernates", r.body)
 	}
 
 	_, _ = p.Write([]byte{0})
-	p.next(contract.EventWantsRoom)
+	p.next(contract.EventAdmissionRequest)
 	p.giveWayUntil(contract.EventInUse)
-	p.order(contract.ControlRoom)
+	p.order(contract.ControlAdmit)
 	w.count(2)
 	p.send(contract.ControlMessage{Kind: contract.ControlIdleTime, Millis: 1})
 	p.next(contract.EventHibernated)
 
 	w.Signal(syscall.SIGTERM)
-	p.next(contract.EventWantsRoom)
-	p.order(contract.ControlRoom)
+	p.next(contract.EventAdmissionRequest)
+	p.order(contract.ControlAdmit)
 	w.wantExit(0)
 	w.wantSaved("2")
 }
@@ -124,7 +124,7 @@ func TestSecondSignalEndsTheWaitForRoom(t *testing.T) {
 	w, p := startSleeper(t)
 	processes := w.waitProcesses(1)
 	w.Signal(syscall.SIGTERM)
-	p.next(contract.EventWantsRoom)
+	p.next(contract.EventAdmissionRequest)
 	w.Signal(syscall.SIGINT)
 	w.Wait()
 	wantGone(t, processes)
@@ -139,12 +139,12 @@ func TestWaitForRoomUsesUpNoTimeout(t *testing.T) {
 		}
 		cmd := exec.Command(fwatchdogPath(t))
 		p := connectParent(t, cmd)
-		p.order(contract.ControlAskFirst)
+		p.order(contract.ControlRequireAdmission)
 		w := startCommand(t, cmd, env...)
 		p.next(contract.EventAsleep)
 		p.giveWayUntil(contract.EventUnused)
 		_, _ = p.Write([]byte{0})
-		p.next(contract.EventWantsRoom)
+		p.next(contract.EventAdmissionRequest)
 		held, queued := w.begin("POST", "/", "a"), w.begin("POST", "/", "b")
 		eventually(t, "both requests wait, or one has timed out on its way there", func() bool {
 			return w.metric(contract.MetricQueueDepth) == 1 || held.ended() || queued.ended()
@@ -154,7 +154,7 @@ func TestWaitForRoomUsesUpNoTimeout(t *testing.T) {
 		}
 		w.Signal(syscall.SIGTERM)
 		time.Sleep(2 * timeout)
-		p.order(contract.ControlRoom)
+		p.order(contract.ControlAdmit)
 		first, firstErr := held.result()
 		second, secondErr := queued.result()
 		return firstErr == nil && secondErr == nil && first.StatusCode == 200 && second.StatusCode == 200

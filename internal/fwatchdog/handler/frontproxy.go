@@ -12,26 +12,26 @@ import (
 	"github.com/weir-run/weir/internal/http/httpserver"
 )
 
-// front is a proxy on frontPort that was chosen although the application listens on PORT. The proxy may forward
+// frontProxy is a proxy on frontProxyPort that was chosen although the application listens on PORT. The proxy may forward
 // requests to fwatchdog's own port. These go to the application, or they would run in a circle.
-type front struct {
+type frontProxy struct {
 	pid         int
 	application string
 	// others has the inodes of recent clients that are not the proxy, which spares their next requests the look at /proc.
 	others [64]atomic.Uint32
 }
 
-// newFront returns nil if chosen is not a proxy before application, which may be nil.
-func newFront(chosen, application *handlerPort) *front {
-	if application == nil || len(chosen.lineage) == 0 || !chosen.fronts(application) {
+// newFrontProxy returns nil if chosen is not a proxy before application, which may be nil.
+func newFrontProxy(chosen, application *handlerPort) *frontProxy {
+	if application == nil || len(chosen.lineage) == 0 || !chosen.isProxyFor(application) {
 		return nil
 	}
-	return &front{pid: chosen.lineage[0], application: application.address.String()}
+	return &frontProxy{pid: chosen.lineage[0], application: application.address.String()}
 }
 
 // divert is Proxy.Divert.
 func (s *Supervisor) divert(w http.ResponseWriter, r *http.Request) string {
-	var f *front
+	var f *frontProxy
 	if finder := s.finder.Load(); finder != nil {
 		f = finder.front.Load()
 	}
@@ -50,10 +50,10 @@ func (s *Supervisor) divert(w http.ResponseWriter, r *http.Request) string {
 	}
 	httpserver.WillBlock(w)
 	// The proxy's workers share its listener, unlike other programs that a script has started before its exec.
-	listeners := proctable.TCPListeners(frontPort)
+	listeners := proctable.TCPListeners(frontProxyPort)
 	workers := slices.DeleteFunc(proctable.Tree(f.pid), func(p proctable.Process) bool { return !p.Listens(listeners) })
 	// Workers that have changed their user hide their descriptors, so that only the user tells.
-	if open := proctable.OpenSockets(workers...); open.Has(strconv.Itoa(int(inode))) || open.Hides(strconv.Itoa(int(user))) {
+	if open := proctable.OpenSockets(workers...); open.Has(strconv.Itoa(int(inode))) || open.HasHiddenDescriptors(strconv.Itoa(int(user))) {
 		return f.application
 	}
 	other.Store(inode)

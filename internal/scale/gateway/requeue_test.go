@@ -12,14 +12,14 @@ import (
 	"github.com/weir-run/weir/internal/base/function"
 )
 
-// queuePod acts like a fwatchdog with one slot. It responds with its name and the kind of HeaderHandBack. If direct clients
+// queuePod acts like a fwatchdog with one slot. It responds with its name and the kind of HeaderRequeue. If direct clients
 // keep it busy, it hands back what it may, and counts that in handedBack, which is otherwise nil.
 func queuePod(t *testing.T, name, queue string, handedBack *atomic.Int64) function.Pod {
 	return noWatchdogPod(t, name, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set(contract.HeaderMaxInflight, "1")
 		w.Header().Set(contract.HeaderMaxQueue, queue)
 		_, _ = io.Copy(io.Discard, r.Body)
-		value := r.Header.Get(contract.HeaderHandBack)
+		value := r.Header.Get(contract.HeaderRequeue)
 		if _, err := time.ParseDuration(value); err == nil {
 			value = "limited"
 		}
@@ -42,7 +42,7 @@ func TestWhichRequestsAreHandedBack(t *testing.T) {
 	}{
 		{"0", nil, nil, "p "},
 		{"5", strings.NewReader("short"), nil, "p limited"},
-		{"5", strings.NewReader(strings.Repeat("x", contract.StreamWindow+1)), nil, "p true"},
+		{"5", strings.NewReader(strings.Repeat("x", contract.StreamWindowSize+1)), nil, "p true"},
 		{"5", io.MultiReader(strings.NewReader("chunked")), nil, "p true"},
 		{"5", strings.NewReader("short"), []string{"Expect", "100-continue"}, "p true"},
 	} {

@@ -18,19 +18,19 @@ import (
 )
 
 const (
-	// monitorBody is a comment in Prometheus' text format, so a scrape succeeds without samples.
-	monitorBody = "# OK: weir answers for this function until a pod runs\n"
-	monitorType = "text/plain; version=0.0.4; charset=utf-8"
+	// healthCheckBody is a comment in Prometheus' text format, so a scrape succeeds without samples.
+	healthCheckBody        = "# OK: weir answers for this function until a pod runs\n"
+	healthCheckContentType = "text/plain; version=0.0.4; charset=utf-8"
 )
 
-// isMonitor reports whether r is a health check or scrape. target is the raw path and query that the function gets.
-func isMonitor(r *http.Request, target string, fn *function.Function) bool {
-	known := contract.FromMonitor(r) && exemptsProbes(fn)
+// isHealthCheck reports whether r is a health check or scrape. target is the raw path and query that the function gets.
+func isHealthCheck(r *http.Request, target string, fn *function.Function) bool {
+	known := contract.FromHealthChecker(r) && exemptsProbes(fn)
 	if !known && len(fn.Spec.IgnorePaths) == 0 {
 		return false
 	}
 	path, _, _ := strings.Cut(target, "?")
-	return contract.MayBeMonitor(r, path) && (known || hasPath(fn.Spec.IgnorePaths, path))
+	return contract.MayBeHealthCheck(r, path) && (known || hasPath(fn.Spec.IgnorePaths, path))
 }
 
 // hasPath reports whether paths has a raw path, as it is or decoded.
@@ -49,18 +49,18 @@ func hasPath(paths []string, raw string) bool {
 
 // exemptsProbes returns fwatchdog's setting exempt_probes, as far as the provider knows the function's variables.
 func exemptsProbes(fn *function.Function) bool {
-	on, valid := spelling.Bool(settings.Lookup(fn.Info.EnvVars, "exempt_probes").Value)
+	on, valid := spelling.ParseBool(settings.Lookup(fn.Info.EnvVars, "exempt_probes").Value)
 	return on || !valid
 }
 
-// markMonitor tells a fwatchdog not to count a monitor. In all other cases it removes that header, so that
+// markHealthCheck tells a fwatchdog not to count a monitor. In all other cases it removes that header, so that
 // both programs count the same requests.
-func (inv *invocation) markMonitor() {
+func (inv *invocation) markHealthCheck() {
 	switch {
-	case inv.isMonitor() && (inv.request.Watchdog || inv.request.MaybeWatchdog):
-		inv.request.Header.Set(contract.HeaderMonitor, "1")
-	case inv.isMonitor() || inv.r.Header[contract.HeaderMonitor] != nil:
-		inv.request.Header.Set(contract.HeaderMonitor, "")
+	case inv.isHealthCheck() && (inv.request.Watchdog || inv.request.MaybeWatchdog):
+		inv.request.Header.Set(contract.HeaderHealthCheck, "1")
+	case inv.isHealthCheck() || inv.r.Header[contract.HeaderHealthCheck] != nil:
+		inv.request.Header.Set(contract.HeaderHealthCheck, "")
 	}
 }
 
@@ -70,27 +70,27 @@ func (inv *invocation) hitStoppingPod(e *ErrorResponse) bool {
 	return lost && inv.dispatcher.AwaitZero(inv.r.Context())
 }
 
-// respondToMonitor responds in place of a function. state is dispatch.ErrAtZero or dispatch.ErrStarting.
-func (inv *invocation) respondToMonitor(state error) {
+// respondToHealthCheck responds in place of a function. state is dispatch.ErrAtZero or dispatch.ErrStarting.
+func (inv *invocation) respondToHealthCheck(state error) {
 	inv.status, inv.standIn = http.StatusOK, true
 	h := inv.w.Header()
 	inv.setResponseHeaders(h)
 	h.Set("Cache-Control", "no-store")
-	h.Set(contract.HeaderMonitor, "zero")
+	h.Set(contract.HeaderHealthCheck, "zero")
 	if errors.Is(state, dispatch.ErrStarting) {
-		h.Set(contract.HeaderMonitor, "starting")
+		h.Set(contract.HeaderHealthCheck, "starting")
 	}
 	if inv.r.Method == http.MethodPost {
 		grpccall.Succeed(inv.w, contract.GRPCServing)
 		return
 	}
-	h.Set("Content-Type", monitorType)
-	h.Set("Content-Length", strconv.Itoa(len(monitorBody)))
-	_, _ = io.WriteString(inv.w, monitorBody) // fails only if the client disconnected
+	h.Set("Content-Type", healthCheckContentType)
+	h.Set("Content-Length", strconv.Itoa(len(healthCheckBody)))
+	_, _ = io.WriteString(inv.w, healthCheckBody) // fails only if the client disconnected
 }
 
-// monitorResult returns the label result of a finished monitor.
-func (inv *invocation) monitorResult() string {
+// healthCheckResult returns the label result of a finished monitor.
+func (inv *invocation) healthCheckResult() string {
 	switch {
 	case inv.standIn:
 		return "answered"

@@ -9,47 +9,47 @@ import (
 	"github.com/weir-run/weir/internal/base/contract"
 )
 
-// NoRoom is the text of contract.ControlNoRoom.
-type NoRoom string
+// AdmissionError is the text of contract.ControlDenyAdmission.
+type AdmissionError string
 
-func (e NoRoom) Error() string { return string(e) }
+func (e AdmissionError) Error() string { return string(e) }
 
-// Room gets the permission for a sleeping handler to take its memory: from weir, or after weir's end by taking turns
+// Admission gets the permission for a sleeping handler to take its memory: from weir, or after weir's end by taking turns
 // with its other replicas. WithDeadline also works for nil, which never waits.
-type Room struct {
+type Admission struct {
 	asks    atomic.Bool
 	answers chan error
 	alone   chan struct{} // closed when weir has ended
-	turns   turns
+	turns   wakeLock
 
 	waiting atomic.Bool
 	waited  atomic.Pointer[time.Time] // the end of the last wait
 }
 
-// NewRoom returns the Room of the replica whose temporary directory is dir.
-func NewRoom(dir string) *Room {
-	return &Room{answers: make(chan error, 1), alone: make(chan struct{}), turns: joinTurns(dir)}
+// NewAdmission returns the Room of the replica whose temporary directory is dir.
+func NewAdmission(dir string) *Admission {
+	return &Admission{answers: make(chan error, 1), alone: make(chan struct{}), turns: openWakeLock(dir)}
 }
 
-// MayHibernate makes the successor of a killed weir wait for this process, which may need a turn.
-func (r *Room) MayHibernate() { r.turns.announce() }
+// MarkHibernatable makes the successor of a killed weir wait for this process, which may need a turn.
+func (r *Admission) MarkHibernatable() { r.turns.register() }
 
-// AskFirst obeys contract.ControlAskFirst.
-func (r *Room) AskFirst() { r.asks.Store(true) }
+// RequireApproval obeys contract.ControlRequireAdmission.
+func (r *Admission) RequireApproval() { r.asks.Store(true) }
 
-// Answer makes Await return err.
-func (r *Room) Answer(err error) {
+// Resolve makes Await return err.
+func (r *Admission) Resolve(err error) {
 	select {
 	case r.answers <- err:
 	default:
 	}
 }
 
-// WeirEnded makes Await take turns. Call it once.
-func (r *Room) WeirEnded() { close(r.alone) }
+// ParentExited makes Await take turns. Call it once.
+func (r *Admission) ParentExited() { close(r.alone) }
 
-// Await returns nil when the handler may run, and otherwise a NoRoom or the error of ctx. One goroutine may use it.
-func (r *Room) Await(ctx context.Context) error {
+// Await returns nil when the handler may run, and otherwise a AdmissionError or the error of ctx. One goroutine may use it.
+func (r *Admission) Await(ctx context.Context) error {
 	select {
 	case <-r.alone:
 	default:
@@ -66,19 +66,19 @@ func (r *Room) Await(ctx context.Context) error {
 	case <-r.answers: // not to this question
 	default:
 	}
-	Tell(contract.Event{Kind: contract.EventWantsRoom})
+	Send(contract.Event{Kind: contract.EventAdmissionRequest})
 	select {
 	case err := <-r.answers:
 		return err
 	case <-r.alone:
-		return r.turns.await(ctx)
+		return r.turns.acquire(ctx)
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
 // sinceWait returns the time since Await has last waited, which is 0 while it does.
-func (r *Room) sinceWait() time.Duration {
+func (r *Admission) sinceWait() time.Duration {
 	if r.waiting.Load() {
 		return 0
 	}
@@ -90,7 +90,7 @@ func (r *Room) sinceWait() time.Duration {
 
 // WithDeadline is context.WithDeadlineCause, except that the time from now to the deadline begins anew after each wait
 // for room. A zero deadline is none. Only context.Cause tells why the result is done.
-func (r *Room) WithDeadline(ctx context.Context, deadline time.Time, cause error) (context.Context, context.CancelFunc) {
+func (r *Admission) WithDeadline(ctx context.Context, deadline time.Time, cause error) (context.Context, context.CancelFunc) {
 	timeout := time.Until(deadline)
 	if deadline.IsZero() {
 		return ctx, func() {}

@@ -17,11 +17,11 @@ const (
 	storeTimeout = 10 * time.Second
 )
 
-// settle stores the outcome of a decision. It gives up only if the Queue has ended. Then the store delivers the
+// storeOutcome stores the outcome of a decision. It gives up only if the Queue has ended. Then the store delivers the
 // call again. later is the time of the next delivery, if the call was delayed.
-func (j *job) settle(r decision) (later time.Time) {
+func (j *job) storeOutcome(r decision) (later time.Time) {
 	defer j.release()
-	j.stopSaving()
+	j.stopSaveRunning()
 	if j.isAbandoned() {
 		r = decision{action: acknowledge}
 	}
@@ -81,7 +81,7 @@ func (q *Queue) result(a *Response) *Result {
 		return nil
 	}
 	body := a.Body[:min(int64(len(a.Body)), q.cfg.ResultSize)]
-	return &Result{ContentType: shorten(a.Header.Get("Content-Type")), Body: body, Size: max(a.Size, int64(len(a.Body)))}
+	return &Result{ContentType: truncateReason(a.Header.Get("Content-Type")), Body: body, Size: max(a.Size, int64(len(a.Body)))}
 }
 
 // saveResult stores the last record of a call, without the body of the response if it is too large.
@@ -120,9 +120,9 @@ func (j *job) retry(delay time.Duration) (later time.Time) {
 // the call meanwhile, its result stays, and the job is abandoned. A record in a newer format stays too.
 func (j *job) saveProgress(ctx context.Context) error {
 	newer := false
-	err := j.q.cfg.Store.SaveUnless(ctx, j.recordID(), j.record().encode(), j.q.openRecordTime(), func(stored []byte) bool {
+	err := j.q.cfg.Store.SaveUnless(ctx, j.recordID(), j.record().encode(), j.q.pendingRecordTTL(), func(stored []byte) bool {
 		rec, err := decodeRecord(stored)
-		newer = errors.Is(err, ErrNewer)
+		newer = errors.Is(err, ErrNewerFormat)
 		return newer || err == nil && rec.State.Ended()
 	})
 	if !errors.Is(err, ErrEnded) {
@@ -171,7 +171,7 @@ func (q *Queue) load(ctx context.Context, id ID) (*record, error) {
 		return nil, err
 	}
 	rec, err := decodeRecord(data)
-	if err != nil && !errors.Is(err, ErrNewer) {
+	if err != nil && !errors.Is(err, ErrNewerFormat) {
 		// Only the number of attempts is lost.
 		q.cfg.Log.Warn("record of an asynchronous call cannot be read", "item", id.Seq, "error", err)
 		return nil, nil

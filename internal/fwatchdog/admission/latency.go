@@ -45,7 +45,7 @@ func (p *latencyTracker) observeWait(d time.Duration) {
 }
 
 func (c *Controller) newAutoLimit() *limiter.AutoLimit {
-	a := limiter.NewAutoLimit(c.slots[Limited], c.cfg.MaxInflight)
+	a := limiter.NewAutoLimit(c.slots[ClassLimited], c.cfg.MaxInflight)
 	a.GuardTripped = func() bool {
 		_, _, tripped := c.guard.Tripped()
 		return tripped
@@ -53,10 +53,10 @@ func (c *Controller) newAutoLimit() *limiter.AutoLimit {
 	a.Lasting = func() int { return int(c.pace.lasting.Load()) }
 	a.Unused = func() int {
 		s := c.Stats()
-		return s.Waiting[Start] + s.Held()
+		return s.Waiting[CauseStart] + s.WaitingForGuard()
 	}
 	a.OnChange = func(change limiter.Change) {
-		c.reconsider()
+		c.recheckWaiters()
 		if c.OnLimit != nil {
 			c.OnLimit(change)
 		}
@@ -77,7 +77,7 @@ func (c *Controller) RetryAfter() int {
 	seconds := math.Float64frombits(c.pace.mean.Load())
 	if c.cfg.MaxQueue > 0 {
 		if s := c.Stats(); s.Limit > 0 {
-			seconds *= float64(s.Waiting[Slot]+1) / float64(max(1, s.Limit-int(c.pace.lasting.Load())))
+			seconds *= float64(s.Waiting[CauseSlot]+1) / float64(max(1, s.Limit-int(c.pace.lasting.Load())))
 		}
 	}
 	return int(math.Ceil(min(max(1, seconds), maxRetryAfter)))

@@ -12,14 +12,14 @@ import (
 
 // A handler that sleeps runs again only when the local provider gives it room: the permission to start or wake.
 
-// askAgainPause follows a refusal, unless a request arrives. A connection or a signal keeps waiting, and would
+// admissionRetryDelay follows a refusal, unless a request arrives. A connection or a signal keeps waiting, and would
 // otherwise ask without a break.
-const askAgainPause = time.Second
+const admissionRetryDelay = time.Second
 
 var errAborted = errors.New("killed while it waited for room")
 
-// awaitRoom reports whether the handler may run. If not, the requests that wait for it have failed.
-func (s *Supervisor) awaitRoom(ctx context.Context) bool {
+// awaitAdmission reports whether the handler may run. If not, the requests that wait for it have failed.
+func (s *Supervisor) awaitAdmission(ctx context.Context) bool {
 	if s.cfg.AwaitAdmission == nil {
 		return true
 	}
@@ -32,8 +32,8 @@ func (s *Supervisor) awaitRoom(ctx context.Context) bool {
 	return err == nil
 }
 
-// untilWanted returns a context that also ends when a request waits for the handler.
-func (s *Supervisor) untilWanted(ctx context.Context) (context.Context, context.CancelFunc) {
+// contextUntilRequest returns a context that also ends when a request waits for the handler.
+func (s *Supervisor) contextUntilRequest(ctx context.Context) (context.Context, context.CancelFunc) {
 	wanted, cancel := context.WithCancel(s.current().wanted)
 	stop := context.AfterFunc(ctx, cancel)
 	return wanted, func() {
@@ -42,8 +42,8 @@ func (s *Supervisor) untilWanted(ctx context.Context) (context.Context, context.
 	}
 }
 
-// untilAborted returns a context that ends with Config.Abort.
-func (s *Supervisor) untilAborted() (context.Context, context.CancelFunc) {
+// contextUntilAbort returns a context that ends with Config.Abort.
+func (s *Supervisor) contextUntilAbort() (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
 		select {
@@ -58,16 +58,16 @@ func (s *Supervisor) untilAborted() (context.Context, context.CancelFunc) {
 // awaitWake is awaitWakeReason, followed by the wait for room. That wait outlasts ctx, because a handler must run to
 // save its data. After errAborted, its processes have been killed.
 func (s *Supervisor) awaitWake(ctx context.Context, image *hibernate.Image) (reason string, err error) {
-	aborted, cancel := s.untilAborted()
+	aborted, cancel := s.contextUntilAbort()
 	defer cancel()
-	for pause := time.Duration(0); aborted.Err() == nil; pause = askAgainPause {
-		s.answerFromNowOn(StillHibernates{})
+	for pause := time.Duration(0); aborted.Err() == nil; pause = admissionRetryDelay {
+		s.setHibernatedPreemptResult(StillHibernates{})
 		_ = wait.For(s.current().wanted, pause)
-		wanted, cancel := s.untilWanted(ctx)
+		wanted, cancel := s.contextUntilRequest(ctx)
 		reason, err = s.awaitWakeReason(wanted, image)
 		cancel()
-		s.answerFromNowOn(InUse{"it wakes for " + reason})
-		if s.awaitRoom(aborted) {
+		s.setHibernatedPreemptResult(InUse{"it wakes for " + reason})
+		if s.awaitAdmission(aborted) {
 			return reason, err
 		}
 	}

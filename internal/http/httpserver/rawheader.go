@@ -2,16 +2,16 @@ package httpserver
 
 import "net/http"
 
-// Lines are fields of a response's header that bypass its map, which saves a proxy from hashing,
+// RawHeader are fields of a response's header that bypass its map, which saves a proxy from hashing,
 // checking and copying them once more. No Content-Type is guessed for a response that has Lines.
-type Lines struct {
+type RawHeader struct {
 	text          []byte
 	used, hasDate bool
 }
 
-// UseLines returns the Lines of the final response, which WriteHeader must start next. length is its
+// UseRawHeader returns the Lines of the final response, which WriteHeader must start next. length is its
 // Content-Length, or -1. The result is nil if w does not come from a Server, or if its header has fields already.
-func UseLines(w http.ResponseWriter, length int64) *Lines {
+func UseRawHeader(w http.ResponseWriter, length int64) *RawHeader {
 	r := unwrap(w)
 	if r == nil || len(r.header) > 0 || r.status != 0 {
 		return nil
@@ -21,7 +21,7 @@ func UseLines(w http.ResponseWriter, length int64) *Lines {
 }
 
 // Add adds a valid field with a canonical name. It must describe neither the length nor the connection.
-func (l *Lines) Add(name, value string) {
+func (l *RawHeader) Add(name, value string) {
 	l.hasDate = l.hasDate || name == "Date"
 	l.text = append(append(append(append(l.text, name...), ':', ' '), value...), '\r', '\n')
 }

@@ -7,14 +7,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// turns lets the sleepers of a killed weir wake one after another, and only after its other replicas have ended; see
-// contract.Replica. The locks last until this process exits. Where they do not work, nobody waits.
-type turns struct {
+// wakeLock lets the sleepers of a killed weir wake one after another, and only after its other replicas have ended; see
+// contract.EnvReplica. The locks last until this process exits. Where they do not work, nobody waits.
+type wakeLock struct {
 	own, shared int // descriptors of the replica's directory, and of its parent
 }
 
-func joinTurns(dir string) turns {
-	t := turns{own: openDir(dir), shared: openDir(filepath.Dir(dir))}
+func openWakeLock(dir string) wakeLock {
+	t := wakeLock{own: openDir(dir), shared: openDir(filepath.Dir(dir))}
 	_ = unix.Flock(t.shared, unix.LOCK_SH|unix.LOCK_NB)
 	return t
 }
@@ -24,11 +24,11 @@ func openDir(dir string) (fd int) {
 	return fd
 }
 
-// announce makes the next weir wait for this process.
-func (t turns) announce() { _ = unix.Flock(t.own, unix.LOCK_SH|unix.LOCK_NB) }
+// register makes the next weir wait for this process.
+func (t wakeLock) register() { _ = unix.Flock(t.own, unix.LOCK_SH|unix.LOCK_NB) }
 
-// await returns when every other replica has ended or waits too.
-func (t turns) await(ctx context.Context) error {
+// acquire returns when every other replica has ended or waits too.
+func (t wakeLock) acquire(ctx context.Context) error {
 	locked := make(chan struct{})
 	go func() {
 		defer close(locked)

@@ -8,25 +8,25 @@ import (
 
 func TestThresholdAboveRestingLevel(t *testing.T) {
 	for name, c := range map[string]struct {
-		policy restPolicy
+		policy baselinePolicy
 		// used of 1000: in the first sample, before the first request, and after it.
 		first, before, after uint64
 		tripped              bool
 	}{
-		"set by the user":       {restIgnored, 920, 920, 920, true},
-		"held from the start":   {restAtStart, 920, 920, 960, false},
-		"idle connections":      {restAtStart, 100, 920, 920, true},
-		"held before requests":  {restBeforeRequests, 100, 920, 960, false},
-		"leak":                  {restBeforeRequests, 100, 100, 900, true},
-		"leak above a big heap": {restBeforeRequests, 100, 920, 975, true},
-		"loaded late":           {restAlways, 100, 100, 980, false},
-		"nothing is free":       {restAlways, 100, 100, 990, true},
+		"set by the user":       {baselineIgnored, 920, 920, 920, true},
+		"held from the start":   {baselineAtStart, 920, 920, 960, false},
+		"idle connections":      {baselineAtStart, 100, 920, 920, true},
+		"held before requests":  {baselineBeforeRequests, 100, 920, 960, false},
+		"leak":                  {baselineBeforeRequests, 100, 100, 900, true},
+		"leak above a big heap": {baselineBeforeRequests, 100, 920, 975, true},
+		"loaded late":           {baselineAlways, 100, 100, 980, false},
+		"nothing is free":       {baselineAlways, 100, 100, 990, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				source := new(fakeSource)
 				source.set(c.first, 1000)
-				g, l := runGuard(t, &monitor{kind: Processes, name: "it", threshold: threshold(t, "90%"), source: source, rest: restingLevel{policy: c.policy}})
+				g, l := runGuard(t, &resourceMonitor{kind: Processes, name: "it", threshold: threshold(t, "90%"), source: source, rest: idleBaseline{policy: c.policy}})
 				source.set(c.before, 1000)
 				look(g, time.Second)
 				if ticket := enter(g); ticket != nil {
@@ -47,7 +47,7 @@ func TestGuardClearsAtRestingLevelWhileRequestRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := new(fakeSource)
 		source.set(840, 1000)
-		g, _ := runGuard(t, &monitor{kind: Memory, name: "it", threshold: threshold(t, "90%"), source: source})
+		g, _ := runGuard(t, &resourceMonitor{kind: Memory, name: "it", threshold: threshold(t, "90%"), source: source})
 		enter(g)
 		for _, step := range []struct {
 			used    uint64

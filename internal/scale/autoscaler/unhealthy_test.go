@@ -99,7 +99,7 @@ func TestLatestNewsOfAnyGatewaySaysWhetherAPodIsSick(t *testing.T) {
 		"later success":   {[]gatewayDemand{from(fleet.PodDemand{UID: "f-0", LastSuccess: now.Add(time.Second)}), sick}, 0},
 		"earlier process": {[]gatewayDemand{from(fleet.PodDemand{UID: "old", LastSick: now})}, 0},
 	} {
-		if got := sickPods(pods, row.gateways, 2); len(got) != row.want {
+		if got := unhealthyPods(pods, row.gateways, 2); len(got) != row.want {
 			t.Errorf("%s: %v are sick", name, got)
 		}
 	}

@@ -22,25 +22,25 @@ func atZero(e *fleet.Entry) bool {
 // isRunning reports whether the function has a started pod that is not about to stop.
 func isRunning(e *fleet.Entry) bool { return !atZero(e) && e.StartedPods() > 0 }
 
-// admitMonitor is Admit for a monitor.
-func (d *Dispatcher) admitMonitor(w *Waiter, ready bool) error {
+// admitHealthCheck is Admit for a monitor.
+func (d *Dispatcher) admitHealthCheck(w *Waiter, ready bool) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now, e := time.Now(), d.entry.Load()
 	if !isRunning(e) || e.Function().Spec.Stopped {
 		return d.policy.errorWithoutPod(e, now)
 	}
-	return d.assignOrCount(w, e, ready, now)
+	return d.assignOrMarkWaiting(w, e, ready, now)
 }
 
-// releaseMonitorsAtZero ends the wait of all monitors if no pod runs. The caller holds the lock.
-func (d *Dispatcher) releaseMonitorsAtZero(e *fleet.Entry, now time.Time) {
+// releaseHealthChecksAtZero ends the wait of all monitors if no pod runs. The caller holds the lock.
+func (d *Dispatcher) releaseHealthChecksAtZero(e *fleet.Entry, now time.Time) {
 	if d.counts.monitors.waiting == 0 || isRunning(e) {
 		return
 	}
 	err := d.policy.errorWithoutPod(e, now)
 	for w := range d.queues.clients.All {
-		if w.Kind == KindMonitor {
+		if w.Kind == KindHealthCheck {
 			d.failQueued(w, err, now)
 		}
 	}

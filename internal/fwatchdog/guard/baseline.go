@@ -1,0 +1,57 @@
+package guard
+
+import "github.com/weir-run/weir/internal/host/resource"
+
+// Thresholds are meant for what requests use. A handler may also hold most of a
+// resource without any request: a fixed heap, a model, a pool of threads. That is
+// its resting level. A default threshold leaves a margin above that level.
+
+// baselinePolicy says which samples without a running request set the resting level.
+type baselinePolicy int
+
+const (
+	// baselineIgnored leaves the threshold where it is set.
+	baselineIgnored baselinePolicy = iota
+	// baselineAtStart uses only the first sample.
+	baselineAtStart
+	// baselineBeforeRequests uses those before the first request, so that a leak still
+	// reaches the threshold.
+	baselineBeforeRequests
+	// baselineAlways uses all, so that a model may be loaded late and a heap may grow.
+	baselineAlways
+)
+
+const (
+	// usableHeadroomFraction is how much of what is free above the resting level requests may use. The
+	// remainder is for errors of the estimate.
+	usableHeadroomFraction = 2.0 / 3
+	// maxRaisedThreshold is the highest share of the limit to which a threshold is raised.
+	maxRaisedThreshold = 0.99
+)
+
+// idleBaseline is the usage without requests.
+type idleBaseline struct {
+	policy  baselinePolicy
+	samples []resource.Sample // as the source returned them
+	final   bool
+}
+
+func (r *idleBaseline) update(samples []resource.Sample, load requestLoad, idle bool) {
+	if r.policy == baselineIgnored || r.policy == baselineBeforeRequests && !load.noRequestsYet() {
+		r.final = true
+	}
+	if idle && !r.final {
+		r.samples = append(r.samples[:0], samples...)
+		r.final = r.policy == baselineAtStart
+	}
+}
+
+// raiseThreshold returns the threshold for sample i: threshold, or more if that leaves too
+// little above the resting level.
+func (r *idleBaseline) raiseThreshold(threshold float64, i int, limit float64) float64 {
+	if i >= len(r.samples) {
+		return threshold
+	}
+	rest := float64(r.samples[i].Used)
+	return max(threshold, min(rest+usableHeadroomFraction*(limit-rest), maxRaisedThreshold*limit))
+}

@@ -1,0 +1,67 @@
+package watchdog
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/weir-run/weir/internal/base/contract"
+	"github.com/weir-run/weir/internal/fwatchdog/handler"
+	"github.com/weir-run/weir/internal/fwatchdog/parent"
+)
+
+// How a local replica obeys the weir that has started it; see contract.Order.
+
+const (
+	// parentExitGrace is how long requests may take to finish after weir's end.
+	parentExitGrace = 5 * time.Second
+	// slotReleaseGrace is how long a request may still have its slot when weir already has its response.
+	slotReleaseGrace = 50 * time.Millisecond
+)
+
+// serveControlMessages obeys orders until weir has ended, and then ends the Watchdog.
+func (w *Watchdog) serveControlMessages(drain context.CancelCauseFunc) {
+	parent.Receive(func(message contract.ControlMessage) { w.handleControlMessage(message, drain) }, w.Wake)
+	sleeps := w.supervisor != nil && w.supervisor.State().Paused()
+	w.parentAdmission.ParentExited()
+	drain(errors.New("weir has ended"))
+	if !sleeps { // a sleeper waits for its turn, and then has kill_grace
+		time.AfterFunc(parentExitGrace, w.Kill)
+	}
+}
+
+func (w *Watchdog) handleControlMessage(message contract.ControlMessage, drain context.CancelCauseFunc) {
+	switch message.Kind {
+	case contract.ControlStop:
+		drain(errors.New("weir stops this replica"))
+	case contract.ControlKill:
+		w.Kill()
+	case contract.ControlRequireAdmission:
+		w.parentAdmission.RequireApproval()
+	case contract.ControlAdmit:
+		w.parentAdmission.Resolve(nil)
+	case contract.ControlDenyAdmission:
+		w.parentAdmission.Resolve(parent.AdmissionError(message.Text))
+	case contract.ControlPreempt:
+		w.preempt()
+	case contract.ControlIdleTime:
+		if w.supervisor != nil {
+			w.supervisor.SetIdleTime(time.Duration(message.Millis) * time.Millisecond)
+		}
+	}
+}
+
+func (w *Watchdog) preempt() {
+	inFlight := func() bool { return w.admission.Stats().RunningOrWaiting() > 0 }
+	for end := time.Now().Add(slotReleaseGrace); inFlight() && time.Now().Before(end); {
+		time.Sleep(idlePollInterval)
+	}
+	switch {
+	case inFlight():
+		w.onEvent(handler.InUse{Reason: "a request is in flight"})
+	case w.supervisor == nil:
+		w.onEvent(handler.Unused{})
+	default:
+		w.supervisor.Preempt()
+	}
+}
